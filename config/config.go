@@ -61,8 +61,10 @@ type Node struct {
 	Balancers []netip.Prefix `json:"balancers,omitempty"` // in front of it, that speak the PROXY protocol
 	// IngressDrain is how long a stop of the daemon may wait for running web requests.
 	IngressDrain spec.Duration `json:"ingressDrain,omitempty"`
-	StateDir     string        `json:"stateDir,omitempty"`
-	Socket       string        `json:"socket,omitempty"`
+	// SlowPath turns off the flowtable and the flow cache.
+	SlowPath bool   `json:"slowPath,omitempty"`
+	StateDir string `json:"stateDir,omitempty"`
+	Socket   string `json:"socket,omitempty"`
 }
 
 // IngressPorts are those on which the node takes web requests.

@@ -51,6 +51,8 @@ var nodeSettings = []spec.Setting[Node]{
 		func(n *Node) *[]netip.Prefix { return &n.Balancers }, word.PrefixOrAddr),
 	spec.One("ingress_drain", "DURATION", "how long a restart of the daemon may wait for running web requests (default: 10s)",
 		func(n *Node) *spec.Duration { return &n.IngressDrain }, spec.Between(time.Second, 24*time.Hour, time.Second)),
+	spec.Flag("slow_path", "every packet passes the bridge and all rules, those of established connections too",
+		func(n *Node) *bool { return &n.SlowPath }),
 	spec.One("state_dir", "PATH", "directory of identity and saved state", func(n *Node) *string { return &n.StateDir },
 		word.AbsPath),
 	spec.One("socket", "PATH", "control socket", func(n *Node) *string { return &n.Socket }, word.AbsPath),

@@ -132,7 +132,10 @@ func (k *kernel) Pass(ops []firewallOp) error {
 // LegacyRules reports whether the calling thread's network namespace has filter
 // rules of iptables-legacy. They drop packets like others, and nftables does not
 // list them. The kernel makes the file when such rules are first looked at.
-func LegacyRules() bool {
-	b, err := os.ReadFile("/proc/thread-self/net/ip_tables_names")
-	return err == nil && slices.Contains(strings.Fields(string(b)), "filter")
+func LegacyRules() bool { return slices.Contains(legacyTables("ip"), "filter") }
+
+// legacyTables lists the tables of iptables-legacy in the family ip or ip6.
+func legacyTables(family string) []string {
+	b, _ := os.ReadFile("/proc/thread-self/net/" + family + "_tables_names") // missing without the module
+	return strings.Fields(string(b))
 }

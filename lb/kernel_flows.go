@@ -11,6 +11,7 @@ import (
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 
+	"nodenet/lb/flowcache"
 	"nodenet/reconcile"
 )
 
@@ -30,30 +31,35 @@ import (
 // to them, and thousands of flows would fill the table. With another program's firewall for packets of
 // this host they are, because it may ask for their state.
 //
+// Busy connections skip even more, see package flowcache. Connection tracking then misses most of their
+// packets, and may forget them after five idle minutes. That matters only to policies and to rules of other
+// programs. If there are any, the table keeps the packets that are still tracked out of the cache.
+//
 // The kernel removes the table when the daemon ends. Packets then take the longer way.
 const FlowsName = "nodenet-flows"
 
 // flows is that table. It is not safe for concurrent use.
 type flows struct {
-	conn    *nftables.Conn
-	links   []string // that it was made for
-	devices []string // those of them that were there
-	legacy  bool     // with rules of iptables-legacy, whose changes nobody reports
-	since   uint32   // generation of the ruleset before
-	err     error    // why it could not be made
+	conn     *nftables.Conn
+	offloads bool     // the kernel has flowtables
+	links    []string // that it was made for
+	devices  []string // those of them that were there
+	legacy   bool     // with tables of iptables-legacy, whose changes nobody reports
+	policed  bool     // with policies for workloads of this node
+	since    uint32   // generation of the ruleset before
+	err      error    // why it could not be made
 }
 
-// openFlows returns nil if the kernel has no flowtables. Before Linux 5.14, which brought the setting,
-// idle connections that had been in one were forgotten after two minutes.
+// openFlows returns nil if nftables cannot be opened.
 func openFlows() *flows {
-	if _, err := os.Stat("/proc/sys/net/netfilter/nf_flowtable_tcp_timeout"); err != nil {
-		return nil
-	}
 	c, err := nftables.New(nftables.AsLasting())
 	if err != nil {
 		return nil
 	}
-	return &flows{conn: c}
+	// Before Linux 5.14, which brought this setting, idle connections that had been in a flowtable were
+	// forgotten after two minutes.
+	_, err = os.Stat("/proc/sys/net/netfilter/nf_flowtable_tcp_timeout")
+	return &flows{conn: c, offloads: err == nil}
 }
 
 func (f *flows) close() {
@@ -71,19 +77,31 @@ func (b *LB) keepFlows(why reconcile.Why) {
 		return
 	}
 	t := &b.index.base
-	interfered := b.watch.interfered(f.since)
-	if why != reconcile.Tick && !interfered && len(f.devices) == len(f.links) && slices.Equal(f.links, t.Links) {
+	_, classes := b.index.pol.counts()
+	stale := b.watch.interfered(f.since) || f.policed != (classes > 0)
+	if why != reconcile.Tick && !stale && len(f.devices) == len(f.links) && slices.Equal(f.links, t.Links) {
 		return
 	}
 	devices, names := present(t.Links)
-	legacy := LegacyRules()
-	if len(devices) == 0 || !interfered && f.err == nil && legacy == f.legacy && slices.Equal(devices, f.devices) {
+	legacy := len(legacyTables("ip"))+len(legacyTables("ip6")) > 0
+	if len(devices) == 0 || !stale && f.err == nil && legacy == f.legacy && slices.Equal(devices, f.devices) {
 		return
 	}
-	f.links, f.devices, f.legacy = t.Links, devices, legacy
+	f.links, f.devices, f.legacy, f.policed = t.Links, devices, legacy, classes > 0
+	var cached flowcache.Devices
 	if f.since, f.err = b.opt.Kernel.Generation(); f.err == nil {
-		f.err = f.make(names, t.Tunnels, b.untrackedTunnels())
+		seen := (&kernel{conn: f.conn}).seenByOthers()
+		var chains []Chain
+		if !seen.local && !legacy {
+			chains = b.untrackedTunnels()
+		}
+		stateful := seen.forwarded || legacy || f.policed
+		useful := !seen.frames && (f.offloads || !stateful) // without a flowtable, all routed packets are tracked
+		if f.err = f.make(names, t.Tunnels, chains, useful && stateful); f.err == nil && useful {
+			cached = flowcache.Devices{Bridges: t.Links, Tunnels: t.Tunnels}
+		}
 	}
+	b.cache.Set(b.index.view.Rev, cached)
 	if f.err != nil {
 		b.log.Debug("established connections take the longer way", "table", FlowsName, "err", f.err)
 	}
@@ -103,7 +121,7 @@ func present(links []string) (devices, names []string) {
 // untrackedTunnels returns the chains that keep tunnels out of connection tracking.
 func (b *LB) untrackedTunnels() []Chain {
 	self := b.index.view.NodeByID(b.index.env.l.Self)
-	if k, ok := b.opt.Kernel.(*kernel); !ok || self == nil || !self.Underlay.IsValid() || b.flows.legacy || k.guarded() {
+	if self == nil || !self.Underlay.IsValid() {
 		return nil
 	}
 	v := versionOf(self.Underlay)
@@ -118,23 +136,41 @@ func (b *LB) untrackedTunnels() []Chain {
 		{Name: "tunnels_out", Type: "filter", Hook: "output", Priority: -300, Rules: out}}
 }
 
-// guarded reports whether other programs have rules for packets to or from this host itself.
-func (k *kernel) guarded() bool {
-	chains, err := k.conn.ListChains()
-	for _, c := range chains {
-		if strings.HasPrefix(c.Table.Name, TableName) || c.Hooknum == nil || c.Type == nftables.ChainTypeNAT ||
-			*c.Hooknum != *nftables.ChainHookInput && *c.Hooknum != *nftables.ChainHookOutput {
-			continue
-		}
-		if rules, e := k.rulesOf(c); e != nil || len(rules) > 0 {
-			return true
-		}
-	}
-	return err != nil
+// seen is the traffic that rules of other programs look at.
+type seen struct {
+	local     bool // packets to or from this host itself
+	forwarded bool
+	frames    bool // on bridges and devices
 }
 
-// make replaces the table, and with it forgets all connections.
-func (f *flows) make(devices, tunnels []string, untracked []Chain) error {
+// seenByOthers assumes the most if it cannot list the rules.
+func (k *kernel) seenByOthers() (s seen) {
+	chains, err := k.conn.ListChains()
+	if err != nil {
+		return seen{true, true, true}
+	}
+	for _, c := range chains {
+		if strings.HasPrefix(c.Table.Name, TableName) || c.Hooknum == nil || c.Table.Family == nftables.TableFamilyARP {
+			continue
+		}
+		if rules, err := k.rulesOf(c); err == nil && len(rules) == 0 {
+			continue
+		}
+		const inetIngress = 5 // NF_INET_INGRESS
+		switch family, hook := c.Table.Family, *c.Hooknum; {
+		case family == nftables.TableFamilyBridge || family == nftables.TableFamilyNetdev || hook == inetIngress:
+			s.frames = true
+		case hook == *nftables.ChainHookInput || hook == *nftables.ChainHookOutput:
+			s.local = s.local || c.Type != nftables.ChainTypeNAT
+		default:
+			s.forwarded = true
+		}
+	}
+	return s
+}
+
+// make replaces the table, and with it forgets all connections. With veto, the flow cache gets no tracked packets.
+func (f *flows) make(devices, tunnels []string, untracked []Chain, veto bool) error {
 	at := &nftables.Table{Name: FlowsName, Family: nftables.TableFamilyINet, Flags: nftables.TableFlagOwner}
 	f.conn.AddTable(at) // so that it is there to be deleted
 	f.conn.DelTable(at)
@@ -145,19 +181,29 @@ func (f *flows) make(devices, tunnels []string, untracked []Chain) error {
 	}}); err != nil {
 		return err
 	}
-	flowtable := &nftables.Flowtable{Table: at, Name: "established", Flags: nftables.FlowtableFlagsCounter}
-	for _, d := range devices {
-		flowtable.Devices = append(flowtable.Devices, d+"\x00") // without the end it may stand for all that begin so
-	}
-	f.conn.AddFlowtable(flowtable)
 	const assured, translated = 1 << 2, 1<<4 | 1<<5 // IPS_ASSURED, IPS_SRC_NAT and IPS_DST_NAT
-	bits := binaryutil.NativeEndian.PutUint32
-	f.conn.AddRule(&nftables.Rule{Table: at, Chain: &nftables.Chain{Name: chain.Name, Table: at}, Exprs: append(
-		compile(at.Family, Rule{in("tunnels", oif), in("links", iif), MatchMark{Not: true, Bits: ^uint32(0)}}),
-		&expr.Ct{Key: expr.CtKeySTATUS, Register: 1},
-		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: bits(assured | translated), Xor: bits(0)},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: bits(assured)},
-		&expr.FlowOffload{Name: flowtable.Name},
-	)})
+	// add appends a rule for connections with a status.
+	add := func(mask, status uint32, r Rule, more ...expr.Any) {
+		bits := binaryutil.NativeEndian.PutUint32
+		f.conn.AddRule(&nftables.Rule{Table: at, Chain: &nftables.Chain{Name: chain.Name, Table: at},
+			Exprs: slices.Concat([]expr.Any{
+				&expr.Ct{Key: expr.CtKeySTATUS, Register: 1},
+				&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: bits(mask), Xor: bits(0)},
+				&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: bits(status)},
+			}, compile(at.Family, r), more)})
+	}
+	if veto {
+		add(translated, 0, Rule{fullTCP, in("links", oif), in("links", iif), MatchPriority{Mask: ^class(0)},
+			PutPriority{flowcache.Veto}})
+	}
+	if f.offloads {
+		flowtable := &nftables.Flowtable{Table: at, Name: "established", Flags: nftables.FlowtableFlagsCounter}
+		for _, d := range devices {
+			flowtable.Devices = append(flowtable.Devices, d+"\x00") // without the end it may stand for all that begin so
+		}
+		f.conn.AddFlowtable(flowtable)
+		add(assured|translated, assured, Rule{in("tunnels", oif), in("links", iif), MatchMark{Not: true, Bits: ^uint32(0)}},
+			&expr.FlowOffload{Name: flowtable.Name})
+	}
 	return explain(f.conn.Flush())
 }

@@ -38,6 +38,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"nodenet/handover"
+	"nodenet/lb/flowcache"
 	"nodenet/reconcile"
 	"nodenet/state"
 	"nodenet/supervise"
@@ -56,6 +57,8 @@ type Options struct {
 	// Moved is called when the workload behind a port sends from another MAC or address than
 	// its own. Nil: it is not called.
 	Moved func(hostIf string)
+	// SlowPath makes every packet pass all chains: there is no table nodenet-flows and no flow cache.
+	SlowPath bool
 }
 
 // desired is what a table is derived from.
@@ -76,6 +79,7 @@ type LB struct {
 	hold     *hold   // nil: `flush ruleset` may end flows
 	guard    *kernel // lists strangers; nil as watch
 	flows    *flows  // nil: no connection skips the IP stack
+	cache    *flowcache.Cache
 
 	mu        sync.Mutex
 	desired   *desired
@@ -131,9 +135,11 @@ func New(o Options) (*LB, error) {
 		}
 		if b.hold, err = openHold(); err != nil {
 			b.log.Debug("translated TCP flows may be reset when somebody flushes all rules", "err", err)
+		} else if !o.SlowPath {
+			b.flows = openFlows()
 		}
-		b.flows = openFlows()
 	}
+	b.cache = flowcache.New(b.log, o.Part)
 	b.m = newMetrics(o.Registry, denied)
 	b.loopback = newLoopback(b.log, o.Loopback, o.Keeper)
 	return b, nil
@@ -165,11 +171,15 @@ func (b *LB) Run(ctx context.Context) error {
 		var reading sync.WaitGroup
 		reading.Go(b.watch.read)
 		reading.Go(func() { b.watchStrangers(ctx) })
+		reading.Go(func() { _ = b.cache.Run(ctx) }) // it ends without an error
 		defer reading.Wait()
 		defer b.watch.close()
 	}
 	return b.loop.Run(ctx)
 }
+
+// StopCache ends the flow cache. Run does so too, but that would lengthen the gap of a restart.
+func (b *LB) StopCache() { b.cache.Stop() }
 
 // pass makes the kernel hold what is wanted, if anything may have changed.
 func (b *LB) pass(_ context.Context, want *desired, why reconcile.Why) (again time.Duration, err error) {

@@ -15,9 +15,9 @@ func (t *Table) untracked() []Chain {
 	var rules [len(versions)][]Rule
 	for _, v := range versions {
 		if a := t.resolver(v); a.IsValid() {
-			rules[v] = []Rule{
-				{MatchAddr{F: v.daddr(), Prefix: host(a)}, inL4, MatchPort{dport, 53}, Notrack{}},
-				{MatchAddr{F: v.saddr(), Prefix: host(a)}, inL4, MatchPort{sport, 53}, Notrack{}},
+			rules[v] = []Rule{ // every packet of the host comes here, and a port costs less than an address
+				{MatchPort{dport, 53}, MatchAddr{F: v.daddr(), Prefix: host(a)}, inL4, Notrack{}},
+				{MatchPort{sport, 53}, MatchAddr{F: v.saddr(), Prefix: host(a)}, inL4, Notrack{}},
 			}
 		}
 	}

@@ -32,6 +32,9 @@ func (b *LB) Status() reconcile.Status {
 	if !b.changed.IsZero() {
 		s.Detail += ", applied " + ago(time.Since(b.changed)) + " ago"
 	}
+	if n := len(b.cache.Attached()); n > 0 {
+		s.Detail += ", flow cache on " + word.Count(n, "link")
+	}
 	if len(s.Warnings) > 0 {
 		s.Detail += "; " + s.Warnings[0]
 		if n := len(s.Warnings) - 1; n > 0 {

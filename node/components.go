@@ -66,7 +66,8 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 		return err
 	}
 	lbOptions := lb.Options{Logger: log("lb"), Registry: reg, Conntrack: n.overlay.Conntrack(), Part: n.parts.of("lb"),
-		Moved: func(hostIf string) { n.attachments.Follow(context.Background(), hostIf) }}
+		SlowPath: n.Config.Node.SlowPath,
+		Moved:    func(hostIf string) { n.attachments.Follow(context.Background(), hostIf) }}
 	dnsOptions := dns.Options{
 		Servers: n.Config.Servers, Logger: log("dns"), Registry: reg, Ready: n.ready, Part: n.parts.of("dns"),
 		Subnets: controller.HostSubnets, Explain: sockets.Explain,

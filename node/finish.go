@@ -27,6 +27,7 @@ func (n *Node) finishing(ctx context.Context) (context.Context, context.CancelFu
 		defer cancel()
 		n.ends.Store(true)
 		n.ingress.Drain(wait)
+		n.lb.StopCache()
 	})
 	return work, func() { end(); stop() }
 }

@@ -93,7 +93,8 @@ var base = []string{"spec", "reconcile", "supervise", "atomicfile", "handover", 
 // theirs says who may import a library: what is behind it, others must not see.
 var theirs = map[string][]string{
 	"github.com/google/nftables":         {"lb"},
-	"github.com/vishvananda/netlink":     {"overlay", "lab", "lb/announce"},
+	"github.com/vishvananda/netlink":     {"overlay", "lab", "lb/announce", "lb/flowcache"},
+	"github.com/cilium/ebpf":             {"lb/flowcache"},
 	"github.com/vishvananda/netns":       {"overlay"},
 	"github.com/hashicorp/memberlist":    {"gossip"},
 	"github.com/google/btree":            {"state"},

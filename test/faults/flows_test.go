@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"nodenet/test/scenario"
 )
 
 // flow is one long-lived conversation by TCP or UDP: numbers that come back,
@@ -166,3 +168,7 @@ func (f *flow) finish() {
 	f.conn.Close()
 	f.done.Wait()
 }
+
+func TestFlowCache(t *testing.T) { scenario.New(t).FlowCache("vxlan") }
+
+func TestFlowCacheOnASegment(t *testing.T) { scenario.New(t).FlowCache("ethernet") }

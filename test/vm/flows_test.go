@@ -51,3 +51,5 @@ END`)
 	restart(s, "")
 	skips()
 }
+
+func TestSystemFlowCache(t *testing.T) { scenario.New(t).FlowCache("vxlan") }

@@ -44,16 +44,13 @@ for n in 1 2; do
   ip netns exec hand$n bridge fdb replace 02:00:00:00:0$m:03 dev vx-e dst 192.168.1.20$m self master static
 done`
 
-// tracking makes the network by hand track connections, for a firewall and NAT, as on each host that runs
-// Docker. Doing it twice changes nothing.
-const tracking = `for n in 1 2; do
-  ip netns exec hand$n nft -f - <<END
+// firewall makes a host track connections, as each one does that runs Docker.
+const firewall = `nft -f - <<END
 table ip host {
   chain forward { type filter hook forward priority filter; ct state established accept; }
   chain out { type nat hook postrouting priority srcnat; ip saddr 10.98.0.0/16 ip daddr != 10.98.0.0/16 masquerade; }
 }
-END
-done`
+END`
 
 // TestVXLAN: packets between workloads of two nodes, beside the same built by hand. Both take turns, so that
 // other work on the machine is in both.
@@ -72,47 +69,74 @@ func TestVXLAN(t *testing.T) {
 	if *debian {
 		turns, volume, trips = 31, 1<<20, 50 // nothing else is in these figures
 	}
+	type pair struct {
+		name       string
+		ours, hand []net.Conn
+	}
+	var pairs []pair
 	for _, kind := range []struct{ name, network, client, server, addr string }{
 		{"overlay vxlan", "pods", "r1", "r2", "10.98.2.2"},
 		{"overlay ethernet", "segment", "e1", "e2", "10.99.0.2"},
 	} {
 		a, b := s.Workload(1, kind.network+"1", "--network "+kind.network), s.Workload(2, kind.network+"2", "--network "+kind.network)
-		ours, hand := connect(t, a.Name, b.Name, b.Addr), connect(t, kind.client, kind.server, kind.addr)
-		for _, m := range []struct {
-			what   string
-			run    func(*testing.T, net.Conn) time.Duration
-			better float64 // 1: of a larger ratio
-			goal   string
-			tracks bool // by hand too, connections are tracked and may be translated
-		}{{"throughput", send, 1, "≥ 0.98", false}, {"round trip", rounds, -1, "≤ 1.02", false},
-			{"throughput", send, 1, "≥ 0.98", true}, {"round trip", rounds, -1, "≤ 1.02", true}} {
-			peer := "the same by hand"
-			if m.tracks {
-				peer += " with NAT"
-				s.Shell(scenario.Machine, tracking)
+		p := pair{name: kind.name}
+		for i := range turns { // congestion control makes one connection faster than another for its whole life
+			port := fmt.Sprint(":", 7000+i)
+			p.ours = append(p.ours, connect(t, a.Name, b.Name, b.Addr+port))
+			p.hand = append(p.hand, connect(t, kind.client, kind.server, kind.addr+port))
+		}
+		pairs = append(pairs, p)
+	}
+	for _, hosts := range []string{"no firewall", "firewall and NAT on all hosts"} {
+		if hosts != "no firewall" {
+			for _, n := range []string{"1", "2"} {
+				s.Shell("node"+n, firewall)
+				s.Shell(scenario.Machine, "ip netns exec hand"+n+" "+firewall)
 			}
-			var ratios []float64
-			for i := range turns {
-				var took [2]time.Duration
-				for j := range took { // each comes first half of the time
-					took[(i+j)%2] = m.run(t, [...]net.Conn{ours, hand}[(i+j)%2])
-				}
-				ratios = append(ratios, math.Pow(float64(took[0])/float64(took[1]), -m.better))
+		}
+		for _, p := range pairs {
+			// The flow cache takes a few seconds to find busy workloads.
+			for begin := time.Now(); time.Since(begin) < 7*time.Second; time.Sleep(100 * time.Millisecond) {
+				rounds(t, p.ours[0])
+				rounds(t, p.hand[0])
 			}
-			slices.Sort(ratios)
-			// The true median is between these in 95 of 100 runs (sign test).
-			n := len(ratios)
-			low, high := ratios[n/2-8], ratios[n/2+8]
-			verdict := "reached"
-			switch {
-			case m.better > 0 && high < 0.98, m.better < 0 && low > 1.02:
-				verdict = "MISSED"
-			case m.better > 0 && low < 0.98, m.better < 0 && high > 1.02:
-				verdict = "reached or not: within the interval"
-			}
-			t.Logf("| %s, %s against %s | %.3f | %.3f to %.3f | %s | %s |", kind.name, m.what, peer, ratios[n/2], low, high, m.goal, verdict)
+			low, mid, high := compare(t, send, p.hand, p.ours)
+			t.Logf("| %s, %s: throughput | %.3f | %.3f to %.3f | ≥ 0.98 | %s |", p.name, hosts, mid, low, high,
+				verdict(low >= 0.98, high < 0.98))
+			low, mid, high = compare(t, rounds, p.ours, p.hand)
+			t.Logf("| %s, %s: round trip | %.3f | %.3f to %.3f | ≤ 1.02 | %s |", p.name, hosts, mid, low, high,
+				verdict(high <= 1.02, low > 1.02))
 		}
 	}
+}
+
+// compare returns how many times as long run takes on a as on b: the median, and the interval in which the true
+// median is in 95 of 100 runs (sign test).
+func compare(t *testing.T, run func(*testing.T, net.Conn) time.Duration, a, b []net.Conn) (low, mid, high float64) {
+	turns := len(a)
+	var ratios []float64
+	for i := range turns {
+		var took [2]time.Duration
+		for j := range took { // each comes first half of the time
+			c := [...]net.Conn{a[i], b[i]}[(i+j)%2]
+			run(t, c) // it has been idle
+			took[(i+j)%2] = run(t, c)
+		}
+		ratios = append(ratios, float64(took[0])/float64(took[1]))
+	}
+	slices.Sort(ratios)
+	half := int(math.Ceil(math.Sqrt(float64(turns))))
+	return ratios[turns/2-half], ratios[turns/2], ratios[turns/2+half]
+}
+
+func verdict(reached, missed bool) string {
+	switch {
+	case reached:
+		return "reached"
+	case missed:
+		return "MISSED"
+	}
+	return "reached or not: within the interval"
 }
 
 // inside runs f in a network namespace.
@@ -147,7 +171,7 @@ var (
 func connect(t *testing.T, client, server, addr string) (c net.Conn) {
 	t.Helper()
 	inside(t, server, func() error {
-		l, err := net.Listen("tcp4", ":7000")
+		l, err := net.Listen("tcp4", addr)
 		if err != nil {
 			return err
 		}
@@ -176,7 +200,7 @@ func connect(t *testing.T, client, server, addr string) (c net.Conn) {
 		return nil
 	})
 	inside(t, client, func() (err error) {
-		c, err = net.DialTimeout("tcp4", addr+":7000", 20*time.Second)
+		c, err = net.DialTimeout("tcp4", addr, 20*time.Second)
 		return err
 	})
 	t.Cleanup(func() { c.Close() })

@@ -1,0 +1,313 @@
+package flowcache
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"os/exec"
+	"runtime"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/cilium/ebpf"
+	"golang.org/x/sys/unix"
+
+	"nodenet/test/needs"
+)
+
+// host is a network namespace with tap devices. A frame that is written to one has passed the host when the
+// write returns.
+//
+//	a, b, c ─ bridge br ─ routing ─ far
+type host struct {
+	*testing.T
+	taps map[string]int
+}
+
+func newHost(t *testing.T) *host {
+	needs.Root(t, "makes a network namespace")
+	runtime.LockOSThread() // never unlocked: the namespace ends with the thread
+	h := &host{t, map[string]int{}}
+	h.must(unix.Unshare(unix.CLONE_NEWNET))
+	for _, name := range []string{"a", "b", "c", "far"} {
+		fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+		h.must(err)
+		t.Cleanup(func() { unix.Close(fd) })
+		req, err := unix.NewIfreq(name)
+		h.must(err)
+		req.SetUint16(unix.IFF_TAP | unix.IFF_NO_PI | unix.IFF_VNET_HDR)
+		h.must(unix.IoctlIfreq(fd, unix.TUNSETIFF, req))
+		h.taps[name] = fd
+	}
+	h.sh(`sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1
+		ip link add name br address 02:00:00:00:00:01 type bridge
+		for port in a b c; do ip link set dev $port master br up; done
+		ip link set dev br up; ip link set far address 02:00:00:00:00:01 up
+		ip addr add 10.0.0.1/24 dev br; ip addr add fd00::1/64 dev br nodad
+		ip addr add 10.0.1.1/24 dev far; ip addr add fd01::1/64 dev far nodad
+		for to in 10.0.0.10 fd00::a; do ip neigh add $to lladdr 02:00:00:00:00:0a dev br; done
+		for to in 10.0.1.15 fd01::f; do ip neigh add $to lladdr 02:00:00:00:00:0f dev far; done`)
+	return h
+}
+
+func (h *host) must(err error) {
+	if h.Helper(); err != nil {
+		h.Fatal(err)
+	}
+}
+
+func (h *host) sh(script string) {
+	h.Helper()
+	if out, err := exec.Command("sh", "-ec", script).CombinedOutput(); err != nil {
+		h.Fatalf("%v: %s", err, out)
+	}
+}
+
+// rule adds a chain with one rule.
+func (h *host) rule(family, chain, rule string) {
+	h.Helper()
+	h.sh(fmt.Sprintf("nft 'table %s t { chain c%d { type %s priority 0; %s; }; }'", family, len(chain+rule), chain, rule))
+}
+
+// cache attaches the programs to all taps.
+func (h *host) cache(lifetime time.Duration) {
+	c := New(slog.New(slog.DiscardHandler), nil)
+	c.lifetime = lifetime
+	h.Cleanup(c.close)
+	want := map[int]string{}
+	for name := range h.taps {
+		i, err := net.InterfaceByName(name)
+		h.must(err)
+		want[i.Index] = name
+	}
+	err := c.keep(want)
+	if errors.Is(err, ebpf.ErrNotSupported) {
+		h.Skip("needs Linux 6.6: ", err)
+	}
+	h.must(err)
+}
+
+// block ends the slow path: frames that arrive from now on come from the cache.
+func (h *host) block() {
+	h.rule("bridge", "filter hook prerouting", "drop")
+	h.rule("inet", "filter hook prerouting", "drop")
+}
+
+// segment is a frame with TCP, and the tap by which it arrives.
+type segment struct {
+	tap             string
+	srcMAC, dstMAC  byte // the last one
+	src, dst        netip.AddrPort
+	ttl, flags      byte
+	id, size, split uint16 // split: the kernel makes segments of this size
+	tagged, piece   bool
+}
+
+const filler = "~~~~~~~~" // tells these frames from the kernel's own
+
+func (s segment) bytes() []byte {
+	be, le := binary.BigEndian, binary.NativeEndian
+	tcp := slices.Concat(be.AppendUint16(be.AppendUint16(nil, s.src.Port()), s.dst.Port()),
+		[]byte{0, 0, 0, 1, 0, 0, 0, 1, 5 << 4, s.flags, 1, 0, 0, 0, 0, 0}, bytes.Repeat([]byte(filler[:1]), int(s.size)))
+	addrs := append(s.src.Addr().AsSlice(), s.dst.Addr().AsSlice()...)
+	ip := append([]byte{0x86, 0xdd, 0x60, 0, 0, 0, 0, 0, unix.IPPROTO_TCP, s.ttl}, addrs...)
+	be.PutUint16(ip[6:], uint16(len(tcp)))
+	gso := byte(unix.VIRTIO_NET_HDR_GSO_TCPV6)
+	if s.piece {
+		ip[8] = unix.IPPROTO_FRAGMENT
+	}
+	if s.src.Addr().Is4() {
+		ip = append([]byte{8, 0, 0x45, 0, 0, 0, 0, 0, 0x40, 0, s.ttl, unix.IPPROTO_TCP, 0, 0}, addrs...)
+		if gso = unix.VIRTIO_NET_HDR_GSO_TCPV4; s.piece {
+			ip[8] = 0x20
+		}
+		be.PutUint16(ip[4:], uint16(20+len(tcp)))
+		be.PutUint16(ip[6:], s.id)
+		sum := 0
+		for pair := range slices.Chunk(ip[2:], 2) {
+			sum += int(be.Uint16(pair))
+		}
+		be.PutUint16(ip[12:], ^uint16((sum-1)%0xffff+1))
+	}
+	frame := []byte{2, 0, 0, 0, 0, s.dstMAC, 2, 0, 0, 0, 0, s.srcMAC}
+	if s.tagged {
+		frame = append(frame, 0x81, 0, 0, 7)
+	}
+	virtio := []byte{unix.VIRTIO_NET_HDR_F_NEEDS_CSUM, 0, 0, 0} // struct virtio_net_hdr
+	if s.split != 0 {
+		virtio[1] = gso
+	}
+	virtio = le.AppendUint16(le.AppendUint16(le.AppendUint16(virtio, s.split), uint16(len(frame)+len(ip))), 16)
+	return slices.Concat(virtio, frame, ip, tcp)
+}
+
+// send returns the frames that leave the host for a segment, as text.
+func (h *host) send(s segment) (out string) {
+	h.Helper()
+	_, err := unix.Write(h.taps[s.tap], s.bytes())
+	h.must(err)
+	b := make([]byte, 2048)
+	for _, name := range []string{"a", "b", "c", "far"} {
+		for n, err := unix.Read(h.taps[name], b); err == nil; n, err = unix.Read(h.taps[name], b) {
+			if bytes.HasSuffix(b[:n], []byte(filler)) {
+				out += fmt.Sprintf("%s: %x\n", name, b[:n])
+			}
+		}
+	}
+	return out
+}
+
+// talk sends segments until entries made for one direction alone have expired.
+func (h *host) talk(segments ...segment) {
+	h.Helper()
+	for range 2 {
+		for _, s := range segments {
+			h.eventually("the slow path works", func() bool { return h.send(s) != "" })
+		}
+		began := coarseNow()
+		h.eventually("time passes", func() bool { return coarseNow() > began+oneWay })
+	}
+}
+
+func coarseNow() time.Duration {
+	var ts unix.Timespec
+	unix.ClockGettime(unix.CLOCK_MONOTONIC_COARSE, &ts)
+	return time.Duration(ts.Nano())
+}
+
+func (h *host) eventually(what string, holds func() bool) {
+	h.Helper()
+	for end := time.Now().Add(time.Minute); !holds(); time.Sleep(time.Millisecond) {
+		if time.Now().After(end) {
+			h.Fatalf("not within a minute: %s", what)
+		}
+	}
+}
+
+// connection returns both directions of one from tap a to tap b or far.
+func connection(tap, client, server string) (there, back segment) {
+	there = segment{tap: "a", srcMAC: 0xa, dstMAC: 0xb, src: netip.MustParseAddrPort(client),
+		dst: netip.MustParseAddrPort(server), ttl: 64, flags: ack, size: 100}
+	back = there
+	back.tap, back.srcMAC, back.dstMAC, back.src, back.dst = tap, 0xb, 0xa, there.dst, there.src
+	if tap == "far" {
+		there.dstMAC, back.srcMAC, back.dstMAC = 1, 0xf, 1
+	}
+	return there, back
+}
+
+func routed() (there, back segment) { return connection("far", "10.0.0.10:4000", "10.0.1.15:80") }
+
+// TestSameAsTheSlowPath: cached frames leave byte for byte as without the cache, and no others are taken for them.
+func TestSameAsTheSlowPath(t *testing.T) {
+	for name, c := range map[string][3]string{
+		"routed":        {"far", "10.0.0.10:4000", "10.0.1.15:80"},
+		"routed IPv6":   {"far", "[fd00::a]:4000", "[fd01::f]:80"},
+		"switched":      {"b", "10.0.0.10:4000", "10.0.0.11:80"},
+		"switched IPv6": {"b", "[fd00::a]:4000", "[fd00::b]:80"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := newHost(t)
+			there, back := connection(c[0], c[1], c[2])
+			h.talk(there, back)
+			large := there
+			large.size, large.split = 3*there.size, there.size
+			want := map[segment]string{back: h.send(back), large: h.send(large)}
+			for s := there; s.id < 0x2700; s.id++ { // some of these checksums carry
+				if s.id == 0 || s.id > 0x2400 {
+					want[s] = h.send(s)
+				}
+			}
+			h.cache(time.Hour)
+			h.talk(there, back)
+			h.block()
+			for s, want := range want {
+				if got := h.send(s); got != want || got == "" {
+					t.Fatalf("%+v leaves as\n%s, want\n%s", s, got, want)
+				}
+			}
+			for what, change := range map[string]func(*segment){
+				"from another port of the bridge": func(s *segment) { s.tap = "c" },
+				"from another MAC":                func(s *segment) { s.srcMAC++ },
+				"to another MAC":                  func(s *segment) { s.dstMAC++ },
+				"from another address":            func(s *segment) { s.src = netip.AddrPortFrom(s.src.Addr().Next(), 4000) },
+				"to another port":                 func(s *segment) { s.dst = netip.AddrPortFrom(s.dst.Addr(), 81) },
+				"that is larger":                  func(s *segment) { s.size++ },
+				"with larger segments":            func(s *segment) { s.size, s.split = 303, 101 },
+				"at the end of its TTL":           func(s *segment) { s.ttl = 1 },
+				"with a VLAN tag":                 func(s *segment) { s.tagged = true },
+				"with a fragment":                 func(s *segment) { s.piece = true },
+			} {
+				s := there
+				if change(&s); h.send(s) != "" {
+					t.Errorf("the cache took a frame %s", what)
+				}
+				if h.send(there) != want[there] {
+					t.Fatalf("a frame %s changed the entry", what)
+				}
+			}
+		})
+	}
+}
+
+func TestEntriesEnd(t *testing.T) {
+	h := newHost(t)
+	h.cache(time.Hour)
+	there, back := routed()
+	for _, flags := range []byte{syn, syn | ack, fin | ack, rst, rst | ack} {
+		h.sh("nft flush ruleset")
+		h.talk(there, back)
+		h.block()
+		end := there
+		if end.flags = flags; h.send(there) == "" || h.send(end) != "" || h.send(there) != "" {
+			t.Errorf("flags %#x: want an entry before, and the slow path from then on", flags)
+		}
+	}
+}
+
+// TestEntriesExpire: traffic does not keep an entry alive.
+func TestEntriesExpire(t *testing.T) {
+	h := newHost(t)
+	h.cache(lifetime)
+	there, back := routed()
+	h.talk(there, back)
+	h.block()
+	h.eventually("the new rules hold", func() bool { return h.send(there)+h.send(back) == "" })
+}
+
+func TestNotLearned(t *testing.T) {
+	for _, rule := range []string{
+		"meta mark set 1", fmt.Sprintf("meta priority set %#x", Veto), "ip dscp set cs1", "ip ttl set 9",
+		"tcp dport 80 tcp dport set 81", "tcp dport 80 ip saddr set 10.0.1.1",
+	} {
+		t.Run(rule, func(t *testing.T) {
+			h := newHost(t)
+			h.cache(time.Hour)
+			h.rule("inet", "filter hook forward", rule)
+			there, back := routed()
+			h.talk(there, back)
+			h.block()
+			if got := h.send(there) + h.send(back); got != "" {
+				t.Errorf("the cache sent\n%s", got)
+			}
+		})
+	}
+}
+
+// TestFlooded: a frame that the bridge sends to all ports makes no entry that leads to the wrong one.
+func TestFlooded(t *testing.T) {
+	h := newHost(t)
+	h.sh("bridge link set dev b learning off")
+	h.cache(time.Hour)
+	there, back := connection("b", "10.0.0.10:4000", "10.0.0.11:80")
+	h.talk(there, back)
+	h.block()
+	if got := h.send(there); got != "" && got[0] != 'b' {
+		t.Errorf("the cache sent\n%s", got)
+	}
+}
