@@ -15,8 +15,10 @@ import (
 func (x *exchange) refused(w http.ResponseWriter, r *http.Request) bool {
 	limit := int64(x.route.MaxUploadMB) << 20
 	switch {
-	case !x.fromClient(r):
+	case !x.route.allows(r.RemoteAddr):
 		x.status = http.StatusForbidden
+	case x.route.PassThrough: // on a connection for another name: the client opens a new one (RFC 9110 section 15.5.20)
+		x.status = http.StatusMisdirectedRequest
 	case len(x.route.Users) > 0 && !x.loggedIn(r):
 		w.Header().Set("WWW-Authenticate", `Basic realm="`+x.host+`", charset="UTF-8"`)
 		x.status = http.StatusUnauthorized
@@ -32,13 +34,13 @@ func (x *exchange) refused(w http.ResponseWriter, r *http.Request) bool {
 	return true
 }
 
-// fromClient reports whether the route allows the client's address.
-func (x *exchange) fromClient(r *http.Request) bool {
-	if len(x.route.Clients) == 0 {
+// allows reports whether a client, given by address and port, may use the route.
+func (r *route) allows(client string) bool {
+	if len(r.Clients) == 0 {
 		return true
 	}
-	at, err := netip.ParseAddrPort(r.RemoteAddr)
-	return err == nil && slices.ContainsFunc(x.route.Clients, func(p netip.Prefix) bool { return p.Contains(at.Addr().Unmap()) })
+	at, err := netip.ParseAddrPort(client)
+	return err == nil && slices.ContainsFunc(r.Clients, func(p netip.Prefix) bool { return p.Contains(at.Addr().Unmap()) })
 }
 
 // logins remembers passwords that were right: checking one costs as much time as

@@ -139,6 +139,37 @@ func TestPassThrough(t *testing.T) {
 	}
 }
 
+// TestPassThroughAndOtherRules: what else is declared holds beside pass_through.
+func TestPassThroughAndOtherRules(t *testing.T) {
+	own := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "own") }))
+	t.Cleanup(own.Close)
+	_, at := backendServer(t, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "ours") })
+	v := view(t, [][2]string{{"*.example.com", "mail"}, {"office.example.com", "mail"}, {"www.example.com/a", "web"}},
+		service("mail", 443, netip.MustParseAddrPort(own.Listener.Addr().String())), service("web", 80, at))
+	for i, clients := range []string{"127.0.0.0/8", "192.0.2.0/24"} {
+		v.Ingress[i].PassThrough, v.Ingress[i].Clients = true, []netip.Prefix{netip.MustParsePrefix(clients)}
+	}
+	addr, _ := secureFront(t, v)
+	for _, tc := range []struct{ what, name, host, want string }{
+		{"an allowed client", "mail", "mail", "own"},
+		{"another client", "office", "office", "no connection"},
+		{"a name with routes of its own", "www", "www", "ours"},
+		{"a request on the connection of another name", "www", "mail", "Misdirected Request\n"},
+	} {
+		r, _ := http.NewRequest("GET", "https://"+addr+"/a", nil)
+		r.Host, r.Close = tc.host+".example.com", true
+		config := &tls.Config{ServerName: tc.name + ".example.com", InsecureSkipVerify: true}
+		got := []byte("no connection")
+		if answer, err := (&http.Transport{TLSClientConfig: config}).RoundTrip(r); err == nil {
+			got, _ = io.ReadAll(answer.Body)
+			answer.Body.Close()
+		}
+		if string(got) != tc.want {
+			t.Errorf("%s: %q, want %q", tc.what, got, tc.want)
+		}
+	}
+}
+
 // TestBalancer: only a balancer in front may say who the client is.
 func TestBalancer(t *testing.T) {
 	_, at := backendServer(t, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header.Get("X-Forwarded-For")) })

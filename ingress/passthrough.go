@@ -75,7 +75,25 @@ func (h *held) deadline(set func(time.Time) error, t time.Time) error {
 	return set(t)
 }
 
-var errPassed = errors.New("passed to the service")
+var (
+	errPassed = errors.New("passed to the service")
+	errClient = errors.New("the route does not allow this client")
+)
+
+// passed returns the route that takes all TLS connections for a host name, or nil.
+func (t *table) passed(host string) *route {
+	for _, h := range patterns(host) {
+		for _, r := range t.hosts[h] {
+			if r.PassThrough {
+				return r
+			}
+		}
+		if len(t.hosts[h]) > 0 { // the name's own routes come before those of a wildcard
+			break
+		}
+	}
+	return nil
+}
 
 // passThrough takes a connection away if its host name is passed through.
 func (s *Server) passThrough(h *tls.ClientHelloInfo) (*tls.Config, error) {
@@ -84,10 +102,18 @@ func (s *Server) passThrough(h *tls.ClientHelloInfo) (*tls.Config, error) {
 		return nil, nil
 	}
 	c.known.Store(true)
-	r := s.table.Load().find(strings.ToLower(h.ServerName), "/")
-	if r == nil || !r.PassThrough {
+	r := s.table.Load().passed(strings.ToLower(h.ServerName))
+	if r == nil {
 		c.first = nil
 		return nil, nil
+	}
+	client := c.RemoteAddr().String()
+	allowed := r.allows(client)
+	if r.Log {
+		s.log.Info("connection", "client", client, "host", h.ServerName, "route", r.key, "allowed", allowed)
+	}
+	if !allowed {
+		return nil, errClient
 	}
 	c.taken.Store(true)
 	go s.tunnel(c, r)

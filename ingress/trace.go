@@ -27,6 +27,9 @@ func (s *Server) Trace(_ context.Context, q url.Values) (*api.IngressTrace, erro
 	}
 	t := s.table.Load()
 	r := t.find(host, path)
+	if p := t.passed(host); p != nil && u.Scheme == "https" {
+		r = p
+	}
 	if r == nil {
 		return &api.IngressTrace{URL: u.String(), Problem: fmt.Sprintf("no route has this host name and path; %d routes are for the name",
 			len(t.hosts[host]))}, nil
@@ -42,6 +45,8 @@ func (s *Server) Trace(_ context.Context, q url.Values) (*api.IngressTrace, erro
 		out.Why = r.Host + " stands for the name"
 	}
 	switch {
+	case r.PassThrough:
+		out.Why += ", and pass_through takes all its paths"
 	case r.Exact:
 		out.Why += ", and just this path"
 	case r.Path != "/":

@@ -238,6 +238,13 @@ func (r *IngressRoute) Validate() error {
 	if r.PassThrough && r.Certificate != "" {
 		return errors.New("pass_through and certificate exclude each other: the service has the certificate")
 	}
+	if r.PassThrough {
+		for _, d := range Print(r, IngressSettings) {
+			if !slices.Contains([]string{"pass_through", "client", "log"}, d.Name) {
+				return fmt.Errorf("pass_through and %s exclude each other: only the service can read the requests", d.Name)
+			}
+		}
+	}
 	if r.StripPrefix && r.ReplacePrefix != "" {
 		return errors.New("strip_prefix and replace_prefix exclude each other")
 	}

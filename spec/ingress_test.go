@@ -57,6 +57,7 @@ func TestIngressSettings(t *testing.T) {
 		"":                            func(r *IngressRoute) { r.ResponseHeaders = []Header{{"Server", ""}} },
 		"Content-Length: is about":    func(r *IngressRoute) { r.ResponseHeaders = []Header{{"Content-Length", "5"}} },
 		"transfer-encoding: is about": func(r *IngressRoute) { r.RequestHeaders = []Header{{"transfer-encoding", "chunked"}} },
+		"pass_through and max_upload": func(r *IngressRoute) { r.PassThrough, r.MaxUploadMB = true, 1 },
 		"pass_through and cert":       func(r *IngressRoute) { r.PassThrough, r.Certificate = true, CertificateACME },
 		"strip_prefix and":            func(r *IngressRoute) { r.StripPrefix, r.ReplacePrefix = true, "/" },
 	} {
