@@ -205,6 +205,9 @@ bench-ingress: root go ## web requests beside nginx, haproxy and Caddy; as root
 	@[ -x bin/caddy ] || GOBIN="$(CURDIR)/bin" go install github.com/caddyserver/caddy/v2/cmd/caddy@v2.11.9 || echo 'caddy cannot be built: left out' >&2
 	@PATH="$(CURDIR)/bin:$$PATH:/usr/sbin" go test -p 1 -count=1 -v ./test/bench/ingress ./test/web -run '^TestFigures|^TestSystemThirtyNodes$$' -figures | \
 	  grep '|\|want\|left out\|^ok\|FAIL'
+	@(ulimit -n 32768) 2>/dev/null || { echo '== WebSockets again in a virtual machine: this one allows too few open files'; \
+	  PATH="$(CURDIR)/bin:$$PATH" NODENET_E2E=1 $(PLAIN) go test -count=1 -timeout 30m -v ./test/bench/ingress -run Sockets -figures -debian | \
+	  grep '|\|want\|left out\|^ok\|FAIL\|SKIPPED'; }
 
 bench-boot: root go ## how long a cold boot from saved state takes; as root
 	go test -count=1 -v -run '^TestColdBoot$$' ./test/faults | grep 'cold boot'

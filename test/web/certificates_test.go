@@ -158,11 +158,17 @@ func authority(text string) {
 		Fetched: func(c *x509.Certificate) {
 			go func() {
 				began := time.Now()
+				var asking sync.WaitGroup // all at once, or the time of each handshake would add up
 				for a := range p.Nodes {
-					for !serves(a, c) && !isDead(a) {
-						time.Sleep(time.Millisecond)
-					}
+					asking.Go(func() {
+						for range time.Tick(100 * time.Millisecond) { // more handshakes would take the nodes' processors
+							if serves(a, c) || isDead(a) {
+								return
+							}
+						}
+					})
 				}
+				asking.Wait()
 				fmt.Println(c.DNSNames[0], "on all nodes after", time.Since(began).Round(time.Millisecond))
 			}()
 		},

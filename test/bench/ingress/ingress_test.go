@@ -3,10 +3,12 @@ package ingress
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"flag"
 	"fmt"
 	"io"
+	"log"
 	"net"
 	"net/http"
 	"net/netip"
@@ -22,15 +24,21 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"nodenet/ingress"
 	"nodenet/spec"
 	"nodenet/state"
+	"nodenet/test/scenario"
 )
 
-var figures = flag.Bool("figures", false, "measure")
+var (
+	figures = flag.Bool("figures", false, "measure")
+	debian  = flag.Bool("debian", false, "measure in a virtual machine, where root may open enough files")
+)
 
 const (
-	rounds  = 5
+	rounds  = 7
 	each    = 2 * time.Second // of load on one proxy in one round
 	clients = 32
 )
@@ -52,12 +60,23 @@ func TestMain(m *testing.M) {
 	port := func(name string) uint16 { n, _ := strconv.Atoi(os.Getenv(name)); return uint16(n) }
 	switch os.Getenv(role) {
 	case "backend":
-		http.ListenAndServe(fmt.Sprintf("127.0.0.1:%d", port("PORT")), http.HandlerFunc(answer))
+		ln, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port("PORT")))
+		for err == nil {
+			var c net.Conn
+			if c, err = ln.Accept(); err == nil {
+				go answer(c)
+			}
+		}
+		log.Fatal(err)
 	case "ours":
 		s := ingress.New(ingress.Options{HTTP: port("PORT")})
 		s.Set(viewOf(1, port("BACKEND")))
 		s.Run(context.Background())
 	default:
+		if flag.Parse(); *debian {
+			os.Setenv("NODENET_VM_MEMORY", "6G")
+			scenario.MainVM(m)
+		}
 		os.Exit(m.Run())
 	}
 }
@@ -71,40 +90,41 @@ func viewOf(rev uint64, ports ...uint16) *state.View {
 	return state.NewView(state.View{Rev: rev, Ingress: []*spec.IngressRoute{{Path: "/", Service: "web.default"}}}, nil, []*state.ServiceView{web})
 }
 
-// answer is small, or an idle connection in both directions.
-func answer(w http.ResponseWriter, r *http.Request) {
-	if r.Header.Get("Upgrade") == "" {
-		io.WriteString(w, "hello, this is a small answer")
-		return
-	}
-	w.Header().Set("Connection", "Upgrade")
-	w.Header().Set("Upgrade", "websocket")
-	w.Header().Set("Sec-WebSocket-Accept", "s3pPLMBiTxaQ9kYGzzhZbK+xOo0=") // for the key of RFC 6455
-	w.WriteHeader(http.StatusSwitchingProtocols)
-	if c, _, err := http.NewResponseController(w).Hijack(); err == nil {
-		go func() { io.Copy(io.Discard, c); c.Close() }()
+const small = "hello, this is a small answer"
+
+// answer gives small answers, or begins a WebSocket. It makes no garbage, whose collection would delay requests.
+func answer(c net.Conn) {
+	defer c.Close()
+	out := fmt.Appendf(nil, "HTTP/1.1 200 OK\r\nDate: %s\r\nContent-Length: %d\r\nContent-Type: text/plain; charset=utf-8\r\n\r\n%s",
+		time.Now().UTC().Format(http.TimeFormat), len(small), small)
+	for lines := bufio.NewScanner(c); lines.Scan(); {
+		if bytes.EqualFold(lines.Bytes(), []byte("Upgrade: websocket")) { // with the key of RFC 6455
+			out = []byte("HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n" +
+				"Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZbK+xOo0=\r\n\r\n")
+		} else if len(lines.Bytes()) == 0 {
+			c.Write(out)
+		}
 	}
 }
 
 // proxy is a program that leads requests to the backend.
 type proxy struct {
-	name   string
-	port   int
-	cmd    *exec.Cmd
-	rates  []float64 // requests a CPU-second, by round
-	most   []float64 // requests a second
-	added  []float64 // ms by which the slowest of 100 requests takes longer than without it, at half load
-	memory float64   // of an idle WebSocket, in KiB
+	name  string
+	port  int
+	cmd   *exec.Cmd
+	rates []float64 // requests a CPU-second, by round
+	most  []float64 // requests a second
+	added []float64 // ms by which the slowest of 100 requests takes longer than without it, at half load
+	usual []float64 // the same of the median request
 }
 
-// TestFigures: the proxies take turns, with one core each, so that what else the machine does
-// concerns all.
-func TestFigures(t *testing.T) {
+// servers starts the backend, nodenet and the other proxies.
+func servers(t *testing.T, names ...string) (backend *proxy, proxies []*proxy) {
 	if !*figures {
 		t.Skip("run `make bench-ingress`")
 	}
 	dir, self := t.TempDir(), os.Args[0]
-	backend := start(t, "backend", 35400, nil, []string{role + "=backend"}, self)
+	backend = start(t, "backend", 35400, nil, []string{role + "=backend"}, self)
 	b := backend.port
 	file := func(name, text string) string {
 		path := filepath.Join(dir, name)
@@ -113,7 +133,7 @@ func TestFigures(t *testing.T) {
 		}
 		return path
 	}
-	proxies := []*proxy{start(t, "nodenet", 35401, nil, []string{role + "=ours", fmt.Sprintf("BACKEND=%d", b)}, self)}
+	proxies = []*proxy{start(t, "nodenet", 35401, nil, []string{role + "=ours", fmt.Sprintf("BACKEND=%d", b)}, self)}
 	others := map[string][]string{
 		"nginx": {"nginx", "-p", dir, "-c", file("nginx.conf", fmt.Sprintf(`daemon off; master_process off; pid nginx.pid; error_log stderr crit;
 events { worker_connections %d; }
@@ -129,12 +149,70 @@ proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection $c; proxy_se
 			"http://:35404 {\n bind 127.0.0.1\n reverse_proxy 127.0.0.1:%d\n}\n", b))},
 	}
 	for i, name := range []string{"nginx", "haproxy", "caddy"} {
+		if !slices.Contains(names, name) {
+			continue
+		}
 		if _, err := exec.LookPath(name); err != nil {
 			t.Logf("%s is left out: %v", name, err)
 			continue
 		}
 		proxies = append(proxies, start(t, name, 35402+i, []string{"HOME=" + dir}, nil, others[name]...))
 	}
+	return backend, proxies
+}
+
+// TestFiguresOfSockets: memory for WebSockets that nobody uses, in processes that have just started.
+func TestFiguresOfSockets(t *testing.T) {
+	names := []string{"nginx", "haproxy", "caddy"}
+	if *debian {
+		names = names[2:]
+	}
+	_, proxies := servers(t, names...)
+	memory := map[string]float64{}
+	for _, p := range proxies {
+		memory[p.name] = idle(t, p)
+		t.Logf("| %-8s | %5.1f KiB for each of %d idle WebSockets |", p.name, memory[p.name], sockets)
+		p.cmd.Process.Kill() // the next one needs its memory
+	}
+	if most, ok := memory["caddy"]; ok && memory["nodenet"] > most {
+		t.Error("want no more memory for an idle WebSocket than in Caddy")
+	}
+}
+
+// pin gives the proxies one core, and clients and backend the others.
+func pin(t *testing.T, backend *proxy, proxies []*proxy) {
+	var all, one unix.CPUSet
+	if err := unix.SchedGetaffinity(0, &all); err != nil || all.Count() < 2 {
+		t.Fatalf("want two cores: %d, %v", all.Count(), err)
+	}
+	rest := all
+	for cpu := 0; one.Count() == 0; cpu++ {
+		if rest.Clear(cpu); all.IsSet(cpu) {
+			one.Set(cpu)
+		}
+	}
+	set := func(pid int, cpus *unix.CPUSet) {
+		threads, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
+		for _, thread := range threads {
+			id, _ := strconv.Atoi(thread.Name())
+			unix.Setpriority(unix.PRIO_PROCESS, id, -20) // if allowed: other work on the machine waits
+			if err := unix.SchedSetaffinity(id, cpus); err != nil && err != unix.ESRCH {
+				t.Fatal(err)
+			}
+		}
+	}
+	for _, p := range proxies {
+		set(p.cmd.Process.Pid, &one)
+	}
+	set(backend.cmd.Process.Pid, &rest)
+	set(os.Getpid(), &rest)
+	t.Cleanup(func() { set(os.Getpid(), &all) })
+}
+
+// TestFigures: the proxies take turns on one core, so that what else the machine does concerns all.
+func TestFigures(t *testing.T) {
+	backend, proxies := servers(t, "nginx", "haproxy", "caddy")
+	pin(t, backend, proxies)
 	for round := range rounds + 1 { // the first warms up
 		for _, p := range proxies {
 			before := p.cpu(t)
@@ -147,22 +225,18 @@ proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection $c; proxy_se
 	for range rounds {
 		for _, p := range proxies {
 			half := median(p.most) / 2
-			direct := percentile(paced(t, backend.port, half), 0.99)
-			p.added = append(p.added, percentile(paced(t, p.port, half), 0.99)-direct)
+			direct, through := paced(t, backend.port, half), paced(t, p.port, half)
+			p.added = append(p.added, percentile(through, 0.99)-percentile(direct, 0.99))
+			p.usual = append(p.usual, median(through)-median(direct))
 		}
-	}
-	for _, p := range proxies {
-		p.memory = idle(t, p)
 	}
 	ours := proxies[0]
-	t.Logf("| %-8s | requests a CPU-second | nodenet's ratio | KiB for each of %d idle WebSockets | ms added at half load, 99 %% |", "", sockets)
+	t.Logf("| %-8s | requests a CPU-second | nodenet's ratio | half load, a second | ms added then, median | 99 %% |", "")
 	for _, p := range proxies {
-		t.Logf("| %-8s | %21.0f | %13.2f × | %21.1f | %27.2f |", p.name, median(p.rates), median(ours.rates)/median(p.rates), p.memory, median(p.added))
+		t.Logf("| %-8s | %21.0f | %13.2f × | %19.0f | %21.2f | %4.2f |", p.name, median(p.rates), median(ours.rates)/median(p.rates),
+			median(p.most)/2, median(p.usual), median(p.added))
 		if least := map[string]float64{"caddy": 1, "nginx": 0.5}[p.name]; median(ours.rates) < least*median(p.rates) {
 			t.Errorf("requests a CPU-second: want %.1f × those of %s", least, p.name)
-		}
-		if p.name == "caddy" && ours.memory > p.memory {
-			t.Error("an idle WebSocket takes more memory than in Caddy")
 		}
 	}
 	if median(ours.added) > 1 {
@@ -184,7 +258,7 @@ func start(t *testing.T, name string, port int, env, more []string, argv ...stri
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { p.cmd.Process.Kill(); p.cmd.Wait() })
-	for deadline := time.Now().Add(20 * time.Second); ; time.Sleep(20 * time.Millisecond) {
+	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(20 * time.Millisecond) {
 		c, err := net.Dial("tcp", p.addr())
 		if err == nil {
 			c.Close()

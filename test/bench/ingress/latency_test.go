@@ -1,54 +1,64 @@
 package ingress
 
 import (
-	"bufio"
-	"fmt"
-	"io"
-	"net"
-	"net/http"
+	"bytes"
+	"runtime"
 	"slices"
-	"sync"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
-// paced sends requests at a rate, over connections that stay, and returns how long each took,
-// in ms.
-func paced(t *testing.T, port int, rate float64) []float64 {
-	var mu sync.Mutex
-	var all []float64
-	var wg sync.WaitGroup
-	began := time.Now()
-	for i := range clients {
-		wg.Go(func() {
-			c, err := net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", port))
-			if err != nil {
-				t.Error(err)
-				return
-			}
-			defer c.Close()
-			r := bufio.NewReader(c)
-			gap := time.Duration(float64(clients) / rate * float64(time.Second))
-			var took []float64
-			for due := began.Add(gap * time.Duration(i) / clients); due.Before(began.Add(each)); due = due.Add(gap) {
-				time.Sleep(time.Until(due))
-				sent := time.Now()
-				io.WriteString(c, request)
-				answer, err := http.ReadResponse(r, nil)
-				if err != nil {
-					t.Errorf("port %d: %v", port, err)
-					return
-				}
-				io.Copy(io.Discard, answer.Body)
-				took = append(took, ms(time.Since(sent)))
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			all = append(all, took...)
-		})
+// paced sends requests at even intervals, over connections that stay, and returns how long each took, in ms. A
+// request that finds all connections in use has that wait in its time.
+//
+// It is one loop over poll(2). Go's timers wake in whole milliseconds, and would send the requests in bursts.
+func paced(t *testing.T, port int, rate float64) (took []float64) {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	must := func(err error) {
+		if err != nil && err != unix.EINTR {
+			t.Fatalf("port %d: %v", port, err)
+		}
 	}
-	wg.Wait()
-	return all
+	var conns []unix.PollFd
+	var free []int
+	for i := range clients {
+		fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+		must(err)
+		defer unix.Close(fd)
+		must(unix.Connect(fd, &unix.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}, Port: port}))
+		conns, free = append(conns, unix.PollFd{Fd: int32(fd), Events: unix.POLLIN}), append(free, i)
+	}
+	var sent [clients]time.Time
+	b, gap := make([]byte, 4096), time.Duration(float64(time.Second)/rate)
+	took = make([]float64, 0, each/gap+clients)
+	runtime.GC() // not in between
+	for due := time.Now(); len(took) < int(each/gap); {
+		for ; len(free) > 0 && time.Until(due) <= 0; due, free = due.Add(gap), free[1:] {
+			sent[free[0]] = due
+			_, err := unix.Write(int(conns[free[0]].Fd), []byte(request))
+			must(err)
+		}
+		wait := unix.NsecToTimespec(int64(max(time.Until(due), 0)))
+		if len(free) == 0 {
+			wait.Sec = 1
+		}
+		ready, err := unix.Ppoll(conns, &wait, nil)
+		must(err)
+		for i, c := range conns {
+			if ready <= 0 || c.Revents == 0 {
+				continue
+			}
+			if n, err := unix.Read(int(c.Fd), b); n <= 0 || bytes.HasPrefix(b[:n], []byte("HTTP/1.1 5")) {
+				t.Fatalf("port %d: %q, %v", port, b[:max(n, 0)], err)
+			} else if bytes.HasSuffix(b[:n], []byte(small)) {
+				took, free = append(took, ms(time.Since(sent[i]))), append(free, i)
+			}
+		}
+	}
+	return took
 }
 
 // percentile returns the value that a part of the list does not exceed.
