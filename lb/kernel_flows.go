@@ -175,35 +175,32 @@ func (f *flows) make(devices, tunnels []string, untracked []Chain, veto bool) er
 	f.conn.AddTable(at) // so that it is there to be deleted
 	f.conn.DelTable(at)
 	chain := Chain{Name: "forward", Type: "filter", Hook: "forward", Priority: 1000}
+	if veto { // packets of services are never cached, and pay for one comparison
+		chain.Rules = []Rule{{MatchDNAT{}, accept},
+			{fullTCP, in("links", oif), in("links", iif), MatchPriority{Mask: ^class(0)}, PutPriority{flowcache.Veto}}}
+	}
 	if err := addTable(f.conn, at, &TableSpec{Family: "inet", Chains: append(untracked, chain), Sets: []Set{
 		setOf("links", []Kind{KindIfname}, devices, key(nil).ifname),
 		setOf("tunnels", []Kind{KindIfname}, tunnels, key(nil).ifname),
 	}}); err != nil {
 		return err
 	}
+	if !f.offloads {
+		return explain(f.conn.Flush())
+	}
+	flowtable := &nftables.Flowtable{Table: at, Name: "established", Flags: nftables.FlowtableFlagsCounter}
+	for _, d := range devices {
+		flowtable.Devices = append(flowtable.Devices, d+"\x00") // without the end it may stand for all that begin so
+	}
+	f.conn.AddFlowtable(flowtable)
 	const assured, translated = 1 << 2, 1<<4 | 1<<5 // IPS_ASSURED, IPS_SRC_NAT and IPS_DST_NAT
-	// add appends a rule for connections with a status.
-	add := func(mask, status uint32, r Rule, more ...expr.Any) {
-		bits := binaryutil.NativeEndian.PutUint32
-		f.conn.AddRule(&nftables.Rule{Table: at, Chain: &nftables.Chain{Name: chain.Name, Table: at},
-			Exprs: slices.Concat([]expr.Any{
-				&expr.Ct{Key: expr.CtKeySTATUS, Register: 1},
-				&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: bits(mask), Xor: bits(0)},
-				&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: bits(status)},
-			}, compile(at.Family, r), more)})
-	}
-	if veto {
-		add(translated, 0, Rule{fullTCP, in("links", oif), in("links", iif), MatchPriority{Mask: ^class(0)},
-			PutPriority{flowcache.Veto}})
-	}
-	if f.offloads {
-		flowtable := &nftables.Flowtable{Table: at, Name: "established", Flags: nftables.FlowtableFlagsCounter}
-		for _, d := range devices {
-			flowtable.Devices = append(flowtable.Devices, d+"\x00") // without the end it may stand for all that begin so
-		}
-		f.conn.AddFlowtable(flowtable)
-		add(assured|translated, assured, Rule{in("tunnels", oif), in("links", iif), MatchMark{Not: true, Bits: ^uint32(0)}},
-			&expr.FlowOffload{Name: flowtable.Name})
-	}
+	bits := binaryutil.NativeEndian.PutUint32
+	f.conn.AddRule(&nftables.Rule{Table: at, Chain: &nftables.Chain{Name: chain.Name, Table: at}, Exprs: append(
+		compile(at.Family, Rule{in("tunnels", oif), in("links", iif), MatchMark{Not: true, Bits: ^uint32(0)}}),
+		&expr.Ct{Key: expr.CtKeySTATUS, Register: 1},
+		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: bits(assured | translated), Xor: bits(0)},
+		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: bits(assured)},
+		&expr.FlowOffload{Name: flowtable.Name},
+	)})
 	return explain(f.conn.Flush())
 }

@@ -65,15 +65,12 @@ type Cache struct {
 func New(log *slog.Logger, part *supervise.Part) *Cache {
 	c := &Cache{log: log, lifetime: lifetime, links: map[int][]link.Link{}}
 	c.names.Store(new([]string))
-	c.loop = reconcile.New(reconcile.Options[Devices]{Name: "flow cache", Logger: log, Part: part, Apply: c.pass,
-		Same: func(a, b Devices) bool {
-			return slices.Equal(a.Bridges, b.Bridges) && slices.Equal(a.Tunnels, b.Tunnels)
-		},
-	})
+	c.loop = reconcile.New(reconcile.Options[Devices]{Name: "flow cache", Logger: log, Part: part, Apply: c.pass})
 	return c
 }
 
-// Set replaces the devices, as of a revision. It never blocks, and keeps the lists.
+// Set replaces the devices, as of a revision. It also empties the cache: if new rules track a connection again,
+// they must get both of its directions. It never blocks, and keeps the lists.
 func (c *Cache) Set(rev uint64, d Devices) { c.loop.Set(rev, d) }
 
 // Attached returns the sorted names of the devices that have the programs. The caller must not change the list.
@@ -103,17 +100,24 @@ func (c *Cache) close() {
 
 // pass moves the programs to the devices that are busy now. A failure is no error of the node, since packets
 // arrive without the cache too.
-func (c *Cache) pass(_ context.Context, d Devices, _ reconcile.Why) (time.Duration, error) {
+func (c *Cache) pass(_ context.Context, d Devices, why reconcile.Why) (time.Duration, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.stopped || len(d.Tunnels) == 0 {
 		c.close()
 		return 0, nil
 	}
+	if why == reconcile.Changed && c.programs != nil {
+		forget(c.programs)
+	}
 	want, err := c.traffic.busiest(d, time.Now())
 	if err != nil {
 		c.log.Debug("flow cache: devices not listed", "err", err)
-	} else if err := c.keep(want); err != nil {
+	} else if err := c.keep(want); errors.Is(err, unix.ENOMEM) || errors.Is(err, unix.EMFILE) {
+		c.log.Warn("busy connections take the slow path until the next try", "err", err)
+		c.close()
+		return 0, nil
+	} else if err != nil {
 		c.log.Info("busy connections stay on the slow path: the flow cache needs Linux 6.6 and bpf(2)", "err", err)
 		c.stopped = true
 		c.close()

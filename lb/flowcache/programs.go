@@ -22,6 +22,7 @@ const (
 	atIn       = 36 // uint32: index of the device by which packets arrive
 	atFrame    = 42 // the headers as they arrive, placed so that the IP header is aligned
 	atIP       = atFrame + 14
+	atSeal     = 116 // uint32: see seal
 	entryBytes = 120
 
 	current = -entryBytes  // on the stack
@@ -93,6 +94,20 @@ func load(lifetime time.Duration) (*ebpf.Collection, error) {
 	return c, nil
 }
 
+// forget deletes the entries that exist now. One that it misses expires soon.
+func forget(c *ebpf.Collection) {
+	for _, v := range []version{ipv4, ipv6} {
+		key, value := make([]byte, v.keyBytes()), make([]byte, entryBytes)
+		var all [][]byte
+		for i := c.Maps[v.name].Iterate(); i.Next(key, value); {
+			all = append(all, slices.Clone(key))
+		}
+		for _, key := range all {
+			_ = c.Maps[v.name].Delete(key) // its connection may have ended
+		}
+	}
+}
+
 // program runs first, and then body for TCP packets without VLAN tag and mark. A jump to "next" leaves the
 // packet alone.
 func program(name string, first code, body func(version) code) *ebpf.ProgramSpec {
@@ -132,17 +147,18 @@ func (v version) forward() code {
 	miss, end, send := v.name+" miss", v.name+" end", v.name+" send"
 	return slices.Concat(
 		code{
+			asm.LoadMem(asm.R0, skb, skbIfindex, asm.Word), put(atIn, asm.R0, asm.Word),
 			get(asm.R0, v.tcp+13, asm.Byte), asm.And.Imm(asm.R0, fin|syn|rst|ack), asm.JNE.Imm(asm.R0, ack, end),
 			get(asm.R0, v.ttl, asm.Byte), asm.JLE.Imm(asm.R0, 1, "next"),
-			asm.LoadMem(asm.R0, skb, skbIfindex, asm.Word), put(atIn, asm.R0, asm.Word),
 		},
 		v.frameSize(asm.R8),
 		onMap(asm.FnMapLookupElem, v.name, current+v.key),
 		code{asm.JEq.Imm(asm.R0, 0, miss), asm.Mov.Reg(found, asm.R0)},
 		// Another processor may reuse the entry at any time. So copy first, and then check whose it is.
 		move(stack, current, found, 0, atIn),
-		same(atIn, atIP-atIn, miss), same(v.key, v.keyBytes(), miss),
+		same(atIn, atIP-atIn, miss), same(v.key, v.keyBytes(), miss), v.seal(stack, current),
 		code{
+			asm.LoadMem(asm.R1, found, atSeal, asm.Word), asm.JNE.Reg(asm.R0, asm.R1, miss),
 			asm.FnKtimeGetCoarseNs.Call(), get(asm.R1, atExpiry, asm.DWord), asm.JGE.Reg(asm.R0, asm.R1, miss),
 			get(asm.R9, atOut, asm.Word), asm.JEq.Imm(asm.R9, 0, "next"),
 			get(asm.R0, atSize, asm.Word), asm.JGT.Reg(asm.R8, asm.R0, miss),
@@ -157,9 +173,22 @@ func (v version) forward() code {
 		code{asm.Mov.Imm(asm.R0, noted), asm.StoreMem(skb, skbTCIndex, asm.R0, asm.Word), asm.Ja.Label("next")},
 
 		// The next connection with these ports may be translated or refused.
-		label(end, onMap(asm.FnMapDeleteElem, v.name, current+v.key)),
+		label(end, onMap(asm.FnMapLookupElem, v.name, current+v.key)),
+		code{asm.JEq.Imm(asm.R0, 0, "next"), asm.Mov.Reg(found, asm.R0)},
+		same(atIn, 4, "next"),
+		onMap(asm.FnMapDeleteElem, v.name, current+v.key),
 		code{asm.Ja.Label("next")},
 	)
+}
+
+// seal hashes into R0 where an entry leads and for which ports. An entry that is half overwritten has a wrong one.
+func (v version) seal(entry asm.Register, at int16) code {
+	c := code{asm.LoadMem(asm.R0, entry, at+v.tcp, asm.Word)}
+	for _, field := range []int16{atOut, atOutMACs + 2} {
+		c = append(c, asm.Mul.Imm32(asm.R0, 0x01000193), // the prime of FNV
+			asm.LoadMem(asm.R1, entry, at+field, asm.Word), asm.Xor.Reg32(asm.R0, asm.R1))
+	}
+	return c
 }
 
 // frameSize computes the bytes of the frame, or of each frame that the kernel will split it into.
@@ -220,10 +249,12 @@ func (v version) learn(lifetime time.Duration) code {
 			asm.JNE.Reg(asm.R0, asm.R1, store), asm.StoreMem(found, atOut, asm.R1, asm.Word),
 			asm.LoadImm(asm.R8, int64(lifetime), asm.DWord),
 		},
-		label(store, code{
+		label(store, v.seal(found, 0)),
+		code{
+			asm.StoreMem(found, atSeal, asm.R0, asm.Word),
 			asm.FnKtimeGetCoarseNs.Call(), asm.Add.Reg(asm.R0, asm.R8), asm.StoreMem(found, atExpiry, asm.R0, asm.DWord),
 			asm.Mov.Reg(asm.R3, found), asm.Mov.Imm(asm.R4, unix.BPF_ANY),
-		}),
+		},
 		onMap(asm.FnMapUpdateElem, v.name, current+v.key),
 		code{asm.Ja.Label("next")},
 	)

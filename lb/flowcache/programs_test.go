@@ -75,7 +75,7 @@ func (h *host) rule(family, chain, rule string) {
 }
 
 // cache attaches the programs to all taps.
-func (h *host) cache(lifetime time.Duration) {
+func (h *host) cache(lifetime time.Duration) *Cache {
 	c := New(slog.New(slog.DiscardHandler), nil)
 	c.lifetime = lifetime
 	h.Cleanup(c.close)
@@ -90,6 +90,7 @@ func (h *host) cache(lifetime time.Duration) {
 		h.Skip("needs Linux 6.6: ", err)
 	}
 	h.must(err)
+	return c
 }
 
 // block ends the slow path: frames that arrive from now on come from the cache.
@@ -233,6 +234,7 @@ func TestSameAsTheSlowPath(t *testing.T) {
 			}
 			for what, change := range map[string]func(*segment){
 				"from another port of the bridge": func(s *segment) { s.tap = "c" },
+				"that ends it, from another port": func(s *segment) { s.tap, s.flags = "c", rst },
 				"from another MAC":                func(s *segment) { s.srcMAC++ },
 				"to another MAC":                  func(s *segment) { s.dstMAC++ },
 				"from another address":            func(s *segment) { s.src = netip.AddrPortFrom(s.src.Addr().Next(), 4000) },
@@ -267,6 +269,17 @@ func TestEntriesEnd(t *testing.T) {
 		if end.flags = flags; h.send(there) == "" || h.send(end) != "" || h.send(there) != "" {
 			t.Errorf("flags %#x: want an entry before, and the slow path from then on", flags)
 		}
+	}
+}
+
+func TestForget(t *testing.T) {
+	h := newHost(t)
+	c := h.cache(time.Hour)
+	there, back := routed()
+	h.talk(there, back)
+	h.block()
+	if forget(c.programs); h.send(there)+h.send(back) != "" {
+		t.Error("an entry is left")
 	}
 }
 
