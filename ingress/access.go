@@ -4,34 +4,71 @@ import (
 	"crypto/sha256"
 	"net/http"
 	"net/netip"
+	"path"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/crypto/bcrypt"
 )
 
 // refused answers a request that its route does not take, and reports whether it did.
-func (x *exchange) refused(w http.ResponseWriter, r *http.Request) bool {
+func (x *exchange) refused(t *table, w http.ResponseWriter, r *http.Request) bool {
 	limit := int64(x.route.MaxUploadMB) << 20
 	switch {
-	case !x.route.allows(r.RemoteAddr):
+	case !x.route.allows(r.RemoteAddr) || t.evaded(x.route, x.host, x.path) != nil:
 		x.status = http.StatusForbidden
 	case x.route.PassThrough: // on a connection for another name: the client opens a new one (RFC 9110 section 15.5.20)
 		x.status = http.StatusMisdirectedRequest
-	case len(x.route.Users) > 0 && !x.loggedIn(r):
-		w.Header().Set("WWW-Authenticate", `Basic realm="`+x.host+`", charset="UTF-8"`)
-		x.status = http.StatusUnauthorized
 	case limit > 0 && r.ContentLength > limit:
 		x.status = http.StatusRequestEntityTooLarge
-	default:
+	case len(x.route.Users) > 0:
+		x.status = x.logins.check(r, x.route.Users)
+	}
+	switch x.status {
+	case http.StatusOK:
 		if limit > 0 {
 			r.Body = http.MaxBytesReader(w, r.Body, limit)
 		}
 		return false
+	case http.StatusUnauthorized:
+		w.Header().Set("WWW-Authenticate", `Basic realm="`+x.host+`", charset="UTF-8"`)
 	}
 	http.Error(w, http.StatusText(x.status), x.status)
 	return true
+}
+
+// evaded returns a route with clients or users that a request has missed only by the spelling of its path, or nil.
+func (t *table) evaded(found *route, host, path string) *route {
+	var loose string
+	for _, h := range patterns(host) {
+		for _, r := range t.hosts[h] {
+			if r == found {
+				return nil
+			}
+			if len(r.Clients)+len(r.Users) == 0 {
+				continue
+			}
+			if loose == "" {
+				loose = loosely(path)
+			}
+			if rest, ok := strings.CutPrefix(loose, r.loose); ok && (rest == "" || !r.Exact) {
+				return r
+			}
+		}
+	}
+	return nil
+}
+
+// loosely returns a path without the differences that some backends ignore: capitals, backslashes, parameters
+// of segments and the last slash. The result ends with a slash.
+func loosely(p string) string {
+	segments := strings.FieldsFunc(strings.ToLower(p), func(c rune) bool { return c == '/' || c == '\\' })
+	for i := range segments {
+		segments[i], _, _ = strings.Cut(segments[i], ";")
+	}
+	return strings.TrimSuffix(path.Clean("/"+strings.Join(segments, "/")), "/") + "/"
 }
 
 // allows reports whether a client, given by address and port, may use the route.
@@ -46,25 +83,35 @@ func (r *route) allows(client string) bool {
 // logins remembers passwords that were right: checking one costs as much time as
 // makes guessing hopeless. The zero value is ready for use.
 type logins struct {
-	mu    sync.Mutex // held while a password is checked, so that guessing takes one core at most
-	right sync.Map   // of hashes
+	mu      sync.Mutex   // held while a password is checked, so that guessing takes one core at most
+	waiting atomic.Int32 // for mu
+	right   sync.Map     // of hashes
 }
 
-func (x *exchange) loggedIn(r *http.Request) bool {
+// mostLogins is how many passwords may wait for their check.
+const mostLogins = 64
+
+// check returns the status that a request's password deserves.
+func (l *logins) check(r *http.Request, users []string) int {
 	name, password, ok := r.BasicAuth()
-	i := slices.IndexFunc(x.route.Users, func(u string) bool { return strings.HasPrefix(u, name+":") })
+	i := slices.IndexFunc(users, func(u string) bool { return strings.HasPrefix(u, name+":") })
 	if !ok || name == "" || i < 0 {
-		return false
+		return http.StatusUnauthorized
 	}
-	key := sha256.Sum256([]byte(x.route.Users[i] + " " + password))
-	if _, known := x.logins.right.Load(key); known {
-		return true
+	key := sha256.Sum256([]byte(users[i] + " " + password))
+	if _, known := l.right.Load(key); known {
+		return http.StatusOK
 	}
-	x.logins.mu.Lock()
-	defer x.logins.mu.Unlock()
-	if bcrypt.CompareHashAndPassword([]byte(x.route.Users[i][len(name)+1:]), []byte(password)) != nil {
-		return false
+	defer l.waiting.Add(-1)
+	if l.waiting.Add(1) > mostLogins {
+		return http.StatusTooManyRequests
 	}
-	x.logins.right.Store(key, true)
-	return true
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	_, known := l.right.Load(key) // a browser sends many requests at once
+	if !known && bcrypt.CompareHashAndPassword([]byte(users[i][len(name)+1:]), []byte(password)) != nil {
+		return http.StatusUnauthorized
+	}
+	l.right.Store(key, true)
+	return http.StatusOK
 }

@@ -23,6 +23,9 @@ func TestAccess(t *testing.T) {
 	ended := make(chan bool)
 	_, at := backendServer(t, func(w http.ResponseWriter, r *http.Request) {
 		io.Copy(io.Discard, r.Body)
+		if r.Header["Upgrade"] != nil {
+			w.WriteHeader(http.StatusTeapot)
+		}
 		if r.URL.Path == "/slow" {
 			<-ended
 		}
@@ -32,13 +35,14 @@ func TestAccess(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	v := view(t, [][2]string{{"/users", "web"}, {"/near", "web"}, {"/far", "web"}, {"/small", "web"}, {"/slow", "web"}}, service("web", 80, at))
+	v := view(t, [][2]string{{"/users", "web"}, {"/near", "web"}, {"/far", "web"}, {"/small", "web"}, {"/slow", "web"},
+		{"/", "web"}}, service("web", 80, at))
 	v.Ingress[0].Users = []string{"anna:" + string(hash)}
 	v.Ingress[1].Clients = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 	v.Ingress[2].Clients = []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}
 	v.Ingress[3].MaxUploadMB = 1
 	v.Ingress[4].Timeout = spec.Duration(50 * time.Millisecond)
-	_, srv := front(t, v)
+	s, srv := front(t, v)
 	login := func(user, password string) []string {
 		r, _ := http.NewRequest("GET", "/", nil)
 		r.SetBasicAuth(user, password)
@@ -58,6 +62,13 @@ func TestAccess(t *testing.T) {
 		{"/users", nil, login("anna", "secret"), 200},
 		{"/near", nil, nil, 200},
 		{"/far", nil, nil, 403},
+		{"/far;x/a", nil, nil, 403},
+		{"/;x/users", nil, nil, 403},
+		{"/FAR/", nil, nil, 403},
+		{"/a%5C..%5Cfar", nil, nil, 403},
+		{"/Farm;x", nil, nil, 200},
+		{"/near/A;x", nil, nil, 200},
+		{"/", nil, []string{"Connection", "Upgrade", "Upgrade", "h2c"}, 200},
 		{"/small", strings.NewReader("x"), nil, 200},
 		{"/small", strings.NewReader(strings.Repeat("x", 2<<20)), nil, 413},
 		{"/small", big(), nil, 413}, // of unknown length
@@ -65,6 +76,12 @@ func TestAccess(t *testing.T) {
 	} {
 		if got, _, _ := ask(t, srv, "POST", "", tc.path, tc.body, tc.header...); got != tc.want {
 			t.Errorf("%s %v: status %d, want %d", tc.path, tc.header, got, tc.want)
+		}
+	}
+	s.logins.waiting.Add(mostLogins) // somebody guesses
+	for password, want := range map[string]int{"wrong": 429, "secret": 200} {
+		if got, _, _ := ask(t, srv, "GET", "", "/users", nil, login("anna", password)...); got != want {
+			t.Errorf("password %s while many wait: status %d, want %d", password, got, want)
 		}
 	}
 }

@@ -46,6 +46,7 @@ func TestIdleConnections(t *testing.T) {
 		}{
 			{"silent", "", "", headerWait},
 			{"slow", "GET / HTTP/1.1\r\nHost: x\r\n", "A: b\r\n", headerWait},
+			{"without its body", "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n", "", stallWait},
 			{"idle", "GET / HTTP/1.1\r\nHost: x\r\n\r\n", "", idleWait},
 		} {
 			began := time.Now()

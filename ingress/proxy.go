@@ -14,11 +14,15 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"golang.org/x/net/http/httpguts"
 )
 
 // ServeHTTP answers a request from a backend of its route.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer s.running.begin().Add(-1)
+	guard := guardStalls(w, r)
+	defer guard.end()
 	x := &exchange{Server: s, asked: r.Host, host: hostOf(r), status: http.StatusOK, began: time.Now()}
 	if r.Method == http.MethodConnect { // a backend's answer would begin a tunnel
 		http.Error(w, "no tunnels to other hosts", http.StatusMethodNotAllowed)
@@ -35,7 +39,8 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	if x.route = s.table.Load().find(x.host, x.path); x.route == nil {
+	t := s.table.Load()
+	if x.route = t.find(x.host, x.path); x.route == nil {
 		s.metrics.count("", http.StatusNotFound)
 		http.Error(w, "no route for "+x.host+x.path, http.StatusNotFound)
 		return
@@ -46,16 +51,19 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Redirect(w, r, "https://"+s.secureHost(x.host)+r.URL.RequestURI(), x.status)
 		return
 	}
-	if x.refused(w, r) {
+	if x.refused(t, w, r) {
 		return
 	}
 	if c, err := r.Cookie(stickyCookie); err == nil && x.route.Sticky {
 		x.sticky = c.Value
 	}
+	if httpguts.HeaderValuesContainsToken(r.Header["Upgrade"], "h2c") { // further requests would pass unchecked
+		delete(r.Header, "Upgrade")
+	}
 	if isSmall(r) {
-		x.forward(w, r)
+		x.forward(guard, r)
 	} else {
-		x.proxy(w, r)
+		x.proxy(guard, guard.guardBody(r))
 	}
 }
 
@@ -256,7 +264,10 @@ func (x *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	if limit := time.Duration(x.route.Timeout); limit > 0 {
 		ctx, cancel := context.WithCancelCause(r.Context())
-		defer time.AfterFunc(limit, func() { cancel(errSlow) }).Stop()
+		timer := time.AfterFunc(limit, func() { cancel(errSlow) })
+		defer timer.Stop()
+		body.pauses(timer, limit)
+		defer body.pauses(nil, 0)
 		r = r.WithContext(ctx) // it ends with the client's request
 	}
 	failure := errNoBackend
@@ -270,11 +281,11 @@ func (x *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
 		if err == nil {
 			return answer, nil
 		}
-		dialed := isDial(err)
-		if dialed && r.Context().Err() == nil {
+		dialed, slow := isDial(err), context.Cause(r.Context()) == errSlow
+		if dialed && (slow || r.Context().Err() == nil) {
 			x.resting.add(at, time.Now())
 		}
-		if context.Cause(r.Context()) == errSlow {
+		if slow {
 			return nil, errSlow
 		}
 		if r.Context().Err() != nil || body.begun() || !dialed && !(isIdempotent(r.Method) && body == nil) {
@@ -298,10 +309,14 @@ func (x *exchange) send(at netip.AddrPort, r *http.Request, body *upload) (*http
 	if body != nil {
 		try.Body = body
 	}
-	if r.ProtoMajor == 2 && strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
+	if isGRPC(r) {
 		return x.grpc.RoundTrip(&try)
 	}
 	return x.plain.RoundTrip(&try)
+}
+
+func isGRPC(r *http.Request) bool {
+	return r.ProtoMajor == 2 && strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc")
 }
 
 // isDial reports whether nothing was sent, because there was no connection.
@@ -317,32 +332,6 @@ func isIdempotent(method string) bool {
 		return true
 	}
 	return false
-}
-
-// upload is the body of a request that may be sent again as long as nobody has
-// read from it. The server closes it.
-type upload struct {
-	io.ReadCloser
-	mu   sync.Mutex
-	read bool
-}
-
-func (u *upload) Read(b []byte) (int, error) {
-	u.mu.Lock()
-	u.read = true
-	u.mu.Unlock()
-	return u.ReadCloser.Read(b)
-}
-
-func (u *upload) Close() error { return nil }
-
-func (u *upload) begun() bool {
-	if u == nil {
-		return false
-	}
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	return u.read
 }
 
 // resting are the addresses to which there was no connection a moment ago. The zero

@@ -24,9 +24,11 @@ type table struct {
 type route struct {
 	*spec.IngressRoute
 	key      string // as people write it
+	loose    string // its path, see loosely
 	backends []backend
 	total    int // of the weights
 	why      string
+	spare    *route // has the backends further away too; nil: none are preferred
 }
 
 // backend takes requests of a route.
@@ -84,19 +86,21 @@ func (t *table) find(host, path string) *route {
 	return nil
 }
 
-// named returns the route that says which certificate a host name has, or nil.
-func (t *table) named(host string) *spec.IngressRoute {
+// named returns the route that says which certificate a host name has, or nil. A wildcard's certificate is
+// also for names whose own routes have none.
+func (t *table) named(host string) (first *spec.IngressRoute) {
 	for _, h := range patterns(host) {
+		if h == "" && first != nil {
+			break
+		}
 		for _, r := range t.hosts[h] {
 			if r.Certificate != "" {
 				return r.IngressRoute
 			}
-		}
-		if len(t.hosts[h]) > 0 {
-			return t.hosts[h][0].IngressRoute
+			first = cmp.Or(first, r.IngressRoute)
 		}
 	}
-	return nil
+	return first
 }
 
 // patterns are the host names of routes that a host name may belong to, the most
@@ -116,7 +120,7 @@ func (r *route) covers(path string) bool {
 // long as there is none, those that drain. Clients come from outside, so the
 // service's `outside` chooses among them.
 func resolve(v *state.View, r *spec.IngressRoute) *route {
-	out := &route{IngressRoute: r, key: r.Key()}
+	out := &route{IngressRoute: r, key: r.Key(), loose: loosely(r.Path)}
 	s := v.Service(spec.KeyOf(r.Service))
 	if s == nil {
 		out.why = "there is no service " + r.Service
@@ -129,18 +133,23 @@ func resolve(v *state.View, r *spec.IngressRoute) *route {
 	}
 	near := nearness(v, s.Outside)
 	for _, ready := range []bool{true, false} {
+		to := out
 		for _, pass := range near {
+			if len(to.backends) > 0 {
+				to.spare = new(route)
+				to = to.spare
+			}
 			for i := range s.Backends {
 				b := &s.Backends[i]
 				if port := target(b); port != 0 && pass(b) && (ready && b.Ready || !ready && b.Draining) {
 					w := max(int(b.Weight), 1)
-					out.backends = append(out.backends, backend{netip.AddrPortFrom(b.Addr, port), w})
-					out.total += w
+					to.backends = append(to.backends, backend{netip.AddrPortFrom(b.Addr, port), w})
+					to.total += w
 				}
 			}
-			if len(out.backends) > 0 {
-				return out
-			}
+		}
+		if len(out.backends) > 0 {
+			return out
 		}
 	}
 	out.why = "service " + r.Service + " has no ready backend"
@@ -194,6 +203,9 @@ func (r *route) pick(sticky string, tried []netip.AddrPort, rests func(netip.Add
 		case !last.IsValid():
 			last = a
 		}
+	}
+	if r.spare != nil {
+		return r.spare.pick(sticky, tried, rests)
 	}
 	return last, last.IsValid()
 }

@@ -148,3 +148,29 @@ func TestPick(t *testing.T) {
 		t.Errorf("tried %v, want each once and the resting one last", tried)
 	}
 }
+
+// TestFurtherAway: when the preferred backends fail, the others are tried.
+func TestFurtherAway(t *testing.T) {
+	near, far := netip.MustParseAddrPort("10.0.0.1:80"), netip.MustParseAddrPort("10.0.0.2:80")
+	s := service("web", 80, near, far)
+	s.Backends[0].Node = "self"
+	for outside, want := range map[string]netip.AddrPort{spec.PolicyPreferNode: far, spec.PolicyLocal: {}} {
+		s.Outside = outside
+		r := newTable(view(t, [][2]string{{"/", "web"}}, s)).find("", "/")
+		if got, _ := r.pick("", []netip.AddrPort{near}, new(resting).has); got != want {
+			t.Errorf("outside %s: the second try goes to %s, want %s", outside, got, want)
+		}
+	}
+}
+
+func TestCertificateOfName(t *testing.T) {
+	v := view(t, [][2]string{{"*.example.com", "a"}, {"own.example.com", "a"}, {"/", "a"}, {"www.example.com/x", "a"}, {"b.internal", "a"}})
+	v.Ingress[0].Certificate, v.Ingress[1].Certificate, v.Ingress[2].Certificate = "/wildcard", "/own", "/default"
+	for host, want := range map[string]string{
+		"www.example.com": "/wildcard", "own.example.com": "/own", "b.internal": "", "c.internal": "/default",
+	} {
+		if got := newTable(v).named(host).Certificate; got != want {
+			t.Errorf("%s: certificate %q, want %q", host, got, want)
+		}
+	}
+}

@@ -1,0 +1,94 @@
+package ingress
+
+import (
+	"io"
+	"net/http"
+	"sync"
+	"time"
+)
+
+// stallWait is how long a client may send nothing of its body, or take nothing of its answer. The timeouts of
+// http.Server are for whole requests, and would end long uploads and downloads.
+const stallWait = 2 * time.Minute
+
+// stallGuard is the answer to a request, which it ends when the client stalls.
+type stallGuard struct {
+	http.ResponseWriter
+
+	mu    sync.Mutex
+	ended bool // the handler has returned, and must leave the ResponseWriter alone
+}
+
+// guardStalls begins to watch a request. The handler calls end before it returns.
+func guardStalls(w http.ResponseWriter, r *http.Request) *stallGuard {
+	if r.ContentLength != 0 && r.ProtoMajor == 1 { // net/http reads the body even before it sends a refusal
+		http.NewResponseController(w).SetReadDeadline(time.Now().Add(stallWait))
+	}
+	return &stallGuard{ResponseWriter: w}
+}
+
+// end limits the time for the rest of the answer, which net/http has buffered.
+func (g *stallGuard) end() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.ended = true
+	http.NewResponseController(g.ResponseWriter).SetWriteDeadline(time.Now().Add(stallWait))
+}
+
+// set changes a deadline, from any goroutine.
+func (g *stallGuard) set(deadline func(*http.ResponseController, time.Time) error, to time.Time) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if !g.ended {
+		deadline(http.NewResponseController(g.ResponseWriter), to)
+	}
+}
+
+// writing returns a timer that interrupts a write. In HTTP/2, a deadline would also end an answer that pauses.
+func (g *stallGuard) writing() *time.Timer {
+	return time.AfterFunc(stallWait, func() { g.set((*http.ResponseController).SetWriteDeadline, time.Unix(1, 0)) })
+}
+
+// Write implements http.ResponseWriter.
+func (g *stallGuard) Write(b []byte) (int, error) {
+	defer g.writing().Stop()
+	return g.ResponseWriter.Write(b)
+}
+
+// FlushError is for http.ResponseController.
+func (g *stallGuard) FlushError() error {
+	defer g.writing().Stop()
+	return http.NewResponseController(g.ResponseWriter).Flush()
+}
+
+// Unwrap is for http.ResponseController.
+func (g *stallGuard) Unwrap() http.ResponseWriter { return g.ResponseWriter }
+
+// guardBody returns the request with a body whose reads have a deadline. Streams of gRPC may pause.
+func (g *stallGuard) guardBody(r *http.Request) *http.Request {
+	if r.ContentLength == 0 || isGRPC(r) {
+		return r
+	}
+	out := *r // net/http looks at the type of its own request's body
+	out.Body = &guardedBody{ReadCloser: r.Body, guard: g, stream: r.ProtoMajor > 1}
+	return &out
+}
+
+type guardedBody struct {
+	io.ReadCloser
+	guard  *stallGuard
+	stream bool  // of HTTP/2, whose deadline also expires while a slow backend keeps us from reading
+	err    error // after the body's end, the deadline belongs to net/http again
+}
+
+// Read implements io.Reader.
+func (b *guardedBody) Read(p []byte) (n int, _ error) {
+	if b.err != nil {
+		return 0, b.err
+	}
+	b.guard.set((*http.ResponseController).SetReadDeadline, time.Now().Add(stallWait))
+	if n, b.err = b.ReadCloser.Read(p); b.stream {
+		b.guard.set((*http.ResponseController).SetReadDeadline, time.Time{})
+	}
+	return n, b.err
+}

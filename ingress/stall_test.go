@@ -1,0 +1,91 @@
+package ingress
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"nodenet/spec"
+)
+
+// TestStalls: a client that stalls loses its request. One that is only slow, or has a slow backend, does not.
+// All sleeps are in virtual time.
+func TestStalls(t *testing.T) {
+	const long = 10 * time.Minute
+	for _, tc := range []struct {
+		what, path string
+		pause      time.Duration // of the client, between the ten bytes of its body
+		want       string        // empty: the request ends early
+	}{
+		{"slow upload", "/", time.Minute, "200 got 10"},
+		{"the route's timeout is for the backend", "/timed", time.Minute, "200 got 10"},
+		{"slow backend", "/pauses", 0, "200 got 10 and more"},
+		{"stalled upload", "/", long, ""},
+		{"download that nobody takes", "/endless", 0, ""},
+	} {
+		for _, version := range []int{1, 2} {
+			t.Run(fmt.Sprint(tc.what, " HTTP", version), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					front, back := make(pipes), make(pipes)
+					backend := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+						pause := map[string]time.Duration{"/pauses": long}[r.URL.Path]
+						time.Sleep(pause)
+						n, _ := io.Copy(io.Discard, r.Body)
+						if r.URL.Path == "/endless" {
+							w.Header().Set("Content-Length", "1000000000000")
+							io.Copy(w, zeros{})
+						} else if fmt.Fprint(w, "got ", n); pause > 0 {
+							http.NewResponseController(w).Flush()
+							time.Sleep(pause)
+							fmt.Fprint(w, " and more")
+						}
+					})}
+					go backend.Serve(back)
+					v := view(t, [][2]string{{"/timed", "web"}, {"/", "web"}}, service("web", 80, netip.MustParseAddrPort("10.0.0.1:80")))
+					v.Ingress[0].Timeout = spec.Duration(time.Second)
+					s := New(Options{})
+					s.table.Store(newTable(v))
+					s.plain.DialContext = func(context.Context, string, string) (net.Conn, error) { return back.dial(), nil }
+					srv := s.serve(front, false)
+					defer func() { close(front); close(back); srv.Close(); backend.Close(); time.Sleep(11 * long) }()
+					client := newTransport(version == 2)
+					client.DialContext = func(context.Context, string, string) (net.Conn, error) { return front.dial(), nil }
+
+					body, upload := io.Pipe()
+					go func() {
+						for range 10 {
+							upload.Write([]byte{1})
+							time.Sleep(tc.pause)
+						}
+						upload.Close()
+					}()
+					got := make(chan string, 1)
+					go func() {
+						defer close(got)
+						if answer, err := (&http.Client{Transport: client}).Post("http://x"+tc.path, "", body); err == nil {
+							defer answer.Body.Close()
+							if tc.want == "" {
+								time.Sleep(long)
+								return
+							}
+							b, _ := io.ReadAll(answer.Body)
+							got <- fmt.Sprintf("%d %s", answer.StatusCode, b)
+						}
+					}()
+					if time.Sleep(long / 2); tc.want == "" && s.running.open[0].Load() != 0 {
+						t.Error("the request still runs")
+					}
+					if got := <-got; got != tc.want {
+						t.Errorf("answer %q, want %q", got, tc.want)
+					}
+				})
+			})
+		}
+	}
+}

@@ -1,0 +1,55 @@
+package ingress
+
+import (
+	"io"
+	"sync"
+	"time"
+)
+
+// upload is the body of a request that may be sent again as long as nobody has
+// read from it. The server closes it. A nil upload is no body.
+type upload struct {
+	io.ReadCloser
+
+	mu      sync.Mutex
+	read    bool
+	timeout *time.Timer // nil: none runs
+	limit   time.Duration
+}
+
+// pauses stops the route's timeout during each read: waiting for the client is not the backend's fault.
+func (u *upload) pauses(timeout *time.Timer, limit time.Duration) {
+	if u != nil {
+		u.mu.Lock()
+		defer u.mu.Unlock()
+		u.timeout, u.limit = timeout, limit
+	}
+}
+
+// Read implements io.Reader.
+func (u *upload) Read(b []byte) (int, error) {
+	u.mu.Lock()
+	if u.read = true; u.timeout != nil {
+		u.timeout.Stop()
+	}
+	u.mu.Unlock()
+	n, err := u.ReadCloser.Read(b)
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.timeout != nil {
+		u.timeout.Reset(u.limit)
+	}
+	return n, err
+}
+
+// Close implements io.Closer.
+func (u *upload) Close() error { return nil }
+
+func (u *upload) begun() bool {
+	if u == nil {
+		return false
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.read
+}
