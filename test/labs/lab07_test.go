@@ -81,7 +81,7 @@ done`, strings.Join(names, " "), strings.Join(addrs, " ")))
 	s.Want(pods[2].Run(curl+"http://203.0.113.10/"), `^outside saw 192\.168\.1\.12$`)
 
 	s.Say("On the LAN the packets are what the pods sent, nothing around them:")
-	dump := s.Start("node2", "tcpdump -n -l -c 2 -i eth0 icmp")
+	dump := s.Start("node2", "tcpdump -n -l -c 2 -i eth0 icmp and host 10.244.1.2")
 	s.Eventually("tcpdump listens", scenarioTimeout, func() error { return contains(dump.Output(), "listening on") })
 	s.Want(pods[0].Run("ping -q -c 1 -W 2 "+pods[2].Addr), "1 received")
 	s.Eventually("tcpdump has seen both packets", scenarioTimeout, func() error { return contains(dump.Output(), "2 packets captured") })
