@@ -44,7 +44,7 @@ type link struct {
 	given exchanges
 	clock peerClock
 
-	box    outbox
+	pushes pushQueue
 	load   int       // the writer's own: changes in the last push
 	pushAt time.Time // likewise: when that was
 
@@ -180,7 +180,7 @@ func (l *link) write() {
 // next returns the next encoded frame, nil for none. When changes wait that may
 // not be pushed yet, it sets the timer to that moment.
 func (l *link) next(due *time.Timer) ([]byte, error) {
-	if !l.box.empty() {
+	if !l.pushes.empty() {
 		if wait := l.pushWait(); wait > 0 {
 			due.Reset(wait)
 		} else {

@@ -27,12 +27,12 @@ const (
 	gapEvery = 50
 )
 
-// outbox is what is to be pushed on one link: not the changes but where they
+// pushQueue is what is to be pushed on one link: not the changes but where they
 // are, so that what is written again meanwhile travels once, and a slow peer
 // costs a bounded amount of memory, whatever happens in the cluster. The
 // link's writer empties it when it has nothing else to write. The zero value
 // is empty; safe for concurrent use.
-type outbox struct {
+type pushQueue struct {
 	mu     sync.Mutex
 	owners map[state.NodeID]state.Mark // from here on, to the head
 	ids    map[state.ID]bool
@@ -41,7 +41,7 @@ type outbox struct {
 }
 
 // put adds what a push carries. sent names the nodes that get it from others.
-func (o *outbox) put(p *push, sent []state.NodeID) {
+func (o *pushQueue) put(p *push, sent []state.NodeID) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.all {
@@ -70,14 +70,14 @@ func (o *outbox) put(p *push, sent []state.NodeID) {
 	}
 }
 
-func (o *outbox) empty() bool {
+func (o *pushQueue) empty() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return !o.all && len(o.owners)+len(o.ids) == 0
 }
 
 // seen takes out what the peer has just sent itself.
-func (o *outbox) seen(headers []deltaHeader, recs []state.Record, sn *state.Snapshot) {
+func (o *pushQueue) seen(headers []deltaHeader, recs []state.Record, sn *state.Snapshot) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, d := range headers {
@@ -95,9 +95,9 @@ func (o *outbox) seen(headers []deltaHeader, recs []state.Record, sn *state.Snap
 	}
 }
 
-// take empties the outbox. It returns nil when there is nothing to push; all
+// take empties the queue. It returns nil when there is nothing to push; all
 // says that there is more than a push may carry.
-func (o *outbox) take(sn *state.Snapshot, enc *encoded) (p *wirePush, all bool) {
+func (o *pushQueue) take(sn *state.Snapshot, enc *encoded) (p *wirePush, all bool) {
 	o.mu.Lock()
 	owners, ids, sent, all := o.owners, o.ids, o.sent, o.all
 	o.owners, o.ids, o.sent, o.all = nil, nil, nil, false
@@ -185,7 +185,7 @@ func (g *Gossip) forward(p *push, from state.NodeID) {
 		sent = sent[len(sent)-maxSent:]
 	}
 	for _, l := range to {
-		l.box.put(p, sent)
+		l.pushes.put(p, sent)
 		reconcile.Wake(l.queue.ready)
 	}
 	g.met.pushes.Inc()
@@ -205,7 +205,7 @@ func (l *link) decodePush(body []byte) (frame, error) {
 		}
 	}
 	sn := l.g.rep.tables.Snapshot()
-	l.box.seen(headers, w.Records, sn)
+	l.pushes.seen(headers, w.Records, sn)
 	out := &push{Sent: w.Sent}
 	for i, d := range headers {
 		if !d.Replace && d.To.Compare(sn.Head(d.Owner).Mark) <= 0 {
@@ -230,16 +230,16 @@ func (l *link) decodePush(body []byte) (frame, error) {
 	return out, nil
 }
 
-// pushWait returns how long the outbox has to wait: the longer, the more there was in
+// pushWait returns how long the queue has to wait: the longer, the more there was in
 // it the last time. A busy cluster's changes then travel in fewer frames, and more
 // of them are taken out by seen before they do.
 func (l *link) pushWait() time.Duration {
 	return time.Until(l.pushAt.Add(time.Duration(pushGap*min(maxGap, 1+l.load)) * pushDelay))
 }
 
-// push queues what is in the outbox, or opens an exchange when that is too much.
+// push queues what is in the queue, or opens an exchange when that is too much.
 func (l *link) push() {
-	p, all := l.box.take(l.g.rep.tables.Snapshot(), &l.g.encoded)
+	p, all := l.pushes.take(l.g.rep.tables.Snapshot(), &l.g.encoded)
 	l.load, l.pushAt = 0, time.Now()
 	if p != nil {
 		l.load = len(p.Deltas) + len(p.Records)

@@ -86,9 +86,9 @@ func TestStuckPeer(t *testing.T) {
 		for range burst {
 			mark = h.endpoint(a)
 			time.Sleep(time.Millisecond)
-			stuck.box.mu.Lock()
-			waiting := len(stuck.box.owners) + len(stuck.box.ids)
-			stuck.box.mu.Unlock()
+			stuck.pushes.mu.Lock()
+			waiting := len(stuck.pushes.owners) + len(stuck.pushes.ids)
+			stuck.pushes.mu.Unlock()
 			if waiting > pushLimit {
 				t.Fatalf("%d changes wait for the stuck peer", waiting)
 			}
@@ -126,10 +126,10 @@ func TestOutbox(t *testing.T) {
 	defer s.Close()
 	write(t, s, name("one"))
 	from := s.Snapshot().Head(s.Self()).Mark
-	offer := func(o *outbox) {
+	offer := func(o *pushQueue) {
 		o.put(&push{Deltas: []state.Delta{{Owner: s.Self(), From: from}}}, nil)
 	}
-	var o outbox
+	var o pushQueue
 	for i := range 5 {
 		write(t, s, name(fmt.Sprintf("two-%d", i)))
 		offer(&o)

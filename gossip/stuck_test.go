@@ -122,10 +122,10 @@ func TestStuckPeerSlowsNobody(t *testing.T) {
 				stuck.queue.mu.Lock()
 				most = max(most, stuck.queue.bytes)
 				stuck.queue.mu.Unlock()
-				stuck.box.mu.Lock()
-				waits = waits || len(stuck.box.owners) > 0
-				most = max(most, len(stuck.box.owners)+len(stuck.box.ids))
-				stuck.box.mu.Unlock()
+				stuck.pushes.mu.Lock()
+				waits = waits || len(stuck.pushes.owners) > 0
+				most = max(most, len(stuck.pushes.owners)+len(stuck.pushes.ids))
+				stuck.pushes.mu.Unlock()
 			}
 			t.Logf("9 MiB in 150 changes reached the other peer by push in %s; %d bytes or changes waited for the stuck one at most", time.Since(began).Round(time.Millisecond), most)
 			// Not the changes wait but where they begin: 9 MiB cost one mark.

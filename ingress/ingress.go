@@ -88,7 +88,8 @@ func New(o Options) *Server {
 	if o.Explain == nil {
 		o.Explain = func(err error) error { return err }
 	}
-	s := &Server{opt: o, log: o.Logger, open: map[uint16]*listener{}, slots: make(chan struct{}, connLimit()), metrics: newMetrics(o.Registry)}
+	s := &Server{opt: o, log: o.Logger, open: map[uint16]*listener{}, slots: make(chan struct{}, connLimit()),
+		metrics: newMetrics(o.Registry)}
 	s.plain, s.grpc = newTransport(false), newTransport(true)
 	s.table.Store(&table{})
 	s.loop = reconcile.New(reconcile.Options[*table]{

@@ -49,7 +49,7 @@ type Grant struct {
 func (a *Allocator) Allocate(sn *state.Snapshot, self state.NodeID, r Request) (Grant, []state.Op, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	s, err := a.scope(sn, self, r)
+	s, err := a.pool(sn, self, r)
 	if err != nil {
 		return Grant{}, nil, fmt.Errorf("allocate on %s: %w", title(r.Network.Name), err)
 	}
@@ -75,7 +75,7 @@ func (a *Allocator) Ahead(sn *state.Snapshot, self state.NodeID, ringID string, 
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	s, err := a.scope(sn, self, Request{Network: n, RingID: ringID})
+	s, err := a.pool(sn, self, Request{Network: n, RingID: ringID})
 	var p netip.Prefix
 	switch {
 	case err != nil:
@@ -93,7 +93,7 @@ func (a *Allocator) Ahead(sn *state.Snapshot, self state.NodeID, ringID string, 
 }
 
 // enough reports whether more than a fifth of a block is free.
-func (s *scope) enough() bool {
+func (s *pool) enough() bool {
 	one := netip.PrefixFrom(s.net.Prefix.Masked().Addr(), BlockBits(*s.net))
 	var free uint64
 	want := usable(s.net, one)/5 + 1
@@ -107,7 +107,7 @@ func (s *scope) enough() bool {
 
 // allocate goes through the reasons to get a certain address, strongest
 // first, and then takes the next free one.
-func (s *scope) allocate() (Grant, []state.Op, error) {
+func (s *pool) allocate() (Grant, []state.Op, error) {
 	if a, ok := s.current(); ok && (!s.req.Want.IsValid() || s.req.Want == a) {
 		if b, ok := s.block(a); ok {
 			return s.grant(a, b), nil, nil
@@ -154,7 +154,7 @@ func (s *scope) allocate() (Grant, []state.Op, error) {
 }
 
 // take gives out one certain address, or says why not. It need not have rested.
-func (s *scope) take(a netip.Addr) (Grant, []state.Op, error) {
+func (s *pool) take(a netip.Addr) (Grant, []state.Op, error) {
 	if !s.net.Prefix.Contains(a) {
 		return Grant{}, nil, outside(s.net.Prefix.String())
 	}
@@ -187,7 +187,7 @@ func (s *scope) take(a netip.Addr) (Grant, []state.Op, error) {
 }
 
 // roundRobin returns the first free address after the last one given.
-func (s *scope) roundRobin() (netip.Addr, netip.Prefix, bool) {
+func (s *pool) roundRobin() (netip.Addr, netip.Prefix, bool) {
 	if len(s.blocks) == 0 {
 		return netip.Addr{}, netip.Prefix{}, false
 	}
@@ -195,9 +195,9 @@ func (s *scope) roundRobin() (netip.Addr, netip.Prefix, bool) {
 	if !cursor.IsValid() && s.t != nil {
 		cursor = s.t.newestAddr
 	}
-	set := make([]span, len(s.blocks))
+	set := make([]addrRange, len(s.blocks))
 	for i, b := range s.blocks {
-		set[i] = spanOf(b)
+		set[i] = rangeOf(b)
 	}
 	start := set[0].from
 	if next := cursor.Next(); cursor.IsValid() && next.IsValid() {
@@ -219,22 +219,22 @@ func (s *scope) roundRobin() (netip.Addr, netip.Prefix, bool) {
 
 // remembered reports whether the address was leased to another machine, which may
 // come back for it.
-func (s *scope) remembered(a netip.Addr) bool {
+func (s *pool) remembered(a netip.Addr) bool {
 	return s.t != nil && s.t.leases[a] != nil && s.t.leases[a].MAC != s.req.MAC
 }
 
 // firstFree returns the first free address of a block.
-func (s *scope) firstFree(b netip.Prefix) (netip.Addr, bool) {
-	return pick([]span{spanOf(b)}, b.Masked().Addr(), func(a netip.Addr) bool { return s.why(a, b, false) == "" })
+func (s *pool) firstFree(b netip.Prefix) (netip.Addr, bool) {
+	return pick([]addrRange{rangeOf(b)}, b.Masked().Addr(), func(a netip.Addr) bool { return s.why(a, b, false) == "" })
 }
 
 // pinDue reports whether the node's Nodefile pins a block that is not open.
-func (s *scope) pinDue() bool {
+func (s *pool) pinDue() bool {
 	return !s.net.Local() && s.net.Pin.IsValid() && !slices.Contains(s.opened, s.net.Pin.Masked())
 }
 
 // pin returns the pinned block when it can be opened.
-func (s *scope) pin() (netip.Prefix, error) {
+func (s *pool) pin() (netip.Prefix, error) {
 	p := s.net.Pin.Masked()
 	if by := s.blockTaken(p); by != "" {
 		return p, fmt.Errorf("pinned block %s is %s: %w", p, by, ErrInUse)
@@ -243,7 +243,7 @@ func (s *scope) pin() (netip.Prefix, error) {
 }
 
 // openable reports why this node may not open a block that nobody else has.
-func (s *scope) openable(b netip.Prefix) error {
+func (s *pool) openable(b netip.Prefix) error {
 	ring := Resolve(s.sn, s.net.Name, s.req.RingID)
 	if ring == nil {
 		return ErrNoRing
@@ -251,7 +251,7 @@ func (s *scope) openable(b netip.Prefix) error {
 	if !ring.Owns(s.self, b) {
 		return &NeedSpaceError{Ring: s.net.Name, Want: b}
 	}
-	if until, ok := ring.resting(spanOf(b), s.now); ok {
+	if until, ok := ring.resting(rangeOf(b), s.now); ok {
 		return fmt.Errorf("block %s: %w", b, restError(until))
 	}
 	return nil
@@ -261,7 +261,7 @@ func (s *scope) openable(b netip.Prefix) error {
 const maxTries = 4096
 
 // next returns the lowest block that could be opened and its first free address.
-func (s *scope) next() (netip.Prefix, netip.Addr, error) {
+func (s *pool) next() (netip.Prefix, netip.Addr, error) {
 	ring := Resolve(s.sn, s.net.Name, s.req.RingID)
 	if ring == nil {
 		return netip.Prefix{}, netip.Addr{}, ErrNoRing
@@ -283,7 +283,7 @@ func (s *scope) next() (netip.Prefix, netip.Addr, error) {
 }
 
 // blockTaken says what keeps a block from being opened, or "".
-func (s *scope) blockTaken(p netip.Prefix) string {
+func (s *pool) blockTaken(p netip.Prefix) string {
 	gone := s.sn.Gone()
 	for rec, b := range state.All[state.Block](s.sn) {
 		if gone.Record(&rec) {
@@ -303,7 +303,7 @@ func (s *scope) blockTaken(p netip.Prefix) string {
 }
 
 // current returns the address that the endpoint of that ID has here.
-func (s *scope) current() (netip.Addr, bool) {
+func (s *pool) current() (netip.Addr, bool) {
 	if s.req.ID == "" {
 		return netip.Addr{}, false
 	}
@@ -320,7 +320,7 @@ func (s *scope) current() (netip.Addr, bool) {
 }
 
 // reserved returns the addresses that are reserved for this client, sorted.
-func (s *scope) reserved() []netip.Addr {
+func (s *pool) reserved() []netip.Addr {
 	var out []netip.Addr
 	if s.t != nil {
 		for a, m := range s.t.reservations {
@@ -337,16 +337,16 @@ func (s *scope) reserved() []netip.Addr {
 }
 
 // mine reports whether a reservation is for this client.
-func (s *scope) mine(r *spec.Reservation) bool {
+func (s *pool) mine(r *spec.Reservation) bool {
 	return r.For(s.req.MAC, s.req.ClientID, s.req.Name, s.req.Namespace)
 }
 
 // elsewhere reports whether a reservation is for a LAN of another node.
-func (s *scope) elsewhere(id state.ID) bool {
+func (s *pool) elsewhere(id state.ID) bool {
 	return s.net.Local() && id.Owner != "" && id.Owner != s.self
 }
 
-func (s *scope) endpointName() string {
+func (s *pool) endpointName() string {
 	if s.req.Name == "" {
 		return ""
 	}
@@ -354,19 +354,19 @@ func (s *scope) endpointName() string {
 }
 
 // resting reports whether an address was released a moment ago.
-func (s *scope) resting(a netip.Addr) bool {
+func (s *pool) resting(a netip.Addr) bool {
 	r, ok := s.alloc.rests[restKey{s.net.Name, a}]
 	return ok && s.now.Sub(r.at) < s.rest()
 }
 
-func (s *scope) rest() time.Duration {
+func (s *pool) rest() time.Duration {
 	if s.req.Rest == 0 {
 		return DefaultRest
 	}
 	return s.req.Rest
 }
 
-func (s *scope) grant(a netip.Addr, b netip.Prefix) Grant {
+func (s *pool) grant(a netip.Addr, b netip.Prefix) Grant {
 	g := Grant{Addr: a, Prefix: s.net.OnLink(b), Gateway: gateway(s.net, b)}
 	if s.net.Segment() {
 		g.Gateway = s.net.Router(b) // may be in any block

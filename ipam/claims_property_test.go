@@ -52,7 +52,7 @@ func (m *sim) checkClaims(t *rapid.T, all *state.Snapshot) {
 		sn := n.store.Snapshot()
 		inTheWay := func(r state.Refusal, p Part) bool {
 			for rec, b := range state.All[state.Block](sn) {
-				s := spanOf(b.Prefix)
+				s := rangeOf(b.Prefix)
 				if rec.ID.Owner != r.Owner && s.from.Compare(p.To) <= 0 && s.to.Compare(p.From) >= 0 {
 					return true
 				}
@@ -68,7 +68,7 @@ func (m *sim) checkClaims(t *rapid.T, all *state.Snapshot) {
 			switch v := rec.Val().(type) {
 			case *state.Block:
 				ring := Resolve(all, v.Network, ringID)
-				s := spanOf(v.Prefix)
+				s := rangeOf(v.Prefix)
 				if ring.Owns(r.Owner, v.Prefix) && !inTheWay(r, Part{From: s.from, To: s.to}) {
 					t.Fatalf("%s refuses %s of its owner %s: %s", n.id.Short(), r.What, r.Owner.Short(), r.Why)
 				}
@@ -93,7 +93,7 @@ func (m *sim) checkClaims(t *rapid.T, all *state.Snapshot) {
 		if !ok {
 			return rec.ID.Kind != state.KindEndpoint || rec.Val().(*state.Endpoint).Ready
 		}
-		_, rests := Resolve(all, b.Network, ringID).resting(spanOf(b.Prefix), time.Now())
+		_, rests := Resolve(all, b.Network, ringID).resting(rangeOf(b.Prefix), time.Now())
 		return !rests
 	})
 	if bad >= 0 {

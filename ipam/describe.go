@@ -30,9 +30,9 @@ func Describe(sn *state.Snapshot, ringID string, s Spec, net *spec.Network, now 
 	used, blocks := addrsInUse(sn, s.Ring, "", now), blocksOf(sn, s.Ring)
 	var all float64
 	for _, p := range ring.Parts {
-		in := []span{{p.From, p.To}}
+		in := []addrRange{{p.From, p.To}}
 		if s.First.IsValid() && s.Last.IsValid() {
-			if in = intersect(in, []span{{s.First, s.Last}}); len(in) == 0 {
+			if in = intersect(in, []addrRange{{s.First, s.Last}}); len(in) == 0 {
 				continue
 			}
 			p.From, p.To = in[0].from, in[0].to
@@ -67,7 +67,7 @@ func Describe(sn *state.Snapshot, ringID string, s Spec, net *spec.Network, now 
 
 func describePart(sn *state.Snapshot, ring string, p Part, now time.Time) api.RingPart {
 	out := api.RingPart{
-		From: p.From, To: p.To, Text: SpanText(ring, p.From, p.To), Generation: p.Gen,
+		From: p.From, To: p.To, Text: RangeText(ring, p.From, p.To), Generation: p.Gen,
 		Owner: nodeName(sn, p.Owner), OwnerID: string(p.Owner), State: nodeState(sn, p.Owner),
 	}
 	if p.Until == state.Unconfirmed {
@@ -95,12 +95,12 @@ func nodeState(sn *state.Snapshot, id state.NodeID) string {
 	return "unknown"
 }
 
-// SpanText writes a run of addresses of a ring, both ends included, as a prefix where
+// RangeText writes a run of addresses of a ring, both ends included, as a prefix where
 // it is one. Those of the node-port ring are ports.
-func SpanText(ring string, from, to netip.Addr) string {
+func RangeText(ring string, from, to netip.Addr) string {
 	switch {
 	case ring != state.RingNodePorts:
-		return span{from, to}.String()
+		return addrRange{from, to}.String()
 	case from == to:
 		return fmt.Sprint(AddrPort(from))
 	}
@@ -115,7 +115,7 @@ func InUse(sn *state.Snapshot, node state.NodeID, ringID string, n spec.Network,
 		return 0, 0, nil // the bridge has no addresses to give
 	}
 	n.Sets = n.Sets[:min(1, len(n.Sets))] // a workload has an address of each
-	s, err := new(Allocator).scope(sn, node, Request{Network: n, RingID: ringID, Now: now})
+	s, err := new(Allocator).pool(sn, node, Request{Network: n, RingID: ringID, Now: now})
 	if err != nil {
 		return 0, 0, err
 	}
@@ -125,7 +125,7 @@ func InUse(sn *state.Snapshot, node state.NodeID, ringID string, n spec.Network,
 	}
 	addrs := addrsInUse(sn, n.Name, by, now)
 	for _, b := range s.blocks {
-		used, total = used+within(addrs, spanOf(b)), satAdd(total, usable(&n, b))
+		used, total = used+within(addrs, rangeOf(b)), satAdd(total, usable(&n, b))
 	}
 	return used, total, nil
 }
@@ -180,8 +180,8 @@ func blocksOf(sn *state.Snapshot, network string) []netip.Prefix {
 	return slices.Compact(out)
 }
 
-// within counts the addresses of a sorted list that lie in a span.
-func within(addrs []netip.Addr, s span) uint64 {
+// within counts the addresses of a sorted list that lie in a range.
+func within(addrs []netip.Addr, s addrRange) uint64 {
 	from, _ := slices.BinarySearchFunc(addrs, s.from, netip.Addr.Compare)
 	to, found := slices.BinarySearchFunc(addrs, s.to, netip.Addr.Compare)
 	if found {

@@ -74,11 +74,11 @@ func (s Spec) missing(r *Ring) []netip.Prefix {
 	case s.Ring == state.RingServices || s.Ring == state.RingNodePorts:
 		return nil
 	}
-	var known []span
+	var known []addrRange
 	for _, p := range r.Parts {
-		known = append(known, span{p.From, p.To})
+		known = append(known, addrRange{p.From, p.To})
 	}
-	return prefixes(subtract([]span{spanOf(s.Prefix)}, normal(known)))
+	return prefixes(subtract([]addrRange{rangeOf(s.Prefix)}, normal(known)))
 }
 
 // MayFound reports whether self may make new rings: it has that right, or
@@ -172,14 +172,14 @@ func Donate(sn *state.Snapshot, self state.NodeID, ringID string, a Ask) ([]stat
 func donatable(sn *state.Snapshot, ring *Ring, self, to state.NodeID, want netip.Prefix) error {
 	if !ring.Owns(self, want) {
 		for _, p := range ring.Parts {
-			if p.Owner != self && spanOf(want).overlaps(p) {
+			if p.Owner != self && rangeOf(want).overlaps(p) {
 				return fmt.Errorf("donate %s of %s: range of %s: %w", want, title(ring.Name),
 					nodeName(sn, p.Owner), ErrNotOurs)
 			}
 		}
 		return fmt.Errorf("donate %s: outside of %s: %w", want, title(ring.Name), ErrNotOurs)
 	}
-	w := spanOf(want)
+	w := rangeOf(want)
 	if until, ok := ring.resting(w, time.Now()); ok {
 		return fmt.Errorf("donate %s of %s: %w", want, title(ring.Name), restError(until))
 	}
@@ -192,8 +192,8 @@ func donatable(sn *state.Snapshot, ring *Ring, self, to state.NodeID, want netip
 	return nil
 }
 
-func (s span) String() string {
-	if p := prefixes([]span{s}); len(p) == 1 && !p[0].IsSingleIP() {
+func (s addrRange) String() string {
+	if p := prefixes([]addrRange{s}); len(p) == 1 && !p[0].IsSingleIP() {
 		return p[0].String()
 	}
 	if s.from == s.to {
@@ -231,14 +231,14 @@ func half(spare []netip.Prefix, bits int) []netip.Prefix {
 
 // spare returns what node owns of the useful part of a ring and could give away or
 // open: pieces of one unit or more that touch nothing in taken.
-func (r *Ring) spare(node state.NodeID, s Spec, taken []span) []netip.Prefix {
+func (r *Ring) spare(node state.NodeID, s Spec, taken []addrRange) []netip.Prefix {
 	set, bits := intersect(r.owned(node), s.useful()), s.unit()
-	wide := make([]span, 0, len(taken))
+	wide := make([]addrRange, 0, len(taken))
 	for _, t := range taken {
 		if t.from.BitLen() < bits {
 			continue // of the other family
 		}
-		wide = append(wide, span{
+		wide = append(wide, addrRange{
 			netip.PrefixFrom(t.from, bits).Masked().Addr(),
 			spec.Last(netip.PrefixFrom(t.to, bits)),
 		})
@@ -249,11 +249,11 @@ func (r *Ring) spare(node state.NodeID, s Spec, taken []span) []netip.Prefix {
 
 // busy returns what of a ring must stay where it is: what is closed, and
 // addresses in use, also by leases that ran out. It is not sorted.
-func busy(sn *state.Snapshot, r *Ring, to state.NodeID) []span {
+func busy(sn *state.Snapshot, r *Ring, to state.NodeID) []addrRange {
 	out := closed(sn, r, to)
 	if r.Name != state.RingServices && r.Name != state.RingNodePorts {
 		for _, a := range addrsInUse(sn, r.Name, "", time.Time{}) {
-			out = append(out, span{a, a})
+			out = append(out, addrRange{a, a})
 		}
 	}
 	return out
@@ -262,21 +262,21 @@ func busy(sn *state.Snapshot, r *Ring, to state.NodeID) []span {
 // closed returns what of a ring node cannot open: of a network, the opened
 // blocks, those excluded and those pinned by other nodes; of the rings of
 // single addresses, what is in use; of both, what is in quarantine. It is not sorted.
-func closed(sn *state.Snapshot, r *Ring, node state.NodeID) []span {
+func closed(sn *state.Snapshot, r *Ring, node state.NodeID) []addrRange {
 	out := r.quarantine(time.Now())
 	if r.Name == state.RingServices {
 		// These two are never given out; see AllocateVIP.
 		first, last := r.Parts[0].From, r.Parts[len(r.Parts)-1].To
-		out = append(out, span{first, first}, span{last, last})
+		out = append(out, addrRange{first, first}, addrRange{last, last})
 	}
 	if r.Name == state.RingServices || r.Name == state.RingNodePorts {
 		for a := range holders(sn, r.Name) {
-			out = append(out, span{a, a})
+			out = append(out, addrRange{a, a})
 		}
 		return out
 	}
 	for _, b := range blocksOf(sn, r.Name) {
-		out = append(out, spanOf(b))
+		out = append(out, rangeOf(b))
 	}
 	gone := sn.Gone()
 	for rec, n := range state.All[spec.Network](sn) {
@@ -284,12 +284,12 @@ func closed(sn *state.Snapshot, r *Ring, node state.NodeID) []span {
 			continue
 		}
 		if n.Pin.IsValid() && rec.ID.Owner != node {
-			out = append(out, spanOf(n.Pin))
+			out = append(out, rangeOf(n.Pin))
 		}
 		for _, x := range slices.Concat(n.Exclude, n.Withheld()) {
 			// Smaller ones are left to the blocks that they lie in.
 			if x.IsValid() && x.Bits() <= BlockBits(*n) {
-				out = append(out, spanOf(x))
+				out = append(out, rangeOf(x))
 			}
 		}
 	}

@@ -18,7 +18,7 @@ import (
 //
 // ErrClaim: self has not claimed, or another node has since.
 //
-// ErrGiveWay: self was forgotten before and has not obeyed yet. If it took its
+// ErrGiveWay: self was forgotten before and has not yielded yet. If it took its
 // space back now, its old blocks there would count on some nodes and not on
 // others, until all records had arrived.
 func Forget(sn *state.Snapshot, self state.NodeID, ringID string, node state.NodeID) ([]state.Op, error) {
@@ -67,13 +67,13 @@ func RingSum(sn *state.Snapshot, ringID string) []byte {
 	return h.Sum(nil)
 }
 
-// GiveWay returns the ops by which self obeys rings that changed without it:
+// GiveWay returns the ops by which self yields to rings that changed without it:
 // a part of them was taken over while self was away, or was claimed twice. It
 // closes blocks that are no longer its own and marks the endpoints in them as
 // not ready, so that they are drained; VIPs and node ports that it had given
 // out and that another service has by now, it gives up. After self was
 // forgotten it also rewrites the records that stay, which do not count otherwise.
-// No ops: there is nothing to obey.
+// No ops: there is nothing to yield.
 //
 // If another node has claimed self's space but self still owns it, the ops write
 // its ranges again, so that a takeover which becomes known later does not count.
@@ -149,7 +149,7 @@ func (r *Ring) disturbed() bool {
 // disputes reports that a node claims some of a prefix and lost to another
 // claim of the same generation.
 func (r *Ring) disputes(node state.NodeID, p netip.Prefix) bool {
-	s := spanOf(p)
+	s := rangeOf(p)
 	return slices.ContainsFunc(r.Parts, func(q Part) bool {
 		return s.overlaps(q) && slices.Contains(q.Contested, node)
 	})
@@ -231,10 +231,10 @@ func (w *yield) services() {
 	}
 }
 
-// Strays finds endpoints whose addresses lie in ranges that were taken from their nodes
+// Orphans finds endpoints whose addresses lie in ranges that were taken from their nodes
 // without consent. It takes a forgotten node that comes back, or two sides that forgot
 // one another. Blocks there are in the view's conflicts.
-func Strays(sn *state.Snapshot, ringID string) []state.Conflict {
+func Orphans(sn *state.Snapshot, ringID string) []state.Conflict {
 	w := &yield{sn: sn, ringID: ringID, rings: map[string]*Ring{}}
 	if !w.disturbed() {
 		return nil

@@ -117,13 +117,13 @@ func TestTakenOverSpaceRests(t *testing.T) {
 	if _, err := AllocateVIP(sn, a.id, ringID, vipRange, nil, rests[0].to); !errors.Is(err, ErrInUse) {
 		t.Errorf("a VIP that rests: %v", err)
 	}
-	if got, err := AllocateVIP(sn, a.id, ringID, vipRange, nil, netip.Addr{}); err != nil || covers(rests, span{got, got}) {
+	if got, err := AllocateVIP(sn, a.id, ringID, vipRange, nil, netip.Addr{}); err != nil || covers(rests, addrRange{got, got}) {
 		t.Errorf("VIP %s, %v: it rests", got, err)
 	}
 	ports := Resolve(sn, state.RingNodePorts, ringID)
 	for p := uint16(30000); p <= 30015; p++ {
 		_, err := AllocateNodePort(sn, a.id, ringID, 30000, 30015, p)
-		if _, rests := ports.resting(span{PortAddr(p), PortAddr(p)}, time.Now()); rests != (err != nil) {
+		if _, rests := ports.resting(addrRange{PortAddr(p), PortAddr(p)}, time.Now()); rests != (err != nil) {
 			t.Errorf("node port %d: rests %v, %v", p, rests, err)
 		}
 	}
@@ -145,7 +145,7 @@ func TestForgottenNodeGivesWay(t *testing.T) {
 	if _, err := attach(a.store, a.id, a.alloc.Allocate, Request{Network: podsNet, RingID: ringID, ID: "y", Name: "web", Namespace: "apps", Want: held, Now: time.Now()}); err != nil {
 		t.Fatal(err)
 	}
-	if got := Strays(a.store.Snapshot(), ringID); len(got) != 0 {
+	if got := Orphans(a.store.Snapshot(), ringID); len(got) != 0 {
 		t.Errorf("what a node left that is gone is in nobody's way: %+v", got)
 	}
 	b.close()
@@ -185,7 +185,7 @@ func TestForgottenNodeGivesWay(t *testing.T) {
 		t.Errorf("gives way again: %v", ops)
 	}
 	c.sync(t)
-	got := Strays(a.store.Snapshot(), ringID)
+	got := Orphans(a.store.Snapshot(), ringID)
 	if len(got) != 1 || !strings.Contains(got[0].What, held.String()) || got[0].Loser != nodeName(sn, b.id) || got[0].Winner != nodeName(sn, a.id) || !strings.Contains(got[0].Detail, "also that of apps/web") {
 		t.Errorf("strays %+v", got)
 	}
@@ -229,7 +229,7 @@ func TestForcedTwiceIsContested(t *testing.T) {
 			t.Errorf("%s gives way with %d ops", n.id.Short(), len(ops))
 		}
 		if n.id != winner {
-			s := spanOf(netip.PrefixFrom(parts[0].From, 29))
+			s := rangeOf(netip.PrefixFrom(parts[0].From, 29))
 			_, err := attach(n.store, n.id, n.alloc.Allocate, Request{Network: podsNet, RingID: ringID, ID: "l", Want: s.from.Next().Next().Next(), Now: time.Now()})
 			if err == nil {
 				t.Error("the loser goes on giving out addresses")

@@ -148,9 +148,9 @@ func TakeOver(sn *state.Snapshot, ring *Ring, node state.NodeID, spec Spec) []ne
 	return ring.spare(node, spec, append(closed(sn, ring, node), spec.reserved()...))
 }
 
-func (s Spec) reserved() (out []span) {
+func (s Spec) reserved() (out []addrRange) {
 	for _, a := range s.Reserved {
-		out = append(out, span{a, a})
+		out = append(out, addrRange{a, a})
 	}
 	return out
 }
@@ -225,7 +225,7 @@ func wantDonor(sn *state.Snapshot, ring *Ring, self state.NodeID, spec Spec, wan
 	asked map[state.NodeID]error) (state.NodeID, error) {
 	var owners []state.NodeID
 	for _, p := range ring.Parts {
-		if spanOf(want).overlaps(p) {
+		if rangeOf(want).overlaps(p) {
 			owners = append(owners, p.Owner)
 		}
 	}

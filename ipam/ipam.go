@@ -19,9 +19,9 @@
 // Its ranges move only by Forget, which breaks the rule below: the record is not
 // written by the owner. Claim says which steps make that safe. What was taken
 // over rests before anything in it is given out (DefaultQuarantine). When the
-// node comes back, it obeys (GiveWay), and so does a node beyond the majority
+// node comes back, it yields (GiveWay), and so does a node beyond the majority
 // that had space from the dead one alone. A node that comes back before its
-// takeover is known keeps its space. Strays finds what is in the wrong place
+// takeover is known keeps its space. Orphans finds what is in the wrong place
 // meanwhile.
 //
 // # Why two nodes never give out the same address
@@ -166,11 +166,11 @@ func DefaultBlock(p netip.Prefix) int {
 
 // useful is the part of the ring that is of any use. The ring of a network also has the
 // ranges that the network had before.
-func (s Spec) useful() []span {
+func (s Spec) useful() []addrRange {
 	if s.First.IsValid() && s.Last.IsValid() {
-		return []span{{s.First, s.Last}}
+		return []addrRange{{s.First, s.Last}}
 	}
-	return []span{spanOf(s.Prefix)}
+	return []addrRange{rangeOf(s.Prefix)}
 }
 
 // unit is the prefix length in which the space of a ring changes hands.

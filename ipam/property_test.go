@@ -427,7 +427,7 @@ func (m *sim) checkAddresses(t *rapid.T, all *state.Snapshot) {
 		blocks[b.Network] = append(blocks[b.Network], *b)
 		owner[b.Prefix] = rec.ID.Owner
 		r := Resolve(all, b.Network, ringID)
-		if _, rests := r.resting(spanOf(b.Prefix), time.Now()); !rests && !r.Owns(rec.ID.Owner, b.Prefix) {
+		if _, rests := r.resting(rangeOf(b.Prefix), time.Now()); !rests && !r.Owns(rec.ID.Owner, b.Prefix) {
 			t.Fatalf("block %s is open at %s, who does not own it", b.Prefix, rec.ID.Owner.Short())
 		}
 	}

@@ -14,18 +14,18 @@ import (
 const DefaultQuarantine = 10 * time.Minute
 
 // quarantine returns what of the ring rests at a time. It is not sorted.
-func (r *Ring) quarantine(now time.Time) []span {
-	var out []span
+func (r *Ring) quarantine(now time.Time) []addrRange {
+	var out []addrRange
 	for _, p := range r.Parts {
 		if p.Until > now.Unix() {
-			out = append(out, span{p.From, p.To})
+			out = append(out, addrRange{p.From, p.To})
 		}
 	}
 	return out
 }
 
 // resting returns until when some of s rests.
-func (r *Ring) resting(s span, now time.Time) (time.Time, bool) {
+func (r *Ring) resting(s addrRange, now time.Time) (time.Time, bool) {
 	var until int64
 	for _, p := range r.Parts {
 		if p.Until > now.Unix() && s.overlaps(p) {
@@ -36,7 +36,7 @@ func (r *Ring) resting(s span, now time.Time) (time.Time, bool) {
 }
 
 // usable returns what a node owns but for what rests.
-func (r *Ring) usable(node state.NodeID, now time.Time) []span {
+func (r *Ring) usable(node state.NodeID, now time.Time) []addrRange {
 	rest := r.quarantine(now)
 	if len(rest) == 0 {
 		return r.owned(node)

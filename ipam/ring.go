@@ -85,7 +85,7 @@ func (r *Ring) Owners() []state.NodeID {
 func (r *Ring) Owned(node state.NodeID) []netip.Prefix { return prefixes(r.owned(node)) }
 
 // Owns reports whether a node owns all of a prefix.
-func (r *Ring) Owns(node state.NodeID, p netip.Prefix) bool { return covers(r.owned(node), spanOf(p)) }
+func (r *Ring) Owns(node state.NodeID, p netip.Prefix) bool { return covers(r.owned(node), rangeOf(p)) }
 
 // Contested returns the parts that more than one node claims.
 func (r *Ring) Contested() []Part {
@@ -103,11 +103,11 @@ func (r *Ring) Share(node state.NodeID, s Spec) uint64 {
 	return count(intersect(r.owned(node), s.useful()))
 }
 
-func (r *Ring) owned(node state.NodeID) []span {
-	var out []span
+func (r *Ring) owned(node state.NodeID) []addrRange {
+	var out []addrRange
 	for _, p := range r.Parts {
 		if p.Owner == node {
-			out = append(out, span{p.From, p.To})
+			out = append(out, addrRange{p.From, p.To})
 		}
 	}
 	return normal(out)

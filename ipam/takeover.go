@@ -153,13 +153,13 @@ func Confirm(sn *state.Snapshot, self state.NodeID, ringID string,
 
 // pending returns what of an unconfirmed record still counts.
 func pending(ring *Ring, self state.NodeID, rec *state.Record) []netip.Prefix {
-	var set []span
+	var set []addrRange
 	for _, p := range ring.Parts {
 		if p.Owner == self && p.Gen == rec.Version.Gen && p.Until == state.Unconfirmed {
-			set = append(set, span{p.From, p.To})
+			set = append(set, addrRange{p.From, p.To})
 		}
 	}
-	return prefixes(intersect(normal(set), []span{spanOf(rec.Val().(*state.Range).Prefix)}))
+	return prefixes(intersect(normal(set), []addrRange{rangeOf(rec.Val().(*state.Range).Prefix)}))
 }
 
 // renew writes the ranges of self again if another node has claimed them: self runs
@@ -170,10 +170,10 @@ func (w *yield) renew(forgotten bool) {
 	if w.against == 0 && !forgotten {
 		return
 	}
-	taken := map[string][]span{} // by self, and not confirmed: not its own yet
+	taken := map[string][]addrRange{} // by self, and not confirmed: not its own yet
 	for _, rec := range Unconfirmed(w.sn, w.self, w.ringID) {
 		if r := rec.Val().(*state.Range); r.From != "" {
-			taken[r.Ring] = append(taken[r.Ring], spanOf(r.Prefix))
+			taken[r.Ring] = append(taken[r.Ring], rangeOf(r.Prefix))
 		}
 	}
 	for _, name := range append(spaces(w.sn, w.ringID), ringSeat) {
@@ -186,7 +186,7 @@ func (w *yield) renew(forgotten bool) {
 			if forgotten && name != ringSeat {
 				r.Until = state.Unconfirmed
 			}
-			own := []span{{part.From, part.To}}
+			own := []addrRange{{part.From, part.To}}
 			if part.Until == state.Unconfirmed {
 				own = subtract(own, normal(taken[name]))
 			}

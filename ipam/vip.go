@@ -60,7 +60,7 @@ func AllocateVIP(sn *state.Snapshot, self state.NodeID, ringID string, prefix ne
 			start = a.Next()
 		}
 	}
-	a, err := ring.single(self, spanOf(prefix), start, want, why)
+	a, err := ring.single(self, rangeOf(prefix), start, want, why)
 	switch {
 	case err == nil:
 		return a, nil
@@ -97,26 +97,26 @@ func AllocateNodePort(sn *state.Snapshot, self state.NodeID, ringID string, firs
 		return ""
 	}
 	if want == 0 {
-		a, err := ring.single(self, span{PortAddr(first), PortAddr(last)}, PortAddr(first), netip.Addr{}, why)
+		a, err := ring.single(self, addrRange{PortAddr(first), PortAddr(last)}, PortAddr(first), netip.Addr{}, why)
 		if err != nil {
 			return 0, fmt.Errorf("allocate node port: %w", err)
 		}
 		return AddrPort(a), nil
 	}
-	if _, err := ring.single(self, span{}, netip.Addr{}, PortAddr(want), why); err != nil {
+	if _, err := ring.single(self, addrRange{}, netip.Addr{}, PortAddr(want), why); err != nil {
 		return 0, fmt.Errorf("allocate node port %d: %w", want, err)
 	}
 	return want, nil
 }
 
 // single picks an address of a ring without blocks: want where it is valid, or else
-// the first free one of ours within a span, from start on and then from the beginning.
+// the first free one of ours within a range, from start on and then from the beginning.
 // why says what keeps an address from being free.
-func (r *Ring) single(self state.NodeID, within span, start, want netip.Addr,
+func (r *Ring) single(self state.NodeID, within addrRange, start, want netip.Addr,
 	why func(netip.Addr) string) (netip.Addr, error) {
 	now := time.Now()
 	if !want.IsValid() {
-		a, ok := pick(intersect(r.usable(self, now), []span{within}), start, func(a netip.Addr) bool { return why(a) == "" })
+		a, ok := pick(intersect(r.usable(self, now), []addrRange{within}), start, func(a netip.Addr) bool { return why(a) == "" })
 		if !ok {
 			return a, &NeedSpaceError{Ring: r.Name}
 		}
@@ -128,7 +128,7 @@ func (r *Ring) single(self state.NodeID, within span, start, want netip.Addr,
 	if r.Owner(want) != self {
 		return want, &NeedSpaceError{Ring: r.Name, Want: netip.PrefixFrom(want, want.BitLen())}
 	}
-	if until, ok := r.resting(span{want, want}, now); ok {
+	if until, ok := r.resting(addrRange{want, want}, now); ok {
 		return want, restError(until)
 	}
 	return want, nil
@@ -136,7 +136,7 @@ func (r *Ring) single(self state.NodeID, within span, start, want netip.Addr,
 
 // pick returns the first address of a set that is free, from start on and then
 // from the beginning.
-func pick(set []span, start netip.Addr, free func(netip.Addr) bool) (netip.Addr, bool) {
+func pick(set []addrRange, start netip.Addr, free func(netip.Addr) bool) (netip.Addr, bool) {
 	for _, wrapped := range []bool{false, true} {
 		for _, s := range set {
 			from, to := s.from, s.to

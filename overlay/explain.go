@@ -112,12 +112,12 @@ func compare(name string, part *Plan, sysctls []Sysctl, obs *Observed) api.Check
 	c := api.Check{Name: name, Status: api.CheckOK, Commands: texts(newDiffer(part, &Observed{Links: map[string]Link{}}))}
 	whole := *part
 	whole.Sysctls = sysctls
-	judge(&c, newDiffer(&whole, obs))
+	evaluate(&c, newDiffer(&whole, obs))
 	return c
 }
 
-// judge makes a check fail if a differ has found something to do.
-func judge(c *api.Check, d *differ) {
+// evaluate makes a check fail if a differ has found something to do.
+func evaluate(c *api.Check, d *differ) {
 	todo := texts(d)
 	switch err := errors.Join(d.conflicts...); {
 	case err != nil:

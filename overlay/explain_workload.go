@@ -141,7 +141,7 @@ func (k *netlinkKernel) explainInside(i *spec.Interface) (api.Check, error) {
 	for n := range obs.Routes {
 		obs.Routes[n].Src = netip.Addr{}
 	}
-	judge(&c, newDiffer(&part, &obs))
+	evaluate(&c, newDiffer(&part, &obs))
 	ours := fmt.Sprintf(" proto %d", Protocol) // marks the node's own routes only
 	for n, text := range c.Commands {
 		c.Commands[n] = strings.ReplaceAll(text, ours, "")

@@ -143,7 +143,7 @@ func (k *netlinkKernel) matters(m syscall.NetlinkMessage, own map[int]role) bool
 			}
 		}
 		if own[index] == port || isOurs(l) && roleOf(l.Type()) == port {
-			return k.strayed(m, l, own)
+			return k.drifted(m, l, own)
 		}
 		if !k.note(l, own) || m.Data[0] == unix.AF_UNSPEC && own[index] != guest && k.sameAsBefore(m, l) {
 			return false
@@ -177,9 +177,9 @@ func (k *netlinkKernel) matters(m syscall.NetlinkMessage, own map[int]role) bool
 	return false
 }
 
-// strayed reports whether an event shows a port of ours that the next pass would repair. Containers
+// drifted reports whether an event shows a port of ours that the next pass would repair. Containers
 // cause many that do not: a pass for each of them would list all objects of the host.
-func (k *netlinkKernel) strayed(m syscall.NetlinkMessage, l netlink.Link, own map[int]role) bool {
+func (k *netlinkKernel) drifted(m syscall.NetlinkMessage, l netlink.Link, own map[int]role) bool {
 	a := l.Attrs()
 	own[a.Index] = port
 	bridged := m.Data[0] == unix.AF_BRIDGE

@@ -110,7 +110,7 @@ func isFree(link, path string) error {
 	return fmt.Errorf("look for %s in %s: %w", link, path, err)
 }
 
-// work marks the host's end of an attachment while nodenet makes or removes it: see strayed.
+// work marks the host's end of an attachment while nodenet makes or removes it: see drifted.
 func (k *netlinkKernel) work(hostIf string) (done func()) {
 	k.worked.Store(hostIf, true)
 	return func() { k.worked.Delete(hostIf) }

@@ -120,7 +120,7 @@ func (p *pool) id(s *socket) uint16 {
 
 // ask sends a packed query, or joins an equal one that is on its way; query is
 // called for the bytes when they are needed, and its ID is filled in. They
-// are in the outbox of the returned socket then, which has to be flushed; nil:
+// are in the queue of the returned socket then, which has to be flushed; nil:
 // nothing is to be sent. via is a socket used before, or nil.
 func (u *upstream) ask(k queryKey, w waiter, via *socket, now time.Time, query func() ([]byte, error)) (
 	*pendingQuery, *socket, error,

@@ -39,7 +39,8 @@ func newAuthority(cluster string, now time.Time) ([]byte, error) {
 	}
 	t := &x509.Certificate{
 		SerialNumber: serial(), Subject: pkix.Name{CommonName: "nodenet " + cluster + " " + now.UTC().Format(time.DateOnly)},
-		NotBefore: now.Add(-early), NotAfter: now.Add(rootLife), IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true,
+		NotBefore: now.Add(-early), NotAfter: now.Add(rootLife),
+		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true,
 		KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}
 	cert, err := x509.CreateCertificate(rand.Reader, t, t, key.Public(), key)
@@ -73,7 +74,8 @@ func (a *authority) issue(name string, now time.Time) (*tls.Certificate, error) 
 		return nil, err
 	}
 	t := &x509.Certificate{
-		SerialNumber: serial(), NotBefore: now.Add(-early), NotAfter: now.Add(leafLife), KeyUsage: x509.KeyUsageDigitalSignature,
+		SerialNumber: serial(), NotBefore: now.Add(-early), NotAfter: now.Add(leafLife),
+		KeyUsage:    x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}
 	if addr, err := netip.ParseAddr(name); err == nil {

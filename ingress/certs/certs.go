@@ -61,7 +61,8 @@ type pair struct {
 // New returns certificates, which are complete while Run runs.
 func New(o Options) *Certs {
 	return &Certs{Options: o, vault: vault{store: o.Store, secrets: o.Secrets}, settle: settleWait,
-		known: make(chan struct{}), issued: map[string]*tls.Certificate{}, files: map[[2]string]pair{}, faults: map[string]string{}}
+		known: make(chan struct{}), issued: map[string]*tls.Certificate{}, files: map[[2]string]pair{},
+		faults: map[string]string{}}
 }
 
 // rootName is the value that the authority is stored under.

@@ -16,7 +16,7 @@ import (
 
 // Conflicts lists contradictory records, address space first.
 func (sp *Space) Conflicts(sn *state.Snapshot, v *state.View) []state.Conflict {
-	out := append(sp.ringConflicts(sn, v), ipam.Strays(sn, sp.RingID())...)
+	out := append(sp.ringConflicts(sn, v), ipam.Orphans(sn, sp.RingID())...)
 	gone := sn.Gone()
 	for rec, f := range state.All[state.Forgotten](sn) {
 		if f.Forced && gone.Node(state.NodeID(rec.ID.Key)) {
@@ -133,7 +133,7 @@ func (sp *Space) ringConflicts(sn *state.Snapshot, v *state.View) []state.Confli
 		}
 		known := ring.Owner(s.Prefix.Addr()) != "" && ring.Owner(spec.Last(s.Prefix)) != ""
 		if s.Ring == state.RingServices && !known {
-			was := ipam.SpanText(s.Ring, ring.Parts[0].From, ring.Parts[len(ring.Parts)-1].To)
+			was := ipam.RangeText(s.Ring, ring.Parts[0].From, ring.Parts[len(ring.Parts)-1].To)
 			out = append(out, state.Conflict{What: "range of the services", Winner: was, Loser: s.Prefix.String(),
 				Detail: "it cannot change in a running cluster: write `services " + was + "` in the Nodefile, and " +
 					"restart"})

@@ -11,8 +11,8 @@ import (
 	"nodenet/state"
 )
 
-// scope is one network as one request sees it.
-type scope struct {
+// pool is one network as one request sees it.
+type pool struct {
 	alloc  *Allocator
 	sn     *state.Snapshot
 	self   state.NodeID
@@ -26,9 +26,9 @@ type scope struct {
 	lookup bool // the table may lack leases that the snapshot has
 }
 
-// scope collects what a request needs. Callers hold a.mu.
-func (a *Allocator) scope(sn *state.Snapshot, self state.NodeID, r Request) (*scope, error) {
-	s := &scope{alloc: a, sn: sn, self: self, net: &r.Network, req: &r, now: r.Now}
+// pool collects what a request needs. Callers hold a.mu.
+func (a *Allocator) pool(sn *state.Snapshot, self state.NodeID, r Request) (*pool, error) {
+	s := &pool{alloc: a, sn: sn, self: self, net: &r.Network, req: &r, now: r.Now}
 	if s.now.IsZero() {
 		s.now = time.Now()
 	}
@@ -65,7 +65,7 @@ func (a *Allocator) scope(sn *state.Snapshot, self state.NodeID, r Request) (*sc
 	for _, b := range blocks {
 		p := b.Prefix.Masked()
 		s.opened = append(s.opened, p)
-		if gives(s.net, b) && covers(owned, spanOf(p)) {
+		if gives(s.net, b) && covers(owned, rangeOf(p)) {
 			s.blocks = append(s.blocks, p)
 		}
 	}
@@ -75,7 +75,7 @@ func (a *Allocator) scope(sn *state.Snapshot, self state.NodeID, r Request) (*sc
 
 // overlay adds this node's own writes that are in the snapshot but not yet
 // committed, or not yet in the feed.
-func (s *scope) overlay(blocks map[string]*state.Block) {
+func (s *pool) overlay(blocks map[string]*state.Block) {
 	d := s.sn.Delta(s.self, s.alloc.mark, 0)
 	for i := range d.Records {
 		rec := &d.Records[i]
@@ -103,11 +103,11 @@ func (s *scope) overlay(blocks map[string]*state.Block) {
 
 // openOp opens a block. It says by which generation of the ring the block is
 // ours, so that a node without that generation does not treat it as a conflict.
-func (s *scope) openOp(p netip.Prefix) state.Op {
+func (s *pool) openOp(p netip.Prefix) state.Op {
 	b := state.Block{Network: s.net.Name, Prefix: p}
 	ring := Resolve(s.sn, s.net.Name, s.req.RingID) // what is remembered may be older
 	for _, q := range ring.Parts {
-		if in := spanOf(p); in.overlaps(q) {
+		if in := rangeOf(p); in.overlaps(q) {
 			b.Gen = max(b.Gen, q.Gen)
 		}
 	}
@@ -115,7 +115,7 @@ func (s *scope) openOp(p netip.Prefix) state.Op {
 }
 
 // block returns the block of ours that an address lies in.
-func (s *scope) block(a netip.Addr) (netip.Prefix, bool) {
+func (s *pool) block(a netip.Addr) (netip.Prefix, bool) {
 	i := slices.IndexFunc(s.blocks, func(b netip.Prefix) bool { return b.Contains(a) })
 	if i < 0 {
 		return netip.Prefix{}, false
@@ -158,7 +158,7 @@ func never(n *spec.Network, a netip.Addr, b netip.Prefix) string {
 
 // why says why an address of a block cannot be had, or "". An address that is
 // wanted need not have rested.
-func (s *scope) why(a netip.Addr, b netip.Prefix, wanted bool) string {
+func (s *pool) why(a netip.Addr, b netip.Prefix, wanted bool) string {
 	if w := never(s.net, a, b); w != "" {
 		return w
 	}
@@ -206,7 +206,7 @@ func (s *scope) why(a netip.Addr, b netip.Prefix, wanted bool) string {
 }
 
 // leased names the holder of a lease, unless it ran out or is the client's own.
-func (s *scope) leased(l *state.LeaseValue) string {
+func (s *pool) leased(l *state.LeaseValue) string {
 	switch {
 	case l == nil || l.Expires <= s.now.Unix() || s.net.Local() && l.Server != s.self:
 		return ""
@@ -246,10 +246,10 @@ const countEach = 1024
 
 // free returns how many addresses of a block could be given out, and counts no further than enough.
 // In large blocks it counts addresses that rest as free.
-func (s *scope) free(b netip.Prefix, enough uint64) uint64 {
+func (s *pool) free(b netip.Prefix, enough uint64) uint64 {
 	if Size(b) <= countEach {
 		var n uint64
-		sp := spanOf(b)
+		sp := rangeOf(b)
 		for a := sp.from; n < enough && a.IsValid() && a.Compare(sp.to) <= 0; a = a.Next() {
 			if s.why(a, b, false) == "" {
 				n++
@@ -281,13 +281,13 @@ func (s *scope) free(b netip.Prefix, enough uint64) uint64 {
 		}
 	}
 	n, used := usable(s.net, b), uint64(len(taken))
-	var excluded []span
+	var excluded []addrRange
 	for _, x := range slices.Concat(s.net.Exclude, s.net.Withheld()) {
 		if x.IsValid() {
-			excluded = append(excluded, spanOf(x))
+			excluded = append(excluded, rangeOf(x))
 		}
 	}
-	used = satAdd(used, count(intersect(normal(excluded), []span{spanOf(b)})))
+	used = satAdd(used, count(intersect(normal(excluded), []addrRange{rangeOf(b)})))
 	if used > n {
 		return 0
 	}

@@ -10,20 +10,22 @@ import (
 	"nodenet/spec"
 )
 
-// span is a run of addresses of one family, both ends included. Sets of
-// addresses are sorted, disjoint []span.
-type span struct{ from, to netip.Addr }
+// addrRange is a run of addresses of one family, both ends included. Sets of
+// addresses are sorted, disjoint []addrRange.
+type addrRange struct{ from, to netip.Addr }
 
-func spanOf(p netip.Prefix) span {
+func rangeOf(p netip.Prefix) addrRange {
 	p = p.Masked()
-	return span{p.Addr(), spec.Last(p)}
+	return addrRange{p.Addr(), spec.Last(p)}
 }
 
-// overlaps reports whether a part of a ring has addresses of the span.
-func (s span) overlaps(p Part) bool { return p.From.Compare(s.to) <= 0 && p.To.Compare(s.from) >= 0 }
+// overlaps reports whether a part of a ring has addresses of the range.
+func (s addrRange) overlaps(p Part) bool {
+	return p.From.Compare(s.to) <= 0 && p.To.Compare(s.from) >= 0
+}
 
-// count returns how many addresses a span has, at most MaxUint64.
-func (s span) count() uint64 {
+// count returns how many addresses a range has, at most MaxUint64.
+func (s addrRange) count() uint64 {
 	f, t := s.from.As16(), s.to.As16()
 	lo, borrow := bits.Sub64(binary.BigEndian.Uint64(t[8:]), binary.BigEndian.Uint64(f[8:]), 0)
 	hi, _ := bits.Sub64(binary.BigEndian.Uint64(t[:8]), binary.BigEndian.Uint64(f[:8]), borrow)
@@ -34,7 +36,7 @@ func (s span) count() uint64 {
 }
 
 // count returns how many addresses a set has, at most MaxUint64.
-func count(set []span) uint64 {
+func count(set []addrRange) uint64 {
 	var n uint64
 	for _, s := range set {
 		n = satAdd(n, s.count())
@@ -50,7 +52,7 @@ func satAdd(a, b uint64) uint64 {
 }
 
 // Size returns how many addresses a prefix has, at most MaxUint64.
-func Size(p netip.Prefix) uint64 { return spanOf(p).count() }
+func Size(p netip.Prefix) uint64 { return rangeOf(p).count() }
 
 // Hosts returns how many addresses of a prefix a host may have: all but the
 // network and the broadcast address (IPv4 shorter than /31, RFC 3021), or but
@@ -69,12 +71,12 @@ func Hosts(p netip.Prefix) uint64 {
 // hasNetworkAddr reports whether the first address of p is not a host's.
 func hasNetworkAddr(p netip.Prefix) bool { return p.Bits() < p.Addr().BitLen()-1 }
 
-// normal returns the set that holds what any of the spans holds.
-func normal(set []span) []span {
+// normal returns the set that holds what any of the ranges holds.
+func normal(set []addrRange) []addrRange {
 	if len(set) < 2 {
 		return set
 	}
-	slices.SortFunc(set, func(a, b span) int { return a.from.Compare(b.from) })
+	slices.SortFunc(set, func(a, b addrRange) int { return a.from.Compare(b.from) })
 	out := set[:1]
 	for _, s := range set[1:] {
 		last := &out[len(out)-1]
@@ -94,8 +96,8 @@ func normal(set []span) []span {
 }
 
 // subtract returns a without b. Both are sets.
-func subtract(a, b []span) []span {
-	var out []span
+func subtract(a, b []addrRange) []addrRange {
+	var out []addrRange
 	j := 0
 	for _, s := range a {
 		for j > 0 && b[j-1].to.Compare(s.from) >= 0 {
@@ -107,7 +109,7 @@ func subtract(a, b []span) []span {
 		whole := true
 		for k := j; k < len(b) && b[k].from.Compare(s.to) <= 0; k++ {
 			if b[k].from.Compare(s.from) > 0 {
-				out = append(out, span{s.from, b[k].from.Prev()})
+				out = append(out, addrRange{s.from, b[k].from.Prev()})
 			}
 			if b[k].to.Compare(s.to) >= 0 {
 				whole = false
@@ -123,11 +125,11 @@ func subtract(a, b []span) []span {
 }
 
 // intersect returns what both sets hold.
-func intersect(a, b []span) []span { return subtract(a, subtract(a, b)) }
+func intersect(a, b []addrRange) []addrRange { return subtract(a, subtract(a, b)) }
 
 // covers reports whether a set holds all of s.
-func covers(set []span, s span) bool {
-	i, found := slices.BinarySearchFunc(set, s.from, func(e span, a netip.Addr) int { return e.from.Compare(a) })
+func covers(set []addrRange, s addrRange) bool {
+	i, found := slices.BinarySearchFunc(set, s.from, func(e addrRange, a netip.Addr) int { return e.from.Compare(a) })
 	if !found {
 		i--
 	}
@@ -136,7 +138,7 @@ func covers(set []span, s span) bool {
 
 // prefixes returns the fewest aligned prefixes that make up a set, in order.
 // Every aligned prefix that lies within the set lies within one of them.
-func prefixes(set []span) []netip.Prefix {
+func prefixes(set []addrRange) []netip.Prefix {
 	var out []netip.Prefix
 	for _, s := range set {
 		for from := s.from; from.IsValid() && from.Compare(s.to) <= 0; {
