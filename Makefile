@@ -195,7 +195,9 @@ bench-cni: root build ## the plugin for container runtimes beside the reference 
 	  grep '×\|^ok\|FAIL\|SKIP'
 
 bench-net: root build ## tunnels beside those built by hand, a thousand peers, a node that joins thirty; as root
-	@PATH="$(CURDIR)/bin:$$PATH" go test -count=1 -timeout 15m -v ./test/bench/net -figures | grep '|\|^ok\|FAIL'
+	@# The large lab comes last: the kernel is busy for seconds after its end.
+	@for which in -skip -run; do \
+	  PATH="$(CURDIR)/bin:$$PATH" go test -count=1 -timeout 15m -v ./test/bench/net $$which TestJoin -figures | grep '|\|^ok\|FAIL'; done
 	@echo '== tunnels on the kernel of Debian, which has flowtables, by instructions in a virtual machine'
 	@PATH="$(CURDIR)/bin:$$PATH" NODENET_E2E=1 $(PLAIN) go test -count=1 -timeout 30m -v -run TestVXLAN ./test/bench/net -figures -debian | \
 	  grep '|\|^ok\|FAIL\|SKIPPED'

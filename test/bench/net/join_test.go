@@ -42,6 +42,14 @@ func TestJoin(t *testing.T) {
 		t.Fatalf("join: %v: %s", err, out)
 	}
 	s.Netns("joined")
+	s.Eventually("the daemons are through with their start and with the leave", time.Minute, func() error {
+		before := daemons(t, s.Lab)
+		time.Sleep(2 * time.Second)
+		if used := daemons(t, s.Lab) - before; used > time.Duration(members)*30*time.Millisecond {
+			return fmt.Errorf("they have computed for %s", used)
+		}
+		return nil
+	})
 
 	begin, used := time.Now(), daemons(t, s.Lab)
 	if err := s.Lab.Start(t.Context(), name); err != nil {
