@@ -173,6 +173,12 @@ func TestAttachmentsEndWithTheNamespace(t *testing.T) {
 			if _, err := n.Attach(t.Context(), r); err != nil {
 				t.Fatal(err)
 			}
+			// Or the kernel may give its inode to a namespace of another test, whose processes would count.
+			held, err := os.Open(r.Netns)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer held.Close()
 			want := func(attached bool, when string) {
 				t.Helper()
 				n.Reclaim(t.Context())
