@@ -2,10 +2,13 @@ package certs
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/json"
 	"fmt"
+	"maps"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -52,13 +55,16 @@ func (c *Certs) RunOrders(ctx context.Context) error {
 
 // order gets what is missing or about to end, if this node is the one that does.
 func (c *Certs) order(ctx context.Context, attempts map[string]attempt) error {
+	c.update(ctx) // Run logs its error
 	locked := false
-	for _, host := range publicHosts(c.Store.Snapshot().View()) {
+	hosts := publicHosts(c.Store.Snapshot().View())
+	maps.DeleteFunc(attempts, func(host string, _ attempt) bool { return !slices.Contains(hosts, host) })
+	for _, host := range hosts {
 		if c.Store.Snapshot().View().Chosen("certificates", nil) != c.Self || ctx.Err() != nil {
 			return nil
 		}
 		a := attempts[host]
-		if c.fresh(host) || time.Now().Before(a.next) {
+		if !c.due(host) || time.Now().Before(a.next) {
 			continue
 		}
 		if !locked {
@@ -70,18 +76,44 @@ func (c *Certs) order(ctx context.Context, attempts map[string]attempt) error {
 				continue
 			}
 		}
-		fault := ""
-		if err := c.obtain(ctx, host); err != nil && ctx.Err() == nil {
-			a.wait = min(max(2*a.wait, orderFirst), orderMost)
-			fault = fmt.Sprintf("certificate for %s: %v: next try in %s", host, err, spec.Duration(a.wait))
-		} else {
-			a.wait = 0
+		err := c.obtain(ctx, host)
+		if err == nil || ctx.Err() != nil {
+			delete(attempts, host)
+			continue
 		}
-		a.next = time.Now().Add(a.wait)
-		attempts[host] = a
-		c.note(host, fault)
+		wait := min(max(2*a.wait, orderFirst), orderMost)
+		attempts[host] = attempt{time.Now().Add(wait), wait}
+		fault := fmt.Sprintf("certificate for %s, ordered by %s: %.2000s: next try after %s", host, c.Config.Node.Name,
+			err.Error(), spec.Duration(wait))
+		if err := c.vault.write(ctx, failedPrefix+host, []byte(fault), nil); err != nil {
+			return fmt.Errorf("%s: %w", fault, err)
+		}
 	}
-	return nil
+	return c.dropFailures(ctx, attempts)
+}
+
+// failedPrefix and a host name make the name of the value that has the error of its last order. All nodes show it.
+const failedPrefix = "failed/"
+
+// failedOrders returns why certificates are missing, or not renewed.
+func (c *Certs) failedOrders(v *state.View, values map[string][]byte) (faults []string) {
+	for _, host := range publicHosts(v) {
+		if text := values[failedPrefix+host]; text != nil && c.due(host) {
+			faults = append(faults, string(text))
+		}
+	}
+	return faults
+}
+
+// dropFailures removes the errors of orders that are not tried again, if this node is the one that orders.
+func (c *Certs) dropFailures(ctx context.Context, attempts map[string]attempt) error {
+	if c.Store.Snapshot().View().Chosen("certificates", nil) != c.Self {
+		return nil
+	}
+	return c.vault.remove(ctx, func(name string) bool {
+		host, failed := strings.CutPrefix(name, failedPrefix)
+		return failed && attempts[host].wait == 0
+	})
 }
 
 // publicHosts are the host names whose certificate comes from a public authority.
@@ -95,16 +127,16 @@ func publicHosts(v *state.View) (hosts []string) {
 	return slices.Compact(hosts)
 }
 
-// fresh reports whether a certificate needs no renewal yet.
+// fresh reports whether the tables have a certificate that needs no renewal yet.
 func (c *Certs) fresh(host string) bool {
 	c.update(context.Background())
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	p := c.public[host]
-	if p.Certificate == nil {
-		return false
-	}
-	return time.Until(p.Leaf.NotAfter) > p.Leaf.NotAfter.Sub(p.Leaf.NotBefore)/renewAt
+	return !c.due(host)
+}
+
+// due reports whether a certificate has to be ordered.
+func (c *Certs) due(host string) bool {
+	cert, current := c.publicOf(host)
+	return !current || time.Until(cert.Leaf.NotAfter) <= cert.Leaf.NotAfter.Sub(cert.Leaf.NotBefore)/renewAt
 }
 
 // obtain makes one order, and returns when the certificate is in the tables. The
@@ -138,7 +170,7 @@ type public struct {
 	cert, key []byte
 }
 
-// readPublic puts the certificates of public authorities together. Their parts come one
+// readPublic puts the certificates of public authorities together, by the name of their value. Their parts come one
 // after the other: until they fit, the former one stays. Each node does this at every change,
 // so those that are still the same are not read again.
 func readPublic(values map[string][]byte, was map[string]public) map[string]public {
@@ -148,20 +180,35 @@ func readPublic(values map[string][]byte, was map[string]public) map[string]publ
 		if !ok {
 			continue
 		}
-		host, key := base[strings.LastIndexByte(base, '/')+1:], values[base+".key"]
-		old, known := was[host]
-		if known && out[host].Certificate == nil {
-			out[host] = old
+		p, key := was[name], values[base+".key"]
+		if !bytes.Equal(p.cert, cert) || !bytes.Equal(p.key, key) {
+			if pair, err := tls.X509KeyPair(cert, key); err == nil {
+				p = public{&pair, cert, key}
+			}
 		}
-		if known && bytes.Equal(old.cert, cert) && bytes.Equal(old.key, key) {
-			continue
-		}
-		if pair, err := tls.X509KeyPair(cert, key); err == nil &&
-			(out[host].Certificate == nil || pair.Leaf.NotAfter.After(out[host].Leaf.NotAfter)) {
-			out[host] = public{&pair, cert, key}
+		if p.Certificate != nil {
+			out[name] = p
 		}
 	}
 	return out
+}
+
+// publicOf returns the certificate for a host name, or nil. It is current if it comes from the authority of
+// Directory. That of a former authority serves until then.
+func (c *Certs) publicOf(host string) (cert *tls.Certificate, current bool) {
+	issuer := certmagic.ACMEIssuer{CA: cmp.Or(c.Directory, certmagic.DefaultACME.CA)}
+	own := acmePrefix + certmagic.StorageKeys.SiteCert(issuer.IssuerKey(), host)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if p, ok := c.public[own]; ok {
+		return p.Certificate, true
+	}
+	for name, p := range c.public {
+		if path.Base(name) == path.Base(own) && (cert == nil || p.Leaf.NotAfter.After(cert.Leaf.NotAfter)) {
+			cert = p.Certificate
+		}
+	}
+	return cert, false
 }
 
 // challengeWait is how long a question of an authority waits for its answer to

@@ -126,16 +126,62 @@ func TestACME(t *testing.T) {
 	if c.order(t.Context(), attempts); authority.Issued() != 8 {
 		t.Errorf("%d certificates after a new start, want 4 more", authority.Issued())
 	}
+}
 
-	// A name that the authority does not reach is tried again later, and the others still work.
-	c.HTTP, c.HTTPS = 1, 1
+// TestFailedOrder: every node shows why an order failed. It is tried again later, or when the route is added again.
+func TestFailedOrder(t *testing.T) {
+	o := newOrders(t, 0)
+	attempts := map[string]attempt{}
+	o.route(t, "good.example.com")
+	o.c.order(t.Context(), attempts)
+	o.c.HTTP, o.c.HTTPS = 1, 1
 	o.unplug()
-	o.route(t, "host9.example.com")
 	for range 2 {
-		c.order(t.Context(), attempts)
+		r := o.route(t, "bad.example.com")
+		for range 2 {
+			o.c.order(t.Context(), attempts)
+		}
+		if a := attempts[r.Host]; a.wait != orderFirst {
+			t.Errorf("next attempt: %+v", a)
+		}
+		wantFault(t, o.c, r.Host)
+		wantFault(t, o.other, r.Host+", ordered by node1")
+
+		o.env.Put(state.Del(state.Cluster, state.KindIngress, r.Key()))
+		wantFault(t, o.c, "")
+		o.c.order(t.Context(), attempts)
+		for name := range o.c.vault.read() {
+			if strings.Contains(name, r.Host) {
+				t.Errorf("in the tables: %s", name)
+			}
+		}
 	}
-	if f := c.Faults(); len(f) != 1 || !strings.Contains(f[0], "host9.example.com") || attempts["host9.example.com"].wait != orderFirst {
-		t.Errorf("faults %q, attempts %v", f, attempts)
+}
+
+// TestAnotherAuthority: somebody has tried a staging authority, and now names the real one. Its certificates replace
+// the others, which serve until then.
+func TestAnotherAuthority(t *testing.T) {
+	o := newOrders(t, 0)
+	r := o.route(t, "a.example.com")
+	o.c.order(t.Context(), map[string]attempt{})
+	staged, err := o.c.Get(t.Context(), r, netip.Addr{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	next, err := pebble.Start(pebble.Options{HTTP: o.c.HTTP, HTTPS: o.c.HTTPS, Life: time.Hour})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer next.Close()
+	o.c.Directory = next.URL + "/dir"
+	if got, _ := o.c.Get(t.Context(), r, netip.Addr{}); got != staged {
+		t.Error("the former certificate does not serve in the meantime")
+	}
+	for range 2 {
+		o.c.order(t.Context(), map[string]attempt{})
+	}
+	if got, err := o.c.Get(t.Context(), r, netip.Addr{}); err != nil || next.Issued() != 1 || time.Until(got.Leaf.NotAfter) > time.Hour {
+		t.Errorf("%d certificates of the new authority, want one that is served: %v", next.Issued(), err)
 	}
 }
 

@@ -12,9 +12,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"maps"
 	"net/netip"
-	"os"
 	"slices"
 	"sync"
 	"time"
@@ -41,54 +39,51 @@ type Certs struct {
 	vault  vault
 	settle time.Duration // see settleWait
 
+	updating sync.Mutex // held by update, so that older records never replace newer ones
+
 	mu        sync.Mutex
 	authority *authority
 	text      string                      // that it was read from
 	known     chan struct{}               // closed once there is an authority
 	issued    map[string]*tls.Certificate // by the authority, by name or address
-	public    map[string]public           // from a public one, by host name
+	public    map[string]public           // from a public one, see readPublic
 	files     map[[2]string]pair
-	faults    map[string]string // by what they are about
-}
-
-// pair is a certificate that was read from files.
-type pair struct {
-	cert    *tls.Certificate
-	changed time.Time // of the files
-	looked  time.Time
+	faults    []string
 }
 
 // New returns certificates, which are complete while Run runs.
 func New(o Options) *Certs {
 	return &Certs{Options: o, vault: vault{store: o.Store, secrets: o.Secrets}, settle: settleWait,
-		known: make(chan struct{}), issued: map[string]*tls.Certificate{}, files: map[[2]string]pair{},
-		faults: map[string]string{}}
+		known: make(chan struct{}), issued: map[string]*tls.Certificate{}, files: map[[2]string]pair{}}
 }
 
 // rootName is the value that the authority is stored under.
 const rootName = "authority"
 
-// Run keeps the authority up to date. One node makes it, once there is a route.
+// Run keeps the certificates and their faults up to date. One node makes the authority, once there is a route.
 func (c *Certs) Run(ctx context.Context) error {
 	return c.Keep(ctx, controller.Task{Name: "certificates", Do: c.update, Every: 10 * time.Second,
 		Only: func(r *state.Record) bool { return r.ID.Kind == state.KindSealed || r.ID.Kind == state.KindIngress }})
 }
 
 func (c *Certs) update(ctx context.Context) error {
-	values := c.vault.read()
+	c.updating.Lock()
+	defer c.updating.Unlock()
+	sn := c.Store.Snapshot()
+	v, values := sn.View(), c.vault.read()
 	c.mu.Lock()
 	c.public = readPublic(values, c.public)
 	c.mu.Unlock()
+	faults := slices.Concat(c.updateFiles(v), c.failedOrders(v, values))
+	_, stored := state.Lookup[state.Sealed](sn, sealedID(rootName))
+	if stored && values[rootName] == nil {
+		faults = append(faults, "the certificate authority of the cluster is "+errLocked.Error()+
+			": make a new one with `nodectl ingress ca --new`")
+	}
+	c.report(faults)
 	if err := c.use(values[rootName]); err != nil {
 		return err
 	}
-	v := c.Store.Snapshot().View()
-	_, stored := state.Lookup[state.Sealed](c.Store.Snapshot(), sealedID(rootName))
-	locked := ""
-	if stored && values[rootName] == nil {
-		locked = "the certificate authority of the cluster is " + errLocked.Error() + ": make a new one with `nodectl ingress ca --new`"
-	}
-	c.note(rootName, locked)
 	if v.Chosen("certificates", nil) != c.Self {
 		return nil
 	}
@@ -128,23 +123,25 @@ func (c *Certs) use(text []byte) error {
 	return nil
 }
 
-// note sets what is wrong with something; empty: nothing.
-func (c *Certs) note(about, fault string) {
+// report replaces the faults, and logs the new ones.
+func (c *Certs) report(faults []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if fault != "" && c.faults[about] != fault {
-		c.Log.Warn("certificate is missing", "err", fault)
+	slices.Sort(faults)
+	faults = slices.Compact(faults)
+	for _, fault := range faults {
+		if !slices.Contains(c.faults, fault) {
+			c.Log.Warn("certificate is missing or not valid", "err", fault)
+		}
 	}
-	if c.faults[about] = fault; fault == "" {
-		delete(c.faults, about)
-	}
+	c.faults = faults
 }
 
-// Faults are the certificates that are missing, and why.
+// Faults are the certificates that are missing or not valid, and why.
 func (c *Certs) Faults() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return slices.Sorted(maps.Values(c.faults))
+	return slices.Clone(c.faults)
 }
 
 // Authority returns the certificate of the cluster's authority.
@@ -176,15 +173,12 @@ func (c *Certs) NewAuthority(ctx context.Context, _ api.Empty) (*api.Authority, 
 // routes without a host name, it is for the address that the client connected to.
 func (c *Certs) Get(ctx context.Context, r *spec.IngressRoute, at netip.Addr) (*tls.Certificate, error) {
 	if r != nil && r.CertificateKey != "" {
-		if cert := c.file(r.Certificate, r.CertificateKey); cert != nil {
+		if cert := c.file(r); cert != nil {
 			return cert, nil
 		}
 	}
 	if r != nil && r.Certificate == spec.CertificateACME {
-		c.mu.Lock()
-		cert := c.public[r.Host].Certificate
-		c.mu.Unlock()
-		if cert != nil {
+		if cert, _ := c.publicOf(r.Host); cert != nil {
 			return cert, nil
 		}
 	}
@@ -207,49 +201,4 @@ func (c *Certs) Get(ctx context.Context, r *spec.IngressRoute, at netip.Addr) (*
 		c.issued[name] = cert
 	}
 	return cert, err
-}
-
-// lookAgain is how often the files of a certificate are looked at.
-const lookAgain = 10 * time.Second
-
-// file returns a certificate from files, or nil if they have none. A new one that
-// cannot be read leaves the old one in use.
-func (c *Certs) file(cert, key string) *tls.Certificate {
-	c.mu.Lock()
-	p := c.files[[2]string{cert, key}]
-	c.mu.Unlock()
-	if time.Since(p.looked) < lookAgain {
-		return p.cert
-	}
-	p.looked = time.Now()
-	changed, err := lastChange(cert, key)
-	if err == nil && !changed.Equal(p.changed) {
-		var read tls.Certificate
-		if read, err = tls.LoadX509KeyPair(cert, key); err == nil {
-			p.cert, p.changed = &read, changed
-		}
-	}
-	fault := ""
-	if err != nil {
-		fault = fmt.Sprintf("certificate %s: %v", cert, err)
-	}
-	c.note(cert, fault)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.files[[2]string{cert, key}] = p
-	return p.cert
-}
-
-// lastChange is when the newest of the files was written.
-func lastChange(files ...string) (newest time.Time, _ error) {
-	for _, f := range files {
-		st, err := os.Stat(f)
-		if err != nil {
-			return newest, err
-		}
-		if st.ModTime().After(newest) {
-			newest = st.ModTime()
-		}
-	}
-	return newest, nil
 }

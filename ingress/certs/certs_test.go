@@ -3,10 +3,14 @@ package certs
 import (
 	"context"
 	"crypto/x509"
+	"encoding/pem"
+	"errors"
 	"net/netip"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
+	"time"
 
 	"nodenet/api"
 	"nodenet/spec"
@@ -84,33 +88,71 @@ func TestAuthority(t *testing.T) {
 	}
 }
 
-// TestFiles: a certificate from files, and what happens without them.
+// TestFiles: a certificate from files. What is wrong with them is known before a client asks, and no longer than it
+// is so.
 func TestFiles(t *testing.T) {
 	env := fake.New(t)
-	c := New(Options{Env: env.Env, Secrets: func() []Secret { return []Secret{{"a", []byte("a")}} }})
+	c := New(Options{Env: env.Env, HTTPS: 443, Secrets: func() []Secret { return []Secret{{"a", []byte("a")}} }})
 	file := filepath.Join(t.TempDir(), "pair.pem")
-	r := &spec.IngressRoute{Host: "a.example.com", Path: "/", Service: "web.default", Certificate: file, CertificateKey: file}
-	if err := c.renew(t.Context()); err != nil {
-		t.Fatal(err)
+	r := spec.IngressRoute{Host: "a.example.com", Path: "/", Service: "web.default", Certificate: file, CertificateKey: file}
+	env.Put(state.Put(state.Cluster, state.KindIngress, r.Key(), r))
+	written := time.Now()
+	write := func(text []byte) {
+		t.Helper()
+		written = written.Add(time.Second)
+		if err := errors.Join(os.WriteFile(file, text, 0o600), os.Chtimes(file, written, written)); err != nil {
+			t.Fatal(err)
+		}
 	}
-	if cert, err := c.Get(t.Context(), r, netip.Addr{}); err != nil || cert.Leaf.Issuer.CommonName != c.authority.cert.Subject.CommonName || len(c.Faults()) != 1 {
-		t.Errorf("without the files: %v, %v", err, c.Faults())
+	issue := func(name string, at time.Time) *x509.Certificate {
+		t.Helper()
+		cert, err := c.authority.issue(name, at)
+		if err != nil {
+			t.Fatal(err)
+		}
+		key, _ := x509.MarshalPKCS8PrivateKey(cert.PrivateKey)
+		write(append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Leaf.Raw}),
+			pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})...))
+		return cert.Leaf
 	}
-	text, err := newAuthority("files", c.Now())
-	if err != nil {
-		t.Fatal(err)
+	serves := func(want *x509.Certificate) {
+		t.Helper()
+		if cert, err := c.Get(t.Context(), &r, netip.Addr{}); err != nil || want != nil && !cert.Leaf.Equal(want) {
+			t.Errorf("another certificate than that of the files: %v", err)
+		}
 	}
-	if err := os.WriteFile(file, text, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	clear(c.files)
-	want, _ := parseAuthority(text)
-	if cert, err := c.Get(t.Context(), r, netip.Addr{}); err != nil || !cert.Leaf.Equal(want.cert) || len(c.Faults()) != 0 {
-		t.Errorf("with the files: %v, %v", err, c.Faults())
-	}
+
+	wantFault(t, c, "no such file")
+	serves(nil) // one of the cluster's authority
+	issue("b.example.com", time.Now())
+	wantFault(t, c, "is for [b.example.com], not for a.example.com")
+	issue(r.Host, time.Now().Add(-2*leafLife))
+	wantFault(t, c, "expired on")
+	good := issue("*.example.com", time.Now())
+	wantFault(t, c, "")
+	serves(good)
+	write([]byte("half a file"))
+	wantFault(t, c, "PEM")
+	serves(good)
+
+	wantFault(t, New(Options{Env: env.Env, Secrets: c.Secrets}), "") // a node that takes no requests needs no files
+	env.Put(state.Del(state.Cluster, state.KindIngress, r.Key()))
+	wantFault(t, c, "")
+
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := New(c.Options).Get(ended, nil, netip.Addr{}); err == nil {
 		t.Error("a certificate without an authority")
+	}
+}
+
+// wantFault checks that a node has one fault with a text, or none if the text is empty.
+func wantFault(t *testing.T, c *Certs, text string) {
+	t.Helper()
+	if err := c.update(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if f := c.Faults(); len(f) != min(len(text), 1) || text != "" && !strings.Contains(f[0], text) {
+		t.Errorf("faults %q, want %q", f, text)
 	}
 }

@@ -43,15 +43,7 @@ func (c *Certs) lock(ctx context.Context) error {
 // dropChallenges removes those of a node that died while it ordered: the next authority
 // that asks would get their answer.
 func (c *Certs) dropChallenges(ctx context.Context) error {
-	_, err := c.Store.Write(ctx, func(sn *state.Snapshot) (ops []state.Op, _ error) {
-		for _, v := range state.All[state.Sealed](sn) {
-			if strings.Contains(v.Name, challengeTokens) {
-				ops = append(ops, state.Del(state.Cluster, state.KindSealed, v.Name))
-			}
-		}
-		return ops, nil
-	})
-	return err
+	return c.vault.remove(ctx, func(name string) bool { return strings.Contains(name, challengeTokens) })
 }
 
 // unlock lets the next node order, even when ctx has ended.

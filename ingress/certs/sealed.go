@@ -106,6 +106,19 @@ func (v *vault) write(ctx context.Context, name string, plain []byte, over *stat
 	return err
 }
 
+// remove deletes the values whose names match.
+func (v *vault) remove(ctx context.Context, match func(name string) bool) error {
+	_, err := v.store.Write(ctx, func(sn *state.Snapshot) (ops []state.Op, _ error) {
+		for _, s := range state.All[state.Sealed](sn) {
+			if match(s.Name) {
+				ops = append(ops, state.Del(state.Cluster, state.KindSealed, s.Name))
+			}
+		}
+		return ops, nil
+	})
+	return err
+}
+
 // renew encrypts with the secret in use what was encrypted with another.
 func (v *vault) renew(ctx context.Context) error {
 	v.mu.Lock()

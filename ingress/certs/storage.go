@@ -6,8 +6,6 @@ import (
 	"strings"
 
 	"github.com/caddyserver/certmagic"
-
-	"nodenet/state"
 )
 
 // storage keeps what certmagic stores in the cluster's tables.
@@ -31,15 +29,7 @@ func (s *storage) Load(_ context.Context, key string) ([]byte, error) {
 
 // Delete implements certmagic.Storage.
 func (s *storage) Delete(ctx context.Context, key string) error {
-	_, err := s.Certs.Store.Write(ctx, func(sn *state.Snapshot) (ops []state.Op, _ error) {
-		for _, v := range state.All[state.Sealed](sn) {
-			if v.Name == acmePrefix+key || strings.HasPrefix(v.Name, acmePrefix+key+"/") {
-				ops = append(ops, state.Del(state.Cluster, state.KindSealed, v.Name))
-			}
-		}
-		return ops, nil
-	})
-	return err
+	return s.vault.remove(ctx, func(name string) bool { return strings.HasPrefix(name+"/", acmePrefix+key+"/") })
 }
 
 // Exists implements certmagic.Storage.

@@ -1,0 +1,88 @@
+package certs
+
+import (
+	"crypto/tls"
+	"fmt"
+	"os"
+	"time"
+
+	"nodenet/spec"
+	"nodenet/state"
+)
+
+// pair is a certificate that was read from files.
+type pair struct {
+	cert    *tls.Certificate // nil: none could be read yet
+	changed time.Time        // of the files
+	err     error            // of the last attempt
+}
+
+func filesOf(r *spec.IngressRoute) [2]string { return [2]string{r.Certificate, r.CertificateKey} }
+
+// read returns the pair as the files have it now. A new one that cannot be read leaves the old one in use.
+func (p pair) read(files [2]string) pair {
+	var changed time.Time
+	for _, f := range files {
+		st, err := os.Stat(f)
+		if p.err = err; err != nil {
+			return p
+		}
+		if st.ModTime().After(changed) {
+			changed = st.ModTime()
+		}
+	}
+	if p.cert != nil && changed.Equal(p.changed) {
+		return p
+	}
+	cert, err := tls.LoadX509KeyPair(files[0], files[1])
+	if p.err = err; err == nil {
+		p.cert, p.changed = &cert, changed
+	}
+	return p
+}
+
+// fault returns why clients of a host name would not accept the pair, or nil.
+func (p pair) fault(host string, now time.Time) error {
+	switch {
+	case p.err != nil:
+		return fmt.Errorf("%w: this node needs both files, in PEM", p.err)
+	case now.After(p.cert.Leaf.NotAfter):
+		return fmt.Errorf("expired on %s: replace the files", p.cert.Leaf.NotAfter.UTC().Format(time.DateOnly))
+	case host != "" && p.cert.Leaf.VerifyHostname(host) != nil:
+		return fmt.Errorf("is for %v, not for %s: name other files in the route", p.cert.Leaf.DNSNames, host)
+	}
+	return nil
+}
+
+// file returns the certificate from a route's files, or nil if they have none.
+func (c *Certs) file(r *spec.IngressRoute) *tls.Certificate {
+	c.mu.Lock()
+	p, known := c.files[filesOf(r)]
+	c.mu.Unlock()
+	if !known { // the client is faster than update
+		p = p.read(filesOf(r))
+	}
+	return p.cert
+}
+
+// updateFiles reads the files of all routes if they have changed, and returns their faults.
+func (c *Certs) updateFiles(v *state.View) (faults []string) {
+	now := map[[2]string]pair{}
+	for _, r := range v.Ingress {
+		if r.CertificateKey == "" || c.HTTPS == 0 {
+			continue
+		}
+		p, known := now[filesOf(r)]
+		if !known {
+			p = c.files[filesOf(r)].read(filesOf(r)) // only update writes c.files
+			now[filesOf(r)] = p
+		}
+		if err := p.fault(r.Host, c.Now()); err != nil {
+			faults = append(faults, fmt.Sprintf("certificate %s: %v", r.Certificate, err))
+		}
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.files = now
+	return faults
+}
