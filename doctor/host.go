@@ -13,6 +13,7 @@ import (
 	"nodenet/lb"
 	"nodenet/publish/sockets"
 	"nodenet/spec"
+	"nodenet/state"
 )
 
 // hostFacts is the host that is examined.
@@ -171,6 +172,14 @@ func (x *exam) site() site {
 			s.ports = append(s.ports, p)
 		}
 	}
+	if slices.ContainsFunc(x.view.Networks, func(nw state.NetworkView) bool { return nw.DHCP }) {
+		s.ports = append(s.ports, lb.Port{Proto: "udp", Number: 67})
+	}
+	for _, port := range []uint16{x.Config.Node.Ingress.HTTP, x.Config.Node.Ingress.HTTPS} {
+		if port != 0 && len(x.view.Ingress) > 0 {
+			s.ports = append(s.ports, lb.Port{Proto: "tcp", Number: port})
+		}
+	}
 	return s
 }
 
@@ -238,7 +247,7 @@ func checkInput(h hostFacts, s site) api.Check {
 	}
 	names := strings.Join(ports, " ")
 	return warn(name, "unless a rule without a port lets them in: accept "+names+" in that firewall, from the other "+
-		"nodes and from workloads (53)",
+		"nodes, from workloads (53, 67) and from web clients",
 		"chain %s drops unknown packets and names none of %s%s", d.ForeignChain, names, only6)
 }
 
