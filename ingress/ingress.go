@@ -14,6 +14,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/http"
 	"net/netip"
 	"slices"
@@ -74,8 +75,8 @@ type Server struct {
 	slots   chan struct{} // for connections
 
 	mu       sync.Mutex
-	last     *state.View // of the table that was set last
-	problems []string    // ports that are not open, and why
+	last     *state.View       // of the table that was set last
+	problems map[uint16]string // ports that are not open, and why
 
 	open    map[uint16]*listener // the loop's own
 	closing sync.WaitGroup       // ports whose last requests run
@@ -118,14 +119,14 @@ func (s *Server) Wait(ctx context.Context, rev uint64) error { return s.loop.Wai
 // apply makes a table the one that requests see, and listens while it has routes.
 func (s *Server) apply(_ context.Context, t *table, _ reconcile.Why) (again time.Duration, _ error) {
 	s.metrics.forget(s.table.Swap(t), t)
-	var problems []string
+	problems := map[uint16]string{}
 	for _, port := range s.ports(t) {
 		if s.open[port] != nil {
 			continue
 		}
 		l, err := s.listen(port)
 		if err != nil {
-			problems = append(problems, fmt.Sprintf("port %d: %v", port, s.opt.Explain(err)))
+			problems[port] = fmt.Sprintf("port %d: %v", port, s.opt.Explain(err))
 			again = retryAfter
 			continue
 		}
@@ -142,8 +143,8 @@ func (s *Server) apply(_ context.Context, t *table, _ reconcile.Why) (again time
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, p := range problems {
-		if !slices.Contains(s.problems, p) {
+	for port, p := range problems {
+		if s.problems[port] != p {
 			s.log.Error("web requests are not taken", "err", p, "fix", fixPort)
 		}
 	}
@@ -187,7 +188,7 @@ func (s *Server) Status() (st reconcile.Status, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.problems) > 0 {
-		st.OK, st.Error, st.Fix = false, strings.Join(s.problems, "; "), fixPort
+		st.OK, st.Error, st.Fix = false, strings.Join(slices.Sorted(maps.Values(s.problems)), "; "), fixPort
 	}
 	ports := s.ports(t)
 	if len(ports) == 0 {

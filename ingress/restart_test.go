@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"strings"
 	"testing"
 	"time"
 
@@ -135,5 +136,21 @@ func TestDrain(t *testing.T) {
 		for len(s.Requests("default/web")) > 0 { // the new request may end later than its answer arrives
 			time.Sleep(time.Millisecond)
 		}
+	}
+}
+
+// TestPortIsTaken: status and trace both show that another program has a port.
+func TestPortIsTaken(t *testing.T) {
+	other, at := backendServer(t, func(http.ResponseWriter, *http.Request) {})
+	defer other.Close()
+	v := view(t, [][2]string{{"/", "web"}}, service("web", 80, at))
+	s := New(Options{HTTP: at.Port()})
+	if _, err := s.apply(t.Context(), newTable(v), 0); err != nil {
+		t.Fatal(err)
+	}
+	st, _ := s.Status()
+	got, err := s.Trace(t.Context(), map[string][]string{"url": {"http://a.example.com/"}})
+	if err != nil || st.OK || !strings.Contains(st.Error, "in use") || got.Problem != st.Error {
+		t.Errorf("status %+v, trace %+v, %v", st, got, err)
 	}
 }

@@ -1,6 +1,7 @@
 package ingress
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -58,6 +59,7 @@ func (s *Server) Trace(_ context.Context, q url.Values) (*api.IngressTrace, erro
 	if u.Scheme == "http" && s.redirects(r) {
 		out.Redirect = "https://" + s.secureHost(host) + u.RequestURI()
 	}
+	out.Problem = cmp.Or(out.Problem, s.closed(u.Scheme))
 	seen := *u
 	if r.toService(&seen, path); seen.Path != u.Path {
 		out.Path = seen.EscapedPath()
@@ -66,4 +68,14 @@ func (s *Server) Trace(_ context.Context, q url.Values) (*api.IngressTrace, erro
 		out.Backends = append(out.Backends, b.addr)
 	}
 	return out, nil
+}
+
+// closed returns why the port for a scheme could not be opened; empty: it is open, or off on purpose.
+func (s *Server) closed(scheme string) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if scheme == "https" {
+		return s.problems[s.opt.HTTPS]
+	}
+	return s.problems[s.opt.HTTP]
 }
