@@ -203,11 +203,10 @@ bench-net: root build deps ## tunnels beside those built by hand, a thousand pee
 	@# The large lab comes last: the kernel is busy for seconds after its end.
 	@status=0; for which in -skip -run; do \
 	  PATH="$(CURDIR)/bin:$$PATH" go test -count=1 -timeout 15m -v ./test/bench/net $$which TestJoin -figures | \
-	    grep '|\|^ok\|FAIL' || status=1; done; exit $$status
-	@echo '== tunnels on the kernel of Debian, which has flowtables, by instructions in a virtual machine'
-	@./.ci/deps systems
-	@PATH="$(CURDIR)/bin:$$PATH" NODENET_E2E=1 $(PLAIN) go test -count=1 -timeout 30m -v -run TestVXLAN ./test/bench/net -figures -debian | \
-	  grep '|\|^ok\|FAIL\|SKIPPED'
+	    grep '|\|^ok\|FAIL' || status=1; done; \
+	echo '== tunnels on the kernel of Debian, which has flowtables, by instructions in a virtual machine'; \
+	./.ci/deps systems && PATH="$(CURDIR)/bin:$$PATH" NODENET_E2E=1 $(PLAIN) go test -count=1 -timeout 30m -v -run TestVXLAN \
+	  ./test/bench/net -figures -debian | grep '|\|^ok\|FAIL\|SKIPPED' || status=1; exit $$status
 
 bench-ingress: root build deps ## web requests beside nginx, haproxy and Caddy; as root
 	@./.ci/deps-bench nginx:nginx haproxy:haproxy
