@@ -47,7 +47,7 @@ func (t *table) evaded(found *route, host, path string) *route {
 			if r == found {
 				return nil
 			}
-			if len(r.Clients)+len(r.Users) == 0 {
+			if !r.Protected() {
 				continue
 			}
 			if loose == "" {
@@ -76,8 +76,7 @@ func (r *route) allows(client string) bool {
 	if len(r.Clients) == 0 {
 		return true
 	}
-	at, err := netip.ParseAddrPort(client)
-	return err == nil && slices.ContainsFunc(r.Clients, func(p netip.Prefix) bool { return p.Contains(at.Addr().Unmap()) })
+	return slices.ContainsFunc(r.Clients, func(p netip.Prefix) bool { return p.Contains(clientOf(client)) })
 }
 
 // logins remembers passwords that were right: checking one costs as much time as

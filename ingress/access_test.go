@@ -87,6 +87,76 @@ func TestAccess(t *testing.T) {
 	}
 }
 
+// TestDisguises: a request that a backend could take for one of a protected route does not pass by an open one.
+func TestDisguises(t *testing.T) {
+	_, at := backendServer(t, func(http.ResponseWriter, *http.Request) {})
+	v := view(t, [][2]string{{"admin.example.com", "web"}, {"/admin", "web"}, {"/", "web"}}, service("web", 80, at))
+	v.Ingress[0].Clients = []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}
+	v.Ingress[1].Clients = v.Ingress[0].Clients
+	_, srv := front(t, v)
+	for _, tc := range []struct {
+		target, host string
+		want         int
+	}{
+		{"/", "my_host.example.com:80", 200},
+		{"/", "[2001:db8::1]:80", 200},
+		{"http://a.example.com", "admin.example.com", 200},
+		{"http://admin.example.com", "a.example.com", 403},
+		{"http://a.example.com/admin", "a.example.com", 403},
+		{"/", "ADMIN.example.com.:", 403},
+		{"x:http://a.example.com/admin", "a.example.com", 400},
+		{"x:admin", "a.example.com", 400},
+		{"/", "admin.example.com:80:80", 400},
+		{"/", "admin.example.com:[", 400},
+		{"/", "[admin.example.com]", 400},
+		{"/", "admin.example.com..", 400},
+		{"/", "admin.example.com,a.example.com", 400},
+		{"/", "%61dmin.example.com", 400},
+	} {
+		const both = "GET %[1]s HTTP/1.1\r\nHost: %[2]s\r\n\r\nPOST %[1]s HTTP/1.1\r\nHost: %[2]s\r\nContent-Length: 1\r\n\r\nx"
+		r := send(t, srv, "GET / HTTP/1.1\r\nHost: x\r\n\r\n"+fmt.Sprintf(both, tc.target, tc.host))
+		for _, want := range []int{200, tc.want, tc.want} { // by net/http, by package http1, by ReverseProxy
+			if got := status(r); got != want {
+				t.Errorf("%s at %s: status %d, want %d", tc.target, tc.host, got, want)
+			}
+		}
+	}
+}
+
+// send writes requests to a new connection, and returns the answers.
+func send(t *testing.T, srv *site, requests string) *bufio.Reader {
+	c, err := net.Dial("tcp", srv.Listener.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { c.Close() })
+	io.WriteString(c, requests)
+	return bufio.NewReader(c)
+}
+
+// status reads an answer, or returns 0.
+func status(r *bufio.Reader) int {
+	answer, err := http.ReadResponse(r, nil)
+	if err != nil {
+		return 0
+	}
+	io.Copy(io.Discard, answer.Body)
+	return answer.StatusCode
+}
+
+// TestLinkLocalClient: the zone of its address matters neither to the route nor to the backend.
+func TestLinkLocalClient(t *testing.T) {
+	_, at := backendServer(t, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header.Get("X-Forwarded-For")) })
+	v := view(t, [][2]string{{"/", "web"}}, service("web", 80, at))
+	v.Ingress[0].Clients = []netip.Prefix{netip.MustParsePrefix("fe80::/10")}
+	s, _ := front(t, v)
+	w, r := httptest.NewRecorder(), httptest.NewRequest("GET", "/", nil)
+	r.RemoteAddr = "[fe80::1%eth0]:1234"
+	if s.ServeHTTP(w, r); w.Body.String() != "fe80::1" {
+		t.Errorf("status %d, %q", w.Code, w.Body)
+	}
+}
+
 // TestTooLarge: a client learns at once that its upload is too large, though it has not finished.
 func TestTooLarge(t *testing.T) {
 	_, at := backendServer(t, func(w http.ResponseWriter, r *http.Request) { io.Copy(io.Discard, r.Body) })
@@ -236,7 +306,7 @@ func TestBalancer(t *testing.T) {
 func TestTrace(t *testing.T) {
 	at := netip.MustParseAddrPort("10.0.0.1:8080")
 	s, _ := front(t, view(t, [][2]string{{"*.example.com/a", "web"}, {"b.example.com", "none"}}, service("web", 80, at), service("none", 80)))
-	s.opt.HTTPS = 443
+	s.opt.HTTP, s.opt.HTTPS = 80, 443
 	s.table.Load().find("x.example.com", "/a").ReplacePrefix = "/new"
 	if got, err := s.Trace(t.Context(), map[string][]string{"url": {"x.example.com/a/b"}}); err != nil || got.Path != "/new/b" {
 		t.Errorf("path of the service: %+v, %v", got, err)

@@ -14,7 +14,6 @@ import (
 	"crypto/tls"
 	"fmt"
 	"log/slog"
-	"maps"
 	"net/http"
 	"net/netip"
 	"slices"
@@ -73,6 +72,7 @@ type Server struct {
 	running running
 	work    work
 	slots   chan struct{} // for connections
+	streams *streams
 
 	mu       sync.Mutex
 	last     *state.View       // of the table that was set last
@@ -91,7 +91,7 @@ func New(o Options) *Server {
 		o.Explain = func(err error) error { return err }
 	}
 	s := &Server{opt: o, log: o.Logger, open: map[uint16]*listener{}, slots: make(chan struct{}, connLimit()),
-		metrics: newMetrics(o.Registry)}
+		streams: newStreams(connLimit() / 4), metrics: newMetrics(o.Registry)}
 	s.plain, s.grpc = newTransport(false), newTransport(true)
 	s.table.Store(&table{})
 	s.loop = reconcile.New(reconcile.Options[*table]{
@@ -160,6 +160,27 @@ const retryAfter = 5 * time.Second
 
 const fixPort = "stop the other program, or write `ingress off` or `ingress 8080 8443` in the node block of the Nodefile"
 
+// closed returns why requests do not arrive at a port, and what to do; empty: they do.
+func (s *Server) closed(port uint16) (problem, fix string) {
+	s.mu.Lock()
+	problem, v := s.problems[port], s.last
+	s.mu.Unlock()
+	if problem != "" || v == nil || v.NodeByID(v.Self) == nil {
+		return problem, fixPort
+	}
+	at := v.NodeByID(v.Self).Advertise
+	has := func(p spec.ServicePort) bool {
+		return p.Protocol == "tcp" && p.Port <= port && port <= max(p.Port, p.Last)
+	}
+	for sv := range v.Services() {
+		if slices.Contains(sv.Addresses, at) && slices.ContainsFunc(sv.Ports, has) {
+			return fmt.Sprintf("port %d: service %s takes its connections at %s", port, sv.FullName(), at),
+				"give the service another address, or write `ingress off` or `ingress 8080 8443` in the node block of the Nodefile"
+		}
+	}
+	return "", ""
+}
+
 // ports lists those that are to be open.
 func (s *Server) ports(t *table) (ports []uint16) {
 	for _, p := range []uint16{s.opt.HTTP, s.opt.HTTPS} {
@@ -185,12 +206,14 @@ func (s *Server) Run(ctx context.Context) error {
 func (s *Server) Status() (st reconcile.Status, ok bool) {
 	st = s.loop.Status()
 	t := s.table.Load()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if len(s.problems) > 0 {
-		st.OK, st.Error, st.Fix = false, strings.Join(slices.Sorted(maps.Values(s.problems)), "; "), fixPort
-	}
 	ports := s.ports(t)
+	var problems []string
+	for _, port := range ports {
+		if problem, fix := s.closed(port); problem != "" {
+			problems = append(problems, problem)
+			st.OK, st.Error, st.Fix = false, strings.Join(problems, "; "), fix
+		}
+	}
 	if len(ports) == 0 {
 		st.Detail = "off"
 	} else {

@@ -10,7 +10,7 @@ import (
 )
 
 // connLimit is how many connections all ports take at once; others wait. Each may need a second
-// file for its backend, and a fifth of the process's files is left to its other parts.
+// file for its backend. A tenth of the process's files is for streams, and a tenth for its other parts.
 func connLimit() int {
 	var files unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &files); err != nil {

@@ -185,3 +185,19 @@ func TestOddRequests(t *testing.T) {
 		c.Close()
 	}
 }
+
+// TestDoubtfulEnds: what follows a request whose end is in doubt is not taken for another request.
+func TestDoubtfulEnds(t *testing.T) {
+	_, at := backendServer(t, func(w http.ResponseWriter, r *http.Request) { io.Copy(io.Discard, r.Body) })
+	_, srv := front(t, view(t, [][2]string{{"/", "web"}}, service("web", 80, at)))
+	for request, want := range map[string]int{
+		"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 32\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n": 200,
+		"POST / HTTP/1.0\r\nHost: x\r\nConnection: keep-alive\r\nTransfer-Encoding: chunked\r\n\r\n":      200,
+		"POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n":                          400,
+	} {
+		r := send(t, srv, request+"GET / HTTP/1.1\r\nHost: x\r\n\r\n")
+		if first, second := status(r), status(r); first != want || second != 0 {
+			t.Errorf("%q: answers %d and %d, want %d alone", request, first, second, want)
+		}
+	}
+}

@@ -68,6 +68,7 @@ func (s *Server) serve(ln net.Listener, secure bool) *http1.Server {
 	srv := http1.NewServer(&http.Server{
 		Handler: s, ReadHeaderTimeout: headerWait, IdleTimeout: idleWait, MaxHeaderBytes: headerBytes,
 		Protocols: new(http.Protocols), TLSConfig: s.tlsConfig(),
+		HTTP2:    &http.HTTP2Config{MaxReadFrameSize: 16 << 10}, // a connection keeps a buffer of this size
 		ErrorLog: slog.NewLogLogger(panicLog{s.log.Handler()}, slog.LevelError),
 	}, s.newSession, stallWait)
 	srv.Protocols.SetHTTP1(true)
@@ -91,8 +92,8 @@ func (s *Server) serve(ln net.Listener, secure bool) *http1.Server {
 
 // balancer takes the client's address from a balancer, and from nobody else.
 func (s *Server) balancer(o proxyproto.ConnPolicyOptions) (proxyproto.Policy, error) {
-	at, err := netip.ParseAddrPort(o.Upstream.String())
-	if err == nil && slices.ContainsFunc(s.opt.Balancers, func(p netip.Prefix) bool { return p.Contains(at.Addr().Unmap()) }) {
+	from := clientOf(o.Upstream.String())
+	if slices.ContainsFunc(s.opt.Balancers, func(p netip.Prefix) bool { return p.Contains(from) }) {
 		return proxyproto.USE, nil
 	}
 	return proxyproto.SKIP, nil
@@ -129,7 +130,7 @@ func (s *Server) certificate(h *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.opt.Certificates.Get(ctx, s.table.Load().named(host), at.Addr().Unmap())
+	return s.opt.Certificates.Get(ctx, s.table.Load().named(host), at.Addr().Unmap().WithZone(""))
 }
 
 // end takes no more connections, and lets running requests finish for a while.

@@ -20,6 +20,7 @@ func (o *origin) name(r *http.Request, to http.Header) {
 			o.proto[0] = "https"
 		}
 		client, _, _ := net.SplitHostPort(r.RemoteAddr)
+		client, _, _ = strings.Cut(client, "%") // the zone has a meaning on this host alone
 		if o.client[0] = client; strings.Contains(client, ":") {
 			client = `"[` + client + `]"` // RFC 7239 section 6
 		}

@@ -1,6 +1,7 @@
 package ingress
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"io"
@@ -135,7 +136,7 @@ func (s *Server) tunnel(c *held, r *route) {
 			s.log.Debug("connection not passed through", "route", r.Key(), "tried", len(tried), "why", r.why)
 			return
 		}
-		to, err := net.DialTimeout("tcp", at.String(), http1.DialWait)
+		to, err := dial(context.Background(), "tcp", at.String())
 		if err != nil {
 			s.resting.add(at, time.Now())
 			tried = append(tried, at)

@@ -1,6 +1,7 @@
 package ingress
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -23,6 +24,9 @@ import (
 
 // ServeHTTP answers a request from a backend of its route.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if r.ProtoMajor == 2 {
+		defer s.admit(w, r)()
+	}
 	guard := guardStalls(w, r)
 	defer guard.end()
 	(&session{Server: s}).serve(guard, guard.guardBody(r))
@@ -47,7 +51,7 @@ func (s *session) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (s *session) serve(w http.ResponseWriter, r *http.Request) {
 	defer s.running.begin().Add(-1)
-	s.now = exchange{session: s, client: w, asked: r.Host, host: hostOf(r), status: http.StatusOK, began: time.Now()}
+	s.now = exchange{session: s, client: w, asked: r.Host, status: http.StatusOK, began: time.Now()}
 	x := &s.now
 	x.tried = x.first[:0]
 	if r.Method == http.MethodConnect { // a backend's answer would begin a tunnel
@@ -55,6 +59,11 @@ func (s *session) serve(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	var ok bool
+	// A backend could find the name or path of another route in these. An opaque URL is sent on as it is.
+	if x.host, ok = hostOf(r.Host); !ok || r.URL.Opaque != "" {
+		http.Error(w, "the host or the request's target is not valid", http.StatusBadRequest)
+		return
+	}
 	if x.path, ok = cleanPath(r.URL.Path); !ok {
 		http.Error(w, "the path has . or .. in it", http.StatusBadRequest)
 		return
@@ -74,7 +83,7 @@ func (s *session) serve(w http.ResponseWriter, r *http.Request) {
 	defer func() { x.note(r) }()
 	if r.TLS == nil && s.redirects(x.route) {
 		x.status = http.StatusPermanentRedirect
-		http.Redirect(w, r, "https://"+s.secureHost(x.host)+r.URL.RequestURI(), x.status)
+		http.Redirect(w, r, "https://"+s.secureHost(r.Host)+r.URL.RequestURI(), x.status)
 		return
 	}
 	if x.refused(t, w, r) {
@@ -106,28 +115,19 @@ func (x *exchange) proxy(w http.ResponseWriter, r *http.Request) {
 	}).ServeHTTP(w, r)
 }
 
-// hostOf returns the host name that a client asks for, in lower case and without
-// a port.
-func hostOf(r *http.Request) string {
-	host := r.Host
-	if strings.Contains(host, ":") { // the error would be garbage
-		if h, _, err := net.SplitHostPort(host); err == nil {
-			host = h
-		}
-	}
-	return strings.ToLower(strings.TrimSuffix(host, "."))
+// redirects reports whether clients without TLS are sent to HTTPS. An address has a
+// certificate that few trust, so that is done for routes without a host name only to protect passwords.
+func (s *Server) redirects(r *route) bool {
+	return s.opt.HTTPS != 0 && (r.Host != "" || len(r.Users) > 0) && !r.AllowHTTP
 }
 
-// redirects reports whether clients without TLS are sent to HTTPS. An address has a
-// certificate that few trust.
-func (s *Server) redirects(r *route) bool { return s.opt.HTTPS != 0 && r.Host != "" && !r.AllowHTTP }
-
-// secureHost is where a host takes requests with TLS.
-func (s *Server) secureHost(host string) string {
-	if s.opt.HTTPS == 443 {
+// secureHost is where a client finds HTTPS that has asked for a host, perhaps with a port, without TLS.
+func (s *Server) secureHost(asked string) string {
+	host, port := cutPort(asked)
+	if s.opt.HTTPS == 443 || port == "" && s.opt.HTTP != 80 { // a router or balancer leads the usual ports to ours
 		return host
 	}
-	return net.JoinHostPort(host, strconv.Itoa(int(s.opt.HTTPS)))
+	return host + ":" + strconv.Itoa(int(s.opt.HTTPS))
 }
 
 // exchange is a request on its way to a backend. It is the transport of its
@@ -224,10 +224,11 @@ func (x *exchange) answer(r *http.Response) error {
 	if x.route.Log && r.StatusCode != http.StatusSwitchingProtocols { // that body is written to, too
 		r.Body = &counted{r.Body, &x.sent}
 	}
+	at := x.tried[len(x.tried)-1]
 	if to := r.Header.Get("Location"); to != "" {
-		r.Header.Set("Location", x.route.toClient(to, r.Request.Host, x.asked))
+		r.Header.Set("Location", x.route.toClient(to, r.Request.Host, at, url.URL{Scheme: x.origin.proto[0], Host: x.asked}))
 	}
-	if at := x.tried[len(x.tried)-1]; x.route.Sticky && x.sticky != stickyValue(at) {
+	if x.route.Sticky && x.sticky != stickyValue(at) {
 		c := http.Cookie{Name: stickyCookie, Value: stickyValue(at), Path: x.route.Path, HttpOnly: true,
 			SameSite: http.SameSiteLaxMode}
 		r.Header.Add("Set-Cookie", c.String())
@@ -264,6 +265,8 @@ func (x *exchange) fail(w http.ResponseWriter, r *http.Request, err error) {
 		x.status = http.StatusGatewayTimeout
 	case r.Context().Err() != nil:
 		x.status = statusClientGone
+	case errors.Is(err, errBody):
+		x.status = http.StatusBadRequest
 	case errors.Is(err, errNoBackend):
 		x.status = http.StatusServiceUnavailable
 	}
@@ -307,7 +310,7 @@ func (x *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
 			return nil, errSlow
 		}
 		if r.Context().Err() != nil || body.begun() || !dialed && !(isIdempotent(r.Method) && body == nil) {
-			return nil, err
+			return nil, cmp.Or(body.fault(), err)
 		}
 		failure = err
 		// The view may have changed: backends come and go.
@@ -336,8 +339,10 @@ func (x *exchange) send(at netip.AddrPort, r *http.Request, body *upload) (*http
 	return x.plain.RoundTrip(&try)
 }
 
+// isGRPC is false for application/grpc-web, which browsers send and backends take in HTTP/1.1.
 func isGRPC(r *http.Request) bool {
-	return r.ProtoMajor == 2 && strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc")
+	rest, ok := strings.CutPrefix(r.Header.Get("Content-Type"), "application/grpc")
+	return r.ProtoMajor == 2 && ok && (rest == "" || rest[0] == '+' || rest[0] == ';')
 }
 
 // isDial reports whether nothing was sent, because there was no connection.
@@ -388,8 +393,7 @@ func (r *resting) has(a netip.AddrPort) bool {
 // newTransport returns the connections to backends. gRPC is spoken in HTTP/2 without TLS.
 func newTransport(grpc bool) *http.Transport {
 	t := &http.Transport{
-		DialContext:         (&net.Dialer{Timeout: http1.DialWait, KeepAlive: 30 * time.Second}).DialContext,
-		MaxIdleConnsPerHost: http1.MostIdle, IdleConnTimeout: time.Minute, DisableCompression: true,
+		DialContext: dial, MaxIdleConnsPerHost: http1.MostIdle, IdleConnTimeout: time.Minute, DisableCompression: true,
 		Protocols: new(http.Protocols),
 	}
 	t.Protocols.SetHTTP1(!grpc)

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"nodenet/state"
 	"nodenet/test/fdstore"
 )
 
@@ -151,6 +152,24 @@ func TestPortIsTaken(t *testing.T) {
 	st, _ := s.Status()
 	got, err := s.Trace(t.Context(), map[string][]string{"url": {"http://a.example.com/"}})
 	if err != nil || st.OK || !strings.Contains(st.Error, "in use") || got.Problem != st.Error {
+		t.Errorf("status %+v, trace %+v, %v", st, got, err)
+	}
+}
+
+// TestAddressIsTaken: status and trace show a service that has the node's own address and a port of the ingress.
+func TestAddressIsTaken(t *testing.T) {
+	at := netip.MustParseAddr("192.0.2.1")
+	web := service("web", 443, netip.AddrPortFrom(at, 8443))
+	web.Addresses = []netip.Addr{at}
+	routes := view(t, [][2]string{{"/", "web"}}).Ingress
+	v := state.NewView(state.View{Self: "self", Ingress: routes, Nodes: []state.NodeView{{ID: "self", Node: state.Node{Advertise: at}}}},
+		nil, []*state.ServiceView{web})
+	s := New(Options{HTTP: 80, HTTPS: 443})
+	s.Set(v)
+	s.table.Store(newTable(v))
+	const want = "port 443: service web.default takes its connections at 192.0.2.1"
+	got, err := s.Trace(t.Context(), map[string][]string{"url": {"https://a.example.com/"}})
+	if st, _ := s.Status(); err != nil || st.Error != want || got.Problem != want {
 		t.Errorf("status %+v, trace %+v, %v", st, got, err)
 	}
 }

@@ -2,7 +2,10 @@ package ingress
 
 import (
 	"net/http"
+	"net/netip"
 	"net/url"
+	"slices"
+	"strconv"
 	"strings"
 
 	"nodenet/spec"
@@ -38,18 +41,28 @@ func (r *route) toService(u *url.URL, clean string) {
 	u.RawPath = raw
 }
 
-// toClient changes where a service sends the client: the service knows neither the
-// route's path nor, if the route sets another one, the host name. asked is the host
-// that the service was asked for, and host the client's.
-func (r *route) toClient(location, asked, host string) string {
+// toClient changes where a service sends the client: the service knows neither the route's path, nor the client's
+// scheme and port, nor, if the route sets another one, the host name. asked is the host that the backend at was
+// asked for, and origin has the scheme and host that the client used.
+func (r *route) toClient(location, asked string, at netip.AddrPort, origin url.URL) string {
 	u, err := url.Parse(location)
-	if err != nil || location == "" || u.Host != "" && !strings.EqualFold(u.Host, asked) {
+	if err != nil || location == "" {
 		return location
 	}
 	if u.Host != "" {
-		u.Host = host
+		name, _ := cutPort(asked)
+		own := []string{asked, name + ":" + strconv.Itoa(int(at.Port())), at.String()} // nginx names its own port
+		if at.Port() == 80 && u.Scheme == "http" {
+			own = append(own, name)
+		}
+		if origin.Host == "" || !slices.ContainsFunc(own, func(h string) bool { return strings.EqualFold(h, u.Host) }) {
+			return location
+		}
+		if u.Host = origin.Host; u.Scheme == "http" {
+			u.Scheme = origin.Scheme
+		}
 	}
-	if to, ok := r.rewritten(); ok && strings.HasPrefix(u.Path, "/") && !(r.StripPrefix && r.covers(u.Path)) {
+	if to, ok := r.rewritten(); ok && strings.HasPrefix(u.Path, "/") && !(r.StripPrefix && r.Covers(u.Path)) {
 		to, from := strings.TrimSuffix(to, "/"), strings.TrimSuffix(r.Path, "/")
 		rest, ok := strings.CutPrefix(u.EscapedPath(), to)
 		switch {

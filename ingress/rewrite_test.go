@@ -3,6 +3,8 @@ package ingress
 import (
 	"fmt"
 	"net/http"
+	"net/netip"
+	"net/url"
 	"testing"
 
 	"nodenet/spec"
@@ -72,9 +74,13 @@ func TestLocation(t *testing.T) {
 		{add, "/new/login", "/login"},
 		{add, "/new", "/"},
 		{add, "/new//other.example.com", "/new//other.example.com"},
-		{add, "http://inner/new/", "http://a.example.com:8443/"},
+		{add, "http://inner/new/", "https://a.example.com:8443/"},
+		{strip, "http://inner:8080/dir/", "https://a.example.com:8443/app/dir/"}, // as nginx writes it
+		{strip, "http://10.0.0.1:8080/dir/", "https://a.example.com:8443/app/dir/"},
+		{strip, "http://inner:9090/", "http://inner:9090/"},
 	} {
-		if got := tc.route.toClient(tc.location, "inner", "a.example.com:8443"); got != tc.want {
+		origin := url.URL{Scheme: "https", Host: "a.example.com:8443"}
+		if got := tc.route.toClient(tc.location, "inner", netip.MustParseAddrPort("10.0.0.1:8080"), origin); got != tc.want {
 			t.Errorf("%s, sent to %s: client gets %s, want %s", tc.route.Key(), tc.location, got, tc.want)
 		}
 	}

@@ -14,6 +14,7 @@ const stallWait = 2 * time.Minute
 // stallGuard is the answer to a request, which it ends when the client stalls.
 type stallGuard struct {
 	http.ResponseWriter
+	last bool // the connection ends after the answer
 
 	mu    sync.Mutex
 	ended bool // the handler has returned, and must leave the ResponseWriter alone
@@ -24,7 +25,17 @@ func guardStalls(w http.ResponseWriter, r *http.Request) *stallGuard {
 	if r.ContentLength != 0 && r.ProtoMajor == 1 { // net/http reads the body even before it sends a refusal
 		http.NewResponseController(w).SetReadDeadline(time.Now().Add(stallWait))
 	}
-	return &stallGuard{ResponseWriter: w}
+	// A proxy in front may see another end of a request with both a length and chunks, or with chunks in HTTP/1.0.
+	// RFC 9112 section 6.1 wants the connection closed then. net/http has dropped the header that would tell.
+	return &stallGuard{ResponseWriter: w, last: len(r.TransferEncoding) > 0 || !r.ProtoAtLeast(1, 1)}
+}
+
+// WriteHeader implements http.ResponseWriter.
+func (g *stallGuard) WriteHeader(status int) {
+	if g.last && status >= 200 {
+		g.Header().Set("Connection", "close")
+	}
+	g.ResponseWriter.WriteHeader(status)
 }
 
 // end limits the time for the rest of the answer, which net/http has buffered.

@@ -78,7 +78,7 @@ func (t *table) has(r *route) bool {
 func (t *table) find(host, path string) *route {
 	for _, routes := range t.routesOf(host) {
 		for _, r := range routes {
-			if r.covers(path) {
+			if r.Covers(path) {
 				return r
 			}
 		}
@@ -107,12 +107,6 @@ func (t *table) named(host string) (first *spec.IngressRoute) {
 func (t *table) routesOf(host string) [3][]*route {
 	_, parent, _ := strings.Cut(host, ".")
 	return [...][]*route{t.hosts[host], t.hosts["*."+parent], t.hosts[""]}
-}
-
-// covers reports whether a path is the route's or, unless it is exact, below it.
-func (r *route) covers(path string) bool {
-	rest, ok := strings.CutPrefix(path, r.Path)
-	return ok && (rest == "" || !r.Exact && (r.Path == "/" || rest[0] == '/'))
 }
 
 // resolve finds the backends of a route: the ready ones of its service, and as

@@ -112,19 +112,41 @@ func TestGRPC(t *testing.T) {
 	}
 }
 
-// TestRedirect: clients of a host name are sent to HTTPS, unless its route says otherwise.
+// TestGRPCWeb: what browsers send is for a backend that speaks HTTP/1.1.
+func TestGRPCWeb(t *testing.T) {
+	_, at := backendServer(t, func(http.ResponseWriter, *http.Request) {})
+	addr, client := secureFront(t, view(t, [][2]string{{"/", "web"}}, service("web", 80, at)))
+	answer, err := client.Post("https://"+addr, "application/grpc-web+proto", strings.NewReader("x"))
+	if err != nil || answer.StatusCode != http.StatusOK || answer.ProtoMajor != 2 {
+		t.Fatalf("%v, %v", answer, err)
+	}
+	answer.Body.Close()
+}
+
+// TestRedirect: clients of a host name, and those who need a password, are sent to HTTPS, unless the route says
+// otherwise.
 func TestRedirect(t *testing.T) {
 	_, at := backendServer(t, func(http.ResponseWriter, *http.Request) {})
-	v := view(t, [][2]string{{"a.example.com", "web"}, {"b.example.com", "web"}, {"/", "web"}}, service("web", 80, at))
-	v.Ingress[1].AllowHTTP = true
+	v := view(t, [][2]string{{"a.example.com", "web"}, {"b.example.com", "web"}, {"/", "web"}, {"/users", "web"}},
+		service("web", 80, at))
+	v.Ingress[1].AllowHTTP, v.Ingress[3].Users = true, []string{"anna:hash"}
 	s, srv := front(t, v)
-	for port, suffix := range map[uint16]string{443: "", 8443: ":8443"} {
-		s.opt.HTTPS = port
-		for host, want := range map[string]string{"a.example.com": "https://a.example.com" + suffix + "/x?y=z", "b.example.com": "", "192.0.2.1": ""} {
-			status, _, header := ask(t, srv, "POST", host, "/x?y=z", strings.NewReader("x"))
-			if got := header.Get("Location"); got != want || (status == http.StatusPermanentRedirect) != (want != "") {
-				t.Errorf("%s: status %d, sent to %q, want %q", host, status, got, want)
-			}
+	for _, tc := range []struct {
+		http, https      uint16
+		host, path, want string
+	}{
+		{80, 443, "a.example.com", "/x?y=z", "https://a.example.com/x?y=z"},
+		{80, 8443, "a.example.com", "/", "https://a.example.com:8443/"},
+		{8080, 8443, "a.example.com:8080", "/", "https://a.example.com:8443/"},
+		{8080, 8443, "a.example.com", "/", "https://a.example.com/"}, // behind a router
+		{80, 443, "b.example.com", "/", ""},
+		{80, 443, "192.0.2.1", "/", ""},
+		{80, 443, "[2001:db8::1]", "/users", "https://[2001:db8::1]/users"},
+	} {
+		s.opt.HTTP, s.opt.HTTPS = tc.http, tc.https
+		status, _, header := ask(t, srv, "POST", tc.host, tc.path, strings.NewReader("x"))
+		if got := header.Get("Location"); got != tc.want || (status == http.StatusPermanentRedirect) != (tc.want != "") {
+			t.Errorf("%+v: status %d, sent to %q", tc, status, got)
 		}
 	}
 }

@@ -21,7 +21,10 @@ func (s *Server) Trace(_ context.Context, q url.Values) (*api.IngressTrace, erro
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" {
 		return nil, api.Invalid("%s: not a URL, write e.g. https://photos.example.com/album", q.Get("url"))
 	}
-	host := strings.ToLower(strings.TrimSuffix(u.Hostname(), "."))
+	host, ok := hostOf(u.Host)
+	if !ok {
+		return &api.IngressTrace{URL: u.String(), Problem: "refused: the host is not valid"}, nil
+	}
 	path, ok := cleanPath(u.Path)
 	if !ok {
 		return &api.IngressTrace{URL: u.String(), Problem: "refused: the path has . or .. in it"}, nil
@@ -57,9 +60,14 @@ func (s *Server) Trace(_ context.Context, q url.Values) (*api.IngressTrace, erro
 		out.Problem = "refused: a backend may take the path for that of the protected route " + e.key
 	}
 	if u.Scheme == "http" && s.redirects(r) {
-		out.Redirect = "https://" + s.secureHost(host) + u.RequestURI()
+		out.Redirect = "https://" + s.secureHost(u.Host) + u.RequestURI()
 	}
-	out.Problem = cmp.Or(out.Problem, s.closed(u.Scheme))
+	port := map[string]uint16{"http": s.opt.HTTP, "https": s.opt.HTTPS}[u.Scheme]
+	closed, _ := s.closed(port)
+	if port == 0 {
+		closed = "this node takes no requests in " + u.Scheme + ": see `ingress` in the node block of its Nodefile"
+	}
+	out.Problem = cmp.Or(out.Problem, closed)
 	seen := *u
 	if r.toService(&seen, path); seen.Path != u.Path {
 		out.Path = seen.EscapedPath()
@@ -68,14 +76,4 @@ func (s *Server) Trace(_ context.Context, q url.Values) (*api.IngressTrace, erro
 		out.Backends = append(out.Backends, b.addr)
 	}
 	return out, nil
-}
-
-// closed returns why the port for a scheme could not be opened; empty: it is open, or off on purpose.
-func (s *Server) closed(scheme string) string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if scheme == "https" {
-		return s.problems[s.opt.HTTPS]
-	}
-	return s.problems[s.opt.HTTP]
 }

@@ -1,6 +1,8 @@
 package ingress
 
 import (
+	"errors"
+	"fmt"
 	"io"
 	"sync"
 	"time"
@@ -13,6 +15,7 @@ type upload struct {
 
 	mu      sync.Mutex
 	read    bool
+	err     error       // of the client's side; not io.EOF
 	timeout *time.Timer // nil: none runs
 	limit   time.Duration
 }
@@ -39,6 +42,9 @@ func (u *upload) Read(b []byte) (int, error) {
 	if u.timeout != nil {
 		u.timeout.Reset(u.limit)
 	}
+	if err != nil && err != io.EOF {
+		u.err = fmt.Errorf("%w: %w", errBody, err)
+	}
 	return n, err
 }
 
@@ -52,4 +58,16 @@ func (u *upload) begun() bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.read
+}
+
+var errBody = errors.New("read the request's body")
+
+// fault returns why the client's body could not be read, or nil.
+func (u *upload) fault() error {
+	if u == nil {
+		return nil
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.err
 }

@@ -38,7 +38,7 @@ func (n *Node) status(context.Context) (*api.Status, error) {
 	}
 	s.Subsystems = n.subsystems(v)
 	s.Invalid = invalidRecords(v)
-	s.Conflicts = slices.Concat(s.Conflicts, n.health.Faults(), n.certs.Faults())
+	s.Conflicts = slices.Concat(s.Conflicts, n.health.Faults(), n.certs.Faults(), n.webRoutes.Conflicts())
 	for _, c := range n.space.Conflicts(sn, v) {
 		s.Conflicts = append(s.Conflicts, space.ConflictText(&c))
 	}

@@ -206,6 +206,15 @@ func (r *IngressRoute) Key() string {
 	return r.Host + r.Path
 }
 
+// Protected reports whether a route is for some clients or users only.
+func (r *IngressRoute) Protected() bool { return len(r.Clients)+len(r.Users) > 0 }
+
+// Covers reports whether a path is the route's or, unless it is exact, below it.
+func (r *IngressRoute) Covers(path string) bool {
+	rest, ok := strings.CutPrefix(path, r.Path)
+	return ok && (rest == "" || !r.Exact && (r.Path == "/" || rest[0] == '/'))
+}
+
 // To is the service as people write it.
 func (r *IngressRoute) To() string {
 	switch {

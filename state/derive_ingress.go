@@ -23,10 +23,44 @@ func (d *derivation) ingressStep() {
 	list, conflicts := declaredOnce(d, d.old.Ingress, byIngressKey,
 		func(r spec.IngressRoute) spec.IngressRoute { r.Source = ""; return r },
 		func(r *spec.IngressRoute) string { return "ingress " + r.Key() })
+	guards := slices.DeleteFunc(slices.Clone(list), func(r *spec.IngressRoute) bool {
+		return r.Source == spec.FromLabel || !r.Protected()
+	})
+	list = slices.DeleteFunc(list, func(r *spec.IngressRoute) bool {
+		i := slices.IndexFunc(guards, func(g *spec.IngressRoute) bool { return r.Source == spec.FromLabel && takesFrom(r, g) })
+		if i >= 0 {
+			conflicts = append(conflicts, Conflict{What: "ingress " + r.Key(), Winner: "route " + guards[i].Key(), Loser: "labels",
+				Detail: "labels cannot take requests from a route with client or user: use `nodectl ingress add` instead"})
+		}
+		return i >= 0
+	})
 	if !slices.Equal(list, d.Ingress) {
 		d.Ingress, d.changed.Ingress = list, true
 	}
 	d.ingressConflicts, d.dirty.conflicts = conflicts, true
+}
+
+// labelRank orders the declarations of a route, so that a workload's labels never remove a protection: they come
+// last, and among them a protected route comes first.
+func labelRank(r *Record) int {
+	route, ok := r.val.(*spec.IngressRoute)
+	switch {
+	case !ok || !byLabels(r):
+		return 0
+	case route.Protected():
+		return 1
+	}
+	return 2
+}
+
+// takesFrom reports whether a route gets requests that another one would get without it. Routes without a host
+// name are only the fallback for those with one, and lose nothing to them.
+func takesFrom(r, other *spec.IngressRoute) bool {
+	if r.Host == other.Host {
+		return r.PassThrough || other.Covers(r.Path)
+	}
+	_, parent, _ := strings.Cut(r.Host, ".")
+	return other.Host == "*."+parent && (other.Covers(r.Path) || r.Covers(other.Path))
 }
 
 // TargetOf returns how to find a backend's port for the service's port that a route

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -27,7 +28,7 @@ func (d *derivation) policiesStep() {
 }
 
 // declaredOnce lists what nodes and commands declare, sorted by key. Of several
-// declarations with one key the first by compareDeclared counts, as with services;
+// declarations with one key the first by labelRank and compareDeclared counts;
 // one that differs is a conflict. bare leaves out where a thing was declared, and old
 // is the list before, whose pointers stay for what did not change.
 func declaredOnce[T any](d *derivation, old []*T, byKey func(a, b *T) int, bare func(T) T, title func(*T) string) (
@@ -38,7 +39,9 @@ func declaredOnce[T any](d *derivation, old []*T, byKey func(a, b *T) int, bare 
 			declared = append(declared, r)
 		}
 	}
-	slices.SortFunc(declared, compareDeclared)
+	slices.SortFunc(declared, func(a, b *Record) int {
+		return cmp.Or(strings.Compare(a.ID.Key, b.ID.Key), cmp.Compare(labelRank(a), labelRank(b)), compareDeclared(a, b))
+	})
 	var first *Record
 	differs := false // a declaration that differs was found
 	for _, r := range declared {

@@ -144,10 +144,15 @@ func (d *derivation) declaredTwice(what string, winner, loser *Record) Conflict 
 		Detail: "declared differently: make the declarations agree"}
 }
 
-// byLabels reports whether a declaration is a service that labels declare.
+// byLabels reports whether a declaration is a service or a route that labels declare.
 func byLabels(r *Record) bool {
-	s, ok := r.val.(*spec.Service)
-	return ok && s.Source == spec.FromLabel
+	switch x := r.val.(type) {
+	case *spec.Service:
+		return x.Source == spec.FromLabel
+	case *spec.IngressRoute:
+		return x.Source == spec.FromLabel
+	}
+	return false
 }
 
 // sameService reports whether two declarations agree. A service that labels

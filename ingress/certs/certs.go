@@ -2,8 +2,8 @@
 // authority by ACME, and from the cluster's own authority.
 //
 //	handshake ─► host name of its route ─┬─► files
-//	                                     ├─► public authority ┐
-//	                                     └─► own authority ───┴─ the same on all nodes: Sealed records
+//	                                     ├─► public authority: one certificate for all nodes ─┬─ Sealed records
+//	                                     └─► own authority: each node signs its certificates ─┘
 package certs
 
 import (

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -24,9 +25,9 @@ func labelled(namespace string, labels map[string]string) (routes []spec.Ingress
 	declares := false
 	for label := range labels {
 		declares = declares || strings.HasPrefix(label, state.LabelIngress)
-		name, sets := strings.CutPrefix(label, state.LabelIngress+"-")
-		named := func(s spec.Setting[spec.IngressRoute]) bool { return s.Flag() == name }
-		if sets && !slices.ContainsFunc(spec.IngressSettings, named) {
+		rest, ours := strings.CutPrefix(label, state.LabelIngress)
+		named := func(s spec.Setting[spec.IngressRoute]) bool { return "-"+s.Flag() == rest }
+		if ours && rest != "" && !slices.ContainsFunc(spec.IngressSettings, named) {
 			return nil, fmt.Errorf("label %s: there is no such setting, see `nodectl ingress add --help`", label)
 		}
 	}
@@ -89,14 +90,35 @@ func (c *Routes) RunLabels(ctx context.Context) error {
 func (c *Routes) declareLabels(ctx context.Context) error {
 	return c.Ensure(ctx, func(sn *state.Snapshot) []state.Op {
 		want := map[string]spec.IngressRoute{}
+		var conflicts []string
 		for e := range sn.View().EndpointsOf(c.Self) {
 			routes, _ := labelled(e.Namespace, e.Labels) // refused when it was attached
 			for _, r := range routes {
-				if _, taken := want[r.Key()]; !taken {
+				first, taken := want[r.Key()]
+				if own, ok := state.Lookup[spec.IngressRoute](sn, state.ID{Class: state.Owner, Owner: c.Self,
+					Kind: state.KindIngress, Key: r.Key()}); ok && own.Source != spec.FromLabel {
+					first, taken = *own, true
+				}
+				if first.Source = r.Source; taken && !reflect.DeepEqual(first, r) {
+					conflicts = append(conflicts, "ingress "+r.Key()+": declared differently by labels on this node, "+
+						"or by them and its Nodefile: make the declarations agree")
+				}
+				if !taken || r.Protected() && !first.Protected() {
 					want[r.Key()] = r
 				}
 			}
 		}
+		slices.Sort(conflicts)
+		c.conflicts.Store(new(slices.Compact(conflicts)))
 		return controller.LabelOps(sn, c.Self, state.KindIngress, want, func(r *spec.IngressRoute) string { return r.Source })
 	})
+}
+
+// Conflicts returns the routes about which this node's own declarations disagree. It has one record for each route,
+// so the View cannot show them.
+func (c *Routes) Conflicts() []string {
+	if list := c.conflicts.Load(); list != nil {
+		return *list
+	}
+	return nil
 }

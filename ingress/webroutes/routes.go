@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"nodenet/api"
 	"nodenet/controller"
@@ -13,10 +14,13 @@ import (
 )
 
 // Routes are the ingress routes of the cluster.
-type Routes struct{ controller.Env }
+type Routes struct {
+	controller.Env
+	conflicts atomic.Pointer[[]string] // see Conflicts
+}
 
 // New returns the ingress routes of the cluster.
-func New(env controller.Env) *Routes { return &Routes{env} }
+func New(env controller.Env) *Routes { return &Routes{Env: env} }
 
 // List returns all routes. The hashes of passwords are for those who may change
 // routes.

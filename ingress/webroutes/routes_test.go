@@ -2,6 +2,7 @@ package webroutes
 
 import (
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 
@@ -84,10 +85,60 @@ func TestLabels(t *testing.T) {
 		{"nodenet.io/ingress-sticky": "true", "nodenet.io/service": "web"},
 		{"nodenet.io/ingress": "a.example.com", "nodenet.io/service": "web", "nodenet.io/ingress-timeout": "x"},
 		// not client:
+		{"nodenet.io/ingress": "a.example.com", "nodenet.io/service": "web", "nodenet.io/ingress_client": "192.0.2.0/24"},
 		{"nodenet.io/ingress": "a.example.com", "nodenet.io/service": "web", "nodenet.io/ingress-clients": "192.0.2.0/24"},
 	} {
 		if CheckLabels("", bad) == nil {
 			t.Errorf("accepted: %v", bad)
 		}
+	}
+}
+
+// TestLabelsKeepProtection: whatever a workload's labels declare, a protected route keeps its requests. The
+// disagreement is reported.
+func TestLabelsKeepProtection(t *testing.T) {
+	const label = "nodenet.io/ingress"
+	near := []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}
+	for _, tc := range []struct {
+		name, by, route string // the protected one
+		labels          map[string]string
+		open            bool // the labels' route is used
+	}{
+		{"same route", spec.FromCommand, "a.test", map[string]string{label: "a.test"}, false},
+		{"same route in the Nodefile", spec.FromNodefile, "a.test", map[string]string{label: "a.test"}, false},
+		{"same route by other labels", spec.FromLabel, "a.test", map[string]string{label: "a.test"}, false},
+		{"longer path", spec.FromCommand, "a.test", map[string]string{label: "a.test/login"}, false},
+		{"exact path", spec.FromCommand, "a.test", map[string]string{label: "a.test/$"}, false},
+		{"name of a wildcard", spec.FromCommand, "*.corp.test", map[string]string{label: "a.corp.test"}, false},
+		{"all paths", spec.FromCommand, "a.test/admin", map[string]string{label: "a.test", label + "-pass-through": "true"}, false},
+		{"shorter path", spec.FromCommand, "a.test/admin", map[string]string{label: "a.test"}, true},
+		{"beside a fallback", spec.FromCommand, "/", map[string]string{label: "a.test"}, true},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			env := fake.New(t)
+			c := New(env.Env)
+			attach := func(id, addr string, labels map[string]string) {
+				labels["nodenet.io/service"] = "web"
+				env.Endpoint(state.Endpoint{ID: id, Namespace: "default", Addrs: []netip.Addr{netip.MustParseAddr(addr)}, Labels: labels})
+			}
+			r, _ := spec.ParseIngress(tc.route, "web")
+			switch r.Clients, r.Source = near, tc.by; tc.by {
+			case spec.FromCommand:
+				env.Put(state.Put(state.Cluster, state.KindIngress, r.Key(), r))
+			case spec.FromNodefile:
+				env.Put(state.Put(state.Owner, state.KindIngress, r.Key(), r))
+			default:
+				attach("b", "10.244.0.3", map[string]string{label: tc.route, label + "-client": near[0].String()})
+			}
+			attach("a", "10.244.0.2", tc.labels)
+			if err := c.declareLabels(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			v := env.View()
+			open := slices.ContainsFunc(v.Ingress, func(r *spec.IngressRoute) bool { return len(r.Clients) == 0 })
+			if reported := len(v.Conflicts)+len(c.Conflicts()) > 0; open != tc.open || reported == tc.open {
+				t.Errorf("routes %+v, conflicts %v and %v", c.List(true), v.Conflicts, c.Conflicts())
+			}
+		})
 	}
 }

@@ -89,6 +89,18 @@ func TestVanishedBackend(t *testing.T) {
 	s.Want(load.Stop(), `^[1-9]\d* requests, 0 failed$`)
 }
 
+// TestVanishedUpload: a request that cannot be sent twice gets an error when its backend's machine has lost its
+// network, and does not wait for Linux to give up.
+func TestVanishedUpload(t *testing.T) {
+	s := scenario.Up(t, lab.Options{Nodes: 1, Nodefile: "network pods 10.244.0.0/16 {\n    masquerade\n}\ningress / web\n"})
+	a := s.Workload(1, "a", "--label nodenet.io/service=web:8080")
+	a.Serve(8080)
+	const post = "curl -sS -m 120 -d hello http://192.168.1.11/"
+	s.Until("outside", post, `^a saw`) // its connection to the backend stays
+	a.Run("nft add table inet cut ; add chain inet cut in { type filter hook input priority 0 ; policy drop ; }")
+	s.Want(s.Run("outside", post), `^Bad Gateway`)
+}
+
 func contains(text, part string) error {
 	if !strings.Contains(text, part) {
 		return fmt.Errorf("no %q in %q", part, text)
