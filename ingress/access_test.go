@@ -325,3 +325,22 @@ func TestTrace(t *testing.T) {
 		t.Error("not a web address")
 	}
 }
+
+// TestNoOtherPath: a backend finds no other path in a request than that by which it was routed.
+func TestNoOtherPath(t *testing.T) {
+	_, at := backendServer(t, func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprint(w, r.RequestURI, r.Header.Get("X-Original-Url"), r.Header.Get("X-Rewrite-Url"), r.Header.Get("Upgrade"))
+	})
+	v := view(t, [][2]string{{"/app", "web"}, {"/", "web"}}, service("web", 80, at))
+	v.Ingress[0].StripPrefix = true
+	_, srv := front(t, v)
+	for path, want := range map[string]string{"//x/admin": "/x/admin", "///x//admin": "/x//admin", "/app//x/admin": "/x/admin",
+		"//%2Fx": "/%2Fx"} {
+		for _, method := range []string{"GET", "POST"} {
+			if _, got, _ := ask(t, srv, method, "", path, nil, "X-Original-Url", "/admin", "X-Rewrite-Url", "/admin",
+				"Connection", "Upgrade", "Upgrade", "H2C/1"); got != want {
+				t.Errorf("%s %s: the backend gets %s, want %s", method, path, got, want)
+			}
+		}
+	}
+}

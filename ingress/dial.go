@@ -34,7 +34,7 @@ type watched struct {
 
 const (
 	lookEvery = 5 * time.Second
-	mostTries = 4 // retransmissions or window probes in a row without an answer; they take 3 seconds at least
+	mostTries = 7 // retransmissions or window probes in a row without an answer; they take 25 seconds at least
 )
 
 // Write implements net.Conn.

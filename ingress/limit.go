@@ -2,7 +2,9 @@ package ingress
 
 import (
 	"net"
+	"net/http"
 	"sync"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -17,6 +19,36 @@ func connLimit() int {
 		return 400 // of the 1024 files that a process has at least
 	}
 	return int(min(files.Cur, 1<<20) * 2 / 5)
+}
+
+// mostFields limits a request's headers and announced trailers. Each costs a hundred bytes, however short it is.
+const mostFields = 200
+
+// weigh returns the number of a request's fields, and about how many bytes of memory they take.
+func weigh(r *http.Request) (fields, size int) {
+	size = len(r.Method) + len(r.RequestURI) + len(r.Host)
+	for _, h := range [...]http.Header{r.Header, r.Trailer} {
+		for name, values := range h {
+			fields, size = fields+max(len(values), 1), size+len(name)
+			for _, v := range values {
+				size += len(v)
+			}
+		}
+	}
+	return fields, size + 100*fields
+}
+
+// refuseFields ends the connection of a request with too many fields. net/http would keep them in memory while it
+// waits for the body, or for the client to read.
+func refuseFields(w http.ResponseWriter, r *http.Request) {
+	if r.ProtoMajor > 1 {
+		http1.Abort(r)
+		return
+	}
+	http.NewResponseController(w).SetReadDeadline(time.Now())
+	http.NewResponseController(w).SetWriteDeadline(time.Now().Add(time.Second))
+	w.Header().Set("Connection", "close")
+	http.Error(w, "too many headers", http.StatusRequestHeaderFieldsTooLarge)
 }
 
 // limited is a listener that shares its limit with others.

@@ -22,7 +22,7 @@ import (
 const (
 	headerWait  = 10 * time.Second // for the headers of a request
 	idleWait    = 2 * time.Minute  // between requests
-	headerBytes = 64 << 10
+	headerBytes = 32 << 10         // as in nginx
 )
 
 // closeWait is how long running requests may take when a port is closed.
@@ -68,7 +68,9 @@ func (s *Server) serve(ln net.Listener, secure bool) *http1.Server {
 	srv := http1.NewServer(&http.Server{
 		Handler: s, ReadHeaderTimeout: headerWait, IdleTimeout: idleWait, MaxHeaderBytes: headerBytes,
 		Protocols: new(http.Protocols), TLSConfig: s.tlsConfig(),
-		HTTP2:    &http.HTTP2Config{MaxReadFrameSize: 16 << 10}, // a connection keeps a buffer of this size
+		WriteTimeout: headerWait, // for the refusals of net/http itself; guardStalls lifts it
+		// A connection keeps a buffer of the largest frame's size. RFC 9113 section 6.5.2 recommends 100 streams.
+		HTTP2:    &http.HTTP2Config{MaxReadFrameSize: 16 << 10, MaxConcurrentStreams: 100, WriteByteTimeout: stallWait},
 		ErrorLog: slog.NewLogLogger(panicLog{s.log.Handler()}, slog.LevelError),
 	}, s.newSession, stallWait)
 	srv.Protocols.SetHTTP1(true)

@@ -32,13 +32,18 @@ func (o *origin) name(r *http.Request, to http.Header) {
 	}
 }
 
-// isForwarding reports whether a header tells a backend who the client is.
+// isForwarding reports whether a header tells a backend who the client is, or what it has asked for.
 // What a client writes there is not passed on, nor what some servers take for the same
 // (CGI turns hyphens into underscores).
 func isForwarding(name string) bool {
 	if first := name[0] | 0x20; first != 'x' && first != 'f' { // most headers are of no interest
 		return false
 	}
-	name = strings.ReplaceAll(strings.ToLower(name), "_", "-")
-	return strings.HasPrefix(name, "x-forwarded-") || name == "forwarded" || name == "x-real-ip"
+	switch name = strings.ReplaceAll(strings.ToLower(name), "_", "-"); name {
+	case "forwarded", "x-real-ip":
+		return true
+	case "x-original-url", "x-rewrite-url": // some frameworks take them for the path (CVE-2018-14773)
+		return true
+	}
+	return strings.HasPrefix(name, "x-forwarded-")
 }

@@ -17,15 +17,18 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/net/http/httpguts"
-
 	"nodenet/ingress/http1"
 )
 
 // ServeHTTP answers a request from a backend of its route.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	fields, size := weigh(r)
+	if fields > mostFields {
+		refuseFields(w, r)
+		return
+	}
 	if r.ProtoMajor == 2 {
-		defer s.admit(w, r)()
+		defer s.admit(w, r, size)()
 	}
 	guard := guardStalls(w, r)
 	defer guard.end()
@@ -60,7 +63,7 @@ func (s *session) serve(w http.ResponseWriter, r *http.Request) {
 	}
 	var ok bool
 	// A backend could find the name or path of another route in these. An opaque URL is sent on as it is.
-	if x.host, ok = hostOf(r.Host); !ok || r.URL.Opaque != "" {
+	if x.host, ok = hostOf(r.Host); !ok || r.URL.Opaque != "" || strings.Contains(r.URL.RawQuery, " ") {
 		http.Error(w, "the host or the request's target is not valid", http.StatusBadRequest)
 		return
 	}
@@ -94,7 +97,7 @@ func (s *session) serve(w http.ResponseWriter, r *http.Request) {
 			x.sticky = c.Value
 		}
 	}
-	if httpguts.HeaderValuesContainsToken(r.Header["Upgrade"], "h2c") { // further requests would pass unchecked
+	if strings.Contains(strings.ToLower(strings.Join(r.Header["Upgrade"], ",")), "h2c") { // further requests would pass unchecked
 		delete(r.Header, "Upgrade")
 	}
 	if isSmall(r) {

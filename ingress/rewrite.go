@@ -21,6 +21,7 @@ func (r *route) rewritten() (to string, ok bool) {
 
 // toService changes the path of a request. clean is the one by which it was routed.
 func (r *route) toService(u *url.URL, clean string) {
+	defer oneSlash(u)
 	to, ok := r.rewritten()
 	if !ok {
 		return
@@ -39,6 +40,16 @@ func (r *route) toService(u *url.URL, clean string) {
 		raw = to + raw
 	}
 	u.RawPath = raw
+}
+
+// oneSlash removes the empty segments at the start of a path. Some backends take //x/admin for the path /admin of a
+// host x (RFC 3986 section 4.2).
+func oneSlash(u *url.URL) {
+	if strings.HasPrefix(u.Path, "//") {
+		raw := u.EscapedPath()
+		n := max(len(raw)-len(strings.TrimLeft(raw, "/"))-1, 0)
+		u.Path, u.RawPath = u.Path[n:], raw[n:]
+	}
 }
 
 // toClient changes where a service sends the client: the service knows neither the route's path, nor the client's

@@ -22,6 +22,7 @@ type stallGuard struct {
 
 // guardStalls begins to watch a request. The handler calls end before it returns.
 func guardStalls(w http.ResponseWriter, r *http.Request) *stallGuard {
+	http.NewResponseController(w).SetWriteDeadline(time.Time{})
 	if r.ContentLength != 0 && r.ProtoMajor == 1 { // net/http reads the body even before it sends a refusal
 		http.NewResponseController(w).SetReadDeadline(time.Now().Add(stallWait))
 	}

@@ -6,8 +6,8 @@ import (
 	"sync"
 )
 
-// streams limits the requests in HTTP/2. A client needs some kilobytes to begin 250 of them on one connection, each
-// with 64 KiB of compressed headers and a connection to a backend.
+// streams limits the requests in HTTP/2. A client needs some kilobytes to begin 100 of them on one connection, each
+// with 32 KiB of compressed headers and a connection to a backend.
 //
 // One request of each connection is free, as in HTTP/1.1. Each further one costs a place, and so does every
 // placeBytes of headers. A client gets no more places than it leaves to others, which is half of them at most: the
@@ -25,15 +25,9 @@ func newStreams(places int) *streams {
 	return &streams{left: places, taken: map[netip.Prefix]int{}, hasOne: map[string]bool{}}
 }
 
-// begin returns the function that ends a request, or nil if there is no place for it.
-func (s *streams) begin(r *http.Request) (end func()) {
-	size := len(r.RequestURI) + len(r.Host)
-	for name, values := range r.Header {
-		for _, v := range values {
-			size += len(name) + len(v) + 64 // and its entry in the map
-		}
-	}
-	conn, addr := r.RemoteAddr, clientOf(r.RemoteAddr)
+// begin returns the function that ends a request whose headers have a size, or nil if there is no place for it.
+func (s *streams) begin(conn string, size int) (end func()) {
+	addr := clientOf(conn)
 	client, _ := addr.Prefix(min(addr.BitLen(), 64)) // a host may have a whole IPv6 subnet
 
 	s.mu.Lock()
@@ -65,8 +59,8 @@ func (s *streams) add(client netip.Prefix, places int) {
 
 // admit counts a request in HTTP/2 until its stream is closed, or resets the stream. The handler calls the result
 // before it returns.
-func (s *Server) admit(w http.ResponseWriter, r *http.Request) (returns func()) {
-	end := s.streams.begin(r)
+func (s *Server) admit(w http.ResponseWriter, r *http.Request, size int) (returns func()) {
+	end := s.streams.begin(r.RemoteAddr, size)
 	if end == nil {
 		s.metrics.count("", http.StatusServiceUnavailable)
 		panic(http.ErrAbortHandler) // an answer would keep the request in memory until the client reads it

@@ -6,10 +6,11 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
@@ -18,7 +19,7 @@ import (
 // TestBlockedStreams: a client that takes no answers keeps only as many requests in memory as it has places. They
 // are free again when it leaves.
 func TestBlockedStreams(t *testing.T) {
-	for _, tc := range []struct{ header, want int }{{0, 1 + 10}, {3 * placeBytes, 2}} {
+	for _, tc := range []struct{ header, want int }{{0, 1 + 10}, {placeBytes, 5}} {
 		synctest.Test(t, func(t *testing.T) {
 			s := New(Options{})
 			s.streams = newStreams(20)
@@ -39,7 +40,7 @@ func TestBlockedStreams(t *testing.T) {
 					}
 				}
 			}()
-			flood(c, cap(answered), tc.header)
+			flood(c, cap(answered), slices.Repeat([][2]string{{"cookie", strings.Repeat("x", 2048)}}, tc.header/2048)...)
 			if synctest.Wait(); len(answered) != tc.want {
 				t.Errorf("headers of %d bytes: %d answers wait for the client, want %d", tc.header, len(answered), tc.want)
 			}
@@ -51,8 +52,30 @@ func TestBlockedStreams(t *testing.T) {
 	}
 }
 
-// flood sends requests with some bytes of headers, and lets no answer have a body.
-func flood(c net.Conn, requests, header int) {
+// TestRefusedStreams: the requests that net/http refuses by itself do not wait for their client for ever.
+func TestRefusedStreams(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ln := make(pipes)
+		defer New(Options{}).serve(ln, false).Close()
+		defer close(ln)
+		c := ln.dial()
+		defer c.Close()
+		c.SetReadDeadline(time.Now().Add(2 * headerWait))
+		go flood(c, 1, [2]string{"connection", "not in HTTP/2"})
+		for frames := http2.NewFramer(nil, c); ; {
+			f, err := frames.ReadFrame()
+			if err != nil {
+				t.Fatal("the stream is not reset: ", err)
+			}
+			if f.Header().Type == http2.FrameRSTStream {
+				return
+			}
+		}
+	})
+}
+
+// flood sends requests with some more headers, and lets no answer have a body.
+func flood(c net.Conn, requests int, more ...[2]string) {
 	io.WriteString(c, http2.ClientPreface)
 	frames := http2.NewFramer(c, nil)
 	frames.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize})
@@ -60,13 +83,32 @@ func flood(c net.Conn, requests, header int) {
 	fields := hpack.NewEncoder(&block)
 	for i := range requests {
 		block.Reset()
-		for _, f := range [][2]string{{":method", "GET"}, {":scheme", "http"}, {":authority", "x"}, {":path", "/"}} {
+		for _, f := range append([][2]string{{":method", "GET"}, {":scheme", "http"}, {":authority", "x"}, {":path", "/"}}, more...) {
 			fields.WriteField(hpack.HeaderField{Name: f[0], Value: f[1]})
 		}
-		for range header / 2048 {
-			fields.WriteField(hpack.HeaderField{Name: "cookie", Value: strings.Repeat("x", 2048)})
-		}
 		frames.WriteHeaders(http2.HeadersFrameParam{StreamID: uint32(2*i + 1), BlockFragment: block.Bytes(), EndStream: true, EndHeaders: true})
+	}
+}
+
+// TestManyFields: a request with hundreds of headers or trailers ends its connection.
+func TestManyFields(t *testing.T) {
+	addr, client := secureFront(t, view(t, nil))
+	_, plain := front(t, view(t, nil))
+	fields := http.Header{}
+	for i := range mostFields + 1 {
+		fields.Set(fmt.Sprint("A", i), "b")
+	}
+	for _, url := range []string{"https://" + addr, plain.URL} {
+		for _, trailers := range []bool{false, true} {
+			r, _ := http.NewRequest(http.MethodGet, url, nil)
+			if r.Header = fields; trailers {
+				r, _ = http.NewRequest(http.MethodPost, url, io.LimitReader(zeros{}, 1))
+				r.Trailer = fields
+			}
+			if answer, err := client.Do(r); err == nil && (answer.StatusCode != 431 || !answer.Close) {
+				t.Errorf("%s, trailers %t: %s", url, trailers, answer.Status)
+			}
+		}
 	}
 }
 
@@ -75,8 +117,7 @@ func TestStreamsAreShared(t *testing.T) {
 	s := newStreams(100)
 	takes := func(format string) (n int) {
 		for i := range 1000 {
-			r := httptest.NewRequest(http.MethodGet, "/", nil)
-			if r.RemoteAddr = fmt.Sprintf(format, 1+i%4); s.begin(r) != nil {
+			if s.begin(fmt.Sprintf(format, 1+i%4), 0) != nil {
 				n++
 			}
 		}

@@ -87,17 +87,24 @@ func (t *table) find(host, path string) *route {
 }
 
 // named returns the route that says which certificate a host name has, or nil. A wildcard's certificate is
-// also for names whose own routes have none.
+// also for names whose own routes have none. Among the routes of one name, those of labels come last.
 func (t *table) named(host string) (first *spec.IngressRoute) {
 	for _, routes := range t.routesOf(host) {
+		var labelled *spec.IngressRoute
 		for _, r := range routes {
 			if r.Host == "" && first != nil && first.Host != "" {
 				break
 			}
-			if r.Certificate != "" {
+			if first = cmp.Or(first, r.IngressRoute); r.Certificate == "" {
+				continue
+			}
+			if r.Source != spec.FromLabel {
 				return r.IngressRoute
 			}
-			first = cmp.Or(first, r.IngressRoute)
+			labelled = cmp.Or(labelled, r.IngressRoute)
+		}
+		if labelled != nil {
+			return labelled
 		}
 	}
 	return first

@@ -174,3 +174,14 @@ func TestCertificateOfName(t *testing.T) {
 		}
 	}
 }
+
+// TestCertificateOfLabels: labels do not replace the certificate that a command names.
+func TestCertificateOfLabels(t *testing.T) {
+	v := view(t, [][2]string{{"a.example.com", "web"}, {"a.example.com/x", "web"}})
+	v.Ingress[1].Certificate, v.Ingress[1].Source = "/label.pem", spec.FromLabel
+	for own, want := range map[string]string{"": "/label.pem", "acme": "acme"} {
+		if v.Ingress[0].Certificate = own; newTable(v).named("a.example.com").Certificate != want {
+			t.Errorf("beside certificate %q, want %s", own, want)
+		}
+	}
+}

@@ -57,7 +57,7 @@ func labelRank(r *Record) int {
 // name are only the fallback for those with one, and lose nothing to them.
 func takesFrom(r, other *spec.IngressRoute) bool {
 	if r.Host == other.Host {
-		return r.PassThrough || other.Covers(r.Path)
+		return r.PassThrough || !other.Exact && other.Covers(r.Path)
 	}
 	_, parent, _ := strings.Cut(r.Host, ".")
 	return other.Host == "*."+parent && (other.Covers(r.Path) || r.Covers(other.Path))

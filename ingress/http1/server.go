@@ -69,7 +69,7 @@ func (s *Server) take(w http.ResponseWriter, r *http.Request) {
 		t.Close()
 	case r.ProtoMajor > 1:
 		s.other.ServeHTTP(w, r)
-	case r.ProtoMinor != 1 || t.stays() || !plainRequest(r):
+	case r.ProtoMinor != 1 || t.stays() || len(r.Header) > mostLines || !plainRequest(r):
 		// A client may close its direction after the request, as nc does. It has the same time as with plain requests.
 		ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
 		defer cancel()

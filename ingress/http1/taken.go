@@ -70,12 +70,15 @@ type takenKey struct{}
 
 func takenOf(r *http.Request) *taken { return r.Context().Value(takenKey{}).(*taken) }
 
+// Abort closes the connection of a request of a Server, also one of HTTP/2.
+func Abort(r *http.Request) { takenOf(r).Close() }
+
 // Hijack is that of http.ResponseController, for a request of a Server. If it fails, it closes the connection:
 // net/http has given it up by then, and a client can provoke the failure.
 func Hijack(w http.ResponseWriter, r *http.Request) (net.Conn, *bufio.ReadWriter, error) {
 	c, buffers, err := http.NewResponseController(w).Hijack()
 	if err != nil && !errors.Is(err, http.ErrNotSupported) {
-		takenOf(r).Close()
+		Abort(r)
 	}
 	return c, buffers, err
 }

@@ -112,6 +112,7 @@ func TestLabelsKeepProtection(t *testing.T) {
 		{"name of a wildcard", spec.FromCommand, "*.corp.test", map[string]string{label: "a.corp.test"}, false},
 		{"all paths", spec.FromCommand, "a.test/admin", map[string]string{label: "a.test", label + "-pass-through": "true"}, false},
 		{"shorter path", spec.FromCommand, "a.test/admin", map[string]string{label: "a.test"}, true},
+		{"beside an exact path", spec.FromCommand, "a.test/$", map[string]string{label: "a.test"}, true},
 		{"beside a fallback", spec.FromCommand, "/", map[string]string{label: "a.test"}, true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
