@@ -128,9 +128,10 @@ func TestStuckPeerSlowsNobody(t *testing.T) {
 				stuck.pushes.mu.Unlock()
 			}
 			t.Logf("9 MiB in 150 changes reached the other peer by push in %s; %d bytes or changes waited for the stuck one at most", time.Since(began).Round(time.Millisecond), most)
-			// Not the changes wait but where they begin: 9 MiB cost one mark.
-			if !waits || most > 4096 {
-				t.Errorf("changes wait for the stuck peer: %v; bytes or changes at most: %d, want at most 4096", waits, most)
+			// Not the changes wait but where they begin: 9 MiB cost one mark. A push passes through the queue
+			// on its way to the socket, and may be seen there.
+			if limit := 2 * 64 << 10; !waits || most > limit {
+				t.Errorf("changes wait for the stuck peer: %v; bytes or changes at most: %d, want at most %d", waits, most, limit)
 			}
 			if got := a.link(b.id.ID); got == nil || got.heardAt().Before(began) {
 				t.Error("the healthy peer's link suffered")
