@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"net"
 	"runtime"
+	"strings"
 	"testing"
 	"time"
 
@@ -21,8 +22,9 @@ func frugalClient(t *testing.T, change func(*spec.IngressRoute)) func() {
 	t.Cleanup(func() { ln.Close() })
 	go func() { // a backend that makes none either
 		c, err := ln.Accept()
-		for b, answer := make([]byte, 4096), []byte(okay); err == nil; {
+		for b, answer := make([]byte, 4096), []byte(strings.Replace(okay, "\r\n", "\r\nEtag: \"0\"\r\n", 1)); err == nil; {
 			if _, err = c.Read(b); err == nil {
+				answer[bytes.IndexByte(answer, '"')+1] ^= 1
 				c.Write(answer)
 			}
 		}
@@ -47,12 +49,12 @@ func frugalClient(t *testing.T, change func(*spec.IngressRoute)) func() {
 	}
 }
 
-// TestNoGarbage: a small request allocates nothing but the lines that differ from those of the last one. Requests
+// TestNoGarbage: a small request allocates nothing, though its URL and its answer differ from the last ones. Requests
 // wait while garbage is collected, which `make bench-ingress` shows at the 99th percentile.
 func TestNoGarbage(t *testing.T) {
 	allocations := testing.AllocsPerRun(1000, frugalClient(t, func(*spec.IngressRoute) {}))
-	if allocations > 1 && !needs.Race || allocations > 4 { // the race detector makes sync.Pool drop values
-		t.Errorf("%.0f allocations for each request, want one for its first line", allocations)
+	if allocations > 0 && !needs.Race || allocations > 4 { // the race detector makes sync.Pool drop values
+		t.Errorf("%.0f allocations for each request, want none", allocations)
 	}
 }
 

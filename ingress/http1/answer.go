@@ -10,7 +10,7 @@ import (
 	"golang.org/x/net/http/httpguts"
 )
 
-// Answer is the memory for one answer of a backend at a time. The zero value is ready for use.
+// Answer is the memory for one answer of a backend at a time, its strings included. The zero value is ready for use.
 type Answer struct {
 	response http.Response
 	head     head
@@ -38,6 +38,7 @@ func (a *Answer) read(from *bufio.Reader, r *http.Request) (*http.Response, erro
 
 // parse returns the length of the plain head at the start of b, or 0.
 func (a *Answer) parse(b []byte, r *http.Request) int {
+	a.head.brief = true
 	n := a.head.parse(b)
 	if n == 0 || !plainHeader(a.head.header) {
 		return 0

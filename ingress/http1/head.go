@@ -15,6 +15,7 @@ import (
 	"net/http"
 	"net/textproto"
 	"strings"
+	"unsafe"
 
 	"golang.org/x/net/http/httpguts"
 )
@@ -25,15 +26,30 @@ const mostLines = 64
 // head is the start line and the headers of the latest message. Most lines of the next message on a connection are
 // the same, and need neither new strings nor another check. The zero value is ready for use.
 type head struct {
-	start  string
+	start  string // valid until the next message
 	header http.Header
 	lines  []line
+	memory reused // of start
+	brief  bool   // the values of headers are valid only until the next message, too
 }
 
 // line is a valid header line.
 type line struct {
 	text, name, value string
 	list              [1]string // for the header, whose user may change it
+	memory            reused    // of text, in a head that is brief
+}
+
+// reused is the memory of one string at a time.
+type reused []byte
+
+// hold returns b as a string, which the next call overwrites. Memory that is much too large is given up.
+func (m *reused) hold(b []byte) string {
+	if cap(*m) > 2*len(b)+256 {
+		*m = nil
+	}
+	*m = append((*m)[:0], b...)
+	return unsafe.String(unsafe.SliceData(*m), len(*m))
 }
 
 // parse returns the length of the head at the start of b, or 0 if it is incomplete or not plain.
@@ -42,9 +58,7 @@ func (h *head) parse(b []byte) int {
 	if !ok {
 		return 0
 	}
-	if h.start != string(start) {
-		h.start = string(start)
-	}
+	h.start = h.memory.hold(start)
 	if clear(h.header); h.header == nil {
 		h.header = http.Header{}
 	}
@@ -62,7 +76,7 @@ func (h *head) parse(b []byte) int {
 			h.lines = append(h.lines, line{})
 		}
 		l := &h.lines[n]
-		if l.text != string(text) && !l.parse(string(text)) {
+		if l.text != string(text) && !l.parse(text, h.brief) {
 			return 0
 		}
 		if l.list[0] = l.value; h.header[l.name] == nil {
@@ -75,13 +89,21 @@ func (h *head) parse(b []byte) int {
 
 var crlf = []byte("\r\n")
 
-// parse reports whether a line is valid by RFC 9112 section 5, without line folding.
-func (l *line) parse(text string) bool {
-	name, value, ok := strings.Cut(text, ":")
+// parse reports whether a line is valid by RFC 9112 section 5, without line folding. If not, the caller drops l.
+func (l *line) parse(b []byte, brief bool) bool {
+	if brief {
+		l.text = l.memory.hold(b)
+	} else {
+		l.text = string(b)
+	}
+	name, value, ok := strings.Cut(l.text, ":")
 	if !ok || !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value) {
 		return false
 	}
-	l.text, l.name, l.value = text, textproto.CanonicalMIMEHeaderKey(name), textproto.TrimString(value)
+	if name = textproto.CanonicalMIMEHeaderKey(name); name != l.name {
+		l.name = strings.Clone(name) // the key of a map must never change
+	}
+	l.value = textproto.TrimString(value)
 	return true
 }
 

@@ -172,3 +172,14 @@ func FuzzAnswer(f *testing.F) {
 		}
 	})
 }
+
+// TestRefusedLine: a line that was refused is refused again, though it has overwritten a valid one of its length.
+func TestRefusedLine(t *testing.T) {
+	var a Answer
+	for i, line := range []string{"A-b: c", "A b: c", "A b: c", "A-b: d"} {
+		n := a.parse([]byte(ok+line+"\r\nContent-Length: 0\r\n\r\n"), new(http.Request))
+		if valid := line[1] == '-'; n > 0 != valid || valid && a.response.Header.Get("A-b") != line[5:] {
+			t.Errorf("answer %d: length %d, %v", i, n, a.response.Header)
+		}
+	}
+}

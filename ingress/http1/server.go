@@ -23,8 +23,9 @@ type Server struct {
 // NewServer wraps srv, which must have an IdleTimeout and an ErrorLog, and no ConnContext.
 //
 // handler is called for each connection that is taken over. Its result gets that connection's plain requests, one
-// after the other, and may keep nothing of a request but strings. The requests share one context, so the handler must
-// cancel each context that it derives. A client that reads nothing for the time stall loses its connection.
+// after the other, and may keep nothing of a request but the strings of its host and headers. The requests share one
+// context, so the handler must cancel each context that it derives.
+// A client that reads nothing for the time stall loses its connection.
 //
 // srv.Handler gets all other requests.
 func NewServer(srv *http.Server, handler func() http.Handler, stall time.Duration) *Server {
