@@ -158,7 +158,10 @@ func (s *Server) apply(_ context.Context, t *table, _ reconcile.Why) (again time
 // retryAfter is when a port that another program has is tried again.
 const retryAfter = 5 * time.Second
 
-const fixPort = "stop the other program, or write `ingress off` or `ingress 8080 8443` in the node block of the Nodefile"
+const (
+	fixPort    = "stop the other program" + otherPorts
+	otherPorts = ", or write `ingress off` or `ingress 8080 8443` in the node block of the Nodefile"
+)
 
 // closed returns why requests do not arrive at a port, and what to do; empty: they do.
 func (s *Server) closed(port uint16) (problem, fix string) {
@@ -175,7 +178,7 @@ func (s *Server) closed(port uint16) (problem, fix string) {
 	for sv := range v.Services() {
 		if slices.Contains(sv.Addresses, at) && slices.ContainsFunc(sv.Ports, has) {
 			return fmt.Sprintf("port %d: service %s takes its connections at %s", port, sv.FullName(), at),
-				"give the service another address, or write `ingress off` or `ingress 8080 8443` in the node block of the Nodefile"
+				"give the service another address" + otherPorts
 		}
 	}
 	return "", ""

@@ -97,8 +97,8 @@ func (s *session) serve(w http.ResponseWriter, r *http.Request) {
 			x.sticky = c.Value
 		}
 	}
-	if strings.Contains(strings.ToLower(strings.Join(r.Header["Upgrade"], ",")), "h2c") { // further requests would pass unchecked
-		delete(r.Header, "Upgrade")
+	if strings.Contains(strings.ToLower(strings.Join(r.Header["Upgrade"], ",")), "h2c") {
+		delete(r.Header, "Upgrade") // further requests would pass unchecked
 	}
 	if isSmall(r) {
 		x.forward(w, r)
