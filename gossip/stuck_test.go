@@ -115,12 +115,13 @@ func TestStuckPeerSlowsNobody(t *testing.T) {
 			eventually(t, "the stuck peer is connected", func() bool { return a.link(id.ID) != nil })
 			stuck := a.link(id.ID)
 			began := time.Now()
-			most, waits := 0, false
+			most, before, waits := 0, 0, false
 			for i := range 150 { // more than the 4 MiB that the kernel keeps for a peer
 				a.write(state.Put(state.Owner, state.KindHealth, fmt.Sprint("n", i), state.Health{Why: strings.Repeat("x", 60<<10)}))
 				l.equal(a, b) // one by one: several at once might go as an exchange
 				stuck.queue.mu.Lock()
-				most = max(most, stuck.queue.bytes)
+				// A push passes through the queue on its way to the socket. A backlog is still there after the next change.
+				most, before = max(most, min(before, stuck.queue.bytes)), stuck.queue.bytes
 				stuck.queue.mu.Unlock()
 				stuck.pushes.mu.Lock()
 				waits = waits || len(stuck.pushes.owners) > 0
@@ -128,10 +129,9 @@ func TestStuckPeerSlowsNobody(t *testing.T) {
 				stuck.pushes.mu.Unlock()
 			}
 			t.Logf("9 MiB in 150 changes reached the other peer by push in %s; %d bytes or changes waited for the stuck one at most", time.Since(began).Round(time.Millisecond), most)
-			// Not the changes wait but where they begin: 9 MiB cost one mark. A push passes through the queue
-			// on its way to the socket, and may be seen there.
-			if limit := 2 * 64 << 10; !waits || most > limit {
-				t.Errorf("changes wait for the stuck peer: %v; bytes or changes at most: %d, want at most %d", waits, most, limit)
+			// Not the changes wait but where they begin: 9 MiB cost one mark.
+			if !waits || most > 4096 {
+				t.Errorf("changes wait for the stuck peer: %v; bytes or changes at most: %d, want at most 4096", waits, most)
 			}
 			if got := a.link(b.id.ID); got == nil || got.heardAt().Before(began) {
 				t.Error("the healthy peer's link suffered")
