@@ -88,8 +88,7 @@ func TestAuthority(t *testing.T) {
 	}
 }
 
-// TestFiles: a certificate from files. What is wrong with them is known before a client asks, and no longer than it
-// is so.
+// TestFiles: a certificate from files. A fault shows before any client connects, and goes away once it is fixed.
 func TestFiles(t *testing.T) {
 	env := fake.New(t)
 	c := New(Options{Env: env.Env, HTTPS: 443, Secrets: func() []Secret { return []Secret{{"a", []byte("a")}} }})
