@@ -79,6 +79,8 @@ type Gossip struct {
 
 	synced      chan struct{}
 	syncedOnce  sync.Once
+	current     chan struct{} // like synced, but never closed because waiting took too long
+	currentOnce sync.Once
 	greeted     chan struct{} // closed at the first hello
 	greetedOnce sync.Once
 	named       chan struct{} // closed when the cluster ID is known
@@ -141,7 +143,7 @@ func New(o Options) (*Gossip, error) {
 		handlers: make(chan struct{}, maxHandlers),
 		synced:   make(chan struct{}), greeted: make(chan struct{}), named: make(chan struct{}),
 		wakeDial: make(chan struct{}, 1), wakeJoin: make(chan struct{}, 1), wakeLive: make(chan struct{}, 1),
-		wakeKeys:  make(chan struct{}, 1),
+		wakeKeys: make(chan struct{}, 1), current: make(chan struct{}),
 		advertise: cmp.Or(o.Advertise, o.Bind).Unmap(), moved: make(chan struct{}, 1),
 		cluster: o.Cluster.clone(), links: map[state.NodeID]*link{}, peers: map[state.NodeID]*peerInfo{},
 		targets: map[string]*target{}, refusals: map[string]Refusal{}, clones: newClones(),
@@ -183,7 +185,7 @@ func New(o Options) (*Gossip, error) {
 		close(g.named)
 	}
 	if g.alone() {
-		g.markSynced()
+		g.markCurrent()
 	}
 	return g, nil
 }
@@ -248,6 +250,12 @@ func (g *Gossip) Run(ctx context.Context) error {
 // made the cluster waits for those it knows of for two intervals of comparison only: it
 // must be able to start alone, but should first receive its own records from them.
 func (g *Gossip) Synced() <-chan struct{} { return g.synced }
+
+// markCurrent records that no peer is known to hold more than this node does.
+func (g *Gossip) markCurrent() {
+	g.markSynced()
+	g.currentOnce.Do(func() { close(g.current) })
+}
 
 func (g *Gossip) markSynced() {
 	g.syncedOnce.Do(func() {

@@ -269,11 +269,8 @@ func (g *Gossip) admit(conn *tls.Conn, remote netip.Addr) (string, *refuse) {
 	if err != nil {
 		return name, no("%s: %v", g.o.Name, err)
 	}
-	select {
-	case <-g.synced: // another node may know that it was used
-	case <-time.After(g.t.handshake / 2):
-		return name, &refuse{Code: codeBusy, Reason: g.o.Name + " has just started and has no connection to its peers " +
-			"yet: try again in a few seconds"}
+	if r := g.awaitTables(&tok); r != nil {
+		return name, r
 	}
 	if _, err := tok.usable(g.store.Snapshot(), g.now()); err != nil {
 		return name, no("%s: %v", g.o.Name, err)
@@ -321,4 +318,20 @@ func (g *Gossip) admit(conn *tls.Conn, remote netip.Addr) (string, *refuse) {
 	}
 	g.log.Info("node admitted with a join token", "peer", by)
 	return name, nil
+}
+
+// awaitTables waits until the tables can tell whether a token was used. If it is from the disk, which may be
+// a backup, only a peer knows.
+func (g *Gossip) awaitTables(tok *issued) *refuse {
+	known, advice := g.current, "cannot ask its peers whether the token was used: try again in a few seconds, or "+
+		"make a new one with `nodectl token`"
+	if tok.sinceStart {
+		known, advice = g.synced, "has no connection to its peers yet: try again in a few seconds"
+	}
+	select {
+	case <-known:
+		return nil
+	case <-time.After(g.t.handshake / 2):
+		return &refuse{Code: codeBusy, Reason: g.o.Name + " has just started and " + advice}
+	}
 }

@@ -168,7 +168,7 @@ func (g *Gossip) noteSync(l *link, proven bool) {
 	}
 	g.mu.Unlock()
 	if proven {
-		g.markSynced()
+		g.markCurrent()
 	}
 }
 

@@ -108,6 +108,8 @@ type issued struct {
 	Key     []byte `json:"key"`
 	Expires int64  `json:"expires"`
 	CA      []byte `json:"ca,omitempty"` // hash of the CA in the token
+
+	sinceStart bool // this process issued it
 }
 
 // tokens is the issuer's list, in memory and in dir/tokens.json.
@@ -231,7 +233,8 @@ func (g *Gossip) IssueToken(ttl time.Duration) (token string, expires time.Time,
 	rand.Read(t.ID) // never fails, see crypto/rand
 	rand.Read(t.Code)
 	t.Seeds = g.ownSeeds()
-	if err := g.tokens.add(issued{ID: t.ID, Key: codeKey(t.Code), Expires: t.Expires, CA: t.CA}, now); err != nil {
+	kept := issued{ID: t.ID, Key: codeKey(t.Code), Expires: t.Expires, CA: t.CA, sinceStart: true}
+	if err := g.tokens.add(kept, now); err != nil {
 		return "", time.Time{}, err
 	}
 	_, err = g.store.Write(context.Background(), func(sn *state.Snapshot) ([]state.Op, error) {

@@ -224,12 +224,29 @@ func TestUsedTokenSurvivesABackup(t *testing.T) {
 		t.Fatal(err)
 	}
 	l.equal(a, b)
+	kept := append(b.held(), b.store.Snapshot().Part(a.id.ID, state.Mark{}, 0, false).Records...)
 	a.stop()
+	b.stop()
 	a.start(before)
-	eventually(t, "the port is open again", a.listens)
-	if _, _, _, err := join(t, token); err == nil || !strings.Contains(err.Error(), "was used at") {
-		t.Errorf("after the backup: %v", err)
+	<-a.Synced() // it made the cluster, and stops waiting for its peer
+	if _, _, _, err := join(t, token); err == nil || !strings.Contains(err.Error(), "cannot ask its peers") {
+		t.Errorf("after the backup, alone: %v", err)
 	}
+	fresh, _, err := a.IssueToken(0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, _, _, err := join(t, fresh); err != nil {
+		t.Errorf("a new token, alone: %v", err)
+	}
+	b.start(kept)
+	eventually(t, "the token is refused as used", func() bool {
+		_, _, _, err := join(t, token)
+		if err == nil {
+			t.Fatal("the token was good a second time")
+		}
+		return strings.Contains(err.Error(), "was used at")
+	})
 }
 
 // Strangers who speak the join protocol, without a token, keep no good one out.
