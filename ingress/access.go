@@ -3,7 +3,6 @@ package ingress
 import (
 	"crypto/sha256"
 	"net/http"
-	"net/netip"
 	"path"
 	"slices"
 	"strings"
@@ -76,7 +75,7 @@ func (r *route) allows(client string) bool {
 	if len(r.Clients) == 0 {
 		return true
 	}
-	return slices.ContainsFunc(r.Clients, func(p netip.Prefix) bool { return p.Contains(clientOf(client)) })
+	return within(r.Clients, clientOf(client))
 }
 
 // logins remembers passwords that were right: checking one costs as much time as

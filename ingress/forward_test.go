@@ -103,7 +103,7 @@ func TestForwardIsAProxy(t *testing.T) {
 		for i, way := range []func(*exchange, http.ResponseWriter, *http.Request){
 			(*exchange).proxy, (*exchange).forward, (*exchange).forward,
 		} {
-			srv := &http.Server{IdleTimeout: idleWait, ErrorLog: discard}
+			srv := &http.Server{ReadHeaderTimeout: headerWait, IdleTimeout: idleWait, ErrorLog: discard}
 			srv.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if !isSmall(r) {
 					t.Errorf("%s: not a small request", tc.what)
@@ -113,19 +113,23 @@ func TestForwardIsAProxy(t *testing.T) {
 						route: s.table.Load().find("", "/")}, w, r)
 				}
 			})
-			if handler := srv.Handler; i == 2 {
-				http1.NewServer(srv, func() http.Handler { return handler }, time.Minute)
-			}
 			ln, err := net.Listen("tcp", "127.0.0.1:0")
 			if err != nil {
 				t.Fatal(err)
 			}
-			go srv.Serve(ln)
+			stop := srv.Close
+			if handler := srv.Handler; i == 2 {
+				ours := http1.NewServer(srv, func() http.Handler { return handler }, time.Minute)
+				ours.Serve(ln, nil)
+				stop = ours.Close
+			} else {
+				go srv.Serve(ln)
+			}
 			c, err := net.Dial("tcp", ln.Addr().String())
 			if err != nil {
 				t.Fatal(err)
 			}
-			fmt.Fprint(c, "HEAD /first HTTP/1.1\r\nHost: x\r\n\r\n", tc.request, "\r\n") // net/http reads the first one
+			fmt.Fprint(c, "HEAD /first HTTP/1.1\r\nHost: x\r\n\r\n", tc.request, "\r\n") // it leaves its memory to the next one
 			r, out := bufio.NewReader(c), &got[i]
 			if _, err := http.ReadResponse(r, &http.Request{Method: "HEAD"}); err != nil {
 				t.Fatal(err)
@@ -147,7 +151,7 @@ func TestForwardIsAProxy(t *testing.T) {
 			out.Request, out.Status, out.Header = <-requests, answer.StatusCode, answer.Header
 			out.Trailer, out.Body, out.Err = answer.Trailer, string(body), fmt.Sprint(err)
 			c.Close()
-			srv.Close()
+			stop()
 			for len(requests) > 0 {
 				<-requests
 			}

@@ -2,6 +2,7 @@ package ingress
 
 import (
 	"net/netip"
+	"slices"
 	"strings"
 )
 
@@ -36,4 +37,15 @@ func hostOf(asked string) (string, bool) {
 func clientOf(remote string) netip.Addr {
 	at, _ := netip.ParseAddrPort(remote)
 	return at.Addr().Unmap().WithZone("")
+}
+
+// siteOf returns the addresses that count as one client. A host may have a whole IPv6 subnet.
+func siteOf(addr netip.Addr) netip.Prefix {
+	site, _ := addr.Prefix(min(addr.BitLen(), 64))
+	return site
+}
+
+// within reports whether one of the ranges has an address.
+func within(ranges []netip.Prefix, addr netip.Addr) bool {
+	return slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Contains(addr) })
 }

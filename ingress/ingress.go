@@ -71,7 +71,7 @@ type Server struct {
 	metrics *metrics
 	running running
 	work    work
-	slots   chan struct{} // for connections
+	conns   *conns
 	streams *streams
 
 	mu       sync.Mutex
@@ -90,7 +90,7 @@ func New(o Options) *Server {
 	if o.Explain == nil {
 		o.Explain = func(err error) error { return err }
 	}
-	s := &Server{opt: o, log: o.Logger, open: map[uint16]*listener{}, slots: make(chan struct{}, connLimit()),
+	s := &Server{opt: o, log: o.Logger, open: map[uint16]*listener{}, conns: newConns(o),
 		streams: newStreams(connLimit() / 4), metrics: newMetrics(o.Registry)}
 	s.plain, s.grpc = newTransport(false), newTransport(true)
 	s.table.Store(&table{})
@@ -222,5 +222,6 @@ func (s *Server) Status() (st reconcile.Status, ok bool) {
 	} else {
 		st.Detail = fmt.Sprintf("ports %s, %s", strings.Trim(fmt.Sprint(ports), "[]"), word.Count(t.size(), "route"))
 	}
+	s.conns.report(&st)
 	return st, len(t.hosts) > 0 || st.Error != ""
 }

@@ -1,9 +1,13 @@
 package ingress
 
 import (
-	"net"
+	"fmt"
 	"net/http"
-	"sync"
+	"os"
+	"path/filepath"
+	"runtime/debug"
+	gauges "runtime/metrics"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -19,6 +23,36 @@ func connLimit() int {
 		return 400 // of the 1024 files that a process has at least
 	}
 	return int(min(files.Cur, 1<<20) * 2 / 5)
+}
+
+// memoryLimit is how many bytes the process may have: the least of the machine's memory, the limits of its control
+// groups (version 2), and GOMEMLIMIT. root is the root directory.
+func memoryLimit(root string) uint64 {
+	least := uint64(debug.SetMemoryLimit(-1))
+	read := func(path ...string) string {
+		b, _ := os.ReadFile(filepath.Join(root, filepath.Join(path...))) // what is missing sets no limit
+		return string(b)
+	}
+	var n uint64
+	if _, err := fmt.Sscanf(read("proc/meminfo"), "MemTotal: %d kB", &n); err == nil { // in LXC, that of the container
+		least = min(least, n<<10)
+	}
+	_, group, _ := strings.Cut(read("proc/self/cgroup"), "0::")
+	for group = filepath.Clean("/" + strings.TrimSpace(group)); ; group = filepath.Dir(group) {
+		if _, err := fmt.Sscan(read("sys/fs/cgroup", group, "memory.max"), &n); err == nil {
+			least = min(least, n)
+		}
+		if group == "/" {
+			return least
+		}
+	}
+}
+
+// memoryUsed is the size of the heap's objects, with garbage, and of all stacks, in bytes.
+func memoryUsed() uint64 {
+	parts := []gauges.Sample{{Name: "/memory/classes/heap/objects:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}}
+	gauges.Read(parts)
+	return parts[0].Value.Uint64() + parts[1].Value.Uint64()
 }
 
 // mostFields limits a request's headers and announced trailers. Each costs a hundred bytes, however short it is.
@@ -49,48 +83,4 @@ func refuseFields(w http.ResponseWriter, r *http.Request) {
 	http.NewResponseController(w).SetWriteDeadline(time.Now().Add(time.Second))
 	w.Header().Set("Connection", "close")
 	http.Error(w, "too many headers", http.StatusRequestHeaderFieldsTooLarge)
-}
-
-// limited is a listener that shares its limit with others.
-type limited struct {
-	net.Listener
-	slots chan struct{} // one for each connection
-	done  chan struct{}
-	close func() error
-}
-
-func limit(ln net.Listener, slots chan struct{}) net.Listener {
-	l := &limited{Listener: ln, slots: slots, done: make(chan struct{})}
-	l.close = sync.OnceValue(func() error { close(l.done); return ln.Close() })
-	return l
-}
-
-// Accept implements net.Listener.
-func (l *limited) Accept() (net.Conn, error) {
-	select {
-	case l.slots <- struct{}{}:
-	case <-l.done:
-		return nil, net.ErrClosed
-	}
-	c, err := l.Listener.Accept()
-	if err != nil {
-		<-l.slots
-		return nil, err
-	}
-	return &client{http1.NewSocket(c), sync.OnceFunc(func() { <-l.slots })}, nil
-}
-
-// Close implements net.Listener.
-func (l *limited) Close() error { return l.close() }
-
-// client is a connection that has a slot.
-type client struct {
-	*http1.Socket
-	free func()
-}
-
-// Close implements net.Conn.
-func (c *client) Close() error {
-	defer c.free()
-	return c.Socket.Close()
 }

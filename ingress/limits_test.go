@@ -47,6 +47,9 @@ func TestIdleConnections(t *testing.T) {
 			{"silent", "", "", headerWait},
 			{"slow", "GET / HTTP/1.1\r\nHost: x\r\n", "A: b\r\n", headerWait},
 			{"without its body", "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n", "", stallWait},
+			{"refused by net/http", "POST / HTTP/1.1\r\nHost: x\r\nExpect: x\r\nContent-Length: 9\r\n\r\n", "", headerWait},
+			{"about the server", "OPTIONS * HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n", "", stallWait},
+			{"half a preface", "PRI * HTTP/2.0\r\n\r\nGET / HTTP/1.1\r\n", "", 0},
 			{"idle", "GET / HTTP/1.1\r\nHost: x\r\n\r\n", "", idleWait},
 		} {
 			began := time.Now()
@@ -72,7 +75,7 @@ func TestIdleConnections(t *testing.T) {
 // TestFull: a port with as many connections as it takes lets others wait, and refuses none.
 func TestFull(t *testing.T) {
 	s := New(Options{})
-	s.slots = make(chan struct{}, 2)
+	s.conns.slots = make(chan struct{}, 2)
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -93,7 +96,7 @@ func TestFull(t *testing.T) {
 		return c, answered
 	}
 	var open []net.Conn
-	for range cap(s.slots) {
+	for range cap(s.conns.slots) {
 		c, answered := ask()
 		if err := <-answered; err != nil {
 			t.Fatal(err)

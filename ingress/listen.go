@@ -3,7 +3,6 @@ package ingress
 import (
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -25,8 +24,11 @@ const (
 	headerBytes = 32 << 10         // as in nginx
 )
 
-// closeWait is how long running requests may take when a port is closed.
-const closeWait = 3 * time.Second
+// When a port is closed, its connections have some time to begin their first request, and then to finish.
+const (
+	firstWait = time.Second
+	closeWait = 3 * time.Second
+)
 
 // listener serves one port, on all addresses of the host.
 type listener struct {
@@ -67,35 +69,26 @@ func (s *Server) kept(name string) (net.Listener, error) {
 func (s *Server) serve(ln net.Listener, secure bool) *http1.Server {
 	srv := http1.NewServer(&http.Server{
 		Handler: s, ReadHeaderTimeout: headerWait, IdleTimeout: idleWait, MaxHeaderBytes: headerBytes,
-		Protocols: new(http.Protocols), TLSConfig: s.tlsConfig(),
-		WriteTimeout: headerWait, // for the refusals of net/http itself; guardStalls lifts it
+		// net/http answers some requests by itself. guardStalls lifts these limits for the others.
+		ReadTimeout: headerWait, WriteTimeout: headerWait, DisableGeneralOptionsHandler: true,
 		// A connection keeps a buffer of the largest frame's size. RFC 9113 section 6.5.2 recommends 100 streams.
 		HTTP2:    &http.HTTP2Config{MaxReadFrameSize: 16 << 10, MaxConcurrentStreams: 100, WriteByteTimeout: stallWait},
 		ErrorLog: slog.NewLogLogger(panicLog{s.log.Handler()}, slog.LevelError),
 	}, s.newSession, stallWait)
-	srv.Protocols.SetHTTP1(true)
-	srv.Protocols.SetHTTP2(secure)
-	srv.Protocols.SetUnencryptedHTTP2(!secure) // gRPC without TLS
-	ln = limit(ln, s.slots)
+	ln = s.conns.limit(ln)
 	if len(s.opt.Balancers) > 0 {
 		ln = &proxyproto.Listener{Listener: ln, ReadHeaderTimeout: headerWait, ConnPolicy: s.balancer}
 	}
-	go func() {
-		run := srv.Serve
-		if secure {
-			run = func(ln net.Listener) error { return srv.ServeTLS(holder{ln}, "", "") }
-		}
-		if err := run(ln); !errors.Is(err, http.ErrServerClosed) {
-			s.log.Error("ingress port failed", "addr", ln.Addr(), "err", err)
-		}
-	}()
+	if secure {
+		ln = secured{ln, s.tlsConfig()}
+	}
+	srv.Serve(ln, func(err error) { s.log.Error("connections are not accepted", "addr", ln.Addr(), "err", err) })
 	return srv
 }
 
 // balancer takes the client's address from a balancer, and from nobody else.
 func (s *Server) balancer(o proxyproto.ConnPolicyOptions) (proxyproto.Policy, error) {
-	from := clientOf(o.Upstream.String())
-	if slices.ContainsFunc(s.opt.Balancers, func(p netip.Prefix) bool { return p.Contains(from) }) {
+	if within(s.opt.Balancers, clientOf(o.Upstream.String())) {
 		return proxyproto.USE, nil
 	}
 	return proxyproto.SKIP, nil
@@ -106,7 +99,7 @@ func (s *Server) balancer(o proxyproto.ConnPolicyOptions) (proxyproto.Policy, er
 func (s *Server) tlsConfig() *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS12, GetCertificate: s.certificate, GetConfigForClient: s.passThrough,
-		NextProtos: []string{acmeTLS},
+		NextProtos: append([]string{acmeTLS}, http1.Protocols...),
 		CipherSuites: []uint16{
 			tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
 			tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
@@ -137,6 +130,9 @@ func (s *Server) certificate(h *tls.ClientHelloInfo) (*tls.Certificate, error) {
 
 // end takes no more connections, and lets running requests finish for a while.
 func (l *listener) end() {
+	first, cancel := context.WithTimeout(context.Background(), firstWait)
+	defer cancel()
+	l.server.StopListening(first)
 	ctx, cancel := context.WithTimeout(context.Background(), closeWait)
 	defer cancel()
 	if l.server.Shutdown(ctx) != nil {

@@ -104,7 +104,7 @@ func TestPanicIsLogged(t *testing.T) {
 		}
 		srv := s.serve(ln, false)
 		defer srv.Close()
-		srv.ErrorLog.Print("http: TLS handshake error from 192.0.2.1:1234: EOF")
+		slog.NewLogLogger(panicLog{s.log.Handler()}, slog.LevelError).Print("http2: received GOAWAY, starting graceful shutdown")
 		client := &http.Transport{Protocols: new(http.Protocols)}
 		client.Protocols.SetUnencryptedHTTP2(c.http2)
 		defer client.CloseIdleConnections()

@@ -22,16 +22,19 @@ import (
 //	client ─► held ─► crypto/tls ─► server name ─► route with pass_through
 //	            └──────── first bytes ──────────────► backend
 
-// holder makes connections that can be taken away.
-type holder struct{ net.Listener }
+// secured makes connections with TLS that can be taken away.
+type secured struct {
+	net.Listener
+	config *tls.Config
+}
 
 // Accept implements net.Listener.
-func (h holder) Accept() (net.Conn, error) {
-	c, err := h.Listener.Accept()
+func (s secured) Accept() (net.Conn, error) {
+	c, err := s.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	return &held{Conn: c}, nil
+	return tls.Server(&held{Conn: c}, s.config), nil
 }
 
 // held is a connection that remembers what was read from it until the handshake began.
@@ -65,17 +68,6 @@ func (h *held) Close() error {
 		return nil
 	}
 	return h.Conn.Close()
-}
-
-func (h *held) SetDeadline(t time.Time) error      { return h.deadline(h.Conn.SetDeadline, t) }
-func (h *held) SetReadDeadline(t time.Time) error  { return h.deadline(h.Conn.SetReadDeadline, t) }
-func (h *held) SetWriteDeadline(t time.Time) error { return h.deadline(h.Conn.SetWriteDeadline, t) }
-
-func (h *held) deadline(set func(time.Time) error, t time.Time) error {
-	if h.taken.Load() {
-		return nil
-	}
-	return set(t)
 }
 
 var (
@@ -127,9 +119,6 @@ func (s *Server) passThrough(h *tls.ClientHelloInfo) (*tls.Config, error) {
 func (s *Server) tunnel(c *held, r *route) {
 	defer s.running.begin().Add(-1)
 	defer c.Conn.Close()
-	if c.Conn.SetDeadline(time.Time{}) != nil {
-		return
-	}
 	for tried := []netip.AddrPort(nil); ; {
 		at, ok := r.pick("", tried, s.resting.has)
 		if !ok {

@@ -61,6 +61,10 @@ func (s *session) serve(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "no tunnels to other hosts", http.StatusMethodNotAllowed)
 		return
 	}
+	if r.Method == http.MethodOptions && r.RequestURI == "*" { // asks about the server itself (RFC 9110 section 9.3.7)
+		w.WriteHeader(http.StatusOK)
+		return
+	}
 	var ok bool
 	// A backend could find the name or path of another route in these. An opaque URL is sent on as it is.
 	if x.host, ok = hostOf(r.Host); !ok || r.URL.Opaque != "" || strings.Contains(r.URL.RawQuery, " ") {

@@ -1,6 +1,7 @@
 package ingress
 
 import (
+	"bufio"
 	"context"
 	"fmt"
 	"io"
@@ -9,6 +10,7 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"nodenet/state"
@@ -82,6 +84,27 @@ func TestRestart(t *testing.T) {
 		t.Errorf("the request in between: %q", got)
 	}
 	stop()
+}
+
+// TestFirstRequest: a connection that was accepted before its port is closed gets its answer. Its client would not
+// try again. One that stays silent holds nobody up for long.
+func TestFirstRequest(t *testing.T) {
+	for request, want := range map[string]int{"GET / HTTP/1.1\r\nHost: x\r\n\r\n": 404, "POST / HTTP/1.1\r\nHost: x\r\n\r\n": 404, "": 0} {
+		synctest.Test(t, func(t *testing.T) {
+			ln := make(pipes)
+			l := listener{server: New(Options{}).serve(ln, false)}
+			c := ln.dial()
+			defer c.Close()
+			close(ln)
+			synctest.Wait()
+			got, began := make(chan int, 1), time.Now()
+			time.AfterFunc(firstWait/2, func() { io.WriteString(c, request); got <- status(bufio.NewReader(c)) })
+			l.end()
+			if status := <-got; status != want || time.Since(began) > firstWait {
+				t.Errorf("%q: status %d after %s, want %d", request, status, time.Since(began), want)
+			}
+		})
+	}
 }
 
 // TestDrain: it waits for what runs, WebSockets included, and new requests are answered.

@@ -23,8 +23,12 @@ type stallGuard struct {
 // guardStalls begins to watch a request. The handler calls end before it returns.
 func guardStalls(w http.ResponseWriter, r *http.Request) *stallGuard {
 	http.NewResponseController(w).SetWriteDeadline(time.Time{})
-	if r.ContentLength != 0 && r.ProtoMajor == 1 { // net/http reads the body even before it sends a refusal
+	switch {
+	case r.ContentLength == 0:
+	case r.ProtoMajor == 1: // net/http reads the body even before it sends a refusal
 		http.NewResponseController(w).SetReadDeadline(time.Now().Add(stallWait))
+	default:
+		http.NewResponseController(w).SetReadDeadline(time.Time{})
 	}
 	// A proxy in front may see another end of a request with both a length and chunks, or with chunks in HTTP/1.0.
 	// RFC 9112 section 6.1 wants the connection closed then. net/http has dropped the header that would tell.

@@ -27,9 +27,7 @@ func newStreams(places int) *streams {
 
 // begin returns the function that ends a request whose headers have a size, or nil if there is no place for it.
 func (s *streams) begin(conn string, size int) (end func()) {
-	addr := clientOf(conn)
-	client, _ := addr.Prefix(min(addr.BitLen(), 64)) // a host may have a whole IPv6 subnet
-
+	client := siteOf(clientOf(conn))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	cost, first := size/placeBytes, !s.hasOne[conn]

@@ -74,6 +74,25 @@ func TestRefusedStreams(t *testing.T) {
 	})
 }
 
+// TestManyRefusedStreams: they would be in memory all at once, so they end their connection.
+func TestManyRefusedStreams(t *testing.T) {
+	large := slices.Repeat([][2]string{{"a", strings.Repeat("x", 2048)}}, 17)
+	for _, more := range [][][2]string{{{"connection", "x"}}, {{"te", "x"}}, large} {
+		synctest.Test(t, func(t *testing.T) {
+			ln := make(pipes)
+			defer New(Options{}).serve(ln, false).Close()
+			defer close(ln)
+			c := ln.dial()
+			defer c.Close()
+			go flood(c, 100, more...)
+			began := time.Now()
+			if io.Copy(io.Discard, c); time.Since(began) >= headerWait {
+				t.Errorf("with the header %s, the connection lasts %s", more[0][0], time.Since(began))
+			}
+		})
+	}
+}
+
 // flood sends requests with some more headers, and lets no answer have a body.
 func flood(c net.Conn, requests int, more ...[2]string) {
 	io.WriteString(c, http2.ClientPreface)

@@ -59,6 +59,11 @@ func TestHTTPS(t *testing.T) {
 	if b, _ := io.ReadAll(answer.Body); answer.Proto != "HTTP/2.0" || string(b) != "HTTP/1.1 https" {
 		t.Errorf("%s, backend saw %s", answer.Proto, b)
 	}
+	if answer, err := client.Get("http://" + addr); err != nil || answer.StatusCode != http.StatusBadRequest {
+		t.Errorf("without TLS: %v, %v", answer, err)
+	} else {
+		answer.Body.Close()
+	}
 	for what, c := range map[string]*tls.Config{
 		"TLS 1.1":            {MinVersion: tls.VersionTLS10, MaxVersion: tls.VersionTLS11},
 		"no authentication":  {MaxVersion: tls.VersionTLS12, CipherSuites: []uint16{tls.TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA}},

@@ -3,10 +3,13 @@ package http1
 import (
 	"bufio"
 	"context"
+	"crypto/tls"
 	"errors"
+	"io"
 	"net/http"
 	"os"
 	"runtime/debug"
+	"slices"
 	"time"
 )
 
@@ -21,6 +24,7 @@ type conn struct {
 	cancel context.CancelFunc // ends the running request
 	look   *time.Timer
 	looked chan struct{} // gets a value when watch has returned
+	lends  bool          // the next request is not plain
 }
 
 // lookAfter is when a request begins to watch whether its client has gone. Most have ended by then, and need no
@@ -30,38 +34,82 @@ const lookAfter = 50 * time.Millisecond
 // past is a deadline that interrupts reads and writes.
 var past = time.Unix(1, 0)
 
-// run answers c.r and the plain requests that follow it.
+// newConn reads and writes a connection through buffers that are not in use.
+func (s *Server) newConn(t *taken, buffers *bufio.ReadWriter) *conn {
+	ctx, cancel := context.WithCancel(s.ended)
+	c := &conn{taken: t, server: s, in: buffers.Reader, cancel: cancel, looked: make(chan struct{}, 1),
+		w:     writer{out: buffers.Writer, header: http.Header{}, ending: s.ending},
+		blank: new(http.Request).WithContext(ctx)}
+	c.in.Reset(t)
+	c.w.out.Reset(c)
+	return c
+}
+
+// run answers the plain requests of a connection. If that comes from net/http, the first one is in c.r.
 func (c *conn) run() {
-	s, back := c.server, false
+	s := c.server
 	defer s.running.Done()
 	defer func() {
 		if p := recover(); p != nil && p != http.ErrAbortHandler {
-			s.ErrorLog.Printf("http: panic serving %s: %v\n%s", c.blank.RemoteAddr, p, debug.Stack())
+			s.std.ErrorLog.Printf("http: panic serving %s: %v\n%s", c.blank.RemoteAddr, p, debug.Stack())
 		}
-		if c.cancel(); !back || !c.giveBack(s.Server) {
+		if c.cancel(); !c.lends || !c.lend(s.std) {
 			c.Close()
 		}
 	}()
 	defer context.AfterFunc(s.ending, func() { c.SetReadDeadline(past) })()
 	defer context.AfterFunc(s.ended, func() { c.Close() })()
-	c.look = time.AfterFunc(time.Hour, c.watch)
-	for handler := s.handler(); c.serve(handler); {
-		c.SetReadDeadline(time.Now().Add(s.IdleTimeout))
-		if s.ending.Err() != nil {
-			return
-		}
-		if _, err := c.in.Peek(1); err != nil {
-			return
-		}
-		c.SetReadDeadline(time.Time{})
-		b, _ := c.in.Peek(c.in.Buffered())
-		n := c.r.parse(b, c.blank)
-		if back = n == 0; back {
-			c.unread(c.in)
-			return
-		}
-		c.in.Discard(n)
+	if !c.moved && !(c.greet() && c.next(s.std.ReadHeaderTimeout)) {
+		return
 	}
+	c.moved, c.look = true, time.AfterFunc(time.Hour, c.watch)
+	c.begun()
+	for handler := s.handler(); c.serve(handler) && c.next(s.std.IdleTimeout); {
+	}
+}
+
+// greet learns who the client of a new connection is, and reports whether requests may follow.
+func (c *conn) greet() bool {
+	c.blank.RemoteAddr = c.RemoteAddr().String()
+	secure, ok := c.Conn.(*tls.Conn)
+	if !ok {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(c.server.ending, c.server.std.ReadHeaderTimeout)
+	defer cancel()
+	err := secure.HandshakeContext(ctx)
+	if e, ok := errors.AsType[tls.RecordHeaderError](err); ok && e.Conn != nil && printable(string(e.RecordHeader[:3])) {
+		io.WriteString(e.Conn, "HTTP/1.0 400 Bad Request\r\n\r\nthis port is for https://\n")
+	}
+	if err != nil {
+		return false
+	}
+	c.tls = new(secure.ConnectionState())
+	c.blank.TLS = c.tls
+	return c.tls.NegotiatedProtocol == "" || slices.Contains(Protocols, c.tls.NegotiatedProtocol)
+}
+
+// Protocols are those that a Server speaks over TLS, the best first, by their names in ALPN (RFC 7301).
+var Protocols = []string{"h2", "http/1.1"}
+
+// next waits for a request, and reports whether it is plain. Then it is in c.r.
+func (c *conn) next(wait time.Duration) bool {
+	c.SetReadDeadline(time.Now().Add(wait))
+	if c.server.ending.Err() != nil {
+		return false
+	}
+	if _, err := c.in.Peek(1); err != nil {
+		return false
+	}
+	c.SetReadDeadline(time.Time{})
+	b, _ := c.in.Peek(c.in.Buffered())
+	n := c.r.parse(b, c.blank)
+	if c.lends = n == 0; c.lends {
+		c.unread(c.in)
+		return false
+	}
+	c.in.Discard(n)
+	return true
 }
 
 // serve answers c.r, and reports whether the connection may have another request.

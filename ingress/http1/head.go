@@ -1,9 +1,10 @@
 // Package http1 reads and writes the most common messages of HTTP/1.1 in memory that it uses again. net/http makes
 // kilobytes of garbage for each request, and requests wait while that is collected.
 //
-//	client ─► http.Server ─► GET or HEAD ─► Server takes the connection ─► handler ─► Pool ─► backend
-//	              ▲                              │ any other request
-//	              └──────────────────────────────┘
+//	client ─► Server ─► plain GET or HEAD ─► handler ─► Pool ─► backend
+//	           │  ▲
+//	any other  ▼  │  a plain request
+//	        http.Server
 //
 // The package accepts only plain messages: those that have arrived in one piece and have only one meaning. It
 // refuses nothing. Every other message goes to net/http unread, so that one parser alone decides on all doubtful

@@ -1,49 +1,103 @@
 package http1
 
 import (
+	"bufio"
 	"context"
+	"errors"
+	"net"
 	"net/http"
 	"sync"
 	"time"
 )
 
-// Server is an http.Server that takes a connection over at a plain request, and gives it back at any other one.
+// Server serves the plain requests of its connections, and lends a connection to an http.Server for the others.
 // It is safe for concurrent use.
 type Server struct {
-	*http.Server
+	std     *http.Server
 	other   http.Handler
 	handler func() http.Handler
 	stall   time.Duration
 
-	ending, ended   context.Context // since Shutdown; since Close
-	shutdown, close context.CancelFunc
-	running         sync.WaitGroup // connections that were taken over
+	closing, ending, ended context.Context // since StopListening; since Shutdown; since Close
+	stop, shutdown, close  context.CancelFunc
+	running                sync.WaitGroup // listeners, and connections that net/http does not have
+	fresh                  sync.WaitGroup // listeners, and connections before their first request
 }
 
-// NewServer wraps srv, which must have an IdleTimeout and an ErrorLog, and no ConnContext.
+// NewServer takes over srv, which must have a ReadHeaderTimeout, an IdleTimeout, MaxHeaderBytes and an ErrorLog.
 //
-// handler is called for each connection that is taken over. Its result gets that connection's plain requests, one
-// after the other, and may keep nothing of a request but the strings of its host and headers. The requests share one
-// context, so the handler must cancel each context that it derives.
+// handler is called each time a connection comes to this package. Its result gets that connection's plain requests,
+// one after the other, and may keep nothing of a request but the strings of its host and headers. The requests share
+// one context, so the handler must cancel each context that it derives.
 // A client that reads nothing for the time stall loses its connection.
 //
-// srv.Handler gets all other requests.
+// srv.Handler gets all other requests, also those in HTTP/2.
 func NewServer(srv *http.Server, handler func() http.Handler, stall time.Duration) *Server {
-	s := &Server{Server: srv, other: srv.Handler, handler: handler, stall: stall}
+	s := &Server{std: srv, other: srv.Handler, handler: handler, stall: stall}
 	s.ended, s.close = context.WithCancel(context.Background())
 	s.ending, s.shutdown = context.WithCancel(s.ended)
-	srv.Handler, srv.ConnContext = http.HandlerFunc(s.take), withTaken
+	s.closing, s.stop = context.WithCancel(s.ending)
+	srv.Handler, srv.ConnContext, srv.ConnState = http.HandlerFunc(s.take), withLent, noteState
+	srv.Protocols = new(http.Protocols)
+	srv.Protocols.SetHTTP1(true)
+	srv.Protocols.SetUnencryptedHTTP2(true) // net/http sees all connections decrypted
 	return s
 }
 
-// Shutdown is that of http.Server, and includes the connections that were taken over.
+// acceptAgain is the pause after a listener's error, such as a lack of files.
+const acceptAgain = 50 * time.Millisecond
+
+// Serve begins to take connections from ln, and returns. They may be of the type *tls.Conn. failed gets the first of
+// each series of errors. The server closes ln.
+func (s *Server) Serve(ln net.Listener, failed func(error)) {
+	s.running.Add(1)
+	s.fresh.Go(func() {
+		defer s.running.Done()
+		context.AfterFunc(s.closing, func() { ln.Close() })
+		for works := true; ; {
+			c, err := ln.Accept()
+			switch {
+			case err == nil:
+				s.begin(c)
+			case errors.Is(err, net.ErrClosed):
+				return
+			case works:
+				failed(err)
+			}
+			if works = err == nil; !works {
+				time.Sleep(acceptAgain)
+			}
+		}
+	})
+}
+
+// begin serves a new connection.
+func (s *Server) begin(c net.Conn) {
+	s.running.Add(1)
+	s.fresh.Add(1)
+	t := &taken{Conn: c, begun: sync.OnceFunc(s.fresh.Done)}
+	go s.newConn(t, bufio.NewReadWriter(bufio.NewReader(nil), bufio.NewWriter(nil))).run()
+}
+
+// StopListening closes the listeners. It returns when each connection has begun its first request, or with ctx.
+// Shutdown alone would close such connections, and no client sends its first request again.
+func (s *Server) StopListening(ctx context.Context) error {
+	s.stop()
+	return wait(ctx, &s.fresh)
+}
+
+// Shutdown is like that of http.Server.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.shutdown()
-	if err := s.Server.Shutdown(ctx); err != nil {
+	if err := s.std.Shutdown(ctx); err != nil {
 		return err
 	}
+	return wait(ctx, &s.running)
+}
+
+func wait(ctx context.Context, group *sync.WaitGroup) error {
 	done := make(chan struct{})
-	go func() { s.running.Wait(); close(done) }()
+	go func() { group.Wait(); close(done) }()
 	select {
 	case <-done:
 		return nil
@@ -52,10 +106,10 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	}
 }
 
-// Close is that of http.Server, and includes the connections that were taken over.
+// Close is like that of http.Server.
 func (s *Server) Close() error {
 	s.close()
-	return s.Server.Close()
+	return s.std.Close()
 }
 
 // stayFor is how many requests net/http serves on a connection that it got back. It limits the cost of moving for
@@ -64,9 +118,10 @@ const stayFor = 8
 
 // take gets each request that net/http has read.
 func (s *Server) take(w http.ResponseWriter, r *http.Request) {
-	t := takenOf(r)
-	switch {
-	case r.ProtoMajor > 1 && t.moved: // net/http took the connection for a new one, which may begin with HTTP/2
+	t := lentOf(r)
+	t.begun()
+	switch r.TLS = t.tls; {
+	case r.ProtoMajor > 1 && (!t.mayBeHTTP2() || r.Method == "PRI"): // PRI: the first half of a preface
 		t.Close()
 	case r.ProtoMajor > 1:
 		s.other.ServeHTTP(w, r)
@@ -77,7 +132,7 @@ func (s *Server) take(w http.ResponseWriter, r *http.Request) {
 		defer context.AfterFunc(r.Context(), func() { time.AfterFunc(lookAfter, cancel) })()
 		s.other.ServeHTTP(w, r.WithContext(ctx))
 	default:
-		s.takeOver(t, w, r)
+		s.takeOver(t.taken, w, r)
 	}
 }
 
@@ -89,15 +144,10 @@ func (s *Server) takeOver(t *taken, w http.ResponseWriter, r *http.Request) {
 		s.running.Done()
 		return
 	}
-	t.tls, t.moved = r.TLS, true
+	t.moved = true
 	t.unread(buffers.Reader)
-	ctx, cancel := context.WithCancel(s.ended)
-	c := &conn{taken: t, server: s, in: buffers.Reader, cancel: cancel, looked: make(chan struct{}, 1),
-		w:     writer{out: buffers.Writer, header: http.Header{}, ending: s.ending},
-		blank: new(http.Request).WithContext(ctx)}
+	c := s.newConn(t, buffers)
 	c.blank.RemoteAddr, c.blank.TLS = r.RemoteAddr, r.TLS
-	c.in.Reset(t)
-	c.w.out.Reset(c)
-	c.r.Request = *r.WithContext(ctx)
+	c.r.Request = *r.WithContext(c.blank.Context())
 	go c.run() // net/http frees what it has for the connection
 }

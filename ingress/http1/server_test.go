@@ -69,7 +69,7 @@ type client struct {
 
 func dial(s *Server) *client {
 	c, server := net.Pipe()
-	s.Serve(&single{next: server})
+	s.Serve(&single{next: server}, nil)
 	return &client{c, bufio.NewReader(c)}
 }
 
@@ -122,7 +122,7 @@ func TestMoves(t *testing.T) {
 					conn = tls.Client(conn, &tls.Config{ServerName: "example.com", InsecureSkipVerify: true})
 					server = tls.Server(server, &tls.Config{Certificates: other.TLS.Certificates, SessionTicketsDisabled: true})
 				}
-				s.Serve(&single{next: server})
+				s.Serve(&single{next: server}, nil)
 				go func() {
 					for rest := all; rest != ""; rest = rest[min(size, len(rest)):] {
 						io.WriteString(conn, rest[:min(size, len(rest))])
@@ -238,7 +238,11 @@ func (s *scripted) Read(b []byte) (n int, err error) {
 	if len(s.texts) == 0 {
 		return 0, io.EOF
 	}
-	n, err, s.texts, s.errs = copy(b, s.texts[0]), s.errs[0], s.texts[1:], s.errs[1:]
+	if n = copy(b, s.texts[0]); n < len(s.texts[0]) {
+		s.texts[0] = s.texts[0][n:]
+		return n, nil
+	}
+	err, s.texts, s.errs = s.errs[0], s.texts[1:], s.errs[1:]
 	return n, err
 }
 
@@ -247,7 +251,7 @@ func TestHalfClose(t *testing.T) {
 	for _, request := range []string{getOf("/quick"), "GET /quick HTTP/1.0\r\n\r\n", "POST /quick HTTP/1.1\r\nHost: x\r\n\r\n"} {
 		synctest.Test(t, func(t *testing.T) {
 			c, server := net.Pipe()
-			newServer(t.Output()).Serve(&single{next: &scripted{server, []string{request}, []error{nil}}})
+			newServer(t.Output()).Serve(&single{next: &scripted{server, []string{request}, []error{nil}}}, nil)
 			if b, _ := io.ReadAll(c); !strings.Contains(string(b), "/quick") || strings.Contains(string(b), "canceled") {
 				t.Errorf("%q: answer %q", request, b)
 			}
@@ -258,13 +262,14 @@ func TestHalfClose(t *testing.T) {
 // TestHijackFails: the connection is closed. A client causes this if TLS returns a request together with a timeout,
 // and more data follows.
 func TestHijackFails(t *testing.T) {
-	for _, request := range []string{getOf("/"), "GET /upgrade HTTP/1.1\r\nHost: x\r\nUpgrade: x\r\n\r\n"} {
+	for _, rest := range []string{" HTTP/1.1\r\nHost: x\r\n\r\n", "upgrade HTTP/1.1\r\nHost: x\r\nUpgrade: x\r\n\r\n"} {
 		synctest.Test(t, func(t *testing.T) {
 			c, server := net.Pipe()
-			newServer(t.Output()).Serve(&single{next: &scripted{server, []string{request, "G"}, []error{os.ErrDeadlineExceeded, nil}}})
+			pieces := &scripted{server, []string{"GET /", rest, "G"}, []error{nil, os.ErrDeadlineExceeded, nil}}
+			newServer(t.Output()).Serve(&single{next: pieces}, nil)
 			c.SetDeadline(time.Now().Add(time.Hour))
 			if b, err := io.ReadAll(c); len(b) > 0 || err != nil {
-				t.Errorf("%q: answer %q, %v", request, b, err)
+				t.Errorf("%q: answer %q, %v", rest, b, err)
 			}
 		})
 	}
@@ -274,9 +279,6 @@ func TestHijackFails(t *testing.T) {
 func TestLatePreface(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newServer(t.Output())
-		s.Protocols = new(http.Protocols)
-		s.Protocols.SetHTTP1(true)
-		s.Protocols.SetUnencryptedHTTP2(true)
 		h2 := &http.Transport{Protocols: new(http.Protocols)}
 		h2.Protocols.SetUnencryptedHTTP2(true)
 		for _, late := range []bool{false, true} {

@@ -8,6 +8,8 @@ import (
 	"net"
 	"net/http"
 	"slices"
+
+	"nodenet/ingress/fields"
 )
 
 // taken is a client's connection, which may move between net/http and this package. It has the bytes that one of them
@@ -15,7 +17,8 @@ import (
 type taken struct {
 	net.Conn
 	tls   *tls.ConnectionState // nil: not encrypted
-	moved bool
+	moved bool                 // this package has served a request on it
+	begun func()               // is called at its first request and at its end, and perhaps more often
 	ahead []byte
 	stay  int // requests that are left to net/http
 }
@@ -37,6 +40,12 @@ func (t *taken) Read(b []byte) (int, error) {
 	return n, nil
 }
 
+// Close implements net.Conn.
+func (t *taken) Close() error {
+	t.begun()
+	return t.Conn.Close()
+}
+
 // CloseWrite ends the stream to the client.
 func (t *taken) CloseWrite() error { return CloseWrite(t.Conn) }
 
@@ -49,29 +58,49 @@ func (t *taken) stays() bool {
 	return true
 }
 
-// giveBack lets a server go on with the connection. It is false if the server has been shut down.
-func (t *taken) giveBack(srv *http.Server) bool {
-	t.stay = stayFor
-	ln := &single{next: t, addr: t.LocalAddr()}
-	if t.tls != nil {
-		ln.next = encrypted{t}
+// mayBeHTTP2 is true at the start of a connection, unless TLS has agreed on something else. net/http takes each
+// connection that it is lent for a new one, and a proxy in front would not see the requests after a late preface.
+func (t *taken) mayBeHTTP2() bool {
+	return !t.moved && (t.tls == nil || t.tls.NegotiatedProtocol == "h2")
+}
+
+// lend lets a server go on with the connection. It is false if the server has been shut down.
+func (t *taken) lend(srv *http.Server) bool {
+	if t.moved {
+		t.stay = stayFor
 	}
+	ln := &single{next: &lent{t, fields.NewReader(t, srv.MaxHeaderBytes)}, addr: t.LocalAddr()}
 	srv.Serve(ln)
 	return ln.next == nil
 }
 
-// encrypted is a connection whose requests get the field TLS from net/http.
-type encrypted struct{ *taken }
+// lent is a connection as net/http sees it.
+type lent struct {
+	*taken
+	fields *fields.Reader
+}
 
-// ConnectionState is that of tls.Conn.
-func (e encrypted) ConnectionState() tls.ConnectionState { return *e.tls }
+// Read implements net.Conn.
+func (l *lent) Read(b []byte) (int, error) { return l.fields.Read(b) }
 
-type takenKey struct{}
+type lentKey struct{}
 
-func takenOf(r *http.Request) *taken { return r.Context().Value(takenKey{}).(*taken) }
+// withLent is the ConnContext of an http.Server.
+func withLent(ctx context.Context, c net.Conn) context.Context {
+	return context.WithValue(ctx, lentKey{}, c)
+}
+
+func lentOf(r *http.Request) *lent { return r.Context().Value(lentKey{}).(*lent) }
+
+// noteState is the ConnState of an http.Server.
+func noteState(c net.Conn, state http.ConnState) {
+	if l, ok := c.(*lent); ok && (state == http.StateIdle || state == http.StateActive) {
+		l.fields.InHead(state == http.StateIdle)
+	}
+}
 
 // Abort closes the connection of a request of a Server, also one of HTTP/2.
-func Abort(r *http.Request) { takenOf(r).Close() }
+func Abort(r *http.Request) { lentOf(r).Close() }
 
 // Hijack is that of http.ResponseController, for a request of a Server. If it fails, it closes the connection:
 // net/http has given it up by then, and a client can provoke the failure.
@@ -81,18 +110,6 @@ func Hijack(w http.ResponseWriter, r *http.Request) (net.Conn, *bufio.ReadWriter
 		Abort(r)
 	}
 	return c, buffers, err
-}
-
-// withTaken is the ConnContext of an http.Server.
-func withTaken(ctx context.Context, c net.Conn) context.Context {
-	if e, ok := c.(encrypted); ok {
-		c = e.taken
-	}
-	t, ok := c.(*taken)
-	if !ok {
-		t = &taken{Conn: c}
-	}
-	return context.WithValue(ctx, takenKey{}, t)
 }
 
 // single is a listener with one connection.

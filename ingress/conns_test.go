@@ -1,0 +1,160 @@
+package ingress
+
+import (
+	"bufio"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"testing/fstest"
+	"testing/synctest"
+	"time"
+
+	"nodenet/ingress/fields"
+)
+
+// from is a connection of a client with an address.
+type from struct {
+	net.Conn
+	addr netip.Addr
+}
+
+func (f from) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(netip.AddrPortFrom(f.addr, 1000)) }
+
+// crowd is a server in virtual time, and the clients' ends of its connections.
+type crowd struct {
+	*Server
+	ln    pipes
+	conns map[string][]net.Conn
+}
+
+func newCrowd(t *testing.T, o Options, edit func(*conns)) *crowd {
+	c := &crowd{New(o), make(pipes), map[string][]net.Conn{}}
+	edit(c.Server.conns)
+	srv := c.serve(c.ln, false)
+	t.Cleanup(func() { close(c.ln); srv.Close(); time.Sleep(time.Second) })
+	return c
+}
+
+// connect opens n connections for a client. A %d in its address stands for their number.
+func (c *crowd) connect(addr string, n int) {
+	for i := range n {
+		a, b := net.Pipe()
+		c.ln <- from{b, netip.MustParseAddr(strings.ReplaceAll(addr, "%d", fmt.Sprint(i)))}
+		c.conns[addr] = append(c.conns[addr], a)
+	}
+	synctest.Wait()
+}
+
+// open returns how many of a client's connections are open. They must be its oldest.
+func (c *crowd) open(t *testing.T, addr string) int {
+	closed := func(c net.Conn) bool { return c.SetDeadline(time.Time{}) != nil }
+	n := len(slices.DeleteFunc(slices.Clone(c.conns[addr]), closed))
+	if slices.ContainsFunc(c.conns[addr][:n], closed) {
+		t.Errorf("%s has lost a connection before a newer one", addr)
+	}
+	return n
+}
+
+// TestOneClientTakesAll: it loses connections when others need them, whatever addresses of its subnet it uses.
+func TestOneClientTakesAll(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const greedy, other, balancer = "2001:db8::%d", "192.0.2.1", "192.0.2.2"
+		c := newCrowd(t, Options{Balancers: []netip.Prefix{netip.MustParsePrefix(balancer + "/32")}},
+			func(cs *conns) { cs.slots = make(chan struct{}, 1000) })
+		began := time.Now()
+		c.connect(greedy, 1000)
+		c.connect(balancer, 600)
+		c.connect(other, few)
+		if a, b := c.open(t, other), c.open(t, balancer); a != few || b != 600 || time.Since(began) > 0 {
+			t.Errorf("the others have %d and %d connections after %s, want all at once", a, b, time.Since(began))
+		}
+		if n := c.open(t, greedy); n < 250 || n > 300 {
+			t.Errorf("the greedy client has %d connections, want most of the 300 that are left", n)
+		}
+		if st, _ := c.Status(); !strings.Contains(st.Detail, "2001:db8::999 had 1000 of 1000") {
+			t.Errorf("status %+v", st)
+		}
+		time.Sleep(2 * idleWait)
+		if st, _ := c.Status(); len(st.Warnings)+len(c.Server.conns.count)+c.Server.conns.crowds > 0 {
+			t.Errorf("later: status %+v, %+v", st, c.Server.conns)
+		}
+	})
+}
+
+// TestMemoryIsShort: connections are closed until a third of the memory is in use, but not the last few.
+func TestMemoryIsShort(t *testing.T) {
+	const greedy, others = "192.0.2.1", "2001:db8:%d::1"
+	for _, tc := range []struct {
+		what                 string
+		memory, base         uint64 // in units of one connection
+		greedy, others, most int    // at least the first two are left, and at most the third in all
+	}{
+		{"enough", 2000, 0, 800, 200, 1000},
+		{"one client", 1500, 0, 230, 200, 500},
+		{"many clients", 450, 0, 1, 130, 150},
+		{"other parts have it all", 450, 450, 1, few - 1, few},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCrowd(t, Options{}, func(cs *conns) {
+				cs.memory, cs.used = tc.memory, func() uint64 { return tc.base + uint64(len(cs.slots)) - 1 }
+			})
+			c.connect(greedy, 800)
+			c.connect(others, 200)
+			time.Sleep(headerWait / 2)
+			if a, b := c.open(t, greedy), c.open(t, others); a < tc.greedy || b < tc.others || a+b > tc.most {
+				t.Errorf("%s: %d and %d connections are left, want %+v", tc.what, a, b, tc)
+			}
+		})
+	}
+}
+
+func TestMemoryLimit(t *testing.T) {
+	const machine, groups = "MemTotal:        4096 kB\nMemFree:  1 kB\n", "1:name=systemd:/x\n0::/system.slice/a.service\n"
+	for want, limits := range map[uint64][3]string{
+		4096 << 10: {"", "max\n", "9999999\n"}, 1000: {"", "max\n", "1000\n"}, 2000: {"", "2000\n", "3000\n"}, 500: {"500\n"},
+	} {
+		root := t.TempDir()
+		if err := os.CopyFS(root, fstest.MapFS{
+			"proc/meminfo": {Data: []byte(machine)}, "proc/self/cgroup": {Data: []byte(groups)},
+			"sys/fs/cgroup/memory.max":                        {Data: []byte(limits[0])},
+			"sys/fs/cgroup/system.slice/memory.max":           {Data: []byte(limits[1])},
+			"sys/fs/cgroup/system.slice/a.service/memory.max": {Data: []byte(limits[2])},
+		}); err != nil {
+			t.Fatal(err)
+		}
+		if got := memoryLimit(root); got != want {
+			t.Errorf("limits %q: %d bytes, want %d", limits, got, want)
+		}
+	}
+}
+
+// TestEndlessHead: a head with too many lines is refused before its end, also with TLS and after other requests.
+func TestEndlessHead(t *testing.T) {
+	addr, _ := secureFront(t, view(t, nil))
+	lines := strings.Repeat("a:\r\n", 2*fields.Most)
+	get, post := "GET / HTTP/1.1\r\nHost: x\r\n", fmt.Sprintf("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n", len(lines))
+	for _, before := range [][]string{nil, {get + "\r\n"}, {post + "\r\n" + lines, post + "\r\n" + lines}} {
+		c, err := tls.Dial("tcp", addr, &tls.Config{InsecureSkipVerify: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		r := bufio.NewReader(c)
+		for _, request := range before {
+			if io.WriteString(c, request); status(r) != http.StatusNotFound {
+				t.Errorf("%.20q is not answered", request)
+			}
+		}
+		io.WriteString(c, get+lines)
+		if got := status(r); got != http.StatusRequestHeaderFieldsTooLarge {
+			t.Errorf("after %d requests: status %d", len(before), got)
+		}
+	}
+}
