@@ -1,7 +1,7 @@
 // Package ingress takes web requests on every node and leads each to a backend of
 // the service that its host name and path belong to.
 //
-//	socket ─► http.Server ─► table: host, path ─► route ─► ready backend ─► answer
+//	socket ─► HTTP server ─► table: host, path ─► route ─► ready backend ─► answer
 //	                           ▲                             │ no connection
 //	             state.View ───┘                             └─► another backend
 //

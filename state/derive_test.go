@@ -201,7 +201,11 @@ func (w *world) op(t *rapid.T, self NodeID) Op {
 		op.Class = rapid.SampledFrom([]Class{Owner, Cluster}).Draw(t, "class")
 		op.Key, op.Value = s.Key(), s
 	case KindIngress:
-		r := spec.IngressRoute{Host: pick("", "a.example.com"), Path: pick("/", "/x"), Exact: num(1) == 0, Service: pick("a.x", "b.x"), Source: pick("nodefile", "command")}
+		r := spec.IngressRoute{Host: pick("", "a.example.com", "*.example.com"), Path: pick("/", "/x"), Exact: num(1) == 0,
+			Service: pick("a.x", "b.x"), Source: pick("nodefile", "command", "label")}
+		if num(1) == 0 {
+			r.Clients = []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}
+		}
 		op.Class = rapid.SampledFrom([]Class{Owner, Cluster}).Draw(t, "class")
 		op.Key, op.Value = r.Key(), r
 	case KindPolicy:

@@ -41,6 +41,7 @@ func deriveReference(sn *Snapshot) *reference {
 	duplicates := v.duplicateVIPs() // shown after the conflicts of policies
 	v.Policies = declaredOnceReference(v, sn, (*spec.Policy).FullName, "policy ", func(p *spec.Policy) { p.Source = "" })
 	v.Ingress = declaredOnceReference(v, sn, (*spec.IngressRoute).Key, "ingress ", func(r *spec.IngressRoute) { r.Source = "" })
+	v.guardRoutes()
 	v.Conflicts = append(v.Conflicts, duplicates...)
 	v.deriveNames(sn)
 	for r, p := range All[spec.Publish](sn) {
@@ -354,6 +355,14 @@ func declaredOnceReference[T any](v *reference, sn *Snapshot, key func(*T) strin
 		owner NodeID
 		value *T
 	}
+	labelled := func(d decl) (source *spec.Service, rank int) { // labels come last, and protected routes first among them
+		r, ok := any(d.value).(*spec.IngressRoute)
+		if !ok || r.Source != spec.FromLabel {
+			return &spec.Service{}, 0
+		}
+		return &spec.Service{Source: r.Source}, map[bool]int{true: 1, false: 2}[r.Protected()]
+	}
+	declarer := func(d decl) string { source, _ := labelled(d); return v.declarer(d.owner, source) }
 	byKey := map[string][]decl{}
 	for r, p := range All[T](sn) {
 		if r.ID.Class == Owner && v.nodeByID[r.ID.Owner] == nil {
@@ -369,13 +378,14 @@ func declaredOnceReference[T any](v *reference, sn *Snapshot, key func(*T) strin
 			}
 			return cmp.Compare(a.owner, b.owner)
 		})
+		slices.SortStableFunc(ds, func(a, b decl) int { _, x := labelled(a); _, y := labelled(b); return x - y })
 		for _, d := range ds[1:] {
 			a, b := *ds[0].value, *d.value
 			bare(&a)
 			bare(&b)
 			if !sameValue(a, b) {
 				v.Conflicts = append(v.Conflicts, Conflict{
-					What: title + key(&a), Winner: v.declarer(ds[0].owner, &spec.Service{}), Loser: v.declarer(d.owner, &spec.Service{}),
+					What: title + key(&a), Winner: declarer(ds[0]), Loser: declarer(d),
 					Detail: "declared differently: make the declarations agree",
 				})
 				break
@@ -384,6 +394,44 @@ func declaredOnceReference[T any](v *reference, sn *Snapshot, key func(*T) strin
 		list = append(list, ds[0].value)
 	}
 	return list
+}
+
+// guardRoutes drops the routes of labels that would get a request of a protected route. It tries requests.
+func (v *reference) guardRoutes() {
+	gets := func(r *spec.IngressRoute, host, path string) (specific int) { // 0: not at all
+		switch {
+		case !r.Covers(path):
+			return 0
+		case r.Host == host:
+			specific = 100
+		case r.Host != "*.example.com" || host == "":
+			return 0
+		}
+		return specific + 2*len(r.Path) + map[bool]int{true: 1}[r.Exact]
+	}
+	takes := func(r, guard *spec.IngressRoute) bool {
+		for _, host := range []string{"", "a.example.com", "b.example.com"} {
+			for _, path := range []string{"/", "/x", "/x/y", "/y"} {
+				if had := gets(guard, host, path); had > 0 && gets(r, host, path) > had {
+					return true
+				}
+			}
+		}
+		return false
+	}
+	all := v.Ingress
+	v.Ingress = nil
+	for _, r := range all {
+		i := slices.IndexFunc(all, func(g *spec.IngressRoute) bool {
+			return r.Source == spec.FromLabel && g.Source != spec.FromLabel && g.Protected() && takes(r, g)
+		})
+		if i < 0 {
+			v.Ingress = append(v.Ingress, r)
+			continue
+		}
+		v.Conflicts = append(v.Conflicts, Conflict{What: "ingress " + r.Key(), Winner: "route " + all[i].Key(), Loser: "labels",
+			Detail: "labels cannot take requests from a route with client or user: use `nodectl ingress add` instead"})
+	}
 }
 
 func (v *reference) declarer(id NodeID, s *spec.Service) string {

@@ -104,10 +104,12 @@ func TestSystemDocker(t *testing.T) {
 	s.Reject(s.Run("node1", "nodectl publish ls"), "8080")
 
 	t.Log("services by labels, with health checks")
-	one.run(run + "web1 -h web1 -l nodenet.io/service=web:80 " + web)
+	one.run(run + "web1 -h web1 -l nodenet.io/service=web:80 -l nodenet.io/ingress=www.example.com/site " +
+		"-l nodenet.io/ingress-strip-prefix=true " + web)
 	two.run(run + "web2 -h web2 -l nodenet.io/service=web:80 --health-interval 200ms --health-cmd 'test -e /ok' " + web)
 	one.sees(once+wget+"http://web", "web1")
 	s.Until("node1", "nodectl service show web", "its health check says")
+	s.Until("outside", "curl -ksS -m 5 --connect-to ::192.168.1.12: https://www.example.com/site/", "web1")
 	two.run("docker exec web2 touch /ok")
 	two.sees(once+"sh -c 'for i in 1 2 3 4 5 6 7 8 9; do "+wget+"http://web; done'", "web2")
 
@@ -124,6 +126,7 @@ func TestSystemDocker(t *testing.T) {
 	one.run("docker rm -f db web1")
 	two.run("docker rm -f web2")
 	s.Gone("node1", "nodectl endpoints", "docker ")
+	s.Gone("node2", "nodectl ingress ls", "www.example.com")
 	s.Gone("node1", "ip -br link", "^ve")
 }
 
