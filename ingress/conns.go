@@ -2,6 +2,7 @@ package ingress
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -40,7 +41,7 @@ type conns struct {
 }
 
 const (
-	// few connections cannot take much memory, and are no more than one client has a right to.
+	// few is a number of connections that any client may have, and that cannot take much memory.
 	few = 100
 	// watchEvery is the time between two looks at the memory. A core fills some ten megabytes in it.
 	watchEvery = 50 * time.Millisecond
@@ -54,19 +55,23 @@ func newConns(o Options) *conns {
 // client is a connection that has a slot.
 type client struct {
 	*http1.Socket
-	conns  *conns
-	site   netip.Prefix // invalid: a balancer
-	number uint64       // in the order of arrival
+	conns    *conns
+	balancer bool
+	site     netip.Prefix    // invalid for a balancer
+	number   uint64          // in the order of arrival
+	lasts    context.Context // until Close: a request that waits for its backend does not notice that otherwise
+	end      context.CancelFunc
 }
 
 // add counts a connection whose slot is taken.
 func (cs *conns) add(conn net.Conn) *client {
-	c := &client{Socket: http1.NewSocket(conn), conns: cs}
-	cs.mu.Lock()
-	defer cs.mu.Unlock()
-	if from := clientOf(conn.RemoteAddr().String()); !within(cs.balancers, from) {
+	from := clientOf(conn.RemoteAddr().String())
+	c := &client{Socket: http1.NewSocket(conn), conns: cs, balancer: within(cs.balancers, from)}
+	if c.lasts, c.end = context.WithCancel(context.Background()); !c.balancer {
 		c.site = siteOf(from)
 	}
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
 	cs.tally(c.site, 1)
 	cs.accepted++
 	c.number, cs.open[c] = cs.accepted, true
@@ -77,6 +82,7 @@ func (cs *conns) add(conn net.Conn) *client {
 // Close implements net.Conn.
 func (c *client) Close() error {
 	err, cs := c.Socket.Close(), c.conns
+	c.end()
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	if cs.open[c] {
@@ -114,7 +120,7 @@ func (cs *conns) watch() {
 	if cs.used() > cs.memory/2 {
 		cs.pause.Lock()
 		for runtime.GC(); cs.used() > cs.memory/3; runtime.GC() {
-			if !cs.shed(8, 0, fmt.Sprintf("a third of %d MiB of memory was in use", cs.memory>>20)) {
+			if !cs.shed(10, 0, fmt.Sprintf("a third of %d MiB of memory was in use", cs.memory>>20)) {
 				break
 			}
 			time.Sleep(watchEvery) // their goroutines end
@@ -127,12 +133,12 @@ func (cs *conns) watch() {
 	cs.watchLater()
 }
 
-// shed closes up to one in part of the connections, and reports whether there were any. It leaves spare connections to
-// each client, and a few to all together.
-func (cs *conns) shed(part, spare int, why string) bool {
+// shed closes at most a percentage of the connections, and reports whether it closed any. It leaves spare connections
+// to each client, and a few to all together.
+func (cs *conns) shed(percent, spare int, why string) bool {
 	cs.mu.Lock()
 	list := cs.ranked(spare)
-	list = list[:max(0, min(len(list), len(cs.open)/part, len(cs.open)-few))]
+	list = list[:max(0, min(len(list), len(cs.open)*percent/100, len(cs.open)-few))]
 	if len(list) > 0 && time.Since(cs.lackAt) > lackFor {
 		cs.lack = fmt.Sprintf("%s, so connections were closed: %s had %d of %d", why,
 			clientOf(list[0].RemoteAddr().String()), max(1, cs.count[list[0].site]), len(cs.open))
@@ -146,8 +152,8 @@ func (cs *conns) shed(part, spare int, why string) bool {
 	return len(list) > 0
 }
 
-// ranked lists the connections beyond the spare oldest of each client. Those with the most older ones come first.
-// It is called with mu held.
+// ranked lists connections in the order in which they are closed: the 900th of a client comes before the 800th of
+// any client. The first spare of each client are left out. It is called with mu held.
 func (cs *conns) ranked(spare int) (list []*client) {
 	older, seen := map[*client]int{}, map[netip.Prefix]int{}
 	byAge := func(a, b *client) int { return cmp.Compare(a.number, b.number) }
@@ -195,7 +201,7 @@ func (cs *conns) limit(ln net.Listener) net.Listener {
 func (l *limited) Accept() (net.Conn, error) {
 	cs := l.conns
 	if cs.crowded() {
-		cs.shed(few, few, "all files for web requests were in use")
+		cs.shed(1, few, "all files for web requests were in use")
 	}
 	select {
 	case cs.slots <- struct{}{}:

@@ -2,6 +2,7 @@ package ingress
 
 import (
 	"bufio"
+	"context"
 	"crypto/tls"
 	"fmt"
 	"io"
@@ -156,5 +157,42 @@ func TestEndlessHead(t *testing.T) {
 		if got := status(r); got != http.StatusRequestHeaderFieldsTooLarge {
 			t.Errorf("after %d requests: status %d", len(before), got)
 		}
+	}
+}
+
+// TestClosedRequestsEnd: when the server closes a connection, its request ends too, although its backend is silent
+// and nobody reads from the client.
+func TestClosedRequestsEnd(t *testing.T) {
+	const get = "GET / HTTP/1.1\r\nHost: x\r\n"
+	for _, request := range []string{get + "\r\n" + get, "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9999999999\r\n\r\n",
+		get + "Connection: Upgrade\r\nUpgrade: websocket\r\n\r\n"} {
+		begun := make(chan bool)
+		_, at := backendServer(t, func(w http.ResponseWriter, r *http.Request) {
+			c, _, _ := http.NewResponseController(w).Hijack()
+			t.Cleanup(func() { c.Close() })
+			if r.Header.Get("Upgrade") != "" {
+				io.WriteString(c, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+			}
+			begun <- true
+		})
+		s, srv := front(t, view(t, [][2]string{{"/", "web"}}, service("web", 80, at)))
+		c, err := net.Dial("tcp", srv.Listener.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		io.WriteString(c, request)
+		<-begun
+		c.SetWriteDeadline(time.Now().Add(300 * time.Millisecond))
+		io.Copy(c, zeros{}) // fills the buffers on the way
+		s.conns.mu.Lock()
+		open := s.conns.ranked(0)
+		s.conns.mu.Unlock()
+		open[0].Close()
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		if s.Drain(ctx); ctx.Err() != nil {
+			t.Errorf("%q still runs", request)
+		}
+		cancel()
 	}
 }

@@ -120,7 +120,7 @@ func TestForwardIsAProxy(t *testing.T) {
 			stop := srv.Close
 			if handler := srv.Handler; i == 2 {
 				ours := http1.NewServer(srv, func() http.Handler { return handler }, time.Minute)
-				ours.Serve(ln, nil)
+				ours.Serve(http1.Port{Listener: ln})
 				stop = ours.Close
 			} else {
 				go srv.Serve(ln)

@@ -75,23 +75,20 @@ func (s *Server) serve(ln net.Listener, secure bool) *http1.Server {
 		HTTP2:    &http.HTTP2Config{MaxReadFrameSize: 16 << 10, MaxConcurrentStreams: 100, WriteByteTimeout: stallWait},
 		ErrorLog: slog.NewLogLogger(panicLog{s.log.Handler()}, slog.LevelError),
 	}, s.newSession, stallWait)
-	ln = s.conns.limit(ln)
-	if len(s.opt.Balancers) > 0 {
-		ln = &proxyproto.Listener{Listener: ln, ReadHeaderTimeout: headerWait, ConnPolicy: s.balancer}
+	config := s.tlsConfig()
+	open := func(c net.Conn) (net.Conn, context.Context) {
+		from := c.(*client)
+		if from.balancer { // nobody else may say who the client is
+			c = proxyproto.NewConn(c, proxyproto.SetReadHeaderTimeout(headerWait))
+		}
+		if secure {
+			c = tls.Server(&held{Conn: c, lasts: from.lasts}, config)
+		}
+		return c, from.lasts
 	}
-	if secure {
-		ln = secured{ln, s.tlsConfig()}
-	}
-	srv.Serve(ln, func(err error) { s.log.Error("connections are not accepted", "addr", ln.Addr(), "err", err) })
+	srv.Serve(http1.Port{Listener: s.conns.limit(ln), Open: open,
+		Failed: func(err error) { s.log.Error("connections are not accepted", "addr", ln.Addr(), "err", err) }})
 	return srv
-}
-
-// balancer takes the client's address from a balancer, and from nobody else.
-func (s *Server) balancer(o proxyproto.ConnPolicyOptions) (proxyproto.Policy, error) {
-	if within(s.opt.Balancers, clientOf(o.Upstream.String())) {
-		return proxyproto.USE, nil
-	}
-	return proxyproto.SKIP, nil
 }
 
 // tlsConfig is Mozilla's intermediate profile: TLS 1.2 and 1.3, with forward secrecy

@@ -22,24 +22,10 @@ import (
 //	client ─► held ─► crypto/tls ─► server name ─► route with pass_through
 //	            └──────── first bytes ──────────────► backend
 
-// secured makes connections with TLS that can be taken away.
-type secured struct {
-	net.Listener
-	config *tls.Config
-}
-
-// Accept implements net.Listener.
-func (s secured) Accept() (net.Conn, error) {
-	c, err := s.Listener.Accept()
-	if err != nil {
-		return nil, err
-	}
-	return tls.Server(&held{Conn: c}, s.config), nil
-}
-
 // held is a connection that remembers what was read from it until the handshake began.
 type held struct {
 	net.Conn
+	lasts context.Context // until it is closed
 	first []byte
 	known atomic.Bool // the handshake goes on here: nothing more is remembered
 	taken atomic.Bool // the server has lost it
@@ -132,6 +118,7 @@ func (s *Server) tunnel(c *held, r *route) {
 			continue
 		}
 		defer to.Close()
+		defer context.AfterFunc(c.lasts, func() { to.Close() })()
 		s.work.add(job{r.Service, at}, 1)
 		defer s.work.add(job{r.Service, at}, -1)
 		if _, err := to.Write(c.first); err == nil {

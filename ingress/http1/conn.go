@@ -59,6 +59,7 @@ func (c *conn) run() {
 	}()
 	defer context.AfterFunc(s.ending, func() { c.SetReadDeadline(past) })()
 	defer context.AfterFunc(s.ended, func() { c.Close() })()
+	defer context.AfterFunc(c.lasts, c.cancel)()
 	if !c.moved && !(c.greet() && c.next(s.std.ReadHeaderTimeout)) {
 		return
 	}

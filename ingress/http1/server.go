@@ -47,22 +47,31 @@ func NewServer(srv *http.Server, handler func() http.Handler, stall time.Duratio
 // acceptAgain is the pause after a listener's error, such as a lack of files.
 const acceptAgain = 50 * time.Millisecond
 
-// Serve begins to take connections from ln, and returns. They may be of the type *tls.Conn. failed gets the first of
-// each series of errors. The server closes ln.
-func (s *Server) Serve(ln net.Listener, failed func(error)) {
+// Port is where a Server gets connections.
+type Port struct {
+	net.Listener
+	// Open returns a new connection as requests are read from it, perhaps a *tls.Conn, and a context whose end
+	// cancels those requests. It must not block. Nil: the connection stays as it is.
+	Open func(net.Conn) (net.Conn, context.Context)
+	// Failed gets the first of each series of the listener's errors.
+	Failed func(error)
+}
+
+// Serve begins to take connections from a port, and returns. The server closes the listener.
+func (s *Server) Serve(p Port) {
 	s.running.Add(1)
 	s.fresh.Go(func() {
 		defer s.running.Done()
-		context.AfterFunc(s.closing, func() { ln.Close() })
+		context.AfterFunc(s.closing, func() { p.Close() })
 		for works := true; ; {
-			c, err := ln.Accept()
+			c, err := p.Accept()
 			switch {
 			case err == nil:
-				s.begin(c)
+				s.begin(c, p)
 			case errors.Is(err, net.ErrClosed):
 				return
 			case works:
-				failed(err)
+				p.Failed(err)
 			}
 			if works = err == nil; !works {
 				time.Sleep(acceptAgain)
@@ -72,10 +81,13 @@ func (s *Server) Serve(ln net.Listener, failed func(error)) {
 }
 
 // begin serves a new connection.
-func (s *Server) begin(c net.Conn) {
+func (s *Server) begin(c net.Conn, p Port) {
 	s.running.Add(1)
 	s.fresh.Add(1)
-	t := &taken{Conn: c, begun: sync.OnceFunc(s.fresh.Done)}
+	t := &taken{Conn: c, lasts: context.Background(), begun: sync.OnceFunc(s.fresh.Done)}
+	if p.Open != nil {
+		t.Conn, t.lasts = p.Open(c)
+	}
 	go s.newConn(t, bufio.NewReadWriter(bufio.NewReader(nil), bufio.NewWriter(nil))).run()
 }
 
@@ -129,6 +141,7 @@ func (s *Server) take(w http.ResponseWriter, r *http.Request) {
 		// A client may close its direction after the request, as nc does. It has the same time as with plain requests.
 		ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
 		defer cancel()
+		defer context.AfterFunc(t.lasts, cancel)()
 		defer context.AfterFunc(r.Context(), func() { time.AfterFunc(lookAfter, cancel) })()
 		s.other.ServeHTTP(w, r.WithContext(ctx))
 	default:

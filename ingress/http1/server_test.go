@@ -69,7 +69,7 @@ type client struct {
 
 func dial(s *Server) *client {
 	c, server := net.Pipe()
-	s.Serve(&single{next: server}, nil)
+	s.Serve(Port{Listener: &single{next: server}})
 	return &client{c, bufio.NewReader(c)}
 }
 
@@ -122,7 +122,7 @@ func TestMoves(t *testing.T) {
 					conn = tls.Client(conn, &tls.Config{ServerName: "example.com", InsecureSkipVerify: true})
 					server = tls.Server(server, &tls.Config{Certificates: other.TLS.Certificates, SessionTicketsDisabled: true})
 				}
-				s.Serve(&single{next: server}, nil)
+				s.Serve(Port{Listener: &single{next: server}})
 				go func() {
 					for rest := all; rest != ""; rest = rest[min(size, len(rest)):] {
 						io.WriteString(conn, rest[:min(size, len(rest))])
@@ -251,7 +251,7 @@ func TestHalfClose(t *testing.T) {
 	for _, request := range []string{getOf("/quick"), "GET /quick HTTP/1.0\r\n\r\n", "POST /quick HTTP/1.1\r\nHost: x\r\n\r\n"} {
 		synctest.Test(t, func(t *testing.T) {
 			c, server := net.Pipe()
-			newServer(t.Output()).Serve(&single{next: &scripted{server, []string{request}, []error{nil}}}, nil)
+			newServer(t.Output()).Serve(Port{Listener: &single{next: &scripted{server, []string{request}, []error{nil}}}})
 			if b, _ := io.ReadAll(c); !strings.Contains(string(b), "/quick") || strings.Contains(string(b), "canceled") {
 				t.Errorf("%q: answer %q", request, b)
 			}
@@ -266,7 +266,7 @@ func TestHijackFails(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c, server := net.Pipe()
 			pieces := &scripted{server, []string{"GET /", rest, "G"}, []error{nil, os.ErrDeadlineExceeded, nil}}
-			newServer(t.Output()).Serve(&single{next: pieces}, nil)
+			newServer(t.Output()).Serve(Port{Listener: &single{next: pieces}})
 			c.SetDeadline(time.Now().Add(time.Hour))
 			if b, err := io.ReadAll(c); len(b) > 0 || err != nil {
 				t.Errorf("%q: answer %q, %v", rest, b, err)

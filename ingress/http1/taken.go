@@ -17,6 +17,7 @@ import (
 type taken struct {
 	net.Conn
 	tls   *tls.ConnectionState // nil: not encrypted
+	lasts context.Context      // see Port.Open
 	moved bool                 // this package has served a request on it
 	begun func()               // is called at its first request and at its end, and perhaps more often
 	ahead []byte
