@@ -11,6 +11,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"nodenet/ingress/http1"
@@ -28,13 +29,15 @@ type conns struct {
 	memory    uint64         // that the process may have, in bytes
 	used      func() uint64  // of it, with garbage
 	log       *slog.Logger
-	pause     sync.RWMutex // no connection is accepted while memory is short
+	pause     atomic.Pointer[chan struct{}] // while memory is freed; see await
 
 	mu       sync.Mutex
 	open     map[*client]bool
 	count    map[netip.Prefix]int // of open, by client; without balancers
 	crowds   int                  // clients that have more than a few
 	accepted uint64
+	share    int       // connections at which a client gets no more…
+	shareEnd time.Time // … until then
 	watching bool      // a timer will call watch
 	lack     string    // why connections were closed last
 	lackAt   time.Time // when that was logged
@@ -43,6 +46,10 @@ type conns struct {
 const (
 	// few is a number of connections that any client may have, and that cannot take much memory.
 	few = 100
+	// usual is how many connections of a client do not make it lose them sooner than others. A browser has six.
+	usual = 10
+	// shareFor is how long a client that has lost connections cannot open them again.
+	shareFor = 10 * time.Second
 	// watchEvery is the time between two looks at the memory. A core fills some ten megabytes in it.
 	watchEvery = 50 * time.Millisecond
 )
@@ -63,7 +70,7 @@ type client struct {
 	end      context.CancelFunc
 }
 
-// add counts a connection whose slot is taken.
+// add counts a connection whose slot is taken. It returns nil if the client has its share already.
 func (cs *conns) add(conn net.Conn) *client {
 	from := clientOf(conn.RemoteAddr().String())
 	c := &client{Socket: http1.NewSocket(conn), conns: cs, balancer: within(cs.balancers, from)}
@@ -72,11 +79,20 @@ func (cs *conns) add(conn net.Conn) *client {
 	}
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
+	if cs.count[c.site] >= cs.share && time.Now().Before(cs.shareEnd) {
+		return nil
+	}
 	cs.tally(c.site, 1)
 	cs.accepted++
 	c.number, cs.open[c] = cs.accepted, true
 	cs.watchLater()
 	return c
+}
+
+// Read implements net.Conn.
+func (c *client) Read(b []byte) (int, error) {
+	c.conns.await(c.lasts.Done())
+	return c.Socket.Read(b)
 }
 
 // Close implements net.Conn.
@@ -107,6 +123,16 @@ func (cs *conns) tally(site netip.Prefix, n int) {
 	}
 }
 
+// await returns when memory is not being freed, or when done is closed.
+func (cs *conns) await(done <-chan struct{}) {
+	if pause := cs.pause.Load(); pause != nil {
+		select {
+		case <-*pause:
+		case <-done:
+		}
+	}
+}
+
 // watchLater is called with mu held.
 func (cs *conns) watchLater() {
 	if !cs.watching && len(cs.open) > few {
@@ -115,22 +141,34 @@ func (cs *conns) watchLater() {
 	}
 }
 
-// watch acts when half of the memory is in use. It then closes connections until a third is, without garbage.
+// watch acts when half of the memory is in use.
 func (cs *conns) watch() {
 	if cs.used() > cs.memory/2 {
-		cs.pause.Lock()
-		for runtime.GC(); cs.used() > cs.memory/3; runtime.GC() {
-			if !cs.shed(10, 0, fmt.Sprintf("a third of %d MiB of memory was in use", cs.memory>>20)) {
-				break
-			}
-			time.Sleep(watchEvery) // their goroutines end
-		}
-		cs.pause.Unlock()
+		cs.free()
 	}
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	cs.watching = false
 	cs.watchLater()
+}
+
+// free closes connections until a third of the memory is in use, without garbage. Clients cannot fill it meanwhile.
+func (cs *conns) free() {
+	pause := make(chan struct{})
+	cs.pause.Store(&pause)
+	defer func() { cs.pause.Store(nil); close(pause) }()
+	for {
+		runtime.GC()
+		used, want := cs.used(), cs.memory/3
+		if used <= want {
+			return
+		}
+		percent := max(5, int(100*(used-want)/used))
+		if !cs.shed(percent, 0, fmt.Sprintf("a third of %d MiB of memory was in use", cs.memory>>20)) {
+			return
+		}
+		time.Sleep(watchEvery) // their goroutines end
+	}
 }
 
 // shed closes at most a percentage of the connections, and reports whether it closed any. It leaves spare connections
@@ -139,11 +177,9 @@ func (cs *conns) shed(percent, spare int, why string) bool {
 	cs.mu.Lock()
 	list := cs.ranked(spare)
 	list = list[:max(0, min(len(list), len(cs.open)*percent/100, len(cs.open)-few))]
-	if len(list) > 0 && time.Since(cs.lackAt) > lackFor {
-		cs.lack = fmt.Sprintf("%s, so connections were closed: %s had %d of %d", why,
-			clientOf(list[0].RemoteAddr().String()), max(1, cs.count[list[0].site]), len(cs.open))
-		cs.lackAt = time.Now()
-		cs.log.Warn("too many web connections", "err", cs.lack, "fix", fixLack)
+	if len(list) > 0 {
+		cs.note(list[0].client, why)
+		cs.share, cs.shareEnd = list[len(list)-1].older, time.Now().Add(shareFor)
 	}
 	cs.mu.Unlock()
 	for _, c := range list {
@@ -152,27 +188,45 @@ func (cs *conns) shed(percent, spare int, why string) bool {
 	return len(list) > 0
 }
 
+// candidate is a connection that may be closed.
+type candidate struct {
+	*client
+	older int // connections of its client, but at least the usual number
+}
+
 // ranked lists connections in the order in which they are closed: the 900th of a client comes before the 800th of
 // any client. The first spare of each client are left out. It is called with mu held.
-func (cs *conns) ranked(spare int) (list []*client) {
-	older, seen := map[*client]int{}, map[netip.Prefix]int{}
+func (cs *conns) ranked(spare int) (list []candidate) {
+	seen := map[netip.Prefix]int{}
 	byAge := func(a, b *client) int { return cmp.Compare(a.number, b.number) }
 	for _, c := range slices.SortedFunc(maps.Keys(cs.open), byAge) {
 		if seen[c.site] >= spare {
-			list, older[c] = append(list, c), seen[c.site]
+			list = append(list, candidate{c, max(seen[c.site], usual)})
 		}
 		if c.site.IsValid() {
 			seen[c.site]++
 		}
 	}
-	slices.SortFunc(list, func(a, b *client) int { return cmp.Or(cmp.Compare(older[b], older[a]), byAge(b, a)) })
+	slices.SortFunc(list, func(a, b candidate) int { return cmp.Or(b.older-a.older, byAge(b.client, a.client)) })
 	return list
+}
+
+// note tells why connections are closed, the first of which is c. It is called with mu held.
+func (cs *conns) note(c *client, why string) {
+	if time.Since(cs.lackAt) <= lackFor {
+		return
+	}
+	cs.lack, cs.lackAt = fmt.Sprintf("%s, so some of %d connections were closed", why, len(cs.open)), time.Now()
+	if n := cs.count[c.site]; n > few {
+		cs.lack += fmt.Sprintf(": %s had %d", clientOf(c.RemoteAddr().String()), n)
+	}
+	cs.log.Warn("too many web connections", "err", cs.lack, "fix", fixLack)
 }
 
 // lackFor is how long the status shows that connections were closed.
 const lackFor = time.Minute
 
-const fixLack = "block that client in the firewall if it attacks, or else share the load among more servers"
+const fixLack = "block attackers in the firewall, or share the load among more servers"
 
 // report adds to a status why connections were closed a moment ago.
 func (cs *conns) report(st *reconcile.Status) {
@@ -199,23 +253,27 @@ func (cs *conns) limit(ln net.Listener) net.Listener {
 
 // Accept implements net.Listener. While all slots are taken and no client has more than a few, new connections wait.
 func (l *limited) Accept() (net.Conn, error) {
-	cs := l.conns
-	if cs.crowded() {
-		cs.shed(1, few, "all files for web requests were in use")
-	}
-	select {
-	case cs.slots <- struct{}{}:
-	case <-l.done:
-		return nil, net.ErrClosed
-	}
-	c, err := l.Listener.Accept()
-	if err != nil {
+	for cs := l.conns; ; {
+		if cs.crowded() {
+			cs.shed(1, few, "all files for web requests were in use")
+		}
+		select {
+		case cs.slots <- struct{}{}:
+		case <-l.done:
+			return nil, net.ErrClosed
+		}
+		conn, err := l.Listener.Accept()
+		if err != nil {
+			<-cs.slots
+			return nil, err
+		}
+		cs.await(l.done) // or new connections are closed again and again in the place of those that have the memory
+		if c := cs.add(conn); c != nil {
+			return c, nil
+		}
+		conn.Close()
 		<-cs.slots
-		return nil, err
 	}
-	cs.pause.RLock()
-	defer cs.pause.RUnlock()
-	return cs.add(c), nil
 }
 
 // Close implements net.Listener.

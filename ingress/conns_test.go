@@ -37,6 +37,7 @@ type crowd struct {
 
 func newCrowd(t *testing.T, o Options, edit func(*conns)) *crowd {
 	c := &crowd{New(o), make(pipes), map[string][]net.Conn{}}
+	c.Server.conns.slots = make(chan struct{}, 5000) // whatever files this machine allows
 	edit(c.Server.conns)
 	srv := c.serve(c.ln, false)
 	t.Cleanup(func() { close(c.ln); srv.Close(); time.Sleep(time.Second) })
@@ -79,7 +80,7 @@ func TestOneClientTakesAll(t *testing.T) {
 		if n := c.open(t, greedy); n < 250 || n > 300 {
 			t.Errorf("the greedy client has %d connections, want most of the 300 that are left", n)
 		}
-		if st, _ := c.Status(); !strings.Contains(st.Detail, "2001:db8::999 had 1000 of 1000") {
+		if st, _ := c.Status(); !strings.Contains(st.Detail, "2001:db8::999 had 1000") {
 			t.Errorf("status %+v", st)
 		}
 		time.Sleep(2 * idleWait)
@@ -99,8 +100,8 @@ func TestMemoryIsShort(t *testing.T) {
 	}{
 		{"enough", 2000, 0, 800, 200, 1000},
 		{"one client", 1500, 0, 230, 200, 500},
-		{"many clients", 450, 0, 1, 130, 150},
-		{"other parts have it all", 450, 450, 1, few - 1, few},
+		{"many clients", 450, 0, usual, 120, 150},
+		{"other parts have it all", 450, 450, usual, few - usual - 1, few},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCrowd(t, Options{}, func(cs *conns) {
@@ -114,6 +115,62 @@ func TestMemoryIsShort(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestMemoryStaysFree: a client that has lost connections cannot open them again at once. Others can.
+func TestMemoryStaysFree(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const greedy, other = "192.0.2.1", "192.0.2.2"
+		c := newCrowd(t, Options{}, func(cs *conns) { cs.memory, cs.used = 900, func() uint64 { return uint64(len(cs.slots)) } })
+		c.connect(greedy, 500)
+		time.Sleep(time.Second)
+		left := c.open(t, greedy)
+		c.connect(greedy, 100)
+		c.connect(other, 100)
+		if a, b := c.open(t, greedy), c.open(t, other); a != left || left > 300 || b != 100 {
+			t.Errorf("the greedy client has %d connections, then %d; the other one has %d", left, a, b)
+		}
+	})
+}
+
+// TestCrowdOfAddresses: a browser that was there before keeps its connections, and is not named.
+func TestCrowdOfAddresses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const browser = "192.0.2.1"
+		c := newCrowd(t, Options{}, func(cs *conns) { cs.memory, cs.used = 900, func() uint64 { return uint64(len(cs.slots)) } })
+		c.connect(browser, 6)
+		c.connect("2001:db8:%d::1", 500)
+		time.Sleep(time.Second)
+		if st, _ := c.Status(); c.open(t, browser) != 6 || !strings.HasSuffix(st.Detail, "of 506 connections were closed") {
+			t.Errorf("the browser has %d connections; status %+v", c.open(t, browser), st)
+		}
+	})
+}
+
+// TestMemoryIsFreed: new connections that hold nothing do not shield the older ones that have the memory.
+func TestMemoryIsFreed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCrowd(t, Options{}, func(cs *conns) {
+			cs.memory, cs.used = 900, func() (old uint64) {
+				cs.mu.Lock()
+				defer cs.mu.Unlock()
+				for c := range cs.open {
+					if c.number <= 400 { // the first round closes mostly the others
+						old += 2
+					}
+				}
+				return old
+			}
+		})
+		c.connect("2001:db8:%d::1", 1000)
+		for i := range 20 {
+			time.Sleep(watchEvery + time.Millisecond)
+			c.connect(fmt.Sprintf("2001:db9:%d:%%d::1", i), 400)
+		}
+		if n := c.open(t, "2001:db8:%d::1"); n > 150 {
+			t.Errorf("%d of the old connections are left, want 150 at most", n)
+		}
+	})
 }
 
 func TestMemoryLimit(t *testing.T) {
@@ -195,4 +252,20 @@ func TestClosedRequestsEnd(t *testing.T) {
 		}
 		cancel()
 	}
+}
+
+// TestEndlessHello: the first message of TLS has a limit too, however small its records are.
+func TestEndlessHello(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ln := make(pipes)
+		defer New(Options{}).serve(ln, true).Close()
+		defer close(ln)
+		c := ln.dial()
+		defer c.Close()
+		const record = "\x16\x03\x01\x00"
+		hello := record + "\x04\x01\x00\xff\xff" + strings.Repeat(record+"\x01\x00", 60000)
+		if n, _ := io.WriteString(c, hello); n > 4*helloBytes {
+			t.Errorf("the server has taken %d bytes", n)
+		}
+	})
 }

@@ -31,8 +31,14 @@ type held struct {
 	taken atomic.Bool // the server has lost it
 }
 
+// helloBytes limits the first message of TLS, as in nginx. Browsers send 2 KiB.
+const helloBytes = 16 << 10
+
 // Read implements net.Conn.
 func (h *held) Read(b []byte) (int, error) {
+	if !h.known.Load() && len(h.first) > helloBytes {
+		return 0, errHello
+	}
 	n, err := h.Conn.Read(b)
 	if !h.known.Load() {
 		h.first = append(h.first, b[:n]...)
@@ -58,6 +64,7 @@ func (h *held) Close() error {
 
 var (
 	errPassed = errors.New("passed to the service")
+	errHello  = errors.New("the first message of TLS is too long")
 	errClient = errors.New("the route does not allow this client")
 )
 

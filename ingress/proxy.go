@@ -401,7 +401,7 @@ func (r *resting) has(a netip.AddrPort) bool {
 func newTransport(grpc bool) *http.Transport {
 	t := &http.Transport{
 		DialContext: dial, MaxIdleConnsPerHost: http1.MostIdle, IdleConnTimeout: time.Minute, DisableCompression: true,
-		Protocols: new(http.Protocols),
+		Protocols: new(http.Protocols), HTTP2: &http.HTTP2Config{MaxReceiveBufferPerStream: streamWindow},
 	}
 	t.Protocols.SetHTTP1(!grpc)
 	t.Protocols.SetUnencryptedHTTP2(grpc)

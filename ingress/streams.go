@@ -19,7 +19,12 @@ type streams struct {
 	hasOne map[string]bool      // connections whose free request runs, by RemoteAddr
 }
 
-const placeBytes = 16 << 10
+const (
+	placeBytes = 16 << 10
+	// streamWindow is how much of an answer in gRPC may wait for its client. The default of net/http is 4 MiB.
+	streamWindow = 128 << 10
+	placeMemory  = 2 * streamWindow // about the most that a place takes
+)
 
 func newStreams(places int) *streams {
 	return &streams{left: places, taken: map[netip.Prefix]int{}, hasOne: map[string]bool{}}

@@ -2,12 +2,15 @@ package ingress
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"net/netip"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -40,7 +43,7 @@ func TestBlockedStreams(t *testing.T) {
 					}
 				}
 			}()
-			flood(c, cap(answered), slices.Repeat([][2]string{{"cookie", strings.Repeat("x", 2048)}}, tc.header/2048)...)
+			flood(c, "GET", cap(answered), slices.Repeat([][2]string{{"cookie", strings.Repeat("x", 2048)}}, tc.header/2048)...)
 			if synctest.Wait(); len(answered) != tc.want {
 				t.Errorf("headers of %d bytes: %d answers wait for the client, want %d", tc.header, len(answered), tc.want)
 			}
@@ -61,7 +64,7 @@ func TestRefusedStreams(t *testing.T) {
 		c := ln.dial()
 		defer c.Close()
 		c.SetReadDeadline(time.Now().Add(2 * headerWait))
-		go flood(c, 1, [2]string{"connection", "not in HTTP/2"})
+		go flood(c, "GET", 1, [2]string{"connection", "not in HTTP/2"})
 		for frames := http2.NewFramer(nil, c); ; {
 			f, err := frames.ReadFrame()
 			if err != nil {
@@ -84,7 +87,7 @@ func TestManyRefusedStreams(t *testing.T) {
 			defer close(ln)
 			c := ln.dial()
 			defer c.Close()
-			go flood(c, 100, more...)
+			go flood(c, "GET", 100, more...)
 			began := time.Now()
 			if io.Copy(io.Discard, c); time.Since(began) >= headerWait {
 				t.Errorf("with the header %s, the connection lasts %s", more[0][0], time.Since(began))
@@ -93,8 +96,35 @@ func TestManyRefusedStreams(t *testing.T) {
 	}
 }
 
+// TestAnswersWait: of the answers in gRPC that a client does not take, most stays with the backend.
+// All sleeps are in virtual time.
+func TestAnswersWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		front, back := make(pipes), make(pipes)
+		var sent atomic.Int64
+		backend := &http.Server{Protocols: new(http.Protocols), Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			for n, err := 0, error(nil); err == nil; n, err = w.Write(make([]byte, 16<<10)) {
+				sent.Add(int64(n))
+			}
+		})}
+		backend.Protocols.SetUnencryptedHTTP2(true)
+		go backend.Serve(back)
+		s := New(Options{})
+		s.table.Store(newTable(view(t, [][2]string{{"/", "rpc"}}, service("rpc", 80, netip.MustParseAddrPort("10.0.0.1:80")))))
+		s.grpc.DialContext = func(context.Context, string, string) (net.Conn, error) { return back.dial(), nil }
+		srv := s.serve(front, false)
+		defer func() { close(front); close(back); srv.Close(); backend.Close(); time.Sleep(time.Hour) }()
+		c := front.dial()
+		go io.Copy(io.Discard, c)
+		flood(c, "POST", 1, [2]string{"content-type", "application/grpc"})
+		if time.Sleep(time.Second); sent.Load() == 0 || sent.Load() > placeMemory {
+			t.Errorf("%d bytes have left the backend, want some, and %d at most", sent.Load(), placeMemory)
+		}
+	})
+}
+
 // flood sends requests with some more headers, and lets no answer have a body.
-func flood(c net.Conn, requests int, more ...[2]string) {
+func flood(c net.Conn, method string, requests int, more ...[2]string) {
 	io.WriteString(c, http2.ClientPreface)
 	frames := http2.NewFramer(c, nil)
 	frames.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize})
@@ -102,7 +132,7 @@ func flood(c net.Conn, requests int, more ...[2]string) {
 	fields := hpack.NewEncoder(&block)
 	for i := range requests {
 		block.Reset()
-		for _, f := range append([][2]string{{":method", "GET"}, {":scheme", "http"}, {":authority", "x"}, {":path", "/"}}, more...) {
+		for _, f := range append([][2]string{{":method", method}, {":scheme", "http"}, {":authority", "x"}, {":path", "/"}}, more...) {
 			fields.WriteField(hpack.HeaderField{Name: f[0], Value: f[1]})
 		}
 		frames.WriteHeaders(http2.HeadersFrameParam{StreamID: uint32(2*i + 1), BlockFragment: block.Bytes(), EndStream: true, EndHeaders: true})

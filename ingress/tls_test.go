@@ -64,6 +64,11 @@ func TestHTTPS(t *testing.T) {
 	} else {
 		answer.Body.Close()
 	}
+	if old, err := tls.Dial("tcp", addr, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"http/1.0"}}); err != nil {
+		t.Errorf("as curl -0: %v", err)
+	} else {
+		old.Close()
+	}
 	for what, c := range map[string]*tls.Config{
 		"TLS 1.1":            {MinVersion: tls.VersionTLS10, MaxVersion: tls.VersionTLS11},
 		"no authentication":  {MaxVersion: tls.VersionTLS12, CipherSuites: []uint16{tls.TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA}},

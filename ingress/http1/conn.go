@@ -91,7 +91,7 @@ func (c *conn) greet() bool {
 }
 
 // Protocols are those that a Server speaks over TLS, the best first, by their names in ALPN (RFC 7301).
-var Protocols = []string{"h2", "http/1.1"}
+var Protocols = []string{"h2", "http/1.1", "http/1.0"}
 
 // next waits for a request, and reports whether it is plain. Then it is in c.r.
 func (c *conn) next(wait time.Duration) bool {
