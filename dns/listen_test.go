@@ -71,11 +71,10 @@ func TestSetAddresses(t *testing.T) {
 	if !answering("127.0.0.2") || !answering("127.0.0.3") {
 		t.Error("no answer on the new addresses")
 	}
-	if pc, err := net.ListenPacket("udp", at("127.0.0.1").String()); err != nil {
-		t.Errorf("the old address is still taken: %v", err)
-	} else {
-		pc.Close()
-	}
+	waitFor(t, "the old address is free", func() bool { // its socket first answers the questions in hand
+		pc, err := net.ListenPacket("udp", at("127.0.0.1").String())
+		return err == nil && pc.Close() == nil
+	})
 	setAddrs(s, addr("127.0.0.2"), addr("127.0.0.3"), addr("192.0.2.1"))
 	v := testView()
 	v.Rev++

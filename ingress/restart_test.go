@@ -89,7 +89,8 @@ func TestRestart(t *testing.T) {
 // TestFirstRequest: a connection that was accepted before its port is closed gets its answer. Its client would not
 // try again. One that stays silent holds nobody up for long.
 func TestFirstRequest(t *testing.T) {
-	for request, want := range map[string]int{"GET / HTTP/1.1\r\nHost: x\r\n\r\n": 404, "POST / HTTP/1.1\r\nHost: x\r\n\r\n": 404, "": 0} {
+	const rest = " / HTTP/1.1\r\nHost: x\r\n\r\n"
+	for request, want := range map[string]int{"GET" + rest: 404, "POST" + rest: 404, "": 0} {
 		synctest.Test(t, func(t *testing.T) {
 			ln := make(pipes)
 			l := listener{server: New(Options{}).serve(ln, false)}
