@@ -79,7 +79,7 @@ type Gossip struct {
 
 	synced      chan struct{}
 	syncedOnce  sync.Once
-	current     chan struct{} // like synced, but never closed because waiting took too long
+	current     chan struct{} // like synced, but no timeout closes it
 	currentOnce sync.Once
 	greeted     chan struct{} // closed at the first hello
 	greetedOnce sync.Once

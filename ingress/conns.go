@@ -20,9 +20,9 @@ import (
 
 // conns limits the connections of all ports, by their number and by the memory that they take.
 //
-// What a connection costs depends on its client, and the kernel would end the whole daemon for lack of memory. So the
-// server measures its memory and closes connections, like the overload manager of Envoy. The clients with the most
-// connections lose them first, and their newest ones before those that have run for a while.
+// A client decides how much memory its connection takes. If the daemon ran out of memory, DNS and routes would end
+// with it. So the server watches its memory and closes connections in time, like the overload manager of Envoy.
+// It begins with the newest connections of the client that has the most.
 type conns struct {
 	slots     chan struct{}  // one for each connection
 	balancers []netip.Prefix // each stands for many clients
@@ -36,8 +36,8 @@ type conns struct {
 	count    map[netip.Prefix]int // of open, by client; without balancers
 	crowds   int                  // clients that have more than a few
 	accepted uint64
-	share    int       // connections at which a client gets no more…
-	shareEnd time.Time // … until then
+	share    int       // the most connections that a client may have
+	shareEnd time.Time // until when share applies
 	watching bool      // a timer will call watch
 	lack     string    // why connections were closed last
 	lackAt   time.Time // when that was logged
@@ -46,7 +46,7 @@ type conns struct {
 const (
 	// few is a number of connections that any client may have, and that cannot take much memory.
 	few = 100
-	// usual is how many connections of a client do not make it lose them sooner than others. A browser has six.
+	// Clients with up to the usual number of connections are treated alike. A browser has six.
 	usual = 10
 	// shareFor is how long a client that has lost connections cannot open them again.
 	shareFor = 10 * time.Second
@@ -66,7 +66,7 @@ type client struct {
 	balancer bool
 	site     netip.Prefix    // invalid for a balancer
 	number   uint64          // in the order of arrival
-	lasts    context.Context // until Close: a request that waits for its backend does not notice that otherwise
+	lasts    context.Context // ends at Close, and cancels requests that wait for their backend
 	end      context.CancelFunc
 }
 
@@ -267,7 +267,7 @@ func (l *limited) Accept() (net.Conn, error) {
 			<-cs.slots
 			return nil, err
 		}
-		cs.await(l.done) // or new connections are closed again and again in the place of those that have the memory
+		cs.await(l.done) // the newest are closed first, and would shield those that hold the memory
 		if c := cs.add(conn); c != nil {
 			return c, nil
 		}

@@ -28,7 +28,7 @@ type from struct {
 
 func (f from) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(netip.AddrPortFrom(f.addr, 1000)) }
 
-// crowd is a server in virtual time, and the clients' ends of its connections.
+// crowd is a server, and the clients' ends of its connections. All sleeps of its tests are in virtual time.
 type crowd struct {
 	*Server
 	ln    pipes
@@ -40,7 +40,7 @@ func newCrowd(t *testing.T, o Options, edit func(*conns)) *crowd {
 	c.Server.conns.slots = make(chan struct{}, 5000) // whatever files this machine allows
 	edit(c.Server.conns)
 	srv := c.serve(c.ln, false)
-	t.Cleanup(func() { close(c.ln); srv.Close(); time.Sleep(time.Second) })
+	t.Cleanup(func() { close(c.ln); srv.Close(); time.Sleep(time.Second) }) // the last watch ends
 	return c
 }
 
@@ -83,7 +83,7 @@ func TestOneClientTakesAll(t *testing.T) {
 		if st, _ := c.Status(); !strings.Contains(st.Detail, "2001:db8::999 had 1000") {
 			t.Errorf("status %+v", st)
 		}
-		time.Sleep(2 * idleWait)
+		time.Sleep(2 * idleWait) // the connections and the warning end
 		if st, _ := c.Status(); len(st.Warnings)+len(c.Server.conns.count)+c.Server.conns.crowds > 0 {
 			t.Errorf("later: status %+v, %+v", st, c.Server.conns)
 		}
@@ -109,7 +109,7 @@ func TestMemoryIsShort(t *testing.T) {
 			})
 			c.connect(greedy, 800)
 			c.connect(others, 200)
-			time.Sleep(headerWait / 2)
+			time.Sleep(headerWait / 2) // memory is freed, and no connection has timed out
 			if a, b := c.open(t, greedy), c.open(t, others); a < tc.greedy || b < tc.others || a+b > tc.most {
 				t.Errorf("%s: %d and %d connections are left, want %+v", tc.what, a, b, tc)
 			}
@@ -123,7 +123,7 @@ func TestMemoryStaysFree(t *testing.T) {
 		const greedy, other = "192.0.2.1", "192.0.2.2"
 		c := newCrowd(t, Options{}, func(cs *conns) { cs.memory, cs.used = 900, func() uint64 { return uint64(len(cs.slots)) } })
 		c.connect(greedy, 500)
-		time.Sleep(time.Second)
+		time.Sleep(time.Second) // memory is freed
 		left := c.open(t, greedy)
 		c.connect(greedy, 100)
 		c.connect(other, 100)
@@ -140,7 +140,7 @@ func TestCrowdOfAddresses(t *testing.T) {
 		c := newCrowd(t, Options{}, func(cs *conns) { cs.memory, cs.used = 900, func() uint64 { return uint64(len(cs.slots)) } })
 		c.connect(browser, 6)
 		c.connect("2001:db8:%d::1", 500)
-		time.Sleep(time.Second)
+		time.Sleep(time.Second) // memory is freed
 		if st, _ := c.Status(); c.open(t, browser) != 6 || !strings.HasSuffix(st.Detail, "of 506 connections were closed") {
 			t.Errorf("the browser has %d connections; status %+v", c.open(t, browser), st)
 		}
@@ -164,7 +164,7 @@ func TestMemoryIsFreed(t *testing.T) {
 		})
 		c.connect("2001:db8:%d::1", 1000)
 		for i := range 20 {
-			time.Sleep(watchEvery + time.Millisecond)
+			time.Sleep(watchEvery + time.Millisecond) // one round of closing
 			c.connect(fmt.Sprintf("2001:db9:%d:%%d::1", i), 400)
 		}
 		if n := c.open(t, "2001:db8:%d::1"); n > 150 {
@@ -257,11 +257,7 @@ func TestClosedRequestsEnd(t *testing.T) {
 // TestEndlessHello: the first message of TLS has a limit too, however small its records are.
 func TestEndlessHello(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ln := make(pipes)
-		defer New(Options{}).serve(ln, true).Close()
-		defer close(ln)
-		c := ln.dial()
-		defer c.Close()
+		c := dialAlone(t, true)
 		const record = "\x16\x03\x01\x00"
 		hello := record + "\x04\x01\x00\xff\xff" + strings.Repeat(record+"\x01\x00", 60000)
 		if n, _ := io.WriteString(c, hello); n > 4*helloBytes {

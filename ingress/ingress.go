@@ -90,7 +90,8 @@ func New(o Options) *Server {
 	if o.Explain == nil {
 		o.Explain = func(err error) error { return err }
 	}
-	s := &Server{opt: o, log: o.Logger, open: map[uint16]*listener{}, conns: newConns(o), metrics: newMetrics(o.Registry)}
+	s := &Server{opt: o, log: o.Logger, open: map[uint16]*listener{}, conns: newConns(o),
+		metrics: newMetrics(o.Registry)}
 	s.streams = newStreams(min(connLimit()/4, int(s.conns.memory/4/placeMemory)))
 	s.plain, s.grpc = newTransport(false), newTransport(true)
 	s.table.Store(&table{})

@@ -2,6 +2,7 @@ package ingress
 
 import (
 	"bufio"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -203,4 +204,36 @@ func TestDoubtfulEnds(t *testing.T) {
 			t.Errorf("%q: answers %d and %d, want %d alone", request, first, second, want)
 		}
 	}
+}
+
+// dialAlone connects to a port in memory that has no routes.
+func dialAlone(t *testing.T, secure bool) net.Conn {
+	ln := make(pipes)
+	srv := New(Options{}).serve(ln, secure)
+	c := ln.dial()
+	t.Cleanup(func() { c.Close(); close(ln); srv.Close() })
+	return c
+}
+
+// inMemory serves a port in memory, whose one route leads to a handler. It is for tests in virtual time.
+func inMemory(t *testing.T, handler http.HandlerFunc) pipes {
+	front, back := make(pipes), make(pipes)
+	backend := &http.Server{Handler: handler, Protocols: new(http.Protocols)}
+	backend.Protocols.SetHTTP1(true)
+	backend.Protocols.SetUnencryptedHTTP2(true)
+	go backend.Serve(back)
+	s := New(Options{})
+	web := service("web", 80, netip.MustParseAddrPort("10.0.0.1:80"))
+	s.table.Store(newTable(view(t, [][2]string{{"/", "web"}}, web)))
+	s.plain.DialContext = func(context.Context, string, string) (net.Conn, error) { return back.dial(), nil }
+	s.grpc.DialContext = s.plain.DialContext
+	srv := s.serve(front, false)
+	t.Cleanup(func() {
+		close(front)
+		close(back)
+		srv.Close()
+		backend.Close()
+		time.Sleep(time.Hour) // all timers run out, and their goroutines end
+	})
+	return front
 }

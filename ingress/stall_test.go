@@ -95,18 +95,11 @@ func TestLongDownload(t *testing.T) {
 	const minutes, perMinute = 360, 64 << 10
 	for _, version := range []int{1, 2} {
 		synctest.Test(t, func(t *testing.T) {
-			front, back := make(pipes), make(pipes)
-			backend := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			front := inMemory(t, func(w http.ResponseWriter, r *http.Request) {
 				io.Copy(io.Discard, r.Body)
 				w.Header().Set("Content-Length", fmt.Sprint(minutes*perMinute))
 				io.CopyN(w, zeros{}, minutes*perMinute)
-			})}
-			go backend.Serve(back)
-			s := New(Options{})
-			s.table.Store(newTable(view(t, [][2]string{{"/", "web"}}, service("web", 80, netip.MustParseAddrPort("10.0.0.1:80")))))
-			s.plain.DialContext = func(context.Context, string, string) (net.Conn, error) { return back.dial(), nil }
-			srv := s.serve(front, false)
-			defer func() { close(front); close(back); srv.Close(); backend.Close(); time.Sleep(time.Hour) }()
+			})
 			client := newTransport(version == 2)
 			client.DialContext = func(context.Context, string, string) (net.Conn, error) { return front.dial(), nil }
 			answer, err := (&http.Client{Transport: client}).Post("http://x/", "", io.LimitReader(zeros{}, 1)) // a GET needs real sockets
@@ -118,7 +111,7 @@ func TestLongDownload(t *testing.T) {
 				if _, err := io.CopyN(io.Discard, answer.Body, perMinute); err != nil {
 					t.Fatalf("HTTP/%d, minute %d: %v", version, minute, err)
 				}
-				time.Sleep(time.Minute)
+				time.Sleep(time.Minute) // the client is slow
 			}
 		})
 	}

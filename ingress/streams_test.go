@@ -2,12 +2,10 @@ package ingress
 
 import (
 	"bytes"
-	"context"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
-	"net/netip"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -58,11 +56,7 @@ func TestBlockedStreams(t *testing.T) {
 // TestRefusedStreams: the requests that net/http refuses by itself do not wait for their client for ever.
 func TestRefusedStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ln := make(pipes)
-		defer New(Options{}).serve(ln, false).Close()
-		defer close(ln)
-		c := ln.dial()
-		defer c.Close()
+		c := dialAlone(t, false)
 		c.SetReadDeadline(time.Now().Add(2 * headerWait))
 		go flood(c, "GET", 1, [2]string{"connection", "not in HTTP/2"})
 		for frames := http2.NewFramer(nil, c); ; {
@@ -82,11 +76,7 @@ func TestManyRefusedStreams(t *testing.T) {
 	large := slices.Repeat([][2]string{{"a", strings.Repeat("x", 2048)}}, 17)
 	for _, more := range [][][2]string{{{"connection", "x"}}, {{"te", "x"}}, large} {
 		synctest.Test(t, func(t *testing.T) {
-			ln := make(pipes)
-			defer New(Options{}).serve(ln, false).Close()
-			defer close(ln)
-			c := ln.dial()
-			defer c.Close()
+			c := dialAlone(t, false)
 			go flood(c, "GET", 100, more...)
 			began := time.Now()
 			if io.Copy(io.Discard, c); time.Since(began) >= headerWait {
@@ -97,27 +87,17 @@ func TestManyRefusedStreams(t *testing.T) {
 }
 
 // TestAnswersWait: of the answers in gRPC that a client does not take, most stays with the backend.
-// All sleeps are in virtual time.
 func TestAnswersWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		front, back := make(pipes), make(pipes)
 		var sent atomic.Int64
-		backend := &http.Server{Protocols: new(http.Protocols), Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		c := inMemory(t, func(w http.ResponseWriter, _ *http.Request) {
 			for n, err := 0, error(nil); err == nil; n, err = w.Write(make([]byte, 16<<10)) {
 				sent.Add(int64(n))
 			}
-		})}
-		backend.Protocols.SetUnencryptedHTTP2(true)
-		go backend.Serve(back)
-		s := New(Options{})
-		s.table.Store(newTable(view(t, [][2]string{{"/", "rpc"}}, service("rpc", 80, netip.MustParseAddrPort("10.0.0.1:80")))))
-		s.grpc.DialContext = func(context.Context, string, string) (net.Conn, error) { return back.dial(), nil }
-		srv := s.serve(front, false)
-		defer func() { close(front); close(back); srv.Close(); backend.Close(); time.Sleep(time.Hour) }()
-		c := front.dial()
+		}).dial()
 		go io.Copy(io.Discard, c)
 		flood(c, "POST", 1, [2]string{"content-type", "application/grpc"})
-		if time.Sleep(time.Second); sent.Load() == 0 || sent.Load() > placeMemory {
+		if synctest.Wait(); sent.Load() == 0 || sent.Load() > placeMemory {
 			t.Errorf("%d bytes have left the backend, want some, and %d at most", sent.Load(), placeMemory)
 		}
 	})

@@ -45,7 +45,7 @@ func (s *Server) newConn(t *taken, buffers *bufio.ReadWriter) *conn {
 	return c
 }
 
-// run answers the plain requests of a connection. If that comes from net/http, the first one is in c.r.
+// run answers the plain requests of a connection. If net/http has read the first one, it is in c.r.
 func (c *conn) run() {
 	s := c.server
 	defer s.running.Done()

@@ -92,7 +92,7 @@ func (s *Server) begin(c net.Conn, p Port) {
 }
 
 // StopListening closes the listeners. It returns when each connection has begun its first request, or with ctx.
-// Shutdown alone would close such connections, and no client sends its first request again.
+// Shutdown alone would close such connections, and clients do not repeat the first request of a connection.
 func (s *Server) StopListening(ctx context.Context) error {
 	s.stop()
 	return wait(ctx, &s.fresh)
