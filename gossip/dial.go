@@ -31,15 +31,15 @@ type target struct {
 // large one, and never gives up on those that are lost: memberlist does.
 func (g *Gossip) dialLoop(ctx context.Context) error {
 	slots := make(chan struct{}, maxDials)
-	rotated := time.Now()
+	rotation := g.nextRotation()
 	for {
 		g.refreshTargets()
-		rotate := time.Since(rotated) > 10*g.t.sync
+		rotate := !time.Now().Before(rotation)
 		if rotate {
-			rotated = time.Now()
+			rotation = g.nextRotation()
 		}
 		addrs, settled := g.due(rotate)
-		wait := g.t.retry // new nodes and lost links do not wait for it, see wakeDial
+		wait := min(g.t.retry, time.Until(rotation)) // new nodes and lost links do not wait for it, see wakeDial
 		if !settled {
 			wait = min(retryMin, wait)
 		}
@@ -65,6 +65,10 @@ func (g *Gossip) dialLoop(ctx context.Context) error {
 		}
 	}
 }
+
+// nextRotation returns when to change partners again. The time is random, or nodes that started together would
+// all do so at once (Floyd and Jacobson, "The Synchronization of Periodic Routing Messages").
+func (g *Gossip) nextRotation() time.Time { return time.Now().Add(5*g.t.sync + rand.N(10*g.t.sync)) }
 
 // refreshTargets brings in the addresses of seeds, of the last run, of node
 // records and of memberlist.
@@ -130,19 +134,16 @@ func (g *Gossip) refreshTargets() {
 	}
 }
 
+// large reports whether there are too many other nodes for a link to each. g.mu is held.
+func (g *Gossip) large() bool { return len(g.track.live)-1 > maxMesh }
+
 // due picks the addresses to dial now and marks them; settled says that there
 // are links enough, or one to each target.
 func (g *Gossip) due(rotate bool) (out []string, settled bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now := time.Now()
-	others := 0
-	for id := range g.track.live {
-		if id != g.self {
-			others++
-		}
-	}
-	full := others > maxMesh && len(g.links) >= maxMesh
+	full := g.large() && len(g.links) >= maxMesh
 	settled = true
 	var lost, back, spare []string
 	dialing := 0
@@ -164,7 +165,7 @@ func (g *Gossip) due(rotate bool) (out []string, settled bool) {
 			spare = append(spare, addr)
 		}
 	}
-	if others > maxMesh && !full {
+	if g.large() && !full {
 		// As many as are missing: what is dialed beyond that is soon closed again.
 		rand.Shuffle(len(out), func(i, j int) { out[i], out[j] = out[j], out[i] })
 		out = out[:min(len(out), max(0, maxMesh-len(g.links)-dialing))]
@@ -178,9 +179,8 @@ func (g *Gossip) due(rotate bool) (out []string, settled bool) {
 		out = append(out, lost[rand.IntN(len(lost))])
 	}
 	if full && rotate {
-		// One new partner from time to time, and old ones less, so that no
-		// clique keeps to itself.
-		if len(spare) > 0 {
+		// A new partner or fewer old ones, so that no clique keeps to itself.
+		if len(g.links) == maxMesh && len(spare) > 0 {
 			out = append(out, spare[rand.IntN(len(spare))])
 		}
 		g.prune()
@@ -191,17 +191,17 @@ func (g *Gossip) due(rotate bool) (out []string, settled bool) {
 	return out, full || settled
 }
 
-// prune closes as many of the longest-lived links that we dialed as there are
-// links beyond a mesh: each one costs both sides its keepalive. g.mu is held.
+// prune closes half of the links beyond a mesh, since each costs both sides its keepalive. The peers close
+// others. It takes the oldest of those that we dialed and that carry no call. g.mu is held.
 func (g *Gossip) prune() {
 	var ours []*link
 	for _, l := range g.links {
-		if l.outbound {
+		if l.outbound && !l.busy() {
 			ours = append(ours, l)
 		}
 	}
 	slices.SortFunc(ours, func(a, b *link) int { return a.opened.Compare(b.opened) })
-	for _, l := range ours[:min(len(ours), len(g.links)-maxMesh)] {
+	for _, l := range ours[:min(len(ours), (len(g.links)-maxMesh+1)/2)] {
 		go l.close(nil)
 	}
 }

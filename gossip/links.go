@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"maps"
 	"net/netip"
 	"slices"
@@ -84,7 +85,7 @@ func (g *Gossip) addLink(l *link) bool {
 // serveLink runs a link to its end.
 func (g *Gossip) serveLink(ctx context.Context, l *link) {
 	l.conn.SetDeadline(time.Time{})
-	g.log.Info("peer connected", "peer", l.name, "node", l.peer, "addr", l.addr)
+	g.log.Log(ctx, g.linkLevel(nil), "peer connected", "peer", l.name, "node", l.peer, "addr", l.addr)
 	reconcile.Wake(g.wakeLive)
 	g.tellAbsent(l)
 	l.startSync()
@@ -118,10 +119,20 @@ func (g *Gossip) dropLink(l *link, err error) {
 		g.noteRefusal(l.addr, l.peer, re)
 	}
 	if current && !stopping {
-		g.log.Info("peer disconnected", "peer", l.name, "node", l.peer, "err", err)
+		g.log.Log(context.Background(), g.linkLevel(err), "peer disconnected", "peer", l.name, "node", l.peer, "err", err)
 		reconcile.Wake(g.wakeDial)
 	}
 	reconcile.Wake(g.wakeLive)
+}
+
+// linkLevel is how important it is that a link began or ended. A large cluster changes its links all the time.
+func (g *Gossip) linkLevel(err error) slog.Level {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if err == nil && g.large() {
+		return slog.LevelDebug
+	}
+	return slog.LevelInfo
 }
 
 // link returns the connection to a node, or nil.

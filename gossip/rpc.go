@@ -135,6 +135,13 @@ func (l *link) call(ctx context.Context, method string, req []byte) (*response, 
 	}
 }
 
+// busy reports whether either side waits for the answer to a call.
+func (l *link) busy() bool {
+	l.callMu.Lock()
+	defer l.callMu.Unlock()
+	return len(l.calls) > 0 || l.serving.Load() > 0
+}
+
 func (l *link) answered(r *response) {
 	l.callMu.Lock()
 	defer l.callMu.Unlock()
