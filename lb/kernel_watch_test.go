@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus/testutil"
+
 	"nodenet/state"
 )
 
@@ -176,7 +178,11 @@ func TestWatchKnowsWhoseChange(t *testing.T) {
 	}
 	eventually(t, "told", func() bool { _, known := b.watch.between(g-1, g); return known })
 	b.watch.lose()
+	repairs := testutil.ToFloat64(b.m.repairs)
 	look("a loss", false, 1, 1)
+	if testutil.ToFloat64(b.m.repairs) != repairs {
+		t.Error("lost notices are reported as a change from outside")
+	}
 }
 
 // TestWatchKnowsOwnChanges: nothing is listed for changes of our own, and one of

@@ -275,7 +275,8 @@ func (b *LB) unchanged(g uint32) bool {
 	case known && len(touched) == 0 && g != b.expected:
 		// Somebody else's tables alone.
 	case !known && b.watch != nil && g != b.expected:
-		ok = false // notices were lost: list everything
+		b.log.Info("notices of nftables are lost or late, comparing all rules")
+		return false
 	default:
 		ok, err = sameShape(b.opt.Kernel, b.index.outline().Ruleset())
 	}
