@@ -130,8 +130,8 @@ type proxy struct {
 	cmd   *exec.Cmd
 	rates []float64 // requests a CPU-second, by round
 	most  []float64 // requests a second
-	added []float64 // ms by which the slowest of 100 requests takes longer than without it, at half load
-	usual []float64 // the same of the median request
+
+	awake, halting latency // at half load, while idle cores poll or halt
 }
 
 // servers starts the backend, nodenet and the other proxies, at ports that Linux gives to no connection.
@@ -235,7 +235,7 @@ func TestFigures(t *testing.T) {
 			t.Errorf("requests a CPU-second: want %.1f × those of %s", least, p.name)
 		}
 	}
-	if median(ours.added) > 1 {
+	if median(ours.awake.added) > 1 {
 		t.Error("want 1 ms of added latency at most")
 	}
 }
@@ -250,23 +250,30 @@ func compare(t *testing.T, request string, rounds int) []*proxy {
 	for _, p := range proxies {
 		load(t, p.port, request) // warms up
 	}
-	for range rounds {
+	for round := range rounds {
 		for _, p := range proxies {
 			before := p.cpu(t)
 			n := float64(load(t, p.port, request))
 			p.rates, p.most = append(p.rates, n/(p.cpu(t)-before)), append(p.most, n/each.Seconds())
 			half := n / each.Seconds() / 2 // of this moment: a shared machine's speed changes within a minute
-			through, direct := paced(t, p.port, request, half), paced(t, backend.port, request, half)
-			p.added = append(p.added, percentile(through, 0.99)-percentile(direct, 0.99))
-			p.usual = append(p.usual, median(through)-median(direct))
+			awake(t, func() { p.awake.measure(t, p, backend, request, half) })
+			if round%3 == 0 {
+				p.halting.measure(t, p, backend, request, half)
+			}
 		}
 	}
 	ours := proxies[0]
-	t.Logf("| %-8s | requests a CPU-second | nodenet's ratio | half load, a second | ms added then, median | 99 %% | its quartiles |", strings.Fields(request)[0])
+	method := strings.Fields(request)[0]
+	t.Logf("| %-8s | requests a CPU-second | nodenet's ratio | half load, a second |", method)
 	for _, p := range proxies {
-		t.Logf("| %-8s | %21.0f | %13.2f × | %19.0f | %21.2f | %4.2f | %5.2f to %4.2f |", p.name, median(p.rates),
-			median(ours.rates)/median(p.rates), median(p.most)/2, median(p.usual), median(p.added),
-			percentile(p.added, 0.25), percentile(p.added, 0.75))
+		t.Logf("| %-8s | %21.0f | %13.2f × | %19.0f |", p.name, median(p.rates), median(ours.rates)/median(p.rates), median(p.most)/2)
+	}
+	t.Logf("| %-8s | idle cores | ms added, median |  99 %% |  its quartiles | ms stolen a second |", method)
+	for _, p := range proxies {
+		t.Logf("| %-8s | poll       | %s |", p.name, &p.awake)
+	}
+	for _, p := range proxies {
+		t.Logf("| %-8s | halt       | %s |", p.name, &p.halting)
 	}
 	return proxies
 }
