@@ -35,17 +35,23 @@ func cpuModel() string {
 	return runtime.GOARCH
 }
 
+// figClusterID is what the signatures of figTables name.
+const figClusterID = "figures"
+
 // figTables fills a store with the records of a cluster: so many nodes, and
 // endpoints spread over them, each history signed by its owner.
 func figTables(t testing.TB, into *state.Store, nodes, endpoints int, endpoint func(key string, i int) state.Endpoint) {
+	if err := into.SetCluster(figClusterID); err != nil {
+		t.Fatal(err)
+	}
 	for i := range nodes {
 		k := sha256.Sum256(fmt.Appendf(nil, "owner %d", i))
 		id := identity(ed25519.NewKeyFromSeed(k[:]))
-		s, err := state.NewStore(state.Options{Self: id.ID, Key: id.Key})
+		s, err := state.NewStore(state.Options{Self: id.ID, Key: id.Key, Cluster: figClusterID})
 		if err != nil {
 			t.Fatal(err)
 		}
-		addr := netip.AddrFrom4([4]byte{198, 18, byte(i >> 8), byte(i)})
+		addr := netip.AddrFrom4([4]byte{127, 79, byte(i >> 8), byte(i)}) // figJoin dials them
 		ops := []state.Op{state.Put(state.Owner, state.KindNode, "self", state.Node{
 			Name: fmt.Sprintf("node%d", i), Advertise: addr, PublicKey: id.Public(), VTEPMAC: id.ID.VTEPMAC(),
 		})}
@@ -135,6 +141,7 @@ func figJoin(t *testing.T, tab *figureTable) {
 	a, aid := open(nil)
 	figTables(t, a, *figNodes, figEndpoints, herdEndpoint)
 	first := NewCluster("figures")
+	first.ID = figClusterID
 	ga, stop := run("127.78.0.1", first, a, aid)
 	defer stop()
 	<-ga.Synced()
