@@ -10,6 +10,8 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -243,8 +245,10 @@ func newFakedNode(t *testing.T) (*Node, *record) {
 	n.openPaths(prometheus.NewRegistry())
 	n.lb, err = lb.New(lb.Options{Kernel: &elements{}, Loopback: noSockets{}, Part: n.parts.of("lb")})
 	must(err)
+	resolvConf := filepath.Join(t.TempDir(), "resolv.conf") // or the machine's nameserver would get probes
+	must(os.WriteFile(resolvConf, []byte("nameserver 127.0.2.53\n"), 0o644))
 	n.dns, err = dns.New(dns.Options{
-		Servers: n.Config.Servers, Part: n.parts.of("dns"), Logger: n.parts.log,
+		Servers: n.Config.Servers, Part: n.parts.of("dns"), Logger: n.parts.log, ResolvConf: resolvConf,
 		Listen:       func(context.Context, string, string) (net.Listener, error) { return nil, errNoSockets },
 		ListenPacket: func(context.Context, string, string) (net.PacketConn, error) { return nil, errNoSockets },
 	})

@@ -205,7 +205,7 @@ func TestForwardResolvConf(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	write("search example\nnameserver 127.0.0.53\nnameserver 192.0.2.53 # far\nnameserver nonsense\nnameserver 2001:db8::53\n")
+	write("search example\nnameserver 127.0.0.53\nnameserver 127.0.2.53 # far\nnameserver nonsense\nnameserver ::1\n")
 	s := runningIn(t, "forward . /etc/resolv.conf", plugin.Env{ResolvConf: file})
 	f := forwardOf(s)
 	list := func() string {
@@ -220,19 +220,19 @@ func TestForwardResolvConf(t *testing.T) {
 		return strings.Join(out, " ")
 	}
 	// What is behind a stub on the test machine itself comes last.
-	if got := list(); !strings.HasPrefix(got, "192.0.2.53:53 [2001:db8::53]:53") {
+	if got := list(); !strings.HasPrefix(got, "127.0.2.53:53 [::1]:53") {
 		t.Errorf("upstreams %s", got)
 	}
-	write("nameserver 192.0.2.54\n")
+	write("nameserver 127.0.2.54\n")
 	f.refresh()
-	if got := list(); got != "192.0.2.54:53" {
+	if got := list(); got != "127.0.2.54:53" {
 		t.Errorf("upstreams %s", got)
 	}
 	if err := os.Remove(file); err != nil {
 		t.Fatal(err)
 	}
 	f.refresh()
-	if got := list(); got != "192.0.2.54:53" || !strings.Contains(s.Problems(), "no such file") {
+	if got := list(); got != "127.0.2.54:53" || !strings.Contains(s.Problems(), "no such file") {
 		t.Errorf("without the file: upstreams %s, status %q", got, s.Problems())
 	}
 	write("")

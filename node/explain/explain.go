@@ -32,6 +32,8 @@ type Options struct {
 	Trace func(context.Context, url.Values) (api.LBTrace, error)
 	// Nodes are the other nodes as `nodectl status` shows them.
 	Nodes func(*state.View) []api.Peer
+	// HostAddrs are the addresses of this host's interfaces.
+	HostAddrs func() []netip.Addr
 }
 
 // Links compares the objects in the kernel with what the overlay wants; see overlay.Overlay.

@@ -55,6 +55,7 @@ func TestTrail(t *testing.T) {
 		Service:    func(context.Context, string, bool) (*api.Service, error) { return &service, nil },
 		Trace:      func(context.Context, url.Values) (api.LBTrace, error) { return trace, nil },
 		Nodes:      func(*state.View) []api.Peer { return []api.Peer{peer} },
+		HostAddrs:  func() []netip.Addr { return []netip.Addr{netip.MustParseAddr("192.0.2.1")} },
 	})
 	names := func(to string) (all, failed []string) {
 		t.Helper()

@@ -9,7 +9,6 @@ import (
 	"strconv"
 
 	"nodenet/api"
-	"nodenet/controller"
 )
 
 // maxFrontends bounds how many addresses and ports of a service are looked up in the rules.
@@ -101,7 +100,7 @@ func frontends(s *api.Service) (out []frontend) {
 func (x *Explainer) frontend(ctx context.Context, f frontend, backends map[netip.Addr]string) (c api.Check,
 	target netip.Addr) {
 	c = api.Check{Name: "frontend", Status: api.CheckOK, Detail: fmt.Sprintf("%s/%s", f.to, f.protocol)}
-	own := controller.HostAddrs()
+	own := x.HostAddrs()
 	i := slices.IndexFunc(own, func(a netip.Addr) bool {
 		return a.Is4() == f.to.Addr().Is4() && !a.IsLoopback() && !a.IsLinkLocalUnicast()
 	})
