@@ -268,7 +268,7 @@ func compare(t *testing.T, request string, rounds int) []*proxy {
 	for _, p := range proxies {
 		t.Logf("| %-8s | %21.0f | %13.2f × | %19.0f |", p.name, median(p.rates), median(ours.rates)/median(p.rates), median(p.most)/2)
 	}
-	t.Logf("| %-8s | idle cores | ms added, median |  99 %% |  its quartiles | ms stolen a second |", method)
+	t.Logf("| %-8s | idle cores | ms added, median |  99 %% |  its quartiles | 99 %% without proxy | ms stolen a second |", method)
 	for _, p := range proxies {
 		t.Logf("| %-8s | poll       | %s |", p.name, &p.awake)
 	}

@@ -18,6 +18,7 @@ import (
 type latency struct {
 	added  []float64 // to the slowest of 100
 	usual  []float64 // to the median one
+	direct []float64 // what the slowest of 100 takes without the proxy
 	stolen []float64 // of each second, see stolen
 }
 
@@ -28,16 +29,17 @@ func (l *latency) measure(t *testing.T, p, backend *proxy, request string, rate 
 	l.stolen = append(l.stolen, (stolen(t)-before)/each.Seconds())
 	direct := paced(t, backend.port, request, rate)
 	l.added = append(l.added, percentile(through, 0.99)-percentile(direct, 0.99))
+	l.direct = append(l.direct, percentile(direct, 0.99))
 	l.usual = append(l.usual, median(through)-median(direct))
 }
 
 func (l *latency) String() string {
-	return fmt.Sprintf("%16.2f | %5.2f | %5.2f to %5.2f | %18.0f", median(l.usual), median(l.added),
-		percentile(l.added, 0.25), percentile(l.added, 0.75), median(l.stolen))
+	return fmt.Sprintf("%16.2f | %5.2f | %5.2f to %5.2f | %18.2f | %18.0f", median(l.usual), median(l.added),
+		percentile(l.added, 0.25), percentile(l.added, 0.75), median(l.direct), median(l.stolen))
 }
 
 // stolen is for how many ms the host of a virtual machine has kept its cores waiting, in steps of 10 (proc_stat(5)).
-// From about 5 ms a second on, that delays one request of 100, whatever the proxy does.
+// It leaves out what threads of this machine's own kernel take.
 func stolen(t *testing.T) float64 {
 	b, err := os.ReadFile("/proc/stat")
 	if err != nil {
