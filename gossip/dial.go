@@ -191,8 +191,8 @@ func (g *Gossip) due(rotate bool) (out []string, settled bool) {
 	return out, full || settled
 }
 
-// prune closes half of the links beyond a mesh, since each costs both sides its keepalive. The peers close
-// others. It takes the oldest of those that we dialed and that carry no call. g.mu is held.
+// prune closes spare links, whose keepalives cost both sides. It closes only half, because the peers prune too.
+// It takes the oldest of those that we dialed and that carry no call. g.mu is held.
 func (g *Gossip) prune() {
 	var ours []*link
 	for _, l := range g.links {

@@ -44,7 +44,7 @@ func (g *Gossip) verifyLinks(ctx context.Context) {
 	s := g.secrets.Load()
 	print := Fingerprint(s.Primary)
 	for _, l := range g.someLinks() {
-		if l.proof.print == print || g.link(l.peer) != l { // asking would dial a link again that has just ended
+		if l.proof.print == print || g.link(l.peer) != l { // it has ended, and asking would dial a new one
 			continue
 		}
 		proved, err := g.proves(ctx, l.peer, s.Primary)

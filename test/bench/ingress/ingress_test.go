@@ -131,7 +131,7 @@ type proxy struct {
 	rates []float64 // requests a CPU-second, by round
 	most  []float64 // requests a second
 
-	awake, halting latency // at half load, while idle cores poll or halt
+	latency // at half load
 }
 
 // servers starts the backend, nodenet and the other proxies, at ports that Linux gives to no connection.
@@ -235,7 +235,7 @@ func TestFigures(t *testing.T) {
 			t.Errorf("requests a CPU-second: want %.1f × those of %s", least, p.name)
 		}
 	}
-	if median(ours.awake.added) > 1 {
+	if median(ours.added) > 1 {
 		t.Error("want 1 ms of added latency at most")
 	}
 }
@@ -250,16 +250,13 @@ func compare(t *testing.T, request string, rounds int) []*proxy {
 	for _, p := range proxies {
 		load(t, p.port, request) // warms up
 	}
-	for round := range rounds {
+	for range rounds {
 		for _, p := range proxies {
 			before := p.cpu(t)
 			n := float64(load(t, p.port, request))
 			p.rates, p.most = append(p.rates, n/(p.cpu(t)-before)), append(p.most, n/each.Seconds())
 			half := n / each.Seconds() / 2 // of this moment: a shared machine's speed changes within a minute
-			awake(t, func() { p.awake.measure(t, p, backend, request, half) })
-			if round%3 == 0 {
-				p.halting.measure(t, p, backend, request, half)
-			}
+			p.measure(t, backend, request, half)
 		}
 	}
 	ours := proxies[0]
@@ -268,12 +265,9 @@ func compare(t *testing.T, request string, rounds int) []*proxy {
 	for _, p := range proxies {
 		t.Logf("| %-8s | %21.0f | %13.2f × | %19.0f |", p.name, median(p.rates), median(ours.rates)/median(p.rates), median(p.most)/2)
 	}
-	t.Logf("| %-8s | idle cores | ms added, median |  99 %% |  its quartiles | 99 %% without proxy | ms stolen a second |", method)
+	t.Logf("| %-8s | ms added, median |  99 %% |  its quartiles | 99 %% without proxy | ms stolen a second |", method)
 	for _, p := range proxies {
-		t.Logf("| %-8s | poll       | %s |", p.name, &p.awake)
-	}
-	for _, p := range proxies {
-		t.Logf("| %-8s | halt       | %s |", p.name, &p.halting)
+		t.Logf("| %-8s | %s |", p.name, p.columns())
 	}
 	return proxies
 }

@@ -19,27 +19,27 @@ type latency struct {
 	added  []float64 // to the slowest of 100
 	usual  []float64 // to the median one
 	direct []float64 // what the slowest of 100 takes without the proxy
-	stolen []float64 // of each second, see stolen
+	stolen []float64 // ms of each second that the host took
 }
 
 // measure adds a round.
-func (l *latency) measure(t *testing.T, p, backend *proxy, request string, rate float64) {
+func (p *proxy) measure(t *testing.T, backend *proxy, request string, rate float64) {
 	before := stolen(t)
 	through := paced(t, p.port, request, rate)
-	l.stolen = append(l.stolen, (stolen(t)-before)/each.Seconds())
+	p.stolen = append(p.stolen, (stolen(t)-before)/each.Seconds())
 	direct := paced(t, backend.port, request, rate)
-	l.added = append(l.added, percentile(through, 0.99)-percentile(direct, 0.99))
-	l.direct = append(l.direct, percentile(direct, 0.99))
-	l.usual = append(l.usual, median(through)-median(direct))
+	p.added = append(p.added, percentile(through, 0.99)-percentile(direct, 0.99))
+	p.direct = append(p.direct, percentile(direct, 0.99))
+	p.usual = append(p.usual, median(through)-median(direct))
 }
 
-func (l *latency) String() string {
+func (l *latency) columns() string {
 	return fmt.Sprintf("%16.2f | %5.2f | %5.2f to %5.2f | %18.2f | %18.0f", median(l.usual), median(l.added),
 		percentile(l.added, 0.25), percentile(l.added, 0.75), median(l.direct), median(l.stolen))
 }
 
-// stolen is for how many ms the host of a virtual machine has kept its cores waiting, in steps of 10 (proc_stat(5)).
-// It leaves out what threads of this machine's own kernel take.
+// stolen returns the time in ms that the host has taken from this virtual machine, in steps of 10 (proc_stat(5)).
+// Time that the machine's own kernel threads take is not included.
 func stolen(t *testing.T) float64 {
 	b, err := os.ReadFile("/proc/stat")
 	if err != nil {
@@ -47,20 +47,6 @@ func stolen(t *testing.T) float64 {
 	}
 	ticks, _ := strconv.ParseFloat(strings.Fields(string(b))[8], 64)
 	return 10 * ticks
-}
-
-// awake measures while idle cores poll. A virtual machine gives a core that halts back to its host, and may wait
-// milliseconds to get it again. The kernel's PM QoS prevents that while the file is open; cyclictest uses it, too.
-func awake(t *testing.T, measure func()) {
-	f, err := os.OpenFile("/dev/cpu_dma_latency", os.O_WRONLY, 0)
-	if err == nil {
-		defer f.Close()
-		_, err = f.Write(make([]byte, 4)) // 0 µs to wake up
-	}
-	if err != nil {
-		t.Fatalf("want to keep idle cores awake: %v", err)
-	}
-	measure()
 }
 
 // paced sends requests at even intervals, over connections that stay, and returns how long each took, in ms. A
