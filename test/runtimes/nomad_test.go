@@ -12,7 +12,8 @@ import (
 // nomadLayer is what `.ci/nomad` makes: Nomad and the reference CNI plugins.
 const nomadLayer = "/var/cache/nodenet-test/nomad-2"
 
-// startNomad starts Nomad on the machine of a lab node. The first one is also the server.
+// startNomad starts Nomad on the machine of a lab node. The first one is also the server. By default Nomad asks the
+// metadata services of four clouds, Consul, Vault and its maker's update service. All of that is turned off.
 func startNomad(s *scenario.Scenario, i int) *machine {
 	s.T().Helper()
 	if _, err := os.Stat(nomadLayer); err != nil {
@@ -28,6 +29,15 @@ mkdir -p /etc/nomad.d && cat >/etc/nomad.d/nomad.hcl <<-END
 	  enabled  = true
 	  servers  = ["192.168.1.11"]
 	  cni_path = "/opt/cni/nodenet:/usr/lib/cni"
+	  options = {
+	    "fingerprint.denylist" = "env_aws,env_azure,env_digitalocean,env_gce,consul,vault"
+	    "driver.allowlist"     = "raw_exec"
+	  }
+	}
+	consul {
+	  auto_advertise   = false
+	  client_auto_join = false
+	  server_auto_join = false
 	}
 	server {
 	  enabled          = ` + strconv.FormatBool(i == 1) + `
@@ -46,7 +56,7 @@ mkdir -p /etc/nomad.d && cat >/etc/nomad.d/nomad.hcl <<-END
 END`)
 	s.Want(m.run("nodectl runtime setup"), "created /usr/lib/cni/nodenet", "created /opt/cni/config/10-nodenet.conflist",
 		"created /opt/cni/nodenet/bridge")
-	// Some variables of the machine that runs the test would change where Nomad looks for clouds.
+	// Nomad also takes settings from its environment.
 	m.start("env -i PATH=/usr/sbin:/usr/bin nomad agent -config /etc/nomad.d")
 	return m
 }
