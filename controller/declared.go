@@ -23,10 +23,7 @@ func DeclaredBy(sn *state.Snapshot, rec *state.Record, source, what, do string) 
 // LabelOps makes what the labels of a node's endpoints declare that node's own records of a
 // kind. want has it by key, and changes. What the Nodefile declares stays.
 func LabelOps[T any](sn *state.Snapshot, self state.NodeID, kind state.Kind, want map[string]T, source func(*T) string) (ops []state.Op) {
-	for rec, have := range state.All[T](sn) {
-		if rec.ID.Owner != self {
-			continue
-		}
+	for rec, have := range state.ClaimsOf[T](sn, self) {
 		w, wanted := want[rec.ID.Key]
 		switch {
 		case source(have) != spec.FromLabel || wanted && reflect.DeepEqual(w, *have):

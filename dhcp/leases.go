@@ -90,7 +90,8 @@ type address struct {
 // lookup returns the record of a lease.
 func lookup(sn *state.Snapshot, a address) (*state.LeaseValue, bool) {
 	l := sn.NewLease(a.network, a.addr)
-	return state.Lookup[state.LeaseValue](sn, state.ID{Class: state.Lease, Kind: state.KindLease, Key: l.Key()})
+	r, _ := sn.Get(state.ID{Class: state.Lease, Kind: state.KindLease, Key: l.Key()})
+	return state.Claim[state.LeaseValue](&r) // one that this version cannot use is not free
 }
 
 type offer struct {

@@ -124,6 +124,11 @@ func fits(have, want dockerNetwork) bool {
 // isOver reports whether a network of ours in Docker is one that the cluster has no more.
 // One that the cluster never had is left alone until a peer has told all networks.
 func (d *Docker) isOver(n dockerNetwork) bool {
+	sn := d.Store.Snapshot()
+	if _, usable := d.Network(sn, n.Name); !usable && sn.Has(state.ID{Class: state.Owner, Kind: state.KindNetwork,
+		Owner: d.Self, Key: n.Name}) {
+		return false // a newer version has written it
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.made[n.ID] == nil && (d.offered[n.Name] || d.IsSynced())

@@ -143,7 +143,7 @@ func (g *Gossip) due(rotate bool) (out []string, settled bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now := time.Now()
-	full := g.large() && len(g.links) >= maxMesh
+	full := g.large() && g.meshSize() >= maxMesh
 	settled = true
 	var lost, back, spare []string
 	dialing := 0
@@ -168,7 +168,7 @@ func (g *Gossip) due(rotate bool) (out []string, settled bool) {
 	if g.large() && !full {
 		// As many as are missing: what is dialed beyond that is soon closed again.
 		rand.Shuffle(len(out), func(i, j int) { out[i], out[j] = out[j], out[i] })
-		out = out[:min(len(out), max(0, maxMesh-len(g.links)-dialing))]
+		out = out[:min(len(out), max(0, maxMesh-g.meshSize()-dialing))]
 	}
 	if len(back) > 0 {
 		lost = back // they are likely to answer
@@ -180,7 +180,7 @@ func (g *Gossip) due(rotate bool) (out []string, settled bool) {
 	}
 	if full && rotate {
 		// A new partner or fewer old ones, so that no clique keeps to itself.
-		if len(g.links) == maxMesh && len(spare) > 0 {
+		if g.meshSize() == maxMesh && len(spare) > 0 {
 			out = append(out, spare[rand.IntN(len(spare))])
 		}
 		g.prune()
@@ -196,12 +196,12 @@ func (g *Gossip) due(rotate bool) (out []string, settled bool) {
 func (g *Gossip) prune() {
 	var ours []*link
 	for _, l := range g.links {
-		if l.outbound && !l.busy() {
+		if l.outbound && !l.busy() && !l.isFormat1() {
 			ours = append(ours, l)
 		}
 	}
 	slices.SortFunc(ours, func(a, b *link) int { return a.opened.Compare(b.opened) })
-	for _, l := range ours[:min(len(ours), (len(g.links)-maxMesh+1)/2)] {
+	for _, l := range ours[:min(len(ours), (g.meshSize()-maxMesh+1)/2)] {
 		go l.close(nil)
 	}
 }

@@ -186,7 +186,7 @@ func (g *Gossip) settleDoubts(ctx context.Context, p *pace) time.Duration {
 
 // askLiving asks a random peer about the nodes in doubt.
 func (g *Gossip) askLiving(ctx context.Context, ids []state.NodeID) {
-	links := g.someLinks()
+	links := g.syncingLinks()
 	if len(links) == 0 {
 		return
 	}

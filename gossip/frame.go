@@ -91,6 +91,10 @@ type hello struct {
 	Started    int64        `cbor:"22,keyasint,omitempty"` // by the sender's clock, Unix microseconds
 	// Dead is where the receiver's history ended when it died for the sender; zero: it did not.
 	Dead state.Mark `cbor:"23,keyasint,omitzero"`
+	// Format and Features are the sender's; see state.Format and state.Feature. Proto stays 1, because
+	// release 36ac6160 refuses any other. That release sends neither.
+	Format   int32    `cbor:"24,keyasint,omitempty"`
+	Features []string `cbor:"25,keyasint,omitempty"`
 }
 
 // refuse says why the sender closes the connection.
@@ -218,10 +222,11 @@ type absence struct {
 }
 
 type joinHello struct {
-	Proto     uint   `cbor:"1,keyasint"`
-	ClusterID string `cbor:"2,keyasint"`
-	Code      []byte `cbor:"3,keyasint"` // the code's ID, not the code
-	Name      string `cbor:"4,keyasint,omitempty"`
+	Proto     uint     `cbor:"1,keyasint"`
+	ClusterID string   `cbor:"2,keyasint"`
+	Code      []byte   `cbor:"3,keyasint"` // the code's ID, not the code
+	Name      string   `cbor:"4,keyasint,omitempty"`
+	Features  []string `cbor:"5,keyasint,omitempty"` // as in hello
 }
 
 type challenge struct {

@@ -129,6 +129,7 @@ type peerInfo struct {
 	joinWait  time.Duration
 	checked   []byte // instance that had no duplicate when we last asked
 	checkedAt time.Time
+	format1   bool // see format1.go
 }
 
 // New checks the options and prepares a Gossip. It opens no socket.
@@ -376,7 +377,7 @@ func (g *Gossip) hello(to state.NodeID) *hello {
 		Proto: protoVersion, ClusterID: g.cluster.ID, Cluster: g.cluster.Name, RingID: g.cluster.RingID,
 		Node: g.self, Name: g.o.Name, Instance: g.instance, Epoch: g.store.Epoch(), Held: max(held, g.track.epoch(to)),
 		Addr: g.advertise.String(), GossipPort: g.o.GossipPort, SyncPort: g.syncPort, Bootstrap: g.cluster.Bootstrap,
-		Began: g.began, Started: g.started, Dead: dead,
+		Began: g.began, Started: g.started, Dead: dead, Format: state.Format, Features: g.store.Features(),
 	}
 }
 

@@ -299,16 +299,28 @@ func (g *Gossip) check(id state.NodeID, h *hello) *refuse {
 	case id == g.self:
 		return g.resolveOwnClone(h)
 	}
-	if r := g.shutOut(id); r != nil {
+	if r := cmp.Or(g.shutOut(id), g.tooOld(id, h.Features)); r != nil {
 		return r
 	}
 	return g.adoptCluster(h)
 }
 
+// tooOld returns the refusal for a new node that would ignore a setting in use, or nil. A member stays
+// connected: cut off, it would ignore all later changes too.
+func (g *Gossip) tooOld(id state.NodeID, features []string) *refuse {
+	if sn := g.store.Snapshot(); sn.Has(state.SelfID(id)) && !sn.Gone().Node(id) {
+		return nil
+	}
+	if err := g.store.Admits(features); err != nil {
+		return &refuse{Code: codeProto, Reason: err.Error()}
+	}
+	return nil
+}
+
 // shutOut returns the refusal for a node that was evicted, or nil.
 func (g *Gossip) shutOut(id state.NodeID) *refuse {
-	sn := g.store.Snapshot()
-	e, ok := state.Lookup[state.Evicted](sn, state.EvictedID(id))
+	r, _ := g.store.Snapshot().Get(state.EvictedID(id))
+	e, ok := state.Claim[state.Evicted](&r)
 	if !ok {
 		return nil
 	}

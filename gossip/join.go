@@ -167,7 +167,7 @@ func redeem(conn *tls.Conn, t *Token) (*grant, error) {
 		return nil, fmt.Errorf("bind to the connection: %w", err)
 	}
 	if err := writeFrame(conn, &joinHello{Proto: protoVersion, ClusterID: t.ClusterID, Code: t.ID,
-		Name: name}); err != nil {
+		Name: name, Features: state.Features()}); err != nil {
 		return nil, err
 	}
 	ch, err := expect[*challenge](conn)
@@ -277,7 +277,7 @@ func (g *Gossip) admit(conn *tls.Conn, remote netip.Addr) (string, *refuse) {
 	}
 	cs := conn.ConnectionState()
 	if id, _, err := peerID(cs); err == nil {
-		if r := g.shutOut(id); r != nil {
+		if r := cmp.Or(g.shutOut(id), g.tooOld(id, h.Features)); r != nil {
 			return name, r
 		}
 	}

@@ -32,17 +32,18 @@ type link struct {
 	outbound bool
 	opened   time.Time
 
-	queue sendQueue
-	limit throttle
-	in    atomic.Uint64
-	sent  atomic.Uint64
-	heard atomic.Int64 // time.Time of the last frame, as monotonic offset from opened
-	rtt   atomic.Int64
-	sess  session   // the reader's own
-	asked time.Time // likewise: when a gap in a push led to an exchange
-	proof linkProof // keyLoop's own
-	given exchanges
-	clock peerClock
+	queue  sendQueue
+	limit  throttle
+	in     atomic.Uint64
+	sent   atomic.Uint64
+	heard  atomic.Int64 // time.Time of the last frame, as monotonic offset from opened
+	rtt    atomic.Int64
+	sess   session   // the reader's own
+	asked  time.Time // likewise: when a gap in a push led to an exchange
+	proof  linkProof // keyLoop's own
+	given  exchanges
+	clock  peerClock
+	format peerFormat
 
 	pushes pushQueue
 	load   int       // the writer's own: changes in the last push
@@ -64,13 +65,15 @@ type link struct {
 }
 
 func (g *Gossip) newLink(conn secureConn, peer state.NodeID, h *hello, addr string, outbound bool) *link {
-	return &link{
+	l := &link{
 		g: g, conn: conn, peer: peer, name: cmp.Or(h.Name, peer.Short()), hello: h, addr: addr, outbound: outbound,
 		opened: time.Now(),
 		queue:  newSendQueue(), limit: newThrottle(),
 		calls: map[uint64]chan *response{}, closed: make(chan struct{}),
 		sess: session{peer: peer},
 	}
+	l.format.known.Store(max(h.Format, 0))
+	return l
 }
 
 // close ends the link; the first reason counts.
@@ -254,6 +257,9 @@ func (l *link) read(ctx context.Context) error {
 		if l.limit.wait(ctx, l.closed, n) {
 			l.g.met.throttled.Inc()
 		}
+		if !l.syncs() && l.awaitsFormat(k, body) {
+			continue
+		}
 		var f frame
 		if k == kindPush {
 			f, err = l.decodePush(body)
@@ -333,13 +339,16 @@ func (l *link) replicate(f frame) {
 
 // startSync opens an exchange.
 func (l *link) startSync() {
+	if l.isFormat1() {
+		return
+	}
 	if l.queue.bulkWaits() {
 		return // one is under way, and takes its time
 	}
 	l.g.met.rounds.Inc()
 	f := l.g.rep.start()
 	if r, ok := f.(*root); ok {
-		r.Whole = l.g.rep.extents.whole(l.g.now())
+		r.Whole = !l.syncs() || l.g.rep.extents.whole(l.g.now()) // only a digest shows the format
 	}
 	l.reply([]frame{f})
 }

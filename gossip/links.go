@@ -60,7 +60,7 @@ func (g *Gossip) addLink(l *link) bool {
 	if a, err := netip.ParseAddr(l.hello.Addr); err == nil && !a.IsUnspecified() {
 		p.addr = a.Unmap()
 	}
-	p.heard, p.lastError = l.opened, ""
+	p.heard, p.lastError, p.format1 = l.opened, "", p.format1 && !l.syncs()
 	elsewhere := g.prove(own(l.conn))
 	p.joinAt, p.joinWait = time.Time{}, 0
 	delete(g.refusals, l.addr)

@@ -352,7 +352,7 @@ func nodesOf(sn *state.Snapshot) *nodeList {
 		}
 		l.names[r.ID.Owner] = n.Name
 	}
-	for r := range state.All[state.Evicted](sn) {
+	for r := range state.Claims[state.Evicted](sn) {
 		if id := state.NodeID(r.ID.Key); id != sn.Self() {
 			l.left[id] = true
 		}

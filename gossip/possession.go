@@ -43,7 +43,7 @@ func secretProof(secret, nonce []byte, asker, answerer state.NodeID) []byte {
 func (g *Gossip) verifyLinks(ctx context.Context) {
 	s := g.secrets.Load()
 	print := Fingerprint(s.Primary)
-	for _, l := range g.someLinks() {
+	for _, l := range g.syncingLinks() {
 		if l.proof.print == print || g.link(l.peer) != l { // it has ended, and asking would dial a new one
 			continue
 		}

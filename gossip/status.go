@@ -120,11 +120,15 @@ func (g *Gossip) Status() Status {
 	s := Status{OK: true}
 	alive := 0
 	var skews []time.Duration
+	var format1 []string
 	for _, p := range g.Peers() {
 		if p.State == state.Left || gone.Node(p.ID) {
 			continue
 		}
 		s.Known++
+		if g.IsFormat1(p.ID) {
+			format1 = append(format1, p.Name)
+		}
 		if p.SkewKnown {
 			skews = append(skews, p.Skew)
 		}
@@ -166,6 +170,9 @@ func (g *Gossip) Status() Status {
 		s.Error = "no peer has let this node into its cluster yet"
 		s.Fix = "check that the addresses under join are right and that the secret is the cluster's; or run `nodectl " +
 			"join TOKEN`"
+	case len(format1) > 0:
+		s.OK = false
+		s.Error, s.Fix = format1Status(format1)
 	case !s.Synced:
 		s.OK = false
 		s.Error = "not synced with any peer since start"

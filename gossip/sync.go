@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -23,7 +24,7 @@ func (g *Gossip) syncLoop(ctx context.Context) error {
 		if now := g.store.Snapshot().Rev(); now != rev {
 			rev, still = now, 0
 		}
-		if ls := g.someLinks(); len(ls) > 0 && (still <= restAfter || still%restEvery == 0) {
+		if ls := slices.DeleteFunc(g.someLinks(), (*link).isFormat1); len(ls) > 0 && (still <= restAfter || still%restEvery == 0) {
 			ls[0].startSync()
 		}
 	})

@@ -38,7 +38,7 @@ func (a *Allocator) CloseBlocks(sn *state.Snapshot, self state.NodeID, now time.
 			}
 		}
 	}
-	for e := range state.Of[state.Endpoint](sn, self) {
+	for _, e := range state.ClaimsOf[state.Endpoint](sn, self) {
 		for _, addr := range e.Addrs {
 			note(e.Network, addr)
 		}
@@ -47,7 +47,7 @@ func (a *Allocator) CloseBlocks(sn *state.Snapshot, self state.NodeID, now time.
 	for n := range state.Of[spec.Network](sn, self) {
 		nets[n.Name] = n
 	}
-	for _, l := range state.All[state.LeaseValue](sn) {
+	for _, l := range state.Claims[state.LeaseValue](sn) {
 		n := nets[l.Network]
 		back := n != nil && n.Prefix.Contains(l.Addr) && now.Sub(time.Unix(l.Expires, 0)) < machineOff
 		if !l.Ended || back {
@@ -76,7 +76,8 @@ func (a *Allocator) CloseBlocks(sn *state.Snapshot, self state.NodeID, now time.
 			}
 			free[n.Name] -= size
 		}
-		if used[b] > 0 {
+		unreadable := n == nil && sn.Has(state.ID{Class: state.Owner, Kind: state.KindNetwork, Owner: self, Key: b.Network})
+		if used[b] > 0 || unreadable {
 			continue
 		}
 		ops = append(ops, state.Del(state.Owner, state.KindBlock, blockKey(b.Network, b.Prefix)))

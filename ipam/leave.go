@@ -33,7 +33,7 @@ func HandOver(ctx context.Context, store *state.Store, self state.NodeID, ringID
 	}
 	name := nodeName(store.Snapshot(), to)
 	err := tellAndWrite(ctx, store, to, heir, inUse, func(sn *state.Snapshot) ([]state.Op, error) {
-		for rec, ep := range state.All[state.Endpoint](sn) {
+		for rec, ep := range state.Claims[state.Endpoint](sn) {
 			if rec.ID.Owner == self && Resolve(sn, ep.Network, ringID) != nil {
 				return nil, fmt.Errorf("endpoint %s is still attached, detach it first: %w", who(ep), ErrInUse)
 			}

@@ -42,7 +42,7 @@ func newTable(self state.NodeID) *table {
 // load fills an empty table with one network, or with all when only is "".
 func (t *table) load(sn *state.Snapshot, only string) {
 	t.gone = sn.Gone()
-	for rec, ep := range state.All[state.Endpoint](sn) {
+	for rec, ep := range state.Claims[state.Endpoint](sn) {
 		if t.gone.Record(&rec) {
 			continue
 		}
@@ -50,12 +50,12 @@ func (t *table) load(sn *state.Snapshot, only string) {
 			t.putEndpoint(rec.ID, ep)
 		}
 	}
-	for _, l := range state.All[state.LeaseValue](sn) {
+	for _, l := range state.Claims[state.LeaseValue](sn) {
 		if only == "" || l.Network == only {
 			t.putLease(l)
 		}
 	}
-	for rec, r := range state.All[spec.Reservation](sn) {
+	for rec, r := range state.Claims[spec.Reservation](sn) {
 		if only == "" || r.Network == only {
 			t.putReservation(rec.ID, r)
 		}
@@ -87,13 +87,13 @@ func (t *table) apply(rec *state.Record) (gone *state.Endpoint) {
 	case state.KindEndpoint:
 		old := t.eps[rec.ID]
 		t.dropEndpoint(rec.ID)
-		if ep, ok := rec.Val().(*state.Endpoint); ok && !t.gone.Record(rec) {
+		if ep, ok := state.Claim[state.Endpoint](rec); ok && !t.gone.Record(rec) {
 			t.putEndpoint(rec.ID, ep)
 		} else if !ok && rec.ID.Owner == t.self {
 			return old
 		}
 	case state.KindLease:
-		if l, ok := rec.Val().(*state.LeaseValue); ok {
+		if l, ok := state.Claim[state.LeaseValue](rec); ok {
 			t.putLease(l)
 		} else if network, addr, ok := splitAddrKey(rec.ID.Key); ok {
 			if network, server, local := strings.Cut(network, "/"); !local || server == string(t.self) {
@@ -104,7 +104,7 @@ func (t *table) apply(rec *state.Record) (gone *state.Endpoint) {
 		if network, addr, ok := splitAddrKey(rec.ID.Key); ok {
 			delete(t.net(network).reservations[addr], rec.ID)
 		}
-		if r, ok := rec.Val().(*spec.Reservation); ok {
+		if r, ok := state.Claim[spec.Reservation](rec); ok {
 			t.putReservation(rec.ID, r)
 		}
 	case state.KindBlock:

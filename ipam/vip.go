@@ -169,7 +169,7 @@ func holders(sn *state.Snapshot, ring string) map[netip.Addr][]string {
 		}
 	}
 	v4, v6 := sn.ServiceRanges()
-	for _, s := range state.All[spec.Service](sn) {
+	for _, s := range state.Claims[spec.Service](sn) {
 		add(state.RingServices, s.VIP, s.Key())
 		add(state.RingServices, spec.Untwin(v4, v6, s.VIP6), s.Key())
 		for _, p := range s.Ports {
@@ -178,7 +178,7 @@ func holders(sn *state.Snapshot, ring string) map[netip.Addr][]string {
 			}
 		}
 	}
-	for rec, v := range state.All[state.VIP](sn) {
+	for rec, v := range state.Claims[state.VIP](sn) {
 		add(state.RingServices, v.Addr, rec.ID.Key)
 		for _, p := range v.NodePorts {
 			add(state.RingNodePorts, PortAddr(p), rec.ID.Key)

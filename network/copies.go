@@ -65,8 +65,9 @@ func (ns *Networks) Copies(sn *state.Snapshot, nodefile map[string]any) (ops []s
 		delete(copied, n.Name)
 	}
 	for name, n := range copied {
-		if _, known := sn.Get(recordID(name)); !n.OfCluster() || !known && !ns.IsSynced() {
-			continue // its record may be still to come, after the state file was lost
+		// Its record may be of a newer version, or still to come after the state file was lost.
+		if rec, known := sn.Get(recordID(name)); !n.OfCluster() || rec.Invalid() != nil || !known && !ns.IsSynced() {
+			continue
 		}
 		switch users := usersOf(sn.View(), name, ns.Self); {
 		case len(users) == 0:

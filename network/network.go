@@ -117,6 +117,9 @@ func (ns *Networks) found(ctx context.Context, q request) (a answer, err error) 
 		n.Reserved = q.Reserved
 		if old, ok := state.Lookup[state.ClusterNetwork](sn, recordID(n.Name)); ok {
 			err = same(&n, (*spec.Network)(old))
+		} else if sn.Has(recordID(n.Name)) {
+			err = api.Errorf(api.CodeExists, "network %s exists, but node %s cannot read it: see `nodectl status` there",
+				n.Name, ns.Config.Node.Name)
 		} else if err = ns.complete(sn, &n); err == nil {
 			made = true
 			ops = append(ops, state.Put(state.Cluster, state.KindClusterNetwork, n.Name, state.ClusterNetwork(n)))
@@ -227,12 +230,12 @@ func declared(sn *state.Snapshot, name string) (where string) {
 func networks(sn *state.Snapshot) iter.Seq2[*state.NodeView, *spec.Network] {
 	v := sn.View()
 	return func(yield func(*state.NodeView, *spec.Network) bool) {
-		for rec, n := range state.All[spec.Network](sn) {
+		for rec, n := range state.Claims[spec.Network](sn) {
 			if node := v.NodeByID(rec.ID.Owner); node != nil && !yield(node, n) { // others have left or are forgotten
 				return
 			}
 		}
-		for _, n := range state.All[state.ClusterNetwork](sn) {
+		for _, n := range state.Claims[state.ClusterNetwork](sn) {
 			if !yield(nil, (*spec.Network)(n)) {
 				return
 			}

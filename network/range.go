@@ -143,7 +143,7 @@ func (ns *Networks) used(sn *state.Snapshot, except string) (list []use) {
 			add(false, what, n.Prefix, n.Prefix6)
 		}
 	}
-	for _, b := range state.All[state.Block](sn) {
+	for _, b := range state.Claims[state.Block](sn) {
 		if b.Former() {
 			add(false, "a former range of network "+b.Network, b.Range, b.Range6)
 		}

@@ -13,8 +13,10 @@ import (
 
 	"nodenet/config"
 	"nodenet/docker"
+	"nodenet/internal/compat/format1"
 	"nodenet/lb"
 	"nodenet/lb/announce"
+	"nodenet/node/statedir"
 	"nodenet/overlay"
 )
 
@@ -31,6 +33,9 @@ func Cleanup(ctx context.Context, o Options) ([]string, error) {
 	case dir == "": // with --state it works without a valid Nodefile
 		return nil, err
 	}
+	if err := statedir.CheckFormat(dir); err != nil {
+		return nil, err
+	}
 	if f, err := os.Open(filepath.Join(dir, "lock")); err == nil {
 		defer f.Close()
 		if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
@@ -41,5 +46,6 @@ func Cleanup(ctx context.Context, o Options) ([]string, error) {
 	answers, err2 := announce.Cleanup(ctx)
 	links, err3 := overlay.Cleanup(ctx, dir, o.log())
 	networks, err4 := docker.Cleanup(ctx, socket)
-	return slices.Concat(rules, answers, links, networks), errors.Join(err1, err2, err3, err4)
+	resolver, err5 := format1.RemoveResolverAddr()
+	return slices.Concat(rules, answers, links, networks, resolver), errors.Join(err1, err2, err3, err4, err5)
 }

@@ -30,6 +30,7 @@ import (
 	"nodenet/node/names"
 	"nodenet/node/rules"
 	"nodenet/node/space"
+	"nodenet/node/versions"
 	"nodenet/nomad"
 	"nodenet/overlay"
 	"nodenet/policy"
@@ -44,6 +45,7 @@ import (
 type controllers struct {
 	space       *space.Space
 	members     *members.Members
+	versions    *versions.Versions
 	networks    *network.Networks
 	ports       *publish.Ports
 	services    *service.Services
@@ -69,6 +71,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		Env: n.Env, Alloc: n.alloc, Dir: n.dir, Restored: restored, Route: n.routeTo,
 		Goodbye: func(ctx context.Context) error { return n.gossip.Leave(ctx) },
 	})
+	n.versions = &versions.Versions{Env: n.Env}
 	n.members = members.New(members.Options{Env: n.Env, Gossip: func() members.Gossip { return n.gossip },
 		TombstoneAge: tombstoneAge})
 	n.networks = network.New(n.Env)
@@ -149,6 +152,7 @@ func (n *Node) record(cfg *config.Config) state.Node {
 		PublicKey: n.identity.Public(), VTEPMAC: n.Self.VTEPMAC(), BootID: n.bootID, Version: n.opts.Version,
 		Started: n.started.Unix(), ServiceRange: cfg.ServiceRange.Prefix, ServiceRange6: cfg.ServiceRange.Prefix6,
 		LANs: n.lans.List(), Addrs: n.lans.OtherAddrs(), ReturnMarks: uint32(cfg.Node.Marks),
+		Features: n.Store.Features(),
 	}
 	n.host.place(&rec)
 	return rec

@@ -14,9 +14,15 @@ import (
 func invalidRecords(v *state.View) []api.InvalidRecord {
 	var out []api.InvalidRecord
 	for _, r := range v.Invalid {
+		fix := fixRecord(r.ID, v.NodeName(r.Writer))
+		if writer, self := v.NodeByID(r.Writer), v.NodeByID(v.Self); writer != nil && self != nil &&
+			writer.Version != self.Version {
+			fix = fmt.Sprintf("%s runs version %s, this node %s: upgrade the older one", writer.Name, writer.Version,
+				self.Version)
+		}
 		out = append(out, api.InvalidRecord{
 			Kind: string(r.ID.Kind), Key: r.ID.Key, Node: v.NodeName(r.Writer), Reason: r.Why,
-			Fix: fixRecord(r.ID, v.NodeName(r.Writer)),
+			Fix: fix,
 		})
 	}
 	return out

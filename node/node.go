@@ -31,6 +31,7 @@ import (
 	"nodenet/attach"
 	"nodenet/controller"
 	"nodenet/gossip"
+	"nodenet/internal/compat/format1"
 	"nodenet/ipam"
 	"nodenet/node/control"
 	"nodenet/node/statedir"
@@ -98,7 +99,8 @@ func open(o Options) (*Node, error) {
 	n := &Node{opts: o, dir: cfg.Node.StateDir, started: time.Now(), bootID: rand.Text(), leave: make(chan struct{})}
 	n.Log, n.Config, n.parts.log = o.log(), cfg, o.log()
 	if err := n.openAll(); err != nil {
-		if n.lock != nil && !errors.Is(err, ErrLeft) { // without the lock, another daemon runs here
+		_, newer := errors.AsType[*state.NewerFormat](err)
+		if newer || n.lock != nil && !errors.Is(err, ErrLeft) { // without the lock, another daemon runs here
 			n.noteStop(err)
 		}
 		n.shut()
@@ -164,8 +166,19 @@ func (n *Node) openState() (err error) {
 	if err != nil {
 		n.Log.Warn("part of the saved state is unreadable", "err", err)
 	}
-	n.Store, err = state.NewStore(state.Options{Self: n.Self, Key: n.identity.Key, Log: n.db, Records: recs, Heads: heads,
-		Cluster: n.cluster.ID, Logger: n.Log, Boot: n.boot, TombstoneAge: tombstoneAge})
+	t, err := format1.Migrate(n.db, format1.Tables{Records: recs, Heads: heads},
+		format1.Host{Self: n.Self, Boot: n.boot, Dir: n.dir}, n.Log)
+	if err != nil {
+		return err
+	}
+	if _, err := format1.RemoveResolverAddr(); err != nil {
+		n.Log.Warn("resolver address of an earlier release not removed", "err", err)
+	}
+	if err := statedir.NoteFormat(n.dir); err != nil { // a full disk must not keep the node from starting
+		n.Log.Warn("format of the state directory not noted", "err", err)
+	}
+	n.Store, err = state.NewStore(state.Options{Self: n.Self, Key: n.identity.Key, Log: n.db, Records: t.Records,
+		Heads: t.Heads, Cluster: n.cluster.ID, Logger: n.Log, Boot: n.boot, TombstoneAge: tombstoneAge})
 	if err != nil {
 		return err
 	}
@@ -254,6 +267,7 @@ func (n *Node) tasks(srv *control.Server) []task {
 		{"docker", n.docker.Run, true},
 		{"podman", n.podman.Run, true},
 		{"nomad", n.nomad.Run, true},
+		{"versions", n.versions.Run, false},
 		{"tombstones", n.members.Run, false},
 		{"api", srv.Run, true},
 		{"notify", n.runNotify, false},

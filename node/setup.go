@@ -13,6 +13,7 @@ import (
 	"slices"
 
 	"nodenet/api"
+	"nodenet/attach"
 	"nodenet/config"
 	"nodenet/controller"
 	"nodenet/dns"
@@ -197,6 +198,9 @@ func prepare(o Options) (*config.Config, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := statedir.CheckFormat(cfg.Node.StateDir); err != nil {
+		return nil, err
+	}
 	if err := os.MkdirAll(cfg.Node.StateDir, 0o700); err != nil {
 		return nil, fmt.Errorf("create state directory: %w", err)
 	}
@@ -236,9 +240,13 @@ func Restore(o Options, file string, alone bool, passphrase func() (string, erro
 	if err != nil {
 		return nil, err
 	}
+	boot, err := attach.ThisBoot()
+	if err != nil {
+		return nil, err
+	}
 	return snapshot.Restore(snapshot.RestoreOptions{
 		Dir: cfg.Node.StateDir, Secret: cfg.Cluster.Secret, File: file, Alone: alone, Logger: o.log(),
-		Passphrase: passphrase,
+		Passphrase: passphrase, Boot: boot,
 	})
 }
 

@@ -117,6 +117,7 @@ func (n *Node) subsystems(v *state.View) []api.SubsystemStatus {
 		parts = append(parts, line("docker", s))
 	}
 	add(n.nomad.Status(v.Rev))
+	add(n.versions.Status(v))
 	if r := n.Store.HorizonReset(); r != nil {
 		parts = append(parts, api.SubsystemStatus{
 			Name: "state", OK: true, Desired: v.Rev, Applied: v.Rev,

@@ -8,6 +8,7 @@ import (
 
 	"nodenet/controller"
 	"nodenet/overlay"
+	"nodenet/paths"
 	"nodenet/state"
 )
 
@@ -99,10 +100,15 @@ func (s *syncer) apply(sn *state.Snapshot) {
 		{"ingress", func() { s.ingress.Set(v) }},
 		{"docker", func() { s.docker.Set(v) }},
 		{"dhcp", func() { s.dhcp.Set(v.Rev, s.scopes(v)) }},
-		{"paths", func() { s.paths.Set(min(l.UnderlayMTU, 65535), waysOf(v, l, &s.plan)) }},
+		{"paths", func() { s.paths.Set(min(l.UnderlayMTU, 65535), s.probed(waysOf(v, l, &s.plan))) }},
 	} {
 		s.parts.of(p.name).Do(p.set) // what one cannot derive, the others still get
 	}
+}
+
+// probed leaves out the ways to nodes of release 91ffd3da, which answer no probes.
+func (s *syncer) probed(ways []paths.Way) []paths.Way {
+	return slices.DeleteFunc(ways, func(w paths.Way) bool { return s.gossip.IsFormat1(w.Node) })
 }
 
 // appliedByAll is the revision that overlay, balancer and DNS all hold.

@@ -56,7 +56,7 @@ func (ss *Services) ChangeBackend(ctx context.Context, q api.BackendChange) (*ap
 			return []state.Op{state.Put(state.Cluster, state.KindBackend, backendKey(b), b)}, nil
 		}
 		id := state.ID{Class: state.Cluster, Kind: state.KindBackend, Key: backendKey(b)}
-		if _, ok := state.Lookup[state.Backend](sn, id); ok {
+		if sn.Has(id) {
 			return []state.Op{
 				state.Del(state.Cluster, state.KindBackend, id.Key),
 				state.Del(state.Cluster, state.KindAdmin, s.Key()+"/"+state.BackendKey(b.Addr, b.Port)),

@@ -32,8 +32,8 @@ func (ss *Services) orphanOps(sn *state.Snapshot, now time.Time, synced bool) (o
 		}
 	}
 	declared := map[string]bool{}
-	for _, s := range state.All[spec.Service](sn) {
-		declared[s.Key()] = true
+	for rec := range state.Claims[spec.Service](sn) {
+		declared[rec.ID.Key] = true
 	}
 	for rec := range state.All[state.VIP](sn) {
 		if !declared[rec.ID.Key] {
@@ -42,12 +42,12 @@ func (ss *Services) orphanOps(sn *state.Snapshot, now time.Time, synced bool) (o
 	}
 	if synced { // before that, the backend may be yet to come
 		for rec := range state.All[state.Admin](sn) {
-			if v.BackendAt(rec.ID.Key) == nil {
+			if !v.MayHaveBackend(rec.ID.Key) {
 				orphan(rec.ID, backendRest)
 			}
 		}
 		for rec := range state.All[state.Health](sn) {
-			if rec.ID.Class == state.Cluster && v.BackendAt(rec.ID.Key) == nil {
+			if rec.ID.Class == state.Cluster && !v.MayHaveBackend(rec.ID.Key) {
 				orphan(rec.ID, backendRest)
 			}
 		}
@@ -58,7 +58,7 @@ func (ss *Services) orphanOps(sn *state.Snapshot, now time.Time, synced bool) (o
 
 // recordsOf returns the cluster's records of type T about backends of a service.
 func recordsOf[T any](sn *state.Snapshot, service string) (ids []state.ID) {
-	for rec := range state.All[T](sn) {
+	for rec := range state.Claims[T](sn) {
 		if s, _ := state.SplitBackendKey(rec.ID.Key); rec.ID.Class == state.Cluster && s == service {
 			ids = append(ids, rec.ID)
 		}

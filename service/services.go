@@ -149,8 +149,8 @@ func addressesOf(sn *state.Snapshot, s *spec.Service) []netip.Addr {
 func (ss *Services) checkService(sn *state.Snapshot, s spec.Service) error {
 	v4, v6 := sn.ServiceRanges()
 	mine := addressesOf(sn, &s)
-	for rec, o := range state.All[spec.Service](sn) {
-		if o.Key() == s.Key() {
+	for rec, o := range state.Claims[spec.Service](sn) {
+		if rec.ID.Key == s.Key() {
 			if rec.ID.Class == state.Owner {
 				return controller.DeclaredBy(sn, &rec, o.Source, "service "+o.FullName(), "change")
 			}
@@ -183,7 +183,7 @@ func (ss *Services) checkService(sn *state.Snapshot, s spec.Service) error {
 	if s.HealthPort != 0 && ss.Ports.OwnPort(sn, spec.Publish{Protocol: "tcp", HostPort: s.HealthPort}) != 0 {
 		return api.Invalid("health port %d is the node's own, towards its peers: choose another", s.HealthPort)
 	}
-	for rec, a := range state.All[state.VIP](sn) {
+	for rec, a := range state.Claims[state.VIP](sn) {
 		if rec.ID.Key == s.Key() {
 			continue
 		}

@@ -71,7 +71,12 @@ func needsVIP(s *state.ServiceView, v4, v6 netip.Prefix) bool {
 
 // vipOps returns the ops that give a service what it asked to have allocated.
 func (ss *Services) vipOps(sn *state.Snapshot, s spec.Service) ([]state.Op, error) {
-	old, _ := state.Lookup[state.VIP](sn, state.ID{Class: state.Cluster, Kind: state.KindVIP, Key: s.Key()})
+	rec, _ := sn.Get(state.ID{Class: state.Cluster, Kind: state.KindVIP, Key: s.Key()})
+	if err := rec.Invalid(); err != nil {
+		return nil, fmt.Errorf("its allocated address cannot be read (%w): upgrade nodenet on this node, or remove "+
+			"the service and add it again", err)
+	}
+	old, _ := state.Claim[state.VIP](&rec)
 	var vip state.VIP
 	if old != nil {
 		vip.Addr = old.Addr

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"runtime/debug"
+	"slices"
 	"time"
 
 	"nodenet/state/lthash"
@@ -103,9 +104,11 @@ func (b *batch) write(ctx context.Context, fn func(*Snapshot) ([]Op, error)) err
 		if err != nil {
 			return err
 		}
-		if rec != nil {
-			recs = append(recs, rec)
+		all, err := b.supported(op, rec, now)
+		if err != nil {
+			return err
 		}
+		recs = append(recs, slices.DeleteFunc(all, func(r *Record) bool { return b.unchanged(op, r) })...)
 	}
 	// Versions are given only now that nothing can fail.
 	for _, rec := range recs {
@@ -163,11 +166,7 @@ func (b *batch) record(op Op, now int64) (*Record, error) {
 	if err := rec.ID.Validate(); err != nil {
 		return nil, fmt.Errorf("write: %w", err)
 	}
-	old := b.get(rec.ID)
 	if op.Delete {
-		if old == nil || old.Deleted {
-			return nil, nil
-		}
 		rec.Version.Gen = op.Gen
 		return rec, nil
 	}
@@ -183,10 +182,16 @@ func (b *batch) record(op Op, now int64) (*Record, error) {
 		return nil, fmt.Errorf("write: %w", err)
 	}
 	b.s.interner.record(rec)
-	if old != nil && !old.Deleted && op.Gen == 0 && string(old.Value) == string(v) {
-		return nil, nil // no change
-	}
 	return rec, nil
+}
+
+// unchanged reports whether a record of an op says what the tables have already.
+func (b *batch) unchanged(op Op, rec *Record) bool {
+	old := b.get(rec.ID)
+	if old == nil || old.Deleted {
+		return rec.Deleted
+	}
+	return !rec.Deleted && op.Gen == 0 && string(old.Value) == string(rec.Value)
 }
 
 // merge applies records of the other classes by their order. What is not held

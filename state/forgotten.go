@@ -42,7 +42,7 @@ type Gone struct {
 // Gone returns what the forgotten and evicted nodes have left behind.
 func (sn *Snapshot) Gone() Gone {
 	var g Gone
-	for r, f := range All[Forgotten](sn) {
+	for r, f := range Claims[Forgotten](sn) {
 		if g.epochs == nil {
 			g.epochs, g.nodes = map[NodeID]uint64{}, map[NodeID]bool{}
 		}
@@ -54,7 +54,7 @@ func (sn *Snapshot) Gone() Gone {
 		n, ok := sn.Get(SelfID(id))
 		g.nodes[id] = !ok || n.Version.Epoch <= f.Epoch
 	}
-	for r := range All[Evicted](sn) {
+	for r := range Claims[Evicted](sn) {
 		if id := NodeID(r.ID.Key); id != sn.self {
 			if g.epochs == nil {
 				g.epochs, g.nodes = map[NodeID]uint64{}, map[NodeID]bool{}

@@ -86,7 +86,7 @@ const absence = 10 * time.Minute
 func (sn *Snapshot) Members() (members []NodeID, absent map[NodeID]HLC) {
 	absent = map[NodeID]HLC{}
 	gone := sn.Gone()
-	for r, n := range allOf[Node](sn) {
+	for r, n := range Claims[Node](sn) {
 		switch id := r.ID.Owner; {
 		case id == sn.self:
 			members = append(members, id)

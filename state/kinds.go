@@ -62,6 +62,7 @@ func init() { // the functions of the table use the table
 		KindEvicted:        {cluster, func() value { return new(Evicted) }, forgottenChanged},
 		KindToken:          {cluster, func() value { return new(JoinToken) }, nil},
 		KindHorizon:        {cluster, func() value { return new(Horizon) }, nil},
+		KindHeld:           {owner, func() value { return new(Held) }, nil},
 		KindSynced:         {owner, func() value { return new(Synced) }, nil},
 	}
 	for k, row := range kinds {
@@ -92,7 +93,10 @@ func kindOf(v any) Kind {
 
 // invalid takes the place of a value that cannot be used. Code that asks for a
 // value of the kind's type skips the record.
-type invalid struct{ why error }
+type invalid struct {
+	why     error
+	decoded any // as far as it could be; see Claim
+}
 
 // decode fills r.val. A value that cannot be read, or that its Validate method
 // refuses, is an error; a kind that this version does not know is not. Each
@@ -108,7 +112,7 @@ func (r *Record) decode() error {
 		err = k.validate(r.ID, v)
 	}
 	if err != nil {
-		r.val = &invalid{err}
+		r.val = &invalid{why: err, decoded: v}
 		return fmt.Errorf("record %s: %w", r.ID, err)
 	}
 	r.val = v

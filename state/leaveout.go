@@ -27,7 +27,7 @@ func attempt(make func() *View) (v *View, panicked any, stack []byte) {
 // leaveOut makes the view of a snapshot without the records that make it
 // panic, from scratch. The caller holds d.mu.
 func (d *deriver) leaveOut(sn *Snapshot, panicked any) *View {
-	why := &invalid{fmt.Errorf("the view cannot be made with it: %v: please report this", panicked)}
+	why := &invalid{why: fmt.Errorf("the view cannot be made with it: %v: please report this", panicked)}
 	var v *View
 	works := func(out map[ID]bool) bool {
 		now, panicked, _ := attempt(func() *View { return derive(sn.without(out, why)) })
@@ -113,7 +113,9 @@ func (sn *Snapshot) without(out map[ID]bool, why *invalid) *Snapshot {
 
 func (r *Record) invalidated(why *invalid) *Record {
 	c := *r
-	c.val = why
+	if r.Invalid() == nil {
+		c.val = &invalid{why: why.why, decoded: r.val}
+	}
 	return &c
 }
 

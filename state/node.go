@@ -48,6 +48,8 @@ type Node struct {
 	// that a client asked, see View.Marks. Zero: the node that sends a packet on has to
 	// put its own address in place of the client's.
 	ReturnMarks uint32 `cbor:"19,keyasint,omitempty"`
+	// Features are those of the node's version; see Feature.
+	Features []string `cbor:"20,keyasint,omitempty"`
 }
 
 // LAN is an address of a node's interface with the prefix of its segment.

@@ -55,21 +55,24 @@ type Options struct {
 	// TombstoneAge is how long tombstones of shared records are kept at least.
 	// A later horizon is refused, whoever has it.
 	TombstoneAge time.Duration
+	// Features are those of this node. Nil: those of this version.
+	Features []Feature
 }
 
 // Store is the tables of one node. One goroutine commits; everything else
 // reads immutable snapshots. All methods are safe for concurrent use.
 type Store struct {
-	self    NodeID
-	log     Log
-	clock   *Clock
-	logger  *slog.Logger
-	key     ed25519.PrivateKey // nil: nothing is signed
-	deriver *deriver
-	cur     atomic.Pointer[Snapshot]
-	epoch   atomic.Uint64
-	cluster atomic.Pointer[string]
-	wrote   atomic.Bool // an own record was written in this epoch
+	self     NodeID
+	log      Log
+	clock    *Clock
+	logger   *slog.Logger
+	key      ed25519.PrivateKey // nil: nothing is signed
+	deriver  *deriver
+	features []Feature
+	cur      atomic.Pointer[Snapshot]
+	epoch    atomic.Uint64
+	cluster  atomic.Pointer[string]
+	wrote    atomic.Bool // an own record was written in this epoch
 
 	saveErr atomic.Pointer[error] // of the last commit; nil: it went well
 
@@ -149,6 +152,10 @@ func NewStore(o Options) (*Store, error) {
 	}
 	cluster := o.Cluster // alone: a pointer into o would keep all that was loaded
 	s.cluster.Store(&cluster)
+	s.features = o.Features
+	if s.features == nil {
+		s.features = features()
+	}
 	if s.log == nil {
 		s.log = NoLog{}
 	}
@@ -183,6 +190,11 @@ func NewStore(o Options) (*Store, error) {
 		// Records beyond the head come from a version that did not sign.
 		if e.head.Mark.Compare(h.Mark) <= 0 {
 			e.head.Mark, e.head.Hash, e.head.Key, e.head.Sig = h.Mark, h.Hash, h.Key, h.Sig
+		}
+	}
+	for _, h := range b.next.Heads() {
+		if s.key != nil && h.Owner != o.Self && !h.Signed() {
+			b.edit(h.Owner).head.Mark = Mark{} // as in doubt: only its owner can sign it again
 		}
 	}
 	if h := b.head(o.Self); s.key != nil && h.Mark != (Mark{}) && (!h.Signed() || h.verify(o.Cluster) != nil) {

@@ -26,6 +26,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/api"
+	"nodenet/state"
 )
 
 // maxBody bounds a request to the control socket.
@@ -201,6 +202,9 @@ func Fail(w http.ResponseWriter, err error) {
 	e := &api.Error{}
 	errors.As(err, &e)
 	e = &api.Error{Message: err.Error(), Code: e.Code}
+	if _, ok := errors.AsType[*state.Unsupported](err); ok {
+		e.Code = api.CodeInvalid
+	}
 	status := http.StatusInternalServerError
 	switch e.Code {
 	case api.CodeNotFound:

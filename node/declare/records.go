@@ -53,43 +53,34 @@ func RecordsOf(cfg *config.Config, self state.Node) Records {
 }
 
 // Ops returns the changes that make a node's records equal to the declared ones. They
-// only remove records that came from a Nodefile, and invalid ones.
+// only remove records that came from a Nodefile.
 func (want Records) Ops(sn *state.Snapshot, self state.NodeID) []state.Op {
 	var ops []state.Op
-	for _, r := range sn.View().Invalid {
-		if r.ID.Owner == self && Declares(r.ID.Kind) {
-			ops = append(ops, state.Del(state.Owner, r.ID.Kind, r.ID.Key))
-		}
-	}
-	drop := func(k state.Kind, key, source string) {
-		if _, keep := want[k][key]; !keep && source == spec.FromNodefile {
-			ops = append(ops, state.Del(state.Owner, k, key))
-		}
-	}
 	for v := range state.Of[spec.Network](sn, self) {
-		drop(state.KindNetwork, v.Name, v.Source)
 		if now, ok := want[state.KindNetwork][v.Name].(spec.Network); ok {
 			ops = append(ops, ipam.ChangeRange(sn, self, v, &now)...)
 		}
 	}
-	for v := range state.Of[spec.Service](sn, self) {
-		drop(state.KindService, v.Key(), v.Source)
-	}
-	for v := range state.Of[spec.Publish](sn, self) {
-		drop(state.KindPublish, v.Key(), v.Source)
-	}
-	for v := range state.Of[spec.Policy](sn, self) {
-		drop(state.KindPolicy, v.Key(), v.Source)
-	}
-	for v := range state.Of[spec.IngressRoute](sn, self) {
-		drop(state.KindIngress, v.Key(), v.Source)
-	}
-	for v := range state.Of[spec.Reservation](sn, self) {
-		drop(state.KindReservation, v.Key(), spec.FromNodefile)
-	}
+	ops = slices.Concat(ops,
+		dropped(sn, self, want, func(v *spec.Network) string { return v.Source }),
+		dropped(sn, self, want, func(v *spec.Service) string { return v.Source }),
+		dropped(sn, self, want, func(v *spec.Publish) string { return v.Source }),
+		dropped(sn, self, want, func(v *spec.Policy) string { return v.Source }),
+		dropped(sn, self, want, func(v *spec.IngressRoute) string { return v.Source }),
+		dropped(sn, self, want, func(*spec.Reservation) string { return spec.FromNodefile }))
 	for k, m := range want {
 		for key, v := range m {
 			ops = append(ops, state.Put(state.Owner, k, key, v))
+		}
+	}
+	return ops
+}
+
+// dropped removes the records of T's kind that the Nodefile had and has no more, invalid ones too.
+func dropped[T any](sn *state.Snapshot, self state.NodeID, want Records, source func(*T) string) (ops []state.Op) {
+	for r, v := range state.ClaimsOf[T](sn, self) {
+		if _, keep := want[r.ID.Kind][r.ID.Key]; !keep && source(v) == spec.FromNodefile {
+			ops = append(ops, state.Del(state.Owner, r.ID.Kind, r.ID.Key))
 		}
 	}
 	return ops

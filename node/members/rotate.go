@@ -75,7 +75,7 @@ func (m *Members) evicted(names []string) (out []state.NodeID, err error) {
 	sn := m.Store.Snapshot()
 	for _, text := range names {
 		var found []state.NodeID
-		for r, nd := range state.All[state.Node](sn) {
+		for r, nd := range state.Claims[state.Node](sn) {
 			if nd.Name == text || string(r.ID.Owner) == text {
 				found = append(found, r.ID.Owner)
 			}

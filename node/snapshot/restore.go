@@ -14,6 +14,7 @@ import (
 
 	"nodenet/atomicfile"
 	"nodenet/gossip"
+	"nodenet/internal/compat/format1"
 	"nodenet/node/statedir"
 	"nodenet/spec"
 	"nodenet/state"
@@ -25,7 +26,8 @@ type RestoreOptions struct {
 	Dir    string // state directory
 	Secret string // the cluster's secret file
 	File   string
-	Alone  bool // no other node is left that has the changes since the snapshot
+	Alone  bool   // no other node is left that has the changes since the snapshot
+	Boot   string // of this machine
 	Logger *slog.Logger
 	// Passphrase is asked for when the file is encrypted; nil: there is none.
 	Passphrase func() (string, error)
@@ -96,6 +98,13 @@ func (r *restorer) run() error {
 	if err := r.keys(); err != nil {
 		return err
 	}
+	t := format1.Tables{Records: r.recs, Heads: slices.Concat(r.h.Heads...)}
+	if r.h.Format == 0 {
+		// Without a directory: tokens.json may be older or newer than the snapshot.
+		if t, _, err = format1.Upgrade(t, format1.Host{Self: r.self, Boot: r.Boot}); err != nil {
+			return err
+		}
+	}
 	floor := max(r.h.Epoch, r.maxEpoch(r.recs))
 	old := filepath.Join(r.Dir, "state.db")
 	if _, err := os.Stat(old); err == nil {
@@ -110,7 +119,7 @@ func (r *restorer) run() error {
 	if err := statedir.NoteRestore(r.Dir, floor, r.Alone); err != nil {
 		return err
 	}
-	if err := r.tables(old); err != nil {
+	if err := r.tables(old, t); err != nil {
 		return err
 	}
 	if err := cluster.Save(r.Dir); err != nil {
@@ -234,7 +243,7 @@ func (r *restorer) formerEpoch(path string) (uint64, error) {
 }
 
 // tables writes the records to a new file and renames it to path.
-func (r *restorer) tables(path string) error {
+func (r *restorer) tables(path string, t format1.Tables) error {
 	next := path + ".restoring"
 	if err := os.Remove(next); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove the file of an earlier restore: %w", err)
@@ -243,7 +252,7 @@ func (r *restorer) tables(path string) error {
 	if err != nil {
 		return err
 	}
-	err = db.Commit(r.recs, slices.Concat(r.h.Heads...), nil)
+	err = db.Commit(t.Records, t.Heads, nil)
 	if err := errors.Join(err, db.Close()); err != nil {
 		return fmt.Errorf("write the tables: %w", err)
 	}

@@ -21,6 +21,9 @@ import (
 // big endian, and that much CBOR. The first part is the header, then come the records,
 // a thousand in each part. The last part is the SHA-256 of everything before it, so
 // that a truncated file is noticed.
+//
+// Release 36ac6160 reads only the number in the first line, and not the header's format. So a
+// format above 2 must raise that number too.
 const snapshotMagic = "nodenet-snapshot 1\n"
 
 const (
@@ -44,6 +47,7 @@ type snapshotHeader struct {
 	Version   string         `cbor:"12,keyasint,omitempty"`
 	Secret    []byte         `cbor:"13,keyasint,omitempty"`
 	Key       []byte         `cbor:"14,keyasint,omitempty"` // the node's, PEM
+	Format    int            `cbor:"15,keyasint,omitempty"` // state.Format; 0 in releases 91ffd3da and 36ac6160
 }
 
 // Source is the node that a snapshot is saved on.
@@ -64,8 +68,8 @@ func Save(o Source) (*api.Snapshot, error) {
 		Created: time.Now().Unix(), Cluster: o.Cluster.Name, ClusterID: o.Cluster.ID, RingID: o.Cluster.RingID,
 		Bootstrap: o.Cluster.Bootstrap,
 		Node:      o.Name, NodeID: o.Store.Self(), Epoch: o.Store.Epoch(), Revision: sn.Rev(), Records: len(recs),
-		Version: o.Version,
-		Heads:   slices.Collect(slices.Chunk(sn.Heads(), snapshotRecords)), Secret: o.Secret,
+		Version: o.Version, Format: state.Format,
+		Heads: slices.Collect(slices.Chunk(sn.Heads(), snapshotRecords)), Secret: o.Secret,
 	}
 	if o.Secret != nil {
 		var err error
@@ -125,7 +129,7 @@ func decodeSnapshot(data []byte) (h snapshotHeader, recs []state.Record, err err
 	rest, ok := bytes.CutPrefix(data, []byte(snapshotMagic))
 	if !ok {
 		if bytes.HasPrefix(data, []byte("nodenet-snapshot ")) {
-			return h, nil, errors.New("snapshot of another version of nodenet: restore it with that one")
+			return h, nil, errors.New("snapshot of a newer version of nodenet: restore it with that one")
 		}
 		return h, nil, errors.New("not a snapshot of nodenet")
 	}
@@ -152,7 +156,9 @@ func decodeSnapshot(data []byte) (h snapshotHeader, recs []state.Record, err err
 	if want := sha256.Sum256(data[:len(data)-len(last)-4]); !bytes.Equal(sum, want[:]) {
 		return h, nil, errors.New("snapshot is damaged: its checksum is wrong")
 	}
-	if err := state.Decode(parts[0], &h); err != nil {
+	if err := state.Decode(parts[0], &h); h.Format > state.Format {
+		return h, nil, &state.NewerFormat{What: "the snapshot", Format: h.Format}
+	} else if err != nil {
 		return h, nil, fmt.Errorf("header of the snapshot: %w", err)
 	}
 	for _, p := range parts[1 : len(parts)-1] {

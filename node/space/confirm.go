@@ -15,7 +15,7 @@ import (
 func (sp *Space) voters(sn *state.Snapshot) []state.NodeID {
 	var out []state.NodeID
 	gone := sn.Gone()
-	for rec, nd := range state.All[state.Node](sn) {
+	for rec, nd := range state.Claims[state.Node](sn) {
 		if o := rec.ID.Owner; o != sp.Self && !nd.Left && !gone.Node(o) {
 			out = append(out, o)
 		}

@@ -73,7 +73,7 @@ func (sp *Space) victim(sn *state.Snapshot, text string) (state.NodeID, string, 
 			names[r.Owner] = r.Owner.Short() // also of a node without a record
 		}
 	}
-	for rec, nd := range state.All[state.Node](sn) {
+	for rec, nd := range state.Claims[state.Node](sn) {
 		names[rec.ID.Owner] = nd.Name
 	}
 	var found, dead []state.NodeID

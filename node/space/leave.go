@@ -85,7 +85,7 @@ func deletions[T any](sn *state.Snapshot, self state.NodeID) (ops []state.Op) {
 // checkNoWorkloads refuses while addresses are in use.
 func (sp *Space) checkNoWorkloads(sn *state.Snapshot) error {
 	var left []string
-	for rec, e := range state.All[state.Endpoint](sn) {
+	for rec, e := range state.Claims[state.Endpoint](sn) {
 		if rec.ID.Owner == sp.Self && e.Kind != state.EndpointStatic {
 			left = append(left, e.ID)
 		}

@@ -53,8 +53,11 @@ func removeMark(dir, mark string) error {
 var ErrLeft = errors.New("this node left its cluster")
 
 // Open creates the directory where it is missing and locks it. It refuses one that
-// a daemon uses.
+// a daemon uses, and one of a newer format.
 func Open(dir string) (*os.File, error) {
+	if err := CheckFormat(dir); err != nil {
+		return nil, err
+	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("create state directory: %w", err)
 	}

@@ -123,7 +123,10 @@ func (hc *Health) staleHealth(sn *state.Snapshot, d *assignments) (ops []state.O
 	for rec := range state.All[state.Health](sn) {
 		switch {
 		case rec.ID.Owner == hc.Self && rec.ID.Class == state.Owner:
-			if !d.has(ownHealth + rec.ID.Key) {
+			service, endpoint := state.SplitBackendKey(rec.ID.Key)
+			backend := service + "/" + state.EndpointKey(hc.Self, endpoint)
+			hidden := v.BackendAt(backend) == nil && v.MayHaveBackend(backend)
+			if !d.has(ownHealth+rec.ID.Key) && !hidden {
 				ops = append(ops, state.Del(state.Owner, state.KindHealth, rec.ID.Key))
 			}
 		case rec.ID.Class == state.Cluster:

@@ -3,34 +3,42 @@
 //
 //	records   key: kind NUL class owner NUL key    value: CBOR of state.Record
 //	heads     key: owner                            value: CBOR of state.Head
+//	meta      key: "format"                         value: state.Format in decimal
 //
 // A batch is one bbolt transaction, synced before Commit returns.
 package disk
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"log/slog"
 	"os"
 	"runtime/debug"
+	"strconv"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	bolt "go.etcd.io/bbolt"
 	berrors "go.etcd.io/bbolt/errors"
 
+	"nodenet/atomicfile"
 	"nodenet/state"
 )
 
 var (
 	bucketRecords = []byte("records")
 	bucketHeads   = []byte("heads")
+	bucketMeta    = []byte("meta")
+	keyFormat     = []byte("format")
 )
 
 // DB is an open state file. It implements state.Log.
 type DB struct {
-	bolt *bolt.DB
-	path string
+	bolt   *bolt.DB
+	path   string
+	format atomic.Int64
 }
 
 // ErrLocked means that another process has the file open.
@@ -40,11 +48,12 @@ var ErrLocked = errors.New("state file is in use by another process")
 // read as a state file, is set aside under a name that says when, and an empty
 // one takes its place: the node's own records come back from its peers. A file
 // that the system refuses to open (locked, not permitted, no space, an I/O
-// error) is an error and is left alone.
+// error) is an error and is left alone. So is one of a newer format.
 func Open(path string, logger *slog.Logger) (*DB, error) {
 	db, err := open(path)
 	var errno syscall.Errno
-	if err == nil || errors.Is(err, ErrLocked) || errors.As(err, &errno) {
+	var newer *state.NewerFormat
+	if err == nil || errors.Is(err, ErrLocked) || errors.As(err, &errno) || errors.As(err, &newer) {
 		return db, err
 	}
 	if _, serr := os.Stat(path); serr != nil {
@@ -74,7 +83,14 @@ func open(path string) (d *DB, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", path, err)
 	}
-	complete, err := touch(b)
+	format, err := formatOf(b)
+	if format > state.Format {
+		return nil, errors.Join(&state.NewerFormat{What: path, Format: format}, b.Close())
+	}
+	complete := false
+	if err == nil {
+		complete, err = touch(b)
+	}
 	if err == nil && !complete {
 		err = b.Update(func(tx *bolt.Tx) error {
 			for _, name := range [][]byte{bucketRecords, bucketHeads} {
@@ -88,7 +104,48 @@ func open(path string) (d *DB, err error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open %s: %w", path, err), b.Close())
 	}
-	return &DB{bolt: b, path: path}, nil
+	d = &DB{bolt: b, path: path}
+	d.format.Store(int64(format))
+	return d, nil
+}
+
+func formatOf(b *bolt.DB) (format int, err error) {
+	err = b.View(func(tx *bolt.Tx) (err error) {
+		if meta := tx.Bucket(bucketMeta); meta != nil {
+			format, err = strconv.Atoi(string(meta.Get(keyFormat)))
+		}
+		return err
+	})
+	return format, err
+}
+
+// Format returns the format that the file names. It is 0 in files of releases 91ffd3da and 36ac6160,
+// until the first Commit.
+func (d *DB) Format() int { return int(d.format.Load()) }
+
+// Path returns the name of the file.
+func (d *DB) Path() string { return d.path }
+
+// CopyTo writes a copy of the file, which is complete or absent after a crash.
+func (d *DB) CopyTo(path string) error {
+	var b bytes.Buffer
+	if err := d.bolt.View(func(tx *bolt.Tx) error { _, err := tx.WriteTo(&b); return err }); err != nil {
+		return fmt.Errorf("copy %s: %w", d.path, err)
+	}
+	return atomicfile.Write(path, b.Bytes(), 0o600)
+}
+
+// markFormat writes the format, unless the file has it.
+func (d *DB) markFormat(tx *bolt.Tx) error {
+	if d.Format() == state.Format {
+		return nil
+	}
+	tx.OnCommit(func() { d.format.Store(state.Format) })
+	meta, err := tx.CreateBucketIfNotExists(bucketMeta)
+	if err != nil {
+		return err
+	}
+	return meta.Put(keyFormat, []byte(strconv.Itoa(state.Format)))
 }
 
 // touch reads every page that a Load would, so that damage shows here, where
@@ -161,7 +218,7 @@ func (d *DB) Commit(records []state.Record, heads []state.Head, remove []state.I
 				return err
 			}
 		}
-		return nil
+		return d.markFormat(tx)
 	})
 	// Errors of the operating system name the file already.
 	var p *os.PathError
