@@ -114,6 +114,7 @@ func (l *lab) cut(a, b *testNode, yes bool) {
 }
 
 type testNode struct {
+	features []state.Feature
 	*Gossip
 	lab    *lab
 	name   string
@@ -133,6 +134,7 @@ type nodeOpts struct {
 	join     []string
 	handlers map[string]Handler
 	records  []state.Record
+	features []state.Feature
 	edit     func(*Options)
 }
 
@@ -156,6 +158,7 @@ func (l *lab) node(name string, o nodeOpts) *testNode {
 	if o.edit != nil {
 		o.edit(&n.opts)
 	}
+	n.features = o.features
 	n.start(o.records)
 	l.nodes = append(l.nodes, n)
 	l.t.Cleanup(n.stop)
@@ -168,7 +171,8 @@ func (n *testNode) start(recs []state.Record) {
 		n.opts.net = n.lab.net.host(n.addr).network()
 	}
 	var err error
-	if n.store, err = state.NewStore(state.Options{Self: n.id.ID, Key: n.id.Key, Log: state.NoLog{}, Records: recs}); err != nil {
+	if n.store, err = state.NewStore(state.Options{Self: n.id.ID, Key: n.id.Key, Log: state.NoLog{}, Records: recs,
+		Features: n.features}); err != nil {
 		n.lab.t.Fatal(err)
 	}
 	n.opts.Store = n.store

@@ -38,7 +38,7 @@ func dialAs(t *testing.T, n *testNode, id *Identity, edit func(*hello)) (*tls.Co
 	})
 	t.Cleanup(func() { conn.NetConn().Close() })
 	c := n.Cluster()
-	h := &hello{Proto: protoVersion, ClusterID: c.ID, RingID: c.RingID, Node: id.ID, Name: "fake", Instance: []byte("fake"), Epoch: 1, Addr: "127.0.2.9"}
+	h := &hello{Proto: protoVersion, Format: state.Format, ClusterID: c.ID, RingID: c.RingID, Node: id.ID, Name: "fake", Instance: []byte("fake"), Epoch: 1, Addr: "127.0.2.9"}
 	if edit != nil {
 		edit(h)
 	}

@@ -191,10 +191,9 @@ func NewStore(o Options) (*Store, error) {
 		if e.head.Mark.Compare(h.Mark) <= 0 {
 			e.head.Mark, e.head.Hash, e.head.Key, e.head.Sig = h.Mark, h.Hash, h.Key, h.Sig
 		}
-	}
-	for _, h := range b.next.Heads() {
+		// A migration has changed this set, and only its owner can sign it again; see doubt.
 		if s.key != nil && h.Owner != o.Self && !h.Signed() {
-			b.edit(h.Owner).head.Mark = Mark{} // as in doubt: only its owner can sign it again
+			e.head.Mark = Mark{}
 		}
 	}
 	if h := b.head(o.Self); s.key != nil && h.Mark != (Mark{}) && (!h.Signed() || h.verify(o.Cluster) != nil) {

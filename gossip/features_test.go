@@ -1,0 +1,36 @@
+package gossip
+
+import (
+	"strings"
+	"testing"
+
+	"nodenet/spec"
+	"nodenet/state"
+)
+
+// TestOldNodeCannotJoin: a new node that would ignore a setting in use stays out, and is told why.
+func TestOldNodeCannotJoin(t *testing.T) {
+	l := newLab(t)
+	secret := NewSecret()
+	a := l.node("node1", nodeOpts{cluster: NewCluster("prod"), secret: secret,
+		features: []state.Feature{state.NewFeature("names", "`name`", func(*spec.Name) bool { return true })}})
+	n := spec.Name{Name: "a.test", Type: "A", Target: "192.0.2.1"}
+	a.write(state.Put(state.Cluster, state.KindName, n.Key(), n))
+
+	b := l.node("node2", nodeOpts{cluster: &Cluster{}, secret: secret, join: []string{a.sync()}})
+	eventually(t, "node2 is told why", func() bool { return strings.Contains(b.Status().Detail, "uses `name`") })
+	token, _, err := a.IssueToken(0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	if _, err := Join(t.Context(), token, dir, dir+"/secret", nil); err == nil || !strings.Contains(err.Error(), "upgrade it first") {
+		t.Errorf("join with a token: %v", err)
+	}
+
+	a.write(state.Del(state.Cluster, state.KindName, n.Key()))
+	eventually(t, "node2 joins without that setting", func() bool { return b.Status().Synced })
+	if _, err := Join(t.Context(), token, dir, dir+"/secret", nil); err != nil {
+		t.Errorf("the token is used up: %v", err)
+	}
+}
