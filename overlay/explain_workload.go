@@ -66,6 +66,9 @@ func (o *Overlay) ExplainInterface(a *spec.Attachment, i *spec.Interface) ([]api
 // explainPort compares the host's end of a workload's link.
 func (o *Overlay) explainPort(k *netlinkKernel, a *spec.Attachment, i *spec.Interface) (api.Check, error) {
 	id := a.EndpointID(i.Name)
+	if i.HostIf == spec.HostIfName(a.ID) { // release 91ffd3da had no interface in the ID
+		id = a.ID
+	}
 	host := Link{Name: cmp.Or(i.HostIf, spec.HostIfName(id)), Network: i.Network, Kind: Veth{}, Master: i.Bridge,
 		Hairpin: true,
 		MAC:     hostMAC(id), Up: true}
