@@ -162,6 +162,8 @@ type Peer struct {
 	Skew      spec.Duration `json:"clockSkew,omitzero"` // how far its clock is ahead; behind if negative; 0: not known
 	Flapping  spec.Duration `json:"flapping,omitzero"`  // how much longer services prefer other nodes
 	Path      *Path         `json:"path,omitempty"`     // in Status only; nil: not tried yet
+
+	OldPeer
 }
 
 // Path is what probes found on the way to another node. The shares of lost packets are
@@ -195,6 +197,8 @@ type NetworkStatus struct {
 	DHCP     bool           `json:"dhcp"`
 	// Interfaces is how workloads are connected; empty: by a bridge.
 	Interfaces string `json:"interfaces,omitempty"`
+
+	OldNetworkStatus
 }
 
 // SubsystemStatus is the state of one part of the daemon.
@@ -303,6 +307,8 @@ type AttachRequest struct {
 	// configuration); it exists on this node only.
 	Define  *spec.Network  `json:"define,omitempty"`
 	Publish []spec.Publish `json:"publish,omitempty"` // to the first interface; Target is filled in
+
+	OldAttachRequest
 }
 
 // Description is what a runtime says of a workload after it has started.
@@ -321,6 +327,8 @@ type Attachment struct {
 	spec.Attachment
 	DNS        DNSConfig `json:"dns"`
 	ResolvConf string    `json:"resolvConf"` // content for the workload's /etc/resolv.conf
+
+	OldAttachment
 }
 
 // DNSConfig is the resolver configuration of a workload.
@@ -340,11 +348,21 @@ type DetachRequest struct {
 	Ended bool `json:"ended,omitempty"`
 	// Routes are what a check looks for besides the routes of the network.
 	Routes []spec.Route `json:"routes,omitempty"`
+
+	// Deprecated: use ID.
+	Network string `json:"network,omitempty"`
+	// Deprecated: it has no effect.
+	IfName string `json:"ifName,omitempty"`
+	// Deprecated: it has no effect.
+	Netns string `json:"netns,omitempty"`
 }
 
 // TokenRequest asks for a join credential.
 type TokenRequest struct {
 	TTL spec.Duration `json:"ttl,omitzero"` // 0: one hour
+
+	// Deprecated: use TTL.
+	TTLSeconds int64 `json:"ttlSeconds,omitempty"`
 }
 
 // Token is a one-time join credential.
@@ -380,6 +398,8 @@ type DNSAnswer struct {
 	Additional []string      `json:"additional"`
 	Server     string        `json:"server"`
 	Took       spec.Duration `json:"took"`
+
+	OldDNSAnswer
 }
 
 // Results of a Check.

@@ -22,6 +22,10 @@ import (
 // endpoints is about 40 MB of JSON.
 const maxAnswer = 256 << 20
 
+// UserAgent marks the requests of Client. The daemon answers them in today's form, also
+// when they have deprecated fields.
+const UserAgent = "nodenet"
+
 // Client talks to the control socket of one node. The zero value is not
 // usable: call NewClient. It is safe for concurrent use and holds connections
 // open until Close.
@@ -201,6 +205,7 @@ func (c *Client) do(ctx context.Context, method, path string, body, v any) error
 	if err := json.NewDecoder(answer).Decode(v); err != nil {
 		return fmt.Errorf("decode the answer to %s %s: %w", method, path, err)
 	}
+	fillDeprecated(v)
 	return nil
 }
 
@@ -240,6 +245,7 @@ func (c *Client) send(ctx context.Context, method, path string, body any) (*http
 	if err != nil {
 		return nil, fmt.Errorf("make request %s %s: %w", method, path, err)
 	}
+	req.Header.Set("User-Agent", UserAgent)
 	if body != nil {
 		req.Header.Set("Content-Type", "application/json")
 	}

@@ -10,6 +10,8 @@ import (
 type Policy struct {
 	spec.Policy
 	Selects int `json:"selects"`
+
+	OldPolicy
 }
 
 // PolicyTest is the fate of new connections between two ends.

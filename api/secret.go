@@ -15,6 +15,9 @@ type RotateRequest struct {
 	Abort   bool          `json:"abort,omitempty"`  // drop a new secret that is not used yet
 	Evict   []string      `json:"evict,omitempty"`  // names or IDs of nodes that do not get the new secret
 	Timeout spec.Duration `json:"timeout,omitzero"` // 0: none
+
+	// Deprecated: use Timeout.
+	TimeoutSeconds int64 `json:"timeoutSeconds,omitempty"`
 }
 
 // Rotation is the state of a rotation. Secrets are shown as fingerprints, which reveal
@@ -46,11 +49,13 @@ type NodeSecrets struct {
 }
 
 // Rotate replaces the cluster's secret, or continues an earlier rotation, and calls
-// progress at each step. When ctx ends, the rotation pauses; another call, on any
-// node, continues it.
+// progress, which may be nil, at each step. When ctx ends, the rotation pauses; another
+// call, on any node, continues it.
 func (c *Client) Rotate(ctx context.Context, r RotateRequest, progress func(Rotation)) (Rotation, error) {
 	last, err := stream(ctx, c, http.MethodPost, PathRotate, r, func(p *Rotation) (bool, error) {
-		progress(*p)
+		if progress != nil {
+			progress(*p)
+		}
 		if p.Error != "" {
 			return true, &Error{Message: p.Error, Code: CodeNotReady}
 		}

@@ -14,6 +14,8 @@ type Service struct {
 	Total     int              `json:"total"`
 	Backends  []ServiceBackend `json:"backends"`            // found by labels and explicit
 	Announced []Announcement   `json:"announced,omitempty"` // external addresses on a LAN
+
+	OldService
 }
 
 // ServiceBackend is one backend of a service.
@@ -49,6 +51,9 @@ type BackendChange struct {
 	Service string       `json:"service"` // NAME.NAMESPACE
 	Backend spec.Backend `json:"backend"`
 	Remove  bool         `json:"remove,omitempty"`
+
+	// Deprecated: use Backend.Weight.
+	Weight int `json:"weight,omitempty"`
 }
 
 // AdminRequest changes the admin state of one backend.
@@ -60,4 +65,7 @@ type AdminRequest struct {
 	// Drain takes it out or, if false, back in; nil: as it is.
 	Drain    *bool         `json:"drain,omitempty"`
 	Deadline spec.Duration `json:"deadline,omitzero"` // with Drain, whole seconds; 0: none
+
+	// Deprecated: use Deadline.
+	DeadlineSeconds int64 `json:"deadlineSeconds,omitempty"`
 }

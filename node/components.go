@@ -21,6 +21,7 @@ import (
 	"nodenet/handover"
 	"nodenet/ingress"
 	"nodenet/ingress/certs"
+	"nodenet/internal/compat/oldmetrics"
 	"nodenet/ipam"
 	"nodenet/lb"
 	"nodenet/lb/announce"
@@ -69,7 +70,8 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 		SlowPath: n.Config.Node.SlowPath,
 		Moved:    func(hostIf string) { n.attachments.Follow(context.Background(), hostIf) }}
 	dnsOptions := dns.Options{
-		Servers: n.Config.Servers, Logger: log("dns"), Registry: reg, Ready: n.ready, Part: n.parts.of("dns"),
+		Servers: n.Config.Servers, Logger: log("dns"), Registry: oldmetrics.Extend(reg), Ready: n.ready,
+		Part:    n.parts.of("dns"),
 		Subnets: controller.HostSubnets, Explain: sockets.Explain,
 		Load: func() ([]config.Server, error) {
 			cfg, err := loadConfig(n.opts)

@@ -11,6 +11,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/gossip"
+	"nodenet/internal/compat/oldapi"
 	"nodenet/node/control"
 	"nodenet/node/leases"
 	"nodenet/node/snapshot"
@@ -22,7 +23,7 @@ import (
 // routes is the control API: the handler of each method and path.
 func (n *Node) routes() control.Routes {
 	guard := control.Guard // these list all elements of the kernel, or ask all other nodes
-	return control.Routes{
+	return oldapi.Extend(&n.Env, control.Routes{
 		"GET " + api.PathStatus: control.Get(n.status),
 		"GET " + api.PathDoctor: control.Get(n.doctor.Run),
 		"GET " + api.PathEndpoints: look(n, func(sn *state.Snapshot) []api.Endpoint {
@@ -103,7 +104,7 @@ func (n *Node) routes() control.Routes {
 		"POST " + api.PathToken:    control.Post(n.token),
 		"DELETE " + api.PathToken:  control.Delete(n.members.RevokeToken),
 		"POST " + api.PathSnapshot: control.Post(n.snapshot),
-	}
+	})
 }
 
 func (n *Node) snapshot(_ context.Context, q api.SnapshotRequest) (*api.Snapshot, error) {

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"nodenet/controller"
+	"nodenet/internal/compat/oldlabels"
 	"nodenet/spec"
 	"nodenet/spec/word"
 	"nodenet/state"
@@ -27,6 +28,7 @@ import (
 // labelServices are the services that an endpoint's labels declare. The backends of each
 // are all endpoints of the namespace with that label.
 func labelServices(namespace string, labels map[string]string) (out []spec.Service, _ error) {
+	labels = oldlabels.Translate(labels)
 	if text, ok := labels[state.LabelWeight]; ok {
 		if _, err := word.Number(text, 1, spec.MaxWeight); err != nil {
 			return nil, fmt.Errorf("label %s=%w", state.LabelWeight, err)

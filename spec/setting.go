@@ -216,8 +216,8 @@ func checkSettings[T any](t *T, settings []Setting[T], f *faults) {
 
 // SetText reads what a flag or a label has for the setting: the arguments of a
 // line, separated by blanks. Commas separate the lines of a setting that may have
-// several, and the arguments of others where there is no blank. A setting without
-// arguments is "true" or "false".
+// several. Where there is no blank, they separate the arguments of a setting that takes
+// more than one. A setting without arguments is "true" or "false".
 func (s *Setting[T]) SetText(t *T, text string) error {
 	least, most := s.Arity()
 	if most == 0 {
@@ -232,7 +232,7 @@ func (s *Setting[T]) SetText(t *T, text string) error {
 	}
 	for _, line := range lines {
 		args := strings.Fields(line)
-		if !s.Repeat && len(args) == 1 {
+		if !s.Repeat && most != 1 && len(args) == 1 {
 			args = strings.Split(args[0], ",")
 		}
 		if len(args) < least || most > 0 && len(args) > most {

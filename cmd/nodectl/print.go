@@ -10,6 +10,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"nodenet/internal/compat/oldjson"
 	"nodenet/spec"
 )
 
@@ -27,7 +28,7 @@ func (c *cli) print(v any, table func(w io.Writer)) error {
 
 // printJSON writes an object, or a list of objects, each with its apiVersion.
 func printJSON(w io.Writer, v any) error {
-	b, err := json.Marshal(v)
+	b, err := oldjson.Marshal(v)
 	if err != nil {
 		return fmt.Errorf("encode the answer: %w", err)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/config"
+	"nodenet/internal/compat/oldcli"
 	"nodenet/node"
 )
 
@@ -145,6 +146,7 @@ Try it in network namespaces on this machine:  nodectl lab up --nodes 3`,
 				func(args []string) (string, error) { return args[0], nil })))
 	root.AddCommand(c.versionCmd(), c.manCmd(), c.uplinkGuardCmd())
 	c.finish(group(root))
+	oldcli.Extend(root)
 	return root
 }
 

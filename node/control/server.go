@@ -263,7 +263,15 @@ func Stream[T any](w http.ResponseWriter) (send func(T)) {
 	}
 }
 
+// Encoder is a ResponseWriter that makes the JSON of successful answers itself.
+type Encoder interface {
+	Encode(answer any) (json.RawMessage, error)
+}
+
 func answer(w http.ResponseWriter, v any, err error) {
+	if e, ok := w.(Encoder); ok && err == nil {
+		v, err = e.Encode(v)
+	}
 	if err != nil {
 		Fail(w, err)
 		return

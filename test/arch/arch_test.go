@@ -50,7 +50,7 @@ var ours = map[string][]string{
 	"runtimes":          {"cni"},
 	"lab":               {"api", "config"},
 	"controller":        {"api", "config", "state"},
-	"service":           {"api", "state", "controller", "ipam"},
+	"service":           {"api", "state", "controller", "ipam", "internal/compat/oldlabels"},
 	"publish":           {"api", "state", "controller", "publish/sockets"},
 	"publish/sockets":   nil,
 	"attach":            {"api", "state", "controller", "ipam"},
@@ -77,8 +77,16 @@ var ours = map[string][]string{
 		"ingress", "ingress/certs", "ingress/webroutes", "paths", "controller", "service", "service/health", "publish",
 		"publish/sockets", "attach", "policy", "network", "docker", "nomad", "doctor",
 		"node/control", "node/statedir", "node/declare", "node/space", "node/members", "node/snapshot",
-		"node/names", "node/rules", "node/lans", "node/hostdns", "node/explain", "node/versions", "internal/compat/format1"},
-	"cmd": {"api", "capture", "cni", "config", "lab", "netavark", "node", "runtimes"},
+		"node/names", "node/rules", "node/lans", "node/hostdns", "node/explain", "node/versions",
+		"internal/compat/format1", "internal/compat/oldapi", "internal/compat/oldmetrics"},
+	"cmd": {"api", "capture", "cni", "config", "lab", "netavark", "node", "runtimes", "internal/compat/oldcli",
+		"internal/compat/oldjson"},
+
+	"internal/compat/oldapi":     {"api", "state", "controller", "node/control", "internal/compat/oldjson"},
+	"internal/compat/oldcli":     nil,
+	"internal/compat/oldjson":    {"api"},
+	"internal/compat/oldlabels":  {"state"},
+	"internal/compat/oldmetrics": nil,
 }
 
 // directives says what a package below dns may import of ours, beside dns/plugin,
@@ -103,7 +111,7 @@ var theirs = map[string][]string{
 	"go.etcd.io/bbolt":                   {"state/disk"},
 	"github.com/coredns/caddy":           {"config"},
 	"github.com/insomniacslk/dhcp":       {"dhcp"},
-	"github.com/spf13/cobra":             {"cmd"},
+	"github.com/spf13/cobra":             {"cmd", "internal/compat/oldcli"},
 	"github.com/google/go-cmp":           {}, // tests only
 	"github.com/rogpeppe/go-internal":    {},
 	"pgregory.net/rapid":                 {},

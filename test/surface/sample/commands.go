@@ -1,0 +1,48 @@
+package sample
+
+import (
+	"nodenet/api"
+	"nodenet/config"
+	"nodenet/lab"
+	"nodenet/node"
+	"nodenet/node/hostdns"
+	"nodenet/node/snapshot"
+	"nodenet/runtimes"
+)
+
+// Commands returns the commands that need nothing but a daemon with the Answers, with their arguments.
+// One writes the new file snapshot, and one reads a file with policies.
+func Commands(snapshot, policies string) map[string]string {
+	return map[string]string{
+		"status": "", "doctor": "", "explain": "web", "peers": "", "conflicts": "", "version": "", "confirm": "",
+		"ipam": "", "ipam explain": Addr, "endpoints": "", "routes": "", "links": "", "fdb": "",
+		"lease ls": "", "lease end": Addr, "reserve add": Addr + " printer", "reserve rm": Addr, "reserve ls": "",
+		"lb dump": "", "lb trace": AddrPort + " --from 192.0.2.2",
+		"firewall status": "", "firewall integrate": "docker", "firewall remove": "",
+		"dns query": "web", "dns trace": "web", "dns wait": "web", "dns top": "",
+		"attach": "--mode host --name web", "detach": "web", "runtime adopt": "db",
+		"token": "", "token ls": "", "token revoke": "0a", "leave": "--yes",
+		"service add": "web --port 80", "service rm": "web", "service ls": "", "service show": "web",
+		"service backend add": "web " + Addr, "service backend rm": "web " + Addr,
+		"service weight": "web x 1", "service drain": "web x",
+		"publish add": "80 " + AddrPort, "publish rm": "80", "publish ls": "",
+		"ingress add": "a.example web", "ingress rm": "a.example", "ingress ls": "", "ingress show": "a.example",
+		"ingress ca": "", "ingress trace": "a.example",
+		"policy add": "-f " + policies, "policy rm": "text.text", "policy ls": "", "policy show": "text.text",
+		"policy test": "--from a --to b:80",
+		"name add":    "a.example " + Addr, "name rm": "a.example", "name ls": "",
+		"network add": "apps", "network rm": "apps", "network ls": "",
+		"node forget": "node2", "node evicted": "", "node readmit": "node2",
+		"secret status": "", "secret rotate": "", "wait": "--converged", "snapshot save": snapshot,
+	}
+}
+
+// Printed returns what the commands print that need or change the machine.
+func Printed() map[string]any {
+	return map[string]any{
+		"init": Filled[node.Membership](), "join": Filled[node.Membership](), "check": Filled[config.Config](),
+		"cleanup": Filled[api.Changes](), "cni install": Filled[api.Changes](),
+		"runtime setup": Filled[[]runtimes.Runtime](), "dns host-setup": Filled[hostdns.Plan](),
+		"snapshot restore": Filled[snapshot.Restored](), "lab workload add": Filled[lab.Workload](),
+	}
+}

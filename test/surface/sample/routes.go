@@ -1,0 +1,106 @@
+package sample
+
+import (
+	"nodenet/api"
+	"nodenet/spec"
+)
+
+// A Route of the control socket has the types of these values.
+type Route struct {
+	Request any // nil: it has no body
+	Answer  any
+}
+
+func get[A any]() Route     { return Route{Answer: Filled[A]()} }
+func post[Q, A any]() Route { return Route{Request: Filled[Q](), Answer: Filled[A]()} }
+
+// Routes returns all routes by method and path.
+func Routes() map[string]Route {
+	remove := Route{Answer: api.Empty{}}
+	return map[string]Route{
+		"GET /v1/status":          get[api.Status](),
+		"GET /v1/doctor":          get[[]api.Check](),
+		"GET /v1/endpoints":       get[[]api.Endpoint](),
+		"GET /v1/routes":          get[[]api.Route](),
+		"GET /v1/trail":           get[api.Trail](),
+		"GET /v1/links":           get[[]api.Link](),
+		"GET /v1/fdb":             get[[]api.FDBEntry](),
+		"GET /v1/leases":          get[[]api.Lease](),
+		"DELETE /v1/leases":       remove,
+		"GET /v1/reserved":        get[[]spec.Reservation](),
+		"POST /v1/reserved":       post[spec.Reservation, spec.Reservation](),
+		"DELETE /v1/reserved":     remove,
+		"POST /v1/confirm":        post[api.Empty, api.Changes](),
+		"GET /v1/networks":        get[[]spec.Network](),
+		"POST /v1/networks":       post[spec.Network, spec.Network](),
+		"DELETE /v1/networks":     remove,
+		"GET /v1/services":        get[[]api.Service](),
+		"POST /v1/services":       post[spec.Service, api.Service](),
+		"DELETE /v1/services":     remove,
+		"GET /v1/service":         get[api.Service](),
+		"POST /v1/backends":       post[api.BackendChange, api.Service](),
+		"POST /v1/admin":          post[api.AdminRequest, api.Service](),
+		"GET /v1/publishes":       get[[]spec.Publish](),
+		"POST /v1/publishes":      post[spec.Publish, spec.Publish](),
+		"DELETE /v1/publishes":    remove,
+		"GET /v1/policies":        get[[]api.Policy](),
+		"POST /v1/policies":       post[spec.Policy, api.Policy](),
+		"DELETE /v1/policies":     remove,
+		"GET /v1/policies/test":   get[api.PolicyTest](),
+		"GET /v1/ingress":         get[[]api.IngressRoute](),
+		"POST /v1/ingress":        post[spec.IngressRoute, api.IngressRoute](),
+		"DELETE /v1/ingress":      remove,
+		"GET /v1/ingress/trace":   get[api.IngressTrace](),
+		"GET /v1/ingress/ca":      get[api.Authority](),
+		"POST /v1/ingress/ca":     post[api.Empty, api.Authority](),
+		"GET /v1/lb/dump":         get[api.LBDump](),
+		"GET /v1/lb/trace":        get[api.LBTrace](),
+		"GET /v1/firewall":        get[[]api.Firewall](),
+		"POST /v1/firewall":       post[api.FirewallRequest, api.Changes](),
+		"POST /v1/attach":         post[api.AttachRequest, api.Attachment](),
+		"POST /v1/allocate":       post[api.OldAttachRequest, api.Attachment](),
+		"POST /v1/adopt":          post[api.AdoptRequest, []api.Adopted](),
+		"POST /v1/detach":         post[api.DetachRequest, api.Empty](),
+		"POST /v1/check":          post[api.DetachRequest, api.Attachment](),
+		"GET /v1/names":           get[[]spec.Name](),
+		"POST /v1/names":          post[spec.Name, spec.Name](),
+		"DELETE /v1/names":        remove,
+		"POST /v1/dns/query":      post[api.DNSQuery, api.DNSAnswer](),
+		"POST /v1/dns/trace":      post[api.DNSQuery, api.DNSTrace](),
+		"POST /v1/dns/top":        post[api.DNSTopRequest, api.DNSTop](),
+		"POST /v1/dns/wait":       post[api.DNSWait, api.DNSAnswer](),
+		"GET /v1/ipam":            get[[]api.Ring](),
+		"GET /v1/ipam/explain":    get[api.Explanation](),
+		"GET /v1/conflicts":       get[[]api.Conflict](),
+		"POST /v1/node/forget":    post[api.ForgetRequest, api.Forgotten](),
+		"GET /v1/node/evicted":    get[[]api.Evicted](),
+		"DELETE /v1/node/evicted": remove,
+		"POST /v1/leave":          post[api.Empty, api.Empty](),
+		"GET /v1/peers":           get[[]api.Peer](),
+		"GET /v1/wait":            get[api.Progress](),
+		"GET /v1/secret":          get[api.Rotation](),
+		"POST /v1/secret/rotate":  post[api.RotateRequest, api.Rotation](),
+		"GET /v1/token":           get[[]api.IssuedToken](),
+		"POST /v1/token":          post[api.TokenRequest, api.Token](),
+		"DELETE /v1/token":        remove,
+		"POST /v1/snapshot":       post[api.SnapshotRequest, api.Snapshot](),
+	}
+}
+
+// Answers returns the answers of Routes, changed so that each of the Commands succeeds.
+func Answers() map[string]any {
+	answers := map[string]any{}
+	for name, r := range Routes() {
+		answers[name] = r.Answer
+	}
+	progress, rotation, adopted := Filled[api.Progress](), Filled[api.Rotation](), Filled[[]api.Adopted]()
+	progress.Error, rotation.Error, adopted[0].Error = "", "", ""
+	answers["GET /v1/wait"], answers["POST /v1/secret/rotate"], answers["POST /v1/adopt"] = progress, rotation, adopted
+
+	test, trace, route := Filled[api.PolicyTest](), Filled[api.IngressTrace](), Filled[api.IngressRoute]()
+	test.Results[0].Differs, trace.Problem = false, ""
+	route.Host, route.Path, route.Exact = "a.example", "/", false
+	answers["GET /v1/policies/test"], answers["GET /v1/ingress/trace"] = test, trace
+	answers["GET /v1/ingress"] = []api.IngressRoute{route, Filled[api.IngressRoute]()}
+	return answers
+}
