@@ -2,6 +2,7 @@ package spec
 
 import (
 	"cmp"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -28,7 +29,11 @@ func (s *Service) Faults() []Fault {
 	if !word.IsLabel(s.Name) || !word.IsLabel(s.Namespace) {
 		f.add("", "%s: not NAME.NAMESPACE of letters, digits and inner hyphens, at most 63 each", s.FullName())
 	}
-	checkSettings(s, ServiceSettings, &f)
+	// A selector may ask for a label without a value, as release 91ffd3da stored it. Nobody can type one now.
+	typed := *s
+	typed.Selector = maps.Clone(s.Selector)
+	maps.DeleteFunc(typed.Selector, func(key, value string) bool { return key != "" && value == "" })
+	checkSettings(&typed, ServiceSettings, &f)
 	if s.External != "" {
 		if len(Print(s, ServiceSettings)) > 1 {
 			f.add("external", "external is a name in DNS only, remove the other directives")

@@ -2,9 +2,11 @@ package state
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
+	"nodenet/spec"
 	"nodenet/spec/word"
 )
 
@@ -32,7 +34,13 @@ func NewFeature[T any](name, setting string, used func(*T) bool) Feature {
 // features returns what was added since release 36ac6160, which lists none. A new field that older
 // nodes must not ignore is a row here. So is a new value of an old field. If Nodefiles or labels
 // can declare the kind, it needs a closed form too: see closedForm.
-func features() []Feature { return nil }
+func features() []Feature {
+	return []Feature{
+		NewFeature("empty-selector", "a service that selects a label without a value", func(s *spec.Service) bool {
+			return slices.Contains(slices.Collect(maps.Values(s.Selector)), "")
+		}),
+	}
+}
 
 // Features returns the names of this node's features.
 func (s *Store) Features() []string { return featureNames(s.features) }

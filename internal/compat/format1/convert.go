@@ -63,8 +63,13 @@ func (c *converter) convert(r state.Record) ([]state.Record, error) {
 			return replace(r, p.Key(), p)
 		}
 	case state.KindEndpoint:
-		if e, ok := decode[state.Endpoint](&r); ok && r.ID.Owner == c.Self && mayRun(e) {
-			e.Boot, e.NetnsID = c.Boot, api.NetnsID(e.Netns)
+		if e, ok := decode[state.Endpoint](&r); ok {
+			for i := range e.Ports {
+				e.Ports[i].Name = portName(e.Ports[i].Name)
+			}
+			if r.ID.Owner == c.Self && mayRun(e) {
+				e.Boot, e.NetnsID = c.Boot, api.NetnsID(e.Netns)
+			}
 			return replace(r, r.ID.Key, e)
 		}
 	case state.KindLease:

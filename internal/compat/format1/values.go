@@ -1,10 +1,13 @@
 package format1
 
 import (
+	"fmt"
+	"hash/crc32"
 	"net/netip"
 	"time"
 
 	"nodenet/spec"
+	"nodenet/spec/word"
 	"nodenet/state"
 )
 
@@ -122,8 +125,8 @@ func (s *service) today() *spec.Service {
 		NodePorts: s.NodePorts, NodeAddrs: s.NodeAddrs, Addresses: s.Addresses, Announce: s.Announce,
 		Sources: s.Sources, HealthPort: s.HealthPort, Source: s.Source}
 	for _, p := range s.Ports {
-		out.Ports = append(out.Ports, spec.ServicePort{Name: p.Name, Protocol: p.Protocol, Port: p.Port, Last: p.Last,
-			Target: p.Target, TargetName: p.TargetName, NodePort: p.NodePort})
+		out.Ports = append(out.Ports, spec.ServicePort{Name: portName(p.Name), Protocol: p.Protocol, Port: p.Port, Last: p.Last,
+			Target: p.Target, TargetName: portName(p.TargetName), NodePort: p.NodePort})
 	}
 	for _, b := range s.Backends {
 		out.Explicit = append(out.Explicit, b.today().Backend)
@@ -151,6 +154,18 @@ type backend struct {
 func (b *backend) today() *state.Backend {
 	return &state.Backend{Namespace: b.Namespace, Service: b.Service,
 		Backend: spec.Backend{Addr: b.Addr, Port: b.Port, Weight: b.Weight, Hostname: b.Hostname}}
+}
+
+// portName returns a name that is valid today for one such as "a_b". Services and endpoints get the same one.
+func portName(name string) string {
+	if valid, err := word.PortName(name); name == "" || err == nil && valid == name {
+		return name
+	}
+	label := word.AsLabel(name)
+	if _, err := word.PortName(label); err == nil {
+		return label
+	}
+	return fmt.Sprintf("port-%08x", crc32.ChecksumIEEE([]byte(name)))
 }
 
 func duration(n int64, unit time.Duration) spec.Duration {
