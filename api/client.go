@@ -275,6 +275,9 @@ func answerError(resp *http.Response, method, path string) error {
 	}
 	e := new(Error)
 	if json.Unmarshal(b, e) == nil && e.Message != "" {
+		if strings.Contains(e.Message, "json: unknown field") {
+			e.Message += " (is the daemon older than this nodectl?)"
+		}
 		return e
 	}
 	e = &Error{Message: fmt.Sprintf("%s %s: %s", method, path, resp.Status)}

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"nodenet/api"
@@ -64,10 +65,11 @@ func (f *inflight) end(id string) {
 // Options of Attachments.
 type Options struct {
 	controller.Env
-	Space controller.Writer // for writes that take addresses
-	Alloc *ipam.Allocator
-	Links Links
-	Ports Ports
+	Space   controller.Writer // for writes that take addresses
+	Alloc   *ipam.Allocator
+	Links   Links
+	Bridges Bridges
+	Ports   Ports
 	// CheckLabels validates the service that labels declare.
 	CheckLabels func(namespace string, labels map[string]string) error
 	Held        func(network string, a netip.Addr) bool // whether the DHCP server has offered an address
@@ -105,7 +107,8 @@ type Ports interface {
 // Attachments are the workloads of this node. It is safe for concurrent use.
 type Attachments struct {
 	Options
-	attaching inflight // IDs of attachments
+	attaching inflight                          // IDs of attachments
+	existing  atomic.Pointer[map[string]string] // see NoteExisting
 }
 
 // New returns the workloads of this node.

@@ -52,7 +52,7 @@ func (c *Attachments) reserveFree(ctx context.Context, r *api.AttachRequest) (sa
 // taken returns the first interface whose address a machine has, with the MAC of that one.
 func (c *Attachments) taken(ctx context.Context, interfaces []spec.Interface) (*spec.Interface, string) {
 	for n := range interfaces {
-		mac, err := c.Links.InUse(ctx, &interfaces[n])
+		mac, err := c.inUse(ctx, &interfaces[n])
 		if err != nil {
 			c.Log.Warn("the machines of a LAN were not asked for an address", "err", err)
 		}

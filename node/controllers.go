@@ -86,7 +86,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	env.Log = n.Log.With("part", "health")
 	n.health = health.New(health.Options{Env: env, Registry: reg, Runner: n.parts.of("health"), Explain: sockets.Explain})
 	n.attachments = attach.New(attach.Options{
-		Env: n.Env, Space: n.space, Alloc: n.alloc, Links: n.overlay, Ports: n.ports,
+		Env: n.Env, Space: n.space, Alloc: n.alloc, Links: n.overlay, Bridges: n.overlay, Ports: n.ports,
 		CheckLabels: func(namespace string, labels map[string]string) error {
 			return errors.Join(n.services.CheckLabels(namespace, labels), webroutes.CheckLabels(namespace, labels))
 		},
@@ -109,7 +109,11 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		Heard: func() bool { // a peer has sent its records
 			return slices.ContainsFunc(n.gossip.Peers(), func(p gossip.Peer) bool { return !p.LastSync.IsZero() })
 		},
-		Yield: n.space.Yield, Reclaim: func(ctx context.Context) { n.attachments.Reclaim(ctx) }, Ports: n.ports,
+		Yield: n.space.Yield, Ports: n.ports,
+		Reclaim: func(ctx context.Context) {
+			n.attachments.Reclaim(ctx)
+			n.attachments.NoteExisting()
+		},
 		Networks: n.networks.Copies,
 	})
 	if n.rules, err = rules.New(rules.Options{Env: n.Env, LB: n.lb, Dir: n.dir}); err != nil {

@@ -106,6 +106,7 @@ func (n *Node) subsystems(v *state.View) []api.SubsystemStatus {
 	add(n.host.status(v.Rev))
 	add(n.paths.Status(v.Rev))
 	add(n.ports.Status(v.Rev))
+	add(n.attachments.Status(v.Rev))
 	add(overlapStatus(n.overlay.Overlaps(), v.Rev))
 	if a := n.announce.Status(); len(n.announce.Addresses()) > 0 || a.Error != "" {
 		parts = append(parts, line("announce", a))

@@ -27,6 +27,33 @@ const (
 // InUse returns the MAC of a machine that has the address which an interface is about to get.
 // Empty: nobody answers (RFC 5227 section 2.1.1), or the network is not on a LAN.
 func (o *Overlay) InUse(ctx context.Context, i *spec.Interface) (mac string, err error) {
+	if p := o.loop.Desired(); p == nil || !p.network(i.Network).LAN {
+		return "", nil
+	}
+	return o.Answers(ctx, i)
+}
+
+// WorkloadPorts returns the network of each link that was made for a workload, by its name.
+func (o *Overlay) WorkloadPorts() (map[string]string, error) {
+	k, err := o.netlink()
+	if err != nil {
+		return nil, nil // there are none
+	}
+	links, err := dump(k.h.LinkList)
+	if err != nil {
+		return nil, fmt.Errorf("list links: %w", err)
+	}
+	ports := map[string]string{}
+	for _, l := range links {
+		if x := linkOf(l); x.Ours && x.role() == port {
+			ports[x.Name] = x.Network
+		}
+	}
+	return ports, nil
+}
+
+// Answers is InUse for any network.
+func (o *Overlay) Answers(ctx context.Context, i *spec.Interface) (mac string, err error) {
 	k, err := o.netlink()
 	if err != nil {
 		return "", nil // there is nobody to ask
@@ -35,7 +62,7 @@ func (o *Overlay) InUse(ctx context.Context, i *spec.Interface) (mac string, err
 	if p == nil || !a.IsValid() || !i.HasLink() {
 		return "", nil
 	}
-	if n := p.network(i.Network); !n.LAN || n.Foreign {
+	if p.network(i.Network).Foreign {
 		return "", nil
 	}
 	dev := i.Bridge

@@ -110,6 +110,16 @@ func (sn *Snapshot) Head(owner NodeID) Head {
 	return Head{}
 }
 
+// EpochOf returns the highest epoch in which an owner is known to have written. Its head may not show
+// that: a set that is in doubt has none.
+func (sn *Snapshot) EpochOf(owner NodeID) uint64 {
+	epoch := sn.Head(owner).Mark.Epoch
+	for r := range sn.tables.history(owner, Mark{Epoch: epoch + 1}) {
+		epoch = r.Version.Epoch
+	}
+	return epoch
+}
+
 // entry returns the entry of one owner, or nil.
 func (sn *Snapshot) entry(owner NodeID) *entry {
 	e, _ := sn.heads.get(&entry{head: Head{Owner: owner}})

@@ -55,7 +55,7 @@ func (sp *Space) agree(_ context.Context, from state.NodeID, q forgetAsk) (a for
 	if err := sp.Store.Flush(); err != nil { // what it agrees on must survive a crash, see ipam.Claim
 		return a, err
 	}
-	a = forgetAnswer{State: sn.Live()[q.Node].State, Epoch: sn.Head(q.Node).Mark.Epoch,
+	a = forgetAnswer{State: sn.Live()[q.Node].State, Epoch: sn.EpochOf(q.Node),
 		Same: bytes.Equal(q.Sum, ipam.RingSum(sn, sp.RingID()))}
 	if q.Node != "" {
 		sp.Log.Info("asked whether a node may be forgotten",
@@ -238,7 +238,7 @@ func (sp *Space) poll(ctx context.Context, id state.NodeID, limit time.Duration)
 
 func (sp *Space) pollOnce(ctx context.Context, sn *state.Snapshot, id state.NodeID) *votes {
 	view := sn.View()
-	v := &votes{agree: []state.NodeID{sp.Self}, epoch: sn.Head(id).Mark.Epoch, sum: ipam.RingSum(sn, sp.RingID())}
+	v := &votes{agree: []state.NodeID{sp.Self}, epoch: sn.EpochOf(id), sum: ipam.RingSum(sn, sp.RingID())}
 	ask := slices.DeleteFunc(sp.voters(sn), func(o state.NodeID) bool { return o == id })
 	v.known = len(ask) + 1
 	if id != "" {
@@ -296,7 +296,7 @@ func (sp *Space) takeOver(ctx context.Context, id state.NodeID, name string, q a
 			return nil, api.Errorf(api.CodeNotReady, "forget %s: %v: try again", name, err)
 		}
 		if id != "" {
-			f := state.Forgotten{By: sp.Self, At: spec.TimeOf(time.Now()), Epoch: max(v.epoch, sn.Head(id).Mark.Epoch),
+			f := state.Forgotten{By: sp.Self, At: spec.TimeOf(time.Now()), Epoch: max(v.epoch, sn.EpochOf(id)),
 				Name: name, Forced: q.Force && !v.majority()}
 			done = append(done, state.Put(state.Cluster, state.KindForgotten, string(id), f))
 		}

@@ -8,12 +8,30 @@ import (
 
 	"nodenet/api"
 	"nodenet/spec"
+	"nodenet/spec/word"
 	"nodenet/state"
 )
 
 type converter struct {
 	Host
-	local map[nodeNetwork]bool
+	local     map[nodeNetwork]bool
+	hostnames map[client]string
+}
+
+type client struct{ network, mac string }
+
+// hostnames returns the names that DHCP clients have sent.
+func hostnames(records []state.Record) map[client]string {
+	names := map[client]string{}
+	for _, r := range records {
+		if r.ID.Kind != state.KindLease || r.Deleted {
+			continue
+		}
+		if l, ok := decode[state.LeaseValue](&r); ok && l.Bound() && word.IsLabel(l.Hostname) {
+			names[client{l.Network, l.MAC}] = l.Hostname
+		}
+	}
+	return names
 }
 
 type nodeNetwork struct {
@@ -66,6 +84,10 @@ func (c *converter) convert(r state.Record) ([]state.Record, error) {
 		if e, ok := decode[state.Endpoint](&r); ok {
 			for i := range e.Ports {
 				e.Ports[i].Name = portName(e.Ports[i].Name)
+			}
+			// Its lease was an endpoint of its own, with the host name that the client sent.
+			if name := c.hostnames[client{e.Network, e.MAC}]; e.Leases() && name != "" && name != e.Name {
+				e.Aliases = append(e.Aliases, name)
 			}
 			if r.ID.Owner == c.Self && mayRun(e) {
 				e.Boot, e.NetnsID = c.Boot, api.NetnsID(e.Netns)

@@ -37,7 +37,7 @@ func Upgrade(t Tables, h Host) (_ Tables, changed bool, _ error) {
 			out[r.ID] = r
 		}
 	}
-	c := converter{Host: h, local: localNetworks(t.Records)}
+	c := converter{Host: h, local: localNetworks(t.Records), hostnames: hostnames(t.Records)}
 	for _, r := range t.Records {
 		if r.Deleted || r.ID.Class == state.Owner && !old[r.ID.Owner] {
 			keep(r)
