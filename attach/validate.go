@@ -2,7 +2,6 @@ package attach
 
 import (
 	"maps"
-	"slices"
 	"strings"
 
 	"nodenet/api"
@@ -29,21 +28,6 @@ func checkRequest(r *api.AttachRequest) error {
 	}
 	r.Labels = completeLabels(r.Labels)
 	return checkPublish(r.Publish)
-}
-
-// checkPublish completes the ports to publish and finds mistakes in them.
-func checkPublish(ports []spec.Publish) error {
-	for n := range ports {
-		p := &ports[n]
-		p.Complete()
-		if err := p.ValidatePorts(); err != nil {
-			return api.Invalid("publish %s: %v", p.Key(), err)
-		}
-		if slices.ContainsFunc(ports[:n], func(o spec.Publish) bool { return o.Overlaps(p) }) {
-			return api.Invalid("publish %s: given twice", p.Key())
-		}
-	}
-	return nil
 }
 
 // completeLabels writes a service label with a port as the two labels that it stands for:
