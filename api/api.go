@@ -320,6 +320,13 @@ type Description struct {
 	Ports     []spec.Port
 	Netns     string // path, to look up the names of the interfaces; empty: they stay
 	Waits     string // why services must not send it requests yet; empty: they may
+
+	// Names are those of a container as the user wrote them, its own first. NetworkAliases has more, by network.
+	Names          []string
+	NetworkAliases map[string][]string
+	Checked        bool // the runtime has a health check for it
+	Stopping       bool // it has got its stop signal
+	MoreLabels     bool // Labels is not complete yet
 }
 
 // Attachment is the result of an attach.

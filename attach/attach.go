@@ -76,6 +76,8 @@ type Options struct {
 	Advertise   func() netip.Addr                       // the node's own address
 	Resolver    func(namespace string) api.DNSConfig    // for a workload's resolv.conf
 	Boot        string                                  // see ThisBoot
+	// LabelsFollow reports whether a runtime will describe a new attachment; nil: none does.
+	LabelsFollow func(*spec.Attachment) bool
 }
 
 // Links makes, removes and compares interfaces; see overlay.Overlay.

@@ -30,6 +30,7 @@ func (c *Attachments) endpoint(a *spec.Attachment, i *spec.Interface) *state.End
 		ID: a.EndpointID(i.Name), Network: i.Network, Namespace: a.Namespace, Name: a.Name, Aliases: a.Aliases,
 		Labels: a.Labels, Ports: a.Ports, Kind: a.Kind, Mode: i.Mode, MAC: i.MAC, Created: int64(a.Created),
 		NoDefaultRoute: i.NoDefaultRoute, IfName: i.Name, Netns: a.Netns, NetnsID: a.NetnsID, Boot: a.Boot,
+		Container: c.container(a, i),
 	}
 	if i.HasPort() {
 		ep.HostIf = spec.HostIfName(ep.ID)

@@ -11,19 +11,33 @@ import (
 	"net/http"
 	"net/url"
 	"time"
+
+	"nodenet/api"
 )
 
 // client has the few calls of Docker's API that are needed here.
-type client struct{ http *http.Client }
+type client struct {
+	http   *http.Client
+	socket string
+}
 
 func newClient(socket string) *client {
 	dialer := &net.Dialer{}
-	return &client{&http.Client{Transport: &http.Transport{
+	return &client{socket: socket, http: &http.Client{Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return dialer.DialContext(ctx, "unix", socket)
 		},
 		IdleConnTimeout: time.Minute,
 	}}}
+}
+
+// listens reports whether a program has the socket open. It sends no request, so a call of the driver may ask.
+func (c *client) listens() bool {
+	conn, err := net.DialTimeout("unix", c.socket, time.Second)
+	if err == nil {
+		conn.Close()
+	}
+	return !api.IsDown(err)
 }
 
 // callTime is how long a call may take. Docker makes a network in well under a second,
@@ -116,10 +130,15 @@ type container struct {
 	Name  string // with a slash before it
 	State struct {
 		Pid    int
+		Status string
+		Paused bool
 		Health *struct{ Status string }
 	}
 	Config struct {
-		Labels map[string]string
+		Labels      map[string]string
+		Hostname    string
+		StopSignal  string
+		StopTimeout *int // seconds
 	}
 	HostConfig struct {
 		NetworkMode     string

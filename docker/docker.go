@@ -38,6 +38,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -82,8 +83,10 @@ type Networks interface {
 // Docker connects this node's Docker, if there is one. It is safe for concurrent use.
 type Docker struct {
 	Options
-	client   *client
-	networks *reconcile.Loop[[]spec.Network]
+	client     *client
+	networks   *reconcile.Loop[[]spec.Network]
+	containers *containers
+	following  atomic.Bool // Docker sends its events
 
 	mu        sync.Mutex
 	endpoints map[string]endpoint      // by Docker's ID, between CreateEndpoint and Join
@@ -104,6 +107,11 @@ func New(o Options) *Docker {
 		removed: map[string]bool{}, adopted: map[string]bool{}, offered: map[string]bool{}, warnings: map[string]string{}}
 	d.networks = reconcile.New(reconcile.Options[[]spec.Network]{
 		Name: "docker", Logger: o.Log, Part: o.Part, Apply: d.applyNetworks,
+	})
+	d.containers = newContainers(o.Env, d.client, runtime{
+		name: "Docker", kind: state.EndpointDocker, describe: o.Attachments.Describe, readAll: d.readAll,
+		attachment: func(c *container) string { return short(c.NetworkSettings.SandboxID) },
+		fix:        "let dockerd listen on " + d.client.socket,
 	})
 	return d
 }
@@ -127,7 +135,7 @@ func apiSocket(control string) string {
 func (d *Docker) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return d.networks.Run(ctx) })
-	for _, run := range []func(context.Context) error{d.serve, d.follow, d.sweep} {
+	for _, run := range []func(context.Context) error{d.serve, d.follow, d.containers.run, d.sweep} {
 		g.Go(func() error { return d.Part.Loop(ctx, run) })
 	}
 	return g.Wait()
@@ -139,18 +147,25 @@ func (d *Docker) Set(v *state.View) { d.networks.Set(v.Rev, networksOf(v)) }
 // Status reports how it goes. False: there is no Docker here.
 func (d *Docker) Status() (s reconcile.Status, ok bool) {
 	s = d.networks.Status()
+	s.Warnings = append(s.Warnings, d.containers.warnings()...)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	s.Detail = fmt.Sprintf("version %s, networks: %s", d.version, strings.Join(slices.Sorted(maps.Keys(d.offered)), ", "))
 	for _, about := range slices.Sorted(maps.Keys(d.warnings)) {
 		s.Warnings = append(s.Warnings, d.warnings[about])
-		s.Detail += "; " + d.warnings[about]
 	}
+	if d.version == "" {
+		s.Detail = "not connected"
+	}
+	s.Detail = strings.Join(append([]string{s.Detail}, s.Warnings...), "; ")
 	if d.plugin != nil {
 		s.OK, s.Error = false, cmp.Or(s.Error, d.plugin.Error())
 	}
-	return s, d.version != ""
+	return s, d.version != "" || len(d.containers.attached()) > 0
 }
+
+// LabelsFollow reports whether a new attachment is Docker's, and its labels can be read once it runs.
+func (d *Docker) LabelsFollow(a *spec.Attachment) bool { return d.containers.labelsFollow(a) }
 
 // reservedFor is how long an address may wait for its container, which dockerd connects
 // within seconds unless it ends in between.

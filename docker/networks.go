@@ -177,8 +177,6 @@ func (d *Docker) networkEvent(ctx context.Context, e event) {
 	made, ours := d.made[e.Actor.ID], d.removed[e.Actor.ID]
 	d.mu.Unlock()
 	switch {
-	case e.Action == "connect":
-		d.describe(ctx, e.Actor.Attributes["container"])
 	case e.Action == "create" && made != nil:
 		d.addToCluster(ctx, e.Actor.ID, name, *made)
 	case e.Action == "destroy" && !ours:

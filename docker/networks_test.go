@@ -14,9 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/api"
 	"nodenet/spec"
-	"nodenet/state"
 	"nodenet/test/fake"
 )
 
@@ -25,8 +23,9 @@ type dockerd struct {
 	t        *testing.T
 	mu       sync.Mutex
 	networks []dockerNetwork
-	busy     string // the network that a container uses
-	health   string // of the container web
+	busy     string     // the network that a container uses
+	web      *container // nil: there is no container
+	broken   bool       // inspect fails
 	events   chan event
 }
 
@@ -66,12 +65,7 @@ func (n *node) startDocker(networks ...dockerNetwork) *dockerd {
 		d.networks = slices.Delete(d.networks, i, i+1)
 		return nil, 200
 	})
-	reply("GET /containers/json", func(*http.Request) (any, int) { return []map[string]string{{"Id": "c1"}}, 200 })
-	reply("GET /containers/c1/json", func(*http.Request) (any, int) {
-		return json.RawMessage(fmt.Sprintf(`{"Id": "c1", "Name": "/shop_web_1", "State": {"Pid": 1, "Health": {"Status": %q}},
-			"Config": {"Labels": {"nodenet.io/service": "web:80", "org.opencontainers.image.title": "nginx"}},
-			"NetworkSettings": {"SandboxID": "0123456789abcdef", "Networks": {"pods": {"Aliases": ["web", "c1"]}}}}`, d.health)), 200
-	})
+	d.serveContainers(reply)
 	mux.HandleFunc("GET /events", func(w http.ResponseWriter, r *http.Request) {
 		_ = http.NewResponseController(w).Flush()
 		for {
@@ -221,42 +215,6 @@ func TestNetworkInTheWay(t *testing.T) {
 		}
 		return nil
 	})
-}
-
-// Names, labels and health come from Docker once a container runs.
-func TestDescription(t *testing.T) {
-	n := newNode(t)
-	n.call("IpamDriver.RequestAddress", `{"PoolID": "10.244.0.0/16", "Options": {"com.docker.network.endpoint.macaddress": "02:42:00:00:00:01"}}`)
-	n.call("NetworkDriver.CreateEndpoint", `{"EndpointID": "e1", "Interface": {"Address": "10.244.0.2/24", "MacAddress": "02:42:00:00:00:01"}}`)
-	n.call("NetworkDriver.Join", `{"EndpointID": "e1", "SandboxKey": "/s/0123456789ab"}`)
-	d := n.startDocker()
-	described := func(why string) {
-		t.Helper()
-		eventually(t, func() error {
-			for e := range state.Of[state.Endpoint](n.Store.Snapshot(), n.Self) {
-				if e.Name != "shop-web-1" || !slices.Equal(e.Aliases, []string{"web"}) || e.IfName != "eth0" || e.Why != why || !e.Ready ||
-					e.Labels["nodenet.io/service"] != "web" || len(e.Labels) != 2 {
-					return fmt.Errorf("%+v", e)
-				}
-			}
-			return nil
-		})
-	}
-	d.mu.Lock()
-	d.health = "starting"
-	d.mu.Unlock()
-	n.describe(t.Context(), "c1")
-	described("its health check says starting")
-	d.mu.Lock()
-	d.health = "healthy"
-	d.mu.Unlock()
-	e := event{Type: "container", Action: "health_status: healthy"}
-	e.Actor.ID = "c1"
-	d.events <- e
-	described("")
-	if err := n.Attachments.Detach(t.Context(), api.DetachRequest{ID: "0123456789ab"}); err != nil {
-		t.Fatal(err)
-	}
 }
 
 // TestCleanup: only our networks go, and the driver answers meanwhile.

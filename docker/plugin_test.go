@@ -63,9 +63,10 @@ func newNode(t *testing.T) *node {
 	n := &node{t: t, env: env, driver: newClient(pluginSocket(env.Config.Node.Socket))}
 	n.Docker = New(Options{Env: env.Env, Networks: network.New(env.Env), Attachments: attach.New(attach.Options{
 		Env: env.Env, Space: env.Store, Alloc: alloc, Links: links{}, Ports: publish.New(publish.Options{Env: env.Env}),
-		CheckLabels: func(string, map[string]string) error { return nil },
-		Held:        func(string, netip.Addr) bool { return false },
-		Resolver:    func(string) api.DNSConfig { return api.DNSConfig{} },
+		CheckLabels:  func(string, map[string]string) error { return nil },
+		LabelsFollow: func(a *spec.Attachment) bool { return n.LabelsFollow(a) },
+		Held:         func(string, netip.Addr) bool { return false },
+		Resolver:     func(string) api.DNSConfig { return api.DNSConfig{} },
 	})})
 	ctx, stop := context.WithCancel(t.Context())
 	done := make(chan struct{})

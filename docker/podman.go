@@ -3,23 +3,30 @@ package docker
 import (
 	"context"
 	"errors"
-	"io/fs"
 	"net/http"
+	"net/url"
 	"path/filepath"
+	"slices"
 	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"nodenet/api"
 	"nodenet/config"
 	"nodenet/controller"
+	"nodenet/reconcile"
 	"nodenet/spec"
 	"nodenet/state"
 )
 
 // Podman follows the containers that Podman's plugin has attached. The plugin learns
-// neither labels nor health. Podman's API has them, and speaks Docker's protocol.
+// neither labels nor health. Podman's API has them, and speaks Docker's protocol. The containers
+// of a pod have no attachment of their own: that is the pod's, which has the pod's labels.
 type Podman struct {
 	PodmanOptions
-	client *client
+	client     *client
+	containers *containers
 }
 
 // PodmanOptions are the options of Podman.
@@ -35,59 +42,100 @@ func NewPodman(o PodmanOptions) *Podman {
 	if o.Config.Node.Socket != config.DefaultSocket { // see apiSocket
 		socket = filepath.Join(filepath.Dir(o.Config.Node.Socket), "podman.sock")
 	}
-	return &Podman{o, newClient(socket)}
+	p := &Podman{PodmanOptions: o, client: newClient(socket)}
+	p.containers = newContainers(o.Env, p.client, runtime{
+		name: "Podman", kind: state.EndpointPodman, describe: o.Describe, readAll: p.readAll,
+		attachment: func(c *container) string { return c.ID },
+		fix:        "run `systemctl enable --now podman.socket`",
+	})
+	return p
 }
 
 // Run follows Podman's containers while its API can be reached.
-func (p *Podman) Run(ctx context.Context) error { return p.Part.Loop(ctx, p.follow) }
+func (p *Podman) Run(ctx context.Context) error {
+	defer p.containers.work.Wait()
+	g, ctx := errgroup.WithContext(ctx)
+	for _, run := range []func(context.Context) error{p.follow, p.containers.run, p.watch} {
+		g.Go(func() error { return p.Part.Loop(ctx, run) })
+	}
+	return g.Wait()
+}
+
+// LabelsFollow reports whether a new attachment is Podman's, and its labels can be read once it runs.
+func (p *Podman) LabelsFollow(a *spec.Attachment) bool { return p.containers.labelsFollow(a) }
+
+// Status returns the line of `status`. False: there is nothing to remark.
+func (p *Podman) Status(rev uint64) (api.SubsystemStatus, bool) {
+	list := p.containers.warnings()
+	return api.SubsystemStatus{Name: "podman", OK: true, Desired: rev, Applied: rev, Detail: strings.Join(list, "; ")},
+		len(list) > 0
+}
 
 func (p *Podman) follow(ctx context.Context) error {
-	if !p.Begin(ctx) {
-		return nil
+	if p.Begin(ctx) {
+		p.client.follow(ctx, func() { reconcile.Wake(p.containers.wake) }, func(e event) { p.containers.event(ctx, e) },
+			func(error) {})
 	}
-	p.client.follow(ctx, func() { p.begin(ctx) }, func(e event) {
-		switch {
-		case e.Type == "network" && e.Action == "connect":
-			p.describe(ctx, e.Actor.Attributes["container"])
-		case e.Action == "start", e.Action == "rename", strings.HasPrefix(e.Action, "health_status"):
-			p.describe(ctx, e.Actor.ID)
-		}
-	}, func(error) {})
 	return nil
 }
 
-// begin describes the containers that are attached before the first event.
-func (p *Podman) begin(ctx context.Context) {
-	done := map[string]bool{}
-	for e := range state.Of[state.Endpoint](p.Store.Snapshot(), p.Self) {
-		if id := spec.AttachmentID(e.ID); e.Kind == state.EndpointPodman && !done[id] {
-			done[id] = true
-			p.describe(ctx, id)
-		}
+func (p *Podman) readAll(ctx context.Context) error {
+	var ids []string
+	for _, e := range p.containers.attached() {
+		ids = append(ids, spec.AttachmentID(e.ID))
 	}
+	slices.Sort(ids)
+	_, errs := p.containers.readEach(ctx, slices.Compact(ids))
+	return errors.Join(errs...)
 }
 
-// describe gives a container's attachment its labels and health. The containers of a
-// pod have none of their own: that is the pod's, which has the pod's labels.
-func (p *Podman) describe(ctx context.Context, id string) {
-	attached := false
-	for e := range state.Of[state.Endpoint](p.Store.Snapshot(), p.Self) {
-		attached = attached || spec.AttachmentID(e.ID) == id
+// stoppingEvery is how often Podman is asked for containers that stop, while services have backends there.
+const stoppingEvery = 500 * time.Millisecond
+
+// watch makes up for two events. That of `podman network connect` comes before the interface, and that of
+// `podman stop` only when the container has ended.
+func (p *Podman) watch(ctx context.Context) error {
+	look := make(chan struct{}, 1)
+	tick := time.AfterFunc(stoppingEvery, func() { reconcile.Wake(look) })
+	defer tick.Stop()
+	return p.Keep(ctx, controller.Task{
+		Name: "changes of Podman's containers", Wake: look,
+		Only: func(r *state.Record) bool {
+			return r.ID.Kind == state.KindService || r.ID.Kind == state.KindEndpoint && r.ID.Owner == p.Self
+		},
+		Do: func(ctx context.Context) error {
+			v, backends := p.Store.Snapshot().View(), false
+			for e := range v.EndpointsOf(p.Self) {
+				if e.Kind != state.EndpointPodman {
+					continue
+				}
+				if e.Ready && e.Pending() {
+					p.containers.readSoon(ctx, spec.AttachmentID(e.ID))
+				}
+				for range v.ServicesOf(e) {
+					backends = true
+				}
+			}
+			if backends {
+				p.containers.background(ctx, func() error {
+					defer tick.Reset(stoppingEvery)
+					p.readStopping(ctx)
+					return nil
+				})
+			}
+			return nil
+		},
+	})
+}
+
+func (p *Podman) readStopping(ctx context.Context) {
+	var list []listed
+	err := p.client.call(ctx, http.MethodGet, "/containers/json",
+		url.Values{"all": {"true"}, "filters": {`{"status":["stopping"]}`}}, nil, &list)
+	if err != nil {
+		p.Log.Debug("containers that stop are not known", "err", err) // readAll reports what is wrong with the API
 	}
-	if !attached {
-		return
-	}
-	var c container
-	err := p.client.call(ctx, http.MethodGet, "/containers/"+id+"/json", nil, nil, &c)
-	var r *refusal
-	if errors.As(err, &r) && r.status == http.StatusNotFound || err == nil && c.State.Pid == 0 {
-		return // it has ended already
-	}
-	if err == nil {
-		err = p.Describe(ctx, id, description(&c))
-	}
-	if err != nil && ctx.Err() == nil && !errors.Is(err, fs.ErrNotExist) {
-		p.Log.Warn("the labels of a Podman container are not all in use",
-			"container", strings.TrimPrefix(c.Name, "/"), "err", err)
+	for _, c := range list {
+		p.containers.readSoon(ctx, c.ID)
 	}
 }

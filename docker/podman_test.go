@@ -6,60 +6,95 @@ import (
 	"net"
 	"net/http"
 	"path/filepath"
+	"strings"
+	"sync/atomic"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
-
 	"nodenet/api"
+	"nodenet/spec"
 	"nodenet/state"
 	"nodenet/test/fake"
 )
 
-// TestPodman: an attached container is described at the start and after events about it,
-// others never.
+// TestPodman has a Podman that sends no event about its attached container.
 func TestPodman(t *testing.T) {
 	env := fake.New(t)
 	env.Config.Node.Socket = filepath.Join(t.TempDir(), "nodectl.sock")
-	env.Endpoint(state.Endpoint{ID: "abc/eth0", Kind: state.EndpointPodman})
-	l, err := net.Listen("unix", filepath.Join(filepath.Dir(env.Config.Node.Socket), "podman.sock"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	health := make(chan string, 2)
-	health <- "starting"
-	health <- "healthy"
-	mux := http.NewServeMux()
-	mux.HandleFunc("GET /events", func(w http.ResponseWriter, r *http.Request) {
-		for _, e := range []string{`"start","Actor":{"ID":"other"}`, `"died","Actor":{"ID":"abc"}`, `"health_status","Actor":{"ID":"abc"}`} {
-			fmt.Fprintf(w, `{"Type":"container","Action":%s}`, e)
-		}
-		w.(http.Flusher).Flush()
-		<-r.Context().Done()
-	})
-	mux.HandleFunc("GET /containers/abc/json", func(w http.ResponseWriter, _ *http.Request) {
-		fmt.Fprintf(w, `{"Id":"abc","Name":"/web_1","State":{"Pid":7,"Health":{"Status":%q}},"Config":{"Labels":{"app":"web"}},
-			"NetworkSettings":{"Networks":{"apps":{"Aliases":["abc","www"]}}}}`, <-health)
-	})
-	srv := &http.Server{Handler: mux}
-	go srv.Serve(l)
-	t.Cleanup(func() { srv.Close() })
-
-	ctx, stop := context.WithCancel(t.Context())
-	got := make(chan api.Description)
+	var last atomic.Pointer[api.Description]
 	p := NewPodman(PodmanOptions{Env: env.Env, Describe: func(_ context.Context, id string, d api.Description) error {
 		if id != "abc" {
 			t.Errorf("described %s", id)
 		}
-		got <- d
+		last.Store(&d)
 		return nil
 	}})
+	described := func(what string, fits func(*api.Description) bool) {
+		t.Helper()
+		eventually(t, func() error {
+			if d := last.Load(); d == nil || !fits(d) {
+				return fmt.Errorf("not %s: %+v", what, d)
+			}
+			return nil
+		})
+	}
+
+	t.Log("without its socket")
+	web := state.Endpoint{ID: "abc/eth0", Kind: state.EndpointPodman, Namespace: "apps", Name: "web", Ready: true}
+	env.Endpoint(web)
+	if s, ok := p.Status(1); !ok || !strings.Contains(s.Detail, "podman.socket`; policies that select by labels do not protect web.apps") {
+		t.Errorf("status: %+v", s)
+	}
+	if p.LabelsFollow(&spec.Attachment{Kind: state.EndpointPodman}) {
+		t.Error("a container would wait for labels that cannot come")
+	}
+	env.Put(state.Del(state.Owner, state.KindEndpoint, web.ID))
+
+	l, err := net.Listen("unix", p.client.socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var stops atomic.Bool
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /events", func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprint(w, `{"Type":"container","Action":"start","Actor":{"ID":"other"}}`)
+		w.(http.Flusher).Flush()
+		<-r.Context().Done()
+	})
+	mux.HandleFunc("GET /containers/json", func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprint(w, map[bool]string{false: `[]`, true: `[{"Id":"abc"}]`}[stops.Load()])
+	})
+	mux.HandleFunc("GET /containers/{id}/json", func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprintf(w, `{"Id":%q,"Name":"/web_1","State":{"Pid":7,"Status":%q,"Health":{"Status":""}},
+			"Config":{"Labels":{"app":"web"}}}`, r.PathValue("id"), map[bool]string{false: "running", true: "stopping"}[stops.Load()])
+	})
+	srv := &http.Server{Handler: mux}
+	go srv.Serve(l)
+	t.Cleanup(func() { srv.Close() })
+	ctx, stop := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() { done <- p.Run(ctx) }()
-	for _, waits := range []string{"its health check says starting", ""} {
-		want := api.Description{Name: "web-1", Aliases: []string{"www"}, Labels: map[string]string{"app": "web"}, Netns: "/proc/7/ns/net", Waits: waits}
-		if d := cmp.Diff(want, <-got); d != "" {
-			t.Errorf("(-want +got)\n%s", d)
-		}
+
+	t.Log("podman network connect")
+	if !p.LabelsFollow(&spec.Attachment{Kind: state.EndpointPodman}) || p.LabelsFollow(&spec.Attachment{Kind: state.EndpointCNI}) {
+		t.Error("Podman's containers wait for their labels, and no others")
+	}
+	web.Container = &state.Container{Pending: true}
+	env.Endpoint(web)
+	described("ready", func(d *api.Description) bool {
+		return d.Name == "web-1" && d.Labels["app"] == "web" && d.Waits == "" && !d.Checked && !d.Stopping
+	})
+
+	t.Log("podman stop")
+	web.Container, web.Labels = nil, last.Load().Labels
+	env.Endpoint(web)
+	service := fake.Web("")
+	service.Selector = web.Labels
+	service.Complete()
+	env.Put(state.Put(state.Cluster, state.KindService, service.Key(), service))
+	stops.Store(true)
+	described("stopping", func(d *api.Description) bool { return d.Stopping })
+	if s, ok := p.Status(1); ok {
+		t.Errorf("status: %+v", s)
 	}
 	stop()
 	if err := <-done; err != nil {

@@ -169,3 +169,50 @@ func TestFormerRange(t *testing.T) {
 		}
 	}
 }
+
+// A container whose labels have not arrived is closed wherever they could close it.
+func TestClosedUntilKnown(t *testing.T) {
+	port := func(n uint16) []spec.PolicyRule {
+		return []spec.PolicyRule{{Ports: []spec.PolicyPort{{Protocol: "tcp", First: n, Last: n}}}}
+	}
+	db, service := labelsOf("app=db"), labelsOf("nodenet.io/service.db=db")
+	for name, c := range map[string]struct {
+		kind     string
+		policies []spec.Policy
+		want     string // what passes
+	}{
+		"no policy":           {want: "in out dns"},
+		"another namespace":   {policies: []spec.Policy{{Namespace: "y", DenyIngress: true}}, want: "in out dns"},
+		"ingress":             {policies: []spec.Policy{{Namespace: "x", Selector: db, Ingress: port(80)}}, want: "out dns"},
+		"egress":              {policies: []spec.Policy{{Namespace: "x", Selector: db, DenyEgress: true}}, want: "in dns"},
+		"a label it has":      {policies: []spec.Policy{{Namespace: "x", Selector: labelsOf("job=b"), DenyIngress: true}}, want: "in out dns"},
+		"allowed for all":     {policies: []spec.Policy{{Namespace: "x", Ingress: port(80)}, {Namespace: "x", Selector: db, DenyIngress: true}}, want: "in out dns"},
+		"Nomad, any label":    {kind: state.EndpointCNI, policies: []spec.Policy{{Namespace: "x", Selector: db, DenyIngress: true}}, want: "in out dns"},
+		"Nomad, of a service": {kind: state.EndpointCNI, policies: []spec.Policy{{Namespace: "x", Selector: service, DenyIngress: true}}, want: "out dns"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newPolicyWorld()
+			w.endpoint("new.x", selfID, "10.244.0.2", "job=a")
+			w.endpoint("peer.z", otherID, "10.244.1.2")
+			w.endpoints["new.x"].Kind, w.endpoints["new.x"].Container = c.kind, &state.Container{Pending: true}
+			for i, p := range c.policies {
+				p.Name = string(rune('a' + i))
+				w.policies[p.Key()] = &p
+			}
+			v := w.view()
+			rs := Derive(v, testLocal()).Ruleset()
+			own, peer := addr("10.244.0.2"), addr("10.244.1.2")
+			for way, p := range map[string]Packet{"in": {Src: peer, Dst: own, Dport: 80}, "out": {Src: own, Dst: peer, Dport: 80},
+				"dns": {Src: own, Dst: testLocal().Resolver, Dport: 53}} {
+				p.In, p.Proto = rs.Arrival(p.Src), TCP
+				want := strings.Contains(c.want, way)
+				if got := Trace(rs, p); (got.Action == "accept") != want {
+					t.Errorf("%s: the rules say %s", way, got)
+				}
+				if e := policy.Evaluate(v, p.Src, netip.AddrPortFrom(p.Dst, p.Dport), TCP); way != "dns" && e.Allowed != want {
+					t.Errorf("%s: %+v", way, e)
+				}
+			}
+		})
+	}
+}

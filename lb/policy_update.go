@@ -170,12 +170,17 @@ func (ix *policyIndex) classify(x *address, first *state.EndpointView) {
 // classOf returns the class of an endpoint in a direction; nil: not isolated.
 func (ix *policyIndex) classOf(d spec.Direction, e *state.Endpoint) *policyClass {
 	var of []*spec.Policy
+	isolated := false
 	for _, p := range ix.policies[e.Namespace] {
-		if _, isolates := p.Rules(d); isolates && p.Selects(e.Namespace, e.Labels) {
+		if _, isolates := p.Rules(d); !isolates || !e.MayBeSelected(p) {
+			continue
+		}
+		isolated = true
+		if p.Selects(e.Namespace, e.Labels) {
 			of = append(of, p)
 		}
 	}
-	if len(of) == 0 {
+	if !isolated {
 		return nil
 	}
 	text := classText(d, of)

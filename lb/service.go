@@ -127,7 +127,7 @@ func (d *derivation) members(i int, offset uint16) (out [len(versions)]members) 
 		at, twice := seen[to]
 		switch {
 		case b.Failed:
-		case !b.Ready && !b.Draining:
+		case !b.Ready && !b.Draining, b.PassedOver(i):
 			if connected {
 				m.lasting = append(m.lasting, to)
 			}

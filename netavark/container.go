@@ -96,6 +96,7 @@ func (c *container) request(netns string) (*api.AttachRequest, error) {
 		Name:       cmp.Or(word.AsLabel(c.Name), word.AsLabel(c.ID[:min(len(c.ID), 12)])),
 		Interfaces: []spec.Interface{i},
 	}}
+	r.Names = word.ContainerNames([]string{c.Name}, c.Wanted.Aliases)
 	for _, a := range c.Wanted.Aliases {
 		if !strings.HasPrefix(c.ID, a) {
 			r.AddAlias(a)

@@ -170,6 +170,7 @@ func TestSetup(t *testing.T) {
 	if diff := cmp.Diff([]api.AttachRequest{{
 		Attachment: spec.Attachment{ID: "973573458b19", Kind: "podman", Netns: "/run/netns/x", Namespace: "shop", Name: "my-db",
 			Aliases: []string{"sql", "foo"},
+			Names:   []string{"my_db", "sql", "973573458b19", "foo"},
 			Interfaces: []spec.Interface{{Name: "eth0", Network: "apps",
 				Metric: 100, Addrs: []spec.InterfaceAddr{spec.Wanted(netip.MustParseAddr("10.245.0.9"))}}}},
 		Publish: []spec.Publish{{Protocol: "udp", HostAddr: netip.MustParseAddr("127.0.0.1"), HostPort: 53, Port: 53},

@@ -38,6 +38,7 @@ import (
 	"nodenet/publish/sockets"
 	"nodenet/service"
 	"nodenet/service/health"
+	"nodenet/spec"
 	"nodenet/state"
 )
 
@@ -90,7 +91,8 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		CheckLabels: func(namespace string, labels map[string]string) error {
 			return errors.Join(n.services.CheckLabels(namespace, labels), webroutes.CheckLabels(namespace, labels))
 		},
-		Held: n.leases.Offered, Advertise: advertise, Boot: n.boot,
+		LabelsFollow: func(a *spec.Attachment) bool { return n.docker.LabelsFollow(a) || n.podman.LabelsFollow(a) },
+		Held:         n.leases.Offered, Advertise: advertise, Boot: n.boot,
 		Resolver: func(namespace string) api.DNSConfig {
 			return dns.WorkloadConfig(dns.ClusterZone(n.Config.Servers), namespace, n.Config.ServiceRange.DNS)
 		},

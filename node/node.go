@@ -261,6 +261,7 @@ func (n *Node) tasks(srv *control.Server) []task {
 		{"drains", n.services.RunDrains, false},
 		{"labels", n.services.RunLabels, false},
 		{"health", n.health.Run, false},
+		{"new backends", n.health.RunNewBackends, false},
 		{"health ports", n.health.RunPorts, false},
 		{"ports", n.ports.Run, false},
 		{"attachments", n.attachments.Run, false},

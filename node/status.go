@@ -117,6 +117,7 @@ func (n *Node) subsystems(v *state.View) []api.SubsystemStatus {
 	if s, ok := n.docker.Status(); ok {
 		parts = append(parts, line("docker", s))
 	}
+	add(n.podman.Status(v.Rev))
 	add(n.nomad.Status(v.Rev))
 	add(n.versions.Status(v))
 	if r := n.Store.HorizonReset(); r != nil {

@@ -73,7 +73,11 @@ func evaluate(v *state.View, d spec.Direction, self, peer end, proto uint8, port
 	}
 	for _, p := range v.Policies {
 		rules, isolates := p.Rules(d)
-		if !isolates || !p.Selects(e.Namespace, e.Labels) {
+		if !isolates || !e.MayBeSelected(p) {
+			continue
+		}
+		if !p.Selects(e.Namespace, e.Labels) {
+			s.Isolated = append(s.Isolated, p.FullName()+" (until its labels arrive)")
 			continue
 		}
 		s.Isolated = append(s.Isolated, p.FullName())

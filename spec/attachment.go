@@ -22,6 +22,7 @@ type Attachment struct {
 	Namespace  string            `json:"namespace,omitempty"` // of the names
 	Name       string            `json:"name,omitempty"`
 	Aliases    []string          `json:"aliases,omitempty"`
+	Names      []string          `json:"names,omitempty"` // of a container, as the user wrote them; its own first
 	Labels     map[string]string `json:"labels,omitempty"`
 	Ports      []Port            `json:"ports,omitempty"`
 	Kind       string            `json:"kind,omitempty"`    // attach, cni or docker
@@ -168,6 +169,11 @@ func (a *Attachment) Validate() error {
 	for _, name := range append([]string{a.Namespace, a.Name}, a.Aliases...) {
 		if name != "" && !word.IsLabel(name) {
 			return fmt.Errorf("name %q: want a DNS label (a-z, 0-9 and -, at most 63 characters)", name)
+		}
+	}
+	for _, name := range a.Names {
+		if !word.IsContainerName(name) {
+			return fmt.Errorf("container name %q: want at most 253 letters, digits, '-', '_' and dots", name)
 		}
 	}
 	if len(a.Interfaces) == 0 {

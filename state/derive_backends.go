@@ -119,8 +119,8 @@ func EndpointKey(owner NodeID, id string) string {
 }
 
 // backends resolves a service's selector and its explicit backends. Of two
-// with one address and port the first stays. Its check, the operator's settings
-// and the state of its node then change each of them, in this order.
+// with one address and port the first stays. Its check, the operator's settings,
+// its closed ports and the state of its node then change each of them, in this order.
 func (d *derivation) backends(sv *ServiceView) {
 	seen := map[netip.AddrPort]bool{}
 	add := func(b BackendOf, port uint16) {
@@ -129,8 +129,12 @@ func (d *derivation) backends(sv *ServiceView) {
 			sv.Backends = append(sv.Backends, b)
 		}
 	}
+	unproven := map[string]*Endpoint{}
 	for e := range d.selected(sv) {
 		b := d.backend(sv, e)
+		if e.Unproven() {
+			unproven[b.Key] = e.Endpoint
+		}
 		add(b, 0)
 		if b.Addr = e.twin(); b.Addr.IsValid() {
 			b.Targets = slices.Clone(b.Targets)
@@ -158,6 +162,7 @@ func (d *derivation) backends(sv *ServiceView) {
 		}
 	}
 	d.administer(sv)
+	d.passOver(sv, unproven)
 	d.damp(sv)
 	slowStart(sv)
 	slices.SortFunc(sv.Backends, compareBackends)
@@ -192,7 +197,12 @@ func (d *derivation) backend(sv *ServiceView, e *EndpointView) BackendOf {
 	for i, p := range sv.Ports {
 		b.Targets[i] = target(p, e.Ports)
 	}
+	stops := e.Serving && e.Container != nil && e.Container.Stopping
+	b.Ready = b.Ready || stops
 	d.checked(sv, &b)
+	if stops {
+		stopping(&b, e)
+	}
 	return b
 }
 

@@ -2,6 +2,7 @@ package state
 
 import (
 	"cmp"
+	"iter"
 	"maps"
 	"net/netip"
 	"strings"
@@ -200,17 +201,26 @@ func (d *derivation) localTo(owner NodeID, network string) bool {
 	return local(d.sn.tables.get(ID{Class: Owner, Kind: KindNetwork, Owner: owner, Key: network}))
 }
 
+// ServicesOf returns the services whose selectors match an endpoint. Its cost does not depend on the others.
+func (v *View) ServicesOf(e *EndpointView) iter.Seq[*ServiceView] {
+	return func(yield func(*ServiceView) bool) {
+		for label, value := range e.Labels {
+			at := selector{namespace: e.Namespace, label: label, value: value}
+			same := func(s selector) bool { s.name = ""; return s == at }
+			for s := range v.selectors.run(at, same) {
+				if sv := v.service(s.namespace, s.name); sv != nil && spec.Matches(sv.Selector, e.Labels) && !yield(sv) {
+					return
+				}
+			}
+		}
+	}
+}
+
 // markServicesOf marks the services that have an endpoint as a backend, by its
 // labels or because a command named it.
 func (d *derivation) markServicesOf(e *EndpointView) {
-	for label, value := range e.Labels {
-		at := selector{namespace: e.Namespace, label: label, value: value}
-		same := func(s selector) bool { s.name = ""; return s == at }
-		for s := range d.old.selectors.run(at, same) {
-			if sv := d.old.service(s.namespace, s.name); sv != nil && spec.Matches(sv.Selector, e.Labels) {
-				d.dirty.services[sv.Key()] = true
-			}
-		}
+	for sv := range d.old.ServicesOf(e) {
+		d.dirty.services[sv.Key()] = true
 	}
 	for w := range d.workloads.run(workloadOf{workload: e.ID}, func(w workloadOf) bool { return w.workload == e.ID }) {
 		d.dirty.services[w.service] = true

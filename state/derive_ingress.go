@@ -73,7 +73,10 @@ func (s *ServiceView) TargetOf(r *spec.IngressRoute) (func(*BackendOf) uint16, b
 			continue
 		}
 		return func(b *BackendOf) uint16 {
-			if b.Targets[i] == 0 || r.Port == 0 {
+			switch {
+			case b.PassedOver(i):
+				return 0
+			case b.Targets[i] == 0 || r.Port == 0:
 				return b.Targets[i]
 			}
 			return b.Targets[i] + r.Port - p.Port

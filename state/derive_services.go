@@ -272,6 +272,7 @@ func (s *ServiceView) shows(o *ServiceView) bool {
 		return a.Addr == b.Addr && a.Hostname == b.Hostname && a.Endpoint == b.Endpoint && a.Node == b.Node &&
 			a.Ready == b.Ready && a.Why == b.Why && a.Weight == b.Weight && a.Draining == b.Draining &&
 			a.Failed == b.Failed && slices.Equal(a.Targets, b.Targets) &&
-			a.Key == b.Key && a.Declared == b.Declared && a.Step == b.Step && a.By == b.By
+			a.Key == b.Key && a.Declared == b.Declared && a.Step == b.Step && a.By == b.By &&
+			slices.Equal(a.Closed, b.Closed)
 	}) && sameValue(&s.Service, &o.Service)
 }

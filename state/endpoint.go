@@ -59,6 +59,8 @@ type Endpoint struct {
 	// it belongs to. It ends with either.
 	Boot    string `cbor:"22,keyasint,omitempty"`
 	NetnsID string `cbor:"23,keyasint,omitempty"` // device and inode; the kernel uses them again
+
+	Container *Container `cbor:"30,keyasint,omitempty"` // nil: it is no container of Docker, Podman or Nomad
 }
 
 // FullName names the endpoint for people: "name.namespace", or its ID without a name.
@@ -101,6 +103,11 @@ func (e *Endpoint) Validate() error {
 	for _, name := range append([]string{e.Namespace, e.Name}, e.Aliases...) {
 		if name != "" && !word.IsLabel(name) {
 			return fmt.Errorf("name %q: not a DNS label", name)
+		}
+	}
+	if e.Container != nil {
+		if err := e.Container.validate(); err != nil {
+			return err
 		}
 	}
 	for _, p := range e.Ports {

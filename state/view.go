@@ -234,6 +234,7 @@ type BackendOf struct {
 	Key      string // by what Admin and Health records know it: see EndpointKey, BackendKey
 	Addr     netip.Addr
 	Targets  []uint16 // parallel to Service.Ports; 0: the backend lacks that port
+	Closed   []int    // see PassedOver
 	Hostname string   // for endpoint names in DNS; empty: the dashed address
 	Endpoint string   // endpoint ID; empty: explicit backend
 	Node     NodeID   // empty: outside the cluster or unknown

@@ -126,6 +126,7 @@ func assignmentOf(v *state.View, s *state.ServiceView, b *state.BackendOf) check
 	d := check.Assignment{SlowStart: time.Duration(s.SlowStart), Ready: true}
 	if e := v.Endpoint(b.Node, b.Endpoint); e != nil {
 		d.Ready, d.Created = e.Serving, time.Unix(e.Created, 0)
+		d.Always = s.Probe != nil && e.Unproven() // it is passed over until there is a result
 		if e.Created == 0 {
 			d.Created = time.Time{}
 		}

@@ -20,6 +20,25 @@ func IsLabel(s string) bool {
 	return true
 }
 
+// IsContainerName reports whether s is a name of a container that DNS can be asked for. Runtimes allow capital
+// letters, underscores and dots.
+func IsContainerName(s string) bool {
+	other := func(r rune) bool {
+		return !(r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '-' || r == '_' || r == '.')
+	}
+	return s != "" && len(s) <= 253 && !strings.ContainsFunc(s, other)
+}
+
+// ContainerNames joins lists of names. It leaves out repetitions, and those that IsContainerName refuses.
+func ContainerNames(lists ...[]string) (names []string) {
+	for _, name := range slices.Concat(lists...) {
+		if IsContainerName(name) && !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
 // AsLabel makes a DNS label of s: lower case, runs of other characters become one
 // hyphen; "" when nothing is left.
 func AsLabel(s string) string {

@@ -1,0 +1,140 @@
+package state
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"nodenet/spec"
+	"nodenet/spec/word"
+)
+
+// Container is the part of an endpoint that only containers of Docker, Podman and Nomad have. An older node
+// may skip all of it: policies are enforced on the endpoint's own node, and Endpoint.Why keeps a container
+// that stops out of services.
+type Container struct {
+	// Names are its names on this network, as the user wrote them. The container's own comes first.
+	Names []string `cbor:"1,keyasint,omitempty"`
+	// Pending is set until its labels arrive; see Endpoint.MayBeSelected.
+	Pending bool `cbor:"2,keyasint,omitempty"`
+	// Stopping is set when it has got its stop signal and is otherwise ready. It drains.
+	Stopping bool `cbor:"3,keyasint,omitempty"`
+	// Unproven is set when no health check of its runtime shows that it is ready. Services then prefer other
+	// backends for each TCP port that is not in Accepted.
+	Unproven bool     `cbor:"4,keyasint,omitempty"`
+	Accepted []uint16 `cbor:"5,keyasint,omitempty"` // ports that have accepted a connection, sorted
+	Netns    string   `cbor:"6,keyasint,omitempty"` // path of its network namespace, on its node
+}
+
+func (c *Container) validate() error {
+	for _, name := range c.Names {
+		if !word.IsContainerName(name) {
+			return fmt.Errorf("container name %q: want letters, digits, '-', '_' and dots", name)
+		}
+	}
+	return nil
+}
+
+// Names returns the names of a container on the endpoint's network, as the user wrote them.
+func (e *Endpoint) Names() []string {
+	if e.Container == nil {
+		return nil
+	}
+	return e.Container.Names
+}
+
+// Pending reports whether labels of the endpoint are still to come.
+func (e *Endpoint) Pending() bool { return e.Container != nil && e.Container.Pending }
+
+// Unproven reports whether services wait for the endpoint's ports; see Container.Unproven.
+func (e *Endpoint) Unproven() bool { return e.Container != nil && e.Container.Unproven }
+
+// MayBeSelected reports whether a policy selects the endpoint, or could once its labels have arrived. Such a
+// policy closes its directions, but its rules allow something only when it does select the endpoint.
+func (e *Endpoint) MayBeSelected(p *spec.Policy) bool {
+	if !e.Pending() || p.Namespace != e.Namespace {
+		return p.Selects(e.Namespace, e.Labels)
+	}
+	for label, want := range p.Selector {
+		// Nomad passes all labels to the CNI plugin but those of services.
+		mayCome := e.Kind != EndpointCNI || strings.HasPrefix(label, LabelService)
+		if value, has := e.Labels[label]; has && value != want || !has && !mayCome {
+			return false
+		}
+	}
+	return true
+}
+
+// Awaited returns the ports of a backend that have yet to accept their first connection, as indexes of the
+// service's ports. In a service with a check, its first result counts instead. A range is not waited for,
+// because programs open most of its ports on demand.
+func (s *ServiceView) Awaited(b *BackendOf, e *Endpoint) (ports []int) {
+	if s.Probe != nil || !e.Unproven() {
+		return nil
+	}
+	for i, p := range s.Ports {
+		if p.Protocol == "tcp" && p.Last <= p.Port && b.Targets[i] != 0 &&
+			!slices.Contains(e.Container.Accepted, b.Targets[i]) {
+			ports = append(ports, i)
+		}
+	}
+	return ports
+}
+
+// PassedOver reports whether the backend gets no new connections on the i-th port of its service, although
+// it is ready.
+func (b *BackendOf) PassedOver(i int) bool { return slices.Contains(b.Closed, i) }
+
+// stopping makes a container drain that has got its stop signal. If it fails its check meanwhile, its
+// connections may still finish.
+func stopping(b *BackendOf, e *EndpointView) {
+	b.Ready, b.Draining, b.Failed, b.Why = false, b.Ready, false, e.Why
+}
+
+// passOver keeps new connections away from containers that are not known to accept them yet, as long as
+// another backend is. unproven has the endpoints in question, by the keys of their backends.
+func (d *derivation) passOver(sv *ServiceView, unproven map[string]*Endpoint) {
+	if len(unproven) == 0 {
+		return
+	}
+	closed := map[*BackendOf][]int{}
+	served := make([]bool, len(sv.Ports)) // by a backend that is known to accept
+	for i := range sv.Backends {
+		b := &sv.Backends[i]
+		if !b.Ready {
+			continue
+		}
+		if e := unproven[b.Key]; e != nil {
+			closed[b] = d.unprovenPorts(sv, b, e)
+		}
+		for p := range served {
+			served[p] = served[p] || b.Targets[p] != 0 && !slices.Contains(closed[b], p)
+		}
+	}
+	for b, ports := range closed {
+		ports = slices.DeleteFunc(ports, func(p int) bool { return !served[p] })
+		if len(ports) == 0 {
+			continue
+		}
+		b.Why = fmt.Sprintf("its port %d accepts no connections yet", b.Targets[ports[0]])
+		if sv.Probe != nil {
+			b.Why = "its check has no result yet"
+		}
+		if b.Ready = len(ports) < len(sv.Ports); b.Ready {
+			b.Closed = ports
+		}
+	}
+}
+
+// unprovenPorts is Awaited, or all ports until the service's check has its first result.
+func (d *derivation) unprovenPorts(sv *ServiceView, b *BackendOf, e *Endpoint) (ports []int) {
+	if sv.Probe == nil {
+		return sv.Awaited(b, e)
+	}
+	if d.HealthOf(d.sn, sv, b) == nil {
+		for i := range sv.Ports {
+			ports = append(ports, i)
+		}
+	}
+	return ports
+}
