@@ -30,7 +30,10 @@ SEED ?= -rapid.seed=1
 build: go ## build ./bin/nodectl, and ./bin/nodenet, the plugin for container runtimes
 	$(PLAIN) go build -ldflags '$(LDFLAGS)' -o bin/ ./cmd/nodectl ./cmd/nodenet
 
-install: build ## install to $(DESTDIR)$(PREFIX); an existing Nodefile stays
+# Installs a file below SYSCONF, unless there is one, or a link to one that is not mounted now.
+configuration = to=$(DESTDIR)$(SYSCONF)/$(2); [ -e $$to ] || [ -L $$to ] || install -D -m 644 $(1) $$to
+
+install: build ## install to $(DESTDIR)$(PREFIX); existing files below $(SYSCONF) stay
 	install -D -m 755 $(PROGRAMS)/nodectl $(DESTDIR)$(PREFIX)/bin/nodectl
 	install -D -m 755 $(PROGRAMS)/nodenet $(DESTDIR)$(PREFIX)/lib/nodenet/nodenet
 	install -d $(DESTDIR)$(PREFIX)/lib/netavark # Podman looks for drivers there
@@ -43,12 +46,11 @@ install: build ## install to $(DESTDIR)$(PREFIX); an existing Nodefile stays
 	install -D -m 644 packaging/systemd/nodenet.sysusers $(DESTDIR)$(PREFIX)/lib/sysusers.d/nodenet.conf
 	install -D -m 644 packaging/systemd/10-nodenet.link $(DESTDIR)$(PREFIX)/lib/systemd/network/10-nodenet.link
 	install -D -m 644 packaging/systemd/10-nodenet.network $(DESTDIR)$(PREFIX)/lib/systemd/network/10-nodenet.network
-	install -D -m 644 packaging/systemd/networkd.conf $(DESTDIR)$(SYSCONF)/systemd/networkd.conf.d/nodenet.conf
-	install -D -m 644 packaging/networkmanager/nodenet.conf $(DESTDIR)$(SYSCONF)/NetworkManager/conf.d/nodenet.conf
-	install -D -m 644 packaging/iproute2/nodenet.conf $(DESTDIR)$(SYSCONF)/iproute2/rt_protos.d/nodenet.conf
+	$(call configuration,packaging/Nodefile,nodenet/Nodefile)
+	$(call configuration,packaging/systemd/networkd.conf,systemd/networkd.conf.d/nodenet.conf)
+	$(call configuration,packaging/networkmanager/nodenet.conf,NetworkManager/conf.d/nodenet.conf)
+	$(call configuration,packaging/iproute2/nodenet.conf,iproute2/rt_protos.d/nodenet.conf)
 	install -D -m 644 packaging/docker/nodenet.spec $(DESTDIR)/usr/lib/docker/plugins/nodenet.spec # Docker looks nowhere else
-	test -e $(DESTDIR)$(SYSCONF)/nodenet/Nodefile || \
-	  install -D -m 644 packaging/Nodefile $(DESTDIR)$(SYSCONF)/nodenet/Nodefile
 	umask 022; bin/nodectl man $(DESTDIR)$(PREFIX)/share/man/man8
 	packaging/manpage | install -D -m 644 /dev/stdin $(DESTDIR)$(PREFIX)/share/man/man5/nodefile.5
 	gzip -9nf $(DESTDIR)$(PREFIX)/share/man/man5/nodefile.5 $(DESTDIR)$(PREFIX)/share/man/man8/nodectl*.8

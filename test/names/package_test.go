@@ -9,12 +9,14 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 
 	"nodenet/api"
+	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )
 
@@ -38,7 +40,7 @@ func TestSystemPackage(t *testing.T) {
 	}
 	c.run(`touch /run/workload; unshare --net=/run/workload true
 		nodectl attach --netns /run/workload --name web
-		echo '# mine' >>/etc/nodenet/Nodefile`)
+		for file in ` + strings.Join(settings, " ") + `; do echo '# mine' >>$file; done`)
 	c.answers("web")
 	c.roles()
 
@@ -49,7 +51,9 @@ func TestSystemPackage(t *testing.T) {
 	if c.run("systemctl show -p MainPID --value nodenet") == pid {
 		t.Error("upgrade: the old daemon still runs")
 	}
-	c.run("grep -q '# mine' /etc/nodenet/Nodefile")
+	for _, file := range settings {
+		c.run("grep -q '# mine' " + file)
+	}
 
 	c.run("umount /run/workload; rm /run/workload; dpkg --remove nodenet")
 	c.leaves("removal", map[string][]string{"kernel": before["kernel"]})
@@ -78,29 +82,28 @@ func (c *container) roles() {
 }
 
 // TestSystemArchives: the packages and the tarball of an architecture install the same
-// files, and the program in the tarball runs.
+// files and links, and the program in the tarball runs. Only the files below /etc have other places in the tarball.
 func TestSystemArchives(t *testing.T) {
-	bsdtar, err := exec.LookPath("bsdtar")
-	if err != nil {
-		t.Skip("no bsdtar: run .ci/deps systems")
-	}
+	bsdtar := needs.Program(t, "bsdtar")
 	// files lists modes, checksums and paths.
 	files := func(script, file string) []string {
 		t.Helper()
-		out, err := exec.Command("sh", "-ec", script+" | grep type=file | sort", "sh", bsdtar, file).CombinedOutput()
+		out, err := exec.Command("sh", "-ec", script+" | grep -E 'type=(file|link)'", "sh", bsdtar, file).CombinedOutput()
 		if err != nil || len(out) == 0 {
 			t.Fatalf("%s: %v\n%s", file, err, out)
 		}
-		return strings.Split(string(out), "\n")
+		return slices.Sorted(strings.Lines(string(out)))
 	}
-	const list = `"$1" -cf - --format=mtree --options='!all,mode,type,sha256' `
+	const list = `"$1" -cf - --format=mtree --options='!all,mode,type,link,sha256' `
+	const toEtc = `-e '\|/tmpfiles.d/nodenet.conf|d' -e 's|Nodefile.example|Nodefile|' ` +
+		`-e 's|usr/share/nodenet/rt_protos|etc/iproute2/rt_protos.d/nodenet|' -e 's,usr/lib/(systemd/networkd|NetworkManager),etc/\1,'`
 	for _, arch := range [][2]string{{"amd64", "x86_64"}, {"arm64", "aarch64"}} {
 		tarball := built(t, "nodenet-*-linux-"+arch[0]+".tar.gz")
 		deb := files(`dpkg-deb --fsys-tarfile "$2" | `+list+"@-", built(t, "nodenet_*_"+arch[0]+".deb"))
 		if d := cmp.Diff(deb, files(list+`"@$2"`, built(t, "nodenet-*."+arch[1]+".rpm"))); d != "" {
 			t.Errorf("%s (-deb +rpm):\n%s", arch[0], d)
 		}
-		if d := cmp.Diff(deb, files(list+`"@$2" | sed 's|^./[^/]*|.|'`, tarball)); d != "" {
+		if d := cmp.Diff(deb, files(list+`"@$2" | sed -E -e 's|^./[^/]*|.|' `+toEtc, tarball)); d != "" {
 			t.Errorf("%s (-deb +tarball):\n%s", arch[0], d)
 		}
 		if arch[0] == runtime.GOARCH {
@@ -120,7 +123,7 @@ func built(t *testing.T, pattern string) string {
 	files, err := filepath.Glob("../../dist/" + pattern)
 	must(t, err)
 	if len(files) != 1 {
-		t.Skipf("%d files are dist/%s: run make packages", len(files), pattern)
+		needs.Missing(t, fmt.Sprintf("one file dist/%s, not %d: run make packages", pattern, len(files)))
 	}
 	return files[0]
 }
