@@ -89,7 +89,7 @@ test-unit: test-others test-properties test-long ## unit tests, with the race de
 
 .PHONY: test-unit test-others test-properties test-long
 test-others: root
-	@echo '== unit tests, -race'; $(GOTEST) -race -timeout 30m $(OTHERS) ./test/arch
+	@echo '== unit tests, -race'; $(GOTEST) -race -timeout 30m $(OTHERS)
 
 test-properties: root
 	@echo '== packages with properties, -race'; $(GOTEST) -race -timeout 30m $(PROPERTIES) $(SEED) -rapid.checks=5
@@ -102,15 +102,12 @@ test-long: root
 	@echo '== simulated clusters, $(SIM_SEEDS) seeds'; $(PLAIN) nice -n 3 $(GOTEST) -timeout 30m ./gossip -run '^TestSim$$' -sim.seeds=$(SIM_SEEDS)
 
 test-e2e: root build ## end to end, in network namespaces; as root
-	@echo '== end to end, -race'; PATH="$(CURDIR)/bin:$$PATH" NODENET_E2E=1 $(GOTEST) -race -p 2 -timeout 30m -skip '^TestSystem' \
-	  $$(go list ./test/... | grep -v /bench/)
+	@echo '== end to end, -race'; PATH="$(CURDIR)/bin:$$PATH" $(GOTEST) -race -p 2 -timeout 30m -skip '^TestSystem' $$(.ci/packages e2e)
 
 test-systems: root packages ## Debian under systemd, container runtimes, a full kernel in a virtual machine; as root
 	@./.ci/deps systems
 	@echo '== other systems'
-	@PATH="$(CURDIR)/bin:$$PATH" NODENET_E2E=1 $(PLAIN) $(GOTEST) -timeout 30m -run '^TestSystem' ./test/names ./test/runtimes ./test/web
-	@echo '== a virtual machine'
-	@PATH="$(CURDIR)/bin:$$PATH" NODENET_E2E=1 $(PLAIN) $(GOTEST) -timeout 30m ./test/vm
+	@PATH="$(CURDIR)/bin:$$PATH" $(PLAIN) $(GOTEST) -timeout 30m -run '^TestSystem' $$(.ci/packages systems)
 
 test-cni: root build ## the reference CNI plugins' own test suites, with nodectl in their place; as root
 	@PATH="$(CURDIR)/bin:$$PATH" NODENET_E2E=1 go test -v -vet=off -count=1 -timeout 60m ./test/cnisuites/...

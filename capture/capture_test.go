@@ -134,11 +134,9 @@ func TestCapture(t *testing.T) {
 	if at.Before(before.Add(-time.Second)) || at.After(time.Now()) || !bytes.HasSuffix(got, []byte("captured")) {
 		t.Errorf("a packet of %s, want one of %s: % x", at, before, got)
 	}
-	if tcpdump, err := exec.LookPath("tcpdump"); err == nil {
-		cmd := exec.Command(tcpdump, "-nr", "-")
-		cmd.Stdin = bytes.NewReader(got)
-		if out, err := cmd.Output(); err != nil || !strings.Contains(string(out), "UDP, length 8") {
-			t.Errorf("tcpdump reads %q, %v", out, err)
-		}
+	cmd := exec.Command(needs.Program(t, "tcpdump"), "-nr", "-")
+	cmd.Stdin = bytes.NewReader(got)
+	if out, err := cmd.Output(); err != nil || !strings.Contains(string(out), "UDP, length 8") {
+		t.Errorf("tcpdump reads %q, %v", out, err)
 	}
 }

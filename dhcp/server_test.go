@@ -55,7 +55,7 @@ func newLAN(t *testing.T) *lan {
 	}
 	l := &lan{t: t, clientName: fmt.Sprintf("nnt-dhcp-%d-%d", os.Getpid(), time.Now().UnixNano()%1e6)}
 	if l.client, err = netns.NewNamed(l.clientName); err != nil {
-		t.Skipf("needs root with network namespaces: %v", err)
+		needs.Missing(t, "root with network namespaces: "+err.Error())
 	}
 	t.Cleanup(func() { l.client.Close(); netns.DeleteNamed(l.clientName) })
 	if l.node, err = netns.New(); err != nil {
@@ -131,10 +131,7 @@ func (l *lan) serve(b *bed, reg prometheus.Registerer) *Server {
 // TestUDHCPC: busybox's client gets a lease, renews it by unicast, and gives
 // it back.
 func TestUDHCPC(t *testing.T) {
-	client, err := exec.LookPath("udhcpc")
-	if err != nil {
-		t.Skip("needs udhcpc (package udhcpc)")
-	}
+	client := needs.Program(t, "udhcpc")
 	l := newLAN(t)
 	b := newBed(t)
 	b.leases.Now = nil // real clients live in real time
@@ -187,10 +184,7 @@ esac`)
 // TestDHClient: ISC's client from INIT, then from INIT-REBOOT after the bridge
 // was made anew, then after its lease was lost.
 func TestDHClient(t *testing.T) {
-	client, err := exec.LookPath("dhclient")
-	if err != nil {
-		t.Skip("needs dhclient (package isc-dhcp-client)")
-	}
+	client := needs.Program(t, "dhclient")
 	l := newLAN(t)
 	b := newBed(t)
 	b.leases.Now = nil

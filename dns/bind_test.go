@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"nodenet/test/needs"
 )
 
 // TestBindInterface listens on the addresses of the loopback interface that
@@ -13,7 +15,7 @@ import (
 func TestBindInterface(t *testing.T) {
 	all, err := interfaceAddrs("lo")
 	if err != nil || !slices.Contains(all, addr("127.0.0.1")) {
-		t.Skipf("no usable loopback interface: %v, %v", all, err)
+		needs.Missing(t, fmt.Sprintf("127.0.0.1 on lo, which has %v, %v", all, err))
 	}
 	var except string
 	for _, a := range all {

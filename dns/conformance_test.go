@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"nodenet/test/needs"
 )
 
 // conformant starts a server with a cluster, a zone file and its transfer, and
@@ -51,10 +53,7 @@ func TestClients(t *testing.T) {
 	port := conformant(t)
 	for client, args := range clients(port) {
 		t.Run(client, func(t *testing.T) {
-			path, err := exec.LookPath(client)
-			if err != nil {
-				t.Skipf("no %s", client)
-			}
+			path := needs.Program(t, client)
 			for _, tt := range []struct{ name, qtype, want string }{
 				{"web-service.apps.svc.cluster.local.", "A", "10.107.37.188"},
 				{"six.default.svc.cluster.local.", "AAAA", "2001:db8:96::1"},
@@ -78,10 +77,7 @@ func TestClients(t *testing.T) {
 // TestRFC8906 sends the probes of RFC 8906 section 8, with what must and must
 // not be in dig's output; over TCP too.
 func TestRFC8906(t *testing.T) {
-	dig, err := exec.LookPath("dig")
-	if err != nil {
-		t.Skip("no dig")
-	}
+	dig := needs.Program(t, "dig")
 	port := conformant(t)
 	const (
 		bare = "+noedns +noad +norec "

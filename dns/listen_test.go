@@ -21,6 +21,7 @@ import (
 
 	"nodenet/config"
 	"nodenet/state"
+	"nodenet/test/needs"
 )
 
 // over asks a real socket.
@@ -279,10 +280,7 @@ func TestLameduck(t *testing.T) {
 
 // TestDig lets an independent client judge.
 func TestDig(t *testing.T) {
-	dig, err := exec.LookPath("dig")
-	if err != nil {
-		t.Skip("needs dig (package bind9-dnsutils)")
-	}
+	dig := needs.Program(t, "dig")
 	port := freePort(t)
 	v, base := bigView(150), testView()
 	v = state.NewView(state.View{Rev: v.Rev, Names: base.Names}, nil,

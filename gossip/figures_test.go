@@ -13,6 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"nodenet/test/needs"
+
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 )
@@ -107,7 +109,7 @@ func quantile(d []time.Duration, of int, q float64) time.Duration {
 
 func TestFigures(t *testing.T) {
 	if !*figures {
-		t.Skip("run with -figures, or make bench-gossip")
+		needs.Target(t, "bench-gossip")
 	}
 	var tab figureTable
 	began := time.Now()

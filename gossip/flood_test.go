@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/state"
+	"nodenet/test/needs"
 )
 
 func TestGateIsFair(t *testing.T) {
@@ -337,7 +338,7 @@ func TestTenThousandHalfOpen(t *testing.T) {
 	want := unix.Rlimit{Cur: n + 2000, Max: max(lim.Max, n+2000)}
 	if lim.Cur < want.Cur {
 		if err := unix.Setrlimit(unix.RLIMIT_NOFILE, &want); err != nil {
-			t.Skipf("needs %d descriptors, and the limit of %d cannot be raised: %v", want.Cur, lim.Cur, err)
+			needs.Missing(t, fmt.Sprintf("%d descriptors, and the limit of %d cannot be raised: %v", want.Cur, lim.Cur, err))
 		}
 		defer unix.Setrlimit(unix.RLIMIT_NOFILE, &lim)
 	}

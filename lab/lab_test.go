@@ -28,7 +28,7 @@ func needRoot(t *testing.T) {
 	t.Helper()
 	needs.Root(t, "makes network namespaces and mounts")
 	if err := checkPrivileges(); err != nil {
-		t.Skip("needs root: ", err)
+		needs.Missing(t, "root: "+err.Error())
 	}
 }
 

@@ -3,6 +3,7 @@ package lab
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 	"os"
@@ -15,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/api"
+	"nodenet/test/needs"
 )
 
 func TestCheckPlan(t *testing.T) {
@@ -241,13 +243,13 @@ func TestWorkloadRef(t *testing.T) {
 }
 
 func TestUpstreamAnswers(t *testing.T) {
-	pc, err := net.ListenPacket("udp", "127.0.0.1:0")
+	pc, err := net.ListenPacket("udp", fmt.Sprint("127.0.0.1:", needs.Port(t)))
 	if err != nil {
 		t.Fatal(err)
 	}
 	l, err := net.Listen("tcp", pc.LocalAddr().String())
 	if err != nil {
-		t.Skipf("TCP port beside %s is taken: %v", pc.LocalAddr(), err)
+		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)

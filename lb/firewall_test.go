@@ -1,11 +1,14 @@
 package lb
 
 import (
+	"fmt"
 	"net/netip"
 	"os/exec"
 	"slices"
 	"strings"
 	"testing"
+
+	"nodenet/test/needs"
 
 	"github.com/google/go-cmp/cmp"
 )
@@ -36,10 +39,7 @@ func nftText(s string) string { return strings.ReplaceAll(s, "; }", ";\n}\n") }
 // dockerRules types what dockerd does with iptables-nft.
 func dockerRules(t *testing.T, s *space) {
 	t.Helper()
-	path, err := exec.LookPath("iptables-nft")
-	if err != nil {
-		t.Skip("needs iptables (iptables-nft)")
-	}
+	path := needs.Program(t, "iptables-nft")
 	for _, cmd := range []string{
 		"-P FORWARD DROP", "-N DOCKER", "-N DOCKER-USER", "-N DOCKER-FORWARD",
 		"-A DOCKER-USER -j RETURN", "-A FORWARD -j DOCKER-USER", "-A FORWARD -j DOCKER-FORWARD",
@@ -240,10 +240,7 @@ func TestIntegrateRefuses(t *testing.T) {
 
 // TestLegacyIsSeen: rules of iptables-legacy in a namespace are noticed.
 func TestLegacyIsSeen(t *testing.T) {
-	path, err := exec.LookPath("iptables-legacy")
-	if err != nil {
-		t.Skip("needs iptables-legacy")
-	}
+	path := needs.Program(t, "iptables-legacy")
 	s := newSpace(t)
 	legacy := func() (is bool) { s.do(func() { is = LegacyRules() }); return is }
 	if legacy() {
@@ -251,7 +248,7 @@ func TestLegacyIsSeen(t *testing.T) {
 	}
 	s.do(func() {
 		if out, err := exec.Command(path, "-P", "FORWARD", "DROP").CombinedOutput(); err != nil {
-			t.Skipf("no iptables-legacy in this kernel: %v %s", err, out)
+			needs.Kernel(t, fmt.Sprintf("iptables-legacy: %v %s", err, out))
 		}
 	})
 	if !legacy() {

@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"nodenet/reconcile"
+	"nodenet/test/needs"
 )
 
 // TestForwardDrops loads other people's firewalls into a namespace and asks
@@ -104,10 +105,8 @@ func TestForwardDropsOfIPv6(t *testing.T) {
 // TestForwardDropsFix types the printed commands. They must accept what goes
 // between the LAN and a tunnel as well: a node port whose backend is elsewhere.
 func TestForwardDropsFix(t *testing.T) {
+	needs.Program(t, "iptables")
 	for table, chain := range map[string]string{"ip filter": "FORWARD", "inet host": "guard"} {
-		if _, err := exec.LookPath("iptables"); err != nil && chain == "FORWARD" {
-			continue
-		}
 		s := newSpace(t)
 		s.nft("table "+table+" {\n chain "+chain+" { type filter hook forward priority 0; policy drop; }\n}\n", "-f", "-")
 		k, bridges, tunnels := s.kernel(), []Bridge{{Name: "nn-pods"}}, []string{"nv-pods"}

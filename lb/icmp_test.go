@@ -8,6 +8,7 @@ import (
 
 	"nodenet/spec"
 	"nodenet/state"
+	"nodenet/test/needs"
 )
 
 // eachBridgeNF runs f without and with br_netfilter, each time in a topology
@@ -20,7 +21,7 @@ func eachBridgeNF(t *testing.T, v *state.View, f func(t *testing.T, tp *topology
 				tp.node.sysctl("net/bridge/bridge-nf-call-iptables", nf)
 				tp.node.sysctl("net/bridge/bridge-nf-call-ip6tables", nf)
 			} else if nf == "1" {
-				t.Skip("needs br_netfilter")
+				needs.Kernel(t, "br_netfilter")
 			}
 			f(t, tp)
 		})

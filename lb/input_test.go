@@ -2,9 +2,10 @@ package lb
 
 import (
 	"fmt"
-	"os/exec"
 	"strings"
 	"testing"
+
+	"nodenet/test/needs"
 
 	"github.com/google/go-cmp/cmp"
 )
@@ -36,9 +37,7 @@ func TestInputDrops(t *testing.T) {
 				s.nft(nftText(strings.ReplaceAll(c.rules, "chain in ", "chain incoming ")), "-f", "-")
 			}
 			if len(c.iptables) > 0 {
-				if _, err := exec.LookPath("iptables-nft"); err != nil {
-					t.Skip("needs iptables (iptables-nft)")
-				}
+				needs.Program(t, "iptables-nft")
 				for _, cmd := range c.iptables {
 					s.tool("iptables-nft", strings.Fields(cmd)...)
 				}

@@ -4,16 +4,16 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"nodenet/test/needs"
 )
 
 // load reads rules the way a boot script does, and returns what nft says.
 func (s *space) load(rules string) (string, error) {
 	s.t.Helper()
-	path, err := exec.LookPath("nft")
-	if err != nil {
-		s.t.Skip("needs the nft command")
-	}
+	path := needs.Program(s.t, "nft")
 	var out []byte
+	var err error
 	s.do(func() {
 		c := exec.Command(path, "-f", "-")
 		c.Stdin = strings.NewReader(rules)

@@ -69,11 +69,9 @@ func (s *space) do(f func()) {
 // nft runs the command line tool as an independent witness.
 func (s *space) nft(stdin string, args ...string) string {
 	s.t.Helper()
-	path, err := exec.LookPath("nft")
-	if err != nil {
-		s.t.Skip("needs the nft command")
-	}
+	path := needs.Program(s.t, "nft")
 	var out []byte
+	var err error
 	s.do(func() {
 		c := exec.Command(path, args...)
 		c.Stdin = strings.NewReader(stdin)

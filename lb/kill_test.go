@@ -55,13 +55,8 @@ func killWorld(step int) *world {
 
 const killEnv = "NODENET_TEST_KILL_FROM"
 
-// TestKilledChild is the process that TestKilled kills. It says which step it
-// begins.
-func TestKilledChild(t *testing.T) {
-	from, err := strconv.Atoi(os.Getenv(killEnv))
-	if err != nil {
-		t.Skip("a part of TestKilled")
-	}
+// applyUntilKilled is the process that TestKilled kills. It prints each step that it begins.
+func applyUntilKilled(t *testing.T, from int) {
 	runtime.LockOSThread()
 	if err := netns.Set(3); err != nil {
 		t.Fatal(err)
@@ -88,6 +83,9 @@ func TestKilledChild(t *testing.T) {
 // too, the kernel holds what it held before the step or what it holds after it,
 // and the next daemon goes on from there.
 func TestKilled(t *testing.T) {
+	if from, err := strconv.Atoi(os.Getenv(killEnv)); err == nil {
+		applyUntilKilled(t, from)
+	}
 	s := newSpace(t)
 	k := s.kernel()
 	model := newFake()
@@ -135,7 +133,7 @@ func (s *space) kill(t *testing.T, from, at int, after time.Duration) (last int)
 	}
 	ns := os.NewFile(uintptr(fd), "namespace")
 	defer ns.Close()
-	cmd := exec.Command(os.Args[0], "-test.run=^TestKilledChild$")
+	cmd := exec.Command(os.Args[0], "-test.run=^TestKilled$")
 	cmd.Env = append(os.Environ(), killEnv+"="+strconv.Itoa(from))
 	cmd.ExtraFiles = []*os.File{ns}
 	out, err := cmd.StdoutPipe()

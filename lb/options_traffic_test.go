@@ -12,6 +12,7 @@ import (
 	"nodenet/overlay"
 	"nodenet/spec"
 	"nodenet/state"
+	"nodenet/test/needs"
 )
 
 // conntrack deletes flows in a space's namespace.
@@ -53,7 +54,7 @@ func TestTrafficOptions(t *testing.T) {
 			if _, err := os.Stat("/proc/sys/net/bridge/bridge-nf-call-iptables"); err == nil {
 				tp.node.sysctl("net/bridge/bridge-nf-call-iptables", nf)
 			} else if nf == "1" {
-				t.Skip("needs br_netfilter")
+				needs.Kernel(t, "br_netfilter")
 			}
 			optionTraffic(t, tp)
 		})

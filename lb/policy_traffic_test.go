@@ -10,6 +10,7 @@ import (
 
 	"nodenet/spec"
 	"nodenet/state"
+	"nodenet/test/needs"
 )
 
 // TestPolicyTraffic sends real packets between two workloads on one bridge, an
@@ -22,7 +23,7 @@ func TestPolicyTraffic(t *testing.T) {
 			if _, err := os.Stat("/proc/sys/net/bridge/bridge-nf-call-iptables"); err == nil {
 				tp.node.sysctl("net/bridge/bridge-nf-call-iptables", nf)
 			} else if nf == "1" {
-				t.Skip("needs br_netfilter")
+				needs.Kernel(t, "br_netfilter")
 			}
 			policyTraffic(t, tp)
 		})

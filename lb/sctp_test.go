@@ -11,6 +11,7 @@ import (
 
 	"nodenet/spec"
 	"nodenet/state"
+	"nodenet/test/needs"
 	"nodenet/test/sctp"
 )
 
@@ -161,7 +162,7 @@ func TestSCTPTraffic(t *testing.T) {
 				tp.node.sysctl("net/bridge/bridge-nf-call-iptables", nf)
 				tp.node.sysctl("net/bridge/bridge-nf-call-ip6tables", nf)
 			} else if nf == "1" {
-				t.Skip("needs br_netfilter")
+				needs.Kernel(t, "br_netfilter")
 			}
 			for version, p := range sctpPlans {
 				t.Run(version, func(t *testing.T) { sctpTraffic(t, tp, p) })

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"nodenet/test/needs"
+
 	"github.com/google/go-cmp/cmp"
 )
 
@@ -41,7 +43,7 @@ func TestTraffic(t *testing.T) {
 				tp.node.sysctl("net/bridge/bridge-nf-call-iptables", nf)
 				tp.node.sysctl("net/bridge/bridge-nf-call-ip6tables", nf)
 			} else if nf == "1" {
-				t.Skip("needs br_netfilter")
+				needs.Kernel(t, "br_netfilter")
 			}
 			traffic(t, tp)
 			traffic6(t, tp)

@@ -47,7 +47,7 @@ func FuzzAnyRecords(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if len(b) > 16<<10 {
-			t.Skip("nothing new in so many records")
+			return // nothing new in so many records
 		}
 		tryRecords(t, &draws{b})
 	})

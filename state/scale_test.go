@@ -193,7 +193,7 @@ func heap() uint64 {
 func TestHeapOfALargeCluster(t *testing.T) {
 	needs.Speed(t)
 	if testing.Short() {
-		t.Skip("builds a cluster of 100 000 endpoints")
+		needs.Target(t, "test-long") // it builds a cluster of 100 000 endpoints
 	}
 	const n, limit = 100_000, 150 << 20
 	empty := heap()

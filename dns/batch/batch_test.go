@@ -7,13 +7,15 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"nodenet/test/needs"
 )
 
 func pair(t *testing.T, network, address string) (c *net.UDPConn, r *Reader, w *Writer) {
 	t.Helper()
 	pc, err := net.ListenPacket(network, address)
 	if err != nil {
-		t.Skipf("no %s here: %v", network, err)
+		needs.Missing(t, network+" on loopback: "+err.Error())
 	}
 	t.Cleanup(func() { pc.Close() })
 	c = pc.(*net.UDPConn)

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"nodenet/test/needs"
+
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 )
@@ -111,7 +113,7 @@ func TestTrainArrives(t *testing.T) {
 		t.Run(fmt.Sprintf("%s refused with %d", at.network, at.refuse), func(t *testing.T) {
 			c, r, w := pair(t, at.network, at.address)
 			if w.plain != 0 {
-				t.Skip("the kernel has no UDP_SEGMENT")
+				needs.Kernel(t, "UDP_SEGMENT")
 			}
 			if send := w.send; at.refuse != 0 {
 				w.send = func(fd uintptr) bool {

@@ -285,10 +285,7 @@ func TestHostAnswers(t *testing.T) {
 // nft runs the command line tool as an independent witness.
 func (s *space) nft(args ...string) (text string) {
 	s.t.Helper()
-	path, err := exec.LookPath("nft")
-	if err != nil {
-		s.t.Skip("needs the nft command")
-	}
+	path := needs.Program(s.t, "nft")
 	s.do(func() error {
 		out, err := exec.Command(path, args...).CombinedOutput()
 		if text = string(out); err != nil {

@@ -216,12 +216,12 @@ func TestBalance(t *testing.T) {
 
 // TestEveryNodeElectsTheSame, and what changes moves only what it must.
 func TestElectionProperties(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
-		n := rapid.IntRange(2, 12).Draw(t, "nodes")
+	rapid.Check(t, func(rt *rapid.T) {
+		n := rapid.IntRange(2, 12).Draw(rt, "nodes")
 		list := nodes(n)
 		for i := range list {
-			list[i].State = rapid.SampledFrom([]state.Liveness{state.Alive, state.Alive, state.Suspect, state.Dead, state.Unknown}).Draw(t, "state")
-			list[i].Flapping = rapid.IntRange(0, 9).Draw(t, "flapping") == 0
+			list[i].State = rapid.SampledFrom([]state.Liveness{state.Alive, state.Alive, state.Suspect, state.Dead, state.Unknown}).Draw(rt, "state")
+			list[i].Flapping = rapid.IntRange(0, 9).Draw(rt, "flapping") == 0
 		}
 		s := svc("web", manyAddrs(40)...)
 		var living []int
@@ -231,33 +231,33 @@ func TestElectionProperties(t *testing.T) {
 			}
 		}
 		if len(living) < 2 {
-			t.Skip("nobody to compare")
+			rt.Skip("nobody to compare")
 		}
 		flapping := func(i int) bool { return list[i-1].Flapping }
 		living = slices.DeleteFunc(living, flapping) // who flaps does not know it
 		if len(living) < 2 {
-			t.Skip("nobody to compare")
+			rt.Skip("nobody to compare")
 		}
-		self := rapid.SampledFrom(living).Draw(t, "self")
+		self := rapid.SampledFrom(living).Draw(rt, "self")
 		before := owners(Elect(viewOf(self, list, s)))
 		for _, other := range living {
 			if !maps.Equal(before, owners(Elect(viewOf(other, list, s)))) {
-				t.Fatalf("node%d and node%d elect differently", self, other)
+				rt.Fatalf("node%d and node%d elect differently", self, other)
 			}
 		}
 		// One dies: only what it had moves.
-		dies := rapid.SampledFrom(living).Filter(func(i int) bool { return i != self }).Draw(t, "dies")
+		dies := rapid.SampledFrom(living).Filter(func(i int) bool { return i != self }).Draw(rt, "dies")
 		list[dies-1].State = state.Dead
 		after := owners(Elect(viewOf(self, list, s)))
 		for a, was := range before {
 			if is := after[a]; is != was && was != idN(dies) || is == idN(dies) {
-				t.Fatalf("node%d died and %s went from %s to %s", dies, a, was.Short(), is.Short())
+				rt.Fatalf("node%d died and %s went from %s to %s", dies, a, was.Short(), is.Short())
 			}
 		}
 		// It comes back: all is as before.
 		list[dies-1].State = state.Alive
 		if !maps.Equal(before, owners(Elect(viewOf(self, list, s)))) {
-			t.Fatal("after its return addresses are elsewhere than before")
+			rt.Fatal("after its return addresses are elsewhere than before")
 		}
 	})
 }

@@ -3,7 +3,6 @@ package flowcache
 import (
 	"bytes"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -14,7 +13,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
 	"nodenet/test/needs"
@@ -85,11 +83,8 @@ func (h *host) cache(lifetime time.Duration) *Cache {
 		h.must(err)
 		want[i.Index] = name
 	}
-	err := c.keep(want)
-	if errors.Is(err, ebpf.ErrNotSupported) {
-		h.Skip("needs Linux 6.6: ", err)
-	}
-	h.must(err)
+	needs.Linux(h, 6, 6)
+	h.must(c.keep(want))
 	return c
 }
 

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"nodenet/test/needs"
+
 	"github.com/google/go-cmp/cmp"
 )
 
@@ -43,7 +45,7 @@ func TestKernelSockets(t *testing.T) {
 	defer dual.Close()
 	only, err := net.Listen("tcp6", "[::1]:0")
 	if err != nil {
-		t.Skipf("no IPv6: %v", err)
+		needs.Missing(t, "IPv6 on loopback: "+err.Error())
 	}
 	defer only.Close()
 	u, err := net.ListenPacket("udp4", "127.0.0.1:0")
@@ -138,7 +140,7 @@ func TestIgnored(t *testing.T) {
 	for _, at := range []string{"0.0.0.0:0", "127.0.0.1:0", "[::]:0", "[::1]:0"} {
 		l, err := net.Listen("tcp", at)
 		if err != nil {
-			t.Skipf("no IPv6: %v", err)
+			needs.Missing(t, "IPv6 on loopback: "+err.Error())
 		}
 		defer l.Close()
 		u, err := net.ListenPacket("udp", at)

@@ -3,11 +3,11 @@
 package cnisuites
 
 import (
-	"os"
 	"os/exec"
 	"testing"
 
 	"nodenet/test/cnisuites/suite"
+	"nodenet/test/needs"
 )
 
 // suites have the number of cases that pass. Raise it when more do. Those that fail
@@ -23,8 +23,8 @@ var suites = []struct {
 
 // TestSystemSuites fails when fewer cases pass than before.
 func TestSystemSuites(t *testing.T) {
-	if os.Getenv("NODENET_E2E") == "" {
-		t.Skip("NODENET_E2E is not set")
+	if !needs.Complete() {
+		needs.Target(t, "test-cni")
 	}
 	nodectl, err := exec.LookPath("nodectl")
 	if err != nil {

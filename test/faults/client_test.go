@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/lab"
+	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )
 
@@ -128,9 +128,7 @@ ip route add default via 2001:db8:1::1`, 0x10+i))
 				s.Shell(nodeName(i), "sysctl -w net.ipv4.conf.all.rp_filter=1")
 			}
 			never("strict rp_filter")
-			if _, err := exec.LookPath("iptables-nft"); err != nil {
-				return
-			}
+			needs.Program(t, "iptables-nft")
 			for i := 1; i <= 3; i++ {
 				s.Shell(nodeName(i), docker)
 				s.Run(nodeName(i), "nodectl firewall integrate docker")

@@ -2,12 +2,12 @@ package faults
 
 import (
 	"fmt"
-	"os/exec"
 	"testing"
 
 	"golang.org/x/sys/unix"
 
 	"nodenet/lab"
+	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )
 
@@ -26,9 +26,7 @@ iptables-nft -t nat -A PREROUTING -m addrtype --dst-type LOCAL -j DOCKER`
 // status says; `firewall integrate` lets them pass, over a reload of the rules
 // and a restart of the daemon; cleanup leaves Docker's rules as they were.
 func TestFirewall(t *testing.T) {
-	if _, err := exec.LookPath("iptables-nft"); err != nil {
-		t.Skip("needs iptables (iptables-nft)")
-	}
+	needs.Program(t, "iptables-nft")
 	s := scenario.Up(t, lab.Options{Nodes: 2, Nodefile: pinned})
 	a, b := s.Workload(1, "a", ""), s.Workload(2, "b", "")
 	b.Serve(80)

@@ -19,7 +19,7 @@ func TestAddressMovesDuringConnections(t *testing.T) {
 	s.Workload(3, "w", "--label app=w")
 	answer(t, "/run/netns/w", 7000)
 	var addrs []string
-	for i := range 12 {
+	for i := range 40 { // so many that node1 gets some
 		addrs = append(addrs, fmt.Sprintf("192.168.1.%d", 200+i))
 	}
 	s.Run("node1", "nodectl service add w --port 7000 --port 7000/udp --select app=w --announce --address "+
@@ -43,7 +43,7 @@ func TestAddressMovesDuringConnections(t *testing.T) {
 	})
 	moving := by("node1")
 	if len(moving) == 0 {
-		t.Skip("node1 announces none of them, which happens once in a hundred times")
+		t.Fatalf("node1 announces none of %d addresses", len(addrs))
 	}
 	pc := s.Host("pc", "192.168.1.50")
 	view, err := s.Lab.View("outside")

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"nodenet/lab"
+	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )
 
@@ -47,17 +48,14 @@ func TestSearchPath(t *testing.T) {
 
 	clients := map[string]string{"curl (glibc)": curl + "-o /dev/null http://%s/", "getent hosts (glibc)": "getent ahosts %s"}
 	order := []string{"curl (glibc)", "getent hosts (glibc)"}
-	if cc, err := exec.LookPath("musl-gcc"); err == nil {
-		s.File("lookup.c", muslLookup)
-		bin := filepath.Join(s.Dir(), "lookup")
-		if out, err := exec.Command(cc, "-static", "-o", bin, filepath.Join(s.Dir(), "lookup.c")).CombinedOutput(); err != nil {
-			t.Fatalf("musl-gcc: %v\n%s", err, out)
-		}
-		clients["getaddrinfo (musl)"] = bin + " %s"
-		order = append(order, "getaddrinfo (musl)")
-	} else {
-		t.Log("no musl-gcc: musl is left out")
+	cc := needs.Program(t, "musl-gcc")
+	s.File("lookup.c", muslLookup)
+	bin := filepath.Join(s.Dir(), "lookup")
+	if out, err := exec.Command(cc, "-static", "-o", bin, filepath.Join(s.Dir(), "lookup.c")).CombinedOutput(); err != nil {
+		t.Fatalf("musl-gcc: %v\n%s", err, out)
 	}
+	clients["getaddrinfo (musl)"] = bin + " %s"
+	order = append(order, "getaddrinfo (musl)")
 
 	counter := regexp.MustCompile(`(?m)^nodenet_dns_queries_total\{.*type="(?:A|AAAA)"\} (\d+)$`)
 	forwarded := regexp.MustCompile(`(?m)^nodenet_dns_forward_queries_total\{.*\} (\d+)$`)

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"nodenet/lab"
+	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )
 
@@ -43,10 +44,7 @@ var compilers = map[string]string{"glibc": "gcc", "musl": "musl-gcc"}
 // finder compiles getaddrinfo.
 func finder(t *testing.T, compiler string) (program string) {
 	t.Helper()
-	cc, err := exec.LookPath(compiler)
-	if err != nil {
-		t.Skipf("no %s: run .ci/deps", compiler)
-	}
+	cc := needs.Program(t, compiler)
 	source, program := filepath.Join(t.TempDir(), "find.c"), filepath.Join(t.TempDir(), "find")
 	must(t, os.WriteFile(source, []byte(getaddrinfo), 0o644))
 	args := []string{"-o", program, source}
@@ -143,9 +141,7 @@ func TestClients(t *testing.T) {
 		{"dig", "dig +short @10.96.0.10 -x " + b.Addr, fmt.Sprintf("%s.peers.apps.svc.cluster.local.", "b")},
 	} {
 		t.Run(tt.client, func(t *testing.T) {
-			if _, err := exec.LookPath(tt.client); err != nil {
-				t.Skipf("no %s: run .ci/deps", tt.client)
-			}
+			needs.Program(t, tt.client)
 			if out, err := w.Exec(tt.cmdline); err != nil || !strings.Contains(out, tt.want) {
 				t.Errorf("%s: no %q: %v\n%s", tt.cmdline, tt.want, err, out)
 			}

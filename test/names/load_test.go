@@ -3,13 +3,13 @@ package names
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
 	"testing"
 
+	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )
 
@@ -27,10 +27,7 @@ type perf struct {
 func newPerf(t *testing.T, s *scenario.Scenario, enter, server string, queries ...string) *perf {
 	t.Helper()
 	p := &perf{t: t, s: s, enter: enter, server: server, queries: filepath.Join(t.TempDir(), "queries")}
-	var err error
-	if p.dnsperf, err = exec.LookPath("dnsperf"); err != nil {
-		t.Skip("no dnsperf: run .ci/deps")
-	}
+	p.dnsperf = needs.Program(t, "dnsperf")
 	must(t, os.WriteFile(p.queries, []byte(strings.Join(queries, "\n")+"\n"), 0o644))
 	return p
 }

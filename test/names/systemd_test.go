@@ -17,6 +17,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 
+	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )
 
@@ -42,13 +43,8 @@ func boot(s *scenario.Scenario, shared string) *container {
 func bootFrom(s *scenario.Scenario, rootFS, shared string, options ...string) *container {
 	t := s.T()
 	t.Helper()
-	nspawn, err := exec.LookPath("systemd-nspawn")
-	if err != nil {
-		t.Skip("no systemd-nspawn: run .ci/deps systems")
-	}
-	if _, err := os.Stat(rootFS); err != nil {
-		t.Skipf("no Debian to boot in %s: run .ci/deps systems", rootFS)
-	}
+	nspawn := needs.Program(t, "systemd-nspawn")
+	needs.System(t, rootFS)
 	console, err := os.Create(filepath.Join(t.TempDir(), "console"))
 	must(t, err)
 	defer console.Close()

@@ -1,25 +1,92 @@
-// Package needs gives tests what they need of the machine, and leaves out those that cannot run on it.
+// Package needs gives tests what they need of the machine. It is the only place that skips a test.
+//
+// Whatever `.ci/deps` can install, and root, must be there in a complete run: a test fails without it. In other runs the
+// test is skipped. Only a kernel without a feature, and a test that belongs to another run, are skips in a complete run.
+// .ci/gotest lists them by name.
 package needs
 
 import (
+	"fmt"
 	"os"
+	"os/exec"
 	"testing"
 )
 
-// Root leaves t out without root, and in short mode: `make check` runs the same tests for everybody. What is
-// what the test does that takes root, such as "makes mounts".
-func Root(t testing.TB, what string) {
+// CompleteEnv is the variable that makes a run complete. .ci/gotest sets it.
+const CompleteEnv = "NODENET_E2E"
+
+// Complete reports whether every test must run, those that boot a virtual machine too.
+func Complete() bool { return os.Getenv(CompleteEnv) != "" }
+
+// Missing ends t, which cannot run without something. It fails in a complete run, and is skipped in others.
+func Missing(t testing.TB, what string) {
+	t.Helper()
+	if Complete() {
+		t.Fatal("needs " + what)
+	}
+	t.Skip("needs " + what)
+}
+
+// Root ends t as Missing does, without root and in short mode: `make check` runs the same tests for everybody.
+// The reason is what the test does that takes root, such as "makes mounts".
+func Root(t testing.TB, reason string) {
 	t.Helper()
 	if os.Geteuid() != 0 || testing.Short() {
-		t.Skip("needs root: " + what)
+		Missing(t, "root: "+reason)
 	}
 }
 
-// Speed leaves t out with the race detector, where it would take minutes. `make test` runs it without: .ci/properties
+// Program returns the path of a program, or ends t as Missing does.
+func Program(t testing.TB, name string) string {
+	t.Helper()
+	path, err := exec.LookPath(name)
+	if err != nil {
+		Missing(t, name+": run .ci/deps systems")
+	}
+	return path
+}
+
+// System ends t as Missing does, unless `.ci/deps systems` has made a directory.
+func System(t testing.TB, dir string) {
+	t.Helper()
+	if _, err := os.Stat(dir); err != nil {
+		Missing(t, dir+": run .ci/deps systems")
+	}
+}
+
+// Kernel skips t, because the running kernel lacks a feature.
+func Kernel(t testing.TB, feature string) {
+	t.Helper()
+	t.Skip("needs a kernel with " + feature)
+}
+
+// Linux skips t on kernels that are older than a version.
+func Linux(t testing.TB, major, minor int) {
+	t.Helper()
+	release, err := os.ReadFile("/proc/sys/kernel/osrelease")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var hasMajor, hasMinor int
+	if _, err := fmt.Sscanf(string(release), "%d.%d", &hasMajor, &hasMinor); err != nil {
+		t.Fatalf("version of the kernel %q: %v", release, err)
+	}
+	if hasMajor < major || hasMajor == major && hasMinor < minor {
+		t.Skipf("needs Linux %d.%d", major, minor)
+	}
+}
+
+// Target skips t, which belongs to another target of the Makefile, such as a measurement.
+func Target(t testing.TB, target string) {
+	t.Helper()
+	t.Skip("runs in `make " + target + "`")
+}
+
+// Speed skips t with the race detector, where it would take minutes. `make test` runs it without: .ci/properties
 // finds it by this call.
 func Speed(t testing.TB) {
 	t.Helper()
 	if Race {
-		t.Skip("runs without the race detector, also in `make test`")
+		t.Skip("runs in `make test-long`, without the race detector")
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"nodenet/lab"
+	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )
 
@@ -19,7 +20,7 @@ var figures = flag.Bool("figures", false, "measure")
 // bridge. They take turns, so that what else the machine does concerns both.
 func TestFigures(t *testing.T) {
 	if !*figures {
-		t.Skip("run `make bench-cni`")
+		needs.Target(t, "bench-cni")
 	}
 	const runs, goal = 40, 1.05
 	s := scenario.Up(t, lab.Options{Nodes: 1})
@@ -46,7 +47,7 @@ func TestFigures(t *testing.T) {
 // of the cluster. None of them is started again.
 func TestFiguresAdopt(t *testing.T) {
 	if !*figures {
-		t.Skip("run `make bench-cni`")
+		needs.Target(t, "bench-cni")
 	}
 	const containers, goal = 30, time.Minute
 	s := scenario.Up(t, lab.Options{Nodes: 3})

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"nodenet/lab"
+	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )
 
@@ -77,9 +78,7 @@ exec unshare -C chroot / /bin/sh -ec '. /tmp/cgroups; mount --make-rprivate /old
 // given directories.
 func onNode(s *scenario.Scenario, i int, above ...string) *machine {
 	s.T().Helper()
-	if _, err := os.Stat(rootFS); err != nil {
-		s.T().Skipf("no Debian with container runtimes in %s: run .ci/deps systems", rootFS)
-	}
+	needs.System(s.T(), rootFS)
 	n := s.Lab.Node(i)
 	work := s.T().TempDir()
 	script := filepath.Join(work, "enter")

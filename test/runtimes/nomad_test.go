@@ -1,11 +1,11 @@
 package runtimes
 
 import (
-	"os"
 	"strconv"
 	"testing"
 
 	"nodenet/lab"
+	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )
 
@@ -16,9 +16,7 @@ const nomadLayer = "/var/cache/nodenet-test/nomad-2"
 // metadata services of four clouds, Consul, Vault and its maker's update service. All of that is turned off.
 func startNomad(s *scenario.Scenario, i int) *machine {
 	s.T().Helper()
-	if _, err := os.Stat(nomadLayer); err != nil {
-		s.T().Skipf("no Nomad in %s: run .ci/deps systems", nomadLayer)
-	}
+	needs.System(s.T(), nomadLayer)
 	m := onNode(s, i, nomadLayer)
 	m.run(`rm usr/bin/dockerd usr/bin/podman
 mkdir -p /etc/nomad.d && cat >/etc/nomad.d/nomad.hcl <<-END
@@ -96,6 +94,9 @@ group "` + name + `" {
 // The services of a job have names and addresses in the cluster, whatever network the job is on.
 func TestSystemNomad(t *testing.T) {
 	s := scenario.Up(t, lab.Options{Nodes: 2})
+	s.Run("router", `nft 'table ip lan {
+		chain leaving { type filter hook prerouting priority 0; ip daddr != { 192.168.1.0/24, 10.0.0.0/8 } tcp flags syn counter drop; }
+	}'`)
 	one, two := startNomad(s, 1), startNomad(s, 2)
 	one.sees("nomad node status | grep -c ready", "2")
 	one.run("cat >/shop.hcl <<'END'\njob \"shop\" {" + group("bridged", "mode = \"bridge\"\nport \"http\" {\nto = 80\n}") +
@@ -112,6 +113,9 @@ func TestSystemNomad(t *testing.T) {
 	one.run("nomad job stop -detach shop")
 	two.sees("nodectl --socket /node/nodectl.sock endpoints | wc -l", "1")
 	s.Reject(s.Run("node2", "nodectl service ls"), "bridged", "routed", "local")
+
+	t.Log("Nomad has tried no connection beyond the LAN and the cluster")
+	s.Want(s.Run("router", "nft list table ip lan"), "counter packets 0 ")
 	for _, m := range []*machine{one, two} {
 		m.run(`for p in /proc/[0-9]*; do if grep -q "^nomad.agent" $p/cmdline; then kill ${p#/proc/}; fi; done`)
 	}

@@ -11,18 +11,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/lab"
+	"nodenet/test/needs"
 )
 
 // FlowCache brings up a lab with an overlay, and follows one busy connection through all that turns the flow cache
 // on and off. That depends on whether the kernel has flowtables, so two packages of tests call it.
 func (s *Scenario) FlowCache(overlay string) {
 	s.t.Helper()
-	var major, minor int
-	if release, err := os.ReadFile("/proc/sys/kernel/osrelease"); err == nil {
-		if fmt.Sscanf(string(release), "%d.%d", &major, &minor); major*100+minor < 606 {
-			s.t.Skip("needs Linux 6.6")
-		}
-	}
+	needs.Linux(s.t, 6, 6)
 	s.Up(lab.Options{Nodes: 2, Nodefile: "network pods 10.244.0.0/16 {\n    overlay " + overlay + "\n}\n"})
 	_, err := os.Stat("/proc/sys/net/netfilter/nf_flowtable_tcp_timeout")
 	flowtables := err == nil

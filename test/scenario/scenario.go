@@ -65,8 +65,7 @@ type Scenario struct {
 }
 
 // New begins a scenario without a lab, for those whose page has something to
-// say first. It skips the test without root, or fails it where NODENET_E2E is
-// set: there a skip would hide that nothing was tested.
+// say first. It needs root: see needs.Root.
 func New(t *testing.T) *Scenario {
 	t.Helper()
 	needPrivileges(t)

@@ -15,6 +15,8 @@ import (
 	"syscall"
 	"testing"
 
+	"nodenet/test/needs"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -31,7 +33,7 @@ func MainVM(m *testing.M, prepare ...func(dir string) error) {
 		if err != nil {
 			return 0, err
 		}
-		if os.Getenv("NODENET_E2E") == "" {
+		if !needs.Complete() {
 			fmt.Println("SKIPPED: boots a virtual machine: sudo make test-systems")
 			return 0, nil
 		}
@@ -47,6 +49,13 @@ const inVMEnv = "NODENET_SCENARIO_VM"
 
 // inVM boots the virtual machine, runs this test binary there and passes on what it writes.
 func inVM(exe string, prepare []func(dir string) error) (code int, err error) {
+	root := moduleRoot()
+	fetch := exec.Command(filepath.Join(root, ".ci/kernel"), cmp.Or(os.Getenv("NODENET_KERNEL"), "trixie"))
+	fetch.Stderr = os.Stderr
+	kernel, err := fetch.Output()
+	if err != nil {
+		return 0, fmt.Errorf("get a kernel for the virtual machine: %w: run .ci/deps systems", err)
+	}
 	tmp, err := os.MkdirTemp("", "nodenet-vm-")
 	if err != nil {
 		return 0, err
@@ -67,12 +76,6 @@ func inVM(exe string, prepare []func(dir string) error) (code int, err error) {
 			return 0, err
 		}
 	}
-	root := moduleRoot()
-	kernel, err := exec.Command(filepath.Join(root, ".ci/kernel"), cmp.Or(os.Getenv("NODENET_KERNEL"), "trixie")).Output()
-	if err != nil {
-		fmt.Printf("SKIPPED: no kernel for the virtual machine: sudo .ci/deps systems: %v\n", err)
-		return 0, nil
-	}
 	dir, err := os.Getwd()
 	if err != nil {
 		return 0, err
@@ -80,7 +83,7 @@ func inVM(exe string, prepare []func(dir string) error) (code int, err error) {
 	// Go's cache of test results would get to know nothing of what happens there.
 	args := slices.DeleteFunc(slices.Clone(os.Args[1:]), func(arg string) bool { return strings.HasPrefix(arg, "-test.testlogfile") })
 	script := "cd " + quote(dir) + "\nexport"
-	for _, v := range []string{"PATH=" + os.Getenv("PATH"), updateEnv + "=" + os.Getenv(updateEnv), "NODENET_E2E=1",
+	for _, v := range []string{"PATH=" + os.Getenv("PATH"), updateEnv + "=" + os.Getenv(updateEnv), needs.CompleteEnv + "=1",
 		inVMEnv + "=1", insideEnv + "=/inside/nodectl"} {
 		script += " " + quote(v)
 	}

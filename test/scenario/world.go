@@ -246,17 +246,11 @@ func enterWorld() error {
 
 func needPrivileges(t *testing.T) {
 	t.Helper()
-	if os.Geteuid() == 0 && !testing.Short() {
-		if nodectl() == "" {
-			t.Fatal("scenario.Main has not run: the package needs func TestMain(m *testing.M) { scenario.Main(m) }")
-		}
-		noteSources()
-		return
+	needs.Root(t, "makes network namespaces")
+	if nodectl() == "" {
+		t.Fatal("scenario.Main has not run: the package needs func TestMain(m *testing.M) { scenario.Main(m) }")
 	}
-	if os.Getenv("NODENET_E2E") != "" {
-		t.Fatal("NODENET_E2E is set, but end-to-end tests need root for network namespaces: sudo make test")
-	}
-	t.Skip("SKIPPED: needs root for network namespaces: sudo go test ./test/...")
+	noteSources()
 }
 
 // noteSources looks at every source file of the module. go test notes the

@@ -1,19 +1,17 @@
 package vm
 
 import (
-	"os"
 	"testing"
 
 	"nodenet/lab"
+	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )
 
 // TestSystemFlows: an established connection between workloads of two nodes skips the IP stack. Rules that somebody
 // adds hold for it nevertheless, and it outlives the daemon.
 func TestSystemFlows(t *testing.T) {
-	if _, err := os.Stat("/proc/sys/net/netfilter/nf_flowtable_tcp_timeout"); err != nil {
-		t.Skip("needs Linux 5.14 with flowtables")
-	}
+	needs.Linux(t, 5, 14)
 	s := scenario.Up(t, lab.Options{Nodes: 2})
 	client, server := s.Workload(1, "client", ""), s.Workload(2, "server", "")
 	server.Serve(80)

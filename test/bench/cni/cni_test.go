@@ -16,6 +16,7 @@ import (
 
 	"nodenet/enter"
 	"nodenet/lab"
+	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )
 
@@ -39,11 +40,11 @@ type plugin struct {
 // what else the machine does concerns both.
 func TestFigures(t *testing.T) {
 	if !*figures {
-		t.Skip("run `make bench-cni`")
+		needs.Target(t, "bench-cni")
 	}
 	reference := cmp.Or(os.Getenv("CNI_PATH"), "/usr/lib/cni")
 	if _, err := os.Stat(reference + "/bridge"); err != nil {
-		t.Skipf("no reference plugins (package containernetworking-plugins): %v", err)
+		needs.Missing(t, "the reference plugins (package containernetworking-plugins): "+err.Error())
 	}
 	ours, err := exec.LookPath("nodenet")
 	if err != nil {

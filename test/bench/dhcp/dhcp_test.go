@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"nodenet/lab"
+	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )
 
@@ -30,7 +31,7 @@ const keaConf = `{"Dhcp4": {
 // Counted are those that have a lease within a second. Ours are on disk by then.
 func TestFigures(t *testing.T) {
 	if !*figures {
-		t.Skip("run `make bench-dhcp`")
+		needs.Target(t, "bench-dhcp")
 	}
 	s := scenario.Up(t, lab.Options{Nodes: 1, Nodefile: "network pods 10.244.0.0/16 {\n    dhcp\n}\n"})
 	leases := func(w, server string) int {

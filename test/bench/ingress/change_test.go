@@ -11,13 +11,14 @@ import (
 	"time"
 
 	"nodenet/ingress"
+	"nodenet/test/needs"
 )
 
 // TestFiguresOfChange: the first request after the end of a backend, and after the tables name
 // another one.
 func TestFiguresOfChange(t *testing.T) {
 	if !*figures {
-		t.Skip("run `make bench-ingress`")
+		needs.Target(t, "bench-ingress")
 	}
 	const port, changes = 15410, 100
 	s := ingress.New(ingress.Options{HTTP: port})

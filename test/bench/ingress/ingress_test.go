@@ -29,6 +29,7 @@ import (
 	"nodenet/ingress"
 	"nodenet/spec"
 	"nodenet/state"
+	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )
 
@@ -137,7 +138,7 @@ type proxy struct {
 // servers starts the backend, nodenet and the other proxies, at ports that Linux gives to no connection.
 func servers(t *testing.T, names ...string) (backend *proxy, proxies []*proxy) {
 	if !*figures {
-		t.Skip("run `make bench-ingress`")
+		needs.Target(t, "bench-ingress")
 	}
 	dir, self := t.TempDir(), os.Args[0]
 	backend = start(t, "backend", 15400, nil, []string{role + "=backend"}, self)

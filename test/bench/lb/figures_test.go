@@ -104,7 +104,7 @@ func (r ratio) median() (median, low, high float64) {
 
 func TestFigures(t *testing.T) {
 	if !*figures {
-		t.Skip("run with -figures, or make bench-lb")
+		needs.Target(t, "bench-lb")
 	}
 	needs.Root(t, "network namespaces and nftables")
 	var tab figureTable

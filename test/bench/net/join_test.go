@@ -14,6 +14,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/lab"
+	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )
 
@@ -22,7 +23,7 @@ var nodes = flag.Int("nodes", 30, "how many nodes a new one joins")
 // TestJoin: a new node starts, and a workload on it can be reached from all nodes.
 func TestJoin(t *testing.T) {
 	if !*figures {
-		t.Skip("run `make bench-net`")
+		needs.Target(t, "bench-net")
 	}
 	members := *nodes
 	s := scenario.Up(t, lab.Options{Nodes: members + 1, Timeout: 5 * time.Minute})

@@ -19,6 +19,7 @@ import (
 	"nodenet/overlay"
 	"nodenet/spec"
 	"nodenet/state"
+	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )
 
@@ -87,7 +88,7 @@ func cluster(rev uint64, moved bool) *state.View {
 // peer that has moved.
 func TestRoutes(t *testing.T) {
 	if !*figures {
-		t.Skip("run `make bench-net`")
+		needs.Target(t, "bench-net")
 	}
 	runtime.LockOSThread() // never unlocked: it ends in its own network namespace
 	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {

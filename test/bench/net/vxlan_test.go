@@ -13,6 +13,7 @@ import (
 	"github.com/vishvananda/netns"
 
 	"nodenet/lab"
+	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )
 
@@ -56,7 +57,7 @@ END`
 // other work on the machine is in both.
 func TestVXLAN(t *testing.T) {
 	if !*figures {
-		t.Skip("run `make bench-net`")
+		needs.Target(t, "bench-net")
 	}
 	s := scenario.Up(t, lab.Options{Nodes: 2, Nodefile: "network pods 10.244.0.0/16\nnetwork segment 10.50.0.0/16 {\n    overlay ethernet\n}\n"})
 	for n := 1; n <= 2; n++ {

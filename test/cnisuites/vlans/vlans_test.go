@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"nodenet/test/cnisuites/suite"
+	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )
 
@@ -27,8 +28,8 @@ func TestMain(m *testing.M) {
 
 // TestSystemVLANCases fails when one of the cases does.
 func TestSystemVLANCases(t *testing.T) {
-	if os.Getenv("NODENET_E2E") == "" {
-		t.Skip("NODENET_E2E is not set")
+	if !needs.Complete() {
+		needs.Target(t, "test-cni")
 	}
 	t.Setenv("PATH", inside+":"+os.Getenv("PATH"))
 	// In the cases left out, ADD is refused because of the version, and the suite wants DEL to fail as well. The
@@ -37,7 +38,7 @@ func TestSystemVLANCases(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r.Failed > 0 {
-		t.Errorf("%d cases fail:\n%s", r.Failed, r.Failures())
+	if r.Failed > 0 || r.Passed == 0 {
+		t.Errorf("%d cases pass, %d fail:\n%s", r.Passed, r.Failed, r.Failures())
 	}
 }

@@ -1,0 +1,136 @@
+// Package ci tests the scripts in .ci: a run in which tests are missing must not be green.
+package ci
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"nodenet/test/needs"
+)
+
+// project is a module with copies of .ci and test/needs.
+type project struct {
+	t   *testing.T
+	dir string
+}
+
+func newProject(t *testing.T) project {
+	t.Helper()
+	p := project{t, t.TempDir()}
+	for _, dir := range []string{".ci", "test/needs"} {
+		if err := os.CopyFS(filepath.Join(p.dir, dir), os.DirFS("../../"+dir)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	p.write("go.mod", "module nodenet\n\ngo 1.26\n")
+	return p
+}
+
+func (p project) write(name, content string) {
+	p.t.Helper()
+	path := filepath.Join(p.dir, name)
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		p.t.Fatal(err)
+	}
+	if err := os.WriteFile(path, []byte(content), 0o755); err != nil {
+		p.t.Fatal(err)
+	}
+}
+
+// run runs a command line in the project. Programs in its directory bin come before those of the machine.
+func (p project) run(cmdline string) (out string, ok bool) {
+	cmd := exec.Command("sh", "-c", cmdline)
+	cmd.Dir = p.dir
+	cmd.Env = append(os.Environ(), "PATH="+p.dir+"/bin:"+os.Getenv("PATH"), needs.CompleteEnv+"=",
+		"CGO_ENABLED=0", "GOFLAGS=-trimpath") // as the Makefile compiles the standard library
+	b, err := cmd.CombinedOutput()
+	return string(b), err == nil
+}
+
+func TestGotest(t *testing.T) {
+	const (
+		green = true
+		red   = false
+	)
+	p := newProject(t)
+	p.write("a/a_test.go", `package a
+
+import (
+	"testing"
+
+	"nodenet/test/needs"
+)
+
+func TestPasses(t *testing.T)  {}
+func TestFails(t *testing.T)   { t.Error("wrong") }
+func TestProgram(t *testing.T) { needs.Program(t, "nosuch") }
+func TestDebian(t *testing.T)  { needs.System(t, "/nosuch") }
+func TestKernel(t *testing.T)  { t.Run("new", func(t *testing.T) { needs.Linux(t, 99, 0) }) }
+func TestFigures(t *testing.T) { needs.Target(t, "bench") }
+`)
+	p.write("b/b_test.go", "package b\n\nimport \"testing\"\n\nfunc TestOther(t *testing.T) {}\n")
+	for _, c := range []struct {
+		name, args string
+		ok         bool
+		want       string
+	}{
+		{"a test passes", "-run Passes ./a", green, "1 passed, 0 skipped"},
+		{"a test fails", "-run 'Passes|Fails' ./a", red, "--- FAIL: TestFails"},
+		{"a program is missing", "-run 'Passes|Program' ./a", red, "needs nosuch"},
+		{"a system is missing", "-run 'Passes|Debian' ./a", red, "needs /nosuch"},
+		{"skips are named", "-run 'Passes|Kernel|Figures' ./a", green,
+			"  nodenet/a TestKernel/new: needs Linux 99.0\n  nodenet/a TestFigures: runs in `make bench`\n"},
+		{"all are skipped", "-run Figures ./a", red, "no test ran in nodenet/a"},
+		{"one package runs nothing", "-run Passes ./a ./b", red, "no test ran in nodenet/b"},
+		{"no package has tests", "./test/needs", red, "no test ran"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			if out, ok := p.run(".ci/gotest -vet=off " + c.args); ok != c.ok || !strings.Contains(out, c.want) {
+				t.Errorf("green is %t, want %t and %q:\n%s", ok, c.ok, c.want, out)
+			}
+		})
+	}
+	t.Run("go test skips what is missing", func(t *testing.T) {
+		if out, ok := p.run("go test -vet=off -v -run Program ./a"); !ok || !strings.Contains(out, "--- SKIP: TestProgram") {
+			t.Errorf("green is %t:\n%s", ok, out)
+		}
+	})
+}
+
+// TestFailedDownload: .ci/deps fails with each of the scripts that it calls.
+func TestFailedDownload(t *testing.T) {
+	scripts := []string{"rootfs", "kernel", "nomad", "tools"}
+	for _, failing := range append([]string{"none"}, scripts...) {
+		t.Run(failing, func(t *testing.T) {
+			p := newProject(t)
+			p.write("bin/id", "#!/bin/sh\necho 0\n")
+			p.write("bin/apt-get", "#!/bin/sh\n")
+			for _, script := range scripts {
+				p.write(".ci/"+script, "#!/bin/sh\n[ "+script+" != "+failing+" ]\n")
+			}
+			if out, ok := p.run(".ci/deps systems"); ok != (failing == "none") {
+				t.Errorf("green is %t:\n%s", ok, out)
+			}
+		})
+	}
+}
+
+// TestPackages: a new package below ./test needs no line in the Makefile.
+func TestPackages(t *testing.T) {
+	p := newProject(t)
+	p.write("test/both/a_test.go", "func TestSystemA(\nfunc TestB(\n")
+	p.write("test/plain/a_test.go", "func TestB(\n")
+	p.write("test/deep/system/a_test.go", "func TestMain(\nfunc TestSystemA(\nfunc TestFigures(\n")
+	p.write("test/bench/x/a_test.go", "func TestB(\n")
+	for kind, want := range map[string]string{
+		"systems": "./test/both\n./test/deep/system\n",
+		"e2e":     "./test/both\n./test/plain\n",
+	} {
+		if got, ok := p.run(".ci/packages " + kind); !ok || got != want {
+			t.Errorf("%s: %q, want %q", kind, got, want)
+		}
+	}
+}
