@@ -194,12 +194,12 @@ func TestRelayRestart(t *testing.T) {
 
 // TestRelayLosses: of many questions none stays without an answer, while the
 // upstream loses some and sockets are renewed all the time.
+//
+// A question ends after 5 s, and is repeated after eight round trips or 2 s. On a busy machine a round trip is the time
+// in which all other clients have their turn. So the clients are few, and the upstream loses no question twice.
 func TestRelayLosses(t *testing.T) {
 	t.Parallel() // most of it is waiting
-	total := 100_000
-	if testing.Short() {
-		total = 5000
-	}
+	const total, clientCount, lostEvery, renewEvery = 10_000, 32, 25, 200
 	pc, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.MustParseAddrPort("127.0.0.1:0")))
 	if err != nil {
 		t.Fatal(err)
@@ -211,6 +211,7 @@ func TestRelayLosses(t *testing.T) {
 	go func() { // its answers are made of bytes, so that it keeps up
 		defer close(done)
 		buf := make([]byte, 4096)
+		seen := map[string]bool{}
 		for {
 			n, from, err := pc.ReadFromUDPAddrPort(buf)
 			if err != nil {
@@ -218,9 +219,11 @@ func TestRelayLosses(t *testing.T) {
 			}
 			ports.Store(from.Port(), true)
 			if end := packed.NameEnd(buf[:n], packed.HeaderLen); end > packed.HeaderLen+1 {
-				if rand.IntN(50) == 0 {
-					lost.Add(1)
-					continue
+				if name := string(buf[packed.HeaderLen:end]); !seen[name] {
+					if seen[name] = true; len(seen)%lostEvery == 0 {
+						lost.Add(1)
+						continue
+					}
 				}
 				copy(buf[2:], []byte{0x81, 0x80, 0, 1, 0, 1, 0, 0, 0, 0})
 				b := append(buf[:end+4], "\xc0\x0c\x00\x01\x00\x01\x00\x00\x0e\x10\x00\x04\xc0\x00\x02\x01"...)
@@ -233,13 +236,13 @@ func TestRelayLosses(t *testing.T) {
 	u := (*forwardOf(s).upstreams.Load())[0]
 	var sent, bad atomic.Int64
 	var clients sync.WaitGroup
-	for range 256 {
+	for range clientCount {
 		clients.Go(func() {
-			for i := sent.Add(1); i <= int64(total); i = sent.Add(1) {
+			for i := sent.Add(1); i <= total; i = sent.Add(1) {
 				if r := exchangeUDP(t, at, asking(fmt.Sprintf("n%d.example.", i), nil)); r.Rcode != wire.RcodeSuccess {
 					bad.Add(1)
 				}
-				if i%2000 == 0 { // new sockets, as after some time
+				if i%renewEvery == 0 { // new sockets, as after some time
 					u.pool.mu.Lock()
 					for _, s := range u.pool.slots {
 						if s != nil {
@@ -255,11 +258,26 @@ func TestRelayLosses(t *testing.T) {
 	different := 0
 	ports.Range(func(any, any) bool { different++; return true })
 	t.Logf("%d queries lost, %d failures, %d ports", lost.Load(), bad.Load(), different)
-	if lost.Load() == 0 || bad.Load() > 0 {
+	if lost.Load() < total/lostEvery || bad.Load() > 0 {
 		t.Errorf("%d queries were lost, %d questions failed", lost.Load(), bad.Load())
 	}
 	if different <= poolSockets {
 		t.Errorf("%d ports: sockets were not renewed", different)
+	}
+}
+
+// TestRelayRepeats: a question is repeated until the upstream answers it.
+func TestRelayRepeats(t *testing.T) {
+	var copies atomic.Int64
+	up := plugintest.NewUpstream(t, func(r *wire.Msg, tcp bool) bool {
+		if r.Question[0].Name == "lost.example." && copies.Add(1) <= 3 {
+			return false
+		}
+		return plugintest.Says("A 192.0.2.7")(r, tcp)
+	})
+	_, at := serving(t, "forward . "+up.Addr.String()+" {\n read_timeout 10ms\n}")
+	if got := plugintest.Data(exchangeUDP(t, at, asking("lost.example.", nil))); got != "192.0.2.7" || copies.Load() < 4 {
+		t.Errorf("answer %s after %d copies of the question", got, copies.Load())
 	}
 }
 
