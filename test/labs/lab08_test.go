@@ -16,7 +16,10 @@ import (
 func TestLab08Shares(t *testing.T) {
 	s := scenario.New(t)
 	s.Page("docs/labs/08-shared-range.md", "Lab 8: one big range that the peers split among themselves")
-	s.AddressesVary() // who joins first gets more
+	// The shares depend on which node joins first.
+	s.Varies("", `\b10\.(3[3-9]|4[0-7])\.0\.\d`, `\b172\.20\.0\.(\d+)(?:/29|$|[ )])`)
+	s.Varies("nodectl status", `(\d+) %`)
+	s.OrderVaries("nodectl routes")
 	s.Say(`
 		Weave's picture: 10.32.0.0/12, three peers, and nobody has said who gets what. The first node has the whole
 		range; each that joins gets half of what the best-off peer can spare, so that the shares begin at places such as
@@ -70,18 +73,18 @@ network tiny 172.20.0.0/26 {
 		t.Fatalf("the shares have %d addresses, want 1048574", got)
 	}
 
-	s.Say("A pod on each node; they reach each other through the tunnel:")
+	s.Say("A pod on each node; they reach each other through the tunnel (`udp[28:2]` is the type of the frame in the packet, 0x800 that of IP):")
 	var pods []*scenario.Workload
 	for i := 1; i <= 3; i++ {
 		pods = append(pods, s.Workload(i, fmt.Sprintf("pod%d", i), "--network weave"))
 	}
-	dump := s.Start("node2", "tcpdump -n -l -c 1 -i eth0 src 192.168.1.11 and udp port 4789")
+	dump := s.Start("node2", "tcpdump -n -l -c 1 -i eth0 src 192.168.1.11 and udp port 4789 and udp[28:2] = 0x800")
 	s.Eventually("tcpdump listens", scenarioTimeout, func() error { return contains(dump.Output(), "listening on") })
 	for _, p := range pods[1:] {
 		s.Want(pods[0].Run("ping -q -c 1 -W 2 "+p.Addr), "1 received")
 	}
 	s.Eventually("tcpdump has seen a packet", scenarioTimeout, func() error { return contains(dump.Output(), "1 packet captured") })
-	s.Want(s.Show(dump), `192\.168\.1\.11\.\d+ > 192\.168\.1\.12\.4789: VXLAN.*vni 1`)
+	s.Want(s.Show(dump), `192\.168\.1\.11\.\d+ > 192\.168\.1\.12\.4789: VXLAN.*vni 1`, `ICMP echo request`)
 	s.Want(pods[2].Run("ping -q -c 1 -W 2 "+pods[1].Addr), "1 received")
 	s.Want(pods[0].Run("ip link show dev eth0"), "mtu 1450")
 

@@ -66,7 +66,7 @@ func TestLab20Records(t *testing.T) {
 	s.Want(out, `eat`, `hungry`)
 	vip := s.Match(out, `food\.?\S*\s+(10\.\d+\.\d+\.\d+)`)
 
-	s.Say("A workload completes the short names itself. Each tool shows the alias and what it leads to:")
+	s.Say("A workload uses the short names. The first alias is the server's way through the search path, and the second is that of the service:")
 	guest := s.Workload(1, "guest", "")
 	for _, alias := range []string{"eat", "hungry"} {
 		s.Want(guest.Run("dig +search +noall +answer "+alias+".web-server"),

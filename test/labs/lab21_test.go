@@ -13,7 +13,8 @@ func TestLab21ClusterDNS(t *testing.T) {
 	s.Page("docs/labs/21-cluster-dns.md", "Lab 21: cluster DNS")
 	s.Say(`
 		What a pod can call a service: by its name alone within the namespace, by name and namespace from anywhere. The
-		server knows whole names only; the rest is the workload's /etc/resolv.conf, which nodenet writes.`)
+		workload's /etc/resolv.conf, which nodenet writes, completes the name. To save questions, the server follows the
+		same search path, and answers the first question with an alias of the name that exists.`)
 	s.Up(lab.Options{Name: "lab21", Nodes: 2, Nodefile: `network pods 10.244.0.0/16 {
     block 24
     pin 10.244.{$NODENET_INDEX}.0/24

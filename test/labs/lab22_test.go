@@ -32,6 +32,9 @@ const classicCorefile = `.:53 {
 func TestLab22ClassicCorefile(t *testing.T) {
 	s := scenario.New(t)
 	s.Page("docs/labs/22-classic-corefile.md", "Lab 22: the classic Corefile, word for word")
+	s.Varies("exec test dig .* mail.example.com", `\. (\d+) IN`) // what is left of the TTL
+	s.Varies("grep text.example.com", `^time=(\S+)`)
+	s.Varies("/metrics", `\} (\d+)$`) // the test repeats questions while it waits
 	s.Say(`
 		A Corefile from an old cluster, pasted as it is. Two of its words have gone from CoreDNS since: ` + "`proxy` is `forward`" + `
 		today, ` + "`upstream`" + ` has no effect. nodenet says so, and loads it.`)
@@ -105,7 +108,7 @@ func TestLab22ClassicCorefile(t *testing.T) {
 
 	s.Say("## health and prometheus :9153\n\nBoth without an address, so at all of the node's:")
 	s.Want(s.Run("outside", curl+"http://192.168.1.11:8080/health"), `^OK`)
-	s.Want(s.Run("outside", "sh -c \""+curl+"http://192.168.1.12:9153/metrics | grep '^nodenet_dns_queries_total.* [1-9]'\""), `^nodenet_dns_queries_total\{.*\} \d+`)
+	s.Want(s.Shell("outside", curl+"http://192.168.1.12:9153/metrics | grep '^nodenet_dns_queries_total.*cluster.* [1-9]'"), `^nodenet_dns_queries_total\{.*\} \d+`)
 
 	s.Say("## reload\n\nA name more in the Nodefile, and nothing else: half a minute later at most it is served.")
 	s.Shell("node2", `sed -i '/cache 30/i hosts {\n  192.168.1.77 intranet.mycompany.com\n  fallthrough\n}' `+s.Lab.Dir()+"/node2/Nodefile")

@@ -23,6 +23,8 @@ services 10.96.0.0/12 {
 func TestLab23ClusterIP(t *testing.T) {
 	s := scenario.New(t)
 	s.Page("docs/labs/23-cluster-ip.md", "Lab 23: an address for a service")
+	s.Varies("lab get -n 400", `^ ?(\d+) db`)
+	s.OrderVaries("lab get -n 400")
 	s.Say(`
 		A database pod, 10.244.1.2, and an address that stays when the pod does not: 10.103.132.104, port 3306. Nobody has
 		that address; each node's kernel rewrites what goes there. kube-proxy makes a chain of iptables rules for it.`)
@@ -43,7 +45,7 @@ func TestLab23ClusterIP(t *testing.T) {
 	for _, p := range pods[1:] {
 		s.Want(p.Run(curl+url), `^db saw `+p.Addr+`$`)
 	}
-	s.Say("From the pod itself. It would take answers from its own address for strays, so here, and only here, the node's address stands in:")
+	s.Say("From the pod itself. It would drop replies from its own address, so only here the source is masqueraded (hairpin NAT):")
 	s.Want(db.Run(curl+url), `^db saw 10\.244\.1\.1$`)
 	s.Say("By name:")
 	s.Want(pods[2].Run(curl+"http://db-service:3306/"), `^db saw `+pods[2].Addr+`$`)

@@ -17,25 +17,26 @@ func TestLab24NodePort(t *testing.T) {
 	s.Up(lab.Options{Name: "lab24", Nodes: 3, Nodefile: pinned})
 	web := s.Workload(2, "web", "--label app=web")
 	web.Serve(8080)
+	s.Until("node1", "nodectl endpoints", `^web\.`)
 	s.Run("node1", "nodectl service add web-service --port 80:8080 --select app=web --node-port 30080")
 	s.Eventually("all nodes have the service", scenarioTimeout, func() error { return backends(s, 3, "web-service", 1) })
 	s.Want(s.Run("node3", "nodectl service ls"), `web-service.*30080`)
 
-	s.Say("From a host behind the router. The pod is on node2; there it sees the client, elsewhere the node that passed it on.")
+	s.Say("From a host behind the router. The pod is on node2, and sees the client's address whichever node the client asks.")
 	s.Want(s.Run("outside", curl+"http://192.168.1.12:30080/"), `^web saw 203\.0\.113\.10$`)
-	s.Want(s.Run("outside", curl+"http://192.168.1.11:30080/"), `^web saw `)
-	s.Want(s.Run("outside", curl+"http://192.168.1.13:30080/"), `^web saw `)
+	s.Want(s.Run("outside", curl+"http://192.168.1.11:30080/"), `^web saw 203\.0\.113\.10$`)
+	s.Want(s.Run("outside", curl+"http://192.168.1.13:30080/"), `^web saw 203\.0\.113\.10$`)
 	s.Say("From a host on the LAN:")
 	pc := s.Host("pc", "192.168.1.50")
 	for i := 1; i <= 3; i++ {
-		s.Want(pc.Run(fmt.Sprintf("%shttp://192.168.1.%d:30080/", curl, 10+i)), `^web saw `)
+		s.Want(pc.Run(fmt.Sprintf("%shttp://192.168.1.%d:30080/", curl, 10+i)), `^web saw 192\.168\.1\.50$`)
 	}
-	s.Say("From the nodes themselves, by their own address and by another's:")
+	s.Say("From the nodes themselves. A node that asks another one is masqueraded there, so that the replies return the same way:")
 	for i := 1; i <= 3; i++ {
 		s.Want(s.Run(fmt.Sprintf("node%d", i), fmt.Sprintf("%shttp://192.168.1.%d:30080/", curl, 10+i)), `^web saw `)
 	}
 	s.Want(s.Run("node1", curl+"http://192.168.1.13:30080/"), `^web saw `)
-	s.Say("And from a pod:")
+	s.Say("The same holds for a pod. It keeps its address at the port of its own node:")
 	pod := s.Workload(3, "pod", "")
 	s.Want(pod.Run(curl+"http://192.168.1.11:30080/"), `^web saw `)
 	s.Want(pod.Run(curl+"http://192.168.1.13:30080/"), `^web saw `)

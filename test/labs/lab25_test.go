@@ -19,7 +19,11 @@ import (
 func TestLab25ExternalAddress(t *testing.T) {
 	s := scenario.New(t)
 	s.Page("docs/labs/25-external-address.md", "Lab 25: an address on the LAN")
-	s.AddressesVary()
+	s.Varies("", `192\.168\.1\.(2\d\d)`) // see addressOf
+	s.Varies("curl|lab get|fg", `\bweb([12]) saw`, `^ ?20 web([12])$`, `no answer for (\d+) ms`)
+	s.Varies("exec phone curl|outside# curl|exec pc curl .*//10", `^web(\S+) saw`) // any of three pods
+	s.Varies("nft list", `expires (\S+)`, `ether set (\S+)`, `48 set (0x\w+)`, `packets (\d+) bytes (\d+)`, `(?:addrs|link)-(\d+)`)
+	s.Varies("service (add|show) clash", `^clash\.default (\S+)`, `not taken by node(\d)`)
 	s.Say(`
 		A node port needs a node's address, and what if that node is down? An external address is one of the LAN's own,
 		which no machine has. One of the nodes, chosen by all of them without a word, answers ARP for it; when that
@@ -32,7 +36,7 @@ func TestLab25ExternalAddress(t *testing.T) {
 	web1.Serve(8080)
 	web2 := s.Workload(3, "web2", "--label app=web")
 	web2.Serve(8080)
-	s.Run("node3", "nodectl service add web --port 80:8080 --select app=web --balance maglev --address "+addr+" --announce")
+	s.Run("node3", "nodectl service add web --vip 10.96.0.80 --port 80:8080 --select app=web --balance maglev --address "+addr+" --announce")
 	for _, node := range []string{"node1", "node2", "node3"} {
 		announcer(s, node, addr, "node1")
 	}

@@ -11,6 +11,7 @@ import (
 func TestLab26Ingress(t *testing.T) {
 	s := scenario.New(t)
 	s.Page("docs/labs/26-ingress.md", "Lab 26: one address for all web services")
+	s.Varies("curl .*//photos", `^photos([12]) saw`)
 	s.Say(`
 		The ingress exercise of Kubernetes courses: /tomcat leads to one service, /httpd to another one, a host name to a
 		third, and everything else to a default backend. It needs an ingress controller there. Here every node does it.`)
@@ -23,6 +24,7 @@ func TestLab26Ingress(t *testing.T) {
 	photos1, photos2 := s.Workload(1, "photos1", photos), s.Workload(2, "photos2", photos)
 	first := photos1.Serve(8080)
 	photos2.Serve(8080)
+	s.Until("node1", "nodectl service ls", `^tomcat\..* 1/1$`, `^httpd\..* 1/1$`, `^welcome\..* 1/1$`)
 	s.Run("node1", "nodectl ingress add /tomcat tomcat --strip-prefix")
 	s.Run("node1", "nodectl ingress add /httpd httpd --strip-prefix")
 	s.Run("node1", "nodectl ingress add / welcome")

@@ -11,6 +11,7 @@ import (
 func TestLab29TwoCards(t *testing.T) {
 	s := scenario.New(t)
 	s.Page("docs/labs/29-two-cards.md", "Lab 29: management and workloads on different network cards")
+	s.Varies("fg", `IP 192\.168\.1\.1([12]\.\d+) > 192\.168\.1\.1([12]\.\d+: .*)`) // whichever daemon sends next
 	s.Say(`
 		Data centres keep the traffic of workloads off the management network. Each node has two cards: ` + "`advertise`" + ` names the address
 		at which the daemons talk to one another, and ` + "`underlay`" + ` the one between which packets of workloads travel.`)
@@ -34,8 +35,8 @@ func TestLab29TwoCards(t *testing.T) {
 		_, err := a.Exec("ping -c 1 -W 1 " + b.Addr)
 		return err
 	})
-	s.Say("Packets of workloads take the second card:")
-	data := s.Start("node1", "tcpdump -n -l -c 2 -i eth1 udp port 4789")
+	s.Say("Packets of workloads take the second card (`udp[28:2] = 0x800` picks those with IP inside, and leaves out the daemons' probes):")
+	data := s.Start("node1", "tcpdump -n -l -c 2 -i eth1 udp port 4789 and udp[28:2] = 0x800")
 	s.Eventually("tcpdump listens", scenarioTimeout, func() error { return contains(data.Output(), "listening on") })
 	received(s, a.Run("ping -q -c 1 -W 2 "+b.Addr), 1)
 	s.Eventually("tcpdump has seen them", scenarioTimeout, func() error { return contains(data.Output(), "2 packets captured") })

@@ -1,13 +1,16 @@
 package scenario
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 )
@@ -16,21 +19,38 @@ const updateEnv = "NODENET_UPDATE_DOCS"
 
 var update = flag.Bool("update", os.Getenv(updateEnv) != "", "write the pages of documentation anew")
 
+// Updating reports whether this run writes the pages.
+func Updating() bool { return *update }
+
 // Page makes the scenario a page of documentation: prose from Say, files, and
 // the commands with their real output. The path is relative to the module.
 //
-// With `go test ./test/labs -args -update`, or NODENET_UPDATE_DOCS set, the
-// page is written. Otherwise the committed page must have the scenario's
-// prose, files and commands; its output may be that of an earlier run. So no
-// page tells of a command that does not work.
+// With `make docs`, or NODENET_UPDATE_DOCS set, the page is written. Otherwise the committed page must have the
+// scenario's prose, files, commands and output, except for what differs from run to run: see masks, and Varies.
 func (s *Scenario) Page(path, title string) {
+	s.t.Helper()
 	s.page.path = path
 	s.page.parts = append([]part{{text: "# " + title + "\n"}}, s.page.parts...)
+	committed, err := os.ReadFile(filepath.Join(moduleRoot(), path))
+	if err != nil && !*update {
+		s.t.Fatalf("%v: write the page with `make docs`", err)
+	}
+	s.page.committed = parse(string(committed))
 }
 
-// AddressesVary says that addresses in the commands differ from run to run.
-// The committed page is then compared without them.
-func (s *Scenario) AddressesVary() { s.page.vary = true }
+// Varies declares what differs from run to run in the output of the commands that match a regular expression. Of each
+// pattern (see Want) that is the groups, or all that it matches if it has none. Blanks in the output are reduced to one.
+// With an empty expression, the patterns hold for all output and for the commands themselves.
+func (s *Scenario) Varies(command string, patterns ...string) {
+	for _, p := range patterns {
+		s.page.masks = append(s.page.masks, varies(command, p))
+	}
+}
+
+// OrderVaries declares that the commands that match a regular expression print their lines in any order.
+func (s *Scenario) OrderVaries(command string) {
+	s.page.masks = append(s.page.masks, anyOrder(command))
+}
 
 // Say puts prose on the page, in Markdown. Lines may be indented by tabs.
 func (s *Scenario) Say(markdown string) {
@@ -45,8 +65,11 @@ func (s *Scenario) Say(markdown string) {
 type page struct {
 	path  string
 	dir   string // in which commands run
-	vary  bool   // see AddressesVary
 	parts []part
+
+	committed []part // the page as it is in the file
+	masks     []mask // beside those of all pages
+	stale     bool   // the file is known to differ
 }
 
 // part is prose or a fenced file, or else a command with its output.
@@ -114,55 +137,97 @@ func (p *page) render() string {
 
 var prompt = regexp.MustCompile(`^[a-z][a-z0-9.-]*# `)
 
-var ipv4 = regexp.MustCompile(`\b\d+\.\d+\.\d+\.\d+\b`)
-
-// withoutOutput takes the output out of a page's console boxes, and on demand
-// the addresses out of its commands.
-func withoutOutput(page string, vary bool) string {
-	var out []string
-	box, command := false, false
-	for l := range strings.SplitSeq(page, "\n") {
+// parse splits a rendered page into the commands of its console boxes, and lines of other text.
+func parse(page string) (parts []part) {
+	box := false
+	for line := range strings.Lines(page) {
+		last := len(parts) - 1
+		inCommand := box && last >= 0 && parts[last].command != ""
 		switch {
-		case strings.HasPrefix(l, "```console"):
-			box, command = true, false
-		case box && strings.HasPrefix(l, "```"):
-			box = false
-		case box && prompt.MatchString(l):
-			command = true
-		case box && command && strings.HasPrefix(l, "> "):
-		case box:
-			command = false
-			continue
+		case strings.HasPrefix(line, "```"):
+			box = line == "```console\n"
+			parts = append(parts, part{text: line})
+		case box && prompt.MatchString(line):
+			parts = append(parts, part{command: strings.TrimSuffix(line, "\n")})
+		case inCommand && parts[last].output == "" && strings.HasPrefix(line, "> "):
+			parts[last].command += "\n" + strings.TrimSuffix(line, "\n")
+		case inCommand:
+			parts[last].output += line
+		default:
+			parts = append(parts, part{text: line})
 		}
-		if box && vary {
-			l = ipv4.ReplaceAllString(l, "ADDRESS")
-		}
-		out = append(out, l)
 	}
-	return strings.Join(out, "\n")
+	return parts
+}
+
+// comparable returns the text of parsed parts without what differs from run to run.
+func (p *page) comparable(parts []part) string {
+	all := slices.Concat(masks, p.masks)
+	var b strings.Builder
+	for _, part := range parts {
+		if part.command == "" {
+			b.WriteString(part.text)
+		} else {
+			b.WriteString(part.masked(all))
+		}
+	}
+	return b.String()
+}
+
+// diff compares the committed page with the scenario's.
+func (p *page) diff() string {
+	return cmp.Diff(strings.Split(p.comparable(p.committed), "\n"), strings.Split(p.comparable(parse(p.render())), "\n"))
+}
+
+// lastDiffers reports whether the last command, with its output, differs from that at its place in the committed page.
+func (p *page) lastDiffers() bool {
+	commands := func(parts []part) []part {
+		return slices.DeleteFunc(slices.Clone(parts), func(p part) bool { return p.command == "" })
+	}
+	was, is := commands(p.committed), commands(parse(p.render()))
+	n := len(is)
+	return len(was) < n || p.comparable(was[n-1:n]) != p.comparable(is[n-1:])
+}
+
+// shows matches commands that change nothing, and show a state that may take a moment to settle: the first probe of a
+// peer, the carrier of a link, a record on its way.
+var shows = regexp.MustCompile(`^nodectl (status|links|fdb|routes|endpoints|explain|\w+ (ls|show))\b|` +
+	`^(ip netns exec \S+ )?(ip (-\S+ |-n \S+ )*(link|address) show|bridge fdb show) `)
+
+// settle repeats the last command, if it only shows a state, until its output is that of the committed page. The page
+// gets the last output. The test has got the first one, so it still sees what must hold at once.
+func (s *Scenario) settle(where, cmdline string) {
+	p := &s.page
+	if p.path == "" || p.stale || !shows.MatchString(cmdline) || !p.lastDiffers() {
+		return
+	}
+	limit := patience
+	if *update {
+		limit = 3 * time.Second // the page may be wrong: a state that has lasted so long is the one to write
+	}
+	err := s.eventually(limit, func() error {
+		out, _ := s.Exec(where, cmdline) // a failure shows in the output
+		p.parts = p.parts[:len(p.parts)-1]
+		if p.command(where, cmdline, out); p.lastDiffers() {
+			return errors.New("the output differs")
+		}
+		return nil
+	})
+	p.stale = err != nil && !*update
 }
 
 // finish writes or checks the page, if the scenario has one.
 func (p *page) finish(t *testing.T) {
-	if p.path == "" {
-		return
-	}
-	path := filepath.Join(moduleRoot(), p.path)
-	text := p.render()
-	if *update {
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+	switch {
+	case p.path == "":
+	case *update:
+		if err := os.WriteFile(filepath.Join(moduleRoot(), p.path), []byte(p.render()), 0o644); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
-			t.Fatal(err)
+	default:
+		if d := p.diff(); d != "" {
+			t.Errorf("%s is not what the scenario shows. Write it anew with `make docs`, or declare with Varies what differs "+
+				"from run to run (-page +scenario):\n%s", p.path, d)
 		}
-		return
-	}
-	committed, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatalf("%v: write the page with 'go test %s -run %s -args -update'", err, "./test/labs", t.Name())
-	}
-	if d := cmp.Diff(withoutOutput(string(committed), p.vary), withoutOutput(text, p.vary)); d != "" {
-		t.Errorf("%s is not what the scenario does: write it anew with 'go test ./test/labs -run %s -args -update' (-page +scenario):\n%s", p.path, t.Name(), d)
 	}
 }

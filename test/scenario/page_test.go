@@ -51,23 +51,38 @@ func TestPageRender(t *testing.T) {
 	}
 }
 
-// A page differs for its prose, files and commands, not for its output.
-func TestPageWithoutOutput(t *testing.T) {
-	base := example("10.1.0.1", "one\n").render()
+// A page differs for its prose, commands and output, but not for what varies between runs.
+func TestPageDiff(t *testing.T) {
+	type run struct{ command, output string }
 	for _, tc := range []struct {
-		name string
-		page *page
-		vary bool
-		same bool
+		name    string
+		was, is run
+		masks   []mask
+		same    bool
 	}{
-		{name: "output", page: example("10.1.0.1", "other\n\n# x\n> y\n"), same: true},
-		{name: "command", page: example("10.1.0.2", "one\n")},
-		{name: "command whose addresses vary", page: example("10.1.0.2", "one\n"), vary: true, same: true},
+		{name: "the client's address", was: run{"curl x", "web saw 192.168.1.11"}, is: run{"curl x", "web saw 203.0.113.10"}},
+		{name: "a command", was: run{"ping a", ""}, is: run{"ping b", ""}},
+		{name: "a further line", was: run{"nodectl status", "dns ok"}, is: run{"nodectl status", "dns ok\nweb ok"}},
+		{name: "the order of lines", was: run{"dig x", "a\nb"}, is: run{"dig x", "b\na"}},
+		{name: "lost packets", was: run{"ping x", "1 received, time 0ms"}, is: run{"ping x", "0 received, time 0ms"}},
+		{name: "a broadcast", was: run{"ip neigh", "at ff:ff:ff:ff:ff:ff"}, is: run{"ip neigh", "at 92:89:56:b5:57:0a"}},
+		{name: "a duration that is a setting", was: run{"nft list", "timeout 10s"}, is: run{"nft list", "timeout 20s"}},
+		{name: "times", was: run{"ping x", "1 received, time 0ms"}, is: run{"ping x", "1 received, time 12ms"}, same: true},
+		{name: "a column's width", was: run{"nodectl status", "4.2 ms  x"}, is: run{"nodectl status", "1m2s x"}, same: true},
+		{name: "neighbours", was: run{"ip neigh", "a 92:89:56:b5:57:0a DELAY\nb"}, is: run{"ip neigh", "b\na 26:28:01:18:c5:3d STALE"},
+			same: true},
+		{name: "a group", was: run{"get", "209 db"}, is: run{"get", "191 db"}, masks: []mask{varies("get", `(\d+) db`)}, same: true},
+		{name: "beside a group", was: run{"get", "209 db"}, is: run{"get", "209 web"}, masks: []mask{varies("get", `(\d+) \w+`)}},
+		{name: "another command's mask", was: run{"put", "209 db"}, is: run{"put", "191 db"}, masks: []mask{varies("get", `\d+`)}},
+		{name: "in a command", was: run{"ping 1", "1"}, is: run{"ping 2", "2"}, masks: []mask{varies(anyCommand, `\d$`)}, same: true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			d := cmp.Diff(withoutOutput(base, tc.vary), withoutOutput(tc.page.render(), tc.vary))
-			if (d == "") != tc.same {
-				t.Errorf("same is %t, want %t:\n%s", d == "", tc.same, d)
+			was, is := example("10.1.0.1", "one\n"), example("10.1.0.1", "one\n")
+			was.command("node1", tc.was.command, tc.was.output)
+			is.command("node1", tc.is.command, tc.is.output)
+			is.committed, is.masks = parse(was.render()), tc.masks
+			if d := is.diff(); (d == "") != tc.same || is.lastDiffers() == tc.same {
+				t.Errorf("same is %t, for the last command %t, want %t:\n%s", d == "", !is.lastDiffers(), tc.same, d)
 			}
 		})
 	}

@@ -17,7 +17,7 @@ import (
 
 // commandLimit is how long a command may take. One that hangs is killed, and
 // has failed.
-const commandLimit = 2 * time.Minute
+var commandLimit = slowed(2 * time.Minute)
 
 // Run types a command and returns what it wrote, standard output and standard
 // error as they came. A command that fails, fails the test. The page shows both.
@@ -39,6 +39,7 @@ func (s *Scenario) Try(where, cmdline string) (string, error) {
 	s.t.Helper()
 	out, err := s.Exec(where, cmdline)
 	s.page.command(where, cmdline, out)
+	s.settle(where, cmdline)
 	return out, err
 }
 

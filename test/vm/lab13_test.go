@@ -10,6 +10,7 @@ import (
 func TestSystemLab13(t *testing.T) {
 	s := scenario.New(t)
 	s.Page("docs/labs/13-vlans.md", "Lab 13: VLANs on hosts")
+	s.Varies("nodectl links", `10\.244\.(\d+)\.1/`) // the block depends on which node joins first
 	s.Say(`
 		Two networks on one cable: the frames of green have the tag 100, those of red 200. A host is in a VLAN when it has a link for
 		its tag. Here node1 is in green, node2 in red and node3 in both. One file serves all three: each node imports the
