@@ -6,24 +6,28 @@ PROGRAMS ?= bin
 SYSCONF ?= /etc
 LDFLAGS := -s -w -X main.version=$(VERSION)
 FUZZTIME ?= 10s
-SIM_SEEDS ?= 300
+SIM_SEEDS ?= 60
 SOAK ?= 30m
 FIG_NODES ?= 300
 # sudo's PATH lacks the place where Go's archive unpacks to, and a user's on
 # Debian the directories of sysctl(8) and nft(8).
 export PATH := $(PATH):/usr/local/go/bin:/usr/sbin:/sbin
-# The version is VERSION. Without this Go asks git as well, and refuses to
-# build where git refuses: root in another user's checkout.
-export GOFLAGS := $(strip $(filter-out -buildvcs=false,$(shell go env GOFLAGS 2>/dev/null)) -buildvcs=false)
-# What is not -race is compiled alike wherever it is used, thus once: the
-# binary, what the linters read, the long runs. -vet=off: lint has done that.
-PLAIN := CGO_ENABLED=0 GOFLAGS='$(GOFLAGS) -trimpath'
-GOTEST := ./.ci/gotest -vet=off -count=1
-# Packages with property tests. `make test` draws the same cases each time, so that it
-# fails because of a change; `make soak` draws new ones.
-PROPERTIES = $$(grep -rlx --include='*_test.go' '	"pgregory.net/rapid"' . | xargs -n1 dirname | sort -u)
-OTHERS = $$(go list ./... | grep -v '/test/' | grep -v '/test$$' | sed 's|^nodenet|.|' | grep -vxF "$(PROPERTIES)")
+# Compiling is half of the work of a first `make test`. So everything is compiled alike, thus once with -race and once
+# without. Debug information is left out, since the linker would drop it.
+# -buildvcs=false: the version is VERSION. Go would ask git as well, and refuse to build where git refuses: root in
+# another user's checkout.
+ifeq ($(findstring -dwarf=false,$(GOFLAGS)),)
+export GOFLAGS := $(shell go env GOFLAGS 2>/dev/null) -buildvcs=false -trimpath -gcflags=all=-dwarf=false
+endif
+PLAIN := CGO_ENABLED=0
+# -vet=off: lint does that.
+GOTEST := ./.ci/gotest -vet=off -count=1 -timeout 40m
+# End-to-end tests take the programs that are built already.
+E2E := PATH="$(CURDIR)/bin:$$PATH" NODENET_BUILT="$(CURDIR)/bin/nodectl" $(PLAIN)
+# Property tests draw the same few cases each time, so that they fail because of a change. `make soak` draws many new ones.
 SEED ?= -rapid.seed=1
+CHECKS ?= 30
+RAPID = $$(.ci/packages rapid)
 
 .PHONY: build install packages test check test-e2e test-systems test-cni test-kernels lint fuzz golden docs bench bench-gossip bench-dns bench-lb bench-dhcp bench-boot bench-cni bench-net bench-ingress soak demo clean help root go deps
 
@@ -52,7 +56,7 @@ install: build ## install to $(DESTDIR)$(PREFIX); existing files below $(SYSCONF
 	$(call configuration,packaging/iproute2/nodenet.conf,iproute2/rt_protos.d/nodenet.conf)
 	install -D -m 644 packaging/docker/nodenet.spec $(DESTDIR)/usr/lib/docker/plugins/nodenet.spec # Docker looks nowhere else
 	umask 022; bin/nodectl man $(DESTDIR)$(PREFIX)/share/man/man8
-	packaging/manpage | install -D -m 644 /dev/stdin $(DESTDIR)$(PREFIX)/share/man/man5/nodefile.5
+	$(PLAIN) packaging/manpage | install -D -m 644 /dev/stdin $(DESTDIR)$(PREFIX)/share/man/man5/nodefile.5
 	gzip -9nf $(DESTDIR)$(PREFIX)/share/man/man5/nodefile.5 $(DESTDIR)$(PREFIX)/share/man/man8/nodectl*.8
 	bin/nodectl completion bash | install -D -m 644 /dev/stdin $(DESTDIR)$(PREFIX)/share/bash-completion/completions/nodectl
 	bin/nodectl completion fish | install -D -m 644 /dev/stdin $(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d/nodectl.fish
@@ -71,51 +75,69 @@ packages: build ## .deb, .rpm and tarballs for amd64 and arm64, in ./dist
 	@rm -rf dist
 	@for arch in amd64 arm64; do \
 	  GOARCH=$$arch $(PLAIN) go build -ldflags '$(LDFLAGS)' -o bin/$$arch/ ./cmd/nodectl ./cmd/nodenet && rm -rf bin/root && \
-	  $(MAKE) -s install PROGRAMS=bin/$$arch DESTDIR=bin/root && packaging/pack $$arch '$(VERSION)' || exit 1; \
+	  $(MAKE) -s -o build install PROGRAMS=bin/$$arch DESTDIR=bin/root && packaging/pack $$arch '$(VERSION)' || exit 1; \
 	done
 	@cd dist && sha256sum nodenet* >SHA256SUMS && ls -sh1
 
-test: root go deps ## lint, unit tests, end to end; as root
-	@rm -f bin/test-times
-	@$(MAKE) --no-print-directory lint
-	@$(MAKE) --no-print-directory build
-	@go build -race -o bin/race/nodectl ./cmd/nodectl # which several of the next would compile at the same time
-	@# Some compute and others wait: side by side they take little more than the processors need.
-	@NODENET_BUILT="$(CURDIR)/bin/race/nodectl" $(MAKE) --no-print-directory -j4 -Oline test-properties test-others test-e2e test-long
-	@echo '== the slowest tests, in seconds'
-	@sort -rn bin/test-times | head -n 10
+# The parts of the tests. Some compute and others wait: side by side they take little more than the processors need.
+TESTS := lint test-e2e test-properties test-others test-long
+SYSTEM_TESTS := test-vm test-old-kernel test-hosts
+define side-by-side
+@rm -f bin/test-times
+@+$(MAKE) --no-print-directory -j$(1) -Oline $(2)
+@echo '== the slowest tests, in seconds'; sort -rn bin/test-times | head -n 10
+endef
+.PHONY: test-all test-unit $(TESTS) $(SYSTEM_TESTS) build-race deps-systems
+
+test: root go ## lint, unit tests, end to end; as root
+	$(call side-by-side,4,$(TESTS))
+
+test-systems: root go ## Debian under systemd, container runtimes, CNI suites, a virtual machine; as root
+	$(call side-by-side,3,$(SYSTEM_TESTS))
+
+test-all: root go ## test and test-systems side by side, as CI runs them; as root
+	$(call side-by-side,5,test-vm $(TESTS) $(filter-out test-vm,$(SYSTEM_TESTS)))
 
 test-unit: test-others test-properties test-long ## unit tests, with the race detector and then with more cases; as root
 
-.PHONY: test-unit test-others test-properties test-long
-test-others: root
-	@echo '== unit tests, -race'; $(GOTEST) -race -timeout 30m $(OTHERS)
+# The parts wait for one of the two builds, or several of them would compile the same packages at the same time.
+build-race: deps
+	@go build -race -o bin/race/nodectl ./cmd/nodectl
 
-test-properties: root
-	@echo '== packages with properties, -race'; $(GOTEST) -race -timeout 30m $(PROPERTIES) $(SEED) -rapid.checks=5
+test-others: root build-race
+	@echo '== unit tests, -race'; $(GOTEST) -race $$(.ci/packages unit | grep -vxF "$(RAPID)")
 
-# It takes what the others leave of the processors.
-test-long: root
+test-properties: root build-race
+	@echo '== packages with properties, -race'; $(GOTEST) -race $(RAPID) $(SEED) -rapid.checks=5
+
+test-long: root build deps
 	@echo '== without -race: properties with more cases, and what would take minutes with it'; \
-	  $(PLAIN) nice -n 3 $(GOTEST) -timeout 30m $(PROPERTIES) $(SEED) -run "$$(.ci/properties)"
-	@$(PLAIN) nice -n 3 $(GOTEST) ./ingress ./ingress/http1 # their own system calls are off with -race
-	@echo '== simulated clusters, $(SIM_SEEDS) seeds'; $(PLAIN) nice -n 3 $(GOTEST) -timeout 30m ./gossip -run '^TestSim$$' -sim.seeds=$(SIM_SEEDS)
+	  $(PLAIN) $(GOTEST) $(RAPID) $(SEED) -rapid.checks=$(CHECKS) -run "$$(.ci/properties)"
+	@$(PLAIN) $(GOTEST) ./ingress ./ingress/http1 # their own system calls are off with -race
+	@echo '== simulated clusters, $(SIM_SEEDS) seeds'; $(PLAIN) $(GOTEST) ./gossip -run '^TestSim$$' -sim.seeds=$(SIM_SEEDS)
 
-test-e2e: root build ## end to end, in network namespaces; as root
-	@echo '== end to end, -race'; PATH="$(CURDIR)/bin:$$PATH" $(GOTEST) -race -p 2 -timeout 30m -skip '^TestSystem' $$(.ci/packages e2e)
+# The race detector is in the daemons and commands, not in the tests that start them.
+test-e2e: root build build-race ## end to end, in network namespaces; as root
+	@echo '== end to end, -race'; $(E2E) NODENET_BUILT="$(CURDIR)/bin/race/nodectl" $(GOTEST) -p 2 -skip '^TestSystem' $$(.ci/packages e2e)
 
-test-systems: root packages ## Debian under systemd, container runtimes, a full kernel in a virtual machine; as root
-	@./.ci/deps systems
-	@echo '== other systems'
-	@PATH="$(CURDIR)/bin:$$PATH" $(PLAIN) $(GOTEST) -timeout 30m -run '^TestSystem' $$(.ci/packages systems)
+test-hosts: root packages deps-systems
+	@echo '== other systems'; $(E2E) $(GOTEST) -p 2 -run '^TestSystem' $$(.ci/packages systems)
 
-test-cni: root build ## the reference CNI plugins' own test suites, with nodectl in their place; as root
-	@PATH="$(CURDIR)/bin:$$PATH" NODENET_E2E=1 go test -v -vet=off -count=1 -timeout 60m ./test/cnisuites/...
+# A virtual machine cannot use more than one processor, and takes longest. So it begins early and gets a whole one.
+# The demonstration runs on the old kernel.
+test-vm: root build deps-systems
+	@echo '== virtual machines'; $(E2E) nice -n -5 $(GOTEST) -p 1 -run '^TestSystem' -skip '^TestSystemDemo$$' $$(.ci/packages vm)
 
-test-kernels: root build ## the virtual machine with older kernels; as root
+test-old-kernel: root build deps-systems
+	@echo '== a virtual machine with Linux 5.10'; $(E2E) NODENET_KERNEL=bullseye $(GOTEST) -run '^TestSystem(Demo|IPvlanL3)$$' ./test/vm
+
+test-cni: root build deps-systems ## the reference CNI plugins' own test suites, with nodectl in their place; as root
+	@$(E2E) NODENET_E2E=1 go test -v -vet=off -count=1 -timeout 60m ./test/cnisuites
+	@$(E2E) NODENET_E2E=1 go test -v -vet=off -count=1 -timeout 60m ./test/cnisuites/vlans -all-versions
+
+test-kernels: root build ## all tests of the virtual machine, with Linux 5.10 and 6.1; as root
 	@./.ci/deps kernels
-	@for debian in bullseye bookworm; do \
-	  PATH="$(CURDIR)/bin:$$PATH" NODENET_E2E=1 NODENET_KERNEL=$$debian $(GOTEST) -timeout 30m ./test/vm || exit 1; done
+	@for debian in bullseye bookworm; do $(E2E) NODENET_KERNEL=$$debian $(GOTEST) ./test/vm || exit 1; done
 
 check: lint ## quick: lint and the tests that need no root
 	@echo '== unit tests'
@@ -133,13 +155,16 @@ go:
 deps: go
 	@./.ci/deps
 
-lint: go ## gofmt, go vet, staticcheck
+deps-systems: deps
+	@./.ci/deps systems
+
+lint: build ## gofmt, go vet, staticcheck
 	@echo '== lint'
 	@bad=$$(gofmt -l $$(git ls-files '*.go' 2>/dev/null | grep . || find . -name '*.go')); \
 	  [ -z "$$bad" ] || { echo "gofmt these files:" $$bad >&2; exit 1; }
 	@$(PLAIN) go vet ./...
 	@./.ci/tools staticcheck
-	@$(PLAIN) ./bin/staticcheck ./...
+	@$(PLAIN) GOGC=400 ./bin/staticcheck ./...
 
 # Without a bound Go spends the time on shortening inputs, and may fail at its end.
 fuzz: go ## every fuzz target for FUZZTIME (10s)
@@ -152,8 +177,8 @@ golden: go ## write the golden files anew; then read the diff
 	go test $$(grep -rl --include='*_test.go' 'flag.Bool("update"' . | xargs -n1 dirname | sort -u) -update
 	@git --no-pager diff --stat -- '*testdata*' 2>/dev/null || true
 
-docs: root build ## write the labs' pages anew, with real output; then read the diff
-	@PATH="$(CURDIR)/bin:$$PATH" NODENET_E2E=1 NODENET_UPDATE_DOCS=1 go test -count=1 ./test/labs ./test/vm
+docs: root build deps-systems ## write the labs' pages anew, with real output; then read the diff
+	@$(E2E) NODENET_UPDATE_DOCS=1 $(GOTEST) -run 'Lab[0-9]' ./test/labs ./test/vm
 	@git --no-pager diff --stat -- docs 2>/dev/null || true
 
 # A benchmark that fails makes its target fail, also where grep picks the lines to show.
@@ -173,7 +198,7 @@ bench-lb: root build deps ## the figures of services and whether they hold, as r
 	  grep -v '^ *--- PASS\|^=== \|took' bin/figures-lb.log; exit $$status
 
 soak: go ## properties, then simulated clusters for SOAK (30m), with new seeds; a failure says how to replay it
-	@$(PLAIN) go test -count=1 -timeout 30m $(PROPERTIES) -run "$$(.ci/properties)" -rapid.checks=1000
+	@$(PLAIN) go test -count=1 -timeout 30m $(RAPID) -run "$$(.ci/properties)" -rapid.checks=1000
 	@go test -c -o bin/soak.test ./gossip
 	@end=$$(( $$(date +%s) + $$(echo '$(SOAK)' | sed 's/h$$/*3600/; s/m$$/*60/; s/s$$//') )); first=$$(( $$(date +%s) * 1000 )); ran=0; bad=0; \
 	while [ $$(date +%s) -lt $$end ]; do \

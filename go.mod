@@ -2,6 +2,12 @@ module nodenet
 
 go 1.26.0
 
+// `make packages` changes these while other targets look for packages.
+ignore (
+	./bin
+	./dist
+)
+
 require (
 	filippo.io/age v1.2.1
 	github.com/caddyserver/certmagic v0.25.6

@@ -57,7 +57,7 @@ func docsEnv() Env {
 func pages(t *testing.T) (all []string) {
 	t.Helper()
 	err := filepath.WalkDir("..", func(path string, d fs.DirEntry, err error) error {
-		if err == nil && d.IsDir() && path != ".." && strings.HasPrefix(d.Name(), ".") {
+		if err == nil && d.IsDir() && path != ".." && (strings.HasPrefix(d.Name(), ".") || path == "../bin") {
 			return filepath.SkipDir
 		}
 		if strings.HasSuffix(path, ".md") {

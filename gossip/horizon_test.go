@@ -14,6 +14,7 @@ import (
 
 	"nodenet/spec"
 	"nodenet/state"
+	"nodenet/test/needs"
 )
 
 // fleet is replicas with a common clock, each with a disk that can be copied.
@@ -222,6 +223,7 @@ func (f *fleet) want(want map[string]string, nodes ...*fleetNode) {
 }
 
 func TestResurrectionAfterHorizon(t *testing.T) {
+	needs.Speed(t) // it has one goroutine
 	setup := func(t *testing.T) (f *fleet, a, b, c *fleetNode) {
 		f = newFleet(t, 3)
 		t.Cleanup(f.close)
@@ -359,6 +361,7 @@ func TestResurrectionAfterHorizon(t *testing.T) {
 // A node joins with a horizon that covers records which it does not have. Taken
 // for true it would wipe them from every node, and new ones would be refused.
 func TestJoinWithAHorizon(t *testing.T) {
+	needs.Speed(t) // it has one goroutine
 	for name, ahead := range map[string]time.Duration{"in the future": 5 * 365 * 24 * time.Hour, "above what a member holds": 0} {
 		t.Run(name, func(t *testing.T) {
 			f := newFleet(t, 3)

@@ -13,6 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"nodenet/state"
+	"nodenet/test/needs"
 )
 
 // modelNode is a node of the rotation model: what it holds in memory and what
@@ -253,6 +254,7 @@ func TestRotation(t *testing.T) {
 // A node dies at each of the durable writes, before or after it; meanwhile
 // every pair of nodes can talk, and any node finishes what was begun.
 func TestRotationCrashAtEveryWrite(t *testing.T) {
+	needs.Speed(t) // it has one goroutine
 	for at := range 9 {
 		for _, before := range []bool{true, false} {
 			for driver := range 3 {

@@ -9,6 +9,7 @@ import (
 	gocmp "github.com/google/go-cmp/cmp"
 
 	"nodenet/spec"
+	"nodenet/test/needs"
 )
 
 func block(i int) Op {
@@ -117,6 +118,7 @@ func TestKeysCompareAsJoined(t *testing.T) {
 }
 
 func TestEqualStringsAreOne(t *testing.T) {
+	needs.Speed(t) // it has one goroutine
 	s := newStore(t, 1, nil)
 	for i := range 2 * internLimit {
 		e := Endpoint{ID: fmt.Sprint(i), Network: fmt.Sprint("n", i), Labels: map[string]string{"a\x00": fmt.Sprint(i), "b": ""}}

@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -44,8 +45,7 @@ func (p project) write(name, content string) {
 func (p project) run(cmdline string) (out string, ok bool) {
 	cmd := exec.Command("sh", "-c", cmdline)
 	cmd.Dir = p.dir
-	cmd.Env = append(os.Environ(), "PATH="+p.dir+"/bin:"+os.Getenv("PATH"), needs.CompleteEnv+"=",
-		"CGO_ENABLED=0", "GOFLAGS=-trimpath") // as the Makefile compiles the standard library
+	cmd.Env = append(os.Environ(), "PATH="+p.dir+"/bin:"+os.Getenv("PATH"), needs.CompleteEnv+"=")
 	b, err := cmd.CombinedOutput()
 	return string(b), err == nil
 }
@@ -118,19 +118,44 @@ func TestFailedDownload(t *testing.T) {
 	}
 }
 
-// TestPackages: a new package below ./test needs no line in the Makefile.
+// TestPackages: a new package needs no line in the Makefile.
 func TestPackages(t *testing.T) {
 	p := newProject(t)
+	p.write("a/a_test.go", "func TestSystemd(\n")
+	p.write("a/b/a_test.go", "\t\"pgregory.net/rapid\"\nfunc FuzzA(\n")
 	p.write("test/both/a_test.go", "func TestSystemA(\nfunc TestB(\n")
 	p.write("test/plain/a_test.go", "func TestB(\n")
 	p.write("test/deep/system/a_test.go", "func TestMain(\nfunc TestSystemA(\nfunc TestFigures(\n")
+	p.write("test/vm/a_test.go", "func TestSystemA(\n")
+	p.write("test/vm/main_test.go", "func TestMain(m *testing.M) { scenario."+"MainVM(m) }\n")
 	p.write("test/bench/x/a_test.go", "func TestB(\n")
 	for kind, want := range map[string]string{
-		"systems": "./test/both\n./test/deep/system\n",
+		"unit":    "./a\n./a/b\n",
+		"rapid":   "./a/b\n",
 		"e2e":     "./test/both\n./test/plain\n",
+		"systems": "./test/both\n./test/deep/system\n",
+		"vm":      "./test/vm\n",
 	} {
 		if got, ok := p.run(".ci/packages " + kind); !ok || got != want {
 			t.Errorf("%s: %q, want %q", kind, got, want)
+		}
+	}
+}
+
+// TestSlowTestsRun: a test that needs.Speed leaves out with the race detector runs without it.
+func TestSlowTestsRun(t *testing.T) {
+	list := func(script string) []string {
+		t.Helper()
+		out, ok := project{t, "../.."}.run(script)
+		if !ok {
+			t.Fatalf("%s: %s", script, out)
+		}
+		return strings.Fields(out)
+	}
+	long := list(".ci/packages rapid")
+	for _, file := range list(`grep -rl --exclude-dir=bin --include='*_test.go' 'needs[.]Speed(' .`) {
+		if !slices.Contains(long, "./"+filepath.Dir(file)) {
+			t.Errorf("%s calls needs.Speed, but `make test-long` runs only packages with property tests", file)
 		}
 	}
 }

@@ -88,7 +88,7 @@ func TestSystemArchives(t *testing.T) {
 	// files lists modes, checksums and paths.
 	files := func(script, file string) []string {
 		t.Helper()
-		out, err := exec.Command("sh", "-ec", script+" | grep -E 'type=(file|link)'", "sh", bsdtar, file).CombinedOutput()
+		out, err := exec.Command("sh", "-ec", script+" | sed -E -n -e 's/ mode=[0-7]+ type=link/ type=link/' -e '/type=(file|link)/p'", "sh", bsdtar, file).CombinedOutput()
 		if err != nil || len(out) == 0 {
 			t.Fatalf("%s: %v\n%s", file, err, out)
 		}

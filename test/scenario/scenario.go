@@ -106,6 +106,9 @@ func (s *Scenario) Up(o lab.Options) {
 	if o.Root == "" {
 		o.Root = lab.DefaultRoot
 	}
+	if o.Timeout == 0 {
+		o.Timeout = slowed(3 * time.Minute)
+	}
 	if o.Binary == "" {
 		o.Binary = nodectl()
 	}
@@ -165,14 +168,10 @@ func (s *Scenario) Eventually(what string, timeout time.Duration, fn func() erro
 }
 
 func (s *Scenario) eventually(timeout time.Duration, fn func() error) error {
-	if os.Getenv(inVMEnv) != "" {
-		timeout *= 10
-	}
-	deadline := time.NewTimer(timeout)
+	deadline := time.NewTimer(slowed(timeout))
 	defer deadline.Stop()
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	for {
+	// Asking costs processor time, so the pause grows to a tenth of the time that has passed.
+	for begin := time.Now(); ; {
 		err := fn()
 		if err == nil {
 			return nil
@@ -180,7 +179,7 @@ func (s *Scenario) eventually(timeout time.Duration, fn func() error) error {
 		select {
 		case <-deadline.C:
 			return err
-		case <-tick.C:
+		case <-time.After(min(50*time.Millisecond+time.Since(begin)/10, slowed(300*time.Millisecond))):
 		}
 	}
 }

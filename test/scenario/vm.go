@@ -14,6 +14,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"nodenet/test/needs"
 
@@ -46,6 +47,14 @@ func MainVM(m *testing.M, prepare ...func(dir string) error) {
 
 // inVMEnv is set in the virtual machine.
 const inVMEnv = "NODENET_SCENARIO_VM"
+
+// slowed returns a time limit for the processor that the test runs on: ten times as long in the virtual machine.
+func slowed(limit time.Duration) time.Duration {
+	if os.Getenv(inVMEnv) != "" {
+		return 10 * limit
+	}
+	return limit
+}
 
 // inVM boots the virtual machine, runs this test binary there and passes on what it writes.
 func inVM(exe string, prepare []func(dir string) error) (code int, err error) {

@@ -91,11 +91,8 @@ func outer() (code int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	env := append(os.Environ(), insideEnv+"="+bin)
-	if needs.Race {
-		// By default each process waits a second at its end.
-		env = append(env, "GORACE=atexit_sleep_ms=0 "+os.Getenv("GORACE"))
-	}
+	// By default each process with the race detector waits a second at its end.
+	env := append(os.Environ(), insideEnv+"="+bin, "GORACE=atexit_sleep_ms=0 "+os.Getenv("GORACE"))
 	runtime.LockOSThread() // Pdeathsig is about the thread, not the process
 	var cmds []*exec.Cmd
 	for i, run := range shares(exe) {

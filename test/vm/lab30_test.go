@@ -25,6 +25,7 @@ import (
 func TestSystemLab30(t *testing.T) {
 	s := scenario.New(t)
 	s.Page("docs/labs/30-comparison.md", "Lab 30: flannel, IPVS, eBPF and nodenet in the same place")
+	s.Varies("cat /tmp/figures", `\d+\.\d+`)
 	s.Say(`
 		In a cluster several programs share the work that nodenet does alone. Here they do it side by side on the same two
 		nodes, with the same outcome, and a connection by each of them is measured in one run. This lab puts into the kernel by hand
@@ -38,7 +39,7 @@ func TestSystemLab30(t *testing.T) {
 		| services | kube-proxy with IPVS | a virtual server for each port. Backends see the node's address instead of that of a client outside the cluster | nftables maps. Backends see the client's address |
 		| services | an eBPF data path, such as Cilium's | replaces the address when a process of the node connects, and in packets from outside | the same maps |
 		| names | CoreDNS | pods of its own, asked over the network | on each node |`)
-	s.Up(lab.Options{Name: "lab30", Nodes: 2, Timeout: 10 * time.Minute, Nodefile: `network pods 10.244.0.0/16 {
+	s.Up(lab.Options{Name: "lab30", Nodes: 2, Nodefile: `network pods 10.244.0.0/16 {
     pin 10.244.{$NODENET_INDEX}.0/24
     masquerade
 }
@@ -182,7 +183,10 @@ type way struct {
 // measure connects from a network namespace by each way in turns. Ratios are to the last way before it that has none.
 func measure(t *testing.T, netns string, ways []way) string {
 	t.Helper()
-	const rounds = 500
+	rounds := 20 // show that each way works
+	if scenario.Updating() {
+		rounds = 500 // for figures worth printing
+	}
 	times := make([][]time.Duration, len(ways))
 	ended := make(chan error)
 	go func() {

@@ -3,6 +3,7 @@
 package vlans
 
 import (
+	"flag"
 	"os"
 	"path/filepath"
 	"testing"
@@ -14,6 +15,8 @@ import (
 
 // inside is where the virtual machine has the suite and nodectl.
 const inside = "/inside"
+
+var allVersions = flag.Bool("all-versions", false, "run the cases for each version of the specification, and not for 1.0.0 alone")
 
 func TestMain(m *testing.M) {
 	scenario.MainVM(m, func(dir string) error {
@@ -32,9 +35,13 @@ func TestSystemVLANCases(t *testing.T) {
 		needs.Target(t, "test-cni")
 	}
 	t.Setenv("PATH", inside+":"+os.Getenv("PATH"))
+	focus := `\[1\.0\.0\].*(?i)vlan`
+	if *allVersions {
+		focus = "(?i)vlan"
+	}
 	// In the cases left out, ADD is refused because of the version, and the suite wants DEL to fail as well. The
 	// specification asks DEL to succeed where there is nothing to remove.
-	r, err := suite.Bridge.Run(inside, t.TempDir(), "-ginkgo.focus", "(?i)vlan", "-ginkgo.skip", `\[0\.[12]\.0\] \(3\) .* vlanID`)
+	r, err := suite.Bridge.Run(inside, t.TempDir(), "-ginkgo.focus", focus, "-ginkgo.skip", `\[0\.[12]\.0\] \(3\) .* vlanID`)
 	if err != nil {
 		t.Fatal(err)
 	}
