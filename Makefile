@@ -29,7 +29,7 @@ SEED ?= -rapid.seed=1
 CHECKS ?= 30
 RAPID = $$(.ci/packages rapid)
 
-.PHONY: build install packages test check test-e2e test-systems test-cni test-kernels lint fuzz golden docs bench bench-gossip bench-dns bench-lb bench-dhcp bench-boot bench-cni bench-net bench-ingress soak demo clean help root go deps
+.PHONY: build install packages test check test-e2e test-systems test-cni test-kernels lint fuzz golden fixtures docs bench bench-gossip bench-dns bench-lb bench-dhcp bench-boot bench-cni bench-net bench-ingress soak demo clean help root go deps
 
 build: go ## build ./bin/nodectl, and ./bin/nodenet, the plugin for container runtimes
 	$(PLAIN) go build -ldflags '$(LDFLAGS)' -o bin/ ./cmd/nodectl ./cmd/nodenet
@@ -176,6 +176,9 @@ fuzz: go ## every fuzz target for FUZZTIME (10s)
 golden: go ## write the golden files anew; then read the diff
 	go test $$(grep -rl --include='*_test.go' 'flag.Bool("update"' . | xargs -n1 dirname | sort -u) -update
 	@git --no-pager diff --stat -- '*testdata*' 2>/dev/null || true
+
+fixtures: root build deps-systems ## store state with each release anew, for the tests of upgrades; then read the diff
+	@$(E2E) $(GOTEST) ./test/upgrade -run '^(TestWriteFixtures|TestStateOpens)$$' -args -fixtures
 
 docs: root build deps-systems ## write the labs' pages anew, with real output; then read the diff
 	@$(E2E) NODENET_UPDATE_DOCS=1 $(GOTEST) -run 'Lab[0-9]' ./test/labs ./test/vm

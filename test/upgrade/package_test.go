@@ -1,0 +1,86 @@
+package upgrade
+
+import (
+	"fmt"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+
+	"nodenet/test/scenario"
+	"nodenet/test/servers"
+)
+
+// load asks a service by its name, and a container on another server by its address, 20 times a second.
+const load = `while usleep 50000; do
+	wget -q -T 10 -O /dev/null http://web/ && wget -q -T 10 -O /dev/null http://$1/ && echo ok || echo failed
+done`
+
+// TestSystemPackageUpgrade: three servers with systemd and Docker get today's package one after the
+// other, from each release that has one.
+func TestSystemPackageUpgrade(t *testing.T) {
+	for _, r := range releases(t) {
+		if r.format != "1" { // it had neither packages nor Docker: see TestSystemRolling
+			t.Run(r.commit, func(t *testing.T) { packageUpgrade(t, r) })
+		}
+	}
+}
+
+func packageUpgrade(t *testing.T, r release) {
+	today, _ := filepath.Glob("../../dist/nodenet_*_" + runtime.GOARCH + ".deb")
+	if len(today) != 1 {
+		t.Fatalf("packages %v, want one: run make packages", today)
+	}
+	lan := servers.Boot(scenario.New(t), 3)
+	lan.Put("old.deb", r.built(t, "nodenet.deb"))
+	lan.Put("new.deb", today[0])
+	lan.Each("dpkg --force-unsafe-io -i /share/old.deb; echo '# mine' >>/etc/nodenet/Nodefile")
+	first, last := lan.Servers[0], lan.Servers[2]
+	for _, srv := range lan.Servers[1:] {
+		srv.Run("systemctl stop nodenet; nodectl join " + first.Run("nodectl token 2>/dev/null") + "; systemctl start nodenet")
+	}
+	lan.Each("nodectl runtime setup; systemctl restart docker; nodectl firewall integrate docker")
+	for _, srv := range lan.Servers {
+		srv.Until("docker network inspect pods")
+		srv.Run("echo hello >/tmp/index.html; docker run -d --name web-" + srv.Name + " --network pods -p 8080:80 -v /tmp:/www " +
+			"-l nodenet.io/service=web:80 bb httpd -f -h /www")
+	}
+	for i, srv := range lan.Servers {
+		srv.Until("nodectl service ls | grep '^web.* 3/3'")
+		other := lan.Servers[(i+1)%3]
+		addr := other.Run("docker inspect -f '{{.NetworkSettings.Networks.pods.IPAddress}}' web-" + other.Name)
+		srv.Until("docker run --rm --network pods bb wget -q -T 2 -O /dev/null http://web/ http://" + addr + "/")
+		srv.Run("docker run -d --name load --network pods bb sh -c '" + load + "' sh " + addr)
+	}
+	const workloads = "nodectl endpoints -o json | grep -E '\"(name|ready)\"|10\\.244\\.'"
+	first.Until("[ $(nodectl endpoints | grep -c '^load') = 3 ]")
+	before := first.Run(workloads)
+
+	for _, srv := range lan.Servers {
+		srv.Run("DEBIAN_FRONTEND=noninteractive dpkg --force-unsafe-io -i /share/new.deb; grep -q '# mine' /etc/nodenet/Nodefile")
+		srv.Until("nodectl status && nodectl wait --converged --timeout 5s")
+		if srv == last {
+			break
+		}
+		srv.Run("nodectl status | grep '^versions.*" + r.commit + " on .*server3'")
+		for i, pair := range [][2]*servers.Server{{srv, last}, {last, srv}} {
+			name := fmt.Sprintf("new-%s-%d", srv.Name, i)
+			pair[0].Run("docker run -d --name " + name + " --network pods bb sleep 1d; nodectl name add " + name + ".example.org 192.0.2.1")
+			pair[1].Until("docker exec load ping -c 1 -W 1 " + name + "; docker exec load nslookup " + name + ".example.org. | grep 192.0.2.1")
+			pair[0].Run("docker rm -f " + name)
+		}
+	}
+	for _, srv := range lan.Servers {
+		srv.Until("nodectl status && ! nodectl status | grep ^versions")
+		out := srv.Run("docker logs load 2>&1")
+		if ok := strings.Count(out, "ok"); ok == 0 || strings.Contains(out, "failed") {
+			t.Errorf("%s: %d requests succeeded, and:\n%s", srv.Name, ok, strings.ReplaceAll(out, "ok\n", ""))
+		}
+		if out, err := lan.Client("curl", "-sf", "-m", "10", "http://"+srv.Addr+":8080/").Output(); string(out) != "hello\n" {
+			t.Errorf("the published port of %s: %q, %v", srv.Name, out, err)
+		}
+	}
+	if after := first.Run(workloads); after != before {
+		t.Errorf("workloads before:\n%s\nafter:\n%s", before, after)
+	}
+}
