@@ -135,7 +135,11 @@ func (d *derivation) backends(sv *ServiceView) {
 		if e.Unproven() {
 			unproven[b.Key] = e.Endpoint
 		}
-		add(b, 0)
+		port := uint16(0)
+		if e.Mode == spec.ModeHost && len(b.Targets) > 0 { // such workloads share the address of their node
+			port = b.Targets[0]
+		}
+		add(b, port)
 		if b.Addr = e.twin(); b.Addr.IsValid() {
 			b.Targets = slices.Clone(b.Targets)
 			add(b, 0) // one backend to operators and checks, by its key
