@@ -20,10 +20,26 @@ type registration struct {
 	Port                         int
 }
 
+// summary is what the list of a node's allocations says of one.
+type summary struct {
+	ID, Namespace               string
+	DesiredStatus, ClientStatus string
+	ModifyIndex                 uint64
+}
+
+// ended reports whether its tasks are gone for good.
+func (s *summary) ended() bool {
+	return slices.Contains([]string{"complete", "failed", "lost"}, s.ClientStatus)
+}
+
+// stops reports whether the servers have told its node to end it.
+func (s *summary) stops() bool { return s.DesiredStatus == "stop" || s.DesiredStatus == "evict" }
+
 // allocation is a group of tasks that runs on a node.
 type allocation struct {
-	ID, Namespace, JobID, TaskGroup string
-	AllocatedResources              struct {
+	summary
+	JobID, TaskGroup   string
+	AllocatedResources struct {
 		Shared struct {
 			Ports    []port
 			Networks []struct{ ReservedPorts []port }
@@ -46,10 +62,32 @@ type port struct {
 	Value, To int
 }
 
-// service is a service block of a job.
+// service is a service block of a job. Its texts may have variables, which only Nomad can fill in.
 type service struct {
-	Name   string
-	Checks []struct{ Type, Path, Protocol, PortLabel string }
+	Name, Provider string
+	Checks         []check
+}
+
+// blocks returns the service blocks of its group and tasks that Nomad registers itself. False: the
+// job does not have the group.
+func (a *allocation) blocks() (out []service, ok bool) {
+	for _, g := range a.Job.TaskGroups {
+		if g.Name != a.TaskGroup {
+			continue
+		}
+		out = slices.Clone(g.Services)
+		for _, t := range g.Tasks {
+			out = append(out, t.Services...)
+		}
+		return slices.DeleteFunc(out, func(s service) bool { return s.Provider == "consul" }), true
+	}
+	return nil, false
+}
+
+// mayRegister reports whether it may have registrations, now or later.
+func (a *allocation) mayRegister() bool {
+	blocks, ok := a.blocks()
+	return len(blocks) > 0 || !ok
 }
 
 // name is that of the workload, as the CNI plugin has it.
@@ -71,31 +109,15 @@ func (a *allocation) services(regs []registration, own bool) (labels map[string]
 	labels = map[string]string{}
 	var errs []error
 	for _, r := range regs {
-		name, settings := word.AsLabel(r.ServiceName), map[string]string{}
-		if check := a.check(r.ServiceName); check != "" {
-			settings["check"] = check
-		}
-		all := a.AllocatedResources.Shared.Ports
-		if i := slices.IndexFunc(all, func(p port) bool { return r.Port == p.Value || r.Port == p.To }); i >= 0 {
-			p := spec.Port{Name: all[i].name(), Protocol: "tcp", Port: uint16(all[i].Value)}
-			if own {
-				p.Port = uint16(cmp.Or(all[i].To, all[i].Value))
-			}
+		name, settings := word.AsLabel(r.ServiceName), a.settings(r)
+		for _, p := range a.targets(r, settings["port"], own) {
 			if !slices.Contains(ports, p) {
 				ports = append(ports, p)
-			}
-			if number := a.portOf(&all[i]); number != 0 {
-				settings["port"] = fmt.Sprintf("%d:%s", number, p.Name)
-			}
-		}
-		for _, tag := range r.Tags {
-			if key, value, ok := strings.Cut(tag, "="); ok && strings.HasPrefix(key, settingPrefix) {
-				settings[strings.TrimPrefix(key, settingPrefix)] = value
 			}
 		}
 		if settings["port"] == "" {
 			errs = append(errs, fmt.Errorf("service %s: Nomad chooses another port on each server: write `to = PORT` into the "+
-				"block of the port, or add the tag %sport=PORT:LABEL to the service", r.ServiceName, settingPrefix))
+				"block of the port, or add the tag %sport=PORT:LABEL to the service", name, settingPrefix))
 			continue
 		}
 		labels[state.LabelService+"."+name] = name
@@ -104,6 +126,69 @@ func (a *allocation) services(regs []registration, own bool) (labels map[string]
 		}
 	}
 	return labels, ports, errors.Join(errs...)
+}
+
+// settings are those of a service, by the names of their labels. Tags come first.
+func (a *allocation) settings(r registration) map[string]string {
+	settings := map[string]string{}
+	if p := a.registered(r); p != nil && a.portOf(p) != 0 {
+		number := a.portOf(p)
+		settings["port"] = fmt.Sprintf("%d:%s", number, p.name())
+		// A port of Nomad has no protocol.
+		if number == 53 || slices.Contains(strings.Split(word.AsLabel(p.Label), "-"), "udp") {
+			settings["port"] += "," + settings["port"] + "/udp"
+		}
+	}
+	for _, tag := range r.Tags {
+		if key, value, ok := strings.Cut(tag, "="); ok && strings.HasPrefix(key, settingPrefix) {
+			settings[strings.TrimPrefix(key, settingPrefix)] = value
+		}
+	}
+	hasTCP := slices.ContainsFunc(servicePorts(settings["port"]),
+		func(p spec.ServicePort) bool { return p.Protocol == "tcp" })
+	if probe, _ := a.probe(r.ServiceName); probe != "" && hasTCP && settings["check"] == "" {
+		settings["check"] = probe
+	}
+	return settings
+}
+
+// servicePorts reads the setting port. Mistakes in it are reported when it has become a label.
+func servicePorts(setting string) []spec.ServicePort {
+	var s spec.Service
+	i := slices.IndexFunc(spec.ServiceSettings, func(x spec.Setting[spec.Service]) bool { return x.Name == "port" })
+	_ = spec.ServiceSettings[i].SetText(&s, setting)
+	return s.Ports
+}
+
+// registered returns the port of a registration, or nil.
+func (a *allocation) registered(r registration) *port {
+	all := a.AllocatedResources.Shared.Ports
+	if i := slices.IndexFunc(all, func(p port) bool { return r.Port == p.Value || r.Port == p.To }); i >= 0 {
+		return &all[i]
+	}
+	return nil
+}
+
+// targets are the registered port, and the ports that the setting port names, with their protocols.
+func (a *allocation) targets(r registration, setting string, own bool) (out []spec.Port) {
+	add := func(p *port, protocol string) {
+		number := p.Value
+		if own && p.To > 0 {
+			number = p.To
+		}
+		out = append(out, spec.Port{Name: p.name(), Protocol: protocol, Port: uint16(number)})
+	}
+	if p := a.registered(r); p != nil {
+		add(p, "tcp")
+	}
+	for _, sp := range servicePorts(setting) {
+		for _, p := range a.AllocatedResources.Shared.Ports {
+			if p.name() == cmp.Or(sp.TargetName, sp.Name) {
+				add(&p, sp.Protocol)
+			}
+		}
+	}
+	return out
 }
 
 // name is the port's name, as the cluster writes such names.
@@ -128,29 +213,4 @@ func (a *allocation) portOf(p *port) int {
 		}
 	}
 	return map[string]int{"http": 80, "https": 443}[p.Label]
-}
-
-// check is the first check of a service that nodenet can do too.
-func (a *allocation) check(name string) string {
-	for _, g := range a.Job.TaskGroups {
-		services := g.Services
-		for _, t := range g.Tasks {
-			services = append(services, t.Services...)
-		}
-		for _, s := range services {
-			if g.Name != a.TaskGroup || s.Name != name {
-				continue
-			}
-			for _, c := range s.Checks {
-				switch {
-				case c.PortLabel != "": // of another port
-				case c.Type == "http":
-					return strings.TrimSpace(cmp.Or(c.Protocol, "http") + " " + c.Path)
-				case c.Type == "tcp":
-					return "tcp"
-				}
-			}
-		}
-	}
-	return ""
 }

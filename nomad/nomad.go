@@ -1,19 +1,27 @@
 // Package nomad makes the service blocks of Nomad's jobs services of the cluster, without
 // Consul.
 //
-//	Nomad ── registrations, allocations ──► labels and ports of endpoints ──► package service
+//	list of this node's allocations ─┐
+//	events of their namespaces ──────┼─► due ─► allocation, registrations, results ─► endpoint ─► package service
+//	an interval, an error ───────────┘
 //
 // Allocations in a network of ours have an endpoint already, which the CNI plugin made.
 // Others get one with the address of their server.
+//
+// Facts about Nomad that the code depends on, from its source (1.11):
+//
+//   - The event stream for the namespace * covers those that exist when it begins, and needs read-job in
+//     all of them. So there is one stream for each namespace that has allocations here.
+//   - Lists leave out what the token may not read, so a missing allocation need not be gone.
+//   - A group's services are registered before its tasks start, and removed just before they get their signal.
+//     The list shows earlier that an allocation is to stop.
+//   - There are no events for the results of checks.
 package nomad
 
 import (
 	"context"
 	"errors"
-	"io/fs"
 	"maps"
-	"net/netip"
-	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -21,8 +29,6 @@ import (
 
 	"nodenet/api"
 	"nodenet/controller"
-	"nodenet/spec"
-	"nodenet/spec/word"
 	"nodenet/state"
 )
 
@@ -42,197 +48,153 @@ type Attachments interface {
 	Detach(context.Context, api.DetachRequest) error
 }
 
+// envFile has the variables for the daemon, which its unit reads.
+const envFile = "/etc/nodenet/nomad.env"
+
+// pauses are the times between requests.
+type pauses struct {
+	look time.Duration // for a Nomad that does not run, and for events that do not come
+	poll time.Duration // for results of checks, and after an error
+	all  time.Duration // for all registrations, whatever the events say
+}
+
 // Nomad follows this node's Nomad, if there is one. It is safe for concurrent use.
 type Nomad struct {
 	Options
-	client *client
+	pauses pauses
 
-	mu       sync.Mutex
-	node     string            // Nomad's ID of this node; empty: it does not run
-	warnings map[string]string // by allocation; "": about Nomad itself
+	mu     sync.Mutex
+	node   string            // Nomad's ID of this node; empty: it does not run
+	faults map[string]string // of the connection, by request
+	notes  map[string]string // by allocation
 }
 
 // New returns the connection to this node's Nomad.
-func New(o Options) *Nomad { return &Nomad{Options: o, warnings: map[string]string{}} }
-
-// lookEvery is how often a Nomad is looked for that does not run.
-const lookEvery = 5 * time.Second
+func New(o Options) *Nomad {
+	return &Nomad{Options: o, pauses: pauses{look: 5 * time.Second, poll: time.Second, all: 30 * time.Second},
+		faults: map[string]string{}, notes: map[string]string{}}
+}
 
 // Run follows Nomad's services while its API can be reached.
 func (n *Nomad) Run(ctx context.Context) error { return n.Part.Loop(ctx, n.follow) }
 
-func (n *Nomad) follow(ctx context.Context) (err error) {
+func (n *Nomad) follow(ctx context.Context) error {
 	if !n.Begin(ctx) {
 		return nil
 	}
-	if n.client, err = newClient(n.Getenv); err != nil {
-		n.warn("", err)
-		<-ctx.Done()
-		return nil
-	}
-	for ctx.Err() == nil {
-		if n.client.isSafe(n.IsRoots) {
-			var r *refusal
-			if err := n.session(ctx); errors.As(err, &r) {
-				n.warn("", err)
-			}
+	for seen := false; ; {
+		found, err := n.connect(ctx)
+		if ctx.Err() != nil {
+			return nil
 		}
-		n.setNode("")
-		select { // most machines have no Nomad
-		case <-time.After(lookEvery):
-		case <-ctx.Done():
+		seen = seen || found || len(n.endpoints()) > 0
+		if !seen && !n.isNamed() && (api.IsDown(err) || errors.Is(err, errNotRoots)) {
+			err = nil // most machines have no Nomad
+		}
+		n.fault("agent", err)
+		if seen {
+			sleep(ctx, n.pauses.poll)
+		} else {
+			sleep(ctx, n.pauses.look)
 		}
 	}
-	return nil
 }
 
-// session follows Nomad until the connection ends.
-func (n *Nomad) session(ctx context.Context) error {
-	var self struct {
-		Stats struct {
-			Client struct {
-				ID string `json:"node_id"`
-			}
-		}
+// connect follows the agent until it cannot be reached. found reports that it runs jobs.
+func (n *Nomad) connect(ctx context.Context) (found bool, _ error) {
+	c, err := newClient(n.Getenv, n.IsRoots)
+	if err != nil {
+		return false, err
 	}
-	if err := n.client.get(ctx, "/v1/agent/self", nil, &self); err != nil {
-		return err
+	defer c.http.CloseIdleConnections()
+	node, err := c.node(ctx)
+	if err != nil || node == "" {
+		return false, err
 	}
-	id := self.Stats.Client.ID
-	if id == "" {
-		return nil // a server, which runs no jobs
+	n.Log.Info("found Nomad", "node", node)
+	n.reset(node)
+	defer n.reset("")
+	return true, newSession(n, c, node).run(ctx)
+}
+
+func sleep(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
 	}
-	var err error
-	streamErr := n.client.registrations(ctx, func() { err = n.begin(ctx, id) }, func(r registration) {
-		if r.NodeID == id {
-			n.describe(ctx, r.AllocID)
-		}
+}
+
+// isNamed reports whether the operator has said that there is a Nomad.
+func (n *Nomad) isNamed() bool {
+	return slices.ContainsFunc([]string{"NOMAD_ADDR", "NOMAD_TOKEN", "NOMAD_CACERT", "NOMAD_CLIENT_CERT"},
+		func(name string) bool { return n.Getenv(name) != "" })
+}
+
+// hasServices reports whether allocations on this node are backends.
+func (n *Nomad) hasServices() bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(n.endpoints())), func(e *state.Endpoint) bool {
+		return hasServices(e.Labels)
 	})
-	return errors.Join(err, streamErr)
 }
 
-// begin describes the allocations that are there before the first event.
-func (n *Nomad) begin(ctx context.Context, node string) error {
-	var list []struct{ ID, ClientStatus string }
-	if err := n.client.get(ctx, "/v1/node/"+node+"/allocations", nil, &list); err != nil {
-		return err
-	}
-	n.Log.Info("found Nomad", "node", node, "allocations", len(list))
-	n.warn("", nil)
-	n.setNode(node)
-	ids := map[string]bool{}
-	for _, a := range list {
-		if a.ClientStatus == "running" {
-			ids[a.ID] = true
-		}
-	}
-	for e := range state.Of[state.Endpoint](n.Store.Snapshot(), n.Self) {
-		if e.Kind == state.EndpointNomad || e.Labels["nomad.job"] != "" {
-			ids[spec.AttachmentID(e.ID)] = true
-		}
-	}
-	for _, id := range slices.Sorted(maps.Keys(ids)) {
-		n.describe(ctx, id)
-	}
-	return nil
-}
-
-// describe carries over the services of an allocation.
-func (n *Nomad) describe(ctx context.Context, id string) {
-	err := n.carryOver(ctx, id)
-	if errors.Is(err, fs.ErrNotExist) { // it has ended
-		err = nil
-	}
-	if ctx.Err() == nil {
-		n.warn(id, err)
-	}
-}
-
-// errForeign: the ports of such a job are translated by rules that Nomad makes. Packets that
-// the load balancer has translated on the same server do not get there.
-var errForeign = errors.New("jobs on a network that is not nodenet's have no name in the cluster: " +
-	"write `mode = \"cni/nodenet\"` into their network block")
-
-func (n *Nomad) carryOver(ctx context.Context, id string) error {
-	var a allocation
-	var regs []registration
-	err := n.client.get(ctx, "/v1/allocation/"+id, nil, &a)
-	if err == nil {
-		err = n.client.get(ctx, "/v1/allocation/"+id+"/services", url.Values{"namespace": {a.Namespace}}, &regs)
-	}
-	if err != nil && !isGone(err) {
-		return err
-	}
-	var e *state.Endpoint
-	for o := range state.Of[state.Endpoint](n.Store.Snapshot(), n.Self) {
-		if spec.AttachmentID(o.ID) == id && !o.Secondary {
-			e = o
-		}
-	}
-	own := e != nil && e.Kind != state.EndpointNomad
-	if !own {
-		hosts := controller.HostAddrs()
-		regs = slices.DeleteFunc(regs, func(r registration) bool {
-			a, _ := netip.ParseAddr(r.Address)
-			return !slices.Contains(hosts, a)
-		})
-	}
-	labels, ports, err := a.services(regs, own)
-	if !own && len(regs) > 0 && a.NetworkStatus.Address != "" {
-		labels, err = nil, errors.Join(err, errForeign)
-	}
-	if len(labels) == 0 && !own {
-		return errors.Join(err, n.Attachments.Detach(ctx, api.DetachRequest{ID: id}))
-	}
-	if e == nil {
-		w := spec.Attachment{ID: id, Kind: state.EndpointNomad, Namespace: word.AsLabel(a.Namespace), Name: a.name(),
-			Ports:  ports,
-			Labels: labels, Interfaces: []spec.Interface{{Mode: spec.ModeHost}}}
-		maps.Copy(w.Labels, map[string]string{"nomad.job": a.JobID, "nomad.group": a.TaskGroup}) // as the CNI plugin does
-		_, attachErr := n.Attachments.Attach(ctx, api.AttachRequest{Attachment: w})
-		return errors.Join(err, attachErr)
-	}
-	for label, value := range e.Labels {
-		if !isService(label) {
-			labels[label] = value
-		}
-	}
-	return errors.Join(err, n.Attachments.Describe(ctx, id, api.Description{Namespace: e.Namespace, Name: e.Name,
-		Aliases: e.Aliases,
-		Labels:  labels, Ports: ports, Netns: e.Netns}))
-}
-
-// setNode notes which node of Nomad this one is; empty: none.
-func (n *Nomad) setNode(id string) {
+// reset notes which node of Nomad this one is; empty: none. What was wrong before is forgotten.
+func (n *Nomad) reset(node string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.node = id
+	n.node = node
+	clear(n.faults)
+	clear(n.notes)
 }
 
-// warn sets what status says of an allocation, or with "" of Nomad; nil takes it back.
-func (n *Nomad) warn(about string, err error) {
+// fault sets what status says of a request; nil takes it back.
+func (n *Nomad) fault(request string, err error) {
+	if n.set(n.faults, request, err) {
+		n.Log.Warn("request to Nomad failed, services stay as they are", "request", request, "err", err)
+	}
+}
+
+// note sets what status says of an allocation; nil takes it back.
+func (n *Nomad) note(id string, err error) {
+	if n.set(n.notes, id, err) {
+		n.Log.Warn("services of Nomad are not all in use", "allocation", id, "err", err)
+	}
+}
+
+// noted returns the allocations that have a note.
+func (n *Nomad) noted() []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	was := n.warnings[about]
-	if err == nil {
-		delete(n.warnings, about)
-		return
-	}
-	if n.warnings[about] = err.Error(); err.Error() != was {
-		n.Log.Warn("services of Nomad are not all in use", "allocation", about, "err", err)
-	}
+	return slices.Collect(maps.Keys(n.notes))
 }
 
-// Status reports how it goes at a revision of the tables. False: there is no Nomad here. What is
-// missing is a remark, because a node without it has all that it needs for its own work.
+// set reports whether an error is new.
+func (n *Nomad) set(texts map[string]string, key string, err error) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	was := texts[key]
+	if err == nil {
+		delete(texts, key)
+		return false
+	}
+	texts[key] = strings.ReplaceAll(err.Error(), "\n", "; ")
+	return texts[key] != was
+}
+
+// Status reports how it goes at a revision of the tables. False: there is no Nomad here. A fault of the
+// connection is a failure where Nomad's services are in use or asked for, and a remark elsewhere.
 func (n *Nomad) Status(rev uint64) (s api.SubsystemStatus, ok bool) {
+	distinct := func(texts map[string]string) []string { return slices.Compact(slices.Sorted(maps.Values(texts))) }
 	n.mu.Lock()
-	defer n.mu.Unlock()
-	var details []string
-	if n.node != "" {
-		details = []string{"node " + n.node[:min(len(n.node), 8)]}
+	node, faults, details := n.node, distinct(n.faults), distinct(n.notes)
+	n.mu.Unlock()
+	s = api.SubsystemStatus{Name: "nomad", OK: true, Desired: rev, Applied: rev}
+	if len(faults) > 0 && (n.isNamed() || n.hasServices()) {
+		s.OK, s.Error, faults = false, strings.Join(faults, "; "), nil
+		s.Fix = "see that Nomad's agent runs and has a server, and check " + envFile + "; until then, services stay as they are"
 	}
-	details = append(details, slices.Compact(slices.Sorted(maps.Values(n.warnings)))...)
-	return api.SubsystemStatus{Name: "nomad", OK: true, Desired: rev, Applied: rev, Detail: strings.Join(details,
-		"; ")}, len(details) > 0
+	if details = append(faults, details...); node != "" {
+		details = slices.Insert(details, 0, "node "+node[:min(len(node), 8)])
+	}
+	s.Detail = strings.Join(details, "; ")
+	return s, s.Detail != "" || !s.OK
 }
