@@ -280,6 +280,7 @@ func (b *LB) Integrate(names []string, remove, dry bool) ([]string, error) {
 			return nil, err
 		}
 		b.SetFirewalls(want)
+		b.checkAgain()
 	}
 	var lines []string
 	for _, o := range ops {

@@ -55,6 +55,7 @@ func (b *LB) checkFirewalls() {
 	if !ok || b.index == nil {
 		return
 	}
+	b.keepContainerRules(k) // first: it limits what the passes let through
 	b.restorePasses(k)
 	drops, err := k.ForwardDrops(b.index.base.Bridges, b.index.base.Tunnels)
 	if err != nil {

@@ -54,8 +54,19 @@ func (k *kernel) Places() ([]placed, error) {
 // parsePass reads one of our rules back. An edited rule comes out as a different
 // one, and is replaced.
 func parsePass(exprs []expr.Any) passRule {
+	if !slices.ContainsFunc(exprs, func(e expr.Any) bool {
+		v, ok := e.(*expr.Verdict)
+		return ok && v.Kind == expr.VerdictAccept
+	}) {
+		return passRule{}
+	}
+	return parseMatch(exprs)
+}
+
+// parseMatch reads the condition of a rule that has one, on a device or a network.
+func parseMatch(exprs []expr.Any) passRule {
 	var r passRule
-	accept, bits := false, 0
+	bits := 0
 	for _, e := range exprs {
 		switch e := e.(type) {
 		case *expr.Meta:
@@ -74,12 +85,7 @@ func parsePass(exprs []expr.Any) passRule {
 				name += "*"
 			}
 			r.device = name
-		case *expr.Verdict:
-			accept = e.Kind == expr.VerdictAccept
 		}
-	}
-	if !accept {
-		r = passRule{}
 	}
 	return r
 }
@@ -93,13 +99,7 @@ func compilePass(f nftables.TableFamily, r passRule) []expr.Any {
 		c.only[v] = f != nftables.TableFamilyINet
 		c.stmt(MatchAddr{F: map[bool]Field{false: v.saddr(), true: v.daddr()}[r.out], Prefix: r.network})
 	} else {
-		name, prefix := strings.CutSuffix(r.device, "*")
-		data := []byte(name)
-		if !prefix {
-			data = append(data, make([]byte, 16-len(data))...)
-		}
-		c.load(map[bool]Field{false: iif, true: oif}[r.out])
-		c.equal(false, data...)
+		c.device(map[bool]Field{false: iif, true: oif}[r.out], false, r.device)
 	}
 	c.add(&expr.Counter{}, &expr.Verdict{Kind: expr.VerdictAccept})
 	return c.out

@@ -33,6 +33,7 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -57,6 +58,8 @@ type Options struct {
 	// Moved is called when the workload behind a port sends from another MAC or address than
 	// its own. Nil: it is not called.
 	Moved func(hostIf string)
+	// Host describes the host for the containers on bridges of their runtimes. Nil: they get no rules.
+	Host func() (Host, error)
 	// SlowPath makes every packet pass all chains: there is no table nodenet-flows and no flow cache.
 	SlowPath bool
 }
@@ -92,10 +95,13 @@ type LB struct {
 	strangers []stranger     // newest ones
 	trial     trial          // of a corrected firewall; only Run changes it
 	passing   sync.Mutex     // held while rules in others' chains change
+	unguarded error          // why the rules for containers of runtimes are not in place
+	recheck   atomic.Bool    // something that checkFirewalls depends on has changed outside nftables
 
 	// Owned by Run.
 	index    *index    // as the kernel is; nil: unknown, observe first
 	expected uint32    // generation of the ruleset after our last transaction, unless others came between
+	checked  uint32    // that generation when checkFirewalls began last
 	told     bool      // the watch tells of that transaction as of any other
 	compared time.Time // when the index was compared with one from scratch
 	ended    time.Time // when flows were ended last; zero: all are forgotten
@@ -192,6 +198,11 @@ func (b *LB) pass(_ context.Context, want *desired, why reconcile.Why) (again ti
 	}
 	if first {
 		b.compared = time.Now()
+	}
+	// Also after a pass for a new view: it may have come between another program's change and its notice.
+	others := b.expected != b.checked && b.watch.reshaped(b.checked) && b.watch.interfered(b.checked)
+	if b.recheck.Swap(false) || first || why == reconcile.Tick || others {
+		b.checked = b.expected
 		b.checkFirewalls()
 	}
 	b.keepFlows(why)
@@ -213,13 +224,9 @@ func (b *LB) verify(why reconcile.Why) bool {
 	if why == reconcile.Woken && b.watch.upTo(b.expected) {
 		return true
 	}
-	before := b.expected
 	if b.index == nil || !b.intact() {
 		b.index = nil
 		return false
-	}
-	if why == reconcile.Tick || b.watch.reshaped(before) {
-		b.checkFirewalls()
 	}
 	if why == reconcile.Woken {
 		return true

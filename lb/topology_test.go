@@ -35,6 +35,7 @@ type topology struct {
 	t                   *testing.T
 	node, w1, w2, outer *space
 	lb                  *LB
+	host                func() (Host, error) // for the next start
 	stop                context.CancelFunc
 	ended               chan error
 }
@@ -182,7 +183,7 @@ func newTopology(t *testing.T, v *state.View) *topology {
 func (tp *topology) start(v *state.View) {
 	tp.t.Helper()
 	var err error
-	tp.node.do(func() { tp.lb, err = New(Options{Loopback: tp.node, Conntrack: conntrack{tp.node}}) })
+	tp.node.do(func() { tp.lb, err = New(Options{Loopback: tp.node, Conntrack: conntrack{tp.node}, Host: tp.host}) })
 	if err != nil {
 		tp.t.Fatal(err)
 	}

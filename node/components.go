@@ -59,6 +59,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 			_ = n.host.look() // the status shows an error
 			reconcile.Wake(n.taken)
 		}, Explain: sockets.Explain, Guard: guardUplinks(n.dir),
+		OtherLink: func(name string) { n.lb.LinkChanged(name) },
 	})
 	if err != nil {
 		return err
@@ -68,6 +69,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 	}
 	lbOptions := lb.Options{Logger: log("lb"), Registry: reg, Conntrack: n.overlay.Conntrack(), Part: n.parts.of("lb"),
 		SlowPath: n.Config.Node.SlowPath,
+		Host:     func() (lb.Host, error) { return containerHost(n.dir, n.Config.ServiceRange.DNS) },
 		Moved:    func(hostIf string) { n.attachments.Follow(context.Background(), hostIf) }}
 	dnsOptions := dns.Options{
 		Servers: n.Config.Servers, Logger: log("dns"), Registry: oldmetrics.Extend(reg), Ready: n.ready,

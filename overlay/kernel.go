@@ -30,6 +30,7 @@ type netlinkKernel struct {
 	// unplugged has room for the end of many workloads at once; see Overlay.Unplugged.
 	unplugged chan string
 	explain   func(error) error // see Options; nil: none
+	otherLink func(name string) // see Options; nil: none
 	homes     map[string]int    // MAC of a guest → index of the port where it was seen first
 	seen      map[int]seen      // links by index, as Watch saw them last
 	worked    sync.Map          // names of ports that are being made or removed; see work

@@ -17,7 +17,8 @@ import (
 // Cleanup removes exactly what nodenet owns in the network namespace of the
 // calling thread: routes of protocol 78 in every table, and such rules, and
 // links with our alias; then it restores the sysctls recorded in
-// stateDir, where they still have the value that we gave them. It returns its
+// stateDir, where they still have the value that we gave them. Forwarding stays on
+// while other programs need it. It returns its
 // changes as shell commands. A second call does nothing. What fails is in the
 // error, and the rest is done all the same.
 func Cleanup(ctx context.Context, stateDir string, log *slog.Logger) ([]string, error) {
@@ -37,7 +38,7 @@ func Cleanup(ctx context.Context, stateDir string, log *slog.Logger) ([]string, 
 	for _, step := range []func([]netlink.Link) error{func([]netlink.Link) error { return c.uplinks(cards{stateDir}) },
 		c.rules, c.proxies, c.routes, c.links,
 		func([]netlink.Link) error { return c.ports(portsIn(stateDir)) },
-		func([]netlink.Link) error { return c.sysctls(sysctlsIn(stateDir)) }} {
+		func(links []netlink.Link) error { return c.sysctls(sysctlsIn(stateDir), links) }} {
 		if err := ctx.Err(); err != nil {
 			return c.done, errors.Join(append(c.errs, err)...)
 		}
@@ -116,15 +117,15 @@ func (c *cleaner) links(links []netlink.Link) error {
 	return nil
 }
 
-func (c *cleaner) sysctls(s sysctlLog) error {
-	changes, err := s.load()
-	if err != nil {
+func (c *cleaner) sysctls(s sysctlLog, links []netlink.Link) error {
+	changes, err := s.current()
+	if err != nil || s.dir == "" {
 		return err
 	}
-	failed := false
+	stay := map[string]sysctlChange{}
 	for _, path := range slices.Sorted(maps.Keys(changes)) {
 		ch := changes[path]
-		var now string
+		var now, user string
 		err := c.k.thread.do(func() error {
 			b, err := os.ReadFile(sysctlFile(path))
 			now = strings.TrimSpace(string(b))
@@ -134,13 +135,20 @@ func (c *cleaner) sysctls(s sysctlLog) error {
 			continue // gone, or changed by others since
 		}
 		if err == nil {
+			user, err = c.userOf(path, links)
+		}
+		if user != "" {
+			stay[path] = ch
+			c.done = append(c.done, fmt.Sprintf("# %s stays %s, for %s", path, ch.Set, user))
+			continue
+		}
+		if err == nil {
 			err = c.k.SetSysctl(Sysctl{Path: path, Value: ch.Before})
 		}
-		failed = failed || err != nil
+		if err != nil {
+			stay[path] = ch
+		}
 		c.try(fmt.Sprintf("sysctl -w %s=%s", path, ch.Before), err)
 	}
-	if len(changes) == 0 || failed {
-		return nil
-	}
-	return s.save(nil)
+	return s.save(stay)
 }

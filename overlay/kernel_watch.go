@@ -136,6 +136,9 @@ func (k *netlinkKernel) matters(m syscall.NetlinkMessage, own map[int]role) bool
 		if err != nil {
 			return true
 		}
+		if k.otherLink != nil && !isOurs(l) {
+			k.otherLink(l.Attrs().Name)
+		}
 		if m.Header.Type == unix.RTM_DELLINK && roleOf(l.Type()) == port {
 			select {
 			case k.unplugged <- l.Attrs().Name:

@@ -63,6 +63,9 @@ type Options struct {
 	// a link that nodenet did not make or became free again. The next plan needs a new
 	// look at Local.Links, which it takes. It must not wait for the overlay. Nil: it is not called.
 	HostChanged func()
+	// OtherLink is called when a link that nodenet did not make comes, changes or goes. It must not block.
+	// Nil: it is not called.
+	OtherLink func(name string)
 	// Guard starts a process that calls GuardUplinks, and outlives this one. Nil: cards with addresses
 	// of the host stay as they are.
 	Guard func() error
@@ -117,6 +120,10 @@ func New(o Options) (*Overlay, error) {
 		hadUplinks:  true,
 		changedHost: o.HostChanged,
 	}
+	// Entries without a boot get this one: later, nobody could tell which it was. A pass reports errors.
+	if changes, err := ov.sysctls.current(); err == nil && o.StateDir != "" {
+		_ = ov.sysctls.save(changes)
+	}
 	ov.loop = reconcile.New(reconcile.Options[*Plan]{Name: "overlay", Logger: o.Logger, Part: o.Part,
 		Apply: ov.pass, Same: (*Plan).equal, Fix: fixFor})
 	ov.metrics = newMetrics(o.Registry, func() (nodes, blocks int) {
@@ -132,7 +139,7 @@ func New(o Options) (*Overlay, error) {
 		if err != nil {
 			return nil, err
 		}
-		k.explain = o.Explain
+		k.explain, k.otherLink = o.Explain, o.OtherLink
 		ov.kernel, ov.closer = k, k.Close
 	}
 	return ov, nil

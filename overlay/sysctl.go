@@ -23,20 +23,19 @@ func (d *deriver) hostSysctls() {
 	d.p.Sysctls = append(d.p.Sysctls, Sysctl{Path: "net/netfilter/nf_conntrack_tcp_be_liberal", Value: "1"})
 	if v4 {
 		d.p.Sysctls = append(d.p.Sysctls,
-			Sysctl{Path: "net/ipv4/ip_forward", Value: "1"},
+			Sysctl{Path: forwarding4, Value: "1"},
 			Sysctl{Path: "net/ipv4/conf/all/send_redirects", Value: "0"})
 	}
 	if v6 {
-		const forwarding = "net/ipv6/conf/all/forwarding"
 		if d.l.UnderlayDev != "" {
 			d.p.Sysctls = append(d.p.Sysctls, Sysctl{Path: "net/ipv6/conf/" + d.l.UnderlayDev + "/accept_ra",
-				Value: "2", From: "1", Before: forwarding})
+				Value: "2", From: "1", Before: forwarding6})
 		}
-		d.p.Sysctls = append(d.p.Sysctls, Sysctl{Path: forwarding, Value: "1"})
+		d.p.Sysctls = append(d.p.Sysctls, Sysctl{Path: forwarding6, Value: "1"})
 	}
 }
 
-// sysctlLog keeps the values of the host's sysctls before the first change, by path.
+// sysctlLog keeps the values of the host's sysctls before the first change of a boot, by path.
 type sysctlLog struct{ former[sysctlChange] }
 
 func sysctlsIn(dir string) sysctlLog {
@@ -47,10 +46,28 @@ func sysctlsIn(dir string) sysctlLog {
 type sysctlChange struct {
 	Before string `json:"before"`
 	Set    string `json:"set"`
+	Boot   string `json:"boot,omitempty"` // empty: of a release that did not note it
+}
+
+// current returns the changes of this boot. One without a boot counts, unless the host's own
+// settings have the same value: then nodenet has found it so at the last boot.
+func (s sysctlLog) current() (map[string]sysctlChange, error) {
+	changes, err := s.load()
+	for path, ch := range changes {
+		switch {
+		case ch.Boot == thisBoot():
+		case ch.Boot == "" && configured(path) != ch.Set:
+			ch.Boot = thisBoot()
+			changes[path] = ch
+		default:
+			delete(changes, path)
+		}
+	}
+	return changes, err
 }
 
 // record saves the present value of each host sysctl that the plan is about
-// to change for the first time.
+// to change for the first time in this boot, and drops those of other boots.
 func (s sysctlLog) record(p *Plan, obs *Observed) error {
 	todo := slices.DeleteFunc(slices.Clone(p.Sysctls), func(c Sysctl) bool {
 		return c.Dev != "" || !c.applies(obs.Sysctls)
@@ -58,18 +75,14 @@ func (s sysctlLog) record(p *Plan, obs *Observed) error {
 	if s.dir == "" || len(todo) == 0 {
 		return nil
 	}
-	changes, err := s.load()
+	changes, err := s.current()
 	if err != nil {
 		return err
 	}
-	had := len(changes)
 	for _, c := range todo {
 		if _, done := changes[c.Path]; !done {
-			changes[c.Path] = sysctlChange{Before: obs.Sysctls[c.Path], Set: c.Value}
+			changes[c.Path] = sysctlChange{Before: obs.Sysctls[c.Path], Set: c.Value, Boot: thisBoot()}
 		}
-	}
-	if len(changes) == had {
-		return nil
 	}
 	return s.save(changes)
 }

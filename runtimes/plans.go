@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -66,28 +67,54 @@ func (s *setup) program(name string) string {
 
 const daemonJSON = "/etc/docker/daemon.json"
 
-// dockerOptions are files that may give dockerd options. One that is there and in
+// dockerOptionFiles are files that may give dockerd options. One that is there and in
 // daemon.json stops dockerd.
-var dockerOptions = []string{
+var dockerOptionFiles = []string{
 	"/etc/default/docker", "/etc/sysconfig/docker", "/etc/conf.d/docker", "/etc/systemd/system/docker.service",
 	"/etc/systemd/system/docker.service.d/*.conf",
 }
 
 var dockerOption = regexp.MustCompile(`(?m)^[^#;\n]*["'\s=](--dns|--config-file)[\s=]+["']?([^\s"']*)`)
 
-func (s *setup) docker() plan {
-	p := plan{name: "Docker", then: "systemctl restart docker"}
-	server := s.DNS.String()
-	for _, pattern := range dockerOptions {
+// option is the first one of a file that takes the place of daemon.json's DNS servers.
+type option struct{ file, name, value string }
+
+func (s *setup) dockerOptions() (out []option) {
+	for _, pattern := range dockerOptionFiles {
 		paths, _ := filepath.Glob(s.at(pattern))
 		for _, path := range paths {
 			b, _ := os.ReadFile(path)
-			m := dockerOption.FindSubmatch(b)
-			if m == nil || string(m[2]) == server {
-				continue
+			if m := dockerOption.FindSubmatch(b); m != nil {
+				out = append(out, option{s.shown(path), string(m[1]), string(m[2])})
 			}
+		}
+	}
+	return out
+}
+
+// DockerDNS returns the DNS servers that Docker's configuration gives to containers. Root is as in Options.
+func DockerDNS(root string) (out []netip.Addr) {
+	s := &setup{Options: Options{Root: root}}
+	b, _ := os.ReadFile(s.at(daemonJSON))
+	at, _ := findDNS(string(b)) // dockerd does not start with a broken file
+	for _, o := range s.dockerOptions() {
+		at.servers = append(at.servers, o.value)
+	}
+	for _, server := range at.servers {
+		if a, err := netip.ParseAddr(server); err == nil {
+			out = append(out, a)
+		}
+	}
+	return out
+}
+
+func (s *setup) docker() plan {
+	p := plan{name: "Docker", then: "systemctl restart docker"}
+	server := s.DNS.String()
+	for _, o := range s.dockerOptions() {
+		if o.value != server {
 			p.err = fmt.Errorf("%s gives dockerd the option %s, so %s is not used: add --dns %s there",
-				s.shown(path), m[1], daemonJSON, server)
+				o.file, o.name, daemonJSON, server)
 			return p
 		}
 	}

@@ -63,6 +63,17 @@ func (f *Forward) nameservers(file string) ([]netip.Addr, error) {
 	return f.named[file], err
 }
 
+// HostNameservers returns the servers of the host's resolv.conf, then those behind systemd-resolved.
+func HostNameservers() []netip.Addr {
+	text, _ := os.ReadFile(hostResolvConf) // without the file there are none
+	servers := Nameservers(string(text))
+	if slices.ContainsFunc(servers, IsResolvedStub) {
+		text, _ = os.ReadFile(resolvedConf)
+		servers = append(servers, Nameservers(string(text))...)
+	}
+	return servers
+}
+
 // Nameservers returns the servers that the text of a resolv.conf(5) names.
 func Nameservers(text string) (out []netip.Addr) {
 	c, _ := wire.ClientConfigFromReader(strings.NewReader(text)) // fails only if the reader does

@@ -75,7 +75,7 @@ var ours = map[string][]string{
 	"node/explain":            {"api", "state", "controller"},
 	"node": {"api", "config", "state", "state/disk", "dns", "dhcp", "ipam", "lb", "lb/announce", "overlay", "gossip",
 		"ingress", "ingress/certs", "ingress/webroutes", "paths", "controller", "service", "service/health", "publish",
-		"publish/sockets", "attach", "policy", "network", "docker", "nomad", "doctor",
+		"publish/sockets", "attach", "policy", "network", "docker", "nomad", "doctor", "runtimes", "dns/forward",
 		"node/control", "node/statedir", "node/declare", "node/space", "node/members", "node/snapshot",
 		"node/names", "node/rules", "node/lans", "node/hostdns", "node/explain", "node/versions",
 		"internal/compat/format1", "internal/compat/oldapi", "internal/compat/oldmetrics"},
