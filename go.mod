@@ -10,6 +10,7 @@ ignore (
 
 require (
 	filippo.io/age v1.2.1
+	github.com/BurntSushi/toml v1.6.0
 	github.com/caddyserver/certmagic v0.25.6
 	github.com/cilium/ebpf v0.22.0
 	github.com/containernetworking/cni v1.3.0

@@ -366,26 +366,30 @@ type DetachRequest struct {
 
 // TokenRequest asks for a join credential.
 type TokenRequest struct {
-	TTL spec.Duration `json:"ttl,omitzero"` // 0: one hour
+	TTL  spec.Duration `json:"ttl,omitzero"`   // 0: one hour
+	Uses int           `json:"uses,omitempty"` // how many nodes may join with it; 0: one
 
 	// Deprecated: use TTL.
 	TTLSeconds int64 `json:"ttlSeconds,omitempty"`
 }
 
-// Token is a one-time join credential.
+// Token is a join credential.
 type Token struct {
 	Token   string    `json:"token"`
 	ID      string    `json:"id"` // names it, and reveals nothing
 	Expires spec.Time `json:"expires"`
 }
 
-// IssuedToken is what became of a join credential.
+// IssuedToken is what became of a join credential. One for several nodes counts as used after the last of
+// them. Each earlier use is listed like a used token, with the ID "ID.NUMBER".
 type IssuedToken struct {
-	ID      string    `json:"id"`
-	Issuer  string    `json:"issuer"`
-	Expires spec.Time `json:"expires"`
-	Used    spec.Time `json:"used,omitzero"`
-	By      string    `json:"by,omitempty"`
+	ID       string    `json:"id"`
+	Issuer   string    `json:"issuer"`
+	Expires  spec.Time `json:"expires"`
+	Used     spec.Time `json:"used,omitzero"`
+	By       string    `json:"by,omitempty"`
+	Uses     int       `json:"uses,omitempty"`     // how many nodes it is for; 0: one
+	UsesLeft int       `json:"usesLeft,omitempty"` // of those
 }
 
 // DNSQuery asks the node's own DNS server.

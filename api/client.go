@@ -124,7 +124,7 @@ func (c *Client) Check(ctx context.Context, r DetachRequest) (Attachment, error)
 	return Post[Attachment](ctx, c, PathCheck, r)
 }
 
-// Token makes a one-time join credential.
+// Token makes a join credential.
 func (c *Client) Token(ctx context.Context, r TokenRequest) (Token, error) {
 	return Post[Token](ctx, c, PathToken, r)
 }

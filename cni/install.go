@@ -27,7 +27,13 @@ type InstallOptions struct {
 	Socket  string // empty: the default socket, not written down
 	Name    string // of the CNI network; default "nodenet"
 	Force   bool   // overwrite files that are not nodenet's
+	// Also are those that a runtime's configuration names. They get the files too, because other
+	// programs, such as ctr and nerdctl, do not read it.
+	Also Dirs
 }
+
+// Dirs are a directory of plugins and one of configurations. Either may be empty.
+type Dirs struct{ Bin, Conf string }
 
 // ConfFile is the name of the configuration that Install writes. Runtimes take
 // the first file of the folder.
@@ -119,15 +125,27 @@ func Files(o InstallOptions) ([]File, error) {
 	if err != nil {
 		return nil, err
 	}
-	link := File{Path: filepath.Join(o.BinDir, nameNodenet), Link: bin}
-	if link.state, err = lookLink(link.Path, bin, o.Force); err != nil {
-		return nil, err
+	var files []File
+	for _, dir := range distinct(o.BinDir, o.Also.Bin) {
+		link := File{Path: filepath.Join(dir, nameNodenet), Link: bin}
+		if link.state, err = lookLink(link.Path, bin, o.Force); err != nil {
+			return nil, err
+		}
+		files = append(files, link)
 	}
-	file := File{Path: filepath.Join(o.ConfDir, ConfFile), Text: string(conf)}
-	if file.state, err = lookConf(file.Path, conf, o.Force); err != nil {
-		return nil, err
+	for _, dir := range distinct(o.ConfDir, o.Also.Conf) {
+		file := File{Path: filepath.Join(dir, ConfFile), Text: string(conf)}
+		if file.state, err = lookConf(file.Path, conf, o.Force); err != nil {
+			return nil, err
+		}
+		files = append(files, file)
 	}
-	return []File{link, file}, nil
+	return files, nil
+}
+
+// distinct returns a directory, and the other one unless it is empty or the same.
+func distinct(dir, other string) []string {
+	return slices.Compact([]string{filepath.Clean(dir), filepath.Clean(cmp.Or(other, dir))})
 }
 
 // Program returns the path of the plugin that belongs to the running program.

@@ -32,7 +32,7 @@ func TestEvictedNodeStaysOut(t *testing.T) {
 		if a.store.Snapshot().Has(state.ID{Class: state.Cluster, Kind: state.KindName, Key: clusterName("from-outside").Key}) {
 			t.Error("its records still come")
 		}
-		token, _, err := a.IssueToken(0)
+		token, _, err := a.IssueToken(0, 1)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -19,7 +19,7 @@ func TestOldNodeCannotJoin(t *testing.T) {
 
 	b := l.node("node2", nodeOpts{cluster: &Cluster{}, secret: secret, join: []string{a.sync()}})
 	eventually(t, "node2 is told why", func() bool { return strings.Contains(b.Status().Detail, "uses `name`") })
-	token, _, err := a.IssueToken(0)
+	token, _, err := a.IssueToken(0, 1)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -338,7 +338,7 @@ func (g *Gossip) secretRefusal(id state.NodeID, err error) *refuse {
 	if re, ok := errors.AsType[*retiredError](err); ok {
 		return &refuse{Code: codeRetired, Reason: fmt.Sprintf("node %s holds the cluster secret that was retired at "+
 			"%s: on that node, copy the secret file of a member, "+
-			"or run `nodectl join TOKEN` and start the daemon again", id.Short(), re.at.UTC().Format(time.RFC3339))}
+			"or run `nodectl join TOKEN`", id.Short(), re.at.UTC().Format(time.RFC3339))}
 	}
 	return &refuse{Code: codeSecret, Reason: "peer not verified: " + err.Error()}
 }
@@ -359,7 +359,7 @@ func (g *Gossip) toldRetired(conn net.Conn, err error) bool {
 func (g *Gossip) ownRetired(id state.NodeID) *refuse {
 	return &refuse{Code: codeRetired, Reason: fmt.Sprintf("node %s says that the cluster secret of %s was retired "+
 		"while it was away (rotated with `nodectl secret rotate`): "+
-		"copy the secret file of a member to this node, or stop the daemon, run `nodectl join TOKEN` and start it again", id.Short(), g.o.Name)}
+		"copy the secret file of a member to this node, or run `nodectl join TOKEN`", id.Short(), g.o.Name)}
 }
 
 // refuse tells the peer why, keeps the reason for status, and closes.

@@ -314,7 +314,7 @@ func (g *Gossip) admit(conn *tls.Conn, remote netip.Addr) (string, *refuse) {
 		Primary: held.Primary, Next: held.Next, Previous: held.Previous,
 	})
 	if err != nil {
-		return name, no("the secret could not be sent: %v: the token is used up, make a new one", err)
+		return name, no("the secret could not be sent: %v: this counts as a use of the token", err)
 	}
 	g.log.Info("node admitted with a join token", "peer", by)
 	return name, nil

@@ -232,7 +232,7 @@ func TestRotateWithoutOne(t *testing.T) {
 		eventually(t, "peers saved", func() bool { c, err := LoadCluster(c.dir); return err == nil && len(c.Peers) == 2 })
 		c.stop()
 		stale := c.secretFile(t)
-		token, _, err := a.IssueToken(time.Hour)
+		token, _, err := a.IssueToken(time.Hour, 1)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -362,7 +362,7 @@ func TestRejoinByToken(t *testing.T) {
 	if _, err := b.rotate(t, RotateOptions{Force: true, ForceAfter: 200 * time.Millisecond}); err != nil {
 		t.Fatal(err)
 	}
-	token, _, err := b.IssueToken(time.Hour)
+	token, _, err := b.IssueToken(time.Hour, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -394,7 +394,7 @@ func TestTokenDuringRotation(t *testing.T) {
 	eventually(t, "it listens", func() bool { a.mu.Lock(); defer a.mu.Unlock(); return a.syncPort != 0 })
 	var tokens []string
 	for range 2 {
-		token, _, err := a.IssueToken(time.Hour)
+		token, _, err := a.IssueToken(time.Hour, 1)
 		if err != nil {
 			t.Fatal(err)
 		}

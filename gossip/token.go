@@ -35,7 +35,7 @@ const (
 	maxOwnSeeds = 8
 )
 
-// Token is what a join token says. It is a credential: the first one to redeem it
+// Token is what a join token says. It is a credential: anyone who redeems it
 // gets the cluster secret.
 type Token struct {
 	Seeds     []string `cbor:"1,keyasint"` // host:port of the issuer's sync port, the best first
@@ -188,6 +188,10 @@ func (i *issued) usable(sn *state.Snapshot, now time.Time) (state.JoinToken, err
 	switch {
 	case !ok:
 		return state.JoinToken{}, errors.New("the token was revoked: make a new one with `nodectl token`")
+	case t.Used != 0 && t.Uses > 1:
+		return *t, fmt.Errorf("the token was for %d nodes, and the last was %s at %s: make a new one with `nodectl token`; "+
+			"if `nodectl token ls` shows a node that is not yours, rotate the cluster secret", t.Uses,
+			cmp.Or(t.By, "an unnamed node"), t.Used.Go().UTC().Format(time.RFC3339))
 	case t.Used != 0:
 		return *t, fmt.Errorf("the token was used at %s by %s: make a new one with `nodectl token`; if that was not you, "+
 			"rotate the cluster secret", t.Used.Go().UTC().Format(time.RFC3339), cmp.Or(t.By, "an unnamed node"))
@@ -198,7 +202,7 @@ func (i *issued) usable(sn *state.Snapshot, now time.Time) (state.JoinToken, err
 	return *t, nil
 }
 
-// useToken marks a token used, durably, before the secret leaves this node.
+// useToken records a use of a token, durably, before the secret leaves this node.
 func (g *Gossip) useToken(i *issued, by string) error {
 	_, err := g.store.Write(context.Background(), func(sn *state.Snapshot) ([]state.Op, error) {
 		t, err := i.usable(sn, g.now())
@@ -206,21 +210,28 @@ func (g *Gossip) useToken(i *issued, by string) error {
 			return nil, err
 		}
 		t.Used, t.By = spec.TimeOf(g.now()), by
-		return []state.Op{state.Put(state.Cluster, state.KindToken, state.TokenID(i.ID).Key, t)}, nil
+		key := state.TokenID(i.ID).Key
+		if use := state.TokenUses(sn, key) + 1; use < t.Uses {
+			key, t.Uses = fmt.Sprintf("%s.%d", key, use), 0
+		}
+		return []state.Op{state.Put(state.Cluster, state.KindToken, key, t)}, nil
 	})
 	return err
 }
 
-// IssueToken makes a one-time credential to join the cluster. It can be
+// IssueToken makes a credential with which up to uses nodes join the cluster. It can be
 // redeemed at this node only, until expires (by this node's clock); a restart
 // does not lose it, retiring the secret that it was made with voids it. ttl 0 means one hour; more than 30
 // days is an error.
-func (g *Gossip) IssueToken(ttl time.Duration) (token string, expires time.Time, err error) {
+func (g *Gossip) IssueToken(ttl time.Duration, uses int) (token string, expires time.Time, err error) {
 	if ttl == 0 {
 		ttl = time.Hour
 	}
 	if ttl < 0 || ttl > maxTTL {
 		return "", time.Time{}, fmt.Errorf("issue join token for %s: want up to %s", ttl, maxTTL)
+	}
+	if uses < 1 || uses > state.MaxTokenUses {
+		return "", time.Time{}, fmt.Errorf("issue join token for %d nodes: want 1 to %d", uses, state.MaxTokenUses)
 	}
 	c := g.Cluster()
 	if c.ID == "" {
@@ -238,8 +249,11 @@ func (g *Gossip) IssueToken(ttl time.Duration) (token string, expires time.Time,
 		return "", time.Time{}, err
 	}
 	_, err = g.store.Write(context.Background(), func(sn *state.Snapshot) ([]state.Op, error) {
-		ops := []state.Op{state.Put(state.Cluster, state.KindToken, state.TokenID(t.ID).Key,
-			state.JoinToken{Issuer: g.self, Expires: spec.TimeOf(expires)})}
+		record := state.JoinToken{Issuer: g.self, Expires: spec.TimeOf(expires)}
+		if uses > 1 {
+			record.Uses = uses
+		}
+		ops := []state.Op{state.Put(state.Cluster, state.KindToken, state.TokenID(t.ID).Key, record)}
 		for r, old := range state.All[state.JoinToken](sn) {
 			if old.Issuer == g.self && now.Sub(old.Expires.Go()) >= tokenKeep {
 				ops = append(ops, state.Del(state.Cluster, state.KindToken, r.ID.Key))
@@ -250,7 +264,7 @@ func (g *Gossip) IssueToken(ttl time.Duration) (token string, expires time.Time,
 	if err != nil {
 		return "", time.Time{}, fmt.Errorf("issue join token: %w", err)
 	}
-	g.log.Info("join token issued", "id", state.TokenID(t.ID).Key, "expires", expires)
+	g.log.Info("join token issued", "id", state.TokenID(t.ID).Key, "expires", expires, "uses", uses)
 	return t.String(), expires, nil
 }
 

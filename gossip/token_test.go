@@ -47,7 +47,7 @@ func TestJoinToken(t *testing.T) {
 	clock.t.Store(1_700_000_000)
 	secret := NewSecret()
 	a := l.node("node1", nodeOpts{cluster: NewCluster("prod"), secret: secret, edit: func(o *Options) { o.Now = clock.now }})
-	token, expires, err := a.IssueToken(time.Minute)
+	token, expires, err := a.IssueToken(time.Minute, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,7 +93,7 @@ func TestJoinToken(t *testing.T) {
 	if _, _, _, err = join(t, token); err == nil || !strings.Contains(err.Error(), "was used at") {
 		t.Errorf("second use: %v", err)
 	}
-	revoked, _, _ := a.IssueToken(time.Minute)
+	revoked, _, _ := a.IssueToken(time.Minute, 1)
 	tk, _ = ParseToken(revoked)
 	a.write(state.Del(state.Cluster, state.KindToken, state.TokenID(tk.ID).Key))
 	if _, _, _, err = join(t, revoked); err == nil || !strings.Contains(err.Error(), "was revoked") {
@@ -101,7 +101,7 @@ func TestJoinToken(t *testing.T) {
 	}
 	eventually(t, "the issuer says so too", func() bool { return a.log.has("WARN", "join refused", "was used at") })
 
-	token, _, _ = a.IssueToken(time.Minute)
+	token, _, _ = a.IssueToken(time.Minute, 1)
 	clock.t.Add(61)
 	if _, _, path, err = join(t, token); err == nil || !strings.Contains(err.Error(), "expired at") {
 		t.Errorf("after expiry: %v", err)
@@ -111,7 +111,7 @@ func TestJoinToken(t *testing.T) {
 	}
 
 	// The rest of what can be wrong with a token.
-	token, _, _ = a.IssueToken(0)
+	token, _, _ = a.IssueToken(0, 1)
 	good, _ := ParseToken(token)
 	other, _ := deriveKeys(NewSecret())
 	for name, tt := range map[string]struct {
@@ -175,7 +175,7 @@ func TestTokenAddresses(t *testing.T) {
 		o.Reachable = func() []netip.Addr { return []netip.Addr{mute, nobody, o.Bind} }
 	}})
 	<-a.Synced()
-	token, _, err := a.IssueToken(0)
+	token, _, err := a.IssueToken(0, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -215,7 +215,7 @@ func TestUsedTokenSurvivesABackup(t *testing.T) {
 	ns := l.cluster(2)
 	a, b := ns[0], ns[1]
 	l.equal(a, b)
-	token, _, err := a.IssueToken(0)
+	token, _, err := a.IssueToken(0, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -232,7 +232,7 @@ func TestUsedTokenSurvivesABackup(t *testing.T) {
 	if _, _, _, err := join(t, token); err == nil || !strings.Contains(err.Error(), "cannot ask its peers") {
 		t.Errorf("after the backup, alone: %v", err)
 	}
-	fresh, _, err := a.IssueToken(0)
+	fresh, _, err := a.IssueToken(0, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -255,7 +255,7 @@ func TestStrangersLeaveTokensAlone(t *testing.T) {
 	a := l.node("node1", nodeOpts{cluster: NewCluster("prod"), secret: NewSecret()})
 	<-a.Synced()
 	eventually(t, "the port is open", a.listens)
-	token, _, err := a.IssueToken(0)
+	token, _, err := a.IssueToken(0, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -277,10 +277,10 @@ func TestStrangersLeaveTokensAlone(t *testing.T) {
 func TestIssueTokenLimits(t *testing.T) {
 	l := newLab(t)
 	a := l.node("node1", nodeOpts{cluster: NewCluster(""), secret: NewSecret()})
-	if _, _, err := a.IssueToken(-time.Second); err == nil {
+	if _, _, err := a.IssueToken(-time.Second, 1); err == nil {
 		t.Error("a negative lifetime is accepted")
 	}
-	if _, _, err := a.IssueToken(maxTTL + 1); err == nil {
+	if _, _, err := a.IssueToken(maxTTL+1, 1); err == nil {
 		t.Error("a lifetime of over 30 days is accepted")
 	}
 	for range maxTokens {
@@ -289,10 +289,10 @@ func TestIssueTokenLimits(t *testing.T) {
 		}
 		a.tokens.path = "" // one write is enough
 	}
-	if _, _, err := a.IssueToken(0); err == nil {
+	if _, _, err := a.IssueToken(0, 1); err == nil {
 		t.Error("the list grows without bound")
 	}
-	if _, _, err := a.IssueToken(0); err == nil {
+	if _, _, err := a.IssueToken(0, 1); err == nil {
 		t.Error("the list grows without bound")
 	}
 }
@@ -337,4 +337,58 @@ func FuzzToken(f *testing.F) {
 			t.Fatal("changed on the way")
 		}
 	})
+}
+
+// A token for several nodes admits that many, also if more ask at once, and records each of them.
+func TestTokenWithSeveralUses(t *testing.T) {
+	a := newLab(t).node("node1", nodeOpts{cluster: NewCluster("prod"), secret: NewSecret()})
+	eventually(t, "the port is open", a.listens)
+	issue := func(uses int) (token string, id state.ID) {
+		token, _, err := a.IssueToken(0, uses)
+		if err != nil {
+			t.Fatal(err)
+		}
+		parsed, _ := ParseToken(token)
+		return token, state.TokenID(parsed.ID)
+	}
+
+	token, id := issue(3)
+	before, _ := state.Lookup[state.JoinToken](a.store.Snapshot(), id)
+	if _, _, _, err := join(t, token); err != nil {
+		t.Fatal(err)
+	}
+	// A write would undo a revocation that another node has just made.
+	if after, _ := state.Lookup[state.JoinToken](a.store.Snapshot(), id); *after != *before {
+		t.Errorf("the first use changed the token's record from %+v to %+v", before, after)
+	}
+	errs := make(chan error)
+	for range 3 {
+		go func() { _, _, _, err := join(t, token); errs <- err }()
+	}
+	admitted := 0
+	for range 3 {
+		if err := <-errs; err == nil {
+			admitted++
+		} else if !strings.Contains(err.Error(), "was for 3 nodes") {
+			t.Error(err)
+		}
+	}
+	last, _ := state.Lookup[state.JoinToken](a.store.Snapshot(), id)
+	if earlier := state.TokenUses(a.store.Snapshot(), id.Key); admitted != 2 || earlier != 2 || last.Used == 0 {
+		t.Errorf("admitted %d more, recorded %d and %+v; want 2, 2 and a used token", admitted, earlier, last)
+	}
+
+	token, id = issue(3)
+	if _, _, _, err := join(t, token); err != nil {
+		t.Fatal(err)
+	}
+	a.write(state.Del(state.Cluster, state.KindToken, id.Key))
+	if _, _, _, err := join(t, token); err == nil || !strings.Contains(err.Error(), "was revoked") {
+		t.Errorf("after it was revoked: %v", err)
+	}
+	for _, uses := range []int{-1, 0, state.MaxTokenUses + 1} {
+		if _, _, err := a.IssueToken(0, uses); err == nil {
+			t.Errorf("a token for %d nodes was issued", uses)
+		}
+	}
 }

@@ -3,11 +3,11 @@ package node
 import (
 	"context"
 	"os"
-	"os/exec"
 	"os/signal"
-	"strings"
 	"syscall"
 	"time"
+
+	"nodenet/systemd"
 )
 
 // finishing returns a context that ends when ctx has ended and the web requests that ran
@@ -36,6 +36,5 @@ func (n *Node) finishing(ctx context.Context) (context.Context, context.CancelFu
 func machineStops(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	out, _ := exec.CommandContext(ctx, "systemctl", "is-system-running").Output() // it fails unless all is well
-	return strings.TrimSpace(string(out)) == "stopping"
+	return systemd.ShutsDown(ctx)
 }

@@ -157,7 +157,10 @@ func (n *Node) token(ctx context.Context, q api.TokenRequest) (*api.Token, error
 	if ttl < 0 || ttl > 30*24*time.Hour {
 		return nil, api.Invalid("token lifetime %s: want up to 30 days", ttl)
 	}
-	t, expires, err := n.gossip.IssueToken(ttl)
+	if q.Uses < 0 || q.Uses > state.MaxTokenUses {
+		return nil, api.Invalid("token for %d nodes: want 1 to %d", q.Uses, state.MaxTokenUses)
+	}
+	t, expires, err := n.gossip.IssueToken(ttl, max(q.Uses, 1))
 	if err != nil {
 		return nil, err
 	}

@@ -2,7 +2,6 @@ package node
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -22,6 +21,7 @@ import (
 	"nodenet/node/hostdns"
 	"nodenet/node/snapshot"
 	"nodenet/node/statedir"
+	"nodenet/runtimes"
 )
 
 // environment is what a Nodefile may ask of this host.
@@ -128,6 +128,8 @@ type Membership struct {
 	SecretFile string   `json:"secretFile"`
 	Seeds      []string `json:"seeds,omitempty"`
 	Notices    []string `json:"notices,omitempty"` // problems of this host; see hostNotices
+
+	Runtimes []runtimes.Runtime `json:"runtimes,omitempty"` // that were set up afterwards
 }
 
 // Init makes a cluster of one in the state directory: secret, ID and ring. An
@@ -155,31 +157,6 @@ func Init(o Options, name string) (*Membership, error) {
 	m := membership(cfg, c)
 	m.NodeID = string(id.ID)
 	return m, statedir.ForgetLeaving(dir)
-}
-
-// Join redeems a token at a member of the cluster and saves the answer. The daemon
-// joins when it is next started.
-func Join(ctx context.Context, o Options, token string) (*Membership, error) {
-	cfg, err := prepare(o)
-	if err != nil {
-		return nil, err
-	}
-	t, err := gossip.ParseToken(token)
-	if err != nil {
-		return nil, err
-	}
-	dir := cfg.Node.StateDir
-	// A token of the same cluster brings back a node that missed a rotation.
-	if c, err := gossip.LoadCluster(dir); err == nil && c.ID != t.ClusterID {
-		if err := giveWay(dir, c, o.log()); err != nil {
-			return nil, err
-		}
-	}
-	c, err := gossip.Join(ctx, token, dir, cfg.Cluster.Secret, o.log())
-	if err != nil {
-		return nil, err
-	}
-	return membership(cfg, c), statedir.ForgetLeaving(dir)
 }
 
 // giveWay is statedir.GiveWay while no daemon runs.

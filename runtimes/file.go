@@ -56,6 +56,8 @@ type change struct {
 	Before  *content `json:"before"`
 	After   *content `json:"after"`
 	Made    []string `json:"made,omitempty"` // directories, the innermost first
+
+	Firewall bool `json:"firewall,omitempty"` // Setup has also integrated the runtime's firewall
 }
 
 // recordFile keeps the changes until they are undone. It is next to the Nodefile, because

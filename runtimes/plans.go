@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -109,7 +110,7 @@ func DockerDNS(root string) (out []netip.Addr) {
 }
 
 func (s *setup) docker() plan {
-	p := plan{name: "Docker", then: "systemctl restart docker"}
+	p := plan{name: nameDocker, then: "systemctl restart docker"}
 	server := s.DNS.String()
 	for _, o := range s.dockerOptions() {
 		if o.value != server {
@@ -185,8 +186,18 @@ func (s *setup) podman() plan {
 
 // cni is for the runtimes that read /etc/cni/net.d.
 func (s *setup) cni(names []string) plan {
-	const confDir = "/etc/cni/net.d"
-	p := s.byCNI(strings.Join(names, ", "), confDir)
+	name, confDir := strings.Join(names, ", "), "/etc/cni/net.d"
+	var also cni.Dirs
+	if slices.Contains(names, "containerd") {
+		var err error
+		if also, err = ContainerdDirs(s.Root); err != nil {
+			return plan{name: name, err: err}
+		}
+	}
+	p := s.byCNI(name, confDir, also)
+	if also.Conf != "" {
+		confDir = s.shown(also.Conf)
+	}
 	if names[0] == "Podman 4" {
 		if b, _ := os.ReadFile(s.at("/etc/containers/containers.conf")); !podmanCNI.Match(b) {
 			p.notes = append(p.notes, `Podman 4 needs network_backend = "cni" below [network] in /etc/containers/containers.conf`)
@@ -214,7 +225,7 @@ const nomadBridge = "/opt/cni/nodenet/bridge"
 
 // nomad has directories of its own, and reads them when it starts.
 func (s *setup) nomad() plan {
-	p := s.byCNI("Nomad", "/opt/cni/config")
+	p := s.byCNI("Nomad", "/opt/cni/config", cni.Dirs{})
 	p.then = "systemctl restart nomad"
 	p.files = append(p.files, file{nomadBridge, content{Link: s.Binary}})
 	dir := s.shown(cni.BinDir(s.at("/")))
@@ -226,9 +237,10 @@ func (s *setup) nomad() plan {
 	return p
 }
 
-func (s *setup) byCNI(name, confDir string) plan {
+func (s *setup) byCNI(name, confDir string, also cni.Dirs) plan {
 	p := plan{name: name}
-	files, err := cni.Files(cni.InstallOptions{ConfDir: s.at(confDir), BinDir: cni.BinDir(s.at("/")), Binary: s.Binary})
+	files, err := cni.Files(cni.InstallOptions{ConfDir: s.at(confDir), BinDir: cni.BinDir(s.at("/")), Binary: s.Binary,
+		Also: also})
 	p.err = err
 	for _, f := range files {
 		p.files = append(p.files, file{s.shown(f.Path), content{Link: f.Link, Text: f.Text}})

@@ -3,7 +3,7 @@
 //	programs on the machine ──► files that each needs ──► record ──► files
 //	                                      undo ◄────────────┘
 //
-// It changes files only. The operator restarts what has to be restarted.
+// Docker also gets rules in its firewall, and a restart on request. The operator restarts the others.
 package runtimes
 
 import (
@@ -22,6 +22,11 @@ type Options struct {
 	DNS    netip.Addr // nodenet's DNS server; not used by Undo
 	Binary string     // the plugin; default: that of the running program
 	DryRun bool       // change nothing
+
+	// Restart restarts Docker, unless it has read its settings already.
+	Restart bool
+	// Host is the running system; nil: only files change, as for a disk image.
+	Host Host
 }
 
 // Runtime is what was done for one or more runtimes, or in a dry run would be done.
@@ -75,6 +80,9 @@ func Setup(o Options) ([]Runtime, error) {
 		}
 		if err != nil {
 			r.Error = err.Error()
+		} else if p.name == nameDocker && s.Host != nil {
+			s.restartDocker(&r)
+			s.integrateDocker(&r)
 		}
 		out = append(out, r)
 	}
@@ -112,7 +120,7 @@ func (s *setup) make(p plan, f file) (string, error) {
 		if same(now, old.After) { // ours, of another version or with another address
 			c.Before = old.Before
 		}
-		c.Made = append(c.Made, old.Made...)
+		c.Made, c.Firewall = append(c.Made, old.Made...), old.Firewall
 		*old = c
 	}
 	if err := s.save(); err != nil {
@@ -150,6 +158,12 @@ func Undo(o Options) ([]Runtime, error) {
 		case did != "":
 			r.Changes, r.Then = append(r.Changes, did), c.Then
 		}
+		if c.Runtime == nameDocker && s.Host != nil {
+			s.restartDocker(r)
+			if c.Firewall {
+				s.separateDocker(r)
+			}
+		}
 		if !s.DryRun {
 			s.changes = slices.DeleteFunc(s.changes, func(x change) bool { return x.Path == c.Path })
 			if err := s.save(); err != nil {
@@ -167,8 +181,8 @@ func (s *setup) undo(c change) (string, error) {
 	}
 	want := c.Before
 	switch {
-	case now == nil, same(now, c.Before):
-		want = now // somebody has undone it
+	case now == nil, same(now, c.Before), same(c.Before, c.After):
+		want = now // somebody has undone it, or Setup found it right
 	case same(now, c.After):
 	case c.Path == daemonJSON && now.Link == "":
 		edited := *now

@@ -189,6 +189,7 @@ func TestRequests(t *testing.T) {
 		{name: "publish rm a range", args: []string{"publish", "rm", "8000-8010"}, want: []string{"DELETE /v1/publishes?key=8000-8010%2Ftcp"}},
 		{name: "publish rm by port", args: []string{"publish", "rm", "8443"}, want: []string{"DELETE /v1/publishes?key=8443%2Ftcp"}},
 		{name: "publish rm by key", args: []string{"publish", "rm", "192.0.2.1:53/udp"}, want: []string{"DELETE /v1/publishes?key=192.0.2.1%3A53%2Fudp"}},
+		{name: "token for two", args: []string{"token", "--uses", "2"}, want: []string{`POST /v1/token {"ttl":"1h","uses":2}`}, out: "secret-token\n"},
 		{name: "token", args: []string{"token", "--ttl", "10m"}, want: []string{`POST /v1/token {"ttl":"10m"}`}, out: "secret-token\n"},
 		{name: "leave", args: []string{"leave", "--yes"}, want: []string{"POST /v1/leave {}"}},
 		{name: "query", args: []string{"dns", "query", "web", "aaaa", "--from", "192.0.2.7"}, want: []string{`POST /v1/dns/query {"name":"web","type":"AAAA","from":"192.0.2.7"}`}},

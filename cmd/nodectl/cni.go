@@ -2,12 +2,14 @@ package main
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
 	"nodenet/cni"
 	"nodenet/config"
+	"nodenet/runtimes"
 )
 
 func (c *cli) cniCmd() *cobra.Command {
@@ -15,6 +17,9 @@ func (c *cli) cniCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "install",
 		Short: "Make the container runtimes of this machine use nodenet",
+		Long: `Make the container runtimes of this machine use nodenet: link the plugin, and write a
+network configuration. Unless you name the directories, the files go to the usual
+ones, and to those that containerd's configuration names.`,
 	}
 	f := cmd.Flags()
 	f.StringVar(&o.ConfDir, "conf-dir", "/etc/cni/net.d", "directory of network configurations")
@@ -31,7 +36,27 @@ func (c *cli) cniCmd() *cobra.Command {
 runtime calls it (CNI_COMMAND is set) or when its file is named nodenet.`,
 	}, verb(c, cmd, func(context.Context, *api.Client, []string) (done api.Changes, err error) {
 		o.Socket = c.socketIfSet(cmd)
+		if o.Also, err = containerdDirs(cmd); err != nil {
+			return done, err
+		}
 		done.Operations, err = cni.Install(o)
 		return done, err
 	}, c.changes("")))
+}
+
+// containerdDirs returns containerd's directories, except where a flag names another.
+func containerdDirs(cmd *cobra.Command) (dirs cni.Dirs, err error) {
+	f := cmd.Flags()
+	if !f.Changed("bin-dir") || !f.Changed("conf-dir") {
+		if dirs, err = runtimes.ContainerdDirs("/"); err != nil {
+			return dirs, fmt.Errorf("%w: correct the file, or give --bin-dir and --conf-dir", err)
+		}
+	}
+	if f.Changed("bin-dir") {
+		dirs.Bin = ""
+	}
+	if f.Changed("conf-dir") {
+		dirs.Conf = ""
+	}
+	return dirs, nil
 }

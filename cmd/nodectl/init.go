@@ -11,6 +11,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/node"
+	"nodenet/runtimes"
 	"nodenet/spec"
 )
 
@@ -40,12 +41,16 @@ func (c *cli) joinCmd() *cobra.Command {
 		Short: "Join the cluster that a token is for",
 		Long: `Join the cluster that a token is for; '-' reads the token from standard input.
 The node and the cluster verify each other before the node gets the cluster's
-secret and saves it. Stop the daemon before, and start it afterwards. A cluster that
-the node has created by itself is replaced, unless it is used.`,
+secret and saves it. A daemon that runs under systemd is stopped for this, and
+started again. A cluster that the node has created by itself is replaced, unless it
+is used.`,
+		Example: `  nodectl join nn1.pgGDcTE5Mi4x...
+  nodectl join --setup nn1.pgGDcTE5Mi4x...`,
 		Args: nargs(1, 1, "TOKEN (from 'nodectl token' on a member)"),
 	}
 	configFlags(cmd, &o)
-	return verb(c, cmd, func(ctx context.Context, _ *api.Client, args []string) (*node.Membership, error) {
+	setup := cmd.Flags().Bool("setup", false, "afterwards, do what 'nodectl runtime setup --restart' does")
+	return verb(c, cmd, func(ctx context.Context, d *api.Client, args []string) (*node.Membership, error) {
 		token := args[0]
 		if token == "-" {
 			b, err := io.ReadAll(io.LimitReader(c.in, 64<<10))
@@ -57,7 +62,15 @@ the node has created by itself is replaced, unless it is used.`,
 		if token == "" {
 			return nil, usagef("the token is empty: make one with 'nodectl token' on a member of the cluster")
 		}
-		return node.Join(ctx, o, token)
+		m, err := node.Join(ctx, o, token)
+		if err != nil || !*setup {
+			return m, err
+		}
+		m.Runtimes, err = setupRuntimes(ctx, d, o.ConfigFile, runtimes.Options{Root: "/", Restart: true})
+		if _, printed := err.(statusError); err != nil && !printed {
+			err = fmt.Errorf("the node has joined, but its runtimes are not set up: %w", err)
+		}
+		return m, err
 	}, c.membership)
 }
 
@@ -72,24 +85,40 @@ func (c *cli) membership(w io.Writer, m *node.Membership) {
 	if len(m.Seeds) > 0 {
 		fmt.Fprintf(w, "seeds\t%s\n", strings.Join(m.Seeds, " "))
 	}
+	if len(m.Runtimes) > 0 {
+		fmt.Fprintln(w)
+		c.runtimeTable(w, m.Runtimes)
+	}
 }
 
 func (c *cli) tokenCmd() *cobra.Command {
 	q := api.TokenRequest{TTL: spec.Duration(time.Hour)}
 	cmd := &cobra.Command{
 		Use:   "token",
-		Short: "Create a one-time token with which a new node joins",
-		Long: `Create a one-time token with which a new node joins. It is printed on standard
-output, so that it can be piped to 'nodectl join' on the new node.`,
-		Example: "  nodectl token | ssh node4 nodectl join -",
+		Short: "Create a token with which new nodes join",
+		Long: `Create a token with which a new node joins. It works once, or as often as --uses
+says. It is printed on standard output, so that it can be piped to 'nodectl join'
+on the new node.`,
+		Example: `  nodectl token | ssh node4 nodectl join -
+  nodectl token --uses 5 --ttl 10m`,
 	}
 	cmd.AddCommand(
 		show(c, "ls", "List the tokens of all nodes, and who used them", api.PathToken, dated(tokenTable)),
-		remove(c, "revoke ID", "Void a token that nobody has used", api.PathToken,
+		remove(c, "revoke ID", "Void a token that is not used up", api.PathToken,
 			func(args []string) (string, error) { return args[0], nil }))
 	duration(cmd, &q.TTL, "ttl", time.Second, 30*24*time.Hour, "how long the token is valid")
-	return verb(c, cmd, post[api.Token](api.PathToken, &q), func(w io.Writer, t api.Token) {
-		fmt.Fprintf(c.err, "valid once, until %s; 'nodectl token revoke %s' voids it\n",
+	uses := cmd.Flags().Int("uses", 1, "how many nodes may join with it")
+	times := "once"
+	return verb(c, cmd, func(ctx context.Context, d *api.Client, _ []string) (none api.Token, _ error) {
+		if *uses < 1 {
+			return none, usagef("--uses %d: want 1 or more", *uses)
+		}
+		if *uses > 1 { // an older daemon refuses the key
+			q.Uses, times = *uses, fmt.Sprintf("%d times", *uses)
+		}
+		return d.Token(ctx, q)
+	}, func(w io.Writer, t api.Token) {
+		fmt.Fprintf(c.err, "valid %s, until %s; 'nodectl token revoke %s' voids it\n", times,
 			t.Expires.Go().Local().Format(time.DateTime), t.ID)
 		fmt.Fprintln(w, t.Token)
 	})
@@ -101,6 +130,8 @@ func tokenTable(w io.Writer, list []api.IssuedToken, now time.Time) {
 		state := "expired"
 		if rest := left(now, t.Expires); t.Used != 0 {
 			state = "used " + age(now, t.Used) + " ago"
+		} else if rest != "" && t.Uses > 1 {
+			state = fmt.Sprintf("valid for %s, %d of %d uses left", rest, t.UsesLeft, t.Uses)
 		} else if rest != "" {
 			state = "valid for " + rest
 		}

@@ -29,36 +29,53 @@ func (c *cli) runtimeSetupCmd() *cobra.Command {
 		Use:   "setup",
 		Short: "Set up the container runtimes of this server to use nodenet",
 		Long: `Find the container runtimes of this server, and set up each to use nodenet: Docker,
-Podman, containerd, CRI-O and Nomad. The command changes files and restarts nothing. If
-a runtime has to be restarted, it prints the command. The exit status is 1 when a
-runtime could not be set up.`,
+Podman, containerd, CRI-O and Nomad. The command changes their files, and does what
+'nodectl firewall integrate docker' does. If a runtime has to be restarted, it prints
+the command; with --restart it restarts Docker itself, and so Docker's containers. The
+exit status is 1 when a runtime could not be set up.`,
 		Example: `  nodectl runtime setup --dry-run
-  nodectl runtime setup
+  nodectl runtime setup --restart
   nodectl runtime setup --undo`,
 	}
 	f := cmd.Flags()
 	f.BoolVar(&o.DryRun, "dry-run", false, "only print the changes")
+	f.BoolVar(&o.Restart, "restart", false, "restart Docker if it needs that")
 	f.BoolVar(&undo, "undo", false, "undo the changes of earlier calls")
 	f.StringVar(&o.Root, "root", "/", "root directory of the server, to prepare a disk image")
 	f.StringVarP(&file, "config", "c", "", "Nodefile (default: "+config.DefaultFile+" below the root directory)")
 	cmd.MarkFlagDirname("root")
 	cmd.MarkFlagFilename("config")
-	return verb(c, cmd, func(context.Context, *api.Client, []string) (done []runtimes.Runtime, err error) {
-		if undo {
-			done, err = runtimes.Undo(o)
-		} else {
-			var cfg *config.Config
-			if cfg, _, err = node.Check(cmp.Or(file, filepath.Join(o.Root, config.DefaultFile))); err != nil {
-				return nil, err
-			}
-			o.DNS = cfg.ServiceRange.DNS
-			done, err = runtimes.Setup(o)
+	return verb(c, cmd, func(ctx context.Context, d *api.Client, _ []string) ([]runtimes.Runtime, error) {
+		if !undo {
+			return setupRuntimes(ctx, d, file, o)
 		}
-		if err == nil && slices.ContainsFunc(done, func(r runtimes.Runtime) bool { return r.Error != "" }) {
-			err = statusError(exitError)
-		}
-		return done, err
+		return changeRuntimes(ctx, d, o, runtimes.Undo)
 	}, c.runtimeTable)
+}
+
+// setupRuntimes sets them up for a Nodefile; empty: the default one.
+func setupRuntimes(ctx context.Context, d *api.Client, file string, o runtimes.Options) ([]runtimes.Runtime, error) {
+	cfg, _, err := node.Check(cmp.Or(file, filepath.Join(o.Root, config.DefaultFile)))
+	if err != nil {
+		return nil, err
+	}
+	o.DNS = cfg.ServiceRange.DNS
+	return changeRuntimes(ctx, d, o, runtimes.Setup)
+}
+
+// changeRuntimes returns a statusError if the change has failed for one of them.
+func changeRuntimes(ctx context.Context, d *api.Client, o runtimes.Options,
+	change func(runtimes.Options) ([]runtimes.Runtime, error)) ([]runtimes.Runtime, error) {
+	if filepath.Join("/", o.Root) == "/" {
+		o.Host = runtimes.ThisHost(ctx, d)
+	} else if o.Restart {
+		return nil, usagef("--restart is for the running server: leave out --root")
+	}
+	done, err := change(o)
+	if err == nil && slices.ContainsFunc(done, func(r runtimes.Runtime) bool { return r.Error != "" }) {
+		err = statusError(exitError)
+	}
+	return done, err
 }
 
 func (c *cli) runtimeAdoptCmd() *cobra.Command {

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -61,7 +62,7 @@ func Open(dir string) (*os.File, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("create state directory: %w", err)
 	}
-	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
+	f, err := os.OpenFile(filepath.Join(dir, lockFile), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("lock state directory: %w", err)
 	}
@@ -71,6 +72,28 @@ func Open(dir string) (*os.File, error) {
 			"another directory with node { state_dir … }", dir)
 	}
 	return f, nil
+}
+
+const lockFile = "lock"
+
+// InUse reports whether a process has locked the directory.
+func InUse(dir string) bool {
+	f, err := os.Open(filepath.Join(dir, lockFile))
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	return errors.Is(unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB), unix.EWOULDBLOCK)
+}
+
+// UsedBy reports whether a process has the directory's lock open.
+func UsedBy(dir string, pid int) bool {
+	lock, err := os.Stat(filepath.Join(dir, lockFile))
+	files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid))
+	return err == nil && slices.ContainsFunc(files, func(path string) bool {
+		f, err := os.Stat(path)
+		return err == nil && os.SameFile(f, lock)
+	})
 }
 
 // Left returns ErrLeft with the time, if the node of a directory left its cluster.

@@ -29,6 +29,7 @@ var ours = map[string][]string{
 	"atomicfile":        nil,
 	"handover":          nil,
 	"enter":             nil,
+	"systemd":           nil,
 	"capture":           nil,
 	"api":               nil,
 	"config":            nil,
@@ -47,7 +48,7 @@ var ours = map[string][]string{
 	"paths":             {"api", "state", "controller"},
 	"cni":               {"api", "config"},
 	"netavark":          {"api", "config"},
-	"runtimes":          {"cni"},
+	"runtimes":          {"api", "cni"},
 	"lab":               {"api", "config"},
 	"controller":        {"api", "config", "state"},
 	"service":           {"api", "state", "controller", "ipam", "internal/compat/oldlabels"},
@@ -98,7 +99,7 @@ var directives = map[string][]string{
 }
 
 // base may be imported by every package that is not in it.
-var base = []string{"spec", "reconcile", "supervise", "atomicfile", "handover", "enter"}
+var base = []string{"spec", "reconcile", "supervise", "atomicfile", "handover", "enter", "systemd"}
 
 // theirs says who may import a library: what is behind it, others must not see.
 var theirs = map[string][]string{

@@ -12,7 +12,8 @@ func TestSystemContainerd(t *testing.T) {
 	s := scenario.Up(t, lab.Options{Nodes: 2})
 	one := onNode(s, 1)
 	one.run("rm /usr/bin/podman /usr/sbin/dockerd") // Docker's containerd needs nothing
-	s.Want(one.run("nodectl runtime setup"), "^containerd +created /opt/cni/bin/nodenet", "created /etc/cni/net.d/10-nodenet.conflist")
+	s.Want(one.run("nodectl runtime setup"), "^containerd +created /opt/cni/bin/nodenet", "created /etc/cni/net.d/10-nodenet.conflist",
+		"created /usr/lib/cni/nodenet") // which Debian's config.toml names
 	one.start("containerd --log-level warn")
 	one.sees("ctr version", "Server:")
 

@@ -1,0 +1,37 @@
+// Package systemd starts and stops units of the host, and asks about them, by systemctl.
+package systemd
+
+import (
+	"context"
+	"fmt"
+	"os/exec"
+	"strconv"
+	"strings"
+)
+
+// Do runs a verb such as "restart" for a unit, and waits until it is done.
+func Do(ctx context.Context, verb, unit string) error {
+	out, err := exec.CommandContext(ctx, "systemctl", verb, unit).CombinedOutput()
+	if said := strings.Join(strings.Fields(string(out)), " "); err != nil && said != "" {
+		return fmt.Errorf("systemctl %s %s: %s", verb, unit, said)
+	}
+	if err != nil {
+		return fmt.Errorf("systemctl %s %s: %w", verb, unit, err)
+	}
+	return nil
+}
+
+// MainPID returns the process of a unit; 0: it has none, or the host has no systemd.
+func MainPID(ctx context.Context, unit string) int {
+	pid, _ := strconv.Atoi(ask(ctx, "show", "--property=MainPID", "--value", unit))
+	return pid
+}
+
+// ShutsDown reports whether the whole machine is being shut down.
+func ShutsDown(ctx context.Context) bool { return ask(ctx, "is-system-running") == "stopping" }
+
+// ask returns what systemctl prints. Its exit status is part of some answers, and no error.
+func ask(ctx context.Context, args ...string) string {
+	out, _ := exec.CommandContext(ctx, "systemctl", args...).Output()
+	return strings.TrimSpace(string(out))
+}
