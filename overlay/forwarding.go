@@ -80,8 +80,8 @@ var cardTypes = []string{"device", "bond", "team", "vlan", "macvlan", "ipvlan", 
 
 // userOf names something of the host that needs a sysctl to stay as nodenet has set it; empty: nothing does.
 // Forwarding is needed by a bridge or a tunnel that has an address and not the default route, such as
-// those of Docker, Podman, libvirt and WireGuard.
-func (c *cleaner) userOf(path string, links []netlink.Link) (string, error) {
+// those of Docker, Podman, libvirt and WireGuard, unless it was there while forwarding was off.
+func (c *cleaner) userOf(path string, changes map[string]sysctlChange, links []netlink.Link) (string, error) {
 	family := netlink.FAMILY_V4
 	switch {
 	case path == forwarding6, strings.HasSuffix(path, "/accept_ra"): // a host that forwards needs the value 2
@@ -114,7 +114,8 @@ func (c *cleaner) userOf(path string, links []netlink.Link) (string, error) {
 		uplink := slices.ContainsFunc(routes, func(r netlink.Route) bool {
 			return r.LinkIndex == index && (r.Dst == nil || r.Dst.IP.IsUnspecified())
 		})
-		if addressed && !uplink && !isOurs(l) && !slices.Contains(cardTypes, l.Type()) {
+		if addressed && !uplink && !isOurs(l) && !slices.Contains(cardTypes, l.Type()) &&
+			!slices.Contains(changes[path].Without, l.Attrs().Name) {
 			return l.Attrs().Name, nil
 		}
 	}

@@ -43,11 +43,13 @@ func TestConfigured(t *testing.T) {
 func TestForwardingAfterCleanup(t *testing.T) {
 	for name, c := range map[string]struct {
 		bridge, boot string // an address of docker0; the boot that the record names
+		without      []string
 		want         string
 	}{
 		"alone":                     {boot: thisBoot(), want: "0"},
 		"by an earlier release":     {want: "0"},
 		"beside Docker":             {boot: thisBoot(), bridge: "172.17.0.1/16", want: "1"},
+		"beside an older bridge":    {boot: thisBoot(), bridge: "172.17.0.1/16", without: []string{"docker0"}, want: "0"},
 		"beside a bridge with IPv6": {boot: thisBoot(), bridge: "fd17::1/64", want: "0"},
 		"in an earlier boot":        {boot: "another", want: "1"},
 	} {
@@ -61,7 +63,7 @@ func TestForwardingAfterCleanup(t *testing.T) {
 			if err != nil || changes[forwarding4].Boot != thisBoot() {
 				t.Fatalf("record %v, %v", changes, err)
 			}
-			changes[forwarding4] = sysctlChange{Before: "0", Set: "1", Boot: c.boot}
+			changes[forwarding4] = sysctlChange{Before: "0", Set: "1", Boot: c.boot, Without: c.without}
 			n.do(func() error { return sysctlsIn(dir).save(changes) })
 			n.do(func() error {
 				if v4, _, err := ForwardingOf(dir); err != nil || v4.TurnedOn != (c.boot != "another") {

@@ -135,7 +135,7 @@ func (c *cleaner) sysctls(s sysctlLog, links []netlink.Link) error {
 			continue // gone, or changed by others since
 		}
 		if err == nil {
-			user, err = c.userOf(path, links)
+			user, err = c.userOf(path, changes, links)
 		}
 		if user != "" {
 			stay[path] = ch

@@ -47,6 +47,8 @@ type sysctlChange struct {
 	Before string `json:"before"`
 	Set    string `json:"set"`
 	Boot   string `json:"boot,omitempty"` // empty: of a release that did not note it
+	// Without are the links that had an address before forwarding was turned on, and so do without it.
+	Without []string `json:"without,omitempty"`
 }
 
 // current returns the changes of this boot. One without a boot counts, unless the host's own
@@ -80,9 +82,16 @@ func (s sysctlLog) record(p *Plan, obs *Observed) error {
 		return err
 	}
 	for _, c := range todo {
-		if _, done := changes[c.Path]; !done {
-			changes[c.Path] = sysctlChange{Before: obs.Sysctls[c.Path], Set: c.Value, Boot: thisBoot()}
+		if _, done := changes[c.Path]; done {
+			continue
 		}
+		ch := sysctlChange{Before: obs.Sysctls[c.Path], Set: c.Value, Boot: thisBoot()}
+		for _, a := range obs.HostAddrs {
+			if v4 := a.Prefix.Addr().Is4(); c.Path == forwarding4 && v4 || c.Path == forwarding6 && !v4 {
+				ch.Without = append(ch.Without, a.Dev)
+			}
+		}
+		changes[c.Path] = ch
 	}
 	return s.save(changes)
 }
