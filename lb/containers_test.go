@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"nodenet/test/needs"
 )
 
 // dockerHost is a topology whose node has further networks, each with one machine at .2 and ::2.
@@ -19,9 +21,7 @@ type dockerHost struct {
 }
 
 func newDockerHost(t *testing.T) *dockerHost {
-	if _, err := exec.LookPath("iptables-nft"); err != nil {
-		t.Skip("needs iptables (iptables-nft)")
-	}
+	needs.Program(t, "iptables-nft")
 	d := &dockerHost{topology: newTopology(t, testView()), behind: map[string]*space{}, n: map[string]int{}}
 	d.halt()
 	for i, link := range []string{"docker0", "br-0123456789ab", "custom", "podman0", "br-lan", "wg0"} {
@@ -150,10 +150,11 @@ func TestUnpublishedPorts(t *testing.T) {
 }
 
 func TestUnpublishedPortsWithLegacy(t *testing.T) {
+	needs.Program(t, "iptables-legacy")
 	d := newDockerHost(t)
 	d.node.do(func() {
 		if out, err := exec.Command("iptables-legacy", "-t", "nat", "-S").CombinedOutput(); err != nil {
-			t.Skipf("no iptables-legacy here: %v %s", err, out)
+			needs.Kernel(t, fmt.Sprintf("tables of iptables-legacy (%v: %s)", err, out))
 		}
 	})
 	d.startDocker("iptables-legacy")

@@ -199,7 +199,7 @@ func compileAll(v Version, rules []bridgeRule, iptables bool) (out [][]expr.Any)
 		case iptables:
 			const established, related, dnat = 1 << 1, 1 << 2, 1 << 7 // xt_conntrack.h
 			info := new(xt.ConntrackMtinfo3)
-			info.MatchFlags, info.StateMask = uint16(xt.ConntrackState|xt.ConntrackStateAlias), established|related|dnat
+			info.MatchFlags, info.StateMask = uint16(xt.ConntrackState), established|related|dnat
 			out = append(out, append([]expr.Any{&expr.Match{Name: "conntrack", Rev: 3, Info: info}}, r.compile(v, true)...))
 		default:
 			for _, known := range []Stmt{MatchState{Established | Related}, MatchDNAT{}} {
