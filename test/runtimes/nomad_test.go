@@ -109,10 +109,13 @@ func TestSystemNomad(t *testing.T) {
 	}
 	s.Want(s.Run("node2", "nodectl endpoints"), `^bridged-\S+ +10\.244\.`, `^routed-\S+ +10\.244\.`, `^local-\S+ +192\.168\.1\.11 `)
 
-	t.Log("the job stops")
-	one.run("nomad job stop -detach shop")
+	t.Log("a new version replaces the old one")
+	rollOut(s, one)
+
+	t.Log("the jobs stop")
+	one.run("nomad job stop -detach shop; nomad job stop -detach api")
 	two.sees("nodectl --socket /node/nodectl.sock endpoints | wc -l", "1")
-	s.Reject(s.Run("node2", "nodectl service ls"), "bridged", "routed", "local")
+	s.Reject(s.Run("node2", "nodectl service ls"), "bridged", "routed", "local", "api")
 
 	t.Log("Nomad has tried no connection beyond the LAN and the cluster")
 	s.Want(s.Run("router", "nft list table ip lan"), "counter packets 0 ")
