@@ -230,6 +230,7 @@ type Endpoint struct {
 	Netns     string            `json:"netns,omitempty"`     // path on its node
 	Interface string            `json:"interface,omitempty"` // in the network namespace
 	Created   spec.Time         `json:"created,omitzero"`
+	Names     []string          `json:"names,omitempty"` // of a container, as the user wrote them; its own first
 }
 
 // Route is a route, with its neighbour and forwarding entry, that the overlay

@@ -24,6 +24,7 @@ type ServiceBackend struct {
 	Port     uint16      `json:"port,omitempty"` // of an explicit backend that has one
 	Ports    []spec.Port `json:"ports"`          // targets of the service's ports, in their order; port 0: none
 	Name     string      `json:"name,omitempty"`
+	Names    []string    `json:"names,omitempty"`    // of a container; see Endpoint
 	Endpoint string      `json:"endpoint,omitempty"` // ID; empty: explicit
 	Node     string      `json:"node,omitempty"`
 	Zone     string      `json:"zone,omitempty"` // of the node

@@ -78,6 +78,8 @@ type Options struct {
 	Boot        string                                  // see ThisBoot
 	// LabelsFollow reports whether a runtime will describe a new attachment; nil: none does.
 	LabelsFollow func(*spec.Attachment) bool
+	// RouteServices gives a container its routes to services; see overlay.Overlay.
+	RouteServices func(*spec.Attachment, spec.ServiceRange) error
 }
 
 // Links makes, removes and compares interfaces; see overlay.Overlay.
@@ -111,10 +113,13 @@ type Attachments struct {
 	Options
 	attaching inflight                          // IDs of attachments
 	existing  atomic.Pointer[map[string]string] // see NoteExisting
+	routed    routed
 }
 
 // New returns the workloads of this node.
-func New(o Options) *Attachments { return &Attachments{Options: o} }
+func New(o Options) *Attachments {
+	return &Attachments{Options: o, routed: routed{wake: make(chan struct{}, 1)}}
+}
 
 // Attach adds interfaces to a network namespace, with addresses and a name. It
 // returns when they can be used: the records are durable, and this node's
@@ -186,7 +191,7 @@ func (c *Attachments) find(r api.DetachRequest) (id string, eps []*state.Endpoin
 	if r.ID == "" && r.Name != "" { // an endpoint without a name is found by its ID only
 		ns := cmp.Or(r.Namespace, spec.DefaultNamespace)
 		for _, e := range all {
-			if e.Name == r.Name && e.Namespace == ns {
+			if (e.Name == r.Name || e.Container != nil && e.Title() == r.Name) && e.Namespace == ns {
 				r.ID = spec.AttachmentID(e.ID)
 				break
 			}

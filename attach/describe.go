@@ -75,6 +75,7 @@ func (c *Attachments) Describe(ctx context.Context, id string, d api.Description
 	if err != nil {
 		return err
 	}
+	c.routed.again(id)
 	if err := c.CheckLabels("", d.Labels); err != nil {
 		return api.Invalid("labels of %s declare no service: %v", d.Name, err)
 	}

@@ -197,7 +197,7 @@ func (p *parser) named(b block) (name, namespace, title string) {
 		namespace = spec.DefaultNamespace
 	}
 	name = p.label(b, b.name(), kind+" name", name)
-	if namespace = p.label(b, b.name(), "namespace", namespace); name == "" || namespace == "" {
+	if namespace = p.label(b, b.name(), "namespace", word.AsNamespace(namespace)); name == "" || namespace == "" {
 		return "", "", b.name()
 	}
 	title = kind + " " + name + "." + namespace

@@ -29,6 +29,7 @@ type clientIndex struct {
 	near     map[state.NodeID]uint8 // other nodes are far
 	local    map[string]bool        // networks whose addresses mean something on their node only
 	noSearch map[string]bool        // networks with `search off`
+	varying  map[string]int         // names of containers; see containers.go
 }
 
 // clientShards is how many parts an index is copied in when it changes.
@@ -62,7 +63,7 @@ func clientsOf(old *clientIndex, v *state.View, resolver []netip.Addr) *clientIn
 		}
 		return c
 	}
-	c.shards = old.shards
+	c.shards, c.varying = old.shards, old.varying
 	for _, p := range diff.Endpoints {
 		if p.Old != nil {
 			d.endpoint(p.Old, false)
@@ -92,13 +93,19 @@ func nearNodes(v *state.View) map[state.NodeID]uint8 {
 // clientChange changes an index before it is published.
 type clientChange struct {
 	*clientIndex
-	owned map[uint8]bool // shards that are its alone
+	owned       map[uint8]bool // shards that are its alone
+	ownsVarying bool
 }
 
 // endpoint adds or removes an endpoint's addresses.
 func (d *clientChange) endpoint(e *state.EndpointView, add bool) {
 	if d.local[e.Network] && e.Owner != d.view.Self && e.Mode != "host" {
 		return
+	}
+	if add {
+		d.container(e, 1)
+	} else {
+		d.container(e, -1)
 	}
 	addrs := e.Addrs
 	if e.Mode == "host" && e.Owner == d.view.Self {

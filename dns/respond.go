@@ -127,6 +127,9 @@ func (r *responder) respond(t *table, msg, out []byte) int {
 
 // follow takes the steps of the plan.
 func (r *responder) follow() int {
+	if r.plan.search != nil && r.plan.search.Claims(&r.Writer) {
+		return 0
+	}
 	for i := range r.plan.steps {
 		s := &r.plan.steps[i]
 		if s.Responder == nil {

@@ -269,9 +269,9 @@ func (cs *containers) warnings() (list []string) {
 	for _, e := range cs.attached() {
 		switch {
 		case e.Pending():
-			closed = append(closed, e.FullName())
+			closed = append(closed, e.Title())
 		case len(e.Labels) == 0:
-			open = append(open, e.FullName())
+			open = append(open, e.Title())
 		}
 	}
 	down := len(cs.attached()) > 0 && !cs.client.listens()

@@ -158,6 +158,7 @@ func (d *Docker) joined(a *api.Attachment) *joinAnswer {
 		out.StaticRoutes = append(out.StaticRoutes, staticRoute{Destination: r.Prefix.String(), NextHop: r.Via.String()})
 	}
 	sn := d.Store.Snapshot()
+	out.StaticRoutes = append(out.StaticRoutes, d.serviceRoutes(sn, a.ID, i)...)
 	nw, _ := d.Network(sn, i.Network)
 	gateway, gateway6 := i.Addr(false).Gateway, i.Addr(true).Gateway
 	d.mu.Lock()
@@ -168,16 +169,8 @@ func (d *Docker) joined(a *api.Attachment) *joinAnswer {
 		out.DisableGatewayService = true
 	case adopted: // its open connections need the default route that it has
 		out.DisableGatewayService = true
-		if services := d.Config.ServiceRange.Prefix; len(d.interfaces(sn, a.ID)) == 1 {
-			out.StaticRoutes = append(out.StaticRoutes, staticRoute{Destination: services.String(), NextHop: gateway.String()})
-		}
 	case nw != nil && nw.Internal:
 		out.DisableGatewayService = true
-		// The way to names, once for each container.
-		if dns := d.Config.ServiceRange.DNS; len(d.interfaces(sn, a.ID)) == 1 {
-			out.StaticRoutes = append(out.StaticRoutes, staticRoute{Destination: netip.PrefixFrom(dns, dns.BitLen()).String(),
-				NextHop: gateway.String()})
-		}
 	default:
 		out.Gateway = gateway.String()
 		if gateway6.IsValid() {

@@ -132,7 +132,7 @@ func (d *Docker) readAll(ctx context.Context) error {
 	}
 	for _, e := range slices.DeleteFunc(left, accounted) {
 		if err := d.Attachments.Detach(ctx, api.DetachRequest{ID: e.ID}); err != nil {
-			errs = append(errs, fmt.Errorf("detach %s, which has ended: %w", e.FullName(), err))
+			errs = append(errs, fmt.Errorf("detach %s, which has ended: %w", e.Title(), err))
 		}
 	}
 	return errors.Join(errs...)

@@ -108,7 +108,8 @@ func TestContainer(t *testing.T) {
 			`{"Interface":{"AddressIPv6":"fd00:10:244::9/120"}}`},
 		{"NetworkDriver.Join", `{"EndpointID": "` + id + `", "SandboxKey": "/var/run/docker/netns/0123456789ab"}`,
 			`{"InterfaceName":{"SrcName":"` + spec.HostIfName("0123456789ab/eeeeeeeeeeee peer") + `","DstPrefix":"eth"},"Gateway":"10.244.0.1","GatewayIPv6":"fd00:10:244::1",` +
-				`"StaticRoutes":[{"Destination":"10.244.0.0/16","RouteType":0,"NextHop":"10.244.0.1"},{"Destination":"fd00:10:244::/112","RouteType":0,"NextHop":"fd00:10:244::1"}],` +
+				`"StaticRoutes":[{"Destination":"10.244.0.0/16","RouteType":0,"NextHop":"10.244.0.1"},{"Destination":"fd00:10:244::/112","RouteType":0,"NextHop":"fd00:10:244::1"},` +
+				`{"Destination":"10.96.0.0/12","RouteType":0,"NextHop":"10.244.0.1"}],` +
 				`"DisableGatewayService":false}`},
 		{"NetworkDriver.ProgramExternalConnectivity", `{"EndpointID": "` + id + `", "Options": {"com.docker.network.portmap": [
 			{"Proto": 6, "Port": 80, "HostIP": "0.0.0.0", "HostPort": 8080, "HostPortEnd": 8080}, {"Proto": 6, "Port": 80, "HostIP": "::", "HostPort": 8080, "HostPortEnd": 8080}]}}`, `{}`},

@@ -26,7 +26,7 @@ func (t *Table) bridgeTable() TableSpec {
 	sets := append(append(t.elems.of("bridge"), pluggable), t.guestSets()...)
 	for _, v := range versions {
 		toBridge := Lift{[]Field{v.saddr()}, v.name("senders")}
-		rules := slices.Concat(lift[v], t.askRules(v), []Rule{answerRule(v)}, policeRules(v))
+		rules := slices.Concat(lift[v], t.askRules(v), []Rule{answerRule(v)}, t.shadowRules(v), policeRules(v))
 		if v == V4 && len(t.here) > 0 {
 			// A workload on a LAN sends these packets to the LAN's router, which has no route for them.
 			sets = append(sets, intervals(V4, "here", t.here))

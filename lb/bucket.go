@@ -94,16 +94,24 @@ func (c class) chain() Chain {
 		if c&fromSome != 0 {
 			add(inL4, notIn(set("from"), append([]Field{v.saddr()}, port...)...), drop)
 		}
+		pick := Field{ID: FieldSlot, Mod: uint32(c.slots())}
+		hash := Field{ID: FieldHash, Mod: uint32(c.slots()), V: v}
+		if c&(bySource|byMaglev) != 0 {
+			pick = hash
+		}
+		if c&byNetwork != 0 {
+			slot := pick
+			if c&sticky == sticky { // these clients keep their backends by their addresses
+				slot = hash
+			}
+			add(inL4, DNATMap{V: v, Fields: slices.Concat([]Field{iif}, port, []Field{slot}), Map: set("neteps")})
+		}
 		if c&sticky == sticky {
 			// What is remembered of a backend that is not one any more is forgotten.
 			client := append([]Field{v.saddr()}, target...)
 			add(inL4, SetPriority{client, v.name("aff")},
 				DNATMap{V: v, Fields: append(slices.Clip(port), priority), Map: set("affeps")})
 			add(inL4, Unlearn{Fields: client, Map: v.name("aff")})
-		}
-		pick := Field{ID: FieldSlot, Mod: uint32(c.slots())}
-		if c&(bySource|byMaglev) != 0 {
-			pick = Field{ID: FieldHash, Mod: uint32(c.slots()), V: v}
 		}
 		add(inL4, DNATMap{V: v, Fields: append(slices.Clip(port), pick), Map: set("eps"), KeepPort: c.kind() == ofRange})
 	}

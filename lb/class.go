@@ -14,12 +14,13 @@ import (
 type class uint32
 
 const (
-	bySource class = 1 << (16 + iota) // the slot is found by a hash of the client's address
-	byMaglev                          // the same, in a consistent table
-	inRange                           // the slots are those of a range of ports
-	fromSome                          // some clients only
-	onSome                            // of a node port: on some of the host's addresses only
-	onNode                            // the port is a node port
+	bySource  class = 1 << (16 + iota) // the slot is found by a hash of the client's address
+	byMaglev                           // the same, in a consistent table
+	inRange                            // the slots are those of a range of ports
+	fromSome                           // some clients only
+	onSome                             // of a node port: on some of the host's addresses only
+	onNode                             // the port is a node port
+	byNetwork                          // clients on some networks have slots of their own
 )
 
 // The rules after translation look at priorities with these upper bits only.
@@ -46,7 +47,7 @@ func (c class) elem() string { return string(key(nil).host(uint32(c))) }
 var asked = []struct {
 	flag class
 	name string
-}{{inRange, "range"}, {onSome, "on"}, {fromSome, "from"}, {sticky, "sticky"}}
+}{{inRange, "range"}, {onSome, "on"}, {fromSome, "from"}, {byNetwork, "net"}, {sticky, "sticky"}}
 
 // kind is that of the ports that have the class.
 func (c class) kind() portKind {

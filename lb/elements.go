@@ -22,16 +22,19 @@ const (
 )
 
 const (
-	setVIPs       = setOn + 1 + iota // virtual addresses that services have, with or without backends
-	setExternal                      // addresses outside of the service ranges on which services answer
-	setReserved                      // those of them that the cluster announces
-	setIDs                           // backend with affinity → its identity
-	setHairpin                       // address of a backend on this node, twice
-	setRemote                        // targets of node and published ports that are not on this node
-	setPublish                       // address, proto, port → target
-	setPublishAny                    // the same on all addresses of the host
-	setBackends                      // backend on this node → MAC of its bridge; table bridge
-	setSenders                       // the same by address
+	setVIPs         = setOn + 1 + iota // virtual addresses that services have, with or without backends
+	setExternal                        // addresses outside of the service ranges on which services answer
+	setReserved                        // those of them that the cluster announces
+	setIDs                             // backend with affinity → its identity
+	setHairpin                         // address of a backend on this node, twice
+	setRemote                          // targets of node and published ports that are not on this node
+	setPublish                         // address, proto, port → target
+	setPublishAny                      // the same on all addresses of the host
+	setRetry                           // ports whose refusals are dropped; see retry.go
+	setRetryNode                       // the same for node ports
+	setNetworkSlots                    // bridge, port, slot → backend; see networkslots.go
+	setBackends                        // backend on this node → MAC of its bridge; table bridge
+	setSenders                         // the same by address
 
 	setSelectedIn  // daddr → class of what it may get
 	setSelectedOut // saddr → class of what it may send
@@ -57,6 +60,12 @@ const (
 	setGuests   // ports that others plugged into our bridges
 	setStations // address on an Ethernet segment → MAC
 	setLANs     // address of a workload on a LAN → MAC of the bridge there
+
+	// See shadow.go.
+	setShadows     // address → MAC of its bridge
+	setVacant      // the same for those that no backend has
+	setShadowPorts // proto . port
+	setPending     // addresses of containers whose labels have not arrived
 	numSets
 )
 
@@ -101,6 +110,14 @@ func declare(v Version) [numSets]Set {
 		setSources:     {Name: "sources", Key: []Kind{KindIfname, KindEther, KindAddr}},
 		setGuests:      {Name: "guests", Key: []Kind{KindIfname}},
 		setStations:    {Name: v.name("stations"), Key: []Kind{from}, Val: mac},
+		setRetry:       {Name: v.name("retry"), Key: target},
+		setRetryNode:   {Name: v.name("npretry"), Key: target[1:]},
+		setNetworkSlots: {Name: v.name("neteps"), Key: slices.Concat([]Kind{KindIfname}, target, []Kind{KindSlot}),
+			Val: backend},
+		setShadows:     {Name: v.name("shadows"), Key: addr, Val: mac},
+		setVacant:      {Name: v.name("vacant"), Key: []Kind{from}, Val: mac},
+		setShadowPorts: {Name: "shadowports", Key: target[1:]},
+		setPending:     {Name: v.name("pending"), Key: addr},
 		setLANs:        {Name: "lans", Key: []Kind{KindAddr}, Val: mac},
 	}
 	for kind := range numPortKinds {

@@ -27,6 +27,7 @@ type environment struct {
 	blind    []netip.Prefix // blocks whose replies do not find the way back by this node
 	card     uint32         // see cardMark
 	segments bool           // there are networks that are one
+	shadows  bool           // there are services with shadows
 }
 
 func newEnvironment(v *state.View, l Local) *environment {
@@ -35,6 +36,7 @@ func newEnvironment(v *state.View, l Local) *environment {
 	s.networks = networksOf(v, l)
 	s.blind = blindBlocks(v, &l)
 	s.card = cardMark(v, &l)
+	s.shadows = countShadowed(v) > 0
 	for i := range v.Networks {
 		if v.Networks[i].Local() {
 			s.far[v.Networks[i].Name] = true
@@ -65,6 +67,7 @@ type serviceState struct {
 	loopback  []Publish
 	targets   []hosted
 	sticky    []Target // backends that clients keep
+	needs     []needed // further elements
 	backends  int      // different addresses of one version, for people
 	warnings  []string
 }
@@ -74,6 +77,18 @@ type serviceState struct {
 type hosted struct {
 	Target
 	host bool
+}
+
+// needed is an element of a set.
+type needed struct {
+	set     setID
+	version Version
+	Elem
+}
+
+// need adds an element to the set of an address's IP version.
+func (p *serviceState) need(set setID, a netip.Addr, k key, val string) {
+	p.needs = append(p.needs, needed{set, versionOf(a), Elem{Key: string(k), Val: val}})
 }
 
 func (p *serviceState) warn(format string, args ...any) {
@@ -248,7 +263,7 @@ func (env *environment) base(rev uint64) Table {
 	l := &env.l
 	t := Table{Rev: rev, Range: l.Range.Masked(), Range6: l.Range6.Masked(), Resolver: l.Resolver,
 		Resolver6: l.Resolver6, held: l.held, marks: l.Marks, blind: env.blind, card: env.card, segments: env.segments,
-		Addrs: slices.Clone(l.NodeAddrs), Networks: env.networks}
+		shadows: env.shadows, Addrs: slices.Clone(l.NodeAddrs), Networks: env.networks}
 	for _, b := range l.Bridges {
 		if !b.usable() {
 			continue

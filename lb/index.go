@@ -36,6 +36,7 @@ type index struct {
 	live      *liveSets // what services share, and policies
 
 	services, backends int
+	shadowed           int             // see countShadowed
 	warned             map[string]bool // services with warnings
 }
 
@@ -52,6 +53,7 @@ func newIndex(v *state.View, l Local, had slots) *index {
 		owners: make(map[Target][]*Frontend, n), contested: make(map[Target]bool), ranges: make(map[Target][]*Frontend),
 		ports: make(map[Target]*Frontend, n),
 		made:  newChainset().with(had.made), live: newLiveSets(), warned: make(map[string]bool),
+		shadowed: countShadowed(v),
 	}
 	var cs changeSet
 	for s := range v.Services() {
@@ -123,6 +125,9 @@ func (ix *index) count(p *serviceState, d int) {
 	}
 	for _, x := range p.sticky {
 		ix.live.count(setIDs, x.Addr, keyTarget(x), backendID(netip.AddrPortFrom(x.Addr, x.Port)).elem(), d)
+	}
+	for _, e := range p.needs {
+		ix.live[e.set][e.version].count(e.Elem, d)
 	}
 	if len(p.vips) > 0 {
 		ix.services += d
@@ -207,7 +212,7 @@ func (ix *index) owner(c []*Frontend) *Frontend {
 // service: the base stays, no node went to another zone, and no endpoint moved
 // between networks under a service that does not show it.
 func (ix *index) follow(v *state.View, c *state.Changes) bool {
-	if c.All || c.Networks || c.Nodes && (!maps.Equal(ix.env.zones, zonesOf(v)) ||
+	if c.All || c.Networks || ix.env.shadows != (ix.shadowedAfter(c) > 0) || c.Nodes && (!maps.Equal(ix.env.zones, zonesOf(v)) ||
 		!slices.Equal(ix.env.blind, blindBlocks(v, &ix.env.l))) {
 		return false
 	}
@@ -224,7 +229,7 @@ func (ix *index) follow(v *state.View, c *state.Changes) bool {
 // Its cost is that of the services in c.
 func (ix *index) change(v *state.View, c *state.Changes) (Ops, staleFlows) {
 	var cs changeSet
-	ix.view, ix.base.Rev = v, v.Rev
+	ix.view, ix.base.Rev, ix.shadowed = v, v.Rev, ix.shadowedAfter(c)
 	for _, s := range c.Services {
 		if s.New == nil {
 			ix.put(s.Old.Key(), nil, &cs)

@@ -266,6 +266,8 @@ func (c *compiler) stmt(s Stmt) {
 		c.add(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 13, Len: 1})
 		c.mask([]byte{syn | rst})
 		c.equal(s.Not, syn)
+	case MatchRefusal:
+		c.refusal()
 	case MatchGroup:
 		c.add(&expr.Meta{Key: expr.MetaKeyIIFGROUP, Register: 1})
 		c.equal(s.Not, binaryutil.NativeEndian.PutUint32(s.Group)...)

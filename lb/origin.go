@@ -144,6 +144,9 @@ func (o *origins) count(interfaces []*state.EndpointView, d int) {
 		}
 		for _, a := range e.Addrs {
 			o.take(a, d)
+			if e.Pending() && e.Kind == state.EndpointDocker {
+				o.live.count(setPending, a, key(nil).addr(a), "", d)
+			}
 			if to := o.env.l.LANs[e.Network]; len(to) == 6 && a.Is4() {
 				o.live.count(setLANs, a, key(nil).addr(a), string(key(nil).ether([6]byte(to))), d)
 			}

@@ -92,9 +92,11 @@ func (t *Table) chains() []Chain {
 	guardOut := guard
 	if t.marks != 0 { // way_back has it for the packets of others
 		guardOut = append([]Rule{t.ended()}, guard...)
+	} else {
+		guard = append([]Rule{toRefusals()}, guard...)
 	}
 	dispatch := []Rule{{jump("dispatch")}, {MatchIPv6{}, jump("dispatch6")}}
-	pre := slices.Clone(dispatch)
+	pre := slices.Concat(dispatch, t.toShadows())
 	for _, v := range versions {
 		pre = append(pre, returning(v))
 	}
@@ -122,7 +124,7 @@ func (t *Table) chains() []Chain {
 		{Name: "guard_out", Type: "filter", Hook: "output", Priority: -90, Rules: guardOut},
 		{Name: "forward", Type: "filter", Hook: "forward", Priority: 0, Rules: forward},
 		{Name: "post", Type: "nat", Hook: "postrouting", Priority: 100, Rules: post},
-		t.internals(),
+		t.internals(), refusals(),
 	}, chains, chains6, marked())
 }
 

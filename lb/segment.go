@@ -17,8 +17,13 @@ import (
 
 var everybody4 = host(netip.AddrFrom4([4]byte{255, 255, 255, 255}))
 
+// asksOther matches a question for the MAC of an address that is not the sender's own.
+func asksOther(v Version) Rule {
+	return [...]Rule{V4: {notIn("own", arpEther, arpTarget)}, V6: {MatchICMP{V6, 135, 135}, notIn("own6", ether, target6)}}[v]
+}
+
 func (t *Table) askRules(v Version) (out []Rule) {
-	ask := [...]Rule{V4: {notIn("own", arpEther, arpTarget)}, V6: {MatchICMP{V6, 135, 135}, notIn("own6", ether, target6)}}[v]
+	ask := asksOther(v)
 	target, stations := [...]Field{V4: arpTarget, V6: target6}[v], v.name("stations")
 	if t.segments {
 		out = append(out, slices.Concat(ask, Rule{in("attached", iif), Answer{v, stations}, accept}))

@@ -59,6 +59,7 @@ func (env *environment) service(v *state.View, s *state.ServiceView) *serviceSta
 	for i := range s.Ports {
 		d.port(i)
 	}
+	d.liftShadows()
 	d.backends = max(len(d.counted[V4]), len(d.counted[V6]))
 	return d.serviceState
 }
@@ -110,8 +111,9 @@ type members struct {
 	lasting    []netip.AddrPort
 }
 
-// members sorts a port's backends, as far into a range as offset says.
-func (d *derivation) members(i int, offset uint16) (out [len(versions)]members) {
+// members sorts a port's backends, as far into a range as offset says. It has the addresses for
+// clients on a network, or with "" those for all others.
+func (d *derivation) members(i int, offset uint16, network string) (out [len(versions)]members) {
 	seen := make(map[netip.AddrPort]int, len(d.s.Backends)) // of candidates, from 1
 	// Connections go on to a backend that fell silent, and end when it is gone.
 	connected := word.ProtocolNumber(d.s.Ports[i].Protocol) != UDP
@@ -120,7 +122,7 @@ func (d *derivation) members(i int, offset uint16) (out [len(versions)]members) 
 		if !d.usable[n] || i >= len(b.Targets) || b.Targets[i] == 0 || int(b.Targets[i])+int(offset) > 65535 {
 			continue
 		}
-		to := netip.AddrPortFrom(b.Addr, b.Targets[i]+offset)
+		to := netip.AddrPortFrom(b.On(network), b.Targets[i]+offset)
 		m := &out[versionOf(b.Addr)]
 		c := candidate{weighted: weighted{to, max(1, int(b.Weight))}, near: d.env.near(b),
 			draining: !b.Ready && b.Draining}
@@ -161,7 +163,7 @@ func (d *derivation) single(i int, proto uint8, offset uint16) {
 		d.warn("service %s: node port %d is outside %d-%d", d.key, nodePort, l.NodePortFirst, l.NodePortLast)
 		nodePort = 0
 	}
-	d.derive(d.members(i, offset), Frontend{Proto: proto, Port: port.Port + offset}, nodePort)
+	d.derive(i, offset, Frontend{Proto: proto, Port: port.Port + offset}, nodePort)
 }
 
 // portRange derives a range of ports that go to the same ports of the backends.
@@ -171,19 +173,23 @@ func (d *derivation) portRange(i int, proto uint8) {
 	if port.NodePort != 0 {
 		d.warn("service %s ports %d-%d: a range has no node port", d.key, port.Port, port.Last)
 	}
-	d.derive(d.members(i, 0), Frontend{Proto: proto, Port: port.Port, Last: port.Last}, 0)
+	d.derive(i, 0, Frontend{Proto: proto, Port: port.Port, Last: port.Last}, 0)
 }
 
 // derive adds the frontends of a port on all addresses of the service, and its
 // node port unless that is 0.
-func (d *derivation) derive(all [len(versions)]members, base Frontend, nodePort uint16) {
+func (d *derivation) derive(i int, offset uint16, base Frontend, nodePort uint16) {
 	base.Name = d.key
+	all, first := d.members(i, offset, ""), len(d.frontends)
+	d.shadows(i, offset, base)
 	for _, v := range versions {
 		m := &all[v]
 		base.Lasting = m.lasting
 		for _, a := range d.vips {
 			if versionOf(a) == v {
-				d.frontends = append(d.frontends, d.inside(base, a, m))
+				f := d.inside(base, a, m)
+				d.networkSlots(&f, i, offset)
+				d.frontends = append(d.frontends, f)
 			}
 		}
 		for _, a := range d.externals {
@@ -196,6 +202,9 @@ func (d *derivation) derive(all [len(versions)]members, base Frontend, nodePort 
 			np.Port = nodePort
 			d.frontends = append(d.frontends, d.outside(np, anyOf(v), m))
 		}
+	}
+	if slices.Contains(d.s.Spare, i) {
+		d.retry(d.frontends[first:])
 	}
 }
 
@@ -268,6 +277,20 @@ func (d *derivation) reach(s *Frontend, host bool) {
 		for p := int(to.Port); p <= int(max(s.Last, to.Port)); p++ {
 			to.Port = uint16(p)
 			d.targets = append(d.targets, hosted{to, host})
+		}
+	}
+	d.keepLifting(s)
+}
+
+// keepLifting notes the targets on this node that have no slot but may have connections. Their replies to
+// a client on the same bridge must still be translated back.
+func (d *derivation) keepLifting(s *Frontend) {
+	for _, b := range s.Lasting {
+		if !d.env.isLocal(b.Addr()) || slices.Contains(s.Backends, b) {
+			continue
+		}
+		for p := int(b.Port()); p <= int(max(s.Last, b.Port())); p++ {
+			d.targets = append(d.targets, hosted{Target: Target{b.Addr(), s.Proto, uint16(p)}})
 		}
 	}
 }

@@ -117,6 +117,7 @@ type Table struct {
 	blind              []netip.Prefix // see environment.blind
 	card               uint32         // see cardMark
 	segments           bool           // see environment.segments
+	shadows            bool           // see environment.shadows
 	served             []string       // see BridgeInfo
 	held               bool           // the chains of untracked are in table nodenet-hold
 }

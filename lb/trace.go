@@ -251,7 +251,7 @@ func (t *tracer) matches(s Stmt) bool {
 		return p.Proto == TCP && s.Not == (p.State != 0)
 	case MatchState:
 		return p.State&s.States != 0 || t.v.Notrack && s.States&Untracked != 0
-	case MatchGroup, MatchTagged:
+	case MatchGroup, MatchTagged, MatchRefusal:
 		return false
 	case MatchReceiver: // as if the receiver were on the same bridge
 		return !s.Host

@@ -29,6 +29,7 @@ func (t *Table) wayBack() []Chain {
 		{MatchAssured{}, MatchMark{Not: true, Bits: t.marks}, accept},
 		{MatchState{Untracked}, accept},
 		t.ended(),
+		toRefusals(),
 		{MatchMark{Bits: t.marks}, MatchReply{}, jump("replies")},
 	}
 	for _, v := range versions {

@@ -249,7 +249,7 @@ func usersOf(v *state.View, network string, node state.NodeID) (users []string) 
 		if e.Network != network || node != "" && e.Owner != node {
 			continue
 		}
-		users = append(users, e.FullName()+" on "+v.NodeName(e.Owner))
+		users = append(users, e.Title()+" on "+v.NodeName(e.Owner))
 	}
 	slices.Sort(users)
 	return users

@@ -91,8 +91,9 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		CheckLabels: func(namespace string, labels map[string]string) error {
 			return errors.Join(n.services.CheckLabels(namespace, labels), webroutes.CheckLabels(namespace, labels))
 		},
-		LabelsFollow: func(a *spec.Attachment) bool { return n.docker.LabelsFollow(a) || n.podman.LabelsFollow(a) },
-		Held:         n.leases.Offered, Advertise: advertise, Boot: n.boot,
+		RouteServices: n.overlay.RouteServices,
+		LabelsFollow:  func(a *spec.Attachment) bool { return n.docker.LabelsFollow(a) || n.podman.LabelsFollow(a) },
+		Held:          n.leases.Offered, Advertise: advertise, Boot: n.boot,
 		Resolver: func(namespace string) api.DNSConfig {
 			return dns.WorkloadConfig(dns.ClusterZone(n.Config.Servers), namespace, n.Config.ServiceRange.DNS)
 		},

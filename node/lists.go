@@ -24,6 +24,7 @@ func endpoints(v *state.View, guests []overlay.Guest) []api.Endpoint {
 			ID: e.ID, Node: v.NodeName(e.Owner), Network: e.Network, Namespace: e.Namespace, Name: e.Name, Addrs: e.Addrs,
 			MAC: e.MAC, Kind: e.Kind, Ready: e.Ready && e.Why == "", Serving: e.Serving, Labels: e.Labels,
 			HostIf: cmp.Or(e.HostIf, ports[e.MAC]), Netns: e.Netns, Interface: e.IfName, Created: spec.Time(e.Created), Ports: e.Ports,
+			Names: e.Names(),
 		})
 	}
 	return out

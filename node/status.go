@@ -11,6 +11,7 @@ import (
 	"nodenet/api"
 	"nodenet/ipam"
 	"nodenet/node/members"
+	"nodenet/node/names"
 	"nodenet/node/space"
 	"nodenet/reconcile"
 	"nodenet/spec"
@@ -119,6 +120,7 @@ func (n *Node) subsystems(v *state.View) []api.SubsystemStatus {
 	}
 	add(n.podman.Status(v.Rev))
 	add(n.nomad.Status(v.Rev))
+	add(names.Status(v))
 	add(n.versions.Status(v))
 	if r := n.Store.HorizonReset(); r != nil {
 		parts = append(parts, api.SubsystemStatus{

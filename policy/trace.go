@@ -142,20 +142,26 @@ func policyEnd(v *state.View, word string, port uint16, protocol string) ([]neti
 		return []netip.AddrPort{netip.AddrPortFrom(a, port)}, nil
 	}
 	name, ns := spec.SplitName(word)
+	found, err := spec.FindCalled(word, v.Endpoints(), (*state.EndpointView).Called)
+	s := v.ServiceCalled(word, found)
+	// A workload comes before a service of the same name, but not by an alias.
+	exact := func(e *state.EndpointView) bool {
+		return len(e.Addrs) > 0 && (e.ID == word || e.Name == name && e.Namespace == ns)
+	}
+	if s != nil && !slices.ContainsFunc(found, exact) {
+		return backendsAt(s, port, protocol)
+	}
+	if err != nil {
+		return nil, api.Invalid("%v", err)
+	}
 	var out []netip.AddrPort
-	for e := range v.Endpoints() {
-		if e.ID != word && (e.Name != name || e.Namespace != ns) {
-			continue
-		}
+	for _, e := range found {
 		for _, a := range e.Addrs {
 			out = append(out, netip.AddrPortFrom(a, port))
 		}
 	}
 	if len(out) > 0 {
 		return out, nil
-	}
-	if s := v.Service(ns + "/" + name); s != nil {
-		return backendsAt(s, port, protocol)
 	}
 	return nil, &api.Error{Code: api.CodeNotFound, Message: fmt.Sprintf("%s: no endpoint, service or address of that "+
 		"name: `nodectl endpoints` lists them", word)}

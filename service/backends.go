@@ -134,11 +134,18 @@ func pickBackend(v *state.View, s *state.ServiceView, text string) (*state.Backe
 			found = append(found, b)
 		}
 	}
+	if len(found) == 0 {
+		found = backendsCalled(v, s, text)
+	}
 	// ADDR means the one without a port, if there is one.
 	for _, b := range found {
 		if len(found) > 1 && b.Endpoint == "" && b.Key == text {
 			return b, nil
 		}
+	}
+	// The IPv4 and the IPv6 address of an endpoint are one backend.
+	if len(found) == 2 && found[0].Key == found[1].Key {
+		found = found[:1]
 	}
 	switch len(found) {
 	case 0:
@@ -157,6 +164,18 @@ func pickBackend(v *state.View, s *state.ServiceView, text string) (*state.Backe
 	}
 	return nil, api.Invalid("%q may be any of the backends %s of service %s: say which by its address", text,
 		strings.Join(which, ", "), s.FullName())
+}
+
+// backendsCalled returns the backends that have a further name, such as that of a container as it was written.
+func backendsCalled(v *state.View, s *state.ServiceView, text string) (found []*state.BackendOf) {
+	for i := range s.Backends {
+		b := &s.Backends[i]
+		e := v.Endpoint(b.Node, b.Endpoint)
+		if e != nil && (text == e.FullName() || slices.Contains(e.Names(), text)) {
+			found = append(found, b)
+		}
+	}
+	return found
 }
 
 const (

@@ -58,6 +58,9 @@ func backendOf(sn *state.Snapshot, v *state.View, s *state.ServiceView, b *state
 	for i, target := range b.Targets {
 		out.Ports = append(out.Ports, spec.Port{Name: s.Ports[i].Name, Protocol: s.Ports[i].Protocol, Port: target})
 	}
+	if e := v.Endpoint(b.Node, b.Endpoint); e != nil {
+		out.Names = e.Names()
+	}
 	if b.Endpoint == "" {
 		out.Port = portOfKey(b.Key)
 	}

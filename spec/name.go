@@ -81,7 +81,7 @@ func SplitName(s string) (name, namespace string) {
 	if !ok {
 		namespace = DefaultNamespace
 	}
-	return name, namespace
+	return name, word.AsNamespace(namespace)
 }
 
 // KeyOf returns the record's key of what people call NAME[.NAMESPACE].

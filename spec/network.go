@@ -172,7 +172,7 @@ var NetworkSettings = []Setting[Network]{
 		func(n *Network) *bool { return &n.Masquerade }),
 	Flag("internal", "no traffic with the outside", func(n *Network) *bool { return &n.Internal }),
 	Each("peer", "NETWORK...", "networks that it exchanges traffic with",
-		func(n *Network) *[]string { return &n.Peers }, word.Label("network name", 63)),
+		func(n *Network) *[]string { return &n.Peers }, peerName),
 	spanSetting,
 	uplinkSetting,
 	interfacesSetting,

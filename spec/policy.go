@@ -213,7 +213,7 @@ func parsePeer(args []string) (peer PolicyPeer, err error) {
 		return peer, peer.validate()
 	case kind == "namespace":
 		if peer.Namespace = rest[0]; rest[0] != AnyNamespace {
-			if peer.Namespace, err = word.Label("namespace", 63)(rest[0]); err != nil {
+			if peer.Namespace, err = word.Label("namespace", 63)(word.AsNamespace(rest[0])); err != nil {
 				return peer, err
 			}
 		}

@@ -2,6 +2,7 @@ package state
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -41,6 +42,19 @@ func (e *Endpoint) Names() []string {
 		return nil
 	}
 	return e.Container.Names
+}
+
+// Title names the endpoint for people: a container as its runtime does, any other by FullName.
+func (e *Endpoint) Title() string {
+	if names := e.Names(); len(names) > 0 {
+		return names[0]
+	}
+	return e.FullName()
+}
+
+// Called returns what people may call the endpoint by.
+func (e *Endpoint) Called() spec.Called {
+	return spec.Called{ID: e.ID, Name: e.Name, Namespace: e.Namespace, Network: e.Network, Names: e.Names()}
 }
 
 // Pending reports whether labels of the endpoint are still to come.
@@ -92,23 +106,35 @@ func stopping(b *BackendOf, e *EndpointView) {
 }
 
 // passOver keeps new connections away from containers that are not known to accept them yet, as long as
-// another backend is. unproven has the endpoints in question, by the keys of their backends.
-func (d *derivation) passOver(sv *ServiceView, unproven map[string]*Endpoint) {
-	if len(unproven) == 0 {
+// another backend is. containers has their endpoints, by the keys of their backends.
+func (d *derivation) passOver(sv *ServiceView, containers map[string]*Endpoint) {
+	if len(containers) == 0 {
 		return
 	}
 	closed := map[*BackendOf][]int{}
-	served := make([]bool, len(sv.Ports)) // by a backend that is known to accept
+	served := make([]bool, len(sv.Ports))  // by a backend that is known to accept
+	first := make([]string, len(sv.Ports)) // the key of a container that is
 	for i := range sv.Backends {
 		b := &sv.Backends[i]
 		if !b.Ready {
 			continue
 		}
-		if e := unproven[b.Key]; e != nil {
+		e := containers[b.Key]
+		if e != nil && e.Unproven() {
 			closed[b] = d.unprovenPorts(sv, b, e)
 		}
 		for p := range served {
-			served[p] = served[p] || b.Targets[p] != 0 && !slices.Contains(closed[b], p)
+			if b.Targets[p] == 0 || slices.Contains(closed[b], p) {
+				continue
+			}
+			served[p] = true
+			switch {
+			case e == nil || sv.Ports[p].Protocol != "tcp" || slices.Contains(sv.Spare, p):
+			case first[p] == "":
+				first[p] = b.Key
+			case first[p] != b.Key:
+				sv.Spare = append(sv.Spare, p)
+			}
 		}
 	}
 	for b, ports := range closed {
@@ -137,4 +163,45 @@ func (d *derivation) unprovenPorts(sv *ServiceView, b *BackendOf, e *Endpoint) (
 		}
 	}
 	return ports
+}
+
+// secondary returns the further interfaces that a container has in the namespace of its primary one.
+func (d *derivation) secondary(e *EndpointView) (list []*EndpointView) {
+	for i := range d.Interfaces(e.Owner, spec.AttachmentID(e.ID)) {
+		if i.Secondary && i.Serving && i.Namespace == e.Namespace && i.Network != e.Network && !i.Pending() {
+			list = append(list, i)
+		}
+	}
+	return list
+}
+
+// places returns an address of each interface, of the same IP version as like.
+func places(interfaces []*EndpointView, like netip.Addr) (list []Place) {
+	for _, e := range interfaces {
+		if i := slices.IndexFunc(e.Addrs, func(a netip.Addr) bool { return a.Is4() == like.Is4() }); i >= 0 {
+			list = append(list, Place{e.Network, e.Addrs[i]})
+		}
+	}
+	return list
+}
+
+// VIPsOn returns the virtual addresses of the services that select an endpoint on a network, sorted.
+func (v *View) VIPsOn(network string) (list []netip.Addr) {
+	for e := range v.EndpointsOn(network) {
+		for s := range v.ServicesOf(e) {
+			list = append(list, s.VIP, s.VIP6)
+		}
+	}
+	slices.SortFunc(list, netip.Addr.Compare)
+	return slices.DeleteFunc(slices.Compact(list), func(a netip.Addr) bool { return !a.IsValid() })
+}
+
+// ServiceCalled returns the service NAME[.NAMESPACE], or nil. A bare name that the default namespace lacks is
+// looked for beside the endpoints that have it.
+func (v *View) ServiceCalled(text string, endpoints []*EndpointView) *ServiceView {
+	s := v.Service(spec.KeyOf(text))
+	if s == nil && len(endpoints) > 0 {
+		return v.service(endpoints[0].Namespace, text)
+	}
+	return s
 }

@@ -129,19 +129,24 @@ func (d *derivation) backends(sv *ServiceView) {
 			sv.Backends = append(sv.Backends, b)
 		}
 	}
-	unproven := map[string]*Endpoint{}
+	containers := map[string]*Endpoint{}
 	for e := range d.selected(sv) {
 		b := d.backend(sv, e)
-		if e.Unproven() {
-			unproven[b.Key] = e.Endpoint
+		var others []*EndpointView
+		if e.Container != nil {
+			containers[b.Key], others = e.Endpoint, d.secondary(e)
 		}
+		for _, i := range append(others, e) {
+			d.shadow(sv, i)
+		}
+		b.Others = places(others, b.Addr)
 		port := uint16(0)
 		if e.Mode == spec.ModeHost && len(b.Targets) > 0 { // such workloads share the address of their node
 			port = b.Targets[0]
 		}
 		add(b, port)
 		if b.Addr = e.twin(); b.Addr.IsValid() {
-			b.Targets = slices.Clone(b.Targets)
+			b.Targets, b.Others = slices.Clone(b.Targets), places(others, b.Addr)
 			add(b, 0) // one backend to operators and checks, by its key
 		}
 	}
@@ -166,7 +171,8 @@ func (d *derivation) backends(sv *ServiceView) {
 		}
 	}
 	d.administer(sv)
-	d.passOver(sv, unproven)
+	d.formerShadows(sv)
+	d.passOver(sv, containers)
 	d.damp(sv)
 	slowStart(sv)
 	slices.SortFunc(sv.Backends, compareBackends)

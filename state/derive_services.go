@@ -273,6 +273,6 @@ func (s *ServiceView) shows(o *ServiceView) bool {
 			a.Ready == b.Ready && a.Why == b.Why && a.Weight == b.Weight && a.Draining == b.Draining &&
 			a.Failed == b.Failed && slices.Equal(a.Targets, b.Targets) &&
 			a.Key == b.Key && a.Declared == b.Declared && a.Step == b.Step && a.By == b.By &&
-			slices.Equal(a.Closed, b.Closed)
-	}) && sameValue(&s.Service, &o.Service)
+			slices.Equal(a.Closed, b.Closed) && slices.Equal(a.Others, b.Others)
+	}) && slices.Equal(s.Shadows, o.Shadows) && slices.Equal(s.Spare, o.Spare) && sameValue(&s.Service, &o.Service)
 }

@@ -72,12 +72,14 @@ func (e *Endpoint) FullName() string {
 }
 
 // Hosts returns the names of the endpoint in its namespace: its own and the aliases,
-// or NAME-IFNAME of a secondary interface.
+// or NAME-IFNAME of a secondary interface. That of a container has the aliases for its network too.
 func (e *Endpoint) Hosts() iter.Seq[string] {
 	return func(yield func(string) bool) {
 		switch {
 		case e.Name != "" && e.Secondary:
-			yield(e.Name + "-" + e.IfName)
+			if yield(e.Name+"-"+e.IfName) && e.Container != nil {
+				slices.Values(e.Aliases)(yield)
+			}
 		case !e.Secondary && (e.Name == "" || yield(e.Name)):
 			slices.Values(e.Aliases)(yield)
 		}

@@ -62,6 +62,7 @@ func init() { // the functions of the table use the table
 		KindEvicted:        {cluster, func() value { return new(Evicted) }, forgottenChanged},
 		KindToken:          {cluster, func() value { return new(JoinToken) }, nil},
 		KindHorizon:        {cluster, func() value { return new(Horizon) }, nil},
+		KindShadow:         {owner, func() value { return new(Shadow) }, shadowChanged},
 		KindHeld:           {owner, func() value { return new(Held) }, nil},
 		KindSynced:         {owner, func() value { return new(Synced) }, nil},
 	}

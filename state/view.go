@@ -222,6 +222,10 @@ type ServiceView struct {
 	VIP          netip.Addr  // given or allocated; invalid: headless, external, IPv6 only or not yet allocated
 	VIP6         netip.Addr  // given, or the same in the services' IPv6 range; invalid: there is none
 	Backends     []BackendOf // sorted by address, port
+	Shadows      []Place     // on this node, sorted by address; see Shadow
+	// Spare are the indexes of the TCP ports that several containers are known to accept. If one of them
+	// refuses a connection, it is worth trying again.
+	Spare []int
 
 	wants     [2]netip.Addr // what it would have as VIP and VIP6 if no service came before
 	by        string        // the label by which its endpoints are found
@@ -234,6 +238,7 @@ type BackendOf struct {
 	Key      string // by what Admin and Health records know it: see EndpointKey, BackendKey
 	Addr     netip.Addr
 	Targets  []uint16 // parallel to Service.Ports; 0: the backend lacks that port
+	Others   []Place  // its addresses of the same IP version on further networks of its namespace
 	Closed   []int    // see PassedOver
 	Hostname string   // for endpoint names in DNS; empty: the dashed address
 	Endpoint string   // endpoint ID; empty: explicit backend
@@ -251,6 +256,22 @@ type BackendOf struct {
 	// Ready, and flows that it has are reset; those of a backend whose node
 	// merely fell silent are left alone.
 	Failed bool
+}
+
+// Place is an address on a network.
+type Place struct {
+	Network string
+	Addr    netip.Addr
+}
+
+// On returns the address at which clients on a network reach the backend.
+func (b *BackendOf) On(network string) netip.Addr {
+	for _, p := range b.Others {
+		if p.Network == network {
+			return p.Addr
+		}
+	}
+	return b.Addr
 }
 
 // Ready returns how many backends are ready; an endpoint with addresses of

@@ -15,7 +15,6 @@ import (
 
 	"nodenet/api"
 	"nodenet/capture"
-	"nodenet/spec"
 	"nodenet/spec/word"
 )
 
@@ -82,12 +81,15 @@ func workloadHere(ctx context.Context, d *api.Client, target string) (found api.
 	if err != nil {
 		return found, err
 	}
-	name, namespace := spec.SplitName(target)
+	called, err := endpointsCalled(all, target)
+	if err != nil {
+		return found, err
+	}
 	var names []string
 	for i := range all {
 		e := &all[i]
 		names = append(names, endpointName(e))
-		is := e.Name == name && e.Namespace == namespace || e.ID == target ||
+		is := slices.ContainsFunc(called, func(c api.Endpoint) bool { return c.ID == e.ID && c.Node == e.Node }) ||
 			slices.ContainsFunc(e.Addrs, func(a netip.Addr) bool { return a.String() == target })
 		if is && (found.ID == "" || e.Node == st.Node && found.Node != st.Node) {
 			found = *e

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -77,22 +78,13 @@ func findClient(ctx context.Context, client *api.Client, from string) (netip.Add
 	if err != nil {
 		return netip.Addr{}, err
 	}
-	name, namespace, given := strings.Cut(from, ".")
-	var found []api.Endpoint
-	for _, e := range list {
-		if e.Name == name && (!given || e.Namespace == namespace) && len(e.Addrs) > 0 {
-			found = append(found, e)
-		}
+	found, err := endpointsCalled(slices.DeleteFunc(list, func(e api.Endpoint) bool { return len(e.Addrs) == 0 }), from)
+	if err != nil {
+		return netip.Addr{}, fmt.Errorf("--from %w", err)
 	}
 	if len(found) == 0 {
 		return netip.Addr{}, fmt.Errorf("--from %s: no endpoint of that name has an address: 'nodectl endpoints' "+
 			"lists them", from)
-	}
-	for _, e := range found[1:] {
-		if e.Namespace != found[0].Namespace {
-			return netip.Addr{}, fmt.Errorf("--from %s: exists in the namespaces %s and %s: give %s.%s", from,
-				found[0].Namespace, e.Namespace, name, e.Namespace)
-		}
 	}
 	return found[0].Addrs[0], nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
+	"nodenet/spec/word"
 )
 
 func (c *cli) endpointsCmd() *cobra.Command {
@@ -31,7 +32,7 @@ func (c *cli) endpointsCmd() *cobra.Command {
 		}
 		all, err := d.Endpoints(ctx)
 		return slices.DeleteFunc(all, func(e api.Endpoint) bool {
-			return node != "" && e.Node != node || namespace != "" && e.Namespace != namespace
+			return node != "" && e.Node != node || namespace != "" && e.Namespace != word.AsNamespace(namespace)
 		}), err
 	}, endpointTable)
 }

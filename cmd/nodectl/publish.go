@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -21,14 +22,18 @@ the target, starting at PORT. PROTO is tcp, udp or sctp. The command refuses a
 port on which a process of this host listens, because that process would get no
 more connections. SCTP does not work on loopback.
 
-If TARGET is the address of a workload, the port is closed when that workload
-ends. Any other address stays published until 'nodectl publish rm'.`,
+If TARGET is the name or address of a workload, the port is closed when that
+workload ends. Any other address stays published until 'nodectl publish rm'.`,
 			Example: `  nodectl publish add 8443 10.244.0.2:443
   nodectl publish add 192.168.1.11:5353/udp 10.244.0.7:53
   nodectl publish add 3868/sctp 10.244.0.2:3868
   nodectl publish add 8000-8010 10.244.0.2:9000`,
 		}, func(ctx context.Context, d *api.Client, args []string) (spec.Publish, error) {
-			p, err := spec.ParsePublish(args[0], args[1])
+			target, err := withAddress(ctx, d, args[1])
+			if err != nil {
+				return spec.Publish{}, err
+			}
+			p, err := spec.ParsePublish(args[0], target)
 			if err != nil {
 				return p, usagef("publish %v", err)
 			}
@@ -36,7 +41,24 @@ ends. Any other address stays published until 'nodectl publish rm'.`,
 		}, func(w io.Writer, p spec.Publish) { fmt.Fprintln(w, p.Key()) }),
 		remove(c, "rm KEY", "Stop publishing a port: KEY from 'nodectl publish ls', or [HOSTADDR:]PORT[-LAST][/PROTO]",
 			api.PathPublishes, publishKey),
-		show(c, "ls", "List the published ports of this node", api.PathPublishes, publishTable))
+		c.publishListCmd())
+}
+
+func (c *cli) publishListCmd() *cobra.Command {
+	names := map[string]string{} // by the ID of the endpoint
+	return verb(c, &cobra.Command{Use: "ls", Short: "List the published ports of this node"},
+		func(ctx context.Context, d *api.Client, _ []string) ([]spec.Publish, error) {
+			all, _ := d.Endpoints(ctx) // without them, the table has IDs
+			for _, e := range all {
+				switch {
+				case len(e.Names) > 0:
+					names[e.ID] = e.Names[0]
+				case e.Kind != "attach": // its ID is not of the user's choice
+					names[e.ID] = endpointName(&e)
+				}
+			}
+			return api.Get[[]spec.Publish](ctx, d, api.PathPublishes)
+		}, func(w io.Writer, list []spec.Publish) { publishTable(w, list, names) })
 }
 
 // publishKey completes the port of a command line to a key. The daemon refuses
@@ -48,9 +70,9 @@ func publishKey(args []string) (string, error) {
 	return args[0], nil
 }
 
-func publishTable(w io.Writer, list []spec.Publish) {
+func publishTable(w io.Writer, list []spec.Publish, names map[string]string) {
 	row(w, "KEY", "TARGET", "ENDPOINT", "FROM")
 	for _, p := range list {
-		row(w, p.Key(), p.To(), p.Workload.ID, p.Source)
+		row(w, p.Key(), p.To(), cmp.Or(names[p.Workload.ID], p.Workload.ID), p.Source)
 	}
 }

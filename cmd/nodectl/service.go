@@ -26,7 +26,7 @@ func (c *cli) serviceCmd() *cobra.Command {
 			Use:   "show SERVICE",
 			Short: "Show a service with its backends: weight, health, connections",
 		}, func(ctx context.Context, d *api.Client, args []string) (api.Service, error) {
-			return d.Service(ctx, fullName(args[0]))
+			return d.Service(ctx, serviceCalled(ctx, d, args[0]))
 		}, dated(serviceDetail)),
 		c.serviceBackendCmd(), c.serviceWeightCmd(), c.serviceDrainCmd())
 }

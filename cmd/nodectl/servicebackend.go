@@ -47,7 +47,11 @@ workload, the backend ends with that workload.`,
 func (c *cli) changeBackend(cmd *cobra.Command, complete func(*api.BackendChange) error) *cobra.Command {
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, args []string) (s api.Service, err error) {
 		q := api.BackendChange{Service: fullName(args[0])}
-		if q.Backend, err = spec.ParseBackend(args[1]); err != nil {
+		backend, err := withAddress(ctx, d, args[1])
+		if err != nil {
+			return s, err
+		}
+		if q.Backend, err = spec.ParseBackend(backend); err != nil {
 			return s, usagef("backend %v", err)
 		}
 		if err := complete(&q); err != nil {
@@ -88,7 +92,7 @@ BACKEND is the name, ID or address of an endpoint, or an address with its port.`
 			}
 		}
 		return api.Post[api.Service](ctx, d, api.PathAdmin,
-			api.AdminRequest{Service: fullName(args[0]), Backend: args[1], Weight: &weight})
+			api.AdminRequest{Service: serviceCalled(ctx, d, args[0]), Backend: args[1], Weight: &weight})
 	}, dated(serviceDetail))
 }
 
@@ -113,7 +117,7 @@ BACKEND is the name, ID or address of an endpoint, or an address with its port.`
 				return usagef("--undo and --deadline exclude one another")
 			}
 			drain := !undo
-			q.Service, q.Backend, q.Drain = fullName(args[0]), args[1], &drain
+			q.Service, q.Backend, q.Drain = serviceCalled(cmd.Context(), api.NewClient(c.socket), args[0]), args[1], &drain
 			s, err := api.Post[api.Service](cmd.Context(), c.client(), api.PathAdmin, q)
 			if err != nil {
 				return err
@@ -185,7 +189,8 @@ func drainLine(b *api.ServiceBackend, now time.Time) (line string, done bool) {
 func findBackend(s *api.Service, text string) *api.ServiceBackend {
 	for i := range s.Backends {
 		b := &s.Backends[i]
-		if b.Name == text || b.Endpoint == text || b.Addr.String() == text || b.Port != 0 &&
+		if b.Name == text || b.Name+"."+s.Namespace == text || slices.Contains(b.Names, text) || b.Endpoint == text ||
+			b.Addr.String() == text || b.Port != 0 &&
 			netip.AddrPortFrom(b.Addr, b.Port).String() == text {
 			return b
 		}

@@ -199,7 +199,7 @@ func TestTables(t *testing.T) {
 			publishTable(w, []spec.Publish{
 				{Protocol: "tcp", HostPort: 8443, Target: addr("10.244.0.2"), Port: 443, Source: "nodefile"},
 				{Protocol: "udp", HostAddr: addr("192.0.2.1"), HostPort: 53, Target: addr("10.244.0.3"), Port: 53, Workload: spec.Workload{ID: "apps.dns"}, Source: "command"},
-			})
+			}, nil)
 		},
 		"firewall": func(w io.Writer) {
 			firewallTable(w, []api.Firewall{

@@ -11,6 +11,7 @@ import (
 	"nodenet/dns/plugin"
 	"nodenet/dns/plugin/packed"
 	"nodenet/spec"
+	"nodenet/spec/word"
 	"nodenet/state"
 )
 
@@ -307,6 +308,7 @@ func (b *sources) endpoint(e *state.EndpointView) {
 	if e.Lease {
 		l = layerLease
 	}
+	hosts := hostsOf(e)
 	for _, a := range e.Addrs {
 		if !a.IsValid() {
 			continue
@@ -315,10 +317,7 @@ func (b *sources) endpoint(e *state.EndpointView) {
 			b.pin(assignedKey(namespace, a.Unmap()))
 		}
 		named := false
-		for host := range e.Hosts() {
-			if host = plugin.Label(host); host == "" {
-				continue
-			}
+		for _, host := range hosts {
 			for _, z := range b.opt.forward {
 				name := plugin.Under(host+"."+namespace+".pod", z)
 				b.addressIn(l, name, a)
@@ -329,6 +328,26 @@ func (b *sources) endpoint(e *state.EndpointView) {
 			}
 		}
 	}
+}
+
+// hostsOf returns the names of an endpoint in its namespace, each once. Those of a container may have dots.
+func hostsOf(e *state.EndpointView) (hosts []string) {
+	add := func(host string) {
+		if host != "" && !slices.Contains(hosts, host) {
+			hosts = append(hosts, host)
+		}
+	}
+	for host := range e.Hosts() {
+		add(plugin.Label(host))
+	}
+	for _, name := range e.Names() {
+		// A secondary interface has only the names that no earlier one has.
+		own := !e.Secondary || slices.Contains(e.Aliases, word.AsLabel(name))
+		if own && !slices.ContainsFunc(strings.Split(name, "."), func(l string) bool { return plugin.Label(l) == "" }) {
+			add(strings.ToLower(name))
+		}
+	}
+	return hosts
 }
 
 func (b *sources) node(n *state.NodeView) {

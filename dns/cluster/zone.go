@@ -176,8 +176,8 @@ func (z *zone) workload(origin, name string) *node {
 	if at < 0 || len(name) > packed.MaxName || name[at:at+len(svc)] != svc {
 		return nil
 	}
-	host, namespace, ok := strings.Cut(name[:at], ".")
-	if !ok || strings.IndexByte(namespace, '.') >= 0 {
+	host, _, ok := strings.Cut(name[:at], ".") // the name of a container may have more labels
+	if !ok {
 		return nil
 	}
 	switch host {
@@ -188,7 +188,7 @@ func (z *zone) workload(origin, name string) *node {
 	copy(buf[copy(buf[:], name[:at]):], pod)
 	copy(buf[at+len(pod):], name[at+len(svc):])
 	n := z.names.get(unsafe.String(&buf[0], len(name)))
-	if n == nil || z.names.get(serviceKey(name[:at])) != nil {
+	if n == nil || n.shown == 0 || z.names.get(serviceKey(name[:at])) != nil {
 		return nil
 	}
 	return n

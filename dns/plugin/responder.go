@@ -51,6 +51,8 @@ type Completer interface {
 	// Complete writes what Serve found earlier for the same question. With 0 it
 	// reports whether Serve may find something.
 	Complete(*packed.Writer, Expecter) (n int, further bool)
+	// Claims reports whether Serve may replace an answer of the plugins behind it.
+	Claims(*packed.Writer) bool
 }
 
 // Relay is a plugin that sends questions on to other servers.

@@ -46,6 +46,12 @@ func (p *Search) inCluster(name string) bool {
 	})
 }
 
+// Claims implements plugin.Completer.
+func (p *Search) Claims(w *packed.Writer) bool {
+	return (w.Type == wire.TypeA || w.Type == wire.TypeAAAA) && w.Clients != nil &&
+		(w.Clients.Dotted(w.Name) || w.Clients.Multihomed(w.Name))
+}
+
 // Complete writes the answer that Serve has found for the same question before. With 0
 // it reports whether Serve may find one. It is false for most questions of a resolver
 // that walks its path by itself: names below other suffixes, and unknown names.
@@ -78,6 +84,7 @@ func (p *Search) Complete(w *packed.Writer, expect plugin.Expecter) (n int, furt
 				return 0, true
 			}
 		}
+		return 0, kind == askedBare && len(w.Clients.Others(w.Client)) > 0
 	}
 	return 0, false
 }

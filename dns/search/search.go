@@ -4,8 +4,10 @@ package search
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	wire "github.com/miekg/dns"
 
@@ -23,7 +25,8 @@ import (
 //
 // A question for any other name is answered as with the resolver option
 // ndots:1: a single label is looked for in the path and then as it is, a
-// longer name as it is and then in the path.
+// longer name as it is and then in the path. The name of a container comes
+// first also if it has dots, as in Docker's own resolver.
 //
 // A name of one label below the namespace is that of a service, and one below
 // a service that of an endpoint. They are answered as they are, so that the
@@ -44,6 +47,10 @@ type Search struct {
 const (
 	defaultTTL = 5       // seconds, as that of the cluster's names
 	kept       = 1 << 14 // answers that are remembered at most
+
+	// patience is how long an upstream may take for a name that the cluster has too. Docker's resolver gives up
+	// after four seconds.
+	patience = 500 * time.Millisecond
 )
 
 // New makes the search of a zone.
@@ -130,6 +137,27 @@ func (p *Search) Serve(ctx context.Context, q *plugin.Query, next plugin.Handler
 	if !search {
 		return next(ctx, q)
 	}
+	m, err := p.complete(ctx, q, next, clients, ns)
+	if m != nil && q.Own && clients.Multihomed(q.Name) {
+		m.Answer = reachable(m.Answer, clients, q.Client.Addr())
+	}
+	return m, err
+}
+
+// reachable returns records in which containers have their addresses on the client's networks.
+func reachable(rrs []wire.RR, clients packed.Clients, client netip.Addr) []wire.RR {
+	rrs = slices.Clone(rrs)
+	for i, rr := range rrs {
+		if a := plugin.AddressOf(rr); a.IsValid() {
+			rrs[i] = plugin.Address(rr.Header().Name, clients.Reachable(client, a), rr.Header().Ttl)
+		}
+	}
+	return rrs
+}
+
+// complete answers for a client in the namespace ns.
+func (p *Search) complete(ctx context.Context, q *plugin.Query, next plugin.Handler, clients packed.Clients,
+	ns string) (*wire.Msg, error) {
 	kind, base := p.kind(q.Name, ns)
 	full := plugin.SearchPath(ns, p.Zone)
 	path := full[:]
@@ -145,22 +173,17 @@ func (p *Search) Serve(ctx context.Context, q *plugin.Query, next plugin.Handler
 		}
 		return m, err
 	case askedBare:
-		for _, ns := range clients.Others(q.Client.Addr()) {
-			path = append(path, plugin.Under(ns+".svc", p.Zone))
-		}
-		if w.through(ctx, path); w.found != nil {
+		if w.through(ctx, append(path, w.others(clients)...)); w.found != nil {
 			return w.answer(), nil
 		}
 		return next(ctx, q)
 	case askedWhole:
-		m, err := next(ctx, q)
-		if err != nil || m != nil && (m.Rcode != wire.RcodeNameError || len(m.Answer) > 0) {
-			return m, err
+		if ns != "" && clients.Dotted(q.Name) {
+			if w.through(ctx, append([]string{path[0]}, w.others(clients)...)); w.found != nil {
+				return w.answer(), nil
+			}
 		}
-		if w.through(ctx, path); w.found != nil {
-			return w.answer(), nil
-		}
-		return m, nil
+		return w.whole(ctx, path, next)
 	}
 	return next(ctx, q)
 }
@@ -174,6 +197,36 @@ type walk struct {
 	found, empty         *wire.Msg // with an address; the first that exists without
 	foundName, emptyName string
 	broken               bool // a step failed: the search is undecided
+}
+
+// others returns the suffixes of the namespaces in which the client has its other interfaces.
+func (w *walk) others(clients packed.Clients) (suffixes []string) {
+	for _, ns := range clients.Others(w.q.Client.Addr()) {
+		suffixes = append(suffixes, plugin.Under(ns+".svc", w.Zone))
+	}
+	return suffixes
+}
+
+// whole answers a longer name as it is, and else from the path. A name that the cluster has does not depend on
+// an upstream that works.
+func (w *walk) whole(ctx context.Context, path []string, next plugin.Handler) (*wire.Msg, error) {
+	ours := slices.ContainsFunc(path, func(suffix string) bool { return w.inCluster(w.base + suffix) })
+	asIs, before := ctx, len(w.q.EDE)
+	if ours {
+		var cancel context.CancelFunc
+		asIs, cancel = context.WithTimeout(ctx, patience)
+		defer cancel()
+	}
+	m, err := next(asIs, w.q)
+	failed := err != nil || m != nil && (m.Rcode == wire.RcodeServerFailure || m.Rcode == wire.RcodeRefused)
+	absent := err == nil && (m == nil || m.Rcode == wire.RcodeNameError && len(m.Answer) == 0)
+	if after := len(w.q.EDE); absent || failed && ours {
+		if w.through(ctx, path); w.found != nil {
+			w.q.EDE = slices.Delete(w.q.EDE, before, after) // they are about the other answer
+			return w.answer(), nil
+		}
+	}
+	return m, err
 }
 
 // first answers the first question of a path, whose other suffixes are rest.

@@ -23,9 +23,12 @@ const records = `
 // clients has every address in the namespace apps.
 type clients struct{ rev int }
 
-func (*clients) Namespace(netip.Addr) (string, bool) { return "apps", true }
-func (*clients) Others(netip.Addr) []string          { return []string{"data"} }
-func (*clients) Rank(netip.Addr) uint8               { return packed.Far }
+func (*clients) Namespace(netip.Addr) (string, bool)  { return "apps", true }
+func (*clients) Others(netip.Addr) []string           { return []string{"data"} }
+func (*clients) Dotted(string) bool                   { return false }
+func (*clients) Multihomed(string) bool               { return false }
+func (*clients) Reachable(_, a netip.Addr) netip.Addr { return a }
+func (*clients) Rank(netip.Addr) uint8                { return packed.Far }
 
 // searching makes a search whose server answers from records.
 func searching(t *testing.T, now func() packed.Clients) (*Search, func(question string) (*plugin.Query, *wire.Msg)) {

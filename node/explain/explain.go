@@ -80,18 +80,23 @@ func find(v *state.View, target string) (service string, a netip.Addr, err error
 		}
 		return "", a, nil
 	}
-	if s := v.Service(spec.KeyOf(target)); s != nil {
+	found, err := spec.FindCalled(target, v.Endpoints(), (*state.EndpointView).Called)
+	if s := v.ServiceCalled(target, found); s != nil {
 		return s.FullName(), a, nil
+	}
+	if err != nil {
+		return "", a, api.Invalid("%v", err)
+	}
+	if len(found) > 0 {
+		e := found[max(0, slices.IndexFunc(found, func(e *state.EndpointView) bool { return !e.Secondary }))]
+		if len(e.Addrs) == 0 {
+			return "", a, api.Errorf(api.CodeNotReady, "workload %s has no address yet", target)
+		}
+		return "", e.Addrs[0], nil
 	}
 	name, namespace := spec.SplitName(target)
 	var names []string
 	for e := range v.Endpoints() {
-		if e.ID == target || e.Name == name && e.Namespace == namespace && !e.Secondary {
-			if len(e.Addrs) == 0 {
-				return "", a, api.Errorf(api.CodeNotReady, "workload %s has no address yet", target)
-			}
-			return "", e.Addrs[0], nil
-		}
 		names = append(names, e.FullName())
 	}
 	for s := range v.Services() {

@@ -87,7 +87,7 @@ func (sp *Space) checkNoWorkloads(sn *state.Snapshot) error {
 	var left []string
 	for rec, e := range state.Claims[state.Endpoint](sn) {
 		if rec.ID.Owner == sp.Self && e.Kind != state.EndpointStatic {
-			left = append(left, e.ID)
+			left = append(left, e.Title())
 		}
 	}
 	if len(left) == 0 {

@@ -129,3 +129,12 @@ func Inside(p, within netip.Prefix) bool {
 // IsPlain reports whether a packet can have an address: it has no zone and is no
 // IPv4 address in IPv6 form.
 func IsPlain(a netip.Addr) bool { return a.IsValid() && !a.Is4In6() && a.Zone() == "" }
+
+// AsNamespace returns the namespace of a network that Compose has named, such as shop-default for shop_default.
+// Any other text stays.
+func AsNamespace(s string) string {
+	if IsContainerName(s) && strings.Contains(s, "_") && !strings.Contains(s, ".") && AsLabel(s) != "" {
+		return AsLabel(s)
+	}
+	return s
+}

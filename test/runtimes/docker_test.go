@@ -204,3 +204,68 @@ func TestSystemDockerRestarts(t *testing.T) {
 	must(t, s.Lab.Start(t.Context(), "node1"))
 	reached()
 }
+
+// Names and services of containers are those that Docker's bridge would give them, on every server.
+func TestSystemDockerNames(t *testing.T) {
+	s := scenario.Up(t, lab.Options{Nodes: 2})
+	one, two := withDocker(s, 1), withDocker(s, 2)
+	const create, idle = "docker network create -d nodenet --ipam-driver nodenet ", " bb sleep 1000"
+	web := func(text string) string { return " bb sh -c 'echo " + text + " >/index.html; exec httpd -f'" }
+	get := func(client, host string) string { return "docker exec " + client + " " + wget + "http://" + host }
+	one.run(create + "back; " + create + "shop_default; docker network create a_bridge")
+	s.Run("node1", "nodectl network add second --peer shop_default")
+	two.hasNetwork("shop_default")
+	two.hasNetwork("second")
+	one.hasNetwork("second")
+
+	t.Log("names as they were written, from containers on several networks")
+	one.run(run + "both --network back --network shop_default" + idle)
+	two.run(run + "my_db -h dbhost --network shop_default --network-alias xmpp.meet.test -p 8080:80 " +
+		"-l nodenet.io/service=site:80" + web("mine"))
+	one.run(run + "mixed --network a_bridge --network shop_default" + idle)
+	for _, client := range []string{"both", "mixed"} {
+		for _, name := range []string{"my_db", "dbhost", "xmpp.meet.test", "site"} {
+			one.sees(get(client, name), "mine")
+		}
+	}
+
+	t.Log("a backend on two networks of one namespace")
+	two.run(run + "dual --network pods --network name=second,alias=pub_name -l nodenet.io/service=duo:80" + web("twice"))
+	for _, network := range []string{"pods", "second"} {
+		one.run(run + "on-" + network + " --network " + network + idle)
+		one.sees(get("on-"+network, "dual"), "twice")
+		one.sees(get("on-"+network, "duo"), "twice")
+	}
+	one.sees(get("on-second", "pub_name"), "twice")
+
+	t.Log("commands take and print these names")
+	s.Want(s.Run("node2", "nodectl publish ls"), `8080/tcp +\S+ +my_db `)
+	s.Run("node2", "nodectl publish add 8081 my_db:80")
+	s.Until("node1", "curl -sS -m 5 192.168.1.12:8081", "mine")
+	s.Want(s.Fail("node2", "nodectl leave --yes"), "my_db|dual")
+	s.Want(s.Run("node1", "nodectl service show site"), `site\.shop-default`)
+	s.Want(s.Run("node1", "nodectl policy test --from mixed --to my_db.shop_default:80"), "allowed")
+
+	t.Log("the name of a container on the client's server leads to its service")
+	const api = " --network shop_default --network-alias api -l nodenet.io/service=api:80"
+	one.run(run + "api_1" + api + web("near"))
+	two.run(run + "api_2" + api + web("far"))
+	s.Until("node1", "nodectl service show api", "2/2")
+	one.sees(get("both", "api"), "near")
+	s.Reject(s.Run("node1", "nodectl status"), "have one name")
+	s.Run("node1", "nodectl service drain api api_1 --detach")
+	s.Want(one.run(get("both", "api")), "far")
+	s.Run("node1", "nodectl service drain api api_1 --undo")
+	s.Want(one.run(get("both", "api")), "near")
+	one.run("docker pause api_1")
+	one.sees(get("mixed", "api"), "far")
+	one.run("docker unpause api_1")
+	one.sees(get("mixed", "api"), "near")
+	addr := s.Match(one.run("docker exec api_1 ip -4 -o addr show eth0"), `inet ([\d.]+)`)
+	one.run("docker rm -f api_1")
+	one.sees(get("both", addr), "far") // as a client that resolved the name once
+
+	t.Log("one name on two servers")
+	one.run(run + "my_db --network shop_default" + idle)
+	s.Until("node2", "nodectl status", "my_db on node1, my_db on node2")
+}

@@ -32,6 +32,13 @@ type Clients interface {
 	Namespace(netip.Addr) (namespace string, search bool)
 	// Others returns the namespaces in which a workload has its other interfaces.
 	Others(netip.Addr) []string
+	// Dotted reports whether a container has a name of several labels, which is given with the final dot.
+	Dotted(name string) bool
+	// Multihomed reports whether the first label of a name is that of a container on several networks of one
+	// namespace.
+	Multihomed(name string) bool
+	// Reachable returns the address that the workload with address a has on a network of the client, or else a.
+	Reachable(client, a netip.Addr) netip.Addr
 	// Rank returns how far away an address is: Near, SameZone or Far.
 	Rank(netip.Addr) uint8
 }

@@ -1,0 +1,107 @@
+package lb
+
+import (
+	"net/netip"
+	"slices"
+
+	"nodenet/state"
+)
+
+// The address of a container that shadows its service (see state.Shadow) has the service's ports, for the
+// workloads of this node:
+//
+//	the container is ready   they lead to it
+//	it is not, or is gone    they lead to the other backends
+//
+// The bridge lifts all its packets, also while it is ready. So conntrack knows its open connections, and a
+// change concerns only new ones. A node without such a container has none of these rules.
+
+// shadows adds the frontends of a port on the addresses that shadow the service.
+func (d *derivation) shadows(i int, offset uint16, base Frontend) {
+	for _, at := range d.s.Shadows {
+		if d.env.bridgeOf(at.Addr) == [6]byte{} {
+			continue
+		}
+		m := d.members(i, offset, at.Network)[versionOf(at.Addr)]
+		f := base
+		f.VIP, f.Lasting = at.Addr, m.lasting
+		if own := slices.IndexFunc(m.candidates, func(c candidate) bool {
+			return c.to.Addr() == at.Addr && !c.draining
+		}); own >= 0 {
+			m.candidates, m.known = m.candidates[own:own+1], []weighted{m.candidates[own].weighted}
+		}
+		d.balance(&f, d.s.Inside, &m)
+		d.reach(&f, false)
+		d.frontends = append(d.frontends, f)
+		d.need(setShadowPorts, netip.Addr{}, key(nil).proto(f.Proto).port(f.Port), "")
+	}
+}
+
+// liftShadows adds the elements by which the bridge hands over the packets of those addresses, and answers
+// for the ones that no backend has.
+func (d *derivation) liftShadows() {
+	for _, at := range d.s.Shadows {
+		mac := d.env.bridgeOf(at.Addr)
+		if mac == [6]byte{} {
+			continue
+		}
+		d.need(setShadows, at.Addr, key(nil).addr(at.Addr), string(key(nil).ether(mac)))
+		if !slices.ContainsFunc(d.s.Backends, func(b state.BackendOf) bool { return b.On(at.Network) == at.Addr }) {
+			d.need(setVacant, at.Addr, key(nil).addr(at.Addr), string(key(nil).ether(mac)))
+		}
+	}
+}
+
+// countShadowed returns how many services have shadows.
+func countShadowed(v *state.View) (n int) {
+	for s := range v.Services() {
+		n += min(1, len(s.Shadows))
+	}
+	return n
+}
+
+// shadowedAfter is countShadowed after a change, at the cost of that change.
+func (ix *index) shadowedAfter(c *state.Changes) int {
+	n := ix.shadowed
+	for _, s := range c.Services {
+		if s.Old != nil {
+			n -= min(1, len(s.Old.Shadows))
+		}
+		if s.New != nil {
+			n += min(1, len(s.New.Shadows))
+		}
+	}
+	return n
+}
+
+// toShadows translates new connections between workloads of this node. Those of the node itself are left alone,
+// because its checks ask the container. Those from other nodes are too: their replies would miss this node.
+func (t *Table) toShadows() (out []Rule) {
+	if !t.shadows {
+		return nil
+	}
+	for _, v := range versions {
+		for _, ports := range []string{"svc", "rangesvc"} {
+			out = append(out, Rule{in(v.name("local"), v.daddr()), in(v.name("local"), v.saddr()), inL4,
+				SetPriority{[]Field{v.daddr(), proto, dport}, v.name(ports)}, Vmap{priority, "bkt"}})
+		}
+	}
+	return out
+}
+
+// shadowRules are those of table bridge.
+func (t *Table) shadowRules(v Version) []Rule {
+	if !t.shadows {
+		return nil
+	}
+	rules := []Rule{slices.Concat(asksOther(v), Rule{in("attached", iif), Answer{v, v.name("vacant")}, accept})}
+	if v == V6 {
+		rules = append(rules, Rule{neighbours, accept})
+	}
+	return append(rules,
+		Rule{MatchReceiver{}, Lift{[]Field{v.daddr()}, v.name("shadows")}},
+		// Docker gives out the name of a new container before its labels are known here. The client tries again.
+		Rule{MatchReceiver{}, in(v.name("pending"), v.daddr()), fullTCP, MatchSyn{}, in("shadowports", proto, dport), drop},
+		Rule{MatchReceiver{}, Lift{[]Field{v.saddr()}, v.name("shadows")}},
+	)
+}
