@@ -32,10 +32,10 @@ type machine struct {
 	pid  string // of the process that holds its mounts
 }
 
-// enterScript is what its first process does: the Debian below a layer in memory becomes
+// enter is what its first process does: the Debian below a layer in memory becomes
 // the root, with the kernel's file systems, nodectl in /usr/bin, and the node's own
 // directory, where its socket and its log are, in /node.
-const enterScript = `
+const enter = `
 mount -t tmpfs none "$work"
 mkdir "$work/upper" "$work/work" "$work/root"
 mount -t overlay -o "lowerdir=$layers,upperdir=$work/upper,workdir=$work/work" none "$work/root"
@@ -82,7 +82,7 @@ func onNode(s *scenario.Scenario, i int, above ...string) *machine {
 	n := s.Lab.Node(i)
 	work := s.T().TempDir()
 	script := filepath.Join(work, "enter")
-	must(s.T(), os.WriteFile(script, []byte(enterScript), 0o600))
+	must(s.T(), os.WriteFile(script, []byte(enter), 0o600))
 	must(s.T(), os.Mkdir(filepath.Join(work, "m"), 0o700))
 	group := filepath.Base(s.Lab.Dir()) + "-" + n.Name
 	s.T().Cleanup(func() {

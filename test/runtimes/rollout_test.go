@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"nodenet/enter"
+	netns "nodenet/enter"
 	"nodenet/test/scenario"
 )
 
@@ -29,7 +29,7 @@ job "api" {
   }%s
 }
 END
-nomad job run /api.hcl`, version,
+timeout 120 nomad job run /api.hcl`, version,
 		strings.Replace(group("api", "mode = \"cni/nodenet\"\nport \"http\" {\nto = 80\n}"), "{", "{\ncount = 2", 1))
 }
 
@@ -41,7 +41,7 @@ func rollOut(s *scenario.Scenario, nomad *machine) {
 	url := "http://" + s.Match(s.Until("node2", "nodectl service ls", `^api\..* 2/2`), `(?m)^api\.\S+ +(\S+)`)
 	client := &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, network, addr string) (c net.Conn, err error) {
-			err = enter.InNetns(s.Lab.Node(2).Netns, func() error {
+			err = netns.InNetns(s.Lab.Node(2).Netns, func() error {
 				c, err = new(net.Dialer).DialContext(ctx, network, addr)
 				return err
 			})
