@@ -212,7 +212,10 @@ func (ix *index) owner(c []*Frontend) *Frontend {
 // service: the base stays, no node went to another zone, and no endpoint moved
 // between networks under a service that does not show it.
 func (ix *index) follow(v *state.View, c *state.Changes) bool {
-	if c.All || c.Networks || ix.env.shadows != (ix.shadowedAfter(c) > 0) || c.Nodes && (!maps.Equal(ix.env.zones, zonesOf(v)) ||
+	if ix.env.shadows != (ix.shadowedAfter(c) > 0) {
+		return false
+	}
+	if c.All || c.Networks || c.Nodes && (!maps.Equal(ix.env.zones, zonesOf(v)) ||
 		!slices.Equal(ix.env.blind, blindBlocks(v, &ix.env.l))) {
 		return false
 	}

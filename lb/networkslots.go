@@ -32,8 +32,8 @@ func (d *derivation) networkSlots(f *Frontend, i int, offset uint16) {
 			if a, ok := there[to.Addr()]; ok {
 				to = netip.AddrPortFrom(a, to.Port())
 			}
-			d.need(setNetworkSlots, f.VIP, append(key(nil).ifname(bridge.Name), keyTarget(f.target())...).host(uint32(slot)),
-				keyAddrPort(to))
+			port := append(key(nil).ifname(bridge.Name), keyTarget(f.target())...)
+			d.need(setNetworkSlots, f.VIP, port.host(uint32(slot)), keyAddrPort(to))
 		}
 		d.keepLifting(&other)
 		f.Rule |= byNetwork

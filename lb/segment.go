@@ -19,7 +19,10 @@ var everybody4 = host(netip.AddrFrom4([4]byte{255, 255, 255, 255}))
 
 // asksOther matches a question for the MAC of an address that is not the sender's own.
 func asksOther(v Version) Rule {
-	return [...]Rule{V4: {notIn("own", arpEther, arpTarget)}, V6: {MatchICMP{V6, 135, 135}, notIn("own6", ether, target6)}}[v]
+	if v == V4 {
+		return Rule{notIn("own", arpEther, arpTarget)}
+	}
+	return Rule{MatchICMP{V6, 135, 135}, notIn("own6", ether, target6)}
 }
 
 func (t *Table) askRules(v Version) (out []Rule) {

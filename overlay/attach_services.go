@@ -38,7 +38,8 @@ func (o *Overlay) RouteServices(a *spec.Attachment, services spec.ServiceRange) 
 				}
 			}
 		}
-		if c.have, err = dump(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) }); err != nil {
+		c.have, err = dump(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
+		if err != nil {
 			return fmt.Errorf("list routes: %w", err)
 		}
 		return errors.Join(c.replies(), c.removeStale(services), c.addMissing())

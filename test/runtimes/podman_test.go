@@ -137,6 +137,17 @@ func TestSystemPodmanLabels(t *testing.T) {
 	one.run("podman exec a touch /ok && podman healthcheck run a")
 	ready("1/1")
 	two.sees("podman exec client wget -qO- http://web/hostname", ".")
+
+	t.Log("a container on Podman's own bridge is connected to two networks")
+	two.run("podman network create -d nodenet other")
+	two.container("late_one", "--label nodenet.io/service=late:80", "httpd -f -p 80 -h /etc")
+	two.run("podman network connect other late_one && podman network connect apps late_one")
+	two.sees("podman exec late_one wget -qO- -T 3 http://web/hostname && echo reached", "reached")
+	one.sees("podman exec a wget -qO- -T 3 http://late/hostname && echo reached", "reached")
+	one.sees("podman exec a wget -qO- -T 3 http://late_one/hostname && echo reached", "reached")
+	two.run("podman network create own")
+	two.container("mixed", "--network own --network apps --dns 10.96.0.10", "sleep 1000")
+	two.sees("podman exec mixed wget -qO- -T 3 http://web/hostname && echo reached", "reached")
 	one.run("podman rm -f -t0 a")
-	two.run("podman rm -f -t0 client")
+	two.run("podman rm -f -t0 client late_one mixed")
 }
