@@ -154,7 +154,11 @@ func (a *agent) stream(w http.ResponseWriter, r *http.Request) {
 	for sent := len(a.events); ; {
 		for ; sent < len(a.events); sent++ {
 			if x := a.events[sent]; x.Namespace == namespace {
-				fmt.Fprintf(w, `{"Events": [{"Payload": {"Service": {"NodeID": "n1", "AllocID": %q}}}]}`, x.ID)
+				payload := fmt.Sprintf(`"Service": {"NodeID": "n1", "AllocID": %q}`, x.ID)
+				if x.stops() && slices.Contains(r.Form["topic"], "Allocation") {
+					payload = fmt.Sprintf(`"Allocation": {"NodeID": "n1", "ID": %q, "DesiredStatus": "stop"}`, x.ID)
+				}
+				fmt.Fprintf(w, `{"Events": [{"Payload": {%s}}]}`, payload)
 			}
 		}
 		w.(http.Flusher).Flush()

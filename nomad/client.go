@@ -195,19 +195,26 @@ func (c *client) results(ctx context.Context, id string) (map[string]result, err
 // errNoEvents stands for the reason, which Nomad does not send: it answers 200 and closes the connection.
 var errNoEvents = errors.New("Nomad sends none: the token needs read-job there, and the servers enable_event_broker")
 
-// events calls handle for each service of a namespace that comes or goes, until the connection
+// event is about a service that has come or gone, or about an allocation that has changed. The other is zero.
+type event struct {
+	Service    registration
+	Allocation struct {
+		summary
+		NodeID string
+	}
+}
+
+// events calls handle for each event of a namespace, until the connection
 // ends. begun is called once nothing is missed any more.
-func (c *client) events(ctx context.Context, namespace string, begun func(), handle func(registration)) error {
-	resp, err := c.open(ctx, "/v1/event/stream", url.Values{"topic": {"Service"}, "namespace": {namespace}})
+func (c *client) events(ctx context.Context, namespace string, begun func(), handle func(event)) error {
+	resp, err := c.open(ctx, "/v1/event/stream", url.Values{"topic": {"Service", "Allocation"}, "namespace": {namespace}})
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
 	for dec, first := json.NewDecoder(resp.Body), true; ; first = false {
 		var batch struct { // an empty one is a sign of life, which is also the first
-			Events []struct {
-				Payload struct{ Service registration }
-			}
+			Events []struct{ Payload event }
 		}
 		switch err := dec.Decode(&batch); {
 		case err != nil && first:
@@ -218,7 +225,7 @@ func (c *client) events(ctx context.Context, namespace string, begun func(), han
 			begun()
 		}
 		for _, e := range batch.Events {
-			handle(e.Payload.Service)
+			handle(e.Payload)
 		}
 	}
 }

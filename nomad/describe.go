@@ -59,11 +59,10 @@ func hasServices(labels map[string]string) bool {
 
 // describe makes an allocation's endpoint a backend of its services.
 func (s *session) describe(ctx context.Context, id string, j *job, results map[string]result) error {
-	listed := s.list()[id] // it may be newer than j
 	switch {
 	case j.allocation == nil || j.ended() || !j.mayRegister():
 		return s.release(ctx, id)
-	case j.stops() || listed.stops():
+	case j.stops() || s.isStopped(id): // j may be older
 		return s.retire(ctx, id, waitsStops)
 	case len(j.regs) == 0: // while a task restarts
 		return s.retire(ctx, id, waitsUnregistered)

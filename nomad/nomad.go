@@ -14,7 +14,8 @@
 //     all of them. So there is one stream for each namespace that has allocations here.
 //   - Lists leave out what the token may not read, so a missing allocation need not be gone.
 //   - A group's services are registered before its tasks start, and removed just before they get their signal.
-//     The list shows earlier that an allocation is to stop.
+//     The event of the allocation shows earlier that it is to stop. So does the list, which is slower: it
+//     has the whole job of each allocation, also of ended ones.
 //   - There are no events for the results of checks.
 package nomad
 

@@ -76,6 +76,22 @@ func TestErrorIsNoAbsence(t *testing.T) {
 	}
 }
 
+// The event of a stop takes an allocation out of its services, without a further request.
+func TestEventOfAStop(t *testing.T) {
+	a := newAgent(t)
+	a.place("web", "default", nil)
+	a.start()
+	a.until(a.backends, "web: web$")
+	a.until(func() string { // again and again, because the stream may not have begun
+		a.change(func() {
+			stopped := *a.allocs["web"]
+			stopped.DesiredStatus = "stop"
+			a.events = append(a.events, &stopped)
+		})
+		return a.backends()
+	}, "web: web (Nomad is stopping it)$")
+}
+
 func TestLostEvent(t *testing.T) {
 	a := newAgent(t)
 	a.pauses.all = 5 * time.Millisecond

@@ -21,9 +21,10 @@ type session struct {
 	nodeID string
 	wake   chan struct{}
 
-	dueMu  sync.Mutex
-	due    map[string]bool    // by allocation
-	listed map[string]summary // the last list, by allocation; replaced as a whole
+	dueMu   sync.Mutex
+	due     map[string]bool    // by allocation
+	listed  map[string]summary // the last list, by allocation; replaced as a whole
+	stopped map[string]bool    // allocations that are to stop, which is final. The list may not show it yet
 
 	jobs map[string]*job // by allocation; only the loop uses it
 }
@@ -37,7 +38,7 @@ type job struct {
 
 func newSession(n *Nomad, c *client, node string) *session {
 	return &session{Nomad: n, client: c, nodeID: node, wake: make(chan struct{}, 1), due: map[string]bool{},
-		jobs: map[string]*job{}}
+		stopped: map[string]bool{}, jobs: map[string]*job{}}
 }
 
 // run returns when the agent cannot be reached.
@@ -97,6 +98,7 @@ func (s *session) take(ctx context.Context, list []summary, all bool) (namespace
 	s.dueMu.Lock()
 	was := s.listed
 	s.listed = now
+	maps.DeleteFunc(s.stopped, func(id string, _ bool) bool { _, ok := now[id]; return !ok })
 	s.dueMu.Unlock()
 	var changed []string
 	for id, a := range now {
@@ -105,7 +107,7 @@ func (s *session) take(ctx context.Context, list []summary, all bool) (namespace
 		}
 		changed = append(changed, id)
 		if a.stops() {
-			_ = s.retire(ctx, id, waitsStops) // its signal follows within milliseconds. The loop reports errors
+			s.stop(ctx, id)
 		}
 	}
 	for id := range was {
@@ -118,6 +120,20 @@ func (s *session) take(ctx context.Context, list []summary, all bool) (namespace
 		s.makeAllDue()
 	}
 	return namespaces
+}
+
+// stop takes an allocation out of its services at once, because its signal follows within milliseconds.
+func (s *session) stop(ctx context.Context, id string) {
+	s.dueMu.Lock()
+	s.stopped[id] = true
+	s.dueMu.Unlock()
+	_ = s.retire(ctx, id, waitsStops) // the loop does it again, and reports errors
+}
+
+func (s *session) isStopped(id string) bool {
+	s.dueMu.Lock()
+	defer s.dueMu.Unlock()
+	return s.stopped[id]
 }
 
 // listen follows the events of a namespace. While there are none, its allocations are due at each attempt.
@@ -137,9 +153,12 @@ func (s *session) listen(ctx context.Context, namespace string) {
 			pause = s.pauses.poll
 			s.fault(request, nil)
 			catchUp()
-		}, func(r registration) {
-			if r.NodeID == s.nodeID {
-				s.makeDue(r.AllocID)
+		}, func(e event) {
+			if e.Service.NodeID == s.nodeID {
+				s.makeDue(e.Service.AllocID)
+			}
+			if e.Allocation.NodeID == s.nodeID && e.Allocation.stops() {
+				s.stop(ctx, e.Allocation.ID)
 			}
 		})
 		if ctx.Err() != nil {
