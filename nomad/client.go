@@ -204,8 +204,8 @@ type event struct {
 	}
 }
 
-// events calls handle for each event of a namespace, until the connection
-// ends. begun is called once nothing is missed any more.
+// events calls handle for each event of a namespace, until the connection ends. begun is called once
+// nothing is missed any more.
 func (c *client) events(ctx context.Context, namespace string, begun func(), handle func(event)) error {
 	resp, err := c.open(ctx, "/v1/event/stream", url.Values{"topic": {"Service", "Allocation"}, "namespace": {namespace}})
 	if err != nil {

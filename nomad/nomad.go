@@ -191,7 +191,8 @@ func (n *Nomad) Status(rev uint64) (s api.SubsystemStatus, ok bool) {
 	s = api.SubsystemStatus{Name: "nomad", OK: true, Desired: rev, Applied: rev}
 	if len(faults) > 0 && (n.isNamed() || n.hasServices()) {
 		s.OK, s.Error, faults = false, strings.Join(faults, "; "), nil
-		s.Fix = "see that Nomad's agent runs and has a server, and check " + envFile + "; until then, services stay as they are"
+		s.Fix = "see that Nomad's agent runs and has a server, and check " + envFile +
+			"; until then, services stay as they are"
 	}
 	if details = append(faults, details...); node != "" {
 		details = slices.Insert(details, 0, "node "+node[:min(len(node), 8)])

@@ -77,7 +77,8 @@ func (s *setup) integrateDocker(r *Runtime) {
 		case f.Name == dockerFirewall:
 			on = f.On
 		case f.Found && !f.On:
-			r.Notes = append(r.Notes, fmt.Sprintf("if %s drops forwarded packets, run: nodectl firewall integrate %[1]s", f.Name))
+			r.Notes = append(r.Notes,
+				fmt.Sprintf("if %s drops forwarded packets, run: nodectl firewall integrate %[1]s", f.Name))
 		}
 	}
 	if err == nil && !on {
