@@ -27,7 +27,9 @@ func checkRequest(r *api.AttachRequest) error {
 		return api.Invalid("publish %s: an attachment of mode none has no address to publish", r.Publish[0].Key())
 	}
 	r.Labels = completeLabels(r.Labels)
-	return checkPublish(r.Publish)
+	ports, err := checkPublish(r.Publish)
+	r.Publish = ports
+	return err
 }
 
 // completeLabels writes a service label with a port as the two labels that it stands for:

@@ -30,11 +30,5 @@ func (c *Config) Notes() []string {
 			note("service %s: neither select nor backend, it answers once backends are added", s.FullName())
 		}
 	}
-	for _, p := range c.Publishes {
-		if np := c.ServiceRange.NodePorts; p.HostPort <= np.Last && np.First <= p.LastPort() {
-			note("publish %s: lies in the node ports %s, keep services from allocating it by choosing another port",
-				p.Key(), np)
-		}
-	}
 	return notes
 }

@@ -269,6 +269,11 @@ func closed(sn *state.Snapshot, r *Ring, node state.NodeID) []addrRange {
 		first, last := r.Parts[0].From, r.Parts[len(r.Parts)-1].To
 		out = append(out, addrRange{first, first}, addrRange{last, last})
 	}
+	if r.Name == state.RingNodePorts {
+		for p := range published(sn) {
+			out = append(out, addrRange{PortAddr(p.HostPort), PortAddr(p.LastPort())})
+		}
+	}
 	if r.Name == state.RingServices || r.Name == state.RingNodePorts {
 		for a := range holders(sn, r.Name) {
 			out = append(out, addrRange{a, a})

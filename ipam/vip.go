@@ -2,6 +2,7 @@ package ipam
 
 import (
 	"fmt"
+	"iter"
 	"net/netip"
 	"slices"
 	"time"
@@ -72,8 +73,8 @@ func AllocateVIP(sn *state.Snapshot, self state.NodeID, ringID string, prefix ne
 
 // AllocateNodePort picks a node port between first and last, both included:
 // want unless it is zero, or else the lowest free one that is ours. taken
-// names ports picked before in the same Write, whose records the snapshot
-// does not hold yet. The caller records the pick. Errors as for AllocateVIP.
+// names further ports that are not free: those picked before in the same Write, and
+// PublishedPorts. The caller records the pick. Errors as for AllocateVIP.
 func AllocateNodePort(sn *state.Snapshot, self state.NodeID, ringID string, first, last, want uint16,
 	taken ...uint16) (uint16, error) {
 	ring := Resolve(sn, state.RingNodePorts, ringID)
@@ -107,6 +108,29 @@ func AllocateNodePort(sn *state.Snapshot, self state.NodeID, ringID string, firs
 		return 0, fmt.Errorf("allocate node port %d: %w", want, err)
 	}
 	return want, nil
+}
+
+// PublishedPorts returns the ports from first to last that any node has published for a protocol. A
+// node port with such a number would not be reached on that node.
+func PublishedPorts(sn *state.Snapshot, protocol string, first, last uint16) (ports []uint16) {
+	for p := range published(sn) {
+		for port := int(max(p.HostPort, first)); p.Protocol == protocol && port <= int(min(p.LastPort(), last)); port++ {
+			ports = append(ports, uint16(port))
+		}
+	}
+	return ports
+}
+
+// published returns the published ports of all nodes, without those on loopback.
+func published(sn *state.Snapshot) iter.Seq[*spec.Publish] {
+	gone := sn.Gone()
+	return func(yield func(*spec.Publish) bool) {
+		for rec, p := range state.Claims[spec.Publish](sn) {
+			if !gone.Record(&rec) && !p.HostAddr.IsLoopback() && !yield(p) {
+				return
+			}
+		}
+	}
 }
 
 // single picks an address of a ring without blocks: want where it is valid, or else

@@ -151,8 +151,11 @@ func (env *environment) vip(p *serviceState, s *state.ServiceView, a netip.Addr)
 // published derives the state of the node's published ports.
 func (env *environment) published(v *state.View) *serviceState {
 	out := new(serviceState)
-	for _, p := range v.Publishes {
+	for _, p := range shortestFirst(v.Publishes) {
+		before := len(out.loopback)
 		env.publish(v, out, p)
+		out.fitLoopback(&p, before)
+		out.spareDNS(&p, env.l.Gateways)
 	}
 	out.loopback = uniquePublishes(out.loopback)
 	for _, p := range out.loopback {

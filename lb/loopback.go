@@ -35,7 +35,7 @@ type processIO struct {
 
 const (
 	maxConns = 1024 // a TCP port; more are reset at once
-	maxOpen  = 4096 // ports; of long ranges the rest is not served on loopback
+	maxOpen  = 4096 // listeners, see fitLoopback
 )
 
 // loopback serves published ports on 127.0.0.1 and ::1 from user space, whatever

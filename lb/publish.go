@@ -1,6 +1,14 @@
 package lb
 
-import "net/netip"
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+
+	"nodenet/spec"
+	"nodenet/spec/word"
+	"nodenet/state"
+)
 
 // publish adds a published port, or a range of them: a port of a range goes to
 // the target's port as far from its first one as it is from HostPort. In the
@@ -39,5 +47,47 @@ func (p *serviceState) onLoopback(q Publish, all bool) {
 	for _, a := range []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()} {
 		q.HostAddr, q.Implied = a, true
 		p.loopback = append(p.loopback, q)
+	}
+}
+
+// shortestFirst orders published ports so that a long range takes no listener from a single port.
+func shortestFirst(list []spec.Publish) []spec.Publish {
+	return slices.SortedStableFunc(slices.Values(list), func(a, b spec.Publish) int {
+		return cmp.Compare(a.LastPort()-a.HostPort, b.LastPort()-b.HostPort)
+	})
+}
+
+// fitLoopback keeps those listeners of a published port that there is room for. They begin at index
+// from. A range on all addresses is served whole on an address of loopback, or not at all: thousands
+// of ports are for the media streams of clients elsewhere.
+func (p *serviceState) fitLoopback(of *spec.Publish, from int) {
+	list, room := uniquePublishes(p.loopback[from:]), maxOpen-from
+	if of.Source == state.EndpointDocker && !of.HostAddr.IsValid() && of.Target.Is6() {
+		// Another network of the container has the port for IPv4.
+		list = slices.DeleteFunc(list, func(q Publish) bool { return q.HostAddr.Is4() })
+	}
+	switch ports := int(of.LastPort()-of.HostPort) + 1; {
+	case len(list) <= room:
+	case of.HostAddr.IsValid() || ports == 1:
+		p.warn("publish %s: %v", of.Key(), errTooMany)
+		list = list[:room]
+	case ports <= room:
+		list = list[:ports] // those of 127.0.0.1
+	default:
+		list = nil
+	}
+	p.loopback = append(p.loopback[:from], list...)
+}
+
+// spareDNS keeps a port 53 that is published on all addresses off the gateways: other nodes send their
+// questions there while their daemon is dead. An entry for one address comes before that for all.
+func (p *serviceState) spareDNS(of *spec.Publish, gateways []netip.Addr) {
+	const port = 53
+	if of.HostAddr.IsValid() || of.HostPort > port || of.LastPort() < port {
+		return
+	}
+	for _, a := range gateways {
+		p.publishes = append(p.publishes, Publish{HostAddr: a, Proto: word.ProtocolNumber(of.Protocol), HostPort: port,
+			Target: netip.AddrPortFrom(a, port)})
 	}
 }

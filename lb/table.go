@@ -38,6 +38,8 @@ type Local struct {
 	Resolver6 netip.Addr
 	// StandIns are addresses at which DNS servers of other nodes answer.
 	StandIns []netip.Addr
+	// Gateways are the addresses of the bridges. Port 53 stays the DNS server's there when it is published.
+	Gateways []netip.Addr
 	// Marks are the bits of marks by which replies find the node that a client
 	// outside asked, with the values of state.View.Marks; 0: they do not.
 	Marks uint32

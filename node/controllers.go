@@ -76,8 +76,10 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	n.members = members.New(members.Options{Env: n.Env, Gossip: func() members.Gossip { return n.gossip },
 		TombstoneAge: tombstoneAge})
 	n.networks = network.New(n.Env)
+	resolvers := func(v *state.View) []netip.Addr { l := n.host.now(); return dnsAddrs(v, l, overlay.Derive(v, l)) }
 	n.ports = publish.New(publish.Options{
 		Env: n.Env, Sockets: sockets.Kernel{}, NoSCTP: func() bool { return !lb.TracksSCTP() },
+		Binds: true, Resolvers: resolvers,
 	})
 	n.services = service.New(service.Options{
 		Env: n.Env, Space: n.space, Ports: n.ports, Announced: n.announced,
@@ -132,7 +134,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		Env: n.Env, Dir: n.dir, Status: n.status, Firewalls: func() ([]lb.FirewallState, error) { return n.lb.Firewalls() },
 		Announced: func() []announce.AddressStatus { return n.announce.Addresses() },
 		Others:    []func() []api.Check{n.ports.Checks},
-		Resolvers: func(v *state.View) []netip.Addr { l := n.host.now(); return dnsAddrs(v, l, overlay.Derive(v, l)) },
+		Resolvers: resolvers,
 	})
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"nodenet/lb"
 	"nodenet/node/leases"
 	"nodenet/overlay"
+	"nodenet/spec"
 	"nodenet/state"
 )
 
@@ -75,7 +76,7 @@ func (s *syncer) lbLocal(sn *state.Snapshot, l overlay.Local) lb.Local {
 		if nw.Ethernet() && nw.DHCP {
 			b.Served = s.plan.Tunnel(nw.Name)
 		}
-		out.Bridges = append(out.Bridges, b)
+		out.Bridges, out.Gateways = append(out.Bridges, b), append(out.Gateways, gateways(&nw)...)
 	}
 	out.ClusterPrefixes = slices.DeleteFunc(cluster, func(p netip.Prefix) bool { return !p.IsValid() })
 	return out
@@ -127,7 +128,10 @@ func (s *syncer) scopes(v *state.View) (scopes []dhcp.Scope) {
 
 // dnsAddrs are the addresses that a server block without `bind` listens on.
 func dnsAddrs(v *state.View, l overlay.Local, plan overlay.Plan) []netip.Addr {
-	addrs := []netip.Addr{l.Resolver, l.Advertise}
+	addrs := []netip.Addr{l.Resolver}
+	if !publishesDNS(v, l.Advertise) {
+		addrs = append(addrs, l.Advertise)
+	}
 	if plan.Serves6(l.Resolver6) {
 		addrs = append(addrs, l.Resolver6)
 	}
@@ -142,6 +146,13 @@ func dnsAddrs(v *state.View, l overlay.Local, plan overlay.Plan) []netip.Addr {
 		again := seen[a]
 		seen[a] = true
 		return again
+	})
+}
+
+// publishesDNS reports whether port 53 of an address of the host is published.
+func publishesDNS(v *state.View, at netip.Addr) bool {
+	return slices.ContainsFunc(v.Publishes, func(p spec.Publish) bool {
+		return p.Overlaps(&spec.Publish{HostAddr: at, Protocol: p.Protocol, HostPort: 53})
 	})
 }
 

@@ -32,17 +32,6 @@ type hostPort struct {
 	dual     bool   // the workload behind a published port has an IPv6 address too
 }
 
-// nodePorts are those of a service.
-func nodePorts(s *spec.Service) (list []hostPort) {
-	for _, p := range s.Ports {
-		if p.NodePort != 0 {
-			list = append(list, hostPort{Publish: spec.Publish{Protocol: p.Protocol, HostPort: p.NodePort},
-				nodePort: s.FullName(), families: s.Family()})
-		}
-	}
-	return list
-}
-
 func (p hostPort) String() string {
 	if p.nodePort != "" {
 		return fmt.Sprintf("node port %d/%s of service %s", p.HostPort, p.Protocol, p.nodePort)
@@ -59,7 +48,7 @@ func (p hostPort) takes(s sockets.Socket) bool {
 	v4, v6 := p.Target.Is4(), p.Target.Is6()
 	if !p.Target.IsValid() { // a workload that has no address yet gets one of IPv4
 		v4, v6 = p.families != spec.IPv6, p.nodePort != "" && p.families != spec.IPv4
-	} else if p.dual && !p.HostAddr.IsValid() {
+	} else if p.dual && v4 && !p.HostAddr.IsValid() {
 		v4, v6 = true, true
 	}
 	switch port := s.At.Port(); {
@@ -85,7 +74,8 @@ type Conflict struct {
 	socket   sockets.Socket
 	process  string // as sockets.Host.Owner returns it; empty: not known
 	withheld bool   // the port is declared and not in use
-	other    string // the published port that is in the way; empty: a process is
+	other    string // the published port or node port that is in the way; empty: a process is
+	dns      bool   // the process is this node's DNS server
 }
 
 // cause says what has the port.
@@ -110,6 +100,11 @@ func (c Conflict) String() string {
 // Fix says what to do.
 func (c Conflict) Fix() string {
 	switch {
+	case c.dns:
+		return "take that address out of `bind` in the Nodefile's DNS block and restart nodenet, or publish the port " +
+			"on another address"
+	case c.port.nodePort != "" && c.other != "":
+		return "publish another port, or give the service another node port"
 	case c.port.nodePort != "":
 		return "move the process to a port outside the node ports, or give the service another node port"
 	case c.withheld:
@@ -118,26 +113,43 @@ func (c Conflict) Fix() string {
 	return "stop the process, or publish another port"
 }
 
-// conflicts returns the first socket that each port is in the way of. One that only
-// reserves its port is none, nor is anything on the resolver's address.
+// conflicts returns the first socket that each port is in the way of.
 func (ps *Ports) conflicts(ports ...hostPort) (out []Conflict, err error) {
 	if ps.Sockets == nil || len(ports) == 0 {
 		return nil, nil
 	}
-	bound, err := ps.Sockets.Bound()
+	bound, err := ps.held.others(ps.Sockets)
 	if err != nil {
 		return nil, err
 	}
 	ps.forgetClosed(bound)
 	for _, p := range ports {
-		i := slices.IndexFunc(bound, func(s sockets.Socket) bool {
-			return p.takes(s) && s.At.Addr() != ps.Config.ServiceRange.DNS && !ps.reserved(s)
-		})
-		if i >= 0 {
-			out = append(out, Conflict{port: p, socket: bound[i], process: ps.Sockets.Owner(bound[i].Inode)})
+		if s, ok := ps.rival(p, bound); ok {
+			out = append(out, Conflict{port: p, socket: s, process: ps.Sockets.Owner(s.Inode), dns: ps.ownDNS(s)})
 		}
 	}
 	return out, nil
+}
+
+// rival returns the first socket that a port is in the way of. Nothing on the resolver's address is
+// one. Nor is a socket that only reserves its port, except for Docker's containers: Docker reserves no
+// port on our networks, so that socket is another container's.
+func (ps *Ports) rival(p hostPort, bound []sockets.Socket) (_ sockets.Socket, found bool) {
+	var taken []sockets.Socket
+	for _, s := range bound {
+		if p.takes(s) && s.At.Addr() != ps.Config.ServiceRange.DNS && !ps.dnsMakesWay(p, s) {
+			taken = append(taken, s)
+		}
+	}
+	if p.Source != state.EndpointDocker && ps.reservedWhole(p, taken) {
+		return sockets.Socket{}, false
+	}
+	for _, s := range taken {
+		if p.Source == state.EndpointDocker || !ps.reserved(s) {
+			return s, true
+		}
+	}
+	return sockets.Socket{}, false
 }
 
 // CheckFree refuses to publish a port that a process of this host has, or
@@ -154,10 +166,6 @@ func (ps *Ports) CheckFree(list ...spec.Publish) error {
 	return ps.checkFree(ports...)
 }
 
-// CheckNodePorts refuses a given node port that a process of this host has. On
-// other nodes the status shows the conflict.
-func (ps *Ports) CheckNodePorts(s spec.Service) error { return ps.checkFree(nodePorts(&s)...) }
-
 func (ps *Ports) checkFree(ports ...hostPort) error {
 	found, err := ps.conflicts(ports...)
 	if len(found) > 0 && ps.Sockets.Own(found[0].socket.Inode) {
@@ -171,9 +179,12 @@ func (ps *Ports) checkFree(ports ...hostPort) error {
 	if len(found) == 0 {
 		return nil
 	}
-	c := found[0]
-	return api.Errorf(api.CodeExists, "port %d/%s of this host is in use: %s: stop it, or choose another port",
-		c.socket.At.Port(), c.port.Protocol, c.cause())
+	c, fix := found[0], "stop it, or choose another port"
+	if c.dns {
+		fix = c.Fix()
+	}
+	return api.Errorf(api.CodeExists, "port %d/%s of this host is in use: %s: %s",
+		c.socket.At.Port(), c.port.Protocol, c.cause(), fix)
 }
 
 // Withhold removes from what a Nodefile declares the published ports that are
@@ -239,7 +250,9 @@ func (ps *Ports) Run(ctx context.Context) error {
 	defer tick.Stop()
 	orphans := time.NewTicker(orphanTick)
 	defer orphans.Stop()
+	defer ps.held.close()
 	for {
+		ps.Hold()
 		ps.look()
 		select {
 		case <-tick.C:
@@ -276,10 +289,9 @@ func (ps *Ports) find() ([]Conflict, error) {
 		ep := v.Workload(p.Workload)
 		list = append(list, hostPort{Publish: p, dual: ep != nil && slices.ContainsFunc(ep.Addrs, netip.Addr.Is6)})
 	}
-	for s := range v.Services() {
-		list = append(list, nodePorts(&s.Service)...)
-	}
-	return ps.conflicts(list...)
+	nodePorts := allNodePorts(v)
+	found, err := ps.conflicts(append(list, nodePorts...)...)
+	return append(found, hidden(v, nodePorts)...), err
 }
 
 // Status is the line of the status for ports; false: there are no conflicts.

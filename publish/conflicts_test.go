@@ -99,8 +99,8 @@ func TestRangesOverlap(t *testing.T) {
 		{"192.0.2.1", 8005, 0, 80, api.CodeExists},
 		{"", 7000, 6999, 80, api.CodeInvalid},
 		{"", 9000, 9010, 65530, api.CodeInvalid},
-		{"", 29990, 30000, 80, api.CodeInvalid}, // node ports
-		{"", 7940, 7950, 80, api.CodeInvalid},   // gossip
+		{"", 29990, 30000, 80, ""},            // no service has a node port
+		{"", 7940, 7950, 80, api.CodeInvalid}, // gossip
 		{"0.0.0.0", 8500, 8500, 80, ""},
 	} {
 		p := spec.Publish{HostPort: c.first, Last: c.last, Target: target, Port: c.port}

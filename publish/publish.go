@@ -4,6 +4,8 @@ package publish
 
 import (
 	"context"
+	"net/netip"
+	"slices"
 	"sync"
 
 	"nodenet/api"
@@ -18,12 +20,16 @@ type Options struct {
 	controller.Env
 	Sockets sockets.Host // nil: ports are not compared with those of the host's processes
 	NoSCTP  func() bool  // whether the kernel cannot translate SCTP; nil: it can
+	Binds   bool         // whether Hold opens sockets
+	// Resolvers returns where the node's DNS server listens without `bind`; nil: it has none.
+	Resolvers func(*state.View) []netip.Addr
 }
 
 // Ports are the published ports of a node. It is safe for concurrent use.
 type Ports struct {
 	Options
 	again chan struct{}
+	held  holds
 
 	mu sync.Mutex
 	// Ports of the Nodefile that gave way, and processes whose port is ours.
@@ -83,14 +89,17 @@ func (ps *Ports) Add(ctx context.Context, p spec.Publish) (*spec.Publish, error)
 }
 
 // For returns the records of the ports that an endpoint is attached with. Runtimes name
-// them again for each interface of a container: a port belongs to the first.
+// them again for each interface of a container: a port belongs to the first. A port that
+// comes with an address of the endpoint as its target keeps it.
 func (ps *Ports) For(sn *state.Snapshot, ep *state.Endpoint, list []spec.Publish) (ops []state.Op, err error) {
 	for _, p := range list {
 		if err := complete(&p); err != nil {
 			return nil, err
 		}
-		if p.Target, err = addrFor(ep, p.HostAddr); err != nil {
-			return nil, err
+		if p.HostAddr.IsValid() || !slices.Contains(ep.Addrs, p.Target) {
+			if p.Target, err = addrFor(ep, p.HostAddr); err != nil {
+				return nil, err
+			}
 		}
 		p.Workload, p.Source = spec.Workload{Node: string(ps.Self), ID: ep.ID}, ep.Kind
 		if other := ps.sibling(sn, &p); other != nil && ps.rank(sn, other) < ps.rank(sn, ep) {
@@ -167,9 +176,8 @@ func (ps *Ports) checkPublish(sn *state.Snapshot, p spec.Publish) error {
 			return api.Invalid("port %d/%s is the node's own, towards its peers: publish another", port, p.Protocol)
 		}
 	}
-	if np := ps.Config.ServiceRange.NodePorts; p.HostPort <= np.Last && np.First <= p.LastPort() {
-		return api.Invalid("port %s lies in the node-port range %d-%d: publish another, or use a service with a node port",
-			p.Key(), np.First, np.Last)
+	if np, ok := ps.serviceAt(sn, &p); ok {
+		return api.Errorf(api.CodeExists, "port %s is taken by the %s: publish another", p.Key(), np)
 	}
 	return nil
 }

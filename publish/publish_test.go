@@ -39,7 +39,7 @@ func TestPublishConflicts(t *testing.T) {
 		{"", 8080, "tcp", api.CodeExists},
 		{"", 9090, "", ""},
 		{"192.0.2.1", 9090, "tcp", api.CodeExists},
-		{"", 30080, "tcp", api.CodeInvalid},
+		{"", 30080, "tcp", ""},
 		{"", 9091, "icmp", api.CodeInvalid},
 		{"", 0, "tcp", api.CodeInvalid},
 	} {

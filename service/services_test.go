@@ -77,6 +77,19 @@ func TestAddServiceAllocatesOnce(t *testing.T) {
 	}
 }
 
+func TestNodePortsAvoidPublishedPorts(t *testing.T) {
+	env, ss := newServices(t)
+	for _, p := range []spec.Publish{{Protocol: "tcp", HostPort: 29990, Last: 30004}, {Protocol: "udp", HostPort: 30005}} {
+		p.Target, p.Port = netip.MustParseAddr("10.244.0.2"), 80
+		env.Put(state.Put(state.Owner, state.KindPublish, p.Key(), p))
+	}
+	svc := fake.Web("")
+	svc.NodePorts = true
+	if got, err := ss.Add(t.Context(), svc); err != nil || got.Ports[0].NodePort != 30005 {
+		t.Errorf("%+v, %v, want node port 30005", got, err)
+	}
+}
+
 func TestServiceMistakes(t *testing.T) {
 	env, ss := newServices(t)
 	for name, c := range map[string]struct {

@@ -102,7 +102,8 @@ func (ss *Services) vipOps(sn *state.Snapshot, s spec.Service) ([]state.Op, erro
 			case old != nil && old.NodePorts[key] != 0:
 				vip.NodePorts[key] = old.NodePorts[key]
 			default:
-				np, err := ipam.AllocateNodePort(sn, ss.Self, ss.RingID(), first, last, 0, portsOf(vip.NodePorts)...)
+				taken := append(portsOf(vip.NodePorts), ipam.PublishedPorts(sn, p.Protocol, first, last)...)
+				np, err := ipam.AllocateNodePort(sn, ss.Self, ss.RingID(), first, last, 0, taken...)
 				if err != nil {
 					return nil, err
 				}
