@@ -239,7 +239,7 @@ func (c *Attachments) assign(sn *state.Snapshot, r *api.AttachRequest, n int) (o
 		}
 		grant, ops, err := c.Alloc.Allocate(sn, c.Self, ipam.Request{
 			Network: *nw, RingID: c.RingID(), ID: cmp.Or(i.Reserved, id), Namespace: a.Namespace, Name: a.Name, MAC: i.MAC,
-			Want: want, Now: c.Now(),
+			Want: want, Now: c.Now(), Container: a.Kind == state.EndpointDocker || a.Kind == state.EndpointPodman,
 			Held: func(a netip.Addr) bool {
 				return c.Held(i.Network, a) || slices.ContainsFunc(before, func(o spec.Interface) bool {
 					return o.Network == i.Network && o.Addr(false).Prefix.Addr() == a

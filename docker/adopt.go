@@ -20,6 +20,9 @@ import (
 func (d *Docker) Adopt(ctx context.Context, nw *spec.Network, q api.AdoptRequest) []api.Adopted {
 	a := adoption{client: d.client, runtime: "Docker", network: nw, dryRun: q.DryRun, connect: d.connect,
 		missing: "nodenet has not made it there yet: see `nodectl status`"}
+	d.mu.Lock()
+	a.keepsGateway = choosesApart(d.version)
+	d.mu.Unlock()
 	return a.run(ctx, q.Containers)
 }
 
@@ -39,7 +42,7 @@ func (d *Docker) connect(c *container, connect func() error) error {
 
 // Adopt does with Podman's containers what Docker.Adopt does with those of Docker.
 func (p *Podman) Adopt(ctx context.Context, nw *spec.Network, q api.AdoptRequest) []api.Adopted {
-	a := adoption{client: p.client, runtime: "Podman", network: nw, dryRun: q.DryRun,
+	a := adoption{client: p.client, runtime: "Podman", network: nw, dryRun: q.DryRun, keepsGateway: true,
 		connect: func(_ *container, connect func() error) error { return connect() }, // its default route has the lower metric
 		missing: fmt.Sprintf("run `podman network create -d %s %s` first", Driver, nw.Name)}
 	return a.run(ctx, q.Containers)
@@ -52,6 +55,8 @@ type adoption struct {
 	dryRun  bool
 	connect func(_ *container, connect func() error) error
 	missing string // what to do when the runtime does not have the network
+	// keepsGateway says that a container's ports stay on the network that they are on, also at its next start.
+	keepsGateway bool
 }
 
 // atOnce is how many containers are connected at the same time.
@@ -143,7 +148,7 @@ func (a *adoption) adopt(ctx context.Context, id string, out *api.Adopted) error
 	}
 	if a.takesPorts(c) {
 		return errors.New("Docker chose its published ports, and could not show those after its next start: " +
-			"give it fixed ports, or choose a network whose name comes later in the alphabet")
+			"give it fixed ports, or choose a network without IPv6 whose name comes later in the alphabet")
 	}
 	if a.dryRun {
 		out.Result = "would be connected"
@@ -164,22 +169,27 @@ func (a *adoption) adopt(ctx context.Context, id string, out *api.Adopted) error
 	return nil
 }
 
-// takesPorts reports whether the network would have to publish ports without a number at
-// the next start. Docker publishes them on the network with the default route.
+// takesPorts reports whether the network would have to publish ports that Docker chooses at the next
+// start. Docker publishes them on the network with the default route. Before version 28 that is the one
+// with the most IP versions, and among those the first by name.
 func (a *adoption) takesPorts(c *container) bool {
-	for name := range c.NetworkSettings.Networks {
-		if name < a.network.Name {
+	if a.keepsGateway || a.network.Internal {
+		return false
+	}
+	dual := a.network.Prefix6.IsValid()
+	for name, n := range c.NetworkSettings.Networks {
+		if other := n.GlobalIPv6Address != ""; other && !dual || other == dual && name < a.network.Name {
 			return false
 		}
 	}
 	for _, list := range c.HostConfig.PortBindings {
 		for _, b := range list {
-			if b.HostPort == "" || b.HostPort == "0" {
-				return a.runtime == "Docker"
+			if b.HostPort == "" || b.HostPort == "0" || strings.Contains(b.HostPort, "-") {
+				return true
 			}
 		}
 	}
-	return c.HostConfig.PublishAllPorts && a.runtime == "Docker"
+	return c.HostConfig.PublishAllPorts
 }
 
 func (a *adoption) inspect(ctx context.Context, id string) (*container, error) {

@@ -1,6 +1,7 @@
 package docker
 
 import (
+	"encoding/json"
 	"fmt"
 	"net"
 	"net/http"
@@ -91,7 +92,7 @@ func TestAdopt(t *testing.T) {
 		"clash6: its address on the network old is in the range of pods: choose another network",
 		"host: not connected: its network is host", "member: is connected already",
 		"ports: Docker chose its published ports, and could not show those after its next start: give it fixed ports, " +
-			"or choose a network whose name comes later in the alphabet",
+			"or choose a network without IPv6 whose name comes later in the alphabet",
 		"sidecar: not connected: its network is container:web",
 	}
 	a.dryRun = true
@@ -116,5 +117,30 @@ func TestAdopt(t *testing.T) {
 	a.client = newClient(socket + ".none")
 	if got := a.run(t.Context(), nil); !slices.Equal(got, []api.Adopted(nil)) {
 		t.Errorf("without Docker: %v", got)
+	}
+}
+
+// Which network has the default route, and with it the ports, depends on the version of Docker.
+func TestTakesPorts(t *testing.T) {
+	dual := prefix("fd00::/112")
+	for name, c := range map[string]struct {
+		adoption    adoption
+		other, want string
+	}{
+		"later by name":      {adoption{network: &spec.Network{Name: "pods"}}, `{}`, "stay"},
+		"first by name":      {adoption{network: &spec.Network{Name: "apps"}}, `{}`, "move"},
+		"alone with IPv6":    {adoption{network: &spec.Network{Name: "pods", Prefix6: dual}}, `{}`, "move"},
+		"alone without IPv6": {adoption{network: &spec.Network{Name: "apps"}}, `{"GlobalIPv6Address": "fd01::2"}`, "stay"},
+		"internal":           {adoption{network: &spec.Network{Name: "apps", Internal: true}}, `{}`, "stay"},
+		"Docker 28":          {adoption{network: &spec.Network{Name: "apps", Prefix6: dual}, keepsGateway: true}, `{}`, "stay"},
+	} {
+		var web container
+		if err := json.Unmarshal([]byte(`{"HostConfig": {"PublishAllPorts": true},
+			"NetworkSettings": {"Networks": {"bridge": `+c.other+`}}}`), &web); err != nil {
+			t.Fatal(err)
+		}
+		if got := c.adoption.takesPorts(&web); got != (c.want == "move") {
+			t.Errorf("%s: takes the ports: %v, want them to %s", name, got, c.want)
+		}
 	}
 }

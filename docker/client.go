@@ -10,6 +10,8 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"strconv"
+	"strings"
 	"time"
 
 	"nodenet/api"
@@ -107,13 +109,28 @@ func (c *client) send(ctx context.Context, method, path string, query url.Values
 	return nil, &refusal{resp.StatusCode, e.Message}
 }
 
+// version asks for that of the runtime.
+func (c *client) version(ctx context.Context) (string, error) {
+	var v struct{ Version string }
+	err := c.call(ctx, http.MethodGet, "/version", nil, nil, &v)
+	return v.Version, err
+}
+
+// major returns the first number of a version; 0: it has none.
+func major(version string) int {
+	first, _, _ := strings.Cut(version, ".")
+	n, _ := strconv.Atoi(first)
+	return n
+}
+
 // dockerNetwork is a network as Docker has it.
 type dockerNetwork struct {
-	ID         string `json:"Id,omitempty"`
-	Name       string
-	Driver     string
-	EnableIPv6 bool
-	IPAM       ipamConfig
+	ID              string `json:"Id,omitempty"`
+	Name            string
+	Driver          string
+	EnableIPv6      bool
+	IPAM            ipamConfig
+	Labels, Options map[string]string `json:",omitempty"`
 }
 
 type ipamConfig struct {

@@ -19,13 +19,25 @@ import (
 
 func (d *dockerd) serveContainers(reply func(string, func(*http.Request) (any, int))) {
 	reply("GET /containers/json", func(r *http.Request) (any, int) {
+		if d.noList {
+			return map[string]string{"message": "no list"}, 500
+		}
+		if len(d.stopped) > 0 && r.FormValue("all") == "true" {
+			return d.listStopped(), 200
+		}
 		if d.web == nil || d.web.State.Status != "running" && r.FormValue("all") != "true" {
 			return []listed{}, 200
 		}
 		return []listed{{ID: d.web.ID}}, 200
 	})
-	reply("GET /containers/{id}/json", func(*http.Request) (any, int) {
-		switch {
+	d.serveStopped(reply)
+	reply("GET /v5.0.0/libpod/containers/{id}/json", func(r *http.Request) (any, int) {
+		return json.RawMessage(d.stopped[r.PathValue("id")]), 200
+	})
+	reply("GET /containers/{id}/json", func(r *http.Request) (any, int) {
+		switch text := d.stopped[r.PathValue("id")]; {
+		case text != "":
+			return json.RawMessage(text), 200
 		case d.broken:
 			return map[string]string{"message": "RWLayer is unexpectedly nil"}, 500
 		case d.web == nil:

@@ -12,15 +12,15 @@
 //     namespace (Interface.Peer).
 //   - At Join, which dockerd calls before the container has a process, there is no network namespace yet.
 //   - A range is requested before its network exists, and a network is made without its name. The name comes
-//     with Docker's event.
+//     with Docker's list of networks.
 //   - Never ask Docker's API from within a call of the driver. dockerd may hold a lock until the call returns.
 //   - dockerd has no way to learn which host port a driver chose for -p 80: it shows ports only from drivers of
 //     its own (getEndpointPortMapInfo wants a Go type that JSON does not become).
-//   - Docker gives the default route to the network whose name comes first in the alphabet. A running container
-//     would lose its open connections, so Join answers without a gateway while Adopt connects it. After its
-//     next start it is like any other.
+//   - Before version 28, Docker gives the default route to a network with both IP versions, and among equals to
+//     the first by name. A running container would lose its open connections, so Join answers without a gateway
+//     while Adopt connects it. After its next start it is like any other.
 //   - dockerd repeats a call for up to 30 seconds when nobody answers. So containers start after nodenet does,
-//     whichever began first.
+//     whichever began first. After a longer outage the daemon starts them (restart.go).
 //   - While nodenet does not run, docker network rm of one of its networks takes more than a minute, and
 //     without its package it fails. So nodectl cleanup, which the removal of the package calls, removes them
 //     (cleanup.go).
@@ -59,6 +59,13 @@ type Options struct {
 	controller.Env
 	Attachments Attachments
 	Networks    Networks
+	Podman      *Podman // of the same node, whose containers may have networks that were made with Docker
+
+	// Without these, stale endpoints are not recognised, an endpoint is taken for the gateway of both IP
+	// versions, and ports are held a few seconds late.
+	HasLink   func(name string) bool                   // in the node's own network namespace
+	Gateways  func(netns string) ([]netip.Addr, error) // of the default routes there
+	HoldPorts func()                                   // see publish.Ports.Hold
 }
 
 // Attachments are the workloads of this node; see attach.Attachments.
@@ -88,11 +95,17 @@ type Docker struct {
 	containers *containers
 	following  atomic.Bool // Docker sends its events
 
+	addresses addresses
+	starts    starts
+
 	mu        sync.Mutex
 	endpoints map[string]endpoint      // by Docker's ID, between CreateEndpoint and Join
 	asked     map[netip.Prefix]bool    // pools of networks that Docker is about to make
 	made      map[string]*spec.Network // by Docker's ID: to become networks of the cluster
 	removed   map[string]bool          // Docker's IDs of networks that we removed ourselves
+	deleted   map[string]chan struct{} // by Docker's ID: removed by somebody else; closed once that is carried over
+	had       map[string]dockerNetwork // by name: what this dockerd had after the last comparison
+	sandboxes string                   // the directory with the network namespaces of containers
 	adopted   map[string]bool          // attachments of running containers that Adopt connects
 	offered   map[string]bool          // names of networks that the cluster and Docker have
 	version   string                   // of Docker; empty: it does not run
@@ -104,9 +117,10 @@ type Docker struct {
 func New(o Options) *Docker {
 	d := &Docker{Options: o, client: newClient(apiSocket(o.Config.Node.Socket)),
 		endpoints: map[string]endpoint{}, asked: map[netip.Prefix]bool{}, made: map[string]*spec.Network{},
-		removed: map[string]bool{}, adopted: map[string]bool{}, offered: map[string]bool{}, warnings: map[string]string{}}
+		removed: map[string]bool{}, adopted: map[string]bool{}, offered: map[string]bool{}, warnings: map[string]string{},
+		deleted: map[string]chan struct{}{}, sandboxes: "/var/run/docker/netns"}
 	d.networks = reconcile.New(reconcile.Options[[]spec.Network]{
-		Name: "docker", Logger: o.Log, Part: o.Part, Apply: d.applyNetworks,
+		Name: "docker", Logger: o.Log, Part: o.Part, Apply: d.applyNetworks, Same: sameNetworks,
 	})
 	d.containers = newContainers(o.Env, d.client, runtime{
 		name: "Docker", kind: state.EndpointDocker, describe: o.Attachments.Describe, readAll: d.readAll,
@@ -135,7 +149,8 @@ func apiSocket(control string) string {
 func (d *Docker) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return d.networks.Run(ctx) })
-	for _, run := range []func(context.Context) error{d.serve, d.follow, d.containers.run, d.sweep} {
+	for _, run := range []func(context.Context) error{d.serve, d.follow, d.containers.run, d.sweep, d.noteUses,
+		restarter{Env: d.Env, client: d.client}.run} {
 		g.Go(func() error { return d.Part.Loop(ctx, run) })
 	}
 	return g.Wait()

@@ -1,37 +1,33 @@
 package docker
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"maps"
-	"math/rand/v2"
 	"net/netip"
 	"path"
-	"slices"
+	"strconv"
 	"strings"
 
 	"nodenet/api"
+	"nodenet/internal/driveropts"
 	"nodenet/spec"
-	"nodenet/spec/word"
 	"nodenet/state"
 )
 
-const (
-	optionGeneric  = "com.docker.network.generic" // the values of -o
-	optionPorts    = "com.docker.network.portmap"
-	optionInternal = "com.docker.network.internal"
-)
-
 type networkRequest struct {
-	NetworkID          string
-	Options            map[string]any
+	NetworkID string
+	Options   struct {
+		Generic  map[string]string `json:"com.docker.network.generic"` // the values of -o
+		Internal bool              `json:"com.docker.network.internal"`
+	}
 	IPv4Data, IPv6Data []struct{ AddressSpace, Pool string }
 }
 
 // createNetwork notes a network that is to become one of the cluster. Its name comes with
-// the event that Docker sends next.
+// Docker's next list of networks.
 func (d *Docker) createNetwork(_ context.Context, q networkRequest) (out empty, err error) {
-	nw := spec.Network{Name: short(q.NetworkID), Masquerade: true, Source: spec.FromDocker}
+	nw := spec.Network{Name: short(q.NetworkID), Internal: q.Options.Internal, Source: spec.FromDocker}
 	for _, list := range [][]struct{ AddressSpace, Pool string }{q.IPv4Data, q.IPv6Data} {
 		for _, data := range list {
 			if data.AddressSpace != addressSpace {
@@ -55,12 +51,10 @@ func (d *Docker) createNetwork(_ context.Context, q networkRequest) (out empty, 
 	if !nw.Prefix.IsValid() {
 		return out, fmt.Errorf("a network needs an IPv4 subnet")
 	}
-	if options, _ := q.Options[optionGeneric].(map[string]any); len(options) > 0 {
-		return out, fmt.Errorf("option %s: not supported", slices.Sorted(maps.Keys(options))[0])
+	if err := driveropts.Read(&nw, q.Options.Generic); err != nil {
+		return out, err
 	}
-	if nw.Internal, _ = q.Options[optionInternal].(bool); nw.Internal {
-		nw.Masquerade = false
-	}
+	nw.Masquerade = driveropts.Masquerades(&nw, q.Options.Generic)
 	d.mu.Lock()
 	asked := d.asked[nw.Prefix]
 	d.mu.Unlock()
@@ -76,24 +70,40 @@ func (d *Docker) createNetwork(_ context.Context, q networkRequest) (out empty, 
 	return out, nil
 }
 
+// deleteNetwork notes that a network is being removed from Docker: see removeFromCluster.
+func (d *Docker) deleteNetwork(_ context.Context, q struct{ NetworkID string }) (empty, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	delete(d.made, q.NetworkID)
+	d.noteDeleted(q.NetworkID)
+	return empty{}, nil
+}
+
 // endpoint is what CreateEndpoint says of a container's interface.
-type endpoint struct{ Address, AddressIPv6, MacAddress string }
+type endpoint struct {
+	Address, AddressIPv6, MacAddress string
+	trusted                          bool
+}
 
 type endpointRequest struct {
 	EndpointID string
 	Interface  endpoint
+	Options    struct{ Trusted string } // among the values of --driver-opt
 }
 
 // createEndpoint remembers the address. The container is known at Join, a moment later.
 func (d *Docker) createEndpoint(_ context.Context, q endpointRequest) (any, error) {
-	d.mu.Lock()
-	d.endpoints[q.EndpointID] = q.Interface
-	d.mu.Unlock()
 	out := map[string]string{}
 	p, err := netip.ParsePrefix(q.Interface.Address)
 	if err != nil {
 		return nil, fmt.Errorf("address %q of a container: want an IPv4 address with a prefix length", q.Interface.Address)
 	}
+	if q.Interface.trusted, err = strconv.ParseBool(cmp.Or(q.Options.Trusted, "false")); err != nil {
+		return nil, fmt.Errorf("option %s: %q: write true or false", driveropts.Trusted, q.Options.Trusted)
+	}
+	d.mu.Lock()
+	d.endpoints[q.EndpointID] = q.Interface
+	d.mu.Unlock()
 	if r := d.reservation(p.Addr()); r != nil && q.Interface.AddressIPv6 == "" {
 		// The cluster has IPv6 on this network, and Docker does not know.
 		if nw, ok := d.Network(d.Store.Snapshot(), r.Network); ok && nw.Prefix6.IsValid() {
@@ -124,26 +134,31 @@ func (d *Docker) join(ctx context.Context, q joinRequest) (*joinAnswer, error) {
 	d.mu.Lock()
 	e, ok := d.endpoints[q.EndpointID]
 	delete(d.endpoints, q.EndpointID)
+	d.sandboxes = path.Dir(q.SandboxKey)
 	d.mu.Unlock()
 	p, err := netip.ParsePrefix(e.Address)
 	if !ok || err != nil {
-		return nil, fmt.Errorf("nodenet was restarted while the container was starting: start it again")
+		return nil, api.Errorf(api.CodeNotReady, "it was restarted while the container was starting: start it again")
 	}
 	r := d.reservation(p.Addr())
 	if r == nil {
-		return nil, fmt.Errorf("address %s is not reserved any more: start the container again", p.Addr())
+		return nil, api.Errorf(api.CodeNotReady, "address %s is not reserved any more: start the container again", p.Addr())
 	}
 	// All interfaces of a container are one attachment. Their names follow once it runs.
 	i := spec.Interface{Name: short(q.EndpointID), Network: r.Network, MAC: e.MacAddress, Reserved: r.ID,
-		Addrs: []spec.InterfaceAddr{spec.Wanted(p.Addr())}, NoDefaultRoute: true}
+		Addrs: []spec.InterfaceAddr{spec.Wanted(p.Addr())}, NoDefaultRoute: true, Trusted: e.trusted}
 	req := api.AttachRequest{Attachment: spec.Attachment{ID: short(path.Base(q.SandboxKey)), Kind: state.EndpointDocker}}
 	if nw, ok := d.Network(d.Store.Snapshot(), r.Network); ok {
 		req.Namespace = nw.Namespace // the container may ask for names at once
+		i.Trusted = i.Trusted || nw.Trusted && nw.Source == spec.FromDocker
 	}
 	i.Peer = spec.PeerName(req.EndpointID(i.Name))
 	req.Interfaces = []spec.Interface{i}
+	d.starts.begin(req.EndpointID(i.Name), d.Now())
+	defer d.starts.end(r.ID)
 	a, err := d.Attachments.Attach(ctx, req)
 	if err != nil {
+		d.starts.end(req.EndpointID(i.Name))
 		return nil, err
 	}
 	return d.joined(a), nil
@@ -193,109 +208,22 @@ func (d *Docker) interfaces(sn *state.Snapshot, attachment string) (list []*stat
 // short is the part of a Docker ID that its command line shows.
 func short(id string) string { return id[:min(len(id), 12)] }
 
-// connected is the endpoint that Join made for one of Docker's; empty: there is none.
-func (d *Docker) connected(id string) string {
+// connected is the endpoint that Join made for one of Docker's; nil: there is none.
+func (d *Docker) connected(id string) *state.Endpoint {
 	for e := range state.Of[state.Endpoint](d.Store.Snapshot(), d.Self) {
 		if e.Kind == state.EndpointDocker && !isReservation(e) && strings.HasSuffix(e.ID, "/"+short(id)) {
-			return e.ID
+			return e
 		}
 	}
-	return ""
+	return nil
 }
 
 func (d *Docker) deleteEndpoint(ctx context.Context, q struct{ EndpointID string }) (empty, error) {
 	d.mu.Lock()
 	delete(d.endpoints, q.EndpointID)
 	d.mu.Unlock()
-	if id := d.connected(q.EndpointID); id != "" {
-		return empty{}, d.Attachments.Detach(ctx, api.DetachRequest{ID: id})
+	if e := d.connected(q.EndpointID); e != nil {
+		return empty{}, d.detach(ctx, e)
 	}
 	return empty{}, nil
-}
-
-type portsRequest struct {
-	EndpointID string
-	Options    struct {
-		Ports []portMapping `json:"com.docker.network.portmap"`
-	}
-}
-
-// portMapping is a value of -p. Proto is the number in the IP header.
-type portMapping struct {
-	Proto       uint8
-	Port        uint16
-	HostIP      string
-	HostPort    uint16
-	HostPortEnd uint16
-}
-
-// The ports from which one is chosen for `-p 80` and `-P`. No program has a fixed one there.
-const firstFree, lastFree = 49152, 65535
-
-// mostTries is how many ports are tried for a mapping that leaves a choice.
-const mostTries = 100
-
-// publish publishes the ports of a container. Docker does not ask which ones were chosen.
-func (d *Docker) publish(ctx context.Context, q portsRequest) (out empty, err error) {
-	if len(q.Options.Ports) == 0 {
-		return out, nil
-	}
-	var list []spec.Publish
-	for _, m := range q.Options.Ports {
-		p, err := m.publish()
-		if err != nil {
-			return out, err
-		}
-		if !slices.Contains(list, p) { // Docker sends one for 0.0.0.0 and one for ::
-			list = append(list, p)
-		}
-	}
-	start := rand.IntN(lastFree - firstFree)
-	for try := range mostTries {
-		chosen, choice := slices.Clone(list), false
-		for i := range chosen {
-			p, next := &chosen[i], try+i
-			if p.HostPort == 0 {
-				p.HostPort, p.Last, next = firstFree, lastFree, next+start
-			}
-			if n := int(p.Last) - int(p.HostPort) + 1; p.Last != 0 {
-				p.HostPort, p.Last, choice = p.HostPort+uint16(next%n), 0, true
-			}
-		}
-		if err = d.Attachments.Publish(ctx, d.connected(q.EndpointID), chosen); !choice || api.CodeOf(err) != api.CodeExists {
-			break
-		}
-	}
-	return out, err
-}
-
-func (d *Docker) unpublish(ctx context.Context, q struct{ EndpointID string }) (out empty, err error) {
-	if id := d.connected(q.EndpointID); id != "" {
-		err = d.Attachments.Publish(ctx, id, nil)
-	}
-	return out, err
-}
-
-// publish returns the mapping with the range of ports to choose from, or with port 0 for any.
-func (m *portMapping) publish() (p spec.Publish, err error) {
-	for _, name := range []string{"tcp", "udp", "sctp"} {
-		if word.ProtocolNumber(name) == m.Proto {
-			p.Protocol = name
-		}
-	}
-	if p.Protocol == "" {
-		return p, fmt.Errorf("publish %d/%d: not tcp, udp or sctp", m.Port, m.Proto)
-	}
-	if p.HostPort, p.Port = m.HostPort, m.Port; m.HostPortEnd > m.HostPort {
-		p.Last = m.HostPortEnd
-	}
-	if m.HostIP == "" {
-		return p, nil
-	}
-	if p.HostAddr, err = netip.ParseAddr(m.HostIP); err != nil {
-		return p, fmt.Errorf("publish on %s: not an IP address", m.HostIP)
-	}
-	p.HostAddr = p.HostAddr.Unmap()
-	p.Complete()
-	return p, nil
 }

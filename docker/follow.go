@@ -21,21 +21,14 @@ func (d *Docker) follow(ctx context.Context) error {
 		return nil
 	}
 	defer d.containers.work.Wait()
-	// A change of the cluster's networks may wait for other nodes, and a container that stops must not.
-	networks := make(chan event, 1024)
-	defer close(networks)
-	d.containers.work.Go(func() {
-		for e := range networks {
-			d.Part.Do(func() { d.networkEvent(ctx, e) })
-		}
-	})
 	d.client.follow(ctx, func() {
 		d.following.Store(true)
 		reconcile.Wake(d.containers.wake)
 	}, func(e event) {
 		d.containers.event(ctx, e)
-		if e.Type == "network" {
-			networks <- e
+		d.addresses.event(e, d.Now())
+		if e.Type == "network" && e.Actor.Attributes["type"] == Driver {
+			d.networks.Wake()
 		}
 	}, func(err error) {
 		d.following.Store(false)
@@ -44,7 +37,7 @@ func (d *Docker) follow(ctx context.Context) error {
 		if d.version != "" {
 			d.Log.Info("Docker has ended", "err", err)
 		}
-		d.version = ""
+		d.version, d.had = "", nil
 	})
 	return nil
 }
@@ -58,13 +51,13 @@ func (d *Docker) greet(ctx context.Context) error {
 	if known || !d.following.Load() {
 		return nil
 	}
-	var v struct{ Version string }
-	if err := d.client.call(ctx, http.MethodGet, "/version", nil, nil, &v); err != nil {
+	version, err := d.client.version(ctx)
+	if err != nil {
 		return err
 	}
-	d.Log.Info("found Docker", "version", v.Version)
+	d.Log.Info("found Docker", "version", version)
 	d.mu.Lock()
-	d.version = v.Version
+	d.version = version
 	d.mu.Unlock()
 	d.networks.Wake()
 	return nil

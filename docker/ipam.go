@@ -22,6 +22,7 @@ const (
 	// Options of a request for an address.
 	optionAddressType = "RequestAddressType"
 	optionMAC         = "com.docker.network.endpoint.macaddress"
+	optionName        = "com.docker.network.endpoint.name" // of the container, from Docker 29 on
 	typeGateway       = "com.docker.network.gateway"
 )
 
@@ -39,7 +40,11 @@ type pool struct {
 	Data   map[string]string
 }
 
-func (d *Docker) requestPool(_ context.Context, q poolRequest) (*pool, error) {
+func (d *Docker) requestPool(ctx context.Context, q poolRequest) (*pool, error) {
+	name := q.Options[optionNetwork]
+	if name == "" {
+		d.awaitRemovals(ctx) // it may replace a network that was removed a moment ago
+	}
 	v := d.Store.Snapshot().View()
 	if q.SubPool != "" {
 		return nil, fmt.Errorf("--ip-range %s: every node gives out addresses of its own part of the network, leave it out",
@@ -47,7 +52,6 @@ func (d *Docker) requestPool(_ context.Context, q poolRequest) (*pool, error) {
 	}
 	var p netip.Prefix
 	var err error
-	name := q.Options[optionNetwork]
 	switch {
 	case name != "":
 		nw := v.Network(name)
@@ -131,6 +135,9 @@ func (d *Docker) requestAddress(ctx context.Context, q addressRequest) (*address
 		// Docker only shows it. The gateway of a container is its node's bridge: see join.
 		return &address{netip.PrefixFrom(cmp.Or(want, p.Masked().Addr().Next()), p.Bits()).String(), nil}, nil
 	}
+	if err := d.WaitDeclared(ctx); err != nil {
+		return nil, err
+	}
 	nw, err := d.awaitNetwork(ctx, p)
 	if err != nil {
 		return nil, err
@@ -138,31 +145,76 @@ func (d *Docker) requestAddress(ctx context.Context, q addressRequest) (*address
 	if p.Addr().Is6() {
 		return d.address6(nw, want, q.Options[optionMAC])
 	}
-	i := spec.Interface{Network: nw.Name, MAC: q.Options[optionMAC]}
-	if want.IsValid() {
-		i.Addrs = []spec.InterfaceAddr{spec.Wanted(want)}
-	}
-	_, got, err := d.Attachments.Reserve(ctx, state.EndpointDocker, i)
+	i, name := spec.Interface{Network: nw.Name, MAC: q.Options[optionMAC]}, q.Options[optionName]
+	var got netip.Prefix
+	err = d.pastStale(ctx, func() (err error) {
+		if want.IsValid() {
+			got, err = d.reserve(ctx, i, want)
+		} else {
+			got, err = d.reserveAny(ctx, i, name)
+		}
+		return err
+	}, func(e *state.Endpoint) bool {
+		return e.Network == nw.Name && (!want.IsValid() || slices.Contains(e.Addrs, want))
+	})
 	if err != nil {
 		return nil, err
 	}
-	return &address{got.Addrs[0].String(), nil}, nil
+	d.addresses.given(got.Addr(), name, want.IsValid())
+	return &address{got.String(), nil}, nil
+}
+
+// reserve takes an address for a container; invalid: the next one.
+func (d *Docker) reserve(ctx context.Context, i spec.Interface, a netip.Addr) (netip.Prefix, error) {
+	if a.IsValid() {
+		i.Addrs = []spec.InterfaceAddr{spec.Wanted(a)}
+	}
+	id, got, err := d.Attachments.Reserve(ctx, state.EndpointDocker, i)
+	if err != nil {
+		return netip.Prefix{}, err
+	}
+	d.starts.begin(id, d.Now())
+	return got.Addrs[0].Prefix, nil
+}
+
+// reserveAny takes the address that a container probably had before, or else the next one.
+func (d *Docker) reserveAny(ctx context.Context, i spec.Interface, container string) (netip.Prefix, error) {
+	var blocks []netip.Prefix
+	sn := d.Store.Snapshot()
+	if nw := sn.View().Network(i.Network); nw != nil {
+		blocks = nw.Own
+	}
+	for _, r := range state.All[spec.Reservation](sn) {
+		if r.Network == i.Network && r.For(i.MAC, "", "", "") {
+			return d.reserve(ctx, i, netip.Addr{}) // the operator's choice comes before a guess
+		}
+	}
+	for {
+		former := d.addresses.take(container, blocks, d.Now())
+		got, err := d.reserve(ctx, i, former)
+		if !former.IsValid() || api.CodeOf(err) != api.CodeExists { // another workload may have it by now
+			return got, err
+		}
+	}
 }
 
 // address6 returns the IPv6 address that belongs to the IPv4 address of a container.
 func (d *Docker) address6(nw *spec.Network, want netip.Addr, mac string) (*address, error) {
+	var last *state.Endpoint // one with a fixed MAC may have left another
 	for e := range state.Of[state.Endpoint](d.Store.Snapshot(), d.Self) {
-		if !isReservation(e) || e.Network != nw.Name || e.MAC != mac {
-			continue
+		if isReservation(e) && e.Network == nw.Name && e.MAC == mac && (last == nil || e.Created > last.Created) {
+			last = e
 		}
-		a := nw.Twin(e.Addrs[0])
-		if want.IsValid() && want != a {
-			return nil, fmt.Errorf("--ip6 %s: %s goes with %s: ask for --ip %s, or leave --ip6 out", want, a, e.Addrs[0],
-				cmp.Or(spec.Untwin(nw.Prefix, nw.Prefix6, want).String(), "as well"))
-		}
-		return &address{netip.PrefixFrom(a, 128-(32-e.PrefixLen)).String(), nil}, nil
 	}
-	return nil, fmt.Errorf("network %s: no IPv4 address was requested for the container", nw.Name)
+	if last == nil {
+		return nil, fmt.Errorf("network %s: no IPv4 address was requested for the container", nw.Name)
+	}
+	a := nw.Twin(last.Addrs[0])
+	if want.IsValid() && want != a {
+		return nil, fmt.Errorf("--ip6 %s: %s goes with %s: ask for --ip %s, or leave --ip6 out", want, a, last.Addrs[0],
+			cmp.Or(spec.Untwin(nw.Prefix, nw.Prefix6, want).String(), "as well"))
+	}
+	return &address{netip.PrefixFrom(a, 128-(32-last.PrefixLen)).String(), nil}, nil
 }
 
 func (d *Docker) releaseAddress(ctx context.Context, q struct{ PoolID, Address string }) (empty, error) {
@@ -170,11 +222,19 @@ func (d *Docker) releaseAddress(ctx context.Context, q struct{ PoolID, Address s
 	if err != nil {
 		return empty{}, fmt.Errorf("address %s: not an IP address", q.Address)
 	}
-	// That of a connected container went with its endpoint.
-	if e := d.reservation(a); e != nil {
-		return empty{}, d.Attachments.Detach(ctx, api.DetachRequest{ID: e.ID})
+	if !a.Is4() {
+		return empty{}, nil // it goes with the IPv4 address
 	}
-	return empty{}, nil
+	has := func(e *state.Endpoint) bool { return slices.Contains(e.Addrs, a) }
+	if e := d.reservation(a); e != nil {
+		err = d.detach(ctx, e)
+	} else { // that of a connected container went with its endpoint, unless that call was lost
+		_, err = d.removeStale(ctx, has)
+	}
+	if err == nil {
+		d.addresses.released(a, d.Now())
+	}
+	return empty{}, err
 }
 
 // reservation is the endpoint of an address that waits for its container, or nil.

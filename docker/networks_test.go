@@ -3,7 +3,6 @@ package docker
 import (
 	"encoding/json"
 	"errors"
-
 	"fmt"
 	"net"
 	"net/http"
@@ -27,10 +26,20 @@ type dockerd struct {
 	web      *container // nil: there is no container
 	broken   bool       // inspect fails
 	events   chan event
+
+	stopped map[string]string // containers that do not run, by ID: what inspect says of them
+	noList  bool              // the list of containers fails
+	asked   []string          // starts and connections of containers
+	made    int               // networks so far
 }
 
 // startDocker gives a node a Docker that has these networks already.
 func (n *node) startDocker(networks ...dockerNetwork) *dockerd {
+	n.t.Helper()
+	return n.startRuntime(apiSocket(n.env.Config.Node.Socket), "26.1", networks...)
+}
+
+func (n *node) startRuntime(socket, version string, networks ...dockerNetwork) *dockerd {
 	n.t.Helper()
 	d := &dockerd{t: n.t, networks: networks, events: make(chan event)}
 	mux := http.NewServeMux()
@@ -43,14 +52,15 @@ func (n *node) startDocker(networks ...dockerNetwork) *dockerd {
 			_ = json.NewEncoder(w).Encode(v)
 		})
 	}
-	reply("GET /version", func(*http.Request) (any, int) { return map[string]string{"Version": "26.1"}, 200 })
+	reply("GET /version", func(*http.Request) (any, int) { return map[string]string{"Version": version}, 200 })
 	reply("GET /networks", func(*http.Request) (any, int) { return d.networks, 200 })
 	reply("POST /networks/create", func(r *http.Request) (any, int) {
 		var nw dockerNetwork
 		if err := json.NewDecoder(r.Body).Decode(&nw); err != nil {
 			return map[string]string{"message": err.Error()}, 400
 		}
-		nw.ID = "made-" + nw.Name
+		d.made++
+		nw.ID = fmt.Sprint("made", d.made)
 		d.networks = append(d.networks, nw)
 		return nw, 201
 	})
@@ -78,7 +88,7 @@ func (n *node) startDocker(networks ...dockerNetwork) *dockerd {
 			}
 		}
 	})
-	l, err := net.Listen("unix", apiSocket(n.env.Config.Node.Socket))
+	l, err := net.Listen("unix", socket)
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -167,40 +177,88 @@ func TestNetworks(t *testing.T) {
 	}
 	d.has("bridge", "cut", "pods")
 
-	// Made with Docker, as dockerd does it.
+	// Made and removed with Docker. What the Nodefile has comes back.
+	nw := n.makeWith(d, dockerNetwork{Name: "shop_default"})
+	if nw.Prefix.Bits() != 16 || nw.Namespace != "shop-default" || !nw.Masquerade {
+		t.Errorf("network of the cluster: %+v", nw)
+	}
+	d.has("bridge", "cut", "pods", "shop_default")
+	n.removeWith(d, "pods", "shop_default")
+	d.has("bridge", "cut", "pods")
+}
+
+// makeWith makes a network as `docker network create` does, and returns that of the cluster.
+func (n *node) makeWith(d *dockerd, nw dockerNetwork) (made *spec.Network) {
+	n.t.Helper()
+	n.statusHas("networks: cut")
 	got := n.call("IpamDriver.RequestPool", `{}`)
 	var p pool
-	if err := json.Unmarshal([]byte(got), &p); err != nil || !strings.HasSuffix(p.Pool, "/16") {
-		t.Fatalf("pool %s: %v", got, err)
+	if err := json.Unmarshal([]byte(got), &p); err != nil {
+		n.t.Fatalf("pool %s: %v", got, err)
 	}
-	n.call("NetworkDriver.CreateNetwork", `{"NetworkID": "n1", "IPv4Data": [{"AddressSpace": "nodenet", "Pool": "`+p.Pool+`"}]}`)
-	d.mu.Lock()
-	d.networks = append(d.networks, dockerNetwork{ID: "n1", Name: "shop_default", Driver: Driver, IPAM: ipamConfig{Config: []ipamPool{{p.Pool}}}})
-	d.mu.Unlock()
-	d.happens("create", "n1", "shop_default")
-	eventually(t, func() error {
-		nw, ok := n.Network(n.Store.Snapshot(), "shop_default")
-		if !ok || nw.Prefix.String() != p.Pool || nw.Namespace != "shop-default" || !nw.Masquerade {
-			return fmt.Errorf("network of the cluster: %+v", nw)
+	nw.ID, nw.Driver, nw.IPAM.Config = "by-hand-"+nw.Name, Driver, []ipamPool{{p.Pool}}
+	options, _ := json.Marshal(nw.Options)
+	if got := n.call("NetworkDriver.CreateNetwork", fmt.Sprintf(`{"NetworkID": %q, "Options": {"com.docker.network.generic": %s},
+		"IPv4Data": [{"AddressSpace": "nodenet", "Pool": %q}]}`, nw.ID, options, p.Pool)); got != "{}" {
+		n.t.Fatal(got)
+	}
+	d.with(func() { d.networks = append(d.networks, nw) })
+	d.happens("create", nw.ID, nw.Name)
+	eventually(n.t, func() error {
+		if made, _ = n.Network(n.Store.Snapshot(), nw.Name); made == nil || made.Prefix.String() != p.Pool {
+			return fmt.Errorf("network of the cluster: %+v, want %s", made, p.Pool)
 		}
 		return nil
 	})
-	d.has("bridge", "cut", "pods", "shop_default")
+	return made
+}
 
-	// Removed with Docker. What the Nodefile has comes back.
-	for _, name := range []string{"pods", "shop_default"} {
-		d.mu.Lock()
-		d.networks = slices.DeleteFunc(d.networks, func(nw dockerNetwork) bool { return nw.Name == name })
-		d.mu.Unlock()
-		d.happens("destroy", "gone-"+name, name)
+// removeWith removes networks as `docker network rm` and a prune do, and waits until the node has decided on them.
+func (n *node) removeWith(d *dockerd, names ...string) {
+	n.t.Helper()
+	for _, name := range names {
+		id := d.network(name).ID
+		n.call("NetworkDriver.DeleteNetwork", `{"NetworkID": "`+id+`"}`)
+		d.with(func() { d.networks = slices.DeleteFunc(d.networks, func(nw dockerNetwork) bool { return nw.ID == id }) })
+		d.happens("destroy", id, name)
 	}
-	eventually(t, func() error {
-		if _, ok := n.Network(n.Store.Snapshot(), "shop_default"); ok {
-			return errors.New("the cluster still has the network shop_default")
+	n.awaitRemovals(n.t.Context())
+}
+
+// network waits until Docker has a network.
+func (d *dockerd) network(name string) (found dockerNetwork) {
+	d.t.Helper()
+	eventually(d.t, func() error {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		i := slices.IndexFunc(d.networks, func(nw dockerNetwork) bool { return nw.Name == name })
+		if i < 0 {
+			return errors.New("Docker has no network " + name)
 		}
+		found = d.networks[i]
 		return nil
 	})
-	d.has("bridge", "cut", "pods")
+	return found
+}
+
+// The options of a network are those of the Nodefile. Those of Docker's bridge get a notice.
+func TestDriverOptions(t *testing.T) {
+	n := newNode(t)
+	n.follow()
+	nw := n.makeWith(n.startDocker(), dockerNetwork{Name: "vpn", Options: map[string]string{
+		"com.docker.network.driver.mtu": "1300", "trusted": "true", "masquerade": "false", "namespace": "office",
+		"com.docker.network.bridge.name": "br-vpn"}})
+	if nw.MTU != 1300 || nw.Masquerade || nw.Namespace != "office" {
+		t.Errorf("network of the cluster: %+v", nw)
+	}
+	n.statusHas("network vpn ignores these options of Docker's bridge: com.docker.network.bridge.name")
+
+	n.start(&run{name: "in-vpn", pool: nw.Prefix.String()})
+	n.start(&run{name: "plain"})
+	n.start(&run{name: "router", options: `"trusted": "true"`})
+	if want := []string{"in-vpn", "router"}; !slices.Equal(n.links.trusted, want) {
+		t.Errorf("trusted: %q, want %q", n.links.trusted, want)
+	}
 }
 
 // What Docker has in the way is left alone, and status says so.

@@ -82,19 +82,19 @@ func (d *Docker) calls() http.Handler {
 			"LocalDefaultAddressSpace": addressSpace, "GlobalDefaultAddressSpace": addressSpace}),
 		"/IpamDriver.RequestPool":    answer(d.Part, d.requestPool),
 		"/IpamDriver.ReleasePool":    answer(d.Part, d.releasePool),
-		"/IpamDriver.RequestAddress": answer(d.Part, d.requestAddress),
+		"/IpamDriver.RequestAddress": answer(d.Part, starting(d.requestAddress)),
 		"/IpamDriver.ReleaseAddress": answer(d.Part, d.releaseAddress),
 
 		// Each Docker has its own list of networks, which this package keeps complete.
 		"/NetworkDriver.GetCapabilities":             fixed(map[string]any{"Scope": "local", "ConnectivityScope": "global"}),
 		"/NetworkDriver.CreateNetwork":               answer(d.Part, d.createNetwork),
-		"/NetworkDriver.DeleteNetwork":               fixed(empty{}),
+		"/NetworkDriver.DeleteNetwork":               answer(d.Part, d.deleteNetwork),
 		"/NetworkDriver.CreateEndpoint":              answer(d.Part, d.createEndpoint),
 		"/NetworkDriver.DeleteEndpoint":              answer(d.Part, d.deleteEndpoint),
 		"/NetworkDriver.EndpointOperInfo":            fixed(map[string]any{"Value": empty{}}),
-		"/NetworkDriver.Join":                        answer(d.Part, d.join),
+		"/NetworkDriver.Join":                        answer(d.Part, starting(d.join)),
 		"/NetworkDriver.Leave":                       fixed(empty{}), // DeleteEndpoint follows
-		"/NetworkDriver.ProgramExternalConnectivity": answer(d.Part, d.publish),
+		"/NetworkDriver.ProgramExternalConnectivity": answer(d.Part, starting(d.publish)),
 		"/NetworkDriver.RevokeExternalConnectivity":  answer(d.Part, d.unpublish),
 		"/NetworkDriver.DiscoverNew":                 fixed(empty{}),
 		"/NetworkDriver.DiscoverDelete":              fixed(empty{}),
@@ -114,6 +114,9 @@ func fixed(v any) http.HandlerFunc {
 // answerTime is below the 30 seconds after which dockerd gives up, so that it gets the reason.
 const answerTime = 25 * time.Second
 
+// maxRequest is enough for all 65 535 ports of each protocol: Docker names each port of a range by itself.
+const maxRequest = 64 << 20
+
 // answer makes a handler of a function. An error travels in an answer with status 200,
 // and `docker run` shows it.
 func answer[Q, A any](part *supervise.Part, f func(context.Context, Q) (A, error)) http.HandlerFunc {
@@ -124,7 +127,7 @@ func answer[Q, A any](part *supervise.Part, f func(context.Context, Q) (A, error
 		var out any
 		err := checkUser(ctx)
 		if err == nil {
-			if err = json.NewDecoder(http.MaxBytesReader(w, r.Body, 1<<20)).Decode(&q); err != nil && r.ContentLength != 0 {
+			if err = json.NewDecoder(http.MaxBytesReader(w, r.Body, maxRequest)).Decode(&q); err != nil && r.ContentLength != 0 {
 				err = fmt.Errorf("request of Docker: %w", err)
 			} else if !part.Do(func() { out, err = f(ctx, q) }) {
 				err = errors.New("internal error, see the daemon's log")

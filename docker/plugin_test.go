@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -31,26 +32,47 @@ type node struct {
 	t      *testing.T
 	env    *fake.Env
 	driver *client // speaks to the driver as dockerd does
+	links  *links
+	ports  *publish.Ports
 }
 
 // links is a host on which every link can be made.
-type links struct{}
+type links struct {
+	trusted []string // IDs of attachments
+}
 
-func (links) Attach(context.Context, *spec.Attachment) error         { return nil }
-func (links) Detach(context.Context, ...string) error                { return nil }
-func (links) CheckAttached(context.Context, *spec.Attachment) error  { return nil }
-func (links) Exists(string) bool                                     { return true }
-func (links) MTU(string) int                                         { return 1450 }
-func (links) Unplug(string, string) error                            { return nil }
-func (links) MAC(string, string) (string, error)                     { return "", nil }
-func (links) TakeOver(string, netip.Addr) string                     { return "" }
-func (links) InUse(context.Context, *spec.Interface) (string, error) { return "", nil }
-func (links) Unplugged() <-chan string                               { return nil }
-func (links) Names(string) (map[string]string, error) {
+func (l *links) Attach(_ context.Context, a *spec.Attachment) error {
+	if a.Interfaces[0].Trusted {
+		l.trusted = append(l.trusted, a.ID)
+	}
+	return nil
+}
+
+func (*links) Detach(context.Context, ...string) error                { return nil }
+func (*links) CheckAttached(context.Context, *spec.Attachment) error  { return nil }
+func (*links) Exists(string) bool                                     { return true }
+func (*links) MTU(string) int                                         { return 1450 }
+func (*links) Unplug(string, string) error                            { return nil }
+func (*links) MAC(string, string) (string, error)                     { return "", nil }
+func (*links) TakeOver(string, netip.Addr) string                     { return "" }
+func (*links) InUse(context.Context, *spec.Interface) (string, error) { return "", nil }
+func (*links) Unplugged() <-chan string                               { return nil }
+func (*links) Names(string) (map[string]string, error) {
 	return map[string]string{"02:42:00:00:00:01": "eth0"}, nil
 }
 
-func newNode(t *testing.T) *node {
+// space gives the error for a taken address the code that it has in the daemon.
+type space struct{ *state.Store }
+
+func (s space) Write(ctx context.Context, ops func(*state.Snapshot) ([]state.Op, error)) (uint64, error) {
+	rev, err := s.Store.Write(ctx, ops)
+	if errors.Is(err, ipam.ErrInUse) {
+		err = api.Errorf(api.CodeExists, "%v", err)
+	}
+	return rev, err
+}
+
+func newNode(t *testing.T, changes ...func(*node)) *node {
 	t.Helper()
 	env := fake.New(t)
 	env.Config.Node.Socket = filepath.Join(t.TempDir(), "nodectl.sock")
@@ -60,14 +82,18 @@ func newNode(t *testing.T) *node {
 	env.Declare(env.Config)
 	alloc := ipam.NewAllocator(env.Store)
 	t.Cleanup(alloc.Close)
-	n := &node{t: t, env: env, driver: newClient(pluginSocket(env.Config.Node.Socket))}
+	n := &node{t: t, env: env, links: &links{}, driver: newClient(pluginSocket(env.Config.Node.Socket))}
+	n.ports = publish.New(publish.Options{Env: env.Env})
 	n.Docker = New(Options{Env: env.Env, Networks: network.New(env.Env), Attachments: attach.New(attach.Options{
-		Env: env.Env, Space: env.Store, Alloc: alloc, Links: links{}, Ports: publish.New(publish.Options{Env: env.Env}),
+		Env: env.Env, Space: space{env.Store}, Alloc: alloc, Links: n.links, Ports: n.ports,
 		CheckLabels:  func(string, map[string]string) error { return nil },
 		LabelsFollow: func(a *spec.Attachment) bool { return n.LabelsFollow(a) },
 		Held:         func(string, netip.Addr) bool { return false },
 		Resolver:     func(string) api.DNSConfig { return api.DNSConfig{} },
 	})})
+	for _, change := range changes {
+		change(n)
+	}
 	ctx, stop := context.WithCancel(t.Context())
 	done := make(chan struct{})
 	go func() {
@@ -177,14 +203,14 @@ func TestForgottenAddress(t *testing.T) {
 func TestRefusals(t *testing.T) {
 	n := newNode(t)
 	network := func(pool string) string {
-		return fmt.Sprintf(`{"NetworkID": "n1", "IPv4Data": [{"AddressSpace": "nodenet", "Pool": %q}], "Options": {"com.docker.network.generic": {"mtu": "9000"}}}`, pool)
+		return fmt.Sprintf(`{"NetworkID": "n1", "IPv4Data": [{"AddressSpace": "nodenet", "Pool": %q}], "Options": {"com.docker.network.generic": {"speed": "9000"}}}`, pool)
 	}
 	ports := func(p string) string {
 		return `{"EndpointID": "e1", "Options": {"com.docker.network.portmap": [` + p + `]}}`
 	}
 	for _, c := range []struct{ method, request, want string }{
 		{"NetworkDriver.CreateNetwork", `{"NetworkID": "n1", "IPv4Data": [{"AddressSpace": "LocalDefault", "Pool": "172.18.0.0/16"}]}`, "add `--ipam-driver nodenet`"},
-		{"NetworkDriver.CreateNetwork", network("10.70.0.0/16"), "option mtu: not supported"},
+		{"NetworkDriver.CreateNetwork", network("10.70.0.0/16"), "option speed: unknown"},
 		{"NetworkDriver.CreateNetwork", `[]`, "request of Docker"},
 		{"IpamDriver.RequestPool", `{"Pool": "10.244.7.0/24"}`, "subnet 10.244.7.0/24 overlaps 10.244.0.0/16 of network pods"},
 		{"IpamDriver.RequestPool", `{"Pool": "10.70.0.0/16", "SubPool": "10.70.1.0/24"}`, "--ip-range 10.70.1.0/24"},
@@ -192,6 +218,7 @@ func TestRefusals(t *testing.T) {
 		{"IpamDriver.RequestPool", `{"Options": {"network": "cut"}, "V6": true}`, "cut has no IPv6 prefix"},
 		{"IpamDriver.RequestAddress", `{"PoolID": "x"}`, `pool \"x\"`},
 		{"IpamDriver.RequestAddress", `{"PoolID": "10.244.0.0/16", "Address": "10.244.0.1"}`, "gateway of 10.244.0.0/24"},
+		{"NetworkDriver.CreateEndpoint", `{"Interface": {"Address": "10.244.0.2/24"}, "Options": {"trusted": "ja"}}`, "write true or false"},
 		{"NetworkDriver.Join", `{"EndpointID": "e1"}`, "start it again"},
 		{"NetworkDriver.ProgramExternalConnectivity", ports(`{"Proto": 1, "Port": 80, "HostPort": 80}`), "80/1: not tcp"},
 	} {

@@ -27,6 +27,9 @@ type Request struct {
 	Want            netip.Addr    // zero: any
 	Now             time.Time     // zero: time.Now
 	Rest            time.Duration // zero: DefaultRest; negative: none
+	// Container says that the workload may stop for long and start again. It then has its address again,
+	// which others get last.
+	Container bool
 	// Held reports addresses promised in memory, such as DHCP offers. Nil:
 	// none. It must not call the Allocator.
 	Held func(netip.Addr) bool
@@ -60,7 +63,9 @@ func (a *Allocator) Allocate(sn *state.Snapshot, self state.NodeID, r Request) (
 		}
 		return Grant{}, nil, fmt.Errorf("allocate on %s: %w", title(r.Network.Name), err)
 	}
-	a.given(&r.Network, g.Addr)
+	if !r.Container || !r.Want.IsValid() { // the neighbours of a container's --ip are often asked for too
+		a.given(&r.Network, g.Addr)
+	}
 	return g, ops, nil
 }
 
@@ -121,7 +126,11 @@ func (s *pool) allocate() (Grant, []state.Op, error) {
 			return g, ops, nil
 		}
 	}
-	if a, ok := s.alloc.sticky(s.net.Name, s.req.ID, s.endpointName(), s.now, s.rest()); ok {
+	keptFor := s.rest()
+	if s.req.Container {
+		keptFor = math.MaxInt64
+	}
+	if a, ok := s.alloc.sticky(s.net.Name, s.req.ID, s.endpointName(), s.now, keptFor); ok {
 		if g, ops, err := s.take(a); err == nil {
 			return g, ops, nil
 		}
@@ -186,7 +195,8 @@ func (s *pool) take(a netip.Addr) (Grant, []state.Op, error) {
 	return s.grant(a, b), []state.Op{s.openOp(b)}, nil
 }
 
-// roundRobin returns the first free address after the last one given.
+// roundRobin returns the first free address after the last one given. A container gets the lowest one
+// that nobody has had, while there is one.
 func (s *pool) roundRobin() (netip.Addr, netip.Prefix, bool) {
 	if len(s.blocks) == 0 {
 		return netip.Addr{}, netip.Prefix{}, false
@@ -209,6 +219,14 @@ func (s *pool) roundRobin() (netip.Addr, netip.Prefix, bool) {
 			b, _ = s.block(a)
 		}
 		return s.why(a, b, false) == ""
+	}
+	if s.req.Container {
+		if a, ok := pick(set, set[0].from, func(a netip.Addr) bool {
+			_, had := s.alloc.rests[restKey{s.net.Name, a}]
+			return !had && !s.remembered(a) && free(a)
+		}); ok {
+			return a, b, true
+		}
 	}
 	a, ok := pick(set, start, func(a netip.Addr) bool { return !s.remembered(a) && free(a) })
 	if !ok {

@@ -201,6 +201,24 @@ func TestRoundRobinAfterRestart(t *testing.T) {
 	}
 }
 
+// Containers keep away from chosen addresses and from those of stopped containers.
+func TestContainers(t *testing.T) {
+	_, n := one(t, NetworkSpec(pods))
+	gets := func(id string, wanted netip.Addr, after time.Duration, want string) {
+		t.Helper()
+		r := req(pods, id)
+		r.Container, r.Want, r.Now = true, wanted, time.Now().Add(after)
+		if g := must(t, n, r); g.Addr != ip(want) {
+			t.Errorf("%s has %s, want %s", id, g.Addr, want)
+		}
+	}
+	gets("fixed", ip("10.244.0.248"), 0, "10.244.0.248")
+	gets("db", netip.Addr{}, 0, "10.244.0.2")
+	put(t, n.store, n.alloc.Release(n.store.Snapshot(), n.id, "db", time.Now())...)
+	gets("web", netip.Addr{}, time.Hour, "10.244.0.3")
+	gets("db", netip.Addr{}, 2*time.Hour, "10.244.0.2")
+}
+
 func ahead(a *Allocator, sn *state.Snapshot, self state.NodeID, ringID string, n spec.Network) []state.Op {
 	ops, _ := a.Ahead(sn, self, ringID, n)
 	return ops

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"nodenet/api"
+	"nodenet/internal/driveropts"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )
@@ -66,6 +67,9 @@ func setup(ctx context.Context, d Daemon, c *container, netns string) (any, erro
 		return nil, fmt.Errorf("container %s: %w", c.Name, err)
 	}
 	at, err := d.Attach(ctx, *r)
+	if api.CodeOf(err) == api.CodeNotReady { // by these words the daemon knows which containers to start later
+		return nil, fmt.Errorf("the nodenet daemon is not ready: %w", err)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -89,10 +93,10 @@ func (c *container) request(netns string) (*api.AttachRequest, error) {
 	for _, a := range c.Wanted.Addrs {
 		i.Addrs = append(i.Addrs, spec.Wanted(a.Unmap()))
 	}
-	i.Trusted, _ = strconv.ParseBool(c.Network.Options[optTrusted])
+	i.Trusted, _ = strconv.ParseBool(c.Network.Options[driveropts.Trusted])
 	i.Metric = c.metric()
 	r := &api.AttachRequest{Attachment: spec.Attachment{
-		ID: c.ID, Kind: kind, Netns: netns, Namespace: c.Network.Options[optNamespace],
+		ID: c.ID, Kind: kind, Netns: netns, Namespace: c.Network.Options[driveropts.Namespace],
 		Name:       cmp.Or(word.AsLabel(c.Name), word.AsLabel(c.ID[:min(len(c.ID), 12)])),
 		Interfaces: []spec.Interface{i},
 	}}

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"nodenet/internal/driveropts"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )
@@ -34,13 +35,6 @@ type subnet struct {
 	} `json:"lease_range,omitempty"`
 }
 
-// Options of a network for its containers. All others are directives of a `network`
-// block in the Nodefile.
-const (
-	optNamespace = "namespace" // of the containers' names; by default the network's name
-	optTrusted   = "trusted"   // see spec.Interface
-)
-
 // create makes a network of the cluster, or joins the one of that name. It returns the
 // definition for Podman to keep.
 func (p *plugin) create(ctx context.Context, d Daemon) (any, error) {
@@ -56,13 +50,16 @@ func (p *plugin) create(ctx context.Context, d Daemon) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if notice := driveropts.Notice(n.Name, n.Options); notice != "" {
+		fmt.Fprintln(p.log, "nodenet:", notice)
+	}
 	subnets := []subnet{{Prefix: have.Prefix}}
 	if have.Prefix6.IsValid() {
 		subnets = append(subnets, subnet{Prefix: have.Prefix6})
 	}
-	options := map[string]string{optNamespace: have.Namespace}
-	if on := n.Options[optTrusted]; on != "" {
-		options[optTrusted] = on
+	options := map[string]string{driveropts.Namespace: have.Namespace}
+	if on := n.Options[driveropts.Trusted]; on != "" {
+		options[driveropts.Trusted] = on
 	}
 	maps.Copy(definition, map[string]any{
 		"options":           options, // for setup
@@ -98,13 +95,13 @@ func (n *network) ofCluster(ctx context.Context, d Daemon) (have spec.Network, e
 	}
 	want.Source = spec.FromPodman
 	want.Namespace = cmp.Or(want.Namespace, word.AsLabel(n.Name)) // as in Podman, where names belong to a network
-	want.Masquerade = !want.Internal                              // as in Podman's own networks
+	want.Masquerade = driveropts.Masquerades(want, n.Options)
 	return d.AddNetwork(ctx, *want)
 }
 
 // wanted returns what the arguments of `podman network create` ask for.
 func (n *network) wanted() (*spec.Network, error) {
-	w := &spec.Network{Name: n.Name, Internal: n.Internal, Bridge: n.Device, Namespace: n.Options[optNamespace]}
+	w := &spec.Network{Name: n.Name, Internal: n.Internal, Bridge: n.Device}
 	if how := n.IPAM["driver"]; how != "" && how != "host-local" {
 		return nil, fmt.Errorf("--ipam-driver %s: nodenet gives out the addresses, leave it out", how)
 	}
@@ -127,20 +124,14 @@ func (n *network) wanted() (*spec.Network, error) {
 			w.Exclude = spec.Outside(*at, s.Lease.Start, s.Lease.End)
 		}
 	}
-	for _, key := range slices.Sorted(maps.Keys(n.Options)) {
-		if key == optNamespace || key == optTrusted {
-			continue
-		}
-		i := slices.IndexFunc(spec.NetworkSettings, func(s spec.Setting[spec.Network]) bool { return s.Name == key })
-		if i < 0 {
-			return nil, fmt.Errorf("option %s: unknown, write %s, %s or a directive of `network` in the Nodefile", key,
-				optNamespace, optTrusted)
-		}
-		if err := spec.NetworkSettings[i].SetText(w, n.Options[key]); err != nil {
-			return nil, fmt.Errorf("option %s: %w", key, err)
+	options := maps.Clone(n.Options)
+	delete(options, driveropts.Trusted) // it is about the containers of this server
+	if on := n.Options[driveropts.Trusted]; on != "" {
+		if err := driveropts.Read(new(spec.Network), map[string]string{driveropts.Trusted: on}); err != nil {
+			return nil, err
 		}
 	}
-	return w, nil
+	return w, driveropts.Read(w, options)
 }
 
 // conflict returns an error if a network lacks something that is asked for.

@@ -100,10 +100,11 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 			return dns.WorkloadConfig(dns.ClusterZone(n.Config.Servers), namespace, n.Config.ServiceRange.DNS)
 		},
 	})
-	env.Log, env.Part = n.Log.With("part", "docker"), n.parts.of("docker")
-	n.docker = docker.New(docker.Options{Env: env, Attachments: n.attachments, Networks: n.networks})
 	env.Log, env.Part = n.Log.With("part", "podman"), n.parts.of("podman")
 	n.podman = docker.NewPodman(docker.PodmanOptions{Env: env, Describe: n.attachments.Describe})
+	env.Log, env.Part = n.Log.With("part", "docker"), n.parts.of("docker")
+	n.docker = docker.New(docker.Options{Env: env, Attachments: n.attachments, Networks: n.networks, Podman: n.podman,
+		HasLink: n.overlay.HasLink, Gateways: n.overlay.DefaultGateways, HoldPorts: n.ports.Hold})
 	env.Log, env.Part = n.Log.With("part", "nomad"), n.parts.of("nomad")
 	n.nomad = nomad.New(nomad.Options{Env: env, Attachments: n.attachments, Getenv: os.Getenv, IsRoots: sockets.IsRoots})
 	n.names = names.New(names.Options{Env: n.Env, DNS: n.dns, Advertise: advertise})
@@ -144,7 +145,7 @@ func (n *Node) handlers() map[string]gossip.Handler {
 	out := map[string]gossip.Handler{}
 	for _, m := range []map[string]controller.Handler{
 		n.space.Handlers(), n.members.Handlers(), n.services.Handlers(), n.policies.Handlers(),
-		n.paths.Handlers(), n.networks.Handlers(), n.explainer.Handlers(),
+		n.paths.Handlers(), n.networks.Handlers(), n.explainer.Handlers(), n.docker.Handlers(),
 	} {
 		for method, h := range m {
 			out[method] = h

@@ -79,6 +79,9 @@ func (o *Overlay) connect(ctx context.Context, a *spec.Attachment, i *spec.Inter
 	if err != nil {
 		return err
 	}
+	if i.Peer != "" {
+		o.announcePeer(k, br, i)
+	}
 	if i.Kind != "" {
 		return o.plugCard(k, a, i)
 	}

@@ -281,7 +281,11 @@ func checkInside(path string, i *spec.Interface, peer int, differ func(string, .
 // announce broadcasts an ARP announcement (RFC 5227, section 2.3) twice, so
 // that neighbours replace an outdated MAC for the address.
 func announce(l netlink.Link, addr netip.Addr) error {
-	from := l.Attrs().HardwareAddr
+	return announceFor(l, addr, l.Attrs().HardwareAddr)
+}
+
+// announceFor is announce for the MAC of another link.
+func announceFor(l netlink.Link, addr netip.Addr, from net.HardwareAddr) error {
 	p, err := arp.NewPacket(arp.OperationRequest, from, addr, make(net.HardwareAddr, 6), addr)
 	if err != nil {
 		return fmt.Errorf("announce %s: %w", addr, err)

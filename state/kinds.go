@@ -47,6 +47,7 @@ func init() { // the functions of the table use the table
 		KindHealth:         {both, func() value { return new(Health) }, backendChanged},
 		KindNetwork:        {owner, func() value { return new(spec.Network) }, networkChanged},
 		KindClusterNetwork: {cluster, func() value { return new(ClusterNetwork) }, clusterNetworkChanged},
+		KindRuntimeNetwork: {owner, func() value { return new(RuntimeNetwork) }, nil},
 		KindService:        {both, func() value { return new(spec.Service) }, serviceChanged},
 		KindBackend:        {cluster, func() value { return new(Backend) }, backendChanged},
 		KindAdmin:          {cluster, func() value { return new(Admin) }, backendChanged},

@@ -2,6 +2,7 @@ package runtimes
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -103,6 +104,26 @@ func TestSystemDocker(t *testing.T) {
 	one.run("docker rm -f shop any")
 	s.Reject(s.Run("node1", "nodectl publish ls"), "8080")
 
+	t.Log("a port has one owner, whichever network asked first")
+	for _, order := range [][2]string{{"pods", "bridge"}, {"bridge", "pods"}} {
+		one.run(run + "first -p 32400:80 --network " + order[0] + " bb sleep 1000")
+		out, _ = one.try("docker run --rm -p 32400:80 --network " + order[1] + " bb true 2>&1")
+		s.Want(out, "32400.* in use")
+		one.run("docker rm -f first")
+	}
+
+	t.Log("port 53, beside the names of the cluster")
+	one.run(run + "hole -h hole -p 53:80 -p 53:53/udp " + web)
+	s.Until("node2", "curl -sS -m 5 192.168.1.11:53", "hole")
+	one.sees(once+"nslookup hole.default", "Address: 10.")
+
+	t.Log("a restarted container has its address again")
+	address := "docker exec hole ip -o -4 addr show eth0"
+	was := s.Match(one.run(address), `inet ([0-9.]+)/`)
+	s.Want(one.run("docker restart -t0 hole && "+address), regexp.QuoteMeta("inet "+was+"/"))
+	two.run(once + "ping -c1 -W3 " + was)
+	one.run("docker rm -f hole")
+
 	t.Log("services by labels, with health checks")
 	one.run(run + "web1 -h web1 -l nodenet.io/service=web:80 -l nodenet.io/ingress=www.example.com/site " +
 		"-l nodenet.io/ingress-strip-prefix=true " + web)
@@ -130,17 +151,19 @@ func TestSystemDocker(t *testing.T) {
 	s.Gone("node1", "ip -br link", "^ve")
 }
 
-// A network that is made with one Docker is on all machines, and gone from all with it.
+// A network that is made with one Docker is on all machines, and gone from all when that Docker removes it.
 func TestSystemDockerNetworks(t *testing.T) {
 	s := scenario.Up(t, lab.Options{Nodes: 2, Nodefile: dockerNetworks})
 	one, two := withDocker(s, 1), withDocker(s, 2)
-	one.run("docker network create -d nodenet --ipam-driver nodenet apps")
+	one.run("docker network create -d nodenet --ipam-driver nodenet -o mtu=1300 -o com.docker.network.bridge.name=x apps")
 	one.run(run + "db --network apps bb sleep 1000")
 	two.hasNetwork("apps")
 	for _, ping := range []string{"ping", "ping -6"} {
 		two.sees("docker run --rm --network apps bb "+ping+" -c1 -W3 db", "1 packets received")
 	}
 	two.sees(once+"nslookup db.apps", "Address: 10.")
+	two.sees("docker run --rm --network apps bb ip link show eth0", "mtu 1300")
+	s.Until("node1", "nodectl status", "apps ignores these options of Docker's bridge")
 
 	t.Log("a network with a subnet of its own, and an internal one")
 	two.run("docker network create -d nodenet --ipam-driver nodenet --subnet 10.70.0.0/16 --internal lonely")
@@ -157,7 +180,18 @@ func TestSystemDockerNetworks(t *testing.T) {
 	two.run("docker network rm apps")
 	two.hasNetwork("apps")
 	one.run("docker rm -f db")
-	two.run("docker network rm apps lonely")
+
+	t.Log("a prune leaves a stopped container its network")
+	two.run(run + "job --network apps --network-alias nightly bb sleep 1000")
+	two.run("docker stop -t0 job")
+	one.run("docker system prune -f")
+	two.run("docker network rm apps")
+	one.hasNetwork("apps")
+	one.hasNetwork("lonely")
+	two.sees("docker start job", "job")
+	one.sees("docker run --rm --network apps bb ping -c1 -W3 nightly", "1 packets received")
+	two.run("docker rm -f job && docker network rm lonely")
+	one.run("docker network rm apps")
 	for _, m := range []*machine{one, two} {
 		m.sees("docker network ls; nodectl --socket /node/nodectl.sock network ls", "pods")
 		m.gone("docker network ls; nodectl --socket /node/nodectl.sock network ls", "apps", "lonely")

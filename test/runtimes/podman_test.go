@@ -51,7 +51,9 @@ func TestSystemPodman(t *testing.T) {
 	s.Want(two.run("podman exec web cat /etc/resolv.conf"), `^nameserver 10\.96\.0\.10$`)
 
 	// A container that starts again keeps its name, also without the daemon at its end.
-	one.run("podman restart -t0 db")
+	address := "podman exec db ip -o -4 addr show eth0"
+	was := s.Match(one.run(address), `inet ([0-9.]+)/`)
+	s.Want(one.run("podman restart -t0 db && "+address), regexp.QuoteMeta("inet "+was+"/"))
 	ping(two, "web", "db")
 	must(t, s.Lab.Kill(t.Context(), "node1", unix.SIGTERM))
 	one.run("podman stop -t0 db")
@@ -99,7 +101,7 @@ func TestSystemPod(t *testing.T) {
 	s := scenario.Up(t, lab.Options{Nodes: 1})
 	m := podman(s, 1)
 	m.run("podman network create -d nodenet apps && tar -C /bb -c . | podman import - bb")
-	m.start("podman system service -t 0 unix:///node/podman.sock")
+	m.start("env -u NODENET_SOCKET podman system service -t 0 unix:///node/podman.sock")
 	m.run("podman pod create --infra-image bb --infra-command 'sleep 1000' --network apps -p 8080:80 --label nodenet.io/service=buy:80 shop")
 	m.run("podman run -d --pod shop --rootfs /bb httpd -f -p 80 -h /etc")
 	m.container("client", "--network apps", "sleep 1000")
@@ -119,7 +121,7 @@ func TestSystemPodmanLabels(t *testing.T) {
 	one, two := podman(s, 1), podman(s, 2)
 	for _, m := range []*machine{one, two} {
 		m.run("podman network create -d nodenet apps")
-		m.start("podman system service -t 0 unix:///node/podman.sock")
+		m.start("env -u NODENET_SOCKET podman system service -t 0 unix:///node/podman.sock")
 	}
 	two.container("client", "--network apps", "sleep 1000")
 	one.container("a", "--network apps --label nodenet.io/service=web:80 --health-cmd 'test -e /ok'", "httpd -f -p 80 -h /etc")
@@ -148,6 +150,15 @@ func TestSystemPodmanLabels(t *testing.T) {
 	two.run("podman network create own")
 	two.container("mixed", "--network own --network apps --dns 10.96.0.10", "sleep 1000")
 	two.sees("podman exec mixed wget -qO- -T 3 http://web/hostname && echo reached", "reached")
-	one.run("podman rm -f -t0 a")
+
+	t.Log("a container with a restart policy ends while nodenet is down")
+	one.container("b", "--network apps --restart always -p 8080:80 -v /tmp:/host", "sh -c 'until rm /host/end; do sleep 0.2; done'")
+	must(t, s.Lab.Kill(t.Context(), "node1", unix.SIGTERM))
+	one.run("touch /tmp/end")
+	one.sees("podman inspect -f '{{.State.Status}} {{.RestartCount}}' b", "exited 1")
+	must(t, s.Lab.Start(t.Context(), "node1"))
+	one.sees("podman inspect -f '{{.State.Status}}' b", "running")
+	two.sees("podman exec client ping -c1 -W3 b", "1 packets received")
+	one.run("podman rm -f -t0 a b")
 	two.run("podman rm -f -t0 client late_one mixed")
 }
