@@ -20,7 +20,8 @@ import (
 //   - If a container was made a moment ago, it is that one. It gets the address of a removed container,
 //     which it probably replaces, and leaves stopped containers theirs.
 //
-// Neither gets an address that was asked for with --ip.
+// Neither gets an address that was asked for with --ip, nor that of a removed container which still leads
+// to its service (state.Shadow).
 
 const (
 	stopTogether = 15 * time.Second // containers of one command end within it: Docker waits 10 s for each
@@ -111,7 +112,7 @@ func (as *addresses) event(e event, now time.Time) {
 
 // take returns the address within some blocks that a container probably had; invalid: none. It does not
 // return that address again until it is released.
-func (as *addresses) take(name string, blocks []netip.Prefix, now time.Time) netip.Addr {
+func (as *addresses) take(name string, blocks []netip.Prefix, shadows map[netip.Addr]bool, now time.Time) netip.Addr {
 	as.mu.Lock()
 	defer as.mu.Unlock()
 	maps.DeleteFunc(as.fresh, func(_ string, at time.Time) bool { return now.Sub(at) > startsAfter })
@@ -120,7 +121,7 @@ func (as *addresses) take(name string, blocks []netip.Prefix, now time.Time) net
 	var free []netip.Addr
 	var last time.Time
 	for a, h := range as.known {
-		if h.fixed || h.left.IsZero() || identified && h.name != "" && h.name != name ||
+		if h.fixed || h.left.IsZero() || identified && h.name != "" && h.name != name || h.name == "" && shadows[a] ||
 			!slices.ContainsFunc(blocks, func(b netip.Prefix) bool { return b.Contains(a) }) {
 			continue
 		}

@@ -115,6 +115,14 @@ func TestAddressAgain(t *testing.T) {
 	n.gets("Docker 29, a new container", &run{name: "other", named: true}, 6)
 	n.gets("Docker 29, in any order", job, 4)
 	n.gets("Docker 29, in any order", db, 2)
+
+	n.env.Put(state.Put(state.Owner, state.KindShadow, "default/db/"+db.addr,
+		state.Shadow{Network: "pods", Addr: netip.MustParseAddr(db.addr)}))
+	n.stop(db)
+	n.gets("a backend restarts", db, 2)
+	n.stop(db)
+	happens("destroy", "db")
+	startNew("while the address of a removed backend leads to its service", "backup", 7)
 }
 
 // A container without --ip keeps away from addresses that somebody has chosen.

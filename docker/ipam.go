@@ -189,8 +189,12 @@ func (d *Docker) reserveAny(ctx context.Context, i spec.Interface, container str
 			return d.reserve(ctx, i, netip.Addr{}) // the operator's choice comes before a guess
 		}
 	}
+	shadows := map[netip.Addr]bool{}
+	for s := range state.Of[state.Shadow](sn, d.Self) {
+		shadows[s.Addr] = true
+	}
 	for {
-		former := d.addresses.take(container, blocks, d.Now())
+		former := d.addresses.take(container, blocks, shadows, d.Now())
 		got, err := d.reserve(ctx, i, former)
 		if !former.IsValid() || api.CodeOf(err) != api.CodeExists { // another workload may have it by now
 			return got, err

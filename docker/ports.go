@@ -164,7 +164,8 @@ func (d *Docker) publishFree(ctx context.Context, e *state.Endpoint, list []spec
 func (d *Docker) publishes(e *state.Endpoint, ports []spec.Publish) bool {
 	for p := range state.Of[spec.Publish](d.Store.Snapshot(), d.Self) {
 		overlaps := func(o spec.Publish) bool { return p.Overlaps(&o) }
-		if p.Workload.Node == string(d.Self) && p.Workload.ID == e.ID && (ports == nil || slices.ContainsFunc(ports, overlaps)) {
+		if p.Workload.Node == string(d.Self) && p.Workload.ID == e.ID &&
+			(ports == nil || slices.ContainsFunc(ports, overlaps)) {
 			return true
 		}
 	}
