@@ -1,6 +1,10 @@
 package overlay
 
-import "slices"
+import (
+	"os"
+	"slices"
+	"strings"
+)
 
 // hostSysctls plans the settings of the host as a whole. They are as few as
 // can be:
@@ -57,9 +61,9 @@ func (s sysctlLog) current() (map[string]sysctlChange, error) {
 	changes, err := s.load()
 	for path, ch := range changes {
 		switch {
-		case ch.Boot == thisBoot():
+		case ch.Boot == systemBoot():
 		case ch.Boot == "" && configured(path) != ch.Set:
-			ch.Boot = thisBoot()
+			ch.Boot = systemBoot()
 			changes[path] = ch
 		default:
 			delete(changes, path)
@@ -85,7 +89,7 @@ func (s sysctlLog) record(p *Plan, obs *Observed) error {
 		if _, done := changes[c.Path]; done {
 			continue
 		}
-		ch := sysctlChange{Before: obs.Sysctls[c.Path], Set: c.Value, Boot: thisBoot()}
+		ch := sysctlChange{Before: obs.Sysctls[c.Path], Set: c.Value, Boot: systemBoot()}
 		for _, a := range obs.HostAddrs {
 			if v4 := a.Prefix.Addr().Is4(); c.Path == forwarding4 && v4 || c.Path == forwarding6 && !v4 {
 				ch.Without = append(ch.Without, a.Dev)
@@ -94,4 +98,14 @@ func (s sysctlLog) record(p *Plan, obs *Observed) error {
 		changes[c.Path] = ch
 	}
 	return s.save(changes)
+}
+
+// systemBoot is the ID of this boot as PID 1 sees it. In a system container, the daemon's unit has a /proc
+// of its own with the kernel's ID, while `nodectl cleanup` sees the container's.
+func systemBoot() string {
+	b, err := os.ReadFile("/proc/1/root/proc/sys/kernel/random/boot_id")
+	if err != nil {
+		return thisBoot()
+	}
+	return strings.TrimSpace(string(b))
 }
