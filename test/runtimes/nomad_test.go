@@ -27,6 +27,7 @@ mkdir -p /etc/nomad.d && cat >/etc/nomad.d/nomad.hcl <<-END
 	  enabled  = true
 	  servers  = ["192.168.1.11"]
 	  cni_path = "/opt/cni/nodenet:/usr/lib/cni"
+	  min_dynamic_port = 30000 # among the node ports, as one in six is by default
 	  options = {
 	    "fingerprint.denylist" = "env_aws,env_azure,env_digitalocean,env_gce,consul,vault"
 	    "driver.allowlist"     = "raw_exec"
