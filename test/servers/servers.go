@@ -7,17 +7,21 @@
 package servers
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"nodenet/enter"
 	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )
@@ -91,6 +95,25 @@ func (l *LAN) Each(script string) {
 // Client returns a command that runs on another machine of the LAN, 192.168.1.1.
 func (l *LAN) Client(argv ...string) *exec.Cmd {
 	return exec.Command("ip", append([]string{"netns", "exec", l.name}, argv...)...)
+}
+
+// Dial connects from that other machine. The address is no name.
+func (l *LAN) Dial(ctx context.Context, network, addr string) (conn net.Conn, err error) {
+	err = enter.InNetns("/run/netns/"+l.name, func() error {
+		conn, err = (&net.Dialer{}).DialContext(ctx, network, addr)
+		return err
+	})
+	return conn, err
+}
+
+// Package returns the path of today's .deb, for a test whose package is directly below test.
+func Package(t *testing.T) string {
+	t.Helper()
+	found, _ := filepath.Glob("../../dist/nodenet_*_" + runtime.GOARCH + ".deb")
+	if len(found) != 1 {
+		needs.Missing(t, "one package in dist: run make packages")
+	}
+	return found[0]
 }
 
 // Server is one machine.
@@ -208,7 +231,9 @@ func (srv *Server) PowerOff() {
 		return
 	}
 	l.s.Eventually(srv.Name+" is gone", Soon, func() error {
-		out, err := exec.Command("sh", "-c", groups+`for g in $groups; do [ ! -d $g ] || find $g -name cgroup.procs -exec cat {} +
+		out, err := exec.Command("sh", "-c", groups+`
+			for f in $(find $groups -name freezer.state 2>/dev/null); do echo THAWED >$f; done # or a paused container cannot end
+			for g in $groups; do [ ! -d $g ] || find $g -name cgroup.procs -exec cat {} +
 			done | sort -u | xargs -r kill -9
 			for g in $groups; do [ ! -d $g ] || find $g -depth -type d -exec rmdir {} + || bad=1; done; [ -z "$bad" ]`,
 			srv.id()).CombinedOutput()

@@ -2,8 +2,6 @@ package upgrade
 
 import (
 	"fmt"
-	"path/filepath"
-	"runtime"
 	"strings"
 	"testing"
 
@@ -27,13 +25,9 @@ func TestSystemPackageUpgrade(t *testing.T) {
 }
 
 func packageUpgrade(t *testing.T, r release) {
-	today, _ := filepath.Glob("../../dist/nodenet_*_" + runtime.GOARCH + ".deb")
-	if len(today) != 1 {
-		t.Fatalf("packages %v, want one: run make packages", today)
-	}
 	lan := servers.Boot(scenario.New(t), 3)
 	lan.Put("old.deb", r.built(t, "nodenet.deb"))
-	lan.Put("new.deb", today[0])
+	lan.Put("new.deb", servers.Package(t))
 	lan.Each("dpkg --force-unsafe-io -i /share/old.deb; echo '# mine' >>/etc/nodenet/Nodefile")
 	first, last := lan.Servers[0], lan.Servers[2]
 	for _, srv := range lan.Servers[1:] {

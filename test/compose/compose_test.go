@@ -1,0 +1,198 @@
+// Package compose follows the README and docs/compose.md on three servers with systemd, Docker and Compose.
+package compose
+
+import (
+	"flag"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"nodenet/test/needs"
+	"nodenet/test/scenario"
+	"nodenet/test/servers"
+)
+
+func TestMain(m *testing.M) { scenario.Main(m) }
+
+var requests = flag.Int("requests", 60, "the least number of requests of each act; an act is repeated until it has them")
+
+const (
+	// programs is what `.ci/compose` makes.
+	programs = "/var/cache/nodenet-test/compose-1"
+	host     = "shop.home.arpa"
+)
+
+// images imports what a registry would have. The API takes a second to start, and names its version and container.
+const images = `docker tag bb busybox
+install -D /share/docker-compose /usr/local/lib/docker/cli-plugins/docker-compose
+docker import -c 'ENV PATH=/bin:/usr/sbin' -c 'STOPSIGNAL SIGQUIT' -c 'CMD ["nginx", "-g", "daemon off;"]' /share/nginx.tar nginx
+docker create --name image nginx
+for v in 1 2; do
+	cat >/tmp/api <<-END
+		echo "server { listen 8080; return 200 'version $v on \$(hostname)'; }" >/etc/nginx/conf.d/api.conf
+		sleep 1; exec nginx -g 'daemon off;'
+	END
+	docker cp /tmp/api image:/api; docker commit -c 'CMD ["sh", "/api"]' image shop-api:$v
+done
+docker rm image
+[ $(hostname) != server1 ] ||
+	docker import -c 'ENV PATH=/bin' -c 'STOPSIGNAL SIGINT' -c 'CMD ["sh", "-e", "/start"]' /share/postgres.tar postgres`
+
+// shop is the page's application, with a reader of the page.
+type shop struct {
+	reader
+	authority string
+}
+
+func TestSystemCompose(t *testing.T) {
+	needs.System(t, programs)
+	s := scenario.New(t)
+	lan := servers.Boot(s, 3)
+	for _, name := range []string{"docker-compose", "nginx.tar", "postgres.tar"} {
+		lan.Put(name, filepath.Join(programs, name))
+	}
+	deb := servers.Package(t)
+	lan.Put(filepath.Base(deb), deb)
+	lan.Each(images + "\ncp /share/*.deb .; echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/test")
+	followREADME(s, lan)
+
+	first, last := lan.Servers[0], lan.Servers[2]
+	last.Run(`echo hello >/srv/index.html
+		docker run -d --init --restart always -v /srv/index.html:/index.html --name public -p 8080:80 bb httpd -f
+		docker run -d --init --restart always -v /srv/index.html:/index.html --name private bb httpd -f`)
+
+	page := &shop{reader: reader{s: s, lan: lan, steps: scenario.Transcript(t, "docs/compose.md")}}
+	page.follow("Start it")
+	page.follow("HTTPS")
+	page.authority = first.Run("nodectl ingress ca")
+	page.follow("Protect the database")
+	first.Run("docker compose exec db psql -U postgres -c \"create table orders as select 'kept' as what\"")
+
+	page.act("Roll out a new version", lan.Servers)
+	page.wantAnswers("version 2 on", "version 1 on")
+	page.act("Scale", lan.Servers)
+	page.act("Stop, pause or drain a container", lan.Servers)
+	page.drainedGetsNothing()
+	page.act("Restart Docker", lan.Servers)
+	page.act("Reboot a server", lan.Servers[:2])
+	page.wantBridgeAsWithoutNodenet(last)
+
+	habits(lan.Servers[1], first)
+
+	page.follow("Prune")
+	s.Want(first.Run("docker compose exec db psql -U postgres -Atc 'select * from orders'"), `^kept$`)
+	for _, srv := range lan.Servers {
+		srv.Until("nodectl status")
+	}
+
+	page.act("Remove nodenet from a server", lan.Servers[:2])
+	page.wantBridgeAsWithoutNodenet(last)
+	if len(page.steps) > 0 {
+		t.Errorf("the section %q was not run", page.steps[0].Section)
+	}
+}
+
+// followREADME goes from three bare servers with Docker to a ping by name.
+func followREADME(s *scenario.Scenario, lan *servers.LAN) {
+	r := reader{s: s, lan: lan}
+	typed := 0
+	for _, step := range scenario.Transcript(s.T(), "README.md") {
+		if step.Section != "nodenet" {
+			break
+		}
+		r.do(step)
+		typed += len(r.servers(step.Where))
+	}
+	s.T().Logf("README: %d commands", typed)
+	lan.Servers[0].Run("docker rm -f db")
+	lan.Servers[0].Until("nodectl status | grep '3 nodes, 3 alive'")
+}
+
+// act follows a section under load. The goal is one failed request in 1000, which `make bench-compose` measures. Here
+// a single one may fail: a busy machine can delay the notice of a stop signal for longer than a request takes.
+func (p *shop) act(section string, asked []*servers.Server) {
+	t := p.s.T()
+	t.Helper()
+	p.awaitAnswers(asked)
+	l := startLoad(t.Context(), p.lan, p.authority, asked)
+	defer l.stop()
+	from := p.steps
+	p.follow(section)
+	for l.count() < *requests && !strings.HasPrefix(section, "Remove") {
+		p.lan.Servers[0].Until("nodectl service ls | grep '^api.* 3/3'")
+		if strings.HasPrefix(section, "Roll out") {
+			for _, srv := range p.lan.Servers {
+				srv.Run("echo VERSION=1 >.env; docker compose up -d")
+				srv.Until("nodectl service ls | grep '^api.* 3/3'")
+			}
+		}
+		p.steps = from
+		p.follow(section)
+	}
+	p.await(l, 20)
+	l.stop()
+	t.Logf("| %s | %d of %d failed |", section, len(l.failures), l.count())
+	if len(l.failures) > 1+l.count()/1000 {
+		t.Errorf("%s: these requests failed:\n%s", section, strings.Join(l.failures, "\n"))
+	}
+}
+
+// await waits until n more requests have ended.
+func (p *shop) await(l *load, n int) {
+	want := l.count() + n
+	p.s.Eventually("requests end", servers.Soon, func() error {
+		if got := l.count(); got < want {
+			return fmt.Errorf("%d of %d", got, want)
+		}
+		return nil
+	})
+}
+
+func (p *shop) awaitAnswers(asked []*servers.Server) {
+	for _, srv := range asked {
+		srv.Until("curl -fsSk --resolve " + host + ":443:" + srv.Addr + " https://" + host + "/")
+	}
+}
+
+// wantAnswers asks the shop 30 times. Each answer must have one text, and none the other.
+func (p *shop) wantAnswers(all, none string) {
+	t := p.s.T()
+	t.Helper()
+	l := startLoad(t.Context(), p.lan, p.authority, p.lan.Servers)
+	p.await(l, 30)
+	l.stop()
+	wrong := func(a string) bool { return !strings.Contains(a, all) || strings.Contains(a, none) }
+	if len(l.failures) > 0 || slices.ContainsFunc(l.answers, wrong) {
+		t.Errorf("want %q and never %q, got:\n%s", all, none, strings.Join(slices.Concat(l.failures, l.answers), "\n"))
+	}
+}
+
+// drainedGetsNothing: the nginx beside a drained container has that container's address for the name api.
+func (p *shop) drainedGetsNothing() {
+	srv := p.lan.Servers[1]
+	srv.Until("nodectl service ls | grep '^api.* 3/3'")
+	addr := srv.Run("docker inspect -f '{{.NetworkSettings.Networks.shop.IPAddress}}' shop-api-1")
+	srv.Run("nodectl service drain api.shop " + addr + "; nodectl wait --converged")
+	p.wantAnswers("version", srv.Run("docker compose exec api hostname"))
+	srv.Run("nodectl service drain api.shop " + addr + " --undo")
+}
+
+// wantBridgeAsWithoutNodenet: on Docker's own bridge, a published port is open to the LAN, and another one is closed.
+func (p *shop) wantBridgeAsWithoutNodenet(srv *servers.Server) {
+	t := p.s.T()
+	t.Helper()
+	curl := func(at string) error {
+		return p.lan.Client("curl", "-fsS", "-m", "2", "--noproxy", "*", "http://"+at+"/").Run()
+	}
+	p.s.Eventually("the published port answers", servers.Soon, func() error { return curl(srv.Addr + ":8080") })
+	addr := srv.Run("docker exec private hostname -i")
+	srv.Until("docker exec public wget -q -T 2 -O - http://" + addr + "/")
+	if out, err := p.lan.Client("ip", "route", "replace", addr, "via", srv.Addr).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	if curl(addr) == nil {
+		t.Errorf("the LAN reaches an unpublished port of %s", addr)
+	}
+}
