@@ -67,6 +67,7 @@ mount --rbind /run/netns run/netns
 ln -s /node run/nodenet
 mount --bind "$dir" node
 cp "$(command -v nodectl)" usr/bin/nodectl
+echo "nameserver 203.0.113.10" >etc/resolv.conf # the lab's, not that of the machine that made the Debian
 cp bin/busybox bb/bin # /bb is the root of a container
 chroot bb /bin/busybox --install -s /bin
 pivot_root . old
