@@ -62,7 +62,7 @@ install: build ## install to $(DESTDIR)$(PREFIX); existing files below $(SYSCONF
 	bin/nodectl completion fish | install -D -m 644 /dev/stdin $(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d/nodectl.fish
 	for d in site-functions vendor-completions; do \
 	  bin/nodectl completion zsh | install -D -m 644 /dev/stdin $(DESTDIR)$(PREFIX)/share/zsh/$$d/_nodectl; done # Debian's is the second
-	for page in *.md docs/*.md docs/*/*.md [a-su-z]*/README.md [a-su-z]*/*/README.md; do \
+	for page in *.md docs/*.md docs/*/*.md $$(find [a-su-z]* -path bin -prune -o -name README.md -print); do \
 	  install -D -m 644 $$page $(DESTDIR)$(PREFIX)/share/doc/nodenet/$$page; done # where their links lead
 	packaging/licences | install -m 644 /dev/stdin $(DESTDIR)$(PREFIX)/share/doc/nodenet/copyright
 	@if [ -z "$(DESTDIR)" ] && command -v systemd-sysusers >/dev/null; then systemd-sysusers $(PREFIX)/lib/sysusers.d/nodenet.conf; fi
@@ -214,7 +214,7 @@ bench-dns: root go ## the name server beside nsd, knot, unbound, dnsmasq: querie
 	@./.ci/deps-bench
 	go build -o bin/bench-dns ./test/bench/dns
 	@./bin/bench-dns $(BENCHFLAGS)
-	@go test -run '^$$' -bench ZoneMemory -benchtime 1x ./dns/cluster | grep B/name
+	@go test -run '^$$' -bench ZoneMemory -benchtime 1x ./dns/plugin/cluster | grep B/name
 
 bench-dhcp: root deps ## a thousand DHCP clients a second, beside Kea; as root
 	@./.ci/deps-bench perfdhcp:kea-admin kea-dhcp4:kea-dhcp4-server

@@ -12,7 +12,7 @@ import (
 
 	"github.com/insomniacslk/dhcp/dhcpv4"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // The IP plan of the unit tests (RFC 5737):

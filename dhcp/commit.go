@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // Offer chooses an address and reserves it for a short time. A client with a live

@@ -8,7 +8,7 @@ import (
 
 	"github.com/insomniacslk/dhcp/dhcpv4"
 
-	"nodenet/reconcile"
+	"nodenet/internal/base/reconcile"
 )
 
 // FuzzHandle: whatever comes off the wire, the server does not fail, and what

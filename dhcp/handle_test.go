@@ -13,7 +13,7 @@ import (
 	"github.com/insomniacslk/dhcp/dhcpv4"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // shared puts other servers and a router that is another machine on the link.

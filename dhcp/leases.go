@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // Store holds the replicated records; *state.Store is one.

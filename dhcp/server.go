@@ -19,9 +19,9 @@ import (
 	"github.com/insomniacslk/dhcp/dhcpv4"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"nodenet/reconcile"
+	"nodenet/internal/base/reconcile"
+	"nodenet/internal/base/supervise"
 	"nodenet/spec/word"
-	"nodenet/supervise"
 )
 
 // Options configures a Server.

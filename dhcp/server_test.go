@@ -24,7 +24,7 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
-	"nodenet/reconcile"
+	"nodenet/internal/base/reconcile"
 	"nodenet/test/needs"
 )
 

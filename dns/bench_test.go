@@ -10,8 +10,8 @@ import (
 	wire "github.com/miekg/dns"
 
 	"nodenet/dns/plugin/packed"
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // manyServices is a view of n services with two backends each.

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"nodenet/config"
-	"nodenet/dns/limit"
 	"nodenet/dns/plugin"
 	"nodenet/dns/plugin/expr"
+	"nodenet/dns/plugin/limit"
 )
 
 // block is a server block: zones, ports and a chain of plugins. It is

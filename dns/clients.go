@@ -10,8 +10,8 @@ import (
 
 	"nodenet/dns/plugin"
 	"nodenet/dns/plugin/packed"
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // searchLabel on an endpoint, with the value off, leaves its questions as they

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // Two kinds of container names depend on who asks:

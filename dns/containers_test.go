@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"testing"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // containerView has the networks back and front in one namespace, and shop and apps with their own.

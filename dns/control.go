@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"nodenet/config"
-	"nodenet/dns/cluster"
 	"nodenet/dns/plugin"
-	"nodenet/reconcile"
-	"nodenet/state"
+	"nodenet/dns/plugin/cluster"
+	"nodenet/internal/base/reconcile"
+	"nodenet/internal/state"
 )
 
 // desired is the data that the server must answer from, and the addresses that

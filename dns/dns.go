@@ -37,12 +37,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"nodenet/config"
-	"nodenet/dns/limit"
 	"nodenet/dns/plugin"
-	"nodenet/handover"
-	"nodenet/reconcile"
-	"nodenet/state"
-	"nodenet/supervise"
+	"nodenet/dns/plugin/limit"
+	"nodenet/internal/base/fdstore"
+	"nodenet/internal/base/reconcile"
+	"nodenet/internal/base/supervise"
+	"nodenet/internal/state"
 )
 
 // Options configure a Server. Only Servers is required.
@@ -81,7 +81,7 @@ type Options struct {
 	Part *supervise.Part
 	// Keeper holds the sockets over a restart of the process. Nil: they end
 	// with it.
-	Keeper *handover.Sockets
+	Keeper *fdstore.Sockets
 }
 
 // Server serves DNS. It is safe for concurrent use.

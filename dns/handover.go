@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"nodenet/handover"
+	"nodenet/internal/base/fdstore"
 )
 
 // waitingRoom is what the kernel may queue for one socket, in bytes as it
@@ -19,7 +19,7 @@ const waitingRoom = 16 << 20
 // socketName names a socket for the next process. Those of a group have an
 // index each.
 func socketName(network string, addr netip.AddrPort, i int) string {
-	return fmt.Sprintf("%s-%d", handover.Name(network, addr), i)
+	return fmt.Sprintf("%s-%d", fdstore.Name(network, addr), i)
 }
 
 // takeUDP returns the sockets of an address that were handed over, by their
@@ -74,7 +74,7 @@ func (s *Server) unkeep(names []string) {
 // mayListen reports whether sockets may be opened. Those that wait with
 // queries in them are opened when there is something to answer from.
 func (s *Server) mayListen(now time.Time) bool {
-	return s.opt.Keeper == nil || s.applied.Load() != nil || now.Sub(s.began) >= handover.Grace
+	return s.opt.Keeper == nil || s.applied.Load() != nil || now.Sub(s.began) >= fdstore.Grace
 }
 
 // makeRoom lets more queries wait in the sockets of an address for the next

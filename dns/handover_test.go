@@ -12,12 +12,12 @@ import (
 
 	wire "github.com/miekg/dns"
 
-	"nodenet/handover"
-	"nodenet/test/fdstore"
+	"nodenet/internal/base/fdstore"
+	"nodenet/test/memstore"
 )
 
 // once runs a server as a new process until stop is called.
-func once(t *testing.T, text string, k *fdstore.Store, addrs ...netip.Addr) (s *Server, stop func()) {
+func once(t *testing.T, text string, k *memstore.Store, addrs ...netip.Addr) (s *Server, stop func()) {
 	t.Helper()
 	s, err := New(Options{Servers: servers(t, text), Keeper: k.Next("dns-")})
 	if err != nil {
@@ -44,7 +44,7 @@ func TestHandover(t *testing.T) {
 	port := freePort(t)
 	text := fmt.Sprintf(".:%d {\n cluster\n}\n", port)
 	at := netip.AddrPortFrom(addr("127.0.0.1"), uint16(port))
-	k := fdstore.New(t)
+	k := memstore.New(t)
 	first, stop := once(t, text, k, at.Addr())
 	setView(first, testView())
 	waitFor(t, "the socket", func() bool { return len(first.Status().Listening) == 1 })
@@ -141,7 +141,7 @@ func TestHandover(t *testing.T) {
 // given up when it had time to want them.
 func TestHandoverUnwanted(t *testing.T) {
 	p1, p2 := freePort(t), freePort(t)
-	k := fdstore.New(t)
+	k := memstore.New(t)
 	first, stop := once(t, fmt.Sprintf(".:%d .:%d {\n cluster\n}\n", p1, p2), k, addr("127.0.0.1"))
 	setView(first, testView())
 	waitFor(t, "the sockets", func() bool { return len(first.Status().Listening) == 2 })
@@ -160,7 +160,7 @@ func TestHandoverUnwanted(t *testing.T) {
 	if n := len(k.Names()); n != all {
 		t.Errorf("%d sockets kept before the time, want %d", n, all)
 	}
-	second.opt.Keeper.Expire(now.Add(handover.Grace))
+	second.opt.Keeper.Expire(now.Add(fdstore.Grace))
 	if n := len(k.Names()); n != all/2 {
 		t.Errorf("%d sockets kept, want %d: %v", n, all/2, k.Names())
 	}
@@ -179,7 +179,7 @@ func TestHandoverNoGood(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	k := fdstore.New(t)
+	k := memstore.New(t)
 	for _, name := range []string{socketName("udp", at, 0), socketName("tcp", at, 0)} {
 		if err := k.Keep("dns-"+name, raw); err != nil {
 			t.Fatal(err)

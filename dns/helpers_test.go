@@ -12,8 +12,8 @@ import (
 
 	"nodenet/config"
 	"nodenet/dns/plugin/plugintest"
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 	"nodenet/test/needs"
 )
 

@@ -12,8 +12,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"nodenet/dns/cluster"
 	"nodenet/dns/plugin"
+	"nodenet/dns/plugin/cluster"
 )
 
 // httpPaths returns what is served on which addresses. Blocks may share one.

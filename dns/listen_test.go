@@ -20,7 +20,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"nodenet/config"
-	"nodenet/state"
+	"nodenet/internal/state"
 	"nodenet/test/needs"
 )
 

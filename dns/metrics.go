@@ -8,9 +8,9 @@ import (
 	wire "github.com/miekg/dns"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"nodenet/dns/cache"
-	"nodenet/dns/forward"
 	"nodenet/dns/plugin"
+	"nodenet/dns/plugin/cache"
+	"nodenet/dns/plugin/forward"
 )
 
 // metrics counts what the server does. The atomic counters are what Status

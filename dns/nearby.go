@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"nodenet/dns/plugin"
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // nearby are the clients that blocks with `cluster` or `forward` answer: in subnets of

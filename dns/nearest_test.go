@@ -14,8 +14,8 @@ import (
 
 	"nodenet/dns/plugin"
 	"nodenet/dns/plugin/packed"
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // zonedView has a headless service with backends 10.244.N.1-3 on node N. Nodes

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"nodenet/config"
-	"nodenet/dns/limit"
 	"nodenet/dns/plugin"
 	"nodenet/dns/plugin/expr"
+	"nodenet/dns/plugin/limit"
 	"nodenet/spec/word"
 )
 

@@ -5,9 +5,9 @@ import (
 	"strings"
 
 	"nodenet/config"
-	"nodenet/dns/cluster"
 	"nodenet/dns/plugin"
-	"nodenet/dns/search"
+	"nodenet/dns/plugin/cluster"
+	"nodenet/dns/plugin/search"
 )
 
 // Validate checks server blocks without reading any file. It returns all

@@ -68,7 +68,7 @@ const page = "../docs/dns.md"
 
 // TestREADME starts every configuration in the READMEs and in the page.
 func TestREADME(t *testing.T) {
-	files, err := filepath.Glob("*/README.md")
+	files, err := filepath.Glob("plugin/*/README.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -106,7 +106,7 @@ func TestPage(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, d := range directives() {
-		file := d.name + "/README.md"
+		file := "plugin/" + d.name + "/README.md"
 		switch readme, err := os.ReadFile(file); {
 		case os.IsNotExist(err):
 			if !strings.Contains(string(text), "`"+d.name+"`") {
@@ -168,7 +168,7 @@ func examples(page string) (out []string) {
 // and of the packaged one.
 func TestPages(t *testing.T) {
 	var files []string
-	for _, pattern := range []string{"../*.md", "../*/README.md", "../docs/*.md", "../docs/*/*.md"} {
+	for _, pattern := range []string{"../*.md", "../*/README.md", "../internal/*/README.md", "../internal/*/*/README.md", "../docs/*.md", "../docs/*/*.md"} {
 		found, err := filepath.Glob(pattern)
 		if err != nil {
 			t.Fatal(err)

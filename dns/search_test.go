@@ -14,8 +14,8 @@ import (
 	"pgregory.net/rapid"
 
 	"nodenet/dns/plugin/packed"
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // searchBlock has the rest of the world in hosts and a zone file.

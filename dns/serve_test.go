@@ -13,8 +13,8 @@ import (
 	"pgregory.net/rapid"
 
 	"nodenet/dns/plugin"
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 const plain = `. {

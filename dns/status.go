@@ -10,10 +10,10 @@ import (
 
 	wire "github.com/miekg/dns"
 
-	"nodenet/dns/forward"
 	"nodenet/dns/plugin"
-	"nodenet/reconcile"
-	"nodenet/state"
+	"nodenet/dns/plugin/forward"
+	"nodenet/internal/base/reconcile"
+	"nodenet/internal/state"
 )
 
 // Status is what the server does now.

@@ -8,8 +8,8 @@ import (
 
 	wire "github.com/miekg/dns"
 
-	"nodenet/dns/limit"
 	"nodenet/dns/plugin"
+	"nodenet/dns/plugin/limit"
 )
 
 // query is a question with the blocks of its socket.

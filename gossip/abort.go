@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // unwanted returns the new secrets that no node uses yet, without the one that this

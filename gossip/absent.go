@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"nodenet/reconcile"
-	"nodenet/state"
+	"nodenet/internal/base/reconcile"
+	"nodenet/internal/state"
 )
 
 // A node that starts cannot tell a dead node from one that it has not met yet,

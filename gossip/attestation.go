@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"time"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // methodAttest asks a process to attest that it runs.

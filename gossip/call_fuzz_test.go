@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // FuzzSecretCalls: whatever another node sends in the calls that gossip itself

@@ -12,8 +12,8 @@ import (
 	"sync"
 	"time"
 
-	"nodenet/reconcile"
-	"nodenet/state"
+	"nodenet/internal/base/reconcile"
+	"nodenet/internal/state"
 )
 
 // ErrClone is what Run returns when another machine runs with this node's key

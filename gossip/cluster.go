@@ -17,8 +17,8 @@ import (
 	"strings"
 	"time"
 
-	"nodenet/atomicfile"
-	"nodenet/state"
+	"nodenet/internal/base/atomicfile"
+	"nodenet/internal/state"
 )
 
 const (

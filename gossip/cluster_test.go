@@ -19,8 +19,8 @@ import (
 
 	"go.uber.org/goleak"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // IP plan: 127.A.B.N, with A random for each run so that two runs on one

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/state"
-	"nodenet/state/disk"
+	"nodenet/internal/state"
+	"nodenet/internal/state/disk"
 	"nodenet/test/needs"
 )
 

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 const (

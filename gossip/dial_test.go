@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 	"nodenet/test/needs"
 )
 

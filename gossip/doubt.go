@@ -6,8 +6,8 @@ import (
 	"maps"
 	"time"
 
-	"nodenet/reconcile"
-	"nodenet/state"
+	"nodenet/internal/base/reconcile"
+	"nodenet/internal/state"
 )
 
 // All members share the key of the membership's packets, and anybody can record these packets

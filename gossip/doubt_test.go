@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 	"nodenet/test/needs"
 )
 

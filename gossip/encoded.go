@@ -6,7 +6,7 @@ import (
 
 	"github.com/fxamacker/cbor/v2"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // wirePush is a push with its deltas encoded: the same bytes on the wire.

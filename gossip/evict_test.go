@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // An evicted node that still runs takes part in nothing: no connection, no new secret, no

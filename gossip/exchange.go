@@ -3,7 +3,7 @@ package gossip
 import (
 	"sync"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // exchanges counts the exchanges that this side opened on a link, to tell when

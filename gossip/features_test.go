@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // TestOldNodeCannotJoin: a new node that would ignore a setting in use stays out, and is told why.

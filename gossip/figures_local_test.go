@@ -17,9 +17,9 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"nodenet/internal/state"
+	"nodenet/internal/state/disk"
 	"nodenet/spec"
-	"nodenet/state"
-	"nodenet/state/disk"
 )
 
 func cpuModel() string {

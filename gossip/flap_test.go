@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // Penalties as in RFC 2439 section 4.8: cut-off, decay, reuse, ceiling.

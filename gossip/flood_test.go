@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 	"nodenet/test/needs"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // tampering lets a party change the deltas that it passes on.

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"nodenet/internal/state"
 	"nodenet/spec/word"
-	"nodenet/state"
 )
 
 // Release 91ffd3da stores format 1. It sends the same hello as 36ac6160, but neither can read the

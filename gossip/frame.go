@@ -9,7 +9,7 @@ import (
 
 	"github.com/fxamacker/cbor/v2"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // A frame on the wire: length of what follows (4 bytes, big endian), version

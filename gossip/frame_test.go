@@ -9,7 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // allFrames is one of each kind.

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 const (

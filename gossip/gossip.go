@@ -41,7 +41,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"golang.org/x/sync/errgroup"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 const (

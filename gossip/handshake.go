@@ -13,7 +13,7 @@ import (
 	"time"
 	"unicode"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // Codes of a refusal.

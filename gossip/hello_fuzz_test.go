@@ -8,7 +8,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // FuzzHello: what a verified peer may say first, on either protocol. It ends

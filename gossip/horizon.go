@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // extentEvery is how often an exchange with one peer carries what is known of

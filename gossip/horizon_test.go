@@ -12,8 +12,8 @@ import (
 
 	"pgregory.net/rapid"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 	"nodenet/test/needs"
 )
 

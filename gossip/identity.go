@@ -11,8 +11,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"nodenet/atomicfile"
-	"nodenet/state"
+	"nodenet/internal/base/atomicfile"
+	"nodenet/internal/state"
 )
 
 // keyFile is the node's private key in its state directory.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // inventory is which secrets all nodes hold at one moment.

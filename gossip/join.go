@@ -16,7 +16,7 @@ import (
 	"slices"
 	"time"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 const (

@@ -16,7 +16,7 @@ import (
 	"math/big"
 	"time"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // Protocols negotiated on the sync port (ALPN).

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 var (

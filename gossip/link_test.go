@@ -15,7 +15,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 func TestCall(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 	"slices"
 	"time"
 
-	"nodenet/reconcile"
-	"nodenet/state"
+	"nodenet/internal/base/reconcile"
+	"nodenet/internal/state"
 )
 
 // runCtx is the context of Run: a link outlives the call that asked for it.

@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"time"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 const (

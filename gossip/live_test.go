@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 func ids(t *testing.T, n int) []state.NodeID {

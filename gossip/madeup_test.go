@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // madeUp returns the ID of a node that nobody has.

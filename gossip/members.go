@@ -14,8 +14,8 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"nodenet/reconcile"
-	"nodenet/state"
+	"nodenet/internal/base/reconcile"
+	"nodenet/internal/state"
 )
 
 // metaOf is what a node says in memberlist's metadata, at most 512 bytes.

@@ -3,7 +3,7 @@ package gossip
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // metrics collects nodenet_gossip_*.

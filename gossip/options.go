@@ -10,8 +10,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"nodenet/state"
-	"nodenet/supervise"
+	"nodenet/internal/base/supervise"
+	"nodenet/internal/state"
 )
 
 // Defaults of Options.

@@ -9,7 +9,7 @@ import (
 	"fmt"
 	"slices"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // order announces a new secret: the node on which an operator began the rotation

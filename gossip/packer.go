@@ -1,6 +1,6 @@
 package gossip
 
-import "nodenet/state"
+import "nodenet/internal/state"
 
 // packer puts deltas and records into frames of a reasonable size.
 type packer struct {

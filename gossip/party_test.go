@@ -9,7 +9,7 @@ import (
 
 	"github.com/fxamacker/cbor/v2"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // party is a node that talks in bytes.

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"nodenet/reconcile"
+	"nodenet/internal/base/reconcile"
 )
 
 // A host has several addresses, and the other nodes may not reach it at each: every virtual

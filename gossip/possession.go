@@ -7,7 +7,7 @@ import (
 	"crypto/sha256"
 	"errors"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // proofTries is how often a link may fail to prove the secret before it is

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"nodenet/reconcile"
-	"nodenet/state"
+	"nodenet/internal/base/reconcile"
+	"nodenet/internal/state"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 
 	"github.com/fxamacker/cbor/v2"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // stuckConn is a connection whose peer stops reading: with its buffers full, a

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"nodenet/reconcile"
+	"nodenet/internal/base/reconcile"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"math/rand/v2"
 	"sync/atomic"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 const (

@@ -11,8 +11,8 @@ import (
 
 	"pgregory.net/rapid"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 func newStore(t interface{ Fatal(...any) }, o state.Options) *state.Store {

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // withFile gives a node a secret file, as the daemon does.

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 const (

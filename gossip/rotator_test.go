@@ -12,7 +12,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 	"nodenet/test/needs"
 )
 

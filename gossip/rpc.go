@@ -8,7 +8,7 @@ import (
 	"net/netip"
 	"time"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 const (

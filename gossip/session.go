@@ -3,7 +3,7 @@ package gossip
 import (
 	"fmt"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // pending is a history that arrives in parts. Nothing of it is applied before

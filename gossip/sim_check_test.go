@@ -8,9 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // simHealed bounds the virtual time from a heal to equal tables.

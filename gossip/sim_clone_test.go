@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 var simTwin = netip.MustParseAddr("10.0.0.99")

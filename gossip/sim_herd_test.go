@@ -15,7 +15,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // herd is a large cluster: every node runs the real Gossip (dialing, hellos,

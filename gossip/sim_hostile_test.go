@@ -14,8 +14,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // hostileMember is what a member can do with the cluster's secret and its own key. Each of

@@ -10,9 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/spec"
-	"nodenet/state"
 	"nodenet/test/needs"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"nodenet/reconcile"
+	"nodenet/internal/base/reconcile"
 )
 
 // simNet is a network in memory: directed paths between hosts, each with

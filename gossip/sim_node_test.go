@@ -18,9 +18,9 @@ import (
 	"testing"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // IP plan of the simulator: nodes 10.0.0.1 …, pods 10.244.0.0/20 in blocks of

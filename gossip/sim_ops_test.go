@@ -12,9 +12,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 const (
@@ -82,7 +82,7 @@ func (n *simNode) lease(ctx context.Context) {
 }
 
 // simForget is what a node answers when it is asked whether another may be
-// forgotten: as node/forget.go does.
+// forgotten: as package space does.
 type simForget struct {
 	Sum   []byte
 	Epoch uint64
@@ -135,7 +135,7 @@ func (n *simNode) forgetNode(ctx context.Context, victim *simNode) error {
 	return err
 }
 
-// obey gives up what was taken over while this node was away, as node/obey.go does.
+// obey gives up what was taken over while this node was away, as package space does.
 func (n *simNode) obey(ctx context.Context) {
 	sn := n.store.Snapshot()
 	if e := sn.WasForgotten(); e >= n.store.Epoch() {

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // simModel is what a node was told about its own writes.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // showRefusal is how long a refusal that does not repeat is shown.

@@ -21,9 +21,9 @@ import (
 	"sync"
 	"time"
 
-	"nodenet/atomicfile"
+	"nodenet/internal/base/atomicfile"
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 const (

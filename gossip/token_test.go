@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // clockAt is a clock that a test sets.

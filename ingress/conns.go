@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"nodenet/ingress/http1"
-	"nodenet/reconcile"
+	"nodenet/internal/base/reconcile"
 )
 
 // conns limits the connections of all ports, by their number and by the memory that they take.

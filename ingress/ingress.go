@@ -24,13 +24,13 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"nodenet/handover"
 	"nodenet/ingress/http1"
-	"nodenet/reconcile"
+	"nodenet/internal/base/fdstore"
+	"nodenet/internal/base/reconcile"
+	"nodenet/internal/base/supervise"
+	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
-	"nodenet/state"
-	"nodenet/supervise"
 )
 
 // Options configure a Server. The zero value takes no requests.
@@ -42,7 +42,7 @@ type Options struct {
 	Logger       *slog.Logger
 	Registry     prometheus.Registerer // nil: no metrics
 	Part         *supervise.Part       // starts the loop again after a panic; nil: none does
-	Keeper       *handover.Sockets     // holds the sockets over a restart; nil: they end with the process
+	Keeper       *fdstore.Sockets      // holds the sockets over a restart; nil: they end with the process
 	// Explain adds to the error of a socket who has its port. Nil: nobody is named.
 	Explain func(error) error
 }

@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // TestNothingIsLost: under load, no request fails while routes come and go, and backends come, drain and

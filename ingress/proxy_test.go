@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"nodenet/ingress/http1"
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // backendServer answers with a function, and is gone at the end of the test.

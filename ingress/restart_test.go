@@ -13,8 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"nodenet/state"
-	"nodenet/test/fdstore"
+	"nodenet/internal/state"
+	"nodenet/test/memstore"
 )
 
 // TestRestart: a running request ends well, and one that comes while no process runs is
@@ -30,7 +30,7 @@ func TestRestart(t *testing.T) {
 	})
 	v := view(t, [][2]string{{"/", "web"}}, service("web", 80, at))
 	v.Rev = 1
-	store := fdstore.New(t)
+	store := memstore.New(t)
 	// The first process has its socket from one before: a free port could be somebody else's by now.
 	before, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

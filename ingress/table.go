@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // table leads requests to routes. It is immutable.

@@ -4,8 +4,8 @@ import (
 	"net/netip"
 	"testing"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // view has routes, written as in a Nodefile, and services.

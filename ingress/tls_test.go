@@ -13,8 +13,8 @@ import (
 	"strings"
 	"testing"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // fixed is one certificate for all.

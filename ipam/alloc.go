@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // DefaultRest is how long a released address rests before somebody else gets

@@ -11,8 +11,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // The IP plan: pods 10.244.0.0/16 in /24, br 192.168.15.0/24 local to a node.

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // Allocator gives Allocate a memory: the address given last on each network

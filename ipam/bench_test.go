@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"testing"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // BenchmarkAllocate allocates on a node of a cluster with 100 000 endpoints.

@@ -7,7 +7,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // TestClaims is TestCluster with much spreading of records in part, by nodes

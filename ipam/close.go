@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
-	"nodenet/state"
 )
 
 // machineOff is how long a block stays open for machines that had addresses in it and were

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 func (n *simNode) blocks() (out []string) {

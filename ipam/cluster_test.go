@@ -12,8 +12,8 @@ import (
 	"sync"
 	"testing"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // The IP plan of these tests: pods 10.0.0.0/26 in blocks of /29 (8 blocks of 5

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // Describe returns a ring with what is done in it. net is the ring's network, nil for

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // Ask is a request for space. It travels in an RPC.

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // explanation collects the records that have an address, or speak of it.

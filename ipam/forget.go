@@ -6,8 +6,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // Forget returns the ops by which self takes over all that another node owns,

@@ -11,7 +11,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // TestTakeovers is TestCluster with many deaths, cuts and takeovers, by nodes

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // takeOver makes a node take over the space of another. Those who agree hold

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // askTimeout bounds how long one silent peer holds up a Grow.

@@ -48,8 +48,8 @@ import (
 	"net/netip"
 	"strings"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // Errors that callers branch on, with errors.Is.

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // Heir takes records over from a node that leaves: when Take returns without

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"testing"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // A heir that has heard of a part only must not take itself for the one that

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // pool is one network as one request sees it.

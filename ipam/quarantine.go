@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"time"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // DefaultQuarantine is how long taken-over space rests before anything in it

@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // Part is a run of addresses of a ring with one owner.

@@ -7,8 +7,8 @@ import (
 	"net/netip"
 	"testing"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // Three nodes give out the addresses of an office LAN that are theirs. Each address is on

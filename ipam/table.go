@@ -4,8 +4,8 @@ import (
 	"net/netip"
 	"strings"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // table says which addresses are in use and which blocks this node opened. It

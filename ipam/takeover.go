@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // A takeover is the only change of a ring that the owner does not write. These

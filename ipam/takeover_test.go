@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // A node forgets another one and dies before anybody hears of it. The rest of

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // portRing is the whole of the node-port ring: port p is 0.0.(p>>8).(p&255).

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // TestNamedIPv6AddressHoldsItsOffset: a service that names an IPv6 address has

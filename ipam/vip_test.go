@@ -7,8 +7,8 @@ import (
 	"net/netip"
 	"testing"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 var http = []spec.ServicePort{{Protocol: "tcp", Port: 80}}

@@ -10,8 +10,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // TestAnswer: on an Ethernet segment a workload gets the MAC of one on another node, although no such machine is

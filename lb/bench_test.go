@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"testing"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // benchView has n services with ten backends each.

@@ -3,8 +3,8 @@ package lb
 import (
 	"slices"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // Workloads with ipvlan links of layer 3 send through the output hook of the host, which looks for a route on

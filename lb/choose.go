@@ -1,8 +1,8 @@
 package lb
 
 import (
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // nearness is where a backend is, seen from this node.

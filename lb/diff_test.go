@@ -16,8 +16,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"pgregory.net/rapid"
 
+	"nodenet/internal/state"
 	"nodenet/spec/word"
-	"nodenet/state"
 )
 
 // String prints the transaction like a shell transcript.

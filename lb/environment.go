@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
-	"nodenet/state"
 )
 
 // environment is what the rules of a service depend on besides the service itself.

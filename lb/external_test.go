@@ -3,8 +3,8 @@ package lb
 import (
 	"testing"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // TestExternalAddressOfAMachine: a service takes its declared ports on an

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // families is a view of services that have one IP version, whose backends

@@ -1,8 +1,8 @@
 package lb
 
 import (
+	"nodenet/internal/state"
 	"nodenet/spec/word"
-	"nodenet/state"
 )
 
 // The fence keeps workloads away from the ports on which nodes receive packets

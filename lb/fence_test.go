@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // fenceView has two nodes. The second one, which the outside host plays,

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"nodenet/reconcile"
+	"nodenet/internal/base/reconcile"
 )
 
 // ForeignChain is a chain of another program: Docker's, ufw's, or an

@@ -8,7 +8,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"nodenet/reconcile"
+	"nodenet/internal/base/reconcile"
 	"nodenet/test/needs"
 )
 

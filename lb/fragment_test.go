@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // serveSized answers a datagram with as many bytes as it asks for.

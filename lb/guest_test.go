@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // TestGuests: of two virtual machines, one passes for the other. One with an address of

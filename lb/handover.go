@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"nodenet/handover"
+	"nodenet/internal/base/fdstore"
 )
 
 const (
@@ -70,7 +70,7 @@ func readHanded(r io.Reader) ([]handedConn, error) {
 //	            each, and the data between them would be lost.
 type kept struct {
 	log     *slog.Logger
-	sockets *handover.Sockets
+	sockets *fdstore.Sockets
 	failed  bool // the newest socket could not be kept
 
 	mu      sync.Mutex
@@ -165,7 +165,7 @@ func (s *kept) waiting(k Target, target netip.AddrPort) []*relay {
 }
 
 // add keeps the socket of a port.
-func (s *kept) add(name string, sock handover.Socket) {
+func (s *kept) add(name string, sock fdstore.Socket) {
 	err := s.sockets.Keep(name, sock)
 	if err != nil && !s.failed {
 		s.log.Warn("published ports are closed on loopback while the daemon restarts: see what the service "+

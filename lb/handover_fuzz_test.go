@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"nodenet/handover"
-	"nodenet/test/fdstore"
+	"nodenet/internal/base/fdstore"
+	"nodenet/test/memstore"
 )
 
 // FuzzHandover: whatever the previous process left as its list of connections,
@@ -24,7 +24,7 @@ func FuzzHandover(f *testing.F) {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, list []byte) {
-		k := fdstore.New(t)
+		k := memstore.New(t)
 		left := k.Next("lb-")
 		fd, err := unix.MemfdCreate(connsName, unix.MFD_CLOEXEC)
 		if err != nil {
@@ -53,7 +53,7 @@ func FuzzHandover(f *testing.F) {
 		l := begin(t, k, nil, published(TCP, at, echoServer(t)))
 		ask(t, dial(t, "tcp4", at), "hello")
 		l.tend(time.Now())
-		l.tend(time.Now().Add(handover.Grace))
+		l.tend(time.Now().Add(fdstore.Grace))
 		if names := k.Names(); len(names) != 1 {
 			t.Errorf("kept: %q, want the port alone", names)
 		}

@@ -19,12 +19,12 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 
-	"nodenet/handover"
-	"nodenet/test/fdstore"
+	"nodenet/internal/base/fdstore"
+	"nodenet/test/memstore"
 )
 
 // begin is a new process that publishes ports.
-func begin(t *testing.T, k *fdstore.Store, dial LoopbackIO, want ...Publish) *loopback {
+func begin(t *testing.T, k *memstore.Store, dial LoopbackIO, want ...Publish) *loopback {
 	l := newLoopback(slog.New(slog.DiscardHandler), dial, k.Next("lb-"))
 	t.Cleanup(l.close)
 	l.set(want)
@@ -89,7 +89,7 @@ func udpEcho(t *testing.T) netip.AddrPort {
 // TestHandoverPorts: who comes while no process runs is served by the next
 // one, by the very same sockets; what is not published any more is given up.
 func TestHandoverPorts(t *testing.T) {
-	k := fdstore.New(t)
+	k := memstore.New(t)
 	echo, other, datagrams := echoServer(t), echoServer(t), udpEcho(t)
 	tcp, udp := freePort(t, "tcp"), freePort(t, "udp")
 	want := []Publish{published(TCP, tcp, echo), published(UDP, udp, datagrams)}
@@ -145,7 +145,7 @@ func TestHandoverPorts(t *testing.T) {
 	if n := len(k.Names()); n != 1 {
 		t.Errorf("%d sockets kept at once, want 1: it may be wanted soon", n)
 	}
-	third.tend(time.Now().Add(handover.Grace))
+	third.tend(time.Now().Add(fdstore.Grace))
 	if names := k.Names(); len(names) != 0 {
 		t.Errorf("still kept: %v", names)
 	}
@@ -206,7 +206,7 @@ func newTorrent(c net.Conn, size int, slow time.Duration) *torrent {
 // not read at all and one that has ended its own side go through many
 // processes, one after the other, and lose no byte.
 func TestHandoverConnections(t *testing.T) {
-	k := fdstore.New(t)
+	k := memstore.New(t)
 	at := freePort(t, "tcp")
 	want := published(TCP, at, echoServer(t))
 	l := begin(t, k, nil, want)
@@ -291,7 +291,7 @@ func (l *loopback) copies() bool {
 // TestHandoverHalfClosed: the client has ended its side before the process
 // ends, and the answer comes through the next one.
 func TestHandoverHalfClosed(t *testing.T) {
-	k := fdstore.New(t)
+	k := memstore.New(t)
 	srv, err := net.Listen("tcp4", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -338,7 +338,7 @@ func (hung) DialContext(ctx context.Context, _, _ string) (net.Conn, error) {
 // TestHandoverUndialed: a client whose target did not answer yet is connected
 // by the next process.
 func TestHandoverUndialed(t *testing.T) {
-	k := fdstore.New(t)
+	k := memstore.New(t)
 	at := freePort(t, "tcp")
 	want := published(TCP, at, echoServer(t))
 	l := begin(t, k, &hung{}, want)
@@ -362,32 +362,32 @@ func TestHandoverUndialed(t *testing.T) {
 // TestHandoverEnds: connections that the next process has no use for, or
 // cannot make sense of, end; and what is kept of them goes.
 func TestHandoverEnds(t *testing.T) {
-	for name, next := range map[string]func(t *testing.T, k *fdstore.Store, at netip.AddrPort){
-		"the port has another target": func(t *testing.T, k *fdstore.Store, at netip.AddrPort) {
+	for name, next := range map[string]func(t *testing.T, k *memstore.Store, at netip.AddrPort){
+		"the port has another target": func(t *testing.T, k *memstore.Store, at netip.AddrPort) {
 			begin(t, k, nil, published(TCP, at, echoServer(t)))
 		},
-		"the port is not published any more": func(t *testing.T, k *fdstore.Store, _ netip.AddrPort) {
+		"the port is not published any more": func(t *testing.T, k *memstore.Store, _ netip.AddrPort) {
 			l := begin(t, k, nil)
-			l.tend(time.Now().Add(handover.Grace))
+			l.tend(time.Now().Add(fdstore.Grace))
 		},
-		"half of it is lost": func(t *testing.T, k *fdstore.Store, at netip.AddrPort) {
+		"half of it is lost": func(t *testing.T, k *memstore.Store, at netip.AddrPort) {
 			if err := k.Drop("lb-conn-0-target"); err != nil {
 				t.Fatal(err)
 			}
 			begin(t, k, nil, published(TCP, at, echoServer(t)))
 		},
-		"the file is of a later version": func(t *testing.T, k *fdstore.Store, at netip.AddrPort) {
+		"the file is of a later version": func(t *testing.T, k *memstore.Store, at netip.AddrPort) {
 			f := k.File("lb-" + connsName)
 			defer f.Close()
 			if _, err := f.WriteAt([]byte(`{"Version":2`), 0); err != nil {
 				t.Fatal(err)
 			}
 			l := begin(t, k, nil, published(TCP, at, echoServer(t)))
-			l.tend(time.Now().Add(handover.Grace))
+			l.tend(time.Now().Add(fdstore.Grace))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			k := fdstore.New(t)
+			k := memstore.New(t)
 			at := freePort(t, "tcp")
 			l := begin(t, k, nil, published(TCP, at, echoServer(t)))
 			c := dial(t, "tcp4", at)
@@ -409,7 +409,7 @@ func TestHandoverEnds(t *testing.T) {
 
 // TestHandoverIsBounded: of more connections than are kept the others end.
 func TestHandoverIsBounded(t *testing.T) {
-	k := fdstore.New(t)
+	k := memstore.New(t)
 	at := freePort(t, "tcp")
 	want := published(TCP, at, echoServer(t))
 	l := begin(t, k, nil, want)

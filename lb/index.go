@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // index is a Table in a form in which a change of one service costs what its own

@@ -11,8 +11,8 @@ import (
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 
+	"nodenet/internal/base/reconcile"
 	"nodenet/lb/flowcache"
-	"nodenet/reconcile"
 )
 
 // FlowsName is the name of the table with a flowtable: the packets of established connections

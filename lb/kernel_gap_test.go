@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // chatter serves a TCP port on which each side of a connection says something

@@ -8,7 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // TestRepairElements: what somebody changes inside our sets is put right

@@ -38,20 +38,20 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"nodenet/handover"
+	"nodenet/internal/base/fdstore"
+	"nodenet/internal/base/reconcile"
+	"nodenet/internal/base/supervise"
+	"nodenet/internal/state"
 	"nodenet/lb/flowcache"
-	"nodenet/reconcile"
-	"nodenet/state"
-	"nodenet/supervise"
 )
 
 // Options configure an LB. The zero value works in a process that may
 // administer its network namespace.
 type Options struct {
-	Kernel    Kernel            // nil: the kernel's nftables, see OpenKernel
-	Conntrack Conntrack         // nil: stale flows are left alone
-	Loopback  LoopbackIO        // nil: the process's network namespace
-	Keeper    *handover.Sockets // nil: what is published on loopback ends with Run
+	Kernel    Kernel           // nil: the kernel's nftables, see OpenKernel
+	Conntrack Conntrack        // nil: stale flows are left alone
+	Loopback  LoopbackIO       // nil: the process's network namespace
+	Keeper    *fdstore.Sockets // nil: what is published on loopback ends with Run
 	Logger    *slog.Logger
 	Registry  prometheus.Registerer // nil: no metrics
 	Part      *supervise.Part       // starts the loop again after a panic; nil: none does

@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"nodenet/handover"
+	"nodenet/internal/base/fdstore"
 )
 
 // LoopbackIO opens the sockets of the loopback listener. Tests that live in
@@ -59,7 +59,7 @@ type loopback struct {
 	wg     sync.WaitGroup
 }
 
-func newLoopback(log *slog.Logger, dial LoopbackIO, sockets *handover.Sockets) *loopback {
+func newLoopback(log *slog.Logger, dial LoopbackIO, sockets *fdstore.Sockets) *loopback {
 	if dial == nil {
 		dial = &processIO{Dialer: net.Dialer{Timeout: 5 * time.Second}}
 	}
@@ -71,7 +71,7 @@ func newLoopback(log *slog.Logger, dial LoopbackIO, sockets *handover.Sockets) *
 type forwarder struct {
 	at     netip.AddrPort // the published port
 	real   netip.AddrPort // where it listens
-	socket handover.Socket
+	socket fdstore.Socket
 	ctx    context.Context // of dialing, ends with stop
 	cancel context.CancelFunc
 
@@ -278,7 +278,7 @@ func (l *loopback) start(k Target, target netip.AddrPort) (*forwarder, error) {
 			l.keep.add(socketName(k), s)
 		}
 	}
-	f := &forwarder{at: netip.AddrPortFrom(k.Addr, k.Port), real: handover.Addr(s), target: target, socket: s,
+	f := &forwarder{at: netip.AddrPortFrom(k.Addr, k.Port), real: fdstore.Addr(s), target: target, socket: s,
 		conns: make(map[session]bool)}
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	switch s := s.(type) {

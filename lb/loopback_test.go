@@ -16,9 +16,9 @@ import (
 
 	"go.uber.org/goleak"
 
-	"nodenet/handover"
+	"nodenet/internal/base/fdstore"
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 	"nodenet/test/needs"
 )
 
@@ -143,7 +143,7 @@ func freePort(t *testing.T, network string) netip.AddrPort {
 	}
 }
 
-func bind(proto uint8, at netip.AddrPort) (handover.Socket, error) {
+func bind(proto uint8, at netip.AddrPort) (fdstore.Socket, error) {
 	return newLoopback(nil, nil, nil).listenAt(proto, at)
 }
 

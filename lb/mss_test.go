@@ -9,7 +9,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 func TestTraceClamp(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // Another node of this node's zone is otherID; farID is in another zone.

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/overlay"
 	"nodenet/spec"
-	"nodenet/state"
 	"nodenet/test/needs"
 )
 

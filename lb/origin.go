@@ -5,8 +5,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // Table bridge nodenet drops frames by which a workload would pass for somebody

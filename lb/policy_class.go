@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // policyClass is a set of rules with the endpoints that they isolate. The kernel

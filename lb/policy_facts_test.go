@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/policy"
+	"nodenet/internal/controller/policy"
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // TestPolicyFacts are the cases of Kubernetes' end-to-end tests of network

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // policyIndex keeps the sets of policies so that a change costs what changed.

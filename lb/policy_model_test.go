@@ -11,9 +11,9 @@ import (
 	"pgregory.net/rapid"
 
 	"nodenet/api"
-	"nodenet/policy"
+	"nodenet/internal/controller/policy"
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // policyWorld is what views with policies are made of: endpoints in two

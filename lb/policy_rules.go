@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // networkSets are the networks, and the pairs of them that reach one another.

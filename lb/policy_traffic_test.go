@@ -8,8 +8,8 @@ import (
 	"sync"
 	"testing"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 	"nodenet/test/needs"
 )
 

@@ -3,8 +3,8 @@ package lb
 import (
 	"net/netip"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // address is one that endpoints have.

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"nodenet/handover"
+	"nodenet/internal/base/fdstore"
 )
 
 // Listeners of published ports have ports from firstPort up: Linux gives those to
@@ -25,13 +25,13 @@ func listenerPort(published uint16, n int) uint16 {
 // socketName names a port's socket for the next process. Version 0.1.0 had
 // sockets on the published ports themselves, by other names.
 func socketName(k Target) string {
-	return "for-" + handover.Name(protoName(k.Proto), netip.AddrPortFrom(k.Addr, k.Port))
+	return "for-" + fdstore.Name(protoName(k.Proto), netip.AddrPortFrom(k.Addr, k.Port))
 }
 
 // listen opens the socket for a published port, a *net.TCPListener or a *net.UDPConn. The
 // same published port leads to the same socket address where possible: until the
 // kernel has the new ones, packets go to those of the process before.
-func (l *loopback) listen(k Target) (s handover.Socket, err error) {
+func (l *loopback) listen(k Target) (s fdstore.Socket, err error) {
 	for n := range numPorts {
 		port := listenerPort(k.Port, n)
 		if l.published(port) {
@@ -54,7 +54,7 @@ func (l *loopback) published(port uint16) bool {
 	return false
 }
 
-func (l *loopback) listenAt(proto uint8, at netip.AddrPort) (handover.Socket, error) {
+func (l *loopback) listenAt(proto uint8, at netip.AddrPort) (fdstore.Socket, error) {
 	var s any
 	var err error
 	if proto == UDP {
@@ -65,5 +65,5 @@ func (l *loopback) listenAt(proto uint8, at netip.AddrPort) (handover.Socket, er
 	if err != nil {
 		return nil, err
 	}
-	return s.(handover.Socket), nil
+	return s.(fdstore.Socket), nil
 }

@@ -4,14 +4,14 @@ import (
 	"net/netip"
 	"os"
 
-	"nodenet/enter"
+	"nodenet/internal/base/netns"
 )
 
 // ProbeKernel programs a ruleset with every kind of rule that this package
 // uses, in a network namespace of its own that is gone afterwards. The error is
 // the kernel's; fix is what a person can do about it.
 func ProbeKernel() (fix string, err error) {
-	if err := enter.Alone(probe); err != nil {
+	if err := netns.Alone(probe); err != nil {
 		return fixFor(err), err
 	}
 	return "", nil

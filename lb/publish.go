@@ -5,9 +5,9 @@ import (
 	"net/netip"
 	"slices"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
-	"nodenet/state"
 )
 
 // publish adds a published port, or a range of them: a port of a range goes to

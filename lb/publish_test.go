@@ -4,8 +4,8 @@ import (
 	"net/netip"
 	"testing"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // A range that is too long for loopback is published all the same, and leaves other ports their listeners.

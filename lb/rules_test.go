@@ -11,7 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // testTables are tables that differ in what a node has.

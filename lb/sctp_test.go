@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 	"nodenet/test/needs"
 	"nodenet/test/sctp"
 )

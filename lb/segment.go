@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // On an Ethernet segment a workload's question for the MAC of a known address is answered on its own node. One

@@ -4,8 +4,8 @@ import (
 	"net/netip"
 	"testing"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // On an Ethernet segment all machines are known, wherever they are: by MAC and address. What comes

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
-	"nodenet/state"
 )
 
 const (

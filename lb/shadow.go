@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // The address of a container that shadows its service (see state.Shadow) has the service's ports, for the

@@ -12,7 +12,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // containers is a topology whose workload w1 is attached, and whose views have the one service api.

@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"testing"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // TestTraceStandIn sends questions as the kernel sees them while the daemon is dead.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"nodenet/reconcile"
+	"nodenet/internal/base/reconcile"
 	"nodenet/spec/word"
 )
 

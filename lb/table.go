@@ -7,7 +7,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // IP protocol numbers (IANA) of what is balanced.

@@ -20,7 +20,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // topology is one node with two workloads on a bridge and an outside host

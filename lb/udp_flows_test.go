@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // udpClient is a UDP client that keeps its port: by it conntrack knows it again.

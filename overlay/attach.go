@@ -13,7 +13,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"nodenet/enter"
+	"nodenet/internal/base/netns"
 	"nodenet/spec"
 )
 
@@ -73,7 +73,7 @@ func (o *Overlay) connect(ctx context.Context, a *spec.Attachment, i *spec.Inter
 		}
 	}
 	if !i.HasLink() {
-		return enter.InNetns(a.Netns, loopbackUp)
+		return netns.In(a.Netns, loopbackUp)
 	}
 	br, err := o.waitBridge(ctx, k, i)
 	if err != nil {
@@ -103,7 +103,7 @@ func (o *Overlay) connect(ctx context.Context, a *spec.Attachment, i *spec.Inter
 	if err != nil || i.Tap != nil || i.Peer != "" || i.Down { // the caller sets its end up, and only then the port forwards
 		return err
 	}
-	err = enter.InNetns(a.Netns, func() error {
+	err = netns.In(a.Netns, func() error {
 		l, err := setupInside(i)
 		if err == nil {
 			err = k.waitForwarding(ctx, i.HostIf)

@@ -15,12 +15,12 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"nodenet/enter"
+	"nodenet/internal/base/netns"
 	"nodenet/spec"
 )
 
 // The functions of this file run in the namespace of an attachment, on the
-// thread of enter.InNetns.
+// thread of netns.In.
 
 func loopbackUp() error {
 	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
@@ -139,9 +139,9 @@ func inside6(ifName string) error {
 }
 
 // Names returns the names of the links in a network namespace by their MAC.
-func (o *Overlay) Names(netns string) (map[string]string, error) {
+func (o *Overlay) Names(nsPath string) (map[string]string, error) {
 	names := map[string]string{}
-	return names, enter.InNetns(netns, func() error {
+	return names, netns.In(nsPath, func() error {
 		links, err := dump(netlink.LinkList)
 		for _, l := range links {
 			names[l.Attrs().HardwareAddr.String()] = l.Attrs().Name
@@ -171,7 +171,7 @@ func (o *Overlay) CheckAttached(_ context.Context, a *spec.Attachment) error {
 		if a.Netns == "" {
 			continue // its runtime looks after the other end
 		}
-		err := enter.InNetns(a.Netns, func() error {
+		err := netns.In(a.Netns, func() error {
 			if i.HasLink() {
 				return checkInside(a.Netns, i, peer, differ)
 			}
@@ -311,8 +311,8 @@ func announceFor(l netlink.Link, addr netip.Addr, from net.HardwareAddr) error {
 }
 
 // MAC returns the MAC that an interface of a network namespace has now.
-func (o *Overlay) MAC(netns, ifName string) (mac string, err error) {
-	err = enter.InNetns(netns, func() error {
+func (o *Overlay) MAC(nsPath, ifName string) (mac string, err error) {
+	err = netns.In(nsPath, func() error {
 		l, err := netlink.LinkByName(ifName)
 		if err == nil {
 			mac = l.Attrs().HardwareAddr.String()

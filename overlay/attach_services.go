@@ -9,7 +9,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"nodenet/enter"
+	"nodenet/internal/base/netns"
 	"nodenet/spec"
 )
 
@@ -19,7 +19,7 @@ const serviceMetric = 1
 // RouteServices makes a container reach services by the right interfaces. The routes of each interface are those
 // that it may carry. A destination stays on its interface as long as that is one of them, so connections stay.
 func (o *Overlay) RouteServices(a *spec.Attachment, services spec.ServiceRange) error {
-	return enter.InNetns(a.Netns, func() error {
+	return netns.In(a.Netns, func() error {
 		addrs, err := dump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
 		if err != nil {
 			return fmt.Errorf("list addresses: %w", err)

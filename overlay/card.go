@@ -10,11 +10,11 @@ import (
 	"slices"
 
 	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netns"
+	nshandle "github.com/vishvananda/netns"
 
-	"nodenet/enter"
+	"nodenet/internal/base/netns"
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // Workloads with links on a network card (macvlan, ipvlan) reach everything on its LAN but the host, whose
@@ -119,10 +119,10 @@ func (o *Overlay) plugCard(k *netlinkKernel, a *spec.Attachment, i *spec.Interfa
 		}
 	}
 	if i.Peer == "" {
-		if err := enter.InNetns(a.Netns, func() error { return isFree(i.Name, a.Netns) }); err != nil {
+		if err := netns.In(a.Netns, func() error { return isFree(i.Name, a.Netns) }); err != nil {
 			return err
 		}
-		ns, err := netns.GetFromPath(a.Netns)
+		ns, err := nshandle.GetFromPath(a.Netns)
 		if err != nil {
 			return fmt.Errorf("open network namespace %s: %w", a.Netns, err)
 		}
@@ -148,7 +148,7 @@ func (o *Overlay) plugCard(k *netlinkKernel, a *spec.Attachment, i *spec.Interfa
 		return err
 	}
 	i.Routes = append(i.Routes, p.byNode(p.resolver())...)
-	err = enter.InNetns(a.Netns, func() error {
+	err = netns.In(a.Netns, func() error {
 		l, err := netlink.LinkByName(at.Name)
 		if err == nil {
 			err = netlink.LinkSetAlias(l, AliasPrefix+i.Network) // by which Unplug knows it
@@ -218,7 +218,7 @@ func (o *Overlay) Unplug(path, ifName string) error {
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	return enter.InNetns(path, func() error {
+	return netns.In(path, func() error {
 		l, err := netlink.LinkByName(ifName)
 		if err == nil && isOurs(l) && roleOf(l.Type()) == wanted {
 			err = netlink.LinkDel(l)

@@ -8,9 +8,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
-	"nodenet/state"
 )
 
 // Local describes this node, where no record does.

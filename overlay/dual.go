@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // metric6 is the kernel's default metric of IPv6 routes (IP6_RT_PRIO_USER). Plans name

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/api"
-	"nodenet/enter"
+	"nodenet/internal/base/netns"
 	"nodenet/spec"
 )
 
@@ -39,7 +39,7 @@ func (o *Overlay) ExplainInterface(a *spec.Attachment, i *spec.Interface) ([]api
 	if a.Netns == "" {
 		return out, nil // its runtime looks after the other end
 	}
-	err = enter.InNetns(a.Netns, func() error {
+	err = netns.In(a.Netns, func() error {
 		in, err := newNetlinkKernel()
 		if err != nil {
 			return err

@@ -9,7 +9,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"nodenet/atomicfile"
+	"nodenet/internal/base/atomicfile"
 )
 
 // former is a file with what the host had before nodenet's first change, for Cleanup. It

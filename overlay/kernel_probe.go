@@ -6,7 +6,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"nodenet/enter"
+	"nodenet/internal/base/netns"
 )
 
 // Feature is something that the kernel must be able to do.
@@ -19,7 +19,7 @@ type Feature struct {
 // ProbeKernel tries each kind of link that the overlay makes, in a network
 // namespace of its own.
 func ProbeKernel() (out []Feature) {
-	err := enter.Alone(func() error {
+	err := netns.Alone(func() error {
 		out = probeLinks()
 		return nil
 	})

@@ -12,8 +12,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/vishvananda/netlink"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // The plan's text, the differ, the kernel and the cleanup take a kind of link from its type and its row in kinds.

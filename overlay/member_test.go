@@ -6,8 +6,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // TestMembers: two networks share a bridge. Each has its VLAN there, with a gateway. A port that lost its bridge is in

@@ -29,9 +29,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"nodenet/reconcile"
+	"nodenet/internal/base/reconcile"
+	"nodenet/internal/base/supervise"
 	"nodenet/spec/word"
-	"nodenet/supervise"
 )
 
 // Marks of the objects that the package owns.

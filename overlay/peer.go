@@ -12,7 +12,7 @@ import (
 	"golang.org/x/net/ipv6"
 	"golang.org/x/sys/unix"
 
-	"nodenet/enter"
+	"nodenet/internal/base/netns"
 	"nodenet/spec"
 )
 
@@ -75,8 +75,8 @@ func (o *Overlay) HasLink(name string) bool {
 }
 
 // DefaultGateways returns the next hops of the default routes in a network namespace.
-func (o *Overlay) DefaultGateways(netns string) (list []netip.Addr, err error) {
-	err = enter.InNetns(netns, func() error {
+func (o *Overlay) DefaultGateways(nsPath string) (list []netip.Addr, err error) {
+	err = netns.In(nsPath, func() error {
 		routes, err := dump(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
 		for _, r := range routes {
 			if via, ok := netip.AddrFromSlice(r.Gw); ok && (r.Dst == nil || r.Dst.IP.IsUnspecified()) {

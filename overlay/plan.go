@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // Plan is everything the overlay should have in the kernel of this node. It

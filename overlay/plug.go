@@ -9,10 +9,10 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
-	"github.com/vishvananda/netns"
+	nshandle "github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
-	"nodenet/enter"
+	"nodenet/internal/base/netns"
 	"nodenet/spec"
 )
 
@@ -24,7 +24,7 @@ import (
 func (k *netlinkKernel) plug(a *spec.Attachment, i *spec.Interface, bridge int) error {
 	peer := Veth{Peer: i.Peer, MAC: i.MAC, MTU: i.MTU}
 	if i.Peer == "" {
-		ns, err := netns.GetFromPath(a.Netns)
+		ns, err := nshandle.GetFromPath(a.Netns)
 		if err != nil {
 			return fmt.Errorf("open network namespace %s: %w", a.Netns, err)
 		}
@@ -48,7 +48,7 @@ func (k *netlinkKernel) plug(a *spec.Attachment, i *spec.Interface, bridge int) 
 		err = k.h.LinkAdd(peer.make(at))
 	}
 	if err != nil && i.Peer == "" { // the kernel does not say what is wrong with the namespace
-		if why := enter.InNetns(a.Netns, func() error { return isFree(i.Name, a.Netns) }); why != nil {
+		if why := netns.In(a.Netns, func() error { return isFree(i.Name, a.Netns) }); why != nil {
 			err = why
 		}
 	}

@@ -3,7 +3,7 @@ package overlay
 import (
 	"net/netip"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // Workloads of a ptp network are isolated ports of its bridge, so that all rules about ports hold

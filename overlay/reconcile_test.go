@@ -19,9 +19,9 @@ import (
 	"go.uber.org/goleak"
 	"pgregory.net/rapid"
 
+	"nodenet/internal/base/supervise"
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
-	"nodenet/supervise"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

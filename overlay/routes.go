@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/api"
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // Routes returns the plan's blocks, own ones first within a network, sorted

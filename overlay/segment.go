@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // On an Ethernet segment the tunnel device is a port of the bridge, so that frames between

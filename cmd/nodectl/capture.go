@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/api"
-	"nodenet/capture"
+	"nodenet/internal/diag/capture"
 	"nodenet/spec/word"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/gossip"
-	"nodenet/node/snapshot"
+	"nodenet/internal/controller/snapshot"
 	"nodenet/spec"
 	"nodenet/test/fake"
 )

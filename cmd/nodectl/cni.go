@@ -7,9 +7,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
-	"nodenet/cni"
 	"nodenet/config"
-	"nodenet/runtimes"
+	"nodenet/internal/runtime/cni"
+	"nodenet/internal/runtime/setup"
 )
 
 func (c *cli) cniCmd() *cobra.Command {
@@ -48,7 +48,7 @@ runtime calls it (CNI_COMMAND is set) or when its file is named nodenet.`,
 func containerdDirs(cmd *cobra.Command) (dirs cni.Dirs, err error) {
 	f := cmd.Flags()
 	if !f.Changed("bin-dir") || !f.Changed("conf-dir") {
-		if dirs, err = runtimes.ContainerdDirs("/"); err != nil {
+		if dirs, err = setup.ContainerdDirs("/"); err != nil {
 			return dirs, fmt.Errorf("%w: correct the file, or give --bin-dir and --conf-dir", err)
 		}
 	}

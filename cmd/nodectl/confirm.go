@@ -4,7 +4,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
-	"nodenet/node"
+	"nodenet/internal/node"
 )
 
 func (c *cli) confirmCmd() *cobra.Command {

@@ -10,7 +10,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/config"
-	"nodenet/node"
+	"nodenet/internal/node"
 )
 
 func (c *cli) dnsHostSetupCmd() *cobra.Command {

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
-	"nodenet/node"
+	"nodenet/internal/node"
 )
 
 func (c *cli) doctorCmd() *cobra.Command {

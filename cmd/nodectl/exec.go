@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/api"
-	"nodenet/enter"
+	"nodenet/internal/base/netns"
 	"nodenet/spec"
 )
 
@@ -92,7 +92,7 @@ func (c *cli) exec(ctx context.Context, a *attachFlags, as string, args []string
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	return enter.Exec(v, args)
+	return netns.Exec(v, args)
 }
 
 // attachWhenReady waits for a daemon that is being started.
@@ -121,7 +121,7 @@ func (c *cli) attachWhenReady(ctx context.Context, d *api.Client, r api.AttachRe
 var hostCaches = []string{"/run/systemd/resolve/io.systemd.Resolve", "/run/nscd/socket"}
 
 // viewOf returns what a program sees that runs as a user; empty: the caller.
-func viewOf(as string) (v enter.View, err error) {
+func viewOf(as string) (v netns.View, err error) {
 	v.Binds = map[string]string{}
 	for _, path := range hostCaches {
 		v.Binds[path] = os.DevNull
@@ -130,7 +130,7 @@ func viewOf(as string) (v enter.View, err error) {
 		return v, nil
 	}
 	u, uid, gid, err := findUser("--user", as)
-	v.User = &enter.User{UID: uid, GID: gid}
+	v.User = &netns.User{UID: uid, GID: gid}
 	if err != nil || u == nil {
 		return v, err
 	}

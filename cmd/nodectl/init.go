@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
-	"nodenet/node"
-	"nodenet/runtimes"
+	"nodenet/internal/node"
+	"nodenet/internal/runtime/setup"
 	"nodenet/spec"
 )
 
@@ -49,7 +49,7 @@ is used.`,
 		Args: nargs(1, 1, "TOKEN (from 'nodectl token' on a member)"),
 	}
 	configFlags(cmd, &o)
-	setup := cmd.Flags().Bool("setup", false, "afterwards, do what 'nodectl runtime setup --restart' does")
+	withSetup := cmd.Flags().Bool("setup", false, "afterwards, do what 'nodectl runtime setup --restart' does")
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, args []string) (*node.Membership, error) {
 		token := args[0]
 		if token == "-" {
@@ -63,10 +63,10 @@ is used.`,
 			return nil, usagef("the token is empty: make one with 'nodectl token' on a member of the cluster")
 		}
 		m, err := node.Join(ctx, o, token)
-		if err != nil || !*setup {
+		if err != nil || !*withSetup {
 			return m, err
 		}
-		m.Runtimes, err = setupRuntimes(ctx, d, o.ConfigFile, runtimes.Options{Root: "/", Restart: true})
+		m.Runtimes, err = setupRuntimes(ctx, d, o.ConfigFile, setup.Options{Root: "/", Restart: true})
 		if _, printed := err.(statusError); err != nil && !printed {
 			err = fmt.Errorf("the node has joined, but its runtimes are not set up: %w", err)
 		}

@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/api"
-	"nodenet/enter"
-	"nodenet/lab"
+	"nodenet/internal/base/netns"
+	"nodenet/internal/lab"
 	"nodenet/spec"
 )
 
@@ -198,7 +198,7 @@ func (c *cli) labExecCmd(f *labFlags) *cobra.Command {
 			if args = args[1:]; len(args) > 1 && args[0] == "--" {
 				args = args[1:]
 			}
-			return enter.Exec(v, args)
+			return netns.Exec(v, args)
 		})
 	cmd.Long = `Run a command in the namespace of a node, a workload, the outside host or the
 router, with that machine's resolv.conf and hosts. On a node, nodectl talks to that

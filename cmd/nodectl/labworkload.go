@@ -14,7 +14,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/config"
-	"nodenet/lab"
+	"nodenet/internal/lab"
 	"nodenet/spec"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"nodenet/lab"
+	"nodenet/internal/lab"
 )
 
 var update = flag.Bool("update", false, "write the golden files in testdata anew")

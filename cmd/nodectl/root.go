@@ -13,7 +13,7 @@ import (
 	"nodenet/api"
 	"nodenet/config"
 	"nodenet/internal/compat/oldcli"
-	"nodenet/node"
+	"nodenet/internal/node"
 )
 
 // Exit statuses. A command run by `lab exec` passes its own on.

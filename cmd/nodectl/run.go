@@ -12,7 +12,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/config"
-	"nodenet/node"
+	"nodenet/internal/node"
 	"nodenet/spec/word"
 )
 

@@ -12,8 +12,8 @@ import (
 
 	"nodenet/api"
 	"nodenet/config"
-	"nodenet/node"
-	"nodenet/runtimes"
+	"nodenet/internal/node"
+	"nodenet/internal/runtime/setup"
 )
 
 func (c *cli) runtimeCmd() *cobra.Command {
@@ -22,7 +22,7 @@ func (c *cli) runtimeCmd() *cobra.Command {
 }
 
 func (c *cli) runtimeSetupCmd() *cobra.Command {
-	var o runtimes.Options
+	var o setup.Options
 	var file string
 	var undo bool
 	cmd := &cobra.Command{
@@ -45,34 +45,34 @@ exit status is 1 when a runtime could not be set up.`,
 	f.StringVarP(&file, "config", "c", "", "Nodefile (default: "+config.DefaultFile+" below the root directory)")
 	cmd.MarkFlagDirname("root")
 	cmd.MarkFlagFilename("config")
-	return verb(c, cmd, func(ctx context.Context, d *api.Client, _ []string) ([]runtimes.Runtime, error) {
+	return verb(c, cmd, func(ctx context.Context, d *api.Client, _ []string) ([]setup.Runtime, error) {
 		if !undo {
 			return setupRuntimes(ctx, d, file, o)
 		}
-		return changeRuntimes(ctx, d, o, runtimes.Undo)
+		return changeRuntimes(ctx, d, o, setup.Undo)
 	}, c.runtimeTable)
 }
 
 // setupRuntimes sets them up for a Nodefile; empty: the default one.
-func setupRuntimes(ctx context.Context, d *api.Client, file string, o runtimes.Options) ([]runtimes.Runtime, error) {
+func setupRuntimes(ctx context.Context, d *api.Client, file string, o setup.Options) ([]setup.Runtime, error) {
 	cfg, _, err := node.Check(cmp.Or(file, filepath.Join(o.Root, config.DefaultFile)))
 	if err != nil {
 		return nil, err
 	}
 	o.DNS = cfg.ServiceRange.DNS
-	return changeRuntimes(ctx, d, o, runtimes.Setup)
+	return changeRuntimes(ctx, d, o, setup.Setup)
 }
 
 // changeRuntimes returns a statusError if the change has failed for one of them.
-func changeRuntimes(ctx context.Context, d *api.Client, o runtimes.Options,
-	change func(runtimes.Options) ([]runtimes.Runtime, error)) ([]runtimes.Runtime, error) {
+func changeRuntimes(ctx context.Context, d *api.Client, o setup.Options,
+	change func(setup.Options) ([]setup.Runtime, error)) ([]setup.Runtime, error) {
 	if filepath.Join("/", o.Root) == "/" {
-		o.Host = runtimes.ThisHost(ctx, d)
+		o.Host = setup.ThisHost(ctx, d)
 	} else if o.Restart {
 		return nil, usagef("--restart is for the running server: leave out --root")
 	}
 	done, err := change(o)
-	if err == nil && slices.ContainsFunc(done, func(r runtimes.Runtime) bool { return r.Error != "" }) {
+	if err == nil && slices.ContainsFunc(done, func(r setup.Runtime) bool { return r.Error != "" }) {
 		err = statusError(exitError)
 	}
 	return done, err
@@ -109,7 +109,7 @@ all. The exit status is 1 when a container could not be connected.`,
 	})
 }
 
-func (c *cli) runtimeTable(w io.Writer, list []runtimes.Runtime) {
+func (c *cli) runtimeTable(w io.Writer, list []setup.Runtime) {
 	if len(list) == 0 {
 		fmt.Fprintln(c.err, "nothing to do")
 		return

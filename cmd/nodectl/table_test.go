@@ -14,7 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"nodenet/api"
-	"nodenet/node/hostdns"
+	"nodenet/internal/controller/hostdns"
 	"nodenet/spec"
 )
 

@@ -6,8 +6,8 @@ import (
 	"os"
 
 	"nodenet/api"
-	"nodenet/cni"
-	"nodenet/netavark"
+	"nodenet/internal/runtime/cni"
+	"nodenet/internal/runtime/netavark"
 )
 
 // Run answers if a runtime started the process, and returns the exit status.

@@ -18,9 +18,9 @@ import (
 	"github.com/mholt/acmez/v3/acme"
 	"go.uber.org/zap"
 
-	"nodenet/controller"
+	"nodenet/internal/controller"
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // Certificates of a public authority come by ACME (RFC 8555). One node orders them,

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 	"nodenet/test/fake"
 	"nodenet/test/pebble"
 )

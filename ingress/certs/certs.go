@@ -18,9 +18,9 @@ import (
 	"time"
 
 	"nodenet/api"
-	"nodenet/controller"
+	"nodenet/internal/controller"
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // Options of Certs.

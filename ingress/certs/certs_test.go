@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 	"nodenet/test/fake"
 )
 

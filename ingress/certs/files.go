@@ -6,8 +6,8 @@ import (
 	"os"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // pair is a certificate that was read from files.

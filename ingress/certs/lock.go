@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // lockName is the value that names the node that orders certificates. There is one lock

@@ -10,7 +10,7 @@ import (
 	"maps"
 	"sync"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // Secret is a secret of the cluster and its fingerprint.

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 
-	"nodenet/controller"
+	"nodenet/internal/controller"
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // An endpoint declares routes to its service by labels. Each directive of an ingress

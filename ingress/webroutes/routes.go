@@ -8,9 +8,9 @@ import (
 	"sync/atomic"
 
 	"nodenet/api"
-	"nodenet/controller"
+	"nodenet/internal/controller"
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // Routes are the ingress routes of the cluster.

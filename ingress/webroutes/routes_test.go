@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"nodenet/api"
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 	"nodenet/test/fake"
 )
 

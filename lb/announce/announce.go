@@ -25,10 +25,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"nodenet/handover"
-	"nodenet/reconcile"
-	"nodenet/state"
-	"nodenet/supervise"
+	"nodenet/internal/base/fdstore"
+	"nodenet/internal/base/reconcile"
+	"nodenet/internal/base/supervise"
+	"nodenet/internal/state"
 )
 
 // System is what a Speaker needs of the host: the real one is Host.
@@ -87,8 +87,8 @@ func (l Link) equal(o Link) bool {
 // Options configure a Speaker. The zero value works in the process's network
 // namespace, with CAP_NET_RAW and CAP_NET_ADMIN.
 type Options struct {
-	System  System            // nil: Host
-	Sockets *handover.Sockets // for Host; nil: memberships of groups end with the process
+	System  System           // nil: Host
+	Sockets *fdstore.Sockets // for Host; nil: memberships of groups end with the process
 	// Ready reports whether this node can take what will arrive; nil: always.
 	// Until it can, it takes no address. It must not block.
 	Ready func() bool

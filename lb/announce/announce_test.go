@@ -12,7 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // Three nodes on the LAN. In the order for 192.0.2.202 they are node2, node3,

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/net/ipv6"
 	"golang.org/x/sys/unix"
 
-	"nodenet/handover"
+	"nodenet/internal/base/fdstore"
 )
 
 // Filters of the packet sockets, which see packets from the network header on.
@@ -45,7 +45,7 @@ var (
 type hostConn struct {
 	index   int
 	arp, nd *packet.Conn
-	sockets *handover.Sockets
+	sockets *fdstore.Sockets
 
 	mu     sync.Mutex
 	member *os.File // UDP socket; nil: in no group

@@ -8,14 +8,14 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/test/fdstore"
+	"nodenet/test/memstore"
 )
 
 // TestHostStaysMember: the interface hears asks for an IPv6 address from one
 // process to the next, and no longer than it is held.
 func TestHostStaysMember(t *testing.T) {
 	node, _ := cable(t)
-	k := fdstore.New(t)
+	k := memstore.New(t)
 	group := strings.ReplaceAll(group(ext6).StringExpanded(), ":", "")
 	member := func() (yes bool) {
 		node.do(func() error {

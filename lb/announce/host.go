@@ -15,14 +15,14 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"nodenet/handover"
-	"nodenet/reconcile"
+	"nodenet/internal/base/fdstore"
+	"nodenet/internal/base/reconcile"
 	"nodenet/spec"
 )
 
 // Host is the calling process's network namespace.
 type Host struct {
-	Sockets *handover.Sockets // nil: memberships of groups end with the process
+	Sockets *fdstore.Sockets // nil: memberships of groups end with the process
 }
 
 // Responder opens the kernel's own answers.

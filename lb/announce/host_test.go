@@ -19,7 +19,7 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 	"nodenet/test/needs"
 )
 

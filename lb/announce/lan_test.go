@@ -11,7 +11,7 @@ import (
 
 	"github.com/mdlayher/arp"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // lan is an Ethernet segment with its hosts. Frames arrive at once, at

@@ -7,8 +7,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // Plan holds which node answers for which address. It is immutable.

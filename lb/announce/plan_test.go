@@ -11,8 +11,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // nodeN is node i of a LAN 192.0.2.0/24 (and 2001:db8::/64): 192.0.2.i,

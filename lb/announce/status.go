@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"nodenet/reconcile"
-	"nodenet/state"
+	"nodenet/internal/base/reconcile"
+	"nodenet/internal/state"
 )
 
 // AddressStatus is one external address as this node sees it. State and the

@@ -28,8 +28,8 @@ import (
 	"github.com/cilium/ebpf/link"
 	"golang.org/x/sys/unix"
 
-	"nodenet/reconcile"
-	"nodenet/supervise"
+	"nodenet/internal/base/reconcile"
+	"nodenet/internal/base/supervise"
 )
 
 // Veto is a priority for packets that must not be learned. Queueing disciplines treat it like 0, because they

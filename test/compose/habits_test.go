@@ -6,7 +6,9 @@ import "nodenet/test/servers"
 func habits(here, there *servers.Server) {
 	there.Run("docker run -d --init --name client --network shop bb sleep 1d")
 	reaches := func(name string) { there.Until("docker exec client ping -c 1 -W 1 " + name) }
-	unknown := func(name string) { there.Until("docker exec client ping -c 1 -W 1 " + name + " 2>&1 | grep 'bad address'") }
+	unknown := func(name string) {
+		there.Until("docker exec client ping -c 1 -W 1 " + name + " 2>&1 | grep 'bad address'")
+	}
 
 	// aacebedo/dnsdock#22: a renamed container kept its old name.
 	here.Run("docker run -d --init --name one --network shop bb sleep 1d")
@@ -16,9 +18,9 @@ func habits(here, there *servers.Server) {
 	unknown("one")
 
 	// moby/moby#44009: an alias of two containers outlived them.
-	here.Run("for n in a b; do docker run -d --init --name $n --network shop --network-alias pair bb sleep 1d; done")
+	here.Run("for n in aa bb; do docker run -d --init --name $n --network shop --network-alias pair bb sleep 1d; done")
 	reaches("pair")
-	here.Run("docker rm -f a b")
+	here.Run("docker rm -f aa bb")
 	unknown("pair")
 
 	// weaveworks/weave#3009: a container with --ip and a restart policy was gone after a restart of Docker.

@@ -18,12 +18,12 @@ import (
 
 	"nodenet/api"
 	"nodenet/config"
-	"nodenet/controller"
 	"nodenet/gossip"
+	"nodenet/internal/controller"
+	"nodenet/internal/controller/declare"
+	"nodenet/internal/state"
 	"nodenet/ipam"
-	"nodenet/node/declare"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // Env is a node that has declared an empty Nodefile and owns all address space.

@@ -1,6 +1,6 @@
 package fake
 
-import "nodenet/state"
+import "nodenet/internal/state"
 
 // Newer replaces a record as a later version might: one key of its value gets a type that this version
 // cannot read. The Env has a new Store afterwards, so controllers have to be made again.

@@ -23,10 +23,10 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
-	"nodenet/lab"
+	"nodenet/internal/lab"
+	"nodenet/internal/state"
+	"nodenet/internal/state/disk"
 	"nodenet/spec"
-	"nodenet/state"
-	"nodenet/state/disk"
 	"nodenet/test/scenario"
 )
 

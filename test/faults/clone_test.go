@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/lab"
+	"nodenet/internal/lab"
 	"nodenet/test/scenario"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"nodenet/lab"
+	"nodenet/internal/lab"
 	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )

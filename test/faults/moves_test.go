@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/lab"
+	"nodenet/internal/lab"
 	"nodenet/test/scenario"
 )
 

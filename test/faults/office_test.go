@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"nodenet/lab"
+	"nodenet/internal/lab"
 	"nodenet/test/scenario"
 )
 

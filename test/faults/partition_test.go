@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/lab"
+	"nodenet/internal/lab"
 	"nodenet/test/scenario"
 )
 

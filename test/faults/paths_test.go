@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"nodenet/api"
-	"nodenet/lab"
+	"nodenet/internal/lab"
 	"nodenet/test/scenario"
 )
 

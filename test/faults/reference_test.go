@@ -6,7 +6,7 @@ import (
 	"os"
 	"testing"
 
-	"nodenet/lab"
+	"nodenet/internal/lab"
 	"nodenet/test/scenario"
 )
 

@@ -6,7 +6,7 @@ import (
 	"syscall"
 	"testing"
 
-	"nodenet/lab"
+	"nodenet/internal/lab"
 	"nodenet/test/scenario"
 )
 

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/lab"
+	"nodenet/internal/lab"
 	"nodenet/test/scenario"
 )
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"nodenet/api"
-	"nodenet/lab"
+	"nodenet/internal/lab"
 	"nodenet/test/scenario"
 )
 

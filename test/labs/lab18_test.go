@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/lab"
+	"nodenet/internal/lab"
 	"nodenet/test/scenario"
 )
 

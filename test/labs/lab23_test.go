@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"testing"
 
-	"nodenet/lab"
+	"nodenet/internal/lab"
 	"nodenet/test/scenario"
 )
 

@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/lab"
+	"nodenet/internal/lab"
+	"nodenet/internal/state"
 	"nodenet/lb/announce"
 	"nodenet/spec"
-	"nodenet/state"
 	"nodenet/test/scenario"
 )
 

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"nodenet/lab"
+	"nodenet/internal/lab"
 	"nodenet/test/scenario"
 )
 

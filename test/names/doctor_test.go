@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/api"
-	"nodenet/lab"
+	"nodenet/internal/lab"
 	"nodenet/test/scenario"
 )
 

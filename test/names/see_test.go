@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"nodenet/api"
-	"nodenet/lab"
+	"nodenet/internal/lab"
 	"nodenet/test/scenario"
 )
 

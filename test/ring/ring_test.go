@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/lab"
+	"nodenet/internal/lab"
 	"nodenet/test/scenario"
 )
 

@@ -4,7 +4,7 @@ import (
 	"strconv"
 	"testing"
 
-	"nodenet/lab"
+	"nodenet/internal/lab"
 	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )

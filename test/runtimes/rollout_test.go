@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	netns "nodenet/enter"
+	netns "nodenet/internal/base/netns"
 	"nodenet/test/scenario"
 )
 
@@ -41,7 +41,7 @@ func rollOut(s *scenario.Scenario, nomad *machine) {
 	url := "http://" + s.Match(s.Until("node2", "nodectl service ls", `^api\..* 2/2`), `(?m)^api\.\S+ +(\S+)`)
 	client := &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, network, addr string) (c net.Conn, err error) {
-			err = netns.InNetns(s.Lab.Node(2).Netns, func() error {
+			err = netns.In(s.Lab.Node(2).Netns, func() error {
 				c, err = new(net.Dialer).DialContext(ctx, network, addr)
 				return err
 			})

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"time"
 
-	"nodenet/lab"
+	"nodenet/internal/lab"
 )
 
 // OnCard brings up a lab whose workloads have links of a kind on the network cards of their nodes, and

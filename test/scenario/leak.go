@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/lab"
+	"nodenet/internal/lab"
 )
 
 // world is what a lab might leave behind, each as a set of lines.

@@ -39,7 +39,7 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/lab"
+	"nodenet/internal/lab"
 )
 
 // Machine is where commands run that belong to no node: the place from which

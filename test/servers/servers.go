@@ -21,7 +21,7 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/enter"
+	"nodenet/internal/base/netns"
 	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )
@@ -99,7 +99,7 @@ func (l *LAN) Client(argv ...string) *exec.Cmd {
 
 // Dial connects from that other machine. The address is no name.
 func (l *LAN) Dial(ctx context.Context, network, addr string) (conn net.Conn, err error) {
-	err = enter.InNetns("/run/netns/"+l.name, func() error {
+	err = netns.In("/run/netns/"+l.name, func() error {
 		conn, err = (&net.Dialer{}).DialContext(ctx, network, addr)
 		return err
 	})

@@ -10,7 +10,7 @@ import (
 
 	"github.com/vishvananda/netns"
 
-	"nodenet/lab"
+	"nodenet/internal/lab"
 	"nodenet/test/scenario"
 	"nodenet/test/sctp"
 )

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"nodenet/internal/compat/oldjson"
-	"nodenet/lab"
+	"nodenet/internal/lab"
 	"nodenet/test/scenario"
 	"nodenet/test/surface/sample"
 )

@@ -12,7 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"nodenet/api"
-	"nodenet/lab"
+	"nodenet/internal/lab"
 	"nodenet/test/scenario"
 )
 

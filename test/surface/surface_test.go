@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/lab"
+	"nodenet/internal/lab"
 	"nodenet/test/scenario"
 )
 

@@ -16,7 +16,7 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 const keysFile = "testdata/cbor-keys.txt"
@@ -42,7 +42,7 @@ func TestCBORKeys(t *testing.T) {
 		delete(today, key)
 		feature, needed := strings.CutPrefix(verdict, "feature ")
 		if !released && (needed && !slices.Contains(state.Features(), feature) || !needed && !strings.HasPrefix(verdict, "skipped: ")) {
-			t.Errorf("%s: %q needs `# feature NAME` of state/features.go, or `# skipped: WHY IT IS HARMLESS`", keysFile, key)
+			t.Errorf("%s: %q needs `# feature NAME` of internal/state/features.go, or `# skipped: WHY IT IS HARMLESS`", keysFile, key)
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(today)) {

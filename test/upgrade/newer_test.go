@@ -13,7 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	bolt "go.etcd.io/bbolt"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 	"nodenet/test/scenario"
 )
 

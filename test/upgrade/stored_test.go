@@ -24,9 +24,9 @@ import (
 
 	"nodenet/gossip"
 	"nodenet/internal/compat/format1"
-	"nodenet/node/snapshot"
-	"nodenet/state"
-	"nodenet/state/disk"
+	"nodenet/internal/controller/snapshot"
+	"nodenet/internal/state"
+	"nodenet/internal/state/disk"
 	"nodenet/test/needs"
 )
 

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/spec"
-	"nodenet/state"
 	"nodenet/test/fake"
 )
 

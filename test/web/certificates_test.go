@@ -22,7 +22,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"nodenet/lab"
+	"nodenet/internal/lab"
 	"nodenet/test/pebble"
 	"nodenet/test/scenario"
 )

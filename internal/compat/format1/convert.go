@@ -7,9 +7,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/api"
+	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
-	"nodenet/state"
 )
 
 type converter struct {

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"log/slog"
 
-	"nodenet/state/disk"
+	"nodenet/internal/state/disk"
 )
 
 // CopySuffix ends the name of the copy that Migrate keeps.

@@ -8,7 +8,7 @@ import (
 	"maps"
 	"slices"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // Tables are the records and heads of a state file or a snapshot.

@@ -3,8 +3,8 @@ package format1
 import (
 	"testing"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // test/upgrade opens what the release itself has stored.

@@ -4,7 +4,7 @@ import (
 	"crypto/ed25519"
 	"encoding/binary"
 
-	"nodenet/state"
+	"nodenet/internal/state"
 )
 
 // signedInFormat1 reports whether a head has a signature that does not name the cluster.

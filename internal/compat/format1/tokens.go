@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // tokenRecords returns the records of the join tokens that this node has issued. In format 1 only

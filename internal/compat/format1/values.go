@@ -6,9 +6,9 @@ import (
 	"net/netip"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
-	"nodenet/state"
 )
 
 // The values whose keys have other numbers today.

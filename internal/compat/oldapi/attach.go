@@ -8,9 +8,9 @@ import (
 	"strings"
 
 	"nodenet/api"
-	"nodenet/controller"
+	"nodenet/internal/controller"
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // attachRequest describes one interface by keys of its own, or has today's list of interfaces.

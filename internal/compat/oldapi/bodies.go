@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"nodenet/api"
-	"nodenet/controller"
+	"nodenet/internal/controller"
 	"nodenet/spec"
 )
 

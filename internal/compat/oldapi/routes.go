@@ -20,9 +20,9 @@ import (
 	"strings"
 
 	"nodenet/api"
-	"nodenet/controller"
 	"nodenet/internal/compat/oldjson"
-	"nodenet/node/control"
+	"nodenet/internal/control"
+	"nodenet/internal/controller"
 )
 
 // Extend adds the old routes and forms to routes, and returns them. It uses env only in requests.

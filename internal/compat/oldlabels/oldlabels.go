@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // translations return today's form of the value of a label; empty: the label has no effect.

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/enter"
-	"nodenet/lab"
+	"nodenet/internal/base/netns"
+	"nodenet/internal/lab"
 	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )
@@ -59,7 +59,7 @@ func TestFigures(t *testing.T) {
 			"ipam": {"type": "host-local", "subnet": "10.55.0.0/16", "dataDir": %q}}`, filepath.Join(s.Dir(), "leases"))},
 	}
 	for i := range inParallel {
-		s.Netns(netns(i))
+		s.Netns(netnsName(i))
 	}
 	for round := range inTurn {
 		for _, p := range plugins {
@@ -93,7 +93,7 @@ func TestFigures(t *testing.T) {
 
 func ms(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 
-func netns(i int) string { return fmt.Sprintf("cni%d", i) }
+func netnsName(i int) string { return fmt.Sprintf("cni%d", i) }
 
 type bench struct {
 	*testing.T
@@ -104,9 +104,9 @@ type bench struct {
 // call runs a plugin for a container as a runtime on the node does, and returns how long
 // the runtime waits.
 func (b *bench) call(p *plugin, verb string, i int) (took time.Duration) {
-	err := enter.InNetns(b.node.Netns, func() error {
+	err := netns.In(b.node.Netns, func() error {
 		cmd := exec.Command(p.path)
-		cmd.Env = append(os.Environ(), "CNI_COMMAND="+verb, "CNI_CONTAINERID="+netns(i), "CNI_NETNS=/run/netns/"+netns(i), "CNI_IFNAME=eth0",
+		cmd.Env = append(os.Environ(), "CNI_COMMAND="+verb, "CNI_CONTAINERID="+netnsName(i), "CNI_NETNS=/run/netns/"+netnsName(i), "CNI_IFNAME=eth0",
 			"CNI_PATH="+b.paths, "NODENET_SOCKET="+b.node.Socket)
 		cmd.Stdin = strings.NewReader(p.conf)
 		begin := time.Now()

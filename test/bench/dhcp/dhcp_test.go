@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/lab"
+	"nodenet/internal/lab"
 	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )

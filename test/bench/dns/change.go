@@ -15,8 +15,8 @@ import (
 
 	"nodenet/config"
 	"nodenet/dns"
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // change: one endpoint gets another address. The clock runs from the record's

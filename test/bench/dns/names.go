@@ -7,8 +7,8 @@ import (
 
 	wire "github.com/miekg/dns"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // The names of the cluster: numServices services with a VIP and one named

@@ -27,8 +27,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/ingress"
+	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/state"
 	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )

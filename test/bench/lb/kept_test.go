@@ -13,9 +13,9 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 
-	"nodenet/lab"
+	"nodenet/internal/lab"
+	"nodenet/internal/state"
 	"nodenet/lb"
-	"nodenet/state"
 )
 
 // at returns an existing network namespace.

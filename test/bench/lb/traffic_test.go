@@ -15,9 +15,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/state"
 	"nodenet/lb"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 // The topology: a client and a server, joined by four nodes side by side. Each

@@ -16,9 +16,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/state"
 	"nodenet/lb"
 	"nodenet/spec"
-	"nodenet/state"
 )
 
 const self state.NodeID = "aaaaaaaaaaaaaaaaaaaaaaaaaa"

@@ -16,9 +16,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/state"
 	"nodenet/overlay"
 	"nodenet/spec"
-	"nodenet/state"
 	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )

@@ -12,7 +12,7 @@ import (
 
 	"github.com/vishvananda/netns"
 
-	"nodenet/lab"
+	"nodenet/internal/lab"
 	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )

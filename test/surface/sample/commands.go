@@ -3,11 +3,11 @@ package sample
 import (
 	"nodenet/api"
 	"nodenet/config"
-	"nodenet/lab"
-	"nodenet/node"
-	"nodenet/node/hostdns"
-	"nodenet/node/snapshot"
-	"nodenet/runtimes"
+	"nodenet/internal/controller/hostdns"
+	"nodenet/internal/controller/snapshot"
+	"nodenet/internal/lab"
+	"nodenet/internal/node"
+	"nodenet/internal/runtime/setup"
 )
 
 // Commands returns the commands that need nothing but a daemon with the Answers, with their arguments.
@@ -42,7 +42,7 @@ func Printed() map[string]any {
 	return map[string]any{
 		"init": Filled[node.Membership](), "join": Filled[node.Membership](), "check": Filled[config.Config](),
 		"cleanup": Filled[api.Changes](), "cni install": Filled[api.Changes](),
-		"runtime setup": Filled[[]runtimes.Runtime](), "dns host-setup": Filled[hostdns.Plan](),
+		"runtime setup": Filled[[]setup.Runtime](), "dns host-setup": Filled[hostdns.Plan](),
 		"snapshot restore": Filled[snapshot.Restored](), "lab workload add": Filled[lab.Workload](),
 	}
 }

@@ -1,0 +1,305 @@
+// Package reconcile is the loop that all components share. It keeps something
+// outside the process, such as the kernel or a set of sockets, equal to the
+// newest desired state.
+//
+//	Set ──────────► newest state ─► Apply ─► Status, Wait
+//	Wake, tick, retry ──┘             ▲
+//	                    a panic: Reset ┘
+package reconcile
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"time"
+
+	"nodenet/internal/base/supervise"
+)
+
+// Why is the reason for a pass. Several reasons make one pass, and the first of
+// this list counts.
+type Why int
+
+const (
+	Changed Why = iota // there is a new desired state, or the last pass failed
+	Woken              // something outside changed: see Loop.Wake
+	Tick               // time to verify
+)
+
+// Options of a Loop. Apply is required.
+type Options[D any] struct {
+	Name   string // of the component, in logs
+	Logger *slog.Logger
+	Part   *supervise.Part // notes panics; nil: they are in the log and in Status
+	// Apply makes the world equal to d and returns when it wants to be called
+	// again at the latest; 0: at the next tick. A pass that finds nothing to do
+	// must change nothing.
+	Apply func(ctx context.Context, d D, why Why) (again time.Duration, err error)
+	// Same reports whether a world that is equal to was is equal to now as well.
+	// nil: it never is.
+	Same func(was, now D) bool
+	// Reset drops whatever Apply remembers. It is called after a panic, since
+	// that may have left it half changed. nil: there is nothing.
+	Reset func()
+	// Fix returns what a person can do about an error. nil: there is no advice.
+	Fix func(error) string
+
+	Tick time.Duration // between passes that verify; 0: 30 s
+	Gap  time.Duration // least time between passes that Wake causes; 0: 100 ms
+}
+
+// Failed passes are tried again after retryFirst, then after twice the time of
+// before, up to retryMost.
+const (
+	retryFirst = 100 * time.Millisecond
+	retryMost  = 10 * time.Second
+)
+
+// Status is a component in one line, for `nodectl status`.
+type Status struct {
+	Desired  uint64   // revision that was set last
+	Applied  uint64   // revision that the world is known to hold
+	OK       bool     // false: Error says why, or nothing was applied yet
+	Detail   string   // what the component does now
+	Error    string   // what is wrong
+	Fix      string   // what a person can do about it
+	Warnings []string // what does not keep the component from working
+}
+
+// Loop applies the newest desired state. Its methods are safe for concurrent use.
+type Loop[D any] struct {
+	opt  Options[D]
+	wake chan struct{}
+
+	mu      sync.Mutex
+	want    D
+	set     bool
+	changed bool // want was set since the last pass began
+	desired uint64
+	applied uint64 // 0: no pass has succeeded
+	settled bool   // want was reached, or is the same as what was
+	err     error
+	passed  chan struct{} // closed after each pass, then replaced
+}
+
+// New returns a Loop that does nothing before Set and Run.
+func New[D any](o Options[D]) *Loop[D] {
+	if o.Logger == nil {
+		o.Logger = slog.New(slog.DiscardHandler)
+	}
+	if o.Part == nil {
+		o.Part = supervise.New(o.Name, o.Logger)
+	}
+	if o.Tick == 0 {
+		o.Tick = 30 * time.Second
+	}
+	if o.Gap == 0 {
+		o.Gap = 100 * time.Millisecond
+	}
+	if o.Fix == nil {
+		o.Fix = func(error) string { return "" }
+	}
+	return &Loop[D]{opt: o, wake: make(chan struct{}, 1), passed: make(chan struct{})}
+}
+
+// Set replaces the desired state, as of a revision. It never blocks. The loop
+// keeps d, which must not change any more.
+func (l *Loop[D]) Set(rev uint64, d D) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	same := l.set && l.opt.Same != nil && l.opt.Same(l.want, d)
+	l.want, l.set, l.desired = d, true, rev
+	if same && l.settled {
+		l.applied = rev
+		l.done()
+		return
+	}
+	l.settled, l.changed = false, true
+	l.Wake()
+}
+
+// Wake asks for a pass because something outside changed. It never blocks.
+func (l *Loop[D]) Wake() { Wake(l.wake) }
+
+// Wake signals a channel of capacity 1, unless a signal waits there already.
+func Wake(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// done wakes the callers that wait for a pass. The caller holds l.mu.
+func (l *Loop[D]) done() {
+	close(l.passed)
+	l.passed = make(chan struct{})
+}
+
+// Run applies desired states until ctx ends, then returns nil. The world stays
+// as it is. Run may be called once.
+func (l *Loop[D]) Run(ctx context.Context) error {
+	timer := time.NewTimer(l.opt.Tick)
+	defer timer.Stop()
+	var retry time.Duration // until the next try; 0: the last pass succeeded
+	var last time.Time      // end of the last pass
+	var verified time.Time  // end of the last one that was not for Wake
+	due := Tick             // the reason of the pass that the timer begins
+	for {
+		why := due
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-timer.C:
+		case <-l.wake:
+			if why = Woken; l.isChanged() {
+				why = Changed
+				break
+			}
+			if retry > 0 {
+				continue // the timer is near
+			}
+			if d := l.opt.Gap - time.Since(last); d > 0 {
+				timer.Reset(d)
+				due = Woken
+				continue
+			}
+		}
+		again, err := l.pass(ctx, why)
+		last, due = time.Now(), Tick
+		if why != Woken {
+			verified = last
+		}
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case err != nil:
+			retry = min(max(2*retry, retryFirst), retryMost)
+			again, due = retry, Changed
+		default:
+			retry = 0
+		}
+		// Frequent events do not put off the tick.
+		if tick := l.opt.Tick - last.Sub(verified); again <= 0 || again > tick {
+			again = max(tick, 0)
+		}
+		timer.Reset(again)
+	}
+}
+
+func (l *Loop[D]) isChanged() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.changed
+}
+
+// pass applies the newest state once and notes the outcome.
+func (l *Loop[D]) pass(ctx context.Context, why Why) (again time.Duration, err error) {
+	l.mu.Lock()
+	d, rev, set := l.want, l.desired, l.set
+	if l.changed { // perhaps only since the caller looked
+		why = Changed
+	}
+	l.changed = false
+	l.mu.Unlock()
+	if !set {
+		return 0, nil
+	}
+	again, err = l.apply(ctx, d, why)
+	if ctx.Err() != nil {
+		return 0, nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	was := l.err
+	l.err = err
+	if err == nil {
+		l.applied = rev
+		// A newer state may have come meanwhile.
+		if l.settled = l.desired == rev || l.opt.Same != nil && l.opt.Same(d, l.want); l.settled {
+			l.applied = l.desired
+		}
+	}
+	switch {
+	case err != nil && (was == nil || was.Error() != err.Error()):
+		l.opt.Logger.Error(l.opt.Name+" is not as wanted", "rev", rev, "err", err, "fix", l.opt.Fix(err))
+	case err == nil && was != nil:
+		l.opt.Logger.Info(l.opt.Name+" is as wanted again", "rev", rev)
+	}
+	l.done()
+	return again, err
+}
+
+// apply calls Apply. A panic is an error, and whatever Apply remembers is
+// dropped.
+func (l *Loop[D]) apply(ctx context.Context, d D, why Why) (again time.Duration, err error) {
+	if !l.opt.Part.Do(func() { again, err = l.opt.Apply(ctx, d, why) }) {
+		if l.opt.Reset != nil {
+			l.opt.Reset()
+		}
+		err = errPanic
+	}
+	return again, err
+}
+
+var errPanic = errors.New("internal error: see the log")
+
+// Wait returns once the world holds a revision, or with ctx's error.
+func (l *Loop[D]) Wait(ctx context.Context, rev uint64) error {
+	for {
+		l.mu.Lock()
+		applied, passed := l.applied, l.passed
+		l.mu.Unlock()
+		if applied >= rev {
+			return nil
+		}
+		select {
+		case <-passed:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// Status returns what is known after the last pass. Detail and Warnings are the
+// component's to fill in.
+func (l *Loop[D]) Status() Status {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	s := Status{Desired: l.desired, Applied: l.applied, OK: l.applied > 0 && l.err == nil}
+	if l.err != nil {
+		s.Error = l.err.Error()
+		if l.opt.Fix != nil {
+			s.Fix = l.opt.Fix(l.err)
+		}
+	}
+	return s
+}
+
+// Pass applies the newest state once, for callers for which no loop runs.
+func (l *Loop[D]) Pass(ctx context.Context) error {
+	l.mu.Lock()
+	why := Tick
+	if !l.settled {
+		why = Changed
+	}
+	l.mu.Unlock()
+	_, err := l.pass(ctx, why)
+	return err
+}
+
+// Desired returns the newest desired state, which must not be changed. Before
+// the first Set it is the zero value.
+func (l *Loop[D]) Desired() D {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.want
+}
+
+// Passed returns a channel that is closed at the end of the next pass, for
+// callers that wait for something else than a revision.
+func (l *Loop[D]) Passed() <-chan struct{} {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.passed
+}

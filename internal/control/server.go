@@ -1,0 +1,321 @@
+// Package control serves the control API on unix sockets and checks who calls.
+//
+//	control.Routes{
+//		"GET /v1/x":  control.Get(list),
+//		"POST /v1/x": control.Post(change), // root and group nodenet only
+//	}
+package control
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"os/user"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+
+	"nodenet/api"
+	"nodenet/internal/state"
+)
+
+// maxBody bounds a request to the control socket.
+const maxBody = 1 << 20
+
+// How long a connection may take for its header, and rest between requests.
+const (
+	headerWait = 5 * time.Second
+	idleWait   = 30 * time.Second
+)
+
+// Routes are handlers by method and path: "GET /v1/status".
+type Routes map[string]http.HandlerFunc
+
+// Mux returns a handler that calls the right one.
+func (r Routes) Mux() *http.ServeMux {
+	mux := http.NewServeMux()
+	for pattern, h := range r {
+		mux.HandleFunc(pattern, h)
+	}
+	return mux
+}
+
+// Server is the control API on two sockets: one for root and the group nodenet, and
+// one next to it from which every user may read.
+type Server struct {
+	full, ro             http.Server
+	fullSocket, roSocket net.Listener
+}
+
+// Listen opens the sockets: path, and the read-only one next to it. A caller must
+// make sure that no other daemon uses them.
+func Listen(path string, routes Routes, log *slog.Logger) (*Server, error) {
+	mux := audit(log, routes.Mux())
+	s := &Server{
+		full: http.Server{Handler: mux, ReadHeaderTimeout: headerWait, IdleTimeout: idleWait, ConnContext: withCredentials},
+		// Every user may connect to this one, and must not keep our descriptors: the
+		// longest answer is the doctor's.
+		ro: http.Server{Handler: limited(mux), ConnContext: withCredentials, ReadHeaderTimeout: headerWait,
+			ReadTimeout: headerWait,
+			IdleTimeout: idleWait, WriteTimeout: 30 * time.Second},
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return nil, fmt.Errorf("create control socket's directory: %w", err)
+	}
+	os.Remove(api.StoppedFile(path)) // mostly there is none
+	gid := -1
+	if g, err := user.LookupGroup(group); err == nil {
+		gid, _ = strconv.Atoi(g.Gid)
+	}
+	var err error
+	if s.fullSocket, err = listenUnix(path, 0o660, gid); err != nil {
+		return nil, err
+	}
+	if s.roSocket, err = listenUnix(api.ReadOnlySocket(path), 0o666, -1); err != nil {
+		s.fullSocket.Close()
+		return nil, err
+	}
+	s.roSocket = &perUser{Listener: s.roSocket, open: make(map[uint32]int)}
+	return s, nil
+}
+
+// ofWorkloads are the changes that members of the group nodenet-workloads may make.
+var ofWorkloads = []string{api.PathAttach, api.PathDetach, api.PathCheck}
+
+// limited is for the socket that every user may connect to.
+func limited(h http.Handler) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodGet && !slices.Contains(ofWorkloads, r.URL.Path) {
+			Fail(w, api.Errorf(api.CodeForbidden, "this socket is read-only: to change something, run as root or as a "+
+				"member of group nodenet"))
+			return
+		}
+		h.ServeHTTP(w, r)
+	}
+}
+
+// listenUnix replaces the socket of a dead daemon. The state directory's lock guarantees
+// that it is dead.
+func listenUnix(path string, mode os.FileMode, gid int) (net.Listener, error) {
+	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return nil, fmt.Errorf("replace control socket: %w", err)
+	}
+	// Created closed, opened once owner and mode are right.
+	old := unix.Umask(0o177)
+	l, err := net.Listen("unix", path)
+	unix.Umask(old)
+	if err != nil {
+		return nil, fmt.Errorf("listen on control socket: %w", err)
+	}
+	if gid >= 0 {
+		if err := os.Chown(path, -1, gid); err != nil {
+			l.Close()
+			return nil, fmt.Errorf("give control socket to group nodenet: %w", err)
+		}
+	}
+	if err := os.Chmod(path, mode); err != nil {
+		l.Close()
+		return nil, fmt.Errorf("open control socket: %w", err)
+	}
+	return l, nil
+}
+
+// Run answers requests until ctx ends.
+func (s *Server) Run(ctx context.Context) error {
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return s.full.Serve(s.fullSocket) })
+	g.Go(func() error { return s.ro.Serve(s.roSocket) })
+	g.Go(func() error {
+		<-ctx.Done()
+		stop, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+		defer cancel()
+		return errors.Join(s.full.Shutdown(stop), s.ro.Shutdown(stop))
+	})
+	if err := g.Wait(); err != nil && !errors.Is(err, http.ErrServerClosed) {
+		return err
+	}
+	return nil
+}
+
+type credKey struct{}
+
+// withCredentials adds the credentials of the process that connected.
+func withCredentials(ctx context.Context, c net.Conn) context.Context {
+	if n, ok := c.(*counted); ok {
+		c = n.UnixConn
+	}
+	uc, ok := c.(*net.UnixConn)
+	if !ok {
+		return ctx
+	}
+	cred := credentials(uc)
+	if cred == nil {
+		return ctx
+	}
+	return context.WithValue(ctx, credKey{}, cred)
+}
+
+// Besides root, the members of the first group may use the whole API, and those of the
+// second may attach and detach workloads.
+const (
+	group         = "nodenet"
+	workloadGroup = "nodenet-workloads"
+)
+
+// Allowed checks the credentials of the process that connected. The socket's mode does
+// the same, but somebody may have changed it. Without credentials nothing is allowed.
+func Allowed(ctx context.Context) bool { return isMember(ctx, group) }
+
+// isMember reports whether the process that connected runs as root, or as a member of a group.
+func isMember(ctx context.Context, group string) bool {
+	cred, ok := ctx.Value(credKey{}).(*unix.Ucred)
+	if !ok {
+		return false
+	}
+	if cred.Uid == 0 || int(cred.Uid) == os.Geteuid() {
+		return true
+	}
+	g, err := user.LookupGroup(group)
+	if err != nil {
+		return false
+	}
+	ids := []string{strconv.Itoa(int(cred.Gid))}
+	if u, err := user.LookupId(strconv.Itoa(int(cred.Uid))); err == nil {
+		more, _ := u.GroupIds()
+		ids = append(ids, more...)
+	}
+	return slices.Contains(ids, g.Gid)
+}
+
+// Fail answers a request with an error. An api.Error sets the status.
+func Fail(w http.ResponseWriter, err error) {
+	e := &api.Error{}
+	errors.As(err, &e)
+	e = &api.Error{Message: err.Error(), Code: e.Code}
+	if _, ok := errors.AsType[*state.Unsupported](err); ok {
+		e.Code = api.CodeInvalid
+	}
+	status := http.StatusInternalServerError
+	switch e.Code {
+	case api.CodeNotFound:
+		status = http.StatusNotFound
+	case api.CodeExists, api.CodeReadOnly, api.CodeDiffers:
+		status = http.StatusConflict
+	case api.CodeInvalid:
+		status = http.StatusBadRequest
+	case api.CodeForbidden:
+		status = http.StatusForbidden
+	case api.CodeNotReady:
+		status = http.StatusServiceUnavailable
+	case api.CodeExhausted:
+		status = http.StatusInsufficientStorage
+	}
+	reply(w, status, e)
+}
+
+func reply(w http.ResponseWriter, status int, v any) {
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(status)
+	_ = json.NewEncoder(w).Encode(v) // an error means that the caller hung up
+}
+
+// Guard refuses requests unless they come from root or the group nodenet. do is the
+// action for the message.
+func Guard(do string, h http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if !Allowed(r.Context()) && !(slices.Contains(ofWorkloads, r.URL.Path) && isMember(r.Context(), workloadGroup)) {
+			Fail(w, api.Errorf(api.CodeForbidden, "not allowed: only root and members of group nodenet may %s", do))
+			return
+		}
+		h(w, r)
+	}
+}
+
+// Decode reads the body of a request. Unknown fields are an error.
+func Decode(w http.ResponseWriter, r *http.Request, q any) error {
+	dec := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBody))
+	dec.DisallowUnknownFields()
+	if err := dec.Decode(q); err != nil {
+		return api.Invalid("request to %s: %v", r.URL.Path, err)
+	}
+	return nil
+}
+
+// Stream answers a request with one JSON object a line. The function that it returns
+// sends one at once.
+func Stream[T any](w http.ResponseWriter) (send func(T)) {
+	w.Header().Set("Content-Type", "application/x-ndjson")
+	w.WriteHeader(http.StatusOK)
+	enc, out := json.NewEncoder(w), http.NewResponseController(w)
+	return func(v T) {
+		_ = enc.Encode(v)
+		_ = out.Flush()
+	}
+}
+
+// Encoder is a ResponseWriter that makes the JSON of successful answers itself.
+type Encoder interface {
+	Encode(answer any) (json.RawMessage, error)
+}
+
+func answer(w http.ResponseWriter, v any, err error) {
+	if e, ok := w.(Encoder); ok && err == nil {
+		v, err = e.Encode(v)
+	}
+	if err != nil {
+		Fail(w, err)
+		return
+	}
+	reply(w, http.StatusOK, v)
+}
+
+// Get handles a request without parameters.
+func Get[T any](fn func(context.Context) (T, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		v, err := fn(r.Context())
+		answer(w, v, err)
+	}
+}
+
+// Query handles a request with parameters.
+func Query[T any](fn func(context.Context, url.Values) (T, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		v, err := fn(r.Context(), r.URL.Query())
+		answer(w, v, err)
+	}
+}
+
+// Post handles a request that changes something.
+func Post[Q, A any](fn func(context.Context, Q) (A, error)) http.HandlerFunc {
+	return Guard("change things", func(w http.ResponseWriter, r *http.Request) {
+		var q Q
+		if err := Decode(w, r, &q); err != nil {
+			Fail(w, err)
+			return
+		}
+		v, err := fn(r.Context(), q)
+		answer(w, v, err)
+	})
+}
+
+// Do is Post without an answer.
+func Do[Q any](fn func(context.Context, Q) error) http.HandlerFunc {
+	return Post(func(ctx context.Context, q Q) (api.Empty, error) { return api.Empty{}, fn(ctx, q) })
+}
+
+// Delete deletes the record with the key in the query.
+func Delete(fn func(context.Context, string) error) http.HandlerFunc {
+	return Guard("change things", func(w http.ResponseWriter, r *http.Request) {
+		answer(w, api.Empty{}, fn(r.Context(), r.URL.Query().Get("key")))
+	})
+}

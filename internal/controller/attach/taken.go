@@ -1,0 +1,76 @@
+package attach
+
+import (
+	"cmp"
+	"context"
+	"net/netip"
+	"slices"
+	"time"
+
+	"nodenet/api"
+	"nodenet/internal/state"
+	"nodenet/spec"
+)
+
+// On a LAN, a machine that nodenet does not know may have an address that is free by the
+// tables, such as a printer with a fixed one.
+
+const (
+	takenFor = time.Hour // such an address is not given out
+	maxTaken = 16        // how many of them an attachment gets past
+)
+
+// reserveFree is reserving for addresses that no machine on a LAN has.
+func (c *Attachments) reserveFree(ctx context.Context, r *api.AttachRequest) (saved chan error, err error) {
+	asked := slices.Clone(r.Interfaces)
+	for range maxTaken {
+		if saved, err = c.reserving(ctx, r); err != nil {
+			return saved, err
+		}
+		i, mac := c.taken(ctx, r.Interfaces)
+		if i == nil {
+			return saved, nil
+		}
+		a := i.Addr(false).Prefix.Addr()
+		if err = <-saved; err == nil {
+			err = c.refuse(ctx, i.Network, a, mac)
+		}
+		if err = cmp.Or(err, c.undo(ctx, &r.Attachment)); err != nil {
+			return saved, err
+		}
+		err = api.Errorf(api.CodeExists, "address %s of network %s is in use by the machine with MAC %s", a, i.Network, mac)
+		if slices.ContainsFunc(asked, func(x spec.Interface) bool {
+			return x.Name == i.Name && (len(x.Addrs) > 0 || x.Reserved != "")
+		}) {
+			return saved, err
+		}
+		copy(r.Interfaces, asked)
+	}
+	return saved, err
+}
+
+// taken returns the first interface whose address a machine has, with the MAC of that one.
+func (c *Attachments) taken(ctx context.Context, interfaces []spec.Interface) (*spec.Interface, string) {
+	for n := range interfaces {
+		mac, err := c.inUse(ctx, &interfaces[n])
+		if err != nil {
+			c.Log.Warn("the machines of a LAN were not asked for an address", "err", err)
+		}
+		if mac != "" {
+			return &interfaces[n], mac
+		}
+	}
+	return nil, ""
+}
+
+// refuse keeps an address from being given out for a while, as if a DHCP client had declined it.
+func (c *Attachments) refuse(ctx context.Context, network string, a netip.Addr, mac string) error {
+	c.Log.Warn("an address is in use by a machine that nodenet does not know", "network", network, "address", a, "mac",
+		mac)
+	_, err := c.Store.Write(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
+		l, now := sn.NewLease(network, a), c.Now()
+		l.MAC, l.Declined, l.Granted, l.Expires = mac, true, now.Unix(), now.Add(takenFor).Unix()
+		return []state.Op{state.Put(state.Lease, state.KindLease, l.Key(), l)}, nil
+	})
+	return err
+}

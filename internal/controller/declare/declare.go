@@ -1,0 +1,175 @@
+// Package declare writes the contents of the Nodefile as the node's own records.
+package declare
+
+import (
+	"context"
+	"os"
+	"os/signal"
+	"reflect"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"nodenet/config"
+	"nodenet/internal/controller"
+	"nodenet/internal/state"
+	"nodenet/ipam"
+)
+
+// syncWait bounds how long a start waits for a peer before it writes its
+// first own record. A node that boots alone continues with its saved state.
+const syncWait = 3 * time.Second
+
+// Options of a Declarer.
+type Options struct {
+	controller.Env
+	Load      func() (*config.Config, error)  // reads the Nodefile again
+	Node      func(*config.Config) state.Node // the node's own record
+	Bootstrap bool                            // this node created the cluster and its rings
+	HadPeers  bool                            // it knew other nodes when it was last up
+	Heard     func() bool                     // whether a peer has sent its records
+	Yield     func(context.Context) error     // gives up address space of other nodes
+	Reclaim   func(context.Context)           // releases attachments that ended
+	Ports     Ports
+	// Networks returns what keeps the networks of the cluster beside those of the Nodefile.
+	Networks func(sn *state.Snapshot, nodefile map[string]any) []state.Op
+}
+
+// Ports keeps the published ports of a Nodefile from taking ports in use.
+type Ports interface {
+	// Withhold removes ports from want that must wait. The caller calls note once
+	// the others are written.
+	Withhold(sn *state.Snapshot, want map[string]any) (note func())
+	// Again receives when withheld ports should be declared once more.
+	Again() <-chan struct{}
+}
+
+// Declarer keeps the node's own records equal to its Nodefile.
+type Declarer struct {
+	Options
+	newest *config.Config // as declared last; Run's own
+}
+
+// New returns a Declarer.
+func New(o Options) *Declarer { return &Declarer{Options: o, newest: o.Config} }
+
+// Run writes the records once a peer has synced (so that our epoch is above all that
+// the cluster has of this node) or the wait is over, and again at each SIGHUP.
+func (d *Declarer) Run(ctx context.Context) error {
+	hup := make(chan os.Signal, 1)
+	signal.Notify(hup, unix.SIGHUP)
+	defer signal.Stop(hup)
+
+	if !d.await(ctx) || !d.first(ctx) {
+		return nil
+	}
+	d.Reclaim(ctx)       // before the first attach: the machine may have been rebooted
+	if !d.IsDeclared() { // it is, when this task was restarted
+		close(d.Declared)
+	}
+	for {
+		select {
+		case <-hup:
+			d.reload(ctx)
+		case <-d.Ports.Again():
+			if err := d.Declare(ctx, d.newest); err != nil && ctx.Err() == nil {
+				d.Log.Error("published ports of the Nodefile not declared", "err", err)
+			}
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// first writes the records of the Nodefile as read at start. False: ctx ended.
+func (d *Declarer) first(ctx context.Context) bool {
+	wait := 100 * time.Millisecond
+	for {
+		// Ranges that this node lost must be given up before it gives out addresses.
+		err := d.Yield(ctx)
+		if err == nil {
+			err = d.Declare(ctx, d.Config)
+		}
+		if err == nil {
+			return true
+		}
+		d.Log.Error("own records not written, will try again", "err", err)
+		select {
+		case <-time.After(wait):
+			wait = min(2*wait, 10*time.Second)
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+// Lost reports whether the state file was damaged or removed, so that only the peers
+// still have this node's records.
+func (d *Declarer) Lost() bool {
+	return d.HadPeers && d.Store.Snapshot().Head(d.Self).Mark == (state.Mark{})
+}
+
+// await waits for a peer. A node that lost its records waits without a limit: its new
+// records would hide the old ones, and it would give out addresses twice. False: ctx
+// ended.
+func (d *Declarer) await(ctx context.Context) bool {
+	if !d.Lost() {
+		select {
+		case <-d.Peers.Synced():
+		case <-time.After(syncWait):
+			d.Log.Warn("no peer reached yet: continuing with the saved state")
+		case <-ctx.Done():
+			return false
+		}
+		return true
+	}
+	d.Log.Warn("the saved tables are lost: waiting for a peer that has them")
+	tick := time.NewTicker(100 * time.Millisecond)
+	defer tick.Stop()
+	for !d.Heard() {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return true
+}
+
+// reload reads the Nodefile again. One with errors changes nothing.
+func (d *Declarer) reload(ctx context.Context) {
+	cfg, err := d.Load()
+	if err != nil {
+		d.Log.Error("Nodefile not reloaded", "err", err)
+		return
+	}
+	old := d.Config
+	if !reflect.DeepEqual(cfg.Node, old.Node) || cfg.ServiceRange != old.ServiceRange || !reflect.DeepEqual(cfg.Cluster,
+		old.Cluster) {
+		d.Log.Warn("the node, cluster and services blocks take effect at the next restart")
+	}
+	if err := d.Declare(ctx, cfg); err != nil {
+		d.Log.Error("Nodefile not reloaded", "err", err)
+		return
+	}
+	d.Log.Info("Nodefile reloaded", "file", cfg.File)
+}
+
+// Declare makes the node's own records equal to cfg.
+func (d *Declarer) Declare(ctx context.Context, cfg *config.Config) error {
+	note := func() {}
+	_, err := d.Store.Write(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
+		want := RecordsOf(cfg, d.Node(cfg))
+		note = d.Ports.Withhold(sn, want[state.KindPublish])
+		ops := append(want.Ops(sn, d.Self), d.Networks(sn, want[state.KindNetwork])...)
+		if d.Bootstrap {
+			ops = append(ops, ipam.Bootstrap(sn, d.Self, d.RingID(), ipam.Specs(cfg.ServiceRange, cfg.Networks...))...)
+		}
+		return ops, nil
+	})
+	if err == nil {
+		d.newest = cfg
+		note()
+	}
+	return err
+}

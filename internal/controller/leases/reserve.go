@@ -1,0 +1,73 @@
+package leases
+
+import (
+	"context"
+	"strings"
+
+	"nodenet/api"
+	"nodenet/internal/state"
+	"nodenet/spec"
+)
+
+// Reserved lists the reserved addresses of all networks.
+func Reserved(sn *state.Snapshot) []spec.Reservation {
+	out := []spec.Reservation{}
+	seen := map[spec.Reservation]bool{} // several Nodefiles may have the same
+	for _, r := range state.All[spec.Reservation](sn) {
+		if !seen[*r] {
+			out = append(out, *r)
+		}
+		seen[*r] = true
+	}
+	return out
+}
+
+// Reserve keeps an address for a machine. Without a network, the one with that address is
+// meant.
+func (c *Leases) Reserve(ctx context.Context, r spec.Reservation) (*spec.Reservation, error) {
+	if err := r.Validate(); err != nil {
+		return nil, api.Invalid("reserve: %v", err)
+	}
+	err := c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) {
+		var on []string
+		for _, nw := range sn.View().Networks {
+			if spec.Usable(r.Addr, nw.Prefix) && (r.Network == "" || r.Network == nw.Name) {
+				on = append(on, nw.Name)
+			}
+		}
+		if len(on) != 1 {
+			return nil, api.Invalid("reserve %s: networks of this node with that host address: %q, want one; name it as "+
+				"NETWORK/ADDRESS", r.Addr, on)
+		}
+		r.Network = on[0]
+		return []state.Op{state.Put(state.Cluster, state.KindReservation, r.Key(), r)}, nil
+	})
+	return &r, err
+}
+
+// Unreserve ends the reservation of "ADDRESS" or "NETWORK/ADDRESS" that a command made.
+func (c *Leases) Unreserve(ctx context.Context, which string) error {
+	return c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) {
+		var ops []state.Op
+		declared := ""
+		for rec, r := range state.All[spec.Reservation](sn) {
+			switch {
+			case which != r.Key() && which != r.Addr.String():
+			case rec.ID.Class == state.Owner:
+				declared = sn.View().NodeName(rec.ID.Owner)
+			default:
+				ops = append(ops, state.Del(state.Cluster, state.KindReservation, r.Key()))
+			}
+		}
+		switch {
+		case len(ops) == 1:
+			return ops, nil
+		case len(ops) > 1:
+			return nil, api.Invalid("%s is reserved on several networks: write NETWORK/ADDRESS", which)
+		case declared != "":
+			return nil, api.Invalid("%s is reserved in the Nodefile of %s: remove `reserve` there, then reload", which, declared)
+		}
+		return nil, api.Errorf(api.CodeNotFound, "%s is not reserved: `nodectl reserve ls` lists reservations",
+			strings.TrimSpace(which))
+	})
+}

@@ -1,0 +1,80 @@
+package members
+
+import (
+	"context"
+	"time"
+
+	"nodenet/internal/state"
+)
+
+const (
+	// extentStep is how much this node's extent must grow before it is written again.
+	extentStep = time.Hour
+	// horizonStep is the smallest step by which the horizon is raised.
+	horizonStep = time.Hour
+)
+
+// Collect does this node's part in collecting the tombstones of records that any node
+// may write: it publishes the time up to which it has all records (its extent), and one
+// node raises the horizon to the lowest extent. A node that has never been in sync does
+// neither.
+func (m *Members) Collect(ctx context.Context) error {
+	if !m.IsSynced() {
+		return nil
+	}
+	if err := m.Store.Tick(); err != nil {
+		return err
+	}
+	sn := m.Store.Snapshot()
+	if through := m.Gossip().Extent(); through.Time().Sub(sn.Horizon().Extent.Time()) >= extentStep {
+		// On our own disk first: the published extent must not be above the saved one.
+		if err := m.Store.Extend(through); err != nil {
+			return err
+		}
+		if _, err := m.Store.Write(ctx, func(*state.Snapshot) ([]state.Op, error) {
+			return []state.Op{state.Put(state.Owner, state.KindSynced, "self", state.Synced{Through: through})}, nil
+		}); err != nil {
+			return err
+		}
+	}
+	sn = m.Store.Snapshot()
+	if sn.View().Chosen("horizon", nil) != m.Self {
+		return nil
+	}
+	to := sn.NextHorizon(time.Now(), m.TombstoneAge)
+	if to.Time().Sub(sn.Horizon().Before.Time()) < horizonStep {
+		return nil
+	}
+	c, err := m.Store.RaiseHorizon(to)
+	if err == nil && c > 0 {
+		m.Log.Debug("collected tombstones of shared records", "records", c, "before", to.Time())
+	}
+	return err
+}
+
+// Run collects old tombstones.
+func (m *Members) Run(ctx context.Context) error {
+	if !m.Begin(ctx) {
+		return nil
+	}
+	own := time.NewTicker(time.Hour)
+	defer own.Stop()
+	shared := time.NewTicker(10 * time.Minute)
+	defer shared.Stop()
+	for {
+		select {
+		case <-own.C:
+			if c, err := m.Store.Collect(time.Now().Add(-m.TombstoneAge)); err != nil {
+				m.Log.Warn("old tombstones not collected", "err", err)
+			} else if c > 0 {
+				m.Log.Debug("collected tombstones", "records", c)
+			}
+		case <-shared.C:
+			if err := m.Collect(ctx); err != nil && ctx.Err() == nil {
+				m.Log.Warn("tombstones of shared records not collected", "err", err)
+			}
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}

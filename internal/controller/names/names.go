@@ -1,0 +1,87 @@
+// Package names changes the static DNS records of a cluster and queries this node's DNS
+// server for a client.
+package names
+
+import (
+	"cmp"
+	"context"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"nodenet/api"
+	"nodenet/dns"
+	"nodenet/internal/controller"
+	"nodenet/internal/state"
+	"nodenet/spec"
+)
+
+// Options of Names.
+type Options struct {
+	controller.Env
+	DNS       *dns.Server
+	Advertise func() netip.Addr // the node's own address, for queries without a client
+}
+
+// Names are the names of the cluster.
+type Names struct{ Options }
+
+// New returns the names of the cluster.
+func New(o Options) *Names { return &Names{o} }
+
+// List returns the static DNS records.
+func (c *Names) List(context.Context) ([]spec.Name, error) {
+	out := []spec.Name{}
+	for _, v := range state.All[spec.Name](c.Store.Snapshot()) {
+		out = append(out, *v)
+	}
+	slices.SortFunc(out, func(a, b spec.Name) int {
+		return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(a.Type, b.Type),
+			strings.Compare(a.Target, b.Target))
+	})
+	return out, nil
+}
+
+// Add stores a static DNS record for the whole cluster.
+func (c *Names) Add(ctx context.Context, r spec.Name) (*spec.Name, error) {
+	v, err := spec.ParseName(r.Name, r.Type, r.Target)
+	if err != nil {
+		return nil, api.Invalid("name %s: %v", r.Name, err)
+	}
+	err = c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) {
+		for rec, o := range state.All[spec.Name](sn) {
+			if o.Name != v.Name || rec.ID.Key == v.Key() {
+				continue
+			}
+			if v.Type == "CNAME" || o.Type == "CNAME" {
+				return nil, api.Errorf(api.CodeExists, "%s already has %s %s, and a name with a CNAME can have no other "+
+					"record: run `nodectl name rm %s` first", o.Name, o.Type, o.Target, o.Name)
+			}
+		}
+		return []state.Op{state.Put(state.Cluster, state.KindName, v.Key(), v)}, nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &v, nil
+}
+
+// Remove removes the record with a key, or all records of a name.
+func (c *Names) Remove(ctx context.Context, key string) error {
+	return c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) {
+		var ops []state.Op
+		if sn.Has(state.ID{Class: state.Cluster, Kind: state.KindName, Key: key}) {
+			ops = append(ops, state.Del(state.Cluster, state.KindName, key))
+		}
+		for rec, v := range state.All[spec.Name](sn) {
+			if rec.ID.Class == state.Cluster && rec.ID.Key != key &&
+				v.Name == strings.ToLower(strings.TrimSuffix(key, ".")) {
+				ops = append(ops, state.Del(state.Cluster, state.KindName, rec.ID.Key))
+			}
+		}
+		if len(ops) == 0 {
+			return nil, api.Errorf(api.CodeNotFound, "no static name %s: `nodectl name ls` lists them", key)
+		}
+		return ops, nil
+	})
+}

@@ -1,0 +1,63 @@
+package names
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"nodenet/api"
+	"nodenet/internal/state"
+	"nodenet/spec/word"
+)
+
+// Status returns the line of `status` about containers on several servers that have one name, such as the
+// databases of one Compose project for staging and for production. False: there are none.
+func Status(v *state.View) (api.SubsystemStatus, bool) {
+	holders := map[string][]*state.EndpointView{}
+	for e := range v.Endpoints() {
+		if !e.Serving || e.Kind != state.EndpointDocker && e.Kind != state.EndpointPodman {
+			continue
+		}
+		for host := range e.Hosts() {
+			holders[host+"."+e.Namespace] = append(holders[host+"."+e.Namespace], e)
+		}
+	}
+	shared := map[string][]string{} // the names of each group of containers
+	for name, all := range holders {
+		if !slices.ContainsFunc(all, func(e *state.EndpointView) bool { return e.Owner != all[0].Owner }) ||
+			oneService(v, all) {
+			continue
+		}
+		var who []string
+		for _, e := range all {
+			who = append(who, e.Title()+" on "+v.NodeName(e.Owner))
+		}
+		slices.Sort(who)
+		group := word.List(who, 3)
+		shared[group] = append(shared[group], name)
+	}
+	var list []string
+	for _, group := range slices.Sorted(maps.Keys(shared)) {
+		slices.Sort(shared[group])
+		list = append(list, fmt.Sprintf("%s (%s)", word.List(shared[group], 3), group))
+	}
+	if len(list) > 3 {
+		list = append(list[:3], fmt.Sprintf("and %d more", len(list)-3))
+	}
+	return api.SubsystemStatus{Name: "names", OK: true, Desired: v.Rev, Applied: v.Rev,
+		Detail: "containers on different servers have one name, so a client may get any of them: " +
+			strings.Join(list, "; ") + ". Rename them or their Compose project, or make them backends of one " +
+			"service with the label " + state.LabelService}, len(list) > 0
+}
+
+// oneService reports whether some service selects all the endpoints.
+func oneService(v *state.View, all []*state.EndpointView) bool {
+	for s := range v.ServicesOf(all[0]) {
+		lacks := func(e *state.EndpointView) bool { return !slices.Contains(slices.Collect(v.ServicesOf(e)), s) }
+		if !slices.ContainsFunc(all[1:], lacks) {
+			return true
+		}
+	}
+	return false
+}

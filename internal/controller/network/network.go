@@ -1,0 +1,259 @@
+// Package network makes and removes the networks of the whole cluster, as commands and
+// container runtimes ask for them. Each node has a copy of them among its own networks and
+// uses it as if its Nodefile had it.
+package network
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+	"time"
+
+	"nodenet/api"
+	"nodenet/internal/controller"
+	"nodenet/internal/state"
+	"nodenet/ipam"
+	"nodenet/spec"
+	"nodenet/spec/word"
+)
+
+// Networks are the networks of the cluster. It is safe for concurrent use.
+type Networks struct{ controller.Env }
+
+// New returns the networks of the cluster.
+func New(env controller.Env) *Networks { return &Networks{env} }
+
+// methodAdd is the RPC by which a node asks the founder for a network.
+const methodAdd = "network.add"
+
+// request asks for a network. CBOR leaves its reservations out.
+type request struct {
+	Network  spec.Network       `cbor:"1,keyasint"`
+	Reserved []spec.Reservation `cbor:"2,keyasint,omitempty"`
+}
+
+// answer has the records of the network, or the reason why it was refused.
+type answer struct {
+	Records []state.Record `cbor:"1,keyasint,omitempty"`
+	Refused *api.Error     `cbor:"2,keyasint,omitempty"`
+}
+
+// Handlers are the questions of other nodes about networks.
+func (ns *Networks) Handlers() map[string]controller.Handler {
+	return map[string]controller.Handler{methodAdd: controller.Handle(
+		func(ctx context.Context, _ state.NodeID, q request) (answer, error) { return ns.found(ctx, q) })}
+}
+
+// Add makes a network on all nodes and returns it complete: with a range, if it came without
+// one. It is on this node when Add returns. A network that exists with the same settings is no
+// error.
+//
+// One node makes all networks, the one that may make their rings of addresses. So no two
+// nodes choose the same range.
+func (ns *Networks) Add(ctx context.Context, n spec.Network) (*spec.Network, error) {
+	if err := ns.WaitDeclared(ctx); err != nil {
+		return nil, err
+	}
+	if n.Source == "" {
+		n.Source = spec.FromCommand
+	}
+	if !n.OfCluster() {
+		return nil, api.Invalid("network %s: source %q: write command, docker or podman", n.Name, n.Source)
+	}
+	a, err := ns.ask(ctx, request{n, n.Reserved})
+	if err != nil {
+		return nil, err
+	}
+	if _, err := ns.Store.Merge(a.Records, true); err != nil {
+		return nil, fmt.Errorf("network %s: %w", n.Name, err)
+	}
+	if err := ns.Change(ctx, ns.Store, ns.copies); err != nil {
+		return nil, err
+	}
+	made, ok := ns.Network(ns.Store.Snapshot(), n.Name)
+	if !ok || !made.OfCluster() {
+		return nil, api.Errorf(api.CodeExists, "network %s is on the other nodes, but this node's Nodefile is in its way: "+
+			"see `nodectl conflicts`", n.Name)
+	}
+	return made, nil
+}
+
+// ask has the founder make a network.
+func (ns *Networks) ask(ctx context.Context, q request) (a answer, err error) {
+	sn := ns.Store.Snapshot()
+	switch to := ipam.Founder(sn, ns.RingID()); to {
+	case "":
+		return a, api.Errorf(api.CodeNotReady, "network %s: this node has not synced with its cluster yet: try again",
+			q.Network.Name)
+	case ns.Self:
+		a, err = ns.found(ctx, q)
+	default:
+		a, err = controller.Ask[answer](ctx, ns.Peers, to, methodAdd, 10*time.Second, q)
+		if err != nil {
+			name := sn.View().NodeName(to)
+			return a, api.Errorf(api.CodeNotReady, "network %s: only node %s can make networks, and it does not answer "+
+				"(%v): start it, or if it is gone for good, run `nodectl node forget %[2]s`", q.Network.Name, name, err)
+		}
+	}
+	if err == nil && a.Refused != nil {
+		err = a.Refused
+	}
+	return a, err
+}
+
+// found makes a network on the node that may.
+func (ns *Networks) found(ctx context.Context, q request) (a answer, err error) {
+	var ids []state.ID
+	made := false
+	_, err = ns.Store.Write(ctx, func(sn *state.Snapshot) (ops []state.Op, err error) {
+		if !ns.IsDeclared() || !ipam.MayFound(sn, ns.Self, ns.RingID()) {
+			return nil, api.Errorf(api.CodeNotReady, "network %s: node %s cannot make networks yet: try again in a moment",
+				q.Network.Name, ns.Config.Node.Name)
+		}
+		n := q.Network
+		n.Reserved = q.Reserved
+		if old, ok := state.Lookup[state.ClusterNetwork](sn, recordID(n.Name)); ok {
+			err = same(&n, (*spec.Network)(old))
+		} else if sn.Has(recordID(n.Name)) {
+			err = api.Errorf(api.CodeExists, "network %s exists, but node %s cannot read it: see `nodectl status` there",
+				n.Name, ns.Config.Node.Name)
+		} else if err = ns.complete(sn, &n); err == nil {
+			made = true
+			ops = append(ops, state.Put(state.Cluster, state.KindClusterNetwork, n.Name, state.ClusterNetwork(n)))
+			if !n.Local() {
+				ops = append(ops, ipam.Bootstrap(sn, ns.Self, ns.RingID(), []ipam.Spec{ipam.NetworkSpec(n)})...)
+			}
+		}
+		for _, r := range n.Reserved {
+			r.Network = n.Name
+			ops = append(ops, state.Put(state.Cluster, state.KindReservation, r.Key(), r))
+			ids = append(ids, state.ID{Class: state.Cluster, Kind: state.KindReservation, Key: r.Key()})
+		}
+		return ops, err
+	})
+	if errors.As(err, &a.Refused) {
+		return a, nil
+	}
+	if err == nil && made {
+		ns.Log.Info("network made for the cluster", "network", q.Network.Name, "from", q.Network.Source)
+	}
+	sn := ns.Store.Snapshot()
+	for _, id := range append(ids, recordID(q.Network.Name)) {
+		if r, ok := sn.Get(id); ok {
+			a.Records = append(a.Records, r)
+		}
+	}
+	a.Records = append(a.Records, ipam.RingRecords(sn, q.Network.Name, ns.RingID())...)
+	return a, err
+}
+
+func recordID(name string) state.ID {
+	return state.ID{Class: state.Cluster, Kind: state.KindClusterNetwork, Key: name}
+}
+
+// same refuses a network that exists with other settings. A setting that n leaves out may have
+// any value.
+func same(n, old *spec.Network) error {
+	if !n.Prefix.IsValid() {
+		n.Prefix = old.Prefix
+	}
+	if !n.Prefix6.IsValid() {
+		n.Prefix6 = old.Prefix6
+	}
+	n.TunnelID, n.Block = cmp.Or(n.TunnelID, old.TunnelID), cmp.Or(n.Block, old.Block)
+	if ofRuntime(n) {
+		n.Namespace = old.Namespace // see apart
+	}
+	if !n.HostBridge() {
+		n.Bridge = n.BridgeName()
+	}
+	n.Complete()
+	if why := n.Differs(old); why != "" {
+		return api.Errorf(api.CodeExists, "network %s exists with other settings (%s): choose another name, or remove it first "+
+			"with `nodectl network rm %[1]s`", n.Name, why)
+	}
+	return nil
+}
+
+// Remove removes a network from all nodes, unless it has workloads.
+func (ns *Networks) Remove(ctx context.Context, name string) error {
+	err := ns.Change(ctx, ns.Store, func(sn *state.Snapshot) ([]state.Op, error) {
+		if !sn.Has(recordID(name)) {
+			return nil, missing(sn, name)
+		}
+		if users := usersOf(sn.View(), name, ""); len(users) > 0 {
+			return nil, api.Errorf(api.CodeExists, "network %s has workloads: %s: detach them first", name,
+				word.List(users, maxListed))
+		}
+		ops := []state.Op{state.Del(state.Cluster, state.KindClusterNetwork, name)}
+		for rec, r := range state.All[spec.Reservation](sn) {
+			if r.Network == name && rec.ID.Class == state.Cluster {
+				ops = append(ops, state.Del(state.Cluster, state.KindReservation, rec.ID.Key))
+			}
+		}
+		return ops, nil
+	})
+	if err != nil {
+		return err
+	}
+	ns.Log.Info("network removed from the cluster", "network", name)
+	return ns.Change(ctx, ns.Store, ns.copies)
+}
+
+// missing is the error for a network that was not made by a command.
+func missing(sn *state.Snapshot, name string) error {
+	if where := declared(sn, name); where != "" {
+		return api.Errorf(api.CodeReadOnly, "network %s is declared in %s: remove it there", name, where)
+	}
+	return api.Errorf(api.CodeNotFound, "no network %s: `nodectl network ls` lists them", name)
+}
+
+// declared returns in which file a network is declared, that of this node first; "": in none.
+func declared(sn *state.Snapshot, name string) (where string) {
+	for node, n := range networks(sn) {
+		if n.Name != name || node == nil || n.OfCluster() || where != "" && !node.Self {
+			continue
+		}
+		where = "the Nodefile of "
+		if n.Source == spec.FromCNI {
+			where = "a CNI configuration of "
+		}
+		where += node.Name
+	}
+	return where
+}
+
+// networks returns the networks of the nodes, and those of the cluster without a node.
+func networks(sn *state.Snapshot) iter.Seq2[*state.NodeView, *spec.Network] {
+	v := sn.View()
+	return func(yield func(*state.NodeView, *spec.Network) bool) {
+		for rec, n := range state.Claims[spec.Network](sn) {
+			if node := v.NodeByID(rec.ID.Owner); node != nil && !yield(node, n) { // others have left or are forgotten
+				return
+			}
+		}
+		for _, n := range state.Claims[state.ClusterNetwork](sn) {
+			if !yield(nil, (*spec.Network)(n)) {
+				return
+			}
+		}
+	}
+}
+
+// usersOf names the workloads on a network, of one node or, with node "", of all.
+func usersOf(v *state.View, network string, node state.NodeID) (users []string) {
+	for e := range v.Endpoints() {
+		if e.Network != network || node != "" && e.Owner != node {
+			continue
+		}
+		users = append(users, e.Title()+" on "+v.NodeName(e.Owner))
+	}
+	slices.Sort(users)
+	return users
+}
+
+// maxListed bounds how many workloads an error names.
+const maxListed = 10

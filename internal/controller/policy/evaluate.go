@@ -1,0 +1,108 @@
+package policy
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"nodenet/api"
+	"nodenet/internal/state"
+	"nodenet/spec"
+	"nodenet/spec/word"
+)
+
+// Evaluate applies the isolation of networks and the policies of a view to a new
+// connection between two addresses. The destination is a backend's, not a
+// service's. The nodes of the result are IDs. It reads the whole view: it is for
+// people, and for tests of the balancer's rules, with which it shares no code.
+func Evaluate(v *state.View, src netip.Addr, dst netip.AddrPort, proto uint8) api.PolicyResult {
+	r := api.PolicyResult{From: src, To: dst}
+	client, server := endAt(v, src), endAt(v, dst.Addr())
+	switch a, b := client.network, server.network; {
+	case a == b:
+	case a != nil && a.Internal && len(server.nodes) == 0:
+		r.Networks = fmt.Sprintf("network %s is internal", a.Name)
+	case len(client.nodes) > 0 || b == nil:
+	case b.Internal:
+		r.Networks = fmt.Sprintf("network %s is internal", b.Name)
+	case a != nil && !slices.Contains(a.Peers, b.Name) && !slices.Contains(b.Peers, a.Name):
+		r.Networks = fmt.Sprintf("networks %s and %s are not peers", a.Name, b.Name)
+	}
+	r.Egress = evaluate(v, spec.Egress, client, server, proto, dst.Port())
+	r.Ingress = evaluate(v, spec.Ingress, server, client, proto, dst.Port())
+	if e := server.endpoint; e != nil && slices.Contains(client.nodes, e.Owner) {
+		r.Ingress.Allowed, r.Ingress.By = true, "its own node"
+	}
+	r.Allowed = r.Networks == "" && r.Egress.Allowed && r.Ingress.Allowed
+	return r
+}
+
+// end is what has the address at one end of a connection.
+type end struct {
+	addr     netip.Addr
+	endpoint *state.EndpointView // nil: no workload
+	network  *state.NetworkView  // nil: none of ours
+	nodes    []state.NodeID      // several where each node has the network for itself
+}
+
+func endAt(v *state.View, a netip.Addr) end {
+	e := end{addr: a, endpoint: v.WorkloadAt(a)}
+	for i := range v.Networks {
+		if n := &v.Networks[i]; e.network == nil && n.Has(a) {
+			e.network = n
+		}
+	}
+	for i := range v.Nodes {
+		if n := &v.Nodes[i]; slices.Contains(v.AddrsOf(n), a) {
+			e.nodes = append(e.nodes, n.ID)
+		}
+	}
+	return e
+}
+
+// evaluate applies the policies of one end, self, to a connection with peer.
+func evaluate(v *state.View, d spec.Direction, self, peer end, proto uint8, port uint16) (s api.PolicySide) {
+	e := self.endpoint
+	if e == nil {
+		return api.PolicySide{Allowed: true, By: "no endpoint"}
+	}
+	s.Endpoint, s.Node = e.FullName(), string(e.Owner)
+	if self.addr == peer.addr {
+		s.Allowed, s.By = true, "itself"
+		return s
+	}
+	for _, p := range v.Policies {
+		rules, isolates := p.Rules(d)
+		if !isolates || !e.MayBeSelected(p) {
+			continue
+		}
+		if !p.Selects(e.Namespace, e.Labels) {
+			s.Isolated = append(s.Isolated, p.FullName()+" (until its labels arrive)")
+			continue
+		}
+		s.Isolated = append(s.Isolated, p.FullName())
+		for i := range rules {
+			if !s.Allowed && allows(p.Namespace, &rules[i], peer, proto, port) {
+				s.Allowed, s.By = true, fmt.Sprintf("policy %s, %s %d", p.FullName(), d, i+1)
+			}
+		}
+	}
+	if len(s.Isolated) == 0 {
+		s.Allowed, s.By = true, "no policy for its "+d.String()
+	}
+	return s
+}
+
+// allows reports whether a rule of a policy in a namespace allows a connection
+// with peer.
+func allows(namespace string, r *spec.PolicyRule, peer end, proto uint8, port uint16) bool {
+	onPort := func(p spec.PolicyPort) bool {
+		return word.ProtocolNumber(p.Protocol) == proto && p.First <= port && port <= p.Last
+	}
+	isPeer := func(p spec.PolicyPeer) bool {
+		e := peer.endpoint
+		return p.Node && len(peer.nodes) > 0 || p.Covers(peer.addr) || e != nil && p.Is(namespace, e.Namespace, e.Labels)
+	}
+	return (len(r.Ports) == 0 || slices.ContainsFunc(r.Ports, onPort)) &&
+		(len(r.Peers) == 0 || slices.ContainsFunc(r.Peers, isPeer))
+}

@@ -1,0 +1,96 @@
+// Package policy changes the policies of a cluster and tests what they and the
+// kernels of the nodes make of a connection.
+package policy
+
+import (
+	"cmp"
+	"context"
+	"net/netip"
+
+	"nodenet/api"
+	"nodenet/internal/controller"
+	"nodenet/internal/state"
+	"nodenet/spec"
+)
+
+// Options of Policies.
+type Options struct {
+	controller.Env
+	Rules Rules
+}
+
+// Rules are those in this node's kernel; see internal/controller/rules.
+type Rules interface {
+	// TracePolicy follows a new connection through them.
+	TracePolicy(src netip.Addr, dst netip.AddrPort, proto uint8) (api.PolicyKernel, error)
+}
+
+// Policies are the policies of the cluster.
+type Policies struct{ Options }
+
+// New returns the policies of the cluster.
+func New(o Options) *Policies { return &Policies{o} }
+
+// List returns all policies.
+func (c *Policies) List(context.Context) ([]api.Policy, error) {
+	v := c.Store.Snapshot().View()
+	out := []api.Policy{}
+	for _, p := range v.Policies {
+		out = append(out, apiPolicy(v, p))
+	}
+	return out, nil
+}
+
+func apiPolicy(v *state.View, p *spec.Policy) api.Policy {
+	out := api.Policy{Policy: *p}
+	for e := range v.Endpoints() {
+		// A process in the node's own stack is not protected, so it does not count.
+		if p.Selects(e.Namespace, e.Labels) && e.Mode != "host" && len(e.Addrs) > 0 {
+			out.Selects++
+		}
+	}
+	return out
+}
+
+// Add stores a policy for the whole cluster.
+func (c *Policies) Add(ctx context.Context, p spec.Policy) (*api.Policy, error) {
+	p.Namespace, p.Source = cmp.Or(p.Namespace, spec.DefaultNamespace), spec.FromCommand
+	if err := p.Validate(); err != nil {
+		return nil, api.Invalid("policy %s: %v", p.FullName(), err)
+	}
+	err := c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) {
+		if err := c.inNodefile(sn, p.Key(), p.FullName(), "change"); err != nil {
+			return nil, err
+		}
+		return []state.Op{state.Put(state.Cluster, state.KindPolicy, p.Key(), p)}, nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	out := apiPolicy(c.Store.Snapshot().View(), &p)
+	return &out, nil
+}
+
+// inNodefile refuses to touch a policy that a node's file declares.
+func (c *Policies) inNodefile(sn *state.Snapshot, key, name, do string) error {
+	for rec, o := range state.All[spec.Policy](sn) {
+		if o.Key() == key && rec.ID.Class == state.Owner {
+			return controller.DeclaredBy(sn, &rec, o.Source, "policy "+name, do)
+		}
+	}
+	return nil
+}
+
+// Remove deletes a policy made by command. name is NAME or NAME.NAMESPACE.
+func (c *Policies) Remove(ctx context.Context, name string) error {
+	key := spec.KeyOf(name)
+	return c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) {
+		if !sn.Has(state.ID{Class: state.Cluster, Kind: state.KindPolicy, Key: key}) {
+			if err := c.inNodefile(sn, key, name, "remove"); err != nil {
+				return nil, err
+			}
+			return nil, api.Errorf(api.CodeNotFound, "no policy %s: `nodectl policy ls` lists them", name)
+		}
+		return []state.Op{state.Del(state.Cluster, state.KindPolicy, key)}, nil
+	})
+}

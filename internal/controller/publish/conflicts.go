@@ -1,0 +1,332 @@
+package publish
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"nodenet/api"
+	"nodenet/internal/base/reconcile"
+	"nodenet/internal/controller/publish/sockets"
+	"nodenet/internal/state"
+	"nodenet/spec"
+)
+
+const (
+	portTick   = 5 * time.Second  // between searches for processes that bound one of our ports later
+	orphanTick = 30 * time.Second // between searches for ports of workloads that are gone
+)
+
+// localhosts are where a port that is published on every address is served too.
+var localhosts = []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()}
+
+// hostPort is a port of this host of which the balancer takes the packets.
+type hostPort struct {
+	spec.Publish
+	nodePort string // the service whose node port it is; empty: a published port
+	families string // the one IP version of that service; empty: both
+	dual     bool   // the workload behind a published port has an IPv6 address too
+}
+
+func (p hostPort) String() string {
+	if p.nodePort != "" {
+		return fmt.Sprintf("node port %d/%s of service %s", p.HostPort, p.Protocol, p.nodePort)
+	}
+	return "published port " + p.Key()
+}
+
+// takes reports whether a socket would miss packets, or the port could not be
+// served, because both have the same port. A published port takes packets of its
+// target's IP versions, a node port those of its service's. Another address of
+// 127.0.0.0/8 than ours is left alone.
+func (p hostPort) takes(s sockets.Socket) bool {
+	at := s.At.Addr()
+	v4, v6 := p.Target.Is4(), p.Target.Is6()
+	if !p.Target.IsValid() { // a workload that has no address yet gets one of IPv4
+		v4, v6 = p.families != spec.IPv6, p.nodePort != "" && p.families != spec.IPv4
+	} else if p.dual && v4 && !p.HostAddr.IsValid() {
+		v4, v6 = true, true
+	}
+	switch port := s.At.Port(); {
+	case s.Proto != p.Protocol || port < p.HostPort || port > p.LastPort():
+		return false
+	case at.IsUnspecified() && at.Is6() && !s.V6:
+		return true // both
+	case p.HostAddr.IsValid() && !at.IsUnspecified():
+		return at == p.HostAddr
+	case p.HostAddr.IsLoopback(): // served by the daemon, whatever the target
+		return at.Is4() == p.HostAddr.Is4()
+	case at.Is4() && !v4 || at.Is6() && !v6:
+		return false
+	case at.IsLoopback():
+		return slices.Contains(localhosts, at) && p.nodePort == "" && p.Protocol != "sctp"
+	}
+	return true
+}
+
+// Conflict is a port that a process of the host, or another published port, has too.
+type Conflict struct {
+	port     hostPort
+	socket   sockets.Socket
+	process  string // as sockets.Host.Owner returns it; empty: not known
+	withheld bool   // the port is declared and not in use
+	other    string // the published port or node port that is in the way; empty: a process is
+	dns      bool   // the process is this node's DNS server
+}
+
+// cause says what has the port.
+func (c Conflict) cause() string {
+	if c.other != "" {
+		return c.other
+	}
+	verb := "listens on"
+	if c.socket.Proto == "udp" {
+		verb = "is bound to"
+	}
+	return fmt.Sprintf("%s %s %s/%s", cmp.Or(c.process, "a process of this host"), verb, c.socket.At, c.socket.Proto)
+}
+
+func (c Conflict) String() string {
+	if c.withheld {
+		return fmt.Sprintf("%s is not in use: %s", c.port, c.cause())
+	}
+	return fmt.Sprintf("%s takes the packets of a process: %s and receives nothing there", c.port, c.cause())
+}
+
+// Fix says what to do.
+func (c Conflict) Fix() string {
+	switch {
+	case c.dns:
+		return "take that address out of `bind` in the Nodefile's DNS block and restart nodenet, or publish the port " +
+			"on another address"
+	case c.port.nodePort != "" && c.other != "":
+		return "publish another port, or give the service another node port"
+	case c.port.nodePort != "":
+		return "move the process to a port outside the node ports, or give the service another node port"
+	case c.withheld:
+		return "stop the process or publish another port; the port comes into use within seconds"
+	}
+	return "stop the process, or publish another port"
+}
+
+// conflicts returns the first socket that each port is in the way of.
+func (ps *Ports) conflicts(ports ...hostPort) (out []Conflict, err error) {
+	if ps.Sockets == nil || len(ports) == 0 {
+		return nil, nil
+	}
+	bound, err := ps.held.others(ps.Sockets)
+	if err != nil {
+		return nil, err
+	}
+	ps.forgetClosed(bound)
+	for _, p := range ports {
+		if s, ok := ps.rival(p, bound); ok {
+			out = append(out, Conflict{port: p, socket: s, process: ps.Sockets.Owner(s.Inode), dns: ps.ownDNS(s)})
+		}
+	}
+	return out, nil
+}
+
+// rival returns the first socket that a port is in the way of. Nothing on the resolver's address is
+// one. Nor is a socket that only reserves its port, except for Docker's containers: Docker reserves no
+// port on our networks, so that socket is another container's.
+func (ps *Ports) rival(p hostPort, bound []sockets.Socket) (_ sockets.Socket, found bool) {
+	var taken []sockets.Socket
+	for _, s := range bound {
+		if p.takes(s) && s.At.Addr() != ps.Config.ServiceRange.DNS && !ps.dnsMakesWay(p, s) {
+			taken = append(taken, s)
+		}
+	}
+	if p.Source != state.EndpointDocker && ps.reservedWhole(p, taken) {
+		return sockets.Socket{}, false
+	}
+	for _, s := range taken {
+		if p.Source == state.EndpointDocker || !ps.reserved(s) {
+			return s, true
+		}
+	}
+	return sockets.Socket{}, false
+}
+
+// CheckFree refuses to publish a port that a process of this host has, or
+// whose protocol the kernel cannot translate.
+func (ps *Ports) CheckFree(list ...spec.Publish) error {
+	var ports []hostPort
+	for _, p := range list {
+		if p.Protocol == "sctp" && ps.NoSCTP != nil && ps.NoSCTP() {
+			return api.Invalid("publish %s: this kernel does not track SCTP: load nf_conntrack with "+
+				"CONFIG_NF_CT_PROTO_SCTP", p.Key())
+		}
+		ports = append(ports, hostPort{Publish: p})
+	}
+	return ps.checkFree(ports...)
+}
+
+func (ps *Ports) checkFree(ports ...hostPort) error {
+	found, err := ps.conflicts(ports...)
+	if len(found) > 0 && ps.Sockets.Own(found[0].socket.Inode) {
+		// Perhaps the balancer has not yet closed the port of a workload that has just ended.
+		ps.Settle(context.Background(), ps.Store.Snapshot().Rev())
+		found, err = ps.conflicts(ports...)
+	}
+	if err != nil {
+		ps.Log.Warn("processes with the same port are not looked for", "err", err)
+	}
+	if len(found) == 0 {
+		return nil
+	}
+	c, fix := found[0], "stop it, or choose another port"
+	if c.dns {
+		fix = c.Fix()
+	}
+	return api.Errorf(api.CodeExists, "port %d/%s of this host is in use: %s: %s",
+		c.socket.At.Port(), c.port.Protocol, c.cause(), fix)
+}
+
+// Withhold removes from what a Nodefile declares the published ports that are
+// not ours yet and that a process of this host has, or that were published
+// otherwise before: a file read again must not cut off what works. They are
+// declared again until they can be used. The caller calls note once the rest is
+// written.
+func (ps *Ports) Withhold(sn *state.Snapshot, want map[string]any) (note func()) {
+	var added []hostPort
+	for key, v := range want {
+		id := state.ID{Class: state.Owner, Kind: state.KindPublish, Owner: ps.Self, Key: key}
+		if old, ok := state.Lookup[spec.Publish](sn, id); !ok || old.Source != spec.FromNodefile {
+			added = append(added, hostPort{Publish: v.(spec.Publish)})
+		}
+	}
+	out, err := ps.conflicts(added...)
+	if err != nil {
+		ps.Log.Warn("processes with the same port are not looked for", "err", err)
+	}
+	for _, p := range added {
+		for o := range state.Of[spec.Publish](sn, ps.Self) {
+			if o.Source != spec.FromNodefile && o.Overlaps(&p.Publish) && !orphaned(sn, o) {
+				out = slices.DeleteFunc(out, func(c Conflict) bool { return c.port == p })
+				other := fmt.Sprintf("%s is published already, to %s:%d", o.Key(), o.Target, o.Port)
+				out = append(out, Conflict{port: p, other: other})
+			}
+		}
+	}
+	for i := range out {
+		out[i].withheld = true
+		delete(want, out[i].port.Key())
+	}
+	slices.SortFunc(out, func(a, b Conflict) int { return strings.Compare(a.String(), b.String()) })
+	return func() {
+		for _, c := range ps.replace(&ps.withheld, out) {
+			if !slices.ContainsFunc(out, func(o Conflict) bool { return o.port == c.port }) {
+				ps.Log.Info("published port is in use now, or not declared any more", "port", c.port.Key())
+			}
+		}
+	}
+}
+
+// replace replaces a list of conflicts, logs the new ones and returns the old list.
+func (ps *Ports) replace(list *[]Conflict, now []Conflict) (was []Conflict) {
+	ps.mu.Lock()
+	was, *list = *list, now
+	ps.mu.Unlock()
+	for _, c := range now {
+		if !slices.ContainsFunc(was, func(o Conflict) bool { return o.String() == c.String() }) {
+			ps.Log.Error(c.String(), "fix", c.Fix())
+		}
+	}
+	return was
+}
+
+// Run looks for processes that bound a port of ours later, gives what is withheld
+// another chance, and removes the ports of workloads that are gone.
+func (ps *Ports) Run(ctx context.Context) error {
+	if !ps.Begin(ctx) {
+		return nil
+	}
+	tick := time.NewTicker(portTick)
+	defer tick.Stop()
+	orphans := time.NewTicker(orphanTick)
+	defer orphans.Stop()
+	defer ps.held.close()
+	for {
+		ps.Hold()
+		ps.look()
+		select {
+		case <-tick.C:
+		case <-orphans.C:
+			ps.removeOrphans(ctx)
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+func (ps *Ports) look() {
+	ps.mu.Lock()
+	again := len(ps.withheld) > 0
+	ps.mu.Unlock()
+	if again {
+		reconcile.Wake(ps.again)
+	}
+	found, err := ps.find()
+	if err != nil {
+		ps.Log.Debug("processes with the same port are not looked for", "err", err)
+		return
+	}
+	if was := ps.replace(&ps.shadowed, found); len(was) > 0 && len(found) == 0 {
+		ps.Log.Info("no process of this host has a published port or a node port any more")
+	}
+}
+
+// find looks for conflicts of the ports that are in use now.
+func (ps *Ports) find() ([]Conflict, error) {
+	v := ps.Store.Snapshot().View()
+	var list []hostPort
+	for _, p := range v.Publishes {
+		ep := v.Workload(p.Workload)
+		list = append(list, hostPort{Publish: p, dual: ep != nil && slices.ContainsFunc(ep.Addrs, netip.Addr.Is6)})
+	}
+	nodePorts := allNodePorts(v)
+	found, err := ps.conflicts(append(list, nodePorts...)...)
+	return append(found, hidden(v, nodePorts)...), err
+}
+
+// Status is the line of the status for ports; false: there are no conflicts.
+func (ps *Ports) Status(rev uint64) (api.SubsystemStatus, bool) {
+	ps.mu.Lock()
+	all := slices.Concat(ps.withheld, ps.shadowed)
+	ps.mu.Unlock()
+	if len(all) == 0 {
+		return api.SubsystemStatus{}, false
+	}
+	s := api.SubsystemStatus{Name: "ports", Desired: rev, Applied: rev, Error: all[0].String(), Fix: all[0].Fix()}
+	if more := len(all) - 1; more > 0 {
+		s.Error += fmt.Sprintf(" (and %d more)", more)
+	}
+	return s, true
+}
+
+// Again receives when withheld ports should be declared once more.
+func (ps *Ports) Again() <-chan struct{} { return ps.again }
+
+// Checks looks for processes that have a published port or a node port.
+func (ps *Ports) Checks() (out []api.Check) {
+	found, err := ps.find()
+	if err != nil {
+		return []api.Check{{Name: "ports", Status: api.CheckSkip, Detail: err.Error()}}
+	}
+	ps.mu.Lock()
+	all := slices.Concat(ps.withheld, found)
+	ps.mu.Unlock()
+	for _, c := range all {
+		out = append(out, api.Check{Name: "ports", Status: api.CheckFail, Detail: c.String(), Fix: c.Fix()})
+	}
+	if len(out) == 0 {
+		out = []api.Check{{Name: "ports", Status: api.CheckOK,
+			Detail: "no process of the host has a published port or a node port"}}
+	}
+	return out
+}

@@ -1,0 +1,89 @@
+package publish
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"nodenet/internal/controller/publish/sockets"
+)
+
+// reservers are programs that bind a published port only so that no other program
+// gets it: Podman's monitor, after the container is attached, and nerdctl, before.
+var reservers = []string{"conmon", "nerdctl", "podman"}
+
+// servers take what arrives, even if it does not look so. systemd starts a server when something
+// arrives. Docker binds the ports of containers on its own bridges, whose packets the kernel translates.
+var servers = []string{"systemd", "dockerd", "docker-proxy"}
+
+// use is what is known of a socket that has one of our ports. It is remembered,
+// because finding out takes long.
+type use uint8
+
+const (
+	served   use = iota + 1 // a program takes what arrives
+	reserves                // one of reservers has it
+	ignored                 // nobody has taken what arrived so far
+)
+
+// reserved reports whether a socket only reserves its port. Its packets may go
+// elsewhere then. Other programs than reservers are recognised by what they do:
+// nobody takes what arrives.
+func (ps *Ports) reserved(s sockets.Socket) bool {
+	ps.mu.Lock()
+	u := ps.uses[s.Inode]
+	ps.mu.Unlock()
+	switch {
+	case u == 0:
+		u = ps.useOf(s)
+	case u == ignored && s.Waiting == 0 && ps.emptied(s):
+		u = served
+	}
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	ps.uses[s.Inode] = u
+	return u != served
+}
+
+// reservedWhole reports whether one of reservers has all ports of a range, given the sockets on them.
+// It looks at the first and the last one: to find the owners of thousands would take minutes.
+func (ps *Ports) reservedWhole(p hostPort, taken []sockets.Socket) bool {
+	if p.Last == 0 || len(taken) != int(p.Last-p.HostPort)+1 {
+		return false
+	}
+	first, last := taken[0], taken[len(taken)-1]
+	if !ps.reserved(first) || !ps.reserved(last) {
+		return false
+	}
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	return ps.uses[first.Inode] == reserves && ps.uses[last.Inode] == reserves
+}
+
+// emptied reports whether a socket's queue is empty now. The listing that s is from may be older than the probe that
+// filled the queue: a probe takes a second, and several searches can run at once.
+func (ps *Ports) emptied(s sockets.Socket) bool {
+	bound, _ := ps.Sockets.Bound() // after an error the next search decides
+	return slices.Contains(bound, s)
+}
+
+func (ps *Ports) useOf(s sockets.Socket) use {
+	switch program, _, _ := strings.Cut(ps.Sockets.Owner(s.Inode), " "); {
+	case slices.Contains(reservers, program):
+		return reserves
+	case !slices.Contains(servers, program) && ps.Sockets.Ignored(s):
+		return ignored
+	}
+	return served
+}
+
+// forgetClosed drops what is known of sockets that are closed.
+func (ps *Ports) forgetClosed(bound []sockets.Socket) {
+	open := make(map[uint32]bool, len(bound))
+	for _, s := range bound {
+		open[s.Inode] = true
+	}
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	maps.DeleteFunc(ps.uses, func(inode uint32, _ use) bool { return !open[inode] })
+}

@@ -1,0 +1,89 @@
+package rules
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"nodenet/api"
+	"nodenet/internal/base/atomicfile"
+)
+
+// firewallFile in the state directory lists the integrated firewalls, so that a restart
+// keeps the rules there. `nodectl cleanup` removes the rules and leaves the file: the
+// next start adds them again.
+const firewallFile = "firewall.json"
+
+type firewallSettings struct {
+	Integrate []string `json:"integrate"`
+}
+
+// loadFirewalls restores the integrated firewalls.
+func (c *Rules) loadFirewalls() error {
+	b, err := os.ReadFile(filepath.Join(c.Dir, firewallFile))
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("read firewall settings: %w", err)
+	}
+	var s firewallSettings
+	if err := json.Unmarshal(b, &s); err != nil {
+		return fmt.Errorf("read %s: %w: repair it, or remove it and integrate again",
+			filepath.Join(c.Dir, firewallFile), err)
+	}
+	c.LB.SetFirewalls(s.Integrate)
+	return nil
+}
+
+// saveFirewalls replaces the file as a whole.
+func (c *Rules) saveFirewalls(list []string) error {
+	b, err := json.Marshal(firewallSettings{list})
+	if err != nil {
+		return err
+	}
+	path := filepath.Join(c.Dir, firewallFile)
+	if err := atomicfile.Write(path, append(b, '\n'), 0o600); err != nil {
+		return fmt.Errorf("save firewall settings: %w", err)
+	}
+	return nil
+}
+
+// Firewalls lists the other firewalls of this host.
+func (c *Rules) Firewalls(context.Context) ([]api.Firewall, error) {
+	list, err := c.LB.Firewalls()
+	if err != nil {
+		return nil, err
+	}
+	out := []api.Firewall{}
+	for _, f := range list {
+		out = append(out, api.Firewall{Name: f.Name, Found: f.Found, On: f.On, Rules: f.Rules, Error: f.Error})
+	}
+	return out, nil
+}
+
+// ChangeFirewalls integrates, or takes integration back.
+func (c *Rules) ChangeFirewalls(ctx context.Context, r api.FirewallRequest) (*api.Changes, error) {
+	if err := c.WaitDeclared(ctx); err != nil {
+		return nil, err
+	}
+	if len(r.Names) == 0 && !r.Remove {
+		return nil, api.Invalid("firewall: name docker, ufw or firewalld")
+	}
+	lines, err := c.LB.Integrate(r.Names, r.Remove, r.DryRun)
+	if err != nil {
+		return nil, &api.Error{Message: err.Error(), Code: api.CodeInvalid}
+	}
+	if !r.DryRun {
+		on := c.LB.Integrated()
+		if err := c.saveFirewalls(on); err != nil {
+			return nil, fmt.Errorf("%w: the rules are in place, but will not be kept after a restart", err)
+		}
+		c.Log.Info("firewall integration", "on", strings.Join(on, " "), "operations", len(lines))
+	}
+	return &api.Changes{Operations: lines}, nil
+}

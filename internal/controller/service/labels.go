@@ -1,0 +1,140 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"nodenet/internal/compat/oldlabels"
+	"nodenet/internal/controller"
+	"nodenet/internal/state"
+	"nodenet/spec"
+	"nodenet/spec/word"
+)
+
+// An endpoint declares a service of its namespace by labels. Each directive of a
+// service block has one, with the arguments as its value:
+//
+//	nodenet.io/service=web               the service's name
+//	nodenet.io/service-port=80:http      its ports, separated by commas
+//	nodenet.io/service-check=http /up
+//	nodenet.io/weight=3                  this endpoint's share; counts in every service that selects it
+//
+// Labels of a further service end in a dot and its name, such as
+// nodenet.io/service-port.metrics=9100.
+
+// labelServices are the services that an endpoint's labels declare. The backends of each
+// are all endpoints of the namespace with that label.
+func labelServices(namespace string, labels map[string]string) (out []spec.Service, _ error) {
+	labels = oldlabels.Translate(labels)
+	if text, ok := labels[state.LabelWeight]; ok {
+		if _, err := word.Number(text, 1, spec.MaxWeight); err != nil {
+			return nil, fmt.Errorf("label %s=%w", state.LabelWeight, err)
+		}
+	}
+	var suffixes []string
+	for label := range labels {
+		if rest, ok := strings.CutPrefix(label, state.LabelService); ok {
+			_, name, dot := strings.Cut(rest, ".")
+			if dot {
+				name = "." + name
+			}
+			suffixes = append(suffixes, name)
+		}
+	}
+	slices.Sort(suffixes)
+	for _, suffix := range slices.Compact(suffixes) {
+		s, err := labelService(namespace, labels, suffix)
+		if err != nil {
+			return nil, err
+		}
+		if s != nil {
+			out = append(out, *s)
+		}
+	}
+	return out, nil
+}
+
+// labelService is the service of the labels that end in a suffix; nil: none.
+func labelService(namespace string, labels map[string]string, suffix string) (*spec.Service, error) {
+	by := state.LabelService + suffix
+	name := labels[by]
+	s := &spec.Service{Namespace: cmp.Or(namespace, spec.DefaultNamespace), Name: name,
+		Selector: map[string]string{by: name}, Source: spec.FromLabel}
+	for i := range spec.ServiceSettings {
+		setting := &spec.ServiceSettings[i]
+		label := state.LabelService + "-" + setting.Flag() + suffix
+		text, ok := labels[label]
+		switch {
+		case !ok:
+		case name == "":
+			return nil, fmt.Errorf("label %s without %s=NAME: add it", label, by)
+		case setting.Name == "select":
+			return nil, fmt.Errorf("label %s: the service has the endpoints with its own label, remove it", label)
+		default:
+			if err := setting.SetText(s, text); err != nil {
+				return nil, fmt.Errorf("label %s: %w", label, err)
+			}
+		}
+	}
+	port := state.LabelService + "-port" + suffix
+	switch {
+	case name == "":
+		return nil, nil
+	case len(s.Ports) == 0:
+		return nil, fmt.Errorf("label %s=%s: no port, add the label %s=PORT[:TARGET]", by, name, port)
+	}
+	if err := s.Validate(); err != nil {
+		return nil, fmt.Errorf("labels of service %s: %w", s.FullName(), err)
+	}
+	return s, nil
+}
+
+// CheckLabels returns what is wrong with the services that labels declare, in themselves
+// and on this node.
+func (ss *Services) CheckLabels(namespace string, labels map[string]string) error {
+	list, err := labelServices(namespace, labels)
+	for i := range list {
+		err = cmp.Or(err, ss.faultsOf(&list[i]))
+	}
+	return err
+}
+
+// RunLabels keeps the services that this node's endpoints declare by labels as
+// its own records. Equal ones of several nodes are one service; it goes with
+// the last endpoint that declares it.
+func (ss *Services) RunLabels(ctx context.Context) error {
+	return ss.Keep(ctx, controller.Task{
+		Name: "services that labels declare", Do: ss.declareLabels,
+		// A Nodefile that no longer has a service may leave one to labels.
+		Only: func(r *state.Record) bool {
+			return r.ID.Owner == ss.Self && (r.ID.Kind == state.KindEndpoint || r.ID.Kind == state.KindService)
+		},
+	})
+}
+
+// declareLabels writes what differs. Of a service that this node's Nodefile
+// has, labels declare nothing: the record is the Nodefile's.
+func (ss *Services) declareLabels(ctx context.Context) error {
+	return ss.Ensure(ctx, func(sn *state.Snapshot) []state.Op {
+		return controller.LabelOps(sn, ss.Self, state.KindService, ss.declared(sn), func(s *spec.Service) string { return s.Source })
+	})
+}
+
+// declared are the services that this node's endpoints declare by labels, by key.
+// Where two declare one differently, the older endpoint's word counts.
+func (ss *Services) declared(sn *state.Snapshot) map[string]spec.Service {
+	want, by := map[string]spec.Service{}, map[string]*state.Endpoint{}
+	for e := range sn.View().EndpointsOf(ss.Self) {
+		list, _ := labelServices(e.Namespace, e.Labels) // mistakes were refused when it was attached
+		for _, s := range list {
+			old := by[s.Key()]
+			if old == nil || cmp.Or(cmp.Compare(e.Created, old.Created), strings.Compare(e.ID, old.ID)) < 0 {
+				by[s.Key()], want[s.Key()] = e.Endpoint, s
+			}
+		}
+	}
+	return want
+}

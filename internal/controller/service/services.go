@@ -1,0 +1,221 @@
+// Package service does what commands and labels ask of services: their records,
+// explicit backends, weights and drains, and the addresses and node ports that
+// are allocated for them.
+package service
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"nodenet/api"
+	"nodenet/internal/controller"
+	"nodenet/internal/state"
+	"nodenet/spec"
+)
+
+// Options of Services.
+type Options struct {
+	controller.Env
+	Space     controller.Writer // for what allocates VIPs and node ports
+	Ports     Ports
+	Announced func() map[netip.Addr]api.Announcement // the nodes that answer for external addresses; nil: none
+	Flows     func() (iter.Seq[Flow], error)         // the translated connections that this host tracks
+	Requests  func(key string) map[netip.Addr]int    // web requests of this host at a service's backends; nil: none
+}
+
+// Ports are the ports of this host that are in use.
+type Ports interface {
+	// CheckNodePorts refuses node ports that a process of this host has.
+	CheckNodePorts(spec.Service) error
+	// OwnPort returns a port of p on which peers speak to this node; 0: none.
+	OwnPort(*state.Snapshot, spec.Publish) uint16
+}
+
+// Services are the services of the cluster, as commands on this node change them.
+// It is safe for concurrent use.
+type Services struct {
+	Options
+	flows   flowTable
+	orphans map[state.ID]time.Time // records that belong to nothing, and since when; RunVIPs' own
+}
+
+// New returns the services of the cluster.
+func New(o Options) *Services { return &Services{Options: o} }
+
+// Add stores a service made by command, with its explicit backends as
+// records of their own and what it asks to have allocated, in one transaction.
+func (ss *Services) Add(ctx context.Context, s spec.Service) (*api.Service, error) {
+	s.Complete()
+	s.Source = spec.FromCommand
+	if err := ss.faultsOf(&s); err != nil {
+		return nil, err
+	}
+	backends := s.Explicit
+	s.Explicit = nil
+	if err := ss.Ports.CheckNodePorts(s); err != nil {
+		return nil, err
+	}
+	err := ss.Change(ctx, ss.Space, func(sn *state.Snapshot) ([]state.Op, error) {
+		if err := ss.checkService(sn, s); err != nil {
+			return nil, err
+		}
+		if len(s.Addresses) > 0 {
+			if err := checkNodeAddresses(sn.View(), &s); err != nil {
+				return nil, err
+			}
+		}
+		ops, err := ss.vipOps(sn, s)
+		if err != nil {
+			return nil, err
+		}
+		ops = append(ops, state.Put(state.Cluster, state.KindService, s.Key(), s))
+		want := map[string]bool{}
+		for _, b := range backends {
+			b := state.Backend{Namespace: s.Namespace, Service: s.Name, Backend: b}
+			key := backendKey(b)
+			want[key] = true
+			b.Workload = ss.workloadAt(sn, b.Addr)
+			ops = append(ops, state.Put(state.Cluster, state.KindBackend, key, b))
+		}
+		for _, id := range recordsOf[state.Backend](sn, s.Key()) {
+			if !want[id.Key] {
+				ops = append(ops, state.Del(id.Class, id.Kind, id.Key))
+			}
+		}
+		return ops, nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return ss.Show(ctx, s.FullName(), false)
+}
+
+// workloadAt names the workload that is a backend added by its address. It stays
+// the backend when it is attached again; a machine that leases the address
+// later does not become it.
+func (ss *Services) workloadAt(sn *state.Snapshot, a netip.Addr) spec.Workload {
+	e := sn.View().WorkloadAt(a)
+	switch {
+	case e == nil:
+		return spec.Workload{}
+	case e.Lease:
+		return spec.Workload{Node: string(e.Owner), ID: e.ID, Since: spec.Time(e.Created)}
+	}
+	return spec.Workload{Node: string(e.Owner), ID: e.ID}
+}
+
+// faultsOf returns all that is wrong with a service on this node.
+func (ss *Services) faultsOf(s *spec.Service) error {
+	var texts []string
+	for _, f := range append(s.Faults(), ss.Config.ServiceRange.Faults(s)...) {
+		texts = append(texts, f.Text)
+	}
+	for _, a := range s.Addresses {
+		for _, p := range []netip.Prefix{ss.Config.ServiceRange.Prefix, ss.Config.ServiceRange.Prefix6} {
+			if p.Contains(a) {
+				texts = append(texts, "address "+a.String()+" lies in the service range "+p.String()+": choose one "+
+					"of the LAN")
+			}
+		}
+		for _, nw := range ss.Store.Snapshot().View().Networks {
+			if !nw.Local() && !nw.OnLAN() && (nw.Prefix.Contains(a) || nw.Prefix6.Contains(a)) {
+				texts = append(texts, "address "+a.String()+" lies in network "+nw.Name+": choose one of the LAN")
+			}
+		}
+	}
+	if len(texts) == 0 {
+		return nil
+	}
+	return api.Invalid("service %s: %s", s.FullName(), strings.Join(texts, "; "))
+}
+
+func backendKey(b state.Backend) string {
+	return fmt.Sprintf("%s/%s/%s", b.Namespace, b.Service, netip.AddrPortFrom(b.Addr, b.Port))
+}
+
+// addressesOf are the addresses that a service has by what it names itself.
+func addressesOf(sn *state.Snapshot, s *spec.Service) []netip.Addr {
+	v4, v6 := sn.ServiceRanges()
+	a, b := s.AddressesAt(v4, v6, s.Offset(v4, v6))
+	return slices.DeleteFunc([]netip.Addr{a, b}, func(a netip.Addr) bool { return !a.IsValid() })
+}
+
+// checkService refuses what another service has.
+func (ss *Services) checkService(sn *state.Snapshot, s spec.Service) error {
+	v4, v6 := sn.ServiceRanges()
+	mine := addressesOf(sn, &s)
+	for rec, o := range state.Claims[spec.Service](sn) {
+		if rec.ID.Key == s.Key() {
+			if rec.ID.Class == state.Owner {
+				return controller.DeclaredBy(sn, &rec, o.Source, "service "+o.FullName(), "change")
+			}
+			continue
+		}
+		for _, a := range addressesOf(sn, o) {
+			if slices.Contains(mine, a) {
+				return api.Errorf(api.CodeExists, "VIP %s belongs to service %s: choose another", a, o.FullName())
+			}
+		}
+		for _, p := range s.Ports {
+			for _, q := range o.Ports {
+				if p.NodePort != 0 && p.NodePort == q.NodePort && p.Protocol == q.Protocol {
+					return api.Errorf(api.CodeExists, "node port %d/%s belongs to service %s", p.NodePort,
+						p.Protocol, o.FullName())
+				}
+				for _, a := range s.Addresses {
+					if slices.Contains(o.Addresses, a) && p.Protocol == q.Protocol && p.Port <= max(q.Port, q.Last) &&
+						q.Port <= max(p.Port, p.Last) {
+						return api.Errorf(api.CodeExists, "port %d/%s of address %s belongs to service %s",
+							max(p.Port, q.Port), p.Protocol, a, o.FullName())
+					}
+				}
+			}
+		}
+		if s.HealthPort != 0 && s.HealthPort == o.HealthPort {
+			return api.Errorf(api.CodeExists, "health port %d belongs to service %s", s.HealthPort, o.FullName())
+		}
+	}
+	if s.HealthPort != 0 && ss.Ports.OwnPort(sn, spec.Publish{Protocol: "tcp", HostPort: s.HealthPort}) != 0 {
+		return api.Invalid("health port %d is the node's own, towards its peers: choose another", s.HealthPort)
+	}
+	for rec, a := range state.Claims[state.VIP](sn) {
+		if rec.ID.Key == s.Key() {
+			continue
+		}
+		if a.Addr.IsValid() && (a.Addr == s.VIP || a.Addr == spec.Untwin(v4, v6, s.VIP6)) {
+			return api.Errorf(api.CodeExists, "VIP %s is allocated to service %s: choose another", a.Addr, rec.ID.Key)
+		}
+		for _, p := range s.Ports {
+			if p.NodePort != 0 && slices.Contains(portsOf(a.NodePorts), p.NodePort) {
+				return api.Errorf(api.CodeExists, "node port %d is allocated to service %s", p.NodePort, rec.ID.Key)
+			}
+		}
+	}
+	return nil
+}
+
+// Remove deletes a service made by command. name is NAME or NAME.NAMESPACE.
+func (ss *Services) Remove(ctx context.Context, name string) error {
+	key := spec.KeyOf(name)
+	return ss.Change(ctx, ss.Store, func(sn *state.Snapshot) ([]state.Op, error) {
+		if !sn.Has(state.ID{Class: state.Cluster, Kind: state.KindService, Key: key}) {
+			for rec, o := range state.All[spec.Service](sn) {
+				if o.Key() == key {
+					return nil, controller.DeclaredBy(sn, &rec, o.Source, "service "+o.FullName(), "remove")
+				}
+			}
+			return nil, api.Errorf(api.CodeNotFound, "no service %s", name)
+		}
+		ops := []state.Op{state.Del(state.Cluster, state.KindService, key), state.Del(state.Cluster, state.KindVIP, key)}
+		for _, id := range slices.Concat(recordsOf[state.Backend](sn, key), recordsOf[state.Admin](sn, key),
+			recordsOf[state.Health](sn, key)) {
+			ops = append(ops, state.Del(id.Class, id.Kind, id.Key))
+		}
+		return ops, nil
+	})
+}

@@ -1,0 +1,115 @@
+package service
+
+import (
+	"cmp"
+	"context"
+	"net/netip"
+
+	"nodenet/api"
+	"nodenet/internal/state"
+	"nodenet/spec"
+)
+
+// List lists all services with their backends.
+func (ss *Services) List(sn *state.Snapshot) []api.Service {
+	out := []api.Service{}
+	v := sn.View()
+	announced := ss.announced()
+	for s := range v.Services() {
+		a := serviceOf(sn, v, s)
+		a.Announced = announcementsOf(s, announced)
+		out = append(out, a)
+	}
+	return out
+}
+
+// Show returns one service. With count it asks all nodes for the connections of
+// its backends.
+func (ss *Services) Show(ctx context.Context, name string, count bool) (*api.Service, error) {
+	sn := ss.Store.Snapshot()
+	v := sn.View()
+	s := v.Service(spec.KeyOf(name))
+	if s == nil {
+		return nil, noService(name)
+	}
+	out := serviceOf(sn, v, s)
+	out.Announced = announcementsOf(s, ss.announced())
+	if count {
+		ss.countConns(ctx, v, s, &out)
+	}
+	return &out, nil
+}
+
+func serviceOf(sn *state.Snapshot, v *state.View, s *state.ServiceView) api.Service {
+	a := api.Service{Service: s.Service, Backends: []api.ServiceBackend{}}
+	a.VIP, a.VIP6, a.Ports = s.VIP, s.VIP6, s.Ports
+	a.Ready, a.Total = s.Count()
+	for i := range s.Backends {
+		a.Backends = append(a.Backends, backendOf(sn, v, s, &s.Backends[i]))
+	}
+	return a
+}
+
+func backendOf(sn *state.Snapshot, v *state.View, s *state.ServiceView, b *state.BackendOf) api.ServiceBackend {
+	out := api.ServiceBackend{
+		Addr: b.Addr, Name: backendName(v, b), Endpoint: b.Endpoint, Ready: b.Ready, Why: b.Why,
+		Weight: int(cmp.Or(b.Declared, b.Weight, 1)), Failed: b.Failed, Share: int(b.Step) * 100 / state.Steps,
+	}
+	for i, target := range b.Targets {
+		out.Ports = append(out.Ports, spec.Port{Name: s.Ports[i].Name, Protocol: s.Ports[i].Protocol, Port: target})
+	}
+	if e := v.Endpoint(b.Node, b.Endpoint); e != nil {
+		out.Names = e.Names()
+	}
+	if b.Endpoint == "" {
+		out.Port = portOfKey(b.Key)
+	}
+	if nv := v.NodeByID(b.Node); nv != nil {
+		out.Zone = nv.Zone
+	}
+	if b.Node != "" {
+		out.Node = v.NodeName(b.Node)
+	}
+	if b.By != "" {
+		out.By = v.NodeName(b.By)
+	}
+	if h := v.HealthOf(sn, s, b); h != nil && s.Probe != nil {
+		out.Since, out.Health = h.Since, "failing"
+		if h.OK {
+			out.Health = "ok"
+		}
+	}
+	if a, ok := state.Lookup[state.Admin](sn, adminID(s, b)); ok && a.Drain {
+		out.Draining, out.Until = true, a.Until
+	}
+	return out
+}
+
+// backendName is what people call a backend; "" of an explicit one.
+func backendName(v *state.View, b *state.BackendOf) string {
+	if e := v.Endpoint(b.Node, b.Endpoint); e != nil {
+		return cmp.Or(e.Name, e.ID)
+	}
+	return b.Endpoint
+}
+
+// announcementsOf picks those of one service, in its order.
+func announcementsOf(s *state.ServiceView, all map[netip.Addr]api.Announcement) []api.Announcement {
+	if !s.Announce {
+		return nil
+	}
+	var out []api.Announcement
+	for _, addr := range s.Addresses {
+		if a, ok := all[addr]; ok {
+			out = append(out, a)
+		}
+	}
+	return out
+}
+
+func (ss *Services) announced() map[netip.Addr]api.Announcement {
+	if ss.Announced == nil {
+		return nil
+	}
+	return ss.Announced()
+}

@@ -1,0 +1,126 @@
+package service
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"nodenet/internal/controller"
+	"nodenet/internal/state"
+	"nodenet/ipam"
+	"nodenet/spec"
+)
+
+// RunVIPs gives services that name no address or node port what they need, and
+// removes records of services and backends that are gone.
+func (ss *Services) RunVIPs(ctx context.Context) error {
+	return ss.Keep(ctx, controller.Task{Name: "addresses of services", Every: 10 * time.Second,
+		Do: func(ctx context.Context) error {
+			sn := ss.Store.Snapshot()
+			return errors.Join(ss.assignVIPs(ctx), ss.writeUnchanged(ctx, sn, ss.orphanOps(sn, time.Now(), ss.IsSynced())))
+		}})
+}
+
+// assignVIPs allocates for services that have no address or node port yet. One
+// node does it for each, among those that declare it: nodes with the same
+// Nodefile must not compete.
+func (ss *Services) assignVIPs(ctx context.Context) error {
+	sn := ss.Store.Snapshot()
+	v := sn.View()
+	v4, v6 := sn.ServiceRanges()
+	var errs []error
+	for s := range v.Services() {
+		if !needsVIP(s, v4, v6) || v.Chosen(s.Key(), mayAssign(sn, s)) != ss.Self {
+			continue
+		}
+		if _, err := ss.Space.Write(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
+			return ss.vipOps(sn, s.Service)
+		}); err != nil {
+			errs = append(errs, fmt.Errorf("service %s: %w", s.FullName(), err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// mayAssign selects the nodes that may allocate for a service. A suspect node keeps its
+// turn: the address that it gave may be on its way.
+func mayAssign(sn *state.Snapshot, s *state.ServiceView) func(*state.NodeView) bool {
+	return func(nv *state.NodeView) bool {
+		if !nv.Self && !nv.State.Living() {
+			return false
+		}
+		return s.Source != spec.FromNodefile ||
+			sn.Has(state.ID{Class: state.Owner, Kind: state.KindService, Owner: nv.ID, Key: s.Key()})
+	}
+}
+
+func needsVIP(s *state.ServiceView, v4, v6 netip.Prefix) bool {
+	if s.External != "" {
+		return false
+	}
+	if !s.VIP.IsValid() && !s.VIP6.IsValid() && s.NeedsOffset(v4, v6) {
+		return true
+	}
+	return s.NodePorts && slices.ContainsFunc(s.Ports, func(p spec.ServicePort) bool {
+		return p.NodePort == 0 && p.Last == 0
+	})
+}
+
+// vipOps returns the ops that give a service what it asked to have allocated.
+func (ss *Services) vipOps(sn *state.Snapshot, s spec.Service) ([]state.Op, error) {
+	rec, _ := sn.Get(state.ID{Class: state.Cluster, Kind: state.KindVIP, Key: s.Key()})
+	if err := rec.Invalid(); err != nil {
+		return nil, fmt.Errorf("its allocated address cannot be read (%w): upgrade nodenet on this node, or remove "+
+			"the service and add it again", err)
+	}
+	old, _ := state.Claim[state.VIP](&rec)
+	var vip state.VIP
+	if old != nil {
+		vip.Addr = old.Addr
+	}
+	if s.External != "" {
+		return nil, nil
+	}
+	if !vip.Addr.IsValid() && s.NeedsOffset(sn.ServiceRanges()) {
+		a, err := ipam.AllocateVIP(sn, ss.Self, ss.RingID(), ss.Config.ServiceRange.Prefix,
+			[]netip.Addr{ss.Config.ServiceRange.DNS}, netip.Addr{})
+		if err != nil {
+			return nil, err
+		}
+		vip.Addr = a
+	}
+	if s.NodePorts {
+		vip.NodePorts = map[string]uint16{}
+		first, last := ss.Config.ServiceRange.NodePorts.First, ss.Config.ServiceRange.NodePorts.Last
+		for _, p := range s.Ports {
+			key := fmt.Sprintf("%d/%s", p.Port, p.Protocol)
+			switch {
+			case p.NodePort != 0 || p.Last != 0: // a range has none
+			case old != nil && old.NodePorts[key] != 0:
+				vip.NodePorts[key] = old.NodePorts[key]
+			default:
+				taken := append(portsOf(vip.NodePorts), ipam.PublishedPorts(sn, p.Protocol, first, last)...)
+				np, err := ipam.AllocateNodePort(sn, ss.Self, ss.RingID(), first, last, 0, taken...)
+				if err != nil {
+					return nil, err
+				}
+				vip.NodePorts[key] = np
+			}
+		}
+	}
+	if !vip.Addr.IsValid() && len(vip.NodePorts) == 0 {
+		return nil, nil
+	}
+	return []state.Op{state.Put(state.Cluster, state.KindVIP, s.Key(), vip)}, nil
+}
+
+func portsOf(m map[string]uint16) []uint16 {
+	out := make([]uint16, 0, len(m))
+	for _, p := range m {
+		out = append(out, p)
+	}
+	return out
+}

@@ -1,0 +1,98 @@
+package space
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"nodenet/api"
+	"nodenet/internal/state"
+	"nodenet/internal/statedir"
+	"nodenet/ipam"
+	"nodenet/spec"
+)
+
+// Leave gives the node's address space to another node and announces its end to the
+// peers. Its workloads must be detached before.
+func (sp *Space) Leave(ctx context.Context) (err error) {
+	if err := sp.WaitDeclared(ctx); err != nil {
+		return err
+	}
+	if !sp.leaving.CompareAndSwap(false, true) {
+		return api.Errorf(api.CodeNotReady, "the node is leaving already")
+	}
+	defer func() {
+		if err != nil {
+			sp.leaving.Store(false)
+		}
+	}()
+	heir := sp.Store.Snapshot().View().Chosen("take over from "+string(sp.Self),
+		func(o *state.NodeView) bool { return !o.Self && o.Available() })
+	if heir == "" {
+		return api.Errorf(api.CodeNotReady, "no other node is alive to take over this node's address space: start "+
+			"one, or just stop this daemon")
+	}
+	if err := sp.checkNoWorkloads(sp.Store.Snapshot()); err != nil {
+		return err
+	}
+	if err := ipam.HandOver(ctx, sp.Store, sp.Self, sp.RingID(), heir, asker{sp}); err != nil {
+		return fmt.Errorf("hand the address space over: %w", err)
+	}
+	_, err = sp.Store.Write(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
+		if err := sp.checkNoWorkloads(sn); err != nil {
+			return nil, err
+		}
+		// A donation that was requested before may have arrived in the meantime.
+		for _, spec := range sp.specs(sn) {
+			if ring := ipam.Resolve(sn, spec.Ring, sp.RingID()); ring != nil && len(ring.Owned(sp.Self)) > 0 {
+				return nil, api.Errorf(api.CodeNotReady, "more address space arrived while it was handed over: try again")
+			}
+		}
+		ops := slices.Concat(deletions[state.Block](sn, sp.Self), deletions[spec.Service](sn, sp.Self),
+			deletions[spec.Network](sn, sp.Self))
+		self, ok := state.Lookup[state.Node](sn, state.SelfID(sp.Self))
+		if !ok {
+			return nil, fmt.Errorf("leave: own node record is missing")
+		}
+		gone := *self
+		gone.Left = true
+		return append(ops, state.Put(state.Owner, state.KindNode, "self", gone)), nil
+	})
+	if err != nil {
+		return err
+	}
+	if err := sp.Goodbye(ctx); err != nil {
+		return fmt.Errorf("announce the end to the peers: %w", err)
+	}
+	if err := statedir.NoteLeaving(sp.Dir); err != nil {
+		return err
+	}
+	sp.Log.Info("left the cluster", "heir", heir.Short())
+	return nil
+}
+
+// deletions removes a node's own records of a kind.
+func deletions[T any](sn *state.Snapshot, self state.NodeID) (ops []state.Op) {
+	for r := range state.All[T](sn) {
+		if r.ID.Owner == self {
+			ops = append(ops, state.Del(state.Owner, r.ID.Kind, r.ID.Key))
+		}
+	}
+	return ops
+}
+
+// checkNoWorkloads refuses while addresses are in use.
+func (sp *Space) checkNoWorkloads(sn *state.Snapshot) error {
+	var left []string
+	for rec, e := range state.Claims[state.Endpoint](sn) {
+		if rec.ID.Owner == sp.Self && e.Kind != state.EndpointStatic {
+			left = append(left, e.Title())
+		}
+	}
+	if len(left) == 0 {
+		return nil
+	}
+	return api.Invalid("%d workloads are attached (%s): detach them first", len(left),
+		strings.Join(left[:min(3, len(left))], ", "))
+}

@@ -1,0 +1,28 @@
+package probe
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+)
+
+// register adds the metrics nodenet_paths_*.
+func (p *Prober) register(reg prometheus.Registerer) {
+	f := promauto.With(reg)
+	gauge := func(name, help string, value func(*finding) bool) {
+		f.NewGaugeFunc(prometheus.GaugeOpts{Name: "nodenet_paths_" + name, Help: help}, func() (n float64) {
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			for k, x := range p.found {
+				if p.ways[k].Alive && value(x) {
+					n++
+				}
+			}
+			return n
+		})
+	}
+	gauge("tried", "Ways to living nodes that were tried.", func(*finding) bool { return true })
+	gauge("trouble", "Ways to living nodes on which packets are lost.",
+		func(x *finding) bool { return x.problem().What != "" })
+	gauge("narrow", "Ways to living nodes that carry smaller packets than this node's device.",
+		func(x *finding) bool { return x.mtu > 0 && x.mtu < p.full })
+}

@@ -1,0 +1,267 @@
+package probe
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/netip"
+	"strings"
+	"time"
+
+	"nodenet/internal/controller"
+	"nodenet/internal/state"
+)
+
+const (
+	answerTime = time.Second     // that a volley waits for answers
+	askTime    = 3 * time.Second // for a question over the sync stream
+	ladder     = 32              // sizes that one volley of a search tries
+	badLoss    = 0.1             // share of lost packets that people should know of
+)
+
+// wire carries probes. Sizes are those of whole IP packets between the nodes, in bytes.
+type wire interface {
+	// open makes it ready until close is called.
+	open(ctx context.Context) (close func(), err error)
+	set(ways map[key]Way)
+	// volley sends a probe of each size, the least possible for 0, that no router may
+	// fragment. It waits until all are answered, but not longer than answerTime.
+	volley(ctx context.Context, w *Way, sizes ...int) answers
+	// knock sends a few small probes that need no answer.
+	knock(w *Way)
+	// received counts the probes that came from a node.
+	received(node state.NodeID) uint32
+	// counts returns the totals of small probes to a node.
+	counts(node state.NodeID) counts
+}
+
+// answers are what came back of a volley.
+type answers struct {
+	any     bool
+	largest int // size of the largest probe that was answered
+	rtt     time.Duration
+}
+
+// try sends probes by a way and returns what they found, after the earlier finding.
+// stream is the error of the last connection for replication; empty: there is one.
+func (p *Prober) try(ctx context.Context, w *Way, old *finding, full int, stream string) *finding {
+	f := &finding{}
+	if old != nil {
+		*f = *old
+	}
+	f.tried, f.why = time.Now(), Problem{}
+	if stream != "" {
+		f.why = p.checkStream(ctx, w, stream)
+	}
+	if w.Port != 0 || w.From.IsValid() {
+		f.why = join(f.why, p.measure(ctx, w, f, full))
+	}
+	if f.why.What == "" {
+		f.strikes = 0
+	} else {
+		f.strikes++
+	}
+	return f
+}
+
+// measure fills in round trip, loss and MTU, or returns why packets do not arrive.
+func (p *Prober) measure(ctx context.Context, w *Way, f *finding, full int) Problem {
+	want := full
+	if f.mtu > 0 {
+		want = min(f.mtu, full)
+	}
+	var a answers
+	for range 2 {
+		if a = p.wire.volley(ctx, w, 0, 0, 0, want, full); a.largest >= want || ctx.Err() != nil {
+			break
+		}
+	}
+	f.rtt = a.rtt
+	if !a.any {
+		f.loss = nil
+		if ctx.Err() != nil {
+			return Problem{}
+		}
+		return p.explain(ctx, w)
+	}
+	switch {
+	case a.largest >= full:
+		f.mtu = full
+	case a.largest < want: // nothing that large arrives any more
+		f.mtu, f.searched = cmp.Or(p.search(ctx, w, a.largest, want), f.mtu), time.Now()
+	case time.Since(f.searched) >= search:
+		f.mtu, f.searched = cmp.Or(p.search(ctx, w, want, full), f.mtu), time.Now()
+	}
+	if w.Port == 0 {
+		return Problem{}
+	}
+	f.loss = f.loss.add(p.wire.counts(w.Node))
+	const fix = "look for errors of the network cards (`ip -s link`), overload and bad cables between the nodes"
+	to, from := f.loss.shares()
+	switch {
+	case !f.loss.lasting():
+	case to >= badLoss:
+		return Problem{fmt.Sprintf("%.0f %% of the packets to it are lost", 100*to), fix}
+	case from >= badLoss:
+		return Problem{fmt.Sprintf("%.0f %% of the packets from it are lost", 100*from), fix}
+	}
+	return Problem{}
+}
+
+// search finds the largest packet that arrives, from a size that does and one that does
+// not; 0: nothing in between arrived. Errors of routers (RFC 1191) are not relied on:
+// many networks drop them.
+func (p *Prober) search(ctx context.Context, w *Way, good, bad int) (found int) {
+	for bad-good > 1 {
+		step := (bad - good + ladder) / (ladder + 1)
+		var sizes []int
+		for s := good + step; s < bad; s += step {
+			sizes = append(sizes, s)
+		}
+		a := p.wire.volley(ctx, w, sizes...)
+		if a.any {
+			good, found = a.largest, a.largest
+		} else if found == 0 {
+			return 0 // there is less than a step to gain, or the network is down
+		}
+		bad = min(bad, good+step)
+	}
+	return found
+}
+
+// checkStream tries to connect: a large cluster has no streams between most nodes.
+func (p *Prober) checkStream(ctx context.Context, w *Way, last string) Problem {
+	_, err := p.ask(ctx, w)
+	if err == nil || p.o.Refused(err) || ctx.Err() != nil {
+		return Problem{}
+	}
+	if i := strings.LastIndex(last, ": "); i >= 0 {
+		last = last[i+2:]
+	}
+	port := fmt.Sprintf("%d/tcp", p.o.SyncPort)
+	return Problem{fmt.Sprintf("no connection to its port %s (%s): the tables of both may differ", port, last),
+		open(port, w)}
+}
+
+// open is the advice where it is not known who drops packets.
+func open(port string, w *Way) string {
+	return fmt.Sprintf("open %s between %s and %s, in the firewalls of both nodes and in between", port, w.Local,
+		w.Remote)
+}
+
+// The method by which a node asks another one what it received of it.
+const methodKnock = "paths.knock"
+
+type knock struct {
+	Port uint16 `cbor:"1,keyasint"` // of the tunnel
+}
+
+type knocked struct {
+	Heard uint32     `cbor:"1,keyasint,omitempty"` // probes of the node that asks
+	Cause string     `cbor:"2,keyasint,omitempty"` // why others are dropped there
+	Fix   string     `cbor:"3,keyasint,omitempty"`
+	Seen  netip.Addr `cbor:"4,keyasint,omitzero"` // see Options.Odd
+}
+
+func (p *Prober) ask(ctx context.Context, w *Way) (knocked, error) {
+	return controller.Ask[knocked](ctx, p.o.Peers, w.Node, methodKnock, askTime, knock{w.Port})
+}
+
+// Handlers answer other nodes.
+func (p *Prober) Handlers() map[string]controller.Handler {
+	return map[string]controller.Handler{methodKnock: controller.Handle(p.answer)}
+}
+
+// answer tells a node what arrived here, and sends it probes to count for itself.
+func (p *Prober) answer(_ context.Context, from state.NodeID, q knock) (a knocked, err error) {
+	a.Heard, a.Seen = p.wire.received(from), p.o.Odd(from)
+	p.mu.Lock()
+	w, ok := p.ways[key{from, q.Port}]
+	p.mu.Unlock()
+	if ok && q.Port != 0 {
+		p.wire.knock(&w)
+		a.Cause, a.Fix = p.o.Cause(q.Port, w.Remote)
+	}
+	return a, nil
+}
+
+// explain finds out in which direction packets are lost, and why.
+func (p *Prober) explain(ctx context.Context, w *Way) Problem {
+	if w.Port == 0 {
+		return p.explainRoute(ctx, w)
+	}
+	port, here := fmt.Sprintf("%d/udp", w.Port), p.wire.received(w.Node)
+	before, err := p.ask(ctx, w)
+	if err != nil {
+		if p.o.Refused(err) {
+			return Problem{} // an older version, which does not answer probes
+		}
+		return Problem{"no answer from its port " + port, open(port, w)}
+	}
+	if p.wire.volley(ctx, w, 0, 0, 0).any {
+		return Problem{}
+	}
+	after, err := p.ask(ctx, w)
+	if err != nil {
+		return Problem{}
+	}
+	arrives, returns := after.Heard != before.Heard, p.wire.received(w.Node) != here
+	if after.Seen.IsValid() && !returns {
+		return Problem{fmt.Sprintf("this node gives %s as its address, but its connections come from %s there", w.Local,
+			after.Seen), fmt.Sprintf("write `advertise %s` into the node block of this node's Nodefile, or stop the "+
+			"translation of addresses between the nodes", after.Seen)}
+	}
+	if odd := p.o.Odd(w.Node); odd.IsValid() && !arrives {
+		return Problem{fmt.Sprintf("it gives %s as its address, but its connections come from %s", w.Remote, odd),
+			fmt.Sprintf("on %s: write `advertise %s` into the node block of the Nodefile, or stop the translation of "+
+				"addresses between the nodes", w.Name, odd)}
+	}
+	cause, fix := p.o.Cause(w.Port, w.Remote)
+	if cause == "" {
+		fix = fmt.Sprintf("let %s from %s in on this node, and in firewalls in between", port, w.Remote)
+	} else {
+		cause = ": " + cause
+	}
+	in := Problem{"its packets to port " + port + " do not arrive here" + cause, fix}
+	if after.Cause != "" {
+		after.Cause = ": " + after.Cause
+	} else {
+		after.Fix = fmt.Sprintf("let %s from %s in, and in firewalls in between", port, w.Local)
+	}
+	out := Problem{"packets to its port " + port + " do not arrive there" + after.Cause,
+		"on " + w.Name + ": " + after.Fix}
+	switch {
+	case arrives && returns:
+		return Problem{} // it works again, or loses most packets: the next try will tell
+	case arrives:
+		return in
+	case returns:
+		return out
+	}
+	return join(out, in)
+}
+
+// explainRoute looks whether only packets with addresses of workloads are lost. Where
+// the nodes' own echoes get no answer either, a firewall may drop echoes alone.
+func (p *Prober) explainRoute(ctx context.Context, w *Way) Problem {
+	own := *w
+	own.From, own.To = w.Local, w.Remote
+	if !p.wire.volley(ctx, &own, 0, 0, 0).any {
+		return Problem{}
+	}
+	return Problem{fmt.Sprintf("%s does not answer %s, though %s answers: the network between drops packets with "+
+		"addresses of workloads", w.To, w.From, w.Remote),
+		"switch off the source check of the cloud, hypervisor or switch, or set `overlay vxlan` for the network on " +
+			"all nodes"}
+}
+
+// join makes one problem of two.
+func join(a, b Problem) Problem {
+	switch {
+	case a.What == "":
+		return b
+	case b.What == "":
+		return a
+	}
+	return Problem{a.What + "; " + b.What, a.Fix + "; " + b.Fix}
+}

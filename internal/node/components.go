@@ -1,0 +1,240 @@
+package node
+
+import (
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"os"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"nodenet/api"
+	"nodenet/config"
+	"nodenet/dhcp"
+	"nodenet/dns"
+	"nodenet/gossip"
+	"nodenet/ingress"
+	"nodenet/ingress/certs"
+	"nodenet/internal/base/fdstore"
+	"nodenet/internal/base/reconcile"
+	"nodenet/internal/compat/oldmetrics"
+	"nodenet/internal/controller"
+	"nodenet/internal/controller/publish/sockets"
+	"nodenet/internal/diag/probe"
+	"nodenet/internal/state"
+	"nodenet/ipam"
+	"nodenet/lb"
+	"nodenet/lb/announce"
+	"nodenet/overlay"
+)
+
+// components keep something outside the process equal to the state.
+type components struct {
+	parts    parts
+	sockets  *fdstore.Systemd // nil: no service manager
+	overlay  *overlay.Overlay
+	lb       *lb.LB
+	announce *announce.Speaker
+	dns      *dns.Server
+	dhcp     *dhcp.Server
+	leases   *dhcp.LeaseTable
+	gossip   *gossip.Gossip
+	ingress  *ingress.Server
+	certs    *certs.Certs
+	paths    *probe.Prober
+	taken    chan struct{} // there is something new on the host
+	narrowed chan struct{} // the MTU of a way changed
+}
+
+func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
+	log := func(part string) *slog.Logger { return n.Log.With("part", part) }
+	n.taken, n.narrowed = make(chan struct{}, 1), make(chan struct{}, 1)
+	n.overlay, err = overlay.New(overlay.Options{
+		Logger: log("overlay"), Registry: reg, StateDir: n.dir, Part: n.parts.of("overlay"),
+		HostChanged: func() {
+			_ = n.host.look() // the status shows an error
+			reconcile.Wake(n.taken)
+		}, Explain: sockets.Explain, Guard: guardUplinks(n.dir),
+		OtherLink: func(name string) { n.lb.LinkChanged(name) },
+	})
+	if err != nil {
+		return err
+	}
+	if n.sockets, err = fdstore.OpenSystemd(log("sockets")); err != nil {
+		return err
+	}
+	lbOptions := lb.Options{Logger: log("lb"), Registry: reg, Conntrack: n.overlay.Conntrack(), Part: n.parts.of("lb"),
+		SlowPath: n.Config.Node.SlowPath,
+		Host:     func() (lb.Host, error) { return containerHost(n.dir, n.Config.ServiceRange.DNS) },
+		Moved:    func(hostIf string) { n.attachments.Follow(context.Background(), hostIf) }}
+	dnsOptions := dns.Options{
+		Servers: n.Config.Servers, Logger: log("dns"), Registry: oldmetrics.Extend(reg), Ready: n.ready,
+		Part:    n.parts.of("dns"),
+		Subnets: controller.HostSubnets, Explain: sockets.Explain,
+		Load: func() ([]config.Server, error) {
+			cfg, err := loadConfig(n.opts)
+			if err != nil {
+				return nil, err
+			}
+			return cfg.Servers, nil
+		},
+	}
+	announceOptions := announce.Options{
+		Logger: log("announce"), Registry: reg, Part: n.parts.of("announce"),
+		Changed: func(links []announce.Link) { n.lans.SetLinks(links); reconcile.Wake(n.taken) },
+		// What arrives for an external address is balanced once some rules are in the kernel.
+		Ready: func() bool { st := n.lb.Status(); return st.OK && st.Applied > 0 },
+	}
+	n.certs = n.newCerts()
+	ingressOptions := ingress.Options{
+		HTTP: n.Config.Node.Ingress.HTTP, HTTPS: n.Config.Node.Ingress.HTTPS,
+		Balancers: n.Config.Node.Balancers, Logger: log("ingress"), Registry: reg, Part: n.parts.of("ingress"),
+		Explain:      sockets.Explain,
+		Certificates: n.certs,
+	}
+	if n.sockets != nil {
+		ingressOptions.Keeper = fdstore.New(n.sockets, "ingress-", log("ingress"))
+		lbOptions.Keeper = fdstore.New(n.sockets, "lb-", log("lb"))
+		dnsOptions.Keeper = fdstore.New(n.sockets, "dns-", log("dns"))
+		announceOptions.Sockets = fdstore.New(n.sockets, "announce-", log("announce"))
+	}
+	if n.lb, err = lb.New(lbOptions); err != nil {
+		return err
+	}
+	if n.announce, err = announce.New(announceOptions); err != nil {
+		return err
+	}
+	if n.dns, err = dns.New(dnsOptions); err != nil {
+		return err
+	}
+	n.ingress = ingress.New(ingressOptions)
+	n.openPaths(reg)
+	n.openLeases()
+	n.dhcp = dhcp.New(dhcp.Options{
+		Leases: n.leases, Owns: n.overlay.Owns, Logger: log("dhcp"), Registry: reg, Part: n.parts.of("dhcp"),
+		Explain: sockets.Explain,
+	})
+	return nil
+}
+
+func (n *Node) openGossip(secret []byte, reg *prometheus.Registry) (err error) {
+	// An address that may change is followed; the sockets need not.
+	bind := netip.Addr{}
+	if n.host.fixed() {
+		bind = n.host.now().Advertise
+	}
+	n.gossip, err = gossip.New(gossip.Options{
+		Identity: n.identity, Cluster: n.cluster, Secret: secret, SecretFile: n.Config.Cluster.Secret, StateDir: n.dir,
+		Store: n.Store, Name: n.Config.Node.Name, Advertise: n.host.now().Advertise, Bind: bind,
+		GossipPort: n.Config.Cluster.GossipPort, SyncPort: n.Config.Cluster.SyncPort, Join: n.Config.Cluster.Join,
+		Handlers: n.handlers(), Logger: n.Log.With("part", "gossip"), Registry: reg, Part: n.parts.of("gossip"),
+		Reachable: func() []netip.Addr { return n.host.now().Reachable },
+		Elsewhere: func() {
+			_ = n.host.look() // the status shows an error
+			reconcile.Wake(n.taken)
+		},
+	})
+	if err == nil {
+		n.host.reached = n.gossip.Reached
+	}
+	return err
+}
+
+// openLeases makes the table of DHCP leases, which take their addresses from ipam.
+func (n *Node) openLeases() {
+	n.leases = dhcp.NewLeaseTable(n.Store, n.allocateLease)
+	n.leases.Now = n.Now
+	n.leases.Settle = func(ctx context.Context, rev uint64) { // the bridge drops what a client sends before
+		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		_ = n.lb.Wait(ctx, rev)
+	}
+	// How much is left of the opened blocks of a network, and of the next one.
+	n.leases.Free = func(network string) float64 {
+		sn := n.Store.Snapshot()
+		nw, ok := n.Network(sn, network)
+		if !ok {
+			return 0
+		}
+		used, total, err := ipam.InUse(sn, n.Self, n.RingID(), *nw, time.Now())
+		if err != nil || total == 0 {
+			return 0
+		}
+		ops, _ := n.alloc.Ahead(sn, n.Self, n.RingID(), *nw)
+		for _, op := range ops {
+			total += ipam.Size(op.Value.(state.Block).Prefix)
+		}
+		return 1 - float64(used)/float64(total)
+	}
+}
+
+// newCerts makes the certificates of web services.
+func (n *Node) newCerts() *certs.Certs {
+	env, ports := n.Env, n.Config.Node.Ingress
+	env.Log, env.Part = n.Log.With("part", "certificates"), n.parts.of("certificates")
+	return certs.New(certs.Options{Env: env, HTTP: ports.HTTP, HTTPS: ports.HTTPS, Directory: n.Config.Cluster.ACME,
+		Secrets: func() (out []certs.Secret) {
+			for _, s := range n.gossip.ValidSecrets() {
+				out = append(out, certs.Secret{Print: gossip.Fingerprint(s), Bytes: s})
+			}
+			return out
+		}})
+}
+
+// allocateLease chooses an address for a DHCP client.
+func (n *Node) allocateLease(sn *state.Snapshot, network string, c dhcp.Client,
+	reserved func(netip.Addr) bool) (dhcp.Allocation, error) {
+	if err := n.space.MayAllocate(); err != nil {
+		return dhcp.Allocation{}, err
+	}
+	nw, ok := n.Network(sn, network)
+	if !ok {
+		return dhcp.Allocation{}, fmt.Errorf("network %s is not declared on this node", network)
+	}
+	g, ops, err := n.alloc.Allocate(sn, n.Self, ipam.Request{
+		Network: *nw, RingID: n.RingID(), ID: ipam.LeaseClient(c.MAC.String()), Name: c.Hostname, MAC: c.MAC.String(),
+		ClientID: hex.EncodeToString(c.ID), Want: c.Requested, Now: n.Now(), Held: reserved,
+	})
+	if err != nil && c.Requested.IsValid() {
+		// A server may give another address than the requested one (RFC 2131 §4.3.1).
+		c.Requested = netip.Addr{}
+		return n.allocateLease(sn, network, c, reserved)
+	}
+	if errors.Is(err, ipam.ErrExhausted) || errors.Is(err, ipam.ErrNeedSpace) {
+		err = fmt.Errorf("%w: %w", dhcp.ErrExhausted, err)
+	}
+	return dhcp.Allocation{Addr: g.Addr, Subnet: dhcp.Subnet{Prefix: g.Prefix, Router: g.Gateway}, Ops: ops}, err
+}
+
+// announced returns for each external address which node answers for it.
+func (n *Node) announced() map[netip.Addr]api.Announcement {
+	out := map[netip.Addr]api.Announcement{}
+	if n.announce == nil { // tests without a network
+		return out
+	}
+	v := n.Store.Snapshot().View()
+	for _, a := range n.announce.Addresses() {
+		x := api.Announcement{Addr: a.Addr, Node: a.Name, Here: a.Mine, State: a.State, Device: a.Link,
+			Problem: a.Trouble()}
+		if a.Mine && a.MAC != (announce.MAC{}) {
+			x.MAC = a.MAC.String()
+		}
+		if a.To != "" {
+			x.To = v.NodeName(a.To)
+		}
+		out[a.Addr] = x
+	}
+	return out
+}
+
+// stopAnswering takes back what the kernel answers for by itself, when the
+// node leaves: another node takes the addresses over at once.
+func stopAnswering(log *slog.Logger) {
+	if _, err := announce.Cleanup(context.Background()); err != nil && !os.IsNotExist(err) {
+		log.Error("external addresses are answered for a few seconds more", "err", err)
+	}
+}

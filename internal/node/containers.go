@@ -1,0 +1,31 @@
+package node
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+
+	"nodenet/dns/plugin/forward"
+	"nodenet/internal/runtime/setup"
+	"nodenet/lb"
+	"nodenet/overlay"
+)
+
+// containerHost describes this host for the containers on bridges of their own runtimes.
+func containerHost(stateDir string, resolver netip.Addr) (h lb.Host, _ error) {
+	v4, v6, err := overlay.ForwardingOf(stateDir)
+	if err != nil {
+		return h, err
+	}
+	h.Forwarding[lb.V4], h.Forwarding[lb.V6] = lb.Forwarding(v4), lb.Forwarding(v6)
+	links, err := net.Interfaces()
+	if err != nil {
+		return h, fmt.Errorf("list links: %w", err)
+	}
+	for _, l := range links {
+		h.Links = append(h.Links, l.Name)
+	}
+	h.Resolver, h.NameServers = resolver, slices.Concat(setup.DockerDNS("/"), forward.HostNameservers())
+	return h, nil
+}

@@ -1,0 +1,199 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"net/netip"
+	"os"
+	"slices"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"nodenet/api"
+	"nodenet/config"
+	"nodenet/dns"
+	"nodenet/gossip"
+	"nodenet/ingress/webroutes"
+	"nodenet/internal/controller"
+	"nodenet/internal/controller/attach"
+	"nodenet/internal/controller/declare"
+	"nodenet/internal/controller/lans"
+	"nodenet/internal/controller/members"
+	"nodenet/internal/controller/names"
+	"nodenet/internal/controller/network"
+	"nodenet/internal/controller/policy"
+	"nodenet/internal/controller/publish"
+	"nodenet/internal/controller/publish/sockets"
+	"nodenet/internal/controller/rules"
+	"nodenet/internal/controller/service"
+	"nodenet/internal/controller/service/health"
+	"nodenet/internal/controller/space"
+	"nodenet/internal/controller/versions"
+	"nodenet/internal/diag/doctor"
+	"nodenet/internal/diag/explain"
+	"nodenet/internal/runtime/docker"
+	"nodenet/internal/runtime/nomad"
+	"nodenet/internal/state"
+	"nodenet/lb"
+	"nodenet/lb/announce"
+	"nodenet/overlay"
+	"nodenet/spec"
+)
+
+// controllers change records, for commands and by themselves.
+type controllers struct {
+	space       *space.Space
+	members     *members.Members
+	versions    *versions.Versions
+	networks    *network.Networks
+	ports       *publish.Ports
+	services    *service.Services
+	health      *health.Health
+	attachments *attach.Attachments
+	policies    *policy.Policies
+	webRoutes   *webroutes.Routes
+	names       *names.Names
+	lans        *lans.LANs
+	declarer    *declare.Declarer
+	rules       *rules.Rules
+	doctor      *doctor.Doctor
+	explainer   *explain.Explainer
+	docker      *docker.Docker
+	podman      *docker.Podman
+	nomad       *nomad.Nomad
+}
+
+func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err error) {
+	n.sync.Node = n
+	advertise := func() netip.Addr { return n.host.now().Advertise }
+	n.space = space.New(space.Options{
+		Env: n.Env, Alloc: n.alloc, Dir: n.dir, Restored: restored, Route: n.routeTo,
+		Goodbye: func(ctx context.Context) error { return n.gossip.Leave(ctx) },
+	})
+	n.versions = &versions.Versions{Env: n.Env}
+	n.members = members.New(members.Options{Env: n.Env, Gossip: func() members.Gossip { return n.gossip },
+		TombstoneAge: tombstoneAge})
+	n.networks = network.New(n.Env)
+	resolvers := func(v *state.View) []netip.Addr { l := n.host.now(); return dnsAddrs(v, l, overlay.Derive(v, l)) }
+	n.ports = publish.New(publish.Options{
+		Env: n.Env, Sockets: sockets.Kernel{}, NoSCTP: func() bool { return !lb.TracksSCTP() },
+		Binds: true, Resolvers: resolvers,
+	})
+	n.services = service.New(service.Options{
+		Env: n.Env, Space: n.space, Ports: n.ports, Announced: n.announced,
+		Flows: translated, Requests: n.ingress.Requests,
+	})
+	env := n.Env
+	env.Log = n.Log.With("part", "health")
+	n.health = health.New(health.Options{Env: env, Registry: reg, Runner: n.parts.of("health"), Explain: sockets.Explain})
+	n.attachments = attach.New(attach.Options{
+		Env: n.Env, Space: n.space, Alloc: n.alloc, Links: n.overlay, Bridges: n.overlay, Ports: n.ports,
+		CheckLabels: func(namespace string, labels map[string]string) error {
+			return errors.Join(n.services.CheckLabels(namespace, labels), webroutes.CheckLabels(namespace, labels))
+		},
+		RouteServices: n.overlay.RouteServices,
+		LabelsFollow:  func(a *spec.Attachment) bool { return n.docker.LabelsFollow(a) || n.podman.LabelsFollow(a) },
+		Held:          n.leases.Offered, Advertise: advertise, Boot: n.boot,
+		Resolver: func(namespace string) api.DNSConfig {
+			return dns.WorkloadConfig(dns.ClusterZone(n.Config.Servers), namespace, n.Config.ServiceRange.DNS)
+		},
+	})
+	env.Log, env.Part = n.Log.With("part", "podman"), n.parts.of("podman")
+	n.podman = docker.NewPodman(docker.PodmanOptions{Env: env, Describe: n.attachments.Describe})
+	env.Log, env.Part = n.Log.With("part", "docker"), n.parts.of("docker")
+	n.docker = docker.New(docker.Options{Env: env, Attachments: n.attachments, Networks: n.networks, Podman: n.podman,
+		HasLink: n.overlay.HasLink, Gateways: n.overlay.DefaultGateways, HoldPorts: n.ports.Hold})
+	env.Log, env.Part = n.Log.With("part", "nomad"), n.parts.of("nomad")
+	n.nomad = nomad.New(nomad.Options{Env: env, Attachments: n.attachments, Getenv: os.Getenv, IsRoots: sockets.IsRoots})
+	n.names = names.New(names.Options{Env: n.Env, DNS: n.dns, Advertise: advertise})
+	n.lans = lans.New(n.Env, n.host.place)
+	n.declarer = declare.New(declare.Options{
+		Env: n.Env, Load: func() (*config.Config, error) { return loadConfig(n.opts) }, Node: n.record,
+		Bootstrap: n.cluster.Bootstrap, HadPeers: len(n.cluster.Peers) > 0,
+		Heard: func() bool { // a peer has sent its records
+			return slices.ContainsFunc(n.gossip.Peers(), func(p gossip.Peer) bool { return !p.LastSync.IsZero() })
+		},
+		Yield: n.space.Yield, Ports: n.ports,
+		Reclaim: func(ctx context.Context) {
+			n.attachments.Reclaim(ctx)
+			n.attachments.NoteExisting()
+		},
+		Networks: n.networks.Copies,
+	})
+	if n.rules, err = rules.New(rules.Options{Env: n.Env, LB: n.lb, Dir: n.dir}); err != nil {
+		return err
+	}
+	n.webRoutes = webroutes.New(n.Env)
+	n.policies = policy.New(policy.Options{Env: n.Env, Rules: n.rules})
+	n.explainer = explain.New(explain.Options{
+		Env: n.Env, Links: n.overlay, Owner: n.space.Explain, Attachment: n.attachments.Attachment, Service: n.services.Show,
+		Trace: n.rules.Trace, Nodes: n.peers, HostAddrs: controller.HostAddrs,
+	})
+	n.doctor = doctor.New(doctor.Options{
+		Env: n.Env, Dir: n.dir, Status: n.status, Firewalls: func() ([]lb.FirewallState, error) { return n.lb.Firewalls() },
+		Announced: func() []announce.AddressStatus { return n.announce.Addresses() },
+		Others:    []func() []api.Check{n.ports.Checks},
+		Resolvers: resolvers,
+	})
+	return nil
+}
+
+// handlers answer requests of other nodes.
+func (n *Node) handlers() map[string]gossip.Handler {
+	out := map[string]gossip.Handler{}
+	for _, m := range []map[string]controller.Handler{
+		n.space.Handlers(), n.members.Handlers(), n.services.Handlers(), n.policies.Handlers(),
+		n.paths.Handlers(), n.networks.Handlers(), n.explainer.Handlers(), n.docker.Handlers(),
+	} {
+		for method, h := range m {
+			out[method] = h
+		}
+	}
+	return out
+}
+
+// record is this node's own record.
+func (n *Node) record(cfg *config.Config) state.Node {
+	rec := state.Node{
+		Name: cfg.Node.Name, Zone: cfg.Node.Zone,
+		GossipPort: cfg.Cluster.GossipPort, SyncPort: cfg.Cluster.SyncPort,
+		PublicKey: n.identity.Public(), VTEPMAC: n.Self.VTEPMAC(), BootID: n.bootID, Version: n.opts.Version,
+		Started: n.started.Unix(), ServiceRange: cfg.ServiceRange.Prefix, ServiceRange6: cfg.ServiceRange.Prefix6,
+		LANs: n.lans.List(), Addrs: n.lans.OtherAddrs(), ReturnMarks: uint32(cfg.Node.Marks),
+		Features: n.Store.Features(),
+	}
+	n.host.place(&rec)
+	return rec
+}
+
+// translated lists the connections whose destination this host translated.
+func translated() (iter.Seq[service.Flow], error) {
+	list, err := overlay.Conntrack{}.Translated()
+	return func(yield func(service.Flow) bool) {
+		for _, c := range list {
+			if !yield(service.Flow{Proto: c.Proto, Dest: c.Dest, Target: c.Target}) {
+				return
+			}
+		}
+	}, err
+}
+
+// routeTo describes this node's route to an address of a network.
+func (n *Node) routeTo(network string, a netip.Addr) string {
+	text := ""
+	for _, r := range n.overlay.Routes() {
+		if r.Network != network || !r.Prefix.Contains(a) {
+			continue
+		}
+		text = fmt.Sprintf("%s via %s dev %s", r.Prefix, r.Via, r.Device)
+		if r.NextHop.IsValid() {
+			text = fmt.Sprintf("%s via %s %s dev %s", r.Prefix, r.Via, r.NextHop, r.Device)
+		}
+		if !r.InKernel {
+			text += ", MISSING in the kernel"
+		}
+	}
+	return text
+}

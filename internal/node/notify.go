@@ -1,0 +1,57 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strconv"
+	"time"
+
+	"nodenet/internal/base/fdstore"
+)
+
+// runNotify reports to the service manager when the node is ready, its status, and that
+// it is alive (sd_notify(3)). Without NOTIFY_SOCKET it does nothing. A node is ready when
+// its own records are written, also without a connected peer or with kernel errors: a
+// restart would not help, and `nodectl status` shows the problem.
+func (n *Node) runNotify(ctx context.Context) error {
+	c, err := fdstore.Dial()
+	if c == nil {
+		return err
+	}
+	defer c.Close()
+	send := func(s string) {
+		if _, err := c.Write([]byte(s)); err != nil {
+			n.Log.Warn("service manager not notified", "err", err)
+		}
+	}
+	every := 5 * time.Second
+	if us, err := strconv.ParseInt(os.Getenv("WATCHDOG_USEC"), 10, 64); err == nil && us > 0 {
+		every = min(every, time.Duration(us)*time.Microsecond/3)
+	}
+	tick := time.NewTicker(50 * time.Millisecond)
+	defer tick.Stop()
+	started := false
+	for {
+		select {
+		case <-tick.C:
+			if !started && !n.IsDeclared() {
+				continue
+			}
+			v := n.Store.Snapshot().View()
+			line := fmt.Sprintf("STATUS=nodes: %d, services: %d, revision: %d", len(v.Nodes), v.NumServices(), v.Rev)
+			if !started {
+				started = true
+				tick.Reset(every)
+				line = "READY=1\n" + line
+			}
+			if n.ends.Load() {
+				line += fmt.Sprintf("\nEXTEND_TIMEOUT_USEC=%d", (4 * every).Microseconds())
+			}
+			send(line + "\nWATCHDOG=1")
+		case <-ctx.Done():
+			send("STOPPING=1")
+			return nil
+		}
+	}
+}

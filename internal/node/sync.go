@@ -1,0 +1,133 @@
+package node
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"time"
+
+	"nodenet/internal/controller"
+	"nodenet/internal/diag/probe"
+	"nodenet/internal/state"
+	"nodenet/overlay"
+)
+
+const (
+	// localTick is how often the host's own addresses are looked at again.
+	localTick = 10 * time.Second
+	// checkTick is how often the view that is kept up to date is compared with
+	// one derived from scratch.
+	checkTick = 10 * time.Minute
+)
+
+// syncer hands each new snapshot to the components. It never waits for them:
+// each applies the newest state that it was given.
+type syncer struct {
+	*Node
+	hostAddrs []netip.Addr      // of all interfaces, every localTick
+	advertise netip.Addr        // as in the node's record
+	overlaps  []overlay.Overlap // of the host's routes with our ranges
+	plan      overlay.Plan      // the newest
+}
+
+func (s *syncer) run(ctx context.Context) error {
+	feed := s.Store.Subscribe()
+	defer feed.Close()
+	tick := time.NewTicker(localTick)
+	defer tick.Stop()
+	check := time.NewTicker(checkTick)
+	defer check.Stop()
+	// Without an own record, this is a first start or the state was lost. The kernel may
+	// still have links of workloads whose records only the peers have, so it is not changed
+	// before the first sync.
+	if !s.saved() && !s.Begin(ctx) {
+		return nil
+	}
+	s.hostAddrs = controller.HostAddrs()
+	s.overlaps = firstOverlaps(s.Config, s.Log)
+	s.apply(s.Store.Snapshot())
+	for {
+		select {
+		case <-feed.C():
+			_, _, sn := feed.Take()
+			s.apply(sn)
+		case <-tick.C:
+			s.applyLocal()
+		case <-s.taken:
+			s.overlaps = s.overlay.Overlaps()
+			s.applyLocal()
+			s.dhcp.Relinked()
+		case <-s.narrowed:
+			s.apply(s.Store.Snapshot())
+		case <-check.C:
+			if err := s.Store.CheckView(); err != nil {
+				s.Log.Error("derived state was wrong and is derived again", "err", err)
+			}
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// applyLocal looks at the host again and applies what follows from it.
+func (s *syncer) applyLocal() {
+	before, _ := s.host.status(0)
+	_ = s.host.look()
+	if now, missing := s.host.status(0); missing && now != before {
+		s.Log.Warn(now.Error, "fix", now.Fix)
+	}
+	at := s.host.now().Advertise
+	s.gossip.Move(at)
+	if now := controller.HostAddrs(); !slices.Equal(now, s.hostAddrs) || at != s.advertise {
+		s.hostAddrs, s.advertise = now, at
+		s.lans.Wake()
+	}
+	s.apply(s.Store.Snapshot())
+}
+
+func (s *syncer) apply(sn *state.Snapshot) {
+	v := sn.View()
+	l := s.host.now()
+	l.PathMTU = s.paths.MTUs()
+	for _, p := range []struct {
+		name string
+		set  func()
+	}{
+		{"overlay", func() { s.plan = overlay.Derive(v, l); s.overlay.Set(s.plan) }},
+		{"lb", func() { s.lb.Set(v, s.lbLocal(sn, l)) }},
+		{"announce", func() { s.announce.Set(v) }},
+		{"dns", func() { s.dns.Set(v, dnsAddrs(v, l, s.plan)) }},
+		{"ingress", func() { s.ingress.Set(v) }},
+		{"docker", func() { s.docker.Set(v) }},
+		{"dhcp", func() { s.dhcp.Set(v.Rev, s.scopes(v)) }},
+		{"paths", func() { s.paths.Set(min(l.UnderlayMTU, 65535), s.probed(waysOf(v, l, &s.plan))) }},
+	} {
+		s.parts.of(p.name).Do(p.set) // what one cannot derive, the others still get
+	}
+}
+
+// probed leaves out the ways to nodes of release 91ffd3da, which answer no probes.
+func (s *syncer) probed(ways []probe.Way) []probe.Way {
+	return slices.DeleteFunc(ways, func(w probe.Way) bool { return s.gossip.IsFormat1(w.Node) })
+}
+
+// appliedByAll is the revision that overlay, balancer and DNS all hold.
+func (n *Node) appliedByAll() uint64 {
+	return min(n.overlay.Status().Applied, n.lb.Status().Applied, n.dns.Status().Applied)
+}
+
+// waitForAll returns once they, and the routes for web requests, hold a revision, or with ctx's error.
+func (n *Node) waitForAll(ctx context.Context, rev uint64) error {
+	for _, wait := range []func(context.Context, uint64) error{n.overlay.Wait, n.lb.Wait, n.dns.Wait, n.ingress.Wait} {
+		if err := wait(ctx, rev); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// ready reports whether the node serves: its own records are written and the
+// kernel holds what they ask for.
+func (n *Node) ready() bool {
+	return n.IsDeclared() && n.overlay.Status().OK && n.lb.Status().OK
+}

@@ -1,0 +1,142 @@
+package docker
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/url"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"nodenet/api"
+	"nodenet/config"
+	"nodenet/internal/base/reconcile"
+	"nodenet/internal/controller"
+	"nodenet/internal/state"
+	"nodenet/spec"
+)
+
+// Podman follows the containers that Podman's plugin has attached. The plugin learns
+// neither labels nor health. Podman's API has them, and speaks Docker's protocol. The containers
+// of a pod have no attachment of their own: that is the pod's, which has the pod's labels.
+type Podman struct {
+	PodmanOptions
+	client     *client
+	containers *containers
+}
+
+// PodmanOptions are the options of Podman.
+type PodmanOptions struct {
+	controller.Env
+	// Describe gives an attachment its names, labels and health.
+	Describe func(ctx context.Context, id string, d api.Description) error
+}
+
+// NewPodman returns the connection to this node's Podman.
+func NewPodman(o PodmanOptions) *Podman {
+	socket := "/run/podman/podman.sock"
+	if o.Config.Node.Socket != config.DefaultSocket { // see apiSocket
+		socket = filepath.Join(filepath.Dir(o.Config.Node.Socket), "podman.sock")
+	}
+	p := &Podman{PodmanOptions: o, client: newClient(socket)}
+	p.containers = newContainers(o.Env, p.client, runtime{
+		name: "Podman", kind: state.EndpointPodman, describe: o.Describe, readAll: p.readAll,
+		attachment: func(c *container) string { return c.ID },
+		fix:        "run `systemctl enable --now podman.socket`",
+	})
+	return p
+}
+
+// Run follows Podman's containers while its API can be reached.
+func (p *Podman) Run(ctx context.Context) error {
+	defer p.containers.work.Wait()
+	g, ctx := errgroup.WithContext(ctx)
+	for _, run := range []func(context.Context) error{p.follow, p.containers.run, p.watch,
+		restarter{Env: p.Env, client: p.client, podman: true}.run} {
+		g.Go(func() error { return p.Part.Loop(ctx, run) })
+	}
+	return g.Wait()
+}
+
+// LabelsFollow reports whether a new attachment is Podman's, and its labels can be read once it runs.
+func (p *Podman) LabelsFollow(a *spec.Attachment) bool { return p.containers.labelsFollow(a) }
+
+// Status returns the line of `status`. False: there is nothing to remark.
+func (p *Podman) Status(rev uint64) (api.SubsystemStatus, bool) {
+	list := p.containers.warnings()
+	return api.SubsystemStatus{Name: "podman", OK: true, Desired: rev, Applied: rev, Detail: strings.Join(list, "; ")},
+		len(list) > 0
+}
+
+func (p *Podman) follow(ctx context.Context) error {
+	if p.Begin(ctx) {
+		p.client.follow(ctx, func() { reconcile.Wake(p.containers.wake) }, func(e event) { p.containers.event(ctx, e) },
+			func(error) {})
+	}
+	return nil
+}
+
+func (p *Podman) readAll(ctx context.Context) error {
+	var ids []string
+	for _, e := range p.containers.attached() {
+		ids = append(ids, spec.AttachmentID(e.ID))
+	}
+	slices.Sort(ids)
+	_, errs := p.containers.readEach(ctx, slices.Compact(ids))
+	return errors.Join(errs...)
+}
+
+// stoppingEvery is how often Podman is asked for containers that stop, while services have backends there.
+const stoppingEvery = 500 * time.Millisecond
+
+// watch makes up for two events. That of `podman network connect` comes before the interface, and that of
+// `podman stop` only when the container has ended.
+func (p *Podman) watch(ctx context.Context) error {
+	look := make(chan struct{}, 1)
+	tick := time.AfterFunc(stoppingEvery, func() { reconcile.Wake(look) })
+	defer tick.Stop()
+	return p.Keep(ctx, controller.Task{
+		Name: "changes of Podman's containers", Wake: look,
+		Only: func(r *state.Record) bool {
+			return r.ID.Kind == state.KindService || r.ID.Kind == state.KindEndpoint && r.ID.Owner == p.Self
+		},
+		Do: func(ctx context.Context) error {
+			v, backends := p.Store.Snapshot().View(), false
+			for e := range v.EndpointsOf(p.Self) {
+				if e.Kind != state.EndpointPodman {
+					continue
+				}
+				if e.Ready && e.Pending() {
+					p.containers.readSoon(ctx, spec.AttachmentID(e.ID))
+				}
+				for range v.ServicesOf(e) {
+					backends = true
+				}
+			}
+			if backends {
+				p.containers.background(ctx, func() error {
+					defer tick.Reset(stoppingEvery)
+					p.readStopping(ctx)
+					return nil
+				})
+			}
+			return nil
+		},
+	})
+}
+
+func (p *Podman) readStopping(ctx context.Context) {
+	var list []listed
+	err := p.client.call(ctx, http.MethodGet, "/containers/json",
+		url.Values{"all": {"true"}, "filters": {`{"status":["stopping"]}`}}, nil, &list)
+	if err != nil {
+		p.Log.Debug("containers that stop are not known", "err", err) // readAll reports what is wrong with the API
+	}
+	for _, c := range list {
+		p.containers.readSoon(ctx, c.ID)
+	}
+}

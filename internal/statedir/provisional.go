@@ -1,0 +1,51 @@
+package statedir
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"slices"
+
+	"nodenet/gossip"
+	"nodenet/internal/state"
+	"nodenet/internal/state/disk"
+)
+
+// GiveWay makes room for another cluster on a node whose daemon has created one because
+// there was none, as when a package is installed. Any other cluster, and one with other
+// nodes, workloads or services made by commands, is an error. The caller holds the lock.
+func GiveWay(dir string, c *gossip.Cluster, log *slog.Logger) error {
+	inUse := fmt.Errorf("this node already belongs to cluster %s (%s): to start over, run `nodectl leave` if it has other "+
+		"nodes, stop the daemon, run `nodectl cleanup` and remove %s", c.Name, c.ID, dir)
+	if !c.Provisional || len(c.Peers) > 0 {
+		return inUse
+	}
+	id, err := gossip.LoadIdentity(dir)
+	if err != nil {
+		return err
+	}
+	db, err := disk.Open(filepath.Join(dir, "state.db"), log)
+	if err != nil {
+		return err
+	}
+	records, _, err := db.Load()
+	if err = errors.Join(err, db.Close()); err != nil {
+		return err
+	}
+	byItself := []state.Kind{state.KindRing, state.KindVIP, state.KindHorizon}
+	for _, r := range records {
+		own := r.ID.Owner == id.ID && r.ID.Kind != state.KindEndpoint
+		if !r.Deleted && !own && !slices.Contains(byItself, r.ID.Kind) {
+			return inUse
+		}
+	}
+	files := clusterFiles
+	secret, err1 := gossip.ReadSecret(filepath.Join(dir, secretFile))
+	if ring, err2 := gossip.LoadKeyring(dir); err1 == nil && err2 == nil && !bytes.Equal(secret, ring.Primary) {
+		// The operator has put the other cluster's secret there already.
+		files = slices.DeleteFunc(slices.Clone(files), func(f string) bool { return f == secretFile })
+	}
+	return putAway(dir, files)
+}

@@ -1,0 +1,147 @@
+// Package statedir manages the files in a node's state directory that are not its
+// tables: the lock, and marks that outlive the daemon.
+package statedir
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"nodenet/internal/base/atomicfile"
+	"nodenet/internal/state"
+)
+
+// The marks.
+const (
+	// leftFile: the node left its cluster. A service manager's restart must not bring
+	// it back by accident.
+	leftFile = "left"
+	// restoredFile: the tables are old, because they were restored. The node gives out
+	// no addresses until a peer has sent the changes since.
+	restoredFile = "restored"
+	// epochFile holds an epoch that must not be used again, where the tables may not
+	// contain it.
+	epochFile = "epoch"
+	placeFile = "place" // see copied
+)
+
+func writeMark(dir, mark, text string) error {
+	return atomicfile.Write(filepath.Join(dir, mark), []byte(text+"\n"), 0o600)
+}
+
+func readMark(dir, mark string) string {
+	b, _ := os.ReadFile(filepath.Join(dir, mark))
+	return strings.TrimSpace(string(b))
+}
+
+func removeMark(dir, mark string) error {
+	if err := os.Remove(filepath.Join(dir, mark)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("remove a mark in the state directory: %w", err)
+	}
+	return nil
+}
+
+// ErrLeft is the error of a node that left its cluster: starting it again changes
+// nothing.
+var ErrLeft = errors.New("this node left its cluster")
+
+// Open creates the directory where it is missing and locks it. It refuses one that
+// a daemon uses, and one of a newer format.
+func Open(dir string) (*os.File, error) {
+	if err := CheckFormat(dir); err != nil {
+		return nil, err
+	}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, fmt.Errorf("create state directory: %w", err)
+	}
+	f, err := os.OpenFile(filepath.Join(dir, lockFile), os.O_CREATE|os.O_RDWR, 0o600)
+	if err != nil {
+		return nil, fmt.Errorf("lock state directory: %w", err)
+	}
+	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+		f.Close()
+		return nil, fmt.Errorf("the daemon is running on %s: stop it first (systemctl stop nodenet), or choose "+
+			"another directory with node { state_dir … }", dir)
+	}
+	return f, nil
+}
+
+const lockFile = "lock"
+
+// InUse reports whether a process has locked the directory.
+func InUse(dir string) bool {
+	f, err := os.Open(filepath.Join(dir, lockFile))
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	return errors.Is(unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB), unix.EWOULDBLOCK)
+}
+
+// UsedBy reports whether a process has the directory's lock open.
+func UsedBy(dir string, pid int) bool {
+	lock, err := os.Stat(filepath.Join(dir, lockFile))
+	files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid))
+	return err == nil && slices.ContainsFunc(files, func(path string) bool {
+		f, err := os.Stat(path)
+		return err == nil && os.SameFile(f, lock)
+	})
+}
+
+// Left returns ErrLeft with the time, if the node of a directory left its cluster.
+func Left(dir string) error {
+	when := readMark(dir, leftFile)
+	if when == "" {
+		return nil
+	}
+	return fmt.Errorf("%w on %s: run `nodectl join TOKEN` to join one, or `nodectl init` to create a new one",
+		ErrLeft, when)
+}
+
+// NoteLeaving writes the mark of Left.
+func NoteLeaving(dir string) error { return writeMark(dir, leftFile, time.Now().Format(time.RFC3339)) }
+
+// ForgetLeaving removes the mark, for a node that joins again.
+func ForgetLeaving(dir string) error { return removeMark(dir, leftFile) }
+
+const secretFile = "cluster.secret"
+
+// clusterFiles belong to a membership. A secret in another directory was put there by
+// the operator.
+var clusterFiles = []string{"cluster.json", secretFile, "keyring.json", "tokens.json", "state.db"}
+
+// PutAway renames the files of a cluster that the node has left. Without the mark of
+// that it does nothing. The daemon must have ended: while it runs it keeps its peers'
+// addresses up to date in cluster.json.
+func PutAway(dir string) error {
+	if Left(dir) == nil {
+		return nil
+	}
+	return putAway(dir, clusterFiles)
+}
+
+func putAway(dir string, files []string) error {
+	suffix := ".left-" + strconv.FormatInt(time.Now().Unix(), 10)
+	for _, f := range files {
+		old := filepath.Join(dir, f)
+		if err := os.Rename(old, old+suffix); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("put away %s: %w", old, err)
+		}
+	}
+	return nil
+}
+
+// MinEpoch is above every epoch that this node is known to have used, also before its
+// tables were restored or other nodes forgot it.
+func MinEpoch(dir string, store *state.Store) uint64 {
+	saved, _ := strconv.ParseUint(readMark(dir, epochFile), 10, 64)
+	return max(store.Snapshot().WasForgotten(), saved, store.Epoch()) + 1
+}
