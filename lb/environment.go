@@ -159,7 +159,7 @@ func (env *environment) published(v *state.View) *serviceState {
 	}
 	out.loopback = uniquePublishes(out.loopback)
 	for _, p := range out.loopback {
-		if at := env.l.loopback.listener(p); at.IsValid() {
+		if at := env.l.loopback.Listener(p.proxied()); at.IsValid() {
 			p.Target = at
 			out.publishes = append(out.publishes, p)
 		}

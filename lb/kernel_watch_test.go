@@ -101,7 +101,7 @@ func watched(t *testing.T, s *space, k Kernel) (b *LB, stop func()) {
 	return b, func() {
 		b.watch.close()
 		<-ended
-		b.loopback.close()
+		b.loopback.Close()
 	}
 }
 

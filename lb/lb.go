@@ -43,6 +43,7 @@ import (
 	"nodenet/internal/base/supervise"
 	"nodenet/internal/state"
 	"nodenet/lb/flowcache"
+	"nodenet/lb/loopback"
 )
 
 // Options configure an LB. The zero value works in a process that may
@@ -50,7 +51,7 @@ import (
 type Options struct {
 	Kernel    Kernel           // nil: the kernel's nftables, see OpenKernel
 	Conntrack Conntrack        // nil: stale flows are left alone
-	Loopback  LoopbackIO       // nil: the process's network namespace
+	Loopback  loopback.IO      // nil: the process's network namespace
 	Keeper    *fdstore.Sockets // nil: what is published on loopback ends with Run
 	Logger    *slog.Logger
 	Registry  prometheus.Registerer // nil: no metrics
@@ -77,7 +78,7 @@ type LB struct {
 	log      *slog.Logger
 	m        *metrics
 	loop     *reconcile.Loop[*desired]
-	loopback *loopback
+	loopback *loopback.Proxy
 	watch    *watch  // nil: Options.Kernel is not the kernel, and is looked at on each tick
 	hold     *hold   // nil: `flush ruleset` may end flows
 	guard    *kernel // lists strangers; nil as watch
@@ -147,7 +148,7 @@ func New(o Options) (*LB, error) {
 	}
 	b.cache = flowcache.New(b.log, o.Part)
 	b.m = newMetrics(o.Registry, denied)
-	b.loopback = newLoopback(b.log, o.Loopback, o.Keeper)
+	b.loopback = loopback.New(b.log, o.Loopback, o.Keeper)
 	return b, nil
 }
 
@@ -169,7 +170,7 @@ func (b *LB) Wait(ctx context.Context, rev uint64) error { return b.loop.Wait(ct
 // Run applies tables until ctx ends, then closes the loopback listeners, or
 // leaves them to the next process, and returns nil. The kernel keeps what it has. Run may be called once.
 func (b *LB) Run(ctx context.Context) error {
-	defer b.loopback.close()
+	defer b.loopback.Close()
 	if b.watch != nil {
 		defer b.opt.Kernel.Close()
 		defer b.hold.close()
@@ -206,7 +207,7 @@ func (b *LB) pass(_ context.Context, want *desired, why reconcile.Why) (again ti
 		b.checkFirewalls()
 	}
 	b.keepFlows(why)
-	due := []time.Duration{b.loopback.tend(time.Now()), b.forgetEnded(want.l.Marks)}
+	due := []time.Duration{b.loopback.Tend(time.Now()), b.forgetEnded(want.l.Marks)}
 	if !b.trial.began.IsZero() {
 		due = append(due, trialEvery)
 	}
@@ -234,7 +235,7 @@ func (b *LB) verify(why reconcile.Why) bool {
 	if time.Since(b.compared) < checkEvery {
 		return true
 	}
-	if b.compared = time.Now(); !b.agrees() || b.loopback.again() {
+	if b.compared = time.Now(); !b.agrees() || b.loopback.Retry() {
 		b.index = nil
 	}
 	return b.index != nil
@@ -338,7 +339,7 @@ func (b *LB) apply(want *desired) error {
 	b.keepHold(now, ops)
 	// First, so that clients see the end of a connection: it returns through a flow
 	// that is forgotten.
-	b.loopback.set(now.pub.loopback)
+	b.loopback.Set(now.pub.proxied())
 	b.forget(stale, &want.l)
 	b.index = now
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"nodenet/internal/state"
+	"nodenet/lb/loopback"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )
@@ -61,7 +62,7 @@ func shortestFirst(list []spec.Publish) []spec.Publish {
 // from. A range on all addresses is served whole on an address of loopback, or not at all: thousands
 // of ports are for the media streams of clients elsewhere.
 func (p *serviceState) fitLoopback(of *spec.Publish, from int) {
-	list, room := uniquePublishes(p.loopback[from:]), maxOpen-from
+	list, room := uniquePublishes(p.loopback[from:]), loopback.MaxPorts-from
 	if of.Source == state.EndpointDocker && !of.HostAddr.IsValid() && of.Target.Is6() {
 		// Another network of the container has the port for IPv4.
 		list = slices.DeleteFunc(list, func(q Publish) bool { return q.HostAddr.Is4() })
@@ -69,7 +70,7 @@ func (p *serviceState) fitLoopback(of *spec.Publish, from int) {
 	switch ports := int(of.LastPort()-of.HostPort) + 1; {
 	case len(list) <= room:
 	case of.HostAddr.IsValid() || ports == 1:
-		p.warn("publish %s: %v", of.Key(), errTooMany)
+		p.warn("publish %s: %v", of.Key(), loopback.ErrTooMany)
 		list = list[:room]
 	case ports <= room:
 		list = list[:ports] // those of 127.0.0.1
@@ -90,4 +91,19 @@ func (p *serviceState) spareDNS(of *spec.Publish, gateways []netip.Addr) {
 		p.publishes = append(p.publishes, Publish{HostAddr: a, Proto: word.ProtocolNumber(of.Protocol), HostPort: port,
 			Target: netip.AddrPortFrom(a, port)})
 	}
+}
+
+// proxied is a port on loopback as the proxy needs it.
+func (p *Publish) proxied() loopback.Port {
+	return loopback.Port{Proto: protoName(p.Proto), At: netip.AddrPortFrom(p.HostAddr, p.HostPort), Target: p.Target,
+		Implied: p.Implied}
+}
+
+// proxied returns all ports on loopback.
+func (p *serviceState) proxied() []loopback.Port {
+	out := make([]loopback.Port, len(p.loopback))
+	for i := range out {
+		out[i] = p.loopback[i].proxied()
+	}
+	return out
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"nodenet/internal/state"
+	"nodenet/lb/loopback"
 	"nodenet/spec"
 )
 
@@ -20,7 +21,7 @@ func TestLongPublishedRange(t *testing.T) {
 		"on both addresses": {udp(netip.Addr{}, 10000, 10999), 2000, 0},
 		"on 127.0.0.1":      {udp(netip.Addr{}, 10000, 12999), 3000, 0},
 		"not at all":        {udp(netip.Addr{}, 10000, 20000), 0, 0},
-		"asked for":         {udp(addr("127.0.0.1"), 10000, 20000), maxOpen - 2, 1},
+		"asked for":         {udp(addr("127.0.0.1"), 10000, 20000), loopback.MaxPorts - 2, 1},
 	} {
 		single := udp(netip.Addr{}, 30000, 0)
 		tab := Derive(state.NewView(state.View{Self: selfID, Publishes: []spec.Publish{c.publish, single}}, nil, nil), testLocal())
@@ -67,5 +68,27 @@ func TestPublishedForIPv6Alone(t *testing.T) {
 	}
 	if len(tab.Publishes) != 1 || len(tab.Loopback) != 1 {
 		t.Errorf("published %v, on loopback %v, want one each", tab.Publishes, tab.Loopback)
+	}
+}
+
+// TestPublishedRange: each port of a range goes to its own.
+func TestPublishedRange(t *testing.T) {
+	v := state.NewView(state.View{Self: selfID, Publishes: []spec.Publish{
+		{Protocol: "tcp", HostPort: 8000, Last: 8010, Target: addr("10.244.0.2"), Port: 9000},
+		{Protocol: "udp", HostAddr: addr("192.0.2.11"), HostPort: 5000, Last: 5001, Target: addr("10.244.0.3"), Port: 53},
+	}}, nil, nil)
+	tab := Derive(v, testLocal())
+	if len(tab.Publishes) != 24 || len(tab.Loopback) != 22 || len(tab.Warnings) != 0 {
+		t.Fatalf("%d published, %d on loopback, warnings %q; want 24, 22 (those of every address in both IP versions), none", len(tab.Publishes), len(tab.Loopback), tab.Warnings)
+	}
+	rs := tab.Ruleset()
+	for _, c := range []struct {
+		proto     uint8
+		port, got uint16
+	}{{TCP, 8000, 9000}, {TCP, 8010, 9010}, {TCP, 8011, 0}, {TCP, 7999, 0}, {UDP, 5001, 54}} {
+		got := Trace(rs, Packet{In: "eth0", Src: addr("192.0.2.1"), Dst: addr("192.0.2.11"), Proto: c.proto, Sport: 40000, Dport: c.port})
+		if got.DNAT != (c.got != 0) || got.DNAT && got.Target.Port() != c.got {
+			t.Errorf("port %d/%s: %v, want %d", c.port, protoName(c.proto), got, c.got)
+		}
 	}
 }

@@ -25,7 +25,7 @@ func fixFor(err error) string {
 // Status reports the newest outcome.
 func (b *LB) Status() reconcile.Status {
 	s := b.loop.Status()
-	problems := b.loopback.problems()
+	problems := b.loopback.Problems()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	s.Warnings = slices.Concat(b.strangerTexts(), b.warnings, problems)

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"nodenet/internal/state"
+	"nodenet/lb/loopback"
 )
 
 // IP protocol numbers (IANA) of what is balanced.
@@ -45,7 +46,7 @@ type Local struct {
 	Marks uint32
 	held  bool // there are tables nodenet-hold, see standin.go
 	// loopback opens the listeners of ports published on loopback; nil: none.
-	loopback *loopback
+	loopback *loopback.Proxy
 	// Shared are the parts of Range and Range6 that this host has routes or
 	// addresses in, such as its LAN: packets there are let through.
 	Shared []netip.Prefix

@@ -415,3 +415,8 @@ func (s *space) forgetNeighbours() {
 		}
 	})
 }
+
+// network is a protocol with the IP version of an address, such as "tcp4".
+func network(proto string, a netip.Addr) string {
+	return proto + [...]string{V4: "4", V6: "6"}[versionOf(a)]
+}

@@ -1,4 +1,4 @@
-package lb
+package loopback
 
 import (
 	"encoding/json"
@@ -60,7 +60,7 @@ func readHanded(r io.Reader) ([]handedConn, error) {
 	return h.Conns, nil
 }
 
-// kept is what the loopback listener leaves to the next process.
+// kept is what the proxy leaves to the next process.
 //
 //	port        its socket is kept from when it opens, so that clients that
 //	            connect while no process runs wait; also after kill -9
@@ -74,9 +74,9 @@ type kept struct {
 	failed  bool // the newest socket could not be kept
 
 	mu      sync.Mutex
-	begun   bool                // connections were taken
-	arrived map[Target][]*relay // wait for their port
-	left    []*relay            // to be handed over
+	begun   bool             // connections were taken
+	arrived map[key][]*relay // wait for their port
+	left    []*relay         // to be handed over
 }
 
 // begin takes the connections that the previous process left.
@@ -86,7 +86,7 @@ func (s *kept) begin() {
 	if s.begun {
 		return
 	}
-	s.begun, s.arrived = true, make(map[Target][]*relay)
+	s.begun, s.arrived = true, make(map[key][]*relay)
 	f := s.sockets.Take(connsName)
 	if f == nil {
 		return
@@ -101,7 +101,7 @@ func (s *kept) begin() {
 	n := 0
 	for _, c := range list {
 		if r := s.takeConn(c); r != nil {
-			k := Target{c.At.Addr(), TCP, c.At.Port()}
+			k := key{"tcp", c.At}
 			s.arrived[k] = append(s.arrived[k], r)
 			n++
 		}
@@ -149,7 +149,7 @@ func (s *kept) takeStream(name string) duplex {
 
 // waiting returns the connections that wait for a port. Those that went to
 // another target are closed.
-func (s *kept) waiting(k Target, target netip.AddrPort) []*relay {
+func (s *kept) waiting(k key, target netip.AddrPort) []*relay {
 	s.mu.Lock()
 	list := s.arrived[k]
 	delete(s.arrived, k)

@@ -1,4 +1,12 @@
-package lb
+// Package loopback serves published ports on 127.0.0.1 and ::1 from user space, whatever the IP version of their
+// targets. Translating them in the kernel would need route_localnet, which lets neighbours on the LAN reach what
+// listens on loopback only (CVE-2020-8558).
+//
+// Each published port has a listener on another port, to which the kernel leads the packets. The published port
+// itself stays free, because Podman and nerdctl bind it to reserve it, before or after the container is attached.
+//
+// Sockets and connections can outlive the process, see handover.go.
+package loopback
 
 import (
 	"cmp"
@@ -18,10 +26,10 @@ import (
 	"nodenet/internal/base/fdstore"
 )
 
-// LoopbackIO opens the sockets of the loopback listener. Tests that live in
+// IO opens the sockets of a Proxy. Tests that live in
 // several network namespaces bring their own. Sockets must be those of package
 // net.
-type LoopbackIO interface {
+type IO interface {
 	Listen(ctx context.Context, network, address string) (net.Listener, error)
 	ListenPacket(ctx context.Context, network, address string) (net.PacketConn, error)
 	DialContext(ctx context.Context, network, address string) (net.Conn, error)
@@ -35,36 +43,45 @@ type processIO struct {
 
 const (
 	maxConns = 1024 // a TCP port; more are reset at once
-	maxOpen  = 4096 // listeners, see fitLoopback
+	MaxPorts = 4096 // listeners of a Proxy
 )
 
-// loopback serves published ports on 127.0.0.1 and ::1 from user space, whatever
-// the version of their targets. Translating
-// them in the kernel would need route_localnet, which lets neighbours on the
-// LAN reach what listens on loopback only (CVE-2020-8558).
-//
-// Each published port has a listener on another port, to which the kernel leads
-// the packets. The published port itself stays free, because Podman and nerdctl
-// bind it to reserve it, before or after the container is attached.
-//
-// Sockets and connections can outlive the process, see handover.go.
-type loopback struct {
+// Port is a port that is published on an address of loopback.
+type Port struct {
+	Proto      string // "tcp" or "udp"
+	At, Target netip.AddrPort
+	// Implied marks a port that comes with one of every address. On a host without its IP version it is no problem.
+	Implied bool
+}
+
+// key identifies a published port.
+type key struct {
+	proto string
+	at    netip.AddrPort
+}
+
+func (p Port) key() key { return key{p.Proto, p.At} }
+
+// Proxy has the listeners of published ports. It is safe for concurrent use.
+type Proxy struct {
 	log  *slog.Logger
-	io   LoopbackIO
+	io   IO
 	keep *kept
 
 	mu     sync.Mutex
-	open   map[Target]*forwarder // by published port
-	failed map[Target]string
+	open   map[key]*forwarder // by published port
+	failed map[key]string
 	wg     sync.WaitGroup
 }
 
-func newLoopback(log *slog.Logger, dial LoopbackIO, sockets *fdstore.Sockets) *loopback {
+// New returns a proxy without ports. A nil dial is the network namespace of the process. With nil sockets,
+// nothing outlives Close.
+func New(log *slog.Logger, dial IO, sockets *fdstore.Sockets) *Proxy {
 	if dial == nil {
 		dial = &processIO{Dialer: net.Dialer{Timeout: 5 * time.Second}}
 	}
-	return &loopback{log: log, io: dial, keep: &kept{log: log, sockets: sockets}, open: make(map[Target]*forwarder),
-		failed: make(map[Target]string)}
+	return &Proxy{log: log, io: dial, keep: &kept{log: log, sockets: sockets}, open: make(map[key]*forwarder),
+		failed: make(map[key]string)}
 }
 
 // forwarder is the listener of one published port.
@@ -159,15 +176,15 @@ func (f *forwarder) stop(halts bool) {
 	}
 }
 
-// listener returns where a published port is served, and opens it if it is not
-// open yet; invalid: it cannot be served. A nil *loopback serves none.
-func (l *loopback) listener(p Publish) netip.AddrPort {
+// Listener returns where a published port is served, and opens it if it is not
+// open yet; invalid: it cannot be served. A nil *Proxy serves none.
+func (l *Proxy) Listener(p Port) netip.AddrPort {
 	if l == nil {
 		return netip.AddrPort{}
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	k := p.at()
+	k := p.key()
 	if f := l.open[k]; f != nil {
 		return f.real
 	}
@@ -178,8 +195,8 @@ func (l *loopback) listener(p Publish) netip.AddrPort {
 	if err != nil {
 		l.failed[k] = ""
 		if !p.Implied || !errors.Is(err, unix.EADDRNOTAVAIL) && !errors.Is(err, unix.EAFNOSUPPORT) { // a host without IPv6
-			l.log.Warn("published port is not served on loopback", "addr", k.Addr, "port", k.Port, "err", err)
-			l.failed[k] = fmt.Sprintf("publish %s/%s: %v", netip.AddrPortFrom(k.Addr, k.Port), protoName(k.Proto), err)
+			l.log.Warn("published port is not served on loopback", "addr", k.at.Addr(), "port", k.at.Port(), "err", err)
+			l.failed[k] = fmt.Sprintf("publish %s/%s: %v", k.at, k.proto, err)
 		}
 		return netip.AddrPort{}
 	}
@@ -190,14 +207,14 @@ func (l *loopback) listener(p Publish) netip.AddrPort {
 	return f.real
 }
 
-// set makes the published ports those of want: it closes others, and leads those
+// Set makes the published ports those of want: it closes others, and leads those
 // whose target changed to the new one.
-func (l *loopback) set(want []Publish) {
+func (l *Proxy) Set(want []Port) {
 	l.keep.begin()
-	keep := make(map[Target]netip.AddrPort, len(want))
+	keep := make(map[key]netip.AddrPort, len(want))
 	for _, p := range want {
-		keep[p.at()] = p.Target
-		l.listener(p)
+		keep[p.key()] = p.Target
+		l.Listener(p)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -211,31 +228,32 @@ func (l *loopback) set(want []Publish) {
 			f.move(to)
 		}
 	}
-	maps.DeleteFunc(l.failed, func(k Target, _ string) bool { return !keep[k].IsValid() })
+	maps.DeleteFunc(l.failed, func(k key, _ string) bool { return !keep[k].IsValid() })
 }
 
-var errTooMany = fmt.Errorf("%d ports are served on loopback already", maxOpen)
+// ErrTooMany is the reason why ports beyond MaxPorts are not served.
+var ErrTooMany = fmt.Errorf("%d ports are served on loopback already", MaxPorts)
 
-// again reports whether ports could not be opened that may be opened now.
-func (l *loopback) again() bool {
+// Retry forgets the failures of ports that may be opened now, and reports whether there were any.
+func (l *Proxy) Retry() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	before := len(l.failed)
-	if len(l.open) < maxOpen {
-		maps.DeleteFunc(l.failed, func(_ Target, why string) bool { return why != "" })
+	if len(l.open) < MaxPorts {
+		maps.DeleteFunc(l.failed, func(_ key, why string) bool { return why != "" })
 	}
 	return len(l.failed) < before
 }
 
-// tend does what is due, and returns when it has to be called again; 0: on the
+// Tend does what is due, and returns when it has to be called again; 0: on the
 // next tick.
-func (l *loopback) tend(now time.Time) time.Duration {
+func (l *Proxy) Tend(now time.Time) time.Duration {
 	_, again := l.keep.expire(now)
 	return again
 }
 
-// problems lists the ports that could not be opened, one line each.
-func (l *loopback) problems() []string {
+// Problems lists the ports that could not be opened, one line each.
+func (l *Proxy) Problems() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	out := make([]string, 0, len(l.failed))
@@ -248,12 +266,12 @@ func (l *loopback) problems() []string {
 	return out
 }
 
-// close stops everything, waits for it, and leaves what the next process can
+// Close stops everything, waits for it, and leaves what the next process can
 // go on with.
-func (l *loopback) close() {
+func (l *Proxy) Close() {
 	l.mu.Lock()
 	open := l.open
-	l.open = make(map[Target]*forwarder)
+	l.open = make(map[key]*forwarder)
 	l.mu.Unlock()
 	for _, f := range open {
 		f.stop(l.keep.sockets != nil)
@@ -263,12 +281,12 @@ func (l *loopback) close() {
 }
 
 // start serves a port, by the socket that the previous process left where there is one.
-func (l *loopback) start(k Target, target netip.AddrPort) (*forwarder, error) {
-	if len(l.open) >= maxOpen {
-		return nil, errTooMany
+func (l *Proxy) start(k key, target netip.AddrPort) (*forwarder, error) {
+	if len(l.open) >= MaxPorts {
+		return nil, ErrTooMany
 	}
 	l.keep.begin()
-	s := l.keep.sockets.Open(socketName(k), protoName(k.Proto), netip.AddrPortFrom(k.Addr, 0))
+	s := l.keep.sockets.Open(socketName(k), k.proto, netip.AddrPortFrom(k.at.Addr(), 0))
 	if s == nil {
 		var err error
 		if s, err = l.listen(k); err != nil {
@@ -278,7 +296,7 @@ func (l *loopback) start(k Target, target netip.AddrPort) (*forwarder, error) {
 			l.keep.add(socketName(k), s)
 		}
 	}
-	f := &forwarder{at: netip.AddrPortFrom(k.Addr, k.Port), real: fdstore.Addr(s), target: target, socket: s,
+	f := &forwarder{at: k.at, real: fdstore.Addr(s), target: target, socket: s,
 		conns: make(map[session]bool)}
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	switch s := s.(type) {
@@ -290,15 +308,7 @@ func (l *loopback) start(k Target, target netip.AddrPort) (*forwarder, error) {
 	return f, nil
 }
 
-// network is how package net calls a protocol over the version of an address.
-func network(proto string, a netip.Addr) string {
-	if versionOf(a) == V6 {
-		return proto + "6"
-	}
-	return proto + "4"
-}
-
-func (l *loopback) serveTCP(f *forwarder, ln net.Listener) {
+func (l *Proxy) serveTCP(f *forwarder, ln net.Listener) {
 	for {
 		c, err := ln.Accept()
 		if errors.Is(err, net.ErrClosed) {
@@ -320,7 +330,7 @@ func (l *loopback) serveTCP(f *forwarder, ln net.Listener) {
 
 // carry begins a connection: one just accepted, or one that the process before
 // left, whose target may have been reached already.
-func (l *loopback) carry(f *forwarder, r *relay) {
+func (l *Proxy) carry(f *forwarder, r *relay) {
 	switch {
 	case f.add(r):
 		l.wg.Go(func() { l.run(f, r) })
@@ -331,7 +341,7 @@ func (l *loopback) carry(f *forwarder, r *relay) {
 	}
 }
 
-func (l *loopback) run(f *forwarder, r *relay) {
+func (l *Proxy) run(f *forwarder, r *relay) {
 	if r.target == nil {
 		r.to = f.to()
 		up, err := l.io.DialContext(f.ctx, network("tcp", r.to.Addr()), r.to.String())

@@ -1,4 +1,4 @@
-package lb
+package loopback
 
 import (
 	"context"
@@ -24,20 +24,20 @@ func listenerPort(published uint16, n int) uint16 {
 
 // socketName names a port's socket for the next process. Version 0.1.0 had
 // sockets on the published ports themselves, by other names.
-func socketName(k Target) string {
-	return "for-" + fdstore.Name(protoName(k.Proto), netip.AddrPortFrom(k.Addr, k.Port))
+func socketName(k key) string {
+	return "for-" + fdstore.Name(k.proto, k.at)
 }
 
 // listen opens the socket for a published port, a *net.TCPListener or a *net.UDPConn. The
 // same published port leads to the same socket address where possible: until the
 // kernel has the new ones, packets go to those of the process before.
-func (l *loopback) listen(k Target) (s fdstore.Socket, err error) {
+func (l *Proxy) listen(k key) (s fdstore.Socket, err error) {
 	for n := range numPorts {
-		port := listenerPort(k.Port, n)
+		port := listenerPort(k.at.Port(), n)
 		if l.published(port) {
 			continue
 		}
-		if s, err = l.listenAt(k.Proto, netip.AddrPortFrom(k.Addr, port)); !errors.Is(err, unix.EADDRINUSE) {
+		if s, err = l.listenAt(k.proto, netip.AddrPortFrom(k.at.Addr(), port)); !errors.Is(err, unix.EADDRINUSE) {
 			return s, err
 		}
 	}
@@ -45,19 +45,19 @@ func (l *loopback) listen(k Target) (s fdstore.Socket, err error) {
 }
 
 // published reports whether a port is to stay free, because it is published too.
-func (l *loopback) published(port uint16) bool {
+func (l *Proxy) published(port uint16) bool {
 	for k := range l.open {
-		if k.Port == port {
+		if k.at.Port() == port {
 			return true
 		}
 	}
 	return false
 }
 
-func (l *loopback) listenAt(proto uint8, at netip.AddrPort) (fdstore.Socket, error) {
+func (l *Proxy) listenAt(proto string, at netip.AddrPort) (fdstore.Socket, error) {
 	var s any
 	var err error
-	if proto == UDP {
+	if proto == "udp" {
 		s, err = l.io.ListenPacket(context.Background(), network("udp", at.Addr()), at.String())
 	} else {
 		s, err = l.io.Listen(context.Background(), network("tcp", at.Addr()), at.String())
@@ -66,4 +66,12 @@ func (l *loopback) listenAt(proto uint8, at netip.AddrPort) (fdstore.Socket, err
 		return nil, err
 	}
 	return s.(fdstore.Socket), nil
+}
+
+// network is how package net calls a protocol over the version of an address.
+func network(proto string, a netip.Addr) string {
+	if a.Is6() {
+		return proto + "6"
+	}
+	return proto + "4"
 }

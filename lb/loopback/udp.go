@@ -1,4 +1,4 @@
-package lb
+package loopback
 
 import (
 	"errors"
@@ -19,7 +19,7 @@ type udpSession struct{ net.Conn }
 func (s udpSession) halt() { s.Close() }
 
 // serveUDP keeps one socket a client, which its answers come back by.
-func (l *loopback) serveUDP(f *forwarder, pc net.PacketConn) {
+func (l *Proxy) serveUDP(f *forwarder, pc net.PacketConn) {
 	var mu sync.Mutex
 	flows := make(map[string]net.Conn)
 	buf := make([]byte, 65535)

@@ -1,4 +1,4 @@
-package lb
+package loopback
 
 import (
 	"bytes"
@@ -17,8 +17,6 @@ import (
 	"go.uber.org/goleak"
 
 	"nodenet/internal/base/fdstore"
-	"nodenet/internal/state"
-	"nodenet/spec"
 	"nodenet/test/needs"
 )
 
@@ -26,11 +24,11 @@ import (
 // too, and bind it later. If the port for the listener is taken, the next one is.
 func TestLoopbackPortReserved(t *testing.T) {
 	defer goleak.VerifyNone(t)
-	for _, proto := range []uint8{TCP, UDP} {
-		t.Run(protoName(proto), func(t *testing.T) {
+	for _, proto := range []string{"tcp", "udp"} {
+		t.Run(proto, func(t *testing.T) {
 			t.Cleanup(func() { goleak.VerifyNone(t) })
-			target, at := echoServer(t), freePort(t, protoName(proto))
-			if proto == UDP {
+			target, at := echoServer(t), freePort(t, proto)
+			if proto == "udp" {
 				target = udpEcho(t)
 			}
 			reserve := func(at netip.AddrPort) {
@@ -42,18 +40,18 @@ func TestLoopbackPortReserved(t *testing.T) {
 			}
 			reserve(served(at))
 			reserve(netip.AddrPortFrom(netip.IPv4Unspecified(), at.Port()))
-			l := newLoopback(slog.New(slog.DiscardHandler), nil, nil)
-			defer l.close()
+			l := New(slog.New(slog.DiscardHandler), nil, nil)
+			defer l.Close()
 			p := published(proto, at, target)
-			l.set([]Publish{p})
-			if problems := l.problems(); len(problems) != 0 {
+			l.Set([]Port{p})
+			if problems := l.Problems(); len(problems) != 0 {
 				t.Errorf("problems: %q", problems)
 			}
-			real := l.listener(p)
+			real := l.Listener(p)
 			if real.Port() != listenerPort(at.Port(), 1) {
 				t.Errorf("served at %s, want the port after %s", real, served(at))
 			}
-			c, err := net.Dial(protoName(proto), real.String())
+			c, err := net.Dial(proto, real.String())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -90,9 +88,9 @@ func TestLoopbackHalfClose(t *testing.T) {
 		_, _ = c.Write([]byte{byte(total)})
 	}()
 	at := freePort(t, "tcp")
-	l := newLoopback(slog.New(slog.DiscardHandler), nil, nil)
-	defer l.close()
-	l.set([]Publish{{HostAddr: at.Addr(), Proto: TCP, HostPort: at.Port(), Target: netip.MustParseAddrPort(srv.Addr().String())}})
+	l := New(slog.New(slog.DiscardHandler), nil, nil)
+	defer l.Close()
+	l.Set([]Port{{Proto: "tcp", At: at, Target: netip.MustParseAddrPort(srv.Addr().String())}})
 	c, err := net.Dial("tcp4", served(at).String())
 	if err != nil {
 		t.Fatal(err)
@@ -136,15 +134,15 @@ func freePort(t *testing.T, network string) netip.AddrPort {
 	t.Helper()
 	for {
 		at := netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), needs.Port(t))
-		if s, err := bind(protocols[network], served(at)); err == nil {
+		if s, err := bind(network, served(at)); err == nil {
 			s.Close()
 			return at
 		}
 	}
 }
 
-func bind(proto uint8, at netip.AddrPort) (fdstore.Socket, error) {
-	return newLoopback(nil, nil, nil).listenAt(proto, at)
+func bind(proto string, at netip.AddrPort) (fdstore.Socket, error) {
+	return New(nil, nil, nil).listenAt(proto, at)
 }
 
 // served is where a published port is served. The kernel would lead there.
@@ -157,9 +155,9 @@ func served(at netip.AddrPort) netip.AddrPort {
 func TestLoopbackBigTransfer(t *testing.T) {
 	t.Cleanup(func() { goleak.VerifyNone(t) }) // after those of the server
 	target, at := echoServer(t), freePort(t, "tcp")
-	l := newLoopback(slog.New(slog.DiscardHandler), nil, nil)
-	defer l.close()
-	l.set([]Publish{{HostAddr: at.Addr(), Proto: TCP, HostPort: at.Port(), Target: target}})
+	l := New(slog.New(slog.DiscardHandler), nil, nil)
+	defer l.Close()
+	l.Set([]Port{{Proto: "tcp", At: at, Target: target}})
 	c, err := net.Dial("tcp4", served(at).String())
 	if err != nil {
 		t.Fatal(err)
@@ -194,9 +192,9 @@ func TestLoopbackBigTransfer(t *testing.T) {
 func TestLoopbackIsBounded(t *testing.T) {
 	t.Cleanup(func() { goleak.VerifyNone(t) }) // after those of the server
 	target, at := echoServer(t), freePort(t, "tcp")
-	l := newLoopback(slog.New(slog.DiscardHandler), nil, nil)
-	defer l.close()
-	l.set([]Publish{{HostAddr: at.Addr(), Proto: TCP, HostPort: at.Port(), Target: target}})
+	l := New(slog.New(slog.DiscardHandler), nil, nil)
+	defer l.Close()
+	l.Set([]Port{{Proto: "tcp", At: at, Target: target}})
 	echo := func(c net.Conn) error {
 		_ = c.SetDeadline(time.Now().Add(20 * time.Second))
 		if _, err := c.Write([]byte("?")); err != nil {
@@ -244,9 +242,9 @@ func TestLoopbackIsBounded(t *testing.T) {
 func TestLoopbackUDP(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	target, at := freePort(t, "udp"), freePort(t, "udp")
-	l := newLoopback(slog.New(slog.DiscardHandler), nil, nil)
-	defer l.close()
-	l.set([]Publish{{HostAddr: at.Addr(), Proto: UDP, HostPort: at.Port(), Target: target}})
+	l := New(slog.New(slog.DiscardHandler), nil, nil)
+	defer l.Close()
+	l.Set([]Port{{Proto: "udp", At: at, Target: target}})
 	var clients []net.Conn
 	for range 3 {
 		c, err := net.Dial("udp4", served(at).String())
@@ -299,24 +297,12 @@ func TestLoopbackUDP(t *testing.T) {
 	}
 }
 
-// TestPublishedRange: each port of a range goes to its own.
-func TestPublishedRange(t *testing.T) {
-	v := state.NewView(state.View{Self: selfID, Publishes: []spec.Publish{
-		{Protocol: "tcp", HostPort: 8000, Last: 8010, Target: addr("10.244.0.2"), Port: 9000},
-		{Protocol: "udp", HostAddr: addr("192.0.2.11"), HostPort: 5000, Last: 5001, Target: addr("10.244.0.3"), Port: 53},
-	}}, nil, nil)
-	tab := Derive(v, testLocal())
-	if len(tab.Publishes) != 24 || len(tab.Loopback) != 22 || len(tab.Warnings) != 0 {
-		t.Fatalf("%d published, %d on loopback, warnings %q; want 24, 22 (those of every address in both IP versions), none", len(tab.Publishes), len(tab.Loopback), tab.Warnings)
-	}
-	rs := tab.Ruleset()
-	for _, c := range []struct {
-		proto     uint8
-		port, got uint16
-	}{{TCP, 8000, 9000}, {TCP, 8010, 9010}, {TCP, 8011, 0}, {TCP, 7999, 0}, {UDP, 5001, 54}} {
-		got := Trace(rs, Packet{In: "eth0", Src: addr("192.0.2.1"), Dst: addr("192.0.2.11"), Proto: c.proto, Sport: 40000, Dport: c.port})
-		if got.DNAT != (c.got != 0) || got.DNAT && got.Target.Port() != c.got {
-			t.Errorf("port %d/%s: %v, want %d", c.port, protoName(c.proto), got, c.got)
+// eventually waits for a condition.
+func eventually(t *testing.T, what string, ok func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(20 * time.Second); !ok(); time.Sleep(2 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("timed out: %s", what)
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package lb
+package loopback
 
 import (
 	"bytes"
@@ -24,18 +24,18 @@ import (
 )
 
 // begin is a new process that publishes ports.
-func begin(t *testing.T, k *memstore.Store, dial LoopbackIO, want ...Publish) *loopback {
-	l := newLoopback(slog.New(slog.DiscardHandler), dial, k.Next("lb-"))
-	t.Cleanup(l.close)
-	l.set(want)
-	if p := l.problems(); len(p) > 0 {
+func begin(t *testing.T, k *memstore.Store, dial IO, want ...Port) *Proxy {
+	l := New(slog.New(slog.DiscardHandler), dial, k.Next("lb-"))
+	t.Cleanup(l.Close)
+	l.Set(want)
+	if p := l.Problems(); len(p) > 0 {
 		t.Fatalf("another process has the port that was free: %q", p)
 	}
 	return l
 }
 
-func published(proto uint8, at, target netip.AddrPort) Publish {
-	return Publish{HostAddr: at.Addr(), Proto: proto, HostPort: at.Port(), Target: target}
+func published(proto string, at, target netip.AddrPort) Port {
+	return Port{Proto: proto, At: at, Target: target}
 }
 
 // ask sends a line through a connection to the echo and wants it back.
@@ -92,7 +92,7 @@ func TestHandoverPorts(t *testing.T) {
 	k := memstore.New(t)
 	echo, other, datagrams := echoServer(t), echoServer(t), udpEcho(t)
 	tcp, udp := freePort(t, "tcp"), freePort(t, "udp")
-	want := []Publish{published(TCP, tcp, echo), published(UDP, udp, datagrams)}
+	want := []Port{published("tcp", tcp, echo), published("udp", udp, datagrams)}
 	first := begin(t, k, nil, want...)
 	before := k.Inodes()
 	if len(before) != 2 {
@@ -100,7 +100,7 @@ func TestHandoverPorts(t *testing.T) {
 	}
 	client := dial(t, "udp4", udp)
 	ask(t, client, "before")
-	first.close()
+	first.Close()
 
 	waits := dial(t, "tcp4", tcp)
 	if _, err := client.Write([]byte("meanwhile")); err != nil {
@@ -120,7 +120,7 @@ func TestHandoverPorts(t *testing.T) {
 
 	// Another target, by the same socket; what ran to the old one ends.
 	want[0].Target = other
-	second.set(want)
+	second.Set(want)
 	if d := cmp.Diff(before, k.Inodes()); d != "" {
 		t.Errorf("kept after the target moved (-before +after):\n%s", d)
 	}
@@ -129,23 +129,23 @@ func TestHandoverPorts(t *testing.T) {
 		t.Error("a connection to the former target lives")
 	}
 
-	second.set(want[1:])
-	if d := cmp.Diff([]string{"lb-" + socketName(Target{udp.Addr(), UDP, udp.Port()})}, k.Names()); d != "" {
+	second.Set(want[1:])
+	if d := cmp.Diff([]string{"lb-" + socketName(key{"udp", udp})}, k.Names()); d != "" {
 		t.Errorf("kept (-want +got):\n%s", d)
 	}
 	if c, err := net.Dial("tcp4", served(tcp).String()); err == nil {
 		c.Close()
 		t.Error("a port that is not published any more is open")
 	}
-	second.close()
+	second.Close()
 
 	// One that the next process does not want is given up, but not at once.
 	third := begin(t, k, nil)
-	third.tend(time.Now())
+	third.Tend(time.Now())
 	if n := len(k.Names()); n != 1 {
 		t.Errorf("%d sockets kept at once, want 1: it may be wanted soon", n)
 	}
-	third.tend(time.Now().Add(fdstore.Grace))
+	third.Tend(time.Now().Add(fdstore.Grace))
 	if names := k.Names(); len(names) != 0 {
 		t.Errorf("still kept: %v", names)
 	}
@@ -208,7 +208,7 @@ func newTorrent(c net.Conn, size int, slow time.Duration) *torrent {
 func TestHandoverConnections(t *testing.T) {
 	k := memstore.New(t)
 	at := freePort(t, "tcp")
-	want := published(TCP, at, echoServer(t))
+	want := published("tcp", at, echoServer(t))
 	l := begin(t, k, nil, want)
 	var runs []*torrent
 	for i := range 4 {
@@ -229,7 +229,7 @@ func TestHandoverConnections(t *testing.T) {
 	for i := range 5 {
 		eventually(t, "it copies", func() bool { return l.copies() })
 		time.Sleep(20 * time.Millisecond) // in the middle of it
-		l.close()
+		l.Close()
 		if k.Inodes()["lb-"+connsName] == 0 {
 			t.Fatalf("process %d left no connections: %v", i, k.Names())
 		}
@@ -274,7 +274,7 @@ func TestHandoverConnections(t *testing.T) {
 }
 
 // copies reports whether any connection runs.
-func (l *loopback) copies() bool {
+func (l *Proxy) copies() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, f := range l.open {
@@ -298,7 +298,7 @@ func TestHandoverHalfClosed(t *testing.T) {
 	}
 	defer srv.Close()
 	at := freePort(t, "tcp")
-	want := published(TCP, at, srv.Addr().(*net.TCPAddr).AddrPort())
+	want := published("tcp", at, srv.Addr().(*net.TCPAddr).AddrPort())
 	l := begin(t, k, nil, want)
 	c := dial(t, "tcp4", at).(*net.TCPConn)
 	if _, err := c.Write([]byte("question")); err != nil {
@@ -315,7 +315,7 @@ func TestHandoverHalfClosed(t *testing.T) {
 	if b, err := io.ReadAll(far); err != nil || string(b) != "question" {
 		t.Fatalf("the target got %q, %v", b, err)
 	}
-	l.close()
+	l.Close()
 	begin(t, k, nil, want)
 	if _, err := far.Write([]byte("answer")); err != nil {
 		t.Fatal(err)
@@ -340,14 +340,14 @@ func (hung) DialContext(ctx context.Context, _, _ string) (net.Conn, error) {
 func TestHandoverUndialed(t *testing.T) {
 	k := memstore.New(t)
 	at := freePort(t, "tcp")
-	want := published(TCP, at, echoServer(t))
+	want := published("tcp", at, echoServer(t))
 	l := begin(t, k, &hung{}, want)
 	c := dial(t, "tcp4", at)
 	if _, err := c.Write([]byte("early ")); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "it is accepted", func() bool { return l.copies() })
-	l.close()
+	l.Close()
 	begin(t, k, nil, want)
 	if _, err := c.Write([]byte("late")); err != nil {
 		t.Fatal(err)
@@ -364,17 +364,17 @@ func TestHandoverUndialed(t *testing.T) {
 func TestHandoverEnds(t *testing.T) {
 	for name, next := range map[string]func(t *testing.T, k *memstore.Store, at netip.AddrPort){
 		"the port has another target": func(t *testing.T, k *memstore.Store, at netip.AddrPort) {
-			begin(t, k, nil, published(TCP, at, echoServer(t)))
+			begin(t, k, nil, published("tcp", at, echoServer(t)))
 		},
 		"the port is not published any more": func(t *testing.T, k *memstore.Store, _ netip.AddrPort) {
 			l := begin(t, k, nil)
-			l.tend(time.Now().Add(fdstore.Grace))
+			l.Tend(time.Now().Add(fdstore.Grace))
 		},
 		"half of it is lost": func(t *testing.T, k *memstore.Store, at netip.AddrPort) {
 			if err := k.Drop("lb-conn-0-target"); err != nil {
 				t.Fatal(err)
 			}
-			begin(t, k, nil, published(TCP, at, echoServer(t)))
+			begin(t, k, nil, published("tcp", at, echoServer(t)))
 		},
 		"the file is of a later version": func(t *testing.T, k *memstore.Store, at netip.AddrPort) {
 			f := k.File("lb-" + connsName)
@@ -382,17 +382,17 @@ func TestHandoverEnds(t *testing.T) {
 			if _, err := f.WriteAt([]byte(`{"Version":2`), 0); err != nil {
 				t.Fatal(err)
 			}
-			l := begin(t, k, nil, published(TCP, at, echoServer(t)))
-			l.tend(time.Now().Add(fdstore.Grace))
+			l := begin(t, k, nil, published("tcp", at, echoServer(t)))
+			l.Tend(time.Now().Add(fdstore.Grace))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			k := memstore.New(t)
 			at := freePort(t, "tcp")
-			l := begin(t, k, nil, published(TCP, at, echoServer(t)))
+			l := begin(t, k, nil, published("tcp", at, echoServer(t)))
 			c := dial(t, "tcp4", at)
 			ask(t, c, "hello")
-			l.close()
+			l.Close()
 			next(t, k, at)
 			_ = c.SetReadDeadline(time.Now().Add(20 * time.Second))
 			if _, err := c.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
@@ -411,14 +411,14 @@ func TestHandoverEnds(t *testing.T) {
 func TestHandoverIsBounded(t *testing.T) {
 	k := memstore.New(t)
 	at := freePort(t, "tcp")
-	want := published(TCP, at, echoServer(t))
+	want := published("tcp", at, echoServer(t))
 	l := begin(t, k, nil, want)
 	var conns []net.Conn
 	for range maxHanded + 3 {
 		conns = append(conns, dial(t, "tcp4", at))
 		ask(t, conns[len(conns)-1], "hello")
 	}
-	l.close()
+	l.Close()
 	if n := len(k.Names()); n != 1+1+2*maxHanded {
 		t.Errorf("%d descriptors are kept", n)
 	}

@@ -1,4 +1,4 @@
-package lb
+package loopback
 
 import (
 	"math/rand/v2"
@@ -50,10 +50,10 @@ func FuzzHandover(f *testing.F) {
 
 		// An address of its own: other workers look for free ports too.
 		at := netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, byte(rand.Int()), byte(rand.Int()), byte(rand.Int())}), 8080)
-		l := begin(t, k, nil, published(TCP, at, echoServer(t)))
+		l := begin(t, k, nil, published("tcp", at, echoServer(t)))
 		ask(t, dial(t, "tcp4", at), "hello")
-		l.tend(time.Now())
-		l.tend(time.Now().Add(fdstore.Grace))
+		l.Tend(time.Now())
+		l.Tend(time.Now().Add(fdstore.Grace))
 		if names := k.Names(); len(names) != 1 {
 			t.Errorf("kept: %q, want the port alone", names)
 		}
