@@ -1,13 +1,11 @@
 version: "2"
+run:
+  allow-parallel-runners: true
 linters:
-  default: none
-  enable:
-    - govet
-    - staticcheck
-    - ineffassign
-    - unused
-    - unconvert
-    - misspell
-formatters:
-  enable:
-    - gofmt
+  default: standard
+  exclusions:
+    # Errors of Close, of printing and of removing a file need no check.
+    presets: [std-error-handling]
+issues:
+  max-issues-per-linter: 0
+  max-same-issues: 0
