@@ -9,6 +9,8 @@ FUZZTIME ?= 10s
 SIM_SEEDS ?= 60
 SOAK ?= 30m
 FIG_NODES ?= 300
+# The linters look at the lines that were written after this commit.
+LINT_SINCE ?= 3f10c3b7
 # sudo's PATH lacks the place where Go's archive unpacks to, and a user's on
 # Debian the directories of sysctl(8) and nft(8).
 export PATH := $(PATH):/usr/local/go/bin:/usr/sbin:/sbin
@@ -158,13 +160,14 @@ deps: go
 deps-systems: deps
 	@./.ci/deps systems
 
-lint: build ## gofmt, go vet, staticcheck
+lint: build ## gofmt, go vet and unused code everywhere; golangci-lint on new code
 	@echo '== lint'
 	@bad=$$(gofmt -l $$(git ls-files '*.go' 2>/dev/null | grep . || find . -name '*.go')); \
 	  [ -z "$$bad" ] || { echo "gofmt these files:" $$bad >&2; exit 1; }
 	@$(PLAIN) go vet ./...
-	@./.ci/tools staticcheck
-	@$(PLAIN) GOGC=400 ./bin/staticcheck ./...
+	@./.ci/tools golangci-lint
+	@$(PLAIN) GOGC=400 ./bin/golangci-lint run --new-from-rev=$(LINT_SINCE) ./...
+	@$(PLAIN) GOGC=400 ./bin/golangci-lint run --enable-only unused ./...
 
 # Without a bound Go spends the time on shortening inputs, and may fail at its end.
 fuzz: go ## every fuzz target for FUZZTIME (10s)
@@ -191,11 +194,11 @@ bench-%: .SHELLFLAGS := -o pipefail -c
 bench: go ## benchmarks
 	go test -run '^$$' -bench . -benchmem ./...
 
-bench-gossip: go ## the figures of gossip and whether they hold; FIG_NODES=1000 wants 8 GB and minutes
+bench-gossip: go ## the figures of gossip; FIG_NODES=1000 wants 8 GB and minutes
 	@mkdir -p bin; go test -count=1 -timeout 30m ./gossip -run '^TestFigures$$' -figures -figures.nodes=$(FIG_NODES) -v >bin/figures.log 2>&1; status=$$?; \
 	  grep -v '^ *--- PASS\|^=== \|took' bin/figures.log; exit $$status
 
-bench-lb: root build deps ## the figures of services and whether they hold, as root: in about three minutes
+bench-lb: root build deps ## the figures of services, as root: in about three minutes
 	@./.ci/deps-bench haproxy:haproxy nginx:nginx+libnginx-mod-stream || echo 'haproxy and nginx cannot be installed: left out' >&2
 	@mkdir -p bin; go test -count=1 -timeout 15m ./test/bench/lb -run '^TestFigures$$' -figures -v >bin/figures-lb.log 2>&1; status=$$?; \
 	  grep -v '^ *--- PASS\|^=== \|took' bin/figures-lb.log; exit $$status

@@ -163,7 +163,7 @@ func figJoin(t *testing.T, tab *figureTable) {
 	if got := countEndpoints(b); got != figEndpoints {
 		t.Fatalf("%d endpoints after the join, want %d", got, figEndpoints)
 	}
-	tab.add(figure{"cold join to 100 000 endpoints", seconds(took), "s", 3, false,
+	tab.add(figure{"cold join to 100 000 endpoints", seconds(took), "s",
 		fmt.Sprintf("wall time; real sockets and TLS on loopback, %d owners, signatures and sums checked, written to disk; both sides computed %.1f s", *figNodes, (cpuTime() - cpu).Seconds())})
 }
 
@@ -214,7 +214,7 @@ func figHeap(t *testing.T, tab *figureTable) {
 	rest := heap() - base - tables - views
 	runtime.KeepAlive(view)
 	runtime.KeepAlive(g)
-	tab.add(figure{"heap with 100 000 endpoints", tables + views + rest, "MiB", 150, false,
+	tab.add(figure{"heap with 100 000 endpoints", tables + views + rest, "MiB",
 		fmt.Sprintf("%d nodes, %d services of 10 endpoints each; tables %.0f, view %.0f, gossip's peers %.0f MiB", *figNodes, figServices, tables, views, rest)})
 }
 
@@ -260,8 +260,7 @@ func figChange(t *testing.T, tab *figureTable) {
 		if size == 1000 {
 			first = us
 		} else {
-			f.goal = 2 * first // flat, with the noise of a shared machine
-			f.how += "; flat means about as with 1000"
+			f.how += fmt.Sprintf("; %.2f × that with 1000", us/first)
 		}
 		tab.add(f)
 	}
@@ -278,7 +277,7 @@ func figBroadcasts(t *testing.T, tab *figureTable) {
 		}
 		best = rate
 	}
-	tab.add(figure{"… by plain memberlist broadcasts", float64(best), "/s", 0, false,
+	tab.add(figure{"… by plain memberlist broadcasts", float64(best), "/s",
 		fmt.Sprintf("its TransmitLimitedQueue simulated on %d nodes, 3 peers every 200 ms, packets of 1400 bytes, changes of 350: highest of 5, 10, 20, 40 of which 99 %% are at 99 %% of the nodes within 10 s", *figNodes)})
 }
 

@@ -19,8 +19,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 )
 
-// The figures of `make bench-gossip`: what the package promises, measured, and
-// whether it holds. Times of the simulated cluster are virtual: network and
+// The figures of `make bench-gossip`.
+// Times of the simulated cluster are virtual: network and
 // timers, as if computing took none; what computing takes is shown apart.
 var (
 	figures    = flag.Bool("figures", false, "measure the figures of gossip and print a table")
@@ -34,13 +34,7 @@ type figure struct {
 	name  string
 	value float64
 	unit  string
-	goal  float64 // 0: none, shown for comparison
-	least bool    // the value should be at least the goal, not at most
 	how   string
-}
-
-func (f figure) reached() bool {
-	return f.goal == 0 || f.least == (f.value >= f.goal) || f.value == f.goal
 }
 
 type figureTable struct {
@@ -56,20 +50,9 @@ func (t *figureTable) add(fs ...figure) {
 
 func (t *figureTable) String() string {
 	var b strings.Builder
-	b.WriteString("| figure | measured | goal | measured/goal | | how |\n|---|---|---|---|---|---|\n")
+	b.WriteString("| figure | measured | how |\n|---|---|---|\n")
 	for _, f := range t.lines {
-		goal, ratio, ok := "–", "–", ""
-		if f.goal > 0 {
-			sign := "≤"
-			if f.least {
-				sign = "≥"
-			}
-			goal, ratio, ok = fmt.Sprintf("%s %s %s", sign, num(f.goal), f.unit), fmt.Sprintf("%.3g", f.value/f.goal), "reached"
-			if !f.reached() {
-				ok = "MISSED"
-			}
-		}
-		fmt.Fprintf(&b, "| %s | %s %s | %s | %s | %s | %s |\n", f.name, num(f.value), f.unit, goal, ratio, ok, f.how)
+		fmt.Fprintf(&b, "| %s | %s | %s |\n", f.name, strings.TrimSpace(num(f.value)+" "+f.unit), f.how)
 	}
 	return b.String()
 }
@@ -133,11 +116,6 @@ func TestFigures(t *testing.T) {
 	fmt.Printf("%d nodes, fan-out %d, %d links at least, %v between comparisons, %v between pings, push delay %v; latency of a path 0.1 ms + exponential of mean 4 ms, jitter half of it\n\n",
 		*figNodes, fanout, maxMesh, time.Second, time.Second, 3*time.Millisecond)
 	fmt.Println(tab.String())
-	for _, f := range tab.lines {
-		if !f.reached() {
-			t.Logf("goal missed: %s", f.name)
-		}
-	}
 }
 
 // figCluster measures a large cluster: spreading, rest and sustained load.
@@ -156,12 +134,12 @@ func figCluster(t *testing.T, tab *figureTable) {
 		phase("mesh")
 		how := fmt.Sprintf("virtual time; %d nodes, %.1f links each", *figNodes, h.degree())
 		p50, p99, last := h.spreads(8)
-		tab.add(figure{"one change at half of the nodes", seconds(p50), "s", 0.5, false, how + ", worst of 8 changes, no loss"},
-			figure{"… at 99 %", seconds(p99), "s", 1, false, ""}, figure{"… at the last node", seconds(last), "s", 1.5, false, ""})
+		tab.add(figure{"one change at half of the nodes", seconds(p50), "s", how + ", worst of 8 changes, no loss"},
+			figure{"… at 99 %", seconds(p99), "s", ""}, figure{"… at the last node", seconds(last), "s", ""})
 		h.lossy(0.05)
 		_, p99, last = h.spreads(5)
-		tab.add(figure{"… at 99 %, 5 % of packets lost", seconds(p99), "s", 0, false, "worst of 5; a lost segment of a stream comes after 200 ms, 400 ms …"},
-			figure{"… at the last node, 5 % lost", seconds(last), "s", 2, false, ""})
+		tab.add(figure{"… at 99 %, 5 % of packets lost", seconds(p99), "s", "worst of 5; a lost segment of a stream comes after 200 ms, 400 ms …"},
+			figure{"… at the last node, 5 % lost", seconds(last), "s", ""})
 		h.lossy(0)
 		time.Sleep((restAfter + 3) * time.Second) // from then on the nodes compare less often
 
@@ -173,9 +151,9 @@ func figCluster(t *testing.T, tab *figureTable) {
 		perNode := func(bytes int, d time.Duration) float64 {
 			return float64(bytes) / 1000 / float64(len(h.nodes)) / d.Seconds()
 		}
-		tab.add(figure{"traffic at rest, streams, out of a node", perNode(sent.wire(), rest), "kB/s", 0, false,
+		tab.add(figure{"traffic at rest, streams, out of a node", perNode(sent.wire(), rest), "kB/s",
 			fmt.Sprintf("IP packets incl. headers, TLS records and ACKs; payload alone %.2g kB/s; %.1f links", perNode(sent.streamBytes, rest), h.degree())},
-			figure{"CPU of a node at rest", 100 * (cpuTime() - cpu).Seconds() / rest.Seconds() / float64(len(h.nodes)), "% of a core", 0, false, "the simulated network included"})
+			figure{"CPU of a node at rest", 100 * (cpuTime() - cpu).Seconds() / rest.Seconds() / float64(len(h.nodes)), "% of a core", "the simulated network included"})
 		restKB = perNode(sent.wire(), rest)
 
 		phase("rest")
@@ -240,11 +218,11 @@ func (h *herd) sustain(tab *figureTable, rate int, d time.Duration) {
 	n := float64(len(h.nodes))
 	copies = h.count(func(m *metrics) prometheus.Counter { return m.copies }) - copies
 	applied = h.count(func(m *metrics) prometheus.Counter { return m.applied }) - applied
-	tab.add(figure{"sustained endpoint changes, cluster-wide", carried, "/s", float64(rate), true,
+	tab.add(figure{"sustained endpoint changes, cluster-wide", carried, "/s",
 		fmt.Sprintf("%d nodes for %v of virtual time; of the changes a node had not heard of %.0f on average in the first third, %.0f in the second, %.0f in the last; all there %v after the end", len(h.nodes), d, early, mid, late, drained.Round(time.Millisecond))},
-		figure{"… CPU of a node", 100 * used.Seconds() / took.Seconds() / n, "% of a core", 0, false, "signatures verified; the simulated network included"},
-		figure{"… traffic out of a node", float64(sent.wire()) / 1000 / n / took.Seconds(), "kB/s", 0, false, ""},
-		figure{"… times that a node is sent a change", (copies + applied) / applied, "", 0, false, ""})
+		figure{"… CPU of a node", 100 * used.Seconds() / took.Seconds() / n, "% of a core", "signatures verified; the simulated network included"},
+		figure{"… traffic out of a node", float64(sent.wire()) / 1000 / n / took.Seconds(), "kB/s", ""},
+		figure{"… times that a node is sent a change", (copies + applied) / applied, "", ""})
 }
 
 // count sums a counter over all nodes.
@@ -289,7 +267,7 @@ func figHeal(t *testing.T, tab *figureTable) {
 		for !h.equal() && time.Since(began) < time.Minute {
 			time.Sleep(10 * time.Millisecond)
 		}
-		tab.add(figure{"records equal after a 10-minute split", seconds(time.Since(began)), "s", 10, false,
+		tab.add(figure{"records equal after a 10-minute split", seconds(time.Since(began)), "s",
 			fmt.Sprintf("virtual time; %d nodes with memberlist, halves, 300 changes meanwhile", n)})
 	})
 }
@@ -320,10 +298,10 @@ func figMembership(t *testing.T, tab *figureTable) {
 		exchange := func(size int) float64 { return 2 * entry * float64(size) * (1 + 78.0/1448) }
 		interval := 30.0 * (1 + ceilLog2(float64(*figNodes)/32))
 		total := (probes + exchange(*figNodes)/interval) / 1000
-		tab.add(figure{"traffic at rest, memberlist, out of a node", total, "kB/s", 0, false,
+		tab.add(figure{"traffic at rest, memberlist, out of a node", total, "kB/s",
 			fmt.Sprintf("probes measured with %d members: %.2g kB/s; lists: %.0f bytes a member measured, computed for %d members every %.0f s", n, probes/1000, entry, *figNodes, interval)})
 		if restKB > 0 {
-			tab.add(figure{"traffic at rest, both", restKB + total, "kB/s", 4, false, "digests do not grow with endpoints: at rest only their hash travels"})
+			tab.add(figure{"traffic at rest, both", restKB + total, "kB/s", "digests do not grow with endpoints: at rest only their hash travels"})
 		}
 	})
 }

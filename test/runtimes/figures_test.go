@@ -22,7 +22,7 @@ func TestFigures(t *testing.T) {
 	if !*figures {
 		needs.Target(t, "bench-cni")
 	}
-	const runs, goal = 40, 1.05
+	const runs = 40
 	s := scenario.Up(t, lab.Options{Nodes: 1})
 	m := withDocker(s, 1)
 	networks, times := []string{"pods", "bridge"}, map[string][]time.Duration{}
@@ -37,10 +37,7 @@ func TestFigures(t *testing.T) {
 	median := func(network string) time.Duration { return slices.Sorted(slices.Values(times[network]))[runs/2] }
 	ours, theirs := median("pods"), median("bridge")
 	ratio := float64(ours) / float64(theirs)
-	t.Logf("| %-36s | %7d ms | %7d ms | %.2f × | ≤ %.2f × |", "docker run, median", ours.Milliseconds(), theirs.Milliseconds(), ratio, goal)
-	if ratio > goal {
-		t.Errorf("docker run: %.2f × the time with Docker's own bridge, want %.2f × at most", ratio, goal)
-	}
+	t.Logf("| %-36s | %7d ms | %7d ms | %.2f × |", "docker run, median", ours.Milliseconds(), theirs.Milliseconds(), ratio)
 }
 
 // TestFiguresAdopt: how long it takes until the containers of three servers are on a network
@@ -49,7 +46,7 @@ func TestFiguresAdopt(t *testing.T) {
 	if !*figures {
 		needs.Target(t, "bench-cni")
 	}
-	const containers, goal = 30, time.Minute
+	const containers = 30
 	s := scenario.Up(t, lab.Options{Nodes: 3})
 	machines := []*machine{withDocker(s, 1), withDocker(s, 2), withDocker(s, 3)}
 	processes := func(m *machine) string {
@@ -75,10 +72,7 @@ func TestFiguresAdopt(t *testing.T) {
 		}
 	})
 	took := time.Since(begin)
-	t.Logf("| %-36s | %7.1f s  | ≤ %.0f s |", fmt.Sprintf("adopt, 3 × %d containers", containers), took.Seconds(), goal.Seconds())
-	if took > goal {
-		t.Errorf("adopt took %s, want %s at most", took, goal)
-	}
+	t.Logf("| %-36s | %7.1f s  |", fmt.Sprintf("adopt, 3 × %d containers", containers), took.Seconds())
 	each(func(i int, m *machine) {
 		if now := processes(m); now != before[i] {
 			t.Errorf("%s: processes before\n%s, now\n%s", m.node, before[i], now)

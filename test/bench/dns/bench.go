@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"cmp"
 )
 
 type bench struct {
@@ -18,10 +19,7 @@ type bench struct {
 }
 
 // row is a line of the table.
-type row struct {
-	figure, measured, goal, ratio string
-	met                           bool
-}
+type row struct{ figure, ours, theirs, ratio string }
 
 func (b *bench) port() int {
 	b.next++
@@ -119,8 +117,8 @@ func ratio(a, b []float64) float64 {
 	return median(r)
 }
 
-func (b *bench) add(figure string, measured, goal string, ratio float64, met bool) {
-	b.rows = append(b.rows, row{figure, measured, goal, fmt.Sprintf("%.2f", ratio), met})
+func (b *bench) add(figure, ours, theirs string, ratio float64) {
+	b.rows = append(b.rows, row{figure, ours, theirs, fmt.Sprintf("%.2f", ratio)})
 }
 
 func perSecond(v float64) string { return fmt.Sprintf("%.0fk", v/1000) }
@@ -138,22 +136,15 @@ func (b *bench) cluster() error {
 		return err
 	}
 	ours := got["nodenet"]
-	for _, s := range servers {
+	own := map[string]string{"echo": "a bare echo on the same system calls", "x/net-echo": "a bare echo on golang.org/x/net",
+		"naive": "a goroutine for each packet"}
+	for _, s := range servers[1:] {
 		theirs := got[s.name]
-		r := ratio(ours, theirs)
-		figure := "queries a CPU-second, cluster names, beside " + s.name
-		switch s.name {
-		case "nodenet":
-			b.add("memory, 10 000 services", fmt.Sprintf("%.0f MiB", s.memory()), "—", 1, true)
-		case "echo":
-			b.add("queries a CPU-second, cluster names, beside a bare echo on the same system calls", perSecond(median(ours)), "≥ 0.8 × "+perSecond(median(theirs)), r, r >= 0.8)
-		case "x/net-echo":
-			b.add("… beside a bare echo on golang.org/x/net", perSecond(median(ours)), "≥ 0.8 × "+perSecond(median(theirs)), r, r >= 0.8)
-		case "naive":
-			b.add("… beside a goroutine a packet", perSecond(median(ours)), "≥ 3 × "+perSecond(median(theirs)), r, r >= 3)
-		default:
-			b.add(figure, perSecond(median(ours)), "> "+perSecond(median(theirs)), r, r > 1)
-			b.add("memory beside "+s.name, "", fmt.Sprintf("%.0f MiB", s.memory()), servers[0].memory()/s.memory(), true)
+		b.add("queries a CPU-second, cluster names, beside "+cmp.Or(own[s.name], s.name), perSecond(median(ours)),
+			perSecond(median(theirs)), ratio(ours, theirs))
+		if own[s.name] == "" {
+			b.add("memory, 10 000 services, beside "+s.name, fmt.Sprintf("%.0f MiB", servers[0].memory()),
+				fmt.Sprintf("%.0f MiB", s.memory()), servers[0].memory()/s.memory())
 		}
 	}
 	return nil
@@ -232,10 +223,10 @@ func (b *bench) hit() error {
 	}
 	hits := got["nodenet"]
 	r := ratio(hits, got[same.name])
-	b.add("queries a CPU-second, cache hit", perSecond(median(hits)), "≥ 0.6 × "+perSecond(median(got[same.name]))+" (cluster names)", r, r >= 0.6)
+	b.add("queries a CPU-second, cache hit, beside cluster names", perSecond(median(hits)), perSecond(median(got[same.name])), r)
 	if peer != nil {
 		r := ratio(hits, got["unbound"])
-		b.add("queries a CPU-second, cache hit, beside unbound", perSecond(median(hits)), perSecond(median(got["unbound"])), r, true)
+		b.add("queries a CPU-second, cache hit, beside unbound", perSecond(median(hits)), perSecond(median(got["unbound"])), r)
 	}
 	return nil
 }
@@ -273,18 +264,14 @@ func (b *bench) miss() error {
 	}
 	if peer != nil {
 		r := ratio(got["nodenet"], got["unbound"])
-		b.add("queries a CPU-second, cache miss (forward)", perSecond(median(got["nodenet"])), "≥ "+perSecond(median(got["unbound"]))+" (unbound)", r, r >= 1)
+		b.add("queries a CPU-second, cache miss, beside unbound", perSecond(median(got["nodenet"])), perSecond(median(got["unbound"])), r)
 	}
 	return nil
 }
 
 func (b *bench) print() {
-	fmt.Println("| figure | measured | goal | ratio | met |\n|---|---|---|---|---|")
+	fmt.Println("| figure | nodenet | the other | ratio |\n|---|---|---|---|")
 	for _, r := range b.rows {
-		met := "yes"
-		if !r.met {
-			met = "no"
-		}
-		fmt.Printf("| %s | %s | %s | %s | %s |\n", r.figure, r.measured, r.goal, r.ratio, met)
+		fmt.Printf("| %s | %s | %s | %s |\n", r.figure, r.ours, r.theirs, r.ratio)
 	}
 }

@@ -33,7 +33,7 @@ func (b *bench) change() error {
 		if first == 0 {
 			first = ms
 		}
-		b.add(fmt.Sprintf("one endpoint of %d changes, to the answer on the wire", n), fmt.Sprintf("%.2f ms", ms), "≤ 5 ms", ms/first, ms <= 5)
+		b.add(fmt.Sprintf("one endpoint of %d changes, to the answer on the wire", n), fmt.Sprintf("%.2f ms", ms), fmt.Sprintf("%.2f ms with 1000", first), ms/first)
 	}
 	return nil
 }

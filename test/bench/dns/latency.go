@@ -97,12 +97,12 @@ func (b *bench) latency() error {
 	}
 	low, high, ok := interval(ratios)
 	if !ok {
-		b.rows = append(b.rows, row{figure, fmt.Sprintf("not valid: in %d of %d rounds the machine was busy", dropped, dropped+len(ratios)), "≤ 1.5 × knot", "—", false})
+		b.rows = append(b.rows, row{figure, fmt.Sprintf("not valid: in %d of %d rounds the machine was busy", dropped, dropped+len(ratios)), "—", "—"})
 		return nil
 	}
 	b.rows = append(b.rows, row{
-		figure, fmt.Sprintf("%.0f µs (echo %.0f µs)", median(p99["nodenet"]), median(p99["echo"])), fmt.Sprintf("≤ 1.5 × %.0f µs (knot)", median(p99["knot"])),
-		fmt.Sprintf("%.2f (95 %%: %.2f to %.2f; %d rounds, %d left out)", median(ratios), low, high, len(ratios), dropped), high <= 1.5,
+		figure, fmt.Sprintf("%.0f µs (echo %.0f µs)", median(p99["nodenet"]), median(p99["echo"])), fmt.Sprintf("%.0f µs (knot)", median(p99["knot"])),
+		fmt.Sprintf("%.2f (95 %%: %.2f to %.2f; %d rounds, %d left out)", median(ratios), low, high, len(ratios), dropped),
 	})
 	return nil
 }

@@ -1,5 +1,5 @@
 // Command dns measures nodenet's name server against others, on one machine
-// and over loopback, and prints a table of figures with their goals.
+// and over loopback, and prints a table of figures and ratios.
 //
 //	core 0: the server in question      core 1: load generator, upstream
 //

@@ -1,6 +1,6 @@
 // Package lb measures what the load balancer promises: what a change costs,
 // how fast connections are. `make bench-lb` runs it as root, in network
-// namespaces of its own. Nothing is asserted: a goal that is missed says so.
+// namespaces of its own. It prints figures and ratios, and judges none.
 package lb
 
 import (
@@ -30,13 +30,7 @@ type figure struct {
 	name  string
 	value float64
 	unit  string
-	goal  float64 // 0: none, shown for comparison
-	least bool    // the value should be at least the goal, not at most
 	how   string
-}
-
-func (f figure) reached() bool {
-	return f.goal == 0 || f.least == (f.value >= f.goal) || f.value == f.goal
 }
 
 type figureTable struct{ lines []figure }
@@ -45,20 +39,9 @@ func (t *figureTable) add(fs ...figure) { t.lines = append(t.lines, fs...) }
 
 func (t *figureTable) String() string {
 	var b strings.Builder
-	b.WriteString("| figure | measured | goal | measured/goal | | how |\n|---|---|---|---|---|---|\n")
+	b.WriteString("| figure | measured | how |\n|---|---|---|\n")
 	for _, f := range t.lines {
-		goal, ratio, ok := "–", "–", ""
-		if f.goal > 0 {
-			sign := "≤"
-			if f.least {
-				sign = "≥"
-			}
-			goal, ratio, ok = strings.TrimSpace(fmt.Sprintf("%s %s %s", sign, num(f.goal), f.unit)), fmt.Sprintf("%.3g", f.value/f.goal), "reached"
-			if !f.reached() {
-				ok = "MISSED"
-			}
-		}
-		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s | %s |\n", f.name, strings.TrimSpace(num(f.value)+" "+f.unit), goal, ratio, ok, f.how)
+		fmt.Fprintf(&b, "| %s | %s | %s |\n", f.name, strings.TrimSpace(num(f.value)+" "+f.unit), f.how)
 	}
 	return b.String()
 }

@@ -141,7 +141,7 @@ func (tp *topology) streams(t *testing.T, tab *figureTable, name string, a, b in
 		return []float64{x}
 	})[0]
 	median, low, high := r.median()
-	tab.add(figure{name: name, value: median, goal: 0.95, least: true, how: fmt.Sprintf("%d interleaved pairs of %v, "+
+	tab.add(figure{name: name, value: median, how: fmt.Sprintf("%d interleaved pairs of %v, "+
 		"their median; 95 %% interval %.3f to %.3f; one TCP stream, %.1f and %.1f Gbit/s", len(r), each, low, high,
 		middle(bits[a])/1e9, middle(bits[b])/1e9)})
 }

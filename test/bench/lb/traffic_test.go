@@ -290,18 +290,18 @@ func figTraffic(t *testing.T, tab *figureTable) {
 		seen[way] = append(seen[way], rate)
 		return []float64{rate, 1 / first.Seconds(), float64(n) / (cpuTime() - before).Seconds()}
 	}
-	line := func(name string, r ratio, goal float64, how string) {
+	line := func(name string, r ratio, how string) {
 		median, low, high := r.median()
-		tab.add(figure{name: name, value: median, goal: goal, least: goal > 0, how: fmt.Sprintf("%d interleaved pairs of %v, their median; 95 %% interval %.3f to %.3f; %s", len(r), each, low, high, how)})
+		tab.add(figure{name: name, value: median, how: fmt.Sprintf("%d interleaved pairs of %v, their median; 95 %% interval %.3f to %.3f; %s", len(r), each, low, high, how)})
 	}
 	r := compare(many, one, open)
-	line("connects/s, 30 000 services to 1", r[0], 0.95, fmt.Sprintf("one client, one after another, %.0f/s and %.0f/s", middle(seen[many]), middle(seen[one])))
-	line("first packet (handshake p50), 1 service to 30 000", r[1], 0.95, "how much of the speed is left")
-	line("connects a processor second, 30 000 services to 1", r[2], 0, "client, server and kernel")
+	line("connects/s, 30 000 services to 1", r[0], fmt.Sprintf("one client, one after another, %.0f/s and %.0f/s", middle(seen[many]), middle(seen[one])))
+	line("first packet (handshake p50), 1 service to 30 000", r[1], "how much of the speed is left")
+	line("connects a processor second, 30 000 services to 1", r[2], "client, server and kernel")
 	seen[one] = nil
 	r = compare(one, plain, open)
-	line("connects/s through a VIP to a route", r[0], 0.90, fmt.Sprintf("the route has conntrack, no NAT; %.0f/s and %.0f/s", middle(seen[one]), middle(seen[plain])))
-	line("connects a processor second through a VIP to a route", r[2], 0, "client, server and kernel")
+	line("connects/s through a VIP to a route", r[0], fmt.Sprintf("the route has conntrack, no NAT; %.0f/s and %.0f/s", middle(seen[one]), middle(seen[plain])))
+	line("connects a processor second through a VIP to a route", r[2], "client, server and kernel")
 	var bits [proxy + 1][]float64
 	send := func(way int) []float64 {
 		x := tp.stream(t, dst(way, sinkPort), each)
@@ -309,7 +309,7 @@ func figTraffic(t *testing.T, tab *figureTable) {
 		return []float64{x}
 	}
 	r = compare(one, plain, send)
-	line("throughput through a VIP to a route", r[0], 0.97, fmt.Sprintf("one TCP stream, %.1f and %.1f Gbit/s", middle(bits[one])/1e9, middle(bits[plain])/1e9))
+	line("throughput through a VIP to a route", r[0], fmt.Sprintf("one TCP stream, %.1f and %.1f Gbit/s", middle(bits[one])/1e9, middle(bits[plain])/1e9))
 
 	for _, p := range proxies {
 		stop, err := tp.proxy(t, p)
@@ -319,9 +319,9 @@ func figTraffic(t *testing.T, tab *figureTable) {
 		}
 		seen[one], seen[proxy], bits[one], bits[proxy] = nil, nil, nil, nil
 		r := compare(proxy, one, open)
-		line("connects/s, "+p.name+" to a VIP", r[0], 0, fmt.Sprintf("%.0f/s and %.0f/s", middle(seen[proxy]), middle(seen[one])))
+		line("connects/s, "+p.name+" to a VIP", r[0], fmt.Sprintf("%.0f/s and %.0f/s", middle(seen[proxy]), middle(seen[one])))
 		r = compare(proxy, one, send)
-		line("throughput, "+p.name+" to a VIP", r[0], 0, fmt.Sprintf("%.1f and %.1f Gbit/s", middle(bits[proxy])/1e9, middle(bits[one])/1e9))
+		line("throughput, "+p.name+" to a VIP", r[0], fmt.Sprintf("%.1f and %.1f Gbit/s", middle(bits[proxy])/1e9, middle(bits[one])/1e9))
 		stop()
 	}
 }

@@ -248,27 +248,23 @@ func figUpdates(t *testing.T, tab *figureTable) {
 	for _, r := range rs {
 		c := calls[r.n]
 		p50[r.n] = [3]float64{micros(quantile(c.wall, 0.5)), micros(quantile(events[r.n], 0.5)), micros(quantile(c.cpu, 0.5))}
-		goals := [4]float64{}
-		if r.n == 10000 {
-			goals = [4]float64{20, 150, 2000, 1}
-		}
 		at := fmt.Sprintf(", %d services", r.n)
 		tab.add(
-			figure{name: "one backend: kernel call p50" + at, value: p50[r.n][0], unit: "µs", goal: goals[0],
+			figure{name: "one backend: kernel call p50" + at, value: p50[r.n][0], unit: "µs",
 				how: fmt.Sprintf("%d × %d, %d changes one by one, %d a turn: add, remove, another service", r.n, backends, len(c.wall)+len(c.cpu), turn)},
-			figure{name: "one backend: kernel call p99" + at, value: micros(quantile(c.wall, 0.99)), unit: "µs", goal: goals[1]},
+			figure{name: "one backend: kernel call p99" + at, value: micros(quantile(c.wall, 0.99)), unit: "µs"},
 			figure{name: "… processor time p50" + at, value: p50[r.n][2], unit: "µs", how: "of one call in eight: what other processes of the machine did is left out"},
 			figure{name: "… processor time p99" + at, value: micros(quantile(c.cpu, 0.99)), unit: "µs"},
-			figure{name: "one backend: event to kernel p50" + at, value: p50[r.n][1], unit: "µs", goal: goals[2], how: "record written, view, load balancer, netlink, answer"},
-			figure{name: "one backend: event to kernel p99" + at, value: micros(quantile(events[r.n], 0.99)), unit: "µs", goal: goals[2]},
-			figure{name: "cold load" + at, value: r.cold.Seconds(), unit: "s", goal: goals[3], how: "view to all in the kernel, empty before"},
+			figure{name: "one backend: event to kernel p50" + at, value: p50[r.n][1], unit: "µs", how: "record written, view, load balancer, netlink, answer"},
+			figure{name: "one backend: event to kernel p99" + at, value: micros(quantile(events[r.n], 0.99)), unit: "µs"},
+			figure{name: "cold load" + at, value: r.cold.Seconds(), unit: "s", how: "view to all in the kernel, empty before"},
 		)
 	}
 	first, last := p50[sizes[0]], p50[sizes[len(sizes)-1]]
 	tab.add(
-		figure{name: "kernel call p50, 50 000 to 1 000 services", value: last[0] / first[0], unit: "×", goal: 2},
+		figure{name: "kernel call p50, 50 000 to 1 000 services", value: last[0] / first[0], unit: "×"},
 		figure{name: "… processor time p50, 50 000 to 1 000 services", value: last[2] / first[2], unit: "×"},
-		figure{name: "event to kernel p50, 50 000 to 1 000 services", value: last[1] / first[1], unit: "×", goal: 2},
+		figure{name: "event to kernel p50, 50 000 to 1 000 services", value: last[1] / first[1], unit: "×"},
 	)
 }
 
@@ -354,10 +350,10 @@ add element inet nodenet svc { %s : 0:%x }
 	p := micros(quantile(ours.wall, 0.5))
 	v := micros(quantile(theirs, 0.5))
 	tab.add(figure{name: "a chain a service and a verdict map: kernel call p50", value: v, unit: "µs", how: "10 000 services; one element deleted and added, the least that design needs"},
-		figure{name: "… to one backend here", value: v / p, unit: "×", goal: 40, least: true})
+		figure{name: "… to one backend here", value: v / p, unit: "×"})
 	if len(nft) > 0 {
 		x := micros(quantile(nft, 0.5))
 		tab.add(figure{name: "running nft: p50", value: x, unit: "µs", how: "10 000 × 10; the same three elements by nft -f"},
-			figure{name: "… to one backend here", value: x / p, unit: "×", goal: 1000, least: true})
+			figure{name: "… to one backend here", value: x / p, unit: "×"})
 	}
 }

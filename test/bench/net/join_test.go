@@ -66,7 +66,7 @@ func TestJoin(t *testing.T) {
 		s.Until(fmt.Sprintf("node%d", i), "ping -q -c 1 -W 1 "+addr, "1 received")
 	}
 	took, cpu := time.Since(begin), (daemons(t, s.Lab)-used)/time.Duration(runtime.NumCPU())
-	figure(t, fmt.Sprintf("a node joins %d others, until all reach its workload", members), took, cpu, 3*time.Second)
+	figure(t, fmt.Sprintf("a node joins %d others, until all reach its workload", members), took, cpu)
 }
 
 // daemons is the processor time that the daemons of a lab have used.

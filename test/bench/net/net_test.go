@@ -37,15 +37,9 @@ func TestMain(m *testing.M) {
 }
 
 // figure prints a line of the result. Other work on the machine lengthens the time, hardly the processor's.
-func figure(t *testing.T, what string, took, cpu, goal time.Duration) {
+func figure(t *testing.T, what string, took, cpu time.Duration) {
 	t.Helper()
-	verdict := "reached"
-	if cpu > goal {
-		verdict = "MISSED"
-	} else if took > goal {
-		verdict = "reached by processor time"
-	}
-	t.Logf("| %s | %s | %s | ≤ %s | %s |", what, took.Round(10*time.Microsecond), cpu.Round(10*time.Microsecond), goal, verdict)
+	t.Logf("| %s | %s | %s of CPU |", what, took.Round(10*time.Microsecond), cpu.Round(10*time.Microsecond))
 }
 
 // processor is the time that this process has used, the kernel's work for it included.
@@ -129,7 +123,7 @@ func TestRoutes(t *testing.T) {
 	if s := o.Status(); s.Error != "" {
 		t.Fatal(s.Error)
 	}
-	figure(t, fmt.Sprintf("routes to %d peers, cold", peers), took, cpu, time.Second)
+	figure(t, fmt.Sprintf("routes to %d peers, cold", peers), took, cpu)
 	var times, cpus []time.Duration
 	for i := range 40 {
 		time.Sleep(400 * time.Millisecond) // the events of the last change cause a pass that verifies it
@@ -138,7 +132,7 @@ func TestRoutes(t *testing.T) {
 	}
 	slices.Sort(times)
 	slices.Sort(cpus)
-	figure(t, fmt.Sprintf("one of %d peers has moved, median", peers), times[len(times)/2], cpus[len(cpus)/2], time.Millisecond)
+	figure(t, fmt.Sprintf("one of %d peers has moved, median", peers), times[len(times)/2], cpus[len(cpus)/2])
 	v := cluster(rev, false)
 	begin, used := time.Now(), processor()
 	const derived = 20

@@ -102,11 +102,9 @@ func TestVXLAN(t *testing.T) {
 				rounds(t, p.hand[0])
 			}
 			low, mid, high := compare(t, send, p.hand, p.ours)
-			t.Logf("| %s, %s: throughput | %.3f | %.3f to %.3f | ≥ 0.98 | %s |", p.name, hosts, mid, low, high,
-				verdict(low >= 0.98, high < 0.98))
+			t.Logf("| %s, %s: throughput | %.3f | %.3f to %.3f |", p.name, hosts, mid, low, high)
 			low, mid, high = compare(t, rounds, p.ours, p.hand)
-			t.Logf("| %s, %s: round trip | %.3f | %.3f to %.3f | ≤ 1.02 | %s |", p.name, hosts, mid, low, high,
-				verdict(high <= 1.02, low > 1.02))
+			t.Logf("| %s, %s: round trip | %.3f | %.3f to %.3f |", p.name, hosts, mid, low, high)
 		}
 	}
 }
@@ -128,16 +126,6 @@ func compare(t *testing.T, run func(*testing.T, net.Conn) time.Duration, a, b []
 	slices.Sort(ratios)
 	half := int(math.Ceil(math.Sqrt(float64(turns))))
 	return ratios[turns/2-half], ratios[turns/2], ratios[turns/2+half]
-}
-
-func verdict(reached, missed bool) string {
-	switch {
-	case reached:
-		return "reached"
-	case missed:
-		return "MISSED"
-	}
-	return "reached or not: within the interval"
 }
 
 // inside runs f in a network namespace.
