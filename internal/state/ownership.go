@@ -294,7 +294,7 @@ func (o *ownership) checkBlocks() {
 					r.Holder = kept[k].rec.ID.Owner
 					r.Waiting = false
 					r.Why = cmp.Or(r.Why, fmt.Sprintf("block %s of that network is open there: one of the two must give "+
-						"way; see `nodectl ipam ring`", kept[k].Prefix))
+						"way; see `nodectl ipam`", kept[k].Prefix))
 					o.refuseBlock(r)
 					continue
 				}
