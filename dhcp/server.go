@@ -19,6 +19,7 @@ import (
 	"github.com/insomniacslk/dhcp/dhcpv4"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/supervise"
 	"nodenet/spec/word"
@@ -45,12 +46,12 @@ const (
 	backlog = 8
 	// requestTimeout is less than the time after which clients repeat.
 	requestTimeout = 3 * time.Second
-	// A missing bridge is looked for after retryMin, then less often.
-	retryMin   = 100 * time.Millisecond
-	retryMax   = 2 * time.Second
-	sweepEvery = 30 * time.Second // for expired leases
-	scarce     = 0.2              // free part of a pool from which on status warns
+	sweepEvery     = 30 * time.Second // for expired leases
+	scarce         = 0.2              // free part of a pool from which on status warns
 )
+
+// retries are the pauses before a missing bridge is looked for again.
+var retries = backoff.Policy{First: 100 * time.Millisecond, Most: 2 * time.Second}
 
 // Server answers DHCPv4 clients on the bridges of its scopes. Its methods are
 // safe for concurrent use; Run runs once.
@@ -195,7 +196,7 @@ func (s *Server) pass(_ context.Context, list []Scope, _ reconcile.Why) (again t
 		s.retry = 0
 		return 0, nil
 	}
-	s.retry = min(max(2*s.retry, retryMin), retryMax)
+	s.retry = retries.Next(s.retry)
 	return s.retry, nil
 }
 

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/dns/batch"
+	"nodenet/internal/base/backoff"
 )
 
 // listenConfig opens sockets on addresses that need not exist yet (IP_FREEBIND,
@@ -141,11 +142,8 @@ func (s *Server) wanted(now time.Time) (out []wantedServer) {
 	return out
 }
 
-// A socket that cannot be opened is tried again after retryMin, then less often.
-const (
-	retryMin = 100 * time.Millisecond
-	retryMax = 10 * time.Second
-)
+// retries are the pauses before a socket that cannot be opened is tried again.
+var retries = backoff.Policy{First: 100 * time.Millisecond, Most: 10 * time.Second}
 
 // listen opens and closes just what differs from what the blocks ask for, and
 // returns when it wants to be called again. Failures to open a socket are reported.
@@ -205,7 +203,7 @@ func (s *Server) listen(now time.Time, addrs []netip.Addr) (again time.Duration)
 		s.retry = 0
 		return tick
 	}
-	s.retry = min(max(2*s.retry, retryMin), retryMax)
+	s.retry = retries.Next(s.retry)
 	return s.retry
 }
 

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/net/netutil"
 
 	"nodenet/dns/plugin/packed"
+	"nodenet/internal/base/backoff"
 )
 
 // Limits of TCP and TLS, of one socket (RFC 7766 section 6.2).
@@ -64,7 +65,7 @@ func (t *streamServer) accept() error {
 	for {
 		c, err := t.ln.Accept()
 		if isResource(err) {
-			pause = min(max(2*pause, 5*time.Millisecond), time.Second)
+			pause = backoff.Policy{First: 5 * time.Millisecond, Most: time.Second}.Next(pause)
 			time.Sleep(pause)
 			continue
 		}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"nodenet/internal/base/backoff"
 	"nodenet/internal/state"
 )
 
@@ -235,7 +236,7 @@ func (g *Gossip) dialed(addr string, err error) {
 		t.self = true
 		return
 	}
-	t.wait = min(max(2*t.wait, retryMin), g.t.retry)
+	t.wait = backoff.Policy{First: retryMin, Most: g.t.retry}.Next(t.wait)
 	t.next = time.Now().Add(t.wait/2 + rand.N(t.wait/2+1))
 	if refused && quiet(re.Code) {
 		return

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"time"
 
+	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/state"
 )
@@ -178,7 +179,7 @@ func (g *Gossip) settleDoubts(ctx context.Context, p *pace) time.Duration {
 		p.nodes, p.pause = len(ids), least
 	}
 	if time.Since(p.asked) >= p.pause {
-		p.asked, p.pause = time.Now(), min(max(2*p.pause, least), g.t.sync)
+		p.asked, p.pause = time.Now(), backoff.Policy{First: least, Most: g.t.sync}.Next(p.pause)
 		g.wg.Go(func() { g.o.Part.Do(func() { g.askLiving(ctx, ids) }) })
 	}
 	return p.pause

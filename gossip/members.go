@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/state"
 )
@@ -261,7 +262,7 @@ func (g *Gossip) rejoin(ctx context.Context, ml *memberlist.Memberlist, began ti
 			continue
 		}
 		if !now.Before(p.joinAt) {
-			p.joinWait = min(max(2*p.joinWait, g.t.probe), g.t.retry)
+			p.joinWait = backoff.Policy{First: g.t.probe, Most: g.t.retry}.Next(p.joinWait)
 			p.joinAt = now.Add(p.joinWait)
 			if g.links[id] != nil {
 				linked = append(linked, addr.String())

@@ -9,6 +9,8 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
 	"golang.org/x/sys/unix"
+
+	"nodenet/internal/base/backoff"
 )
 
 // kernel uses lasting netlink sockets: closing a socket after a deletion waits
@@ -171,7 +173,8 @@ func (k *kernel) observe(f string, t *nftables.Table, elements bool) (Observed, 
 // are missing and as many come twice. The duplicates reveal it (nft_rhash_walk;
 // the dump has no flag for it).
 func (k *kernel) elements(s *nftables.Set) ([]Elem, error) {
-	for try := range 10 {
+	var pause time.Duration
+	for range 10 {
 		els, err := k.conn.GetSetElements(s)
 		if err != nil {
 			return nil, err
@@ -179,7 +182,8 @@ func (k *kernel) elements(s *nftables.Set) ([]Elem, error) {
 		if out := fromKernel(s, els); s.Dynamic || !twice(out) {
 			return out, nil
 		}
-		time.Sleep(time.Millisecond << try)
+		pause = backoff.Policy{First: time.Millisecond, Most: time.Second}.Next(pause)
+		time.Sleep(pause)
 	}
 	return nil, errors.New("its order changed each time while it was listed")
 }

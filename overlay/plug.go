@@ -12,6 +12,7 @@ import (
 	nshandle "github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/netns"
 	"nodenet/spec"
 )
@@ -169,7 +170,8 @@ func (k *netlinkKernel) unplug(l netlink.Link) error {
 // waitForwarding returns when the bridge forwards for the port. That is almost at once,
 // unless the bridge speaks STP.
 func (k *netlinkKernel) waitForwarding(ctx context.Context, hostIf string) error {
-	for pause := time.Millisecond; ; pause = min(2*pause, 100*time.Millisecond) {
+	looks := backoff.Policy{First: time.Millisecond, Most: 100 * time.Millisecond}
+	for pause := looks.First; ; pause = looks.Next(pause) {
 		p, err := k.portNow(hostIf)
 		if err != nil {
 			return err
@@ -177,9 +179,7 @@ func (k *netlinkKernel) waitForwarding(ctx context.Context, hostIf string) error
 		if p.state == brStateForwarding {
 			return nil
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, pause) {
 			return fmt.Errorf("port %s does not forward (state %d): %w", hostIf, p.state, ctx.Err())
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/mholt/acmez/v3/acme"
 	"go.uber.org/zap"
 
+	"nodenet/internal/base/backoff"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 	"nodenet/spec"
@@ -30,14 +31,11 @@ import (
 //	                   │                                 ▲       or acme-tls/1
 //	                   └─► storage: Sealed records ──────┘
 //
-// A certificate is renewed when a third of its life is left. A failed order is tried
-// again after orderFirst, then after twice the time of before, up to orderMost: the
-// authorities count failures.
-const (
-	renewAt    = 3
-	orderFirst = time.Minute
-	orderMost  = 6 * time.Hour
-)
+// A certificate is renewed when a third of its life is left.
+const renewAt = 3
+
+// orderRetries are the pauses after failed orders. They are long because the authorities count failures.
+var orderRetries = backoff.Policy{First: time.Minute, Most: 6 * time.Hour}
 
 // attempt is when the next order for a host name may be made.
 type attempt struct {
@@ -81,7 +79,7 @@ func (c *Certs) order(ctx context.Context, attempts map[string]attempt) error {
 			delete(attempts, host)
 			continue
 		}
-		wait := min(max(2*a.wait, orderFirst), orderMost)
+		wait := orderRetries.Next(a.wait)
 		attempts[host] = attempt{time.Now().Add(wait), wait}
 		fault := fmt.Sprintf("certificate for %s, ordered by %s: %.2000s: next try after %s", host, c.Config.Node.Name,
 			err.Error(), spec.Duration(wait))

@@ -141,7 +141,7 @@ func TestFailedOrder(t *testing.T) {
 		for range 2 {
 			o.c.order(t.Context(), attempts)
 		}
-		if a := attempts[r.Host]; a.wait != orderFirst {
+		if a := attempts[r.Host]; a.wait != orderRetries.First {
 			t.Errorf("next attempt: %+v", a)
 		}
 		wantFault(t, o.c, r.Host)

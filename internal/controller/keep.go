@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"nodenet/internal/base/backoff"
+	"nodenet/internal/base/reconcile"
 	"nodenet/internal/state"
 )
 
@@ -18,12 +20,8 @@ type Task struct {
 	Wake  <-chan struct{}          // another reason to call Do; nil: none
 }
 
-// A task that failed is tried again after retryFirst, then after twice the time
-// of before, up to retryMost.
-const (
-	retryFirst = 200 * time.Millisecond
-	retryMost  = 10 * time.Second
-)
+// retries are the pauses after a task failed.
+var retries = backoff.Policy{First: 200 * time.Millisecond, Most: 10 * time.Second}
 
 // Keep runs a task until ctx ends, from when the node's own records are written.
 func (e *Env) Keep(ctx context.Context, t Task) error {
@@ -32,41 +30,28 @@ func (e *Env) Keep(ctx context.Context, t Task) error {
 	}
 	feed := e.Store.Subscribe()
 	defer feed.Close()
-	var tick <-chan time.Time
-	if t.Every > 0 {
-		ticker := time.NewTicker(t.Every)
-		defer ticker.Stop()
-		tick = ticker.C
-	}
-	retry := time.NewTimer(0)
-	defer retry.Stop()
-	wait := retryFirst
 	var logged string
 	var loggedAt time.Time
-	for {
-		select {
-		case <-feed.C():
+	reconcile.Schedule{
+		Changed: feed.C(), Woken: t.Wake, Tick: t.Every, Retry: retries,
+		Matters: func() bool {
 			changed, all, _ := feed.Take()
-			if !all && t.Only != nil && !slices.ContainsFunc(changed, func(r state.Record) bool { return t.Only(&r) }) {
-				continue
+			return all || t.Only == nil || slices.ContainsFunc(changed, func(r state.Record) bool { return t.Only(&r) })
+		},
+		Pass: func(ctx context.Context, _ reconcile.Why) (time.Duration, error) {
+			err := t.Do(ctx)
+			if err == nil {
+				logged = ""
 			}
-		case <-tick:
-		case <-t.Wake:
-		case <-retry.C:
-		case <-ctx.Done():
-			return nil
-		}
-		err := t.Do(ctx)
-		if err == nil || ctx.Err() != nil {
-			wait, logged = retryFirst, ""
-			continue
-		}
-		// A full network fails at every change, for ever.
-		if text := err.Error(); text != logged || time.Since(loggedAt) >= time.Minute {
-			e.Log.Warn(t.Name+" not up to date, will try again", "in", wait, "err", err)
-			logged, loggedAt = text, time.Now()
-		}
-		retry.Reset(wait)
-		wait = min(2*wait, retryMost)
-	}
+			return 0, err
+		},
+		Failed: func(err error, retry time.Duration) {
+			// A full network fails at every change, for ever.
+			if text := err.Error(); text != logged || time.Since(loggedAt) >= time.Minute {
+				e.Log.Warn(t.Name+" not up to date, will try again", "in", retry, "err", err)
+				logged, loggedAt = text, time.Now()
+			}
+		},
+	}.Run(ctx)
+	return nil
 }

@@ -14,17 +14,8 @@ import (
 	"sync"
 	"time"
 
+	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/supervise"
-)
-
-// Why is the reason for a pass. Several reasons make one pass, and the first of
-// this list counts.
-type Why int
-
-const (
-	Changed Why = iota // there is a new desired state, or the last pass failed
-	Woken              // something outside changed: see Loop.Wake
-	Tick               // time to verify
 )
 
 // Options of a Loop. Apply is required.
@@ -49,12 +40,8 @@ type Options[D any] struct {
 	Gap  time.Duration // least time between passes that Wake causes; 0: 100 ms
 }
 
-// Failed passes are tried again after retryFirst, then after twice the time of
-// before, up to retryMost.
-const (
-	retryFirst = 100 * time.Millisecond
-	retryMost  = 10 * time.Second
-)
+// retries are the pauses after failed passes.
+var retries = backoff.Policy{First: 100 * time.Millisecond, Most: 10 * time.Second}
 
 // Status is a component in one line, for `nodectl status`.
 type Status struct {
@@ -70,7 +57,8 @@ type Status struct {
 // Loop applies the newest desired state. Its methods are safe for concurrent use.
 type Loop[D any] struct {
 	opt  Options[D]
-	wake chan struct{}
+	news chan struct{} // Set was called
+	wake chan struct{} // Wake was called
 
 	mu      sync.Mutex
 	want    D
@@ -100,7 +88,7 @@ func New[D any](o Options[D]) *Loop[D] {
 	if o.Fix == nil {
 		o.Fix = func(error) string { return "" }
 	}
-	return &Loop[D]{opt: o, wake: make(chan struct{}, 1), passed: make(chan struct{})}
+	return &Loop[D]{opt: o, news: make(chan struct{}, 1), wake: make(chan struct{}, 1), passed: make(chan struct{})}
 }
 
 // Set replaces the desired state, as of a revision. It never blocks. The loop
@@ -116,19 +104,11 @@ func (l *Loop[D]) Set(rev uint64, d D) {
 		return
 	}
 	l.settled, l.changed = false, true
-	l.Wake()
+	Wake(l.news)
 }
 
 // Wake asks for a pass because something outside changed. It never blocks.
 func (l *Loop[D]) Wake() { Wake(l.wake) }
-
-// Wake signals a channel of capacity 1, unless a signal waits there already.
-func Wake(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
 
 // done wakes the callers that wait for a pass. The caller holds l.mu.
 func (l *Loop[D]) done() {
@@ -139,52 +119,11 @@ func (l *Loop[D]) done() {
 // Run applies desired states until ctx ends, then returns nil. The world stays
 // as it is. Run may be called once.
 func (l *Loop[D]) Run(ctx context.Context) error {
-	timer := time.NewTimer(l.opt.Tick)
-	defer timer.Stop()
-	var retry time.Duration // until the next try; 0: the last pass succeeded
-	var last time.Time      // end of the last pass
-	var verified time.Time  // end of the last one that was not for Wake
-	due := Tick             // the reason of the pass that the timer begins
-	for {
-		why := due
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-timer.C:
-		case <-l.wake:
-			if why = Woken; l.isChanged() {
-				why = Changed
-				break
-			}
-			if retry > 0 {
-				continue // the timer is near
-			}
-			if d := l.opt.Gap - time.Since(last); d > 0 {
-				timer.Reset(d)
-				due = Woken
-				continue
-			}
-		}
-		again, err := l.pass(ctx, why)
-		last, due = time.Now(), Tick
-		if why != Woken {
-			verified = last
-		}
-		switch {
-		case ctx.Err() != nil:
-			return nil
-		case err != nil:
-			retry = min(max(2*retry, retryFirst), retryMost)
-			again, due = retry, Changed
-		default:
-			retry = 0
-		}
-		// Frequent events do not put off the tick.
-		if tick := l.opt.Tick - last.Sub(verified); again <= 0 || again > tick {
-			again = max(tick, 0)
-		}
-		timer.Reset(again)
-	}
+	Schedule{
+		Pass: l.pass, Changed: l.news, Matters: l.isChanged, Woken: l.wake, Gap: l.opt.Gap, Tick: l.opt.Tick,
+		Retry: retries,
+	}.Run(ctx)
+	return nil
 }
 
 func (l *Loop[D]) isChanged() bool {

@@ -13,14 +13,15 @@ import (
 	"runtime/debug"
 	"sync"
 	"time"
+
+	"nodenet/internal/base/backoff"
 )
 
-const (
-	pauseMin = 100 * time.Millisecond
-	pauseMax = time.Minute
-	// calm is for how long a part must run without a panic to be well again.
-	calm = 10 * time.Minute
-)
+// calm is for how long a part must run without a panic to be well again.
+const calm = 10 * time.Minute
+
+// restarts are the pauses after panics.
+var restarts = backoff.Policy{First: 100 * time.Millisecond, Most: time.Minute}
 
 // Part watches over one component. A nil Part watches over nothing: a panic
 // ends the process, as tests of a component want it. It is safe for concurrent
@@ -50,19 +51,16 @@ func (p *Part) Name() string { return p.name }
 // again after a pause, which grows from panic to panic. It must begin from
 // scratch: what it left behind may be half done.
 func (p *Part) Loop(ctx context.Context, loop func(context.Context) error) (err error) {
-	pause := pauseMin
+	var pause time.Duration
 	for {
 		began := time.Now()
 		if p.Do(func() { err = loop(ctx) }) {
 			return err
 		}
 		if time.Since(began) > calm {
-			pause = pauseMin
+			pause = 0
 		}
-		select {
-		case <-time.After(pause):
-			pause = min(2*pause, pauseMax)
-		case <-ctx.Done():
+		if pause = restarts.Next(pause); !backoff.Sleep(ctx, pause) {
 			return nil
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/config"
+	"nodenet/internal/base/backoff"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 	"nodenet/ipam"
@@ -83,8 +84,8 @@ func (d *Declarer) Run(ctx context.Context) error {
 
 // first writes the records of the Nodefile as read at start. False: ctx ended.
 func (d *Declarer) first(ctx context.Context) bool {
-	wait := 100 * time.Millisecond
-	for {
+	retries := backoff.Policy{First: 100 * time.Millisecond, Most: 10 * time.Second}
+	for wait := retries.First; ; wait = retries.Next(wait) {
 		// Ranges that this node lost must be given up before it gives out addresses.
 		err := d.Yield(ctx)
 		if err == nil {
@@ -94,10 +95,7 @@ func (d *Declarer) first(ctx context.Context) bool {
 			return true
 		}
 		d.Log.Error("own records not written, will try again", "err", err)
-		select {
-		case <-time.After(wait):
-			wait = min(2*wait, 10*time.Second)
-		case <-ctx.Done():
+		if !backoff.Sleep(ctx, wait) {
 			return false
 		}
 	}

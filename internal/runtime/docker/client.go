@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/internal/base/backoff"
 )
 
 // client has the few calls of Docker's API that are needed here.
@@ -182,25 +183,19 @@ type event struct {
 }
 
 // A runtime that has just ended often starts again. Most machines do not have it at all.
-const (
-	lookFirst = 250 * time.Millisecond
-	lookMost  = 5 * time.Second
-)
+var reconnects = backoff.Policy{First: 250 * time.Millisecond, Most: 5 * time.Second}
 
 // follow calls handle for each event until ctx ends, over one connection after the other. begun and ended
 // are called for each that began.
 func (c *client) follow(ctx context.Context, begun func(), handle func(event), ended func(error)) {
-	for wait := lookFirst; ctx.Err() == nil; wait = min(2*wait, lookMost) {
+	for wait := reconnects.First; ctx.Err() == nil; wait = reconnects.Next(wait) {
 		began := false
 		err := c.events(ctx, func() { began = true; begun() }, handle)
 		if began && ctx.Err() == nil {
-			wait = lookFirst
+			wait = reconnects.First
 			ended(err)
 		}
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
-		}
+		backoff.Sleep(ctx, wait)
 	}
 }
 

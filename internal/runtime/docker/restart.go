@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/api"
+	"nodenet/internal/base/backoff"
 	"nodenet/internal/controller"
 )
 
@@ -32,11 +33,10 @@ func starting[Q, A any](call func(context.Context, Q) (A, error)) func(context.C
 
 // The pause between two searches doubles. A start that began during the outage fails within a minute
 // after its end, and no event shows that.
-const (
-	searchFirst = time.Second
-	searchMost  = time.Minute
-	searchDown  = 4 * time.Second // while the runtime does not answer
-)
+var searches = backoff.Policy{First: time.Second, Most: time.Minute}
+
+// searchDown is the longest pause while the runtime does not answer.
+const searchDown = 4 * time.Second
 
 // restarter starts the containers of one runtime.
 type restarter struct {
@@ -54,17 +54,14 @@ func (r restarter) run(ctx context.Context) error {
 		return nil
 	}
 	r.began = r.Now()
-	for pause := searchFirst; ctx.Err() == nil; pause = min(2*pause, searchMost) {
+	for pause := searches.First; ctx.Err() == nil; pause = searches.Next(pause) {
 		switch err := r.search(ctx); {
 		case api.IsDown(err):
 			pause = min(pause, searchDown)
 		case err != nil && ctx.Err() == nil:
 			r.Log.Warn("containers with a restart policy are not all started, will try again", "err", err)
 		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-		}
+		backoff.Sleep(ctx, pause)
 	}
 	return nil
 }

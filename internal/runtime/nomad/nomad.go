@@ -29,6 +29,7 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/internal/base/backoff"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 )
@@ -94,9 +95,9 @@ func (n *Nomad) follow(ctx context.Context) error {
 		}
 		n.fault("agent", err)
 		if seen {
-			sleep(ctx, n.pauses.poll)
+			backoff.Sleep(ctx, n.pauses.poll)
 		} else {
-			sleep(ctx, n.pauses.look)
+			backoff.Sleep(ctx, n.pauses.look)
 		}
 	}
 }
@@ -116,13 +117,6 @@ func (n *Nomad) connect(ctx context.Context) (found bool, _ error) {
 	n.reset(node)
 	defer n.reset("")
 	return true, newSession(n, c, node).run(ctx)
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
 }
 
 // isNamed reports whether the operator has said that there is a Nomad.

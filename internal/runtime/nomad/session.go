@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/reconcile"
 )
 
@@ -61,7 +62,7 @@ func (s *session) run(ctx context.Context) error {
 		case err != nil:
 			s.fault("list", fmt.Errorf("list allocations: %w", err))
 			after = 0
-			sleep(ctx, s.pauses.poll)
+			backoff.Sleep(ctx, s.pauses.poll)
 			continue
 		}
 		namespaces := s.take(ctx, list, after == 0)
@@ -80,7 +81,7 @@ func (s *session) run(ctx context.Context) error {
 			}
 		}
 		if index == after { // nothing is new, and Nomad may not have waited
-			sleep(ctx, s.pauses.poll-time.Since(began))
+			backoff.Sleep(ctx, s.pauses.poll-time.Since(began))
 		}
 		after = index
 	}
@@ -166,7 +167,7 @@ func (s *session) listen(ctx context.Context, namespace string) {
 		}
 		s.fault(request, fmt.Errorf("%s: %w", request, err))
 		catchUp()
-		sleep(ctx, pause)
+		backoff.Sleep(ctx, pause)
 	}
 }
 

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"time"
+
+	"nodenet/internal/base/backoff"
 )
 
 const (
@@ -38,7 +40,8 @@ func (k Kernel) Ignored(s Socket) bool {
 // stays reports whether what is in a socket's queue, or is on its way there, is still there after a second.
 func stays(s Socket, list func() ([]Socket, error)) bool {
 	arrived := s.Waiting > 0
-	for pause := time.Millisecond; pause < patience; pause *= 2 {
+	looks := backoff.Policy{First: time.Millisecond, Most: patience}
+	for pause := looks.First; pause < patience; pause = looks.Next(pause) {
 		time.Sleep(pause)
 		bound, err := list()
 		i := slices.IndexFunc(bound, func(o Socket) bool { return o.Inode == s.Inode && o.At == s.At })
