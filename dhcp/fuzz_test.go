@@ -8,7 +8,7 @@ import (
 
 	"github.com/insomniacslk/dhcp/dhcpv4"
 
-	"nodenet/internal/base/reconcile"
+	"nodenet/api"
 )
 
 // FuzzHandle: whatever comes off the wire, the server does not fail, and what
@@ -87,7 +87,7 @@ func TestScopeErrors(t *testing.T) {
 	done := make(chan error, 1)
 	go func() { done <- s.Run(ctx) }()
 	s.Set(7, []Scope{good, twice})
-	st := waitStatus(t, s, func(st reconcile.Status) bool { return st.Error != "" })
+	st := waitStatus(t, s, func(st api.SubsystemStatus) bool { return st.Error != "" })
 	if st.OK || st.Desired != 7 || st.Applied != 0 || st.Detail != "pods: not served" || st.Fix == "" {
 		t.Errorf("%+v", st)
 	}
@@ -97,7 +97,7 @@ func TestScopeErrors(t *testing.T) {
 		}
 	}
 	s.Set(8, nil)
-	st = waitStatus(t, s, func(st reconcile.Status) bool { return st.Applied == 8 })
+	st = waitStatus(t, s, func(st api.SubsystemStatus) bool { return st.Applied == 8 })
 	if !st.OK || st.Error != "" || st.Detail != "no network has dhcp" {
 		t.Errorf("%+v", st)
 	}
@@ -108,7 +108,7 @@ func TestScopeErrors(t *testing.T) {
 }
 
 // waitStatus waits until the server says what is wanted.
-func waitStatus(t *testing.T, s *Server, ok func(reconcile.Status) bool) reconcile.Status {
+func waitStatus(t *testing.T, s *Server, ok func(api.SubsystemStatus) bool) api.SubsystemStatus {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()

@@ -19,6 +19,7 @@ import (
 	"github.com/insomniacslk/dhcp/dhcpv4"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"nodenet/api"
 	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/supervise"
@@ -306,7 +307,7 @@ func typeName(t dhcpv4.MessageType) string {
 }
 
 // Status lists the networks that are served, and the problems.
-func (s *Server) Status() reconcile.Status {
+func (s *Server) Status() api.SubsystemStatus {
 	st := s.loop.Status()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -336,7 +337,6 @@ func (s *Server) Status() reconcile.Status {
 				text += fmt.Sprintf(", %.0f %% free", free*100)
 			}
 			if free >= 0 && free <= scarce {
-				st.Warnings = append(st.Warnings, text)
 				text += ": new machines soon get no address"
 				st.Fix = cmp.Or(st.Fix, "end leases that nobody needs (`nodectl lease ls`, `nodectl lease end`), shorten `lease`, "+
 					"or give "+name+" a wider range")

@@ -24,7 +24,7 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
-	"nodenet/internal/base/reconcile"
+	"nodenet/api"
 	"nodenet/test/needs"
 )
 
@@ -137,7 +137,7 @@ func TestUDHCPC(t *testing.T) {
 	b.leases.Now = nil // real clients live in real time
 	reg := prometheus.NewRegistry()
 	s := l.serve(b, reg)
-	waitStatus(t, s, func(st reconcile.Status) bool { return st.OK && st.Applied == 1 })
+	waitStatus(t, s, func(st api.SubsystemStatus) bool { return st.OK && st.Applied == 1 })
 
 	dir := t.TempDir()
 	events := filepath.Join(dir, "events")
@@ -189,7 +189,7 @@ func TestDHClient(t *testing.T) {
 	b := newBed(t)
 	b.leases.Now = nil
 	s := l.serve(b, nil)
-	waitStatus(t, s, func(st reconcile.Status) bool { return st.OK && st.Applied == 1 })
+	waitStatus(t, s, func(st api.SubsystemStatus) bool { return st.OK && st.Applied == 1 })
 
 	dir := t.TempDir()
 	events := filepath.Join(dir, "events")
@@ -229,9 +229,9 @@ initial-interval 1;
 	v0, err := netlink.LinkByName("v0")
 	l.must(err)
 	l.must(netlink.LinkDel(v0))
-	waitStatus(t, s, func(st reconcile.Status) bool { return !st.OK })
+	waitStatus(t, s, func(st api.SubsystemStatus) bool { return !st.OK })
 	l.addBridge()
-	waitStatus(t, s, func(st reconcile.Status) bool { return st.OK })
+	waitStatus(t, s, func(st api.SubsystemStatus) bool { return st.OK })
 	once("REBOOT" + params)
 
 	// The tables know nothing of the lease: the client is told and starts anew.
@@ -248,7 +248,7 @@ func TestForeignBridge(t *testing.T) {
 	l := newLAN(t)
 	l.foreign.Store(true)
 	s := l.serve(newBed(t), nil)
-	refused := func(st reconcile.Status) bool {
+	refused := func(st api.SubsystemStatus) bool {
 		return !st.OK && st.Error == "network pods: not served, because nodenet did not make br" && strings.Contains(st.Fix, "`bridge DEVICE`")
 	}
 	sockets := func() int { // of the node's namespace, where this thread is
@@ -261,7 +261,7 @@ func TestForeignBridge(t *testing.T) {
 		t.Errorf("%d packet sockets on a bridge of somebody else", n)
 	}
 	l.foreign.Store(false)
-	waitStatus(t, s, func(st reconcile.Status) bool { return st.OK })
+	waitStatus(t, s, func(st api.SubsystemStatus) bool { return st.OK })
 	if n := sockets(); n != 1 {
 		t.Errorf("%d packet sockets on our bridge", n)
 	}

@@ -10,15 +10,15 @@ import (
 
 	wire "github.com/miekg/dns"
 
+	"nodenet/api"
 	"nodenet/dns/plugin"
 	"nodenet/dns/plugin/forward"
-	"nodenet/internal/base/reconcile"
 	"nodenet/internal/state"
 )
 
 // Status is what the server does now.
 type Status struct {
-	reconcile.Status
+	api.SubsystemStatus
 	Listening []netip.AddrPort
 	Queries   uint64  // since New
 	QPS       float64 // over the last seconds
@@ -36,7 +36,7 @@ type Upstream = forward.Upstream
 // time.
 func (s *Server) Status() Status {
 	st := Status{
-		Status: s.loop.Status(), Queries: s.metrics.queries.Load(), CacheHit: -1, Upstreams: s.upstreams(),
+		SubsystemStatus: s.loop.Status(), Queries: s.metrics.queries.Load(), CacheHit: -1, Upstreams: s.upstreams(),
 		Saved: s.saved.Load(),
 	}
 	hits, misses := s.metrics.hits.Load(), s.metrics.misses.Load()

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"nodenet/api"
 	"nodenet/internal/state"
 )
 
@@ -90,9 +91,7 @@ func (g *Gossip) Peers() []Peer {
 
 // Status is the state of the subsystem.
 type Status struct {
-	OK         bool
-	Detail     string // one line for people
-	Error, Fix string
+	api.SubsystemStatus
 
 	ClusterID, Cluster string
 	Synced             bool
@@ -117,7 +116,7 @@ func (g *Gossip) Frozen() bool {
 // Status returns the state of the subsystem.
 func (g *Gossip) Status() Status {
 	gone := g.store.Snapshot().Gone()
-	s := Status{OK: true}
+	s := Status{SubsystemStatus: api.SubsystemStatus{OK: true}}
 	alive := 0
 	var skews []time.Duration
 	var format1 []string

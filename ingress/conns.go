@@ -14,8 +14,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"nodenet/api"
 	"nodenet/ingress/http1"
-	"nodenet/internal/base/reconcile"
 )
 
 // conns limits the connections of all ports, by their number and by the memory that they take.
@@ -229,11 +229,11 @@ const lackFor = time.Minute
 const fixLack = "block attackers in the firewall, or share the load among more servers"
 
 // report adds to a status why connections were closed a moment ago.
-func (cs *conns) report(st *reconcile.Status) {
+func (cs *conns) report(st *api.SubsystemStatus) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	if time.Since(cs.lackAt) <= lackFor {
-		st.Warnings, st.Detail, st.Fix = append(st.Warnings, cs.lack), st.Detail+"; "+cs.lack, cmp.Or(st.Fix, fixLack)
+		st.Detail, st.Fix = st.Detail+"; "+cs.lack, cmp.Or(st.Fix, fixLack)
 	}
 }
 

@@ -84,7 +84,7 @@ func TestOneClientTakesAll(t *testing.T) {
 			t.Errorf("status %+v", st)
 		}
 		time.Sleep(2 * idleWait) // the connections and the warning end
-		if st, _ := c.Status(); len(st.Warnings)+len(c.Server.conns.count)+c.Server.conns.crowds > 0 {
+		if st, _ := c.Status(); st.Fix != "" || len(c.Server.conns.count)+c.Server.conns.crowds > 0 {
 			t.Errorf("later: status %+v, %+v", st, c.Server.conns)
 		}
 	})

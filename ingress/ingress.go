@@ -24,6 +24,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"nodenet/api"
 	"nodenet/ingress/http1"
 	"nodenet/internal/base/fdstore"
 	"nodenet/internal/base/reconcile"
@@ -207,7 +208,7 @@ func (s *Server) Run(ctx context.Context) error {
 
 // Status reports whether the ports are open. It is false before there is anything
 // to report.
-func (s *Server) Status() (st reconcile.Status, ok bool) {
+func (s *Server) Status() (st api.SubsystemStatus, ok bool) {
 	st = s.loop.Status()
 	t := s.table.Load()
 	ports := s.ports(t)

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"nodenet/internal/base/reconcile"
+	"nodenet/api"
 )
 
 // ForeignChain is a chain of another program: Docker's, ufw's, or an
@@ -83,7 +83,7 @@ func (b *LB) checkFirewalls() {
 
 // addForwardDrops adds the chains that drop our packets to a status. Their rules may look
 // right in the meantime, and packets get lost nevertheless.
-func addForwardDrops(s *reconcile.Status, drops []ForeignChain, fix string, t trial) {
+func addForwardDrops(s *api.SubsystemStatus, drops []ForeignChain, fix string, t trial) {
 	if len(drops) == 0 || s.Error != "" {
 		return
 	}

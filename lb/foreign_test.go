@@ -8,7 +8,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"nodenet/internal/base/reconcile"
+	"nodenet/api"
 	"nodenet/test/needs"
 )
 
@@ -80,7 +80,7 @@ table ip filter {
 				if !strings.Contains(fix, c.fix) {
 					t.Errorf("fix %q does not say %q", fix, c.fix)
 				}
-				var st reconcile.Status
+				var st api.SubsystemStatus
 				st.OK = true
 				if addForwardDrops(&st, drops, fix, trial{}); st.OK != (len(c.want) == 0) || (st.Fix == "") != st.OK || !strings.Contains(st.Error, c.status) {
 					t.Errorf("status %+v", st)

@@ -45,7 +45,7 @@ func TestGuests(t *testing.T) {
 
 	send("an address that nobody gave it", "one", "two", one.udp(static, 9), false)
 	reported := func() bool {
-		return slices.ContainsFunc(tp.lb.Status().Warnings, func(w string) bool {
+		return slices.ContainsFunc(tp.lb.allWarnings(), func(w string) bool {
 			return strings.Contains(w, "nodectl reserve add "+static+" "+one.from.String())
 		})
 	}
@@ -53,6 +53,6 @@ func TestGuests(t *testing.T) {
 	set(spec.Reservation{Network: "pods", Addr: addr(static), MAC: one.from.String()})
 	send("the same after its reservation", "one", "two", one.udp(static, 9), true)
 	if reported() {
-		t.Errorf("still reported: %q", tp.lb.Status().Warnings)
+		t.Errorf("still reported: %q", tp.lb.allWarnings())
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"nodenet/internal/base/reconcile"
+	"nodenet/api"
 	"nodenet/spec/word"
 )
 
@@ -23,12 +23,11 @@ func fixFor(err error) string {
 }
 
 // Status reports the newest outcome.
-func (b *LB) Status() reconcile.Status {
+func (b *LB) Status() api.SubsystemStatus {
 	s := b.loop.Status()
-	problems := b.loopback.Problems()
+	warnings := b.allWarnings()
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	s.Warnings = slices.Concat(b.strangerTexts(), b.warnings, problems)
 	s.Detail = fmt.Sprintf("%s, %s", word.Count(b.sizes[0], "service"), word.Count(b.sizes[1], "backend"))
 	if !b.changed.IsZero() {
 		s.Detail += ", applied " + ago(time.Since(b.changed)) + " ago"
@@ -36,9 +35,9 @@ func (b *LB) Status() reconcile.Status {
 	if n := len(b.cache.Attached()); n > 0 {
 		s.Detail += ", flow cache on " + word.Count(n, "link")
 	}
-	if len(s.Warnings) > 0 {
-		s.Detail += "; " + s.Warnings[0]
-		if n := len(s.Warnings) - 1; n > 0 {
+	if len(warnings) > 0 {
+		s.Detail += "; " + warnings[0]
+		if n := len(warnings) - 1; n > 0 {
 			s.Detail += fmt.Sprintf(" (and %d more)", n)
 		}
 	}
@@ -49,6 +48,14 @@ func (b *LB) Status() reconcile.Status {
 	}
 	addForwardDrops(&s, b.drops, b.dropsFix, b.trial)
 	return s
+}
+
+// allWarnings lists the problems that do not keep the balancer from working.
+func (b *LB) allWarnings() []string {
+	problems := b.loopback.Problems()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.Concat(b.strangerTexts(), b.warnings, problems)
 }
 
 // ago rounds a duration to what a person reads at a glance.

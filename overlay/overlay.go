@@ -29,6 +29,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"nodenet/api"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/supervise"
 	"nodenet/spec/word"
@@ -270,7 +271,7 @@ func (o *Overlay) apply(ctx context.Context, p *Plan) (ops int, obs Observed, er
 
 // Status returns the state after the last pass. A plan's problems count as an
 // error, though the rest of the plan is applied.
-func (o *Overlay) Status() reconcile.Status {
+func (o *Overlay) Status() api.SubsystemStatus {
 	s := o.loop.Status()
 	o.mu.Lock()
 	defer o.mu.Unlock()

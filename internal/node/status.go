@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"nodenet/api"
-	"nodenet/internal/base/reconcile"
 	"nodenet/internal/controller/members"
 	"nodenet/internal/controller/names"
 	"nodenet/internal/controller/space"
@@ -89,13 +88,13 @@ func (n *Node) networkStatus(sn *state.Snapshot, v *state.View, nw *state.Networ
 }
 
 func (n *Node) subsystems(v *state.View) []api.SubsystemStatus {
-	line := func(name string, s reconcile.Status) api.SubsystemStatus {
+	line := func(name string, s api.SubsystemStatus) api.SubsystemStatus {
 		return api.SubsystemStatus{Name: name, OK: s.OK, Desired: v.Rev, Applied: s.Applied, Detail: s.Detail,
 			Error: s.Error, Fix: s.Fix}
 	}
 	g := n.gossip.Status()
 	parts := []api.SubsystemStatus{
-		line("dns", n.dns.Status().Status), line("lb", n.lb.Status()), line("overlay", n.overlay.Status()),
+		line("dns", n.dns.Status().SubsystemStatus), line("lb", n.lb.Status()), line("overlay", n.overlay.Status()),
 		line("dhcp", n.dhcp.Status()),
 		{Name: "gossip", OK: g.OK, Desired: v.Rev, Applied: v.Rev, Detail: g.Detail, Error: g.Error, Fix: g.Fix},
 	}

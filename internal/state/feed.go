@@ -2,8 +2,6 @@ package state
 
 import (
 	"sync"
-
-	"nodenet/internal/base/reconcile"
 )
 
 // feedLimit bounds what a slow reader can make us keep.
@@ -60,5 +58,8 @@ func (f *Feed) add(recs []Record) {
 		f.changed = append(f.changed, recs...)
 	}
 	f.mu.Unlock()
-	reconcile.Wake(f.c)
+	select {
+	case f.c <- struct{}{}:
+	default: // a signal waits there already
+	}
 }

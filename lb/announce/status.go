@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"nodenet/internal/base/reconcile"
+	"nodenet/api"
 	"nodenet/internal/state"
 )
 
@@ -74,7 +74,7 @@ func (s *Speaker) Addresses() []AddressStatus {
 }
 
 // Status reports the newest outcome.
-func (s *Speaker) Status() reconcile.Status {
+func (s *Speaker) Status() api.SubsystemStatus {
 	st, addrs := s.loop.Status(), s.Addresses()
 	s.mu.Lock()
 	linksErr := s.linksErr

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"nodenet/api"
 	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/supervise"
 )
@@ -42,17 +43,6 @@ type Options[D any] struct {
 
 // retries are the pauses after failed passes.
 var retries = backoff.Policy{First: 100 * time.Millisecond, Most: 10 * time.Second}
-
-// Status is a component in one line, for `nodectl status`.
-type Status struct {
-	Desired  uint64   // revision that was set last
-	Applied  uint64   // revision that the world is known to hold
-	OK       bool     // false: Error says why, or nothing was applied yet
-	Detail   string   // what the component does now
-	Error    string   // what is wrong
-	Fix      string   // what a person can do about it
-	Warnings []string // what does not keep the component from working
-}
 
 // Loop applies the newest desired state. Its methods are safe for concurrent use.
 type Loop[D any] struct {
@@ -200,12 +190,11 @@ func (l *Loop[D]) Wait(ctx context.Context, rev uint64) error {
 	}
 }
 
-// Status returns what is known after the last pass. Detail and Warnings are the
-// component's to fill in.
-func (l *Loop[D]) Status() Status {
+// Status returns what is known after the last pass. The component adds Detail, and the daemon Name.
+func (l *Loop[D]) Status() api.SubsystemStatus {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	s := Status{Desired: l.desired, Applied: l.applied, OK: l.applied > 0 && l.err == nil}
+	s := api.SubsystemStatus{Desired: l.desired, Applied: l.applied, OK: l.applied > 0 && l.err == nil}
 	if l.err != nil {
 		s.Error = l.err.Error()
 		if l.opt.Fix != nil {

@@ -160,19 +160,19 @@ func (d *Docker) Run(ctx context.Context) error {
 func (d *Docker) Set(v *state.View) { d.networks.Set(v.Rev, networksOf(v)) }
 
 // Status reports how it goes. False: there is no Docker here.
-func (d *Docker) Status() (s reconcile.Status, ok bool) {
+func (d *Docker) Status() (s api.SubsystemStatus, ok bool) {
 	s = d.networks.Status()
-	s.Warnings = append(s.Warnings, d.containers.warnings()...)
+	warnings := slices.Clone(d.containers.warnings())
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	s.Detail = fmt.Sprintf("version %s, networks: %s", d.version, strings.Join(slices.Sorted(maps.Keys(d.offered)), ", "))
 	for _, about := range slices.Sorted(maps.Keys(d.warnings)) {
-		s.Warnings = append(s.Warnings, d.warnings[about])
+		warnings = append(warnings, d.warnings[about])
 	}
 	if d.version == "" {
 		s.Detail = "not connected"
 	}
-	s.Detail = strings.Join(append([]string{s.Detail}, s.Warnings...), "; ")
+	s.Detail = strings.Join(append([]string{s.Detail}, warnings...), "; ")
 	if d.plugin != nil {
 		s.OK, s.Error = false, cmp.Or(s.Error, d.plugin.Error())
 	}
