@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"nodenet/internal/base/hostaddr"
 )
 
 // binding says where a server block listens. The zero value: on the addresses
@@ -85,14 +87,13 @@ func interfaceAddrs(name string) ([]netip.Addr, error) {
 	if err != nil {
 		return nil, fmt.Errorf("find interface %s: %w", name, err)
 	}
-	nets, err := ifc.Addrs()
-	if err != nil {
+	all, err := hostaddr.List()
+	if len(all) == 0 && err != nil { // a list that kept changing is better than none
 		return nil, fmt.Errorf("list addresses of interface %s: %w", name, err)
 	}
 	var out []netip.Addr
-	for _, n := range nets {
-		p, err := netip.ParsePrefix(n.String())
-		if a := p.Addr().Unmap(); err == nil && (a.Is4() || !a.IsLinkLocalUnicast()) {
+	for _, x := range all {
+		if a := x.IP(); x.Link == ifc.Index && (a.Is4() || !a.IsLinkLocalUnicast()) {
 			out = append(out, a)
 		}
 	}

@@ -11,11 +11,13 @@ import (
 	"os"
 	"slices"
 
-	"github.com/mdlayher/arp"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/base/arp"
+	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/netns"
+	"nodenet/internal/base/rtnl"
 	"nodenet/spec"
 )
 
@@ -62,7 +64,7 @@ func setupInside(i *spec.Interface) (netlink.Link, error) {
 		_ = os.WriteFile(sysctlFile("net/ipv6/conf/"+i.Name+"/accept_ra"), []byte("0"), 0) // IPv6 may be off
 	}
 	for _, a := range i.Addrs {
-		addr := &netlink.Addr{IPNet: ipNet(a.Prefix)}
+		addr := &netlink.Addr{IPNet: rtnl.IPNet(a.Prefix)}
 		if a.Prefix.Addr().Is6() {
 			addr.Flags = unix.IFA_F_NODAD // ipam gives an address to one workload only
 		}
@@ -74,7 +76,7 @@ func setupInside(i *spec.Interface) (netlink.Link, error) {
 		return nil, fmt.Errorf("set %s up: %w", i.Name, err)
 	}
 	for _, r := range i.Routes {
-		n := &netlink.Route{LinkIndex: l.Attrs().Index, Dst: ipNet(r.Prefix), Gw: r.Via.AsSlice()}
+		n := &netlink.Route{LinkIndex: l.Attrs().Index, Dst: rtnl.IPNet(r.Prefix), Gw: r.Via.AsSlice()}
 		if r.Prefix.Bits() == 0 {
 			n.Priority = i.Metric
 		}
@@ -103,12 +105,12 @@ const replyTable = 10_000
 // is removed and matters to nobody then, because its table is empty.
 func replyFrom(a spec.InterfaceAddr, index int) error {
 	rule := netlink.NewRule()
-	rule.Src, rule.Table, rule.Family = ipNet(netip.PrefixFrom(a.Prefix.Addr(),
+	rule.Src, rule.Table, rule.Family = rtnl.IPNet(netip.PrefixFrom(a.Prefix.Addr(),
 		a.Prefix.Addr().BitLen())), replyTable+index,
-		familyOf(a.Prefix.Addr())
-	subnet := &netlink.Route{LinkIndex: index, Table: rule.Table, Dst: ipNet(a.Prefix.Masked()), Scope: netlink.SCOPE_LINK}
+		rtnl.FamilyOf(a.Prefix.Addr())
+	subnet := &netlink.Route{LinkIndex: index, Table: rule.Table, Dst: rtnl.IPNet(a.Prefix.Masked()), Scope: netlink.SCOPE_LINK}
 	others := &netlink.Route{LinkIndex: index, Table: rule.Table, Gw: a.Gateway.AsSlice(),
-		Dst: ipNet(netip.PrefixFrom(a.Prefix.Addr(), 0).Masked())}
+		Dst: rtnl.IPNet(netip.PrefixFrom(a.Prefix.Addr(), 0).Masked())}
 	if a.Prefix.IsSingleIP() {
 		others.Flags = unix.RTNH_F_ONLINK
 	}
@@ -142,7 +144,7 @@ func inside6(ifName string) error {
 func (o *Overlay) Names(nsPath string) (map[string]string, error) {
 	names := map[string]string{}
 	return names, netns.In(nsPath, func() error {
-		links, err := dump(netlink.LinkList)
+		links, err := rtnl.Dump(netlink.LinkList)
 		for _, l := range links {
 			names[l.Attrs().HardwareAddr.String()] = l.Attrs().Name
 		}
@@ -198,7 +200,7 @@ func (k *netlinkKernel) checkHost(i *spec.Interface, differ func(string, ...any)
 	}
 	a, o := l.Attrs(), linkOf(l)
 	var ports map[int]portState
-	if err := k.thread.do(func() (err error) { ports, err = bridgePorts(); return err }); err != nil {
+	if err := k.thread.Do(func() (err error) { ports, err = bridgePorts(); return err }); err != nil {
 		differ("list bridge ports: %w", err)
 	}
 	br, err := k.h.LinkByName(i.Bridge)
@@ -254,23 +256,23 @@ func checkInside(path string, i *spec.Interface, peer int, differ func(string, .
 	if a.Flags&net.FlagUp == 0 {
 		differ("%s is down", i.Name)
 	}
-	addrs, err := dump(func() ([]netlink.Addr, error) { return netlink.AddrList(l, netlink.FAMILY_ALL) })
+	addrs, err := hostaddr.List()
 	if err != nil {
 		return fmt.Errorf("list addresses of %s: %w", i.Name, err)
 	}
 	for _, want := range i.Addrs {
-		if !slices.ContainsFunc(addrs, func(x netlink.Addr) bool { p, _ := prefixOf(x.IPNet); return p == want.Prefix }) {
+		if !slices.ContainsFunc(addrs, func(x hostaddr.Addr) bool { return x.Link == a.Index && x.Prefix == want.Prefix }) {
 			differ("%s lacks the address %s", i.Name, want.Prefix)
 		}
 	}
-	routes, err := dump(func() ([]netlink.Route, error) { return netlink.RouteList(l, netlink.FAMILY_ALL) })
+	routes, err := rtnl.Dump(func() ([]netlink.Route, error) { return netlink.RouteList(l, netlink.FAMILY_ALL) })
 	if err != nil {
 		return fmt.Errorf("list routes of %s: %w", i.Name, err)
 	}
 	for _, want := range i.Routes {
 		if !slices.ContainsFunc(routes, func(r netlink.Route) bool {
-			dst, _ := prefixOf(r.Dst)
-			return dst == want.Prefix && addrOf(r.Gw) == want.Via
+			dst, _ := rtnl.PrefixOf(r.Dst)
+			return dst == want.Prefix && rtnl.AddrOf(r.Gw) == want.Via
 		}) {
 			differ("there is no route %s via %s in %s", want.Prefix, want.Via, path)
 		}
@@ -286,14 +288,10 @@ func announce(l netlink.Link, addr netip.Addr) error {
 
 // announceFor is announce for the MAC of another link.
 func announceFor(l netlink.Link, addr netip.Addr, from net.HardwareAddr) error {
-	p, err := arp.NewPacket(arp.OperationRequest, from, addr, make(net.HardwareAddr, 6), addr)
-	if err != nil {
-		return fmt.Errorf("announce %s: %w", addr, err)
+	if len(from) != 6 {
+		return fmt.Errorf("announce %s: %q is not an Ethernet address", addr, from)
 	}
-	b, err := p.MarshalBinary()
-	if err != nil {
-		return fmt.Errorf("announce %s: %w", addr, err)
-	}
+	b := arp.Announcement([6]byte(from), addr)
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return fmt.Errorf("open packet socket: %w", err)

@@ -9,7 +9,9 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/netns"
+	"nodenet/internal/base/rtnl"
 	"nodenet/spec"
 )
 
@@ -20,16 +22,16 @@ const serviceMetric = 1
 // that it may carry. A destination stays on its interface as long as that is one of them, so connections stay.
 func (o *Overlay) RouteServices(a *spec.Attachment, services spec.ServiceRange) error {
 	return netns.In(a.Netns, func() error {
-		addrs, err := dump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
+		addrs, err := hostaddr.List()
 		if err != nil {
 			return fmt.Errorf("list addresses: %w", err)
 		}
 		c := containerRoutes{links: map[netip.Addr]int{}, via: map[netip.Prefix][]netip.Addr{}}
 		for _, i := range a.Interfaces {
 			for _, own := range i.Addrs {
-				at := slices.IndexFunc(addrs, func(x netlink.Addr) bool { return addrOf(x.IP) == own.Prefix.Addr() })
+				at := slices.IndexFunc(addrs, func(x hostaddr.Addr) bool { return x.IP() == own.Prefix.Addr() })
 				if at >= 0 && own.Gateway.IsValid() { // otherwise the runtime is adding or removing the interface
-					c.links[own.Gateway], c.addrs = addrs[at].LinkIndex, append(c.addrs, own)
+					c.links[own.Gateway], c.addrs = addrs[at].Link, append(c.addrs, own)
 				}
 			}
 			for _, r := range i.Routes {
@@ -38,7 +40,7 @@ func (o *Overlay) RouteServices(a *spec.Attachment, services spec.ServiceRange) 
 				}
 			}
 		}
-		c.have, err = dump(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
+		c.have, err = rtnl.Dump(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
 		if err != nil {
 			return fmt.Errorf("list routes: %w", err)
 		}
@@ -57,20 +59,20 @@ type containerRoutes struct {
 // replies makes packets leave by the interface whose address they have, where the default route is another one's.
 func (c *containerRoutes) replies() error {
 	for _, a := range c.addrs {
-		index, family := c.links[a.Gateway], familyOf(a.Gateway)
+		index, family := c.links[a.Gateway], rtnl.FamilyOf(a.Gateway)
 		at := slices.IndexFunc(c.have, func(r netlink.Route) bool {
-			dst, _ := prefixOf(r.Dst)
+			dst, _ := rtnl.PrefixOf(r.Dst)
 			return r.Family == family && dst.Bits() <= 0 && r.Gw != nil
 		})
 		if at < 0 || c.have[at].LinkIndex == index {
 			continue
 		}
-		rules, err := dump(func() ([]netlink.Rule, error) { return netlink.RuleList(family) })
+		rules, err := rtnl.Dump(func() ([]netlink.Rule, error) { return netlink.RuleList(family) })
 		if err != nil {
 			return fmt.Errorf("list rules: %w", err)
 		}
 		if slices.ContainsFunc(rules, func(r netlink.Rule) bool {
-			return r.Table == replyTable+index && r.Src != nil && addrOf(r.Src.IP) == a.Prefix.Addr()
+			return r.Table == replyTable+index && r.Src != nil && rtnl.AddrOf(r.Src.IP) == a.Prefix.Addr()
 		}) {
 			continue
 		}
@@ -84,8 +86,8 @@ func (c *containerRoutes) replies() error {
 // removeStale removes the routes to single services by an interface that does not reach them.
 func (c *containerRoutes) removeStale(services spec.ServiceRange) error {
 	for _, r := range c.have {
-		dst, _ := prefixOf(r.Dst)
-		via := addrOf(r.Gw)
+		dst, _ := rtnl.PrefixOf(r.Dst)
+		via := rtnl.AddrOf(r.Gw)
 		if !dst.IsSingleIP() || c.links[via] == 0 || slices.Contains(c.via[dst], via) ||
 			!services.Prefix.Contains(dst.Addr()) && !services.Prefix6.Contains(dst.Addr()) {
 			continue
@@ -106,11 +108,11 @@ func (c *containerRoutes) addMissing() error {
 				continue
 			}
 			now, err := netlink.RouteGet(dst.Addr().AsSlice()) // fails without a route
-			if err == nil && len(now) > 0 && slices.Contains(gateways, addrOf(now[0].Gw)) {
+			if err == nil && len(now) > 0 && slices.Contains(gateways, rtnl.AddrOf(now[0].Gw)) {
 				continue
 			}
 			via := gateways[0]
-			if err := netlink.RouteReplace(&netlink.Route{LinkIndex: c.links[via], Dst: ipNet(dst), Gw: via.AsSlice(),
+			if err := netlink.RouteReplace(&netlink.Route{LinkIndex: c.links[via], Dst: rtnl.IPNet(dst), Gw: via.AsSlice(),
 				Priority: serviceMetric, Flags: unix.RTNH_F_ONLINK, Protocol: Protocol}); err != nil {
 				return fmt.Errorf("add route %s via %s: %w", dst, via, err)
 			}

@@ -17,6 +17,7 @@ import (
 	"github.com/mdlayher/ethernet"
 	"github.com/vishvananda/netlink"
 
+	"nodenet/internal/base/rtnl"
 	"nodenet/spec"
 )
 
@@ -57,7 +58,7 @@ func TestAttach(t *testing.T) {
 			if err := netlink.LinkSetMTU(l, 1400); err != nil {
 				return err
 			}
-			return netlink.AddrDel(l, &netlink.Addr{IPNet: ipNet(i.Addrs[0].Prefix)})
+			return netlink.AddrDel(l, &netlink.Addr{IPNet: rtnl.IPNet(i.Addrs[0].Prefix)})
 		})
 		err := n.ov.CheckAttached(t.Context(), s)
 		for _, want := range []string{"has the MTU 1400, not 1450", "lacks the address 10.244.1.2/24", "no route 0.0.0.0/0 via 10.244.1.1"} {

@@ -10,9 +10,10 @@ import (
 	"slices"
 
 	"github.com/vishvananda/netlink"
-	nshandle "github.com/vishvananda/netns"
 
+	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/netns"
+	"nodenet/internal/base/rtnl"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -87,9 +88,9 @@ func (k *netlinkKernel) observeProxies(obs *Observed, own Link) error {
 	if err != nil {
 		return unlessGone(err)
 	}
-	neighs, err := dump(func() ([]netlink.Neigh, error) { return k.h.NeighProxyList(card.Attrs().Index, netlink.FAMILY_V4) })
+	neighs, err := rtnl.Dump(func() ([]netlink.Neigh, error) { return k.h.NeighProxyList(card.Attrs().Index, netlink.FAMILY_V4) })
 	for _, n := range neighs {
-		a := addrOf(n.IP)
+		a := rtnl.AddrOf(n.IP)
 		if n.LinkIndex == card.Attrs().Index && slices.ContainsFunc(obs.Routes, func(r Route) bool {
 			return r.Dev == own.Name && r.Prefix.IsSingleIP() && r.Prefix.Addr() == a
 		}) {
@@ -122,17 +123,17 @@ func (o *Overlay) plugCard(k *netlinkKernel, a *spec.Attachment, i *spec.Interfa
 		if err := netns.In(a.Netns, func() error { return isFree(i.Name, a.Netns) }); err != nil {
 			return err
 		}
-		ns, err := nshandle.GetFromPath(a.Netns)
+		ns, err := netns.Open(a.Netns)
 		if err != nil {
-			return fmt.Errorf("open network namespace %s: %w", a.Netns, err)
+			return err
 		}
-		defer ns.Close()
-		at.Namespace = netlink.NsFd(ns)
+		defer func() { _ = ns.Close() }()
+		at.Namespace = netlink.NsFd(ns.Fd())
 	}
 	if v4 := i.Addr(false).Prefix; kindOf(own) == (IPvlan{ipvlanL3}) && v4.IsValid() { // its link sends no ARP
 		card, err := k.h.LinkByIndex(at.ParentIndex)
 		if err == nil {
-			err = k.thread.do(func() error { return announce(card, v4.Addr()) })
+			err = k.thread.Do(func() error { return announce(card, v4.Addr()) })
 		}
 		if err != nil {
 			return fmt.Errorf("announce %s on the card of %s: %w", v4.Addr(), i.Bridge, err)
@@ -193,12 +194,12 @@ func (p *Plan) resolver() netip.Addr {
 
 // addrIn returns the address of a link in a subnet; zero: it has none.
 func (k *netlinkKernel) addrIn(link int, subnet netip.Prefix) (netip.Addr, error) {
-	addrs, err := dump(func() ([]netlink.Addr, error) { return k.h.AddrList(nil, netlink.FAMILY_V4) })
+	addrs, err := hostaddr.Read(k.h, nil, netlink.FAMILY_V4)
 	if err != nil {
 		return netip.Addr{}, fmt.Errorf("list addresses: %w", err)
 	}
 	for _, a := range addrs {
-		if ip := addrOf(a.IP); a.LinkIndex == link && subnet.Masked().Contains(ip) {
+		if ip := a.IP(); a.Link == link && subnet.Masked().Contains(ip) {
 			return ip, nil
 		}
 	}

@@ -6,11 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"iter"
 	"net/netip"
 
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"nodenet/internal/base/rtnl"
 )
 
 // Conntrack is the connection tracking table of the daemon's network namespace. It is
@@ -32,7 +33,7 @@ type Connection struct {
 
 // Translated lists the open connections whose destination this host translated.
 func (Conntrack) Translated() (out []Connection, err error) {
-	for _, family := range families {
+	for _, family := range rtnl.Families {
 		err := eachFlow(uint8(family), 0, nil, func(msg []byte, c Connection) {
 			if c.Dest != c.Target && !closed(msg) {
 				out = append(out, c)
@@ -47,7 +48,7 @@ func (Conntrack) Translated() (out []Connection, err error) {
 
 // Flows returns the tracked connections to a destination.
 func (Conntrack) Flows(dst netip.AddrPort) (out []Connection, err error) {
-	err = eachFlow(uint8(familyOf(dst.Addr())), 0, nil, func(_ []byte, c Connection) {
+	err = eachFlow(uint8(rtnl.FamilyOf(dst.Addr())), 0, nil, func(_ []byte, c Connection) {
 		if c.Dest == dst {
 			out = append(out, c)
 		}
@@ -60,15 +61,15 @@ func (Conntrack) Flows(dst netip.AddrPort) (out []Connection, err error) {
 // version, port 0 for all ports. stale gets the destination of the first packet and the
 // source of the answers.
 func (Conntrack) Delete(proto uint8, to netip.AddrPort, stale func(dst, backend netip.AddrPort) bool) (int, error) {
-	return change(uint8(familyOf(to.Addr())), proto, flowFilter(proto, to), stale, deletion)
+	return change(uint8(rtnl.FamilyOf(to.Addr())), proto, flowFilter(proto, to), stale, deletion)
 }
 
 // Mark sets bits of the marks of the flows that Delete would delete.
 func (Conntrack) Mark(proto uint8, to netip.AddrPort, bits uint32, stale func(dst, backend netip.AddrPort) bool) (int, error) {
-	family := uint8(familyOf(to.Addr()))
+	family := uint8(rtnl.FamilyOf(to.Addr()))
 	return change(family, proto, flowFilter(proto, to), stale, func(msg []byte) *nl.NetlinkRequest {
 		req := conntrackRequest(family, nl.IPCTNL_MSG_CT_NEW, unix.NLM_F_ACK) // changes it, without NLM_F_CREATE
-		for typ, v := range attributes(msg[nfgenLen:]) {
+		for typ, v := range rtnl.Attributes(msg[nfgenLen:]) {
 			if typ == nl.CTA_TUPLE_ORIG {
 				req.AddData(nl.NewRtAttr(unix.NLA_F_NESTED|nl.CTA_TUPLE_ORIG, v))
 			}
@@ -83,7 +84,7 @@ func (Conntrack) Mark(proto uint8, to netip.AddrPort, bits uint32, stale func(ds
 // DeleteMarked deletes all flows that have these bits in their marks, and returns how many
 // there were.
 func (Conntrack) DeleteMarked(bits uint32) (n int, err error) {
-	for _, family := range families {
+	for _, family := range rtnl.Families {
 		all := func(netip.AddrPort, netip.AddrPort) bool { return true }
 		k, e := change(uint8(family), 0, markAttrs(bits), all, deletion)
 		n, err = n+k, errors.Join(err, e)
@@ -147,7 +148,7 @@ func eachFlow(family, proto uint8, filter []*nl.RtAttr, yield func(msg []byte, c
 			return true
 		}
 		var c Connection
-		for typ, tuple := range attributes(msg[nfgenLen:]) {
+		for typ, tuple := range rtnl.Attributes(msg[nfgenLen:]) {
 			switch typ {
 			case nl.CTA_TUPLE_ORIG:
 				if c.Proto, c.Src, c.Dest = parseTuple(tuple); proto != 0 && c.Proto != proto {
@@ -199,8 +200,8 @@ func flowFilter(proto uint8, to netip.AddrPort) []*nl.RtAttr {
 func parseTuple(b []byte) (proto uint8, src, dst netip.AddrPort) {
 	var addrs [2]netip.Addr // source, destination
 	var ports [2]uint16
-	for typ, part := range attributes(b) {
-		for attr, v := range attributes(part) {
+	for typ, part := range rtnl.Attributes(b) {
+		for attr, v := range rtnl.Attributes(part) {
 			to := 0
 			switch {
 			case typ == nl.CTA_TUPLE_IP:
@@ -227,12 +228,12 @@ var closedStates = map[uint16][]byte{
 
 // closed reports a TCP connection or an SCTP association that is closed.
 func closed(msg []byte) bool {
-	for typ, info := range attributes(msg[nfgenLen:]) {
+	for typ, info := range rtnl.Attributes(msg[nfgenLen:]) {
 		if typ != nl.CTA_PROTOINFO {
 			continue
 		}
-		for proto, attrs := range attributes(info) {
-			for attr, v := range attributes(attrs) {
+		for proto, attrs := range rtnl.Attributes(info) {
+			for attr, v := range rtnl.Attributes(attrs) {
 				const state = 1 // CTA_PROTOINFO_TCP_STATE, CTA_PROTOINFO_SCTP_STATE
 				if attr == state && len(v) == 1 {
 					return bytes.Contains(closedStates[proto], v)
@@ -241,22 +242,4 @@ func closed(msg []byte) bool {
 		}
 	}
 	return false
-}
-
-// attributes walks netlink attributes, whose type is given without its flags. It ends
-// at one that is cut short.
-func attributes(b []byte) iter.Seq2[uint16, []byte] {
-	return func(yield func(uint16, []byte) bool) {
-		for len(b) >= unix.SizeofNlAttr {
-			n := int(binary.NativeEndian.Uint16(b))
-			if n < unix.SizeofNlAttr || n > len(b) {
-				return
-			}
-			if !yield(binary.NativeEndian.Uint16(b[2:])&^(unix.NLA_F_NESTED|unix.NLA_F_NET_BYTEORDER),
-				b[unix.SizeofNlAttr:n]) {
-				return
-			}
-			b = b[min(len(b), (n+unix.NLA_ALIGNTO-1)&^(unix.NLA_ALIGNTO-1)):]
-		}
-	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/base/netns"
+	"nodenet/internal/base/rtnl"
 	"nodenet/spec"
 )
 
@@ -190,7 +191,7 @@ func (o *Overlay) ExplainNeighbor(ctx context.Context, network string, addr neti
 	if c.Status != api.CheckOK {
 		return out, nil
 	}
-	ports, err := dump(func() ([]netlink.Neigh, error) { return k.h.NeighList(0, unix.AF_BRIDGE) })
+	ports, err := rtnl.Dump(func() ([]netlink.Neigh, error) { return k.h.NeighList(0, unix.AF_BRIDGE) })
 	if err != nil {
 		return out, fmt.Errorf("list MACs: %w", err)
 	}
@@ -212,17 +213,17 @@ func (k *netlinkKernel) resolve(ctx context.Context, dev netlink.Link, addr neti
 	defer cancel()
 	const settled, failed = netlink.NUD_REACHABLE | netlink.NUD_PERMANENT | netlink.NUD_NOARP, netlink.NUD_FAILED | netlink.NUD_INCOMPLETE
 	for asked := false; ; {
-		list, err := dump(func() ([]netlink.Neigh, error) { return k.h.NeighList(dev.Attrs().Index, familyOf(addr)) })
+		list, err := rtnl.Dump(func() ([]netlink.Neigh, error) { return k.h.NeighList(dev.Attrs().Index, rtnl.FamilyOf(addr)) })
 		if err != nil {
 			return nil, fmt.Errorf("list neighbours: %w", err)
 		}
-		i := slices.IndexFunc(list, func(n netlink.Neigh) bool { return addrOf(n.IP) == addr })
+		i := slices.IndexFunc(list, func(n netlink.Neigh) bool { return rtnl.AddrOf(n.IP) == addr })
 		if i >= 0 && list[i].State&settled != 0 && (asked || list[i].State&netlink.NUD_REACHABLE == 0) {
 			return &list[i], nil
 		}
 		// An attempt that had begun before may fail now: the question was not heard then.
 		if !asked || i >= 0 && list[i].State&netlink.NUD_FAILED != 0 {
-			ask := netlink.Neigh{LinkIndex: dev.Attrs().Index, Family: familyOf(addr), IP: addr.AsSlice(),
+			ask := netlink.Neigh{LinkIndex: dev.Attrs().Index, Family: rtnl.FamilyOf(addr), IP: addr.AsSlice(),
 				Flags: netlink.NTF_USE}
 			if i >= 0 && list[i].State&failed == 0 {
 				ask = list[i]

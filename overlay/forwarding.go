@@ -10,6 +10,10 @@ import (
 	"strings"
 
 	"github.com/vishvananda/netlink"
+
+	"nodenet/internal/base/hostaddr"
+	"nodenet/internal/base/netns"
+	"nodenet/internal/base/rtnl"
 )
 
 // Forwarding is one switch for the whole host, and other programs depend on it. Docker turns it on once, at its
@@ -39,7 +43,7 @@ func ForwardingOf(stateDir string) (v4, v6 Forwarding, _ error) {
 // configured returns the value that the host gives a sysctl when it boots; empty: none. The files
 // are for the host's own network namespace, not for that of a lab.
 func configured(path string) string {
-	own, err1 := os.Stat("/proc/thread-self/ns/net")
+	own, err1 := os.Stat(netns.Current)
 	host, err2 := os.Stat("/proc/1/ns/net")
 	if err1 == nil && err2 == nil && !os.SameFile(own, host) {
 		return ""
@@ -90,26 +94,25 @@ func (c *cleaner) userOf(path string, changes map[string]sysctlChange, links []n
 		return "", nil
 	}
 	var value string
-	if err := c.k.thread.do(func() error { value = configured(path); return nil }); err != nil {
+	if err := c.k.thread.Do(func() error { value = configured(path); return nil }); err != nil {
 		return "", err
 	}
 	if value == "1" {
 		return "the host's own settings", nil
 	}
-	addrs, err := dump(func() ([]netlink.Addr, error) { return c.k.h.AddrList(nil, family) })
+	addrs, err := hostaddr.Read(c.k.h, nil, family)
 	if err != nil {
 		return "", fmt.Errorf("list addresses: %w", err)
 	}
-	routes, err := dump(func() ([]netlink.Route, error) { return c.k.h.RouteList(nil, netlink.FAMILY_ALL) })
+	routes, err := rtnl.Dump(func() ([]netlink.Route, error) { return c.k.h.RouteList(nil, netlink.FAMILY_ALL) })
 	if err != nil {
 		return "", fmt.Errorf("list routes: %w", err)
 	}
 	for _, l := range links {
 		index := l.Attrs().Index
-		addressed := slices.ContainsFunc(addrs, func(a netlink.Addr) bool {
-			ones, bits := a.Mask.Size()
+		addressed := slices.ContainsFunc(addrs, func(a hostaddr.Addr) bool {
 			// A veth with a subnet is the card of a host that is a container itself.
-			return a.LinkIndex == index && a.IP.IsGlobalUnicast() && (l.Type() != "veth" || ones == bits)
+			return a.Link == index && a.IP().IsGlobalUnicast() && (l.Type() != "veth" || a.Prefix.IsSingleIP())
 		})
 		uplink := slices.ContainsFunc(routes, func(r netlink.Route) bool {
 			return r.LinkIndex == index && (r.Dst == nil || r.Dst.IP.IsUnspecified())

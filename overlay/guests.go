@@ -8,6 +8,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/base/rtnl"
 	"nodenet/spec"
 )
 
@@ -60,7 +61,7 @@ func (k *netlinkKernel) guests(links []netlink.Link) ([]Guest, error) {
 	if len(found) == 0 {
 		return nil, nil
 	}
-	entries, err := dump(func() ([]netlink.Neigh, error) { return k.h.NeighList(0, unix.AF_BRIDGE) })
+	entries, err := rtnl.Dump(func() ([]netlink.Neigh, error) { return k.h.NeighList(0, unix.AF_BRIDGE) })
 	if err != nil {
 		return nil, fmt.Errorf("list MACs: %w", err)
 	}

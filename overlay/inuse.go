@@ -2,26 +2,15 @@ package overlay
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
-	"net/netip"
-	"os"
-	"time"
 
-	"github.com/mdlayher/arp"
-	"github.com/mdlayher/packet"
 	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
 
+	"nodenet/internal/base/arp"
+	"nodenet/internal/base/hostaddr"
+	"nodenet/internal/base/rtnl"
 	"nodenet/spec"
-)
-
-// How often and for how long the machines of a LAN are asked for an address. RFC 5227 wants
-// seconds, which a container does not have.
-const (
-	arpProbes = 3
-	arpEvery  = 150 * time.Millisecond
 )
 
 // InUse returns the MAC of a machine that has the address which an interface is about to get.
@@ -39,7 +28,7 @@ func (o *Overlay) WorkloadPorts() (map[string]string, error) {
 	if err != nil {
 		return nil, nil // there are none
 	}
-	links, err := dump(k.h.LinkList)
+	links, err := rtnl.Dump(k.h.LinkList)
 	if err != nil {
 		return nil, fmt.Errorf("list links: %w", err)
 	}
@@ -69,68 +58,30 @@ func (o *Overlay) Answers(ctx context.Context, i *spec.Interface) (mac string, e
 	if own, _ := p.link(dev); i.Kind == spec.LinkIPvlan {
 		dev = own.Parent // which gets the answers
 	}
-	var c *packet.Conn
+	var c *arp.Conn
 	var ifi *net.Interface
-	err = k.thread.do(func() (err error) {
+	err = k.thread.Do(func() (err error) {
 		if ifi, err = net.InterfaceByName(dev); err != nil {
 			return err
 		}
-		addrs, err := dump(func() ([]netlink.Addr, error) { return k.h.AddrList(nil, netlink.FAMILY_V4) })
+		addrs, err := hostaddr.Read(k.h, nil, netlink.FAMILY_V4)
 		for _, x := range addrs {
-			if addrOf(x.IP) == a {
+			if x.IP() == a {
 				mac = ifi.HardwareAddr.String() // the host does not answer itself
 			}
 		}
 		if err == nil && mac == "" {
-			c, err = packet.Listen(ifi, packet.Datagram, unix.ETH_P_ARP, nil)
+			c, err = arp.Listen(ifi.Index, ifi.HardwareAddr)
 		}
 		return err
 	})
 	if err != nil || mac != "" {
 		return mac, err
 	}
-	defer func() { go c.Close() }() // which waits for other processors
-	mac, err = probe(ctx, c, ifi.HardwareAddr, a)
+	defer c.Close()
+	owner, err := c.Owner(ctx, a)
 	if err != nil {
 		return "", fmt.Errorf("ask on %s whether %s is free: %w", dev, a, err)
 	}
-	return mac, nil
-}
-
-// probe broadcasts ARP probes and returns the MAC in the first packet from the address.
-func probe(ctx context.Context, c *packet.Conn, from net.HardwareAddr, a netip.Addr) (string, error) {
-	q, err := arp.NewPacket(arp.OperationRequest, from, netip.IPv4Unspecified(), make(net.HardwareAddr, 6), a)
-	if err != nil {
-		return "", err
-	}
-	b, err := q.MarshalBinary()
-	if err != nil {
-		return "", err
-	}
-	buf := make([]byte, 128)
-	for range arpProbes {
-		if err := ctx.Err(); err != nil {
-			return "", err
-		}
-		if _, err := c.WriteTo(b, &packet.Addr{HardwareAddr: net.HardwareAddr{255, 255, 255, 255, 255, 255}}); err != nil {
-			return "", err
-		}
-		if err := c.SetReadDeadline(time.Now().Add(arpEvery)); err != nil {
-			return "", err
-		}
-		for {
-			n, _, err := c.ReadFrom(buf)
-			if errors.Is(err, os.ErrDeadlineExceeded) {
-				break
-			}
-			if err != nil {
-				return "", err
-			}
-			var r arp.Packet
-			if r.UnmarshalBinary(buf[:n]) == nil && r.SenderIP == a {
-				return r.SenderHardwareAddr.String(), nil
-			}
-		}
-	}
-	return "", nil
+	return owner.String(), nil
 }

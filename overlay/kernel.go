@@ -15,14 +15,16 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
-	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
+
+	"nodenet/internal/base/netns"
+	"nodenet/internal/base/rtnl"
 )
 
 // netlinkKernel is the Kernel of the network namespace that its maker's thread
 // was in.
 type netlinkKernel struct {
-	thread  *nsThread
+	thread  *netns.Thread
 	h       *netlink.Handle
 	raw     *nl.SocketHandle        // see request
 	own     os.FileInfo             // the namespace
@@ -38,21 +40,17 @@ type netlinkKernel struct {
 }
 
 func newNetlinkKernel() (*netlinkKernel, error) {
-	ns, err := netns.Get()
-	if err != nil {
-		return nil, fmt.Errorf("open the current network namespace: %w", err)
-	}
-	defer ns.Close()
-	t, err := newNSThread(ns)
+	t, err := netns.Stay()
 	if err != nil {
 		return nil, err
 	}
 	k := &netlinkKernel{thread: t, unplugged: make(chan string, 1024), homes: map[string]int{}, seen: map[int]seen{}}
-	err = t.do(func() (err error) {
-		if k.own, err = os.Stat("/proc/thread-self/ns/net"); err != nil {
+	err = t.Do(func() (err error) {
+		if k.own, err = os.Stat(netns.Current); err != nil {
 			return err
 		}
-		s, err := nl.GetNetlinkSocketAt(netns.None(), netns.None(), unix.NETLINK_ROUTE)
+		const here = -1 // no namespace: that of the thread
+		s, err := nl.GetNetlinkSocketAt(here, here, unix.NETLINK_ROUTE)
 		if err != nil {
 			return err
 		}
@@ -63,7 +61,7 @@ func newNetlinkKernel() (*netlinkKernel, error) {
 		return err
 	})
 	if err != nil {
-		t.close()
+		t.Close()
 		return nil, fmt.Errorf("open netlink socket: %w", err)
 	}
 	return k, nil
@@ -73,7 +71,7 @@ func newNetlinkKernel() (*netlinkKernel, error) {
 func (k *netlinkKernel) Close() {
 	k.h.Close()
 	k.raw.Close()
-	k.thread.close()
+	k.thread.Close()
 }
 
 func mac(s string) (net.HardwareAddr, error) {
@@ -84,29 +82,8 @@ func mac(s string) (net.HardwareAddr, error) {
 	return m, nil
 }
 
-func ipNet(p netip.Prefix) *net.IPNet {
-	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
-}
-
-func prefixOf(n *net.IPNet) (netip.Prefix, bool) {
-	if n == nil {
-		return netip.Prefix{}, false
-	}
-	a, ok := netip.AddrFromSlice(n.IP)
-	if !ok {
-		return netip.Prefix{}, false
-	}
-	bits, _ := n.Mask.Size()
-	return netip.PrefixFrom(a.Unmap(), bits), true
-}
-
-func addrOf(ip net.IP) netip.Addr {
-	a, _ := netip.AddrFromSlice(ip)
-	return a.Unmap()
-}
-
 func addrOn(p netip.Prefix) *netlink.Addr {
-	a := &netlink.Addr{IPNet: ipNet(p)}
+	a := &netlink.Addr{IPNet: rtnl.IPNet(p)}
 	if p.Addr().Is6() {
 		a.Flags = unix.IFA_F_NODAD
 		if p.IsSingleIP() { // the resolver's: deprecated, so never a source (RFC 6724 section 5, rule 3)
@@ -160,14 +137,14 @@ func (k *netlinkKernel) neigh(n Neighbor) (*netlink.Neigh, error) {
 		return nil, err
 	}
 	if n.Proxy {
-		return &netlink.Neigh{LinkIndex: index, Family: familyOf(n.Addr), Flags: netlink.NTF_PROXY,
+		return &netlink.Neigh{LinkIndex: index, Family: rtnl.FamilyOf(n.Addr), Flags: netlink.NTF_PROXY,
 			IP: n.Addr.AsSlice()}, nil
 	}
 	m, err := mac(n.MAC)
 	if err != nil {
 		return nil, err
 	}
-	e := &netlink.Neigh{LinkIndex: index, Family: familyOf(n.Addr), State: netlink.NUD_PERMANENT,
+	e := &netlink.Neigh{LinkIndex: index, Family: rtnl.FamilyOf(n.Addr), State: netlink.NUD_PERMANENT,
 		IP: n.Addr.AsSlice(), HardwareAddr: m}
 	if n.FDB {
 		e.Family, e.Flags = unix.AF_BRIDGE, netlink.NTF_SELF
@@ -176,13 +153,6 @@ func (k *netlinkKernel) neigh(n Neighbor) (*netlink.Neigh, error) {
 		e.State, e.Flags = netlink.NUD_NOARP|netlink.NUD_REACHABLE, netlink.NTF_SELF|netlink.NTF_MASTER
 	}
 	return e, nil
-}
-
-func familyOf(a netip.Addr) int {
-	if a.Is4() {
-		return unix.AF_INET
-	}
-	return unix.AF_INET6
 }
 
 func (k *netlinkKernel) SetNeighbor(n Neighbor) error {
@@ -212,7 +182,7 @@ func (k *netlinkKernel) DelNeighbor(n Neighbor) error {
 }
 
 func (k *netlinkKernel) route(r Route) (*netlink.Route, error) {
-	n := &netlink.Route{Dst: ipNet(r.Prefix), Protocol: Protocol, Priority: int(r.Metric),
+	n := &netlink.Route{Dst: rtnl.IPNet(r.Prefix), Protocol: Protocol, Priority: int(r.Metric),
 		Table: cmp.Or(r.Table, unix.RT_TABLE_MAIN)}
 	if r.Type == Unreachable {
 		n.Type = unix.RTN_UNREACHABLE
@@ -233,7 +203,7 @@ func (k *netlinkKernel) route(r Route) (*netlink.Route, error) {
 	case r.Via.Is4() == r.Prefix.Addr().Is4():
 		n.Gw = r.Via.AsSlice()
 	default: // RFC 8950: an IPv4 prefix behind an IPv6 next hop
-		n.Via = &netlink.Via{AddrFamily: familyOf(r.Via), Addr: r.Via.AsSlice()}
+		n.Via = &netlink.Via{AddrFamily: rtnl.FamilyOf(r.Via), Addr: r.Via.AsSlice()}
 	}
 	if r.OnLink {
 		n.Flags = unix.RTNH_F_ONLINK
@@ -265,7 +235,7 @@ func sysctlFile(path string) string {
 }
 
 func (k *netlinkKernel) SetSysctl(s Sysctl) error {
-	return k.thread.do(func() error {
+	return k.thread.Do(func() error {
 		err := os.WriteFile(sysctlFile(s.Path), []byte(s.Value), 0)
 		if errors.Is(err, os.ErrNotExist) && strings.HasPrefix(s.Path, "net/ipv6/") {
 			return nil // IPv6 is switched off

@@ -12,6 +12,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"nodenet/internal/base/rtnl"
 )
 
 // Cleanup removes exactly what nodenet owns in the network namespace of the
@@ -31,7 +33,7 @@ func Cleanup(ctx context.Context, stateDir string, log *slog.Logger) ([]string, 
 	}
 	defer k.Close()
 	c := cleaner{k: k, log: log}
-	links, err := dump(k.h.LinkList)
+	links, err := rtnl.Dump(k.h.LinkList)
 	if err != nil {
 		return nil, fmt.Errorf("list links: %w", err)
 	}
@@ -86,7 +88,7 @@ func (c *cleaner) proxies([]netlink.Link) error {
 
 func (c *cleaner) routes(links []netlink.Link) error {
 	names := newOverlapFinder(nil, links).name
-	for _, family := range families {
+	for _, family := range rtnl.Families {
 		routes, err := allRoutes(c.k.h, family)
 		if err != nil {
 			return fmt.Errorf("list routes: %w", err)
@@ -126,7 +128,7 @@ func (c *cleaner) sysctls(s sysctlLog, links []netlink.Link) error {
 	for _, path := range slices.Sorted(maps.Keys(changes)) {
 		ch := changes[path]
 		var now, user string
-		err := c.k.thread.do(func() error {
+		err := c.k.thread.Do(func() error {
 			b, err := os.ReadFile(sysctlFile(path))
 			now = strings.TrimSpace(string(b))
 			return err

@@ -12,26 +12,16 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"nodenet/internal/base/hostaddr"
+	"nodenet/internal/base/rtnl"
 )
-
-// dumpTries bounds how often a dump is taken again that changed under our
-// hands (NLM_F_DUMP_INTR).
-const dumpTries = 5
-
-func dump[T any](list func() ([]T, error)) (out []T, err error) {
-	for range dumpTries {
-		if out, err = list(); !errors.Is(err, netlink.ErrDumpInterrupted) {
-			return out, err
-		}
-	}
-	return out, err
-}
 
 // Observe reads everything in one go. Its cost grows with the links, routes
 // and entries of the host, not with the endpoints of the cluster.
 func (k *netlinkKernel) Observe(p *Plan) (Observed, error) {
 	var obs Observed
-	err := k.thread.do(func() (err error) {
+	err := k.thread.Do(func() (err error) {
 		obs, err = k.observe(p)
 		return err
 	})
@@ -41,7 +31,7 @@ func (k *netlinkKernel) Observe(p *Plan) (Observed, error) {
 func (k *netlinkKernel) observe(p *Plan) (Observed, error) {
 	obs := Observed{Links: map[string]Link{}, Sysctls: map[string]string{}}
 	k.indexes.Clear()
-	links, err := dump(k.h.LinkList)
+	links, err := rtnl.Dump(k.h.LinkList)
 	if err != nil {
 		return obs, fmt.Errorf("list links: %w", err)
 	}
@@ -138,7 +128,7 @@ const brStateForwarding = 3
 // bridgePorts returns the bridge port attributes of all ports by link index,
 // with one dump in the network namespace of the calling thread.
 func bridgePorts() (map[int]portState, error) {
-	msgs, err := dump(func() ([][]byte, error) {
+	msgs, err := rtnl.Dump(func() ([][]byte, error) {
 		req := nl.NewNetlinkRequest(unix.RTM_GETLINK, unix.NLM_F_DUMP)
 		req.AddData(nl.NewIfInfomsg(unix.AF_BRIDGE))
 		return req.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWLINK)
@@ -148,7 +138,7 @@ func bridgePorts() (map[int]portState, error) {
 	}
 	ports := map[int]portState{}
 	for _, m := range msgs {
-		for typ, info := range attributes(m[unix.SizeofIfInfomsg:]) {
+		for typ, info := range rtnl.Attributes(m[unix.SizeofIfInfomsg:]) {
 			if typ == unix.IFLA_PROTINFO {
 				ports[int(nl.DeserializeIfInfomsg(m).Index)] = portStateOf(info)
 			}
@@ -158,7 +148,7 @@ func bridgePorts() (map[int]portState, error) {
 }
 
 func portStateOf(attrs []byte) (p portState) {
-	for typ, v := range attributes(attrs) {
+	for typ, v := range rtnl.Attributes(attrs) {
 		switch typ {
 		case nl.IFLA_BRPORT_STATE:
 			p.state = v[0]
@@ -172,17 +162,14 @@ func portStateOf(attrs []byte) (p portState) {
 }
 
 func (k *netlinkKernel) observeAddrs(p *Plan, obs *Observed, f *overlapFinder) error {
-	addrs, err := dump(func() ([]netlink.Addr, error) { return k.h.AddrList(nil, netlink.FAMILY_ALL) })
+	addrs, err := hostaddr.Read(k.h, nil, netlink.FAMILY_ALL)
 	if err != nil {
 		return err
 	}
 	for _, a := range addrs {
-		prefix, ok := prefixOf(a.IPNet)
-		if !ok {
-			continue
-		}
+		prefix := a.Prefix
 		f.addr(a)
-		name := f.name[a.LinkIndex]
+		name := f.name[a.Link]
 		if name == "lo" || prefix.Addr().IsLinkLocalUnicast() {
 			continue
 		}
@@ -203,7 +190,7 @@ func (k *netlinkKernel) observeRoutes(p *Plan, obs *Observed, f *overlapFinder) 
 	for _, r := range p.Routes {
 		planned[r.key()] = true
 	}
-	for _, family := range families {
+	for _, family := range rtnl.Families {
 		routes, err := allRoutes(k.h, family)
 		if err != nil {
 			return err
@@ -241,7 +228,7 @@ func routeOf(n netlink.Route, byIndex map[int]string) (Route, bool) {
 		return r, false
 	}
 	var ok bool
-	if r.Prefix, ok = prefixOf(n.Dst); !ok {
+	if r.Prefix, ok = rtnl.PrefixOf(n.Dst); !ok {
 		return r, false
 	}
 	switch n.Type {
@@ -255,9 +242,9 @@ func routeOf(n netlink.Route, byIndex map[int]string) (Route, bool) {
 	default:
 		r.Type = fmt.Sprintf("type %d", n.Type)
 	}
-	r.Via, r.Src = addrOf(n.Gw), addrOf(n.Src)
+	r.Via, r.Src = rtnl.AddrOf(n.Gw), rtnl.AddrOf(n.Src)
 	if v, ok := n.Via.(*netlink.Via); ok && v != nil {
-		r.Via = addrOf(v.Addr)
+		r.Via = rtnl.AddrOf(v.Addr)
 	}
 	r.OnLink = n.Flags&unix.RTNH_F_ONLINK != 0
 	return r, true
@@ -275,7 +262,7 @@ func (k *netlinkKernel) observeNeighbors(obs *Observed) error {
 			}
 		}
 		for _, family := range []int{unix.AF_INET, unix.AF_INET6, unix.AF_BRIDGE} {
-			neighs, err := dump(func() ([]netlink.Neigh, error) { return k.h.NeighList(l.Index, family) })
+			neighs, err := rtnl.Dump(func() ([]netlink.Neigh, error) { return k.h.NeighList(l.Index, family) })
 			if err != nil {
 				return err
 			}
@@ -287,7 +274,7 @@ func (k *netlinkKernel) observeNeighbors(obs *Observed) error {
 			}
 			for _, n := range neighs {
 				// The entry for a multicast group came with the device.
-				a, mac, fdb := addrOf(n.IP), n.HardwareAddr.String(), family == unix.AF_BRIDGE
+				a, mac, fdb := rtnl.AddrOf(n.IP), n.HardwareAddr.String(), family == unix.AF_BRIDGE
 				if n.LinkIndex == l.Index && a.IsValid() && !a.IsMulticast() &&
 					n.State&(netlink.NUD_PERMANENT|netlink.NUD_NOARP) != 0 {
 					obs.Neighbors = append(obs.Neighbors, Neighbor{Dev: name, Addr: a, MAC: mac, FDB: fdb, Bridged: fdb &&

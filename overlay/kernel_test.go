@@ -16,6 +16,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/base/rtnl"
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/test/needs"
@@ -173,14 +174,14 @@ func TestResolverAddress(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		if src := addrOf(routes[0].Src); src != ip("192.0.2.1") {
+		if src := rtnl.AddrOf(routes[0].Src); src != ip("192.0.2.1") {
 			t.Errorf("source towards the LAN is %s", src)
 		}
 		routes, err = netlink.RouteGet([]byte{10, 96, 0, 20})
 		if err != nil {
 			return err
 		}
-		if src := addrOf(routes[0].Src); src != ip("10.244.1.1") {
+		if src := rtnl.AddrOf(routes[0].Src); src != ip("10.244.1.1") {
 			t.Errorf("source towards a VIP is %s", src)
 		}
 		return nil
@@ -352,7 +353,7 @@ func TestReachable(t *testing.T) {
 		if l, err = ObserveLocal(ip("192.168.56.11")); err != nil {
 			return err
 		}
-		if err := netlink.AddrDel(lan, &netlink.Addr{IPNet: ipNet(pfx("192.168.56.11/24"))}); err != nil {
+		if err := netlink.AddrDel(lan, &netlink.Addr{IPNet: rtnl.IPNet(pfx("192.168.56.11/24"))}); err != nil {
 			return err
 		}
 		if got, err := ObserveSuccessor(l); err == nil {
@@ -408,7 +409,7 @@ func TestUnderlayV6(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			return netlink.AddrAdd(l, &netlink.Addr{IPNet: ipNet(pfx(fmt.Sprintf("2001:db8::%d/64", i+1))), Flags: unix.IFA_F_NODAD})
+			return netlink.AddrAdd(l, &netlink.Addr{IPNet: rtnl.IPNet(pfx(fmt.Sprintf("2001:db8::%d/64", i+1))), Flags: unix.IFA_F_NODAD})
 		})
 		c.view.Nodes[i].Underlay = ip(fmt.Sprintf("2001:db8::%d", i+1))
 	}

@@ -15,6 +15,9 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
+
+	"nodenet/internal/base/netns"
+	"nodenet/internal/base/rtnl"
 )
 
 // watched selects the objects of others that matter to a plan.
@@ -58,7 +61,7 @@ func (k *netlinkKernel) overlaps(addr []byte, bits int) bool {
 // subscribe opens a socket that receives events of the given groups until ctx ends.
 func (k *netlinkKernel) subscribe(ctx context.Context, groups ...uint) (s *nl.NetlinkSocket, err error) {
 	// A socket belongs to the namespace of the thread that opens it.
-	err = k.thread.do(func() (err error) {
+	err = k.thread.Do(func() (err error) {
 		s, err = nl.Subscribe(unix.NETLINK_ROUTE, groups...)
 		return err
 	})
@@ -74,7 +77,7 @@ func (k *netlinkKernel) subscribe(ctx context.Context, groups ...uint) (s *nl.Ne
 // wakes too, since events were missed, and is made again.
 func (k *netlinkKernel) Watch(ctx context.Context, wake func()) {
 	for ctx.Err() == nil {
-		if err := k.watchOnce(ctx, wake); errors.Is(err, errClosed) {
+		if err := k.watchOnce(ctx, wake); errors.Is(err, netns.ErrClosed) {
 			return
 		}
 		wake()
@@ -156,7 +159,7 @@ func (k *netlinkKernel) matters(m syscall.NetlinkMessage, own map[int]role) bool
 		if r, ok := own[index]; ok && r != port && r != guest || index == 1 { // lo is always 1
 			return true
 		}
-		for typ, v := range attributes(m.Data[unix.SizeofIfAddrmsg:]) {
+		for typ, v := range rtnl.Attributes(m.Data[unix.SizeofIfAddrmsg:]) {
 			if (typ == unix.IFA_LOCAL || typ == unix.IFA_ADDRESS) && k.overlaps(v, 8*len(v)) {
 				return true
 			}
@@ -165,7 +168,7 @@ func (k *netlinkKernel) matters(m syscall.NetlinkMessage, own map[int]role) bool
 		if len(m.Data) < unix.SizeofRtMsg || m.Data[5] == Protocol {
 			return true
 		}
-		for typ, v := range attributes(m.Data[unix.SizeofRtMsg:]) {
+		for typ, v := range rtnl.Attributes(m.Data[unix.SizeofRtMsg:]) {
 			if bits := int(m.Data[1]); typ == unix.RTA_DST && (k.overlaps(v, bits) || k.leads(v, bits)) {
 				return true
 			}
@@ -198,7 +201,7 @@ func (k *netlinkKernel) drifted(m syscall.NetlinkMessage, l netlink.Link, own ma
 		return false
 	}
 	if bridged {
-		for typ, info := range attributes(m.Data[unix.SizeofIfInfomsg:]) {
+		for typ, info := range rtnl.Attributes(m.Data[unix.SizeofIfInfomsg:]) {
 			if typ == unix.IFLA_PROTINFO && portStateOf(info).hairpin && !vlans {
 				return false
 			}

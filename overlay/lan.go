@@ -43,8 +43,8 @@ func (h *hostNet) devices() map[string]Device {
 		a := l.Attrs()
 		d := out[a.Name]
 		for _, x := range h.addrs {
-			if p, ok := prefixOf(x.IPNet); ok && x.LinkIndex == a.Index {
-				d.Addrs = append(d.Addrs, p)
+			if x.Link == a.Index {
+				d.Addrs = append(d.Addrs, x.Prefix)
 			}
 		}
 		up := func(l netlink.Link) bool { return l.Attrs().RawFlags&unix.IFF_LOWER_UP != 0 }

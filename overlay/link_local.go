@@ -12,21 +12,23 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/base/hostaddr"
+	"nodenet/internal/base/rtnl"
 	"nodenet/spec"
 )
 
 // hostNet is the links and addresses of the calling thread's network namespace.
 type hostNet struct {
 	links map[int]netlink.Link // by index
-	addrs []netlink.Addr
+	addrs []hostaddr.Addr
 }
 
 func observeHost() (*hostNet, error) {
-	links, err := dump(netlink.LinkList)
+	links, err := rtnl.Dump(netlink.LinkList)
 	if err != nil {
 		return nil, fmt.Errorf("list links: %w", err)
 	}
-	addrs, err := dump(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
+	addrs, err := hostaddr.List()
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
@@ -79,8 +81,8 @@ func ObserveSuccessor(was Local) (Local, error) {
 		return Local{}, err
 	}
 	for _, a := range h.reachable() {
-		if h.links[a.LinkIndex].Attrs().Name == was.UnderlayDev && addrOf(a.IP).Is4() == was.Underlay.Is4() {
-			return h.local(addrOf(a.IP), a.LinkIndex)
+		if h.links[a.Link].Attrs().Name == was.UnderlayDev && a.IP().Is4() == was.Underlay.Is4() {
+			return h.local(a.IP(), a.Link)
 		}
 	}
 	return h.seen(), fmt.Errorf("%s has no other address than %s", was.UnderlayDev, was.Underlay)
@@ -89,8 +91,8 @@ func ObserveSuccessor(was Local) (Local, error) {
 // local describes the host by its address on a device; dev 0: on any.
 func (h *hostNet) local(addr netip.Addr, dev int) (Local, error) {
 	for _, a := range h.addrs {
-		if addrOf(a.IP) == addr && (dev == 0 || dev == a.LinkIndex) {
-			dev = a.LinkIndex
+		if a.IP() == addr && (dev == 0 || dev == a.Link) {
+			dev = a.Link
 			break
 		}
 	}
@@ -101,7 +103,7 @@ func (h *hostNet) local(addr netip.Addr, dev int) (Local, error) {
 	l := h.seen()
 	l.Underlay, l.UnderlayDev, l.UnderlayMTU, l.Reachable = addr, link.Attrs().Name, link.Attrs().MTU, []netip.Addr{addr}
 	for _, a := range h.reachable() {
-		if ip := addrOf(a.IP); !slices.Contains(l.Reachable, ip) {
+		if ip := a.IP(); !slices.Contains(l.Reachable, ip) {
 			l.Reachable = append(l.Reachable, ip)
 		}
 	}
@@ -111,8 +113,8 @@ func (h *hostNet) local(addr netip.Addr, dev int) (Local, error) {
 		return l, nil // no other node is on it
 	}
 	for _, a := range h.addrs {
-		p, ok := prefixOf(a.IPNet)
-		if ok && a.LinkIndex == dev && !p.IsSingleIP() && !p.Addr().IsLinkLocalUnicast() &&
+		p := a.Prefix
+		if a.Link == dev && !p.IsSingleIP() && !p.Addr().IsLinkLocalUnicast() &&
 			!slices.Contains(l.OnLink, p.Masked()) {
 			l.OnLink = append(l.OnLink, p.Masked())
 		}
@@ -126,22 +128,22 @@ func isUplink(l netlink.Link) bool { return l.Attrs().Group == spec.UplinkGroup 
 
 // reachable lists the addresses at which other machines may reach this host. Those of
 // bridges that lead to nothing but containers and virtual machines are none, whoever made them.
-func (h *hostNet) reachable() []netlink.Addr {
+func (h *hostNet) reachable() []hostaddr.Addr {
 	uplink := map[int]bool{} // bridges with a port that is a network card
 	for _, l := range h.links {
 		if r := roleOf(l.Type()); r != port && r != tunnel && l.Type() != "tuntap" {
 			uplink[l.Attrs().MasterIndex] = true
 		}
 	}
-	return slices.DeleteFunc(slices.Clone(h.addrs), func(a netlink.Addr) bool {
-		l, ok := h.links[a.LinkIndex]
+	return slices.DeleteFunc(slices.Clone(h.addrs), func(a hostaddr.Addr) bool {
+		l, ok := h.links[a.Link]
 		if !ok || a.Scope != unix.RT_SCOPE_UNIVERSE || !isUplink(l) && (isOurs(l) || l.Type() == bridgeType &&
-			!uplink[a.LinkIndex]) {
+			!uplink[a.Link]) {
 			return true
 		}
 		// Single addresses are often floating ones. An IPv6 address of a client's privacy
 		// extensions soon changes again, and of one that is not checked yet no packet goes out.
-		p, _ := prefixOf(a.IPNet)
+		p := a.Prefix
 		const fleeting = unix.IFA_F_TEMPORARY | unix.IFA_F_DEPRECATED | unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED
 		flags := l.Attrs().Flags
 		return p.IsSingleIP() || p.Addr().Is6() && a.Flags&fleeting != 0 ||
@@ -152,13 +154,13 @@ func (h *hostNet) reachable() []netlink.Addr {
 // defaultSource returns the source address and device of the best default
 // route, IPv4 before IPv6.
 func (h *hostNet) defaultSource() (netip.Addr, int, error) {
-	for _, family := range families {
-		routes, err := dump(func() ([]netlink.Route, error) { return netlink.RouteList(nil, family) })
+	for _, family := range rtnl.Families {
+		routes, err := rtnl.Dump(func() ([]netlink.Route, error) { return netlink.RouteList(nil, family) })
 		if err != nil {
 			return netip.Addr{}, 0, fmt.Errorf("list routes: %w", err)
 		}
 		routes = slices.DeleteFunc(routes, func(r netlink.Route) bool {
-			p, ok := prefixOf(r.Dst)
+			p, ok := rtnl.PrefixOf(r.Dst)
 			return !ok || p.Bits() > 0 || r.Type != unix.RTN_UNICAST || r.Protocol == Protocol
 		})
 		slices.SortStableFunc(routes, func(a, b netlink.Route) int { return cmp.Compare(a.Priority, b.Priority) })
@@ -167,12 +169,12 @@ func (h *hostNet) defaultSource() (netip.Addr, int, error) {
 			if dev == 0 && len(r.MultiPath) > 0 {
 				dev = r.MultiPath[0].LinkIndex
 			}
-			if src := addrOf(r.Src); src.IsValid() {
+			if src := rtnl.AddrOf(r.Src); src.IsValid() {
 				return src, dev, nil
 			}
 			for _, a := range h.addrs {
-				ip := addrOf(a.IP)
-				if a.LinkIndex == dev && a.Scope == unix.RT_SCOPE_UNIVERSE && ip.Is4() == (family == unix.AF_INET) {
+				ip := a.IP()
+				if a.Link == dev && a.Scope == unix.RT_SCOPE_UNIVERSE && ip.Is4() == (family == unix.AF_INET) {
 					return ip, dev, nil
 				}
 			}
@@ -180,16 +182,16 @@ func (h *hostNet) defaultSource() (netip.Addr, int, error) {
 	}
 	// An isolated network may have no default route. There is nothing to choose when
 	// the host has just one address.
-	found := slices.DeleteFunc(h.reachable(), func(a netlink.Addr) bool { return !addrOf(a.IP).Is4() })
+	found := slices.DeleteFunc(h.reachable(), func(a hostaddr.Addr) bool { return !a.IP().Is4() })
 	switch len(found) {
 	case 0:
 		return netip.Addr{}, 0, errors.New("find this node's address: no interface has one; give one an address, or " +
 			"set `advertise` in the node block")
 	case 1:
-		return addrOf(found[0].IP), found[0].LinkIndex, nil
+		return found[0].IP(), found[0].Link, nil
 	}
 	return netip.Addr{}, 0, fmt.Errorf("find this node's address: there is no default route and %s and %s to choose "+
-		"from; set `advertise` in the node block", found[0].IP, found[1].IP)
+		"from; set `advertise` in the node block", found[0].IP(), found[1].IP())
 }
 
 // IsLocal reports whether the routing table delivers an address on this host,

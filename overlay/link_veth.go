@@ -4,16 +4,15 @@ import (
 	"net"
 
 	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netns"
 )
 
 // Veth is the kind of an attachment's pair of devices: the link is the host's
 // end, and the fields are the other end. The kernel does not show them there.
 type Veth struct {
-	Peer  string         // name
-	MAC   string         // empty: the kernel's choice
-	MTU   int            // bytes; 0: the kernel's choice
-	Netns netns.NsHandle // 0: that of the host's end
+	Peer  string // name
+	MAC   string // empty: the kernel's choice
+	MTU   int    // bytes; 0: the kernel's choice
+	Netns int    // file descriptor; 0: that of the host's end
 }
 
 func (Veth) Type() string           { return "veth" }

@@ -9,6 +9,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/base/rtnl"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -70,8 +71,8 @@ func (VXLAN) read(l netlink.Link) Kind {
 	if !ok {
 		return VXLAN{}
 	}
-	v := VXLAN{VNI: uint32(x.VxlanId), Port: uint16(x.Port), Local: addrOf(x.SrcAddr), Learning: x.Learning, TTL: x.TTL}
-	if g := addrOf(x.Group); g.IsValid() && !g.IsUnspecified() {
+	v := VXLAN{VNI: uint32(x.VxlanId), Port: uint16(x.Port), Local: rtnl.AddrOf(x.SrcAddr), Learning: x.Learning, TTL: x.TTL}
+	if g := rtnl.AddrOf(x.Group); g.IsValid() && !g.IsUnspecified() {
 		v.Group = g
 	}
 	return v
@@ -165,7 +166,7 @@ func (k *netlinkKernel) inUse(kind Kind, err error) error {
 // ours; VNI 0: with any identifier. Empty: there is none in this network namespace.
 func (k *netlinkKernel) rival(kind Kind) string {
 	v, ok := kind.(VXLAN)
-	links, err := dump(k.h.LinkList)
+	links, err := rtnl.Dump(k.h.LinkList)
 	for _, l := range links {
 		if o, is := l.(*netlink.Vxlan); ok && err == nil && is && !isOurs(l) && o.Port == int(v.Port) &&
 			(v.VNI == 0 || o.VxlanId == int(v.VNI)) {

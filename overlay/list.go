@@ -11,6 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/api"
+	"nodenet/internal/base/hostaddr"
+	"nodenet/internal/base/rtnl"
 )
 
 // ListLinks lists the host's links, other than lo, each followed by its ports.
@@ -19,11 +21,11 @@ func (o *Overlay) ListLinks() ([]api.Link, error) {
 	if err != nil {
 		return nil, err
 	}
-	links, err := dump(k.h.LinkList)
+	links, err := rtnl.Dump(k.h.LinkList)
 	if err != nil {
 		return nil, fmt.Errorf("list links: %w", err)
 	}
-	addrs, err := dump(func() ([]netlink.Addr, error) { return k.h.AddrList(nil, netlink.FAMILY_ALL) })
+	addrs, err := hostaddr.Read(k.h, nil, netlink.FAMILY_ALL)
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
@@ -66,7 +68,7 @@ func (o *Overlay) ListLinks() ([]api.Link, error) {
 			x.Own = true
 		}
 		for _, addr := range addrs {
-			if p, ok := prefixOf(addr.IPNet); ok && addr.LinkIndex == a.Index && !p.Addr().IsLinkLocalUnicast() {
+			if p := addr.Prefix; addr.Link == a.Index && !p.Addr().IsLinkLocalUnicast() {
 				x.Addrs = append(x.Addrs, p)
 			}
 		}
@@ -85,11 +87,11 @@ func (o *Overlay) FDB() ([]api.FDBEntry, error) {
 	if err != nil {
 		return nil, err
 	}
-	entries, err := dump(func() ([]netlink.Neigh, error) { return k.h.NeighList(0, unix.AF_BRIDGE) })
+	entries, err := rtnl.Dump(func() ([]netlink.Neigh, error) { return k.h.NeighList(0, unix.AF_BRIDGE) })
 	if err != nil {
 		return nil, fmt.Errorf("list MACs: %w", err)
 	}
-	links, err := dump(k.h.LinkList)
+	links, err := rtnl.Dump(k.h.LinkList)
 	if err != nil {
 		return nil, fmt.Errorf("list links: %w", err)
 	}
@@ -100,7 +102,7 @@ func (o *Overlay) FDB() ([]api.FDBEntry, error) {
 	var out []api.FDBEntry
 	for _, n := range entries {
 		l, ok := byIndex[n.LinkIndex]
-		remote := addrOf(n.IP)
+		remote := rtnl.AddrOf(n.IP)
 		if !ok || len(n.HardwareAddr) == 0 || n.HardwareAddr[0]&1 != 0 || !remote.IsValid() && n.MasterIndex == 0 {
 			continue // groups, and what a card filters
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/base/rtnl"
 	"nodenet/spec"
 )
 
@@ -141,7 +142,7 @@ func (k *netlinkKernel) vlansOf(links []netlink.Link) (map[string][]spec.VLANs, 
 		return nil, nil
 	}
 	var all map[int32][]*nl.BridgeVlanInfo
-	_, err := dump(func() (_ []any, err error) { all, err = k.h.BridgeVlanList(); return nil, err })
+	_, err := rtnl.Dump(func() (_ []any, err error) { all, err = k.h.BridgeVlanList(); return nil, err })
 	if errors.Is(err, unix.EOPNOTSUPP) {
 		return nil, nil
 	}

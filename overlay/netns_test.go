@@ -7,15 +7,15 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"runtime"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/base/netns"
+	"nodenet/internal/base/rtnl"
 	"nodenet/test/needs"
 )
 
@@ -24,7 +24,7 @@ import (
 type testNS struct {
 	t      *testing.T
 	name   string
-	thread *nsThread
+	thread *netns.Thread
 	path   string
 }
 
@@ -35,29 +35,20 @@ func newNS(t *testing.T, name string) *testNS {
 	t.Helper()
 	needs.Root(t, "makes network namespaces")
 	n := &testNS{t: t, name: fmt.Sprintf("nnt-overlay-%d-%d-%s", os.Getpid(), nsCount.Add(1), name)}
-	type made struct {
-		ns  netns.NsHandle
-		err error
-	}
-	c := make(chan made)
-	go func() {
-		runtime.LockOSThread() // never unlocked: the thread is in the new namespace
-		ns, err := netns.New()
-		c <- made{ns, err}
-	}()
-	m := <-c
-	if m.err != nil {
-		t.Fatalf("make namespace %s: %v", n.name, m.err)
-	}
-	n.path = fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), int(m.ns))
-	thread, err := newNSThread(m.ns)
+	var ns *os.File
+	err := netns.Alone(func() (err error) {
+		if ns, err = netns.Open(netns.Current); err == nil {
+			n.thread, err = netns.Stay()
+		}
+		return err
+	})
 	if err != nil {
-		t.Fatal(err)
+		t.Fatalf("make namespace %s: %v", n.name, err)
 	}
-	n.thread = thread
+	n.path = fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), ns.Fd())
 	t.Cleanup(func() {
-		thread.close()
-		m.ns.Close()
+		n.thread.Close()
+		_ = ns.Close()
 	})
 	n.do(loopbackUp)
 	return n
@@ -66,13 +57,13 @@ func newNS(t *testing.T, name string) *testNS {
 // do runs f inside and fails the test on an error.
 func (n *testNS) do(f func() error) {
 	n.t.Helper()
-	if err := n.thread.do(f); err != nil {
+	if err := n.thread.Do(f); err != nil {
 		n.t.Fatalf("%s: %v", n.name, err)
 	}
 }
 
-func (n *testNS) ns() netns.NsHandle {
-	h, err := netns.GetFromPath(n.path)
+func (n *testNS) ns() *os.File {
+	h, err := netns.Open(n.path)
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -88,7 +79,7 @@ func wire(a *testNS, aIf string, b *testNS, bIf string) {
 		v := netlink.NewVeth(attrs)
 		h := b.ns()
 		defer h.Close()
-		v.PeerName, v.PeerNamespace = bIf, netlink.NsFd(h)
+		v.PeerName, v.PeerNamespace = bIf, netlink.NsFd(h.Fd())
 		return netlink.LinkAdd(v)
 	})
 }
@@ -100,7 +91,7 @@ func up(name string, addrs ...string) func() error {
 			return err
 		}
 		for _, a := range addrs {
-			if err := netlink.AddrReplace(l, &netlink.Addr{IPNet: ipNet(netip.MustParsePrefix(a))}); err != nil {
+			if err := netlink.AddrReplace(l, &netlink.Addr{IPNet: rtnl.IPNet(netip.MustParsePrefix(a))}); err != nil {
 				return err
 			}
 		}
@@ -176,7 +167,7 @@ func (n *testNS) ask(to string, size int, limit time.Duration) (seen string, err
 
 // askFrom is ask with a given source address.
 func (n *testNS) askFrom(from, to string, size int, limit time.Duration) (seen string, err error) {
-	err = n.thread.do(func() error {
+	err = n.thread.Do(func() error {
 		c, err := (&net.Dialer{LocalAddr: &net.UDPAddr{IP: net.ParseIP(from)}}).Dial("udp4", to)
 		if err != nil {
 			return err

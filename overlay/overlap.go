@@ -10,6 +10,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/base/hostaddr"
+	"nodenet/internal/base/rtnl"
 	"nodenet/spec/word"
 )
 
@@ -71,11 +73,9 @@ func HostOverlaps(ranges []Range) ([]Overlap, error) {
 	return obs.Overlaps, err
 }
 
-var families = []int{unix.AF_INET, unix.AF_INET6}
-
 // allRoutes lists the routes of every table: the kernel dumps them all anyhow.
 func allRoutes(h *netlink.Handle, family int) ([]netlink.Route, error) {
-	return dump(func() ([]netlink.Route, error) {
+	return rtnl.Dump(func() ([]netlink.Route, error) {
 		return h.RouteListFiltered(family, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
 	})
 }
@@ -106,11 +106,11 @@ func in(ranges []Range, p netip.Prefix) (Range, bool) {
 	return ranges[i], true
 }
 
-func (f *overlapFinder) addr(a netlink.Addr) {
-	addr := addrOf(a.IP)
+func (f *overlapFinder) addr(a hostaddr.Addr) {
+	addr := a.IP()
 	p := netip.PrefixFrom(addr, addr.BitLen())
-	if r, ok := in(f.ranges, p); ok && !f.ours[a.LinkIndex] {
-		f.found = append(f.found, Overlap{Range: r, Prefix: p, Address: true, Dev: f.name[a.LinkIndex]})
+	if r, ok := in(f.ranges, p); ok && !f.ours[a.Link] {
+		f.found = append(f.found, Overlap{Range: r, Prefix: p, Address: true, Dev: f.name[a.Link]})
 	}
 }
 
@@ -128,7 +128,7 @@ func (f *overlapFinder) routes(h *netlink.Handle, family int, routes []netlink.R
 		if n.Dst == nil || !decides || n.Protocol == Protocol || f.ours[n.LinkIndex] {
 			continue
 		}
-		p, ok := prefixOf(n.Dst)
+		p, ok := rtnl.PrefixOf(n.Dst)
 		if !ok {
 			continue
 		}
@@ -138,7 +138,7 @@ func (f *overlapFinder) routes(h *netlink.Handle, family int, routes []netlink.R
 		}
 		if n.Table != unix.RT_TABLE_MAIN {
 			if tables == nil {
-				rules, err := dump(func() ([]netlink.Rule, error) { return h.RuleList(family) })
+				rules, err := rtnl.Dump(func() ([]netlink.Rule, error) { return h.RuleList(family) })
 				if err != nil {
 					return fmt.Errorf("list routing rules: %w", err)
 				}

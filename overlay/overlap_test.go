@@ -10,6 +10,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/base/rtnl"
 	"nodenet/spec"
 )
 
@@ -22,7 +23,7 @@ func TestHostOverlaps(t *testing.T) {
 	type want = []string
 	route := func(dst string, edit ...func(*netlink.Route)) func(int) error {
 		return func(eth0 int) error {
-			r := &netlink.Route{Dst: ipNet(pfx(dst)), LinkIndex: eth0, Protocol: unix.RTPROT_STATIC}
+			r := &netlink.Route{Dst: rtnl.IPNet(pfx(dst)), LinkIndex: eth0, Protocol: unix.RTPROT_STATIC}
 			for _, f := range edit {
 				f(r)
 			}
@@ -106,7 +107,7 @@ func TestOverlapsWhileRunning(t *testing.T) {
 		t.Fatalf("overlaps of our own: %v", o)
 	}
 	eth0 := n.index("eth0")
-	r := &netlink.Route{Dst: ipNet(pfx("10.244.5.0/24")), LinkIndex: eth0, Protocol: unix.RTPROT_STATIC}
+	r := &netlink.Route{Dst: rtnl.IPNet(pfx("10.244.5.0/24")), LinkIndex: eth0, Protocol: unix.RTPROT_STATIC}
 	n.do(func() error { return netlink.RouteAdd(r) })
 	n.wait("the route to be reported", func() bool { return len(n.ov.Overlaps()) == 1 })
 	if s := n.ov.Status(); !s.OK {

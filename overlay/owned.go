@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"github.com/vishvananda/netlink"
+
+	"nodenet/internal/base/rtnl"
 )
 
 // foreign reports whether a bridge's name belongs to a link that nodenet did
@@ -66,7 +68,7 @@ func (p *Plan) Foreign(network string) bool {
 // ForeignLinks lists the links that nodenet did not make, by name, in the
 // network namespace of the calling thread.
 func ForeignLinks() (map[string]string, error) {
-	links, err := dump(netlink.LinkList)
+	links, err := rtnl.Dump(netlink.LinkList)
 	if err != nil {
 		return nil, fmt.Errorf("list links: %w", err)
 	}

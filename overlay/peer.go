@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/netns"
+	"nodenet/internal/base/rtnl"
 	"nodenet/spec"
 )
 
@@ -32,7 +33,7 @@ func (o *Overlay) announcePeer(k *netlinkKernel, on netlink.Link, i *spec.Interf
 		if errors.Is(err, unix.ENOENT) {
 			err = nil
 		}
-		err = errors.Join(err, k.thread.do(func() error {
+		err = errors.Join(err, k.thread.Do(func() error {
 			if addr.Is4() {
 				return announceFor(on, addr, hw)
 			}
@@ -77,7 +78,7 @@ func (o *Overlay) HasLink(name string) bool {
 // DefaultGateways returns the next hops of the default routes in a network namespace.
 func (o *Overlay) DefaultGateways(nsPath string) (list []netip.Addr, err error) {
 	err = netns.In(nsPath, func() error {
-		routes, err := dump(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
+		routes, err := rtnl.Dump(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
 		for _, r := range routes {
 			if via, ok := netip.AddrFromSlice(r.Gw); ok && (r.Dst == nil || r.Dst.IP.IsUnspecified()) {
 				list = append(list, via.Unmap())

@@ -9,11 +9,11 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
-	nshandle "github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/netns"
+	"nodenet/internal/base/rtnl"
 	"nodenet/spec"
 )
 
@@ -25,12 +25,12 @@ import (
 func (k *netlinkKernel) plug(a *spec.Attachment, i *spec.Interface, bridge int) error {
 	peer := Veth{Peer: i.Peer, MAC: i.MAC, MTU: i.MTU}
 	if i.Peer == "" {
-		ns, err := nshandle.GetFromPath(a.Netns)
+		ns, err := netns.Open(a.Netns)
 		if err != nil {
-			return fmt.Errorf("open network namespace %s: %w", a.Netns, err)
+			return err
 		}
-		defer ns.Close()
-		peer.Peer, peer.Netns = i.Name, ns
+		defer func() { _ = ns.Close() }()
+		peer.Peer, peer.Netns = i.Name, int(ns.Fd())
 	}
 	if _, err := mac(i.MAC); err != nil {
 		return err
@@ -141,7 +141,7 @@ func (k *netlinkKernel) removePort(endpoint string) error {
 // request 10 ms or more later, when it has also freed their memory.
 func (k *netlinkKernel) unplug(l netlink.Link) error {
 	var h *netlink.Handle // the request keeps its socket busy
-	err := k.thread.do(func() (err error) {
+	err := k.thread.Do(func() (err error) {
 		h, err = netlink.NewHandle(unix.NETLINK_ROUTE)
 		return err
 	})
@@ -193,11 +193,11 @@ func (k *netlinkKernel) portNow(name string) (p portState, err error) {
 		return p, fmt.Errorf("find %s: %w", name, err)
 	}
 	for _, m := range msgs {
-		for typ, info := range attributes(m[unix.SizeofIfInfomsg:]) {
+		for typ, info := range rtnl.Attributes(m[unix.SizeofIfInfomsg:]) {
 			if typ != unix.IFLA_LINKINFO {
 				continue
 			}
-			for typ, data := range attributes(info) {
+			for typ, data := range rtnl.Attributes(info) {
 				if typ == nl.IFLA_INFO_SLAVE_DATA {
 					p = portStateOf(data)
 				}

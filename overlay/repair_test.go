@@ -12,6 +12,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/base/rtnl"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -40,7 +41,7 @@ func TestDriftIsRepaired(t *testing.T) {
 		{"bridge deleted", byName("nn-pods", netlink.LinkDel)},
 		{"vxlan device down", byName("nv-pods", netlink.LinkSetDown)},
 		{"route deleted", func() error {
-			return netlink.RouteDel(&netlink.Route{Dst: ipNet(block(1)), Protocol: Protocol})
+			return netlink.RouteDel(&netlink.Route{Dst: rtnl.IPNet(block(1)), Protocol: Protocol})
 		}},
 		{"neighbour deleted", byName("nv-pods", func(l netlink.Link) error {
 			return netlink.NeighDel(&netlink.Neigh{LinkIndex: l.Attrs().Index, IP: []byte{192, 0, 2, 2}})
@@ -50,7 +51,7 @@ func TestDriftIsRepaired(t *testing.T) {
 				State: netlink.NUD_PERMANENT, IP: []byte{192, 0, 2, 99}, HardwareAddr: id2.VTEPMAC()})
 		})},
 		{"gateway address deleted", byName("nn-pods", func(l netlink.Link) error {
-			return netlink.AddrDel(l, &netlink.Addr{IPNet: ipNet(pfx("10.244.1.1/24"))})
+			return netlink.AddrDel(l, &netlink.Addr{IPNet: rtnl.IPNet(pfx("10.244.1.1/24"))})
 		})},
 		{"port taken off the bridge", byName(spec.HostIfName("a/eth0"), netlink.LinkSetNoMaster)},
 	}
@@ -192,7 +193,7 @@ func TestForeignObjectsAreRespected(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		return netlink.RouteAdd(&netlink.Route{Dst: ipNet(block(1)), Gw: []byte{192, 0, 2, 9}, LinkIndex: l.Attrs().Index, Protocol: unix.RTPROT_STATIC})
+		return netlink.RouteAdd(&netlink.Route{Dst: rtnl.IPNet(block(1)), Gw: []byte{192, 0, 2, 9}, LinkIndex: l.Attrs().Index, Protocol: unix.RTPROT_STATIC})
 	})
 	changed := make(chan struct{}, 1)
 	n.hostChanged = func() {
@@ -217,7 +218,7 @@ func TestForeignObjectsAreRespected(t *testing.T) {
 	// Once out of the way, the plan is reached.
 	n.delLink("nn-pods")
 	n.do(func() error {
-		return netlink.RouteDel(&netlink.Route{Dst: ipNet(block(1)), Protocol: unix.RTPROT_STATIC})
+		return netlink.RouteDel(&netlink.Route{Dst: rtnl.IPNet(block(1)), Protocol: unix.RTPROT_STATIC})
 	})
 	<-changed
 	n.set(c.plan(0))

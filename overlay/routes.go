@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/api"
+	"nodenet/internal/base/rtnl"
 	"nodenet/internal/state"
 )
 
@@ -105,7 +106,7 @@ func (o *Overlay) Busy(d time.Duration) map[string]bool {
 		if err != nil {
 			continue
 		}
-		entries, err := dump(func() ([]netlink.Neigh, error) { return k.h.NeighList(l.Attrs().Index, unix.AF_BRIDGE) })
+		entries, err := rtnl.Dump(func() ([]netlink.Neigh, error) { return k.h.NeighList(l.Attrs().Index, unix.AF_BRIDGE) })
 		if err != nil {
 			continue // what is in use is tried in its turn
 		}

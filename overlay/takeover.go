@@ -6,6 +6,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"nodenet/internal/base/hostaddr"
+	"nodenet/internal/base/rtnl"
 	"nodenet/spec"
 )
 
@@ -24,11 +26,11 @@ func (o *Overlay) TakeOver(bridge string, gateway netip.Addr) (mac string) {
 	if err != nil || br.Type() != bridgeType || isOurs(br) {
 		return ""
 	}
-	addrs, err := dump(func() ([]netlink.Addr, error) { return k.h.AddrList(br, netlink.FAMILY_V4) })
-	if err != nil || slices.ContainsFunc(addrs, func(a netlink.Addr) bool { return addrOf(a.IP) != gateway }) {
+	addrs, err := hostaddr.Read(k.h, br, netlink.FAMILY_V4)
+	if err != nil || slices.ContainsFunc(addrs, func(a hostaddr.Addr) bool { return a.IP() != gateway }) {
 		return ""
 	}
-	links, err := dump(k.h.LinkList)
+	links, err := rtnl.Dump(k.h.LinkList)
 	if err != nil {
 		return ""
 	}

@@ -58,7 +58,7 @@ func (k *netlinkKernel) plugTap(a *spec.Attachment, i *spec.Interface) error {
 	at.Name = i.HostIf
 	tap := Tap{User: i.Tap.User, Group: i.Tap.Group, MultiQueue: i.Tap.MultiQueue}
 	// It is made by way of /dev/net/tun, in the network namespace of the thread.
-	if err := k.thread.do(func() error { return k.h.LinkAdd(tap.make(at)) }); err != nil {
+	if err := k.thread.Do(func() error { return k.h.LinkAdd(tap.make(at)) }); err != nil {
 		return fmt.Errorf("create tap %s: %w", i.HostIf, err)
 	}
 	err := k.SetLink(Link{Name: i.HostIf, Network: i.Network, MAC: i.HostMAC, MTU: i.MTU})

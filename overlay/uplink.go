@@ -15,6 +15,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/base/hostaddr"
+	"nodenet/internal/base/rtnl"
 	"nodenet/spec"
 )
 
@@ -264,17 +266,16 @@ func unlessUp(h *netlink.Handle, l netlink.Link) error {
 // configOf returns the addresses and routes that the host has given a card. Those that follow from
 // an address, and that the kernel makes itself, are left out.
 func (k *netlinkKernel) configOf(l netlink.Link) (addrs []netip.Prefix, routes []hostRoute, err error) {
-	all, err := dump(func() ([]netlink.Addr, error) { return k.h.AddrList(l, netlink.FAMILY_ALL) })
+	all, err := hostaddr.Read(k.h, l, netlink.FAMILY_ALL)
 	if err != nil {
 		return nil, nil, err
 	}
 	for _, a := range all {
-		if p, ok := prefixOf(a.IPNet); ok && (p.Addr().Is4() || a.Flags&unix.IFA_F_PERMANENT != 0) &&
-			!p.Addr().IsLinkLocalUnicast() {
+		if p := a.Prefix; (p.Addr().Is4() || a.Flags&unix.IFA_F_PERMANENT != 0) && !p.Addr().IsLinkLocalUnicast() {
 			addrs = append(addrs, p)
 		}
 	}
-	for _, family := range families {
+	for _, family := range rtnl.Families {
 		all, err := allRoutes(k.h, family)
 		if err != nil {
 			return nil, nil, err
@@ -298,9 +299,9 @@ func (k *netlinkKernel) moveConfig(addrs []netip.Prefix, routes []hostRoute, fro
 	var errs []error
 	for _, a := range addrs {
 		if from != nil {
-			errs = append(errs, unlessGone(k.h.AddrDel(from, &netlink.Addr{IPNet: ipNet(a)})))
+			errs = append(errs, unlessGone(k.h.AddrDel(from, &netlink.Addr{IPNet: rtnl.IPNet(a)})))
 		}
-		errs = append(errs, k.h.AddrReplace(to, &netlink.Addr{IPNet: ipNet(a)}))
+		errs = append(errs, k.h.AddrReplace(to, &netlink.Addr{IPNet: rtnl.IPNet(a)}))
 	}
 	for _, r := range routes {
 		n, err := k.route(Route{Prefix: r.Prefix, Via: r.Via, Dev: to.Attrs().Name, OnLink: r.OnLink, Src: r.Src,

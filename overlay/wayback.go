@@ -11,6 +11,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/base/rtnl"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -151,8 +152,8 @@ func (d *differ) rules() {
 
 // rules lists ours.
 func (k *netlinkKernel) rules() (out []Rule, err error) {
-	for _, family := range families {
-		rules, err := dump(func() ([]netlink.Rule, error) { return k.h.RuleList(family) })
+	for _, family := range rtnl.Families {
+		rules, err := rtnl.Dump(func() ([]netlink.Rule, error) { return k.h.RuleList(family) })
 		if err != nil {
 			return nil, err
 		}

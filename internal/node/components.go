@@ -20,9 +20,9 @@ import (
 	"nodenet/ingress"
 	"nodenet/ingress/certs"
 	"nodenet/internal/base/fdstore"
+	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/compat/oldmetrics"
-	"nodenet/internal/controller"
 	"nodenet/internal/controller/publish/sockets"
 	"nodenet/internal/diag/probe"
 	"nodenet/internal/state"
@@ -74,7 +74,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 	dnsOptions := dns.Options{
 		Servers: n.Config.Servers, Logger: log("dns"), Registry: oldmetrics.Extend(reg), Ready: n.ready,
 		Part:    n.parts.of("dns"),
-		Subnets: controller.HostSubnets, Explain: sockets.Explain,
+		Subnets: hostaddr.Subnets, Explain: sockets.Explain,
 		Load: func() ([]config.Server, error) {
 			cfg, err := loadConfig(n.opts)
 			if err != nil {

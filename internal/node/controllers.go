@@ -16,6 +16,7 @@ import (
 	"nodenet/dns"
 	"nodenet/gossip"
 	"nodenet/ingress/webroutes"
+	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/controller"
 	"nodenet/internal/controller/attach"
 	"nodenet/internal/controller/declare"
@@ -129,7 +130,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	n.policies = policy.New(policy.Options{Env: n.Env, Rules: n.rules})
 	n.explainer = explain.New(explain.Options{
 		Env: n.Env, Links: n.overlay, Owner: n.space.Explain, Attachment: n.attachments.Attachment, Service: n.services.Show,
-		Trace: n.rules.Trace, Nodes: n.peers, HostAddrs: controller.HostAddrs,
+		Trace: n.rules.Trace, Nodes: n.peers, HostAddrs: hostaddr.IPs,
 	})
 	n.doctor = doctor.New(doctor.Options{
 		Env: n.Env, Dir: n.dir, Status: n.status, Firewalls: func() ([]lb.FirewallState, error) { return n.lb.Firewalls() },

@@ -10,7 +10,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/config"
-	"nodenet/internal/controller"
+	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/state"
 	"nodenet/overlay"
 	"nodenet/spec"
@@ -95,7 +95,7 @@ func (h *host) fixed() bool { return h.cfg.Node.Advertise.IsValid() || h.cfg.Nod
 func (h *host) find() (l overlay.Local, err error) {
 	if h.fixed() {
 		want := h.cfg.Node.Advertise
-		if want.IsValid() && !slices.Contains(controller.HostAddrs(), want) {
+		if want.IsValid() && !slices.Contains(hostaddr.IPs(), want) {
 			return l, fmt.Errorf("no interface of this host has %s, the `advertise` address of the Nodefile", want)
 		}
 		return overlay.ObserveLocal(cmp.Or(h.cfg.Node.Underlay, want))

@@ -15,7 +15,7 @@ import (
 	"nodenet/config"
 	"nodenet/dns"
 	"nodenet/gossip"
-	"nodenet/internal/controller"
+	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/controller/attach"
 	"nodenet/internal/controller/hostdns"
 	"nodenet/internal/controller/snapshot"
@@ -109,7 +109,7 @@ func newCluster(cfg *config.Config, provisional bool) (*gossip.Cluster, error) {
 // othersOf leaves this host's own addresses out of a join list, so that all
 // nodes can share one Nodefile.
 func othersOf(join []string) []string {
-	own := controller.HostAddrs()
+	own := hostaddr.IPs()
 	return slices.DeleteFunc(slices.Clone(join), func(j string) bool {
 		host, _, err := net.SplitHostPort(j)
 		if err != nil {

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"nodenet/internal/controller"
+	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/diag/probe"
 	"nodenet/internal/state"
 	"nodenet/overlay"
@@ -43,7 +43,7 @@ func (s *syncer) run(ctx context.Context) error {
 	if !s.saved() && !s.Begin(ctx) {
 		return nil
 	}
-	s.hostAddrs = controller.HostAddrs()
+	s.hostAddrs = hostaddr.IPs()
 	s.overlaps = firstOverlaps(s.Config, s.Log)
 	s.apply(s.Store.Snapshot())
 	for {
@@ -78,7 +78,7 @@ func (s *syncer) applyLocal() {
 	}
 	at := s.host.now().Advertise
 	s.gossip.Move(at)
-	if now := controller.HostAddrs(); !slices.Equal(now, s.hostAddrs) || at != s.advertise {
+	if now := hostaddr.IPs(); !slices.Equal(now, s.hostAddrs) || at != s.advertise {
 		s.hostAddrs, s.advertise = now, at
 		s.lans.Wake()
 	}

@@ -16,7 +16,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/fdstore"
+	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/reconcile"
+	"nodenet/internal/base/rtnl"
 	"nodenet/spec"
 )
 
@@ -31,11 +33,11 @@ func (Host) Responder() (Responder, error) { return OpenRules() }
 // Links lists the Ethernet interfaces that have an address and that nodenet
 // did not make, sorted by name.
 func (Host) Links() ([]Link, error) {
-	links, err := whole(netlink.LinkList)
+	links, err := rtnl.Dump(netlink.LinkList)
 	if err != nil {
 		return nil, fmt.Errorf("list links: %w", err)
 	}
-	addrs, err := whole(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
+	addrs, err := hostaddr.List()
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
@@ -50,10 +52,8 @@ func (Host) Links() ([]Link, error) {
 		const up = unix.IFF_UP | unix.IFF_RUNNING
 		l := Link{Index: a.Index, Name: a.Name, MAC: MAC(a.HardwareAddr), Up: a.RawFlags&up == up}
 		for _, x := range addrs {
-			addr, ok := netip.AddrFromSlice(x.IP)
-			bits, _ := x.Mask.Size()
-			switch p := netip.PrefixFrom(addr, bits); {
-			case !ok || x.LinkIndex != l.Index || x.Flags&(unix.IFA_F_TENTATIVE|unix.IFA_F_DADFAILED) != 0:
+			switch addr, p := x.IP(), x.Prefix; {
+			case x.Link != l.Index || x.Flags&(unix.IFA_F_TENTATIVE|unix.IFA_F_DADFAILED) != 0:
 			case addr.IsLinkLocalUnicast():
 				if addr.Is6() && !l.Local.IsValid() {
 					l.Local = addr
@@ -71,16 +71,6 @@ func (Host) Links() ([]Link, error) {
 	return out, nil
 }
 
-// whole lists again what changed while it was listed, such as the links of a host where many containers start.
-func whole[T any](list func() ([]T, error)) (out []T, err error) {
-	for range 5 {
-		if out, err = list(); !errors.Is(err, netlink.ErrDumpInterrupted) {
-			break
-		}
-	}
-	return out, err
-}
-
 // Watch follows the kernel's notices about links and addresses, which are a reason to list them
 // again. Links without an address are left out: containers cause many notices about theirs.
 func (Host) Watch(ctx context.Context) (<-chan struct{}, error) {
@@ -93,15 +83,15 @@ func (Host) Watch(ctx context.Context) (<-chan struct{}, error) {
 		unix.Close(fd)
 		return nil, fmt.Errorf("ask for notices about links: %w", err)
 	}
-	addrs, err := whole(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
+	addrs, err := hostaddr.List()
 	if err != nil {
 		unix.Close(fd)
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
 	addressed := map[uint32]bool{} // links that have or had an address
 	for _, a := range addrs {
-		if a.IP.To4() != nil || a.Scope != unix.RT_SCOPE_LINK {
-			addressed[uint32(a.LinkIndex)] = true
+		if a.IP().Is4() || a.Scope != unix.RT_SCOPE_LINK {
+			addressed[uint32(a.Link)] = true
 		}
 	}
 	f := os.NewFile(uintptr(fd), "links")

@@ -14,11 +14,11 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
-	"github.com/mdlayher/arp"
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/base/arp"
 	"nodenet/internal/state"
 	"nodenet/test/needs"
 )
@@ -374,7 +374,7 @@ func TestResponder(t *testing.T) {
 		t.Errorf("192.0.2.201 is at %s, want %s", got, nodeMAC)
 	}
 	// Another VLAN on the same interface is another LAN.
-	ask := arpFrame(arp.OperationRequest, askerMAC, asker4, MAC{}, ext4, broadcast).Payload
+	ask := arpFrame(arp.Request(askerMAC, asker4, ext4), broadcast).Payload
 	before := node.nft("list", "table", "netdev", "nodenet")
 	client.sendRaw("eth0", "\xff\xff\xff\xff\xff\xff"+string(askerMAC[:])+"\x81\x00\x00\x07\x08\x06"+string(ask))
 	if after := node.nft("list", "table", "netdev", "nodenet"); counted(after) != counted(before) {
@@ -458,19 +458,5 @@ func TestNoticesOfLinksWithoutAddress(t *testing.T) {
 		if got := concerns(tc.notice, addressed); got != tc.want {
 			t.Errorf("%s: %v, want %v", tc.what, got, tc.want)
 		}
-	}
-}
-
-// While many containers start, the kernel interrupts a list of links.
-func TestInterruptedList(t *testing.T) {
-	tries := 0
-	got, err := whole(func() ([]int, error) {
-		if tries++; tries < 3 {
-			return nil, netlink.ErrDumpInterrupted
-		}
-		return []int{1}, nil
-	})
-	if err != nil || len(got) != 1 {
-		t.Errorf("%v, %v after %d tries", got, err, tries)
 	}
 }

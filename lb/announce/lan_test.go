@@ -9,8 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/mdlayher/arp"
-
+	"nodenet/internal/base/arp"
 	"nodenet/internal/state"
 )
 
@@ -126,7 +125,7 @@ func (l *lan) who(addr netip.Addr, mac MAC) []MAC {
 	defer w.Close()
 	f := solicitation6(ext6, mac)
 	if addr.Is4() {
-		f = arpFrame(arp.OperationRequest, mac, asker4, MAC{}, addr, broadcast)
+		f = arpFrame(arp.Request(mac, asker4, addr), broadcast)
 	}
 	if err := w.Send(f); err != nil {
 		l.t.Error(err)

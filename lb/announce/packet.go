@@ -8,11 +8,12 @@ import (
 	"net"
 	"net/netip"
 
-	"github.com/mdlayher/arp"
 	"github.com/mdlayher/ndp"
 	"golang.org/x/net/icmp"
 	"golang.org/x/net/ipv6"
 	"golang.org/x/sys/unix"
+
+	"nodenet/internal/base/arp"
 )
 
 // MAC is an Ethernet address. The zero MAC is no address.
@@ -23,7 +24,7 @@ func (m MAC) String() string { return net.HardwareAddr(m[:]).String() }
 // unicast reports whether a host can have the address.
 func (m MAC) unicast() bool { return m != MAC{} && m[0]&1 == 0 }
 
-var broadcast = MAC{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
+var broadcast = MAC(arp.Broadcast)
 
 // Frame is an ARP packet, or an IPv6 packet with a neighbour discovery message,
 // without its Ethernet header.
@@ -49,7 +50,11 @@ var errOther = errors.New("neither ARP for IPv4 nor neighbour discovery")
 func parse(f *Frame) (m message, err error) {
 	switch f.Proto {
 	case unix.ETH_P_ARP:
-		m, err = parseARP(f.Payload)
+		var a arp.Message
+		if a, err = arp.Parse(f.Payload); errors.Is(err, arp.ErrOther) {
+			err = errOther
+		}
+		m = message{addr: a.Addr, sender: a.Sender, mac: a.MAC}
 	case unix.ETH_P_IPV6:
 		m, err = parseND(f.Payload, f.From)
 	default:
@@ -59,31 +64,6 @@ func parse(f *Frame) (m message, err error) {
 		err = fmt.Errorf("%s is not the address of a host", m.mac)
 	}
 	return m, err
-}
-
-func parseARP(b []byte) (message, error) {
-	var p arp.Packet
-	if err := p.UnmarshalBinary(b); err != nil {
-		return message{}, err
-	}
-	if p.HardwareType != 1 || p.ProtocolType != unix.ETH_P_IP || p.HardwareAddrLength != 6 || p.IPLength != 4 {
-		return message{}, errOther
-	}
-	m := message{addr: p.TargetIP, sender: p.SenderIP, mac: MAC(p.SenderHardwareAddr)}
-	switch p.Operation {
-	case arp.OperationRequest:
-	case arp.OperationReply:
-		m.addr = m.sender
-	default:
-		return message{}, fmt.Errorf("ARP operation %d: neither request nor reply", p.Operation)
-	}
-	if m.addr.IsUnspecified() {
-		return message{}, errors.New("ARP packet about 0.0.0.0")
-	}
-	if m.sender.IsUnspecified() {
-		m.sender = netip.Addr{}
-	}
-	return m, nil
 }
 
 // parseND makes the checks of RFC 4861 §7.1. from is used where the message has
@@ -138,13 +118,8 @@ func parseND(b []byte, from MAC) (message, error) {
 	return m, nil
 }
 
-func arpFrame(op arp.Operation, mac MAC, sender netip.Addr, targetMAC MAC, target netip.Addr, to MAC) Frame {
-	p, err := arp.NewPacket(op, mac[:], sender, targetMAC[:], target)
-	if err != nil {
-		panic(err) // an address of another length, which the types exclude
-	}
-	b, _ := p.MarshalBinary() // never fails
-	return Frame{Proto: unix.ETH_P_ARP, To: to, Payload: b}
+func arpFrame(packet []byte, to MAC) Frame {
+	return Frame{Proto: unix.ETH_P_ARP, To: to, Payload: packet}
 }
 
 func ndFrame(m ndp.Message, src, dst netip.Addr, to MAC) Frame {
@@ -179,7 +154,7 @@ func groupMAC(group netip.Addr) MAC {
 // probe asks which host has an address, without claiming one.
 func probe(addr netip.Addr, mac MAC) Frame {
 	if addr.Is4() {
-		return arpFrame(arp.OperationRequest, mac, netip.IPv4Unspecified(), MAC{}, addr, broadcast)
+		return arpFrame(arp.Probe(mac, addr), broadcast)
 	}
 	return ndFrame(&ndp.NeighborSolicitation{TargetAddress: addr}, netip.IPv6Unspecified(), group(addr),
 		groupMAC(group(addr)))
@@ -206,9 +181,9 @@ func answer(request *message, mac MAC, local netip.Addr) Frame {
 	case request.addr.Is6():
 		return advertisement(request.addr, mac, local, target, request.mac)
 	case !target.IsValid():
-		return arpFrame(arp.OperationReply, mac, request.addr, request.mac, netip.IPv4Unspecified(), request.mac)
+		return arpFrame(arp.Reply(mac, request.addr, request.mac, netip.IPv4Unspecified()), request.mac)
 	default:
-		return arpFrame(arp.OperationReply, mac, request.addr, request.mac, target, request.mac)
+		return arpFrame(arp.Reply(mac, request.addr, request.mac, target), request.mac)
 	}
 }
 
@@ -218,8 +193,8 @@ func answer(request *message, mac MAC, local netip.Addr) Frame {
 func announcement(addr netip.Addr, mac MAC, local netip.Addr) []Frame {
 	if addr.Is4() {
 		return []Frame{
-			arpFrame(arp.OperationRequest, mac, addr, MAC{}, addr, broadcast),
-			arpFrame(arp.OperationReply, mac, addr, broadcast, addr, broadcast),
+			arpFrame(arp.Announcement(mac, addr), broadcast),
+			arpFrame(arp.Reply(mac, addr, broadcast, addr), broadcast),
 		}
 	}
 	all := netip.IPv6LinkLocalAllNodes()

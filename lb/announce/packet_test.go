@@ -7,10 +7,11 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
-	"github.com/mdlayher/arp"
 	"github.com/mdlayher/ndp"
 	"golang.org/x/net/icmp"
 	"golang.org/x/sys/unix"
+
+	"nodenet/internal/base/arp"
 )
 
 // The LAN of these tests: external address 192.0.2.200 and 2001:db8::200, this
@@ -105,7 +106,7 @@ func TestChecksum(t *testing.T) {
 
 func TestParse(t *testing.T) {
 	arpOf := func(change func(b []byte)) Frame {
-		f := arpFrame(arp.OperationRequest, askerMAC, asker4, MAC{}, ext4, broadcast)
+		f := arpFrame(arp.Request(askerMAC, asker4, ext4), broadcast)
 		change(f.Payload)
 		return f
 	}
@@ -132,14 +133,14 @@ func TestParse(t *testing.T) {
 		{"ARP request", arpOf(same), message{addr: ext4, sender: asker4, mac: askerMAC}, ""},
 		{"padded to the shortest frame", padded, message{addr: ext4, sender: asker4, mac: askerMAC}, ""},
 		{"ARP probe", probe(ext4, askerMAC), message{addr: ext4, mac: askerMAC}, ""},
-		{"ARP reply", arpFrame(arp.OperationReply, askerMAC, ext4, nodeMAC, asker4, nodeMAC), message{addr: ext4, sender: ext4, mac: askerMAC}, ""},
+		{"ARP reply", arpFrame(arp.Reply(askerMAC, ext4, nodeMAC, asker4), nodeMAC), message{addr: ext4, sender: ext4, mac: askerMAC}, ""},
 		{"gratuitous request", announcement(ext4, askerMAC, own6)[0], message{addr: ext4, sender: ext4, mac: askerMAC}, ""},
 		{"cut short", Frame{Proto: unix.ETH_P_ARP, Payload: padded.Payload[:27]}, message{}, "EOF"},
 		{"reverse ARP", arpOf(func(b []byte) { b[7] = 3 }), message{}, "operation 3"},
 		{"not Ethernet", arpOf(func(b []byte) { b[1] = 6 }), message{}, "neither"},
 		{"longer addresses than there is room for", arpOf(func(b []byte) { b[4] = 255 }), message{}, "EOF"},
 		{"a group as sender", arpOf(func(b []byte) { b[8] = 1 }), message{}, "not the address of a host"},
-		{"about nothing", arpFrame(arp.OperationReply, askerMAC, netip.IPv4Unspecified(), nodeMAC, asker4, nodeMAC), message{}, "0.0.0.0"},
+		{"about nothing", arpFrame(arp.Reply(askerMAC, netip.IPv4Unspecified(), nodeMAC, asker4), nodeMAC), message{}, "0.0.0.0"},
 
 		{"solicitation", ndOf(same), message{addr: ext6, sender: asker6, mac: askerMAC}, ""},
 		{"solicitation without option", plain, message{addr: ext6, sender: asker6, mac: nodeMAC}, ""},
@@ -200,7 +201,7 @@ func summed(t *testing.T, f Frame) Frame {
 
 func FuzzParse(f *testing.F) {
 	for _, x := range []Frame{
-		probe(ext4, nodeMAC), announcement(ext4, nodeMAC, own6)[1], arpFrame(arp.OperationRequest, askerMAC, asker4, MAC{}, ext4, broadcast),
+		probe(ext4, nodeMAC), announcement(ext4, nodeMAC, own6)[1], arpFrame(arp.Request(askerMAC, asker4, ext4), broadcast),
 		probe(ext6, nodeMAC), announcement(ext6, nodeMAC, own6)[0],
 		solicitation6(ext6, askerMAC),
 	} {

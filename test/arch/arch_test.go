@@ -31,9 +31,10 @@ var floors = [][]string{
 // theirs says who may import a library: what is behind it, others must not see.
 var theirs = map[string][]string{
 	"github.com/google/nftables":         {"lb"},
-	"github.com/vishvananda/netlink":     {"overlay", "internal/lab", "lb/announce", "lb/flowcache", "internal/compat/format1"},
+	"github.com/vishvananda/netlink":     {"overlay", "internal/lab", "lb/announce", "lb/flowcache", "internal/compat/format1", "internal/base/rtnl", "internal/base/hostaddr"},
 	"github.com/cilium/ebpf":             {"lb/flowcache"},
-	"github.com/vishvananda/netns":       {"overlay"},
+	"github.com/vishvananda/netns":       {}, // internal/base/netns is the way into a namespace
+	"github.com/mdlayher/arp":            {"internal/base/arp"},
 	"github.com/hashicorp/memberlist":    {"gossip"},
 	"github.com/google/btree":            {"internal/state"},
 	"go.etcd.io/bbolt":                   {"internal/state/disk"},

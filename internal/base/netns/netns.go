@@ -1,5 +1,5 @@
-// Package netns starts programs in a network namespace, with files of their own in
-// the place of the machine's.
+// Package netns is the way into a network namespace: for a function (In, Alone), for a thread that stays
+// there (Stay), and for a program, with files of its own in the place of the machine's (View).
 package netns
 
 import (
@@ -75,7 +75,7 @@ func (v View) Start(cmd *exec.Cmd) error {
 // that shows the namespace's devices.
 func (v View) apply() error {
 	if v.Netns != "" {
-		if err := enterNetns(v.Netns); err != nil {
+		if err := enterPath(v.Netns); err != nil {
 			return err
 		}
 	}
@@ -219,51 +219,4 @@ func lookPath(name string, env []string) (string, error) {
 		}
 	}
 	return "", fmt.Errorf("%s: %w in $PATH", name, exec.ErrNotFound)
-}
-
-// OnThread runs fn on an operating system thread of its own, which ends
-// afterwards, together with all changes that fn made to it.
-func OnThread(fn func() error) error {
-	errc := make(chan error, 1)
-	go func() {
-		runtime.LockOSThread()
-		errc <- fn()
-	}()
-	return <-errc
-}
-
-// Alone runs fn in a network namespace of its own, which ends with it.
-func Alone(fn func() error) error {
-	return OnThread(func() error {
-		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-			return fmt.Errorf("make a network namespace: %w", err)
-		}
-		return fn()
-	})
-}
-
-// In runs fn on a thread that is in the network namespace at path. What fn opens, such as a
-// socket, stays there.
-func In(path string, fn func() error) error {
-	return OnThread(func() error {
-		if err := enterNetns(path); err != nil {
-			return err
-		}
-		return fn()
-	})
-}
-
-// enterNetns moves the calling thread into a network namespace.
-func enterNetns(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return fmt.Errorf("open network namespace: %w", err)
-	}
-	defer f.Close()
-	if err := unix.Setns(int(f.Fd()), unix.CLONE_NEWNET); errors.Is(err, unix.EINVAL) {
-		return fmt.Errorf("enter network namespace %s: not a namespace", path)
-	} else if err != nil {
-		return fmt.Errorf("enter network namespace %s: %w", path, err)
-	}
-	return nil
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"nodenet/api"
-	"nodenet/internal/controller"
+	"nodenet/internal/base/hostaddr"
 )
 
 // checkAnnounced tells for each external address whether a node answers for it, and
@@ -22,7 +22,7 @@ func (x *exam) checkAnnounced() []api.Check {
 		fix := "see `nodectl service show " + strings.ReplaceAll(a.Services[0], "/", ".") +
 			"` and docs/services.md about external addresses"
 		switch {
-		case a.Owner != "" && slices.Contains(controller.HostAddrs(), a.Addr):
+		case a.Owner != "" && slices.Contains(hostaddr.IPs(), a.Addr):
 			out = append(out, fail(name, fmt.Sprintf("ip address del %s", a.Addr),
 				"an interface of this host has it: the kernel answers for it whichever node is elected"))
 		case a.Trouble() != "" && a.Owner == "":

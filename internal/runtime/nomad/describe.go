@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"nodenet/api"
-	"nodenet/internal/controller"
+	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
@@ -74,7 +74,7 @@ func (s *session) describe(ctx context.Context, id string, j *job, results map[s
 		waits = waitsStarts
 	}
 	if !own {
-		hosts := controller.HostAddrs()
+		hosts := hostaddr.IPs()
 		regs = slices.DeleteFunc(slices.Clone(regs), func(r registration) bool {
 			a, _ := netip.ParseAddr(r.Address)
 			return !slices.Contains(hosts, a)

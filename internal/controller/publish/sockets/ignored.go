@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"nodenet/internal/base/backoff"
+	"nodenet/internal/base/hostaddr"
 )
 
 const (
@@ -77,18 +78,17 @@ func (s Socket) near() netip.AddrPort {
 // linkLocal is a link-local IPv6 address at which this host receives; ::1: it has none.
 func linkLocal() netip.Addr {
 	links, _ := net.Interfaces()
+	addrs, _ := hostaddr.List()
 	for _, l := range links {
 		if l.Flags&net.FlagUp == 0 {
 			continue
 		}
-		addrs, _ := l.Addrs()
 		for _, a := range addrs {
-			p, err := netip.ParsePrefix(a.String())
-			if err != nil || !p.Addr().Is6() || !p.Addr().IsLinkLocalUnicast() {
+			if a.Link != l.Index || !a.IP().Is6() || !a.IP().IsLinkLocalUnicast() {
 				continue
 			}
 			// A tentative address (RFC 4862 §5.4) receives nothing, and cannot be bound.
-			at := p.Addr().WithZone(strconv.Itoa(l.Index))
+			at := a.IP().WithZone(strconv.Itoa(l.Index))
 			if c, err := net.ListenUDP("udp6", net.UDPAddrFromAddrPort(netip.AddrPortFrom(at, 0))); err == nil {
 				c.Close()
 				return at

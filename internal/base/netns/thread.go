@@ -1,0 +1,141 @@
+package netns
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"runtime"
+	"sync"
+
+	"golang.org/x/sys/unix"
+)
+
+// Current is the path of the calling thread's network namespace.
+const Current = "/proc/thread-self/ns/net"
+
+// OnThread runs fn on an operating system thread of its own, which ends
+// afterwards, together with all changes that fn made to it.
+func OnThread(fn func() error) error { return <-start(fn) }
+
+func start(fn func() error) <-chan error {
+	errc := make(chan error, 1)
+	go func() {
+		runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
+		errc <- fn()
+	}()
+	return errc
+}
+
+// Alone runs fn in a network namespace of its own, which ends with it.
+func Alone(fn func() error) error {
+	return OnThread(func() error {
+		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
+			return fmt.Errorf("make a network namespace: %w", err)
+		}
+		return fn()
+	})
+}
+
+// In runs fn on a thread that is in the network namespace at path. What fn opens, such as a
+// socket, stays there.
+func In(path string, fn func() error) error {
+	return OnThread(func() error {
+		if err := enterPath(path); err != nil {
+			return err
+		}
+		return fn()
+	})
+}
+
+// Open opens a network namespace, for a request that makes a link in it.
+func Open(path string) (*os.File, error) {
+	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, fmt.Errorf("open network namespace %s: %w", path, err)
+	}
+	return os.NewFile(uintptr(fd), path), nil
+}
+
+func enterPath(path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return fmt.Errorf("open network namespace: %w", err)
+	}
+	defer func() { _ = f.Close() }()
+	return enter(f)
+}
+
+// enter moves the calling thread into a network namespace.
+func enter(ns *os.File) error {
+	if err := unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); errors.Is(err, unix.EINVAL) {
+		return fmt.Errorf("enter network namespace %s: not a namespace", ns.Name())
+	} else if err != nil {
+		return fmt.Errorf("enter network namespace %s: %w", ns.Name(), err)
+	}
+	return nil
+}
+
+// ErrClosed is the error of Thread.Do after Close.
+var ErrClosed = errors.New("the network namespace is closed")
+
+// Thread is an operating system thread that stays in one network namespace. Sockets and
+// /proc/sys/net belong to the namespace of the thread that opens them. It is safe for concurrent use.
+type Thread struct {
+	work chan func()
+	done chan struct{}
+	once sync.Once
+}
+
+// Stay starts a Thread in the network namespace of the calling thread. It needs no privilege if new
+// threads start in that namespace anyhow.
+func Stay() (*Thread, error) {
+	ns, err := Open(Current)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = ns.Close() }()
+	t := &Thread{work: make(chan func()), done: make(chan struct{})}
+	entered := make(chan struct{})
+	failed := start(func() error {
+		if !isCurrent(ns) {
+			if err := enter(ns); err != nil {
+				return err
+			}
+		}
+		close(entered)
+		for {
+			select {
+			case f := <-t.work:
+				f()
+			case <-t.done:
+				return nil
+			}
+		}
+	})
+	select {
+	case <-entered:
+		return t, nil
+	case err := <-failed:
+		return nil, err
+	}
+}
+
+func isCurrent(ns *os.File) bool {
+	want, err1 := ns.Stat()
+	have, err2 := os.Stat(Current)
+	return err1 == nil && err2 == nil && os.SameFile(want, have)
+}
+
+// Do runs f on the thread and returns its error.
+func (t *Thread) Do(f func() error) error {
+	res := make(chan error, 1)
+	select {
+	case t.work <- func() { res <- f() }:
+		return <-res
+	case <-t.done:
+		return ErrClosed
+	}
+}
+
+// Close ends the thread.
+func (t *Thread) Close() { t.once.Do(func() { close(t.done) }) }
