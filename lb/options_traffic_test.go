@@ -10,26 +10,26 @@ import (
 	"time"
 
 	"nodenet/internal/state"
-	"nodenet/overlay"
+	"nodenet/overlay/conntrack"
 	"nodenet/spec"
 	"nodenet/test/needs"
 )
 
-// conntrack deletes flows in a space's namespace.
-type conntrack struct{ *space }
+// tableIn deletes flows in a space's namespace.
+type tableIn struct{ *space }
 
-func (c conntrack) Delete(proto uint8, to netip.AddrPort, stale func(dst, backend netip.AddrPort) bool) (n int, err error) {
-	c.do(func() { n, err = overlay.Conntrack{}.Delete(proto, to, stale) })
+func (c tableIn) Delete(proto uint8, to netip.AddrPort, stale func(dst, backend netip.AddrPort) bool) (n int, err error) {
+	c.do(func() { n, err = conntrack.Table{}.Delete(proto, to, stale) })
 	return n, err
 }
 
-func (c conntrack) Mark(proto uint8, to netip.AddrPort, bits uint32, stale func(dst, backend netip.AddrPort) bool) (n int, err error) {
-	c.do(func() { n, err = overlay.Conntrack{}.Mark(proto, to, bits, stale) })
+func (c tableIn) Mark(proto uint8, to netip.AddrPort, bits uint32, stale func(dst, backend netip.AddrPort) bool) (n int, err error) {
+	c.do(func() { n, err = conntrack.Table{}.Mark(proto, to, bits, stale) })
 	return n, err
 }
 
-func (c conntrack) DeleteMarked(bits uint32) (n int, err error) {
-	c.do(func() { n, err = overlay.Conntrack{}.DeleteMarked(bits) })
+func (c tableIn) DeleteMarked(bits uint32) (n int, err error) {
+	c.do(func() { n, err = conntrack.Table{}.DeleteMarked(bits) })
 	return n, err
 }
 

@@ -66,7 +66,7 @@ func TestStandIn(t *testing.T) {
 	answered("far")
 	calls(t, tp.node, "udp", "10.96.0.10:53", "far 192.0.2.11")
 	tp.start(state.NewView(state.View{Rev: 3}, nil, nil))
-	_, err := conntrack{tp.node}.Delete(UDP, ap("0.0.0.0:0"), func(dst, backend netip.AddrPort) bool {
+	_, err := tableIn{tp.node}.Delete(UDP, ap("0.0.0.0:0"), func(dst, backend netip.AddrPort) bool {
 		if dst == ap("10.96.0.10:53") {
 			t.Errorf("a question to %s is still tracked", backend)
 		}

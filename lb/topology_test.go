@@ -183,7 +183,7 @@ func newTopology(t *testing.T, v *state.View) *topology {
 func (tp *topology) start(v *state.View) {
 	tp.t.Helper()
 	var err error
-	tp.node.do(func() { tp.lb, err = New(Options{Loopback: tp.node, Conntrack: conntrack{tp.node}, Host: tp.host}) })
+	tp.node.do(func() { tp.lb, err = New(Options{Loopback: tp.node, Conntrack: tableIn{tp.node}, Host: tp.host}) })
 	if err != nil {
 		tp.t.Fatal(err)
 	}

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/netns"
+	"nodenet/overlay/link"
 	"nodenet/spec"
 )
 
@@ -155,11 +156,11 @@ func (o *Overlay) waitBridge(ctx context.Context, k *netlinkKernel, i *spec.Inte
 			why = "does not exist"
 		case err != nil:
 			return nil, fmt.Errorf("find bridge %s: %w", i.Bridge, err)
-		case l.Type() != cmp.Or(i.Kind, bridgeType):
-			return nil, fmt.Errorf("%s is a %s, not a %s: %w", i.Bridge, l.Type(), cmp.Or(i.Kind, bridgeType), ErrForeign)
+		case l.Type() != cmp.Or(i.Kind, link.BridgeType):
+			return nil, fmt.Errorf("%s is a %s, not a %s: %w", i.Bridge, l.Type(), cmp.Or(i.Kind, link.BridgeType), ErrForeign)
 		case foreign:
 			return nil, fmt.Errorf("bridge %s is in the way: %w; %s", i.Bridge, ErrForeign, fixFor(ErrForeign))
-		case !isOurs(l) && !lan:
+		case !link.IsOurs(l) && !lan:
 			why = "is not one that nodenet made"
 		case l.Attrs().RawFlags&unix.IFF_UP == 0:
 			why = "is down"

@@ -18,6 +18,7 @@ import (
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/netns"
 	"nodenet/internal/base/rtnl"
+	"nodenet/overlay/link"
 	"nodenet/spec"
 )
 
@@ -198,7 +199,7 @@ func (k *netlinkKernel) checkHost(i *spec.Interface, differ func(string, ...any)
 		differ("host's end %s: %w", i.HostIf, err)
 		return 0
 	}
-	a, o := l.Attrs(), linkOf(l)
+	a, o := l.Attrs(), link.Of(l)
 	var ports map[int]portState
 	if err := k.thread.Do(func() (err error) { ports, err = bridgePorts(); return err }); err != nil {
 		differ("list bridge ports: %w", err)
@@ -224,7 +225,7 @@ func (k *netlinkKernel) checkHost(i *spec.Interface, differ func(string, ...any)
 		}
 	}
 	if !o.Ours || o.Network != i.Network {
-		differ("%s has the alias %q, not %q", i.HostIf, a.Alias, AliasPrefix+i.Network)
+		differ("%s has the alias %q, not %q", i.HostIf, a.Alias, link.AliasPrefix+i.Network)
 	}
 	if !o.Up {
 		differ("%s is down", i.HostIf)

@@ -12,6 +12,7 @@ import (
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/netns"
 	"nodenet/internal/base/rtnl"
+	"nodenet/overlay/link"
 	"nodenet/spec"
 )
 
@@ -113,7 +114,7 @@ func (c *containerRoutes) addMissing() error {
 			}
 			via := gateways[0]
 			if err := netlink.RouteReplace(&netlink.Route{LinkIndex: c.links[via], Dst: rtnl.IPNet(dst), Gw: via.AsSlice(),
-				Priority: serviceMetric, Flags: unix.RTNH_F_ONLINK, Protocol: Protocol}); err != nil {
+				Priority: serviceMetric, Flags: unix.RTNH_F_ONLINK, Protocol: link.RouteProtocol}); err != nil {
 				return fmt.Errorf("add route %s via %s: %w", dst, via, err)
 			}
 		}

@@ -15,6 +15,7 @@ import (
 	"nodenet/internal/base/netns"
 	"nodenet/internal/base/rtnl"
 	"nodenet/internal/state"
+	"nodenet/overlay/link"
 	"nodenet/spec"
 )
 
@@ -39,13 +40,13 @@ func (d *deriver) card(n *state.NetworkView, net *Network) {
 		d.noCard(n, dev)
 		return
 	}
-	own := Link{Name: net.Bridge, Network: n.Name, Kind: IPvlan{"l2"}, Parent: dev, MAC: card.MAC, MTU: net.MTU,
+	own := link.Link{Name: net.Bridge, Network: n.Name, Kind: link.IPvlan{Mode: "l2"}, Parent: dev, MAC: card.MAC, MTU: net.MTU,
 		Shared: true, Up: true}
 	switch n.Interfaces {
 	case spec.InterfacesMacvlan:
-		own.Kind, own.MAC = Macvlan{"bridge"}, spec.DeriveMAC("bridge", string(d.l.Self)+" "+n.Name)
+		own.Kind, own.MAC = link.Macvlan{Mode: "bridge"}, spec.DeriveMAC("bridge", string(d.l.Self)+" "+n.Name)
 	case spec.InterfacesIPvlanL3:
-		own.Kind = IPvlan{ipvlanL3}
+		own.Kind = link.IPvlan{Mode: link.IPvlanL3}
 		// The kernel would answer for others after a random time, of up to 0.8 s.
 		d.p.Sysctls = append(d.p.Sysctls, Sysctl{Path: "net/ipv4/neigh/" + dev + "/proxy_delay", Value: "0"})
 	default: // packets of the links to the host come in by the card
@@ -83,7 +84,7 @@ func (d *deriver) card(n *state.NetworkView, net *Network) {
 
 // observeProxies finds the addresses that a card answers for because a route of ours leads to them by own.
 // Other programs may have such entries too.
-func (k *netlinkKernel) observeProxies(obs *Observed, own Link) error {
+func (k *netlinkKernel) observeProxies(obs *Observed, own link.Link) error {
 	card, err := k.h.LinkByName(own.Parent)
 	if err != nil {
 		return unlessGone(err)
@@ -99,9 +100,6 @@ func (k *netlinkKernel) observeProxies(obs *Observed, own Link) error {
 	}
 	return err
 }
-
-// mapped reports whether the MACs behind a link of ours are the plan's.
-func (l Link) mapped() bool { return l.role() == tunnel || l.role() == wanted && !l.declared() }
 
 // plugCard makes an interface on the network card that the host's link is on.
 func (o *Overlay) plugCard(k *netlinkKernel, a *spec.Attachment, i *spec.Interface) error {
@@ -130,7 +128,7 @@ func (o *Overlay) plugCard(k *netlinkKernel, a *spec.Attachment, i *spec.Interfa
 		defer func() { _ = ns.Close() }()
 		at.Namespace = netlink.NsFd(ns.Fd())
 	}
-	if v4 := i.Addr(false).Prefix; kindOf(own) == (IPvlan{ipvlanL3}) && v4.IsValid() { // its link sends no ARP
+	if v4 := i.Addr(false).Prefix; link.KindOf(own) == (link.IPvlan{Mode: link.IPvlanL3}) && v4.IsValid() { // its link sends no ARP
 		card, err := k.h.LinkByIndex(at.ParentIndex)
 		if err == nil {
 			err = k.thread.Do(func() error { return announce(card, v4.Addr()) })
@@ -139,7 +137,7 @@ func (o *Overlay) plugCard(k *netlinkKernel, a *spec.Attachment, i *spec.Interfa
 			return fmt.Errorf("announce %s on the card of %s: %w", v4.Addr(), i.Bridge, err)
 		}
 	}
-	if err := k.h.LinkAdd(kindOf(own).make(at)); err != nil {
+	if err := k.h.LinkAdd(link.KindOf(own).Make(at)); err != nil {
 		return fmt.Errorf("create %s on the card of %s: %w", i.Kind, i.Bridge, err)
 	}
 	p := o.loop.Desired()
@@ -152,7 +150,7 @@ func (o *Overlay) plugCard(k *netlinkKernel, a *spec.Attachment, i *spec.Interfa
 	err = netns.In(a.Netns, func() error {
 		l, err := netlink.LinkByName(at.Name)
 		if err == nil {
-			err = netlink.LinkSetAlias(l, AliasPrefix+i.Network) // by which Unplug knows it
+			err = netlink.LinkSetAlias(l, link.AliasPrefix+i.Network) // by which Unplug knows it
 		}
 		if err == nil {
 			err = netlink.LinkSetName(l, i.Name)
@@ -193,13 +191,13 @@ func (p *Plan) resolver() netip.Addr {
 }
 
 // addrIn returns the address of a link in a subnet; zero: it has none.
-func (k *netlinkKernel) addrIn(link int, subnet netip.Prefix) (netip.Addr, error) {
+func (k *netlinkKernel) addrIn(index int, subnet netip.Prefix) (netip.Addr, error) {
 	addrs, err := hostaddr.Read(k.h, nil, netlink.FAMILY_V4)
 	if err != nil {
 		return netip.Addr{}, fmt.Errorf("list addresses: %w", err)
 	}
 	for _, a := range addrs {
-		if ip := a.IP(); a.Link == link && subnet.Masked().Contains(ip) {
+		if ip := a.IP(); a.Link == index && subnet.Masked().Contains(ip) {
 			return ip, nil
 		}
 	}
@@ -221,7 +219,7 @@ func (o *Overlay) Unplug(path, ifName string) error {
 	}
 	return netns.In(path, func() error {
 		l, err := netlink.LinkByName(ifName)
-		if err == nil && isOurs(l) && roleOf(l.Type()) == wanted {
+		if err == nil && link.IsOurs(l) && link.RoleOf(l.Type()) == link.Wanted {
 			err = netlink.LinkDel(l)
 		}
 		return unlessGone(err)

@@ -2,32 +2,22 @@ package overlay
 
 import (
 	"slices"
-	"strings"
+
+	"nodenet/overlay/link"
 )
-
-// declaredPrefix begins the owner of a link that the Nodefile declares, where others have the
-// name of their network: no network's name has a slash.
-const declaredPrefix = "link/"
-
-// declared reports whether a link is one of the Nodefile's.
-func (l Link) declared() bool { return strings.HasPrefix(l.Network, declaredPrefix) }
 
 // declared plans the links of the Nodefile. Others may add addresses where it names none: a
 // DHCP client, or the host's network configuration.
 func (d *deriver) declared() {
 	for i := range d.l.Declared {
 		s := &d.l.Declared[i]
-		n := kindIndex(s.Kind)
-		if n < 0 {
+		kind, ok := link.Declare(s)
+		if !ok {
 			continue // a newer version's
 		}
-		kind, ok := kinds[n].Kind.(declarable)
-		if !ok {
-			continue
-		}
-		l := Link{Name: s.Name, Network: declaredPrefix + s.Name, Kind: kind.declare(s), MTU: s.MTU, Addrs: s.Addrs,
+		l := link.Link{Name: s.Name, Network: link.DeclaredPrefix + s.Name, Kind: kind, MTU: s.MTU, Addrs: s.Addrs,
 			Shared: len(s.Addrs) == 0, Up: true}
-		if _, bond := l.Kind.(Bond); bond {
+		if _, bond := l.Kind.(link.Bond); bond {
 			for _, dev := range s.Devices {
 				d.p.Ports = append(d.p.Ports, Port{Dev: dev, Master: s.Name})
 				if l.Shared { // it can take the host's addresses over
@@ -42,9 +32,9 @@ func (d *deriver) declared() {
 }
 
 // depth is how many planned links are below one.
-func (p *Plan) depth(l Link) (n int) {
+func (p *Plan) depth(l link.Link) (n int) {
 	for ; n < len(p.Links); n++ {
-		i := slices.IndexFunc(p.Links, func(o Link) bool { return o.Name == l.Parent })
+		i := slices.IndexFunc(p.Links, func(o link.Link) bool { return o.Name == l.Parent })
 		if l.Parent == "" || i < 0 {
 			break
 		}

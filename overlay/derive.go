@@ -9,20 +9,16 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/state"
+	"nodenet/overlay/host"
+	"nodenet/overlay/link"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )
 
 // Local describes this node, where no record does.
 type Local struct {
-	Self        state.NodeID
-	Underlay    netip.Addr     // VTEP address and source of plain routes
-	UnderlayDev string         // the device that carries it
-	UnderlayMTU int            // bytes; 0: 1500
-	OnLink      []netip.Prefix // of UnderlayDev
-	// Reachable are the addresses at which other machines may reach this host,
-	// private ones first; among those Underlay.
-	Reachable []netip.Addr
+	host.Net
+	Self state.NodeID
 	// PathMTU is the largest packet that gets from here to a node, in bytes, where
 	// that is less than UnderlayMTU.
 	PathMTU map[state.NodeID]int
@@ -36,11 +32,6 @@ type Local struct {
 	Resolver6     netip.Addr
 	Marks         uint32     // bits of marks for the way back to clients outside; 0: none
 	Advertise     netip.Addr // source towards ServiceRange on a node without a gateway address; zero: Underlay
-	// Links are the host's links that nodenet did not make, by name, with the MAC
-	// if it is a bridge.
-	Links map[string]string
-	// Devices are the links of the host and of nodenet, by name.
-	Devices map[string]Device
 	// Declared are the links of the Nodefile.
 	Declared []spec.Link
 }
@@ -146,7 +137,7 @@ func (d *deriver) network(n *state.NetworkView) {
 	}
 	src, src6 := d.l.Underlay, netip.Addr{}
 	if here {
-		b := Link{Name: bridge, Network: n.Name, Kind: Bridge{Filters: len(net.VLANs) > 0}, MTU: mtu, MAC: mac, Up: true}
+		b := link.Link{Name: bridge, Network: n.Name, Kind: link.Bridge{Filters: len(net.VLANs) > 0}, MTU: mtu, MAC: mac, Up: true}
 		if n.VLAN != 0 {
 			b = d.inVLAN(n, b)
 		}
@@ -158,7 +149,7 @@ func (d *deriver) network(n *state.NetworkView) {
 				}
 				b.Addrs = append(b.Addrs, netip.PrefixFrom(s.Gateway, bits))
 			}
-			src, src6 = b.Addrs[0].Addr(), b.addr6()
+			src, src6 = b.Addrs[0].Addr(), b.Addr6()
 			for _, r := range n.Routers() { // alone in its subnet, it is the source of nothing
 				b.Addrs = append(b.Addrs, netip.PrefixFrom(r, r.BitLen()))
 			}

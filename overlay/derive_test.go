@@ -12,6 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"nodenet/internal/state"
+	"nodenet/overlay/host"
 	"nodenet/spec"
 )
 
@@ -35,9 +36,10 @@ func pfx(s string) netip.Prefix { return netip.MustParsePrefix(s) }
 func ip(s string) netip.Addr    { return netip.MustParseAddr(s) }
 
 func testLocal() Local {
-	return Local{Self: id1, Underlay: ip("192.0.2.1"), UnderlayDev: "eth0", UnderlayMTU: 1500,
-		OnLink: []netip.Prefix{pfx("192.0.2.0/24")}, ServiceRange: pfx("10.96.0.0/12"), Resolver: ip("10.96.0.10"),
-		Advertise: ip("192.0.2.1")}
+	return Local{Self: id1, ServiceRange: pfx("10.96.0.0/12"), Resolver: ip("10.96.0.10"),
+		Advertise: ip("192.0.2.1"),
+		Net: host.Net{Underlay: ip("192.0.2.1"), UnderlayDev: "eth0", UnderlayMTU: 1500,
+			OnLink: []netip.Prefix{pfx("192.0.2.0/24")}}}
 }
 
 func node(id state.NodeID, name, addr, onLink string, blocks ...string) state.NodeView {
@@ -179,26 +181,26 @@ func TestDeriveGolden(t *testing.T) {
 		}, with: func(l *Local) { l.Underlay = ip("2001:db8::1"); l.OnLink = []netip.Prefix{pfx("2001:db8::/64")} }},
 		{name: "lan", view: office, with: func(l *Local) {
 			l.Links = map[string]string{"vmbr0": "02:00:00:00:00:01"}
-			l.Devices = map[string]Device{"vmbr0": {MTU: 1500, Addrs: []netip.Prefix{pfx("192.168.1.11/24")}}}
+			l.Devices = map[string]host.Device{"vmbr0": {MTU: 1500, Addrs: []netip.Prefix{pfx("192.168.1.11/24")}}}
 		}},
 		{name: "lan-without-address", view: office, with: func(l *Local) { // and without a cable
 			l.Links = map[string]string{"vmbr0": "02:00:00:00:00:01"}
-			l.Devices = map[string]Device{"vmbr0": {MTU: 1500, Silent: "eth1"}}
+			l.Devices = map[string]host.Device{"vmbr0": {MTU: 1500, Silent: "eth1"}}
 		}},
 		{name: "lan-without-bridge", view: office},
 		{name: "lan-uplink", view: func() *state.View {
 			v := office()
 			v.Networks[0].Uplinks, v.Networks[0].Bridge = []string{"eth1", "eth2"}, ""
 			return v
-		}, with: func(l *Local) { l.Devices = map[string]Device{"eth1": {MAC: "02:00:00:00:00:01", MTU: 9000}} }},
+		}, with: func(l *Local) { l.Devices = map[string]host.Device{"eth1": {MAC: "02:00:00:00:00:01", MTU: 9000}} }},
 		{name: "lan-macvlan", view: onCard(spec.InterfacesMacvlan), with: func(l *Local) {
-			l.Devices = map[string]Device{"eth0": {MAC: "02:00:00:00:00:01", MTU: 1500, Addrs: []netip.Prefix{pfx("192.168.1.11/24")}}}
+			l.Devices = map[string]host.Device{"eth0": {MAC: "02:00:00:00:00:01", MTU: 1500, Addrs: []netip.Prefix{pfx("192.168.1.11/24")}}}
 		}},
 		{name: "lan-ipvlan", view: onCard(spec.InterfacesIPvlan), with: func(l *Local) { // on a card without an address
-			l.Devices = map[string]Device{"eth0": {MAC: "02:00:00:00:00:01", MTU: 9000}}
+			l.Devices = map[string]host.Device{"eth0": {MAC: "02:00:00:00:00:01", MTU: 9000}}
 		}},
 		{name: "lan-ipvlan-l3", view: onCard(spec.InterfacesIPvlanL3), with: func(l *Local) {
-			l.Devices = map[string]Device{"eth0": {MAC: "02:00:00:00:00:01", MTU: 1500, Addrs: []netip.Prefix{pfx("192.168.1.11/24")}}}
+			l.Devices = map[string]host.Device{"eth0": {MAC: "02:00:00:00:00:01", MTU: 1500, Addrs: []netip.Prefix{pfx("192.168.1.11/24")}}}
 		}},
 		{name: "lan-macvlan-without-card", view: onCard(spec.InterfacesMacvlan)},
 		{name: "lan-vlan", view: func() *state.View { // two networks on one card
@@ -208,7 +210,7 @@ func TestDeriveGolden(t *testing.T) {
 				Overlay: spec.OverlayLAN, NoGateway: true, Uplinks: []string{"eth1", "enp129s0f1np1", "eth2"}, VLAN: 200}})
 			return v
 		}, with: func(l *Local) {
-			l.Devices = map[string]Device{"eth1": {MAC: "02:00:00:00:00:01", MTU: 1500}, "enp129s0f1np1": {}, "eth2": {}}
+			l.Devices = map[string]host.Device{"eth1": {MAC: "02:00:00:00:00:01", MTU: 1500}, "enp129s0f1np1": {}, "eth2": {}}
 			l.Links = map[string]string{"eth2.200": ""}
 		}},
 		{name: "nothing", view: func() *state.View { return &state.View{Rev: 1, Self: id1} }, with: func(l *Local) { *l = Local{Self: id1} }},

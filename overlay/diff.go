@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"nodenet/overlay/link"
 	"nodenet/spec"
 )
 
@@ -20,8 +21,8 @@ type Kernel interface {
 	// Observe reads the objects that we own, and others in the place of a planned one.
 	Observe(p *Plan) (Observed, error)
 
-	AddLink(l Link) error // with its alias, without master and addresses, down
-	SetLink(c Link) error // fields that are set in c, except addresses
+	AddLink(l link.Link) error // with its alias, without master and addresses, down
+	SetLink(c link.Link) error // fields that are set in c, except addresses
 	DelLink(name string) error
 	Release(dev string, was FormerPort) error // from the link of ours that it is a port of
 
@@ -45,11 +46,11 @@ type Kernel interface {
 
 // Observed is the state of the kernel.
 type Observed struct {
-	Links     map[string]Link // by name: ours, and those with a name of the plan
-	Routes    []Route         // protocol 78
-	Rules     []Rule          // protocol 78
-	Foreign   []Route         // other protocols, with prefix and metric of a planned route
-	Neighbors []Neighbor      // of our tunnels, sorted
+	Links     map[string]link.Link // by name: ours, and those with a name of the plan
+	Routes    []Route              // protocol 78
+	Rules     []Rule               // protocol 78
+	Foreign   []Route              // other protocols, with prefix and metric of a planned route
+	Neighbors []Neighbor           // of our tunnels, sorted
 	LoDown    bool
 	Sysctls   map[string]string // by path: the planned ones that exist
 	HostAddrs []HostAddr        // on links that are not ours, but for lo and link-local ones
@@ -168,16 +169,16 @@ func (d *differ) adopt() {
 func (d *differ) links() {
 	claims := map[string]string{}
 	for _, want := range d.p.Links {
-		if c := want.claim(); c != "" {
+		if c := want.Claim(); c != "" {
 			claims[c] = want.Name
 		}
-		if l, ok := d.obs.Links[want.Name]; ok && l.Ours && !want.reachable(l) {
+		if l, ok := d.obs.Links[want.Name]; ok && l.Ours && !want.Reachable(l) {
 			d.rebuild(want.Name)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(d.obs.Links)) {
 		l := d.obs.Links[name]
-		if n, ok := claims[l.claim()]; ok && l.Ours && n != name && !d.gone[name] {
+		if n, ok := claims[l.Claim()]; ok && l.Ours && n != name && !d.gone[name] {
 			d.rebuild(name)
 		}
 	}
@@ -195,7 +196,7 @@ func (d *differ) devices() {
 		switch {
 		case !ok || d.gone[want.Name]:
 			d.gone[want.Name] = true
-			d.plus("link", want.add(), func(k Kernel) error { return k.AddLink(want) })
+			d.plus("link", want.Add(), func(k Kernel) error { return k.AddLink(want) })
 			l = want
 			l.Master, l.Addrs, l.Up, l.Hairpin = "", nil, false, false
 		case !l.Ours:
@@ -203,9 +204,9 @@ func (d *differ) devices() {
 			d.gone[want.Name] = true // it gets no addresses, routes or entries
 			continue
 		}
-		c := want.change(l)
-		last := Link{Name: c.Name, Master: c.Master, Up: c.Up} // frames pass only when all is set
-		port := Link{Name: c.Name, Hairpin: c.Hairpin}         // only a link with a master takes this
+		c := want.Change(l)
+		last := link.Link{Name: c.Name, Master: c.Master, Up: c.Up} // frames pass only when all is set
+		port := link.Link{Name: c.Name, Hairpin: c.Hairpin}         // only a link with a master takes this
 		c.Master, c.Up, c.Hairpin = "", false, false
 		d.set(c)
 		d.sysctls(want.Name)
@@ -216,18 +217,18 @@ func (d *differ) devices() {
 }
 
 // set makes a change of a link, if it is one.
-func (d *differ) set(c Link) {
-	if args := c.args(); args != "" {
+func (d *differ) set(c link.Link) {
+	if args := c.Args(); args != "" {
 		d.plus("link", "ip link set "+c.Name+args, func(k Kernel) error { return k.SetLink(c) })
 	}
 }
 
-func (d *differ) linkAddrs(want, have Link) {
+func (d *differ) linkAddrs(want, have link.Link) {
 	for _, a := range want.Addrs {
 		if slices.Contains(have.Addrs, a) {
 			continue
 		}
-		if h, ok := d.clash(a); ok && !want.declared() {
+		if h, ok := d.clash(a); ok && !want.Declared() {
 			d.left[a.Addr()] = true
 			d.conflicts = append(d.conflicts, fmt.Errorf("address %s of network %s is left out: it lies in the LAN "+
 				"of this host's %s dev %s: %w",
@@ -268,14 +269,14 @@ func (d *differ) ports() {
 		apart[n.Name] = n.PTP
 		have, there := d.obs.Links[n.Bridge]
 		ofHost[n.Bridge] = n.Host
-		if _, ok := d.p.link(n.Bridge); ok || ofHost[n.Bridge] && there && have.Kind.Type() == bridgeType {
+		if _, ok := d.p.link(n.Bridge); ok || ofHost[n.Bridge] && there && have.Kind.Type() == link.BridgeType {
 			bridge[n.Name], vlans[n.Name] = n.Bridge, n.VLANs
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(d.obs.Links)) {
 		l := d.obs.Links[name]
 		br, ok := bridge[l.Network]
-		if have, there := d.obs.Links[br]; !ok || !l.Ours || l.role() != port || there && !have.Ours && !ofHost[br] {
+		if have, there := d.obs.Links[br]; !ok || !l.Ours || l.Role() != link.Port || there && !have.Ours && !ofHost[br] {
 			continue
 		}
 		want := l
@@ -284,7 +285,7 @@ func (d *differ) ports() {
 		if d.gone[br] {
 			l.Master, l.Hairpin, l.Isolated = "", false, false
 		}
-		d.set(want.change(l))
+		d.set(want.Change(l))
 		if l.Master != br {
 			delete(d.obs.VLANs, name) // those of the other bridge
 		}
@@ -296,7 +297,7 @@ func (d *differ) neighbors() {
 	// A foreign link in the place of a tunnel takes no entries.
 	dev := map[string]bool{}
 	for _, want := range d.p.Links {
-		if l, ok := d.obs.Links[want.Name]; want.mapped() && (!ok || l.Ours) {
+		if l, ok := d.obs.Links[want.Name]; want.Mapped() && (!ok || l.Ours) {
 			dev[want.Name] = true
 		}
 	}
@@ -383,7 +384,7 @@ func (d *differ) remove() {
 	}
 	for _, name := range slices.Sorted(maps.Keys(d.obs.Links)) {
 		l := d.obs.Links[name]
-		if l.Ours && !planned[name] && !d.gone[name] && l.role() != port {
+		if l.Ours && !planned[name] && !d.gone[name] && l.Role() != link.Port {
 			d.minus("link", "ip link del "+name, func(k Kernel) error { return k.DelLink(name) })
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"nodenet/internal/state"
+	"nodenet/overlay/link"
 )
 
 // metric6 is the kernel's default metric of IPv6 routes (IP6_RT_PRIO_USER). Plans name
@@ -43,7 +44,7 @@ func (d *deriver) twinRoute(n *state.NetworkView, node *state.NodeView, r Route,
 func (d *deriver) node6() {
 	for i := range d.p.Links {
 		b := &d.p.Links[i]
-		src := b.addr6()
+		src := b.Addr6()
 		if !src.IsValid() {
 			continue
 		}
@@ -59,7 +60,7 @@ func (d *deriver) node6() {
 
 // Serves6 reports whether the plan has the resolver's IPv6 address somewhere.
 func (p *Plan) Serves6(resolver netip.Addr) bool {
-	return slices.ContainsFunc(p.Links, func(l Link) bool {
+	return slices.ContainsFunc(p.Links, func(l link.Link) bool {
 		return slices.ContainsFunc(l.Addrs, func(a netip.Prefix) bool { return a.Addr() == resolver })
 	})
 }

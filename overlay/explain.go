@@ -9,7 +9,9 @@ import (
 	"strings"
 
 	"github.com/vishvananda/netlink"
+
 	"nodenet/api"
+	"nodenet/overlay/link"
 )
 
 // Explain returns what leads packets from this node to an address: the objects of the plan on
@@ -38,7 +40,7 @@ func (o *Overlay) Explain(dst netip.Addr, mac string) ([]api.Check, error) {
 	way := Route{}
 	for _, l := range part.Links {
 		way.Dev = l.Name
-		out = append(out, compare(l.Kind.Type(), &Plan{Links: []Link{l}}, p.sysctlsOf(l.Name), &obs))
+		out = append(out, compare(l.Kind.Type(), &Plan{Links: []link.Link{l}}, p.sysctlsOf(l.Name), &obs))
 	}
 	for _, n := range part.Neighbors {
 		c := api.Check{Name: "neighbour", Status: api.CheckOK, Commands: []string{n.command("replace")}}
@@ -89,7 +91,7 @@ func (p *Plan) leading(dst netip.Addr, mac string) (part Plan) {
 		if on(n.Dev) && (!n.FDB && n.Addr == hop || n.FDB && macs[n.MAC]) {
 			macs[n.MAC] = true
 			part.Neighbors = append(part.Neighbors, n)
-			if l, ok := p.link(n.Dev); ok && !slices.ContainsFunc(part.Links, func(o Link) bool { return o.Name == l.Name }) {
+			if l, ok := p.link(n.Dev); ok && !slices.ContainsFunc(part.Links, func(o link.Link) bool { return o.Name == l.Name }) {
 				part.Links = append(part.Links, l)
 			}
 		}
@@ -109,7 +111,7 @@ func (p *Plan) sysctlsOf(dev string) (out []Sysctl) {
 // compare compares a part of a plan with the kernel. The commands would make it from nothing. The
 // sysctls of its device count too, but are only shown if they are wrong.
 func compare(name string, part *Plan, sysctls []Sysctl, obs *Observed) api.Check {
-	c := api.Check{Name: name, Status: api.CheckOK, Commands: texts(newDiffer(part, &Observed{Links: map[string]Link{}}))}
+	c := api.Check{Name: name, Status: api.CheckOK, Commands: texts(newDiffer(part, &Observed{Links: map[string]link.Link{}}))}
 	whole := *part
 	whole.Sysctls = sysctls
 	evaluate(&c, newDiffer(&whole, obs))

@@ -16,6 +16,7 @@ import (
 	"nodenet/api"
 	"nodenet/internal/base/netns"
 	"nodenet/internal/base/rtnl"
+	"nodenet/overlay/link"
 	"nodenet/spec"
 )
 
@@ -70,34 +71,34 @@ func (o *Overlay) explainPort(k *netlinkKernel, a *spec.Attachment, i *spec.Inte
 	if i.HostIf == spec.HostIfName(a.ID) { // release 91ffd3da had no interface in the ID
 		id = a.ID
 	}
-	host := Link{Name: cmp.Or(i.HostIf, spec.HostIfName(id)), Network: i.Network, Kind: Veth{}, Master: i.Bridge,
+	end := link.Link{Name: cmp.Or(i.HostIf, spec.HostIfName(id)), Network: i.Network, Kind: link.Veth{}, Master: i.Bridge,
 		Hairpin: true,
 		MAC:     hostMAC(id), Up: true}
 	o.opMu.Lock()
-	obs, err := k.Observe(&Plan{Links: []Link{host}})
+	obs, err := k.Observe(&Plan{Links: []link.Link{end}})
 	o.opMu.Unlock()
 	if err != nil {
 		return api.Check{}, fmt.Errorf("observe the kernel: %w", err)
 	}
 	part := &Plan{}
 	for _, v := range i.VLANs {
-		part.Members = append(part.Members, Member{Dev: host.Name, VLANs: v})
+		part.Members = append(part.Members, Member{Dev: end.Name, VLANs: v})
 	}
-	if l, ok := obs.Links[host.Name]; ok && l.Kind.Type() == tapType {
-		host.Kind = l.Kind // a virtual machine's
-		part.Links = []Link{host}
+	if l, ok := obs.Links[end.Name]; ok && l.Kind.Type() == link.TapType {
+		end.Kind = l.Kind // a virtual machine's
+		part.Links = []link.Link{end}
 		return compare("link", part, nil, &obs), nil
 	}
-	part.Links = []Link{host}
-	link := compare("link", part, nil, &obs)
-	link.Commands[0] += " " + i.Name // the peer's
+	part.Links = []link.Link{end}
+	check := compare("link", part, nil, &obs)
+	check.Commands[0] += " " + i.Name // the peer's
 	if name := namespaceName(a.Netns); name != "" {
-		link.Commands[0] += " netns " + name
+		check.Commands[0] += " netns " + name
 	}
-	if link.Detail == "missing" {
-		link.Fix = "detach the workload and attach it again, or restart its container"
+	if check.Detail == "missing" {
+		check.Fix = "detach the workload and attach it again, or restart its container"
 	}
-	return link, nil
+	return check, nil
 }
 
 // namespaceName is the name that ip-netns(8) has for a network namespace; empty: none.
@@ -111,7 +112,7 @@ func namespaceName(path string) string {
 // explainInside compares the end in the namespace of the calling thread.
 func (k *netlinkKernel) explainInside(i *spec.Interface) (api.Check, error) {
 	c := api.Check{Name: "inside", Status: api.CheckOK}
-	l := Link{Name: i.Name, MAC: i.MAC, MTU: i.MTU, Up: true}
+	l := link.Link{Name: i.Name, MAC: i.MAC, MTU: i.MTU, Up: true}
 	part := Plan{}
 	for _, a := range i.Addrs {
 		l.Addrs = append(l.Addrs, a.Prefix)
@@ -126,7 +127,7 @@ func (k *netlinkKernel) explainInside(i *spec.Interface) (api.Check, error) {
 		}
 		part.Routes = append(part.Routes, n)
 	}
-	part.Links = []Link{l}
+	part.Links = []link.Link{l}
 	obs, err := k.Observe(&part)
 	if err != nil {
 		return c, err
@@ -139,14 +140,14 @@ func (k *netlinkKernel) explainInside(i *spec.Interface) (api.Check, error) {
 	}
 	// What runtimes or people make has no marks of ours.
 	have.Ours, part.Links[0].Kind = true, have.Kind
-	bare := Link{Name: have.Name, Kind: have.Kind, MAC: have.MAC, MTU: have.MTU, Ours: true}
-	c.Commands = texts(newDiffer(&part, &Observed{Links: map[string]Link{i.Name: bare}}))
+	bare := link.Link{Name: have.Name, Kind: have.Kind, MAC: have.MAC, MTU: have.MTU, Ours: true}
+	c.Commands = texts(newDiffer(&part, &Observed{Links: map[string]link.Link{i.Name: bare}}))
 	obs.Links[i.Name], obs.Routes, obs.Foreign, obs.HostAddrs = have, obs.Foreign, nil, nil
 	for n := range obs.Routes {
 		obs.Routes[n].Src = netip.Addr{}
 	}
 	evaluate(&c, newDiffer(&part, &obs))
-	ours := fmt.Sprintf(" proto %d", Protocol) // marks the node's own routes only
+	ours := fmt.Sprintf(" proto %d", link.RouteProtocol) // marks the node's own routes only
 	for n, text := range c.Commands {
 		c.Commands[n] = strings.ReplaceAll(text, ours, "")
 	}

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"nodenet/overlay/link"
 	"nodenet/spec"
 )
 
@@ -16,7 +17,7 @@ import (
 // order of operations depends on them: what hangs on a link or an address goes
 // with it, and nothing can be hung on what is not there.
 type fakeKernel struct {
-	links     map[string]Link
+	links     map[string]link.Link
 	routes    map[routeKey]Route
 	foreign   []Route
 	hostAddrs []HostAddr
@@ -32,7 +33,7 @@ type fakeKernel struct {
 var errInjected = errors.New("injected")
 
 func newFake() *fakeKernel {
-	return &fakeKernel{links: map[string]Link{"lo": {Name: "lo", Up: true, Kind: other("device")}, "eth0": {Name: "eth0", Up: true, Kind: Veth{}}},
+	return &fakeKernel{links: map[string]link.Link{"lo": {Name: "lo", Up: true, Kind: link.Other("device")}, "eth0": {Name: "eth0", Up: true, Kind: link.Veth{}}},
 		vlans: map[string][]spec.VLANs{}, routes: map[routeKey]Route{}, neigh: map[Neighbor]Neighbor{},
 		sysctls: map[string]string{"net/ipv4/ip_forward": "0", "net/ipv4/conf/all/send_redirects": "1", "net/netfilter/nf_conntrack_tcp_be_liberal": "0"}}
 }
@@ -54,7 +55,7 @@ func (k *fakeKernel) fail() error {
 }
 
 func (k *fakeKernel) Observe(p *Plan) (Observed, error) {
-	o := Observed{Links: map[string]Link{}, Sysctls: map[string]string{}}
+	o := Observed{Links: map[string]link.Link{}, Sysctls: map[string]string{}}
 	named := plannedNames(p)
 	for n, l := range k.links {
 		if l.Ours || named[n] {
@@ -70,7 +71,7 @@ func (k *fakeKernel) Observe(p *Plan) (Observed, error) {
 	o.Neighbors = slices.SortedFunc(maps.Values(k.neigh), compareNeighbors)
 	o.VLANs = map[string][]spec.VLANs{}
 	for n, l := range k.links {
-		if l.Master != "" || l.Kind.Type() == bridgeType {
+		if l.Master != "" || l.Kind.Type() == link.BridgeType {
 			o.VLANs[n] = slices.Clone(k.vlans[n])
 			if _, changed := k.vlans[n]; !changed {
 				o.VLANs[n] = newcomer
@@ -87,7 +88,7 @@ func (k *fakeKernel) Observe(p *Plan) (Observed, error) {
 
 func (k *fakeKernel) Watch(ctx context.Context, _ func()) { <-ctx.Done() }
 
-func (k *fakeKernel) AddLink(l Link) error {
+func (k *fakeKernel) AddLink(l link.Link) error {
 	if err := k.fail(); err != nil {
 		return err
 	}
@@ -95,7 +96,7 @@ func (k *fakeKernel) AddLink(l Link) error {
 		return fmt.Errorf("%s exists", l.Name)
 	}
 	for _, o := range k.links {
-		if c := l.claim(); c != "" && o.claim() == c {
+		if c := l.Claim(); c != "" && o.Claim() == c {
 			return fmt.Errorf("%s exists on %s", c, o.Name)
 		}
 	}
@@ -140,7 +141,7 @@ func (k *fakeKernel) dropSrc(a netip.Addr) {
 	maps.DeleteFunc(k.routes, func(_ routeKey, r Route) bool { return r.Src == a && a.IsValid() })
 }
 
-func (k *fakeKernel) change(name string, f func(*Link)) error {
+func (k *fakeKernel) change(name string, f func(*link.Link)) error {
 	if err := k.fail(); err != nil {
 		return err
 	}
@@ -153,11 +154,11 @@ func (k *fakeKernel) change(name string, f func(*Link)) error {
 	return nil
 }
 
-func (k *fakeKernel) SetLink(c Link) error {
+func (k *fakeKernel) SetLink(c link.Link) error {
 	if _, ok := k.links[c.Master]; c.Master != "" && !ok {
 		return fmt.Errorf("no link %s", c.Master)
 	}
-	return k.change(c.Name, func(l *Link) {
+	return k.change(c.Name, func(l *link.Link) {
 		if c.Network != "" {
 			l.Network, l.Ours = c.Network, true
 		}
@@ -170,7 +171,7 @@ func (k *fakeKernel) SetLink(c Link) error {
 }
 
 func (k *fakeKernel) AddAddr(dev string, p netip.Prefix) error {
-	return k.change(dev, func(l *Link) { l.Addrs = append(l.Addrs, p) })
+	return k.change(dev, func(l *link.Link) { l.Addrs = append(l.Addrs, p) })
 }
 
 // member changes the VLANs of a port to those without one, and those that are added.
@@ -203,12 +204,12 @@ func (k *fakeKernel) DelMember(m Member) error { return k.member(m) }
 
 func (k *fakeKernel) DelAddr(dev string, p netip.Prefix) error {
 	k.dropSrc(p.Addr())
-	return k.change(dev, func(l *Link) { l.Addrs = slices.DeleteFunc(l.Addrs, func(a netip.Prefix) bool { return a == p }) })
+	return k.change(dev, func(l *link.Link) { l.Addrs = slices.DeleteFunc(l.Addrs, func(a netip.Prefix) bool { return a == p }) })
 }
 
 func (k *fakeKernel) isTunnel(name string) bool {
 	l, ok := k.links[name]
-	return ok && l.role() == tunnel
+	return ok && l.Role() == link.Tunnel
 }
 
 func (k *fakeKernel) SetNeighbor(n Neighbor) error {
@@ -257,7 +258,7 @@ func (k *fakeKernel) SetRoute(r Route) error {
 		if !k.local(r.Src) {
 			return fmt.Errorf("source %s is not local", r.Src)
 		}
-		if l.role() == tunnel {
+		if l.Role() == link.Tunnel {
 			n, ok := k.neigh[Neighbor{Dev: r.Dev, Addr: r.Via}]
 			k.rule(ok, "route %s comes before neighbour %s", r.Prefix, r.Via)
 			_, ok = k.neigh[Neighbor{Dev: r.Dev, MAC: n.MAC, FDB: true}]

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/rtnl"
+	"nodenet/overlay/link"
 	"nodenet/spec"
 )
 
@@ -40,14 +41,14 @@ func (o *Overlay) Guests() []Guest {
 func (k *netlinkKernel) guests(links []netlink.Link) ([]Guest, error) {
 	bridges, found := map[int]string{}, map[int]*Guest{}
 	for _, l := range links {
-		if isOurs(l) && l.Type() == bridgeType {
-			bridges[l.Attrs().Index] = strings.TrimPrefix(l.Attrs().Alias, AliasPrefix)
+		if link.IsOurs(l) && l.Type() == link.BridgeType {
+			bridges[l.Attrs().Index] = strings.TrimPrefix(l.Attrs().Alias, link.AliasPrefix)
 		}
 	}
 	for _, l := range links {
 		a := l.Attrs()
 		network, on := bridges[a.MasterIndex]
-		if on && !isOurs(l) && a.Group != spec.TrustedGroup && slices.Contains([]string{"tuntap", "veth"}, l.Type()) {
+		if on && !link.IsOurs(l) && a.Group != spec.TrustedGroup && slices.Contains([]string{"tuntap", "veth"}, l.Type()) {
 			found[a.Index] = &Guest{Name: a.Name, Network: network}
 		}
 	}

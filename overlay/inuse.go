@@ -10,6 +10,7 @@ import (
 	"nodenet/internal/base/arp"
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/rtnl"
+	"nodenet/overlay/link"
 	"nodenet/spec"
 )
 
@@ -34,7 +35,7 @@ func (o *Overlay) WorkloadPorts() (map[string]string, error) {
 	}
 	ports := map[string]string{}
 	for _, l := range links {
-		if x := linkOf(l); x.Ours && x.role() == port {
+		if x := link.Of(l); x.Ours && x.Role() == link.Port {
 			ports[x.Name] = x.Network
 		}
 	}

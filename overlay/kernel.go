@@ -19,6 +19,7 @@ import (
 
 	"nodenet/internal/base/netns"
 	"nodenet/internal/base/rtnl"
+	"nodenet/overlay/link"
 )
 
 // netlinkKernel is the Kernel of the network namespace that its maker's thread
@@ -182,7 +183,7 @@ func (k *netlinkKernel) DelNeighbor(n Neighbor) error {
 }
 
 func (k *netlinkKernel) route(r Route) (*netlink.Route, error) {
-	n := &netlink.Route{Dst: rtnl.IPNet(r.Prefix), Protocol: Protocol, Priority: int(r.Metric),
+	n := &netlink.Route{Dst: rtnl.IPNet(r.Prefix), Protocol: link.RouteProtocol, Priority: int(r.Metric),
 		Table: cmp.Or(r.Table, unix.RT_TABLE_MAIN)}
 	if r.Type == Unreachable {
 		n.Type = unix.RTN_UNREACHABLE

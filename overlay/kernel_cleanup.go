@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/rtnl"
+	"nodenet/overlay/link"
 )
 
 // Cleanup removes exactly what nodenet owns in the network namespace of the
@@ -94,7 +95,7 @@ func (c *cleaner) routes(links []netlink.Link) error {
 			return fmt.Errorf("list routes: %w", err)
 		}
 		for _, n := range routes {
-			if n.Protocol != Protocol {
+			if n.Protocol != link.RouteProtocol {
 				continue
 			}
 			r, _ := routeOf(n, names)
@@ -111,7 +112,7 @@ func (c *cleaner) links(links []netlink.Link) error {
 	// Ports first: a bridge that goes last takes nothing with it.
 	for _, bridges := range []bool{false, true} {
 		for _, l := range links {
-			if name := l.Attrs().Name; isOurs(l) && (l.Type() == bridgeType) == bridges {
+			if name := l.Attrs().Name; link.IsOurs(l) && (l.Type() == link.BridgeType) == bridges {
 				c.try("ip link del "+name, c.k.DelLink(name))
 			}
 		}

@@ -5,15 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"strings"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"nodenet/overlay/link"
 	"nodenet/spec"
 )
 
-func (k *netlinkKernel) AddLink(l Link) error {
+func (k *netlinkKernel) AddLink(l link.Link) error {
 	a := netlink.NewLinkAttrs()
 	a.Name, a.MTU = l.Name, l.MTU
 	if l.MAC != "" {
@@ -24,8 +24,8 @@ func (k *netlinkKernel) AddLink(l Link) error {
 		a.HardwareAddr = m
 	}
 	parent := l.Parent
-	if s, ok := l.Kind.(stacked); ok {
-		parent = s.below()
+	if s, ok := l.Kind.(link.Stacked); ok {
+		parent = s.Below()
 	}
 	if parent != "" {
 		p, err := k.h.LinkByName(parent)
@@ -35,8 +35,8 @@ func (k *netlinkKernel) AddLink(l Link) error {
 		a.ParentIndex = p.Attrs().Index
 	}
 	k.indexes.Delete(l.Name)
-	err := k.h.LinkAdd(l.Kind.make(a))
-	if claim := l.claim(); errors.Is(err, unix.EEXIST) && claim != "" {
+	err := k.h.LinkAdd(l.Kind.Make(a))
+	if claim := l.Claim(); errors.Is(err, unix.EEXIST) && claim != "" {
 		return fmt.Errorf("%s has %s: %w", cmp.Or(k.rival(l.Kind), "a link of another container"), claim, err)
 	}
 	if err != nil {
@@ -53,10 +53,10 @@ func (k *netlinkKernel) AddLink(l Link) error {
 	if made.Attrs().MTU == l.MTU {
 		l.MTU = 0
 	}
-	return k.change(made, Link{Name: l.Name, Network: l.Network, MTU: l.MTU})
+	return k.change(made, link.Link{Name: l.Name, Network: l.Network, MTU: l.MTU})
 }
 
-func (k *netlinkKernel) SetLink(c Link) error {
+func (k *netlinkKernel) SetLink(c link.Link) error {
 	l, err := k.h.LinkByName(c.Name)
 	if err != nil {
 		return unlessGone(err) // the next pass makes it again
@@ -65,9 +65,9 @@ func (k *netlinkKernel) SetLink(c Link) error {
 }
 
 // change makes the changes that are set in c.
-func (k *netlinkKernel) change(l netlink.Link, c Link) error {
+func (k *netlinkKernel) change(l netlink.Link, c link.Link) error {
 	if c.Network != "" {
-		if err := k.h.LinkSetAlias(l, AliasPrefix+c.Network); err != nil {
+		if err := k.h.LinkSetAlias(l, link.AliasPrefix+c.Network); err != nil {
 			return fmt.Errorf("set alias: %w", err)
 		}
 	}
@@ -85,8 +85,8 @@ func (k *netlinkKernel) change(l netlink.Link, c Link) error {
 			return fmt.Errorf("set MTU: %w", err)
 		}
 	}
-	if kind, ok := c.Kind.(changeable); ok {
-		if err := kind.change(k.h, l); err != nil {
+	if kind, ok := c.Kind.(link.Changeable); ok {
+		if err := kind.Change(k.h, l); err != nil {
 			return err
 		}
 	}
@@ -116,7 +116,7 @@ func (k *netlinkKernel) change(l netlink.Link, c Link) error {
 	}
 	if c.Up {
 		if err := k.h.LinkSetUp(l); err != nil {
-			return fmt.Errorf("set %s up: %w", c.Name, k.inUse(kindOf(l), err))
+			return fmt.Errorf("set %s up: %w", c.Name, k.inUse(link.KindOf(l), err))
 		}
 	}
 	return nil
@@ -134,18 +134,4 @@ func (k *netlinkKernel) DelLink(name string) error {
 func isNoLink(err error) bool {
 	var nf netlink.LinkNotFoundError
 	return errors.As(err, &nf) || errors.Is(err, unix.ENODEV)
-}
-
-// isOurs reports whether a link has our alias.
-func isOurs(l netlink.Link) bool { return strings.HasPrefix(l.Attrs().Alias, AliasPrefix) }
-
-func linkOf(l netlink.Link) Link {
-	a := l.Attrs()
-	o := Link{Name: a.Name, Index: a.Index, Kind: kindOf(l), MAC: a.HardwareAddr.String(), MTU: a.MTU,
-		Up: a.Flags&net.FlagUp != 0}
-	o.Network, o.Ours = strings.CutPrefix(a.Alias, AliasPrefix)
-	if !o.Ours {
-		o.Network = ""
-	}
-	return o
 }

@@ -15,6 +15,7 @@ import (
 
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/rtnl"
+	"nodenet/overlay/link"
 )
 
 // Observe reads everything in one go. Its cost grows with the links, routes
@@ -29,7 +30,7 @@ func (k *netlinkKernel) Observe(p *Plan) (Observed, error) {
 }
 
 func (k *netlinkKernel) observe(p *Plan) (Observed, error) {
-	obs := Observed{Links: map[string]Link{}, Sysctls: map[string]string{}}
+	obs := Observed{Links: map[string]link.Link{}, Sysctls: map[string]string{}}
 	k.indexes.Clear()
 	links, err := rtnl.Dump(k.h.LinkList)
 	if err != nil {
@@ -46,14 +47,14 @@ func (k *netlinkKernel) observe(p *Plan) (Observed, error) {
 		if a.Name == "lo" {
 			obs.LoDown = a.Flags&net.FlagUp == 0
 		}
-		if !isOurs(l) && !named[a.Name] {
+		if !link.IsOurs(l) && !named[a.Name] {
 			continue
 		}
-		o := linkOf(l)
+		o := link.Of(l)
 		o.Parent, o.Master = f.name[a.ParentIndex], f.name[a.MasterIndex]
 		o.Hairpin, o.Isolated = ports[a.Index].hairpin, ports[a.Index].isolated
-		if s, ok := o.Kind.(stacked); ok {
-			o.Kind = s.on(l, f.name)
+		if s, ok := o.Kind.(link.Stacked); ok {
+			o.Kind = s.On(l, f.name)
 		}
 		obs.Links[a.Name] = o
 		k.indexes.Store(a.Name, a.Index)
@@ -202,7 +203,7 @@ func (k *netlinkKernel) observeRoutes(p *Plan, obs *Observed, f *overlapFinder) 
 			r, ok := routeOf(n, f.name)
 			switch {
 			case !ok:
-			case n.Protocol == Protocol:
+			case n.Protocol == link.RouteProtocol:
 				obs.Routes = append(obs.Routes, r)
 			case planned[r.key()]:
 				obs.Foreign = append(obs.Foreign, r)
@@ -214,7 +215,7 @@ func (k *netlinkKernel) observeRoutes(p *Plan, obs *Observed, f *overlapFinder) 
 
 // isPlanned reports whether a link without our alias is nodenet's nevertheless;
 // see differ.adopt.
-func isPlanned(p *Plan, l Link) bool {
+func isPlanned(p *Plan, l link.Link) bool {
 	want, ok := p.link(l.Name)
 	return ok && want.MAC == l.MAC
 }
@@ -253,10 +254,10 @@ func routeOf(n netlink.Route, byIndex map[int]string) (Route, bool) {
 func (k *netlinkKernel) observeNeighbors(obs *Observed) error {
 	for _, name := range slices.Sorted(maps.Keys(obs.Links)) {
 		l := obs.Links[name]
-		if !l.Ours || !l.mapped() {
+		if !l.Ours || !l.Mapped() {
 			continue
 		}
-		if l.Kind == (IPvlan{ipvlanL3}) {
+		if l.Kind == (link.IPvlan{Mode: link.IPvlanL3}) {
 			if err := k.observeProxies(obs, l); err != nil {
 				return err
 			}

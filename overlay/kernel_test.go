@@ -18,6 +18,7 @@ import (
 
 	"nodenet/internal/base/rtnl"
 	"nodenet/internal/state"
+	"nodenet/overlay/host"
 	"nodenet/spec"
 	"nodenet/test/needs"
 )
@@ -55,7 +56,7 @@ func (c *cluster) plan(i int) Plan {
 	c.t.Helper()
 	var l Local
 	c.nodes[i].do(func() (err error) {
-		l, err = ObserveLocal(ip(fmt.Sprintf("192.0.2.%d", i+1)))
+		l.Net, err = host.Observe(ip(fmt.Sprintf("192.0.2.%d", i+1)))
 		return err
 	})
 	l.Self, l.ServiceRange, l.Resolver, l.Advertise = c.ids[i], pfx("10.96.0.0/12"), ip("10.96.0.10"), l.Underlay
@@ -256,10 +257,10 @@ func TestObserveLocal(t *testing.T) {
 	n.do(up("eth0", "192.0.2.1/24", "203.0.113.1/25"))
 	m.do(up("peer0"))
 	n.do(func() error {
-		if _, err := ObserveLocal(netip.Addr{}); err == nil {
+		if _, err := host.Observe(netip.Addr{}); err == nil {
 			t.Error("without a default route: no error")
 		}
-		if _, err := ObserveLocal(ip("192.0.2.200")); err == nil {
+		if _, err := host.Observe(ip("192.0.2.200")); err == nil {
 			t.Error("an address that nobody has: no error")
 		}
 		l, err := netlink.LinkByName("eth0")
@@ -269,16 +270,16 @@ func TestObserveLocal(t *testing.T) {
 		if err := netlink.RouteAdd(&netlink.Route{LinkIndex: l.Attrs().Index, Gw: []byte{203, 0, 113, 126}}); err != nil {
 			return err
 		}
-		want := Local{Underlay: ip("192.0.2.1"), UnderlayDev: "eth0", UnderlayMTU: 1500,
+		want := host.Net{Underlay: ip("192.0.2.1"), UnderlayDev: "eth0", UnderlayMTU: 1500,
 			OnLink:    []netip.Prefix{pfx("192.0.2.0/24"), pfx("203.0.113.0/25")},
 			Reachable: []netip.Addr{ip("192.0.2.1"), ip("203.0.113.1")}}
 		for _, addr := range []netip.Addr{ip("192.0.2.1"), {}} {
-			got, err := ObserveLocal(addr)
+			got, err := host.Observe(addr)
 			if err != nil {
 				return err
 			}
-			if diff := cmp.Diff(want, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b }), cmp.Comparer(func(a, b netip.Prefix) bool { return a == b }), cmpopts.IgnoreFields(Local{}, "Links", "Devices")); diff != "" {
-				t.Errorf("ObserveLocal(%v) (-want +got):\n%s", addr, diff)
+			if diff := cmp.Diff(want, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b }), cmp.Comparer(func(a, b netip.Prefix) bool { return a == b }), cmpopts.IgnoreFields(host.Net{}, "Links", "Devices")); diff != "" {
+				t.Errorf("Observe(%v) (-want +got):\n%s", addr, diff)
 			}
 		}
 		// A host that takes part in routing: its address is on lo, its packets leave by eth0.
@@ -290,8 +291,8 @@ func TestObserveLocal(t *testing.T) {
 			return err
 		}
 		for _, addr := range []netip.Addr{ip("198.51.100.1"), {}} {
-			if got, err := ObserveLocal(addr); got.Underlay != ip("198.51.100.1") || got.UnderlayDev != "eth0" {
-				t.Errorf("ObserveLocal(%v) with the address on lo: %s dev %s, %v", addr, got.Underlay, got.UnderlayDev, err)
+			if got, err := host.Observe(addr); got.Underlay != ip("198.51.100.1") || got.UnderlayDev != "eth0" {
+				t.Errorf("Observe(%v) with the address on lo: %s dev %s, %v", addr, got.Underlay, got.UnderlayDev, err)
 			}
 		}
 		return nil
@@ -337,7 +338,7 @@ func TestReachable(t *testing.T) {
 		n.do(up(dev, addr))
 	}
 	n.do(func() error {
-		l, err := ObserveLocal(ip("10.0.2.15"))
+		l, err := host.Observe(ip("10.0.2.15"))
 		want := []netip.Addr{ip("10.0.2.15"), ip("192.168.56.11"), ip("203.0.113.1")}
 		if diff := cmp.Diff(want, l.Reachable, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); diff != "" {
 			t.Errorf("reachable at (-want +got):\n%s", diff)
@@ -350,19 +351,19 @@ func TestReachable(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		if l, err = ObserveLocal(ip("192.168.56.11")); err != nil {
+		if l, err = host.Observe(ip("192.168.56.11")); err != nil {
 			return err
 		}
 		if err := netlink.AddrDel(lan, &netlink.Addr{IPNet: rtnl.IPNet(pfx("192.168.56.11/24"))}); err != nil {
 			return err
 		}
-		if got, err := ObserveSuccessor(l); err == nil {
+		if got, err := host.ObserveSuccessor(l); err == nil {
 			t.Errorf("while the card has no address, the node takes %s", got.Underlay)
 		}
 		if err := up("lan", "192.168.56.77/24")(); err != nil {
 			return err
 		}
-		got, err := ObserveSuccessor(l)
+		got, err := host.ObserveSuccessor(l)
 		if got.Underlay != ip("192.168.56.77") {
 			t.Errorf("after a change of the address the node takes %s", got.Underlay)
 		}
@@ -419,7 +420,7 @@ func TestUnderlayV6(t *testing.T) {
 		v.Networks[0].Own = []netip.Prefix{block(i)}
 		var l Local
 		n.do(func() (err error) {
-			l, err = ObserveLocal(v.Nodes[i].Underlay)
+			l.Net, err = host.Observe(v.Nodes[i].Underlay)
 			return err
 		})
 		l.Self = c.ids[i]

@@ -18,6 +18,7 @@ import (
 
 	"nodenet/internal/base/netns"
 	"nodenet/internal/base/rtnl"
+	"nodenet/overlay/link"
 )
 
 // watched selects the objects of others that matter to a plan.
@@ -113,12 +114,12 @@ func (k *netlinkKernel) watchOnce(ctx context.Context, wake func()) error {
 }
 
 // known returns the roles of our links, and of others with the name of a bridge of ours, by index.
-func (k *netlinkKernel) known() map[int]role {
-	own := map[int]role{}
+func (k *netlinkKernel) known() map[int]link.Role {
+	own := map[int]link.Role{}
 	links, _ := k.h.LinkList() // Watch tries again after an error of the subscription
 	for _, l := range links {
 		if k.note(l, own) {
-			k.seen[l.Attrs().Index] = seen{linkOf(l), l.Attrs().MasterIndex}
+			k.seen[l.Attrs().Index] = seen{link.Of(l), l.Attrs().MasterIndex}
 		}
 	}
 	return own
@@ -127,7 +128,7 @@ func (k *netlinkKernel) known() map[int]role {
 // matters reports whether an event may concern the plan. It reads the few fields that it
 // needs from the structures of linux/rtnetlink.h, because hosts with many containers have
 // many events.
-func (k *netlinkKernel) matters(m syscall.NetlinkMessage, own map[int]role) bool {
+func (k *netlinkKernel) matters(m syscall.NetlinkMessage, own map[int]link.Role) bool {
 	if len(m.Data) < unix.SizeofIfAddrmsg {
 		return false
 	}
@@ -139,24 +140,24 @@ func (k *netlinkKernel) matters(m syscall.NetlinkMessage, own map[int]role) bool
 		if err != nil {
 			return true
 		}
-		if k.otherLink != nil && !isOurs(l) {
+		if k.otherLink != nil && !link.IsOurs(l) {
 			k.otherLink(l.Attrs().Name)
 		}
-		if m.Header.Type == unix.RTM_DELLINK && roleOf(l.Type()) == port {
+		if m.Header.Type == unix.RTM_DELLINK && link.RoleOf(l.Type()) == link.Port {
 			select {
 			case k.unplugged <- l.Attrs().Name:
 			default: // there is no reader, or there are too many at once
 			}
 		}
-		if own[index] == port || isOurs(l) && roleOf(l.Type()) == port {
+		if own[index] == link.Port || link.IsOurs(l) && link.RoleOf(l.Type()) == link.Port {
 			return k.drifted(m, l, own)
 		}
-		if !k.note(l, own) || m.Data[0] == unix.AF_UNSPEC && own[index] != guest && k.sameAsBefore(m, l) {
+		if !k.note(l, own) || m.Data[0] == unix.AF_UNSPEC && own[index] != link.Guest && k.sameAsBefore(m, l) {
 			return false
 		}
 		return true
 	case unix.RTM_NEWADDR, unix.RTM_DELADDR:
-		if r, ok := own[index]; ok && r != port && r != guest || index == 1 { // lo is always 1
+		if r, ok := own[index]; ok && r != link.Port && r != link.Guest || index == 1 { // lo is always 1
 			return true
 		}
 		for typ, v := range rtnl.Attributes(m.Data[unix.SizeofIfAddrmsg:]) {
@@ -165,7 +166,7 @@ func (k *netlinkKernel) matters(m syscall.NetlinkMessage, own map[int]role) bool
 			}
 		}
 	case unix.RTM_NEWROUTE, unix.RTM_DELROUTE:
-		if len(m.Data) < unix.SizeofRtMsg || m.Data[5] == Protocol {
+		if len(m.Data) < unix.SizeofRtMsg || m.Data[5] == link.RouteProtocol {
 			return true
 		}
 		for typ, v := range rtnl.Attributes(m.Data[unix.SizeofRtMsg:]) {
@@ -178,16 +179,16 @@ func (k *netlinkKernel) matters(m syscall.NetlinkMessage, own map[int]role) bool
 	case unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH:
 		// Tunnels learn MACs, bridges report new ones of guests.
 		learned := binary.NativeEndian.Uint16(m.Data[8:])&(netlink.NUD_PERMANENT|netlink.NUD_NOARP) == 0
-		return own[index] == tunnel && !learned || own[index] == guest
+		return own[index] == link.Tunnel && !learned || own[index] == link.Guest
 	}
 	return false
 }
 
 // drifted reports whether an event shows a port of ours that the next pass would repair. Containers
 // cause many that do not: a pass for each of them would list all objects of the host.
-func (k *netlinkKernel) drifted(m syscall.NetlinkMessage, l netlink.Link, own map[int]role) bool {
+func (k *netlinkKernel) drifted(m syscall.NetlinkMessage, l netlink.Link, own map[int]link.Role) bool {
 	a := l.Attrs()
-	own[a.Index] = port
+	own[a.Index] = link.Port
 	bridged := m.Data[0] == unix.AF_BRIDGE
 	w := k.watched.Load()
 	vlans := w == nil || w.vlans // of which the event tells
@@ -221,27 +222,27 @@ func (k *netlinkKernel) sameAsBefore(m syscall.NetlinkMessage, l netlink.Link) b
 		delete(k.seen, a.Index)
 		return false
 	}
-	was, now := k.seen[a.Index], seen{linkOf(l), a.MasterIndex}
+	was, now := k.seen[a.Index], seen{link.Of(l), a.MasterIndex}
 	k.seen[a.Index] = now
 	return reflect.DeepEqual(was, now)
 }
 
 // seen is a link with the index of its master.
 type seen struct {
-	Link
+	link.Link
 	master int
 }
 
 // note remembers the index of a link of ours and reports whether it is one. A
 // foreign link with the name of a planned bridge counts too, and so do guests.
-func (k *netlinkKernel) note(l netlink.Link, own map[int]role) bool {
+func (k *netlinkKernel) note(l netlink.Link, own map[int]link.Role) bool {
 	a := l.Attrs()
-	if isOurs(l) {
-		own[a.Index] = roleOf(l.Type())
+	if link.IsOurs(l) {
+		own[a.Index] = link.RoleOf(l.Type())
 	} else if w := k.watched.Load(); w != nil && w.bridges[a.Name] {
-		own[a.Index] = plain // renaming it is an event too
+		own[a.Index] = link.Plain // renaming it is an event too
 	} else if _, ok := own[a.MasterIndex]; ok {
-		own[a.Index] = guest // and so is taking it away
+		own[a.Index] = link.Guest // and so is taking it away
 	}
 	_, ok := own[a.Index]
 	return ok

@@ -6,57 +6,10 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
-
 	"nodenet/internal/state"
+	"nodenet/overlay/link"
 	"nodenet/spec"
 )
-
-// Device is what a network on a LAN needs to know about a link of the host.
-type Device struct {
-	MAC   string
-	MTU   int
-	Addrs []netip.Prefix
-	// Filters says that it is a bridge that separates VLANs.
-	Filters bool
-	// Silent names a port of a bridge that leads to no workload of ours, if all of these have lost
-	// their carrier, or a bridge that is down.
-	Silent string
-}
-
-// devices describes all links, nodenet's own among them.
-func (h *hostNet) devices() map[string]Device {
-	out, ports := map[string]Device{}, map[int][]netlink.Link{}
-	for _, l := range h.links {
-		a := l.Attrs()
-		out[a.Name] = Device{MAC: a.HardwareAddr.String(), MTU: a.MTU}
-		if br, ok := kindOf(l).(Bridge); ok && br.Filters {
-			out[a.Name] = Device{MAC: a.HardwareAddr.String(), MTU: a.MTU, Filters: true}
-		}
-		if isOurs(l) && roleOf(l.Type()) == port || l.Type() == "tuntap" {
-			continue
-		}
-		ports[a.MasterIndex] = append(ports[a.MasterIndex], l)
-	}
-	for _, l := range h.links {
-		a := l.Attrs()
-		d := out[a.Name]
-		for _, x := range h.addrs {
-			if x.Link == a.Index {
-				d.Addrs = append(d.Addrs, x.Prefix)
-			}
-		}
-		up := func(l netlink.Link) bool { return l.Attrs().RawFlags&unix.IFF_LOWER_UP != 0 }
-		if l.Type() == bridgeType && a.RawFlags&unix.IFF_UP == 0 {
-			d.Silent = a.Name
-		} else if p := ports[a.Index]; len(p) > 0 && !slices.ContainsFunc(p, up) {
-			d.Silent = slices.MinFunc(p, func(a, b netlink.Link) int { return a.Attrs().Index - b.Attrs().Index }).Attrs().Name
-		}
-		out[a.Name] = d
-	}
-	return out
-}
 
 // lan plans a network on a LAN.
 func (d *deriver) lan(n *state.NetworkView) {
@@ -119,7 +72,7 @@ func (d *deriver) uplink(n *state.NetworkView, net *Network) {
 		d.taken(n)
 		return
 	}
-	d.p.Links = append(d.p.Links, Link{Name: net.Bridge, Network: n.Name, Kind: Bridge{}, MTU: net.MTU, MAC: mac,
+	d.p.Links = append(d.p.Links, link.Link{Name: net.Bridge, Network: n.Name, Kind: link.Bridge{}, MTU: net.MTU, MAC: mac,
 		Shared: true, Up: true})
 	d.p.Sysctls = append(d.p.Sysctls, Sysctl{Path: "net/ipv4/conf/" + net.Bridge + "/send_redirects", Value: "0",
 		Dev: net.Bridge})
@@ -152,7 +105,7 @@ func (d *deriver) tagged(n *state.NetworkView, card, port string) {
 	if !slices.Contains(d.p.Ports, Port{Dev: card}) {
 		d.p.Ports = append(d.p.Ports, Port{Dev: card})
 	}
-	d.p.Links = append(d.p.Links, Link{Name: port, Network: n.Name, Kind: VLAN{ID: n.VLAN}, Parent: card,
+	d.p.Links = append(d.p.Links, link.Link{Name: port, Network: n.Name, Kind: link.VLAN{ID: n.VLAN}, Parent: card,
 		Master: n.BridgeName(), Up: true})
 }
 

@@ -13,6 +13,8 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"nodenet/internal/state"
+	"nodenet/overlay/host"
+	"nodenet/overlay/link"
 	"nodenet/spec"
 )
 
@@ -37,7 +39,7 @@ func TestKindIsATypeAndARow(t *testing.T) {
 	}
 	with := func(mode string, mtu int) func(*Plan) {
 		return func(p *Plan) {
-			p.Links = append(p.Links, Link{Name: "uplink", Network: "pods", Parent: "eth0", Master: "nn-pods", MTU: mtu, Up: true, Kind: Macvlan{mode}})
+			p.Links = append(p.Links, link.Link{Name: "uplink", Network: "pods", Parent: "eth0", Master: "nn-pods", MTU: mtu, Up: true, Kind: link.Macvlan{Mode: mode}})
 		}
 	}
 	n.set(c.plan(0))
@@ -58,13 +60,13 @@ func TestTunnelPortTaken(t *testing.T) {
 		}
 		defer k.Close()
 		k.explain = func(err error) error { return fmt.Errorf("%w by fastd (pid 7)", err) }
-		ours := Link{Name: "nv-pods", Network: "pods", MTU: 1450, Kind: VXLAN{VNI: 1, Port: 4789, Local: ip("127.0.0.1")}}
+		ours := link.Link{Name: "nv-pods", Network: "pods", MTU: 1450, Kind: link.VXLAN{VNI: 1, Port: 4789, Local: ip("127.0.0.1")}}
 		setUp := func() string {
 			if err := k.AddLink(ours); err != nil {
 				return err.Error()
 			}
 			defer k.DelLink(ours.Name)
-			return fmt.Sprint(k.SetLink(Link{Name: ours.Name, Up: true}))
+			return fmt.Sprint(k.SetLink(link.Link{Name: ours.Name, Up: true}))
 		}
 		want := func(text string) {
 			t.Helper()
@@ -108,10 +110,10 @@ func TestTunnelPortTaken(t *testing.T) {
 // an address of the host, or are somebody else's ports, are left alone.
 func TestHostPorts(t *testing.T) {
 	k := newFake()
-	k.links["eth1"] = Link{Name: "eth1", Up: true, Kind: other("device")}
-	k.links["eth2"] = Link{Name: "eth2", Kind: other("device")}
-	k.links["eth3"] = Link{Name: "eth3", Up: true, Kind: other("device"), Addrs: []netip.Prefix{pfx("192.168.1.5/24")}}
-	k.links["eth4"] = Link{Name: "eth4", Master: "br0", Kind: other("device")}
+	k.links["eth1"] = link.Link{Name: "eth1", Up: true, Kind: link.Other("device")}
+	k.links["eth2"] = link.Link{Name: "eth2", Kind: link.Other("device")}
+	k.links["eth3"] = link.Link{Name: "eth3", Up: true, Kind: link.Other("device"), Addrs: []netip.Prefix{pfx("192.168.1.5/24")}}
+	k.links["eth4"] = link.Link{Name: "eth4", Master: "br0", Kind: link.Other("device")}
 	dir := t.TempDir()
 	plan := func(links ...spec.Link) *Plan {
 		p := Derive(&state.View{}, Local{Declared: links})
@@ -159,7 +161,7 @@ func TestHostPorts(t *testing.T) {
 		t.Errorf("eth3 was changed without a record of its address: %+v", l)
 	}
 	// The guard gives it back, and has not put the address there yet.
-	k.links["eth3"] = Link{Name: "eth3", Kind: other("device")}
+	k.links["eth3"] = link.Link{Name: "eth3", Kind: link.Other("device")}
 	record := cards{dir}.record()
 	if err := record.save(map[string]*card{"eth3": {Bridge: "uplink", Addrs: []netip.Prefix{pfx("192.168.1.5/24")}}}); err != nil {
 		t.Fatal(err)
@@ -177,7 +179,7 @@ func TestCardBelowVLAN(t *testing.T) {
 	dir := t.TempDir()
 	apply := func(vlans ...int) {
 		t.Helper()
-		v, l := &state.View{}, Local{Devices: map[string]Device{"eth1": {MTU: 1500}, "eth2": {MTU: 1500}}}
+		v, l := &state.View{}, Local{Net: host.Net{Devices: map[string]host.Device{"eth1": {MTU: 1500}, "eth2": {MTU: 1500}}}}
 		for _, id := range vlans {
 			v.Networks = append(v.Networks, state.NetworkView{Network: spec.Network{Name: fmt.Sprint("v", id), Overlay: spec.OverlayLAN,
 				Prefix: pfx("10.12.0.0/24"), Uplinks: []string{"eth1", "eth2"}, VLAN: id}})
@@ -192,7 +194,7 @@ func TestCardBelowVLAN(t *testing.T) {
 		}
 	}
 	for _, dev := range []string{"eth1", "eth2"} {
-		k.links[dev] = Link{Name: dev, Kind: other("device")}
+		k.links[dev] = link.Link{Name: dev, Kind: link.Other("device")}
 	}
 	apply(100, 200)
 	for _, id := range []string{"100", "200"} {

@@ -13,6 +13,7 @@ import (
 	"nodenet/api"
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/rtnl"
+	"nodenet/overlay/link"
 )
 
 // ListLinks lists the host's links, other than lo, each followed by its ports.
@@ -57,14 +58,14 @@ func (o *Overlay) ListLinks() ([]api.Link, error) {
 				x.State = "no carrier"
 			}
 		}
-		if i := kindIndex(l.Type()); i >= 0 && (kinds[i].role == wanted || l.Type() == tapType) {
-			x.Options = kindOf(l).args()
+		if link.RoleOf(l.Type()) == link.Wanted || l.Type() == link.TapType {
+			x.Options = link.KindOf(l).Args()
 		}
 		if a.MasterIndex != 0 {
 			x.Options = strings.TrimSpace(x.Options + " " + vlanText(vlans[a.Name]))
 		}
-		if owner, ours := strings.CutPrefix(a.Alias, AliasPrefix); ours {
-			x.Network = strings.TrimPrefix(owner, declaredPrefix+a.Name)
+		if owner, ours := strings.CutPrefix(a.Alias, link.AliasPrefix); ours {
+			x.Network = strings.TrimPrefix(owner, link.DeclaredPrefix+a.Name)
 			x.Own = true
 		}
 		for _, addr := range addrs {

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/rtnl"
+	"nodenet/overlay/link"
 	"nodenet/spec"
 )
 
@@ -116,7 +117,7 @@ func (k *netlinkKernel) enter(i *spec.Interface) error {
 	if len(i.VLANs) == 0 {
 		return nil
 	}
-	if err := k.SetLink(Link{Name: i.HostIf, Master: i.Bridge}); err != nil {
+	if err := k.SetLink(link.Link{Name: i.HostIf, Master: i.Bridge}); err != nil {
 		return err
 	}
 	d := differ{obs: &Observed{}}

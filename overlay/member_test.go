@@ -7,6 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"nodenet/internal/state"
+	"nodenet/overlay/link"
 	"nodenet/spec"
 )
 
@@ -48,7 +49,7 @@ func TestMembers(t *testing.T) {
 	want := map[string][]spec.VLANs{"cni0": tagged(100, 200), "vered": append([]spec.VLANs{{First: 200, Last: 200, Untagged: true, Native: true}},
 		tagged(300, 301, 302)...)}
 	for _, why := range []string{"attached", "after the bridge was deleted"} {
-		k.links["vered"] = Link{Name: "vered", Network: "red", Kind: Veth{}, Ours: true}
+		k.links["vered"] = link.Link{Name: "vered", Network: "red", Kind: link.Veth{}, Ours: true}
 		apply(&p)
 		if diff := cmp.Diff(want, k.vlans); diff != "" {
 			t.Errorf("%s: VLANs (-want +got):\n%s", why, diff)

@@ -12,6 +12,7 @@ import (
 
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/rtnl"
+	"nodenet/overlay/link"
 	"nodenet/spec/word"
 )
 
@@ -92,7 +93,7 @@ func newOverlapFinder(ranges []Range, links []netlink.Link) *overlapFinder {
 	f := &overlapFinder{ranges: ranges, name: map[int]string{}, ours: map[int]bool{}}
 	for _, l := range links {
 		a := l.Attrs()
-		f.name[a.Index], f.ours[a.Index] = a.Name, isOurs(l)
+		f.name[a.Index], f.ours[a.Index] = a.Name, link.IsOurs(l)
 	}
 	return f
 }
@@ -125,7 +126,7 @@ func (f *overlapFinder) routes(h *netlink.Handle, family int, routes []netlink.R
 	var tables map[int]bool // of the rules; most hosts never need them
 	for _, n := range routes {
 		typ, decides := routeTypes[n.Type]
-		if n.Dst == nil || !decides || n.Protocol == Protocol || f.ours[n.LinkIndex] {
+		if n.Dst == nil || !decides || n.Protocol == link.RouteProtocol || f.ours[n.LinkIndex] {
 			continue
 		}
 		p, ok := rtnl.PrefixOf(n.Dst)

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/rtnl"
+	"nodenet/overlay/link"
 	"nodenet/spec"
 )
 
@@ -56,7 +57,7 @@ func TestHostOverlaps(t *testing.T) {
 			want{"network pods fd00:10:244::/112 contains this host's route fd00:10:244::500/120 dev eth0"}},
 		{"blackhole", []func(int) error{route("10.244.5.0/24", func(r *netlink.Route) { r.Type, r.LinkIndex = unix.RTN_BLACKHOLE, 0 })},
 			want{"network pods 10.244.0.0/16 contains this host's blackhole route 10.244.5.0/24"}},
-		{"ours", []func(int) error{route("10.244.5.0/24", func(r *netlink.Route) { r.Protocol = Protocol })}, nil},
+		{"ours", []func(int) error{route("10.244.5.0/24", func(r *netlink.Route) { r.Protocol = link.RouteProtocol })}, nil},
 		{"LAN", []func(int) error{address("10.244.7.7/24")}, want{"network pods 10.244.0.0/16 contains this host's route 10.244.7.0/24 dev eth0"}},
 		{"address in a wider LAN", []func(int) error{address("10.244.7.7/8")}, want{"network pods 10.244.0.0/16 contains this host's address 10.244.7.7 dev eth0"}},
 		{"table of a VPN", []func(int) error{route("10.244.0.0/16", table(52)), rule(5270, 52)},

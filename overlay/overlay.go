@@ -35,16 +35,6 @@ import (
 	"nodenet/spec/word"
 )
 
-// Marks of the objects that the package owns.
-const (
-	// Protocol is the routing protocol number of our routes (rtnetlink's
-	// rtm_protocol; 78 is unassigned in iproute2's rt_protos).
-	Protocol = 78
-	// AliasPrefix starts the alias (IFLA_IFALIAS) of each link we made; the
-	// network's name follows.
-	AliasPrefix = "nodenet:"
-)
-
 // maxPasses bounds observe-diff-apply rounds within one pass of the loop. The
 // kernel may take routes along with an address or a link that goes: the next
 // round sees and repairs that.

@@ -5,9 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/vishvananda/netlink"
-
-	"nodenet/internal/base/rtnl"
+	"nodenet/overlay/link"
 )
 
 // foreign reports whether a bridge's name belongs to a link that nodenet did
@@ -16,23 +14,6 @@ import (
 func (l *Local) foreign(bridge, mac string) bool {
 	have, ok := l.Links[bridge]
 	return ok && have != mac
-}
-
-// foreignLinks returns the links without our alias by name, with the MAC if it
-// is a bridge.
-func foreignLinks(links []netlink.Link) map[string]string {
-	out := map[string]string{}
-	for _, l := range links {
-		a := l.Attrs()
-		switch {
-		case isOurs(l):
-		case l.Type() == bridgeType:
-			out[a.Name] = a.HardwareAddr.String()
-		default:
-			out[a.Name] = ""
-		}
-	}
-	return out
 }
 
 // Owns reports whether the link with an index is one that nodenet made, or the bridge to a LAN
@@ -56,7 +37,7 @@ func (o *Overlay) Owns(index int) (bool, error) {
 			}
 		}
 	}
-	return isOurs(l), nil
+	return link.IsOurs(l), nil
 }
 
 // Foreign reports whether a network has no bridge on this node because its name
@@ -65,23 +46,13 @@ func (p *Plan) Foreign(network string) bool {
 	return slices.ContainsFunc(p.Networks, func(n Network) bool { return n.Name == network && n.Foreign })
 }
 
-// ForeignLinks lists the links that nodenet did not make, by name, in the
-// network namespace of the calling thread.
-func ForeignLinks() (map[string]string, error) {
-	links, err := rtnl.Dump(netlink.LinkList)
-	if err != nil {
-		return nil, fmt.Errorf("list links: %w", err)
-	}
-	return foreignLinks(links), nil
-}
-
 // relinked reports whether a foreign link took or released a bridge's name since the
 // plan was derived: it must be derived again.
 func relinked(p *Plan, obs *Observed) bool {
 	foreign := func(bridge string) bool { l, ok := obs.Links[bridge]; return ok && !l.Ours }
 	return slices.ContainsFunc(p.Networks, func(n Network) bool {
 		if have, ok := obs.Links[n.Bridge]; n.Host {
-			br, isBridge := have.Kind.(Bridge)
+			br, isBridge := have.Kind.(link.Bridge)
 			return n.Foreign == (ok && isBridge && (br.Filters || len(n.VLANs) == 0))
 		}
 		_, planned := p.link(n.Bridge)

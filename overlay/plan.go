@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"nodenet/internal/state"
+	"nodenet/overlay/link"
 	"nodenet/spec"
 )
 
@@ -17,7 +18,7 @@ import (
 type Plan struct {
 	Rev       uint64 // of the View it was derived from
 	Networks  []Network
-	Links     []Link
+	Links     []link.Link
 	Uplinks   []Uplink
 	Ports     []Port
 	Members   []Member // bridges of ours in their VLANs
@@ -149,7 +150,7 @@ func (r Route) spec() string {
 	if r.OnLink {
 		b.WriteString(" onlink")
 	}
-	fmt.Fprintf(&b, " proto %d", Protocol)
+	fmt.Fprintf(&b, " proto %d", link.RouteProtocol)
 	if r.Table != 0 {
 		fmt.Fprintf(&b, " table %d", r.Table)
 	}
@@ -258,8 +259,8 @@ func (p Plan) String() string {
 func (p *Plan) sort() {
 	by := func(a, b string) int { return strings.Compare(a, b) }
 	slices.SortFunc(p.Networks, func(a, b Network) int { return by(a.Name, b.Name) })
-	slices.SortFunc(p.Links, func(a, b Link) int {
-		return cmp.Or(p.depth(a)-p.depth(b), kindIndex(a.Kind.Type())-kindIndex(b.Kind.Type()), by(a.Name, b.Name))
+	slices.SortFunc(p.Links, func(a, b link.Link) int {
+		return cmp.Or(p.depth(a)-p.depth(b), link.Order(a.Kind.Type())-link.Order(b.Kind.Type()), by(a.Name, b.Name))
 	})
 	slices.SortFunc(p.Routes, func(a, b Route) int { return compareRouteKeys(a.key(), b.key()) })
 	slices.SortFunc(p.Neighbors, compareNeighbors)
@@ -315,4 +316,33 @@ func compareRouteKeys(a, b routeKey) int {
 func (r Route) inKernel() Route {
 	return Route{Prefix: r.Prefix, Type: r.Type, Via: r.Via, Dev: r.Dev, OnLink: r.OnLink, Src: r.Src, Metric: r.Metric,
 		MTU: r.MTU, Table: r.Table}
+}
+
+// link returns the planned link of a name; false: there is none.
+func (p *Plan) link(name string) (link.Link, bool) {
+	i := slices.IndexFunc(p.Links, func(l link.Link) bool { return l.Name == name })
+	if i < 0 {
+		return link.Link{}, false
+	}
+	return p.Links[i], true
+}
+
+// Tunnel returns the name of the link by which a network leads to other nodes; empty: none.
+func (p *Plan) Tunnel(network string) string {
+	for _, l := range p.Links {
+		if l.Role() == link.Tunnel && l.Network == network {
+			return l.Name
+		}
+	}
+	return ""
+}
+
+// Tunnels returns the names of the links that lead to other nodes.
+func (p *Plan) Tunnels() (names []string) {
+	for _, l := range p.Links {
+		if l.Role() == link.Tunnel {
+			names = append(names, l.Name)
+		}
+	}
+	return names
 }

@@ -14,6 +14,7 @@ import (
 	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/netns"
 	"nodenet/internal/base/rtnl"
+	"nodenet/overlay/link"
 	"nodenet/spec"
 )
 
@@ -23,7 +24,7 @@ import (
 // plug makes the veth pair, both ends named and addressed and in their
 // namespaces by one request, and puts the host's end on the bridge.
 func (k *netlinkKernel) plug(a *spec.Attachment, i *spec.Interface, bridge int) error {
-	peer := Veth{Peer: i.Peer, MAC: i.MAC, MTU: i.MTU}
+	peer := link.Veth{Peer: i.Peer, MAC: i.MAC, MTU: i.MTU}
 	if i.Peer == "" {
 		ns, err := netns.Open(a.Netns)
 		if err != nil {
@@ -41,12 +42,12 @@ func (k *netlinkKernel) plug(a *spec.Attachment, i *spec.Interface, bridge int) 
 	if i.Trusted {
 		at.Group = spec.TrustedGroup // exempt from the rules about what workloads may send
 	}
-	err := k.h.LinkAdd(peer.make(at))
+	err := k.h.LinkAdd(peer.Make(at))
 	if errors.Is(err, unix.EEXIST) { // an earlier attachment may have left it
 		if err := k.removePort(a.EndpointID(i.Name)); err != nil {
 			return err
 		}
-		err = k.h.LinkAdd(peer.make(at))
+		err = k.h.LinkAdd(peer.Make(at))
 	}
 	if err != nil && i.Peer == "" { // the kernel does not say what is wrong with the namespace
 		if why := netns.In(a.Netns, func() error { return isFree(i.Name, a.Netns) }); why != nil {
@@ -70,13 +71,13 @@ func (k *netlinkKernel) join(i *spec.Interface, bridge int) error {
 	name := nl.NewRtAttr(unix.IFLA_IFNAME, nl.ZeroTerminated(i.HostIf))
 	up := nl.NewIfInfomsg(unix.AF_UNSPEC)
 	up.Flags, up.Change = unix.IFF_UP, unix.IFF_UP
-	_, err := k.request(unix.RTM_SETLINK, up, name, nl.NewRtAttr(unix.IFLA_IFALIAS, []byte(AliasPrefix+i.Network)),
+	_, err := k.request(unix.RTM_SETLINK, up, name, nl.NewRtAttr(unix.IFLA_IFALIAS, []byte(link.AliasPrefix+i.Network)),
 		nl.NewRtAttr(unix.IFLA_MASTER, nl.Uint32Attr(uint32(bridge))))
 	if err != nil {
 		return fmt.Errorf("put %s on bridge %s: %w", i.HostIf, i.Bridge, err)
 	}
 	info := nl.NewRtAttr(unix.IFLA_LINKINFO, nil)
-	info.AddRtAttr(nl.IFLA_INFO_SLAVE_KIND, []byte(bridgeType))
+	info.AddRtAttr(nl.IFLA_INFO_SLAVE_KIND, []byte(link.BridgeType))
 	mode := info.AddRtAttr(nl.IFLA_INFO_SLAVE_DATA, nil)
 	mode.AddRtAttr(nl.IFLA_BRPORT_MODE, []byte{1})
 	if i.Isolated {
@@ -128,7 +129,7 @@ func (k *netlinkKernel) removePort(endpoint string) error {
 	if err != nil {
 		return fmt.Errorf("find %s: %w", name, err)
 	}
-	if o := linkOf(l); o.role() != port || !o.Ours && o.MAC != hostMAC(endpoint) {
+	if o := link.Of(l); o.Role() != link.Port || !o.Ours && o.MAC != hostMAC(endpoint) {
 		return fmt.Errorf("link %s (%s) is in the way: %w", name, o.Kind.Type(), ErrForeign)
 	}
 	if err := k.unplug(l); err != nil {

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+
+	"nodenet/overlay/link"
 )
 
 // Port is a network card of the host as a port of a link of ours. Without a Master it is only
@@ -24,7 +26,7 @@ var errCarries = errors.New("it carries an address of the host")
 func (d *differ) cards() {
 	for _, p := range d.p.Ports {
 		if p.Master == "" {
-			d.set(Link{Name: p.Dev, Up: !d.obs.Links[p.Dev].Up})
+			d.set(link.Link{Name: p.Dev, Up: !d.obs.Links[p.Dev].Up})
 		}
 	}
 }
@@ -47,7 +49,7 @@ func (d *differ) hostPorts() {
 		case !there:
 			err = errors.New("there is no such device")
 		case l.Master == p.Master && !d.gone[p.Master]:
-			d.set(Link{Name: p.Dev, Up: !l.Up})
+			d.set(link.Link{Name: p.Dev, Up: !l.Up})
 			continue
 		case l.Master != "" && l.Master != p.Master:
 			err = fmt.Errorf("it is a port of %s", l.Master)
@@ -56,7 +58,7 @@ func (d *differ) hostPorts() {
 		case len(l.Addrs) > 0:
 			err = fmt.Errorf("%w, %s", errCarries, l.Addrs[0])
 		default:
-			d.set(Link{Name: p.Dev, Master: p.Master, Up: true})
+			d.set(link.Link{Name: p.Dev, Master: p.Master, Up: true})
 			continue
 		}
 		d.conflicts = append(d.conflicts, fmt.Errorf("%s is not a port of %s: %w", p.Dev, p.Master, err))
@@ -65,7 +67,7 @@ func (d *differ) hostPorts() {
 		l, there := d.obs.Links[dev]
 		was := d.p.former[dev]
 		master := d.obs.Links[l.Master]
-		ours := master.Ours && master.Kind.Type() != bridgeType // uplinks of bridges have a record of their own
+		ours := master.Ours && master.Kind.Type() != link.BridgeType // uplinks of bridges have a record of their own
 		unused := l.Master == "" && len(l.Addrs) == 0
 		if there && !planned[dev] && (ours || unused && l.Up != was.Up) {
 			d.minus("link", was.command(dev), func(k Kernel) error { return k.Release(dev, was) })

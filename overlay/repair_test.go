@@ -14,6 +14,7 @@ import (
 
 	"nodenet/internal/base/rtnl"
 	"nodenet/internal/state"
+	"nodenet/overlay/link"
 	"nodenet/spec"
 )
 
@@ -41,7 +42,7 @@ func TestDriftIsRepaired(t *testing.T) {
 		{"bridge deleted", byName("nn-pods", netlink.LinkDel)},
 		{"vxlan device down", byName("nv-pods", netlink.LinkSetDown)},
 		{"route deleted", func() error {
-			return netlink.RouteDel(&netlink.Route{Dst: rtnl.IPNet(block(1)), Protocol: Protocol})
+			return netlink.RouteDel(&netlink.Route{Dst: rtnl.IPNet(block(1)), Protocol: link.RouteProtocol})
 		}},
 		{"neighbour deleted", byName("nv-pods", func(l netlink.Link) error {
 			return netlink.NeighDel(&netlink.Neigh{LinkIndex: l.Attrs().Index, IP: []byte{192, 0, 2, 2}})

@@ -4,6 +4,8 @@ import (
 	"os"
 	"slices"
 	"strings"
+
+	"nodenet/overlay/host"
 )
 
 // hostSysctls plans the settings of the host as a whole. They are as few as
@@ -27,15 +29,15 @@ func (d *deriver) hostSysctls() {
 	d.p.Sysctls = append(d.p.Sysctls, Sysctl{Path: "net/netfilter/nf_conntrack_tcp_be_liberal", Value: "1"})
 	if v4 {
 		d.p.Sysctls = append(d.p.Sysctls,
-			Sysctl{Path: forwarding4, Value: "1"},
+			Sysctl{Path: host.Forwarding4, Value: "1"},
 			Sysctl{Path: "net/ipv4/conf/all/send_redirects", Value: "0"})
 	}
 	if v6 {
 		if d.l.UnderlayDev != "" {
 			d.p.Sysctls = append(d.p.Sysctls, Sysctl{Path: "net/ipv6/conf/" + d.l.UnderlayDev + "/accept_ra",
-				Value: "2", From: "1", Before: forwarding6})
+				Value: "2", From: "1", Before: host.Forwarding6})
 		}
-		d.p.Sysctls = append(d.p.Sysctls, Sysctl{Path: forwarding6, Value: "1"})
+		d.p.Sysctls = append(d.p.Sysctls, Sysctl{Path: host.Forwarding6, Value: "1"})
 	}
 }
 
@@ -62,7 +64,7 @@ func (s sysctlLog) current() (map[string]sysctlChange, error) {
 	for path, ch := range changes {
 		switch {
 		case ch.Boot == systemBoot():
-		case ch.Boot == "" && configured(path) != ch.Set:
+		case ch.Boot == "" && host.Configured(path) != ch.Set:
 			ch.Boot = systemBoot()
 			changes[path] = ch
 		default:
@@ -91,7 +93,7 @@ func (s sysctlLog) record(p *Plan, obs *Observed) error {
 		}
 		ch := sysctlChange{Before: obs.Sysctls[c.Path], Set: c.Value, Boot: systemBoot()}
 		for _, a := range obs.HostAddrs {
-			if v4 := a.Prefix.Addr().Is4(); c.Path == forwarding4 && v4 || c.Path == forwarding6 && !v4 {
+			if v4 := a.Prefix.Addr().Is4(); c.Path == host.Forwarding4 && v4 || c.Path == host.Forwarding6 && !v4 {
 				ch.Without = append(ch.Without, a.Dev)
 			}
 		}

@@ -8,6 +8,7 @@ import (
 
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/rtnl"
+	"nodenet/overlay/link"
 	"nodenet/spec"
 )
 
@@ -23,7 +24,7 @@ func (o *Overlay) TakeOver(bridge string, gateway netip.Addr) (mac string) {
 		return ""
 	}
 	br, err := k.h.LinkByName(bridge)
-	if err != nil || br.Type() != bridgeType || isOurs(br) {
+	if err != nil || br.Type() != link.BridgeType || link.IsOurs(br) {
 		return ""
 	}
 	addrs, err := hostaddr.Read(k.h, br, netlink.FAMILY_V4)

@@ -17,6 +17,7 @@ import (
 
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/rtnl"
+	"nodenet/overlay/link"
 	"nodenet/spec"
 )
 
@@ -171,7 +172,7 @@ func (o *Overlay) uplink(k *netlinkKernel, u Uplink, all map[string]*card, save 
 		return err
 	}
 	br, err := k.h.LinkByName(u.Bridge)
-	if err != nil || !isOurs(br) {
+	if err != nil || !link.IsOurs(br) {
 		return unlessGone(err) // the plan's links come first
 	}
 	old, boot := all[u.Dev], thisBoot()
@@ -283,7 +284,7 @@ func (k *netlinkKernel) configOf(l netlink.Link) (addrs []netip.Prefix, routes [
 		for _, n := range all {
 			r, ok := routeOf(n, nil)
 			if ok && n.LinkIndex == l.Attrs().Index && n.Type == unix.RTN_UNICAST && n.Protocol != unix.RTPROT_KERNEL &&
-				n.Protocol != unix.RTPROT_RA && n.Protocol != Protocol {
+				n.Protocol != unix.RTPROT_RA && n.Protocol != link.RouteProtocol {
 				routes = append(routes, hostRoute{r.Prefix, r.Via, r.OnLink, r.Src, r.Metric, r.Table, r.MTU, int(n.Protocol)})
 			}
 		}

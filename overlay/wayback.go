@@ -13,6 +13,7 @@ import (
 
 	"nodenet/internal/base/rtnl"
 	"nodenet/internal/state"
+	"nodenet/overlay/link"
 	"nodenet/spec"
 )
 
@@ -26,7 +27,7 @@ import (
 //
 // They come before the rules of VPNs, which may send everything else elsewhere.
 const (
-	rulesBegin = Protocol + iota
+	rulesBegin = link.RouteProtocol + iota
 	rulesWays
 	rulesEnd
 )
@@ -65,7 +66,7 @@ func (r Rule) String() string {
 	default:
 		s += " nop"
 	}
-	return s + fmt.Sprintf(" protocol %d", Protocol)
+	return s + fmt.Sprintf(" protocol %d", link.RouteProtocol)
 }
 
 // command adds or deletes the rule, with the verb add or del.
@@ -158,7 +159,7 @@ func (k *netlinkKernel) rules() (out []Rule, err error) {
 			return nil, err
 		}
 		for _, n := range rules {
-			if n.Protocol != Protocol {
+			if n.Protocol != link.RouteProtocol {
 				continue
 			}
 			r := Rule{V6: family == unix.AF_INET6, Pref: n.Priority, Iif: n.IifName, Mark: n.Mark, Table: n.Table,
@@ -175,7 +176,7 @@ func (k *netlinkKernel) rules() (out []Rule, err error) {
 
 func (r Rule) kernel() *netlink.Rule {
 	n := netlink.NewRule()
-	n.Family, n.Priority, n.IifName, n.Table, n.Protocol = unix.AF_INET, r.Pref, r.Iif, r.Table, Protocol
+	n.Family, n.Priority, n.IifName, n.Table, n.Protocol = unix.AF_INET, r.Pref, r.Iif, r.Table, link.RouteProtocol
 	if r.V6 {
 		n.Family = unix.AF_INET6
 	}

@@ -30,6 +30,8 @@ import (
 	"nodenet/lb"
 	"nodenet/lb/announce"
 	"nodenet/overlay"
+	"nodenet/overlay/host"
+	"nodenet/overlay/link"
 	"nodenet/test/fake"
 )
 
@@ -230,9 +232,9 @@ func newFakedNode(t *testing.T) (*Node, *record) {
 	n.alloc = ipam.NewAllocator(n.Store)
 	t.Cleanup(n.alloc.Close)
 	n.host.local = overlay.Local{
-		Self: n.Self, Underlay: netip.MustParseAddr("192.0.2.1"), UnderlayDev: "eth0", OnLink: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")},
+		Self:         n.Self,
 		ServiceRange: n.Config.ServiceRange.Prefix, Resolver: n.Config.ServiceRange.DNS, Advertise: netip.MustParseAddr("192.0.2.1"),
-	}
+		Net: host.Net{Underlay: netip.MustParseAddr("192.0.2.1"), UnderlayDev: "eth0", OnLink: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}}}
 	var err error
 	n.identity, err = gossip.LoadIdentity(n.dir)
 	must(err)
@@ -283,10 +285,10 @@ func (noSockets) DialContext(context.Context, string, string) (net.Conn, error) 
 type noLinks struct{}
 
 func (noLinks) Observe(*overlay.Plan) (overlay.Observed, error) { return overlay.Observed{}, nil }
-func (noLinks) AddLink(overlay.Link) error                      { return nil }
+func (noLinks) AddLink(link.Link) error                         { return nil }
 func (noLinks) Release(string, overlay.FormerPort) error        { return nil }
 func (noLinks) DelLink(string) error                            { return nil }
-func (noLinks) SetLink(overlay.Link) error                      { return nil }
+func (noLinks) SetLink(link.Link) error                         { return nil }
 func (noLinks) AddAddr(string, netip.Prefix) error              { return nil }
 func (noLinks) DelAddr(string, netip.Prefix) error              { return nil }
 func (noLinks) SetNeighbor(overlay.Neighbor) error              { return nil }

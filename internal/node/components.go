@@ -30,6 +30,7 @@ import (
 	"nodenet/lb"
 	"nodenet/lb/announce"
 	"nodenet/overlay"
+	"nodenet/overlay/conntrack"
 )
 
 // components keep something outside the process equal to the state.
@@ -67,7 +68,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 	if n.sockets, err = fdstore.OpenSystemd(log("sockets")); err != nil {
 		return err
 	}
-	lbOptions := lb.Options{Logger: log("lb"), Registry: reg, Conntrack: n.overlay.Conntrack(), Part: n.parts.of("lb"),
+	lbOptions := lb.Options{Logger: log("lb"), Registry: reg, Conntrack: conntrack.Table{}, Part: n.parts.of("lb"),
 		SlowPath: n.Config.Node.SlowPath,
 		Host:     func() (lb.Host, error) { return containerHost(n.dir, n.Config.ServiceRange.DNS) },
 		Moved:    func(hostIf string) { n.attachments.Follow(context.Background(), hostIf) }}

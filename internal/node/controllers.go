@@ -40,6 +40,7 @@ import (
 	"nodenet/lb"
 	"nodenet/lb/announce"
 	"nodenet/overlay"
+	"nodenet/overlay/conntrack"
 	"nodenet/spec"
 )
 
@@ -171,7 +172,7 @@ func (n *Node) record(cfg *config.Config) state.Node {
 
 // translated lists the connections whose destination this host translated.
 func translated() (iter.Seq[service.Flow], error) {
-	list, err := overlay.Conntrack{}.Translated()
+	list, err := conntrack.Table{}.Translated()
 	return func(yield func(service.Flow) bool) {
 		for _, c := range list {
 			if !yield(service.Flow{Proto: c.Proto, Dest: c.Dest, Target: c.Target}) {

@@ -13,11 +13,12 @@ import (
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/state"
 	"nodenet/overlay"
+	"nodenet/overlay/host"
 	"nodenet/spec"
 )
 
-// host has the node's own addresses, from the host's interfaces.
-type host struct {
+// ownAddrs has the node's own addresses, from the host's interfaces.
+type ownAddrs struct {
 	cfg  *config.Config
 	self state.NodeID
 	// reached returns the addresses of this host at which peers were connected, the
@@ -32,21 +33,21 @@ type host struct {
 }
 
 // now returns the newest observation.
-func (h *host) now() overlay.Local {
+func (h *ownAddrs) now() overlay.Local {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.local
 }
 
 // place writes into a record where this node is now.
-func (h *host) place(rec *state.Node) {
+func (h *ownAddrs) place(rec *state.Node) {
 	l := h.now()
 	rec.Advertise, rec.Underlay, rec.OnLink = l.Advertise, l.Underlay, l.OnLink
 }
 
 // await looks until the interface that carries the node's addresses is there: at
 // boot the daemon may be up before the network is.
-func (h *host) await() error {
+func (h *ownAddrs) await() error {
 	var err error
 	for range 50 {
 		if err = h.look(); err == nil {
@@ -59,10 +60,11 @@ func (h *host) await() error {
 
 // look finds the interface that carries the node's addresses. After an error
 // they stay as they were.
-func (h *host) look() error {
+func (h *ownAddrs) look() error {
 	h.looking.Lock()
 	defer h.looking.Unlock()
-	l, err := h.find()
+	found, err := h.find()
+	l := overlay.Local{Net: found}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.err = err; err != nil {
@@ -83,7 +85,9 @@ func (h *host) look() error {
 }
 
 // fixed reports whether the Nodefile names the node's address.
-func (h *host) fixed() bool { return h.cfg.Node.Advertise.IsValid() || h.cfg.Node.Underlay.IsValid() }
+func (h *ownAddrs) fixed() bool {
+	return h.cfg.Node.Advertise.IsValid() || h.cfg.Node.Underlay.IsValid()
+}
 
 // find chooses the node's address. Without one in the Nodefile it is the first of these:
 //   - where peers were connected: that one works for certain
@@ -92,31 +96,31 @@ func (h *host) fixed() bool { return h.cfg.Node.Advertise.IsValid() || h.cfg.Nod
 //
 // An address that is gone may come back with its card, so a node that has peers keeps it
 // until one is connected at another.
-func (h *host) find() (l overlay.Local, err error) {
+func (h *ownAddrs) find() (l host.Net, err error) {
 	if h.fixed() {
 		want := h.cfg.Node.Advertise
 		if want.IsValid() && !slices.Contains(hostaddr.IPs(), want) {
 			return l, fmt.Errorf("no interface of this host has %s, the `advertise` address of the Nodefile", want)
 		}
-		return overlay.ObserveLocal(cmp.Or(h.cfg.Node.Underlay, want))
+		return host.Observe(cmp.Or(h.cfg.Node.Underlay, want))
 	}
 	reached, was := h.reached(), h.now()
 	for _, a := range reached {
-		if l, err = overlay.ObserveLocal(a); err == nil {
+		if l, err = host.Observe(a); err == nil {
 			return l, nil
 		}
 	}
 	if err == nil || !was.Underlay.IsValid() {
-		return overlay.ObserveLocal(netip.Addr{})
+		return host.Observe(netip.Addr{})
 	}
-	if l, e := overlay.ObserveSuccessor(was); e == nil {
+	if l, e := host.ObserveSuccessor(was.Net); e == nil {
 		return l, nil
 	}
 	return l, err
 }
 
 // status is a line of the status while the node's address is missing.
-func (h *host) status(rev uint64) (api.SubsystemStatus, bool) {
+func (h *ownAddrs) status(rev uint64) (api.SubsystemStatus, bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.err == nil {

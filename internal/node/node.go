@@ -73,7 +73,7 @@ type Node struct {
 	db       *disk.DB
 	alloc    *ipam.Allocator
 	clock    controller.Clock
-	host     host
+	host     ownAddrs
 	sync     syncer
 	leave    chan struct{} // closed when the node has left the cluster
 	ends     atomic.Bool   // the daemon waits for the last web requests

@@ -7,6 +7,7 @@ import (
 	"nodenet/api"
 	"nodenet/config"
 	"nodenet/overlay"
+	"nodenet/overlay/host"
 	"nodenet/spec"
 )
 
@@ -38,7 +39,7 @@ func firstOverlaps(cfg *config.Config, log *slog.Logger) []overlay.Overlap {
 // The daemon starts all the same, but before the first start a range is still easy to
 // change. Without access to netlink the list is empty.
 func hostNotices(cfg *config.Config) []string {
-	foreign, err := overlay.ForeignLinks()
+	foreign, err := host.ForeignLinks()
 	if err != nil {
 		return nil
 	}

@@ -19,6 +19,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/lb"
 	"nodenet/overlay"
+	"nodenet/overlay/host"
 	"nodenet/spec"
 )
 
@@ -62,7 +63,7 @@ func (n *Node) whyDropped() func(port uint16, from netip.Addr) (cause, fix strin
 	drops := map[uint16][]lb.InputDrop{}
 	return func(port uint16, from netip.Addr) (cause, fix string) {
 		dev := n.host.now().UnderlayDev
-		if _, back, err := overlay.IsLocal(from); err == nil && back != dev && from.Is4() && strictSource(dev) {
+		if _, back, err := host.IsLocal(from); err == nil && back != dev && from.Is4() && strictSource(dev) {
 			return fmt.Sprintf("they come in by %s, the way back is %s, and rp_filter is strict", dev, back),
 				fmt.Sprintf("correct the route that `ip route get %s` shows; if it is right, sysctl -w "+
 					"net.ipv4.conf.%s.rp_filter=2", from, dev)

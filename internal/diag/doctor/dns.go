@@ -12,7 +12,8 @@ import (
 
 	"nodenet/api"
 	"nodenet/dns"
-	"nodenet/overlay"
+	"nodenet/overlay/conntrack"
+	"nodenet/overlay/host"
 )
 
 // checkDNS asks over the network path that a workload's resolver takes. It proves
@@ -50,7 +51,7 @@ func (x *exam) checkDNS() []api.Check {
 }
 
 func checkLocal(resolver netip.Addr) api.Check {
-	local, dev, err := overlay.IsLocal(resolver)
+	local, dev, err := host.IsLocal(resolver)
 	switch {
 	case err != nil:
 		return fail("dns address", "", "%v", err)
@@ -69,11 +70,11 @@ func checkUntracked(client, server netip.AddrPort) api.Check {
 	const fix = "the tables inet nodenet and nodenet-hold exempt port 53 of the resolver: see the lb line above, and " +
 		"whether another ruleset tracks or translates it before (`nft list ruleset`, priority below -300)"
 	client = netip.AddrPortFrom(client.Addr().Unmap(), client.Port())
-	flows, err := overlay.Conntrack{}.Flows(server)
+	flows, err := conntrack.Table{}.Flows(server)
 	if err != nil {
 		return warn(name, "load the kernel module nf_conntrack_netlink", "%v", err)
 	}
-	flows = slices.DeleteFunc(flows, func(c overlay.Connection) bool { return c.Proto != unix.IPPROTO_UDP })
+	flows = slices.DeleteFunc(flows, func(c conntrack.Connection) bool { return c.Proto != unix.IPPROTO_UDP })
 	for _, f := range flows {
 		if f.Src == client {
 			detail := fmt.Sprintf("a question from %s to %s is tracked", client, server)

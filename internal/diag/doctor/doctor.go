@@ -20,7 +20,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/lb"
 	"nodenet/lb/announce"
-	"nodenet/overlay"
+	"nodenet/overlay/link"
 	"nodenet/spec"
 )
 
@@ -33,7 +33,7 @@ func Offline() []api.Check {
 // its own.
 func checkKernel() (out []api.Check) {
 	var working []string
-	for _, f := range overlay.ProbeKernel() {
+	for _, f := range link.Probe() {
 		if f.Err != nil {
 			out = append(out, fail("kernel: "+f.Name, f.Fix, "%v", f.Err))
 		} else {

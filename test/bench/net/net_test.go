@@ -18,6 +18,7 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/overlay"
+	"nodenet/overlay/host"
 	"nodenet/spec"
 	"nodenet/test/needs"
 	"nodenet/test/scenario"
@@ -93,11 +94,11 @@ func TestRoutes(t *testing.T) {
 			t.Fatalf("ip %s: %v: %s", line, err, out)
 		}
 	}
-	l, err := overlay.ObserveLocal(netip.MustParseAddr("172.16.255.1"))
+	found, err := host.Observe(netip.MustParseAddr("172.16.255.1"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.Self, l.ServiceRange, l.Marks = "self", netip.MustParsePrefix("10.96.0.0/12"), 0xff000000
+	l := overlay.Local{Net: found, Self: "self", ServiceRange: netip.MustParsePrefix("10.96.0.0/12"), Marks: 0xff000000}
 	o, err := overlay.New(overlay.Options{StateDir: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)

@@ -1,4 +1,4 @@
-package overlay
+package link
 
 import (
 	"maps"
@@ -18,9 +18,9 @@ var macvlanModes = map[string]netlink.MacvlanMode{"bridge": netlink.MACVLAN_MODE
 	"private": netlink.MACVLAN_MODE_PRIVATE, "vepa": netlink.MACVLAN_MODE_VEPA}
 
 func (Macvlan) Type() string   { return spec.LinkMacvlan }
-func (m Macvlan) args() string { return "mode " + m.Mode }
+func (m Macvlan) Args() string { return "mode " + m.Mode }
 
-func (m Macvlan) make(a netlink.LinkAttrs) netlink.Link {
+func (m Macvlan) Make(a netlink.LinkAttrs) netlink.Link {
 	return &netlink.Macvlan{LinkAttrs: a, Mode: macvlanModes[m.Mode]}
 }
 

@@ -1,4 +1,7 @@
-package overlay
+// Package host finds out what the machine has without nodenet: the address by which other nodes reach it, its
+// links, and the settings that it boots with. It changes nothing. The host is the network namespace of the
+// calling thread.
+package host
 
 import (
 	"cmp"
@@ -14,16 +17,32 @@ import (
 
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/rtnl"
-	"nodenet/spec"
+	"nodenet/overlay/link"
 )
 
-// hostNet is the links and addresses of the calling thread's network namespace.
-type hostNet struct {
+// Net is the host's place in its network.
+type Net struct {
+	Underlay    netip.Addr     // VTEP address and source of plain routes
+	UnderlayDev string         // the device that carries it
+	UnderlayMTU int            // bytes; 0: 1500
+	OnLink      []netip.Prefix // of UnderlayDev
+	// Reachable are the addresses at which other machines may reach this host,
+	// private ones first; among those Underlay.
+	Reachable []netip.Addr
+	// Links are the host's links that nodenet did not make, by name, with the MAC
+	// if it is a bridge.
+	Links map[string]string
+	// Devices are the links of the host and of nodenet, by name.
+	Devices map[string]Device
+}
+
+// listing is the links and addresses of the calling thread's network namespace.
+type listing struct {
 	links map[int]netlink.Link // by index
 	addrs []hostaddr.Addr
 }
 
-func observeHost() (*hostNet, error) {
+func list() (*listing, error) {
 	links, err := rtnl.Dump(netlink.LinkList)
 	if err != nil {
 		return nil, fmt.Errorf("list links: %w", err)
@@ -32,23 +51,20 @@ func observeHost() (*hostNet, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
-	h := &hostNet{links: map[int]netlink.Link{}, addrs: addrs}
+	h := &listing{links: map[int]netlink.Link{}, addrs: addrs}
 	for _, l := range links {
 		h.links[l.Attrs().Index] = l
 	}
 	return h, nil
 }
 
-// ObserveLocal finds the device that carries the address want, or with a zero
-// want the source address of the default route, or without one the only
-// address that the host has, in the network namespace of
-// the calling thread. It fills Underlay, UnderlayDev, UnderlayMTU, OnLink, Reachable
-// Links and Devices, and waits for nothing: a host whose address has yet to come gets an error
-// with the last two, and may ask again.
-func ObserveLocal(want netip.Addr) (Local, error) {
-	h, err := observeHost()
+// Observe finds the device that carries the address want. With a zero want it takes the source address of the
+// default route, or without one the only address that the host has. It waits for nothing: a host whose address
+// has yet to come gets an error with Links and Devices, and may ask again.
+func Observe(want netip.Addr) (Net, error) {
+	h, err := list()
 	if err != nil {
-		return Local{}, err
+		return Net{}, err
 	}
 	if want = want.Unmap(); want.IsValid() {
 		l, err := h.local(want, 0)
@@ -69,16 +85,16 @@ func ObserveLocal(want netip.Addr) (Local, error) {
 }
 
 // seen is what is known of a host without an address.
-func (h *hostNet) seen() Local {
-	return Local{Links: foreignLinks(slices.Collect(maps.Values(h.links))), Devices: h.devices()}
+func (h *listing) seen() Net {
+	return Net{Links: foreignLinks(slices.Collect(maps.Values(h.links))), Devices: h.devices()}
 }
 
-// ObserveSuccessor is ObserveLocal for an address that took the place of was.Underlay on
+// ObserveSuccessor is Observe for an address that took the place of was.Underlay on
 // its device, as after a DHCP server gave another one.
-func ObserveSuccessor(was Local) (Local, error) {
-	h, err := observeHost()
+func ObserveSuccessor(was Net) (Net, error) {
+	h, err := list()
 	if err != nil {
-		return Local{}, err
+		return Net{}, err
 	}
 	for _, a := range h.reachable() {
 		if h.links[a.Link].Attrs().Name == was.UnderlayDev && a.IP().Is4() == was.Underlay.Is4() {
@@ -89,19 +105,19 @@ func ObserveSuccessor(was Local) (Local, error) {
 }
 
 // local describes the host by its address on a device; dev 0: on any.
-func (h *hostNet) local(addr netip.Addr, dev int) (Local, error) {
+func (h *listing) local(addr netip.Addr, dev int) (Net, error) {
 	for _, a := range h.addrs {
 		if a.IP() == addr && (dev == 0 || dev == a.Link) {
 			dev = a.Link
 			break
 		}
 	}
-	link, ok := h.links[dev]
+	on, ok := h.links[dev]
 	if !ok {
 		return h.seen(), fmt.Errorf("no interface of this host has the address %s", addr)
 	}
 	l := h.seen()
-	l.Underlay, l.UnderlayDev, l.UnderlayMTU, l.Reachable = addr, link.Attrs().Name, link.Attrs().MTU, []netip.Addr{addr}
+	l.Underlay, l.UnderlayDev, l.UnderlayMTU, l.Reachable = addr, on.Attrs().Name, on.Attrs().MTU, []netip.Addr{addr}
 	for _, a := range h.reachable() {
 		if ip := a.IP(); !slices.Contains(l.Reachable, ip) {
 			l.Reachable = append(l.Reachable, ip)
@@ -109,7 +125,7 @@ func (h *hostNet) local(addr netip.Addr, dev int) (Local, error) {
 	}
 	isPrivate := slices.DeleteFunc(slices.Clone(l.Reachable), func(a netip.Addr) bool { return !a.IsPrivate() })
 	l.Reachable = append(isPrivate, slices.DeleteFunc(l.Reachable, netip.Addr.IsPrivate)...)
-	if link.Attrs().Flags&net.FlagLoopback != 0 {
+	if on.Attrs().Flags&net.FlagLoopback != 0 {
 		return l, nil // no other node is on it
 	}
 	for _, a := range h.addrs {
@@ -119,25 +135,22 @@ func (h *hostNet) local(addr netip.Addr, dev int) (Local, error) {
 			l.OnLink = append(l.OnLink, p.Masked())
 		}
 	}
-	slices.SortFunc(l.OnLink, comparePrefixes)
+	slices.SortFunc(l.OnLink, netip.Prefix.Compare)
 	return l, nil
 }
 
-// isUplink reports whether a bridge of ours carries the host's addresses on a LAN.
-func isUplink(l netlink.Link) bool { return l.Attrs().Group == spec.UplinkGroup }
-
 // reachable lists the addresses at which other machines may reach this host. Those of
 // bridges that lead to nothing but containers and virtual machines are none, whoever made them.
-func (h *hostNet) reachable() []hostaddr.Addr {
+func (h *listing) reachable() []hostaddr.Addr {
 	uplink := map[int]bool{} // bridges with a port that is a network card
 	for _, l := range h.links {
-		if r := roleOf(l.Type()); r != port && r != tunnel && l.Type() != "tuntap" {
+		if r := link.RoleOf(l.Type()); r != link.Port && r != link.Tunnel && l.Type() != "tuntap" {
 			uplink[l.Attrs().MasterIndex] = true
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(h.addrs), func(a hostaddr.Addr) bool {
 		l, ok := h.links[a.Link]
-		if !ok || a.Scope != unix.RT_SCOPE_UNIVERSE || !isUplink(l) && (isOurs(l) || l.Type() == bridgeType &&
+		if !ok || a.Scope != unix.RT_SCOPE_UNIVERSE || !link.IsUplink(l) && (link.IsOurs(l) || l.Type() == link.BridgeType &&
 			!uplink[a.Link]) {
 			return true
 		}
@@ -153,7 +166,7 @@ func (h *hostNet) reachable() []hostaddr.Addr {
 
 // defaultSource returns the source address and device of the best default
 // route, IPv4 before IPv6.
-func (h *hostNet) defaultSource() (netip.Addr, int, error) {
+func (h *listing) defaultSource() (netip.Addr, int, error) {
 	for _, family := range rtnl.Families {
 		routes, err := rtnl.Dump(func() ([]netlink.Route, error) { return netlink.RouteList(nil, family) })
 		if err != nil {
@@ -161,7 +174,7 @@ func (h *hostNet) defaultSource() (netip.Addr, int, error) {
 		}
 		routes = slices.DeleteFunc(routes, func(r netlink.Route) bool {
 			p, ok := rtnl.PrefixOf(r.Dst)
-			return !ok || p.Bits() > 0 || r.Type != unix.RTN_UNICAST || r.Protocol == Protocol
+			return !ok || p.Bits() > 0 || r.Type != unix.RTN_UNICAST || r.Protocol == link.RouteProtocol
 		})
 		slices.SortStableFunc(routes, func(a, b netlink.Route) int { return cmp.Compare(a.Priority, b.Priority) })
 		for _, r := range routes {

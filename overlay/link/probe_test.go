@@ -1,4 +1,4 @@
-package overlay
+package link
 
 import (
 	"net"
@@ -7,13 +7,13 @@ import (
 	"nodenet/test/needs"
 )
 
-func TestProbeKernel(t *testing.T) {
+func TestProbe(t *testing.T) {
 	needs.Root(t, "makes a network namespace")
 	before, err := net.Interfaces()
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, f := range ProbeKernel() {
+	for _, f := range Probe() {
 		if f.Err != nil {
 			t.Errorf("%s: %v", f.Name, f.Err)
 		}

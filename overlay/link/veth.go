@@ -1,4 +1,4 @@
-package overlay
+package link
 
 import (
 	"net"
@@ -16,10 +16,10 @@ type Veth struct {
 }
 
 func (Veth) Type() string           { return "veth" }
-func (v Veth) args() string         { return "peer name " + v.Peer }
+func (v Veth) Args() string         { return "peer name " + v.Peer }
 func (Veth) read(netlink.Link) Kind { return Veth{} }
 
-func (v Veth) make(a netlink.LinkAttrs) netlink.Link {
+func (v Veth) Make(a netlink.LinkAttrs) netlink.Link {
 	l := netlink.NewVeth(a)
 	l.PeerName, l.PeerMTU = v.Peer, uint32(v.MTU)
 	if m, err := net.ParseMAC(v.MAC); err == nil {

@@ -1,4 +1,4 @@
-package overlay
+package link
 
 import (
 	"github.com/vishvananda/netlink"
@@ -11,7 +11,7 @@ import (
 type Dummy struct{}
 
 func (Dummy) Type() string                          { return spec.LinkDummy }
-func (Dummy) args() string                          { return "" }
-func (Dummy) make(a netlink.LinkAttrs) netlink.Link { return &netlink.Dummy{LinkAttrs: a} }
+func (Dummy) Args() string                          { return "" }
+func (Dummy) Make(a netlink.LinkAttrs) netlink.Link { return &netlink.Dummy{LinkAttrs: a} }
 func (Dummy) read(netlink.Link) Kind                { return Dummy{} }
 func (Dummy) declare(*spec.Link) Kind               { return Dummy{} }

@@ -1,4 +1,4 @@
-package overlay
+package link
 
 import (
 	"github.com/vishvananda/netlink"
@@ -16,9 +16,9 @@ type Bond struct {
 const miimon = 100
 
 func (Bond) Type() string   { return spec.LinkBond }
-func (b Bond) args() string { return "mode " + b.Mode + " miimon 100" }
+func (b Bond) Args() string { return "mode " + b.Mode + " miimon 100" }
 
-func (b Bond) make(a netlink.LinkAttrs) netlink.Link {
+func (b Bond) Make(a netlink.LinkAttrs) netlink.Link {
 	l := netlink.NewLinkBond(a)
 	l.Mode, l.Miimon = netlink.StringToBondMode(b.Mode), miimon
 	if l.Mode == netlink.BOND_MODE_802_3AD || l.Mode == netlink.BOND_MODE_BALANCE_XOR {

@@ -1,4 +1,4 @@
-package overlay
+package link
 
 import (
 	"fmt"
@@ -16,9 +16,9 @@ type Feature struct {
 	Fix  string
 }
 
-// ProbeKernel tries each kind of link that the overlay makes, in a network
+// Probe tries each kind of link that the overlay makes, in a network
 // namespace of its own.
-func ProbeKernel() (out []Feature) {
+func Probe() (out []Feature) {
 	err := netns.Alone(func() error {
 		out = probeLinks()
 		return nil
@@ -29,13 +29,13 @@ func ProbeKernel() (out []Feature) {
 
 func probeLinks() (out []Feature) {
 	for i, k := range kinds {
-		if k.role == wanted || k.Type() == tapType { // the host may have no /dev/net/tun, and no virtual machines
+		if k.role == Wanted || k.Type() == TapType { // the host may have no /dev/net/tun, and no virtual machines
 			continue
 		}
 		f := Feature{Name: k.Type()}
 		a := netlink.NewLinkAttrs()
 		a.Name = fmt.Sprintf("probe%d", i)
-		if err := netlink.LinkAdd(k.make(a)); err != nil {
+		if err := netlink.LinkAdd(k.Make(a)); err != nil {
 			f.Err, f.Fix = fmt.Errorf("make a %s link: %w", f.Name, err), "modprobe "+f.Name
 		}
 		out = append(out, f)

@@ -1,4 +1,6 @@
-package overlay
+// Package conntrack reads and changes the kernel's connection tracking table. The netlink library
+// reads ports of TCP and UDP only, so this package has a parser of its own.
+package conntrack
 
 import (
 	"bytes"
@@ -14,14 +16,9 @@ import (
 	"nodenet/internal/base/rtnl"
 )
 
-// Conntrack is the connection tracking table of the daemon's network namespace. It is
-// safe for concurrent use. Most methods read all flows of an IP version: ctnetlink
-// cannot filter by the address that answers. The netlink library reads ports of TCP and
-// UDP only, so this file has a parser of its own.
-type Conntrack struct{}
-
-// Conntrack returns the connection tracking table of the host.
-func (o *Overlay) Conntrack() Conntrack { return Conntrack{} }
+// Table is the table of the calling thread's network namespace. It is safe for concurrent use. Most methods
+// read all flows of an IP version: ctnetlink cannot filter by the address that answers.
+type Table struct{}
 
 // Connection is a tracked connection. Where Target differs from Dest, the destination
 // was translated.
@@ -32,7 +29,7 @@ type Connection struct {
 }
 
 // Translated lists the open connections whose destination this host translated.
-func (Conntrack) Translated() (out []Connection, err error) {
+func (Table) Translated() (out []Connection, err error) {
 	for _, family := range rtnl.Families {
 		err := eachFlow(uint8(family), 0, nil, func(msg []byte, c Connection) {
 			if c.Dest != c.Target && !closed(msg) {
@@ -47,7 +44,7 @@ func (Conntrack) Translated() (out []Connection, err error) {
 }
 
 // Flows returns the tracked connections to a destination.
-func (Conntrack) Flows(dst netip.AddrPort) (out []Connection, err error) {
+func (Table) Flows(dst netip.AddrPort) (out []Connection, err error) {
 	err = eachFlow(uint8(rtnl.FamilyOf(dst.Addr())), 0, nil, func(_ []byte, c Connection) {
 		if c.Dest == dst {
 			out = append(out, c)
@@ -60,12 +57,12 @@ func (Conntrack) Flows(dst netip.AddrPort) (out []Connection, err error) {
 // and returns how many there were. An unspecified address stands for all of its IP
 // version, port 0 for all ports. stale gets the destination of the first packet and the
 // source of the answers.
-func (Conntrack) Delete(proto uint8, to netip.AddrPort, stale func(dst, backend netip.AddrPort) bool) (int, error) {
+func (Table) Delete(proto uint8, to netip.AddrPort, stale func(dst, backend netip.AddrPort) bool) (int, error) {
 	return change(uint8(rtnl.FamilyOf(to.Addr())), proto, flowFilter(proto, to), stale, deletion)
 }
 
 // Mark sets bits of the marks of the flows that Delete would delete.
-func (Conntrack) Mark(proto uint8, to netip.AddrPort, bits uint32, stale func(dst, backend netip.AddrPort) bool) (int, error) {
+func (Table) Mark(proto uint8, to netip.AddrPort, bits uint32, stale func(dst, backend netip.AddrPort) bool) (int, error) {
 	family := uint8(rtnl.FamilyOf(to.Addr()))
 	return change(family, proto, flowFilter(proto, to), stale, func(msg []byte) *nl.NetlinkRequest {
 		req := conntrackRequest(family, nl.IPCTNL_MSG_CT_NEW, unix.NLM_F_ACK) // changes it, without NLM_F_CREATE
@@ -83,7 +80,7 @@ func (Conntrack) Mark(proto uint8, to netip.AddrPort, bits uint32, stale func(ds
 
 // DeleteMarked deletes all flows that have these bits in their marks, and returns how many
 // there were.
-func (Conntrack) DeleteMarked(bits uint32) (n int, err error) {
+func (Table) DeleteMarked(bits uint32) (n int, err error) {
 	for _, family := range rtnl.Families {
 		all := func(netip.AddrPort, netip.AddrPort) bool { return true }
 		k, e := change(uint8(family), 0, markAttrs(bits), all, deletion)

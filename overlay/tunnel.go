@@ -11,72 +11,12 @@ import (
 
 	"nodenet/internal/base/rtnl"
 	"nodenet/internal/state"
+	"nodenet/overlay/link"
 	"nodenet/spec"
 )
 
-// VXLAN is the kind of a network's tunnel device. Without learning and flooding it knows the
-// other nodes only; see segment.go for the rest.
-type VXLAN struct {
-	VNI      uint32
-	Port     uint16 // UDP
-	Local    netip.Addr
-	Learning bool // it is a port of an Ethernet segment's bridge
-	TTL      int  // 0: the kernel's choice
-	// Group gets broadcasts, by the device Lower. Zero: entries say who gets them.
-	Group netip.Addr
-	Lower string
-}
-
 // ViaTunnel is the way to a block by a tunnel device.
 const ViaTunnel = "vxlan"
-
-func (VXLAN) Type() string { return "vxlan" }
-
-func (v VXLAN) args() string {
-	learning := "nolearning"
-	if v.Learning {
-		learning = "learning"
-	}
-	s := fmt.Sprintf("%s local %s %s", v.claim(), v.Local, learning)
-	if v.Group.IsValid() {
-		s += fmt.Sprintf(" group %s dev %s", v.Group, v.Lower)
-	}
-	if v.TTL != 0 {
-		s += fmt.Sprintf(" ttl %d", v.TTL)
-	}
-	return s
-}
-
-func (v VXLAN) claim() string { return fmt.Sprintf("id %d dstport %d", v.VNI, v.Port) }
-
-// below returns the device whose index make finds as the link's parent.
-func (v VXLAN) below() string { return v.Lower }
-
-func (v VXLAN) on(l netlink.Link, names map[int]string) Kind {
-	if x, ok := l.(*netlink.Vxlan); ok {
-		v.Lower = names[x.VtepDevIndex]
-	}
-	return v
-}
-
-func (v VXLAN) make(a netlink.LinkAttrs) netlink.Link {
-	l := &netlink.Vxlan{LinkAttrs: a, VxlanId: int(v.VNI), SrcAddr: v.Local.AsSlice(), Port: int(v.Port),
-		Learning: v.Learning, UDPCSum: v.Local.Is6(), TTL: v.TTL, Group: v.Group.AsSlice(), VtepDevIndex: a.ParentIndex}
-	l.ParentIndex = 0
-	return l
-}
-
-func (VXLAN) read(l netlink.Link) Kind {
-	x, ok := l.(*netlink.Vxlan)
-	if !ok {
-		return VXLAN{}
-	}
-	v := VXLAN{VNI: uint32(x.VxlanId), Port: uint16(x.Port), Local: rtnl.AddrOf(x.SrcAddr), Learning: x.Learning, TTL: x.TTL}
-	if g := rtnl.AddrOf(x.Group); g.IsValid() && !g.IsUnspecified() {
-		v.Group = g
-	}
-	return v
-}
 
 // tunnelOverhead is how many bytes a tunnel takes from the underlay's MTU:
 // inner Ethernet 14, VXLAN 8, UDP 8, IPv4 20 or IPv6 40.
@@ -98,8 +38,8 @@ func (d *deriver) tunnel(n *state.NetworkView, mtu int, gateway netip.Addr) {
 			"network %s: no underlay address for VXLAN", n.Name)
 		return
 	}
-	v := VXLAN{VNI: n.TunnelID, Port: n.TunnelPort(), Local: d.l.Underlay}
-	l := Link{Name: tunnelName(n.Name), Network: n.Name, MAC: d.l.Self.VTEPMAC().String(), MTU: mtu, Up: true}
+	v := link.VXLAN{VNI: n.TunnelID, Port: n.TunnelPort(), Local: d.l.Underlay}
+	l := link.Link{Name: tunnelName(n.Name), Network: n.Name, MAC: d.l.Self.VTEPMAC().String(), MTU: mtu, Up: true}
 	if gateway.Is4() && gateway != d.l.Underlay {
 		l.Addrs = []netip.Prefix{netip.PrefixFrom(gateway, 32)}
 	}
@@ -123,7 +63,7 @@ func (d *deriver) tunnel(n *state.NetworkView, mtu int, gateway netip.Addr) {
 //     The larger of this and "all" counts, so 2 always wins. On a device without an
 //     address the kernel (fib_validate_source) takes loose for strict, hence 0 there.
 //   - addr_gen_mode 1: no link-local address.
-func (d *deriver) tunnelSysctls(l Link) {
+func (d *deriver) tunnelSysctls(l link.Link) {
 	dev, filter := l.Name, "0"
 	if len(l.Addrs) > 0 {
 		filter = "2"
@@ -146,8 +86,8 @@ func fixTunnel(err error) string {
 }
 
 // inUse adds to the error of a tunnel, whose UDP socket is opened when it is set up, who has the port.
-func (k *netlinkKernel) inUse(kind Kind, err error) error {
-	v, ok := kind.(VXLAN)
+func (k *netlinkKernel) inUse(kind link.Kind, err error) error {
+	v, ok := kind.(link.VXLAN)
 	if !ok || !errors.Is(err, unix.EADDRINUSE) {
 		return err
 	}
@@ -164,11 +104,11 @@ func (k *netlinkKernel) inUse(kind Kind, err error) error {
 
 // rival names a tunnel device of another program with the port and identifier of one of
 // ours; VNI 0: with any identifier. Empty: there is none in this network namespace.
-func (k *netlinkKernel) rival(kind Kind) string {
-	v, ok := kind.(VXLAN)
+func (k *netlinkKernel) rival(kind link.Kind) string {
+	v, ok := kind.(link.VXLAN)
 	links, err := rtnl.Dump(k.h.LinkList)
 	for _, l := range links {
-		if o, is := l.(*netlink.Vxlan); ok && err == nil && is && !isOurs(l) && o.Port == int(v.Port) &&
+		if o, is := l.(*netlink.Vxlan); ok && err == nil && is && !link.IsOurs(l) && o.Port == int(v.Port) &&
 			(v.VNI == 0 || o.VxlanId == int(v.VNI)) {
 			return "the VXLAN device " + o.Name
 		}

@@ -1,4 +1,4 @@
-package overlay
+package link
 
 import (
 	"github.com/vishvananda/netlink"
@@ -12,16 +12,16 @@ type IPvlan struct {
 	Mode string // as iproute2 names it
 }
 
-// ipvlanL3 is the mode in which the host routes what links send, and its firewall sees both directions.
-const ipvlanL3 = "l3s"
+// IPvlanL3 is the mode in which the host routes what links send, and its firewall sees both directions.
+const IPvlanL3 = "l3s"
 
 var ipvlanModes = map[string]netlink.IPVlanMode{"l2": netlink.IPVLAN_MODE_L2, "l3": netlink.IPVLAN_MODE_L3,
-	ipvlanL3: netlink.IPVLAN_MODE_L3S}
+	IPvlanL3: netlink.IPVLAN_MODE_L3S}
 
 func (IPvlan) Type() string   { return spec.LinkIPvlan }
-func (v IPvlan) args() string { return "mode " + v.Mode }
+func (v IPvlan) Args() string { return "mode " + v.Mode }
 
-func (v IPvlan) make(a netlink.LinkAttrs) netlink.Link {
+func (v IPvlan) Make(a netlink.LinkAttrs) netlink.Link {
 	return &netlink.IPVlan{LinkAttrs: a, Mode: ipvlanModes[v.Mode]}
 }
 
