@@ -19,11 +19,11 @@ func TestForwardingAfterCleanup(t *testing.T) {
 		without      []string
 		want         string
 	}{
-		"alone":                     {boot: systemBoot(), want: "0"},
+		"alone":                     {boot: host.Boot(), want: "0"},
 		"by an earlier release":     {want: "0"},
-		"beside Docker":             {boot: systemBoot(), bridge: "172.17.0.1/16", want: "1"},
-		"beside an older bridge":    {boot: systemBoot(), bridge: "172.17.0.1/16", without: []string{"docker0"}, want: "0"},
-		"beside a bridge with IPv6": {boot: systemBoot(), bridge: "fd17::1/64", want: "0"},
+		"beside Docker":             {boot: host.Boot(), bridge: "172.17.0.1/16", want: "1"},
+		"beside an older bridge":    {boot: host.Boot(), bridge: "172.17.0.1/16", without: []string{"docker0"}, want: "0"},
+		"beside a bridge with IPv6": {boot: host.Boot(), bridge: "fd17::1/64", want: "0"},
 		"in an earlier boot":        {boot: "another", want: "1"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -33,7 +33,7 @@ func TestForwardingAfterCleanup(t *testing.T) {
 			n.set(cl.plan(0))
 			n.stop()
 			changes, err := sysctlsIn(dir).load()
-			if err != nil || changes[host.Forwarding4].Boot != systemBoot() {
+			if err != nil || changes[host.Forwarding4].Boot != host.Boot() {
 				t.Fatalf("record %v, %v", changes, err)
 			}
 			changes[host.Forwarding4] = sysctlChange{Before: "0", Set: "1", Boot: c.boot, Without: c.without}

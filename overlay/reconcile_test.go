@@ -21,6 +21,7 @@ import (
 
 	"nodenet/internal/base/supervise"
 	"nodenet/internal/state"
+	"nodenet/overlay/host"
 	"nodenet/spec"
 )
 
@@ -314,10 +315,10 @@ func TestSysctlsAreRecordedBeforeTheChange(t *testing.T) {
 		return got
 	}
 	want := map[string]sysctlChange{
-		"net/ipv4/ip_forward":              {Before: "0", Set: "1", Boot: systemBoot()},
-		"net/ipv4/conf/all/send_redirects": {Before: "1", Set: "0", Boot: systemBoot()},
+		"net/ipv4/ip_forward":              {Before: "0", Set: "1", Boot: host.Boot()},
+		"net/ipv4/conf/all/send_redirects": {Before: "1", Set: "0", Boot: host.Boot()},
 
-		"net/netfilter/nf_conntrack_tcp_be_liberal": {Before: "0", Set: "1", Boot: systemBoot()},
+		"net/netfilter/nf_conntrack_tcp_be_liberal": {Before: "0", Set: "1", Boot: host.Boot()},
 	}
 	if diff := cmp.Diff(want, read()); diff != "" {
 		t.Errorf("record (-want +got):\n%s", diff)

@@ -1,9 +1,7 @@
 package overlay
 
 import (
-	"os"
 	"slices"
-	"strings"
 
 	"nodenet/overlay/host"
 )
@@ -63,9 +61,9 @@ func (s sysctlLog) current() (map[string]sysctlChange, error) {
 	changes, err := s.load()
 	for path, ch := range changes {
 		switch {
-		case ch.Boot == systemBoot():
+		case ch.Boot == host.Boot():
 		case ch.Boot == "" && host.Configured(path) != ch.Set:
-			ch.Boot = systemBoot()
+			ch.Boot = host.Boot()
 			changes[path] = ch
 		default:
 			delete(changes, path)
@@ -91,7 +89,7 @@ func (s sysctlLog) record(p *Plan, obs *Observed) error {
 		if _, done := changes[c.Path]; done {
 			continue
 		}
-		ch := sysctlChange{Before: obs.Sysctls[c.Path], Set: c.Value, Boot: systemBoot()}
+		ch := sysctlChange{Before: obs.Sysctls[c.Path], Set: c.Value, Boot: host.Boot()}
 		for _, a := range obs.HostAddrs {
 			if v4 := a.Prefix.Addr().Is4(); c.Path == host.Forwarding4 && v4 || c.Path == host.Forwarding6 && !v4 {
 				ch.Without = append(ch.Without, a.Dev)
@@ -100,14 +98,4 @@ func (s sysctlLog) record(p *Plan, obs *Observed) error {
 		changes[c.Path] = ch
 	}
 	return s.save(changes)
-}
-
-// systemBoot is the ID of this boot as PID 1 sees it. In a system container, the daemon's unit has a /proc
-// of its own with the kernel's ID, while `nodectl cleanup` sees the container's.
-func systemBoot() string {
-	b, err := os.ReadFile("/proc/1/root/proc/sys/kernel/random/boot_id")
-	if err != nil {
-		return thisBoot()
-	}
-	return strings.TrimSpace(string(b))
 }

@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/vishvananda/netlink"
@@ -17,6 +16,7 @@ import (
 
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/rtnl"
+	"nodenet/overlay/host"
 	"nodenet/overlay/link"
 	"nodenet/spec"
 )
@@ -175,7 +175,10 @@ func (o *Overlay) uplink(k *netlinkKernel, u Uplink, all map[string]*card, save 
 	if err != nil || !link.IsOurs(br) {
 		return unlessGone(err) // the plan's links come first
 	}
-	old, boot := all[u.Dev], thisBoot()
+	old, boot := all[u.Dev], host.Boot()
+	if old != nil && host.IsThisBoot(old.Boot) {
+		old.Boot = boot
+	}
 	if old != nil && old.pending() && old.Boot != boot {
 		old.Returned = true // somebody helped himself by a reboot
 	}
@@ -409,12 +412,6 @@ func GuardUplinks(ctx context.Context, stateDir string, now bool) error {
 			return nil
 		}
 	}
-}
-
-// thisBoot identifies the boot of the machine.
-func thisBoot() string {
-	b, _ := os.ReadFile("/proc/sys/kernel/random/boot_id")
-	return strings.TrimSpace(string(b))
 }
 
 // uplinks gives all cards back.
