@@ -40,8 +40,8 @@ func (d *deriver) card(n *state.NetworkView, net *Network) {
 		d.noCard(n, dev)
 		return
 	}
-	own := link.Link{Name: net.Bridge, Network: n.Name, Kind: link.IPvlan{Mode: "l2"}, Parent: dev, MAC: card.MAC, MTU: net.MTU,
-		Shared: true, Up: true}
+	own := link.Link{Name: net.Bridge, Network: n.Name, Kind: link.IPvlan{Mode: "l2"}, Parent: dev, MAC: card.MAC,
+		MTU: net.MTU, Shared: true, Up: true}
 	switch n.Interfaces {
 	case spec.InterfacesMacvlan:
 		own.Kind, own.MAC = link.Macvlan{Mode: "bridge"}, spec.DeriveMAC("bridge", string(d.l.Self)+" "+n.Name)
@@ -128,7 +128,8 @@ func (o *Overlay) plugCard(k *netlinkKernel, a *spec.Attachment, i *spec.Interfa
 		defer func() { _ = ns.Close() }()
 		at.Namespace = netlink.NsFd(ns.Fd())
 	}
-	if v4 := i.Addr(false).Prefix; link.KindOf(own) == (link.IPvlan{Mode: link.IPvlanL3}) && v4.IsValid() { // its link sends no ARP
+	// In this mode its link sends no ARP.
+	if v4 := i.Addr(false).Prefix; link.KindOf(own) == (link.IPvlan{Mode: link.IPvlanL3}) && v4.IsValid() {
 		card, err := k.h.LinkByIndex(at.ParentIndex)
 		if err == nil {
 			err = k.thread.Do(func() error { return announce(card, v4.Addr()) })

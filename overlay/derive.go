@@ -137,7 +137,8 @@ func (d *deriver) network(n *state.NetworkView) {
 	}
 	src, src6 := d.l.Underlay, netip.Addr{}
 	if here {
-		b := link.Link{Name: bridge, Network: n.Name, Kind: link.Bridge{Filters: len(net.VLANs) > 0}, MTU: mtu, MAC: mac, Up: true}
+		b := link.Link{Name: bridge, Network: n.Name, Kind: link.Bridge{Filters: len(net.VLANs) > 0}, MTU: mtu,
+			MAC: mac, Up: true}
 		if n.VLAN != 0 {
 			b = d.inVLAN(n, b)
 		}

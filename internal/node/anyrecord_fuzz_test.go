@@ -234,7 +234,8 @@ func newFakedNode(t *testing.T) (*Node, *record) {
 	n.host.local = overlay.Local{
 		Self:         n.Self,
 		ServiceRange: n.Config.ServiceRange.Prefix, Resolver: n.Config.ServiceRange.DNS, Advertise: netip.MustParseAddr("192.0.2.1"),
-		Net: host.Net{Underlay: netip.MustParseAddr("192.0.2.1"), UnderlayDev: "eth0", OnLink: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}}}
+		Net: host.Net{Underlay: netip.MustParseAddr("192.0.2.1"), UnderlayDev: "eth0",
+			OnLink: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}}}
 	var err error
 	n.identity, err = gossip.LoadIdentity(n.dir)
 	must(err)

@@ -31,7 +31,8 @@ func (t Tap) Args() string {
 
 func (t Tap) Make(a netlink.LinkAttrs) netlink.Link {
 	// The kernel checks the group too, if there is one, and the library always sets one.
-	l := &netlink.Tuntap{LinkAttrs: a, Mode: netlink.TUNTAP_MODE_TAP, Flags: netlink.TUNTAP_NO_PI, Owner: t.User, Group: t.Group}
+	l := &netlink.Tuntap{LinkAttrs: a, Mode: netlink.TUNTAP_MODE_TAP, Flags: netlink.TUNTAP_NO_PI,
+		Owner: t.User, Group: t.Group}
 	if t.MultiQueue {
 		l.Flags = netlink.TUNTAP_MULTI_QUEUE_DEFAULTS
 	}
