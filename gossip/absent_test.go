@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 	"nodenet/test/needs"
 )
@@ -47,7 +48,7 @@ func TestStarterLearnsOfTheDead(t *testing.T) {
 		}, true},
 		"node joins": {func(s *sim, stays, dead, starts *simNode) time.Time {
 			starts.kill(false)
-			starts.log, starts.cluster, starts.restored = newSimLog(), &Cluster{Seeds: []string{stays.addr.String()}}, true
+			starts.log, starts.cluster, starts.restored = newSimLog(), &identity.Cluster{Seeds: []string{stays.addr.String()}}, true
 			return dies(s, dead, stays)
 		}, true},
 		"the peer has just started too": {func(s *sim, stays, dead, starts *simNode) time.Time {

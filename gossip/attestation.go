@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"time"
 
+	"nodenet/gossip/internal/wire"
 	"nodenet/internal/state"
 )
 
@@ -27,17 +28,7 @@ type attestation struct {
 
 // statement returns the bytes that are signed.
 func (c *attestation) statement(id state.NodeID, against []byte) []byte {
-	return statement("nodenet attestation v1", id, c.Instance, against, c.Began, c.Started)
-}
-
-// statement encodes what a node signs. The first part names its purpose, so that a
-// signature for one is no signature for another.
-func statement(parts ...any) []byte {
-	b, err := frameEnc.Marshal(parts)
-	if err != nil {
-		panic(err) // only for types that have no encoding
-	}
-	return b
+	return wire.Statement("nodenet attestation v1", id, c.Instance, against, c.Began, c.Started)
 }
 
 // attest signs that this process runs, for another process with the same key.
@@ -64,7 +55,7 @@ func (g *Gossip) serveAttest(_ context.Context, _ state.NodeID, against []byte) 
 	if len(against) > 64 {
 		return nil, errors.New("an instance of more than 64 bytes")
 	}
-	return frameEnc.Marshal(g.attest(against))
+	return wire.Enc.Marshal(g.attest(against))
 }
 
 // attest asks the holder for an attestation against another process.
@@ -91,10 +82,10 @@ func (r holder) attest(ctx context.Context, against []byte) (*attestation, error
 		}
 	}
 	if resp.Error != "" {
-		return nil, errors.New(printable(resp.Error))
+		return nil, errors.New(wire.Printable(resp.Error))
 	}
 	c := new(attestation)
-	if err := frameDec.Unmarshal(resp.Body, c); err != nil {
+	if err := wire.Dec.Unmarshal(resp.Body, c); err != nil {
 		return nil, fmt.Errorf("decode attestation: %w", err)
 	}
 	return c, nil

@@ -5,25 +5,27 @@ import (
 	"testing"
 	"time"
 
+	"nodenet/gossip/identity"
+	"nodenet/gossip/internal/wire"
 	"nodenet/internal/state"
 )
 
 // FuzzSecretCalls: whatever another node sends in the calls that gossip itself
 // serves, the secret in use stays, unless the sender has proved to hold the next one.
 func FuzzSecretCalls(f *testing.F) {
-	id, err := NewIdentity()
+	id, err := identity.New()
 	if err != nil {
 		f.Fatal(err)
 	}
-	old, next := make([]byte, SecretSize), make([]byte, SecretSize)
+	old, next := make([]byte, identity.SecretSize), make([]byte, identity.SecretSize)
 	next[0] = 1
-	print := Fingerprint(next)
+	print := identity.Fingerprint(next)
 	for _, q := range []secretAsk{
-		{Op: opState}, {Op: opFetch, Print: print}, {Op: opProve, Print: Fingerprint(old), Nonce: []byte("nonce")},
-		{Op: opAdd, Print: print, Secret: next, Order: &order{Cluster: "c", Print: print, Members: []state.NodeID{id.ID}, Key: id.Public(), Sig: []byte("x")}},
-		{Op: opUse, Print: print, Proof: []byte("x")}, {Op: opRetire, Print: print, OldCA: caOf(old)}, {Op: opAbort, Print: print},
+		{Op: opState}, {Op: opFetch, Print: print}, {Op: opProve, Print: identity.Fingerprint(old), Nonce: []byte("nonce")},
+		{Op: opAdd, Print: print, Secret: next, Order: &identity.Order{Cluster: "c", Print: print, Members: []state.NodeID{id.ID}, Key: id.Public(), Sig: []byte("x")}},
+		{Op: opUse, Print: print, Proof: []byte("x")}, {Op: opRetire, Print: print, OldCA: identity.CAOf(old)}, {Op: opAbort, Print: print},
 	} {
-		b, err := frameEnc.Marshal(&q)
+		b, err := wire.Enc.Marshal(&q)
 		if err != nil {
 			f.Fatal(err)
 		}
@@ -34,12 +36,12 @@ func FuzzSecretCalls(f *testing.F) {
 	f.Fuzz(func(t *testing.T, method string, body []byte) {
 		store := newStore(t, state.Options{Self: id.ID, Key: id.Key})
 		defer store.Close()
-		g, err := New(Options{Identity: id, Cluster: &Cluster{ID: "c", RingID: "r"}, Secret: old, Store: store, Name: "node1",
+		g, err := New(Options{Identity: id, Cluster: &identity.Cluster{ID: "c", RingID: "r"}, Secret: old, Store: store, Name: "node1",
 			Advertise: netip.MustParseAddr("192.0.2.2")})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := g.change(func(r Keyring) (Keyring, error) { return r.add(next) }); err != nil {
+		if err := g.change(func(r identity.Keyring) (identity.Keyring, error) { return r.Add(next) }); err != nil {
 			t.Fatal(err)
 		}
 		from := state.NodeIDFromKey(make([]byte, 32))
@@ -47,8 +49,8 @@ func FuzzSecretCalls(f *testing.F) {
 		if (resp == nil) == (err == nil) {
 			t.Errorf("answer %x, error %v: want one of them", resp, err)
 		}
-		if r := g.secrets.Load(); Fingerprint(r.Primary) != Fingerprint(old) || Fingerprint(r.Next) != print {
-			t.Errorf("a stranger changed the keyring to %s, %s", Fingerprint(r.Primary), Fingerprint(r.Next))
+		if r := g.secrets.Load(); identity.Fingerprint(r.Primary) != identity.Fingerprint(old) || identity.Fingerprint(r.Next) != print {
+			t.Errorf("a stranger changed the keyring to %s, %s", identity.Fingerprint(r.Primary), identity.Fingerprint(r.Next))
 		}
 	})
 }
@@ -58,9 +60,9 @@ func FuzzSecretCalls(f *testing.F) {
 func FuzzSecretAnswers(f *testing.F) {
 	for _, a := range []secretAnswer{
 		{Primary: "a"}, {Primary: "a", Next: "b", Own: true}, {Primary: "b", Previous: "a", PrevCA: []byte("ca")},
-		{Primary: "b", Retired: []string{"a"}, Note: "\x1b[31m", Order: &order{Print: "b"}},
+		{Primary: "b", Retired: []string{"a"}, Note: "\x1b[31m", Order: &identity.Order{Print: "b"}},
 	} {
-		b, err := frameEnc.Marshal(&a)
+		b, err := wire.Enc.Marshal(&a)
 		if err != nil {
 			f.Fatal(err)
 		}
@@ -71,7 +73,7 @@ func FuzzSecretAnswers(f *testing.F) {
 	f.Fuzz(func(t *testing.T, first, second []byte) {
 		var answers [2]secretAnswer
 		for i, b := range [][]byte{first, second} {
-			if frameDec.Unmarshal(b, &answers[i]) != nil {
+			if wire.Dec.Unmarshal(b, &answers[i]) != nil {
 				return
 			}
 		}

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"nodenet/gossip/internal/wire"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/state"
 )
@@ -62,7 +63,7 @@ func newClones() clones {
 // refusedBy takes in a refusal by a verified peer. It ends Run when it proves that
 // this node is a copy.
 func (g *Gossip) refusedBy(f *refuse) *RefusedError {
-	r := &RefusedError{f.Code, printable(f.Reason)}
+	r := &RefusedError{f.Code, wire.Printable(f.Reason)}
 	if r.Code == codeClone && g.outranked(f.Attestation) {
 		g.isCopy(r.Reason)
 	}
@@ -255,7 +256,7 @@ func (g *Gossip) probe(ctx context.Context, addr string, id state.NodeID) (holde
 	}
 	defer stop()
 	h, err := func() (*hello, error) {
-		there, err := g.secrets.Load().verify(conn.ConnectionState())
+		there, err := g.secrets.Load().Verify(conn.ConnectionState())
 		if err != nil {
 			return nil, err
 		}
@@ -276,7 +277,7 @@ func (g *Gossip) probe(ctx context.Context, addr string, id state.NodeID) (holde
 			if f.Node != id {
 				return nil, errors.New("the hello names another node than the certificate")
 			}
-			f.Name, f.Addr = printable(f.Name), printable(f.Addr)
+			f.Name, f.Addr = wire.Printable(f.Name), wire.Printable(f.Addr)
 			return f, nil
 		case *refuse:
 			return nil, g.refusedBy(f)

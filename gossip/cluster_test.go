@@ -19,6 +19,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -120,7 +121,7 @@ type testNode struct {
 	name   string
 	addr   netip.Addr
 	dir    string
-	id     *Identity
+	id     *identity.Identity
 	store  *state.Store
 	log    *logBuf
 	opts   Options
@@ -129,7 +130,7 @@ type testNode struct {
 }
 
 type nodeOpts struct {
-	cluster  *Cluster
+	cluster  *identity.Cluster
 	secret   []byte
 	join     []string
 	handlers map[string]Handler
@@ -144,7 +145,7 @@ func (l *lab) node(name string, o nodeOpts) *testNode {
 	l.next++
 	n := &testNode{lab: l, name: name, addr: netip.AddrFrom4([4]byte{127, netA, l.b, l.next}), dir: l.t.TempDir(), log: &logBuf{}}
 	var err error
-	if n.id, err = LoadIdentity(n.dir); err != nil {
+	if n.id, err = identity.Load(n.dir); err != nil {
 		l.t.Fatal(err)
 	}
 	n.opts = Options{
@@ -282,10 +283,10 @@ func all(edit []func(*Options)) func(*Options) {
 // cluster starts a cluster of n nodes, the first of which made it.
 func (l *lab) cluster(n int, edit ...func(*Options)) []*testNode {
 	l.t.Helper()
-	secret := NewSecret()
-	out := []*testNode{l.node("node1", nodeOpts{cluster: NewCluster("prod"), secret: secret, edit: all(edit)})}
+	secret := identity.NewSecret()
+	out := []*testNode{l.node("node1", nodeOpts{cluster: identity.NewCluster("prod"), secret: secret, edit: all(edit)})}
 	for i := 2; i <= n; i++ {
-		out = append(out, l.node(fmt.Sprintf("node%d", i), nodeOpts{cluster: &Cluster{}, secret: secret, join: []string{out[0].sync()}, edit: all(edit)}))
+		out = append(out, l.node(fmt.Sprintf("node%d", i), nodeOpts{cluster: &identity.Cluster{}, secret: secret, join: []string{out[0].sync()}, edit: all(edit)}))
 	}
 	for _, m := range out {
 		select {
@@ -355,7 +356,7 @@ func TestLearnedClusterIsSaved(t *testing.T) {
 		ns := l.cluster(2)
 		made := ns[0].Cluster()
 		eventually(t, "cluster saved with its peers", func() bool {
-			c, err := LoadCluster(ns[1].dir)
+			c, err := identity.LoadCluster(ns[1].dir)
 			return err == nil && c.ID == made.ID && c.RingID == made.RingID && c.Name == "prod" && c.Synced && !c.Bootstrap &&
 				slices.Contains(c.Peers, ns[0].sync()) && slices.Contains(c.Seeds, ns[0].sync())
 		})
@@ -372,7 +373,7 @@ func TestLateJoinerGetsEverything(t *testing.T) {
 		}
 		ns[0].write(ops...)
 		l.equal(ns...)
-		late := l.node("late", nodeOpts{cluster: &Cluster{}, secret: ns[0].opts.Secret, join: []string{ns[1].sync()}})
+		late := l.node("late", nodeOpts{cluster: &identity.Cluster{}, secret: ns[0].opts.Secret, join: []string{ns[1].sync()}})
 		select {
 		case <-late.Synced():
 		case <-time.After(timeout):
@@ -392,9 +393,9 @@ func TestLateJoinerGetsEverything(t *testing.T) {
 
 func TestWrongSecret(t *testing.T) {
 	virtual(t, func(t *testing.T, l *lab) {
-		a := l.node("node1", nodeOpts{cluster: NewCluster("prod"), secret: NewSecret()})
+		a := l.node("node1", nodeOpts{cluster: identity.NewCluster("prod"), secret: identity.NewSecret()})
 		a.announce(false)
-		b := l.node("stranger", nodeOpts{cluster: &Cluster{}, secret: NewSecret(), join: []string{a.sync()}})
+		b := l.node("stranger", nodeOpts{cluster: &identity.Cluster{}, secret: identity.NewSecret(), join: []string{a.sync()}})
 		for _, n := range []*testNode{a, b} {
 			eventually(t, n.name+" says that the secret is wrong", func() bool {
 				r := n.Status().Refused
@@ -420,9 +421,9 @@ func TestWrongSecret(t *testing.T) {
 
 func TestOtherCluster(t *testing.T) {
 	virtual(t, func(t *testing.T, l *lab) {
-		secret := NewSecret()
-		a := l.node("node1", nodeOpts{cluster: NewCluster("prod"), secret: secret})
-		b := l.node("node9", nodeOpts{cluster: NewCluster("staging"), secret: secret, join: []string{a.sync()}})
+		secret := identity.NewSecret()
+		a := l.node("node1", nodeOpts{cluster: identity.NewCluster("prod"), secret: secret})
+		b := l.node("node9", nodeOpts{cluster: identity.NewCluster("staging"), secret: secret, join: []string{a.sync()}})
 		a.announce(false)
 		b.announce(false)
 		ca, cb := a.Cluster(), b.Cluster()
@@ -439,9 +440,9 @@ func TestOtherCluster(t *testing.T) {
 
 func TestOtherRing(t *testing.T) {
 	virtual(t, func(t *testing.T, l *lab) {
-		secret, c := NewSecret(), NewCluster("prod")
+		secret, c := identity.NewSecret(), identity.NewCluster("prod")
 		forked := *c
-		forked.RingID = NewCluster("").RingID
+		forked.RingID = identity.NewCluster("").RingID
 		a := l.node("node1", nodeOpts{cluster: c, secret: secret})
 		b := l.node("node2", nodeOpts{cluster: &forked, secret: secret, join: []string{a.sync()}})
 		for _, n := range []*testNode{a, b} {
@@ -458,10 +459,10 @@ func TestFounderRestarts(t *testing.T) {
 		l.equal(ns...)
 		a, b := ns[0], ns[1]
 		before := a.store.Epoch()
-		eventually(t, "peers saved", func() bool { c, err := LoadCluster(a.dir); return err == nil && len(c.Peers) == 1 })
+		eventually(t, "peers saved", func() bool { c, err := identity.LoadCluster(a.dir); return err == nil && len(c.Peers) == 1 })
 		a.stop()
 		var err error
-		if a.opts.Cluster, err = LoadCluster(a.dir); err != nil {
+		if a.opts.Cluster, err = identity.LoadCluster(a.dir); err != nil {
 			t.Fatal(err)
 		}
 		a.opts.Now = func() time.Time { return time.Unix(1000, 0) }
@@ -492,9 +493,9 @@ func TestFounderRestarts(t *testing.T) {
 
 func TestNeitherHasACluster(t *testing.T) {
 	virtual(t, func(t *testing.T, l *lab) {
-		secret := NewSecret()
-		a := l.node("node1", nodeOpts{cluster: &Cluster{}, secret: secret, join: []string{fmt.Sprintf("127.%d.%d.2", netA, l.b)}})
-		b := l.node("node2", nodeOpts{cluster: &Cluster{}, secret: secret, join: []string{a.sync()}})
+		secret := identity.NewSecret()
+		a := l.node("node1", nodeOpts{cluster: &identity.Cluster{}, secret: secret, join: []string{fmt.Sprintf("127.%d.%d.2", netA, l.b)}})
+		b := l.node("node2", nodeOpts{cluster: &identity.Cluster{}, secret: secret, join: []string{a.sync()}})
 		for _, n := range []*testNode{a, b} {
 			eventually(t, n.name+" says to init", func() bool { return n.log.has("neither", "nodectl init") })
 		}
@@ -503,9 +504,9 @@ func TestNeitherHasACluster(t *testing.T) {
 
 func TestCloneIsRefusedAndSelfIsQuiet(t *testing.T) {
 	virtual(t, func(t *testing.T, l *lab) {
-		secret := NewSecret()
+		secret := identity.NewSecret()
 		// Its own address is among the seeds, by another spelling than it advertises.
-		a := l.node("node1", nodeOpts{cluster: NewCluster("prod"), secret: secret, join: []string{fmt.Sprintf("127.%d.%d.1", netA, l.b)},
+		a := l.node("node1", nodeOpts{cluster: identity.NewCluster("prod"), secret: secret, join: []string{fmt.Sprintf("127.%d.%d.1", netA, l.b)},
 			edit: func(o *Options) { o.Advertise = netip.MustParseAddr("192.0.2.1") }})
 		eventually(t, "node1 knows itself", func() bool {
 			a.mu.Lock()
@@ -626,12 +627,12 @@ func TestRestartHasHigherEpoch(t *testing.T) {
 		l.allAlive(ns...)
 		b := ns[1]
 		before := b.store.Epoch()
-		eventually(t, "peers saved", func() bool { c, err := LoadCluster(b.dir); return err == nil && len(c.Peers) == 2 })
+		eventually(t, "peers saved", func() bool { c, err := identity.LoadCluster(b.dir); return err == nil && len(c.Peers) == 2 })
 
 		// It comes back with an empty table and a clock far behind: the worst of
 		// restored disks.
 		b.stop()
-		c, err := LoadCluster(b.dir)
+		c, err := identity.LoadCluster(b.dir)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -669,10 +670,10 @@ func TestMembershipBeforeTheFirstHello(t *testing.T) {
 		l.equal(ns...)
 		l.allAlive(ns...)
 		a, b := ns[0], ns[1]
-		eventually(t, "peers saved", func() bool { c, err := LoadCluster(b.dir); return err == nil && len(c.Peers) == 1 })
+		eventually(t, "peers saved", func() bool { c, err := identity.LoadCluster(b.dir); return err == nil && len(c.Peers) == 1 })
 		b.stop()
 		var err error
-		if b.opts.Cluster, err = LoadCluster(b.dir); err != nil {
+		if b.opts.Cluster, err = identity.LoadCluster(b.dir); err != nil {
 			t.Fatal(err)
 		}
 		b.opts.Now = func() time.Time { return time.Unix(1000, 0) }
@@ -754,10 +755,10 @@ func TestReplacedNodeAtTheSameAddress(t *testing.T) {
 		b.stop()
 		b.dir = t.TempDir()
 		var err error
-		if b.id, err = LoadIdentity(b.dir); err != nil {
+		if b.id, err = identity.Load(b.dir); err != nil {
 			t.Fatal(err)
 		}
-		b.opts.Identity, b.opts.StateDir, b.opts.Cluster = b.id, b.dir, &Cluster{}
+		b.opts.Identity, b.opts.StateDir, b.opts.Cluster = b.id, b.dir, &identity.Cluster{}
 		b.start(nil)
 		<-b.Synced()
 		b.announce(false)
@@ -778,7 +779,7 @@ func TestUnknownNodesServeUntilOthersAreHeard(t *testing.T) {
 		ns := l.cluster(3)
 		l.equal(ns...)
 		a, b, c := ns[0], ns[1], ns[2]
-		eventually(t, "peers saved", func() bool { c, err := LoadCluster(a.dir); return err == nil && len(c.Peers) == 2 })
+		eventually(t, "peers saved", func() bool { c, err := identity.LoadCluster(a.dir); return err == nil && len(c.Peers) == 2 })
 		var recs []state.Record
 		for _, h := range a.store.Snapshot().Heads() {
 			recs = append(recs, a.store.Snapshot().Delta(h.Owner, state.Mark{}, 0).Records...)

@@ -5,6 +5,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"nodenet/gossip/identity"
 )
 
 // A file is replaced by a temporary one that is written, synced and renamed: a
@@ -12,33 +14,35 @@ import (
 // rename done, the new one. Each time what is read is whole, and the next
 // write works.
 func TestFilesSurviveACrashAtAnyStep(t *testing.T) {
-	secrets := [][]byte{bytes.Repeat([]byte{1}, SecretSize), bytes.Repeat([]byte{2}, SecretSize)}
-	var identities [2]*Identity
+	secrets := [][]byte{bytes.Repeat([]byte{1}, identity.SecretSize), bytes.Repeat([]byte{2}, identity.SecretSize)}
+	var identities [2]*identity.Identity
 	for _, c := range []struct {
 		file  string
 		write func(dir string, i int) error
 		read  func(dir string) (any, error)
 	}{
 		{"cluster.json", func(dir string, i int) error {
-			return (&Cluster{ID: []string{"one", "two"}[i], Name: "prod", Seeds: []string{"192.0.2.1:7947"}}).Save(dir)
+			return (&identity.Cluster{ID: []string{"one", "two"}[i], Name: "prod", Seeds: []string{"192.0.2.1:7947"}}).Save(dir)
 		}, func(dir string) (any, error) {
-			c, err := LoadCluster(dir)
+			c, err := identity.LoadCluster(dir)
 			if err != nil {
 				return nil, err
 			}
 			return c.ID, nil
 		}},
-		{"cluster.secret", func(dir string, i int) error { return WriteSecret(filepath.Join(dir, "cluster.secret"), secrets[i]) },
+		{"cluster.secret", func(dir string, i int) error {
+			return identity.WriteSecret(filepath.Join(dir, "cluster.secret"), secrets[i])
+		},
 			func(dir string) (any, error) {
-				b, err := ReadSecret(filepath.Join(dir, "cluster.secret"))
+				b, err := identity.ReadSecret(filepath.Join(dir, "cluster.secret"))
 				return string(b), err
 			}},
 		{"node.key", func(dir string, i int) (err error) {
 			os.Remove(filepath.Join(dir, "node.key"))
-			identities[i], err = LoadIdentity(dir)
+			identities[i], err = identity.Load(dir)
 			return err
 		}, func(dir string) (any, error) {
-			id, err := LoadIdentity(dir)
+			id, err := identity.Load(dir)
 			if err != nil {
 				return nil, err
 			}

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"time"
 
+	"nodenet/gossip/internal/wire"
 	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/state"
@@ -193,17 +194,17 @@ func (g *Gossip) askLiving(ctx context.Context, ids []state.NodeID) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, g.t.life())
 	defer cancel()
-	req, err := frameEnc.Marshal(ids)
+	req, err := wire.Enc.Marshal(ids)
 	if err != nil {
 		panic(err) // only for types that have no encoding
 	}
 	resp, err := links[0].call(ctx, methodLiving, req)
 	if err == nil && resp.Error != "" {
-		err = errors.New(printable(resp.Error))
+		err = errors.New(wire.Printable(resp.Error))
 	}
 	var living []state.NodeID
 	if err == nil {
-		err = frameDec.Unmarshal(resp.Body, &living)
+		err = wire.Dec.Unmarshal(resp.Body, &living)
 	}
 	if err != nil {
 		g.log.Debug("a peer does not say who lives", "peer", links[0].name, "err", err)
@@ -218,7 +219,7 @@ func (g *Gossip) askLiving(ctx context.Context, ids []state.NodeID) {
 // serveLiving answers methodLiving.
 func (g *Gossip) serveLiving(_ context.Context, _ state.NodeID, req []byte) ([]byte, error) {
 	var ids []state.NodeID
-	if err := frameDec.Unmarshal(req, &ids); err != nil {
+	if err := wire.Dec.Unmarshal(req, &ids); err != nil {
 		return nil, errors.New("not a list of nodes")
 	}
 	living := ids[:0]
@@ -229,5 +230,5 @@ func (g *Gossip) serveLiving(_ context.Context, _ state.NodeID, req []byte) ([]b
 		}
 	}
 	g.mu.Unlock()
-	return frameEnc.Marshal(living)
+	return wire.Enc.Marshal(living)
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 	"nodenet/test/needs"
 )
@@ -19,7 +20,7 @@ func TestRecordedPacketsDeceiveNoStarter(t *testing.T) {
 				l.equal(ns...)
 				l.allAlive(ns...)
 				stays, dead, starts := ns[0], ns[1], ns[2]
-				eventually(t, "peers saved", func() bool { c, err := LoadCluster(starts.dir); return err == nil && len(c.Peers) == 2 })
+				eventually(t, "peers saved", func() bool { c, err := identity.LoadCluster(starts.dir); return err == nil && len(c.Peers) == 2 })
 				recs := starts.records()
 				starts.stop()
 				dead.write(name("last-word")) // which the starter gets from its peer
@@ -27,7 +28,7 @@ func TestRecordedPacketsDeceiveNoStarter(t *testing.T) {
 				dead.stop()
 				eventually(t, "the dead server is withdrawn", func() bool { return !stays.live(dead).Serving })
 				var err error
-				if starts.opts.Cluster, err = LoadCluster(starts.dir); err != nil || len(starts.opts.Cluster.Absent) > 0 {
+				if starts.opts.Cluster, err = identity.LoadCluster(starts.dir); err != nil || len(starts.opts.Cluster.Absent) > 0 {
 					t.Fatalf("cluster %+v, %v: want nobody absent", starts.opts.Cluster, err)
 				}
 				revived := func() int { return starts.log.count(`msg="node alive"`, string(dead.id.ID)) }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/fxamacker/cbor/v2"
 
+	"nodenet/gossip/internal/wire"
 	"nodenet/internal/state"
 )
 
@@ -56,7 +57,7 @@ func (e *encoded) delta(sn *state.Snapshot, owner state.NodeID, from state.Mark)
 	if d.Replace || d.To != h.Mark {
 		return encodedDelta{}, false
 	}
-	raw, err := frameEnc.Marshal(&d)
+	raw, err := wire.Enc.Marshal(&d)
 	if err != nil {
 		return encodedDelta{}, false
 	}

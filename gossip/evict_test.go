@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 )
 
@@ -19,11 +20,11 @@ func TestEvictedNodeStaysOut(t *testing.T) {
 			eventually(t, "the evicted node is out", func() bool { return n.link(c.id.ID) == nil && n.live(c).State == state.Left })
 		}
 		eventually(t, "it is told why", func() bool { return c.log.has("WARN", "peer refused", "was evicted from the cluster") })
-		before := Fingerprint(c.secrets.Load().Primary)
+		before := identity.Fingerprint(c.secrets.Load().Primary)
 		if _, err := a.rotate(t, RotateOptions{}); err != nil {
 			t.Errorf("a rotation waits for it: %v", err)
 		}
-		if now := Fingerprint(c.secrets.Load().Primary); now != before || now == Fingerprint(a.secrets.Load().Primary) {
+		if now := identity.Fingerprint(c.secrets.Load().Primary); now != before || now == identity.Fingerprint(a.secrets.Load().Primary) {
 			t.Error("it has the new secret")
 		}
 		c.write(clusterName("from-outside"))
@@ -37,7 +38,7 @@ func TestEvictedNodeStaysOut(t *testing.T) {
 			t.Fatal(err)
 		}
 		tk, _ := ParseToken(token)
-		cert, err := certificate(c.id, c.id.Key)
+		cert, err := c.id.SelfSigned()
 		if err != nil {
 			t.Fatal(err)
 		}

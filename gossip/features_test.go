@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -11,13 +12,13 @@ import (
 // TestOldNodeCannotJoin: a new node that would ignore a setting in use stays out, and is told why.
 func TestOldNodeCannotJoin(t *testing.T) {
 	l := newLab(t)
-	secret := NewSecret()
-	a := l.node("node1", nodeOpts{cluster: NewCluster("prod"), secret: secret,
+	secret := identity.NewSecret()
+	a := l.node("node1", nodeOpts{cluster: identity.NewCluster("prod"), secret: secret,
 		features: []state.Feature{state.NewFeature("names", "`name`", func(*spec.Name) bool { return true })}})
 	n := spec.Name{Name: "a.test", Type: "A", Target: "192.0.2.1"}
 	a.write(state.Put(state.Cluster, state.KindName, n.Key(), n))
 
-	b := l.node("node2", nodeOpts{cluster: &Cluster{}, secret: secret, join: []string{a.sync()}})
+	b := l.node("node2", nodeOpts{cluster: &identity.Cluster{}, secret: secret, join: []string{a.sync()}})
 	eventually(t, "node2 is told why", func() bool { return strings.Contains(b.Status().Detail, "uses `name`") })
 	token, _, err := a.IssueToken(0, 1)
 	if err != nil {

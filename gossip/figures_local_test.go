@@ -17,6 +17,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 	"nodenet/internal/state/disk"
 	"nodenet/spec"
@@ -46,7 +47,7 @@ func figTables(t testing.TB, into *state.Store, nodes, endpoints int, endpoint f
 	}
 	for i := range nodes {
 		k := sha256.Sum256(fmt.Appendf(nil, "owner %d", i))
-		id := identity(ed25519.NewKeyFromSeed(k[:]))
+		id := identity.FromKey(ed25519.NewKeyFromSeed(k[:]))
 		s, err := state.NewStore(state.Options{Self: id.ID, Key: id.Key, Cluster: figClusterID})
 		if err != nil {
 			t.Fatal(err)
@@ -111,7 +112,7 @@ func figService(t testing.TB, into *state.Store) {
 // real sockets and TLS on the loopback interface.
 func figJoin(t *testing.T, tab *figureTable) {
 	secret := sha256.Sum256([]byte("figures"))
-	run := func(addr string, c *Cluster, s *state.Store, id *Identity) (*Gossip, func()) {
+	run := func(addr string, c *identity.Cluster, s *state.Store, id *identity.Identity) (*Gossip, func()) {
 		g, err := New(Options{Identity: id, Cluster: c, Secret: secret[:], Store: s, Name: addr, Bind: netip.MustParseAddr(addr)})
 		if err != nil {
 			t.Fatal(err)
@@ -127,8 +128,8 @@ func figJoin(t *testing.T, tab *figureTable) {
 			s.Close()
 		}
 	}
-	open := func(log state.Log) (*state.Store, *Identity) {
-		id, err := NewIdentity()
+	open := func(log state.Log) (*state.Store, *identity.Identity) {
+		id, err := identity.New()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -140,7 +141,7 @@ func figJoin(t *testing.T, tab *figureTable) {
 	}
 	a, aid := open(nil)
 	figTables(t, a, *figNodes, figEndpoints, herdEndpoint)
-	first := NewCluster("figures")
+	first := identity.NewCluster("figures")
 	first.ID = figClusterID
 	ga, stop := run("127.78.0.1", first, a, aid)
 	defer stop()
@@ -152,7 +153,7 @@ func figJoin(t *testing.T, tab *figureTable) {
 	defer db.Close()
 	b, bid := open(db)
 	cpu, began := cpuTime(), time.Now()
-	gb, stopB := run("127.78.0.2", &Cluster{Seeds: []string{"127.78.0.1"}}, b, bid)
+	gb, stopB := run("127.78.0.2", &identity.Cluster{Seeds: []string{"127.78.0.1"}}, b, bid)
 	defer stopB()
 	select {
 	case <-gb.Synced():
@@ -184,7 +185,7 @@ func heap() float64 {
 
 // figHeap loads 100 000 endpoints of the cluster's nodes and says where the memory goes.
 func figHeap(t *testing.T, tab *figureTable) {
-	id, err := NewIdentity()
+	id, err := identity.New()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -201,7 +202,7 @@ func figHeap(t *testing.T, tab *figureTable) {
 	view := sn.View()
 	views := heap() - base - tables
 	secret := sha256.Sum256([]byte("figures"))
-	g, err := New(Options{Identity: id, Cluster: NewCluster("figures"), Secret: secret[:], Store: s, Name: "figures", Bind: netip.MustParseAddr("127.78.0.1")})
+	g, err := New(Options{Identity: id, Cluster: identity.NewCluster("figures"), Secret: secret[:], Store: s, Name: "figures", Bind: netip.MustParseAddr("127.78.0.1")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -223,7 +224,7 @@ func figHeap(t *testing.T, tab *figureTable) {
 func figChange(t *testing.T, tab *figureTable) {
 	var first float64
 	for _, size := range []int{1000, 10_000, figEndpoints} {
-		id, err := NewIdentity()
+		id, err := identity.New()
 		if err != nil {
 			t.Fatal(err)
 		}

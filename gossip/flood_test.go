@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 	"nodenet/test/needs"
 )
@@ -365,7 +366,7 @@ func TestTenThousandHalfOpen(t *testing.T) {
 			b.stop()
 			b.start(nil)
 			eventually(t, "a known node that was restarted is back", func() bool { return a.link(b.id.ID) != nil && a.live(b).State == state.Alive })
-			c := l.node("node3", nodeOpts{cluster: &Cluster{}, secret: a.opts.Secret, join: []string{a.sync()}})
+			c := l.node("node3", nodeOpts{cluster: &identity.Cluster{}, secret: a.opts.Secret, join: []string{a.sync()}})
 			select {
 			case <-c.Synced():
 			case <-time.After(timeout):

@@ -10,6 +10,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 )
 
@@ -92,7 +93,7 @@ func TestFalseDigest(t *testing.T) {
 // TestNodeThatSignsTwice: replicas that hold different sets of one owner, both signed for the
 // same mark, notice it, end with the same one, and name the owner.
 func TestNodeThatSignsTwice(t *testing.T) {
-	id, err := NewIdentity()
+	id, err := identity.New()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"nodenet/gossip/internal/wire"
 	"nodenet/internal/state"
 	"nodenet/spec/word"
 )
@@ -44,7 +45,7 @@ func (l *link) awaitsFormat(k kind, body []byte) bool {
 		var old struct {
 			Buckets []uint64 `cbor:"2,keyasint"`
 		}
-		if frameDec.Unmarshal(body, &old) == nil && len(old.Buckets) > 0 {
+		if wire.Dec.Unmarshal(body, &old) == nil && len(old.Buckets) > 0 {
 			l.noteFormat(1)
 			return true
 		}

@@ -7,8 +7,7 @@ import (
 	"io"
 	"reflect"
 
-	"github.com/fxamacker/cbor/v2"
-
+	"nodenet/gossip/internal/wire"
 	"nodenet/internal/state"
 )
 
@@ -256,27 +255,9 @@ var (
 	errFrameVersion = errors.New("frame of another protocol version")
 )
 
-var frameEnc, frameDec = func() (cbor.EncMode, cbor.DecMode) {
-	em, err := cbor.CoreDetEncOptions().EncMode()
-	if err != nil {
-		panic(err)
-	}
-	dm, err := cbor.DecOptions{
-		DupMapKey:        cbor.DupMapKeyEnforcedAPF,
-		IndefLength:      cbor.IndefLengthForbidden,
-		MaxArrayElements: 1 << 17,
-		MaxMapPairs:      1 << 10,
-		MaxNestedLevels:  16,
-	}.DecMode()
-	if err != nil {
-		panic(err)
-	}
-	return em, dm
-}()
-
 // encodeFrame returns the bytes of a frame as they go on the wire.
 func encodeFrame(f frame) ([]byte, error) {
-	body, err := frameEnc.Marshal(f)
+	body, err := wire.Enc.Marshal(f)
 	if err != nil {
 		return nil, fmt.Errorf("encode %s frame: %w", f.kind(), err)
 	}
@@ -340,7 +321,7 @@ func decodeFrame(k kind, body []byte) (frame, error) {
 		return nil, nil
 	}
 	f := reflect.New(t).Interface().(frame)
-	if err := frameDec.Unmarshal(body, f); err != nil {
+	if err := wire.Dec.Unmarshal(body, f); err != nil {
 		return nil, fmt.Errorf("decode %s frame: %w", k, err)
 	}
 	return f, nil

@@ -41,6 +41,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"golang.org/x/sync/errgroup"
 
+	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 )
 
@@ -63,7 +64,7 @@ type Gossip struct {
 	now      func() time.Time
 	self     state.NodeID
 	store    *state.Store
-	secrets  atomic.Pointer[secrets]
+	secrets  atomic.Pointer[identity.Secrets]
 	instance []byte
 	began    uint64 // epoch at the start; see clone.go
 	started  int64
@@ -101,7 +102,7 @@ type Gossip struct {
 	wg sync.WaitGroup // connections
 
 	mu        sync.Mutex
-	cluster   *Cluster
+	cluster   *identity.Cluster
 	advertise netip.Addr      // where peers reach us; see place.go
 	ctx       context.Context // of Run; nil before
 	links     map[state.NodeID]*link
@@ -146,7 +147,7 @@ func New(o Options) (*Gossip, error) {
 		wakeDial: make(chan struct{}, 1), wakeJoin: make(chan struct{}, 1), wakeLive: make(chan struct{}, 1),
 		wakeKeys: make(chan struct{}, 1), current: make(chan struct{}),
 		advertise: cmp.Or(o.Advertise, o.Bind).Unmap(), moved: make(chan struct{}, 1),
-		cluster: o.Cluster.clone(), links: map[state.NodeID]*link{}, peers: map[state.NodeID]*peerInfo{},
+		cluster: o.Cluster.Clone(), links: map[state.NodeID]*link{}, peers: map[state.NodeID]*peerInfo{},
 		targets: map[string]*target{}, refusals: map[string]Refusal{}, clones: newClones(),
 	}
 	rand.Read(g.instance) // never fails, see crypto/rand
@@ -267,7 +268,7 @@ func (g *Gossip) markSynced() {
 		}
 		g.mu.Lock()
 		if !g.cluster.Synced && !g.cluster.Bootstrap && g.cluster.ID != "" {
-			c := g.cluster.clone()
+			c := g.cluster.Clone()
 			c.Synced = true
 			if err := g.save(c); err != nil {
 				g.log.Error("cluster not saved", "err", err)
@@ -289,7 +290,7 @@ func (g *Gossip) fresh() bool {
 }
 
 // save writes the cluster file; g.mu is held.
-func (g *Gossip) save(c *Cluster) error {
+func (g *Gossip) save(c *identity.Cluster) error {
 	if g.o.StateDir == "" {
 		return nil
 	}
@@ -298,17 +299,17 @@ func (g *Gossip) save(c *Cluster) error {
 
 // Cluster returns what is known of the cluster now; the ID is empty until a
 // peer has sent it.
-func (g *Gossip) Cluster() Cluster {
+func (g *Gossip) Cluster() identity.Cluster {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return *g.cluster.clone()
+	return *g.cluster.Clone()
 }
 
 // adoptCluster takes in what a peer's hello says about us and about the cluster.
 // It refuses a peer of another cluster.
 func (g *Gossip) adoptCluster(h *hello) *refuse {
 	g.mu.Lock()
-	c := g.cluster.clone()
+	c := g.cluster.Clone()
 	switch {
 	case c.ID == "" && h.ClusterID == "":
 		g.mu.Unlock()
@@ -421,7 +422,7 @@ func (g *Gossip) savePeers() {
 		maps.EqualFunc(dead, g.cluster.Absent, time.Time.Equal) {
 		return
 	}
-	c := g.cluster.clone()
+	c := g.cluster.Clone()
 	c.Peers, c.Absent = addrs, dead
 	if err := g.save(c); err != nil {
 		if g.logRate.allow("save", g.now()) {
@@ -461,4 +462,15 @@ func (l *logLimiter) allow(key string, now time.Time) bool {
 	}
 	l.last[key] = now
 	return true
+}
+
+// label is how messages name a cluster.
+func label(name, id string) string {
+	switch {
+	case id == "":
+		return "no cluster yet"
+	case name == "":
+		return fmt.Sprintf("cluster %s", id)
+	}
+	return fmt.Sprintf("cluster %q (%s)", name, id)
 }

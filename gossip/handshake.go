@@ -9,10 +9,10 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"strings"
 	"time"
-	"unicode"
 
+	"nodenet/gossip/identity"
+	"nodenet/gossip/internal/wire"
 	"nodenet/internal/state"
 )
 
@@ -55,20 +55,6 @@ type Refusal struct {
 	Node   state.NodeID
 	Reason string
 	When   time.Time
-}
-
-// printable bounds and cleans text that an unverified peer chose.
-func printable(s string) string {
-	s = strings.Map(func(r rune) rune {
-		if !unicode.IsPrint(r) {
-			return -1
-		}
-		return r
-	}, s)
-	if len(s) > 512 {
-		s = s[:512]
-	}
-	return strings.ToValidUTF8(s, "")
 }
 
 // accept takes connections on the sync port.
@@ -123,9 +109,9 @@ func (g *Gossip) answer(ctx context.Context, raw net.Conn, remote netip.Addr, sl
 	stop := context.AfterFunc(ctx, func() { raw.Close() })
 	defer stop()
 	raw.SetDeadline(time.Now().Add(g.t.handshake))
-	c := tlsConfig(g.secrets.Load().cert, alpnSync, alpnJoin)
+	c := tlsConfig(g.secrets.Load().Cert, alpnSync, alpnJoin)
 	c.GetConfigForClient = func(h *tls.ClientHelloInfo) (*tls.Config, error) {
-		if !slot.greet(g.secrets.Load().caller(h.ServerName)) {
+		if !slot.greet(g.secrets.Load().Caller(h.ServerName)) {
 			return nil, errBusy
 		}
 		return nil, nil
@@ -141,7 +127,7 @@ func (g *Gossip) answer(ctx context.Context, raw net.Conn, remote netip.Addr, sl
 		g.answerJoin(tc, remote)
 		return
 	}
-	id, err := g.secrets.Load().verify(conn.ConnectionState())
+	id, err := g.secrets.Load().Verify(conn.ConnectionState())
 	if err != nil {
 		g.refuse(conn, remote.String(), id, g.secretRefusal(id, err))
 		return
@@ -199,8 +185,8 @@ func (g *Gossip) dialTLS(ctx context.Context, addr string) (conn secureConn, sto
 	raw.SetDeadline(deadline)
 	stop = context.AfterFunc(ctx, func() { raw.SetDeadline(time.Unix(1, 0)) })
 	s := g.secrets.Load()
-	c := tlsConfig(s.cert, alpnSync)
-	c.ServerName = s.primary.greeting(g.self)
+	c := tlsConfig(s.Cert, alpnSync)
+	c.ServerName = s.Greeting(g.self)
 	conn = g.o.net.client(raw, c)
 	if err := conn.HandshakeContext(ctx); err != nil {
 		stop()
@@ -220,7 +206,7 @@ func (g *Gossip) connect(ctx context.Context, addr string) (*link, error) {
 		return nil, err
 	}
 	defer stop()
-	id, err := g.secrets.Load().verify(conn.ConnectionState())
+	id, err := g.secrets.Load().Verify(conn.ConnectionState())
 	if err != nil {
 		r := g.secretRefusal(id, err)
 		if g.toldRetired(conn, err) {
@@ -284,9 +270,9 @@ func (g *Gossip) greet(ctx context.Context, conn secureConn, id state.NodeID, ad
 
 // check decides whether a verified peer belongs to us, and learns from its hello.
 func (g *Gossip) check(id state.NodeID, h *hello) *refuse {
-	h.Name, h.Cluster = printable(h.Name), printable(h.Cluster)
-	h.ClusterID, h.RingID = printable(h.ClusterID), printable(h.RingID)
-	h.Addr = printable(h.Addr)
+	h.Name, h.Cluster = wire.Printable(h.Name), wire.Printable(h.Cluster)
+	h.ClusterID, h.RingID = wire.Printable(h.ClusterID), wire.Printable(h.RingID)
+	h.Addr = wire.Printable(h.Addr)
 	switch {
 	case h.Proto != protoVersion:
 		return &refuse{Code: codeProto, Reason: fmt.Sprintf("%s speaks version %d of the sync protocol, %s version "+
@@ -329,16 +315,16 @@ func (g *Gossip) shutOut(id state.NodeID) *refuse {
 }
 
 func (g *Gossip) secretRefusal(id state.NodeID, err error) *refuse {
-	if errors.Is(err, errNotSigned) {
+	if errors.Is(err, identity.ErrNotSigned) {
 		return &refuse{Code: codeSecret, Reason: fmt.Sprintf("%s (%s) and node %s do not hold the same cluster "+
 			"secret: "+
 			"copy the secret file of the right cluster, or join with `nodectl join TOKEN`", g.o.Name,
 			g.self.Short(), id.Short())}
 	}
-	if re, ok := errors.AsType[*retiredError](err); ok {
+	if re, ok := errors.AsType[*identity.RetiredError](err); ok {
 		return &refuse{Code: codeRetired, Reason: fmt.Sprintf("node %s holds the cluster secret that was retired at "+
 			"%s: on that node, copy the secret file of a member, "+
-			"or run `nodectl join TOKEN`", id.Short(), re.at.UTC().Format(time.RFC3339))}
+			"or run `nodectl join TOKEN`", id.Short(), re.At.UTC().Format(time.RFC3339))}
 	}
 	return &refuse{Code: codeSecret, Reason: "peer not verified: " + err.Error()}
 }
@@ -346,7 +332,7 @@ func (g *Gossip) secretRefusal(id state.NodeID, err error) *refuse {
 // toldRetired asks a peer that does not hold our secret whether it knows why.
 // Nothing proves who it is: only the code of its refusal is used, never its words.
 func (g *Gossip) toldRetired(conn net.Conn, err error) bool {
-	if !errors.Is(err, errNotSigned) {
+	if !errors.Is(err, identity.ErrNotSigned) {
 		return false
 	}
 	conn.SetReadDeadline(time.Now().Add(min(time.Second, g.t.handshake)))

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"nodenet/gossip/identity"
+	"nodenet/gossip/internal/wire"
 	"nodenet/internal/state"
 )
 
@@ -15,11 +17,11 @@ import (
 // in a reason that people can read, or in nothing; it never makes this node
 // take itself for a copy unless the hello has its own ID.
 func FuzzHello(f *testing.F) {
-	id, err := NewIdentity()
+	id, err := identity.New()
 	if err != nil {
 		f.Fatal(err)
 	}
-	peer, err := NewIdentity()
+	peer, err := identity.New()
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -51,7 +53,7 @@ func FuzzHello(f *testing.F) {
 		}
 		defer store.Close()
 		g, err := New(Options{
-			Identity: id, Cluster: &Cluster{ID: "c", RingID: "r"}, Secret: make([]byte, SecretSize), Store: store, Name: "node1",
+			Identity: id, Cluster: &identity.Cluster{ID: "c", RingID: "r"}, Secret: make([]byte, identity.SecretSize), Store: store, Name: "node1",
 			Advertise: netip.MustParseAddr("192.0.2.2"), Logger: slog.New(slog.DiscardHandler),
 		})
 		if err != nil {
@@ -59,7 +61,7 @@ func FuzzHello(f *testing.F) {
 		}
 		for _, from := range []state.NodeID{h.Node, peer.ID} {
 			if r := g.check(from, h); r != nil {
-				if len(r.Reason) == 0 || !utf8.ValidString(r.Reason) || printable(r.Reason) != r.Reason {
+				if len(r.Reason) == 0 || !utf8.ValidString(r.Reason) || wire.Printable(r.Reason) != r.Reason {
 					t.Errorf("reason %q of %s", r.Reason, r.Code)
 				}
 				continue

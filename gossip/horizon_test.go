@@ -12,6 +12,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/test/needs"
@@ -52,7 +53,7 @@ func newFleet(t fataler, n int) *fleet {
 
 func (f *fleet) add() *fleetNode {
 	key := ed25519.NewKeyFromSeed(bytes.Repeat([]byte{byte(len(f.all) + 1)}, ed25519.SeedSize))
-	n := &fleetNode{f: f, key: key, id: identity(key).ID, log: newSimLog()}
+	n := &fleetNode{f: f, key: key, id: identity.FromKey(key).ID, log: newSimLog()}
 	f.all = append(f.all, n)
 	n.start()
 	n.join()

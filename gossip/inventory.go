@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 )
 
@@ -16,7 +17,7 @@ type inventory struct {
 	used    bool           // some node uses the new secret: that was decided
 	retired bool           // likewise, some node has retired the old one
 	oldCA   []byte
-	order   *order // the nodes that are to get To, as far as is known; nil: all
+	order   *identity.Order // the nodes that are to get To, as far as is known; nil: all
 }
 
 // node returns what a node answered, nil without an answer.
@@ -31,7 +32,7 @@ func (s *inventory) node(id state.NodeID) *NodeSecrets {
 
 // outside reports a node that is not to get the new secret.
 func (s *inventory) outside(n *NodeSecrets) bool {
-	return s.order != nil && !s.order.has(n.ID) && !n.holds(s.To)
+	return s.order != nil && !s.order.Has(n.ID) && !n.holds(s.To)
 }
 
 // evaluate finds which rotation is under way, if any, and how far it is.

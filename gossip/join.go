@@ -16,6 +16,8 @@ import (
 	"slices"
 	"time"
 
+	"nodenet/gossip/identity"
+	"nodenet/gossip/internal/wire"
 	"nodenet/internal/state"
 )
 
@@ -36,7 +38,7 @@ const (
 //	joiner ◄─ CA key ───────────────────────  issuer   must match the token, and have signed the certificate
 //	joiner ── HMAC(code, this connection) ──► issuer   marks the code used
 //	joiner ◄─ HMAC the other way, secret ───  issuer
-func Join(ctx context.Context, token string, dir, secretPath string, log *slog.Logger) (*Cluster, error) {
+func Join(ctx context.Context, token string, dir, secretPath string, log *slog.Logger) (*identity.Cluster, error) {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
@@ -47,11 +49,11 @@ func Join(ctx context.Context, token string, dir, secretPath string, log *slog.L
 	if err := joinable(t, dir, secretPath); err != nil {
 		return nil, err
 	}
-	id, err := LoadIdentity(dir)
+	id, err := identity.Load(dir)
 	if err != nil {
 		return nil, err
 	}
-	cert, err := certificate(id, id.Key)
+	cert, err := id.SelfSigned()
 	if err != nil {
 		return nil, err
 	}
@@ -59,17 +61,17 @@ func Join(ctx context.Context, token string, dir, secretPath string, log *slog.L
 	if err != nil {
 		return nil, fmt.Errorf("join %s: %w", label("", t.ClusterID), err)
 	}
-	c := &Cluster{ID: g.ClusterID, Name: printable(g.Cluster), RingID: g.RingID}
-	if old, err := LoadCluster(dir); err == nil && old.ID == c.ID {
+	c := &identity.Cluster{ID: g.ClusterID, Name: wire.Printable(g.Cluster), RingID: g.RingID}
+	if old, err := identity.LoadCluster(dir); err == nil && old.ID == c.ID {
 		c = old // it was a member before and missed a rotation
 	}
 	c.Seeds, c.Addr = g.Seeds, at
-	r := Keyring{Cluster: g.ClusterID, Primary: g.Secret, Next: g.Next, Previous: g.Previous}
+	r := identity.Keyring{Cluster: g.ClusterID, Primary: g.Secret, Next: g.Next, Previous: g.Previous}
 	if len(g.Primary) > 0 {
 		r.Primary = g.Primary
 	}
 	// The secret first: a cluster without its secret could not start.
-	if err := WriteSecret(secretPath, r.Primary); err != nil {
+	if err := identity.WriteSecret(secretPath, r.Primary); err != nil {
 		return nil, err
 	}
 	if err := r.Save(dir); err != nil {
@@ -84,7 +86,7 @@ func Join(ctx context.Context, token string, dir, secretPath string, log *slog.L
 
 // joinable refuses to overwrite another cluster's state.
 func joinable(t *Token, dir, secretPath string) error {
-	c, err := LoadCluster(dir)
+	c, err := identity.LoadCluster(dir)
 	switch {
 	case err == nil && c.ID != "" && c.ID != t.ClusterID:
 		return fmt.Errorf("join %s: this node belongs to %s: run `nodectl leave` first, then remove the state "+
@@ -152,7 +154,7 @@ func callSeed(ctx context.Context, n *network, addr string, cert tls.Certificate
 	if err := conn.HandshakeContext(ctx); err != nil {
 		return nil, fmt.Errorf("TLS handshake: %w: is that nodenet's sync port?", err)
 	}
-	if id, _, err := peerID(conn.ConnectionState()); err == nil && id == self {
+	if id, err := identity.PeerID(conn.ConnectionState()); err == nil && id == self {
 		return nil, errors.New("this machine has the same address itself")
 	}
 	return conn, nil
@@ -174,11 +176,11 @@ func redeem(conn *tls.Conn, t *Token) (*grant, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !sameKey(ch.CA, t.CA) {
+	if !identity.SameCA(ch.CA, t.CA) {
 		return nil, errors.New("the node there holds another cluster's secret than the token was made with: check " +
 			"the address")
 	}
-	if _, err := verifyPeer(cs, ed25519.PublicKey(ch.CA)); err != nil {
+	if _, err := identity.VerifyPeer(cs, ed25519.PublicKey(ch.CA)); err != nil {
 		return nil, fmt.Errorf("the node there is not of the cluster: %w", err)
 	}
 	key := codeKey(t.Code)
@@ -189,20 +191,20 @@ func redeem(conn *tls.Conn, t *Token) (*grant, error) {
 	if err != nil {
 		return nil, err
 	}
-	k, err := deriveKeys(g.Secret)
+	err = identity.CheckSecret(g.Secret)
 	switch {
 	case !hmac.Equal(g.MAC, codeMAC(key, exporter, "issuer")):
 		return nil, errors.New("the node there does not know the token's code")
 	case g.ClusterID != t.ClusterID:
-		return nil, fmt.Errorf("the node there belongs to %s", label(printable(g.Cluster), printable(g.ClusterID)))
+		return nil, fmt.Errorf("the node there belongs to %s", label(wire.Printable(g.Cluster), wire.Printable(g.ClusterID)))
 	case err != nil:
 		return nil, err
-	case !sameKey(k.caPublic(), t.CA):
+	case !identity.SameCA(identity.CAOf(g.Secret), t.CA):
 		return nil, errors.New("the secret that came is not the one that the token was made with")
 	}
 	for _, s := range [][]byte{g.Primary, g.Next, g.Previous} {
-		if len(s) > 0 && len(s) != SecretSize {
-			return nil, fmt.Errorf("a secret of %d bytes came: want %d", len(s), SecretSize)
+		if len(s) > 0 && len(s) != identity.SecretSize {
+			return nil, fmt.Errorf("a secret of %d bytes came: want %d", len(s), identity.SecretSize)
 		}
 	}
 	return g, nil
@@ -219,7 +221,7 @@ func expect[T frame](conn net.Conn) (T, error) {
 	case T:
 		return f, nil
 	case *refuse:
-		return want, &RefusedError{f.Code, printable(f.Reason)}
+		return want, &RefusedError{f.Code, wire.Printable(f.Reason)}
 	}
 	return want, errors.New("unexpected answer: another version?")
 }
@@ -253,7 +255,7 @@ func (g *Gossip) admit(conn *tls.Conn, remote netip.Addr) (string, *refuse) {
 	if err != nil {
 		return "", no("no request came: %v", err)
 	}
-	name := printable(h.Name)
+	name := wire.Printable(h.Name)
 	c := g.Cluster()
 	switch {
 	case h.Proto != protoVersion:
@@ -262,7 +264,7 @@ func (g *Gossip) admit(conn *tls.Conn, remote netip.Addr) (string, *refuse) {
 	case c.ID == "":
 		return name, no("%s belongs to no cluster yet", g.o.Name)
 	case h.ClusterID != c.ID:
-		return name, no("the token is for %s, %s belongs to %s", label("", printable(h.ClusterID)),
+		return name, no("the token is for %s, %s belongs to %s", label("", wire.Printable(h.ClusterID)),
 			g.o.Name, label(c.Name, c.ID))
 	}
 	tok, err := g.tokens.find(h.Code)
@@ -276,7 +278,7 @@ func (g *Gossip) admit(conn *tls.Conn, remote netip.Addr) (string, *refuse) {
 		return name, no("%s: %v", g.o.Name, err)
 	}
 	cs := conn.ConnectionState()
-	if id, _, err := peerID(cs); err == nil {
+	if id, err := identity.PeerID(cs); err == nil {
 		if r := cmp.Or(g.shutOut(id), g.tooOld(id, h.Features)); r != nil {
 			return name, r
 		}
@@ -286,12 +288,12 @@ func (g *Gossip) admit(conn *tls.Conn, remote netip.Addr) (string, *refuse) {
 		return name, no("bind to the connection: %v", err)
 	}
 	held := g.secrets.Load()
-	i := slices.IndexFunc(held.accept, func(ca ed25519.PublicKey) bool { return sameKey(ca, tok.CA) })
+	i := slices.IndexFunc(held.CAs, func(ca ed25519.PublicKey) bool { return identity.SameCA(ca, tok.CA) })
 	if i < 0 {
 		return name, no("the token was made with a cluster secret that has been rotated away since: make a new one " +
 			"with `nodectl token`")
 	}
-	if err := writeFrame(conn, &challenge{CA: held.accept[i]}); err != nil {
+	if err := writeFrame(conn, &challenge{CA: held.CAs[i]}); err != nil {
 		return name, no("connection lost")
 	}
 	p, err := expect[*proof](conn)
@@ -302,14 +304,14 @@ func (g *Gossip) admit(conn *tls.Conn, remote netip.Addr) (string, *refuse) {
 		return name, no("the token's code is wrong: copy the whole line that `nodectl token` printed")
 	}
 	by := name
-	if id, _, err := peerID(cs); err == nil {
+	if id, err := identity.PeerID(cs); err == nil {
 		by = fmt.Sprintf("%s (node %s, %s)", cmp.Or(name, "unnamed"), id.Short(), remote)
 	}
 	if err := g.useToken(&tok, by); err != nil {
 		return name, no("%s: %v", g.o.Name, err)
 	}
 	err = writeFrame(conn, &grant{
-		MAC: codeMAC(tok.Key, exporter, "issuer"), Secret: held.all()[i],
+		MAC: codeMAC(tok.Key, exporter, "issuer"), Secret: held.All()[i],
 		ClusterID: c.ID, Cluster: c.Name, RingID: c.RingID, Seeds: g.seeds(own(conn)),
 		Primary: held.Primary, Next: held.Next, Previous: held.Previous,
 	})

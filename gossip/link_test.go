@@ -15,6 +15,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 )
 
@@ -38,9 +39,9 @@ func TestCall(t *testing.T) {
 				}
 			},
 		}
-		secret := NewSecret()
-		a := l.node("node1", nodeOpts{cluster: NewCluster("prod"), secret: secret, handlers: handlers})
-		b := l.node("node2", nodeOpts{cluster: &Cluster{}, secret: secret, join: []string{a.sync()}, handlers: handlers})
+		secret := identity.NewSecret()
+		a := l.node("node1", nodeOpts{cluster: identity.NewCluster("prod"), secret: secret, handlers: handlers})
+		b := l.node("node2", nodeOpts{cluster: &identity.Cluster{}, secret: secret, join: []string{a.sync()}, handlers: handlers})
 		<-b.Synced()
 		a.announce(false)
 		b.announce(false)
@@ -111,7 +112,7 @@ func TestCall(t *testing.T) {
 // A peer that does not read fills its own queue and nobody else's.
 func TestSlowPeerBlocksNobody(t *testing.T) {
 	l := newLab(t)
-	a := l.node("node1", nodeOpts{cluster: NewCluster("prod"), secret: NewSecret()})
+	a := l.node("node1", nodeOpts{cluster: identity.NewCluster("prod"), secret: identity.NewSecret()})
 	c1, c2 := net.Pipe()
 	defer c2.Close()
 	lk := a.newLink(tls.Client(c1, &tls.Config{}), ids(t, 1)[0], &hello{}, "pipe", true)
@@ -134,7 +135,7 @@ func TestSlowPeerBlocksNobody(t *testing.T) {
 // What a stranger can do: hold a few slots for a short time, and nothing else.
 func TestStrangersAreBounded(t *testing.T) {
 	l := newLab(t)
-	a := l.node("node1", nodeOpts{cluster: NewCluster("prod"), secret: NewSecret(),
+	a := l.node("node1", nodeOpts{cluster: identity.NewCluster("prod"), secret: identity.NewSecret(),
 		edit: func(o *Options) { o.timings.handshake = 300 * time.Millisecond }})
 	var conns []net.Conn
 	eventually(t, "the sync port is open", func() bool {
@@ -164,8 +165,8 @@ func TestStrangersAreBounded(t *testing.T) {
 	eventually(t, "all slots are free again", func() bool { return a.early.held() == 0 })
 
 	// With a certificate of its own it gets one frame, a refusal.
-	id, _ := NewIdentity()
-	cert, err := certificate(id, id.Key)
+	id, _ := identity.New()
+	cert, err := id.SelfSigned()
 	if err != nil {
 		t.Fatal(err)
 	}

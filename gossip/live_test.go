@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 )
 
@@ -11,7 +12,7 @@ func ids(t *testing.T, n int) []state.NodeID {
 	t.Helper()
 	var out []state.NodeID
 	for range n {
-		id, err := NewIdentity()
+		id, err := identity.New()
 		if err != nil {
 			t.Fatal(err)
 		}

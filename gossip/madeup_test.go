@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"nodenet/gossip/internal/wire"
 	"nodenet/internal/state"
 )
 
@@ -24,7 +25,7 @@ func TestMadeUpNodesAreForgotten(t *testing.T) {
 	}
 	virtual(t, func(t *testing.T, l *lab) {
 		n := l.cluster(1)[0]
-		meta, err := frameEnc.Marshal(&metaOf{Name: "made-up"})
+		meta, err := wire.Enc.Marshal(&metaOf{Name: "made-up"})
 		if err != nil {
 			t.Fatal(err)
 		}

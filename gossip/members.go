@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"nodenet/gossip/internal/wire"
 	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/state"
@@ -74,8 +75,8 @@ func (g *Gossip) memberUp(n *memberlist.Node) {
 	addr, _ := netip.AddrFromSlice(n.Addr)
 	m := member{epoch: epoch, addr: addr.Unmap(), gossipPort: n.Port, syncPort: DefaultSyncPort, acked: time.Now()}
 	var meta metaOf
-	if len(n.Meta) > 0 && frameDec.Unmarshal(n.Meta, &meta) == nil {
-		m.syncPort, m.name = cmp.Or(meta.SyncPort, DefaultSyncPort), printable(meta.Name)
+	if len(n.Meta) > 0 && wire.Dec.Unmarshal(n.Meta, &meta) == nil {
+		m.syncPort, m.name = cmp.Or(meta.SyncPort, DefaultSyncPort), wire.Printable(meta.Name)
 	}
 	g.mu.Lock()
 	g.noteConflict(id, m)
@@ -114,7 +115,7 @@ func (g *Gossip) memberDown(n *memberlist.Node) {
 
 // startMembers opens memberlist. The cluster ID is known by now.
 func (g *Gossip) startMembers(epoch uint64) (*memberlist.Memberlist, error) {
-	meta, err := frameEnc.Marshal(&metaOf{SyncPort: g.o.SyncPort,
+	meta, err := wire.Enc.Marshal(&metaOf{SyncPort: g.o.SyncPort,
 		Name: strings.ToValidUTF8(g.o.Name[:min(len(g.o.Name), 255)], "")})
 	if err != nil {
 		return nil, err

@@ -94,3 +94,23 @@ func (n *network) members(bind netip.AddrPort, g *gate) (memberlist.NodeAwareTra
 	}
 	return newTransport(bind, g)
 }
+
+// Protocols negotiated on the sync port (ALPN).
+const (
+	alpnSync = "nodenet-sync/1"
+	alpnJoin = "nodenet-join/1"
+)
+
+// tlsConfig accepts any certificate, because a refusal within the handshake
+// could not say why; what counts is Secrets.Verify, called before anything else is
+// sent or read.
+func tlsConfig(cert tls.Certificate, protos ...string) *tls.Config {
+	return &tls.Config{
+		Certificates:           []tls.Certificate{cert},
+		MinVersion:             tls.VersionTLS13,
+		ClientAuth:             tls.RequireAnyClientCert,
+		InsecureSkipVerify:     true,
+		NextProtos:             protos,
+		SessionTicketsDisabled: true, // a resumed session would skip the certificate
+	}
+}

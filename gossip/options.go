@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"nodenet/gossip/identity"
 	"nodenet/internal/base/supervise"
 	"nodenet/internal/state"
 )
@@ -26,11 +27,11 @@ type Handler func(ctx context.Context, from state.NodeID, req []byte) ([]byte, e
 
 // Options configures a Gossip.
 type Options struct {
-	Identity *Identity
-	// Cluster is what LoadCluster or NewCluster returned, or one with an empty
+	Identity *identity.Identity
+	// Cluster is what identity.LoadCluster or NewCluster returned, or one with an empty
 	// ID: then ID and ring ID are learned from the first peer that accepts us,
 	// and saved in StateDir. Gossip works on a copy; see Gossip.Cluster.
-	Cluster  *Cluster
+	Cluster  *identity.Cluster
 	Secret   []byte // SecretSize bytes, as read from SecretFile; a keyring in StateDir comes first
 	StateDir string // empty: nothing is saved (tests)
 	// SecretFile is kept up to date when the secret is rotated, and another
@@ -58,8 +59,8 @@ type Options struct {
 	Part *supervise.Part
 	Now  func() time.Time // for what is shown and for token expiry; nil: time.Now
 
-	timings  timings             // tests: shorter ones; zero: defaultTimings
-	saveRing func(Keyring) error // tests: instead of saving it in StateDir
+	timings  timings                      // tests: shorter ones; zero: defaultTimings
+	saveRing func(identity.Keyring) error // tests: instead of saving it in StateDir
 
 	budget int     // of an exchange, bytes; 0: roundBudget
 	net    network // how to reach others; zero: the host's sockets
@@ -98,9 +99,7 @@ func (o *Options) validate() error {
 		errs = append(errs, fmt.Errorf("the store belongs to node %s, the identity to %s",
 			o.Store.Self(), o.Identity.ID))
 	}
-	if len(o.Secret) != SecretSize {
-		errs = append(errs, fmt.Errorf("cluster secret of %d bytes: want %d", len(o.Secret), SecretSize))
-	}
+	errs = append(errs, identity.CheckSecret(o.Secret))
 	if o.Cluster == nil || o.Cluster.ID == "" && len(o.Join) == 0 && len(o.Cluster.Seeds) == 0 {
 		errs = append(errs, errors.New("neither a saved cluster nor anybody to join: run `nodectl init`, or "+
 			"configure join"))

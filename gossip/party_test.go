@@ -9,6 +9,8 @@ import (
 
 	"github.com/fxamacker/cbor/v2"
 
+	"nodenet/gossip/identity"
+	"nodenet/gossip/internal/wire"
 	"nodenet/internal/state"
 )
 
@@ -38,8 +40,8 @@ func (p *party) start() []byte {
 	return b
 }
 
-func (p *party) handle(from state.NodeID, wire []byte) (reply [][]byte, errs []error) {
-	f, _, err := readFrame(bytes.NewReader(wire), MaxFrame)
+func (p *party) handle(from state.NodeID, raw []byte) (reply [][]byte, errs []error) {
+	f, _, err := readFrame(bytes.NewReader(raw), MaxFrame)
 	if err != nil {
 		return nil, []error{err}
 	}
@@ -70,7 +72,7 @@ func talk(t *testing.T, a, b *party) (errs []error) {
 	t.Helper()
 	type post struct {
 		to, from *party
-		wire     []byte
+		raw      []byte
 	}
 	queue := []post{{b, a, a.start()}}
 	for n := 0; len(queue) > 0; n++ {
@@ -79,7 +81,7 @@ func talk(t *testing.T, a, b *party) (errs []error) {
 		}
 		p := queue[0]
 		queue = queue[1:]
-		reply, es := p.to.handle(p.from.id, p.wire)
+		reply, es := p.to.handle(p.from.id, p.raw)
 		errs = append(errs, es...)
 		for _, w := range reply {
 			queue = append(queue, post{p.from, p.to, w})
@@ -142,7 +144,7 @@ func clean(t *testing.T, errs []error) {
 // TestFuture: frames and fields that nobody knows yet are skipped, and values
 // pass through us in the bytes that their owner signed.
 func TestFuture(t *testing.T) {
-	id, err := NewIdentity()
+	id, err := identity.New()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -158,9 +160,9 @@ func TestFuture(t *testing.T) {
 	us.fill(t, 5)
 
 	// Everything that the future says has fields and frames in it that we do not know.
-	decorate := func(wire []byte) []byte {
+	decorate := func(raw []byte) []byte {
 		var m map[uint64]any
-		if err := cbor.Unmarshal(wire[frameHeader:], &m); err != nil {
+		if err := cbor.Unmarshal(raw[frameHeader:], &m); err != nil {
 			t.Fatal(err)
 		}
 		m[99] = map[string]any{"new": []int{1, 2, 3}}
@@ -173,12 +175,12 @@ func TestFuture(t *testing.T) {
 				}
 			}
 		}
-		body, err := frameEnc.Marshal(m)
+		body, err := wire.Enc.Marshal(m)
 		if err != nil {
 			t.Fatal(err)
 		}
 		out := binary.BigEndian.AppendUint32(nil, uint32(len(body)+2))
-		return append(append(out, wire[4:6]...), body...)
+		return append(append(out, raw[4:6]...), body...)
 	}
 	unknown := append(binary.BigEndian.AppendUint32(nil, 6), frameVersion, 201, 0xa1, 0x01, 0x18, 0x2a)
 	queue := [][]byte{unknown, decorate(future.start())}

@@ -69,7 +69,7 @@ func (g *Gossip) prove(a netip.Addr) (other bool) {
 	if a != g.advertise || a == g.cluster.Addr {
 		return a.IsValid() && a != g.advertise
 	}
-	c := g.cluster.clone()
+	c := g.cluster.Clone()
 	c.Addr = a
 	if err := g.save(c); err != nil {
 		g.log.Error("this node's address not saved", "err", err)

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"nodenet/gossip/internal/wire"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/state"
 )
@@ -195,12 +196,12 @@ func (g *Gossip) forward(p *push, from state.NodeID) {
 // a change come second: they are not even decoded.
 func (l *link) decodePush(body []byte) (frame, error) {
 	var w wirePush
-	if err := frameDec.Unmarshal(body, &w); err != nil {
+	if err := wire.Dec.Unmarshal(body, &w); err != nil {
 		return nil, fmt.Errorf("decode push frame: %w", err)
 	}
 	headers := make([]deltaHeader, len(w.Deltas))
 	for i, raw := range w.Deltas {
-		if err := frameDec.Unmarshal(raw, &headers[i]); err != nil {
+		if err := wire.Dec.Unmarshal(raw, &headers[i]); err != nil {
 			return nil, fmt.Errorf("decode push frame: %w", err)
 		}
 	}
@@ -212,7 +213,7 @@ func (l *link) decodePush(body []byte) (frame, error) {
 			continue
 		}
 		var full state.Delta
-		if err := frameDec.Unmarshal(w.Deltas[i], &full); err != nil {
+		if err := wire.Dec.Unmarshal(w.Deltas[i], &full); err != nil {
 			return nil, fmt.Errorf("decode push frame: %w", err)
 		}
 		out.Deltas = append(out.Deltas, full)

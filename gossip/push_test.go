@@ -13,6 +13,7 @@ import (
 
 	"github.com/fxamacker/cbor/v2"
 
+	"nodenet/gossip/internal/wire"
 	"nodenet/internal/state"
 )
 
@@ -140,7 +141,7 @@ func TestOutbox(t *testing.T) {
 		t.Fatalf("took %+v, all %v", p, all)
 	}
 	var d state.Delta
-	if err := frameDec.Unmarshal(p.Deltas[0], &d); err != nil || d.From != from || d.To != s.Snapshot().Head(s.Self()).Mark {
+	if err := wire.Dec.Unmarshal(p.Deltas[0], &d); err != nil || d.From != from || d.To != s.Snapshot().Head(s.Self()).Mark {
 		t.Fatalf("took %+v, %v", d, err)
 	}
 	if p, all := o.take(s.Snapshot(), &enc); p != nil || all {

@@ -11,13 +11,14 @@ import (
 
 	"pgregory.net/rapid"
 
+	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
 
 func newStore(t interface{ Fatal(...any) }, o state.Options) *state.Store {
 	if o.Self == "" {
-		id, err := NewIdentity()
+		id, err := identity.New()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -88,7 +89,7 @@ func TestConvergence(t *testing.T) {
 		for i := range 3 {
 			// The same IDs each time, or rapid could not shrink a failure.
 			key := ed25519.NewKeyFromSeed(bytes.Repeat([]byte{byte(i)}, ed25519.SeedSize))
-			s := newStore(t, state.Options{Self: identity(key).ID, Key: key, Clock: &state.Clock{Now: func() time.Time { return now }}})
+			s := newStore(t, state.Options{Self: identity.FromKey(key).ID, Key: key, Clock: &state.Clock{Now: func() time.Time { return now }}})
 			defer s.Close()
 			rs = append(rs, &replica{tables: s, budget: rapid.SampledFrom([]int{0, 1, 2000}).Draw(t, "budget")})
 		}

@@ -3,8 +3,6 @@ package gossip
 import (
 	"bytes"
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"maps"
@@ -15,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 )
 
@@ -23,7 +22,7 @@ func withFile(o *Options) { o.SecretFile = filepath.Join(o.StateDir, "cluster.se
 
 func (n *testNode) secretFile(t *testing.T) []byte {
 	t.Helper()
-	s, err := ReadSecret(n.opts.SecretFile)
+	s, err := identity.ReadSecret(n.opts.SecretFile)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,7 +33,7 @@ func (n *testNode) secretFile(t *testing.T) []byte {
 func (l *lab) secretCluster(n int, edit ...func(*Options)) []*testNode {
 	l.t.Helper()
 	ns := l.cluster(n, all(edit), withFile, func(o *Options) {
-		if err := WriteSecret(o.SecretFile, o.Secret); err != nil {
+		if err := identity.WriteSecret(o.SecretFile, o.Secret); err != nil {
 			l.t.Fatal(err)
 		}
 	})
@@ -60,7 +59,7 @@ func (n *testNode) restart(t *testing.T) {
 func (n *testNode) startAgain(t *testing.T) {
 	t.Helper()
 	var err error
-	if n.opts.Cluster, err = LoadCluster(n.dir); err != nil {
+	if n.opts.Cluster, err = identity.LoadCluster(n.dir); err != nil {
 		t.Fatal(err)
 	}
 	n.opts.Secret = n.secretFile(t)
@@ -98,6 +97,7 @@ func TestRotateUnderLoad(t *testing.T) {
 			return stays
 		})
 		old := ns[0].secretFile(t)
+		oldKey := ns[0].secrets.Load().MemberKeys[0]
 		before := map[string]int{}
 		quiet := []string{"member down", "peer disconnected", "node suspect", "node dead", "peer refused"}
 		for _, n := range ns {
@@ -165,17 +165,17 @@ func TestRotateUnderLoad(t *testing.T) {
 					t.Errorf("%s has a new link to %s", n.name, l.name)
 				}
 			}
-			ring, err := LoadKeyring(n.dir)
-			if err != nil || !ring.settled() || !bytes.Equal(ring.Primary, now) || !bytes.Equal(n.secretFile(t), now) {
-				t.Errorf("%s: %v, %s, file %s", n.name, err, show(ring), Fingerprint(n.secretFile(t)))
+			ring, err := identity.LoadKeyring(n.dir)
+			if err != nil || !ring.Settled() || !bytes.Equal(ring.Primary, now) || !bytes.Equal(n.secretFile(t), now) {
+				t.Errorf("%s: %v, %s, file %s", n.name, err, show(ring), identity.Fingerprint(n.secretFile(t)))
 			}
-			if st, err := os.Stat(filepath.Join(n.dir, keyringFile)); err != nil || st.Mode().Perm() != 0o600 {
+			if st, err := os.Stat(filepath.Join(n.dir, "keyring.json")); err != nil || st.Mode().Perm() != 0o600 {
 				t.Errorf("%s: mode of the keyring: %v, %v", n.name, st.Mode(), err)
 			}
-			if k := n.memberKeys.GetKeys(); len(k) != 1 || bytes.Equal(k[0], mustKeys(t, old).member) {
+			if k := n.memberKeys.GetKeys(); len(k) != 1 || bytes.Equal(k[0], oldKey) {
 				t.Errorf("%s: memberlist has %d keys", n.name, len(k))
 			}
-			if b, err := os.ReadFile(filepath.Join(n.dir, keyringFile)); err != nil || bytes.Contains(b, old) {
+			if b, err := os.ReadFile(filepath.Join(n.dir, "keyring.json")); err != nil || bytes.Contains(b, old) {
 				t.Errorf("%s: the old secret is still on disk: %v", n.name, err)
 			}
 		}
@@ -187,22 +187,13 @@ func TestRotateUnderLoad(t *testing.T) {
 	})
 }
 
-func mustKeys(t *testing.T, secret []byte) *keys {
-	t.Helper()
-	k, err := deriveKeys(secret)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return k
-}
-
 // A node that is away holds the rotation up. When it is forced, the node is
 // told why nobody talks to it, and a copied file brings it back as it was.
 func TestRotateWithoutOne(t *testing.T) {
 	virtual(t, func(t *testing.T, l *lab) {
 		ns := l.secretCluster(3)
 		a, b, c := ns[0], ns[1], ns[2]
-		eventually(t, "peers saved", func() bool { c, err := LoadCluster(c.dir); return err == nil && len(c.Peers) == 2 })
+		eventually(t, "peers saved", func() bool { c, err := identity.LoadCluster(c.dir); return err == nil && len(c.Peers) == 2 })
 		c.stop()
 		giveUp, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -229,7 +220,7 @@ func TestRotateWithoutOne(t *testing.T) {
 		l.allAlive(ns...)
 
 		// Away again, and now for good.
-		eventually(t, "peers saved", func() bool { c, err := LoadCluster(c.dir); return err == nil && len(c.Peers) == 2 })
+		eventually(t, "peers saved", func() bool { c, err := identity.LoadCluster(c.dir); return err == nil && len(c.Peers) == 2 })
 		c.stop()
 		stale := c.secretFile(t)
 		token, _, err := a.IssueToken(time.Hour, 1)
@@ -241,7 +232,7 @@ func TestRotateWithoutOne(t *testing.T) {
 			t.Fatalf("forced: %v, %+v", err, r)
 		}
 		tk, _ := ParseToken(token)
-		if _, _, err := redeemAny(t.Context(), &a.opts.net, tk, c.secrets.Load().cert, c.id.ID); err == nil || !strings.Contains(err.Error(), "rotated away") {
+		if _, _, err := redeemAny(t.Context(), &a.opts.net, tk, c.secrets.Load().Cert, c.id.ID); err == nil || !strings.Contains(err.Error(), "rotated away") {
 			t.Errorf("a token of before: %v", err)
 		}
 		c.startAgain(t)
@@ -259,12 +250,12 @@ func TestRotateWithoutOne(t *testing.T) {
 			t.Error("node3 is connected with the retired secret")
 		}
 		// The file of a member, copied while the daemon runs.
-		if err := WriteSecret(c.opts.SecretFile, a.secretFile(t)); err != nil {
+		if err := identity.WriteSecret(c.opts.SecretFile, a.secretFile(t)); err != nil {
 			t.Fatal(err)
 		}
 		eventually(t, "node3 is back and holds the new secret only", func() bool {
-			ring, err := LoadKeyring(c.dir)
-			return err == nil && ring.settled() && bytes.Equal(ring.Primary, a.Secret())
+			ring, err := identity.LoadKeyring(c.dir)
+			return err == nil && ring.Settled() && bytes.Equal(ring.Primary, a.Secret())
 		})
 		c.announce(false)
 		l.equal(ns...)
@@ -279,7 +270,7 @@ func TestRotateCutsOffOthers(t *testing.T) {
 		ns := l.secretCluster(2)
 		a, b := ns[0], ns[1]
 		// It has the secret, but never says that it is a node.
-		mole := l.node("mole", nodeOpts{cluster: &Cluster{}, secret: a.Secret(), join: []string{a.sync(), b.sync()}})
+		mole := l.node("mole", nodeOpts{cluster: &identity.Cluster{}, secret: a.Secret(), join: []string{a.sync(), b.sync()}})
 		eventually(t, "the mole is connected", func() bool { return a.link(mole.id.ID) != nil && b.link(mole.id.ID) != nil })
 		kept := a.link(b.id.ID)
 		if _, err := a.rotate(t, RotateOptions{}); err != nil {
@@ -298,7 +289,7 @@ func TestRotateCutsOffOthers(t *testing.T) {
 		if bytes.Equal(mole.Secret(), a.Secret()) {
 			t.Error("the mole got the new secret")
 		}
-		if bytes.Equal(secretProof(a.Secret(), []byte("n"), a.id.ID, b.id.ID), secretProof(a.Secret(), []byte("n"), b.id.ID, a.id.ID)) {
+		if bytes.Equal(identity.Proof(a.Secret(), []byte("n"), a.id.ID, b.id.ID), identity.Proof(a.Secret(), []byte("n"), b.id.ID, a.id.ID)) {
 			t.Error("an answer can be sent back")
 		}
 	})
@@ -310,12 +301,12 @@ func TestRotateAfterLeak(t *testing.T) {
 	virtual(t, func(t *testing.T, l *lab) {
 		ns := l.secretCluster(2)
 		a, b := ns[0], ns[1]
-		mole := l.node("mole", nodeOpts{cluster: &Cluster{}, secret: a.Secret(), join: []string{a.sync(), b.sync()}})
+		mole := l.node("mole", nodeOpts{cluster: &identity.Cluster{}, secret: a.Secret(), join: []string{a.sync(), b.sync()}})
 		eventually(t, "the mole is connected", func() bool { return a.link(mole.id.ID) != nil && b.link(mole.id.ID) != nil })
 		ctx, cancel := context.WithTimeout(context.Background(), timeout)
 		defer cancel()
-		planted := NewSecret()
-		print := Fingerprint(planted)
+		planted := identity.NewSecret()
+		print := identity.Fingerprint(planted)
 		all := []state.NodeID{a.id.ID, b.id.ID, mole.id.ID}
 		plant := secretAsk{Op: opAdd, Print: print, Secret: planted}
 		refused := func(want string) {
@@ -329,7 +320,7 @@ func TestRotateAfterLeak(t *testing.T) {
 			})
 		}
 		refused("no node has signed")
-		plant.Order = b.order(Fingerprint(NewSecret()), all)
+		plant.Order = b.order(identity.Fingerprint(identity.NewSecret()), all)
 		refused("no node has signed")
 		plant.Order = mole.order(print, all)
 		refused("is not a member")
@@ -343,8 +334,8 @@ func TestRotateAfterLeak(t *testing.T) {
 			t.Fatalf("dropped %q, %v", r.Dropped, err)
 		}
 		for _, n := range ns {
-			if now := n.Secret(); bytes.Equal(now, planted) || !bytes.Equal(now, a.Secret()) || mole.secrets.Load().find(Fingerprint(now)) != nil {
-				t.Errorf("%s uses %s, the mole holds %s", n.name, Fingerprint(now), show(mole.secrets.Load().Keyring))
+			if now := n.Secret(); bytes.Equal(now, planted) || !bytes.Equal(now, a.Secret()) || mole.secrets.Load().Find(identity.Fingerprint(now)) != nil {
+				t.Errorf("%s uses %s, the mole holds %s", n.name, identity.Fingerprint(now), show(mole.secrets.Load().Keyring))
 			}
 			eventually(t, n.name+" has closed the mole's connection", func() bool { return n.link(mole.id.ID) == nil })
 		}
@@ -379,7 +370,7 @@ func TestRejoinByToken(t *testing.T) {
 	l.equal(a, b)
 	a.announce(false)
 	l.allAlive(a, b)
-	if id, err := LoadIdentity(a.dir); err != nil || id.ID != a.id.ID {
+	if id, err := identity.Load(a.dir); err != nil || id.ID != a.id.ID {
 		t.Errorf("another identity: %v", err)
 	}
 }
@@ -389,7 +380,7 @@ func TestRejoinByToken(t *testing.T) {
 func TestTokenDuringRotation(t *testing.T) {
 	t.Parallel()
 	l := newLab(t)
-	a := l.node("node1", nodeOpts{cluster: NewCluster("prod"), secret: NewSecret()})
+	a := l.node("node1", nodeOpts{cluster: identity.NewCluster("prod"), secret: identity.NewSecret()})
 	a.announce(false)
 	eventually(t, "it listens", func() bool { a.mu.Lock(); defer a.mu.Unlock(); return a.syncPort != 0 })
 	var tokens []string
@@ -400,10 +391,10 @@ func TestTokenDuringRotation(t *testing.T) {
 		}
 		tokens = append(tokens, token)
 	}
-	next := NewSecret()
-	for i, step := range []func(Keyring) (Keyring, error){
-		func(r Keyring) (Keyring, error) { return r.add(next) },
-		func(r Keyring) (Keyring, error) { return r.use(Fingerprint(next)) },
+	next := identity.NewSecret()
+	for i, step := range []func(identity.Keyring) (identity.Keyring, error){
+		func(r identity.Keyring) (identity.Keyring, error) { return r.Add(next) },
+		func(r identity.Keyring) (identity.Keyring, error) { return r.Use(identity.Fingerprint(next)) },
 	} {
 		if err := a.change(step); err != nil {
 			t.Fatal(err)
@@ -413,59 +404,13 @@ func TestTokenDuringRotation(t *testing.T) {
 			t.Fatal(err)
 		}
 		want := a.secrets.Load().Keyring
-		got, err := LoadKeyring(dir)
+		got, err := identity.LoadKeyring(dir)
 		if err != nil || !bytes.Equal(got.Primary, want.Primary) || !bytes.Equal(got.Next, want.Next) || !bytes.Equal(got.Previous, want.Previous) {
 			t.Errorf("step %d: joined with %s: %v, want %s", i, show(got), err, show(want))
 		}
-		if s, err := ReadSecret(path); err != nil || !bytes.Equal(s, want.Primary) {
-			t.Errorf("step %d: secret file %s: %v", i, Fingerprint(s), err)
+		if s, err := identity.ReadSecret(path); err != nil || !bytes.Equal(s, want.Primary) {
+			t.Errorf("step %d: secret file %s: %v", i, identity.Fingerprint(s), err)
 		}
-	}
-}
-
-// Two nodes understand each other as long as they have one secret in common,
-// whichever each of them uses.
-func TestOneSecretInCommon(t *testing.T) {
-	x, y, z := NewSecret(), NewSecret(), NewSecret()
-	rings := map[string]Keyring{
-		"x": {Primary: x}, "x+y": {Primary: x, Next: y}, "y+x": {Primary: y, Previous: x}, "y": {Primary: y},
-		"z": {Primary: z}, "y-x": {Primary: y, Retired: []Retired{{CA: caOf(x), At: 1}}},
-	}
-	id, err := NewIdentity()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for an, a := range rings {
-		for bn, b := range rings {
-			sa, err := newSecrets(a, id)
-			if err != nil {
-				t.Fatal(err)
-			}
-			sb, err := newSecrets(b, id)
-			if err != nil {
-				t.Fatal(err)
-			}
-			common := slices.ContainsFunc(a.all(), func(s []byte) bool { return b.find(Fingerprint(s)) != nil })
-			got, err := sb.verify(connState(t, sa))
-			if common != (err == nil) || got != id.ID {
-				t.Errorf("%s presented to %s: %v", an, bn, err)
-			}
-			_, isRetired := errors.AsType[*retiredError](err)
-			if want := an == "x" && bn == "y-x"; isRetired != want {
-				t.Errorf("%s presented to %s: %v, want it retired: %t", an, bn, err, want)
-			}
-		}
-	}
-	// A second certificate of another key proves nothing.
-	thief, err := NewIdentity()
-	if err != nil {
-		t.Fatal(err)
-	}
-	own, _ := newSecrets(Keyring{Primary: z}, thief)
-	good, _ := newSecrets(Keyring{Primary: x}, id)
-	own.cert.Certificate = append(own.cert.Certificate, good.cert.Certificate...)
-	if _, err := good.verify(connState(t, own)); !errors.Is(err, errNotSigned) {
-		t.Errorf("a borrowed certificate: %v", err)
 	}
 }
 
@@ -474,9 +419,9 @@ func TestSecretFileChanges(t *testing.T) {
 	virtual(t, func(t *testing.T, l *lab) {
 		ns := l.secretCluster(2)
 		a, b := ns[0], ns[1]
-		old, next := a.Secret(), NewSecret()
+		old, next := a.Secret(), identity.NewSecret()
 		// Configuration management writes a new one everywhere, one node later.
-		if err := WriteSecret(a.opts.SecretFile, next); err != nil {
+		if err := identity.WriteSecret(a.opts.SecretFile, next); err != nil {
 			t.Fatal(err)
 		}
 		eventually(t, "node1 accepts it too", func() bool { return bytes.Equal(a.secrets.Load().Next, next) })
@@ -485,15 +430,15 @@ func TestSecretFileChanges(t *testing.T) {
 		if r := a.secrets.Load(); !bytes.Equal(r.Primary, old) || !bytes.Equal(r.Next, next) {
 			t.Errorf("after a restart node1 holds %s", show(r.Keyring))
 		}
-		if err := WriteSecret(b.opts.SecretFile, next); err != nil {
+		if err := identity.WriteSecret(b.opts.SecretFile, next); err != nil {
 			t.Fatal(err)
 		}
 		a.announce(false)
-		if r, err := b.rotate(t, RotateOptions{}); err != nil || r.From != Fingerprint(next) {
-			t.Fatalf("rotated to %s, want that of the file, %s: %v", r.From, Fingerprint(next), err)
+		if r, err := b.rotate(t, RotateOptions{}); err != nil || r.From != identity.Fingerprint(next) {
+			t.Fatalf("rotated to %s, want that of the file, %s: %v", r.From, identity.Fingerprint(next), err)
 		}
 		// It puts the old one back: the node goes on, and says so.
-		if err := WriteSecret(a.opts.SecretFile, old); err != nil {
+		if err := identity.WriteSecret(a.opts.SecretFile, old); err != nil {
 			t.Fatal(err)
 		}
 		a.restart(t)
@@ -505,20 +450,20 @@ func TestSecretFileChanges(t *testing.T) {
 			return slices.ContainsFunc(b.Secrets(context.Background()).Nodes, func(n NodeSecrets) bool { return strings.Contains(n.Note, "was retired") })
 		})
 		// The node ends between the two writes of a switch.
-		third := NewSecret()
+		third := identity.NewSecret()
 		b.stop()
-		ring, err := LoadKeyring(b.dir)
+		ring, err := identity.LoadKeyring(b.dir)
 		if err != nil {
 			t.Fatal(err)
 		}
-		ring, _ = ring.add(third)
-		ring, _ = ring.use(Fingerprint(third))
+		ring, _ = ring.Add(third)
+		ring, _ = ring.Use(identity.Fingerprint(third))
 		if err := ring.Save(b.dir); err != nil {
 			t.Fatal(err)
 		}
 		b.startAgain(t)
 		if got := b.secretFile(t); !bytes.Equal(got, third) {
-			t.Errorf("the file holds %s, want it written again", Fingerprint(got))
+			t.Errorf("the file holds %s, want it written again", identity.Fingerprint(got))
 		}
 	})
 }
@@ -527,8 +472,8 @@ func TestSecretFileChanges(t *testing.T) {
 func TestRotateDiskFull(t *testing.T) {
 	virtual(t, func(t *testing.T, l *lab) {
 		full := false
-		a := l.node("node1", nodeOpts{cluster: NewCluster("prod"), secret: NewSecret(), edit: func(o *Options) {
-			o.saveRing = func(r Keyring) error {
+		a := l.node("node1", nodeOpts{cluster: identity.NewCluster("prod"), secret: identity.NewSecret(), edit: func(o *Options) {
+			o.saveRing = func(r identity.Keyring) error {
 				if full {
 					return errors.New("no space left on device")
 				}
@@ -536,13 +481,13 @@ func TestRotateDiskFull(t *testing.T) {
 			}
 		}})
 		a.announce(false)
-		eventually(t, "the keyring is saved", func() bool { _, err := LoadKeyring(a.dir); return err == nil })
+		eventually(t, "the keyring is saved", func() bool { _, err := identity.LoadKeyring(a.dir); return err == nil })
 		full = true
 		old := a.Secret()
 		if _, err := a.rotate(t, RotateOptions{}); err == nil || !strings.Contains(err.Error(), "no space left") {
 			t.Errorf("rotate: %v", err)
 		}
-		if r := a.secrets.Load(); !r.settled() || !bytes.Equal(r.Primary, old) || len(a.memberKeys.GetKeys()) != 1 {
+		if r := a.secrets.Load(); !r.Settled() || !bytes.Equal(r.Primary, old) || len(a.memberKeys.GetKeys()) != 1 {
 			t.Errorf("it holds %s", show(r.Keyring))
 		}
 	})
@@ -556,7 +501,7 @@ func TestSecretRequests(t *testing.T) {
 		l.equal(a, b)
 		ctx, cancel := context.WithTimeout(context.Background(), timeout)
 		defer cancel()
-		print := Fingerprint(a.Secret())
+		print := identity.Fingerprint(a.Secret())
 		for _, tt := range []struct {
 			name string
 			q    secretAsk
@@ -564,12 +509,12 @@ func TestSecretRequests(t *testing.T) {
 		}{
 			{"state", secretAsk{Op: opState}, ""},
 			{"fetch what it holds", secretAsk{Op: opFetch, Print: print}, "not handed out"},
-			{"add under a wrong name", secretAsk{Op: opAdd, Print: print, Secret: NewSecret()}, "no node has signed"},
+			{"add under a wrong name", secretAsk{Op: opAdd, Print: print, Secret: identity.NewSecret()}, "no node has signed"},
 			{"add a short one", secretAsk{Op: opAdd, Secret: []byte("short")}, "no node has signed"},
 			{"use what it does not hold", secretAsk{Op: opUse, Print: "00"}, "not held here"},
 			{"retire under what it does not use", secretAsk{Op: opRetire, Print: "00"}, "not in use"},
 			{"retire with a damaged key", secretAsk{Op: opRetire, Print: print, OldCA: []byte{1}}, ""},
-			{"retire what is in use", secretAsk{Op: opRetire, Print: print, OldCA: caOf(a.Secret())}, ""},
+			{"retire what is in use", secretAsk{Op: opRetire, Print: print, OldCA: identity.CAOf(a.Secret())}, ""},
 			{"abort what is in use", secretAsk{Op: opAbort, Print: print}, ""},
 			{"something else", secretAsk{Op: "explode"}, "unknown operation"},
 		} {
@@ -577,7 +522,7 @@ func TestSecretRequests(t *testing.T) {
 			if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
 				t.Errorf("%s: %v, want %q", tt.name, err, tt.want)
 			}
-			if r := a.secrets.Load(); !r.settled() || Fingerprint(r.Primary) != print || len(r.Retired) != 0 {
+			if r := a.secrets.Load(); !r.Settled() || identity.Fingerprint(r.Primary) != print || len(r.Retired) != 0 {
 				t.Fatalf("%s: it holds %s, retired %d", tt.name, show(r.Keyring), len(r.Retired))
 			}
 		}
@@ -587,17 +532,4 @@ func TestSecretRequests(t *testing.T) {
 			t.Errorf("a node that left takes part: %v", err)
 		}
 	})
-}
-
-// connState is what the other side sees of the certificates.
-func connState(t *testing.T, s *secrets) (cs tls.ConnectionState) {
-	t.Helper()
-	for _, der := range s.cert.Certificate {
-		c, err := x509.ParseCertificate(der)
-		if err != nil {
-			t.Fatal(err)
-		}
-		cs.PeerCertificates = append(cs.PeerCertificates, c)
-	}
-	return cs
 }

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"nodenet/gossip/identity"
+	"nodenet/gossip/internal/wire"
 	"nodenet/internal/state"
 )
 
@@ -67,13 +69,13 @@ type NodeSecrets struct {
 	retired []string
 	prevCA  []byte
 	own     bool
-	order   *order
+	order   *identity.Order
 }
 
 // take notes what the node answered.
 func (n *NodeSecrets) take(a *secretAnswer) {
 	n.Answered = true
-	n.Primary, n.Next, n.Previous, n.Note = printable(a.Primary), printable(a.Next), printable(a.Previous), printable(a.Note)
+	n.Primary, n.Next, n.Previous, n.Note = wire.Printable(a.Primary), wire.Printable(a.Next), wire.Printable(a.Previous), wire.Printable(a.Note)
 	n.retired, n.prevCA, n.own, n.order = a.Retired, a.PrevCA, a.Own, a.Order
 }
 
@@ -88,7 +90,7 @@ type rotator struct {
 	nodes func() []NodeSecrets // who counts: ID, Name and State
 	ask   func(context.Context, state.NodeID, secretAsk) (*secretAnswer, error)
 	fresh func() []byte
-	sign  func(print string, members []state.NodeID) *order
+	sign  func(print string, members []state.NodeID) *identity.Order
 	now   func() time.Time
 	pause func(context.Context, time.Duration) error
 	tick  time.Duration // between looks while something is missing
@@ -134,7 +136,7 @@ func (g *Gossip) Secrets(ctx context.Context) Rotation {
 
 func (g *Gossip) rotator(o RotateOptions) *rotator {
 	return &rotator{
-		self: g.self, nodes: g.rotateNodes, ask: g.askSecret, fresh: NewSecret, sign: g.order, now: time.Now,
+		self: g.self, nodes: g.rotateNodes, ask: g.askSecret, fresh: identity.NewSecret, sign: g.order, now: time.Now,
 		tick: g.t.sync, rest: g.t.probe, lanes: rotateAtOnce,
 		pause: func(ctx context.Context, d time.Duration) error {
 			t := time.NewTimer(d)
@@ -225,7 +227,7 @@ func (r *rotator) report(s *inventory) {
 }
 
 // evicts reports whether an order names a node that is to be left out.
-func (r *rotator) evicts(o *order) bool { return slices.ContainsFunc(r.o.Evict, o.has) }
+func (r *rotator) evicts(o *identity.Order) bool { return slices.ContainsFunc(r.o.Evict, o.Has) }
 
 // run looks, does what the next step asks, and looks again, until nothing is
 // left. Each step rests on a fresh answer of every node that takes part.
@@ -270,7 +272,7 @@ func (r *rotator) run(ctx context.Context) (Rotation, error) {
 
 // begin brings a secret under way, for the nodes of an inventory.
 func (r *rotator) begin(ctx context.Context, s *inventory, secret []byte) error {
-	print := Fingerprint(secret)
+	print := identity.Fingerprint(secret)
 	var members []state.NodeID
 	for i := range s.Nodes {
 		members = append(members, s.Nodes[i].ID)
@@ -323,7 +325,7 @@ func (r *rotator) step(ctx context.Context, s *inventory) (moved bool, err error
 			asks[n.ID] = secretAsk{Op: opUse, Print: s.To}
 		case n.Previous != "" && s.Step == StepRetire:
 			asks[n.ID] = secretAsk{Op: opRetire, Print: s.To, OldCA: s.oldCA}
-		case s.Step == StepRetire && s.oldCA != nil && !slices.Contains(n.retired, printOf(s.oldCA)):
+		case s.Step == StepRetire && s.oldCA != nil && !slices.Contains(n.retired, identity.CAPrint(s.oldCA)):
 			asks[n.ID] = secretAsk{Op: opRetire, Print: s.To, OldCA: s.oldCA} // it never held the old one
 		}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 	"nodenet/test/needs"
 )
@@ -20,8 +21,8 @@ import (
 // lies on its disk, and whether it runs.
 type modelNode struct {
 	id   state.NodeID
-	disk Keyring
-	mem  Keyring
+	disk identity.Keyring
+	mem  identity.Keyring
 	up   bool
 	left bool
 	away bool // cut off from whoever drives
@@ -46,7 +47,7 @@ var errDown = errors.New("it is down")
 
 func newModel(n int) *model {
 	m := &model{clock: time.Unix(1_700_000_000, 0), crashAt: -1, asks: -1}
-	first := Keyring{Cluster: "c", Primary: m.secret()}
+	first := identity.Keyring{Cluster: "c", Primary: m.secret()}
 	for i := range n {
 		m.nodes = append(m.nodes, &modelNode{id: state.NodeID(fmt.Sprintf("node%d", i+1)), disk: first, mem: first, up: true})
 	}
@@ -55,7 +56,7 @@ func newModel(n int) *model {
 
 func (m *model) secret() []byte {
 	m.secrets++
-	b := make([]byte, SecretSize)
+	b := make([]byte, identity.SecretSize)
 	b[0] = m.secrets
 	return b
 }
@@ -81,7 +82,7 @@ func (m *model) ask(ctx context.Context, to state.NodeID, q secretAsk) (*secretA
 	if err != nil {
 		return nil, err
 	}
-	if !r.equal(n.mem) {
+	if !r.Equal(n.mem) {
 		m.writes++
 		dies := m.writes-1 == m.crashAt
 		if !dies || !m.before {
@@ -98,26 +99,26 @@ func (m *model) ask(ctx context.Context, to state.NodeID, q secretAsk) (*secretA
 		n.mem = r
 	}
 	m.check()
-	a := &secretAnswer{Primary: Fingerprint(r.Primary), Next: Fingerprint(r.Next), Previous: Fingerprint(r.Previous), PrevCA: caOf(r.Previous), Own: r.Own, Order: r.Order}
+	a := &secretAnswer{Primary: identity.Fingerprint(r.Primary), Next: identity.Fingerprint(r.Next), Previous: identity.Fingerprint(r.Previous), PrevCA: identity.CAOf(r.Previous), Own: r.Own, Order: r.Order}
 	for _, x := range r.Retired {
-		a.Retired = append(a.Retired, printOf(x.CA))
+		a.Retired = append(a.Retired, identity.CAPrint(x.CA))
 	}
 	if q.Op == opFetch {
-		a.Secret = r.find(q.Print)
+		a.Secret = r.Find(q.Print)
 	}
 	return a, nil
 }
 
-func (m *model) apply(n *modelNode, q secretAsk) (Keyring, error) {
+func (m *model) apply(n *modelNode, q secretAsk) (identity.Keyring, error) {
 	switch q.Op {
 	case opAdd:
-		return n.mem.take(q.Secret, q.Order, n.id == m.driver)
+		return n.mem.Take(q.Secret, q.Order, n.id == m.driver)
 	case opUse:
-		return n.mem.use(q.Print)
+		return n.mem.Use(q.Print)
 	case opRetire:
-		return n.mem.retire(q.Print, q.OldCA, m.clock)
+		return n.mem.Retire(q.Print, q.OldCA, m.clock)
 	case opAbort:
-		return n.mem.abort(q.Print)
+		return n.mem.Abort(q.Print)
 	}
 	return n.mem, nil
 }
@@ -131,15 +132,15 @@ func (m *model) check() {
 			if a.left || b.left || m.broken != nil {
 				continue
 			}
-			if !slices.ContainsFunc(b.disk.all(), func(x []byte) bool { return bytes.Equal(x, a.disk.Primary) }) {
-				m.broken = fmt.Errorf("%s encrypts with %s, %s does not hold it: %s, %s", a.id, Fingerprint(a.disk.Primary), b.id, show(a.disk), show(b.disk))
+			if !slices.ContainsFunc(b.disk.All(), func(x []byte) bool { return bytes.Equal(x, a.disk.Primary) }) {
+				m.broken = fmt.Errorf("%s encrypts with %s, %s does not hold it: %s, %s", a.id, identity.Fingerprint(a.disk.Primary), b.id, show(a.disk), show(b.disk))
 			}
 		}
 	}
 }
 
-func show(r Keyring) string {
-	return fmt.Sprintf("{%s next %s previous %s}", Fingerprint(r.Primary), Fingerprint(r.Next), Fingerprint(r.Previous))
+func show(r identity.Keyring) string {
+	return fmt.Sprintf("{%s next %s previous %s}", identity.Fingerprint(r.Primary), identity.Fingerprint(r.Next), identity.Fingerprint(r.Previous))
 }
 
 // drive runs a driver on a node until it ends, dies or makes no headway.
@@ -149,7 +150,9 @@ func (m *model) drive(on *modelNode, o RotateOptions) (Rotation, error) {
 	m.stop, m.driver = cancel, on.id
 	waits := 0
 	r := &rotator{
-		self: on.id, ask: m.ask, fresh: m.secret, sign: func(print string, to []state.NodeID) *order { return &order{Print: print, Members: to} }, lanes: 1, o: o, tick: time.Second,
+		self: on.id, ask: m.ask, fresh: m.secret, sign: func(print string, to []state.NodeID) *identity.Order {
+			return &identity.Order{Print: print, Members: to}
+		}, lanes: 1, o: o, tick: time.Second,
 		now: func() time.Time { return m.clock },
 		nodes: func() []NodeSecrets {
 			var out []NodeSecrets
@@ -182,14 +185,14 @@ func (m *model) follow(t interface{ Fatalf(string, ...any) }) {
 	m.stop = cancel
 	for _, n := range m.nodes {
 		for _, p := range m.nodes {
-			if n == p || !n.up || !p.up || n.mem.settled() {
+			if n == p || !n.up || !p.up || n.mem.Settled() {
 				continue
 			}
 			a, err := m.ask(ctx, p.id, secretAsk{Op: opState})
 			if err != nil {
 				continue
 			}
-			q := n.mem.follow(a)
+			q := lagging(n.mem, a)
 			to := n
 			if q.Op == opAdd {
 				to = p
@@ -216,7 +219,7 @@ func (m *model) settledOn() error {
 		if n.left {
 			continue
 		}
-		if !n.disk.settled() || !n.disk.equal(n.mem) || Fingerprint(n.disk.Primary) != Fingerprint(m.nodes[0].disk.Primary) {
+		if !n.disk.Settled() || !n.disk.Equal(n.mem) || identity.Fingerprint(n.disk.Primary) != identity.Fingerprint(m.nodes[0].disk.Primary) {
 			return fmt.Errorf("%s holds %s, %s %s", m.nodes[0].id, show(m.nodes[0].disk), n.id, show(n.disk))
 		}
 	}
@@ -225,7 +228,7 @@ func (m *model) settledOn() error {
 
 func TestRotation(t *testing.T) {
 	m := newModel(3)
-	old := Fingerprint(m.nodes[0].disk.Primary)
+	old := identity.Fingerprint(m.nodes[0].disk.Primary)
 	var steps []string
 	r, err := m.drive(m.nodes[1], RotateOptions{Progress: func(r Rotation) {
 		if len(steps) == 0 || steps[len(steps)-1] != r.Step {
@@ -245,7 +248,7 @@ func TestRotation(t *testing.T) {
 		t.Errorf("%d durable writes, want 3 a node", m.writes)
 	}
 	for _, n := range m.nodes {
-		if _, ok := n.disk.retired(old); !ok || Fingerprint(n.disk.Primary) == old {
+		if _, ok := n.disk.RetiredAt(old); !ok || identity.Fingerprint(n.disk.Primary) == old {
 			t.Errorf("%s: %s, the old one is not retired", n.id, show(n.disk))
 		}
 	}
@@ -262,7 +265,7 @@ func TestRotationCrashAtEveryWrite(t *testing.T) {
 					name := fmt.Sprintf("write %d before=%t driver %d then %d", at, before, driver+1, again+1)
 					m := newModel(3)
 					m.crashAt, m.before = at, before
-					old := Fingerprint(m.nodes[0].disk.Primary)
+					old := identity.Fingerprint(m.nodes[0].disk.Primary)
 					_, err := m.drive(m.nodes[driver], RotateOptions{})
 					if m.writes <= at {
 						t.Fatalf("%s: the rotation has %d writes only", name, m.writes)
@@ -279,7 +282,7 @@ func TestRotationCrashAtEveryWrite(t *testing.T) {
 					if err := m.settledOn(); err != nil {
 						t.Errorf("%s: %v", name, err)
 					}
-					if Fingerprint(m.nodes[0].disk.Primary) == old {
+					if identity.Fingerprint(m.nodes[0].disk.Primary) == old {
 						t.Errorf("%s: the old secret is in use", name)
 					}
 				}
@@ -294,7 +297,7 @@ func TestRotationWaits(t *testing.T) {
 	m := newModel(3)
 	down := m.nodes[2]
 	down.up = false
-	old := Fingerprint(down.disk.Primary)
+	old := identity.Fingerprint(down.disk.Primary)
 	var last Rotation
 	keep := RotateOptions{Progress: func(r Rotation) { last = r }}
 	if _, err := m.drive(m.nodes[0], keep); !errors.Is(err, context.Canceled) {
@@ -304,7 +307,7 @@ func TestRotationWaits(t *testing.T) {
 		t.Errorf("it waits for %q in step %s", last.Waiting, last.Step)
 	}
 	for _, n := range m.nodes {
-		if Fingerprint(n.disk.Primary) != old {
+		if identity.Fingerprint(n.disk.Primary) != old {
 			t.Errorf("%s switched already", n.id)
 		}
 	}
@@ -316,13 +319,13 @@ func TestRotationWaits(t *testing.T) {
 	if !slices.Equal(r.Skipped, []string{"node3"}) && !slices.Equal(last.Skipped, []string{"node3"}) {
 		t.Errorf("skipped %v, %v", r.Skipped, last.Skipped)
 	}
-	if m.broken == nil || Fingerprint(down.disk.Primary) != old || m.nodes[0].disk.find(old) != nil {
+	if m.broken == nil || identity.Fingerprint(down.disk.Primary) != old || m.nodes[0].disk.Find(old) != nil {
 		t.Errorf("node3 %s, node1 %s", show(down.disk), show(m.nodes[0].disk))
 	}
 	// With the secret file of a member it is back.
-	var what int
-	down.disk, what = down.disk.withFile(m.nodes[0].disk.Primary)
-	if what != fileNew {
+	var what identity.FileState
+	down.disk, what = down.disk.WithFile(m.nodes[0].disk.Primary)
+	if what != identity.FileNew {
 		t.Errorf("the copied file is %d", what)
 	}
 	m.heal()
@@ -336,10 +339,10 @@ func TestRotationWaits(t *testing.T) {
 
 func TestRotationAbort(t *testing.T) {
 	m := newModel(3)
-	old := Fingerprint(m.nodes[0].disk.Primary)
+	old := identity.Fingerprint(m.nodes[0].disk.Primary)
 	m.nodes[2].up = false
 	m.drive(m.nodes[0], RotateOptions{})
-	if m.nodes[1].disk.settled() {
+	if m.nodes[1].disk.Settled() {
 		t.Fatal("nothing to abort")
 	}
 	if _, err := m.drive(m.nodes[1], RotateOptions{Abort: true}); err == nil || !strings.Contains(err.Error(), "node3") {
@@ -349,7 +352,7 @@ func TestRotationAbort(t *testing.T) {
 	if _, err := m.drive(m.nodes[1], RotateOptions{Abort: true}); err != nil {
 		t.Fatal(err)
 	}
-	if err := m.settledOn(); err != nil || Fingerprint(m.nodes[0].disk.Primary) != old {
+	if err := m.settledOn(); err != nil || identity.Fingerprint(m.nodes[0].disk.Primary) != old {
 		t.Errorf("after the abort: %v, %s", err, show(m.nodes[0].disk))
 	}
 	// What is in use cannot be taken back.
@@ -362,7 +365,7 @@ func TestRotationAbort(t *testing.T) {
 	// Two were begun apart: abort clears both.
 	m = newModel(2)
 	for _, n := range m.nodes {
-		n.disk, _ = n.disk.add(m.secret())
+		n.disk, _ = n.disk.Add(m.secret())
 	}
 	m.heal()
 	if _, err := m.drive(m.nodes[0], RotateOptions{Abort: true}); err != nil {
@@ -382,9 +385,9 @@ func TestRotationReplacesForeignSecret(t *testing.T) {
 		mole := m.nodes[3]
 		planted := m.secret()
 		for i, n := range m.nodes {
-			n.disk, _ = n.disk.take(planted, &order{Print: Fingerprint(planted)}, n == mole)
+			n.disk, _ = n.disk.Take(planted, &identity.Order{Print: identity.Fingerprint(planted)}, n == mole)
 			if i < uses {
-				n.disk, _ = n.disk.use(Fingerprint(planted))
+				n.disk, _ = n.disk.Use(identity.Fingerprint(planted))
 			}
 		}
 		m.heal()
@@ -396,10 +399,10 @@ func TestRotationReplacesForeignSecret(t *testing.T) {
 			t.Errorf("%s: left out %v, dropped %v", name, r.Left, r.Dropped)
 		}
 		for _, n := range m.nodes[:3] {
-			if !n.disk.settled() || bytes.Equal(n.disk.Primary, planted) || bytes.Equal(n.disk.Primary, mole.disk.Primary) {
+			if !n.disk.Settled() || bytes.Equal(n.disk.Primary, planted) || bytes.Equal(n.disk.Primary, mole.disk.Primary) {
 				t.Errorf("%s: %s holds %s", name, n.id, show(n.disk))
 			}
-			if mole.disk.find(Fingerprint(n.disk.Primary)) != nil {
+			if mole.disk.Find(identity.Fingerprint(n.disk.Primary)) != nil {
 				t.Errorf("%s: the member that was left out has the new secret", name)
 			}
 		}
@@ -436,12 +439,12 @@ func TestRotationGoesOn(t *testing.T) {
 func TestRotationAbortRace(t *testing.T) {
 	m := newModel(2)
 	s := m.secret()
-	m.nodes[0].disk, _ = m.nodes[0].disk.add(s)
-	m.nodes[0].disk, _ = m.nodes[0].disk.use(Fingerprint(s))
+	m.nodes[0].disk, _ = m.nodes[0].disk.Add(s)
+	m.nodes[0].disk, _ = m.nodes[0].disk.Use(identity.Fingerprint(s))
 	m.heal()
 	m.follow(t) // node1 gives
 	m.follow(t) // node2 switches
-	if got := m.nodes[1].disk; Fingerprint(got.Primary) != Fingerprint(s) {
+	if got := m.nodes[1].disk; identity.Fingerprint(got.Primary) != identity.Fingerprint(s) {
 		t.Errorf("node2 %s", show(got))
 	}
 	m.broken = nil
@@ -482,7 +485,7 @@ func TestRotationUnderFaults(t *testing.T) {
 				pick().away = rapid.Bool().Draw(t, "away")
 			case 6: // a node joins with a token of another one
 				if from := pick(); from.up && len(m.nodes) < 7 {
-					r := Keyring{Cluster: "c", Primary: from.mem.Primary, Next: from.mem.Next, Previous: from.mem.Previous}
+					r := identity.Keyring{Cluster: "c", Primary: from.mem.Primary, Next: from.mem.Next, Previous: from.mem.Previous}
 					m.nodes = append(m.nodes, &modelNode{id: state.NodeID(fmt.Sprintf("node%d", len(m.nodes)+1)), disk: r, mem: r, up: true})
 				}
 			}

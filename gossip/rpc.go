@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"time"
 
+	"nodenet/gossip/internal/wire"
 	"nodenet/internal/state"
 )
 
@@ -63,7 +64,7 @@ func (g *Gossip) Call(ctx context.Context, to state.NodeID, method string, req [
 		return nil, fmt.Errorf("call %s on node %s: %w", method, to.Short(), err)
 	}
 	if resp.Error != "" {
-		return nil, &RemoteError{to, method, printable(resp.Error)}
+		return nil, &RemoteError{to, method, wire.Printable(resp.Error)}
 	}
 	return resp.Body, nil
 }
@@ -204,7 +205,7 @@ func (g *Gossip) dispatch(ctx context.Context, from state.NodeID, method string,
 		h = g.serveLiving
 	}
 	if h == nil {
-		return nil, fmt.Errorf("no such method %q: the node may run another version", printable(method))
+		return nil, fmt.Errorf("no such method %q: the node may run another version", wire.Printable(method))
 	}
 	err = fmt.Errorf("request %s panicked: see the log of the node that was asked", method)
 	g.o.Part.Do(func() { resp, err = h(ctx, from, req) })

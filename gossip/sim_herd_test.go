@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 )
 
@@ -34,7 +35,7 @@ type herd struct {
 }
 
 type herdNode struct {
-	id    *Identity
+	id    *identity.Identity
 	addr  netip.Addr
 	host  *simHost
 	store *state.Store
@@ -53,11 +54,11 @@ type herdOptions struct {
 func newHerd(t testing.TB, o herdOptions) *herd {
 	h := &herd{t: t, net: newSimNet(o.seed), rng: rand.New(rand.NewPCG(o.seed, 1))}
 	secret := sha256.Sum256(fmt.Appendf(nil, "herd %d", o.seed))
-	first := NewCluster("herd")
+	first := identity.NewCluster("herd")
 	var recs []state.Record
 	for i := range o.nodes {
 		k := sha256.Sum256(fmt.Appendf(nil, "node %d of herd %d", i, o.seed))
-		n := &herdNode{id: identity(ed25519.NewKeyFromSeed(k[:])), addr: netip.AddrFrom4([4]byte{10, byte((i + 1) >> 16), byte((i + 1) >> 8), byte(i + 1)})}
+		n := &herdNode{id: identity.FromKey(ed25519.NewKeyFromSeed(k[:])), addr: netip.AddrFrom4([4]byte{10, byte((i + 1) >> 16), byte((i + 1) >> 8), byte(i + 1)})}
 		s, err := state.NewStore(herdStore(n, nil))
 		if err != nil {
 			t.Fatal(err)
@@ -82,7 +83,7 @@ func newHerd(t testing.TB, o herdOptions) *herd {
 		if !o.membership {
 			sockets.scripted = h.script
 		}
-		c := first.clone()
+		c := first.Clone()
 		c.Synced, c.Bootstrap = true, false
 		opts := Options{Identity: n.id, Cluster: c, Secret: secret[:], Store: n.store, Name: n.addr.String(), Bind: n.addr, net: sockets}
 		if o.edit != nil {

@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/spec"
@@ -101,11 +102,11 @@ type simNode struct {
 	i       int
 	name    string
 	addr    netip.Addr
-	id      *Identity
+	id      *identity.Identity
 	rng     *rand.Rand // the workload's
 	skew    atomic.Int64
 	log     *simLog
-	cluster *Cluster
+	cluster *identity.Cluster
 	text    *logBuf
 
 	host   *simHost
@@ -157,17 +158,17 @@ func newSim(t *testing.T, seed uint64, size int) *sim {
 		t: t, seed: seed, net: newSimNet(seed), rng: rand.New(rand.NewPCG(seed, 0)), secret: secret[:], began: time.Now(),
 		held: map[netip.Addr]string{}, vips: map[netip.Addr]string{}, ports: map[uint16]string{}, counts: map[string]int{},
 	}
-	first := NewCluster("sim")
+	first := identity.NewCluster("sim")
 	s.ringID = first.RingID
 	for i := range size {
 		k := sha256.Sum256(fmt.Appendf(nil, "node %d of %d", i, seed))
 		n := &simNode{
 			sim: s, i: i, name: fmt.Sprintf("n%d", i), addr: netip.AddrFrom4([4]byte{10, 0, 0, byte(i + 1)}),
-			id: identity(ed25519.NewKeyFromSeed(k[:])), rng: rand.New(rand.NewPCG(seed, uint64(i)+1)),
+			id: identity.FromKey(ed25519.NewKeyFromSeed(k[:])), rng: rand.New(rand.NewPCG(seed, uint64(i)+1)),
 			log: newSimLog(), cluster: first, text: &logBuf{},
 		}
 		if i > 0 {
-			n.cluster = &Cluster{Seeds: []string{"10.0.0.1"}}
+			n.cluster = &identity.Cluster{Seeds: []string{"10.0.0.1"}}
 		}
 		n.model.init()
 		s.nodes = append(s.nodes, n)

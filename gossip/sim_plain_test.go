@@ -14,7 +14,7 @@ import (
 
 // plainConn stands in for a *tls.Conn where thousands of connections are
 // made: each side sends its certificate, nothing is encrypted and no key is
-// proved. All else of a connection, verifyPeer included, is the real code.
+// proved. All else of a connection, identity.VerifyPeer included, is the real code.
 type plainConn struct {
 	net.Conn
 	mine []byte

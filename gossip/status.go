@@ -192,7 +192,7 @@ func (g *Gossip) Status() Status {
 	}
 	if note, _ := g.fileNote.Load().(string); note != "" {
 		s.Detail += "; " + note
-	} else if !g.secrets.Load().settled() {
+	} else if !g.secrets.Load().Settled() {
 		s.Detail += "; the cluster secret is being rotated: see `nodectl secret status`"
 	}
 	if len(s.Refused) > 0 {

@@ -15,15 +15,16 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	"golang.org/x/sys/unix"
 
+	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
 
 // dialAs connects to a node as a member that it can verify, and returns the
 // connection after the hellos: what comes then is up to the test.
-func dialAs(t *testing.T, n *testNode, id *Identity, edit func(*hello)) (*tls.Conn, frame) {
+func dialAs(t *testing.T, n *testNode, id *identity.Identity, edit func(*hello)) (*tls.Conn, frame) {
 	t.Helper()
-	cert, err := certificate(id, n.keys().ca)
+	held, err := identity.NewSecrets(identity.Keyring{Primary: n.Secret()}, id)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -33,7 +34,7 @@ func dialAs(t *testing.T, n *testNode, id *Identity, edit func(*hello)) (*tls.Co
 	}}
 	var conn *tls.Conn
 	eventually(t, "the sync port answers", func() bool {
-		conn, err = tls.DialWithDialer(d, "tcp", n.sync(), tlsConfig(cert, alpnSync))
+		conn, err = tls.DialWithDialer(d, "tcp", n.sync(), tlsConfig(held.Cert, alpnSync))
 		return err == nil
 	})
 	t.Cleanup(func() { conn.NetConn().Close() })
@@ -54,9 +55,9 @@ func dialAs(t *testing.T, n *testNode, id *Identity, edit func(*hello)) (*tls.Co
 	return conn, f
 }
 
-func member1(t *testing.T) *Identity {
+func member1(t *testing.T) *identity.Identity {
 	t.Helper()
-	id, err := NewIdentity()
+	id, err := identity.New()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,9 +84,9 @@ func TestStuckPeerSlowsNobody(t *testing.T) {
 			l := newLab(t)
 			// Pushes alone: no comparison brings what a push has missed.
 			edit := func(o *Options) { o.timings.sync, o.timings.ping = time.Hour, time.Second }
-			secret := NewSecret()
-			a := l.node("node1", nodeOpts{cluster: NewCluster("prod"), secret: secret, edit: edit})
-			b := l.node("node2", nodeOpts{cluster: &Cluster{}, secret: secret, join: []string{a.sync()}, edit: edit})
+			secret := identity.NewSecret()
+			a := l.node("node1", nodeOpts{cluster: identity.NewCluster("prod"), secret: secret, edit: edit})
+			b := l.node("node2", nodeOpts{cluster: &identity.Cluster{}, secret: secret, join: []string{a.sync()}, edit: edit})
 			<-b.Synced()
 			a.announce(false)
 			b.announce(false)
@@ -200,9 +201,9 @@ func TestRequestsOfOnePeerAreBounded(t *testing.T) {
 		"wait": func(ctx context.Context, _ state.NodeID, _ []byte) ([]byte, error) { <-release; return nil, nil },
 		"echo": func(_ context.Context, _ state.NodeID, req []byte) ([]byte, error) { return req, nil },
 	}
-	secret := NewSecret()
-	a := l.node("node1", nodeOpts{cluster: NewCluster("prod"), secret: secret, handlers: handlers})
-	b := l.node("node2", nodeOpts{cluster: &Cluster{}, secret: secret, join: []string{a.sync()}})
+	secret := identity.NewSecret()
+	a := l.node("node1", nodeOpts{cluster: identity.NewCluster("prod"), secret: secret, handlers: handlers})
+	b := l.node("node2", nodeOpts{cluster: &identity.Cluster{}, secret: secret, join: []string{a.sync()}})
 	<-b.Synced()
 	a.announce(false)
 	b.announce(false)
@@ -238,8 +239,8 @@ func TestRequestsOfOnePeerAreBounded(t *testing.T) {
 // A replacement larger than the send queue gets through whole.
 func TestReplacementLargerThanQueue(t *testing.T) {
 	l := newLab(t)
-	secret := NewSecret()
-	a := l.node("node1", nodeOpts{cluster: NewCluster("prod"), secret: secret})
+	secret := identity.NewSecret()
+	a := l.node("node1", nodeOpts{cluster: identity.NewCluster("prod"), secret: secret})
 	const n, size = 300, 60 << 10 // 18 MB
 	for i := range n {
 		a.write(state.Put(state.Owner, state.KindHealth, fmt.Sprint("n", i), state.Health{Why: strings.Repeat("x", size)}))
@@ -251,7 +252,7 @@ func TestReplacementLargerThanQueue(t *testing.T) {
 	if d := a.store.Snapshot().Delta(a.id.ID, state.Mark{}, chunkRecords); !d.Replace || sizeOf(d.Records) < queueBytes {
 		t.Fatalf("replacement %v of %d bytes: want one of more than %d", d.Replace, sizeOf(d.Records), queueBytes)
 	}
-	b := l.node("node2", nodeOpts{cluster: &Cluster{}, secret: secret, join: []string{a.sync()}})
+	b := l.node("node2", nodeOpts{cluster: &identity.Cluster{}, secret: secret, join: []string{a.sync()}})
 	l.equal(a, b)
 	if got := count(state.All[state.Health](b.store.Snapshot())); got != n-1 {
 		t.Errorf("%d names arrived, want %d", got, n-1)

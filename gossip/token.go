@@ -21,6 +21,8 @@ import (
 	"sync"
 	"time"
 
+	"nodenet/gossip/identity"
+	"nodenet/gossip/internal/wire"
 	"nodenet/internal/base/atomicfile"
 	"nodenet/internal/state"
 	"nodenet/spec"
@@ -48,7 +50,7 @@ type Token struct {
 
 // String returns the printable form.
 func (t *Token) String() string {
-	b, err := frameEnc.Marshal(t)
+	b, err := wire.Enc.Marshal(t)
 	if err != nil {
 		return ""
 	}
@@ -71,7 +73,7 @@ func ParseToken(s string) (*Token, error) {
 		return nil, errors.New("join token: damaged: copy the whole line that `nodectl token` printed")
 	}
 	var t Token
-	if err := frameDec.Unmarshal(b, &t); err != nil {
+	if err := wire.Dec.Unmarshal(b, &t); err != nil {
 		return nil, errors.New("join token: damaged or cut off: copy the whole line that `nodectl token` printed")
 	}
 	switch {
@@ -239,7 +241,7 @@ func (g *Gossip) IssueToken(ttl time.Duration, uses int) (token string, expires 
 	}
 	now := g.now()
 	expires = now.Add(ttl).Truncate(time.Second)
-	t := &Token{ClusterID: c.ID, CA: caHash(g.keys().caPublic()), ID: make([]byte, 8), Code: make([]byte, 16),
+	t := &Token{ClusterID: c.ID, CA: identity.CAHash(identity.CAOf(g.Secret())), ID: make([]byte, 8), Code: make([]byte, 16),
 		Expires: expires.Unix()}
 	rand.Read(t.ID) // never fails, see crypto/rand
 	rand.Read(t.Code)

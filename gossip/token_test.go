@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 )
 
@@ -22,7 +23,7 @@ type clockAt struct{ t atomic.Int64 }
 
 func (c *clockAt) now() time.Time { return time.Unix(c.t.Load(), 0) }
 
-func join(t *testing.T, token string) (*Cluster, string, string, error) {
+func join(t *testing.T, token string) (*identity.Cluster, string, string, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
@@ -45,8 +46,8 @@ func TestJoinToken(t *testing.T) {
 	l := newLab(t)
 	clock := &clockAt{}
 	clock.t.Store(1_700_000_000)
-	secret := NewSecret()
-	a := l.node("node1", nodeOpts{cluster: NewCluster("prod"), secret: secret, edit: func(o *Options) { o.Now = clock.now }})
+	secret := identity.NewSecret()
+	a := l.node("node1", nodeOpts{cluster: identity.NewCluster("prod"), secret: secret, edit: func(o *Options) { o.Now = clock.now }})
 	token, expires, err := a.IssueToken(time.Minute, 1)
 	if err != nil {
 		t.Fatal(err)
@@ -82,10 +83,10 @@ func TestJoinToken(t *testing.T) {
 	if want := a.Cluster(); c.ID != want.ID || c.RingID != want.RingID || c.Name != "prod" || c.Bootstrap || len(c.Seeds) == 0 || c.Seeds[0] != a.sync() {
 		t.Errorf("joined %+v, want %+v", c, want)
 	}
-	if got, err := ReadSecret(path); err != nil || !bytes.Equal(got, secret) {
+	if got, err := identity.ReadSecret(path); err != nil || !bytes.Equal(got, secret) {
 		t.Errorf("secret saved: %v", err)
 	}
-	saved, err := LoadCluster(dir)
+	saved, err := identity.LoadCluster(dir)
 	if err != nil || saved.ID != c.ID {
 		t.Errorf("cluster saved: %+v, %v", saved, err)
 	}
@@ -113,7 +114,6 @@ func TestJoinToken(t *testing.T) {
 	// The rest of what can be wrong with a token.
 	token, _, _ = a.IssueToken(0, 1)
 	good, _ := ParseToken(token)
-	other, _ := deriveKeys(NewSecret())
 	for name, tt := range map[string]struct {
 		edit func(*Token)
 		want string
@@ -121,7 +121,7 @@ func TestJoinToken(t *testing.T) {
 		"wrong code":    {func(t *Token) { t.Code = make([]byte, 16) }, "code is wrong"},
 		"unknown":       {func(t *Token) { t.ID = make([]byte, 8) }, "did not issue"},
 		"other cluster": {func(t *Token) { t.ClusterID = "elsewhere" }, "the token is for cluster elsewhere"},
-		"other secret":  {func(t *Token) { t.CA = caHash(other.caPublic()) }, "another cluster's secret"},
+		"other secret":  {func(t *Token) { t.CA = identity.CAHash(identity.CAOf(identity.NewSecret())) }, "another cluster's secret"},
 		"nobody there":  {func(t *Token) { t.Seeds = []string{fmt.Sprintf("127.%d.%d.99", netA, l.b)} }, "refused"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -140,7 +140,7 @@ func TestJoinToken(t *testing.T) {
 	}
 
 	// With what it was given, the node joins for real.
-	sec, err := ReadSecret(path)
+	sec, err := identity.ReadSecret(path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -152,7 +152,7 @@ func TestJoinToken(t *testing.T) {
 	// A state directory that belongs somewhere is not overwritten.
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	if err := NewCluster("mine").Save(dir); err != nil {
+	if err := identity.NewCluster("mine").Save(dir); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := Join(ctx, token, dir, path, nil); err == nil || !strings.Contains(err.Error(), "nodectl leave") {
@@ -171,7 +171,7 @@ func TestTokenAddresses(t *testing.T) {
 	}
 	defer silent.Close()
 	mute, nobody := netip.MustParseAddrPort(silent.Addr().String()).Addr(), netip.AddrFrom4([4]byte{127, netA, l.b, 99})
-	a := l.node("node1", nodeOpts{cluster: NewCluster("prod"), secret: NewSecret(), edit: func(o *Options) {
+	a := l.node("node1", nodeOpts{cluster: identity.NewCluster("prod"), secret: identity.NewSecret(), edit: func(o *Options) {
 		o.Reachable = func() []netip.Addr { return []netip.Addr{mute, nobody, o.Bind} }
 	}})
 	<-a.Synced()
@@ -252,7 +252,7 @@ func TestUsedTokenSurvivesABackup(t *testing.T) {
 // Strangers who speak the join protocol, without a token, keep no good one out.
 func TestStrangersLeaveTokensAlone(t *testing.T) {
 	l := newLab(t)
-	a := l.node("node1", nodeOpts{cluster: NewCluster("prod"), secret: NewSecret()})
+	a := l.node("node1", nodeOpts{cluster: identity.NewCluster("prod"), secret: identity.NewSecret()})
 	<-a.Synced()
 	eventually(t, "the port is open", a.listens)
 	token, _, err := a.IssueToken(0, 1)
@@ -276,7 +276,7 @@ func TestStrangersLeaveTokensAlone(t *testing.T) {
 
 func TestIssueTokenLimits(t *testing.T) {
 	l := newLab(t)
-	a := l.node("node1", nodeOpts{cluster: NewCluster(""), secret: NewSecret()})
+	a := l.node("node1", nodeOpts{cluster: identity.NewCluster(""), secret: identity.NewSecret()})
 	if _, _, err := a.IssueToken(-time.Second, 1); err == nil {
 		t.Error("a negative lifetime is accepted")
 	}
@@ -341,7 +341,7 @@ func FuzzToken(f *testing.F) {
 
 // A token for several nodes admits that many, also if more ask at once, and records each of them.
 func TestTokenWithSeveralUses(t *testing.T) {
-	a := newLab(t).node("node1", nodeOpts{cluster: NewCluster("prod"), secret: NewSecret()})
+	a := newLab(t).node("node1", nodeOpts{cluster: identity.NewCluster("prod"), secret: identity.NewSecret()})
 	eventually(t, "the port is open", a.listens)
 	issue := func(uses int) (token string, id state.ID) {
 		token, _, err := a.IssueToken(0, uses)

@@ -14,7 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"nodenet/api"
-	"nodenet/gossip"
+	"nodenet/gossip/identity"
 	"nodenet/internal/controller/snapshot"
 	"nodenet/spec"
 	"nodenet/test/fake"
@@ -183,7 +183,7 @@ func TestWaitFails(t *testing.T) {
 func TestRestoreVerb(t *testing.T) {
 	env := fake.New(t)
 	env.Other("node2")
-	s, err := snapshot.Save(snapshot.Source{Store: env.Store, Cluster: *gossip.NewCluster("prod"), Name: "node1", Dir: env.Dir})
+	s, err := snapshot.Save(snapshot.Source{Store: env.Store, Cluster: *identity.NewCluster("prod"), Name: "node1", Dir: env.Dir})
 	if err != nil {
 		t.Fatal(err)
 	}

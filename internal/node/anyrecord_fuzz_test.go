@@ -23,6 +23,7 @@ import (
 	"nodenet/dhcp"
 	"nodenet/dns"
 	"nodenet/gossip"
+	"nodenet/gossip/identity"
 	"nodenet/ingress"
 	"nodenet/internal/controller/leases"
 	"nodenet/internal/state"
@@ -226,7 +227,7 @@ func newFakedNode(t *testing.T) (*Node, *record) {
 	}
 	log := new(record)
 	env := fake.New(t)
-	n := &Node{Env: env.Env, dir: env.Dir, cluster: gossip.NewCluster("test")}
+	n := &Node{Env: env.Env, dir: env.Dir, cluster: identity.NewCluster("test")}
 	n.parts.log = slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelError}))
 	n.RingID = func() string { return n.cluster.RingID }
 	n.alloc = ipam.NewAllocator(n.Store)
@@ -237,9 +238,9 @@ func newFakedNode(t *testing.T) (*Node, *record) {
 		Net: host.Net{Underlay: netip.MustParseAddr("192.0.2.1"), UnderlayDev: "eth0",
 			OnLink: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}}}
 	var err error
-	n.identity, err = gossip.LoadIdentity(n.dir)
+	n.identity, err = identity.Load(n.dir)
 	must(err)
-	n.gossip, err = gossip.New(gossip.Options{Identity: n.identity, Cluster: n.cluster, Secret: gossip.NewSecret(), Store: n.Store,
+	n.gossip, err = gossip.New(gossip.Options{Identity: n.identity, Cluster: n.cluster, Secret: identity.NewSecret(), Store: n.Store,
 		Name: "node1", Advertise: netip.MustParseAddr("127.0.0.1")})
 	must(err)
 	n.Peers = n.gossip

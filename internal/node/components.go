@@ -17,6 +17,7 @@ import (
 	"nodenet/dhcp"
 	"nodenet/dns"
 	"nodenet/gossip"
+	"nodenet/gossip/identity"
 	"nodenet/ingress"
 	"nodenet/ingress/certs"
 	"nodenet/internal/base/fdstore"
@@ -180,7 +181,7 @@ func (n *Node) newCerts() *certs.Certs {
 	return certs.New(certs.Options{Env: env, HTTP: ports.HTTP, HTTPS: ports.HTTPS, Directory: n.Config.Cluster.ACME,
 		Secrets: func() (out []certs.Secret) {
 			for _, s := range n.gossip.ValidSecrets() {
-				out = append(out, certs.Secret{Print: gossip.Fingerprint(s), Bytes: s})
+				out = append(out, certs.Secret{Print: identity.Fingerprint(s), Bytes: s})
 			}
 			return out
 		}})

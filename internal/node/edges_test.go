@@ -14,7 +14,7 @@ import (
 	"nodenet/api"
 	"nodenet/config"
 	"nodenet/dhcp"
-	"nodenet/gossip"
+	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 	"nodenet/internal/state/disk"
 	"nodenet/internal/statedir"
@@ -110,18 +110,18 @@ func TestJoiningAgainAfterALeave(t *testing.T) {
 // TestAnotherClusterAfterTheInstallation: a package starts the daemon, which creates a
 // cluster. It gives way to another one until something uses it.
 func TestAnotherClusterAfterTheInstallation(t *testing.T) {
-	installed := func() (Options, *config.Config, *gossip.Cluster, []byte) {
+	installed := func() (Options, *config.Config, *identity.Cluster, []byte) {
 		t.Helper()
 		o := Options{ConfigFile: filepath.Join(t.TempDir(), "Nodefile"), StateDir: t.TempDir()}
-		secret := gossip.NewSecret()
+		secret := identity.NewSecret()
 		err := errors.Join(os.WriteFile(o.ConfigFile, nil, 0o600),
-			gossip.WriteSecret(filepath.Join(o.StateDir, "cluster.secret"), secret))
+			identity.WriteSecret(filepath.Join(o.StateDir, "cluster.secret"), secret))
 		cfg, err1 := prepare(o)
 		if err = errors.Join(err, err1); err != nil {
 			t.Fatal(err)
 		}
 		c, err := openCluster(cfg, o.log())
-		if err = errors.Join(err, gossip.Keyring{Cluster: c.ID, Primary: secret}.Save(o.StateDir)); err != nil {
+		if err = errors.Join(err, identity.Keyring{Cluster: c.ID, Primary: secret}.Save(o.StateDir)); err != nil {
 			t.Fatal(err)
 		}
 		return o, cfg, c, secret
@@ -139,11 +139,11 @@ func TestAnotherClusterAfterTheInstallation(t *testing.T) {
 	}
 	_, cfg, _, _ = installed()
 	cfg.Cluster.Join = []string{"192.0.2.77"}
-	if err := gossip.WriteSecret(cfg.Cluster.Secret, old); err != nil {
+	if err := identity.WriteSecret(cfg.Cluster.Secret, old); err != nil {
 		t.Fatal(err)
 	}
 	c, err := openCluster(cfg, o.log())
-	if now, _ := gossip.ReadSecret(cfg.Cluster.Secret); err != nil || c.ID != "" || !bytes.Equal(now, old) {
+	if now, _ := identity.ReadSecret(cfg.Cluster.Secret); err != nil || c.ID != "" || !bytes.Equal(now, old) {
 		t.Errorf("join list: %+v, %v; secret kept: %v", c, err, bytes.Equal(now, old))
 	}
 
@@ -153,7 +153,7 @@ func TestAnotherClusterAfterTheInstallation(t *testing.T) {
 		{Class: state.Cluster, Kind: state.KindService, Key: "web.default"},
 	} {
 		o, cfg, first, _ := installed()
-		if self, err := gossip.LoadIdentity(o.StateDir); err != nil {
+		if self, err := identity.Load(o.StateDir); err != nil {
 			t.Fatal(err)
 		} else if id.Owner == "self" {
 			id.Owner = self.ID

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"nodenet/gossip"
+	"nodenet/gossip/identity"
 	"nodenet/internal/base/systemd"
 	"nodenet/internal/statedir"
 )
@@ -56,7 +57,7 @@ func redeem(ctx context.Context, o Options, clusterID, token string) (*Membershi
 	}
 	dir := cfg.Node.StateDir
 	// A token of the same cluster brings back a node that missed a rotation.
-	if c, err := gossip.LoadCluster(dir); err == nil && c.ID != clusterID {
+	if c, err := identity.LoadCluster(dir); err == nil && c.ID != clusterID {
 		if err := giveWay(dir, c, o.log()); err != nil {
 			return nil, err
 		}

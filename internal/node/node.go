@@ -29,6 +29,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/gossip"
+	"nodenet/gossip/identity"
 	"nodenet/internal/compat/format1"
 	"nodenet/internal/control"
 	"nodenet/internal/controller"
@@ -63,13 +64,13 @@ type Node struct {
 	controllers
 
 	opts     Options
-	identity *gossip.Identity
+	identity *identity.Identity
 	boot     string // of the machine, see attach.ThisBoot
 	bootID   string // of this run of the daemon
 	started  time.Time
 	dir      string
 	lock     *os.File
-	cluster  *gossip.Cluster
+	cluster  *identity.Cluster
 	db       *disk.DB
 	alloc    *ipam.Allocator
 	clock    controller.Clock
@@ -126,7 +127,7 @@ func (n *Node) openAll() (err error) {
 	if n.boot, err = attach.ThisBoot(); err != nil {
 		return err
 	}
-	if n.identity, err = gossip.LoadIdentity(n.dir); err != nil {
+	if n.identity, err = identity.Load(n.dir); err != nil {
 		return err
 	}
 	n.Self = n.identity.ID
@@ -138,7 +139,7 @@ func (n *Node) openAll() (err error) {
 	if n.cluster, err = openCluster(n.Config, n.Log); err != nil {
 		return err
 	}
-	secret, err := gossip.ReadSecret(n.Config.Cluster.Secret)
+	secret, err := identity.ReadSecret(n.Config.Cluster.Secret)
 	if err != nil {
 		return err
 	}

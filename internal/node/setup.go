@@ -14,7 +14,7 @@ import (
 	"nodenet/api"
 	"nodenet/config"
 	"nodenet/dns"
-	"nodenet/gossip"
+	"nodenet/gossip/identity"
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/controller/attach"
 	"nodenet/internal/controller/hostdns"
@@ -60,8 +60,8 @@ func Check(file string) (*config.Config, []string, error) {
 // openCluster loads the node's cluster. Without a saved one, a node with a join list
 // gets the cluster from its peers, and any other creates a new one, which is replaced
 // when the node gets a join list before the cluster is used.
-func openCluster(cfg *config.Config, log *slog.Logger) (*gossip.Cluster, error) {
-	c, err := gossip.LoadCluster(cfg.Node.StateDir)
+func openCluster(cfg *config.Config, log *slog.Logger) (*identity.Cluster, error) {
+	c, err := identity.LoadCluster(cfg.Node.StateDir)
 	others := othersOf(cfg.Cluster.Join)
 	if err == nil && (len(others) == 0 || statedir.GiveWay(cfg.Node.StateDir, c, log) != nil) {
 		return c, nil
@@ -74,7 +74,7 @@ func openCluster(cfg *config.Config, log *slog.Logger) (*gossip.Cluster, error) 
 			return nil, fmt.Errorf("cluster { join %s } needs the cluster's secret in %s: copy it from a member, or "+
 				"use `nodectl join TOKEN`", others[0], cfg.Cluster.Secret)
 		}
-		return &gossip.Cluster{Name: cfg.Cluster.Name, Seeds: others}, nil
+		return &identity.Cluster{Name: cfg.Cluster.Name, Seeds: others}, nil
 	}
 	c, err = newCluster(cfg, true)
 	if err == nil {
@@ -85,7 +85,7 @@ func openCluster(cfg *config.Config, log *slog.Logger) (*gossip.Cluster, error) 
 
 // reachedBefore returns the address of this host at which a peer was connected last.
 func reachedBefore(dir string) []netip.Addr {
-	if c, err := gossip.LoadCluster(dir); err == nil && c.Addr.IsValid() {
+	if c, err := identity.LoadCluster(dir); err == nil && c.Addr.IsValid() {
 		return []netip.Addr{c.Addr}
 	}
 	return nil
@@ -93,15 +93,15 @@ func reachedBefore(dir string) []netip.Addr {
 
 // newCluster makes a cluster of one, whose ring this node owns. A provisional one was
 // not asked for.
-func newCluster(cfg *config.Config, provisional bool) (*gossip.Cluster, error) {
+func newCluster(cfg *config.Config, provisional bool) (*identity.Cluster, error) {
 	if _, err := os.Stat(cfg.Cluster.Secret); errors.Is(err, os.ErrNotExist) {
-		if err := gossip.WriteSecret(cfg.Cluster.Secret, gossip.NewSecret()); err != nil {
+		if err := identity.WriteSecret(cfg.Cluster.Secret, identity.NewSecret()); err != nil {
 			return nil, err
 		}
 	} else if err != nil {
 		return nil, fmt.Errorf("read cluster secret: %w", err)
 	}
-	c := gossip.NewCluster(cfg.Cluster.Name)
+	c := identity.NewCluster(cfg.Cluster.Name)
 	c.Provisional = provisional
 	return c, c.Save(cfg.Node.StateDir)
 }
@@ -140,13 +140,13 @@ func Init(o Options, name string) (*Membership, error) {
 		return nil, err
 	}
 	dir := cfg.Node.StateDir
-	if c, err := gossip.LoadCluster(dir); err == nil {
+	if c, err := identity.LoadCluster(dir); err == nil {
 		if err := giveWay(dir, c, o.log()); err != nil {
 			return nil, err
 		}
 	}
 	cfg.Cluster.Name = cmp.Or(name, cfg.Cluster.Name)
-	id, err := gossip.LoadIdentity(dir)
+	id, err := identity.Load(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -160,7 +160,7 @@ func Init(o Options, name string) (*Membership, error) {
 }
 
 // giveWay is statedir.GiveWay while no daemon runs.
-func giveWay(dir string, c *gossip.Cluster, log *slog.Logger) error {
+func giveWay(dir string, c *identity.Cluster, log *slog.Logger) error {
 	lock, err := statedir.Open(dir)
 	if err != nil {
 		return err
@@ -184,7 +184,7 @@ func prepare(o Options) (*config.Config, error) {
 	return cfg, statedir.PutAway(cfg.Node.StateDir)
 }
 
-func membership(cfg *config.Config, c *gossip.Cluster) *Membership {
+func membership(cfg *config.Config, c *identity.Cluster) *Membership {
 	return &Membership{Cluster: c.Name, ClusterID: c.ID, SecretFile: cfg.Cluster.Secret, Seeds: c.Seeds,
 		Notices: hostNotices(cfg)}
 }

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"nodenet/gossip"
+	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 	"nodenet/internal/state/disk"
 )
@@ -17,7 +17,7 @@ import (
 func TestCopiedStateIsNoticed(t *testing.T) {
 	for _, others := range []bool{true, false} {
 		dir := t.TempDir()
-		id, err := gossip.LoadIdentity(dir)
+		id, err := identity.Load(dir)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -38,7 +38,7 @@ func TestCopiedStateIsNoticed(t *testing.T) {
 			}
 			defer s.Close()
 			if others && len(recs) == 0 {
-				peer, err := gossip.NewIdentity()
+				peer, err := identity.New()
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -56,7 +56,7 @@ func TestCopiedStateIsNoticed(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			return WasRestored(dir, s, &gossip.Cluster{ID: "c", Bootstrap: true}, slog.New(slog.DiscardHandler))
+			return WasRestored(dir, s, &identity.Cluster{ID: "c", Bootstrap: true}, slog.New(slog.DiscardHandler))
 		}
 		for range 2 {
 			if restored(dir) {

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"nodenet/gossip"
+	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 	"nodenet/internal/state/disk"
 )
@@ -16,13 +16,13 @@ import (
 // GiveWay makes room for another cluster on a node whose daemon has created one because
 // there was none, as when a package is installed. Any other cluster, and one with other
 // nodes, workloads or services made by commands, is an error. The caller holds the lock.
-func GiveWay(dir string, c *gossip.Cluster, log *slog.Logger) error {
+func GiveWay(dir string, c *identity.Cluster, log *slog.Logger) error {
 	inUse := fmt.Errorf("this node already belongs to cluster %s (%s): to start over, run `nodectl leave` if it has other "+
 		"nodes, stop the daemon, run `nodectl cleanup` and remove %s", c.Name, c.ID, dir)
 	if !c.Provisional || len(c.Peers) > 0 {
 		return inUse
 	}
-	id, err := gossip.LoadIdentity(dir)
+	id, err := identity.Load(dir)
 	if err != nil {
 		return err
 	}
@@ -42,8 +42,8 @@ func GiveWay(dir string, c *gossip.Cluster, log *slog.Logger) error {
 		}
 	}
 	files := clusterFiles
-	secret, err1 := gossip.ReadSecret(filepath.Join(dir, secretFile))
-	if ring, err2 := gossip.LoadKeyring(dir); err1 == nil && err2 == nil && !bytes.Equal(secret, ring.Primary) {
+	secret, err1 := identity.ReadSecret(filepath.Join(dir, secretFile))
+	if ring, err2 := identity.LoadKeyring(dir); err1 == nil && err2 == nil && !bytes.Equal(secret, ring.Primary) {
 		// The operator has put the other cluster's secret there already.
 		files = slices.DeleteFunc(slices.Clone(files), func(f string) bool { return f == secretFile })
 	}

@@ -8,14 +8,14 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"nodenet/gossip"
+	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 )
 
 // WasRestored reports whether the tables are old: a snapshot was restored, or the
 // directory is a copy. Such a node gives out no addresses until a peer has sent the
 // changes since.
-func WasRestored(dir string, store *state.Store, cluster *gossip.Cluster, log *slog.Logger) bool {
+func WasRestored(dir string, store *state.Store, cluster *identity.Cluster, log *slog.Logger) bool {
 	if copied(dir, store, log) {
 		log.Warn("the state directory was restored from a copy: its tables may be old; if no other node is left, "+
 			"stop the daemon, remove the file restored there and start again", "dir", dir)

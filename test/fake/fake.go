@@ -18,7 +18,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/config"
-	"nodenet/gossip"
+	"nodenet/gossip/identity"
 	"nodenet/internal/controller"
 	"nodenet/internal/controller/declare"
 	"nodenet/internal/state"
@@ -38,7 +38,7 @@ type Env struct {
 func New(t *testing.T) *Env {
 	t.Helper()
 	dir := t.TempDir()
-	id, err := gossip.LoadIdentity(dir)
+	id, err := identity.Load(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -129,7 +129,7 @@ func (NoPeers) Synced() <-chan struct{} { return nil }
 func (e *Env) Other(name string) state.NodeID {
 	t := e.t
 	t.Helper()
-	id, err := gossip.NewIdentity()
+	id, err := identity.New()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -22,7 +22,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"nodenet/gossip"
+	"nodenet/gossip/identity"
 	"nodenet/internal/compat/format1"
 	"nodenet/internal/controller/snapshot"
 	"nodenet/internal/state"
@@ -89,9 +89,9 @@ func unpack(t *testing.T, r release) string {
 // open opens a state directory as the daemon does, and closes it again.
 func open(t *testing.T, dir string) *state.Snapshot {
 	t.Helper()
-	id, err := gossip.LoadIdentity(dir)
+	id, err := identity.Load(dir)
 	must(t, err)
-	cluster, err := gossip.LoadCluster(dir)
+	cluster, err := identity.LoadCluster(dir)
 	must(t, err)
 	db, err := disk.Open(filepath.Join(dir, "state.db"), quiet)
 	must(t, err)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"nodenet/gossip"
+	"nodenet/gossip/identity"
 	"nodenet/internal/base/atomicfile"
 	"nodenet/internal/compat/format1"
 	"nodenet/internal/state"
@@ -143,8 +144,8 @@ func (r *restorer) run() error {
 }
 
 // cluster is the cluster of the state directory, or else of the snapshot.
-func (r *restorer) cluster() (*gossip.Cluster, error) {
-	c, err := gossip.LoadCluster(r.Dir)
+func (r *restorer) cluster() (*identity.Cluster, error) {
+	c, err := identity.LoadCluster(r.Dir)
 	if err == nil && c.ID != r.h.ClusterID && statedir.GiveWay(r.Dir, c, r.Logger) == nil {
 		err = fs.ErrNotExist
 		if len(r.h.Key) > 0 { // it is to be the node of the snapshot again
@@ -155,7 +156,7 @@ func (r *restorer) cluster() (*gossip.Cluster, error) {
 	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		c = &gossip.Cluster{ID: r.h.ClusterID, Name: r.h.Cluster, RingID: r.h.RingID}
+		c = &identity.Cluster{ID: r.h.ClusterID, Name: r.h.Cluster, RingID: r.h.RingID}
 	case err != nil:
 		return nil, err
 	case c.ID == "":
@@ -194,7 +195,7 @@ func (r *restorer) keys() error {
 		}
 		r.explain("the snapshot contained the node's key: this is the same node as before, %s", r.h.Node)
 	}
-	id, err := gossip.LoadIdentity(r.Dir)
+	id, err := identity.Load(r.Dir)
 	if err != nil {
 		return err
 	}
@@ -210,7 +211,7 @@ func (r *restorer) keys() error {
 		r.explain("the cluster's secret is not in the snapshot: copy it to %s before the daemon starts", r.Secret)
 		return nil
 	}
-	return gossip.WriteSecret(r.Secret, r.h.Secret)
+	return identity.WriteSecret(r.Secret, r.h.Secret)
 }
 
 func (r *restorer) maxEpoch(recs []state.Record) uint64 {

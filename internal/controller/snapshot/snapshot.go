@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"nodenet/api"
-	"nodenet/gossip"
+	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 )
 
@@ -53,7 +53,7 @@ type snapshotHeader struct {
 // Source is the node that a snapshot is saved on.
 type Source struct {
 	Store   *state.Store
-	Cluster gossip.Cluster
+	Cluster identity.Cluster
 	Name    string
 	Version string
 	Secret  []byte // the cluster's; nil: leave secrets out

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/gossip"
+	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 	"nodenet/internal/state/disk"
 	"nodenet/internal/statedir"
@@ -23,9 +23,9 @@ func saved(t *testing.T, secret bool) (*fake.Env, []byte) {
 	t.Helper()
 	env := fake.New(t)
 	env.Other("node2")
-	o := Source{Store: env.Store, Cluster: *gossip.NewCluster("test"), Name: "node1", Dir: env.Dir}
+	o := Source{Store: env.Store, Cluster: *identity.NewCluster("test"), Name: "node1", Dir: env.Dir}
 	if secret {
-		o.Secret = gossip.NewSecret()
+		o.Secret = identity.NewSecret()
 	}
 	s, err := Save(o)
 	if err != nil {
@@ -64,11 +64,11 @@ func TestRestore(t *testing.T) { testRestore(t, t.TempDir()) }
 // node and a cluster of its own.
 func TestRestoreAfterTheInstallation(t *testing.T) {
 	dir := t.TempDir()
-	_, err := gossip.LoadIdentity(dir)
-	c, secret := gossip.NewCluster("nodenet"), gossip.NewSecret()
+	_, err := identity.Load(dir)
+	c, secret := identity.NewCluster("nodenet"), identity.NewSecret()
 	c.Provisional = true
-	if err := errors.Join(err, c.Save(dir), gossip.WriteSecret(filepath.Join(dir, "cluster.secret"), secret),
-		gossip.Keyring{Cluster: c.ID, Primary: secret}.Save(dir)); err != nil {
+	if err := errors.Join(err, c.Save(dir), identity.WriteSecret(filepath.Join(dir, "cluster.secret"), secret),
+		identity.Keyring{Cluster: c.ID, Primary: secret}.Save(dir)); err != nil {
 		t.Fatal(err)
 	}
 	testRestore(t, dir)
@@ -85,15 +85,15 @@ func testRestore(t *testing.T, dir string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	id, err := gossip.LoadIdentity(dir)
+	id, err := identity.Load(dir)
 	h, _, derr := decodeSnapshot(data)
 	if err != nil || derr != nil || id.ID != h.NodeID {
 		t.Errorf("identity %v, %v", id, err)
 	}
-	if s, err := gossip.ReadSecret(filepath.Join(dir, "cluster.secret")); err != nil || !bytes.Equal(s, h.Secret) {
+	if s, err := identity.ReadSecret(filepath.Join(dir, "cluster.secret")); err != nil || !bytes.Equal(s, h.Secret) {
 		t.Errorf("not the secret of the snapshot: %v", err)
 	}
-	c, err := gossip.LoadCluster(dir)
+	c, err := identity.LoadCluster(dir)
 	if err != nil || c.ID != h.ClusterID || c.Bootstrap || c.Synced || !slices.Contains(c.Peers, "192.0.2.9:7947") {
 		t.Errorf("cluster %+v, %v", c, err)
 	}
@@ -125,7 +125,7 @@ func testRestore(t *testing.T, dir string) {
 	if _, err := os.Stat(filepath.Join(dir, "restored")); err == nil {
 		t.Error("a node that is alone waits for others")
 	}
-	if err := gossip.NewCluster("other").Save(dir); err != nil {
+	if err := identity.NewCluster("other").Save(dir); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := Restore(o); err == nil || !strings.Contains(err.Error(), "never mix") {

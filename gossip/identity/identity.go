@@ -1,4 +1,7 @@
-package gossip
+// Package identity holds what proves who a node is and that it belongs to a cluster: the node's key, the cluster's
+// secrets with the keys and certificates derived from them, and their files in the state directory. It opens no
+// socket.
+package identity
 
 import (
 	"crypto/ed25519"
@@ -28,23 +31,24 @@ type Identity struct {
 // Public returns the public key.
 func (id *Identity) Public() ed25519.PublicKey { return id.Key.Public().(ed25519.PublicKey) }
 
-// NewIdentity makes an identity that is saved nowhere.
-func NewIdentity() (*Identity, error) {
+// New makes an identity that is saved nowhere.
+func New() (*Identity, error) {
 	_, key, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
 		return nil, fmt.Errorf("make node key: %w", err)
 	}
-	return identity(key), nil
+	return FromKey(key), nil
 }
 
-func identity(key ed25519.PrivateKey) *Identity {
+// FromKey returns the identity of a private key.
+func FromKey(key ed25519.PrivateKey) *Identity {
 	return &Identity{ID: state.NodeIDFromKey(key.Public().(ed25519.PublicKey)), Key: key}
 }
 
-// LoadIdentity reads dir/node.key (PEM, PKCS #8) or, when there is none, makes
+// Load reads dir/node.key (PEM, PKCS #8) or, when there is none, makes
 // it durably. A file that cannot be understood is an error and is left alone:
 // a new key would make this a new node, and the old one's records would stay.
-func LoadIdentity(dir string) (*Identity, error) {
+func Load(dir string) (*Identity, error) {
 	path := filepath.Join(dir, keyFile)
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -61,14 +65,14 @@ func LoadIdentity(dir string) (*Identity, error) {
 	if err := private(path); err != nil {
 		return nil, fmt.Errorf("read node key: %w", err)
 	}
-	return identity(key), nil
+	return FromKey(key), nil
 }
 
 func makeIdentity(dir, path string) (*Identity, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("make state directory: %w", err)
 	}
-	id, err := NewIdentity()
+	id, err := New()
 	if err != nil {
 		return nil, err
 	}

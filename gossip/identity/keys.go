@@ -1,4 +1,4 @@
-package gossip
+package identity
 
 import (
 	"bytes"
@@ -19,14 +19,19 @@ import (
 	"nodenet/internal/state"
 )
 
-// Protocols negotiated on the sync port (ALPN).
-const (
-	alpnSync = "nodenet-sync/1"
-	alpnJoin = "nodenet-join/1"
-)
+// SecretSize is the length of a cluster secret in bytes.
+const SecretSize = 32
 
-// errNotSigned says that a peer does not hold the secret that we hold.
-var errNotSigned = errors.New("its certificate is not signed with this cluster's secret")
+// CheckSecret reports a secret of the wrong length.
+func CheckSecret(secret []byte) error {
+	if len(secret) != SecretSize {
+		return fmt.Errorf("cluster secret of %d bytes: want %d", len(secret), SecretSize)
+	}
+	return nil
+}
+
+// ErrNotSigned says that a peer does not hold the secret that we hold.
+var ErrNotSigned = errors.New("its certificate is not signed with this cluster's secret")
 
 // keys is everything that follows from the cluster secret. With the
 // secret one can make a certificate for any key, but not for another node's ID:
@@ -39,8 +44,8 @@ type keys struct {
 
 // deriveKeys expands the secret (HKDF, RFC 5869) into independent keys.
 func deriveKeys(secret []byte) (*keys, error) {
-	if len(secret) != SecretSize {
-		return nil, fmt.Errorf("cluster secret of %d bytes: want %d", len(secret), SecretSize)
+	if err := CheckSecret(secret); err != nil {
+		return nil, err
 	}
 	member, err := hkdf.Key(sha256.New, secret, nil, "nodenet memberlist v1", 32)
 	if err != nil {
@@ -69,7 +74,7 @@ func (k *keys) greeting(id state.NodeID) string {
 func (k *keys) caPublic() ed25519.PublicKey { return k.ca.Public().(ed25519.PublicKey) }
 
 // certificate makes the certificate of a node key, signed by signer. The dates
-// have to be there but nobody looks at them: see verifyPeer.
+// have to be there but nobody looks at them: see VerifyPeer.
 func certificate(id *Identity, signer ed25519.PrivateKey) (tls.Certificate, error) {
 	leaf := &x509.Certificate{
 		SerialNumber: big.NewInt(1),
@@ -87,51 +92,41 @@ func certificate(id *Identity, signer ed25519.PrivateKey) (tls.Certificate, erro
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: id.Key}, nil
 }
 
-// tlsConfig accepts any certificate, because a refusal within the handshake
-// could not say why; what counts is verifyPeer, called before anything else is
-// sent or read.
-func tlsConfig(cert tls.Certificate, protos ...string) *tls.Config {
-	return &tls.Config{
-		Certificates:           []tls.Certificate{cert},
-		MinVersion:             tls.VersionTLS13,
-		ClientAuth:             tls.RequireAnyClientCert,
-		InsecureSkipVerify:     true,
-		NextProtos:             protos,
-		SessionTicketsDisabled: true, // a resumed session would skip the certificate
-	}
-}
+// SelfSigned makes the certificate of a node that has no cluster secret yet.
+func (id *Identity) SelfSigned() (tls.Certificate, error) { return certificate(id, id.Key) }
 
-// peerID returns the ID that the peer's key proves, without saying anything
+// PeerID returns the ID that the peer's key proves, without saying anything
 // about whether it belongs to the cluster.
-func peerID(cs tls.ConnectionState) (state.NodeID, *x509.Certificate, error) {
+func PeerID(cs tls.ConnectionState) (state.NodeID, error) {
 	if len(cs.PeerCertificates) == 0 {
-		return "", nil, errors.New("it sent no certificate")
+		return "", errors.New("it sent no certificate")
 	}
 	cert := cs.PeerCertificates[0]
 	pub, ok := cert.PublicKey.(ed25519.PublicKey)
 	if !ok {
-		return "", nil, fmt.Errorf("its certificate holds a key of type %s: want Ed25519", cert.PublicKeyAlgorithm)
+		return "", fmt.Errorf("its certificate holds a key of type %s: want Ed25519", cert.PublicKeyAlgorithm)
 	}
 	id := state.NodeIDFromKey(pub)
 	if cert.Subject.CommonName != string(id) {
-		return "", nil, errors.New("its certificate names another node than its key does")
+		return "", errors.New("its certificate names another node than its key does")
 	}
-	return id, cert, nil
+	return id, nil
 }
 
 // maxCerts is how many certificates of a peer are looked at: it sends one for
 // each secret that it holds, of which there are two at most.
 const maxCerts = 4
 
-// verifyPeer checks that one of the peer's certificates is signed by one of
+// VerifyPeer checks that one of the peer's certificates is signed by one of
 // the CAs and returns the node that it belongs to. TLS proves the first one's
 // key; the others count when they are of the same key. Dates are ignored on
 // purpose: a wrong clock must not split the cluster.
-func verifyPeer(cs tls.ConnectionState, cas ...ed25519.PublicKey) (state.NodeID, error) {
-	id, first, err := peerID(cs)
+func VerifyPeer(cs tls.ConnectionState, cas ...ed25519.PublicKey) (state.NodeID, error) {
+	id, err := PeerID(cs)
 	if err != nil {
 		return "", err
 	}
+	first := cs.PeerCertificates[0]
 	for _, cert := range cs.PeerCertificates[:min(len(cs.PeerCertificates), maxCerts)] {
 		if cert.SignatureAlgorithm != x509.PureEd25519 || cert.Subject.CommonName != string(id) ||
 			!bytes.Equal(cert.RawSubjectPublicKeyInfo, first.RawSubjectPublicKeyInfo) {
@@ -143,15 +138,53 @@ func verifyPeer(cs tls.ConnectionState, cas ...ed25519.PublicKey) (state.NodeID,
 			}
 		}
 	}
-	return id, errNotSigned
+	return id, ErrNotSigned
 }
 
-// caHash is how a join token names the CA.
-func caHash(ca ed25519.PublicKey) []byte {
+// CAHash is how a join token names the CA.
+func CAHash(ca ed25519.PublicKey) []byte {
 	sum := sha256.Sum256(ca)
 	return sum[:]
 }
 
-func sameKey(ca ed25519.PublicKey, hash []byte) bool {
-	return len(ca) == ed25519.PublicKeySize && bytes.Equal(caHash(ca), hash)
+// SameCA reports whether a CA key has the hash that a join token names.
+func SameCA(ca ed25519.PublicKey, hash []byte) bool {
+	return len(ca) == ed25519.PublicKeySize && bytes.Equal(CAHash(ca), hash)
+}
+
+// CAOf returns the public key of the CA of a secret, nil for none.
+func CAOf(secret []byte) ed25519.PublicKey {
+	k, err := deriveKeys(secret)
+	if err != nil {
+		return nil
+	}
+	return k.caPublic()
+}
+
+// Fingerprint names a secret without giving it away: the first half of the
+// hash of a public key derived from it, in hexadecimal.
+func Fingerprint(secret []byte) string {
+	ca := CAOf(secret)
+	if ca == nil {
+		return ""
+	}
+	return CAPrint(ca)
+}
+
+// CAPrint returns the Fingerprint of the secret that a CA key is derived from.
+func CAPrint(ca ed25519.PublicKey) string { return hex.EncodeToString(CAHash(ca)[:16]) }
+
+// Proof shows that a node holds a secret, to one asker and for one
+// question. With both IDs in it, an answer cannot be got from somebody else.
+func Proof(secret, nonce []byte, asker, answerer state.NodeID) []byte {
+	k, err := hkdf.Key(sha256.New, secret, nil, "nodenet link proof v1", 32)
+	if err != nil {
+		panic(err) // only for a length beyond HKDF's limit
+	}
+	m := hmac.New(sha256.New, k)
+	for _, part := range [][]byte{nonce, []byte(asker), []byte(answerer)} {
+		n := sha256.Sum256(part) // of one length: no part can pass for another's
+		m.Write(n[:])
+	}
+	return m.Sum(nil)
 }

@@ -1,4 +1,4 @@
-package gossip
+package identity
 
 import (
 	"bytes"
@@ -18,14 +18,14 @@ import (
 
 func TestIdentityFile(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "state")
-	a, err := LoadIdentity(dir)
+	a, err := Load(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if !a.ID.Valid() {
 		t.Errorf("ID %q", a.ID)
 	}
-	b, err := LoadIdentity(dir)
+	b, err := Load(dir)
 	if err != nil || b.ID != a.ID {
 		t.Errorf("second start: %v, %v", b, err)
 	}
@@ -36,12 +36,14 @@ func TestIdentityFile(t *testing.T) {
 	if err := os.Chmod(path, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := LoadIdentity(dir); err == nil || !strings.Contains(err.Error(), "chmod 600") {
+	if _, err := Load(dir); err == nil || !strings.Contains(err.Error(), "chmod 600") {
 		t.Errorf("readable by others: %v", err)
 	}
 	for _, junk := range []string{"", "junk", "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n"} {
-		os.WriteFile(path, []byte(junk), 0o600)
-		if _, err := LoadIdentity(dir); err == nil || !strings.Contains(err.Error(), "restore it from a backup") {
+		if err := os.WriteFile(path, []byte(junk), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := Load(dir); err == nil || !strings.Contains(err.Error(), "restore it from a backup") {
 			t.Errorf("%q: %v", junk, err)
 		}
 		if got, _ := os.ReadFile(path); string(got) != junk {
@@ -70,7 +72,9 @@ func TestClusterFile(t *testing.T) {
 	if fi, _ := os.Stat(filepath.Join(dir, clusterFile)); fi.Mode().Perm() != 0o600 {
 		t.Errorf("mode %v", fi.Mode())
 	}
-	os.WriteFile(filepath.Join(dir, clusterFile), []byte("{"), 0o600)
+	if err := os.WriteFile(filepath.Join(dir, clusterFile), []byte("{"), 0o600); err != nil {
+		t.Fatal(err)
+	}
 	if _, err := LoadCluster(dir); err == nil || !strings.Contains(err.Error(), "join the cluster again") {
 		t.Errorf("damaged: %v", err)
 	}
@@ -95,13 +99,19 @@ func TestSecretFile(t *testing.T) {
 		t.Error("a short secret is written")
 	}
 	for content, want := range map[string]string{"!!": "not base64", "AAAA\n": "3 bytes: want 32"} {
-		os.WriteFile(path, []byte(content), 0o600)
+		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
 		if _, err := ReadSecret(path); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %q in it", content, err, want)
 		}
 	}
-	WriteSecret(path, s)
-	os.Chmod(path, 0o640)
+	if err := WriteSecret(path, s); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Chmod(path, 0o640); err != nil {
+		t.Fatal(err)
+	}
 	if _, err := ReadSecret(path); err == nil || !strings.Contains(err.Error(), "chmod 600") {
 		t.Errorf("readable by the group: %v", err)
 	}
@@ -125,8 +135,8 @@ func TestKeys(t *testing.T) {
 	}
 
 	other, _ := deriveKeys(NewSecret())
-	id, _ := NewIdentity()
-	thief, _ := NewIdentity()
+	id, _ := New()
+	thief, _ := New()
 	state := func(id *Identity, k *keys) tls.ConnectionState {
 		c, err := certificate(id, k.ca)
 		if err != nil {
@@ -138,17 +148,17 @@ func TestKeys(t *testing.T) {
 		}
 		return tls.ConnectionState{PeerCertificates: []*x509.Certificate{x}}
 	}
-	if got, err := verifyPeer(state(id, a), a.caPublic()); err != nil || got != id.ID {
+	if got, err := VerifyPeer(state(id, a), a.caPublic()); err != nil || got != id.ID {
 		t.Errorf("good: %s, %v", got, err)
 	}
-	if got, err := verifyPeer(state(id, other), a.caPublic()); !errors.Is(err, errNotSigned) || got != id.ID {
+	if got, err := VerifyPeer(state(id, other), a.caPublic()); !errors.Is(err, ErrNotSigned) || got != id.ID {
 		t.Errorf("other CA: %s, %v", got, err)
 	}
 	// Somebody with the secret takes another node's name, with a key of their own.
-	if _, err := verifyPeer(state(&Identity{ID: id.ID, Key: thief.Key}, a), a.caPublic()); err == nil {
+	if _, err := VerifyPeer(state(&Identity{ID: id.ID, Key: thief.Key}, a), a.caPublic()); err == nil {
 		t.Error("a node ID was taken over")
 	}
-	if _, err := verifyPeer(tls.ConnectionState{}, a.caPublic()); err == nil {
+	if _, err := VerifyPeer(tls.ConnectionState{}, a.caPublic()); err == nil {
 		t.Error("no certificate is accepted")
 	}
 }

@@ -1,14 +1,10 @@
-package gossip
+package identity
 
 import (
-	"bytes"
 	"crypto/rand"
 	"encoding/base32"
-	"encoding/base64"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"net/netip"
 	"os"
@@ -21,11 +17,7 @@ import (
 	"nodenet/internal/state"
 )
 
-const (
-	clusterFile = "cluster.json"
-	// SecretSize is the length of a cluster secret in bytes.
-	SecretSize = 32
-)
+const clusterFile = "cluster.json"
 
 // Cluster is what the state directory knows of the cluster, in
 // dir/cluster.json. The secret lies in a file of its own. An empty ID means
@@ -89,66 +81,9 @@ func (c *Cluster) Save(dir string) error {
 	return nil
 }
 
-func (c *Cluster) clone() *Cluster {
+// Clone returns a deep copy.
+func (c *Cluster) Clone() *Cluster {
 	d := *c
 	d.Seeds, d.Peers, d.Absent = slices.Clone(c.Seeds), slices.Clone(c.Peers), maps.Clone(c.Absent)
 	return &d
-}
-
-// label is how messages name a cluster.
-func label(name, id string) string {
-	switch {
-	case id == "":
-		return "no cluster yet"
-	case name == "":
-		return fmt.Sprintf("cluster %s", id)
-	}
-	return fmt.Sprintf("cluster %q (%s)", name, id)
-}
-
-// NewSecret returns a random cluster secret.
-func NewSecret() []byte {
-	b := make([]byte, SecretSize)
-	rand.Read(b) // never fails, see crypto/rand
-	return b
-}
-
-// ReadSecret reads a secret: 32 bytes as base64 text. The error is
-// fs.ErrNotExist when there is no such file.
-func ReadSecret(path string) ([]byte, error) {
-	b, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("read cluster secret: %w: copy the file from a node of the cluster, or run `nodectl "+
-			"join TOKEN`", err)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("read cluster secret: %w", err)
-	}
-	secret, err := base64.StdEncoding.DecodeString(string(bytes.TrimSpace(b)))
-	if err != nil {
-		return nil, fmt.Errorf("read cluster secret %s: not base64: want 32 random bytes as one line of base64, as "+
-			"in `head -c 32 /dev/urandom | base64`", path)
-	}
-	if len(secret) != SecretSize {
-		return nil, fmt.Errorf("read cluster secret %s: %d bytes: want %d, as in `head -c 32 /dev/urandom | base64`",
-			path, len(secret), SecretSize)
-	}
-	if err := private(path); err != nil {
-		return nil, fmt.Errorf("read cluster secret: %w", err)
-	}
-	return secret, nil
-}
-
-// WriteSecret saves a secret durably with mode 0600.
-func WriteSecret(path string, secret []byte) error {
-	if len(secret) != SecretSize {
-		return fmt.Errorf("write cluster secret: %d bytes: want %d", len(secret), SecretSize)
-	}
-	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return fmt.Errorf("write cluster secret: %w", err)
-	}
-	if err := atomicfile.Write(path, []byte(base64.StdEncoding.EncodeToString(secret)+"\n"), 0o600); err != nil {
-		return fmt.Errorf("write cluster secret: %w", err)
-	}
-	return nil
 }

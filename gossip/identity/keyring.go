@@ -1,23 +1,18 @@
-package gossip
+package identity
 
 import (
 	"bytes"
 	"cmp"
 	"crypto/ed25519"
-	"crypto/hmac"
-	"crypto/tls"
-	"encoding/hex"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
+	"nodenet/gossip/internal/wire"
 	"nodenet/internal/base/atomicfile"
-	"nodenet/internal/state"
 )
 
 const (
@@ -46,7 +41,7 @@ type Keyring struct {
 	// Of the newest secret: Own says that this node's operator brought it, by a
 	// rotation here or in the secret file. Order names the nodes that are to get it.
 	Own   bool   `json:"own,omitempty"`
-	Order *order `json:"order,omitempty"`
+	Order *Order `json:"order,omitempty"`
 }
 
 // Retired is what is remembered of a secret that the cluster does not accept
@@ -55,21 +50,6 @@ type Retired struct {
 	CA []byte `json:"ca"` // public key
 	At int64  `json:"at"` // Unix seconds, by the clock of this node
 }
-
-// Fingerprint names a secret without giving it away: the first half of the
-// hash of a public key derived from it, in hexadecimal.
-func Fingerprint(secret []byte) string {
-	if len(secret) == 0 {
-		return ""
-	}
-	k, err := deriveKeys(secret)
-	if err != nil {
-		return ""
-	}
-	return printOf(k.caPublic())
-}
-
-func printOf(ca ed25519.PublicKey) string { return hex.EncodeToString(caHash(ca)[:16]) }
 
 // LoadKeyring reads dir/keyring.json. The error is fs.ErrNotExist when there
 // is none.
@@ -83,7 +63,7 @@ func LoadKeyring(dir string) (Keyring, error) {
 	if err := json.Unmarshal(b, &r); err != nil {
 		return Keyring{}, fmt.Errorf("read keyring %s: %w", path, err)
 	}
-	if _, err := newSecrets(r, nil); err != nil {
+	if _, err := NewSecrets(r, nil); err != nil {
 		return Keyring{}, fmt.Errorf("read keyring %s: %w", path, err)
 	}
 	r.Retired = slices.DeleteFunc(r.Retired, func(x Retired) bool { return len(x.CA) != ed25519.PublicKeySize })
@@ -102,8 +82,8 @@ func (r Keyring) Save(dir string) error {
 	return nil
 }
 
-// all returns the secrets that are accepted, the primary first.
-func (r Keyring) all() [][]byte {
+// All returns the secrets that are accepted, the primary first.
+func (r Keyring) All() [][]byte {
 	out := [][]byte{r.Primary}
 	for _, s := range [][]byte{r.Next, r.Previous} {
 		if len(s) > 0 {
@@ -113,9 +93,9 @@ func (r Keyring) all() [][]byte {
 	return out
 }
 
-// find returns the accepted secret of that fingerprint, nil when there is none.
-func (r Keyring) find(print string) []byte {
-	for _, s := range r.all() {
+// Find returns the accepted secret of that fingerprint, nil when there is none.
+func (r Keyring) Find(print string) []byte {
+	for _, s := range r.All() {
 		if Fingerprint(s) == print {
 			return s
 		}
@@ -123,26 +103,26 @@ func (r Keyring) find(print string) []byte {
 	return nil
 }
 
-// settled says that no rotation is under way here.
-func (r Keyring) settled() bool { return len(r.Next) == 0 && len(r.Previous) == 0 }
+// Settled says that no rotation is under way here.
+func (r Keyring) Settled() bool { return len(r.Next) == 0 && len(r.Previous) == 0 }
 
-// retired returns when the secret of that fingerprint was retired.
-func (r Keyring) retired(print string) (time.Time, bool) {
+// RetiredAt returns when the secret of that fingerprint was retired.
+func (r Keyring) RetiredAt(print string) (time.Time, bool) {
 	for _, x := range r.Retired {
-		if printOf(x.CA) == print {
+		if CAPrint(x.CA) == print {
 			return time.Unix(x.At, 0), true
 		}
 	}
 	return time.Time{}, false
 }
 
-// add accepts a new secret from now on, in addition to the one in use.
-func (r Keyring) add(secret []byte) (Keyring, error) {
+// Add accepts a new secret from now on, in addition to the one in use.
+func (r Keyring) Add(secret []byte) (Keyring, error) {
 	if len(secret) != SecretSize {
 		return r, fmt.Errorf("a secret of %d bytes: want %d", len(secret), SecretSize)
 	}
 	print := Fingerprint(secret)
-	if at, ok := r.retired(print); ok {
+	if at, ok := r.RetiredAt(print); ok {
 		return r, fmt.Errorf("secret %s was retired at %s: a secret is never taken back, make a new one", print,
 			at.UTC().Format(time.RFC3339))
 	}
@@ -159,9 +139,9 @@ func (r Keyring) add(secret []byte) (Keyring, error) {
 	return r, nil
 }
 
-// take is add with the order that comes with the secret. Own stays set.
-func (r Keyring) take(secret []byte, o *order, own bool) (Keyring, error) {
-	n, err := r.add(secret)
+// Take is Add with the order that comes with the secret. Own stays set.
+func (r Keyring) Take(secret []byte, o *Order, own bool) (Keyring, error) {
+	n, err := r.Add(secret)
 	if err != nil {
 		return r, err
 	}
@@ -174,8 +154,8 @@ func (r Keyring) take(secret []byte, o *order, own bool) (Keyring, error) {
 	return n, nil
 }
 
-// use makes the new secret the primary one; the former stays accepted.
-func (r Keyring) use(print string) (Keyring, error) {
+// Use makes the new secret the primary one; the former stays accepted.
+func (r Keyring) Use(print string) (Keyring, error) {
 	switch print {
 	case Fingerprint(r.Primary):
 		return r, nil
@@ -186,17 +166,17 @@ func (r Keyring) use(print string) (Keyring, error) {
 	return r, fmt.Errorf("secret %s is not held here", print)
 }
 
-// retire stops accepting what was used before. ca is the public key of it,
+// Retire stops accepting what was used before. ca is the public key of it,
 // from the sender: a node that joined since then has never held it, but should
 // recognise it too.
-func (r Keyring) retire(print string, ca ed25519.PublicKey, now time.Time) (Keyring, error) {
+func (r Keyring) Retire(print string, ca ed25519.PublicKey, now time.Time) (Keyring, error) {
 	if print != Fingerprint(r.Primary) {
 		return r, fmt.Errorf("secret %s is not in use here: nothing is retired", print)
 	}
 	r.Retired = slices.Clone(r.Retired)
 	note := func(ca ed25519.PublicKey) {
-		_, known := r.retired(printOf(ca))
-		if len(ca) == ed25519.PublicKeySize && !known && printOf(ca) != print {
+		_, known := r.RetiredAt(CAPrint(ca))
+		if len(ca) == ed25519.PublicKeySize && !known && CAPrint(ca) != print {
 			r.Retired = append(r.Retired, Retired{CA: ca, At: now.Unix()})
 		}
 	}
@@ -208,15 +188,15 @@ func (r Keyring) retire(print string, ca ed25519.PublicKey, now time.Time) (Keyr
 		note(k.caPublic())
 		r.Previous = nil
 	}
-	if len(r.Next) == 0 || printOf(ca) != Fingerprint(r.Next) {
+	if len(r.Next) == 0 || CAPrint(ca) != Fingerprint(r.Next) {
 		note(ca)
 	}
 	r.Retired = r.Retired[max(0, len(r.Retired)-maxRetired):]
 	return r, nil
 }
 
-// abort drops a secret that was added but never used.
-func (r Keyring) abort(print string) (Keyring, error) {
+// Abort drops a secret that was added but never used.
+func (r Keyring) Abort(print string) (Keyring, error) {
 	if print == Fingerprint(r.Primary) && len(r.Previous) > 0 {
 		return r, fmt.Errorf("secret %s is in use: go on with the rotation, then begin another", print)
 	}
@@ -226,104 +206,39 @@ func (r Keyring) abort(print string) (Keyring, error) {
 	return r, nil
 }
 
-// The content of the secret file, compared with the keyring.
+// FileState is the content of the secret file, compared with the keyring.
+type FileState int
+
+// The states of the secret file.
 const (
-	fileSame    = iota
-	fileNew     // a secret that nobody has announced: it was added
-	fileStale   // the one before: the node ended before it could write the file
-	fileRetired // one that the cluster does not accept any more
-	fileThird   // a new one in the middle of a rotation: not taken
+	FileSame    FileState = iota // the secret in use, or the next one
+	FileNew                      // a secret that nobody has announced: it was added
+	FileStale                    // the one before: the node ended before it could write the file
+	FileRetired                  // one that the cluster does not accept any more
+	FileThird                    // a new one in the middle of a rotation: not taken
 )
 
-// withFile takes in what lies in the secret file: another secret there is a new
+// WithFile takes in what lies in the secret file: another secret there is a new
 // one to be rotated to.
-func (r Keyring) withFile(file []byte) (Keyring, int) {
+func (r Keyring) WithFile(file []byte) (Keyring, FileState) {
 	switch {
 	case bytes.Equal(file, r.Primary) || bytes.Equal(file, r.Next):
-		return r, fileSame
+		return r, FileSame
 	case bytes.Equal(file, r.Previous):
-		return r, fileStale
+		return r, FileStale
 	}
-	if _, ok := r.retired(Fingerprint(file)); ok {
-		return r, fileRetired
+	if _, ok := r.RetiredAt(Fingerprint(file)); ok {
+		return r, FileRetired
 	}
 	if len(r.Next) > 0 && !r.Own { // what the operator of this node writes comes before what a peer brought
 		r.Next = nil
 	}
-	n, err := r.take(file, nil, true)
+	n, err := r.Take(file, nil, true)
 	if err != nil {
-		return r, fileThird
+		return r, FileThird
 	}
-	return n, fileNew
+	return n, FileNew
 }
 
-func (r Keyring) equal(o Keyring) bool { return bytes.Equal(statement(r), statement(o)) }
-
-// secrets is a keyring with what follows from it. It is immutable.
-type secrets struct {
-	Keyring
-	primary *keys
-	held    []*keys             // of all secrets
-	accept  []ed25519.PublicKey // CAs, of the primary first
-	member  [][]byte            // memberlist's keys, likewise
-	cert    tls.Certificate     // one for each secret, so that any one in common is enough
-}
-
-// newSecrets derives the keys; without an identity it only checks them.
-func newSecrets(r Keyring, id *Identity) (*secrets, error) {
-	s := &secrets{Keyring: r}
-	for i, secret := range r.all() {
-		k, err := deriveKeys(secret)
-		if err != nil {
-			return nil, err
-		}
-		if i == 0 {
-			s.primary = k
-		}
-		s.held = append(s.held, k)
-		s.accept, s.member = append(s.accept, k.caPublic()), append(s.member, k.member)
-		if id == nil {
-			continue
-		}
-		c, err := certificate(id, k.ca)
-		if err != nil {
-			return nil, err
-		}
-		s.cert.Certificate, s.cert.PrivateKey = append(s.cert.Certificate, c.Certificate...), c.PrivateKey
-	}
-	return s, nil
-}
-
-// caller returns the node that a greeting names; "": it is not one of a member.
-func (s *secrets) caller(greeting string) state.NodeID {
-	id, _, _ := strings.Cut(greeting, ".")
-	for _, k := range s.held {
-		if hmac.Equal([]byte(greeting), []byte(k.greeting(state.NodeID(id)))) {
-			return state.NodeID(id)
-		}
-	}
-	return ""
-}
-
-// verify returns the node that the peer's certificates belong to, and
-// errNotSigned or a *retiredError when none is signed with a secret that is
-// accepted.
-func (s *secrets) verify(cs tls.ConnectionState) (id state.NodeID, err error) {
-	id, err = verifyPeer(cs, s.accept...)
-	if !errors.Is(err, errNotSigned) {
-		return id, err
-	}
-	for _, x := range s.Retired {
-		if _, e := verifyPeer(cs, x.CA); e == nil {
-			return id, &retiredError{time.Unix(x.At, 0)}
-		}
-	}
-	return id, err
-}
-
-// retiredError says that a peer holds a secret that was rotated away.
-type retiredError struct{ at time.Time }
-
-func (e *retiredError) Error() string {
-	return fmt.Sprintf("its secret was retired at %s", e.at.UTC().Format(time.RFC3339))
-}
+// Equal reports whether two keyrings have the same content.
+func (r Keyring) Equal(o Keyring) bool { return bytes.Equal(wire.Statement(r), wire.Statement(o)) }
