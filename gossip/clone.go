@@ -256,7 +256,7 @@ func (g *Gossip) probe(ctx context.Context, addr string, id state.NodeID) (holde
 	}
 	defer stop()
 	h, err := func() (*hello, error) {
-		there, err := g.secrets.Load().Verify(conn.ConnectionState())
+		there, err := g.keeper.Held().Verify(conn.ConnectionState())
 		if err != nil {
 			return nil, err
 		}

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"nodenet/gossip/identity"
+	"nodenet/gossip/rotation"
 	"nodenet/internal/state"
 )
 
@@ -20,11 +21,11 @@ func TestEvictedNodeStaysOut(t *testing.T) {
 			eventually(t, "the evicted node is out", func() bool { return n.link(c.id.ID) == nil && n.live(c).State == state.Left })
 		}
 		eventually(t, "it is told why", func() bool { return c.log.has("WARN", "peer refused", "was evicted from the cluster") })
-		before := identity.Fingerprint(c.secrets.Load().Primary)
-		if _, err := a.rotate(t, RotateOptions{}); err != nil {
+		before := identity.Fingerprint(c.keeper.Held().Primary)
+		if _, err := a.rotate(t, rotation.RotateOptions{}); err != nil {
 			t.Errorf("a rotation waits for it: %v", err)
 		}
-		if now := identity.Fingerprint(c.secrets.Load().Primary); now != before || now == identity.Fingerprint(a.secrets.Load().Primary) {
+		if now := identity.Fingerprint(c.keeper.Held().Primary); now != before || now == identity.Fingerprint(a.keeper.Held().Primary) {
 			t.Error("it has the new secret")
 		}
 		c.write(clusterName("from-outside"))

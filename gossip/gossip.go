@@ -42,6 +42,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"nodenet/gossip/identity"
+	"nodenet/gossip/rotation"
 	"nodenet/internal/state"
 )
 
@@ -64,7 +65,7 @@ type Gossip struct {
 	now      func() time.Time
 	self     state.NodeID
 	store    *state.Store
-	secrets  atomic.Pointer[identity.Secrets]
+	keeper   *rotation.Keeper
 	instance []byte
 	began    uint64 // epoch at the start; see clone.go
 	started  int64
@@ -89,15 +90,8 @@ type Gossip struct {
 	wakeDial    chan struct{}
 	wakeJoin    chan struct{}
 	wakeLive    chan struct{}
-	wakeKeys    chan struct{}
 	moved       chan struct{} // the membership has to begin again, with another address
 	lives       uint64        // how often it began; memberLoop's own
-
-	ringMu     sync.Mutex // one change of secrets at a time
-	memberKeys *memberlist.Keyring
-	fileStat   fileStat     // of the secret file when it was last read; with ringMu
-	fileNote   atomic.Value // string: what is wrong with it
-	rotating   atomic.Bool  // this node drives a rotation
 
 	wg sync.WaitGroup // connections
 
@@ -145,7 +139,7 @@ func New(o Options) (*Gossip, error) {
 		handlers: make(chan struct{}, maxHandlers),
 		synced:   make(chan struct{}), greeted: make(chan struct{}), named: make(chan struct{}),
 		wakeDial: make(chan struct{}, 1), wakeJoin: make(chan struct{}, 1), wakeLive: make(chan struct{}, 1),
-		wakeKeys: make(chan struct{}, 1), current: make(chan struct{}),
+		current:   make(chan struct{}),
 		advertise: cmp.Or(o.Advertise, o.Bind).Unmap(), moved: make(chan struct{}, 1),
 		cluster: o.Cluster.Clone(), links: map[state.NodeID]*link{}, peers: map[state.NodeID]*peerInfo{},
 		targets: map[string]*target{}, refusals: map[string]Refusal{}, clones: newClones(),
@@ -158,13 +152,13 @@ func New(o Options) (*Gossip, error) {
 	if g.now == nil {
 		g.now = time.Now
 	}
-	if err := g.openSecrets(); err != nil {
+	var err error
+	if g.keeper, err = g.newKeeper(); err != nil {
 		return nil, fmt.Errorf("set up gossip: %w", err)
 	}
 	g.track = newTracker(g.self, g.t, time.Now())
 	g.track.mark = func(id state.NodeID) state.Mark { return g.store.Snapshot().Head(id).Mark }
 	g.rep.tables, g.rep.budget, g.rep.fresh = o.Store, o.budget, g.fresh
-	var err error
 	if g.tokens, err = loadTokens(o.StateDir); err != nil {
 		// Losing them costs a new token, not starting costs the node.
 		g.log.Error("join tokens issued so far are void", "err", err)
@@ -236,7 +230,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 		return g.o.Part.Loop(ctx, func(ctx context.Context) error { return g.accept(ctx, ln) })
 	})
 	for _, loop := range []func(context.Context) error{g.dialLoop, g.memberLoop, g.liveLoop, g.pushLoop, g.syncLoop,
-		g.pingLoop, g.saveLoop, g.keyLoop, g.cloneLoop} {
+		g.pingLoop, g.saveLoop, g.keeper.Run, g.cloneLoop} {
 		eg.Go(func() error { return g.o.Part.Loop(ctx, loop) })
 	}
 	err = eg.Wait()

@@ -109,9 +109,9 @@ func (g *Gossip) answer(ctx context.Context, raw net.Conn, remote netip.Addr, sl
 	stop := context.AfterFunc(ctx, func() { raw.Close() })
 	defer stop()
 	raw.SetDeadline(time.Now().Add(g.t.handshake))
-	c := tlsConfig(g.secrets.Load().Cert, alpnSync, alpnJoin)
+	c := tlsConfig(g.keeper.Held().Cert, alpnSync, alpnJoin)
 	c.GetConfigForClient = func(h *tls.ClientHelloInfo) (*tls.Config, error) {
-		if !slot.greet(g.secrets.Load().Caller(h.ServerName)) {
+		if !slot.greet(g.keeper.Held().Caller(h.ServerName)) {
 			return nil, errBusy
 		}
 		return nil, nil
@@ -127,7 +127,7 @@ func (g *Gossip) answer(ctx context.Context, raw net.Conn, remote netip.Addr, sl
 		g.answerJoin(tc, remote)
 		return
 	}
-	id, err := g.secrets.Load().Verify(conn.ConnectionState())
+	id, err := g.keeper.Held().Verify(conn.ConnectionState())
 	if err != nil {
 		g.refuse(conn, remote.String(), id, g.secretRefusal(id, err))
 		return
@@ -184,7 +184,7 @@ func (g *Gossip) dialTLS(ctx context.Context, addr string) (conn secureConn, sto
 	deadline, _ := ctx.Deadline()
 	raw.SetDeadline(deadline)
 	stop = context.AfterFunc(ctx, func() { raw.SetDeadline(time.Unix(1, 0)) })
-	s := g.secrets.Load()
+	s := g.keeper.Held()
 	c := tlsConfig(s.Cert, alpnSync)
 	c.ServerName = s.Greeting(g.self)
 	conn = g.o.net.client(raw, c)
@@ -206,7 +206,7 @@ func (g *Gossip) connect(ctx context.Context, addr string) (*link, error) {
 		return nil, err
 	}
 	defer stop()
-	id, err := g.secrets.Load().Verify(conn.ConnectionState())
+	id, err := g.keeper.Held().Verify(conn.ConnectionState())
 	if err != nil {
 		r := g.secretRefusal(id, err)
 		if g.toldRetired(conn, err) {

@@ -287,7 +287,7 @@ func (g *Gossip) admit(conn *tls.Conn, remote netip.Addr) (string, *refuse) {
 	if err != nil {
 		return name, no("bind to the connection: %v", err)
 	}
-	held := g.secrets.Load()
+	held := g.keeper.Held()
 	i := slices.IndexFunc(held.CAs, func(ca ed25519.PublicKey) bool { return identity.SameCA(ca, tok.CA) })
 	if i < 0 {
 		return name, no("the token was made with a cluster secret that has been rotated away since: make a new one " +

@@ -40,7 +40,7 @@ type link struct {
 	rtt    atomic.Int64
 	sess   session   // the reader's own
 	asked  time.Time // likewise: when a gap in a push led to an exchange
-	proof  linkProof // keyLoop's own
+	proof  linkProof // verifyLinks' own
 	given  exchanges
 	clock  peerClock
 	format peerFormat

@@ -144,7 +144,7 @@ func (g *Gossip) startMembers(epoch uint64) (*memberlist.Memberlist, error) {
 	c.BindPort = int(g.o.GossipPort)
 	c.AdvertiseAddr, c.AdvertisePort = at.String(), int(g.o.GossipPort)
 	c.Label = g.Cluster().ID
-	c.Keyring = g.memberKeys
+	c.Keyring = g.keeper.MemberKeys()
 	c.ProbeInterval, c.ProbeTimeout = g.t.probe, g.t.probe/2
 	c.SuspicionMult = 4
 	c.SuspicionMaxTimeoutMult = 3

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"nodenet/gossip/identity"
+	"nodenet/gossip/rotation"
 	"nodenet/internal/state"
 )
 
@@ -29,6 +30,14 @@ func (n *testNode) secretFile(t *testing.T) []byte {
 	return s
 }
 
+// Secret returns the secret in use.
+func (n *testNode) Secret() []byte { return n.keeper.Held().Primary }
+
+func show(r identity.Keyring) string {
+	return fmt.Sprintf("{%s next %s previous %s}", identity.Fingerprint(r.Primary), identity.Fingerprint(r.Next),
+		identity.Fingerprint(r.Previous))
+}
+
 // secretCluster is a cluster whose nodes have secret files and records.
 func (l *lab) secretCluster(n int, edit ...func(*Options)) []*testNode {
 	l.t.Helper()
@@ -42,11 +51,11 @@ func (l *lab) secretCluster(n int, edit ...func(*Options)) []*testNode {
 	return ns
 }
 
-func (n *testNode) rotate(t *testing.T, o RotateOptions) (Rotation, error) {
+func (n *testNode) rotate(t *testing.T, o rotation.RotateOptions) (rotation.Rotation, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	return n.Rotate(ctx, o)
+	return n.keeper.Rotate(ctx, o)
 }
 
 // restart ends the node and starts it from its disk, with the file that lies there.
@@ -97,7 +106,7 @@ func TestRotateUnderLoad(t *testing.T) {
 			return stays
 		})
 		old := ns[0].secretFile(t)
-		oldKey := ns[0].secrets.Load().MemberKeys[0]
+		oldKey := ns[0].keeper.Held().MemberKeys[0]
 		before := map[string]int{}
 		quiet := []string{"member down", "peer disconnected", "node suspect", "node dead", "peer refused"}
 		for _, n := range ns {
@@ -122,7 +131,7 @@ func TestRotateUnderLoad(t *testing.T) {
 			}
 		}()
 		var steps []string
-		r, err := ns[1].rotate(t, RotateOptions{Progress: func(r Rotation) {
+		r, err := ns[1].rotate(t, rotation.RotateOptions{Progress: func(r rotation.Rotation) {
 			if len(steps) == 0 || steps[len(steps)-1] != r.Step {
 				steps = append(steps, r.Step)
 			}
@@ -146,7 +155,7 @@ func TestRotateUnderLoad(t *testing.T) {
 		}
 		close(stop)
 		t.Logf("%d writes meanwhile, steps %v", <-done, steps)
-		if r.Step != StepDone || !slices.Equal(steps, []string{StepNone, StepAdd, StepUse, StepRetire, StepDone}) {
+		if r.Step != rotation.StepDone || !slices.Equal(steps, []string{rotation.StepNone, rotation.StepAdd, rotation.StepUse, rotation.StepRetire, rotation.StepDone}) {
 			t.Errorf("steps %v, then %s", steps, r.Step)
 		}
 		l.equal(ns...)
@@ -172,7 +181,7 @@ func TestRotateUnderLoad(t *testing.T) {
 			if st, err := os.Stat(filepath.Join(n.dir, "keyring.json")); err != nil || st.Mode().Perm() != 0o600 {
 				t.Errorf("%s: mode of the keyring: %v, %v", n.name, st.Mode(), err)
 			}
-			if k := n.memberKeys.GetKeys(); len(k) != 1 || bytes.Equal(k[0], oldKey) {
+			if k := n.keeper.MemberKeys().GetKeys(); len(k) != 1 || bytes.Equal(k[0], oldKey) {
 				t.Errorf("%s: memberlist has %d keys", n.name, len(k))
 			}
 			if b, err := os.ReadFile(filepath.Join(n.dir, "keyring.json")); err != nil || bytes.Contains(b, old) {
@@ -197,21 +206,21 @@ func TestRotateWithoutOne(t *testing.T) {
 		c.stop()
 		giveUp, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		_, err := a.Rotate(giveUp, RotateOptions{Progress: func(r Rotation) {
-			if r.Step == StepAdd && len(r.Waiting) == 1 && strings.HasPrefix(r.Waiting[0], "node3 does not answer") {
+		_, err := a.keeper.Rotate(giveUp, rotation.RotateOptions{Progress: func(r rotation.Rotation) {
+			if r.Step == rotation.StepAdd && len(r.Waiting) == 1 && strings.HasPrefix(r.Waiting[0], "node3 does not answer") {
 				cancel() // the operator gives up
 			}
 		}})
 		if !errors.Is(err, context.Canceled) {
 			t.Fatalf("interrupted: %v", err)
 		}
-		if got := b.Secrets(context.Background()); got.Step != StepAdd || got.To == "" {
+		if got := b.keeper.Status(context.Background()); got.Step != rotation.StepAdd || got.To == "" {
 			t.Errorf("node2 sees %+v", got)
 		}
 		// It is back before anybody forces anything: the other node goes on.
 		c.startAgain(t)
 		l.equal(ns...)
-		if _, err := b.rotate(t, RotateOptions{}); err != nil {
+		if _, err := b.rotate(t, rotation.RotateOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		if !bytes.Equal(c.secretFile(t), a.secretFile(t)) {
@@ -227,12 +236,12 @@ func TestRotateWithoutOne(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r, err := b.rotate(t, RotateOptions{Force: true, ForceAfter: 300 * time.Millisecond})
-		if err != nil || !slices.Equal(r.Skipped, []string{"node3"}) && r.Step != StepDone {
+		r, err := b.rotate(t, rotation.RotateOptions{Force: true, ForceAfter: 300 * time.Millisecond})
+		if err != nil || !slices.Equal(r.Skipped, []string{"node3"}) && r.Step != rotation.StepDone {
 			t.Fatalf("forced: %v, %+v", err, r)
 		}
 		tk, _ := ParseToken(token)
-		if _, _, err := redeemAny(t.Context(), &a.opts.net, tk, c.secrets.Load().Cert, c.id.ID); err == nil || !strings.Contains(err.Error(), "rotated away") {
+		if _, _, err := redeemAny(t.Context(), &a.opts.net, tk, c.keeper.Held().Cert, c.id.ID); err == nil || !strings.Contains(err.Error(), "rotated away") {
 			t.Errorf("a token of before: %v", err)
 		}
 		c.startAgain(t)
@@ -273,7 +282,7 @@ func TestRotateCutsOffOthers(t *testing.T) {
 		mole := l.node("mole", nodeOpts{cluster: &identity.Cluster{}, secret: a.Secret(), join: []string{a.sync(), b.sync()}})
 		eventually(t, "the mole is connected", func() bool { return a.link(mole.id.ID) != nil && b.link(mole.id.ID) != nil })
 		kept := a.link(b.id.ID)
-		if _, err := a.rotate(t, RotateOptions{}); err != nil {
+		if _, err := a.rotate(t, rotation.RotateOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		for _, n := range ns {
@@ -308,11 +317,11 @@ func TestRotateAfterLeak(t *testing.T) {
 		planted := identity.NewSecret()
 		print := identity.Fingerprint(planted)
 		all := []state.NodeID{a.id.ID, b.id.ID, mole.id.ID}
-		plant := secretAsk{Op: opAdd, Print: print, Secret: planted}
+		plant := rotation.Request{Op: rotation.OpAdd, Print: print, Secret: planted}
 		refused := func(want string) {
 			t.Helper()
 			eventually(t, "a new secret is refused: "+want, func() bool { // the link may be replaced meanwhile
-				_, err := mole.askSecret(ctx, a.id.ID, plant)
+				_, err := mole.keeper.Ask(ctx, a.id.ID, plant)
 				if err == nil {
 					t.Fatal("a planted secret was taken, want: " + want)
 				}
@@ -320,22 +329,22 @@ func TestRotateAfterLeak(t *testing.T) {
 			})
 		}
 		refused("no node has signed")
-		plant.Order = b.order(identity.Fingerprint(identity.NewSecret()), all)
+		plant.Order = b.id.SignOrder(a.Cluster().ID, identity.Fingerprint(identity.NewSecret()), all)
 		refused("no node has signed")
-		plant.Order = mole.order(print, all)
+		plant.Order = mole.id.SignOrder(a.Cluster().ID, print, all)
 		refused("is not a member")
 		mole.announce(false)
 		l.equal(a, b, mole)
 		for _, n := range ns {
-			eventually(t, n.name+" takes the planted secret", func() bool { _, err := mole.askSecret(ctx, n.id.ID, plant); return err == nil })
+			eventually(t, n.name+" takes the planted secret", func() bool { _, err := mole.keeper.Ask(ctx, n.id.ID, plant); return err == nil })
 		}
-		r, err := a.rotate(t, RotateOptions{Evict: []state.NodeID{mole.id.ID}})
+		r, err := a.rotate(t, rotation.RotateOptions{Evict: []state.NodeID{mole.id.ID}})
 		if err != nil || len(r.Dropped) != 1 || !strings.Contains(r.Dropped[0], print) {
 			t.Fatalf("dropped %q, %v", r.Dropped, err)
 		}
 		for _, n := range ns {
-			if now := n.Secret(); bytes.Equal(now, planted) || !bytes.Equal(now, a.Secret()) || mole.secrets.Load().Find(identity.Fingerprint(now)) != nil {
-				t.Errorf("%s uses %s, the mole holds %s", n.name, identity.Fingerprint(now), show(mole.secrets.Load().Keyring))
+			if now := n.Secret(); bytes.Equal(now, planted) || !bytes.Equal(now, a.Secret()) || mole.keeper.Held().Find(identity.Fingerprint(now)) != nil {
+				t.Errorf("%s uses %s, the mole holds %s", n.name, identity.Fingerprint(now), show(mole.keeper.Held().Keyring))
 			}
 			eventually(t, n.name+" has closed the mole's connection", func() bool { return n.link(mole.id.ID) == nil })
 		}
@@ -350,7 +359,7 @@ func TestRejoinByToken(t *testing.T) {
 	ns := l.secretCluster(2)
 	a, b := ns[0], ns[1]
 	a.stop() // the founder, of all nodes
-	if _, err := b.rotate(t, RotateOptions{Force: true, ForceAfter: 200 * time.Millisecond}); err != nil {
+	if _, err := b.rotate(t, rotation.RotateOptions{Force: true, ForceAfter: 200 * time.Millisecond}); err != nil {
 		t.Fatal(err)
 	}
 	token, _, err := b.IssueToken(time.Hour, 1)
@@ -392,18 +401,18 @@ func TestTokenDuringRotation(t *testing.T) {
 		tokens = append(tokens, token)
 	}
 	next := identity.NewSecret()
-	for i, step := range []func(identity.Keyring) (identity.Keyring, error){
-		func(r identity.Keyring) (identity.Keyring, error) { return r.Add(next) },
-		func(r identity.Keyring) (identity.Keyring, error) { return r.Use(identity.Fingerprint(next)) },
+	for i, step := range []rotation.Request{
+		{Op: rotation.OpAdd, Print: identity.Fingerprint(next), Secret: next},
+		{Op: rotation.OpUse, Print: identity.Fingerprint(next)},
 	} {
-		if err := a.change(step); err != nil {
+		if _, err := a.keeper.Ask(t.Context(), a.id.ID, step); err != nil {
 			t.Fatal(err)
 		}
 		_, dir, path, err := join(t, tokens[i])
 		if err != nil {
 			t.Fatal(err)
 		}
-		want := a.secrets.Load().Keyring
+		want := a.keeper.Held().Keyring
 		got, err := identity.LoadKeyring(dir)
 		if err != nil || !bytes.Equal(got.Primary, want.Primary) || !bytes.Equal(got.Next, want.Next) || !bytes.Equal(got.Previous, want.Previous) {
 			t.Errorf("step %d: joined with %s: %v, want %s", i, show(got), err, show(want))
@@ -424,17 +433,17 @@ func TestSecretFileChanges(t *testing.T) {
 		if err := identity.WriteSecret(a.opts.SecretFile, next); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "node1 accepts it too", func() bool { return bytes.Equal(a.secrets.Load().Next, next) })
+		eventually(t, "node1 accepts it too", func() bool { return bytes.Equal(a.keeper.Held().Next, next) })
 		a.restart(t)
 		l.equal(a, b)
-		if r := a.secrets.Load(); !bytes.Equal(r.Primary, old) || !bytes.Equal(r.Next, next) {
+		if r := a.keeper.Held(); !bytes.Equal(r.Primary, old) || !bytes.Equal(r.Next, next) {
 			t.Errorf("after a restart node1 holds %s", show(r.Keyring))
 		}
 		if err := identity.WriteSecret(b.opts.SecretFile, next); err != nil {
 			t.Fatal(err)
 		}
 		a.announce(false)
-		if r, err := b.rotate(t, RotateOptions{}); err != nil || r.From != identity.Fingerprint(next) {
+		if r, err := b.rotate(t, rotation.RotateOptions{}); err != nil || r.From != identity.Fingerprint(next) {
 			t.Fatalf("rotated to %s, want that of the file, %s: %v", r.From, identity.Fingerprint(next), err)
 		}
 		// It puts the old one back: the node goes on, and says so.
@@ -447,7 +456,7 @@ func TestSecretFileChanges(t *testing.T) {
 			t.Error("the retired secret of the file was taken, or nobody said anything")
 		}
 		eventually(t, "it is seen on other nodes", func() bool {
-			return slices.ContainsFunc(b.Secrets(context.Background()).Nodes, func(n NodeSecrets) bool { return strings.Contains(n.Note, "was retired") })
+			return slices.ContainsFunc(b.keeper.Status(context.Background()).Nodes, func(n rotation.NodeSecrets) bool { return strings.Contains(n.Note, "was retired") })
 		})
 		// The node ends between the two writes of a switch.
 		third := identity.NewSecret()
@@ -484,10 +493,10 @@ func TestRotateDiskFull(t *testing.T) {
 		eventually(t, "the keyring is saved", func() bool { _, err := identity.LoadKeyring(a.dir); return err == nil })
 		full = true
 		old := a.Secret()
-		if _, err := a.rotate(t, RotateOptions{}); err == nil || !strings.Contains(err.Error(), "no space left") {
+		if _, err := a.rotate(t, rotation.RotateOptions{}); err == nil || !strings.Contains(err.Error(), "no space left") {
 			t.Errorf("rotate: %v", err)
 		}
-		if r := a.secrets.Load(); !r.Settled() || !bytes.Equal(r.Primary, old) || len(a.memberKeys.GetKeys()) != 1 {
+		if r := a.keeper.Held(); !r.Settled() || !bytes.Equal(r.Primary, old) || len(a.keeper.MemberKeys().GetKeys()) != 1 {
 			t.Errorf("it holds %s", show(r.Keyring))
 		}
 	})
@@ -504,31 +513,34 @@ func TestSecretRequests(t *testing.T) {
 		print := identity.Fingerprint(a.Secret())
 		for _, tt := range []struct {
 			name string
-			q    secretAsk
+			q    rotation.Request
 			want string // of the error; empty: none
 		}{
-			{"state", secretAsk{Op: opState}, ""},
-			{"fetch what it holds", secretAsk{Op: opFetch, Print: print}, "not handed out"},
-			{"add under a wrong name", secretAsk{Op: opAdd, Print: print, Secret: identity.NewSecret()}, "no node has signed"},
-			{"add a short one", secretAsk{Op: opAdd, Secret: []byte("short")}, "no node has signed"},
-			{"use what it does not hold", secretAsk{Op: opUse, Print: "00"}, "not held here"},
-			{"retire under what it does not use", secretAsk{Op: opRetire, Print: "00"}, "not in use"},
-			{"retire with a damaged key", secretAsk{Op: opRetire, Print: print, OldCA: []byte{1}}, ""},
-			{"retire what is in use", secretAsk{Op: opRetire, Print: print, OldCA: identity.CAOf(a.Secret())}, ""},
-			{"abort what is in use", secretAsk{Op: opAbort, Print: print}, ""},
-			{"something else", secretAsk{Op: "explode"}, "unknown operation"},
+			{"state", rotation.Request{Op: rotation.OpState}, ""},
+			{"fetch what it holds", rotation.Request{Op: rotation.OpFetch, Print: print}, "not handed out"},
+			{"add under a wrong name", rotation.Request{Op: rotation.OpAdd, Print: print, Secret: identity.NewSecret()}, "no node has signed"},
+			{"add a short one", rotation.Request{Op: rotation.OpAdd, Secret: []byte("short")}, "no node has signed"},
+			{"use what it does not hold", rotation.Request{Op: rotation.OpUse, Print: "00"}, "not held here"},
+			{"retire under what it does not use", rotation.Request{Op: rotation.OpRetire, Print: "00"}, "not in use"},
+			{"retire with a damaged key", rotation.Request{Op: rotation.OpRetire, Print: print, OldCA: []byte{1}}, ""},
+			{"retire what is in use", rotation.Request{Op: rotation.OpRetire, Print: print, OldCA: identity.CAOf(a.Secret())}, ""},
+			{"abort what is in use", rotation.Request{Op: rotation.OpAbort, Print: print}, ""},
+			{"something else", rotation.Request{Op: "explode"}, "unknown operation"},
 		} {
-			_, err := b.askSecret(ctx, a.id.ID, tt.q)
+			_, err := b.keeper.Ask(ctx, a.id.ID, tt.q)
 			if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
 				t.Errorf("%s: %v, want %q", tt.name, err, tt.want)
 			}
-			if r := a.secrets.Load(); !r.Settled() || identity.Fingerprint(r.Primary) != print || len(r.Retired) != 0 {
+			if r := a.keeper.Held(); !r.Settled() || identity.Fingerprint(r.Primary) != print || len(r.Retired) != 0 {
 				t.Fatalf("%s: it holds %s, retired %d", tt.name, show(r.Keyring), len(r.Retired))
 			}
 		}
 		b.write(state.Put(state.Owner, state.KindNode, "self", state.Node{Name: b.name, Advertise: b.addr, Left: true}))
-		eventually(t, "node2 has left", func() bool { return !a.isNode(b.id.ID) })
-		if _, err := b.askSecret(ctx, a.id.ID, secretAsk{Op: opAbort, Print: print}); err == nil || !strings.Contains(err.Error(), "only a node with a record") {
+		eventually(t, "node2 has left", func() bool {
+			n, ok := state.Lookup[state.Node](a.store.Snapshot(), state.SelfID(b.id.ID))
+			return ok && n.Left
+		})
+		if _, err := b.keeper.Ask(ctx, a.id.ID, rotation.Request{Op: rotation.OpAbort, Print: print}); err == nil || !strings.Contains(err.Error(), "only a node with a record") {
 			t.Errorf("a node that left takes part: %v", err)
 		}
 	})

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"nodenet/gossip/internal/wire"
+	"nodenet/gossip/rotation"
 	"nodenet/internal/state"
 )
 
@@ -197,8 +198,8 @@ func (l *link) serve(ctx context.Context, r *request) {
 func (g *Gossip) dispatch(ctx context.Context, from state.NodeID, method string, req []byte) (resp []byte, err error) {
 	h := g.o.Handlers[method]
 	switch method {
-	case methodSecret:
-		h = g.serveSecret
+	case rotation.Method:
+		h = g.keeper.Serve
 	case methodAttest:
 		h = g.serveAttest
 	case methodLiving:

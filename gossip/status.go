@@ -190,9 +190,9 @@ func (g *Gossip) Status() Status {
 	if !s.OK && len(unreached) > 0 {
 		s.Error += " (" + unreached[0] + ")"
 	}
-	if note, _ := g.fileNote.Load().(string); note != "" {
+	if note := g.keeper.Note(); note != "" {
 		s.Detail += "; " + note
-	} else if !g.secrets.Load().Settled() {
+	} else if !g.keeper.Held().Settled() {
 		s.Detail += "; the cluster secret is being rotated: see `nodectl secret status`"
 	}
 	if len(s.Refused) > 0 {

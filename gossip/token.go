@@ -241,7 +241,7 @@ func (g *Gossip) IssueToken(ttl time.Duration, uses int) (token string, expires 
 	}
 	now := g.now()
 	expires = now.Add(ttl).Truncate(time.Second)
-	t := &Token{ClusterID: c.ID, CA: identity.CAHash(identity.CAOf(g.Secret())), ID: make([]byte, 8), Code: make([]byte, 16),
+	t := &Token{ClusterID: c.ID, CA: identity.CAHash(g.keeper.Held().CAs[0]), ID: make([]byte, 8), Code: make([]byte, 16),
 		Expires: expires.Unix()}
 	rand.Read(t.ID) // never fails, see crypto/rand
 	rand.Read(t.Code)

@@ -180,7 +180,7 @@ func (n *Node) newCerts() *certs.Certs {
 	env.Log, env.Part = n.Log.With("part", "certificates"), n.parts.of("certificates")
 	return certs.New(certs.Options{Env: env, HTTP: ports.HTTP, HTTPS: ports.HTTPS, Directory: n.Config.Cluster.ACME,
 		Secrets: func() (out []certs.Secret) {
-			for _, s := range n.gossip.ValidSecrets() {
+			for _, s := range n.gossip.Keeper().Held().All() {
 				out = append(out, certs.Secret{Print: identity.Fingerprint(s), Bytes: s})
 			}
 			return out

@@ -111,7 +111,7 @@ func (n *Node) snapshot(_ context.Context, q api.SnapshotRequest) (*api.Snapshot
 	o := snapshot.Source{Store: n.Store, Cluster: n.gossip.Cluster(), Name: n.Config.Node.Name,
 		Version: n.opts.Version, Dir: n.dir}
 	if q.Secret {
-		o.Secret = n.gossip.Secret()
+		o.Secret = n.gossip.Keeper().Held().Primary
 	}
 	return snapshot.Save(o)
 }

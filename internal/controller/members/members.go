@@ -9,6 +9,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/gossip"
+	"nodenet/gossip/rotation"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 	"nodenet/spec"
@@ -25,8 +26,7 @@ type Options struct {
 type Gossip interface {
 	Peers() []gossip.Peer
 	Extent() state.HLC
-	Secrets(context.Context) gossip.Rotation
-	Rotate(context.Context, gossip.RotateOptions) (gossip.Rotation, error)
+	Keeper() *rotation.Keeper
 }
 
 // Members are the nodes of the cluster. It is safe for concurrent use.

@@ -8,14 +8,14 @@ import (
 	"time"
 
 	"nodenet/api"
-	"nodenet/gossip"
+	"nodenet/gossip/rotation"
 	"nodenet/internal/control"
 	"nodenet/internal/state"
 )
 
 // Secrets asks all nodes which secrets they hold.
 func (m *Members) Secrets(ctx context.Context) (*api.Rotation, error) {
-	r := rotation(m.Gossip().Secrets(ctx))
+	r := apiRotation(m.Gossip().Keeper().Status(ctx))
 	return &r, nil
 }
 
@@ -49,10 +49,10 @@ func (m *Members) Rotate(w http.ResponseWriter, r *http.Request) {
 	}
 	tell := control.Stream[api.Rotation](w)
 	m.Log.Warn("cluster secret is rotated", "force", q.Force, "abort", q.Abort, "evict", q.Evict)
-	last, err := m.Gossip().Rotate(ctx, gossip.RotateOptions{
-		Force: q.Force, Abort: q.Abort, Evict: evict, Progress: func(p gossip.Rotation) { tell(rotation(p)) },
+	last, err := m.Gossip().Keeper().Rotate(ctx, rotation.RotateOptions{
+		Force: q.Force, Abort: q.Abort, Evict: evict, Progress: func(p rotation.Rotation) { tell(apiRotation(p)) },
 	})
-	end := rotation(last)
+	end := apiRotation(last)
 	switch {
 	case err == nil:
 		end.Done = true
@@ -94,7 +94,7 @@ func (m *Members) evicted(names []string) (out []state.NodeID, err error) {
 	return out, nil
 }
 
-func rotation(r gossip.Rotation) api.Rotation {
+func apiRotation(r rotation.Rotation) api.Rotation {
 	out := api.Rotation{Step: r.Step, From: r.From, To: r.To, Nodes: []api.NodeSecrets{}, Waiting: r.Waiting,
 		Skipped: r.Skipped, Left: r.Left, Dropped: r.Dropped}
 	for _, n := range r.Nodes {

@@ -1,4 +1,4 @@
-package gossip
+package rotation
 
 import (
 	"cmp"
@@ -73,7 +73,7 @@ type NodeSecrets struct {
 }
 
 // take notes what the node answered.
-func (n *NodeSecrets) take(a *secretAnswer) {
+func (n *NodeSecrets) take(a *Answer) {
 	n.Answered = true
 	n.Primary, n.Next, n.Previous, n.Note = wire.Printable(a.Primary), wire.Printable(a.Next), wire.Printable(a.Previous), wire.Printable(a.Note)
 	n.retired, n.prevCA, n.own, n.order = a.Retired, a.PrevCA, a.Own, a.Order
@@ -88,7 +88,7 @@ func (n *NodeSecrets) holds(print string) bool { return n.Primary == print || n.
 type rotator struct {
 	self  state.NodeID
 	nodes func() []NodeSecrets // who counts: ID, Name and State
-	ask   func(context.Context, state.NodeID, secretAsk) (*secretAnswer, error)
+	ask   func(context.Context, state.NodeID, Request) (*Answer, error)
 	fresh func() []byte
 	sign  func(print string, members []state.NodeID) *identity.Order
 	now   func() time.Time
@@ -110,34 +110,34 @@ type rotator struct {
 // Rotate replaces the cluster's secret, or goes on with a rotation that is
 // under way, until it is finished or ctx ends. Ending it loses nothing: the
 // next call goes on, or on another node begins again. Existing connections are not touched.
-func (g *Gossip) Rotate(ctx context.Context, o RotateOptions) (Rotation, error) {
-	if g.Cluster().ID == "" {
+func (k *Keeper) Rotate(ctx context.Context, o RotateOptions) (Rotation, error) {
+	if k.o.ClusterID() == "" {
 		return Rotation{Step: StepNone}, errors.New("rotate the cluster secret: this node belongs to no cluster yet")
 	}
-	if !g.rotating.CompareAndSwap(false, true) {
+	if !k.rotating.CompareAndSwap(false, true) {
 		return Rotation{Step: StepNone}, errors.New("rotate the cluster secret: this node does that already; wait, " +
 			"or interrupt the other command")
 	}
-	defer g.rotating.Store(false)
-	r := g.rotator(o)
+	defer k.rotating.Store(false)
+	r := k.rotator(o)
 	if o.Abort {
 		return r.abort(ctx)
 	}
 	return r.run(ctx)
 }
 
-// Secrets asks every node what it holds.
-func (g *Gossip) Secrets(ctx context.Context) Rotation {
-	r := g.rotator(RotateOptions{})
+// Status asks every node what it holds.
+func (k *Keeper) Status(ctx context.Context) Rotation {
+	r := k.rotator(RotateOptions{})
 	s := r.look(ctx)
 	s.evaluate(r)
 	return s.Rotation
 }
 
-func (g *Gossip) rotator(o RotateOptions) *rotator {
+func (k *Keeper) rotator(o RotateOptions) *rotator {
 	return &rotator{
-		self: g.self, nodes: g.rotateNodes, ask: g.askSecret, fresh: identity.NewSecret, sign: g.order, now: time.Now,
-		tick: g.t.sync, rest: g.t.probe, lanes: rotateAtOnce,
+		self: k.self, nodes: k.rotateNodes, ask: k.Ask, fresh: identity.NewSecret, sign: k.order, now: time.Now,
+		tick: k.o.Tick, rest: k.o.Rest, lanes: rotateAtOnce,
 		pause: func(ctx context.Context, d time.Duration) error {
 			t := time.NewTimer(d)
 			defer t.Stop()
@@ -153,12 +153,12 @@ func (g *Gossip) rotator(o RotateOptions) *rotator {
 
 // rotateNodes lists the nodes that have to take part: all that have a record
 // and have neither left nor been forgotten, and this one.
-func (g *Gossip) rotateNodes() []NodeSecrets {
-	sn := g.store.Snapshot()
+func (k *Keeper) rotateNodes() []NodeSecrets {
+	sn := k.o.Store.Snapshot()
 	gone, live := sn.Gone(), sn.Live()
-	out := []NodeSecrets{{ID: g.self, Name: cmp.Or(g.o.Name, g.self.Short()), State: state.Alive}}
+	out := []NodeSecrets{{ID: k.self, Name: cmp.Or(k.o.Name, k.self.Short()), State: state.Alive}}
 	for r, n := range state.All[state.Node](sn) {
-		if id := r.ID.Owner; id != g.self && !n.Left && !gone.Node(id) {
+		if id := r.ID.Owner; id != k.self && !n.Left && !gone.Node(id) {
 			out = append(out, NodeSecrets{ID: id, Name: cmp.Or(n.Name, id.Short()), State: live[id].State})
 		}
 	}
@@ -183,7 +183,7 @@ func (r *rotator) look(ctx context.Context) *inventory {
 	})
 	var mu sync.Mutex
 	r.each(s.Nodes, func(n *NodeSecrets) {
-		a, err := r.ask(ctx, n.ID, secretAsk{Op: opState})
+		a, err := r.ask(ctx, n.ID, Request{Op: OpState})
 		mu.Lock()
 		defer mu.Unlock()
 		if err != nil {
@@ -277,7 +277,7 @@ func (r *rotator) begin(ctx context.Context, s *inventory, secret []byte) error 
 	for i := range s.Nodes {
 		members = append(members, s.Nodes[i].ID)
 	}
-	if _, err := r.ask(ctx, r.self, secretAsk{Op: opAdd, Print: print, Secret: secret, Order: r.sign(print,
+	if _, err := r.ask(ctx, r.self, Request{Op: OpAdd, Print: print, Secret: secret, Order: r.sign(print,
 		members)}); err != nil {
 		return fmt.Errorf("begin the rotation: %w", err)
 	}
@@ -306,27 +306,27 @@ func (r *rotator) forward(ctx context.Context, s *inventory) (moved bool, err er
 func (r *rotator) step(ctx context.Context, s *inventory) (moved bool, err error) {
 	var secret []byte
 	own := s.node(r.self)
-	asks := map[state.NodeID]secretAsk{}
+	asks := map[state.NodeID]Request{}
 	for i := range s.Nodes {
 		n := &s.Nodes[i]
 		switch {
 		case !n.Answered || s.outside(n):
 		case !n.holds(s.To):
 			if own == nil || !own.holds(s.To) {
-				continue // those that hold it hand it over, see Gossip.follow
+				continue // those that hold it hand it over, see Keeper.follow
 			}
 			if secret == nil {
 				if secret, err = r.secret(ctx, s); err != nil {
 					return false, err
 				}
 			}
-			asks[n.ID] = secretAsk{Op: opAdd, Print: s.To, Secret: secret, Order: s.order}
+			asks[n.ID] = Request{Op: OpAdd, Print: s.To, Secret: secret, Order: s.order}
 		case n.Primary != s.To && s.Step != StepAdd:
-			asks[n.ID] = secretAsk{Op: opUse, Print: s.To}
+			asks[n.ID] = Request{Op: OpUse, Print: s.To}
 		case n.Previous != "" && s.Step == StepRetire:
-			asks[n.ID] = secretAsk{Op: opRetire, Print: s.To, OldCA: s.oldCA}
+			asks[n.ID] = Request{Op: OpRetire, Print: s.To, OldCA: s.oldCA}
 		case s.Step == StepRetire && s.oldCA != nil && !slices.Contains(n.retired, identity.CAPrint(s.oldCA)):
-			asks[n.ID] = secretAsk{Op: opRetire, Print: s.To, OldCA: s.oldCA} // it never held the old one
+			asks[n.ID] = Request{Op: OpRetire, Print: s.To, OldCA: s.oldCA} // it never held the old one
 		}
 	}
 	if s.Step == StepRetire && !r.rested {
@@ -342,12 +342,12 @@ func (r *rotator) step(ctx context.Context, s *inventory) (moved bool, err error
 	delete(asks, r.self)
 	moved = r.askNodes(ctx, s, asks)
 	if mine && ctx.Err() == nil {
-		moved = r.askNodes(ctx, s, map[state.NodeID]secretAsk{r.self: last}) || moved
+		moved = r.askNodes(ctx, s, map[state.NodeID]Request{r.self: last}) || moved
 	}
 	return moved, ctx.Err()
 }
 
-func (r *rotator) askNodes(ctx context.Context, s *inventory, asks map[state.NodeID]secretAsk) (moved bool) {
+func (r *rotator) askNodes(ctx context.Context, s *inventory, asks map[state.NodeID]Request) (moved bool) {
 	var mu sync.Mutex
 	r.each(s.Nodes, func(n *NodeSecrets) {
 		q, ok := asks[n.ID]
@@ -369,7 +369,7 @@ func (r *rotator) askNodes(ctx context.Context, s *inventory, asks map[state.Nod
 
 // secret returns the new secret, which this node holds.
 func (r *rotator) secret(ctx context.Context, s *inventory) ([]byte, error) {
-	a, err := r.ask(ctx, r.self, secretAsk{Op: opFetch, Print: s.To})
+	a, err := r.ask(ctx, r.self, Request{Op: OpFetch, Print: s.To})
 	if err != nil {
 		return nil, fmt.Errorf("get the new secret %s: %w", s.To, err)
 	}

@@ -1,4 +1,4 @@
-package gossip
+package rotation
 
 import (
 	"context"
@@ -70,10 +70,10 @@ func (r *rotator) clear(ctx context.Context, s *inventory, unwanted map[string]b
 // drop makes the nodes forget new secrets that no node uses, and reports whether any did.
 func (r *rotator) drop(ctx context.Context, s *inventory, prints map[string]bool) (moved bool) {
 	for p := range prints {
-		asks := map[state.NodeID]secretAsk{}
+		asks := map[state.NodeID]Request{}
 		for i := range s.Nodes {
 			if n := &s.Nodes[i]; n.Answered && n.Next == p {
-				asks[n.ID] = secretAsk{Op: opAbort, Print: p}
+				asks[n.ID] = Request{Op: OpAbort, Print: p}
 			}
 		}
 		moved = r.askNodes(ctx, s, asks) || moved

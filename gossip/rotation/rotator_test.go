@@ -1,4 +1,4 @@
-package gossip
+package rotation
 
 import (
 	"bytes"
@@ -66,7 +66,7 @@ func (m *model) node(id state.NodeID) *modelNode {
 }
 
 // ask is the network and the answering node in one.
-func (m *model) ask(ctx context.Context, to state.NodeID, q secretAsk) (*secretAnswer, error) {
+func (m *model) ask(ctx context.Context, to state.NodeID, q Request) (*Answer, error) {
 	if m.asks == 0 {
 		m.stop()
 	}
@@ -99,25 +99,25 @@ func (m *model) ask(ctx context.Context, to state.NodeID, q secretAsk) (*secretA
 		n.mem = r
 	}
 	m.check()
-	a := &secretAnswer{Primary: identity.Fingerprint(r.Primary), Next: identity.Fingerprint(r.Next), Previous: identity.Fingerprint(r.Previous), PrevCA: identity.CAOf(r.Previous), Own: r.Own, Order: r.Order}
+	a := &Answer{Primary: identity.Fingerprint(r.Primary), Next: identity.Fingerprint(r.Next), Previous: identity.Fingerprint(r.Previous), PrevCA: identity.CAOf(r.Previous), Own: r.Own, Order: r.Order}
 	for _, x := range r.Retired {
 		a.Retired = append(a.Retired, identity.CAPrint(x.CA))
 	}
-	if q.Op == opFetch {
+	if q.Op == OpFetch {
 		a.Secret = r.Find(q.Print)
 	}
 	return a, nil
 }
 
-func (m *model) apply(n *modelNode, q secretAsk) (identity.Keyring, error) {
+func (m *model) apply(n *modelNode, q Request) (identity.Keyring, error) {
 	switch q.Op {
-	case opAdd:
+	case OpAdd:
 		return n.mem.Take(q.Secret, q.Order, n.id == m.driver)
-	case opUse:
+	case OpUse:
 		return n.mem.Use(q.Print)
-	case opRetire:
+	case OpRetire:
 		return n.mem.Retire(q.Print, q.OldCA, m.clock)
-	case opAbort:
+	case OpAbort:
 		return n.mem.Abort(q.Print)
 	}
 	return n.mem, nil
@@ -177,7 +177,7 @@ func (m *model) drive(on *modelNode, o RotateOptions) (Rotation, error) {
 	return r.run(ctx)
 }
 
-// follow lets every node look at every other, as Gossip.follow does.
+// follow lets every node look at every other, as Keeper.follow does.
 func (m *model) follow(t interface{ Fatalf(string, ...any) }) {
 	m.crashAt, m.asks, m.driver = -1, -1, ""
 	ctx, cancel := context.WithCancel(context.Background())
@@ -188,13 +188,13 @@ func (m *model) follow(t interface{ Fatalf(string, ...any) }) {
 			if n == p || !n.up || !p.up || n.mem.Settled() {
 				continue
 			}
-			a, err := m.ask(ctx, p.id, secretAsk{Op: opState})
+			a, err := m.ask(ctx, p.id, Request{Op: OpState})
 			if err != nil {
 				continue
 			}
 			q := lagging(n.mem, a)
 			to := n
-			if q.Op == opAdd {
+			if q.Op == OpAdd {
 				to = p
 			}
 			if q.Op != "" {
@@ -341,7 +341,7 @@ func TestRotationAbort(t *testing.T) {
 	m := newModel(3)
 	old := identity.Fingerprint(m.nodes[0].disk.Primary)
 	m.nodes[2].up = false
-	m.drive(m.nodes[0], RotateOptions{})
+	_, _ = m.drive(m.nodes[0], RotateOptions{})
 	if m.nodes[1].disk.Settled() {
 		t.Fatal("nothing to abort")
 	}
@@ -357,7 +357,7 @@ func TestRotationAbort(t *testing.T) {
 	}
 	// What is in use cannot be taken back.
 	m.crashAt = m.writes + 4 // the first "use" has been written
-	m.drive(m.nodes[0], RotateOptions{})
+	_, _ = m.drive(m.nodes[0], RotateOptions{})
 	m.heal()
 	if _, err := m.drive(m.nodes[1], RotateOptions{Abort: true}); err == nil || !strings.Contains(err.Error(), "in use already") {
 		t.Errorf("abort of what is used: %v", err)
@@ -415,7 +415,7 @@ func TestRotationGoesOn(t *testing.T) {
 	for _, evict := range []bool{false, true} {
 		m := newModel(3)
 		m.nodes[2].up = false
-		m.drive(m.nodes[0], RotateOptions{})
+		_, _ = m.drive(m.nodes[0], RotateOptions{})
 		begun := m.nodes[0].disk.Next
 		if len(begun) == 0 {
 			t.Fatal("nothing is under way")
@@ -469,12 +469,12 @@ func TestRotationUnderFaults(t *testing.T) {
 				m.crashAt = m.writes + rapid.IntRange(-1, 12).Draw(t, "crash")
 				m.before = rapid.Bool().Draw(t, "before")
 				if n := pick(); n.up {
-					m.drive(n, RotateOptions{})
+					_, _ = m.drive(n, RotateOptions{})
 				}
 			case 2:
 				if n := pick(); n.up {
 					m.asks = rapid.IntRange(-1, 20).Draw(t, "asks")
-					m.drive(n, RotateOptions{Abort: true})
+					_, _ = m.drive(n, RotateOptions{Abort: true})
 				}
 			case 3:
 				pick().up = false

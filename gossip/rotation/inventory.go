@@ -1,4 +1,4 @@
-package gossip
+package rotation
 
 import (
 	"fmt"
@@ -60,7 +60,7 @@ func (s *inventory) evaluate(r *rotator) error {
 	}
 	for i := range s.Nodes {
 		// A node that was away may still have to finish the rotation before
-		// this one; it does so by itself, see Gossip.follow.
+		// this one; it does so by itself, see Keeper.follow.
 		if n := &s.Nodes[i]; n.Answered && n.Next != "" {
 			delete(news, n.Primary)
 		}

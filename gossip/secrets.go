@@ -5,7 +5,25 @@ import (
 	"errors"
 
 	"nodenet/gossip/identity"
+	"nodenet/gossip/rotation"
 )
+
+// Keeper returns what holds and rotates this node's cluster secrets.
+func (g *Gossip) Keeper() *rotation.Keeper { return g.keeper }
+
+func (g *Gossip) newKeeper() (*rotation.Keeper, error) {
+	return rotation.New(rotation.Options{
+		Identity: g.o.Identity, Name: g.o.Name, Secret: g.o.Secret, SecretFile: g.o.SecretFile, StateDir: g.o.StateDir,
+		Store: g.store, Logger: g.log, Now: g.now, Tick: g.t.sync, Rest: g.t.probe, Save: g.o.saveRing,
+		ClusterID: func() string { return g.Cluster().ID }, Named: g.named, Call: g.Call, Settled: g.verifyLinks,
+		Peers: func() (peers []rotation.Peer) {
+			for _, l := range g.someLinks() {
+				peers = append(peers, rotation.Peer{ID: l.peer, Name: l.name})
+			}
+			return peers
+		},
+	})
+}
 
 // proofTries is how often a link may fail to prove the secret before it is
 // closed: a node may be busy for a moment.
@@ -23,13 +41,13 @@ type linkProof struct {
 // connections alone, so one that was opened with
 // the former secret would otherwise outlive it.
 func (g *Gossip) verifyLinks(ctx context.Context) {
-	s := g.secrets.Load()
+	s := g.keeper.Held()
 	print := identity.Fingerprint(s.Primary)
 	for _, l := range g.syncingLinks() {
 		if l.proof.print == print || g.link(l.peer) != l { // it has ended, and asking would dial a new one
 			continue
 		}
-		proved, err := g.proves(ctx, l.peer, s.Primary)
+		proved, err := g.keeper.Proves(ctx, l.peer, s.Primary)
 		switch {
 		case ctx.Err() != nil:
 			return
