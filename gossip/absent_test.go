@@ -82,34 +82,6 @@ func TestStarterLearnsOfTheDead(t *testing.T) {
 	}
 }
 
-// Reports of peers count only until this node gets a sign of life itself.
-func TestOwnProbesCountMoreThanPeers(t *testing.T) {
-	start := time.Unix(1_700_000_000, 0)
-	n := ids(t, 12)
-	self, peer, gone := n[0], n[1], n[2]
-	k := signing(newTracker(self, defaultTimings, start))
-	at := func(s int) time.Time { return start.Add(time.Duration(s) * time.Second) }
-	see := func(s int, want want) {
-		t.Helper()
-		live, _ := k.compute(at(s), n, nil, nil)
-		if l := live[gone]; l.State != want.state || l.Serving != want.serving {
-			t.Errorf("after %d s: %+v, want %+v", s, l, want)
-		}
-	}
-	see(0, want{state.Unknown, true})
-	k.join(peer, member{epoch: 1, acked: at(1000)})
-	see(1, want{state.Unknown, true})
-	for _, id := range n[2:] { // far more than are alive: that is no reason to think that this node is cut off
-		k.tell(id, at(-5), state.Mark{}, at(2))
-	}
-	see(2, want{state.Dead, false})
-	k.join(gone, member{epoch: 1, acked: at(1000)})
-	see(3, want{state.Alive, true})
-	k.leave(gone, 1)
-	see(4, want{state.Dead, true}) // the usual hold
-	see(8, want{state.Dead, false})
-}
-
 // In a cluster with more nodes than a node has connections, all see each other alive again after
 // a partition: most know it only by what the others have signed since.
 func TestLargeClusterIsAliveAfterAPartition(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"nodenet/gossip/internal/wire"
-	"nodenet/internal/base/reconcile"
+	"nodenet/gossip/liveness"
 	"nodenet/internal/state"
 )
 
@@ -53,7 +53,7 @@ type clones struct {
 // addrConflict is a node that the membership shows at two addresses.
 type addrConflict struct {
 	id       state.NodeID
-	old, new member
+	old, new liveness.Member
 }
 
 func newClones() clones {
@@ -241,8 +241,8 @@ func (g *Gossip) holders(id state.NodeID, h *hello) (*link, []string) {
 	if rec != nil && !rec.Left {
 		add(rec.Advertise, rec.SyncPort)
 	}
-	if m := g.track.members[id]; m != nil && m.up {
-		add(m.addr, m.syncPort)
+	if m, _ := g.monitor.Member(id); m.Up {
+		add(m.Addr, m.SyncPort)
 	}
 	return old, addrs
 }
@@ -323,17 +323,16 @@ func (g *Gossip) answerProbe(ctx context.Context, conn net.Conn, id state.NodeID
 
 // noteConflict queues a conflict when a newer life of a node shows up elsewhere while
 // the older one is there; g.mu is held.
-func (g *Gossip) noteConflict(id state.NodeID, m member) {
-	old := g.track.members[id]
+func (g *Gossip) noteConflict(id state.NodeID, old, m liveness.Member) {
 	switch {
-	case id == g.self && (m.addr != g.advertise || m.gossipPort != g.o.GossipPort):
-		old = &member{}
-	case id == g.self || old == nil || !old.up || m.epoch <= old.epoch || old.addr == m.addr &&
-		old.gossipPort == m.gossipPort:
+	case id == g.self && (m.Addr != g.advertise || m.GossipPort != g.o.GossipPort):
+		old = liveness.Member{}
+	case id == g.self || !old.Up || m.Epoch <= old.Epoch || old.Addr == m.Addr &&
+		old.GossipPort == m.GossipPort:
 		return
 	}
 	select {
-	case g.clones.conflicts <- addrConflict{id, *old, m}:
+	case g.clones.conflicts <- addrConflict{id, old, m}:
 	default: // the next one who calls us by this ID is asked anyway
 	}
 }
@@ -342,8 +341,8 @@ func (g *Gossip) noteConflict(id state.NodeID, m member) {
 func (g *Gossip) resolveConflict(ctx context.Context, d addrConflict) {
 	ctx, cancel := context.WithTimeout(ctx, g.t.challenge())
 	defer cancel()
-	ask := func(m member) (r holder) {
-		r, _ = g.probe(ctx, netip.AddrPortFrom(m.addr, m.syncPort).String(), d.id)
+	ask := func(m liveness.Member) (r holder) {
+		r, _ = g.probe(ctx, netip.AddrPortFrom(m.Addr, m.SyncPort).String(), d.id)
 		return r
 	}
 	if d.id == g.self {
@@ -366,9 +365,6 @@ func (g *Gossip) resolveConflict(ctx context.Context, d addrConflict) {
 	}
 	r := g.cloneRefusal(ctx, was, now.hello)
 	now.sendRefusal(r, g.t.challenge()/2)
-	g.noteRefusal(d.new.addr.String(), d.id, &RefusedError{r.Code, r.Reason})
-	g.mu.Lock()
-	g.track.ignoreEpoch(d.id, d.old, d.new.epoch)
-	g.mu.Unlock()
-	reconcile.Wake(g.wakeLive)
+	g.noteRefusal(d.new.Addr.String(), d.id, &RefusedError{r.Code, r.Reason})
+	g.monitor.IgnoreEpoch(d.id, d.old, d.new.Epoch)
 }

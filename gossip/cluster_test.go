@@ -259,11 +259,8 @@ func (l *lab) allAlive(nodes ...*testNode) {
 	eventually(l.t, "all nodes see one another alive, in memberlist too", func() bool {
 		for _, n := range nodes {
 			for _, m := range nodes {
-				n.mu.Lock()
-				mm := n.track.members[m.id.ID]
-				up := mm != nil && mm.up
-				n.mu.Unlock()
-				if !up || n.live(m).State != state.Alive || !n.live(m).Serving {
+				mm, _ := n.monitor.Member(m.id.ID)
+				if !mm.Up || n.live(m).State != state.Alive || !n.live(m).Serving {
 					return false
 				}
 			}
@@ -562,11 +559,11 @@ func TestCopyInMembership(t *testing.T) {
 		t.Cleanup(func() { cp.store.Close() })
 		eventually(t, "the copy's sync port is open", cp.listens)
 		a.mu.Lock()
-		was := *a.track.members[b.id.ID]
+		was, _ := a.monitor.Member(b.id.ID)
 		copied := was
-		copied.epoch, copied.addr = was.epoch+1, cp.addr
-		a.noteConflict(b.id.ID, copied)
-		a.track.join(b.id.ID, copied)
+		copied.Epoch, copied.Addr = was.Epoch+1, cp.addr
+		a.monitor.Join(b.id.ID, copied)
+		a.noteConflict(b.id.ID, was, copied)
 		a.mu.Unlock()
 		select {
 		case err := <-cp.done:
@@ -577,10 +574,11 @@ func TestCopyInMembership(t *testing.T) {
 			t.Fatal("the copy goes on")
 		}
 		eventually(t, "the older life is the member again", func() bool {
-			a.mu.Lock()
-			defer a.mu.Unlock()
-			m := a.track.members[b.id.ID]
-			return m.epoch == was.epoch && m.addr == was.addr && !a.track.join(b.id.ID, copied)
+			if m, _ := a.monitor.Member(b.id.ID); m.Epoch != was.Epoch || m.Addr != was.Addr {
+				return false
+			}
+			_, counts := a.monitor.Join(b.id.ID, copied)
+			return !counts
 		})
 		l.allAlive(ns...)
 	})

@@ -101,9 +101,9 @@ func (g *Gossip) refreshTargets() {
 			add(netip.AddrPortFrom(p.addr, p.sync).String(), id)
 		}
 	}
-	for id, m := range g.track.members {
-		if m.up && id != g.self && m.addr.IsValid() {
-			add(netip.AddrPortFrom(m.addr, m.syncPort).String(), id)
+	for id, m := range g.monitor.Members() {
+		if m.Up && id != g.self && m.Addr.IsValid() {
+			add(netip.AddrPortFrom(m.Addr, m.SyncPort).String(), id)
 		}
 	}
 	for _, list := range [][]string{g.o.Join, g.cluster.Seeds, g.cluster.Peers} {
@@ -135,8 +135,8 @@ func (g *Gossip) refreshTargets() {
 	}
 }
 
-// large reports whether there are too many other nodes for a link to each. g.mu is held.
-func (g *Gossip) large() bool { return len(g.track.live)-1 > maxMesh }
+// large reports whether there are too many other nodes for a link to each.
+func (g *Gossip) large() bool { return len(g.monitor.Table())-1 > maxMesh }
 
 // due picks the addresses to dial now and marks them; settled says that there
 // are links enough, or one to each target.
@@ -158,9 +158,9 @@ func (g *Gossip) due(rotate bool) (out []string, settled bool) {
 		case linked || t.self || t.dialing || now.Before(t.next):
 		case !full:
 			out = append(out, addr)
-		case t.id != "" && g.track.returns(t.id):
+		case t.id != "" && g.monitor.Returns(t.id):
 			back = append(back, addr)
-		case t.id != "" && g.track.live[t.id].State != state.Alive && g.track.live[t.id].State != state.Suspect:
+		case t.id != "" && !g.monitor.Table()[t.id].State.Living():
 			lost = append(lost, addr)
 		default:
 			spare = append(spare, addr)

@@ -38,10 +38,8 @@ func TestRecordedPacketsDeceiveNoStarter(t *testing.T) {
 				starts.start(recs)
 				stop := l.net.replay(dead.addr, starts.addr)
 				eventually(t, "the packets deceive the membership", func() bool {
-					starts.mu.Lock()
-					defer starts.mu.Unlock()
-					m := starts.track.members[dead.id.ID]
-					return m != nil && m.up
+					m, _ := starts.monitor.Member(dead.id.ID)
+					return m.Up
 				})
 				l.cut(stays, starts, false)
 				l.equal(stays, starts)
@@ -58,82 +56,6 @@ func TestRecordedPacketsDeceiveNoStarter(t *testing.T) {
 				l.allAlive(ns...)
 			})
 		})
-	}
-}
-
-// A server that has just started counts a node as alive only when something besides the membership shows it.
-func TestStarterDoubtsTheMembership(t *testing.T) {
-	start := time.Unix(1_700_000_000, 0)
-	const peer, x = 1, 2
-	old, last := state.Mark{Epoch: 7, Seq: 3}, state.Mark{Epoch: 7, Seq: 9}
-	for name, tt := range map[string]struct {
-		do          func(k *tracker, id state.NodeID, sign func(state.Mark))
-		want, later want // during the grace and after it
-	}{
-		"nobody knows it": {want: want{state.Unknown, true}, later: want{state.Unknown, false}},
-		"the tables bring what it signed meanwhile": {func(k *tracker, _ state.NodeID, sign func(state.Mark)) { sign(last) },
-			want{state.Unknown, true}, want{state.Unknown, false}},
-		"it signs something": {func(k *tracker, id state.NodeID, sign func(state.Mark)) {
-			k.base = map[state.NodeID]state.Mark{id: old}
-			sign(last)
-		}, want{state.Alive, true}, want{state.Alive, true}},
-		"a peer confirms it": {func(k *tracker, id state.NodeID, _ func(state.Mark)) {
-			k.confirm([]state.NodeID{id})
-		}, want{state.Alive, true}, want{state.Alive, true}},
-		"one peer confirms it, another one saw it die": {func(k *tracker, id state.NodeID, sign func(state.Mark)) {
-			k.confirm([]state.NodeID{id})
-			k.tell(id, start, last, start)
-			k.confirm([]state.NodeID{id})
-			sign(last)
-		}, want{state.Dead, false}, want{state.Dead, false}},
-		"it signs something after a peer saw it die": {func(k *tracker, id state.NodeID, sign func(state.Mark)) {
-			k.base = map[state.NodeID]state.Mark{id: old}
-			k.tell(id, start, old, start)
-			sign(last)
-		}, want{state.Alive, true}, want{state.Alive, true}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			n := ids(t, 3)
-			k, mark := newTracker(n[0], defaultTimings, start), old
-			k.mark = func(id state.NodeID) state.Mark { return mark }
-			k.join(n[x], member{epoch: 7, acked: start.Add(time.Hour)})
-			speaks := func(now time.Time) map[state.NodeID]time.Time { return map[state.NodeID]time.Time{n[peer]: now} }
-			k.compute(start, n, nil, speaks(start))
-			if tt.do != nil {
-				tt.do(k, n[x], func(m state.Mark) { mark = m })
-			}
-			for i, want := range []want{tt.want, tt.later} {
-				after := []time.Duration{time.Second, time.Minute}[i]
-				now := start.Add(after)
-				live, _ := k.compute(now, n, nil, speaks(now))
-				if l := live[n[x]]; l.State != want.state || l.Serving != want.serving {
-					t.Errorf("after %s: %s, serving %v, want %+v", after, l.State, l.Serving, want)
-				}
-			}
-		})
-	}
-}
-
-// A peer that was cut off reports nearly all nodes as dead. A server that has just started and has
-// heard otherwise keeps them.
-func TestStarterKeepsNodesThatACutOffPeerLost(t *testing.T) {
-	start := time.Unix(1_700_000_000, 0)
-	n := ids(t, 10)
-	k := newTracker(n[0], defaultTimings, start)
-	for _, id := range n[1:] {
-		k.join(id, member{epoch: 1, acked: start})
-	}
-	k.compute(start, n, nil, nil)
-	k.confirm(n)
-	k.compute(start, n, nil, nil)
-	list := func(ids []state.NodeID) (out []absence) {
-		for _, id := range ids {
-			out = append(out, absence{Node: id})
-		}
-		return out
-	}
-	if !k.cutOff(list(n[2:])) || k.cutOff(list(n[2:5])) {
-		t.Error("want 8 lost nodes of 10 to be the peer's own loss, and 3 not")
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -210,8 +211,12 @@ func figHeap(t *testing.T, tab *figureTable) {
 		g.memberUp(&memberlist.Node{Name: memberName(r.ID.Owner, 1), Addr: n.Advertise.AsSlice(), Port: DefaultGossipPort})
 	}
 	g.refreshTargets()
-	var live map[state.NodeID]state.Live
-	g.updateLive(nodesOf(sn), &live)
+	watch, stop := context.WithCancel(t.Context())
+	var watching sync.WaitGroup
+	watching.Go(func() { _ = g.monitor.Run(watch) })
+	eventually(t, "the liveness is computed", func() bool { return len(g.monitor.Table()) > 0 })
+	stop()
+	watching.Wait()
 	rest := heap() - base - tables - views
 	runtime.KeepAlive(view)
 	runtime.KeepAlive(g)

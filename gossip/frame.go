@@ -8,6 +8,7 @@ import (
 	"reflect"
 
 	"nodenet/gossip/internal/wire"
+	"nodenet/gossip/liveness"
 	"nodenet/internal/state"
 )
 
@@ -209,15 +210,7 @@ type bye struct{}
 // absent lists the nodes whose records the sender does not use, because they
 // are dead. A receiver that has just started does not know that yet.
 type absent struct {
-	Nodes []absence `cbor:"1,keyasint"`
-}
-
-type absence struct {
-	Node state.NodeID `cbor:"1,keyasint"`
-	For  uint32       `cbor:"2,keyasint,omitempty"` // seconds
-	// Head is the last that the node is known to have signed. Records up to there do
-	// not show that it lives, even when they are new to the receiver.
-	Head state.Head `cbor:"3,keyasint,omitzero"`
+	Nodes []liveness.Absence `cbor:"1,keyasint"`
 }
 
 type joinHello struct {

@@ -6,7 +6,7 @@
 //	probes ─┤ join, leave  │        frames ─┤ hello, ping      │
 //	        └──────┬───────┘                │ root, digest …   ├─► replica ─► state.Store
 //	               ▼                        │ push             │◄─ Feed ────────┘
-//	            tracker ◄── signs of life ──┤ request/response ├─► Handlers
+//	   liveness.Monitor ◄── signs of life ──┤ request/response ├─► Handlers
 //	               │                        └──────────────────┘
 //	               ▼
 //	    state.Store.SetLiveness
@@ -42,6 +42,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"nodenet/gossip/identity"
+	"nodenet/gossip/liveness"
 	"nodenet/gossip/rotation"
 	"nodenet/internal/state"
 )
@@ -65,7 +66,8 @@ type Gossip struct {
 	now      func() time.Time
 	self     state.NodeID
 	store    *state.Store
-	keeper   *rotation.Keeper
+	keeper   *rotation.Keeper  // its lock is taken before mu
+	monitor  *liveness.Monitor // its lock is taken after mu
 	instance []byte
 	began    uint64 // epoch at the start; see clone.go
 	started  int64
@@ -89,7 +91,6 @@ type Gossip struct {
 	running     atomic.Bool
 	wakeDial    chan struct{}
 	wakeJoin    chan struct{}
-	wakeLive    chan struct{}
 	moved       chan struct{} // the membership has to begin again, with another address
 	lives       uint64        // how often it began; memberLoop's own
 
@@ -104,7 +105,6 @@ type Gossip struct {
 	targets   map[string]*target
 	known     map[netip.Addr]bool // addresses of nodes, and of whom we are to join
 	refusals  map[string]Refusal
-	track     *tracker
 	members   *memberlist.Memberlist
 	heard     bool   // a peer was heard since start
 	syncPort  uint16 // that we really listen on
@@ -138,7 +138,7 @@ func New(o Options) (*Gossip, error) {
 		instance: make([]byte, 16),
 		handlers: make(chan struct{}, maxHandlers),
 		synced:   make(chan struct{}), greeted: make(chan struct{}), named: make(chan struct{}),
-		wakeDial: make(chan struct{}, 1), wakeJoin: make(chan struct{}, 1), wakeLive: make(chan struct{}, 1),
+		wakeDial: make(chan struct{}, 1), wakeJoin: make(chan struct{}, 1),
 		current:   make(chan struct{}),
 		advertise: cmp.Or(o.Advertise, o.Bind).Unmap(), moved: make(chan struct{}, 1),
 		cluster: o.Cluster.Clone(), links: map[state.NodeID]*link{}, peers: map[state.NodeID]*peerInfo{},
@@ -156,8 +156,7 @@ func New(o Options) (*Gossip, error) {
 	if g.keeper, err = g.newKeeper(); err != nil {
 		return nil, fmt.Errorf("set up gossip: %w", err)
 	}
-	g.track = newTracker(g.self, g.t, time.Now())
-	g.track.mark = func(id state.NodeID) state.Mark { return g.store.Snapshot().Head(id).Mark }
+	g.monitor = g.newMonitor()
 	g.rep.tables, g.rep.budget, g.rep.fresh = o.Store, o.budget, g.fresh
 	if g.tokens, err = loadTokens(o.StateDir); err != nil {
 		// Losing them costs a new token, not starting costs the node.
@@ -176,7 +175,7 @@ func New(o Options) (*Gossip, error) {
 	stored := o.Store.Snapshot().Head(g.self).Mark.Epoch
 	o.Store.SetEpoch(max(stored+1, uint64(max(0, g.now().Unix()))))
 	g.began, g.started = o.Store.Epoch(), g.now().UnixMicro()
-	g.recall()
+	g.monitor.Recall(g.cluster.Absent)
 	if g.cluster.ID != "" {
 		close(g.named)
 	}
@@ -229,7 +228,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 	eg.Go(func() error {
 		return g.o.Part.Loop(ctx, func(ctx context.Context) error { return g.accept(ctx, ln) })
 	})
-	for _, loop := range []func(context.Context) error{g.dialLoop, g.memberLoop, g.liveLoop, g.pushLoop, g.syncLoop,
+	for _, loop := range []func(context.Context) error{g.dialLoop, g.memberLoop, g.monitor.Run, g.pushLoop, g.syncLoop,
 		g.pingLoop, g.saveLoop, g.keeper.Run, g.cloneLoop} {
 		eg.Go(func() error { return g.o.Part.Loop(ctx, loop) })
 	}
@@ -362,15 +361,13 @@ func (g *Gossip) adoptCluster(h *hello) *refuse {
 // hello makes our hello for a peer.
 func (g *Gossip) hello(to state.NodeID) *hello {
 	held := g.store.Snapshot().Head(to).Mark.Epoch
+	member, _ := g.monitor.Member(to)
+	dead := g.monitor.DiedAt(to)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	var dead state.Mark
-	if d := g.track.doubts[to]; d.dead {
-		dead = d.mark
-	}
 	return &hello{
 		Proto: protoVersion, ClusterID: g.cluster.ID, Cluster: g.cluster.Name, RingID: g.cluster.RingID,
-		Node: g.self, Name: g.o.Name, Instance: g.instance, Epoch: g.store.Epoch(), Held: max(held, g.track.epoch(to)),
+		Node: g.self, Name: g.o.Name, Instance: g.instance, Epoch: g.store.Epoch(), Held: max(held, member.Epoch),
 		Addr: g.advertise.String(), GossipPort: g.o.GossipPort, SyncPort: g.syncPort, Bootstrap: g.cluster.Bootstrap,
 		Began: g.began, Started: g.started, Dead: dead, Format: state.Format, Features: g.store.Features(),
 	}
@@ -408,9 +405,9 @@ func (g *Gossip) savePeers() {
 			return err == nil && slices.Contains(gone, a)
 		})
 	}
-	dead := g.cluster.Absent
-	if g.track.accompanied(g.track.live) { // otherwise this node may be the one that is cut off
-		dead = g.absent()
+	dead, sure := g.monitor.Absent()
+	if !sure {
+		dead = g.cluster.Absent
 	}
 	if g.cluster.ID == "" || slices.Equal(addrs, g.cluster.Peers) &&
 		maps.EqualFunc(dead, g.cluster.Absent, time.Time.Equal) {

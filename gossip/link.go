@@ -292,7 +292,7 @@ func (l *link) handle(ctx context.Context, f frame) error {
 	case *response:
 		l.answered(f)
 	case *absent:
-		l.g.believe(f)
+		l.g.monitor.Believe(f.Nodes)
 	case *bye:
 		l.g.log.Info("peer leaves the cluster", "peer", l.name, "node", l.peer)
 	case *refuse:

@@ -241,3 +241,16 @@ func TestHostPort(t *testing.T) {
 		}
 	}
 }
+
+func ids(t *testing.T, n int) []state.NodeID {
+	t.Helper()
+	var out []state.NodeID
+	for range n {
+		id, err := identity.New()
+		if err != nil {
+			t.Fatal(err)
+		}
+		out = append(out, id.ID)
+	}
+	return out
+}

@@ -86,7 +86,7 @@ func (g *Gossip) addLink(l *link) bool {
 func (g *Gossip) serveLink(ctx context.Context, l *link) {
 	l.conn.SetDeadline(time.Time{})
 	g.log.Log(ctx, g.linkLevel(nil), "peer connected", "peer", l.name, "node", l.peer, "addr", l.addr)
-	reconcile.Wake(g.wakeLive)
+	g.monitor.Wake()
 	g.tellAbsent(l)
 	l.startSync()
 	if l.hello.Dead != (state.Mark{}) {
@@ -122,13 +122,11 @@ func (g *Gossip) dropLink(l *link, err error) {
 		g.log.Log(context.Background(), g.linkLevel(err), "peer disconnected", "peer", l.name, "node", l.peer, "err", err)
 		reconcile.Wake(g.wakeDial)
 	}
-	reconcile.Wake(g.wakeLive)
+	g.monitor.Wake()
 }
 
 // linkLevel is how important it is that a link began or ended. A large cluster changes its links all the time.
 func (g *Gossip) linkLevel(err error) slog.Level {
-	g.mu.Lock()
-	defer g.mu.Unlock()
 	if err == nil && g.large() {
 		return slog.LevelDebug
 	}
@@ -174,11 +172,9 @@ func (l *link) remote() netip.Addr {
 func (g *Gossip) noteSync(l *link, proven bool) {
 	g.mu.Lock()
 	g.info(l.peer).lastSync = g.now()
-	if proven {
-		g.track.caughtUp(g.store.Snapshot())
-	}
 	g.mu.Unlock()
 	if proven {
+		g.monitor.CaughtUp()
 		g.markCurrent()
 	}
 }

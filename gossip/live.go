@@ -1,322 +1,132 @@
 package gossip
 
 import (
-	"maps"
+	"context"
+	"errors"
 	"net/netip"
+	"slices"
 	"time"
 
+	"nodenet/gossip/internal/wire"
+	"nodenet/gossip/liveness"
+	"nodenet/internal/base/reconcile"
 	"nodenet/internal/state"
 )
 
-const (
-	freezeWindow = 15 * time.Second // losses within it count together
-	freezeLimit  = 10 * time.Minute // longest freeze of withdrawals
-)
+// The liveness.Monitor decides who lives. This file connects it to the links.
 
-// member is what memberlist says about the newest epoch of a node.
-type member struct {
-	epoch      uint64
-	up         bool
-	name       string
-	addr       netip.Addr
-	gossipPort uint16
-	syncPort   uint16
-	acked      time.Time // last answer to a probe of ours
+// methodLiving asks a peer which nodes of a list live.
+const methodLiving = "gossip.living"
+
+func (g *Gossip) newMonitor() *liveness.Monitor {
+	return liveness.New(liveness.Options{
+		Store: g.store, Logger: g.log, Heard: g.heardOf, Addrs: g.linkAddrs, Withdrawn: g.tellStarters,
+		Timings: liveness.Timings{Probe: g.t.probe, Life: g.t.life(), Hold: g.t.hold, Grace: g.t.grace, Ask: g.t.sync},
+		Ask: func(ctx context.Context, ids []state.NodeID) {
+			g.wg.Go(func() { g.o.Part.Do(func() { g.askLiving(ctx, ids) }) })
+		},
+		NodesChanged: func() {
+			g.closeEvicted()
+			reconcile.Wake(g.wakeDial)
+			reconcile.Wake(g.wakeJoin)
+		},
+	})
 }
 
-// tracker turns membership events, signs of life on the stream and node
-// records into liveness. It is pure: time comes in as an argument. Not safe
-// for concurrent use.
-type tracker struct {
-	self    state.NodeID
-	started time.Time
-	company time.Time // when the first other node was heard; zero: alone since start
-	t       timings
-
-	members map[state.NodeID]*member
-	live    map[state.NodeID]state.Live
-	freeze  *freeze
-	told    map[state.NodeID]time.Time // since when nodes are dead that this process never saw alive
-	flaps   map[state.NodeID]*flap
-	copies  map[state.NodeID]map[uint64]bool // epochs of copies of a node's disk
-
-	// mark is how far a node's signed history is known; nil: not at all.
-	mark   func(state.NodeID) state.Mark
-	doubts map[state.NodeID]doubt
-	base   map[state.NodeID]state.Mark // see caughtUp; nil: it has not been yet
+// linkAddrs returns the address from which each connected node speaks.
+func (g *Gossip) linkAddrs() map[state.NodeID]netip.Addr {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	out := make(map[state.NodeID]netip.Addr, len(g.links))
+	for id, l := range g.links {
+		out[id] = l.remote()
+	}
+	return out
 }
 
-// freeze holds back withdrawals while this node is probably the one that is
-// cut off.
-type freeze struct {
-	since time.Time
-	base  int // live nodes before the loss, this one included
-	lost  map[state.NodeID]bool
-}
-
-func newTracker(self state.NodeID, t timings, now time.Time) *tracker {
-	return &tracker{self: self, started: now, t: t, members: map[state.NodeID]*member{},
-		live: map[state.NodeID]state.Live{}, told: map[state.NodeID]time.Time{}, flaps: map[state.NodeID]*flap{},
-		doubts: map[state.NodeID]doubt{}}
-}
-
-// join notes that memberlist has seen a node, and reports whether that counts:
-// an older epoch than the one known is a leftover of a former life.
-func (k *tracker) join(id state.NodeID, m member) bool {
-	if k.copies[id][m.epoch] {
-		return false
-	}
-	if old := k.members[id]; old != nil {
-		if m.epoch < old.epoch {
-			return false
-		}
-		if old.acked.After(m.acked) {
-			m.acked = old.acked
-		}
-	}
-	m.up = true
-	k.members[id] = &m
-	return true
-}
-
-// leave notes that memberlist gave a node up. The leave of an old epoch
-// changes nothing: with the epoch in its name, a restarted node is seen to
-// join before its former self is seen to leave.
-func (k *tracker) leave(id state.NodeID, epoch uint64) bool {
-	m := k.members[id]
-	if m == nil || m.epoch != epoch || !m.up {
-		return false
-	}
-	m.up = false
-	return true
-}
-
-// ignoreEpoch puts back what was known of a node before a copy of its disk joined
-// with a newer epoch, and ignores that epoch from now on.
-func (k *tracker) ignoreEpoch(id state.NodeID, was member, epoch uint64) {
-	if k.copies == nil {
-		k.copies = map[state.NodeID]map[uint64]bool{}
-	}
-	if k.copies[id] == nil || len(k.copies[id]) >= 16 {
-		k.copies[id] = map[uint64]bool{}
-	}
-	k.copies[id][epoch] = true
-	if m := k.members[id]; m != nil && m.epoch == epoch {
-		k.members[id] = &was
-	}
-}
-
-// signed returns the mark of a node's history; zero: unknown.
-func (k *tracker) signed(id state.NodeID) state.Mark {
-	if k.mark == nil {
-		return state.Mark{}
-	}
-	return k.mark(id)
-}
-
-func (k *tracker) ack(id state.NodeID, epoch uint64, now time.Time) {
-	if m := k.members[id]; m != nil && m.epoch == epoch {
-		m.acked = now
-	}
-}
-
-// compute returns the liveness of every node that has a record, a membership
-// or a stream, and when to look again at the latest. heard holds the last sign
-// of life on a stream, left the nodes whose own records say that they left.
-func (k *tracker) compute(now time.Time, known []state.NodeID, left map[state.NodeID]bool,
-	heard map[state.NodeID]time.Time) (map[state.NodeID]state.Live, time.Duration) {
-	ids := make(map[state.NodeID]bool, len(known)+1)
-	for _, id := range known {
-		ids[id] = true
-	}
-	up := 1
-	for id, m := range k.members {
-		ids[id] = true
-		if m.up {
-			up++
-		}
-	}
-	for id := range heard {
-		ids[id] = true
-	}
-	ids[k.self] = true
-
-	// memberlist does not publish its suspicions. A member that answers
-	// neither on the stream nor to probes for this long is one.
-	silence := max(k.t.life(), 3*time.Duration(up)*k.t.probe)
-	out := make(map[state.NodeID]state.Live, len(ids))
-	for id := range ids {
-		was, seen := k.live[id]
-		m := k.members[id]
-		h := heard[id]
-		talking := !h.IsZero() && now.Sub(h) < k.t.life()
-		k.review(id, !h.IsZero(), talking)
-		shown := m != nil && m.up && k.proven(id)
-		if shown || m != nil && !m.up || !h.IsZero() {
-			delete(k.told, id) // our own probes know better
-		}
-		told, isTold := k.told[id]
-		st := state.Unknown
-		switch {
-		case left[id]:
-			st = state.Left
-		case id == k.self || talking:
-			st = state.Alive
-		case shown:
-			st = state.Alive
-			if !m.acked.IsZero() && now.Sub(m.acked) > silence && now.Sub(h) > silence {
-				st = state.Suspect
-			}
-		case isTold || k.doubts[id].dead || m != nil && !m.up || !h.IsZero():
-			st = state.Dead
-		}
-		l := state.Live{State: st, Since: was.Since}
-		if !seen || was.State != st {
-			l.Since = now
-			if !seen && st == state.Unknown {
-				l.Since = k.started
-			}
-			if st == state.Dead && isTold {
-				l.Since = told
-			}
-		}
-		out[id] = l
-		if st == state.Dead && !isTold && !k.doubts[id].dead {
-			k.doubts[id] = doubt{mark: k.signed(id), dead: true}
-		}
-	}
-	if k.company.IsZero() && k.accompanied(out) {
-		k.company = now
-	}
-	if !k.starting(now) {
-		k.prune(ids)
-	}
-	k.massLoss(now, out)
-	k.countDeaths(now, out)
-	for id, l := range out {
-		switch l.State {
-		case state.Alive, state.Suspect:
-			l.Serving = true
-			l.Flapping = k.hold(id, now) > 0
-		case state.Dead:
-			_, told := k.told[id]
-			l.Serving = !told && (now.Sub(l.Since) < k.t.hold || k.freeze != nil && k.freeze.lost[id])
-		case state.Unknown:
-			// A node without a peer goes on with its saved state: it cannot tell
-			// whether the others are gone or itself is cut off.
-			l.Serving = k.starting(now)
-		}
-		out[id] = l
-	}
-	k.live = out
-	return maps.Clone(out), k.next(now, out)
-}
-
-// accompanied reports whether another node is there.
-func (k *tracker) accompanied(live map[state.NodeID]state.Live) bool {
-	for id, l := range live {
-		if id != k.self && l.State.Living() {
-			return true
-		}
-	}
-	return false
-}
-
-// countDeaths adds to the penalties of those that died just now. Deaths that
-// may be our own network's fault do not count: those of a freeze, and any while
-// nobody else is there.
-func (k *tracker) countDeaths(now time.Time, cur map[state.NodeID]state.Live) {
-	company := k.accompanied(cur)
-	for id, l := range cur {
-		was := k.live[id].State
-		if l.State != state.Dead || was != state.Alive && was != state.Suspect || !company || k.freeze != nil {
-			continue
-		}
-		f := k.flaps[id]
-		if f == nil {
-			f = &flap{}
-			k.flaps[id] = f
-		}
-		f.add(flapDeath, now)
-		f.counted = true
-	}
-	for id, l := range cur {
-		f := k.flaps[id]
-		if f == nil || !f.counted || l.State != state.Dead {
-			continue
-		}
-		if k.freeze != nil || !company && now.Sub(l.Since) <= freezeWindow {
-			f.add(-flapDeath, now) // it was the first of many
-			f.counted = false
-		}
-	}
-	for id, f := range k.flaps {
-		if f.hold(now) == 0 && f.now(now) < 1 || cur[id].State == state.Left {
-			delete(k.flaps, id)
+// closeEvicted ends the connections to nodes that were evicted.
+func (g *Gossip) closeEvicted() {
+	for _, l := range g.someLinks() {
+		if r := g.shutOut(l.peer); r != nil {
+			l.close(&RefusedError{r.Code, r.Reason})
 		}
 	}
 }
 
-// hold returns how much longer services prefer other nodes to a flapping one.
-func (k *tracker) hold(id state.NodeID, now time.Time) time.Duration {
-	if f := k.flaps[id]; f != nil {
-		return f.hold(now)
+// tellAbsent sends a peer the nodes that are dead.
+func (g *Gossip) tellAbsent(l *link) {
+	if nodes := g.monitor.Absences(); len(nodes) > 0 {
+		_ = l.send(&absent{Nodes: nodes}) // a hint: the peer finds out by itself, only later
 	}
-	return 0
 }
 
-// massLoss begins and ends a freeze: when over half of at least five live
-// nodes are lost within one window, it is more likely that this node is cut
-// off than that all of them died. It ends when most are back, or after
-// freezeLimit: a real mass outage must not be served for ever.
-func (k *tracker) massLoss(now time.Time, cur map[state.NodeID]state.Live) {
-	alive := 0
-	lost := map[state.NodeID]bool{}
-	for id, l := range cur {
-		switch l.State {
-		case state.Alive, state.Suspect:
-			alive++
-		case state.Dead:
-			if _, told := k.told[id]; !told && now.Sub(l.Since) <= freezeWindow {
-				lost[id] = true
-			}
+// tellStarters does the same for all peers that may have started a moment ago.
+func (g *Gossip) tellStarters() {
+	for _, l := range g.someLinks() {
+		if time.Since(l.opened) < g.t.grace {
+			g.tellAbsent(l)
 		}
 	}
-	if f := k.freeze; f != nil {
-		if 2*alive > f.base || now.Sub(f.since) > freezeLimit {
-			k.freeze = nil
-			return
+}
+
+// showLife writes a record when others have given this node up: they have no connection
+// to it each, and believe only what it signed since. dead is the last that they know of.
+func (g *Gossip) showLife(ctx context.Context, dead state.Mark) {
+	select {
+	case <-ctx.Done():
+		return
+	case <-g.synced: // before, our own past may not be complete
+	}
+	_, err := g.store.Write(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
+		if sn.Head(g.self).Mark.Compare(dead) > 0 {
+			return nil, nil
 		}
-		maps.Copy(f.lost, lost) // stragglers of the same event
+		s, _ := state.Lookup[state.Synced](sn, state.ID{Class: state.Owner, Kind: state.KindSynced, Owner: g.self,
+			Key: "self"})
+		next := state.Synced{Back: sn.AsOf()}
+		if s != nil {
+			next.Through = s.Through
+		}
+		return []state.Op{state.Put(state.Owner, state.KindSynced, "self", next)}, nil
+	})
+	if err != nil && ctx.Err() == nil {
+		g.log.Warn("nodes that are not connected to this one may take it for dead", "err", err)
+	}
+}
+
+// askLiving asks a random peer about the nodes in doubt.
+func (g *Gossip) askLiving(ctx context.Context, ids []state.NodeID) {
+	links := g.syncingLinks()
+	if len(links) == 0 {
 		return
 	}
-	base := alive + len(lost)
-	if base < 5 || 2*len(lost) <= base {
+	ctx, cancel := context.WithTimeout(ctx, g.t.life())
+	defer cancel()
+	req, err := wire.Enc.Marshal(ids)
+	if err != nil {
+		panic(err) // only for types that have no encoding
+	}
+	resp, err := links[0].call(ctx, methodLiving, req)
+	if err == nil && resp.Error != "" {
+		err = errors.New(wire.Printable(resp.Error))
+	}
+	var living []state.NodeID
+	if err == nil {
+		err = wire.Dec.Unmarshal(resp.Body, &living)
+	}
+	if err != nil {
+		g.log.Debug("a peer does not say who lives", "peer", links[0].name, "err", err)
 		return
 	}
-	k.freeze = &freeze{since: now, base: base, lost: lost}
+	g.monitor.Confirm(living)
 }
 
-// next is how long the result stays valid without a new event.
-func (k *tracker) next(now time.Time, cur map[state.NodeID]state.Live) time.Duration {
-	d := k.t.life() / 2
-	for id, l := range cur {
-		if l.Flapping {
-			d = min(d, k.hold(id, now))
-		}
-		if l.State == state.Dead && l.Serving {
-			if rest := k.t.hold - now.Sub(l.Since); rest > 0 {
-				d = min(d, rest)
-			}
-		}
+// serveLiving answers methodLiving.
+func (g *Gossip) serveLiving(_ context.Context, _ state.NodeID, req []byte) ([]byte, error) {
+	var ids []state.NodeID
+	if err := wire.Dec.Unmarshal(req, &ids); err != nil {
+		return nil, errors.New("not a list of nodes")
 	}
-	return max(d, 10*time.Millisecond)
-}
-
-// epoch returns the highest epoch of a node that membership has shown.
-func (k *tracker) epoch(id state.NodeID) uint64 {
-	if m := k.members[id]; m != nil {
-		return m.epoch
-	}
-	return 0
+	live := g.monitor.Table()
+	return wire.Enc.Marshal(slices.DeleteFunc(ids, func(id state.NodeID) bool { return !live[id].State.Living() }))
 }

@@ -36,8 +36,8 @@ func TestMadeUpNodesAreForgotten(t *testing.T) {
 		}
 		n.mu.Lock()
 		defer n.mu.Unlock()
-		if len(n.track.members) > 1 || len(n.peers) > 1 {
-			t.Errorf("%d members and %d peers are remembered", len(n.track.members), len(n.peers))
+		if len(n.monitor.Members()) > 1 || len(n.peers) > 1 {
+			t.Errorf("%d members and %d peers are remembered", len(n.monitor.Members()), len(n.peers))
 		}
 	})
 	var e extents

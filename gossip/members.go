@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"nodenet/gossip/internal/wire"
+	"nodenet/gossip/liveness"
 	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/state"
@@ -61,9 +62,7 @@ func (e *events) NotifyJoin(n *memberlist.Node)   { e.g.o.Part.Do(func() { e.g.m
 func (e *events) NotifyLeave(n *memberlist.Node)  { e.g.o.Part.Do(func() { e.g.memberDown(n) }) }
 func (e *events) NotifyPingComplete(n *memberlist.Node, _ time.Duration, _ []byte) {
 	if id, epoch, ok := parseMember(n.Name); ok {
-		e.g.mu.Lock()
-		e.g.track.ack(id, epoch, time.Now())
-		e.g.mu.Unlock()
+		e.g.monitor.Ack(id, epoch)
 	}
 }
 
@@ -73,21 +72,21 @@ func (g *Gossip) memberUp(n *memberlist.Node) {
 		return
 	}
 	addr, _ := netip.AddrFromSlice(n.Addr)
-	m := member{epoch: epoch, addr: addr.Unmap(), gossipPort: n.Port, syncPort: DefaultSyncPort, acked: time.Now()}
+	m := liveness.Member{Epoch: epoch, Addr: addr.Unmap(), GossipPort: n.Port, SyncPort: DefaultSyncPort,
+		Acked: time.Now()}
 	var meta metaOf
 	if len(n.Meta) > 0 && wire.Dec.Unmarshal(n.Meta, &meta) == nil {
-		m.syncPort, m.name = cmp.Or(meta.SyncPort, DefaultSyncPort), wire.Printable(meta.Name)
+		m.SyncPort, m.Name = cmp.Or(meta.SyncPort, DefaultSyncPort), wire.Printable(meta.Name)
 	}
 	g.mu.Lock()
-	g.noteConflict(id, m)
-	counts := g.track.join(id, m)
-	if counts && m.name != "" && id != g.self {
-		g.info(id).name = m.name
+	was, counts := g.monitor.Join(id, m)
+	g.noteConflict(id, was, m)
+	if counts && m.Name != "" && id != g.self {
+		g.info(id).name = m.Name
 	}
 	g.mu.Unlock()
 	if counts {
-		g.log.Debug("member up", "node", id, "epoch", epoch, "addr", m.addr)
-		reconcile.Wake(g.wakeLive)
+		g.log.Debug("member up", "node", id, "epoch", epoch, "addr", m.Addr)
 		reconcile.Wake(g.wakeDial)
 	}
 }
@@ -99,16 +98,16 @@ func (g *Gossip) memberDown(n *memberlist.Node) {
 	}
 	recorded := g.store.Snapshot().Has(state.SelfID(id))
 	g.mu.Lock()
-	counts := g.track.leave(id, epoch)
-	if p := g.peers[id]; counts && !recorded && g.links[id] == nil && (p == nil || p.heard.IsZero()) {
-		// Members can make up others without end.
-		delete(g.track.members, id)
+	p := g.peers[id]
+	// Members can make up others without end.
+	madeUp := !recorded && g.links[id] == nil && (p == nil || p.heard.IsZero())
+	counts := g.monitor.Leave(id, epoch, madeUp)
+	if counts && madeUp {
 		delete(g.peers, id)
 	}
 	g.mu.Unlock()
 	if counts {
 		g.log.Debug("member down", "node", id, "epoch", epoch)
-		reconcile.Wake(g.wakeLive)
 		reconcile.Wake(g.wakeJoin)
 	}
 }
@@ -244,20 +243,21 @@ func (g *Gossip) rejoin(ctx context.Context, ml *memberlist.Memberlist, began ti
 		g.info(id)
 	}
 	for id, p := range g.peers {
-		n, m := recs[id], g.track.members[id]
-		listed := m != nil && m.up && !m.acked.Before(began)
-		if m != nil && !listed && now.Sub(began) > 2*g.t.retry && g.track.leave(id, m.epoch) {
-			reconcile.Wake(g.wakeLive)
+		n := recs[id]
+		m, known := g.monitor.Member(id)
+		listed := m.Up && !m.Acked.Before(began)
+		if known && !listed && now.Sub(began) > 2*g.t.retry {
+			g.monitor.Leave(id, m.Epoch, false)
 		}
 		var addr netip.AddrPort
 		switch {
-		case id == g.self || n != nil && n.Left || listed || g.track.live[id].State == state.Left:
+		case id == g.self || n != nil && n.Left || listed || g.monitor.Table()[id].State == state.Left:
 		case p.addr.IsValid():
 			addr = netip.AddrPortFrom(p.addr, cmp.Or(p.gossip, DefaultGossipPort))
 		case n != nil:
 			addr = netip.AddrPortFrom(n.Advertise, cmp.Or(n.GossipPort, DefaultGossipPort))
-		case m != nil:
-			addr = netip.AddrPortFrom(m.addr, m.gossipPort)
+		case known:
+			addr = netip.AddrPortFrom(m.Addr, m.GossipPort)
 		}
 		if !addr.IsValid() {
 			continue
@@ -284,127 +284,6 @@ func (g *Gossip) rejoin(ctx context.Context, ml *memberlist.Memberlist, began ti
 		}
 	}
 	return wait
-}
-
-// liveLoop keeps the store's liveness table true.
-func (g *Gossip) liveLoop(ctx context.Context) error {
-	feed := g.store.Subscribe()
-	defer feed.Close()
-	timer := time.NewTimer(0)
-	defer timer.Stop()
-	var last map[state.NodeID]state.Live
-	var questions pace
-	nodes := nodesOf(g.store.Snapshot())
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-timer.C:
-		case <-g.wakeLive:
-		case <-feed.C():
-			changed, all, sn := feed.Take()
-			returns := false
-			for i := 0; !all && i < len(changed); i++ {
-				all = changed[i].ID.Kind == state.KindNode || changed[i].ID.Kind == state.KindEvicted
-				returns = returns || changed[i].ID.Class == state.Owner && g.returns(changed[i].ID.Owner)
-			}
-			switch {
-			case all:
-				nodes = nodesOf(sn)
-				g.closeEvicted()
-				reconcile.Wake(g.wakeDial)
-				reconcile.Wake(g.wakeJoin)
-			case !returns:
-				continue
-			}
-		}
-		timer.Reset(min(g.updateLive(nodes, &last), g.settleDoubts(ctx, &questions)))
-	}
-}
-
-// closeEvicted ends the connections to nodes that were evicted.
-func (g *Gossip) closeEvicted() {
-	for _, l := range g.someLinks() {
-		if r := g.shutOut(l.peer); r != nil {
-			l.close(&RefusedError{r.Code, r.Reason})
-		}
-	}
-}
-
-// returns reports whether the membership shows a node that is in doubt for this one.
-func (g *Gossip) returns(id state.NodeID) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.track.returns(id)
-}
-
-// nodeList is what liveLoop wants of the node records.
-type nodeList struct {
-	known []state.NodeID
-	left  map[state.NodeID]bool
-	names map[state.NodeID]string
-}
-
-func nodesOf(sn *state.Snapshot) *nodeList {
-	l := &nodeList{left: map[state.NodeID]bool{}, names: map[state.NodeID]string{}}
-	for r, n := range state.All[state.Node](sn) {
-		l.known = append(l.known, r.ID.Owner)
-		if n.Left {
-			l.left[r.ID.Owner] = true
-		}
-		l.names[r.ID.Owner] = n.Name
-	}
-	for r := range state.Claims[state.Evicted](sn) {
-		if id := state.NodeID(r.ID.Key); id != sn.Self() {
-			l.left[id] = true
-		}
-	}
-	return l
-}
-
-func (g *Gossip) updateLive(nodes *nodeList, last *map[state.NodeID]state.Live) time.Duration {
-	heard := g.heardOf()
-	g.mu.Lock()
-	wasFrozen := g.track.freeze != nil
-	live, next := g.track.compute(time.Now(), nodes.known, nodes.left, heard)
-	frozen := g.track.freeze != nil
-	for id, l := range g.links {
-		if x, ok := live[id]; ok {
-			x.Addr = l.remote()
-			live[id] = x
-		}
-	}
-	g.mu.Unlock()
-	changed, withdrawn := len(live) != len(*last), false
-	for id, l := range live {
-		old, ok := (*last)[id]
-		if ok && old == l {
-			continue
-		}
-		changed, withdrawn = true, withdrawn || old.Serving && !l.Serving
-		if id != g.self && old.State != l.State {
-			g.log.Info("node "+l.State.String(), "peer", cmp.Or(nodes.names[id], id.Short()), "node", id)
-		} else if ok && old.Serving && !l.Serving {
-			g.log.Warn("node withdrawn from answers and backends", "peer", cmp.Or(nodes.names[id], id.Short()), "node", id,
-				"state", l.State.String())
-		}
-	}
-	if frozen != wasFrozen {
-		if frozen {
-			g.log.Warn("over half of the nodes were lost at once: assuming that this node is cut off, withdrawals " +
-				"are frozen")
-		} else {
-			g.log.Info("withdrawals are no longer frozen")
-		}
-	}
-	if changed {
-		g.store.SetLiveness(live)
-		*last = live
-	}
-	if withdrawn {
-		g.tellStarters()
-	}
-	return next
 }
 
 // lineLog turns memberlist's log lines into debug records.

@@ -143,10 +143,8 @@ func TestRotateUnderLoad(t *testing.T) {
 		began := time.Now()
 		for _, n := range ns {
 			eventually(t, n.name+" has answers to later probes", func() bool {
-				n.mu.Lock()
-				defer n.mu.Unlock()
 				for _, p := range ns {
-					if p != n && !n.track.members[p.id.ID].acked.After(began) {
+					if m, _ := n.monitor.Member(p.id.ID); p != n && !m.Acked.After(began) {
 						return false
 					}
 				}

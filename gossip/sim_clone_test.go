@@ -177,8 +177,9 @@ func TestNodeMoves(t *testing.T) {
 				c := p.g.Cluster()
 				l := p.g.link(n.id.ID)
 				p.g.mu.Lock()
-				info, m, old := p.g.peers[n.id.ID], p.g.track.members[n.id.ID], p.g.targets[was.String()+":7947"]
-				ok := info != nil && info.addr == n.addr && m != nil && m.up && m.addr == n.addr && old == nil
+				m, _ := p.g.monitor.Member(n.id.ID)
+				info, old := p.g.peers[n.id.ID], p.g.targets[was.String()+":7947"]
+				ok := info != nil && info.addr == n.addr && m.Up && m.Addr == n.addr && old == nil
 				p.g.mu.Unlock()
 				rec, _ := state.Lookup[state.Node](p.store.Snapshot(), state.ID{Class: state.Owner, Kind: state.KindNode, Owner: n.id.ID, Key: "self"})
 				if !ok || l == nil || l.hello.Addr != n.addr.String() || rec == nil || rec.Advertise != n.addr || !moved(c.Peers, was, n.addr) {

@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"nodenet/gossip/liveness"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -104,7 +105,7 @@ func (n *simNode) hearsLastVersions(liar *simNode) {
 func (n *simNode) hearsOfDeaths(liar *simNode) {
 	f := &absent{}
 	for _, p := range n.sim.nodes {
-		f.Nodes = append(f.Nodes, absence{Node: p.id.ID, For: 60})
+		f.Nodes = append(f.Nodes, liveness.Absence{Node: p.id.ID, For: 60})
 	}
 	var connected []*simNode
 	for _, p := range n.sim.nodes {
@@ -112,7 +113,7 @@ func (n *simNode) hearsOfDeaths(liar *simNode) {
 			connected = append(connected, p)
 		}
 	}
-	n.g.believe(f)
+	n.g.monitor.Believe(f.Nodes)
 	time.Sleep(10 * time.Millisecond)
 	synctest.Wait()
 	for _, p := range connected {
@@ -269,10 +270,8 @@ func (s *sim) replayed(dead, starts *simNode) (heal func()) {
 	believed := false
 	for range 100 {
 		s.wait(100 * time.Millisecond)
-		starts.g.mu.Lock()
-		m := starts.g.track.members[dead.id.ID]
-		believed = believed || m != nil && m.up
-		starts.g.mu.Unlock()
+		m, _ := starts.g.monitor.Member(dead.id.ID)
+		believed = believed || m.Up
 		if l := starts.sees(dead); l.State.Living() {
 			s.violated("%s takes %s for %s by recorded packets", starts.name, dead.name, l.State)
 			break

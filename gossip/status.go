@@ -49,14 +49,14 @@ func (g *Gossip) Peers() []Peer {
 		}
 		return by[id]
 	}
-	g.mu.Lock()
-	for id, l := range g.track.live {
+	for id, l := range g.monitor.Table() {
 		p := at(id)
 		p.State, p.Since = l.State, l.Since
 		if l.Flapping {
-			p.Hold = g.track.hold(id, time.Now())
+			p.Hold = g.monitor.Hold(id)
 		}
 	}
+	g.mu.Lock()
 	for id, i := range g.peers {
 		p := at(id)
 		p.Name, p.Addr = cmp.Or(i.name, p.Name), i.addr
@@ -107,11 +107,7 @@ type Status struct {
 }
 
 // Frozen reports whether withdrawals are held back.
-func (g *Gossip) Frozen() bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.track.freeze != nil
-}
+func (g *Gossip) Frozen() bool { return g.monitor.Frozen() }
 
 // Status returns the state of the subsystem.
 func (g *Gossip) Status() Status {
@@ -145,7 +141,7 @@ func (g *Gossip) Status() Status {
 	}
 	g.mu.Lock()
 	s.ClusterID, s.Cluster = g.cluster.ID, g.cluster.Name
-	s.Heard, s.Frozen = g.heard, g.track.freeze != nil
+	s.Heard, s.Frozen = g.heard, g.monitor.Frozen()
 	var unreached []string
 	for addr, t := range g.targets {
 		if t.err != "" {

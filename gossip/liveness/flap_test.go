@@ -1,4 +1,4 @@
-package gossip
+package liveness
 
 import (
 	"testing"
@@ -59,7 +59,7 @@ func TestLivenessTable(t *testing.T) {
 		serving  bool
 		flapping bool
 	}
-	up := func(k *tracker, peer state.NodeID, now time.Time) { k.join(peer, member{epoch: 1, acked: now}) }
+	up := func(k *tracker, peer state.NodeID, now time.Time) { k.join(peer, Member{Epoch: 1, Acked: now}) }
 	down := func(k *tracker, peer state.NodeID, now time.Time) { k.leave(peer, 1) }
 	ack := func(k *tracker, peer state.NodeID, now time.Time) { k.ack(peer, 1, now) }
 	tests := map[string][]row{
@@ -108,9 +108,9 @@ func TestLivenessTable(t *testing.T) {
 	}
 	for name, rows := range tests {
 		t.Run(name, func(t *testing.T) {
-			n := ids(t, 3)
+			n := ids(3)
 			peer := n[1]
-			k := signing(newTracker(n[0], defaultTimings, start))
+			k := signing(newTracker(n[0], timings, start))
 			for _, r := range rows {
 				now := start.Add(time.Duration(r.at * float64(time.Second)))
 				if r.do != nil {
@@ -125,7 +125,7 @@ func TestLivenessTable(t *testing.T) {
 				if l := live[peer]; l.State != r.state || l.Serving != r.serving || l.Flapping != r.flapping {
 					t.Errorf("%.1f s, %s: %s, serving %v, flapping %v; want %s, %v, %v", r.at, r.what, l.State, l.Serving, l.Flapping, r.state, r.serving, r.flapping)
 				}
-				if next <= 0 || next > defaultTimings.life() {
+				if next <= 0 || next > timings.Life {
 					t.Errorf("%.1f s, %s: looks again after %s", r.at, r.what, next)
 				}
 			}
@@ -137,12 +137,12 @@ func TestLivenessTable(t *testing.T) {
 func TestOwnOutageIsNoFlapping(t *testing.T) {
 	start := time.Unix(1_700_000_000, 0)
 	for _, size := range []int{2, 3, 5, 9} {
-		n := ids(t, size)
-		k := signing(newTracker(n[0], defaultTimings, start))
+		n := ids(size)
+		k := signing(newTracker(n[0], timings, start))
 		now := start
 		for range 6 {
 			for _, id := range n[1:] {
-				k.join(id, member{epoch: 1, acked: now})
+				k.join(id, Member{Epoch: 1, Acked: now})
 			}
 			k.compute(now, n, nil, nil)
 			now = now.Add(20 * time.Second)
@@ -156,7 +156,7 @@ func TestOwnOutageIsNoFlapping(t *testing.T) {
 			k.compute(now, n, nil, nil)
 		}
 		for _, id := range n[1:] {
-			k.join(id, member{epoch: 1, acked: now})
+			k.join(id, Member{Epoch: 1, Acked: now})
 		}
 		live, _ := k.compute(now, n, nil, nil)
 		held := 0

@@ -1,4 +1,4 @@
-package gossip
+package liveness
 
 import (
 	"math"

@@ -1,22 +1,19 @@
-package gossip
+package liveness
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
-	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 )
 
-func ids(t *testing.T, n int) []state.NodeID {
-	t.Helper()
-	var out []state.NodeID
-	for range n {
-		id, err := identity.New()
-		if err != nil {
-			t.Fatal(err)
-		}
-		out = append(out, id.ID)
+var timings = Timings{Probe: 500 * time.Millisecond, Life: 3 * time.Second, Hold: 3 * time.Second,
+	Grace: 30 * time.Second}
+
+func ids(n int) (out []state.NodeID) {
+	for i := range n {
+		out = append(out, state.NodeID(fmt.Sprintf("node%d", i)))
 	}
 	return out
 }
@@ -43,13 +40,13 @@ func TestRecordedPacketsReviveNobody(t *testing.T) {
 		"it speaks on a stream":               {speaks: true, want: want{state.Alive, true}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			n := ids(t, 2)
-			k, heard, mark := newTracker(n[0], defaultTimings, start), map[state.NodeID]time.Time{}, state.Mark{Epoch: 7, Seq: 3}
+			n := ids(2)
+			k, heard, mark := newTracker(n[0], timings, start), map[state.NodeID]time.Time{}, state.Mark{Epoch: 7, Seq: 3}
 			k.mark, k.base = func(state.NodeID) state.Mark { return mark }, map[state.NodeID]state.Mark{n[1]: mark}
 			if tt.told {
 				k.tell(n[1], start, mark, start)
 			} else {
-				k.join(n[1], member{epoch: 7, acked: start})
+				k.join(n[1], Member{Epoch: 7, Acked: start})
 				k.compute(start, n, nil, nil)
 				k.leave(n[1], 7)
 			}
@@ -60,7 +57,7 @@ func TestRecordedPacketsReviveNobody(t *testing.T) {
 			if tt.newLife {
 				epoch++
 			}
-			k.join(n[1], member{epoch: epoch, acked: now})
+			k.join(n[1], Member{Epoch: epoch, Acked: now})
 			if tt.signs {
 				mark.Seq++
 			}
@@ -85,8 +82,8 @@ type want struct {
 
 func TestUnknownNodeServesUntilOthersWereHeard(t *testing.T) {
 	start := time.Unix(1_700_000_000, 0)
-	n := ids(t, 3)
-	k := signing(newTracker(n[0], defaultTimings, start))
+	n := ids(3)
+	k := signing(newTracker(n[0], timings, start))
 	for _, s := range []struct {
 		at    time.Duration
 		heard bool // of n[2]
@@ -112,13 +109,13 @@ func TestUnknownNodeServesUntilOthersWereHeard(t *testing.T) {
 
 func TestLiveness(t *testing.T) {
 	start := time.Unix(1_700_000_000, 0)
-	n := ids(t, 2)
+	n := ids(2)
 	self, peer := n[0], n[1]
 	var k *tracker
 	var heard time.Time
 	at := func(s float64) time.Time { return start.Add(time.Duration(s * float64(time.Second))) }
 	up := func(epoch uint64, s float64) func() {
-		return func() { k.join(peer, member{epoch: epoch, acked: at(s)}) }
+		return func() { k.join(peer, Member{Epoch: epoch, Acked: at(s)}) }
 	}
 	down := func(epoch uint64) func() { return func() { k.leave(peer, epoch) } }
 	type step struct {
@@ -170,7 +167,7 @@ func TestLiveness(t *testing.T) {
 	}
 	for name, steps := range tests {
 		t.Run(name, func(t *testing.T) {
-			k, heard = signing(newTracker(self, defaultTimings, start)), time.Time{}
+			k, heard = signing(newTracker(self, timings, start)), time.Time{}
 			for _, s := range steps {
 				if s.do != nil {
 					s.do()
@@ -209,10 +206,10 @@ func TestMassDeathFreezesWithdrawals(t *testing.T) {
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			n := ids(t, tt.nodes)
-			k := signing(newTracker(n[0], defaultTimings, start))
+			n := ids(tt.nodes)
+			k := signing(newTracker(n[0], timings, start))
 			for _, id := range n[1:] {
-				k.join(id, member{epoch: 1, acked: start.Add(time.Hour)})
+				k.join(id, Member{Epoch: 1, Acked: start.Add(time.Hour)})
 			}
 			compute := func(s int) map[state.NodeID]state.Live {
 				live, _ := k.compute(start.Add(time.Duration(s)*time.Second), n, nil, nil)
@@ -235,7 +232,7 @@ func TestMassDeathFreezesWithdrawals(t *testing.T) {
 			}
 			// Most come back: whoever does not is withdrawn after all.
 			for i := 1; i < tt.lost; i++ {
-				k.join(n[1+i], member{epoch: 1, acked: start.Add(time.Hour)})
+				k.join(n[1+i], Member{Epoch: 1, Acked: start.Add(time.Hour)})
 			}
 			if live := compute(60); live[n[1]].Serving || !live[n[2]].Serving {
 				t.Errorf("after the return: %+v %+v", live[n[1]], live[n[2]])
@@ -243,10 +240,10 @@ func TestMassDeathFreezesWithdrawals(t *testing.T) {
 		})
 	}
 	t.Run("ends by itself", func(t *testing.T) {
-		n := ids(t, 5)
-		k := signing(newTracker(n[0], defaultTimings, start))
+		n := ids(5)
+		k := signing(newTracker(n[0], timings, start))
 		for _, id := range n[1:] {
-			k.join(id, member{epoch: 1})
+			k.join(id, Member{Epoch: 1})
 		}
 		k.compute(start, n, nil, nil)
 		for _, id := range n[1:] {

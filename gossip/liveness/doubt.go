@@ -1,14 +1,11 @@
-package gossip
+package liveness
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"time"
 
-	"nodenet/gossip/internal/wire"
 	"nodenet/internal/base/backoff"
-	"nodenet/internal/base/reconcile"
 	"nodenet/internal/state"
 )
 
@@ -28,9 +25,6 @@ type doubt struct {
 	dead      bool       // it died, here or for a peer
 	confirmed bool       // by a peer
 }
-
-// methodLiving asks a peer which nodes of a list live.
-const methodLiving = "gossip.living"
 
 // maxTold bounds the dead nodes that peers can name while this node does not have the tables yet.
 const maxTold = 1 << 14
@@ -55,18 +49,6 @@ func (k *tracker) signedSince(id state.NodeID, d doubt) bool {
 	return k.base != nil && m.Compare(d.mark) > 0 && m.Compare(k.base[id]) > 0
 }
 
-// caughtUp notes how far the signed histories are known after the first complete comparison with
-// a peer: from then on, whatever comes beyond that is new.
-func (k *tracker) caughtUp(sn *state.Snapshot) {
-	if k.base != nil {
-		return
-	}
-	k.base = map[state.NodeID]state.Mark{}
-	for _, h := range sn.Heads() {
-		k.base[h.Owner] = h.Mark
-	}
-}
-
 // proven reports whether the membership alone may show that a node lives.
 func (k *tracker) proven(id state.NodeID) bool {
 	d, doubted := k.doubts[id]
@@ -75,7 +57,7 @@ func (k *tracker) proven(id state.NodeID) bool {
 
 // starting reports whether this node may still learn from its peers who is dead.
 func (k *tracker) starting(now time.Time) bool {
-	return k.company.IsZero() || now.Sub(k.company) < k.t.grace
+	return k.company.IsZero() || now.Sub(k.company) < k.t.Grace
 }
 
 // listens reports whether it counts that a peer takes a node for dead. It does until this node
@@ -93,7 +75,7 @@ func (k *tracker) listens(id state.NodeID, now time.Time) bool {
 
 // cutOff reports whether a peer that reports nodes as dead was probably cut off itself: over half of
 // those that are alive for this node are among them.
-func (k *tracker) cutOff(list []absence) bool {
+func (k *tracker) cutOff(list []Absence) bool {
 	alive, lost := 0, 0
 	for _, l := range k.live {
 		if l.State.Living() {
@@ -137,17 +119,11 @@ func (k *tracker) confirm(ids []state.NodeID) {
 // unconfirmed returns the nodes that the membership shows and a peer might confirm.
 func (k *tracker) unconfirmed() (ids []state.NodeID) {
 	for id, d := range k.doubts {
-		if m := k.members[id]; m != nil && m.up && !d.dead && !d.confirmed && k.live[id].State != state.Left {
+		if m := k.members[id]; m != nil && m.Up && !d.dead && !d.confirmed && k.live[id].State != state.Left {
 			ids = append(ids, id)
 		}
 	}
 	return ids
-}
-
-// returns reports whether the membership shows a node that is in doubt.
-func (k *tracker) returns(id state.NodeID) bool {
-	m := k.members[id]
-	return m != nil && m.up && !k.proven(id)
 }
 
 // prune drops what was said of nodes that turned out to be unknown.
@@ -167,68 +143,61 @@ type pace struct {
 
 // settleDoubts asks a peer about the nodes that it may confirm, and returns when to do so
 // again at the latest.
-func (g *Gossip) settleDoubts(ctx context.Context, p *pace) time.Duration {
-	g.mu.Lock()
-	ids := g.track.unconfirmed()
-	g.mu.Unlock()
+func (m *Monitor) settleDoubts(ctx context.Context, p *pace) time.Duration {
+	m.mu.Lock()
+	ids := m.track.unconfirmed()
+	m.mu.Unlock()
 	if len(ids) == 0 {
 		*p = pace{}
-		return g.t.life()
+		return m.o.Timings.Life
 	}
-	least := g.t.sync / 50
+	least := m.o.Timings.Ask / 50
 	if len(ids) != p.nodes {
 		p.nodes, p.pause = len(ids), least
 	}
 	if time.Since(p.asked) >= p.pause {
-		p.asked, p.pause = time.Now(), backoff.Policy{First: least, Most: g.t.sync}.Next(p.pause)
-		g.wg.Go(func() { g.o.Part.Do(func() { g.askLiving(ctx, ids) }) })
+		p.asked, p.pause = time.Now(), backoff.Policy{First: least, Most: m.o.Timings.Ask}.Next(p.pause)
+		m.o.Ask(ctx, ids)
 	}
 	return p.pause
 }
 
-// askLiving asks a random peer about the nodes in doubt.
-func (g *Gossip) askLiving(ctx context.Context, ids []state.NodeID) {
-	links := g.syncingLinks()
-	if len(links) == 0 {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, g.t.life())
-	defer cancel()
-	req, err := wire.Enc.Marshal(ids)
-	if err != nil {
-		panic(err) // only for types that have no encoding
-	}
-	resp, err := links[0].call(ctx, methodLiving, req)
-	if err == nil && resp.Error != "" {
-		err = errors.New(wire.Printable(resp.Error))
-	}
-	var living []state.NodeID
-	if err == nil {
-		err = wire.Dec.Unmarshal(resp.Body, &living)
-	}
-	if err != nil {
-		g.log.Debug("a peer does not say who lives", "peer", links[0].name, "err", err)
-		return
-	}
-	g.mu.Lock()
-	g.track.confirm(living)
-	g.mu.Unlock()
-	reconcile.Wake(g.wakeLive)
+// Confirm takes in that a peer counts nodes as alive.
+func (m *Monitor) Confirm(ids []state.NodeID) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.track.confirm(ids)
+	m.Wake()
 }
 
-// serveLiving answers methodLiving.
-func (g *Gossip) serveLiving(_ context.Context, _ state.NodeID, req []byte) ([]byte, error) {
-	var ids []state.NodeID
-	if err := wire.Dec.Unmarshal(req, &ids); err != nil {
-		return nil, errors.New("not a list of nodes")
+// CaughtUp notes how far the signed histories are known after the first complete comparison with
+// a peer: from then on, whatever comes beyond that is new. Later calls change nothing.
+func (m *Monitor) CaughtUp() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.track.base != nil {
+		return
 	}
-	living := ids[:0]
-	g.mu.Lock()
-	for _, id := range ids {
-		if g.track.live[id].State.Living() {
-			living = append(living, id)
-		}
+	m.track.base = map[state.NodeID]state.Mark{}
+	for _, h := range m.o.Store.Snapshot().Heads() {
+		m.track.base[h.Owner] = h.Mark
 	}
-	g.mu.Unlock()
-	return wire.Enc.Marshal(living)
+}
+
+// Returns reports whether the membership shows a node that is in doubt.
+func (m *Monitor) Returns(id state.NodeID) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	member := m.track.members[id]
+	return member != nil && member.Up && !m.track.proven(id)
+}
+
+// DiedAt returns how far the signed history of a dead node was known when it died; zero: it is not dead.
+func (m *Monitor) DiedAt(id state.NodeID) state.Mark {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if d := m.track.doubts[id]; d.dead {
+		return d.mark
+	}
+	return state.Mark{}
 }

@@ -1,0 +1,189 @@
+// Package liveness decides which nodes live, and keeps the store's liveness table true. It weighs what the membership
+// reports against signs of life on links, signed records, and reports of peers. It opens no socket.
+package liveness
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"net/netip"
+	"sync"
+	"time"
+
+	"nodenet/internal/base/reconcile"
+	"nodenet/internal/state"
+)
+
+// Timings are the durations that the decisions depend on.
+type Timings struct {
+	Probe time.Duration // between the membership's probes
+	Life  time.Duration // for which a frame on a link shows that its sender is there
+	Hold  time.Duration // for which a dead node keeps serving
+	Grace time.Duration // for which a node not seen since our start keeps serving after we met another one
+	Ask   time.Duration // longest pause between questions to peers about who lives
+}
+
+// Options configures a Monitor. All fields are needed. Only Run calls the functions, and never with the Monitor's
+// lock held.
+type Options struct {
+	Store   *state.Store
+	Logger  *slog.Logger
+	Timings Timings
+
+	// Heard returns the last sign of life of each node on a link.
+	Heard func() map[state.NodeID]time.Time
+	// Addrs returns the address from which each connected node speaks.
+	Addrs func() map[state.NodeID]netip.Addr
+	// Ask asks a peer which of some nodes live, without waiting. The answer goes to Confirm.
+	Ask func(context.Context, []state.NodeID)
+	// NodesChanged is called after a change in the records of nodes or evictions.
+	NodesChanged func()
+	// Withdrawn is called after a node has stopped serving.
+	Withdrawn func()
+}
+
+// Monitor is one node's view of who lives. It is safe for concurrent use. Its lock is the innermost one: callers may
+// hold their own.
+type Monitor struct {
+	o    Options
+	wake chan struct{}
+
+	mu    sync.Mutex
+	track *tracker
+}
+
+// New returns a Monitor that knows of no node yet.
+func New(o Options) *Monitor {
+	m := &Monitor{o: o, wake: make(chan struct{}, 1), track: newTracker(o.Store.Self(), o.Timings, time.Now())}
+	m.track.mark = func(id state.NodeID) state.Mark { return o.Store.Snapshot().Head(id).Mark }
+	return m
+}
+
+// Wake makes Run look again, for example because a link began or ended. The methods that change something do it
+// themselves.
+func (m *Monitor) Wake() { reconcile.Wake(m.wake) }
+
+// Table returns the liveness of all nodes, this one included, as last computed. It is not to be changed.
+func (m *Monitor) Table() map[state.NodeID]state.Live {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.track.live
+}
+
+// Frozen reports whether withdrawals are held back after a mass loss.
+func (m *Monitor) Frozen() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.track.freeze != nil
+}
+
+// Hold returns how much longer services prefer other nodes to a flapping one.
+func (m *Monitor) Hold(id state.NodeID) time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.track.hold(id, time.Now())
+}
+
+// Run keeps the store's liveness table true until ctx ends.
+func (m *Monitor) Run(ctx context.Context) error {
+	feed := m.o.Store.Subscribe()
+	defer feed.Close()
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	var last map[state.NodeID]state.Live
+	var questions pace
+	nodes := nodesOf(m.o.Store.Snapshot())
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-timer.C:
+		case <-m.wake:
+		case <-feed.C():
+			changed, all, sn := feed.Take()
+			returns := false
+			for i := 0; !all && i < len(changed); i++ {
+				all = changed[i].ID.Kind == state.KindNode || changed[i].ID.Kind == state.KindEvicted
+				returns = returns || changed[i].ID.Class == state.Owner && m.Returns(changed[i].ID.Owner)
+			}
+			switch {
+			case all:
+				nodes = nodesOf(sn)
+				m.o.NodesChanged()
+			case !returns:
+				continue
+			}
+		}
+		timer.Reset(min(m.update(nodes, &last), m.settleDoubts(ctx, &questions)))
+	}
+}
+
+// nodeList is what Run wants of the node records.
+type nodeList struct {
+	known []state.NodeID
+	left  map[state.NodeID]bool
+	names map[state.NodeID]string
+}
+
+func nodesOf(sn *state.Snapshot) *nodeList {
+	l := &nodeList{left: map[state.NodeID]bool{}, names: map[state.NodeID]string{}}
+	for r, n := range state.All[state.Node](sn) {
+		l.known = append(l.known, r.ID.Owner)
+		if n.Left {
+			l.left[r.ID.Owner] = true
+		}
+		l.names[r.ID.Owner] = n.Name
+	}
+	for r := range state.Claims[state.Evicted](sn) {
+		if id := state.NodeID(r.ID.Key); id != sn.Self() {
+			l.left[id] = true
+		}
+	}
+	return l
+}
+
+// update computes and publishes the liveness, and returns when to do so again at the latest.
+func (m *Monitor) update(nodes *nodeList, last *map[state.NodeID]state.Live) time.Duration {
+	heard := m.o.Heard()
+	m.mu.Lock()
+	wasFrozen := m.track.freeze != nil
+	live, next := m.track.compute(time.Now(), nodes.known, nodes.left, heard)
+	frozen := m.track.freeze != nil
+	m.mu.Unlock()
+	for id, addr := range m.o.Addrs() {
+		if x, ok := live[id]; ok {
+			x.Addr = addr
+			live[id] = x
+		}
+	}
+	changed, withdrawn := len(live) != len(*last), false
+	for id, l := range live {
+		old, ok := (*last)[id]
+		if ok && old == l {
+			continue
+		}
+		changed, withdrawn = true, withdrawn || old.Serving && !l.Serving
+		if id != m.track.self && old.State != l.State {
+			m.o.Logger.Info("node "+l.State.String(), "peer", cmp.Or(nodes.names[id], id.Short()), "node", id)
+		} else if ok && old.Serving && !l.Serving {
+			m.o.Logger.Warn("node withdrawn from answers and backends", "peer", cmp.Or(nodes.names[id], id.Short()),
+				"node", id, "state", l.State.String())
+		}
+	}
+	if frozen != wasFrozen {
+		if frozen {
+			m.o.Logger.Warn("over half of the nodes were lost at once: assuming that this node is cut off, withdrawals " +
+				"are frozen")
+		} else {
+			m.o.Logger.Info("withdrawals are no longer frozen")
+		}
+	}
+	if changed {
+		m.o.Store.SetLiveness(live)
+		*last = live
+	}
+	if withdrawn {
+		m.o.Withdrawn()
+	}
+	return next
+}
