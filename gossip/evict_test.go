@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"nodenet/gossip/identity"
+	"nodenet/gossip/jointoken"
 	"nodenet/gossip/rotation"
 	"nodenet/internal/state"
 )
@@ -38,7 +39,7 @@ func TestEvictedNodeStaysOut(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		tk, _ := ParseToken(token)
+		tk, _ := jointoken.Parse(token)
 		cert, err := c.id.SelfSigned()
 		if err != nil {
 			t.Fatal(err)

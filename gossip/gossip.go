@@ -42,6 +42,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"nodenet/gossip/identity"
+	"nodenet/gossip/jointoken"
 	"nodenet/gossip/liveness"
 	"nodenet/gossip/rotation"
 	"nodenet/internal/state"
@@ -75,7 +76,7 @@ type Gossip struct {
 	rep      replica
 	encoded  encoded
 	met      *metrics
-	tokens   *tokens
+	tokens   *jointoken.Issuer
 
 	early    *gate
 	handlers chan struct{}
@@ -158,7 +159,7 @@ func New(o Options) (*Gossip, error) {
 	}
 	g.monitor = g.newMonitor()
 	g.rep.tables, g.rep.budget, g.rep.fresh = o.Store, o.budget, g.fresh
-	if g.tokens, err = loadTokens(o.StateDir); err != nil {
+	if g.tokens, err = jointoken.Open(o.StateDir, o.Store, g.now); err != nil {
 		// Losing them costs a new token, not starting costs the node.
 		g.log.Error("join tokens issued so far are void", "err", err)
 	}

@@ -18,6 +18,7 @@ import (
 
 	"nodenet/gossip/identity"
 	"nodenet/gossip/internal/wire"
+	"nodenet/gossip/jointoken"
 	"nodenet/internal/state"
 )
 
@@ -42,7 +43,7 @@ func Join(ctx context.Context, token string, dir, secretPath string, log *slog.L
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
-	t, err := ParseToken(token)
+	t, err := jointoken.Parse(token)
 	if err != nil {
 		return nil, err
 	}
@@ -85,7 +86,7 @@ func Join(ctx context.Context, token string, dir, secretPath string, log *slog.L
 }
 
 // joinable refuses to overwrite another cluster's state.
-func joinable(t *Token, dir, secretPath string) error {
+func joinable(t *jointoken.Token, dir, secretPath string) error {
 	c, err := identity.LoadCluster(dir)
 	switch {
 	case err == nil && c.ID != "" && c.ID != t.ClusterID:
@@ -108,7 +109,7 @@ func joinable(t *Token, dir, secretPath string) error {
 // redeemAny redeems a token at the first seed that answers, and returns this host's address on
 // the connection too. It calls all, each a moment after the one before it: nobody knows which of
 // the issuer's addresses can be reached from here, and one that cannot takes long to say so.
-func redeemAny(ctx context.Context, n *network, t *Token, cert tls.Certificate, self state.NodeID) (*grant, netip.Addr, error) {
+func redeemAny(ctx context.Context, n *network, t *jointoken.Token, cert tls.Certificate, self state.NodeID) (*grant, netip.Addr, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // ends the other calls
 	type call struct {
@@ -161,7 +162,7 @@ func callSeed(ctx context.Context, n *network, addr string, cert tls.Certificate
 }
 
 // redeem asks the node at the other end.
-func redeem(conn *tls.Conn, t *Token) (*grant, error) {
+func redeem(conn *tls.Conn, t *jointoken.Token) (*grant, error) {
 	name, _ := os.Hostname()
 	cs := conn.ConnectionState()
 	exporter, err := cs.ExportKeyingMaterial(exporterLabel, nil, 32)
@@ -183,8 +184,8 @@ func redeem(conn *tls.Conn, t *Token) (*grant, error) {
 	if _, err := identity.VerifyPeer(cs, ed25519.PublicKey(ch.CA)); err != nil {
 		return nil, fmt.Errorf("the node there is not of the cluster: %w", err)
 	}
-	key := codeKey(t.Code)
-	if err := writeFrame(conn, &proof{MAC: codeMAC(key, exporter, "joiner")}); err != nil {
+	key := jointoken.CodeKey(t.Code)
+	if err := writeFrame(conn, &proof{MAC: jointoken.CodeMAC(key, exporter, "joiner")}); err != nil {
 		return nil, err
 	}
 	g, err := expect[*grant](conn)
@@ -193,7 +194,7 @@ func redeem(conn *tls.Conn, t *Token) (*grant, error) {
 	}
 	err = identity.CheckSecret(g.Secret)
 	switch {
-	case !hmac.Equal(g.MAC, codeMAC(key, exporter, "issuer")):
+	case !hmac.Equal(g.MAC, jointoken.CodeMAC(key, exporter, "issuer")):
 		return nil, errors.New("the node there does not know the token's code")
 	case g.ClusterID != t.ClusterID:
 		return nil, fmt.Errorf("the node there belongs to %s", label(wire.Printable(g.Cluster), wire.Printable(g.ClusterID)))
@@ -267,14 +268,14 @@ func (g *Gossip) admit(conn *tls.Conn, remote netip.Addr) (string, *refuse) {
 		return name, no("the token is for %s, %s belongs to %s", label("", wire.Printable(h.ClusterID)),
 			g.o.Name, label(c.Name, c.ID))
 	}
-	tok, err := g.tokens.find(h.Code)
+	tok, err := g.tokens.Find(h.Code)
 	if err != nil {
 		return name, no("%s: %v", g.o.Name, err)
 	}
 	if r := g.awaitTables(&tok); r != nil {
 		return name, r
 	}
-	if _, err := tok.usable(g.store.Snapshot(), g.now()); err != nil {
+	if _, err := tok.Usable(g.store.Snapshot(), g.now()); err != nil {
 		return name, no("%s: %v", g.o.Name, err)
 	}
 	cs := conn.ConnectionState()
@@ -300,18 +301,18 @@ func (g *Gossip) admit(conn *tls.Conn, remote netip.Addr) (string, *refuse) {
 	if err != nil {
 		return name, no("the joiner gave up: %v", err)
 	}
-	if !hmac.Equal(p.MAC, codeMAC(tok.Key, exporter, "joiner")) {
+	if !hmac.Equal(p.MAC, jointoken.CodeMAC(tok.Key, exporter, "joiner")) {
 		return name, no("the token's code is wrong: copy the whole line that `nodectl token` printed")
 	}
 	by := name
 	if id, err := identity.PeerID(cs); err == nil {
 		by = fmt.Sprintf("%s (node %s, %s)", cmp.Or(name, "unnamed"), id.Short(), remote)
 	}
-	if err := g.useToken(&tok, by); err != nil {
+	if err := g.tokens.Use(&tok, by); err != nil {
 		return name, no("%s: %v", g.o.Name, err)
 	}
 	err = writeFrame(conn, &grant{
-		MAC: codeMAC(tok.Key, exporter, "issuer"), Secret: held.All()[i],
+		MAC: jointoken.CodeMAC(tok.Key, exporter, "issuer"), Secret: held.All()[i],
 		ClusterID: c.ID, Cluster: c.Name, RingID: c.RingID, Seeds: g.seeds(own(conn)),
 		Primary: held.Primary, Next: held.Next, Previous: held.Previous,
 	})
@@ -324,10 +325,10 @@ func (g *Gossip) admit(conn *tls.Conn, remote netip.Addr) (string, *refuse) {
 
 // awaitTables waits until the tables can tell whether a token was used. If it is from the disk, which may be
 // a backup, only a peer knows.
-func (g *Gossip) awaitTables(tok *issued) *refuse {
+func (g *Gossip) awaitTables(tok *jointoken.Issued) *refuse {
 	known, advice := g.current, "cannot ask its peers whether the token was used: try again in a few seconds, or "+
 		"make a new one with `nodectl token`"
-	if tok.sinceStart {
+	if tok.SinceStart {
 		known, advice = g.synced, "has no connection to its peers yet: try again in a few seconds"
 	}
 	select {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"nodenet/gossip/identity"
+	"nodenet/gossip/jointoken"
 	"nodenet/gossip/rotation"
 	"nodenet/internal/state"
 )
@@ -238,7 +239,7 @@ func TestRotateWithoutOne(t *testing.T) {
 		if err != nil || !slices.Equal(r.Skipped, []string{"node3"}) && r.Step != rotation.StepDone {
 			t.Fatalf("forced: %v, %+v", err, r)
 		}
-		tk, _ := ParseToken(token)
+		tk, _ := jointoken.Parse(token)
 		if _, _, err := redeemAny(t.Context(), &a.opts.net, tk, c.keeper.Held().Cert, c.id.ID); err == nil || !strings.Contains(err.Error(), "rotated away") {
 			t.Errorf("a token of before: %v", err)
 		}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"nodenet/gossip/identity"
+	"nodenet/gossip/jointoken"
 	"nodenet/internal/state"
 )
 
@@ -58,11 +59,11 @@ func TestJoinToken(t *testing.T) {
 	if strings.ContainsAny(token, " \n\"'\\$") || !strings.HasPrefix(token, "nn1.") {
 		t.Errorf("token %q does not survive a shell", token)
 	}
-	list, err := os.ReadFile(filepath.Join(a.dir, tokenFile))
+	list, err := os.ReadFile(filepath.Join(a.dir, "tokens.json"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	tk, err := ParseToken(token)
+	tk, err := jointoken.Parse(token)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,7 +96,7 @@ func TestJoinToken(t *testing.T) {
 		t.Errorf("second use: %v", err)
 	}
 	revoked, _, _ := a.IssueToken(time.Minute, 1)
-	tk, _ = ParseToken(revoked)
+	tk, _ = jointoken.Parse(revoked)
 	a.write(state.Del(state.Cluster, state.KindToken, state.TokenID(tk.ID).Key))
 	if _, _, _, err = join(t, revoked); err == nil || !strings.Contains(err.Error(), "was revoked") {
 		t.Errorf("after it was revoked: %v", err)
@@ -113,16 +114,16 @@ func TestJoinToken(t *testing.T) {
 
 	// The rest of what can be wrong with a token.
 	token, _, _ = a.IssueToken(0, 1)
-	good, _ := ParseToken(token)
+	good, _ := jointoken.Parse(token)
 	for name, tt := range map[string]struct {
-		edit func(*Token)
+		edit func(*jointoken.Token)
 		want string
 	}{
-		"wrong code":    {func(t *Token) { t.Code = make([]byte, 16) }, "code is wrong"},
-		"unknown":       {func(t *Token) { t.ID = make([]byte, 8) }, "did not issue"},
-		"other cluster": {func(t *Token) { t.ClusterID = "elsewhere" }, "the token is for cluster elsewhere"},
-		"other secret":  {func(t *Token) { t.CA = identity.CAHash(identity.CAOf(identity.NewSecret())) }, "another cluster's secret"},
-		"nobody there":  {func(t *Token) { t.Seeds = []string{fmt.Sprintf("127.%d.%d.99", netA, l.b)} }, "refused"},
+		"wrong code":    {func(t *jointoken.Token) { t.Code = make([]byte, 16) }, "code is wrong"},
+		"unknown":       {func(t *jointoken.Token) { t.ID = make([]byte, 8) }, "did not issue"},
+		"other cluster": {func(t *jointoken.Token) { t.ClusterID = "elsewhere" }, "the token is for cluster elsewhere"},
+		"other secret":  {func(t *jointoken.Token) { t.CA = identity.CAHash(identity.CAOf(identity.NewSecret())) }, "another cluster's secret"},
+		"nobody there":  {func(t *jointoken.Token) { t.Seeds = []string{fmt.Sprintf("127.%d.%d.99", netA, l.b)} }, "refused"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bad := *good
@@ -179,7 +180,7 @@ func TestTokenAddresses(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	tk, err := ParseToken(token)
+	tk, err := jointoken.Parse(token)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -259,7 +260,7 @@ func TestStrangersLeaveTokensAlone(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	bad, err := ParseToken(token)
+	bad, err := jointoken.Parse(token)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -274,71 +275,6 @@ func TestStrangersLeaveTokensAlone(t *testing.T) {
 	}
 }
 
-func TestIssueTokenLimits(t *testing.T) {
-	l := newLab(t)
-	a := l.node("node1", nodeOpts{cluster: identity.NewCluster(""), secret: identity.NewSecret()})
-	if _, _, err := a.IssueToken(-time.Second, 1); err == nil {
-		t.Error("a negative lifetime is accepted")
-	}
-	if _, _, err := a.IssueToken(maxTTL+1, 1); err == nil {
-		t.Error("a lifetime of over 30 days is accepted")
-	}
-	for range maxTokens {
-		if err := a.tokens.add(issued{ID: []byte{1}, Expires: time.Now().Unix() + 9}, time.Now()); err != nil {
-			t.Fatal(err)
-		}
-		a.tokens.path = "" // one write is enough
-	}
-	if _, _, err := a.IssueToken(0, 1); err == nil {
-		t.Error("the list grows without bound")
-	}
-	if _, _, err := a.IssueToken(0, 1); err == nil {
-		t.Error("the list grows without bound")
-	}
-}
-
-func TestParseToken(t *testing.T) {
-	good := Token{Seeds: []string{"192.0.2.1:7947"}, ClusterID: "c", CA: make([]byte, 32), ID: make([]byte, 8), Code: make([]byte, 16), Expires: 5}
-	if got, err := ParseToken(" " + good.String() + "\n"); err != nil || got.Expires != 5 {
-		t.Errorf("good token: %v", err)
-	}
-	noSeeds := good
-	noSeeds.Seeds = nil
-	for name, tt := range map[string]struct{ token, want string }{
-		"empty":       {"", "begin"},
-		"prose":       {"hello", "begin"},
-		"cut off":     {good.String()[:30], "damaged"},
-		"bad letters": {"nn1.!!!", "damaged"},
-		"too long":    {"nn1." + strings.Repeat("A", 1<<20), "too long"},
-		"no seeds":    {noSeeds.String(), "no address"},
-		"empty map":   {"nn1.oA", "no address"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			if _, err := ParseToken(tt.token); err == nil || !strings.Contains(err.Error(), tt.want) {
-				t.Errorf("error %v, want %q in it", err, tt.want)
-			}
-		})
-	}
-}
-
-func FuzzToken(f *testing.F) {
-	f.Add((&Token{Seeds: []string{"192.0.2.1:7947"}, ClusterID: "c", CA: make([]byte, 32), ID: make([]byte, 8), Code: make([]byte, 16)}).String())
-	f.Add("nn1.oA")
-	f.Fuzz(func(t *testing.T, s string) {
-		tk, err := ParseToken(s)
-		if err != nil {
-			return
-		}
-		again, err := ParseToken(tk.String())
-		if err != nil {
-			t.Fatalf("its own form is refused: %v", err)
-		}
-		if again.ClusterID != tk.ClusterID || !bytes.Equal(again.Code, tk.Code) {
-			t.Fatal("changed on the way")
-		}
-	})
-}
-
 // A token for several nodes admits that many, also if more ask at once, and records each of them.
 func TestTokenWithSeveralUses(t *testing.T) {
 	a := newLab(t).node("node1", nodeOpts{cluster: identity.NewCluster("prod"), secret: identity.NewSecret()})
@@ -348,7 +284,7 @@ func TestTokenWithSeveralUses(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		parsed, _ := ParseToken(token)
+		parsed, _ := jointoken.Parse(token)
 		return token, state.TokenID(parsed.ID)
 	}
 

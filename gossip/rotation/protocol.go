@@ -144,7 +144,7 @@ func (k *Keeper) Ask(ctx context.Context, to state.NodeID, q Request) (*Answer, 
 // Proves asks a node to prove that it holds a secret.
 func (k *Keeper) Proves(ctx context.Context, id state.NodeID, secret []byte) (bool, error) {
 	nonce := make([]byte, 16)
-	rand.Read(nonce) // never fails, see crypto/rand
+	_, _ = rand.Read(nonce) // never fails, see crypto/rand
 	a, err := k.Ask(ctx, id, Request{Op: OpProve, Print: identity.Fingerprint(secret), Nonce: nonce})
 	if err != nil {
 		return false, err

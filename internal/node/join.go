@@ -7,6 +7,7 @@ import (
 
 	"nodenet/gossip"
 	"nodenet/gossip/identity"
+	"nodenet/gossip/jointoken"
 	"nodenet/internal/base/systemd"
 	"nodenet/internal/statedir"
 )
@@ -17,7 +18,7 @@ const unit = "nodenet.service"
 // starts. If systemd runs the daemon of this state directory, Join stops it, and starts it again even if the
 // token is refused.
 func Join(ctx context.Context, o Options, token string) (*Membership, error) {
-	t, err := gossip.ParseToken(token)
+	t, err := jointoken.Parse(token)
 	if err != nil {
 		return nil, err
 	}

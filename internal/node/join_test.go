@@ -7,13 +7,13 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/gossip"
+	"nodenet/gossip/jointoken"
 	"nodenet/internal/statedir"
 )
 
 // Join stops the unit only if that runs the daemon of its state directory, and starts it again after a failure.
 func TestJoinStopsOnlyItsOwnDaemon(t *testing.T) {
-	token := (&gossip.Token{Seeds: []string{"127.0.0.1:0"}, ClusterID: "other", CA: make([]byte, 32), ID: make([]byte, 8),
+	token := (&jointoken.Token{Seeds: []string{"127.0.0.1:0"}, ClusterID: "other", CA: make([]byte, 32), ID: make([]byte, 8),
 		Code: make([]byte, 16)}).String()
 	for _, tt := range []struct {
 		name, token string

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"nodenet/api"
-	"nodenet/gossip"
+	"nodenet/gossip/jointoken"
 	"nodenet/internal/compat/oldapi"
 	"nodenet/internal/control"
 	"nodenet/internal/controller/leases"
@@ -164,7 +164,7 @@ func (n *Node) token(ctx context.Context, q api.TokenRequest) (*api.Token, error
 	if err != nil {
 		return nil, err
 	}
-	p, err := gossip.ParseToken(t)
+	p, err := jointoken.Parse(t)
 	if err != nil {
 		return nil, err
 	}
