@@ -109,7 +109,8 @@ func joinable(t *jointoken.Token, dir, secretPath string) error {
 // redeemAny redeems a token at the first seed that answers, and returns this host's address on
 // the connection too. It calls all, each a moment after the one before it: nobody knows which of
 // the issuer's addresses can be reached from here, and one that cannot takes long to say so.
-func redeemAny(ctx context.Context, n *network, t *jointoken.Token, cert tls.Certificate, self state.NodeID) (*grant, netip.Addr, error) {
+func redeemAny(ctx context.Context, n *network, t *jointoken.Token, cert tls.Certificate,
+	self state.NodeID) (*grant, netip.Addr, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // ends the other calls
 	type call struct {
@@ -197,7 +198,8 @@ func redeem(conn *tls.Conn, t *jointoken.Token) (*grant, error) {
 	case !hmac.Equal(g.MAC, jointoken.CodeMAC(key, exporter, "issuer")):
 		return nil, errors.New("the node there does not know the token's code")
 	case g.ClusterID != t.ClusterID:
-		return nil, fmt.Errorf("the node there belongs to %s", label(wire.Printable(g.Cluster), wire.Printable(g.ClusterID)))
+		return nil, fmt.Errorf("the node there belongs to %s",
+			label(wire.Printable(g.Cluster), wire.Printable(g.ClusterID)))
 	case err != nil:
 		return nil, err
 	case !identity.SameCA(identity.CAOf(g.Secret), t.CA):

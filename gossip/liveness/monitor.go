@@ -172,8 +172,8 @@ func (m *Monitor) update(nodes *nodeList, last *map[state.NodeID]state.Live) tim
 	}
 	if frozen != wasFrozen {
 		if frozen {
-			m.o.Logger.Warn("over half of the nodes were lost at once: assuming that this node is cut off, withdrawals " +
-				"are frozen")
+			m.o.Logger.Warn("over half of the nodes were lost at once: assuming that this node is cut off, " +
+				"withdrawals are frozen")
 		} else {
 			m.o.Logger.Info("withdrawals are no longer frozen")
 		}

@@ -72,7 +72,8 @@ func (k *Keeper) follow(ctx context.Context) {
 // peer (add); an empty Op: nothing. Only what was decided is followed: that a
 // new secret is held says nothing yet.
 func lagging(r identity.Keyring, peer *Answer) Request {
-	primary, next, prev := identity.Fingerprint(r.Primary), identity.Fingerprint(r.Next), identity.Fingerprint(r.Previous)
+	primary, next := identity.Fingerprint(r.Primary), identity.Fingerprint(r.Next)
+	prev := identity.Fingerprint(r.Previous)
 	switch {
 	case next != "" && peer.Primary == next:
 		return Request{Op: OpUse, Print: next}

@@ -177,8 +177,8 @@ func (k *Keeper) change(step func(identity.Keyring) (identity.Keyring, error)) e
 	if err := k.install(r); err != nil {
 		return err
 	}
-	k.log.Info("cluster secret", "uses", identity.Fingerprint(r.Primary), "next", identity.Fingerprint(r.Next), "previous",
-		identity.Fingerprint(r.Previous))
+	k.log.Info("cluster secret", "uses", identity.Fingerprint(r.Primary), "next", identity.Fingerprint(r.Next),
+		"previous", identity.Fingerprint(r.Previous))
 	reconcile.Wake(k.wake)
 	return nil
 }

@@ -84,11 +84,15 @@ func (k *Keeper) Serve(_ context.Context, from state.NodeID, req []byte) ([]byte
 		if identity.Fingerprint(q.Secret) != q.Print || q.Print == "" {
 			return nil, errors.New("the secret is not the one that its fingerprint says")
 		}
-		err = k.change(func(r identity.Keyring) (identity.Keyring, error) { return r.Take(q.Secret, q.Order, from == k.self) })
+		err = k.change(func(r identity.Keyring) (identity.Keyring, error) {
+			return r.Take(q.Secret, q.Order, from == k.self)
+		})
 	case OpUse:
 		err = k.change(func(r identity.Keyring) (identity.Keyring, error) { return r.Use(q.Print) })
 	case OpRetire:
-		err = k.change(func(r identity.Keyring) (identity.Keyring, error) { return r.Retire(q.Print, q.OldCA, k.o.Now()) })
+		err = k.change(func(r identity.Keyring) (identity.Keyring, error) {
+			return r.Retire(q.Print, q.OldCA, k.o.Now())
+		})
 	case OpAbort:
 		err = k.change(func(r identity.Keyring) (identity.Keyring, error) { return r.Abort(q.Print) })
 	default:
@@ -109,8 +113,8 @@ func (k *Keeper) Serve(_ context.Context, from state.NodeID, req []byte) ([]byte
 // heldSecrets describes what this node holds.
 func (k *Keeper) heldSecrets() *Answer {
 	r := k.Held().Keyring
-	a := &Answer{Primary: identity.Fingerprint(r.Primary), Next: identity.Fingerprint(r.Next), Previous: identity.Fingerprint(r.Previous),
-		Own: r.Own, Order: r.Order}
+	a := &Answer{Primary: identity.Fingerprint(r.Primary), Next: identity.Fingerprint(r.Next),
+		Previous: identity.Fingerprint(r.Previous), Own: r.Own, Order: r.Order}
 	for _, x := range r.Retired {
 		a.Retired = append(a.Retired, identity.CAPrint(x.CA))
 	}

@@ -75,7 +75,8 @@ type NodeSecrets struct {
 // take notes what the node answered.
 func (n *NodeSecrets) take(a *Answer) {
 	n.Answered = true
-	n.Primary, n.Next, n.Previous, n.Note = wire.Printable(a.Primary), wire.Printable(a.Next), wire.Printable(a.Previous), wire.Printable(a.Note)
+	n.Primary, n.Next = wire.Printable(a.Primary), wire.Printable(a.Next)
+	n.Previous, n.Note = wire.Printable(a.Previous), wire.Printable(a.Note)
 	n.retired, n.prevCA, n.own, n.order = a.Retired, a.PrevCA, a.Own, a.Order
 }
 
