@@ -27,7 +27,7 @@ func FuzzCalls(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, method byte, body []byte) {
 		n := newTestNode(t)
-		handlers := n.handlers()
+		handlers := n.parts.handlers()
 		methods := slices.Sorted(maps.Keys(handlers))
 		before := n.Store.Snapshot()
 		resp, err := handlers[methods[int(method)%len(methods)]](t.Context(), otherNode(1), body)

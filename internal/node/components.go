@@ -133,7 +133,7 @@ func (n *Node) openGossip(secret []byte, reg *prometheus.Registry) (err error) {
 		Identity: n.identity, Cluster: n.cluster, Secret: secret, SecretFile: n.Config.Cluster.Secret, StateDir: n.dir,
 		Store: n.Store, Name: n.Config.Node.Name, Advertise: n.host.now().Advertise, Bind: bind,
 		GossipPort: n.Config.Cluster.GossipPort, SyncPort: n.Config.Cluster.SyncPort, Join: n.Config.Cluster.Join,
-		Handlers: n.handlers(), Logger: n.Log.With("part", "gossip"), Registry: reg, Part: n.parts.of("gossip"),
+		Handlers: n.parts.handlers(), Logger: n.Log.With("part", "gossip"), Registry: reg, Part: n.parts.of("gossip"),
 		Reachable: func() []netip.Addr { return n.host.now().Reachable },
 		Elsewhere: func() {
 			_ = n.host.look() // the status shows an error

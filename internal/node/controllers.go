@@ -17,7 +17,6 @@ import (
 	"nodenet/gossip"
 	"nodenet/ingress/webroutes"
 	"nodenet/internal/base/hostaddr"
-	"nodenet/internal/controller"
 	"nodenet/internal/controller/attach"
 	"nodenet/internal/controller/declare"
 	"nodenet/internal/controller/lans"
@@ -139,21 +138,8 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		Others:    []func() []api.Check{n.ports.Checks},
 		Resolvers: resolvers,
 	})
+	n.parts.list = n.list()
 	return nil
-}
-
-// handlers answer requests of other nodes.
-func (n *Node) handlers() map[string]gossip.Handler {
-	out := map[string]gossip.Handler{}
-	for _, m := range []map[string]controller.Handler{
-		n.space.Handlers(), n.members.Handlers(), n.services.Handlers(), n.policies.Handlers(),
-		n.paths.Handlers(), n.networks.Handlers(), n.explainer.Handlers(), n.docker.Handlers(),
-	} {
-		for method, h := range m {
-			out[method] = h
-		}
-	}
-	return out
 }
 
 // record is this node's own record.

@@ -68,7 +68,7 @@ func TestPanicOfOneComponent(t *testing.T) {
 	n.parts.of("drains").Do(func() { panic("oops") })
 	n.sync.apply(n.Store.Snapshot())
 	red := map[string]bool{}
-	for _, s := range n.subsystems(n.Store.Snapshot().View()) {
+	for _, s := range n.parts.status(n.Store.Snapshot().View()) {
 		if strings.Contains(s.Error, "oops") && !s.OK && s.Fix != "" {
 			red[s.Name] = true
 		}

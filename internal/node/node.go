@@ -7,7 +7,7 @@
 //	                                    └──► controllers: space, services, health, attachments …
 //
 // Components and controllers never see one another; what one needs of another is
-// passed in here.
+// passed in here. Node.list has a row for each of them.
 package node
 
 import (
@@ -20,6 +20,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -199,7 +200,7 @@ func (n *Node) openEnv() {
 	n.Peers, n.Part = latePeers{n}, n.parts.of("api")
 	n.RingID = func() string { return n.gossip.Cluster().RingID }
 	n.Now, n.Declared = n.clock.Now, make(chan struct{})
-	n.Applied, n.Wait = n.appliedByAll, n.waitForAll
+	n.Applied, n.Wait = n.parts.applied, n.parts.wait
 }
 
 // latePeers is gossip for those that are made before it.
@@ -237,47 +238,6 @@ var ErrLeft = statedir.ErrLeft
 // and has run longer: see gossip.ErrClone.
 var ErrClone = gossip.ErrClone
 
-// tasks are the long-running parts of the daemon.
-func (n *Node) tasks(srv *control.Server) []task {
-	return []task{
-		{"gossip", n.afterSaved(n.gossip.Run), true},
-		{"overlay", n.overlay.Run, true},
-		{"lb", n.lb.Run, true},
-		{"announce", n.announce.Run, true},
-		{"lans", n.lans.Run, false},
-		{"dns", n.dns.Run, true},
-		{"dhcp", n.dhcp.Run, true},
-		{"ingress", n.ingress.Run, true},
-		{"certificates", n.certs.Run, false},
-		{"certificate orders", n.certs.RunOrders, false},
-		{"ingress labels", n.webRoutes.RunLabels, false},
-		{"paths", n.paths.Run, false},
-		{"sync", n.sync.run, false},
-		{"declare", n.declarer.Run, false},
-		{"networks", n.networks.Run, false},
-		{"space", n.space.Run, false},
-		{"yield", n.space.RunYield, false},
-		{"restored", n.space.RunRestored, false},
-		{"vips", n.services.RunVIPs, false},
-		{"drains", n.services.RunDrains, false},
-		{"labels", n.services.RunLabels, false},
-		{"shadows", n.services.RunShadows, false},
-		{"health", n.health.Run, false},
-		{"new backends", n.health.RunNewBackends, false},
-		{"health ports", n.health.RunPorts, false},
-		{"ports", n.ports.Run, false},
-		{"attachments", n.attachments.Run, false},
-		{"routes of containers", n.attachments.RunRoutes, false},
-		{"docker", n.docker.Run, true},
-		{"podman", n.podman.Run, true},
-		{"nomad", n.nomad.Run, true},
-		{"versions", n.versions.Run, false},
-		{"tombstones", n.members.Run, false},
-		{"api", srv.Run, true},
-		{"notify", n.runNotify, false},
-	}
-}
-
 func (n *Node) run(ctx context.Context) error {
 	srv, err := control.Listen(n.Config.Node.Socket, n.routes(), n.Log)
 	if err != nil {
@@ -288,7 +248,10 @@ func (n *Node) run(ctx context.Context) error {
 	work, stop := n.finishing(ctx)
 	defer stop()
 	g, ctx := errgroup.WithContext(work)
-	for _, t := range n.tasks(srv) {
+	for _, t := range append(slices.Clip(n.parts.list), part{name: "api", run: srv.Run, once: true}) {
+		if t.run == nil {
+			continue
+		}
 		g.Go(func() error {
 			if err := n.parts.run(ctx, t); err != nil && ctx.Err() == nil {
 				return fmt.Errorf("%s: %w", t.name, err)

@@ -5,19 +5,22 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"math"
 	"slices"
 	"strings"
 	"sync"
 
 	"nodenet/api"
+	"nodenet/gossip"
 	"nodenet/internal/base/supervise"
+	"nodenet/internal/state"
 )
 
-// parts are the components and tasks of the daemon, each of which may panic
-// without ending the others. The zero value is ready once log is set; it is
-// safe for concurrent use.
+// parts are the components and controllers of the daemon, each of which may panic without ending the others. It is
+// safe for concurrent use once log and list are set.
 type parts struct {
-	log *slog.Logger
+	log  *slog.Logger
+	list []part // see Node.list
 
 	mu     sync.Mutex
 	byName map[string]*supervise.Part
@@ -36,24 +39,78 @@ func (p *parts) of(name string) *supervise.Part {
 	return p.byName[name]
 }
 
-// task is one long-running part of the daemon.
-type task struct {
-	name string
-	run  func(context.Context) error
-	once bool // run starts its own loop again, and must not be called twice
-}
-
-// run runs a task under watch. One that cannot be started again leaves the
+// run runs a part under watch. One that cannot be started again leaves the
 // others running without it.
-func (p *parts) run(ctx context.Context, t task) (err error) {
-	part := p.of(t.name)
+func (p *parts) run(ctx context.Context, t part) (err error) {
+	watch := p.of(t.name)
 	if !t.once {
-		return part.Loop(ctx, t.run)
+		return watch.Loop(ctx, t.run)
 	}
-	if !part.Do(func() { err = t.run(ctx) }) {
+	if !watch.Do(func() { err = t.run(ctx) }) {
 		<-ctx.Done()
 	}
 	return err
+}
+
+// set hands a new state to each part. If one panics, the others still get it.
+func (p *parts) set(in *input) {
+	for _, t := range p.list {
+		if t.set != nil {
+			p.of(t.name).Do(func() { t.set(in) })
+		}
+	}
+}
+
+// applied returns the revision that all parts hold which report one.
+func (p *parts) applied() uint64 {
+	rev := uint64(math.MaxUint64)
+	for _, t := range p.list {
+		if t.applied != nil {
+			rev = min(rev, t.applied())
+		}
+	}
+	return rev
+}
+
+// wait returns once all parts that commands wait for hold a revision, or with ctx's error.
+func (p *parts) wait(ctx context.Context, rev uint64) error {
+	for _, t := range p.list {
+		if t.wait == nil {
+			continue
+		}
+		if err := t.wait(ctx, rev); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// handlers answer requests of other nodes.
+func (p *parts) handlers() map[string]gossip.Handler {
+	out := map[string]gossip.Handler{}
+	for _, t := range p.list {
+		if t.handlers == nil {
+			continue
+		}
+		for method, h := range t.handlers() {
+			out[method] = h
+		}
+	}
+	return out
+}
+
+// status returns the lines of `nodectl status`.
+func (p *parts) status(v *state.View) (lines []api.SubsystemStatus) {
+	for _, t := range p.list {
+		if t.status == nil {
+			continue
+		}
+		if s, ok := t.status(v); ok {
+			s.Name, s.Desired = cmp.Or(s.Name, t.name), v.Rev
+			lines = append(lines, s)
+		}
+	}
+	return p.troubles(lines, v.Rev)
 }
 
 const fixPanic = "please report it with the stack in the daemon's log; if it comes back, restart the daemon"
@@ -64,8 +121,8 @@ func (p *parts) troubles(list []api.SubsystemStatus, rev uint64) []api.Subsystem
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	shown := len(list)
-	for name, part := range p.byName {
-		text := part.Trouble()
+	for name, watch := range p.byName {
+		text := watch.Trouble()
 		if text == "" {
 			continue
 		}

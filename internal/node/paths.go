@@ -56,6 +56,13 @@ func (n *Node) openPaths(reg *prometheus.Registry) {
 	})
 }
 
+// setPaths gives the prober its ways. Nodes of release 91ffd3da answer no probes.
+func (n *Node) setPaths(in *input) {
+	ways := waysOf(in.view, in.host, &in.plan)
+	n.paths.Set(min(in.host.UnderlayMTU, 65535),
+		slices.DeleteFunc(ways, func(w probe.Way) bool { return n.gossip.IsFormat1(w.Node) }))
+}
+
 // whyDropped makes the function that finds out why this host drops packets of other nodes.
 func (n *Node) whyDropped() func(port uint16, from netip.Addr) (cause, fix string) {
 	var mu sync.Mutex

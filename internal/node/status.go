@@ -10,7 +10,6 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/controller/members"
-	"nodenet/internal/controller/names"
 	"nodenet/internal/controller/space"
 	"nodenet/internal/state"
 	"nodenet/ipam"
@@ -36,7 +35,7 @@ func (n *Node) status(context.Context) (*api.Status, error) {
 	for i := range v.Networks {
 		s.Networks = append(s.Networks, n.networkStatus(sn, v, &v.Networks[i]))
 	}
-	s.Subsystems = n.subsystems(v)
+	s.Subsystems = n.parts.status(v)
 	s.Invalid = invalidRecords(v)
 	s.Conflicts = slices.Concat(s.Conflicts, n.health.Faults(), n.certs.Faults(), n.webRoutes.Conflicts())
 	for _, c := range n.space.Conflicts(sn, v) {
@@ -87,54 +86,36 @@ func (n *Node) networkStatus(sn *state.Snapshot, v *state.View, nw *state.Networ
 	return out
 }
 
-func (n *Node) subsystems(v *state.View) []api.SubsystemStatus {
-	line := func(name string, s api.SubsystemStatus) api.SubsystemStatus {
-		return api.SubsystemStatus{Name: name, OK: s.OK, Desired: v.Rev, Applied: s.Applied, Detail: s.Detail,
-			Error: s.Error, Fix: s.Fix}
+func (n *Node) gossipStatus(v *state.View) (api.SubsystemStatus, bool) {
+	s := n.gossip.Status().SubsystemStatus
+	s.Applied = v.Rev
+	return s, true
+}
+
+func (n *Node) announceStatus(*state.View) (api.SubsystemStatus, bool) {
+	s := n.announce.Status()
+	return s, len(n.announce.Addresses()) > 0 || s.Error != ""
+}
+
+// horizonStatus reports that the store gave up a tombstone horizon in the future.
+func (n *Node) horizonStatus(v *state.View) (api.SubsystemStatus, bool) {
+	r := n.Store.HorizonReset()
+	if r == nil {
+		return api.SubsystemStatus{}, false
 	}
-	g := n.gossip.Status()
-	parts := []api.SubsystemStatus{
-		line("dns", n.dns.Status().SubsystemStatus), line("lb", n.lb.Status()), line("overlay", n.overlay.Status()),
-		line("dhcp", n.dhcp.Status()),
-		{Name: "gossip", OK: g.OK, Desired: v.Rev, Applied: v.Rev, Detail: g.Detail, Error: g.Error, Fix: g.Fix},
+	return api.SubsystemStatus{OK: true, Applied: v.Rev, Detail: fmt.Sprintf(
+		"this node's clock was wrong: the tombstone horizon, in the future at %s, was given up at %s",
+		r.Was.Time().UTC().Format(time.RFC3339), r.At.UTC().Format(time.RFC3339))}, true
+}
+
+// saveStatus reports that the store cannot write to the disk.
+func (n *Node) saveStatus(v *state.View) (api.SubsystemStatus, bool) {
+	err := n.Store.SaveError()
+	if err == nil {
+		return api.SubsystemStatus{}, false
 	}
-	add := func(s api.SubsystemStatus, ok bool) {
-		if ok {
-			parts = append(parts, s)
-		}
-	}
-	add(n.host.status(v.Rev))
-	add(n.paths.Status(v.Rev))
-	add(n.ports.Status(v.Rev))
-	add(n.attachments.Status(v.Rev))
-	add(overlapStatus(n.overlay.Overlaps(), v.Rev))
-	if a := n.announce.Status(); len(n.announce.Addresses()) > 0 || a.Error != "" {
-		parts = append(parts, line("announce", a))
-	}
-	if s, ok := n.ingress.Status(); ok {
-		parts = append(parts, line("ingress", s))
-	}
-	if s, ok := n.docker.Status(); ok {
-		parts = append(parts, line("docker", s))
-	}
-	add(n.podman.Status(v.Rev))
-	add(n.nomad.Status(v.Rev))
-	add(names.Status(v))
-	add(n.versions.Status(v))
-	if r := n.Store.HorizonReset(); r != nil {
-		parts = append(parts, api.SubsystemStatus{
-			Name: "state", OK: true, Desired: v.Rev, Applied: v.Rev,
-			Detail: fmt.Sprintf("this node's clock was wrong: the tombstone horizon, in the future at %s, was given "+
-				"up at %s",
-				r.Was.Time().UTC().Format(time.RFC3339), r.At.UTC().Format(time.RFC3339)),
-		})
-	}
-	if err := n.Store.SaveError(); err != nil {
-		parts = append(parts, api.SubsystemStatus{
-			Name: "state", Desired: v.Rev, Applied: v.Rev,
-			Error: "the last write failed, nothing new can be accepted: " + err.Error(),
-			Fix:   "make room in " + n.dir + " and see that its disk is writable; the next change tries again",
-		})
-	}
-	return n.parts.troubles(parts, v.Rev)
+	return api.SubsystemStatus{Applied: v.Rev,
+		Error: "the last write failed, nothing new can be accepted: " + err.Error(),
+		Fix:   "make room in " + n.dir + " and see that its disk is writable; the next change tries again",
+	}, true
 }

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"nodenet/internal/base/hostaddr"
-	"nodenet/internal/diag/probe"
 	"nodenet/internal/state"
 	"nodenet/overlay"
 )
@@ -85,45 +84,20 @@ func (s *syncer) applyLocal() {
 	s.apply(s.Store.Snapshot())
 }
 
+// input is what components derive their desired state from.
+type input struct {
+	snapshot *state.Snapshot
+	view     *state.View
+	host     overlay.Local
+	plan     overlay.Plan
+}
+
 func (s *syncer) apply(sn *state.Snapshot) {
-	v := sn.View()
-	l := s.host.now()
+	v, l := sn.View(), s.host.now()
 	l.PathMTU = s.paths.MTUs()
-	for _, p := range []struct {
-		name string
-		set  func()
-	}{
-		{"overlay", func() { s.plan = overlay.Derive(v, l); s.overlay.Set(s.plan) }},
-		{"lb", func() { s.lb.Set(v, s.lbLocal(sn, l)) }},
-		{"announce", func() { s.announce.Set(v) }},
-		{"dns", func() { s.dns.Set(v, dnsAddrs(v, l, s.plan)) }},
-		{"ingress", func() { s.ingress.Set(v) }},
-		{"docker", func() { s.docker.Set(v) }},
-		{"dhcp", func() { s.dhcp.Set(v.Rev, s.scopes(v)) }},
-		{"paths", func() { s.paths.Set(min(l.UnderlayMTU, 65535), s.probed(waysOf(v, l, &s.plan))) }},
-	} {
-		s.parts.of(p.name).Do(p.set) // what one cannot derive, the others still get
-	}
-}
-
-// probed leaves out the ways to nodes of release 91ffd3da, which answer no probes.
-func (s *syncer) probed(ways []probe.Way) []probe.Way {
-	return slices.DeleteFunc(ways, func(w probe.Way) bool { return s.gossip.IsFormat1(w.Node) })
-}
-
-// appliedByAll is the revision that overlay, balancer and DNS all hold.
-func (n *Node) appliedByAll() uint64 {
-	return min(n.overlay.Status().Applied, n.lb.Status().Applied, n.dns.Status().Applied)
-}
-
-// waitForAll returns once they, and the routes for web requests, hold a revision, or with ctx's error.
-func (n *Node) waitForAll(ctx context.Context, rev uint64) error {
-	for _, wait := range []func(context.Context, uint64) error{n.overlay.Wait, n.lb.Wait, n.dns.Wait, n.ingress.Wait} {
-		if err := wait(ctx, rev); err != nil {
-			return err
-		}
-	}
-	return nil
+	// The overlay comes first, because the others need its plan.
+	s.parts.of("overlay").Do(func() { s.plan = overlay.Derive(v, l); s.overlay.Set(s.plan) })
+	s.parts.set(&input{snapshot: sn, view: v, host: l, plan: s.plan})
 }
 
 // ready reports whether the node serves: its own records are written and the
