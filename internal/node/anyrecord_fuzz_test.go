@@ -26,6 +26,7 @@ import (
 	"nodenet/gossip/identity"
 	"nodenet/ingress"
 	"nodenet/internal/controller/leases"
+	"nodenet/internal/diag/inventory"
 	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/lb"
@@ -130,7 +131,7 @@ func (n *Node) lookAtAll(t *testing.T, log *record) {
 	answer := func(_ any, err error) { errs = append(errs, err) }
 	answer(n.status(t.Context()))
 	answer(n.space.ListConflicts(t.Context()))
-	endpoints(v, nil)
+	inventory.Endpoints(v, nil)
 	answer(n.policies.List(t.Context()))
 	leases.List(sn)
 	if err := errors.Join(errs...); err != nil {

@@ -2,17 +2,12 @@ package node
 
 import (
 	"context"
-	"encoding/hex"
-	"errors"
-	"fmt"
 	"log/slog"
 	"net/netip"
 	"os"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"nodenet/api"
 	"nodenet/config"
 	"nodenet/dhcp"
 	"nodenet/dns"
@@ -24,10 +19,9 @@ import (
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/compat/oldmetrics"
+	"nodenet/internal/controller/leases"
 	"nodenet/internal/controller/publish/sockets"
 	"nodenet/internal/diag/probe"
-	"nodenet/internal/state"
-	"nodenet/ipam"
 	"nodenet/lb"
 	"nodenet/lb/announce"
 	"nodenet/overlay"
@@ -146,32 +140,11 @@ func (n *Node) openGossip(secret []byte, reg *prometheus.Registry) (err error) {
 	return err
 }
 
-// openLeases makes the table of DHCP leases, which take their addresses from ipam.
+// openLeases makes the table of DHCP leases.
 func (n *Node) openLeases() {
-	n.leases = dhcp.NewLeaseTable(n.Store, n.allocateLease)
-	n.leases.Now = n.Now
-	n.leases.Settle = func(ctx context.Context, rev uint64) { // the bridge drops what a client sends before
-		ctx, cancel := context.WithTimeout(ctx, time.Second)
-		defer cancel()
-		_ = n.lb.Wait(ctx, rev)
-	}
-	// How much is left of the opened blocks of a network, and of the next one.
-	n.leases.Free = func(network string) float64 {
-		sn := n.Store.Snapshot()
-		nw, ok := n.Network(sn, network)
-		if !ok {
-			return 0
-		}
-		used, total, err := ipam.InUse(sn, n.Self, n.RingID(), *nw, time.Now())
-		if err != nil || total == 0 {
-			return 0
-		}
-		ops, _ := n.alloc.Ahead(sn, n.Self, n.RingID(), *nw)
-		for _, op := range ops {
-			total += ipam.Size(op.Value.(state.Block).Prefix)
-		}
-		return 1 - float64(used)/float64(total)
-	}
+	pool := leases.Pool{Env: n.Env, Alloc: n.alloc, Admitted: n.lb.Wait,
+		MayAllocate: func() error { return n.space.MayAllocate() }} // controllers are opened later
+	n.leases = pool.Table()
 }
 
 // newCerts makes the certificates of web services.
@@ -185,52 +158,6 @@ func (n *Node) newCerts() *certs.Certs {
 			}
 			return out
 		}})
-}
-
-// allocateLease chooses an address for a DHCP client.
-func (n *Node) allocateLease(sn *state.Snapshot, network string, c dhcp.Client,
-	reserved func(netip.Addr) bool) (dhcp.Allocation, error) {
-	if err := n.space.MayAllocate(); err != nil {
-		return dhcp.Allocation{}, err
-	}
-	nw, ok := n.Network(sn, network)
-	if !ok {
-		return dhcp.Allocation{}, fmt.Errorf("network %s is not declared on this node", network)
-	}
-	g, ops, err := n.alloc.Allocate(sn, n.Self, ipam.Request{
-		Network: *nw, RingID: n.RingID(), ID: ipam.LeaseClient(c.MAC.String()), Name: c.Hostname, MAC: c.MAC.String(),
-		ClientID: hex.EncodeToString(c.ID), Want: c.Requested, Now: n.Now(), Held: reserved,
-	})
-	if err != nil && c.Requested.IsValid() {
-		// A server may give another address than the requested one (RFC 2131 §4.3.1).
-		c.Requested = netip.Addr{}
-		return n.allocateLease(sn, network, c, reserved)
-	}
-	if errors.Is(err, ipam.ErrExhausted) || errors.Is(err, ipam.ErrNeedSpace) {
-		err = fmt.Errorf("%w: %w", dhcp.ErrExhausted, err)
-	}
-	return dhcp.Allocation{Addr: g.Addr, Subnet: dhcp.Subnet{Prefix: g.Prefix, Router: g.Gateway}, Ops: ops}, err
-}
-
-// announced returns for each external address which node answers for it.
-func (n *Node) announced() map[netip.Addr]api.Announcement {
-	out := map[netip.Addr]api.Announcement{}
-	if n.announce == nil { // tests without a network
-		return out
-	}
-	v := n.Store.Snapshot().View()
-	for _, a := range n.announce.Addresses() {
-		x := api.Announcement{Addr: a.Addr, Node: a.Name, Here: a.Mine, State: a.State, Device: a.Link,
-			Problem: a.Trouble()}
-		if a.Mine && a.MAC != (announce.MAC{}) {
-			x.MAC = a.MAC.String()
-		}
-		if a.To != "" {
-			x.To = v.NodeName(a.To)
-		}
-		out[a.Addr] = x
-	}
-	return out
 }
 
 // stopAnswering takes back what the kernel answers for by itself, when the

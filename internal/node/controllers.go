@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
 	"iter"
 	"net/netip"
 	"os"
@@ -33,6 +32,7 @@ import (
 	"nodenet/internal/controller/versions"
 	"nodenet/internal/diag/doctor"
 	"nodenet/internal/diag/explain"
+	"nodenet/internal/diag/inventory"
 	"nodenet/internal/runtime/docker"
 	"nodenet/internal/runtime/nomad"
 	"nodenet/internal/state"
@@ -70,21 +70,27 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	n.sync.Node = n
 	advertise := func() netip.Addr { return n.host.now().Advertise }
 	n.space = space.New(space.Options{
-		Env: n.Env, Alloc: n.alloc, Dir: n.dir, Restored: restored, Route: n.routeTo,
+		Env: n.Env, Alloc: n.alloc, Dir: n.dir, Restored: restored,
+		Route:   func(network string, a netip.Addr) string { return inventory.RouteTo(n.overlay.Routes(), network, a) },
 		Goodbye: func(ctx context.Context) error { return n.gossip.Leave(ctx) },
 	})
 	n.versions = &versions.Versions{Env: n.Env}
 	n.members = members.New(members.Options{Env: n.Env, Gossip: func() members.Gossip { return n.gossip },
 		TombstoneAge: tombstoneAge})
 	n.networks = network.New(n.Env)
-	resolvers := func(v *state.View) []netip.Addr { l := n.host.now(); return dnsAddrs(v, l, overlay.Derive(v, l)) }
+	resolvers := func(v *state.View) []netip.Addr {
+		l := n.host.now()
+		return names.Resolvers(v, l, overlay.Derive(v, l))
+	}
 	n.ports = publish.New(publish.Options{
 		Env: n.Env, Sockets: sockets.Kernel{}, NoSCTP: func() bool { return !lb.TracksSCTP() },
 		Binds: true, Resolvers: resolvers,
 	})
 	n.services = service.New(service.Options{
-		Env: n.Env, Space: n.space, Ports: n.ports, Announced: n.announced,
-		Flows: translated, Requests: n.ingress.Requests,
+		Env: n.Env, Space: n.space, Ports: n.ports, Flows: translated, Requests: n.ingress.Requests,
+		Announced: func() map[netip.Addr]api.Announcement {
+			return inventory.Announcements(n.Store.Snapshot().View(), n.announce.Addresses())
+		},
 	})
 	env := n.Env
 	env.Log = n.Log.With("part", "health")
@@ -166,22 +172,4 @@ func translated() (iter.Seq[service.Flow], error) {
 			}
 		}
 	}, err
-}
-
-// routeTo describes this node's route to an address of a network.
-func (n *Node) routeTo(network string, a netip.Addr) string {
-	text := ""
-	for _, r := range n.overlay.Routes() {
-		if r.Network != network || !r.Prefix.Contains(a) {
-			continue
-		}
-		text = fmt.Sprintf("%s via %s dev %s", r.Prefix, r.Via, r.Device)
-		if r.NextHop.IsValid() {
-			text = fmt.Sprintf("%s via %s %s dev %s", r.Prefix, r.Via, r.NextHop, r.Device)
-		}
-		if !r.InKernel {
-			text += ", MISSING in the kernel"
-		}
-	}
-	return text
 }

@@ -5,6 +5,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/controller"
+	"nodenet/internal/controller/leases"
 	"nodenet/internal/controller/names"
 	"nodenet/internal/state"
 )
@@ -32,16 +33,18 @@ type statusFunc func(*state.View) (api.SubsystemStatus, bool)
 func (n *Node) list() []part {
 	return []part{
 		{name: "dns", run: n.dns.Run, once: true, wait: n.dns.Wait,
-			set:     func(in *input) { n.dns.Set(in.view, dnsAddrs(in.view, in.host, in.plan)) },
+			set:     func(in *input) { n.dns.Set(in.view, names.Resolvers(in.view, in.host, in.plan)) },
 			applied: func() uint64 { return n.dns.Status().Applied },
 			status:  shown(func() api.SubsystemStatus { return n.dns.Status().SubsystemStatus })},
 		{name: "lb", run: n.lb.Run, once: true, wait: n.lb.Wait, status: shown(n.lb.Status),
-			set:     func(in *input) { n.lb.Set(in.view, n.sync.lbLocal(in.snapshot, in.host)) },
+			set:     n.setLB,
 			applied: func() uint64 { return n.lb.Status().Applied }},
 		{name: "overlay", run: n.overlay.Run, once: true, wait: n.overlay.Wait, status: shown(n.overlay.Status),
 			applied: func() uint64 { return n.overlay.Status().Applied }}, // it gets its plan first, see syncer.apply
 		{name: "dhcp", run: n.dhcp.Run, once: true, status: shown(n.dhcp.Status),
-			set: func(in *input) { n.dhcp.Set(in.view.Rev, n.sync.scopes(in.view)) }},
+			set: func(in *input) {
+				n.dhcp.Set(in.view.Rev, leases.Scopes(in.view, n.Config, in.host.Advertise, n.overlay.MTU))
+			}},
 		{name: "gossip", once: true, status: n.gossipStatus,
 			run: n.afterSaved(func(ctx context.Context) error { return n.gossip.Run(ctx) })},
 		{name: "address", status: atRevision(n.host.status)},

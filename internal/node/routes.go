@@ -15,6 +15,7 @@ import (
 	"nodenet/internal/control"
 	"nodenet/internal/controller/leases"
 	"nodenet/internal/controller/snapshot"
+	"nodenet/internal/diag/inventory"
 	"nodenet/internal/state"
 	"nodenet/internal/statedir"
 	"nodenet/spec"
@@ -27,22 +28,25 @@ func (n *Node) routes() control.Routes {
 		"GET " + api.PathStatus: control.Get(n.status),
 		"GET " + api.PathDoctor: control.Get(n.doctor.Run),
 		"GET " + api.PathEndpoints: look(n, func(sn *state.Snapshot) []api.Endpoint {
-			return endpoints(sn.View(),
-				n.overlay.Guests())
+			return inventory.Endpoints(sn.View(), n.overlay.Guests())
 		}),
 		"GET " + api.PathRoutes: look(n, func(sn *state.Snapshot) []api.Route {
-			return routes(sn.View(), n.overlay.Routes())
+			return inventory.Routes(sn.View(), n.overlay.Routes())
 		}),
-		"GET " + api.PathTrail:       guard("ask other nodes", control.Query(n.explainer.Trail)),
-		"GET " + api.PathLinks:       control.Get(n.links),
-		"GET " + api.PathFDB:         control.Get(n.fdb),
+		"GET " + api.PathTrail: guard("ask other nodes", control.Query(n.explainer.Trail)),
+		"GET " + api.PathLinks: control.Get(func(context.Context) ([]api.Link, error) {
+			return inventory.Links(n.Store.Snapshot().View(), n.overlay)
+		}),
+		"GET " + api.PathFDB: control.Get(func(context.Context) ([]api.FDBEntry, error) {
+			return inventory.FDB(n.Store.Snapshot().View(), n.overlay)
+		}),
 		"GET " + api.PathLeases:      look(n, leases.List),
 		"DELETE " + api.PathLeases:   control.Delete((&leases.Leases{Env: n.Env}).End),
 		"GET " + api.PathReserved:    look(n, leases.Reserved),
 		"POST " + api.PathReserved:   control.Post((&leases.Leases{Env: n.Env}).Reserve),
 		"DELETE " + api.PathReserved: control.Delete((&leases.Leases{Env: n.Env}).Unreserve),
 		"POST " + api.PathConfirm:    control.Post(n.confirm),
-		"GET " + api.PathNetworks:    look(n, networkList),
+		"GET " + api.PathNetworks:    look(n, inventory.Networks),
 		"POST " + api.PathNetworks:   control.Post(n.networks.Add),
 		"DELETE " + api.PathNetworks: control.Delete(n.networks.Remove),
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/internal/controller/declare"
 	"nodenet/internal/controller/members"
 	"nodenet/internal/controller/space"
 	"nodenet/internal/state"
@@ -36,7 +37,7 @@ func (n *Node) status(context.Context) (*api.Status, error) {
 		s.Networks = append(s.Networks, n.networkStatus(sn, v, &v.Networks[i]))
 	}
 	s.Subsystems = n.parts.status(v)
-	s.Invalid = invalidRecords(v)
+	s.Invalid = declare.InvalidRecords(v)
 	s.Conflicts = slices.Concat(s.Conflicts, n.health.Faults(), n.certs.Faults(), n.webRoutes.Conflicts())
 	for _, c := range n.space.Conflicts(sn, v) {
 		s.Conflicts = append(s.Conflicts, space.ConflictText(&c))

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"nodenet/internal/base/hostaddr"
+	"nodenet/internal/controller/leases"
+	"nodenet/internal/controller/rules"
 	"nodenet/internal/state"
 	"nodenet/overlay"
 )
@@ -98,6 +100,14 @@ func (s *syncer) apply(sn *state.Snapshot) {
 	// The overlay comes first, because the others need its plan.
 	s.parts.of("overlay").Do(func() { s.plan = overlay.Derive(v, l); s.overlay.Set(s.plan) })
 	s.parts.set(&input{snapshot: sn, view: v, host: l, plan: s.plan})
+}
+
+// setLB gives the balancer the view and the facts of this host.
+func (n *Node) setLB(in *input) {
+	n.lb.Set(in.view, n.rules.Local(in.view, rules.Host{
+		Local: in.host, Plan: &in.plan, Addrs: n.sync.hostAddrs, Overlaps: n.sync.overlaps,
+		Guests: n.overlay.Guests(), Reserved: leases.Reserved(in.snapshot),
+	}))
 }
 
 // ready reports whether the node serves: its own records are written and the

@@ -32,11 +32,11 @@ var (
 // traffic guards the hosts: a round tries several ways at a time.
 var traffic sync.Mutex
 
-// host is one end of the network, with the Prober that runs there.
-type host struct {
+// fakeHost is one end of the network, with the Prober that runs there.
+type fakeHost struct {
 	*Prober
 	id     state.NodeID
-	peer   *host
+	peer   *fakeHost
 	deaf   bool // to what comes to the port of its tunnel
 	mtu    int  // largest packet that gets from here to the peer
 	every  int  // loses each nth small probe to the peer; 0: none
@@ -50,13 +50,17 @@ type host struct {
 	source bool // the network drops packets with addresses of workloads
 }
 
-func (h *host) open(context.Context) (func(), error) { return func() {}, nil }
-func (h *host) set(map[key]Way)                      {}
-func (h *host) received(state.NodeID) uint32         { traffic.Lock(); defer traffic.Unlock(); return h.got }
-func (h *host) counts(state.NodeID) counts           { traffic.Lock(); defer traffic.Unlock(); return h.sent }
-func (h *host) knock(*Way)                           { h.volley(context.Background(), nil, 0) }
+func (h *fakeHost) open(context.Context) (func(), error) { return func() {}, nil }
+func (h *fakeHost) set(map[key]Way)                      {}
+func (h *fakeHost) received(state.NodeID) uint32 {
+	traffic.Lock()
+	defer traffic.Unlock()
+	return h.got
+}
+func (h *fakeHost) counts(state.NodeID) counts { traffic.Lock(); defer traffic.Unlock(); return h.sent }
+func (h *fakeHost) knock(*Way)                 { h.volley(context.Background(), nil, 0) }
 
-func (h *host) volley(_ context.Context, w *Way, sizes ...int) (a answers) {
+func (h *fakeHost) volley(_ context.Context, w *Way, sizes ...int) (a answers) {
 	all := true
 	traffic.Lock()
 	for _, size := range sizes {
@@ -92,7 +96,7 @@ func (h *host) volley(_ context.Context, w *Way, sizes ...int) (a answers) {
 }
 
 // Call implements controller.Peers.
-func (h *host) Call(ctx context.Context, _ state.NodeID, method string, req []byte) ([]byte, error) {
+func (h *fakeHost) Call(ctx context.Context, _ state.NodeID, method string, req []byte) ([]byte, error) {
 	switch {
 	case h.stream != "":
 		return nil, errDown
@@ -101,10 +105,10 @@ func (h *host) Call(ctx context.Context, _ state.NodeID, method string, req []by
 	}
 	return h.peer.Handlers()[method](ctx, h.id, req)
 }
-func (h *host) Synced() <-chan struct{} { return nil }
+func (h *fakeHost) Synced() <-chan struct{} { return nil }
 
-func newHost(id state.NodeID, changed func()) *host {
-	h := &host{id: id, mtu: 1500}
+func newHost(id state.NodeID, changed func()) *fakeHost {
+	h := &fakeHost{id: id, mtu: 1500}
 	h.Prober = New(Options{
 		Self: id, Peers: h, SyncPort: 7947, Log: slog.New(slog.DiscardHandler), Registry: prometheus.NewRegistry(),
 		Changed: changed, wire: h, Refused: func(err error) bool { return errors.Is(err, errRefuse) },
@@ -129,39 +133,39 @@ func newHost(id state.NodeID, changed func()) *host {
 func TestFindings(t *testing.T) {
 	for _, c := range []struct {
 		name     string
-		with     func(a, b *host)
+		with     func(a, b *fakeHost)
 		plain    bool   // routes instead of a tunnel
 		problem  string // at A, towards B
 		fix      string
 		mtu      int // 0: 1500
 		problemB string
 	}{
-		{name: "all is well", with: func(a, b *host) {}},
-		{name: "B's firewall drops the tunnel's port", with: func(a, b *host) { b.deaf, b.chain = true, "inet fw in" },
+		{name: "all is well", with: func(a, b *fakeHost) {}},
+		{name: "B's firewall drops the tunnel's port", with: func(a, b *fakeHost) { b.deaf, b.chain = true, "inet fw in" },
 			problem: "packets to its port 4789/udp do not arrive there: chain inet fw in drops them", fix: "on b: open inet fw in",
 			problemB: "its packets to port 4789/udp do not arrive here: chain inet fw in drops them"},
-		{name: "something between drops it one way", with: func(a, b *host) { a.deaf = true },
+		{name: "something between drops it one way", with: func(a, b *fakeHost) { a.deaf = true },
 			problem: "its packets to port 4789/udp do not arrive here", fix: "let 4789/udp from 192.0.2.2 in on this node",
 			problemB: "packets to its port 4789/udp do not arrive there"},
-		{name: "both ways", with: func(a, b *host) { a.deaf, b.deaf = true, true },
+		{name: "both ways", with: func(a, b *fakeHost) { a.deaf, b.deaf = true, true },
 			problem: "do not arrive there; its packets to port 4789/udp do not arrive here", fix: "on b: let 4789/udp from 192.0.2.1 in",
 			problemB: "do not arrive there; its packets"},
-		{name: "no stream", with: func(a, b *host) { a.stream, b.stream = "dial tcp 192.0.2.2:7947: i/o timeout", "x" },
+		{name: "no stream", with: func(a, b *fakeHost) { a.stream, b.stream = "dial tcp 192.0.2.2:7947: i/o timeout", "x" },
 			problem: "no connection to its port 7947/tcp (i/o timeout)", fix: "open 7947/tcp between 192.0.2.1 and 192.0.2.2",
 			problemB: "no connection to its port 7947/tcp (x)"},
-		{name: "neither stream nor tunnel", with: func(a, b *host) { a.stream, b.stream, a.deaf = "x", "x", true },
+		{name: "neither stream nor tunnel", with: func(a, b *fakeHost) { a.stream, b.stream, a.deaf = "x", "x", true },
 			problem: "no answer from its port 4789/udp", fix: "open 4789/udp between", problemB: "no answer from its port 4789/udp"},
-		{name: "a narrow path", with: func(a, b *host) { a.mtu = 1400 }, mtu: 1400},
-		{name: "a narrower one", with: func(a, b *host) { a.mtu = 1237 }, mtu: 1237},
-		{name: "loss", with: func(a, b *host) { a.every = 4 }, problem: "% of the packets to it are lost", fix: "ip -s link"},
-		{name: "translated addresses", with: func(a, b *host) { b.odd, b.deaf = netip.MustParseAddr("203.0.113.5"), true },
+		{name: "a narrow path", with: func(a, b *fakeHost) { a.mtu = 1400 }, mtu: 1400},
+		{name: "a narrower one", with: func(a, b *fakeHost) { a.mtu = 1237 }, mtu: 1237},
+		{name: "loss", with: func(a, b *fakeHost) { a.every = 4 }, problem: "% of the packets to it are lost", fix: "ip -s link"},
+		{name: "translated addresses", with: func(a, b *fakeHost) { b.odd, b.deaf = netip.MustParseAddr("203.0.113.5"), true },
 			problem: "it gives 192.0.2.2 as its address, but its connections come from 203.0.113.5",
 			fix:     "on b: write `advertise 203.0.113.5`", problemB: "this node gives 192.0.2.2 as its address, but its connections come from"},
-		{name: "an older version", with: func(a, b *host) { b.old = true }},
-		{name: "plain routes", plain: true, with: func(a, b *host) { a.mtu = 1400 }, mtu: 1400},
-		{name: "a source check", plain: true, with: func(a, b *host) { a.source = true },
+		{name: "an older version", with: func(a, b *fakeHost) { b.old = true }},
+		{name: "plain routes", plain: true, with: func(a, b *fakeHost) { a.mtu = 1400 }, mtu: 1400},
+		{name: "a source check", plain: true, with: func(a, b *fakeHost) { a.source = true },
 			problem: "the network between drops packets with addresses of workloads", fix: "switch off the source check"},
-		{name: "no echoes at all", plain: true, with: func(a, b *host) { b.noPing = true }},
+		{name: "no echoes at all", plain: true, with: func(a, b *fakeHost) { b.noPing = true }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -203,8 +207,8 @@ func TestFindings(t *testing.T) {
 					t.Errorf("MTU %d, want %d", got, c.mtu)
 				}
 
-				*a = host{Prober: a.Prober, id: idA, peer: b, mtu: 1500, sent: a.sent, got: a.got}
-				*b = host{Prober: b.Prober, id: idB, peer: a, mtu: 1500, sent: b.sent, got: b.got}
+				*a = fakeHost{Prober: a.Prober, id: idA, peer: b, mtu: 1500, sent: a.sent, got: a.got}
+				*b = fakeHost{Prober: b.Prober, id: idB, peer: a, mtu: 1500, sent: b.sent, got: b.got}
 				run(cmp.Or(map[string]time.Duration{"loss": 2 * time.Minute}[c.name], 25*time.Second))
 				check(a.Prober, idB, "", "")
 				if len(a.MTUs()) > 0 || changes != 2*min(c.mtu, 1) {

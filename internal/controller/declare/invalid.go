@@ -1,17 +1,16 @@
-package node
+package declare
 
 import (
 	"fmt"
 	"strings"
 
 	"nodenet/api"
-	"nodenet/internal/controller/declare"
 	"nodenet/internal/state"
 )
 
-// invalidRecords lists the records that do not validate. They stay in the
+// InvalidRecords lists the records that do not validate. They stay in the
 // tables and are replicated, but this node does not use them.
-func invalidRecords(v *state.View) []api.InvalidRecord {
+func InvalidRecords(v *state.View) []api.InvalidRecord {
 	var out []api.InvalidRecord
 	for _, r := range v.Invalid {
 		fix := fixRecord(r.ID, v.NodeName(r.Writer))
@@ -39,7 +38,7 @@ func fixRecord(id state.ID, writer string) string {
 		return fmt.Sprintf("run `nodectl ingress rm '%s'` and add it again", id.Key)
 	case id.Class == state.Cluster && id.Kind == state.KindName:
 		return fmt.Sprintf("run `nodectl name rm '%s'` and add it again", id.Key)
-	case id.Class == state.Owner && declare.Declares(id.Kind):
+	case id.Class == state.Owner && Declares(id.Kind):
 		return fmt.Sprintf("update nodenet on %s and restart it there: it writes its records again", writer)
 	}
 	return fmt.Sprintf("update nodenet on %s, which wrote it; it is used once that node writes a valid one", writer)

@@ -1,36 +1,37 @@
-package node
+package inventory
 
 import (
-	"context"
 	"slices"
 
 	"nodenet/api"
+	"nodenet/internal/state"
+	"nodenet/overlay"
 )
 
 // workloadsBy returns the names of this node's workloads by the host's end of their link,
 // and those of all nodes by MAC.
-func (n *Node) workloadsBy() (port, mac map[string]string) {
+func workloadsBy(v *state.View) (port, mac map[string]string) {
 	port, mac = map[string]string{}, map[string]string{}
-	for e := range n.Store.Snapshot().View().Endpoints() {
+	for e := range v.Endpoints() {
 		name := e.FullName()
 		if e.MAC != "" {
 			mac[e.MAC] = name
 		}
-		if e.HostIf != "" && e.Owner == n.Self {
+		if e.HostIf != "" && e.Owner == v.Self {
 			port[e.HostIf] = name
 		}
 	}
 	return port, mac
 }
 
-// links lists the host's links and the workloads behind them.
-func (n *Node) links(context.Context) ([]api.Link, error) {
-	links, err := n.overlay.ListLinks()
+// Links lists the host's links and the workloads behind them.
+func Links(v *state.View, o *overlay.Overlay) ([]api.Link, error) {
+	links, err := o.ListLinks()
 	if err != nil {
 		return nil, err
 	}
-	fdb, err := n.overlay.FDB()
-	port, mac := n.workloadsBy()
+	fdb, err := o.FDB()
+	port, mac := workloadsBy(v)
 	for i := range links {
 		l := &links[i]
 		if w := port[l.Name]; w != "" {
@@ -46,10 +47,10 @@ func (n *Node) links(context.Context) ([]api.Link, error) {
 	return links, err
 }
 
-// fdb lists which MAC is behind which port, with the workload that has it.
-func (n *Node) fdb(context.Context) ([]api.FDBEntry, error) {
-	entries, err := n.overlay.FDB()
-	_, mac := n.workloadsBy()
+// FDB lists which MAC is behind which port, with the workload that has it.
+func FDB(v *state.View, o *overlay.Overlay) ([]api.FDBEntry, error) {
+	entries, err := o.FDB()
+	_, mac := workloadsBy(v)
 	for i := range entries {
 		entries[i].Workload = mac[entries[i].MAC]
 	}

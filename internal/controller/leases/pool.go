@@ -1,0 +1,82 @@
+package leases
+
+import (
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"net/netip"
+	"time"
+
+	"nodenet/dhcp"
+	"nodenet/internal/controller"
+	"nodenet/internal/state"
+	"nodenet/ipam"
+)
+
+// Pool gives DHCP clients addresses of this node's space.
+type Pool struct {
+	controller.Env
+	Alloc *ipam.Allocator
+	// MayAllocate returns why this node must not give out addresses now, or nil.
+	MayAllocate func() error
+	// Admitted returns once the bridge lets the leases of a revision send packets.
+	Admitted func(ctx context.Context, rev uint64) error
+}
+
+// Table returns a new table of leases that takes its addresses from the pool.
+func (p *Pool) Table() *dhcp.LeaseTable {
+	t := dhcp.NewLeaseTable(p.Store, p.allocate)
+	t.Now, t.Settle, t.Free = p.Now, p.settle, p.free
+	return t
+}
+
+// settle delays the answer to a client, because the bridge drops what it sends too early.
+func (p *Pool) settle(ctx context.Context, rev uint64) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	_ = p.Admitted(ctx, rev)
+}
+
+// free returns the unused fraction of a network's open blocks and of its next one.
+func (p *Pool) free(network string) float64 {
+	sn := p.Store.Snapshot()
+	nw, ok := p.Network(sn, network)
+	if !ok {
+		return 0
+	}
+	used, total, err := ipam.InUse(sn, p.Self, p.RingID(), *nw, time.Now())
+	if err != nil || total == 0 {
+		return 0
+	}
+	ops, _ := p.Alloc.Ahead(sn, p.Self, p.RingID(), *nw)
+	for _, op := range ops {
+		total += ipam.Size(op.Value.(state.Block).Prefix)
+	}
+	return 1 - float64(used)/float64(total)
+}
+
+// allocate chooses an address for a DHCP client.
+func (p *Pool) allocate(sn *state.Snapshot, network string, c dhcp.Client,
+	reserved func(netip.Addr) bool) (dhcp.Allocation, error) {
+	if err := p.MayAllocate(); err != nil {
+		return dhcp.Allocation{}, err
+	}
+	nw, ok := p.Network(sn, network)
+	if !ok {
+		return dhcp.Allocation{}, fmt.Errorf("network %s is not declared on this node", network)
+	}
+	g, ops, err := p.Alloc.Allocate(sn, p.Self, ipam.Request{
+		Network: *nw, RingID: p.RingID(), ID: ipam.LeaseClient(c.MAC.String()), Name: c.Hostname, MAC: c.MAC.String(),
+		ClientID: hex.EncodeToString(c.ID), Want: c.Requested, Now: p.Now(), Held: reserved,
+	})
+	if err != nil && c.Requested.IsValid() {
+		// A server may give another address than the requested one (RFC 2131 §4.3.1).
+		c.Requested = netip.Addr{}
+		return p.allocate(sn, network, c, reserved)
+	}
+	if errors.Is(err, ipam.ErrExhausted) || errors.Is(err, ipam.ErrNeedSpace) {
+		err = fmt.Errorf("%w: %w", dhcp.ErrExhausted, err)
+	}
+	return dhcp.Allocation{Addr: g.Addr, Subnet: dhcp.Subnet{Prefix: g.Prefix, Router: g.Gateway}, Ops: ops}, err
+}

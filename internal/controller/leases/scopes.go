@@ -1,0 +1,57 @@
+package leases
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+
+	"nodenet/config"
+	"nodenet/dhcp"
+	"nodenet/dns"
+	"nodenet/internal/state"
+)
+
+// Scopes returns the DHCP scopes of this node: one for each network that asks for DHCP, once a block is open. The
+// node has the address advertise, and mtu returns the MTU of a network.
+func Scopes(v *state.View, cfg *config.Config, advertise netip.Addr, mtu func(string) int) (scopes []dhcp.Scope) {
+	for i := range v.Networks {
+		nw := &v.Networks[i]
+		if !nw.DHCP || len(nw.Subnets()) == 0 {
+			continue
+		}
+		resolver := cfg.ServiceRange.DNS
+		server := resolver
+		if nw.OnLAN() { // other servers are there too
+			server = advertise
+		}
+		sc := dhcp.Scope{Network: nw.Name, Device: nw.BridgeName(), Server: server,
+			MTU: mtu(nw.Name), LeaseTime: cmp.Or(time.Duration(nw.LeaseTime),
+				dhcp.DefaultLeaseTime), Shared: nw.OnLAN()}
+		for _, s := range nw.Subnets() {
+			if !s.Prefix.Addr().Is4() {
+				continue
+			}
+			subnet := dhcp.Subnet{Prefix: nw.OnLink(s.Prefix), Router: s.Gateway, Former: slices.Contains(nw.Former, s)}
+			if nw.Segment() && !subnet.Former || nw.NoGateway {
+				subnet.Router = nw.Router(s.Prefix)
+			}
+			sc.Subnets = append(sc.Subnets, subnet)
+		}
+		if !nw.NoGateway { // without one, the resolver cannot be reached
+			sc.DNS = []netip.Addr{resolver}
+			sc.Search = dns.WorkloadConfig(dns.ClusterZone(cfg.Servers), nw.Namespace, resolver).Search
+		}
+		if nw.OnLAN() && nw.Prefix.Contains(server) { // its machines reach that one
+			sc.DNS = []netip.Addr{server}
+		}
+		if sc.NTP = nw.NTP; len(nw.DNS) > 0 {
+			sc.DNS = nw.DNS
+		}
+		if nw.Domain != "" {
+			sc.Search = []string{nw.Domain}
+		}
+		scopes = append(scopes, sc)
+	}
+	return scopes
+}

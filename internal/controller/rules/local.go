@@ -1,0 +1,122 @@
+package rules
+
+import (
+	"net"
+	"net/netip"
+	"slices"
+
+	"nodenet/internal/state"
+	"nodenet/lb"
+	"nodenet/overlay"
+	"nodenet/spec"
+)
+
+// Host is what the balancer needs to know of this host besides the view.
+type Host struct {
+	Local    overlay.Local
+	Plan     *overlay.Plan
+	Addrs    []netip.Addr      // of all interfaces
+	Overlaps []overlay.Overlap // of the host's routes with our ranges
+	Guests   []overlay.Guest
+	Reserved []spec.Reservation
+}
+
+// Local describes this host to the load balancer.
+func (r *Rules) Local(v *state.View, h Host) lb.Local {
+	l := h.Local
+	out := lb.Local{
+		Self: r.Self, Range: l.ServiceRange, Range6: l.ServiceRange6, Resolver: l.Resolver, NodeAddrs: h.Addrs,
+		NodePortFirst: r.Config.ServiceRange.NodePorts.First, NodePortLast: r.Config.ServiceRange.NodePorts.Last,
+		NoSCTP: !lb.TracksSCTP(), Links: h.Plan.Tunnels(), StandIns: standIns(v),
+		Marks: l.Marks, Guests: lb.Guests{Reserved: h.Reserved},
+	}
+	for _, g := range h.Guests {
+		if slices.ContainsFunc(v.Networks, func(n state.NetworkView) bool {
+			return n.Name == g.Network && (n.Trusted || n.OnLAN())
+		}) {
+			continue
+		}
+		out.Guests.Ports = append(out.Guests.Ports, lb.GuestPort{Name: g.Name, MACs: g.MACs})
+	}
+	cluster := []netip.Prefix{l.ServiceRange, l.ServiceRange6}
+	if h.Plan.Serves6(l.Resolver6) {
+		out.Resolver6 = l.Resolver6
+	}
+	macs := map[string]net.HardwareAddr{}
+	for _, x := range h.Plan.Links {
+		if mac, err := net.ParseMAC(x.MAC); err == nil {
+			macs[x.Name] = mac
+		}
+	}
+	for _, o := range h.Overlaps {
+		if o.Range.Prefix == l.ServiceRange.Masked() || o.Range.Prefix == l.ServiceRange6.Masked() {
+			out.Shared = append(out.Shared, o.Prefix.Masked())
+		}
+	}
+	for _, nw := range v.Networks {
+		if nw.OnLAN() { // its machines are outside, and so are our workloads among them
+			if out.LANs == nil {
+				out.LANs = map[string]net.HardwareAddr{}
+			}
+			if hw, err := net.ParseMAC(l.Devices[nw.BridgeName()].MAC); err == nil && !nw.OnCard() {
+				out.LANs[nw.Name] = hw
+			}
+			continue
+		}
+		if !nw.Local() {
+			cluster = append(cluster, nw.Ranges()...)
+		}
+		if h.Plan.Foreign(nw.Name) {
+			continue // a network of the host, not ours
+		}
+		name := nw.Device()
+		b := lb.BridgeInfo{Network: nw.Name, Name: name, MAC: macs[name], Prefix: nw.Prefix, Prefix6: nw.Prefix6,
+			Others: nw.Others, Masquerade: nw.Masquerade, Internal: nw.Internal}
+		if b.Prefix.Addr().Is6() { // IPv6 alone
+			b.Prefix, b.Prefix6 = b.Prefix6, b.Prefix
+		}
+		for _, s := range nw.Subnets() {
+			b.Own = append(b.Own, s.Prefix)
+		}
+		if nw.Ethernet() && nw.DHCP {
+			b.Served = h.Plan.Tunnel(nw.Name)
+		}
+		out.Bridges, out.Gateways = append(out.Bridges, b), append(out.Gateways, overlay.Gateways(&nw)...)
+	}
+	out.ClusterPrefixes = slices.DeleteFunc(cluster, func(p netip.Prefix) bool { return !p.IsValid() })
+	return out
+}
+
+// enoughStandIns is how many nodes answer the questions of another node's workloads while
+// its daemon is dead. If one of them fails too, a client's next try reaches another.
+const enoughStandIns = 3
+
+// standIns are the addresses at which other nodes answer those questions: the nodes that
+// follow this one by name, so that each node stands in for as many. On its bridge, a node
+// sees the workload's own address, by which it completes names. A node without a block
+// answers at its own address.
+func standIns(v *state.View) (out []netip.Addr) {
+	self := slices.IndexFunc(v.Nodes, func(n state.NodeView) bool { return n.Self })
+	nodes := 0
+	for i := 1; i < len(v.Nodes) && self >= 0 && nodes < enoughStandIns; i++ {
+		n := &v.Nodes[(self+i)%len(v.Nodes)]
+		if n.State == state.Dead || !n.Serving || n.Refused != "" {
+			continue
+		}
+		nodes++
+		at := []netip.Addr{n.Advertise}
+		for _, b := range n.Blocks {
+			nw := v.Network(b.Network)
+			if nw == nil || nw.NoGateway || b.Gateway.IsValid() { // a gateway of its own: of a former range
+				continue
+			}
+			at = []netip.Addr{nw.GatewayIn(b.Prefix)}
+			if p := b.Twin(&nw.Network); p.IsValid() {
+				at = append(at, nw.GatewayIn(p))
+			}
+			break
+		}
+		out = append(out, at...)
+	}
+	return out
+}

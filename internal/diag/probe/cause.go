@@ -1,0 +1,58 @@
+package probe
+
+import (
+	"fmt"
+	"net/netip"
+	"os"
+	"strings"
+	"sync"
+	"time"
+
+	"nodenet/lb"
+	"nodenet/overlay"
+	"nodenet/overlay/host"
+)
+
+// LocalCause returns an Options.Cause that finds out why this host drops packets of other nodes.
+func LocalCause(local func() overlay.Local) func(port uint16, from netip.Addr) (cause, fix string) {
+	var mu sync.Mutex
+	var looked time.Time
+	drops := map[uint16][]lb.InputDrop{}
+	return func(port uint16, from netip.Addr) (cause, fix string) {
+		dev := local().UnderlayDev
+		if _, back, err := host.IsLocal(from); err == nil && back != dev && from.Is4() && strictSource(dev) {
+			return fmt.Sprintf("they come in by %s, the way back is %s, and rp_filter is strict", dev, back),
+				fmt.Sprintf("correct the route that `ip route get %s` shows; if it is right, sysctl -w "+
+					"net.ipv4.conf.%s.rp_filter=2", from, dev)
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		if time.Since(looked) > 5*time.Second { // many nodes may ask
+			clear(drops)
+			looked = time.Now()
+		}
+		if _, ok := drops[port]; !ok {
+			drops[port], _ = lb.InputDrops([]lb.Port{{Proto: "udp", Number: port}}) // without them, the cause is not known
+		}
+		if len(drops[port]) == 0 {
+			return "", ""
+		}
+		of := netip.PrefixFrom(from, from.BitLen())
+		for _, lan := range local().OnLink { // with the other servers there
+			if lan.Contains(from) {
+				of = lan.Masked()
+			}
+		}
+		return fmt.Sprintf("chain %s drops them", drops[port][0].ForeignChain), drops[port][0].Fix(of)
+	}
+}
+
+// strictSource reports whether a device drops packets whose way back is another one.
+func strictSource(dev string) bool {
+	mode := "0"
+	for _, d := range []string{"all", dev} { // the larger value counts
+		b, _ := os.ReadFile("/proc/sys/net/ipv4/conf/" + d + "/rp_filter")
+		mode = max(mode, strings.TrimSpace(string(b)))
+	}
+	return mode == "1"
+}

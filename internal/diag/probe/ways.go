@@ -1,0 +1,62 @@
+package probe
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+
+	"nodenet/internal/state"
+	"nodenet/overlay"
+	"nodenet/spec"
+)
+
+// Ways returns the ways by which this node's workloads reach the other nodes: that of
+// the routes in the plan, and the tunnel before there are any. A node without either has
+// a way without probes, so that its connections for replication are looked at.
+func Ways(v *state.View, l overlay.Local, p *overlay.Plan) []Way {
+	at := map[state.NodeID][]Way{}
+	add := func(w Way, n *state.NetworkView, how string) {
+		if how == overlay.ViaTunnel && p.Tunnel(n.Name) != "" {
+			w.Port, w.TunnelID, w.From, w.To = n.TunnelPort(), n.TunnelID, netip.Addr{}, netip.Addr{}
+			w.Bridged = n.Ethernet()
+		} else if !w.From.Is4() || !w.To.Is4() {
+			return
+		}
+		if !slices.ContainsFunc(at[w.Node], func(o Way) bool { return o.Port == w.Port }) {
+			at[w.Node] = append(at[w.Node], w)
+		}
+	}
+	way := func(n *state.NodeView) Way {
+		return Way{Node: n.ID, Name: n.Name, Alive: n.State == state.Alive, Local: l.Underlay,
+			Remote: cmp.Or(n.Underlay, n.Advertise)}
+	}
+	for _, r := range p.Routes {
+		n, nw := v.NodeByID(r.Node), v.Network(r.Network)
+		if r.Node == "" || n == nil || nw == nil {
+			continue
+		}
+		w := way(n)
+		if w.From = r.Src; !nw.NoGateway {
+			w.To = nw.GatewayIn(r.Prefix)
+		}
+		add(w, nw, r.How)
+	}
+	var out []Way
+	for i := range v.Nodes {
+		n := &v.Nodes[i]
+		w := way(n)
+		if n.Self || n.Left || n.State == state.Left || !w.Remote.IsValid() {
+			continue
+		}
+		for j := range v.Networks {
+			if nw := &v.Networks[j]; nw.Encapsulates() && nw.Overlay != spec.OverlayAuto {
+				add(w, nw, overlay.ViaTunnel)
+			}
+		}
+		if len(at[n.ID]) == 0 {
+			at[n.ID] = []Way{w}
+		}
+		out = append(out, at[n.ID]...)
+	}
+	return out
+}
