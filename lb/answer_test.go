@@ -11,6 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 	"nodenet/spec"
 )
 
@@ -46,7 +47,7 @@ func TestAnswer(t *testing.T) {
 			})
 		}
 	}
-	if rules := tp.node.nft("", "list", "table", "bridge", TableName); !strings.Contains(rules, "stations6") {
+	if rules := tp.node.nft("", "list", "table", "bridge", nft.TableName); !strings.Contains(rules, "stations6") {
 		t.Errorf("nft lists\n%s", rules)
 	}
 }

@@ -3,6 +3,7 @@ package lb
 import (
 	"slices"
 
+	"nodenet/lb/nft"
 	"nodenet/spec"
 )
 
@@ -17,42 +18,45 @@ import (
 //     ports, and connection tracking has to see all of a datagram or none.
 //
 // Frames for this host, such as all that leaves a routed network, are there already.
-func (t *Table) bridgeTable() TableSpec {
-	lift := [...][]Rule{V4: {
-		{MatchGroup{Not: true, Group: spec.TrustedGroup}, jump("origin")},
-		{MatchReceiver{Host: true}, accept},
-		{MatchIPv6{Bridged: true}, goTo("lift6")},
-	}, V6: nil}
+func (t *Table) bridgeTable() nft.TableSpec {
+	lift := [...][]nft.Rule{nft.V4: {
+		{nft.MatchGroup{Not: true, Group: spec.TrustedGroup}, nft.Jump("origin")},
+		{nft.MatchReceiver{Host: true}, nft.Accept},
+		{nft.MatchIPv6{Bridged: true}, nft.GoTo("lift6")},
+	}, nft.V6: nil}
 	sets := append(append(t.elems.of("bridge"), pluggable), t.guestSets()...)
-	for _, v := range versions {
-		toBridge := Lift{[]Field{v.saddr()}, v.name("senders")}
-		rules := slices.Concat(lift[v], t.askRules(v), []Rule{answerRule(v)}, t.shadowRules(v), policeRules(v))
-		if v == V4 && len(t.here) > 0 {
+	for _, v := range nft.Versions {
+		toBridge := nft.Lift{Fields: []nft.Field{v.Saddr()}, Map: v.Name("senders")}
+		rules := slices.Concat(lift[v], t.askRules(v), []nft.Rule{answerRule(v)}, t.shadowRules(v), policeRules(v))
+		if v == nft.V4 && len(t.here) > 0 {
 			// A workload on a LAN sends these packets to the LAN's router, which has no route for them.
-			sets = append(sets, intervals(V4, "here", t.here))
-			rules = append(rules, Rule{in("here", V4.daddr()), MatchReceiver{}, Lift{[]Field{V4.saddr()}, "lans"}})
+			sets = append(sets, intervals(nft.V4, "here", t.here))
+			rules = append(rules, nft.Rule{nft.In("here", nft.V4.Daddr()), nft.MatchReceiver{},
+				nft.Lift{Fields: []nft.Field{nft.V4.Saddr()}, Map: "lans"}})
 		}
-		rules = append(rules, Rule{fullTCP, accept})
+		rules = append(rules, nft.Rule{fullTCP, nft.Accept})
 		for _, e := range errorTypes[v] {
-			rules = append(rules, Rule{MatchICMP{v, e[0], e[1]}, MatchReceiver{}, toBridge})
+			rules = append(rules, nft.Rule{nft.MatchICMP{V: v, First: e[0], Last: e[1]}, nft.MatchReceiver{}, toBridge})
 		}
-		lift[v] = append(rules, Rule{MatchProto{UDP}, MatchFragment{v}, MatchReceiver{}, toBridge})
+		lift[v] = append(rules, nft.Rule{nft.MatchProto{Proto: nft.UDP}, nft.MatchFragment{V: v}, nft.MatchReceiver{},
+			toBridge})
 	}
-	return TableSpec{
-		Family: "bridge", Name: TableName, Sets: sets,
-		Chains: append([]Chain{
-			{Name: "lift", Type: "filter", Hook: "prerouting", Priority: 0, Rules: lift[V4]},
-			{Name: "lift6", Rules: lift[V6]},
+	return nft.TableSpec{
+		Family: "bridge", Name: nft.TableName, Sets: sets,
+		Chains: append([]nft.Chain{
+			{Name: "lift", Type: "filter", Hook: "prerouting", Priority: 0, Rules: lift[nft.V4]},
+			{Name: "lift6", Rules: lift[nft.V6]},
 		}, originChains()...),
 	}
 }
 
 // answerRule lifts answers.
-func answerRule(v Version) Rule {
-	return Rule{MatchReceiver{}, Lift{[]Field{v.saddr(), proto, sport}, v.name("backends")}}
+func answerRule(v nft.Version) nft.Rule {
+	return nft.Rule{nft.MatchReceiver{},
+		nft.Lift{Fields: []nft.Field{v.Saddr(), nft.Proto, nft.Sport}, Map: v.Name("backends")}}
 }
 
 // errorTypes are those of the messages that a host sends about a packet it got
 // (RFC 1122 section 3.2.2, RFC 4443 section 3), as ranges. A redirect is none
 // of its own.
-var errorTypes = [len(versions)][][2]uint8{V4: {{3, 3}, {11, 12}}, V6: {{1, 4}}}
+var errorTypes = [len(nft.Versions)][][2]uint8{nft.V4: {{3, 3}, {11, 12}}, nft.V6: {{1, 4}}}

@@ -5,32 +5,34 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+
+	"nodenet/lb/nft"
 )
 
 // bucketSets are the verdict maps from classes to chains. They are as small as
 // the number of different classes, since a verdict map is checked as a whole
 // with every change.
-func (c chainset) bucketSets() []Set {
-	empty := func(name string) Set {
-		return Set{Name: name, Key: []Kind{KindClass}, Val: []Kind{KindVerdict}}
+func (c chainset) bucketSets() []nft.Set {
+	empty := func(name string) nft.Set {
+		return nft.Set{Name: name, Key: []nft.Kind{nft.KindClass}, Val: []nft.Kind{nft.KindVerdict}}
 	}
 	bkt, keep := empty("bkt"), empty("keepbkt")
-	learners := Set{Name: "learners", Key: []Kind{KindProto}, Val: []Kind{KindVerdict}}
+	learners := nft.Set{Name: "learners", Key: []nft.Kind{nft.KindProto}, Val: []nft.Kind{nft.KindVerdict}}
 	if len(c.keep) > 0 {
-		for _, p := range []uint8{TCP, UDP, SCTP} {
-			learners.add(key(nil).proto(p), "learn")
+		for _, p := range []uint8{nft.TCP, nft.UDP, nft.SCTP} {
+			learners.Add(nft.Key(nil).Proto(p), "learn")
 		}
 	}
-	bkt.Elems = []Elem{{Key: refusing.elem(), Val: "later"}}
+	bkt.Elems = []nft.Elem{{Key: refusing.elem(), Val: "later"}}
 	for k := range c.classes {
-		bkt.Elems = append(bkt.Elems, Elem{Key: k.elem(), Val: k.chainName()})
+		bkt.Elems = append(bkt.Elems, nft.Elem{Key: k.elem(), Val: k.chainName()})
 	}
 	for n := range c.keep {
-		keep.Elems = append(keep.Elems, Elem{Key: class(n).elem(), Val: keepName(n)})
+		keep.Elems = append(keep.Elems, nft.Elem{Key: class(n).elem(), Val: keepName(n)})
 	}
-	out := []Set{bkt, keep, learners}
+	out := []nft.Set{bkt, keep, learners}
 	for i := range out {
-		out[i].Elems = sorted(out[i].Elems)
+		out[i].Elems = nft.Sorted(out[i].Elems)
 	}
 	return out
 }
@@ -38,8 +40,8 @@ func (c chainset) bucketSets() []Set {
 func keepName(seconds uint32) string { return fmt.Sprintf("keep-%d", seconds) }
 
 // chains are those of the set, sorted.
-func (c chainset) chains() []Chain {
-	var out []Chain
+func (c chainset) chains() []nft.Chain {
+	var out []nft.Chain
 	for _, k := range slices.Sorted(maps.Keys(c.classes)) {
 		out = append(out, k.chain())
 	}
@@ -54,14 +56,14 @@ func (c chainset) chains() []Chain {
 
 // addChains makes the chains that are used for the first time, and leads to
 // them.
-func (o *Ops) addChains(old, now chainset) {
+func addChains(o *nft.Ops, old, now chainset) {
 	had := make(map[string]bool)
 	for _, c := range old.chains() {
 		had[c.Name] = true
 	}
 	for _, c := range now.chains() {
 		if !had[c.Name] {
-			o.Chains = append(o.Chains, ChainOp{Family: "inet", Chain: c})
+			o.Chains = append(o.Chains, nft.ChainOp{Family: "inet", Chain: c})
 		}
 	}
 	o.Sets = append(o.Sets, diffSets("inet", old.bucketSets(), now.bucketSets())...)
@@ -71,31 +73,31 @@ func (o *Ops) addChains(old, now chainset) {
 // backends of the one as another has of the other. The priority is cleared,
 // because a packet of the host's own keeps it up to the queueing discipline;
 // that of sticky services is looked at once more.
-func (c class) chain() Chain {
-	out := Chain{Name: c.chainName()}
-	var lead Rule
+func (c class) chain() nft.Chain {
+	out := nft.Chain{Name: c.chainName()}
+	var lead nft.Rule
 	if c&sticky != sticky {
-		lead = Rule{PutPriority{}}
+		lead = nft.Rule{nft.PutPriority{}}
 	}
-	add := func(r ...Stmt) {
+	add := func(r ...nft.Stmt) {
 		out.Rules = append(out.Rules, append(lead, r...))
 		lead = nil
 	}
-	for _, v := range versions {
-		set := func(base string) string { return v.name(c.kind().prefix() + base) }
-		target := []Field{v.daddr(), proto, dport}
+	for _, v := range nft.Versions {
+		set := func(base string) string { return v.Name(c.kind().prefix() + base) }
+		target := []nft.Field{v.Daddr(), nft.Proto, nft.Dport}
 		port := target
 		if c.kind() == ofNode {
 			port = target[1:]
 		}
 		if c&onSome != 0 {
-			add(inL4, notIn(set("on"), target...), PutPriority{}, goBack)
+			add(inL4, nft.NotIn(set("on"), target...), nft.PutPriority{}, nft.Return)
 		}
 		if c&fromSome != 0 {
-			add(inL4, notIn(set("from"), append([]Field{v.saddr()}, port...)...), drop)
+			add(inL4, nft.NotIn(set("from"), append([]nft.Field{v.Saddr()}, port...)...), nft.Drop)
 		}
-		pick := Field{ID: FieldSlot, Mod: uint32(c.slots())}
-		hash := Field{ID: FieldHash, Mod: uint32(c.slots()), V: v}
+		pick := nft.Field{ID: nft.FieldSlot, Mod: uint32(c.slots())}
+		hash := nft.Field{ID: nft.FieldHash, Mod: uint32(c.slots()), V: v}
 		if c&(bySource|byMaglev) != 0 {
 			pick = hash
 		}
@@ -104,16 +106,17 @@ func (c class) chain() Chain {
 			if c&sticky == sticky { // these clients keep their backends by their addresses
 				slot = hash
 			}
-			add(inL4, DNATMap{V: v, Fields: slices.Concat([]Field{iif}, port, []Field{slot}), Map: set("neteps")})
+			add(inL4, nft.DNATMap{V: v, Fields: slices.Concat([]nft.Field{nft.Iif}, port, []nft.Field{slot}),
+				Map: set("neteps")})
 		}
 		if c&sticky == sticky {
 			// What is remembered of a backend that is not one any more is forgotten.
-			client := append([]Field{v.saddr()}, target...)
-			add(inL4, SetPriority{client, v.name("aff")},
-				DNATMap{V: v, Fields: append(slices.Clip(port), priority), Map: set("affeps")})
-			add(inL4, Unlearn{Fields: client, Map: v.name("aff")})
+			client := append([]nft.Field{v.Saddr()}, target...)
+			add(inL4, nft.SetPriority{Fields: client, Map: v.Name("aff")},
+				nft.DNATMap{V: v, Fields: append(slices.Clip(port), nft.Priority), Map: set("affeps")})
+			add(inL4, nft.Unlearn{Fields: client, Map: v.Name("aff")})
 		}
-		add(inL4, DNATMap{V: v, Fields: append(slices.Clip(port), pick), Map: set("eps"), KeepPort: c.kind() == ofRange})
+		add(inL4, nft.DNATMap{V: v, Fields: append(slices.Clip(port), pick), Map: set("eps"), KeepPort: c.kind() == ofRange})
 	}
 	return out
 }
@@ -121,30 +124,32 @@ func (c class) chain() Chain {
 // learnChain finds for how long a client keeps its backend. It exists once some
 // service has affinity, because nft 1.0.6 prints such rules but cannot read
 // them: all other rulesets can be given to it.
-func learnChain() Chain {
-	out := Chain{Name: "learn"}
-	for _, v := range versions {
+func learnChain() nft.Chain {
+	out := nft.Chain{Name: "learn"}
+	for _, v := range nft.Versions {
 		out.Rules = append(out.Rules,
-			Rule{inL4, SetPriority{[]Field{v.origDaddr(), proto, origDport}, v.name("keep")}, Vmap{priority, "keepbkt"}},
-			Rule{inL4, SetPriority{[]Field{proto, origDport}, v.name("npkeep")}, Vmap{priority, "keepbkt"}},
+			nft.Rule{inL4, nft.SetPriority{Fields: []nft.Field{v.OrigDaddr(), nft.Proto, nft.OrigDport}, Map: v.Name("keep")},
+				nft.Vmap{F: nft.Priority, Map: "keepbkt"}},
+			nft.Rule{inL4, nft.SetPriority{Fields: []nft.Field{nft.Proto, nft.OrigDport}, Map: v.Name("npkeep")},
+				nft.Vmap{F: nft.Priority, Map: "keepbkt"}},
 		)
 	}
-	out.Rules = append(out.Rules, Rule{PutPriority{}})
+	out.Rules = append(out.Rules, nft.Rule{nft.PutPriority{}})
 	return out
 }
 
 // keepChain learns which backend a client got. It comes after translation, when
 // the packet has the backend's address; what the client sent to is conntrack's.
-func keepChain(seconds uint32) Chain {
-	out := Chain{Name: keepName(seconds)}
-	for _, v := range versions {
-		out.Rules = append(out.Rules, Rule{
-			inL4, SetPriority{[]Field{v.daddr(), proto, dport}, v.name("ids")},
-			Learn{Fields: []Field{v.saddr(), v.origDaddr(), proto, origDport},
-				Map: v.name("aff"), Seconds: seconds},
+func keepChain(seconds uint32) nft.Chain {
+	out := nft.Chain{Name: keepName(seconds)}
+	for _, v := range nft.Versions {
+		out.Rules = append(out.Rules, nft.Rule{
+			inL4, nft.SetPriority{Fields: []nft.Field{v.Daddr(), nft.Proto, nft.Dport}, Map: v.Name("ids")},
+			nft.Learn{Fields: []nft.Field{v.Saddr(), v.OrigDaddr(), nft.Proto, nft.OrigDport},
+				Map: v.Name("aff"), Seconds: seconds},
 		})
 	}
-	out.Rules = append(out.Rules, Rule{PutPriority{}})
+	out.Rules = append(out.Rules, nft.Rule{nft.PutPriority{}})
 	return out
 }
 

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 	"nodenet/spec"
 )
 
@@ -21,10 +22,10 @@ func cardMark(v *state.View, l *Local) uint32 {
 	return v.Marks(l.Marks)[l.Self].Bits
 }
 
-func (t *Table) fromCard() []Chain {
+func (t *Table) fromCard() []nft.Chain {
 	if t.card == 0 {
 		return nil
 	}
-	return []Chain{{Name: "from_card", Type: "route", Hook: "output", Priority: -150, Rules: []Rule{
-		{MatchLocal{V4.saddr()}, goBack}, {in("cluster", V4.daddr()), SetMark{Bits: t.card}}}}}
+	return []nft.Chain{{Name: "from_card", Type: "route", Hook: "output", Priority: -150, Rules: []nft.Rule{
+		{nft.MatchLocal{F: nft.V4.Saddr()}, nft.Return}, {nft.In("cluster", nft.V4.Daddr()), nft.SetMark{Bits: t.card}}}}}
 }

@@ -2,8 +2,8 @@ package lb
 
 import (
 	"net/netip"
-	"slices"
-	"strings"
+
+	"nodenet/lb/nft"
 )
 
 // changeSet collects what a change of the index affects, until settle makes a
@@ -23,8 +23,8 @@ func (cs *changeSet) touch(k Target) {
 
 // settle updates the ports and returns the operations that lead the kernel from
 // the state before the changes to the one after them.
-func (ix *index) settle(cs *changeSet) (Ops, staleFlows) {
-	var o Ops
+func (ix *index) settle(cs *changeSet) (nft.Ops, staleFlows) {
+	var o nft.Ops
 	var stale staleFlows
 	var before, after elements // those that may differ
 	chains := newChainset()    // that are used for the first time
@@ -51,7 +51,7 @@ func (ix *index) settle(cs *changeSet) (Ops, staleFlows) {
 	}
 	if len(chains.classes) > 0 {
 		all := ix.made.with(chains)
-		o.addChains(ix.made, all)
+		addChains(&o, ix.made, all)
 		ix.made = all
 	}
 	if cs.publishes {
@@ -70,13 +70,4 @@ func backendsOf(s *Frontend) []netip.AddrPort {
 		return nil
 	}
 	return s.Backends
-}
-
-// sorted returns elements in order, without duplicates.
-func sorted(es []Elem) []Elem {
-	if len(es) < 2 {
-		return es // most sets, at most changes
-	}
-	slices.SortStableFunc(es, func(a, b Elem) int { return strings.Compare(a.Key, b.Key) })
-	return slices.CompactFunc(es, func(a, b Elem) bool { return a.Key == b.Key })
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"maps"
 	"strings"
+
+	"nodenet/lb/nft"
 )
 
 // class is the value of a service's element, and the key of the chain
@@ -41,7 +43,7 @@ const (
 func (c class) slots() int { return int(c & 0xffff) }
 
 // elem returns a class as the value or the key of an element.
-func (c class) elem() string { return string(key(nil).host(uint32(c))) }
+func (c class) elem() string { return string(nft.Key(nil).Host(uint32(c))) }
 
 // asked are the flags that names of chains end with.
 var asked = []struct {
@@ -120,8 +122,8 @@ func (c chainset) with(o chainset) chainset {
 
 // read adds the chains that the kernel's verdict maps lead to, if they are those of
 // this version.
-func (c *chainset) read(elems map[string][]Elem) {
-	number := func(e Elem) uint32 { return binary.NativeEndian.Uint32([]byte(e.Key)) }
+func (c *chainset) read(elems map[string][]nft.Elem) {
+	number := func(e nft.Elem) uint32 { return binary.NativeEndian.Uint32([]byte(e.Key)) }
 	for _, e := range elems["bkt"] {
 		if k := class(number(e)); k.slots() > 0 && e.Val == k.chainName() {
 			c.classes[k] = true

@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"nodenet/lb/nft"
 )
 
 // Containers on the bridges of Docker and Podman are not nodenet's, but three of its changes concern them:
@@ -25,14 +27,14 @@ import (
 // Forwarding and Docker's settings outlast nodenet, so these rules do too, until the next boot.
 
 const (
-	containersTable = TableName + "-containers"
+	containersTable = nft.TableName + "-containers"
 	leftTable       = "containers-until-reboot" // the same table after a cleanup
 	guardChain      = "UNPUBLISHED-PORTS"
 )
 
 // Host is what the rules for containers of runtimes depend on outside nftables.
 type Host struct {
-	Forwarding [len(versions)]Forwarding
+	Forwarding [len(nft.Versions)]Forwarding
 	Links      []string   // the names of all
 	Resolver   netip.Addr // ours; invalid: not known
 	// NameServers are those that runtimes give to containers, in their order. Ours may be among them.
@@ -98,7 +100,7 @@ type firewallFacts struct {
 }
 
 // planContainers returns the rules of one IP version. passes are those that we keep in other firewalls.
-func planContainers(v Version, h *Host, have *firewallFacts, passes []passRule) (want containerRules) {
+func planContainers(v nft.Version, h *Host, have *firewallFacts, passes []passRule) (want containerRules) {
 	patterns := slices.Clone(runtimeBridges)
 	for _, b := range have.bridges {
 		if patternOf(b) == "" {
@@ -126,7 +128,7 @@ func planContainers(v Version, h *Host, have *firewallFacts, passes []passRule) 
 	}
 	if want.last != nil || have.docker && have.drops {
 		for _, p := range passes {
-			if !p.out && p.in(v.header()) {
+			if !p.out && p.in(v.Header()) {
 				want.entries = append(want.entries, bridgeRule{in: p.device, from: p.network, verb: "jump"})
 			}
 		}
@@ -157,12 +159,12 @@ func guardRules(patterns, lookalikes []string) []bridgeRule {
 
 // fallbackRules send questions of containers to the next name server. Containers keep the address of ours
 // after the setting is undone, so rules that are there stay.
-func fallbackRules(v Version, h *Host, had netip.Addr, patterns, lookalikes []string) (rules []bridgeRule) {
+func fallbackRules(v nft.Version, h *Host, had netip.Addr, patterns, lookalikes []string) (rules []bridgeRule) {
 	resolver := cmp.Or(h.Resolver, had)
 	next := slices.IndexFunc(h.NameServers, func(a netip.Addr) bool {
-		return a != resolver && a.IsGlobalUnicast() && versionOf(a) == v
+		return a != resolver && a.IsGlobalUnicast() && nft.VersionOf(a) == v
 	})
-	if next < 0 || !resolver.IsValid() || versionOf(resolver) != v ||
+	if next < 0 || !resolver.IsValid() || nft.VersionOf(resolver) != v ||
 		had != resolver && !slices.Contains(h.NameServers, resolver) {
 		return nil
 	}
@@ -170,7 +172,7 @@ func fallbackRules(v Version, h *Host, had netip.Addr, patterns, lookalikes []st
 		rules = append(rules, bridgeRule{in: l, verb: "return"})
 	}
 	for _, p := range patterns {
-		for _, protocol := range []uint8{UDP, TCP} {
+		for _, protocol := range []uint8{nft.UDP, nft.TCP} {
 			rules = append(rules, bridgeRule{in: p, question: resolver, protocol: protocol, to: h.NameServers[next]})
 		}
 	}
@@ -224,16 +226,16 @@ func LeaveContainerRules(h Host) (remarks []string, _ error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, v := range versions {
+	for _, v := range nft.Versions {
 		stays := func(what, why string) { remarks = append(remarks, "# "+what+" stays until the next boot, "+why) }
 		if left[v].last != nil {
-			stays("chain "+v.header()+" filter "+guardChain, "for Docker's unpublished ports")
+			stays("chain "+v.Header()+" filter "+guardChain, "for Docker's unpublished ports")
 		}
 		if left[v].entries != nil {
-			stays("table "+v.header()+" "+leftTable, "for Docker's unpublished ports")
+			stays("table "+v.Header()+" "+leftTable, "for Docker's unpublished ports")
 		}
 		if left[v].dns != nil {
-			stays("table "+v.header()+" "+leftTable, "for containers that have nodenet's DNS server")
+			stays("table "+v.Header()+" "+leftTable, "for containers that have nodenet's DNS server")
 		}
 	}
 	return remarks, nil

@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"nodenet/lb/nft"
 	"nodenet/test/needs"
 )
 
@@ -137,7 +138,7 @@ func TestUnpublishedPorts(t *testing.T) {
 		t.Errorf("remarks %q", remarks)
 	}
 	d.reaches(d.outer, "docker0", false)
-	if rules := d.node.nft("", "list", "ruleset"); strings.Contains(rules, TableName) {
+	if rules := d.node.nft("", "list", "ruleset"); strings.Contains(rules, nft.TableName) {
 		t.Errorf("after the cleanup:\n%s", rules)
 	}
 

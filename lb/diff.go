@@ -5,6 +5,8 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+
+	"nodenet/lb/nft"
 )
 
 // slots are what the kernel has of ports: the order of their backends, and the
@@ -25,13 +27,13 @@ func (ix *index) slots() slots {
 }
 
 // slotsObserved reads the slots back from the kernel's elements.
-func slotsObserved(have []Observed) slots {
+func slotsObserved(have []nft.Observed) slots {
 	s := slots{ports: make(map[Target]*Frontend), made: newChainset()}
 	for _, o := range have {
 		if o.Family != "inet" {
 			continue
 		}
-		for _, v := range versions {
+		for _, v := range nft.Versions {
 			for kind := range numPortKinds {
 				for _, e := range o.Elems[declared[v][setSlots+setID(kind)].Name] {
 					s.read(e, v, kind)
@@ -51,9 +53,9 @@ func slotsObserved(have []Observed) slots {
 }
 
 // read adds the backend of an element. Slots that are missing stay empty.
-func (s *slots) read(e Elem, v Version, kind portKind) {
+func (s *slots) read(e nft.Elem, v nft.Version, kind portKind) {
 	t, slot, ok := readTarget(e.Key, v, kind == ofNode)
-	if !ok || len(slot) != KindSlot.size() {
+	if !ok || len(slot) != nft.KindSlot.Size() {
 		return
 	}
 	n := int(binary.NativeEndian.Uint32([]byte(slot)))
@@ -65,9 +67,9 @@ func (s *slots) read(e Elem, v Version, kind portKind) {
 		p = &Frontend{VIP: t.Addr, Proto: t.Proto, Port: t.Port}
 		s.ports[t] = p
 	}
-	to := readAddrPort(e.Val)
+	to := nft.ReadAddrPort(e.Val)
 	if last, _, ok := readTarget(e.End, v, false); ok && kind == ofRange {
-		p.Last, to = last.Port, netip.AddrPortFrom(readAddr(e.Val), t.Port)
+		p.Last, to = last.Port, netip.AddrPortFrom(nft.ReadAddr(e.Val), t.Port)
 	}
 	p.Backends = append(p.Backends, make([]netip.AddrPort, max(0, n+1-len(p.Backends)))...)
 	p.Backends[n] = to
@@ -75,15 +77,15 @@ func (s *slots) read(e Elem, v Version, kind portKind) {
 
 // readTarget reads a port from the beginning of a key, and returns the rest. With
 // anywhere, keys have no address.
-func readTarget(k string, v Version, anywhere bool) (t Target, more string, ok bool) {
+func readTarget(k string, v nft.Version, anywhere bool) (t Target, more string, ok bool) {
 	t.Addr = anyOf(v)
-	if n := addrKind(v).size(); !anywhere && len(k) > n {
-		t.Addr, k = readAddr(k[:n]), k[n:]
+	if n := nft.AddrKind(v).Size(); !anywhere && len(k) > n {
+		t.Addr, k = nft.ReadAddr(k[:n]), k[n:]
 	}
 	if len(k) < 8 {
 		return t, "", false
 	}
-	t.Proto, t.Port = k[0], readPort(k[4:])
+	t.Proto, t.Port = k[0], nft.ReadPort(k[4:])
 	return t, k[8:], true
 }
 
@@ -146,8 +148,8 @@ func place(have, want []netip.AddrPort) []netip.AddrPort {
 }
 
 // diffSets compares sets of the same declaration, in the same order.
-func diffSets(family string, old, now []Set) []SetOp {
-	var out []SetOp
+func diffSets(family string, old, now []nft.Set) []nft.SetOp {
+	var out []nft.SetOp
 	for i := range now {
 		if op, ok := diffSet(family, old[i].Elems, now[i]); ok {
 			out = append(out, op)
@@ -159,8 +161,8 @@ func diffSets(family string, old, now []Set) []SetOp {
 // diffSet returns the operation that makes a set's elements those of want;
 // false: nothing to do. An interval set is replaced as a whole, because a
 // range that grows overlaps the one that it replaces.
-func diffSet(family string, have []Elem, want Set) (SetOp, bool) {
-	op := SetOp{Family: family, Set: want}
+func diffSet(family string, have []nft.Elem, want nft.Set) (nft.SetOp, bool) {
+	op := nft.SetOp{Family: family, Set: want}
 	op.Set.Elems = nil
 	if want.Learned > 0 || slices.Equal(have, want.Elems) {
 		return op, false
@@ -174,9 +176,9 @@ func diffSet(family string, have []Elem, want Set) (SetOp, bool) {
 }
 
 // observed describes a ruleset as the kernel has it.
-func observed(k Kernel, rs Ruleset) (out []Observed) {
+func observed(k nft.Kernel, rs nft.Ruleset) (out []nft.Observed) {
 	for _, t := range rs.Tables {
-		o := Observed{Family: t.Family, Shape: k.Describe(t), Elems: make(map[string][]Elem, len(t.Sets))}
+		o := nft.Observed{Family: t.Family, Shape: k.Describe(t), Elems: make(map[string][]nft.Elem, len(t.Sets))}
 		for i := range t.Sets {
 			o.Elems[t.Sets[i].Name] = t.Sets[i].Elems
 		}
@@ -188,10 +190,10 @@ func observed(k Kernel, rs Ruleset) (out []Observed) {
 // diffRuleset returns the transaction that makes the kernel's tables those of want. A
 // table that is missing or has other sets or hooks, such as one of another
 // version, is replaced; else only the chains and elements that differ are.
-func diffRuleset(k Kernel, have []Observed, want Ruleset) Ops {
-	var o Ops
+func diffRuleset(k nft.Kernel, have []nft.Observed, want nft.Ruleset) nft.Ops {
+	var o nft.Ops
 	for _, t := range want.Tables {
-		i := slices.IndexFunc(have, func(h Observed) bool { return h.Family == t.Family })
+		i := slices.IndexFunc(have, func(h nft.Observed) bool { return h.Family == t.Family })
 		if i < 0 {
 			o.Replace = append(o.Replace, t)
 			continue
@@ -204,7 +206,7 @@ func diffRuleset(k Kernel, have []Observed, want Ruleset) Ops {
 		}
 		for _, c := range t.Chains {
 			if rules, there := is.Chains[c.Name]; !there || rules != should.Chains[c.Name] {
-				o.Chains = append(o.Chains, ChainOp{Family: t.Family, Chain: c, Flush: there})
+				o.Chains = append(o.Chains, nft.ChainOp{Family: t.Family, Chain: c, Flush: there})
 			}
 		}
 		for _, s := range t.Sets {
@@ -218,13 +220,13 @@ func diffRuleset(k Kernel, have []Observed, want Ruleset) Ops {
 
 // sameShape reports whether the kernel still has all tables of a ruleset with
 // their sets, chains and rules. Elements are not looked at.
-func sameShape(k Kernel, rs Ruleset) (bool, error) {
+func sameShape(k nft.Kernel, rs nft.Ruleset) (bool, error) {
 	have, err := k.Observe(false)
 	if err != nil {
 		return false, err
 	}
 	for _, t := range rs.Tables {
-		i := slices.IndexFunc(have, func(h Observed) bool { return h.Family == t.Family })
+		i := slices.IndexFunc(have, func(h nft.Observed) bool { return h.Family == t.Family })
 		if i < 0 || !k.Describe(t).Equal(have[i].Shape) {
 			return false, nil
 		}

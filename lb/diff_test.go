@@ -17,11 +17,12 @@ import (
 	"pgregory.net/rapid"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 	"nodenet/spec/word"
 )
 
-// String prints the transaction like a shell transcript.
-func (o Ops) String() string {
+// opsText prints the transaction like a shell transcript.
+func opsText(o nft.Ops) string {
 	var b strings.Builder
 	for _, t := range o.Replace {
 		fmt.Fprintf(&b, "replace table %s %s\n", t.Family, t.Name)
@@ -31,17 +32,17 @@ func (o Ops) String() string {
 		if c.Flush {
 			what = "flush"
 		}
-		fmt.Fprintf(&b, "%s chain %s %s %s\n", what, c.Family, TableName, c.Chain.Name)
+		fmt.Fprintf(&b, "%s chain %s %s %s\n", what, c.Family, nft.TableName, c.Chain.Name)
 	}
 	for _, s := range o.Sets {
 		if s.Flush {
-			fmt.Fprintf(&b, "flush set %s %s %s\n", s.Family, TableName, s.Set.Name)
+			fmt.Fprintf(&b, "flush set %s %s %s\n", s.Family, nft.TableName, s.Set.Name)
 		}
 		for _, e := range s.Del {
-			fmt.Fprintf(&b, "delete element %s %s %s { %s }\n", s.Family, TableName, s.Set.Name, s.Set.text(e))
+			fmt.Fprintf(&b, "delete element %s %s %s { %s }\n", s.Family, nft.TableName, s.Set.Name, s.Set.Text(e))
 		}
 		for _, e := range s.Add {
-			fmt.Fprintf(&b, "add element %s %s %s { %s }\n", s.Family, TableName, s.Set.Name, s.Set.text(e))
+			fmt.Fprintf(&b, "add element %s %s %s { %s }\n", s.Family, nft.TableName, s.Set.Name, s.Set.Text(e))
 		}
 	}
 	return b.String()
@@ -87,7 +88,7 @@ func genTable(t *rapid.T) Table {
 // refuses: deleting what is not there, adding what is, intervals that overlap.
 type fakeKernel struct {
 	mu     sync.Mutex
-	tables map[string]*Observed
+	tables map[string]*nft.Observed
 	gen    uint32
 	fail   error
 	calls  int  // Apply
@@ -98,7 +99,7 @@ func (f *fakeKernel) with(do func()) { f.mu.Lock(); defer f.mu.Unlock(); do() }
 
 func (f *fakeKernel) applies() (n int) { f.with(func() { n = f.calls }); return n }
 
-func newFake() *fakeKernel { return &fakeKernel{tables: make(map[string]*Observed)} }
+func newFake() *fakeKernel { return &fakeKernel{tables: make(map[string]*nft.Observed)} }
 
 func (f *fakeKernel) Close() error { return nil }
 func (f *fakeKernel) Generation() (uint32, error) {
@@ -107,10 +108,10 @@ func (f *fakeKernel) Generation() (uint32, error) {
 	return f.gen, nil
 }
 
-func (f *fakeKernel) Describe(t TableSpec) Shape {
-	s := Shape{Fixed: map[string]string{}, Chains: map[string]string{}}
+func (f *fakeKernel) Describe(t nft.TableSpec) nft.Shape {
+	s := nft.Shape{Fixed: map[string]string{}, Chains: map[string]string{}}
 	for _, x := range t.Sets {
-		s.Fixed["set "+x.Name] = x.declaration()
+		s.Fixed["set "+x.Name] = x.Declaration()
 	}
 	for _, c := range t.Chains {
 		s.Chains[c.Name] = fmt.Sprint(c.Rules)
@@ -121,10 +122,10 @@ func (f *fakeKernel) Describe(t TableSpec) Shape {
 	return s
 }
 
-func (f *fakeKernel) Observe(bool) ([]Observed, error) {
+func (f *fakeKernel) Observe(bool) ([]nft.Observed, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	var out []Observed
+	var out []nft.Observed
 	for _, fam := range []string{"inet", "bridge"} {
 		if o := f.tables[fam]; o != nil {
 			out = append(out, *o)
@@ -133,7 +134,7 @@ func (f *fakeKernel) Observe(bool) ([]Observed, error) {
 	return out, nil
 }
 
-func (f *fakeKernel) Apply(o Ops) error {
+func (f *fakeKernel) Apply(o nft.Ops) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.calls++
@@ -142,17 +143,17 @@ func (f *fakeKernel) Apply(o Ops) error {
 	}
 	f.gen++
 	for _, t := range o.Replace {
-		obs := &Observed{Family: t.Family, Shape: f.Describe(t), Elems: map[string][]Elem{}}
+		obs := &nft.Observed{Family: t.Family, Shape: f.Describe(t), Elems: map[string][]nft.Elem{}}
 		for _, s := range t.Sets {
 			obs.Elems[s.Name] = slices.Clone(s.Elems)
 		}
 		f.tables[t.Family] = obs
 	}
 	for _, c := range o.Chains {
-		f.tables[c.Family].Shape.Chains[c.Chain.Name] = f.Describe(TableSpec{Chains: []Chain{c.Chain}}).Chains[c.Chain.Name]
+		f.tables[c.Family].Shape.Chains[c.Chain.Name] = f.Describe(nft.TableSpec{Chains: []nft.Chain{c.Chain}}).Chains[c.Chain.Name]
 	}
 	for _, s := range o.Sets {
-		els := make(map[string]Elem)
+		els := make(map[string]nft.Elem)
 		if !s.Flush {
 			for _, e := range f.tables[s.Family].Elems[s.Set.Name] {
 				els[e.Key] = e
@@ -160,36 +161,36 @@ func (f *fakeKernel) Apply(o Ops) error {
 		}
 		for _, e := range s.Del {
 			if els[e.Key] != e {
-				return fmt.Errorf("no element %s in %s", s.Set.text(e), s.Set.Name)
+				return fmt.Errorf("no element %s in %s", s.Set.Text(e), s.Set.Name)
 			}
 			delete(els, e.Key)
 		}
 		for _, e := range s.Add {
 			if _, ok := els[e.Key]; ok {
-				return fmt.Errorf("element %s is in %s", s.Set.text(e), s.Set.Name)
+				return fmt.Errorf("element %s is in %s", s.Set.Text(e), s.Set.Name)
 			}
 			if s.Set.Interval {
 				for _, o := range els {
 					if overlap(&s.Set, e, o) {
-						return fmt.Errorf("element %s overlaps %s in %s", s.Set.text(e), s.Set.text(o), s.Set.Name)
+						return fmt.Errorf("element %s overlaps %s in %s", s.Set.Text(e), s.Set.Text(o), s.Set.Name)
 					}
 				}
 			}
 			els[e.Key] = e
 		}
-		f.tables[s.Family].Elems[s.Set.Name] = slices.SortedFunc(maps.Values(els), func(a, b Elem) int { return strings.Compare(a.Key, b.Key) })
+		f.tables[s.Family].Elems[s.Set.Name] = slices.SortedFunc(maps.Values(els), func(a, b nft.Elem) int { return strings.Compare(a.Key, b.Key) })
 	}
 	return f.fail
 }
 
 // overlap reports whether some packet meets two elements of an interval set.
-func overlap(s *Set, a, b Elem) bool {
+func overlap(s *nft.Set, a, b nft.Elem) bool {
 	if len(s.Key) == 1 { // the end is beyond
 		return (b.End == "" || a.Key < b.End) && (a.End == "" || b.Key < a.End)
 	}
 	at := 0
 	for _, k := range s.Key {
-		to := at + (k.size()+3)&^3
+		to := at + (k.Size()+3)&^3
 		if a.End[at:to] < b.Key[at:to] || b.End[at:to] < a.Key[at:to] {
 			return false
 		}
@@ -218,7 +219,7 @@ func TestDiffAgrees(t *testing.T) {
 			}
 			for _, old := range []*Table{cur, nil} {
 				if _, ops := syncKernel(t, k, old, tab); !ops.Empty() {
-					rt.Fatalf("again:\n%s", ops)
+					rt.Fatalf("again:\n%s", opsText(ops))
 				}
 			}
 		}
@@ -240,7 +241,7 @@ func TestKernelSequences(t *testing.T) {
 			cur, _ = syncKernel(t, k, cur, tab)
 			wantKernel(t, k, cur)
 			if _, ops := syncKernel(t, k, nil, tab); !ops.Empty() {
-				rt.Fatalf("after a restart:\n%s", ops)
+				rt.Fatalf("after a restart:\n%s", opsText(ops))
 			}
 			if t.Failed() {
 				rt.FailNow()
@@ -284,7 +285,7 @@ add element inet nodenet eps { 10.96.0.24 . tcp . 80 . 1 : 10.244.1.3 . 80 }
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			k, next := newFake(), arrange(tt.now, slotsOf(&old))
-			if diff := cmp.Diff(tt.want, "\n"+diffRuleset(k, observed(k, old.Ruleset()), next.Ruleset()).String()); diff != "" {
+			if diff := cmp.Diff(tt.want, "\n"+opsText(diffRuleset(k, observed(k, old.Ruleset()), next.Ruleset()))); diff != "" {
 				t.Errorf("(-want +got):\n%s", diff)
 			}
 		})
@@ -312,12 +313,12 @@ flush chain inet nodenet translated6
 add chain inet nodenet later
 flush chain inet nodenet permit
 `
-	if diff := cmp.Diff(want, "\n"+diffRuleset(k, have, now.Ruleset()).String()); diff != "" {
+	if diff := cmp.Diff(want, "\n"+opsText(diffRuleset(k, have, now.Ruleset()))); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 	have[0].Shape.Fixed["hook of chain pre"] = "another"
 	if ops := diffRuleset(k, have, now.Ruleset()); len(ops.Replace) != 1 || ops.Replace[0].Family != "inet" {
-		t.Errorf("with another hook:\n%s", ops)
+		t.Errorf("with another hook:\n%s", opsText(ops))
 	}
 }
 
@@ -358,7 +359,7 @@ type flow struct {
 }
 
 func (f flow) String() string {
-	return fmt.Sprintf("%s %s by %s", protoName(f.proto), f.dst, f.backend)
+	return fmt.Sprintf("%s %s by %s", nft.ProtoName(f.proto), f.dst, f.backend)
 }
 
 func (c *tracked) Delete(proto uint8, to netip.AddrPort, stale func(dst, backend netip.AddrPort) bool) (int, error) {
@@ -449,7 +450,7 @@ func TestRun(t *testing.T) {
 			t.Errorf("%d transactions for the same table, status %+v", k.applies()-calls, b.Status())
 		}
 
-		k.with(func() { k.fail = fmt.Errorf("set: %w", errNoPermission) })
+		k.with(func() { k.fail = fmt.Errorf("set: %w", nft.ErrNoPermission) })
 		set(6)
 		synctest.Wait()
 		if s := b.Status(); s.OK || s.Applied != 5 || s.Desired != 6 || !strings.Contains(s.Fix, "CAP_NET_ADMIN") {

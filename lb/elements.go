@@ -4,6 +4,8 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+
+	"nodenet/lb/nft"
 )
 
 // setID names a set whose elements come and go with services, endpoints and
@@ -70,55 +72,57 @@ const (
 )
 
 // declared are these sets without elements.
-var declared = [len(versions)][numSets]Set{V4: declare(V4), V6: declare(V6)}
+var declared = [len(nft.Versions)][numSets]nft.Set{nft.V4: declare(nft.V4), nft.V6: declare(nft.V6)}
 
-func declare(v Version) [numSets]Set {
-	a := addrKind(v)
-	addr, pair, target := []Kind{a}, []Kind{a, a}, targetKinds(v)
-	class, ofClass, mac, backend := []Kind{KindClass}, []Kind{KindClass, a}, []Kind{KindEther}, []Kind{a, KindPort}
-	from := [...]Kind{V4: KindAddr, V6: KindRaw6}[v]
-	out := [numSets]Set{
-		setOn:          {Name: v.name("npon"), Key: slices.Concat(addr, target[1:]), Interval: true},
-		setVIPs:        {Name: v.name("vips"), Key: addr},
-		setExternal:    {Name: v.name("external"), Key: addr},
-		setReserved:    {Name: v.name("reserved"), Key: addr},
-		setIDs:         {Name: v.name("ids"), Key: target, Val: class},
-		setHairpin:     {Name: v.name("hairpin"), Key: pair},
-		setRemote:      {Name: v.name("remote"), Key: target},
-		setPublish:     {Name: v.name("publish"), Key: target, Val: backend},
-		setPublishAny:  {Name: v.name("publishany"), Key: target[1:], Val: backend},
-		setBackends:    {Name: v.name("backends"), Key: target, Val: mac},
-		setSenders:     {Name: v.name("senders"), Key: addr, Val: mac},
-		setSelectedIn:  {Name: v.name("polin"), Key: addr, Val: class},
-		setSelectedOut: {Name: v.name("polout"), Key: addr, Val: class},
-		setPeersIn:     {Name: v.name("inpeers"), Key: ofClass, Val: class},
-		setPeersOut:    {Name: v.name("outpeers"), Key: ofClass, Val: class},
-		setNetsIn:      {Name: v.name("innets"), Key: ofClass, Val: class, Interval: true},
-		setNetsOut:     {Name: v.name("outnets"), Key: ofClass, Val: class, Interval: true},
-		setPorts:       {Name: "polports", Key: []Kind{KindClass, KindProto, KindPort}, Interval: true},
-		setNodes:       {Name: v.name("nodes"), Key: addr},
-		setDaemons:     {Name: v.name("daemons"), Key: target},
+func declare(v nft.Version) [numSets]nft.Set {
+	a := nft.AddrKind(v)
+	addr, pair, target := []nft.Kind{a}, []nft.Kind{a, a}, targetKinds(v)
+	class, ofClass, mac, backend := []nft.Kind{nft.KindClass}, []nft.Kind{nft.KindClass, a}, []nft.Kind{nft.KindEther},
+		[]nft.Kind{a, nft.KindPort}
+	from := [...]nft.Kind{nft.V4: nft.KindAddr, nft.V6: nft.KindRaw6}[v]
+	out := [numSets]nft.Set{
+		setOn:          {Name: v.Name("npon"), Key: slices.Concat(addr, target[1:]), Interval: true},
+		setVIPs:        {Name: v.Name("vips"), Key: addr},
+		setExternal:    {Name: v.Name("external"), Key: addr},
+		setReserved:    {Name: v.Name("reserved"), Key: addr},
+		setIDs:         {Name: v.Name("ids"), Key: target, Val: class},
+		setHairpin:     {Name: v.Name("hairpin"), Key: pair},
+		setRemote:      {Name: v.Name("remote"), Key: target},
+		setPublish:     {Name: v.Name("publish"), Key: target, Val: backend},
+		setPublishAny:  {Name: v.Name("publishany"), Key: target[1:], Val: backend},
+		setBackends:    {Name: v.Name("backends"), Key: target, Val: mac},
+		setSenders:     {Name: v.Name("senders"), Key: addr, Val: mac},
+		setSelectedIn:  {Name: v.Name("polin"), Key: addr, Val: class},
+		setSelectedOut: {Name: v.Name("polout"), Key: addr, Val: class},
+		setPeersIn:     {Name: v.Name("inpeers"), Key: ofClass, Val: class},
+		setPeersOut:    {Name: v.Name("outpeers"), Key: ofClass, Val: class},
+		setNetsIn:      {Name: v.Name("innets"), Key: ofClass, Val: class, Interval: true},
+		setNetsOut:     {Name: v.Name("outnets"), Key: ofClass, Val: class, Interval: true},
+		setPorts:       {Name: "polports", Key: []nft.Kind{nft.KindClass, nft.KindProto, nft.KindPort}, Interval: true},
+		setNodes:       {Name: v.Name("nodes"), Key: addr},
+		setDaemons:     {Name: v.Name("daemons"), Key: target},
 		setListen:      {Name: "listen", Key: target[1:]},
 		setEntries:     {Name: "entries", Key: mac, Val: class},
-		setPoliced:     {Name: v.name("policed"), Key: addr, Val: mac},
-		setAttached:    {Name: "attached", Key: []Kind{KindIfname}},
-		setPortMACs:    {Name: "ports", Key: []Kind{KindEther, KindIfname}},
+		setPoliced:     {Name: v.Name("policed"), Key: addr, Val: mac},
+		setAttached:    {Name: "attached", Key: []nft.Kind{nft.KindIfname}},
+		setPortMACs:    {Name: "ports", Key: []nft.Kind{nft.KindEther, nft.KindIfname}},
 		setMACs:        {Name: "macs", Key: mac},
-		setOwn:         {Name: v.name("own"), Key: []Kind{KindEther, from}},
-		setTaken:       {Name: "taken6", Key: []Kind{KindRaw6}},
-		setLinks:       {Name: "unnumbered", Key: []Kind{KindIfname, KindEther}},
-		setSources:     {Name: "sources", Key: []Kind{KindIfname, KindEther, KindAddr}},
-		setGuests:      {Name: "guests", Key: []Kind{KindIfname}},
-		setStations:    {Name: v.name("stations"), Key: []Kind{from}, Val: mac},
-		setRetry:       {Name: v.name("retry"), Key: target},
-		setRetryNode:   {Name: v.name("npretry"), Key: target[1:]},
-		setNetworkSlots: {Name: v.name("neteps"), Key: slices.Concat([]Kind{KindIfname}, target, []Kind{KindSlot}),
+		setOwn:         {Name: v.Name("own"), Key: []nft.Kind{nft.KindEther, from}},
+		setTaken:       {Name: "taken6", Key: []nft.Kind{nft.KindRaw6}},
+		setLinks:       {Name: "unnumbered", Key: []nft.Kind{nft.KindIfname, nft.KindEther}},
+		setSources:     {Name: "sources", Key: []nft.Kind{nft.KindIfname, nft.KindEther, nft.KindAddr}},
+		setGuests:      {Name: "guests", Key: []nft.Kind{nft.KindIfname}},
+		setStations:    {Name: v.Name("stations"), Key: []nft.Kind{from}, Val: mac},
+		setRetry:       {Name: v.Name("retry"), Key: target},
+		setRetryNode:   {Name: v.Name("npretry"), Key: target[1:]},
+		setNetworkSlots: {Name: v.Name("neteps"),
+			Key: slices.Concat([]nft.Kind{nft.KindIfname}, target, []nft.Kind{nft.KindSlot}),
 			Val: backend},
-		setShadows:     {Name: v.name("shadows"), Key: addr, Val: mac},
-		setVacant:      {Name: v.name("vacant"), Key: []Kind{from}, Val: mac},
+		setShadows:     {Name: v.Name("shadows"), Key: addr, Val: mac},
+		setVacant:      {Name: v.Name("vacant"), Key: []nft.Kind{from}, Val: mac},
 		setShadowPorts: {Name: "shadowports", Key: target[1:]},
-		setPending:     {Name: v.name("pending"), Key: addr},
-		setLANs:        {Name: "lans", Key: []Kind{KindAddr}, Val: mac},
+		setPending:     {Name: v.Name("pending"), Key: addr},
+		setLANs:        {Name: "lans", Key: []nft.Kind{nft.KindAddr}, Val: mac},
 	}
 	for kind := range numPortKinds {
 		port, to, interval := target, backend, kind == ofRange
@@ -128,15 +132,15 @@ func declare(v Version) [numSets]Set {
 		case ofRange:
 			to = addr // which listens on the same ports
 		}
-		name := func(base string) string { return v.name(kind.prefix() + base) }
-		out[setClass+setID(kind)] = Set{Name: name("svc"), Key: port, Val: class, Interval: interval}
-		out[setSlots+setID(kind)] = Set{Name: name("eps"), Key: slices.Concat(port, []Kind{KindSlot}), Val: to,
+		name := func(base string) string { return v.Name(kind.prefix() + base) }
+		out[setClass+setID(kind)] = nft.Set{Name: name("svc"), Key: port, Val: class, Interval: interval}
+		out[setSlots+setID(kind)] = nft.Set{Name: name("eps"), Key: slices.Concat(port, []nft.Kind{nft.KindSlot}), Val: to,
 			Interval: interval}
 		// Apart from those of single ports: a port may lie within another service's range.
-		out[setFrom+setID(kind)] = Set{Name: name("from"), Key: slices.Concat(addr, port), Interval: true}
+		out[setFrom+setID(kind)] = nft.Set{Name: name("from"), Key: slices.Concat(addr, port), Interval: true}
 		if kind != ofRange {
-			out[setKeep+setID(kind)] = Set{Name: name("keep"), Key: port, Val: class}
-			out[setKept+setID(kind)] = Set{Name: name("affeps"), Key: slices.Concat(port, class), Val: backend}
+			out[setKeep+setID(kind)] = nft.Set{Name: name("keep"), Key: port, Val: class}
+			out[setKept+setID(kind)] = nft.Set{Name: name("affeps"), Key: slices.Concat(port, class), Val: backend}
 		}
 	}
 	return out
@@ -151,14 +155,14 @@ func (s setID) family() string {
 
 // elements are those of the sets, by set and version, sorted. One set serves
 // both versions where its name is the same. The zero value has none.
-type elements [numSets][len(versions)][]Elem
+type elements [numSets][len(nft.Versions)][]nft.Elem
 
 // of returns the sets of a family.
-func (es *elements) of(family string) []Set {
-	var out []Set
+func (es *elements) of(family string) []nft.Set {
+	var out []nft.Set
 	for id := range numSets {
-		for _, v := range versions {
-			if s := declared[v][id]; id.family() == family && (v == V4 || s.Name != declared[V4][id].Name) {
+		for _, v := range nft.Versions {
+			if s := declared[v][id]; id.family() == family && (v == nft.V4 || s.Name != declared[nft.V4][id].Name) {
 				s.Elems = es[id][v]
 				out = append(out, s)
 			}
@@ -171,16 +175,16 @@ func (es *elements) of(family string) []Set {
 func (es *elements) sort() {
 	for id := range es {
 		for v := range es[id] {
-			es[id][v] = sorted(es[id][v])
+			es[id][v] = nft.Sorted(es[id][v])
 		}
 	}
 }
 
 // diff returns the operations that lead to other elements. Both are sorted.
-func (es *elements) diff(to *elements) (out []SetOp) {
+func (es *elements) diff(to *elements) (out []nft.SetOp) {
 	for id := range numSets {
 		for v := range es[id] {
-			op := SetOp{Family: id.family(), Set: declared[v][id]}
+			op := nft.SetOp{Family: id.family(), Set: declared[v][id]}
 			if diffElems(es[id][v], to[id][v], &op); len(op.Del)+len(op.Add) > 0 {
 				out = append(out, op)
 			}
@@ -190,17 +194,17 @@ func (es *elements) diff(to *elements) (out []SetOp) {
 }
 
 // liveSets are the sets as they change, without those of ports.
-type liveSets [numSets][len(versions)]liveSet
+type liveSets [numSets][len(nft.Versions)]liveSet
 
 // liveSet is what a set holds, and what it held when settled last.
 type liveSet struct {
 	now map[string]counted
-	was map[string]Elem // of keys that changed since; without Key: it was not there
+	was map[string]nft.Elem // of keys that changed since; without Key: it was not there
 }
 
 // counted is an element with how many ask for it.
 type counted struct {
-	Elem
+	nft.Elem
 	n int
 }
 
@@ -208,19 +212,19 @@ func newLiveSets() *liveSets {
 	l := new(liveSets)
 	for id := range l {
 		for v := range l[id] {
-			l[id][v] = liveSet{make(map[string]counted), make(map[string]Elem)}
+			l[id][v] = liveSet{make(map[string]counted), make(map[string]nft.Elem)}
 		}
 	}
 	return l
 }
 
 // count adds d to how many ask for an element about an address.
-func (l *liveSets) count(id setID, a netip.Addr, k key, val string, d int) {
-	l[id][versionOf(a)].count(Elem{Key: string(k), Val: val}, d)
+func (l *liveSets) count(id setID, a netip.Addr, k nft.Key, val string, d int) {
+	l[id][nft.VersionOf(a)].count(nft.Elem{Key: string(k), Val: val}, d)
 }
 
 // count adds d to how many ask for an element. It is gone when none does.
-func (l *liveSet) count(e Elem, d int) {
+func (l *liveSet) count(e nft.Elem, d int) {
 	now := l.now[e.Key]
 	if _, ok := l.was[e.Key]; !ok {
 		l.was[e.Key] = now.Elem

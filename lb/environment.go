@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )
@@ -82,13 +83,13 @@ type hosted struct {
 // needed is an element of a set.
 type needed struct {
 	set     setID
-	version Version
-	Elem
+	version nft.Version
+	nft.Elem
 }
 
 // need adds an element to the set of an address's IP version.
-func (p *serviceState) need(set setID, a netip.Addr, k key, val string) {
-	p.needs = append(p.needs, needed{set, versionOf(a), Elem{Key: string(k), Val: val}})
+func (p *serviceState) need(set setID, a netip.Addr, k nft.Key, val string) {
+	p.needs = append(p.needs, needed{set, nft.VersionOf(a), nft.Elem{Key: string(k), Val: val}})
 }
 
 func (p *serviceState) warn(format string, args ...any) {
@@ -107,7 +108,7 @@ func (env *environment) elsewhere(v *state.View, b *state.BackendOf) bool {
 
 // members returns the addresses of clients in the cluster, this node among them; with some
 // only those that are also in from.
-func (env *environment) members(v Version, from []netip.Prefix, some bool) (out []netip.Prefix) {
+func (env *environment) members(v nft.Version, from []netip.Prefix, some bool) (out []netip.Prefix) {
 	all := slices.Clone(env.l.ClusterPrefixes)
 	for _, a := range env.l.NodeAddrs {
 		all = append(all, host(a))
@@ -130,7 +131,7 @@ func (env *environment) members(v Version, from []netip.Prefix, some bool) (out 
 // vip reports whether an address of a service can be programmed here.
 func (env *environment) vip(p *serviceState, s *state.ServiceView, a netip.Addr) bool {
 	in, resolver := env.l.Range, env.l.Resolver
-	if versionOf(a) == V6 {
+	if nft.VersionOf(a) == nft.V6 {
 		in, resolver = env.l.Range6, env.l.Resolver6
 	}
 	switch {
@@ -202,10 +203,10 @@ func (env *environment) publish(v *state.View, out *serviceState, p spec.Publish
 	case q.Proto == 0:
 		out.warn("publish %s: protocol %q: use tcp, udp or sctp", p.Key(), p.Protocol)
 		return
-	case q.Proto == SCTP && env.l.NoSCTP:
+	case q.Proto == nft.SCTP && env.l.NoSCTP:
 		out.warn("publish %s: %s", p.Key(), untracked)
 		return
-	case q.Proto == SCTP && q.HostAddr.IsLoopback():
+	case q.Proto == nft.SCTP && q.HostAddr.IsLoopback():
 		out.warn("publish %s: SCTP is not served on loopback: publish an address of the network, or none for all",
 			p.Key())
 		return
@@ -215,7 +216,7 @@ func (env *environment) publish(v *state.View, out *serviceState, p spec.Publish
 	case q.HostPort == 0 || p.Port == 0:
 		out.warn("publish %s: port 0", p.Key())
 		return
-	case !all && !q.HostAddr.IsLoopback() && versionOf(q.HostAddr) != versionOf(q.Target.Addr()):
+	case !all && !q.HostAddr.IsLoopback() && nft.VersionOf(q.HostAddr) != nft.VersionOf(q.Target.Addr()):
 		out.warn("publish %s: %s and the target %s are of different IP versions: only a loopback address can be "+
 			"published to the other one", p.Key(), q.HostAddr, p.Target)
 		return
@@ -227,7 +228,7 @@ func (env *environment) publish(v *state.View, out *serviceState, p spec.Publish
 	if a := env.twin(v, &p); !p.HostAddr.IsValid() && a.IsValid() {
 		// Every address of the host: its IPv6 ones too. On loopback the first
 		// target stays.
-		q.HostAddr, q.Target = anyOf(V6), netip.AddrPortFrom(a, p.Port)
+		q.HostAddr, q.Target = anyOf(nft.V6), netip.AddrPortFrom(a, p.Port)
 		out.publish(q, p.LastPort())
 	}
 }
@@ -281,7 +282,7 @@ func (env *environment) base(rev uint64) Table {
 			t.Masquerade = append(append(t.Masquerade, b.Prefix, b.Prefix6), b.Others...)
 		}
 		for _, own := range b.Own {
-			t.routes = append(t.routes, Bridge{Name: b.Name, Prefix: own})
+			t.routes = append(t.routes, nft.Route{Device: b.Name, Prefix: own})
 		}
 	}
 	t.Links = append(t.Links, l.Links...)

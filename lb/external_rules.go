@@ -1,6 +1,10 @@
 package lb
 
-import "slices"
+import (
+	"slices"
+
+	"nodenet/lb/nft"
+)
 
 // An external address may belong to a machine: to this host, to another node,
 // to the gateway. A service takes its declared ports there, and the machine
@@ -11,22 +15,22 @@ import "slices"
 //	routed to us from outside     by the node that it is routed to, see returning
 
 // externalRules are the rules of chain external, after those of served ports.
-func externalRules(v Version, served []Rule) []Rule {
-	daddr := v.daddr()
+func externalRules(v nft.Version, served []nft.Rule) []nft.Rule {
+	daddr := v.Daddr()
 	return slices.Concat(
 		// A service cannot take what a node needs to stay in the cluster.
-		[]Rule{{inL4, in(v.name("daemons"), daddr, proto, dport), goBack}},
-		served, []Rule{
-			{MatchLocal{daddr}, goTo(v.name("host"))},
-			{in(v.name("nodes"), daddr), goBack},
-			{in(v.name("reserved"), daddr), goTo(v.name("unserved"))},
+		[]nft.Rule{{inL4, nft.In(v.Name("daemons"), daddr, nft.Proto, nft.Dport), nft.Return}},
+		served, []nft.Rule{
+			{nft.MatchLocal{F: daddr}, nft.GoTo(v.Name("host"))},
+			{nft.In(v.Name("nodes"), daddr), nft.Return},
+			{nft.In(v.Name("reserved"), daddr), nft.GoTo(v.Name("unserved"))},
 		})
 }
 
 // returning refuses what would leave by the interface that it came by. It was
 // sent to us because the address is routed to the nodes: forwarded, it would
 // come back until its time to live is over.
-func returning(v Version) Rule {
-	return Rule{in(v.name("external"), v.daddr()), notIn(v.name("nodes"), v.daddr()), MatchReturn{v},
-		jump(v.name("unserved"))}
+func returning(v nft.Version) nft.Rule {
+	return nft.Rule{nft.In(v.Name("external"), v.Daddr()), nft.NotIn(v.Name("nodes"), v.Daddr()), nft.MatchReturn{V: v},
+		nft.Jump(v.Name("unserved"))}
 }

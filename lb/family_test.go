@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 	"nodenet/spec"
 )
 
@@ -32,7 +33,7 @@ func TestServiceOfOneFamily(t *testing.T) {
 	}
 	var of4, of6 string
 	for _, s := range tab.Frontends {
-		if name := strings.TrimPrefix(s.Name, "default/") + " "; versionOf(s.VIP) == V4 {
+		if name := strings.TrimPrefix(s.Name, "default/") + " "; nft.VersionOf(s.VIP) == nft.V4 {
 			of4 += name
 		} else {
 			of6 += name
@@ -72,7 +73,7 @@ func TestFamilyTraffic(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) { calls(t, tt.from, "tcp", tt.to, tt.want) })
 	}
-	var rs Ruleset
+	var rs nft.Ruleset
 	var err error
 	tp.node.do(func() { rs, err = tp.lb.Inspect() })
 	if err != nil {
@@ -83,7 +84,7 @@ func TestFamilyTraffic(t *testing.T) {
 			t.Errorf("the kernel has %s", element)
 		}
 	}
-	if v := Trace(rs, Packet{In: "eth0", Src: addr("2001:db8::1"), Dst: addr("fd00:10:96::1f"), Proto: TCP, Dport: 80}); v.Target.String() != "[fd00:10:244::2]:8080" {
-		t.Errorf("trace: %v", v)
+	if v := nft.Trace(rs, nft.Packet{In: "eth0", Src: addr("2001:db8::1"), Dst: addr("fd00:10:96::1f"), Proto: nft.TCP, Dport: 80}); v.Target.String() != "[fd00:10:244::2]:8080" {
+		t.Errorf("trace: %v", verdictText(v))
 	}
 }

@@ -2,6 +2,7 @@ package lb
 
 import (
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 	"nodenet/spec/word"
 )
 
@@ -14,32 +15,32 @@ import (
 //	to another node's bridge    refused there in chain input: the source is kept on the way
 
 // fencedTargets are the rules for packets that are forwarded, after translation.
-func fencedTargets() (out []Rule) {
-	for _, v := range versions {
-		out = append(out, Rule{inL4, in(v.name("daemons"), v.daddr(), proto, dport), jump("fence")})
+func fencedTargets() (out []nft.Rule) {
+	for _, v := range nft.Versions {
+		out = append(out, nft.Rule{inL4, nft.In(v.Name("daemons"), v.Daddr(), nft.Proto, nft.Dport), nft.Jump("fence")})
 	}
 	return out
 }
 
 // fence returns the chains that refuse workloads.
-func fence() []Chain {
+func fence() []nft.Chain {
 	const refused = "fenced"
-	input := []Rule{{MatchState{Established | Related}, accept}}
-	for _, v := range versions { // nearly all others bring packets of tunnels
-		input = append(input, Rule{in(v.name("nodes"), v.saddr()), notIn("links", iif), accept})
+	input := []nft.Rule{{nft.MatchState{States: nft.Established | nft.Related}, nft.Accept}}
+	for _, v := range nft.Versions { // nearly all others bring packets of tunnels
+		input = append(input, nft.Rule{nft.In(v.Name("nodes"), v.Saddr()), nft.NotIn("links", nft.Iif), nft.Accept})
 	}
-	sources := []Rule{{in("links", iif), goTo(refused)}}
-	unreachable := []Rule{{Count{}}, {fullTCP, reset}}
-	for _, v := range versions {
+	sources := []nft.Rule{{nft.In("links", nft.Iif), nft.GoTo(refused)}}
+	unreachable := []nft.Rule{{nft.Count{}}, {fullTCP, reset}}
+	for _, v := range nft.Versions {
 		// Networks without tunnels: workloads of other nodes come by the node's
 		// own interface.
-		sources = append(sources, Rule{in(v.name("networks"), v.saddr()), notIn(v.name("nodes"), v.saddr()),
-			goTo(refused)})
-		unreachable = append(unreachable, Rule{Reject{V: v}})
+		sources = append(sources, nft.Rule{nft.In(v.Name("networks"), v.Saddr()), nft.NotIn(v.Name("nodes"), v.Saddr()),
+			nft.GoTo(refused)})
+		unreachable = append(unreachable, nft.Rule{nft.Reject{V: v}})
 	}
-	return []Chain{
+	return []nft.Chain{
 		{Name: "input", Type: "filter", Hook: "input", Priority: 0,
-			Rules: append(input, Rule{inL4, in("listen", proto, dport), jump("fence")})},
+			Rules: append(input, nft.Rule{inL4, nft.In("listen", nft.Proto, nft.Dport), nft.Jump("fence")})},
 		{Name: "fence", Rules: sources},
 		{Name: refused, Rules: unreachable},
 	}
@@ -61,12 +62,12 @@ func (ix *policyIndex) setDaemons(v *state.View) {
 	if self == nil {
 		self = new(state.NodeView) // its record has yet to be written
 	}
-	listen := &ix.live[setListen][V4]
+	listen := &ix.live[setListen][nft.V4]
 	listen.empty()
 	for _, p := range self.ListenPorts() {
-		listen.count(Elem{Key: string(key(nil).proto(word.ProtocolNumber(p.Protocol)).port(p.Port))}, 1)
+		listen.count(nft.Elem{Key: string(nft.Key(nil).Proto(word.ProtocolNumber(p.Protocol)).Port(p.Port))}, 1)
 	}
-	for v := range versions {
+	for v := range nft.Versions {
 		ix.live[setDaemons][v].empty()
 	}
 	for i := range v.Nodes {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"nodenet/lb/nft"
 	"nodenet/spec"
 )
 
@@ -42,13 +43,16 @@ type passRule struct {
 	network netip.Prefix
 }
 
-func (r passRule) String() string {
-	what := fmt.Sprintf(`%s "%s"`, map[bool]string{false: "iifname", true: "oifname"}[r.out], r.device)
-	if r.network.IsValid() {
-		v := versionOf(r.network.Addr())
-		what = MatchAddr{F: map[bool]Field{false: v.saddr(), true: v.daddr()}[r.out], Prefix: r.network}.String()
+// match is the rule's condition.
+func (r passRule) match() nft.Stmt {
+	if v := nft.VersionOf(r.network.Addr()); r.network.IsValid() {
+		return nft.MatchAddr{F: map[bool]nft.Field{false: v.Saddr(), true: v.Daddr()}[r.out], Prefix: r.network}
 	}
-	return fmt.Sprintf(`%s accept comment "%s"`, what, firewallTag)
+	return nft.MatchDevice{F: map[bool]nft.Field{false: nft.Iif, true: nft.Oif}[r.out], Pattern: r.device}
+}
+
+func (r passRule) String() string {
+	return fmt.Sprintf(`%s accept comment "%s"`, r.match(), firewallTag)
 }
 
 // iptables is the condition as iptables has it.
@@ -61,7 +65,7 @@ func (r passRule) iptables() string {
 
 // in reports whether a chain of a family sees packets that the rule is about.
 func (r passRule) in(family string) bool {
-	return !r.network.IsValid() || family == "inet" || family == versionOf(r.network.Addr()).header()
+	return !r.network.IsValid() || family == "inet" || family == nft.VersionOf(r.network.Addr()).Header()
 }
 
 // commands joins a command for each rule of a family, with its condition in place of %s.

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"nodenet/api"
+	"nodenet/lb/nft"
 )
 
 // ForeignChain is a chain of another program: Docker's, ufw's, or an
@@ -51,10 +52,11 @@ func (d ForeignChain) fix(rules []passRule) string {
 // checkFirewalls looks for chains that would drop our workloads' packets. It is
 // called when the ruleset changed and on the slow tick.
 func (b *LB) checkFirewalls() {
-	k, ok := b.opt.Kernel.(*kernel)
+	nl, ok := b.opt.Kernel.(*nft.Netlink)
 	if !ok || b.index == nil {
 		return
 	}
+	k := kernelOf(nl.Conn)
 	b.keepContainerRules(k) // first: it limits what the passes let through
 	b.restorePasses(k)
 	drops, err := k.ForwardDrops(b.index.base.Bridges, b.index.base.Tunnels)

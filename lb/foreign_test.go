@@ -96,7 +96,7 @@ func TestForwardDropsOfIPv6(t *testing.T) {
 	s := newSpace(t)
 	s.nft("table ip6 filter {\n chain FORWARD { type filter hook forward priority 0; policy drop; }\n}\n", "-f", "-")
 	for prefix, want := range map[netip.Prefix]int{pfx("fd00::/64"): 1, {}: 0} {
-		if drops, err := s.kernel().ForwardDrops([]Bridge{{Name: "nn-pods", Prefix6: prefix}}, nil); err != nil || len(drops) != want {
+		if drops, err := kernelOf(s.kernel().Conn).ForwardDrops([]Bridge{{Name: "nn-pods", Prefix6: prefix}}, nil); err != nil || len(drops) != want {
 			t.Errorf("IPv6 prefix %v: %v, %v, want %d", prefix, drops, err, want)
 		}
 	}
@@ -109,7 +109,7 @@ func TestForwardDropsFix(t *testing.T) {
 	for table, chain := range map[string]string{"ip filter": "FORWARD", "inet host": "guard"} {
 		s := newSpace(t)
 		s.nft("table "+table+" {\n chain "+chain+" { type filter hook forward priority 0; policy drop; }\n}\n", "-f", "-")
-		k, bridges, tunnels := s.kernel(), []Bridge{{Name: "nn-pods"}}, []string{"nv-pods"}
+		k, bridges, tunnels := kernelOf(s.kernel().Conn), []Bridge{{Name: "nn-pods"}}, []string{"nv-pods"}
 		drops, err := k.ForwardDrops(bridges, tunnels)
 		if err != nil || len(drops) != 1 {
 			t.Fatalf("%s: %v, %v, want one chain", table, drops, err)

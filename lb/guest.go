@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"reflect"
 
+	"nodenet/lb/nft"
 	"nodenet/spec"
 )
 
@@ -31,30 +32,32 @@ type GuestPort struct {
 const firstSeconds = 600
 
 // guestSets are those that the rules below fill.
-func (t *Table) guestSets() []Set {
-	return []Set{
-		intervals(V6, "local", t.Local),
-		{Name: "first6", Key: []Kind{KindRaw6}, Learned: maxLearned},
-		{Name: "homes6", Key: []Kind{KindEther, KindRaw6}, Learned: maxLearned},
-		strangers[V4], strangers[V6],
-		setOf("served", []Kind{KindIfname}, t.served, key(nil).ifname),
+func (t *Table) guestSets() []nft.Set {
+	return []nft.Set{
+		intervals(nft.V6, "local", t.Local),
+		{Name: "first6", Key: []nft.Kind{nft.KindRaw6}, Learned: maxLearned},
+		{Name: "homes6", Key: []nft.Kind{nft.KindEther, nft.KindRaw6}, Learned: maxLearned},
+		strangers[nft.V4], strangers[nft.V6],
+		nft.SetOf("served", []nft.Kind{nft.KindIfname}, t.served, nft.Key(nil).Ifname),
 	}
 }
 
-func guestChains() []Chain {
-	refuse, none6 := goTo("stranger"), host(netip.IPv6Unspecified())
-	home, first := Note{[]Field{ether, source6}, "homes6", firstSeconds}, Note{[]Field{source6}, "first6", firstSeconds}
-	return []Chain{
-		{Name: "guest", Rules: []Rule{
-			{jump("claims")},
-			{MatchAddr{F: V6.saddr(), Not: true, Prefix: none6}, goTo("guest6")},
+func guestChains() []nft.Chain {
+	refuse, none6 := nft.GoTo("stranger"), host(netip.IPv6Unspecified())
+	home, first := nft.Note{Fields: []nft.Field{nft.EtherSaddr, nft.Source6}, Set: "homes6", Seconds: firstSeconds},
+		nft.Note{Fields: []nft.Field{nft.Source6}, Set: "first6", Seconds: firstSeconds}
+	return []nft.Chain{
+		{Name: "guest", Rules: []nft.Rule{
+			{nft.Jump("claims")},
+			{nft.MatchAddr{F: nft.V6.Saddr(), Not: true, Prefix: none6}, nft.GoTo("guest6")},
 		}},
-		{Name: "guest6", Rules: []Rule{
-			{MatchAddr{F: V6.saddr(), Not: true, Prefix: linkLocal}, notIn("local6", V6.saddr()), refuse},
-			{MatchICMP{V6, 136, 136}, in("first6", target6), notIn("homes6", ether, target6), refuse},
-			{MatchIPv6{Bridged: true}, in("homes6", ether, source6), home, first, goBack},
-			{MatchIPv6{Bridged: true}, in("first6", source6), refuse},
-			{MatchIPv6{Bridged: true}, home, first},
+		{Name: "guest6", Rules: []nft.Rule{
+			{nft.MatchAddr{F: nft.V6.Saddr(), Not: true, Prefix: linkLocal}, nft.NotIn("local6", nft.V6.Saddr()), refuse},
+			{nft.MatchICMP{V: nft.V6, First: 136, Last: 136}, nft.In("first6", nft.Target6),
+				nft.NotIn("homes6", nft.EtherSaddr, nft.Target6), refuse},
+			{nft.MatchIPv6{Bridged: true}, nft.In("homes6", nft.EtherSaddr, nft.Source6), home, first, nft.Return},
+			{nft.MatchIPv6{Bridged: true}, nft.In("first6", nft.Source6), refuse},
+			{nft.MatchIPv6{Bridged: true}, home, first},
 		}},
 	}
 }
@@ -71,7 +74,7 @@ func (o *origins) plug(now Guests) {
 
 func (o *origins) countGuests(g Guests, d int) {
 	for _, p := range g.Ports {
-		o.live[setGuests][V4].count(Elem{Key: string(key(nil).ifname(p.Name))}, d)
+		o.live[setGuests][nft.V4].count(nft.Elem{Key: string(nft.Key(nil).Ifname(p.Name))}, d)
 		for _, m := range p.MACs {
 			if mac, ok := parseMAC(m); ok {
 				o.behind(mac, p.Name, d)
@@ -80,7 +83,7 @@ func (o *origins) countGuests(g Guests, d int) {
 	}
 	for _, r := range g.Reserved {
 		if mac, ok := parseMAC(r.MAC); ok {
-			o.live.count(setOwn, r.Addr, key(nil).ether(mac).addr(r.Addr), "", d)
+			o.live.count(setOwn, r.Addr, nft.Key(nil).Ether(mac).Addr(r.Addr), "", d)
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 	"nodenet/spec"
 	"nodenet/test/needs"
 )
@@ -81,7 +82,7 @@ func TestErrorsBetweenSiblings(t *testing.T) {
 		tp.node.sysctl("net/ipv4/conf/all/rp_filter", "1")
 		tp.node.sysctl("net/ipv4/conf/nn-t0/rp_filter", "1")
 		for _, to := range []string{"10.244.0.2:99", "[fd00:10:244::2]:99"} {
-			heard, err := tp.w2.ListenPacketICMP(versionOf(ap(to).Addr()))
+			heard, err := tp.w2.ListenPacketICMP(nft.VersionOf(ap(to).Addr()))
 			if err != nil {
 				t.Fatal(err)
 			}

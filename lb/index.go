@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 )
 
 // index is a Table in a form in which a change of one service costs what its own
@@ -115,13 +116,13 @@ func (ix *index) publish(p *serviceState, cs *changeSet) {
 // count adds or takes away what a service shares with others.
 func (ix *index) count(p *serviceState, d int) {
 	for _, a := range p.vips {
-		ix.live.count(setVIPs, a, key(nil).addr(a), "", d)
+		ix.live.count(setVIPs, a, nft.Key(nil).Addr(a), "", d)
 	}
 	for _, a := range p.externals {
-		ix.live.count(setExternal, a, key(nil).addr(a), "", d)
+		ix.live.count(setExternal, a, nft.Key(nil).Addr(a), "", d)
 	}
 	for _, a := range p.reserved {
-		ix.live.count(setReserved, a, key(nil).addr(a), "", d)
+		ix.live.count(setReserved, a, nft.Key(nil).Addr(a), "", d)
 	}
 	for _, x := range p.sticky {
 		ix.live.count(setIDs, x.Addr, keyTarget(x), backendID(netip.AddrPortFrom(x.Addr, x.Port)).elem(), d)
@@ -135,18 +136,18 @@ func (ix *index) count(p *serviceState, d int) {
 	ix.backends += d * p.backends
 	for _, p := range p.publishes {
 		if anyAddr(p.HostAddr) {
-			ix.live.count(setPublishAny, p.HostAddr, key(nil).proto(p.Proto).port(p.HostPort), keyAddrPort(p.Target), d)
+			ix.live.count(setPublishAny, p.HostAddr, nft.Key(nil).Proto(p.Proto).Port(p.HostPort), nft.KeyAddrPort(p.Target), d)
 		} else {
-			ix.live.count(setPublish, p.HostAddr, keyTarget(p.at()), keyAddrPort(p.Target), d)
+			ix.live.count(setPublish, p.HostAddr, keyTarget(p.at()), nft.KeyAddrPort(p.Target), d)
 		}
 	}
 	for _, x := range p.targets {
 		switch {
 		case ix.env.isLocal(x.Addr):
-			ix.live.count(setHairpin, x.Addr, key(nil).addr(x.Addr).addr(x.Addr), "", d)
+			ix.live.count(setHairpin, x.Addr, nft.Key(nil).Addr(x.Addr).Addr(x.Addr), "", d)
 			if mac := ix.env.bridgeOf(x.Addr); mac != [6]byte{} {
-				ix.live.count(setBackends, x.Addr, keyTarget(x.Target), string(key(nil).ether(mac)), d)
-				ix.live.count(setSenders, x.Addr, key(nil).addr(x.Addr), string(key(nil).ether(mac)), d)
+				ix.live.count(setBackends, x.Addr, keyTarget(x.Target), string(nft.Key(nil).Ether(mac)), d)
+				ix.live.count(setSenders, x.Addr, nft.Key(nil).Addr(x.Addr), string(nft.Key(nil).Ether(mac)), d)
 			}
 		case x.host:
 			ix.live.count(setRemote, x.Addr, keyTarget(x.Target), "", d)
@@ -230,7 +231,7 @@ func (ix *index) follow(v *state.View, c *state.Changes) bool {
 // change updates the index to a view that differs by c. It returns the
 // transaction that does the same in the kernel, and the flows that become stale.
 // Its cost is that of the services in c.
-func (ix *index) change(v *state.View, c *state.Changes) (Ops, staleFlows) {
+func (ix *index) change(v *state.View, c *state.Changes) (nft.Ops, staleFlows) {
 	var cs changeSet
 	ix.view, ix.base.Rev, ix.shadowed = v, v.Rev, ix.shadowedAfter(c)
 	for _, s := range c.Services {

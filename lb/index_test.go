@@ -17,6 +17,7 @@ import (
 	"pgregory.net/rapid"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 	"nodenet/spec"
 )
 
@@ -269,10 +270,10 @@ func indexTable(b *LB) Table { return b.index.table() }
 // recorder keeps the newest transaction.
 type recorder struct {
 	*fakeKernel
-	last Ops
+	last nft.Ops
 }
 
-func (r *recorder) Apply(o Ops) error { r.last = o; return r.fakeKernel.Apply(o) }
+func (r *recorder) Apply(o nft.Ops) error { r.last = o; return r.fakeKernel.Apply(o) }
 
 // TestChangesAreSmall: what a change of one of many services takes. The
 // backends of the other services keep all sizes of buckets in use.
@@ -352,11 +353,11 @@ delete element inet nodenet vips { 10.96.0.25 }
 			delete(w.services, "web")
 		}
 		w.rev++
-		k.last = Ops{}
+		k.last = nft.Ops{}
 		if err := b.apply(&desired{w.view(), w.local}); err != nil {
 			t.Fatal(err)
 		}
-		if diff := cmp.Diff(s.want, "\n"+k.last.String()); diff != "" && s.want != "" {
+		if diff := cmp.Diff(s.want, "\n"+opsText(k.last)); diff != "" && s.want != "" {
 			t.Errorf("%s (-want +got):\n%s", s.name, diff)
 		}
 	}
@@ -404,7 +405,7 @@ func TestIndexIsChecked(t *testing.T) {
 		go func() { done <- b.Run(ctx) }()
 		b.Set(testView(), testLocal())
 		synctest.Wait()
-		b.index.live.count(setVIPs, addr("10.96.0.20"), key(nil).addr(addr("10.96.0.20")), "", -1) // Run waits for its tick
+		b.index.live.count(setVIPs, addr("10.96.0.20"), nft.Key(nil).Addr(addr("10.96.0.20")), "", -1) // Run waits for its tick
 		if b.index.agrees() != "addresses, targets or policies" {
 			t.Errorf("a lost address is not seen: %q", b.index.agrees())
 		}
@@ -416,8 +417,8 @@ func TestIndexIsChecked(t *testing.T) {
 		synctest.Wait()
 		tab := indexTable(b)
 		wantKernel(t, k, &tab)
-		if what := b.index.agrees(); what != "" || len(tab.elems[setVIPs][V4]) != 6 {
-			t.Errorf("not made anew: %s, %d addresses", what, len(tab.elems[setVIPs][V4]))
+		if what := b.index.agrees(); what != "" || len(tab.elems[setVIPs][nft.V4]) != 6 {
+			t.Errorf("not made anew: %s, %d addresses", what, len(tab.elems[setVIPs][nft.V4]))
 		}
 		if n := testutil.ToFloat64(b.m.disagreements); n != 1 {
 			t.Errorf("%v disagreements counted, want 1", n)

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"nodenet/lb/nft"
 )
 
 // TestInspect: what is read back from the kernel prints and traces as what was
@@ -29,8 +31,8 @@ func TestInspect(t *testing.T) {
 			t.Errorf("packets of %s arrive by %q, want %q", src, got, want)
 		}
 	}
-	p := Packet{In: "eth0", Src: addr("192.0.2.1"), Dst: addr("10.96.0.23"), Proto: TCP, Dport: 80, Rand: 1}
-	v := Trace(rs, p)
+	p := nft.Packet{In: "eth0", Src: addr("192.0.2.1"), Dst: addr("10.96.0.23"), Proto: nft.TCP, Dport: 80, Rand: 1}
+	v := nft.Trace(rs, p)
 	if l := v.Lookups[len(v.Lookups)-1]; l.Chain != "translated" {
 		t.Errorf("the last question is %s, want one of chain translated", l)
 	}
@@ -41,10 +43,10 @@ func TestInspect(t *testing.T) {
 		}
 	}
 	lookups := []string{"vip: svc { 10.96.0.23 . tcp . 80 : 0:2 }", "vip: bkt { 0:2 : goto lb-2 }", "lb-2: eps { 10.96.0.23 . tcp . 80 . 1 : 10.244.1.2 . 8080 }"}
-	if diff := cmp.Diff(lookups, asked); diff != "" || v.String() != "accept to 10.244.1.2:8080 masquerade" {
-		t.Errorf("%s (-want +got):\n%s", v, diff)
+	if diff := cmp.Diff(lookups, asked); diff != "" || verdictText(v) != "accept to 10.244.1.2:8080 masquerade" {
+		t.Errorf("%s (-want +got):\n%s", verdictText(v), diff)
 	}
-	direct := Trace(rs, Packet{In: "nn-t0", Src: addr("10.244.0.2"), Dst: addr("10.244.0.3"), Proto: TCP, Dport: 80})
+	direct := nft.Trace(rs, nft.Packet{In: "nn-t0", Src: addr("10.244.0.2"), Dst: addr("10.244.0.3"), Proto: nft.TCP, Dport: 80})
 	if l := direct.Lookups[len(direct.Lookups)-1]; l.String() != "post: cluster { 10.244.0.3 } yes" {
 		t.Errorf("the last question is %s, want whether it leaves the cluster", l)
 	}
@@ -52,8 +54,8 @@ func TestInspect(t *testing.T) {
 	if rs, err = inspect(k, want); err != nil {
 		t.Fatal(err)
 	}
-	if v := Trace(rs, p); v.Action != "reset" {
-		t.Errorf("with the element gone: %s, want reset", v)
+	if v := nft.Trace(rs, p); v.Action != "reset" {
+		t.Errorf("with the element gone: %s, want reset", verdictText(v))
 	}
 	s.nft("", "flush", "chain", "inet", "nodenet", "vip")
 	if _, err := inspect(k, want); err == nil || !strings.Contains(err.Error(), "chain vip differs") {

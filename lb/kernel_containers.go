@@ -4,11 +4,12 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"github.com/google/nftables/xt"
+
+	"nodenet/lb/nft"
 )
 
 // chainRules is a chain with its rules.
@@ -20,12 +21,12 @@ type chainRules struct {
 // listing has the chains of one IP version that the rules for containers concern, by table and name.
 type listing map[[2]string]chainRules
 
-func (k *kernel) listContainerChains(all []*nftables.Chain, v Version) (listing, error) {
+func (k *kernel) listContainerChains(all []*nftables.Chain, v nft.Version) (listing, error) {
 	l := listing{}
 	for _, c := range all {
 		ours := c.Table.Name == containersTable || c.Table.Name == leftTable
 		dockers := c.Table.Name == "filter" && slices.Contains([]string{"FORWARD", "DOCKER-BRIDGE", guardChain}, c.Name)
-		if c.Table.Family != familyOf[v.header()] {
+		if c.Table.Family != nft.Families[v.Header()] {
 			continue
 		}
 		listed := chainRules{Chain: c}
@@ -43,10 +44,10 @@ func (k *kernel) listContainerChains(all []*nftables.Chain, v Version) (listing,
 func (l listing) chain(table, name string) chainRules { return l[[2]string{table, name}] }
 
 // facts reads what planContainers needs.
-func (l listing) facts(v Version) *firewallFacts {
+func (l listing) facts(v nft.Version) *firewallFacts {
 	forward := l.chain("filter", "FORWARD")
 	f := &firewallFacts{forward: forward.Chain != nil, docker: l.chain("filter", "DOCKER").Chain != nil,
-		guarded: l.chain("filter", guardChain).Chain != nil, legacy: slices.Contains(legacyTables(v.header()), "filter")}
+		guarded: l.chain("filter", guardChain).Chain != nil, legacy: slices.Contains(legacyTables(v.Header()), "filter")}
 	if f.forward {
 		f.drops = forward.Policy != nil && *forward.Policy == nftables.ChainPolicyDrop ||
 			endsInDrop(slices.DeleteFunc(slices.Clone(forward.rules), jumpsTo(guardChain)))
@@ -80,12 +81,13 @@ func jumpsTo(chain string) func(*nftables.Rule) bool {
 }
 
 // setContainerRules makes the kernel hold the rules of planContainers, ours in the named table, and returns them.
-func (k *kernel) setContainerRules(table string, h *Host, passes []passRule) (want [len(versions)]containerRules, _ error) {
+func (k *kernel) setContainerRules(table string, h *Host, passes []passRule) (want [len(nft.Versions)]containerRules,
+	_ error) {
 	all, err := k.conn.ListChains()
 	if err != nil {
-		return want, fmt.Errorf("list chains: %w", explain(err))
+		return want, fmt.Errorf("list chains: %w", nft.Explain(err))
 	}
-	for _, v := range versions {
+	for _, v := range nft.Versions {
 		l, err := k.listContainerChains(all, v)
 		if err != nil {
 			return want, err
@@ -97,7 +99,7 @@ func (k *kernel) setContainerRules(table string, h *Host, passes []passRule) (wa
 			err = k.conn.Flush()
 		}
 		if err != nil {
-			return want, fmt.Errorf("change the %s rules for containers: %w", v.header(), explain(err))
+			return want, fmt.Errorf("change the %s rules for containers: %w", v.Header(), nft.Explain(err))
 		}
 	}
 	return want, nil
@@ -105,9 +107,9 @@ func (k *kernel) setContainerRules(table string, h *Host, passes []passRule) (wa
 
 // setLastRule queues what makes Docker's table have guardChain with these rules, and FORWARD end with the
 // jump there. Rules that others have appended thus come first, as they do before a policy.
-func (k *kernel) setLastRule(l listing, v Version, guard []bridgeRule) error {
+func (k *kernel) setLastRule(l listing, v nft.Version, guard []bridgeRule) error {
 	forward, have := l.chain("filter", "FORWARD"), l.chain("filter", guardChain)
-	t := &nftables.Table{Name: "filter", Family: familyOf[v.header()]}
+	t := &nftables.Table{Name: "filter", Family: nft.Families[v.Header()]}
 	want := compileAll(v, guard, true)
 	if guard != nil && (have.Chain == nil || !sameRules(have.rules, want)) {
 		c := k.conn.AddChain(&nftables.Chain{Name: guardChain, Table: t})
@@ -135,15 +137,15 @@ func (k *kernel) setLastRule(l listing, v Version, guard []bridgeRule) error {
 }
 
 // setContainersTable queues what makes the named table hold our rules, and removes the one of the other name.
-func (k *kernel) setContainersTable(l listing, v Version, name string, want *containerRules) {
+func (k *kernel) setContainersTable(l listing, v nft.Version, name string, want *containerRules) {
 	chains := []struct {
-		Chain
+		nft.Chain
 		rules [][]expr.Any
 	}{
-		{Chain{Name: guardChain}, compileAll(v, want.guard, false)},
-		{Chain{Name: "forward", Type: "filter", Hook: "forward", Priority: -1}, compileAll(v, want.entries, false)},
+		{nft.Chain{Name: guardChain}, compileAll(v, want.guard, false)},
+		{nft.Chain{Name: "forward", Type: "filter", Hook: "forward", Priority: -1}, compileAll(v, want.entries, false)},
 		// After chain pre, so that other nodes come first.
-		{Chain{Name: "dns", Type: "nat", Hook: "prerouting", Priority: -99}, compileAll(v, want.dns, false)},
+		{nft.Chain{Name: "dns", Type: "nat", Hook: "prerouting", Priority: -99}, compileAll(v, want.dns, false)},
 	}
 	same := true
 	for _, c := range chains {
@@ -152,13 +154,13 @@ func (k *kernel) setContainersTable(l listing, v Version, name string, want *con
 	for _, table := range []string{containersTable, leftTable} {
 		there := l.chain(table, "forward").Chain != nil || l.chain(table, "dns").Chain != nil
 		if there && (table != name || !same) {
-			k.conn.DelTable(&nftables.Table{Name: table, Family: familyOf[v.header()]})
+			k.conn.DelTable(&nftables.Table{Name: table, Family: nft.Families[v.Header()]})
 		}
 	}
 	for _, c := range chains {
 		if !same && len(c.rules) > 0 {
-			t := k.conn.AddTable(&nftables.Table{Name: name, Family: familyOf[v.header()]})
-			k.append(k.conn.AddChain(kernelChain(t, &c.Chain)), c.rules)
+			t := k.conn.AddTable(&nftables.Table{Name: name, Family: nft.Families[v.Header()]})
+			k.append(k.conn.AddChain(nft.KernelChain(t, &c.Chain)), c.rules)
 		}
 	}
 }
@@ -191,7 +193,7 @@ func sameRules(have []*nftables.Rule, want [][]expr.Any) bool {
 
 // compileAll returns the expressions of rules. For a table of iptables they are those that iptables-nft writes:
 // with any other it refuses the whole table, and Docker could not change its own rules.
-func compileAll(v Version, rules []bridgeRule, iptables bool) (out [][]expr.Any) {
+func compileAll(v nft.Version, rules []bridgeRule, iptables bool) (out [][]expr.Any) {
 	for _, r := range rules {
 		switch {
 		case !r.known:
@@ -202,8 +204,8 @@ func compileAll(v Version, rules []bridgeRule, iptables bool) (out [][]expr.Any)
 			info.MatchFlags, info.StateMask = uint16(xt.ConntrackState), established|related|dnat
 			out = append(out, append([]expr.Any{&expr.Match{Name: "conntrack", Rev: 3, Info: info}}, r.compile(v, true)...))
 		default:
-			for _, known := range []Stmt{MatchState{Established | Related}, MatchDNAT{}} {
-				out = append(out, append(compile(familyOf[v.header()], Rule{known}), r.compile(v, false)...))
+			for _, known := range []nft.Stmt{nft.MatchState{States: nft.Established | nft.Related}, nft.MatchDNAT{}} {
+				out = append(out, append(nft.Compile(nft.Families[v.Header()], nft.Rule{known}), r.compile(v, false)...))
 			}
 		}
 	}
@@ -211,44 +213,32 @@ func compileAll(v Version, rules []bridgeRule, iptables bool) (out [][]expr.Any)
 }
 
 // compile returns the expressions of all but the field known. The address of a question comes first.
-func (r bridgeRule) compile(v Version, counted bool) []expr.Any {
-	c := compiler{family: familyOf[v.header()]}
-	c.only[v] = true
+func (r bridgeRule) compile(v nft.Version, counted bool) []expr.Any {
+	var out nft.Rule
 	if r.question.IsValid() {
-		c.stmt(MatchAddr{F: v.daddr(), Prefix: host(r.question)})
-		c.stmt(MatchProto{r.protocol})
-		c.stmt(MatchPort{dport, 53})
+		out = append(out, nft.MatchAddr{F: v.Daddr(), Prefix: netip.PrefixFrom(r.question, r.question.BitLen())})
+		out = append(out, nft.MatchProto{Proto: r.protocol})
+		out = append(out, nft.MatchPort{F: nft.Dport, Port: 53})
 	}
 	if r.from.IsValid() {
-		c.stmt(MatchAddr{F: v.saddr(), Prefix: r.from})
+		out = append(out, nft.MatchAddr{F: v.Saddr(), Prefix: r.from})
 	}
 	if r.in != "" {
-		c.device(iif, r.notIn, r.in)
+		out = append(out, nft.MatchDevice{F: nft.Iif, Not: r.notIn, Pattern: r.in})
 	}
 	if r.out != "" {
-		c.device(oif, false, r.out)
+		out = append(out, nft.MatchDevice{F: nft.Oif, Pattern: r.out})
 	}
 	if counted {
-		c.add(&expr.Counter{})
+		out = append(out, nft.Count{})
 	}
 	switch r.verb {
 	case "":
-		c.stmt(DNATAddr{r.to})
+		out = append(out, nft.DNATAddr{Addr: r.to})
 	case "jump":
-		c.stmt(jump(guardChain))
+		out = append(out, nft.Jump(guardChain))
 	default:
-		c.stmt(Do{Verb: r.verb})
+		out = append(out, nft.Do{Verb: r.verb})
 	}
-	return c.out
-}
-
-// device compares the name of a device. A trailing "*" matches any rest.
-func (c *compiler) device(f Field, not bool, pattern string) {
-	name, prefix := strings.CutSuffix(pattern, "*")
-	data := []byte(name)
-	if !prefix {
-		data = append(data, make([]byte, 16-len(data))...)
-	}
-	c.load(f)
-	c.equal(not, data...)
+	return nft.Compile(nft.Families[v.Header()], out)
 }

@@ -11,21 +11,23 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"github.com/google/nftables/userdata"
+
+	"nodenet/lb/nft"
 )
 
 func (k *kernel) Places() ([]placed, error) {
 	tables, err := k.conn.ListTables()
 	if err != nil {
-		return nil, fmt.Errorf("list tables: %w", explain(err))
+		return nil, fmt.Errorf("list tables: %w", nft.Explain(err))
 	}
 	chains, err := k.conn.ListChains()
 	if err != nil {
-		return nil, fmt.Errorf("list chains: %w", explain(err))
+		return nil, fmt.Errorf("list chains: %w", nft.Explain(err))
 	}
 	out := make([]placed, 0, len(places))
 	for _, p := range places {
 		at := placed{ForeignChain: p}
-		f := familyOf[p.Family]
+		f := nft.Families[p.Family]
 		for _, t := range tables {
 			if t.Family == f && t.Name == p.Table {
 				at.owned = t.Flags&nftables.TableFlagOwner != 0
@@ -72,7 +74,7 @@ func parseMatch(exprs []expr.Any) passRule {
 		case *expr.Meta:
 			r.out = e.Key == expr.MetaKeyOIFNAME
 		case *expr.Payload:
-			r.out = e.Offset == header(0, V4.daddr()).Offset || e.Offset == header(0, V6.daddr()).Offset
+			r.out = e.Offset == 16 || e.Offset == 24 // the destination in the header of IPv4, of IPv6
 		case *expr.Bitwise:
 			bits, _ = net.IPMask(e.Mask).Size()
 		case *expr.Cmp:
@@ -93,16 +95,7 @@ func parseMatch(exprs []expr.Any) passRule {
 // compilePass makes the rule as iptables-nft writes it, so that `iptables -S`
 // shows it too.
 func compilePass(f nftables.TableFamily, r passRule) []expr.Any {
-	c := compiler{family: f}
-	if r.network.IsValid() {
-		v := versionOf(r.network.Addr())
-		c.only[v] = f != nftables.TableFamilyINet
-		c.stmt(MatchAddr{F: map[bool]Field{false: v.saddr(), true: v.daddr()}[r.out], Prefix: r.network})
-	} else {
-		c.device(map[bool]Field{false: iif, true: oif}[r.out], false, r.device)
-	}
-	c.add(&expr.Counter{}, &expr.Verdict{Kind: expr.VerdictAccept})
-	return c.out
+	return nft.Compile(f, nft.Rule{r.match(), nft.Count{}, nft.Accept})
 }
 
 func (k *kernel) Pass(ops []firewallOp) error {
@@ -110,7 +103,7 @@ func (k *kernel) Pass(ops []firewallOp) error {
 		return nil
 	}
 	for _, o := range ops {
-		t := &nftables.Table{Name: o.Table, Family: familyOf[o.Family]}
+		t := &nftables.Table{Name: o.Table, Family: nft.Families[o.Family]}
 		r := &nftables.Rule{Table: t, Chain: &nftables.Chain{Name: o.Chain, Table: t}}
 		if !o.insert {
 			r.Handle = o.rule.handle
@@ -124,7 +117,7 @@ func (k *kernel) Pass(ops []firewallOp) error {
 		k.conn.InsertRule(r)
 	}
 	if err := k.conn.Flush(); err != nil {
-		return fmt.Errorf("change rules of %s: %w", ops[0].ForeignChain, explain(err))
+		return fmt.Errorf("change rules of %s: %w", ops[0].ForeignChain, nft.Explain(err))
 	}
 	return nil
 }

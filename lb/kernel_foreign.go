@@ -9,6 +9,8 @@ import (
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
+
+	"nodenet/lb/nft"
 )
 
 // dropChain is a base chain of another program that drops packets by default: by
@@ -22,16 +24,16 @@ type dropChain struct {
 func (k *kernel) dropping(hook *nftables.ChainHook) ([]dropChain, error) {
 	chains, err := k.conn.ListChains()
 	if err != nil {
-		return nil, fmt.Errorf("list chains: %w", explain(err))
+		return nil, fmt.Errorf("list chains: %w", nft.Explain(err))
 	}
 	var out []dropChain
 	for _, c := range chains {
-		if c.Table.Name == TableName || c.Hooknum == nil || *c.Hooknum != *hook || c.Type != nftables.ChainTypeFilter {
+		if c.Table.Name == nft.TableName || c.Hooknum == nil || *c.Hooknum != *hook || c.Type != nftables.ChainTypeFilter {
 			continue
 		}
 		f := dropChain{ForeignChain: ForeignChain{Table: c.Table.Name, Chain: c.Name}}
 		for _, name := range []string{"ip", "ip6", "inet"} {
-			if familyOf[name] == c.Table.Family {
+			if nft.Families[name] == c.Table.Family {
 				f.Family = name
 			}
 		}
@@ -69,7 +71,7 @@ func (k *kernel) dropping(hook *nftables.ChainHook) ([]dropChain, error) {
 func (k *kernel) rulesOf(c *nftables.Chain) ([]*nftables.Rule, error) {
 	rules, err := k.conn.GetRules(c.Table, c)
 	if err != nil {
-		return nil, fmt.Errorf("list rules of %s %s: %w", c.Table.Name, c.Name, explain(err))
+		return nil, fmt.Errorf("list rules of %s %s: %w", c.Table.Name, c.Name, nft.Explain(err))
 	}
 	return rules, nil
 }
@@ -99,13 +101,13 @@ func (k *kernel) setElements(t *nftables.Table, name string, typ nftables.SetDat
 	elems []nftables.SetElement, interval bool, err error) {
 	set, err := k.conn.GetSetByName(t, name)
 	if err != nil {
-		return nil, false, fmt.Errorf("read set %s: %w", name, explain(err))
+		return nil, false, fmt.Errorf("read set %s: %w", name, nft.Explain(err))
 	}
 	if set.KeyType.Name != typ.Name {
 		return nil, false, nil
 	}
 	if elems, err = k.conn.GetSetElements(set); err != nil {
-		return nil, false, fmt.Errorf("read set %s: %w", name, explain(err))
+		return nil, false, fmt.Errorf("read set %s: %w", name, nft.Explain(err))
 	}
 	return elems, set.Interval, nil
 }
@@ -122,7 +124,7 @@ func (k *kernel) ForwardDrops(bridges []Bridge, tunnels []string) ([]ForeignChai
 	if err != nil {
 		return nil, err
 	}
-	dual := slices.ContainsFunc(bridges, func(b Bridge) bool { return len(b.ranges(V6)) > 0 })
+	dual := slices.ContainsFunc(bridges, func(b Bridge) bool { return len(b.ranges(nft.V6)) > 0 })
 	var out []ForeignChain
 	for _, c := range chains {
 		if c.Family == "ip6" && !dual {
@@ -167,4 +169,54 @@ func (k *kernel) unnamed(r *nftables.Rule, devices []string) ([]string, error) {
 		}
 	}
 	return devices, nil
+}
+
+// seen is the traffic that rules of other programs look at.
+type seen struct {
+	local     bool // packets to or from this host itself
+	forwarded bool
+	frames    bool // on bridges and devices
+}
+
+// seenByOthers assumes the most if it cannot list the rules.
+func (k *kernel) seenByOthers() (s seen) {
+	chains, err := k.conn.ListChains()
+	if err != nil {
+		return seen{true, true, true}
+	}
+	for _, c := range chains {
+		if strings.HasPrefix(c.Table.Name, nft.TableName) || c.Hooknum == nil || c.Table.Family == nftables.TableFamilyARP {
+			continue
+		}
+		if rules, err := k.rulesOf(c); err == nil && len(rules) == 0 {
+			continue
+		}
+		const inetIngress = 5 // NF_INET_INGRESS
+		switch family, hook := c.Table.Family, *c.Hooknum; {
+		case family == nftables.TableFamilyBridge || family == nftables.TableFamilyNetdev || hook == inetIngress:
+			s.frames = true
+		case hook == *nftables.ChainHookInput || hook == *nftables.ChainHookOutput:
+			s.local = s.local || c.Type != nftables.ChainTypeNAT
+		default:
+			s.forwarded = true
+		}
+	}
+	return s
+}
+
+// kernel reads and changes the rules of other programs.
+type kernel struct {
+	*nft.Conn
+	conn *nftables.Conn
+}
+
+func kernelOf(c *nft.Conn) *kernel { return &kernel{c, c.Raw()} }
+
+// openKernel opens a socket in the calling thread's network namespace.
+func openKernel() (*kernel, error) {
+	c, err := nft.Open()
+	if err != nil {
+		return nil, err
+	}
+	return kernelOf(c), nil
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 	"nodenet/spec"
 )
 
@@ -88,13 +89,13 @@ func TestHoldFollows(t *testing.T) {
 	tp := newTopology(t, view(1, one))
 	same := func(when string, want int) {
 		t.Helper()
-		for _, v := range versions {
-			m := v.name("backends")
+		for _, v := range nft.Versions {
+			m := v.Name("backends")
 			elems := func(table string) string {
 				_, list, _ := strings.Cut(tp.node.nft("", "list", "map", "bridge", table, m), "ether_addr\n")
 				return list
 			}
-			eventually(t, when, func() bool { return elems(TableName) == elems(HoldName) })
+			eventually(t, when, func() bool { return elems(nft.TableName) == elems(HoldName) })
 			if n := strings.Count(elems(HoldName), "02:00:00:00:00:01"); n != want {
 				t.Errorf("%s: %d elements in %s, want %d", when, n, m, want)
 			}

@@ -1,6 +1,7 @@
 package lb
 
 import (
+	"errors"
 	"os/exec"
 	"regexp"
 	"runtime"
@@ -11,7 +12,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/vishvananda/netns"
+	"golang.org/x/sys/unix"
 
+	"nodenet/lb/nft"
 	"nodenet/test/needs"
 )
 
@@ -83,11 +86,11 @@ func (s *space) nft(stdin string, args ...string) string {
 	return string(out)
 }
 
-func (s *space) kernel() *kernel {
+func (s *space) kernel() *nft.Netlink {
 	s.t.Helper()
-	var k *kernel
+	var k *nft.Netlink
 	var err error
-	s.do(func() { k, err = openKernel() })
+	s.do(func() { k, err = nft.OpenKernel() })
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -97,10 +100,10 @@ func (s *space) kernel() *kernel {
 
 // sync makes the namespace hold t the way LB does and returns the arranged
 // table with the operations that it took.
-func syncKernel(t testing.TB, k Kernel, old *Table, tab Table) (*Table, Ops) {
+func syncKernel(t testing.TB, k nft.Kernel, old *Table, tab Table) (*Table, nft.Ops) {
 	t.Helper()
 	var next Table
-	var ops Ops
+	var ops nft.Ops
 	if old == nil {
 		have, err := k.Observe(true)
 		if err != nil {
@@ -114,7 +117,7 @@ func syncKernel(t testing.TB, k Kernel, old *Table, tab Table) (*Table, Ops) {
 	}
 	if !ops.Empty() {
 		if err := k.Apply(ops); err != nil {
-			t.Fatalf("apply: %v\n%s", err, ops)
+			t.Fatalf("apply: %v\n%s", err, opsText(ops))
 		}
 	}
 	return &next, ops
@@ -142,7 +145,7 @@ func arrange(t Table, had slots) Table {
 }
 
 // wantKernel checks that the kernel holds exactly a table's ruleset.
-func wantKernel(t testing.TB, k Kernel, tab *Table) {
+func wantKernel(t testing.TB, k nft.Kernel, tab *Table) {
 	t.Helper()
 	have, err := k.Observe(true)
 	if err != nil {
@@ -159,10 +162,10 @@ func wantKernel(t testing.TB, k Kernel, tab *Table) {
 		for _, s := range ts.Sets {
 			var want, got []string
 			for _, e := range s.Elems {
-				want = append(want, s.text(e))
+				want = append(want, s.Text(e))
 			}
 			for _, e := range have[i].Elems[s.Name] {
-				got = append(got, s.text(e))
+				got = append(got, s.Text(e))
 			}
 			if diff := cmp.Diff(want, got); diff != "" {
 				t.Errorf("set %s %s (-want +got):\n%s", ts.Family, s.Name, diff)
@@ -181,10 +184,10 @@ func TestKernelApply(t *testing.T) {
 	}
 	wantKernel(t, k, next)
 	if _, ops := syncKernel(t, k, nil, tab); !ops.Empty() {
-		t.Errorf("the same table again after a restart:\n%s", ops)
+		t.Errorf("the same table again after a restart:\n%s", opsText(ops))
 	}
 	if _, ops := syncKernel(t, k, next, tab); !ops.Empty() {
-		t.Errorf("the same table again:\n%s", ops)
+		t.Errorf("the same table again:\n%s", opsText(ops))
 	}
 	listed := s.nft("", "list", "ruleset")
 	for _, want := range []string{"chain lb-2", "10.96.0.20 . tcp . 80", "masquerade fully-random", "table bridge nodenet", `"nn-t2" . "nn-t2"`, `elements = { "nn-t2" }`} {
@@ -228,7 +231,7 @@ func TestRulesetLoads(t *testing.T) {
 // loadableBy returns a function that removes the rules that this machine's nft cannot give to its kernel. nft 1.0.6
 // converts the byte order of a protocol number in the key of an interval set, which Linux 7.3 refuses. The daemon's
 // own rules have no such step.
-func loadableBy(s *space, r Ruleset) func(string) string {
+func loadableBy(s *space, r nft.Ruleset) func(string) string {
 	const probe = "table inet t { set s { type inet_proto . inet_service; flags interval; }; " +
 		"chain c { meta l4proto . th dport @s return; }; }"
 	var out []byte
@@ -260,4 +263,54 @@ func listedChains(s *space) map[string]string {
 		out[name] = same.Replace(rules)
 	}
 	return out
+}
+
+// TestBatchErrors: an error names the element, and nothing was done.
+func TestBatchErrors(t *testing.T) {
+	s := newSpace(t)
+	k := s.kernel()
+	tab := Derive(benchView(3), testLocal())
+	cur, _ := syncKernel(t, k, nil, tab)
+	sets := declared[nft.V4]
+	class10 := func(vip string, n class) nft.Elem {
+		return nft.Elem{Key: string(keyTarget(Target{addr(vip), nft.TCP, 80})), Val: n.elem()}
+	}
+	svc := &sets[setClass]
+	for _, c := range []struct {
+		name string
+		op   nft.SetOp
+		want string
+		err  error
+	}{
+		{"is there", nft.SetOp{Add: []nft.Elem{class10("10.97.9.1", 1), class10("10.97.0.1", 9), class10("10.97.9.2", 1)}},
+			"add element inet nodenet svc { 10.97.0.1 . tcp . 80 : 0:9 }", unix.EEXIST},
+		{"is not there", nft.SetOp{Del: []nft.Elem{class10("10.97.0.1", 10), class10("10.97.9.9", 1)}},
+			"delete element inet nodenet svc { 10.97.9.9 . tcp . 80 : 0:1 }", unix.ENOENT},
+	} {
+		c.op.Family, c.op.Set = "inet", *svc
+		before, err := k.Generation()
+		if err != nil {
+			t.Fatal(err)
+		}
+		// A change of another set goes with it, and must not be done.
+		o := nft.Ops{Sets: []nft.SetOp{{Family: "inet", Set: sets[setKeep], Add: []nft.Elem{class10("10.97.0.1", 5)}}, c.op}}
+		err = k.Apply(o)
+		if !errors.Is(err, c.err) || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s: %v, want %s", c.name, err, c.want)
+		}
+		if g, err := k.Generation(); err != nil || g != before {
+			t.Errorf("%s: generation %d, %v, was %d", c.name, g, err, before)
+		}
+		wantKernel(t, k, cur)
+	}
+	// Neither disturbs what comes next.
+	o := nft.Ops{Sets: []nft.SetOp{{Family: "inet", Set: sets[setKeep], Add: []nft.Elem{class10("10.97.0.1", 5)}}}}
+	if err := k.Apply(o); err != nil {
+		t.Error(err)
+	}
+	s.nft("", "get", "element", "inet", "nodenet", "keep", "{ 10.97.0.1 . tcp . 80 }")
+	s.nft("", "delete", "table", "inet", "nodenet")
+	if err := k.Apply(o); !errors.Is(err, unix.ENOENT) {
+		t.Errorf("without the table: %v", err)
+	}
 }

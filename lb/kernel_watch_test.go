@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 )
 
 // TestRepairElements: what somebody changes inside our sets is put right
@@ -64,19 +65,19 @@ func sortedTables(s string) string {
 
 // counting counts what is asked of a kernel.
 type counting struct {
-	Kernel
+	nft.Kernel
 	lists, shapes int
 	before        func() // each transaction
 }
 
-func (c *counting) Apply(o Ops) error {
+func (c *counting) Apply(o nft.Ops) error {
 	if c.before != nil {
 		c.before()
 	}
 	return c.Kernel.Apply(o)
 }
 
-func (c *counting) Observe(elements bool) ([]Observed, error) {
+func (c *counting) Observe(elements bool) ([]nft.Observed, error) {
 	if elements {
 		c.lists++
 	} else {
@@ -86,20 +87,20 @@ func (c *counting) Observe(elements bool) ([]Observed, error) {
 }
 
 // watched is an LB that does not run but listens.
-func watched(t *testing.T, s *space, k Kernel) (b *LB, stop func()) {
+func watched(t *testing.T, s *space, k nft.Kernel) (b *LB, stop func()) {
 	t.Helper()
 	b, err := New(Options{Kernel: k, Loopback: s})
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.do(func() { b.watch, err = openWatch(func() {}) })
+	s.do(func() { b.watch, err = nft.OpenWatch(func() {}) })
 	if err != nil {
 		t.Fatal(err)
 	}
 	ended := make(chan struct{})
-	go func() { b.watch.read(); close(ended) }()
+	go func() { b.watch.Read(); close(ended) }()
 	return b, func() {
-		b.watch.close()
+		b.watch.Close()
 		<-ended
 		b.loopback.Close()
 	}
@@ -161,13 +162,13 @@ func TestWatchKnowsWhoseChange(t *testing.T) {
 		s.nft("delete element netdev nodenet addrs-2 { 192.0.2.200 }\n", "-f", "-")
 	}
 	look("the announcer's elements", true, 0, 0)
-	if b.watch.reshaped(before) {
+	if b.watch.Reshaped(before) {
 		t.Error("other firewalls would be looked at for elements of somebody else")
 	}
 	before = b.expected
 	s.nft("", "add", "table", "inet", "firewall")
 	look("somebody's table", true, 0, 0)
-	if !b.watch.reshaped(before) {
+	if !b.watch.Reshaped(before) {
 		t.Error("other firewalls would not be looked at for a new table")
 	}
 	// What is lost is looked for.
@@ -176,8 +177,8 @@ func TestWatchKnowsWhoseChange(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "told", func() bool { _, known := b.watch.between(g-1, g); return known })
-	b.watch.lose()
+	eventually(t, "told", func() bool { _, known := b.watch.Between(g-1, g); return known })
+	b.watch.Lose()
 	repairs := testutil.ToFloat64(b.m.repairs)
 	look("a loss", false, 1, 1)
 	if testutil.ToFloat64(b.m.repairs) != repairs {
@@ -239,8 +240,8 @@ func TestWatchLeaves(t *testing.T) {
 			if err := b.apply(want); err != nil {
 				t.Fatal(err)
 			}
-			if n := len(b.watch.touched); n != 0 {
-				t.Errorf("%d transactions on our tables were told", n)
+			if told, _ := b.watch.Between(b.expected-1, b.expected); len(told) != 0 {
+				t.Errorf("%d transactions on our tables were told", len(told))
 			}
 			k.lists = 0
 			if got := b.intact(); got == slip || k.lists != 0 {
@@ -309,60 +310,20 @@ func TestWatchSlip(t *testing.T) {
 	}
 }
 
-// TestWatchGaps: generations as they are told, with those that are known.
-func TestWatchGaps(t *testing.T) {
-	type step struct {
-		gen  uint32
-		ours bool
-		skip bool // not told, our own
-	}
-	tests := map[string]struct {
-		told     []step
-		from, to uint32
-		known    bool
-		touched  int
-	}{
-		"all told":              {told: []step{{gen: 5}, {gen: 6, ours: true}, {gen: 7}}, from: 4, to: 7, known: true, touched: 1},
-		"before the first":      {told: []step{{gen: 5}}, from: 3, to: 5},
-		"one not told":          {told: []step{{gen: 5}, {gen: 7}}, from: 5, to: 7},
-		"after one not told":    {told: []step{{gen: 5}, {gen: 7}, {gen: 8}}, from: 6, to: 8, known: true},
-		"skipped":               {told: []step{{gen: 5}, {gen: 6, skip: true}, {gen: 7}}, from: 4, to: 7, known: true},
-		"skipped first":         {told: []step{{gen: 6, skip: true}, {gen: 7, ours: true}}, from: 6, to: 7, known: true, touched: 1},
-		"told late":             {told: []step{{gen: 5}, {gen: 7, skip: true}, {gen: 6, ours: true}, {gen: 8}}, from: 7, to: 8, known: true},
-		"around the end of all": {told: []step{{gen: ^uint32(0)}, {gen: 1}, {gen: 2, ours: true}}, from: 1, to: 2, known: true, touched: 1},
-	}
-	for name, tt := range tests {
-		t.Run(name, func(t *testing.T) {
-			w := newWatch(nil, func() {})
-			for _, s := range tt.told {
-				if s.skip {
-					w.skip(s.gen)
-				} else {
-					w.commit(touch{gen: s.gen}, s.ours, true)
-				}
-			}
-			list, known := w.between(tt.from, tt.to)
-			if known != tt.known || len(list) != tt.touched {
-				t.Errorf("known %t, %d touched us; want %t, %d", known, len(list), tt.known, tt.touched)
-			}
-		})
-	}
-}
-
 // TestWatchEnds: without traffic the reader ends when the watch is closed.
 func TestWatchEnds(t *testing.T) {
 	s := newSpace(t)
-	var w *watch
+	var w *nft.Watch
 	var err error
-	s.do(func() { w, err = openWatch(func() {}) })
+	s.do(func() { w, err = nft.OpenWatch(func() {}) })
 	if err != nil {
 		t.Fatal(err)
 	}
 	ended := make(chan struct{})
-	go func() { w.read(); close(ended) }()
-	w.close()
+	go func() { w.Read(); close(ended) }()
+	w.Close()
 	<-ended
-	if _, known := w.between(1, 2); known {
+	if _, known := w.Between(1, 2); known {
 		t.Error("a closed watch knows everything")
 	}
 }
@@ -390,15 +351,15 @@ func TestWatchInterfered(t *testing.T) {
 		{"add table ip other", true},
 		{"add set ip other" + set, true},
 		{"add element ip other s { 192.0.2.1 }", true},
-		{"add table inet " + TableName, false},
-		{"add set inet " + TableName + set, false},
-		{"add element inet " + TableName + " s { 192.0.2.1 }", false},
+		{"add table inet " + nft.TableName, false},
+		{"add set inet " + nft.TableName + set, false},
+		{"add element inet " + nft.TableName + " s { 192.0.2.1 }", false},
 		{"add table inet " + FlowsName, false},
 	} {
 		before := generation()
 		s.nft(tt.do+"\n", "-f", "-")
-		eventually(t, "the watch has seen: "+tt.do, func() bool { return b.watch.upTo(generation()) && !b.watch.upTo(before) })
-		if got := b.watch.interfered(before); got != tt.want {
+		eventually(t, "the watch has seen: "+tt.do, func() bool { return b.watch.UpTo(generation()) && !b.watch.UpTo(before) })
+		if got := b.watch.Interfered(before); got != tt.want {
 			t.Errorf("%s: interfered %t, want %t", tt.do, got, tt.want)
 		}
 	}

@@ -16,6 +16,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
+
+	"nodenet/lb/nft"
 )
 
 // killWish is what the balancer is told at a step of TestKilled: services come,
@@ -61,7 +63,7 @@ func applyUntilKilled(t *testing.T, from int) {
 	if err := netns.Set(3); err != nil {
 		t.Fatal(err)
 	}
-	k, err := OpenKernel()
+	k, err := nft.OpenKernel()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -173,7 +175,7 @@ func (f *fakeKernel) copy() *fakeKernel {
 }
 
 // elementsOf lists what is in our tables, by table and set.
-func elementsOf(t *testing.T, k Kernel) map[string][]string {
+func elementsOf(t *testing.T, k nft.Kernel) map[string][]string {
 	t.Helper()
 	have, err := k.Observe(true)
 	if err != nil {

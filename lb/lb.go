@@ -44,12 +44,13 @@ import (
 	"nodenet/internal/state"
 	"nodenet/lb/flowcache"
 	"nodenet/lb/loopback"
+	"nodenet/lb/nft"
 )
 
 // Options configure an LB. The zero value works in a process that may
 // administer its network namespace.
 type Options struct {
-	Kernel    Kernel           // nil: the kernel's nftables, see OpenKernel
+	Kernel    nft.Kernel       // nil: the kernel's nftables, see OpenKernel
 	Conntrack Conntrack        // nil: stale flows are left alone
 	Loopback  loopback.IO      // nil: the process's network namespace
 	Keeper    *fdstore.Sockets // nil: what is published on loopback ends with Run
@@ -79,10 +80,10 @@ type LB struct {
 	m        *metrics
 	loop     *reconcile.Loop[*desired]
 	loopback *loopback.Proxy
-	watch    *watch  // nil: Options.Kernel is not the kernel, and is looked at on each tick
-	hold     *hold   // nil: `flush ruleset` may end flows
-	guard    *kernel // lists strangers; nil as watch
-	flows    *flows  // nil: no connection skips the IP stack
+	watch    *nft.Watch // nil: Options.Kernel is not the kernel, and is looked at on each tick
+	hold     *hold      // nil: `flush ruleset` may end flows
+	guard    *nft.Conn  // lists strangers; nil as watch
+	flows    *flows     // nil: no connection skips the IP stack
 	cache    *flowcache.Cache
 
 	mu        sync.Mutex
@@ -126,17 +127,17 @@ func New(o Options) (*LB, error) {
 	})
 	var denied func() (map[string]uint64, error)
 	if o.Kernel == nil {
-		k, err := openKernel()
+		k, err := nft.OpenKernel()
 		if err != nil {
 			return nil, err
 		}
 		b.opt.Kernel, denied = k, readDenied
-		if b.watch, err = openWatch(b.loop.Wake); err != nil {
+		if b.watch, err = nft.OpenWatch(b.loop.Wake); err != nil {
 			_ = k.Close()
 			return nil, err
 		}
-		if b.guard, err = openKernel(); err != nil {
-			b.watch.close()
+		if b.guard, err = nft.Open(); err != nil {
+			b.watch.Close()
 			_ = k.Close()
 			return nil, err
 		}
@@ -176,11 +177,11 @@ func (b *LB) Run(ctx context.Context) error {
 		defer b.hold.close()
 		defer b.flows.close()
 		var reading sync.WaitGroup
-		reading.Go(b.watch.read)
+		reading.Go(b.watch.Read)
 		reading.Go(func() { b.watchStrangers(ctx) })
 		reading.Go(func() { _ = b.cache.Run(ctx) }) // it ends without an error
 		defer reading.Wait()
-		defer b.watch.close()
+		defer b.watch.Close()
 	}
 	return b.loop.Run(ctx)
 }
@@ -201,7 +202,7 @@ func (b *LB) pass(_ context.Context, want *desired, why reconcile.Why) (again ti
 		b.compared = time.Now()
 	}
 	// Also after a pass for a new view: it may have come between another program's change and its notice.
-	others := b.expected != b.checked && b.watch.reshaped(b.checked) && b.watch.interfered(b.checked)
+	others := b.expected != b.checked && b.watch.Reshaped(b.checked) && b.watch.Interfered(b.checked)
 	if b.recheck.Swap(false) || first || why == reconcile.Tick || others {
 		b.checked = b.expected
 		b.checkFirewalls()
@@ -222,7 +223,7 @@ func (b *LB) pass(_ context.Context, want *desired, why reconcile.Why) (again ti
 // verify reports whether the kernel still equals the index. If not, it drops the
 // index.
 func (b *LB) verify(why reconcile.Why) bool {
-	if why == reconcile.Woken && b.watch.upTo(b.expected) {
+	if why == reconcile.Woken && b.watch.UpTo(b.expected) {
 		return true
 	}
 	if b.index == nil || !b.intact() {
@@ -269,12 +270,12 @@ func (b *LB) unchanged(g uint32) bool {
 	if b.told && g != from {
 		from-- // somebody's transaction may have come just before ours, whose generation is a later one then
 	}
-	touched, known := b.watch.between(from, g)
+	touched, known := b.watch.Between(from, g)
 	if from != b.expected && len(touched) == 1 {
 		touched = nil // that is ours
 	}
 	for _, t := range touched {
-		by, elements = t.by, elements || t.elements
+		by, elements = t.By, elements || t.Elements
 	}
 	ok, err := true, error(nil)
 	switch {
@@ -294,7 +295,7 @@ func (b *LB) unchanged(g uint32) bool {
 		return false
 	}
 	b.expected, b.told = g, false
-	b.watch.forget(g)
+	b.watch.Forget(g)
 	return true
 }
 
@@ -331,7 +332,7 @@ func (b *LB) apply(want *desired) error {
 			return fmt.Errorf("program nftables (%d operations): %w", ops.Count(), err)
 		}
 		b.expected = before + 1
-		b.watch.forget(before)
+		b.watch.Forget(before)
 	case b.index == nil:
 		b.expected = before
 	}
@@ -364,20 +365,20 @@ func (b *LB) apply(want *desired) error {
 
 // transact applies ops to the ruleset of generation before. While it applies many,
 // it does not receive notices: comparing the generation afterwards costs less.
-func (b *LB) transact(before uint32, ops Ops) error {
-	if b.told = ops.Count() < manyOps || !b.watch.leave(); b.told {
+func (b *LB) transact(before uint32, ops nft.Ops) error {
+	if b.told = ops.Count() < manyOps || !b.watch.Leave(); b.told {
 		return b.opt.Kernel.Apply(ops)
 	}
 	err := b.opt.Kernel.Apply(ops)
-	if err := b.watch.join(); err != nil {
+	if err := b.watch.Join(); err != nil {
 		b.log.Warn("changes of nftables from outside are noticed late", "err", err)
 	}
 	// The kernel counts a transaction before it sends the notices about it. So one
 	// that came between has been counted, though half of its notices may be missing.
 	if g, gerr := b.opt.Kernel.Generation(); err == nil && gerr == nil && g == before+1 {
-		b.watch.skip(g)
+		b.watch.Skip(g)
 	} else {
-		b.watch.lose()
+		b.watch.Lose()
 	}
 	return err
 }
@@ -385,7 +386,7 @@ func (b *LB) transact(before uint32, ops Ops) error {
 // plan returns the index for want, the transaction that leads there and the
 // flows that become stale. Where it can, it changes the existing index, and
 // then only what differs between the two views is looked at.
-func (b *LB) plan(want *desired) (*index, Ops, staleFlows, error) {
+func (b *LB) plan(want *desired) (*index, nft.Ops, staleFlows, error) {
 	if b.index != nil && b.index.env.l.equal(want.l) {
 		if c := want.v.Since(b.index.view); b.index.follow(want.v, c) {
 			b.index.from.plug(want.l.Guests)
@@ -393,14 +394,14 @@ func (b *LB) plan(want *desired) (*index, Ops, staleFlows, error) {
 			return b.index, ops, stale, nil
 		}
 	}
-	var have []Observed
+	var have []nft.Observed
 	var had slots
 	if b.index != nil {
 		have, had = observed(b.opt.Kernel, b.index.table().Ruleset()), b.index.slots()
 	} else {
 		var err error
 		if have, err = b.opt.Kernel.Observe(true); err != nil {
-			return nil, Ops{}, staleFlows{}, fmt.Errorf("list tables nodenet: %w", err)
+			return nil, nft.Ops{}, staleFlows{}, fmt.Errorf("list tables nodenet: %w", err)
 		}
 		had = slotsObserved(have)
 	}
@@ -422,7 +423,7 @@ func Cleanup(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 	defer k.Close()
-	gone, err := k.DeleteTables()
+	gone, err := k.DeleteTables("inet", "bridge")
 	if err != nil {
 		return gone, err
 	}

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 )
 
 func TestTraceClamp(t *testing.T) {
@@ -20,19 +21,19 @@ func TestTraceClamp(t *testing.T) {
 		uplink       string
 		want         bool
 	}{
-		"into the tunnel":           {"eth0", "192.0.2.1", "10.244.1.9:80", TCP, "nn-vx1", true},
-		"into the tunnel, IPv6":     {"eth0", "2001:db8::1", "[fd00:10:244::109]:80", TCP, "nn-vx1", true},
-		"a VIP's backend behind it": {"eth0", "192.0.2.1", "10.96.0.24:80", TCP, "nn-vx1", true},
-		"a workload's":              {"nn-t0", "10.244.0.2", "10.244.1.9:80", TCP, "nn-vx1", true},
-		"UDP":                       {"eth0", "192.0.2.1", "10.244.1.9:80", UDP, "nn-vx1", false},
-		"by another device":         {"nn-t0", "10.244.0.2", "192.0.2.1:80", TCP, "eth0", false},
-		"to a workload here":        {"eth0", "192.0.2.1", "10.244.0.2:80", TCP, "nn-vx1", false},
-		"of the node itself":        {"", "192.0.2.11", "10.244.1.9:80", TCP, "nn-vx1", false},
+		"into the tunnel":           {"eth0", "192.0.2.1", "10.244.1.9:80", nft.TCP, "nn-vx1", true},
+		"into the tunnel, IPv6":     {"eth0", "2001:db8::1", "[fd00:10:244::109]:80", nft.TCP, "nn-vx1", true},
+		"a VIP's backend behind it": {"eth0", "192.0.2.1", "10.96.0.24:80", nft.TCP, "nn-vx1", true},
+		"a workload's":              {"nn-t0", "10.244.0.2", "10.244.1.9:80", nft.TCP, "nn-vx1", true},
+		"UDP":                       {"eth0", "192.0.2.1", "10.244.1.9:80", nft.UDP, "nn-vx1", false},
+		"by another device":         {"nn-t0", "10.244.0.2", "192.0.2.1:80", nft.TCP, "eth0", false},
+		"to a workload here":        {"eth0", "192.0.2.1", "10.244.0.2:80", nft.TCP, "nn-vx1", false},
+		"of the node itself":        {"", "192.0.2.11", "10.244.1.9:80", nft.TCP, "nn-vx1", false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			v := Trace(rs, Packet{In: tt.in, Src: addr(tt.src), Dst: ap(tt.dst).Addr(), Dport: ap(tt.dst).Port(), Proto: tt.proto, Uplink: tt.uplink})
+			v := nft.Trace(rs, nft.Packet{In: tt.in, Src: addr(tt.src), Dst: ap(tt.dst).Addr(), Dport: ap(tt.dst).Port(), Proto: tt.proto, Uplink: tt.uplink})
 			if v.Action != "accept" || v.Clamp != tt.want {
-				t.Errorf("%s, clamped %v, want %v", v, v.Clamp, tt.want)
+				t.Errorf("%s, clamped %v, want %v", verdictText(v), v.Clamp, tt.want)
 			}
 		})
 	}

@@ -3,6 +3,8 @@ package lb
 import (
 	"net/netip"
 	"slices"
+
+	"nodenet/lb/nft"
 )
 
 // A container on several networks of one namespace is one backend, with the address of its first interface.
@@ -27,13 +29,13 @@ func (d *derivation) networkSlots(f *Frontend, i int, offset uint16) {
 		if there == nil {
 			continue
 		}
-		other := Frontend{Proto: f.Proto, Lasting: d.members(i, offset, bridge.Network)[versionOf(f.VIP)].lasting}
+		other := Frontend{Proto: f.Proto, Lasting: d.members(i, offset, bridge.Network)[nft.VersionOf(f.VIP)].lasting}
 		for slot, to := range f.Backends {
 			if a, ok := there[to.Addr()]; ok {
 				to = netip.AddrPortFrom(a, to.Port())
 			}
-			port := append(key(nil).ifname(bridge.Name), keyTarget(f.target())...)
-			d.need(setNetworkSlots, f.VIP, port.host(uint32(slot)), keyAddrPort(to))
+			port := append(nft.Key(nil).Ifname(bridge.Name), keyTarget(f.target())...)
+			d.need(setNetworkSlots, f.VIP, port.Host(uint32(slot)), nft.KeyAddrPort(to))
 		}
 		d.keepLifting(&other)
 		f.Rule |= byNetwork

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 	"nodenet/spec"
 )
 
@@ -168,8 +169,8 @@ func TestTraceOptions(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			p := packet(tt.in, tt.src, tt.dst)
 			p.Rand = tt.rand
-			if got := Trace(rs, p); got.String() != tt.want {
-				t.Errorf("got %q, want %q\npath %v\n%v", got, tt.want, got.Path, got.Lookups)
+			if got := nft.Trace(rs, p); verdictText(got) != tt.want {
+				t.Errorf("got %q, want %q\npath %v\n%v", verdictText(got), tt.want, got.Path, got.Lookups)
 			}
 		})
 	}
@@ -179,9 +180,9 @@ func TestTraceOptions(t *testing.T) {
 // the same maps whatever options other services have.
 func TestSlowPathsCostNobody(t *testing.T) {
 	plain := svc("web", "10.96.0.20", "tcp", 80, 0, "10.244.0.2:8080", "10.244.0.3:8080")
-	p := Packet{In: "eth0", Src: addr("192.0.2.1"), Dst: addr("10.96.0.20"), Proto: TCP, Dport: 80}
-	alone := Trace(Derive(optionView(plain), testLocal()).Ruleset(), p)
-	among := Trace(Derive(optionView(append(optionServices(), stickyService(60), plain)...), testLocal()).Ruleset(), p)
+	p := nft.Packet{In: "eth0", Src: addr("192.0.2.1"), Dst: addr("10.96.0.20"), Proto: nft.TCP, Dport: 80}
+	alone := nft.Trace(Derive(optionView(plain), testLocal()).Ruleset(), p)
+	among := nft.Trace(Derive(optionView(append(optionServices(), stickyService(60), plain)...), testLocal()).Ruleset(), p)
 	if fmt.Sprint(alone.Lookups) != fmt.Sprint(among.Lookups) || !slices.Equal(alone.Path, among.Path) {
 		t.Errorf("alone %v by %v, among others %v by %v", alone.Lookups, alone.Path, among.Lookups, among.Path)
 	}

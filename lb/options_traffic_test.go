@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 	"nodenet/overlay/conntrack"
 	"nodenet/spec"
 	"nodenet/test/needs"
@@ -160,7 +161,7 @@ func optionTraffic(t *testing.T, tp *topology) {
 			src := netip.AddrFrom4([4]byte{192, 0, 2, byte(100 + i)})
 			tp.outer.up("eth0", src.String()+"/24")
 			for _, to := range []string{"10.96.1.10:80", "10.96.1.11:80", "203.0.113.11:80", "192.0.2.11:30111"} {
-				v := Trace(rs, Packet{In: "eth0", Src: src, Dst: ap(to).Addr(), Proto: TCP, Dport: ap(to).Port()})
+				v := nft.Trace(rs, nft.Packet{In: "eth0", Src: src, Dst: ap(to).Addr(), Proto: nft.TCP, Dport: ap(to).Port()})
 				want := names[v.Target.Addr()] + src.String()
 				for range 2 {
 					if got := (&caller{tp.outer, src.String()}).call("tcp", to, want); got != want {
@@ -385,7 +386,7 @@ func TestAffinity(t *testing.T) {
 		}
 	})
 	t.Run("trace finds it", func(t *testing.T) {
-		var rs Ruleset
+		var rs nft.Ruleset
 		var err error
 		tp.node.do(func() { rs, err = tp.lb.Inspect() })
 		if err != nil {
@@ -393,7 +394,7 @@ func TestAffinity(t *testing.T) {
 		}
 		want, _, _ := strings.Cut(tp.outer.call("tcp", "10.96.1.12:80", "any"), " ")
 		for r := range uint32(3) {
-			v := Trace(rs, Packet{In: "eth0", Src: addr("192.0.2.1"), Dst: addr("10.96.1.12"), Proto: TCP, Dport: 80, Rand: r})
+			v := nft.Trace(rs, nft.Packet{In: "eth0", Src: addr("192.0.2.1"), Dst: addr("10.96.1.12"), Proto: nft.TCP, Dport: 80, Rand: r})
 			if got := v.Target.String(); !strings.HasPrefix(whole[want], got) {
 				t.Errorf("slot %d: traced to %s, the kernel chose %s", r, got, want)
 			}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 	"nodenet/spec"
 )
 
@@ -20,51 +21,54 @@ import (
 // The bridge of a frame is unknown, since not every kernel has `meta ibrname`.
 
 // originChains are the rules for what comes in by a port.
-func originChains() []Chain {
-	forge := goTo("forged")
+func originChains() []nft.Chain {
+	forge := nft.GoTo("forged")
 	// Without an address a host asks for one, or whether it is free.
 	none, none6 := host(netip.IPv4Unspecified()), host(netip.IPv6Unspecified())
-	return append([]Chain{
-		{Name: "origin", Rules: []Rule{
-			{in("sources", iif, ether, V4.saddr()), goTo("known")}, // nearly all frames cost one lookup
-			{notIn("kinds", kind), goBack},                         // a tunnel
-			{notIn("ports", ether, iif), jump("moved")},
-			{in("guests", iif), goTo("guest")},
-			{notIn("attached", iif), goBack},
-			{in("unnumbered", iif, ether), goBack},
-			{jump("claims")},
-			{MatchAddr{F: V6.saddr(), Prefix: linkLocal}, goBack},
-			{MatchAddr{F: V6.saddr(), Not: true, Prefix: none6}, notIn("own6", ether, source6), forge},
+	return append([]nft.Chain{
+		{Name: "origin", Rules: []nft.Rule{
+			{nft.In("sources", nft.Iif, nft.EtherSaddr, nft.V4.Saddr()), nft.GoTo("known")}, // nearly all frames cost one lookup
+			{nft.NotIn("kinds", nft.IifKind), nft.Return},                                   // a tunnel
+			{nft.NotIn("ports", nft.EtherSaddr, nft.Iif), nft.Jump("moved")},
+			{nft.In("guests", nft.Iif), nft.GoTo("guest")},
+			{nft.NotIn("attached", nft.Iif), nft.Return},
+			{nft.In("unnumbered", nft.Iif, nft.EtherSaddr), nft.Return},
+			{nft.Jump("claims")},
+			{nft.MatchAddr{F: nft.V6.Saddr(), Prefix: linkLocal}, nft.Return},
+			{nft.MatchAddr{F: nft.V6.Saddr(), Not: true, Prefix: none6}, nft.NotIn("own6", nft.EtherSaddr, nft.Source6), forge},
 		}},
-		{Name: "known", Rules: []Rule{{MatchProto{UDP}, MatchPort{dport, 68}, forge}}},
-		{Name: "moved", Rules: []Rule{
-			{in("kinds", kind), in("macs", ether), forge}, // a physical port has no kind
-			{in("attached", iif), goTo("stranger")},
+		{Name: "known", Rules: []nft.Rule{{nft.MatchProto{Proto: nft.UDP}, nft.MatchPort{F: nft.Dport, Port: 68}, forge}}},
+		{Name: "moved", Rules: []nft.Rule{
+			{nft.In("kinds", nft.IifKind), nft.In("macs", nft.EtherSaddr), forge}, // a physical port has no kind
+			{nft.In("attached", nft.Iif), nft.GoTo("stranger")},
 		}},
-		{Name: "claims", Rules: []Rule{
-			{MatchTagged{Provider: true}, forge},
-			{MatchTagged{}, forge}, // Linux ignores tags of VLAN 0, and takes what is behind them
+		{Name: "claims", Rules: []nft.Rule{
+			{nft.MatchTagged{Provider: true}, forge},
+			{nft.MatchTagged{}, forge}, // Linux ignores tags of VLAN 0, and takes what is behind them
 			// Router advertisements and redirects (RFC 4861 §4.2, §4.5).
-			{MatchICMP{V6, 134, 134}, forge},
-			{MatchICMP{V6, 137, 137}, forge},
+			{nft.MatchICMP{V: nft.V6, First: 134, Last: 134}, forge},
+			{nft.MatchICMP{V: nft.V6, First: 137, Last: 137}, forge},
 			// Answers of DHCP servers, to clients of both versions.
-			{MatchProto{UDP}, MatchPort{dport, 68}, forge},
-			{MatchProto{UDP}, MatchPort{dport, 546}, forge},
+			{nft.MatchProto{Proto: nft.UDP}, nft.MatchPort{F: nft.Dport, Port: 68}, forge},
+			{nft.MatchProto{Proto: nft.UDP}, nft.MatchPort{F: nft.Dport, Port: 546}, forge},
 			// ARP and neighbour advertisements: the MAC of an address.
-			{MatchAddr{F: arpAddr, Not: true, Prefix: none}, notIn("own", arpEther, arpAddr), goTo("stranger")},
-			{MatchICMP{V6, 136, 136}, in("taken6", target6), notIn("own6", ether, target6), forge},
+			{nft.MatchAddr{F: nft.ArpAddr, Not: true, Prefix: none}, nft.NotIn("own", nft.ArpEther, nft.ArpAddr),
+				nft.GoTo("stranger")},
+			{nft.MatchICMP{V: nft.V6, First: 136, Last: 136}, nft.In("taken6", nft.Target6),
+				nft.NotIn("own6", nft.EtherSaddr, nft.Target6), forge},
 			// The source address of packets.
-			{MatchAddr{F: V4.saddr(), Not: true, Prefix: none}, notIn("own", ether, V4.saddr()), goTo("stranger")},
-			{MatchIPv6{Bridged: true}, in("taken6", source6), notIn("own6", ether, source6), forge},
+			{nft.MatchAddr{F: nft.V4.Saddr(), Not: true, Prefix: none}, nft.NotIn("own", nft.EtherSaddr, nft.V4.Saddr()),
+				nft.GoTo("stranger")},
+			{nft.MatchIPv6{Bridged: true}, nft.In("taken6", nft.Source6), nft.NotIn("own6", nft.EtherSaddr, nft.Source6), forge},
 		}},
-		strangerChain(), {Name: "forged", Rules: []Rule{{Count{}, drop}}},
+		strangerChain(), {Name: "forged", Rules: []nft.Rule{{nft.Count{}, nft.Drop}}},
 	}, guestChains()...)
 }
 
 var linkLocal = netip.MustParsePrefix("fe80::/10")
 
 // pluggable are the kinds of links by which workloads are on a bridge.
-var pluggable = setOf("kinds", []Kind{KindIfname}, []string{"tun", "veth"}, key(nil).ifname)
+var pluggable = nft.SetOf("kinds", []nft.Kind{nft.KindIfname}, []string{"tun", "veth"}, nft.Key(nil).Ifname)
 
 // origins keeps the sets about this node's workloads.
 type origins struct {
@@ -136,26 +140,26 @@ func (o *origins) count(interfaces []*state.EndpointView, d int) {
 			continue
 		}
 		if e.HostIf != "" {
-			o.live[setAttached][V4].count(Elem{Key: string(key(nil).ifname(e.HostIf))}, d)
+			o.live[setAttached][nft.V4].count(nft.Elem{Key: string(nft.Key(nil).Ifname(e.HostIf))}, d)
 			o.behind(mac, e.HostIf, d)
 			if e.Mode == spec.ModeLink {
-				o.live[setLinks][V4].count(Elem{Key: string(key(nil).ifname(e.HostIf).ether(mac))}, d)
+				o.live[setLinks][nft.V4].count(nft.Elem{Key: string(nft.Key(nil).Ifname(e.HostIf).Ether(mac))}, d)
 			}
 		}
 		for _, a := range e.Addrs {
 			o.take(a, d)
 			if e.Pending() && e.Kind == state.EndpointDocker {
-				o.live.count(setPending, a, key(nil).addr(a), "", d)
+				o.live.count(setPending, a, nft.Key(nil).Addr(a), "", d)
 			}
 			if to := o.env.l.LANs[e.Network]; len(to) == 6 && a.Is4() {
-				o.live.count(setLANs, a, key(nil).addr(a), string(key(nil).ether([6]byte(to))), d)
+				o.live.count(setLANs, a, nft.Key(nil).Addr(a), string(nft.Key(nil).Ether([6]byte(to))), d)
 			}
 		}
 		for _, x := range interfaces {
 			for _, a := range x.Addrs {
-				o.live.count(setOwn, a, key(nil).ether(mac).addr(a), "", d)
+				o.live.count(setOwn, a, nft.Key(nil).Ether(mac).Addr(a), "", d)
 				if e.HostIf != "" && a.Is4() {
-					o.live[setSources][V4].count(Elem{Key: string(key(nil).ifname(e.HostIf).ether(mac).addr(a))}, d)
+					o.live[setSources][nft.V4].count(nft.Elem{Key: string(nft.Key(nil).Ifname(e.HostIf).Ether(mac).Addr(a))}, d)
 				}
 			}
 		}
@@ -165,14 +169,14 @@ func (o *origins) count(interfaces []*state.EndpointView, d int) {
 // take notes that somebody has an address.
 func (o *origins) take(a netip.Addr, d int) {
 	if a.Is6() {
-		o.live[setTaken][V4].count(Elem{Key: string(key(nil).addr(a))}, d)
+		o.live[setTaken][nft.V4].count(nft.Elem{Key: string(nft.Key(nil).Addr(a))}, d)
 	}
 }
 
 // behind notes that a MAC is behind a port.
 func (o *origins) behind(mac [6]byte, port string, d int) {
-	o.live[setPortMACs][V4].count(Elem{Key: string(key(nil).ether(mac).ifname(port))}, d)
-	o.live[setMACs][V4].count(Elem{Key: string(key(nil).ether(mac))}, d)
+	o.live[setPortMACs][nft.V4].count(nft.Elem{Key: string(nft.Key(nil).Ether(mac).Ifname(port))}, d)
+	o.live[setMACs][nft.V4].count(nft.Elem{Key: string(nft.Key(nil).Ether(mac))}, d)
 }
 
 func parseMAC(s string) (mac [6]byte, ok bool) {

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 	"nodenet/spec"
 )
 
@@ -29,9 +30,9 @@ func (f frame) udp(src string, port uint16) []byte {
 	body := []byte{0, 9, byte(port >> 8), byte(port), 0, 8, 0, 0}
 	a := addr(src)
 	if a.Is6() {
-		return f.ip6(a, UDP, body)
+		return f.ip6(a, nft.UDP, body)
 	}
-	head := []byte{0x45, 0, 0, 28, 0, 0, 0, 0, 64, UDP, 0, 0}
+	head := []byte{0x45, 0, 0, 28, 0, 0, 0, 0, 64, nft.UDP, 0, 0}
 	head = append(append(head, a.AsSlice()...), 255, 255, 255, 255)
 	sum := uint32(0) // with br_netfilter the bridge drops headers that have it wrong
 	for i := 0; i < len(head); i += 2 {
@@ -49,7 +50,7 @@ func (f frame) ip6(src netip.Addr, next uint8, body []byte) []byte {
 
 // icmp6 is a message of neighbour discovery about a target.
 func (f frame) icmp6(kind byte, src, target string) []byte {
-	return f.ip6(addr(src), ICMPv6, append([]byte{kind, 0, 0, 0, 0, 0, 0, 0}, addr(target).AsSlice()...))
+	return f.ip6(addr(src), nft.ICMPv6, append([]byte{kind, 0, 0, 0, 0, 0, 0, 0}, addr(target).AsSlice()...))
 }
 
 func (f frame) arp(op byte, sender net.HardwareAddr, src string) []byte {
@@ -239,7 +240,7 @@ func TestOriginFollows(t *testing.T) {
 	before := ix.live.elements()
 	ix.from.replace(nil, e)
 	ix.from.replace(nil, &o)
-	if n := len(ix.live[setOwn][V4].now); n != 4 {
+	if n := len(ix.live[setOwn][nft.V4].now); n != 4 {
 		t.Errorf("%d pairs of MAC and address, want 4", n)
 	}
 	ix.from.replace(e, e)

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 	"nodenet/spec"
 )
 
@@ -50,13 +51,13 @@ func classText(d spec.Direction, policies []*spec.Policy) string {
 }
 
 // everybody are all addresses of each version.
-var everybody = [len(versions)]spec.PolicyPeer{V4: {Prefix: netip.MustParsePrefix("0.0.0.0/0")},
-	V6: {Prefix: netip.MustParsePrefix("::/0")}}
+var everybody = [len(nft.Versions)]spec.PolicyPeer{nft.V4: {Prefix: netip.MustParsePrefix("0.0.0.0/0")},
+	nft.V6: {Prefix: netip.MustParsePrefix("::/0")}}
 
 // newClass makes the class of what policies allow.
 func newClass(d spec.Direction, text string, policies []*spec.Policy) *policyClass {
 	c := &policyClass{dir: d, text: text, known: make(map[*group]allowed)}
-	var nets [len(versions)][]classPeer
+	var nets [len(nft.Versions)][]classPeer
 	for _, p := range policies {
 		rules, _ := p.Rules(d)
 		for _, r := range rules {
@@ -68,7 +69,7 @@ func newClass(d spec.Direction, text string, policies []*spec.Policy) *policyCla
 			}
 			for i := range r.Peers {
 				peer := classPeer{p.Namespace, &r.Peers[i], ports}
-				switch v := versionOf(peer.Prefix.Addr()); {
+				switch v := nft.VersionOf(peer.Prefix.Addr()); {
 				case peer.Node:
 					c.nodes = c.nodes.and(ports)
 				case peer.Prefix.IsValid():
@@ -80,7 +81,7 @@ func newClass(d spec.Direction, text string, policies []*spec.Policy) *policyCla
 		}
 	}
 	// An IPv4 address is before every IPv6 one.
-	c.nets = append(stretches(nets[V4]), stretches(nets[V6])...)
+	c.nets = append(stretches(nets[nft.V4]), stretches(nets[nft.V6])...)
 	return c
 }
 

@@ -3,11 +3,13 @@ package lb
 import (
 	"crypto/sha256"
 	"encoding/binary"
+
+	"nodenet/lb/nft"
 )
 
 // policyElem is an element that an address has. It counts as a use of its ports.
 type policyElem struct {
-	Elem
+	nft.Elem
 	set   setID
 	ports allowed // what Val is the number of; empty: something else
 }
@@ -33,8 +35,8 @@ func (ix *policyIndex) countPorts(a allowed, d int) uint32 {
 	}
 	if u.elems += d; u.elems == 0 || u.elems == d {
 		for _, r := range a.ranges() {
-			ix.live[setPorts][V4].count(Elem{Key: string(key(nil).host(u.number).proto(r.proto).port(r.first)),
-				End: string(key(nil).host(u.number).proto(r.proto).port(r.last))}, d)
+			ix.live[setPorts][nft.V4].count(nft.Elem{Key: string(nft.Key(nil).Host(u.number).Proto(r.proto).Port(r.first)),
+				End: string(nft.Key(nil).Host(u.number).Proto(r.proto).Port(r.last))}, d)
 		}
 	}
 	if ix.ports[a] = u; u.elems == 0 {

@@ -8,6 +8,7 @@ import (
 
 	"nodenet/internal/controller/policy"
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 	"nodenet/spec"
 )
 
@@ -97,13 +98,13 @@ func TestPolicyFacts(t *testing.T) {
 					}
 					server, port, _ := strings.Cut(server, ":")
 					src, dst, n := addr(place[client]), addr(place[server]), ap("0.0.0.0:"+port).Port()
-					e := policy.Evaluate(v, src, netip.AddrPortFrom(dst, n), TCP)
+					e := policy.Evaluate(v, src, netip.AddrPortFrom(dst, n), nft.TCP)
 					if e.Allowed != want {
 						t.Errorf("%s: allowed %t, want %t: %+v", word, e.Allowed, want, e)
 					}
-					got := Trace(rs, Packet{In: rs.Arrival(src), Src: src, Dst: dst, Proto: TCP, Dport: n})
+					got := nft.Trace(rs, nft.Packet{In: rs.Arrival(src), Src: src, Dst: dst, Proto: nft.TCP, Dport: n})
 					if (got.Action == "accept") != allowedHere(&e) {
-						t.Errorf("%s: the rules say %s, by %v", word, got, got.Lookups)
+						t.Errorf("%s: the rules say %s, by %v", word, verdictText(got), got.Lookups)
 					}
 				}
 			}
@@ -125,7 +126,7 @@ func TestEvaluateNetworks(t *testing.T) {
 		{"10.1.0.2", "10.2.0.2", "networks a and b are not peers"}, {"fd00:1::2", "fd00:2::2", "networks a and b are not peers"},
 		{"10.1.0.2", "10.3.0.2", ""}, {"fd00:1::2", "fd00:3::2", ""}, {"fd00:1::2", "fd00:1::3", ""},
 	} {
-		if got := policy.Evaluate(v, addr(c.src), netip.AddrPortFrom(addr(c.dst), 80), TCP); got.Networks != c.want {
+		if got := policy.Evaluate(v, addr(c.src), netip.AddrPortFrom(addr(c.dst), 80), nft.TCP); got.Networks != c.want {
 			t.Errorf("%s to %s: %q, want %q", c.src, c.dst, got.Networks, c.want)
 		}
 	}
@@ -160,12 +161,12 @@ func TestFormerRange(t *testing.T) {
 		{"172.31.0.2", "172.29.0.2", true}, {"172.29.0.2", "172.31.0.2", true}, {"172.29.0.2", "10.50.0.2", false}, {"10.50.0.2", "172.29.0.2", false},
 	} {
 		src, dst := addr(c.src), netip.AddrPortFrom(addr(c.dst), 80)
-		if e := policy.Evaluate(v, src, dst, TCP); e.Allowed != c.want {
+		if e := policy.Evaluate(v, src, dst, nft.TCP); e.Allowed != c.want {
 			t.Errorf("%s to %s: allowed %t, want %t: %+v", c.src, c.dst, e.Allowed, c.want, e)
 		}
 		rs := tab.Ruleset()
-		if got := Trace(rs, Packet{In: rs.Arrival(src), Src: src, Dst: dst.Addr(), Proto: TCP, Dport: 80}); (got.Action == "accept") != c.want {
-			t.Errorf("%s to %s: the rules say %s, by %v", c.src, c.dst, got, got.Lookups)
+		if got := nft.Trace(rs, nft.Packet{In: rs.Arrival(src), Src: src, Dst: dst.Addr(), Proto: nft.TCP, Dport: 80}); (got.Action == "accept") != c.want {
+			t.Errorf("%s to %s: the rules say %s, by %v", c.src, c.dst, verdictText(got), got.Lookups)
 		}
 	}
 }
@@ -202,14 +203,14 @@ func TestClosedUntilKnown(t *testing.T) {
 			v := w.view()
 			rs := Derive(v, testLocal()).Ruleset()
 			own, peer := addr("10.244.0.2"), addr("10.244.1.2")
-			for way, p := range map[string]Packet{"in": {Src: peer, Dst: own, Dport: 80}, "out": {Src: own, Dst: peer, Dport: 80},
+			for way, p := range map[string]nft.Packet{"in": {Src: peer, Dst: own, Dport: 80}, "out": {Src: own, Dst: peer, Dport: 80},
 				"dns": {Src: own, Dst: testLocal().Resolver, Dport: 53}} {
-				p.In, p.Proto = rs.Arrival(p.Src), TCP
+				p.In, p.Proto = rs.Arrival(p.Src), nft.TCP
 				want := strings.Contains(c.want, way)
-				if got := Trace(rs, p); (got.Action == "accept") != want {
-					t.Errorf("%s: the rules say %s", way, got)
+				if got := nft.Trace(rs, p); (got.Action == "accept") != want {
+					t.Errorf("%s: the rules say %s", way, verdictText(got))
 				}
-				if e := policy.Evaluate(v, p.Src, netip.AddrPortFrom(p.Dst, p.Dport), TCP); way != "dns" && e.Allowed != want {
+				if e := policy.Evaluate(v, p.Src, netip.AddrPortFrom(p.Dst, p.Dport), nft.TCP); way != "dns" && e.Allowed != want {
 					t.Errorf("%s: %+v", way, e)
 				}
 			}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 	"nodenet/spec"
 )
 
@@ -91,7 +92,7 @@ func (ix *policyIndex) change(v *state.View, c *state.Changes) {
 // counts returns the number of isolated addresses of this node's endpoints, and
 // of their classes.
 func (ix *policyIndex) counts() (isolated, classes int) {
-	return len(ix.live[setPoliced][V4].now) + len(ix.live[setPoliced][V6].now),
+	return len(ix.live[setPoliced][nft.V4].now) + len(ix.live[setPoliced][nft.V6].now),
 		len(ix.classes[spec.Ingress]) + len(ix.classes[spec.Egress])
 }
 
@@ -169,7 +170,7 @@ func (ix *policyIndex) setNodes(v *state.View) {
 		for a := range of {
 			if !without[a] {
 				ix.dirty[a] = struct{}{}
-				ix.live.count(setNodes, a, key(nil).addr(a), "", d)
+				ix.live.count(setNodes, a, nft.Key(nil).Addr(a), "", d)
 			}
 		}
 	}

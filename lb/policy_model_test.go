@@ -13,6 +13,7 @@ import (
 	"nodenet/api"
 	"nodenet/internal/controller/policy"
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 	"nodenet/spec"
 )
 
@@ -202,7 +203,7 @@ func TestPolicyModel(t *testing.T) {
 	})
 }
 
-func compareWithJudge(t *rapid.T, v *state.View, rs Ruleset) {
+func compareWithJudge(t *rapid.T, v *state.View, rs nft.Ruleset) {
 	addrs := []netip.Addr{addr("192.0.2.1"), addr("192.0.2.12"), addr("10.244.1.1"), addr("10.244.2.1"), addr("10.244.0.200"), addr("10.244.1.200"), addr("172.30.0.200"),
 		addr("2001:db8::1"), addr("fd00:10:244::200"), addr("fd00:10:244::102")}
 	for e := range v.Endpoints() {
@@ -218,11 +219,11 @@ func compareWithJudge(t *rapid.T, v *state.View, rs Ruleset) {
 			for _, to := range []struct {
 				proto uint8
 				port  uint16
-			}{{TCP, 80}, {TCP, 81}, {TCP, 105}, {UDP, 90}, {icmp(versionOf(src)), 0}} {
-				got := Trace(rs, Packet{In: rs.Arrival(src), Src: src, Dst: dst, Proto: to.proto, Dport: to.port})
+			}{{nft.TCP, 80}, {nft.TCP, 81}, {nft.TCP, 105}, {nft.UDP, 90}, {nft.ICMPOf(nft.VersionOf(src)), 0}} {
+				got := nft.Trace(rs, nft.Packet{In: rs.Arrival(src), Src: src, Dst: dst, Proto: to.proto, Dport: to.port})
 				want := policy.Evaluate(v, src, netip.AddrPortFrom(dst, to.port), to.proto)
 				if (got.Action == "accept") != allowedHere(&want) {
-					t.Fatalf("%s to %s:%d/%s: %s by %v, evaluated %+v", src, dst, to.port, protoName(to.proto), got.Action, got.Lookups, want)
+					t.Fatalf("%s to %s:%d/%s: %s by %v, evaluated %+v", src, dst, to.port, nft.ProtoName(to.proto), got.Action, got.Lookups, want)
 				}
 			}
 		}
@@ -283,14 +284,14 @@ delete element bridge nodenet policed { 10.244.0.2 : 02:00:00:00:00:01 }
 	}
 	for _, s := range steps {
 		s.do()
-		k.last = Ops{}
+		k.last = nft.Ops{}
 		if err := b.apply(&desired{w.view(), testLocal()}); err != nil {
 			t.Fatal(err)
 		}
 		if s.want == "" {
 			continue
 		}
-		if diff := cmp.Diff(sortedLines(s.want), sortedLines(withoutNumbers(b, "\n"+k.last.String()))); diff != "" {
+		if diff := cmp.Diff(sortedLines(s.want), sortedLines(withoutNumbers(b, "\n"+opsText(k.last)))); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", s.name, diff)
 		}
 	}
@@ -309,7 +310,7 @@ func withoutNumbers(b *LB, s string) string {
 	}
 	for a, u := range b.index.pol.ports {
 		numberNames[u.number] = map[allowed]string{
-			allow([]portRange{{TCP, 80, 80}}): "PORTS", allow([]portRange{{TCP, 81, 90}}): "NETS", allow([]portRange{{TCP, 80, 90}}): "BOTH"}[a]
+			allow([]portRange{{nft.TCP, 80, 80}}): "PORTS", allow([]portRange{{nft.TCP, 81, 90}}): "NETS", allow([]portRange{{nft.TCP, 80, 90}}): "BOTH"}[a]
 	}
 	for n, name := range numberNames {
 		s = strings.ReplaceAll(s, fmt.Sprintf("%x:%x", n>>16, n&0xffff), name)

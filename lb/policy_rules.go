@@ -5,13 +5,14 @@ import (
 	"slices"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 )
 
 // networkSets are the networks, and the pairs of them that reach one another.
-func (t *Table) networkSets() []Set {
-	var out []Set
-	for _, v := range versions {
-		reach := Set{Name: v.name("reach"), Key: []Kind{addrKind(v), addrKind(v)}, Interval: true}
+func (t *Table) networkSets() []nft.Set {
+	var out []nft.Set
+	for _, v := range nft.Versions {
+		reach := nft.Set{Name: v.Name("reach"), Key: []nft.Kind{nft.AddrKind(v), nft.AddrKind(v)}, Interval: true}
 		var prefixes []netip.Prefix
 		for i := range t.Networks {
 			n, p := &t.Networks[i], t.Networks[i].Prefix[v]
@@ -27,7 +28,7 @@ func (t *Table) networkSets() []Set {
 				}
 			}
 		}
-		reach.Elems = sorted(reach.Elems)
+		reach.Elems = nft.Sorted(reach.Elems)
 		out = append(out, intervals(v, "networks", maximal(prefixes)), reach)
 	}
 	return out
@@ -47,7 +48,7 @@ func networksOf(v *state.View, l Local) []NetworkInfo {
 		first := len(out)
 		out = append(out, NetworkInfo{Name: nw.Name, Peers: nw.Peers})
 		for _, p := range maximal(nw.Ranges()) {
-			ver := versionOf(p.Addr())
+			ver := nft.VersionOf(p.Addr())
 			if slices.ContainsFunc(out, func(o NetworkInfo) bool { return o.Prefix[ver].Overlaps(p) }) {
 				continue
 			}
@@ -65,38 +66,39 @@ func networksOf(v *state.View, l Local) []NetworkInfo {
 // masquerade and their destination after translation: a connection to a service counts as one
 // between client and backend. The class travels to the next lookup in the
 // packet's priority, as in the rules of services. Packets that free matches pass.
-func policyChains(free []Rule) []Chain {
-	denied := []Rule{{Count{}, drop}}
+func policyChains(free []nft.Rule) []nft.Chain {
+	denied := []nft.Rule{{nft.Count{}, nft.Drop}}
 	permit := append(free, fencedTargets()...)
-	var ways []Chain
-	for _, v := range versions {
-		saddr, daddr := v.saddr(), v.daddr()
+	var ways []nft.Chain
+	for _, v := range nft.Versions {
+		saddr, daddr := v.Saddr(), v.Daddr()
 		permit = append(permit,
-			Rule{in(v.name("hairpin"), saddr, daddr), accept},
-			Rule{in(v.name("networks"), saddr), in(v.name("networks"), daddr), notIn(v.name("reach"), saddr, daddr),
-				notIn(v.name("nodes"), saddr), goTo("isolated")},
-			Rule{SetPriority{[]Field{saddr}, v.name("polout")}, jump(v.name("egress"))},
-			Rule{SetPriority{[]Field{daddr}, v.name("polin")}, jump(v.name("ingress"))},
+			nft.Rule{nft.In(v.Name("hairpin"), saddr, daddr), nft.Accept},
+			nft.Rule{nft.In(v.Name("networks"), saddr), nft.In(v.Name("networks"), daddr),
+				nft.NotIn(v.Name("reach"), saddr, daddr),
+				nft.NotIn(v.Name("nodes"), saddr), nft.GoTo("isolated")},
+			nft.Rule{nft.SetPriority{Fields: []nft.Field{saddr}, Map: v.Name("polout")}, nft.Jump(v.Name("egress"))},
+			nft.Rule{nft.SetPriority{Fields: []nft.Field{daddr}, Map: v.Name("polin")}, nft.Jump(v.Name("ingress"))},
 		)
-		way := func(name, ports, peers, nets string, other Field) Chain {
-			pick := []Field{priority, other}
-			return Chain{Name: v.name(name), Rules: append([]Rule{
-				{SetPriority{pick, v.name(peers)}, goTo(ports)},
-				{SetPriority{pick, v.name(nets)}, goTo(ports)},
+		way := func(name, ports, peers, nets string, other nft.Field) nft.Chain {
+			pick := []nft.Field{nft.Priority, other}
+			return nft.Chain{Name: v.Name(name), Rules: append([]nft.Rule{
+				{nft.SetPriority{Fields: pick, Map: v.Name(peers)}, nft.GoTo(ports)},
+				{nft.SetPriority{Fields: pick, Map: v.Name(nets)}, nft.GoTo(ports)},
 			}, denied...)}
 		}
 		ways = append(ways, way("egress", "egress-ports", "outpeers", "outnets", daddr),
 			way("ingress", "ingress-ports", "inpeers", "innets", saddr))
 	}
-	onPorts := func(name string) Chain {
-		return Chain{Name: name, Rules: append([]Rule{
-			{MatchPriority{^class(0), allPorts}, PutPriority{}, goBack},
-			{inL4, in("polports", priority, proto, dport), PutPriority{}, goBack},
+	onPorts := func(name string) nft.Chain {
+		return nft.Chain{Name: name, Rules: append([]nft.Rule{
+			{nft.MatchPriority{Mask: nft.AllBits, Value: allPorts}, nft.PutPriority{}, nft.Return},
+			{inL4, nft.In("polports", nft.Priority, nft.Proto, nft.Dport), nft.PutPriority{}, nft.Return},
 		}, denied...)}
 	}
 	return slices.Concat(
-		[]Chain{{Name: "permit", Rules: permit}, {Name: "isolated", Rules: denied}},
-		ways, []Chain{onPorts("egress-ports"), onPorts("ingress-ports")},
+		[]nft.Chain{{Name: "permit", Rules: permit}, {Name: "isolated", Rules: denied}},
+		ways, []nft.Chain{onPorts("egress-ports"), onPorts("ingress-ports")},
 	)
 }
 
@@ -105,12 +107,12 @@ func policyChains(free []Rule) []Chain {
 // pass the chains above and connection tracking, whether or not the host has
 // bridge-nf-call-iptables on and the kernel tracks connections on bridges.
 // Neighbour discovery stays on the link, as it must (RFC 4861 §7.1).
-func policeRules(v Version) (out []Rule) {
-	if v == V6 {
-		out = []Rule{{neighbours, accept}}
+func policeRules(v nft.Version) (out []nft.Rule) {
+	if v == nft.V6 {
+		out = []nft.Rule{{neighbours, nft.Accept}}
 	}
-	for _, f := range []Field{v.saddr(), v.daddr()} {
-		out = append(out, Rule{MatchReceiver{}, Lift{[]Field{f}, v.name("policed")}})
+	for _, f := range []nft.Field{v.Saddr(), v.Daddr()} {
+		out = append(out, nft.Rule{nft.MatchReceiver{}, nft.Lift{Fields: []nft.Field{f}, Map: v.Name("policed")}})
 	}
 	return out
 }

@@ -89,7 +89,6 @@ func policyTraffic(t *testing.T, tp *topology) {
 		}},
 		{"taken back", nil, []try{{tp.w2, "udp", directUDP, ok}, {tp.w2, "tcp", direct, ok}, {tp.outer, "tcp", vip, fromOutside}}},
 	}
-	k := tp.node.kernel()
 	base := testView()
 	w := newPolicyWorld()
 	w.rev = 100
@@ -118,7 +117,9 @@ func policyTraffic(t *testing.T, tp *topology) {
 			}
 			wg.Wait()
 		})
-		denied, err := k.Denied()
+		var denied map[string]uint64
+		var err error
+		tp.node.do(func() { denied, err = readDenied() })
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -4,6 +4,7 @@ import (
 	"net/netip"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 	"nodenet/spec"
 )
 
@@ -52,19 +53,19 @@ func (ix *policyIndex) update(a netip.Addr) {
 	ix.classify(x, first)
 
 	var elems []policyElem
-	add := func(set setID, k key, val key, ports allowed) {
-		elems = append(elems, policyElem{Elem{Key: string(k), Val: string(val)}, set, ports})
+	add := func(set setID, k nft.Key, val nft.Key, ports allowed) {
+		elems = append(elems, policyElem{nft.Elem{Key: string(k), Val: string(val)}, set, ports})
 	}
 	for _, d := range spec.Directions {
 		if c := x.class[d]; c != nil {
-			add(setSelectedIn+setID(d), key(nil).addr(a), key(nil).host(c.number), "")
+			add(setSelectedIn+setID(d), nft.Key(nil).Addr(a), nft.Key(nil).Host(c.number), "")
 		}
 	}
 	delete(ix.uncovered, a)
 	if x.class[spec.Ingress] != nil || x.class[spec.Egress] != nil {
 		flat := spec.Within(a, ix.flat)
 		if m := ix.env.bridgeOf(a); m != [6]byte{} && !flat {
-			add(setPoliced, key(nil).addr(a), key(nil).ether(m), "")
+			add(setPoliced, nft.Key(nil).Addr(a), nft.Key(nil).Ether(m), "")
 		} else {
 			ix.uncovered[a] = struct{}{}
 		}
@@ -81,7 +82,7 @@ func (ix *policyIndex) update(a netip.Addr) {
 			return
 		}
 		ok = ok.and(at(c.nets, a))
-		add(setPeersIn+setID(c.dir), key(nil).host(c.number).addr(a), key(nil).host(ix.countPorts(ok, 1)), ok)
+		add(setPeersIn+setID(c.dir), nft.Key(nil).Host(c.number).Addr(a), nft.Key(nil).Host(ix.countPorts(ok, 1)), ok)
 	}
 	if node {
 		for d := range ix.classes {
@@ -94,7 +95,7 @@ func (ix *policyIndex) update(a netip.Addr) {
 			admit(c)
 		}
 	}
-	v := versionOf(a)
+	v := nft.VersionOf(a)
 	for _, e := range x.elems {
 		ix.live[e.set][v].count(e.Elem, -1)
 		ix.countPorts(e.ports, -1)
@@ -222,9 +223,9 @@ func (ix *policyIndex) removeClass(c *policyClass) {
 // of nodes are updated if the class admits nodes.
 func (ix *policyIndex) countNets(c *policyClass, d int) {
 	for _, s := range c.nets {
-		ix.live[setNetsIn+setID(c.dir)][versionOf(s.first)].count(Elem{
-			Key: string(key(nil).host(c.number).addr(s.first)), End: string(key(nil).host(c.number).addr(s.last)),
-			Val: string(key(nil).host(ix.countPorts(s.allowed, d)))}, d)
+		ix.live[setNetsIn+setID(c.dir)][nft.VersionOf(s.first)].count(nft.Elem{
+			Key: string(nft.Key(nil).Host(c.number).Addr(s.first)), End: string(nft.Key(nil).Host(c.number).Addr(s.last)),
+			Val: string(nft.Key(nil).Host(ix.countPorts(s.allowed, d)))}, d)
 	}
 	if c.nodes != "" {
 		for a := range ix.nodes {

@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"strings"
 
+	"nodenet/lb/nft"
 	"nodenet/spec"
 )
 
@@ -46,8 +47,8 @@ func (s *Frontend) nodePort() bool { return anyAddr(s.VIP) }
 func anyAddr(a netip.Addr) bool { return !a.IsValid() || a.IsUnspecified() }
 
 // anyOf is the address that means all of the host's own of a version.
-func anyOf(v Version) netip.Addr {
-	if v == V6 {
+func anyOf(v nft.Version) netip.Addr {
+	if v == nft.V6 {
 		return netip.IPv6Unspecified()
 	}
 	return netip.Addr{}
@@ -68,21 +69,21 @@ func (s *Frontend) class() class {
 
 // add adds the elements of a port, but for the slots that other has as well.
 func (es *elements) add(s, other *Frontend) {
-	c, v, kind := s.class(), versionOf(s.VIP), setID(s.kind())
+	c, v, kind := s.class(), nft.VersionOf(s.VIP), setID(s.kind())
 	if c == 0 {
 		return
 	}
-	port := func(n uint16) key {
+	port := func(n uint16) nft.Key {
 		if s.nodePort() {
-			return key(nil).proto(s.Proto).port(n)
+			return nft.Key(nil).Proto(s.Proto).Port(n)
 		}
 		return keyTarget(Target{s.VIP, s.Proto, n})
 	}
 	first, last := port(s.Port), port(max(s.Port, s.Last))
-	put := func(id setID, e Elem) { es[id][v] = append(es[id][v], e) }
+	put := func(id setID, e nft.Elem) { es[id][v] = append(es[id][v], e) }
 	// more is what the key has after the port.
-	one := func(id setID, more key, val string) {
-		e := Elem{Key: string(append(first, more...)), Val: val}
+	one := func(id setID, more nft.Key, val string) {
+		e := nft.Elem{Key: string(append(first, more...)), Val: val}
 		if s.Last != 0 {
 			e.End = string(append(last, more...))
 		}
@@ -97,15 +98,15 @@ func (es *elements) add(s, other *Frontend) {
 		if same && c&sticky != sticky {
 			continue
 		}
-		to := keyAddrPort(b)
+		to := nft.KeyAddrPort(b)
 		if s.Last != 0 {
-			to = to[:addrKind(v).size()]
+			to = to[:nft.AddrKind(v).Size()]
 		}
 		if !same {
-			one(setSlots, key(nil).host(uint32(n)), to)
+			one(setSlots, nft.Key(nil).Host(uint32(n)), to)
 		}
 		if c&sticky == sticky {
-			one(setKept, key(nil).host(uint32(backendID(b))), to)
+			one(setKept, nft.Key(nil).Host(uint32(backendID(b))), to)
 		}
 	}
 	if c&sticky == sticky {
@@ -113,8 +114,8 @@ func (es *elements) add(s, other *Frontend) {
 	}
 	within := func(id setID, ps []netip.Prefix) {
 		for _, p := range ps {
-			put(id, Elem{Key: string(append(key(nil).addr(p.Masked().Addr()), first...)),
-				End: string(append(key(nil).addr(spec.Last(p)), last...))})
+			put(id, nft.Elem{Key: string(append(nft.Key(nil).Addr(p.Masked().Addr()), first...)),
+				End: string(append(nft.Key(nil).Addr(spec.Last(p)), last...))})
 		}
 	}
 	if c&fromSome != 0 {
@@ -126,7 +127,7 @@ func (es *elements) add(s, other *Frontend) {
 }
 
 // diffElems adds what leads from one sorted list of elements to another.
-func diffElems(have, want []Elem, op *SetOp) {
+func diffElems(have, want []nft.Elem, op *nft.SetOp) {
 	i, j := 0, 0
 	for i < len(have) || j < len(want) {
 		c := 0

@@ -5,6 +5,7 @@ import (
 	"os"
 
 	"nodenet/internal/base/netns"
+	"nodenet/lb/nft"
 )
 
 // ProbeKernel programs a ruleset with every kind of rule that this package
@@ -30,7 +31,7 @@ func TracksSCTP() bool {
 }
 
 func probe() error {
-	k, err := openKernel()
+	k, err := nft.OpenKernel()
 	if err != nil {
 		return err
 	}
@@ -40,33 +41,33 @@ func probe() error {
 		Range6: netip.MustParsePrefix("fd00:10:96::/108"), Resolver6: netip.MustParseAddr("fd00:10:96::a"),
 	}
 	bridge, live := Bridge{Name: "nn-probe", Internal: true}, newLiveSets()
-	for _, v := range versions {
+	for _, v := range nft.Versions {
 		bridge.Prefix, bridge.Prefix6 = netip.MustParsePrefix("10.244.0.0/16"),
 			netip.MustParsePrefix("fd00:10:244::/112")
 		prefix, vip := bridge.prefix(v), t.resolver(v).Next()
 		pod := netip.AddrPortFrom(prefix.Addr().Next(), 80)
 		backends := []netip.AddrPort{pod}
-		live.count(setVIPs, vip, key(nil).addr(vip), "", 1)
-		t.Frontends = append(t.Frontends, Frontend{VIP: vip, Proto: TCP, Port: 80, Backends: backends})
-		t.Frontends = append(t.Frontends, Frontend{VIP: anyOf(v), Proto: TCP, Port: 30080, Backends: backends})
+		live.count(setVIPs, vip, nft.Key(nil).Addr(vip), "", 1)
+		t.Frontends = append(t.Frontends, Frontend{VIP: vip, Proto: nft.TCP, Port: 80, Backends: backends})
+		t.Frontends = append(t.Frontends, Frontend{VIP: anyOf(v), Proto: nft.TCP, Port: 30080, Backends: backends})
 		vip = vip.Next()
-		live.count(setVIPs, vip, key(nil).addr(vip), "", 1)
+		live.count(setVIPs, vip, nft.Key(nil).Addr(vip), "", 1)
 		for i, rule := range []class{bySource, byMaglev, fromSome, sticky} {
-			s := Frontend{VIP: vip, Proto: TCP, Port: uint16(80 + i), Backends: backends, Rule: rule,
+			s := Frontend{VIP: vip, Proto: nft.TCP, Port: uint16(80 + i), Backends: backends, Rule: rule,
 				Sources: []netip.Prefix{prefix}}
 			if rule == sticky {
 				s.Affinity = 60
 			}
 			t.Frontends = append(t.Frontends, s)
 		}
-		t.Frontends = append(t.Frontends, Frontend{VIP: vip, Proto: TCP, Port: 8000, Last: 8080, Backends: backends,
+		t.Frontends = append(t.Frontends, Frontend{VIP: vip, Proto: nft.TCP, Port: 8000, Last: 8080, Backends: backends,
 			Rule: inRange})
-		t.Frontends = append(t.Frontends, Frontend{VIP: anyOf(v), Proto: UDP, Port: 30080, Backends: backends,
+		t.Frontends = append(t.Frontends, Frontend{VIP: anyOf(v), Proto: nft.UDP, Port: 30080, Backends: backends,
 			Rule: onSome, HostAddrs: []netip.Prefix{prefix}})
-		live.count(setPublishAny, vip, key(nil).proto(TCP).port(8080), keyAddrPort(pod), 1)
+		live.count(setPublishAny, vip, nft.Key(nil).Proto(nft.TCP).Port(8080), nft.KeyAddrPort(pod), 1)
 		t.Masquerade, t.Cluster, t.Local = append(t.Masquerade, prefix), append(t.Cluster, prefix),
 			append(t.Local, prefix)
-		live.count(setSenders, vip, key(nil).addr(pod.Addr()), string(key(nil).ether([6]byte{2})), 1)
+		live.count(setSenders, vip, nft.Key(nil).Addr(pod.Addr()), string(nft.Key(nil).Ether([6]byte{2})), 1)
 	}
 	t.Bridges, t.Tunnels = []Bridge{bridge}, []string{"nv-probe"}
 	t.marks = 1

@@ -7,6 +7,7 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/lb/loopback"
+	"nodenet/lb/nft"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )
@@ -20,10 +21,10 @@ import (
 func (p *serviceState) publish(q Publish, last uint16) {
 	all := anyAddr(q.HostAddr)
 	if all {
-		q.HostAddr = anyOf(versionOf(q.Target.Addr()))
+		q.HostAddr = anyOf(nft.VersionOf(q.Target.Addr()))
 	}
 	for {
-		if q.Proto != SCTP && (all || q.HostAddr.IsLoopback()) {
+		if q.Proto != nft.SCTP && (all || q.HostAddr.IsLoopback()) {
 			p.onLoopback(q, all)
 		}
 		if all || !q.HostAddr.IsLoopback() {
@@ -95,7 +96,7 @@ func (p *serviceState) spareDNS(of *spec.Publish, gateways []netip.Addr) {
 
 // proxied is a port on loopback as the proxy needs it.
 func (p *Publish) proxied() loopback.Port {
-	return loopback.Port{Proto: protoName(p.Proto), At: netip.AddrPortFrom(p.HostAddr, p.HostPort), Target: p.Target,
+	return loopback.Port{Proto: nft.ProtoName(p.Proto), At: netip.AddrPortFrom(p.HostAddr, p.HostPort), Target: p.Target,
 		Implied: p.Implied}
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/lb/loopback"
+	"nodenet/lb/nft"
 	"nodenet/spec"
 )
 
@@ -31,9 +32,9 @@ func TestLongPublishedRange(t *testing.T) {
 		if last := tab.Loopback[len(tab.Loopback)-1]; last.HostPort != single.HostPort {
 			t.Errorf("%s: the single port has no listener", name)
 		}
-		got := Trace(tab.Ruleset(), Packet{In: "eth0", Src: addr("192.0.2.1"), Dst: addr("192.0.2.11"), Proto: UDP, Sport: 40000, Dport: c.publish.Last})
+		got := nft.Trace(tab.Ruleset(), nft.Packet{In: "eth0", Src: addr("192.0.2.1"), Dst: addr("192.0.2.11"), Proto: nft.UDP, Sport: 40000, Dport: c.publish.Last})
 		if want := !c.publish.HostAddr.IsValid(); got.DNAT != want {
-			t.Errorf("%s: the last port from outside: %v", name, got)
+			t.Errorf("%s: the last port from outside: %v", name, verdictText(got))
 		}
 	}
 }
@@ -46,7 +47,7 @@ func TestPublishedDNS(t *testing.T) {
 	v := state.NewView(state.View{Self: selfID, Publishes: []spec.Publish{pub("", "udp", 53, "10.244.0.2:53")}}, nil, nil)
 	rs := Derive(v, l).Ruleset()
 	for to, want := range map[string]string{"192.0.2.11": "10.244.0.2", "10.244.0.1": "10.244.0.1", "10.96.0.10": "10.96.0.10"} {
-		got, at := Trace(rs, Packet{In: "eth0", Src: addr("192.0.2.1"), Dst: addr(to), Proto: UDP, Sport: 40000, Dport: 53}), addr(to)
+		got, at := nft.Trace(rs, nft.Packet{In: "eth0", Src: addr("192.0.2.1"), Dst: addr(to), Proto: nft.UDP, Sport: 40000, Dport: 53}), addr(to)
 		if got.DNAT {
 			at = got.Target.Addr()
 		}
@@ -85,10 +86,10 @@ func TestPublishedRange(t *testing.T) {
 	for _, c := range []struct {
 		proto     uint8
 		port, got uint16
-	}{{TCP, 8000, 9000}, {TCP, 8010, 9010}, {TCP, 8011, 0}, {TCP, 7999, 0}, {UDP, 5001, 54}} {
-		got := Trace(rs, Packet{In: "eth0", Src: addr("192.0.2.1"), Dst: addr("192.0.2.11"), Proto: c.proto, Sport: 40000, Dport: c.port})
+	}{{nft.TCP, 8000, 9000}, {nft.TCP, 8010, 9010}, {nft.TCP, 8011, 0}, {nft.TCP, 7999, 0}, {nft.UDP, 5001, 54}} {
+		got := nft.Trace(rs, nft.Packet{In: "eth0", Src: addr("192.0.2.1"), Dst: addr("192.0.2.11"), Proto: c.proto, Sport: 40000, Dport: c.port})
 		if got.DNAT != (c.got != 0) || got.DNAT && got.Target.Port() != c.got {
-			t.Errorf("port %d/%s: %v, want %d", c.port, protoName(c.proto), got, c.got)
+			t.Errorf("port %d/%s: %v, want %d", c.port, nft.ProtoName(c.proto), verdictText(got), c.got)
 		}
 	}
 }

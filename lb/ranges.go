@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"nodenet/lb/nft"
 )
 
 // overlaps finds the ranges of ports that cannot be programmed because another
@@ -27,7 +29,7 @@ func overlaps(ranges []*Frontend) (lost map[*Frontend]bool, warnings []string) {
 				lost[s] = true
 				warnings = append(warnings, fmt.Sprintf("ports %d-%d/%s of service %s on %s overlap ports %d-%d of "+
 					"service %s",
-					s.Port, s.Last, protoName(s.Proto), s.Name, s.VIP, o.Port, o.Last, o.Name))
+					s.Port, s.Last, nft.ProtoName(s.Proto), s.Name, s.VIP, o.Port, o.Last, o.Name))
 				break
 			}
 		}

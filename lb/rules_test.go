@@ -12,6 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 )
 
 // testTables are tables that differ in what a node has.
@@ -38,11 +39,11 @@ var update = flag.Bool("update", false, "write testdata/ruleset.nft")
 func TestRulesetText(t *testing.T) {
 	const file = "testdata/ruleset.nft"
 	rs := testTables()["sticky"].Ruleset()
-	inet := rs.table("inet")
-	inet.Sets = slices.DeleteFunc(inet.Sets, func(s Set) bool {
+	inet := rs.Table("inet")
+	inet.Sets = slices.DeleteFunc(inet.Sets, func(s nft.Set) bool {
 		return !slices.Contains([]string{"l4", "links", "eps", "svc", "aff", "masq", "bkt"}, s.Name)
 	})
-	inet.Chains = slices.DeleteFunc(inet.Chains, func(c Chain) bool {
+	inet.Chains = slices.DeleteFunc(inet.Chains, func(c nft.Chain) bool {
 		return !slices.Contains([]string{"post", "vip", "resolver", "lb-2-sticky", "keep-10800"}, c.Name)
 	})
 	got := rs.String()
@@ -121,8 +122,8 @@ func TestTraceTables(t *testing.T) {
 		{"resolver outside the range", "eth0", client6, "[2001:db8::11]:30090/tcp", "accept to [fd00:10:244::2]:8080"},
 	} {
 		t.Run(tt.table+" "+tt.dst, func(t *testing.T) {
-			if got := Trace(tables[tt.table].Ruleset(), packet(tt.in, tt.src, tt.dst)); got.String() != tt.want {
-				t.Errorf("got %q, want %q\npath %v", got, tt.want, got.Path)
+			if got := nft.Trace(tables[tt.table].Ruleset(), packet(tt.in, tt.src, tt.dst)); verdictText(got) != tt.want {
+				t.Errorf("got %q, want %q\npath %v", verdictText(got), tt.want, got.Path)
 			}
 		})
 	}
@@ -133,24 +134,24 @@ func TestTraceStates(t *testing.T) {
 	rs := testTables()["full"].Ruleset()
 	for name, tt := range map[string]struct {
 		in, src, dst string
-		state        State
+		state        nft.State
 		icmpType     uint8
 		want         string
 	}{
 		// A reset would end a good flow.
-		"VIP, not to be placed":       {"eth0", "192.0.2.1", "10.96.0.20:80/tcp", Invalid, 0, "drop"},
-		"VIP, not to be placed, IPv6": {"eth0", "2001:db8::1", "[fd00:10:96::14]:80/tcp", Invalid, 0, "drop"},
-		"neighbour discovery":         {"eth0", "2001:db8::1", "fd00:10:96::14/echo", Invalid, 135, "accept"},
-		"resolver, error about an answer": {"eth0", "192.0.2.1", "10.96.0.10:40000/udp", Related, 0,
+		"VIP, not to be placed":       {"eth0", "192.0.2.1", "10.96.0.20:80/tcp", nft.Invalid, 0, "drop"},
+		"VIP, not to be placed, IPv6": {"eth0", "2001:db8::1", "[fd00:10:96::14]:80/tcp", nft.Invalid, 0, "drop"},
+		"neighbour discovery":         {"eth0", "2001:db8::1", "fd00:10:96::14/echo", nft.Invalid, 135, "accept"},
+		"resolver, error about an answer": {"eth0", "192.0.2.1", "10.96.0.10:40000/udp", nft.Related, 0,
 			"accept"},
 		"resolver, other UDP":            {"eth0", "192.0.2.1", "10.96.0.10:40000/udp", 0, 0, "unreachable"},
 		"networks that are no peers":     {"nn-t1", "172.30.0.5", "172.31.0.5:80/tcp", 0, 0, "drop"},
-		"internal network, open flow":    {"nn-t2", "172.31.0.5", "198.51.100.1:80/tcp", Established, 0, "drop"},
-		"answer of a backend is lifted":  {"nn-t0", "10.244.0.2", "10.244.0.3:40000/tcp", Established, 0, "accept"},
-		"translated flow is not chosen":  {"eth0", "192.0.2.1", "192.0.2.11:30080/tcp", Established, 0, "accept"},
+		"internal network, open flow":    {"nn-t2", "172.31.0.5", "198.51.100.1:80/tcp", nft.Established, 0, "drop"},
+		"answer of a backend is lifted":  {"nn-t0", "10.244.0.2", "10.244.0.3:40000/tcp", nft.Established, 0, "accept"},
+		"translated flow is not chosen":  {"eth0", "192.0.2.1", "192.0.2.11:30080/tcp", nft.Established, 0, "accept"},
 		"neighbours on a bridge":         {"nn-t0", "fd00:10:244::2", "fd00:10:244::3/echo", 0, 135, "accept"},
-		"errors of a backend are lifted": {"nn-t0", "10.244.0.2", "10.244.0.3/echo", Related, 11, "accept lift 02:00:00:00:00:01"},
-		"redirects are not":              {"nn-t0", "10.244.0.2", "10.244.0.3/echo", Related, 5, "accept"},
+		"errors of a backend are lifted": {"nn-t0", "10.244.0.2", "10.244.0.3/echo", nft.Related, 11, "accept lift 02:00:00:00:00:01"},
+		"redirects are not":              {"nn-t0", "10.244.0.2", "10.244.0.3/echo", nft.Related, 5, "accept"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := packet(tt.in, tt.src, tt.dst)
@@ -158,8 +159,8 @@ func TestTraceStates(t *testing.T) {
 			if tt.icmpType != 0 {
 				p.Type = tt.icmpType
 			}
-			if got := Trace(rs, p); got.String() != tt.want {
-				t.Errorf("got %q, want %q\npath %v", got, tt.want, got.Path)
+			if got := nft.Trace(rs, p); verdictText(got) != tt.want {
+				t.Errorf("got %q, want %q\npath %v", verdictText(got), tt.want, got.Path)
 			}
 		})
 	}
@@ -178,15 +179,15 @@ func TestTraceEstablished(t *testing.T) {
 		{"nn-t0", "fd00:10:244::2", "[fd00:10:244::109]:80/tcp"},
 	} {
 		p := packet(tt.in, tt.src, tt.dst)
-		p.State = Established
-		got := Trace(rs, p)
+		p.State = nft.Established
+		got := nft.Trace(rs, p)
 		for _, x := range got.Lookups {
 			if !strings.HasPrefix(x.Chain, "lift") {
 				t.Errorf("%s to %s: %s", tt.src, tt.dst, x)
 			}
 		}
 		if got.Action != "accept" {
-			t.Errorf("%s to %s: %s by %v", tt.src, tt.dst, got, got.Path)
+			t.Errorf("%s to %s: %s by %v", tt.src, tt.dst, verdictText(got), got.Path)
 		}
 	}
 }
@@ -198,15 +199,15 @@ func TestTraceAffinity(t *testing.T) {
 	for _, dst := range []string{"10.96.1.12:80/tcp", "203.0.113.12:80/tcp", "192.0.2.11:30112/tcp"} {
 		p := packet("eth0", "192.0.2.1", dst)
 		p.Rand = 1
-		first := Trace(rs, p)
+		first := nft.Trace(rs, p)
 		if first.Target != ap("10.244.1.2:8080") || !strings.Contains(fmt.Sprint(first.Path), "marked learn keep-10800") {
-			t.Errorf("%s: first connection: %s by %v", dst, first, first.Path)
+			t.Errorf("%s: first connection: %s by %v", dst, verdictText(first), first.Path)
 		}
-		aff := rs.table("inet").set("aff")
-		aff.add(key(nil).addr(p.Src).addr(p.Dst).proto(TCP).port(p.Dport), backendID(ap("10.244.0.2:8080")).elem())
-		aff.Elems = sorted(aff.Elems)
-		if next := Trace(rs, p); next.Target != ap("10.244.0.2:8080") {
-			t.Errorf("%s: remembered backend: %s by %v", dst, next, next.Path)
+		aff := rs.Table("inet").Set("aff")
+		aff.Add(nft.Key(nil).Addr(p.Src).Addr(p.Dst).Proto(nft.TCP).Port(p.Dport), backendID(ap("10.244.0.2:8080")).elem())
+		aff.Elems = nft.Sorted(aff.Elems)
+		if next := nft.Trace(rs, p); next.Target != ap("10.244.0.2:8080") {
+			t.Errorf("%s: remembered backend: %s by %v", dst, verdictText(next), next.Path)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 )
 
 // On an Ethernet segment a workload's question for the MAC of a known address is answered on its own node. One
@@ -18,23 +19,25 @@ import (
 var everybody4 = host(netip.AddrFrom4([4]byte{255, 255, 255, 255}))
 
 // asksOther matches a question for the MAC of an address that is not the sender's own.
-func asksOther(v Version) Rule {
-	if v == V4 {
-		return Rule{notIn("own", arpEther, arpTarget)}
+func asksOther(v nft.Version) nft.Rule {
+	if v == nft.V4 {
+		return nft.Rule{nft.NotIn("own", nft.ArpEther, nft.ArpTarget)}
 	}
-	return Rule{MatchICMP{V6, 135, 135}, notIn("own6", ether, target6)}
+	return nft.Rule{nft.MatchICMP{V: nft.V6, First: 135, Last: 135}, nft.NotIn("own6", nft.EtherSaddr, nft.Target6)}
 }
 
-func (t *Table) askRules(v Version) (out []Rule) {
+func (t *Table) askRules(v nft.Version) (out []nft.Rule) {
 	ask := asksOther(v)
-	target, stations := [...]Field{V4: arpTarget, V6: target6}[v], v.name("stations")
+	target, stations := [...]nft.Field{nft.V4: nft.ArpTarget, nft.V6: nft.Target6}[v], v.Name("stations")
 	if t.segments {
-		out = append(out, slices.Concat(ask, Rule{in("attached", iif), Answer{v, stations}, accept}))
+		out = append(out, slices.Concat(ask,
+			nft.Rule{nft.In("attached", nft.Iif), nft.Answer{V: v, Map: stations}, nft.Accept}))
 	}
-	out = append(out, slices.Concat(ask, Rule{Lift{[]Field{target}, stations}}))
-	if v == V4 { // the client's own node is its DHCP server
-		out = append(out, Rule{MatchProto{UDP}, MatchPort{dport, 67}, MatchAddr{F: V4.daddr(), Prefix: everybody4},
-			in("served", iif), drop})
+	out = append(out, slices.Concat(ask, nft.Rule{nft.Lift{Fields: []nft.Field{target}, Map: stations}}))
+	if v == nft.V4 { // the client's own node is its DHCP server
+		out = append(out, nft.Rule{nft.MatchProto{Proto: nft.UDP}, nft.MatchPort{F: nft.Dport, Port: 67},
+			nft.MatchAddr{F: nft.V4.Daddr(), Prefix: everybody4},
+			nft.In("served", nft.Iif), nft.Drop})
 	}
 	return out
 }
@@ -50,7 +53,7 @@ func (o *origins) addSegments(v *state.View) {
 		for _, b := range o.env.l.Bridges {
 			for _, r := range n.Routers() {
 				if b.Network == n.Name && len(b.MAC) == 6 {
-					o.live.count(setStations, r, key(nil).addr(r), string(key(nil).ether([6]byte(b.MAC))), 1)
+					o.live.count(setStations, r, nft.Key(nil).Addr(r), string(nft.Key(nil).Ether([6]byte(b.MAC))), 1)
 				}
 			}
 		}
@@ -70,9 +73,9 @@ func (o *origins) station(e *state.EndpointView, d int) {
 		return
 	}
 	for _, a := range e.Addrs {
-		o.live.count(setStations, a, key(nil).addr(a), string(key(nil).ether(mac)), d)
+		o.live.count(setStations, a, nft.Key(nil).Addr(a), string(nft.Key(nil).Ether(mac)), d)
 	}
 	if e.HostIf != "" && !e.Lease { // no machine that others plugged in has this MAC
-		o.live[setMACs][V4].count(Elem{Key: string(key(nil).ether(mac))}, d)
+		o.live[setMACs][nft.V4].count(nft.Elem{Key: string(nft.Key(nil).Ether(mac))}, d)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 	"nodenet/spec"
 )
 
@@ -24,12 +25,12 @@ func TestStations(t *testing.T) {
 		v := state.NewView(state.View{Networks: []state.NetworkView{{Network: network}}}, []*state.EndpointView{web, vm}, nil)
 		live := newLiveSets()
 		o := newOrigins(v, &environment{l: Local{Self: "self"}}, live)
-		if s, m := len(live[setStations][V4].now), len(live[setMACs][V4].now); s != tt.stations || m != tt.macs {
+		if s, m := len(live[setStations][nft.V4].now), len(live[setMACs][nft.V4].now); s != tt.stations || m != tt.macs {
 			t.Errorf("overlay %s: %d stations and %d MACs, want %d and %d", tt.overlay, s, m, tt.stations, tt.macs)
 		}
 		o.station(web, -1)
 		o.station(vm, -1)
-		if n := len(live[setStations][V4].now) + len(live[setMACs][V4].now); n != 0 {
+		if n := len(live[setStations][nft.V4].now) + len(live[setMACs][nft.V4].now); n != 0 {
 			t.Errorf("overlay %s: %d elements are left", tt.overlay, n)
 		}
 	}

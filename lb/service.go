@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )
@@ -29,7 +30,7 @@ type derivation struct {
 	s       *state.ServiceView
 	key     string
 	usable  []bool // parallel to Backends: reachable from here
-	counted [len(versions)]map[netip.Addr]bool
+	counted [len(nft.Versions)]map[netip.Addr]bool
 }
 
 // service derives the state of one service. Its cost is that of its backends.
@@ -60,7 +61,7 @@ func (env *environment) service(v *state.View, s *state.ServiceView) *serviceSta
 		d.port(i)
 	}
 	d.liftShadows()
-	d.backends = max(len(d.counted[V4]), len(d.counted[V6]))
+	d.backends = max(len(d.counted[nft.V4]), len(d.counted[nft.V6]))
 	return d.serviceState
 }
 
@@ -72,7 +73,7 @@ func (d *derivation) port(i int) {
 	case proto == 0:
 		d.warn("service %s port %d: protocol %q is not balanced: use tcp, udp or sctp", d.key, port.Port, port.Protocol)
 		return
-	case proto == SCTP && d.env.l.NoSCTP:
+	case proto == nft.SCTP && d.env.l.NoSCTP:
 		d.warn("service %s port %d: %s", d.key, port.Port, untracked)
 		return
 	case port.Last <= port.Port:
@@ -113,17 +114,17 @@ type members struct {
 
 // members sorts a port's backends, as far into a range as offset says. It has the addresses for
 // clients on a network, or with "" those for all others.
-func (d *derivation) members(i int, offset uint16, network string) (out [len(versions)]members) {
+func (d *derivation) members(i int, offset uint16, network string) (out [len(nft.Versions)]members) {
 	seen := make(map[netip.AddrPort]int, len(d.s.Backends)) // of candidates, from 1
 	// Connections go on to a backend that fell silent, and end when it is gone.
-	connected := word.ProtocolNumber(d.s.Ports[i].Protocol) != UDP
+	connected := word.ProtocolNumber(d.s.Ports[i].Protocol) != nft.UDP
 	for n := range d.s.Backends {
 		b := &d.s.Backends[n]
 		if !d.usable[n] || i >= len(b.Targets) || b.Targets[i] == 0 || int(b.Targets[i])+int(offset) > 65535 {
 			continue
 		}
 		to := netip.AddrPortFrom(b.On(network), b.Targets[i]+offset)
-		m := &out[versionOf(b.Addr)]
+		m := &out[nft.VersionOf(b.Addr)]
 		c := candidate{weighted: weighted{to, max(1, int(b.Weight))}, near: d.env.near(b),
 			draining: !b.Ready && b.Draining}
 		at, twice := seen[to]
@@ -182,22 +183,22 @@ func (d *derivation) derive(i int, offset uint16, base Frontend, nodePort uint16
 	base.Name = d.key
 	all, first := d.members(i, offset, ""), len(d.frontends)
 	d.shadows(i, offset, base)
-	for _, v := range versions {
+	for _, v := range nft.Versions {
 		m := &all[v]
 		base.Lasting = m.lasting
 		for _, a := range d.vips {
-			if versionOf(a) == v {
+			if nft.VersionOf(a) == v {
 				f := d.inside(base, a, m)
 				d.networkSlots(&f, i, offset)
 				d.frontends = append(d.frontends, f)
 			}
 		}
 		for _, a := range d.externals {
-			if versionOf(a) == v {
+			if nft.VersionOf(a) == v {
 				d.frontends = append(d.frontends, d.outside(base, a, m))
 			}
 		}
-		if nodePort != 0 && d.serves(v) && (v == V4 || len(m.candidates) > 0) {
+		if nodePort != 0 && d.serves(v) && (v == nft.V4 || len(m.candidates) > 0) {
 			np := base
 			np.Port = nodePort
 			d.frontends = append(d.frontends, d.outside(np, anyOf(v), m))
@@ -209,8 +210,8 @@ func (d *derivation) derive(i int, offset uint16, base Frontend, nodePort uint16
 }
 
 // serves reports whether the service is to be reached by a version.
-func (d *derivation) serves(v Version) bool {
-	return [...]bool{V4: d.s.Serves4(), V6: d.s.Serves6()}[v]
+func (d *derivation) serves(v nft.Version) bool {
+	return [...]bool{nft.V4: d.s.Serves4(), nft.V6: d.s.Serves6()}[v]
 }
 
 // warnOnce does not repeat a warning for each address of a port.
@@ -233,7 +234,7 @@ func (d *derivation) inside(base Frontend, vip netip.Addr, m *members) Frontend 
 func (d *derivation) outside(base Frontend, a netip.Addr, m *members) Frontend {
 	base.VIP = a
 	d.balance(&base, d.s.Outside, m)
-	v := versionOf(a)
+	v := nft.VersionOf(a)
 	from, some := ofVersion(d.s.Sources, v), len(d.s.Sources) > 0
 	if len(base.Backends) == 0 && len(m.candidates) > 0 {
 		// All are on other nodes. Clients outside are dropped, so that balancers in front
@@ -266,7 +267,7 @@ func (d *derivation) reach(s *Frontend, host bool) {
 			continue
 		}
 		last = b
-		d.counted[versionOf(b.Addr())][b.Addr()] = true
+		d.counted[nft.VersionOf(b.Addr())][b.Addr()] = true
 		to := Target{b.Addr(), s.Proto, b.Port()}
 		if s.Rule&sticky == sticky {
 			d.sticky = append(d.sticky, to)
@@ -336,9 +337,9 @@ func (d *derivation) balance(s *Frontend, policy string, m *members) {
 	s.Backends = slots
 }
 
-func ofVersion(ps []netip.Prefix, v Version) []netip.Prefix {
+func ofVersion(ps []netip.Prefix, v nft.Version) []netip.Prefix {
 	return slices.DeleteFunc(slices.Clone(ps), func(p netip.Prefix) bool {
-		return !p.IsValid() || versionOf(p.Addr()) != v
+		return !p.IsValid() || nft.VersionOf(p.Addr()) != v
 	})
 }
 

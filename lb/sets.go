@@ -4,52 +4,45 @@ import (
 	"net/netip"
 	"slices"
 
+	"nodenet/lb/nft"
 	"nodenet/spec"
 )
 
 // targetKinds are the parts of a destination, of one version.
-func targetKinds(v Version) []Kind { return []Kind{addrKind(v), KindProto, KindPort} }
+func targetKinds(v nft.Version) []nft.Kind {
+	return []nft.Kind{nft.AddrKind(v), nft.KindProto, nft.KindPort}
+}
 
 // l4 are the protocols with ports.
-var l4 = setOf("l4", []Kind{KindProto}, []uint8{TCP, UDP, SCTP}, key(nil).proto)
+var l4 = nft.SetOf("l4", []nft.Kind{nft.KindProto}, []uint8{nft.TCP, nft.UDP, nft.SCTP}, nft.Key(nil).Proto)
 
 // smallSets are those that grow with this node's own workloads and networks.
-func (t *Table) smallSets() []Set {
+func (t *Table) smallSets() []nft.Set {
 	var internal []string
 	for _, b := range t.Bridges {
 		if b.Internal {
 			internal = append(internal, b.Name)
 		}
 	}
-	device := []Kind{KindIfname}
-	sets := []Set{
+	device := []nft.Kind{nft.KindIfname}
+	sets := []nft.Set{
 		l4,
-		setOf("links", device, t.Links, key(nil).ifname),
-		setOf("tunnels", device, t.Tunnels, key(nil).ifname),
-		setOf("internal", device, internal, key(nil).ifname),
-		setOf("switched", []Kind{KindIfname, KindIfname}, internal,
-			func(n string) key { return key(nil).ifname(n).ifname(n) }),
+		nft.SetOf("links", device, t.Links, nft.Key(nil).Ifname),
+		nft.SetOf("tunnels", device, t.Tunnels, nft.Key(nil).Ifname),
+		nft.SetOf("internal", device, internal, nft.Key(nil).Ifname),
+		nft.SetOf("switched", []nft.Kind{nft.KindIfname, nft.KindIfname}, internal,
+			func(n string) nft.Key { return nft.Key(nil).Ifname(n).Ifname(n) }),
 	}
-	for _, v := range versions {
+	for _, v := range nft.Versions {
 		sets = append(sets, t.addrSets(v)...)
 	}
 	return sets
 }
 
-// setOf makes a set with an element for each item.
-func setOf[T any](name string, kinds []Kind, items []T, keyOf func(T) key) Set {
-	s := Set{Name: name, Key: kinds}
-	for _, x := range items {
-		s.add(keyOf(x), "")
-	}
-	s.Elems = sorted(s.Elems)
-	return s
-}
-
 // addrSets are the small sets of addresses of one version.
-func (t *Table) addrSets(v Version) []Set {
-	addr := addrKind(v)
-	inside := Set{Name: v.name("inside"), Key: []Kind{addr, addr}, Interval: true}
+func (t *Table) addrSets(v nft.Version) []nft.Set {
+	addr := nft.AddrKind(v)
+	inside := nft.Set{Name: v.Name("inside"), Key: []nft.Kind{addr, addr}, Interval: true}
 	var insides []netip.Prefix
 	for _, b := range t.Bridges {
 		if b.Internal {
@@ -68,39 +61,36 @@ func (t *Table) addrSets(v Version) []Set {
 			}
 		}
 	}
-	inside.Elems = sorted(inside.Elems)
-	return []Set{
-		{Name: v.name("aff"), Key: append([]Kind{addr}, targetKinds(v)...), Val: []Kind{KindClass}, Learned: maxLearned},
+	inside.Elems = nft.Sorted(inside.Elems)
+	return []nft.Set{
+		{Name: v.Name("aff"), Key: append([]nft.Kind{addr}, targetKinds(v)...), Val: []nft.Kind{nft.KindClass},
+			Learned: maxLearned},
 		intervals(v, "masq", t.Masquerade), intervals(v, "cluster", t.Cluster), intervals(v, "local", t.Local),
 		intervals(v, "shared", t.Shared), intervals(v, "blind", t.blind), inside,
 	}
 }
 
 // between is the element for packets from one prefix to another.
-func between(from, to netip.Prefix) Elem {
-	return Elem{Key: string(key(nil).addr(from.Masked().Addr()).addr(to.Masked().Addr())),
-		End: string(key(nil).addr(spec.Last(from)).addr(spec.Last(to)))}
+func between(from, to netip.Prefix) nft.Elem {
+	return nft.Elem{Key: string(nft.Key(nil).Addr(from.Masked().Addr()).Addr(to.Masked().Addr())),
+		End: string(nft.Key(nil).Addr(spec.Last(from)).Addr(spec.Last(to)))}
 }
 
 // maxLearned is the number of clients whose backends the kernel remembers, at
 // about 100 bytes each. Further clients are balanced as without affinity.
 const maxLearned = 1 << 18
 
-func (s *Set) add(k key, val string) {
-	s.Elems = append(s.Elems, Elem{Key: string(k), Val: val})
-}
-
 // intervals makes an interval set of those of disjoint sorted prefixes that
 // are of a version; ranges that touch become one.
-func intervals(v Version, name string, ps []netip.Prefix) Set {
-	s := Set{Name: v.name(name), Key: []Kind{addrKind(v)}, Interval: true}
+func intervals(v nft.Version, name string, ps []netip.Prefix) nft.Set {
+	s := nft.Set{Name: v.Name(name), Key: []nft.Kind{nft.AddrKind(v)}, Interval: true}
 	for _, p := range ps {
-		if versionOf(p.Addr()) != v {
+		if nft.VersionOf(p.Addr()) != v {
 			continue
 		}
-		e := Elem{Key: string(key(nil).addr(p.Masked().Addr()))}
+		e := nft.Elem{Key: string(nft.Key(nil).Addr(p.Masked().Addr()))}
 		if next := spec.Last(p).Next(); next.IsValid() {
-			e.End = string(key(nil).addr(next))
+			e.End = string(nft.Key(nil).Addr(next))
 		}
 		if n := len(s.Elems); n > 0 && s.Elems[n-1].End == e.Key {
 			s.Elems[n-1].End = e.End

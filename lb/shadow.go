@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 )
 
 // The address of a container that shadows its service (see state.Shadow) has the service's ports, for the
@@ -22,7 +23,7 @@ func (d *derivation) shadows(i int, offset uint16, base Frontend) {
 		if d.env.bridgeOf(at.Addr) == [6]byte{} {
 			continue
 		}
-		m := d.members(i, offset, at.Network)[versionOf(at.Addr)]
+		m := d.members(i, offset, at.Network)[nft.VersionOf(at.Addr)]
 		f := base
 		f.VIP, f.Lasting = at.Addr, m.lasting
 		if own := slices.IndexFunc(m.candidates, func(c candidate) bool {
@@ -33,7 +34,7 @@ func (d *derivation) shadows(i int, offset uint16, base Frontend) {
 		d.balance(&f, d.s.Inside, &m)
 		d.reach(&f, false)
 		d.frontends = append(d.frontends, f)
-		d.need(setShadowPorts, netip.Addr{}, key(nil).proto(f.Proto).port(f.Port), "")
+		d.need(setShadowPorts, netip.Addr{}, nft.Key(nil).Proto(f.Proto).Port(f.Port), "")
 	}
 }
 
@@ -45,9 +46,9 @@ func (d *derivation) liftShadows() {
 		if mac == [6]byte{} {
 			continue
 		}
-		d.need(setShadows, at.Addr, key(nil).addr(at.Addr), string(key(nil).ether(mac)))
+		d.need(setShadows, at.Addr, nft.Key(nil).Addr(at.Addr), string(nft.Key(nil).Ether(mac)))
 		if !slices.ContainsFunc(d.s.Backends, func(b state.BackendOf) bool { return b.On(at.Network) == at.Addr }) {
-			d.need(setVacant, at.Addr, key(nil).addr(at.Addr), string(key(nil).ether(mac)))
+			d.need(setVacant, at.Addr, nft.Key(nil).Addr(at.Addr), string(nft.Key(nil).Ether(mac)))
 		}
 	}
 }
@@ -76,32 +77,35 @@ func (ix *index) shadowedAfter(c *state.Changes) int {
 
 // toShadows translates new connections between workloads of this node. Those of the node itself are left alone,
 // because its checks ask the container. Those from other nodes are too: their replies would miss this node.
-func (t *Table) toShadows() (out []Rule) {
+func (t *Table) toShadows() (out []nft.Rule) {
 	if !t.shadows {
 		return nil
 	}
-	for _, v := range versions {
+	for _, v := range nft.Versions {
 		for _, ports := range []string{"svc", "rangesvc"} {
-			out = append(out, Rule{in(v.name("local"), v.daddr()), in(v.name("local"), v.saddr()), inL4,
-				SetPriority{[]Field{v.daddr(), proto, dport}, v.name(ports)}, Vmap{priority, "bkt"}})
+			out = append(out, nft.Rule{nft.In(v.Name("local"), v.Daddr()), nft.In(v.Name("local"), v.Saddr()), inL4,
+				nft.SetPriority{Fields: []nft.Field{v.Daddr(), nft.Proto, nft.Dport}, Map: v.Name(ports)},
+				nft.Vmap{F: nft.Priority, Map: "bkt"}})
 		}
 	}
 	return out
 }
 
 // shadowRules are those of table bridge.
-func (t *Table) shadowRules(v Version) []Rule {
+func (t *Table) shadowRules(v nft.Version) []nft.Rule {
 	if !t.shadows {
 		return nil
 	}
-	rules := []Rule{slices.Concat(asksOther(v), Rule{in("attached", iif), Answer{v, v.name("vacant")}, accept})}
-	if v == V6 {
-		rules = append(rules, Rule{neighbours, accept})
+	rules := []nft.Rule{slices.Concat(asksOther(v),
+		nft.Rule{nft.In("attached", nft.Iif), nft.Answer{V: v, Map: v.Name("vacant")}, nft.Accept})}
+	if v == nft.V6 {
+		rules = append(rules, nft.Rule{neighbours, nft.Accept})
 	}
 	return append(rules,
-		Rule{MatchReceiver{}, Lift{[]Field{v.daddr()}, v.name("shadows")}},
+		nft.Rule{nft.MatchReceiver{}, nft.Lift{Fields: []nft.Field{v.Daddr()}, Map: v.Name("shadows")}},
 		// Docker gives out the name of a new container before its labels are known here. The client tries again.
-		Rule{MatchReceiver{}, in(v.name("pending"), v.daddr()), fullTCP, MatchSyn{}, in("shadowports", proto, dport), drop},
-		Rule{MatchReceiver{}, Lift{[]Field{v.saddr()}, v.name("shadows")}},
+		nft.Rule{nft.MatchReceiver{}, nft.In(v.Name("pending"), v.Daddr()), fullTCP, nft.MatchSyn{},
+			nft.In("shadowports", nft.Proto, nft.Dport), nft.Drop},
+		nft.Rule{nft.MatchReceiver{}, nft.Lift{Fields: []nft.Field{v.Saddr()}, Map: v.Name("shadows")}},
 	)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 )
 
 // containers is a topology whose workload w1 is attached, and whose views have the one service api.
@@ -182,9 +183,9 @@ func TestSlotsOfANetwork(t *testing.T) {
 	table := Derive(v, testLocal())
 	rs := table.Ruleset()
 	for client, want := range map[string]string{"10.244.0.2": "10.244.0.3:8080", "172.31.0.2": "172.31.0.3:8080"} {
-		got := Trace(rs, Packet{In: rs.Arrival(addr(client)), Src: addr(client), Dst: s.VIP, Proto: TCP, Dport: 80})
+		got := nft.Trace(rs, nft.Packet{In: rs.Arrival(addr(client)), Src: addr(client), Dst: s.VIP, Proto: nft.TCP, Dport: 80})
 		if got.Action != "accept" || got.Target != ap(want) || !slices.Contains(table.Frontends[0].Lasting, ap(want)) {
-			t.Errorf("from %s: %s, want %s", client, got, want)
+			t.Errorf("from %s: %s, want %s", client, verdictText(got), want)
 		}
 	}
 	k := newSpace(t).kernel()

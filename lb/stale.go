@@ -4,6 +4,8 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"nodenet/lb/nft"
 )
 
 // Conntrack ends the tracked flows of clients that would otherwise keep a backend that
@@ -28,12 +30,12 @@ const endedFor = 30 * time.Second
 
 // ended returns the rule that resets the clients of ended flows. No node has all bits for
 // its own mark, see state.View.Marks.
-func (t *Table) ended() Rule {
-	var r Rule
+func (t *Table) ended() nft.Rule {
+	var r nft.Rule
 	for rest := t.marks; rest != 0; rest &= rest - 1 {
-		r = append(r, MatchMark{Bits: rest & -rest})
+		r = append(r, nft.MatchMark{Bits: rest & -rest})
 	}
-	return append(r, MatchReply{Not: true}, fullTCP, MatchSyn{Not: true}, reset)
+	return append(r, nft.MatchReply{Not: true}, fullTCP, nft.MatchSyn{Not: true}, reset)
 }
 
 // forgetEnded deletes the flows of clients that had the time to learn it. It returns when
@@ -81,7 +83,7 @@ func (flows *staleFlows) empty() bool {
 // change adds a port if its flows may have become stale: a backend went, or a UDP
 // or SCTP client that was refused has an entry without one.
 func (flows *staleFlows) change(was, is *Frontend) {
-	if !subset(was.Lasting, is.Lasting) || is.Proto != TCP && len(was.Backends) == 0 && len(is.Backends) > 0 {
+	if !subset(was.Lasting, is.Lasting) || is.Proto != nft.TCP && len(was.Backends) == 0 && len(is.Backends) > 0 {
 		flows.add(is)
 	}
 }
@@ -156,7 +158,7 @@ func (flows *staleFlows) port(proto uint8, dst, backend netip.AddrPort, hosts []
 		return s
 	}
 	if slices.Contains(hosts, k.Addr) || len(hosts) == 0 && dst != backend {
-		k.Addr = anyOf(versionOf(k.Addr))
+		k.Addr = anyOf(nft.VersionOf(k.Addr))
 		if s := flows.ports[k]; s != nil {
 			return s
 		}
@@ -169,11 +171,11 @@ func (flows *staleFlows) stale(proto uint8, hosts []netip.Addr) func(dst, backen
 	return func(dst, backend netip.AddrPort) bool {
 		s := flows.port(proto, dst, backend, hosts)
 		switch {
-		case s == nil && flows.all == nil || s == nil && proto != UDP:
+		case s == nil && flows.all == nil || s == nil && proto != nft.UDP:
 			return false
 		case s == nil:
 			return flows.all.virtual(dst)
-		case proto == TCP && dst == backend: // a server of the host's own
+		case proto == nft.TCP && dst == backend: // a server of the host's own
 			return false
 		}
 		if s.Last != 0 { // its backends are kept with the first port
@@ -186,7 +188,7 @@ func (flows *staleFlows) stale(proto uint8, hosts []netip.Addr) func(dst, backen
 // virtual reports whether an address is of a service range. Of the resolver's it is
 // true of the port of questions, which are tracked only while there is no daemon.
 func (t *Table) virtual(to netip.AddrPort) bool {
-	a, v := to.Addr(), versionOf(to.Addr())
+	a, v := to.Addr(), nft.VersionOf(to.Addr())
 	if a == t.resolver(v) {
 		return to.Port() == 53
 	}
@@ -199,15 +201,15 @@ const maxReads = 16
 
 // reads returns what to read of the kernel's flows to find all stale ones.
 func (flows *staleFlows) reads() map[Target]bool {
-	all := [...]netip.Addr{V4: netip.IPv4Unspecified(), V6: netip.IPv6Unspecified()}
+	all := [...]netip.Addr{nft.V4: netip.IPv4Unspecified(), nft.V6: netip.IPv6Unspecified()}
 	each, kinds := make(map[Target]bool), make(map[Target]bool)
 	add := func(s *Frontend, port uint16) {
 		k := Target{s.VIP, s.Proto, port}
 		if anyAddr(k.Addr) {
-			k.Addr = all[versionOf(k.Addr)]
+			k.Addr = all[nft.VersionOf(k.Addr)]
 		}
 		each[k] = true
-		kinds[Target{all[versionOf(k.Addr)], k.Proto, 0}] = true
+		kinds[Target{all[nft.VersionOf(k.Addr)], k.Proto, 0}] = true
 	}
 	for _, s := range flows.ports {
 		add(s, s.Port)
@@ -215,9 +217,9 @@ func (flows *staleFlows) reads() map[Target]bool {
 	for _, s := range flows.ranges {
 		add(s, 0)
 	}
-	for _, v := range versions {
+	for _, v := range nft.Versions {
 		if flows.all != nil && flows.all.serviceRange(v).IsValid() {
-			kinds[Target{all[v], UDP, 0}] = true
+			kinds[Target{all[v], nft.UDP, 0}] = true
 		}
 	}
 	if flows.all != nil || len(each) > maxReads {
@@ -235,7 +237,7 @@ func (b *LB) forget(flows staleFlows, l *Local) {
 		var n int
 		var err error
 		to, stale := netip.AddrPortFrom(k.Addr, k.Port), flows.stale(k.Proto, l.NodeAddrs)
-		if k.Proto == TCP && l.Marks != 0 {
+		if k.Proto == nft.TCP && l.Marks != 0 {
 			n, err = b.opt.Conntrack.Mark(k.Proto, to, l.Marks, stale)
 			b.ended = time.Now()
 		} else {
@@ -243,10 +245,10 @@ func (b *LB) forget(flows staleFlows, l *Local) {
 		}
 		switch {
 		case err != nil:
-			b.log.Warn("stale flows not ended", "proto", protoName(k.Proto), "err", err)
+			b.log.Warn("stale flows not ended", "proto", nft.ProtoName(k.Proto), "err", err)
 		case n > 0:
-			b.log.Info("stale flows ended", "proto", protoName(k.Proto), "flows", n)
+			b.log.Info("stale flows ended", "proto", nft.ProtoName(k.Proto), "flows", n)
 		}
-		b.m.flows.WithLabelValues(protoName(k.Proto)).Add(float64(n))
+		b.m.flows.WithLabelValues(nft.ProtoName(k.Proto)).Add(float64(n))
 	}
 }

@@ -1,6 +1,10 @@
 package lb
 
-import "net/netip"
+import (
+	"net/netip"
+
+	"nodenet/lb/nft"
+)
 
 // While the daemon is dead, the kernel sends questions to the resolver's
 // address on to the DNS servers of other nodes:
@@ -11,24 +15,24 @@ import "net/netip"
 // See docs/decisions/0008-stand-ins.md.
 
 // untracked returns the chains that keep questions and answers out of conntrack.
-func (t *Table) untracked() []Chain {
-	var rules [len(versions)][]Rule
-	for _, v := range versions {
+func (t *Table) untracked() []nft.Chain {
+	var rules [len(nft.Versions)][]nft.Rule
+	for _, v := range nft.Versions {
 		if a := t.resolver(v); a.IsValid() {
-			rules[v] = []Rule{ // every packet of the host comes here, and a port costs less than an address
-				{MatchPort{dport, 53}, MatchAddr{F: v.daddr(), Prefix: host(a)}, inL4, Notrack{}},
-				{MatchPort{sport, 53}, MatchAddr{F: v.saddr(), Prefix: host(a)}, inL4, Notrack{}},
+			rules[v] = []nft.Rule{ // every packet of the host comes here, and a port costs less than an address
+				{nft.MatchPort{F: nft.Dport, Port: 53}, nft.MatchAddr{F: v.Daddr(), Prefix: host(a)}, inL4, nft.Notrack{}},
+				{nft.MatchPort{F: nft.Sport, Port: 53}, nft.MatchAddr{F: v.Saddr(), Prefix: host(a)}, inL4, nft.Notrack{}},
 			}
 		}
 	}
-	raw := rules[V4]
-	if len(rules[V6]) > 0 {
-		raw = append(raw, Rule{MatchIPv6{}, jump("raw6")})
+	raw := rules[nft.V4]
+	if len(rules[nft.V6]) > 0 {
+		raw = append(raw, nft.Rule{nft.MatchIPv6{}, nft.Jump("raw6")})
 	}
-	return []Chain{
+	return []nft.Chain{
 		{Name: "raw_pre", Type: "filter", Hook: "prerouting", Priority: -300, Rules: raw},
 		{Name: "raw_out", Type: "filter", Hook: "output", Priority: -300, Rules: raw},
-		{Name: "raw6", Rules: rules[V6]},
+		{Name: "raw6", Rules: rules[nft.V6]},
 	}
 }
 
@@ -36,17 +40,17 @@ func (t *Table) untracked() []Chain {
 // daemon starts, those from the time without one end.
 func (env *environment) standIns() *serviceState {
 	out := new(serviceState)
-	for v, resolver := range [...]netip.Addr{V4: env.l.Resolver, V6: env.l.Resolver6} {
+	for v, resolver := range [...]netip.Addr{nft.V4: env.l.Resolver, nft.V6: env.l.Resolver6} {
 		f := Frontend{Name: "DNS of other nodes", VIP: resolver, Port: 53}
 		for _, a := range env.l.StandIns {
-			if a.IsValid() && versionOf(a) == Version(v) { // a node's record may have none
+			if a.IsValid() && nft.VersionOf(a) == nft.Version(v) { // a node's record may have none
 				f.Backends = append(f.Backends, netip.AddrPortFrom(a, f.Port))
 			}
 		}
 		if !resolver.IsValid() || len(f.Backends) == 0 {
 			continue
 		}
-		for _, f.Proto = range []uint8{TCP, UDP} {
+		for _, f.Proto = range []uint8{nft.TCP, nft.UDP} {
 			out.frontends = append(out.frontends, f)
 		}
 	}
@@ -55,10 +59,10 @@ func (env *environment) standIns() *serviceState {
 
 // toStandIn matches forwarded packets of flows to the resolver's address, which are
 // as free to pass as those to the node's own server.
-func (t *Table) toStandIn(pass Do) (out []Rule) {
-	for _, v := range versions {
+func (t *Table) toStandIn(pass nft.Do) (out []nft.Rule) {
+	for _, v := range nft.Versions {
 		if a := t.resolver(v); a.IsValid() {
-			out = append(out, Rule{MatchAddr{F: v.origDaddr(), Prefix: host(a)}, pass})
+			out = append(out, nft.Rule{nft.MatchAddr{F: v.OrigDaddr(), Prefix: host(a)}, pass})
 		}
 	}
 	return out

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 )
 
 // TestTraceStandIn sends questions as the kernel sees them while the daemon is dead.
@@ -29,13 +30,13 @@ func TestTraceStandIn(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			l := testLocal()
 			l.StandIns, l.held = tt.standIns, true
-			got := Trace(Derive(testView(), l).Ruleset(), packet(tt.in, tt.src, tt.dst))
-			if got.String() != tt.want {
-				t.Errorf("got %q, want %q\npath %v", got, tt.want, got.Path)
+			got := nft.Trace(Derive(testView(), l).Ruleset(), packet(tt.in, tt.src, tt.dst))
+			if verdictText(got) != tt.want {
+				t.Errorf("got %q, want %q\npath %v", verdictText(got), tt.want, got.Path)
 			}
 			l.held = false // as seen by a kernel that cannot tell, or by people while the daemon runs
-			if got := Trace(Derive(testView(), l).Ruleset(), packet(tt.in, tt.src, tt.dst)); tt.want != "reset" && got.String() != "accept notrack" {
-				t.Errorf("while the daemon runs: got %q, want that it answers itself", got)
+			if got := nft.Trace(Derive(testView(), l).Ruleset(), packet(tt.in, tt.src, tt.dst)); tt.want != "reset" && verdictText(got) != "accept notrack" {
+				t.Errorf("while the daemon runs: got %q, want that it answers itself", verdictText(got))
 			}
 		})
 	}
@@ -66,7 +67,7 @@ func TestStandIn(t *testing.T) {
 	answered("far")
 	calls(t, tp.node, "udp", "10.96.0.10:53", "far 192.0.2.11")
 	tp.start(state.NewView(state.View{Rev: 3}, nil, nil))
-	_, err := tableIn{tp.node}.Delete(UDP, ap("0.0.0.0:0"), func(dst, backend netip.AddrPort) bool {
+	_, err := tableIn{tp.node}.Delete(nft.UDP, ap("0.0.0.0:0"), func(dst, backend netip.AddrPort) bool {
 		if dst == ap("10.96.0.10:53") {
 			t.Errorf("a question to %s is still tracked", backend)
 		}

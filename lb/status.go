@@ -7,15 +7,16 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/lb/nft"
 	"nodenet/spec/word"
 )
 
 func fixFor(err error) string {
 	switch {
-	case errors.Is(err, errNoPermission):
+	case errors.Is(err, nft.ErrNoPermission):
 		return "run as root or with CAP_NET_ADMIN in this network namespace; if `nft list table inet nodenet` shows " +
 			"the flag owner, end the program that it names"
-	case errors.Is(err, errNotSupported):
+	case errors.Is(err, nft.ErrNotSupported):
 		return "load nf_tables, nft_nat, nft_masq, nft_fib_inet, nft_numgen, nft_hash and nft_reject_inet (kernel " +
 			"5.9 or newer)"
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"nodenet/lb/nft"
 	"nodenet/spec"
 )
 
@@ -27,15 +28,18 @@ const (
 )
 
 // strangers are the sets in which the rules note them.
-var strangers = [...]Set{
-	V4: {Name: "strangers", Key: []Kind{KindIfname, KindEther, KindAddr}, Learned: maxStrangers},
-	V6: {Name: "strangers6", Key: []Kind{KindIfname, KindEther, KindRaw6}, Learned: maxStrangers},
+var strangers = [...]nft.Set{
+	nft.V4: {Name: "strangers", Key: []nft.Kind{nft.KindIfname, nft.KindEther, nft.KindAddr}, Learned: maxStrangers},
+	nft.V6: {Name: "strangers6", Key: []nft.Kind{nft.KindIfname, nft.KindEther, nft.KindRaw6}, Learned: maxStrangers},
 }
 
-func strangerChain() Chain {
-	note := func(v Version, a Field) Note { return Note{[]Field{iif, ether, a}, strangers[v].Name, strangerSeconds} }
-	return Chain{Name: "stranger", Rules: []Rule{
-		{note(V4, arpAddr)}, {note(V4, V4.saddr())}, {MatchIPv6{Bridged: true}, note(V6, source6)}, {goTo("forged")},
+func strangerChain() nft.Chain {
+	note := func(v nft.Version, a nft.Field) nft.Note {
+		return nft.Note{Fields: []nft.Field{nft.Iif, nft.EtherSaddr, a}, Set: strangers[v].Name, Seconds: strangerSeconds}
+	}
+	return nft.Chain{Name: "stranger", Rules: []nft.Rule{
+		{note(nft.V4, nft.ArpAddr)}, {note(nft.V4, nft.V4.Saddr())},
+		{nft.MatchIPv6{Bridged: true}, note(nft.V6, nft.Source6)}, {nft.GoTo("forged")},
 	}}
 }
 
@@ -59,14 +63,14 @@ func (b *LB) watchStrangers(ctx context.Context) {
 		}
 		var found []stranger
 		for v := range strangers {
-			elems, err := b.guard.set("bridge", &strangers[v])
+			elems, err := b.guard.Elements("bridge", nft.TableName, &strangers[v])
 			if err != nil {
 				continue // the table is not there yet
 			}
 			for _, e := range elems {
-				rest := e.Key[KindIfname.size():]
-				found = append(found, stranger{strings.TrimRight(e.Key[:KindIfname.size()], "\x00"),
-					format([]Kind{KindEther}, rest[:KindEther.size()]), readAddr(rest[KindEther.size():])})
+				rest := e.Key[nft.KindIfname.Size():]
+				found = append(found, stranger{strings.TrimRight(e.Key[:nft.KindIfname.Size()], "\x00"),
+					nft.Format([]nft.Kind{nft.KindEther}, rest[:nft.KindEther.Size()]), nft.ReadAddr(rest[nft.KindEther.Size():])})
 			}
 		}
 		b.mu.Lock()

@@ -9,15 +9,7 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/lb/loopback"
-)
-
-// IP protocol numbers (IANA) of what is balanced.
-const (
-	ICMP   uint8 = 1
-	TCP    uint8 = 6
-	UDP    uint8 = 17
-	SCTP   uint8 = 132
-	ICMPv6 uint8 = 58
+	"nodenet/lb/nft"
 )
 
 // MaxSlots is the largest number of slots of a port, except for consistent
@@ -102,7 +94,7 @@ type Table struct {
 	Shared              []netip.Prefix // see Local
 	Local               []netip.Prefix // where local backends live
 	Bridges             []Bridge
-	routes              []Bridge       // what is behind which bridge, for Trace
+	routes              []nft.Route    // what is behind which bridge, for Trace
 	here                []netip.Prefix // what workloads on a LAN reach by this node
 	Links               []string       // devices of ours, bridges included
 	Tunnels             []string       // those of them that are no bridges
@@ -170,29 +162,29 @@ type Bridge struct {
 	Internal        bool
 }
 
-func (b *Bridge) prefix(v Version) netip.Prefix {
-	return [...]netip.Prefix{V4: b.Prefix, V6: b.Prefix6}[v]
+func (b *Bridge) prefix(v nft.Version) netip.Prefix {
+	return [...]netip.Prefix{nft.V4: b.Prefix, nft.V6: b.Prefix6}[v]
 }
 
 // ranges are all of a version.
-func (b *Bridge) ranges(v Version) []netip.Prefix {
+func (b *Bridge) ranges(v nft.Version) []netip.Prefix {
 	return ofVersion(append([]netip.Prefix{b.prefix(v)}, b.Others...), v)
 }
 
 // serviceRange and resolver are those of a version; invalid: none.
-func (t *Table) serviceRange(v Version) netip.Prefix {
-	return [...]netip.Prefix{V4: t.Range, V6: t.Range6}[v]
+func (t *Table) serviceRange(v nft.Version) netip.Prefix {
+	return [...]netip.Prefix{nft.V4: t.Range, nft.V6: t.Range6}[v]
 }
 
-func (t *Table) resolver(v Version) netip.Addr {
-	return [...]netip.Addr{V4: t.Resolver, V6: t.Resolver6}[v]
+func (t *Table) resolver(v nft.Version) netip.Addr {
+	return [...]netip.Addr{nft.V4: t.Resolver, nft.V6: t.Resolver6}[v]
 }
 
 // NetworkInfo is a range of a network as isolation needs it, of each IP version.
 // Networks reach one another when one of the two has the other as a peer.
 type NetworkInfo struct {
 	Name   string
-	Prefix [len(versions)]netip.Prefix
+	Prefix [len(nft.Versions)]netip.Prefix
 	Peers  []string
 }
 
@@ -208,24 +200,13 @@ func comparePublish(a, b Publish) int {
 	return compareTarget(Target{a.HostAddr, a.Proto, a.HostPort}, Target{b.HostAddr, b.Proto, b.HostPort})
 }
 
-var protocols = map[string]uint8{"tcp": TCP, "udp": UDP, "sctp": SCTP, "icmp": ICMP, "ipv6-icmp": ICMPv6}
-
-func protoName(p uint8) string {
-	for name, n := range protocols {
-		if n == p {
-			return name
-		}
-	}
-	return fmt.Sprint(p)
-}
-
 // taken is the warning that another service has a port.
 func taken(winner, loser *Frontend) string {
 	what := "port"
 	if loser.nodePort() {
 		what = "node port"
 	}
-	return fmt.Sprintf("%s %d/%s of service %s is taken by service %s", what, loser.Port, protoName(loser.Proto),
+	return fmt.Sprintf("%s %d/%s of service %s is taken by service %s", what, loser.Port, nft.ProtoName(loser.Proto),
 		loser.Name, winner.Name)
 }
 
@@ -248,3 +229,5 @@ func maximal(in []netip.Prefix) []netip.Prefix {
 	}
 	return out
 }
+
+func keyTarget(t Target) nft.Key { return nft.NewKey().Addr(t.Addr).Proto(t.Proto).Port(t.Port) }

@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 	"nodenet/spec"
 )
 
@@ -156,7 +157,7 @@ func TestDerive(t *testing.T) {
 	}
 	var lo []string
 	for _, p := range tab.Loopback {
-		lo = append(lo, netip.AddrPortFrom(p.HostAddr, p.HostPort).String()+"/"+protoName(p.Proto))
+		lo = append(lo, netip.AddrPortFrom(p.HostAddr, p.HostPort).String()+"/"+nft.ProtoName(p.Proto))
 	}
 	if diff := cmp.Diff([]string{"127.0.0.1:8080/tcp", "127.0.0.1:9000/tcp", "127.0.0.1:5300/udp", "[::1]:8080/tcp", "[::1]:9000/tcp", "[::1]:5300/udp"}, lo); diff != "" {
 		t.Errorf("loopback (-want +got):\n%s", diff)

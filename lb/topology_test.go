@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 )
 
 // topology is one node with two workloads on a bridge and an outside host
@@ -367,7 +368,7 @@ func (s *space) retransmits() (n int) {
 // ping sends one echo request and reports whether it is answered.
 func (s *space) ping(a netip.Addr) bool {
 	s.t.Helper()
-	v := versionOf(a)
+	v := nft.VersionOf(a)
 	c, err := s.ListenPacketICMP(v)
 	if err != nil {
 		s.t.Fatal(err)
@@ -377,7 +378,7 @@ func (s *space) ping(a netip.Addr) bool {
 	sum := uint32(0x0800 + 0x4e4e + 1)
 	sum = ^(sum&0xffff + sum>>16)
 	msg[2], msg[3] = byte(sum>>8), byte(sum)
-	if v == V6 { // the kernel writes the checksum (RFC 3542 §3.1)
+	if v == nft.V6 { // the kernel writes the checksum (RFC 3542 §3.1)
 		msg[0], reply = 128, 129
 	}
 	if _, err := c.WriteTo(msg, &net.IPAddr{IP: a.AsSlice()}); err != nil {
@@ -396,8 +397,8 @@ func (s *space) ping(a netip.Addr) bool {
 	}
 }
 
-func (s *space) ListenPacketICMP(v Version) (c net.PacketConn, err error) {
-	at := [...][2]string{V4: {"ip4:icmp", "0.0.0.0"}, V6: {"ip6:ipv6-icmp", "::"}}[v]
+func (s *space) ListenPacketICMP(v nft.Version) (c net.PacketConn, err error) {
+	at := [...][2]string{nft.V4: {"ip4:icmp", "0.0.0.0"}, nft.V6: {"ip6:ipv6-icmp", "::"}}[v]
 	s.do(func() { c, err = net.ListenPacket(at[0], at[1]) })
 	return c, err
 }
@@ -418,5 +419,5 @@ func (s *space) forgetNeighbours() {
 
 // network is a protocol with the IP version of an address, such as "tcp4".
 func network(proto string, a netip.Addr) string {
-	return proto + [...]string{V4: "4", V6: "6"}[versionOf(a)]
+	return proto + [...]string{nft.V4: "4", nft.V6: "6"}[nft.VersionOf(a)]
 }

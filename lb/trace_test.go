@@ -7,10 +7,11 @@ import (
 
 	"pgregory.net/rapid"
 
+	"nodenet/lb/nft"
 	"nodenet/spec/word"
 )
 
-func (v Verdict) String() string {
+func verdictText(v nft.Verdict) string {
 	var b strings.Builder
 	b.WriteString(v.Action)
 	if v.DNAT {
@@ -33,22 +34,22 @@ func (v Verdict) String() string {
 
 // packet makes the first packet of a flow. Its destination is "ADDR:PORT/tcp",
 // "ADDR/echo", "ADDR/error" of ICMP, or "ADDR/fragment" of UDP without ports.
-func packet(in, src, dst string) Packet {
-	p := Packet{In: in, Src: addr(src), Sport: 40000}
+func packet(in, src, dst string) nft.Packet {
+	p := nft.Packet{In: in, Src: addr(src), Sport: 40000}
 	to, proto, _ := strings.Cut(dst, "/")
 	if port, err := netip.ParseAddrPort(to); err == nil {
 		p.Dst, p.Dport, p.Proto = port.Addr(), port.Port(), word.ProtocolNumber(proto)
 		return p
 	}
 	p.Dst = addr(to)
-	v := versionOf(p.Dst)
+	v := nft.VersionOf(p.Dst)
 	switch proto {
 	case "echo":
-		p.Proto, p.Type = icmp(v), echoRequest(v).First
+		p.Proto, p.Type = nft.ICMPOf(v), nft.EchoRequest(v).First
 	case "error":
-		p.Proto, p.Type = icmp(v), errorTypes[v][0][0]
+		p.Proto, p.Type = nft.ICMPOf(v), errorTypes[v][0][0]
 	case "fragment":
-		p.Proto, p.Fragment = UDP, true
+		p.Proto, p.Fragment = nft.UDP, true
 	}
 	return p
 }
@@ -150,9 +151,9 @@ func TestTrace(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			p := packet(tt.in, tt.src, tt.dst)
 			p.Sport, p.Rand = tt.sport, tt.rand
-			got := Trace(rs, p)
-			if got.String() != tt.want {
-				t.Errorf("got %q, want %q\npath %v", got, tt.want, got.Path)
+			got := nft.Trace(rs, p)
+			if verdictText(got) != tt.want {
+				t.Errorf("got %q, want %q\npath %v", verdictText(got), tt.want, got.Path)
 			}
 			if path := strings.TrimPrefix(strings.TrimPrefix(strings.Join(got.Path, " "), "lift "), "lift6 "); tt.path != "" && path != tt.path {
 				t.Errorf("path %q, want %q", path, tt.path)
@@ -164,7 +165,7 @@ func TestTrace(t *testing.T) {
 // TestTraceSlots: whatever the number of backends and the random number, a
 // service delivers to one of its backends, and every backend is reached.
 func TestTraceSlots(t *testing.T) {
-	client := [...]netip.Addr{V4: addr("192.0.2.1"), V6: addr("2001:db8::1")}
+	client := [...]netip.Addr{nft.V4: addr("192.0.2.1"), nft.V6: addr("2001:db8::1")}
 	rapid.Check(t, func(t *rapid.T) {
 		tab := genTable(t)
 		rs := tab.Ruleset()
@@ -174,9 +175,9 @@ func TestTraceSlots(t *testing.T) {
 			}
 			hit := make(map[string]bool)
 			for r := range uint32(len(s.Backends)) {
-				v := Trace(rs, Packet{In: "eth0", Src: client[versionOf(s.VIP)], Dst: s.VIP, Proto: s.Proto, Dport: s.Port, Rand: r})
+				v := nft.Trace(rs, nft.Packet{In: "eth0", Src: client[nft.VersionOf(s.VIP)], Dst: s.VIP, Proto: s.Proto, Dport: s.Port, Rand: r})
 				if v.Action != "accept" || !v.DNAT {
-					t.Fatalf("%s:%d with %d backends: %s by %v", s.VIP, s.Port, len(s.Backends), v, v.Path)
+					t.Fatalf("%s:%d with %d backends: %s by %v", s.VIP, s.Port, len(s.Backends), verdictText(v), v.Path)
 				}
 				hit[v.Target.String()] = true
 			}
@@ -184,8 +185,8 @@ func TestTraceSlots(t *testing.T) {
 				t.Fatalf("%s:%d: %d of %d backends reached", s.VIP, s.Port, len(hit), len(s.Backends))
 			}
 			if len(s.Backends) == 0 {
-				if v := Trace(rs, Packet{In: "eth0", Src: client[versionOf(s.VIP)], Dst: s.VIP, Proto: s.Proto, Dport: s.Port}); v.Action != "reset" && v.Action != "unreachable" {
-					t.Fatalf("%s:%d without backends: %s", s.VIP, s.Port, v)
+				if v := nft.Trace(rs, nft.Packet{In: "eth0", Src: client[nft.VersionOf(s.VIP)], Dst: s.VIP, Proto: s.Proto, Dport: s.Port}); v.Action != "reset" && v.Action != "unreachable" {
+					t.Fatalf("%s:%d without backends: %s", s.VIP, s.Port, verdictText(v))
 				}
 			}
 		}

@@ -7,9 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/test/needs"
-
 	"github.com/google/go-cmp/cmp"
+
+	"nodenet/lb/nft"
+	"nodenet/test/needs"
 )
 
 // calls tries one thing until every wanted answer was seen and fails on any
@@ -186,7 +187,7 @@ func TestRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	tables := func() string { // with handles, which a rule made anew does not keep
-		return tp.node.nft("", "-a", "list", "table", "inet", TableName) + tp.node.nft("", "-a", "list", "table", "bridge", TableName)
+		return tp.node.nft("", "-a", "list", "table", "inet", nft.TableName) + tp.node.nft("", "-a", "list", "table", "bridge", nft.TableName)
 	}
 	was := tables()
 	tp.halt()
@@ -273,7 +274,7 @@ func TestElementsChangedFromOutside(t *testing.T) {
 	s.nft("", "flush", "set", "inet", "nodenet", "masq")
 	next, ops := syncKernel(t, k, nil, tab)
 	if ops.Count() != 4 || len(ops.Replace) != 0 {
-		t.Errorf("%d operations, want 4:\n%s", ops.Count(), ops)
+		t.Errorf("%d operations, want 4:\n%s", ops.Count(), opsText(ops))
 	}
 	wantKernel(t, k, next)
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/google/nftables"
+	"nodenet/lb/nft"
 )
 
 // When somebody has corrected a firewall that dropped packets of our devices, the packets
@@ -24,56 +24,37 @@ const (
 )
 
 // crossing are the devices by which a packet comes and goes.
-var crossing = []Kind{KindIfname, KindIfname}
+var crossing = []nft.Kind{nft.KindIfname, nft.KindIfname}
 
-func trialTable(devices []string) TableSpec {
-	note := func(name string) Chain {
-		n := Note{[]Field{iif, oif}, name, 60}
-		return Chain{Name: name + "-chain", Type: "filter", Hook: "forward", Rules: []Rule{
-			{MatchState{Established | Related}, accept}, {in("links", iif), n, accept}, {in("links", oif), n},
+func trialTable(devices []string) nft.TableSpec {
+	note := func(name string) nft.Chain {
+		n := nft.Note{Fields: []nft.Field{nft.Iif, nft.Oif}, Set: name, Seconds: 60}
+		return nft.Chain{Name: name + "-chain", Type: "filter", Hook: "forward", Rules: []nft.Rule{
+			{nft.MatchState{States: nft.Established | nft.Related}, nft.Accept}, {nft.In("links", nft.Iif), n, nft.Accept},
+			{nft.In("links", nft.Oif), n},
 		}}
 	}
 	offered, passed := note("offered"), note("passed")
 	offered.Priority, passed.Priority = -500, 1 // the newest chain of a priority is the first
-	return TableSpec{Family: "inet", Name: trialName, Chains: []Chain{offered, passed}, Sets: []Set{
-		setOf("links", []Kind{KindIfname}, devices, key(nil).ifname),
-		{Name: "offered", Key: crossing, Learned: 1024}, {Name: "passed", Key: crossing, Learned: 1024},
-	}}
-}
-
-// startTrial notes packets from now on.
-func (k *kernel) startTrial(devices []string) error {
-	if err := k.endTrial(); err != nil {
-		return err
-	}
-	t := trialTable(devices)
-	nt := &nftables.Table{Name: trialName, Family: familyOf[t.Family], Flags: nftables.TableFlagOwner}
-	if err := addTable(k.conn, nt, &t); err != nil {
-		return err
-	}
-	return explain(k.conn.Flush())
-}
-
-func (k *kernel) endTrial() error {
-	t := &nftables.Table{Name: trialName, Family: nftables.TableFamilyINet, Flags: nftables.TableFlagOwner}
-	k.conn.AddTable(t) // so that it is there to be deleted
-	k.conn.DelTable(t)
-	return explain(k.conn.Flush())
+	return nft.TableSpec{Family: "inet", Name: trialName, Owned: true, Chains: []nft.Chain{offered, passed},
+		Sets: []nft.Set{
+			nft.SetOf("links", []nft.Kind{nft.KindIfname}, devices, nft.Key(nil).Ifname),
+			{Name: "offered", Key: crossing, Learned: 1024}, {Name: "passed", Key: crossing, Learned: 1024},
+		}}
 }
 
 // lost returns the ways on which packets were offered and none passed.
 func (k *kernel) lost() (out []string, err error) {
 	t := trialTable(nil)
-	var seen [2][]Elem
+	var seen [2][]nft.Elem
 	for i := range seen {
-		s := kernelSet(&nftables.Table{Name: trialName, Family: nftables.TableFamilyINet}, &t.Sets[i+1])
-		if seen[i], err = k.elements(s); err != nil {
-			return nil, explain(err)
+		if seen[i], err = k.Elements(t.Family, t.Name, &t.Sets[i+1]); err != nil {
+			return nil, nft.Explain(err)
 		}
 	}
 	for _, e := range seen[0] {
-		if !slices.ContainsFunc(seen[1], func(p Elem) bool { return p.Key == e.Key }) {
-			from, to := e.Key[:KindIfname.size()], e.Key[KindIfname.size():]
+		if !slices.ContainsFunc(seen[1], func(p nft.Elem) bool { return p.Key == e.Key }) {
+			from, to := e.Key[:nft.KindIfname.Size()], e.Key[nft.KindIfname.Size():]
 			out = append(out, fmt.Sprintf("from %s to %s", strings.TrimRight(from, "\x00"), strings.TrimRight(to, "\x00")))
 		}
 	}
@@ -105,7 +86,7 @@ func (b *LB) passes(k *kernel) bool {
 	b.mu.Lock()
 	b.trial = t
 	b.mu.Unlock()
-	if err := k.startTrial(b.index.base.Links); err != nil {
+	if err := k.Apply(nft.Ops{Replace: []nft.TableSpec{trialTable(b.index.base.Links)}}); err != nil {
 		b.log.Debug("packets through other firewalls are not noted", "err", err) // before Linux 5.12
 		return true
 	}
@@ -117,7 +98,7 @@ func (b *LB) endTrial(k *kernel) {
 	if b.trial.began.IsZero() {
 		return
 	}
-	_ = k.endTrial() // it goes with the socket otherwise
+	_ = k.Apply(nft.Ops{Delete: []nft.TableSpec{trialTable(nil)}}) // it goes with the socket otherwise
 	b.mu.Lock()
 	b.trial = trial{}
 	b.mu.Unlock()

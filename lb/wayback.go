@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 )
 
 // A client outside asks one node, and the backend is on another. The backend sees the
@@ -20,44 +21,44 @@ import (
 // node during a connection.
 
 // wayBack returns the chains that mark connections and replies.
-func (t *Table) wayBack() []Chain {
+func (t *Table) wayBack() []nft.Chain {
 	if t.marks == 0 {
 		return nil
 	}
-	pre := []Rule{
+	pre := []nft.Rule{
 		// A connection that works without a mark needs none: nearly all packets end here.
-		{MatchAssured{}, MatchMark{Not: true, Bits: t.marks}, accept},
-		{MatchState{Untracked}, accept},
+		{nft.MatchAssured{}, nft.MatchMark{Not: true, Bits: t.marks}, nft.Accept},
+		{nft.MatchState{States: nft.Untracked}, nft.Accept},
 		t.ended(),
 		toRefusals(),
-		{MatchMark{Bits: t.marks}, MatchReply{}, jump("replies")},
+		{nft.MatchMark{Bits: t.marks}, nft.MatchReply{}, nft.Jump("replies")},
 	}
-	for _, v := range versions {
-		pre = append(pre, Rule{in(v.name("local"), v.daddr()), notIn(v.name("cluster"), v.saddr()),
-			MatchReply{Not: true}, jump("entered")})
+	for _, v := range nft.Versions {
+		pre = append(pre, nft.Rule{nft.In(v.Name("local"), v.Daddr()), nft.NotIn(v.Name("cluster"), v.Saddr()),
+			nft.MatchReply{Not: true}, nft.Jump("entered")})
 	}
 	// A value of a map cannot be put into some bits of a mark before Linux 6.13: bit by bit.
-	var replies []Rule
-	entered := []Rule{{PutPriority{}}, {SetPriority{[]Field{ether}, "entries"}}}
+	var replies []nft.Rule
+	entered := []nft.Rule{{nft.PutPriority{}}, {nft.SetPriority{Fields: []nft.Field{nft.EtherSaddr}, Map: "entries"}}}
 	for rest := t.marks; rest != 0; rest &= rest - 1 {
 		bit := rest & -rest
-		replies = append(replies, Rule{MatchMark{Bits: bit}, SetMark{Bits: bit}})
+		replies = append(replies, nft.Rule{nft.MatchMark{Bits: bit}, nft.SetMark{Bits: bit}})
 		entered = append(entered,
-			Rule{MatchPriority{Mask: class(bit), Value: class(bit)}, SetMark{Bits: bit, Conn: true}},
-			Rule{MatchPriority{Mask: class(bit)}, SetMark{Bits: bit, Conn: true, Clear: true}})
+			nft.Rule{nft.MatchPriority{Mask: bit, Value: bit}, nft.SetMark{Bits: bit, Conn: true}},
+			nft.Rule{nft.MatchPriority{Mask: bit}, nft.SetMark{Bits: bit, Conn: true, Clear: true}})
 	}
-	return []Chain{
+	return []nft.Chain{
 		{Name: "way_back", Type: "filter", Hook: "prerouting", Priority: -150, Rules: pre},
 		{Name: "replies", Rules: replies},
-		{Name: "entered", Rules: append(entered, Rule{PutPriority{}})},
+		{Name: "entered", Rules: append(entered, nft.Rule{nft.PutPriority{}})},
 	}
 }
 
 // unchanged lets a client outside keep its address on the way to a workload of another node.
 // Nodes are no such clients: a packet from the backend's own node would be a martian there.
-func unchanged(v Version) Rule {
-	return Rule{in(v.name("networks"), v.daddr()), notIn(v.name("blind"), v.daddr()),
-		notIn(v.name("cluster"), v.saddr()), notIn(v.name("nodes"), v.saddr()), goBack}
+func unchanged(v nft.Version) nft.Rule {
+	return nft.Rule{nft.In(v.Name("networks"), v.Daddr()), nft.NotIn(v.Name("blind"), v.Daddr()),
+		nft.NotIn(v.Name("cluster"), v.Saddr()), nft.NotIn(v.Name("nodes"), v.Saddr()), nft.Return}
 }
 
 // blindBlocks returns the blocks of nodes that do not send replies back to this one.
@@ -89,7 +90,7 @@ func blindBlocks(v *state.View, l *Local) (out []netip.Prefix) {
 // setEntries updates the marks of the other nodes. Their packets come from the tunnel's
 // device or, with plain routes, from the network card with the node's address.
 func (ix *policyIndex) setEntries(v *state.View) {
-	entries := &ix.live[setEntries][V4]
+	entries := &ix.live[setEntries][nft.V4]
 	entries.empty()
 	marks := v.Marks(ix.env.l.Marks)
 	for i := range v.Nodes {
@@ -101,8 +102,8 @@ func (ix *policyIndex) setEntries(v *state.View) {
 			}
 		}
 		for m := range macs {
-			if k := key(nil); len(m) == 6 && marks[n.ID].Bits != 0 && n.ID != ix.env.l.Self {
-				entries.count(Elem{Key: string(k.ether([6]byte([]byte(m)))), Val: class(marks[n.ID].Bits).elem()}, 1)
+			if k := nft.Key(nil); len(m) == 6 && marks[n.ID].Bits != 0 && n.ID != ix.env.l.Self {
+				entries.count(nft.Elem{Key: string(k.Ether([6]byte([]byte(m)))), Val: class(marks[n.ID].Bits).elem()}, 1)
 			}
 		}
 	}

@@ -31,6 +31,7 @@ import (
 	"nodenet/ipam"
 	"nodenet/lb"
 	"nodenet/lb/announce"
+	"nodenet/lb/nft"
 	"nodenet/overlay"
 	"nodenet/overlay/host"
 	"nodenet/overlay/link"
@@ -309,22 +310,22 @@ func (noLinks) Watch(ctx context.Context, _ func())             { <-ctx.Done() }
 // with one key, and the deletion of one that is not there.
 type elements struct {
 	generation uint32
-	sets       map[string]map[string]lb.Elem // by family and set, then key
+	sets       map[string]map[string]nft.Elem // by family and set, then key
 }
 
-func (e *elements) Observe(bool) ([]lb.Observed, error) { return nil, nil }
-func (e *elements) Generation() (uint32, error)         { return e.generation, nil }
-func (e *elements) Close() error                        { return nil }
-func (e *elements) Describe(lb.TableSpec) (s lb.Shape)  { return s }
-func (e *elements) Apply(o lb.Ops) error {
+func (e *elements) Observe(bool) ([]nft.Observed, error) { return nil, nil }
+func (e *elements) Generation() (uint32, error)          { return e.generation, nil }
+func (e *elements) Close() error                         { return nil }
+func (e *elements) Describe(nft.TableSpec) (s nft.Shape) { return s }
+func (e *elements) Apply(o nft.Ops) error {
 	next := maps.Clone(e.sets)
 	if next == nil {
-		next = map[string]map[string]lb.Elem{}
+		next = map[string]map[string]nft.Elem{}
 	}
-	add := func(set string, list []lb.Elem) error {
+	add := func(set string, list []nft.Elem) error {
 		have := maps.Clone(next[set])
 		if have == nil {
-			have = map[string]lb.Elem{}
+			have = map[string]nft.Elem{}
 		}
 		for _, x := range list {
 			if was, there := have[x.Key]; there {
@@ -336,7 +337,7 @@ func (e *elements) Apply(o lb.Ops) error {
 		return nil
 	}
 	for _, t := range o.Replace {
-		maps.DeleteFunc(next, func(set string, _ map[string]lb.Elem) bool { return set[:len(t.Family)] == t.Family })
+		maps.DeleteFunc(next, func(set string, _ map[string]nft.Elem) bool { return set[:len(t.Family)] == t.Family })
 		for _, s := range t.Sets {
 			if err := add(t.Family+" "+s.Name, s.Elems); err != nil {
 				return err

@@ -19,6 +19,7 @@ import (
 	"nodenet/api"
 	"nodenet/internal/control"
 	"nodenet/lb"
+	"nodenet/lb/nft"
 	"nodenet/spec"
 )
 
@@ -68,7 +69,7 @@ func (noHost) TakeOver(string, netip.Addr) string                     { return "
 func (noHost) MTU(string) int                                         { return 1500 }
 func (noHost) InUse(context.Context, *spec.Interface) (string, error) { return "", nil }
 func (noHost) Unplugged() <-chan string                               { return nil }
-func (noHost) Inspect() (rs lb.Ruleset, err error)                    { return rs, nil }
+func (noHost) Inspect() (rs nft.Ruleset, err error)                   { return rs, nil }
 func (noHost) Firewalls() ([]lb.FirewallState, error)                 { return nil, nil }
 func (noHost) SetFirewalls([]string)                                  {}
 func (noHost) Integrate([]string, bool, bool) ([]string, error)       { return nil, nil }

@@ -9,6 +9,7 @@ import (
 	"nodenet/dns/plugin/forward"
 	"nodenet/internal/runtime/setup"
 	"nodenet/lb"
+	"nodenet/lb/nft"
 	"nodenet/overlay"
 )
 
@@ -18,7 +19,7 @@ func containerHost(stateDir string, resolver netip.Addr) (h lb.Host, _ error) {
 	if err != nil {
 		return h, err
 	}
-	h.Forwarding[lb.V4], h.Forwarding[lb.V6] = lb.Forwarding(v4), lb.Forwarding(v6)
+	h.Forwarding[nft.V4], h.Forwarding[nft.V6] = lb.Forwarding(v4), lb.Forwarding(v6)
 	links, err := net.Interfaces()
 	if err != nil {
 		return h, fmt.Errorf("list links: %w", err)

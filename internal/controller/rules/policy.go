@@ -6,6 +6,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/lb"
+	"nodenet/lb/nft"
 )
 
 // TracePolicy follows a new connection through the rules and elements that this
@@ -15,7 +16,7 @@ func (c *Rules) TracePolicy(src netip.Addr, dst netip.AddrPort, proto uint8) (k 
 	if err != nil {
 		return k, err
 	}
-	v := lb.Trace(rs, lb.Packet{In: rs.Arrival(src), Src: src, Dst: dst.Addr(), Proto: proto, Sport: 40000,
+	v := nft.Trace(rs, nft.Packet{In: rs.Arrival(src), Src: src, Dst: dst.Addr(), Proto: proto, Sport: 40000,
 		Dport: dst.Port()})
 	k.Allowed = v.Action == "accept"
 	if !k.Allowed && len(v.Path) > 0 {

@@ -10,6 +10,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/lb"
+	"nodenet/lb/nft"
 	"nodenet/test/fake"
 )
 
@@ -19,7 +20,7 @@ type balancer struct {
 	integrated []string
 }
 
-func (b *balancer) Inspect() (lb.Ruleset, error) {
+func (b *balancer) Inspect() (nft.Ruleset, error) {
 	s := b.env.Config.ServiceRange
 	return lb.Derive(b.env.Store.Snapshot().View(), lb.Local{Self: b.env.Self, Range: s.Prefix, Resolver: s.DNS,
 		ClusterPrefixes: []netip.Prefix{s.Prefix}, NodeAddrs: []netip.Addr{netip.MustParseAddr("192.0.2.1")}}).Ruleset(), nil

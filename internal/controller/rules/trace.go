@@ -12,6 +12,7 @@ import (
 	"nodenet/api"
 	"nodenet/internal/controller"
 	"nodenet/lb"
+	"nodenet/lb/nft"
 	"nodenet/spec/word"
 )
 
@@ -24,7 +25,7 @@ type Options struct {
 
 // Balancer has the rules in the kernel; see lb.LB.
 type Balancer interface {
-	Inspect() (lb.Ruleset, error)
+	Inspect() (nft.Ruleset, error)
 	Firewalls() ([]lb.FirewallState, error)
 	SetFirewalls(names []string)
 	Integrate(names []string, remove, dry bool) ([]string, error)
@@ -58,7 +59,7 @@ func (c *Rules) Trace(_ context.Context, q url.Values) (api.LBTrace, error) {
 		return api.LBTrace{}, err
 	}
 	p.In, p.Rand = rs.Arrival(p.Src), slot
-	v := lb.Trace(rs, p)
+	v := nft.Trace(rs, p)
 	out := api.LBTrace{
 		From: p.Src, To: netip.AddrPortFrom(p.Dst, p.Dport), Protocol: q.Get("protocol"), Device: p.In,
 		Chains: v.Path, Action: v.Action, Target: v.Target, Translated: v.DNAT, Masquerade: v.Masquerade,
@@ -72,7 +73,7 @@ func (c *Rules) Trace(_ context.Context, q url.Values) (api.LBTrace, error) {
 
 // tracePacket is the packet that a query describes, and the number that is drawn
 // among the backends.
-func tracePacket(q url.Values) (p lb.Packet, slot uint32, err error) {
+func tracePacket(q url.Values) (p nft.Packet, slot uint32, err error) {
 	if p.Src, err = netip.ParseAddr(q.Get("from")); err != nil {
 		return p, 0, fmt.Errorf("from %q: not an address", q.Get("from"))
 	}

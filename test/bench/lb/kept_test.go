@@ -15,7 +15,7 @@ import (
 
 	"nodenet/internal/lab"
 	"nodenet/internal/state"
-	"nodenet/lb"
+	"nodenet/lb/nft"
 )
 
 // at returns an existing network namespace.
@@ -116,9 +116,9 @@ func figGuard(t *testing.T, tab *figureTable) {
 				MAC: mac.String(), HostIf: port, Addrs: []netip.Addr{addr(way, i+2)}}})
 		}
 		if way == guarded {
-			var k lb.Kernel
+			var k nft.Kernel
 			var err error
-			node.do(func() { k, err = lb.OpenKernel() })
+			node.do(func() { k, err = nft.OpenKernel() })
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/state"
-	"nodenet/lb"
+	"nodenet/lb/nft"
 	"nodenet/spec"
 )
 
@@ -103,9 +103,9 @@ func (tp *topology) balance(t *testing.T, way, n int) {
 	}
 	l := local()
 	l.Bridges[0].Own = []netip.Prefix{netip.PrefixFrom(addr, 24).Masked()}
-	var k lb.Kernel
+	var k nft.Kernel
 	var err error
-	tp.nodes[way].do(func() { k, err = lb.OpenKernel() })
+	tp.nodes[way].do(func() { k, err = nft.OpenKernel() })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -117,17 +117,17 @@ func (tp *topology) balance(t *testing.T, way, n int) {
 // track turns conntrack on in a node without changing a packet.
 func (tp *topology) track(t *testing.T, way int) {
 	t.Helper()
-	var k lb.Kernel
+	var k nft.Kernel
 	var err error
-	tp.nodes[way].do(func() { k, err = lb.OpenKernel() })
+	tp.nodes[way].do(func() { k, err = nft.OpenKernel() })
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer k.Close()
-	spec := lb.TableSpec{Family: "inet", Name: lb.TableName, Chains: []lb.Chain{
-		{Name: "forward", Type: "filter", Hook: "forward", Rules: []lb.Rule{{lb.MatchState{States: lb.Related}, lb.Do{Verb: "accept"}}}},
+	spec := nft.TableSpec{Family: "inet", Name: nft.TableName, Chains: []nft.Chain{
+		{Name: "forward", Type: "filter", Hook: "forward", Rules: []nft.Rule{{nft.MatchState{States: nft.Related}, nft.Do{Verb: "accept"}}}},
 	}}
-	if err := k.Apply(lb.Ops{Replace: []lb.TableSpec{spec}}); err != nil {
+	if err := k.Apply(nft.Ops{Replace: []nft.TableSpec{spec}}); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -18,6 +18,7 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/lb"
+	"nodenet/lb/nft"
 	"nodenet/spec"
 )
 
@@ -31,7 +32,7 @@ const (
 
 // kernel times the transactions of another one.
 type kernel struct {
-	lb.Kernel
+	nft.Kernel
 	mu      sync.Mutex
 	took    times
 	calls   int            // of Apply; only its caller's
@@ -41,7 +42,7 @@ type kernel struct {
 // Apply times one call in eight by the thread's clock. That binds the goroutine
 // to its thread, which makes the call itself slower: such calls are not among
 // those timed by the wall's.
-func (k *kernel) Apply(o lb.Ops) error {
+func (k *kernel) Apply(o nft.Ops) error {
 	k.calls++
 	if k.calls%8 == 0 {
 		runtime.LockOSThread()
@@ -128,7 +129,7 @@ type running struct {
 }
 
 // program makes a kernel hold what a view asks for.
-func program(t *testing.T, k lb.Kernel, v *state.View, l lb.Local) {
+func program(t *testing.T, k nft.Kernel, v *state.View, l lb.Local) {
 	t.Helper()
 	b, err := lb.New(lb.Options{Kernel: k, Loopback: deaf{}})
 	if err != nil {
@@ -161,7 +162,7 @@ func run(t *testing.T, n int) *running {
 			return ops
 		}()...)
 	}
-	newSpace(t, "updates").do(func() { r.k.Kernel, err = lb.OpenKernel() })
+	newSpace(t, "updates").do(func() { r.k.Kernel, err = nft.OpenKernel() })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -273,9 +274,9 @@ func figUpdates(t *testing.T, tab *figureTable) {
 func figOthers(t *testing.T, tab *figureTable) {
 	const n = 10000
 	sp := newSpace(t, "verdicts")
-	var k lb.Kernel
+	var k nft.Kernel
 	var err error
-	sp.do(func() { k, err = lb.OpenKernel() })
+	sp.do(func() { k, err = nft.OpenKernel() })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -283,24 +284,24 @@ func figOthers(t *testing.T, tab *figureTable) {
 	r := run(t, n)
 	r.change(t, 100)
 
-	verdicts := lb.Set{Name: "services", Key: []lb.Kind{lb.KindClass}, Val: []lb.Kind{lb.KindVerdict}}
+	verdicts := nft.Set{Name: "services", Key: []nft.Kind{nft.KindClass}, Val: []nft.Kind{nft.KindVerdict}}
 	// The kernel checks what a base chain can reach, so one looks the map up.
-	spec := lb.TableSpec{Family: "inet", Name: lb.TableName, Chains: []lb.Chain{
-		{Name: "pre", Type: "nat", Hook: "prerouting", Priority: -100, Rules: []lb.Rule{{lb.Vmap{F: lb.Field{ID: lb.FieldPriority}, Map: "services"}}}},
+	spec := nft.TableSpec{Family: "inet", Name: nft.TableName, Chains: []nft.Chain{
+		{Name: "pre", Type: "nat", Hook: "prerouting", Priority: -100, Rules: []nft.Rule{{nft.Vmap{F: nft.Field{ID: nft.FieldPriority}, Map: "services"}}}},
 	}}
-	elem := func(i, chain int) lb.Elem {
-		return lb.Elem{Key: string(binary.NativeEndian.AppendUint32(nil, uint32(i+1))), Val: fmt.Sprintf("s-%d", chain)}
+	elem := func(i, chain int) nft.Elem {
+		return nft.Elem{Key: string(binary.NativeEndian.AppendUint32(nil, uint32(i+1))), Val: fmt.Sprintf("s-%d", chain)}
 	}
 	full := verdicts
 	for i := range n {
-		spec.Chains = append(spec.Chains, lb.Chain{Name: fmt.Sprintf("s-%d", i), Rules: []lb.Rule{{lb.DNATAddr{Addr: vip(i)}}}})
+		spec.Chains = append(spec.Chains, nft.Chain{Name: fmt.Sprintf("s-%d", i), Rules: []nft.Rule{{nft.DNATAddr{Addr: vip(i)}}}})
 		full.Elems = append(full.Elems, elem(i, i))
 	}
-	spec.Sets = []lb.Set{full}
-	if err := k.Apply(lb.Ops{Replace: []lb.TableSpec{spec}}); err != nil {
+	spec.Sets = []nft.Set{full}
+	if err := k.Apply(nft.Ops{Replace: []nft.TableSpec{spec}}); err != nil {
 		t.Fatal(err)
 	}
-	var theirs, nft []time.Duration
+	var theirs, byTool []time.Duration
 	for i := range 300 {
 		s := i / 2 * 7919 % n
 		from, to := s, (s+1)%n
@@ -308,7 +309,7 @@ func figOthers(t *testing.T, tab *figureTable) {
 			from, to = to, from
 		}
 		began := time.Now()
-		if err := k.Apply(lb.Ops{Sets: []lb.SetOp{{Family: "inet", Set: verdicts, Del: []lb.Elem{elem(s, from)}, Add: []lb.Elem{elem(s, to)}}}}); err != nil {
+		if err := k.Apply(nft.Ops{Sets: []nft.SetOp{{Family: "inet", Set: verdicts, Del: []nft.Elem{elem(s, from)}, Add: []nft.Elem{elem(s, to)}}}}); err != nil {
 			t.Fatal(err)
 		}
 		theirs = append(theirs, time.Since(began))
@@ -317,8 +318,8 @@ func figOthers(t *testing.T, tab *figureTable) {
 		fmt.Println("nft: not installed, left out")
 	} else {
 		other := newSpace(t, "nft")
-		var ko lb.Kernel
-		other.do(func() { ko, err = lb.OpenKernel() })
+		var ko nft.Kernel
+		other.do(func() { ko, err = nft.OpenKernel() })
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -339,7 +340,7 @@ add element inet nodenet svc { %s : 0:%x }
 				c.Stdin = strings.NewReader(script)
 				began := time.Now()
 				out, err := c.CombinedOutput()
-				nft = append(nft, time.Since(began))
+				byTool = append(byTool, time.Since(began))
 				if err != nil {
 					t.Errorf("nft: %v\n%s", err, out)
 				}
@@ -351,8 +352,8 @@ add element inet nodenet svc { %s : 0:%x }
 	v := micros(quantile(theirs, 0.5))
 	tab.add(figure{name: "a chain a service and a verdict map: kernel call p50", value: v, unit: "µs", how: "10 000 services; one element deleted and added, the least that design needs"},
 		figure{name: "… to one backend here", value: v / p, unit: "×"})
-	if len(nft) > 0 {
-		x := micros(quantile(nft, 0.5))
+	if len(byTool) > 0 {
+		x := micros(quantile(byTool, 0.5))
 		tab.add(figure{name: "running nft: p50", value: x, unit: "µs", how: "10 000 × 10; the same three elements by nft -f"},
 			figure{name: "… to one backend here", value: x / p, unit: "×"})
 	}

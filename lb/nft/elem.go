@@ -1,4 +1,4 @@
-package lb
+package nft
 
 import (
 	"slices"
@@ -14,7 +14,7 @@ import (
 func toKernel(s *Set, elems []Elem) []nftables.SetElement {
 	out := make([]nftables.SetElement, 0, len(elems))
 	for _, e := range elems {
-		ne := nftables.SetElement{Key: []byte(s.unpadded(e.Key))}
+		ne := nftables.SetElement{Key: []byte(s.unpadded(e.Key)), Timeout: s.Timeout}
 		switch {
 		case s.Interval && len(s.Key) > 1:
 			ne.KeyEnd = []byte(e.End)

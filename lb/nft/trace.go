@@ -1,10 +1,11 @@
-package lb
+package nft
 
 import (
 	"encoding/binary"
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 )
 
 // Packet is a packet for Trace. Its way out is found by its destination.
@@ -72,10 +73,10 @@ type tracer struct {
 func Trace(rs Ruleset, p Packet) Verdict {
 	t := &tracer{rs: rs, p: p, orig: netip.AddrPortFrom(p.Dst, p.Dport)}
 	t.v.Action = "accept"
-	if t.table = rs.table("bridge"); t.table != nil && p.In != "" {
+	if t.table = rs.Table("bridge"); t.table != nil && p.In != "" {
 		t.hook("prerouting")
 	}
-	if t.table = rs.table("inet"); t.table == nil {
+	if t.table = rs.Table("inet"); t.table == nil {
 		return t.v
 	}
 	if p.In != "" {
@@ -117,9 +118,9 @@ func (t *tracer) hook(name string) {
 func (t *tracer) local(a netip.Addr) bool { return slices.Contains(t.rs.Addrs, a) }
 
 func (t *tracer) device(a netip.Addr) string {
-	for _, b := range t.rs.routes {
+	for _, b := range t.rs.Routes {
 		if b.Prefix.Contains(a) {
-			return b.Name
+			return b.Device
 		}
 	}
 	if t.p.Uplink != "" {
@@ -177,7 +178,7 @@ func (t *tracer) rule(r Rule) (verb, chain string) {
 			if !ok {
 				return "", ""
 			}
-			t.v.Lift = format([]Kind{KindEther}, v)
+			t.v.Lift = Format([]Kind{KindEther}, v)
 		case DNATMap:
 			if !t.is(s.V) || t.v.Notrack {
 				return "", ""
@@ -187,17 +188,17 @@ func (t *tracer) rule(r Rule) (verb, chain string) {
 				return "", ""
 			}
 			if t.v.DNAT = true; s.KeepPort {
-				t.p.Dst = readAddr(v)
+				t.p.Dst = ReadAddr(v)
 			} else {
-				to := readAddrPort(v)
+				to := ReadAddrPort(v)
 				t.p.Dst, t.p.Dport = to.Addr(), to.Port()
 			}
 			return "accept", ""
-		case Answer: // of frames that carry no IP packet or stay on the link
+		case Answer, Reply: // of frames that carry no IP packet or stay on the link
 			return "", ""
 		case PutPriority:
-			t.prio = uint32(s.Class)
-		case Learn, Unlearn, Note, Count, SetMark: // of no use to this packet
+			t.prio = s.Class
+		case Learn, Unlearn, Note, Count, SetMark, Offload: // of no use to this packet
 		case ClampMSS:
 			t.v.Clamp = true
 		case Notrack:
@@ -240,11 +241,18 @@ func (t *tracer) matches(s Stmt) bool {
 	case MatchProto:
 		return p.Proto == s.Proto
 	case MatchPort:
-		return s.F == dport && p.Dport == s.Port || s.F == sport && p.Sport == s.Port
+		return s.F == Dport && p.Dport == s.Port || s.F == Sport && p.Sport == s.Port
 	case MatchICMP:
-		return t.is(s.V) && p.Proto == icmp(s.V) && s.First <= p.Type && p.Type <= s.Last
+		return t.is(s.V) && p.Proto == ICMPOf(s.V) && s.First <= p.Type && p.Type <= s.Last
 	case MatchFragment:
 		return t.is(s.V) && p.Fragment
+	case MatchDevice:
+		device := p.In
+		if s.F == Oif {
+			device = t.out
+		}
+		prefix, wild := strings.CutSuffix(s.Pattern, "*")
+		return (device == prefix || wild && strings.HasPrefix(device, prefix)) != s.Not
 	case MatchIPv6:
 		return t.is(V6)
 	case MatchSyn:
@@ -268,7 +276,7 @@ func (t *tracer) matches(s Stmt) bool {
 	case MatchDNAT:
 		return t.v.DNAT
 	case MatchPriority:
-		return class(t.prio)&s.Mask == s.Value
+		return t.prio&s.Mask == s.Value
 	case MatchSet:
 		if !t.has(s.Fields) {
 			return false
@@ -276,7 +284,7 @@ func (t *tracer) matches(s Stmt) bool {
 		_, in := t.lookup(s.Set, s.Fields)
 		return in != s.Not
 	}
-	panic(fmt.Sprintf("lb: no tracing of %T", s)) // a statement type was added without its case
+	panic(fmt.Sprintf("nft: no tracing of %T", s)) // a statement type was added without its case
 }
 
 // value is what a map has for the packet's fields; false: nothing.
@@ -299,7 +307,7 @@ func (t *tracer) addr(f Field) netip.Addr {
 }
 
 // is reports whether the packet is of a version.
-func (t *tracer) is(v Version) bool { return versionOf(t.p.Src) == v }
+func (t *tracer) is(v Version) bool { return VersionOf(t.p.Src) == v }
 
 // has reports whether the packet has the fields: those of frames and of the other
 // version's header do not match.
@@ -309,39 +317,49 @@ func (t *tracer) has(fields []Field) bool {
 
 // lookup finds the packet's fields in a set, and notes that it did.
 func (t *tracer) lookup(name string, fields []Field) (Elem, bool) {
-	var k key
+	var k Key
 	for _, f := range fields {
 		switch f.ID {
 		case FieldSaddr, FieldDaddr, FieldOrigDaddr:
-			k = k.addr(t.addr(f))
+			k = k.Addr(t.addr(f))
 		case FieldProto:
-			k = k.proto(t.p.Proto)
+			k = k.Proto(t.p.Proto)
 		case FieldSport:
-			k = k.port(t.p.Sport)
+			k = k.Port(t.p.Sport)
 		case FieldDport:
-			k = k.port(t.p.Dport)
+			k = k.Port(t.p.Dport)
 		case FieldIif:
-			k = k.ifname(t.p.In)
+			k = k.Ifname(t.p.In)
 		case FieldOif:
-			k = k.ifname(t.out)
+			k = k.Ifname(t.out)
 		case FieldOrigDport:
-			k = k.port(t.orig.Port())
+			k = k.Port(t.orig.Port())
 		case FieldSlot:
-			k = k.host(t.p.Rand % f.Mod)
+			k = k.Host(t.p.Rand % f.Mod)
 		case FieldHash:
-			k = k.host(scale(hashAddr(t.p.Src), f.Mod))
+			k = k.Host(scale(hashAddr(t.p.Src), f.Mod))
 		case FieldPriority:
-			k = k.host(t.prio)
+			k = k.Host(t.prio)
 		case FieldEther:
-			k = k.ether([6]byte{}) // whoever sent it
+			k = k.Ether([6]byte{}) // whoever sent it
 		}
 	}
-	s := t.table.set(name)
+	s := t.table.Set(name)
 	e, ok := s.find(string(k))
-	l := Lookup{Chain: t.in, Set: name, Key: format(s.Key, string(k)), Found: ok}
+	l := Lookup{Chain: t.in, Set: name, Key: Format(s.Key, string(k)), Found: ok}
 	if ok && len(s.Val) > 0 {
-		l.Value = format(s.Val, e.Val)
+		l.Value = Format(s.Val, e.Val)
 	}
 	t.v.Lookups = append(t.v.Lookups, l)
 	return e, ok
+}
+
+// Arrival returns the device by which packets from an address reach the node,
+// for Packet.In: the bridge of a workload, empty for the node itself, else
+// "eth0".
+func (r Ruleset) Arrival(src netip.Addr) string {
+	if slices.Contains(r.Addrs, src) {
+		return ""
+	}
+	return (&tracer{rs: r}).device(src)
 }

@@ -4,8 +4,9 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
+
+	"nodenet/lb/nft"
 )
 
 // HoldName is the name of the two tables, in the families inet and bridge, that
@@ -31,120 +32,92 @@ const HoldName = "nodenet-hold"
 // other programs skips the tables, and the kernel removes them when the socket
 // that made them closes, however the daemon ends. It is not safe for concurrent
 // use.
-type hold struct{ conn *nftables.Conn }
+type hold struct{ conn *nft.Conn }
 
 // openHold makes the tables in the calling thread's network namespace. If the
-// kernel has no support, the error wraps errNotSupported.
+// kernel has no support, the error wraps nft.ErrNotSupported.
 func openHold() (*hold, error) {
-	c, err := nftables.New(nftables.AsLasting())
+	c, err := nft.Open()
 	if err != nil {
-		return nil, fmt.Errorf("open nftables: %w", explain(err))
+		return nil, err
 	}
-	h := &hold{c}
-	err = h.make()
+	err = c.Apply(nft.Ops{Replace: holdTables()})
 	if errors.Is(err, unix.EOPNOTSUPP) {
 		// The kernel sets an owner only when a table is made. A table without
 		// one came from a saved listing of the rules, so it can be deleted.
-		for _, f := range []string{"inet", "bridge"} {
-			t := holdTable(f, 0)
-			c.AddTable(t) // so that it is there to be deleted
-			c.DelTable(t)
-		}
-		if err = c.Flush(); err == nil {
-			err = h.make()
+		saved := []nft.TableSpec{{Family: "inet", Name: HoldName}, {Family: "bridge", Name: HoldName}}
+		if err = c.Apply(nft.Ops{Delete: saved}); err == nil {
+			err = c.Apply(nft.Ops{Replace: holdTables()})
 		}
 	}
 	if err != nil {
-		_ = c.CloseLasting()
+		_ = c.Close()
 		if errors.Is(err, unix.EINVAL) { // a kernel before 5.12, without the flag
-			err = fmt.Errorf("%w: %w", errNotSupported, err)
+			err = fmt.Errorf("%w: %w", nft.ErrNotSupported, err)
 		}
-		return nil, fmt.Errorf("add tables %s: %w", HoldName, explain(err))
+		return nil, fmt.Errorf("add tables %s: %w", HoldName, err)
 	}
-	return h, nil
-}
-
-func holdTable(of string, flags nftables.TableFlags) *nftables.Table {
-	return &nftables.Table{Name: HoldName, Family: familyOf[of], Flags: flags}
+	return &hold{c}, nil
 }
 
 // held reports whether a set of table bridge is copied. The sets for ICMP
 // errors, fragments and policies are not: connections survive without them until
 // the repair.
-func held(s *Set) bool {
-	return s.Name == declared[V4][setBackends].Name || s.Name == declared[V6][setBackends].Name
+func held(s *nft.Set) bool {
+	return s.Name == declared[nft.V4][setBackends].Name || s.Name == declared[nft.V6][setBackends].Name
 }
 
 // holdTables are the tables without elements. The chains have the usual
 // priorities; an empty one changes no decision of other chains.
-func holdTables() []TableSpec {
-	return []TableSpec{
-		{Family: "inet", Sets: []Set{l4}, Chains: append(new(Table).untracked(), []Chain{
+func holdTables() []nft.TableSpec {
+	return []nft.TableSpec{
+		{Family: "inet", Name: HoldName, Owned: true, Sets: []nft.Set{l4}, Chains: append(new(Table).untracked(), []nft.Chain{
 			{Name: "prerouting", Type: "nat", Hook: "prerouting", Priority: -100},
 			{Name: "input", Type: "nat", Hook: "input", Priority: 100},
 			{Name: "output", Type: "nat", Hook: "output", Priority: -100},
 			{Name: "postrouting", Type: "nat", Hook: "postrouting", Priority: 100},
 			// No hook and no rule leads here, so no packet reaches it.
-			{Name: "tracked", Rules: []Rule{{MatchDNAT{}, accept}}},
+			{Name: "tracked", Rules: []nft.Rule{{nft.MatchDNAT{}, nft.Accept}}},
 		}...)},
-		{Family: "bridge", Sets: []Set{declared[V4][setBackends], declared[V6][setBackends]}, Chains: []Chain{
-			{Name: "lift", Type: "filter", Hook: "prerouting", Priority: 1, // after ours
-				Rules: []Rule{answerRule(V4), answerRule(V6)}},
-		}},
+		{Family: "bridge", Name: HoldName, Owned: true,
+			Sets: []nft.Set{declared[nft.V4][setBackends], declared[nft.V6][setBackends]}, Chains: []nft.Chain{
+				{Name: "lift", Type: "filter", Hook: "prerouting", Priority: 1, // after ours
+					Rules: []nft.Rule{answerRule(nft.V4), answerRule(nft.V6)}},
+			}},
 	}
-}
-
-// make adds both tables in one transaction.
-func (h *hold) make() error {
-	for _, t := range holdTables() {
-		if err := addTable(h.conn, holdTable(t.Family, nftables.TableFlagOwner), &t); err != nil {
-			return err
-		}
-	}
-	return h.conn.Flush()
 }
 
 // fill makes the copies equal to the sets of table bridge, and leads the questions to
 // a table's resolvers to the daemon.
-func (h *hold) fill(t *Table, sets []Set) error {
+func (h *hold) fill(t *Table, sets []nft.Set) error {
+	var o nft.Ops
 	for _, c := range t.untracked() {
-		at := holdTable("inet", nftables.TableFlagOwner)
-		h.conn.FlushChain(&nftables.Chain{Table: at, Name: c.Name})
-		addRules(h.conn, at, &c)
+		o.Chains = append(o.Chains, nft.ChainOp{Family: "inet", Table: HoldName, Chain: c, Flush: true})
 	}
-	var ops []SetOp
 	for _, s := range sets {
 		if held(&s) {
-			ops = append(ops, SetOp{Family: "bridge", Set: s, Flush: true, Add: s.Elems})
+			o.Sets = append(o.Sets, nft.SetOp{Family: "bridge", Table: HoldName, Set: s, Flush: true, Add: s.Elems})
 		}
 	}
-	return h.apply(ops)
+	return h.conn.Apply(o)
 }
 
-// ofHeld returns the operations on sets that are copied.
-func ofHeld(ops []SetOp) (out []SetOp) {
+// ofHeld returns the operations that do the same to the copies.
+func ofHeld(ops []nft.SetOp) (out []nft.SetOp) {
 	for _, o := range ops {
 		if o.Family == "bridge" && held(&o.Set) {
+			o.Table = HoldName
 			out = append(out, o)
 		}
 	}
 	return out
 }
 
-// apply makes changes to the copies, in one transaction.
-func (h *hold) apply(ops []SetOp) error {
-	table := func(f string) *nftables.Table { return holdTable(f, nftables.TableFlagOwner) }
-	if err := changeSets(h.conn, table, ops); err != nil {
-		return err
-	}
-	return explain(h.conn.Flush())
-}
-
 // close removes the tables, which disturbs no flow while table inet nodenet is
 // there. A nil hold has none.
 func (h *hold) close() {
 	if h != nil {
-		_ = h.conn.CloseLasting()
+		_ = h.conn.Close()
 	}
 }
 
@@ -155,12 +128,12 @@ func (h *hold) close() {
 // The generation that this makes is not counted as our own, since filling empty
 // copies with nothing makes none. The watch reports that it changed none of our
 // tables.
-func (b *LB) keepHold(now *index, ops Ops) {
+func (b *LB) keepHold(now *index, ops nft.Ops) {
 	if b.hold == nil {
 		return
 	}
 	changes := ofHeld(ops.Sets)
-	if now == b.index && (len(changes) == 0 || b.hold.apply(changes) == nil) {
+	if now == b.index && (len(changes) == 0 || b.hold.conn.Apply(nft.Ops{Sets: changes}) == nil) {
 		return
 	}
 	if err := b.hold.fill(&now.base, now.live.elements().of("bridge")); err != nil {

@@ -1,4 +1,4 @@
-package lb
+package nft
 
 import (
 	"github.com/google/nftables/expr"

@@ -9,12 +9,13 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/google/nftables"
 	"golang.org/x/sys/unix"
+
+	"nodenet/lb/nft"
 )
 
-// TableName is the nft table, of family netdev, that is ours alone.
-const TableName = "nodenet"
+// family is that of our table, which has nothing else.
+const family = "netdev"
 
 // holdTime is for how long the kernel goes on answering for an address without
 // the daemon: longer than a restart takes, and not much longer, because its
@@ -48,47 +49,35 @@ const (
 //
 // Not safe for concurrent use.
 type Rules struct {
-	conn  *nftables.Conn
-	table *nftables.Table
-	now   []LinkAddrs // as the kernel has them; nil: not known
-	time  time.Duration
+	conn *nft.Conn
+	now  []LinkAddrs // as the kernel has them; nil: not known
+	time time.Duration
 }
 
 // OpenRules opens the nftables of the calling thread's network namespace.
 func OpenRules() (*Rules, error) {
-	c, err := nftables.New(nftables.AsLasting())
+	c, err := nft.Open()
 	if err != nil {
-		return nil, fmt.Errorf("open nftables: %w", err)
+		return nil, err
 	}
-	return &Rules{conn: c, table: &nftables.Table{Family: nftables.TableFamilyNetdev, Name: TableName},
-		time: holdTime}, nil
+	return &Rules{conn: c, time: holdTime}, nil
 }
 
 // Close leaves the rules as they are.
-func (r *Rules) Close() error { return r.conn.CloseLasting() }
+func (r *Rules) Close() error { return r.conn.Close() }
 
 // Addrs lists the addresses that the kernel answers for now.
 func (r *Rules) Addrs() ([]netip.Addr, error) {
-	sets, err := r.conn.GetSets(r.table)
-	switch {
-	case errors.Is(err, unix.ENOENT):
-		return nil, nil
-	case err != nil:
-		return nil, fmt.Errorf("list sets of table netdev %s: %w", TableName, err)
-	}
+	sets, err := r.conn.Sets(family)
 	var out []netip.Addr
 	for _, s := range sets {
-		elems, err := r.conn.GetSetElements(s)
-		if err != nil {
-			return nil, fmt.Errorf("list set %s: %w", s.Name, err)
-		}
-		for _, e := range elems {
-			if a, ok := netip.AddrFromSlice(e.Key); ok {
+		for _, e := range s.Elems {
+			if a := nft.ReadAddr(e.Key); a.IsValid() {
 				out = append(out, a)
 			}
 		}
 	}
-	return out, nil
+	return out, err
 }
 
 // Set makes the kernel answer for exactly these addresses, for holdTime from
@@ -116,72 +105,56 @@ func (a LinkAddrs) sameRules(b LinkAddrs) bool {
 
 func (a LinkAddrs) has6() bool { return slices.ContainsFunc(a.Addrs, netip.Addr.Is6) }
 
-// sets are those of a link: for IPv4, and for IPv6 where it has such addresses.
-func (r *Rules) sets(a *LinkAddrs) []*nftables.Set {
-	index := strconv.Itoa(a.Link.Index)
-	out := []*nftables.Set{{Table: r.table, Name: "addrs-" + index, KeyType: nftables.TypeIPAddr, HasTimeout: true}}
+// versions are those that a link has a set and a rule for.
+func (a LinkAddrs) versions() []nft.Version {
 	if a.has6() {
-		out = append(out, &nftables.Set{Table: r.table, Name: "addrs6-" + index, KeyType: nftables.TypeIP6Addr,
-			HasTimeout: true})
+		return nft.Versions[:]
 	}
-	return out
+	return nft.Versions[:1]
 }
 
+// set has a link's addresses of one IP version.
+func (r *Rules) set(a LinkAddrs, v nft.Version) nft.Set {
+	s := nft.Set{Name: v.Name("addrs") + "-" + strconv.Itoa(a.Link.Index), Key: []nft.Kind{nft.AddrKind(v)},
+		Timeout: r.time}
+	for _, addr := range a.Addrs {
+		if nft.VersionOf(addr) == v {
+			s.Add(nft.NewKey().Addr(addr), "")
+		}
+	}
+	return s
+}
+
+// renew replaces the elements, which starts their timeouts again.
 func (r *Rules) renew(want []LinkAddrs) error {
-	for i := range want {
-		for _, s := range r.sets(&want[i]) {
-			if was := elements(s, r.now[i].Addrs, 0); len(was) > 0 {
-				if err := r.conn.SetDeleteElements(s, was); err != nil {
-					return err
-				}
-			}
-			if is := elements(s, want[i].Addrs, r.time); len(is) > 0 {
-				if err := r.conn.SetAddElements(s, is); err != nil {
-					return err
-				}
-			}
+	var o nft.Ops
+	for i, a := range want {
+		for _, v := range a.versions() {
+			s := r.set(a, v)
+			o.Sets = append(o.Sets, nft.SetOp{Family: family, Set: s, Del: r.set(r.now[i], v).Elems, Add: s.Elems})
 		}
 	}
-	return r.conn.Flush()
-}
-
-// elements are the addresses of the set's IP version.
-func elements(s *nftables.Set, addrs []netip.Addr, timeout time.Duration) []nftables.SetElement {
-	var out []nftables.SetElement
-	for _, a := range addrs {
-		if a.Is4() == (s.KeyType == nftables.TypeIPAddr) {
-			out = append(out, nftables.SetElement{Key: a.AsSlice(), Timeout: timeout})
-		}
-	}
-	return out
+	return r.conn.Apply(o)
 }
 
 // replace writes the whole table again. Without addresses there is none.
 func (r *Rules) replace(want []LinkAddrs) error {
-	r.conn.AddTable(r.table) // deleting what is not there is an error
-	r.conn.DelTable(r.table)
-	if len(want) > 0 {
-		r.conn.AddTable(r.table)
+	t := nft.TableSpec{Family: family, Name: nft.TableName}
+	if len(want) == 0 {
+		return r.conn.Apply(nft.Ops{Delete: []nft.TableSpec{t}})
 	}
-	for i := range want {
-		l := &want[i].Link
-		sets := r.sets(&want[i])
-		for _, set := range sets {
-			if err := r.conn.AddSet(set, elements(set, want[i].Addrs, r.time)); err != nil {
-				return err
-			}
+	for _, a := range want {
+		l := a.Link
+		c := nft.Chain{Name: "link-" + strconv.Itoa(l.Index), Type: "filter", Hook: "ingress", Device: l.Name,
+			Priority: -500}
+		for _, v := range a.versions() {
+			s := r.set(a, v)
+			t.Sets = append(t.Sets, s)
+			c.Rules = append(c.Rules, nft.Rule{nft.Reply{V: v, Set: s.Name, Index: l.Index, MAC: l.MAC, Source: l.Local}})
 		}
-		early := nftables.ChainPriority(-500)
-		chain := r.conn.AddChain(&nftables.Chain{
-			Table: r.table, Name: "link-" + strconv.Itoa(l.Index), Type: nftables.ChainTypeFilter,
-			Hooknum: nftables.ChainHookIngress, Priority: &early, Device: l.Name,
-		})
-		r.conn.AddRule(&nftables.Rule{Table: r.table, Chain: chain, Exprs: reply(sets[0], l)})
-		if len(sets) > 1 {
-			r.conn.AddRule(&nftables.Rule{Table: r.table, Chain: chain, Exprs: advertise(sets[1], l)})
-		}
+		t.Chains = append(t.Chains, c)
 	}
-	return r.conn.Flush()
+	return r.conn.Apply(nft.Ops{Replace: []nft.TableSpec{t}})
 }
 
 // Cleanup deletes the table netdev nodenet of the calling thread's network
@@ -195,12 +168,9 @@ func Cleanup(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 	defer r.Close()
-	r.conn.DelTable(r.table)
-	switch err := r.conn.Flush(); {
-	case errors.Is(err, unix.ENOENT), errors.Is(err, unix.EOPNOTSUPP):
+	gone, err := r.conn.DeleteTables(family)
+	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EOPNOTSUPP) {
 		return nil, nil
-	case err != nil:
-		return nil, fmt.Errorf("delete table netdev %s: %w", TableName, err)
 	}
-	return []string{"nftables table netdev " + TableName}, nil
+	return gone, err
 }

@@ -1,4 +1,4 @@
-package lb
+package nft
 
 import (
 	"context"
@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// watch receives the kernel's messages about nftables transactions in the
+// Watch receives the kernel's messages about nftables transactions in the
 // network namespace (the multicast group of `nft monitor`), and remembers which
 // of them changed our tables. So a changed element is noticed without listing
 // any.
@@ -21,7 +21,7 @@ import (
 // caller knows which generations are its own. (A filter in the kernel for the
 // messages about these saves less than a twentieth of the cost of a change.) All
 // methods are safe for concurrent use; a nil watch has no information.
-type watch struct {
+type Watch struct {
 	f    *os.File
 	wake func() // is called when there is something new; must not block
 
@@ -29,17 +29,17 @@ type watch struct {
 	moved   chan struct{} // closed and replaced at each transaction
 	newest  uint32        // generation; 0: none seen
 	since   uint32        // all later ones are known
-	touched []touch       // oldest first
+	touched []Touch       // oldest first
 	shaped  uint32        // the newest that changed tables, chains, rules or sets of any program; 0: none seen
 	others  uint32        // the newest that changed anything of another program; 0: none seen
 }
 
-// touch is a transaction that changed our tables.
-type touch struct {
+// Touch is a transaction that changed our tables.
+type Touch struct {
 	gen      uint32
-	elements bool   // elements were added or removed by themselves
+	Elements bool   // elements were added or removed by themselves
 	others   bool   // tables of another program changed too
-	by       string // the program that did it
+	By       string // the program that did it
 }
 
 const (
@@ -49,9 +49,9 @@ const (
 	catchUp       = 50 * time.Millisecond
 )
 
-// openWatch subscribes in the calling thread's network namespace. It needs
+// OpenWatch subscribes in the calling thread's network namespace. It needs
 // CAP_NET_ADMIN there. Nothing is received until read runs.
-func openWatch(wake func()) (*watch, error) {
+func OpenWatch(wake func()) (*Watch, error) {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_NETFILTER)
 	if err != nil {
 		return nil, fmt.Errorf("watch nftables: %w", err)
@@ -60,32 +60,32 @@ func openWatch(wake func()) (*watch, error) {
 	_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, watchBuffer)
 	if err := unix.Bind(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK, Groups: 1 << (groupNFTables - 1)}); err != nil {
 		unix.Close(fd)
-		return nil, fmt.Errorf("watch nftables: %w", explain(err))
+		return nil, fmt.Errorf("watch nftables: %w", Explain(err))
 	}
 	return newWatch(os.NewFile(uintptr(fd), "nftables"), wake), nil
 }
 
-func newWatch(f *os.File, wake func()) *watch {
-	return &watch{f: f, wake: wake, moved: make(chan struct{})}
+func newWatch(f *os.File, wake func()) *Watch {
+	return &Watch{f: f, wake: wake, moved: make(chan struct{})}
 }
 
-func (w *watch) close() { w.f.Close() }
+func (w *Watch) Close() { w.f.Close() }
 
-// read processes the kernel's messages until the watch is closed.
-func (w *watch) read() {
+// Read processes the kernel's messages until the watch is closed.
+func (w *Watch) Read() {
 	buf := make([]byte, 1<<17)
-	var t touch
+	var t Touch
 	var ours, shaped bool
 	for {
 		n, err := w.f.Read(buf)
 		switch {
 		case errors.Is(err, unix.ENOBUFS):
 			// Messages were lost, and with them what they were about.
-			t, ours, shaped = touch{}, false, false
-			w.lose()
+			t, ours, shaped = Touch{}, false, false
+			w.Lose()
 			continue
 		case err != nil:
-			w.lose()
+			w.Lose()
 			return
 		}
 		for m := range messages(buf[:n]) {
@@ -94,11 +94,11 @@ func (w *watch) read() {
 			switch {
 			case !ok:
 			case c.kind == unix.NFT_MSG_NEWGEN:
-				t.gen, t.by = generation(c.attrs)
+				t.gen, t.By = generation(c.attrs)
 				w.commit(t, ours, shaped)
-				t, ours, shaped = touch{}, false, false
+				t, ours, shaped = Touch{}, false, false
 			case c.kind == unix.NFT_MSG_NEWSETELEM || c.kind == unix.NFT_MSG_DELSETELEM:
-				ours, t.elements = ours || c.ours, t.elements || c.ours
+				ours, t.Elements = ours || c.ours, t.Elements || c.ours
 			default:
 				ours, shaped = ours || c.ours, true
 			}
@@ -107,7 +107,7 @@ func (w *watch) read() {
 }
 
 // commit notes that a transaction is complete.
-func (w *watch) commit(t touch, ours, shaped bool) {
+func (w *Watch) commit(t Touch, ours, shaped bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch {
@@ -132,26 +132,26 @@ func (w *watch) commit(t touch, ours, shaped bool) {
 	w.notify()
 }
 
-// lose drops all information. It begins again with the next transaction.
-func (w *watch) lose() {
+// Lose drops all information. It begins again with the next transaction.
+func (w *Watch) Lose() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.newest, w.touched = 0, nil
 	w.notify()
 }
 
-// leave ends the subscription until join, and reports whether it did. Without
+// Leave ends the subscription until join, and reports whether it did. Without
 // subscribers the kernel makes no messages. It makes one for each element, in a
 // buffer of a page that lives until the transaction is complete.
-func (w *watch) leave() bool {
+func (w *Watch) Leave() bool {
 	return w != nil && w.member(unix.NETLINK_DROP_MEMBERSHIP) == nil
 }
 
-// join subscribes again. Transactions in between are unknown, except those that
+// Join subscribes again. Transactions in between are unknown, except those that
 // skip names. After an error everything is unknown.
-func (w *watch) join() error { return w.member(unix.NETLINK_ADD_MEMBERSHIP) }
+func (w *Watch) Join() error { return w.member(unix.NETLINK_ADD_MEMBERSHIP) }
 
-func (w *watch) member(option int) error {
+func (w *Watch) member(option int) error {
 	c, err := w.f.SyscallConn()
 	if err != nil {
 		return fmt.Errorf("watch nftables: %w", err)
@@ -165,9 +165,9 @@ func (w *watch) member(option int) error {
 	return set
 }
 
-// skip records that all transactions up to g for which no message came are our
+// Skip records that all transactions up to g for which no message came are our
 // own.
-func (w *watch) skip(g uint32) {
+func (w *Watch) Skip(g uint32) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.newest == 0 {
@@ -177,14 +177,14 @@ func (w *watch) skip(g uint32) {
 	w.notify()
 }
 
-func (w *watch) notify() {
+func (w *Watch) notify() {
 	close(w.moved)
 	w.moved = make(chan struct{})
 	w.wake()
 }
 
-// upTo reports whether no transaction after generation g was seen or missed.
-func (w *watch) upTo(g uint32) bool {
+// UpTo reports whether no transaction after generation g was seen or missed.
+func (w *Watch) UpTo(g uint32) bool {
 	if w == nil {
 		return false
 	}
@@ -193,10 +193,10 @@ func (w *watch) upTo(g uint32) bool {
 	return w.newest != 0 && !later(w.newest, g)
 }
 
-// between returns the transactions after generation from, up to g, that changed
+// Between returns the transactions after generation from, up to g, that changed
 // our tables. It is not known if messages were lost, or do not arrive within a
 // moment.
-func (w *watch) between(from, g uint32) (list []touch, known bool) {
+func (w *Watch) Between(from, g uint32) (list []Touch, known bool) {
 	switch {
 	case w == nil:
 		return nil, false
@@ -229,23 +229,23 @@ func (w *watch) between(from, g uint32) (list []touch, known bool) {
 	}
 }
 
-// reshaped reports whether anything but elements may have changed after a
+// Reshaped reports whether anything but elements may have changed after a
 // generation, in any table.
-func (w *watch) reshaped(after uint32) bool { return w == nil || w.seen(&w.shaped, after) }
+func (w *Watch) Reshaped(after uint32) bool { return w == nil || w.seen(&w.shaped, after) }
 
-// interfered reports whether another program may have changed anything after a
+// Interfered reports whether another program may have changed anything after a
 // generation, elements too.
-func (w *watch) interfered(after uint32) bool { return w == nil || w.seen(&w.others, after) }
+func (w *Watch) Interfered(after uint32) bool { return w == nil || w.seen(&w.others, after) }
 
 // seen reports whether the newest transaction of a kind may have come after generation g.
-func (w *watch) seen(newest *uint32, g uint32) bool {
+func (w *Watch) seen(newest *uint32, g uint32) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.newest == 0 || later(w.since, g) || *newest != 0 && later(*newest, g)
 }
 
-// forget drops transactions that are no longer needed.
-func (w *watch) forget(upTo uint32) {
+// Forget drops transactions that are no longer needed.
+func (w *Watch) Forget(upTo uint32) {
 	if w == nil {
 		return
 	}

@@ -1,13 +1,14 @@
-package lb
+package nft
 
 import (
 	"cmp"
 	"errors"
 )
 
+// Errors that an operator can do something about; see Explain.
 var (
-	errNoPermission = errors.New("not permitted")
-	errNotSupported = errors.New("not supported by this kernel")
+	ErrNoPermission = errors.New("not permitted")
+	ErrNotSupported = errors.New("not supported by this kernel")
 )
 
 // Kernel is the system's nftables, or a test's stand-in. Its methods are
@@ -65,6 +66,7 @@ type Observed struct {
 
 // Ops is one transaction.
 type Ops struct {
+	Delete  []TableSpec // deleted if there
 	Replace []TableSpec // deleted if there, then made with all elements
 	Chains  []ChainOp   // made, before elements are added
 	Sets    []SetOp
@@ -73,6 +75,7 @@ type Ops struct {
 // ChainOp makes a chain or replaces its rules.
 type ChainOp struct {
 	Family string
+	Table  string // empty: TableName
 	Chain  Chain
 	Flush  bool // it is there, with other rules
 }
@@ -80,7 +83,8 @@ type ChainOp struct {
 // SetOp changes the elements of a set: first Flush, then Del, then Add.
 type SetOp struct {
 	Family   string
-	Set      Set // without elements
+	Table    string // empty: TableName
+	Set      Set    // without elements
 	Flush    bool
 	Del, Add []Elem
 }
@@ -90,7 +94,7 @@ func (o Ops) Empty() bool { return o.Count() == 0 }
 
 // Count returns how many objects are made or changed.
 func (o Ops) Count() int {
-	n := len(o.Chains)
+	n := len(o.Delete) + len(o.Chains)
 	for _, t := range o.Replace {
 		n += 1 + len(t.Chains) + len(t.Sets)
 		for i := range t.Sets {

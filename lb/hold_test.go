@@ -46,13 +46,13 @@ func TestHold(t *testing.T) {
 	if have, err := k.Observe(true); err != nil || len(have) != 0 {
 		t.Errorf("observed %v, %v; want nothing", have, err)
 	}
-	if gone, err := k.DeleteTables(); err != nil || len(gone) != 0 {
+	if gone, err := k.DeleteTables("inet", "bridge"); err != nil || len(gone) != 0 {
 		t.Errorf("cleanup: deleted %v, %v; want nothing", gone, err)
 	}
-	if drops, err := k.ForwardDrops([]Bridge{{Name: "nn-pods", Prefix6: pfx("fd00::/64")}}, nil); err != nil || len(drops) != 0 {
+	if drops, err := kernelOf(k.Conn).ForwardDrops([]Bridge{{Name: "nn-pods", Prefix6: pfx("fd00::/64")}}, nil); err != nil || len(drops) != 0 {
 		t.Errorf("taken for a firewall: %v, %v", drops, err)
 	}
-	if drops, err := k.inputDrops([]Port{{"tcp", 7946}}); err != nil || len(drops) != 0 {
+	if drops, err := kernelOf(k.Conn).inputDrops([]Port{{"tcp", 7946}}); err != nil || len(drops) != 0 {
 		t.Errorf("taken for a firewall: %v, %v", drops, err)
 	}
 	h.close()

@@ -5,14 +5,10 @@ import (
 	"net"
 	"os"
 	"slices"
-	"strings"
-
-	"github.com/google/nftables"
-	"github.com/google/nftables/binaryutil"
-	"github.com/google/nftables/expr"
 
 	"nodenet/internal/base/reconcile"
 	"nodenet/lb/flowcache"
+	"nodenet/lb/nft"
 )
 
 // FlowsName is the name of the table with a flowtable: the packets of established connections
@@ -40,7 +36,7 @@ const FlowsName = "nodenet-flows"
 
 // flows is that table. It is not safe for concurrent use.
 type flows struct {
-	conn     *nftables.Conn
+	conn     *nft.Conn
 	offloads bool     // the kernel has flowtables
 	links    []string // that it was made for
 	devices  []string // those of them that were there
@@ -52,7 +48,7 @@ type flows struct {
 
 // openFlows returns nil if nftables cannot be opened.
 func openFlows() *flows {
-	c, err := nftables.New(nftables.AsLasting())
+	c, err := nft.Open()
 	if err != nil {
 		return nil
 	}
@@ -64,7 +60,7 @@ func openFlows() *flows {
 
 func (f *flows) close() {
 	if f != nil {
-		_ = f.conn.CloseLasting()
+		_ = f.conn.Close()
 	}
 }
 
@@ -78,7 +74,7 @@ func (b *LB) keepFlows(why reconcile.Why) {
 	}
 	t := &b.index.base
 	_, classes := b.index.pol.counts()
-	stale := b.watch.interfered(f.since) || f.policed != (classes > 0)
+	stale := b.watch.Interfered(f.since) || f.policed != (classes > 0)
 	if why != reconcile.Tick && !stale && len(f.devices) == len(f.links) && slices.Equal(f.links, t.Links) {
 		return
 	}
@@ -90,8 +86,8 @@ func (b *LB) keepFlows(why reconcile.Why) {
 	f.links, f.devices, f.legacy, f.policed = t.Links, devices, legacy, classes > 0
 	var cached flowcache.Devices
 	if f.since, f.err = b.opt.Kernel.Generation(); f.err == nil {
-		seen := (&kernel{conn: f.conn}).seenByOthers()
-		var chains []Chain
+		seen := kernelOf(f.conn).seenByOthers()
+		var chains []nft.Chain
 		if !seen.local && !legacy {
 			chains = b.untrackedTunnels()
 		}
@@ -119,88 +115,41 @@ func present(links []string) (devices, names []string) {
 }
 
 // untrackedTunnels returns the chains that keep tunnels out of connection tracking.
-func (b *LB) untrackedTunnels() []Chain {
+func (b *LB) untrackedTunnels() []nft.Chain {
 	self := b.index.view.NodeByID(b.index.env.l.Self)
 	if self == nil || !self.Underlay.IsValid() {
 		return nil
 	}
-	v := versionOf(self.Underlay)
-	var in, out []Rule
+	v := nft.VersionOf(self.Underlay)
+	var in, out []nft.Rule
 	for _, p := range self.TunnelPorts {
-		rule := func(f Field) Rule {
-			return Rule{MatchProto{UDP}, MatchPort{dport, p}, MatchAddr{F: f, Prefix: host(self.Underlay)}, Notrack{}}
+		rule := func(f nft.Field) nft.Rule {
+			return nft.Rule{nft.MatchProto{Proto: nft.UDP}, nft.MatchPort{F: nft.Dport, Port: p},
+				nft.MatchAddr{F: f, Prefix: host(self.Underlay)}, nft.Notrack{}}
 		}
-		in, out = append(in, rule(v.daddr())), append(out, rule(v.saddr()))
+		in, out = append(in, rule(v.Daddr())), append(out, rule(v.Saddr()))
 	}
-	return []Chain{{Name: "tunnels_in", Type: "filter", Hook: "prerouting", Priority: -300, Rules: in},
+	return []nft.Chain{{Name: "tunnels_in", Type: "filter", Hook: "prerouting", Priority: -300, Rules: in},
 		{Name: "tunnels_out", Type: "filter", Hook: "output", Priority: -300, Rules: out}}
 }
 
-// seen is the traffic that rules of other programs look at.
-type seen struct {
-	local     bool // packets to or from this host itself
-	forwarded bool
-	frames    bool // on bridges and devices
-}
-
-// seenByOthers assumes the most if it cannot list the rules.
-func (k *kernel) seenByOthers() (s seen) {
-	chains, err := k.conn.ListChains()
-	if err != nil {
-		return seen{true, true, true}
-	}
-	for _, c := range chains {
-		if strings.HasPrefix(c.Table.Name, TableName) || c.Hooknum == nil || c.Table.Family == nftables.TableFamilyARP {
-			continue
-		}
-		if rules, err := k.rulesOf(c); err == nil && len(rules) == 0 {
-			continue
-		}
-		const inetIngress = 5 // NF_INET_INGRESS
-		switch family, hook := c.Table.Family, *c.Hooknum; {
-		case family == nftables.TableFamilyBridge || family == nftables.TableFamilyNetdev || hook == inetIngress:
-			s.frames = true
-		case hook == *nftables.ChainHookInput || hook == *nftables.ChainHookOutput:
-			s.local = s.local || c.Type != nftables.ChainTypeNAT
-		default:
-			s.forwarded = true
-		}
-	}
-	return s
-}
-
 // make replaces the table, and with it forgets all connections. With veto, the flow cache gets no tracked packets.
-func (f *flows) make(devices, tunnels []string, untracked []Chain, veto bool) error {
-	at := &nftables.Table{Name: FlowsName, Family: nftables.TableFamilyINet, Flags: nftables.TableFlagOwner}
-	f.conn.AddTable(at) // so that it is there to be deleted
-	f.conn.DelTable(at)
-	chain := Chain{Name: "forward", Type: "filter", Hook: "forward", Priority: 1000}
+func (f *flows) make(devices, tunnels []string, untracked []nft.Chain, veto bool) error {
+	chain := nft.Chain{Name: "forward", Type: "filter", Hook: "forward", Priority: 1000}
 	if veto { // packets of services are never cached, and pay for one comparison
-		chain.Rules = []Rule{{MatchDNAT{}, accept},
-			{fullTCP, in("links", oif), in("links", iif), MatchPriority{Mask: ^class(0)}, PutPriority{flowcache.Veto}}}
+		chain.Rules = []nft.Rule{{nft.MatchDNAT{}, nft.Accept},
+			{fullTCP, nft.In("links", nft.Oif), nft.In("links", nft.Iif), nft.MatchPriority{Mask: nft.AllBits},
+				nft.PutPriority{Class: flowcache.Veto}}}
 	}
-	if err := addTable(f.conn, at, &TableSpec{Family: "inet", Chains: append(untracked, chain), Sets: []Set{
-		setOf("links", []Kind{KindIfname}, devices, key(nil).ifname),
-		setOf("tunnels", []Kind{KindIfname}, tunnels, key(nil).ifname),
-	}}); err != nil {
-		return err
+	t := nft.TableSpec{Family: "inet", Name: FlowsName, Owned: true, Sets: []nft.Set{
+		nft.SetOf("links", []nft.Kind{nft.KindIfname}, devices, nft.Key(nil).Ifname),
+		nft.SetOf("tunnels", []nft.Kind{nft.KindIfname}, tunnels, nft.Key(nil).Ifname),
+	}}
+	if f.offloads {
+		t.Flowtables = []nft.Flowtable{{Name: "established", Devices: devices}}
+		chain.Rules = append(chain.Rules, nft.Rule{nft.In("tunnels", nft.Oif), nft.In("links", nft.Iif),
+			nft.MatchMark{Not: true, Bits: nft.AllBits}, nft.Offload{Flowtable: "established"}})
 	}
-	if !f.offloads {
-		return explain(f.conn.Flush())
-	}
-	flowtable := &nftables.Flowtable{Table: at, Name: "established", Flags: nftables.FlowtableFlagsCounter}
-	for _, d := range devices {
-		flowtable.Devices = append(flowtable.Devices, d+"\x00") // without the end it may stand for all that begin so
-	}
-	f.conn.AddFlowtable(flowtable)
-	const assured, translated = 1 << 2, 1<<4 | 1<<5 // IPS_ASSURED, IPS_SRC_NAT and IPS_DST_NAT
-	bits := binaryutil.NativeEndian.PutUint32
-	f.conn.AddRule(&nftables.Rule{Table: at, Chain: &nftables.Chain{Name: chain.Name, Table: at}, Exprs: append(
-		compile(at.Family, Rule{in("tunnels", oif), in("links", iif), MatchMark{Not: true, Bits: ^uint32(0)}}),
-		&expr.Ct{Key: expr.CtKeySTATUS, Register: 1},
-		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: bits(assured | translated), Xor: bits(0)},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: bits(assured)},
-		&expr.FlowOffload{Name: flowtable.Name},
-	)})
-	return explain(f.conn.Flush())
+	t.Chains = append(untracked, chain)
+	return f.conn.Apply(nft.Ops{Replace: []nft.TableSpec{t}})
 }

@@ -1,4 +1,4 @@
-package lb
+package nft
 
 import (
 	"encoding/binary"
@@ -83,13 +83,16 @@ func (b *batch) close() error { return unix.Close(b.fd) }
 
 // takes reports whether o is small and simple enough.
 func (b *batch) takes(o *Ops) bool {
-	if len(o.Replace) > 0 || len(o.Chains) > 0 {
+	if len(o.Delete) > 0 || len(o.Replace) > 0 || len(o.Chains) > 0 {
 		return false
 	}
 	n := 0
 	for i := range o.Sets {
 		s := &o.Sets[i]
-		if s.Flush || s.Set.Interval && len(s.Set.Key) == 1 || len(s.Set.Val) > 0 && s.Set.Val[0] == KindVerdict {
+		if s.Flush || s.Table != "" || s.Set.Timeout > 0 {
+			return false
+		}
+		if s.Set.Interval && len(s.Set.Key) == 1 || len(s.Set.Val) > 0 && s.Set.Val[0] == KindVerdict {
 			return false
 		}
 		n += len(s.Del) + len(s.Add)
@@ -152,7 +155,7 @@ func (b *batch) elements(s *SetOp, elems []Elem, add bool) {
 	if add {
 		kind = unix.NFT_MSG_NEWSETELEM
 	}
-	at := b.begin(unix.NFNL_SUBSYS_NFTABLES<<8|kind, unix.NLM_F_CREATE, uint8(familyOf[s.Family]), 0)
+	at := b.begin(unix.NFNL_SUBSYS_NFTABLES<<8|kind, unix.NLM_F_CREATE, uint8(Families[s.Family]), 0)
 	b.attr(unix.NFTA_SET_ELEM_LIST_SET, s.Set.Name, "\x00")
 	b.attr(unix.NFTA_SET_ELEM_LIST_SET_ID, "\x00\x00\x00\x00", "")
 	b.attr(unix.NFTA_SET_ELEM_LIST_TABLE, TableName, "\x00")
@@ -237,7 +240,7 @@ func (b *batch) answer(first, last uint32) error {
 // transaction as a whole.
 func (b *batch) explain(n uint32, code unix.Errno, tlv []byte) error {
 	if n == 0 || int(n) > len(b.msgs) {
-		return explain(code)
+		return Explain(code)
 	}
 	m := &b.msgs[n-1]
 	what, elems := "delete element", m.set.Del
@@ -256,9 +259,9 @@ func (b *batch) explain(n uint32, code unix.Errno, tlv []byte) error {
 	}
 	name := m.set.Family + " " + TableName + " " + m.set.Set.Name
 	if where < 0 && len(elems) > 1 {
-		return fmt.Errorf("%s %s, one of %d: %w", what, name, len(elems), explain(code))
+		return fmt.Errorf("%s %s, one of %d: %w", what, name, len(elems), Explain(code))
 	}
-	return fmt.Errorf("%s %s { %s }: %w", what, name, m.set.Set.text(elems[i]), explain(code))
+	return fmt.Errorf("%s %s { %s }: %w", what, name, m.set.Set.Text(elems[i]), Explain(code))
 }
 
 // generation reads that of the ruleset. It is read before each change. GetGen of

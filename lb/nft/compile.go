@@ -1,9 +1,10 @@
-package lb
+package nft
 
 import (
 	"fmt"
 	"net"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/google/nftables"
@@ -25,14 +26,15 @@ func register(i int) uint32 {
 type compiler struct {
 	family nftables.TableFamily
 	out    []expr.Any
-	only   [len(versions)]bool // the rule already matches this version only
+	only   [len(Versions)]bool // the rule already matches this version only
 	arp    bool                // or ARP
 }
 
-// compile returns a rule's expressions. Each case is preceded by what
+// Compile returns a rule's expressions. Each case is preceded by what
 // `nft --debug=netlink` prints for it.
-func compile(f nftables.TableFamily, r Rule) []expr.Any {
+func Compile(f nftables.TableFamily, r Rule) []expr.Any {
 	c := &compiler{family: f}
+	c.only[V4], c.only[V6] = f == nftables.TableFamilyIPv4, f == nftables.TableFamilyIPv6
 	for _, s := range r {
 		c.stmt(s)
 	}
@@ -87,7 +89,7 @@ func (c *compiler) load(fields ...Field) {
 			c.need(f.V)
 		}
 	}
-	if slices.ContainsFunc(fields, func(f Field) bool { return f == arpEther || f == arpAddr || f == arpTarget }) &&
+	if slices.ContainsFunc(fields, func(f Field) bool { return f == ArpEther || f == ArpAddr || f == ArpTarget }) &&
 		!c.arp {
 		c.arp = true
 		c.protocol(unix.ETH_P_ARP)
@@ -130,7 +132,7 @@ func (c *compiler) load(fields ...Field) {
 		case FieldHash: // … [ hash reg 11 = jhash(reg 11, 4, 0x6e6f6465) % mod 2 ]
 			from := header(reg, Field{ID: FieldSaddr, V: f.V})
 			c.add(from, &expr.Hash{SourceRegister: reg, DestRegister: reg, Length: from.Len, Modulus: f.Mod,
-				Seed: maglevSeed, Type: expr.HashTypeJenkins})
+				Seed: hashSeed, Type: expr.HashTypeJenkins})
 		case FieldPriority: // [ meta load priority => reg 11 ]
 			c.add(&expr.Meta{Key: expr.MetaKeyPRIORITY, Register: reg})
 		case FieldEther: // [ payload load 6b @ link header + 6 => reg 1 ]
@@ -171,7 +173,7 @@ func (c *compiler) lookup(fields []Field, name string) {
 
 // dynset changes a map whose values are priorities.
 func (c *compiler) dynset(fields []Field, d *expr.Dynset) {
-	c.load(append(slices.Clip(fields), priority)...)
+	c.load(append(slices.Clip(fields), Priority)...)
 	at := 0
 	for _, f := range fields {
 		at += f.size() / 4
@@ -189,14 +191,14 @@ func (c *compiler) stmt(s Stmt) {
 		}
 		c.equal(s.Not, s.Prefix.Masked().Addr().AsSlice()...)
 	case MatchProto:
-		c.load(proto)
+		c.load(Proto)
 		c.equal(false, s.Proto)
 	case MatchPort:
 		c.load(s.F)
 		c.equal(false, binaryutil.BigEndian.PutUint16(s.Port)...)
 	case MatchICMP: // [ payload load 1b @ transport header + 0 => reg 1 ] [ cmp gte reg 1 0x0b ] [ cmp lte reg 1 0x0c ]
 		c.need(s.V)
-		c.stmt(MatchProto{icmp(s.V)})
+		c.stmt(MatchProto{ICMPOf(s.V)})
 		c.add(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 0, Len: 1})
 		if s.First == s.Last {
 			c.equal(false, s.First)
@@ -268,6 +270,16 @@ func (c *compiler) stmt(s Stmt) {
 		c.equal(s.Not, syn)
 	case MatchRefusal:
 		c.refusal()
+	case MatchDevice:
+		c.device(s.F, s.Not, s.Pattern)
+	case Reply:
+		c.add(s.exprs()...)
+	case Offload: // [ ct load status => reg 1 ] … [ flow_offload established ]
+		const assured, translated = 1 << 2, 1<<4 | 1<<5 // IPS_ASSURED, IPS_SRC_NAT and IPS_DST_NAT
+		c.add(&expr.Ct{Key: expr.CtKeySTATUS, Register: 1})
+		c.mask(binaryutil.NativeEndian.PutUint32(assured | translated))
+		c.equal(false, binaryutil.NativeEndian.PutUint32(assured)...)
+		c.add(&expr.FlowOffload{Name: s.Flowtable})
 	case MatchGroup:
 		c.add(&expr.Meta{Key: expr.MetaKeyIIFGROUP, Register: 1})
 		c.equal(s.Not, binaryutil.NativeEndian.PutUint32(s.Group)...)
@@ -283,14 +295,14 @@ func (c *compiler) stmt(s Stmt) {
 		c.lookup(s.Fields, s.Map)
 		c.add(&expr.Meta{Key: expr.MetaKeyPRIORITY, SourceRegister: true, Register: 1})
 	case PutPriority: // [ immediate reg 1 0x00000000 ] [ meta set priority with reg 1 ]
-		c.add(&expr.Immediate{Register: 1, Data: []byte(s.Class.elem())},
+		c.add(&expr.Immediate{Register: 1, Data: Key(nil).Host(s.Class)},
 			&expr.Meta{Key: expr.MetaKeyPRIORITY, SourceRegister: true, Register: 1})
 	case MatchPriority: // [ meta load priority => reg 1 ]
-		c.load(priority)
-		if s.Mask != ^class(0) {
-			c.mask([]byte(s.Mask.elem()))
+		c.load(Priority)
+		if s.Mask != AllBits {
+			c.mask(Key(nil).Host(s.Mask))
 		}
-		c.equal(false, []byte(s.Value.elem())...)
+		c.equal(false, Key(nil).Host(s.Value)...)
 	case Learn: // [ dynset update reg_key 1 set aff sreg_data 2 timeout 10800000ms ]
 		c.dynset(s.Fields, &expr.Dynset{SetName: s.Map, Operation: uint32(unix.NFT_DYNSET_OP_UPDATE),
 			Timeout: time.Duration(s.Seconds) * time.Second})
@@ -310,12 +322,12 @@ func (c *compiler) stmt(s Stmt) {
 		nat := &expr.NAT{Type: expr.NATTypeDestNAT, Family: nfproto(s.V), RegAddrMin: register(0),
 			RegAddrMax: register(0)}
 		if !s.KeepPort {
-			nat.RegProtoMin = register(addrKind(s.V).size() / 4)
+			nat.RegProtoMin = register(AddrKind(s.V).Size() / 4)
 			nat.RegProtoMax, nat.Specified = nat.RegProtoMin, true
 		}
 		c.add(nat)
 	case DNATAddr: // [ immediate reg 1 0x0a00600a ] [ nat dnat ip addr_min reg 1 ]
-		v := versionOf(s.Addr)
+		v := VersionOf(s.Addr)
 		c.need(v)
 		c.add(&expr.Immediate{Register: 1, Data: s.Addr.AsSlice()},
 			&expr.NAT{Type: expr.NATTypeDestNAT, Family: nfproto(v), RegAddrMin: 1, RegAddrMax: 1})
@@ -355,7 +367,7 @@ func (c *compiler) stmt(s Stmt) {
 	case Do:
 		c.add(&expr.Verdict{Kind: verdicts[s.Verb], Chain: s.Chain})
 	default:
-		panic(fmt.Sprintf("lb: no compilation of %T", s)) // a statement type was added without its case
+		panic(fmt.Sprintf("nft: no compilation of %T", s)) // a statement type was added without its case
 	}
 }
 
@@ -391,4 +403,23 @@ func describeRule(f nftables.TableFamily, es []expr.Any) string {
 		d += fmt.Sprintf("%x,", b)
 	}
 	return d + ";"
+}
+
+func (c *compiler) refusal() {
+	const rst, ack = 1 << 2, 1 << 4
+	c.add(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 13, Len: 1})
+	c.equal(false, rst|ack)
+	c.add(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 4, Len: 4})
+	c.equal(false, 0, 0, 0, 0)
+}
+
+// device compares the name of a device. A trailing "*" matches any rest.
+func (c *compiler) device(f Field, not bool, pattern string) {
+	name, prefix := strings.CutSuffix(pattern, "*")
+	data := []byte(name)
+	if !prefix {
+		data = append(data, make([]byte, 16-len(data))...)
+	}
+	c.load(f)
+	c.equal(not, data...)
 }
