@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"nodenet/lb/hostfw"
 	"nodenet/lb/nft"
 	"nodenet/test/needs"
 )
@@ -18,7 +19,7 @@ type dockerHost struct {
 	*topology
 	behind map[string]*space
 	n      map[string]int
-	h      Host
+	h      hostfw.Host
 }
 
 func newDockerHost(t *testing.T) *dockerHost {
@@ -39,7 +40,7 @@ func newDockerHost(t *testing.T) *dockerHost {
 	}
 	d.outer.route("172.17.0.0/16", "192.0.2.11", "", "")
 	d.outer.route("fd17::/16", "2001:db8::11", "", "")
-	d.h.Forwarding = [2]Forwarding{{TurnedOn: true}, {TurnedOn: true}}
+	d.h.Forwarding = [2]hostfw.Forwarding{{TurnedOn: true}, {TurnedOn: true}}
 	return d
 }
 
@@ -74,7 +75,7 @@ func (d *dockerHost) leave() (remarks []string) {
 	d.t.Helper()
 	d.node.do(func() {
 		var err error
-		remarks, err = LeaveContainerRules(d.h)
+		remarks, err = hostfw.LeaveContainerRules(d.h)
 		d.node.must("leave rules", err)
 		_, err = Cleanup(d.t.Context())
 		d.node.must("cleanup", err)
@@ -86,7 +87,7 @@ func (d *dockerHost) leave() (remarks []string) {
 // policy, and nothing else is.
 func TestUnpublishedPorts(t *testing.T) {
 	d := newDockerHost(t)
-	d.host = func() (Host, error) { return d.h, nil }
+	d.host = func() (hostfw.Host, error) { return d.h, nil }
 	d.start(testView())
 	d.reaches(d.outer, "podman0", true) // without Docker it is so on every host
 	d.startDocker("iptables-nft")
@@ -125,7 +126,7 @@ func TestUnpublishedPorts(t *testing.T) {
 
 	t.Log("our own rules in DOCKER-USER do not open them to workloads")
 	d.node.do(func() {
-		_, err := d.lb.Integrate([]string{Docker}, false, false)
+		_, err := d.lb.Integrate([]string{hostfw.Docker}, false, false)
 		d.node.must("integrate", err)
 	})
 	d.reaches(d.w1, "docker0", false)
@@ -133,7 +134,7 @@ func TestUnpublishedPorts(t *testing.T) {
 	t.Log("they stay closed after a cleanup, also when the record of forwarding is gone")
 	d.halt()
 	d.leave()
-	d.h.Forwarding = [2]Forwarding{}
+	d.h.Forwarding = [2]hostfw.Forwarding{}
 	if remarks := d.leave(); len(remarks) != 2 {
 		t.Errorf("remarks %q", remarks)
 	}
@@ -143,7 +144,7 @@ func TestUnpublishedPorts(t *testing.T) {
 	}
 
 	t.Log("on a router they are open, as without nodenet")
-	d.h.Forwarding = [2]Forwarding{{Configured: true}, {Configured: true}}
+	d.h.Forwarding = [2]hostfw.Forwarding{{Configured: true}, {Configured: true}}
 	if remarks := d.leave(); remarks != nil {
 		t.Errorf("remarks %q", remarks)
 	}
@@ -181,7 +182,7 @@ func TestNameServerOfContainers(t *testing.T) {
 			return strings.HasPrefix(d.behind[from].call("udp", "10.96.0.10:53"), want+" ")
 		})
 	}
-	d.host = func() (Host, error) { return d.h, nil }
+	d.host = func() (hostfw.Host, error) { return d.h, nil }
 	d.start(testView())
 	answers("docker0", "nodenet")
 	d.halt()

@@ -1,40 +1,25 @@
 package lb
 
 import (
-	"fmt"
-	"net/netip"
+	_ "embed"
 	"os/exec"
 	"slices"
 	"strings"
 	"testing"
 
-	"nodenet/test/needs"
-
 	"github.com/google/go-cmp/cmp"
+
+	"nodenet/lb/hostfw"
+	"nodenet/test/needs"
 )
 
 // Rules of others, as they make them, made short.
-const (
-	ufwRules = `
-table ip filter {
- chain ufw-before-forward { ct state related,established counter accept; }
- chain ufw-after-forward { counter; }
- chain FORWARD { type filter hook forward priority 0; policy drop; counter jump ufw-before-forward; counter jump ufw-after-forward; }
-}
-table ip6 filter {
- chain ufw6-before-forward { ct state related,established counter accept; }
- chain FORWARD { type filter hook forward priority 0; policy drop; counter jump ufw6-before-forward; }
-}`
-	firewalldRules = `
-table inet firewalld {
- chain filter_FORWARD_POLICIES { counter; }
- chain filter_FORWARD { type filter hook forward priority 10; policy accept; ct state { established, related } accept; ct status dnat accept; iifname "lo" accept; jump filter_FORWARD_POLICIES; reject with icmpx admin-prohibited; }
-}`
+var (
+	//go:embed hostfw/testdata/ufw.nft
+	ufwRules string
+	//go:embed hostfw/testdata/firewalld.nft
+	firewalldRules string
 )
-
-// nftText puts statements that stand in one line for brevity on lines of
-// their own, as nft(8) wants the end of a block.
-func nftText(s string) string { return strings.ReplaceAll(s, "; }", ";\n}\n") }
 
 // dockerRules types what dockerd does with iptables-nft.
 func dockerRules(t *testing.T, s *space) {
@@ -78,7 +63,7 @@ func TestIntegrate(t *testing.T) {
 		reload func(t *testing.T, s *space) // nil: a reload leaves the chain alone
 		rules  int                          // of ours, two a kind of device
 	}{
-		Docker: {
+		hostfw.Docker: {
 			set: dockerRules,
 			// A restart of dockerd puts its jumps to the top again; an
 			// administrator's flush of its chain takes our rules along.
@@ -90,17 +75,17 @@ func TestIntegrate(t *testing.T) {
 			},
 			rules: 2,
 		},
-		UFW: {
-			set: func(t *testing.T, s *space) { s.nft(nftText(ufwRules), "-f", "-") },
+		hostfw.UFW: {
+			set: func(t *testing.T, s *space) { s.nft(ufwRules, "-f", "-") },
 			reload: func(t *testing.T, s *space) {
-				s.nft("delete table ip filter\ndelete table ip6 filter\n"+nftText(ufwRules), "-f", "-")
+				s.nft("delete table ip filter\ndelete table ip6 filter\n"+ufwRules, "-f", "-")
 			},
 			rules: 4, // IPv6 too
 		},
-		Firewalld: {
-			set: func(t *testing.T, s *space) { s.nft(nftText(firewalldRules), "-f", "-") },
+		hostfw.Firewalld: {
+			set: func(t *testing.T, s *space) { s.nft(firewalldRules, "-f", "-") },
 			reload: func(t *testing.T, s *space) {
-				s.nft("delete table inet firewalld\n"+nftText(firewalldRules), "-f", "-")
+				s.nft("delete table inet firewalld\n"+firewalldRules, "-f", "-")
 			},
 			rules: 2,
 		},
@@ -111,7 +96,7 @@ func TestIntegrate(t *testing.T) {
 				return func() bool {
 					there := tp.w1.call("tcp", "10.244.1.2:8080") == "far 10.244.0.2"
 					vip := strings.HasPrefix(tp.outer.call("tcp", "10.96.0.21:80"), "w1 ")
-					if name == Firewalld {
+					if name == hostfw.Firewalld {
 						vip = there // it lets pass what was translated
 					}
 					return there == want && vip == want
@@ -154,15 +139,15 @@ func TestIntegrate(t *testing.T) {
 			if again := integrate([]string{name}, false, false); len(again) != 0 {
 				t.Errorf("the same again does %q", again)
 			}
-			if name == Docker {
+			if name == hostfw.Docker {
 				if s := tp.node.tool("iptables-nft", "-S", "DOCKER-USER"); !strings.Contains(s, "-A DOCKER-USER -i nn-+ ") || strings.Index(s, "nn-+") > strings.Index(s, "RETURN") {
 					t.Errorf("iptables shows:\n%s", s)
 				}
 			}
-			var states []FirewallState
+			var states []hostfw.FirewallState
 			var err error
 			tp.node.do(func() { states, err = tp.lb.Firewalls() })
-			i := slices.IndexFunc(states, func(s FirewallState) bool { return s.Name == name })
+			i := slices.IndexFunc(states, func(s hostfw.FirewallState) bool { return s.Name == name })
 			if err != nil || i < 0 || !states[i].On || !states[i].Found || len(states[i].Rules) != c.rules || states[i].Error != "" {
 				t.Errorf("states %+v, %v", states, err)
 			}
@@ -190,81 +175,17 @@ func TestIntegrate(t *testing.T) {
 	}
 }
 
-func TestIntegrateRefuses(t *testing.T) {
-	all := func(edit func([]placed)) []placed {
-		have := make([]placed, len(places))
-		for i := range places {
-			have[i].ForeignChain = places[i]
-		}
-		if edit != nil {
-			edit(have)
-		}
-		return have
-	}
-	rules := passRules([]string{"nn-pods", "nv-pods", "br7", "nn-lan"}, []netip.Prefix{pfx("10.244.0.0/16"), pfx("fd00::/64")})
-	var text []string
-	for _, r := range rules {
-		text = append(text, r.String())
-	}
-	if d := cmp.Diff([]string{
-		`iifname "br7" accept comment "nodenet"`, `oifname "br7" accept comment "nodenet"`,
-		`iifname "nn-*" accept comment "nodenet"`, `oifname "nn-*" accept comment "nodenet"`,
-		`iifname "nv-*" accept comment "nodenet"`, `oifname "nv-*" accept comment "nodenet"`,
-		`ip saddr 10.244.0.0/16 accept comment "nodenet"`, `ip daddr 10.244.0.0/16 accept comment "nodenet"`,
-		`ip6 saddr fd00::/64 accept comment "nodenet"`, `ip6 daddr fd00::/64 accept comment "nodenet"`,
-	}, text); d != "" {
-		t.Errorf("rules (-want +got):\n%s", d)
-	}
-	for name, c := range map[string]struct {
-		firewall string
-		have     []placed
-		legacy   bool
-		want     string // part of the error; empty: none
-	}{
-		"there":         {Docker, all(func(h []placed) { h[0].there = true }), true, ""},
-		"not there":     {Docker, all(nil), false, "there is no chain ip filter DOCKER-USER: is docker running?"},
-		"legacy":        {Docker, all(nil), true, "iptables-legacy -I DOCKER-USER -i nn-+ -j ACCEPT"},
-		"legacy ufw":    {UFW, all(nil), true, "iptables-legacy -I ufw-before-forward -i br7 -j ACCEPT"},
-		"unknown":       {"shorewall", all(nil), false, "want docker, ufw or firewalld"},
-		"an owned one":  {Firewalld, all(func(h []placed) { h[4].there, h[4].owned = true, true }), false, "firewall-cmd --permanent --zone=trusted --add-interface=br7 --add-interface=nn-+"},
-		"ufw with IPv6": {UFW, all(func(h []placed) { h[3].there = true }), false, ""},
-	} {
-		t.Run(name, func(t *testing.T) {
-			err := cannotPass(c.firewall, c.have, c.legacy, rules)
-			if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
-				t.Errorf("%v, want %q", err, c.want)
-			}
-		})
-	}
-}
-
-// TestLegacyIsSeen: rules of iptables-legacy in a namespace are noticed.
-func TestLegacyIsSeen(t *testing.T) {
-	path := needs.Program(t, "iptables-legacy")
-	s := newSpace(t)
-	legacy := func() (is bool) { s.do(func() { is = LegacyRules() }); return is }
-	if legacy() {
-		t.Error("seen where there are none")
-	}
-	s.do(func() {
-		if out, err := exec.Command(path, "-P", "FORWARD", "DROP").CombinedOutput(); err != nil {
-			needs.Kernel(t, fmt.Sprintf("iptables-legacy: %v %s", err, out))
-		}
-	})
-	if !legacy() {
-		t.Error("not seen")
-	}
-}
-
 // TestCleanupLeavesOthersRules: rules of others with a comment like ours stay
 // unless they stand where ours do.
 func TestCleanupLeavesOthersRules(t *testing.T) {
 	s := newSpace(t)
-	s.nft(nftText(`
+	s.nft(`
 table ip filter {
- chain DOCKER-USER { iifname "nn-*" counter accept comment "nodenet by hand"; counter return; }
- chain OTHER { iifname "nn-*" counter accept comment "nodenet"; }
-}`), "-f", "-")
+ chain DOCKER-USER { iifname "nn-*" counter accept comment "nodenet by hand"; counter return;
+ }
+ chain OTHER { iifname "nn-*" counter accept comment "nodenet";
+ }
+}`, "-f", "-")
 	before := s.nft("", "-a", "list", "ruleset")
 	s.do(func() {
 		if gone, err := Cleanup(t.Context()); err != nil || len(gone) != 0 {

@@ -8,6 +8,7 @@ import (
 
 	"nodenet/internal/base/reconcile"
 	"nodenet/lb/flowcache"
+	"nodenet/lb/hostfw"
 	"nodenet/lb/nft"
 )
 
@@ -79,20 +80,20 @@ func (b *LB) keepFlows(why reconcile.Why) {
 		return
 	}
 	devices, names := present(t.Links)
-	legacy := len(legacyTables("ip"))+len(legacyTables("ip6")) > 0
+	legacy := hostfw.LegacyTables()
 	if len(devices) == 0 || !stale && f.err == nil && legacy == f.legacy && slices.Equal(devices, f.devices) {
 		return
 	}
 	f.links, f.devices, f.legacy, f.policed = t.Links, devices, legacy, classes > 0
 	var cached flowcache.Devices
 	if f.since, f.err = b.opt.Kernel.Generation(); f.err == nil {
-		seen := kernelOf(f.conn).seenByOthers()
+		seen := hostfw.SeenByOthers(f.conn)
 		var chains []nft.Chain
-		if !seen.local && !legacy {
+		if !seen.Local && !legacy {
 			chains = b.untrackedTunnels()
 		}
-		stateful := seen.forwarded || legacy || f.policed
-		useful := !seen.frames && (f.offloads || !stateful) // without a flowtable, all routed packets are tracked
+		stateful := seen.Forwarded || legacy || f.policed
+		useful := !seen.Frames && (f.offloads || !stateful) // without a flowtable, all routed packets are tracked
 		if f.err = f.make(names, t.Tunnels, chains, useful && stateful); f.err == nil && useful {
 			cached = flowcache.Devices{Bridges: t.Links, Tunnels: t.Tunnels}
 		}

@@ -3,11 +3,14 @@ package lb
 import (
 	"context"
 	"io"
+	"log/slog"
 	"net"
 	"testing"
 	"time"
 
+	"nodenet/api"
 	"nodenet/internal/state"
+	"nodenet/lb/hostfw"
 )
 
 // hold opens one in the namespace.
@@ -49,12 +52,17 @@ func TestHold(t *testing.T) {
 	if gone, err := k.DeleteTables("inet", "bridge"); err != nil || len(gone) != 0 {
 		t.Errorf("cleanup: deleted %v, %v; want nothing", gone, err)
 	}
-	if drops, err := kernelOf(k.Conn).ForwardDrops([]Bridge{{Name: "nn-pods", Prefix6: pfx("fd00::/64")}}, nil); err != nil || len(drops) != 0 {
-		t.Errorf("taken for a firewall: %v, %v", drops, err)
+	fw := hostfw.New(hostfw.Options{Logger: slog.New(slog.DiscardHandler)})
+	fw.Check(k.Conn, hostfw.Devices{Bridges: []string{"nn-pods"}, IPv6: true})
+	var status api.SubsystemStatus
+	if fw.AddStatus(&status); status.Error != "" {
+		t.Errorf("taken for a firewall: %s", status.Error)
 	}
-	if drops, err := kernelOf(k.Conn).inputDrops([]Port{{"tcp", 7946}}); err != nil || len(drops) != 0 {
-		t.Errorf("taken for a firewall: %v, %v", drops, err)
-	}
+	s.do(func() {
+		if drops, err := hostfw.InputDrops([]hostfw.Port{{Proto: "tcp", Number: 7946}}); err != nil || len(drops) != 0 {
+			t.Errorf("taken for a firewall: %v, %v", drops, err)
+		}
+	})
 	h.close()
 	if got := list(); got != "" {
 		t.Errorf("after its end: %q, want nothing", got)

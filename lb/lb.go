@@ -19,6 +19,9 @@
 // when the client sits on the same bridge; see README.md. Tables inet and bridge
 // nodenet-hold keep flows alive while somebody's flush of all rules is repaired.
 //
+// Package nft is the language of the rules, hostfw deals with other programs' firewalls, and loopback serves
+// published ports on 127.0.0.1.
+//
 // What the kernel has is kept in an index, service by service, so that a change
 // costs what changed; at the start, and when networks change, everything is
 // looked at.
@@ -31,9 +34,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -43,6 +44,7 @@ import (
 	"nodenet/internal/base/supervise"
 	"nodenet/internal/state"
 	"nodenet/lb/flowcache"
+	"nodenet/lb/hostfw"
 	"nodenet/lb/loopback"
 	"nodenet/lb/nft"
 )
@@ -61,7 +63,7 @@ type Options struct {
 	// its own. Nil: it is not called.
 	Moved func(hostIf string)
 	// Host describes the host for the containers on bridges of their runtimes. Nil: they get no rules.
-	Host func() (Host, error)
+	Host func() (hostfw.Host, error)
 	// SlowPath makes every packet pass all chains: there is no table nodenet-flows and no flow cache.
 	SlowPath bool
 }
@@ -75,6 +77,8 @@ type desired struct {
 // LB keeps the kernel equal to the newest view. All methods are safe for
 // concurrent use.
 type LB struct {
+	*hostfw.Keeper // other programs' firewalls; Run checks them
+
 	opt      Options
 	log      *slog.Logger
 	m        *metrics
@@ -88,17 +92,10 @@ type LB struct {
 
 	mu        sync.Mutex
 	desired   *desired
-	sizes     [2]int         // services and backends of the newest table
-	warnings  []string       // of the index; never changed in place
-	changed   time.Time      // when the kernel was last changed
-	drops     []ForeignChain // see checkFirewalls
-	dropsFix  string         // for the first of them
-	firewalls []string       // see Integrate
-	strangers []stranger     // newest ones
-	trial     trial          // of a corrected firewall; only Run changes it
-	passing   sync.Mutex     // held while rules in others' chains change
-	unguarded error          // why the rules for containers of runtimes are not in place
-	recheck   atomic.Bool    // something that checkFirewalls depends on has changed outside nftables
+	sizes     [2]int     // services and backends of the newest table
+	warnings  []string   // of the index; never changed in place
+	changed   time.Time  // when the kernel was last changed
+	strangers []stranger // newest ones
 
 	// Owned by Run.
 	index    *index    // as the kernel is; nil: unknown, observe first
@@ -125,6 +122,7 @@ func New(o Options) (*LB, error) {
 	b.loop = reconcile.New(reconcile.Options[*desired]{
 		Name: "nftables", Logger: b.log, Part: o.Part, Apply: b.pass, Reset: func() { b.index = nil }, Fix: fixFor,
 	})
+	b.Keeper = hostfw.New(hostfw.Options{Logger: b.log, Host: o.Host, Traffic: b.traffic, Wake: b.loop.Wake})
 	var denied func() (map[string]uint64, error)
 	if o.Kernel == nil {
 		k, err := nft.OpenKernel()
@@ -203,15 +201,12 @@ func (b *LB) pass(_ context.Context, want *desired, why reconcile.Why) (again ti
 	}
 	// Also after a pass for a new view: it may have come between another program's change and its notice.
 	others := b.expected != b.checked && b.watch.Reshaped(b.checked) && b.watch.Interfered(b.checked)
-	if b.recheck.Swap(false) || first || why == reconcile.Tick || others {
+	if b.Due() || first || why == reconcile.Tick || others {
 		b.checked = b.expected
 		b.checkFirewalls()
 	}
 	b.keepFlows(why)
-	due := []time.Duration{b.loopback.Tend(time.Now()), b.forgetEnded(want.l.Marks)}
-	if !b.trial.began.IsZero() {
-		due = append(due, trialEvery)
-	}
+	due := []time.Duration{b.loopback.Tend(time.Now()), b.forgetEnded(want.l.Marks), b.Again()}
 	for _, d := range due {
 		if d > 0 && (again == 0 || d < again) {
 			again = d
@@ -418,7 +413,7 @@ func Cleanup(ctx context.Context) ([]string, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	k, err := openKernel()
+	k, err := nft.Open()
 	if err != nil {
 		return nil, err
 	}
@@ -427,16 +422,6 @@ func Cleanup(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return gone, err
 	}
-	have, err := k.Places()
-	if err != nil {
-		return gone, err
-	}
-	ops := planFirewalls(have, nil, nil)
-	if err := k.Pass(ops); err != nil {
-		return gone, err
-	}
-	for _, o := range ops {
-		gone = append(gone, "nftables rule "+strings.TrimPrefix(o.String(), "delete rule "))
-	}
-	return gone, nil
+	rules, err := hostfw.Cleanup(k)
+	return append(gone, rules...), err
 }

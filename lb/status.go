@@ -42,12 +42,7 @@ func (b *LB) Status() api.SubsystemStatus {
 			s.Detail += fmt.Sprintf(" (and %d more)", n)
 		}
 	}
-	if b.unguarded != nil && s.Error == "" {
-		s.OK, s.Error = false, "unpublished ports of Docker's containers may be open: "+b.unguarded.Error()
-		s.Fix = "load the modules nft_compat and xt_conntrack, or run `iptables -P FORWARD DROP` and `nodectl firewall " +
-			"integrate docker`"
-	}
-	addForwardDrops(&s, b.drops, b.dropsFix, b.trial)
+	b.AddStatus(&s)
 	return s
 }
 

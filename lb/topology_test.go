@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/state"
+	"nodenet/lb/hostfw"
 	"nodenet/lb/nft"
 )
 
@@ -36,7 +37,7 @@ type topology struct {
 	t                   *testing.T
 	node, w1, w2, outer *space
 	lb                  *LB
-	host                func() (Host, error) // for the next start
+	host                func() (hostfw.Host, error) // for the next start
 	stop                context.CancelFunc
 	ended               chan error
 }

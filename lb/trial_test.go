@@ -26,7 +26,7 @@ func TestFixIsTried(t *testing.T) {
 	eventually(t, "packets pass", func() bool {
 		return tp.w1.call("tcp", "10.244.1.2:8080") == "far 10.244.0.2" && tp.lb.Status().OK
 	})
-	if s := tp.node.nft("", "list", "tables"); strings.Contains(s, trialName) {
+	if s := tp.node.nft("", "list", "tables"); strings.Contains(s, "nodenet-trial") {
 		t.Errorf("left over:\n%s", s)
 	}
 }

@@ -18,7 +18,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/control"
-	"nodenet/lb"
+	"nodenet/lb/hostfw"
 	"nodenet/lb/nft"
 	"nodenet/spec"
 )
@@ -70,7 +70,7 @@ func (noHost) MTU(string) int                                         { return 1
 func (noHost) InUse(context.Context, *spec.Interface) (string, error) { return "", nil }
 func (noHost) Unplugged() <-chan string                               { return nil }
 func (noHost) Inspect() (rs nft.Ruleset, err error)                   { return rs, nil }
-func (noHost) Firewalls() ([]lb.FirewallState, error)                 { return nil, nil }
+func (noHost) Firewalls() ([]hostfw.FirewallState, error)             { return nil, nil }
 func (noHost) SetFirewalls([]string)                                  {}
 func (noHost) Integrate([]string, bool, bool) ([]string, error)       { return nil, nil }
 func (noHost) Integrated() []string                                   { return nil }

@@ -18,6 +18,7 @@ import (
 	"nodenet/internal/statedir"
 	"nodenet/lb"
 	"nodenet/lb/announce"
+	"nodenet/lb/hostfw"
 	"nodenet/overlay"
 )
 
@@ -48,7 +49,7 @@ func Cleanup(ctx context.Context, o Options) ([]string, error) {
 	var left []string
 	host, err0 := containerHost(dir, dns)
 	if err0 == nil {
-		left, err0 = lb.LeaveContainerRules(host)
+		left, err0 = hostfw.LeaveContainerRules(host)
 	}
 	rules, err1 := lb.Cleanup(ctx)
 	answers, err2 := announce.Cleanup(ctx)

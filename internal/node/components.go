@@ -24,6 +24,7 @@ import (
 	"nodenet/internal/diag/probe"
 	"nodenet/lb"
 	"nodenet/lb/announce"
+	"nodenet/lb/hostfw"
 	"nodenet/overlay"
 	"nodenet/overlay/conntrack"
 )
@@ -65,7 +66,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 	}
 	lbOptions := lb.Options{Logger: log("lb"), Registry: reg, Conntrack: conntrack.Table{}, Part: n.parts.of("lb"),
 		SlowPath: n.Config.Node.SlowPath,
-		Host:     func() (lb.Host, error) { return containerHost(n.dir, n.Config.ServiceRange.DNS) },
+		Host:     func() (hostfw.Host, error) { return containerHost(n.dir, n.Config.ServiceRange.DNS) },
 		Moved:    func(hostIf string) { n.attachments.Follow(context.Background(), hostIf) }}
 	dnsOptions := dns.Options{
 		Servers: n.Config.Servers, Logger: log("dns"), Registry: oldmetrics.Extend(reg), Ready: n.ready,

@@ -38,6 +38,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/lb"
 	"nodenet/lb/announce"
+	"nodenet/lb/hostfw"
 	"nodenet/overlay"
 	"nodenet/overlay/conntrack"
 	"nodenet/spec"
@@ -139,7 +140,8 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		Trace: n.rules.Trace, Nodes: n.peers, HostAddrs: hostaddr.IPs,
 	})
 	n.doctor = doctor.New(doctor.Options{
-		Env: n.Env, Dir: n.dir, Status: n.status, Firewalls: func() ([]lb.FirewallState, error) { return n.lb.Firewalls() },
+		Env: n.Env, Dir: n.dir, Status: n.status,
+		Firewalls: func() ([]hostfw.FirewallState, error) { return n.lb.Firewalls() },
 		Announced: func() []announce.AddressStatus { return n.announce.Addresses() },
 		Others:    []func() []api.Check{n.ports.Checks},
 		Resolvers: resolvers,

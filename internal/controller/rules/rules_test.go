@@ -10,6 +10,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/lb"
+	"nodenet/lb/hostfw"
 	"nodenet/lb/nft"
 	"nodenet/test/fake"
 )
@@ -25,8 +26,8 @@ func (b *balancer) Inspect() (nft.Ruleset, error) {
 	return lb.Derive(b.env.Store.Snapshot().View(), lb.Local{Self: b.env.Self, Range: s.Prefix, Resolver: s.DNS,
 		ClusterPrefixes: []netip.Prefix{s.Prefix}, NodeAddrs: []netip.Addr{netip.MustParseAddr("192.0.2.1")}}).Ruleset(), nil
 }
-func (b *balancer) Firewalls() ([]lb.FirewallState, error) {
-	return []lb.FirewallState{{Name: "docker", Found: true, On: len(b.integrated) > 0}}, nil
+func (b *balancer) Firewalls() ([]hostfw.FirewallState, error) {
+	return []hostfw.FirewallState{{Name: "docker", Found: true, On: len(b.integrated) > 0}}, nil
 }
 func (b *balancer) SetFirewalls(names []string) { b.integrated = names }
 func (b *balancer) Integrated() []string        { return b.integrated }

@@ -11,7 +11,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/controller"
-	"nodenet/lb"
+	"nodenet/lb/hostfw"
 	"nodenet/lb/nft"
 	"nodenet/spec/word"
 )
@@ -26,7 +26,7 @@ type Options struct {
 // Balancer has the rules in the kernel; see lb.LB.
 type Balancer interface {
 	Inspect() (nft.Ruleset, error)
-	Firewalls() ([]lb.FirewallState, error)
+	Firewalls() ([]hostfw.FirewallState, error)
 	SetFirewalls(names []string)
 	Integrate(names []string, remove, dry bool) ([]string, error)
 	Integrated() []string

@@ -20,6 +20,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/lb"
 	"nodenet/lb/announce"
+	"nodenet/lb/hostfw"
 	"nodenet/overlay/link"
 	"nodenet/spec"
 )
@@ -84,7 +85,7 @@ type Options struct {
 	Dir       string                                     // state directory
 	Status    func(context.Context) (*api.Status, error) // what `nodectl status` shows
 	Resolvers func(*state.View) []netip.Addr             // where this node's own server block listens
-	Firewalls func() ([]lb.FirewallState, error)         // the other firewalls of the host
+	Firewalls func() ([]hostfw.FirewallState, error)     // the other firewalls of the host
 	Announced func() []announce.AddressStatus            // which nodes answer for external addresses
 	Others    []func() []api.Check                       // of other components
 }

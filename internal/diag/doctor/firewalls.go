@@ -4,7 +4,7 @@ import (
 	"strings"
 
 	"nodenet/api"
-	"nodenet/lb"
+	"nodenet/lb/hostfw"
 )
 
 // checkFirewalls lists the other firewalls and how nodenet lives with them. The line of
@@ -14,10 +14,10 @@ func (x *exam) checkFirewalls() []api.Check {
 	if err != nil {
 		return []api.Check{skip("firewalls", "%v", err)}
 	}
-	return firewallChecks(list, lb.LegacyRules())
+	return firewallChecks(list, hostfw.LegacyRules())
 }
 
-func firewallChecks(list []lb.FirewallState, legacy bool) []api.Check {
+func firewallChecks(list []hostfw.FirewallState, legacy bool) []api.Check {
 	var out []api.Check
 	for _, f := range list {
 		name := "firewall " + f.Name

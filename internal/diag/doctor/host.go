@@ -12,7 +12,7 @@ import (
 	"nodenet/api"
 	"nodenet/internal/controller/publish/sockets"
 	"nodenet/internal/state"
-	"nodenet/lb"
+	"nodenet/lb/hostfw"
 	"nodenet/spec"
 )
 
@@ -23,7 +23,7 @@ type hostFacts interface {
 	Read(path string) string
 	// InputDrops names the chains of other firewalls that would drop packets
 	// to the given ports of this host.
-	InputDrops([]lb.Port) ([]lb.InputDrop, error)
+	InputDrops([]hostfw.Port) ([]hostfw.InputDrop, error)
 	// RuleFiles returns the files that are loaded into nftables at boot, by path.
 	RuleFiles() map[string]string
 }
@@ -39,7 +39,7 @@ func (thisHost) Read(path string) string {
 	return strings.TrimSpace(string(b))
 }
 
-func (thisHost) InputDrops(p []lb.Port) ([]lb.InputDrop, error) { return lb.InputDrops(p) }
+func (thisHost) InputDrops(p []hostfw.Port) ([]hostfw.InputDrop, error) { return hostfw.InputDrops(p) }
 
 func number(h hostFacts, path string) (int, bool) {
 	n, err := strconv.Atoi(h.Read(path))
@@ -156,28 +156,28 @@ func checkConntrack(h hostFacts) []api.Check {
 // site is the configuration of this node that the host must fit.
 type site struct {
 	nodePorts spec.PortRange
-	ports     []lb.Port    // on which others reach this node
-	dns       []netip.Addr // of the node's own server
+	ports     []hostfw.Port // on which others reach this node
+	dns       []netip.Addr  // of the node's own server
 }
 
 func (x *exam) site() site {
 	c := x.Config.Cluster
-	s := site{nodePorts: x.Config.ServiceRange.NodePorts, dns: x.Resolvers(x.view), ports: []lb.Port{
+	s := site{nodePorts: x.Config.ServiceRange.NodePorts, dns: x.Resolvers(x.view), ports: []hostfw.Port{
 		{Proto: "udp", Number: 53}, {Proto: "tcp", Number: 53},
 		{Proto: "tcp", Number: c.GossipPort}, {Proto: "udp", Number: c.GossipPort}, {Proto: "tcp", Number: c.SyncPort},
 	}}
 	for _, nw := range x.view.Networks {
-		p := lb.Port{Proto: "udp", Number: nw.TunnelPort()}
+		p := hostfw.Port{Proto: "udp", Number: nw.TunnelPort()}
 		if nw.Encapsulates() && !slices.Contains(s.ports, p) {
 			s.ports = append(s.ports, p)
 		}
 	}
 	if slices.ContainsFunc(x.view.Networks, func(nw state.NetworkView) bool { return nw.DHCP }) {
-		s.ports = append(s.ports, lb.Port{Proto: "udp", Number: 67})
+		s.ports = append(s.ports, hostfw.Port{Proto: "udp", Number: 67})
 	}
 	for _, port := range []uint16{x.Config.Node.Ingress.HTTP, x.Config.Node.Ingress.HTTPS} {
 		if port != 0 && len(x.view.Ingress) > 0 {
-			s.ports = append(s.ports, lb.Port{Proto: "tcp", Number: port})
+			s.ports = append(s.ports, hostfw.Port{Proto: "tcp", Number: port})
 		}
 	}
 	return s
@@ -231,7 +231,7 @@ func checkInput(h hostFacts, s site) api.Check {
 		return skip(name, "%v", err)
 	}
 	if !slices.ContainsFunc(s.dns, netip.Addr.Is6) { // neither the underlay nor workloads have IPv6
-		drops = slices.DeleteFunc(drops, func(d lb.InputDrop) bool { return d.Family == "ip6" })
+		drops = slices.DeleteFunc(drops, func(d hostfw.InputDrop) bool { return d.Family == "ip6" })
 	}
 	if len(drops) == 0 {
 		return ok(name, "no other firewall drops unknown packets, or each has rules for our ports")

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"nodenet/api"
-	"nodenet/lb"
+	"nodenet/lb/hostfw"
 	"nodenet/spec"
 	"nodenet/test/fake"
 )
@@ -17,7 +17,7 @@ import (
 type fakeHost struct {
 	fake.Sockets
 	files map[string]string
-	drops []lb.InputDrop
+	drops []hostfw.InputDrop
 	rules map[string]string
 	v6    bool // the node has IPv6
 	err   error
@@ -27,7 +27,7 @@ func (h *fakeHost) Read(path string) string { return h.files[path] }
 
 func (h *fakeHost) RuleFiles() map[string]string { return h.rules }
 
-func (h *fakeHost) InputDrops([]lb.Port) ([]lb.InputDrop, error) { return h.drops, h.err }
+func (h *fakeHost) InputDrops([]hostfw.Port) ([]hostfw.InputDrop, error) { return h.drops, h.err }
 
 // healthy is a host with nothing to complain of, and changes to it.
 func healthy(changes ...string) *fakeHost {
@@ -55,7 +55,7 @@ func TestLinter(t *testing.T) {
 	s := site{nodePorts: spec.PortRange{First: 30000, Last: 32767}, dns: []netip.Addr{netip.MustParseAddr("10.96.0.10"), netip.MustParseAddr("192.0.2.1")}}
 	with := func(h *fakeHost, f func(*fakeHost)) *fakeHost { f(h); return h }
 	only6 := func(h *fakeHost) {
-		h.drops = []lb.InputDrop{{ForeignChain: lb.ForeignChain{Family: "ip6", Table: "filter", Chain: "INPUT"}, Ports: []lb.Port{{Proto: "udp", Number: 4789}}}}
+		h.drops = []hostfw.InputDrop{{ForeignChain: hostfw.ForeignChain{Family: "ip6", Table: "filter", Chain: "INPUT"}, Ports: []hostfw.Port{{Proto: "udp", Number: 4789}}}}
 	}
 	saved := func(text string) func(*fakeHost) {
 		return func(h *fakeHost) { h.rules = map[string]string{"/etc/nftables.conf": text} }
@@ -84,7 +84,7 @@ func TestLinter(t *testing.T) {
 		"client ports, others reserved": {healthy("sys/net/ipv4/ip_local_port_range", "32000 65535", "sys/net/ipv4/ip_local_reserved_ports", "8080"),
 			"node ports", api.CheckWarn, "overlap", "ip_local_reserved_ports=8080,30000-32767"},
 		"input": {with(healthy(), func(h *fakeHost) {
-			h.drops = []lb.InputDrop{{ForeignChain: lb.ForeignChain{Family: "ip", Table: "filter", Chain: "INPUT"}, Ports: []lb.Port{{Proto: "udp", Number: 4789}}}}
+			h.drops = []hostfw.InputDrop{{ForeignChain: hostfw.ForeignChain{Family: "ip", Table: "filter", Chain: "INPUT"}, Ports: []hostfw.Port{{Proto: "udp", Number: 4789}}}}
 		}), "input rules", api.CheckWarn, "chain ip filter INPUT drops unknown packets and names none of 4789/udp", "accept 4789/udp"},
 		"input of IPv6":             {with(with(healthy(), only6), func(h *fakeHost) { h.v6 = true }), "input rules", api.CheckWarn, "names none of 4789/udp (only IPv6 is hit)", "accept 4789/udp"},
 		"input of IPv6, without it": {host: with(healthy(), only6)},
@@ -125,7 +125,7 @@ func TestLinter(t *testing.T) {
 }
 
 func TestFirewallChecks(t *testing.T) {
-	got := firewallChecks([]lb.FirewallState{
+	got := firewallChecks([]hostfw.FirewallState{
 		{Name: "docker", Found: true, On: true, Rules: []string{"a", "b"}},
 		{Name: "ufw", Found: true},
 		{Name: "firewalld", Found: true, On: true, Error: "firewall firewalld: its owner only: run `firewall-cmd x`"},
@@ -140,7 +140,7 @@ func TestFirewallChecks(t *testing.T) {
 			t.Fatalf("got %q, want %q", text, want)
 		}
 	}
-	if got := firewallChecks([]lb.FirewallState{{Name: "docker"}}, false); len(got) != 0 {
+	if got := firewallChecks([]hostfw.FirewallState{{Name: "docker"}}, false); len(got) != 0 {
 		t.Errorf("a host without firewalls: %+v", got)
 	}
 }

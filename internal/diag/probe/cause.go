@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"nodenet/lb"
+	"nodenet/lb/hostfw"
 	"nodenet/overlay"
 	"nodenet/overlay/host"
 )
@@ -17,7 +17,7 @@ import (
 func LocalCause(local func() overlay.Local) func(port uint16, from netip.Addr) (cause, fix string) {
 	var mu sync.Mutex
 	var looked time.Time
-	drops := map[uint16][]lb.InputDrop{}
+	drops := map[uint16][]hostfw.InputDrop{}
 	return func(port uint16, from netip.Addr) (cause, fix string) {
 		dev := local().UnderlayDev
 		if _, back, err := host.IsLocal(from); err == nil && back != dev && from.Is4() && strictSource(dev) {
@@ -32,7 +32,8 @@ func LocalCause(local func() overlay.Local) func(port uint16, from netip.Addr) (
 			looked = time.Now()
 		}
 		if _, ok := drops[port]; !ok {
-			drops[port], _ = lb.InputDrops([]lb.Port{{Proto: "udp", Number: port}}) // without them, the cause is not known
+			drops[port], _ = hostfw.InputDrops([]hostfw.Port{{Proto: "udp",
+				Number: port}}) // without them, the cause is not known
 		}
 		if len(drops[port]) == 0 {
 			return "", ""

@@ -1,4 +1,4 @@
-package lb
+package hostfw
 
 import (
 	"errors"
@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"nodenet/lb/nft"
-	"nodenet/spec"
 )
 
 // Names of the firewalls in whose chains nodenet can keep rules of its own. Each
@@ -236,7 +235,7 @@ func firewallStates(have []placed, want []string, legacy bool, rules []passRule)
 
 // SetFirewalls names the firewalls in whose chains rules are kept from now on.
 // The rules are checked whenever the ruleset changes and every half minute.
-func (b *LB) SetFirewalls(names []string) {
+func (b *Keeper) SetFirewalls(names []string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.firewalls = slices.Clone(names)
@@ -247,15 +246,15 @@ func (b *LB) SetFirewalls(names []string) {
 // names, from all firewalls. It returns the operations in nft's syntax; a dry
 // run does not perform them. It uses a socket of its own in the calling thread's
 // network namespace.
-func (b *LB) Integrate(names []string, remove, dry bool) ([]string, error) {
+func (b *Keeper) Integrate(names []string, remove, dry bool) ([]string, error) {
 	k, err := openKernel()
 	if err != nil {
 		return nil, err
 	}
-	defer k.Close()
+	defer func() { _ = k.Close() }()
 	b.passing.Lock()
 	defer b.passing.Unlock()
-	have, err := k.Places()
+	have, err := k.listPlaces()
 	if err != nil {
 		return nil, err
 	}
@@ -280,7 +279,7 @@ func (b *LB) Integrate(names []string, remove, dry bool) ([]string, error) {
 	}
 	ops := planFirewalls(have, want, rules)
 	if !dry {
-		if err := k.Pass(ops); err != nil {
+		if err := k.pass(ops); err != nil {
 			return nil, err
 		}
 		b.SetFirewalls(want)
@@ -295,13 +294,13 @@ func (b *LB) Integrate(names []string, remove, dry bool) ([]string, error) {
 
 // Firewalls describes the supported firewalls and our rules in them. It uses a
 // socket of its own.
-func (b *LB) Firewalls() ([]FirewallState, error) {
+func (b *Keeper) Firewalls() ([]FirewallState, error) {
 	k, err := openKernel()
 	if err != nil {
 		return nil, err
 	}
-	defer k.Close()
-	have, err := k.Places()
+	defer func() { _ = k.Close() }()
+	have, err := k.listPlaces()
 	if err != nil {
 		return nil, err
 	}
@@ -309,39 +308,22 @@ func (b *LB) Firewalls() ([]FirewallState, error) {
 }
 
 // Integrated returns the names set by SetFirewalls and Integrate.
-func (b *LB) Integrated() []string {
+func (b *Keeper) Integrated() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return slices.Clone(b.firewalls)
 }
 
-// passRules are those for the newest view.
-func (b *LB) passRules() []passRule {
-	b.mu.Lock()
-	want := b.desired
-	b.mu.Unlock()
-	if want == nil {
-		return nil
-	}
-	var plain []netip.Prefix
-	for i := range want.v.Networks {
-		if n := &want.v.Networks[i]; n.Overlay == spec.OverlayRoutes || n.Overlay == spec.OverlayAuto {
-			plain = append(plain, n.Ranges()...)
-		}
-	}
-	return passRules(newEnvironment(want.v, want.l).base(want.v.Rev).Links, maximal(plain))
-}
-
 // restorePasses adds the rules again that a reload of another firewall has
 // removed.
-func (b *LB) restorePasses(k *kernel) {
+func (b *Keeper) restorePasses(k *kernel) {
 	b.passing.Lock()
 	defer b.passing.Unlock()
 	want := b.Integrated()
 	if len(want) == 0 {
 		return
 	}
-	have, err := k.Places()
+	have, err := k.listPlaces()
 	if err != nil {
 		b.log.Debug("other firewalls not looked at", "err", err)
 		return
@@ -350,9 +332,12 @@ func (b *LB) restorePasses(k *kernel) {
 	if len(ops) == 0 {
 		return
 	}
-	if err := k.Pass(ops); err != nil {
+	if err := k.pass(ops); err != nil {
 		b.log.Warn("rules in another firewall's chain not restored", "chain", ops[0].ForeignChain.String(), "err", err)
 		return
 	}
 	b.log.Info("rules in another firewall's chain restored", "chain", ops[0].ForeignChain.String(), "operations", len(ops))
 }
+
+// passRules are those for the newest traffic.
+func (b *Keeper) passRules() []passRule { return passRules(b.opt.Traffic()) }

@@ -1,4 +1,4 @@
-package lb
+package hostfw
 
 import (
 	"fmt"
@@ -15,7 +15,7 @@ import (
 	"nodenet/lb/nft"
 )
 
-func (k *kernel) Places() ([]placed, error) {
+func (k *kernel) listPlaces() ([]placed, error) {
 	tables, err := k.conn.ListTables()
 	if err != nil {
 		return nil, fmt.Errorf("list tables: %w", nft.Explain(err))
@@ -98,7 +98,7 @@ func compilePass(f nftables.TableFamily, r passRule) []expr.Any {
 	return nft.Compile(f, nft.Rule{r.match(), nft.Count{}, nft.Accept})
 }
 
-func (k *kernel) Pass(ops []firewallOp) error {
+func (k *kernel) pass(ops []firewallOp) error {
 	if len(ops) == 0 {
 		return nil
 	}
@@ -132,3 +132,6 @@ func legacyTables(family string) []string {
 	b, _ := os.ReadFile("/proc/thread-self/net/" + family + "_tables_names") // missing without the module
 	return strings.Fields(string(b))
 }
+
+// LegacyTables reports whether iptables-legacy has any table there, of either IP version.
+func LegacyTables() bool { return len(legacyTables("ip"))+len(legacyTables("ip6")) > 0 }

@@ -1,4 +1,4 @@
-package lb
+package hostfw
 
 import (
 	"bytes"
@@ -57,7 +57,7 @@ func InputDrops(ports []Port) ([]InputDrop, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer k.Close()
+	defer func() { _ = k.Close() }()
 	return k.inputDrops(ports)
 }
 

@@ -1,4 +1,4 @@
-package lb
+package hostfw
 
 import (
 	"cmp"
@@ -17,7 +17,7 @@ import (
 //     FORWARD does what that policy would have done, for the bridges of runtimes alone.
 //   - Our rules in other firewalls accept whatever comes from our devices, and must not open those ports either.
 //   - Containers that were given our resolver's address need an answer while no daemon runs. The kernel
-//     then sends their questions to the host's name server, if no other node takes them (standin.go).
+//     then sends their questions to the host's name server, if no other node takes them (lb/standin.go).
 //
 //	table ip filter               FORWARD ── last rule ──────────────────► UNPUBLISHED-PORTS
 //	table ip nodenet-containers   forward ── from our devices ───────────► UNPUBLISHED-PORTS
@@ -180,7 +180,7 @@ func fallbackRules(v nft.Version, h *Host, had netip.Addr, patterns, lookalikes 
 }
 
 // keepContainerRules makes the kernel hold these rules.
-func (b *LB) keepContainerRules(k *kernel) {
+func (b *Keeper) keepContainerRules(k *kernel) {
 	if b.opt.Host == nil {
 		return
 	}
@@ -202,16 +202,10 @@ func (b *LB) keepContainerRules(k *kernel) {
 }
 
 // LinkChanged tells of a link of another program that has come or gone. It never blocks.
-func (b *LB) LinkChanged(name string) {
+func (b *Keeper) LinkChanged(name string) {
 	if patternOf(name) != "" {
 		b.checkAgain()
 	}
-}
-
-// checkAgain makes the next pass look at other firewalls, and asks for one.
-func (b *LB) checkAgain() {
-	b.recheck.Store(true)
-	b.loop.Wake()
 }
 
 // LeaveContainerRules replaces our table for the containers of runtimes by the rules that these need until the
@@ -221,7 +215,7 @@ func LeaveContainerRules(h Host) (remarks []string, _ error) {
 	if err != nil {
 		return nil, err
 	}
-	defer k.Close()
+	defer func() { _ = k.Close() }()
 	left, err := k.setContainerRules(leftTable, &h, nil)
 	if err != nil {
 		return nil, err

@@ -1,11 +1,9 @@
-package lb
+package hostfw
 
 import (
 	"fmt"
 	"strings"
 	"testing"
-
-	"nodenet/test/needs"
 
 	"github.com/google/go-cmp/cmp"
 )
@@ -34,24 +32,21 @@ func TestInputDrops(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newSpace(t)
 			if c.rules != "" {
-				s.nft(nftText(strings.ReplaceAll(c.rules, "chain in ", "chain incoming ")), "-f", "-")
+				s.load(strings.ReplaceAll(c.rules, "chain in ", "chain incoming "))
 			}
 			if len(c.iptables) > 0 {
-				needs.Program(t, "iptables-nft")
 				for _, cmd := range c.iptables {
-					s.tool("iptables-nft", strings.Fields(cmd)...)
+					s.run("", "iptables-nft", strings.Fields(cmd)...)
 				}
 			}
 			var got []string
-			s.do(func() {
-				drops, err := InputDrops(ours)
-				if err != nil {
-					t.Error(err)
-				}
-				for _, d := range drops {
-					got = append(got, fmt.Sprintf("%s %s %s %v", d.Family, d.Table, d.Chain, d.Ports))
-				}
-			})
+			drops, err := InputDrops(ours)
+			if err != nil {
+				t.Error(err)
+			}
+			for _, d := range drops {
+				got = append(got, fmt.Sprintf("%s %s %s %v", d.Family, d.Table, d.Chain, d.Ports))
+			}
 			if d := cmp.Diff(c.want, strings.Join(got, "; ")); d != "" {
 				t.Errorf("-want +got:\n%s", d)
 			}

@@ -1,4 +1,4 @@
-package lb
+package hostfw
 
 import (
 	"fmt"
@@ -69,7 +69,7 @@ type trial struct {
 
 // passes reports whether packets pass, once other firewalls have rules for all our devices.
 // Without packets the rules are believed.
-func (b *LB) passes(k *kernel) bool {
+func (b *Keeper) passes(k *kernel, d Devices) bool {
 	t, now := b.trial, time.Now()
 	switch {
 	case t.began.IsZero():
@@ -86,7 +86,7 @@ func (b *LB) passes(k *kernel) bool {
 	b.mu.Lock()
 	b.trial = t
 	b.mu.Unlock()
-	if err := k.Apply(nft.Ops{Replace: []nft.TableSpec{trialTable(b.index.base.Links)}}); err != nil {
+	if err := k.Apply(nft.Ops{Replace: []nft.TableSpec{trialTable(d.all())}}); err != nil {
 		b.log.Debug("packets through other firewalls are not noted", "err", err) // before Linux 5.12
 		return true
 	}
@@ -94,7 +94,7 @@ func (b *LB) passes(k *kernel) bool {
 }
 
 // endTrial removes the table of a trial, if there is one.
-func (b *LB) endTrial(k *kernel) {
+func (b *Keeper) endTrial(k *kernel) {
 	if b.trial.began.IsZero() {
 		return
 	}

@@ -1,4 +1,4 @@
-package lb
+package hostfw
 
 import (
 	"net/netip"
@@ -52,40 +52,33 @@ table ip filter {
 		t.Run(name, func(t *testing.T) {
 			s := newSpace(t)
 			if c.rules != "" {
-				s.nft(strings.ReplaceAll(c.rules, "; }", ";\n}\n"), "-f", "-")
+				s.load(c.rules)
 			}
-			s.do(func() {
-				k, err := openKernel()
-				if err != nil {
-					t.Error(err)
-					return
-				}
-				defer k.Close()
-				drops, err := k.ForwardDrops([]Bridge{{Name: "nn-pods", Prefix6: pfx("fd00::/64")}}, []string{"nv-pods"})
-				if err != nil {
-					t.Error(err)
-					return
-				}
-				var got []string
-				for _, d := range drops {
-					got = append(got, d.String())
-				}
-				if diff := cmp.Diff(c.want, got); diff != "" {
-					t.Errorf("chains (-want +got):\n%s", diff)
-				}
-				fix := ""
-				if len(drops) > 0 {
-					fix = drops[0].fix(passRules([]string{"nn-pods", "nv-pods"}, nil))
-				}
-				if !strings.Contains(fix, c.fix) {
-					t.Errorf("fix %q does not say %q", fix, c.fix)
-				}
-				var st api.SubsystemStatus
-				st.OK = true
-				if addForwardDrops(&st, drops, fix, trial{}); st.OK != (len(c.want) == 0) || (st.Fix == "") != st.OK || !strings.Contains(st.Error, c.status) {
-					t.Errorf("status %+v", st)
-				}
-			})
+			k := s.kernel()
+			drops, err := k.forwardDrops(Devices{Bridges: []string{"nn-pods"}, Tunnels: []string{"nv-pods"}, IPv6: true})
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			var got []string
+			for _, d := range drops {
+				got = append(got, d.String())
+			}
+			if diff := cmp.Diff(c.want, got); diff != "" {
+				t.Errorf("chains (-want +got):\n%s", diff)
+			}
+			fix := ""
+			if len(drops) > 0 {
+				fix = drops[0].fix(passRules([]string{"nn-pods", "nv-pods"}, nil))
+			}
+			if !strings.Contains(fix, c.fix) {
+				t.Errorf("fix %q does not say %q", fix, c.fix)
+			}
+			var st api.SubsystemStatus
+			st.OK = true
+			if addForwardDrops(&st, drops, fix, trial{}); st.OK != (len(c.want) == 0) || (st.Fix == "") != st.OK || !strings.Contains(st.Error, c.status) {
+				t.Errorf("status %+v", st)
+			}
 		})
 	}
 }
@@ -94,9 +87,9 @@ table ip filter {
 // workload has such an address.
 func TestForwardDropsOfIPv6(t *testing.T) {
 	s := newSpace(t)
-	s.nft("table ip6 filter {\n chain FORWARD { type filter hook forward priority 0; policy drop; }\n}\n", "-f", "-")
+	s.load("table ip6 filter {\n chain FORWARD { type filter hook forward priority 0; policy drop; }\n}\n")
 	for prefix, want := range map[netip.Prefix]int{pfx("fd00::/64"): 1, {}: 0} {
-		if drops, err := kernelOf(s.kernel().Conn).ForwardDrops([]Bridge{{Name: "nn-pods", Prefix6: prefix}}, nil); err != nil || len(drops) != want {
+		if drops, err := s.kernel().forwardDrops(Devices{Bridges: []string{"nn-pods"}, IPv6: prefix.IsValid()}); err != nil || len(drops) != want {
 			t.Errorf("IPv6 prefix %v: %v, %v, want %d", prefix, drops, err, want)
 		}
 	}
@@ -108,22 +101,20 @@ func TestForwardDropsFix(t *testing.T) {
 	needs.Program(t, "iptables")
 	for table, chain := range map[string]string{"ip filter": "FORWARD", "inet host": "guard"} {
 		s := newSpace(t)
-		s.nft("table "+table+" {\n chain "+chain+" { type filter hook forward priority 0; policy drop; }\n}\n", "-f", "-")
-		k, bridges, tunnels := kernelOf(s.kernel().Conn), []Bridge{{Name: "nn-pods"}}, []string{"nv-pods"}
-		drops, err := k.ForwardDrops(bridges, tunnels)
+		s.load("table " + table + " {\n chain " + chain + " { type filter hook forward priority 0; policy drop; }\n}\n")
+		k, devices := s.kernel(), Devices{Bridges: []string{"nn-pods"}, Tunnels: []string{"nv-pods"}}
+		drops, err := k.forwardDrops(devices)
 		if err != nil || len(drops) != 1 {
 			t.Fatalf("%s: %v, %v, want one chain", table, drops, err)
 		}
 		fix := drops[0].fix(passRules([]string{"nn-pods", "nv-pods"}, []netip.Prefix{pfx("10.244.0.0/16")}))
-		s.do(func() {
-			if out, err := exec.Command("sh", "-c", fix).CombinedOutput(); err != nil {
-				t.Errorf("%s: %v\n%s", fix, err, out)
-			}
-		})
-		if drops, err := k.ForwardDrops(bridges, tunnels); err != nil || len(drops) != 0 {
+		if out, err := exec.Command("sh", "-c", fix).CombinedOutput(); err != nil {
+			t.Errorf("%s: %v\n%s", fix, err, out)
+		}
+		if drops, err := k.forwardDrops(devices); err != nil || len(drops) != 0 {
 			t.Errorf("%s: after the fix: %v, %v", table, drops, err)
 		}
-		rules := s.nft("", "list", "table", strings.Fields(table)[0], strings.Fields(table)[1])
+		rules := s.run("", "nft", "list", "table", strings.Fields(table)[0], strings.Fields(table)[1])
 		for _, want := range []string{`iifname "nn-*"`, `oifname "nn-*"`, `iifname "nv-*"`, `oifname "nv-*"`, "10.244.0.0/16"} {
 			if !strings.Contains(rules, want) {
 				t.Errorf("after the fix no rule accepts %s:\n%s", want, rules)

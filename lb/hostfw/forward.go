@@ -1,4 +1,4 @@
-package lb
+package hostfw
 
 import (
 	"fmt"
@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"nodenet/api"
-	"nodenet/lb/nft"
 )
 
 // ForeignChain is a chain of another program: Docker's, ufw's, or an
@@ -47,40 +46,6 @@ func (d ForeignChain) fix(rules []passRule) string {
 		}
 	}
 	return strings.Join(out, "; ")
-}
-
-// checkFirewalls looks for chains that would drop our workloads' packets. It is
-// called when the ruleset changed and on the slow tick.
-func (b *LB) checkFirewalls() {
-	nl, ok := b.opt.Kernel.(*nft.Netlink)
-	if !ok || b.index == nil {
-		return
-	}
-	k := kernelOf(nl.Conn)
-	b.keepContainerRules(k) // first: it limits what the passes let through
-	b.restorePasses(k)
-	drops, err := k.ForwardDrops(b.index.base.Bridges, b.index.base.Tunnels)
-	if err != nil {
-		b.log.Debug("other firewalls not looked at", "err", err)
-		return
-	}
-	was, fix := len(b.drops), ""
-	if len(drops) > 0 {
-		fix = drops[0].fix(b.passRules())
-	} else if was > 0 && len(b.Integrated()) == 0 && !b.passes(k) { // rules of our own have no conditions
-		return
-	}
-	b.endTrial(k)
-	b.mu.Lock()
-	b.drops, b.dropsFix = drops, fix
-	b.mu.Unlock()
-	switch {
-	case was == 0 && len(drops) > 0:
-		b.log.Error("another firewall drops forwarded "+packets(drops)+", those of workloads too", "chain",
-			drops[0].String(), "fix", fix)
-	case was > 0 && len(drops) == 0:
-		b.log.Info("no other firewall drops workloads' packets any more")
-	}
 }
 
 // addForwardDrops adds the chains that drop our packets to a status. Their rules may look

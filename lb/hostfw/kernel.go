@@ -1,4 +1,4 @@
-package lb
+package hostfw
 
 import (
 	"bytes"
@@ -112,28 +112,24 @@ func (k *kernel) setElements(t *nftables.Table, name string, typ nftables.SetDat
 	return elems, set.Interval, nil
 }
 
-// ForwardDrops finds chains that drop packets of the given devices: their tables
+// forwardDrops finds chains that drop packets of the given devices: their tables
 // have no rule for one of them. An accept in our tables cannot undo such
 // a drop, since every chain of the hook must let a packet pass (nft(8),
 // "accept"). Chains for IPv6 count if a bridge has it.
-func (k *kernel) ForwardDrops(bridges []Bridge, tunnels []string) ([]ForeignChain, error) {
-	if len(bridges) == 0 {
+func (k *kernel) forwardDrops(d Devices) ([]ForeignChain, error) {
+	if len(d.Bridges) == 0 {
 		return nil, nil
 	}
 	chains, err := k.dropping(nftables.ChainHookForward)
 	if err != nil {
 		return nil, err
 	}
-	dual := slices.ContainsFunc(bridges, func(b Bridge) bool { return len(b.ranges(nft.V6)) > 0 })
 	var out []ForeignChain
 	for _, c := range chains {
-		if c.Family == "ip6" && !dual {
+		if c.Family == "ip6" && !d.IPv6 {
 			continue
 		}
-		missing := slices.Clone(tunnels)
-		for _, b := range bridges {
-			missing = append(missing, b.Name)
-		}
+		missing := d.all()
 		for _, r := range c.rules {
 			if missing, err = k.unnamed(r, missing); err != nil {
 				return nil, err
@@ -171,18 +167,19 @@ func (k *kernel) unnamed(r *nftables.Rule, devices []string) ([]string, error) {
 	return devices, nil
 }
 
-// seen is the traffic that rules of other programs look at.
-type seen struct {
-	local     bool // packets to or from this host itself
-	forwarded bool
-	frames    bool // on bridges and devices
+// Seen is the traffic that rules of other programs look at.
+type Seen struct {
+	Local     bool // packets to or from this host itself
+	Forwarded bool
+	Frames    bool // on bridges and devices
 }
 
-// seenByOthers assumes the most if it cannot list the rules.
-func (k *kernel) seenByOthers() (s seen) {
+// SeenByOthers lists the rules of other programs. It assumes the most if it cannot.
+func SeenByOthers(conn *nft.Conn) (s Seen) {
+	k := kernelOf(conn)
 	chains, err := k.conn.ListChains()
 	if err != nil {
-		return seen{true, true, true}
+		return Seen{true, true, true}
 	}
 	for _, c := range chains {
 		if strings.HasPrefix(c.Table.Name, nft.TableName) || c.Hooknum == nil || c.Table.Family == nftables.TableFamilyARP {
@@ -194,11 +191,11 @@ func (k *kernel) seenByOthers() (s seen) {
 		const inetIngress = 5 // NF_INET_INGRESS
 		switch family, hook := c.Table.Family, *c.Hooknum; {
 		case family == nftables.TableFamilyBridge || family == nftables.TableFamilyNetdev || hook == inetIngress:
-			s.frames = true
+			s.Frames = true
 		case hook == *nftables.ChainHookInput || hook == *nftables.ChainHookOutput:
-			s.local = s.local || c.Type != nftables.ChainTypeNAT
+			s.Local = s.Local || c.Type != nftables.ChainTypeNAT
 		default:
-			s.forwarded = true
+			s.Forwarded = true
 		}
 	}
 	return s

@@ -1,0 +1,135 @@
+// Package hostfw deals with the firewalls of other programs on the host: Docker's, ufw, firewalld and an
+// administrator's own. An accept in our tables cannot undo their drops.
+//
+//	forward.go, input.go  find chains that drop our packets, and name the fix
+//	trial.go              lets packets decide whether a corrected firewall passes them
+//	integrate.go          keeps rules of ours in their chains
+//	containers.go         keeps the unpublished ports of Docker's containers closed
+package hostfw
+
+import (
+	"log/slog"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"nodenet/api"
+	"nodenet/lb/nft"
+)
+
+// Options configure a Keeper. None of the functions is called with a lock that AddStatus takes.
+type Options struct {
+	Logger *slog.Logger
+	// Traffic returns what other firewalls have to let pass: our devices, and the networks with plain routes.
+	Traffic func() (devices []string, plain []netip.Prefix)
+	// Host describes the host for the containers on bridges of their runtimes. Nil: they get no rules.
+	Host func() (Host, error)
+	// Wake asks for a call of Check, see Due. It must not block.
+	Wake func()
+}
+
+// Devices are ours, as they are programmed.
+type Devices struct {
+	Bridges, Tunnels []string
+	IPv6             bool // a bridge has it
+}
+
+func (d Devices) all() []string { return slices.Concat(d.Tunnels, d.Bridges) }
+
+// Keeper keeps our rules in other firewalls, and knows which of them drop our packets. Check and Again belong to one
+// goroutine; the other methods are safe for concurrent use.
+type Keeper struct {
+	opt     Options
+	log     *slog.Logger
+	passing sync.Mutex  // held while rules in others' chains change
+	recheck atomic.Bool // something that Check depends on has changed outside nftables
+
+	mu        sync.Mutex
+	firewalls []string       // see Integrate
+	drops     []ForeignChain // see Check
+	dropsFix  string         // for the first of them
+	trial     trial          // of a corrected firewall
+	unguarded error          // why the rules for containers of runtimes are not in place
+}
+
+// New returns a Keeper that has not looked at the kernel yet.
+func New(o Options) *Keeper { return &Keeper{opt: o, log: o.Logger} }
+
+// Due reports, once, that something outside nftables has changed which needs a Check.
+func (b *Keeper) Due() bool { return b.recheck.Swap(false) }
+
+// Again returns after how long the next Check has news although nothing changes; 0: never.
+func (b *Keeper) Again() time.Duration {
+	if b.trial.began.IsZero() {
+		return 0
+	}
+	return trialEvery
+}
+
+// checkAgain asks for a Check.
+func (b *Keeper) checkAgain() {
+	b.recheck.Store(true)
+	b.opt.Wake()
+}
+
+// Check restores our rules and looks for chains that would drop our workloads' packets. The caller passes the same
+// Conn each time, because it owns the table of a trial.
+func (b *Keeper) Check(c *nft.Conn, d Devices) {
+	k := kernelOf(c)
+	b.keepContainerRules(k) // first: it limits what the passes let through
+	b.restorePasses(k)
+	drops, err := k.forwardDrops(d)
+	if err != nil {
+		b.log.Debug("other firewalls not looked at", "err", err)
+		return
+	}
+	was, fix := len(b.drops), ""
+	if len(drops) > 0 {
+		fix = drops[0].fix(b.passRules())
+	} else if was > 0 && len(b.Integrated()) == 0 && !b.passes(k, d) { // rules of our own have no conditions
+		return
+	}
+	b.endTrial(k)
+	b.mu.Lock()
+	b.drops, b.dropsFix = drops, fix
+	b.mu.Unlock()
+	switch {
+	case was == 0 && len(drops) > 0:
+		b.log.Error("another firewall drops forwarded "+packets(drops)+", those of workloads too", "chain",
+			drops[0].String(), "fix", fix)
+	case was > 0 && len(drops) == 0:
+		b.log.Info("no other firewall drops workloads' packets any more")
+	}
+}
+
+// AddStatus makes a status without an error red if containers are unguarded or our packets are dropped.
+func (b *Keeper) AddStatus(s *api.SubsystemStatus) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.unguarded != nil && s.Error == "" {
+		s.OK, s.Error = false, "unpublished ports of Docker's containers may be open: "+b.unguarded.Error()
+		s.Fix = "load the modules nft_compat and xt_conntrack, or run `iptables -P FORWARD DROP` and `nodectl firewall " +
+			"integrate docker`"
+	}
+	addForwardDrops(s, b.drops, b.dropsFix, b.trial)
+}
+
+// Cleanup deletes our rules in the chains of other firewalls, and returns them.
+func Cleanup(c *nft.Conn) (gone []string, _ error) {
+	k := kernelOf(c)
+	have, err := k.listPlaces()
+	if err != nil {
+		return nil, err
+	}
+	ops := planFirewalls(have, nil, nil)
+	if err := k.pass(ops); err != nil {
+		return nil, err
+	}
+	for _, o := range ops {
+		gone = append(gone, "nftables rule "+strings.TrimPrefix(o.String(), "delete rule "))
+	}
+	return gone, nil
+}
