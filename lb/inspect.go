@@ -23,7 +23,7 @@ func (b *LB) Inspect() (nft.Ruleset, error) {
 	if err != nil {
 		return nft.Ruleset{}, err
 	}
-	defer k.Close()
+	defer func() { _ = k.Close() }()
 	return inspect(k, want)
 }
 

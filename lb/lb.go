@@ -417,7 +417,7 @@ func Cleanup(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer k.Close()
+	defer func() { _ = k.Close() }()
 	gone, err := k.DeleteTables("inet", "bridge")
 	if err != nil {
 		return gone, err

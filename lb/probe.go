@@ -35,7 +35,7 @@ func probe() error {
 	if err != nil {
 		return err
 	}
-	defer k.Close()
+	defer func() { _ = k.Close() }()
 	t := Table{
 		Range: netip.MustParsePrefix("10.96.0.0/12"), Resolver: netip.MustParseAddr("10.96.0.10"),
 		Range6: netip.MustParsePrefix("fd00:10:96::/108"), Resolver6: netip.MustParseAddr("fd00:10:96::a"),

@@ -20,7 +20,7 @@ import (
 	"nodenet/lb/nft"
 )
 
-// Options configure a Keeper. None of the functions is called with a lock that AddStatus takes.
+// Options configure a Keeper.
 type Options struct {
 	Logger *slog.Logger
 	// Traffic returns what other firewalls have to let pass: our devices, and the networks with plain routes.

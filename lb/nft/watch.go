@@ -50,7 +50,7 @@ const (
 )
 
 // OpenWatch subscribes in the calling thread's network namespace. It needs
-// CAP_NET_ADMIN there. Nothing is received until read runs.
+// CAP_NET_ADMIN there. Nothing is received until Read runs.
 func OpenWatch(wake func()) (*Watch, error) {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_NETFILTER)
 	if err != nil {
@@ -113,7 +113,7 @@ func (w *Watch) commit(t Touch, ours, shaped bool) {
 	switch {
 	case w.newest == 0, later(t.gen, w.newest+1): // messages of those between are missing
 		w.since = t.gen - 1
-	case !later(t.gen, w.newest): // came late, see skip
+	case !later(t.gen, w.newest): // came late, see Skip
 		return
 	}
 	w.newest = t.gen
@@ -140,7 +140,7 @@ func (w *Watch) Lose() {
 	w.notify()
 }
 
-// Leave ends the subscription until join, and reports whether it did. Without
+// Leave ends the subscription until Join, and reports whether it did. Without
 // subscribers the kernel makes no messages. It makes one for each element, in a
 // buffer of a page that lives until the transaction is complete.
 func (w *Watch) Leave() bool {
@@ -148,7 +148,7 @@ func (w *Watch) Leave() bool {
 }
 
 // Join subscribes again. Transactions in between are unknown, except those that
-// skip names. After an error everything is unknown.
+// Skip names. After an error everything is unknown.
 func (w *Watch) Join() error { return w.member(unix.NETLINK_ADD_MEMBERSHIP) }
 
 func (w *Watch) member(option int) error {

@@ -32,8 +32,8 @@ func LocalCause(local func() overlay.Local) func(port uint16, from netip.Addr) (
 			looked = time.Now()
 		}
 		if _, ok := drops[port]; !ok {
-			drops[port], _ = hostfw.InputDrops([]hostfw.Port{{Proto: "udp",
-				Number: port}}) // without them, the cause is not known
+			// Without them, the cause is not known.
+			drops[port], _ = hostfw.InputDrops([]hostfw.Port{{Proto: "udp", Number: port}})
 		}
 		if len(drops[port]) == 0 {
 			return "", ""
