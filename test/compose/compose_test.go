@@ -70,6 +70,8 @@ func TestSystemCompose(t *testing.T) {
 	page.follow("Protect the database")
 	first.Run("docker compose exec db psql -U postgres -c \"create table orders as select 'kept' as what\"")
 
+	first.Until("nodectl explain shop-api-1")
+
 	page.act("Roll out a new version", lan.Servers)
 	page.wantAnswers("version 2 on", "version 1 on")
 	page.act("Scale", lan.Servers)
@@ -83,6 +85,11 @@ func TestSystemCompose(t *testing.T) {
 
 	page.follow("Prune")
 	s.Want(first.Run("docker compose exec db psql -U postgres -Atc 'select * from orders'"), `^kept$`)
+	first.Run("docker network ls | grep -E '[0-9a-f]{64}'; docker compose --profile db up -d --force-recreate")
+	first.Run("docker network create -d nodenet --ipam-driver nodenet --internal back")
+	first.Until("! docker network ls | grep -E '[0-9a-f]{64}'")
+	first.Run("docker run -d --init --network back -l nodenet.io/service=hidden:80 bb httpd -f")
+	first.Until("nodectl doctor | grep 'hidden.*internal network'")
 	for _, srv := range lan.Servers {
 		srv.Until("nodectl status")
 	}

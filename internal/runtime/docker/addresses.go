@@ -13,15 +13,16 @@ import (
 )
 
 // A container that starts again should have its address again: programs such as nginx resolve a name
-// once. Docker 29 says which container asks. Earlier versions do not, so the driver guesses:
+// once. Docker 29 says which container asks. Earlier versions do not. If only one container of the network is not
+// running, it is that one. Otherwise the driver guesses:
 //
 //   - The container that asks is among those that stopped last. Like Docker's bridge, it takes the
 //     lowest of their addresses.
 //   - If a container was made a moment ago, it is that one. It gets the address of a removed container,
 //     which it probably replaces, and leaves stopped containers theirs.
 //
-// Neither gets an address that was asked for with --ip, nor that of a removed container which still leads
-// to its service (state.Shadow).
+// A guess is never an address that was asked for with --ip, nor one that leads to a service (state.Shadow): after a
+// wrong guess, the clients of that service would reach another program.
 
 const (
 	stopTogether = 15 * time.Second // containers of one command end within it: Docker waits 10 s for each
@@ -121,7 +122,8 @@ func (as *addresses) take(name string, blocks []netip.Prefix, shadows map[netip.
 	var free []netip.Addr
 	var last time.Time
 	for a, h := range as.known {
-		if h.fixed || h.left.IsZero() || identified && h.name != "" && h.name != name || h.name == "" && shadows[a] ||
+		its := name != "" && h.name == name
+		if h.fixed || h.left.IsZero() || !its && (shadows[a] || identified && h.name != "") ||
 			!slices.ContainsFunc(blocks, func(b netip.Prefix) bool { return b.Contains(a) }) {
 			continue
 		}

@@ -125,6 +125,21 @@ func TestAddressAgain(t *testing.T) {
 	startNew("while the address of a removed backend leads to its service", "backup", 7)
 }
 
+// Backends of two services that start in another order do not get each other's addresses.
+func TestBackendsDoNotSwapAddresses(t *testing.T) {
+	n := newNode(t)
+	wiki, crm := &run{name: "wiki"}, &run{name: "crm"}
+	for i, c := range []*run{wiki, crm} {
+		n.gets("at first", c, 2+i)
+		n.env.Put(state.Put(state.Owner, state.KindShadow, "default/"+c.name+"/"+c.addr,
+			state.Shadow{Network: "pods", Addr: netip.MustParseAddr(c.addr)}))
+	}
+	n.stop(wiki, crm)
+	n.gets("Docker does not say which one asks", crm, 4)
+	wiki.named = true
+	n.gets("it says so", wiki, 2)
+}
+
 // A container without --ip keeps away from addresses that somebody has chosen.
 func TestChosenAddresses(t *testing.T) {
 	n := newNode(t)

@@ -27,7 +27,9 @@ func Cleanup(ctx context.Context, control string) (done []string, _ error) {
 	c := newClient(apiSocket(control))
 	var list []dockerNetwork
 	err := c.call(ctx, http.MethodGet, "/networks", nil, nil, &list)
-	list = slices.DeleteFunc(list, func(n dockerNetwork) bool { return n.Driver != Driver })
+	list = slices.DeleteFunc(list, func(n dockerNetwork) bool {
+		return n.Driver != Driver && n.Labels[placeholderLabel] == ""
+	})
 	if api.IsDown(err) || err == nil && len(list) == 0 {
 		return nil, nil
 	}

@@ -130,6 +130,7 @@ type dockerNetwork struct {
 	Name            string
 	Driver          string
 	EnableIPv6      bool
+	ConfigOnly      bool `json:",omitempty"`
 	IPAM            ipamConfig
 	Labels, Options map[string]string `json:",omitempty"`
 }

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"time"
 
 	"nodenet/api"
 	"nodenet/internal/state"
@@ -193,6 +194,9 @@ func (d *Docker) reserveAny(ctx context.Context, i spec.Interface, container str
 	for s := range state.Of[state.Shadow](sn, d.Self) {
 		shadows[s.Addr] = true
 	}
+	if container == "" {
+		container = d.onlyStopped(ctx, i.Network)
+	}
 	for {
 		former := d.addresses.take(container, blocks, shadows, d.Now())
 		got, err := d.reserve(ctx, i, former)
@@ -200,6 +204,25 @@ func (d *Docker) reserveAny(ctx context.Context, i spec.Interface, container str
 			return got, err
 		}
 	}
+}
+
+// listTime is how long a container's start may wait for Docker's list of containers.
+const listTime = 2 * time.Second
+
+// onlyStopped returns the name of the one container of a network that is not running; empty: there are none or several,
+// or Docker does not say. A Docker that is starting answers no requests.
+func (d *Docker) onlyStopped(ctx context.Context, network string) string {
+	if !d.following.Load() {
+		return ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, listTime)
+	defer cancel()
+	list, err := d.client.allContainers(ctx)
+	list = slices.DeleteFunc(list, func(c summary) bool { return !c.has(network) || !c.isStopped() && c.State != "restarting" })
+	if err != nil || len(list) != 1 {
+		return ""
+	}
+	return list[0].name()
 }
 
 // address6 returns the IPv6 address that belongs to the IPv4 address of a container.

@@ -89,6 +89,9 @@ func (d *Docker) applyNetworks(ctx context.Context, _ []spec.Network, _ reconcil
 		}
 	}
 	errs = append(errs, p.readContainers(ctx))
+	if errors.Join(errs...) == nil {
+		errs = append(errs, p.removePlaceholders(ctx))
+	}
 	p.reconnect(ctx)
 	d.addresses.forget(v)
 	err := errors.Join(errs...)

@@ -3,8 +3,10 @@ package docker
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 )
 
 // A stopped container has its networks by their IDs. A network that was removed from Docker, by a prune
@@ -25,7 +27,11 @@ func (p *pass) reconnect(ctx context.Context) {
 			if !c.isStopped() || now.Driver != Driver || n.NetworkID == "" || n.NetworkID == now.ID {
 				continue
 			}
-			switch err := p.connectAgain(ctx, c.ID, now); {
+			err := p.keepMode(ctx, &c, n.NetworkID)
+			if err == nil {
+				err = p.connectAgain(ctx, c.ID, now)
+			}
+			switch {
 			case err == nil:
 				p.Log.Info("connected a stopped container to its network again", "container", c.name(), "network", name)
 			case statusOf(err) != http.StatusNotFound:
@@ -34,6 +40,36 @@ func (p *pass) reconnect(ctx context.Context) {
 			}
 		}
 	}
+}
+
+// placeholderLabel marks the networks that keepMode makes.
+const placeholderLabel = "nodenet.io/placeholder"
+
+// keepMode lets a container start whose network mode is the ID of a network that is gone, as Compose sets it for
+// an external network. The mode cannot be changed, and Docker 26 looks it up at each start. It is content with
+// a network of that name. One that is only a configuration has no interface, and a prune leaves it.
+func (p *pass) keepMode(ctx context.Context, c *summary, id string) error {
+	if _, ok := p.have[id]; ok || c.HostConfig.NetworkMode != id {
+		return nil
+	}
+	n := dockerNetwork{Name: id, ConfigOnly: true, Labels: map[string]string{placeholderLabel: "true"}}
+	if err := p.client.call(ctx, http.MethodPost, "/networks/create", nil, n, nil); err != nil {
+		return err
+	}
+	p.have[id] = n
+	return nil
+}
+
+// removePlaceholders removes the networks of keepMode whose containers are gone.
+func (p *pass) removePlaceholders(ctx context.Context) error {
+	var errs []error
+	for name, n := range p.have {
+		needs := func(c summary) bool { return c.HostConfig.NetworkMode == name }
+		if n.Labels[placeholderLabel] != "" && !slices.ContainsFunc(p.all, needs) {
+			errs = append(errs, p.client.call(ctx, http.MethodDelete, "/networks/"+name, nil, nil, nil))
+		}
+	}
+	return errors.Join(errs...)
 }
 
 func (p *pass) connectAgain(ctx context.Context, id string, nw dockerNetwork) error {
