@@ -225,6 +225,15 @@ func longDead(name, is string, since spec.Time, now time.Time) (detail, fix stri
 // maxServices bounds the services that are tried.
 const maxServices = 50
 
+func (x *exam) isInternal(b state.BackendOf) bool {
+	e := x.view.WorkloadAt(b.Addr)
+	if e == nil {
+		return false
+	}
+	nw := x.view.Network(e.Network)
+	return nw != nil && nw.Internal
+}
+
 // checkVIPs connects to one TCP port of each service that should answer.
 func (x *exam) checkVIPs() (out []api.Check) {
 	seen := 0
@@ -242,6 +251,10 @@ func (x *exam) checkVIPs() (out []api.Check) {
 			return append(out, skip("services", "%d more not tried", x.view.NumServices()-seen+1))
 		}
 		name, a := fmt.Sprintf("service %s.%s", s.Name, s.Namespace), netip.AddrPortFrom(vip, s.Ports[i].Port)
+		if slices.ContainsFunc(s.Backends, x.isInternal) {
+			out = append(out, skip(name, "not tried: this server cannot connect to an internal network"))
+			continue
+		}
 		ctx, cancel := context.WithTimeout(x.ctx, spec.DefaultTimeout)
 		if err := (check.Probe{Probe: spec.Probe{Type: spec.CheckTCP}, Addr: a}).Run(ctx); err != nil {
 			out = append(out, fail(name, "see `nodectl service show`: does the workload listen on that port?",
