@@ -16,7 +16,7 @@
 // ways to choose a slot) is in its class, and the class leads to another chain.
 //
 // Table bridge nodenet lifts the replies of local backends into the IP stack
-// when the client sits on the same bridge; see README.md. Tables inet and bridge
+// when the client sits on the same bridge. Tables inet and bridge
 // nodenet-hold keep flows alive while somebody's flush of all rules is repaired.
 //
 // Package nft is the language of the rules, hostfw deals with other programs' firewalls, and loopback serves
