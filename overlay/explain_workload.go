@@ -74,8 +74,8 @@ func (o *Overlay) explainPort(k *netlinkKernel, a *spec.Attachment, i *spec.Inte
 	end := link.Link{Name: cmp.Or(i.HostIf, spec.HostIfName(id)), Network: i.Network, Kind: link.Veth{}, Master: i.Bridge,
 		Hairpin: true,
 		MAC:     hostMAC(id), Up: true}
-	if host.Name != spec.HostIfName(id) {
-		host.MAC = "" // it follows from a name of the interface that Docker has changed since
+	if end.Name != spec.HostIfName(id) {
+		end.MAC = "" // it follows from a name of the interface that Docker has changed since
 	}
 	o.opMu.Lock()
 	obs, err := k.Observe(&Plan{Links: []link.Link{end}})
