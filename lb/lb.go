@@ -371,7 +371,7 @@ func (b *LB) transact(before uint32, ops nft.Ops) error {
 	// The kernel counts a transaction before it sends the notices about it. So one
 	// that came between has been counted, though half of its notices may be missing.
 	if g, gerr := b.opt.Kernel.Generation(); err == nil && gerr == nil && g == before+1 {
-		b.watch.Skip(g)
+		b.watch.Ours(g)
 	} else {
 		b.watch.Lose()
 	}

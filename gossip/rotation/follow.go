@@ -48,9 +48,9 @@ func (k *Keeper) follow(ctx context.Context) {
 		if err != nil {
 			continue // it may be older than this, or just gone
 		}
-		switch q := lagging(k.Held().Keyring, a); {
-		case q.Op == "":
-		case q.Op == OpAdd:
+		switch q := lagging(k.Held().Keyring, a); q.Op {
+		case "":
+		case OpAdd:
 			if q.Order = k.Held().Order; !q.Order.Has(p.ID) {
 				continue
 			}

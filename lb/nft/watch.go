@@ -113,7 +113,7 @@ func (w *Watch) commit(t Touch, ours, shaped bool) {
 	switch {
 	case w.newest == 0, later(t.gen, w.newest+1): // messages of those between are missing
 		w.since = t.gen - 1
-	case !later(t.gen, w.newest): // came late, see Skip
+	case !later(t.gen, w.newest): // came late, see Ours
 		return
 	}
 	w.newest = t.gen
@@ -148,7 +148,7 @@ func (w *Watch) Leave() bool {
 }
 
 // Join subscribes again. Transactions in between are unknown, except those that
-// Skip names. After an error everything is unknown.
+// Ours names. After an error everything is unknown.
 func (w *Watch) Join() error { return w.member(unix.NETLINK_ADD_MEMBERSHIP) }
 
 func (w *Watch) member(option int) error {
@@ -165,9 +165,9 @@ func (w *Watch) member(option int) error {
 	return set
 }
 
-// Skip records that all transactions up to g for which no message came are our
+// Ours records that all transactions up to g for which no message came are our
 // own.
-func (w *Watch) Skip(g uint32) {
+func (w *Watch) Ours(g uint32) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.newest == 0 {

@@ -29,7 +29,7 @@ func TestWatchGaps(t *testing.T) {
 			w := newWatch(nil, func() {})
 			for _, s := range tt.told {
 				if s.skip {
-					w.Skip(s.gen)
+					w.Ours(s.gen)
 				} else {
 					w.commit(Touch{gen: s.gen}, s.ours, true)
 				}

@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	bolt "go.etcd.io/bbolt"
 
+	"nodenet/gossip/jointoken"
 	"nodenet/internal/state"
 	"nodenet/test/scenario"
 )
@@ -33,12 +34,14 @@ func TestNewerFormatIsLeftAlone(t *testing.T) {
 			return meta.Put([]byte("format"), []byte(nextFormat))
 		}), db.Close()))
 	}
+	token := jointoken.Token{Seeds: []string{"127.0.0.1:9"}, ClusterID: "other", CA: make([]byte, 32), ID: make([]byte, 8),
+		Code: make([]byte, 16)}
 	for _, c := range []struct {
 		name     string
 		mark     func(*testing.T, string)
 		commands []string
 	}{
-		{"directory", markDirectory, []string{"run", "init", "cleanup", "join nn1.x", "snapshot restore $dir/snapshot"}},
+		{"directory", markDirectory, []string{"run", "init", "cleanup", "join " + token.String(), "snapshot restore $dir/snapshot"}},
 		{"tables", markTables, []string{"run", "snapshot restore $dir/snapshot"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
