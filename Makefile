@@ -83,7 +83,7 @@ packages: build ## .deb, .rpm and tarballs for amd64 and arm64, in ./dist
 
 # The parts of the tests. Some compute and others wait: side by side they take little more than the processors need.
 TESTS := lint test-e2e test-properties test-others test-long
-SYSTEM_TESTS := test-vm test-old-kernel test-hosts
+SYSTEM_TESTS := test-vm test-hosts
 define side-by-side
 @rm -f bin/test-times
 @+$(MAKE) --no-print-directory -j$(1) -Oline $(2)
@@ -95,10 +95,10 @@ test: root go ## lint, unit tests, end to end; as root
 	$(call side-by-side,4,$(TESTS))
 
 test-systems: root go ## Debian under systemd, container runtimes, CNI suites, a virtual machine; as root
-	$(call side-by-side,3,$(SYSTEM_TESTS))
+	$(call side-by-side,2,$(SYSTEM_TESTS))
 
 test-all: root go ## test and test-systems side by side, as CI runs them; as root
-	$(call side-by-side,5,test-vm $(TESTS) $(filter-out test-vm,$(SYSTEM_TESTS)))
+	$(call side-by-side,4,test-vm $(TESTS) $(filter-out test-vm,$(SYSTEM_TESTS)))
 
 test-unit: test-others test-properties test-long ## unit tests, with the race detector and then with more cases; as root
 
@@ -125,13 +125,11 @@ test-e2e: root build build-race ## end to end, in network namespaces; as root
 test-hosts: root packages deps-systems
 	@echo '== other systems'; $(E2E) $(GOTEST) -p 2 -run '^TestSystem' $$(.ci/packages systems)
 
-# A virtual machine cannot use more than one processor, and takes longest. So it begins early and gets a whole one.
+# A virtual machine takes a whole processor (see test/scenario/boot), so one runs at a time, and they begin early.
 # The demonstration runs on the old kernel.
 test-vm: root build deps-systems
-	@echo '== virtual machines'; $(E2E) nice -n -5 $(GOTEST) -p 1 -run '^TestSystem' -skip '^TestSystemDemo$$' $$(.ci/packages vm)
-
-test-old-kernel: root build deps-systems
 	@echo '== a virtual machine with Linux 5.10'; $(E2E) NODENET_KERNEL=bullseye $(GOTEST) -run '^TestSystem(Demo|IPvlanL3)$$' ./test/vm
+	@echo '== virtual machines'; $(E2E) $(GOTEST) -p 1 -run '^TestSystem' -skip '^TestSystemDemo$$' $$(.ci/packages vm)
 
 test-cni: root build deps-systems ## the reference CNI plugins' own test suites, with nodectl in their place; as root
 	@$(E2E) NODENET_E2E=1 go test -v -vet=off -count=1 -timeout 60m ./test/cnisuites
