@@ -14,7 +14,7 @@ import (
 // returns its port.
 func conformant(t *testing.T) int {
 	t.Helper()
-	zone, err := filepath.Abs("file/testdata/db.example")
+	zone, err := filepath.Abs("plugin/file/testdata/db.example")
 	if err != nil {
 		t.Fatal(err)
 	}
