@@ -120,7 +120,7 @@ const (
 )
 
 // TestGolden compares results, in every version, with files. To make them
-// anew: UPDATE_GOLDEN=1 go test ./cni, then read the difference.
+// anew: UPDATE_GOLDEN=1 go test ./internal/runtime/cni, then read the difference.
 func TestGolden(t *testing.T) {
 	prev := `"prevResult": {"interfaces": [{"name": "up0"}], "ips": [{"address": "192.0.2.9/24", "interface": 0}], "dns": {}}`
 	tests := []struct {
