@@ -269,6 +269,9 @@ func split(line string) ([]string, error) {
 // Show puts what a background command has written so far on the page, as a
 // shell does that has it in the same window, and returns it.
 func (s *Scenario) Show(p *Process) string {
+	if strings.Contains(p.Output(), " captured\n") {
+		<-p.done // tcpdump is ending, and has two more lines to write
+	}
 	out := p.Output()
 	s.page.command(p.where, "fg", p.Cmdline+"\n"+out)
 	return out

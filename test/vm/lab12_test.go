@@ -10,6 +10,9 @@ import (
 func TestSystemLab12(t *testing.T) {
 	s := scenario.New(t)
 	s.Page("docs/labs/12-vlan-separation.md", "Lab 12: VLANs for workloads")
+	// What a bridge has learned depends on which links have sent a packet of their own by then.
+	s.Varies("nodectl links", ` (?:green|red|blue|firewalls)\b.*$`)
+	s.Varies("nodectl fdb", `(?s).+`)
 	s.Say(`
 		Two networks share one cable between two machines: the frames of green have the tag 100 there, those of red 200. The workloads know
 		nothing of this. They get and send frames without a tag, and reach those of their own VLAN alone.`)

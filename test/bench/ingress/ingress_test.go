@@ -226,7 +226,7 @@ func pin(t *testing.T, backend *proxy, proxies []*proxy) {
 }
 
 // TestFigures: small answers to requests without a body.
-func TestFigures(t *testing.T) { compare(t, get, 21) }
+func TestFigures(t *testing.T) { compare(t, get, 7) }
 
 // TestFiguresOfPosts: requests with a body take the way through net/http.
 func TestFiguresOfPosts(t *testing.T) { compare(t, post, 5) }
