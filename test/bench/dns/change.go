@@ -55,7 +55,8 @@ func (b *bench) changes(n int) (took []float64, err error) {
 	_, err = store.Write(ctx, func(*state.Snapshot) ([]state.Op, error) {
 		ops := []state.Op{
 			state.Put(state.Owner, state.KindNode, "self", state.Node{Name: "bench", Advertise: ip(1)}),
-			state.Put(state.Owner, state.KindNetwork, "pods", spec.Network{Name: "pods", Prefix: netip.MustParsePrefix("10.0.0.0/8")}),
+			state.Put(state.Owner, state.KindNetwork, "pods", spec.Network{Name: "pods", Prefix: netip.MustParsePrefix("10.0.0.0/8"),
+				Block: 24, Overlay: spec.OverlayVXLAN, TunnelID: 1}),
 		}
 		for i := range n {
 			ops = append(ops, endpoint(i, ip(i)))
