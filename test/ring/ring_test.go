@@ -49,7 +49,7 @@ func TestForget(t *testing.T) {
 	s.Until("node2", "nodectl peers", `^node3 +dead`)
 	s.Netns("w1")
 	out = s.Run("node1", "nodectl node forget node3 --quarantine 30s")
-	s.Want(out, `^agreed +node1, node2: 2 of 3 nodes`, `pods 10\.`, `unused +for [1-3]\ds`)
+	s.Want(out, `^agreed +node1, node2: 2 of 3 nodes`, `pods 10\.`, `unused +for (2[89]|30)s`)
 	t.Log(out)
 	s.Want(s.Run("node1", "nodectl ipam"), `node1 +alive +\d500000 .*in quarantine for`)
 	s.Want(s.Run("node1", "nodectl ipam explain "+w3.Addr), `taken over from node3 \(forgotten\)`, `nobody can have it before`)
