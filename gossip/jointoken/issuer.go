@@ -26,8 +26,8 @@ const (
 	maxTTL    = 30 * 24 * time.Hour
 )
 
-// Issued is a token as its issuer remembers it. What became of it is in the tables, where a
-// backup of this node's disk that is restored cannot undo it.
+// Issued is the issuer's copy of a token. Its uses and its revocation are in the tables, so that restoring
+// a backup of this node's disk cannot undo them.
 type Issued struct {
 	ID      []byte `json:"id"`
 	Key     []byte `json:"key"`

@@ -39,13 +39,13 @@ var masks = []mask{
 	varies(`# fg$`, `\.(\d+) > [\d.]+\.4789: VXLAN`),
 	varies(`\bdig `, `, id: (\d+)`),
 
-	// What depends on the moment.
+	// Values that change over time.
 	varies(`\bip neigh`, ` (REACHABLE|DELAY|PROBE|STALE)$`),
 	varies(`# fg$`, `^(\d+ packets?) received by filter`),
 	varies(`nodectl service show`, ` (?:yes|no) (\d+)`), // open connections
 	varies(`nodectl status`, `revision (\d+), applied (\d+)|(\d+) q/s`),
 
-	// What depends on the machine: some kernels make tunnel devices in each namespace, which take the first indexes.
+	// Values that depend on the machine: some kernels make tunnel devices in each namespace, which take the first indexes.
 	varies(anyCommand, `@if(\d+)`),
 	varies(`\bip link show`, `^(\d+): `),
 	varies(`udhcpc`, `started, v(\S+)`),

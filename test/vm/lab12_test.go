@@ -10,7 +10,7 @@ import (
 func TestSystemLab12(t *testing.T) {
 	s := scenario.New(t)
 	s.Page("docs/labs/12-vlan-separation.md", "Lab 12: VLANs for workloads")
-	// What a bridge has learned depends on which links have sent a packet of their own by then.
+	// Learned MACs vary, because links send packets of their own at random times.
 	s.Varies("nodectl links", ` (?:green|red|blue|firewalls)\b.*$`)
 	s.Varies("nodectl fdb", `(?s).+`)
 	s.Say(`

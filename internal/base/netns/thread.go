@@ -36,8 +36,8 @@ func Alone(fn func() error) error {
 	})
 }
 
-// In runs fn on a thread that is in the network namespace at path. What fn opens, such as a
-// socket, stays there.
+// In runs fn on a thread that is in the network namespace at path. Sockets that fn opens
+// stay in that namespace.
 func In(path string, fn func() error) error {
 	return OnThread(func() error {
 		if err := enterPath(path); err != nil {

@@ -46,8 +46,8 @@ func (p *pass) reconnect(ctx context.Context) {
 const placeholderLabel = "nodenet.io/placeholder"
 
 // keepMode lets a container start whose network mode is the ID of a network that is gone, as Compose sets it for
-// an external network. The mode cannot be changed, and Docker 26 looks it up at each start. It is content with
-// a network of that name. One that is only a configuration has no interface, and a prune leaves it.
+// an external network. The mode cannot be changed, and Docker 26 looks it up at each start. That lookup also
+// accepts a network with the ID as its name. A config-only network has no interface, and survives a prune.
 func (p *pass) keepMode(ctx context.Context, c *summary, id string) error {
 	if _, ok := p.have[id]; ok || c.HostConfig.NetworkMode != id {
 		return nil

@@ -103,8 +103,8 @@ func isService(label string) bool {
 }
 
 // services are the labels of an allocation's services, and its ports by name. own says that it
-// has an address of its own, and not that of its server. What is wrong with one service does
-// not concern the others.
+// has an address of its own, and not that of its server. An error in one service does
+// not affect the others.
 func (a *allocation) services(regs []registration, own bool) (labels map[string]string, ports []spec.Port, _ error) {
 	labels = map[string]string{}
 	var errs []error

@@ -132,7 +132,7 @@ func (n *Nomad) hasServices() bool {
 	})
 }
 
-// reset notes which node of Nomad this one is; empty: none. What was wrong before is forgotten.
+// reset records this node's ID in Nomad (empty: none), and clears earlier errors.
 func (n *Nomad) reset(node string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
