@@ -34,12 +34,16 @@ import (
 // until a name is answered, a route is there and a VIP accepts a connection,
 // and says how long after began each was first seen.
 func firstServed(ctx context.Context, netnsPath string, began time.Time) (map[string]time.Duration, error) {
-	ctx, cancel := context.WithTimeout(ctx, soon)
+	// The large boot computes for five seconds under the race detector, and may get a tenth of a processor.
+	const limit = 5 * soon
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
+	// A machine that boots slowly also answers slowly, so a probe waits longer as time passes.
+	patience := func() time.Duration { return max(20*time.Millisecond, time.Since(began)/20) }
 	probes := map[string]func() bool{
 		"name": func() bool {
 			m := new(wire.Msg).SetQuestion("e2-7.default.pod.cluster.local.", wire.TypeA)
-			c := wire.Client{Timeout: 20 * time.Millisecond}
+			c := wire.Client{Timeout: patience()}
 			r, _, err := c.ExchangeContext(ctx, m, "10.96.0.10:53")
 			return err == nil && len(r.Answer) == 1
 		},
@@ -49,7 +53,7 @@ func firstServed(ctx context.Context, netnsPath string, began time.Time) (map[st
 			return err == nil && len(routes) == 1
 		},
 		"VIP": func() bool {
-			c, err := net.DialTimeout("tcp", "10.96.9.9:80", 20*time.Millisecond)
+			c, err := net.DialTimeout("tcp", "10.96.9.9:80", patience())
 			if err == nil {
 				c.Close()
 			}
@@ -78,7 +82,7 @@ func firstServed(ctx context.Context, netnsPath string, began time.Time) (map[st
 					return nil
 				}
 			}
-			return fmt.Errorf("%s: not served within %s", what, soon)
+			return fmt.Errorf("%s: not served within %s", what, limit)
 		})
 	}
 	return took, g.Wait()
