@@ -48,6 +48,10 @@ type Config struct {
 	Policies     []spec.Policy       `json:"policies,omitempty"`
 	Ingress      []spec.IngressRoute `json:"ingress,omitempty"`
 	Servers      []Server            `json:"servers,omitempty"` // DNS server blocks in file order; never empty
+
+	// Notices are mistakes that an earlier release started with, each as "file:line: block: mistake, remedy".
+	// The daemon starts and shows them in its status; `nodectl check --strict` refuses them.
+	Notices []string `json:"notices,omitempty"`
 }
 
 // Node is the node block.

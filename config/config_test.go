@@ -37,6 +37,7 @@ func testEnv() Env {
 // same compares configurations wherever they are written.
 var same = cmp.Options{
 	cmpopts.IgnoreTypes(Pos{}),
+	cmpopts.IgnoreFields(Config{}, "Notices"),
 	cmpopts.IgnoreFields(Config{}, "File"),
 	cmpopts.EquateEmpty(),
 	cmp.Comparer(func(a, b netip.Addr) bool { return a == b }),

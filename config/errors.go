@@ -56,13 +56,18 @@ func (f *faults) file(name string) {
 	}
 }
 
-// join returns everything collected, or nil.
-func (f *faults) join() error {
+// sorted returns everything collected, in the order of the files.
+func (f *faults) sorted() []*Error {
 	slices.SortStableFunc(f.list, func(a, b *Error) int {
 		return cmp.Or(slices.Index(f.files, a.Pos.File)-slices.Index(f.files, b.Pos.File), a.Pos.Line-b.Pos.Line)
 	})
+	return f.list
+}
+
+// join returns everything collected, or nil.
+func (f *faults) join() error {
 	errs := make([]error, len(f.list))
-	for i, e := range f.list {
+	for i, e := range f.sorted() {
 		errs[i] = e
 	}
 	return errors.Join(errs...)

@@ -29,7 +29,7 @@ func Parse(file string, r io.Reader, env Env) (*Config, error) {
 }
 
 // ParsePolicies reads a file that has policy blocks and nothing else. Its
-// errors are those of Parse.
+// errors are those of Parse, and what Parse takes with a notice.
 func ParsePolicies(file string, r io.Reader, env Env) ([]spec.Policy, error) {
 	p := newParser(file, env)
 	blocks, err := p.blocks(r)
@@ -43,7 +43,7 @@ func ParsePolicies(file string, r io.Reader, env Env) ([]spec.Policy, error) {
 		}
 		p.block(b)
 	}
-	if err := p.faults.join(); err != nil {
+	if err := errors.Join(p.faults.join(), p.notices.join()); err != nil {
 		return nil, err
 	}
 	return p.cfg.Policies, nil
@@ -69,7 +69,9 @@ func Load(path string, env Env) (*Config, error) {
 type parser struct {
 	env    Env
 	faults faults
-	cfg    Config
+	// notices are mistakes that must not keep a node from starting; see Config.Notices.
+	notices faults
+	cfg     Config
 	// By title of the block, and of the directive after it. Of a directive that may be
 	// repeated only the lines that could be read count, as in the Config.
 	lines map[string][]Pos
@@ -105,6 +107,9 @@ func (p *parser) finish() (*Config, error) {
 	}
 	if err != nil {
 		return nil, err
+	}
+	for _, n := range p.notices.sorted() {
+		p.cfg.Notices = append(p.cfg.Notices, n.Error())
 	}
 	return &p.cfg, nil
 }

@@ -7,6 +7,8 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -76,7 +78,7 @@ func (c *cli) notices(list []string) {
 }
 
 func (c *cli) checkCmd() *cobra.Command {
-	var full bool
+	var full, strict bool
 	cmd := &cobra.Command{
 		Use:   "check [FILE]",
 		Short: "Check a Nodefile and report all mistakes at once",
@@ -86,9 +88,15 @@ func (c *cli) checkCmd() *cobra.Command {
 				file = args[0]
 			}
 			cfg, notices, err := node.Check(file)
+			if strict && err == nil {
+				notices = slices.DeleteFunc(notices, func(n string) bool { return slices.Contains(cfg.Notices, n) })
+			}
 			c.notices(notices)
 			if err != nil {
 				return fmt.Errorf("%s is not valid:\n%w", file, err)
+			}
+			if strict && len(cfg.Notices) > 0 {
+				return fmt.Errorf("%s is not valid with --strict:\n%s", file, strings.Join(cfg.Notices, "\n"))
 			}
 			if full && c.output != "json" {
 				_, err = fmt.Fprint(c.out, cfg)
@@ -102,6 +110,7 @@ func (c *cli) checkCmd() *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVar(&full, "print", false, "print the configuration with every default filled in")
+	cmd.Flags().BoolVar(&strict, "strict", false, "also refuse the mistakes that the daemon starts with")
 	return cmd
 }
 

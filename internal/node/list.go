@@ -71,6 +71,7 @@ func (n *Node) list() []part {
 		{name: "state", status: n.horizonStatus},
 		{name: "state", status: n.saveStatus},
 		{name: "sync", run: n.sync.run},
+		{name: "nodefile", status: n.declarer.Status},
 		{name: "declare", run: n.declarer.Run},
 		{name: "networks", run: n.networks.Run, handlers: n.networks.Handlers},
 		{name: "space", run: n.space.Run, handlers: n.space.Handlers},

@@ -48,13 +48,13 @@ func loadConfig(o Options) (*config.Config, error) {
 }
 
 // Check validates a Nodefile as the daemon would, without starting anything.
-// The notices are remarks, not errors.
+// The notices are no errors: those of the Config, and remarks.
 func Check(file string) (*config.Config, []string, error) {
 	cfg, err := loadConfig(Options{ConfigFile: file})
 	if err != nil {
 		return nil, nil, err
 	}
-	return cfg, slices.Concat(cfg.Notes(), dns.Notices(cfg.Servers), hostNotices(cfg)), nil
+	return cfg, slices.Concat(cfg.Notices, cfg.Notes(), dns.Notices(cfg.Servers), hostNotices(cfg)), nil
 }
 
 // openCluster loads the node's cluster. Without a saved one, a node with a join list

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/signal"
 	"reflect"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -48,11 +49,15 @@ type Ports interface {
 // Declarer keeps the node's own records equal to its Nodefile.
 type Declarer struct {
 	Options
-	newest *config.Config // as declared last; Run's own
+	newest atomic.Pointer[config.Config] // as declared last
 }
 
 // New returns a Declarer.
-func New(o Options) *Declarer { return &Declarer{Options: o, newest: o.Config} }
+func New(o Options) *Declarer {
+	d := &Declarer{Options: o}
+	d.newest.Store(o.Config)
+	return d
+}
 
 // Run writes the records once a peer has synced (so that our epoch is above all that
 // the cluster has of this node) or the wait is over, and again at each SIGHUP.
@@ -61,6 +66,7 @@ func (d *Declarer) Run(ctx context.Context) error {
 	signal.Notify(hup, unix.SIGHUP)
 	defer signal.Stop(hup)
 
+	d.logNotices(d.Config)
 	if !d.await(ctx) || !d.first(ctx) {
 		return nil
 	}
@@ -73,7 +79,7 @@ func (d *Declarer) Run(ctx context.Context) error {
 		case <-hup:
 			d.reload(ctx)
 		case <-d.Ports.Again():
-			if err := d.Declare(ctx, d.newest); err != nil && ctx.Err() == nil {
+			if err := d.Declare(ctx, d.newest.Load()); err != nil && ctx.Err() == nil {
 				d.Log.Error("published ports of the Nodefile not declared", "err", err)
 			}
 		case <-ctx.Done():
@@ -150,6 +156,7 @@ func (d *Declarer) reload(ctx context.Context) {
 		d.Log.Error("Nodefile not reloaded", "err", err)
 		return
 	}
+	d.logNotices(cfg)
 	d.Log.Info("Nodefile reloaded", "file", cfg.File)
 }
 
@@ -166,7 +173,7 @@ func (d *Declarer) Declare(ctx context.Context, cfg *config.Config) error {
 		return ops, nil
 	})
 	if err == nil {
-		d.newest = cfg
+		d.newest.Store(cfg)
 		note()
 	}
 	return err
