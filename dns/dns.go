@@ -122,7 +122,10 @@ type Server struct {
 }
 
 // problem is an error that lasts, with what to do about it.
-type problem struct{ err, fix string }
+type problem struct {
+	err, fix string
+	notice   bool // see plugin.Notice
+}
 
 // problemKey is what a problem is about.
 type problemKey struct {
@@ -237,16 +240,19 @@ func (s *Server) note(what string, err error, fix string) { s.noteOf(nil, what, 
 // noteOf is note for a problem that ends with a server block.
 func (s *Server) noteOf(b *block, what string, err error, fix string) {
 	key := problemKey{b, what}
+	_, notice := err.(plugin.Notice)
 	s.mu.Lock()
 	old, had := s.problems[key]
 	if err == nil {
 		delete(s.problems, key)
 	} else if b == nil || !b.ended {
-		s.problems[key] = problem{err: what + ": " + err.Error(), fix: fix}
+		s.problems[key] = problem{err: what + ": " + err.Error(), fix: fix, notice: notice}
 	}
 	now := s.problems[key]
 	s.mu.Unlock()
 	switch {
+	case notice && old.err != now.err:
+		s.log.Warn("dns notice", "what", what, "notice", err)
 	case err != nil && old.err != now.err:
 		s.log.Error("dns problem", "what", what, "err", err, "fix", fix)
 	case err == nil && had:

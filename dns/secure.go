@@ -2,6 +2,7 @@ package dns
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/tls"
 	"encoding/base64"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	wire "github.com/miekg/dns"
 
 	"nodenet/dns/plugin"
+	"nodenet/internal/base/usertext/pemfile"
 )
 
 // tlsFiles are the arguments of `tls`.
@@ -71,11 +73,12 @@ func (f *tlsFiles) config(note func(what string, err error, fix string)) (*tls.C
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return c.get() },
 	}
 	if f.ca != "" {
-		pool, err := plugin.LoadCAs(f.ca)
+		pool, err := pemfile.LoadPool(f.ca)
 		if err != nil {
-			return nil, err
+			return nil, fmt.Errorf("load CA certificates: %w", err)
 		}
-		cfg.ClientCAs = pool
+		note("CA certificates "+f.ca, plugin.AsNotice(pool.Skipped), "")
+		cfg.ClientCAs = pool.CertPool
 	}
 	return cfg, nil
 }
@@ -97,13 +100,14 @@ func (c *certificateFile) get() (*tls.Certificate, error) {
 	if c.cert != nil && now == c.stamps {
 		return c.cert, nil
 	}
-	pair, err := tls.LoadX509KeyPair(c.files.cert, c.files.key)
+	pair, err := pemfile.LoadPair(c.files.cert, c.files.key)
 	if err != nil && c.cert == nil {
 		return nil, err
 	}
-	c.note("certificate "+c.files.cert, err, "correct the certificate or its key; until then the old ones are used")
+	c.note("certificate "+c.files.cert, cmp.Or(err, plugin.AsNotice(pair.Skipped)),
+		"correct the certificate or its key; until then the old ones are used")
 	if err == nil {
-		c.cert = &pair
+		c.cert = &pair.Certificate
 	}
 	c.stamps = now
 	return c.cert, nil

@@ -45,12 +45,16 @@ func (s *Server) Status() Status {
 	}
 	s.mu.Lock()
 	st.Listening, st.QPS = s.listening, s.rate
-	var errs, fixes []string
+	var errs, fixes, notices []string
 	if st.Error != "" {
 		errs = append(errs, st.Error)
 	}
 	for _, p := range s.problems {
-		errs, fixes = append(errs, p.err), append(fixes, p.fix)
+		if p.notice {
+			notices = append(notices, p.err)
+		} else {
+			errs, fixes = append(errs, p.err), append(fixes, p.fix)
+		}
 	}
 	s.mu.Unlock()
 	slices.Sort(errs)
@@ -58,7 +62,8 @@ func (s *Server) Status() Status {
 	errs, fixes = slices.Compact(errs), slices.Compact(fixes) // blocks may share a file
 	st.Error, st.Fix = strings.Join(errs, "; "), strings.Join(fixes, "; ")
 	st.OK = s.running.Load() && len(errs) == 0
-	st.Detail = st.line()
+	slices.Sort(notices)
+	st.Detail = strings.Join(append([]string{st.line()}, slices.Compact(notices)...), "; ")
 	return st
 }
 

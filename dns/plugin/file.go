@@ -1,10 +1,9 @@
 package plugin
 
 import (
+	"cmp"
 	"context"
-	"crypto/x509"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"strings"
@@ -13,6 +12,8 @@ import (
 	"syscall"
 	"time"
 	"weak"
+
+	"nodenet/internal/base/usertext"
 )
 
 // File is a file whose content a directive uses as a T. It is read in the
@@ -21,10 +22,13 @@ import (
 // exported fields before Attach.
 type File[T any] struct {
 	Path  string
+	Kind  usertext.Kind
 	Every time.Duration // between two looks at the file; 0: it is read once
 	// Parse makes the content, which is immutable from then on. It may keep and
 	// change the text.
 	Parse func(text []byte) (*T, error)
+	// Skipped returns what Parse left out of a content or has doubts about, or nil. It may be nil itself.
+	Skipped func(*T) error
 	// Variant distinguishes directives that parse the same file into the same type in
 	// different ways.
 	Variant string
@@ -109,15 +113,16 @@ func (f *File[T]) Refresh() {
 	if stamp == f.stamp && stamp != (Stamp{}) {
 		return
 	}
-	now, err := load(f, stamp)
+	now, notice, err := load(f, stamp)
 	if f.Optional && f.Now() == nil && errors.Is(err, fs.ErrNotExist) {
 		return
 	}
-	f.note(err)
 	if err != nil {
+		f.note(err)
 		f.stamp = Stamp{} // an error may end without a change of the file
 		return
 	}
+	f.note(AsNotice(notice))
 	f.stamp = stamp
 	if old := f.content.Swap(now); f.Changed != nil {
 		f.Changed(old, now)
@@ -143,27 +148,43 @@ type parsed[T any] struct {
 	sync.Mutex // held while the file is read: others wait for the result
 	stamp      Stamp
 	content    weak.Pointer[T]
+	notice     error
 	err        error
 }
 
-func load[T any](f *File[T], stamp Stamp) (*T, error) {
+func load[T any](f *File[T], stamp Stamp) (content *T, notice, err error) {
 	v, _ := f.env.Files.known.LoadOrStore(fileKey[T]{f.Path, f.Variant}, new(parsed[T]))
 	p := v.(*parsed[T])
 	p.Lock()
 	defer p.Unlock()
 	if stamp == p.stamp && stamp != (Stamp{}) {
 		if c := p.content.Value(); c != nil || p.err != nil {
-			return c, p.err
+			return c, p.notice, p.err
 		}
 	}
 	p.stamp, p.err = Stamp{}, nil
-	text, err := os.ReadFile(f.Path)
+	data, err := f.Kind.RawFile(f.Path)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	c, err := f.Parse(text)
-	p.stamp, p.content, p.err = stamp, weak.Make(c), err
-	return c, err
+	content, notice, err = f.decode(data)
+	p.stamp, p.content, p.notice, p.err = stamp, weak.Make(content), notice, err
+	return content, notice, err
+}
+
+// decode makes the content of the file's bytes. The notice is about lines that are skipped or in doubt.
+func (f *File[T]) decode(data []byte) (content *T, notice, err error) {
+	text, err := f.Kind.Decode(data)
+	if err != nil {
+		return nil, nil, err
+	}
+	if content, err = f.Parse(text.Bytes); err != nil {
+		return nil, nil, text.Flaws.Explain(err)
+	}
+	if f.Skipped != nil {
+		notice = f.Skipped(content)
+	}
+	return content, cmp.Or(notice, text.Flaws.Err()), nil
 }
 
 // Stamp tells one content of a file from another. The zero value is that of a
@@ -186,17 +207,4 @@ func StampOf(file string) Stamp {
 		s.inode, s.change = sys.Ino, sys.Ctim
 	}
 	return s
-}
-
-// LoadCAs reads certificates in PEM.
-func LoadCAs(file string) (*x509.CertPool, error) {
-	text, err := os.ReadFile(file)
-	if err != nil {
-		return nil, fmt.Errorf("load CA certificates: %w", err)
-	}
-	pool := x509.NewCertPool()
-	if !pool.AppendCertsFromPEM(text) {
-		return nil, fmt.Errorf("load CA certificates: %s has none in PEM", file)
-	}
-	return pool, nil
 }

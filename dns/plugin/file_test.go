@@ -8,6 +8,7 @@ import (
 
 	"nodenet/dns/plugin"
 	"nodenet/dns/plugin/plugintest"
+	"nodenet/internal/base/usertext"
 )
 
 // TestFileShared: directives of one server share what is read, whoever notices a
@@ -22,7 +23,7 @@ func TestFileShared(t *testing.T) {
 	)
 	env := plugin.Env{Note: func(_ string, err error, _ string) { problem.Store(&err) }}.Filled()
 	for i := range files {
-		files[i] = &plugin.File[string]{Path: path, Parse: func(text []byte) (*string, error) {
+		files[i] = &plugin.File[string]{Path: path, Kind: usertext.Hosts, Parse: func(text []byte) (*string, error) {
 			parsed.Add(1)
 			if s := string(text); s != "faulty" {
 				return &s, nil
@@ -66,7 +67,7 @@ func TestFileSlow(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "file")
 	plugintest.Write(t, path, "text")
 	release := make(chan struct{})
-	f := &plugin.File[string]{Path: path, Parse: func(text []byte) (*string, error) {
+	f := &plugin.File[string]{Path: path, Kind: usertext.Hosts, Parse: func(text []byte) (*string, error) {
 		<-release
 		s := string(text)
 		return &s, nil
@@ -90,7 +91,7 @@ func TestFileOptional(t *testing.T) {
 			t.Errorf("reported: %v", err)
 		}
 	}}.Filled()
-	f := &plugin.File[string]{Path: path, Optional: true,
+	f := &plugin.File[string]{Path: path, Kind: usertext.Hosts, Optional: true,
 		Parse: func(text []byte) (*string, error) { s := string(text); return &s, nil }}
 	f.Attach(env)
 	if got := f.Wait(t.Context()); got != nil {

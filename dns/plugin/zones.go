@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	wire "github.com/miekg/dns"
+
+	"nodenet/spec/word"
 )
 
 // Zones is a set of zones, lower-case and fully qualified.
@@ -26,14 +28,20 @@ func (z Zones) Match(name string) string {
 // the escapes that a received name has. People also write "My\032Printer" for "my\ printer".
 func Canonical(name string) string {
 	if strings.Contains(name, `\`) {
-		var b [256]byte
-		if n, err := wire.PackDomainName(wire.Fqdn(name), b[:], 0, nil, false); err == nil {
-			if s, _, err := wire.UnpackDomainName(b[:n], 0); err == nil {
-				name = s
-			}
-		}
+		name = Escaped(name)
 	}
 	return wire.CanonicalName(name)
+}
+
+// Escaped returns a name with the escapes that it has when it is received.
+func Escaped(name string) string {
+	var b [256]byte
+	if n, err := wire.PackDomainName(wire.Fqdn(name), b[:], 0, nil, false); err == nil {
+		if s, _, err := wire.UnpackDomainName(b[:n], 0); err == nil {
+			return s
+		}
+	}
+	return name
 }
 
 // InZone reports whether a name is a zone's or below it. Both are lower-case
@@ -71,16 +79,17 @@ func ParseZone(s string) (Zones, error) {
 	if p, err := netip.ParsePrefix(s); err == nil {
 		return ReverseZones(p.Masked()), nil
 	}
-	z := wire.CanonicalName(s)
+	name, err := word.Punycode(s)
+	if err != nil {
+		return nil, err
+	}
+	z := wire.CanonicalName(name)
 	odd := ":/ \\"
 	if IsReverse(z) {
 		odd = ": \\" // 0/25.2.0.192.in-addr.arpa, RFC 2317
 	}
 	if _, ok := wire.IsDomainName(z); !ok || strings.ContainsAny(s, odd) {
 		return nil, fmt.Errorf("%s: not a zone, write a domain name or a prefix", s)
-	}
-	if strings.ContainsFunc(s, func(r rune) bool { return r > 0x7F }) {
-		return nil, fmt.Errorf("%s: not ASCII, write the zone in punycode (xn--…)", s)
 	}
 	return Zones{z}, nil
 }

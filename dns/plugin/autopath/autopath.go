@@ -3,7 +3,6 @@
 package autopath
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"strings"
@@ -13,6 +12,7 @@ import (
 
 	"nodenet/config"
 	"nodenet/dns/plugin"
+	"nodenet/internal/base/usertext"
 )
 
 // autopath is one directive. Its answers are put together of answers that the
@@ -20,14 +20,15 @@ import (
 // one client's path.
 type autopath struct {
 	zones    plugin.Zones
-	file     plugin.File[[]string] // search path of all clients; without a path: ask
-	ask      string                // the plugin that has the client's path
+	file     plugin.File[plugin.ResolvConf] // search path of all clients; without a path: ask
+	ask      string                         // the plugin that has the client's path
 	searcher plugin.Searcher
 }
 
 // Parse reads `autopath [ZONE...] RESOLV-CONF|@PLUGIN`.
 func Parse(s *plugin.Setup, d config.Directive) plugin.Plugin {
-	a := &autopath{file: plugin.File[[]string]{Every: 5 * time.Second, Parse: parseSearch}}
+	a := &autopath{file: plugin.File[plugin.ResolvConf]{Kind: usertext.ResolvConf, Every: 5 * time.Second,
+		Parse: parseSearch, Skipped: func(c *plugin.ResolvConf) error { return c.Skipped.Skipped() }}}
 	s.Read(d, plugin.Args("autopath [ZONE...] RESOLV-CONF|@cluster", func(args []string) (err error) {
 		last := len(args) - 1
 		name, ok := strings.CutPrefix(args[last], "@")
@@ -72,19 +73,9 @@ func (a *autopath) Run(ctx context.Context) {
 	}
 }
 
-// parseSearch reads the search path of a resolv.conf(5).
-func parseSearch(text []byte) (*[]string, error) {
-	c, err := wire.ClientConfigFromReader(bytes.NewReader(text))
-	if err != nil {
-		return nil, err
-	}
-	var search []string
-	for _, s := range c.Search {
-		if n := wire.CanonicalName(s); n != "." {
-			search = append(search, n)
-		}
-	}
-	return &search, nil
+// parseSearch reads a resolv.conf(5), of which only the search path is used.
+func parseSearch(text []byte) (*plugin.ResolvConf, error) {
+	return new(plugin.ParseResolvConf(text)), nil
 }
 
 func (a *autopath) path(ctx context.Context, q *plugin.Query) []string {
@@ -92,7 +83,7 @@ func (a *autopath) path(ctx context.Context, q *plugin.Query) []string {
 		return a.searcher.Search(q.Client.Addr().Unmap())
 	}
 	if p := a.file.Wait(ctx); p != nil {
-		return *p
+		return p.Search
 	}
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 
 	"nodenet/config"
 	"nodenet/dns/plugin"
+	"nodenet/internal/base/usertext"
 )
 
 // file is one directive: a file that is read once for each of its zones, or the files of
@@ -90,8 +91,9 @@ func (f *file) serve(files map[string]string) {
 // open begins to read a zone file.
 func (f *file) open(origin, path string) *plugin.File[zone] {
 	c := &plugin.File[zone]{
-		Path: path, Every: f.every, Variant: origin,
-		Parse: func(text []byte) (*zone, error) { return load(bytes.NewReader(text), origin, path) },
+		Path: path, Kind: usertext.Zone, Every: f.every, Variant: origin,
+		Skipped: func(z *zone) error { return z.flaws },
+		Parse:   func(text []byte) (*zone, error) { return load(bytes.NewReader(text), origin, path) },
 		Changed: func(old, now *zone) {
 			attrs := []any{"zone", origin, "file", path, "serial", now.soa.Serial, "records", now.count}
 			if old != nil && old.soa.Serial == now.soa.Serial {

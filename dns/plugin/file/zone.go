@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -19,6 +20,7 @@ type zone struct {
 	soa    *wire.SOA
 	names  map[string]*node // lower-case; every parent up to the origin exists
 	count  int              // records
+	flaws  error            // of included files
 }
 
 // node is one name. One without records is an empty non-terminal.
@@ -31,18 +33,26 @@ type node struct {
 // and $INCLUDE. All faults of the zone are returned at once.
 func load(r io.Reader, origin, file string) (*zone, error) {
 	z := &zone{origin: origin, names: make(map[string]*node)}
+	file, err := filepath.Abs(file) // see includes
+	if err != nil {
+		return nil, err
+	}
+	var in includes
 	p := wire.NewZoneParser(r, origin, file)
+	p.SetIncludeFS(&in)
 	p.SetIncludeAllowed(true)
 	p.SetDefaultTTL(3600)
 	var errs []error
 	for rr, ok := p.Next(); ok; rr, ok = p.Next() {
+		toPunycode(rr)
 		if err := z.insert(rr); err != nil {
 			errs = append(errs, err)
 		}
 	}
 	if err := p.Err(); err != nil {
-		return nil, err
+		return nil, errors.Join(in.flaws, err)
 	}
+	z.flaws = in.flaws
 	if z.soa == nil {
 		errs = append(errs, fmt.Errorf("%s has no SOA record of its own", origin))
 	}

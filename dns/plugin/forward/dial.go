@@ -1,6 +1,7 @@
 package forward
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"nodenet/dns/plugin"
+	"nodenet/internal/base/usertext/pemfile"
 )
 
 // dialOptions are for connections to upstreams. Immutable but for the certificates.
@@ -23,6 +25,7 @@ type dialOptions struct {
 
 	stamps [3]plugin.Stamp // of the files read last; the runner's, after attach
 	err    error           // of reading them
+	notice error           // of damaged blocks in them
 	tls    atomic.Pointer[tlsClient]
 }
 
@@ -38,26 +41,31 @@ func (o *dialOptions) load() error {
 	old := o.tls.Load()
 	stamps := [3]plugin.Stamp{plugin.StampOf(o.cert), plugin.StampOf(o.key), plugin.StampOf(o.ca)}
 	if old != nil && o.err == nil && stamps == o.stamps {
-		return nil
+		return o.notice
 	}
 	cfg := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: o.name,
 		ClientSessionCache: tls.NewLRUClientSessionCache(0)}
-	var errs [2]error
+	var errs, skipped [2]error
 	if o.cert != "" {
-		var c tls.Certificate
-		if c, errs[0] = tls.LoadX509KeyPair(o.cert, o.key); errs[0] != nil {
-			errs[0] = fmt.Errorf("load client certificate: %w", errs[0])
+		pair, err := pemfile.LoadPair(o.cert, o.key)
+		if err != nil {
+			errs[0] = fmt.Errorf("load client certificate: %w", err)
 		}
-		cfg.Certificates = []tls.Certificate{c}
+		cfg.Certificates, skipped[0] = []tls.Certificate{pair.Certificate}, pair.Skipped
 	}
 	if o.ca != "" {
-		cfg.RootCAs, errs[1] = plugin.LoadCAs(o.ca)
+		pool, err := pemfile.LoadPool(o.ca)
+		if err != nil {
+			errs[1] = fmt.Errorf("load CA certificates: %w", err)
+		}
+		cfg.RootCAs, skipped[1] = pool.CertPool, pool.Skipped
 	}
 	o.stamps, o.err = stamps, errors.Join(errs[:]...)
 	if o.err == nil || old == nil || old.err != nil {
 		o.tls.Store(&tlsClient{cfg, o.err})
 	}
-	return o.err
+	o.notice = plugin.AsNotice(cmp.Or(skipped[:]...))
+	return cmp.Or(o.err, o.notice)
 }
 
 func (o *dialOptions) dialer(network string) *net.Dialer {

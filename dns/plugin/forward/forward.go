@@ -183,7 +183,8 @@ func Parse(p *plugin.Setup, d config.Directive) plugin.Plugin {
 }
 
 func parseName(s string) (string, error) {
-	name := wire.CanonicalName(s)
+	name, _ := word.Punycode(s) // a name without punycode matches no question
+	name = wire.CanonicalName(name)
 	if _, ok := wire.IsDomainName(name); !ok {
 		return "", fmt.Errorf("%s: not a domain name", s)
 	}

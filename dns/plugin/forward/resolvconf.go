@@ -2,12 +2,12 @@ package forward
 
 import (
 	"cmp"
+	"errors"
+	"io/fs"
 	"net/netip"
-	"os"
 	"slices"
-	"strings"
 
-	wire "github.com/miekg/dns"
+	"nodenet/dns/plugin"
 )
 
 // systemd-resolved listens on these and puts the first into resolv.conf; it
@@ -37,7 +37,7 @@ func (f *Forward) resolveTargets() []target {
 			file = cmp.Or(f.env.ResolvConf, file)
 		}
 		addrs, err := f.nameservers(file)
-		f.env.Note("file "+file, err, "put the file back; until then its last servers are asked")
+		f.env.Note("file "+file, err, "correct the file or put it back; until then its last servers are asked")
 		if slices.ContainsFunc(addrs, IsResolvedStub) {
 			behind, _ := f.nameservers(resolvedConf)
 			addrs = slices.Concat(addrs, behind)
@@ -52,12 +52,14 @@ func (f *Forward) resolveTargets() []target {
 }
 
 // nameservers reads a resolv.conf. While it cannot be read, its last servers
-// count. Without any there is no error: report shows that.
+// count. A file that was never there is no error: report shows that there is no server.
 func (f *Forward) nameservers(file string) ([]netip.Addr, error) {
-	text, err := os.ReadFile(file)
-	if err == nil {
-		f.named[file] = Nameservers(string(text))
-	} else if len(f.named[file]) == 0 {
+	c, err := plugin.ReadResolvConf(file)
+	switch {
+	case err == nil:
+		f.named[file] = c.Servers
+		err = plugin.AsNotice(c.Skipped.Skipped())
+	case len(f.named[file]) == 0 && errors.Is(err, fs.ErrNotExist):
 		return nil, nil
 	}
 	return f.named[file], err
@@ -65,22 +67,10 @@ func (f *Forward) nameservers(file string) ([]netip.Addr, error) {
 
 // HostNameservers returns the servers of the host's resolv.conf, then those behind systemd-resolved.
 func HostNameservers() []netip.Addr {
-	text, _ := os.ReadFile(hostResolvConf) // without the file there are none
-	servers := Nameservers(string(text))
-	if slices.ContainsFunc(servers, IsResolvedStub) {
-		text, _ = os.ReadFile(resolvedConf)
-		servers = append(servers, Nameservers(string(text))...)
+	host, _ := plugin.ReadResolvConf(hostResolvConf) // without the file there are none
+	if !slices.ContainsFunc(host.Servers, IsResolvedStub) {
+		return host.Servers
 	}
-	return servers
-}
-
-// Nameservers returns the servers that the text of a resolv.conf(5) names.
-func Nameservers(text string) (out []netip.Addr) {
-	c, _ := wire.ClientConfigFromReader(strings.NewReader(text)) // fails only if the reader does
-	for _, s := range c.Servers {
-		if a, err := netip.ParseAddr(s); err == nil {
-			out = append(out, a.Unmap())
-		}
-	}
-	return out
+	behind, _ := plugin.ReadResolvConf(resolvedConf)
+	return append(host.Servers, behind.Servers...)
 }

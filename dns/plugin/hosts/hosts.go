@@ -12,6 +12,7 @@ import (
 
 	"nodenet/config"
 	"nodenet/dns/plugin"
+	"nodenet/internal/base/usertext"
 )
 
 // DefaultFile is read without an argument.
@@ -33,7 +34,8 @@ type hosts struct {
 
 // Parse reads `hosts [FILE [ZONE...]] { … }`.
 func Parse(s *plugin.Setup, d config.Directive) plugin.Plugin {
-	h := &hosts{file: plugin.File[table]{Path: DefaultFile, Every: 5 * time.Second, Parse: newTable}, ttl: 3600}
+	h := &hosts{ttl: 3600, file: plugin.File[table]{Path: DefaultFile, Kind: usertext.Hosts, Every: 5 * time.Second,
+		Parse: newTable, Skipped: func(t *table) error { return t.skipped.Skipped() }}}
 	options := d
 	options.Block = nil
 	for _, o := range d.Block {
@@ -64,7 +66,12 @@ func Parse(s *plugin.Setup, d config.Directive) plugin.Plugin {
 }
 
 // Attach implements plugin.Attacher.
-func (h *hosts) Attach(e plugin.Env) { h.file.Attach(e) }
+func (h *hosts) Attach(e plugin.Env) {
+	if h.inline != nil && h.inline.skipped.Count > 0 {
+		e.Note("addresses in `hosts` of "+e.Block, plugin.AsNotice(h.inline.skipped.Skipped()), "")
+	}
+	h.file.Attach(e)
+}
 
 // Run implements plugin.Runner.
 func (h *hosts) Run(ctx context.Context) { h.file.Run(ctx) }

@@ -2,7 +2,6 @@ package hosts
 
 import (
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 
@@ -30,9 +29,9 @@ func (t *table) mentions(name string, line func(no int) string) (out []string) {
 	}
 	addr, _ := plugin.ReverseAddr(name)
 	name = undotted(name)
-	t.each(func(no int, a netip.Addr, names string) bool {
-		if a != addr && !slices.ContainsFunc(strings.Fields(names),
-			func(n string) bool { return undotted(n) == name }) {
+	t.each(func(no int, first, names string) bool {
+		if a := parseAddr(first); !a.IsValid() || a != addr && !slices.ContainsFunc(strings.Fields(names),
+			func(n string) bool { return parseName(n) == name }) {
 			return true
 		}
 		if len(out) == maxOrigins {

@@ -7,6 +7,9 @@ import (
 	"unsafe"
 
 	wire "github.com/miekg/dns"
+
+	"nodenet/internal/base/usertext"
+	"nodenet/spec/word"
 )
 
 // Blocklists give 0.0.0.0 a million names. Neither answers nor the time to read
@@ -27,12 +30,14 @@ type table struct {
 	known map[netip.Addr]uint32 // places in addrs
 	names map[string]uint32     // places in addrs or, from several on, in sets
 	sets  [][]netip.Addr        // of names with several addresses, in the order of the file
+
+	skipped usertext.Flaws // lines that are not used, or not all their names
 }
 
 const several = 1 << 31
 
 // newTable reads a hosts file (hosts(5)). It takes the text over. Lines that it
-// does not understand are skipped, as libc does.
+// does not understand are skipped, as libc does, and counted.
 func newTable(text []byte) (*table, error) {
 	for i, c := range text {
 		if 'A' <= c && c <= 'Z' {
@@ -43,7 +48,16 @@ func newTable(text []byte) (*table, error) {
 		text: unsafe.String(unsafe.SliceData(text), len(text)),
 		more: make(map[uint32][]string), known: make(map[netip.Addr]uint32), names: make(map[string]uint32),
 	}
-	t.each(func(_ int, a netip.Addr, names string) bool {
+	t.each(func(no int, addr, names string) bool {
+		a := parseAddr(addr)
+		switch {
+		case !a.IsValid():
+			t.skipped.Add(no, "%v", usertext.NotA("an address", addr))
+			return true
+		case names == "":
+			t.skipped.Add(no, "%s has no name after it", a)
+			return true
+		}
 		at, ok := t.known[a]
 		if !ok {
 			at = uint32(len(t.addrs))
@@ -51,9 +65,10 @@ func newTable(text []byte) (*table, error) {
 			t.addrs, t.first = append(t.addrs, a), append(t.first, "")
 		}
 		for n := range strings.FieldsSeq(names) {
-			n = undotted(n)
-			if _, ok := wire.IsDomainName(n); ok && n != "" {
-				t.add(n, at)
+			if name := parseName(n); name != "" {
+				t.add(name, at)
+			} else {
+				t.skipped.Add(no, "%v", usertext.NotA("a host name", n))
 			}
 		}
 		return true
@@ -85,9 +100,9 @@ func (t *table) add(name string, at uint32) {
 	}
 }
 
-// each calls f with the number, address and names of each line until it returns
+// each calls f with the number, the first word and the rest of each line that has words, until it returns
 // false.
-func (t *table) each(f func(no int, a netip.Addr, names string) bool) {
+func (t *table) each(f func(no int, addr, names string) bool) {
 	no := 0
 	for line := range strings.Lines(t.text) {
 		no++
@@ -95,12 +110,30 @@ func (t *table) each(f func(no int, a netip.Addr, names string) bool) {
 		line = strings.TrimSpace(line)
 		i := strings.IndexAny(line, " \t")
 		if i < 0 {
-			continue
+			i = len(line)
 		}
-		if a, err := netip.ParseAddr(line[:i]); err == nil && !f(no, a.Unmap().WithZone(""), line[i:]) {
+		if line != "" && !f(no, line[:i], line[i:]) {
 			return
 		}
 	}
+}
+
+// parseAddr returns the address of a line; the zero value: it is none.
+func parseAddr(s string) netip.Addr {
+	a, _ := netip.ParseAddr(s)
+	return a.Unmap().WithZone("")
+}
+
+// parseName returns a name as the table has it, or "" if it is none.
+func parseName(s string) string {
+	s, err := word.Punycode(s)
+	if s = undotted(s); err != nil || strings.ContainsAny(s, "\"',;\x00") {
+		return ""
+	}
+	if _, ok := wire.IsDomainName(s); !ok {
+		return ""
+	}
+	return s
 }
 
 // lookup returns the addresses of a lower-case FQDN.

@@ -16,6 +16,7 @@ import (
 
 	"nodenet/config"
 	"nodenet/dns/plugin"
+	"nodenet/internal/base/usertext"
 )
 
 type loadbalance struct {
@@ -27,7 +28,8 @@ type loadbalance struct {
 // Parse reads `loadbalance [round_robin|weighted FILE] { reload DURATION;
 // prefer PREFIX... }`.
 func Parse(s *plugin.Setup, d config.Directive) plugin.Plugin {
-	l := &loadbalance{weights: plugin.File[weights]{Every: 30 * time.Second, Parse: parseWeights}, random: rand.Uint64N}
+	l := &loadbalance{random: rand.Uint64N,
+		weights: plugin.File[weights]{Kind: usertext.Weights, Every: 30 * time.Second, Parse: parseWeights}}
 	s.Read(d,
 		plugin.Args("loadbalance [round_robin | weighted FILE]", func(args []string) error {
 			switch {

@@ -9,6 +9,7 @@ import (
 	wire "github.com/miekg/dns"
 
 	"nodenet/dns/plugin"
+	"nodenet/spec/word"
 )
 
 // weights of addresses, by the lower-case name that has them. Immutable.
@@ -25,7 +26,8 @@ func parseWeights(text []byte) (*weights, error) {
 		switch len(f) {
 		case 0:
 		case 1:
-			name = plugin.Canonical(f[0])
+			name, _ = word.Punycode(f[0]) // a name without punycode matches no question
+			name = plugin.Canonical(name)
 			if _, ok := wire.IsDomainName(name); !ok {
 				return nil, fmt.Errorf("line %d: %q is not a name", no, f[0])
 			}

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"nodenet/dns/plugin"
+	"nodenet/spec/word"
 )
 
 // matcher fits names. Names are lower-case and fully qualified.
@@ -42,6 +43,9 @@ func parseMatcher(args []string, after string) (m matcher, rest []string, err er
 
 // normal writes a text as it appears in names.
 func (m *matcher) normal(text string) string {
+	if m.kind == "exact" || m.kind == "suffix" { // the others match parts of labels
+		text, _ = word.Punycode(text)
+	}
 	text = strings.ToLower(text)
 	if (m.kind == "exact" || m.kind == "suffix") && !strings.HasSuffix(text, ".") {
 		text += "."

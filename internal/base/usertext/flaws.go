@@ -3,7 +3,6 @@ package usertext
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 )
 
@@ -35,14 +34,6 @@ func (f *Flaws) Add(line int, format string, args ...any) {
 }
 
 func (f *Flaws) has(line int) bool { return f.Count > 0 && f.last == line }
-
-// At returns the flaw of a line, if it is among the first; otherwise "".
-func (f Flaws) At(line int) string {
-	if i := slices.IndexFunc(f.First, func(w Flaw) bool { return w.Line == line }); i >= 0 {
-		return f.First[i].Text
-	}
-	return ""
-}
 
 // Err returns the flaws as an error of one line, or nil.
 func (f Flaws) Err() error {

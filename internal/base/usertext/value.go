@@ -45,3 +45,13 @@ func Compact(s string) string {
 	}, s)
 	return strings.TrimFunc(s, func(r rune) bool { return isCurlyQuote(r) || strings.ContainsRune("\"'`", r) })
 }
+
+// NotA returns the error for a word of a file that is not what it has to be, such as "an address". If the word has a
+// character that explains this, the error names it.
+func NotA(what, word string) error {
+	cause := ""
+	if t, err := (Kind{Limit: miB}).Decode([]byte(word)); err == nil && t.Flaws.Count > 0 {
+		cause = ": " + t.Flaws.First[0].Text
+	}
+	return fmt.Errorf("%.80q is not %s%s", word, what, cause)
+}

@@ -18,6 +18,7 @@ import (
 	"nodenet/dns/plugin"
 	"nodenet/dns/plugin/forward"
 	"nodenet/internal/base/atomicfile"
+	"nodenet/internal/base/usertext"
 )
 
 // Options of a Plan.
@@ -85,14 +86,22 @@ func (p *Plan) make(o Options) error {
 	if err != nil {
 		return err
 	}
+	plain, err := usertext.ResolvConf.Decode([]byte(text))
+	if err != nil {
+		return fmt.Errorf("read %s: %w", resolvConf, err)
+	}
+	servers := plugin.ParseResolvConf(plain.Bytes).Servers
 	link, _ := os.Readlink(filepath.Join(p.root, resolvConf)) // an error: it is no link
 	// The name server goes before the others, the search domains after them,
 	// because the last line with some counts (resolv.conf(5)).
 	edit := func(old string) string {
-		old = withoutMarked(old)
 		if o.Undo {
-			return old
+			return withoutMarked(old)
 		}
+		if t, err := usertext.ResolvConf.Decode([]byte(old)); err == nil {
+			old = string(t.Bytes) // libc understands neither a mark nor CR
+		}
+		old = withoutMarked(old)
 		text := marked("nameserver "+resolver.String()) + old
 		if len(o.Search) > 0 {
 			text = strings.TrimSuffix(text, "\n") + "\n" +
@@ -101,8 +110,7 @@ func (p *Plan) make(o Options) error {
 		return text
 	}
 	switch {
-	case strings.Contains(link, "systemd/resolve") || slices.ContainsFunc(forward.Nameservers(text),
-		forward.IsResolvedStub):
+	case strings.Contains(link, "systemd/resolve") || slices.ContainsFunc(servers, forward.IsResolvedStub):
 		p.Kind, p.Then = "systemd-resolved", "systemctl restart systemd-resolved"
 		return p.dropIn(o, resolver, zone)
 	case strings.Contains(link, "resolvconf/"):
@@ -126,7 +134,7 @@ func (p *Plan) make(o Options) error {
 				"once more then, or use systemd-resolved")
 		}
 	}
-	if servers := forward.Nameservers(text); !o.Undo && len(p.Changes) > 0 && len(servers) >= resolverMaxNames &&
+	if !o.Undo && len(p.Changes) > 0 && len(servers) >= resolverMaxNames &&
 		!slices.Contains(servers, resolver) {
 		p.Notes = append(p.Notes, fmt.Sprintf("the C library reads %d name servers: %s is no longer among them, but "+
 			"nodenet still forwards to it", resolverMaxNames, servers[resolverMaxNames-1]))
@@ -136,7 +144,7 @@ func (p *Plan) make(o Options) error {
 
 // read returns the text of a file, which may be missing.
 func (p *Plan) read(path string) (text string, missing bool, err error) {
-	b, err := os.ReadFile(filepath.Join(p.root, path))
+	b, err := usertext.ResolvConf.RawFile(filepath.Join(p.root, path))
 	if missing = errors.Is(err, fs.ErrNotExist); missing {
 		err = nil
 	}
@@ -187,7 +195,7 @@ func withoutMarked(text string) string {
 	var b strings.Builder
 	ours := false
 	for line := range strings.Lines(text) {
-		switch mark := strings.TrimSuffix(line, "\n"); {
+		switch mark := strings.TrimSpace(usertext.Trim(line)); {
 		case mark == begin || mark == end:
 			ours = mark == begin
 		case !ours:

@@ -1,0 +1,87 @@
+package file
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"strings"
+
+	wire "github.com/miekg/dns"
+
+	"nodenet/dns/plugin"
+	"nodenet/internal/base/usertext"
+	"nodenet/spec/word"
+)
+
+// includes reads the files that $INCLUDE names in the same way as the zone file. The parser asks for absolute paths
+// without their first slash.
+type includes struct {
+	flaws error // of the first file that has some
+}
+
+// Open implements fs.FS.
+func (in *includes) Open(name string) (fs.File, error) {
+	path := "/" + name
+	t, err := usertext.Zone.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	if err := t.Flaws.Err(); err != nil && in.flaws == nil {
+		in.flaws = fmt.Errorf("%s: %w", path, err)
+	}
+	return included{bytes.NewReader(t.Bytes), path}, nil
+}
+
+type included struct {
+	io.Reader
+	path string
+}
+
+func (f included) Stat() (fs.FileInfo, error) { return os.Stat(f.path) }
+func (included) Close() error                 { return nil }
+
+// toPunycode writes the international names of a record as clients ask for them.
+func toPunycode(rr wire.RR) {
+	names := []*string{&rr.Header().Name}
+	switch rr := rr.(type) {
+	case *wire.CNAME:
+		names = append(names, &rr.Target)
+	case *wire.DNAME:
+		names = append(names, &rr.Target)
+	case *wire.SRV:
+		names = append(names, &rr.Target)
+	case *wire.SVCB:
+		names = append(names, &rr.Target)
+	case *wire.HTTPS:
+		names = append(names, &rr.Target)
+	case *wire.NAPTR:
+		names = append(names, &rr.Replacement)
+	case *wire.MX:
+		names = append(names, &rr.Mx)
+	case *wire.NS:
+		names = append(names, &rr.Ns)
+	case *wire.PTR:
+		names = append(names, &rr.Ptr)
+	case *wire.SOA:
+		names = append(names, &rr.Ns, &rr.Mbox)
+	}
+	for _, name := range names {
+		if !word.IsASCII(*name) {
+			*name = asAsked(*name)
+		}
+	}
+}
+
+// asAsked converts the labels of a name. The instance of a service, as in Büro._ipp._tcp, is sent in UTF-8 (RFC 6763
+// section 4.1.3). Its bytes are escaped, like those of any label that has no punycode.
+func asAsked(name string) string {
+	labels := wire.SplitDomainName(name)
+	for i, l := range labels {
+		if i+1 == len(labels) || !strings.HasPrefix(labels[i+1], "_") {
+			labels[i], _ = word.Punycode(l)
+		}
+	}
+	return plugin.Escaped(strings.Join(labels, ".") + ".")
+}
