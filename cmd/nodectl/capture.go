@@ -6,12 +6,10 @@ import (
 	"fmt"
 	"io/fs"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sys/unix"
 
 	"nodenet/api"
 	"nodenet/internal/diag/capture"
@@ -35,10 +33,8 @@ The program that reads the packets may filter further.`,
   nodectl capture web.apps > web.pcap`,
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if f, ok := c.out.(*os.File); ok {
-			if _, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS); err == nil {
-				return usagef("packets are no text: append '| tcpdump -nr -', '| wireshark -k -i -' or '> FILE'")
-			}
+		if isTerminal(c.raw) {
+			return usagef("packets are no text: append '| tcpdump -nr -', '| wireshark -k -i -' or '> FILE'")
 		}
 		filter, err := capture.Compile(strings.Join(args[1:], " "))
 		if err != nil {
@@ -64,7 +60,7 @@ The program that reads the packets may filter further.`,
 		}
 		defer s.Close()
 		fmt.Fprintf(c.err, "capturing on %s\n", ifName)
-		packets, lost, err := s.Copy(cmd.Context(), c.out)
+		packets, lost, err := s.Copy(cmd.Context(), c.raw)
 		fmt.Fprintf(c.err, "%s captured, %d lost\n", word.Count(packets, "packet"), lost)
 		return err
 	}

@@ -32,7 +32,7 @@ numbers are estimates.`,
 			if q.Rows < 1 || q.Rows > 100 {
 				return usagef("--rows %d: want 1 to 100", q.Rows)
 			}
-			screen := !once && c.output != "json" && isTerminal(c.out)
+			screen := !once && c.output != "json" && isTerminal(c.raw)
 			for {
 				t, err := api.Post[api.DNSTop](cmd.Context(), c.client(), api.PathDNSTop, q)
 				if err != nil {
@@ -42,9 +42,9 @@ numbers are estimates.`,
 					return err
 				}
 				if screen {
-					fmt.Fprint(c.out, "\x1b[H\x1b[2J")
+					fmt.Fprint(c.raw, "\x1b[H\x1b[2J")
 				}
-				if err := c.print(t, func(w io.Writer) { dnsTopTable(w, &t) }); err != nil || !screen {
+				if err := printAnswer(c, &t, dnsTopTable); err != nil || !screen {
 					return err
 				}
 			}

@@ -33,12 +33,12 @@ Browsers and programs trust these services once they trust this certificate.`,
 		Example: "  nodectl ingress ca > /usr/local/share/ca-certificates/nodenet.crt && update-ca-certificates",
 	}
 	cmd.Flags().BoolVar(&renew, "new", false, "after a leak: make a new authority, whose certificate clients need, and order public certificates again")
-	return verb(c, cmd, func(ctx context.Context, d *api.Client, _ []string) (api.Authority, error) {
+	return document(c, cmd, func(ctx context.Context, d *api.Client, _ []string) (api.Authority, error) {
 		if renew {
 			return api.Post[api.Authority](ctx, d, api.PathAuthority, api.Empty{})
 		}
 		return api.Get[api.Authority](ctx, d, api.PathAuthority)
-	}, func(_ io.Writer, a api.Authority) { io.WriteString(c.out, a.Certificate) })
+	}, func(a api.Authority) string { return a.Certificate })
 }
 
 func (c *cli) ingressAddCmd() *cobra.Command {
@@ -108,7 +108,7 @@ func ingressTable(w io.Writer, list []api.IngressRoute) {
 }
 
 func (c *cli) ingressShowCmd() *cobra.Command {
-	return verb(c, &cobra.Command{
+	return document(c, &cobra.Command{
 		Use:   "show ROUTE",
 		Short: "Print a route as a line of a Nodefile",
 	}, func(ctx context.Context, d *api.Client, args []string) (r api.IngressRoute, err error) {
@@ -128,5 +128,5 @@ func (c *cli) ingressShowCmd() *cobra.Command {
 			names = append(names, r.Key())
 		}
 		return r, notFound("route", want.Key(), names, "ingress ls")
-	}, func(_ io.Writer, r api.IngressRoute) { io.WriteString(c.out, config.IngressBlock(&r.IngressRoute)) })
+	}, func(r api.IngressRoute) string { return config.IngressBlock(&r.IngressRoute) })
 }

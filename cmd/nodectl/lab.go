@@ -140,8 +140,8 @@ func (c *cli) labDemoCmd(f *labFlags) *cobra.Command {
 		if err := read(); err != nil {
 			return err
 		}
-		bold := isTerminal(c.out) && os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb"
-		return lab.Demo(cmd.Context(), c.out, o, keep, bold)
+		bold := isTerminal(c.raw) && os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb"
+		return lab.Demo(cmd.Context(), c.raw, o, keep, bold)
 	}
 	return cmd
 }

@@ -16,8 +16,10 @@ import (
 
 func (c *cli) lbCmd() *cobra.Command {
 	return group(&cobra.Command{Use: "lb", Short: "Show the load balancer's rules in the kernel"},
-		show(c, "dump", "Print this node's rules and elements from the kernel, in nft's syntax", api.PathLBDump,
-			func(_ io.Writer, d api.LBDump) { io.WriteString(c.out, d.Ruleset) }),
+		document(c, &cobra.Command{
+			Use:   "dump",
+			Short: "Print this node's rules and elements from the kernel, in nft's syntax",
+		}, get[api.LBDump](api.PathLBDump), func(d api.LBDump) string { return d.Ruleset }),
 		c.lbTraceCmd())
 }
 

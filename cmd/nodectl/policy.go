@@ -101,7 +101,7 @@ func direction(deny bool, rules []spec.PolicyRule) string {
 }
 
 func (c *cli) policyShowCmd() *cobra.Command {
-	return verb(c, &cobra.Command{
+	return document(c, &cobra.Command{
 		Use:   "show POLICY",
 		Short: "Print a policy as a block of a Nodefile",
 	}, func(ctx context.Context, d *api.Client, args []string) (p api.Policy, err error) {
@@ -118,7 +118,7 @@ func (c *cli) policyShowCmd() *cobra.Command {
 			names = append(names, p.FullName())
 		}
 		return p, notFound("policy", name, names, "policy ls")
-	}, func(_ io.Writer, p api.Policy) { io.WriteString(c.out, config.PolicyBlock(&p.Policy)) })
+	}, func(p api.Policy) string { return config.PolicyBlock(&p.Policy) })
 }
 
 func (c *cli) policyTestCmd() *cobra.Command {

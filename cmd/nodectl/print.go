@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"reflect"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -18,12 +19,14 @@ import (
 // meaning or goes away; new keys may be added at any time.
 const apiVersion = 1
 
-// print writes v as JSON, or calls table with a writer that aligns columns.
-func (c *cli) print(v any, table func(w io.Writer)) error {
+// printAnswer writes v as JSON, or calls table with a writer that aligns columns. For that it escapes the strings
+// of v in place.
+func printAnswer[T any](c *cli, v T, table func(io.Writer, T)) error {
 	if c.output == "json" {
 		return printJSON(c.out, v)
 	}
-	return columns(c.out, table)
+	escapeStrings(reflect.ValueOf(&v).Elem())
+	return columns(c.out, func(w io.Writer) { table(w, v) })
 }
 
 // printJSON writes an object, or a list of objects, each with its apiVersion.

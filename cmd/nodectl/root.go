@@ -35,7 +35,9 @@ const envSocket = "NODENET_SOCKET"
 // cli is one invocation: its streams and its global flags.
 type cli struct {
 	in       io.Reader
-	out, err io.Writer
+	out, err io.Writer // execute makes each a textWriter
+	// raw is standard output as it is, for packets and for nodectl's own escape codes.
+	raw io.Writer
 
 	socket string
 	output string // table or json
@@ -57,6 +59,10 @@ func (e statusError) Error() string { return fmt.Sprintf("exit status %d", int(e
 
 // execute runs one command line and returns the exit status.
 func (c *cli) execute(ctx context.Context, args []string) int {
+	out, diag := &textWriter{to: c.out}, &textWriter{to: c.err}
+	defer out.flush()
+	defer diag.flush()
+	c.raw, c.out, c.err = c.out, out, diag
 	root := newRoot(c)
 	root.SetArgs(args)
 	root.SetIn(c.in)

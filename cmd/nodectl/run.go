@@ -43,6 +43,7 @@ connections over a restart or an upgrade; 'nodectl cleanup' removes them.`,
 			default:
 				return usagef("--log-format %s: want text or json", format)
 			}
+			slog.SetDefault(o.Logger) // for libraries that use package log
 			o.Socket = c.socketIfSet(cmd)
 			return node.Run(cmd.Context(), o)
 		},
@@ -102,7 +103,7 @@ func (c *cli) checkCmd() *cobra.Command {
 				_, err = fmt.Fprint(c.out, cfg)
 				return err
 			}
-			return c.print(cfg, func(w io.Writer) {
+			return printAnswer(c, cfg, func(w io.Writer, cfg *config.Config) {
 				fmt.Fprintf(w, "%s is valid: %s, %s, %s, %s\n", file,
 					word.Count(len(cfg.Networks), "network"), word.Count(len(cfg.Services), "service"),
 					word.Count(len(cfg.Publishes), "published port"), word.Count(len(cfg.Servers), "DNS server block"))

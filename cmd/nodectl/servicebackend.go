@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"net/netip"
 	"slices"
 	"strings"
@@ -125,7 +124,7 @@ BACKEND is the name, ID or address of an endpoint, or an address with its port.`
 			if drain && !detach && c.output != "json" {
 				return c.watchDrain(cmd.Context(), q)
 			}
-			return c.print(s, func(w io.Writer) { serviceDetail(w, s, time.Now()) })
+			return printAnswer(c, s, dated(serviceDetail))
 		},
 	}
 	duration(cmd, &q.Deadline, "deadline", time.Second, 365*24*time.Hour, "reset remaining connections after this time "+

@@ -27,7 +27,23 @@ func verb[T any](c *cli, cmd *cobra.Command, ask request[T], table func(io.Write
 		if _, status := err.(statusError); err != nil && !status {
 			return err
 		}
-		return errors.Join(c.print(v, func(w io.Writer) { table(w, v) }), err)
+		return errors.Join(printAnswer(c, v, table), err)
+	}
+	return cmd
+}
+
+// document is a verb that prints the text of a file instead of a table.
+func document[T any](c *cli, cmd *cobra.Command, ask request[T], text func(T) string) *cobra.Command {
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		v, err := ask(cmd.Context(), c.client(), args)
+		if err != nil {
+			return err
+		}
+		if c.output == "json" {
+			return printJSON(c.out, v)
+		}
+		_, err = io.WriteString(c.out, text(v))
+		return err
 	}
 	return cmd
 }
