@@ -10,6 +10,8 @@ import (
 type Policy struct {
 	spec.Policy
 	Selects int `json:"selects"`
+	// Warnings are signs of a typing mistake, such as a selector that no workload matches.
+	Warnings []string `json:"warnings,omitempty"`
 
 	OldPolicy
 }

@@ -251,6 +251,9 @@ func (p *parser) ingress(b block) {
 		if err := r.Validate(); err != nil {
 			p.faults.add(b.pos, title, "%v", err)
 		}
+		if err := r.PathTypo(); err != nil {
+			p.notices.add(b.pos, title, "%v", err)
+		}
 		p.cfg.Ingress = append(p.cfg.Ingress, r)
 	}
 }

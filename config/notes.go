@@ -30,5 +30,12 @@ func (c *Config) Notes() []string {
 			note("service %s: neither select nor backend, it answers once backends are added", s.FullName())
 		}
 	}
+	policies, routes := c.Corrected()
+	for i := range policies {
+		note("policy %s is declared too, until the mistyped selector is corrected", policies[i].FullName())
+	}
+	for i := range routes {
+		note("ingress %s is declared too, until the mistyped path is corrected", routes[i].Key())
+	}
 	return notes
 }

@@ -30,5 +30,13 @@ func (p *parser) server(b block) {
 			return
 		}
 	}
+	if remedy := notZone(b); remedy != "" {
+		p.notices.add(b.pos, b.name(), "%s is no block of nodenet, %s A DNS zone of that name is written `%s.`",
+			b.keys[0], remedy, b.keys[0])
+		if len(b.body) == 0 {
+			return // it would answer nothing, and take the place of the default server
+		}
+	}
+	p.zoneTypos(b)
 	p.cfg.Servers = append(p.cfg.Servers, Server{Keys: b.keys, Directives: b.body, Pos: b.pos})
 }

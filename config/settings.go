@@ -59,7 +59,8 @@ var nodeSettings = []spec.Setting[Node]{
 }
 
 var clusterSettings = []spec.Setting[Cluster]{
-	spec.Each("join", "HOST[:PORT]...", "nodes to join", func(c *Cluster) *[]string { return &c.Join }, word.HostPort),
+	spec.Each("join", "HOST[:PORT]...", "nodes to join", func(c *Cluster) *[]string { return &c.Join },
+		word.HostPort).WithTypos(word.HostTypo),
 	spec.One("secret", "FILE", "file with the cluster's secret", func(c *Cluster) *string { return &c.Secret },
 		word.AbsPath),
 	spec.One("gossip_port", "PORT", "TCP and UDP port of gossip", func(c *Cluster) *uint16 { return &c.GossipPort },
@@ -133,8 +134,13 @@ func settings[T any](p *parser, title string, t *T, body []Directive, known []sp
 		if err := s.Set(t, d.Args); err != nil {
 			p.bad[place] = true
 			p.faults.add(d.Pos, title, "%s %v", s.Name, err)
-		} else if s.Repeat {
-			p.lines[place] = append(p.lines[place], d.Pos)
+		} else {
+			if s.Repeat {
+				p.lines[place] = append(p.lines[place], d.Pos)
+			}
+			if err := s.Typo(d.Args); err != nil {
+				p.notices.add(d.Pos, title, "%s %v", s.Name, err)
+			}
 		}
 		if s.Block != nil {
 			settings(p, place, t, d.Block, s.Block)

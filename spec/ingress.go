@@ -83,7 +83,7 @@ var IngressSettings = []Setting[IngressRoute]{
 	Flag("strip_prefix", "remove the route's path from the request's before the service gets it",
 		func(r *IngressRoute) *bool { return &r.StripPrefix }),
 	One("replace_prefix", "PATH", "put this path in the place of the route's before the service gets the request",
-		func(r *IngressRoute) *string { return &r.ReplacePrefix }, parsePath),
+		func(r *IngressRoute) *string { return &r.ReplacePrefix }, parsePath).WithTypos(prefixTypo),
 	headerSetting("request_header", "header that the service gets; without a value: does not get",
 		func(r *IngressRoute) *[]Header { return &r.RequestHeaders }),
 	headerSetting("response_header", "header that the client gets; without a value: does not get",
@@ -106,7 +106,7 @@ var framing = []string{"connection", "content-length", "keep-alive", "te", "trai
 // headerSetting is a header on each line.
 func headerSetting(name, help string, at func(*IngressRoute) *[]Header) Setting[IngressRoute] {
 	return Setting[IngressRoute]{
-		Name: name, Args: "NAME [VALUE...]", Help: help, Repeat: true, Commas: true,
+		Name: name, Args: "NAME [VALUE...]", Help: help, Repeat: true, Commas: true, Typos: freeText,
 		Set: func(r *IngressRoute, args []string) error {
 			token := func(c rune) bool { return c <= ' ' || c > '~' || strings.ContainsRune(`()<>@,;:\"/[]?={}`, c) }
 			if strings.ContainsFunc(args[0], token) || args[0] == "" {

@@ -236,6 +236,7 @@ var dhcpSettings = []Setting[Network]{
 			n.Reserved = append(slices.Clip(n.Reserved), r)
 			return err
 		},
+		Typos: func(args []string) error { return machineTypo(args[1]) },
 		Lines: func(n *Network) []Directive {
 			return linesOf(n.Reserved, func(r Reservation) []string { return []string{r.Addr.String(), r.Machine()} })
 		}},

@@ -115,6 +115,7 @@ func Matches(selector, labels map[string]string) bool {
 var PolicySettings = []Setting[Policy]{
 	{Name: "select", Args: "KEY=VALUE...", Help: "labels of the endpoints that it is about", Repeat: true,
 		Set:   func(p *Policy, args []string) error { return addLabels(&p.Selector, args) },
+		Typos: eachWord(word.SelectorTypo),
 		Lines: func(p *Policy) []Directive { return labelLines(p.Selector) }},
 	direction("ingress", "from", func(p *Policy) *[]PolicyRule { return &p.Ingress }),
 	direction("egress", "to", func(p *Policy) *[]PolicyRule { return &p.Egress }),
@@ -159,7 +160,7 @@ func direction(name, preposition string, rules func(*Policy) *[]PolicyRule) Sett
 			return lines
 		},
 		Block: []Setting[Policy]{
-			{Name: preposition, Repeat: true,
+			{Name: preposition, Repeat: true, Typos: peerTypos,
 				Args: "namespace NAME|* [labels KEY=VALUE...] | labels KEY=VALUE... | prefix PREFIX [except " +
 					"PREFIX...] | node",
 				Set: func(p *Policy, args []string) error {

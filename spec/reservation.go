@@ -29,9 +29,9 @@ func ParseReservation(network, addr, machine string) (Reservation, error) {
 		return r, err
 	}
 	if id, ok := strings.CutPrefix(machine, "id:"); ok {
-		r.ClientID = strings.ToLower(strings.ReplaceAll(id, ":", ""))
-	} else if strings.Contains(machine, ":") {
-		r.MAC, err = word.MAC(machine)
+		r.ClientID = strings.ToLower(strings.NewReplacer(":", "", "-", "").Replace(id))
+	} else if mac, notMAC := word.MAC(machine); notMAC == nil || strings.Contains(machine, ":") {
+		r.MAC, err = mac, notMAC
 	} else {
 		r.Name = strings.ToLower(machine)
 	}
@@ -78,6 +78,10 @@ func (r *Reservation) Validate() error {
 // For reports whether an address is reserved for a machine. Fields that are not known
 // are empty.
 func (r *Reservation) For(mac, clientID, name, namespace string) bool {
+	// Earlier releases stored a MAC with hyphens as a name.
+	if r.Name != "" && len(r.Name) == len(mac) && strings.EqualFold(strings.ReplaceAll(r.Name, "-", ":"), mac) {
+		return true
+	}
 	return mac != "" && strings.EqualFold(r.MAC, mac) || clientID != "" && r.ClientID == clientID ||
 		name != "" && (r.Name == name || r.Name == name+"."+namespace)
 }

@@ -44,6 +44,7 @@ var ServiceSettings = []Setting[Service]{
 		Lines: func(s *Service) []Directive { return linesOf(s.Ports, ServicePort.words) }},
 	{Name: "select", Args: "KEY=VALUE...", Help: "labels that its endpoints have", Repeat: true,
 		Set:   func(s *Service, args []string) error { return addLabels(&s.Selector, args) },
+		Typos: eachWord(word.SelectorTypo),
 		Lines: func(s *Service) []Directive { return labelLines(s.Selector) }},
 	{Name: "backend", Args: "ADDR[:PORT]... [weight N]", Help: "explicit backend, beside those found by labels",
 		Repeat: true,
@@ -54,7 +55,7 @@ var ServiceSettings = []Setting[Service]{
 		},
 		Lines: func(s *Service) []Directive { return linesOf(s.Explicit, Backend.words) }},
 	One("external", "NAME", "name outside the cluster that this one stands for (CNAME)",
-		func(s *Service) *string { return &s.External }, word.Domain),
+		func(s *Service) *string { return &s.External }, word.Domain).WithTypos(word.HostTypo),
 	{Name: "nodeport", Args: "[PORT...]", Help: "node ports of the ports in their order (none or auto: allocate them)",
 		Set:   func(s *Service, args []string) error { return s.setNodePorts(args) },
 		Lines: func(s *Service) []Directive { return lineIf(s.NodePorts) }},
@@ -83,6 +84,12 @@ var ServiceSettings = []Setting[Service]{
 			s.Probe, err = ParseProbe(args)
 			return err
 		},
+		Typos: func(args []string) error {
+			if args[0] == "exec" {
+				args = args[:min(2, len(args))]
+			}
+			return eachWord(word.Stray)(args)
+		},
 		Lines: func(s *Service) []Directive {
 			if s.Probe == nil {
 				return nil
@@ -105,6 +112,7 @@ var probeSettings = []Setting[Service]{
 			p.Command, err = word.Command(args)
 			return err
 		},
+		Typos: func(args []string) error { return word.Stray(args[0]) },
 		Lines: func(p *Probe) []Directive { return lineIf(len(p.Command) > 0, p.Command...) }}),
 	probeSetting(One("interval", "DURATION", "time between two checks (default: 2s)",
 		func(p *Probe) *Duration { return &p.Interval }, Between(minInterval, maxInterval, time.Millisecond))),
@@ -119,7 +127,7 @@ var probeSettings = []Setting[Service]{
 // probeSetting makes a probe's setting one of the service that has the probe.
 func probeSetting(s Setting[Probe]) Setting[Service] {
 	return Setting[Service]{
-		Name: s.Name, Args: s.Args, Help: s.Help,
+		Name: s.Name, Args: s.Args, Help: s.Help, Typos: s.Typos,
 		Set: func(svc *Service, args []string) error {
 			if svc.Probe == nil { // its type was wrong, and reported
 				return s.Set(&Probe{}, args)

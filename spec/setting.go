@@ -27,6 +27,8 @@ type Setting[T any] struct {
 	// Lines returns the lines that Set would read into a zero T to make t. Their
 	// names may be left out.
 	Lines func(t *T) []Directive
+	// Typos finds typing mistakes in arguments that Set accepts; nil: word.Stray does, in each. See Typo.
+	Typos func(args []string) error
 	// Block are the settings in the directive's own braces; nil: it has none.
 	Block []Setting[T]
 }

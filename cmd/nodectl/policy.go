@@ -25,7 +25,7 @@ func (c *cli) policyCmd() *cobra.Command {
 		c.policyAddCmd(),
 		remove(c, "rm POLICY", "Remove a policy that was added with a command", api.PathPolicies,
 			func(args []string) (string, error) { return args[0], nil }),
-		show(c, "ls", "List the policies of the cluster", api.PathPolicies, policyTable),
+		show(c, "ls", "List the policies of the cluster", api.PathPolicies, c.policyList),
 		c.policyShowCmd(), c.policyTestCmd())
 }
 
@@ -56,7 +56,7 @@ a Nodefile; - is the standard input.`,
 			made, names = append(made, done), append(names, p.FullName())
 		}
 		return made, nil
-	}, policyTable)
+	}, c.policyList)
 }
 
 func (c *cli) readPolicies(file string) ([]spec.Policy, error) {
@@ -78,6 +78,16 @@ func (c *cli) readPolicies(file string) ([]spec.Policy, error) {
 		err = usagef("%s contains no policy", name)
 	}
 	return policies, err
+}
+
+// policyList prints the table, and the warnings on standard error.
+func (c *cli) policyList(w io.Writer, list []api.Policy) {
+	policyTable(w, list)
+	for i := range list {
+		for _, text := range list[i].Warnings {
+			fmt.Fprintf(c.err, "warning: policy %s: %s\n", list[i].FullName(), text)
+		}
+	}
 }
 
 func policyTable(w io.Writer, list []api.Policy) {

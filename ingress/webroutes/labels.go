@@ -34,6 +34,9 @@ func labelled(namespace string, labels map[string]string) (routes []spec.Ingress
 	if !declares { // as most
 		return nil, nil
 	}
+	if err := controller.MisspeltRestriction(labels, state.LabelIngress+"-client", state.LabelIngress+"-user"); err != nil {
+		return nil, err
+	}
 	text, service := labels[state.LabelIngress], labels[state.LabelService]
 	var with spec.IngressRoute
 	for i := range spec.IngressSettings {
@@ -61,6 +64,9 @@ func labelled(namespace string, labels map[string]string) (routes []spec.Ingress
 		r, err := spec.ParseIngressRoute(strings.TrimSpace(at))
 		if err != nil {
 			return nil, fmt.Errorf("label %s: %w", state.LabelIngress, err)
+		}
+		if meant, ok := r.Corrected(); ok { // a container's labels cannot be edited, so /api/* is not refused
+			r = meant
 		}
 		with.Host, with.Path, with.Exact = r.Host, r.Path, r.Exact
 		with.Service, with.Source = service+"."+cmp.Or(namespace, spec.DefaultNamespace), spec.FromLabel

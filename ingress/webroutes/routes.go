@@ -2,6 +2,7 @@
 package webroutes
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -57,7 +58,7 @@ func apiRoute(v *state.View, r *spec.IngressRoute) api.IngressRoute {
 // Add stores a route for the whole cluster.
 func (c *Routes) Add(ctx context.Context, r spec.IngressRoute) (*api.IngressRoute, error) {
 	r.Source = spec.FromCommand
-	if err := r.Validate(); err != nil {
+	if err := cmp.Or(r.Validate(), r.PathTypo(), spec.Typos(&r, spec.IngressSettings)); err != nil {
 		return nil, api.Invalid("ingress %s: %v", r.Key(), err)
 	}
 	err := c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) {

@@ -118,15 +118,6 @@ func HostAddr(s string) (netip.Addr, error) {
 	return a.Unmap(), err
 }
 
-// MAC parses the Ethernet address of an interface and writes it as the kernel does.
-func MAC(s string) (string, error) {
-	m, err := net.ParseMAC(s)
-	if err != nil || len(m) != 6 || m[0]&1 != 0 {
-		return "", fmt.Errorf("MAC %q: want a unicast address like 02:00:00:00:00:01", s)
-	}
-	return m.String(), nil
-}
-
 // Number parses a decimal within [lo, hi].
 func Number(s string, lo, hi int) (int, error) {
 	n, err := strconv.Atoi(s)

@@ -41,11 +41,12 @@ func RecordsOf(cfg *config.Config, self state.Node) Records {
 		p.Target, p.Source = cfg.Aim(&p), spec.FromNodefile
 		want[state.KindPublish][p.Key()] = p
 	}
-	for _, p := range cfg.Policies {
+	policies, routes := cfg.Corrected()
+	for _, p := range slices.Concat(cfg.Policies, policies) {
 		p.Source = spec.FromNodefile
 		want[state.KindPolicy][p.Key()] = p
 	}
-	for _, r := range cfg.Ingress {
+	for _, r := range slices.Concat(cfg.Ingress, routes) {
 		r.Source = spec.FromNodefile
 		want[state.KindIngress][r.Key()] = r
 	}

@@ -1,12 +1,14 @@
 package leases
 
 import (
+	"cmp"
 	"context"
 	"strings"
 
 	"nodenet/api"
 	"nodenet/internal/state"
 	"nodenet/spec"
+	"nodenet/spec/word"
 )
 
 // Reserved lists the reserved addresses of all networks.
@@ -25,8 +27,11 @@ func Reserved(sn *state.Snapshot) []spec.Reservation {
 // Reserve keeps an address for a machine. Without a network, the one with that address is
 // meant.
 func (c *Leases) Reserve(ctx context.Context, r spec.Reservation) (*spec.Reservation, error) {
-	if err := r.Validate(); err != nil {
+	if err := cmp.Or(r.Validate(), r.Typo()); err != nil {
 		return nil, api.Invalid("reserve: %v", err)
+	}
+	if mac, err := word.MAC(r.MAC); err == nil {
+		r.MAC = mac // as DHCP compares it
 	}
 	err := c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) {
 		var on []string

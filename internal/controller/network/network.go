@@ -63,6 +63,10 @@ func (ns *Networks) Add(ctx context.Context, n spec.Network) (*spec.Network, err
 	if !n.OfCluster() {
 		return nil, api.Invalid("network %s: source %q: write command, docker or podman", n.Name, n.Source)
 	}
+	// Runtimes make their existing networks again by this call, so only commands are refused.
+	if err := spec.Typos(&n, spec.NetworkSettings); err != nil && n.Source == spec.FromCommand {
+		return nil, api.Invalid("network %s: %v", n.Name, err)
+	}
 	a, err := ns.ask(ctx, request{n, n.Reserved})
 	if err != nil {
 		return nil, err

@@ -33,29 +33,13 @@ func New(o Options) *Policies { return &Policies{o} }
 
 // List returns all policies.
 func (c *Policies) List(context.Context) ([]api.Policy, error) {
-	v := c.Store.Snapshot().View()
-	out := []api.Policy{}
-	for _, p := range v.Policies {
-		out = append(out, apiPolicy(v, p))
-	}
-	return out, nil
-}
-
-func apiPolicy(v *state.View, p *spec.Policy) api.Policy {
-	out := api.Policy{Policy: *p}
-	for e := range v.Endpoints() {
-		// A process in the node's own stack is not protected, so it does not count.
-		if p.Selects(e.Namespace, e.Labels) && e.Mode != "host" && len(e.Addrs) > 0 {
-			out.Selects++
-		}
-	}
-	return out
+	return describeAll(c.Store.Snapshot().View()), nil
 }
 
 // Add stores a policy for the whole cluster.
 func (c *Policies) Add(ctx context.Context, p spec.Policy) (*api.Policy, error) {
 	p.Namespace, p.Source = cmp.Or(p.Namespace, spec.DefaultNamespace), spec.FromCommand
-	if err := p.Validate(); err != nil {
+	if err := cmp.Or(p.Validate(), spec.Typos(&p, spec.PolicySettings)); err != nil {
 		return nil, api.Invalid("policy %s: %v", p.FullName(), err)
 	}
 	err := c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) {
@@ -67,7 +51,7 @@ func (c *Policies) Add(ctx context.Context, p spec.Policy) (*api.Policy, error) 
 	if err != nil {
 		return nil, err
 	}
-	out := apiPolicy(c.Store.Snapshot().View(), &p)
+	out := newCensus(c.Store.Snapshot().View()).describe(&p)
 	return &out, nil
 }
 

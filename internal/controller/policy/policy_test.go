@@ -63,7 +63,8 @@ func TestPolicies(t *testing.T) {
 	}
 	want := web
 	want.Source = "command"
-	if d := cmp.Diff([]api.Policy{{Policy: want}, {Policy: spec.Policy{Namespace: "default", Name: "deny", DenyEgress: true, Source: "command"}}}, list, cmpopts.EquateComparable(netip.Prefix{})); d != "" {
+	if d := cmp.Diff([]api.Policy{{Policy: want}, {Policy: spec.Policy{Namespace: "default", Name: "deny", DenyEgress: true, Source: "command"}}}, list, cmpopts.EquateComparable(netip.Prefix{}),
+		cmpopts.IgnoreFields(api.Policy{}, "Warnings")); d != "" {
 		t.Errorf("policies (-want +got):\n%s", d)
 	}
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"nodenet/api"
 	"nodenet/internal/compat/oldlabels"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
@@ -86,6 +87,10 @@ func labelService(namespace string, labels map[string]string, suffix string) (*s
 	case len(s.Ports) == 0:
 		return nil, fmt.Errorf("label %s=%s: no port, add the label %s=PORT[:TARGET]", by, name, port)
 	}
+	if err := controller.MisspeltRestriction(labels, state.LabelService+"-source"+suffix,
+		state.LabelService+"-node-port-addresses"+suffix); err != nil {
+		return nil, err
+	}
 	if err := s.Validate(); err != nil {
 		return nil, fmt.Errorf("labels of service %s: %w", s.FullName(), err)
 	}
@@ -100,6 +105,21 @@ func (ss *Services) CheckLabels(namespace string, labels map[string]string) erro
 		err = cmp.Or(err, ss.faultsOf(&list[i]))
 	}
 	return err
+}
+
+// LabelStatus shows the labels of this node's workloads that look like nodenet's but have no effect; false: there
+// are none.
+func (ss *Services) LabelStatus(v *state.View) (api.SubsystemStatus, bool) {
+	var warnings []string
+	for e := range v.EndpointsOf(ss.Self) {
+		for _, typo := range controller.LabelTypos(e.Labels) {
+			warnings = append(warnings, e.Title()+": "+typo.Error())
+		}
+	}
+	slices.Sort(warnings)
+	warnings = slices.Compact(warnings)
+	return api.SubsystemStatus{OK: true, Applied: v.Rev,
+		Detail: word.Count(len(warnings), "warning") + ": " + word.List(warnings, 3)}, len(warnings) > 0
 }
 
 // RunLabels keeps the services that this node's endpoints declare by labels as

@@ -55,6 +55,9 @@ func (ss *Services) Add(ctx context.Context, s spec.Service) (*api.Service, erro
 	if err := ss.faultsOf(&s); err != nil {
 		return nil, err
 	}
+	if err := spec.Typos(&s, spec.ServiceSettings); err != nil {
+		return nil, api.Invalid("service %s: %v", s.FullName(), err)
+	}
 	backends := s.Explicit
 	s.Explicit = nil
 	if err := ss.Ports.CheckNodePorts(s); err != nil {

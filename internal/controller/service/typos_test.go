@@ -1,0 +1,19 @@
+package service
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestMisspeltRestrictionDeclaresNoService(t *testing.T) {
+	labels := map[string]string{"nodenet.io/service": "db", "nodenet.io/service-port": "5432",
+		"nodenet.io/service-node-port": "auto", "nodenet.io/service-afinity": "1h"}
+	if list, err := labelServices("", labels); len(list) != 1 || err != nil {
+		t.Errorf("with a harmless mistake: %+v, %v", list, err)
+	}
+	labels["nodenet.io/service-sources"] = "192.0.2.0/24"
+	list, err := labelServices("", labels)
+	if len(list) > 0 || err == nil || !strings.Contains(err.Error(), "did you mean nodenet.io/service-source?") {
+		t.Errorf("with a misspelt source: %+v, %v", list, err)
+	}
+}
