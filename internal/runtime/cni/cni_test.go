@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -572,6 +573,26 @@ func TestDocs(t *testing.T) {
 	}
 	if n != 2 {
 		t.Errorf("%d configurations in docs/cni.md, want 2", n)
+	}
+}
+
+// TestDocsKeys: the keys that the pages name in their prose are accepted, and have their effect.
+func TestDocsKeys(t *testing.T) {
+	for _, page := range []string{"cni.md", "workloads.md"} {
+		b, err := os.ReadFile("../../../docs/" + page)
+		if err != nil {
+			t.Fatal(err)
+		}
+		keys := []string{nodenetConf}
+		for _, m := range regexp.MustCompile("`(\"\\w+\": [^`]+)`").FindAllStringSubmatch(string(b), -1) {
+			keys = append(keys, m[1])
+		}
+		d := &fakeDaemon{}
+		if out, exit := (call{verb: cmdAdd, conf: conf("1.0.0", strings.Join(keys, ","))}).run(t, d); exit != 0 {
+			t.Errorf("%s: %q: %s", page, keys, out)
+		} else if !d.attached[0].Interfaces[0].Trusted {
+			t.Errorf("%s: %q: the container is not trusted", page, keys)
+		}
 	}
 }
 

@@ -166,10 +166,13 @@ func readConf(r io.Reader) (c netConf, err error) {
 
 func quote(s string) string { b, _ := json.Marshal(s); return string(b) }
 
+// ownKeys are the keys of type nodenet that are not from the specification.
+var ownKeys = []string{"network", "namespace", "labels", "trusted", "socket"}
+
 // Keys that a configuration of type nodenet may have. An unknown one is an
 // error, because a misspelled key would silently do nothing.
-var nodenetKeys = []string{"cniVersion", "cniVersions", "name", "type", "args", "capabilities", "runtimeConfig", "dns",
-	"ipam", "prevResult", "socket", "network", "namespace", "labels", "disableCheck", "disableGC"}
+var nodenetKeys = append([]string{"cniVersion", "cniVersions", "name", "type", "args", "capabilities", "runtimeConfig",
+	"dns", "ipam", "prevResult", "disableCheck", "disableGC"}, ownKeys...)
 
 // Keys of the reference bridge plugin that change what the container gets
 // and that the daemon does not do. Other keys need nothing, because the daemon always does this:
@@ -194,7 +197,7 @@ func (c *netConf) checkKeys() error {
 		if bad {
 			return types.NewError(types.ErrUnsupportedField,
 				"unsupported field "+quote(k)+" in a configuration of type "+quote(c.Type),
-				"remove it; nodenet's own keys are network, namespace, labels and socket")
+				"remove it; nodenet's own keys are "+strings.Join(ownKeys, ", "))
 		}
 	}
 	if b := c.RuntimeConfig.Bandwidth; !isZero(b) {
