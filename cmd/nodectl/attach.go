@@ -52,7 +52,7 @@ For a namespace under /run/netns the resolver configuration is written to
   nodectl attach --netns web1 --namespace apps --label app=web --port http=80 --publish 8080:80
   nodectl attach --netns 4711 --name db --ip 10.244.1.9
   nodectl attach --netns router --network pods --network storage --trusted
-  nodectl attach --tap libvirt-qemu --name db --network vms`,
+  nodectl attach --tap libvirt-qemu --name vm1 --network vms`,
 	}
 	f := cmd.Flags()
 	f.StringVar(&netns, "netns", "", "network namespace: a name under "+netnsDir+", a path or a process ID")

@@ -21,7 +21,7 @@ func (c *cli) reserveCmd() *cobra.Command {
 DHCP client identifier in hexadecimal, or the NAME.NAMESPACE of a workload. A machine with
 another address gets this one when it renews its lease.`,
 			Example: `  nodectl reserve add 192.168.15.20 52:54:00:12:34:56
-  nodectl reserve add vms/192.168.15.21 printer`,
+  nodectl reserve add office/192.168.15.21 printer`,
 		}, func(ctx context.Context, d *api.Client, args []string) (spec.Reservation, error) {
 			network, addr, ok := strings.Cut(args[0], "/")
 			if !ok {

@@ -43,7 +43,7 @@ that 'nodectl peers' lists when the command starts get it, except those given
 with --evict. New secrets from any other source are dropped and reported.`,
 		Example: `  nodectl peers                        # are all of these nodes yours?
   nodectl secret rotate
-  nodectl secret rotate --evict node7  # node7 is shut out`,
+  nodectl secret rotate --evict node3  # node3 is shut out`,
 	}
 	cmd.Flags().BoolVar(&q.Force, "force", false, "continue without nodes that have not answered for 5s")
 	cmd.Flags().BoolVar(&q.Abort, "abort", false, "drop a new secret that no node uses yet")
