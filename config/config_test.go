@@ -241,7 +241,7 @@ func TestReadError(t *testing.T) {
 	if _, err := Parse("Nodefile", iotest.ErrReader(errors.New("bad disk")), testEnv()); err == nil || !strings.Contains(err.Error(), "bad disk") {
 		t.Errorf("failing reader: %v", err)
 	}
-	if _, err := Parse("Nodefile", strings.NewReader(strings.Repeat("#", maxFile+1)), testEnv()); err == nil {
+	if _, err := Parse("Nodefile", strings.NewReader(strings.Repeat("#", 1<<20+1)), testEnv()); err == nil {
 		t.Error("a file beyond the limit parses")
 	}
 }
@@ -250,7 +250,7 @@ func TestReadError(t *testing.T) {
 // around the checks.
 func TestNUL(t *testing.T) {
 	_, err := Parse("Nodefile", strings.NewReader("services 10.96.0.0/12\nservice a {\nvip \x00unset\nport 80\n}"), testEnv())
-	if err == nil || err.Error() != "Nodefile:3: NUL byte in a word, the file is not text" {
+	if err == nil || !strings.HasSuffix(err.Error(), "Nodefile:3: NUL byte in a word, the file is not text") {
 		t.Errorf("error %v", err)
 	}
 }

@@ -3,6 +3,8 @@ package config
 import (
 	"os"
 	"path/filepath"
+
+	"nodenet/internal/base/usertext"
 )
 
 // Env is the part of the machine that a Nodefile can refer to. The zero value is the
@@ -29,14 +31,7 @@ type FS interface {
 
 type diskFS struct{}
 
-func (diskFS) ReadFile(name string) ([]byte, error) {
-	f, err := os.Open(name)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	return read(f)
-}
+func (diskFS) ReadFile(name string) ([]byte, error) { return usertext.Nodefile.RawFile(name) }
 
 func (diskFS) Glob(pattern string) ([]string, error) { return filepath.Glob(pattern) }
 

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"nodenet/internal/base/usertext"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )
@@ -17,8 +18,34 @@ import (
 // imports start. Missing directives have their defaults. The error joins
 // every fault found (each an *Error); the Config is nil then.
 func Parse(file string, r io.Reader, env Env) (*Config, error) {
+	data, err := usertext.Nodefile.Raw(r)
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", file, err)
+	}
 	p := newParser(file, env)
-	blocks, err := p.blocks(r)
+	cfg, err := p.parse(data)
+	if err == nil {
+		return cfg, nil
+	}
+	// Release 36ac6160 dropped every CR. A file that is valid only in that way has to start.
+	if p.saved.loneCR != (Pos{}) {
+		old := newParser(file, env)
+		old.saved.dropCR = true
+		first, _, _ := strings.Cut(err.Error(), "\n")
+		old.notices.add(p.saved.loneCR, "", "a CR without LF is ignored, because the file is not valid if it ends "+
+			"a line (%s): save the file with LF", first)
+		if cfg, err := old.parse(data); err == nil {
+			return cfg, nil
+		}
+	}
+	if cause := p.saved.flaws.join(); cause != nil {
+		err = errors.Join(cause, err)
+	}
+	return nil, err
+}
+
+func (p *parser) parse(data []byte) (*Config, error) {
+	blocks, err := p.blocks(bytes.NewReader(data))
 	if err != nil {
 		return nil, err
 	}
@@ -71,6 +98,7 @@ type parser struct {
 	faults faults
 	// notices are mistakes that must not keep a node from starting; see Config.Notices.
 	notices faults
+	saved   saved
 	cfg     Config
 	// By title of the block, and of the directive after it. Of a directive that may be
 	// repeated only the lines that could be read count, as in the Config.
@@ -88,13 +116,19 @@ func newParser(file string, env Env) *parser {
 
 // blocks reads a file and what it imports.
 func (p *parser) blocks(r io.Reader) ([]block, error) {
-	data, err := read(r)
+	data, err := usertext.Nodefile.Raw(r)
+	if err == nil {
+		data, err = p.saved.decode(p.cfg.File, data)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", p.cfg.File, err)
 	}
-	x := &expander{env: p.env, faults: &p.faults, snippets: map[string][]token{}}
+	x := &expander{env: p.env, faults: &p.faults, saved: &p.saved, snippets: map[string][]token{}}
 	p.faults.file(p.cfg.File)
 	x.expand(lex(p.cfg.File, data), []string{p.cfg.File})
+	for _, f := range p.saved.flaws.list {
+		p.notices.add(f.Pos, "", "%s", f.Text)
+	}
 	return (&reader{toks: x.out, faults: &p.faults}).blocks(), nil
 }
 

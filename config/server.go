@@ -9,7 +9,7 @@ import (
 // prefix of addresses. Zones may have letters that host names have not. Package dns
 // checks the rest.
 var zoneKey = regexp.MustCompile(`^([a-z0-9]+://)?` +
-	`(\.|[\pL\pN_/-]+(\.[\pL\pN_/-]+)*\.?|[0-9a-fA-F:.]+/[0-9]+)?(:[0-9]+)?$`)
+	`(\.|[\pL\pM\pN_/-]+(\.[\pL\pM\pN_/-]+)*\.?|[0-9a-fA-F:.]+/[0-9]+)?(:[0-9]+)?$`)
 
 // server takes a block whose keys are DNS zones. Package dns defines
 // its directives.

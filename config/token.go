@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"path/filepath"
 	"regexp"
@@ -14,13 +13,13 @@ import (
 
 	"github.com/coredns/caddy/caddyfile"
 
+	"nodenet/internal/base/usertext"
 	"nodenet/spec/word"
 )
 
 // Bounds of an expanded Nodefile. Snippets that import another one twice each would
 // otherwise grow exponentially, without any cycle.
 const (
-	maxFile    = 1 << 20 // bytes of one file
 	maxTokens  = 200_000
 	maxImports = 10_000
 	maxDepth   = 64 // of nested imports
@@ -39,6 +38,7 @@ type token struct {
 type expander struct {
 	env      Env
 	faults   *faults
+	saved    *saved
 	snippets map[string][]token
 	out      []token
 	depth    int // of braces in out
@@ -77,23 +77,6 @@ func emptyBodies(toks []token) []token {
 		}
 	}
 	return out
-}
-
-// read reads all of r. The lexer panics on a failing reader, so it only ever
-// sees bytes in memory.
-func read(r io.Reader) ([]byte, error) {
-	data, err := io.ReadAll(io.LimitReader(r, maxFile+1))
-	if err != nil {
-		return nil, err
-	}
-	return data, tooLarge(data)
-}
-
-func tooLarge(data []byte) error {
-	if len(data) > maxFile {
-		return fmt.Errorf("larger than %d bytes", maxFile)
-	}
-	return nil
 }
 
 // expand appends toks to the output. chain has the imports around them, the
@@ -216,7 +199,7 @@ func (x *expander) importLine(t token, args []token, chain []string) {
 		}
 		data, err := x.env.FS.ReadFile(name)
 		if err == nil {
-			err = tooLarge(data)
+			data, err = x.saved.decode(name, data)
 		}
 		if err != nil {
 			x.faults.add(t.pos, "import", "%s", x.unreadable(what, name, err))
@@ -278,7 +261,7 @@ func (x *expander) substitute(t token) string {
 			x.faults.add(t.pos, "", "variable %s is not set, set it in nodenet's environment or write the value", name)
 			return unset
 		}
-		return v
+		return usertext.Trim(v)
 	})
 	if reference.MatchString(s) {
 		x.faults.add(t.pos, "", "%s: the variable's value is itself a reference, write the value", t.text)

@@ -181,6 +181,9 @@ func (r *IngressRoute) setService(service string) (err error) {
 // ParseIngressRoute parses [HOST][/PATH], by which a route is known.
 func ParseIngressRoute(s string) (r IngressRoute, err error) {
 	host, below, _ := strings.Cut(s, "/")
+	if host, err = word.Punycode(host); err != nil {
+		return r, err
+	}
 	r.Host, r.Path = strings.ToLower(strings.TrimSuffix(host, ".")), "/"+below
 	if r.Host == "*" {
 		r.Host = ""

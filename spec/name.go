@@ -20,7 +20,7 @@ type Name struct {
 // ParseName makes a record of what a person writes. Without a type an address
 // makes an A or AAAA record, and anything else a CNAME.
 func ParseName(name, kind, target string) (Name, error) {
-	n := Name{Name: plainName(name), Type: strings.ToUpper(kind), Target: plainName(target)}
+	n := Name{Name: PlainName(name), Type: strings.ToUpper(kind), Target: PlainName(target)}
 	a, err := netip.ParseAddr(target)
 	if a = a.Unmap(); err == nil {
 		n.Target = a.String()
@@ -90,15 +90,30 @@ func KeyOf(s string) string {
 	return namespace + "/" + name
 }
 
-func plainName(s string) string { return strings.ToLower(strings.TrimSuffix(s, ".")) }
+// PlainName returns a domain name in the form of Name.Name, if it has one.
+func PlainName(s string) string {
+	s, _ = word.Punycode(s)
+	return strings.ToLower(strings.TrimSuffix(s, "."))
+}
 
 // checkName wants a plain domain name. Names like those of SRV records have
 // labels that begin with an underscore.
 func checkName(s string) error {
+	if _, err := word.Punycode(s); err != nil {
+		return err
+	}
 	for l := range strings.SplitSeq(s, ".") {
 		if len(s) > 253 || !word.IsLabel(strings.TrimPrefix(l, "_")) {
 			return fmt.Errorf("%s: not a domain name, write labels of a-z, 0-9 and -, at most 63 characters each", s)
 		}
 	}
 	return nil
+}
+
+// punycode refuses an international name in a record. Parsers convert such names, so that every release can use
+// what is stored.
+func (f *faults) punycode(setting, name string) {
+	if ascii, err := word.Punycode(name); err == nil && ascii != name {
+		f.add(setting, "%s: %s is not ASCII, write %s", setting, name, ascii)
+	}
 }

@@ -282,6 +282,7 @@ func (n *Network) Faults() []Fault {
 	n.checkLAN(&f)
 	n.checkInterfaces(&f)
 	n.checkVLANs(&f)
+	f.punycode("dhcp", n.Domain)
 	if n.Internal && n.Masquerade {
 		f.add("masquerade", "masquerade contradicts internal, keep one of them")
 	}

@@ -34,6 +34,7 @@ func (s *Service) Faults() []Fault {
 	typed.Selector = maps.Clone(s.Selector)
 	maps.DeleteFunc(typed.Selector, func(key, value string) bool { return key != "" && value == "" })
 	checkSettings(&typed, ServiceSettings, &f)
+	f.punycode("external", s.External)
 	if s.External != "" {
 		if len(Print(s, ServiceSettings)) > 1 {
 			f.add("external", "external is a name in DNS only, remove the other directives")
@@ -50,6 +51,7 @@ func (s *Service) Faults() []Fault {
 	s.checkFamilies(&f)
 	s.checkAddresses(&f)
 	if s.Probe != nil {
+		f.punycode("check", s.Probe.Host)
 		s.Probe.check(s, &f)
 	}
 	return f

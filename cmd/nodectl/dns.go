@@ -13,6 +13,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/spec"
+	"nodenet/spec/word"
 )
 
 func (c *cli) dnsCmd() *cobra.Command {
@@ -36,6 +37,9 @@ func dnsVerb[T any](c *cli, cmd *cobra.Command, ask func(context.Context, *api.C
 	tcp := cmd.Flags().Bool("tcp", false, "query over TCP")
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, args []string) (none T, err error) {
 		q := api.DNSQuery{Name: args[0], Type: strings.ToUpper(strings.Join(args[1:], "")), TCP: *tcp}
+		if q.Name, err = word.Punycode(q.Name); err != nil {
+			return none, usageError{err}
+		}
 		if *from != "" {
 			if q.From, err = findClient(ctx, d, *from); err != nil {
 				return none, err

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
+	"nodenet/internal/base/usertext"
 	"nodenet/internal/node"
 	"nodenet/internal/runtime/setup"
 	"nodenet/spec"
@@ -53,11 +54,11 @@ is used.`,
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, args []string) (*node.Membership, error) {
 		token := args[0]
 		if token == "-" {
-			b, err := io.ReadAll(io.LimitReader(c.in, 64<<10))
+			t, err := usertext.Token.Read(c.in)
 			if err != nil {
 				return nil, fmt.Errorf("read the token from standard input: %w", err)
 			}
-			token = strings.TrimSpace(string(b))
+			token = strings.TrimSpace(string(t.Bytes))
 		}
 		if token == "" {
 			return nil, usagef("the token is empty: make one with 'nodectl token' on a member of the cluster")

@@ -17,6 +17,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/base/netns"
+	"nodenet/internal/base/usertext"
 	"nodenet/internal/lab"
 	"nodenet/spec"
 )
@@ -165,8 +166,11 @@ func labUpFlags(cmd *cobra.Command, f *labFlags, o *lab.Options) func() error {
 		if file == "" {
 			return nil
 		}
-		b, err := os.ReadFile(file)
-		o.Nodefile = string(b)
+		t, err := usertext.Nodefile.ReadFile(file)
+		if err == nil && t.Flaws.Count > 0 {
+			err = fmt.Errorf("%s: %w", file, t.Flaws.Err())
+		}
+		o.Nodefile = string(t.Bytes)
 		return err
 	}
 }

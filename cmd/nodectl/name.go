@@ -41,7 +41,7 @@ func recordKey(args []string) (string, error) {
 		return "", usagef("name rm %s %s: missing the address: a name can have several", args[0], args[1])
 	}
 	if len(args) > 1 {
-		args[0], args[1] = strings.ToLower(strings.TrimSuffix(args[0], ".")), strings.ToUpper(args[1])
+		args[0], args[1] = spec.PlainName(args[0]), strings.ToUpper(args[1])
 		if args[1] == "CNAME" {
 			args = args[:2]
 		}

@@ -12,6 +12,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/config"
+	"nodenet/internal/base/usertext"
 	"nodenet/internal/compat/oldcli"
 	"nodenet/internal/node"
 )
@@ -64,11 +65,14 @@ func (c *cli) execute(ctx context.Context, args []string) int {
 	defer diag.flush()
 	c.raw, c.out, c.err = c.out, out, diag
 	root := newRoot(c)
-	root.SetArgs(args)
 	root.SetIn(c.in)
 	root.SetOut(c.out)
 	root.SetErr(c.err)
-	cmd, err := root.ExecuteContextC(ctx)
+	cmd, args, err := typedArgs(root, args)
+	if err == nil {
+		root.SetArgs(args)
+		cmd, err = root.ExecuteContextC(ctx)
+	}
 	if err == nil {
 		return exitOK
 	}
@@ -108,7 +112,7 @@ Try it in network namespaces on this machine:  nodectl lab up --nodes 3`,
 			return nil
 		},
 	}
-	socket := os.Getenv(envSocket)
+	socket := usertext.Trim(os.Getenv(envSocket))
 	if socket == "" {
 		socket = config.DefaultSocket
 	}

@@ -46,7 +46,7 @@ format of age (https://age-encryption.org).`,
 		}
 		var p string
 		if q.Secret {
-			if p, err = c.passphrase(from, true); err != nil {
+			if p, err = c.newPassphrase(from); err != nil {
 				return f, err
 			}
 		}
@@ -87,7 +87,7 @@ does not wait: use that only when no other node is left.`,
 		if st, err := d.Status(ctx); err == nil && o.StateDir == "" {
 			return nil, fmt.Errorf("the daemon of %s is running: stop it first (systemctl stop nodenet)", st.Node)
 		}
-		return node.Restore(o, args[0], alone, func() (string, error) { return c.passphrase(from, false) })
+		return node.Restore(o, args[0], alone, func() ([]string, error) { return c.oldPassphrases(from) })
 	}, func(w io.Writer, r *node.Restored) {
 		fmt.Fprintf(w, "restored cluster %s\n", r.Cluster)
 		for _, s := range r.Explain {

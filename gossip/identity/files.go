@@ -1,7 +1,6 @@
 package identity
 
 import (
-	"bytes"
 	"crypto/rand"
 	"encoding/base64"
 	"errors"
@@ -11,6 +10,7 @@ import (
 	"path/filepath"
 
 	"nodenet/internal/base/atomicfile"
+	"nodenet/internal/base/usertext"
 )
 
 // private reports a file that others on this machine can read.
@@ -36,7 +36,7 @@ func NewSecret() []byte {
 // ReadSecret reads a secret: 32 bytes as base64 text. The error is
 // fs.ErrNotExist when there is no such file.
 func ReadSecret(path string) ([]byte, error) {
-	b, err := os.ReadFile(path)
+	t, err := usertext.Secret.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("read cluster secret: %w: copy the file from a node of the cluster, or run `nodectl "+
 			"join TOKEN`", err)
@@ -44,10 +44,10 @@ func ReadSecret(path string) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read cluster secret: %w", err)
 	}
-	secret, err := base64.StdEncoding.DecodeString(string(bytes.TrimSpace(b)))
+	secret, err := base64.StdEncoding.DecodeString(usertext.Compact(string(t.Bytes)))
 	if err != nil {
-		return nil, fmt.Errorf("read cluster secret %s: not base64: want 32 random bytes as one line of base64, as "+
-			"in `head -c 32 /dev/urandom | base64`", path)
+		return nil, fmt.Errorf("read cluster secret %s: %w: want 32 random bytes as one line of base64, as "+
+			"in `head -c 32 /dev/urandom | base64`", path, t.Flaws.Explain(errors.New("not base64")))
 	}
 	if len(secret) != SecretSize {
 		return nil, fmt.Errorf("read cluster secret %s: %d bytes: want %d, as in `head -c 32 /dev/urandom | base64`",

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"nodenet/gossip/internal/wire"
+	"nodenet/internal/base/usertext"
 )
 
 const (
@@ -41,7 +42,7 @@ func (t *Token) String() string {
 
 // Parse reads the printable form.
 func Parse(s string) (*Token, error) {
-	s = strings.TrimSpace(s)
+	s = usertext.Compact(s)
 	rest, ok := strings.CutPrefix(s, tokenPrefix)
 	if !ok {
 		return nil, fmt.Errorf("join token: it does not begin with %q: copy the whole line that `nodectl token` printed",

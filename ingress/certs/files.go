@@ -6,6 +6,7 @@ import (
 	"os"
 	"time"
 
+	"nodenet/internal/base/usertext/pemfile"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -15,6 +16,7 @@ type pair struct {
 	cert    *tls.Certificate // nil: none could be read yet
 	changed time.Time        // of the files
 	err     error            // of the last attempt
+	skipped error            // damaged blocks, without which cert is used
 }
 
 func filesOf(r *spec.IngressRoute) [2]string { return [2]string{r.Certificate, r.CertificateKey} }
@@ -34,9 +36,9 @@ func (p pair) read(files [2]string) pair {
 	if p.cert != nil && changed.Equal(p.changed) {
 		return p
 	}
-	cert, err := tls.LoadX509KeyPair(files[0], files[1])
+	cert, err := pemfile.LoadPair(files[0], files[1])
 	if p.err = err; err == nil {
-		p.cert, p.changed = &cert, changed
+		p.cert, p.skipped, p.changed = &cert.Certificate, cert.Skipped, changed
 	}
 	return p
 }
@@ -51,7 +53,7 @@ func (p pair) fault(host string, now time.Time) error {
 	case host != "" && p.cert.Leaf.VerifyHostname(host) != nil:
 		return fmt.Errorf("is for %v, not for %s: name other files in the route", p.cert.Leaf.DNSNames, host)
 	}
-	return nil
+	return p.skipped
 }
 
 // file returns the certificate from a route's files, or nil if they have none.

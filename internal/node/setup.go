@@ -212,7 +212,7 @@ func SealSnapshot(data []byte, passphrase string) ([]byte, error) {
 
 // Restore puts a snapshot into the state directory of a daemon that does not run;
 // see snapshot.Restore.
-func Restore(o Options, file string, alone bool, passphrase func() (string, error)) (*Restored, error) {
+func Restore(o Options, file string, alone bool, passphrase func() ([]string, error)) (*Restored, error) {
 	cfg, err := loadConfig(o)
 	if err != nil {
 		return nil, err

@@ -211,9 +211,13 @@ func Label(what string, max int) func(string) (string, error) {
 	}
 }
 
-// Domain parses a host name, in lower case and without the final dot.
+// Domain parses a host name, in lower case and without the final dot. An international one becomes punycode.
 func Domain(s string) (string, error) {
-	d := strings.ToLower(strings.TrimSuffix(s, "."))
+	d, err := Punycode(s)
+	if err != nil {
+		return "", err
+	}
+	d = strings.ToLower(strings.TrimSuffix(d, "."))
 	for l := range strings.SplitSeq(d, ".") {
 		if len(d) > 253 || !IsLabel(l) {
 			return "", fmt.Errorf("%s: not a host name, write e.g. db.example.org", s)
@@ -252,7 +256,8 @@ func HostPort(s string) (string, error) {
 	if _, err := Domain(host); err != nil {
 		return "", fmt.Errorf("%s: not a host, write an address or a name, with or without :port", s)
 	}
-	return s, nil
+	ascii, err := Punycode(host)
+	return strings.Replace(s, host, ascii, 1), err
 }
 
 // KeyValue parses k=v.

@@ -52,7 +52,7 @@ func (k Kind) Decode(data []byte) (Text, error) {
 		return Text{}, err
 	}
 	if what := foreign(data); what != "" {
-		return Text{}, fmt.Errorf("it is saved as %s: save it as plain text in UTF-8", what)
+		return Text{}, Refusal("it is saved as " + what + ": save it as plain text in UTF-8")
 	}
 	data = bytes.TrimPrefix(data, []byte(Mark))
 	if !slices.ContainsFunc(data, func(c byte) bool { return c >= utf8.RuneSelf || c == '\r' || c == 0 || c == ctrlZ }) {

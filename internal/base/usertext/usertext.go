@@ -47,6 +47,7 @@ var (
 	Secret     = Kind{Name: "secret", Limit: 64 * kiB}
 	Token      = Kind{Name: "token", Limit: 64 * kiB}
 	Passphrase = Kind{Name: "passphrase file", Limit: 64 * kiB, quotes: allQuoted}
+	Snapshot   = Kind{Name: "snapshot", Limit: 1024 * miB} // binary: for RawFile only
 )
 
 // Text is the content of a file as a plain editor on Linux would have saved it. Lines end in LF and keep their
@@ -68,6 +69,11 @@ func Strict(t Text, err error) ([]byte, error) {
 	}
 	return t.Bytes, nil
 }
+
+// Refusal is the error for a file that is too long or in another encoding.
+type Refusal string
+
+func (r Refusal) Error() string { return string(r) }
 
 // ReadFile reads a file. Errors are *fs.PathError.
 func (k Kind) ReadFile(path string) (Text, error) {
@@ -125,7 +131,7 @@ func (k Kind) read(r io.Reader, size int64) ([]byte, error) {
 
 func (k Kind) fits(size int64) error {
 	if size > k.Limit {
-		return fmt.Errorf("larger than %d bytes, the limit for a %s", k.Limit, k.Name)
+		return Refusal(fmt.Sprintf("longer than %d bytes, the limit for a %s", k.Limit, k.Name))
 	}
 	return nil
 }

@@ -75,7 +75,7 @@ func (c *Names) Remove(ctx context.Context, key string) error {
 		}
 		for rec, v := range state.All[spec.Name](sn) {
 			if rec.ID.Class == state.Cluster && rec.ID.Key != key &&
-				v.Name == strings.ToLower(strings.TrimSuffix(key, ".")) {
+				v.Name == spec.PlainName(key) {
 				ops = append(ops, state.Del(state.Cluster, state.KindName, rec.ID.Key))
 			}
 		}

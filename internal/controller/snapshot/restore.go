@@ -15,6 +15,7 @@ import (
 	"nodenet/gossip"
 	"nodenet/gossip/identity"
 	"nodenet/internal/base/atomicfile"
+	"nodenet/internal/base/usertext"
 	"nodenet/internal/compat/format1"
 	"nodenet/internal/state"
 	"nodenet/internal/state/disk"
@@ -30,8 +31,8 @@ type RestoreOptions struct {
 	Alone  bool   // no other node is left that has the changes since the snapshot
 	Boot   string // of this machine
 	Logger *slog.Logger
-	// Passphrase is asked for when the file is encrypted; nil: there is none.
-	Passphrase func() (string, error)
+	// Passphrase is asked for when the file is encrypted, and returns the forms to try; nil: there is none.
+	Passphrase func() ([]string, error)
 }
 
 // Restored is a snapshot that was put in place.
@@ -53,7 +54,7 @@ type Restored struct {
 // address space away; so it gives out no addresses until a peer has sent the changes,
 // unless Alone is set.
 func Restore(o RestoreOptions) (*Restored, error) {
-	data, err := os.ReadFile(o.File)
+	data, err := usertext.Snapshot.RawFile(o.File)
 	if err != nil {
 		return nil, fmt.Errorf("read snapshot: %w", err)
 	}

@@ -37,22 +37,24 @@ func Seal(data []byte, passphrase string) ([]byte, error) {
 }
 
 // unseal returns the content of a file that may be encrypted; then it asks for the passphrase.
-func unseal(data []byte, passphrase func() (string, error)) ([]byte, error) {
+func unseal(data []byte, passphrase func() ([]string, error)) ([]byte, error) {
 	if !bytes.HasPrefix(data, []byte(sealed)) {
 		return data, nil
 	}
 	if passphrase == nil {
 		return nil, errors.New("the snapshot is encrypted: a passphrase is needed")
 	}
-	p, err := passphrase()
+	forms, err := passphrase()
 	if err != nil {
 		return nil, err
 	}
-	id, err := age.NewScryptIdentity(p)
-	if err != nil {
-		return nil, fmt.Errorf("decrypt snapshot: %w", err)
+	ids := make([]age.Identity, len(forms))
+	for i, p := range forms {
+		if ids[i], err = age.NewScryptIdentity(p); err != nil {
+			return nil, fmt.Errorf("decrypt snapshot: %w", err)
+		}
 	}
-	r, err := age.Decrypt(bytes.NewReader(data), id)
+	r, err := age.Decrypt(bytes.NewReader(data), ids...)
 	if err != nil {
 		return nil, fmt.Errorf("decrypt snapshot: the passphrase is wrong, or the file is damaged: %w", err)
 	}

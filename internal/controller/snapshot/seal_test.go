@@ -14,8 +14,8 @@ func TestSeal(t *testing.T) {
 	if err != nil || bytes.Contains(b, []byte("secret")) {
 		t.Fatalf("sealed: %v: %q", err, b)
 	}
-	with := func(p string) func() (string, error) { return func() (string, error) { return p, nil } }
-	if got, err := unseal(b, with("correct horse")); err != nil || !bytes.Equal(got, data) {
+	with := func(p ...string) func() ([]string, error) { return func() ([]string, error) { return p, nil } }
+	if got, err := unseal(b, with("another form", "correct horse")); err != nil || !bytes.Equal(got, data) {
 		t.Errorf("opened: %q, %v", got, err)
 	}
 	if _, err := unseal(b, with("wrong")); err == nil || !strings.Contains(err.Error(), "passphrase is wrong") {

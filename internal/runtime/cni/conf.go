@@ -13,6 +13,8 @@ import (
 	"github.com/containernetworking/cni/pkg/types"
 	"github.com/containernetworking/cni/pkg/utils"
 	"github.com/containernetworking/cni/pkg/version"
+
+	"nodenet/internal/base/usertext"
 )
 
 // Versions of the specification that the plugin speaks.
@@ -20,9 +22,6 @@ var versions = version.All.SupportedVersions()
 
 // atLeast compares two known versions.
 func atLeast(v, min string) bool { return slices.Index(versions, v) >= slices.Index(versions, min) }
-
-// maxConf bounds a configuration; a prevResult of many interfaces is far below.
-const maxConf = 1 << 20
 
 // netConf is a network configuration as it comes from the runtime.
 type netConf struct {
@@ -136,17 +135,17 @@ type ipRange struct {
 // readConf reads the configuration and checks the parts that all types have. An error
 // comes with the version, once that is known and supported.
 func readConf(r io.Reader) (c netConf, err error) {
-	b, err := io.ReadAll(io.LimitReader(r, maxConf+1))
-	if err != nil {
+	text, err := usertext.JSON.Read(r)
+	if _, refused := errors.AsType[usertext.Refusal](err); refused {
+		return c, faultf(types.ErrDecodingFailure, "network configuration: %v", err)
+	} else if err != nil {
 		return c, faultf(types.ErrIOFailure, "read the network configuration from stdin: %v", err)
 	}
-	if len(b) > maxConf {
-		return c, faultf(types.ErrDecodingFailure, "network configuration is longer than %d bytes", maxConf)
-	}
+	b := text.Bytes
 	// The version first: all other errors are reported in it.
 	var head struct{ CNIVersion string }
 	if err := json.Unmarshal(b, &head); err != nil {
-		return c, faultf(types.ErrDecodingFailure, "network configuration: %v", err)
+		return c, faultf(types.ErrDecodingFailure, "network configuration: %v", text.Flaws.Explain(err))
 	}
 	v := cmp.Or(head.CNIVersion, versions[0]) // the default in the specification
 	if !slices.Contains(versions, v) {

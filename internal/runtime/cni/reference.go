@@ -3,12 +3,12 @@ package cni
 import (
 	"cmp"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 
 	"github.com/containernetworking/cni/pkg/types"
 
+	"nodenet/internal/base/usertext"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )
@@ -231,11 +231,11 @@ func (r *request) resolvConf(c *netConf) error {
 	if c.IPAM.ResolvConf == "" || !r.dns.IsEmpty() {
 		return nil
 	}
-	b, err := os.ReadFile(c.IPAM.ResolvConf)
+	t, err := usertext.ResolvConf.ReadFile(c.IPAM.ResolvConf)
 	if err != nil {
 		return faultf(types.ErrInvalidNetworkConfig, "ipam.resolvConf: %v", err)
 	}
-	for line := range strings.Lines(string(b)) {
+	for line := range strings.Lines(string(t.Bytes)) {
 		f := strings.Fields(line)
 		if len(f) < 2 {
 			continue

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/api"
+	"nodenet/internal/base/usertext"
 	"nodenet/spec/word"
 )
 
@@ -32,7 +33,7 @@ func description(c *container) api.Description {
 	}
 	for k, v := range c.Config.Labels {
 		if !isNoise(k) {
-			d.Labels[k] = v
+			d.Labels[usertext.Trim(k)] = usertext.Trim(v)
 		}
 	}
 	h := c.State.Health

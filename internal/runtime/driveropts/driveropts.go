@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"nodenet/internal/base/usertext"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )
@@ -28,7 +29,10 @@ const (
 // Read sets what the options ask for.
 func Read(n *spec.Network, options map[string]string) error {
 	for _, key := range slices.Sorted(maps.Keys(options)) {
-		err := set(n, key, options[key])
+		value, err := usertext.Value(options[key])
+		if err == nil {
+			err = set(n, key, value)
+		}
 		if _, ok := errors.AsType[*strconv.NumError](err); ok {
 			err = fmt.Errorf("%q: write true or false", options[key])
 		}
@@ -59,7 +63,7 @@ func set(n *spec.Network, key, value string) (err error) {
 // Masquerades reports whether a new network with these options gives packets the server's address on
 // their way out. Like the runtimes' own networks it does, unless it is internal or asked not to.
 func Masquerades(n *spec.Network, options map[string]string) bool {
-	if on, err := strconv.ParseBool(options["masquerade"]); err == nil {
+	if on, err := strconv.ParseBool(usertext.Trim(options["masquerade"])); err == nil {
 		return on
 	}
 	return !n.Internal

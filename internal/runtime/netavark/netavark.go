@@ -21,6 +21,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/config"
+	"nodenet/internal/base/usertext"
 	"nodenet/spec"
 )
 
@@ -38,9 +39,6 @@ const (
 
 // timeout bounds one run. Podman waits for ever.
 const timeout = 90 * time.Second
-
-// maxInput bounds what is read from Podman, in bytes.
-const maxInput = 1 << 20
 
 // Daemon is the part of the node's control API that the plugin uses.
 // *api.Client implements it.
@@ -122,16 +120,13 @@ func (p *plugin) run(ctx context.Context, args []string) (any, error) {
 
 // read decodes what Podman has sent.
 func (p *plugin) read(to ...any) error {
-	b, err := io.ReadAll(io.LimitReader(p.stdin, maxInput+1))
+	text, err := usertext.JSON.Read(p.stdin)
 	if err != nil {
 		return fmt.Errorf("read Podman's request: %w", err)
 	}
-	if len(b) > maxInput {
-		return fmt.Errorf("read Podman's request: it is longer than %d bytes", maxInput)
-	}
 	for _, v := range to {
-		if err := json.Unmarshal(b, v); err != nil {
-			return fmt.Errorf("read Podman's request: %w", err)
+		if err := json.Unmarshal(text.Bytes, v); err != nil {
+			return fmt.Errorf("read Podman's request: %w", text.Flaws.Explain(err))
 		}
 	}
 	return nil

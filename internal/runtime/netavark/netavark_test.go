@@ -221,7 +221,7 @@ func TestErrors(t *testing.T) {
 		{asked, "setup", "no network namespace given", nil},
 		{"{", "create", "read Podman's request: unexpected end", nil},
 		{strings.Replace(asked, `"127.0.0.1"`, `"here"`, 1), "setup /run/netns/x", `published port 53: "here" is not an address`, nil},
-		{strings.Repeat(" ", maxInput+1), "create", "longer than", nil},
+		{strings.Repeat(" ", 1<<20+1), "create", "longer than", nil},
 	} {
 		out, exit := run(t, &fakeDaemon{err: errors.New("no address left")}, tt.stdin, tt.env, strings.Fields(tt.args)...)
 		var got map[string]string

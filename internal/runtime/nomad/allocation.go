@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"nodenet/internal/base/usertext"
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
@@ -140,7 +141,7 @@ func (a *allocation) settings(r registration) map[string]string {
 		}
 	}
 	for _, tag := range r.Tags {
-		if key, value, ok := strings.Cut(tag, "="); ok && strings.HasPrefix(key, settingPrefix) {
+		if key, value, ok := strings.Cut(usertext.Trim(tag), "="); ok && strings.HasPrefix(key, settingPrefix) {
 			settings[strings.TrimPrefix(key, settingPrefix)] = value
 		}
 	}

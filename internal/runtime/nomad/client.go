@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -13,11 +12,13 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"nodenet/internal/base/usertext"
+	"nodenet/internal/base/usertext/pemfile"
 )
 
 // client has the few calls of Nomad's API that are needed here.
@@ -37,26 +38,24 @@ const (
 const defaultAddress = "http://127.0.0.1:4646"
 
 // newClient reads the variables of Nomad's own command line, such as NOMAD_TOKEN.
-func newClient(env func(string) string, isRoots func(port uint16) bool) (*client, error) {
+func newClient(getenv func(string) string, isRoots func(port uint16) bool) (*client, error) {
+	env := func(name string) string { return usertext.Trim(getenv(name)) }
 	c := &client{base: strings.TrimSuffix(cmp.Or(env("NOMAD_ADDR"), defaultAddress), "/"), token: env("NOMAD_TOKEN"),
 		isRoots: isRoots}
 	conf := &tls.Config{ServerName: env("NOMAD_TLS_SERVER_NAME")}
 	if file := env("NOMAD_CACERT"); file != "" {
-		b, err := os.ReadFile(file)
+		pool, err := pemfile.LoadPool(file)
 		if err != nil {
 			return nil, fmt.Errorf("NOMAD_CACERT: %w", err)
 		}
-		conf.RootCAs = x509.NewCertPool()
-		if !conf.RootCAs.AppendCertsFromPEM(b) {
-			return nil, fmt.Errorf("NOMAD_CACERT: no certificate in %s", file)
-		}
+		conf.RootCAs = pool.CertPool
 	}
 	if file := env("NOMAD_CLIENT_CERT"); file != "" {
-		cert, err := tls.LoadX509KeyPair(file, env("NOMAD_CLIENT_KEY"))
+		cert, err := pemfile.LoadPair(file, env("NOMAD_CLIENT_KEY"))
 		if err != nil {
 			return nil, fmt.Errorf("NOMAD_CLIENT_CERT, NOMAD_CLIENT_KEY: %w", err)
 		}
-		conf.Certificates = []tls.Certificate{cert}
+		conf.Certificates = []tls.Certificate{cert.Certificate}
 	}
 	t := &http.Transport{TLSClientConfig: conf, IdleConnTimeout: time.Minute, DialContext: c.dial}
 	if path, ok := strings.CutPrefix(c.base, "unix://"); ok {

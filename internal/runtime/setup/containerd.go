@@ -10,6 +10,7 @@ import (
 
 	"github.com/BurntSushi/toml"
 
+	"nodenet/internal/base/usertext"
 	"nodenet/internal/runtime/cni"
 )
 
@@ -36,7 +37,11 @@ func ContainerdDirs(root string) (dirs cni.Dirs, _ error) {
 	files := []string{s.at(containerdConfig)}
 	for i := 0; i < len(files); i++ {
 		var f containerdFile
-		if _, err := toml.DecodeFile(files[i], &f); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		t, err := usertext.Settings.ReadFile(files[i])
+		if err == nil {
+			err = t.Flaws.Explain(toml.Unmarshal(t.Bytes, &f))
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return dirs, fmt.Errorf("read containerd's directories for CNI in %s: %w", s.shown(files[i]), err)
 		}
 		for _, name := range criPlugins {

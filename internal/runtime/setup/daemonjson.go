@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+
+	"nodenet/internal/base/usertext"
 )
 
 const blanks = " \t\r\n"
@@ -13,7 +15,7 @@ const blanks = " \t\r\n"
 // withDNS puts a server before the others that dockerd gives to containers. The rest of
 // daemon.json stays as its author wrote it.
 func withDNS(text, server string) (string, error) {
-	if strings.Trim(text, blanks) == "" { // for dockerd as good as no file
+	if strings.Trim(text, blanks+usertext.Mark) == "" { // for dockerd as good as no file
 		text = "{\n    \n}\n"
 		return strings.Replace(text, "    ", "    "+member(server), 1), nil
 	}
@@ -77,9 +79,12 @@ type place struct {
 
 func findDNS(text string) (place, error) {
 	at := place{key: -1}
+	if rest, marked := strings.CutPrefix(text, usertext.Mark); marked {
+		text = strings.Repeat(" ", len(usertext.Mark)) + rest // the places stay those in the file
+	}
 	var object map[string]json.RawMessage
 	if err := json.Unmarshal([]byte(text), &object); err != nil {
-		return at, fmt.Errorf("not valid: %w", err)
+		return at, fmt.Errorf("not valid: %w", whyInvalid(text, err))
 	}
 	if object == nil {
 		return at, errors.New("not valid: it holds no object")
@@ -104,4 +109,19 @@ func findDNS(text string) (place, error) {
 		}
 	}
 	return at, nil
+}
+
+// whyInvalid looks for the cause of a syntax error in how the file was saved. The file is dockerd's, so it is not
+// made valid here.
+func whyInvalid(text string, syntax error) error {
+	t, err := usertext.JSON.Decode([]byte(text))
+	switch {
+	case err != nil:
+		return err
+	case json.Valid([]byte(text)):
+		return syntax
+	case json.Valid(t.Bytes):
+		return errors.New("it has non-breaking spaces or invisible characters: type the spaces again")
+	}
+	return t.Flaws.Explain(syntax)
 }

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"nodenet/internal/base/usertext"
 	"nodenet/internal/runtime/cni"
 )
 
@@ -84,8 +85,8 @@ func (s *setup) dockerOptions() (out []option) {
 	for _, pattern := range dockerOptionFiles {
 		paths, _ := filepath.Glob(s.at(pattern))
 		for _, path := range paths {
-			b, _ := os.ReadFile(path)
-			if m := dockerOption.FindSubmatch(b); m != nil {
+			t, _ := usertext.Settings.ReadFile(path)
+			if m := dockerOption.FindSubmatch(t.Bytes); m != nil {
 				out = append(out, option{s.shown(path), string(m[1]), string(m[2])})
 			}
 		}
@@ -96,7 +97,7 @@ func (s *setup) dockerOptions() (out []option) {
 // DockerDNS returns the DNS servers that Docker's configuration gives to containers. Root is as in Options.
 func DockerDNS(root string) (out []netip.Addr) {
 	s := &setup{Options: Options{Root: root}}
-	b, _ := os.ReadFile(s.at(daemonJSON))
+	b, _ := usertext.JSON.RawFile(s.at(daemonJSON))
 	at, _ := findDNS(string(b)) // dockerd does not start with a broken file
 	for _, o := range s.dockerOptions() {
 		at.servers = append(at.servers, o.value)
@@ -199,7 +200,7 @@ func (s *setup) cni(names []string) plan {
 		confDir = s.shown(also.Conf)
 	}
 	if names[0] == "Podman 4" {
-		if b, _ := os.ReadFile(s.at("/etc/containers/containers.conf")); !podmanCNI.Match(b) {
+		if t, _ := usertext.Settings.ReadFile(s.at("/etc/containers/containers.conf")); !podmanCNI.Match(t.Bytes) {
 			p.notes = append(p.notes, `Podman 4 needs network_backend = "cni" below [network] in /etc/containers/containers.conf`)
 		}
 	}
