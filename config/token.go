@@ -9,7 +9,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"unicode"
 
 	"github.com/coredns/caddy/caddyfile"
 
@@ -289,7 +288,7 @@ var reference = regexp.MustCompile(`\{\$[^}]+\}|\{%[^%]+%\}`)
 // the few strings that have no form: the lexer takes a backslash before a
 // quote as an escape and has no escaped backslash.
 func quote(s string) (string, bool) {
-	if s != "" && s[0] != '"' && !strings.ContainsRune(s, '#') && strings.IndexFunc(s, unicode.IsSpace) < 0 {
+	if s != "" && s[0] != '"' && !strings.ContainsRune(s, '#') && !strings.ContainsFunc(s, usertext.NeedsQuotes) {
 		return s, true
 	}
 	run := 0

@@ -83,7 +83,7 @@ type decoder struct {
 // step takes the next character or line end, and returns its length.
 func (d *decoder) step(data []byte) int {
 	r, n := utf8.DecodeRune(data)
-	if r == '\r' || r == '\n' {
+	if r == '\n' || r == '\r' && (!d.quoted || d.quotes != wordQuotes) { // a Nodefile's quotes can hold a CR
 		// CR CR LF, the result of converting twice, is one line end.
 		n = len(data) - len(bytes.TrimLeft(data, "\r"))
 		ends := n
@@ -165,6 +165,9 @@ func (d *decoder) curlyQuote(r rune) {
 func notUTF8(c byte) string {
 	return fmt.Sprintf("byte 0x%02X is not UTF-8, but probably Latin-1 or Windows-1252", c)
 }
+
+// NeedsQuotes reports whether a character is changed or doubted outside of quotes, or ends a word.
+func NeedsQuotes(r rune) bool { return unicode.IsSpace(r) || isInvisible(r) || isCurlyQuote(r) }
 
 // isInvisible reports the characters without width that come with text from web pages and joined files. The
 // joiners U+200C and U+200D are not among them, because they belong to the spelling of some names.
