@@ -250,7 +250,7 @@ func TestReadError(t *testing.T) {
 // around the checks.
 func TestNUL(t *testing.T) {
 	_, err := Parse("Nodefile", strings.NewReader("services 10.96.0.0/12\nservice a {\nvip \x00unset\nport 80\n}"), testEnv())
-	if err == nil || !strings.HasSuffix(err.Error(), "Nodefile:3: NUL byte in a word, the file is not text") {
+	if err == nil || !strings.HasPrefix(err.Error(), "Nodefile:3: NUL byte in a word, the file is not text") {
 		t.Errorf("error %v", err)
 	}
 }

@@ -38,9 +38,6 @@ func Parse(file string, r io.Reader, env Env) (*Config, error) {
 			return cfg, nil
 		}
 	}
-	if cause := p.saved.flaws.join(); cause != nil {
-		err = errors.Join(cause, err)
-	}
 	return nil, err
 }
 
@@ -126,18 +123,23 @@ func (p *parser) blocks(r io.Reader) ([]block, error) {
 	x := &expander{env: p.env, faults: &p.faults, saved: &p.saved, snippets: map[string][]token{}}
 	p.faults.file(p.cfg.File)
 	x.expand(lex(p.cfg.File, data), []string{p.cfg.File})
-	for _, f := range p.saved.flaws.list {
-		p.notices.add(f.Pos, "", "%s", f.Text)
-	}
+	p.saved.report(&p.notices)
 	return (&reader{toks: x.out, faults: &p.faults}).blocks(), nil
 }
 
 func (p *parser) finish() (*Config, error) {
 	p.defaults()
 	p.check()
-	err := p.faults.join()
+	var servers error
 	if p.env.CheckServers != nil {
-		err = errors.Join(err, p.env.CheckServers(p.cfg.Servers))
+		servers = p.env.CheckServers(p.cfg.Servers)
+	}
+	if len(p.faults.list) > 0 || servers != nil {
+		p.saved.report(&p.faults)
+	}
+	err := p.faults.join()
+	if servers != nil {
+		err = errors.Join(err, servers)
 	}
 	if err != nil {
 		return nil, err

@@ -33,3 +33,10 @@ func (s *saved) decode(file string, data []byte) ([]byte, error) {
 	}
 	return t.Bytes, nil
 }
+
+// report adds the flaws to a list of errors or notices.
+func (s *saved) report(to *faults) {
+	for _, f := range s.flaws.list {
+		to.add(f.Pos, "", "%s", f.Text)
+	}
+}

@@ -144,8 +144,11 @@ func weights(t *testing.T, path string) (string, error) {
 	p.(plugin.Runner).Run(t.Context()) // ends when the file is read
 	next, first := plugintest.Records(t, "www.example. A 192.0.2.1\nwww.example. A 192.0.2.2"), 0
 	for range 100 {
-		text := plugintest.Serve(t, p, plugintest.Query(t, "www.example A"), next)
-		if strings.Index(text, "192.0.2.2") < strings.Index(text, "192.0.2.1") {
+		m, err := p.Serve(t.Context(), plugintest.Query(t, "www.example A"), next)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if plugin.AddressOf(m.Answer[0]).String() == "192.0.2.2" {
 			first++
 		}
 	}
