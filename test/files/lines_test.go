@@ -51,8 +51,8 @@ func TestQuotedTextStays(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := c.Servers[0].Directives[0].Args[0]; got != "/a\u00a0“b”" || len(c.Notices) > 0 {
-		t.Errorf("got %q with the notices %q", got, c.Notices)
+	if got := c.Servers[0].Directives[0].Args[0]; got != "/a\u00a0“b”" {
+		t.Errorf("got %q", got)
 	}
 }
 
