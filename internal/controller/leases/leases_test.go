@@ -68,3 +68,18 @@ func TestReserve(t *testing.T) {
 		}
 	}
 }
+
+// A request may have the MAC in any form, but not in the place of a name.
+func TestReserveMACForms(t *testing.T) {
+	c := leases.Leases{Env: fake.New(t).Env}
+	addr := netip.MustParseAddr("10.244.0.9")
+	got, err := c.Reserve(t.Context(), spec.Reservation{Addr: addr, MAC: "52-54-00-AB-CD-56"})
+	if err != nil || got.MAC != "52:54:00:ab:cd:56" {
+		t.Errorf("%+v, %v", got, err)
+	}
+	for _, name := range []string{"52-54-00-ab-cd-56", "52-54-00-ab-cd"} {
+		if _, err := c.Reserve(t.Context(), spec.Reservation{Addr: addr, Name: name}); fake.Code(err) != api.CodeInvalid {
+			t.Errorf("name %s: %v", name, err)
+		}
+	}
+}

@@ -3,6 +3,9 @@ package service
 import (
 	"strings"
 	"testing"
+
+	"nodenet/api"
+	"nodenet/test/fake"
 )
 
 func TestMisspeltRestrictionDeclaresNoService(t *testing.T) {
@@ -15,5 +18,19 @@ func TestMisspeltRestrictionDeclaresNoService(t *testing.T) {
 	list, err := labelServices("", labels)
 	if len(list) > 0 || err == nil || !strings.Contains(err.Error(), "did you mean nodenet.io/service-source?") {
 		t.Errorf("with a misspelt source: %+v, %v", list, err)
+	}
+}
+
+// A request with a mistyped selector is refused, but a record with one stays valid.
+func TestMistypedSelector(t *testing.T) {
+	_, ss := newServices(t)
+	s := fake.Web("10.96.0.20")
+	s.Selector = map[string]string{"app": `"web"`}
+	if _, err := ss.Add(t.Context(), s); fake.Code(err) != api.CodeInvalid || !strings.Contains(err.Error(), "app=web") {
+		t.Errorf("add: %v", err)
+	}
+	s.Complete()
+	if err := s.Validate(); err != nil {
+		t.Errorf("as a record: %v", err)
 	}
 }
