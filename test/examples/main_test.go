@@ -44,6 +44,11 @@ func disposableServer(t *testing.T) {
 		must(err)
 		unmountLater(dir)
 	}
+	// The overlays show the machine's own again, in which the files of other tests come and go.
+	for _, dir := range []string{"/etc/netns", "/var/lib/cni"} {
+		must(os.MkdirAll(dir, 0o755))
+		must(unix.Mount("tmpfs", dir, "tmpfs", 0, "mode=755"))
+	}
 	for _, dir := range []string{"/run/netns", lab.DefaultRoot} {
 		must(os.MkdirAll(tmp+dir, 0o755))
 		must(unix.Mount(dir, tmp+dir, "", unix.MS_BIND|unix.MS_REC, ""))
