@@ -57,6 +57,11 @@ func TestReserve(t *testing.T) {
 	if _, err := c.Reserve(t.Context(), r); fake.Code(err) != api.CodeInvalid {
 		t.Errorf("an address of no network: %v", err)
 	}
+	r.Network = "pods"
+	const outside = "reserve 192.0.2.9: no host address of pods: `nodectl network ls` lists the ranges"
+	if _, err := c.Reserve(t.Context(), r); err == nil || err.Error() != outside {
+		t.Errorf("an address outside the named network: %v", err)
+	}
 	declared := spec.Reservation{Network: "pods", Addr: netip.MustParseAddr("10.244.0.8"), Name: "printer"}
 	env.Put(state.Put(state.Owner, state.KindReservation, declared.Key(), declared))
 	if n := len(leases.Reserved(env.Store.Snapshot())); n != 2 {

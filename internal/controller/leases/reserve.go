@@ -40,7 +40,11 @@ func (c *Leases) Reserve(ctx context.Context, r spec.Reservation) (*spec.Reserva
 				on = append(on, nw.Name)
 			}
 		}
-		if len(on) != 1 {
+		if len(on) == 0 {
+			return nil, api.Invalid("reserve %s: no host address of %s: `nodectl network ls` lists the ranges", r.Addr,
+				cmp.Or(r.Network, "any network"))
+		}
+		if len(on) > 1 {
 			return nil, api.Invalid("reserve %s: networks of this node with that host address: %q, want one; name it as "+
 				"NETWORK/ADDRESS", r.Addr, on)
 		}
