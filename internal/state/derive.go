@@ -94,7 +94,8 @@ func (v *View) next(sn *Snapshot, edits []edit) *View {
 	d.publishesStep()
 	d.conflictsStep()
 	d.changed.from, d.changed.to = v.Rev, d.Rev
-	d.steps = addStep(v.steps, &d.changed)
+	changed := d.changed // a pointer into d would keep the old view alive, and through its steps all before it
+	d.steps = addStep(v.steps, &changed)
 	return d.View
 }
 

@@ -3,8 +3,11 @@ package state
 import (
 	"fmt"
 	"net/netip"
+	"runtime"
+	"slices"
 	"strings"
 	"testing"
+	"weak"
 
 	gocmp "github.com/google/go-cmp/cmp"
 
@@ -135,4 +138,20 @@ func TestEqualStringsAreOne(t *testing.T) {
 	if n := len(s.interner.texts); n > internLimit {
 		t.Errorf("%d strings remembered", n)
 	}
+}
+
+// A daemon makes a view for each change, for months.
+func TestOldViewsAreReleased(t *testing.T) {
+	s := newStore(t, 1, nil)
+	var views []weak.Pointer[View]
+	for i := range 10 * keptViews {
+		put(t, s, block(i))
+		views = append(views, weak.Make(s.Snapshot().View()))
+	}
+	runtime.GC()
+	views = slices.DeleteFunc(views, func(v weak.Pointer[View]) bool { return v.Value() == nil })
+	if len(views) > keptViews {
+		t.Errorf("%d views are in memory, want at most %d", len(views), keptViews)
+	}
+	runtime.KeepAlive(s)
 }
