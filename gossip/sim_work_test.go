@@ -235,11 +235,11 @@ func (n *simNode) expose(ctx context.Context) {
 	svc := spec.Service{Namespace: "own", Name: fmt.Sprintf("%s-%d", n.name, n.model.next), Ports: simPorts}
 	var v state.VIP
 	err := n.try(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
-		a, err := ipam.AllocateVIP(sn, n.id.ID, n.sim.ringID, simVIPs, []netip.Addr{simDNS}, netip.Addr{})
+		a, err := ipam.NewPicker(sn, n.id.ID, n.sim.ringID).VIP(simVIPs, []netip.Addr{simDNS}, netip.Addr{})
 		if err != nil {
 			return nil, err
 		}
-		p, err := ipam.AllocateNodePort(sn, n.id.ID, n.sim.ringID, 30000, 30127, 0)
+		p, err := ipam.NewPicker(sn, n.id.ID, n.sim.ringID).NodePort(30000, 30127, 0)
 		if err != nil {
 			return nil, err
 		}

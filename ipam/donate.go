@@ -265,7 +265,7 @@ func busy(sn *state.Snapshot, r *Ring, to state.NodeID) []addrRange {
 func closed(sn *state.Snapshot, r *Ring, node state.NodeID) []addrRange {
 	out := r.quarantine(time.Now())
 	if r.Name == state.RingServices {
-		// These two are never given out; see AllocateVIP.
+		// These two are never given out; see Picker.VIP.
 		first, last := r.Parts[0].From, r.Parts[len(r.Parts)-1].To
 		out = append(out, addrRange{first, first}, addrRange{last, last})
 	}

@@ -114,15 +114,15 @@ func TestTakenOverSpaceRests(t *testing.T) {
 	if len(rests) == 0 {
 		t.Fatal("no VIP rests")
 	}
-	if _, err := AllocateVIP(sn, a.id, ringID, vipRange, nil, rests[0].to); !errors.Is(err, ErrInUse) {
+	if _, err := NewPicker(sn, a.id, ringID).VIP(vipRange, nil, rests[0].to); !errors.Is(err, ErrInUse) {
 		t.Errorf("a VIP that rests: %v", err)
 	}
-	if got, err := AllocateVIP(sn, a.id, ringID, vipRange, nil, netip.Addr{}); err != nil || covers(rests, addrRange{got, got}) {
+	if got, err := NewPicker(sn, a.id, ringID).VIP(vipRange, nil, netip.Addr{}); err != nil || covers(rests, addrRange{got, got}) {
 		t.Errorf("VIP %s, %v: it rests", got, err)
 	}
 	ports := Resolve(sn, state.RingNodePorts, ringID)
 	for p := uint16(30000); p <= 30015; p++ {
-		_, err := AllocateNodePort(sn, a.id, ringID, 30000, 30015, p)
+		_, err := NewPicker(sn, a.id, ringID).NodePort(30000, 30015, p)
 		if _, rests := ports.resting(addrRange{PortAddr(p), PortAddr(p)}, time.Now()); rests != (err != nil) {
 			t.Errorf("node port %d: rests %v, %v", p, rests, err)
 		}

@@ -116,7 +116,7 @@ func NetworkSpec(n spec.Network) Spec {
 	return Spec{Ring: n.Name, Prefix: n.Prefix.Masked(), Block: BlockBits(n)}
 }
 
-// ServicesSpec returns the ring of the service VIPs; reserved as in AllocateVIP.
+// ServicesSpec returns the ring of the service VIPs; reserved as in Picker.VIP.
 func ServicesSpec(prefix netip.Prefix, reserved ...netip.Addr) Spec {
 	return Spec{Ring: state.RingServices, Prefix: prefix.Masked(), Reserved: reserved}
 }

@@ -62,7 +62,7 @@ func TestHandOver(t *testing.T) {
 	if !MayFound(sn, b.id, ringID) || MayFound(a.store.Snapshot(), a.id, ringID) {
 		t.Error("the right to make rings did not move")
 	}
-	if _, err := AllocateVIP(sn, b.id, ringID, vipRange, nil, ip("10.9.0.11")); !errors.Is(err, ErrInUse) {
+	if _, err := NewPicker(sn, b.id, ringID).VIP(vipRange, nil, ip("10.9.0.11")); !errors.Is(err, ErrInUse) {
 		t.Errorf("a VIP in use: error %v, want %v", err, ErrInUse)
 	}
 }

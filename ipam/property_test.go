@@ -234,11 +234,11 @@ func (m *sim) service(t *rapid.T) {
 	var v state.VIP
 	once := func() error {
 		return write(n.store, func(sn *state.Snapshot) ([]state.Op, error) {
-			addr, err := AllocateVIP(sn, n.id, ringID, vipRange, []netip.Addr{resolver}, netip.Addr{})
+			addr, err := NewPicker(sn, n.id, ringID).VIP(vipRange, []netip.Addr{resolver}, netip.Addr{})
 			if err != nil {
 				return nil, err
 			}
-			p1, err := AllocateNodePort(sn, n.id, ringID, 30000, 30015, 0)
+			p1, err := NewPicker(sn, n.id, ringID).NodePort(30000, 30015, 0)
 			if err != nil {
 				return nil, err
 			}

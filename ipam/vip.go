@@ -1,6 +1,7 @@
 package ipam
 
 import (
+	"cmp"
 	"fmt"
 	"iter"
 	"net/netip"
@@ -23,7 +24,64 @@ func AddrPort(a netip.Addr) uint16 {
 	return uint16(b[2])<<8 | uint16(b[3])
 }
 
-// AllocateVIP picks an address for a service: want where it is valid, or else
+// Picker picks VIPs and node ports within one Write, and none of them twice. It reads the services once,
+// however many it picks for.
+type Picker struct {
+	sn     *state.Snapshot
+	self   state.NodeID
+	ringID string
+	rings  map[string]*picks // by name
+}
+
+// picks is what a Picker knows of one ring.
+type picks struct {
+	*Ring
+	held   map[netip.Addr][]string // see holders
+	picked map[netip.Addr]bool
+	last   netip.Addr // the newest pick, from which the next search goes on
+}
+
+// NewPicker returns a Picker for the snapshot of a Write.
+func NewPicker(sn *state.Snapshot, self state.NodeID, ringID string) *Picker {
+	return &Picker{sn: sn, self: self, ringID: ringID, rings: map[string]*picks{}}
+}
+
+// ring returns nil if there is no such ring.
+func (p *Picker) ring(name string) *picks {
+	if p.rings[name] == nil {
+		ring := Resolve(p.sn, name, p.ringID)
+		if ring == nil {
+			return nil
+		}
+		p.rings[name] = &picks{Ring: ring, held: holders(p.sn, name), picked: map[netip.Addr]bool{}}
+	}
+	return p.rings[name]
+}
+
+// take is single for an address that is not free afterwards.
+func (r *picks) take(self state.NodeID, within addrRange, start, want netip.Addr,
+	why func(netip.Addr) string) (netip.Addr, error) {
+	a, err := r.single(self, within, cmp.Or(r.last, start), want, func(a netip.Addr) string {
+		switch w := why(a); {
+		case w != "":
+			return w
+		case r.picked[a]:
+			return "this request"
+		case len(r.held[a]) > 0:
+			return "service " + r.held[a][0]
+		}
+		return ""
+	})
+	if err != nil {
+		return a, err
+	}
+	if r.picked[a] = true; !want.IsValid() {
+		r.last = a
+	}
+	return a, nil
+}
+
+// VIP picks an address for a service: want where it is valid, or else
 // the first free one of our own part of the range, from the one after the
 // highest reserved address on and then from the start. Reserved addresses
 // (the resolver), the first and, in IPv4, the last one are never given out.
@@ -31,13 +89,11 @@ func AddrPort(a netip.Addr) uint16 {
 //
 // Errors: ErrInUse, ErrNotOurs, ErrNoRing, ErrNeedSpace (NeedSpaceError.Want
 // names a wanted address that another node might still give us).
-func AllocateVIP(sn *state.Snapshot, self state.NodeID, ringID string, prefix netip.Prefix, reserved []netip.Addr,
-	want netip.Addr) (netip.Addr, error) {
-	ring := Resolve(sn, state.RingServices, ringID)
+func (p *Picker) VIP(prefix netip.Prefix, reserved []netip.Addr, want netip.Addr) (netip.Addr, error) {
+	ring := p.ring(state.RingServices)
 	if ring == nil {
 		return netip.Addr{}, fmt.Errorf("allocate VIP: %w", ErrNoRing)
 	}
-	used := holders(sn, state.RingServices)
 	prefix = prefix.Masked()
 	why := func(a netip.Addr) string {
 		switch {
@@ -47,8 +103,6 @@ func AllocateVIP(sn *state.Snapshot, self state.NodeID, ringID string, prefix ne
 			return "the range's first address"
 		case hasNetworkAddr(prefix) && a.Is4() && a == spec.Last(prefix):
 			return "the range's last address"
-		case len(used[a]) > 0:
-			return "service " + used[a][0]
 		}
 		return ""
 	}
@@ -61,7 +115,7 @@ func AllocateVIP(sn *state.Snapshot, self state.NodeID, ringID string, prefix ne
 			start = a.Next()
 		}
 	}
-	a, err := ring.single(self, rangeOf(prefix), start, want, why)
+	a, err := ring.take(p.self, rangeOf(prefix), start, want, why)
 	switch {
 	case err == nil:
 		return a, nil
@@ -71,13 +125,12 @@ func AllocateVIP(sn *state.Snapshot, self state.NodeID, ringID string, prefix ne
 	return netip.Addr{}, fmt.Errorf("allocate VIP: %w", err)
 }
 
-// AllocateNodePort picks a node port between first and last, both included:
+// NodePort picks a node port between first and last, both included:
 // want unless it is zero, or else the lowest free one that is ours. taken
-// names further ports that are not free: those picked before in the same Write, and
-// PublishedPorts. The caller records the pick. Errors as for AllocateVIP.
-func AllocateNodePort(sn *state.Snapshot, self state.NodeID, ringID string, first, last, want uint16,
-	taken ...uint16) (uint16, error) {
-	ring := Resolve(sn, state.RingNodePorts, ringID)
+// names further ports that are not free, such as PublishedPorts. The caller records
+// the pick. Errors as for VIP.
+func (p *Picker) NodePort(first, last, want uint16, taken ...uint16) (uint16, error) {
+	ring := p.ring(state.RingNodePorts)
 	if ring == nil {
 		return 0, fmt.Errorf("allocate node port: %w", ErrNoRing)
 	}
@@ -87,24 +140,20 @@ func AllocateNodePort(sn *state.Snapshot, self state.NodeID, ringID string, firs
 	if first > last {
 		return 0, fmt.Errorf("allocate node port: range %d-%d is empty: %w", first, last, ErrExhausted)
 	}
-	used := holders(sn, state.RingNodePorts)
 	why := func(a netip.Addr) string {
-		switch {
-		case slices.Contains(taken, AddrPort(a)):
+		if slices.Contains(taken, AddrPort(a)) {
 			return "this request"
-		case len(used[a]) > 0:
-			return "service " + used[a][0]
 		}
 		return ""
 	}
 	if want == 0 {
-		a, err := ring.single(self, addrRange{PortAddr(first), PortAddr(last)}, PortAddr(first), netip.Addr{}, why)
+		a, err := ring.take(p.self, addrRange{PortAddr(first), PortAddr(last)}, PortAddr(first), netip.Addr{}, why)
 		if err != nil {
 			return 0, fmt.Errorf("allocate node port: %w", err)
 		}
 		return AddrPort(a), nil
 	}
-	if _, err := ring.single(self, addrRange{}, netip.Addr{}, PortAddr(want), why); err != nil {
+	if _, err := ring.take(p.self, addrRange{}, netip.Addr{}, PortAddr(want), why); err != nil {
 		return 0, fmt.Errorf("allocate node port %d: %w", want, err)
 	}
 	return want, nil

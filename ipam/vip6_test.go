@@ -20,7 +20,7 @@ func TestNamedIPv6AddressHoldsItsOffset(t *testing.T) {
 	put(t, a.store,
 		state.Put(state.Owner, state.KindNode, "self", state.Node{Name: "a", ServiceRange: prefix, ServiceRange6: pfx("fd00:10:96::/124")}),
 		state.Put(state.Owner, state.KindService, "default/db", spec.Service{Namespace: "default", Name: "db", Ports: http, VIP6: ip("fd00:10:96::1"), Families: []string{spec.IPv6}}))
-	got, err := AllocateVIP(a.store.Snapshot(), a.id, ringID, prefix, nil, netip.Addr{})
+	got, err := NewPicker(a.store.Snapshot(), a.id, ringID).VIP(prefix, nil, netip.Addr{})
 	if err != nil || got != ip("10.96.0.2") {
 		t.Errorf("allocated %v, %v, want 10.96.0.2", got, err)
 	}

@@ -26,7 +26,7 @@ func TestAllocateVIP(t *testing.T) {
 		if want != "" {
 			w = ip(want)
 		}
-		return AllocateVIP(n.store.Snapshot(), n.id, ringID, prefix, []netip.Addr{dns}, w)
+		return NewPicker(n.store.Snapshot(), n.id, ringID).VIP(prefix, []netip.Addr{dns}, w)
 	}
 	for _, tt := range []struct {
 		node *simNode
@@ -74,7 +74,7 @@ func TestAllocateNodePort(t *testing.T) {
 	put(t, a.store, state.Put(state.Owner, state.KindService, "default/web", spec.Service{Namespace: "default", Name: "web", Ports: []spec.ServicePort{{Protocol: "tcp", Port: 80, NodePort: 30001}}}))
 	c.sync(t)
 	pick := func(n *simNode, want uint16, taken ...uint16) (uint16, error) {
-		return AllocateNodePort(n.store.Snapshot(), n.id, ringID, 30000, 30003, want, taken...)
+		return NewPicker(n.store.Snapshot(), n.id, ringID).NodePort(30000, 30003, want, taken...)
 	}
 	if p, err := pick(a, 0); p != 30000 || err != nil {
 		t.Errorf("first: %d, %v", p, err)

@@ -38,7 +38,8 @@ func TestUnreadableVIPStaysTaken(t *testing.T) {
 	taken := env.View().Service("apps/web").VIP
 	env.Newer(state.ID{Class: state.Cluster, Kind: state.KindVIP, Key: "apps/web"}, 2)
 	ss = New(Options{Env: env.Env, Space: env.Store, Ports: ss.Ports})
-	if ops, err := ss.vipOps(env.Store.Snapshot(), env.View().Service("apps/web").Service); err == nil {
+	sn := env.Store.Snapshot()
+	if ops, err := ss.vipOps(sn, ss.picker(sn), env.View().Service("apps/web").Service); err == nil {
 		t.Errorf("the service gets another address: %+v", ops)
 	}
 	other := fake.Web("")

@@ -72,7 +72,7 @@ func (ss *Services) Add(ctx context.Context, s spec.Service) (*api.Service, erro
 				return nil, err
 			}
 		}
-		ops, err := ss.vipOps(sn, s)
+		ops, err := ss.vipOps(sn, ss.picker(sn), s)
 		if err != nil {
 			return nil, err
 		}
@@ -159,8 +159,8 @@ func (ss *Services) checkService(sn *state.Snapshot, s spec.Service) error {
 			}
 			continue
 		}
-		for _, a := range addressesOf(sn, o) {
-			if slices.Contains(mine, a) {
+		for _, a := range mine {
+			if slices.Contains(addressesOf(sn, o), a) {
 				return api.Errorf(api.CodeExists, "VIP %s belongs to service %s: choose another", a, o.FullName())
 			}
 		}

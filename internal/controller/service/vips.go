@@ -31,18 +31,48 @@ func (ss *Services) assignVIPs(ctx context.Context) error {
 	sn := ss.Store.Snapshot()
 	v := sn.View()
 	v4, v6 := sn.ServiceRanges()
-	var errs []error
+	var waiting []*state.ServiceView
 	for s := range v.Services() {
-		if !needsVIP(s, v4, v6) || v.Chosen(s.Key(), mayAssign(sn, s)) != ss.Self {
-			continue
-		}
-		if _, err := ss.Space.Write(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
-			return ss.vipOps(sn, s.Service)
-		}); err != nil {
-			errs = append(errs, fmt.Errorf("service %s: %w", s.FullName(), err))
+		if needsVIP(s, v4, v6) && v.Chosen(s.Key(), mayAssign(sn, s)) == ss.Self {
+			waiting = append(waiting, s)
 		}
 	}
+	var errs []error
+	for len(waiting) > 0 {
+		done, err := ss.assignSome(ctx, waiting[:min(len(waiting), vipsPerWrite)])
+		if err != nil {
+			done, errs = 1, append(errs, fmt.Errorf("service %s: %w", waiting[0].FullName(), err))
+		}
+		waiting = waiting[done:]
+	}
 	return errors.Join(errs...)
+}
+
+// vipsPerWrite bounds how long other writes wait for that of a large Nodefile's addresses.
+const vipsPerWrite = 2000
+
+// assignSome allocates in one write, up to the first service for which that fails, and returns for how many.
+// Only the error of the very first is returned, so that Space can ask for what that one lacks.
+func (ss *Services) assignSome(ctx context.Context, list []*state.ServiceView) (done int, err error) {
+	_, err = ss.Space.Write(ctx, func(sn *state.Snapshot) (ops []state.Op, _ error) {
+		picker := ss.picker(sn)
+		for done = 0; done < len(list); done++ {
+			more, err := ss.vipOps(sn, picker, list[done].Service)
+			if err != nil && done == 0 {
+				return nil, err
+			}
+			if err != nil {
+				break
+			}
+			ops = append(ops, more...)
+		}
+		return ops, nil
+	})
+	return done, err
+}
+
+func (ss *Services) picker(sn *state.Snapshot) *ipam.Picker {
+	return ipam.NewPicker(sn, ss.Self, ss.RingID())
 }
 
 // mayAssign selects the nodes that may allocate for a service. A suspect node keeps its
@@ -70,7 +100,7 @@ func needsVIP(s *state.ServiceView, v4, v6 netip.Prefix) bool {
 }
 
 // vipOps returns the ops that give a service what it asked to have allocated.
-func (ss *Services) vipOps(sn *state.Snapshot, s spec.Service) ([]state.Op, error) {
+func (ss *Services) vipOps(sn *state.Snapshot, picker *ipam.Picker, s spec.Service) ([]state.Op, error) {
 	rec, _ := sn.Get(state.ID{Class: state.Cluster, Kind: state.KindVIP, Key: s.Key()})
 	if err := rec.Invalid(); err != nil {
 		return nil, fmt.Errorf("its allocated address cannot be read (%w): upgrade nodenet on this node, or remove "+
@@ -85,8 +115,7 @@ func (ss *Services) vipOps(sn *state.Snapshot, s spec.Service) ([]state.Op, erro
 		return nil, nil
 	}
 	if !vip.Addr.IsValid() && s.NeedsOffset(sn.ServiceRanges()) {
-		a, err := ipam.AllocateVIP(sn, ss.Self, ss.RingID(), ss.Config.ServiceRange.Prefix,
-			[]netip.Addr{ss.Config.ServiceRange.DNS}, netip.Addr{})
+		a, err := picker.VIP(ss.Config.ServiceRange.Prefix, []netip.Addr{ss.Config.ServiceRange.DNS}, netip.Addr{})
 		if err != nil {
 			return nil, err
 		}
@@ -103,7 +132,7 @@ func (ss *Services) vipOps(sn *state.Snapshot, s spec.Service) ([]state.Op, erro
 				vip.NodePorts[key] = old.NodePorts[key]
 			default:
 				taken := append(portsOf(vip.NodePorts), ipam.PublishedPorts(sn, p.Protocol, first, last)...)
-				np, err := ipam.AllocateNodePort(sn, ss.Self, ss.RingID(), first, last, 0, taken...)
+				np, err := picker.NodePort(first, last, 0, taken...)
 				if err != nil {
 					return nil, err
 				}
