@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 
+	"nodenet/internal/base/portindex"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )
@@ -265,6 +266,7 @@ func (p *parser) checkServices() {
 }
 
 func (p *parser) checkPublishes() {
+	var earlier portindex.Index[int]
 	for i := range p.cfg.Publishes {
 		b, at := &p.cfg.Publishes[i], p.published[i]
 		title := "publish " + b.Key()
@@ -277,12 +279,13 @@ func (p *parser) checkPublishes() {
 				p.faults.add(at, title, "%s is that of %s, publish another", hostPort(b.Protocol, n), user)
 			}
 		}
-		for j := range i {
+		for j := range earlier.Within(b.HostPort, b.LastPort()) {
 			if o := &p.cfg.Publishes[j]; o.Overlaps(b) {
 				p.faults.add(at, title, "already published as %s at %s, keep one", o.Key(), p.published[j])
 				break
 			}
 		}
+		earlier.Add(b.HostPort, b.LastPort(), i)
 	}
 }
 

@@ -27,11 +27,19 @@ func (f *Sockets) Bound() ([]sockets.Socket, error) {
 	return out, nil
 }
 
-// Owner implements sockets.Host.
-func (f *Sockets) Owner(inode uint32) string { return strings.SplitN(f.List[inode], " ", 3)[2] }
+// Owners implements sockets.Host.
+func (f *Sockets) Owners(inodes ...uint32) map[uint32]string {
+	owners := map[uint32]string{}
+	for _, inode := range inodes {
+		owners[inode] = f.owner(inode)
+	}
+	return owners
+}
+
+func (f *Sockets) owner(inode uint32) string { return strings.SplitN(f.List[inode], " ", 3)[2] }
 
 // Own implements sockets.Host.
-func (f *Sockets) Own(inode uint32) bool { return f.Owner(inode) == "nodectl" }
+func (f *Sockets) Own(inode uint32) bool { return f.owner(inode) == "nodectl" }
 
 // Ignored implements sockets.Host.
-func (f *Sockets) Ignored(s sockets.Socket) bool { return strings.HasPrefix(f.Owner(s.Inode), "idle ") }
+func (f *Sockets) Ignored(s sockets.Socket) bool { return strings.HasPrefix(f.owner(s.Inode), "idle ") }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/internal/base/portindex"
 	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/spec"
@@ -126,8 +127,12 @@ func (c *Attachments) unplugged(ctx context.Context, e *state.Endpoint) bool {
 func (c *Attachments) inTheWay(r *api.AttachRequest) (list []*state.Endpoint) {
 	sn := c.Store.Snapshot()
 	publishes := map[string]bool{}
+	var asked portindex.Index[spec.Publish]
+	for _, q := range r.Publish {
+		asked.Add(q.HostPort, q.LastPort(), q)
+	}
 	for p := range state.Of[spec.Publish](sn, c.Self) {
-		for _, q := range r.Publish {
+		for q := range asked.Within(p.HostPort, p.LastPort()) {
 			if q.Overlaps(p) {
 				publishes[p.Workload.ID] = true
 			}

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"nodenet/api"
+	"nodenet/internal/base/portindex"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -57,12 +58,15 @@ func checkPublish(ports []spec.Publish) ([]spec.Publish, error) {
 		}
 	}
 	ports = joinRanges(ports)
+	var earlier portindex.Index[*spec.Publish]
 	for n := range ports {
-		for o := range n {
-			if ports[o].Overlaps(&ports[n]) {
-				return nil, api.Invalid("publish %s: given twice", ports[n].Key())
+		p := &ports[n]
+		for o := range earlier.Within(p.HostPort, p.LastPort()) {
+			if o.Overlaps(p) {
+				return nil, api.Invalid("publish %s: given twice", p.Key())
 			}
 		}
+		earlier.Add(p.HostPort, p.LastPort(), p)
 	}
 	return ports, nil
 }

@@ -7,9 +7,11 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"nodenet/api"
+	"nodenet/internal/base/portindex"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/controller/publish/sockets"
 	"nodenet/internal/state"
@@ -72,7 +74,7 @@ func (p hostPort) takes(s sockets.Socket) bool {
 type Conflict struct {
 	port     hostPort
 	socket   sockets.Socket
-	process  string // as sockets.Host.Owner returns it; empty: not known
+	process  string // as sockets.Host.Owners returns it; empty: not known
 	withheld bool   // the port is declared and not in use
 	other    string // the published port or node port that is in the way; empty: a process is
 	dns      bool   // the process is this node's DNS server
@@ -113,7 +115,8 @@ func (c Conflict) Fix() string {
 	return "stop the process, or publish another port"
 }
 
-// conflicts returns the first socket that each port is in the way of.
+// conflicts returns the first socket that each port is in the way of. Nothing on the resolver's address is
+// one. Nor is a socket that only reserves its port, except for Docker's containers.
 func (ps *Ports) conflicts(ports ...hostPort) (out []Conflict, err error) {
 	if ps.Sockets == nil || len(ports) == 0 {
 		return nil, nil
@@ -123,33 +126,29 @@ func (ps *Ports) conflicts(ports ...hostPort) (out []Conflict, err error) {
 		return nil, err
 	}
 	ps.forgetClosed(bound)
-	for _, p := range ports {
-		if s, ok := ps.rival(p, bound); ok {
-			out = append(out, Conflict{port: p, socket: s, process: ps.Sockets.Owner(s.Inode), dns: ps.ownDNS(s)})
+	var byPort portindex.Index[sockets.Socket]
+	for _, s := range bound {
+		byPort.Add(s.At.Port(), s.At.Port(), s)
+	}
+	taken := make([][]sockets.Socket, len(ports))
+	var inodes []uint32
+	for i, p := range ports {
+		for s := range byPort.Within(p.HostPort, p.LastPort()) {
+			if p.takes(s) && s.At.Addr() != ps.Config.ServiceRange.DNS && !ps.dnsMakesWay(p, s) {
+				taken[i], inodes = append(taken[i], s), append(inodes, s.Inode)
+			}
+		}
+	}
+	owners := sync.OnceValue(func() map[uint32]string { return ps.Sockets.Owners(inodes...) })
+	for i, p := range ports {
+		// Docker reserves no port on our networks, so such a socket is another container's.
+		rival := func(s sockets.Socket) bool { return p.Source == state.EndpointDocker || !ps.reserved(s, owners) }
+		if j := slices.IndexFunc(taken[i], rival); j >= 0 {
+			s := taken[i][j]
+			out = append(out, Conflict{port: p, socket: s, process: owners()[s.Inode], dns: ps.ownDNS(s)})
 		}
 	}
 	return out, nil
-}
-
-// rival returns the first socket that a port is in the way of. Nothing on the resolver's address is
-// one. Nor is a socket that only reserves its port, except for Docker's containers: Docker reserves no
-// port on our networks, so that socket is another container's.
-func (ps *Ports) rival(p hostPort, bound []sockets.Socket) (_ sockets.Socket, found bool) {
-	var taken []sockets.Socket
-	for _, s := range bound {
-		if p.takes(s) && s.At.Addr() != ps.Config.ServiceRange.DNS && !ps.dnsMakesWay(p, s) {
-			taken = append(taken, s)
-		}
-	}
-	if p.Source != state.EndpointDocker && ps.reservedWhole(p, taken) {
-		return sockets.Socket{}, false
-	}
-	for _, s := range taken {
-		if p.Source == state.EndpointDocker || !ps.reserved(s) {
-			return s, true
-		}
-	}
-	return sockets.Socket{}, false
 }
 
 // CheckFree refuses to publish a port that a process of this host has, or
@@ -204,8 +203,9 @@ func (ps *Ports) Withhold(sn *state.Snapshot, want map[string]any) (note func())
 	if err != nil {
 		ps.Log.Warn("processes with the same port are not looked for", "err", err)
 	}
+	published := ps.published(sn)
 	for _, p := range added {
-		for o := range state.Of[spec.Publish](sn, ps.Self) {
+		for o := range published.Within(p.HostPort, p.LastPort()) {
 			if o.Source != spec.FromNodefile && o.Overlaps(&p.Publish) && !orphaned(sn, o) {
 				out = slices.DeleteFunc(out, func(c Conflict) bool { return c.port == p })
 				other := fmt.Sprintf("%s is published already, to %s:%d", o.Key(), o.Target, o.Port)
@@ -219,8 +219,12 @@ func (ps *Ports) Withhold(sn *state.Snapshot, want map[string]any) (note func())
 	}
 	slices.SortFunc(out, func(a, b Conflict) int { return strings.Compare(a.String(), b.String()) })
 	return func() {
+		still := map[hostPort]bool{}
+		for _, c := range out {
+			still[c.port] = true
+		}
 		for _, c := range ps.replace(&ps.withheld, out) {
-			if !slices.ContainsFunc(out, func(o Conflict) bool { return o.port == c.port }) {
+			if !still[c.port] {
 				ps.Log.Info("published port is in use now, or not declared any more", "port", c.port.Key())
 			}
 		}
@@ -232,8 +236,12 @@ func (ps *Ports) replace(list *[]Conflict, now []Conflict) (was []Conflict) {
 	ps.mu.Lock()
 	was, *list = *list, now
 	ps.mu.Unlock()
+	logged := map[string]bool{}
+	for _, c := range was {
+		logged[c.String()] = true
+	}
 	for _, c := range now {
-		if !slices.ContainsFunc(was, func(o Conflict) bool { return o.String() == c.String() }) {
+		if !logged[c.String()] {
 			ps.Log.Error(c.String(), "fix", c.Fix())
 		}
 	}

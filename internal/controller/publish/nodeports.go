@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"nodenet/api"
+	"nodenet/internal/base/portindex"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -36,11 +37,11 @@ func hides(p *spec.Publish, np hostPort) bool {
 }
 
 // serviceAt returns the node port that p would hide.
-func (ps *Ports) serviceAt(sn *state.Snapshot, p *spec.Publish) (np hostPort, found bool) {
+func (ps *Ports) serviceAt(p *spec.Publish, used portsInUse) (np hostPort, found bool) {
 	if r := ps.Config.ServiceRange.NodePorts; p.HostPort > r.Last || p.LastPort() < r.First {
 		return np, false
 	}
-	for _, np := range allNodePorts(sn.View()) {
+	for np := range used.nodePorts().Within(p.HostPort, p.LastPort()) {
 		if hides(p, np) {
 			return np, true
 		}
@@ -67,9 +68,14 @@ func (ps *Ports) CheckNodePorts(s spec.Service) error {
 // hidden returns the node ports that this node's published ports hide. A Nodefile, a label or an older
 // node can name such a port, and two nodes can take one at the same time.
 func hidden(v *state.View, nodePorts []hostPort) (out []Conflict) {
+	var published portindex.Index[*spec.Publish]
+	for i := range v.Publishes {
+		p := &v.Publishes[i]
+		published.Add(p.HostPort, p.LastPort(), p)
+	}
 	for _, np := range nodePorts {
-		for i := range v.Publishes {
-			if p := &v.Publishes[i]; hides(p, np) {
+		for p := range published.Within(np.HostPort, np.HostPort) {
+			if hides(p, np) {
 				out = append(out, Conflict{port: np, withheld: true,
 					other: fmt.Sprintf("%s is published on this node, to %s", p.Key(), p.To())})
 				break

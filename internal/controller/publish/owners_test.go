@@ -90,21 +90,34 @@ type idle struct {
 
 func (h *idle) Ignored(sockets.Socket) bool { return true }
 
-func (h *idle) Owner(inode uint32) string {
+func (h *idle) Owners(inodes ...uint32) map[uint32]string {
 	h.searches++
-	return h.Sockets.Owner(inode)
+	return h.Sockets.Owners(inodes...)
 }
 
-// Podman binds each port of a range. One search for an owner reads all descriptors of all processes.
-func TestReservedRange(t *testing.T) {
-	host := &idle{}
-	for port := 10000; port <= 20000; port++ {
-		host.List = append(host.List, fmt.Sprintf("udp 0.0.0.0:%d conmon (pid 9)", port))
+// Podman binds each port that it publishes. One search for owners reads all descriptors of all processes.
+func TestOneSearchForOwners(t *testing.T) {
+	var single []spec.Publish
+	for port := uint16(10000); port <= 10500; port++ {
+		single = append(single, spec.Publish{Protocol: "udp", HostPort: port})
 	}
-	ps := New(Options{Env: fake.New(t).Env, Sockets: host})
-	wantError(t, "the range", ps.CheckFree(spec.Publish{Protocol: "udp", HostPort: 10000, Last: 20000}), "")
-	if host.searches > 2 {
-		t.Errorf("%d searches for owners, want 2", host.searches)
+	for name, c := range map[string]struct {
+		owner, want string
+		ports       []spec.Publish
+	}{
+		"a range":             {owner: "conmon", ports: []spec.Publish{{Protocol: "udp", HostPort: 10000, Last: 20000}}},
+		"single ports":        {owner: "conmon", ports: single},
+		"ports that are used": {owner: "dockerd", ports: single, want: "dockerd (pid 9) is bound to 0.0.0.0:10000"},
+	} {
+		host := &idle{}
+		for port := 10000; port <= 20000; port++ {
+			host.List = append(host.List, fmt.Sprintf("udp 0.0.0.0:%d %s (pid 9)", port, c.owner))
+		}
+		ps := New(Options{Env: fake.New(t).Env, Sockets: host})
+		wantError(t, name, ps.CheckFree(c.ports...), c.want)
+		if host.searches != 1 {
+			t.Errorf("%s: %d searches for owners, want 1", name, host.searches)
+		}
 	}
 }
 

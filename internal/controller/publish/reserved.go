@@ -26,16 +26,19 @@ const (
 	ignored                 // nobody has taken what arrived so far
 )
 
+// ownerSearch returns the owners of sockets by inode. It searches at the first call.
+type ownerSearch func() map[uint32]string
+
 // reserved reports whether a socket only reserves its port. Its packets may go
 // elsewhere then. Other programs than reservers are recognised by what they do:
 // nobody takes what arrives.
-func (ps *Ports) reserved(s sockets.Socket) bool {
+func (ps *Ports) reserved(s sockets.Socket, owners ownerSearch) bool {
 	ps.mu.Lock()
 	u := ps.uses[s.Inode]
 	ps.mu.Unlock()
 	switch {
 	case u == 0:
-		u = ps.useOf(s)
+		u = ps.useOf(s, owners()[s.Inode])
 	case u == ignored && s.Waiting == 0 && ps.emptied(s):
 		u = served
 	}
@@ -45,21 +48,6 @@ func (ps *Ports) reserved(s sockets.Socket) bool {
 	return u != served
 }
 
-// reservedWhole reports whether one of reservers has all ports of a range, given the sockets on them.
-// It looks at the first and the last one: to find the owners of thousands would take minutes.
-func (ps *Ports) reservedWhole(p hostPort, taken []sockets.Socket) bool {
-	if p.Last == 0 || len(taken) != int(p.Last-p.HostPort)+1 {
-		return false
-	}
-	first, last := taken[0], taken[len(taken)-1]
-	if !ps.reserved(first) || !ps.reserved(last) {
-		return false
-	}
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	return ps.uses[first.Inode] == reserves && ps.uses[last.Inode] == reserves
-}
-
 // emptied reports whether a socket's queue is empty now. The listing that s is from may be older than the probe that
 // filled the queue: a probe takes a second, and several searches can run at once.
 func (ps *Ports) emptied(s sockets.Socket) bool {
@@ -67,8 +55,8 @@ func (ps *Ports) emptied(s sockets.Socket) bool {
 	return slices.Contains(bound, s)
 }
 
-func (ps *Ports) useOf(s sockets.Socket) use {
-	switch program, _, _ := strings.Cut(ps.Sockets.Owner(s.Inode), " "); {
+func (ps *Ports) useOf(s sockets.Socket, owner string) use {
+	switch program, _, _ := strings.Cut(owner, " "); {
 	case slices.Contains(reservers, program):
 		return reserves
 	case !slices.Contains(servers, program) && ps.Sockets.Ignored(s):

@@ -264,7 +264,7 @@ func checkResolvers(h hostFacts, ours []netip.Addr) api.Check {
 		if s.At.Port() != 53 || s.Proto == "sctp" || h.Own(s.Inode) {
 			continue
 		}
-		owner := fmt.Sprintf("%s at %s/%s", cmp.Or(h.Owner(s.Inode), "a process"), s.At, s.Proto)
+		owner := fmt.Sprintf("%s at %s/%s", cmp.Or(h.Owners(s.Inode)[s.Inode], "a process"), s.At, s.Proto)
 		if s.At.Addr().IsUnspecified() || slices.Contains(ours, s.At.Addr()) {
 			return fail(name, "bind it to addresses of its own (dnsmasq: bind-interfaces and listen-address), or give "+
 				"our server block others with `bind`", "%s is in the way of the node's own name server", owner)

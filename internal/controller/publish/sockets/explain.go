@@ -39,6 +39,7 @@ func explain(h Host, err error) error {
 	if berr != nil || i < 0 {
 		return err
 	}
-	who := cmp.Or(h.Owner(bound[i].Inode), "the kernel, or a process that cannot be seen from here")
+	inode := bound[i].Inode
+	who := cmp.Or(h.Owners(inode)[inode], "the kernel, or a process that cannot be seen from here")
 	return fmt.Errorf("%w by %s", err, who)
 }

@@ -5,9 +5,11 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"iter"
 	"net/netip"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 
 	"github.com/mdlayher/netlink"
@@ -31,9 +33,9 @@ type Socket struct {
 type Host interface {
 	// Bound lists the sockets of the calling thread's network namespace.
 	Bound() ([]Socket, error)
-	// Owner names the process that has a socket, "nginx (pid 812)"; empty: none
-	// that this process may see.
-	Owner(inode uint32) string
+	// Owners names the processes that have sockets, "nginx (pid 812)", by inode. A socket is left out if
+	// this process may see none. One search reads all descriptors of all processes, so ask for all at once.
+	Owners(inodes ...uint32) map[uint32]string
 	// Own reports whether this very process holds a socket.
 	Own(inode uint32) bool
 	// Ignored reports whether nobody takes what arrives at a socket.
@@ -130,32 +132,54 @@ func IsRoots(port uint16) bool {
 	return found && err == nil
 }
 
-func (Kernel) Owner(inode uint32) string {
-	want := fmt.Sprintf("socket:[%d]", inode)
+func (Kernel) Owners(inodes ...uint32) map[uint32]string {
+	owners, missing := map[uint32]string{}, map[uint32]bool{}
+	for _, inode := range inodes {
+		missing[inode] = true
+	}
 	procs, _ := filepath.Glob("/proc/[0-9]*")
 	for _, dir := range procs {
-		if holds(dir, want) {
-			name, _ := os.ReadFile(dir + "/comm")
-			return fmt.Sprintf("%s (pid %s)", strings.TrimSpace(string(name)), filepath.Base(dir))
+		owner := ""
+		for inode := range socketsOf(dir) {
+			if !missing[inode] {
+				continue
+			}
+			if owner == "" {
+				name, _ := os.ReadFile(dir + "/comm")
+				owner = fmt.Sprintf("%s (pid %s)", strings.TrimSpace(string(name)), filepath.Base(dir))
+			}
+			owners[inode] = owner
+			if delete(missing, inode); len(missing) == 0 {
+				return owners
+			}
 		}
 	}
-	return ""
+	return owners
 }
 
 func (Kernel) Own(inode uint32) bool {
-	return holds("/proc/self", fmt.Sprintf("socket:[%d]", inode))
-}
-
-// holds reports whether a process has a descriptor of a socket.
-func holds(dir, socket string) bool {
-	fds, err := os.ReadDir(dir + "/fd")
-	if err != nil {
-		return false // gone, or somebody else's
-	}
-	for _, fd := range fds {
-		if to, err := os.Readlink(dir + "/fd/" + fd.Name()); err == nil && to == socket {
+	for own := range socketsOf("/proc/self") {
+		if own == inode {
 			return true
 		}
 	}
 	return false
+}
+
+// socketsOf returns the inodes of a process's sockets.
+func socketsOf(dir string) iter.Seq[uint32] {
+	return func(yield func(uint32) bool) {
+		fds, _ := os.ReadDir(dir + "/fd") // none: it is gone, or somebody else's
+		for _, fd := range fds {
+			to, _ := os.Readlink(dir + "/fd/" + fd.Name()) // empty: closed meanwhile
+			number, ok := strings.CutPrefix(to, "socket:[")
+			if !ok {
+				continue
+			}
+			inode, err := strconv.ParseUint(strings.TrimSuffix(number, "]"), 10, 32)
+			if err == nil && !yield(uint32(inode)) {
+				return
+			}
+		}
+	}
 }
