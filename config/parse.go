@@ -147,7 +147,8 @@ func (p *parser) finish() (*Config, error) {
 	for _, n := range p.notices.sorted() {
 		p.cfg.Notices = append(p.cfg.Notices, n.Error())
 	}
-	return &p.cfg, nil
+	cfg := p.cfg // a pointer into p would keep the places of all lines in memory
+	return &cfg, nil
 }
 
 // once notes that title appears at pos; false, and a fault, when it has before.

@@ -233,7 +233,7 @@ var dhcpSettings = []Setting[Network]{
 	{Name: "reserve", Args: "ADDR MAC|id:HEX|NAME", Help: "keep an address for one machine", Repeat: true,
 		Set: func(n *Network, args []string) error {
 			r, err := ParseReservation("", args[0], args[1])
-			n.Reserved = append(slices.Clip(n.Reserved), r)
+			n.Reserved = append(n.Reserved, r)
 			return err
 		},
 		Typos: func(args []string) error { return machineTypo(args[1]) },

@@ -37,7 +37,7 @@ var ServiceSettings = []Setting[Service]{
 		Set: func(s *Service, args []string) error {
 			p, err := parseServicePort(args)
 			if err == nil {
-				s.Ports = append(slices.Clip(s.Ports), p)
+				s.Ports = append(s.Ports, p)
 			}
 			return err
 		},
@@ -50,7 +50,7 @@ var ServiceSettings = []Setting[Service]{
 		Repeat: true,
 		Set: func(s *Service, args []string) error {
 			all, err := parseBackends(args)
-			s.Explicit = append(slices.Clip(s.Explicit), all...)
+			s.Explicit = append(s.Explicit, all...)
 			return err
 		},
 		Lines: func(s *Service) []Directive { return linesOf(s.Explicit, Backend.words) }},

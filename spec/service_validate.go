@@ -150,10 +150,13 @@ func (s *Service) checkFamilies(f *faults) {
 	}
 	check("vip", s.VIP)
 	check("vip", s.VIP6)
-	for i, b := range s.Explicit {
-		if slices.ContainsFunc(s.Explicit[:i], func(o Backend) bool { return o.Addr == b.Addr && o.Port == b.Port }) {
+	seen := map[netip.AddrPort]bool{}
+	for _, b := range s.Explicit {
+		at := netip.AddrPortFrom(b.Addr, b.Port)
+		if seen[at] {
 			f.add("backend", "backend %s: given twice, keep one", b)
 		}
+		seen[at] = true
 		check("backend", b.Addr)
 	}
 	for _, a := range s.Addresses {

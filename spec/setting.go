@@ -22,7 +22,7 @@ type Setting[T any] struct {
 	Repeat bool   // may stand on several lines, which add up
 	Commas bool   // its arguments may have commas, which separate no lines in flags and labels
 	// Set reads the arguments of one line into t. Its errors begin with the
-	// word that is wrong.
+	// word that is wrong. It appends to t's lists, so t must not share them with a value that is set too.
 	Set func(t *T, args []string) error
 	// Lines returns the lines that Set would read into a zero T to make t. Their
 	// names may be left out.
@@ -147,7 +147,7 @@ func Each[T, V any](name, args, help string, at func(*T) *[]V, parse func(string
 	return Setting[T]{
 		Name: name, Args: args, Help: help, Repeat: true,
 		Set: func(t *T, words []string) error {
-			list := slices.Clip(*at(t))
+			list := *at(t)
 			for _, w := range words {
 				v, err := parse(w)
 				if err != nil {
