@@ -256,7 +256,9 @@ func (l *liveSets) settle(was, is *elements) {
 					is[id][v] = append(is[id][v], e.Elem)
 				}
 			}
-			clear(s.was)
+			if len(s.was) > 0 { // a cleared map would keep its size, and every later change would go through all of it
+				s.was = make(map[string]nft.Elem)
+			}
 		}
 	}
 }

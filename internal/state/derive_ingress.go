@@ -27,7 +27,10 @@ func (d *derivation) ingressStep() {
 		return r.Source == spec.FromLabel || !r.Protected()
 	})
 	list = slices.DeleteFunc(list, func(r *spec.IngressRoute) bool {
-		i := slices.IndexFunc(guards, func(g *spec.IngressRoute) bool { return r.Source == spec.FromLabel && takesFrom(r, g) })
+		if r.Source != spec.FromLabel {
+			return false
+		}
+		i := slices.IndexFunc(guards, func(g *spec.IngressRoute) bool { return takesFrom(r, g) })
 		if i >= 0 {
 			conflicts = append(conflicts, Conflict{What: "ingress " + r.Key(), Winner: "route " + guards[i].Key(), Loser: "labels",
 				Detail: "labels cannot take requests from a route with client or user: use `nodectl ingress add` instead"})

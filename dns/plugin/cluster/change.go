@@ -95,16 +95,29 @@ func (z *zone) change(old, v *state.View) *zone {
 	}
 	if diff.Names {
 		out.static = out.seq
-		for i := range old.Names {
-			minus.static(&old.Names[i])
+		was, is := withoutCommonEnds(old.Names, v.Names)
+		for i := range was {
+			minus.static(&was[i])
 		}
-		for i := range v.Names {
-			plus.static(&v.Names[i])
+		for i := range is {
+			plus.static(&is[i])
 		}
 	}
 	out.names = d.apply()
 	out.denials = out.packDenials()
 	return out
+}
+
+// withoutCommonEnds cuts off what two lists begin and end with alike. Of sorted lists that differ in one item,
+// only that one is left.
+func withoutCommonEnds[T comparable](a, b []T) (restA, restB []T) {
+	for len(a) > 0 && len(b) > 0 && a[0] == b[0] {
+		a, b = a[1:], b[1:]
+	}
+	for len(a) > 0 && len(b) > 0 && a[len(a)-1] == b[len(b)-1] {
+		a, b = a[:len(a)-1], b[:len(b)-1]
+	}
+	return a, b
 }
 
 // changeSet collects changes of names.
