@@ -1,0 +1,54 @@
+package node
+
+import (
+	"context"
+	"runtime/debug"
+	"runtime/metrics"
+	"time"
+)
+
+// Go lets the heap grow to twice what is in use, and keeps those pages. That saves collections while there
+// is work. A daemon mostly rests, and its host has better uses for the memory then.
+
+const (
+	trimTick  = 10 * time.Second
+	leastTrim = 2 << 20 // bytes; less is not worth a collection
+)
+
+// heapUse is the state of the heap, in bytes.
+type heapUse struct {
+	allocated uint64 // since the start
+	live      uint64 // at the last collection
+	held      uint64 // objects, garbage, and free pages that the system has not got back
+}
+
+func readHeapUse() heapUse {
+	s := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"},
+		{Name: "/memory/classes/heap/objects:bytes"}, {Name: "/memory/classes/heap/free:bytes"}}
+	metrics.Read(s)
+	return heapUse{s[0].Value.Uint64(), s[1].Value.Uint64(), s[2].Value.Uint64() + s[3].Value.Uint64()}
+}
+
+// worthTrimming reports whether the heap holds much that is not in use, and has rested since the tick before.
+func (h heapUse) worthTrimming(before heapUse) bool {
+	rests := h.allocated-before.allocated < max(leastTrim, h.live/2)
+	return rests && h.held > h.live+max(leastTrim, h.live/4)
+}
+
+// runTrim returns unused memory to the system while the daemon rests.
+func runTrim(ctx context.Context) error {
+	tick := time.NewTicker(trimTick)
+	defer tick.Stop()
+	for before := readHeapUse(); ; {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return nil
+		}
+		now := readHeapUse()
+		if now.worthTrimming(before) {
+			debug.FreeOSMemory()
+		}
+		before = now
+	}
+}
