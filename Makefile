@@ -31,7 +31,7 @@ SEED ?= -rapid.seed=1
 CHECKS ?= 30
 RAPID = $$(.ci/packages rapid)
 
-.PHONY: build install packages test check test-e2e test-systems test-cni test-kernels lint fuzz golden fixtures docs bench bench-gossip bench-dns bench-lb bench-dhcp bench-boot bench-compose bench-cni bench-net bench-ingress soak demo clean help root go deps
+.PHONY: build install packages test check test-e2e test-systems test-cni test-kernels lint fuzz golden fixtures docs bench bench-gossip bench-dns bench-lb bench-dhcp bench-boot bench-compose bench-cni bench-net bench-ingress bench-growth soak demo clean help root go deps
 
 build: go ## build ./bin/nodectl, and ./bin/nodenet, the plugin for container runtimes
 	$(PLAIN) go build -ldflags '$(LDFLAGS)' -o bin/ ./cmd/nodectl ./cmd/nodenet
@@ -251,6 +251,10 @@ bench-ingress: root build deps ## web requests beside nginx, haproxy and Caddy; 
 
 bench-compose: root packages deps-systems ## requests that fail in the acts of docs/compose.md, 1000 or more for each; as root
 	@$(E2E) NODENET_E2E=1 go test -count=1 -timeout 30m -v ./test/compose -requests 1000 | grep '|\|README\|^ok\|FAIL'
+
+bench-growth: root build ## what ten times as many records cost a daemon, and its memory; as root
+	@$(E2E) NODENET_E2E=1 go test -count=1 -timeout 30m -v ./test/bench/growth -figures $(BENCHFLAGS) | \
+	  grep '^|\|_test.go\|^ok\|FAIL'
 
 bench-boot: root deps ## how long a cold boot from saved state takes; as root
 	go test -count=1 -v -run '^TestColdBoot$$' ./test/faults | grep 'cold boot'
