@@ -176,6 +176,7 @@ func (d *derivation) backends(sv *ServiceView) {
 	d.damp(sv)
 	slowStart(sv)
 	slices.SortFunc(sv.Backends, compareBackends)
+	sv.Backends = slices.Clone(sv.Backends) // append left room for up to as many again
 }
 
 func compareBackends(a, b BackendOf) int {

@@ -155,3 +155,16 @@ func TestOldViewsAreReleased(t *testing.T) {
 	}
 	runtime.KeepAlive(s)
 }
+
+// Backends are most of a large view.
+func TestBackendsHaveNoSpareRoom(t *testing.T) {
+	s := newStore(t, 1, nil)
+	web := spec.Service{Namespace: "apps", Name: "web", Ports: []spec.ServicePort{{Protocol: "tcp", Port: 80}}}
+	for i := range byte(10) {
+		web.Explicit = append(web.Explicit, spec.Backend{Addr: netip.AddrFrom4([4]byte{192, 0, 2, 1 + i})})
+	}
+	put(t, s, Put(Cluster, KindService, web.Key(), web))
+	if b := s.Snapshot().View().Service(web.Key()).Backends; len(b) != 10 || cap(b) > 11 {
+		t.Errorf("%d backends with room for %d, want 10 with room for at most 11", len(b), cap(b))
+	}
+}

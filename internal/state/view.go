@@ -244,10 +244,10 @@ type BackendOf struct {
 	Endpoint string   // endpoint ID; empty: explicit backend
 	Node     NodeID   // empty: outside the cluster or unknown
 	Why      string   // why it is not ready
+	By       NodeID   // whose check counts, if not that of its own node
 	Weight   uint16   // its share of new connections, 1 to 256; 0: 1
 	Declared uint16   // its share once it has started; Weight may be scaled until then
 	Step     uint8    // how many eighths of its share it has while it starts slowly; 0: all
-	By       NodeID   // whose check counts, if not that of its own node
 	Ready    bool     // to be used
 	// Draining: no new connections unless there is no ready backend; flows
 	// stay. It is not Ready then.
