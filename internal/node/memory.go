@@ -29,16 +29,20 @@ func readHeapUse() heapUse {
 	return heapUse{s[0].Value.Uint64(), s[1].Value.Uint64(), s[2].Value.Uint64() + s[3].Value.Uint64()}
 }
 
-// worthTrimming reports whether the heap holds much that is not in use, and has rested since the tick before.
-func (h heapUse) worthTrimming(before heapUse) bool {
+// worthTrimming reports whether the heap has rested since the tick before, and holds much more than is needed.
+// trimmed is what it held after the last trim. live alone would not do: the last collection may have been in
+// the middle of the work.
+func (h heapUse) worthTrimming(before heapUse, trimmed uint64) bool {
 	rests := h.allocated-before.allocated < max(leastTrim, h.live/2)
-	return rests && h.held > h.live+max(leastTrim, h.live/4)
+	needed := min(h.live, trimmed)
+	return rests && h.held > needed+max(leastTrim, needed/4)
 }
 
 // runTrim returns unused memory to the system while the daemon rests.
 func runTrim(ctx context.Context) error {
 	tick := time.NewTicker(trimTick)
 	defer tick.Stop()
+	var trimmed uint64
 	for before := readHeapUse(); ; {
 		select {
 		case <-tick.C:
@@ -46,8 +50,9 @@ func runTrim(ctx context.Context) error {
 			return nil
 		}
 		now := readHeapUse()
-		if now.worthTrimming(before) {
+		if now.worthTrimming(before, trimmed) {
 			debug.FreeOSMemory()
+			trimmed = readHeapUse().held
 		}
 		before = now
 	}
