@@ -225,7 +225,30 @@ func (p *parser) checkPeers() {
 	}
 }
 
+// maxAddressPorts bounds the ports on external addresses, which are compared one by one: all ports of 64 addresses.
+const maxAddressPorts = 1 << 22
+
+// fitAddressPorts is false, and a fault, if the services have more than maxAddressPorts.
+func (p *parser) fitAddressPorts() bool {
+	var n int64
+	for i := range p.cfg.Services {
+		s := &p.cfg.Services[i]
+		for _, sp := range s.Ports {
+			n += int64(len(s.Addresses)) * (int64(max(sp.Port, sp.Last)-sp.Port) + 1)
+		}
+		if title := "service " + s.FullName(); n > maxAddressPorts {
+			p.faults.add(p.where(title, "address", 0), title, "the services have more than %d ports on external "+
+				"addresses, write fewer addresses or smaller ranges", maxAddressPorts)
+			return false
+		}
+	}
+	return true
+}
+
 func (p *parser) checkServices() {
+	if !p.fitAddressPorts() {
+		return
+	}
 	r := &p.cfg.ServiceRange
 	if r.Prefix.IsValid() && r.DNS.IsValid() && !spec.Usable(r.DNS, r.Prefix) {
 		fix := "write an address of the range, e.g. `dns " + r.Prefix.Addr().Next().String() + "`"

@@ -281,7 +281,7 @@ func TestBounds(t *testing.T) {
 			if err == nil {
 				t.Fatal("no error")
 			}
-			if n := strings.Count(err.Error(), "\n"); n > maxErrors {
+			if n := strings.Count(err.Error(), "\n"); n > MaxErrors {
 				t.Errorf("%d lines of errors", n)
 			}
 		})

@@ -28,8 +28,17 @@ func (e *Error) Error() string {
 	return s + e.Text
 }
 
-// maxErrors bounds the report.
-const maxErrors = 200
+// MaxErrors bounds the report.
+const MaxErrors = 200
+
+// Shorten cuts the middle out of a message that quotes a huge word. The place and the remedy are at its ends.
+func Shorten(message string) string {
+	const keep = 1000 // bytes at each end
+	if len(message) <= 2*keep {
+		return message
+	}
+	return strings.ToValidUTF8(message[:keep]+"…"+message[len(message)-keep:], "")
+}
 
 // faults collects errors, each once.
 type faults struct {
@@ -38,12 +47,15 @@ type faults struct {
 }
 
 func (f *faults) add(pos Pos, block, format string, args ...any) {
-	e := &Error{Pos: pos, Block: block, Text: fmt.Sprintf(format, args...)}
-	if len(f.list) > maxErrors || strings.Contains(e.Block+e.Text, unset) ||
-		slices.ContainsFunc(f.list, func(o *Error) bool { return *o == *e }) {
+	if len(f.list) > MaxErrors {
 		return
 	}
-	if len(f.list) == maxErrors {
+	text := fmt.Sprintf(format, args...)
+	e := &Error{Pos: pos, Block: Shorten(block), Text: Shorten(text)}
+	if strings.Contains(block+text, unset) || slices.ContainsFunc(f.list, func(o *Error) bool { return *o == *e }) {
+		return
+	}
+	if len(f.list) == MaxErrors {
 		e = &Error{Pos: pos, Text: "and more: fix these first"}
 	}
 	f.file(pos.File)

@@ -120,7 +120,8 @@ func (p *parser) blocks(r io.Reader) ([]block, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", p.cfg.File, err)
 	}
-	x := &expander{env: p.env, faults: &p.faults, saved: &p.saved, snippets: map[string][]token{}}
+	x := &expander{env: p.env, faults: &p.faults, saved: &p.saved, snippets: map[string][]token{},
+		files: map[string][]token{}, globs: map[string][]string{}}
 	p.faults.file(p.cfg.File)
 	x.expand(lex(p.cfg.File, data), []string{p.cfg.File})
 	p.saved.report(&p.notices)

@@ -22,6 +22,9 @@ const (
 	maxTokens  = 200_000
 	maxImports = 10_000
 	maxDepth   = 64 // of nested imports
+
+	maxWordBytes   = 16 << 20 // of all words, each time that they are imported
+	maxImportBytes = 64 << 20 // of the imported files, each once
 )
 
 // token is a word of a Nodefile, after imports and variables.
@@ -45,6 +48,12 @@ type expander struct {
 	skipped  int  // words of snippet definitions gone over
 	splice   bool // the next token begins a line: it follows an import
 	full     bool
+
+	files       map[string][]token  // imported ones, so that each is read once
+	globs       map[string][]string // likewise, by pattern
+	wordBytes   int
+	importBytes int
+	importLines int // also those that fail or match nothing
 }
 
 // lex splits data into tokens. Quotes are gone afterwards, as in a Corefile:
@@ -89,6 +98,10 @@ func (x *expander) expand(toks []token, chain []string) {
 			for end < len(toks) && !toks[end].first && toks[end].text != "}" {
 				end++
 			}
+			if x.importLines++; x.importLines > maxImports {
+				x.tooManyImports(t)
+				return
+			}
 			x.importLine(t, toks[i+1:end], chain)
 			x.splice = true
 			i = end
@@ -96,6 +109,7 @@ func (x *expander) expand(toks []token, chain []string) {
 			end := matching(toks, i+1)
 			if end < 0 {
 				x.faults.add(t.pos, "snippet "+t.text, "not closed, add the missing }")
+				x.full = len(chain) > 1 // or each further import would search for its end again
 				return
 			}
 			if x.skipped += end - i; x.skipped > maxTokens {
@@ -159,6 +173,7 @@ func matching(toks []token, open int) int {
 // the file that names them.
 func (x *expander) importLine(t token, args []token, chain []string) {
 	if len(args) != 1 {
+		x.spend(t, len(args))
 		x.faults.add(t.pos, "import", "takes one snippet, file or pattern, not %d words", len(args))
 		return
 	}
@@ -186,28 +201,75 @@ func (x *expander) importLine(t token, args []token, chain []string) {
 			return
 		}
 		var err error
-		if names, err = x.env.FS.Glob(path); err != nil {
+		if names, err = x.glob(path); err != nil {
 			x.faults.add(t.pos, "import", "%s: %v", what, err)
 			return
 		}
-		slices.Sort(names) // a pattern without a match imports nothing: an empty conf.d is fine
 	}
 	for _, name := range names {
+		if x.full {
+			return
+		}
 		if !x.enter(t, name, chain) {
 			continue
 		}
-		data, err := x.env.FS.ReadFile(name)
-		if err == nil {
-			data, err = x.saved.decode(name, data)
-		}
+		toks, err := x.file(name)
 		if err != nil {
 			x.faults.add(t.pos, "import", "%s", x.unreadable(what, name, err))
 			continue
 		}
 		x.faults.file(name)
 		x.splice = true
-		x.expand(lex(name, data), append(slices.Clip(chain), name))
+		x.expand(toks, append(slices.Clip(chain), name))
 	}
+}
+
+// glob returns the files of a pattern in order. None is no error: an empty conf.d is fine.
+func (x *expander) glob(pattern string) ([]string, error) {
+	if names, ok := x.globs[pattern]; ok {
+		return names, nil
+	}
+	names, err := x.env.FS.Glob(pattern)
+	if err != nil {
+		return nil, err
+	}
+	slices.Sort(names)
+	x.globs[pattern] = names
+	return names, nil
+}
+
+// file returns the words of a file to import.
+func (x *expander) file(name string) ([]token, error) {
+	if toks, ok := x.files[name]; ok {
+		return toks, nil
+	}
+	data, err := x.env.FS.ReadFile(name)
+	if x.importBytes += len(data); x.importBytes > maxImportBytes {
+		x.full = true
+		return nil, fmt.Errorf("the imported files have more than %d MiB, import less", maxImportBytes>>20)
+	}
+	if err == nil {
+		data, err = x.saved.decode(name, data)
+	}
+	if err != nil {
+		return nil, err
+	}
+	x.files[name] = lex(name, data)
+	return x.files[name], nil
+}
+
+func (x *expander) tooManyImports(t token) {
+	x.faults.add(t.pos, "import", "more than %d imports, import less", maxImports)
+	x.full = true
+}
+
+// spend counts bytes of words. It is false, and ends the expansion, beyond the limit.
+func (x *expander) spend(t token, n int) bool {
+	if x.wordBytes += n; x.wordBytes > maxWordBytes && !x.full {
+		x.faults.add(t.pos, "", "expands to more than %d MiB, import less", maxWordBytes>>20)
+		x.full = true
+	}
+	return !x.full
 }
 
 func (x *expander) unreadable(what, name string, err error) string {
@@ -236,8 +298,7 @@ func (x *expander) enter(t token, link string, chain []string) bool {
 	case len(chain) >= maxDepth:
 		x.faults.add(t.pos, "import", "%d nested imports, import less deeply", len(chain))
 	case x.imports > maxImports:
-		x.faults.add(t.pos, "import", "more than %d imports, import less", maxImports)
-		x.full = true
+		x.tooManyImports(t)
 	default:
 		return true
 	}
@@ -246,6 +307,9 @@ func (x *expander) enter(t token, link string, chain []string) bool {
 
 // substitute replaces {$NAME} and {%NAME%}. Values are not searched again.
 func (x *expander) substitute(t token) string {
+	if !x.spend(t, len(t.text)) {
+		return unset
+	}
 	if strings.Contains(t.text, "\x00") { // also keeps unset out of files
 		x.faults.add(t.pos, "", "NUL byte in a word, the file is not text")
 		return unset
@@ -258,6 +322,9 @@ func (x *expander) substitute(t token) string {
 		v, ok := x.env.lookup(name)
 		if !ok {
 			x.faults.add(t.pos, "", "variable %s is not set, set it in nodenet's environment or write the value", name)
+			return unset
+		}
+		if !x.spend(t, len(v)) {
 			return unset
 		}
 		return usertext.Trim(v)

@@ -50,7 +50,26 @@ func parseServers(servers []config.Server) ([]*block, []string, error) {
 		notices = append(notices, p.Notices()...)
 	}
 	errs = append(errs, overlaps(blocks)...)
-	return blocks, notices, errors.Join(errs...)
+	return blocks, notices, report(errs)
+}
+
+// report joins errors within the limits of a Nodefile's own. A snippet has the same ones wherever it is imported.
+func report(errs []error) error {
+	var out []error
+	seen := make(map[string]bool)
+	for _, err := range errs {
+		text := config.Shorten(err.Error())
+		if seen[text] {
+			continue
+		}
+		if len(out) == config.MaxErrors {
+			out = append(out, errors.New("and more: fix these first"))
+			break
+		}
+		seen[text] = true
+		out = append(out, errors.New(text))
+	}
+	return errors.Join(out...)
 }
 
 // ClusterZone returns the zone that workloads search: the first zone of the

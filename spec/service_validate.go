@@ -81,9 +81,9 @@ func (s *Service) checkUse(f *faults) {
 }
 
 func (s *Service) checkPorts(f *faults) {
+	clashes, named := overlapping(s.Ports), map[string]bool{}
 	for i := range s.Ports {
 		p := &s.Ports[i]
-		last := cmp.Or(p.Last, p.Port)
 		switch {
 		case s.Headless && p.NodePort != 0:
 			f.nth("port", i, "nodeport needs a VIP, remove `vip none` or the node port")
@@ -96,29 +96,53 @@ func (s *Service) checkPorts(f *faults) {
 		case p.Last != 0 && p.Target != 0 && int(p.Target)+int(p.Last-p.Port) > 65535:
 			f.nth("port", i, "port %s: its targets from %d on end beyond 65535, choose a lower one", p.key(), p.Target)
 		}
-		for j := range s.Ports[:i] {
-			q := &s.Ports[j]
-			switch {
-			case p.Name != "" && p.Name == q.Name:
-				f.nth("port", i, "port %s: a port of that name is above, rename one", p.Name)
-			case q.Protocol != p.Protocol:
-			case p.key() == q.key():
-				f.nth("port", i, "port %s: given twice, keep one", p.key())
-			case p.Port <= cmp.Or(q.Last, q.Port) && q.Port <= last:
-				f.nth("port", i, "port %s: overlaps port %s, keep them apart", p.key(), q.key())
-			}
+		switch q := clashes[i]; {
+		case p.Name != "" && named[p.Name]:
+			f.nth("port", i, "port %s: a port of that name is above, rename one", p.Name)
+		case q == nil:
+		case p.key() == q.key():
+			f.nth("port", i, "port %s: given twice, keep one", p.key())
+		default:
+			f.nth("port", i, "port %s: overlaps port %s, keep them apart", p.key(), q.key())
 		}
+		named[p.Name] = true
 	}
 }
 
+// overlapping returns, by the index of a port, an earlier one that it overlaps. It is empty only if all are apart.
+func overlapping(ports []ServicePort) map[int]*ServicePort {
+	order := make([]int, len(ports))
+	for i := range order {
+		order[i] = i
+	}
+	slices.SortFunc(order, func(a, b int) int {
+		return cmp.Or(cmp.Compare(ports[a].Protocol, ports[b].Protocol), cmp.Compare(ports[a].Port, ports[b].Port), a-b)
+	})
+	last := func(i int) uint16 { return cmp.Or(ports[i].Last, ports[i].Port) }
+	clashes := map[int]*ServicePort{}
+	widest := -1 // the port of this protocol that reaches furthest so far
+	for _, i := range order {
+		same := widest >= 0 && ports[widest].Protocol == ports[i].Protocol
+		if same && ports[i].Port <= last(widest) {
+			clashes[max(i, widest)] = &ports[min(i, widest)]
+		}
+		if !same || last(i) > last(widest) {
+			widest = i
+		}
+	}
+	return clashes
+}
+
 func (s *Service) checkAddresses(f *faults) {
-	for i, a := range s.Addresses {
+	seen := map[netip.Addr]bool{}
+	for _, a := range s.Addresses {
 		switch {
 		case !word.OfHost(a) || a.IsLoopback():
 			f.add("address", "address %s: not the address of a host that others reach, write one of the LAN", a)
-		case slices.Contains(s.Addresses[:i], a):
+		case seen[a]:
 			f.add("address", "address %s: given twice, keep one", a)
 		}
+		seen[a] = true
 	}
 }
 

@@ -246,6 +246,10 @@ func Decode(w http.ResponseWriter, r *http.Request, q any) error {
 	dec := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBody))
 	dec.DisallowUnknownFields()
 	if err := dec.Decode(q); err != nil {
+		if errors.As(err, new(*http.MaxBytesError)) {
+			return api.Invalid("request to %s: larger than %d bytes, the limit for a request: send it in parts",
+				r.URL.Path, maxBody)
+		}
 		return api.Invalid("request to %s: %v", r.URL.Path, err)
 	}
 	return nil
