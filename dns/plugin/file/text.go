@@ -1,9 +1,7 @@
 package file
 
 import (
-	"bytes"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"strings"
@@ -19,6 +17,7 @@ import (
 // without their first slash.
 type includes struct {
 	flaws error // of the first file that has some
+	size  size
 }
 
 // Open implements fs.FS.
@@ -28,14 +27,18 @@ func (in *includes) Open(name string) (fs.File, error) {
 	if err != nil {
 		return nil, err
 	}
+	r, err := in.size.addFile(path, t.Bytes)
+	if err != nil {
+		return nil, err
+	}
 	if err := t.Flaws.Err(); err != nil && in.flaws == nil {
 		in.flaws = fmt.Errorf("%s: %w", path, err)
 	}
-	return included{bytes.NewReader(t.Bytes), path}, nil
+	return included{r, path}, nil
 }
 
 type included struct {
-	io.Reader
+	source
 	path string
 }
 

@@ -30,7 +30,7 @@ type node struct {
 }
 
 // load reads a zone file (RFC 1035 section 5). The file name is for messages
-// and $INCLUDE. All faults of the zone are returned at once.
+// and $INCLUDE. The faults of the zone are returned together.
 func load(r io.Reader, origin, file string) (*zone, error) {
 	z := &zone{origin: origin, names: make(map[string]*node)}
 	file, err := filepath.Abs(file) // see includes
@@ -38,15 +38,20 @@ func load(r io.Reader, origin, file string) (*zone, error) {
 		return nil, err
 	}
 	var in includes
-	p := wire.NewZoneParser(r, origin, file)
+	p := wire.NewZoneParser(in.size.watch(r), origin, file)
 	p.SetIncludeFS(&in)
 	p.SetIncludeAllowed(true)
 	p.SetDefaultTTL(3600)
 	var errs []error
 	for rr, ok := p.Next(); ok; rr, ok = p.Next() {
+		if err := in.size.addRecord(rr); err != nil {
+			return nil, err
+		}
 		toPunycode(rr)
 		if err := z.insert(rr); err != nil {
-			errs = append(errs, err)
+			if errs = append(errs, err); len(errs) > maxFaults {
+				return nil, joinFaults(errs)
+			}
 		}
 	}
 	if err := p.Err(); err != nil {
@@ -59,7 +64,7 @@ func load(r io.Reader, origin, file string) (*zone, error) {
 	z.unique()
 	errs = append(errs, z.check()...)
 	if len(errs) > 0 {
-		return nil, errors.Join(errs...)
+		return nil, joinFaults(errs)
 	}
 	z.fill()
 	return z, nil
