@@ -83,12 +83,25 @@ func (c *cli) checkCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "check [FILE]",
 		Short: "Check a Nodefile and report all mistakes at once",
-		RunE: func(_ *cobra.Command, args []string) error {
+		Long: `Check a Nodefile and report all mistakes at once.
+
+It also reads the files that the daemon would read: zones, hosts files,
+resolv.conf, certificates and the cluster's secret. A fault in one of them is a
+notice, and an error with --strict.`,
+		RunE: func(cmd *cobra.Command, args []string) error {
 			file := config.DefaultFile
 			if len(args) > 0 {
 				file = args[0]
 			}
 			cfg, notices, err := node.Check(file)
+			if err == nil {
+				files := node.CheckFiles(cmd.Context(), cfg)
+				cfg.Notices = append(cfg.Notices, files.Faults...)
+				notices = slices.Concat(notices, files.Unchecked, files.Faults)
+				if err := cmd.Context().Err(); err != nil {
+					return err
+				}
+			}
 			if strict && err == nil {
 				notices = slices.DeleteFunc(notices, func(n string) bool { return slices.Contains(cfg.Notices, n) })
 			}

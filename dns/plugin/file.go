@@ -57,6 +57,19 @@ func (f *File[T]) Attach(e Env) {
 	}()
 }
 
+// Check implements Checker. A File without a path has no faults.
+func (f *File[T]) Check(e Env) {
+	if f.env = e; f.Path != "" && !IsPipe(f.Path) {
+		f.Refresh()
+	}
+}
+
+// IsPipe reports a file that a check must leave alone, because it would wait for the text and take it from the server.
+func IsPipe(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode()&fs.ModeNamedPipe != 0
+}
+
 // Run looks at the file until ctx ends.
 func (f *File[T]) Run(ctx context.Context) {
 	select {

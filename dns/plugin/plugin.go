@@ -149,6 +149,10 @@ type Plugin interface {
 // before the first query, by the control loop: see File for reading files.
 type Attacher interface{ Attach(Env) }
 
+// Checker is a plugin that reads files. Check takes the place of Attach for `nodectl check`: it reads each file once,
+// as the server does, and has passed all faults to Env.Note when it returns. It opens no socket.
+type Checker interface{ Check(Env) }
+
 // Runner is a plugin with work in the background, until ctx ends.
 type Runner interface{ Run(ctx context.Context) }
 

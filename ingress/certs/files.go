@@ -56,6 +56,17 @@ func (p pair) fault(host string, now time.Time) error {
 	return p.skipped
 }
 
+// CheckFiles returns the fault that the status would show for the certificate files of a route, or nil.
+func CheckFiles(r *spec.IngressRoute, now time.Time) error {
+	if r.CertificateKey == "" {
+		return nil
+	}
+	if err := (pair{}).read(filesOf(r)).fault(r.Host, now); err != nil {
+		return fmt.Errorf("certificate %s: %w", r.Certificate, err)
+	}
+	return nil
+}
+
 // file returns the certificate from a route's files, or nil if they have none.
 func (c *Certs) file(r *spec.IngressRoute) *tls.Certificate {
 	c.mu.Lock()

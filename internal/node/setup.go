@@ -71,8 +71,7 @@ func openCluster(cfg *config.Config, log *slog.Logger) (*identity.Cluster, error
 	}
 	if len(others) > 0 {
 		if _, err := os.Stat(cfg.Cluster.Secret); err != nil {
-			return nil, fmt.Errorf("cluster { join %s } needs the cluster's secret in %s: copy it from a member, or "+
-				"use `nodectl join TOKEN`", others[0], cfg.Cluster.Secret)
+			return nil, errNoSecret(cfg, others[0])
 		}
 		return &identity.Cluster{Name: cfg.Cluster.Name, Seeds: others}, nil
 	}
@@ -81,6 +80,11 @@ func openCluster(cfg *config.Config, log *slog.Logger) (*identity.Cluster, error
 		log.Info("made a new cluster", "cluster", c.Name, "id", c.ID)
 	}
 	return c, err
+}
+
+func errNoSecret(cfg *config.Config, peer string) error {
+	return fmt.Errorf("cluster { join %s } needs the cluster's secret in %s: copy it from a member, or "+
+		"use `nodectl join TOKEN`", peer, cfg.Cluster.Secret)
 }
 
 // reachedBefore returns the address of this host at which a peer was connected last.

@@ -66,6 +66,9 @@ func (e errNoSearcher) Error() string {
 	return "there is no " + string(e) + " in the block that has search paths"
 }
 
+// Check implements plugin.Checker.
+func (a *autopath) Check(e plugin.Env) { a.file.Check(e) }
+
 // Run implements plugin.Runner.
 func (a *autopath) Run(ctx context.Context) {
 	if a.file.Path != "" {

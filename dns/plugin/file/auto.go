@@ -42,20 +42,20 @@ func ParseAuto(s *plugin.Setup, d config.Directive) plugin.Plugin {
 	return f
 }
 
-// scan looks for zone files in the directory and below it. Of two files for one zone, the
-// first counts. While the directory cannot be read, all stays as it was.
-func (f *file) scan() {
+// list looks for zone files in the directory and below it. Of two files for one zone, the
+// first counts. With an error it returns those found so far.
+func (d *directory) list(within plugin.Zones) (map[string]string, error) {
 	files := make(map[string]string)
-	err := filepath.WalkDir(f.dir.path, func(path string, e fs.DirEntry, err error) error {
+	err := filepath.WalkDir(d.path, func(path string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() {
 			return err
 		}
-		m := f.dir.name.FindStringSubmatchIndex(e.Name())
+		m := d.name.FindStringSubmatchIndex(e.Name())
 		if m == nil || strings.ContainsAny(e.Name()[:1], ".#") || strings.HasSuffix(e.Name(), "~") { // of editors
 			return nil
 		}
-		zones, err := plugin.ParseZone(string(f.dir.name.ExpandString(nil, f.dir.origin, e.Name(), m)))
-		if err != nil || f.zones.Match(zones[0]) == "" {
+		zones, err := plugin.ParseZone(string(d.name.ExpandString(nil, d.origin, e.Name(), m)))
+		if err != nil || within.Match(zones[0]) == "" {
 			return nil
 		}
 		if files[zones[0]] == "" {
@@ -63,8 +63,5 @@ func (f *file) scan() {
 		}
 		return nil
 	})
-	f.env.Note("zone files in "+f.dir.path, err, "correct the directory; until then the known files count")
-	if err == nil || f.served.Load() == nil {
-		f.serve(files)
-	}
+	return files, err
 }

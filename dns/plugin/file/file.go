@@ -5,6 +5,8 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -61,15 +63,37 @@ func (f *file) options() []plugin.Option {
 // Attach implements plugin.Attacher.
 func (f *file) Attach(e plugin.Env) {
 	f.env = e
-	if f.dir != nil {
-		f.scan()
-		return
+	f.scan()
+}
+
+// Check implements plugin.Checker.
+func (f *file) Check(e plugin.Env) {
+	f.env = e
+	files, _ := f.find()
+	for _, origin := range slices.Sorted(maps.Keys(files)) {
+		f.zoneFile(origin, files[origin]).Check(e)
 	}
-	files := make(map[string]string)
+}
+
+// scan serves the files that there are now. While the directory cannot be read, all stays as it was.
+func (f *file) scan() {
+	if files, complete := f.find(); complete || f.served.Load() == nil {
+		f.serve(files)
+	}
+}
+
+// find returns the paths of the zone files, by origin.
+func (f *file) find() (files map[string]string, complete bool) {
+	if f.dir != nil {
+		files, err := f.dir.list(f.zones)
+		f.env.Note("zone files in "+f.dir.path, err, "correct the directory; until then the known files count")
+		return files, err == nil
+	}
+	files = make(map[string]string)
 	for _, origin := range f.zones {
 		files[origin] = f.path
 	}
-	f.serve(files)
+	return files, true
 }
 
 // serve makes the files those that are served, by origin. Files that are served already
@@ -83,14 +107,15 @@ func (f *file) serve(files map[string]string) {
 			now.content[origin] = old.content[origin]
 			continue
 		}
-		now.content[origin] = f.open(origin, path)
+		now.content[origin] = f.zoneFile(origin, path)
+		now.content[origin].Attach(f.env)
 	}
 	f.served.Store(now)
 }
 
-// open begins to read a zone file.
-func (f *file) open(origin, path string) *plugin.File[zone] {
-	c := &plugin.File[zone]{
+// zoneFile returns a zone file that is not read yet.
+func (f *file) zoneFile(origin, path string) *plugin.File[zone] {
+	return &plugin.File[zone]{
 		Path: path, Kind: usertext.Zone, Every: f.every, Variant: origin,
 		Skipped: func(z *zone) error { return z.flaws },
 		Parse:   func(text []byte) (*zone, error) { return load(bytes.NewReader(text), origin, path) },
@@ -103,8 +128,6 @@ func (f *file) open(origin, path string) *plugin.File[zone] {
 			}
 		},
 	}
-	c.Attach(f.env)
-	return c
 }
 
 // Run implements plugin.Runner.

@@ -51,6 +51,19 @@ func (f *Forward) resolveTargets() []target {
 	return out
 }
 
+// Check implements plugin.Checker.
+func (f *Forward) Check(e plugin.Env) {
+	f.env = e
+	e.Note("forward: tls", f.dial.load(), "")
+	if slices.ContainsFunc(f.to, func(t target) bool { return plugin.IsPipe(t.file) }) {
+		return
+	}
+	// The host's own file may get its servers later, when the network is up.
+	if len(f.resolveTargets()) == 0 && f.targets() != hostResolvConf {
+		e.Note("forward", errors.New("no upstream in "+f.targets()+": the file is missing or names no server"), "")
+	}
+}
+
 // nameservers reads a resolv.conf. While it cannot be read, its last servers
 // count. A file that was never there is no error: report shows that there is no server.
 func (f *Forward) nameservers(file string) ([]netip.Addr, error) {

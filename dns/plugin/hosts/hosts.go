@@ -73,6 +73,9 @@ func (h *hosts) Attach(e plugin.Env) {
 	h.file.Attach(e)
 }
 
+// Check implements plugin.Checker.
+func (h *hosts) Check(e plugin.Env) { h.file.Check(e) }
+
 // Run implements plugin.Runner.
 func (h *hosts) Run(ctx context.Context) { h.file.Run(ctx) }
 

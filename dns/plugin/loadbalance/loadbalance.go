@@ -59,6 +59,9 @@ func (l *loadbalance) Attach(e plugin.Env) {
 	}
 }
 
+// Check implements plugin.Checker.
+func (l *loadbalance) Check(e plugin.Env) { l.weights.Check(e) }
+
 // Run implements plugin.Runner.
 func (l *loadbalance) Run(ctx context.Context) {
 	if l.weights.Path != "" {
