@@ -68,3 +68,23 @@ func TestReplacedBlockLeavesProblems(t *testing.T) {
 	waitFor(t, "the end of the old block", ended)
 	waitFor(t, "the missing file to be reported again", reported)
 }
+
+// TestSkippedLinesInStatus: they are counted in a line that stays green, until the file is corrected.
+func TestSkippedLinesInStatus(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "hosts")
+	save := func(text string) {
+		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	save("\ufeff192.0.2.1 a.example\r\n192.0.2.300 b.example\r\nc.example\r\n")
+	s := running(t, Options{Servers: servers(t, "example {\n hosts "+path+" {\n reload 1s\n }\n}\n")}, nil)
+	if got := answers(ask(t, s, "a.example", "A")); got != "192.0.2.1" {
+		t.Errorf("the first line gives %s", got)
+	}
+	if st := s.Status(); st.Error != "" || !strings.Contains(st.Detail, path+": 2 lines skipped: line 2:") {
+		t.Errorf("status %q with the error %q", st.Detail, st.Error)
+	}
+	save("192.0.2.1 a.example\n")
+	waitFor(t, "the end of the notice", func() bool { return !strings.Contains(s.Status().Detail, "skipped") })
+}
