@@ -102,7 +102,7 @@ func (s *pool) enough() bool {
 	one := netip.PrefixFrom(s.net.Prefix.Masked().Addr(), BlockBits(*s.net))
 	var free uint64
 	want := usable(s.net, one)/5 + 1
-	for _, b := range s.blocks {
+	for _, b := range slices.Backward(s.blocks) { // the first ones fill up first
 		if free = satAdd(free, s.free(b, want)); free >= want {
 			return true
 		}

@@ -75,9 +75,7 @@ func (ix *policyIndex) change(v *state.View, c *state.Changes) {
 	if c.Nodes {
 		ix.setNodes(v)
 	}
-	for _, x := range c.Policies {
-		ix.setPolicy(x.Old, x.New)
-	}
+	ix.setPolicies(c.Policies)
 	for _, x := range c.Endpoints {
 		if x.Old != nil {
 			ix.removeEndpoint(x.Old)
@@ -132,26 +130,31 @@ func compareHolders(a, b *state.EndpointView) int {
 	return cmp.Or(cmp.Compare(a.Owner, b.Owner), cmp.Compare(a.ID, b.ID))
 }
 
-// setPolicy puts one policy in place of another.
-func (ix *policyIndex) setPolicy(old, now *spec.Policy) {
-	for _, p := range []*spec.Policy{old, now} {
-		if p == nil {
-			continue
+// setPolicies replaces policies, and marks this node's addresses in their namespaces.
+func (ix *policyIndex) setPolicies(changes []state.Change[spec.Policy]) {
+	if len(changes) == 0 {
+		return
+	}
+	namespaces := make(map[string]bool)
+	for _, x := range changes {
+		p := cmp.Or(x.New, x.Old)
+		namespaces[p.Namespace] = true
+		list := ix.policies[p.Namespace]
+		i, found := slices.BinarySearchFunc(list, p, func(a, b *spec.Policy) int { return strings.Compare(a.Name, b.Name) })
+		if found {
+			list = slices.Delete(list, i, i+1)
 		}
-		list := slices.DeleteFunc(slices.Clone(ix.policies[p.Namespace]),
-			func(o *spec.Policy) bool { return o.Name == p.Name })
-		if p == now {
-			list = append(list, p)
-			slices.SortFunc(list, func(a, b *spec.Policy) int { return strings.Compare(a.Key(), b.Key()) })
+		if x.New != nil {
+			list = slices.Insert(list, i, x.New)
 		}
 		ix.policies[p.Namespace] = list
 		if len(list) == 0 {
 			delete(ix.policies, p.Namespace)
 		}
-		for a, x := range ix.addrs {
-			if x.local == p.Namespace {
-				ix.dirty[a] = struct{}{}
-			}
+	}
+	for a, x := range ix.addrs {
+		if namespaces[x.local] {
+			ix.dirty[a] = struct{}{}
 		}
 	}
 }
