@@ -56,9 +56,14 @@ type Config struct {
 
 // Node is the node block.
 type Node struct {
-	Name      string         `json:"name,omitempty"`     // one DNS label; default: the host name's first
-	Advertise netip.Addr     `json:"advertise,omitzero"` // default (zero): the address of the default route's interface
-	Underlay  netip.Addr     `json:"underlay,omitzero"`  // default (zero): Advertise
+	Name      string     `json:"name,omitempty"`     // one DNS label; default: the host name's first
+	Advertise netip.Addr `json:"advertise,omitzero"` // default (zero): the address of the default route's interface
+	Underlay  netip.Addr `json:"underlay,omitzero"`  // default (zero): Advertise
+	// Endpoints are where routers lead to this node's sync port, for TCP and UDP; port 0: the same number.
+	Endpoints []netip.AddrPort `json:"endpoints,omitempty"`
+	// UserspaceWireGuard keeps the node from using the kernel's module.
+	UserspaceWireGuard bool `json:"userspaceWireGuard,omitempty"`
+
 	Zone      string         `json:"zone,omitempty"`
 	Marks     word.Marks     `json:"marks,omitempty"` // bits for the way back to clients outside
 	Ingress   IngressPorts   `json:"ingress,omitzero"`

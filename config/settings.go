@@ -18,6 +18,33 @@ var nodeSettings = []spec.Setting[Node]{
 		func(n *Node) *netip.Addr { return &n.Advertise }, word.HostAddr),
 	spec.One("underlay", "ADDR", "address that workloads' packets travel between",
 		func(n *Node) *netip.Addr { return &n.Underlay }, word.HostAddr),
+	{Name: "endpoint", Args: "ADDR[:PORT]...", Help: "public address that a router leads to this node's sync port",
+		Repeat: true,
+		Set: func(n *Node, args []string) error {
+			for _, s := range args {
+				e, err := endpoint(s)
+				if err != nil {
+					return err
+				}
+				n.Endpoints = append(n.Endpoints, e)
+			}
+			if len(n.Endpoints) > maxEndpoints {
+				return fmt.Errorf("%d endpoints: write at most %d", len(n.Endpoints), maxEndpoints)
+			}
+			return nil
+		},
+		Lines: func(n *Node) (lines []Directive) {
+			for _, e := range n.Endpoints {
+				text := e.String()
+				if e.Port() == 0 {
+					text = e.Addr().String()
+				}
+				lines = append(lines, Directive{Args: []string{text}})
+			}
+			return lines
+		}},
+	spec.Flag("userspace_wireguard", "encrypt in a process of its own, even if the kernel has WireGuard",
+		func(n *Node) *bool { return &n.UserspaceWireGuard }),
 	spec.One("zone", "NAME", "rack, room or site", func(n *Node) *string { return &n.Zone },
 		word.Label("zone name", 63)),
 	spec.One("marks", "MASK", "bits of packet marks that nodenet may use",
@@ -65,10 +92,26 @@ var clusterSettings = []spec.Setting[Cluster]{
 		word.AbsPath),
 	spec.One("gossip_port", "PORT", "TCP and UDP port of gossip", func(c *Cluster) *uint16 { return &c.GossipPort },
 		word.Port),
-	spec.One("sync_port", "PORT", "TCP port of replication", func(c *Cluster) *uint16 { return &c.SyncPort },
+	spec.One("sync_port", "PORT", "TCP port of replication, and UDP port of encryption", func(c *Cluster) *uint16 { return &c.SyncPort },
 		word.Port),
 	spec.One("acme", "URL", "directory of the authority for `certificate acme` (default: Let's Encrypt)",
 		func(c *Cluster) *string { return &c.ACME }, directory),
+}
+
+// maxEndpoints leaves room in the node's record for those that other nodes find.
+const maxEndpoints = 4
+
+// endpoint parses a host's address, with a port or without.
+func endpoint(s string) (netip.AddrPort, error) {
+	e, err := netip.ParseAddrPort(s)
+	if err != nil {
+		a, _ := netip.ParseAddr(s)
+		e = netip.AddrPortFrom(a, 0)
+	}
+	if !e.Addr().IsGlobalUnicast() || !word.IsPlain(e.Addr()) || err == nil && e.Port() == 0 {
+		return e, fmt.Errorf("%q: write an address that other hosts can reach, such as 203.0.113.7 or 203.0.113.7:7947", s)
+	}
+	return e, nil
 }
 
 // directory parses the URL of an ACME directory.

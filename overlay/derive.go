@@ -20,7 +20,7 @@ type Local struct {
 	host.Net
 	Self state.NodeID
 	// PathMTU is the largest packet that gets from here to a node, in bytes, where
-	// that is less than UnderlayMTU.
+	// that is less than UnderlayMTU. With encryption, both are of packets inside WireGuard.
 	PathMTU map[state.NodeID]int
 	// ServiceRange is routed to lo for the node's own clients; zero: no route.
 	ServiceRange netip.Prefix
@@ -32,6 +32,8 @@ type Local struct {
 	Resolver6     netip.Addr
 	Marks         uint32     // bits of marks for the way back to clients outside; 0: none
 	Advertise     netip.Addr // source towards ServiceRange on a node without a gateway address; zero: Underlay
+	// KernelWireGuard says that the kernel encrypts; else a process does.
+	KernelWireGuard bool
 	// Declared are the links of the Nodefile.
 	Declared []spec.Link
 }
@@ -70,6 +72,7 @@ func Derive(v *state.View, l Local) Plan {
 	for i := range v.Networks {
 		d.network(&v.Networks[i])
 	}
+	d.wireGuard()
 	d.declared()
 	d.node()
 	d.node6()
@@ -84,19 +87,21 @@ func (d *deriver) problem(network string, node state.NodeID, fix, format string,
 
 // mtu is the worst of the ways that a network may use: a network has one MTU
 // on all nodes of equal underlay, whatever way a single peer takes.
-func (d *deriver) mtu(n *spec.Network) int {
+func (d *deriver) mtu(n *state.NetworkView) int {
 	m := d.l.UnderlayMTU
 	switch {
+	case n.Phase >= state.PhaseCarry:
+		m = min(cmp.Or(n.MTU, maxMTU), d.l.WireGuardMTU()-d.overhead(n))
 	case n.MTU > 0:
 		m = n.MTU
 	case n.Encapsulates():
-		m -= tunnelOverhead(d.l.Underlay)
+		m -= d.overhead(n)
 	}
 	return min(m, maxMTU)
 }
 
 func (d *deriver) network(n *state.NetworkView) {
-	mtu := d.mtu(&n.Network)
+	mtu := d.mtu(n)
 	if n.AddressesOnly {
 		// Its range may be that of the LAN: nothing is routed or isolated here.
 		d.p.Networks = append(d.p.Networks, Network{Name: n.Name, MTU: mtu, Local: true, Foreign: true})
@@ -178,19 +183,20 @@ func (d *deriver) network(n *state.NetworkView) {
 	if n.Encapsulates() {
 		d.tunnel(n, mtu, src)
 	}
-	d.peers(n, src, src6)
+	ends := d.ends(n)
+	d.peers(n, ends, src, src6)
 	if n.Ethernet() {
-		d.segment(n, src)
+		d.segment(n, ends, src)
 	}
 }
 
 // peers plans the way to each block of the other nodes.
-func (d *deriver) peers(n *state.NetworkView, src, src6 netip.Addr) {
+func (d *deriver) peers(n *state.NetworkView, ends map[state.NodeID]netip.Addr, src, src6 netip.Addr) {
 	ranges := n.Ranges()
 	for i := range d.v.Nodes {
 		node := &d.v.Nodes[i]
-		remote := underlayOf(node)
-		if node.Self || node.ID == d.l.Self || node.State == state.Left || node.Left || !remote.IsValid() {
+		remote, ok := ends[node.ID]
+		if !ok {
 			continue
 		}
 		used, used6 := d.wayBack(n, node, remote)
@@ -236,7 +242,7 @@ func (d *deriver) pathMTU(r *Route, least int) int {
 		return 0
 	}
 	if r.How == ViaTunnel {
-		m -= tunnelOverhead(d.l.Underlay)
+		m -= d.overhead(d.v.Network(r.Network))
 	}
 	if m < least {
 		d.problem(r.Network, r.Node, fmt.Sprintf("let the network between the nodes carry packets of %d bytes",
@@ -265,6 +271,8 @@ func (d *deriver) choose(n *state.NetworkView, node *state.NodeView, r *Route) b
 		r.How, r.Reason = ViaRoutes, "overlay routes, on-link on "+d.l.UnderlayDev
 	case n.Overlay == spec.OverlayAuto && on:
 		r.How, r.Reason = ViaRoutes, "auto: on-link on "+d.l.UnderlayDev
+	case n.Phase >= state.PhaseCarry:
+		r.How, r.Reason = ViaTunnel, "encrypted"
 	case n.Overlay == spec.OverlayAuto:
 		r.How, r.Reason = ViaTunnel, "auto: not on-link"
 	default:

@@ -156,7 +156,8 @@ func (d *differ) minus(kind, text string, do func(Kernel) error) {
 func (d *differ) adopt() {
 	for _, want := range d.p.Links {
 		l, ok := d.obs.Links[want.Name]
-		if ok && !l.Ours && l.Kind.Type() == want.Kind.Type() && l.MAC == want.MAC && l.MAC != "" {
+		if ok && !l.Ours && l.Kind.Type() == want.Kind.Type() && l.MAC == want.MAC &&
+			(l.MAC != "" || want.Role() == link.Carrier) {
 			l.Ours = true
 			d.obs.Links[want.Name] = l
 		}

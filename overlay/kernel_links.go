@@ -85,6 +85,11 @@ func (k *netlinkKernel) change(l netlink.Link, c link.Link) error {
 			return fmt.Errorf("set MTU: %w", err)
 		}
 	}
+	if v, ok := c.Kind.(link.VXLAN); ok {
+		if err := k.setSource(l, v.Local); err != nil {
+			return err
+		}
+	}
 	if kind, ok := c.Kind.(link.Changeable); ok {
 		if err := kind.Change(k.h, l); err != nil {
 			return err

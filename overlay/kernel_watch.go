@@ -143,13 +143,13 @@ func (k *netlinkKernel) matters(m syscall.NetlinkMessage, own map[int]link.Role)
 		if k.otherLink != nil && !link.IsOurs(l) {
 			k.otherLink(l.Attrs().Name)
 		}
-		if m.Header.Type == unix.RTM_DELLINK && link.RoleOf(l.Type()) == link.Port {
+		if m.Header.Type == unix.RTM_DELLINK && link.RoleOfLink(l) == link.Port {
 			select {
 			case k.unplugged <- l.Attrs().Name:
 			default: // there is no reader, or there are too many at once
 			}
 		}
-		if own[index] == link.Port || link.IsOurs(l) && link.RoleOf(l.Type()) == link.Port {
+		if own[index] == link.Port || link.IsOurs(l) && link.RoleOfLink(l) == link.Port {
 			return k.drifted(m, l, own)
 		}
 		if !k.note(l, own) || m.Data[0] == unix.AF_UNSPEC && own[index] != link.Guest && k.sameAsBefore(m, l) {
@@ -238,7 +238,7 @@ type seen struct {
 func (k *netlinkKernel) note(l netlink.Link, own map[int]link.Role) bool {
 	a := l.Attrs()
 	if link.IsOurs(l) {
-		own[a.Index] = link.RoleOf(l.Type())
+		own[a.Index] = link.RoleOfLink(l)
 	} else if w := k.watched.Load(); w != nil && w.bridges[a.Name] {
 		own[a.Index] = link.Plain // renaming it is an event too
 	} else if _, ok := own[a.MasterIndex]; ok {

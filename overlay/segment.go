@@ -23,7 +23,7 @@ const anyMAC = "00:00:00:00:00:00"
 func (n Neighbor) floods() bool { return n.FDB && n.MAC == anyMAC }
 
 // segment plans where the frames of a segment go.
-func (d *deriver) segment(n *state.NetworkView, src netip.Addr) {
+func (d *deriver) segment(n *state.NetworkView, ends map[state.NodeID]netip.Addr, src netip.Addr) {
 	dev := tunnelName(n.Name)
 	if _, ok := d.p.link(dev); !ok {
 		return
@@ -39,13 +39,13 @@ func (d *deriver) segment(n *state.NetworkView, src netip.Addr) {
 	nodes := map[state.NodeID]*state.NodeView{}
 	for i := range d.v.Nodes {
 		node := &d.v.Nodes[i]
-		if node.ID != d.l.Self && (node.State == state.Left || node.Left || !underlayOf(node).IsValid()) {
+		if node.ID != d.l.Self && !ends[node.ID].IsValid() {
 			continue
 		}
 		nodes[node.ID] = node
-		if node.ID != d.l.Self && !n.Group.IsValid() && !slices.Contains(n.Remotes, underlayOf(node)) &&
+		if node.ID != d.l.Self && !n.Group.IsValid() && !slices.Contains(n.Remotes, End(n, node)) &&
 			slices.ContainsFunc(node.Blocks, func(b state.Block) bool { return b.Network == n.Name }) {
-			flood(underlayOf(node))
+			flood(End(n, node))
 		}
 	}
 	_, joined := d.p.link(n.BridgeName())
@@ -58,7 +58,7 @@ func (d *deriver) segment(n *state.NetworkView, src netip.Addr) {
 			d.moved(n, node, e, src)
 		case node.ID != d.l.Self && joined && e.HostIf != "" && !seen[e.MAC]:
 			seen[e.MAC] = true
-			d.p.Neighbors = append(d.p.Neighbors, Neighbor{Dev: dev, Addr: underlayOf(node), MAC: e.MAC, FDB: true,
+			d.p.Neighbors = append(d.p.Neighbors, Neighbor{Dev: dev, Addr: End(n, node), MAC: e.MAC, FDB: true,
 				Bridged: true})
 		}
 	}
@@ -75,7 +75,7 @@ func (d *deriver) moved(n *state.NetworkView, node *state.NodeView, e *state.End
 		}
 		if node.ID == d.l.Self {
 			r.Dev = n.BridgeName()
-		} else if r.Via, r.Node, r.Name = underlayOf(node), node.ID, node.Name; !d.choose(n, node, &r) {
+		} else if r.Via, r.Node, r.Name = End(n, node), node.ID, node.Name; !d.choose(n, node, &r) {
 			continue
 		}
 		d.p.Routes = append(d.p.Routes, r)

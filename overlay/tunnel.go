@@ -38,7 +38,7 @@ func (d *deriver) tunnel(n *state.NetworkView, mtu int, gateway netip.Addr) {
 			"network %s: no underlay address for VXLAN", n.Name)
 		return
 	}
-	v := link.VXLAN{VNI: n.TunnelID, Port: n.TunnelPort(), Local: d.l.Underlay}
+	v := link.VXLAN{VNI: n.TunnelID, Port: n.TunnelPort(), Local: d.source(n)}
 	l := link.Link{Name: tunnelName(n.Name), Network: n.Name, MAC: d.l.Self.VTEPMAC().String(), MTU: mtu, Up: true}
 	if gateway.Is4() && gateway != d.l.Underlay {
 		l.Addrs = []netip.Prefix{netip.PrefixFrom(gateway, 32)}

@@ -44,6 +44,7 @@ var (
 type Rule struct {
 	V6         bool
 	Pref       int
+	From, To   netip.Prefix
 	Iif        string
 	Mark, Mask uint32
 	Table      int
@@ -52,6 +53,12 @@ type Rule struct {
 
 func (r Rule) String() string {
 	s := fmt.Sprintf("pref %d", r.Pref)
+	if r.From.IsValid() {
+		s += " from " + r.From.String()
+	}
+	if r.To.IsValid() {
+		s += " to " + r.To.String()
+	}
 	if r.Iif != "" {
 		s += " iif " + r.Iif
 	}
@@ -81,7 +88,8 @@ func (r Rule) command(verb string) string {
 // compareRules puts the target of a goto before it, so that it always leads somewhere.
 func compareRules(a, b Rule) int {
 	return cmp.Or(falseFirst(a.V6)-falseFirst(b.V6), cmp.Compare(b.Pref, a.Pref), cmp.Compare(a.Mark, b.Mark),
-		cmp.Compare(a.Iif, b.Iif), cmp.Compare(a.Table, b.Table), cmp.Compare(a.Mask, b.Mask))
+		cmp.Compare(a.Iif, b.Iif), cmp.Compare(a.Table, b.Table), cmp.Compare(a.Mask, b.Mask),
+		a.From.Compare(b.From), a.To.Compare(b.To))
 }
 
 // wayBack plans the way by another node to anywhere, and reports whether it is a tunnel of
@@ -164,6 +172,12 @@ func (k *netlinkKernel) rules() (out []Rule, err error) {
 			}
 			r := Rule{V6: family == unix.AF_INET6, Pref: n.Priority, Iif: n.IifName, Mark: n.Mark, Table: n.Table,
 				Goto: max(n.Goto, 0)}
+			if n.Src != nil {
+				r.From, _ = rtnl.PrefixOf(n.Src)
+			}
+			if n.Dst != nil {
+				r.To, _ = rtnl.PrefixOf(n.Dst)
+			}
 			if n.Mask != nil {
 				r.Mask = *n.Mask
 			}
@@ -179,6 +193,12 @@ func (r Rule) kernel() *netlink.Rule {
 	n.Family, n.Priority, n.IifName, n.Table, n.Protocol = unix.AF_INET, r.Pref, r.Iif, r.Table, link.RouteProtocol
 	if r.V6 {
 		n.Family = unix.AF_INET6
+	}
+	if r.From.IsValid() {
+		n.Src = rtnl.IPNet(r.From)
+	}
+	if r.To.IsValid() {
+		n.Dst = rtnl.IPNet(r.To)
 	}
 	if r.Mask != 0 {
 		n.Mark, n.Mask = r.Mark, &r.Mask

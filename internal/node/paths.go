@@ -50,6 +50,10 @@ func (n *Node) openPaths(reg *prometheus.Registry) {
 // setPaths gives the prober its ways. Nodes of release 91ffd3da answer no probes.
 func (n *Node) setPaths(in *input) {
 	ways := probe.Ways(in.view, in.host, &in.plan)
-	n.paths.Set(min(in.host.UnderlayMTU, 65535),
+	full := min(in.host.UnderlayMTU, 65535)
+	if in.view.Encryption.Phase >= state.PhaseCarry {
+		full = in.host.WireGuardMTU()
+	}
+	n.paths.Set(full,
 		slices.DeleteFunc(ways, func(w probe.Way) bool { return n.gossip.IsFormat1(w.Node) }))
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/netip"
 	"slices"
+	"sync"
 	"time"
 
 	"nodenet/internal/base/hostaddr"
@@ -11,6 +12,7 @@ import (
 	"nodenet/internal/controller/rules"
 	"nodenet/internal/state"
 	"nodenet/overlay"
+	"nodenet/overlay/link"
 )
 
 const (
@@ -86,6 +88,9 @@ func (s *syncer) applyLocal() {
 	s.apply(s.Store.Snapshot())
 }
 
+// kernelHasWireGuard is asked only with encryption, because the question loads the module.
+var kernelHasWireGuard = sync.OnceValue(link.KernelHasWireGuard)
+
 // input is what components derive their desired state from.
 type input struct {
 	snapshot *state.Snapshot
@@ -97,6 +102,7 @@ type input struct {
 func (s *syncer) apply(sn *state.Snapshot) {
 	v, l := sn.View(), s.host.now()
 	l.PathMTU = s.paths.MTUs()
+	l.KernelWireGuard = v.Encryption.Phase != state.PhaseOff && !s.Config.Node.UserspaceWireGuard && kernelHasWireGuard()
 	// The overlay comes first, because the others need its plan.
 	s.parts.of("overlay").Do(func() { s.plan = overlay.Derive(v, l); s.overlay.Set(s.plan) })
 	s.parts.set(&input{snapshot: sn, view: v, host: l, plan: s.plan})

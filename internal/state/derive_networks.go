@@ -76,6 +76,7 @@ func (d *derivation) networksStep() {
 			}
 		}
 		n.addRanges(d.Nodes, d.ownership.prefixes[name])
+		n.encrypt(d.Encryption.Phase)
 		list = append(list, *n)
 	}
 	if !reflect.DeepEqual(list, d.Networks) {

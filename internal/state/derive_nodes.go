@@ -18,7 +18,7 @@ func (d *derivation) node(id NodeID) (NodeView, bool) {
 	}
 	live, known := d.sn.live[id]
 	nv := NodeView{ID: id, Node: *n, State: live.State, Since: live.Since, Serving: live.Serving,
-		Flapping: live.Flapping, Refused: d.ownership.nodes[id].Why}
+		Flapping: live.Flapping, Refused: d.ownership.nodes[id].Why, WireGuard: d.ownership.wireGuards[id]}
 	switch {
 	case id == d.Self:
 		nv.Self, nv.State, nv.Serving = true, Alive, true
@@ -38,8 +38,11 @@ func (d *derivation) node(id NodeID) (NodeView, bool) {
 		}
 	}
 	for r := range d.sn.tables.scan(ID{Class: Owner, Kind: KindNetwork, Owner: id}) {
-		if n, ok := valueOf[spec.Network](r); ok && n.Encapsulates() {
-			nv.TunnelPorts = append(nv.TunnelPorts, n.TunnelPort())
+		if n, ok := valueOf[spec.Network](r); ok {
+			used := NetworkView{Network: *n}
+			if used.encrypt(d.Encryption.Phase); used.Encapsulates() {
+				nv.TunnelPorts = append(nv.TunnelPorts, used.TunnelPort())
+			}
 		}
 	}
 	slices.Sort(nv.TunnelPorts)

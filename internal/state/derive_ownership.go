@@ -17,6 +17,10 @@ func (d *derivation) ownershipStep() {
 	}
 	was, is := d.old.ownership, newOwnership(d.sn, d.gone)
 	d.ownership = is
+	d.encryptionStep()
+	for id := range differing(was.wireGuards, is.wireGuards) {
+		d.dirty.nodes[id] = true
+	}
 	d.dirty.refusals = !slices.Equal(was.found, is.found)
 	for id := range differing(was.nodes, is.nodes) {
 		d.dirty.nodes[id] = true

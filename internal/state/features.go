@@ -39,6 +39,7 @@ func features() []Feature {
 		NewFeature("empty-selector", "a service that selects a label without a value", func(s *spec.Service) bool {
 			return slices.Contains(slices.Collect(maps.Values(s.Selector)), "")
 		}),
+		NewFeature("encryption", "encryption", func(e *Encryption) bool { return e.Wanted || e.Phase != PhaseOff }),
 	}
 }
 

@@ -64,6 +64,8 @@ func init() { // the functions of the table use the table
 		KindToken:          {cluster, func() value { return new(JoinToken) }, nil},
 		KindHorizon:        {cluster, func() value { return new(Horizon) }, nil},
 		KindShadow:         {owner, func() value { return new(Shadow) }, shadowChanged},
+		KindEncryption:     {cluster, func() value { return new(Encryption) }, encryptionChanged},
+		KindWireGuard:      {owner, func() value { return new(WireGuard) }, encryptionChanged},
 		KindHeld:           {owner, func() value { return new(Held) }, nil},
 		KindSynced:         {owner, func() value { return new(Synced) }, nil},
 	}

@@ -112,6 +112,9 @@ const (
 	defaultSyncPort   = 7947
 )
 
+// SyncAt returns the node's sync port.
+func (n *Node) SyncAt() uint16 { return cmp.Or(n.SyncPort, defaultSyncPort) }
+
 // ListenPorts returns the ports on which a node takes packets from the other
 // nodes: membership, synchronisation and tunnels. The zero NodeView has the
 // default ports.
@@ -119,7 +122,10 @@ func (n *NodeView) ListenPorts() []spec.Port {
 	gossip := cmp.Or(n.GossipPort, defaultGossipPort)
 	out := []spec.Port{
 		{Protocol: "tcp", Port: gossip}, {Protocol: "udp", Port: gossip},
-		{Protocol: "tcp", Port: cmp.Or(n.SyncPort, defaultSyncPort)},
+		{Protocol: "tcp", Port: n.SyncAt()},
+	}
+	if n.WireGuard != nil {
+		out = append(out, spec.Port{Protocol: "udp", Port: n.WireGuard.Port})
 	}
 	for _, p := range n.TunnelPorts {
 		out = append(out, spec.Port{Protocol: "udp", Port: p})

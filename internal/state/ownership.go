@@ -28,6 +28,8 @@ type ownership struct {
 	prefixes map[string]networkScopes  // by network
 	former   map[string][]netip.Prefix // ranges that a network had before and that are in use, sorted
 	found    []Refusal
+
+	wireGuards map[NodeID]*WireGuard
 }
 
 // networkScopes are the prefixes that nodes declare for a network.
@@ -83,6 +85,7 @@ func newOwnership(sn *Snapshot, gone Gone) *ownership {
 		}
 		o.prefixes[n.Name][r.ID.Owner] = n
 	}
+	o.wireGuards = sn.WireGuards()
 	o.checkNodes()
 	o.resolveRings()
 	o.checkBlocks()
@@ -104,7 +107,7 @@ func (o *ownership) checkNodes() {
 		rec  *Record
 		node *Node
 	}
-	at := map[netip.Addr][]claimant{}
+	at, unencrypted := map[netip.Addr][]claimant{}, o.sn.Encryption().Phase == PhaseOff
 	for r, n := range allOf[Node](o.sn) {
 		id := r.ID.Owner
 		switch {
@@ -116,7 +119,7 @@ func (o *ownership) checkNodes() {
 			o.refuseNode(r, n, o.vtepHolder(n.VTEPMAC, id),
 				fmt.Sprintf("it claims VTEP address %s, and its own is %s: update or reinstall nodenet there",
 					net.HardwareAddr(n.VTEPMAC), id.VTEPMAC()))
-		default:
+		case unencrypted: // with encryption, two sites may have the same addresses
 			if n.Advertise.IsValid() {
 				at[n.Advertise] = append(at[n.Advertise], claimant{r, n})
 			}
@@ -151,7 +154,8 @@ func (o *ownership) checkNodes() {
 			if _, done := o.nodes[x.rec.ID.Owner]; !done {
 				o.refuseNode(x.rec, x.node, list[0].rec.ID.Owner,
 					fmt.Sprintf("its address %s is that of another node: give each its own `advertise` or "+
-						"`underlay`; if it was replaced, run `nodectl node forget %s`", a, x.node.Name))
+						"`underlay`; if it was replaced, run `nodectl node forget %s`; if they are at two sites, run "+
+						"`nodectl encryption on`", a, x.node.Name))
 			}
 		}
 	}

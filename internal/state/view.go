@@ -43,6 +43,8 @@ type View struct {
 	Policies  []*spec.Policy       // sorted by key; one that did not change is the same pointer in the next view
 	Ingress   []*spec.IngressRoute // sorted by key; one that did not change is the same pointer in the next view
 	Conflicts []Conflict
+	// Encryption is the cluster's record. Its change counts as one of Nodes and Networks.
+	Encryption Encryption
 	// Refusals are the claims of records to what is another's. Those that do
 	// not wait are among Conflicts too.
 	Refusals []Refusal
@@ -189,6 +191,8 @@ type NodeView struct {
 	Blocks   []Block // sorted by network, prefix; those that are another's left out; all with a Range but for self
 	// TunnelPorts are the UDP ports of the node's tunnels, sorted.
 	TunnelPorts []uint16
+	// WireGuard is nil while encryption is off, and until the node has a tunnel address.
+	WireGuard *WireGuard
 	// Refused is why nothing of the node is programmed: it uses the identity or an
 	// address of another node. Empty: it does not.
 	Refused string
@@ -204,6 +208,9 @@ type NetworkView struct {
 	// Others are ranges of the network besides Prefix and Prefix6: earlier ones in
 	// which workloads are left, and those that other Nodefiles name. They are sorted.
 	Others []netip.Prefix
+	// Phase is the cluster's, or off for a network that cannot be encrypted. With encryption, Overlay and TunnelID
+	// are those in use, and may differ from the declared ones.
+	Phase Phase
 }
 
 // EndpointView is an endpoint with its owner. The Endpoint is the record's own

@@ -72,11 +72,12 @@ type Role int
 
 // The roles.
 const (
-	Plain  Role = iota
-	Tunnel      // it leads to other nodes, with a neighbour and an FDB entry for each
-	Port        // it is the host's end of an attachment: not the plan's, but kept on the network's bridge
-	Guest       // see overlay.Guest; no link of ours has this role
-	Wanted      // only where the Nodefile or an attachment asks for one
+	Plain   Role = iota
+	Tunnel       // it leads to other nodes, with a neighbour and an FDB entry for each
+	Port         // it is the host's end of an attachment: not the plan's, but kept on the network's bridge
+	Guest        // see overlay.Guest; no link of ours has this role
+	Carrier      // it encrypts, and is there only while the cluster does
+	Wanted       // only where the Nodefile or an attachment asks for one
 )
 
 // kinds are all kinds of links that nodenet makes, with attributes that
@@ -85,6 +86,8 @@ var kinds = []struct {
 	Kind
 	role Role
 }{
+	{WireGuard{}, Carrier},
+	{TUN{}, Carrier},
 	{Bridge{}, Plain},
 	{VXLAN{VNI: 1, Port: 4789, Local: netip.AddrFrom4([4]byte{127, 0, 0, 1})}, Tunnel},
 	{Veth{Peer: "peer"}, Port},
@@ -126,7 +129,7 @@ func Declare(l *spec.Link) (Kind, bool) {
 
 // KindOf returns the kind of an existing link.
 func KindOf(l netlink.Link) Kind {
-	if i := Order(l.Type()); i >= 0 {
+	if i := Order(typeOf(l)); i >= 0 {
 		return kinds[i].read(l)
 	}
 	return Other(l.Type())
@@ -139,6 +142,9 @@ func RoleOf(typ string) Role {
 	}
 	return Plain
 }
+
+// RoleOfLink returns the purpose of an existing link.
+func RoleOfLink(l netlink.Link) Role { return RoleOf(typeOf(l)) }
 
 // Role returns the purpose of the link.
 func (l Link) Role() Role { return RoleOf(l.Kind.Type()) }
@@ -155,6 +161,9 @@ func (l Link) Claim() string {
 func (l Link) Reachable(have Link) bool {
 	if l.Kind.Type() != have.Kind.Type() || l.Parent != "" && l.Parent != have.Parent {
 		return false
+	}
+	if v, ok := l.Kind.(VXLAN); ok {
+		return v.reachable(have.Kind)
 	}
 	_, ok := l.Kind.(Changeable)
 	return ok || l.Kind == have.Kind

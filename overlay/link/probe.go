@@ -29,7 +29,8 @@ func Probe() (out []Feature) {
 
 func probeLinks() (out []Feature) {
 	for i, k := range kinds {
-		if k.role == Wanted || k.Type() == TapType { // the host may have no /dev/net/tun, and no virtual machines
+		// The host may have no /dev/net/tun, no virtual machines and no encryption.
+		if k.role == Wanted || k.role == Carrier || k.Type() == TapType {
 			continue
 		}
 		f := Feature{Name: k.Type()}

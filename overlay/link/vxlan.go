@@ -13,10 +13,10 @@ import (
 // other nodes only; see ../segment.go for the rest.
 type VXLAN struct {
 	VNI      uint32
-	Port     uint16 // UDP
-	Local    netip.Addr
-	Learning bool // it is a port of an Ethernet segment's bridge
-	TTL      int  // 0: the kernel's choice
+	Port     uint16     // UDP
+	Local    netip.Addr // zero: IPv4, and that of the route
+	Learning bool       // it is a port of an Ethernet segment's bridge
+	TTL      int        // 0: the kernel's choice
 	// Group gets broadcasts, by the device Lower. Zero: entries say who gets them.
 	Group netip.Addr
 	Lower string
@@ -29,7 +29,11 @@ func (v VXLAN) Args() string {
 	if v.Learning {
 		learning = "learning"
 	}
-	s := fmt.Sprintf("%s local %s %s", v.claim(), v.Local, learning)
+	local := "any"
+	if v.Local.IsValid() {
+		local = v.Local.String()
+	}
+	s := fmt.Sprintf("%s local %s %s", v.claim(), local, learning)
 	if v.Group.IsValid() {
 		s += fmt.Sprintf(" group %s dev %s", v.Group, v.Lower)
 	}
@@ -37,6 +41,15 @@ func (v VXLAN) Args() string {
 		s += fmt.Sprintf(" ttl %d", v.TTL)
 	}
 	return s
+}
+
+// reachable reports whether a device can become v. It can take another IPv4 source address.
+func (v VXLAN) reachable(have Kind) bool {
+	h, ok := have.(VXLAN)
+	if !h.Local.Is6() && !v.Local.Is6() {
+		h.Local = v.Local
+	}
+	return ok && h == v
 }
 
 func (v VXLAN) claim() string { return fmt.Sprintf("id %d dstport %d", v.VNI, v.Port) }

@@ -55,6 +55,8 @@ type Way struct {
 	Port     uint16     // UDP, of the tunnel; 0: plain routes
 	TunnelID uint32
 	Bridged  bool // the tunnel is a port of a bridge, where its frames arrive
+	// Encrypted says that Local and Remote are tunnel addresses, inside WireGuard.
+	Encrypted bool
 	// From and To are the addresses of the bridges here and there, for plain routes.
 	From, To netip.Addr
 }

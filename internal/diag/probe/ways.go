@@ -19,6 +19,12 @@ func Ways(v *state.View, l overlay.Local, p *overlay.Plan) []Way {
 		if how == overlay.ViaTunnel && p.Tunnel(n.Name) != "" {
 			w.Port, w.TunnelID, w.From, w.To = n.TunnelPort(), n.TunnelID, netip.Addr{}, netip.Addr{}
 			w.Bridged = n.Ethernet()
+			if self := v.NodeByID(l.Self); self != nil && n.Phase >= state.PhaseCarry {
+				w.Local, w.Remote, w.Encrypted = overlay.End(n, self), overlay.End(n, v.NodeByID(w.Node)), true
+			}
+			if !w.Local.IsValid() || !w.Remote.IsValid() || v.Encryption.Phase >= state.PhaseCarry && !w.Encrypted {
+				return // all ways have one largest size, and one source address
+			}
 		} else if !w.From.Is4() || !w.To.Is4() {
 			return
 		}
