@@ -2,7 +2,6 @@
 package file
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"maps"
@@ -118,7 +117,7 @@ func (f *file) zoneFile(origin, path string) *plugin.File[zone] {
 	return &plugin.File[zone]{
 		Path: path, Kind: usertext.Zone, Every: f.every, Variant: origin,
 		Skipped: func(z *zone) error { return z.flaws },
-		Parse:   func(text []byte) (*zone, error) { return load(bytes.NewReader(text), origin, path) },
+		Parse:   func(text []byte) (*zone, error) { return parse(text, origin, path) },
 		Changed: func(old, now *zone) {
 			attrs := []any{"zone", origin, "file", path, "serial", now.soa.Serial, "records", now.count}
 			if old != nil && old.soa.Serial == now.soa.Serial {

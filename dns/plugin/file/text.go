@@ -1,6 +1,7 @@
 package file
 
 import (
+	"cmp"
 	"fmt"
 	"io/fs"
 	"os"
@@ -31,7 +32,7 @@ func (in *includes) Open(name string) (fs.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := t.Flaws.Err(); err != nil && in.flaws == nil {
+	if err := cmp.Or(t.Flaws.Err(), textTypos(t.Bytes)); err != nil && in.flaws == nil {
 		in.flaws = fmt.Errorf("%s: %w", path, err)
 	}
 	return included{r, path}, nil
@@ -45,9 +46,9 @@ type included struct {
 func (f included) Stat() (fs.FileInfo, error) { return os.Stat(f.path) }
 func (included) Close() error                 { return nil }
 
-// toPunycode writes the international names of a record as clients ask for them.
-func toPunycode(rr wire.RR) {
-	names := []*string{&rr.Header().Name}
+// namesOf returns the owner of a record, and the names in its data.
+func namesOf(rr wire.RR) []*string {
+	names := append(make([]*string, 0, 3), &rr.Header().Name)
 	switch rr := rr.(type) {
 	case *wire.CNAME:
 		names = append(names, &rr.Target)
@@ -70,7 +71,12 @@ func toPunycode(rr wire.RR) {
 	case *wire.SOA:
 		names = append(names, &rr.Ns, &rr.Mbox)
 	}
-	for _, name := range names {
+	return names
+}
+
+// toPunycode writes the international names of a record as clients ask for them.
+func toPunycode(rr wire.RR) {
+	for _, name := range namesOf(rr) {
 		if !word.IsASCII(*name) {
 			*name = asAsked(*name)
 		}

@@ -1,6 +1,8 @@
 package file
 
 import (
+	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -20,13 +22,28 @@ type zone struct {
 	soa    *wire.SOA
 	names  map[string]*node // lower-case; every parent up to the origin exists
 	count  int              // records
-	flaws  error            // of included files
+	flaws  error            // of included files, and typing mistakes
 }
 
 // node is one name. One without records is an empty non-terminal.
 type node struct {
 	sets map[uint16][]wire.RR
 	sigs map[uint16][]wire.RR // RRSIGs by the type that they cover
+}
+
+// parse is load with a search for typing mistakes.
+func parse(text []byte, origin, file string) (*zone, error) {
+	z, err := load(bytes.NewReader(text), origin, file)
+	if err != nil {
+		return nil, err
+	}
+	for _, typo := range []error{textTypos(text), z.dotTypos()} {
+		if typo != nil && z.flaws != nil {
+			typo = fmt.Errorf("%w; %w", z.flaws, typo)
+		}
+		z.flaws = cmp.Or(typo, z.flaws)
+	}
+	return z, nil
 }
 
 // load reads a zone file (RFC 1035 section 5). The file name is for messages

@@ -67,14 +67,22 @@ func Parse(s *plugin.Setup, d config.Directive) plugin.Plugin {
 
 // Attach implements plugin.Attacher.
 func (h *hosts) Attach(e plugin.Env) {
-	if h.inline != nil && h.inline.skipped.Count > 0 {
-		e.Note("addresses in `hosts` of "+e.Block, plugin.AsNotice(h.inline.skipped.Skipped()), "")
-	}
+	h.noteInline(e)
 	h.file.Attach(e)
 }
 
+// noteInline reports the skipped lines of the block.
+func (h *hosts) noteInline(e plugin.Env) {
+	if h.inline != nil && h.inline.skipped.Count > 0 {
+		e.Note("addresses in `hosts` of "+e.Block, plugin.AsNotice(h.inline.skipped.Skipped()), "")
+	}
+}
+
 // Check implements plugin.Checker.
-func (h *hosts) Check(e plugin.Env) { h.file.Check(e) }
+func (h *hosts) Check(e plugin.Env) {
+	h.noteInline(e)
+	h.file.Check(e)
+}
 
 // Run implements plugin.Runner.
 func (h *hosts) Run(ctx context.Context) { h.file.Run(ctx) }

@@ -139,3 +139,25 @@ func TestSkips(t *testing.T) {
 		}
 	}
 }
+
+// The names of a line end at a foreign comment or a second address, and the line is counted.
+func TestEndOfNames(t *testing.T) {
+	for line, skipped := range map[string]int{
+		"192.0.2.4 a.test // replaces nas.test":    1,
+		"192.0.2.4 a.test 192.0.2.7 nas.test":      1,
+		"192.0.2.4\ta.test\t2001:db8::7\tnas.test": 1,
+		"192.0.2.4 a.test ; old nas.test":          1,
+		"192.0.2.4 a.test; nas.test":               1,
+		"192.0.2.4 a.test -- nas.test":             1,
+		"192.0.2.4 a.test (was nas.test )":         1,
+		"192.0.2.4 a.test # nas.test; 192.0.2.7":   0,
+	} {
+		got, _ := newTable([]byte(line))
+		if len(got.names) != 1 || len(got.lookup("a.test.")) != 1 || got.skipped.Count != skipped {
+			t.Errorf("%q: names %v and %d lines counted, want a.test and %d", line, got.names, got.skipped.Count, skipped)
+		}
+	}
+	if got, _ := newTable([]byte("0.0.0.0 0.0.0.0\n")); got.skipped.Count > 0 {
+		t.Errorf("the first line of a blocklist: %v", got.skipped.Err())
+	}
+}

@@ -30,6 +30,7 @@ func (t *table) mentions(name string, line func(no int) string) (out []string) {
 	addr, _ := plugin.ReverseAddr(name)
 	name = undotted(name)
 	t.each(func(no int, first, names string) bool {
+		names, _ = cutNames(first, names)
 		if a := parseAddr(first); !a.IsValid() || a != addr && !slices.ContainsFunc(strings.Fields(names),
 			func(n string) bool { return parseName(n) == name }) {
 			return true

@@ -58,6 +58,10 @@ func newTable(text []byte) (*table, error) {
 			t.skipped.Add(no, "%s has no name after it", a)
 			return true
 		}
+		names, rest := cutNames(addr, names)
+		if rest != "" {
+			t.skipped.Add(no, "%.40q is not used: a line has one address and its names, and a comment begins with #", rest)
+		}
 		at, ok := t.known[a]
 		if !ok {
 			at = uint32(len(t.addrs))
@@ -75,6 +79,32 @@ func newTable(text []byte) (*table, error) {
 	})
 	t.addrs, t.first, t.sets = slices.Clip(t.addrs), slices.Clip(t.first), slices.Clip(t.sets)
 	return t, nil
+}
+
+// cutNames splits what follows the address of a line where its names end: at another address, or at the comment of
+// another language.
+func cutNames(addr, text string) (names, rest string) {
+	names = text
+	if i := strings.IndexAny(text, ";/("); i >= 0 {
+		names = text[:i]
+	}
+	for at := 0; at < len(names); {
+		n := names[at:]
+		if end := strings.IndexAny(n, " \t"); end >= 0 {
+			n = n[:end]
+		}
+		// Blocklists have the line "0.0.0.0 0.0.0.0".
+		if n != "" && (strings.Trim(n, "-") == "" || n != addr && isAddr(n)) {
+			names = names[:at]
+		}
+		at += len(n) + 1
+	}
+	return names, text[len(names):]
+}
+
+// isAddr parses only words that look like an address, because a failure allocates.
+func isAddr(s string) bool {
+	return (strings.Contains(s, ":") || strings.Trim(s, "0123456789.") == "") && parseAddr(s).IsValid()
 }
 
 // add gives a name one more address, by its place, and the address one more name.
