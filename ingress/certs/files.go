@@ -2,7 +2,9 @@ package certs
 
 import (
 	"crypto/tls"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"time"
 
@@ -46,14 +48,19 @@ func (p pair) read(files [2]string) pair {
 // fault returns why clients of a host name would not accept the pair, or nil.
 func (p pair) fault(host string, now time.Time) error {
 	switch {
-	case p.err != nil:
+	case errors.Is(p.err, fs.ErrNotExist):
 		return fmt.Errorf("%w: this node needs both files, in PEM", p.err)
+	case p.err != nil:
+		return p.err
 	case now.After(p.cert.Leaf.NotAfter):
 		return fmt.Errorf("expired on %s: replace the files", p.cert.Leaf.NotAfter.UTC().Format(time.DateOnly))
-	case host != "" && p.cert.Leaf.VerifyHostname(host) != nil:
-		return fmt.Errorf("is for %v, not for %s: name other files in the route", p.cert.Leaf.DNSNames, host)
+	case host == "" || p.cert.Leaf.VerifyHostname(host) == nil:
+		return p.skipped
+	case len(p.cert.Leaf.DNSNames) == 0:
+		return fmt.Errorf("has no DNS name as subjectAltName, and clients ignore its common name %q: issue it again "+
+			"with subjectAltName=DNS:%s", p.cert.Leaf.Subject.CommonName, host)
 	}
-	return p.skipped
+	return fmt.Errorf("is for %v, not for %s: name other files in the route", p.cert.Leaf.DNSNames, host)
 }
 
 // CheckFiles returns the fault that the status would show for the certificate files of a route, or nil.

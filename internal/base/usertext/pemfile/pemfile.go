@@ -31,6 +31,10 @@ func LoadPair(certFile, keyFile string) (Pair, error) {
 	}
 	p := Pair{Skipped: cmp.Or(cert.skipped, key.skipped)}
 	if p.Certificate, err = tls.X509KeyPair(cert.blocks, key.blocks); err != nil {
+		if key.encrypted {
+			return Pair{}, fmt.Errorf("%s: the private key is encrypted: save it without a passphrase, with "+
+				"`openssl pkey -in FILE -out NEWFILE`", keyFile)
+		}
 		return Pair{}, cmp.Or(p.Skipped, fmt.Errorf("%s and %s: %w", certFile, keyFile, err))
 	}
 	return p, nil
@@ -57,8 +61,9 @@ func LoadPool(path string) (Pool, error) {
 
 // file has the intact blocks of a file in their plain form.
 type file struct {
-	blocks  []byte
-	skipped error
+	blocks    []byte
+	skipped   error
+	encrypted bool // a block needs a passphrase (RFC 7468 section 11, RFC 1421 section 4.6.1.1)
 }
 
 var begin = []byte("-----BEGIN")
@@ -81,6 +86,7 @@ func read(path string) (file, error) {
 		if i > 0 {
 			if block, _ := pem.Decode(unindented(part)); block != nil {
 				f.blocks = append(f.blocks, pem.EncodeToMemory(block)...)
+				f.encrypted = f.encrypted || block.Type == "ENCRYPTED PRIVATE KEY" || block.Headers["DEK-Info"] != ""
 			} else {
 				skipped.Add(line, "the block that begins here is damaged or cut off: copy it again")
 			}
