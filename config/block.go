@@ -20,6 +20,13 @@ func (b block) name() string {
 	return strings.Join(b.keys[:min(2, len(b.keys))], " ")
 }
 
+// takes reports whether a word is a directive of the block's kind. It is false for a server block.
+func (b block) takes(directive string) bool {
+	return slices.ContainsFunc(blockKinds, func(k blockKind) bool {
+		return k.word == b.keys[0] && slices.Contains(k.directives, directive)
+	})
+}
+
 // reader turns tokens into blocks.
 type reader struct {
 	toks   []token
@@ -61,6 +68,11 @@ func (r *reader) blocks() []block {
 				r.faults.add(b.pos, b.name(), "not closed, add the missing }")
 			}
 		case slices.Contains(reserved, b.keys[0]):
+		case len(all) > 0 && all[len(all)-1].takes(b.keys[0]):
+			above := all[len(all)-1]
+			r.faults.add(b.pos, above.name(), "%s is outside of the block, put it in braces: `%s { %s }`", b.keys[0],
+				strings.Join(above.keys, " "), strings.Join(b.keys, " "))
+			continue
 		default:
 			if !r.bare(&b, len(all) == 0) {
 				continue

@@ -18,6 +18,8 @@ type Env struct {
 	// CheckServers checks the DNS server blocks, whose directives package dns
 	// defines. Its errors join those of the Nodefile. nil: no check.
 	CheckServers func([]Server) error
+	// ServerTypos finds typing mistakes in valid server blocks. They join Config.Notices. nil: no search.
+	ServerTypos func([]Server) []Error
 	// FS reads the files that import names. nil: the disk.
 	FS FS
 }
@@ -35,7 +37,7 @@ func (diskFS) ReadFile(name string) ([]byte, error) { return usertext.Nodefile.R
 
 func (diskFS) Glob(pattern string) ([]string, error) { return filepath.Glob(pattern) }
 
-// filled returns e with every nil field but CheckServers replaced by the process's own.
+// filled returns e with every nil field but those for servers replaced by the process's own.
 func (e Env) filled() Env {
 	if e.LookupEnv == nil {
 		e.LookupEnv = os.LookupEnv

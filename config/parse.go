@@ -123,7 +123,9 @@ func (p *parser) blocks(r io.Reader) ([]block, error) {
 	x := &expander{env: p.env, faults: &p.faults, saved: &p.saved, snippets: map[string][]token{},
 		files: map[string][]token{}, globs: map[string][]string{}}
 	p.faults.file(p.cfg.File)
-	x.expand(lex(p.cfg.File, data), []string{p.cfg.File})
+	toks := lex(p.cfg.File, data)
+	p.saved.cutWords(data, toks)
+	x.expand(toks, []string{p.cfg.File})
 	p.saved.report(&p.notices)
 	return (&reader{toks: x.out, faults: &p.faults}).blocks(), nil
 }
@@ -144,6 +146,11 @@ func (p *parser) finish() (*Config, error) {
 	}
 	if err != nil {
 		return nil, err
+	}
+	if p.env.ServerTypos != nil {
+		for _, e := range p.env.ServerTypos(p.cfg.Servers) {
+			p.notices.add(e.Pos, e.Block, "%s", e.Text)
+		}
 	}
 	for _, n := range p.notices.sorted() {
 		p.cfg.Notices = append(p.cfg.Notices, n.Error())

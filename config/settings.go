@@ -74,8 +74,8 @@ var nodeSettings = []spec.Setting[Node]{
 				return []Directive{{Args: []string{spec.Text(p.HTTP), spec.Text(p.HTTPS)}}}
 			}
 		}},
-	spec.Each("balancer", "PREFIX...", "load balancers in front that name the client by the PROXY protocol",
-		func(n *Node) *[]netip.Prefix { return &n.Balancers }, word.PrefixOrAddr),
+	spec.Prefixes("balancer", "load balancers in front that name the client by the PROXY protocol",
+		func(n *Node) *[]netip.Prefix { return &n.Balancers }),
 	spec.One("ingress_drain", "DURATION", "how long a restart of the daemon may wait for running web requests (default: 10s)",
 		func(n *Node) *spec.Duration { return &n.IngressDrain }, spec.Between(time.Second, 24*time.Hour, time.Second)),
 	spec.Flag("slow_path", "every packet passes the bridge and all rules, those of established connections too",

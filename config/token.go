@@ -255,6 +255,7 @@ func (x *expander) file(name string) ([]token, error) {
 		return nil, err
 	}
 	x.files[name] = lex(name, data)
+	x.saved.cutWords(data, x.files[name])
 	return x.files[name], nil
 }
 

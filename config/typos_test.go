@@ -50,34 +50,48 @@ func TestSelectorTypos(t *testing.T) {
 
 func TestNotices(t *testing.T) {
 	for text, want := range map[string]string{
-		"Services {\n}":                          "did you mean services?",
-		"Policy db {\n}":                         "did you mean policy?",
-		"Ingress a.test web {\n}":                "did you mean ingress?",
-		"servcies {\n}":                          "did you mean services?",
-		"NODE {\n whoami\n}":                     "did you mean node?",
-		"dhcp {\n}":                              "directive of `network`",
-		"ingress a.test/* web":                   "write a.test;",
-		"ingress a.test/admin/** web":            "write a.test/admin;",
-		"ingress /admin/.* web":                  "write /admin;",
-		"ingress a.test/admin; web":              "write a.test/admin;",
-		"ingress a.test/*/edit web":              "without patterns",
-		"ingress a.test/users/:id web":           "without patterns",
-		"ingress /a web { replace_prefix /* }":   "without patterns",
-		"node { state_dir /var/lib/nodenet; }":   "the semicolon",
-		"cluster { join 192.0.2.300:7947 }":      "neither an address nor a host name",
-		"service s { external 192.0.2 }":         "neither an address nor a host name",
-		"network n 10.1.0.0/24 { bridge 'b0' }":  "write b0",
-		"service s {\nport 80\ncheck http /;\n}": "the semicolon",
-		reserve("525400ABCD56"):                  "write 52:54:00:ab:cd:56",
-		reserve("52-54-00-AB-CD"):                "not a MAC",
-		reserve("52-54-0O-AB-CD-56"):             "not a MAC",
-		reserve("01-52-54-00-AB-CD-56"):          "not a MAC",
-		". { acl *.corp { block } }":             "matches no name",
-		". { acl a.test,b.test { block } }":      "matches no name",
-		". { acl 'a.test' { block } }":           "write a.test",
+		"Services {\n}":                                                     "did you mean services?",
+		"Policy db {\n}":                                                    "did you mean policy?",
+		"Ingress a.test web {\n}":                                           "did you mean ingress?",
+		"servcies {\n}":                                                     "did you mean services?",
+		"NODE {\n whoami\n}":                                                "did you mean node?",
+		"dhcp {\n}":                                                         "directive of `network`",
+		"ingress a.test/* web":                                              "write a.test;",
+		"ingress a.test/admin/** web":                                       "write a.test/admin;",
+		"ingress /admin/.* web":                                             "write /admin;",
+		"ingress a.test/admin; web":                                         "write a.test/admin;",
+		"ingress a.test/*/edit web":                                         "without patterns",
+		"ingress a.test/users/:id web":                                      "without patterns",
+		"ingress /a web { replace_prefix /* }":                              "without patterns",
+		"node { state_dir /var/lib/nodenet; }":                              "the semicolon",
+		"cluster { join 192.0.2.300:7947 }":                                 "neither an address nor a host name",
+		"service s { external 192.0.2 }":                                    "neither an address nor a host name",
+		"network n 10.1.0.0/24 { bridge 'b0' }":                             "write b0",
+		"service s {\nport 80\ncheck http /;\n}":                            "the semicolon",
+		reserve("525400ABCD56"):                                             "write 52:54:00:ab:cd:56",
+		reserve("52-54-00-AB-CD"):                                           "not a MAC",
+		reserve("52-54-0O-AB-CD-56"):                                        "not a MAC",
+		reserve("01-52-54-00-AB-CD-56"):                                     "not a MAC",
+		". { acl *.corp { block } }":                                        "matches no name",
+		". { acl a.test,b.test { block } }":                                 "matches no name",
+		". { acl 'a.test' { block } }":                                      "write a.test",
+		reserve("01525400123457"):                                           "write id:01525400123457",
+		"ingress a.test web { client 10.0.0.0 255.0.0.0 }":                  "write 10.0.0.0/8",
+		"node { balancer 10.1.2.0 0.0.0.255 }":                              "write 10.1.2.0/24",
+		"service s {\nport 80\nnodeport\nsource 10.1.0.0/16 255.255.0.0\n}": "write ADDRESS/16",
+		"service s {\nport 80\nnodeport\nnodeport_addresses 10.1.0.0 255.255.0.0\n}": "write 10.1.0.0/16",
+		". { forward . 192.0.2.53#5353 192.0.2.54 }":                                 "as in 192.0.2.53:5353",
+		". { forward . 2001:db8::1#5353 }":                                           "as in [2001:db8::1]:5353",
+		"ingress a.test web { response_header Link /a#top }":                         "in double quotes",
+		"ingress a.test web { response_header -Server }":                             "write Server alone",
+		"ingress a.test web { request_header Host $host }":                           "$host is sent as it is",
+		"ingress a.test web { request_header X-Real-IP {remote_host} }":              "{remote_host} is sent as it is",
 
-		"code {\n forward . 192.0.2.1\n}": "",
-		"services. {\n}":                  "",
+		". {\nforward . 192.0.2.53 # not 192.0.2.53#5353\nlog#all\n}":                                   "",
+		`ingress a.test web { response_header Link "/a#top" US$dollar $5 {"a":1} }`:                     "",
+		"ingress a.test web { client 0.0.0.0 10.0.0.0 128.0.0.0 }":                                      "",
+		"code {\n forward . 192.0.2.1\n}":                                                               "",
+		"services. {\n}":                                                                                "",
 		"ingress *.a.test/v1.0/a:b web { response_header Content-Security-Policy default-src 'self'; }": "",
 		"service s {\nport 80\ncheck exec /bin/sh -c true;\n}":                                          "",
 		`policy p { select "team=a b" k8s.io/x=YQ== who=o'neil` + "\ndeny ingress }":                    "",
@@ -136,5 +150,12 @@ ingress a.test/admin web { user anna:`+hash+` }`)
 	}
 	if p := c.Policies[0]; p.Selector["app"] != `"db",tier=back` || p.Ingress[0].Peers[0].Labels["app"] != "'web'" {
 		t.Errorf("the policy as written has changed: %+v", p)
+	}
+}
+
+func TestForgottenBraces(t *testing.T) {
+	_, err := Parse("Nodefile", strings.NewReader("ingress a.test/admin web\nclient 10.0.0.0/8\n"), testEnv())
+	if want := "`ingress a.test/admin web { client 10.0.0.0/8 }`"; err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want %s", err, want)
 	}
 }

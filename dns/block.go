@@ -25,7 +25,8 @@ type block struct {
 	zones   plugin.Zones // of all keys, in order, no duplicates
 	plugins []plugin.Named
 	chain   plugin.Handler
-	plan    *plan            // nil: every question goes through the chain
+	plan    *plan // nil: every question goes through the chain
+	typos   []config.Error
 	views   []expr.Condition // all must hold for a question; empty: every question
 
 	bind     binding           // where it listens
@@ -88,6 +89,10 @@ func (p *parser) parseKeys() {
 		if err != nil {
 			p.Errorf(b.server.Pos, "%v", err)
 			continue
+		}
+		if _, err := netip.ParseAddr(k); err == nil {
+			p.Typof(b.server.Pos, "%s: an address is no zone and matches no name, write `.` and `bind %[1]s` to listen "+
+				"on it", k)
 		}
 		for _, z := range zs {
 			b.keys = append(b.keys, zoneKey{zone: z, port: uint16(port), scheme: scheme})

@@ -132,6 +132,7 @@ func (p *parser) parseDirectives() {
 		if d.Name == "root" && len(d.Args) == 1 {
 			p.Root = d.Args[0]
 		}
+		p.Renames = p.Renames || d.Name == "rewrite" || d.Name == "autopath"
 	}
 	perKind := make([][]plugin.Named, len(known))
 	first := make(map[string]config.Pos)

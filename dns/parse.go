@@ -24,6 +24,15 @@ func Notices(servers []config.Server) []string {
 	return notices
 }
 
+// Typos lists what is accepted but does not do what its writer means.
+func Typos(servers []config.Server) (all []config.Error) {
+	blocks, _, _ := parseServers(servers)
+	for _, b := range blocks {
+		all = append(all, b.typos...)
+	}
+	return all
+}
+
 // parser is a Setup with the block that directives of the server itself, such
 // as bind, change.
 type parser struct {
@@ -45,6 +54,7 @@ func parseServers(servers []config.Server) ([]*block, []string, error) {
 		p.Zones = p.block.zones
 		p.parseDirectives()
 		p.needsTLS()
+		p.block.typos = p.Typos()
 		blocks = append(blocks, p.block)
 		errs = append(errs, p.Errs()...)
 		notices = append(notices, p.Notices()...)

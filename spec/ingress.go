@@ -89,8 +89,8 @@ var IngressSettings = []Setting[IngressRoute]{
 	headerSetting("response_header", "header that the client gets; without a value: does not get",
 		func(r *IngressRoute) *[]Header { return &r.ResponseHeaders }),
 	Flag("sticky", "a cookie keeps each browser at its backend", func(r *IngressRoute) *bool { return &r.Sticky }),
-	Each("client", "PREFIX...", "clients that are allowed (default: all)",
-		func(r *IngressRoute) *[]netip.Prefix { return &r.Clients }, word.PrefixOrAddr),
+	Prefixes("client", "clients that are allowed (default: all)",
+		func(r *IngressRoute) *[]netip.Prefix { return &r.Clients }),
 	Each("user", "NAME:HASH...", "user who may log in, as `htpasswd -nB NAME` prints it",
 		func(r *IngressRoute) *[]string { return &r.Users }, parseUser),
 	One("max_upload", "MEGABYTES", "limit for the body of a request",
@@ -106,7 +106,7 @@ var framing = []string{"connection", "content-length", "keep-alive", "te", "trai
 // headerSetting is a header on each line.
 func headerSetting(name, help string, at func(*IngressRoute) *[]Header) Setting[IngressRoute] {
 	return Setting[IngressRoute]{
-		Name: name, Args: "NAME [VALUE...]", Help: help, Repeat: true, Commas: true, Typos: freeText,
+		Name: name, Args: "NAME [VALUE...]", Help: help, Repeat: true, Commas: true, Typos: headerTypo,
 		Set: func(r *IngressRoute, args []string) error {
 			token := func(c rune) bool { return c <= ' ' || c > '~' || strings.ContainsRune(`()<>@,;:\"/[]?={}`, c) }
 			if strings.ContainsFunc(args[0], token) || args[0] == "" {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/netip"
 	"regexp"
 	"slices"
 	"strings"
@@ -25,6 +26,13 @@ func (s *Setting[T]) Typo(args []string) error {
 // WithTypos returns the setting with its own search for typing mistakes in each argument.
 func (s Setting[T]) WithTypos(find func(string) error) Setting[T] {
 	s.Typos = eachWord(find)
+	return s
+}
+
+// Prefixes is a setting with a list of prefixes and addresses.
+func Prefixes[T any](name, help string, at func(*T) *[]netip.Prefix) Setting[T] {
+	s := Each(name, "PREFIX...", help, at, word.PrefixOrAddr)
+	s.Typos = word.NetmaskTypo
 	return s
 }
 
@@ -145,12 +153,34 @@ func prefixTypo(path string) error {
 	return word.Stray(path)
 }
 
-// machineTypo finds a mistyped MAC that passes for a name, and a word that could be either.
+// headerVariable is a variable of nginx, or a placeholder of Caddy.
+var headerVariable = regexp.MustCompile(`\B\$\{?[a-z][a-z0-9_]+\}?|\{[a-z][\w.-]+\}`)
+
+// headerTypo finds the syntax of other proxies in the name and the value of a header.
+func headerTypo(args []string) error {
+	name := args[0]
+	if bare := strings.TrimLeft(name, "+-"); bare != name {
+		return fmt.Errorf("%s: the sign would be part of the name, write %s alone to remove the header, or with a "+
+			"value to set it", name, bare)
+	}
+	if v := headerVariable.FindString(strings.Join(args[1:], " ")); v != "" {
+		return fmt.Errorf("%s: %s is sent as it is, write a fixed value or remove the line; the service gets Host and "+
+			"X-Forwarded-For without one", name, v)
+	}
+	return nil
+}
+
+// likeClientID is a DHCP client identifier: at least a type and a MAC (RFC 2132 section 9.14).
+var likeClientID = regexp.MustCompile(`^(?i:[0-9a-f]{2}){7,}$`)
+
+// machineTypo finds a mistyped MAC or client identifier that passes for a name, and a word that could be either.
 func machineTypo(machine string) error {
 	mac, err := word.MAC(machine)
 	switch {
 	case err != nil && word.LikeMAC(machine):
 		return fmt.Errorf("%s: not a MAC, so it counts as a host name; write a MAC like 52:54:00:12:34:56, or id:HEX", machine)
+	case likeClientID.MatchString(machine):
+		return fmt.Errorf("%s: counts as a host name; for a DHCP client identifier write id:%[1]s", machine)
 	case err == nil && len(machine) == 12:
 		return fmt.Errorf("%s: counts as a MAC, write %s; for a workload of that name write NAME.NAMESPACE", machine, mac)
 	}
@@ -163,4 +193,12 @@ func (r *Reservation) Typo() error {
 		return fmt.Errorf("name %s: is a MAC, give it as the MAC %s", r.Name, mac)
 	}
 	return machineTypo(r.Name)
+}
+
+// Typo returns the typing mistake in a valid record, or nil.
+func (n *Name) Typo() error {
+	if _, err := netip.ParseAddr(n.Name); err == nil {
+		return errors.New("is an address, write the name first and its address after it")
+	}
+	return nil
 }

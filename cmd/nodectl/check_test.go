@@ -1,6 +1,8 @@
 package main
 
 import (
+	"context"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -13,24 +15,27 @@ func TestCheckReadsFiles(t *testing.T) {
 	const soa = "@ SOA ns admin 1 3600 600 86400 60\n"
 	zone := func(directive string) string { return "example.org {\n" + directive + "\n}\n" }
 	for name, c := range map[string]struct{ nodefile, content, want string }{
-		"good zone":      {zone("file FILE"), soa + "www A 192.0.2.1\n", ""},
-		"good hosts":     {zone("hosts FILE"), "192.0.2.1 www.example.org\n", ""},
-		"good upstreams": {zone("forward . FILE"), "nameserver 192.0.2.1\n", ""},
-		"good secret":    {"cluster {\nsecret FILE\n}\n", strings.Repeat("A", 43) + "=\n", ""},
-		"pipe":           {zone("hosts DIR/pipe"), "", ""},
-		"zone":           {zone("file FILE"), soa + "www A 192.0.2\n", `bad A A: "192.0.2" at line: 2`},
-		"missing zone":   {zone("file DIR/gone"), "", "gone: no such file"},
-		"included zone":  {zone("file FILE"), soa + "$INCLUDE gone\n", "gone: no such file"},
-		"auto":           {zone("auto {\ndirectory DIR\n}"), "www A 192.0.2.1\n", "has no SOA"},
-		"hosts":          {zone("hosts FILE"), "192.0.2 www.example.org\n", "1 line skipped"},
-		"weights":        {zone("loadbalance weighted DIR/gone"), "", "gone: no such file"},
-		"search path":    {zone("autopath DIR/gone"), "", "gone: no such file"},
-		"upstreams":      {zone("forward . FILE"), "search example.org\n", "no upstream in"},
-		"upstream's CA":  {zone("forward . tls://192.0.2.1 {\ntls FILE\n}"), "text", "not PEM"},
-		"DNS over TLS":   {"tls://" + zone("tls FILE FILE"), "text", "not PEM"},
-		"web":            {"ingress a.test web {\ncertificate FILE FILE\n}\n", "text", "ingress a.test"},
-		"secret":         {"cluster {\nsecret FILE\n}\n", "AAAA\n", "3 bytes"},
-		"missing secret": {"cluster {\njoin 203.0.113.77\n}\n", "", "needs the cluster's secret"},
+		"good zone":          {zone("file FILE"), soa + "www A 192.0.2.1\n", ""},
+		"good hosts":         {zone("hosts FILE"), "192.0.2.1 www.example.org\n", ""},
+		"good upstreams":     {zone("forward . FILE"), "nameserver 192.0.2.1\n", ""},
+		"good secret":        {"cluster {\nsecret FILE\n}\n", strings.Repeat("A", 43) + "=\n", ""},
+		"pipe":               {zone("hosts DIR/pipe"), "", ""},
+		"zone":               {zone("file FILE"), soa + "www A 192.0.2\n", `bad A A: "192.0.2" at line: 2`},
+		"missing zone":       {zone("file DIR/gone"), "", "gone: no such file"},
+		"included zone":      {zone("file FILE"), soa + "$INCLUDE gone\n", "gone: no such file"},
+		"auto":               {zone("auto {\ndirectory DIR\n}"), "www A 192.0.2.1\n", "has no SOA"},
+		"hosts":              {zone("hosts FILE"), "192.0.2 www.example.org\n", "1 line skipped"},
+		"hosts in the block": {zone("hosts FILE {\n192.0.2.1 www // old\n}"), "", "1 line skipped"},
+		"final dot":          {zone("file FILE"), soa + "@ MX 10 mail.example.org\n", "without a final dot"},
+		"name of an acl":     {zone("acl trusted {\nblock\n}"), "", "outside of the block's zones"},
+		"weights":            {zone("loadbalance weighted DIR/gone"), "", "gone: no such file"},
+		"search path":        {zone("autopath DIR/gone"), "", "gone: no such file"},
+		"upstreams":          {zone("forward . FILE"), "search example.org\n", "no upstream in"},
+		"upstream's CA":      {zone("forward . tls://192.0.2.1 {\ntls FILE\n}"), "text", "not PEM"},
+		"DNS over TLS":       {"tls://" + zone("tls FILE FILE"), "text", "not PEM"},
+		"web":                {"ingress a.test web {\ncertificate FILE FILE\n}\n", "text", "ingress a.test"},
+		"secret":             {"cluster {\nsecret FILE\n}\n", "AAAA\n", "3 bytes"},
+		"missing secret":     {"cluster {\njoin 203.0.113.77\n}\n", "", "needs the cluster's secret"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
@@ -58,5 +63,26 @@ func TestCheckReadsFiles(t *testing.T) {
 				t.Error("check has made the state directory")
 			}
 		})
+	}
+}
+
+// A signal ends the command while it waits for the Nodefile.
+func TestCheckIsInterrupted(t *testing.T) {
+	pipe := filepath.Join(t.TempDir(), "Nodefile")
+	if err := syscall.Mkfifo(pipe, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	code := make(chan int)
+	go func() { code <- (&cli{out: io.Discard, err: io.Discard}).execute(ctx, []string{"check", pipe}) }()
+	w, err := os.OpenFile(pipe, os.O_WRONLY, 0) // returns when the command has opened it
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer w.Close()
+	interrupt()
+	if got := <-code; got != exitError {
+		t.Errorf("status %d, want %d", got, exitError)
 	}
 }

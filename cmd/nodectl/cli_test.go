@@ -203,6 +203,9 @@ func TestRequests(t *testing.T) {
 			}
 			// Whether a service is replaced: TestReplaced.
 			d.asked = slices.DeleteFunc(d.asked, func(s string) bool { return s == "GET /v1/services" })
+			if tt.args[0] == "name" { // whether a new name is served: TestNameAddWarnsIfHidden
+				d.asked = slices.DeleteFunc(d.asked, func(s string) bool { return strings.Contains(s, api.PathDNSQuery) })
+			}
 			if diff := cmp.Diff(tt.want, d.asked); diff != "" {
 				t.Errorf("requests (-want +got):\n%s", diff)
 			}

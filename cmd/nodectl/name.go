@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -28,11 +29,27 @@ a CNAME. A name can have several addresses, or a single CNAME.`,
 			if err != nil {
 				return n, fmt.Errorf("name %s: %w", args[0], err)
 			}
-			return api.Post[spec.Name](ctx, d, api.PathNames, n)
+			if n, err = api.Post[spec.Name](ctx, d, api.PathNames, n); err == nil {
+				c.warnIfHidden(ctx, d, n)
+			}
+			return n, err
 		}, one(nameTable)),
 		remove(c, "rm RECORD [TYPE [TARGET]]", "Remove one static DNS record, or all records of a name",
 			api.PathNames, recordKey),
 		show(c, "ls", "List the static DNS records", api.PathNames, nameTable))
+}
+
+// warnIfHidden asks the node's DNS server for a new record. Another server block, or a directive before `cluster`,
+// may answer in its place. The record is stored either way, so a query that fails is no error.
+func (c *cli) warnIfHidden(ctx context.Context, d *api.Client, n spec.Name) {
+	a, err := api.Post[api.DNSAnswer](ctx, d, api.PathDNSQuery, api.DNSQuery{Name: n.Name + ".", Type: n.Type, TCP: true})
+	if err != nil || slices.ContainsFunc(a.Answer, func(record string) bool {
+		return strings.HasSuffix(strings.TrimSuffix(record, "."), "\t"+n.Target)
+	}) {
+		return
+	}
+	fmt.Fprintf(c.err, "warning: the record is stored, but this node answers %s without it: static names are served by "+
+		"`cluster` in the server block of their zone; `nodectl dns trace %s` shows what answers\n", a.Rcode, n.Name)
 }
 
 // recordKey is the key of the record NAME [TYPE [TARGET]].

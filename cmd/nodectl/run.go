@@ -78,6 +78,26 @@ func (c *cli) notices(list []string) {
 	}
 }
 
+// checkUntil is node.Check that returns when ctx ends. Parsing cannot be interrupted, and ends with the process.
+func checkUntil(ctx context.Context, file string) (*config.Config, []string, error) {
+	var (
+		cfg     *config.Config
+		notices []string
+	)
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		cfg, notices, err = node.Check(file)
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return cfg, notices, err
+	case <-ctx.Done():
+		return nil, nil, ctx.Err()
+	}
+}
+
 func (c *cli) checkCmd() *cobra.Command {
 	var full, strict bool
 	cmd := &cobra.Command{
@@ -93,7 +113,10 @@ notice, and an error with --strict.`,
 			if len(args) > 0 {
 				file = args[0]
 			}
-			cfg, notices, err := node.Check(file)
+			cfg, notices, err := checkUntil(cmd.Context(), file)
+			if err := cmd.Context().Err(); err != nil {
+				return err
+			}
 			if err == nil {
 				files := node.CheckFiles(cmd.Context(), cfg)
 				cfg.Notices = append(cfg.Notices, files.Faults...)

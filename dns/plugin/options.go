@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -60,6 +59,12 @@ func (s *Setup) line(name string, line config.Directive, o Option) bool {
 		s.Errorf(line.Pos, "%s: wrong number of arguments, write `%s`", name, o.syntax)
 		return false
 	}
+	if strings.Contains(args, "PREFIX...") || strings.Contains(args, "ADDRESS...") {
+		if err := word.NetmaskTypo(line.Args); err != nil {
+			s.Typof(line.Pos, "%s %v", name, err)
+		}
+	}
+	s.reading = config.Directive{Name: name, Pos: line.Pos}
 	o.read(s, name, line)
 	return true
 }
@@ -204,21 +209,6 @@ func Code[V any](what string, known map[string]V) func(string) (V, error) {
 		}
 		return v, err
 	}
-}
-
-// maxRegexp bounds expressions: they come from files that people share.
-const maxRegexp = 10000
-
-// Regexp parses a regular expression (RE2 syntax).
-func Regexp(s string) (*regexp.Regexp, error) {
-	if len(s) > maxRegexp {
-		return nil, fmt.Errorf("%.20s…: the regular expression is longer than %d bytes, shorten it", s, maxRegexp)
-	}
-	re, err := regexp.Compile(s)
-	if err != nil {
-		return nil, fmt.Errorf("%s: not a regular expression: %w", s, err)
-	}
-	return re, nil
 }
 
 // ParsePrefix parses a prefix or an address. Host bits may be set.

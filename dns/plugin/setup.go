@@ -13,12 +13,15 @@ import (
 // Setup turns directives of one server block into plugins and collects what
 // is wrong with them. Nothing is read or opened meanwhile.
 type Setup struct {
-	Server config.Server
-	Zones  Zones  // of the block's keys
-	Root   string // directory of relative paths; empty: the working directory
+	Server  config.Server
+	Zones   Zones  // of the block's keys
+	Renames bool   // a directive of the block changes the names of questions
+	Root    string // directory of relative paths; empty: the working directory
 
 	errs    []error
 	notices []string
+	typos   []config.Error
+	reading config.Directive // the line that is being read, with its name in messages
 }
 
 // Label names the block in messages.
@@ -57,6 +60,9 @@ func (s *Setup) Unknown(d, o config.Directive, known ...string) {
 func (s *Setup) ZonesOf(args []string) (Zones, error) {
 	if len(args) == 0 {
 		return s.Zones, nil
+	}
+	for _, a := range args {
+		s.zoneTypo(a)
 	}
 	return ParseZones(args)
 }

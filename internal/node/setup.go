@@ -27,7 +27,7 @@ import (
 // environment is what a Nodefile may ask of this host.
 func environment() config.Env {
 	host, _ := os.Hostname()
-	return config.Env{LookupEnv: os.LookupEnv, Hostname: host, CheckServers: dns.Validate}
+	return config.Env{LookupEnv: os.LookupEnv, Hostname: host, CheckServers: dns.Validate, ServerTypos: dns.Typos}
 }
 
 func loadConfig(o Options) (*config.Config, error) {

@@ -14,6 +14,7 @@ import (
 	"nodenet/config"
 	"nodenet/dns/plugin"
 	"nodenet/spec"
+	"nodenet/spec/word"
 )
 
 // action is the fate of a question that matches a rule.
@@ -51,6 +52,9 @@ func Parse(s *plugin.Setup, d config.Directive) plugin.Plugin {
 		options = append(options, plugin.Args(name+syntax, func(args []string) error {
 			r, err := parseRule(args)
 			r.action = action(act)
+			if r.action != allow && len(r.nets) > 0 {
+				r.nets = append(r.nets, meantNets(args)...)
+			}
 			a.rules = append(a.rules, r)
 			return err
 		}))
@@ -89,6 +93,17 @@ func parseRule(args []string) (r rule, err error) {
 		}
 	}
 	return r, err
+}
+
+// meantNets returns the prefixes that are written as an address and a netmask. Rules that refuse cover them too, so
+// that the mistake leaves nothing open.
+func meantNets(args []string) (nets []netip.Prefix) {
+	for i := 1; i < len(args); i++ {
+		if p, ok := word.MeantPrefix(args[i-1], args[i]); ok {
+			nets = append(nets, p)
+		}
+	}
+	return nets
 }
 
 func (r *rule) fits(q *plugin.Query) bool {

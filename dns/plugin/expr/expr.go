@@ -263,7 +263,7 @@ func (p *parser) binary(op string, a, b node) node {
 		if !b.fixed {
 			return p.fail("matches needs an expression in quotes")
 		}
-		re, err := regexp.Compile(b.value(nil).(string))
+		re, err := plugin.Compile(b.value(nil).(string))
 		if err != nil {
 			return p.fail("%w", err)
 		}

@@ -116,7 +116,7 @@ func Parse(p *plugin.Setup, d config.Directive) plugin.Plugin {
 	atLeast10ms := plugin.Seconds(10 * time.Millisecond)
 	ok := p.Read(d,
 		plugin.Args("forward FROM TO...", func(args []string) error {
-			from, err := plugin.ParseZone(args[0])
+			from, err := p.ZonesOf(args[:1])
 			if err != nil {
 				return err
 			}

@@ -45,7 +45,7 @@ func (c *Names) List(context.Context) ([]spec.Name, error) {
 // Add stores a static DNS record for the whole cluster.
 func (c *Names) Add(ctx context.Context, r spec.Name) (*spec.Name, error) {
 	v, err := spec.ParseName(r.Name, r.Type, r.Target)
-	if err != nil {
+	if err = cmp.Or(v.Typo(), err); err != nil {
 		return nil, api.Invalid("name %s: %v", r.Name, err)
 	}
 	err = c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) {

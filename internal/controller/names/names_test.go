@@ -33,6 +33,7 @@ func TestNames(t *testing.T) {
 		{"the wrong family", "a", "AAAA", "192.0.2.1", api.CodeInvalid},
 		{"no address", "a", "A", "b", api.CodeInvalid},
 		{"an unknown type", "a", "MX", "b", api.CodeInvalid},
+		{"the address first", "192.168.1.10", "", "e.test", api.CodeInvalid},
 		{"no name", "", "A", "192.0.2.1", api.CodeInvalid},
 		{"a space in it", "a b", "A", "192.0.2.1", api.CodeInvalid},
 		{"a service's SRV name", "_http._tcp.web", "CNAME", "web", ""},
