@@ -39,7 +39,7 @@ func (f *labFlags) verb(use, short string,
 	}}
 }
 
-// complete completes the names of the lab's nodes and workloads.
+// complete completes the names of the lab's nodes, sites and workloads.
 func (f *labFlags) complete(cmd *cobra.Command) {
 	for _, sub := range cmd.Commands() {
 		f.complete(sub)
@@ -52,6 +52,10 @@ func (f *labFlags) complete(cmd *cobra.Command) {
 			nodes, _ := l.Nodes()
 			for _, n := range nodes {
 				names = append(names, n.Name)
+			}
+			sites, _ := l.Sites()
+			for _, s := range sites {
+				names = append(names, s.Name)
 			}
 			workloads, _ := l.Workloads()
 			for _, w := range workloads {
@@ -80,7 +84,8 @@ machine's own network is not changed.`,
 		"name of the lab (environment: NODENET_LAB)")
 	cmd.PersistentFlags().StringVar(&f.root, "dir", lab.DefaultRoot, "parent directory of the labs' directories")
 	cmd.AddCommand(c.labUpCmd(&f), c.labDownCmd(&f), c.labStatusCmd(&f), c.labExecCmd(&f), c.labCutCmd(&f),
-		c.labKillCmd(&f), c.labWorkloadCmd(&f), c.labDemoCmd(&f), c.labServeCmd(), c.labGetCmd(), c.labUpstreamCmd(),
+		c.labKillCmd(&f), c.labWorkloadCmd(&f), c.labSiteCmd(&f), c.labDemoCmd(&f), c.labServeCmd(),
+		c.labGetCmd(), c.labUpstreamCmd(),
 		f.verb("logs NODE", "Print the log of a node's daemon",
 			func(_ context.Context, l *lab.Lab, args []string) error { return l.CopyLog(c.out, args[0]) }),
 		f.verb("heal [A [B]]", "Undo cuts: between two nodes, of one node, or all",
@@ -109,12 +114,30 @@ type labName struct {
 func (c *cli) labUpCmd(f *labFlags) *cobra.Command {
 	o := lab.Options{Progress: func(s string) { fmt.Fprintln(c.err, s) }}
 	cmd := &cobra.Command{Use: "up", Short: "Start a lab and wait until its cluster has converged"}
+	cmd.Long = `Start a lab and wait until its cluster has converged. The nodes share one LAN, or
+with --site they are at sites behind routers. The cluster of such a lab is
+encrypted, and its nodes join by token. For example, --site public --site home:2
+makes a rented server, and two nodes behind a home router. The kinds of sites:
+` + siteKindsHelp()
 	read := labUpFlags(cmd, f, &o)
-	return verb(c, cmd, func(ctx context.Context, _ *api.Client, _ []string) (labName, error) {
+	var sites []string
+	cmd.Flags().BoolVar(&o.Encrypt, "encrypt", false, "encrypt the traffic between the nodes")
+	cmd.Flags().StringSliceVar(&sites, "site", nil, "add a site KIND[:NODES]; may be repeated")
+	_ = cmd.RegisterFlagCompletionFunc("site", cobra.FixedCompletions(lab.SiteKinds(), cobra.ShellCompDirectiveNoFileComp))
+	return verb(c, cmd, func(ctx context.Context, _ *api.Client, _ []string) (_ labName, err error) {
 		if err := read(); err != nil {
 			return labName{}, err
 		}
-		_, err := lab.Up(ctx, o)
+		if o.Sites, err = parseEach("--site", sites, lab.ParseSite); err != nil {
+			return labName{}, err
+		}
+		if len(sites) > 0 && cmd.Flags().Changed("nodes") {
+			return labName{}, usagef("--nodes and --site exclude each other: give each site its number, as in --site home:2")
+		}
+		if len(sites) > 0 && !cmd.Flags().Changed("join") {
+			o.Join = lab.JoinToken
+		}
+		_, err = lab.Up(ctx, o)
 		return labName{f.name}, err
 	}, func(w io.Writer, _ labName) {
 		self := "nodectl"
@@ -193,7 +216,7 @@ func (c *cli) labDownCmd(f *labFlags) *cobra.Command {
 }
 
 func (c *cli) labExecCmd(f *labFlags) *cobra.Command {
-	cmd := f.verb("exec NODE|WORKLOAD|outside|router -- COMMAND [ARG...]", "Run a command on a machine of the lab",
+	cmd := f.verb("exec NODE|WORKLOAD|SITE|outside|router -- COMMAND [ARG...]", "Run a command on a machine of the lab",
 		func(_ context.Context, l *lab.Lab, args []string) error {
 			v, err := l.View(args[0])
 			if err != nil {
@@ -204,9 +227,9 @@ func (c *cli) labExecCmd(f *labFlags) *cobra.Command {
 			}
 			return netns.Exec(v, args)
 		})
-	cmd.Long = `Run a command in the namespace of a node, a workload, the outside host or the
-router, with that machine's resolv.conf and hosts. On a node, nodectl talks to that
-node's daemon. The exit status is the command's.`
+	cmd.Long = `Run a command in the namespace of a node, a workload, the outside host, the router
+or a site's router, with that machine's resolv.conf and hosts. On a node, nodectl
+talks to that node's daemon. The exit status is the command's.`
 	cmd.Example = `  nodectl lab exec node1 -- nodectl status
   nodectl lab exec web1 -- ping -c1 10.244.1.2`
 	cmd.Args = nargs(2, 1<<20, "NODE|WORKLOAD -- COMMAND")
@@ -221,7 +244,11 @@ func (c *cli) labStatusCmd(f *labFlags) *cobra.Command {
 			if err != nil {
 				return s, err
 			}
-			var errs [3]error
+			sites, err := l.Sites()
+			for _, site := range sites {
+				s.Sites = append(s.Sites, newLabSite(site))
+			}
+			errs := [4]error{3: err}
 			s.Nodes, errs[0] = l.States(ctx)
 			s.Workloads, errs[1] = l.Workloads()
 			s.Cuts, errs[2] = l.Cuts()
@@ -233,6 +260,7 @@ func (c *cli) labStatusCmd(f *labFlags) *cobra.Command {
 type labStatus struct {
 	Name      string          `json:"name"`
 	Nodes     []lab.NodeState `json:"nodes"`
+	Sites     []labSite       `json:"sites,omitempty"`
 	Workloads []*lab.Workload `json:"workloads"`
 	Cuts      []lab.Cut       `json:"cuts"`
 	Problems  []string        `json:"problems"`
@@ -253,7 +281,15 @@ func labStatusTable(w io.Writer, s labStatus) {
 				blocks = append(blocks, net.Blocks...)
 			}
 		}
-		row(w, n.Node.Name, n.Node.Addr, daemon, pid, join(blocks, " "), n.Node.Socket)
+		addr := n.Node.Addr.String()
+		if n.Node.Site != "" {
+			addr += " at " + n.Node.Site
+		}
+		row(w, n.Node.Name, addr, daemon, pid, join(blocks, " "), n.Node.Socket)
+	}
+	if len(s.Sites) > 0 {
+		fmt.Fprintln(w)
+		labSiteTable(w, s.Sites...)
 	}
 	if len(s.Workloads) > 0 {
 		fmt.Fprintln(w)

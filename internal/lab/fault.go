@@ -9,8 +9,6 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
-
-	"nodenet/internal/base/netns"
 )
 
 // nowhere is an unused Ethernet address. With a permanent neighbour entry for it, packets
@@ -36,7 +34,7 @@ func (l *Lab) Cut(a, b string, oneWay bool) error {
 		return err
 	}
 	if b == "" {
-		return setPort(rec, na.Name, false)
+		return setPort(rec, na, false)
 	}
 	nb, err := rec.node(b)
 	if err != nil {
@@ -44,6 +42,9 @@ func (l *Lab) Cut(a, b string, oneWay bool) error {
 	}
 	if na == nb {
 		return fmt.Errorf("cut %s from itself: want two nodes", a)
+	}
+	if na.Site != nb.Site {
+		return fmt.Errorf("cut %s from %s: they share no LAN; 'nodectl lab cut %[1]s' disconnects one node", a, b)
 	}
 	if err := setCut(na, nb.Addr, true); err != nil || oneWay {
 		return err
@@ -75,7 +76,7 @@ func (l *Lab) Heal(a, b string) error {
 		}
 		from, err := rec.node(c.From)
 		if err == nil && c.To == "" {
-			err = setPort(rec, c.From, true)
+			err = setPort(rec, from, true)
 		} else if err == nil {
 			var to *Node
 			if to, err = rec.node(c.To); err == nil {
@@ -106,30 +107,24 @@ func (l *Lab) Cuts() ([]Cut, error) {
 	if err != nil {
 		return nil, err
 	}
-	byAddr := map[netip.Addr]string{}
-	for _, n := range rec.Nodes {
-		byAddr[n.Addr] = n.Name
-	}
-	down := map[string]bool{}
-	err = netns.In(rec.Netns[0], func() error {
-		links, err := netlink.LinkList()
-		if err != nil {
-			return fmt.Errorf("list LAN ports: %w", err)
-		}
-		for _, link := range links {
-			down[link.Attrs().Name] = link.Attrs().Flags&net.FlagUp == 0
-		}
-		return nil
-	})
-	if err != nil {
-		return nil, err
-	}
 	var cuts []Cut
 	for _, n := range rec.Nodes {
-		if down[n.Name] {
-			cuts = append(cuts, Cut{From: n.Name})
+		byAddr := map[netip.Addr]string{}
+		for _, other := range rec.Nodes {
+			if other.Site == n.Site {
+				byAddr[other.Addr] = other.Name
+			}
 		}
-		err := onLink(n.Netns, "eth0", func(eth0 netlink.Link) error {
+		err := onLink(rec.lan(n), n.Name, func(port netlink.Link) error {
+			if port.Attrs().Flags&net.FlagUp == 0 {
+				cuts = append(cuts, Cut{From: n.Name})
+			}
+			return nil
+		})
+		if err != nil {
+			return nil, err
+		}
+		err = onLink(n.Netns, "eth0", func(eth0 netlink.Link) error {
 			neighs, err := netlink.NeighList(eth0.Attrs().Index, unix.AF_INET)
 			if err != nil {
 				return fmt.Errorf("list neighbours of %s: %w", n.Name, err)
@@ -167,14 +162,14 @@ func setCut(from *Node, to netip.Addr, cut bool) error {
 }
 
 // setPort sets a node's port of the LAN up or down.
-func setPort(rec *record, port string, up bool) error {
-	return onLink(rec.Netns[0], port, func(link netlink.Link) error {
+func setPort(rec *record, n *Node, up bool) error {
+	return onLink(rec.lan(n), n.Name, func(link netlink.Link) error {
 		set, word := netlink.LinkSetDown, "down"
 		if up {
 			set, word = netlink.LinkSetUp, "up"
 		}
 		if err := set(link); err != nil {
-			return fmt.Errorf("set LAN port %s %s: %w", port, word, err)
+			return fmt.Errorf("set LAN port %s %s: %w", n.Name, word, err)
 		}
 		return nil
 	})

@@ -13,6 +13,8 @@
 //	  │   │        │            │
 //	 web1 web2    web3         …             workloads: `nodectl attach`
 //
+// A lab may have sites behind routers instead of the LAN: see Site.
+//
 // No link appears in the machine's own namespace. Namespaces are pinned as
 // /run/netns/<lab>-<name>, so that `ip netns exec` works as well; everything
 // else lives under /run/nodenet-lab/<lab>, and goes away with Down.
@@ -53,11 +55,14 @@ type Options struct {
 	// network "pods" with the default ranges.
 	// {$NODENET_NODE} and {$NODENET_INDEX} differ from node to node.
 	Nodefile string
-	Cluster  string        // more lines for the cluster block
-	Join     string        // JoinSecret (default) or JoinToken
-	Binary   string        // the nodectl to run; "": this program
-	Root     string        // "": DefaultRoot
-	Timeout  time.Duration // for the cluster to converge; 0: three minutes
+	Cluster  string // more lines for the cluster block
+	Join     string // JoinSecret (default) or JoinToken
+	Encrypt  bool   // the cluster is encrypted from the start
+	// Sites take the place of the LAN. They set Nodes, Encrypt and JoinToken.
+	Sites   []Site
+	Binary  string        // the nodectl to run; "": this program
+	Root    string        // "": DefaultRoot
+	Timeout time.Duration // for the cluster to converge; 0: three minutes
 	// Idle leaves the daemons out: namespaces and links only.
 	Idle bool
 	// Progress is called with a line for each step; nil: not at all.
@@ -65,6 +70,9 @@ type Options struct {
 }
 
 func (o *Options) setDefaults() error {
+	if err := o.setSites(); err != nil {
+		return err
+	}
 	o.Name, o.Nodes, o.Root = cmp.Or(o.Name, "demo"), cmp.Or(o.Nodes, 3), cmp.Or(o.Root, DefaultRoot)
 	o.Overlay, o.Join = cmp.Or(o.Overlay, spec.OverlayWays[0]), cmp.Or(o.Join, JoinSecret)
 	o.Timeout = cmp.Or(o.Timeout, 3*time.Minute)
@@ -128,7 +136,12 @@ func Up(ctx context.Context, o Options) (_ *Lab, err error) {
 	if err := l.update(func(r *record) error { *r = *rec; return nil }); err != nil {
 		return nil, err
 	}
-	o.Progress(fmt.Sprintf("LAN %s with %s, a router and an outside host", lanPrefix, word.Count(o.Nodes, "node")))
+	for _, s := range o.Sites {
+		o.Progress(fmt.Sprintf("%s with %s: %s", s.Name, word.Count(s.Nodes, "node"), s.router().about))
+	}
+	if len(o.Sites) == 0 {
+		o.Progress(fmt.Sprintf("LAN %s with %s, a router and an outside host", lanPrefix, word.Count(o.Nodes, "node")))
+	}
 	if err := l.build(rec, serviceRange(o.Nodefile)); err != nil {
 		return nil, err
 	}
@@ -172,7 +185,7 @@ func (l *Lab) Dir() string { return l.dir }
 
 // Down ends the lab's processes and removes its namespaces, mounts and files.
 // It continues after an error, and may be called again. Only processes that the
-// lab itself has started are signalled.
+// lab or its daemons have started are signalled.
 func (l *Lab) Down(ctx context.Context) error {
 	rec, err := l.read()
 	if errors.Is(err, fs.ErrNotExist) {
@@ -185,7 +198,7 @@ func (l *Lab) Down(ctx context.Context) error {
 	for _, w := range rec.Workloads {
 		errs = append(errs, stopAll(ctx, w.Procs...))
 	}
-	errs = append(errs, stopAll(ctx, rec.procs()...))
+	errs = append(errs, stopAll(ctx, rec.procs()...), stopWireGuard(ctx, rec.Nodes))
 	for _, ns := range rec.netns() {
 		errs = append(errs, removeNetns(ns))
 	}

@@ -58,6 +58,9 @@ func standIn(args []string) error {
 			return err
 		}
 		return os.WriteFile(filepath.Join(*state, "joined"), []byte(args[1]), 0o600)
+	case "wireguard":
+		<-ctx.Done()
+		return nil
 	case "run":
 		if err := fs.Parse(args[1:]); err != nil {
 			return err

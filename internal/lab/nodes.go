@@ -40,8 +40,11 @@ func (l *Lab) boot(ctx context.Context, o Options) error {
 		}
 	}
 	first := rec.Nodes[0]
-	if _, err := l.Exec(ctx, first.Name, rec.Binary, "init", "--config", first.config(), "--state",
-		first.state()); err != nil {
+	argv := []string{rec.Binary, "init", "--config", first.config(), "--state", first.state()}
+	if o.Encrypt {
+		argv = append(argv, "--encrypt")
+	}
+	if _, err := l.Exec(ctx, first.Name, argv...); err != nil {
 		return fmt.Errorf("make the cluster: %w", err)
 	}
 	if o.Join == JoinSecret {

@@ -18,6 +18,7 @@ var (
 	outsidePrefix = netip.MustParsePrefix("203.0.113.0/24")
 	outsideRouter = netip.MustParseAddr("203.0.113.1")
 	outsideAddr   = netip.MustParseAddr("203.0.113.10")
+	anywhere      = netip.MustParsePrefix("0.0.0.0/0")
 )
 
 // maxNodes is what one machine bears; the IP plan would allow 244.
@@ -69,9 +70,10 @@ func reserved(name string) bool {
 	case nsLAN, nsRouter, nsOutside, "router", "outside":
 		return true
 	}
-	rest, ok := strings.CutPrefix(name, "node")
-	return ok && rest != "" && strings.Trim(rest, "0123456789") == ""
+	return numbered.MatchString(name)
 }
+
+var numbered = regexp.MustCompile(`^(node|site)[0-9]+$`)
 
 var servicesLine = regexp.MustCompile(`(?m)^[ \t]*services[ \t]+([0-9.]+/[0-9]+)`)
 
@@ -88,8 +90,12 @@ func serviceRange(nodefile string) netip.Prefix {
 // nodefile returns the text of node i's Nodefile.
 func nodefile(o *Options, i int) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "node {\n    name %s\n}\n", nodeName(i))
-	fmt.Fprintf(&b, "cluster %s {\n", o.Name)
+	fmt.Fprintf(&b, "node {\n    name %s\n", nodeName(i))
+	if i == 1 && len(o.Sites) > 0 && o.Sites[0].Kind == SiteElastic {
+		// No member could tell the first node its public address.
+		fmt.Fprintf(&b, "    endpoint %s\n", o.Sites[0].Public(1))
+	}
+	fmt.Fprintf(&b, "}\ncluster %s {\n", o.Name)
 	if o.Join == JoinSecret && o.Nodes > 1 {
 		b.WriteString("    join")
 		// A few seeds are enough: the rest is learned from them.

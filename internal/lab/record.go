@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -23,6 +24,7 @@ type record struct {
 	Binary    string      `json:"binary"`
 	Created   time.Time   `json:"created"`
 	Nodes     []*Node     `json:"nodes"`
+	Sites     []Site      `json:"sites,omitempty"`
 	Netns     []string    `json:"netns"` // paths, without those of nodes and workloads
 	Helpers   []Proc      `json:"helpers,omitempty"`
 	Workloads []*Workload `json:"workloads,omitempty"`
@@ -33,6 +35,7 @@ type Node struct {
 	Name   string     `json:"name"`
 	Index  int        `json:"index"` // from 1
 	Addr   netip.Addr `json:"addr"`  // on the LAN
+	Site   string     `json:"site,omitempty"`
 	Netns  string     `json:"netns"` // path of its namespace
 	Dir    string     `json:"dir"`   // Nodefile, log, resolv.conf, hosts, state
 	Socket string     `json:"socket"`
@@ -51,10 +54,7 @@ func (n *Node) config() string { return filepath.Join(n.Dir, "Nodefile") }
 func (n *Node) state() string  { return filepath.Join(n.Dir, "state") }
 
 func newRecord(o Options, dir string) *record {
-	rec := &record{Name: o.Name, Binary: o.Binary, Created: time.Now()}
-	for _, name := range []string{nsLAN, nsRouter, nsOutside} {
-		rec.Netns = append(rec.Netns, netnsPath(o.Name, name))
-	}
+	rec := &record{Name: o.Name, Binary: o.Binary, Created: time.Now(), Sites: o.Sites}
 	for i := 1; i <= o.Nodes; i++ {
 		d := filepath.Join(dir, nodeName(i))
 		rec.Nodes = append(rec.Nodes, &Node{
@@ -66,8 +66,24 @@ func newRecord(o Options, dir string) *record {
 			Socket: filepath.Join(d, "nodectl.sock"),
 		})
 	}
+	names, rest := []string{nsRouter, nsOutside}, rec.Nodes
+	for _, s := range o.Sites {
+		for k, n := range rest[:s.Nodes] {
+			n.Site, n.Addr = s.Name, s.local(k+1)
+		}
+		names, rest = append(names, s.Name), rest[s.Nodes:]
+	}
+	if len(o.Sites) == 0 {
+		names = append(names, nsLAN)
+	}
+	for _, name := range names {
+		rec.Netns = append(rec.Netns, netnsPath(o.Name, name))
+	}
 	return rec
 }
+
+// lan returns the namespace of the bridge that a node is plugged into.
+func (r *record) lan(n *Node) string { return netnsPath(r.Name, cmp.Or(n.Site, nsLAN)) }
 
 func (r *record) node(name string) (*Node, error) {
 	for _, n := range r.Nodes {

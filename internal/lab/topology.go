@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -8,6 +9,7 @@ import (
 	"path/filepath"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/netns"
 )
@@ -24,12 +26,14 @@ func (l *Lab) build(rec *record, services netip.Prefix) error {
 			return err
 		}
 	}
-	lan, router, outside := rec.Netns[0], rec.Netns[1], rec.Netns[2]
-	if err := netns.In(lan, func() error { return addBridge(lanBridge) }); err != nil {
-		return err
-	}
-	if err := plug(lan, nsRouter, router, "eth0", netip.PrefixFrom(routerAddr, lanPrefix.Bits()),
-		netip.Addr{}); err != nil {
+	router, outside := netnsPath(rec.Name, nsRouter), netnsPath(rec.Name, nsOutside)
+	err := netns.In(router, func() error {
+		// Answers to a client of a VIP may take another way than its questions. The links inherit the defaults.
+		return errors.Join(setSysctl("net/ipv4/ip_forward", "1"),
+			setSysctl("net/ipv4/conf/all/rp_filter", "0"), setSysctl("net/ipv4/conf/default/rp_filter", "0"),
+			setSysctl("net/ipv4/conf/all/send_redirects", "0"), setSysctl("net/ipv4/conf/default/send_redirects", "0"))
+	})
+	if err != nil {
 		return err
 	}
 	if err := addVeth(router, "eth1", outside, "eth0"); err != nil {
@@ -41,28 +45,47 @@ func (l *Lab) build(rec *record, services netip.Prefix) error {
 	if err := setUp(outside, "eth0", netip.PrefixFrom(outsideAddr, outsidePrefix.Bits()), outsideRouter); err != nil {
 		return err
 	}
+	if len(rec.Sites) == 0 {
+		return buildLAN(rec, services)
+	}
+	for _, s := range rec.Sites {
+		if err := buildSite(rec, s); err != nil {
+			return err
+		}
+	}
+	return netns.In(router, func() error {
+		// Packets to private addresses vanish without an error, as on the internet.
+		if err := netlink.RouteAdd(&netlink.Route{Dst: ipNet(anywhere), Type: unix.RTN_BLACKHOLE}); err != nil {
+			return fmt.Errorf("add the router's default route: %w", err)
+		}
+		return nil
+	})
+}
+
+// buildLAN connects the router and all nodes to one bridge.
+func buildLAN(rec *record, services netip.Prefix) error {
+	lan, router := netnsPath(rec.Name, nsLAN), netnsPath(rec.Name, nsRouter)
+	if err := netns.In(lan, func() error { return addBridge(lanBridge) }); err != nil {
+		return err
+	}
+	if err := plug(lan, nsRouter, router, "eth0", netip.PrefixFrom(routerAddr, lanPrefix.Bits()),
+		netip.Addr{}); err != nil {
+		return err
+	}
 	for _, n := range rec.Nodes {
 		if err := plug(lan, n.Name, n.Netns, "eth0", netip.PrefixFrom(n.Addr, lanPrefix.Bits()),
 			routerAddr); err != nil {
 			return err
 		}
 	}
-	return netns.In(router, func() error {
-		// Answers to a client of a VIP may take another way than its questions.
-		for _, s := range []struct{ key, value string }{
-			{"net/ipv4/ip_forward", "1"},
-			{"net/ipv4/conf/all/rp_filter", "0"},
-			{"net/ipv4/conf/eth0/rp_filter", "0"},
-			{"net/ipv4/conf/eth1/rp_filter", "0"},
-			{"net/ipv4/conf/all/send_redirects", "0"},
-			{"net/ipv4/conf/eth0/send_redirects", "0"},
-		} {
-			if err := os.WriteFile(filepath.Join("/proc/sys", s.key), []byte(s.value), 0o644); err != nil {
-				return fmt.Errorf("set sysctl in the router's namespace: %w", err)
-			}
-		}
-		return addRoute(services, rec.Nodes[0].Addr)
-	})
+	return netns.In(router, func() error { return addRoute(services, rec.Nodes[0].Addr) })
+}
+
+func setSysctl(key, value string) error {
+	if err := os.WriteFile(filepath.Join("/proc/sys", key), []byte(value), 0o644); err != nil {
+		return fmt.Errorf("set sysctl in a router's namespace: %w", err)
+	}
+	return nil
 }
 
 // plug connects a namespace to the LAN: a port of the bridge on this side, an
@@ -133,7 +156,7 @@ func setUp(netns, ifName string, addr netip.Prefix, gateway netip.Addr) error {
 			return fmt.Errorf("set %s up in %s: %w", ifName, netns, err)
 		}
 		if gateway.IsValid() {
-			return addRoute(netip.PrefixFrom(netip.IPv4Unspecified(), 0), gateway)
+			return addRoute(anywhere, gateway)
 		}
 		return nil
 	})

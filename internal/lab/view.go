@@ -12,7 +12,7 @@ import (
 )
 
 // View returns what a node ("node1"), a workload ("web" or "web.apps"),
-// "outside" or "router" sees.
+// "outside", "router" or the router of a site ("site1") sees.
 func (l *Lab) View(where string) (netns.View, error) {
 	rec, err := l.read()
 	if err != nil {
@@ -26,6 +26,9 @@ func (l *Lab) View(where string) (netns.View, error) {
 		v.Env = append(v.Env, "NODENET_SOCKET="+n.Socket, "NODENET_NODE="+n.Name, fmt.Sprintf("NODENET_INDEX=%d", n.Index))
 	} else if ns := map[string]string{"outside": nsOutside, "router": nsRouter}[where]; ns != "" {
 		v.Netns = netnsPath(rec.Name, ns)
+		return v, nil
+	} else if _, err := rec.site(where); err == nil {
+		v.Netns = netnsPath(rec.Name, where)
 		return v, nil
 	} else if w, err := rec.workload(where); err == nil {
 		v.Netns, v.Hostname, dir = w.Netns, w.Name, w.Dir

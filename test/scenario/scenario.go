@@ -52,12 +52,11 @@ type Scenario struct {
 	// Lab is nil before Up.
 	Lab *lab.Lab
 
-	t     *testing.T
-	name  string
-	nodes int
-	env   []string
-	dir   string // of the files that the scenario writes; commands run here
-	page  page
+	t    *testing.T
+	name string
+	env  []string
+	dir  string // of the files that the scenario writes; commands run here
+	page page
 
 	before   *world
 	started  []*Process
@@ -101,7 +100,7 @@ func (s *Scenario) Up(o lab.Options) {
 	if o.Nodes == 0 {
 		o.Nodes = 3
 	}
-	s.name, s.nodes = o.Name, o.Nodes
+	s.name = o.Name
 	s.env = append(s.env, "NODENET_LAB="+o.Name)
 	if o.Root == "" {
 		o.Root = lab.DefaultRoot
@@ -113,6 +112,15 @@ func (s *Scenario) Up(o lab.Options) {
 		o.Binary = nodectl()
 	}
 	argv := "nodectl lab up --name " + o.Name + " --nodes " + strconv.Itoa(o.Nodes)
+	if len(o.Sites) > 0 {
+		argv = "nodectl lab up --name " + o.Name
+	}
+	for _, site := range o.Sites {
+		argv += " --site " + site.String()
+	}
+	if o.Encrypt {
+		argv += " --encrypt"
+	}
 	if o.Overlay != "" {
 		argv += " --overlay " + o.Overlay
 	}

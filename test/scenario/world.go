@@ -56,9 +56,9 @@ const insideEnv = "NODENET_SCENARIO_NODECTL"
 
 func nodectl() string { return os.Getenv(insideEnv) }
 
-// ownDirs are the places under which labs, ip-netns(8) and CNI runtimes keep
+// ownDirs are the places under which labs, ip-netns(8), CNI runtimes and WireGuard keep
 // what others on the machine must not see.
-var ownDirs = []string{netnsDir, netnsEtcDir, lab.DefaultRoot, "/var/lib/cni"}
+var ownDirs = []string{netnsDir, netnsEtcDir, lab.DefaultRoot, "/var/lib/cni", "/run/wireguard"}
 
 const (
 	netnsDir    = "/run/netns"
