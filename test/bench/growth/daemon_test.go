@@ -26,20 +26,24 @@ import (
 // daemon is a node of a lab, with the test that measures it.
 type daemon struct {
 	*testing.T
+	world  *scenario.Scenario
 	lab    *lab.Lab
 	node   *lab.Node
 	client *api.Client
+	file   string // FILE of the Nodefile
 }
 
-func up(t *testing.T, nodes int) (all []*daemon) {
-	nodefile := "network pods 10.244.0.0/16\n"
+// pods is the Nodefile that most daemons start with.
+const pods = "network pods 10.244.0.0/16\n"
+
+func up(t *testing.T, nodes int, nodefile string) (all []*daemon) {
 	if *profiles != "" {
 		nodefile += ". {\n cluster\n pprof 127.0.0.1:6053\n}\n"
 	}
 	s := scenario.Up(t, lab.Options{Nodes: nodes, Nodefile: nodefile})
 	for i := range nodes {
 		n := s.Lab.Node(i + 1)
-		d := &daemon{T: t, lab: s.Lab, node: n, client: n.Client()}
+		d := &daemon{T: t, world: s, lab: s.Lab, node: n, client: n.Client()}
 		t.Cleanup(d.client.Close)
 		all = append(all, d)
 	}

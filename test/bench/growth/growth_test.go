@@ -3,9 +3,13 @@
 package growth
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -33,7 +37,12 @@ func TestGrowth(t *testing.T) {
 			for range *rounds {
 				for size, n := range []int{k.n, 10 * k.n} {
 					t.Run(fmt.Sprint(n), func(t *testing.T) {
-						d := up(t, 1)[0]
+						file := filepath.Join(t.TempDir(), "names")
+						if err := os.WriteFile(file, []byte(k.head), 0o600); err != nil {
+							t.Fatal(err)
+						}
+						d := up(t, 1, strings.ReplaceAll(cmp.Or(k.start, pods), "FILE", file))[0]
+						d.file = file
 						daemon[size] = append(daemon[size], d.cost(k.adder(d, n)))
 						check[size] = append(check[size], d.check())
 					})
@@ -81,7 +90,7 @@ func TestMemory(t *testing.T) {
 	if !*figures {
 		needs.Target(t, "bench-growth")
 	}
-	three, large := up(t, 3)[1], up(t, 1)[0]
+	three, large := up(t, 3, pods)[1], up(t, 1, pods)[0]
 	large.cost(func() error { return large.reload(services(10_000)) })
 	time.Sleep(*idle)
 	fmt.Println("| daemon | resident | of that, pages of the program's file | peak |\n|---|---|---|---|")

@@ -8,17 +8,21 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"nodenet/api"
 	"nodenet/internal/base/netns"
 	"nodenet/internal/lab"
 	"nodenet/spec"
+	"nodenet/test/scenario"
 )
 
 // kind is a row of the table: one kind of record, and one way by which it gets to the daemon.
 type kind struct {
-	name string
-	n    int // the smaller number of records
+	name  string
+	n     int    // the smaller number of records
+	start string // the first Nodefile, in which FILE stands for daemon.file; empty: pods
+	head  string // the text of that file at the start
 
 	// One of these is set.
 	nodefile func(n int) string                  // blocks that are added to the Nodefile
@@ -49,6 +53,11 @@ var kinds = []kind{
 		return repeat(n, func(i int) string { return fmt.Sprintf("network net%d 10.%d.0.0/16\n", i, 112+i) })
 	}},
 	{name: "published ports of a Podman container", n: 100, prepare: podman},
+	{name: "DHCP leases", n: 200, start: "network pods 10.244.0.0/16 {\n dhcp\n}\n", prepare: leases},
+	{name: "lines of a hosts file", n: 50_000, start: pods + "example.test {\n hosts FILE {\n reload 1s\n }\n}\n",
+		prepare: names("%[2]s host%[1]d.example.test\n")},
+	{name: "records of a zone", n: 20_000, start: pods + "example.test {\n file FILE {\n reload 1s\n }\n}\n",
+		head: "@ SOA ns admin 1 3600 600 86400 60\n", prepare: names("host%d A %s\n")},
 	{name: "endpoints by command", n: 100, command: func(d *daemon, i int) error {
 		_, err := d.client.Attach(d.Context(), api.AttachRequest{Attachment: spec.Attachment{
 			ID: fmt.Sprint("c", i), Name: fmt.Sprint("c", i), Labels: map[string]string{"app": fmt.Sprint("web", i)},
@@ -135,5 +144,39 @@ func podman(d *daemon, n int) func() error {
 	return func() error {
 		_, err := d.lab.Attach(d.Context(), 1, lab.WorkloadOptions{Name: "web", Publish: ports})
 		return err
+	}
+}
+
+// leases lets n new clients ask through a relay, 200 in a second.
+func leases(d *daemon, n int) func() error {
+	d.world.Workload(1, "relay", "")
+	return func() error {
+		// It fails if a packet was dropped.
+		out, err := d.world.Exec(scenario.Machine,
+			fmt.Sprintf("ip netns exec relay perfdhcp -4 -r 200 -R %d -n %[1]d -d 10 -W 3000000 -l eth0 10.244.0.1", n))
+		if err != nil {
+			return fmt.Errorf("%w: %s", err, out)
+		}
+		return nil
+	}
+}
+
+// names adds lines to the file, and waits until its last name is served. line is a format for a number and an address.
+func names(line string) func(d *daemon, n int) func() error {
+	return func(d *daemon, n int) func() error {
+		head, err := os.ReadFile(d.file)
+		d.must(err)
+		d.must(os.WriteFile(d.file+".new", []byte(string(head)+repeat(n, func(i int) string {
+			return fmt.Sprintf(line, i, netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)}))
+		})), 0o600))
+		last := api.DNSQuery{Name: fmt.Sprintf("host%d.example.test.", n-1)}
+		return func() error {
+			err := os.Rename(d.file+".new", d.file)
+			for a := (api.DNSAnswer{}); err == nil && len(a.Answer) == 0; {
+				time.Sleep(500 * time.Millisecond)
+				a, err = api.Post[api.DNSAnswer](d.Context(), d.client, api.PathDNSQuery, last)
+			}
+			return err
+		}
 	}
 }
