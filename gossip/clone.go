@@ -220,7 +220,7 @@ func (g *Gossip) holders(id state.NodeID, h *hello) (*link, []string) {
 	var addrs []string
 	add := func(a netip.Addr, port uint16) {
 		s := netip.AddrPortFrom(a.Unmap(), cmp.Or(port, DefaultSyncPort)).String()
-		if a.IsValid() && s != net.JoinHostPort(h.Addr, fmt.Sprint(cmp.Or(h.SyncPort, DefaultSyncPort))) &&
+		if g.outside(a).IsValid() && s != net.JoinHostPort(h.Addr, fmt.Sprint(cmp.Or(h.SyncPort, DefaultSyncPort))) &&
 			!slices.Contains(addrs, s) {
 			addrs = append(addrs, s)
 		}
@@ -250,7 +250,7 @@ func (g *Gossip) holders(id state.NodeID, h *hello) (*link, []string) {
 // probe asks an address whether a node is there, without becoming its peer.
 // The caller closes the holder.
 func (g *Gossip) probe(ctx context.Context, addr string, id state.NodeID) (holder, error) {
-	conn, stop, err := g.dialTLS(ctx, addr)
+	conn, stop, err := g.dialTLS(ctx, addr, alpnSync)
 	if err != nil {
 		return holder{}, err
 	}
@@ -325,6 +325,8 @@ func (g *Gossip) answerProbe(ctx context.Context, conn net.Conn, id state.NodeID
 // the older one is there; g.mu is held.
 func (g *Gossip) noteConflict(id state.NodeID, old, m liveness.Member) {
 	switch {
+	case !g.outside(m.Addr).IsValid():
+		return // copies have the same tunnel address, and are found by their links
 	case id == g.self && (m.Addr != g.advertise || m.GossipPort != g.o.GossipPort):
 		old = liveness.Member{}
 	case id == g.self || !old.Up || m.Epoch <= old.Epoch || old.Addr == m.Addr &&

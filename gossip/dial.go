@@ -80,15 +80,21 @@ func (g *Gossip) refreshTargets() {
 	for _, addr := range gone {
 		left[addr.String()] = true
 	}
-	for id, addr := range recs {
-		if addr.IsValid() {
-			want[addr.String()] = id
-		}
-	}
+	tunnels := g.tunnels.Load()
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	for id, addr := range recs {
+		failed := true
+		for _, a := range tunnels.syncAddrs(id, addr) {
+			t := g.targets[a.String()]
+			if failed || g.outside(a.Addr()).IsValid() {
+				want[a.String()] = id
+			}
+			failed = failed && t != nil && (t.err != "" || t.self)
+		}
+	}
 	add := func(addr string, id state.NodeID) {
-		if _, ok := want[addr]; !ok && !left[addr] {
+		if _, ok := want[addr]; !ok && !left[addr] && tunnels.nodes[id] == nil {
 			want[addr] = id
 		}
 	}

@@ -93,6 +93,8 @@ type Gossip struct {
 	wakeDial    chan struct{}
 	wakeJoin    chan struct{}
 	moved       chan struct{} // the membership has to begin again, with another address
+	tunnels     atomic.Pointer[tunnels]
+	tunneled    chan struct{} // this node has another tunnel address
 	lives       uint64        // how often it began; memberLoop's own
 
 	wg sync.WaitGroup // connections
@@ -140,12 +142,13 @@ func New(o Options) (*Gossip, error) {
 		handlers: make(chan struct{}, maxHandlers),
 		synced:   make(chan struct{}), greeted: make(chan struct{}), named: make(chan struct{}),
 		wakeDial: make(chan struct{}, 1), wakeJoin: make(chan struct{}, 1),
-		current:   make(chan struct{}),
+		current: make(chan struct{}), tunneled: make(chan struct{}, 1),
 		advertise: cmp.Or(o.Advertise, o.Bind).Unmap(), moved: make(chan struct{}, 1),
 		cluster: o.Cluster.Clone(), links: map[state.NodeID]*link{}, peers: map[state.NodeID]*peerInfo{},
 		targets: map[string]*target{}, refusals: map[string]Refusal{}, clones: newClones(),
 	}
 	rand.Read(g.instance) // never fails, see crypto/rand
+	g.readTunnels()
 	g.early = newGate(earlyConns, g.isKnown)
 	if g.log == nil {
 		g.log = slog.New(slog.DiscardHandler)
@@ -230,7 +233,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 		return g.o.Part.Loop(ctx, func(ctx context.Context) error { return g.accept(ctx, ln) })
 	})
 	for _, loop := range []func(context.Context) error{g.dialLoop, g.memberLoop, g.monitor.Run, g.pushLoop, g.syncLoop,
-		g.pingLoop, g.saveLoop, g.keeper.Run, g.cloneLoop} {
+		g.pingLoop, g.saveLoop, g.keeper.Run, g.cloneLoop, g.listenInside} {
 		eg.Go(func() error { return g.o.Part.Loop(ctx, loop) })
 	}
 	err = eg.Wait()

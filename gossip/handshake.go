@@ -109,7 +109,7 @@ func (g *Gossip) answer(ctx context.Context, raw net.Conn, remote netip.Addr, sl
 	stop := context.AfterFunc(ctx, func() { raw.Close() })
 	defer stop()
 	raw.SetDeadline(time.Now().Add(g.t.handshake))
-	c := tlsConfig(g.keeper.Held().Cert, alpnSync, alpnJoin)
+	c := tlsConfig(g.keeper.Held().Cert, alpnSync, alpnJoin, alpnStream)
 	c.GetConfigForClient = func(h *tls.ClientHelloInfo) (*tls.Config, error) {
 		if !slot.greet(g.keeper.Held().Caller(h.ServerName)) {
 			return nil, errBusy
@@ -130,6 +130,11 @@ func (g *Gossip) answer(ctx context.Context, raw net.Conn, remote netip.Addr, sl
 	id, err := g.keeper.Held().Verify(conn.ConnectionState())
 	if err != nil {
 		g.refuse(conn, remote.String(), id, g.secretRefusal(id, err))
+		return
+	}
+	if conn.ConnectionState().NegotiatedProtocol == alpnStream {
+		slot.done()
+		g.answerStream(ctx, id, conn)
 		return
 	}
 	f, _, err := readFrame(conn, maxEarly)
@@ -176,8 +181,8 @@ func (g *Gossip) answer(ctx context.Context, raw net.Conn, remote netip.Addr, sl
 }
 
 // dialTLS connects to a sync port. The connection ends with ctx until stop is called.
-func (g *Gossip) dialTLS(ctx context.Context, addr string) (conn secureConn, stop func() bool, err error) {
-	raw, err := g.o.net.dialFrom(ctx, g.o.Bind, addr)
+func (g *Gossip) dialTLS(ctx context.Context, addr, protocol string) (conn secureConn, stop func() bool, err error) {
+	raw, err := g.o.net.dialFrom(ctx, g.sourceFor(addr), addr)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -185,7 +190,7 @@ func (g *Gossip) dialTLS(ctx context.Context, addr string) (conn secureConn, sto
 	raw.SetDeadline(deadline)
 	stop = context.AfterFunc(ctx, func() { raw.SetDeadline(time.Unix(1, 0)) })
 	s := g.keeper.Held()
-	c := tlsConfig(s.Cert, alpnSync)
+	c := tlsConfig(s.Cert, protocol)
 	c.ServerName = s.Greeting(g.self)
 	conn = g.o.net.client(raw, c)
 	if err := conn.HandshakeContext(ctx); err != nil {
@@ -201,7 +206,7 @@ func (g *Gossip) dialTLS(ctx context.Context, addr string) (conn secureConn, sto
 func (g *Gossip) connect(ctx context.Context, addr string) (*link, error) {
 	hctx, cancel := context.WithTimeout(ctx, g.t.handshake)
 	defer cancel()
-	conn, stop, err := g.dialTLS(hctx, addr)
+	conn, stop, err := g.dialTLS(hctx, addr, alpnSync)
 	if err != nil {
 		return nil, err
 	}

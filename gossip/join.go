@@ -131,6 +131,9 @@ func redeemAny(ctx context.Context, n *network, t *jointoken.Token, cert tls.Cer
 		if c.err == nil {
 			var g *grant
 			if g, c.err = redeem(c.conn, t); c.err == nil {
+				if found := c.conn.RemoteAddr().String(); !slices.Contains(g.Seeds, found) { // a router leads there
+					g.Seeds = slices.Insert(g.Seeds, 0, found)
+				}
 				return g, own(c.conn), nil
 			}
 		}

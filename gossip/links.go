@@ -218,10 +218,15 @@ func (g *Gossip) recorded() (members, left map[state.NodeID]netip.AddrPort) {
 // sorted: what to try after a restart.
 func (g *Gossip) peerAddrs() []string {
 	members, left := g.recorded()
-	addrs := slices.Collect(maps.Values(members))
+	tunnels := g.tunnels.Load()
+	var addrs []netip.AddrPort
+	for id, addr := range members {
+		all := tunnels.syncAddrs(id, addr)
+		addrs = append(addrs, all[:min(1, len(all))]...)
+	}
 	g.mu.Lock()
 	for id, p := range g.peers {
-		if _, gone := left[id]; !gone {
+		if _, gone := left[id]; !gone && tunnels.nodes[id] == nil {
 			addrs = append(addrs, netip.AddrPortFrom(p.addr, p.sync))
 		}
 	}

@@ -26,6 +26,7 @@ func (g *Gossip) newMonitor() *liveness.Monitor {
 			g.wg.Go(func() { g.o.Part.Do(func() { g.askLiving(ctx, ids) }) })
 		},
 		NodesChanged: func() {
+			g.readTunnels()
 			g.closeEvicted()
 			reconcile.Wake(g.wakeDial)
 			reconcile.Wake(g.wakeJoin)
@@ -39,7 +40,7 @@ func (g *Gossip) linkAddrs() map[state.NodeID]netip.Addr {
 	defer g.mu.Unlock()
 	out := make(map[state.NodeID]netip.Addr, len(g.links))
 	for id, l := range g.links {
-		out[id] = l.remote()
+		out[id] = g.outside(l.remote())
 	}
 	return out
 }

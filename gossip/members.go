@@ -124,7 +124,11 @@ func (g *Gossip) startMembers(epoch uint64) (*memberlist.Memberlist, error) {
 	g.mu.Unlock()
 	ev := &events{g: g, meta: meta}
 	logger := log.New(&lineLog{g.log}, "", 0)
-	bind := g.o.Bind
+	bind, probe := g.o.Bind, g.t.probe
+	if inside := g.tunnels.Load().memberAddr(); inside.IsValid() {
+		// A first packet waits for a handshake, perhaps across an ocean and by a relay.
+		at, bind, probe = inside, inside, 2*probe
+	}
 	if !bind.IsValid() {
 		// memberlist wants an address; IPv6 may be switched off on the host.
 		bind = netip.IPv4Unspecified()
@@ -144,12 +148,12 @@ func (g *Gossip) startMembers(epoch uint64) (*memberlist.Memberlist, error) {
 	c.AdvertiseAddr, c.AdvertisePort = at.String(), int(g.o.GossipPort)
 	c.Label = g.Cluster().ID
 	c.Keyring = g.keeper.MemberKeys()
-	c.ProbeInterval, c.ProbeTimeout = g.t.probe, g.t.probe/2
+	c.ProbeInterval, c.ProbeTimeout = probe, probe/2
 	c.SuspicionMult = 4
 	c.SuspicionMaxTimeoutMult = 3
 	c.AwarenessMaxMultiplier = 4
 	c.GossipInterval = g.t.probe
-	c.TCPTimeout = 4 * g.t.probe
+	c.TCPTimeout = 4 * probe
 	c.GossipToTheDeadTime = g.t.forget
 	c.Delegate, c.Events, c.Ping = ev, ev, ev
 	c.UDPBufferSize = maxSegment
@@ -238,6 +242,7 @@ func (g *Gossip) rejoin(ctx context.Context, ml *memberlist.Memberlist, began ti
 	}
 	now, wait := time.Now(), g.t.retry
 	var linked, others []string
+	tunnels := g.tunnels.Load()
 	g.mu.Lock()
 	for id := range recs {
 		g.info(id)
@@ -252,6 +257,10 @@ func (g *Gossip) rejoin(ctx context.Context, ml *memberlist.Memberlist, began ti
 		var addr netip.AddrPort
 		switch {
 		case id == g.self || n != nil && n.Left || listed || g.monitor.Table()[id].State == state.Left:
+		case tunnels.members:
+			if w := tunnels.nodes[id]; w != nil && n != nil {
+				addr = netip.AddrPortFrom(w.Addr, cmp.Or(n.GossipPort, DefaultGossipPort))
+			}
 		case p.addr.IsValid():
 			addr = netip.AddrPortFrom(p.addr, cmp.Or(p.gossip, DefaultGossipPort))
 		case n != nil:

@@ -45,7 +45,18 @@ func (n *network) listenOn(ctx context.Context, bind netip.Addr, port uint16) (n
 	if bind.IsValid() && !bind.IsUnspecified() {
 		addr = netip.AddrPortFrom(bind, port).String()
 	}
-	return (&net.ListenConfig{Control: smallSegments}).Listen(ctx, "tcp", addr)
+	return (&net.ListenConfig{Control: listening}).Listen(ctx, "tcp", addr)
+}
+
+// listening prepares a TCP socket for a port of ours.
+func listening(network, addr string, c syscall.RawConn) error {
+	return errors.Join(smallSegments(network, addr, c), anyAddress(network, addr, c))
+}
+
+// anyAddress lets a socket have an address before an interface has it: the tunnel's comes a moment later.
+func anyAddress(_, _ string, c syscall.RawConn) (err error) {
+	cerr := c.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.IPPROTO_IP, unix.IP_FREEBIND, 1) })
+	return errors.Join(cerr, err)
 }
 
 // dialFrom opens a stream to host:port, from bind where that names an address.
@@ -97,8 +108,9 @@ func (n *network) members(bind netip.AddrPort, g *gate) (memberlist.NodeAwareTra
 
 // Protocols negotiated on the sync port (ALPN).
 const (
-	alpnSync = "nodenet-sync/1"
-	alpnJoin = "nodenet-join/1"
+	alpnSync   = "nodenet-sync/1"
+	alpnJoin   = "nodenet-join/1"
+	alpnStream = "nodenet-relay/1"
 )
 
 // tlsConfig accepts any certificate, because a refusal within the handshake

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/netip"
 	"time"
 
@@ -45,6 +46,9 @@ type Options struct {
 	// Reachable lists the addresses of this host for join tokens, the best first; nil:
 	// Advertise alone.
 	Reachable func() []netip.Addr
+	Endpoints []netip.AddrPort // on routers, for join tokens; port 0: SyncPort
+	// Stream serves a connection of DialStream until ctx ends, and closes it. Nil: they are refused.
+	Stream func(ctx context.Context, from state.NodeID, c net.Conn)
 	// Elsewhere is called when a peer is connected at another address of this host than
 	// the advertised one; see Reached and Move. Nil: it is not.
 	Elsewhere  func()

@@ -34,7 +34,7 @@ func (g *Gossip) Reached() (out []netip.Addr) {
 		out = append(out, a)
 	}
 	for _, l := range links {
-		if a := own(l.conn); a.IsValid() && !slices.Contains(out, a) {
+		if a := g.outside(own(l.conn)); a.IsValid() && !slices.Contains(out, a) {
 			out = append(out, a)
 		}
 	}
@@ -66,6 +66,7 @@ func (g *Gossip) Move(to netip.Addr) {
 // prove takes note that a peer is connected at an address of this host. It reports
 // whether that is another one than the advertised, which is saved if not; g.mu is held.
 func (g *Gossip) prove(a netip.Addr) (other bool) {
+	a = g.outside(a)
 	if a != g.advertise || a == g.cluster.Addr {
 		return a.IsValid() && a != g.advertise
 	}

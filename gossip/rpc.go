@@ -93,10 +93,16 @@ func (g *Gossip) reach(ctx context.Context, to state.NodeID) (*link, error) {
 	if n, ok := state.Lookup[state.Node](g.store.Snapshot(), id); ok && n.Advertise.IsValid() {
 		addr = netip.AddrPortFrom(n.Advertise, cmp.Or(n.SyncPort, DefaultSyncPort))
 	}
-	if !running || !addr.IsValid() {
+	addrs := g.tunnels.Load().syncAddrs(to, addr)
+	if !running || len(addrs) == 0 {
 		return nil, ErrNoPeer
 	}
+	addr = addrs[len(addrs)-1] // a tunnel address can be reached wherever the node is
 	l, err := g.connect(ctx, addr.String())
+	if err != nil && len(addrs) > 1 && g.link(to) == nil {
+		addr = addrs[0]
+		l, err = g.connect(ctx, addr.String())
+	}
 	switch {
 	case err == nil && l.peer == to:
 		return l, nil

@@ -32,6 +32,7 @@ func (g *Gossip) IssueToken(ttl time.Duration, uses int) (token string, expires 
 // ownSeeds returns the addresses at which a new node may find this one. The first is where
 // peers are connected, if there are any.
 func (g *Gossip) ownSeeds() (out []string) {
+	out = g.publicSeeds()
 	var addrs []netip.Addr
 	if g.o.Reachable != nil {
 		addrs = g.o.Reachable()
@@ -57,8 +58,9 @@ func (g *Gossip) seeds(found netip.Addr) []string {
 	port := cmp.Or(g.syncPort, g.o.SyncPort)
 	g.mu.Unlock()
 	out := []string{netip.AddrPortFrom(found, port).String()}
-	for _, a := range g.peerAddrs() {
-		if len(out) < 5 {
+	for _, a := range slices.Concat(g.publicSeeds(), g.peerAddrs()) {
+		if e, err := netip.ParseAddrPort(a); len(out) < 5 && err == nil && g.outside(e.Addr()).IsValid() &&
+			!slices.Contains(out, a) {
 			out = append(out, a)
 		}
 	}

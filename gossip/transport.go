@@ -30,16 +30,17 @@ type transport struct {
 }
 
 func newTransport(bind netip.AddrPort, g *gate) (*transport, error) {
-	ln, err := (&net.ListenConfig{Control: smallSegments}).Listen(context.Background(), "tcp", bind.String())
+	ln, err := (&net.ListenConfig{Control: listening}).Listen(context.Background(), "tcp", bind.String())
 	if err != nil {
 		return nil, err
 	}
 	tcp := ln.(*net.TCPListener)
-	udp, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(bind))
+	packets, err := (&net.ListenConfig{Control: anyAddress}).ListenPacket(context.Background(), "udp", bind.String())
 	if err != nil {
 		tcp.Close()
 		return nil, err
 	}
+	udp := packets.(*net.UDPConn)
 	_ = udp.SetReadBuffer(memberBuffer) // the kernel cuts it to its limit
 	t := &transport{udp: udp, tcp: tcp, gate: g, packets: make(chan *memberlist.Packet),
 		streams: make(chan net.Conn), done: make(chan struct{})}

@@ -7,6 +7,7 @@ import (
 	"context"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -36,7 +37,7 @@ type Options struct {
 	Addrs func() map[state.NodeID]netip.Addr
 	// Ask asks a peer which of some nodes live, without waiting. The answer goes to Confirm.
 	Ask func(context.Context, []state.NodeID)
-	// NodesChanged is called after a change in the records of nodes or evictions.
+	// NodesChanged is called after a change in the records of nodeKinds.
 	NodesChanged func()
 	// Withdrawn is called after a node has stopped serving.
 	Withdrawn func()
@@ -103,7 +104,7 @@ func (m *Monitor) Run(ctx context.Context) error {
 			changed, all, sn := feed.Take()
 			returns := false
 			for i := 0; !all && i < len(changed); i++ {
-				all = changed[i].ID.Kind == state.KindNode || changed[i].ID.Kind == state.KindEvicted
+				all = slices.Contains(nodeKinds, changed[i].ID.Kind)
 				returns = returns || changed[i].ID.Class == state.Owner && m.Returns(changed[i].ID.Owner)
 			}
 			switch {
@@ -117,6 +118,9 @@ func (m *Monitor) Run(ctx context.Context) error {
 		timer.Reset(min(m.update(nodes, &last), m.settleDoubts(ctx, &questions)))
 	}
 }
+
+// nodeKinds are the records that say which nodes there are, and where.
+var nodeKinds = []state.Kind{state.KindNode, state.KindEvicted, state.KindEncryption, state.KindWireGuard}
 
 // nodeList is what Run wants of the node records.
 type nodeList struct {

@@ -27,24 +27,29 @@ import (
 	"nodenet/lb/hostfw"
 	"nodenet/overlay"
 	"nodenet/overlay/conntrack"
+	"nodenet/overlay/mesh"
+	"nodenet/overlay/wireguard"
 )
 
 // components keep something outside the process equal to the state.
 type components struct {
-	parts    parts
-	sockets  *fdstore.Systemd // nil: no service manager
-	overlay  *overlay.Overlay
-	lb       *lb.LB
-	announce *announce.Speaker
-	dns      *dns.Server
-	dhcp     *dhcp.Server
-	leases   *dhcp.LeaseTable
-	gossip   *gossip.Gossip
-	ingress  *ingress.Server
-	certs    *certs.Certs
-	paths    *probe.Prober
-	taken    chan struct{} // there is something new on the host
-	narrowed chan struct{} // the MTU of a way changed
+	parts     parts
+	sockets   *fdstore.Systemd // nil: no service manager
+	overlay   *overlay.Overlay
+	lb        *lb.LB
+	announce  *announce.Speaker
+	dns       *dns.Server
+	dhcp      *dhcp.Server
+	leases    *dhcp.LeaseTable
+	gossip    *gossip.Gossip
+	ingress   *ingress.Server
+	certs     *certs.Certs
+	paths     *probe.Prober
+	mesh      *mesh.Mesh
+	wireGuard *wireguard.Device
+	placed    chan struct{} // the mesh has found other endpoints
+	taken     chan struct{} // there is something new on the host
+	narrowed  chan struct{} // the MTU of a way changed
 }
 
 func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
@@ -110,6 +115,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 	}
 	n.ingress = ingress.New(ingressOptions)
 	n.openPaths(reg)
+	n.openMesh()
 	n.openLeases()
 	n.dhcp = dhcp.New(dhcp.Options{
 		Leases: n.leases, Owns: n.overlay.Owns, Logger: log("dhcp"), Registry: reg, Part: n.parts.of("dhcp"),
@@ -129,6 +135,7 @@ func (n *Node) openGossip(secret []byte, reg *prometheus.Registry) (err error) {
 		Store: n.Store, Name: n.Config.Node.Name, Advertise: n.host.now().Advertise, Bind: bind,
 		GossipPort: n.Config.Cluster.GossipPort, SyncPort: n.Config.Cluster.SyncPort, Join: n.Config.Cluster.Join,
 		Handlers: n.parts.handlers(), Logger: n.Log.With("part", "gossip"), Registry: reg, Part: n.parts.of("gossip"),
+		Endpoints: n.Config.Node.Endpoints, Stream: n.mesh.Serve,
 		Reachable: func() []netip.Addr { return n.host.now().Reachable },
 		Elsewhere: func() {
 			_ = n.host.look() // the status shows an error

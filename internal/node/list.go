@@ -47,6 +47,8 @@ func (n *Node) list() []part {
 			}},
 		{name: "gossip", once: true, status: n.gossipStatus,
 			run: n.afterSaved(func(ctx context.Context) error { return n.gossip.Run(ctx) })},
+		{name: "encryption", run: n.mesh.Run, once: true, set: n.setMesh, status: ifUsed(n.mesh.Status)},
+		{name: "endpoints", run: n.keepWireGuard},
 		{name: "address", status: atRevision(n.host.status)},
 		{name: "paths", run: n.paths.Run, set: n.setPaths, status: atRevision(n.paths.Status), handlers: n.paths.Handlers},
 		{name: "ports", run: n.ports.Run, status: atRevision(n.ports.Status)},

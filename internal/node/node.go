@@ -215,6 +215,9 @@ func (n *Node) shut() {
 	if n.overlay != nil {
 		n.overlay.Close()
 	}
+	if n.wireGuard != nil {
+		n.wireGuard.Close()
+	}
 	if n.alloc != nil {
 		n.alloc.Close()
 	}

@@ -60,6 +60,7 @@ func (n *Node) peers(v *state.View) []api.Peer {
 		p.Address, p.Version = nv.Advertise, nv.Version
 		via, mtu := n.overlay.PeerVia(nv.ID)
 		p.Via, p.MTU, p.Path = strings.Join(via, ","), mtu, n.paths.Path(nv.ID)
+		p.Encrypted = n.mesh.Way(nv.ID)
 		out = append(out, p)
 	}
 	return out

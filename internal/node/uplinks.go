@@ -14,20 +14,23 @@ import (
 // guardUplinks returns a function that starts the process which gives network cards back to the
 // host if nobody confirms that it can still be reached. It goes on when the daemon dies.
 func guardUplinks(stateDir string) func() error {
-	return func() error {
-		exe, err := os.Executable()
-		if err != nil {
-			return fmt.Errorf("find this program's file: %w", err)
-		}
-		cmd := exec.Command(exe, "uplink-guard", "--state", stateDir)
-		cmd.Stderr = os.Stderr
-		cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-		if err := cmd.Start(); err != nil {
-			return err
-		}
-		go func() { _ = cmd.Wait() }() // its errors are in the log
-		return nil
+	return func() error { return startDetached("uplink-guard", "--state", stateDir) }
+}
+
+// startDetached runs this program again, in a process that may outlive this one.
+func startDetached(args ...string) error {
+	exe, err := os.Executable()
+	if err != nil {
+		return fmt.Errorf("find this program's file: %w", err)
 	}
+	cmd := exec.Command(exe, args...)
+	cmd.Stderr = os.Stderr
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	go func() { _ = cmd.Wait() }() // its errors are in the log
+	return nil
 }
 
 // GuardUplinks is what that process does. With now it gives back at once what nobody has confirmed.

@@ -32,6 +32,7 @@ var floors = [][]string{
 var theirs = map[string][]string{
 	"github.com/google/nftables":         {"lb/nft", "lb/hostfw", "internal/lab"},
 	"github.com/vishvananda/netlink":     {"overlay", "internal/lab", "lb/announce", "lb/flowcache", "internal/compat/format1", "internal/base/rtnl", "internal/base/hostaddr"},
+	"golang.zx2c4.com/wireguard":         {"overlay/wireguard"},
 	"github.com/cilium/ebpf":             {"lb/flowcache"},
 	"github.com/vishvananda/netns":       {}, // internal/base/netns is the way into a namespace
 	"github.com/mdlayher/arp":            {"internal/base/arp"},
