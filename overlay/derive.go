@@ -269,6 +269,8 @@ func (d *deriver) choose(n *state.NetworkView, node *state.NodeView, r *Route) b
 		return false // reported once for the network
 	case n.Overlay == spec.OverlayRoutes:
 		r.How, r.Reason = ViaRoutes, "overlay routes, on-link on "+d.l.UnderlayDev
+	case n.Overlay == spec.OverlayAuto && on && d.l.NoARP: // a VPN carries only the addresses that it was given
+		r.How, r.Reason = ViaTunnel, "auto: "+d.l.UnderlayDev+" is no Ethernet"
 	case n.Overlay == spec.OverlayAuto && on:
 		r.How, r.Reason = ViaRoutes, "auto: on-link on "+d.l.UnderlayDev
 	case n.Phase >= state.PhaseCarry:

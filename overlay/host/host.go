@@ -26,6 +26,8 @@ type Net struct {
 	UnderlayDev string         // the device that carries it
 	UnderlayMTU int            // bytes; 0: 1500
 	OnLink      []netip.Prefix // of UnderlayDev
+	// NoARP says that UnderlayDev ignores the next hops of routes, as the devices of WireGuard and other VPNs do.
+	NoARP bool
 	// Reachable are the addresses at which other machines may reach this host,
 	// private ones first; among those Underlay.
 	Reachable []netip.Addr
@@ -118,6 +120,7 @@ func (h *listing) local(addr netip.Addr, dev int) (Net, error) {
 	}
 	l := h.seen()
 	l.Underlay, l.UnderlayDev, l.UnderlayMTU, l.Reachable = addr, on.Attrs().Name, on.Attrs().MTU, []netip.Addr{addr}
+	l.NoARP = on.Attrs().RawFlags&unix.IFF_NOARP != 0
 	for _, a := range h.reachable() {
 		if ip := a.IP(); !slices.Contains(l.Reachable, ip) {
 			l.Reachable = append(l.Reachable, ip)

@@ -160,7 +160,7 @@ func TestFindings(t *testing.T) {
 		{name: "loss", with: func(a, b *fakeHost) { a.every = 4 }, problem: "% of the packets to it are lost", fix: "ip -s link"},
 		{name: "translated addresses", with: func(a, b *fakeHost) { b.odd, b.deaf = netip.MustParseAddr("203.0.113.5"), true },
 			problem: "it gives 192.0.2.2 as its address, but its connections come from 203.0.113.5",
-			fix:     "on b: write `advertise 203.0.113.5`", problemB: "this node gives 192.0.2.2 as its address, but its connections come from"},
+			fix:     "run `nodectl encryption on`", problemB: "this node gives 192.0.2.2 as its address, but its connections come from"},
 		{name: "an older version", with: func(a, b *fakeHost) { b.old = true }},
 		{name: "plain routes", plain: true, with: func(a, b *fakeHost) { a.mtu = 1400 }, mtu: 1400},
 		{name: "a source check", plain: true, with: func(a, b *fakeHost) { a.source = true },

@@ -206,15 +206,16 @@ func (p *Prober) explain(ctx context.Context, w *Way) Problem {
 		return Problem{}
 	}
 	arrives, returns := after.Heard != before.Heard, p.wire.received(w.Node) != here
-	if after.Seen.IsValid() && !returns {
+	// An `advertise` line is no remedy: it takes only addresses that the host has.
+	const behindNAT = "run `nodectl encryption on`, with which nodes may be behind NAT; or stop the translation of " +
+		"addresses between the nodes"
+	if after.Seen.IsValid() && !returns && !w.Encrypted {
 		return Problem{fmt.Sprintf("this node gives %s as its address, but its connections come from %s there", w.Local,
-			after.Seen), fmt.Sprintf("write `advertise %s` into the node block of this node's Nodefile, or stop the "+
-			"translation of addresses between the nodes", after.Seen)}
+			after.Seen), behindNAT}
 	}
-	if odd := p.o.Odd(w.Node); odd.IsValid() && !arrives {
+	if odd := p.o.Odd(w.Node); odd.IsValid() && !arrives && !w.Encrypted {
 		return Problem{fmt.Sprintf("it gives %s as its address, but its connections come from %s", w.Remote, odd),
-			fmt.Sprintf("on %s: write `advertise %s` into the node block of the Nodefile, or stop the translation of "+
-				"addresses between the nodes", w.Name, odd)}
+			behindNAT}
 	}
 	cause, fix := p.o.Cause(w.Port, w.Remote)
 	if cause == "" {
