@@ -98,9 +98,12 @@ func (o *Overlay) connect(ctx context.Context, a *spec.Attachment, i *spec.Inter
 	if i.Tap != nil {
 		err = k.plugTap(a, i)
 	} else {
-		err = k.plug(a, i, br.Attrs().Index)
+		err = k.plug(a, i, br)
 	}
 	o.opMu.RUnlock()
+	if p := o.loop.Desired(); p != nil && cmp.Or(p.portMTU(i.Network), br.Attrs().MTU) != br.Attrs().MTU {
+		o.loop.Wake() // the MTU is changing, and that pass may have missed the new port
+	}
 	if err != nil || i.Tap != nil || i.Peer != "" || i.Down { // the caller sets its end up, and only then the port forwards
 		return err
 	}

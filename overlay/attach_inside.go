@@ -166,17 +166,17 @@ func (o *Overlay) CheckAttached(_ context.Context, a *spec.Attachment) error {
 		if !i.HasLink() && i.Mode != spec.ModeNone {
 			continue
 		}
-		peer := 0
+		peer, most := 0, 0
 		if i.HasPort() {
 			i.HostIf = cmp.Or(i.HostIf, spec.HostIfName(a.EndpointID(i.Name)))
-			peer = k.checkHost(i, differ)
+			peer, most = k.checkHost(i, differ)
 		}
 		if a.Netns == "" {
 			continue // its runtime looks after the other end
 		}
 		err := netns.In(a.Netns, func() error {
 			if i.HasLink() {
-				return checkInside(a.Netns, i, peer, differ)
+				return checkInside(a.Netns, i, peer, most, differ)
 			}
 			lo, err := netlink.LinkByName("lo")
 			if err == nil && lo.Attrs().Flags&net.FlagUp == 0 {
@@ -192,12 +192,12 @@ func (o *Overlay) CheckAttached(_ context.Context, a *spec.Attachment) error {
 	return nil
 }
 
-// checkHost compares the host's end and returns the index of the other end.
-func (k *netlinkKernel) checkHost(i *spec.Interface, differ func(string, ...any)) (peer int) {
+// checkHost compares the host's end and returns the index of the other end and the largest MTU that it may have.
+func (k *netlinkKernel) checkHost(i *spec.Interface, differ func(string, ...any)) (peer, mtu int) {
 	l, err := k.h.LinkByName(i.HostIf)
 	if err != nil {
 		differ("host's end %s: %w", i.HostIf, err)
-		return 0
+		return 0, 0
 	}
 	a, o := l.Attrs(), link.Of(l)
 	var ports map[int]portState
@@ -230,12 +230,11 @@ func (k *netlinkKernel) checkHost(i *spec.Interface, differ func(string, ...any)
 	if !o.Up {
 		differ("%s is down", i.HostIf)
 	}
-	i.MTU = cmp.Or(i.MTU, a.MTU) // both ends were made with one
-	return a.ParentIndex
+	return a.ParentIndex, a.MTU
 }
 
 // checkInside compares the end in the namespace.
-func checkInside(path string, i *spec.Interface, peer int, differ func(string, ...any)) error {
+func checkInside(path string, i *spec.Interface, peer, mostMTU int, differ func(string, ...any)) error {
 	l, err := netlink.LinkByName(i.Name)
 	if isNoLink(err) {
 		differ("there is no %s in %s", i.Name, path)
@@ -253,6 +252,8 @@ func checkInside(path string, i *spec.Interface, peer int, differ func(string, .
 	}
 	if i.MTU != 0 && a.MTU != i.MTU {
 		differ("%s has the MTU %d, not %d", i.Name, a.MTU, i.MTU)
+	} else if i.MTU == 0 && mostMTU != 0 && a.MTU > mostMTU {
+		differ("%s has the MTU %d, not %d", i.Name, a.MTU, mostMTU)
 	}
 	if a.Flags&net.FlagUp == 0 {
 		differ("%s is down", i.Name)

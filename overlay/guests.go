@@ -19,6 +19,7 @@ type Guest struct {
 	Name    string
 	Network string
 	MACs    []string // that were first seen behind it, sorted
+	MTU     int
 }
 
 func (g Guest) equal(o Guest) bool {
@@ -49,7 +50,7 @@ func (k *netlinkKernel) guests(links []netlink.Link) ([]Guest, error) {
 		a := l.Attrs()
 		network, on := bridges[a.MasterIndex]
 		if on && !link.IsOurs(l) && a.Group != spec.TrustedGroup && slices.Contains([]string{"tuntap", "veth"}, l.Type()) {
-			found[a.Index] = &Guest{Name: a.Name, Network: network}
+			found[a.Index] = &Guest{Name: a.Name, Network: network, MTU: a.MTU}
 		}
 	}
 	for mac, port := range k.homes {

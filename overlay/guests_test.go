@@ -52,13 +52,13 @@ func TestGuests(t *testing.T) {
 		}
 		return nil
 	})
-	want("both ports", Guest{Name: "vnet0", Network: "pods"}, Guest{Name: "vnet1", Network: "pods"})
+	want("both ports", Guest{"vnet0", "pods", nil, 1500}, Guest{"vnet1", "pods", nil, 1500})
 	seen("vnet0", first)
-	want("a MAC", Guest{"vnet0", "pods", []string{first.String()}}, Guest{Name: "vnet1", Network: "pods"})
+	want("a MAC", Guest{"vnet0", "pods", []string{first.String()}, 1500}, Guest{"vnet1", "pods", nil, 1500})
 	seen("vnet1", first)
 	seen("vnet1", second)
-	want("a MAC stays where it was first", Guest{"vnet0", "pods", []string{first.String()}},
-		Guest{"vnet1", "pods", []string{second.String()}})
+	want("a MAC stays where it was first", Guest{"vnet0", "pods", []string{first.String()}, 1500},
+		Guest{"vnet1", "pods", []string{second.String()}, 1500})
 	n.do(func() error {
 		l, err := netlink.LinkByName("vnet0")
 		if err != nil {
@@ -66,5 +66,5 @@ func TestGuests(t *testing.T) {
 		}
 		return netlink.LinkSetNoMaster(l)
 	})
-	want("the port is gone", Guest{"vnet1", "pods", []string{first.String(), second.String()}})
+	want("the port is gone", Guest{"vnet1", "pods", []string{first.String(), second.String()}, 1500})
 }

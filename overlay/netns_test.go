@@ -199,7 +199,8 @@ func (n *testNS) askFrom(from, to string, size int, limit time.Duration) (seen s
 
 // testNode is a node of a test: its namespace, its overlay and what runs it.
 type testNode struct {
-	hostChanged func() // Options.HostChanged
+	hostChanged func()          // Options.HostChanged
+	namespaces  func() []string // Options.Namespaces
 	*testNS
 	ov   *Overlay
 	ops  *transcript
@@ -211,7 +212,8 @@ func (n *testNode) start(stateDir string) {
 	n.t.Helper()
 	n.ops = &transcript{}
 	n.do(func() (err error) {
-		n.ov, err = New(Options{Logger: n.ops.logger(), StateDir: stateDir, HostChanged: n.hostChanged})
+		n.ov, err = New(Options{Logger: n.ops.logger(), StateDir: stateDir, HostChanged: n.hostChanged,
+			Namespaces: n.namespaces})
 		return err
 	})
 	ctx, cancel := context.WithCancel(context.Background())

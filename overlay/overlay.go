@@ -62,6 +62,8 @@ type Options struct {
 	Guard func() error
 	// Explain adds to the error of a socket who has its port. Nil: nobody is named.
 	Explain func(error) error
+	// Namespaces returns the paths of the workloads' network namespaces. Nil: only those with a process are found.
+	Namespaces func() []string
 }
 
 // Overlay keeps the kernel equal to the newest Plan. It is safe for concurrent use.
@@ -75,6 +77,7 @@ type Overlay struct {
 	ports       portLog
 	closer      func()
 	changedHost func()
+	namespaces  func() []string
 	loop        *reconcile.Loop[*Plan]
 
 	hadUplinks bool // there may be cards to give back; only passes use it
@@ -89,6 +92,7 @@ type Overlay struct {
 	mu       sync.Mutex
 	observed Observed
 	problems []Problem // of the plan of the last pass
+	misfits  []misfit  // when the kernel was last observed
 	tried    *Plan     // in the last pass; nil: there was none
 	drift    int       // operations that undid changes of others, since the start
 }
@@ -110,6 +114,7 @@ func New(o Options) (*Overlay, error) {
 		closer:      func() {},
 		hadUplinks:  true,
 		changedHost: o.HostChanged,
+		namespaces:  o.Namespaces,
 	}
 	// Entries without a boot get this one: later, nobody could tell which it was. A pass reports errors.
 	if changes, err := ov.sysctls.current(); err == nil && o.StateDir != "" {
@@ -173,6 +178,10 @@ func (o *Overlay) pass(ctx context.Context, p *Plan, why reconcile.Why) (time.Du
 	}
 	if !ok {
 		ops, obs, err = o.apply(ctx, p)
+		misfits := o.resize(p, &obs)
+		o.mu.Lock()
+		o.misfits = misfits
+		o.mu.Unlock()
 	}
 	found, e := o.uplinks(p)
 	err = errors.Join(err, e)

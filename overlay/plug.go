@@ -23,7 +23,7 @@ import (
 
 // plug makes the veth pair, both ends named and addressed and in their
 // namespaces by one request, and puts the host's end on the bridge.
-func (k *netlinkKernel) plug(a *spec.Attachment, i *spec.Interface, bridge int) error {
+func (k *netlinkKernel) plug(a *spec.Attachment, i *spec.Interface, bridge netlink.Link) error {
 	peer := link.Veth{Peer: i.Peer, MAC: i.MAC, MTU: i.MTU}
 	if i.Peer == "" {
 		ns, err := netns.Open(a.Netns)
@@ -37,7 +37,7 @@ func (k *netlinkKernel) plug(a *spec.Attachment, i *spec.Interface, bridge int) 
 		return err
 	}
 	at := netlink.NewLinkAttrs()
-	at.Name, at.MTU = i.HostIf, i.MTU
+	at.Name, at.MTU = i.HostIf, bridge.Attrs().MTU // see mtu.go
 	at.HardwareAddr, _ = mac(i.HostMAC)
 	if i.Trusted {
 		at.Group = spec.TrustedGroup // exempt from the rules about what workloads may send
@@ -58,7 +58,7 @@ func (k *netlinkKernel) plug(a *spec.Attachment, i *spec.Interface, bridge int) 
 		return fmt.Errorf("create veth %s with %s in %s: %w", i.HostIf, peer.Peer, cmp.Or(a.Netns, "the node's namespace"), err)
 	}
 	if err = k.enter(i); err == nil {
-		err = k.join(i, bridge)
+		err = k.join(i, bridge.Attrs().Index)
 	}
 	if err != nil {
 		return errors.Join(err, k.DelLink(i.HostIf))

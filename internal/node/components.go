@@ -22,6 +22,7 @@ import (
 	"nodenet/internal/controller/leases"
 	"nodenet/internal/controller/publish/sockets"
 	"nodenet/internal/diag/probe"
+	"nodenet/internal/state"
 	"nodenet/lb"
 	"nodenet/lb/announce"
 	"nodenet/lb/hostfw"
@@ -61,7 +62,8 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 			_ = n.host.look() // the status shows an error
 			reconcile.Wake(n.taken)
 		}, Explain: sockets.Explain, Guard: guardUplinks(n.dir),
-		OtherLink: func(name string) { n.lb.LinkChanged(name) },
+		OtherLink:  func(name string) { n.lb.LinkChanged(name) },
+		Namespaces: n.namespaces,
 	})
 	if err != nil {
 		return err
@@ -122,6 +124,16 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 		Explain: sockets.Explain,
 	})
 	return nil
+}
+
+// namespaces returns the paths of the network namespaces of this node's workloads.
+func (n *Node) namespaces() (paths []string) {
+	for e := range state.Of[state.Endpoint](n.Store.Snapshot(), n.Self) {
+		if paths = append(paths, e.Netns); e.Container != nil {
+			paths = append(paths, e.Container.Netns)
+		}
+	}
+	return paths
 }
 
 func (n *Node) openGossip(secret []byte, reg *prometheus.Registry) (err error) {

@@ -53,6 +53,7 @@ func (n *Node) list() []part {
 		{name: "paths", run: n.paths.Run, set: n.setPaths, status: atRevision(n.paths.Status), handlers: n.paths.Handlers},
 		{name: "ports", run: n.ports.Run, status: atRevision(n.ports.Status)},
 		{name: "attachments", run: n.attachments.Run, status: atRevision(n.attachments.Status)},
+		{name: "mtu", status: atRevision(n.overlay.MTUStatus)},
 		{name: "routes of containers", run: n.attachments.RunRoutes},
 		{name: "ranges",
 			status: func(v *state.View) (api.SubsystemStatus, bool) { return overlapStatus(n.overlay.Overlaps(), v.Rev) }},
