@@ -67,6 +67,8 @@ const (
 	PathRotate   = "/v1/secret/rotate" // POST RotateRequest → a stream of Rotation, one a line
 	PathToken    = "/v1/token"         // []IssuedToken; POST TokenRequest → Token; DELETE ?key=ID revokes one
 	PathSnapshot = "/v1/snapshot"      // POST SnapshotRequest → Snapshot
+
+	PathEncryption = "/v1/encryption" // Encryption; POST EncryptionRequest → a stream of Encryption, one a line
 )
 
 // Empty is the body of requests and answers without content.
@@ -130,6 +132,8 @@ type Status struct {
 	Subsystems []SubsystemStatus `json:"subsystems"`
 	Conflicts  []string          `json:"conflicts,omitempty"`
 	Invalid    []InvalidRecord   `json:"invalidRecords,omitempty"`
+	// Encryption is the phase of the cluster: trial, carry or on; empty: off.
+	Encryption string `json:"encryption,omitempty"`
 }
 
 // InvalidRecord is a record of the cluster's tables that does not validate. It

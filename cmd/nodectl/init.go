@@ -30,8 +30,9 @@ without it creates a cluster by itself, which init replaces until it is used.`,
 	}
 	configFlags(cmd, &o)
 	cmd.Flags().StringVar(&name, "cluster", "", "name of the cluster (default: the Nodefile's)")
+	encrypt := cmd.Flags().Bool("encrypt", false, "encrypt the traffic between the nodes from the start")
 	return verb(c, cmd, func(context.Context, *api.Client, []string) (*node.Membership, error) {
-		return node.Init(o, name)
+		return node.Init(o, name, *encrypt)
 	}, c.membership)
 }
 
@@ -83,6 +84,9 @@ func (c *cli) membership(w io.Writer, m *node.Membership) {
 		fmt.Fprintf(w, "node ID\t%s\n", m.NodeID)
 	}
 	fmt.Fprintf(w, "secret\t%s\n", m.SecretFile)
+	if m.Encrypted {
+		fmt.Fprintln(w, "encryption\ton")
+	}
 	if len(m.Seeds) > 0 {
 		fmt.Fprintf(w, "seeds\t%s\n", strings.Join(m.Seeds, " "))
 	}

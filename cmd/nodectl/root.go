@@ -134,7 +134,7 @@ Try it in network namespaces on this machine:  nodectl lab up --nodes 3`,
 	}
 	section("node", c.runCmd(), c.checkCmd(), c.confirmCmd(), c.cleanupCmd(), c.runtimeCmd(), c.cniCmd(), c.labCmd())
 	section("cluster", c.initCmd(), c.tokenCmd(), c.joinCmd(), c.leaveCmd(), c.nodeCmd(), c.networkCmd(), c.secretCmd(),
-		c.snapshotCmd(), c.waitCmd())
+		c.encryptionCmd(), c.snapshotCmd(), c.waitCmd())
 	section("workload", c.execCmd(), c.attachCmd(), c.detachCmd(), c.serviceCmd(), c.publishCmd(), c.ingressCmd(),
 		c.policyCmd(), c.nameCmd(), c.reserveCmd())
 	section("look",

@@ -58,7 +58,11 @@ func clusterLine(st *api.Status) string {
 			alive++
 		}
 	}
-	return fmt.Sprintf("cluster %s: %s, %d alive", st.Cluster, word.Count(len(st.Peers)+1, "node"), alive)
+	line := fmt.Sprintf("cluster %s: %s, %d alive", st.Cluster, word.Count(len(st.Peers)+1, "node"), alive)
+	if st.Encryption == api.EncryptionOn {
+		line += ", encrypted"
+	}
+	return line
 }
 
 // applied is the revision that every subsystem has reached.
@@ -81,7 +85,7 @@ func peerTable(w io.Writer, peers []api.Peer, now time.Time) {
 	for _, p := range slices.SortedStableFunc(slices.Values(peers),
 		func(a, b api.Peer) int { return strings.Compare(a.Name, b.Name) }) {
 		p.LastError = "" // see `nodectl peers`
-		if len(peers) > manyPeers && p.State == "alive" && peerNote(&p) == "" {
+		if len(peers) > manyPeers && p.State == "alive" && peerNote(&p) == "" && !roundabout(p.Encrypted) {
 			well++
 			continue
 		}
@@ -92,11 +96,20 @@ func peerTable(w io.Writer, peers []api.Peer, now time.Time) {
 		if p.MTU > 0 {
 			mtu = fmt.Sprint(p.MTU)
 		}
-		row(w, p.Name, state, p.Address, p.Via, mtu, p.RTT, lastSync(&p), peerNote(&p))
+		via := p.Via
+		if way := wayText(p.Name, p.Encrypted); way != "" {
+			via = strings.TrimPrefix(via+", "+way, ", ")
+		}
+		row(w, p.Name, state, p.Address, via, mtu, p.RTT, lastSync(&p), peerNote(&p))
 	}
 	if well > 0 {
 		fmt.Fprintf(w, "%d more\talive: see `nodectl peers`\n", well)
 	}
+}
+
+// roundabout reports whether a peer's encrypted packets need a relay, or have no way.
+func roundabout(w *api.EncryptedWay) bool {
+	return w != nil && (w.Kind == api.WayRelayed || w.Kind == api.WayNone)
 }
 
 // networkTable prints a line for each network, and one below it where it has

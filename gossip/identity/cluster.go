@@ -38,6 +38,8 @@ type Cluster struct {
 	// Provisional: the daemon created the cluster because there was none. Until it is
 	// used, the node can still become a member of another one.
 	Provisional bool `json:"provisional,omitempty"`
+	// Encrypt: this node made the cluster with encryption. The tables say whether it is still on.
+	Encrypt bool `json:"encrypt,omitempty"`
 }
 
 // NewCluster makes a cluster with random IDs; the caller's node owns every

@@ -18,6 +18,7 @@ import (
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/controller/attach"
 	"nodenet/internal/controller/declare"
+	"nodenet/internal/controller/encryption"
 	"nodenet/internal/controller/lans"
 	"nodenet/internal/controller/members"
 	"nodenet/internal/controller/names"
@@ -50,6 +51,7 @@ type controllers struct {
 	members     *members.Members
 	versions    *versions.Versions
 	networks    *network.Networks
+	encryption  *encryption.Switch
 	ports       *publish.Ports
 	services    *service.Services
 	health      *health.Health
@@ -79,6 +81,11 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	n.members = members.New(members.Options{Env: n.Env, Gossip: func() members.Gossip { return n.gossip },
 		TombstoneAge: tombstoneAge})
 	n.networks = network.New(n.Env)
+	heard := func() bool { // a peer has sent its records
+		return slices.ContainsFunc(n.gossip.Peers(), func(p gossip.Peer) bool { return !p.LastSync.IsZero() })
+	}
+	n.encryption = encryption.New(encryption.Options{Env: n.Env, Ways: n.mesh, Registry: reg, Heard: heard,
+		Overlap: n.networks.Overlap})
 	resolvers := func(v *state.View) []netip.Addr {
 		l := n.host.now()
 		return names.Resolvers(v, l, overlay.Derive(v, l))
@@ -119,10 +126,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	n.lans = lans.New(n.Env, n.host.place)
 	n.declarer = declare.New(declare.Options{
 		Env: n.Env, Load: func() (*config.Config, error) { return loadConfig(n.opts) }, Node: n.record,
-		Bootstrap: n.cluster.Bootstrap, HadPeers: len(n.cluster.Peers) > 0,
-		Heard: func() bool { // a peer has sent its records
-			return slices.ContainsFunc(n.gossip.Peers(), func(p gossip.Peer) bool { return !p.LastSync.IsZero() })
-		},
+		Bootstrap: n.cluster.Bootstrap, HadPeers: len(n.cluster.Peers) > 0, Heard: heard,
 		Yield: n.space.Yield, Ports: n.ports,
 		Reclaim: func(ctx context.Context) {
 			n.attachments.Reclaim(ctx)
@@ -130,6 +134,9 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		},
 		Networks: n.networks.Copies,
 	})
+	if n.cluster.Encrypt {
+		n.declarer.Initial = encryption.Initial
+	}
 	if n.rules, err = rules.New(rules.Options{Env: n.Env, LB: n.lb, Dir: n.dir}); err != nil {
 		return err
 	}

@@ -79,11 +79,11 @@ func TestJoiningAgainAfterALeave(t *testing.T) {
 		t.Fatal(err)
 	}
 	o := Options{ConfigFile: conf, StateDir: filepath.Join(dir, "state")}
-	first, err := Init(o, "")
+	first, err := Init(o, "", false)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Init(o, ""); err == nil {
+	if _, err := Init(o, "", false); err == nil {
 		t.Fatal("a second cluster was made over the first")
 	}
 	secret, err := os.ReadFile(first.SecretFile)
@@ -93,7 +93,7 @@ func TestJoiningAgainAfterALeave(t *testing.T) {
 	if err := statedir.NoteLeaving(o.StateDir); err != nil {
 		t.Fatal(err)
 	}
-	again, err := Init(o, "")
+	again, err := Init(o, "", false)
 	if err != nil {
 		t.Fatalf("after a leave: %v", err)
 	}
@@ -128,7 +128,7 @@ func TestAnotherClusterAfterTheInstallation(t *testing.T) {
 	}
 
 	o, _, first, _ := installed()
-	if made, err := Init(o, "prod"); err != nil || made.ClusterID == first.ID {
+	if made, err := Init(o, "prod", false); err != nil || made.ClusterID == first.ID {
 		t.Errorf("init: %+v, %v", made, err)
 	}
 
@@ -165,7 +165,7 @@ func TestAnotherClusterAfterTheInstallation(t *testing.T) {
 		if err := errors.Join(db.Commit([]state.Record{{ID: id}}, nil, nil), db.Close()); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := Init(o, "prod"); err == nil {
+		if _, err := Init(o, "prod", false); err == nil {
 			t.Errorf("init replaced a cluster with %s", id)
 		}
 		cfg.Cluster.Join = []string{"192.0.2.77"}

@@ -5,6 +5,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/controller"
+	"nodenet/internal/controller/encryption"
 	"nodenet/internal/controller/leases"
 	"nodenet/internal/controller/names"
 	"nodenet/internal/state"
@@ -51,6 +52,9 @@ func (n *Node) list() []part {
 		{name: "endpoints", run: n.keepWireGuard},
 		{name: "address", status: atRevision(n.host.status)},
 		{name: "paths", run: n.paths.Run, set: n.setPaths, status: atRevision(n.paths.Status), handlers: n.paths.Handlers},
+		{name: "switch", run: n.encryption.Run, status: n.encryption.Status, handlers: n.encryption.Handlers},
+		{name: "trials", run: n.encryption.RunTrials},
+		{name: "unencrypted", status: encryption.Warning},
 		{name: "ports", run: n.ports.Run, status: atRevision(n.ports.Status)},
 		{name: "attachments", run: n.attachments.Run, status: atRevision(n.attachments.Status)},
 		{name: "mtu", status: atRevision(n.overlay.MTUStatus)},

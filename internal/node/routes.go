@@ -108,6 +108,9 @@ func (n *Node) routes() control.Routes {
 		"POST " + api.PathToken:    control.Post(n.token),
 		"DELETE " + api.PathToken:  control.Delete(n.members.RevokeToken),
 		"POST " + api.PathSnapshot: control.Post(n.snapshot),
+
+		"GET " + api.PathEncryption:  control.Get(n.encryption.Show),
+		"POST " + api.PathEncryption: guard("switch encryption", n.encryption.Serve),
 	})
 }
 

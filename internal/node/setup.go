@@ -21,7 +21,9 @@ import (
 	"nodenet/internal/controller/snapshot"
 	"nodenet/internal/diag/doctor"
 	"nodenet/internal/runtime/setup"
+	"nodenet/internal/state"
 	"nodenet/internal/statedir"
+	"nodenet/overlay"
 )
 
 // environment is what a Nodefile may ask of this host.
@@ -75,7 +77,7 @@ func openCluster(cfg *config.Config, log *slog.Logger) (*identity.Cluster, error
 		}
 		return &identity.Cluster{Name: cfg.Cluster.Name, Seeds: others}, nil
 	}
-	c, err = newCluster(cfg, true)
+	c, err = newCluster(cfg, func(c *identity.Cluster) { c.Provisional = true })
 	if err == nil {
 		log.Info("made a new cluster", "cluster", c.Name, "id", c.ID)
 	}
@@ -95,9 +97,8 @@ func reachedBefore(dir string) []netip.Addr {
 	return nil
 }
 
-// newCluster makes a cluster of one, whose ring this node owns. A provisional one was
-// not asked for.
-func newCluster(cfg *config.Config, provisional bool) (*identity.Cluster, error) {
+// newCluster makes a cluster of one, whose ring this node owns. It is saved after adjust.
+func newCluster(cfg *config.Config, adjust func(*identity.Cluster)) (*identity.Cluster, error) {
 	if _, err := os.Stat(cfg.Cluster.Secret); errors.Is(err, os.ErrNotExist) {
 		if err := identity.WriteSecret(cfg.Cluster.Secret, identity.NewSecret()); err != nil {
 			return nil, err
@@ -106,7 +107,7 @@ func newCluster(cfg *config.Config, provisional bool) (*identity.Cluster, error)
 		return nil, fmt.Errorf("read cluster secret: %w", err)
 	}
 	c := identity.NewCluster(cfg.Cluster.Name)
-	c.Provisional = provisional
+	adjust(c)
 	return c, c.Save(cfg.Node.StateDir)
 }
 
@@ -131,17 +132,24 @@ type Membership struct {
 	NodeID     string   `json:"nodeId,omitempty"`
 	SecretFile string   `json:"secretFile"`
 	Seeds      []string `json:"seeds,omitempty"`
-	Notices    []string `json:"notices,omitempty"` // problems of this host; see hostNotices
+	Encrypted  bool     `json:"encrypted,omitempty"` // by init
+	Notices    []string `json:"notices,omitempty"`   // problems of this host; see hostNotices
 
 	Runtimes []setup.Runtime `json:"runtimes,omitempty"` // that were set up afterwards
 }
 
 // Init makes a cluster of one in the state directory: secret, ID and ring. An
 // empty name is the Nodefile's. It refuses where a cluster exists.
-func Init(o Options, name string) (*Membership, error) {
+func Init(o Options, name string, encrypt bool) (*Membership, error) {
 	cfg, err := prepare(o)
 	if err != nil {
 		return nil, err
+	}
+	for _, r := range rangesOf(cfg) {
+		if encrypt && r.Prefix.Overlaps(state.DefaultTunnelRange) {
+			return nil, fmt.Errorf("%s %s overlaps %s, the range of the tunnel addresses: leave out --encrypt, and run "+
+				"`nodectl encryption on --range PREFIX` afterwards", r.Title, r.Prefix, state.DefaultTunnelRange)
+		}
 	}
 	dir := cfg.Node.StateDir
 	if c, err := identity.LoadCluster(dir); err == nil {
@@ -154,13 +162,22 @@ func Init(o Options, name string) (*Membership, error) {
 	if err != nil {
 		return nil, err
 	}
-	c, err := newCluster(cfg, false)
+	c, err := newCluster(cfg, func(c *identity.Cluster) { c.Encrypt = encrypt })
 	if err != nil {
 		return nil, err
 	}
 	m := membership(cfg, c)
-	m.NodeID = string(id.ID)
+	m.NodeID, m.Encrypted = string(id.ID), encrypt
 	return m, statedir.ForgetLeaving(dir)
+}
+
+// rangesOf returns the IPv4 ranges of a Nodefile.
+func rangesOf(cfg *config.Config) []overlay.Range {
+	ranges := overlay.RangesOf("services", cfg.ServiceRange.Prefix)
+	for _, n := range cfg.Networks {
+		ranges = append(ranges, overlay.RangesOf("network "+n.Name, n.Prefix)...)
+	}
+	return ranges
 }
 
 // giveWay is statedir.GiveWay while no daemon runs.

@@ -32,6 +32,9 @@ func (n *Node) status(context.Context) (*api.Status, error) {
 	if s.Stale = !g.Heard && g.Known > 0; s.Stale {
 		s.StaleSince = s.Started
 	}
+	if p := v.Encryption.Phase; p != state.PhaseOff {
+		s.Encryption = p.String()
+	}
 	s.Peers = n.peers(v)
 	for i := range v.Networks {
 		s.Networks = append(s.Networks, n.networkStatus(sn, v, &v.Networks[i]))

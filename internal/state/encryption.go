@@ -37,7 +37,14 @@ type Encryption struct {
 	Wanted bool         `json:"wanted" cbor:"1,keyasint,omitempty"` // Phase moves towards on; else towards off
 	Phase  Phase        `json:"phase" cbor:"2,keyasint,omitempty"`
 	Range  netip.Prefix `json:"range" cbor:"3,keyasint"` // of the nodes' tunnel addresses
+	// Force lets the present switch go on without nodes that do not follow.
+	Force bool `json:"force,omitempty" cbor:"4,keyasint,omitempty"`
+	// Failure says why the last trial failed, until the next one.
+	Failure string `json:"failure,omitempty" cbor:"5,keyasint,omitempty"`
 }
+
+// MaxFailure bounds Encryption.Failure, in bytes.
+const MaxFailure = 2048
 
 // Key returns the record key.
 func (*Encryption) Key() string { return EncryptionID.Key }
@@ -46,6 +53,9 @@ func (*Encryption) Key() string { return EncryptionID.Key }
 func (e *Encryption) Validate() error {
 	if e.Phase > PhaseOn {
 		return fmt.Errorf("phase %d: not known", e.Phase)
+	}
+	if len(e.Failure) > MaxFailure {
+		return fmt.Errorf("failure: more than %d bytes", MaxFailure)
 	}
 	if err := word.CheckPrefix(e.Range); err != nil {
 		return fmt.Errorf("range %w", err)

@@ -39,7 +39,8 @@ func features() []Feature {
 		NewFeature("empty-selector", "a service that selects a label without a value", func(s *spec.Service) bool {
 			return slices.Contains(slices.Collect(maps.Values(s.Selector)), "")
 		}),
-		NewFeature("encryption", "encryption", func(e *Encryption) bool { return e.Wanted || e.Phase != PhaseOff }),
+		// Switching it off stays possible after a member has gone back to an older version.
+		NewFeature("encryption", "encryption", func(e *Encryption) bool { return e.Wanted }),
 	}
 }
 

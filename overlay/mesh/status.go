@@ -27,7 +27,7 @@ func (m *Mesh) Way(id state.NodeID) *api.EncryptedWay {
 		return nil
 	}
 	w := &api.EncryptedWay{Kind: m.kindOf(p, now), Tunnel: p.rec.Addr, Endpoint: p.direct,
-		Handshake: spec.TimeOf(p.device.Handshake), Sent: p.device.Sent, Received: p.device.Received}
+		Handshake: spec.TimeOf(p.device.Handshake), Sent: uint64(p.device.Sent), Received: uint64(p.device.Received)}
 	if path := p.working(now); path != nil {
 		w.RTT = spec.Duration(path.rtt)
 	}

@@ -35,6 +35,8 @@ type Options struct {
 	Ports     Ports
 	// Networks returns what keeps the networks of the cluster beside those of the Nodefile.
 	Networks func(sn *state.Snapshot, nodefile map[string]any) []state.Op
+	// Initial returns further records that a new cluster begins with; nil: none.
+	Initial func(*state.Snapshot) []state.Op
 }
 
 // Ports keeps the published ports of a Nodefile from taking ports in use.
@@ -169,6 +171,9 @@ func (d *Declarer) Declare(ctx context.Context, cfg *config.Config) error {
 		ops := append(want.Ops(sn, d.Self), d.Networks(sn, want[state.KindNetwork])...)
 		if d.Bootstrap {
 			ops = append(ops, ipam.Bootstrap(sn, d.Self, d.RingID(), ipam.Specs(cfg.ServiceRange, cfg.Networks...))...)
+		}
+		if d.Bootstrap && d.Initial != nil {
+			ops = append(ops, d.Initial(sn)...)
 		}
 		return ops, nil
 	})

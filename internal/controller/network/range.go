@@ -134,6 +134,9 @@ func (ns *Networks) used(sn *state.Snapshot, except string) (list []use) {
 	v := sn.View()
 	services := ns.Config.ServiceRange
 	add(false, "the range of the services", services.Prefix, services.Prefix6)
+	if e := v.Encryption; e.Wanted || e.Phase != state.PhaseOff {
+		add(false, "the range of the tunnel addresses", e.Range)
+	}
 	for node, n := range networks(sn) {
 		what := "network " + n.Name
 		if node != nil && !n.OfCluster() {
@@ -160,6 +163,16 @@ func (ns *Networks) used(sn *state.Snapshot, except string) (list []use) {
 		}
 	}
 	return list
+}
+
+// Overlap names a network, a LAN or anything else of the cluster that has addresses of a range; empty: nothing has.
+func (ns *Networks) Overlap(sn *state.Snapshot, p netip.Prefix) string {
+	for _, u := range ns.used(sn, "") {
+		if u.Overlaps(p) {
+			return fmt.Sprintf("%s, %s", u.Prefix, u.what)
+		}
+	}
+	return ""
 }
 
 // Free returns the range that a new network would get now, if others were taken too; invalid:

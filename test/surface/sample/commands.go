@@ -34,6 +34,7 @@ func Commands(snapshot, policies string) map[string]string {
 		"network add": "apps", "network rm": "apps", "network ls": "",
 		"node forget": "node2", "node evicted": "", "node readmit": "node2",
 		"secret status": "", "secret rotate": "", "wait": "--converged", "snapshot save": snapshot,
+		"encryption on": "", "encryption off": "", "encryption status": "",
 	}
 }
 

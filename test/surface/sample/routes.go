@@ -80,6 +80,8 @@ func Routes() map[string]Route {
 		"GET /v1/wait":            get[api.Progress](),
 		"GET /v1/secret":          get[api.Rotation](),
 		"POST /v1/secret/rotate":  post[api.RotateRequest, api.Rotation](),
+		"GET /v1/encryption":      get[api.Encryption](),
+		"POST /v1/encryption":     post[api.EncryptionRequest, api.Encryption](),
 		"GET /v1/token":           get[[]api.IssuedToken](),
 		"POST /v1/token":          post[api.TokenRequest, api.Token](),
 		"DELETE /v1/token":        remove,
@@ -96,6 +98,9 @@ func Answers() map[string]any {
 	progress, rotation, adopted := Filled[api.Progress](), Filled[api.Rotation](), Filled[[]api.Adopted]()
 	progress.Error, rotation.Error, adopted[0].Error = "", "", ""
 	answers["GET /v1/wait"], answers["POST /v1/secret/rotate"], answers["POST /v1/adopt"] = progress, rotation, adopted
+	switched := Filled[api.Encryption]()
+	switched.Error = ""
+	answers["POST /v1/encryption"] = switched
 
 	test, trace, route := Filled[api.PolicyTest](), Filled[api.IngressTrace](), Filled[api.IngressRoute]()
 	test.Results[0].Differs, trace.Problem = false, ""
