@@ -49,6 +49,10 @@ func (m *message) seal(key ed25519.PrivateKey) []byte {
 	if err != nil {
 		panic(err) // only for types that have no encoding
 	}
+	return signed(key, body)
+}
+
+func signed(key ed25519.PrivateKey, body []byte) []byte {
 	return slices.Concat(magic[:], body, ed25519.Sign(key, slices.Concat([]byte(signContext), body)))
 }
 

@@ -16,7 +16,7 @@ import (
 )
 
 // lostTime is after how long without a way to a living peer the status is red.
-const lostTime = 10 * time.Second
+const lostTime = 8 * time.Second
 
 // Way returns how packets get to a node; nil: it is no peer.
 func (m *Mesh) Way(id state.NodeID) *api.EncryptedWay {
