@@ -70,10 +70,9 @@ func reserved(name string) bool {
 	case nsLAN, nsRouter, nsOutside, "router", "outside":
 		return true
 	}
-	return numbered.MatchString(name)
+	rest, ok := strings.CutPrefix(name, "node")
+	return ok && rest != "" && strings.Trim(rest, "0123456789") == ""
 }
-
-var numbered = regexp.MustCompile(`^(node|site)[0-9]+$`)
 
 var servicesLine = regexp.MustCompile(`(?m)^[ \t]*services[ \t]+([0-9.]+/[0-9]+)`)
 

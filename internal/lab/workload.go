@@ -99,6 +99,9 @@ func (l *Lab) Attach(ctx context.Context, i int, o WorkloadOptions) (_ *Workload
 		if i < 1 || i > len(r.Nodes) {
 			return fmt.Errorf("lab %s has no node %d", r.Name, i)
 		}
+		if _, err := r.site(w.Name); err == nil {
+			return fmt.Errorf("workload name %q: lab %s has a site of that name", w.Name, r.Name)
+		}
 		for _, other := range r.Workloads {
 			if other.Ref() == w.Ref() {
 				return fmt.Errorf("lab %s has a workload %s already, on %s", r.Name, w.Ref(), other.Node)
