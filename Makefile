@@ -227,13 +227,16 @@ bench-cni: root build ## the plugin for container runtimes beside the reference 
 	@PATH="$(CURDIR)/bin:$$PATH" NODENET_E2E=1 go test -p 1 -count=1 -v ./test/bench/cni ./test/runtimes -run '^TestFigures$$' -figures | \
 	  grep '×\|^ok\|FAIL\|SKIP'
 
-bench-net: root build deps ## tunnels beside those built by hand, a thousand peers, a node that joins thirty; as root
-	@# The large lab comes last: the kernel is busy for seconds after its end.
+bench-net: root build deps ## tunnels beside those built by hand, sites behind routers, a thousand peers, a node that joins thirty; as root
+	@./.ci/deps-bench wg:wireguard-tools
+	@# The same version as in nodectl: Debian's is older, and slower.
+	@$(PLAIN) go build -o bin/bench/wireguard-go golang.zx2c4.com/wireguard
+	@# The large labs come last: the kernel is busy for seconds after their end.
 	@status=0; for which in -skip -run; do \
-	  PATH="$(CURDIR)/bin:$$PATH" go test -count=1 -timeout 15m -v ./test/bench/net $$which TestJoin -figures | \
+	  PATH="$(CURDIR)/bin/bench:$(CURDIR)/bin:$$PATH" go test -count=1 -timeout 30m -v ./test/bench/net $$which 'TestJoin|TestSitesOfTwenty' -figures | \
 	    grep '|\|^ok\|FAIL' || status=1; done; \
 	echo '== tunnels on the kernel of Debian, which has flowtables, by instructions in a virtual machine'; \
-	./.ci/deps systems && PATH="$(CURDIR)/bin:$$PATH" NODENET_E2E=1 $(PLAIN) go test -count=1 -timeout 30m -v -run TestVXLAN \
+	./.ci/deps systems && PATH="$(CURDIR)/bin:$$PATH" NODENET_E2E=1 $(PLAIN) go test -count=1 -timeout 30m -v -run 'TestVXLAN|TestWireGuard' \
 	  ./test/bench/net -figures -debian | grep '|\|^ok\|FAIL\|SKIPPED' || status=1; exit $$status
 
 bench-ingress: root build deps ## web requests beside nginx, haproxy and Caddy; as root
