@@ -191,7 +191,7 @@ func (p *page) lastDiffers() bool {
 
 // shows matches commands that change nothing, and show a state that may take a moment to settle: the first probe of a
 // peer, the carrier of a link, a record on its way.
-var shows = regexp.MustCompile(`^nodectl (status|links|fdb|routes|endpoints|explain|\w+ (ls|show))\b|` +
+var shows = regexp.MustCompile(`^nodectl (status|links|fdb|routes|endpoints|explain|\w+ (ls|show|status))\b|` +
 	`^(ip netns exec \S+ )?(ip (-\S+ |-n \S+ )*(link|address) show|bridge fdb show) `)
 
 // settle repeats the last command, if it only shows a state, until its output is that of the committed page. The page
