@@ -13,7 +13,7 @@ import (
 )
 
 // nearby are the clients that blocks with `cluster` or `forward` answer: in subnets of
-// this host and in networks of the cluster, and other nodes. Anyone else would learn the
+// this host and in networks of the cluster, devices, and other nodes. Anyone else would learn the
 // names of services, and could use the server to attack others. An `acl` that allows a
 // client admits it too. Blocks that only have zones of their own answer everybody.
 type nearby struct {
@@ -59,6 +59,9 @@ func (s *Server) updateNearby() {
 		list = append(list, netip.PrefixFrom(a, a.BitLen()))
 	}
 	if v := s.applied.Load(); v != nil {
+		if v.DeviceRange.IsValid() {
+			list = append(list, v.DeviceRange)
+		}
 		for i := range v.Networks {
 			for _, p := range v.Networks[i].Ranges() {
 				if p.IsValid() && !slices.Contains(list, p) {

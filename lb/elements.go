@@ -49,6 +49,13 @@ const (
 	setDaemons // address . proto . port on which a node takes packets of its peers
 	setListen  // the same ports of this node, on any address
 	setEntries // MAC of another node → mark of the connections that it sends on
+
+	// See device.go.
+	setDevices     // their addresses
+	setDeviceReach // device . range of one of its networks
+	setDeviceLinks // by which their packets may arrive
+	setGateways    // addresses of nodes in those networks
+
 	setPoliced // address of a local endpoint → MAC of its bridge; table bridge
 
 	// The senders that table bridge accepts; see origin.go.
@@ -103,6 +110,10 @@ func declare(v nft.Version) [numSets]nft.Set {
 		setDaemons:     {Name: v.Name("daemons"), Key: target},
 		setListen:      {Name: "listen", Key: target[1:]},
 		setEntries:     {Name: "entries", Key: mac, Val: class},
+		setDevices:     {Name: "deviceaddrs", Key: []nft.Kind{nft.KindAddr}},
+		setDeviceReach: {Name: "devicereach", Key: []nft.Kind{nft.KindAddr, nft.KindAddr}, Interval: true},
+		setDeviceLinks: {Name: "devicelinks", Key: []nft.Kind{nft.KindIfname}},
+		setGateways:    {Name: "gateways", Key: []nft.Kind{nft.KindAddr}},
 		setPoliced:     {Name: v.Name("policed"), Key: addr, Val: mac},
 		setAttached:    {Name: "attached", Key: []nft.Kind{nft.KindIfname}},
 		setPortMACs:    {Name: "ports", Key: []nft.Kind{nft.KindEther, nft.KindIfname}},

@@ -29,6 +29,7 @@ type environment struct {
 	card     uint32         // see cardMark
 	segments bool           // there are networks that are one
 	shadows  bool           // there are services with shadows
+	devices  deviceLimits
 }
 
 func newEnvironment(v *state.View, l Local) *environment {
@@ -38,6 +39,7 @@ func newEnvironment(v *state.View, l Local) *environment {
 	s.blind = blindBlocks(v, &l)
 	s.card = cardMark(v, &l)
 	s.shadows = countShadowed(v) > 0
+	s.devices = deviceLimitsOf(v, &l)
 	for i := range v.Networks {
 		if v.Networks[i].Local() {
 			s.far[v.Networks[i].Name] = true
@@ -285,6 +287,7 @@ func (env *environment) base(rev uint64) Table {
 			t.routes = append(t.routes, nft.Route{Device: b.Name, Prefix: own})
 		}
 	}
+	t.devices, t.routes = env.devices, append(t.routes, env.devices.routes()...)
 	t.Links = append(t.Links, l.Links...)
 	t.Tunnels = slices.Clone(l.Links)
 	t.Masquerade, t.Cluster, t.Local, t.Shared = maximal(t.Masquerade), maximal(l.ClusterPrefixes),

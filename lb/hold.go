@@ -26,7 +26,7 @@ const HoldName = "nodenet-hold"
 // address. The client's reset would end the backend's connection.
 //
 // The first table also has the chains that lead questions to the daemon's DNS server,
-// see standin.go.
+// see standin.go, and those that confine devices, see device.go.
 //
 // With the flag "owner" (NFT_TABLE_F_OWNER, Linux 5.12), `flush ruleset` of
 // other programs skips the tables, and the kernel removes them when the socket
@@ -60,18 +60,18 @@ func openHold() (*hold, error) {
 	return &hold{c}, nil
 }
 
-// held reports whether a set of table bridge is copied. The sets for ICMP
+// held reports whether a set is copied. The sets for ICMP
 // errors, fragments and policies are not: connections survive without them until
 // the repair.
 func held(s *nft.Set) bool {
-	return s.Name == declared[nft.V4][setBackends].Name || s.Name == declared[nft.V6][setBackends].Name
+	return s.Name == declared[nft.V4][setBackends].Name || s.Name == declared[nft.V6][setBackends].Name || ofDevices(s)
 }
 
 // holdTables are the tables without elements. The chains have the usual
 // priorities; an empty one changes no decision of other chains.
 func holdTables() []nft.TableSpec {
 	return []nft.TableSpec{
-		{Family: "inet", Name: HoldName, Owned: true, Sets: []nft.Set{l4}, Chains: append(new(Table).untracked(), []nft.Chain{
+		{Family: "inet", Name: HoldName, Owned: true, Sets: append(deviceCopies(), l4), Chains: append(new(Table).untracked(), []nft.Chain{
 			{Name: "prerouting", Type: "nat", Hook: "prerouting", Priority: -100},
 			{Name: "input", Type: "nat", Hook: "input", Priority: 100},
 			{Name: "output", Type: "nat", Hook: "output", Priority: -100},
@@ -87,16 +87,18 @@ func holdTables() []nft.TableSpec {
 	}
 }
 
-// fill makes the copies equal to the sets of table bridge, and leads the questions to
+// fill makes the copies equal to the sets of our tables, and leads the questions to
 // a table's resolvers to the daemon.
-func (h *hold) fill(t *Table, sets []nft.Set) error {
+func (h *hold) fill(t *Table, elems *elements) error {
 	var o nft.Ops
-	for _, c := range t.untracked() {
+	for _, c := range append(t.untracked(), t.deviceChains()...) {
 		o.Chains = append(o.Chains, nft.ChainOp{Family: "inet", Table: HoldName, Chain: c, Flush: true})
 	}
-	for _, s := range sets {
-		if held(&s) {
-			o.Sets = append(o.Sets, nft.SetOp{Family: "bridge", Table: HoldName, Set: s, Flush: true, Add: s.Elems})
+	for _, family := range []string{"inet", "bridge"} {
+		for _, s := range elems.of(family) {
+			if held(&s) {
+				o.Sets = append(o.Sets, nft.SetOp{Family: family, Table: HoldName, Set: s, Flush: true, Add: s.Elems})
+			}
 		}
 	}
 	return h.conn.Apply(o)
@@ -105,7 +107,7 @@ func (h *hold) fill(t *Table, sets []nft.Set) error {
 // ofHeld returns the operations that do the same to the copies.
 func ofHeld(ops []nft.SetOp) (out []nft.SetOp) {
 	for _, o := range ops {
-		if o.Family == "bridge" && held(&o.Set) {
+		if held(&o.Set) {
 			o.Table = HoldName
 			out = append(out, o)
 		}
@@ -136,7 +138,7 @@ func (b *LB) keepHold(now *index, ops nft.Ops) {
 	if now == b.index && (len(changes) == 0 || b.hold.conn.Apply(nft.Ops{Sets: changes}) == nil) {
 		return
 	}
-	if err := b.hold.fill(&now.base, now.live.elements().of("bridge")); err != nil {
+	if err := b.hold.fill(&now.base, now.live.elements()); err != nil {
 		b.log.Warn("other nodes may answer the DNS questions of workloads here, and connections between workloads of "+
 			"one bridge may be reset when somebody flushes all rules", "tables", HoldName, "err", err)
 	}

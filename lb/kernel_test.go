@@ -201,7 +201,9 @@ func TestKernelApply(t *testing.T) {
 // that the daemon programs, rule by rule. What it cannot read is said in
 // learnChain.
 func TestRulesetLoads(t *testing.T) {
-	for name, tab := range testTables() {
+	tables := testTables()
+	tables["devices"] = deviceTable()
+	for name, tab := range tables {
 		t.Run(name, func(t *testing.T) {
 			s := newSpace(t)
 			next, _ := syncKernel(t, s.kernel(), nil, tab)

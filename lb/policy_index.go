@@ -163,6 +163,7 @@ func (ix *policyIndex) setPolicies(changes []state.Change[spec.Policy]) {
 func (ix *policyIndex) setNodes(v *state.View) {
 	ix.setDaemons(v)
 	ix.setEntries(v)
+	ix.setDevices(v)
 	now := make(map[netip.Addr]bool)
 	for i := range v.Nodes {
 		for _, a := range v.AddrsOf(&v.Nodes[i]) {

@@ -66,7 +66,7 @@ func (ix *policyIndex) update(a netip.Addr) {
 		flat := spec.Within(a, ix.flat)
 		if m := ix.env.bridgeOf(a); m != [6]byte{} && !flat {
 			add(setPoliced, nft.Key(nil).Addr(a), nft.Key(nil).Ether(m), "")
-		} else {
+		} else if first.Kind != state.EndpointDevice { // all its packets are routed
 			ix.uncovered[a] = struct{}{}
 		}
 	}

@@ -20,7 +20,8 @@ func (t Table) Ruleset() nft.Ruleset {
 	}
 	elems.sort()
 	inet.Sets = slices.Concat(elems.of("inet"), t.smallSets(), t.networkSets(), made.bucketSets())
-	inet.Chains = slices.Concat(t.chains(), policyChains(t.toStandIn(nft.Accept)), fence(), made.chains())
+	inet.Chains = slices.Concat(t.chains(), policyChains(t.toStandIn(nft.Accept)), fence(), t.deviceChains(),
+		made.chains())
 	addrs := slices.Clone(t.Addrs)
 	for _, v := range nft.Versions {
 		if a := t.resolver(v); a.IsValid() {
@@ -244,6 +245,7 @@ func (t *Table) versionChains(v nft.Version) (guard []nft.Rule, chains []nft.Cha
 		nft.Rule{nft.In(v.Name("local"), saddr), nft.In(v.Name("cluster"), saddr), nft.Return},
 		nft.Rule{nft.MatchLocal{F: saddr}, nft.Return},
 	)
+	translated = append(translated, t.unmaskedDevices(v)...)
 	if t.marks != 0 {
 		if a := t.resolver(v); a.IsValid() { // a stand-in is no workload, whose replies would return here
 			translated = append(translated, nft.Rule{nft.MatchAddr{F: v.OrigDaddr(), Prefix: host(a)}, nft.Masquerade{}})

@@ -56,6 +56,8 @@ type Local struct {
 	// Links are further devices of ours (tunnels): leaving by them is never
 	// leaving the cluster. The names of Bridges need not be repeated.
 	Links []string
+	// DeviceLink is the WireGuard device, by which laptops and phones come in.
+	DeviceLink string
 	// NodePortFirst and NodePortLast bound the node ports that are used; both
 	// zero: no bound.
 	NodePortFirst, NodePortLast uint16
@@ -114,7 +116,8 @@ type Table struct {
 	segments           bool           // see environment.segments
 	shadows            bool           // see environment.shadows
 	served             []string       // see BridgeInfo
-	held               bool           // the chains of untracked are in table nodenet-hold
+	devices            deviceLimits
+	held               bool // the chains of untracked are in table nodenet-hold
 }
 
 // Frontend is one port of a service on one of its addresses, or one node port,

@@ -55,6 +55,8 @@ type deriver struct {
 
 	marks map[state.NodeID]state.NodeMark
 	ways  map[routeKey]int // places in p.Routes of the ways back by other nodes
+
+	devicesOf map[state.NodeID][]*state.DeviceView
 }
 
 // Derive computes the plan of node l.Self from a view. It is pure: equal
@@ -68,11 +70,12 @@ func Derive(v *state.View, l Local) Plan {
 		l.UnderlayMTU = defaultMTU
 	}
 	p := Plan{Rev: v.Rev, Routes: make([]Route, 0, 2*len(v.Nodes)+4)} // growing would copy them several times
-	d := deriver{v: v, l: l, p: &p, marks: v.Marks(l.Marks), ways: map[routeKey]int{}}
+	d := deriver{v: v, l: l, p: &p, marks: v.Marks(l.Marks), ways: map[routeKey]int{}, devicesOf: devicesByNode(v)}
 	for i := range v.Networks {
 		d.network(&v.Networks[i])
 	}
 	d.wireGuard()
+	d.devices()
 	d.declared()
 	d.node()
 	d.node6()
@@ -200,6 +203,7 @@ func (d *deriver) peers(n *state.NetworkView, ends map[state.NodeID]netip.Addr, 
 			continue
 		}
 		used, used6 := d.wayBack(n, node, remote)
+		used = d.toDevices(n, node, remote, src) || used
 		for _, b := range node.Blocks {
 			if b.Network != n.Name {
 				continue

@@ -119,8 +119,10 @@ func addStep(steps []*step, s *step) []*step {
 // compare finds what differs by looking at everything.
 func (v *View) compare(old *View) *Changes {
 	return &Changes{
-		Nodes:     !reflect.DeepEqual(old.Nodes, v.Nodes) || old.Encryption != v.Encryption,
-		Networks:  !reflect.DeepEqual(old.Networks, v.Networks) || old.Encryption != v.Encryption,
+		Nodes: !reflect.DeepEqual(old.Nodes, v.Nodes) || old.Encryption != v.Encryption ||
+			!reflect.DeepEqual(old.Devices, v.Devices),
+		Networks: !reflect.DeepEqual(old.Networks, v.Networks) || old.Encryption != v.Encryption ||
+			old.DeviceRange != v.DeviceRange,
 		Publishes: !slices.Equal(old.Publishes, v.Publishes),
 		Names:     !slices.Equal(old.Names, v.Names),
 		Ingress:   !slices.EqualFunc(old.Ingress, v.Ingress, func(a, b *spec.IngressRoute) bool { return sameValue(a, b) }),

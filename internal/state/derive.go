@@ -55,6 +55,7 @@ type dirty struct {
 	vips      map[netip.Addr]bool
 
 	forgotten                                                                     bool // a node was forgotten, or a forgotten one wrote
+	devices                                                                       bool
 	ownership, networks, names, policies, ingress, publishes, refusals, conflicts bool
 }
 
@@ -86,6 +87,7 @@ func (v *View) next(sn *Snapshot, edits []edit) *View {
 	d.ownershipStep()
 	d.nodesStep()
 	d.networksStep()
+	d.devicesStep()
 	d.endpointsStep()
 	d.servicesStep()
 	d.policiesStep()

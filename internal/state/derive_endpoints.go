@@ -51,7 +51,7 @@ func (d *derivation) endpointsStep() {
 			for _, a := range was.Addrs[min(1, len(was.Addrs)):] {
 				d.further.remove(further{a, was})
 			}
-			for label := range was.Labels {
+			for label := range was.serviceLabels() {
 				d.labels.remove(labelled{label, was})
 			}
 			d.markServicesOf(was)
@@ -62,7 +62,7 @@ func (d *derivation) endpointsStep() {
 			for _, a := range is.Addrs[min(1, len(is.Addrs)):] {
 				d.further.put(further{a, is})
 			}
-			for label := range is.Labels {
+			for label := range is.serviceLabels() {
 				d.labels.put(labelled{label, is})
 			}
 			d.markServicesOf(is)
@@ -153,6 +153,9 @@ func (d *derivation) endpoint(ref endpointRef) (*EndpointView, *Refusal) {
 	if ref.lease {
 		return d.leased(ref, n)
 	}
+	if e := d.deviceEndpoint(ref, n); e != nil {
+		return e, nil
+	}
 	r := d.sn.tables.get(ref.id())
 	e, ok := valueOf[Endpoint](r)
 	if !ok || d.gone.Record(r) || n.Self && e.Boot != d.sn.boot {
@@ -204,7 +207,7 @@ func (d *derivation) localTo(owner NodeID, network string) bool {
 // ServicesOf returns the services whose selectors match an endpoint. Its cost does not depend on the others.
 func (v *View) ServicesOf(e *EndpointView) iter.Seq[*ServiceView] {
 	return func(yield func(*ServiceView) bool) {
-		for label, value := range e.Labels {
+		for label, value := range e.serviceLabels() {
 			at := selector{namespace: e.Namespace, label: label, value: value}
 			same := func(s selector) bool { s.name = ""; return s == at }
 			for s := range v.selectors.run(at, same) {

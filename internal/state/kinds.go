@@ -66,6 +66,8 @@ func init() { // the functions of the table use the table
 		KindShadow:         {owner, func() value { return new(Shadow) }, shadowChanged},
 		KindEncryption:     {cluster, func() value { return new(Encryption) }, encryptionChanged},
 		KindWireGuard:      {owner, func() value { return new(WireGuard) }, encryptionChanged},
+		KindDevice:         {cluster, func() value { return new(Device) }, deviceChanged},
+		KindDeviceRange:    {cluster, func() value { return new(DeviceRange) }, deviceChanged},
 		KindHeld:           {owner, func() value { return new(Held) }, nil},
 		KindSynced:         {owner, func() value { return new(Synced) }, nil},
 	}

@@ -45,6 +45,11 @@ type View struct {
 	Conflicts []Conflict
 	// Encryption is the cluster's record. Its change counts as one of Nodes and Networks.
 	Encryption Encryption
+	// Devices are sorted by name. Their change counts as one of Nodes.
+	Devices []DeviceView
+	// DeviceRange has their addresses; invalid: there never was one, or encryption is off. Its change counts as one of
+	// Networks.
+	DeviceRange netip.Prefix
 	// Refusals are the claims of records to what is another's. Those that do
 	// not wait are among Conflicts too.
 	Refusals []Refusal

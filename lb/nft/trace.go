@@ -241,7 +241,8 @@ func (t *tracer) matches(s Stmt) bool {
 	case MatchProto:
 		return p.Proto == s.Proto
 	case MatchPort:
-		return s.F == Dport && p.Dport == s.Port || s.F == Sport && p.Sport == s.Port
+		return s.F == Dport && p.Dport == s.Port || s.F == Sport && p.Sport == s.Port ||
+			s.F == OrigDport && t.orig.Port() == s.Port
 	case MatchICMP:
 		return t.is(s.V) && p.Proto == ICMPOf(s.V) && s.First <= p.Type && p.Type <= s.Last
 	case MatchFragment:

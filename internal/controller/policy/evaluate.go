@@ -19,6 +19,8 @@ func Evaluate(v *state.View, src netip.Addr, dst netip.AddrPort, proto uint8) ap
 	r := api.PolicyResult{From: src, To: dst}
 	client, server := endAt(v, src), endAt(v, dst.Addr())
 	switch a, b := client.network, server.network; {
+	case client.device != nil || server.device != nil:
+		r.Networks = confined(client, server)
 	case a == b:
 	case a != nil && a.Internal && len(server.nodes) == 0:
 		r.Networks = fmt.Sprintf("network %s is internal", a.Name)
@@ -37,16 +39,37 @@ func Evaluate(v *state.View, src netip.Addr, dst netip.AddrPort, proto uint8) ap
 	return r
 }
 
+// confined returns why a connection from or to a device is dropped before any policy; empty: it is not.
+func confined(client, server end) string {
+	device, other := client.device, server
+	if device == nil {
+		device, other = server.device, client
+	}
+	switch {
+	case client.device == nil && slices.Contains(client.nodes, device.Node):
+		return ""
+	case client.device != nil && len(server.nodes) > 0:
+		return fmt.Sprintf("device %s reaches no node", device.Name)
+	case other.network == nil || !device.Reaches(&other.network.Network):
+		return fmt.Sprintf("%s is in no network of device %s", other.addr, device.Name)
+	}
+	return ""
+}
+
 // end is what has the address at one end of a connection.
 type end struct {
 	addr     netip.Addr
 	endpoint *state.EndpointView // nil: no workload
+	device   *state.DeviceView   // nil: the endpoint is none
 	network  *state.NetworkView  // nil: none of ours
 	nodes    []state.NodeID      // several where each node has the network for itself
 }
 
 func endAt(v *state.View, a netip.Addr) end {
 	e := end{addr: a, endpoint: v.WorkloadAt(a)}
+	if e.endpoint != nil && e.endpoint.Kind == state.EndpointDevice {
+		e.device = v.Device(e.endpoint.Name)
+	}
 	for i := range v.Networks {
 		if n := &v.Networks[i]; e.network == nil && n.Has(a) {
 			e.network = n

@@ -8,6 +8,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/lb"
 	"nodenet/overlay"
+	"nodenet/overlay/link"
 	"nodenet/spec"
 )
 
@@ -28,7 +29,7 @@ func (r *Rules) Local(v *state.View, h Host) lb.Local {
 		Self: r.Self, Range: l.ServiceRange, Range6: l.ServiceRange6, Resolver: l.Resolver, NodeAddrs: h.Addrs,
 		NodePortFirst: r.Config.ServiceRange.NodePorts.First, NodePortLast: r.Config.ServiceRange.NodePorts.Last,
 		NoSCTP: !lb.TracksSCTP(), Links: h.Plan.Tunnels(), StandIns: standIns(v),
-		Marks: l.Marks, Guests: lb.Guests{Reserved: h.Reserved},
+		Marks: l.Marks, Guests: lb.Guests{Reserved: h.Reserved}, DeviceLink: link.WireGuardName,
 	}
 	for _, g := range h.Guests {
 		if slices.ContainsFunc(v.Networks, func(n state.NetworkView) bool {
@@ -38,7 +39,7 @@ func (r *Rules) Local(v *state.View, h Host) lb.Local {
 		}
 		out.Guests.Ports = append(out.Guests.Ports, lb.GuestPort{Name: g.Name, MACs: g.MACs})
 	}
-	cluster := []netip.Prefix{l.ServiceRange, l.ServiceRange6}
+	cluster := []netip.Prefix{l.ServiceRange, l.ServiceRange6, v.DeviceRange}
 	if h.Plan.Serves6(l.Resolver6) {
 		out.Resolver6 = l.Resolver6
 	}
