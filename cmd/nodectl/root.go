@@ -39,6 +39,8 @@ type cli struct {
 	out, err io.Writer // execute makes each a textWriter
 	// raw is standard output as it is, for packets and for nodectl's own escape codes.
 	raw io.Writer
+	// rawErr is the same of standard error.
+	rawErr io.Writer
 
 	socket string
 	output string // table or json
@@ -63,7 +65,7 @@ func (c *cli) execute(ctx context.Context, args []string) int {
 	out, diag := &textWriter{to: c.out}, &textWriter{to: c.err}
 	defer out.flush()
 	defer diag.flush()
-	c.raw, c.out, c.err = c.out, out, diag
+	c.raw, c.rawErr, c.out, c.err = c.out, c.err, out, diag
 	root := newRoot(c)
 	root.SetIn(c.in)
 	root.SetOut(c.out)
@@ -136,7 +138,7 @@ Try it in network namespaces on this machine:  nodectl lab up --nodes 3`,
 	section("cluster", c.initCmd(), c.tokenCmd(), c.joinCmd(), c.leaveCmd(), c.nodeCmd(), c.networkCmd(), c.secretCmd(),
 		c.encryptionCmd(), c.snapshotCmd(), c.waitCmd())
 	section("workload", c.execCmd(), c.attachCmd(), c.detachCmd(), c.serviceCmd(), c.publishCmd(), c.ingressCmd(),
-		c.policyCmd(), c.nameCmd(), c.reserveCmd())
+		c.policyCmd(), c.nameCmd(), c.reserveCmd(), c.deviceCmd())
 	section("look",
 		show(c, "status", "Show this node with its peers, networks, services and problems", api.PathStatus,
 			dated(statusText)),

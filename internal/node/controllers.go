@@ -18,6 +18,7 @@ import (
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/controller/attach"
 	"nodenet/internal/controller/declare"
+	"nodenet/internal/controller/device"
 	"nodenet/internal/controller/encryption"
 	"nodenet/internal/controller/lans"
 	"nodenet/internal/controller/members"
@@ -52,6 +53,7 @@ type controllers struct {
 	versions    *versions.Versions
 	networks    *network.Networks
 	encryption  *encryption.Switch
+	devices     *device.Devices
 	ports       *publish.Ports
 	services    *service.Services
 	health      *health.Health
@@ -111,10 +113,9 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		RouteServices: n.overlay.RouteServices,
 		LabelsFollow:  func(a *spec.Attachment) bool { return n.docker.LabelsFollow(a) || n.podman.LabelsFollow(a) },
 		Held:          n.leases.Offered, Advertise: advertise, Boot: n.boot,
-		Resolver: func(namespace string) api.DNSConfig {
-			return dns.WorkloadConfig(dns.ClusterZone(n.Config.Servers), namespace, n.Config.ServiceRange.DNS)
-		},
+		Resolver: n.resolver,
 	})
+	n.devices = device.New(device.Options{Env: n.Env, Ranges: n.networks, Session: n.deviceSession, Resolver: n.resolver})
 	env.Log, env.Part = n.Log.With("part", "podman"), n.parts.of("podman")
 	n.podman = docker.NewPodman(docker.PodmanOptions{Env: env, Describe: n.attachments.Describe})
 	env.Log, env.Part = n.Log.With("part", "docker"), n.parts.of("docker")
@@ -155,6 +156,11 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	})
 	n.parts.list = n.list()
 	return nil
+}
+
+// resolver returns the DNS settings of workloads and devices in a namespace.
+func (n *Node) resolver(namespace string) api.DNSConfig {
+	return dns.WorkloadConfig(dns.ClusterZone(n.Config.Servers), namespace, n.Config.ServiceRange.DNS)
 }
 
 // record is this node's own record.

@@ -81,6 +81,7 @@ func (n *Node) list() []part {
 		{name: "nodefile", status: n.declarer.Status},
 		{name: "declare", run: n.declarer.Run},
 		{name: "networks", run: n.networks.Run, handlers: n.networks.Handlers},
+		{name: "devices", handlers: n.devices.Handlers},
 		{name: "space", run: n.space.Run, handlers: n.space.Handlers},
 		{name: "yield", run: n.space.RunYield},
 		{name: "restored", run: n.space.RunRestored},

@@ -14,6 +14,7 @@ import (
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/systemd"
 	"nodenet/internal/controller"
+	"nodenet/internal/controller/device"
 	"nodenet/internal/state"
 	"nodenet/overlay/mesh"
 	"nodenet/overlay/wireguard"
@@ -35,17 +36,37 @@ func (n *Node) openMesh() {
 			defer cancel()
 			_ = n.overlay.Wait(ctx, rev) // a missing device is an error of the mesh too
 		},
+		Confined: func(ctx context.Context, rev uint64) bool {
+			ctx, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
+			defer cancel()
+			return n.lb.Wait(ctx, rev) == nil
+		},
 		Changed: func() { reconcile.Wake(n.placed) },
 	})
 }
 
-// setMesh gives the mesh the addresses at which this host listens for other nodes.
+// setMesh gives the mesh the addresses at which this host listens for other nodes, and its devices.
 func (n *Node) setMesh(in *input) {
 	h := mesh.Host{Addrs: []netip.Addr{in.host.Underlay, in.host.Advertise}}
 	if !n.host.fixed() {
 		h.Addrs = slices.Concat(h.Addrs, in.host.Reachable)
 	}
+	for _, d := range in.view.Devices {
+		if d.Node == n.Self && d.Problem == "" {
+			h.Clients = append(h.Clients, mesh.Client{Key: wireguard.Key(d.PublicKey), Allowed: netip.PrefixFrom(d.Addr, 32)})
+		}
+	}
 	n.mesh.Set(in.view, h)
+}
+
+// deviceSession returns what WireGuard has seen of a device of this node.
+func (n *Node) deviceSession(key [32]byte) device.Session {
+	p, _ := n.mesh.Client(key)
+	s := device.Session{From: p.Endpoint, Sent: uint64(p.Sent), Received: uint64(p.Received)}
+	if !p.Handshake.IsZero() {
+		s.Handshake = p.Handshake.Unix()
+	}
+	return s
 }
 
 // keepWireGuard keeps the node's record equal to what the mesh has found.

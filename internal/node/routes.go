@@ -50,6 +50,10 @@ func (n *Node) routes() control.Routes {
 		"POST " + api.PathNetworks:   control.Post(n.networks.Add),
 		"DELETE " + api.PathNetworks: control.Delete(n.networks.Remove),
 
+		"GET " + api.PathDevices:    guard("ask other nodes", control.Get(n.devices.List)),
+		"POST " + api.PathDevices:   control.Post(n.devices.Add),
+		"DELETE " + api.PathDevices: control.Delete(n.devices.Remove),
+
 		"GET " + api.PathServices:    look(n, n.services.List),
 		"POST " + api.PathServices:   control.Post(n.services.Add),
 		"DELETE " + api.PathServices: control.Delete(n.services.Remove),

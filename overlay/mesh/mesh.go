@@ -50,7 +50,7 @@ type Device interface {
 	Change(context.Context, []wireguard.Change) error
 }
 
-// Options of a Mesh. All but Endpoints and Part are needed.
+// Options of a Mesh. All but Endpoints, Part and, without clients, Confined are needed.
 type Options struct {
 	Self      state.NodeID
 	Key       ed25519.PrivateKey // the node's
@@ -63,6 +63,8 @@ type Options struct {
 	Dial func(context.Context, netip.AddrPort, state.NodeID) (net.Conn, error)
 	// Linked waits for a moment until the overlay has applied a revision, and so made the device.
 	Linked func(ctx context.Context, rev uint64)
+	// Confined waits for a moment until the rules of a revision limit what clients reach, and reports whether they do.
+	Confined func(ctx context.Context, rev uint64) bool
 	// Changed is called when Record returns something else. It must not block.
 	Changed func()
 
@@ -193,7 +195,7 @@ func (m *Mesh) pass(ctx context.Context, in *input, _ reconcile.Why) (time.Durat
 			return 0, err
 		}
 		m.polled = time.Now()
-		changes = m.follow(in, &have)
+		changes = m.follow(in, &have, m.admit(ctx, in, &have))
 		m.hub.Prune(m.place.wanted)
 	}
 	changes, kicks, record := m.advanceAll(changes)
@@ -211,6 +213,15 @@ func (m *Mesh) pass(ctx context.Context, in *input, _ reconcile.Why) (time.Durat
 	}
 	m.publish(record)
 	return tick, nil
+}
+
+// admit returns the clients that the device may have. A new one waits for its rules, which are missing after a boot.
+func (m *Mesh) admit(ctx context.Context, in *input, have *wireguard.State) []Client {
+	isNew := func(c Client) bool { return have.Peers[c.Key].Allowed != c.Allowed }
+	if !slices.ContainsFunc(in.host.Clients, isNew) || m.o.Confined(ctx, in.view.Rev) {
+		return in.host.Clients
+	}
+	return slices.DeleteFunc(slices.Clone(in.host.Clients), isNew)
 }
 
 func (m *Mesh) open(ctx context.Context) error {

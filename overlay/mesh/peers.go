@@ -133,7 +133,7 @@ func (m *Mesh) update(p *peer, n *state.NodeView) {
 }
 
 // follow compares the device with the view, learns from its counters and endpoints, and returns what to change.
-func (m *Mesh) follow(in *input, have *wireguard.State) (changes []wireguard.Change) {
+func (m *Mesh) follow(in *input, have *wireguard.State, clients []Client) (changes []wireguard.Change) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.in == nil || !m.in.same(in) {
@@ -164,7 +164,7 @@ func (m *Mesh) follow(in *input, have *wireguard.State) (changes []wireguard.Cha
 		p.reset, p.device, p.unanswered, p.kicked, p.held = false, wireguard.Peer{}, 0, time.Time{}, nil
 	}
 	m.clients = map[wireguard.Key]wireguard.Peer{}
-	for _, c := range in.host.Clients {
+	for _, c := range clients {
 		if !wanted[c.Key] && c.Key != m.private.PublicKey() && !c.Allowed.Overlaps(in.view.Encryption.Range) {
 			add(wireguard.Change{Key: c.Key, Allowed: c.Allowed}, false)
 			m.clients[c.Key] = have.Peers[c.Key]
