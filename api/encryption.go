@@ -54,6 +54,7 @@ type Encryption struct {
 	Warning     string               `json:"warning,omitempty"` // about unencrypted traffic to public addresses
 	Waiting     []string             `json:"waiting,omitempty"` // nodes that the next phase waits for, with the reason
 	Skipped     []string             `json:"skipped,omitempty"` // nodes that have not confirmed the last phase
+	CutOff      []string             `json:"cutOff,omitempty"`  // devices that do not work without encryption
 	Failure     string               `json:"failure,omitempty"` // why the last trial failed
 	Done        bool                 `json:"done"`              // no switch is going on
 	Error       string               `json:"error,omitempty"`   // ends a stream

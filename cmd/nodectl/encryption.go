@@ -54,7 +54,8 @@ func (c *cli) encryptionOffCmd() *cobra.Command {
 		Short: "Switch encryption off, for all nodes",
 		Long: `Switch encryption off, for all nodes. Open connections go on, if the nodes reach
 each other at their own addresses, on the ports for membership and VXLAN too. The
-command refuses if nodes are behind NAT, have the same address or need a relay.`,
+command refuses if nodes are behind NAT, have the same address or need a relay.
+Devices are cut off, and the command names them.`,
 	}
 	cmd.Flags().BoolVar(&q.Force, "force", false, "go on although nodes may be cut off, or do not answer")
 	return c.encryptionVerb(cmd, q)
@@ -122,6 +123,9 @@ func encryptionText(w io.Writer, e api.Encryption, now time.Time) {
 	}
 	if len(e.Skipped) > 0 {
 		fmt.Fprintf(w, "WARNING: not confirmed by %s: a node follows when it connects again\n", word.List(e.Skipped, 10))
+	}
+	if len(e.CutOff) > 0 {
+		fmt.Fprintln(w, "WARNING: these devices are cut off until encryption is on again: "+join(e.CutOff, ", "))
 	}
 	if e.Warning != "" {
 		fmt.Fprintln(w, "WARNING: "+e.Warning)

@@ -70,7 +70,7 @@ func (d *stockDevice) up() {
 // gets waits until a request is answered, and the server has seen the device's own address.
 func (d *stockDevice) gets(to, server string) {
 	d.s.T().Helper()
-	d.s.Until(scenario.Machine, "ip netns exec "+d.Name+" curl -sS --max-time 2 http://"+to, server+`.*`+d.addr)
+	d.s.Until(scenario.Machine, "ip netns exec "+d.Name+" curl -sS --max-time 2 http://"+to, server+" saw "+d.addr)
 }
 
 // losesAccess waits until a request of a workload or a device is no longer answered.
@@ -86,7 +86,7 @@ func losesAccess(s *scenario.Scenario, from *scenario.Workload, to string) {
 
 func inNamespace(t *testing.T, name string, fn func() error) {
 	t.Helper()
-	if err := netns.Do(filepath.Join("/run/netns", name), fn); err != nil {
+	if err := netns.In(filepath.Join("/run/netns", name), fn); err != nil {
 		t.Fatalf("in %s: %v", name, err)
 	}
 }
@@ -230,7 +230,7 @@ END`)
 	s.Want(denied, `is in no network of device laptop`)
 	s.Reject(denied, "DIFFERS")
 	s.Run("node1", "nodectl policy rm admins")
-	s.Gone("node1", "nodectl status", "PROBLEM", "policies: ")
+	s.Gone("node1", "nodectl status", "FAIL", "on no bridge")
 
 	s.Run(scenario.Machine, "nodectl lab kill node1")
 	confined("without the daemon")

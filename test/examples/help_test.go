@@ -78,6 +78,8 @@ var settings = []setting{
 	{command: "firewall integrate", shows: "(?s)DOCKER-USER.*ufw-before-forward",
 		before: "iptables-nft -N DOCKER-USER; iptables-nft -N ufw-before-forward"},
 	{command: "explain", before: "until nodectl explain 10.244.2.7 >/dev/null; do sleep 0.2; done"}, // the first probe
+	{command: "device add", before: "nodectl encryption on", after: "cat laptop.conf; nodectl encryption off",
+		shows: `(?s)PrivateKey.*added device laptop.*AllowedIPs = 10\.244\.0\.0/16.*cut off.*laptop, phone`},
 	{command: "*"},
 	{command: "runtime setup", shows: `daemon\.json`},
 	{command: "runtime adopt", refused: "no running container of Docker"}, // test/runtimes has containers

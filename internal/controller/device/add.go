@@ -68,7 +68,8 @@ func (ds *Devices) Add(ctx context.Context, q api.DeviceRequest) (*api.DeviceAcc
 
 // rangeFor returns the range of the devices: the one in the request, the cluster's, or a free one.
 func (ds *Devices) rangeFor(q api.DeviceRequest) (netip.Prefix, error) {
-	v, in := ds.Store.Snapshot().View(), q.Range
+	sn := ds.Store.Snapshot()
+	v, in := sn.View(), q.Range
 	switch {
 	case v.Encryption.Phase != state.PhaseOn && v.Encryption.Wanted:
 		return in, api.Errorf(api.CodeNotReady, "device %s: encryption is not on yet: see `nodectl encryption status`", q.Name)
@@ -81,15 +82,9 @@ func (ds *Devices) rangeFor(q api.DeviceRequest) (netip.Prefix, error) {
 		}
 		return v.DeviceRange, nil
 	}
-	inTheWay := func(p netip.Prefix) string {
-		if p.Overlaps(v.Encryption.Range) {
-			return "the tunnel addresses of the nodes"
-		}
-		return ds.Ranges.InTheWayOfDevices(p)
-	}
 	if !in.IsValid() {
-		if in = defaultRange; inTheWay(in) != "" {
-			in = ds.Ranges.Free(v.Encryption.Range)
+		if in = defaultRange; ds.Ranges.Overlap(sn, in) != "" {
+			in = ds.Ranges.Free()
 			in = netip.PrefixFrom(in.Addr(), max(in.Bits(), defaultRange.Bits()))
 		}
 		if !in.IsValid() {
@@ -99,7 +94,7 @@ func (ds *Devices) rangeFor(q api.DeviceRequest) (netip.Prefix, error) {
 	if err := (&state.DeviceRange{Prefix: in}).Validate(); err != nil {
 		return in, api.Invalid("%v", err)
 	}
-	if what := inTheWay(in); what != "" {
+	if what := ds.Ranges.Overlap(sn, in); what != "" {
 		return in, api.Errorf(api.CodeExists, "range %s overlaps %s: choose another, or leave it out", in, what)
 	}
 	return in, nil

@@ -30,7 +30,7 @@ type Options struct {
 // Ranges knows which addresses are in use; see package network.
 type Ranges interface {
 	Free(taken ...netip.Prefix) netip.Prefix
-	InTheWayOfDevices(netip.Prefix) string
+	Overlap(*state.Snapshot, netip.Prefix) string
 }
 
 // Session is what a node's WireGuard has seen of a device.

@@ -112,6 +112,11 @@ func (s *Switch) summary(sn *state.Snapshot) api.Encryption {
 		Wanted: goal(e), Phase: e.Phase.String(), Range: cmp.Or(e.Range, state.DefaultTunnelRange), Port: s.port(v),
 		Failure: e.Failure, Unencrypted: unencrypted(sn), Warning: exposed(v), Done: arrived(e),
 	}
+	if !e.Wanted {
+		for _, d := range v.Devices {
+			out.CutOff = append(out.CutOff, d.Name)
+		}
+	}
 	if !arrived(e) {
 		_, out.Waiting = s.progress(version(sn))
 	}

@@ -138,7 +138,7 @@ func (ns *Networks) used(sn *state.Snapshot, except string) (list []use) {
 		add(false, "the range of the tunnel addresses", e.Range)
 	}
 	if r, ok := state.Lookup[state.DeviceRange](sn, state.DeviceRangeID); ok {
-		add(false, ofDevices, r.Prefix)
+		add(false, "the range of the devices", r.Prefix)
 	}
 	for node, n := range networks(sn) {
 		what := "network " + n.Name
@@ -186,18 +186,6 @@ func (ns *Networks) Free(taken ...netip.Prefix) netip.Prefix {
 		used = append(used, use{Prefix: p})
 	}
 	return next(used)
-}
-
-const ofDevices = "the range of the devices"
-
-// InTheWayOfDevices names what overlaps a new range for the devices; empty: nothing.
-func (ns *Networks) InTheWayOfDevices(p netip.Prefix) string {
-	for _, u := range ns.used(ns.Store.Snapshot(), "") {
-		if u.Overlaps(p) && u.what != ofDevices {
-			return u.Prefix.String() + ", " + u.what
-		}
-	}
-	return ""
 }
 
 // Check returns why Add would refuse a network, as far as this node knows.
