@@ -75,6 +75,29 @@ func TestPeersForgetADeviceThatBeginsAnew(t *testing.T) {
 	})
 }
 
+func TestClientWaitsForItsRules(t *testing.T) {
+	inWorld(t, 2, func(t *testing.T, w *world) {
+		n := w.nodes[0]
+		c := Client{Key: wireguard.PrivateKey(keyOf(9)).PublicKey(), Allowed: netip.MustParsePrefix("10.95.0.7/32")}
+		for _, step := range []struct {
+			name string
+			do   func()
+			peer bool
+		}{
+			{name: "after a boot", do: func() { n.clients, n.unconfined = []Client{c}, true }},
+			{name: "with its rules", do: func() { n.unconfined = false }, peer: true},
+			{name: "while newer rules are late", do: func() { n.unconfined = true }, peer: true},
+			{name: "removed", do: func() { n.clients = nil }},
+		} {
+			w.change(step.do)
+			time.Sleep(3 * time.Second)
+			if _, there := n.peer(c.Key); there != step.peer {
+				t.Errorf("%s: it is a peer: %t, want %t", step.name, there, step.peer)
+			}
+		}
+	})
+}
+
 func TestEvictedNodeIsOut(t *testing.T) {
 	inWorld(t, 3, func(t *testing.T, w *world) {
 		w.change(func() { w.nodes[1].evicted = true })

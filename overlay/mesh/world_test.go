@@ -39,13 +39,15 @@ type testNode struct {
 	addr  netip.Addr
 
 	// Guarded by world.mu.
-	mesh    *Mesh // nil: the daemon is dead
-	ctx     context.Context
-	stop    func()
-	device  wireguard.State
-	record  *state.WireGuard
-	removed map[wireguard.Key]int
-	evicted bool
+	mesh       *Mesh // nil: the daemon is dead
+	ctx        context.Context
+	stop       func()
+	device     wireguard.State
+	record     *state.WireGuard
+	removed    map[wireguard.Key]int
+	evicted    bool
+	clients    []Client
+	unconfined bool // the rules for clients are missing
 }
 
 const testPort = 7947
@@ -74,6 +76,11 @@ func (n *testNode) start() {
 	var m *Mesh
 	m = New(Options{Self: n.id, Key: n.key, SyncPort: testPort, Device: n, Logger: slog.New(slog.DiscardHandler),
 		Dial: n.dial, Linked: func(context.Context, uint64) {},
+		Confined: func(context.Context, uint64) bool {
+			n.w.mu.Lock()
+			defer n.w.mu.Unlock()
+			return !n.unconfined
+		},
 		open: func(receiver) (wire, error) { return n, nil },
 		Changed: func() {
 			record, _ := m.Record()
@@ -109,7 +116,7 @@ func (w *world) change(do func()) {
 			}
 		}
 		if v.Nodes = append(v.Nodes, w.others...); self.mesh != nil {
-			self.mesh.Set(state.NewView(v, nil, nil), Host{Addrs: []netip.Addr{self.addr}})
+			self.mesh.Set(state.NewView(v, nil, nil), Host{Addrs: []netip.Addr{self.addr}, Clients: self.clients})
 		}
 	}
 }
