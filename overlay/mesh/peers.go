@@ -41,6 +41,7 @@ type peer struct {
 	busyUntil  time.Time
 	reset      bool // its sessions are void
 	resume     bool // it had a session before a reset
+	hurried    bool // see stalled
 	moved      bool // the device needs its endpoint
 
 	way
@@ -156,7 +157,8 @@ func (m *Mesh) follow(in *input, have *wireguard.State, clients []Client) (chang
 		return true
 	}
 	for _, p := range m.peers {
-		if !add(wireguard.Change{Key: p.key, Allowed: p.allowed(), Endpoint: m.endpoint(p)}, p.reset) {
+		reset := p.reset || m.stalled(p, have.Peers[p.key], now)
+		if !add(wireguard.Change{Key: p.key, Allowed: p.allowed(), Endpoint: m.endpoint(p)}, reset) {
 			m.observe(p, have.Peers[p.key], now)
 			continue
 		}
@@ -178,6 +180,17 @@ func (m *Mesh) follow(in *input, have *wireguard.State, clients []Client) (chang
 	return append(changes, added...)
 }
 
+// stalled reports, once, that the first handshake was lost although there is a way. A new peer begins another one at
+// once, and the old one only after five seconds. Only the node with the lower ID does this, so that they do not cross.
+func (m *Mesh) stalled(p *peer, d wireguard.Peer, now time.Time) bool {
+	works := p.working(now)
+	if p.hurried || works == nil || !d.Handshake.IsZero() || m.o.Self > p.id || p.kicked.IsZero() {
+		return false
+	}
+	p.hurried = min(now.Sub(p.kicked), now.Sub(works.since)) > tick+4*works.rtt && d.Received == 0
+	return p.hurried
+}
+
 // observe learns from what the device says of a peer. WireGuard takes the source of a peer's last packet as its
 // endpoint, so another endpoint than ours is news and no drift (squat/kilo#41).
 func (m *Mesh) observe(p *peer, d wireguard.Peer, now time.Time) {
@@ -187,7 +200,8 @@ func (m *Mesh) observe(p *peer, d wireguard.Peer, now time.Time) {
 	if received > 0 {
 		p.heard, p.unanswered = now, 0
 	}
-	if sent+received >= busyBytes || lostBefore && p.unanswered >= lostBytes {
+	// The membership calls dead nodes all the time. They find this one when they come back.
+	if received >= busyBytes || p.living && (sent+received >= busyBytes || lostBefore && p.unanswered >= lostBytes) {
 		p.busyUntil, p.unanswered = now.Add(busyTime), 0
 	}
 	switch {
