@@ -98,6 +98,20 @@ func TestClientWaitsForItsRules(t *testing.T) {
 	})
 }
 
+func TestLostFirstHandshakeIsRepeatedSoon(t *testing.T) {
+	inWorld(t, 2, func(t *testing.T, w *world) {
+		lower, higher := w.nodes[0], w.nodes[1]
+		if lower.id > higher.id {
+			lower, higher = higher, lower
+		}
+		w.change(func() { lower.loseHandshake, lower.device.Peers = true, map[wireguard.Key]wireguard.Peer{} })
+		time.Sleep(3 * time.Second)
+		if p, _ := lower.peer(higher.public()); p.Handshake.IsZero() {
+			t.Errorf("no handshake yet: %+v, made anew %d times", p, lower.removed[higher.public()])
+		}
+	})
+}
+
 func TestEvictedNodeIsOut(t *testing.T) {
 	inWorld(t, 3, func(t *testing.T, w *world) {
 		w.change(func() { w.nodes[1].evicted = true })

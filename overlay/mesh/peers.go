@@ -184,7 +184,8 @@ func (m *Mesh) follow(in *input, have *wireguard.State, clients []Client) (chang
 // once, and the old one only after five seconds. Only the node with the lower ID does this, so that they do not cross.
 func (m *Mesh) stalled(p *peer, d wireguard.Peer, now time.Time) bool {
 	works := p.working(now)
-	if p.hurried || works == nil || !d.Handshake.IsZero() || m.o.Self > p.id || p.kicked.IsZero() {
+	p.hurried = p.hurried && d.Handshake.IsZero()
+	if p.hurried || works == nil || !d.Handshake.IsZero() || d.Sent == 0 || m.o.Self > p.id || p.kicked.IsZero() {
 		return false
 	}
 	p.hurried = min(now.Sub(p.kicked), now.Sub(works.since)) > tick+4*works.rtt && d.Received == 0

@@ -48,6 +48,8 @@ type testNode struct {
 	evicted    bool
 	clients    []Client
 	unconfined bool // the rules for clients are missing
+
+	loseHandshake bool
 }
 
 const testPort = 7947
@@ -206,8 +208,21 @@ func (n *testNode) send(d datagram) {
 
 func (*testNode) inject(netip.Addr, uint16, []byte) {}
 func (*testNode) proxyPort() uint16                 { return 4000 }
-func (*testNode) kick(netip.Addr)                   {}
 func (*testNode) close()                            {}
+
+// kick completes a handshake, unless the next one is to be lost.
+func (n *testNode) kick(tunnel netip.Addr) {
+	n.w.mu.Lock()
+	defer n.w.mu.Unlock()
+	for key, p := range n.device.Peers {
+		if p.Allowed.Addr() == tunnel && p.Sent == 0 { // WireGuard itself would try again after five seconds
+			if p.Sent = 148; !n.loseHandshake {
+				p.Handshake = time.Now()
+			}
+			n.device.Peers[key], n.loseHandshake = p, false
+		}
+	}
+}
 
 func (n *testNode) Read(context.Context) (wireguard.State, error) {
 	n.w.mu.Lock()

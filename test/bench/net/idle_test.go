@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"nodenet/gossip/identity"
 	"nodenet/internal/lab"
 	"nodenet/internal/state"
 	"nodenet/internal/state/disk"
@@ -35,7 +36,7 @@ func TestIdlePeers(t *testing.T) {
 	if err := s.Lab.Kill(t.Context(), "node1", unix.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
-	addPeers(t, filepath.Join(s.Lab.Node(1).Dir, "state", "state.db"), peers-running)
+	addPeers(t, filepath.Join(s.Lab.Node(1).Dir, "state"), peers-running)
 	if err := s.Lab.Start(t.Context(), "node1"); err != nil {
 		t.Fatal(err)
 	}
@@ -78,28 +79,35 @@ func idle(t *testing.T, s *scenario.Scenario) (rate, kB float64) {
 	return rate, kB
 }
 
-// addPeers writes the records of nodes behind the lab's router into a state file.
-func addPeers(t *testing.T, path string, count int) {
-	db, err := disk.Open(path, slog.New(slog.DiscardHandler))
+// addPeers writes the signed records of nodes behind the lab's router into a state directory.
+func addPeers(t *testing.T, dir string, count int) {
+	cluster, err := identity.LoadCluster(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	db, err := disk.Open(filepath.Join(dir, "state.db"), slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer db.Close()
-	var recs []state.Record
 	for i := range count {
 		key := ed25519.NewKeyFromSeed(fmt.Appendf(nil, "%32d", i))
 		signer, public := key.Public().(ed25519.PublicKey), wireguard.PrivateKey(key).PublicKey()
 		id, addr := state.NodeIDFromKey(signer), netip.AddrFrom4([4]byte{172, 16, byte(i / 250), byte(2 + i%250)})
-		node, err1 := state.Encode(state.Node{Name: fmt.Sprint("far", i), Advertise: addr, PublicKey: signer, VTEPMAC: id.VTEPMAC()})
-		wg, err2 := state.Encode(state.WireGuard{PublicKey: public[:], Port: 7947, Local: []netip.Addr{addr},
-			Addr: state.TunnelAddrs(id, state.DefaultTunnelRange)[0]})
-		if err1 != nil || err2 != nil {
-			t.Fatal(err1, err2)
+		store, err := state.NewStore(state.Options{Self: id, Key: key, Epoch: 1, Cluster: cluster.ID, Log: db})
+		if err != nil {
+			t.Fatal(err)
 		}
-		recs = append(recs, state.Record{ID: state.SelfID(id), Version: state.Version{Epoch: 1, Seq: 1}, Value: node},
-			state.Record{ID: state.WireGuardID(id), Version: state.Version{Epoch: 1, Seq: 2}, Value: wg})
-	}
-	if err := db.Commit(recs, nil, nil); err != nil {
-		t.Fatal(err)
+		_, err = store.Write(t.Context(), func(*state.Snapshot) ([]state.Op, error) {
+			return []state.Op{
+				state.Put(state.Owner, state.KindNode, "self", state.Node{Name: fmt.Sprint("far", i), Advertise: addr,
+					PublicKey: signer, VTEPMAC: id.VTEPMAC(), Features: state.Features()}),
+				state.Put(state.Owner, state.KindWireGuard, "self", state.WireGuard{PublicKey: public[:], Port: 7947,
+					Local: []netip.Addr{addr}, Addr: state.TunnelAddrs(id, state.DefaultTunnelRange)[0]}),
+			}, nil
+		})
+		if store.Close(); err != nil {
+			t.Fatal(err)
+		}
 	}
 }
