@@ -248,6 +248,7 @@ func newFakedNode(t *testing.T) (*Node, *record) {
 	n.Peers = n.gossip
 	n.overlay, err = overlay.New(overlay.Options{Kernel: noLinks{}, Part: n.parts.of("overlay")})
 	must(err)
+	n.openMesh() // it does not run
 	n.openPaths(prometheus.NewRegistry())
 	n.lb, err = lb.New(lb.Options{Kernel: &elements{}, Loopback: noSockets{}, Part: n.parts.of("lb")})
 	must(err)

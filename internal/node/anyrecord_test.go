@@ -74,6 +74,10 @@ func (d *draws) fill(v reflect.Value, field string, nodes []state.NodeID) {
 	case *netip.Addr:
 		*p, _ = netip.ParseAddr(addrs.pick(d))
 		return
+	case *netip.AddrPort:
+		a, _ := netip.ParseAddr(addrs.pick(d))
+		*p = netip.AddrPortFrom(a, uint16(numbers.pick(d)))
+		return
 	case *netip.Prefix:
 		s, bits, _ := strings.Cut(prefixes.pick(d), "/")
 		a, _ := netip.ParseAddr(s)
