@@ -54,6 +54,17 @@ func TestRanges(t *testing.T) {
 	}
 }
 
+// TestFormerTunnelAddress: encryption can be switched on again at once.
+func TestFormerTunnelAddress(t *testing.T) {
+	env, ns := open(t)
+	env.Put(state.Put(state.Cluster, state.KindEncryption, "cluster", state.Encryption{Range: state.DefaultTunnelRange}),
+		state.Put(state.Owner, state.KindNode, "self", state.Node{Name: "node1", Advertise: netip.MustParseAddr("192.0.2.1"),
+			Addrs: []netip.Addr{netip.MustParseAddr("240.1.2.3")}}))
+	if what := ns.Overlap(env.Store.Snapshot(), state.DefaultTunnelRange); what != "" {
+		t.Errorf("the range overlaps %s", what)
+	}
+}
+
 // TestSmallRange: a network of 256 addresses has a block for each node.
 func TestSmallRange(t *testing.T) {
 	_, ns := open(t)

@@ -162,7 +162,9 @@ func (ns *Networks) used(sn *state.Snapshot, except string) (list []use) {
 		}
 		add(true, "a LAN of "+n.Name, n.OnLink...)
 		for _, a := range n.HostAddrs() {
-			add(true, "an address of "+n.Name, netip.PrefixFrom(a, a.BitLen()))
+			if !v.Encryption.Range.Contains(a) { // a record has its tunnel address for a while after `encryption off`
+				add(true, "an address of "+n.Name, netip.PrefixFrom(a, a.BitLen()))
+			}
 		}
 	}
 	return list
