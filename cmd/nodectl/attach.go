@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
+	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )
@@ -155,6 +156,9 @@ func notAttached(ctx context.Context, d *api.Client, r api.DetachRequest) error 
 	var names []string
 	for i := range all {
 		if names = append(names, endpointName(&all[i])); names[i] == name {
+			if all[i].Kind == state.EndpointDevice {
+				return fmt.Errorf("%s is a device: run `nodectl device rm %s`", name, r.Name)
+			}
 			return fmt.Errorf("%s is not attached to this node: run this on %s", name, all[i].Node)
 		}
 	}

@@ -180,6 +180,8 @@ func TestDevices(t *testing.T) {
 	far.Run("ping -c 1 -w 30 -s 3000 " + laptop.addr)
 	s.Run("node1", "ping -c 1 -w 30 "+laptop.addr)
 	s.Until("node2", "nodectl device ls", `^laptop +`+laptop.addr+` +node1 +pods +default +role=admin +\d\S+ ago +192\.168\.1\.50:`)
+	s.Want(s.Run("node2", "nodectl ipam explain "+laptop.addr), "device laptop of node1")
+	s.Want(s.Fail("node1", "nodectl detach laptop"), "nodectl device rm laptop")
 	private := s.Match(s.Run(scenario.Machine, "cat "+laptop.link+".conf"), `^PrivateKey = (.*)$`)
 	s.Fail(scenario.Machine, "grep -rqF -D skip -e "+private+" "+s.Lab.Dir())
 
@@ -241,10 +243,15 @@ END`)
 	s.Until("node2", "nodectl device ls", `^laptop .* ago`)
 	s.Run("node2", "nodectl device rm laptop")
 	laptop.Fail("curl -sS --max-time 1 http://" + near.Addr)
-	s.Want(s.Fail("node2", "ip route get "+laptop.addr), "No route to host")
+	s.Until("node2", "sh -c '! ip route get "+laptop.addr+"'", "No route to host")
 	phone.gets(near.Addr, "near")
 
+	for _, node := range []string{"node1", "node2"} { // with a relay it would refuse
+		s.Until(node, "nodectl encryption status", `^node\d +alive +direct`)
+	}
 	s.Want(s.Run("node2", "nodectl encryption off"), `devices are cut off.*: phone$`)
 	phone.Fail("curl -sS --max-time 1 http://" + near.Addr)
 	s.Want(s.Run("node1", "nodectl device ls"), `^phone .* encryption is off`)
+	s.Run("node2", "nodectl encryption on")
+	phone.gets(near.Addr, "near")
 }

@@ -51,7 +51,7 @@ const (
 	methodApply    = "device.apply"    // []state.Record → api.Empty, once they are in effect
 	methodSessions = "device.sessions" // api.Empty → the Session of each device of the node, by name
 
-	applyWithin = 10 * time.Second
+	applyWithin = 20 * time.Second
 	listWithin  = 3 * time.Second
 )
 

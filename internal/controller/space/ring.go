@@ -111,6 +111,14 @@ func explainSummary(e *api.Explanation) string {
 
 // explainForeign describes an address outside of all ranges.
 func explainForeign(v *state.View, a netip.Addr) string {
+	for _, d := range v.Devices {
+		if d.Addr == a {
+			return "device " + d.Name + " of " + v.NodeName(d.Node)
+		}
+	}
+	if v.DeviceRange.Contains(a) {
+		return "range of the devices: no device has it"
+	}
 	for i := range v.Nodes {
 		if nv := &v.Nodes[i]; nv.Advertise == a || nv.Underlay == a {
 			return "in no range of this cluster; it is the address of node " + nv.Name
