@@ -24,7 +24,8 @@ import (
 func (c *cli) deviceCmd() *cobra.Command {
 	return group(&cobra.Command{Use: "device", Short: "Laptops and phones that come in with the WireGuard app"},
 		c.deviceAddCmd(),
-		remove(c, "rm DEVICE", "Cut a device off", api.PathDevices, func(args []string) (string, error) { return args[0], nil }),
+		remove(c, "rm DEVICE", "Cut a device off", api.PathDevices,
+			func(args []string) (string, error) { return args[0], nil }),
 		show(c, "ls", "List the devices, and when their nodes last saw them", api.PathDevices, dated(deviceTable)))
 }
 
@@ -57,7 +58,8 @@ To change a device's networks or labels, add it again with its --public-key.`,
 	var o deviceFlags
 	f := cmd.Flags()
 	f.StringSliceVar(&o.request.Networks, "network", nil, "a `NETWORK` that it may reach; needed if there are several")
-	f.StringVar(&o.request.Namespace, "namespace", "", "its namespace, for names and policies (default: its first network's)")
+	f.StringVar(&o.request.Namespace, "namespace", "",
+		"its namespace, for names and policies (default: its first network's)")
 	f.StringToStringVar(&o.request.Labels, "label", nil, "label KEY=VALUE for policies")
 	f.StringVar(&o.request.Node, "node", "", "the `NODE` that it connects to (default: one with a public address)")
 	f.StringVar(&o.request.PublicKey, "public-key", "", "the public key of a pair that was made on the device")

@@ -72,7 +72,8 @@ func (ds *Devices) rangeFor(q api.DeviceRequest) (netip.Prefix, error) {
 	v, in := sn.View(), q.Range
 	switch {
 	case v.Encryption.Phase != state.PhaseOn && v.Encryption.Wanted:
-		return in, api.Errorf(api.CodeNotReady, "device %s: encryption is not on yet: see `nodectl encryption status`", q.Name)
+		return in, api.Errorf(api.CodeNotReady, "device %s: encryption is not on yet: see `nodectl encryption status`",
+			q.Name)
 	case v.Encryption.Phase != state.PhaseOn || !v.Encryption.Wanted:
 		return in, api.Invalid("device %s: devices need an encrypted cluster: run `nodectl encryption on` first", q.Name)
 	case v.DeviceRange.IsValid() && (!in.IsValid() || in == v.DeviceRange):
@@ -101,7 +102,8 @@ func (ds *Devices) rangeFor(q api.DeviceRequest) (netip.Prefix, error) {
 }
 
 // complete makes the record for a request.
-func (ds *Devices) complete(sn *state.Snapshot, q api.DeviceRequest, key []byte, in netip.Prefix) (*state.Device, error) {
+func (ds *Devices) complete(sn *state.Snapshot, q api.DeviceRequest, key []byte,
+	in netip.Prefix) (*state.Device, error) {
 	v := sn.View()
 	d := &state.Device{Name: q.Name, PublicKey: key, Labels: q.Labels, Created: spec.TimeOf(ds.Now())}
 	if holder := keyHolder(v, d); holder != "" {

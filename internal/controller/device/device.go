@@ -200,7 +200,8 @@ func serves(sn *state.Snapshot, node *state.NodeView, networks []string) error {
 			"with `endpoint` in its Nodefile", node.Name, node.SyncPort)
 	}
 	for _, name := range networks {
-		n, ok := state.Lookup[spec.Network](sn, state.ID{Class: state.Owner, Kind: state.KindNetwork, Owner: node.ID, Key: name})
+		id := state.ID{Class: state.Owner, Kind: state.KindNetwork, Owner: node.ID, Key: name}
+		n, ok := state.Lookup[spec.Network](sn, id)
 		if !ok {
 			return fmt.Errorf("node %s has no network %s: `nodectl network ls` lists them", node.Name, name)
 		}
