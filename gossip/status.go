@@ -173,6 +173,9 @@ func (g *Gossip) Status() Status {
 		s.Error = "not synced with any peer since start"
 		s.Fix = "start another node of the cluster, or open ports " +
 			fmt.Sprintf("%d/tcp, %d/tcp and %d/udp between the nodes", g.o.SyncPort, g.o.GossipPort, g.o.GossipPort)
+		if g.store.Snapshot().Encryption().Phase == state.PhaseOn {
+			s.Fix = fmt.Sprintf("start another node of the cluster, or open port %d for TCP and UDP on one", g.o.SyncPort)
+		}
 	case s.Frozen:
 		s.OK = false
 		s.Error = "over half of the nodes were lost at once: withdrawals are frozen"

@@ -33,7 +33,12 @@ func (o *Overlay) Explain(dst netip.Addr, mac string) ([]api.Check, error) {
 	part := p.leading(dst, mac)
 	var out []api.Check
 	for _, n := range part.Neighbors {
-		if n.FDB {
+		if !n.FDB {
+			continue
+		}
+		if below := p.leading(n.Addr, "").Routes; len(below) > 0 && below[0].Dev == link.WireGuardName {
+			out = append(out, k.lookup("wireguard", n.Addr, below[0]))
+		} else {
 			out = append(out, k.lookup("underlay", n.Addr, Route{}))
 		}
 	}

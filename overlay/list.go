@@ -49,6 +49,9 @@ func (o *Overlay) ListLinks() ([]api.Link, error) {
 		if x.Kind == "device" || x.Kind == "tuntap" {
 			x.Kind = map[string]string{"device": "card", "tuntap": "tap"}[x.Kind]
 		}
+		if x.Kind == "tap" && a.Name == link.WireGuardName {
+			x.Kind = link.TUN{}.Type()
+		}
 		if a.NetNsID < 0 { // else the device below is in another namespace, and its index of that one
 			x.Parent = name[a.ParentIndex]
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
+	"nodenet/internal/controller/encryption"
 	"nodenet/spec/word"
 )
 
@@ -143,20 +144,7 @@ func encryptionText(w io.Writer, e api.Encryption, now time.Time) {
 		if way.Handshake > 0 {
 			handshake = age(now, way.Handshake) + " ago"
 		}
-		row(w, p.Name, p.State, wayText(p.Name, way), way.Endpoint, p.NAT, way.Tunnel, way.RTT, handshake,
+		row(w, p.Name, p.State, encryption.WayText(p.Name, way), way.Endpoint, p.NAT, way.Tunnel, way.RTT, handshake,
 			size(way.Received), size(way.Sent))
 	}
-}
-
-// wayText says how encrypted packets get to a peer.
-func wayText(peer string, way *api.EncryptedWay) string {
-	switch {
-	case way == nil:
-		return ""
-	case way.Kind != api.WayRelayed || way.Relay == "":
-		return way.Kind
-	case way.Relay == peer:
-		return "relayed over TCP"
-	}
-	return "relayed by " + way.Relay
 }

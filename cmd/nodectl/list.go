@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
+	"nodenet/internal/controller/encryption"
 	"nodenet/spec/word"
 )
 
@@ -109,8 +110,9 @@ func peersTable(w io.Writer, list []api.Peer, now time.Time) {
 		if p.Lag != nil {
 			lag = cell(p.Lag)
 		}
+		note := strings.Trim(encryption.WayText(p.Name, p.Encrypted)+"; "+peerNote(&p), "; ")
 		row(w, p.Name, p.State, since, p.Address, p.RTT, lastSync(&p), lag, size(p.BytesIn), size(p.BytesOut), p.Version,
-			peerNote(&p))
+			note)
 	}
 }
 

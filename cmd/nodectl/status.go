@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/internal/controller/encryption"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )
@@ -97,7 +98,7 @@ func peerTable(w io.Writer, peers []api.Peer, now time.Time) {
 			mtu = fmt.Sprint(p.MTU)
 		}
 		via := p.Via
-		if way := wayText(p.Name, p.Encrypted); way != "" {
+		if way := encryption.WayText(p.Name, p.Encrypted); way != "" {
 			via = strings.TrimPrefix(via+", "+way, ", ")
 		}
 		row(w, p.Name, state, p.Address, via, mtu, p.RTT, lastSync(&p), peerNote(&p))

@@ -303,14 +303,17 @@ func TestManyPeers(t *testing.T) {
 		peers[i] = api.Peer{Name: fmt.Sprintf("node%03d", i), State: "alive", Via: "vxlan", MTU: 1450, Path: &api.Path{}}
 	}
 	peers[7].State, peers[9].Path.Problem = "dead", "no answer from its port 4789/udp"
+	peers[10].Encrypted = &api.EncryptedWay{Kind: api.WayDirect}
+	peers[11].Encrypted = &api.EncryptedWay{Kind: api.WayRelayed, Relay: "a"}
 	var b strings.Builder
 	if err := columns(&b, func(w io.Writer) { peerTable(w, peers, time.Now()) }); err != nil {
 		t.Fatal(err)
 	}
-	want := "PEER      STATE  ADDRESS  VIA    MTU   RTT  LAST SYNC\n" +
-		"node007   dead   -        vxlan  1450  -    never\n" +
-		"node009   alive  -        vxlan  1450  -    never      no answer from its port 4789/udp\n" +
-		"298 more  alive: see `nodectl peers`\n"
+	want := "PEER      STATE  ADDRESS  VIA                  MTU   RTT  LAST SYNC\n" +
+		"node007   dead   -        vxlan                1450  -    never\n" +
+		"node009   alive  -        vxlan                1450  -    never      no answer from its port 4789/udp\n" +
+		"node011   alive  -        vxlan, relayed by a  1450  -    never\n" +
+		"297 more  alive: see `nodectl peers`\n"
 	if d := cmp.Diff(want, b.String()); d != "" {
 		t.Errorf("-want +got:\n%s", d)
 	}

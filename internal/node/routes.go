@@ -104,7 +104,7 @@ func (n *Node) routes() control.Routes {
 		"DELETE " + api.PathEvicted: control.Delete(n.space.Readmit),
 		"POST " + api.PathLeave:     n.serveLeave(),
 
-		"GET " + api.PathPeers:     control.Get(n.members.List),
+		"GET " + api.PathPeers:     control.Get(n.listPeers),
 		"GET " + api.PathWait:      guard("wait", n.members.Wait),
 		"GET " + api.PathSecret:    guard("ask all nodes", control.Get(n.members.Secrets)),
 		"POST " + api.PathRotate:   guard("rotate the secret", n.members.Rotate),
@@ -125,6 +125,15 @@ func (n *Node) snapshot(_ context.Context, q api.SnapshotRequest) (*api.Snapshot
 		o.Secret = n.gossip.Keeper().Held().Primary
 	}
 	return snapshot.Save(o)
+}
+
+// listPeers adds the encrypted ways to what replication knows of the other nodes.
+func (n *Node) listPeers(ctx context.Context) ([]api.Peer, error) {
+	list, err := n.members.List(ctx)
+	for i := range list {
+		list[i].Encrypted = n.mesh.Way(state.NodeID(list[i].ID))
+	}
+	return list, err
 }
 
 // adopt connects containers of all runtimes that run here.

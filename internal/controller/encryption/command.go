@@ -17,6 +17,7 @@ import (
 	"nodenet/internal/control"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
+	"nodenet/spec"
 	"nodenet/spec/word"
 )
 
@@ -96,6 +97,8 @@ func (s *Switch) checkOn(sn *state.Snapshot, q api.EncryptionRequest) (netip.Pre
 		}
 	} else if what := s.Overlap(sn, r); what != "" {
 		return r, api.Errorf(api.CodeExists, "encryption on: range %s overlaps %s: choose another with --range", r, what)
+	} else if err := checkPublished(sn); err != nil {
+		return r, err
 	}
 	if names := absent(sn.View()); len(names) > 0 && !e.Wanted && !q.Force {
 		return r, api.Errorf(api.CodeNotReady, "encryption on: %s cannot be reached, and would lose all traffic until it "+
@@ -103,6 +106,18 @@ func (s *Switch) checkOn(sn *state.Snapshot, q api.EncryptionRequest) (netip.Pre
 			word.List(names, maxNamed), names[0])
 	}
 	return r, nil
+}
+
+// checkPublished refuses while a workload has the UDP port that WireGuard needs.
+func checkPublished(sn *state.Snapshot) error {
+	for r, p := range state.All[spec.Publish](sn) {
+		n := sn.View().NodeByID(r.ID.Owner)
+		if n != nil && p.Protocol == "udp" && p.HostPort <= n.SyncAt() && n.SyncAt() <= p.LastPort() {
+			return api.Errorf(api.CodeExists, "encryption on: WireGuard needs port %d/udp, which %s publishes as %s: "+
+				"publish another, or change `sync_port`", n.SyncAt(), n.Name, p.Key())
+		}
+	}
+	return nil
 }
 
 // checkOff refuses to end encryption where nodes reach each other only through it.

@@ -75,11 +75,14 @@ func exposed(v *state.View) string {
 		word.List(append(peers, slices.Compact(remotes)...), 3))
 }
 
+// WarningPrefix begins the detail of a line of `status` that is not red, but that `doctor` warns of.
+const WarningPrefix = "WARNING: "
+
 // Warning returns the line of `status` about unencrypted traffic to public addresses. It is never red: the way
 // there may be a private one.
 func Warning(v *state.View) (api.SubsystemStatus, bool) {
 	text := exposed(v)
-	line := api.SubsystemStatus{OK: true, Applied: v.Rev, Detail: "WARNING: " + text}
+	line := api.SubsystemStatus{OK: true, Applied: v.Rev, Detail: WarningPrefix + text}
 	encryptable := func(n state.NetworkView) bool { return state.Encryptable(&n.Network) }
 	if !v.Encryption.Wanted && slices.ContainsFunc(v.Networks, encryptable) {
 		line.Fix = "run `nodectl encryption on`"

@@ -227,6 +227,9 @@ func (ps *Ports) OwnPort(sn *state.Snapshot, p spec.Publish) uint16 {
 				own = append(own, nw.Port)
 			}
 		}
+		if self := sn.View().NodeByID(ps.Self); self != nil && self.WireGuard != nil {
+			own = append(append(own, self.SyncAt(), self.WireGuard.Port), self.TunnelPorts...)
+		}
 	}
 	for _, port := range own {
 		if p.HostPort <= port && port <= p.LastPort() {

@@ -15,6 +15,7 @@ import (
 	"nodenet/api"
 	"nodenet/gossip"
 	"nodenet/internal/controller"
+	"nodenet/internal/controller/encryption"
 	"nodenet/internal/controller/publish/sockets"
 	"nodenet/internal/controller/service/check"
 	"nodenet/internal/state"
@@ -161,6 +162,8 @@ func (x *exam) checkComponents() (out []api.Check) {
 			out = append(out, fail(s.Name, s.Fix, "%s", s.Error))
 		case s.Applied < s.Desired:
 			out = append(out, warn(s.Name, "", "revision %d applied, %d wanted", s.Applied, s.Desired))
+		case strings.HasPrefix(s.Detail, encryption.WarningPrefix):
+			out = append(out, warn(s.Name, s.Fix, "%s", strings.TrimPrefix(s.Detail, encryption.WarningPrefix)))
 		default:
 			out = append(out, ok(s.Name, "%s", s.Detail))
 		}
@@ -175,6 +178,14 @@ func (x *exam) checkPeers() (out []api.Check) {
 		c := ok("peer "+p.Name, "%s at %s", p.State, p.Address)
 		if p.RTT > 0 {
 			c.Detail += fmt.Sprintf(", %.2f ms", time.Duration(p.RTT).Seconds()*1000)
+		}
+		if w := p.Encrypted; w != nil {
+			c.Detail += ", " + encryption.WayText(p.Name, w)
+			if w.Kind == api.WayRelayed && !x.behindNAT(x.Self) && !x.behindNAT(state.NodeID(p.ID)) {
+				c.Status = api.CheckWarn
+				c.Fix = fmt.Sprintf("for a direct way, which is faster, let %d/udp through between the nodes",
+					x.Config.Cluster.SyncPort)
+			}
 		}
 		if skew := time.Duration(p.Skew); skew.Abs() > gossip.ShowSkew {
 			c.Detail += fmt.Sprintf(", its clock is off by %s", skew.Round(100*time.Millisecond))
@@ -196,6 +207,10 @@ func (x *exam) checkPeers() (out []api.Check) {
 			c.Status = api.CheckFail
 			c.Fix = fmt.Sprintf("see that the node is up and that tcp and udp %d and tcp %d between the nodes are open",
 				x.Config.Cluster.GossipPort, x.Config.Cluster.SyncPort)
+			if x.view.Encryption.Phase == state.PhaseOn {
+				c.Fix = fmt.Sprintf("see that the node is up, and that it reaches a member on port %d by TCP and UDP",
+					x.Config.Cluster.SyncPort)
+			}
 			if long, fix := longDead(p.Name, p.State, p.Since, time.Now()); long != "" {
 				c.Detail, c.Fix = c.Detail+", "+long, fix
 			}
@@ -209,6 +224,11 @@ func (x *exam) checkPeers() (out []api.Check) {
 		out = append(out, skip("peers", "a cluster of one"))
 	}
 	return out
+}
+
+func (x *exam) behindNAT(id state.NodeID) bool {
+	n := x.view.NodeByID(id)
+	return n != nil && n.WireGuard != nil && n.WireGuard.Hidden()
 }
 
 // longDead returns the remedy for a node that has been dead for a day:

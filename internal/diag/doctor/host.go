@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"nodenet/api"
+	"nodenet/config"
 	"nodenet/internal/controller/publish/sockets"
 	"nodenet/internal/state"
 	"nodenet/lb/hostfw"
@@ -161,17 +162,10 @@ type site struct {
 }
 
 func (x *exam) site() site {
-	c := x.Config.Cluster
 	s := site{nodePorts: x.Config.ServiceRange.NodePorts, dns: x.Resolvers(x.view), ports: []hostfw.Port{
 		{Proto: "udp", Number: 53}, {Proto: "tcp", Number: 53},
-		{Proto: "tcp", Number: c.GossipPort}, {Proto: "udp", Number: c.GossipPort}, {Proto: "tcp", Number: c.SyncPort},
 	}}
-	for _, nw := range x.view.Networks {
-		p := hostfw.Port{Proto: "udp", Number: nw.TunnelPort()}
-		if nw.Encapsulates() && !slices.Contains(s.ports, p) {
-			s.ports = append(s.ports, p)
-		}
-	}
+	s.ports = append(s.ports, peerPorts(x.view, &x.Config.Cluster)...)
 	if slices.ContainsFunc(x.view.Networks, func(nw state.NetworkView) bool { return nw.DHCP }) {
 		s.ports = append(s.ports, hostfw.Port{Proto: "udp", Number: 67})
 	}
@@ -181,6 +175,24 @@ func (x *exam) site() site {
 		}
 	}
 	return s
+}
+
+// peerPorts are those that other nodes reach from outside. What comes inside WireGuard needs no open port.
+func peerPorts(v *state.View, c *config.Cluster) (ports []hostfw.Port) {
+	if v.Encryption.Phase != state.PhaseOn {
+		ports = []hostfw.Port{{Proto: "tcp", Number: c.GossipPort}, {Proto: "udp", Number: c.GossipPort}}
+	}
+	ports = append(ports, hostfw.Port{Proto: "tcp", Number: c.SyncPort})
+	if v.Encryption.Phase != state.PhaseOff {
+		ports = append(ports, hostfw.Port{Proto: "udp", Number: c.SyncPort})
+	}
+	for _, nw := range v.Networks {
+		p := hostfw.Port{Proto: "udp", Number: nw.TunnelPort()}
+		if nw.Encapsulates() && nw.Phase != state.PhaseOn && !slices.Contains(ports, p) {
+			ports = append(ports, p)
+		}
+	}
+	return ports
 }
 
 // checkSite makes the checks of the host against the configuration.

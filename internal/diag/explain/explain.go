@@ -14,6 +14,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/controller"
+	"nodenet/internal/controller/encryption"
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
@@ -121,6 +122,7 @@ func (x *Explainer) address(ctx context.Context, v *state.View, a netip.Addr) (s
 	remote := node != "" && node != x.Self
 	if remote {
 		steps = append(steps, x.peer(v, node))
+		steps = append(steps, x.encryption(v, node, o.Network)...)
 	}
 	mac := ""
 	if e := v.WorkloadAt(a); e != nil {
@@ -207,6 +209,33 @@ func (x *Explainer) peer(v *state.View, id state.NodeID) api.Check {
 	return c
 }
 
+// encryption is the way of a network's encrypted packets to a node. There is no step while the cluster sends none.
+func (x *Explainer) encryption(v *state.View, id state.NodeID, network string) []api.Check {
+	nw := v.Network(network)
+	if nw == nil || v.Encryption.Phase < state.PhaseCarry {
+		return nil
+	}
+	p, c := x.peerOf(v, id), api.Check{Name: "encryption", Status: api.CheckOK}
+	switch way := p.Encrypted; {
+	case nw.Phase == state.PhaseOff:
+		c.Status, c.Detail = api.CheckSkip, "network "+network+" stays unencrypted: see `nodectl encryption status`"
+	case way == nil:
+		c.Status, c.Detail, c.Fix = api.CheckFail, p.Name+" has no WireGuard key", "see `nodectl status` there"
+	case way.Kind == api.WayNone:
+		c.Status, c.Detail = api.CheckFail, "no way to "+p.Name+", neither direct nor by a relay"
+		c.Fix = fmt.Sprintf("open port %d for TCP and UDP on a node that both can reach", x.Config.Cluster.SyncPort)
+	case way.Kind == api.WayIdle:
+		c.Status, c.Detail = api.CheckSkip, "not tried lately: a large cluster tries the ways that are in use"
+	default:
+		c.Detail = encryption.WayText(p.Name, way)
+		if way.Endpoint.IsValid() {
+			c.Detail += " to " + way.Endpoint.String()
+		}
+		c.Detail += ", tunnel address " + way.Tunnel.String()
+	}
+	return []api.Check{c}
+}
+
 // probe is what is known of the way to a node.
 func (x *Explainer) probe(v *state.View, id state.NodeID) []api.Check {
 	p := x.peerOf(v, id)
@@ -223,7 +252,11 @@ func (x *Explainer) probe(v *state.View, id state.NodeID) []api.Check {
 	default:
 		c.Detail = fmt.Sprintf("answered in %s, %s ago", way.RTT, time.Since(way.Tried.Go()).Round(time.Second))
 		if way.MTU > 0 {
-			mtu.Detail += fmt.Sprintf("; between the nodes %d bytes arrive", way.MTU)
+			where := "between the nodes"
+			if v.Encryption.Phase >= state.PhaseCarry {
+				where = "inside WireGuard"
+			}
+			mtu.Detail += fmt.Sprintf("; %s %d bytes arrive", where, way.MTU)
 		}
 	}
 	return []api.Check{mtu, c}

@@ -83,6 +83,13 @@ func TestTrail(t *testing.T) {
 		{"a node without an answer", there.String(), "record peer route mtu probe workload", "", nil},
 		{"packets get lost", there.String(), "record peer route mtu probe workload", "probe", func() { peer.Path.Problem = "lost" }},
 		{"a dead node", there.String(), "record peer route mtu probe workload", "peer probe", func() { peer.State = "dead" }},
+		{"encrypted", there.String(), "record peer encryption route mtu probe workload", "", func() {
+			peer.State, peer.Path.Problem, peer.Encrypted = "alive", "", &api.EncryptedWay{Kind: api.WayRelayed}
+			e := state.Encryption{Phase: state.PhaseCarry, Range: state.DefaultTunnelRange}
+			env.Put(state.Put(state.Cluster, state.KindEncryption, e.Key(), e))
+		}},
+		{"no encrypted way", there.String(), "record peer encryption route mtu probe workload", "encryption",
+			func() { peer.Encrypted.Kind = api.WayNone }},
 	} {
 		if tc.change != nil {
 			tc.change()

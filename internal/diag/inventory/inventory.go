@@ -45,10 +45,15 @@ func Routes(v *state.View, list []api.Route) []api.Route {
 	return list
 }
 
-// Networks lists the networks that this node knows.
+// Networks lists the networks that this node knows, as they were declared: encryption changes the overlay in use.
 func Networks(sn *state.Snapshot) []spec.Network {
 	out := []spec.Network{}
-	for _, nw := range sn.View().Networks {
+	v := sn.View()
+	for _, nw := range v.Networks {
+		id := state.ID{Class: state.Owner, Kind: state.KindNetwork, Owner: v.Self, Key: nw.Name}
+		if own, ok := state.Lookup[spec.Network](sn, id); ok && nw.Phase != state.PhaseOff {
+			nw.Overlay, nw.TunnelID, nw.Port = own.Overlay, own.TunnelID, own.Port
+		}
 		out = append(out, nw.Network)
 	}
 	return out

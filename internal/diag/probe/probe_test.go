@@ -139,6 +139,8 @@ func TestFindings(t *testing.T) {
 		fix      string
 		mtu      int // 0: 1500
 		problemB string
+
+		encrypted bool
 	}{
 		{name: "all is well", with: func(a, b *fakeHost) {}},
 		{name: "B's firewall drops the tunnel's port", with: func(a, b *fakeHost) { b.deaf, b.chain = true, "inet fw in" },
@@ -155,6 +157,8 @@ func TestFindings(t *testing.T) {
 			problemB: "no connection to its port 7947/tcp (x)"},
 		{name: "neither stream nor tunnel", with: func(a, b *fakeHost) { a.stream, b.stream, a.deaf = "x", "x", true },
 			problem: "no answer from its port 4789/udp", fix: "open 4789/udp between", problemB: "no answer from its port 4789/udp"},
+		{name: "encrypted, no stream", encrypted: true, with: func(a, b *fakeHost) { a.stream, b.stream = "x", "x" },
+			problem: "no connection to its port 7947/tcp", fix: "open port 7947 for TCP and UDP on b", problemB: "7947/tcp"},
 		{name: "a narrow path", with: func(a, b *fakeHost) { a.mtu = 1400 }, mtu: 1400},
 		{name: "a narrower one", with: func(a, b *fakeHost) { a.mtu = 1237 }, mtu: 1237},
 		{name: "loss", with: func(a, b *fakeHost) { a.every = 4 }, problem: "% of the packets to it are lost", fix: "ip -s link"},
@@ -174,6 +178,7 @@ func TestFindings(t *testing.T) {
 				a.peer, b.peer = b, a
 				toB := Way{Node: idB, Name: "b", Alive: true, Local: addrA, Remote: addrB, Port: 4789, TunnelID: 1}
 				toA := Way{Node: idA, Name: "a", Alive: true, Local: addrB, Remote: addrA, Port: 4789, TunnelID: 1}
+				toB.Encrypted, toA.Encrypted = c.encrypted, c.encrypted
 				if c.plain {
 					toB.Port, toB.From, toB.To = 0, bridgeA, bridgeB
 					toA.Port, toA.From, toA.To = 0, bridgeB, bridgeA

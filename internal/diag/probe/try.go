@@ -139,8 +139,11 @@ func (p *Prober) checkStream(ctx context.Context, w *Way, last string) Problem {
 		last = last[i+2:]
 	}
 	port := fmt.Sprintf("%d/tcp", p.o.SyncPort)
-	return Problem{fmt.Sprintf("no connection to its port %s (%s): the tables of both may differ", port, last),
-		open(port, w)}
+	fix := open(port, w)
+	if w.Encrypted { // the way has tunnel addresses, which no firewall in between sees
+		fix = fmt.Sprintf("open port %d for TCP and UDP on %s or on this node", p.o.SyncPort, w.Name)
+	}
+	return Problem{fmt.Sprintf("no connection to its port %s (%s): the tables of both may differ", port, last), fix}
 }
 
 // open is the advice where it is not known who drops packets.
