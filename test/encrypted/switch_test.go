@@ -113,7 +113,7 @@ func (e *echoConn) check(t *testing.T, when string) {
 
 // TestSwitch: a running cluster is switched on and off under open connections, and works as before in between.
 func TestSwitch(t *testing.T) {
-	s := scenario.Up(t, lab.Options{Nodes: 3, Nodefile: switchNodefile, Timeout: 30*time.Second})
+	s := scenario.Up(t, lab.Options{Nodes: 3, Nodefile: switchNodefile})
 	client := s.Workload(1, "client", "--ip 10.244.1.2")
 	web := s.Workload(2, "web", "--ip 10.244.2.2 --label app=web")
 	closed := s.Workload(2, "closed", "--ip 10.244.2.3 --label tier=closed")
@@ -161,7 +161,7 @@ func TestSwitch(t *testing.T) {
 	flowing("before", "1450")
 
 	// Node3 gets no UDP of WireGuard, so the others reach it over TCP.
-	s.Shell("node3", `nft 'table ip fw { chain in { type filter hook prerouting priority -400; udp dport 7947 drop; }; }'`)
+	s.Shell("node3", `nft 'table ip fw { chain in { type filter hook prerouting priority -400; iif eth0 udp dport 7947 drop; }; }'`)
 	s.Want(s.Fail("node1", "nodectl encryption on --range 10.245.0.0/16"), `overlaps 10\.245\.0\.0/16, network routed`)
 	s.Want(s.Run("node1", "nodectl encryption on"), `^encryption is on$`, `^port 7947 for TCP and UDP`,
 		"^network far stays unencrypted: it has `remote`$")

@@ -110,29 +110,30 @@ func WayText(peer string, way *api.EncryptedWay) string {
 }
 
 // Show returns the state of encryption as this node sees it.
-func (s *Switch) Show(context.Context) (*api.Encryption, error) {
+func (s *Switch) Show(ctx context.Context) (*api.Encryption, error) {
 	sn := s.Store.Snapshot()
 	out := s.summary(sn)
 	out.Peers = s.peers(sn.View())
+	if !out.Done {
+		out.Waiting = s.askChosen(ctx, sn.View())
+	}
 	return &out, nil
 }
 
-// summary is Show without the peers.
+// summary is Show without what concerns other nodes.
 func (s *Switch) summary(sn *state.Snapshot) api.Encryption {
 	v := sn.View()
 	e := v.Encryption
 	out := api.Encryption{
 		Wanted: goal(e), Phase: e.Phase.String(), Range: cmp.Or(e.Range, state.DefaultTunnelRange), Port: s.port(v),
-		Failure: e.Failure, Unencrypted: unencrypted(sn), Warning: exposed(v), Done: arrived(e),
+		Failure: e.Failure, Unencrypted: unencrypted(sn), Done: arrived(e),
 	}
 	if !e.Wanted {
 		for _, d := range v.Devices {
 			out.CutOff = append(out.CutOff, d.Name)
 		}
 	}
-	if !arrived(e) {
-		_, out.Waiting = s.progress(version(sn))
-	}
+	out.Warning, _ = exposed(v)
 	return out
 }
 

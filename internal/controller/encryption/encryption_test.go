@@ -231,6 +231,9 @@ network many 10.51.0.0/16 {
 	if d := cmp.Diff(want, unencrypted(env.Store.Snapshot())); d != "" {
 		t.Errorf("-want +got:\n%s", d)
 	}
+	if line, _ := Warning(env.View()); line.Fix != "" {
+		t.Errorf("the advice does not help against `remote`: %+v", line)
+	}
 	env.Put(Initial(env.Store.Snapshot())...)
 	if line, _ := Warning(env.View()); !line.OK || line.Fix != "" || !strings.HasSuffix(line.Detail,
 		"traffic of far goes unencrypted to public addresses: 203.0.113.7") {

@@ -44,7 +44,8 @@ func public(a netip.Addr) bool {
 }
 
 // exposed names the public addresses to which this node sends its workloads' packets unencrypted; empty: none.
-func exposed(v *state.View) string {
+// curable says that encryption would cover some of them.
+func exposed(v *state.View) (text string, curable bool) {
 	var networks, peers, remotes []string
 	for i := range v.Nodes {
 		n := &v.Nodes[i]
@@ -64,15 +65,15 @@ func exposed(v *state.View) string {
 			}
 		}
 		if len(peers) > 0 || len(remotes) > before {
-			networks = append(networks, n.Name)
+			networks, curable = append(networks, n.Name), curable || state.Encryptable(&n.Network)
 		}
 	}
 	if len(networks) == 0 {
-		return ""
+		return "", false
 	}
 	slices.Sort(remotes)
 	return fmt.Sprintf("traffic of %s goes unencrypted to public addresses: %s", word.List(networks, 3),
-		word.List(append(peers, slices.Compact(remotes)...), 3))
+		word.List(append(peers, slices.Compact(remotes)...), 3)), curable
 }
 
 // WarningPrefix begins the detail of a line of `status` that is not red, but that `doctor` warns of.
@@ -81,10 +82,9 @@ const WarningPrefix = "WARNING: "
 // Warning returns the line of `status` about unencrypted traffic to public addresses. It is never red: the way
 // there may be a private one.
 func Warning(v *state.View) (api.SubsystemStatus, bool) {
-	text := exposed(v)
+	text, curable := exposed(v)
 	line := api.SubsystemStatus{OK: true, Applied: v.Rev, Detail: WarningPrefix + text}
-	encryptable := func(n state.NetworkView) bool { return state.Encryptable(&n.Network) }
-	if !v.Encryption.Wanted && slices.ContainsFunc(v.Networks, encryptable) {
+	if curable && !v.Encryption.Wanted {
 		line.Fix = "run `nodectl encryption on`"
 	}
 	return line, text != ""
