@@ -182,6 +182,9 @@ func (ps *Ports) checkFree(ports ...hostPort) error {
 	if c.dns {
 		fix = c.Fix()
 	}
+	if ps.OwnPort(ps.Store.Snapshot(), spec.Publish{Protocol: c.port.Protocol, HostPort: c.socket.At.Port()}) != 0 {
+		fix = "it is the node's own, towards its peers: publish another"
+	}
 	return api.Errorf(api.CodeExists, "port %d/%s of this host is in use: %s: %s",
 		c.socket.At.Port(), c.port.Protocol, c.cause(), fix)
 }
