@@ -101,6 +101,7 @@ func shared[T any](a, b []T) bool { return len(a) == len(b) && (len(a) == 0 || &
 type Mesh struct {
 	o       Options
 	private wireguard.Key
+	public  wireguard.Key // of private; deriving it costs as much as a signature
 	loop    *reconcile.Loop[*input]
 	hub     *relay.Hub
 	checks  *rate.Limiter
@@ -126,6 +127,7 @@ type Mesh struct {
 // New returns a Mesh that does nothing before Set and Run.
 func New(o Options) *Mesh {
 	m := &Mesh{o: o, private: wireguard.PrivateKey(o.Key), checks: rate.NewLimiter(maxChecks, maxChecks)}
+	m.public = m.private.PublicKey()
 	if o.open == nil {
 		m.o.open = func(r receiver) (wire, error) { return openSockets(r, o.Part) }
 	}
@@ -251,7 +253,7 @@ func (m *Mesh) read(ctx context.Context, in *input) (wireguard.State, error) {
 	// Peers refuse handshakes with a time before that of the last one (opnsense/core#9181).
 	now := time.Now()
 	wentBack := !m.passed.IsZero() && now.Sub(m.passed)-now.Round(0).Sub(m.passed.Round(0)) > time.Second
-	keyed := have.Public == m.private.PublicKey()
+	keyed := have.Public == m.public
 	if m.passed = now; !keyed || wentBack {
 		m.place.session = rand.Uint64()
 	}

@@ -83,7 +83,7 @@ func (m *Mesh) configure(in *input, have *wireguard.State) {
 		}
 		key := wireguard.Key(n.WireGuard.PublicKey)
 		switch other := holder[key]; {
-		case key == m.private.PublicKey() || other != nil && have.Peers[key].Allowed.Addr() != n.WireGuard.Addr:
+		case key == m.public || other != nil && have.Peers[key].Allowed.Addr() != n.WireGuard.Addr:
 			m.copied = append(m.copied, n.Name)
 		case other != nil:
 			m.copied, holder[key] = append(m.copied, other.Name), n
@@ -167,7 +167,7 @@ func (m *Mesh) follow(in *input, have *wireguard.State, clients []Client) (chang
 	}
 	m.clients = map[wireguard.Key]wireguard.Peer{}
 	for _, c := range clients {
-		if !wanted[c.Key] && c.Key != m.private.PublicKey() && !c.Allowed.Overlaps(in.view.Encryption.Range) {
+		if !wanted[c.Key] && c.Key != m.public && !c.Allowed.Overlaps(in.view.Encryption.Range) {
 			add(wireguard.Change{Key: c.Key, Allowed: c.Allowed}, false)
 			m.clients[c.Key] = have.Peers[c.Key]
 		}

@@ -216,7 +216,7 @@ func (m *Mesh) locate() {
 
 // describe returns this node's record. Its tunnel address is the one that it has, or the first that is free.
 func (m *Mesh) describe() *state.WireGuard {
-	at, key := &m.place, m.private.PublicKey()
+	at, key := &m.place, m.public
 	w := &state.WireGuard{PublicKey: key[:], Port: at.listening, Local: at.local, NAT: at.nat, Relays: at.relays,
 		Public: at.public[:min(len(at.public), state.MaxEndpoints)], Session: at.session}
 	v := m.in.view
