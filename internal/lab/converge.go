@@ -118,9 +118,8 @@ func Problems(states []NodeState) []string {
 // the error lists them, with the end of the logs of the nodes concerned. A
 // daemon that has ended by itself is an error at once.
 func (l *Lab) WaitConverged(ctx context.Context) error {
-	tick := time.NewTicker(100 * time.Millisecond)
-	defer tick.Stop()
 	for {
+		asked := time.Now()
 		states, err := l.States(ctx)
 		if err != nil {
 			return err
@@ -137,7 +136,8 @@ func (l *Lab) WaitConverged(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("the cluster has not converged: %w\n%s", ctx.Err(), diagnosis(states, problems))
-		case <-tick.C:
+		// Answering takes processor time from daemons that may be short of it.
+		case <-time.After(min(100*time.Millisecond+2*time.Since(asked), 2*time.Second)):
 		}
 	}
 }

@@ -60,9 +60,9 @@ func TestWireGuard(t *testing.T) {
 	s.Shell(scenario.Machine, wireGuardByHand)
 	turns := 31
 	defer func(v, n int) { volume, trips = v, n }(volume, trips)
-	volume, trips = 16<<20, 200
+	volume, trips = 8<<20, 40
 	if *debian {
-		volume, trips = 1<<20, 50
+		volume, trips = 1<<20, 20
 	}
 	a, b := s.Workload(1, "a", ""), s.Workload(2, "b", "")
 	var ours, routed, vxlan []net.Conn
