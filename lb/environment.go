@@ -30,6 +30,7 @@ type environment struct {
 	segments bool           // there are networks that are one
 	shadows  bool           // there are services with shadows
 	devices  deviceLimits
+	gate     gate
 }
 
 func newEnvironment(v *state.View, l Local) *environment {
@@ -37,6 +38,7 @@ func newEnvironment(v *state.View, l Local) *environment {
 	s.zone = s.zones[l.Self]
 	s.networks = networksOf(v, l)
 	s.blind = blindBlocks(v, &l)
+	s.gate = gateOf(v, &l)
 	s.card = cardMark(v, &l)
 	s.shadows = countShadowed(v) > 0
 	s.devices = deviceLimitsOf(v, &l)
@@ -99,8 +101,13 @@ func (p *serviceState) warn(format string, args ...any) {
 }
 
 // elsewhere reports whether a backend is on a network that another node has
-// for itself.
+// for itself, or at the private address of a host at another site.
 func (env *environment) elsewhere(v *state.View, b *state.BackendOf) bool {
+	if b.Endpoint != "" && env.misleads(b.Node, b.Addr) {
+		if e := v.Endpoint(b.Node, b.Endpoint); e != nil && e.Mode == spec.ModeHost {
+			return true
+		}
+	}
 	if len(env.far) == 0 || b.Endpoint == "" || b.Node == env.l.Self {
 		return false
 	}
@@ -269,7 +276,7 @@ func (env *environment) base(rev uint64) Table {
 	l := &env.l
 	t := Table{Rev: rev, Range: l.Range.Masked(), Range6: l.Range6.Masked(), Resolver: l.Resolver,
 		Resolver6: l.Resolver6, held: l.held, marks: l.Marks, blind: env.blind, card: env.card, segments: env.segments,
-		shadows: env.shadows, Addrs: slices.Clone(l.NodeAddrs), Networks: env.networks}
+		shadows: env.shadows, Addrs: slices.Clone(l.NodeAddrs), Networks: env.networks, gate: env.gate}
 	for _, b := range l.Bridges {
 		if !b.usable() {
 			continue
@@ -288,6 +295,7 @@ func (env *environment) base(rev uint64) Table {
 		}
 	}
 	t.devices, t.routes = env.devices, append(t.routes, env.devices.routes()...)
+	t.routes = append(t.routes, env.gate.routes...)
 	t.Links = append(t.Links, l.Links...)
 	t.Tunnels = slices.Clone(l.Links)
 	t.Masquerade, t.Cluster, t.Local, t.Shared = maximal(t.Masquerade), maximal(l.ClusterPrefixes),

@@ -53,6 +53,11 @@ func daemons(n *state.NodeView) (out []Target) {
 			out = append(out, Target{a, word.ProtocolNumber(p.Protocol), p.Port})
 		}
 	}
+	if n.WireGuard != nil { // routers pass these on to it
+		for _, e := range n.WireGuard.Public {
+			out = append(out, Target{e.Addr(), nft.TCP, e.Port()}, Target{e.Addr(), nft.UDP, e.Port()})
+		}
+	}
 	return out
 }
 

@@ -1,8 +1,10 @@
 package lb
 
 import (
+	"cmp"
 	"net/netip"
 
+	"nodenet/internal/state"
 	"nodenet/lb/hostfw"
 	"nodenet/lb/nft"
 	"nodenet/spec"
@@ -34,5 +36,19 @@ func (b *LB) checkFirewalls() {
 	for _, br := range b.index.base.Bridges {
 		d.Bridges, d.IPv6 = append(d.Bridges, br.Name), d.IPv6 || len(br.ranges(nft.V6)) > 0
 	}
+	if g := &b.index.base.gate; g.link != "" {
+		d.Encrypted = hostfw.Encrypted{Link: g.link, Range: g.tunnels, Ports: insidePorts(b.index.view)}
+	}
 	b.Check(k.Conn, d)
+}
+
+// insidePorts returns this node's ports to which other nodes send inside WireGuard.
+func insidePorts(v *state.View) (out []hostfw.Port) {
+	self := cmp.Or(v.NodeByID(v.Self), new(state.NodeView))
+	for _, p := range self.ListenPorts() {
+		if self.WireGuard == nil || p != (spec.Port{Protocol: "udp", Port: self.WireGuard.Port}) {
+			out = append(out, hostfw.Port{Proto: p.Protocol, Number: p.Port})
+		}
+	}
+	return out
 }

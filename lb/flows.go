@@ -3,6 +3,7 @@ package lb
 import (
 	"fmt"
 	"net"
+	"net/netip"
 	"os"
 	"slices"
 
@@ -38,13 +39,14 @@ const FlowsName = "nodenet-flows"
 // flows is that table. It is not safe for concurrent use.
 type flows struct {
 	conn     *nft.Conn
-	offloads bool     // the kernel has flowtables
-	links    []string // that it was made for
-	devices  []string // those of them that were there
-	legacy   bool     // with tables of iptables-legacy, whose changes nobody reports
-	policed  bool     // with policies for workloads of this node
-	since    uint32   // generation of the ruleset before
-	err      error    // why it could not be made
+	offloads bool         // the kernel has flowtables
+	links    []string     // that it was made for
+	devices  []string     // those of them that were there
+	ends     []netip.Addr // of this node's tunnels
+	legacy   bool         // with tables of iptables-legacy, whose changes nobody reports
+	policed  bool         // with policies for workloads of this node
+	since    uint32       // generation of the ruleset before
+	err      error        // why it could not be made
 }
 
 // openFlows returns nil if nftables cannot be opened.
@@ -75,7 +77,7 @@ func (b *LB) keepFlows(why reconcile.Why) {
 	}
 	t := &b.index.base
 	_, classes := b.index.pol.counts()
-	stale := b.watch.Interfered(f.since) || f.policed != (classes > 0)
+	stale := b.watch.Interfered(f.since) || f.policed != (classes > 0) || !slices.Equal(f.ends, b.tunnelEnds())
 	if why != reconcile.Tick && !stale && len(f.devices) == len(f.links) && slices.Equal(f.links, t.Links) {
 		return
 	}
@@ -85,6 +87,7 @@ func (b *LB) keepFlows(why reconcile.Why) {
 		return
 	}
 	f.links, f.devices, f.legacy, f.policed = t.Links, devices, legacy, classes > 0
+	f.ends = b.tunnelEnds()
 	var cached flowcache.Devices
 	if f.since, f.err = b.opt.Kernel.Generation(); f.err == nil {
 		seen := hostfw.SeenByOthers(f.conn)
@@ -115,20 +118,30 @@ func present(links []string) (devices, names []string) {
 	return devices, names
 }
 
+// tunnelEnds returns this node's addresses in the packets of its tunnels.
+func (b *LB) tunnelEnds() (ends []netip.Addr) {
+	self := b.index.view.NodeByID(b.index.env.l.Self)
+	if self != nil && self.WireGuard != nil {
+		ends = append(ends, self.WireGuard.Addr)
+	}
+	if self != nil && self.Underlay.IsValid() {
+		ends = append(ends, self.Underlay)
+	}
+	return ends
+}
+
 // untrackedTunnels returns the chains that keep tunnels out of connection tracking.
 func (b *LB) untrackedTunnels() []nft.Chain {
-	self := b.index.view.NodeByID(b.index.env.l.Self)
-	if self == nil || !self.Underlay.IsValid() {
-		return nil
-	}
-	v := nft.VersionOf(self.Underlay)
 	var in, out []nft.Rule
-	for _, p := range self.TunnelPorts {
-		rule := func(f nft.Field) nft.Rule {
-			return nft.Rule{nft.MatchProto{Proto: nft.UDP}, nft.MatchPort{F: nft.Dport, Port: p},
-				nft.MatchAddr{F: f, Prefix: host(self.Underlay)}, nft.Notrack{}}
+	for _, end := range b.tunnelEnds() {
+		for _, p := range b.index.view.NodeByID(b.index.env.l.Self).TunnelPorts {
+			rule := func(f nft.Field) nft.Rule {
+				return nft.Rule{nft.MatchProto{Proto: nft.UDP}, nft.MatchPort{F: nft.Dport, Port: p},
+					nft.MatchAddr{F: f, Prefix: host(end)}, nft.Notrack{}}
+			}
+			v := nft.VersionOf(end)
+			in, out = append(in, rule(v.Daddr())), append(out, rule(v.Saddr()))
 		}
-		in, out = append(in, rule(v.Daddr())), append(out, rule(v.Saddr()))
 	}
 	return []nft.Chain{{Name: "tunnels_in", Type: "filter", Hook: "prerouting", Priority: -300, Rules: in},
 		{Name: "tunnels_out", Type: "filter", Hook: "output", Priority: -300, Rules: out}}

@@ -3,6 +3,7 @@ package lb
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
@@ -27,12 +28,16 @@ const HoldName = "nodenet-hold"
 //
 // The first table also has the chains that lead questions to the daemon's DNS server,
 // see standin.go, and those that confine devices, see device.go.
+// With encryption it has a copy of the gate, see gate.go.
 //
 // With the flag "owner" (NFT_TABLE_F_OWNER, Linux 5.12), `flush ruleset` of
 // other programs skips the tables, and the kernel removes them when the socket
 // that made them closes, however the daemon ends. It is not safe for concurrent
 // use.
-type hold struct{ conn *nft.Conn }
+type hold struct {
+	conn  *nft.Conn
+	gated bool // it has the chains of the gate, which stay when they are empty again
+}
 
 // openHold makes the tables in the calling thread's network namespace. If the
 // kernel has no support, the error wraps nft.ErrNotSupported.
@@ -57,7 +62,7 @@ func openHold() (*hold, error) {
 		}
 		return nil, fmt.Errorf("add tables %s: %w", HoldName, err)
 	}
-	return &hold{c}, nil
+	return &hold{conn: c}, nil
 }
 
 // held reports whether a set is copied. The sets for ICMP
@@ -71,14 +76,15 @@ func held(s *nft.Set) bool {
 // priorities; an empty one changes no decision of other chains.
 func holdTables() []nft.TableSpec {
 	return []nft.TableSpec{
-		{Family: "inet", Name: HoldName, Owned: true, Sets: append(deviceCopies(), l4), Chains: append(new(Table).untracked(), []nft.Chain{
-			{Name: "prerouting", Type: "nat", Hook: "prerouting", Priority: -100},
-			{Name: "input", Type: "nat", Hook: "input", Priority: 100},
-			{Name: "output", Type: "nat", Hook: "output", Priority: -100},
-			{Name: "postrouting", Type: "nat", Hook: "postrouting", Priority: 100},
-			// No hook and no rule leads here, so no packet reaches it.
-			{Name: "tracked", Rules: []nft.Rule{{nft.MatchDNAT{}, nft.Accept}}},
-		}...)},
+		{Family: "inet", Name: HoldName, Owned: true, Sets: slices.Concat(deviceCopies(), new(Table).gateSets(), []nft.Set{l4}),
+			Chains: append(new(Table).untracked(), []nft.Chain{
+				{Name: "prerouting", Type: "nat", Hook: "prerouting", Priority: -100},
+				{Name: "input", Type: "nat", Hook: "input", Priority: 100},
+				{Name: "output", Type: "nat", Hook: "output", Priority: -100},
+				{Name: "postrouting", Type: "nat", Hook: "postrouting", Priority: 100},
+				// No hook and no rule leads here, so no packet reaches it.
+				{Name: "tracked", Rules: []nft.Rule{{nft.MatchDNAT{}, nft.Accept}}},
+			}...)},
 		{Family: "bridge", Name: HoldName, Owned: true,
 			Sets: []nft.Set{declared[nft.V4][setBackends], declared[nft.V6][setBackends]}, Chains: []nft.Chain{
 				{Name: "lift", Type: "filter", Hook: "prerouting", Priority: 1, // after ours
@@ -91,6 +97,10 @@ func holdTables() []nft.TableSpec {
 // a table's resolvers to the daemon.
 func (h *hold) fill(t *Table, elems *elements) error {
 	var o nft.Ops
+	h.gated = h.gated || t.gate.link != ""
+	if h.gated {
+		o = t.gateOps()
+	}
 	for _, c := range append(t.untracked(), t.deviceChains()...) {
 		o.Chains = append(o.Chains, nft.ChainOp{Family: "inet", Table: HoldName, Chain: c, Flush: true})
 	}
@@ -139,7 +149,7 @@ func (b *LB) keepHold(now *index, ops nft.Ops) {
 		return
 	}
 	if err := b.hold.fill(&now.base, now.live.elements()); err != nil {
-		b.log.Warn("other nodes may answer the DNS questions of workloads here, and connections between workloads of "+
-			"one bridge may be reset when somebody flushes all rules", "tables", HoldName, "err", err)
+		b.log.Warn("other nodes may answer the DNS questions of workloads here; and when somebody flushes all rules, "+
+			"connections within a bridge may be reset and unencrypted packets accepted", "tables", HoldName, "err", err)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/state"
 	"nodenet/lb/nft"
 	"nodenet/test/needs"
 )
@@ -202,6 +203,7 @@ func TestKernelApply(t *testing.T) {
 // learnChain.
 func TestRulesetLoads(t *testing.T) {
 	tables := testTables()
+	tables["encrypted"] = Derive(gateView(state.PhaseOn, nil), gateLocal())
 	tables["devices"] = deviceTable()
 	for name, tab := range tables {
 		t.Run(name, func(t *testing.T) {

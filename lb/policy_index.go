@@ -31,7 +31,7 @@ type policyIndex struct {
 	addrs    map[netip.Addr]*address
 	groups   map[string]*group
 	classes  [len(spec.Directions)]map[string]*policyClass // by text
-	nodes    map[netip.Addr]bool                           // addresses of the nodes
+	nodes    map[netip.Addr]bool                           // addresses of the nodes; false: it means another machine here
 
 	flat []netip.Prefix // networks whose bridge has no address to lift packets to
 
@@ -159,7 +159,8 @@ func (ix *policyIndex) setPolicies(changes []state.Change[spec.Policy]) {
 	}
 }
 
-// setNodes updates the addresses of the nodes.
+// setNodes updates the addresses of the nodes. The set has all of them: a client with the address of a node at another
+// site must be masqueraded too. Policies take it for no node.
 func (ix *policyIndex) setNodes(v *state.View) {
 	ix.setDaemons(v)
 	ix.setEntries(v)
@@ -167,13 +168,15 @@ func (ix *policyIndex) setNodes(v *state.View) {
 	now := make(map[netip.Addr]bool)
 	for i := range v.Nodes {
 		for _, a := range v.AddrsOf(&v.Nodes[i]) {
-			now[a] = true
+			now[a] = now[a] || !ix.env.misleads(v.Nodes[i].ID, a)
 		}
 	}
 	count := func(of, without map[netip.Addr]bool, d int) {
-		for a := range of {
-			if !without[a] {
+		for a, node := range of {
+			if node != without[a] {
 				ix.dirty[a] = struct{}{}
+			}
+			if _, stays := without[a]; !stays {
 				ix.live.count(setNodes, a, nft.Key(nil).Addr(a), "", d)
 			}
 		}

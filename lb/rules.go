@@ -22,6 +22,10 @@ func (t Table) Ruleset() nft.Ruleset {
 	inet.Sets = slices.Concat(elems.of("inet"), t.smallSets(), t.networkSets(), made.bucketSets())
 	inet.Chains = slices.Concat(t.chains(), policyChains(t.toStandIn(nft.Accept)), fence(), t.deviceChains(),
 		made.chains())
+	if t.gate.link != "" {
+		inet.Sets, inet.Chains = append(inet.Sets, t.gateSets()...),
+			append(inet.Chains, t.gateChains(t.gate.toGates(nft.Count{}, nft.Drop)...)...)
+	}
 	addrs := slices.Clone(t.Addrs)
 	for _, v := range nft.Versions {
 		if a := t.resolver(v); a.IsValid() {
@@ -95,6 +99,7 @@ func (t *Table) chains() []nft.Chain {
 		post = append(post, nft.Rule{nft.In(v.Name("masq"), v.Saddr()), nft.NotIn(v.Name("cluster"), v.Daddr()),
 			nft.NotIn("links", nft.Oif), nft.Masquerade{}})
 	}
+	post = append(post, t.gate.toGates(nft.Masquerade{})...)
 	var raw []nft.Chain
 	if !t.held {
 		raw = t.untracked()

@@ -56,8 +56,9 @@ type Local struct {
 	// Links are further devices of ours (tunnels): leaving by them is never
 	// leaving the cluster. The names of Bridges need not be repeated.
 	Links []string
-	// DeviceLink is the WireGuard device, by which laptops and phones come in.
+	// DeviceLink is the WireGuard device, by which other nodes, laptops and phones come in.
 	DeviceLink string
+	Encryption Encryption
 	// NodePortFirst and NodePortLast bound the node ports that are used; both
 	// zero: no bound.
 	NodePortFirst, NodePortLast uint16
@@ -111,6 +112,7 @@ type Table struct {
 	services, backends int      // for people
 	made               chainset // chains that exist already; never changed in place
 	marks              uint32
+	gate               gate
 	blind              []netip.Prefix // see environment.blind
 	card               uint32         // see cardMark
 	segments           bool           // see environment.segments

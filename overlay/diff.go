@@ -87,6 +87,8 @@ func fixFor(err error) string {
 		return "take the address off it, and give it to the new link by `address` in that one's block"
 	case errors.Is(err, unix.EOPNOTSUPP):
 		return "load the kernel's module for this kind of link, such as `modprobe bonding`"
+	case errors.Is(err, errNoGate):
+		return "see the line `lb` of `nodectl status`"
 	case errors.Is(err, errLoDown):
 		return "ip link set lo up"
 	case errors.Is(err, unix.EPERM):

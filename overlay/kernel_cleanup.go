@@ -52,6 +52,32 @@ func Cleanup(ctx context.Context, stateDir string, log *slog.Logger) ([]string, 
 	return c.done, errors.Join(c.errs...)
 }
 
+// CutOff sets the tunnels and bridges of an encrypted node down, in the network namespace of the calling thread. It comes
+// before a cleanup: without their routes and rules, running workloads would send to other nodes unencrypted.
+func CutOff() error {
+	links, err := rtnl.Dump(netlink.LinkList)
+	if err != nil {
+		return fmt.Errorf("list links: %w", err)
+	}
+	links = slices.DeleteFunc(links, func(l netlink.Link) bool { return !link.IsOurs(l) })
+	encrypted, spanning := false, map[string]bool{} // by alias
+	for _, l := range links {
+		role := link.RoleOfLink(l)
+		if encrypted = encrypted || role == link.Carrier; role == link.Tunnel {
+			spanning[l.Attrs().Alias] = true
+		}
+	}
+	var errs []error
+	for _, l := range links {
+		if encrypted && spanning[l.Attrs().Alias] && link.RoleOfLink(l) != link.Port {
+			if err := unlessGone(netlink.LinkSetDown(l)); err != nil {
+				errs = append(errs, fmt.Errorf("set %s down: %w", l.Attrs().Name, err))
+			}
+		}
+	}
+	return errors.Join(errs...)
+}
+
 type cleaner struct {
 	k    *netlinkKernel
 	log  *slog.Logger

@@ -64,6 +64,9 @@ type Options struct {
 	Explain func(error) error
 	// Namespaces returns the paths of the workloads' network namespaces. Nil: only those with a process are found.
 	Namespaces func() []string
+	// Gate returns once the packet rules of a revision are in the kernel. They drop unencrypted packets, so the tunnels
+	// of encrypted networks wait for them. Nil: they do not wait.
+	Gate func(ctx context.Context, rev uint64) error
 }
 
 // Overlay keeps the kernel equal to the newest Plan. It is safe for concurrent use.
@@ -74,14 +77,16 @@ type Overlay struct {
 	sysctls     sysctlLog
 	cards       cards
 	guard       func() error
+	gate        func(context.Context, uint64) error
 	ports       portLog
 	closer      func()
 	changedHost func()
 	namespaces  func() []string
 	loop        *reconcile.Loop[*Plan]
 
-	hadUplinks bool // there may be cards to give back; only passes use it
-	guarded    bool // this process has started a guard
+	hadUplinks bool     // there may be cards to give back; only passes use it
+	gated      []string // the tunnels that the gate is known to protect; only passes use it
+	guarded    bool     // this process has started a guard
 
 	// opMu keeps passes and attachments apart. Attachments share it.
 	opMu sync.RWMutex
@@ -109,6 +114,7 @@ func New(o Options) (*Overlay, error) {
 		log:         o.Logger,
 		cards:       cards{o.StateDir},
 		guard:       o.Guard,
+		gate:        o.Gate,
 		sysctls:     sysctlsIn(o.StateDir),
 		ports:       portsIn(o.StateDir),
 		closer:      func() {},
@@ -170,8 +176,11 @@ func (o *Overlay) Run(ctx context.Context) error {
 
 // pass makes the kernel equal to the plan and verifies it.
 func (o *Overlay) pass(ctx context.Context, p *Plan, why reconcile.Why) (time.Duration, error) {
+	err := o.awaitGate(ctx, p)
+	if err != nil {
+		return 0, err
+	}
 	start := time.Now()
-	var err error
 	ops, obs, ok := 0, Observed{}, false
 	if why == reconcile.Changed {
 		ops, obs, ok = o.step(ctx, p)

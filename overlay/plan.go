@@ -47,6 +47,7 @@ type Network struct {
 	// LAN says that machines which are not of the cluster are on Bridge too, and Host that it is a
 	// bridge of the host, which stays as it is.
 	LAN, Host bool
+	Encrypted bool // nodes accept none of its packets without encryption
 	PTP       bool // workloads exchange no frames with one another
 	// VLANs are those of the workloads' ports, if Bridge separates them. Device is the link by which
 	// this node is in the network: Bridge, or a link on it for one VLAN.

@@ -94,7 +94,7 @@ func compareRules(a, b Rule) int {
 
 // wayBack plans the way by another node to anywhere, and reports whether it is a tunnel of
 // this network. Of several networks the first with a tunnel counts: clouds and strict filters
-// may not let plain routes pass.
+// may not let plain routes pass. An encrypted one comes before all others, since all networks' replies take it.
 func (d *deriver) wayBack(n *state.NetworkView, node *state.NodeView, remote netip.Addr) (v4, v6 bool) {
 	mark := d.marks[node.ID]
 	r := Route{Prefix: anywhere, Via: remote, Network: n.Name, Node: node.ID, Name: node.Name}
@@ -121,7 +121,8 @@ func (d *deriver) way(r Route, leastMTU int) (tunnel bool) {
 	case !ok:
 		d.ways[r.key()] = len(d.p.Routes)
 		d.p.Routes = append(d.p.Routes, r)
-	case d.p.Routes[i].How == ViaRoutes && r.How == ViaTunnel:
+	case d.p.Routes[i].How == ViaRoutes && r.How == ViaTunnel,
+		d.v.Network(d.p.Routes[i].Network).Phase < d.v.Network(r.Network).Phase && r.How == ViaTunnel:
 		d.p.Routes[i] = r
 	default:
 		return false

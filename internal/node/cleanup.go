@@ -51,6 +51,7 @@ func Cleanup(ctx context.Context, o Options) ([]string, error) {
 	if err0 == nil {
 		left, err0 = hostfw.LeaveContainerRules(host)
 	}
+	err0 = errors.Join(err0, overlay.CutOff())
 	rules, err1 := lb.Cleanup(ctx)
 	answers, err2 := announce.Cleanup(ctx)
 	links, err3 := overlay.Cleanup(ctx, dir, o.log())

@@ -87,7 +87,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		return slices.ContainsFunc(n.gossip.Peers(), func(p gossip.Peer) bool { return !p.LastSync.IsZero() })
 	}
 	n.encryption = encryption.New(encryption.Options{Env: n.Env, Ways: n.mesh, Registry: reg, Heard: heard,
-		Overlap: n.networks.Overlap})
+		Overlap: n.networks.Overlap, Firewall: n.lb.EncryptedDrop})
 	resolvers := func(v *state.View) []netip.Addr {
 		l := n.host.now()
 		return names.Resolvers(v, l, overlay.Derive(v, l))

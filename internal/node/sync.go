@@ -103,7 +103,7 @@ func (s *syncer) apply(sn *state.Snapshot) {
 	v, l := sn.View(), s.host.now()
 	l.PathMTU = s.paths.MTUs()
 	l.KernelWireGuard = v.Encryption.Phase != state.PhaseOff && !s.Config.Node.UserspaceWireGuard && kernelHasWireGuard()
-	// The overlay comes first, because the others need its plan.
+	// The overlay comes first, because the others need its plan. Its encrypted tunnels wait for the balancer's gate.
 	s.parts.of("overlay").Do(func() { s.plan = overlay.Derive(v, l); s.overlay.Set(s.plan) })
 	s.parts.set(&input{snapshot: sn, view: v, host: l, plan: s.plan})
 }
@@ -112,7 +112,7 @@ func (s *syncer) apply(sn *state.Snapshot) {
 func (n *Node) setLB(in *input) {
 	n.lb.Set(in.view, n.rules.Local(in.view, rules.Host{
 		Local: in.host, Plan: &in.plan, Addrs: n.sync.hostAddrs, Overlaps: n.sync.overlaps,
-		Guests: n.overlay.Guests(), Reserved: leases.Reserved(in.snapshot),
+		Guests: n.overlay.Guests(), Reserved: leases.Reserved(in.snapshot), Way: n.mesh.Way,
 	}))
 }
 

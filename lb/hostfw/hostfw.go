@@ -2,6 +2,7 @@
 // administrator's own. An accept in our tables cannot undo their drops.
 //
 //	forward.go, input.go  find chains that drop our packets, and name the fix
+//	encrypted.go          does so for what WireGuard brings
 //	trial.go              lets packets decide whether a corrected firewall passes them
 //	integrate.go          keeps rules of ours in their chains
 //	containers.go         keeps the unpublished ports of Docker's containers closed
@@ -35,6 +36,7 @@ type Options struct {
 type Devices struct {
 	Bridges, Tunnels []string
 	IPv6             bool // a bridge has it
+	Encrypted        Encrypted
 }
 
 func (d Devices) all() []string { return slices.Concat(d.Tunnels, d.Bridges) }
@@ -51,6 +53,8 @@ type Keeper struct {
 	firewalls []string       // see Integrate
 	drops     []ForeignChain // see Check
 	dropsFix  string         // for the first of them
+	encrypted string         // Encrypted.Link at the last Check
+	cutOff    []ForeignChain // that drop its packets
 	trial     trial          // of a corrected firewall
 	unguarded error          // why the rules for containers of runtimes are not in place
 }
@@ -80,7 +84,11 @@ func (b *Keeper) checkAgain() {
 func (b *Keeper) Check(c *nft.Conn, d Devices) {
 	k := kernelOf(c)
 	b.keepContainerRules(k) // first: it limits what the passes let through
+	b.mu.Lock()
+	b.encrypted = d.Encrypted.Link
+	b.mu.Unlock()
 	b.restorePasses(k)
+	b.checkEncrypted(k, d.Encrypted)
 	drops, err := k.forwardDrops(d)
 	if err != nil {
 		b.log.Debug("other firewalls not looked at", "err", err)
@@ -107,6 +115,9 @@ func (b *Keeper) Check(c *nft.Conn, d Devices) {
 
 // AddStatus makes a status without an error red if containers are unguarded or our packets are dropped.
 func (b *Keeper) AddStatus(s *api.SubsystemStatus) {
+	if problem, fix := b.EncryptedDrop(); problem != "" && s.Error == "" {
+		s.OK, s.Error, s.Fix = false, problem, fix
+	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.unguarded != nil && s.Error == "" {

@@ -74,15 +74,20 @@ func (k *kernel) inputDrops(ports []Port) ([]InputDrop, error) {
 			if err != nil {
 				return nil, err
 			}
-			left = slices.DeleteFunc(left, func(p Port) bool {
-				return slices.ContainsFunc(named, func(s [2]uint16) bool { return s[0] <= p.Number && p.Number <= s[1] })
-			})
+			left = withoutPorts(left, named)
 		}
 		if len(left) > 0 {
 			out = append(out, InputDrop{c.ForeignChain, left})
 		}
 	}
 	return out, nil
+}
+
+// withoutPorts deletes the ports that are in some ranges.
+func withoutPorts(ports []Port, ranges [][2]uint16) []Port {
+	return slices.DeleteFunc(ports, func(p Port) bool {
+		return slices.ContainsFunc(ranges, func(s [2]uint16) bool { return s[0] <= p.Number && p.Number <= s[1] })
+	})
 }
 
 // portsOf collects the ranges of ports that a rule compares with: two bytes in

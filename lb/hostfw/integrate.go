@@ -29,7 +29,16 @@ var places = []ForeignChain{
 	{"ip", "filter", "ufw-before-forward", UFW},
 	{"ip6", "filter", "ufw6-before-forward", UFW},
 	{"inet", "firewalld", "filter_FORWARD", Firewalld},
+	ufwInput, firewalldInput,
 }
+
+// These places are for packets to the host itself. They get a rule for the WireGuard device alone.
+var (
+	ufwInput       = ForeignChain{"ip", "filter", "ufw-before-input", UFW}
+	firewalldInput = ForeignChain{"inet", "firewalld", "filter_INPUT", Firewalld}
+)
+
+func (c ForeignChain) isInput() bool { return c == ufwInput || c == firewalldInput }
 
 // firewallTag is the comment that marks our rules.
 const firewallTag = "nodenet"
@@ -37,6 +46,7 @@ const firewallTag = "nodenet"
 // passRule accepts packets that come in by a device, or go out by it; or with a
 // network packets from there, or to it.
 type passRule struct {
+	input   bool // it is about packets to this host, and not about forwarded ones
 	out     bool
 	device  string // a trailing "*" matches any rest of the name
 	network netip.Prefix
@@ -62,9 +72,17 @@ func (r passRule) iptables() string {
 	return map[bool]string{false: "-i ", true: "-o "}[r.out] + strings.Replace(r.device, "*", "+", 1)
 }
 
-// in reports whether a chain of a family sees packets that the rule is about.
+// in reports whether a chain of a family sees forwarded packets that the rule is about.
 func (r passRule) in(family string) bool {
-	return !r.network.IsValid() || family == "inet" || family == nft.VersionOf(r.network.Addr()).Header()
+	return !r.input && (!r.network.IsValid() || family == "inet" || family == nft.VersionOf(r.network.Addr()).Header())
+}
+
+// at reports whether the rule belongs into a place.
+func (r passRule) at(place ForeignChain) bool {
+	if place.isInput() {
+		return r.input
+	}
+	return r.in(place.Family)
 }
 
 // commands joins a command for each rule of a family, with its condition in place of %s.
@@ -153,7 +171,7 @@ func planFirewalls(have []placed, want []string, rules []passRule) []firewallOp 
 	for _, p := range have {
 		var should []passRule
 		if p.there && !p.owned && slices.Contains(want, p.Firewall) {
-			should = slices.DeleteFunc(slices.Clone(rules), func(r passRule) bool { return !r.in(p.Family) })
+			should = slices.DeleteFunc(slices.Clone(rules), func(r passRule) bool { return !r.at(p.ForeignChain) })
 		}
 		var is []passRule
 		for _, r := range p.rules {
@@ -340,4 +358,12 @@ func (b *Keeper) restorePasses(k *kernel) {
 }
 
 // passRules are those for the newest traffic.
-func (b *Keeper) passRules() []passRule { return passRules(b.opt.Traffic()) }
+func (b *Keeper) passRules() []passRule {
+	rules := passRules(b.opt.Traffic())
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.encrypted != "" {
+		rules = append(rules, passRule{input: true, device: b.encrypted})
+	}
+	return rules
+}

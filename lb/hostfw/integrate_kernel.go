@@ -44,7 +44,9 @@ func (k *kernel) listPlaces() ([]placed, error) {
 			}
 			for _, r := range rules {
 				if tag, ok := userdata.GetString(r.UserData, userdata.TypeComment); ok && tag == firewallTag {
-					at.rules = append(at.rules, taggedRule{parsePass(r.Exprs), r.Handle})
+					pass := parsePass(r.Exprs)
+					pass.input = p.isInput()
+					at.rules = append(at.rules, taggedRule{pass, r.Handle})
 				}
 			}
 		}

@@ -196,6 +196,9 @@ func (c *compiler) stmt(s Stmt) {
 	case MatchPort:
 		c.load(s.F)
 		c.equal(false, binaryutil.BigEndian.PutUint16(s.Port)...)
+	case MatchVNI: // [ payload load 3b @ transport header + 12 => reg 1 ]
+		c.add(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 12, Len: 3})
+		c.equal(false, binaryutil.BigEndian.PutUint32(s.VNI)[1:]...)
 	case MatchICMP: // [ payload load 1b @ transport header + 0 => reg 1 ] [ cmp gte reg 1 0x0b ] [ cmp lte reg 1 0x0c ]
 		c.need(s.V)
 		c.stmt(MatchProto{ICMPOf(s.V)})
@@ -245,7 +248,7 @@ func (c *compiler) stmt(s Stmt) {
 		c.equal(true, 0, 0, 0, 0)
 	case MatchReply: // [ ct load direction => reg 1 ] [ cmp eq reg 1 0x01 ]
 		c.add(&expr.Ct{Key: expr.CtKeyDIRECTION, Register: 1})
-		c.equal(s.Not, expr.CtDirReply)
+		c.equal(false, map[bool]byte{false: expr.CtDirReply, true: expr.CtDirOriginal}[s.Not])
 	case MatchMark: // [ ct load mark => reg 1 ]
 		c.add(&expr.Ct{Key: expr.CtKeyMARK, Register: 1})
 		c.mask(binaryutil.NativeEndian.PutUint32(s.Bits))

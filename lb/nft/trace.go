@@ -15,6 +15,7 @@ type Packet struct {
 	Proto        uint8
 	Sport, Dport uint16
 	Type         uint8  // of an ICMP or ICMPv6 message
+	VNI          uint32 // of VXLAN
 	State        State  // zero: the first packet of a flow
 	Fragment     bool   // it is one of several that make a datagram
 	Rand         uint32 // what the random slot is taken from
@@ -207,7 +208,8 @@ func (t *tracer) rule(r Rule) (verb, chain string) {
 			t.p.Dst, t.v.DNAT = s.Addr, true
 			return "accept", ""
 		case Masquerade:
-			t.v.Masquerade = true
+			t.v.Masquerade = true // to an address that is not known here
+			t.p.Src = [...]netip.Addr{V4: netip.IPv4Unspecified(), V6: netip.IPv6Unspecified()}[VersionOf(t.p.Src)]
 			return "accept", ""
 		case Reject:
 			if !s.Reset && !t.is(s.V) {
@@ -243,6 +245,8 @@ func (t *tracer) matches(s Stmt) bool {
 	case MatchPort:
 		return s.F == Dport && p.Dport == s.Port || s.F == Sport && p.Sport == s.Port ||
 			s.F == OrigDport && t.orig.Port() == s.Port
+	case MatchVNI:
+		return p.VNI == s.VNI
 	case MatchICMP:
 		return t.is(s.V) && p.Proto == ICMPOf(s.V) && s.First <= p.Type && p.Type <= s.Last
 	case MatchFragment:

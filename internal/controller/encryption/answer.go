@@ -92,6 +92,11 @@ func (s *Switch) answer(ctx context.Context, q question) answer {
 	if !s.Settled(ctx, v.Rev, time.Second) {
 		return answer{Problem: "has not applied the change"}
 	}
+	if s.Firewall != nil && q.Record.Wanted && q.Record.Phase == state.PhaseTrial {
+		if problem, fix := s.Firewall(); problem != "" { // the next phase would cut this node off
+			return answer{Problem: fmt.Sprintf("its firewall would drop encrypted packets: run `%s` there", fix)}
+		}
+	}
 	if !q.Try {
 		return answer{}
 	}

@@ -36,6 +36,8 @@ type Options struct {
 	Heard    func() bool // whether a peer has sent its records since the start
 	// Overlap names what has addresses of a range, such as a network; empty: nothing.
 	Overlap func(*state.Snapshot, netip.Prefix) string
+	// Firewall returns how another firewall of this host would drop encrypted packets, and the fix; nil or empty: none does.
+	Firewall func() (problem, fix string)
 }
 
 // Switch is this node's part in switching encryption. It is safe for concurrent use.

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"nodenet/api"
 	"nodenet/internal/state"
 	"nodenet/lb"
 	"nodenet/overlay"
@@ -20,6 +21,8 @@ type Host struct {
 	Overlaps []overlay.Overlap // of the host's routes with our ranges
 	Guests   []overlay.Guest
 	Reserved []spec.Reservation
+	// Way returns the encrypted way to a node; nil: there is none.
+	Way func(state.NodeID) *api.EncryptedWay
 }
 
 // Local describes this host to the load balancer.
@@ -30,6 +33,7 @@ func (r *Rules) Local(v *state.View, h Host) lb.Local {
 		NodePortFirst: r.Config.ServiceRange.NodePorts.First, NodePortLast: r.Config.ServiceRange.NodePorts.Last,
 		NoSCTP: !lb.TracksSCTP(), Links: h.Plan.Tunnels(), StandIns: standIns(v),
 		Marks: l.Marks, Guests: lb.Guests{Reserved: h.Reserved}, DeviceLink: link.WireGuardName,
+		Encryption: encryption(v, &h),
 	}
 	for _, g := range h.Guests {
 		if slices.ContainsFunc(v.Networks, func(n state.NetworkView) bool {
@@ -95,7 +99,7 @@ const enoughStandIns = 3
 // standIns are the addresses at which other nodes answer those questions: the nodes that
 // follow this one by name, so that each node stands in for as many. On its bridge, a node
 // sees the workload's own address, by which it completes names. A node without a block
-// answers at its own address.
+// answers at its own address. With encryption, only addresses in encrypted networks count.
 func standIns(v *state.View) (out []netip.Addr) {
 	self := slices.IndexFunc(v.Nodes, func(n state.NodeView) bool { return n.Self })
 	nodes := 0
@@ -104,11 +108,17 @@ func standIns(v *state.View) (out []netip.Addr) {
 		if n.State == state.Dead || !n.Serving || n.Refused != "" {
 			continue
 		}
-		nodes++
-		at := []netip.Addr{n.Advertise}
+		encrypted := v.Encryption.Phase >= state.PhaseCarry
+		var at []netip.Addr
+		if !encrypted {
+			at = []netip.Addr{n.Advertise}
+		}
 		for _, b := range n.Blocks {
 			nw := v.Network(b.Network)
 			if nw == nil || nw.NoGateway || b.Gateway.IsValid() { // a gateway of its own: of a former range
+				continue
+			}
+			if encrypted && nw.Phase < state.PhaseCarry {
 				continue
 			}
 			at = []netip.Addr{nw.GatewayIn(b.Prefix)}
@@ -116,6 +126,9 @@ func standIns(v *state.View) (out []netip.Addr) {
 				at = append(at, nw.GatewayIn(p))
 			}
 			break
+		}
+		if len(at) > 0 {
+			nodes++
 		}
 		out = append(out, at...)
 	}

@@ -7,9 +7,51 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"nodenet/api"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
+
+func TestEncryptedStandIns(t *testing.T) {
+	network := func(name, prefix string, p state.Phase) state.NetworkView {
+		return state.NetworkView{Network: spec.Network{Name: name, Prefix: netip.MustParsePrefix(prefix)}, Phase: p}
+	}
+	open := state.Block{Network: "open", Prefix: netip.MustParsePrefix("10.243.5.0/24")}
+	node := func(name string, blocks ...state.Block) state.NodeView {
+		return state.NodeView{ID: state.NodeID(name), Self: name == "a", State: state.Alive, Serving: true, Blocks: blocks,
+			Node: state.Node{Name: name, Advertise: netip.MustParseAddr("192.168.1.10")}}
+	}
+	got := standIns(state.NewView(state.View{Encryption: state.Encryption{Phase: state.PhaseOn},
+		Networks: []state.NetworkView{network("open", "10.243.0.0/16", state.PhaseOff), network("pods", "10.244.0.0/16", state.PhaseOn)},
+		Nodes: []state.NodeView{node("a"), node("b"), node("c"), node("d", open),
+			node("e", open, state.Block{Network: "pods", Prefix: netip.MustParsePrefix("10.244.5.0/24")})},
+	}, nil, nil))
+	if want := []netip.Addr{netip.MustParseAddr("10.244.5.1")}; !slices.Equal(got, want) {
+		t.Errorf("%v, want %v", got, want)
+	}
+}
+
+func TestRemoteNodes(t *testing.T) {
+	lan := netip.MustParseAddr("192.168.1.20")
+	near, far := netip.AddrPortFrom(lan, 7947), netip.MustParseAddrPort("203.0.113.5:7947")
+	for name, tt := range map[string]struct {
+		nat, remote bool
+		way         *api.EncryptedWay
+	}{
+		"by its own address":   {nat: true, way: &api.EncryptedWay{Kind: api.WayDirect, Endpoint: near}},
+		"by a router":          {nat: true, way: &api.EncryptedWay{Kind: api.WayDirect, Endpoint: far}, remote: true},
+		"by a relay":           {nat: true, way: &api.EncryptedWay{Kind: api.WayRelayed}, remote: true},
+		"by a relay, in a LAN": {way: &api.EncryptedWay{Kind: api.WayRelayed}},
+		"not tried":            {nat: true, way: &api.EncryptedWay{Kind: api.WayIdle}},
+		"no peer yet":          {nat: true},
+	} {
+		v := state.NewView(state.View{Self: "a", Nodes: []state.NodeView{{ID: "a", WireGuard: &state.WireGuard{}},
+			{ID: "b", Node: state.Node{Advertise: lan}, WireGuard: &state.WireGuard{NAT: tt.nat, Local: []netip.Addr{lan}}}}}, nil, nil)
+		if got := remoteNodes(v, func(state.NodeID) *api.EncryptedWay { return tt.way })["b"]; got != tt.remote {
+			t.Errorf("%s: remote is %t", name, got)
+		}
+	}
+}
 
 func TestStandIns(t *testing.T) {
 	network := func(n spec.Network) state.NetworkView { return state.NetworkView{Network: n} }

@@ -11,6 +11,7 @@ import (
 	"nodenet/lb/hostfw"
 	"nodenet/overlay"
 	"nodenet/overlay/host"
+	"nodenet/overlay/link"
 )
 
 // LocalCause returns an Options.Cause that finds out why this host drops packets of other nodes.
@@ -20,7 +21,14 @@ func LocalCause(local func() overlay.Local) func(port uint16, from netip.Addr) (
 	drops := map[uint16][]hostfw.InputDrop{}
 	return func(port uint16, from netip.Addr) (cause, fix string) {
 		dev := local().UnderlayDev
-		if _, back, err := host.IsLocal(from); err == nil && back != dev && from.Is4() && strictSource(dev) {
+		_, back, err := host.IsLocal(from)
+		if back == link.WireGuardName {
+			if chains, _ := hostfw.DeviceDrops(back, hostfw.Port{Proto: "udp", Number: port}); len(chains) > 0 {
+				return fmt.Sprintf("chain %s drops them", chains[0]), chains[0].AllowDevice(back)
+			}
+			return "", ""
+		}
+		if err == nil && back != dev && from.Is4() && strictSource(dev) {
 			return fmt.Sprintf("they come in by %s, the way back is %s, and rp_filter is strict", dev, back),
 				fmt.Sprintf("correct the route that `ip route get %s` shows; if it is right, sysctl -w "+
 					"net.ipv4.conf.%s.rp_filter=2", from, dev)

@@ -10,6 +10,7 @@ import (
 
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
+	"nodenet/overlay/link"
 )
 
 const (
@@ -152,6 +153,17 @@ func open(port string, w *Way) string {
 		w.Remote)
 }
 
+// openEncrypted is that advice for packets inside WireGuard, whose ports no firewall in between sees.
+const openEncrypted = "see `nodectl encryption status`, and let all packets in that come by " + link.WireGuardName
+
+// openTunnel is open for the port of a way's tunnel.
+func openTunnel(port string, w *Way) string {
+	if w.Encrypted {
+		return openEncrypted
+	}
+	return open(port, w)
+}
+
 // The method by which a node asks another one what it received of it.
 const methodKnock = "paths.knock"
 
@@ -199,7 +211,7 @@ func (p *Prober) explain(ctx context.Context, w *Way) Problem {
 		if p.o.Refused(err) {
 			return Problem{} // an older version, which does not answer probes
 		}
-		return Problem{"no answer from its port " + port, open(port, w)}
+		return Problem{"no answer from its port " + port, openTunnel(port, w)}
 	}
 	if p.wire.volley(ctx, w, 0, 0, 0).any {
 		return Problem{}
@@ -221,15 +233,21 @@ func (p *Prober) explain(ctx context.Context, w *Way) Problem {
 			behindNAT}
 	}
 	cause, fix := p.o.Cause(w.Port, w.Remote)
-	if cause == "" {
-		fix = fmt.Sprintf("let %s from %s in on this node, and in firewalls in between", port, w.Remote)
-	} else {
+	switch {
+	case cause != "":
 		cause = ": " + cause
+	case w.Encrypted:
+		fix = openEncrypted
+	default:
+		fix = fmt.Sprintf("let %s from %s in on this node, and in firewalls in between", port, w.Remote)
 	}
 	in := Problem{"its packets to port " + port + " do not arrive here" + cause, fix}
-	if after.Cause != "" {
+	switch {
+	case after.Cause != "":
 		after.Cause = ": " + after.Cause
-	} else {
+	case w.Encrypted:
+		after.Fix = openEncrypted
+	default:
 		after.Fix = fmt.Sprintf("let %s from %s in, and in firewalls in between", port, w.Local)
 	}
 	out := Problem{"packets to its port " + port + " do not arrive there" + after.Cause,

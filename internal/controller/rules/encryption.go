@@ -1,0 +1,59 @@
+package rules
+
+import (
+	"net/netip"
+	"slices"
+
+	"nodenet/api"
+	"nodenet/internal/state"
+	"nodenet/lb"
+)
+
+// encryption describes this host to the balancer's gate.
+func encryption(v *state.View, h *Host) (e lb.Encryption) {
+	if v.Encryption.Phase == state.PhaseOff {
+		return e
+	}
+	e = lb.Encryption{Underlay: h.Local.UnderlayDev, Remote: remoteNodes(v, h.Way),
+		Tunnels: map[string]string{}}
+	for i := range v.Networks {
+		e.Tunnels[v.Networks[i].Name] = h.Plan.Tunnel(v.Networks[i].Name)
+		for _, p := range v.Networks[i].Ranges() {
+			if p.Contains(h.Local.Underlay) { // the gate would cut this node off
+				e.Shared = append(e.Shared, p)
+			}
+			for _, o := range h.Overlaps {
+				if o.Range.Prefix == p.Masked() {
+					e.Shared = append(e.Shared, o.Prefix)
+				}
+			}
+		}
+	}
+	return e
+}
+
+// remoteNodes returns the nodes that are known to be at another site: a router translates addresses between here and
+// there, and the way to them is not by an address of their own. A node without a way counts as near, so a restart of
+// the daemon changes no rule for the neighbours.
+func remoteNodes(v *state.View, wayTo func(state.NodeID) *api.EncryptedWay) (remote map[state.NodeID]bool) {
+	self := v.NodeByID(v.Self)
+	if self == nil || self.WireGuard == nil {
+		return nil
+	}
+	for i := range v.Nodes {
+		n := &v.Nodes[i]
+		if n.WireGuard == nil || !n.WireGuard.NAT && !self.WireGuard.NAT || !slices.ContainsFunc(n.HostAddrs(), netip.Addr.IsPrivate) {
+			continue
+		}
+		way := wayTo(n.ID)
+		if way == nil || way.Kind != api.WayRelayed &&
+			(!way.Endpoint.IsValid() || slices.Contains(n.WireGuard.Local, way.Endpoint.Addr())) {
+			continue
+		}
+		if remote == nil {
+			remote = map[state.NodeID]bool{}
+		}
+		remote[n.ID] = true
+	}
+	return remote
+}
