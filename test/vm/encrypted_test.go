@@ -13,8 +13,10 @@ import (
 // the loss of UDP between the nodes, and a daemon.
 func TestSystemEncrypted(t *testing.T) {
 	s := scenario.Up(t, lab.Options{Nodes: 2})
+	s.Run(scenario.Machine, "/modprobe tun") // without udev, /dev/net/tun comes with the module
 	s.Run(scenario.Machine, `sed -i '/^node /a userspace_wireguard' `+s.Lab.Node(1).Dir+"/Nodefile")
 	restart(s, "")
+	s.Until("node1", "nodectl status", `^node2 +alive`)
 	client, server := s.Workload(1, "client", ""), s.Workload(2, "server", "")
 	server.Serve(80)
 	more := asking(s, client, server.Addr)
