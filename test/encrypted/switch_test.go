@@ -179,7 +179,8 @@ func TestSwitch(t *testing.T) {
 	s.Want(doctor, `^peer node2 +ok .*, direct`, `^peer node3 +warn .*, relayed`, `let 7947/udp through`, `^unencrypted +warn `)
 	// A workload's packets can be read at its own interface, and no longer between the nodes, also with `overlay routes`.
 	s.Want(s.Shell("node1", "nodectl capture routed1 tcp port 7000 | tcpdump -nc1 -r -"), `10\.245\.2\.2\.7000`)
-	wire := s.Shell("node1", "timeout 60 tcpdump -qnc 500 -i eth0 not arp and not icmp6 and not host 192.168.1.3 and not host 203.0.113.10")
+	// The replies to the visitor must not take the tunnel of network far. tcpdump shows what is inside VXLAN.
+	wire := s.Shell("node1", "timeout 60 tcpdump -nc 500 -i eth0 src 192.168.1.12 or dst 192.168.1.12 or net 10.0.0.0/8")
 	s.Want(wire, `192\.168\.1\.12\.7947: UDP`)
 	s.Reject(wire, `10\.24[456]\.`, `fd00:10:`)
 

@@ -159,6 +159,8 @@ func TestFindings(t *testing.T) {
 			problem: "no answer from its port 4789/udp", fix: "open 4789/udp between", problemB: "no answer from its port 4789/udp"},
 		{name: "encrypted, no stream", encrypted: true, with: func(a, b *fakeHost) { a.stream, b.stream = "x", "x" },
 			problem: "no connection to its port 7947/tcp", fix: "open port 7947 for TCP and UDP on b", problemB: "7947/tcp"},
+		{name: "encrypted, no packets", encrypted: true, with: func(a, b *fakeHost) { a.deaf, b.deaf = true, true },
+			problem: "do not arrive there", fix: "on b: see `nodectl encryption status`", problemB: "do not arrive there"},
 		{name: "a narrow path", with: func(a, b *fakeHost) { a.mtu = 1400 }, mtu: 1400},
 		{name: "a narrower one", with: func(a, b *fakeHost) { a.mtu = 1237 }, mtu: 1237},
 		{name: "loss", with: func(a, b *fakeHost) { a.every = 4 }, problem: "% of the packets to it are lost", fix: "ip -s link"},
