@@ -130,8 +130,9 @@ func (m *Mesh) Status() (api.SubsystemStatus, bool) {
 	case len(lost) > 0:
 		slices.Sort(lost)
 		s.OK, s.Error = false, "no way to "+word.List(lost, 3)+", neither direct nor by a relay"
-		s.Fix = fmt.Sprintf("open %[1]d/tcp and %[1]d/udp on a node that both can reach; if a router or a cloud translates "+
-			"its address, write `endpoint ADDRESS` into its node block", m.o.SyncPort)
+		s.Fix = fmt.Sprintf("unless the line of gossip shows a refusal, open %[1]d/tcp and %[1]d/udp on a node that both "+
+			"can reach; if a router or a cloud translates its address, write `endpoint ADDRESS` into its node "+
+			"block", m.o.SyncPort)
 	}
 	return s, true
 }

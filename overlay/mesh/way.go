@@ -31,16 +31,17 @@ type path struct {
 	rtt    time.Duration
 }
 
-// answers reports whether the last answer is not overdue by more than a limit.
+// answers reports whether the last answer is not overdue by more than a limit. Slow answers get more time, or an
+// overloaded node would be pinged all the more.
 func (p *path) answers(now time.Time, limit time.Duration) bool {
-	return !p.since.IsZero() && (p.asked.IsZero() || now.Sub(p.asked) < limit)
+	return !p.since.IsZero() && (p.asked.IsZero() || now.Sub(p.asked) < limit+min(2*p.rtt, probeLife))
 }
 
 // due reports whether to ping now, and notes it if so. A way that was silent for long is pinged slowly, unless urgent.
 func (p *path) due(now time.Time, urgent bool) bool {
 	pause := pingEvery - tick/2
 	if !p.asked.IsZero() && (urgent || now.Sub(p.asked) < giveUp) {
-		pause = pingAgain
+		pause = min(pause, pingAgain+2*p.rtt)
 	}
 	if now.Sub(p.pinged) < pause {
 		return false
@@ -135,7 +136,8 @@ func (m *Mesh) advance(p *peer, now time.Time) {
 		// Only a relay that answers is better than a silent direct way. If the peer's daemon is dead, both are silent,
 		// and WireGuard still carries packets.
 		s := &p.straight
-		if !s.asked.IsZero() && now.Sub(s.asked) >= giveUp && relayed && now.Sub(p.around.since) >= doubtAfter {
+		if !s.asked.IsZero() && now.Sub(s.asked) >= giveUp+2*p.around.rtt && relayed &&
+			now.Sub(p.around.since) >= doubtAfter+2*p.around.rtt {
 			m.o.Logger.Info("direct way lost, packets take a relay", "peer", p.name, "endpoint", p.direct)
 			p.abandon()
 		} else if s.due(now, relayed) {

@@ -58,7 +58,7 @@ func (c *client) await(k kind) (frame, error) {
 
 func (c *client) sendTo(t *testing.T, to state.NodeID, text string) {
 	t.Helper()
-	if _, err := c.Conn.Write(frame{kind: kindTo, node: to, payload: []byte(text)}.encode()); err != nil {
+	if _, err := c.Write(frame{kind: kindTo, node: to, payload: []byte(text)}.encode()); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -112,7 +112,7 @@ func FuzzFrames(f *testing.F) {
 		synctest.Test(t, func(t *testing.T) {
 			h := newHub()
 			a := connect(t, h, anna)
-			_, _ = a.Conn.Write(input) // the hub may end the connection
+			_, _ = a.Write(input) // the hub may end the connection
 			synctest.Wait()
 			a.Close()
 			b := connect(t, h, bert)

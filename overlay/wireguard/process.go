@@ -40,7 +40,7 @@ func Serve(ctx context.Context, log *slog.Logger) error {
 	if err != nil {
 		return fmt.Errorf("open %s: %w", i.Name, err)
 	}
-	dev := device.NewDevice(packets, conn.NewDefaultBind(), &device.Logger{Verbosef: device.DiscardLogf,
+	dev := device.NewDevice(batching{packets}, conn.NewDefaultBind(), &device.Logger{Verbosef: device.DiscardLogf,
 		Errorf: func(format string, a ...any) { log.Debug(fmt.Sprintf(format, a...)) }}) // one for each lost packet
 	defer dev.Close()
 	if err := dev.Up(); err != nil { // or a port in use would be no error of the request that sets it
