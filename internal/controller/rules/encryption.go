@@ -1,8 +1,10 @@
 package rules
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
+	"time"
 
 	"nodenet/api"
 	"nodenet/internal/state"
@@ -10,12 +12,11 @@ import (
 )
 
 // encryption describes this host to the balancer's gate.
-func encryption(v *state.View, h *Host) (e lb.Encryption) {
+func (r *Rules) encryption(v *state.View, h *Host) (e lb.Encryption) {
 	if v.Encryption.Phase == state.PhaseOff {
 		return e
 	}
-	e = lb.Encryption{Underlay: h.Local.UnderlayDev, Remote: remoteNodes(v, h.Way),
-		Tunnels: map[string]string{}}
+	e = lb.Encryption{Underlay: h.Local.UnderlayDev, Remote: r.sites.update(v, h.Way), Tunnels: map[string]string{}}
 	for i := range v.Networks {
 		e.Tunnels[v.Networks[i].Name] = h.Plan.Tunnel(v.Networks[i].Name)
 		for _, p := range v.Networks[i].Ranges() {
@@ -30,6 +31,23 @@ func encryption(v *state.View, h *Host) (e lb.Encryption) {
 		}
 	}
 	return e
+}
+
+// sites remembers which nodes are elsewhere. Each change makes the balancer compare all its rules, and ways are found
+// one by one, so changes are taken together.
+type sites struct {
+	remote  map[state.NodeID]bool
+	changed time.Time
+}
+
+func (s *sites) update(v *state.View, wayTo func(state.NodeID) *api.EncryptedWay) map[state.NodeID]bool {
+	const pause = 8 * time.Second // less than the daemon's between two looks at the host
+	if time.Since(s.changed) >= pause {
+		if now := remoteNodes(v, wayTo); !maps.Equal(now, s.remote) {
+			s.remote, s.changed = now, time.Now()
+		}
+	}
+	return s.remote
 }
 
 // remoteNodes returns the nodes that are known to be at another site: a router translates addresses between here and

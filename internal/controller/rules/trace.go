@@ -33,12 +33,15 @@ type Balancer interface {
 }
 
 // Rules are the packet rules of this node.
-type Rules struct{ Options }
+type Rules struct {
+	Options
+	sites sites // Local's own
+}
 
 // New returns the packet rules of this node, with what was integrated into other
 // firewalls before.
 func New(o Options) (*Rules, error) {
-	c := &Rules{o}
+	c := &Rules{Options: o}
 	return c, c.loadFirewalls()
 }
 
