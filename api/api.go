@@ -166,7 +166,7 @@ type Peer struct {
 	Skew      spec.Duration `json:"clockSkew,omitzero"` // how far its clock is ahead; behind if negative; 0: not known
 	Flapping  spec.Duration `json:"flapping,omitzero"`  // how much longer services prefer other nodes
 	Path      *Path         `json:"path,omitempty"`     // in Status only; nil: not tried yet
-	// Encrypted is in Status only; nil: encryption is off, or the node has no key yet.
+	// Encrypted is nil if encryption is off, or the node has no key yet.
 	Encrypted *EncryptedWay `json:"encrypted,omitempty"`
 
 	OldPeer

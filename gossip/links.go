@@ -63,6 +63,9 @@ func (g *Gossip) addLink(l *link) bool {
 	p.heard, p.lastError, p.format1 = l.opened, "", p.format1 && !l.syncs()
 	elsewhere := g.prove(own(l.conn))
 	p.joinAt, p.joinWait = time.Time{}, 0
+	if g.tunnels.Load().nodes[l.peer] != nil { // it may have been refused at a router's address
+		maps.DeleteFunc(g.refusals, func(_ string, r Refusal) bool { return r.Node == l.peer })
+	}
 	delete(g.refusals, l.addr)
 	delete(g.refusals, p.addr.String())
 	delete(g.refusals, netip.AddrPortFrom(p.addr, p.sync).String())

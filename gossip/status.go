@@ -175,6 +175,9 @@ func (g *Gossip) Status() Status {
 			fmt.Sprintf("%d/tcp, %d/tcp and %d/udp between the nodes", g.o.SyncPort, g.o.GossipPort, g.o.GossipPort)
 		if g.store.Snapshot().Encryption().Phase == state.PhaseOn {
 			s.Fix = fmt.Sprintf("start another node of the cluster, or open port %d for TCP and UDP on one", g.o.SyncPort)
+			if len(s.Refused) > 0 { // the port is open
+				s.Fix = s.Refused[0].Reason
+			}
 		}
 	case s.Frozen:
 		s.OK = false

@@ -48,9 +48,6 @@ func eachWord(find func(string) error) func([]string) error {
 	}
 }
 
-// freeText is Setting.Typos where any punctuation may be meant.
-func freeText([]string) error { return nil }
-
 // Typos returns the typing mistakes in the settings of a valid t, or nil.
 func Typos[T any](t *T, settings []Setting[T]) error { return typosIn(Print(t, settings), settings) }
 

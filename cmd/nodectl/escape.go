@@ -91,7 +91,7 @@ func (w *textWriter) flush() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.partial != "" {
-		io.WriteString(w.to, escape(w.partial, ""))
+		_, _ = io.WriteString(w.to, escape(w.partial, "")) // the command has ended
 		w.partial = ""
 	}
 }

@@ -49,7 +49,7 @@ func FuzzTextWriter(f *testing.F) {
 		var b strings.Builder
 		w := &textWriter{to: &b}
 		for i := range len(s) {
-			w.Write([]byte{s[i]})
+			_, _ = w.Write([]byte{s[i]})
 		}
 		w.flush()
 		if got, want := b.String(), escape(s, "\t\n"); got != want || obeyed.MatchString(got) || !utf8.ValidString(got) {

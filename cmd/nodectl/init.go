@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"os"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -11,6 +13,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/base/usertext"
+	"nodenet/internal/lab"
 	"nodenet/internal/node"
 	"nodenet/internal/runtime/setup"
 	"nodenet/spec"
@@ -32,7 +35,7 @@ without it creates a cluster by itself, which init replaces until it is used.`,
 	cmd.Flags().StringVar(&name, "cluster", "", "name of the cluster (default: the Nodefile's)")
 	encrypt := cmd.Flags().Bool("encrypt", false, "encrypt the traffic between the nodes from the start")
 	return verb(c, cmd, func(context.Context, *api.Client, []string) (*node.Membership, error) {
-		return node.Init(o, name, *encrypt)
+		return node.Init(inLab(o), name, *encrypt)
 	}, c.membership)
 }
 
@@ -64,7 +67,7 @@ is used.`,
 		if token == "" {
 			return nil, usagef("the token is empty: make one with 'nodectl token' on a member of the cluster")
 		}
-		m, err := node.Join(ctx, o, token)
+		m, err := node.Join(ctx, inLab(o), token)
 		if err != nil || !*withSetup {
 			return m, err
 		}
@@ -74,6 +77,15 @@ is used.`,
 		}
 		return m, err
 	}, c.membership)
+}
+
+// inLab leads a command on a lab's node to that node's files, unless flags name others. The default ones are those of the
+// real machine.
+func inLab(o node.Options) node.Options {
+	if dir := os.Getenv(lab.EnvNodeDir); dir != "" && o.ConfigFile == "" && o.StateDir == "" {
+		o.ConfigFile, o.StateDir = filepath.Join(dir, "Nodefile"), filepath.Join(dir, "state")
+	}
+	return o
 }
 
 func (c *cli) membership(w io.Writer, m *node.Membership) {

@@ -11,6 +11,9 @@ import (
 	"nodenet/internal/base/netns"
 )
 
+// EnvNodeDir names the directory with a node's Nodefile and state, in the environment of commands on that node.
+const EnvNodeDir = "NODENET_LAB_NODE_DIR"
+
 // View returns what a node ("node1"), a workload ("web" or "web.apps"),
 // "outside", "router" or the router of a site ("site1") sees.
 func (l *Lab) View(where string) (netns.View, error) {
@@ -23,7 +26,8 @@ func (l *Lab) View(where string) (netns.View, error) {
 	dir := ""
 	if n, err := rec.node(where); err == nil {
 		v.Netns, dir = n.Netns, n.Dir
-		v.Env = append(v.Env, "NODENET_SOCKET="+n.Socket, "NODENET_NODE="+n.Name, fmt.Sprintf("NODENET_INDEX=%d", n.Index))
+		v.Env = append(v.Env, "NODENET_SOCKET="+n.Socket, "NODENET_NODE="+n.Name, fmt.Sprintf("NODENET_INDEX=%d", n.Index),
+			EnvNodeDir+"="+n.Dir)
 	} else if ns := map[string]string{"outside": nsOutside, "router": nsRouter}[where]; ns != "" {
 		v.Netns = netnsPath(rec.Name, ns)
 		return v, nil

@@ -133,7 +133,7 @@ func (d *stockDevice) confined(when string, allowed *scenario.Workload, forbidde
 				return err
 			}
 		}
-		last.SetReadDeadline(time.Now().Add(2 * time.Second))
+		_ = last.SetReadDeadline(time.Now().Add(2 * time.Second))
 		_, err := last.Read(make([]byte, 64))
 		return err
 	})
@@ -182,6 +182,7 @@ func TestDevices(t *testing.T) {
 	s.Until("node2", "nodectl device ls", `^laptop +`+laptop.addr+` +node1 +pods +default +role=admin +\d\S+ ago +192\.168\.1\.50:`)
 	s.Want(s.Run("node2", "nodectl ipam explain "+laptop.addr), "device laptop of node1")
 	s.Want(s.Fail("node1", "nodectl detach laptop"), "nodectl device rm laptop")
+	s.Want(s.Fail("node1", "nodectl leave --yes"), "nodectl device rm (laptop|phone)")
 	private := s.Match(s.Run(scenario.Machine, "cat "+laptop.link+".conf"), `^PrivateKey = (.*)$`)
 	s.Fail(scenario.Machine, "grep -rqF -D skip -e "+private+" "+s.Lab.Dir())
 
@@ -202,7 +203,7 @@ func TestDevices(t *testing.T) {
 			if err := daemon.Signal(syscall.SIGSTOP); err != nil {
 				t.Fatal(err)
 			}
-			defer daemon.Signal(syscall.SIGCONT)
+			defer func() { _ = daemon.Signal(syscall.SIGCONT) }()
 			s.Run(n.Name, "nft flush ruleset")
 		}
 		confined("after a flush")

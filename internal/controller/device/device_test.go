@@ -46,7 +46,7 @@ func (b bed) encrypt(p state.Phase) {
 
 func (b bed) place(nat bool) {
 	b.Put(state.Put(state.Owner, state.KindWireGuard, "self", state.WireGuard{PublicKey: keyOf("node1"), Port: 7947, NAT: nat,
-		Addr:  state.TunnelAddrs(b.Env.Self, state.DefaultTunnelRange)[0],
+		Addr:  state.TunnelAddrs(b.Self, state.DefaultTunnelRange)[0],
 		Local: []netip.Addr{netip.MustParseAddr("192.168.1.2"), netip.MustParseAddr("2001:db8::2"), netip.MustParseAddr("203.0.113.2")}}))
 }
 
@@ -78,7 +78,7 @@ func (b bed) problems() map[string]string {
 	b.t.Helper()
 	list, err := b.List(b.t.Context())
 	if err == nil {
-		err = b.Env.Store.CheckView()
+		err = b.Store.CheckView()
 	}
 	if err != nil {
 		b.t.Fatal(err)
@@ -99,7 +99,7 @@ func TestAddAndRemove(t *testing.T) {
 	b.Put(state.Put(state.Cluster, state.KindService, web.Key(), web))
 	a := b.add(q)
 	if got, want := fmt.Sprint(a.Endpoint, a.AllowedIPs, a.Networks, a.DNS.Search, a.Replaced),
-		fmt.Sprintf("203.0.113.2:7947 [10.244.0.0/16 %s] [pods] [default] false", b.Env.Config.ServiceRange.Prefix); got != want ||
+		fmt.Sprintf("203.0.113.2:7947 [10.244.0.0/16 %s] [pods] [default] false", b.Config.ServiceRange.Prefix); got != want ||
 		!netip.MustParsePrefix("10.95.0.0/20").Contains(a.Addr) {
 		t.Errorf("%s at %s, want %s", got, a.Addr, want)
 	}
@@ -204,7 +204,7 @@ func TestRecordsOfOthers(t *testing.T) {
 		"outside the range":                  func(d *state.Device) { d.Addr = netip.MustParseAddr("240.0.0.1") },
 		"no member":                          func(d *state.Device) { d.Node = "aaaaaaaaaaaaaaaaaaaaaaaaaa" },
 	} {
-		d := state.Device{Name: "a", Namespace: "default", Node: b.Env.Self, PublicKey: keyOf("a"), Addr: free,
+		d := state.Device{Name: "a", Namespace: "default", Node: b.Self, PublicKey: keyOf("a"), Addr: free,
 			Networks: []string{"pods"}, Created: a.Created + 1}
 		change(&d)
 		b.Put(state.Put(state.Cluster, state.KindDevice, d.Name, d))

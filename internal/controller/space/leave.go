@@ -90,6 +90,12 @@ func (sp *Space) checkNoWorkloads(sn *state.Snapshot) error {
 			left = append(left, e.Title())
 		}
 	}
+	for _, d := range state.Claims[state.Device](sn) {
+		if d.Node == sp.Self {
+			return api.Invalid("device %s connects by this node: run `nodectl device rm %[1]s` first, and add it again "+
+				"on another node", d.Name)
+		}
+	}
 	if len(left) == 0 {
 		return nil
 	}
