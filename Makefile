@@ -82,23 +82,24 @@ packages: build ## .deb, .rpm and tarballs for amd64 and arm64, in ./dist
 	@cd dist && sha256sum nodenet* >SHA256SUMS && ls -sh1
 
 # The parts of the tests. Some compute and others wait: side by side they take little more than the processors need.
-TESTS := lint test-e2e test-properties test-others test-long
-SYSTEM_TESTS := test-vm test-hosts
+TESTS := lint test-e2e test-properties test-pages test-others test-long
+SYSTEM_TESTS := test-vm test-servers
 define side-by-side
 @rm -f bin/test-times
 @+$(MAKE) --no-print-directory -j$(1) -Oline $(2)
+$(if $(3),@+$(MAKE) --no-print-directory $(3))
 @echo '== the slowest tests, in seconds'; sort -rn bin/test-times | head -n 10
 endef
-.PHONY: test-all test-unit $(TESTS) $(SYSTEM_TESTS) build-race deps-systems
+.PHONY: test-all test-unit test-crowd $(TESTS) $(SYSTEM_TESTS) build-race deps-systems
 
 test: root go ## lint, unit tests, end to end; as root
 	$(call side-by-side,4,$(TESTS))
 
 test-systems: root go ## Debian under systemd, container runtimes, CNI suites, a virtual machine; as root
-	$(call side-by-side,2,$(SYSTEM_TESTS))
+	$(call side-by-side,2,$(SYSTEM_TESTS),test-crowd)
 
 test-all: root go ## test and test-systems side by side, as CI runs them; as root
-	$(call side-by-side,4,test-vm $(TESTS) $(filter-out test-vm,$(SYSTEM_TESTS)))
+	$(call side-by-side,4,test-vm $(TESTS) $(filter-out test-vm,$(SYSTEM_TESTS)),test-crowd)
 
 test-unit: test-others test-properties test-long ## unit tests, with the race detector and then with more cases; as root
 
@@ -115,15 +116,27 @@ test-properties: root build-race
 test-long: root build deps
 	@echo '== without -race: properties with more cases, and what would take minutes with it'; \
 	  $(PLAIN) $(GOTEST) $(RAPID) $(SEED) -rapid.checks=$(CHECKS) -run "$$(.ci/properties)"
+	@$(PLAIN) $(GOTEST) $$(.ci/packages speed) -run "$$(.ci/properties)"
 	@$(PLAIN) $(GOTEST) ./ingress ./ingress/http1 # their own system calls are off with -race
 	@echo '== simulated clusters, $(SIM_SEEDS) seeds'; $(PLAIN) $(GOTEST) ./gossip -run '^TestSim$$' -sim.seeds=$(SIM_SEEDS)
 
 # The race detector is in the daemons and commands, not in the tests that start them.
 test-e2e: root build build-race ## end to end, in network namespaces; as root
-	@echo '== end to end, -race'; $(E2E) NODENET_BUILT="$(CURDIR)/bin/race/nodectl" $(GOTEST) -p 2 -skip '^TestSystem' $$(.ci/packages e2e)
+	@echo '== end to end, -race'; $(E2E) NODENET_BUILT="$(CURDIR)/bin/race/nodectl" $(GOTEST) -p 2 -skip '^TestSystem' \
+	  $$(.ci/packages e2e | grep -vxF $(PAGES:%=-e %))
 
-test-hosts: root packages deps-systems
-	@echo '== other systems'; $(E2E) $(GOTEST) -p 2 -run '^TestSystem' $$(.ci/packages systems)
+# These compare thousands of commands with the manual and with earlier releases, and the race detector slows each start.
+PAGES := ./test/labs ./test/examples ./test/surface
+test-pages: root build deps
+	@echo '== labs, examples and the interface'; $(E2E) $(GOTEST) -p 2 -skip '^TestSystem' $(PAGES)
+
+test-servers: root packages deps-systems
+	@echo '== other systems'; $(E2E) $(GOTEST) -p 2 -run '^TestSystem' -skip '$(CROWD)' $$(.ci/packages systems)
+
+# Thirty daemons need both processors, so they run after all other parts.
+CROWD := ^TestSystemThirtyNodes$$
+test-crowd: root build
+	@echo '== thirty nodes'; $(E2E) $(GOTEST) -run '$(CROWD)' ./test/web
 
 # A virtual machine takes a whole processor (see test/scenario/boot), so one runs at a time, and they begin early.
 # The demonstration runs on the old kernel.

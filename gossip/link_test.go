@@ -164,7 +164,12 @@ func TestStrangersAreBounded(t *testing.T) {
 	}
 	eventually(t, "all slots are free again", func() bool { return a.early.held() == 0 })
 
-	// With a certificate of its own it gets one frame, a refusal.
+	// With a certificate of its own it gets one frame, a refusal. That may take longer than the short limit above.
+	a = l.node("node2", nodeOpts{cluster: identity.NewCluster("prod"), secret: identity.NewSecret()})
+	eventually(t, "the sync port is open", func() bool {
+		c, err := net.Dial("tcp", a.sync())
+		return err == nil && c.Close() == nil
+	})
 	id, _ := identity.New()
 	cert, err := id.SelfSigned()
 	if err != nil {

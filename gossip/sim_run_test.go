@@ -39,7 +39,7 @@ var (
 
 const (
 	simDefaultSeeds  = 30
-	simRaceSeeds     = 10 // with the race detector; `make test` runs many without
+	simRaceSeeds     = 3 // with the race detector; `make test` runs many without
 	simDefaultRounds = 2
 	// simTLSPart: one seed of so many runs with real TLS, the others over plainConn.
 	simTLSPart = 8

@@ -2,6 +2,7 @@ package node
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -311,7 +312,7 @@ func (noLinks) Watch(ctx context.Context, _ func())             { <-ctx.Done() }
 // with one key, and the deletion of one that is not there.
 type elements struct {
 	generation uint32
-	sets       map[string]map[string]nft.Elem // by family and set, then key
+	sets       map[string]map[string]nft.Elem // by family, table and set, then key
 }
 
 func (e *elements) Observe(bool) ([]nft.Observed, error) { return nil, nil }
@@ -338,15 +339,16 @@ func (e *elements) Apply(o nft.Ops) error {
 		return nil
 	}
 	for _, t := range o.Replace {
-		maps.DeleteFunc(next, func(set string, _ map[string]nft.Elem) bool { return set[:len(t.Family)] == t.Family })
+		table := t.Family + " " + cmp.Or(t.Name, nft.TableName) + " "
+		maps.DeleteFunc(next, func(set string, _ map[string]nft.Elem) bool { return strings.HasPrefix(set, table) })
 		for _, s := range t.Sets {
-			if err := add(t.Family+" "+s.Name, s.Elems); err != nil {
+			if err := add(table+s.Name, s.Elems); err != nil {
 				return err
 			}
 		}
 	}
 	for _, s := range o.Sets {
-		set := s.Family + " " + s.Set.Name
+		set := s.Family + " " + cmp.Or(s.Table, nft.TableName) + " " + s.Set.Name
 		have := maps.Clone(next[set])
 		if s.Flush {
 			have = nil

@@ -74,7 +74,7 @@ var standIns = map[string]string{
 	"update-ca-certificates": "grep CERTIFICATE /usr/local/share/ca-certificates/nodenet.crt",
 	"wireshark":              "exec tcpdump -nr -",
 	"ssh": `host=${1#root@}; shift
-[ "$host" != node4 ] || exec env -u NODENET_SOCKET ip netns exec node4 "$@"
+[ "$host" != node4 ] || exec env -u NODENET_SOCKET -u NODENET_LAB_NODE_DIR ip netns exec node4 "$@"
 exec nodectl lab exec "$host" -- "$@"`,
 	"systemctl": `case "$*" in
 "start nodenet") nodectl run >daemon.log 2>&1 & echo $! >daemon.pid; until nodectl status >/dev/null 2>&1; do kill -0 $!; sleep 0.1; done ;;
