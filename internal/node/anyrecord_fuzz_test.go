@@ -140,7 +140,7 @@ func (n *Node) lookAtAll(t *testing.T, log *record) {
 		t.Fatal(err)
 	}
 	trouble := func() string {
-		for _, name := range []string{"overlay", "lb", "dns", "dhcp", "announce", "paths"} {
+		for _, name := range []string{"overlay", "lb", "dns", "dhcp", "announce", "paths", "encryption"} {
 			if text := n.parts.of(name).Trouble(); text != "" {
 				return name + " " + text
 			}
@@ -235,6 +235,7 @@ func newFakedNode(t *testing.T) (*Node, *record) {
 	n.RingID = func() string { return n.cluster.RingID }
 	n.alloc = ipam.NewAllocator(n.Store)
 	t.Cleanup(n.alloc.Close)
+	n.host.cfg = n.Config
 	n.host.local = overlay.Local{
 		Self:         n.Self,
 		ServiceRange: n.Config.ServiceRange.Prefix, Resolver: n.Config.ServiceRange.DNS, Advertise: netip.MustParseAddr("192.0.2.1"),
@@ -318,7 +319,16 @@ type elements struct {
 func (e *elements) Observe(bool) ([]nft.Observed, error) { return nil, nil }
 func (e *elements) Generation() (uint32, error)          { return e.generation, nil }
 func (e *elements) Close() error                         { return nil }
-func (e *elements) Describe(nft.TableSpec) (s nft.Shape) { return s }
+
+// Describe names the sets, since a table with other ones is replaced.
+func (e *elements) Describe(t nft.TableSpec) nft.Shape {
+	s := nft.Shape{Fixed: map[string]string{}}
+	for _, set := range t.Sets {
+		s.Fixed[set.Name] = "set"
+	}
+	return s
+}
+
 func (e *elements) Apply(o nft.Ops) error {
 	next := maps.Clone(e.sets)
 	if next == nil {
