@@ -65,6 +65,8 @@ type Options struct {
 	Timeout time.Duration // for the cluster to converge; 0: three minutes
 	// Idle leaves the daemons out: namespaces and links only.
 	Idle bool
+	// Stopped writes the nodes' files, but leaves their daemons to Lab.Start. It needs JoinSecret.
+	Stopped bool
 	// Progress is called with a line for each step; nil: not at all.
 	Progress func(string)
 }
@@ -150,6 +152,9 @@ func Up(ctx context.Context, o Options) (_ *Lab, err error) {
 	}
 	if err := l.boot(ctx, o); err != nil {
 		return nil, err
+	}
+	if o.Stopped {
+		return l, nil
 	}
 	o.Progress("waiting for the cluster to converge")
 	start := time.Now()

@@ -58,6 +58,9 @@ func (l *Lab) boot(ctx context.Context, o Options) error {
 			}
 		}
 	}
+	if o.Stopped {
+		return nil
+	}
 	for _, n := range rec.Nodes {
 		if o.Join == JoinToken && n != first {
 			if err := l.joinByToken(ctx, first, n); err != nil {

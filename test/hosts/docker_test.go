@@ -1,0 +1,49 @@
+package hosts
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"nodenet/test/scenario"
+)
+
+// TestSystemDocker: Docker drops forwarded packets if it is the one that turns forwarding on. Its container stays as
+// open and as closed as it was.
+func TestSystemDocker(t *testing.T) {
+	var dockerd *scenario.Process
+	start := func(h *hosts, node int) *scenario.Process {
+		p := h.daemon(node, "dockerd --live-restore --log-level warn --storage-driver vfs "+
+			"--exec-opt native.cgroupdriver=cgroupfs")
+		h.t.Cleanup(func() { // or its shim would outlive Docker
+			_, _ = h.Lab.Exec(context.Background(), nodeName(node), h.shell(node, "docker rm -f own")...)
+		})
+		return p
+	}
+	cross(t, setup{
+		debian: true,
+		cause:  `chain ip6? filter FORWARD`,
+		start: func(h *hosts) {
+			dockerd = start(h, 1)
+			start(h, 2)
+			h.until(1, "docker version")
+			h.until(2, "docker version")
+			pid := strings.TrimSpace(h.on(1, `tar -C /bb -c . | docker import -c 'ENV PATH=/bin' - bb >/dev/null
+				docker run -d --name own --stop-timeout 0 -p 9000:7000 -p 9000:7000/udp bb sleep 3600 >/dev/null
+				docker inspect -f '{{.State.Pid}}' own`))
+			container, world := "/proc/"+pid+"/ns/net", h.netns("outside")
+			h.serve(container, "container", port)
+			h.serve(container, "container", port+1)
+			h.Run("router", "ip route add 172.17.0.0/16 via 192.168.1.11")
+			h.keeps(tcp("Docker's published port", world, at(h.addr(1), 9000), "container"),
+				udp("Docker's published port", world, at(h.addr(1), 9000), "container"),
+				tcp("Docker's container to outside", container, at(outside, port), "outside"))
+			h.blocks("Docker's unpublished port", world, at("172.17.0.2", port+1))
+		},
+		then: []func(*hosts){func(h *hosts) {
+			dockerd.Stop()
+			start(h, 1)
+			h.until(1, "docker version")
+		}},
+	})
+}
