@@ -90,7 +90,7 @@ define side-by-side
 $(if $(3),@+$(MAKE) --no-print-directory $(3))
 @echo '== the slowest tests, in seconds'; sort -rn bin/test-times | head -n 10
 endef
-.PHONY: test-all test-unit test-crowd $(TESTS) $(SYSTEM_TESTS) build-race deps-systems
+.PHONY: test-all test-unit test-crowd test-hosts $(TESTS) $(SYSTEM_TESTS) build-race deps-systems
 
 test: root go ## lint, unit tests, end to end; as root
 	$(call side-by-side,4,$(TESTS))
@@ -132,6 +132,12 @@ test-pages: root build deps
 
 test-servers: root packages deps-systems
 	@echo '== other systems'; $(E2E) $(GOTEST) -p 2 -run '^TestSystem' -skip '$(CROWD)' $$(.ci/packages systems)
+
+# test-servers runs a seeded part of this table.
+PART ?= table
+HOSTS_SEED ?= 1
+test-hosts: root build deps-systems ## set-ups of hosts crossed with the ways of a packet; PART=all: on all networks; as root
+	@$(E2E) $(GOTEST) -timeout 3h ./test/hosts -part=$(PART) -seed=$(HOSTS_SEED)
 
 # Thirty daemons need both processors, so they run after all other parts.
 CROWD := ^TestSystemThirtyNodes$$

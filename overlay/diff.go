@@ -56,6 +56,8 @@ type Observed struct {
 	HostAddrs []HostAddr        // on links that are not ours, but for lo and link-local ones
 	Overlaps  []Overlap         // of the host with the plan's ranges
 	Guests    []Guest
+	// NotForwarding are the links that should forward IPv4, and have it turned off for themselves.
+	NotForwarding []string
 	// VLANs are those of the ports of bridges that separate VLANs, and of these bridges, by name.
 	VLANs map[string][]spec.VLANs
 }
@@ -134,6 +136,7 @@ func newDiffer(p *Plan, obs *Observed) *differ {
 	d.sysctls("")
 	d.cards()
 	d.devices()
+	d.forwarding()
 	d.loopback()
 	d.planned()
 	d.ports()

@@ -90,6 +90,7 @@ func (k *netlinkKernel) observe(p *Plan) (Observed, error) {
 		}
 		obs.Sysctls[s.Path] = strings.TrimSpace(string(b))
 	}
+	observeForwarding(p, &obs)
 	return obs, nil
 }
 

@@ -73,7 +73,7 @@ func (k *netlinkKernel) subscribe(ctx context.Context, groups ...uint) (s *nl.Ne
 	return s, nil
 }
 
-// Watch wakes the reconciler for events of links, addresses, routes and neighbours that
+// Watch wakes the reconciler for events of links, addresses, routes, neighbours and sysctls that
 // may be ours or in our way. A subscription that breaks (the socket's buffer overran)
 // wakes too, since events were missed, and is made again.
 func (k *netlinkKernel) Watch(ctx context.Context, wake func()) {
@@ -94,7 +94,7 @@ func (k *netlinkKernel) watchOnce(ctx context.Context, wake func()) error {
 	defer cancel()
 	s, err := k.subscribe(ctx, unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_IPV6_IFADDR,
 		unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE, unix.RTNLGRP_NEIGH, unix.RTNLGRP_IPV4_RULE,
-		unix.RTNLGRP_IPV6_RULE)
+		unix.RTNLGRP_IPV6_RULE, unix.RTNLGRP_IPV4_NETCONF, unix.RTNLGRP_IPV6_NETCONF)
 	if err != nil {
 		return err
 	}
@@ -176,6 +176,8 @@ func (k *netlinkKernel) matters(m syscall.NetlinkMessage, own map[int]link.Role)
 		}
 	case unix.RTM_NEWRULE, unix.RTM_DELRULE:
 		return true // hosts have few
+	case unix.RTM_NEWNETCONF:
+		return changesSetting(m.Data)
 	case unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH:
 		// Tunnels learn MACs, bridges report new ones of guests.
 		learned := binary.NativeEndian.Uint16(m.Data[8:])&(netlink.NUD_PERMANENT|netlink.NUD_NOARP) == 0

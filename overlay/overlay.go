@@ -207,6 +207,7 @@ func (o *Overlay) pass(ctx context.Context, p *Plan, why reconcile.Why) (time.Du
 		}
 		o.observed = obs
 	}
+	found = append(found, forwardingProblems(p, &o.observed)...)
 	if why != reconcile.Changed && ops > 0 {
 		o.drift += ops
 		o.metrics.drift.Add(float64(ops))

@@ -30,8 +30,9 @@ type Plan struct {
 	// Problems are the parts of the cluster's tables that were left out.
 	Problems []Problem
 
-	former map[string]FormerPort // see portLog
-	moved  map[string]bool       // see cards.moved
+	underlay string                // the card that leads to other nodes
+	former   map[string]FormerPort // see portLog
+	moved    map[string]bool       // see cards.moved
 }
 
 // Network is the plan for a network of the view, whether or not
@@ -284,7 +285,7 @@ func (p *Plan) equal(q *Plan) bool {
 		slices.Equal(p.Members, q.Members) && slices.Equal(p.Ranges, q.Ranges) &&
 		slices.Equal(p.Routes, q.Routes) &&
 		slices.Equal(p.Neighbors, q.Neighbors) && slices.Equal(p.Rules, q.Rules) &&
-		slices.Equal(p.Sysctls, q.Sysctls) && slices.Equal(p.Problems, q.Problems)
+		slices.Equal(p.Sysctls, q.Sysctls) && slices.Equal(p.Problems, q.Problems) && p.underlay == q.underlay
 }
 
 // peers returns how many other nodes and how many of their blocks the plan routes to.

@@ -18,7 +18,7 @@ func (o *Overlay) step(ctx context.Context, p *Plan) (ops int, obs Observed, ok 
 	if was == nil || o.disturbed.Load() ||
 		!reflect.DeepEqual(was.Links, p.Links) || !reflect.DeepEqual(was.Networks, p.Networks) ||
 		!slices.Equal(was.Ports, p.Ports) || !slices.Equal(was.Members, p.Members) ||
-		!slices.Equal(was.Ranges, p.Ranges) || !slices.Equal(was.Sysctls, p.Sysctls) {
+		!slices.Equal(was.Ranges, p.Ranges) || !slices.Equal(was.Sysctls, p.Sysctls) || was.underlay != p.underlay {
 		return 0, obs, false
 	}
 	o.mu.Lock()

@@ -26,6 +26,7 @@ func (d *deriver) hostSysctls() {
 	}
 	d.p.Sysctls = append(d.p.Sysctls, Sysctl{Path: "net/netfilter/nf_conntrack_tcp_be_liberal", Value: "1"})
 	if v4 {
+		d.p.underlay = d.l.UnderlayDev
 		d.p.Sysctls = append(d.p.Sysctls,
 			Sysctl{Path: host.Forwarding4, Value: "1"},
 			Sysctl{Path: "net/ipv4/conf/all/send_redirects", Value: "0"})

@@ -22,7 +22,8 @@ func TestAttachmentsWakeNobody(t *testing.T) {
 		if k, err = newNetlinkKernel(); err != nil {
 			return err
 		}
-		events, err = nl.Subscribe(unix.NETLINK_ROUTE, unix.RTNLGRP_LINK, unix.RTNLGRP_IPV6_IFADDR, unix.RTNLGRP_IPV6_ROUTE)
+		events, err = nl.Subscribe(unix.NETLINK_ROUTE, unix.RTNLGRP_LINK, unix.RTNLGRP_IPV6_IFADDR, unix.RTNLGRP_IPV6_ROUTE,
+			unix.RTNLGRP_IPV4_NETCONF, unix.RTNLGRP_IPV6_NETCONF)
 		return err
 	})
 	t.Cleanup(k.Close)
