@@ -92,8 +92,12 @@ func (n *Node) networkStatus(sn *state.Snapshot, v *state.View, nw *state.Networ
 }
 
 func (n *Node) gossipStatus(v *state.View) (api.SubsystemStatus, bool) {
-	s := n.gossip.Status().SubsystemStatus
+	g := n.gossip.Status()
+	s := g.SubsystemStatus
 	s.Applied = v.Rev
+	if !s.OK && g.Connected == 0 && len(g.Refused) == 0 {
+		n.doctor.ExplainIsolation(&s, v, n.host.now().OnLink)
+	}
 	return s, true
 }
 

@@ -31,8 +31,7 @@ func (d ForeignChain) fix(rules []passRule) string {
 		return "nodectl firewall integrate docker; or by hand: " +
 			commands(rules, d.Family, iptables+" -I DOCKER-USER %s -j ACCEPT")
 	case d.Firewall == UFW:
-		return "nodectl firewall integrate ufw; or by hand: for d in nn-+ nv-+; do ufw route allow in on $d; " +
-			"ufw route allow out on $d; done"
+		return "nodectl firewall integrate ufw; or by hand: " + ufwWords.Replace(commands(rules, "inet", "ufw route allow %s"))
 	case d.Firewall == Firewalld:
 		return "nodectl firewall integrate firewalld; or by hand: " + trust(rules)
 	case d.Family != "inet" && d.Table == "filter" && d.Chain == "FORWARD":
@@ -46,6 +45,18 @@ func (d ForeignChain) fix(rules []passRule) string {
 		}
 	}
 	return strings.Join(out, "; ")
+}
+
+// ufwWords turns the conditions of iptables into those of ufw.
+var ufwWords = strings.NewReplacer(" -i ", " in on ", " -o ", " out on ", " -s ", " from ", " -d ", " to ")
+
+// fixFor is fix without `integrate` where that would refuse: firewalld 2.2 and later own their table.
+func (k *kernel) fixFor(d ForeignChain, rules []passRule) string {
+	have, _ := k.listPlaces() // after an error, integrate tells more
+	if d.Firewall == Firewalld && slices.ContainsFunc(have, func(p placed) bool { return p.Firewall == Firewalld && p.owned }) {
+		return trust(rules)
+	}
+	return d.fix(rules)
 }
 
 // addForwardDrops adds the chains that drop our packets to a status. Their rules may look

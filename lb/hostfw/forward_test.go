@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"nodenet/api"
+	"nodenet/lb/nft"
 	"nodenet/test/needs"
 )
 
@@ -120,5 +121,29 @@ func TestForwardDropsFix(t *testing.T) {
 				t.Errorf("after the fix no rule accepts %s:\n%s", want, rules)
 			}
 		}
+	}
+}
+
+// TestFixOfOwnedFirewalld: `firewall integrate` cannot change a table that has an owner, so the fix is firewalld's own.
+func TestFixOfOwnedFirewalld(t *testing.T) {
+	needs.Linux(t, 5, 12)
+	k := newSpace(t).kernel()
+	table := nft.TableSpec{Family: "inet", Name: "firewalld", Owned: true,
+		Chains: []nft.Chain{{Name: "filter_FORWARD", Type: "filter", Hook: "forward"}}}
+	if err := k.Apply(nft.Ops{Replace: []nft.TableSpec{table}}); err != nil {
+		t.Fatal(err)
+	}
+	got := k.fixFor(ForeignChain{"inet", "firewalld", "filter_FORWARD", Firewalld}, passRules([]string{"nn-pods"}, nil))
+	if want := "firewall-cmd --permanent --zone=trusted --add-interface=nn-+; firewall-cmd --reload"; got != want {
+		t.Errorf("%q, want %q", got, want)
+	}
+}
+
+func TestFixOfUFWHasRoutedNetworks(t *testing.T) {
+	got := ForeignChain{Firewall: UFW}.fix(passRules([]string{"nn-pods"}, []netip.Prefix{pfx("10.244.0.0/16")}))
+	want := "nodectl firewall integrate ufw; or by hand: ufw route allow in on nn-+; ufw route allow out on nn-+; " +
+		"ufw route allow from 10.244.0.0/16; ufw route allow to 10.244.0.0/16"
+	if got != want {
+		t.Errorf("%q, want %q", got, want)
 	}
 }

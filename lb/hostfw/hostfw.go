@@ -96,7 +96,7 @@ func (b *Keeper) Check(c *nft.Conn, d Devices) {
 	}
 	was, fix := len(b.drops), ""
 	if len(drops) > 0 {
-		fix = drops[0].fix(b.passRules())
+		fix = k.fixFor(drops[0], b.passRules())
 	} else if was > 0 && len(b.Integrated()) == 0 && !b.passes(k, d) { // rules of our own have no conditions
 		return
 	}

@@ -40,6 +40,25 @@ func (d InputDrop) Fix(of netip.Prefix) string {
 		p.Number)
 }
 
+// FixAll returns the commands that let packets of some networks in to all ports; empty: the chain sees none of them.
+func (d InputDrop) FixAll(of []netip.Prefix) string {
+	const reload = "; firewall-cmd --reload"
+	var out []string
+	end := ""
+	for _, from := range of {
+		if d.Family != "inet" && d.only6() != from.Addr().Is6() {
+			continue
+		}
+		for i := range d.Ports {
+			command, reloads := strings.CutSuffix(InputDrop{d.ForeignChain, d.Ports[i:]}.Fix(from), reload)
+			if out = append(out, command); reloads {
+				end = reload
+			}
+		}
+	}
+	return strings.Join(out, "; ") + end
+}
+
 // Port is a port with its protocol.
 type Port struct {
 	Proto  string // "tcp" or "udp"

@@ -108,7 +108,7 @@ func commandOf(a alarm) (node int, command string) {
 		node, command = int(m[1][0]-'0'), command[len(m[0]):]
 	}
 	if program.MatchString(command) {
-		for _, prose := range []string{"; or ", ", or ", " (", ", and "} {
+		for _, prose := range []string{"; or ", "; on ", ", or ", " (", ", and "} {
 			command, _, _ = strings.Cut(command, prose)
 		}
 		return node, command

@@ -260,6 +260,7 @@ func (p *Prober) explain(ctx context.Context, w *Way) Problem {
 	case returns:
 		return out
 	}
+	in.Fix = "on this node: " + in.Fix // or it would read as a part of the other node's
 	return join(out, in)
 }
 
