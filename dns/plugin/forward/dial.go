@@ -18,8 +18,8 @@ import (
 // dialOptions are for connections to upstreams. Immutable but for the certificates.
 type dialOptions struct {
 	source        netip.Addr    // invalid: as the kernel chooses
-	idle          int           // connections kept to one upstream; 0: maxIdle
-	readTimeout   time.Duration // wait for one upstream of several; 0: by its round trip time
+	idle          int           // connections kept to one upstream
+	readTimeout   time.Duration // wait for one upstream of several; 0: see patience
 	name          string        // of certificates; empty: the upstream's address
 	cert, key, ca string        // files
 

@@ -7,22 +7,17 @@ package forward
 
 import (
 	"context"
-	"fmt"
 	"math/rand/v2"
 	"net/netip"
-	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	wire "github.com/miekg/dns"
 
-	"nodenet/config"
 	"nodenet/dns/plugin"
 	"nodenet/dns/plugin/packed"
-	"nodenet/spec/word"
 )
 
 const (
@@ -33,11 +28,15 @@ const (
 // Limits of forwarding.
 const (
 	forwardTimeout     = 5 * time.Second // of a query, all attempts; glibc gives up then
+	longestWait        = 2 * time.Second // for one upstream until the next is asked, without read_timeout
+	maxConcurrent      = 1 << 20
+	maxIdle            = 1 << 16
 	probeTimeout       = 2 * time.Second
 	maxTargets         = 15
 	refreshEvery       = 5 * time.Second
 	loopRetest         = 30 * time.Second
 	defaultConcurrent  = 4096 // queries in flight of one directive
+	defaultIdle        = 16   // TCP connections kept to one upstream
 	defaultMaxFails    = 2
 	defaultExpire      = 10 * time.Second
 	defaultHealthCheck = 500 * time.Millisecond
@@ -105,139 +104,6 @@ func (t target) String() string {
 	return t.addr.String()
 }
 
-// Parse reads `forward FROM TO... { … }`.
-func Parse(p *plugin.Setup, d config.Directive) plugin.Plugin {
-	f := &Forward{
-		expire: defaultExpire, maxFails: defaultMaxFails, every: defaultHealthCheck,
-		concurrent: defaultConcurrent, wake: make(chan struct{}, 1), probeName: ".",
-		named:    make(map[string][]netip.Addr),
-		failover: []int{wire.RcodeServerFailure, wire.RcodeRefused},
-	}
-	atLeast10ms := plugin.Seconds(10 * time.Millisecond)
-	ok := p.Read(d,
-		plugin.Args("forward FROM TO...", func(args []string) error {
-			from, err := p.ZonesOf(args[:1])
-			if err != nil {
-				return err
-			}
-			if f.from = from[0]; len(from) != 1 {
-				return fmt.Errorf("%s: more than one zone, write a directive for each", args[0])
-			}
-			if f.to, err = plugin.Each(args[1:], parseTarget); len(f.to) > maxTargets {
-				return fmt.Errorf("%s: more than %d upstreams, remove some", args[maxTargets+1], maxTargets)
-			}
-			return err
-		}),
-		plugin.Args("except ZONE...", func(args []string) error {
-			zones, err := plugin.ParseZones(args)
-			f.except = append(f.except, zones...)
-			return err
-		}),
-		plugin.Flag("force_tcp", &f.forceTCP),
-		plugin.Flag("prefer_udp", &f.preferUDP),
-		plugin.Value("expire DURATION", &f.expire, plugin.Seconds(time.Second)),
-		plugin.Number("max_fails NUMBER", &f.maxFails, 0, 1000),
-		plugin.Number("max_connect_attempts NUMBER", &f.attempts, 0, 1000),
-		plugin.Number("max_idle_conns NUMBER", &f.dial.idle, 0, 1<<16),
-		plugin.Value("read_timeout DURATION", &f.dial.readTimeout, atLeast10ms),
-		plugin.Value("source_address ADDRESS", &f.dial.source, word.Addr),
-		plugin.Value("policy random|round_robin|sequential", &f.policy, plugin.Choice(map[string]policy{
-			"random": policyRandom, "round_robin": policyRoundRobin, "sequential": policySequential})),
-		plugin.Args("health_check DURATION [no_rec] [domain NAME]", func(args []string) (err error) {
-			if f.every, err = atLeast10ms(args[0]); err != nil {
-				return err
-			}
-			if args = args[1:]; len(args) > 0 && args[0] == "no_rec" {
-				f.probeNoRec, args = true, args[1:]
-			}
-			if len(args) == 2 && args[0] == "domain" {
-				f.probeName, err = parseName(args[1])
-			} else if len(args) > 0 {
-				err = fmt.Errorf("%s: not known, write no_rec or domain NAME", strings.Join(args, " "))
-			}
-			return err
-		}),
-		plugin.Number("max_concurrent NUMBER", &f.concurrent, 1, 1<<20),
-		plugin.List("failover RCODE...", &f.failover, parseFailure),
-		plugin.List("next RCODE...", &f.next, parseFailure),
-		plugin.Flag("next_on_nodata", &f.nextNodata),
-		plugin.Flag("failfast_all_unhealthy_upstreams", &f.failfast),
-		plugin.Args("tls [CERT KEY] [CA]", func(args []string) error {
-			files, _ := plugin.Each(args, func(a string) (string, error) { return p.Path(a), nil })
-			if len(files)%2 == 1 {
-				f.dial.ca = files[len(files)-1]
-			}
-			if len(files) > 1 {
-				f.dial.cert, f.dial.key = files[0], files[1]
-			}
-			return nil
-		}),
-		plugin.Value("tls_servername NAME", &f.dial.name, word.Domain),
-		plugin.Refused("doh_method", ": upstreams are asked over UDP, TCP or TLS, remove it"),
-		plugin.Refused("resolver", " is for upstreams with a name, write their addresses"),
-	)
-	if !ok {
-		return nil
-	}
-	return f
-}
-
-func parseName(s string) (string, error) {
-	name, _ := word.Punycode(s) // a name without punycode matches no question
-	name = wire.CanonicalName(name)
-	if _, ok := wire.IsDomainName(name); !ok {
-		return "", fmt.Errorf("%s: not a domain name", s)
-	}
-	return name, nil
-}
-
-// parseFailure parses a response code other than NOERROR.
-func parseFailure(s string) (int, error) {
-	code, err := plugin.Code("response code, write it like NXDOMAIN", wire.StringToRcode)(s)
-	if err == nil && code == wire.RcodeSuccess {
-		err = fmt.Errorf("%s: not the code of a failure, write it like NXDOMAIN", s)
-	}
-	return code, err
-}
-
-func parseTarget(s string) (target, error) {
-	if filepath.IsAbs(s) {
-		return target{file: filepath.Clean(s)}, nil
-	}
-	t, port := target{}, uint16(plainPort)
-	if scheme, rest, ok := strings.Cut(s, "://"); ok {
-		switch scheme {
-		case "dns":
-		case "tls":
-			t.secure, port = true, tlsPort
-			// tls://9.9.9.9%dns.quad9.net:853
-			if addr, name, named := strings.Cut(rest, "%"); named {
-				if host, n, ok := strings.Cut(name, ":"); ok {
-					name, addr = host, strings.Trim(addr, "[]")
-					if strings.Contains(addr, ":") {
-						addr = "[" + addr + "]"
-					}
-					addr += ":" + n
-				}
-				t.name, rest = strings.TrimSuffix(name, "."), addr
-			}
-		default:
-			return target{}, fmt.Errorf("%s: upstreams over %s are not supported, write an address or tls://ADDRESS", s,
-				scheme)
-		}
-		s = rest
-	}
-	if ap, err := netip.ParseAddrPort(s); err == nil && ap.Port() != 0 {
-		t.addr = netip.AddrPortFrom(ap.Addr().Unmap(), ap.Port())
-		return t, nil
-	}
-	if a, err := netip.ParseAddr(strings.Trim(s, "[]")); err == nil {
-		t.addr = netip.AddrPortFrom(a.Unmap(), port)
-		return t, nil
-	}
-	return target{}, fmt.Errorf("%s: not an address, an address with a port or an absolute path of a resolv.conf", s)
-}
-
 // Attach implements plugin.Attacher.
 func (f *Forward) Attach(e plugin.Env) {
 	f.env, f.metrics = e, newMetrics(e.Registry)
@@ -292,6 +158,21 @@ func (f *Forward) start(n int) int {
 	return 0
 }
 
+// patience is how long an upstream has for its answer until the next one is asked as well. Servers in a fixed order
+// may know different names, so the first one keeps its turn however fast it usually is.
+func (f *Forward) patience(u *upstream) time.Duration {
+	switch {
+	case f.dial.readTimeout > 0:
+		return f.dial.readTimeout
+	case f.policy == policySequential:
+		return longestWait
+	}
+	return u.overdue()
+}
+
+// timeout ends a query with all its attempts. After a long read_timeout it leaves time for another upstream.
+func (f *Forward) timeout() time.Duration { return max(forwardTimeout, f.dial.readTimeout+longestWait) }
+
 // Serve implements plugin.Plugin.
 func (f *Forward) Serve(ctx context.Context, q *plugin.Query, next plugin.Handler) (*wire.Msg, error) {
 	if !plugin.InZone(f.from, q.Name) || f.except.Match(q.Name) != "" {
@@ -313,27 +194,29 @@ func (f *Forward) Serve(ctx context.Context, q *plugin.Query, next plugin.Handle
 	if t != nil {
 		begin = t.start
 	}
-	ctx, cancel := context.WithDeadline(ctx, begin.Add(forwardTimeout))
+	limited, cancel := context.WithDeadline(ctx, begin.Add(f.timeout()))
 	defer cancel()
 	list := f.order()
 	if t != nil { // it is where the receive loop began
 		list = slices.Insert(slices.DeleteFunc(list, func(u *upstream) bool { return u == t.up }), 0, t.up)
 	}
 	if len(list) == 0 {
-		q.Explain(wire.ExtendedErrorCodeNoReachableAuthority,
-			"no upstream: "+f.targets()+" names no server outside of this node")
+		why := "no upstream: " + f.targets() + " names no server outside of this node"
+		if slices.ContainsFunc(*f.upstreams.Load(), func(u *upstream) bool { return u.down.Load() }) {
+			why = "all upstreams are down: " + f.targets()
+		}
+		q.Explain(wire.ExtendedErrorCodeNoReachableAuthority, why)
 		return plugin.Refusal(wire.RcodeServerFailure), nil
 	}
 	if f.attempts > 0 {
 		list = list[:min(f.attempts, len(list))]
 	}
-	r, err := f.race(ctx, q, list, t)
+	r, err := f.race(limited, q, list, t)
 	if r == nil {
 		q.Explain(wire.ExtendedErrorCodeNoReachableAuthority, err.Error())
 		return nil, err
 	}
-	if slices.Contains(f.next, r.Rcode) && !slices.Contains(f.failover, r.Rcode) ||
-		f.nextNodata && r.Rcode == wire.RcodeSuccess && len(r.Answer) == 0 {
+	if slices.Contains(f.next, r.Rcode) || f.nextNodata && r.Rcode == wire.RcodeSuccess && len(r.Answer) == 0 {
 		if m, err := next(ctx, q); m != nil || err != nil {
 			return m, err
 		}

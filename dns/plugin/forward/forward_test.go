@@ -59,6 +59,7 @@ func asking(name string, change func(*wire.Msg)) *wire.Msg {
 }
 
 func TestForwardFailover(t *testing.T) {
+	t.Parallel() // most of it is waiting
 	for name, bad := range map[string]func(*wire.Msg, bool) bool{
 		"silent":   plugintest.Silent,
 		"SERVFAIL": plugintest.Fails(wire.RcodeServerFailure), "REFUSED": plugintest.Fails(wire.RcodeRefused),
@@ -113,7 +114,7 @@ func TestForwardHealth(t *testing.T) {
 	first := plugintest.NewUpstream(t,
 		func(r *wire.Msg, tcp bool) bool { return !mute.Load() && plugintest.Says("A 192.0.2.1")(r, tcp) })
 	second := plugintest.NewUpstream(t, plugintest.Says("A 192.0.2.2"))
-	s := forwarding(t, "health_check 20ms", first, second)
+	s := forwarding(t, "health_check 20ms\n read_timeout 300ms", first, second)
 	healthy := func(i int) func() bool {
 		return func() bool { u := forwardOf(s).Upstreams()[i]; return u.Healthy && u.RTT > 0 }
 	}

@@ -1,7 +1,6 @@
 package forward
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -183,7 +182,7 @@ func (f *Forward) refresh() {
 		}
 		count := f.metrics.queries.WithLabelValues
 		list = append(list, &upstream{target: t, expire: f.expire, dial: &f.dial,
-			idle:      make(chan idleConn, cmp.Or(f.dial.idle, maxIdle)),
+			idle:      make(chan idleConn, f.dial.idle),
 			successes: count(t.addr.String(), "NOERROR"), nameErrors: count(t.addr.String(), "NXDOMAIN")})
 	}
 	f.upstreams.Store(&list)

@@ -144,7 +144,7 @@ func (u *upstream) ask(k queryKey, w waiter, via *socket, now time.Time, query f
 		return nil, nil, err
 	}
 	f := &pendingQuery{key: k, sock: s, id: p.id(s), query: b, waiters: []waiter{w}, first: now,
-		again: now.Add(u.attemptTimeout()), tries: 1}
+		again: now.Add(u.overdue()), tries: 1}
 	binary.BigEndian.PutUint16(b, f.id)
 	s.open[f.id] = f
 	s.asked++
@@ -372,7 +372,7 @@ func (u *upstream) sweep(now time.Time) bool {
 			// over from the receive loop, joins it.
 			if len(f.waiters) > 0 && now.After(f.again) {
 				f.tries++
-				f.again = now.Add(u.attemptTimeout())
+				f.again = now.Add(u.overdue())
 				if hasOPT(f.query) && !u.edns.works.Load() {
 					f.query = cutOPT(f.query)
 				}

@@ -29,16 +29,17 @@ type run struct {
 }
 
 // race asks upstreams until one has a good answer. Without one it returns the
-// first bad answer, or else the last error. t is the receive loop's attempt
-// at the first upstream; nil: none.
+// bad answer of the last one in the list that gave any, or else the last error. t is the
+// receive loop's attempt at the first upstream; nil: none.
 func (f *Forward) race(ctx context.Context, q *plugin.Query, list []*upstream, t *attempt) (*wire.Msg, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	r := &race{f: f, q: q, list: list, results: make(chan result, len(list))}
 	defer r.countLate()
 	var (
-		bad  *wire.Msg
-		last error
+		bad    *wire.Msg
+		badRun int
+		last   error
 	)
 	timeout := time.NewTimer(r.first(ctx, t))
 	defer timeout.Stop()
@@ -54,8 +55,11 @@ func (f *Forward) race(ctx context.Context, q *plugin.Query, list []*upstream, t
 				last = a.err
 			case !slices.Contains(f.failover, a.msg.Rcode):
 				return a.msg, nil
-			case bad == nil:
-				bad = a.msg
+			case a.run >= badRun:
+				bad, badRun = a.msg, a.run
+			}
+			if slices.ContainsFunc(r.runs, func(n run) bool { return !n.over && !n.late }) {
+				continue // the failure of a late upstream does not end the turn of the next one
 			}
 			if len(r.runs) < len(list) {
 				timeout.Reset(r.next(ctx))
@@ -83,14 +87,14 @@ func (r *race) first(ctx context.Context, t *attempt) time.Duration {
 	case t.msg != nil || t.err != nil:
 		r.runs = append(r.runs, run{start: time.Now()})
 		r.results <- result{msg: t.msg, err: t.err, known: true}
-		return forwardTimeout
+		return r.f.timeout()
 	}
 	r.ask(ctx, t.tcp)
 	if t.late { // it is asked along with the next one
 		r.runs[0].late = true
 		return r.next(ctx)
 	}
-	return r.list[0].attemptTimeout()
+	return r.f.patience(r.list[0])
 }
 
 // next asks the next upstream. After one that is down it asks one more at once.
@@ -98,12 +102,12 @@ func (r *race) next(ctx context.Context) (timeout time.Duration) {
 	for len(r.runs) < len(r.list) {
 		u := r.list[len(r.runs)]
 		r.ask(ctx, false)
-		timeout = max(timeout, u.attemptTimeout())
+		timeout = max(timeout, r.f.patience(u))
 		if !u.down.Load() {
 			break
 		}
 	}
-	return cmp.Or(timeout, r.list[len(r.list)-1].attemptTimeout())
+	return cmp.Or(timeout, r.f.patience(r.list[len(r.list)-1]))
 }
 
 func (r *race) ask(ctx context.Context, tcp bool) {

@@ -49,9 +49,9 @@ func (f *Forward) Relay(ctx context.Context, q *packed.Question, now time.Time, 
 		f.inflight.Add(-1)
 		return false // the chain refuses it
 	}
-	r := &relayed{f: f, ctx: ctx, q: q, client: c, up: up, start: now, late: now.Add(up.attemptTimeout())}
+	r := &relayed{f: f, ctx: ctx, q: q, client: c, up: up, start: now, late: now.Add(f.patience(up))}
 	if r.until = r.late; !more {
-		r.until = now.Add(forwardTimeout)
+		r.until = now.Add(f.timeout())
 	}
 	k := queryKey{name: q.Name, qtype: q.Type, class: wire.ClassINET, do: q.DO, cd: q.CD, rd: true}
 	_, s, err := up.ask(k, r, up.socketIn(*out), now, func() ([]byte, error) { return up.passOn(q), nil })

@@ -1,6 +1,7 @@
 package forward
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -43,20 +44,11 @@ type idleConn struct {
 	since time.Time
 }
 
-// maxIdle bounds the TCP connections kept to one upstream, by default.
-const maxIdle = 16
-
-// attemptTimeout is how long to wait for an answer until another upstream is asked as
-// well: eight round trips, within reason.
-func (u *upstream) attemptTimeout() time.Duration {
-	rtt := time.Duration(u.rtt.Load())
-	if d := u.dial.readTimeout; d > 0 {
-		return d
-	}
-	if rtt == 0 {
-		rtt = 100 * time.Millisecond
-	}
-	return min(max(8*rtt, 300*time.Millisecond), 2*time.Second)
+// overdue is how long to wait for an answer until the datagram may be lost and is sent again: eight round trips,
+// within reason.
+func (u *upstream) overdue() time.Duration {
+	rtt := cmp.Or(time.Duration(u.rtt.Load()), 100*time.Millisecond)
+	return min(max(8*rtt, 300*time.Millisecond), cmp.Or(u.dial.readTimeout, longestWait), longestWait)
 }
 
 // exchange asks and waits until ctx ends. An upstream that refuses EDNS is asked again

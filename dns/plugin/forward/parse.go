@@ -1,0 +1,160 @@
+package forward
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"path/filepath"
+	"strings"
+	"time"
+
+	wire "github.com/miekg/dns"
+
+	"nodenet/config"
+	"nodenet/dns/plugin"
+	"nodenet/spec/word"
+)
+
+// Parse reads `forward FROM TO... { … }`.
+func Parse(p *plugin.Setup, d config.Directive) plugin.Plugin {
+	f := &Forward{
+		expire: defaultExpire, maxFails: defaultMaxFails, every: defaultHealthCheck,
+		concurrent: defaultConcurrent, wake: make(chan struct{}, 1), probeName: ".",
+		named:    make(map[string][]netip.Addr),
+		dial:     dialOptions{idle: defaultIdle},
+		failover: []int{wire.RcodeServerFailure, wire.RcodeRefused},
+	}
+	atLeast10ms := plugin.Seconds(10 * time.Millisecond)
+	ok := p.Read(d,
+		plugin.Args("forward FROM TO...", func(args []string) error {
+			from, err := p.ZonesOf(args[:1])
+			if err != nil {
+				return err
+			}
+			if f.from = from[0]; len(from) != 1 {
+				return fmt.Errorf("%s: more than one zone, write a directive for each", args[0])
+			}
+			if f.to, err = plugin.Each(args[1:], parseTarget); len(f.to) > maxTargets {
+				return fmt.Errorf("%s: more than %d upstreams, remove some", args[maxTargets+1], maxTargets)
+			}
+			return err
+		}),
+		plugin.Args("except ZONE...", func(args []string) error {
+			zones, err := plugin.ParseZones(args)
+			f.except = append(f.except, zones...)
+			return err
+		}),
+		plugin.Flag("force_tcp", &f.forceTCP),
+		plugin.Flag("prefer_udp", &f.preferUDP),
+		plugin.Value("expire DURATION", &f.expire, plugin.Seconds(0)),
+		plugin.Number("max_fails NUMBER", &f.maxFails, 0, 1000),
+		plugin.Number("max_connect_attempts NUMBER", &f.attempts, 0, 1000),
+		plugin.Number("max_idle_conns NUMBER", &f.dial.idle, 0, maxIdle),
+		plugin.Value("read_timeout DURATION", &f.dial.readTimeout, atLeast10ms),
+		plugin.Value("source_address ADDRESS", &f.dial.source, word.Addr),
+		plugin.Value("policy random|round_robin|sequential", &f.policy, plugin.Choice(map[string]policy{
+			"random": policyRandom, "round_robin": policyRoundRobin, "sequential": policySequential})),
+		plugin.Args("health_check DURATION [no_rec] [domain NAME]", func(args []string) (err error) {
+			if f.every, err = atLeast10ms(args[0]); err != nil {
+				return err
+			}
+			return f.parseProbe(args[1:])
+		}),
+		plugin.Number("max_concurrent NUMBER", &f.concurrent, 0, maxConcurrent),
+		plugin.List("failover RCODE...", &f.failover, parseFailure),
+		plugin.List("next RCODE...", &f.next, parseFailure),
+		plugin.Flag("next_on_nodata", &f.nextNodata),
+		plugin.Flag("failfast_all_unhealthy_upstreams", &f.failfast),
+		plugin.Args("tls [CERT KEY] [CA]", func(args []string) error {
+			files, _ := plugin.Each(args, func(a string) (string, error) { return p.Path(a), nil })
+			if len(files)%2 == 1 {
+				f.dial.ca = files[len(files)-1]
+			}
+			if len(files) > 1 {
+				f.dial.cert, f.dial.key = files[0], files[1]
+			}
+			return nil
+		}),
+		plugin.Value("tls_servername NAME", &f.dial.name, word.Domain),
+		plugin.Refused("max_age", ": connections end when they are idle, write `expire`"),
+		plugin.Refused("doh_method", ": upstreams are asked over UDP, TCP or TLS, remove it"),
+		plugin.Refused("resolver", " is for upstreams with a name, write their addresses"),
+	)
+	if !ok {
+		return nil
+	}
+	f.concurrent, f.dial.idle = cmp.Or(f.concurrent, maxConcurrent), cmp.Or(f.dial.idle, maxIdle) // 0: no limit
+	return f
+}
+
+// parseProbe reads `no_rec` and `domain NAME`, in any order.
+func (f *Forward) parseProbe(args []string) (err error) {
+	for len(args) > 0 && err == nil {
+		switch {
+		case args[0] == "no_rec":
+			f.probeNoRec, args = true, args[1:]
+		case args[0] == "domain" && len(args) > 1:
+			f.probeName, err = parseName(args[1])
+			args = args[2:]
+		default:
+			err = fmt.Errorf("%s: not known, write no_rec or domain NAME", strings.Join(args, " "))
+		}
+	}
+	return err
+}
+
+func parseName(s string) (string, error) {
+	name, _ := word.Punycode(s) // a name without punycode matches no question
+	name = wire.CanonicalName(name)
+	if _, ok := wire.IsDomainName(name); !ok {
+		return "", fmt.Errorf("%s: not a domain name", s)
+	}
+	return name, nil
+}
+
+// parseFailure parses a response code other than NOERROR.
+func parseFailure(s string) (int, error) {
+	code, err := plugin.Code("response code, write it like NXDOMAIN", wire.StringToRcode)(s)
+	if err == nil && code == wire.RcodeSuccess {
+		err = fmt.Errorf("%s: not the code of a failure, write it like NXDOMAIN", s)
+	}
+	return code, err
+}
+
+func parseTarget(s string) (target, error) {
+	if filepath.IsAbs(s) {
+		return target{file: filepath.Clean(s)}, nil
+	}
+	t, port := target{}, uint16(plainPort)
+	if scheme, rest, ok := strings.Cut(s, "://"); ok {
+		switch scheme {
+		case "dns":
+		case "tls":
+			t.secure, port = true, tlsPort
+			// tls://9.9.9.9%dns.quad9.net:853
+			if addr, name, named := strings.Cut(rest, "%"); named {
+				if host, n, ok := strings.Cut(name, ":"); ok {
+					name, addr = host, strings.Trim(addr, "[]")
+					if strings.Contains(addr, ":") {
+						addr = "[" + addr + "]"
+					}
+					addr += ":" + n
+				}
+				t.name, rest = strings.TrimSuffix(name, "."), addr
+			}
+		default:
+			return target{}, fmt.Errorf("%s: upstreams over %s are not supported, write an address or tls://ADDRESS", s,
+				scheme)
+		}
+		s = rest
+	}
+	if ap, err := netip.ParseAddrPort(s); err == nil && ap.Port() != 0 {
+		t.addr = netip.AddrPortFrom(ap.Addr().Unmap(), ap.Port())
+		return t, nil
+	}
+	if a, err := netip.ParseAddr(strings.Trim(s, "[]")); err == nil {
+		t.addr = netip.AddrPortFrom(a.Unmap(), port)
+		return t, nil
+	}
+	return target{}, fmt.Errorf("%s: not an address, an address with a port or an absolute path of a resolv.conf", s)
+}
