@@ -189,7 +189,7 @@ func (p *parser) parseDirectives() {
 		p.block.plugins = append(p.block.plugins, ps...)
 	}
 	if tr, ok := first["transfer"]; ok {
-		if _, ok := first["file"]; !ok {
+		if len(*of("file"))+len(*of("auto")) == 0 {
 			p.Noticef(config.Directive{Pos: tr},
 				"transfer: has no effect without `file`, names of the cluster are not copied")
 		}

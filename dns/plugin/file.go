@@ -27,6 +27,9 @@ type File[T any] struct {
 	// Parse makes the content, which is immutable from then on. It may keep and
 	// change the text.
 	Parse func(text []byte) (*T, error)
+	// ParseIncluding takes the place of Parse for a text that names further files. It reads them with
+	// Stamps.Read, so that a change of any of them counts.
+	ParseIncluding func(text []byte, stamps Stamps) (*T, error)
 	// Skipped returns what Parse left out of a content or has doubts about, or nil. It may be nil itself.
 	Skipped func(*T) error
 	// Variant distinguishes directives that parse the same file into the same type in
@@ -39,7 +42,7 @@ type File[T any] struct {
 	Changed func(old, now *T)
 
 	env     Env
-	stamp   Stamp
+	stamps  Stamps
 	content atomic.Pointer[T]
 	begun   time.Time
 	read    chan struct{} // closed after the first attempt
@@ -119,24 +122,23 @@ func (f *File[T]) Reading() bool {
 	}
 }
 
-// Refresh reads the file if it is another one than before. It is called by one
+// Refresh reads the file if it, or a file that it includes, has changed. It is called by one
 // goroutine at a time.
 func (f *File[T]) Refresh() {
-	stamp := StampOf(f.Path)
-	if stamp == f.stamp && stamp != (Stamp{}) {
+	if f.stamps.current() {
 		return
 	}
-	now, notice, err := load(f, stamp)
+	now, stamps, notice, err := load(f)
 	if f.Optional && f.Now() == nil && errors.Is(err, fs.ErrNotExist) {
 		return
 	}
 	if err != nil {
 		f.note(err)
-		f.stamp = Stamp{} // an error may end without a change of the file
+		f.stamps = nil // an error may end without a change of the file
 		return
 	}
 	f.note(AsNotice(notice))
-	f.stamp = stamp
+	f.stamps = stamps
 	if old := f.content.Swap(now); f.Changed != nil {
 		f.Changed(old, now)
 	}
@@ -158,46 +160,78 @@ type fileKey[T any] struct{ path, variant string }
 
 // parsed is what became of a file. The content is gone when no directive uses it.
 type parsed[T any] struct {
-	sync.Mutex // held while the file is read: others wait for the result
-	stamp      Stamp
+	sync.Mutex        // held while the file is read: others wait for the result
+	stamps     Stamps // immutable
 	content    weak.Pointer[T]
 	notice     error
 	err        error
 }
 
-func load[T any](f *File[T], stamp Stamp) (content *T, notice, err error) {
+func load[T any](f *File[T]) (content *T, stamps Stamps, notice, err error) {
 	v, _ := f.env.Files.known.LoadOrStore(fileKey[T]{f.Path, f.Variant}, new(parsed[T]))
 	p := v.(*parsed[T])
 	p.Lock()
 	defer p.Unlock()
-	if stamp == p.stamp && stamp != (Stamp{}) {
+	if p.stamps.current() {
 		if c := p.content.Value(); c != nil || p.err != nil {
-			return c, p.notice, p.err
+			return c, p.stamps, p.notice, p.err
 		}
 	}
-	p.stamp, p.err = Stamp{}, nil
-	data, err := f.Kind.RawFile(f.Path)
+	p.stamps, p.err = nil, nil
+	stamps = make(Stamps)
+	data, err := stamps.Read(f.Kind, f.Path)
 	if err != nil {
-		return nil, nil, err
+		return nil, nil, nil, err
 	}
-	content, notice, err = f.decode(data)
-	p.stamp, p.content, p.notice, p.err = stamp, weak.Make(content), notice, err
-	return content, notice, err
+	content, notice, err = f.decode(data, stamps)
+	p.stamps, p.content, p.notice, p.err = stamps, weak.Make(content), notice, err
+	return content, stamps, notice, err
 }
 
 // decode makes the content of the file's bytes. The notice is about lines that are skipped or in doubt.
-func (f *File[T]) decode(data []byte) (content *T, notice, err error) {
+func (f *File[T]) decode(data []byte, stamps Stamps) (content *T, notice, err error) {
 	text, err := f.Kind.Decode(data)
 	if err != nil {
 		return nil, nil, err
 	}
-	if content, err = f.Parse(text.Bytes); err != nil {
+	if f.ParseIncluding != nil {
+		content, err = f.ParseIncluding(text.Bytes, stamps)
+	} else {
+		content, err = f.Parse(text.Bytes)
+	}
+	if err != nil {
 		return nil, nil, text.Flaws.Explain(err)
 	}
 	if f.Skipped != nil {
 		notice = f.Skipped(content)
 	}
 	return content, cmp.Or(notice, text.Flaws.Err()), nil
+}
+
+// Stamps are those of the files that a content was made of, by path.
+type Stamps map[string]Stamp
+
+// Read returns the bytes of a file and notes its stamp. The stamp is taken first, so that a change during the read
+// is found later.
+func (s Stamps) Read(kind usertext.Kind, path string) ([]byte, error) {
+	if _, again := s[path]; !again {
+		s[path] = StampOf(path)
+	}
+	data, err := kind.RawFile(path)
+	if err != nil {
+		s[path] = Stamp{} // the error may end without a change of the file
+	}
+	return data, err
+}
+
+// current reports whether all files were read and have not changed since.
+func (s Stamps) current() bool {
+	for path, stamp := range s {
+		if stamp == (Stamp{}) || stamp != StampOf(path) {
+			return false
+		}
+	}
+	return len(s) > 0
 }
 
 // Stamp tells one content of a file from another. The zero value is that of a

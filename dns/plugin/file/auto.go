@@ -46,7 +46,8 @@ func ParseAuto(s *plugin.Setup, d config.Directive) plugin.Plugin {
 // first counts. With an error it returns those found so far.
 func (d *directory) list(within plugin.Zones) (map[string]string, error) {
 	files := make(map[string]string)
-	err := filepath.WalkDir(d.path, func(path string, e fs.DirEntry, err error) error {
+	// With the slash, the directory itself may be a symbolic link.
+	err := filepath.WalkDir(d.path+"/", func(path string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() {
 			return err
 		}

@@ -51,3 +51,22 @@ func TestAutoNames(t *testing.T) {
 		t.Errorf("answer %s", got)
 	}
 }
+
+// TestAutoParentAndChild: the DS record of a zone comes from its parent. The directory is a symbolic link.
+func TestAutoParentAndChild(t *testing.T) {
+	dir, link := t.TempDir(), filepath.Join(t.TempDir(), "zones")
+	if err := os.Symlink(dir, link); err != nil {
+		t.Fatal(err)
+	}
+	plugintest.Write(t, filepath.Join(dir, "db.example"), soaLine+"sub NS ns.example.net.\nsub DS 1 8 2 AB\n")
+	plugintest.Write(t, filepath.Join(dir, "db.sub.example"), soaLine+"@ A 192.0.2.1\n")
+	b := plugintest.Run(t, "auto {\n directory "+link+"\n}", plugin.Env{},
+		map[string]plugintest.ParseFunc{"auto": ParseAuto})
+	for question, want := range map[string]string{
+		"sub.example DS": "1 8 2 AB", "sub.example A": "192.0.2.1", "example DS": "NOERROR",
+	} {
+		if got := plugintest.Data(b.Ask(t, question)); got != want {
+			t.Errorf("%s: %s, want %s", question, got, want)
+		}
+	}
+}

@@ -2,6 +2,7 @@
 package file
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -117,7 +118,9 @@ func (f *file) zoneFile(origin, path string) *plugin.File[zone] {
 	return &plugin.File[zone]{
 		Path: path, Kind: usertext.Zone, Every: f.every, Variant: origin,
 		Skipped: func(z *zone) error { return z.flaws },
-		Parse:   func(text []byte) (*zone, error) { return parse(text, origin, path) },
+		ParseIncluding: func(text []byte, stamps plugin.Stamps) (*zone, error) {
+			return parse(text, origin, path, stamps)
+		},
 		Changed: func(old, now *zone) {
 			attrs := []any{"zone", origin, "file", path, "serial", now.soa.Serial, "records", now.count}
 			if old != nil && old.soa.Serial == now.soa.Serial {
@@ -172,6 +175,9 @@ func (f *file) Serve(ctx context.Context, q *plugin.Query, next plugin.Handler) 
 	if origin == "" || q.Class != wire.ClassINET {
 		return next(ctx, q)
 	}
+	if q.Type == wire.TypeDS { // the parent zone has it, RFC 4035 section 3.1.4.1
+		origin = cmp.Or(now.zones.Match(parent(q.Name)), origin)
+	}
 	c := now.content[origin]
 	z := c.Wait(ctx)
 	if z == nil {
@@ -192,12 +198,15 @@ func (f *file) Serve(ctx context.Context, q *plugin.Query, next plugin.Handler) 
 	if m.Rcode == wire.RcodeServerFailure {
 		q.Explain(wire.ExtendedErrorCodeOther, "alias chain is circular or too long")
 	}
-	if a.chase == "" {
-		return m, nil
+	if aliases := len(m.Answer); a.chase != "" {
+		if err := q.Follow(ctx, m, a.chase); err != nil {
+			return nil, fmt.Errorf("follow alias of %s: %w", q.Name, err)
+		}
+		if len(m.Answer) > aliases {
+			m.Extra = nil // the glue of a referral that is not needed
+		}
 	}
-	if err := q.Follow(ctx, m, a.chase); err != nil {
-		return nil, fmt.Errorf("follow alias of %s: %w", q.Name, err)
-	}
+	m.Ns = union(m.Ns, a.proofs)
 	return m, nil
 }
 

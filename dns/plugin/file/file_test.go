@@ -68,6 +68,9 @@ func TestLookup(t *testing.T) {
 		{"dname.example A", nodata},
 		{"a.dname.example A", "NOERROR aa\na.dname.example. 3600 IN CNAME a.target.example.\na.target.example. 3600 IN A 192.0.2.7\ndname.example. 3600 IN DNAME target.example.\n"},
 		{"b.dname.example A", "NXDOMAIN aa\nb.dname.example. 3600 IN CNAME b.target.example.\ndname.example. 3600 IN DNAME target.example.\n" + soa},
+		{"a.dname.example CNAME", "NOERROR aa\na.dname.example. 3600 IN CNAME a.target.example.\ndname.example. 3600 IN DNAME target.example.\n"},
+		{"b.dname.example CNAME", "NOERROR aa\nb.dname.example. 3600 IN CNAME b.target.example.\ndname.example. 3600 IN DNAME target.example.\n"},
+		{"no.away.example CNAME", "NOERROR aa\naway.example. 3600 IN DNAME example.org.\nno.away.example. 3600 IN CNAME no.example.org.\n"},
 		{"www.away.example A", "NOERROR aa\naway.example. 3600 IN DNAME example.org.\nwww.away.example. 3600 IN CNAME www.example.org.\nwww.example.org. 9 IN A 198.51.100.1\n"},
 		{strings.Repeat(strings.Repeat("x", 49)+".", 4) + strings.Repeat("y", 39) + ".dname.example A",
 			"YXDOMAIN aa\ndname.example. 3600 IN DNAME target.example.\n"},
@@ -81,6 +84,9 @@ func TestLookup(t *testing.T) {
 		t.Run(tt.question, func(t *testing.T) {
 			q := plugintest.Query(t, tt.question)
 			q.Ask = func(ctx context.Context, q *plugin.Query, name string, qtype uint16) (*wire.Msg, error) {
+				if plugin.InZone("example.", name) {
+					return p.Serve(ctx, q.With(name, qtype, q.Class), nil)
+				}
 				return outside(ctx, q.With(name, qtype, q.Class))
 			}
 			if diff := cmp.Diff(tt.want, plugintest.Serve(t, p, q, nil)); diff != "" {
@@ -102,6 +108,63 @@ func TestFallthrough(t *testing.T) {
 			t.Errorf("%s: %q, want %q", text, got, want)
 		}
 	}
+}
+
+// TestAliasElsewhere: another block may have the target of an alias that the zone lacks or delegates.
+func TestAliasElsewhere(t *testing.T) {
+	p := plugintest.New(t, "example", "file testdata/db.example", Parse)
+	for alias, target := range map[string]string{
+		"dangling.example.": "nothing.host1.example.", "tocut.example.": "www.subdel.example.",
+	} {
+		q, other := plugintest.Query(t, alias+" A"), plugintest.Records(t, target+" 9 A 198.51.100.1")
+		q.Ask = func(ctx context.Context, q *plugin.Query, name string, qtype uint16) (*wire.Msg, error) {
+			return other(ctx, q.With(name, qtype, q.Class))
+		}
+		want := fmt.Sprintf("NOERROR aa\n%s 3600 IN CNAME %s\n%[2]s 9 IN A 198.51.100.1\n", alias, target)
+		if got := plugintest.Serve(t, p, q, nil); got != want {
+			t.Errorf("answer %q, want %q", got, want)
+		}
+	}
+}
+
+// TestIncludeChanges: an included file counts like the zone file, at any depth, also for a second directive and
+// after it was faulty or missing.
+func TestIncludeChanges(t *testing.T) {
+	dir := t.TempDir()
+	write := func(name, text string) { plugintest.Write(t, filepath.Join(dir, name), text) }
+	write("db", soaLine+"$INCLUDE outer\n")
+	write("outer", "$INCLUDE inner\n")
+	write("inner", "a A 192.0.2.1\n")
+	b := plugintest.Run(t, strings.Repeat("file "+dir+"/db example {\n reload 0\n}\n", 2), plugin.Env{},
+		map[string]plugintest.ParseFunc{"file": Parse})
+	check := func(want, problem string) (z *zone) {
+		t.Helper()
+		for f := range plugin.Select[*file](b.Plugins) {
+			c := f.served.Load().content["example."]
+			plugintest.WaitFor(t, "the first read", func() bool { return !c.Reading() })
+			c.Refresh()
+			z = c.Now()
+			a := z.lookup("a.example.", wire.TypeA, false)
+			if got, said := plugintest.Data(&a.Msg), b.Problems(); got != want ||
+				!strings.Contains(said, problem) || problem == "" && said != "" {
+				t.Fatalf("answer %s and problem %q, want %s and %q", got, said, want, problem)
+			}
+		}
+		return z
+	}
+	if first := check("192.0.2.1", ""); check("192.0.2.1", "") != first {
+		t.Error("the zone was read again without a change")
+	}
+	write("inner", "a A 192.0.2.2\n")
+	check("192.0.2.2", "")
+	write("inner", "a A 192.0.2\n")
+	check("192.0.2.2", "inner: dns: bad A")
+	write("inner", "a A 192.0.2.3\n")
+	check("192.0.2.3", "")
+	write("outer", "$INCLUDE later\n")
+	check("192.0.2.3", "no such file")
+	write("later", "a A 192.0.2.4\n")
+	check("192.0.2.4", "")
 }
 
 // TestReload: a new file counts, a faulty or missing one changes nothing but
@@ -189,7 +252,7 @@ func FuzzLoad(f *testing.F) {
 		if strings.Contains(strings.ToUpper(text), "$") {
 			return // $GENERATE makes many records, $INCLUDE reads files
 		}
-		z, err := load(strings.NewReader(text), "example.", "db")
+		z, err := load(strings.NewReader(text), "example.", "db", plugin.Stamps{})
 		if err != nil {
 			return
 		}
@@ -216,7 +279,7 @@ func TestLargeSet(t *testing.T) {
 			fmt.Fprintf(&text, "many 60 A 10.%d.%d.%d\n", i>>16, i>>8&0xFF, i&0xFF)
 		}
 	}
-	z, err := load(strings.NewReader(text.String()), "example.", "db")
+	z, err := load(strings.NewReader(text.String()), "example.", "db", plugin.Stamps{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -232,7 +295,7 @@ _ipp._tcp PTR My\032Printer._ipp._tcp
 My\032Printer._ipp._tcp SRV 0 0 631 \072ost
 \104ost A 192.0.2.1
 to CNAME My\032Printer._ipp._tcp
-`), "example.", "db")
+`), "example.", "db", plugin.Stamps{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"nodenet/dns/plugin"
 	"nodenet/test/needs"
 )
 
@@ -33,7 +34,8 @@ func TestLimits(t *testing.T) {
 		"many faults":     {"$GENERATE 0-65535 h$.other. A 192.0.2.1\n", "and more: fix these first"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, err := load(strings.NewReader(soaLine+c.text), "example.", filepath.Join(dir, "db"))
+			_, err := load(strings.NewReader(soaLine+c.text), "example.", filepath.Join(dir, "db"),
+				plugin.Stamps{})
 			if err == nil || !strings.Contains(err.Error(), c.want) || len(err.Error()) > 2000 {
 				t.Errorf("got %.500v, want a short error with %q", err, c.want)
 			}
@@ -50,7 +52,7 @@ func TestWrittenRecordsAreNotExpanded(t *testing.T) {
 		t.Fatal(err)
 	}
 	text := fmt.Sprintf("%s%s$INCLUDE part\n$GENERATE 1-100 h$ A 192.0.2.$\n", soaLine, lines)
-	z, err := load(strings.NewReader(text), "example.", filepath.Join(dir, "db"))
+	z, err := load(strings.NewReader(text), "example.", filepath.Join(dir, "db"), plugin.Stamps{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,17 +12,23 @@ import (
 // answer is a zone's answer to a question.
 type answer struct {
 	wire.Msg
-	chase string // an alias leads here, out of the zone
+	chase  string    // an alias leads here, to a name that the zone does not have
+	proofs []wire.RR // that wildcards were rightly used; for the authority section, whatever the alias leads to
 }
 
 // lookup answers a question about a name in the zone, by RFC 1034 section
 // 4.3.2, with DNAME (RFC 6672) and wildcards (RFC 4592). Aliases are
-// followed inside the zone.
+// followed inside the zone. Another directive or block may have a target that is missing or delegated here.
 func (z *zone) lookup(name string, qtype uint16, do bool) answer {
 	a := answer{Msg: wire.Msg{MsgHdr: wire.MsgHdr{Authoritative: true}}}
 	for range plugin.MaxDepth {
+		aliased := len(a.Answer) > 0
 		next, done := z.step(&a, name, qtype, do)
 		if done {
+			referred := len(a.Ns) > 0 && a.Ns[0].Header().Rrtype == wire.TypeNS
+			if aliased && (a.Rcode == wire.RcodeNameError || referred) {
+				a.chase = name
+			}
 			return a
 		}
 		if !plugin.InZone(z.origin, next) {
@@ -49,7 +55,8 @@ func (z *zone) step(a *answer, name string, qtype uint16, do bool) (next string,
 			return "", true
 		}
 		if n != name && len(node.sets[wire.TypeDNAME]) > 0 {
-			return z.redirect(a, n, node, name, do)
+			next, done = z.redirect(a, n, node, name, do)
+			return next, done || qtype == wire.TypeCNAME // the alias is what was asked for
 		}
 	}
 	node, owner := z.names[name], name
@@ -60,12 +67,13 @@ func (z *zone) step(a *answer, name string, qtype uint16, do bool) (next string,
 		}
 		if node = z.names[owner]; node == nil {
 			a.Rcode = wire.RcodeNameError
-			a.Ns = z.negative(do)
+			a.Ns = union(z.negative(do), z.prove(do, name, owner))
 			return "", true
 		}
+		a.proofs = union(a.proofs, z.prove(do, name))
 	}
 	take := func(t uint16) []wire.RR {
-		set := node.sets[t]
+		set := node.records(t)
 		if do {
 			set = plugin.Join(set, node.sigs[t])
 		}
@@ -79,12 +87,13 @@ func (z *zone) step(a *answer, name string, qtype uint16, do bool) (next string,
 		}
 		return out
 	}
-	if set := node.sets[wire.TypeCNAME]; len(set) > 0 && qtype != wire.TypeCNAME && qtype != wire.TypeNSEC {
+	besideAlias := qtype == wire.TypeCNAME || qtype == wire.TypeNSEC || qtype == wire.TypeRRSIG
+	if set := node.sets[wire.TypeCNAME]; len(set) > 0 && !besideAlias {
 		a.Answer = plugin.Join(a.Answer, take(wire.TypeCNAME))
 		return plugin.Canonical(set[0].(*wire.CNAME).Target), false
 	}
-	if len(node.sets[qtype]) == 0 {
-		a.Ns = z.negative(do)
+	if len(node.records(qtype)) == 0 {
+		a.Ns = union(z.negative(do), z.prove(do, owner))
 		return "", true
 	}
 	a.Answer = plugin.Join(a.Answer, take(qtype))
@@ -111,6 +120,9 @@ func (z *zone) refer(a *answer, cut string, n *node, do bool) {
 	a.Ns = n.sets[wire.TypeNS]
 	if do {
 		a.Ns = plugin.Join(plugin.Join(a.Ns, n.sets[wire.TypeDS]), n.sigs[wire.TypeDS])
+	}
+	if len(n.sets[wire.TypeDS]) == 0 {
+		a.Ns = union(a.Ns, z.prove(do, cut))
 	}
 	a.Extra = z.glue(n.sets[wire.TypeNS])
 }

@@ -17,16 +17,21 @@ import (
 // includes reads the files that $INCLUDE names in the same way as the zone file. The parser asks for absolute paths
 // without their first slash.
 type includes struct {
-	flaws error // of the first file that has some
-	size  size
+	flaws  error // of the first file that has some
+	size   size
+	stamps plugin.Stamps
 }
 
 // Open implements fs.FS.
 func (in *includes) Open(name string) (fs.File, error) {
 	path := "/" + name
-	t, err := usertext.Zone.ReadFile(path)
+	data, err := in.stamps.Read(usertext.Zone, path)
 	if err != nil {
 		return nil, err
+	}
+	t, err := usertext.Zone.Decode(data)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	r, err := in.size.addFile(path, t.Bytes)
 	if err != nil {

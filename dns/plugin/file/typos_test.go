@@ -3,6 +3,8 @@ package file
 import (
 	"strings"
 	"testing"
+
+	"nodenet/dns/plugin"
 )
 
 func TestTypos(t *testing.T) {
@@ -23,7 +25,8 @@ func TestTypos(t *testing.T) {
 		{corp, "sw1.net A 192.0.2.1\ncore CNAME sw1.net", ""},
 		{reverse, "1 PTR www.corp.test.\n2 CNAME 2.0/25", ""},
 	} {
-		z, err := parse([]byte("@ SOA ns admin 1 3600 600 86400 60\n"+c.records+"\n"), c.origin, "db")
+		z, err := parse([]byte("@ SOA ns admin 1 3600 600 86400 60\n"+c.records+"\n"), c.origin, "db",
+			plugin.Stamps{})
 		if err != nil {
 			t.Errorf("%q: %v", c.records, err)
 		} else if (z.flaws == nil) != (c.want == "") || z.flaws != nil && !strings.Contains(z.flaws.Error(), c.want) {

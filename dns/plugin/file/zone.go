@@ -21,6 +21,7 @@ type zone struct {
 	origin string
 	soa    *wire.SOA
 	names  map[string]*node // lower-case; every parent up to the origin exists
+	chain  []link           // of NSEC records; empty: the zone has none
 	count  int              // records
 	flaws  error            // of included files, and typing mistakes
 }
@@ -31,9 +32,20 @@ type node struct {
 	sigs map[uint16][]wire.RR // RRSIGs by the type that they cover
 }
 
+// records returns those of a type that a question may name.
+func (n *node) records(qtype uint16) (set []wire.RR) {
+	if qtype != wire.TypeRRSIG {
+		return n.sets[qtype]
+	}
+	for _, t := range slices.Sorted(maps.Keys(n.sigs)) {
+		set = append(set, n.sigs[t]...)
+	}
+	return set
+}
+
 // parse is load with a search for typing mistakes.
-func parse(text []byte, origin, file string) (*zone, error) {
-	z, err := load(bytes.NewReader(text), origin, file)
+func parse(text []byte, origin, file string, stamps plugin.Stamps) (*zone, error) {
+	z, err := load(bytes.NewReader(text), origin, file, stamps)
 	if err != nil {
 		return nil, err
 	}
@@ -47,14 +59,14 @@ func parse(text []byte, origin, file string) (*zone, error) {
 }
 
 // load reads a zone file (RFC 1035 section 5). The file name is for messages
-// and $INCLUDE. The faults of the zone are returned together.
-func load(r io.Reader, origin, file string) (*zone, error) {
+// and $INCLUDE, whose files are added to stamps. The faults of the zone are returned together.
+func load(r io.Reader, origin, file string, stamps plugin.Stamps) (*zone, error) {
 	z := &zone{origin: origin, names: make(map[string]*node)}
 	file, err := filepath.Abs(file) // see includes
 	if err != nil {
 		return nil, err
 	}
-	var in includes
+	in := includes{stamps: stamps}
 	p := wire.NewZoneParser(in.size.watch(r), origin, file)
 	p.SetIncludeFS(&in)
 	p.SetIncludeAllowed(true)
@@ -84,6 +96,7 @@ func load(r io.Reader, origin, file string) (*zone, error) {
 		return nil, joinFaults(errs)
 	}
 	z.fill()
+	z.chain = z.nsecChain()
 	return z, nil
 }
 
