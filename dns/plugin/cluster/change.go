@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"strings"
 
@@ -52,7 +53,8 @@ func buildZone(v *state.View, opt zoneOptions) *zone {
 // size of the zone.
 func (z *zone) change(old, v *state.View) *zone {
 	diff := v.Since(old)
-	if z.odd || z.rev != old.Rev || diff.All || diff.Networks {
+	if z.odd || z.rev != old.Rev || diff.All || diff.Networks ||
+		z.opt.zonal && diff.Nodes && !maps.Equal(zonesOfNodes(old), zonesOfNodes(v)) {
 		return nil
 	}
 	out := &zone{

@@ -37,6 +37,7 @@ func TestChange(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		opt := testZoneOptions()
 		opt.noEndpoints = rapid.IntRange(0, 5).Draw(t, "noendpoints") == 0
+		opt.ignoreEmpty, opt.zonal = rapid.Bool().Draw(t, "ignore empty"), rapid.Bool().Draw(t, "zonal")
 		if rapid.Bool().Draw(t, "two zones") {
 			opt.forward = append(opt.forward, "pod.cluster.local.")
 		}

@@ -58,18 +58,26 @@ func Parse(p *plugin.Setup, d config.Directive) plugin.Plugin {
 		plugin.Fallthrough(&c.fall),
 		plugin.Value("nearest on|off", &c.anyOrder, plugin.Choice(map[string]bool{"on": false, "off": true})),
 		plugin.Flag("noendpoints", &c.opt.noEndpoints),
+		plugin.Value("ignore empty_service", &c.opt.ignoreEmpty, plugin.Choice(map[string]bool{"empty_service": true})),
+		plugin.Flag("zonal", &c.opt.zonal),
 		plugin.List("namespaces NAME...", &c.opt.namespaces,
 			func(s string) (string, error) { return strings.ToLower(s), nil }),
 		plugin.Ignored("upstream", "names outside the zone are resolved by this server"),
 		plugin.Ignored("endpoint_pod_names", "endpoints always have their names"),
 	}
-	for _, name := range []string{
-		"endpoint", "tls", "kubeconfig", "apiserver_qps", "apiserver_burst", "apiserver_max_inflight",
-		"namespace_labels", "labels", "startup_timeout", "multicluster", "ignore",
-	} {
+	for _, name := range []string{"apiserver_qps", "apiserver_burst", "apiserver_max_inflight", "startup_timeout"} {
+		options = append(options, plugin.Ignored(name, "there is no API server here"))
+	}
+	for _, name := range []string{"labels", "namespace_labels"} {
+		options = append(options, plugin.Refused(name, " is not supported: write `namespaces NAME...` to hide names"))
+	}
+	for _, name := range []string{"endpoint", "tls", "kubeconfig", "multicluster"} {
 		options = append(options, plugin.Refused(name, " is not supported, there is no API server here: remove it"))
 	}
 	p.Read(d, plugin.Args("cluster [ZONE...]", zones), options...)
+	if c.opt.zonal && c.opt.noEndpoints {
+		p.Errorf(d.Pos, "%s: zonal names are those of backends, which noendpoints hides: remove one of the two", d.Name)
+	}
 	return c
 }
 
@@ -81,7 +89,9 @@ func (c *Cluster) Attach(e plugin.Env) { c.env = e }
 // all of it. ns are the addresses of the name server.
 func (c *Cluster) Derive(v *state.View, ns []netip.Addr, scratch bool) {
 	old, z := c.view.Swap(v), c.zone.Load()
-	if z != nil && !scratch && slices.Equal(z.opt.ns, ns) {
+	opt := c.opt
+	opt.ns, opt.nsOnly = ns, withoutHostAddrs(v, ns)
+	if z != nil && !scratch && slices.Equal(z.opt.ns, ns) && slices.Equal(z.opt.nsOnly, opt.nsOnly) {
 		if old == v {
 			return
 		}
@@ -90,9 +100,17 @@ func (c *Cluster) Derive(v *state.View, ns []netip.Addr, scratch bool) {
 			return
 		}
 	}
-	opt := c.opt
-	opt.ns = ns
 	c.zone.Store(buildZone(v, opt))
+}
+
+// withoutHostAddrs leaves out the addresses of this node's host, which have a name of their own elsewhere.
+func withoutHostAddrs(v *state.View, addrs []netip.Addr) []netip.Addr {
+	self := v.NodeByID(v.Self)
+	if self == nil {
+		return addrs
+	}
+	host := self.HostAddrs()
+	return slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool { return slices.Contains(host, a) })
 }
 
 // Zone returns the zone that workloads search, or "", and the TTL of its names.

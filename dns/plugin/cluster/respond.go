@@ -75,6 +75,8 @@ func (c *Cluster) absent(g *denial, name string) plugin.Verdict {
 		return plugin.Next
 	case g.pods != "" && strings.HasSuffix(name, g.pods):
 		return plugin.ToChain // the name is an address, perhaps
+	case c.opt.zonal && strings.Contains(name, zonalMark):
+		return plugin.ToChain
 	case c.fall.Passes(name):
 		return plugin.Next
 	}

@@ -120,6 +120,11 @@ func (b *sources) apex(origin string) {
 	for _, a := range b.opt.ns {
 		b.address(ns, a)
 	}
+	if origin == b.opt.forward[0] {
+		for _, a := range b.opt.nsOnly {
+			b.pointer(a, layerEndpoint, ns)
+		}
+	}
 	b.pin(ns)
 	b.record(plugin.Under("dns-version", origin), layerDerived, wire.TypeTXT,
 		string(rune(len(schemaVersion)))+schemaVersion)
@@ -141,8 +146,15 @@ func (b *sources) service(s, other *state.ServiceView) {
 	if name == "" || namespace == "" || !b.exposed(namespace) {
 		return
 	}
-	if s.Headless {
+	ignored := b.ignored(s)
+	if s.Headless || ignored {
 		b.pin(serviceKey(name + "." + namespace))
+	}
+	if ignored {
+		return
+	}
+	if other != nil && b.ignored(other) {
+		other = nil
 	}
 	var backends []*state.BackendOf
 	c := choose(s)
@@ -156,90 +168,6 @@ func (b *sources) service(s, other *state.ServiceView) {
 			b.backend(s, be, svc, i == 0, c.weight(be))
 		}
 	}
-}
-
-// choice is which backends of a service are in the answers, as the balancer
-// chooses them: those that are ready, and while there are none, those that
-// drain.
-type choice struct {
-	last     bool // those that drain
-	weighted bool // by weight; where all have the same, it is left to the set
-}
-
-func choose(s *state.ServiceView) choice {
-	c := choice{last: s.Ready() == 0}
-	var first *state.BackendOf
-	for i := range s.Backends {
-		be := &s.Backends[i]
-		switch {
-		case !s.Headless || !c.uses(be):
-		case first == nil:
-			first = be
-		case be.Weight != first.Weight:
-			c.weighted = true
-		}
-	}
-	return c
-}
-
-func (c choice) uses(be *state.BackendOf) bool { return be.Ready || c.last && be.Draining }
-
-// weight is that of the SRV record of a backend among the others; 0: follows
-// from the set.
-func (c choice) weight(be *state.BackendOf) uint16 {
-	if !c.weighted {
-		return 0
-	}
-	return max(1, be.Weight)
-}
-
-// changed returns the backends of a service that are in the answers, at
-// addresses where another version of it has not the very same ones. Both are
-// sorted by address.
-func changed(s, other *state.ServiceView, c choice) (out []*state.BackendOf) {
-	var theirs []state.BackendOf
-	var was choice
-	if other != nil {
-		theirs, was = other.Backends, choose(other)
-	}
-	same := func(a, b state.BackendOf) bool {
-		return sameNames(a, b) && c.uses(&a) == was.uses(&b) && c.weight(&a) == was.weight(&b)
-	}
-	for ours := s.Backends; len(ours) > 0; {
-		a := ours[0].Addr
-		n := 1
-		for n < len(ours) && ours[n].Addr == a {
-			n++
-		}
-		for len(theirs) > 0 && theirs[0].Addr.Less(a) {
-			theirs = theirs[1:]
-		}
-		m := 0
-		for m < len(theirs) && theirs[m].Addr == a {
-			m++
-		}
-		if !slices.EqualFunc(ours[:n], theirs[:m], same) {
-			for i := range ours[:n] {
-				if be := &ours[i]; c.uses(be) && a.IsValid() {
-					out = append(out, be)
-				}
-			}
-		}
-		ours, theirs = ours[n:], theirs[m:]
-	}
-	return out
-}
-
-// sameService reports whether two versions of a service differ in their
-// backends only.
-func sameService(a, b *state.ServiceView) bool {
-	return a.Name == b.Name && a.Namespace == b.Namespace && a.External == b.External &&
-		a.Headless == b.Headless && a.VIP == b.VIP && a.VIP6 == b.VIP6 && slices.Equal(a.Ports, b.Ports)
-}
-
-// sameNames reports whether two backends make the same names.
-func sameNames(a, b state.BackendOf) bool {
-	return a.Addr == b.Addr && a.Hostname == b.Hostname && slices.Equal(a.Targets, b.Targets)
 }
 
 // serviceName makes the records of a service's own name in one zone; in the
@@ -279,6 +207,7 @@ func (b *sources) backend(s *state.ServiceView, be *state.BackendOf, name string
 	}
 	if s.Headless {
 		b.address(name, be.Addr)
+		b.zonal(be, name, target, weight)
 	}
 	for j, p := range s.Ports {
 		if j >= len(be.Targets) || be.Targets[j] == 0 {

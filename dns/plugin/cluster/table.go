@@ -35,7 +35,7 @@ type layer uint8
 
 const (
 	layerDerived  layer = iota
-	layerEndpoint       // PTR of an endpoint: a service's name for it is the better answer
+	layerEndpoint       // PTR of an endpoint or the name server: a service's name for it is the better answer
 	layerLease          // addresses of DHCP clients: they choose their names, maybe that of a container
 	layerStatic         // declared names
 )

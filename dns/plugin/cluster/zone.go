@@ -36,8 +36,11 @@ type zoneOptions struct {
 	pods        podMode
 	ttl         uint32 // seconds
 	noEndpoints bool
+	ignoreEmpty bool         // a service without a ready backend has no names
+	zonal       bool         // see zonal.go
 	namespaces  []string     // empty: all
 	ns          []netip.Addr // of the name server itself
+	nsOnly      []netip.Addr // those of them that belong to nothing else, and point back to it
 }
 
 // podMode selects the answer for <dashed address>.<namespace>.pod.
@@ -161,6 +164,9 @@ func (z *zone) implied(origin, name string) *node {
 	if n := z.workload(origin, name); n != nil {
 		return n
 	}
+	if n := z.zonal(origin, name); n != nil {
+		return n
+	}
 	return z.pod(origin, name)
 }
 
@@ -230,7 +236,7 @@ func (z *zone) pod(origin, name string) *node {
 
 // namespaceKey, serviceKey and assignedKey are entries of the name table that no
 // question reaches, because they do not end in a dot: a namespace that exists, a
-// headless service, whose name may not exist, and an address that is given out.
+// headless or empty service, whose name may not exist, and an address that is given out.
 func namespaceKey(namespace string) string { return "=" + namespace }
 
 func serviceKey(service string) string { return "$" + service }

@@ -101,6 +101,10 @@ func drawViewOf(t *rapid.T, names ...string) *state.View {
 		return netip.AddrFrom4([4]byte{10, 0, 0, rapid.Byte().Draw(t, "byte") % 8})
 	})
 	v := state.View{Rev: rapid.Uint64().Draw(t, "rev"), Self: "n1"}
+	v.Nodes = []state.NodeView{nodeIn("n1", "east"), nodeIn("n2", "west")}
+	if rapid.IntRange(0, 7).Draw(t, "moved") == 0 {
+		v.Nodes[1].Zone = "east"
+	}
 	var services []*state.ServiceView
 	var endpoints []*state.EndpointView
 	for range rapid.IntRange(0, 6).Draw(t, "services") {
@@ -121,6 +125,7 @@ func drawViewOf(t *rapid.T, names ...string) *state.View {
 				Ready: rapid.Bool().Draw(t, "ready")}
 			b.Weight, b.Draining = uint16(rapid.IntRange(0, 2).Draw(t, "weight")), !b.Ready &&
 				rapid.Bool().Draw(t, "draining")
+			b.Node = rapid.SampledFrom([]state.NodeID{"", "n1", "n2"}).Draw(t, "node")
 			for range s.Ports {
 				b.Targets = append(b.Targets, rapid.Uint16().Draw(t, "target port"))
 			}
