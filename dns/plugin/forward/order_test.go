@@ -72,6 +72,19 @@ func TestSequentialLateFailure(t *testing.T) {
 	}
 }
 
+// TestFailoverInOrder: each question goes down the list until a server has the name.
+func TestFailoverInOrder(t *testing.T) {
+	first := plugintest.NewUpstream(t, plugintest.Fails(wire.RcodeNameError))
+	s := forwarding(t, "failover NXDOMAIN", first, plugintest.NewUpstream(t, plugintest.Fails(wire.RcodeServerFailure)),
+		plugintest.NewUpstream(t, plugintest.Says("A 192.0.2.7")))
+	for i := range int64(4) {
+		got := plugintest.Data(exchangeUDP(t, s, asking("a.example.", nil)))
+		if got != "192.0.2.7" || first.UDP.Load() <= i {
+			t.Errorf("question %d: answer %s, the first server was asked %d times", i, got, first.UDP.Load())
+		}
+	}
+}
+
 // TestFailoverLast: when all servers fail, the answer of the last one counts.
 func TestFailoverLast(t *testing.T) {
 	s := forwarding(t, "failover NXDOMAIN", plugintest.NewUpstream(t, plugintest.Fails(wire.RcodeRefused)),
