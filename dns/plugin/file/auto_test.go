@@ -60,10 +60,11 @@ func TestAutoParentAndChild(t *testing.T) {
 	}
 	plugintest.Write(t, filepath.Join(dir, "db.example"), soaLine+"sub NS ns.example.net.\nsub DS 1 8 2 AB\n")
 	plugintest.Write(t, filepath.Join(dir, "db.sub.example"), soaLine+"@ A 192.0.2.1\n")
+	plugintest.Write(t, filepath.Join(dir, "db.loose.example"), soaLine) // not delegated
 	b := plugintest.Run(t, "auto {\n directory "+link+"\n}", plugin.Env{},
 		map[string]plugintest.ParseFunc{"auto": ParseAuto})
 	for question, want := range map[string]string{
-		"sub.example DS": "1 8 2 AB", "sub.example A": "192.0.2.1", "example DS": "NOERROR",
+		"sub.example DS": "1 8 2 AB", "sub.example A": "192.0.2.1", "example DS": "NOERROR", "loose.example DS": "NOERROR",
 	} {
 		if got := plugintest.Data(b.Ask(t, question)); got != want {
 			t.Errorf("%s: %s, want %s", question, got, want)

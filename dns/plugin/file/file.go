@@ -175,8 +175,8 @@ func (f *file) Serve(ctx context.Context, q *plugin.Query, next plugin.Handler) 
 	if origin == "" || q.Class != wire.ClassINET {
 		return next(ctx, q)
 	}
-	if q.Type == wire.TypeDS { // the parent zone has it, RFC 4035 section 3.1.4.1
-		origin = cmp.Or(now.zones.Match(parent(q.Name)), origin)
+	if q.Type == wire.TypeDS && q.Name == origin { // the parent zone has it, RFC 4035 section 3.1.4.1
+		origin = cmp.Or(now.delegator(ctx, origin), origin)
 	}
 	c := now.content[origin]
 	z := c.Wait(ctx)
@@ -208,6 +208,18 @@ func (f *file) Serve(ctx context.Context, q *plugin.Query, next plugin.Handler) 
 	}
 	m.Ns = union(m.Ns, a.proofs)
 	return m, nil
+}
+
+// delegator returns the origin of the served zone that delegates another one, or "".
+func (s *served) delegator(ctx context.Context, child string) string {
+	origin := s.zones.Match(parent(child))
+	if origin == "" {
+		return ""
+	}
+	if z := s.content[origin].Wait(ctx); z == nil || z.names[child] == nil || z.names[child].sets[wire.TypeNS] == nil {
+		return ""
+	}
+	return origin
 }
 
 // Holds implements plugin.Holder.
