@@ -156,7 +156,7 @@ func (n *Node) openGossip(secret []byte, reg *prometheus.Registry) (err error) {
 		},
 	})
 	if err == nil {
-		n.host.reached = n.gossip.Reached
+		n.host.reached = n.reached
 	}
 	return err
 }

@@ -32,6 +32,18 @@ type ownAddrs struct {
 	err   error // of the last look
 }
 
+// reached returns the addresses at which peers were connected, with the host's own in place of those that may move to
+// another host. The saved address stays: the cluster knows the node by it.
+func (n *Node) reached() []netip.Addr {
+	addrs, saved := n.gossip.Reached(), n.gossip.Cluster().Addr
+	for i, a := range addrs {
+		if a != saved {
+			addrs[i] = host.Primary(a)
+		}
+	}
+	return addrs
+}
+
 // now returns the newest observation.
 func (h *ownAddrs) now() overlay.Local {
 	h.mu.Lock()

@@ -99,6 +99,9 @@ func ObserveSuccessor(was Net) (Net, error) {
 		return Net{}, err
 	}
 	for _, a := range h.reachable() {
+		if mayFloat(a) && slices.ContainsFunc(was.OnLink, func(p netip.Prefix) bool { return p.Contains(a.IP()) }) {
+			continue
+		}
 		if h.links[a.Link].Attrs().Name == was.UnderlayDev && a.IP().Is4() == was.Underlay.Is4() {
 			return h.local(a.IP(), a.Link)
 		}

@@ -34,11 +34,16 @@ END`, floating))
 			master = start(h, 1)
 			h.until(1, holds)
 			start(h, 2)
+			if h.order == before { // the address that is always there is a natural one to join
+				h.on(1, "sed -i '/^ *join /d' /node/Nodefile")
+				h.on(2, "sed -i 's/^ *join .*/join "+floating+"/' /node/Nodefile")
+			}
 			h.entries = append(h.entries, floating)
 			h.keeps(h.check("node1 has the floating address", 1, holds), h.check("node2 has not", 2, "! "+holds))
 		},
 		then: []func(*hosts){
 			func(h *hosts) {
+				h.Want(h.on(2, "nodectl status"), `^node1 +alive +192\.168\.1\.11 `)
 				master.Stop()
 				h.entries = h.entries[:1]
 				world := h.netns("outside")
