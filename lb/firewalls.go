@@ -3,11 +3,13 @@ package lb
 import (
 	"cmp"
 	"net/netip"
+	"slices"
 
 	"nodenet/internal/state"
 	"nodenet/lb/hostfw"
 	"nodenet/lb/nft"
 	"nodenet/spec"
+	"nodenet/spec/word"
 )
 
 // traffic returns our devices in the newest view, and the networks whose packets use plain routes.
@@ -26,13 +28,46 @@ func (b *LB) traffic() (devices []string, plain []netip.Prefix) {
 	return newEnvironment(want.v, want.l).base(want.v.Rev).Links, maximal(plain)
 }
 
+// sharedBridges describes the bridges that other machines are on.
+func sharedBridges(want *desired) hostfw.Devices {
+	d := hostfw.Devices{HostBridges: want.l.HostBridges}
+	for i := range want.v.Networks {
+		n := &want.v.Networks[i]
+		if want.l.LANs[n.Name] == nil {
+			continue
+		}
+		workloads := without(n.Prefix.Masked(), n.Withheld())
+		for _, r := range n.Reserved {
+			workloads = append(workloads, host(r.Addr))
+		}
+		d.LANs = append(d.LANs, hostfw.LAN{Bridge: n.BridgeName(), Workloads: maximal(workloads)})
+	}
+	return d
+}
+
+// without returns the parts of a prefix that are in none of the holes.
+func without(p netip.Prefix, holes []netip.Prefix) []netip.Prefix {
+	switch {
+	case !slices.ContainsFunc(holes, p.Overlaps):
+		return []netip.Prefix{p}
+	case slices.ContainsFunc(holes, func(h netip.Prefix) bool { return word.Inside(p, h) }):
+		return nil
+	}
+	bytes := p.Addr().AsSlice()
+	bytes[p.Bits()/8] |= 0x80 >> (p.Bits() % 8)
+	upper, _ := netip.AddrFromSlice(bytes)
+	return append(without(netip.PrefixFrom(p.Addr(), p.Bits()+1), holes),
+		without(netip.PrefixFrom(upper, p.Bits()+1), holes)...)
+}
+
 // checkFirewalls looks at the firewalls of other programs. It is called when the ruleset changed and on the slow tick.
 func (b *LB) checkFirewalls() {
 	k, ok := b.opt.Kernel.(*nft.Netlink)
 	if !ok || b.index == nil {
 		return
 	}
-	d := hostfw.Devices{Tunnels: b.index.base.Tunnels}
+	d := b.shared
+	d.Tunnels = b.index.base.Tunnels
 	for _, br := range b.index.base.Bridges {
 		d.Bridges, d.IPv6 = append(d.Bridges, br.Name), d.IPv6 || len(br.ranges(nft.V6)) > 0
 	}

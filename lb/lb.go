@@ -35,6 +35,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"reflect"
 	"sync"
 	"time"
 
@@ -99,13 +100,14 @@ type LB struct {
 	strangers []stranger // newest ones
 
 	// Owned by Run.
-	index    *index       // as the kernel is; nil: unknown, observe first
-	expected uint32       // generation of the ruleset after our last transaction, unless others came between
-	checked  uint32       // that generation when checkFirewalls began last
-	gated    netip.Prefix // the tunnel addresses then
-	told     bool         // the watch tells of that transaction as of any other
-	compared time.Time    // when the index was compared with one from scratch
-	ended    time.Time    // when flows were ended last; zero: all are forgotten
+	index    *index         // as the kernel is; nil: unknown, observe first
+	expected uint32         // generation of the ruleset after our last transaction, unless others came between
+	checked  uint32         // that generation when checkFirewalls began last
+	gated    netip.Prefix   // the tunnel addresses then
+	shared   hostfw.Devices // the host's bridges then
+	told     bool           // the watch tells of that transaction as of any other
+	compared time.Time      // when the index was compared with one from scratch
+	ended    time.Time      // when flows were ended last; zero: all are forgotten
 }
 
 const (
@@ -203,8 +205,10 @@ func (b *LB) pass(_ context.Context, want *desired, why reconcile.Why) (again ti
 	}
 	// Also after a pass for a new view: it may have come between another program's change and its notice.
 	others := b.expected != b.checked && b.watch.Reshaped(b.checked) && b.watch.Interfered(b.checked)
-	if b.Due() || first || why == reconcile.Tick || others || b.gated != b.index.base.gate.tunnels {
-		b.checked, b.gated = b.expected, b.index.base.gate.tunnels
+	shared := sharedBridges(want)
+	if b.Due() || first || why == reconcile.Tick || others || b.gated != b.index.base.gate.tunnels ||
+		!reflect.DeepEqual(shared, b.shared) {
+		b.checked, b.gated, b.shared = b.expected, b.index.base.gate.tunnels, shared
 		b.checkFirewalls()
 	}
 	b.keepFlows(why)

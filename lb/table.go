@@ -50,6 +50,8 @@ type Local struct {
 	// LANs are the networks of workloads whose router is not this node, with the MACs of
 	// their bridges.
 	LANs map[string]net.HardwareAddr
+	// HostBridges are the bridges that have addresses of the host and lead to other machines, sorted.
+	HostBridges []string
 	// ClusterPrefixes are the pod ranges of all networks that span nodes, and
 	// the service ranges. Nothing is masqueraded between them.
 	ClusterPrefixes []netip.Prefix

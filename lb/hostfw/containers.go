@@ -128,7 +128,7 @@ func planContainers(v nft.Version, h *Host, have *firewallFacts, passes []passRu
 	}
 	if want.last != nil || have.docker && have.drops {
 		for _, p := range passes {
-			if !p.out && p.in(v.Header()) {
+			if !p.out && p.within == "" && p.in(v.Header()) {
 				want.entries = append(want.entries, bridgeRule{in: p.device, from: p.network, verb: "jump"})
 			}
 		}
@@ -203,7 +203,10 @@ func (b *Keeper) keepContainerRules(k *kernel) {
 
 // LinkChanged tells of a link of another program that has come or gone. It never blocks.
 func (b *Keeper) LinkChanged(name string) {
-	if patternOf(name) != "" {
+	b.mu.Lock()
+	hooked := slices.Contains(b.bridges, name) // older kernels delete a chain with its device
+	b.mu.Unlock()
+	if hooked || patternOf(name) != "" {
 		b.checkAgain()
 	}
 }

@@ -6,6 +6,8 @@
 //	trial.go              lets packets decide whether a corrected firewall passes them
 //	integrate.go          keeps rules of ours in their chains
 //	containers.go         keeps the unpublished ports of Docker's containers closed
+//	lan.go                names the packets of workloads on a bridge of the host
+//	bridges.go            keeps br_netfilter from dropping translated packets there
 package hostfw
 
 import (
@@ -37,6 +39,9 @@ type Devices struct {
 	Bridges, Tunnels []string
 	IPv6             bool // a bridge has it
 	Encrypted        Encrypted
+	// HostBridges have the host's addresses, and lead to other machines.
+	HostBridges []string
+	LANs        []LAN
 }
 
 func (d Devices) all() []string { return slices.Concat(d.Tunnels, d.Bridges) }
@@ -57,6 +62,9 @@ type Keeper struct {
 	cutOff    []ForeignChain // that drop its packets
 	trial     trial          // of a corrected firewall
 	unguarded error          // why the rules for containers of runtimes are not in place
+	lans      []LAN          // at the last Check
+	bridges   []string       // Devices.HostBridges then
+	switched  error          // why the rules for these are not in place
 }
 
 // New returns a Keeper that has not looked at the kernel yet.
@@ -85,8 +93,9 @@ func (b *Keeper) Check(c *nft.Conn, d Devices) {
 	k := kernelOf(c)
 	b.keepContainerRules(k) // first: it limits what the passes let through
 	b.mu.Lock()
-	b.encrypted = d.Encrypted.Link
+	b.encrypted, b.lans = d.Encrypted.Link, d.LANs
 	b.mu.Unlock()
+	b.keepBridgeRules(k, d.HostBridges)
 	b.restorePasses(k)
 	b.checkEncrypted(k, d.Encrypted)
 	drops, err := k.forwardDrops(d)
@@ -125,10 +134,15 @@ func (b *Keeper) AddStatus(s *api.SubsystemStatus) {
 		s.Fix = "load the modules nft_compat and xt_conntrack, or run `iptables -P FORWARD DROP` and `nodectl firewall " +
 			"integrate docker`"
 	}
+	if b.switched != nil && s.Error == "" {
+		s.OK, s.Error = false, "br_netfilter drops connections to services whose backends are behind "+
+			strings.Join(b.bridges, ", ")+": "+b.switched.Error()
+		s.Fix = "run `sysctl -w net.bridge.bridge-nf-call-iptables=0` if no other program needs it, or use Linux 5.10 or newer"
+	}
 	addForwardDrops(s, b.drops, b.dropsFix, b.trial)
 }
 
-// Cleanup deletes our rules in the chains of other firewalls, and returns them.
+// Cleanup deletes our rules in the chains of other firewalls and those for the host's bridges, and returns them.
 func Cleanup(c *nft.Conn) (gone []string, _ error) {
 	k := kernelOf(c)
 	have, err := k.listPlaces()
@@ -142,5 +156,13 @@ func Cleanup(c *nft.Conn) (gone []string, _ error) {
 	for _, o := range ops {
 		gone = append(gone, "nftables rule "+strings.TrimPrefix(o.String(), "delete rule "))
 	}
-	return gone, nil
+	tables, err := k.setBridgeRules(nil)
+	for _, t := range tables {
+		for name, family := range nft.Families {
+			if family == t.Family {
+				gone = append(gone, "nftables table "+name+" "+t.Name)
+			}
+		}
+	}
+	return gone, err
 }

@@ -50,14 +50,18 @@ type passRule struct {
 	out     bool
 	device  string // a trailing "*" matches any rest of the name
 	network netip.Prefix
+	within  string // a bridge by which the packets of network come in and go out; empty: any devices
 }
 
-// match is the rule's condition.
-func (r passRule) match() nft.Stmt {
-	if v := nft.VersionOf(r.network.Addr()); r.network.IsValid() {
-		return nft.MatchAddr{F: map[bool]nft.Field{false: v.Saddr(), true: v.Daddr()}[r.out], Prefix: r.network}
+// match has the rule's conditions.
+func (r passRule) match() (out nft.Rule) {
+	if r.within != "" {
+		out = nft.Rule{nft.MatchDevice{F: nft.Iif, Pattern: r.within}, nft.MatchDevice{F: nft.Oif, Pattern: r.within}}
 	}
-	return nft.MatchDevice{F: map[bool]nft.Field{false: nft.Iif, true: nft.Oif}[r.out], Pattern: r.device}
+	if v := nft.VersionOf(r.network.Addr()); r.network.IsValid() {
+		return append(out, nft.MatchAddr{F: map[bool]nft.Field{false: v.Saddr(), true: v.Daddr()}[r.out], Prefix: r.network})
+	}
+	return append(out, nft.MatchDevice{F: map[bool]nft.Field{false: nft.Iif, true: nft.Oif}[r.out], Pattern: r.device})
 }
 
 func (r passRule) String() string {
@@ -66,6 +70,9 @@ func (r passRule) String() string {
 
 // iptables is the condition as iptables has it.
 func (r passRule) iptables() string {
+	if r.within != "" {
+		return fmt.Sprintf("-i %s -o %[1]s %s", r.within, passRule{out: r.out, network: r.network}.iptables())
+	}
 	if r.network.IsValid() {
 		return map[bool]string{false: "-s ", true: "-d "}[r.out] + r.network.String()
 	}
@@ -101,7 +108,7 @@ func trust(rules []passRule) string {
 	line := "firewall-cmd --permanent --zone=trusted"
 	for _, r := range rules {
 		switch what := strings.Fields(r.iptables())[1]; {
-		case r.out:
+		case r.out, r.within != "": // a zone forwards among its own interfaces
 		case r.network.IsValid():
 			line += " --add-source=" + what
 		default:
@@ -362,6 +369,7 @@ func (b *Keeper) passRules() []passRule {
 	rules := passRules(b.opt.Traffic())
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	rules = append(rules, lanRules(b.lans)...)
 	if b.encrypted != "" {
 		rules = append(rules, passRule{input: true, device: b.encrypted})
 	}

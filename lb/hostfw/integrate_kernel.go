@@ -1,6 +1,7 @@
 package hostfw
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"net/netip"
@@ -67,29 +68,45 @@ func parsePass(exprs []expr.Any) passRule {
 	return parseMatch(exprs)
 }
 
-// parseMatch reads the condition of a rule that has one, on a device or a network.
+// parseMatch reads the conditions of a rule on devices and on a network.
 func parseMatch(exprs []expr.Any) passRule {
 	var r passRule
+	var loaded expr.Any
+	var devices [2]string // in and out
 	bits := 0
 	for _, e := range exprs {
 		switch e := e.(type) {
-		case *expr.Meta:
-			r.out = e.Key == expr.MetaKeyOIFNAME
-		case *expr.Payload:
-			r.out = e.Offset == 16 || e.Offset == 24 // the destination in the header of IPv4, of IPv6
 		case *expr.Bitwise:
 			bits, _ = net.IPMask(e.Mask).Size()
 		case *expr.Cmp:
-			if a, ok := netip.AddrFromSlice(e.Data); ok && bits > 0 {
-				r.device, r.network = "", netip.PrefixFrom(a, bits)
-				continue
+			switch l := loaded.(type) {
+			case *expr.Meta:
+				name, _, whole := strings.Cut(string(e.Data), "\x00")
+				if !whole { // compared as far as it goes
+					name += "*"
+				}
+				switch l.Key {
+				case expr.MetaKeyIIFNAME:
+					devices[0] = name
+				case expr.MetaKeyOIFNAME:
+					devices[1] = name
+				}
+			case *expr.Payload:
+				// The source and the destination in the headers of IPv4 and IPv6. Whole bytes need no mask.
+				size := map[uint32]int{12: 4, 16: 4, 8: 16, 24: 16}[l.Offset]
+				if l.Base == expr.PayloadBaseNetworkHeader && len(e.Data) <= size {
+					a, _ := netip.AddrFromSlice(slices.Concat(e.Data, make([]byte, size-len(e.Data))))
+					r.out, r.network = l.Offset >= 16, netip.PrefixFrom(a, cmp.Or(bits, 8*len(e.Data)))
+				}
 			}
-			name, _, whole := strings.Cut(string(e.Data), "\x00")
-			if !whole { // compared as far as it goes
-				name += "*"
-			}
-			r.device = name
+		default:
+			loaded, bits = e, 0
 		}
+	}
+	if devices[0] == devices[1] {
+		r.within = devices[0]
+	} else if !r.network.IsValid() {
+		r.out, r.device = devices[1] != "", cmp.Or(devices[1], devices[0])
 	}
 	return r
 }
@@ -97,7 +114,7 @@ func parseMatch(exprs []expr.Any) passRule {
 // compilePass makes the rule as iptables-nft writes it, so that `iptables -S`
 // shows it too.
 func compilePass(f nftables.TableFamily, r passRule) []expr.Any {
-	return nft.Compile(f, nft.Rule{r.match(), nft.Count{}, nft.Accept})
+	return nft.Compile(f, append(r.match(), nft.Count{}, nft.Accept))
 }
 
 func (k *kernel) pass(ops []firewallOp) error {

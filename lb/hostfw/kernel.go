@@ -117,7 +117,10 @@ func (k *kernel) setElements(t *nftables.Table, name string, typ nftables.SetDat
 // a drop, since every chain of the hook must let a packet pass (nft(8),
 // "accept"). Chains for IPv6 count if a bridge has it.
 func (k *kernel) forwardDrops(d Devices) ([]ForeignChain, error) {
-	if len(d.Bridges) == 0 {
+	if !bridgesFiltered() {
+		d.LANs = nil
+	}
+	if len(d.Bridges)+len(d.LANs) == 0 {
 		return nil, nil
 	}
 	chains, err := k.dropping(nftables.ChainHookForward)
@@ -130,6 +133,11 @@ func (k *kernel) forwardDrops(d Devices) ([]ForeignChain, error) {
 			continue
 		}
 		missing := d.all()
+		for _, l := range d.LANs {
+			if c.Family != "ip6" && !slices.ContainsFunc(c.rules, l.passedBy) {
+				missing = append(missing, l.Bridge)
+			}
+		}
 		for _, r := range c.rules {
 			if missing, err = k.unnamed(r, missing); err != nil {
 				return nil, err
@@ -188,7 +196,6 @@ func SeenByOthers(conn *nft.Conn) (s Seen) {
 		if rules, err := k.rulesOf(c); err == nil && len(rules) == 0 {
 			continue
 		}
-		const inetIngress = 5 // NF_INET_INGRESS
 		switch family, hook := c.Table.Family, *c.Hooknum; {
 		case family == nftables.TableFamilyBridge || family == nftables.TableFamilyNetdev || hook == inetIngress:
 			s.Frames = true

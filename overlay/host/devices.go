@@ -17,8 +17,8 @@ type Device struct {
 	MAC   string
 	MTU   int
 	Addrs []netip.Prefix
-	// Filters says that it is a bridge that separates VLANs.
-	Filters bool
+	// Bridge says that it is one, and Filters that it separates VLANs.
+	Bridge, Filters bool
 	// Silent names a port of a bridge that leads to no workload of ours, if all of these have lost
 	// their carrier, or a bridge that is down.
 	Silent string
@@ -29,10 +29,8 @@ func (h *listing) devices() map[string]Device {
 	out, ports := map[string]Device{}, map[int][]netlink.Link{}
 	for _, l := range h.links {
 		a := l.Attrs()
-		out[a.Name] = Device{MAC: a.HardwareAddr.String(), MTU: a.MTU}
-		if br, ok := link.KindOf(l).(link.Bridge); ok && br.Filters {
-			out[a.Name] = Device{MAC: a.HardwareAddr.String(), MTU: a.MTU, Filters: true}
-		}
+		br, isBridge := link.KindOf(l).(link.Bridge)
+		out[a.Name] = Device{MAC: a.HardwareAddr.String(), MTU: a.MTU, Bridge: isBridge, Filters: br.Filters}
 		if link.IsOurs(l) && link.RoleOf(l.Type()) == link.Port || l.Type() == "tuntap" {
 			continue
 		}

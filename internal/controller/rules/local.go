@@ -33,7 +33,7 @@ func (r *Rules) Local(v *state.View, h Host) lb.Local {
 		NodePortFirst: r.Config.ServiceRange.NodePorts.First, NodePortLast: r.Config.ServiceRange.NodePorts.Last,
 		NoSCTP: !lb.TracksSCTP(), Links: h.Plan.Tunnels(), StandIns: standIns(v),
 		Marks: l.Marks, Guests: lb.Guests{Reserved: h.Reserved}, DeviceLink: link.WireGuardName,
-		Encryption: r.encryption(v, &h),
+		Encryption: r.encryption(v, &h), HostBridges: hostBridges(v, &l),
 	}
 	for _, g := range h.Guests {
 		if slices.ContainsFunc(v.Networks, func(n state.NetworkView) bool {
@@ -89,6 +89,20 @@ func (r *Rules) Local(v *state.View, h Host) lb.Local {
 		out.Bridges, out.Gateways = append(out.Bridges, b), append(out.Gateways, overlay.Gateways(&nw)...)
 	}
 	out.ClusterPrefixes = slices.DeleteFunc(cluster, func(p netip.Prefix) bool { return !p.IsValid() })
+	return out
+}
+
+// hostBridges returns the bridges at which other machines reach this host, and those of networks on a LAN.
+func hostBridges(v *state.View, l *overlay.Local) (out []string) {
+	for name, d := range l.Devices {
+		reached := slices.ContainsFunc(d.Addrs, func(p netip.Prefix) bool { return slices.Contains(l.Reachable, p.Addr()) })
+		if d.Bridge && (reached || slices.ContainsFunc(v.Networks, func(n state.NetworkView) bool {
+			return n.OnLAN() && n.BridgeName() == name
+		})) {
+			out = append(out, name)
+		}
+	}
+	slices.Sort(out)
 	return out
 }
 

@@ -1,0 +1,65 @@
+package hostfw
+
+import (
+	"log/slog"
+	"net/netip"
+	"os"
+	"strings"
+	"testing"
+
+	"nodenet/api"
+	"nodenet/test/needs"
+)
+
+// TestIntegrateLAN: workloads on a bridge of the host need rules of their own while br_netfilter is on.
+func TestIntegrateLAN(t *testing.T) {
+	d := Devices{Bridges: []string{"nn-pods"}, HostBridges: []string{"vmbr0"},
+		LANs: []LAN{{"vmbr0", []netip.Prefix{pfx("192.168.1.7/32"), pfx("192.168.1.128/26")}}}}
+	for name, c := range map[string]struct{ filtered, byHand, want string }{
+		"without br_netfilter":      {"0", "", "green"},
+		"with it":                   {"1", "", "red"},
+		"a rule for the bridge":     {"1", "-i vmbr0 -o vmbr0", "green"},
+		"a rule for the LAN":        {"1", "-s 192.168.1.0/24", "green"},
+		"a rule for another subnet": {"1", "-s 192.168.2.0/24", "red"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newSpace(t)
+			s.run("", "ip", "link", "add", "vmbr0", "type", "bridge")
+			if err := os.WriteFile("/proc/sys/net/bridge/bridge-nf-call-iptables", []byte(c.filtered), 0); err != nil {
+				needs.Kernel(t, "br_netfilter")
+			}
+			s.run("*filter\n:FORWARD DROP\n:DOCKER-USER -\n-A FORWARD -j DOCKER-USER\n-A FORWARD -i nn-+ -j ACCEPT\n"+
+				"-A FORWARD "+c.byHand+" -j DOCKER-USER\nCOMMIT\n", "iptables-restore")
+			b := New(Options{Logger: slog.New(slog.DiscardHandler), Wake: func() {},
+				Traffic: func() ([]string, []netip.Prefix) { return d.Bridges, nil }})
+			k := s.kernel()
+			status := func() api.SubsystemStatus {
+				st := api.SubsystemStatus{OK: true}
+				b.Check(k.Conn, d)
+				b.AddStatus(&st)
+				return st
+			}
+			if st := status(); st.OK != (c.want == "green") || !st.OK && !strings.Contains(st.Fix, "-i vmbr0 -o vmbr0 -d 192.168.1.128/26") {
+				t.Errorf("status %+v, want %s", st, c.want)
+			}
+			if _, err := b.Integrate([]string{Docker}, false, false); err != nil {
+				t.Fatal(err)
+			}
+			if st := status(); !st.OK {
+				t.Errorf("after integrate: %+v", st)
+			}
+			rules := s.run("", "iptables", "-S", "DOCKER-USER")
+			for _, want := range []string{"-s 192.168.1.7/32 -i vmbr0 -o vmbr0", "-d 192.168.1.128/26 -i vmbr0 -o vmbr0"} {
+				if !strings.Contains(rules, want) {
+					t.Errorf("no rule %q in:\n%s", want, rules)
+				}
+			}
+			if ops, err := b.Integrate([]string{Docker}, false, true); err != nil || len(ops) > 0 {
+				t.Errorf("a second time: %v, %v", ops, err)
+			}
+			if replaced, err := k.setBridgeRules(d.HostBridges); err != nil || len(replaced) > 0 {
+				t.Errorf("the rules for the bridge a second time: %v, %v", replaced, err)
+			}
+		})
+	}
+}
