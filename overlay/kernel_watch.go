@@ -157,7 +157,8 @@ func (k *netlinkKernel) matters(m syscall.NetlinkMessage, own map[int]link.Role)
 		}
 		return true
 	case unix.RTM_NEWADDR, unix.RTM_DELADDR:
-		if r, ok := own[index]; ok && r != link.Port && r != link.Guest || index == 1 { // lo is always 1
+		global := m.Data[3] == unix.RT_SCOPE_UNIVERSE                                               // on an uplink, it has to move to the bridge
+		if r, ok := own[index]; ok && r != link.Port && (r != link.Guest || global) || index == 1 { // lo is always 1
 			return true
 		}
 		for typ, v := range rtnl.Attributes(m.Data[unix.SizeofIfAddrmsg:]) {

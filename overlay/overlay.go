@@ -84,9 +84,10 @@ type Overlay struct {
 	namespaces  func() []string
 	loop        *reconcile.Loop[*Plan]
 
-	hadUplinks bool     // there may be cards to give back; only passes use it
-	gated      []string // the tunnels that the gate is known to protect; only passes use it
-	guarded    bool     // this process has started a guard
+	hadUplinks bool            // there may be cards to give back; only passes use it
+	wasDown    map[string]bool // cards whose bridge has lost its routes; only passes use it
+	gated      []string        // the tunnels that the gate is known to protect; only passes use it
+	guarded    bool            // this process has started a guard
 
 	// opMu keeps passes and attachments apart. Attachments share it.
 	opMu sync.RWMutex
@@ -94,12 +95,13 @@ type Overlay struct {
 	// disturbed is set by events since the kernel was last observed; watched, once there are any.
 	disturbed, watched atomic.Bool
 
-	mu       sync.Mutex
-	observed Observed
-	problems []Problem // of the plan of the last pass
-	misfits  []misfit  // when the kernel was last observed
-	tried    *Plan     // in the last pass; nil: there was none
-	drift    int       // operations that undid changes of others, since the start
+	mu         sync.Mutex
+	observed   Observed
+	problems   []Problem // of the plan of the last pass
+	leaseNotes []string  // see LeaseNotes
+	misfits    []misfit  // when the kernel was last observed
+	tried      *Plan     // in the last pass; nil: there was none
+	drift      int       // operations that undid changes of others, since the start
 }
 
 // New returns an Overlay that does nothing until Set and Run. With a nil
@@ -119,6 +121,7 @@ func New(o Options) (*Overlay, error) {
 		ports:       portsIn(o.StateDir),
 		closer:      func() {},
 		hadUplinks:  true,
+		wasDown:     map[string]bool{},
 		changedHost: o.HostChanged,
 		namespaces:  o.Namespaces,
 	}
@@ -181,6 +184,7 @@ func (o *Overlay) pass(ctx context.Context, p *Plan, why reconcile.Why) (time.Du
 		return 0, err
 	}
 	start := time.Now()
+	released := o.releaseUplinks(p)
 	ops, obs, ok := 0, Observed{}, false
 	if why == reconcile.Changed {
 		ops, obs, ok = o.step(ctx, p)
@@ -193,7 +197,7 @@ func (o *Overlay) pass(ctx context.Context, p *Plan, why reconcile.Why) (time.Du
 		o.mu.Unlock()
 	}
 	found, e := o.uplinks(p)
-	err = errors.Join(err, e)
+	err = errors.Join(released, err, e)
 	found = append(found, p.Problems...)
 	o.metrics.seconds.Observe(time.Since(start).Seconds())
 
@@ -293,6 +297,7 @@ func (o *Overlay) Status() api.SubsystemStatus {
 		peers, routes := o.tried.peers()
 		s.Detail = fmt.Sprintf("%s, %s, %s", word.Count(peers, "peer"), word.Count(routes, "route"), drift)
 	}
+	s.Detail = strings.Join(append([]string{s.Detail}, o.leaseNotes...), "; ")
 	if len(o.problems) == 0 {
 		return s
 	}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,8 +13,6 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"nodenet/internal/base/hostaddr"
-	"nodenet/internal/base/rtnl"
 	"nodenet/overlay/host"
 	"nodenet/overlay/link"
 	"nodenet/spec"
@@ -38,110 +35,57 @@ const confirmWithin = time.Minute
 // addresses are left to hostPorts.
 type Uplink struct{ Dev, Bridge string }
 
-// card is a card that became an uplink, and what it had before.
-type card struct {
-	Bridge string         `json:"bridge"`
-	Up     bool           `json:"up"`
-	Addrs  []netip.Prefix `json:"addresses,omitempty"`
-	Routes []hostRoute    `json:"routes,omitempty"`
-	Boot   string         `json:"boot"`
-	// Until is when the card is given back; zero: somebody has confirmed, or need not.
-	Until    time.Time `json:"until,omitzero"`
-	Returned bool      `json:"returned,omitempty"` // nobody has confirmed
-}
-
-// hostRoute is a route that somebody else made.
-type hostRoute struct {
-	Prefix   netip.Prefix `json:"prefix"`
-	Via      netip.Addr   `json:"via,omitzero"`
-	OnLink   bool         `json:"onLink,omitempty"`
-	Src      netip.Addr   `json:"source,omitzero"`
-	Metric   uint32       `json:"metric,omitempty"`
-	Table    int          `json:"table,omitempty"`
-	MTU      int          `json:"mtu,omitempty"`
-	Protocol int          `json:"protocol"`
-}
-
-func (c *card) pending() bool { return !c.Until.IsZero() && !c.Returned }
-
-// keep adds addresses and routes to those that the card gets back.
-func (c *card) keep(addrs []netip.Prefix, routes []hostRoute) {
-	for _, a := range addrs {
-		if !slices.Contains(c.Addrs, a) {
-			c.Addrs = append(c.Addrs, a)
+// releaseUplinks gives back the cards that the plan no longer has, and keeps the record of the others up to date. It
+// comes before the plan is applied, which may delete their bridges.
+func (o *Overlay) releaseUplinks(p *Plan) error {
+	k, ok := o.kernel.(*netlinkKernel)
+	if !ok || !o.hadUplinks {
+		return nil
+	}
+	return o.cards.edit(func(all map[string]*card, _ func() error) error {
+		var errs []error
+		for _, dev := range slices.Sorted(maps.Keys(all)) {
+			c := all[dev]
+			if slices.Contains(p.Uplinks, Uplink{dev, c.Bridge}) {
+				if !c.Returned {
+					down, err := k.follow(dev, all)
+					o.wasDown[dev], errs = o.wasDown[dev] || down, append(errs, err)
+				}
+				continue
+			}
+			if err := k.giveBack(dev, all); err != nil {
+				errs = append(errs, fmt.Errorf("give %s back to the host: %w", dev, err))
+				continue
+			}
+			o.log.Info("network card given back to the host", "card", dev, "bridge", c.Bridge)
+			delete(all, dev)
+			if o.changedHost != nil {
+				o.changedHost() // its address is on another device now
+			}
 		}
-	}
-	for _, r := range routes {
-		if !slices.Contains(c.Routes, r) {
-			c.Routes = append(c.Routes, r)
-		}
-	}
+		return errors.Join(errs...)
+	})
 }
 
-// cards is uplinks.json in the state directory. Daemon and guard change it.
-type cards struct{ dir string }
-
-func (s cards) record() former[*card] { return former[*card]{s.dir, "uplinks.json", "uplinks"} }
-
-// moved returns the cards whose addresses are elsewhere, or on their way back. Only uplinks and the guard may
-// change these: in between they look unused. Without a readable record it could be any uplink.
-func (s cards) moved(p *Plan) map[string]bool {
-	moved := map[string]bool{}
-	all, err := s.record().load()
-	for _, u := range p.Uplinks {
-		moved[u.Dev] = err != nil || all[u.Dev] != nil
-	}
-	return moved
-}
-
-// edit hands the cards by name to a function, and saves what it changes. The function calls save
-// before it changes the kernel.
-func (s cards) edit(do func(all map[string]*card, save func() error) error) error {
-	if s.dir == "" {
-		return do(map[string]*card{}, func() error { return nil })
-	}
-	lock, err := os.Open(s.dir)
-	if err != nil {
-		return fmt.Errorf("lock uplinks: %w", err)
-	}
-	defer lock.Close()
-	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX); err != nil {
-		return fmt.Errorf("lock uplinks: %w", err)
-	}
-	record := s.record()
-	all, err := record.load()
-	if err != nil {
-		return err
-	}
-	save := func() error { return record.save(all) }
-	return errors.Join(do(all, save), save())
-}
-
-// uplinks makes the planned cards ports of their bridges, and gives back those that are none any
-// more. It returns what a person should know.
+// uplinks makes the planned cards ports of their bridges. It returns what a person should know.
 func (o *Overlay) uplinks(p *Plan) (problems []Problem, err error) {
 	k, ok := o.kernel.(*netlinkKernel)
 	if !ok || len(p.Uplinks) == 0 && !o.hadUplinks {
 		return nil, nil
 	}
 	o.hadUplinks = true // look for those of an earlier process or plan
+	var notes []string
 	err = o.cards.edit(func(all map[string]*card, save func() error) error {
 		var errs []error
-		for _, dev := range slices.Sorted(maps.Keys(all)) {
-			if c := all[dev]; !slices.Contains(p.Uplinks, Uplink{dev, c.Bridge}) {
-				if err := k.giveBack(dev, c); err != nil {
-					errs = append(errs, fmt.Errorf("give %s back to the host: %w", dev, err))
-					continue
-				}
-				o.log.Info("network card given back to the host", "card", dev, "bridge", c.Bridge)
-				delete(all, dev)
-			}
-		}
 		for _, u := range p.Uplinks {
 			if err := o.uplink(k, u, all, save); err != nil {
 				errs = append(errs, fmt.Errorf("make %s the uplink of %s: %w", u.Dev, u.Bridge, err))
 			}
-			switch c := all[u.Dev]; {
+			c := all[u.Dev]
+			if c != nil && !c.Returned {
+				notes = append(notes, c.leaseNotes(u.Dev)...)
+			}
+			switch {
 			case c == nil:
 			case c.Returned:
 				problems = append(problems, Problem{Text: fmt.Sprintf("%s has its addresses back, because nobody confirmed that this "+
@@ -159,6 +103,14 @@ func (o *Overlay) uplinks(p *Plan) (problems []Problem, err error) {
 		o.hadUplinks = len(all) > 0
 		return errors.Join(errs...)
 	})
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, note := range notes {
+		if !slices.Contains(o.leaseNotes, note) {
+			o.log.Warn("an address of DHCP is permanent now", "detail", note)
+		}
+	}
+	o.leaseNotes = notes
 	return problems, err
 }
 
@@ -186,31 +138,40 @@ func (o *Overlay) uplink(k *netlinkKernel, u Uplink, all map[string]*card, save 
 		return nil
 	}
 	now := &card{Bridge: u.Bridge, Up: l.Attrs().RawFlags&unix.IFF_UP != 0, Boot: boot}
-	if now.Addrs, now.Routes, err = k.configOf(l); err != nil {
+	conf, err := k.configOf(l)
+	if err != nil {
 		return err
 	}
+	wasDown := o.wasDown[u.Dev]
+	delete(o.wasDown, u.Dev)
 	switch master := l.Attrs().MasterIndex; {
-	case br.Type() == spec.LinkBond && old == nil && len(now.Addrs) == 0:
+	case br.Type() == spec.LinkBond && old == nil && len(conf.addrs) == 0:
 		return nil
 	case master == br.Attrs().Index && old != nil:
-		if len(now.Addrs) == 0 {
-			return unlessUp(k.h, l)
+		err := unlessUp(k.h, l)
+		if wasDown {
+			err = errors.Join(err, k.restore(old, br))
 		}
-		// Its DHCP client has put an address back.
-		old.keep(now.Addrs, now.Routes)
-		return k.moveConfig(now.Addrs, now.Routes, l, br)
+		if conf.learned() { // an earlier release has left these on the card
+			err = errors.Join(err, k.inherit(conf, l, br), k.keepIdentifier(conf, br))
+		}
+		if len(conf.addrs)+len(conf.routes) == 0 {
+			return err
+		}
+		// Its DHCP client or keepalived has put an address there.
+		return errors.Join(err, k.moveConfig(old.take(conf, l), l, br))
 	case master != 0 && master != br.Attrs().Index:
 		return errors.New("it is a port of another link: take it out there, or name that link as the uplink")
 	}
-	if len(now.Addrs) > 0 && old == nil {
+	if len(conf.addrs) > 0 && old == nil {
 		now.Until = time.Now().Add(confirmWithin)
 	} else if old != nil {
 		now.Until = old.Until // zero: confirmed before this boot
 	}
 	if old != nil && old.Boot == boot { // the bridge has its addresses, or was deleted with them
-		now.Up = old.Up
-		now.keep(old.Addrs, old.Routes)
+		now.Up, now.Addrs, now.Routes, now.Leases = old.Up, old.Addrs, old.Routes, old.Leases
 	}
+	moved := now.take(conf, l)
 	all[u.Dev] = now
 	if err := save(); err != nil {
 		return err
@@ -226,14 +187,49 @@ func (o *Overlay) uplink(k *netlinkKernel, u Uplink, all map[string]*card, save 
 	if err := k.h.LinkSetGroup(br, spec.UplinkGroup); err != nil {
 		return err
 	}
-	if err := k.enslave(l, br); err != nil {
-		return errors.Join(err, k.h.LinkSetUp(l), k.moveConfig(now.Addrs, now.Routes, nil, l))
+	err = k.takeCard(l, br, conf, moved)
+	if err == nil {
+		err = k.restore(now, br)
 	}
-	err = errors.Join(unlessUp(k.h, l), unlessUp(k.h, br), k.moveConfig(now.Addrs, now.Routes, l, br))
 	if o.changedHost != nil {
 		o.changedHost() // its address is on another device now
 	}
 	return err
+}
+
+// takeCard makes a card a port. The bridge gets its configuration, as moved.
+func (k *netlinkKernel) takeCard(l, br netlink.Link, conf, moved linkConfig) error {
+	had, err := k.configOf(br)
+	if err != nil {
+		return err
+	}
+	locals, err := k.linkLocals(l)
+	if err != nil {
+		return err
+	}
+	first := len(had.addrs) == 0 // or another card has set the bridge up
+	if first || conf.learned() {
+		if err := k.inherit(conf, l, br); err != nil {
+			return err
+		}
+	}
+	if err := k.enslave(l, br); err != nil {
+		return errors.Join(err, k.h.LinkSetUp(l), k.moveConfig(conf, nil, l))
+	}
+	err = errors.Join(unlessUp(k.h, l), unlessUp(k.h, br), k.moveConfig(moved, l, br))
+	if first && len(conf.addrs) > 0 {
+		err = errors.Join(err, k.setLinkLocals(br, locals), k.keepIdentifier(conf, br))
+	}
+	return err
+}
+
+// restore gives a link what the record of a card has and the link lacks.
+func (k *netlinkKernel) restore(c *card, l netlink.Link) error {
+	have, err := k.configOf(l)
+	if err != nil {
+		return err
+	}
+	return k.moveConfig(k.recorded(c, have, l), nil, l)
 }
 
 // enslave makes a card a port. A bond takes only cards that are down, and gets the MAC of this one:
@@ -267,63 +263,10 @@ func unlessUp(h *netlink.Handle, l netlink.Link) error {
 	return h.LinkSetUp(l)
 }
 
-// configOf returns the addresses and routes that the host has given a card. Those that follow from
-// an address, and that the kernel makes itself, are left out.
-func (k *netlinkKernel) configOf(l netlink.Link) (addrs []netip.Prefix, routes []hostRoute, err error) {
-	all, err := hostaddr.Read(k.h, l, netlink.FAMILY_ALL)
-	if err != nil {
-		return nil, nil, err
-	}
-	for _, a := range all {
-		if p := a.Prefix; (p.Addr().Is4() || a.Flags&unix.IFA_F_PERMANENT != 0) && !p.Addr().IsLinkLocalUnicast() {
-			addrs = append(addrs, p)
-		}
-	}
-	for _, family := range rtnl.Families {
-		all, err := allRoutes(k.h, family)
-		if err != nil {
-			return nil, nil, err
-		}
-		for _, n := range all {
-			r, ok := routeOf(n, nil)
-			if ok && n.LinkIndex == l.Attrs().Index && n.Type == unix.RTN_UNICAST && n.Protocol != unix.RTPROT_KERNEL &&
-				n.Protocol != unix.RTPROT_RA && n.Protocol != link.RouteProtocol {
-				routes = append(routes, hostRoute{r.Prefix, r.Via, r.OnLink, r.Src, r.Metric, r.Table, r.MTU, int(n.Protocol)})
-			}
-		}
-	}
-	// A gateway must be reachable before the routes by it.
-	slices.SortStableFunc(routes, func(a, b hostRoute) int { return falseFirst(a.Via.IsValid()) - falseFirst(b.Via.IsValid()) })
-	return addrs, routes, nil
-}
-
-// moveConfig takes addresses and routes from one link to another one, which is up. They do not
-// expire there: a DHCP client renews them on the first link.
-func (k *netlinkKernel) moveConfig(addrs []netip.Prefix, routes []hostRoute, from, to netlink.Link) error {
-	var errs []error
-	for _, a := range addrs {
-		if from != nil {
-			errs = append(errs, unlessGone(k.h.AddrDel(from, &netlink.Addr{IPNet: rtnl.IPNet(a)})))
-		}
-		errs = append(errs, k.h.AddrReplace(to, &netlink.Addr{IPNet: rtnl.IPNet(a)}))
-	}
-	for _, r := range routes {
-		n, err := k.route(Route{Prefix: r.Prefix, Via: r.Via, Dev: to.Attrs().Name, OnLink: r.OnLink, Src: r.Src,
-			Metric: r.Metric,
-			MTU:    r.MTU, Table: r.Table})
-		if err == nil {
-			n.Protocol = netlink.RouteProtocol(r.Protocol)
-			err = k.h.RouteReplace(n)
-		}
-		if err != nil {
-			errs = append(errs, fmt.Errorf("route %s: %w", r.Prefix, err))
-		}
-	}
-	return errors.Join(errs...)
-}
-
-// giveBack makes a card what it was before.
-func (k *netlinkKernel) giveBack(dev string, c *card) error {
+// giveBack takes a card out of its bridge, with the addresses and routes that it has there now. The record stands in
+// if the bridge has lost them, and completes them if nobody has confirmed.
+func (k *netlinkKernel) giveBack(dev string, all map[string]*card) error {
+	c := all[dev]
 	if c.Returned {
 		return nil
 	}
@@ -339,6 +282,13 @@ func (k *netlinkKernel) giveBack(dev string, c *card) error {
 	} else if master := l.Attrs().MasterIndex; master != br.Attrs().Index && (master != 0 || br.Type() != spec.LinkBond) {
 		return nil // somebody else has taken it; on its way into a bond it is down for a moment
 	}
+	var conf linkConfig
+	if br != nil {
+		if conf, err = k.configOf(br); err != nil {
+			return err
+		}
+		conf = shareOf(dev, all, conf, br)
+	}
 	if err := k.h.LinkSetNoMaster(l); err != nil {
 		return err
 	}
@@ -348,10 +298,26 @@ func (k *netlinkKernel) giveBack(dev string, c *card) error {
 			return fmt.Errorf("set the MAC of %s: %w", c.Bridge, err)
 		}
 	}
-	if !c.Up {
-		return errors.Join(k.moveConfig(c.Addrs, nil, br, l), k.h.LinkSetDown(l))
+	err = errors.Join(k.h.LinkSetUp(l), k.resumeAutoconf(conf, l), k.moveConfig(conf.withLeases(c.Leases), br, l))
+	if len(conf.addrs) == 0 || c.pending() || br.Attrs().RawFlags&unix.IFF_UP == 0 {
+		have, e := k.configOf(l)
+		err = errors.Join(err, e, k.moveConfig(k.recorded(c, have, l).withLeases(c.Leases), nil, l))
 	}
-	return errors.Join(k.h.LinkSetUp(l), k.moveConfig(c.Addrs, c.Routes, br, l))
+	if !c.Up && (len(c.Addrs) > 0 || len(conf.addrs) == 0) {
+		return errors.Join(err, k.h.LinkSetDown(l))
+	}
+	if conf.learned() {
+		locals, e := k.linkLocals(l)
+		err = errors.Join(err, e, k.setLinkLocals(l, locals))
+	}
+	return err
+}
+
+// LeaseNotes tell of the addresses of uplinks that came by DHCP.
+func (o *Overlay) LeaseNotes() []string {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return slices.Clone(o.leaseNotes)
 }
 
 // Confirm keeps the cards that became uplinks where they are, and tries again with those that were
@@ -396,7 +362,7 @@ func GuardUplinks(ctx context.Context, stateDir string, now bool) error {
 					waits = true
 					continue
 				}
-				if err := k.giveBack(dev, c); err != nil {
+				if err := k.giveBack(dev, all); err != nil {
 					errs = append(errs, fmt.Errorf("give %s back to the host: %w", dev, err))
 				}
 				c.Returned = true
@@ -421,7 +387,7 @@ func (c *cleaner) uplinks(s cards) error {
 	}
 	return s.edit(func(all map[string]*card, _ func() error) error {
 		for _, dev := range slices.Sorted(maps.Keys(all)) {
-			c.try("ip link set "+dev+" nomaster", c.k.giveBack(dev, all[dev]))
+			c.try("ip link set "+dev+" nomaster", c.k.giveBack(dev, all))
 			delete(all, dev)
 		}
 		return nil

@@ -53,6 +53,9 @@ func (n *Node) confirm(_ context.Context, _ api.Empty) (*api.Changes, error) {
 	for _, dev := range kept {
 		done.Operations = append(done.Operations, dev+" stays an uplink")
 	}
+	if len(kept) > 0 {
+		done.Operations = append(done.Operations, n.overlay.LeaseNotes()...)
+	}
 	for _, dev := range again {
 		done.Operations = append(done.Operations, dev+" becomes an uplink again: run `nodectl confirm` once more to keep it")
 	}
