@@ -70,6 +70,7 @@ func (b *LB) checkFirewalls() {
 	d.Tunnels = b.index.base.Tunnels
 	for _, br := range b.index.base.Bridges {
 		d.Bridges, d.IPv6 = append(d.Bridges, br.Name), d.IPv6 || len(br.ranges(nft.V6)) > 0
+		d.Ranges = append(d.Ranges, br.ranges(nft.V4)...)
 	}
 	if g := &b.index.base.gate; g.link != "" {
 		d.Encrypted = hostfw.Encrypted{Link: g.link, Range: g.tunnels, Ports: insidePorts(b.index.view)}

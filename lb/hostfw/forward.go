@@ -27,6 +27,8 @@ func (d ForeignChain) fix(rules []passRule) string {
 		iptables = "ip6tables"
 	}
 	switch {
+	case d == legacyForward:
+		return commands(rules, d.Family, legacyName+" -I FORWARD %s -j ACCEPT") + " # again after each boot"
 	case d.Firewall == Docker:
 		return "nodectl firewall integrate docker; or by hand: " +
 			commands(rules, d.Family, iptables+" -I DOCKER-USER %s -j ACCEPT")
@@ -67,7 +69,11 @@ func addForwardDrops(s *api.SubsystemStatus, drops []ForeignChain, fix string, t
 	}
 	var chains []string
 	for _, d := range drops {
-		chains = append(chains, d.String())
+		name := d.String()
+		if d == legacyForward {
+			name = "FORWARD of " + legacyName
+		}
+		chains = append(chains, name)
 	}
 	s.OK = false
 	s.Error = fmt.Sprintf("another firewall drops forwarded %s, those of workloads too: chain %s drops what it does "+

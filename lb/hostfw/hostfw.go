@@ -2,6 +2,7 @@
 // administrator's own. An accept in our tables cannot undo their drops.
 //
 //	forward.go, input.go  find chains that drop our packets, and name the fix
+//	legacy.go             reads the rules of iptables-legacy for that
 //	encrypted.go          does so for what WireGuard brings
 //	trial.go              lets packets decide whether a corrected firewall passes them
 //	integrate.go          keeps rules of ours in their chains
@@ -37,7 +38,8 @@ type Options struct {
 // Devices are ours, as they are programmed.
 type Devices struct {
 	Bridges, Tunnels []string
-	IPv6             bool // a bridge has it
+	Ranges           []netip.Prefix // of the bridges, for IPv4
+	IPv6             bool           // a bridge has it
 	Encrypted        Encrypted
 	// HostBridges have the host's addresses, and lead to other machines.
 	HostBridges []string
@@ -75,7 +77,7 @@ func (b *Keeper) Due() bool { return b.recheck.Swap(false) }
 
 // Again returns after how long the next Check has news although nothing changes; 0: never.
 func (b *Keeper) Again() time.Duration {
-	if b.trial.began.IsZero() {
+	if b.trial.began.IsZero() && !slices.Contains(b.drops, legacyForward) { // its fix causes no event
 		return 0
 	}
 	return trialEvery
@@ -102,6 +104,11 @@ func (b *Keeper) Check(c *nft.Conn, d Devices) {
 	if err != nil {
 		b.log.Debug("other firewalls not looked at", "err", err)
 		return
+	}
+	if legacy, err := legacyDrops(d); err != nil {
+		b.log.Debug("other firewalls not looked at", "err", err)
+	} else if legacy {
+		drops = append(drops, legacyForward)
 	}
 	was, fix := len(b.drops), ""
 	if len(drops) > 0 {

@@ -10,7 +10,12 @@ import (
 
 // TestSystemDocker: Docker drops forwarded packets if it is the one that turns forwarding on. Its container stays as
 // open and as closed as it was.
-func TestSystemDocker(t *testing.T) {
+func TestSystemDocker(t *testing.T) { cross(t, docker("iptables-nft", `chain ip6? filter FORWARD`)) }
+
+// TestSystemLegacyDocker: nftables does not list the rules of iptables-legacy.
+func TestSystemLegacyDocker(t *testing.T) { cross(t, docker("iptables-legacy", "iptables-legacy")) }
+
+func docker(iptables, cause string) setup {
 	var dockerd *scenario.Process
 	start := func(h *hosts, node int) *scenario.Process {
 		p := h.daemon(node, "dockerd --live-restore --log-level warn --storage-driver vfs "+
@@ -20,10 +25,11 @@ func TestSystemDocker(t *testing.T) {
 		})
 		return p
 	}
-	cross(t, setup{
+	return setup{
 		debian: true,
-		cause:  `chain ip6? filter FORWARD`,
+		cause:  cause,
 		start: func(h *hosts) {
+			h.each("update-alternatives --set iptables /usr/sbin/" + iptables)
 			dockerd = start(h, 1)
 			start(h, 2)
 			h.until(1, "docker version")
@@ -45,5 +51,5 @@ func TestSystemDocker(t *testing.T) {
 			start(h, 1)
 			h.until(1, "docker version")
 		}},
-	})
+	}
 }

@@ -155,7 +155,7 @@ func tcp(name, from, to, server string) way {
 func udp(name, from, to, server string) way {
 	return converse(name, from, "udp", to, func(c net.Conn) error {
 		buf := make([]byte, 4096)
-		for i, size := range []int{20, 20, 1200, 20, 20} {
+		for i, size := range []int{20, 20, 1200, 3000, 20} { // one is in fragments
 			payload := bytes.Repeat([]byte{byte('a' + i)}, size)
 			if _, err := c.Write(payload); err != nil {
 				return fmt.Errorf("datagram %d: %w", i+1, err)

@@ -38,7 +38,7 @@ func firewallChecks(list []hostfw.FirewallState, legacy bool) []api.Check {
 	if legacy {
 		out = append(out, warn("iptables-legacy",
 			"see that `iptables-legacy -S FORWARD` lets nn-+ pass, or switch to iptables-nft",
-			"this host has rules of iptables-legacy, which cannot be seen from here"))
+			"this host has rules of iptables-legacy, of which nodenet checks only the policy of FORWARD"))
 	}
 	return out
 }
