@@ -104,7 +104,7 @@ func (t *Table) chains() []nft.Chain {
 	if !t.held {
 		raw = t.untracked()
 	}
-	return slices.Concat(raw, t.wayBack(), t.fromCard(), []nft.Chain{
+	return slices.Concat(raw, t.wayBack(), t.byEntrance(), t.fromCard(), []nft.Chain{
 		{Name: "pre", Type: "nat", Hook: "prerouting", Priority: -100, Rules: pre},
 		{Name: "out", Type: "nat", Hook: "output", Priority: -100, Rules: append(toListeners(), dispatch...)},
 		{Name: "guard_pre", Type: "filter", Hook: "prerouting", Priority: -90, Rules: guard},

@@ -35,8 +35,9 @@ type Local struct {
 	Gateways []netip.Addr
 	// Marks are the bits of marks by which replies find the node that a client
 	// outside asked, with the values of state.View.Marks; 0: they do not.
-	Marks uint32
-	held  bool // there are tables nodenet-hold, see standin.go
+	Marks     uint32
+	Entrances Entrances
+	held      bool // there are tables nodenet-hold, see standin.go
 	// loopback opens the listeners of ports published on loopback; nil: none.
 	loopback *loopback.Proxy
 	// Shared are the parts of Range and Range6 that this host has routes or
@@ -114,6 +115,7 @@ type Table struct {
 	services, backends int      // for people
 	made               chainset // chains that exist already; never changed in place
 	marks              uint32
+	entrances          Entrances
 	gate               gate
 	blind              []netip.Prefix // see environment.blind
 	card               uint32         // see cardMark

@@ -80,6 +80,7 @@ func Derive(v *state.View, l Local) Plan {
 	d.node()
 	d.node6()
 	d.rules()
+	d.besideOthers()
 	p.sort()
 	return p
 }

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"nodenet/overlay/host"
 	"nodenet/overlay/link"
 	"nodenet/spec"
 )
@@ -55,6 +56,7 @@ type Observed struct {
 	Sysctls   map[string]string // by path: the planned ones that exist
 	HostAddrs []HostAddr        // on links that are not ours, but for lo and link-local ones
 	Overlaps  []Overlap         // of the host with the plan's ranges
+	Routing   host.Routing      // of other programs
 	Guests    []Guest
 	// NotForwarding are the links that should forward IPv4, and have it turned off for themselves.
 	NotForwarding []string
@@ -356,7 +358,7 @@ func (d *differ) remove() {
 	}
 	rules := setOf(d.p.Rules)
 	for _, r := range slices.Backward(d.obs.Rules) {
-		if !rules[r] {
+		if !rules[r] && (r.Goto == 0 || !slices.ContainsFunc(d.p.Rules, r.retargets)) {
 			d.minus("rule", r.command("del"), func(k Kernel) error { return k.DelRule(r) })
 		}
 	}

@@ -15,6 +15,7 @@ import (
 
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/rtnl"
+	"nodenet/overlay/host"
 	"nodenet/overlay/link"
 )
 
@@ -62,6 +63,9 @@ func (k *netlinkKernel) observe(p *Plan) (Observed, error) {
 	if err := k.observeAddrs(p, &obs, f); err != nil {
 		return obs, fmt.Errorf("list addresses: %w", err)
 	}
+	if obs.Routing, err = host.ReadRouting(); err != nil {
+		return obs, err
+	}
 	if err := k.observeRoutes(p, &obs, f); err != nil {
 		return obs, fmt.Errorf("list routes: %w", err)
 	}
@@ -75,7 +79,7 @@ func (k *netlinkKernel) observe(p *Plan) (Observed, error) {
 		return obs, fmt.Errorf("list guests: %w", err)
 	}
 	obs.Overlaps = f.sorted()
-	k.watched.Store(&watched{bridges: bridgeNames(p), ranges: p.Ranges, hops: hopsOf(p),
+	k.watched.Store(&watched{bridges: bridgeNames(p), ranges: p.Ranges, hops: hopsOf(p), rules: obs.Routing.Rules,
 		vlans: slices.ContainsFunc(p.Networks, func(n Network) bool { return len(n.VLANs) > 0 })})
 	if err := k.observeNeighbors(&obs); err != nil {
 		return obs, fmt.Errorf("list neighbours: %w", err)
@@ -197,9 +201,7 @@ func (k *netlinkKernel) observeRoutes(p *Plan, obs *Observed, f *overlapFinder) 
 		if err != nil {
 			return err
 		}
-		if err := f.routes(k.h, family, routes); err != nil {
-			return err
-		}
+		f.routes(routes, obs.Routing.Ahead(family == unix.AF_INET6))
 		for _, n := range routes {
 			r, ok := routeOf(n, f.name)
 			switch {

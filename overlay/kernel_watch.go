@@ -18,6 +18,7 @@ import (
 
 	"nodenet/internal/base/netns"
 	"nodenet/internal/base/rtnl"
+	"nodenet/overlay/host"
 	"nodenet/overlay/link"
 )
 
@@ -28,7 +29,8 @@ type watched struct {
 	vlans   bool // ports are in VLANs
 	// hops are the peers behind plain routes. The kernel drops these routes without
 	// an event when the card goes down or loses its address.
-	hops []netip.Addr
+	hops  []netip.Addr
+	rules []host.Rule // of other programs
 }
 
 // hopsOf lists the next hops that plain routes have.
@@ -46,6 +48,14 @@ func (k *netlinkKernel) leads(dst []byte, bits int) bool {
 	w := k.watched.Load()
 	a, ok := netip.AddrFromSlice(dst)
 	return ok && w != nil && slices.ContainsFunc(w.hops, netip.PrefixFrom(a, bits).Contains)
+}
+
+// ruled reports whether a route may be a part of host.Routing.
+func (k *netlinkKernel) ruled(table, bits int) bool {
+	w := k.watched.Load()
+	return w != nil && slices.ContainsFunc(w.rules, func(r host.Rule) bool {
+		return r.OwnTable() && (r.Table == table || table == unix.RT_TABLE_MAIN && bits == 0)
+	})
 }
 
 // overlaps reports whether an address or a route of the host may be an Overlap.
@@ -171,7 +181,8 @@ func (k *netlinkKernel) matters(m syscall.NetlinkMessage, own map[int]link.Role)
 			return true
 		}
 		for typ, v := range rtnl.Attributes(m.Data[unix.SizeofRtMsg:]) {
-			if bits := int(m.Data[1]); typ == unix.RTA_DST && (k.overlaps(v, bits) || k.leads(v, bits)) {
+			if bits := int(m.Data[1]); typ == unix.RTA_DST && (k.overlaps(v, bits) || k.leads(v, bits)) ||
+				typ == unix.RTA_TABLE && k.ruled(int(binary.NativeEndian.Uint32(v)), bits) {
 				return true
 			}
 		}

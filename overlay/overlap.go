@@ -12,6 +12,7 @@ import (
 
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/rtnl"
+	"nodenet/overlay/host"
 	"nodenet/overlay/link"
 	"nodenet/spec/word"
 )
@@ -83,14 +84,16 @@ func allRoutes(h *netlink.Handle, family int) ([]netlink.Route, error) {
 
 // overlapFinder collects overlaps from lists of addresses and routes.
 type overlapFinder struct {
-	ranges []Range
-	name   map[int]string // of links, by index
-	ours   map[int]bool
-	found  []Overlap
+	ranges  []Range
+	name    map[int]string // of links, by index
+	ours    map[int]bool
+	subnets map[netip.Prefix]bool // of our links; see deriver.isSubnet
+	found   []Overlap
 }
 
 func newOverlapFinder(ranges []Range, links []netlink.Link) *overlapFinder {
-	f := &overlapFinder{ranges: ranges, name: map[int]string{}, ours: map[int]bool{}}
+	f := &overlapFinder{ranges: ranges, name: map[int]string{}, ours: map[int]bool{},
+		subnets: map[netip.Prefix]bool{}}
 	for _, l := range links {
 		a := l.Attrs()
 		f.name[a.Index], f.ours[a.Index] = a.Name, link.IsOurs(l)
@@ -108,9 +111,13 @@ func in(ranges []Range, p netip.Prefix) (Range, bool) {
 }
 
 func (f *overlapFinder) addr(a hostaddr.Addr) {
+	if f.ours[a.Link] {
+		f.subnets[a.Prefix.Masked()] = true
+		return
+	}
 	addr := a.IP()
 	p := netip.PrefixFrom(addr, addr.BitLen())
-	if r, ok := in(f.ranges, p); ok && !f.ours[a.Link] {
+	if r, ok := in(f.ranges, p); ok {
 		f.found = append(f.found, Overlap{Range: r, Prefix: p, Address: true, Dev: f.name[a.Link]})
 	}
 }
@@ -122,8 +129,9 @@ var routeTypes = map[int]string{
 	unix.RTN_PROHIBIT: "prohibit", unix.RTN_THROW: "throw",
 }
 
-func (f *overlapFinder) routes(h *netlink.Handle, family int, routes []netlink.Route) error {
-	var tables map[int]bool // of the rules; most hosts never need them
+// routes looks at the main table, and at those of the rules ahead of it. Tables of VRFs and of policy routes concern
+// only some packets.
+func (f *overlapFinder) routes(routes []netlink.Route, ahead []host.Rule) {
 	for _, n := range routes {
 		typ, decides := routeTypes[n.Type]
 		if n.Dst == nil || !decides || n.Protocol == link.RouteProtocol || f.ours[n.LinkIndex] {
@@ -137,17 +145,9 @@ func (f *overlapFinder) routes(h *netlink.Handle, family int, routes []netlink.R
 		if !ok {
 			continue
 		}
-		if n.Table != unix.RT_TABLE_MAIN {
-			if tables == nil {
-				rules, err := rtnl.Dump(func() ([]netlink.Rule, error) { return h.RuleList(family) })
-				if err != nil {
-					return fmt.Errorf("list routing rules: %w", err)
-				}
-				tables = tablesBeforeMain(rules)
-			}
-			if !tables[n.Table] {
-				continue
-			}
+		if n.Table != unix.RT_TABLE_MAIN && (n.Type == unix.RTN_THROW || f.subnets[p] ||
+			!slices.ContainsFunc(ahead, func(r host.Rule) bool { return r.Table == n.Table })) {
+			continue
 		}
 		o := Overlap{Range: r, Prefix: p, Type: typ, Dev: f.name[n.LinkIndex], Table: n.Table}
 		if typ != "" {
@@ -157,26 +157,6 @@ func (f *overlapFinder) routes(h *netlink.Handle, family int, routes []netlink.R
 		}
 		f.found = append(f.found, o)
 	}
-	return nil
-}
-
-// tablesBeforeMain returns the tables that the kernel asks before the main one
-// for packets of any source, device and mark, as VPNs arrange it. Tables of VRFs
-// and of policy routes concern only some packets.
-func tablesBeforeMain(rules []netlink.Rule) map[int]bool {
-	tables := map[int]bool{}
-	for _, r := range rules { // in the order of priority
-		narrow := r.Src != nil || r.IifName != "" || r.OifName != "" || r.Mark != 0 || r.UIDRange != nil ||
-			r.IPProto != 0 || r.Sport != nil || r.Dport != nil || r.TunID != 0 || r.Tos != 0
-		if narrow && !r.Invert {
-			continue
-		}
-		if r.Table == unix.RT_TABLE_MAIN {
-			break // also with suppress_prefixlength 0, as wg-quick writes it: only default routes are passed over
-		}
-		tables[r.Table] = true
-	}
-	return tables
 }
 
 // sorted returns the overlaps, an address only where no route to its

@@ -50,7 +50,7 @@ type Options struct {
 	// StateDir is where sysctl.json keeps the values that sysctls had before
 	// the first change, for Cleanup. Empty: they are not recorded.
 	StateDir string
-	// HostChanged is called when Overlaps or Guests changed, and when a bridge's name went to
+	// HostChanged is called when Overlaps, Guests or the routing of others changed, and when a bridge's name went to
 	// a link that nodenet did not make or became free again. The next plan needs a new
 	// look at Local.Links, which it takes. It must not wait for the overlay. Nil: it is not called.
 	HostChanged func()
@@ -205,7 +205,8 @@ func (o *Overlay) pass(ctx context.Context, p *Plan, why reconcile.Why) (time.Du
 	defer o.mu.Unlock()
 	if obs.Links != nil { // it was observed
 		o.logOverlaps(o.observed.Overlaps, obs.Overlaps)
-		if o.changedHost != nil && (relinked(p, &obs) || !slices.Equal(o.observed.Overlaps, obs.Overlaps) ||
+		if o.changedHost != nil && (relinked(p, &obs) || !o.observed.Routing.Equal(obs.Routing) ||
+			!slices.Equal(o.observed.Overlaps, obs.Overlaps) ||
 			!slices.EqualFunc(o.observed.Guests, obs.Guests, Guest.equal)) {
 			defer o.changedHost()
 		}

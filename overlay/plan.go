@@ -25,6 +25,7 @@ type Plan struct {
 	Routes    []Route
 	Neighbors []Neighbor
 	Rules     []Rule // in the order in which they are added
+	Entrances []Entrance
 	Sysctls   []Sysctl
 	Ranges    []Range // that this node routes; see Overlap
 	// Problems are the parts of the cluster's tables that were left out.

@@ -25,7 +25,7 @@ import (
 //	79: fwmark NODE/MASK lookup TABLE   default via NODE
 //	80: nop
 //
-// They come before the rules of VPNs, which may send everything else elsewhere.
+// They come before the rules of VPNs, which may send everything else elsewhere: vpn.go moves them if necessary.
 const (
 	rulesBegin = link.RouteProtocol + iota
 	rulesWays
@@ -42,17 +42,23 @@ var (
 
 // Rule is a policy routing rule of protocol 78. What is zero does not count.
 type Rule struct {
-	V6         bool
-	Pref       int
-	From, To   netip.Prefix
-	Iif        string
-	Mark, Mask uint32
-	Table      int
-	Goto       int
+	V6           bool
+	Pref         int
+	From, To     netip.Prefix
+	Iif          string
+	Mark, Mask   uint32
+	Sport, Dport uint16
+	Table        int
+	LeastBits    int // routes with a shorter prefix are passed over
+	Goto         int
 }
 
 func (r Rule) String() string {
-	s := fmt.Sprintf("pref %d", r.Pref)
+	return fmt.Sprintf("pref %d%s protocol %d", r.Pref, r.body(), link.RouteProtocol)
+}
+
+// body is the selectors and the action as iproute2 writes them, each after a space.
+func (r Rule) body() (s string) {
 	if r.From.IsValid() {
 		s += " from " + r.From.String()
 	}
@@ -65,6 +71,12 @@ func (r Rule) String() string {
 	if r.Mask != 0 {
 		s += fmt.Sprintf(" fwmark %#x/%#x", r.Mark, r.Mask)
 	}
+	if r.Sport != 0 {
+		s += fmt.Sprintf(" sport %d", r.Sport)
+	}
+	if r.Dport != 0 {
+		s += fmt.Sprintf(" dport %d", r.Dport)
+	}
 	switch {
 	case r.Goto != 0:
 		s += fmt.Sprintf(" goto %d", r.Goto)
@@ -73,7 +85,10 @@ func (r Rule) String() string {
 	default:
 		s += " nop"
 	}
-	return s + fmt.Sprintf(" protocol %d", link.RouteProtocol)
+	if r.LeastBits != 0 {
+		s += fmt.Sprintf(" suppress_prefixlength %d", r.LeastBits-1)
+	}
+	return s
 }
 
 // command adds or deletes the rule, with the verb add or del.
@@ -89,7 +104,8 @@ func (r Rule) command(verb string) string {
 func compareRules(a, b Rule) int {
 	return cmp.Or(falseFirst(a.V6)-falseFirst(b.V6), cmp.Compare(b.Pref, a.Pref), cmp.Compare(a.Mark, b.Mark),
 		cmp.Compare(a.Iif, b.Iif), cmp.Compare(a.Table, b.Table), cmp.Compare(a.Mask, b.Mask),
-		a.From.Compare(b.From), a.To.Compare(b.To))
+		a.From.Compare(b.From), a.To.Compare(b.To), cmp.Compare(a.Sport, b.Sport), cmp.Compare(a.Dport, b.Dport),
+		cmp.Compare(a.LeastBits, b.LeastBits), cmp.Compare(a.Goto, b.Goto))
 }
 
 // wayBack plans the way by another node to anywhere, and reports whether it is a tunnel of
@@ -154,10 +170,24 @@ func (d *deriver) rules() {
 func (d *differ) rules() {
 	have := setOf(d.obs.Rules)
 	for _, r := range d.p.Rules {
-		if !have[r] {
-			d.plus("rule", r.command("add"), func(k Kernel) error { return k.AddRule(r) })
+		if have[r] {
+			continue
 		}
+		if i := slices.IndexFunc(d.obs.Rules, r.retargets); i >= 0 {
+			old := d.obs.Rules[i]
+			d.plus("rule", old.command("del"), func(k Kernel) error { return k.DelRule(old) })
+		}
+		d.plus("rule", r.command("add"), func(k Kernel) error { return k.AddRule(r) })
 	}
+}
+
+// retargets reports whether two rules differ only in the target of their goto. The kernel takes them for the same.
+func (r Rule) retargets(old Rule) bool {
+	if r.Goto == 0 || old.Goto == 0 || r.Goto == old.Goto {
+		return false
+	}
+	old.Goto = r.Goto
+	return r == old
 }
 
 // rules lists ours.
@@ -172,7 +202,13 @@ func (k *netlinkKernel) rules() (out []Rule, err error) {
 				continue
 			}
 			r := Rule{V6: family == unix.AF_INET6, Pref: n.Priority, Iif: n.IifName, Mark: n.Mark, Table: n.Table,
-				Goto: max(n.Goto, 0)}
+				Goto: max(n.Goto, 0), LeastBits: n.SuppressPrefixlen + 1}
+			if n.Sport != nil {
+				r.Sport = n.Sport.Start
+			}
+			if n.Dport != nil {
+				r.Dport = n.Dport.Start
+			}
 			if n.Src != nil {
 				r.From, _ = rtnl.PrefixOf(n.Src)
 			}
@@ -204,6 +240,13 @@ func (r Rule) kernel() *netlink.Rule {
 	if r.Mask != 0 {
 		n.Mark, n.Mask = r.Mark, &r.Mask
 	}
+	if r.Sport != 0 {
+		n.Sport = netlink.NewRulePortRange(r.Sport, r.Sport)
+	}
+	if r.Dport != 0 {
+		n.Dport = netlink.NewRulePortRange(r.Dport, r.Dport)
+	}
+	n.SuppressPrefixlen = r.LeastBits - 1
 	switch {
 	case r.Goto != 0:
 		n.Goto = r.Goto

@@ -81,7 +81,7 @@ func (h *ownAddrs) look() error {
 	defer h.mu.Unlock()
 	if h.err = err; err != nil {
 		if l.Links != nil { // the device that had the address may be a network's bridge
-			h.local.Links, h.local.Devices = l.Links, l.Devices
+			h.local.Links, h.local.Devices, h.local.Routing = l.Links, l.Devices, l.Routing
 		}
 		return err
 	}

@@ -36,12 +36,14 @@ type Net struct {
 	Links map[string]string
 	// Devices are the links of the host and of nodenet, by name.
 	Devices map[string]Device
+	Routing Routing
 }
 
 // listing is the links and addresses of the calling thread's network namespace.
 type listing struct {
-	links map[int]netlink.Link // by index
-	addrs []hostaddr.Addr
+	links   map[int]netlink.Link // by index
+	addrs   []hostaddr.Addr
+	routing Routing
 }
 
 func list() (*listing, error) {
@@ -53,7 +55,11 @@ func list() (*listing, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
-	h := &listing{links: map[int]netlink.Link{}, addrs: addrs}
+	routing, err := ReadRouting()
+	if err != nil {
+		return nil, err
+	}
+	h := &listing{links: map[int]netlink.Link{}, addrs: addrs, routing: routing}
 	for _, l := range links {
 		h.links[l.Attrs().Index] = l
 	}
@@ -88,7 +94,7 @@ func Observe(want netip.Addr) (Net, error) {
 
 // seen is what is known of a host without an address.
 func (h *listing) seen() Net {
-	return Net{Links: foreignLinks(slices.Collect(maps.Values(h.links))), Devices: h.devices()}
+	return Net{Links: foreignLinks(slices.Collect(maps.Values(h.links))), Devices: h.devices(), Routing: h.routing}
 }
 
 // ObserveSuccessor is Observe for an address that took the place of was.Underlay on

@@ -33,7 +33,7 @@ func (r *Rules) Local(v *state.View, h Host) lb.Local {
 		NodePortFirst: r.Config.ServiceRange.NodePorts.First, NodePortLast: r.Config.ServiceRange.NodePorts.Last,
 		NoSCTP: !lb.TracksSCTP(), Links: h.Plan.Tunnels(), StandIns: standIns(v),
 		Marks: l.Marks, Guests: lb.Guests{Reserved: h.Reserved}, DeviceLink: link.WireGuardName,
-		Encryption: r.encryption(v, &h), HostBridges: hostBridges(v, &l),
+		Encryption: r.encryption(v, &h), HostBridges: hostBridges(v, &l), Entrances: r.entrances(v, &h),
 	}
 	for _, g := range h.Guests {
 		if slices.ContainsFunc(v.Networks, func(n state.NetworkView) bool {
@@ -103,6 +103,18 @@ func hostBridges(v *state.View, l *overlay.Local) (out []string) {
 		}
 	}
 	slices.Sort(out)
+	return out
+}
+
+// entrances returns the cards whose replies need marks.
+func (r *Rules) entrances(v *state.View, h *Host) lb.Entrances {
+	out := lb.Entrances{Shared: len(h.Local.Routing.Rules) > 0}
+	for _, e := range h.Plan.Entrances {
+		out.Cards = append(out.Cards, lb.Entrance(e))
+	}
+	if web := r.Config.Node.Ingress; len(out.Cards) > 0 && len(v.Ingress) > 0 && !web.Off {
+		out.WebPorts = slices.DeleteFunc([]uint16{web.HTTP, web.HTTPS}, func(port uint16) bool { return port == 0 })
+	}
 	return out
 }
 
