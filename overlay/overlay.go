@@ -52,7 +52,7 @@ type Options struct {
 	StateDir string
 	// HostChanged is called when Overlaps, Guests or the routing of others changed, and when a bridge's name went to
 	// a link that nodenet did not make or became free again. The next plan needs a new
-	// look at Local.Links, which it takes. It must not wait for the overlay. Nil: it is not called.
+	// look at Local.Net, which it takes. It must not wait for the overlay. Nil: it is not called.
 	HostChanged func()
 	// OtherLink is called when a link that nodenet did not make comes, changes or goes. It must not block.
 	// Nil: it is not called.

@@ -82,6 +82,11 @@ func (d *deriver) moveAhead(v6 bool) (end int) {
 			d.tooEarly(r)
 		}
 	}
+	for _, r := range slices.Backward(d.l.Routing.Rules) { // our gotos would jump over these
+		if r.V6 == v6 && r.Pref < end && r.Pref >= end-(rulesEnd-rulesBegin) && movable(r) {
+			end = r.Pref - 1
+		}
+	}
 	for i := range d.p.Rules {
 		if r := &d.p.Rules[i]; r.V6 == v6 {
 			r.Pref += end - rulesEnd

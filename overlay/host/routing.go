@@ -19,7 +19,7 @@ const mainPref = 32766
 
 // Routing is the policy routing of other programs. It is zero on most hosts.
 type Routing struct {
-	// Rules are those that lead to a table before the main one, in the kernel's order.
+	// Rules are those before the rule for the main table, in the kernel's order.
 	Rules []Rule
 	// Routes are those of their tables, and the default routes of the main table, the best first.
 	Routes []Route
@@ -29,14 +29,15 @@ type Routing struct {
 
 // Rule is a routing rule of another program. A selector that is zero does not count.
 type Rule struct {
-	V6          bool
-	Pref, Table int
-	Not         bool // it matches what the selectors do not
-	From, To    netip.Prefix
-	Iif         string
-	Mark, Mask  uint32
-	Further     bool // it has further selectors, such as ports or users
-	LeastBits   int  // it passes over routes with a shorter prefix: suppress_prefixlength plus one
+	V6         bool
+	Pref       int
+	Table      int  // 0: it has another action
+	Not        bool // it matches what the selectors do not
+	From, To   netip.Prefix
+	Iif        string
+	Mark, Mask uint32
+	Further    bool // it has further selectors, such as ports or users
+	LeastBits  int  // it passes over routes with a shorter prefix: suppress_prefixlength plus one
 }
 
 // Route is a route of another program. One with several next hops is listed for each.
@@ -60,7 +61,7 @@ func (r Rule) BySource() bool {
 
 // OwnTable reports whether a rule leads to another table than the kernel's three.
 func (r Rule) OwnTable() bool {
-	return r.Table < unix.RT_TABLE_DEFAULT || r.Table > unix.RT_TABLE_LOCAL
+	return r.Table != 0 && r.Table < unix.RT_TABLE_DEFAULT || r.Table > unix.RT_TABLE_LOCAL
 }
 
 // Equal compares two observations.
