@@ -98,8 +98,8 @@ func unaffected(old, now *state.View) bool {
 // elect chooses among the nodes that are alive and on the address's LAN. A
 // suspect node still counts: moving an address twice costs more than waiting
 // for certainty. Where all services want local backends, only nodes with a ready
-// one count. A node that reaches no ready backend leaves the address to others, which may
-// be alive beyond its sight. Nodes that flap come last, then those with fewer local backends,
+// one count. Nodes that reach no ready backend leave the address to others, which may
+// be alive beyond their sight. Nodes that flap come last, then those with fewer local backends,
 // and View.Ranked decides between equals. The hold that DNS answers have after
 // a node's death does not apply. host is the node that has the address itself.
 func elect(v *state.View, addr netip.Addr, services []*state.ServiceView, host string) Address {
@@ -116,9 +116,10 @@ func elect(v *state.View, addr netip.Addr, services []*state.ServiceView, host s
 		out.Order = append(out.Order, Candidate{n.ID, n.State})
 	}
 	local, all := localBackends(services)
-	cut := cutOff(v, services)
+	cut := cutOff(v, services, out.Order)
+	living := slices.ContainsFunc(ranked, func(n *state.NodeView) bool { return !n.Self && n.State.Living() })
 	able := slices.DeleteFunc(ranked, func(n *state.NodeView) bool {
-		return n.Left || n.Self && cut || !n.Self && !n.State.Living() || all && local[n.ID] == 0
+		return n.Left || cut || !n.Self && !n.State.Living() || all && local[n.ID] == 0
 	})
 	switch {
 	case len(able) > 0:
@@ -136,6 +137,8 @@ func elect(v *state.View, addr netip.Addr, services []*state.ServiceView, host s
 		out.Why = "no node has an interface on its LAN: route it to any node, or give a node an address in its prefix"
 	case all:
 		out.Why = "no living node on its LAN has a ready backend, and the service wants local ones"
+	case cut && living:
+		out.Why = "no living node reaches a ready backend: the address is left to nodes that gossip does not reach"
 	case cut:
 		out.Why = "this node reaches no ready backend, and no other node on the LAN is alive"
 	default:
@@ -144,23 +147,37 @@ func elect(v *state.View, addr netip.Addr, services []*state.ServiceView, host s
 	return out
 }
 
-// cutOff reports whether all ready backends are on nodes that this one does not reach. A
-// node without peers keeps them in its tables.
-func cutOff(v *state.View, services []*state.ServiceView) bool {
-	some := false
+// cutOff reports whether this node would refuse clients that another node may serve: it reaches no backend, and there
+// may be some beyond its sight. A node that has lost most peers at once keeps their backends ready in its tables.
+// Otherwise they are withdrawn, and a minority may not even know the workloads that a selector matches.
+func cutOff(v *state.View, services []*state.ServiceView, order []Candidate) bool {
+	kept, withdrawn, selects := false, false, false
 	for _, s := range services {
+		selects = selects || len(s.Selector) > 0
 		for i := range s.Backends {
 			b := &s.Backends[i]
-			if !b.Ready {
-				continue
-			}
-			if n := v.NodeByID(b.Node); b.Node == "" || n != nil && (n.Self || n.State.Living()) {
+			n := v.NodeByID(b.Node)
+			switch reached := b.Node == "" || n != nil && (n.Self || n.State.Living()); {
+			case reached && (b.Ready || b.Draining):
 				return false
+			case !reached:
+				kept, withdrawn = kept || b.Ready, true
 			}
-			some = true
 		}
 	}
-	return some
+	unseen := slices.ContainsFunc(order, func(c Candidate) bool { return c.Node != v.Self && !c.State.Living() })
+	return kept || unseen && (withdrawn || selects && !inMajority(v))
+}
+
+// inMajority reports whether this node and the living ones are more than half of the cluster.
+func inMajority(v *state.View) bool {
+	living := 0
+	for i := range v.Nodes {
+		if n := &v.Nodes[i]; n.Self || n.State.Living() {
+			living++
+		}
+	}
+	return 2*living > len(v.Nodes)
 }
 
 // localBackends counts for each node the services with a policy of local

@@ -121,6 +121,18 @@ func TestElection(t *testing.T) {
 		s.Outside = spec.PolicyAll
 		return s
 	}
+	withdrawn := func(node int) *state.ServiceView {
+		s := remote(node)
+		s.Backends[0].Ready = false
+		return s
+	}
+	selecting := svc("web", addrN(200))
+	selecting.Selector = map[string]string{"app": "web"}
+	allDead := func(n []state.NodeView) {
+		for i := range n {
+			n[i].State = state.Dead
+		}
+	}
 	for _, tt := range []struct {
 		name     string
 		change   func(n []state.NodeView)
@@ -149,6 +161,14 @@ func TestElection(t *testing.T) {
 				n[i].State = state.Dead
 			}
 		}, []*state.ServiceView{remote(self)}, fmt.Sprintf("node%d", self)},
+		{"this node is alone, and has withdrawn the backend", allDead, []*state.ServiceView{withdrawn(self%3 + 1)},
+			"this node reaches no ready backend, and no other node on the LAN is alive"},
+		{"this node is alone, and knows no backend", allDead, []*state.ServiceView{selecting},
+			"this node reaches no ready backend, and no other node on the LAN is alive"},
+		{"the majority has withdrawn the backend", func(n []state.NodeView) { n[first-1].State = state.Dead },
+			[]*state.ServiceView{withdrawn(first)},
+			"no living node reaches a ready backend: the address is left to nodes that gossip does not reach"},
+		{"the backend fails on a living node", nil, []*state.ServiceView{withdrawn(first)}, name},
 		{"link without carrier", func(n []state.NodeView) { n[first-1].LANs = nil }, []*state.ServiceView{svc("web", addrN(200))}, second},
 		{"nobody on the LAN", nil, []*state.ServiceView{svc("web", netip.MustParseAddr("198.51.100.1"))},
 			"no node has an interface on its LAN: route it to any node, or give a node an address in its prefix"},
