@@ -98,6 +98,7 @@ type LB struct {
 	warnings  []string   // of the index; never changed in place
 	changed   time.Time  // when the kernel was last changed
 	strangers []stranger // newest ones
+	ended     time.Time  // when flows were ended last; zero: all are forgotten
 
 	// Owned by Run.
 	index    *index         // as the kernel is; nil: unknown, observe first
@@ -107,7 +108,6 @@ type LB struct {
 	shared   hostfw.Devices // the host's bridges then
 	told     bool           // the watch tells of that transaction as of any other
 	compared time.Time      // when the index was compared with one from scratch
-	ended    time.Time      // when flows were ended last; zero: all are forgotten
 }
 
 const (

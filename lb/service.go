@@ -116,7 +116,7 @@ type members struct {
 // clients on a network, or with "" those for all others.
 func (d *derivation) members(i int, offset uint16, network string) (out [len(nft.Versions)]members) {
 	seen := make(map[netip.AddrPort]int, len(d.s.Backends)) // of candidates, from 1
-	// Connections go on to a backend that fell silent, and end when it is gone.
+	// Connections go on to a backend that fell silent. They end when it is gone, or by End.
 	connected := word.ProtocolNumber(d.s.Ports[i].Protocol) != nft.UDP
 	for n := range d.s.Backends {
 		b := &d.s.Backends[n]

@@ -41,13 +41,16 @@ func (t *Table) ended() nft.Rule {
 // forgetEnded deletes the flows of clients that had the time to learn it. It returns when
 // to call it again; 0: there is no need.
 func (b *LB) forgetEnded(marks uint32) time.Duration {
-	if b.ended.IsZero() {
-		return 0
+	b.mu.Lock()
+	ended := b.ended
+	left := endedFor - time.Since(ended)
+	if left <= 0 {
+		b.ended = time.Time{}
 	}
-	if left := endedFor - time.Since(b.ended); left > 0 {
-		return left
+	b.mu.Unlock()
+	if ended.IsZero() || left > 0 {
+		return max(left, 0)
 	}
-	b.ended = time.Time{}
 	if _, err := b.opt.Conntrack.DeleteMarked(marks); err != nil {
 		b.log.Warn("ended flows not forgotten", "err", err)
 	}
@@ -234,21 +237,45 @@ func (b *LB) forget(flows staleFlows, l *Local) {
 		return
 	}
 	for k := range flows.reads() {
-		var n int
-		var err error
-		to, stale := netip.AddrPortFrom(k.Addr, k.Port), flows.stale(k.Proto, l.NodeAddrs)
-		if k.Proto == nft.TCP && l.Marks != 0 {
-			n, err = b.opt.Conntrack.Mark(k.Proto, to, l.Marks, stale)
-			b.ended = time.Now()
-		} else {
-			n, err = b.opt.Conntrack.Delete(k.Proto, to, stale)
-		}
-		switch {
-		case err != nil:
-			b.log.Warn("stale flows not ended", "proto", nft.ProtoName(k.Proto), "err", err)
-		case n > 0:
-			b.log.Info("stale flows ended", "proto", nft.ProtoName(k.Proto), "flows", n)
-		}
-		b.m.flows.WithLabelValues(nft.ProtoName(k.Proto)).Add(float64(n))
+		b.end(k, l.Marks, flows.stale(k.Proto, l.NodeAddrs))
 	}
+}
+
+// End ends the TCP and SCTP connections that were translated to a backend for which gone returns true.
+func (b *LB) End(gone func(backend netip.AddrPort) bool) {
+	b.mu.Lock()
+	want := b.desired
+	b.mu.Unlock()
+	if b.opt.Conntrack == nil || want == nil {
+		return
+	}
+	for _, all := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
+		for _, proto := range []uint8{nft.TCP, nft.SCTP} {
+			b.end(Target{all, proto, 0}, want.l.Marks, func(dst, backend netip.AddrPort) bool {
+				return dst != backend && gone(backend)
+			})
+		}
+	}
+	b.loop.Wake() // for forgetEnded
+}
+
+// end ends the stale flows to a destination.
+func (b *LB) end(k Target, marks uint32, stale func(dst, backend netip.AddrPort) bool) {
+	var n int
+	var err error
+	if to := netip.AddrPortFrom(k.Addr, k.Port); k.Proto == nft.TCP && marks != 0 {
+		b.mu.Lock()
+		b.ended = time.Now()
+		b.mu.Unlock()
+		n, err = b.opt.Conntrack.Mark(k.Proto, to, marks, stale)
+	} else {
+		n, err = b.opt.Conntrack.Delete(k.Proto, to, stale)
+	}
+	switch {
+	case err != nil:
+		b.log.Warn("stale flows not ended", "proto", nft.ProtoName(k.Proto), "err", err)
+	case n > 0:
+		b.log.Info("stale flows ended", "proto", nft.ProtoName(k.Proto), "flows", n)
+	}
+	b.m.flows.WithLabelValues(nft.ProtoName(k.Proto)).Add(float64(n))
 }

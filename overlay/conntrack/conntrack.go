@@ -58,13 +58,42 @@ func (Table) Flows(dst netip.AddrPort) (out []Connection, err error) {
 // version, port 0 for all ports. stale gets the destination of the first packet and the
 // source of the answers.
 func (Table) Delete(proto uint8, to netip.AddrPort, stale func(dst, backend netip.AddrPort) bool) (int, error) {
-	return change(uint8(rtnl.FamilyOf(to.Addr())), proto, flowFilter(proto, to), stale, deletion)
+	return change(uint8(rtnl.FamilyOf(to.Addr())), proto, flowFilter(proto, to), byEnds(stale), deletion)
+}
+
+// DeleteUnanswered deletes the translated flows that have had no reply from a target for which gone returns true.
+func (Table) DeleteUnanswered(gone func(target netip.AddrPort) bool) (err error) {
+	for _, family := range rtnl.Families {
+		_, e := change(uint8(family), 0, nil, func(msg []byte, c Connection) bool {
+			return c.Dest != c.Target && gone(c.Target) && !answered(msg)
+		}, deletion)
+		err = errors.Join(err, e)
+	}
+	return err
+}
+
+// answered reports whether a flow has had a reply.
+func answered(msg []byte) bool {
+	const seenReply = 1 << 1 // IPS_SEEN_REPLY
+	for typ, v := range rtnl.Attributes(msg[nfgenLen:]) {
+		if typ == nl.CTA_STATUS && len(v) == 4 {
+			return binary.BigEndian.Uint32(v)&seenReply != 0
+		}
+	}
+	return true
+}
+
+// selector chooses flows.
+type selector func(msg []byte, c Connection) bool
+
+func byEnds(stale func(dst, backend netip.AddrPort) bool) selector {
+	return func(_ []byte, c Connection) bool { return stale(c.Dest, c.Target) }
 }
 
 // Mark sets bits of the marks of the flows that Delete would delete.
 func (Table) Mark(proto uint8, to netip.AddrPort, bits uint32, stale func(dst, backend netip.AddrPort) bool) (int, error) {
 	family := uint8(rtnl.FamilyOf(to.Addr()))
-	return change(family, proto, flowFilter(proto, to), stale, func(msg []byte) *nl.NetlinkRequest {
+	return change(family, proto, flowFilter(proto, to), byEnds(stale), func(msg []byte) *nl.NetlinkRequest {
 		req := conntrackRequest(family, nl.IPCTNL_MSG_CT_NEW, unix.NLM_F_ACK) // changes it, without NLM_F_CREATE
 		for typ, v := range rtnl.Attributes(msg[nfgenLen:]) {
 			if typ == nl.CTA_TUPLE_ORIG {
@@ -82,7 +111,7 @@ func (Table) Mark(proto uint8, to netip.AddrPort, bits uint32, stale func(dst, b
 // there were.
 func (Table) DeleteMarked(bits uint32) (n int, err error) {
 	for _, family := range rtnl.Families {
-		all := func(netip.AddrPort, netip.AddrPort) bool { return true }
+		all := func([]byte, Connection) bool { return true }
 		k, e := change(uint8(family), 0, markAttrs(bits), all, deletion)
 		n, err = n+k, errors.Join(err, e)
 	}
@@ -105,11 +134,11 @@ func deletion(msg []byte) *nl.NetlinkRequest {
 
 // change sends a request for each flow that a filter and stale let pass, and returns how many
 // were carried out.
-func change(family, proto uint8, filter []*nl.RtAttr, stale func(dst, backend netip.AddrPort) bool,
+func change(family, proto uint8, filter []*nl.RtAttr, stale selector,
 	request func(msg []byte) *nl.NetlinkRequest) (n int, err error) {
 	var found [][]byte
 	err = eachFlow(family, proto, filter, func(msg []byte, c Connection) {
-		if stale(c.Dest, c.Target) {
+		if stale(msg, c) {
 			found = append(found, msg)
 		}
 	})

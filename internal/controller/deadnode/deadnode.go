@@ -1,0 +1,245 @@
+// Package deadnode ends the connections that this node has led to backends on a failed server.
+//
+// A node counts as dead when its daemon is silent, but its kernel may still carry every connection. So the connections
+// are reset only if the node's backends are withdrawn and do not answer either.
+package deadnode
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"nodenet/internal/state"
+	"nodenet/overlay/conntrack"
+)
+
+const (
+	lookEvery  = time.Second     // at the view
+	probeEvery = 5 * time.Second // while a dead node's kernel answers
+	probeFor   = 3 * time.Second // enough for a lost SYN to be sent again
+	listEvery  = time.Minute     // a large connection table takes a second to read
+	maxProbes  = 256             // at the same time
+)
+
+// Flows is the connection tracking table, see conntrack.Table.
+type Flows interface {
+	Translated() ([]conntrack.Connection, error)
+	DeleteUnanswered(gone func(target netip.AddrPort) bool) error
+}
+
+// Options of a Resetter. All are required, unless they say otherwise.
+type Options struct {
+	View  func() *state.View
+	Log   *slog.Logger
+	Flows Flows
+	// End makes the kernel answer the next packet of each connection to these targets with a reset.
+	End func(gone func(target netip.AddrPort) bool)
+	// Answers reports whether a host is behind an address; nil: a TCP connection decides.
+	Answers func(context.Context, netip.AddrPort) bool
+	// Prompt makes the client of a TCP connection send a packet; nil: by a raw socket.
+	Prompt func(conntrack.Connection) error
+}
+
+// Resetter watches the connections to withdrawn nodes. It is not safe for concurrent use.
+type Resetter struct {
+	Options
+	open           map[state.NodeID][]conntrack.Connection // has a key for each withdrawn node
+	listed, probed time.Time
+}
+
+// New returns a Resetter that does nothing until Run.
+func New(o Options) *Resetter {
+	if o.Answers == nil {
+		o.Answers = answers
+	}
+	if o.Prompt == nil {
+		o.Prompt = prompt
+	}
+	return &Resetter{Options: o, open: map[state.NodeID][]conntrack.Connection{}}
+}
+
+// Run works until ctx ends.
+func (r *Resetter) Run(ctx context.Context) error {
+	tick := time.NewTicker(lookEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick.C:
+			r.look(ctx, time.Now())
+		}
+	}
+}
+
+func withdrawn(n *state.NodeView) bool { return n != nil && !n.Serving }
+
+// look does what is due.
+func (r *Resetter) look(ctx context.Context, now time.Time) {
+	v := r.View()
+	maps.DeleteFunc(r.open, func(id state.NodeID, _ []conntrack.Connection) bool { return !withdrawn(v.NodeByID(id)) })
+	news, watched := false, false
+	for i := range v.Nodes {
+		if n := &v.Nodes[i]; withdrawn(n) {
+			open, known := r.open[n.ID]
+			news, watched = news || !known, watched || len(open) > 0
+		}
+	}
+	if !news && (!watched || now.Sub(r.probed) < probeEvery) {
+		return
+	}
+	r.probed = now
+	if news || now.Sub(r.listed) >= listEvery {
+		if err := r.list(v); err != nil {
+			r.Log.Debug("connections to dead nodes not listed", "err", err)
+			return
+		}
+		r.listed = now
+	}
+	if silent := r.silent(ctx, v); len(silent) > 0 && ctx.Err() == nil {
+		r.reset(silent)
+	}
+}
+
+// list finds the open connections to the workloads of withdrawn nodes. No new ones are led there.
+func (r *Resetter) list(v *state.View) error {
+	all, err := r.Flows.Translated()
+	if err != nil {
+		return err
+	}
+	owners := map[netip.Addr]state.NodeID{}
+	for i := range v.Nodes {
+		n := &v.Nodes[i]
+		if !withdrawn(n) {
+			continue
+		}
+		r.open[n.ID] = nil
+		for e := range v.EndpointsOf(n.ID) {
+			// In a network that each node has for itself, the address is that of a workload here.
+			if nw := v.Network(e.Network); e.Refused != "" || nw != nil && nw.Local() {
+				continue
+			}
+			for _, a := range e.Addrs {
+				owners[a] = n.ID
+			}
+		}
+	}
+	for _, c := range all {
+		if id, ok := owners[c.Target.Addr()]; ok && c.Proto != unix.IPPROTO_UDP { // package lb moves UDP flows
+			r.open[id] = append(r.open[id], c)
+		}
+	}
+	return nil
+}
+
+// silent returns the targets of open connections that do not answer. It asks the node's gateway first: that spares the
+// workloads, and a policy may keep this node from connecting to them.
+func (r *Resetter) silent(ctx context.Context, v *state.View) map[netip.AddrPort]bool {
+	var gates, targets []netip.AddrPort
+	for id, open := range r.open {
+		if len(open) > 0 {
+			gates = append(gates, gateways(v, v.NodeByID(id))...)
+		}
+	}
+	quiet := r.probe(ctx, gates)
+	for id, open := range r.open {
+		if len(open) == 0 || slices.ContainsFunc(gateways(v, v.NodeByID(id)), func(g netip.AddrPort) bool {
+			return !quiet[g]
+		}) {
+			continue
+		}
+		for _, c := range open {
+			targets = append(targets, c.Target)
+		}
+	}
+	slices.SortFunc(targets, netip.AddrPort.Compare)
+	return r.probe(ctx, slices.Compact(targets))
+}
+
+// gateways returns a port on each address that a node has in a routed network. Packets get there as they get to its
+// workloads. Port 53 is the one that firewalls leave open there.
+func gateways(v *state.View, n *state.NodeView) (out []netip.AddrPort) {
+	for _, b := range n.Blocks {
+		if nw := v.Network(b.Network); nw != nil && !nw.NoGateway && !nw.Ethernet() && !nw.Local() && !b.Gateway.IsValid() {
+			out = append(out, netip.AddrPortFrom(nw.GatewayIn(b.Prefix), 53))
+		}
+	}
+	return out
+}
+
+// probe returns those of some addresses that do not answer.
+func (r *Resetter) probe(ctx context.Context, list []netip.AddrPort) map[netip.AddrPort]bool {
+	silent := map[netip.AddrPort]bool{}
+	for part := range slices.Chunk(list, maxProbes) {
+		answered := make([]bool, len(part))
+		var wg sync.WaitGroup
+		for i, a := range part {
+			wg.Go(func() { answered[i] = r.Answers(ctx, a) })
+		}
+		wg.Wait()
+		for i, a := range part {
+			if !answered[i] {
+				silent[a] = true
+			}
+		}
+	}
+	return silent
+}
+
+// answers takes a refusal for an answer too. An error of this host, such as a lack of sockets, proves no failure.
+func answers(ctx context.Context, a netip.AddrPort) bool {
+	c, err := (&net.Dialer{Timeout: probeFor}).DialContext(ctx, "tcp", a.String())
+	if err == nil {
+		_ = c.Close()
+		return true
+	}
+	return slices.ContainsFunc([]error{unix.ECONNREFUSED, unix.EMFILE, unix.ENFILE, unix.ENOMEM, unix.EADDRNOTAVAIL},
+		func(e error) bool { return errors.Is(err, e) })
+}
+
+// reset ends the connections to silent targets, unless their node has returned in the meantime.
+func (r *Resetter) reset(silent map[netip.AddrPort]bool) {
+	v := r.View()
+	var ended []conntrack.Connection
+	gone := map[netip.AddrPort]bool{}
+	for id, open := range r.open {
+		n, before := v.NodeByID(id), len(ended)
+		r.open[id] = slices.DeleteFunc(open, func(c conntrack.Connection) bool {
+			if !silent[c.Target] || !withdrawn(n) {
+				return false
+			}
+			gone[c.Target], ended = true, append(ended, c)
+			return true
+		})
+		if count := len(ended) - before; count > 0 {
+			r.Log.Info("backends of a dead node do not answer, resetting their connections", "node", n.Name,
+				"connections", count)
+		}
+	}
+	if len(ended) == 0 {
+		return
+	}
+	isGone := func(target netip.AddrPort) bool { return gone[target] }
+	// The next SYN of a client that is still connecting then gets another backend.
+	failed := r.Flows.DeleteUnanswered(isGone)
+	r.End(isGone)
+	for _, c := range ended {
+		if c.Proto != unix.IPPROTO_TCP {
+			continue
+		}
+		if err := r.Prompt(c); err != nil {
+			failed = err
+		}
+	}
+	if failed != nil {
+		r.Log.Warn("some clients of a dead node may wait until their timeout", "err", failed)
+	}
+}
