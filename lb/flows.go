@@ -22,6 +22,7 @@ import (
 // The rule that adds a connection comes after the chains of other programs, so all of them have let
 // its packets pass. When somebody changes rules, the table is made anew: the next packet of each
 // connection passes all chains again. Connections that are translated or have a mark are not added.
+// The kernel reports no change of an ipset or of iptables-legacy, so there is no flowtable beside those.
 // Policies are about new connections only, so they need nothing here. When a route or its MTU changes,
 // the kernel itself looks the way up again (nf_flow_dst_check).
 //
@@ -96,8 +97,9 @@ func (b *LB) keepFlows(why reconcile.Why) {
 			chains = b.untrackedTunnels()
 		}
 		stateful := seen.Forwarded || legacy || f.policed
-		useful := !seen.Frames && (f.offloads || !stateful) // without a flowtable, all routed packets are tracked
-		if f.err = f.make(names, t.Tunnels, chains, useful && stateful); f.err == nil && useful {
+		offload := f.offloads && !seen.Volatile && !legacy
+		useful := !seen.Frames && (offload || !stateful) // without a flowtable, all routed packets are tracked
+		if f.err = f.make(names, t.Tunnels, chains, offload, useful && stateful); f.err == nil && useful {
 			cached = flowcache.Devices{Bridges: t.Links, Tunnels: t.Tunnels}
 		}
 	}
@@ -148,7 +150,7 @@ func (b *LB) untrackedTunnels() []nft.Chain {
 }
 
 // make replaces the table, and with it forgets all connections. With veto, the flow cache gets no tracked packets.
-func (f *flows) make(devices, tunnels []string, untracked []nft.Chain, veto bool) error {
+func (f *flows) make(devices, tunnels []string, untracked []nft.Chain, offload, veto bool) error {
 	chain := nft.Chain{Name: "forward", Type: "filter", Hook: "forward", Priority: 1000}
 	if veto { // packets of services are never cached, and pay for one comparison
 		chain.Rules = []nft.Rule{{nft.MatchDNAT{}, nft.Accept},
@@ -159,7 +161,7 @@ func (f *flows) make(devices, tunnels []string, untracked []nft.Chain, veto bool
 		nft.SetOf("links", []nft.Kind{nft.KindIfname}, devices, nft.Key(nil).Ifname),
 		nft.SetOf("tunnels", []nft.Kind{nft.KindIfname}, tunnels, nft.Key(nil).Ifname),
 	}}
-	if f.offloads {
+	if offload {
 		t.Flowtables = []nft.Flowtable{{Name: "established", Devices: devices}}
 		chain.Rules = append(chain.Rules, nft.Rule{nft.In("tunnels", nft.Oif), nft.In("links", nft.Iif),
 			nft.MatchMark{Not: true, Bits: nft.AllBits}, nft.Offload{Flowtable: "established"}})

@@ -17,6 +17,7 @@ import (
 	"nodenet/ingress/webroutes"
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/controller/attach"
+	"nodenet/internal/controller/deadnode"
 	"nodenet/internal/controller/declare"
 	"nodenet/internal/controller/device"
 	"nodenet/internal/controller/encryption"
@@ -64,6 +65,7 @@ type controllers struct {
 	lans        *lans.LANs
 	declarer    *declare.Declarer
 	rules       *rules.Rules
+	deadNodes   *deadnode.Resetter
 	doctor      *doctor.Doctor
 	explainer   *explain.Explainer
 	docker      *docker.Docker
@@ -149,11 +151,14 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	})
 	n.doctor = doctor.New(doctor.Options{
 		Env: n.Env, Dir: n.dir, Status: n.status,
-		Firewalls: func() ([]hostfw.FirewallState, error) { return n.lb.Firewalls() },
-		Announced: func() []announce.AddressStatus { return n.announce.Addresses() },
-		Others:    []func() []api.Check{n.ports.Checks},
-		Resolvers: resolvers,
+		Firewalls:  func() ([]hostfw.FirewallState, error) { return n.lb.Firewalls() },
+		Announced:  func() []announce.AddressStatus { return n.announce.Addresses() },
+		Others:     []func() []api.Check{n.ports.Checks},
+		Resolvers:  resolvers,
+		Programmed: func() bool { s := n.overlay.Status(); return s.OK && s.Applied > 0 && n.IsDeclared() },
 	})
+	n.deadNodes = deadnode.New(deadnode.Options{View: func() *state.View { return n.Store.Snapshot().View() },
+		Log: n.Log.With("part", "dead nodes"), Flows: conntrack.Table{}, End: n.lb.End})
 	n.parts.list = n.list()
 	return nil
 }

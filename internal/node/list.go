@@ -5,6 +5,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/controller"
+	"nodenet/internal/controller/device"
 	"nodenet/internal/controller/encryption"
 	"nodenet/internal/controller/leases"
 	"nodenet/internal/controller/names"
@@ -51,6 +52,7 @@ func (n *Node) list() []part {
 		{name: "encryption", run: n.mesh.Run, once: true, set: n.setMesh, status: ifUsed(n.mesh.Status)},
 		{name: "endpoints", run: n.keepWireGuard},
 		{name: "address", status: atRevision(n.host.status)},
+		{name: "host", run: n.doctor.Watch, status: atRevision(n.doctor.HostStatus)},
 		{name: "paths", run: n.paths.Run, set: n.setPaths, status: atRevision(n.paths.Status), handlers: n.paths.Handlers},
 		{name: "switch", run: n.encryption.Run, status: n.encryption.Status, handlers: n.encryption.Handlers},
 		{name: "trials", run: n.encryption.RunTrials},
@@ -81,12 +83,13 @@ func (n *Node) list() []part {
 		{name: "nodefile", status: n.declarer.Status},
 		{name: "declare", run: n.declarer.Run},
 		{name: "networks", run: n.networks.Run, handlers: n.networks.Handlers},
-		{name: "devices", handlers: n.devices.Handlers},
+		{name: "devices", status: device.Status, handlers: n.devices.Handlers},
 		{name: "space", run: n.space.Run, handlers: n.space.Handlers},
 		{name: "yield", run: n.space.RunYield},
 		{name: "restored", run: n.space.RunRestored},
 		{name: "vips", run: n.services.RunVIPs, handlers: n.services.Handlers},
 		{name: "drains", run: n.services.RunDrains},
+		{name: "dead nodes", run: n.deadNodes.Run},
 		{name: "labels", run: n.services.RunLabels, status: n.services.LabelStatus},
 		{name: "shadows", run: n.services.RunShadows},
 		{name: "health", run: n.health.Run},

@@ -5,6 +5,7 @@
 //	legacy.go             reads the rules of iptables-legacy for that
 //	encrypted.go          does so for what WireGuard brings
 //	trial.go              lets packets decide whether a corrected firewall passes them
+//	arrivals.go           lets packets show that DNS or the web entry is closed; closed.go names chain and fix
 //	integrate.go          keeps rules of ours in their chains
 //	containers.go         keeps the unpublished ports of Docker's containers closed
 //	lan.go                names the packets of workloads on a bridge of the host

@@ -31,12 +31,7 @@ func (k *kernel) dropping(hook *nftables.ChainHook) ([]dropChain, error) {
 		if c.Table.Name == nft.TableName || c.Hooknum == nil || *c.Hooknum != *hook || c.Type != nftables.ChainTypeFilter {
 			continue
 		}
-		f := dropChain{ForeignChain: ForeignChain{Table: c.Table.Name, Chain: c.Name}}
-		for _, name := range []string{"ip", "ip6", "inet"} {
-			if nft.Families[name] == c.Table.Family {
-				f.Family = name
-			}
-		}
+		f := dropChain{ForeignChain: ForeignChain{Family: ipFamily(c.Table), Table: c.Table.Name, Chain: c.Name}}
 		if f.Family == "" {
 			continue
 		}
@@ -180,6 +175,8 @@ type Seen struct {
 	Local     bool // packets to or from this host itself
 	Forwarded bool
 	Frames    bool // on bridges and devices
+	// Volatile: the verdict on forwarded packets may change without a notice of nftables, as by `ipset add`.
+	Volatile bool
 }
 
 // SeenByOthers lists the rules of other programs. It assumes the most if it cannot.
@@ -187,7 +184,7 @@ func SeenByOthers(conn *nft.Conn) (s Seen) {
 	k := kernelOf(conn)
 	chains, err := k.conn.ListChains()
 	if err != nil {
-		return Seen{true, true, true}
+		return Seen{Local: true, Forwarded: true, Frames: true, Volatile: true}
 	}
 	for _, c := range chains {
 		if strings.HasPrefix(c.Table.Name, nft.TableName) || c.Hooknum == nil || c.Table.Family == nftables.TableFamilyARP {
@@ -203,9 +200,37 @@ func SeenByOthers(conn *nft.Conn) (s Seen) {
 			s.Local = s.Local || c.Type != nftables.ChainTypeNAT
 		default:
 			s.Forwarded = true
+			s.Volatile = s.Volatile || c.Type != nftables.ChainTypeNAT && k.volatile(c) // NAT is for first packets
 		}
 	}
 	return s
+}
+
+// volatile reports whether a chain leads to a rule that asks an ipset, a list that packets fill, or the time. It
+// assumes so if it cannot tell.
+func (k *kernel) volatile(c *nftables.Chain) bool {
+	rules, err := k.reachedFrom(c)
+	if err != nil {
+		return true
+	}
+	const metaTime, metaHour = 30, 32 // NFT_META_TIME_NS, NFT_META_TIME_HOUR
+	for _, r := range rules {
+		if slices.ContainsFunc(r.Exprs, func(e expr.Any) bool {
+			switch e := e.(type) {
+			case *expr.Match:
+				return e.Name == "set" || e.Name == "recent" || e.Name == "time"
+			case *expr.Meta:
+				return metaTime <= e.Key && e.Key <= metaHour
+			case *expr.Lookup:
+				set, err := k.conn.GetSetByName(c.Table, e.SetName)
+				return err != nil || set.Dynamic
+			}
+			return false
+		}) {
+			return true
+		}
+	}
+	return false
 }
 
 // kernel reads and changes the rules of other programs.

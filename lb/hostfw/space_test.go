@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"os/exec"
 	"runtime"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -62,4 +63,33 @@ func (s space) kernel() *kernel {
 	}
 	s.t.Cleanup(func() { _ = k.Close() })
 	return k
+}
+
+// guest moves the link guest0 to a new namespace, and runs a script there. It returns a function that calls others there.
+func (s space) guest(script string) (call func(func())) {
+	s.t.Helper()
+	calls, thread := make(chan func()), make(chan int)
+	s.t.Cleanup(func() { close(calls) })
+	go func() {
+		runtime.LockOSThread()
+		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
+			close(thread)
+			return
+		}
+		thread <- unix.Gettid()
+		for f := range calls {
+			f()
+		}
+	}()
+	id, ok := <-thread
+	if !ok {
+		s.t.Fatal("no second network namespace")
+	}
+	s.run("", "ip", "link", "set", "guest0", "netns", strconv.Itoa(id))
+	s.run(script, "nsenter", "-n", "-t", strconv.Itoa(id), "sh", "-e")
+	return func(f func()) {
+		done := make(chan struct{})
+		calls <- func() { f(); close(done) }
+		<-done
+	}
 }

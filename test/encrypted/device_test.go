@@ -235,6 +235,13 @@ END`)
 	s.Run("node1", "nodectl policy rm admins")
 	s.Gone("node1", "nodectl status", "FAIL", "on no bridge")
 
+	// A server gets an address in the range of the devices.
+	s.Run("node2", "ip address add "+phone.addr+"/32 dev eth0")
+	s.Until("node1", "sh -c 'nodectl status || true'", `^devices +FAIL\s+error: .*cut off: .* overlaps an address of node2`,
+		`remove the address `+phone.addr+` from node2`)
+	s.Run("node2", "ip address del "+phone.addr+"/32 dev eth0")
+	s.Gone("node1", "nodectl status", "FAIL")
+
 	s.Run(scenario.Machine, "nodectl lab kill node1")
 	confined("without the daemon")
 	s.Until(scenario.Machine, dig+"web.default.svc.cluster.local", `^10\.96\.0\.30$`)

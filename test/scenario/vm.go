@@ -45,6 +45,10 @@ func MainVM(m *testing.M, prepare ...func(dir string) error) {
 	})
 }
 
+// FirstNetns exists in the virtual machine only. It is the network namespace in which the limits of that whole machine
+// can be set.
+const FirstNetns = "/inside/netns"
+
 // inVMEnv is set in the virtual machine.
 const inVMEnv = "NODENET_SCENARIO_VM"
 
@@ -91,7 +95,7 @@ func inVM(exe string, prepare []func(dir string) error) (code int, err error) {
 	}
 	// Go's cache of test results would get to know nothing of what happens there.
 	args := slices.DeleteFunc(slices.Clone(os.Args[1:]), func(arg string) bool { return strings.HasPrefix(arg, "-test.testlogfile") })
-	script := "cd " + quote(dir) + "\nexport"
+	script := "touch " + FirstNetns + "; mount --bind /proc/self/ns/net " + FirstNetns + "\ncd " + quote(dir) + "\nexport"
 	for _, v := range []string{"PATH=" + os.Getenv("PATH"), updateEnv + "=" + os.Getenv(updateEnv), needs.CompleteEnv + "=1",
 		inVMEnv + "=1", insideEnv + "=/inside/nodectl"} {
 		script += " " + quote(v)

@@ -1,6 +1,7 @@
 package vm
 
 import (
+	"strings"
 	"testing"
 
 	"nodenet/internal/lab"
@@ -37,6 +38,15 @@ END`)
 	s.Run("node1", "nft delete table inet other")
 	skips()
 
+	// The kernel reports no change of an ipset.
+	s.Run("node1", "ipset create banned hash:ip")
+	s.Run("node1", "iptables-nft -A FORWARD -m set --match-set banned src -j DROP")
+	more()
+	s.Run("node1", "ipset add banned "+client.Addr)
+	s.Until("node1", "iptables-nft -vnxL FORWARD", `^ *[1-9]\d* +\d+ +DROP`)
+	s.Run("node1", "nft delete table ip filter")
+	skips()
+
 	// A firewall may accept new connections alone.
 	s.Shell("node1", `nft -f - <<END
 table inet other {
@@ -48,6 +58,17 @@ END`)
 
 	restart(s, "")
 	skips()
+
+	// The limit of the connection table is one for all namespaces.
+	const machine = "nsenter --net=" + scenario.FirstNetns + " "
+	limit := machine + "sysctl -w net.netfilter.nf_conntrack_max="
+	defer s.Run(scenario.Machine, limit+strings.TrimSpace(s.Run("node1", "sysctl -n net.netfilter.nf_conntrack_max")))
+	s.Shell("node1", `bash -c 'for port in {1..200}; do echo >/dev/udp/192.168.1.1/$port; done'`)
+	s.Run(scenario.Machine, limit+"100")
+	status := s.Until("node1", "sh -c 'nodectl status || true'", `^host +FAIL\s+error: .*connection table is full`)
+	s.Run(scenario.Machine, machine+s.Match(status, `fix: (sysctl -w \S+)`))
+	s.Gone("node1", "nodectl status", "connection table")
+	s.Want(client.Run("curl -sS http://"+server.Addr), "^server saw")
 }
 
 func TestSystemFlowCache(t *testing.T) { scenario.New(t).FlowCache("vxlan") }

@@ -2,12 +2,33 @@ package doctor
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
 	"nodenet/api"
 	"nodenet/internal/base/hostaddr"
 )
+
+// checkOwnExternal finds announced addresses that an interface of this host has.
+func (d *Doctor) checkOwnExternal() (out []api.Check) {
+	list := d.Announced()
+	if len(list) == 0 {
+		return nil
+	}
+	own := hostaddr.IPs()
+	for _, a := range list {
+		if a.Owner != "" && slices.Contains(own, a.Addr) {
+			out = append(out, ownExternal(a.Addr))
+		}
+	}
+	return out
+}
+
+func ownExternal(a netip.Addr) api.Check {
+	return fail("external address "+a.String(), fmt.Sprintf("ip address flush to %s", a),
+		"an interface of this host has it: the kernel answers for it whichever node is elected")
+}
 
 // checkAnnounced tells for each external address whether a node answers for it, and
 // whether this host would answer as well.
@@ -23,8 +44,7 @@ func (x *exam) checkAnnounced() []api.Check {
 			"` and docs/services.md about external addresses"
 		switch {
 		case a.Owner != "" && slices.Contains(hostaddr.IPs(), a.Addr):
-			out = append(out, fail(name, fmt.Sprintf("ip address del %s", a.Addr),
-				"an interface of this host has it: the kernel answers for it whichever node is elected"))
+			out = append(out, ownExternal(a.Addr))
 		case a.Trouble() != "" && a.Owner == "":
 			out = append(out, warn(name, fix, "%s", a.Trouble()))
 		case a.Trouble() != "":

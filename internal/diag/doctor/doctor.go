@@ -89,13 +89,18 @@ type Options struct {
 	Firewalls func() ([]hostfw.FirewallState, error)     // the other firewalls of the host
 	Announced func() []announce.AddressStatus            // which nodes answer for external addresses
 	Others    []func() []api.Check                       // of other components
+	// Programmed reports whether the overlay has set up the kernel without an error.
+	Programmed func() bool
 }
 
 // Doctor examines this node.
-type Doctor struct{ Options }
+type Doctor struct {
+	Options
+	watch watch
+}
 
 // New returns the Doctor of this node.
-func New(o Options) *Doctor { return &Doctor{o} }
+func New(o Options) *Doctor { return &Doctor{Options: o} }
 
 // exam is one run, with the input of its checks.
 type exam struct {

@@ -117,25 +117,44 @@ func counters(text, prefix string, base int, columns ...string) (sum int) {
 	return sum
 }
 
+// connTable is the connection tracking table.
+type connTable struct {
+	entries, limit int
+	lost           int // packets that were dropped, and entries that had to make room
+}
+
+func readConntrack(h hostFacts) (t connTable, found bool) {
+	entries, ok1 := number(h, "sys/net/netfilter/nf_conntrack_count")
+	limit, ok2 := number(h, "sys/net/netfilter/nf_conntrack_max")
+	return connTable{entries, limit, counters(h.Read("net/stat/nf_conntrack"), "", 16, "drop", "early_drop")},
+		ok1 && ok2 && limit > 0
+}
+
+// fix doubles the room. The table has more entries than its limit when somebody has lowered that.
+func (t connTable) fix() string {
+	return fmt.Sprintf("sysctl -w net.netfilter.nf_conntrack_max=%d # and in /etc/sysctl.d", 2*max(t.limit, t.entries))
+}
+
+func (t connTable) full() api.Check {
+	return fail("conntrack", t.fix(), "the connection table is full, %d of %d entries: new connections are dropped",
+		t.entries, t.limit)
+}
+
 // checkConntrack checks the room in the connection tracking table, the packets that
 // were dropped for lack of it, and the settings for known flows.
 func checkConntrack(h hostFacts) []api.Check {
-	cur, ok1 := number(h, "sys/net/netfilter/nf_conntrack_count")
-	lim, ok2 := number(h, "sys/net/netfilter/nf_conntrack_max")
-	if !ok1 || !ok2 || lim == 0 {
+	t, found := readConntrack(h)
+	if !found {
 		return nil
 	}
-	c := ok("conntrack", "%d of %d entries", cur, lim)
-	lost := counters(h.Read("net/stat/nf_conntrack"), "", 16, "drop", "early_drop")
-	if cur > lim*8/10 || lost > 0 {
-		c.Status = api.CheckWarn
-		c.Fix = fmt.Sprintf("sysctl -w net.netfilter.nf_conntrack_max=%d, and in /etc/sysctl.d", 2*lim)
+	c := ok("conntrack", "%d of %d entries", t.entries, t.limit)
+	if t.entries > t.limit*8/10 || t.lost > 0 {
+		c.Status, c.Fix = api.CheckWarn, t.fix()
 	}
-	if cur >= lim {
-		c.Status = api.CheckFail
-		c.Detail += ": new connections are dropped"
-	} else if lost > 0 {
-		c.Detail += fmt.Sprintf(", %d packets dropped since boot because it was full", lost)
+	if t.entries >= t.limit {
+		c = t.full()
+	} else if t.lost > 0 {
+		c.Detail += fmt.Sprintf(", %d packets dropped since boot because it was full", t.lost)
 	}
 	out := []api.Check{c}
 	if v, found := number(h, "sys/net/netfilter/nf_conntrack_tcp_loose"); found && v == 0 {
@@ -169,10 +188,8 @@ func (x *exam) site() site {
 	if slices.ContainsFunc(x.view.Networks, func(nw state.NetworkView) bool { return nw.DHCP }) {
 		s.ports = append(s.ports, hostfw.Port{Proto: "udp", Number: 67})
 	}
-	for _, port := range []uint16{x.Config.Node.Ingress.HTTP, x.Config.Node.Ingress.HTTPS} {
-		if port != 0 && len(x.view.Ingress) > 0 {
-			s.ports = append(s.ports, hostfw.Port{Proto: "tcp", Number: port})
-		}
+	for _, port := range x.servers(x.view).Web {
+		s.ports = append(s.ports, hostfw.Port{Proto: "tcp", Number: port})
 	}
 	return s
 }

@@ -28,7 +28,7 @@ func (thisHost) RuleFiles() map[string]string {
 
 // ourTables finds the beginning of a table of nodenet's in a listing.
 var ourTables = regexp.MustCompile(`(?m)^\s*(?:(?:add|create)\s+)?table\s+` +
-	`((?:inet|bridge|netdev)\s+nodenet(?:-hold|-flows)?)(?:[\s{;]|$)`)
+	`((?:inet|bridge|netdev)\s+nodenet(?:-hold|-flows|-arrivals)?)(?:[\s{;]|$)`)
 
 // checkSavedRules warns of files that were made with `nft list ruleset` and have our
 // tables in them. While the daemon runs, only it can add to its tables nodenet-hold and
