@@ -275,6 +275,9 @@ func (k *netlinkKernel) giveBack(dev string, all map[string]*card) error {
 		return unlessGone(err)
 	}
 	br, err := k.h.LinkByName(c.Bridge)
+	if l.Attrs().MasterIndex == 0 && !host.IsThisBoot(c.Boot) {
+		return nil // the host has configured it anew
+	}
 	if isNoLink(err) {
 		br = nil
 	} else if err != nil {
@@ -284,10 +287,13 @@ func (k *netlinkKernel) giveBack(dev string, all map[string]*card) error {
 	}
 	var conf linkConfig
 	if br != nil {
-		if conf, err = k.configOf(br); err != nil {
+		whole, err := k.configOf(br)
+		if err != nil {
 			return err
 		}
-		conf = shareOf(dev, all, conf, br)
+		if conf = shareOf(dev, all, whole, br); len(conf.addrs) > 0 && len(conf.addrs) == len(whole.addrs) {
+			_ = k.delLinkLocals(br) // they are the card's, and the bridge may stay on its LAN
+		}
 	}
 	if err := k.h.LinkSetNoMaster(l); err != nil {
 		return err

@@ -97,16 +97,21 @@ func (k *netlinkKernel) linkLocals(l netlink.Link) ([]netlink.Addr, error) {
 	}), err
 }
 
-// setLinkLocals replaces these, by which routers know the host. The kernel then asks for an advertisement.
-func (k *netlinkKernel) setLinkLocals(l netlink.Link, want []netlink.Addr) error {
-	if len(want) == 0 {
-		return nil
-	}
+func (k *netlinkKernel) delLinkLocals(l netlink.Link) error {
 	have, err := k.linkLocals(l)
 	errs := []error{err}
 	for _, a := range have {
 		errs = append(errs, unlessGone(k.h.AddrDel(l, &netlink.Addr{IPNet: a.IPNet})))
 	}
+	return errors.Join(errs...)
+}
+
+// setLinkLocals replaces the link-local addresses, by which routers know the host. The kernel then asks for an advertisement.
+func (k *netlinkKernel) setLinkLocals(l netlink.Link, want []netlink.Addr) error {
+	if len(want) == 0 {
+		return nil
+	}
+	errs := []error{k.delLinkLocals(l)}
 	for _, a := range want {
 		errs = append(errs, k.h.AddrReplace(l, &netlink.Addr{IPNet: a.IPNet, Flags: unix.IFA_F_NODAD}))
 	}

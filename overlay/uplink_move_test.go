@@ -142,6 +142,20 @@ func TestUplinksGetTheirOwnBack(t *testing.T) {
 		`192.168.1.0/24 dev nn-lan.*\n192.168.2.0/24 dev eth1.*\n$`)
 }
 
+// The network was removed while the host was off, and the host has another address since.
+func TestUplinkOfAnEarlierBoot(t *testing.T) {
+	h := newUplinkHost(t, "ip address add 192.168.1.12/24 dev eth0")
+	want := h.has("eth0")
+	old := &card{Bridge: "nn-lan", Up: true, Boot: "another", Addrs: []netip.Prefix{pfx("192.168.1.11/24")}}
+	if err := h.o.cards.record().save(map[string]*card{"eth0": old}); err != nil {
+		t.Fatal(err)
+	}
+	h.plan()
+	if d := cmp.Diff(want, h.has("eth0")); d != "" {
+		t.Errorf("(-want +got):\n%s", d)
+	}
+}
+
 func TestUplinkWithLease(t *testing.T) {
 	h := newUplinkHost(t, "ip address add 192.168.1.11/24 dev eth0 valid_lft 86400 preferred_lft 86400")
 	h.plan("eth0")
