@@ -19,13 +19,14 @@ import (
 // An index is changed before the kernel is, and is dropped when that fails.
 // It is not safe for concurrent use.
 type index struct {
-	env    *environment
-	view   *state.View
-	base   Table
-	states map[string]*serviceState // by service
-	pub    *serviceState
-	pol    *policyIndex
-	from   *origins
+	env     *environment
+	view    *state.View
+	base    Table
+	states  map[string]*serviceState // by service
+	pub     *serviceState
+	pol     *policyIndex
+	from    *origins
+	outside outsiders
 
 	// owners are the frontends declared for a port, sorted by name; the first one
 	// owns it. Of node ports the address is anyOf their version.
@@ -115,6 +116,7 @@ func (ix *index) publish(p *serviceState, cs *changeSet) {
 
 // count adds or takes away what a service shares with others.
 func (ix *index) count(p *serviceState, d int) {
+	ix.outside.count(ix.env, p, d)
 	for _, a := range p.vips {
 		ix.live.count(setVIPs, a, nft.Key(nil).Addr(a), "", d)
 	}

@@ -105,7 +105,7 @@ type LB struct {
 	expected uint32         // generation of the ruleset after our last transaction, unless others came between
 	checked  uint32         // that generation when checkFirewalls began last
 	gated    netip.Prefix   // the tunnel addresses then
-	shared   hostfw.Devices // the host's bridges then
+	shared   hostfw.Devices // the host's bridges and the backends outside then
 	told     bool           // the watch tells of that transaction as of any other
 	compared time.Time      // when the index was compared with one from scratch
 }
@@ -206,6 +206,7 @@ func (b *LB) pass(_ context.Context, want *desired, why reconcile.Why) (again ti
 	// Also after a pass for a new view: it may have come between another program's change and its notice.
 	others := b.expected != b.checked && b.watch.Reshaped(b.checked) && b.watch.Interfered(b.checked)
 	shared := sharedBridges(want)
+	shared.Outside = b.index.outside.list()
 	if b.Due() || first || why == reconcile.Tick || others || b.gated != b.index.base.gate.tunnels ||
 		!reflect.DeepEqual(shared, b.shared) {
 		b.checked, b.gated, b.shared = b.expected, b.index.base.gate.tunnels, shared

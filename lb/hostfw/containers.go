@@ -128,7 +128,7 @@ func planContainers(v nft.Version, h *Host, have *firewallFacts, passes []passRu
 	}
 	if want.last != nil || have.docker && have.drops {
 		for _, p := range passes {
-			if !p.out && p.within == "" && p.in(v.Header()) {
+			if !p.out && p.within == "" && !p.translated && p.in(v.Header()) {
 				want.entries = append(want.entries, bridgeRule{in: p.device, from: p.network, verb: "jump"})
 			}
 		}

@@ -7,7 +7,6 @@ import (
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
-	"github.com/google/nftables/xt"
 
 	"nodenet/lb/nft"
 )
@@ -199,10 +198,7 @@ func compileAll(v nft.Version, rules []bridgeRule, iptables bool) (out [][]expr.
 		case !r.known:
 			out = append(out, r.compile(v, iptables))
 		case iptables:
-			const established, related, dnat = 1 << 1, 1 << 2, 1 << 7 // xt_conntrack.h
-			info := new(xt.ConntrackMtinfo3)
-			info.MatchFlags, info.StateMask = uint16(xt.ConntrackState), established|related|dnat
-			out = append(out, append([]expr.Any{&expr.Match{Name: "conntrack", Rev: 3, Info: info}}, r.compile(v, true)...))
+			out = append(out, append([]expr.Any{matchStates(xtEstablished | xtRelated | xtDNAT)}, r.compile(v, true)...))
 		default:
 			for _, known := range []nft.Stmt{nft.MatchState{States: nft.Established | nft.Related}, nft.MatchDNAT{}} {
 				out = append(out, append(nft.Compile(nft.Families[v.Header()], nft.Rule{known}), r.compile(v, false)...))

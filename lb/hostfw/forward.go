@@ -77,7 +77,7 @@ func addForwardDrops(s *api.SubsystemStatus, drops []ForeignChain, fix string, t
 	}
 	s.OK = false
 	s.Error = fmt.Sprintf("another firewall drops forwarded %s, those of workloads too: chain %s drops what it does "+
-		"not know and has no rule for some of our devices", packets(drops), strings.Join(chains, ", "))
+		"not know and has no rule for some of our devices or backends", packets(drops), strings.Join(chains, ", "))
 	s.Fix = fix
 	switch {
 	case len(t.lost) > 0:

@@ -9,6 +9,7 @@
 //	integrate.go          keeps rules of ours in their chains
 //	containers.go         keeps the unpublished ports of Docker's containers closed
 //	lan.go                names the packets of workloads on a bridge of the host
+//	outside.go            and those of backends outside our networks
 //	bridges.go            keeps br_netfilter from dropping translated packets there
 package hostfw
 
@@ -45,6 +46,8 @@ type Devices struct {
 	// HostBridges have the host's addresses, and lead to other machines.
 	HostBridges []string
 	LANs        []LAN
+	// Outside are backends that clients outside reach by none of our devices.
+	Outside []netip.Addr
 }
 
 func (d Devices) all() []string { return slices.Concat(d.Tunnels, d.Bridges) }
@@ -65,7 +68,7 @@ type Keeper struct {
 	cutOff    []ForeignChain // that drop its packets
 	trial     trial          // of a corrected firewall
 	unguarded error          // why the rules for containers of runtimes are not in place
-	lans      []LAN          // at the last Check
+	shared    []passRule     // for the LANs and the backends outside, at the last Check
 	bridges   []string       // Devices.HostBridges then
 	switched  error          // why the rules for these are not in place
 }
@@ -96,7 +99,7 @@ func (b *Keeper) Check(c *nft.Conn, d Devices) {
 	k := kernelOf(c)
 	b.keepContainerRules(k) // first: it limits what the passes let through
 	b.mu.Lock()
-	b.encrypted, b.lans = d.Encrypted.Link, d.LANs
+	b.encrypted, b.shared = d.Encrypted.Link, append(lanRules(d.LANs), outsideRules(d.Outside)...)
 	b.mu.Unlock()
 	b.keepBridgeRules(k, d.HostBridges)
 	b.restorePasses(k)

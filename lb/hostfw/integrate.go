@@ -51,10 +51,15 @@ type passRule struct {
 	device  string // a trailing "*" matches any rest of the name
 	network netip.Prefix
 	within  string // a bridge by which the packets of network come in and go out; empty: any devices
+	// translated limits it to connections with a translated destination.
+	translated bool
 }
 
 // match has the rule's conditions.
 func (r passRule) match() (out nft.Rule) {
+	if r.translated {
+		out = nft.Rule{nft.MatchDNAT{}}
+	}
 	if r.within != "" {
 		out = nft.Rule{nft.MatchDevice{F: nft.Iif, Pattern: r.within}, nft.MatchDevice{F: nft.Oif, Pattern: r.within}}
 	}
@@ -70,6 +75,9 @@ func (r passRule) String() string {
 
 // iptables is the condition as iptables has it.
 func (r passRule) iptables() string {
+	if r.translated {
+		return passRule{out: r.out, network: r.network}.iptables() + " -m conntrack --ctstate DNAT"
+	}
 	if r.within != "" {
 		return fmt.Sprintf("-i %s -o %[1]s %s", r.within, passRule{out: r.out, network: r.network}.iptables())
 	}
@@ -105,17 +113,21 @@ func commands(rules []passRule, family, format string) string {
 
 // trust is the firewall-cmd line that lets the packets pass.
 func trust(rules []passRule) string {
-	line := "firewall-cmd --permanent --zone=trusted"
+	line, bridges := "firewall-cmd --permanent --zone=trusted", ""
 	for _, r := range rules {
 		switch what := strings.Fields(r.iptables())[1]; {
-		case r.out, r.within != "": // a zone forwards among its own interfaces
+		case r.out, r.translated: // firewalld accepts translated connections by itself
+		case r.within != "": // a zone forwards among its interfaces, and the LAN must not become trusted
+			if bind := "; firewall-cmd --permanent --add-interface=" + what; !strings.Contains(bridges, bind) {
+				bridges += bind
+			}
 		case r.network.IsValid():
 			line += " --add-source=" + what
 		default:
 			line += " --add-interface=" + what
 		}
 	}
-	return line + "; firewall-cmd --reload"
+	return line + bridges + "; firewall-cmd --reload"
 }
 
 // placed is what the kernel has at a place.
@@ -369,7 +381,7 @@ func (b *Keeper) passRules() []passRule {
 	rules := passRules(b.opt.Traffic())
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	rules = append(rules, lanRules(b.lans)...)
+	rules = append(rules, b.shared...)
 	if b.encrypted != "" {
 		rules = append(rules, passRule{input: true, device: b.encrypted})
 	}

@@ -70,7 +70,7 @@ func parsePass(exprs []expr.Any) passRule {
 
 // parseMatch reads the conditions of a rule on devices and on a network.
 func parseMatch(exprs []expr.Any) passRule {
-	var r passRule
+	r := passRule{translated: slices.ContainsFunc(exprs, asksTranslated)}
 	var loaded expr.Any
 	var devices [2]string // in and out
 	bits := 0
@@ -114,6 +114,11 @@ func parseMatch(exprs []expr.Any) passRule {
 // compilePass makes the rule as iptables-nft writes it, so that `iptables -S`
 // shows it too.
 func compilePass(f nftables.TableFamily, r passRule) []expr.Any {
+	if r.translated && f != nftables.TableFamilyINet { // iptables refuses a table with other expressions than its own
+		r.translated = false
+		return append(nft.Compile(f, r.match()),
+			append([]expr.Any{matchStates(xtDNAT)}, nft.Compile(f, nft.Rule{nft.Count{}, nft.Accept})...)...)
+	}
 	return nft.Compile(f, append(r.match(), nft.Count{}, nft.Accept))
 }
 

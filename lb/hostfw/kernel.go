@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -138,7 +139,11 @@ func (k *kernel) forwardDrops(d Devices) ([]ForeignChain, error) {
 				return nil, err
 			}
 		}
-		if len(missing) > 0 {
+		closed := slices.ContainsFunc(d.Outside, func(a netip.Addr) bool {
+			return (c.Family == "inet" || c.Family == nft.VersionOf(a).Header()) &&
+				!slices.ContainsFunc(c.rules, func(r *nftables.Rule) bool { return passesOutside(r, a) })
+		})
+		if len(missing) > 0 || closed {
 			out = append(out, c.ForeignChain)
 		}
 	}

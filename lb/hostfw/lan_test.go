@@ -63,3 +63,40 @@ func TestIntegrateLAN(t *testing.T) {
 		})
 	}
 }
+
+// TestIntegrateOutside: a node port's backend on the LAN is reached by none of our devices.
+func TestIntegrateOutside(t *testing.T) {
+	s := newSpace(t)
+	s.run("*filter\n:FORWARD DROP\n:DOCKER-USER -\n-A FORWARD -j DOCKER-USER\n-A FORWARD -i nn-+ -j ACCEPT\n"+
+		"-A FORWARD -i docker0 -o docker0 -j ACCEPT\nCOMMIT\n", "iptables-restore")
+	s.load(firewalldRules)
+	d := Devices{Bridges: []string{"nn-pods"}, Outside: []netip.Addr{netip.MustParseAddr("192.168.1.50")}}
+	b := New(Options{Logger: slog.New(slog.DiscardHandler), Wake: func() {},
+		Traffic: func() ([]string, []netip.Prefix) { return d.Bridges, nil }})
+	k, both := s.kernel(), []string{Docker, Firewalld}
+	if b.Check(k.Conn, d); len(b.drops) != 2 {
+		t.Errorf("chains that drop: %v, want both", b.drops)
+	}
+	if _, err := b.Integrate(both, false, false); err != nil {
+		t.Fatal(err)
+	}
+	if b.Check(k.Conn, d); len(b.drops) > 0 {
+		t.Errorf("after integrate: %v", b.drops)
+	}
+	if rules := s.run("", "iptables", "-S", "DOCKER-USER"); !strings.Contains(rules, "-s 192.168.1.50/32 -m conntrack --ctstate DNAT") {
+		t.Errorf("no rule for the backend's replies in:\n%s", rules)
+	}
+	if ops, err := b.Integrate(both, false, true); err != nil || len(ops) > 0 {
+		t.Errorf("a second time: %v, %v", ops, err)
+	}
+}
+
+func TestManyOutsideShareRules(t *testing.T) {
+	var backends []netip.Addr
+	for a := netip.MustParseAddr("10.1.0.1"); len(backends) < 1000; a = a.Next() {
+		backends = append(backends, a)
+	}
+	if rules := outsideRules(backends); len(rules) != 32 || rules[31].network != pfx("10.1.3.192/26") {
+		t.Errorf("rules %v, want two for each of 16 prefixes", rules)
+	}
+}
