@@ -33,6 +33,11 @@ func (d ForeignChain) fix(rules []passRule) string {
 		return "nodectl firewall integrate docker; or by hand: " +
 			commands(rules, d.Family, iptables+" -I DOCKER-USER %s -j ACCEPT")
 	case d.Firewall == UFW:
+		// ufw cannot ask for translated connections, and accepts replies by itself.
+		rules = slices.DeleteFunc(slices.Clone(rules), func(r passRule) bool { return r.translated && !r.out })
+		for i := range rules {
+			rules[i].translated = false
+		}
 		return "nodectl firewall integrate ufw; or by hand: " + ufwWords.Replace(commands(rules, "inet", "ufw route allow %s"))
 	case d.Firewall == Firewalld:
 		return "nodectl firewall integrate firewalld; or by hand: " + trust(rules)

@@ -100,3 +100,18 @@ func TestManyOutsideShareRules(t *testing.T) {
 		t.Errorf("rules %v, want two for each of 16 prefixes", rules)
 	}
 }
+
+func TestFixesByHandForTheLAN(t *testing.T) {
+	rules := append(lanRules([]LAN{{"vmbr0", []netip.Prefix{pfx("192.168.1.128/26")}}}),
+		outsideRules([]netip.Addr{netip.MustParseAddr("192.168.1.50")})...)
+	rules = append(passRules([]string{"nn-pods"}, nil), rules...)
+	for firewall, want := range map[string]string{
+		UFW: "ufw route allow in on vmbr0 out on vmbr0 to 192.168.1.128/26; ufw route allow to 192.168.1.50/32",
+		Firewalld: "--zone=trusted --add-interface=nn-+; firewall-cmd --permanent --add-interface=vmbr0; " +
+			"firewall-cmd --reload",
+	} {
+		if fix := (ForeignChain{Family: "ip", Firewall: firewall}).fix(rules); !strings.HasSuffix(fix, want) {
+			t.Errorf("%s: %q does not end in %q", firewall, fix, want)
+		}
+	}
+}
