@@ -154,7 +154,9 @@ func noteSet(stage, hook string, v nft.Version) nft.Set {
 }
 
 // multicast has no TCP. A rule that excludes it matches one IP version.
-var multicast = [...]netip.Prefix{nft.V4: netip.MustParsePrefix("224.0.0.0/4"), nft.V6: netip.MustParsePrefix("ff00::/8")}
+var multicast = [...]netip.Prefix{
+	nft.V4: netip.MustParsePrefix("224.0.0.0/4"), nft.V6: netip.MustParsePrefix("ff00::/8"),
+}
 
 var localHooks = []string{"input", "output"}
 

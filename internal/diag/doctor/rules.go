@@ -31,8 +31,8 @@ var ourTables = regexp.MustCompile(`(?m)^\s*(?:(?:add|create)\s+)?table\s+` +
 	`((?:inet|bridge|netdev)\s+nodenet(?:-hold|-flows|-arrivals)?)(?:[\s{;]|$)`)
 
 // checkSavedRules warns of files that were made with `nft list ruleset` and have our
-// tables in them. While the daemon runs, only it can add to its tables nodenet-hold and
-// nodenet-flows, and a file is loaded as a whole or not at all; nft 1.0.6 cannot read its
+// tables in them. While the daemon runs, only it can add to tables such as nodenet-hold,
+// and a file is loaded as a whole or not at all; nft 1.0.6 cannot read its
 // own listing of inet nodenet either.
 func checkSavedRules(h hostFacts) api.Check {
 	const name = "saved rules"
