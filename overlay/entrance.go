@@ -124,8 +124,10 @@ func (d *deriver) sources(dev string, v6 bool) (out []netip.Prefix) {
 
 // defaultRoute returns that of the main table; zero: there is none.
 func (d *deriver) defaultRoute(v6 bool) host.Route {
-	if found := d.l.Routing.Table(host.Rule{V6: v6, Table: unix.RT_TABLE_MAIN}); len(found) > 0 {
-		return found[0]
+	for _, r := range d.l.Routing.Table(host.Rule{V6: v6, Table: unix.RT_TABLE_MAIN}) {
+		if r.Prefix.Bits() == 0 {
+			return r
+		}
 	}
 	return host.Route{}
 }

@@ -8,8 +8,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/state"
 	"nodenet/overlay/host"
 	"nodenet/overlay/link"
+	"nodenet/spec"
 	"nodenet/spec/word"
 )
 
@@ -43,6 +45,7 @@ func (d *deriver) besideOthers() {
 			d.keepLAN(r)
 		}
 	}
+	d.lostNodes()
 	d.entrances()
 	d.p.Rules = slices.Collect(maps.Keys(setOf(d.p.Rules)))
 }
@@ -105,10 +108,7 @@ func (d *deriver) tooEarly(r host.Rule) {
 		if !ok || taker.Prefix == x.Prefix { // that one is an Overlap
 			continue
 		}
-		ip, selector := "ip", ""
-		if r.V6 {
-			ip = "ip -6"
-		}
+		ip, selector := ipCommand(r.V6), ""
 		if r.Not {
 			selector = " not"
 		}
@@ -227,4 +227,42 @@ func (d *deriver) nodePorts() map[uint16]bool {
 	}
 	delete(ports, 0)
 	return ports
+}
+
+// wideBits is the length of the longest route that a VPN has for whatever is there, such as 10.0.0.0/8.
+const wideBits = 8
+
+// lostNodes reports dead nodes outside the LAN whose packets a VPN's wide route takes from the underlay device. They
+// get no exception, because the VPN may be the only way there. Encrypted nodes find one another through it.
+func (d *deriver) lostNodes() {
+	for i := range d.v.Nodes {
+		n := &d.v.Nodes[i]
+		addr := underlayOf(n)
+		if n.State != state.Dead || n.Left || d.v.Encryption.Phase != state.PhaseOff || spec.Within(addr, d.l.OnLink) ||
+			d.defaultRoute(addr.Is6()).Dev != d.l.UnderlayDev {
+			continue
+		}
+		to := netip.PrefixFrom(addr, addr.BitLen())
+		r, route, ok := d.taker(to)
+		if !ok || route.Dev == "" || route.Dev == d.l.UnderlayDev || route.Prefix.Bits() > wideBits || !movable(r) {
+			continue
+		}
+		d.problem("", n.ID, fmt.Sprintf("%s rule add pref %d to %s lookup main; or take that address out of the VPN's routes",
+			ipCommand(r.V6), r.Pref-1, addr),
+			"%s does not answer, and packets to its address %s leave by %s instead of %s: routing rule %d leads to the "+
+				"route %s in table %d", n.Name, addr, route.Dev, d.l.UnderlayDev, r.Pref, route.Prefix, r.Table)
+	}
+}
+
+// taker returns the rule and the route by which another table than the main one decides about a prefix.
+func (d *deriver) taker(p netip.Prefix) (host.Rule, host.Route, bool) {
+	for _, r := range d.l.Routing.Rules {
+		if r.V6 != p.Addr().Is6() || !r.General() {
+			continue
+		}
+		if route, ok := d.takes(r, p); ok {
+			return r, route, r.OwnTable()
+		}
+	}
+	return host.Rule{}, host.Route{}, false
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"nodenet/internal/state"
 	"nodenet/overlay/host"
 	"nodenet/spec"
 )
@@ -170,6 +171,49 @@ func TestRuleWithoutRoomBeforeIt(t *testing.T) {
 	n.leaves(toFar, "dev nv-pods")
 	n.leaves("10.9.0.1", "dev vpn")
 	n.leaves("10.9.0.1 mark 51820", "dev eth0")
+}
+
+// A node behind a router is dead. The VPN is named only if it is the likely cause.
+func TestNodeLostToVPN(t *testing.T) {
+	for setUp, want := range map[string]string{
+		wgQuick + wgQuickLAN: "0.0.0.0/0 in table 51820",
+		tailscale + "ip route add 198.0.0.0/8 dev vpn table 52":                 "198.0.0.0/8 in table 52",
+		tailscale + "ip route add 198.51.100.0/24 dev vpn table 52":             "",
+		wgQuick + wgQuickLAN + "; ip route add 198.51.100.0/24 via 192.0.2.254": "",
+	} {
+		n := newGuestNode(t)
+		n.c.view.Nodes = append(n.c.view.Nodes, node(id4, "node4", "198.51.100.4", lan2, "10.244.4.0/24"))
+		n.shell(setUp)
+		if n.follow(); !n.ov.Status().OK {
+			t.Errorf("%s: while it is alive: %+v", setUp, n.ov.Status())
+		}
+		n.c.view.Nodes[2].State = state.Dead
+		n.follow()
+		s := n.ov.Status()
+		if s.OK != (want == "") || !strings.Contains(s.Error, want) {
+			t.Fatalf("%s: status %+v, want %q", setUp, s, want)
+		}
+		if !s.OK {
+			n.shell(strings.Split(s.Fix, "; or ")[0])
+			if n.follow(); !n.ov.Status().OK {
+				t.Errorf("after %s: %+v", s.Fix, n.ov.Status())
+			}
+			n.leaves("198.51.100.4", "dev eth0")
+		}
+	}
+}
+
+// IPv6 has rules of its own.
+func TestRulesOfOthersIPv6(t *testing.T) {
+	n := newGuestNode(t)
+	dual(n.c.view)
+	n.shell(`set -e; ip address add 2001:db8:1::11/64 dev eth1 nodad
+		ip -6 route add default via 2001:db8:1::1 table 101; ip -6 rule add pref 1000 from 2001:db8:1::11 lookup 101
+		ip -6 route add default dev vpn table 51820; ip -6 rule add not fwmark 51820 table 51820`)
+	n.follow()
+	n.leaves("fd00:10:244::202", "dev nv-pods")
+	n.leaves("2001:db8:9::1", "dev vpn")
+	n.leaves("2001:db8:9::1 mark ETH1", "dev eth1")
 }
 
 func TestMarkPool(t *testing.T) {

@@ -93,11 +93,14 @@ func (r Rule) body() (s string) {
 
 // command adds or deletes the rule, with the verb add or del.
 func (r Rule) command(verb string) string {
-	ip := "ip"
-	if r.V6 {
-		ip = "ip -6"
+	return fmt.Sprintf("%s rule %s %s", ipCommand(r.V6), verb, r)
+}
+
+func ipCommand(v6 bool) string {
+	if v6 {
+		return "ip -6"
 	}
-	return fmt.Sprintf("%s rule %s %s", ip, verb, r)
+	return "ip"
 }
 
 // compareRules puts the target of a goto before it, so that it always leads somewhere.

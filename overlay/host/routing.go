@@ -21,7 +21,8 @@ const mainPref = 32766
 type Routing struct {
 	// Rules are those before the rule for the main table, in the kernel's order.
 	Rules []Rule
-	// Routes are those of their tables, and the default routes of the main table, the best first.
+	// Routes are those of their tables, the best first. Of the main table there are only the default routes, unless
+	// a rule passes over these.
 	Routes []Route
 	// Strict says that net.ipv4.conf.all.rp_filter is 1.
 	Strict bool
@@ -116,7 +117,7 @@ func ReadRouting() (Routing, error) {
 			if last {
 				break
 			}
-			if r.OwnTable() && (r.Not || r.Mark == 0 && !r.Further) {
+			if r.OwnTable() && (r.Not || r.Mark == 0 && !r.Further) || r.LeastBits > 0 {
 				tables[r.Table] = true
 			}
 		}
@@ -172,7 +173,7 @@ func readRoutes(family int, tables map[int]bool) (out []Route, err error) {
 		return nil, fmt.Errorf("list routes: %w", err)
 	}
 	for _, n := range routes {
-		if n.Dst == nil {
+		if n.Dst == nil || n.Protocol == link.RouteProtocol {
 			continue
 		}
 		p, ok := rtnl.PrefixOf(n.Dst)
