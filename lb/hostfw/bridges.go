@@ -76,8 +76,8 @@ func bridgeChains(bridges []string) []plannedChain {
 		load = append(load, slices.Concat(ofVersion(v), replaceType(flaggedType, own), inet(nft.PutPriority{Class: inBridge})))
 		for _, reply := range []bool{false, true} {
 			way := nft.MatchReply{Not: !reply}
-			hide = append(hide, slices.Concat(inet(is(inBridge), way), translated(), inet(nft.MatchReturn{V: v}),
-				setDestination(v, reply, false), inet(nft.PutPriority{Class: hidden})))
+			hide = append(hide, slices.Concat(inet(is(inBridge), way), translated(),
+				inet(nft.MatchReturn{V: v, Marked: true}), setDestination(v, reply, false), inet(nft.PutPriority{Class: hidden})))
 			restore = append(restore, slices.Concat(ofVersion(v), inet(way), setDestination(v, !reply, true)))
 		}
 	}

@@ -229,7 +229,7 @@ func (c *compiler) stmt(s Stmt) {
 		c.equal(false, binaryutil.NativeEndian.PutUint32(unix.RTN_LOCAL)...)
 	case MatchReturn: // [ fib daddr . iif oif present => reg 1 ] [ cmp eq reg 1 0x01 ]
 		c.need(s.V)
-		c.add(&expr.Fib{Register: 1, ResultOIF: true, FlagDADDR: true, FlagIIF: true, FlagPRESENT: true})
+		c.add(&expr.Fib{Register: 1, ResultOIF: true, FlagDADDR: true, FlagMARK: s.Marked, FlagIIF: true, FlagPRESENT: true})
 		c.equal(false, 1)
 	case MatchDNAT:
 		c.status(1 << 5) // IPS_DST_NAT

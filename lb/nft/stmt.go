@@ -60,8 +60,11 @@ type (
 	// MatchLocal matches when the address is one of the host's own.
 	MatchLocal struct{ F Field }
 	// MatchReturn matches packets whose destination is behind the interface that
-	// they came by.
-	MatchReturn struct{ V Version }
+	// they came by. With Marked, routing rules for the packet's mark count.
+	MatchReturn struct {
+		V      Version
+		Marked bool
+	}
 	// MatchDNAT matches packets of flows with a translated destination.
 	MatchDNAT struct{}
 	// MatchAssured matches packets of connections in which both ends have answered.

@@ -40,7 +40,12 @@ func (s MatchIPv6) String() string {
 func (s MatchLocal) String() string {
 	return "fib " + strings.TrimPrefix(s.F.String(), s.F.V.Header()+" ") + " type local"
 }
-func (MatchReturn) String() string  { return "fib daddr . iif oif exists" }
+func (s MatchReturn) String() string {
+	if s.Marked {
+		return "fib daddr . mark . iif oif exists"
+	}
+	return "fib daddr . iif oif exists"
+}
 func (MatchDNAT) String() string    { return "ct status dnat" }
 func (MatchAssured) String() string { return "ct status assured" }
 func (s MatchState) String() string { return "ct state " + s.States.String() }
