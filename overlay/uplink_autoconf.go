@@ -106,7 +106,8 @@ func (k *netlinkKernel) delLinkLocals(l netlink.Link) error {
 	return errors.Join(errs...)
 }
 
-// setLinkLocals replaces the link-local addresses, by which routers know the host. The kernel then asks for an advertisement.
+// setLinkLocals replaces the link-local addresses, by which routers know the host. The kernel then asks for
+// an advertisement.
 func (k *netlinkKernel) setLinkLocals(l netlink.Link, want []netlink.Addr) error {
 	if len(want) == 0 {
 		return nil
@@ -123,7 +124,8 @@ func (k *netlinkKernel) setLinkLocals(l netlink.Link, want []netlink.Addr) error
 func (k *netlinkKernel) keepIdentifier(c linkConfig, br netlink.Link) error {
 	var token netip.Addr
 	for _, a := range c.addrs {
-		if autoconfigured(a) && a.Flags&(unix.IFA_F_TEMPORARY|unix.IFA_F_DEPRECATED) == 0 && (!token.IsValid() || token.IsPrivate()) {
+		lasting := a.Flags&(unix.IFA_F_TEMPORARY|unix.IFA_F_DEPRECATED) == 0
+		if autoconfigured(a) && lasting && (!token.IsValid() || token.IsPrivate()) {
 			token = prefixOf(a).Addr()
 		}
 	}

@@ -150,10 +150,11 @@ func (k *netlinkKernel) moveConfig(c linkConfig, from, to netlink.Link) error {
 	}
 	for _, r := range c.routes {
 		var err error
+		dst, _ := rtnl.PrefixOf(r.Dst)
 		switch {
 		case !advertised(r):
 			err = k.h.RouteAppend(rerouted(r, from, to)) // another card may have a route of the same metric
-		case !slices.ContainsFunc(c.addrs, func(a netlink.Addr) bool { return prefixOf(a).Masked().String() == r.Dst.String() }):
+		case !slices.ContainsFunc(c.addrs, func(a netlink.Addr) bool { return prefixOf(a).Masked() == dst }):
 			hop, _ := hopBy(*rerouted(r, from, to), to)
 			err = k.addInterimRoute(hop)
 		}
@@ -205,7 +206,8 @@ func (k *netlinkKernel) delRoutes(routes []netlink.Route, l netlink.Link) error 
 			continue
 		}
 		// A route with a nexthop object is listed with its gateway, but not found by it.
-		bare := netlink.Route{Dst: r.Dst, Table: r.Table, Priority: r.Priority, Protocol: r.Protocol, Scope: r.Scope, Tos: r.Tos}
+		bare := netlink.Route{Dst: r.Dst, Table: r.Table, Priority: r.Priority, Protocol: r.Protocol,
+			Scope: r.Scope, Tos: r.Tos}
 		if err := unlessGone(k.h.RouteDel(&bare)); err != nil {
 			errs = append(errs, fmt.Errorf("delete route %s: %w", r.Dst, err))
 		}

@@ -73,7 +73,8 @@ func bridgeChains(bridges []string) []plannedChain {
 	for _, v := range nft.Versions {
 		own := [...]uint16{nft.V4: unix.ETH_P_IP, nft.V6: unix.ETH_P_IPV6}[v]
 		save = append(save, replaceType(own, flaggedType))
-		load = append(load, slices.Concat(ofVersion(v), replaceType(flaggedType, own), inet(nft.PutPriority{Class: inBridge})))
+		load = append(load, slices.Concat(ofVersion(v), replaceType(flaggedType, own),
+			inet(nft.PutPriority{Class: inBridge})))
 		for _, reply := range []bool{false, true} {
 			way := nft.MatchReply{Not: !reply}
 			hide = append(hide, slices.Concat(inet(is(inBridge), way), translated(),
@@ -124,7 +125,8 @@ func replaceType(from, to uint16) []expr.Any {
 	return []expr.Any{&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseLLHeader, Offset: 12, Len: 2},
 		&expr.Cmp{Register: 1, Data: binaryutil.BigEndian.PutUint16(from)},
 		&expr.Immediate{Register: 1, Data: binaryutil.BigEndian.PutUint16(to)},
-		&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: 1, Base: expr.PayloadBaseLLHeader, Offset: 12, Len: 2}}
+		&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: 1, Base: expr.PayloadBaseLLHeader,
+			Offset: 12, Len: 2}}
 }
 
 // setDestination writes an address of the connection into the packet: of its original or its reply direction, the

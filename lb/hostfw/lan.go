@@ -29,7 +29,8 @@ func lanRules(lans []LAN) (out []passRule) {
 // passedBy reports whether a rule looks like one for the LAN's packets: it is about bridged packets, or about
 // its workloads. Those that name only its bridge are found like the rules for our own devices.
 func (l LAN) passedBy(r *nftables.Rule) bool {
-	return slices.ContainsFunc(l.Workloads, parseMatch(r.Exprs).network.Overlaps) || slices.ContainsFunc(r.Exprs, func(e expr.Any) bool {
+	named := slices.ContainsFunc(l.Workloads, parseMatch(r.Exprs).network.Overlaps)
+	return named || slices.ContainsFunc(r.Exprs, func(e expr.Any) bool {
 		x, ok := e.(*expr.Match)
 		return ok && x.Name == "physdev"
 	})
