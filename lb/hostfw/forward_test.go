@@ -5,6 +5,7 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -42,7 +43,9 @@ table ip filter {
 			rules: `table inet host { chain ours { oifname "nn-pods" accept; oifname "nv-pods" accept; } chain guard { type filter hook forward priority 0; policy drop; jump ours; } }`},
 		"ufw":                                 {rules: ufwRules, want: []string{"ip filter FORWARD", "ip6 filter FORWARD"}, fix: "nodectl firewall integrate ufw"},
 		"firewalld, which rejects at the end": {rules: firewalldRules, want: []string{"inet firewalld filter_FORWARD"}, fix: "nodectl firewall integrate firewalld"},
-		"a last rule that asks":               {rules: `table inet host { chain guard { type filter hook forward priority 0; iifname "eth9" drop; } }`},
+		"firewalld, while it reloads": {
+			rules: `table inet firewalld_policy_drop { chain filter_forward { type filter hook forward priority 9; policy drop; } }`},
+		"a last rule that asks": {rules: `table inet host { chain guard { type filter hook forward priority 0; iifname "eth9" drop; } }`},
 		"IPv6 only": {rules: `table ip6 filter { chain FORWARD { type filter hook forward priority 0; policy drop; } }`,
 			want: []string{"ip6 filter FORWARD"}, fix: "ip6tables -I FORWARD -i nn-+", status: "forwarded IPv6 packets (IPv4 is not hit)"},
 		"docker's of IPv6": {rules: docker + strings.Replace(docker, "table ip ", "table ip6 ", 1), want: []string{"ip filter FORWARD", "ip6 filter FORWARD"},
@@ -145,5 +148,17 @@ func TestFixOfUFWHasRoutedNetworks(t *testing.T) {
 		"ufw route allow from 10.244.0.0/16; ufw route allow to 10.244.0.0/16"
 	if got != want {
 		t.Errorf("%q, want %q", got, want)
+	}
+}
+
+// TestDueDuringTrial: the caller wakes after Again, and checks only if Due.
+func TestDueDuringTrial(t *testing.T) {
+	b := &Keeper{checked: time.Now().Add(-trialEvery)}
+	if b.Due() {
+		t.Error("due without a trial")
+	}
+	b.trial.began = b.checked
+	if !b.Due() {
+		t.Error("not due when the trial has news")
 	}
 }

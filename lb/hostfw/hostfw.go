@@ -52,13 +52,14 @@ type Devices struct {
 
 func (d Devices) all() []string { return slices.Concat(d.Tunnels, d.Bridges) }
 
-// Keeper keeps our rules in other firewalls, and knows which of them drop our packets. Check and Again belong to one
-// goroutine; the other methods are safe for concurrent use.
+// Keeper keeps our rules in other firewalls, and knows which of them drop our packets. Check, Due and Again belong to
+// one goroutine; the other methods are safe for concurrent use.
 type Keeper struct {
 	opt     Options
 	log     *slog.Logger
 	passing sync.Mutex  // held while rules in others' chains change
 	recheck atomic.Bool // something that Check depends on has changed outside nftables
+	checked time.Time   // when the last Check ended
 
 	mu        sync.Mutex
 	firewalls []string       // see Integrate
@@ -76,8 +77,10 @@ type Keeper struct {
 // New returns a Keeper that has not looked at the kernel yet.
 func New(o Options) *Keeper { return &Keeper{opt: o, log: o.Logger} }
 
-// Due reports, once, that something outside nftables has changed which needs a Check.
-func (b *Keeper) Due() bool { return b.recheck.Swap(false) }
+// Due reports, once, that something outside nftables has changed which needs a Check, or that the time of Again is over.
+func (b *Keeper) Due() bool {
+	return b.recheck.Swap(false) || b.Again() > 0 && time.Since(b.checked) >= trialEvery
+}
 
 // Again returns after how long the next Check has news although nothing changes; 0: never.
 func (b *Keeper) Again() time.Duration {
@@ -96,6 +99,7 @@ func (b *Keeper) checkAgain() {
 // Check restores our rules and looks for chains that would drop our workloads' packets. The caller passes the same
 // Conn each time, because it owns the table of a trial.
 func (b *Keeper) Check(c *nft.Conn, d Devices) {
+	defer func() { b.checked = time.Now() }()
 	k := kernelOf(c)
 	b.keepContainerRules(k) // first: it limits what the passes let through
 	b.mu.Lock()

@@ -21,6 +21,9 @@ type dropChain struct {
 	rules []*nftables.Rule // of its whole table
 }
 
+// reloadingFirewalld is the table with which firewalld drops new connections while it reloads. It goes by itself.
+const reloadingFirewalld = "firewalld_policy_drop"
+
 // dropping lists such chains of a hook.
 func (k *kernel) dropping(hook *nftables.ChainHook) ([]dropChain, error) {
 	chains, err := k.conn.ListChains()
@@ -33,7 +36,7 @@ func (k *kernel) dropping(hook *nftables.ChainHook) ([]dropChain, error) {
 			continue
 		}
 		f := dropChain{ForeignChain: ForeignChain{Family: ipFamily(c.Table), Table: c.Table.Name, Chain: c.Name}}
-		if f.Family == "" {
+		if f.Family == "" || f.Table == reloadingFirewalld {
 			continue
 		}
 		if c.Policy == nil || *c.Policy != nftables.ChainPolicyDrop {
