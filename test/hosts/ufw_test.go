@@ -1,0 +1,25 @@
+package hosts
+
+import "testing"
+
+// TestSystemUFW: ufw as installed drops what comes in and what is forwarded.
+func TestSystemUFW(t *testing.T) {
+	cross(t, setup{
+		debian: true,
+		cause:  `chain ip6? filter (INPUT|FORWARD)`,
+		start: func(h *hosts) {
+			h.each("ufw allow 2222/tcp; ufw --force enable")
+			h.guardsHost()
+		},
+		then: []func(*hosts){func(h *hosts) { h.each("ufw reload") }, restartNodenet},
+	})
+}
+
+// guardsHost requires that node1's port 2222 stays open, and its port 2223 closed.
+func (h *hosts) guardsHost() {
+	node, world := h.netns("node1"), h.netns("outside")
+	h.serve(node, "host", 2222)
+	h.serve(node, "host", 2223)
+	h.keeps(tcp("the host's allowed port", world, at(h.addr(1), 2222), "host"))
+	h.blocks("another port of the host", world, at(h.addr(1), 2223))
+}
