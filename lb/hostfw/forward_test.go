@@ -162,3 +162,12 @@ func TestDueDuringTrial(t *testing.T) {
 		t.Error("not due when the trial has news")
 	}
 }
+
+func TestTrustKeepsSourcesApart(t *testing.T) {
+	got := trust(passRules([]string{"nn-pods"}, []netip.Prefix{pfx("10.244.0.0/16")}))
+	want := "firewall-cmd --permanent --zone=trusted --add-interface=nn-+; " +
+		"firewall-cmd --permanent --zone=trusted --add-source=10.244.0.0/16; firewall-cmd --reload"
+	if got != want {
+		t.Errorf("%q, want %q", got, want)
+	}
+}

@@ -113,7 +113,7 @@ func commands(rules []passRule, family, format string) string {
 
 // trust is the firewall-cmd line that lets the packets pass.
 func trust(rules []passRule) string {
-	line, bridges := "firewall-cmd --permanent --zone=trusted", ""
+	var devices, sources, bridges string
 	for _, r := range rules {
 		switch what := strings.Fields(r.iptables())[1]; {
 		case r.out, r.translated: // firewalld accepts translated connections by itself
@@ -122,12 +122,18 @@ func trust(rules []passRule) string {
 				bridges += bind
 			}
 		case r.network.IsValid():
-			line += " --add-source=" + what
+			sources += " --add-source=" + what
 		default:
-			line += " --add-interface=" + what
+			devices += " --add-interface=" + what
 		}
 	}
-	return line + bridges + "; firewall-cmd --reload"
+	line := ""
+	for _, options := range []string{devices, sources} { // firewall-cmd refuses both in one command
+		if options != "" {
+			line += "; firewall-cmd --permanent --zone=trusted" + options
+		}
+	}
+	return strings.TrimPrefix(line+bridges+"; firewall-cmd --reload", "; ")
 }
 
 // placed is what the kernel has at a place.
