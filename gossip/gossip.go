@@ -77,6 +77,7 @@ type Gossip struct {
 	encoded  encoded
 	met      *metrics
 	tokens   *jointoken.Issuer
+	barred   atomic.Bool // see transport
 
 	early    *gate
 	handlers chan struct{}

@@ -136,7 +136,7 @@ func (g *Gossip) startMembers(epoch uint64) (*memberlist.Memberlist, error) {
 			bind = netip.IPv6Unspecified()
 		}
 	}
-	nt, err := g.o.net.members(netip.AddrPortFrom(bind, g.o.GossipPort), newGate(memberConns, g.isKnown))
+	nt, err := g.o.net.members(netip.AddrPortFrom(bind, g.o.GossipPort), newGate(memberConns, g.isKnown), &g.barred)
 	if err != nil {
 		return nil, fmt.Errorf("open the port of membership, which `gossip_port` in the cluster block of the Nodefile "+
 			"moves: %w", err)

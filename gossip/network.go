@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/hashicorp/memberlist"
@@ -99,11 +100,11 @@ func (n *network) client(raw net.Conn, c *tls.Config) secureConn {
 }
 
 // members opens the gossip port, with a gate before its streams.
-func (n *network) members(bind netip.AddrPort, g *gate) (memberlist.NodeAwareTransport, error) {
+func (n *network) members(bind netip.AddrPort, g *gate, barred *atomic.Bool) (memberlist.NodeAwareTransport, error) {
 	if n.transport != nil {
 		return n.transport(bind.Port())
 	}
-	return newTransport(bind, g)
+	return newTransport(bind, g, barred)
 }
 
 // Protocols negotiated on the sync port (ALPN).

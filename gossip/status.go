@@ -114,6 +114,7 @@ func (g *Gossip) Status() Status {
 	gone := g.store.Snapshot().Gone()
 	s := Status{SubsystemStatus: api.SubsystemStatus{OK: true}}
 	alive := 0
+	var other netip.Addr // of a peer
 	var skews []time.Duration
 	var format1 []string
 	for _, p := range g.Peers() {
@@ -121,6 +122,7 @@ func (g *Gossip) Status() Status {
 			continue
 		}
 		s.Known++
+		other = cmp.Or(other, p.Addr)
 		if g.IsFormat1(p.ID) {
 			format1 = append(format1, p.Name)
 		}
@@ -168,6 +170,11 @@ func (g *Gossip) Status() Status {
 	case len(format1) > 0:
 		s.OK = false
 		s.Error, s.Fix = format1Status(format1)
+	case other.IsValid() && alive == 0 && g.barred.Load() && g.store.Snapshot().Encryption().Phase == state.PhaseOff:
+		s.OK = false
+		s.Error = "a firewall of this host, such as a VPN's kill switch, does not let packets to other nodes out"
+		s.Fix = "accept packets to the other nodes before the rule that drops them, e.g. `iptables -I OUTPUT -d " +
+			other.String() + " -j ACCEPT` for each node"
 	case !s.Synced:
 		s.OK = false
 		s.Error = "not synced with any peer since start"

@@ -3,10 +3,13 @@ package gossip
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -22,6 +25,7 @@ type transport struct {
 	udp     *net.UDPConn
 	tcp     *net.TCPListener
 	gate    *gate
+	barred  *atomic.Bool // the kernel refused the last packet, as it does for a firewall's rule
 	packets chan *memberlist.Packet
 	streams chan net.Conn
 	done    chan struct{}
@@ -29,7 +33,7 @@ type transport struct {
 	wg      sync.WaitGroup
 }
 
-func newTransport(bind netip.AddrPort, g *gate) (*transport, error) {
+func newTransport(bind netip.AddrPort, g *gate, barred *atomic.Bool) (*transport, error) {
 	ln, err := (&net.ListenConfig{Control: listening}).Listen(context.Background(), "tcp", bind.String())
 	if err != nil {
 		return nil, err
@@ -42,7 +46,7 @@ func newTransport(bind netip.AddrPort, g *gate) (*transport, error) {
 	}
 	udp := packets.(*net.UDPConn)
 	_ = udp.SetReadBuffer(memberBuffer) // the kernel cuts it to its limit
-	t := &transport{udp: udp, tcp: tcp, gate: g, packets: make(chan *memberlist.Packet),
+	t := &transport{udp: udp, tcp: tcp, gate: g, barred: barred, packets: make(chan *memberlist.Packet),
 		streams: make(chan net.Conn), done: make(chan struct{})}
 	t.stop = sync.OnceFunc(func() {
 		close(t.done)
@@ -139,6 +143,7 @@ func (t *transport) WriteToAddress(b []byte, to memberlist.Address) (time.Time, 
 	addr, err := t.remote(to)
 	if err == nil {
 		_, err = t.udp.WriteToUDPAddrPort(b, addr)
+		t.barred.Store(errors.Is(err, syscall.EPERM))
 	}
 	return time.Now(), err
 }

@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"testing"
 
+	"nodenet/internal/lab"
 	"nodenet/test/needs"
+	"nodenet/test/scenario"
 )
 
 // TestSystemWgQuick: wg-quick sends all packets of both nodes to a server outside. Its rules have no priority, and
@@ -55,4 +57,14 @@ done`, dir, inside, outside))
 			},
 		},
 	})
+}
+
+// TestSystemKillSwitch: a rule rejects all that does not take the VPN. The peers only seem dead.
+func TestSystemKillSwitch(t *testing.T) {
+	needs.Program(t, "iptables-nft")
+	s := scenario.Up(t, lab.Options{Nodes: 2})
+	s.Run("node1", "iptables-nft -A OUTPUT -o eth0 -j REJECT")
+	s.Until("node1", "nodectl status", "iptables -I OUTPUT -d 192.168.1.12 -j ACCEPT")
+	s.Run("node1", "iptables-nft -I OUTPUT -d 192.168.1.12 -j ACCEPT")
+	s.Until("node1", "nodectl status", "gossip +ok +1 of 1 peers alive")
 }
