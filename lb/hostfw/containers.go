@@ -39,6 +39,8 @@ type Host struct {
 	Resolver   netip.Addr // ours; invalid: not known
 	// NameServers are those that runtimes give to containers, in their order. Ours may be among them.
 	NameServers []netip.Addr
+
+	legacyDrops bool // FORWARD of iptables-legacy drops IPv4 by default
 }
 
 // Forwarding says why the host forwards packets of one IP version.
@@ -126,7 +128,9 @@ func planContainers(v nft.Version, h *Host, have *firewallFacts, passes []passRu
 	case opened && have.forward && !have.drops && (have.docker || have.guarded): // Docker remakes its chains as it starts
 		want.last = guardRules(patterns, lookalikes)
 	}
-	if want.last != nil || have.docker && have.drops {
+	// The rules for our devices in iptables-legacy are typed by hand, and come before Docker's.
+	typed := h.legacyDrops && v == nft.V4 && dockerBridge && want.entries == nil
+	if want.last != nil || have.docker && have.drops || typed {
 		for _, p := range passes {
 			if !p.out && p.within == "" && !p.translated && p.in(v.Header()) {
 				want.entries = append(want.entries, bridgeRule{in: p.device, from: p.network, verb: "jump"})
@@ -184,12 +188,17 @@ func (b *Keeper) keepContainerRules(k *kernel) {
 	if b.opt.Host == nil {
 		return
 	}
-	var passes []passRule
-	if len(b.Integrated()) > 0 {
-		passes = b.passRules()
-	}
 	h, err := b.opt.Host()
 	if err == nil {
+		var unread error
+		if h.legacyDrops, unread = legacyPolicyDrops(); unread != nil {
+			b.log.Debug("policy of iptables-legacy not read, taken for DROP", "err", unread)
+			h.legacyDrops = true
+		}
+		var passes []passRule
+		if len(b.Integrated()) > 0 || h.legacyDrops {
+			passes = b.passRules()
+		}
 		_, err = k.setContainerRules(containersTable, &h, passes)
 	}
 	b.mu.Lock()

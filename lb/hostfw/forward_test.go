@@ -166,7 +166,10 @@ func TestDueDuringTrial(t *testing.T) {
 func TestTrustKeepsSourcesApart(t *testing.T) {
 	got := trust(passRules([]string{"nn-pods"}, []netip.Prefix{pfx("10.244.0.0/16")}))
 	want := "firewall-cmd --permanent --zone=trusted --add-interface=nn-+; " +
-		"firewall-cmd --permanent --zone=trusted --add-source=10.244.0.0/16; firewall-cmd --reload"
+		"firewall-cmd --permanent --zone=trusted --add-source=10.244.0.0/16; " +
+		"firewall-cmd --permanent --new-policy=nodenet; firewall-cmd --permanent --policy=nodenet --add-ingress-zone=ANY; " +
+		"firewall-cmd --permanent --policy=nodenet --add-egress-zone=trusted; firewall-cmd --permanent --policy=nodenet " +
+		"--add-rich-rule='rule family=ipv4 destination address=10.244.0.0/16 accept'; firewall-cmd --reload"
 	if got != want {
 		t.Errorf("%q, want %q", got, want)
 	}

@@ -114,6 +114,7 @@ func commands(rules []passRule, family, format string) string {
 // trust is the firewall-cmd line that lets the packets pass.
 func trust(rules []passRule) string {
 	var devices, sources, bridges string
+	var routed []netip.Prefix
 	for _, r := range rules {
 		switch what := strings.Fields(r.iptables())[1]; {
 		case r.out, r.translated: // firewalld accepts translated connections by itself
@@ -122,7 +123,7 @@ func trust(rules []passRule) string {
 				bridges += bind
 			}
 		case r.network.IsValid():
-			sources += " --add-source=" + what
+			sources, routed = sources+" --add-source="+what, append(routed, r.network)
 		default:
 			devices += " --add-interface=" + what
 		}
@@ -133,7 +134,27 @@ func trust(rules []passRule) string {
 			line += "; firewall-cmd --permanent --zone=trusted" + options
 		}
 	}
-	return strings.TrimPrefix(line+bridges+"; firewall-cmd --reload", "; ")
+	return strings.TrimPrefix(line+bridges+policyFor(routed)+"; firewall-cmd --reload", "; ")
+}
+
+// policyFor continues that line for networks with plain routes. What another node sends on for a client outside comes
+// in by the network card with the client's address, and is not translated here. A zone accepts by the source alone; a
+// policy can ask for the destination, and opens nothing of the host itself (firewalld.policies(5)).
+func policyFor(routed []netip.Prefix) string {
+	if len(routed) == 0 {
+		return ""
+	}
+	const change = "; firewall-cmd --permanent --policy=nodenet "
+	line := "; firewall-cmd --permanent --new-policy=nodenet" + change + "--add-ingress-zone=ANY" +
+		change + "--add-egress-zone=trusted"
+	for _, p := range routed {
+		family := "ipv4"
+		if p.Addr().Is6() {
+			family = "ipv6"
+		}
+		line += change + fmt.Sprintf("--add-rich-rule='rule family=%s destination address=%s accept'", family, p)
+	}
+	return line
 }
 
 // placed is what the kernel has at a place.

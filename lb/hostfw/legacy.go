@@ -77,6 +77,17 @@ func legacyDrops(d Devices) (bool, error) {
 	return drops && len(missing) > 0, nil
 }
 
+// legacyPolicyDrops reports whether the policy of FORWARD is DROP there.
+func legacyPolicyDrops() (bool, error) {
+	if !LegacyRules() {
+		return false, nil
+	}
+	rules, err := readLegacyFilter()
+	return slices.ContainsFunc(rules, func(r legacyRule) bool {
+		return r.policyOf == unix.NF_INET_FORWARD && r.verdict == legacyDrop
+	}), err
+}
+
 // readLegacyFilter lists the table filter in the calling thread's network namespace.
 func readLegacyFilter() (out []legacyRule, _ error) {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)

@@ -47,6 +47,8 @@ func docker(iptables, cause string) setup {
 			h.blocks("Docker's unpublished port", world, at("172.17.0.2", port+1))
 		},
 		then: []func(*hosts){func(h *hosts) {
+			h.blocks("Docker's unpublished port, for a workload", h.client.Netns, at("172.17.0.2", port+1))
+			h.keeps(tcp("workload to Docker's published port", h.client.Netns, at(h.addr(1), 9000), "container"))
 			dockerd.Stop()
 			start(h, 1)
 			h.until(1, "docker version")
