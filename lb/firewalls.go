@@ -45,6 +45,33 @@ func sharedBridges(want *desired) hostfw.Devices {
 	return d
 }
 
+// spans describes the ranges whose packets are routed between this node and others.
+func spans(want *desired) (out []hostfw.Span) {
+	for i := range want.v.Networks {
+		n := &want.v.Networks[i]
+		at := slices.IndexFunc(want.l.Bridges, func(b BridgeInfo) bool { return b.Network == n.Name })
+		if at < 0 || n.Local() || n.Segment() {
+			continue
+		}
+		br := &want.l.Bridges[at]
+		var s hostfw.Span
+		if !n.PTP() && !n.OnCard() {
+			s.Bridge = br.Name
+		}
+		if tunnel := spec.DeviceName("nv-", n.Name); n.Overlay != spec.OverlayAuto && slices.Contains(want.l.Links, tunnel) {
+			s.Tunnel = tunnel
+		}
+		for _, s.Range = range []netip.Prefix{br.Prefix, br.Prefix6} {
+			own := slices.IndexFunc(br.Own, s.Range.Overlaps)
+			if others := without(s.Range, br.Own); own >= 0 && len(others) > 0 {
+				s.Here, s.There = br.Own[own], others[0]
+				out = append(out, s)
+			}
+		}
+	}
+	return out
+}
+
 // without returns the parts of a prefix that are in none of the holes.
 func without(p netip.Prefix, holes []netip.Prefix) []netip.Prefix {
 	switch {

@@ -206,7 +206,7 @@ func (b *LB) pass(_ context.Context, want *desired, why reconcile.Why) (again ti
 	// Also after a pass for a new view: it may have come between another program's change and its notice.
 	others := b.expected != b.checked && b.watch.Reshaped(b.checked) && b.watch.Interfered(b.checked)
 	shared := sharedBridges(want)
-	shared.Outside = b.index.outside.list()
+	shared.Outside, shared.Spans = b.index.outside.list(), spans(want)
 	if b.Due() || first || why == reconcile.Tick || others || b.gated != b.index.base.gate.tunnels ||
 		!reflect.DeepEqual(shared, b.shared) {
 		b.checked, b.gated, b.shared = b.expected, b.index.base.gate.tunnels, shared

@@ -30,3 +30,18 @@ func TestFixIsTried(t *testing.T) {
 		t.Errorf("left over:\n%s", s)
 	}
 }
+
+// TestRuleForTheRange: status is red while a rule drops what workloads send each other, and its fix helps.
+func TestRuleForTheRange(t *testing.T) {
+	tp := newTopology(t, testView())
+	tp.node.nft("table inet fw {\nchain forward {\ntype filter hook forward priority 0;\nip saddr 10.0.0.0/8 drop\n}\n}\n",
+		"-f", "-")
+	eventually(t, "the rule is noticed", func() bool {
+		s := tp.lb.Status()
+		return !s.OK && strings.Contains(s.Error, "drops connections between workloads")
+	})
+	tp.node.nft(strings.TrimPrefix(tp.lb.Status().Fix, "nft ")+"\n", "-f", "-")
+	eventually(t, "packets pass", func() bool {
+		return tp.w1.call("tcp", "10.244.1.2:8080") == "far 10.244.0.2" && tp.lb.Status().OK
+	})
+}

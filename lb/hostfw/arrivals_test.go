@@ -33,6 +33,8 @@ func TestArrivals(t *testing.T) {
 			want: []string{"DNS answers to host0: chain inet host outgoing"}},
 		"iptables": {iptables: "iptables-nft -P INPUT DROP",
 			want: []string{"DNS questions from host0: chain ip filter INPUT", "web requests to port 80/tcp: chain ip filter INPUT"}},
+		"REJECT of iptables-legacy": {iptables: "iptables-legacy -A INPUT -j REJECT",
+			want: []string{"DNS questions from host0: iptables-legacy"}},
 		"iptables-legacy": {iptables: "iptables-legacy -A INPUT -p udp -j DROP",
 			want: []string{"DNS questions from host0: iptables-legacy"}},
 	} {

@@ -123,9 +123,11 @@ func refuses(e expr.Any) bool {
 }
 
 func isCondition(e expr.Any) bool {
-	switch e.(type) {
+	switch e := e.(type) {
 	case *expr.Counter, *expr.Log:
 		return false
+	case *expr.Match:
+		return e.Name != "comment"
 	}
 	return !refuses(e)
 }

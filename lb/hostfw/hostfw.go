@@ -3,6 +3,7 @@
 //
 //	forward.go, input.go  find chains that drop our packets, and name the fix
 //	legacy.go             reads the rules of iptables-legacy for that
+//	cuts.go               finds single rules that cut workloads from each other; walk.go and ipset.go read them
 //	encrypted.go          does so for what WireGuard brings
 //	trial.go              lets packets decide whether a corrected firewall passes them
 //	arrivals.go           lets packets show that DNS or the web entry is closed; closed.go names chain and fix
@@ -48,6 +49,7 @@ type Devices struct {
 	LANs        []LAN
 	// Outside are backends that clients outside reach by none of our devices.
 	Outside []netip.Addr
+	Spans   []Span
 }
 
 func (d Devices) all() []string { return slices.Concat(d.Tunnels, d.Bridges) }
@@ -65,6 +67,7 @@ type Keeper struct {
 	firewalls []string       // see Integrate
 	drops     []ForeignChain // see Check
 	dropsFix  string         // for the first of them
+	cuts      []cut          // see checkCuts
 	encrypted string         // Encrypted.Link at the last Check
 	cutOff    []ForeignChain // that drop its packets
 	trial     trial          // of a corrected firewall
@@ -84,10 +87,10 @@ func (b *Keeper) Due() bool {
 
 // Again returns after how long the next Check has news although nothing changes; 0: never.
 func (b *Keeper) Again() time.Duration {
-	if b.trial.began.IsZero() && !slices.Contains(b.drops, legacyForward) { // its fix causes no event
+	if b.trial.began.IsZero() && len(b.cuts) == 0 && !slices.Contains(b.drops, legacyForward) {
 		return 0
 	}
-	return trialEvery
+	return trialEvery // a change of an ipset or of iptables-legacy causes no event
 }
 
 // checkAgain asks for a Check.
@@ -108,6 +111,7 @@ func (b *Keeper) Check(c *nft.Conn, d Devices) {
 	b.keepBridgeRules(k, d.HostBridges)
 	b.restorePasses(k)
 	b.checkEncrypted(k, d.Encrypted)
+	b.checkCuts(k, d.Spans)
 	drops, err := k.forwardDrops(d)
 	if err != nil {
 		b.log.Debug("other firewalls not looked at", "err", err)
@@ -155,6 +159,7 @@ func (b *Keeper) AddStatus(s *api.SubsystemStatus) {
 		s.Fix = "run `sysctl -w net.bridge.bridge-nf-call-iptables=0` if no other program needs it, or use Linux 5.10 or newer"
 	}
 	addForwardDrops(s, b.drops, b.dropsFix, b.trial)
+	addCuts(s, b.cuts)
 }
 
 // Cleanup deletes our rules in the chains of other firewalls and those for the host's bridges, and returns them.

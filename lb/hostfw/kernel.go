@@ -81,18 +81,8 @@ func endsInDrop(rules []*nftables.Rule) bool {
 	if len(rules) == 0 {
 		return false
 	}
-	for _, e := range rules[len(rules)-1].Exprs {
-		switch e := e.(type) {
-		case *expr.Counter, *expr.Log:
-		case *expr.Reject:
-			return true
-		case *expr.Verdict:
-			return e.Kind == expr.VerdictDrop
-		default:
-			return false // it has a condition
-		}
-	}
-	return false
+	last := rules[len(rules)-1].Exprs
+	return slices.ContainsFunc(last, refuses) && !slices.ContainsFunc(last, isCondition)
 }
 
 // setElements lists a set of a type; one of another type has none.

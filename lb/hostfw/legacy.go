@@ -60,9 +60,12 @@ func legacyDrops(d Devices) (bool, error) {
 		return false, fmt.Errorf("read table filter of %s: %w", legacyName, err)
 	}
 	drops, missing := false, d.all()
-	for _, r := range rules {
+	for i, r := range rules {
+		if r.policyOf == unix.NF_INET_FORWARD {
+			last := rules[max(i-1, 0)] // a chain's policy follows its rules
+			drops = r.verdict == legacyDrop || last.policyOf < 0 && last.always && last.verdict == legacyDrop
+		}
 		if r.policyOf >= 0 {
-			drops = drops || r.policyOf == unix.NF_INET_FORWARD && r.verdict == legacyDrop
 			continue
 		}
 		if r.verdict == legacyAccept && (r.always || slices.ContainsFunc(d.Ranges, func(p netip.Prefix) bool {
@@ -134,6 +137,8 @@ func parseLegacyRule(e []byte) (r legacyRule, length int, _ error) {
 	r.always = target == entrySize && !slices.ContainsFunc(e[:ipSize], func(b byte) bool { return b != 0 })
 	if target+targetSize <= length && e[target+2] == 0 { // a verdict is the target without a name
 		r.verdict = int32(binary.NativeEndian.Uint32(e[target+targetSize-4:]))
+	} else if target+targetSize <= length && unix.ByteSliceToString(e[target+2:length]) == "REJECT" {
+		r.verdict = legacyDrop
 	}
 	for i, device := range []int{entryIn, entryOut} {
 		r.devices[i] = unix.ByteSliceToString(e[device : device+unix.IFNAMSIZ])

@@ -15,6 +15,10 @@ func TestLegacyDrops(t *testing.T) {
 	for name, c := range map[string]struct{ script, want string }{
 		"no table":               {"true", passed},
 		"another hook":           {"iptables-legacy -P INPUT DROP", passed},
+		"REJECT at the end":      {"iptables-legacy -A FORWARD -j REJECT --reject-with icmp-host-prohibited", dropped},
+		"DROP at the end":        {"iptables-legacy -A FORWARD -j DROP", dropped},
+		"REJECT of one client":   {"iptables-legacy -A FORWARD -s 192.0.2.1 -j REJECT", passed},
+		"REJECT in another hook": {"iptables-legacy -A INPUT -j REJECT", passed},
 		"Docker":                 {docker, dropped},
 		"the fix":                {docker + legacyForward.fix(passRules([]string{"nn-pods", "nv-pods"}, nil)), passed},
 		"bridges alone":          {docker + "iptables-legacy -A DOCKER-USER -i nn-+ -j ACCEPT", dropped},

@@ -1,0 +1,121 @@
+package hostfw
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/google/nftables"
+
+	"nodenet/api"
+	"nodenet/lb/nft"
+)
+
+// A chain that accepts by default, or has rules for all our devices, may still have a rule that drops what workloads send
+// each other, such as a list of private ranges. Such rules are found by following sample packets through the chain.
+// Counting real ones before and after it would not do: our own policies drop at the same priority.
+
+// Span is a range whose workloads are on several nodes.
+type Span struct {
+	// Bridge and Tunnel lead to the workloads here, and to the others; empty: any device may.
+	Bridge, Tunnel string
+	Range          netip.Prefix
+	// Here and There are parts of the range on this node, and not on it.
+	Here, There netip.Prefix
+}
+
+// samples returns packets for both directions. Each has two with different addresses, so that the ban of one workload
+// does not count.
+func (s Span) samples() (in, out []sample) {
+	here, there := s.Here.Addr().Next(), s.There.Addr().Next()
+	for range 2 {
+		here, there = here.Next(), there.Next()
+		in = append(in, sample{s.Tunnel, s.Bridge, there, here})
+		out = append(out, sample{s.Bridge, s.Tunnel, here, there})
+	}
+	return in, out
+}
+
+// cut is a rule of another program that drops new connections between the workloads of a range.
+type cut struct {
+	base   ForeignChain
+	rule   *nftables.Rule
+	within netip.Prefix
+}
+
+// fix accepts no more than that, so bans of outside clients stay in force.
+func (c cut) fix() string {
+	if c.base.Family != "inet" && c.base.Chain == "FORWARD" {
+		iptables := "iptables"
+		if c.base.only6() {
+			iptables = "ip6tables"
+		}
+		return fmt.Sprintf("%s -t %s -I FORWARD -s %s -d %[3]s -j ACCEPT", iptables, c.base.Table, c.within)
+	}
+	return fmt.Sprintf("nft insert rule %s %s saddr %s %[2]s daddr %[3]s accept", c.base,
+		nft.VersionOf(c.within.Addr()).Header(), c.within)
+}
+
+// cuts finds such rules.
+func (k *kernel) cuts(spans []Span) (out []cut, _ error) {
+	chains, err := k.conn.ListChains()
+	if err != nil {
+		return nil, fmt.Errorf("list chains: %w", nft.Explain(err))
+	}
+	for _, c := range chains {
+		base := ForeignChain{Family: ipFamily(c.Table), Table: c.Table.Name, Chain: c.Name}
+		if strings.HasPrefix(base.Table, nft.TableName) || base.Table == reloadingFirewalld || c.Hooknum == nil ||
+			*c.Hooknum != *nftables.ChainHookForward || c.Type != nftables.ChainTypeFilter {
+			continue
+		}
+		w := newWalk(k, c)
+		for _, s := range spans {
+			if base.Family != "inet" && base.Family != nft.VersionOf(s.Range.Addr()).Header() {
+				continue
+			}
+			in, back := s.samples()
+			if rule := w.dropsAll(in); rule != nil {
+				out = append(out, cut{base, rule, s.Range})
+			} else if rule := w.dropsAll(back); rule != nil {
+				out = append(out, cut{base, rule, s.Range})
+			}
+		}
+		if w.err != nil {
+			return nil, w.err
+		}
+	}
+	return out, nil
+}
+
+// checkCuts keeps what it knew if the rules cannot be read.
+func (b *Keeper) checkCuts(k *kernel, spans []Span) {
+	cuts, err := k.cuts(spans)
+	if err != nil {
+		b.log.Debug("other firewalls not looked at", "err", err)
+		return
+	}
+	if len(b.cuts) == 0 && len(cuts) > 0 {
+		b.log.Error("another firewall drops connections between workloads", "chain", cuts[0].base.String(),
+			"fix", cuts[0].fix())
+	}
+	b.mu.Lock()
+	b.cuts = cuts
+	b.mu.Unlock()
+}
+
+// addCuts makes a status without an error red.
+func addCuts(s *api.SubsystemStatus, cuts []cut) {
+	if len(cuts) == 0 || s.Error != "" {
+		return
+	}
+	c := cuts[0]
+	var fixes []string
+	for _, c := range cuts {
+		fixes = append(fixes, c.fix())
+	}
+	s.OK, s.Fix = false, strings.Join(slices.Compact(fixes), "; ")
+	s.Error = fmt.Sprintf("another firewall drops connections between workloads of this node and of others in %s: "+
+		"the rule with handle %d in `nft -a list chain %s %s %s`", c.within, c.rule.Handle, c.base.Family, c.base.Table,
+		c.rule.Chain.Name)
+}
