@@ -282,7 +282,7 @@ func TestBalancer(t *testing.T) {
 	_, at := backendServer(t, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Header.Get("X-Forwarded-For")) })
 	v := view(t, [][2]string{{"/", "web"}}, service("web", 80, at))
 	for balancer, want := range map[string]string{"127.0.0.1/32": "203.0.113.7", "192.0.2.1/32": "400 Bad Request"} {
-		s := New(Options{Balancers: []netip.Prefix{netip.MustParsePrefix(balancer)}})
+		s := New(Options{Settings: Settings{Balancers: []netip.Prefix{netip.MustParsePrefix(balancer)}}})
 		s.table.Store(newTable(v))
 		ln, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {

@@ -68,7 +68,7 @@ func (c *crowd) open(t *testing.T, addr string) int {
 func TestOneClientTakesAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const greedy, other, balancer = "2001:db8::%d", "192.0.2.1", "192.0.2.2"
-		c := newCrowd(t, Options{Balancers: []netip.Prefix{netip.MustParsePrefix(balancer + "/32")}},
+		c := newCrowd(t, Options{Settings: Settings{Balancers: []netip.Prefix{netip.MustParsePrefix(balancer + "/32")}}},
 			func(cs *conns) { cs.slots = make(chan struct{}, 1000) })
 		began := time.Now()
 		c.connect(greedy, 1000)

@@ -3,9 +3,9 @@
 //
 //	socket ─► HTTP server ─► table: host, path ─► route ─► ready backend ─► answer
 //	                           ▲                             │ no connection
-//	             state.View ───┘                             └─► another backend
+//	                   Plan ───┘                             └─► another backend
 //
-// The backends are those of the View, not the service's address: a request can
+// The backends are those of the Plan, not the service's address: a request can
 // then be tried again on another one.
 package ingress
 
@@ -29,16 +29,20 @@ import (
 	"nodenet/internal/base/fdstore"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/supervise"
-	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )
 
+// Settings are those of the node block. They may go to another process as JSON.
+type Settings struct {
+	HTTP      uint16         // port for requests without TLS; 0: none
+	HTTPS     uint16         // port for requests with TLS; 0: none
+	Balancers []netip.Prefix // in front, that name the client by the PROXY protocol
+}
+
 // Options configure a Server. The zero value takes no requests.
 type Options struct {
-	HTTP         uint16         // port for requests without TLS; 0: none
-	HTTPS        uint16         // port for requests with TLS; 0: none
-	Balancers    []netip.Prefix // in front, that name the client by the PROXY protocol
+	Settings
 	Certificates Certificates
 	Logger       *slog.Logger
 	Registry     prometheus.Registerer // nil: no metrics
@@ -76,7 +80,6 @@ type Server struct {
 	streams *streams
 
 	mu       sync.Mutex
-	last     *state.View       // of the table that was set last
 	problems map[uint16]string // ports that are not open, and why
 
 	open    map[uint16]*listener // the loop's own
@@ -95,7 +98,7 @@ func New(o Options) *Server {
 		metrics: newMetrics(o.Registry)}
 	s.streams = newStreams(min(connLimit()/4, int(s.conns.memory/4/placeMemory)))
 	s.plain, s.grpc = newTransport(false), newTransport(true)
-	s.table.Store(&table{})
+	s.table.Store(tableOf(&Plan{}))
 	s.loop = reconcile.New(reconcile.Options[*table]{
 		Name: "ingress", Logger: s.log, Part: o.Part, Apply: s.apply,
 		Same: func(was, now *table) bool { return was == now },
@@ -103,16 +106,15 @@ func New(o Options) *Server {
 	return s
 }
 
-// Set gives the server a new view. It never blocks.
-func (s *Server) Set(v *state.View) {
+// Set gives the server the plan of a revision. It never blocks.
+func (s *Server) Set(rev uint64, p *Plan) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t := s.loop.Desired()
-	if t == nil || t.touches(v.Since(s.last)) {
-		t = newTable(v)
+	if t == nil || t.plan != p {
+		t = tableOf(p)
 	}
-	s.last = v
-	s.loop.Set(v.Rev, t)
+	s.loop.Set(rev, t)
 }
 
 // Wait returns once requests are routed by a revision, or with ctx's error.
@@ -168,19 +170,14 @@ const (
 // closed returns why requests do not arrive at a port, and what to do; empty: they do.
 func (s *Server) closed(port uint16) (problem, fix string) {
 	s.mu.Lock()
-	problem, v := s.problems[port], s.last
+	problem = s.problems[port]
 	s.mu.Unlock()
-	if problem != "" || v == nil || v.NodeByID(v.Self) == nil {
+	if problem != "" {
 		return problem, fixPort
 	}
-	at := v.NodeByID(v.Self).Advertise
-	has := func(p spec.ServicePort) bool {
-		return p.Protocol == "tcp" && p.Port <= port && port <= max(p.Port, p.Last)
-	}
-	for sv := range v.Services() {
-		if slices.Contains(sv.Addresses, at) && slices.ContainsFunc(sv.Ports, has) {
-			return fmt.Sprintf("port %d: service %s takes its connections at %s", port, sv.FullName(), at),
-				"give the service another address" + otherPorts
+	for _, t := range s.table.Load().plan.Taken {
+		if t.First <= port && port <= t.Last {
+			return fmt.Sprintf("port %d: %s", port, t.By), "give the service another address" + otherPorts
 		}
 	}
 	return "", ""

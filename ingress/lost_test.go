@@ -18,7 +18,7 @@ import (
 // TestNothingIsLost: under load, no request fails while routes come and go, and backends come, drain and
 // end. Of two backends that end without a word, one at a time, no GET is lost.
 func TestNothingIsLost(t *testing.T) {
-	s := New(Options{HTTP: gone(t).Port()})
+	s := New(Options{Settings: Settings{HTTP: gone(t).Port()}})
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan error)
 	go func() { ended <- s.Run(ctx) }()
@@ -30,7 +30,7 @@ func TestNothingIsLost(t *testing.T) {
 		v := view(t, routes, services...)
 		rev++
 		v.Rev = rev
-		s.Set(v)
+		s.Set(v.Rev, new(Planner).Plan(v))
 		if err := s.Wait(ctx, rev); err != nil {
 			t.Fatal(err)
 		}

@@ -42,11 +42,11 @@ func TestRestart(t *testing.T) {
 	}
 	before.Close()
 	run := func() (stop func()) {
-		s := New(Options{HTTP: port, Keeper: store.Next("ingress-")})
+		s := New(Options{Settings: Settings{HTTP: port}, Keeper: store.Next("ingress-")})
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)
 		go func() { done <- s.Run(ctx) }()
-		s.Set(v)
+		s.Set(v.Rev, new(Planner).Plan(v))
 		if err := s.Wait(t.Context(), v.Rev); err != nil {
 			t.Fatal(err)
 		}
@@ -169,7 +169,7 @@ func TestPortIsTaken(t *testing.T) {
 	other, at := backendServer(t, func(http.ResponseWriter, *http.Request) {})
 	defer other.Close()
 	v := view(t, [][2]string{{"/", "web"}}, service("web", 80, at))
-	s := New(Options{HTTP: at.Port()})
+	s := New(Options{Settings: Settings{HTTP: at.Port()}})
 	if _, err := s.apply(t.Context(), newTable(v), 0); err != nil {
 		t.Fatal(err)
 	}
@@ -188,8 +188,7 @@ func TestAddressIsTaken(t *testing.T) {
 	routes := view(t, [][2]string{{"/", "web"}}).Ingress
 	v := state.NewView(state.View{Self: "self", Ingress: routes, Nodes: []state.NodeView{{ID: "self", Node: state.Node{Advertise: at}}}},
 		nil, []*state.ServiceView{web})
-	s := New(Options{HTTP: 80, HTTPS: 443})
-	s.Set(v)
+	s := New(Options{Settings: Settings{HTTP: 80, HTTPS: 443}})
 	s.table.Store(newTable(v))
 	const want = "port 443: service web.default takes its connections at 192.0.2.1"
 	got, err := s.Trace(t.Context(), map[string][]string{"url": {"https://a.example.com/"}})

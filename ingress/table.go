@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"nodenet/internal/state"
 	"nodenet/spec"
 )
 
@@ -16,8 +15,8 @@ import (
 type table struct {
 	// hosts has the routes of each host name, those with the longest path first. Names
 	// like *.example.com stand for all with one more label, and the empty one for every name.
-	hosts    map[string][]*route
-	services map[string]bool // those that the routes lead to, by key
+	hosts map[string][]*route
+	plan  *Plan // that it was made from
 }
 
 // route is a declared route with the backends that it leads to now.
@@ -37,12 +36,28 @@ type backend struct {
 	weight int
 }
 
-// newTable resolves the routes of a view.
-func newTable(v *state.View) *table {
-	t := &table{hosts: map[string][]*route{}, services: map[string]bool{}}
-	for _, r := range v.Ingress {
-		t.services[spec.KeyOf(r.Service)] = true
-		t.hosts[r.Host] = append(t.hosts[r.Host], resolve(v, r))
+// newRoute returns a route of a plan, with a spare for each further group of backends.
+func newRoute(p Route) *route {
+	out := &route{IngressRoute: p.IngressRoute, key: p.Key(), loose: loosely(p.Path), why: p.Why}
+	to := out
+	for i, group := range p.Backends {
+		if i > 0 {
+			to.spare = new(route)
+			to = to.spare
+		}
+		for _, b := range group {
+			to.backends = append(to.backends, backend{b.Addr, b.Weight})
+			to.total += b.Weight
+		}
+	}
+	return out
+}
+
+// tableOf orders the routes of a plan.
+func tableOf(p *Plan) *table {
+	t := &table{hosts: map[string][]*route{}, plan: p}
+	for _, r := range p.Routes {
+		t.hosts[r.Host] = append(t.hosts[r.Host], newRoute(r))
 	}
 	for _, routes := range t.hosts {
 		slices.SortFunc(routes, func(a, b *route) int {
@@ -50,14 +65,6 @@ func newTable(v *state.View) *table {
 		})
 	}
 	return t
-}
-
-// touches reports whether a table is another after a change.
-func (t *table) touches(c *state.Changes) bool {
-	return c.All || c.Ingress || len(t.hosts) > 0 && c.Nodes ||
-		slices.ContainsFunc(c.Services, func(s state.Change[state.ServiceView]) bool {
-			return s.Old != nil && t.services[s.Old.Key()] || s.New != nil && t.services[s.New.Key()]
-		})
 }
 
 func (t *table) size() (n int) {
@@ -114,65 +121,6 @@ func (t *table) named(host string) (first *spec.IngressRoute) {
 func (t *table) routesOf(host string) [3][]*route {
 	_, parent, _ := strings.Cut(host, ".")
 	return [...][]*route{t.hosts[host], t.hosts["*."+parent], t.hosts[""]}
-}
-
-// resolve finds the backends of a route: the ready ones of its service, and as
-// long as there is none, those that drain. Clients come from outside, so the
-// service's `outside` chooses among them.
-func resolve(v *state.View, r *spec.IngressRoute) *route {
-	out := &route{IngressRoute: r, key: r.Key(), loose: loosely(r.Path)}
-	s := v.Service(spec.KeyOf(r.Service))
-	if s == nil {
-		out.why = "there is no service " + r.Service
-		return out
-	}
-	target, ok := s.TargetOf(r)
-	if !ok {
-		out.why = "service " + r.Service + " has no TCP port for " + r.To()
-		return out
-	}
-	near := nearness(v, s.Outside)
-	for _, ready := range []bool{true, false} {
-		to := out
-		for _, pass := range near {
-			if len(to.backends) > 0 {
-				to.spare = new(route)
-				to = to.spare
-			}
-			for i := range s.Backends {
-				b := &s.Backends[i]
-				if port := target(b); port != 0 && pass(b) && (ready && b.Ready || !ready && b.Draining) {
-					w := max(int(b.Weight), 1)
-					to.backends = append(to.backends, backend{netip.AddrPortFrom(b.Addr, port), w})
-					to.total += w
-				}
-			}
-		}
-		if len(out.backends) > 0 {
-			return out
-		}
-	}
-	out.why = "service " + r.Service + " has no ready backend"
-	return out
-}
-
-// nearness are the choices that a policy makes, one after the other.
-func nearness(v *state.View, policy string) []func(*state.BackendOf) bool {
-	all := func(*state.BackendOf) bool { return true }
-	here := func(b *state.BackendOf) bool { return b.Node == v.Self }
-	switch policy {
-	case spec.PolicyLocal:
-		return []func(*state.BackendOf) bool{here}
-	case spec.PolicyPreferNode:
-		return []func(*state.BackendOf) bool{here, all}
-	case spec.PolicyPreferZone:
-		self := v.NodeByID(v.Self)
-		return []func(*state.BackendOf) bool{func(b *state.BackendOf) bool {
-			n := v.NodeByID(b.Node)
-			return n != nil && self != nil && self.Zone != "" && n.Zone == self.Zone
-		}, all}
-	}
-	return []func(*state.BackendOf) bool{all}
 }
 
 // pick chooses a backend that is not among those that were tried: the one that a

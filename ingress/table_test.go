@@ -31,6 +31,8 @@ func service(name string, port uint16, backends ...netip.AddrPort) *state.Servic
 	return s
 }
 
+func newTable(v *state.View) *table { return tableOf(new(Planner).Plan(v)) }
+
 // TestRouteOfRequest: the most specific host name counts, then the longest path.
 func TestRouteOfRequest(t *testing.T) {
 	tab := newTable(view(t, [][2]string{

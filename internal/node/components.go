@@ -44,6 +44,7 @@ type components struct {
 	leases    *dhcp.LeaseTable
 	gossip    *gossip.Gossip
 	ingress   *ingress.Server
+	webPlans  ingress.Planner
 	certs     *certs.Certs
 	paths     *probe.Prober
 	mesh      *mesh.Mesh
@@ -96,8 +97,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 	}
 	n.certs = n.newCerts()
 	ingressOptions := ingress.Options{
-		HTTP: n.Config.Node.Ingress.HTTP, HTTPS: n.Config.Node.Ingress.HTTPS,
-		Balancers: n.Config.Node.Balancers, Logger: log("ingress"), Registry: reg, Part: n.parts.of("ingress"),
+		Settings: n.ingressSettings(), Logger: log("ingress"), Registry: reg, Part: n.parts.of("ingress"),
 		Explain:      sockets.Explain,
 		Certificates: n.certs,
 	}
@@ -166,6 +166,12 @@ func (n *Node) openLeases() {
 	pool := leases.Pool{Env: n.Env, Alloc: n.alloc, Admitted: n.lb.Wait,
 		MayAllocate: func() error { return n.space.MayAllocate() }} // controllers are opened later
 	n.leases = pool.Table()
+}
+
+// ingressSettings are what the node block says about web requests.
+func (n *Node) ingressSettings() ingress.Settings {
+	node := &n.Config.Node
+	return ingress.Settings{HTTP: node.Ingress.HTTP, HTTPS: node.Ingress.HTTPS, Balancers: node.Balancers}
 }
 
 // newCerts makes the certificates of web services.

@@ -67,7 +67,7 @@ func (n *Node) list() []part {
 			set: func(in *input) { n.announce.Set(in.view) }},
 		{name: "lans", run: n.lans.Run},
 		{name: "ingress", run: n.ingress.Run, once: true, wait: n.ingress.Wait, status: ifUsed(n.ingress.Status),
-			set: func(in *input) { n.ingress.Set(in.view) }},
+			set: func(in *input) { n.ingress.Set(in.view.Rev, n.webPlans.Plan(in.view)) }},
 		{name: "ingress labels", run: n.webRoutes.RunLabels},
 		{name: "certificates", run: n.certs.Run},
 		{name: "certificate orders", run: n.certs.RunOrders},

@@ -1,0 +1,149 @@
+package ingress
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"nodenet/internal/state"
+	"nodenet/spec"
+)
+
+// Plan is all that a Server needs of the cluster's tables. It is immutable, and may go to another process as JSON.
+type Plan struct {
+	Routes []Route
+	// Taken are the TCP ports at which services take the connections for this node's address.
+	Taken []TakenPorts
+}
+
+// Route is a declared route with the backends that it leads to now.
+type Route struct {
+	*spec.IngressRoute `json:"Declared"`
+	Target
+}
+
+// Target is where the requests for a service go.
+type Target struct {
+	// Backends has the preferred group first. A later one is tried when all of an earlier one have failed.
+	Backends [][]Backend
+	Why      string // there are none
+}
+
+// Backend takes requests.
+type Backend struct {
+	Addr   netip.AddrPort
+	Weight int // at least 1
+}
+
+// TakenPorts are ports whose connections never reach a socket.
+type TakenPorts struct {
+	First, Last uint16
+	By          string
+}
+
+// Planner makes plans from views. The zero value is ready for use, by one goroutine at a time.
+type Planner struct {
+	last     *state.View
+	plan     *Plan
+	services map[string]bool // that the plan depends on, by key
+}
+
+// Plan returns the plan for a view. It is the one of the last call if nothing concerns it.
+func (p *Planner) Plan(v *state.View) *Plan {
+	if p.plan == nil || p.touches(v, v.Since(p.last)) {
+		p.plan, p.services = &Plan{}, map[string]bool{}
+		for _, r := range v.Ingress {
+			p.plan.Routes = append(p.plan.Routes, Route{IngressRoute: r, Target: p.resolve(v, r)})
+		}
+		if len(v.Ingress) > 0 {
+			p.plan.Taken = p.taken(v)
+		}
+	}
+	p.last = v
+	return p.plan
+}
+
+// touches reports whether the plan is another after a change.
+func (p *Planner) touches(v *state.View, c *state.Changes) bool {
+	concerns := func(s *state.ServiceView) bool { return s != nil && (p.services[s.Key()] || atOwnAddress(v, s)) }
+	return c.All || c.Ingress || len(p.plan.Routes) > 0 && (c.Nodes ||
+		slices.ContainsFunc(c.Services, func(s state.Change[state.ServiceView]) bool {
+			return concerns(s.Old) || concerns(s.New)
+		}))
+}
+
+func atOwnAddress(v *state.View, s *state.ServiceView) bool {
+	if len(s.Addresses) == 0 {
+		return false
+	}
+	self := v.NodeByID(v.Self)
+	return self != nil && slices.Contains(s.Addresses, self.Advertise)
+}
+
+func (p *Planner) taken(v *state.View) (taken []TakenPorts) {
+	for s := range v.Services() {
+		if !atOwnAddress(v, s) {
+			continue
+		}
+		by := fmt.Sprintf("service %s takes its connections at %s", s.FullName(), v.NodeByID(v.Self).Advertise)
+		for _, port := range s.Ports {
+			if port.Protocol == "tcp" {
+				taken = append(taken, TakenPorts{port.Port, max(port.Port, port.Last), by})
+			}
+		}
+	}
+	return taken
+}
+
+// resolve finds the backends of a route: the ready ones of its service, and as
+// long as there is none, those that drain. Clients come from outside, so the
+// service's `outside` chooses among them.
+func (p *Planner) resolve(v *state.View, r *spec.IngressRoute) (out Target) {
+	p.services[spec.KeyOf(r.Service)] = true
+	s := v.Service(spec.KeyOf(r.Service))
+	if s == nil {
+		return Target{Why: "there is no service " + r.Service}
+	}
+	target, ok := s.TargetOf(r)
+	if !ok {
+		return Target{Why: "service " + r.Service + " has no TCP port for " + r.To()}
+	}
+	near := nearness(v, s.Outside)
+	for _, ready := range []bool{true, false} {
+		for _, pass := range near {
+			var group []Backend
+			for i := range s.Backends {
+				b := &s.Backends[i]
+				if port := target(b); port != 0 && pass(b) && (ready && b.Ready || !ready && b.Draining) {
+					group = append(group, Backend{netip.AddrPortFrom(b.Addr, port), max(int(b.Weight), 1)})
+				}
+			}
+			if len(group) > 0 {
+				out.Backends = append(out.Backends, group)
+			}
+		}
+		if len(out.Backends) > 0 {
+			return out
+		}
+	}
+	return Target{Why: "service " + r.Service + " has no ready backend"}
+}
+
+// nearness are the choices that a policy makes, one after the other.
+func nearness(v *state.View, policy string) []func(*state.BackendOf) bool {
+	all := func(*state.BackendOf) bool { return true }
+	here := func(b *state.BackendOf) bool { return b.Node == v.Self }
+	switch policy {
+	case spec.PolicyLocal:
+		return []func(*state.BackendOf) bool{here}
+	case spec.PolicyPreferNode:
+		return []func(*state.BackendOf) bool{here, all}
+	case spec.PolicyPreferZone:
+		self := v.NodeByID(v.Self)
+		return []func(*state.BackendOf) bool{func(b *state.BackendOf) bool {
+			n := v.NodeByID(b.Node)
+			return n != nil && self != nil && self.Zone != "" && n.Zone == self.Zone
+		}, all}
+	}
+	return []func(*state.BackendOf) bool{all}
+}
