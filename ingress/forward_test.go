@@ -9,11 +9,9 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 
-	"nodenet/ingress/http1"
 	"nodenet/spec"
 )
 
@@ -94,14 +92,14 @@ func TestForwardIsAProxy(t *testing.T) {
 		{"two lengths", get, ok + "Content-Length: 2\r\nContent-Length: 3\r\n\r\nok"},
 		{"not HTTP", get, "220 mail.example.com ESMTP\r\n\r\n"},
 	} {
-		var got [3]seen
+		var got [2]seen
 		requests := make(chan string, 10)
 		at := scripted(t, func(_ int, request string) string { requests <- request; return tc.answer })
 		v := view(t, [][2]string{{"/", "web"}}, service("web", 80, at))
 		s := New(Options{})
 		s.table.Store(newTable(v))
 		for i, way := range []func(*exchange, http.ResponseWriter, *http.Request){
-			(*exchange).proxy, (*exchange).forward, (*exchange).forward,
+			(*exchange).proxy, (*exchange).forward,
 		} {
 			srv := &http.Server{ReadHeaderTimeout: headerWait, IdleTimeout: idleWait, ErrorLog: discard}
 			srv.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -109,7 +107,7 @@ func TestForwardIsAProxy(t *testing.T) {
 					t.Errorf("%s: not a small request", tc.what)
 				}
 				if r.URL.Path != "/first" {
-					way(&exchange{session: &session{Server: s}, client: w, asked: r.Host, path: r.URL.Path,
+					way(&exchange{Server: s, client: w, asked: r.Host, path: r.URL.Path,
 						route: s.table.Load().find("", "/")}, w, r)
 				}
 			})
@@ -118,13 +116,7 @@ func TestForwardIsAProxy(t *testing.T) {
 				t.Fatal(err)
 			}
 			stop := srv.Close
-			if handler := srv.Handler; i == 2 {
-				ours := http1.NewServer(srv, func() http.Handler { return handler }, time.Minute)
-				ours.Serve(http1.Port{Listener: ln})
-				stop = ours.Close
-			} else {
-				go srv.Serve(ln)
-			}
+			go srv.Serve(ln)
 			c, err := net.Dial("tcp", ln.Addr().String())
 			if err != nil {
 				t.Fatal(err)
@@ -158,9 +150,6 @@ func TestForwardIsAProxy(t *testing.T) {
 		}
 		if diff := cmp.Diff(got[0], got[1]); diff != "" {
 			t.Errorf("%s: httputil.ReverseProxy (-), forward (+)\n%s", tc.what, diff)
-		}
-		if diff := cmp.Diff(got[0], got[2]); diff != "" {
-			t.Errorf("%s: httputil.ReverseProxy (-), forward with package http1 (+)\n%s", tc.what, diff)
 		}
 	}
 }

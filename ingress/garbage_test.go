@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"nodenet/spec"
-	"nodenet/test/needs"
 )
 
 // frugalClient returns a function that sends a request over the same connection each time, with another URL.
@@ -46,15 +45,6 @@ func frugalClient(t *testing.T, change func(*spec.IngressRoute)) func() {
 		if n, err := c.Read(b); !bytes.HasSuffix(b[:n], []byte("\r\n\r\nok")) {
 			t.Fatalf("%q, %v", b[:n], err)
 		}
-	}
-}
-
-// TestNoGarbage: a small request allocates nothing, though its URL and its answer differ from the last ones. Requests
-// wait while garbage is collected, which `make bench-ingress` shows at the 99th percentile.
-func TestNoGarbage(t *testing.T) {
-	allocations := testing.AllocsPerRun(1000, frugalClient(t, func(*spec.IngressRoute) {}))
-	if allocations > 0 && !needs.Race || allocations > 4 { // the race detector makes sync.Pool drop values
-		t.Errorf("%.0f allocations for each request, want none", allocations)
 	}
 }
 

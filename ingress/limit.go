@@ -11,8 +11,6 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"nodenet/ingress/http1"
 )
 
 // connLimit is how many connections all ports take at once; others wait. Each may need a second
@@ -76,7 +74,7 @@ func weigh(r *http.Request) (fields, size int) {
 // waits for the body, or for the client to read.
 func refuseFields(w http.ResponseWriter, r *http.Request) {
 	if r.ProtoMajor > 1 {
-		http1.Abort(r)
+		connOf(r).Close()
 		return
 	}
 	http.NewResponseController(w).SetReadDeadline(time.Now())

@@ -13,8 +13,6 @@ import (
 	"time"
 
 	"github.com/pires/go-proxyproto"
-
-	"nodenet/ingress/http1"
 )
 
 // What a connection may cost while it does nothing useful.
@@ -33,7 +31,7 @@ const (
 // listener serves one port, on all addresses of the host.
 type listener struct {
 	name   string // under which the socket is kept
-	server *http1.Server
+	server *portServer
 }
 
 func (s *Server) listen(port uint16) (*listener, error) {
@@ -66,28 +64,28 @@ func (s *Server) kept(name string) (net.Listener, error) {
 }
 
 // serve answers on a socket.
-func (s *Server) serve(ln net.Listener, secure bool) *http1.Server {
-	srv := http1.NewServer(&http.Server{
+func (s *Server) serve(ln net.Listener, secure bool) *portServer {
+	srv := &portServer{Server: &http.Server{
 		Handler: s, ReadHeaderTimeout: headerWait, IdleTimeout: idleWait, MaxHeaderBytes: headerBytes,
 		// net/http answers some requests by itself. guardStalls lifts these limits for the others.
 		ReadTimeout: headerWait, WriteTimeout: headerWait, DisableGeneralOptionsHandler: true,
 		// A connection keeps a buffer of the largest frame's size. RFC 9113 section 6.5.2 recommends 100 streams.
 		HTTP2:    &http.HTTP2Config{MaxReadFrameSize: 16 << 10, MaxConcurrentStreams: 100, WriteByteTimeout: stallWait},
 		ErrorLog: slog.NewLogLogger(panicLog{s.log.Handler()}, slog.LevelError),
-	}, s.newSession, stallWait)
+	}}
 	config := s.tlsConfig()
-	open := func(c net.Conn) (net.Conn, context.Context) {
-		from := c.(*client)
+	open := func(from *client) net.Conn {
+		var c net.Conn = from
 		if from.balancer { // nobody else may say who the client is
 			c = proxyproto.NewConn(c, proxyproto.SetReadHeaderTimeout(headerWait))
 		}
 		if secure {
 			c = tls.Server(&held{Conn: c, lasts: from.lasts}, config)
 		}
-		return c, from.lasts
+		return c
 	}
-	srv.Serve(http1.Port{Listener: s.conns.limit(ln), Open: open,
-		Failed: func(err error) { s.log.Error("connections are not accepted", "addr", ln.Addr(), "err", err) }})
+	srv.start(accepting{Listener: s.conns.limit(ln), open: open,
+		failed: func(err error) { s.log.Error("connections are not accepted", "addr", ln.Addr(), "err", err) }})
 	return srv
 }
 
@@ -96,7 +94,7 @@ func (s *Server) serve(ln net.Listener, secure bool) *http1.Server {
 func (s *Server) tlsConfig() *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS12, GetCertificate: s.certificate, GetConfigForClient: s.passThrough,
-		NextProtos: append([]string{acmeTLS}, http1.Protocols...),
+		NextProtos: append([]string{acmeTLS}, protocols...),
 		CipherSuites: []uint16{
 			tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
 			tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
@@ -129,7 +127,7 @@ func (s *Server) certificate(h *tls.ClientHelloInfo) (*tls.Certificate, error) {
 func (l *listener) end() {
 	first, cancel := context.WithTimeout(context.Background(), firstWait)
 	defer cancel()
-	l.server.StopListening(first)
+	l.server.stopListening(first)
 	ctx, cancel := context.WithTimeout(context.Background(), closeWait)
 	defer cancel()
 	if l.server.Shutdown(ctx) != nil {

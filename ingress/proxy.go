@@ -32,30 +32,13 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	guard := guardStalls(w, r)
 	defer guard.end()
-	(&session{Server: s}).serve(guard, guard.guardBody(r))
+	s.handle(guard, guard.guardBody(r))
 }
 
-// session has the memory for the requests of one connection, which follow each other. A request that net/http
-// serves has a session of its own.
-type session struct {
-	*Server
-	now    exchange
-	origin origin
-	memory http1.Answer
-}
-
-func (s *Server) newSession() http.Handler { return &session{Server: s} }
-
-// ServeHTTP answers a request of package http1, which watches for stalled clients itself.
-func (s *session) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	s.serve(w, r)
-	s.now = exchange{} // it may refer to a large request that net/http has read
-}
-
-func (s *session) serve(w http.ResponseWriter, r *http.Request) {
+// handle takes a request that is within the limits.
+func (s *Server) handle(w http.ResponseWriter, r *http.Request) {
 	defer s.running.begin().Add(-1)
-	s.now = exchange{session: s, client: w, asked: r.Host, status: http.StatusOK, began: time.Now()}
-	x := &s.now
+	x := &exchange{Server: s, client: w, asked: r.Host, status: http.StatusOK, began: time.Now()}
 	x.tried = x.first[:0]
 	if r.Method == http.MethodConnect { // a backend's answer would begin a tunnel
 		http.Error(w, "no tunnels to other hosts", http.StatusMethodNotAllowed)
@@ -140,7 +123,9 @@ func (s *Server) secureHost(asked string) string {
 // exchange is a request on its way to a backend. It is the transport of its
 // own reverse proxy, since a request may go to several backends in turn.
 type exchange struct {
-	*session
+	*Server
+	origin     origin
+	memory     http1.Answer
 	client     http.ResponseWriter
 	asked      string // host and port, as the client wrote them
 	host, path string // by which it is routed

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/ingress/http1"
 	"nodenet/internal/state"
 )
 
@@ -50,7 +49,7 @@ func front(t *testing.T, v *state.View) (*Server, *site) {
 type site struct {
 	URL      string
 	Listener net.Listener
-	server   *http1.Server
+	server   *portServer
 }
 
 // Close returns when all requests have ended.

@@ -21,7 +21,10 @@ func (u upgrader) Unwrap() http.ResponseWriter { return u.ResponseWriter }
 
 // Hijack implements http.Hijacker.
 func (u upgrader) Hijack() (net.Conn, *bufio.ReadWriter, error) {
-	c, b, err := http1.Hijack(u.ResponseWriter, u.request)
+	c, b, err := http.NewResponseController(u.ResponseWriter).Hijack()
+	if err != nil && u.request.ProtoMajor == 1 { // net/http has given the connection up, and a client can provoke that
+		connOf(u.request).Close()
+	}
 	return frugal{c}, b, err
 }
 

@@ -46,6 +46,9 @@ func newBackendConn(conn net.Conn, pool *Pool, at netip.AddrPort) *backendConn {
 	return c
 }
 
+// past is a deadline that interrupts reads and writes.
+var past = time.Unix(1, 0)
+
 // watchAfter is when a request begins to watch its context. Most have ended by then, and make no garbage for that.
 const watchAfter = 10 * time.Millisecond
 

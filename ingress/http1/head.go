@@ -1,14 +1,4 @@
-// Package http1 reads and writes the most common messages of HTTP/1.1 in memory that it uses again. net/http makes
-// kilobytes of garbage for each request, and requests wait while that is collected.
-//
-//	client ─► Server ─► plain GET or HEAD ─► handler ─► Pool ─► backend
-//	           │  ▲
-//	any other  ▼  │  a plain request
-//	        http.Server
-//
-// The package accepts only plain messages: those that have arrived in one piece and have only one meaning. It
-// refuses nothing. Every other message goes to net/http unread, so that one parser alone decides on all doubtful
-// cases. Fuzz tests check that net/http reads each plain message the same way.
+// Package http1 has the connections to backends in HTTP/1.1.
 package http1
 
 import (

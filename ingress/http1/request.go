@@ -3,57 +3,10 @@ package http1
 import (
 	"bytes"
 	"net/http"
-	"net/url"
 	"strings"
 
 	"golang.org/x/net/http/httpguts"
 )
-
-// request is the memory for the requests of one connection. The zero value is ready for use.
-type request struct {
-	http.Request
-	head head
-	url  url.URL
-}
-
-// parse returns the length of the plain request at the start of b, or 0. blank has what belongs to the connection.
-func (r *request) parse(b []byte, blank *http.Request) int {
-	n := r.head.parse(b)
-	if n == 0 {
-		return 0
-	}
-	method, rest, _ := strings.Cut(r.head.start, " ")
-	target, proto, _ := strings.Cut(rest, " ")
-	host := r.head.header["Host"]
-	if proto != "HTTP/1.1" || len(host) != 1 || !r.setURL(target) {
-		return 0
-	}
-	delete(r.head.header, "Host")
-	r.Request = *blank
-	r.Method, r.RequestURI, r.URL, r.Host, r.Header = method, target, &r.url, host[0], r.head.header
-	r.Proto, r.ProtoMajor, r.ProtoMinor, r.Body = proto, 1, 1, http.NoBody
-	if !plainRequest(&r.Request) {
-		return 0
-	}
-	return n
-}
-
-// setURL reports whether a target is a valid path, perhaps with a query.
-func (r *request) setURL(target string) bool {
-	if !strings.HasPrefix(target, "/") {
-		return false
-	}
-	path, query, asks := strings.Cut(target, "?")
-	r.url = url.URL{Path: path, RawQuery: query, ForceQuery: asks && query == ""}
-	if r.url.EscapedPath() == path && printable(query) { // nothing is escaped, or has to be
-		return true
-	}
-	u, err := url.ParseRequestURI(target)
-	if err == nil {
-		r.url = *u
-	}
-	return err == nil
-}
 
 // printable reports whether a text is ASCII without spaces and control characters.
 func printable(s string) bool {

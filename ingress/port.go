@@ -1,0 +1,182 @@
+package ingress
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"nodenet/ingress/fields"
+	"nodenet/ingress/http1"
+)
+
+// portServer is net/http on one socket. net/http sees each connection decrypted, because package fields must count
+// the headers before net/http keeps them.
+type portServer struct {
+	*http.Server
+	stop   func() error    // closes the socket
+	fresh  sync.WaitGroup  // the loop that accepts, and connections before their first request
+	late   context.Context // ends when it is too late for a first request
+	expire context.CancelFunc
+}
+
+// protocols are those that are spoken over TLS, the best first, by their names in ALPN (RFC 7301).
+var protocols = []string{"h2", "http/1.1", "http/1.0"}
+
+// acceptAgain is the pause after a listener's error, such as a lack of files.
+const acceptAgain = 50 * time.Millisecond
+
+// accepting is a listener that outlasts its errors.
+type accepting struct {
+	net.Listener
+	port   *portServer
+	open   func(*client) net.Conn // returns what requests are read from; it must not block
+	failed func(error)            // gets the first of each series of errors
+}
+
+// Accept implements net.Listener.
+func (a accepting) Accept() (net.Conn, error) {
+	for first := true; ; first = false {
+		c, err := a.Listener.Accept()
+		switch {
+		case err == nil:
+			a.port.fresh.Add(1)
+			from := c.(*client)
+			d := &decrypted{Conn: a.open(from), lasts: from.lasts}
+			spare := context.AfterFunc(a.port.late, func() { from.Close() })
+			d.begun = sync.OnceFunc(func() { spare(); a.port.fresh.Done() })
+			d.fields = fields.NewReader(d.Conn, headerBytes)
+			return d, nil
+		case errors.Is(err, net.ErrClosed):
+			return nil, err
+		case first:
+			a.failed(err)
+		}
+		time.Sleep(acceptAgain)
+	}
+}
+
+// start begins to take connections, and returns.
+func (p *portServer) start(ln accepting) {
+	handler := p.Handler
+	p.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		c := connOf(r)
+		c.begun()
+		// PRI is the first half of a preface. A proxy in front would not see the requests that follow it.
+		if r.TLS = c.tls; r.ProtoMajor > 1 && (r.Method == "PRI" || c.tls != nil && c.tls.NegotiatedProtocol != "h2") {
+			c.Close()
+			return
+		}
+		c.multiplexed.Store(r.ProtoMajor > 1)
+		handler.ServeHTTP(w, r)
+	})
+	p.ConnContext = func(_ context.Context, c net.Conn) context.Context {
+		ctx := context.WithValue(c.(*decrypted).lasts, http.ServerContextKey, p.Server)
+		return context.WithValue(ctx, connKey{}, c)
+	}
+	p.ConnState = func(c net.Conn, state http.ConnState) {
+		if d, ok := c.(*decrypted); ok && (state == http.StateIdle || state == http.StateActive) {
+			d.fields.InHead(state == http.StateIdle)
+		}
+	}
+	p.Protocols = new(http.Protocols)
+	p.Protocols.SetHTTP1(true)
+	p.Protocols.SetUnencryptedHTTP2(true)
+	p.late, p.expire = context.WithCancel(context.Background())
+	ln.port, p.stop = p, ln.Close
+	p.fresh.Go(func() { p.Serve(ln) })
+}
+
+// stopListening closes the socket. It returns when each connection has begun its first request. When ctx ends, it closes
+// those that have not. Shutdown alone would close them at once, and clients do not repeat a first request.
+func (p *portServer) stopListening(ctx context.Context) {
+	p.stop()
+	defer p.expire()
+	done := make(chan struct{})
+	go func() { p.fresh.Wait(); close(done) }()
+	select {
+	case <-done:
+	case <-ctx.Done():
+	}
+}
+
+// decrypted is a client's connection as net/http sees it.
+type decrypted struct {
+	net.Conn
+	lasts       context.Context // until it is closed
+	begun       func()          // is called at its first request and at its end, and perhaps more often
+	fields      *fields.Reader
+	greeted     bool
+	refusal     error                // of greet
+	tls         *tls.ConnectionState // nil: not encrypted
+	multiplexed atomic.Bool          // it has had a request in HTTP/2
+}
+
+type connKey struct{}
+
+// connOf returns the connection of a request, or nil if no port has read the request.
+func connOf(r *http.Request) *decrypted {
+	c, _ := r.Context().Value(connKey{}).(*decrypted)
+	return c
+}
+
+// halfCloseWait is how long a request goes on after its client has closed its direction, as nc does. net/http takes
+// that for a client that has left.
+const halfCloseWait = 50 * time.Millisecond
+
+// Read implements net.Conn.
+func (d *decrypted) Read(b []byte) (int, error) {
+	if !d.greeted {
+		d.greeted, d.refusal = true, d.greet()
+	}
+	if d.refusal != nil {
+		return 0, io.EOF // net/http would answer any other error
+	}
+	n, err := d.fields.Read(b)
+	if err == io.EOF && n == 0 && !d.multiplexed.Load() {
+		select {
+		case <-time.After(halfCloseWait):
+		case <-d.lasts.Done():
+		}
+	}
+	return n, err
+}
+
+// greet does the handshake of TLS.
+func (d *decrypted) greet() error {
+	secure, ok := d.Conn.(*tls.Conn)
+	if !ok {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(d.lasts, headerWait)
+	defer cancel()
+	err := secure.HandshakeContext(ctx)
+	if e, ok := errors.AsType[tls.RecordHeaderError](err); ok && e.Conn != nil &&
+		strings.Trim(string(e.RecordHeader[:3]), "ABCDEFGHIJKLMNOPQRSTUVWXYZ") == "" { // the start of a method
+		io.WriteString(e.Conn, "HTTP/1.0 400 Bad Request\r\n\r\nthis port is for https://\n")
+	}
+	if err != nil {
+		return err
+	}
+	d.tls = new(secure.ConnectionState())
+	if p := d.tls.NegotiatedProtocol; p != "" && !slices.Contains(protocols, p) {
+		return errors.ErrUnsupported // an authority has checked a host name
+	}
+	return secure.SetReadDeadline(time.Now().Add(headerWait))
+}
+
+// Close implements net.Conn.
+func (d *decrypted) Close() error {
+	d.begun()
+	return d.Conn.Close()
+}
+
+// CloseWrite ends the stream to the client.
+func (d *decrypted) CloseWrite() error { return http1.CloseWrite(d.Conn) }
