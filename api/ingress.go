@@ -12,6 +12,7 @@ type IngressTrace struct {
 	Route    string           `json:"route,omitempty"`
 	Why      string           `json:"why,omitempty"` // this route
 	Service  string           `json:"service,omitempty"`
+	Auth     string           `json:"auth,omitempty"`     // the service that is asked first, with its path
 	Path     string           `json:"path,omitempty"`     // that the service gets, if it is another one
 	Redirect string           `json:"redirect,omitempty"` // where the client is sent instead
 	Backends []netip.AddrPort `json:"backends"`           // one of these gets the request

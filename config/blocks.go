@@ -69,7 +69,7 @@ func init() { // the functions in the table refer to it, which a declaration mus
 					w.policy(&c.Policies[i])
 				}
 			}},
-		{"ingress", "ROUTE SERVICE[.NAMESPACE][:PORT]", names(spec.IngressSettings), (*parser).ingress,
+		{"ingress", "ROUTE [SERVICE[.NAMESPACE][:PORT]]", names(spec.IngressSettings), (*parser).ingress,
 			func(c *Config, w *printer) {
 				for i := range c.Ingress {
 					w.ingress(&c.Ingress[i])
@@ -237,10 +237,13 @@ func (p *parser) policy(b block) {
 }
 
 func (p *parser) ingress(b block) {
-	if b.keys[1] == "" || b.keys[2] == "" {
+	if b.keys[1] == "" {
 		return
 	}
-	r, err := spec.ParseIngress(b.keys[1], b.keys[2])
+	r, err := spec.ParseIngressRoute(b.keys[1])
+	if b.keys[2] != "" {
+		r, err = spec.ParseIngress(b.keys[1], b.keys[2])
+	}
 	if err != nil {
 		p.faults.add(b.pos, b.name(), "%v", err)
 		return

@@ -54,7 +54,11 @@ func (w *printer) policy(p *spec.Policy) {
 }
 
 func (w *printer) ingress(r *spec.IngressRoute) {
-	w.line(Directive{Name: "ingress", Args: []string{r.Key(), r.To()}, Block: spec.Print(r, spec.IngressSettings)})
+	keys := []string{r.Key()}
+	if r.Service != "" {
+		keys = append(keys, r.To())
+	}
+	w.line(Directive{Name: "ingress", Args: keys, Block: spec.Print(r, spec.IngressSettings)})
 }
 
 func (w *printer) block(body []Directive, keys ...string) {

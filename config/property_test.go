@@ -249,6 +249,10 @@ func anyIngress(t *rapid.T, i int) spec.IngressRoute {
 	if rapid.Bool().Draw(t, "more") {
 		r.RequestHeaders, r.ResponseHeaders = []spec.Header{{Name: "X-A", Value: "b c, d"}}, []spec.Header{{Name: "Server"}}
 		r.Clients, r.Timeout, r.MaxUploadMB = []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}, spec.Duration(time.Minute), 7
+		r.BackendTLS, r.BackendCA, r.RateLimit = true, "/etc/ssl/ca.pem", spec.RateLimit{Requests: 10, Per: spec.Duration(time.Hour)}
+		r.ForwardAuth, r.AuthHeaders = spec.AuthService{Service: "sso.default", Port: 80, Path: "/auth?a=b,c"}, []string{"A", "B"}
+	} else if rapid.Bool().Draw(t, "redirect") {
+		return spec.IngressRoute{Host: r.Host, Path: r.Path, Exact: r.Exact, Redirect: "https://b.example.com/?a#b", RedirectStatus: 302}
 	}
 	return r
 }

@@ -76,6 +76,8 @@ var nodeSettings = []spec.Setting[Node]{
 		}},
 	spec.Prefixes("balancer", "load balancers in front that name the client by the PROXY protocol",
 		func(n *Node) *[]netip.Prefix { return &n.Balancers }),
+	spec.Prefixes("trusted_proxy", "proxies in front that name the client by X-Forwarded-For and X-Forwarded-Proto",
+		func(n *Node) *[]netip.Prefix { return &n.TrustedProxies }),
 	spec.One("ingress_drain", "DURATION", "how long a restart of the daemon may wait for running web requests (default: 10s)",
 		func(n *Node) *spec.Duration { return &n.IngressDrain }, spec.Between(time.Second, 24*time.Hour, time.Second)),
 	spec.Flag("slow_path", "every packet passes the bridge and all rules, those of established connections too",

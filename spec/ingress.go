@@ -22,7 +22,7 @@ type IngressRoute struct {
 	// Path begins with a slash. It stands for what is below it too, unless Exact.
 	Path    string `json:"path" cbor:"2,keyasint"`
 	Exact   bool   `json:"exact,omitempty" cbor:"3,keyasint,omitempty"`
-	Service string `json:"service" cbor:"4,keyasint"` // NAME.NAMESPACE
+	Service string `json:"service" cbor:"4,keyasint"` // NAME.NAMESPACE; empty with Redirect
 	// Port or PortName is the service's port; without either, its first TCP port.
 	Port     uint16 `json:"port,omitempty" cbor:"5,keyasint,omitempty"`
 	PortName string `json:"portName,omitempty" cbor:"6,keyasint,omitempty"`
@@ -47,6 +47,24 @@ type IngressRoute struct {
 	MaxUploadMB int            `json:"maxUploadMB,omitempty" cbor:"17,keyasint,omitempty"` // 0: no limit
 	Timeout     Duration       `json:"timeout,omitzero" cbor:"18,keyasint,omitempty"`      // until an answer begins; 0: none
 	Log         bool           `json:"log,omitempty" cbor:"19,keyasint,omitempty"`         // each request has a line in the daemon's log
+
+	OddPaths  bool      `json:"oddPaths,omitempty" cbor:"22,keyasint,omitempty"` // paths with //, . and .. reach the service as they are
+	Compress  bool      `json:"compress,omitempty" cbor:"23,keyasint,omitempty"`
+	RateLimit RateLimit `json:"rateLimit,omitzero" cbor:"24,keyasint,omitzero"` // zero: none
+
+	// Redirect is a URL or path that takes the place of Host and Path. Such a route has no service.
+	Redirect       string `json:"redirect,omitempty" cbor:"25,keyasint,omitempty"`
+	RedirectStatus int    `json:"redirectStatus,omitempty" cbor:"26,keyasint,omitempty"` // 0: 308
+	AddSlash       bool   `json:"addSlash,omitempty" cbor:"27,keyasint,omitempty"`       // requests for Path are redirected to Path/
+
+	BackendTLS      bool   `json:"backendTls,omitempty" cbor:"28,keyasint,omitempty"`      // the service speaks HTTPS
+	BackendName     string `json:"backendName,omitempty" cbor:"29,keyasint,omitempty"`     // in its certificate
+	BackendCA       string `json:"backendCa,omitempty" cbor:"30,keyasint,omitempty"`       // a file on every node; empty: the system's authorities
+	BackendInsecure bool   `json:"backendInsecure,omitempty" cbor:"31,keyasint,omitempty"` // any certificate is accepted
+
+	ForwardAuth AuthService `json:"forwardAuth,omitzero" cbor:"32,keyasint,omitzero"`   // zero: none is asked
+	AuthHeaders []string    `json:"authHeaders,omitempty" cbor:"33,keyasint,omitempty"` // of its answer, that the service gets
+	AuthLogin   string      `json:"authLogin,omitempty" cbor:"34,keyasint,omitempty"`   // where browsers go if it answers 401
 }
 
 // CertificateACME is the Certificate that comes from a public authority.
@@ -98,22 +116,51 @@ var IngressSettings = []Setting[IngressRoute]{
 	One("timeout", "DURATION", "time that the service has to begin its answer",
 		func(r *IngressRoute) *Duration { return &r.Timeout }, Between(time.Second, 24*time.Hour, time.Millisecond)),
 	Flag("log", "write a line for each request to the daemon's log", func(r *IngressRoute) *bool { return &r.Log }),
+	Flag("odd_paths", "paths with //, . or .. reach the service as they are, as the keys of S3 need",
+		func(r *IngressRoute) *bool { return &r.OddPaths }),
+	Flag("compress", "compress answers of text with zstd or gzip", func(r *IngressRoute) *bool { return &r.Compress }),
+	One("rate_limit", "REQUESTS/PERIOD", "limit for each client's requests at each node, such as 100/m (PERIOD: s, m or h)",
+		func(r *IngressRoute) *RateLimit { return &r.RateLimit }, parseRateLimit),
+	redirectSetting,
+	Flag("add_slash", "redirect the route's path to the same with a final slash",
+		func(r *IngressRoute) *bool { return &r.AddSlash }),
+	Flag("backend_tls", "the service speaks HTTPS; its certificate is verified",
+		func(r *IngressRoute) *bool { return &r.BackendTLS }),
+	One("backend_name", "NAME", "name in the service's certificate (default: the route's host name)",
+		func(r *IngressRoute) *string { return &r.BackendName }, word.Host),
+	One("backend_ca", "FILE", "the service's certificate or its authority's, in PEM on every node (default: the system's)",
+		func(r *IngressRoute) *string { return &r.BackendCA }, word.AbsPath),
+	Flag("backend_insecure", "do not verify the service's certificate",
+		func(r *IngressRoute) *bool { return &r.BackendInsecure }),
+	One("forward_auth", "SERVICE[:PORT]/PATH", "ask this service whether a request may pass",
+		func(r *IngressRoute) *AuthService { return &r.ForwardAuth }, parseAuthService),
+	Each("auth_header", "NAME...", "header of forward_auth's answer that the service gets",
+		func(r *IngressRoute) *[]string { return &r.AuthHeaders }, parseAuthHeader),
+	One("auth_login", "URL", "where browsers are sent if forward_auth answers 401",
+		func(r *IngressRoute) *string { return &r.AuthLogin }, parseLocation),
 }
 
 // framing are the headers by which both ends find the end of a message and of a connection.
 var framing = []string{"connection", "content-length", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade"}
+
+func checkHeaderName(name string) error {
+	token := func(c rune) bool { return c <= ' ' || c > '~' || strings.ContainsRune(`()<>@,;:\"/[]?={}`, c) }
+	if strings.ContainsFunc(name, token) || name == "" {
+		return fmt.Errorf("%s: not the name of a header", name)
+	}
+	if slices.Contains(framing, strings.ToLower(name)) {
+		return fmt.Errorf("%s: is about the connection, and no route can change it", name)
+	}
+	return nil
+}
 
 // headerSetting is a header on each line.
 func headerSetting(name, help string, at func(*IngressRoute) *[]Header) Setting[IngressRoute] {
 	return Setting[IngressRoute]{
 		Name: name, Args: "NAME [VALUE...]", Help: help, Repeat: true, Commas: true, Typos: headerTypo,
 		Set: func(r *IngressRoute, args []string) error {
-			token := func(c rune) bool { return c <= ' ' || c > '~' || strings.ContainsRune(`()<>@,;:\"/[]?={}`, c) }
-			if strings.ContainsFunc(args[0], token) || args[0] == "" {
-				return fmt.Errorf("%s: not the name of a header", args[0])
-			}
-			if slices.Contains(framing, strings.ToLower(args[0])) {
-				return fmt.Errorf("%s: is about the connection, and no route can change it", args[0])
+			if err := checkHeaderName(args[0]); err != nil {
+				return err
 			}
 			value := strings.Join(args[1:], " ")
 			if strings.ContainsFunc(value, func(c rune) bool { return c < ' ' || c == 0x7f }) {
@@ -210,7 +257,10 @@ func (r *IngressRoute) Key() string {
 }
 
 // Protected reports whether a route is for some clients or users only.
-func (r *IngressRoute) Protected() bool { return len(r.Clients)+len(r.Users) > 0 }
+func (r *IngressRoute) Protected() bool { return len(r.Clients)+len(r.Users) > 0 || r.Authenticated() }
+
+// Authenticated reports whether a route has forward_auth.
+func (r *IngressRoute) Authenticated() bool { return r.ForwardAuth != AuthService{} }
 
 // Covers reports whether a path is the route's or, unless it is exact, below it.
 func (r *IngressRoute) Covers(path string) bool {
@@ -234,15 +284,11 @@ func (r *IngressRoute) Validate() error {
 	if err := r.validateRoute(); err != nil {
 		return err
 	}
-	name, namespace, _ := strings.Cut(r.Service, ".")
-	if !word.IsLabel(name) || !word.IsLabel(namespace) {
-		return fmt.Errorf("%s: not a service, write SERVICE[.NAMESPACE][:PORT]", r.To())
+	if err := r.validateService(); err != nil {
+		return err
 	}
-	if name, err := word.PortName(r.PortName); r.PortName != "" && (err != nil || name != r.PortName || r.Port != 0) {
-		return fmt.Errorf("%s: not the name of a port, write one number or one name", r.To())
-	}
-	if r.Certificate == CertificateACME && (r.Host == "" || r.Host[0] == '*') {
-		return errors.New("certificate acme: needs a route with one host name; for others use files or the cluster's own certificate")
+	if r.Certificate == CertificateACME && r.Host == "" {
+		return errors.New("certificate acme: needs a route with a host name; for others use files or the cluster's own certificate")
 	}
 	if r.PassThrough && (r.Host == "" || r.Path != "/" || r.Exact) {
 		return errors.New("pass_through: needs a route with a host name alone, because the paths are encrypted")
@@ -257,12 +303,29 @@ func (r *IngressRoute) Validate() error {
 			}
 		}
 	}
-	if r.StripPrefix && r.ReplacePrefix != "" {
-		return errors.New("strip_prefix and replace_prefix exclude each other")
+	if err := r.validateCombination(); err != nil {
+		return err
 	}
 	var f faults
 	checkSettings(r, IngressSettings, &f)
 	return f.join()
+}
+
+func (r *IngressRoute) validateService() error {
+	if r.To() == "" {
+		if r.Redirect != "" {
+			return nil
+		}
+		return errors.New("no service, write SERVICE[.NAMESPACE][:PORT] after the route, or give it a redirect")
+	}
+	name, namespace, _ := strings.Cut(r.Service, ".")
+	if !word.IsLabel(name) || !word.IsLabel(namespace) {
+		return fmt.Errorf("%s: not a service, write SERVICE[.NAMESPACE][:PORT]", r.To())
+	}
+	if name, err := word.PortName(r.PortName); r.PortName != "" && (err != nil || name != r.PortName || r.Port != 0) {
+		return fmt.Errorf("%s: not the name of a port, write one number or one name", r.To())
+	}
+	return nil
 }
 
 func (r *IngressRoute) validateRoute() error {

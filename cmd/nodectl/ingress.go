@@ -43,21 +43,27 @@ Browsers and programs trust these services once they trust this certificate.`,
 
 func (c *cli) ingressAddCmd() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "add ROUTE SERVICE[:PORT]",
+		Use:   "add ROUTE [SERVICE[:PORT]]",
 		Short: "Add a route for the whole cluster, or replace it",
 		Long: `Add a route for the whole cluster, or replace it. ROUTE is HOST, /PATH or HOST/PATH.
 Every node takes web requests for HOST and leads those for PATH, and for all paths
 below it, to SERVICE. A path that ends in $ stands for itself alone. *.example.com is
 every name with one more label; without HOST the route is for all names. The most
 specific name counts, then the longest path. PORT is a number or a name; the default
-is the first TCP port.`,
+is the first TCP port. A route with --redirect has no SERVICE.`,
 		Example: `  nodectl ingress add photos.example.com photos.apps
   nodectl ingress add photos.example.com/admin admin.apps:8080 --strip-prefix
+  nodectl ingress add www.example.com --redirect https://example.com
   nodectl ingress add / fallback`,
 	}
 	read := settingFlags(cmd.Flags(), spec.IngressSettings, "")
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, args []string) (out api.IngressRoute, err error) {
-		r, err := spec.ParseIngress(args[0], args[1])
+		r, err := spec.ParseIngressRoute(args[0])
+		if len(args) > 1 {
+			r, err = spec.ParseIngress(args[0], args[1])
+		} else if !cmd.Flags().Changed("redirect") {
+			return out, usagef("ingress %s: no service, write SERVICE[:PORT] after the route, or --redirect URL", args[0])
+		}
 		if err != nil {
 			return out, usagef("ingress %v", err)
 		}
@@ -82,6 +88,11 @@ func (c *cli) ingressTraceCmd() *cobra.Command {
 	}, func(w io.Writer, t api.IngressTrace) {
 		if t.Route != "" {
 			row(w, "route", t.Route+": "+t.Why)
+		}
+		if t.Auth != "" {
+			row(w, "auth", t.Auth)
+		}
+		if t.Service != "" {
 			row(w, "service", t.Service)
 		}
 		if t.Path != "" {
@@ -103,6 +114,10 @@ func ingressTable(w io.Writer, list []api.IngressRoute) {
 	row(w, "ROUTE", "SERVICE", "READY", "SOURCE")
 	for i := range list {
 		r := &list[i]
+		if r.Redirect != "" {
+			row(w, r.Key(), r.Redirect, "redirect", r.Source)
+			continue
+		}
 		row(w, r.Key(), r.To(), cmp.Or(r.Problem, fmt.Sprintf("%d/%d", r.Ready, r.Total)), r.Source)
 	}
 }

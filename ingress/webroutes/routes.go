@@ -43,6 +43,9 @@ func (c *Routes) List(hashes bool) []api.IngressRoute {
 
 func apiRoute(v *state.View, r *spec.IngressRoute) api.IngressRoute {
 	out := api.IngressRoute{IngressRoute: *r}
+	if r.Redirect != "" {
+		return out
+	}
 	s := v.Service(spec.KeyOf(r.Service))
 	if s == nil {
 		out.Problem = "there is no service " + r.Service

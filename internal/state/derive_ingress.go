@@ -33,7 +33,7 @@ func (d *derivation) ingressStep() {
 		i := slices.IndexFunc(guards, func(g *spec.IngressRoute) bool { return takesFrom(r, g) })
 		if i >= 0 {
 			conflicts = append(conflicts, Conflict{What: "ingress " + r.Key(), Winner: "route " + guards[i].Key(), Loser: "labels",
-				Detail: "labels cannot take requests from a route with client or user: use `nodectl ingress add` instead"})
+				Detail: "labels cannot take requests from a route with client, user or forward_auth: use `nodectl ingress add` instead"})
 		}
 		return i >= 0
 	})

@@ -41,6 +41,16 @@ func features() []Feature {
 		}),
 		// Switching it off stays possible after a member has gone back to an older version.
 		NewFeature("encryption", "encryption", func(e *Encryption) bool { return e.Wanted }),
+		NewFeature("odd-paths", "`odd_paths` of a route", func(r *spec.IngressRoute) bool { return r.OddPaths }),
+		NewFeature("rate-limit", "`rate_limit` of a route", func(r *spec.IngressRoute) bool { return r.RateLimit.Requests > 0 }),
+		NewFeature("redirect", "`redirect` or `add_slash` of a route", func(r *spec.IngressRoute) bool {
+			return r.Redirect != "" || r.AddSlash
+		}),
+		NewFeature("backend-tls", "`backend_tls` of a route", func(r *spec.IngressRoute) bool { return r.BackendTLS }),
+		NewFeature("forward-auth", "`forward_auth` of a route", (*spec.IngressRoute).Authenticated),
+		NewFeature("acme-wildcard", "`certificate acme` for a wildcard", func(r *spec.IngressRoute) bool {
+			return r.Certificate == spec.CertificateACME && strings.HasPrefix(r.Host, "*")
+		}),
 	}
 }
 
