@@ -101,7 +101,7 @@ func TestFirstRequest(t *testing.T) {
 			got, began := make(chan int, 1), time.Now()
 			time.AfterFunc(firstWait/2, func() { io.WriteString(c, request); got <- status(bufio.NewReader(c)) })
 			l.end()
-			if status := <-got; status != want || time.Since(began) > firstWait {
+			if status := <-got; status != want || time.Since(began) >= closeWait {
 				t.Errorf("%q: status %d after %s, want %d", request, status, time.Since(began), want)
 			}
 		})
