@@ -3,6 +3,7 @@ package config
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 
 	"nodenet/internal/base/portindex"
 	"nodenet/spec"
@@ -66,6 +67,32 @@ func (p *parser) checkNode() {
 	p.take(hostPort("tcp", c.Cluster.GossipPort), "gossip", "cluster", "gossip_port", 0)
 	p.take(hostPort("udp", c.Cluster.GossipPort), "gossip", "cluster", "gossip_port", 0)
 	p.take(hostPort("tcp", c.Cluster.SyncPort), "sync", "cluster", "sync_port", 0)
+	p.checkIngressAddresses()
+}
+
+func (p *parser) checkIngressAddresses() {
+	const directive = "ingress_address"
+	n := &p.cfg.Node
+	fault := func(format string, args ...any) { p.faults.add(p.where("node", directive, 0), "node", format, args...) }
+	switch count := len(n.IngressAddresses); {
+	case count > 0 && n.Ingress.Off:
+		fault("ingress_address with `ingress off`: this node could not answer there, remove one of them")
+		return
+	case count > maxIngressAddresses:
+		fault("ingress_address: %d addresses, write at most %d", count, maxIngressAddresses)
+		return
+	}
+	for i, a := range n.IngressAddresses {
+		p.checkOutside(a, "node", directive)
+		if a == n.Advertise || a == n.Underlay {
+			fault("ingress_address %s: is the node's own, write a free address of the LAN", a)
+		} else if slices.Contains(n.IngressAddresses[:i], a) {
+			fault("ingress_address %s: given twice, keep one", a)
+		}
+		for _, port := range []uint16{DefaultHTTP, DefaultHTTPS, n.Ingress.HTTP, n.Ingress.HTTPS} {
+			p.take(resource{"tcp port", a, int(port)}, "the web entry", "node", directive, 0)
+		}
+	}
 }
 
 // checkOutside finds addresses that others may be given too.

@@ -70,6 +70,8 @@ type Node struct {
 	Balancers []netip.Prefix `json:"balancers,omitempty"` // in front of it, that speak the PROXY protocol
 	// TrustedProxies name the client of a web request by X-Forwarded-For, and its scheme by X-Forwarded-Proto.
 	TrustedProxies []netip.Prefix `json:"trustedProxies,omitempty"`
+	// IngressAddresses are addresses of the LAN that move between the servers that name them.
+	IngressAddresses []netip.Addr `json:"ingressAddresses,omitempty"`
 	// IngressDrain is how long a stop of the daemon may wait for running web requests.
 	IngressDrain spec.Duration `json:"ingressDrain,omitempty"`
 	// SlowPath turns off the flowtable and the flow cache.

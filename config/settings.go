@@ -78,6 +78,8 @@ var nodeSettings = []spec.Setting[Node]{
 		func(n *Node) *[]netip.Prefix { return &n.Balancers }),
 	spec.Prefixes("trusted_proxy", "proxies in front that name the client by X-Forwarded-For and X-Forwarded-Proto",
 		func(n *Node) *[]netip.Prefix { return &n.TrustedProxies }),
+	spec.Each("ingress_address", "ADDR...", "address of the LAN for web requests, which one of the servers that name it has",
+		func(n *Node) *[]netip.Addr { return &n.IngressAddresses }, sharedAddress),
 	spec.One("ingress_drain", "DURATION", "how long a restart of the daemon may wait for running web requests (default: 10s)",
 		func(n *Node) *spec.Duration { return &n.IngressDrain }, spec.Between(time.Second, 24*time.Hour, time.Second)),
 	spec.Flag("slow_path", "every packet passes the bridge and all rules, those of established connections too",
@@ -114,6 +116,18 @@ func endpoint(s string) (netip.AddrPort, error) {
 		return e, fmt.Errorf("%q: write an address that other hosts can reach, such as 203.0.113.7 or 203.0.113.7:7947", s)
 	}
 	return e, nil
+}
+
+// maxIngressAddresses is what a node's record has room for.
+const maxIngressAddresses = 16
+
+// sharedAddress parses an address that moves between servers.
+func sharedAddress(s string) (netip.Addr, error) {
+	a, err := word.Addr(s)
+	if err == nil && (!a.IsGlobalUnicast() || !word.IsPlain(a)) {
+		err = fmt.Errorf("%s: no host of a LAN can have it, write a free address of the servers' LAN", s)
+	}
+	return a, err
 }
 
 // directory parses the URL of an ACME directory.

@@ -45,6 +45,7 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if r.Method == http.MethodOptions && r.RequestURI == "*" { // asks about the server itself (RFC 9110 section 9.3.7)
+		w.Header().Set("Server", "nodenet") // by which the daemon knows that its entry has the port
 		w.WriteHeader(http.StatusOK)
 		return
 	}

@@ -62,6 +62,7 @@ func newIndex(v *state.View, l Local, had slots) *index {
 		ix.put(s.Key(), env.service(v, s), &cs)
 	}
 	ix.put("", env.standIns(), &cs)
+	ix.put(webEntryName, env.webEntry(), &cs)
 	ix.publish(env.published(v), &cs)
 	for k, c := range ix.owners {
 		s := ix.owner(c)

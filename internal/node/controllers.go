@@ -33,6 +33,7 @@ import (
 	"nodenet/internal/controller/service/health"
 	"nodenet/internal/controller/space"
 	"nodenet/internal/controller/versions"
+	"nodenet/internal/controller/webaddress"
 	"nodenet/internal/diag/doctor"
 	"nodenet/internal/diag/explain"
 	"nodenet/internal/diag/inventory"
@@ -63,6 +64,7 @@ type controllers struct {
 	webRoutes   *webroutes.Routes
 	names       *names.Names
 	lans        *lans.LANs
+	webAddress  *webaddress.Addresses
 	declarer    *declare.Declarer
 	rules       *rules.Rules
 	deadNodes   *deadnode.Resetter
@@ -127,6 +129,9 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	n.nomad = nomad.New(nomad.Options{Env: env, Attachments: n.attachments, Getenv: os.Getenv, IsRoots: sockets.IsRoots})
 	n.names = names.New(names.Options{Env: n.Env, DNS: n.dns, Advertise: advertise})
 	n.lans = lans.New(n.Env, n.host.place)
+	n.webAddress = webaddress.New(webaddress.Options{Env: n.Env,
+		Announced: func() []announce.AddressStatus { return n.announce.Addresses() },
+		Check:     func(ctx context.Context) error { return webaddress.Ask(ctx, n.Config.Node.Ingress) }})
 	n.declarer = declare.New(declare.Options{
 		Env: n.Env, Load: func() (*config.Config, error) { return loadConfig(n.opts) }, Node: n.record,
 		Bootstrap: n.cluster.Bootstrap, HadPeers: len(n.cluster.Peers) > 0, Heard: heard,
@@ -176,7 +181,7 @@ func (n *Node) record(cfg *config.Config) state.Node {
 		PublicKey: n.identity.Public(), VTEPMAC: n.Self.VTEPMAC(), BootID: n.bootID, Version: n.opts.Version,
 		Started: n.started.Unix(), ServiceRange: cfg.ServiceRange.Prefix, ServiceRange6: cfg.ServiceRange.Prefix6,
 		LANs: n.lans.List(), Addrs: n.lans.OtherAddrs(), ReturnMarks: uint32(cfg.Node.Marks),
-		Features: n.Store.Features(),
+		Features: n.Store.Features(), Web: n.webAddress.Record(),
 	}
 	n.host.place(&rec)
 	return rec

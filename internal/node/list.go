@@ -68,6 +68,7 @@ func (n *Node) list() []part {
 		{name: "lans", run: n.lans.Run},
 		{name: "ingress", run: n.ingress.Run, once: true, wait: n.ingress.Wait, status: ifUsed(n.ingress.Status),
 			set: func(in *input) { n.ingress.Set(in.view.Rev, n.webPlans.Plan(in.view)) }},
+		{name: "ingress address", run: n.webAddress.Run, status: n.webAddress.Status},
 		{name: "ingress labels", run: n.webRoutes.RunLabels},
 		{name: "certificates", run: n.certs.Run},
 		{name: "certificate orders", run: n.certs.RunOrders},

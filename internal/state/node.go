@@ -50,6 +50,8 @@ type Node struct {
 	ReturnMarks uint32 `cbor:"19,keyasint,omitempty"`
 	// Features are those of the node's version; see Feature.
 	Features []string `cbor:"20,keyasint,omitempty"`
+	// Web is nil unless the node may take a shared address of the web entry.
+	Web *WebEntry `cbor:"21,keyasint,omitempty"`
 }
 
 // LAN is an address of a node's interface with the prefix of its segment.
@@ -84,7 +86,7 @@ func (n *Node) Validate() error {
 			return fmt.Errorf("service range %w", err)
 		}
 	}
-	return nil
+	return n.Web.validate()
 }
 
 func nodeChanged(d *derivation, e edit) {

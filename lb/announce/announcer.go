@@ -236,6 +236,10 @@ func (a *announcer) conflict(mac MAC, node state.NodeID, now time.Time) {
 	switch {
 	case a.phase == yielded && node != "" && node == a.node:
 		a.freeAt = now.Add(silence(watchEvery))
+	case a.plan.Web && a.phase == probing:
+		// Taking it would cut that node's connections, and this node may have started with old tables.
+		a.rival, a.node = mac, node
+		a.yield(now, "another node still has it")
 	case preferred && !a.plan.living(node):
 		// Gossip does not reach it, but for all others it is the owner. It may
 		// not receive our announcements either.

@@ -22,6 +22,7 @@ type Plan struct {
 type Address struct {
 	Addr     netip.Addr
 	Services []string     // keys of those that announce it, sorted
+	Web      bool         // it is a shared address of the web entry
 	Owner    state.NodeID // empty: no node answers, see Why
 	Name     string       // of Owner
 	Why      string
@@ -62,6 +63,10 @@ func Elect(v *state.View) *Plan {
 			services[a] = append(services[a], s)
 		}
 	}
+	web := v.WebAddresses()
+	for _, a := range web {
+		services[a] = slices.Clip(services[a]) // a key for each
+	}
 	p := &Plan{Self: v.Self, Nodes: map[MAC]state.NodeID{}}
 	if len(services) == 0 {
 		return p
@@ -82,7 +87,11 @@ func Elect(v *state.View) *Plan {
 		}
 	}
 	for _, a := range slices.SortedFunc(maps.Keys(services), netip.Addr.Compare) {
-		p.Addrs = append(p.Addrs, elect(v, a, services[a], hosts[a]))
+		choose := elect
+		if slices.Contains(web, a) {
+			choose = electWeb
+		}
+		p.Addrs = append(p.Addrs, choose(v, a, services[a], hosts[a]))
 	}
 	return p
 }
@@ -103,10 +112,7 @@ func unaffected(old, now *state.View) bool {
 // and View.Ranked decides between equals. The hold that DNS answers have after
 // a node's death does not apply. host is the node that has the address itself.
 func elect(v *state.View, addr netip.Addr, services []*state.ServiceView, host string) Address {
-	out := Address{Addr: addr}
-	for _, s := range services {
-		out.Services = append(out.Services, s.Key())
-	}
+	out := Address{Addr: addr, Services: keysOf(services)}
 	if host != "" {
 		out.Why = fmt.Sprintf("node %s has it on an interface and answers for it: remove `announce`", host)
 		return out
@@ -123,12 +129,6 @@ func elect(v *state.View, addr netip.Addr, services []*state.ServiceView, host s
 	})
 	switch {
 	case len(able) > 0:
-		stable := func(n *state.NodeView) int {
-			if n.Flapping && !n.Self {
-				return 0
-			}
-			return 1
-		}
 		best := slices.MaxFunc(able, func(a, b *state.NodeView) int { // the first of equals
 			return cmp.Or(cmp.Compare(stable(a), stable(b)), cmp.Compare(local[a.ID], local[b.ID]))
 		})
@@ -145,6 +145,21 @@ func elect(v *state.View, addr netip.Addr, services []*state.ServiceView, host s
 		out.Why = "no node on its LAN is alive"
 	}
 	return out
+}
+
+func keysOf(services []*state.ServiceView) (keys []string) {
+	for _, s := range services {
+		keys = append(keys, s.Key())
+	}
+	return keys
+}
+
+// stable is 0 for a node that flaps, and 1 for others.
+func stable(n *state.NodeView) int {
+	if n.Flapping && !n.Self {
+		return 0
+	}
+	return 1
 }
 
 // cutOff reports whether this node would refuse clients that another node may serve: it reaches no backend, and there

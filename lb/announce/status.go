@@ -23,6 +23,9 @@ type AddressStatus struct {
 	Conflict MAC          // a host outside the cluster that has or wants it; zero: none
 }
 
+// Announced reports whether this node answers for the address.
+func (a *AddressStatus) Announced() bool { return a.State == announced.String() }
+
 // Trouble returns what is wrong with an address in one sentence; "": nothing.
 func (a *AddressStatus) Trouble() string {
 	switch {
@@ -33,7 +36,7 @@ func (a *AddressStatus) Trouble() string {
 			return a.Why
 		}
 		return ""
-	case a.State == announced.String():
+	case a.Announced():
 		return fmt.Sprintf("also announced by %s, a host outside the cluster", a.Conflict)
 	}
 	return fmt.Sprintf("in use by %s, a host outside the cluster: it is taken when that host is silent", a.Conflict)
@@ -73,6 +76,9 @@ func (s *Speaker) Addresses() []AddressStatus {
 	return slices.Clone(s.status)
 }
 
+// FixWeb is the advice for trouble with an address of the web entry.
+const FixWeb = "see `ingress_address` in the node block of the Nodefiles, and docs/ingress.md"
+
 // Status reports the newest outcome.
 func (s *Speaker) Status() api.SubsystemStatus {
 	st, addrs := s.loop.Status(), s.Addresses()
@@ -81,13 +87,17 @@ func (s *Speaker) Status() api.SubsystemStatus {
 	s.mu.Unlock()
 	mine := 0
 	var trouble []string
+	fix := "see `nodectl service show`, and docs/services.md about external addresses"
 	for i := range addrs {
 		a := &addrs[i]
-		if a.State == announced.String() {
+		if a.Announced() {
 			mine++
 		}
 		if t := a.Trouble(); t != "" {
 			trouble = append(trouble, fmt.Sprintf("%s: %s", a.Addr, t))
+			if a.Web {
+				fix = FixWeb
+			}
 		}
 	}
 	st.Detail = fmt.Sprintf("%d of %d external addresses announced here", mine, len(addrs))
@@ -96,7 +106,7 @@ func (s *Speaker) Status() api.SubsystemStatus {
 	}
 	if st.Error == "" && len(trouble) > 0 {
 		st.Error = strings.Join(trouble, "; ")
-		st.Fix = "see `nodectl service show`, and docs/services.md about external addresses"
+		st.Fix = fix
 	}
 	st.OK = st.OK && st.Error == ""
 	return st

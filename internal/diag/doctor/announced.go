@@ -8,6 +8,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/base/hostaddr"
+	"nodenet/lb/announce"
 )
 
 // checkOwnExternal finds announced addresses that an interface of this host has.
@@ -40,8 +41,11 @@ func (x *exam) checkAnnounced() []api.Check {
 		if a.Link != "" {
 			devices[a.Link] = true
 		}
-		fix := "see `nodectl service show " + strings.ReplaceAll(a.Services[0], "/", ".") +
-			"` and docs/services.md about external addresses"
+		fix := announce.FixWeb
+		if !a.Web {
+			fix = "see `nodectl service show " + strings.ReplaceAll(a.Services[0], "/", ".") +
+				"` and docs/services.md about external addresses"
+		}
 		switch {
 		case a.Owner != "" && slices.Contains(hostaddr.IPs(), a.Addr):
 			out = append(out, ownExternal(a.Addr))

@@ -1,0 +1,51 @@
+package webaddress
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"time"
+
+	"nodenet/config"
+)
+
+// askWait is how long the entry may take for both answers.
+const askWait = 2 * time.Second
+
+// Ask returns an error unless this host's web entry answers on both ports. It asks as a client does, on a new
+// connection: a socket that systemd holds accepts connections for a process that is dead or hangs.
+func Ask(ctx context.Context, ports config.IngressPorts) error {
+	ctx, cancel := context.WithTimeout(ctx, askWait)
+	defer cancel()
+	if err := ask(ctx, "http", ports.HTTP); err != nil {
+		return fmt.Errorf("port %d: %w", ports.HTTP, err)
+	}
+	if err := ask(ctx, "https", ports.HTTPS); err != nil {
+		return fmt.Errorf("port %d: %w", ports.HTTPS, err)
+	}
+	return nil
+}
+
+// Nothing secret is sent, and the peer is this host: any certificate will do.
+var transport = &http.Transport{DisableKeepAlives: true, TLSHandshakeTimeout: askWait,
+	TLSClientConfig: &tls.Config{InsecureSkipVerify: true, CurvePreferences: []tls.CurveID{tls.X25519, tls.CurveP256}}}
+
+// ask sends OPTIONS *, which concerns the server itself and reaches no backend (RFC 9110 section 9.3.7).
+func ask(ctx context.Context, scheme string, port uint16) error {
+	r := &http.Request{Method: http.MethodOptions, Header: http.Header{},
+		URL: &url.URL{Scheme: scheme, Host: fmt.Sprintf("127.0.0.1:%d", port), Opaque: "*"}}
+	answer, err := transport.RoundTrip(r.WithContext(ctx))
+	if errors.Is(err, context.DeadlineExceeded) {
+		return fmt.Errorf("no answer within %s", askWait)
+	} else if err != nil {
+		return err
+	}
+	_ = answer.Body.Close()
+	if answer.Header.Get("Server") != "nodenet" {
+		return errors.New("another program answers")
+	}
+	return nil
+}

@@ -1,0 +1,179 @@
+// Package webaddress keeps in a node's record what all nodes need to choose the holder of a shared address of the
+// web entry: the addresses that the node may take, whether its entry answers, and which ones it took last.
+// Package announce makes the choice and answers on the LAN.
+package webaddress
+
+import (
+	"context"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"nodenet/api"
+	"nodenet/internal/controller"
+	"nodenet/internal/state"
+	"nodenet/lb/announce"
+)
+
+const (
+	checkEvery = time.Second
+	// checksInARow must fail before the address leaves, and pass before it may return. A restart of the entry takes less.
+	checksInARow = 3
+)
+
+// Options of Addresses.
+type Options struct {
+	controller.Env
+	Announced func() []announce.AddressStatus
+	Check     func(context.Context) error // asks this node's web entry; see Ask
+}
+
+// Addresses are this node's shared addresses. They are safe for concurrent use.
+type Addresses struct {
+	Options
+	failure atomic.Pointer[error] // of the last check that failed
+	against int                   // checks in a row that contradict the record; Run's own
+}
+
+// New returns Addresses that do nothing until Run.
+func New(o Options) *Addresses { return &Addresses{Options: o} }
+
+// Record returns the part of the node's record; nil: the node names no address. What the node has written before
+// stays, so that a restart moves no address.
+func (c *Addresses) Record() *state.WebEntry { return c.record(c.Store.Snapshot()) }
+
+func (c *Addresses) record(sn *state.Snapshot) *state.WebEntry {
+	if len(c.Config.Node.IngressAddresses) == 0 {
+		return nil
+	}
+	var was *state.WebEntry
+	if self, ok := state.Lookup[state.Node](sn, state.SelfID(c.Self)); ok {
+		was = self.Web
+	}
+	out := &state.WebEntry{Down: was != nil && was.Down}
+	for _, a := range c.Config.Node.IngressAddresses {
+		w := state.WebAddress{Addr: a}
+		if old := was.Address(a); old != nil {
+			w = *old
+		}
+		out.Addrs = append(out.Addrs, w)
+	}
+	return out
+}
+
+// Run keeps the node's record up to date until ctx ends.
+func (c *Addresses) Run(ctx context.Context) error {
+	if len(c.Config.Node.IngressAddresses) == 0 {
+		<-ctx.Done()
+		return nil
+	}
+	return c.Keep(ctx, controller.Task{Name: "web entry in the node's record", Do: c.pass, Every: checkEvery,
+		Only: func(*state.Record) bool { return false }})
+}
+
+func (c *Addresses) pass(ctx context.Context) error {
+	down := c.isDown(ctx)
+	if ctx.Err() != nil {
+		return nil
+	}
+	held := c.Announced()
+	return c.Ensure(ctx, func(sn *state.Snapshot) []state.Op {
+		self, ok := state.Lookup[state.Node](sn, state.SelfID(c.Self))
+		if !ok || self.Left {
+			return nil
+		}
+		now := *self
+		now.Web = c.record(sn)
+		now.Web.Down = down
+		for i := range held {
+			if w := now.Web.Address(held[i].Addr); w != nil && held[i].Announced() {
+				w.Term = c.term(sn.View(), w)
+			}
+		}
+		if reflect.DeepEqual(now.Web, self.Web) {
+			return nil
+		}
+		return []state.Op{state.Put(state.Owner, state.KindNode, "self", now)}
+	})
+}
+
+// term returns the term of an address that this node has announced until a moment ago.
+func (c *Addresses) term(v *state.View, w *state.WebAddress) uint64 {
+	term := announce.Term(v, w.Addr)
+	if term != w.Term && slices.ContainsFunc(announce.Elect(v).Addrs, func(a announce.Address) bool {
+		return a.Addr == w.Addr && a.Owner == c.Self
+	}) {
+		return term
+	}
+	return w.Term
+}
+
+// isDown checks the entry once, and returns what the record is to say.
+func (c *Addresses) isDown(ctx context.Context) bool {
+	var err error
+	if len(c.Store.Snapshot().View().Ingress) > 0 { // without routes its ports are closed
+		err = c.Check(ctx)
+	}
+	if err != nil {
+		c.failure.Store(&err)
+	}
+	down := c.Record().Down
+	if c.against++; down == (err != nil) {
+		c.against = 0
+	}
+	switch {
+	case c.against < checksInARow:
+		return down
+	case down:
+		c.Log.Info("the web entry answers again")
+	default:
+		c.Log.Error("the web entry does not answer: its address is left to other servers", "err", err)
+	}
+	c.against = 0
+	return !down
+}
+
+// Status tells where each address is, and whether this node could take it.
+func (c *Addresses) Status(v *state.View) (api.SubsystemStatus, bool) {
+	var places []string
+	for _, a := range c.Announced() {
+		if a.Web {
+			places = append(places, place(v, &a))
+		}
+	}
+	st := api.SubsystemStatus{OK: true, Desired: v.Rev, Applied: v.Rev, Detail: strings.Join(places, ", ")}
+	if own := c.Record(); own != nil && own.Down {
+		st.OK, st.Error = false, "this server's web entry does not answer"
+		if err := c.failure.Load(); err != nil {
+			st.Error += fmt.Sprintf(" (%v)", *err)
+		}
+		st.Error += "; " + st.Detail
+		st.Fix = "see the line `ingress`, and the log of the entry"
+	}
+	return st, len(places) > 0
+}
+
+// place says which node has an address, and how many others could take it.
+func place(v *state.View, a *announce.AddressStatus) string {
+	switch {
+	case a.Owner == "":
+		return a.Addr.String() + " at no server"
+	case a.To != "":
+		return a.Addr.String() + " at " + v.NodeName(a.To)
+	case a.Mine && !a.Announced():
+		return a.Addr.String() + " " + a.State
+	}
+	return fmt.Sprintf("%s at %s (%d on standby)", a.Addr, a.Name, standby(v, a))
+}
+
+func standby(v *state.View, a *announce.AddressStatus) (count int) {
+	for _, c := range a.Order {
+		if n := v.NodeByID(c.Node); n != nil && n.ID != a.Owner && n.State.Living() && n.Web != nil && !n.Web.Down {
+			count++
+		}
+	}
+	return count
+}
