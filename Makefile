@@ -117,7 +117,6 @@ test-long: root build deps
 	@echo '== without -race: properties with more cases, and what would take minutes with it'; \
 	  $(PLAIN) $(GOTEST) $(RAPID) $(SEED) -rapid.checks=$(CHECKS) -run "$$(.ci/properties)"
 	@$(PLAIN) $(GOTEST) $$(.ci/packages speed) -run "$$(.ci/properties)"
-	@$(PLAIN) $(GOTEST) ./ingress ./ingress/http1 # their own system calls are off with -race
 	@echo '== simulated clusters, $(SIM_SEEDS) seeds'; $(PLAIN) $(GOTEST) ./gossip -run '^TestSim$$' -sim.seeds=$(SIM_SEEDS)
 
 # The race detector is in the daemons and commands, not in the tests that start them.

@@ -17,6 +17,8 @@ type IngressTrace struct {
 	Redirect string           `json:"redirect,omitempty"` // where the client is sent instead
 	Backends []netip.AddrPort `json:"backends"`           // one of these gets the request
 	Problem  string           `json:"problem,omitempty"`  // why none does
+	// Failure is when, where and why a backend of the route last failed a request on this node, within an hour.
+	Failure string `json:"failure,omitempty"`
 }
 
 // Authority signs the certificates of web services that no public authority would.

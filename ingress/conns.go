@@ -61,7 +61,7 @@ func newConns(o Options) *conns {
 
 // client is a connection that has a slot.
 type client struct {
-	*http1.Socket
+	net.Conn
 	conns    *conns
 	balancer bool
 	site     netip.Prefix    // invalid for a balancer
@@ -73,7 +73,7 @@ type client struct {
 // add counts a connection whose slot is taken. It returns nil if the client has its share already.
 func (cs *conns) add(conn net.Conn) *client {
 	from := clientOf(conn.RemoteAddr().String())
-	c := &client{Socket: http1.NewSocket(conn), conns: cs, balancer: within(cs.balancers, from)}
+	c := &client{Conn: conn, conns: cs, balancer: within(cs.balancers, from)}
 	if c.lasts, c.end = context.WithCancel(context.Background()); !c.balancer {
 		c.site = siteOf(from)
 	}
@@ -92,12 +92,15 @@ func (cs *conns) add(conn net.Conn) *client {
 // Read implements net.Conn.
 func (c *client) Read(b []byte) (int, error) {
 	c.conns.await(c.lasts.Done())
-	return c.Socket.Read(b)
+	return c.Conn.Read(b)
 }
+
+// CloseWrite ends the stream to the client.
+func (c *client) CloseWrite() error { return http1.CloseWrite(c.Conn) }
 
 // Close implements net.Conn.
 func (c *client) Close() error {
-	err, cs := c.Socket.Close(), c.conns
+	err, cs := c.Conn.Close(), c.conns
 	c.end()
 	cs.mu.Lock()
 	defer cs.mu.Unlock()

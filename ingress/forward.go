@@ -1,72 +1,154 @@
 package ingress
 
 import (
+	"errors"
+	"fmt"
 	"io"
 	"maps"
 	"net/http"
-	"net/http/httputil"
+	"slices"
 	"strings"
 
 	"golang.org/x/net/http/httpguts"
+
+	"nodenet/ingress/http1"
 )
 
-// isSmall reports whether a request is for forward. Most are: they have no body, and may be sent twice.
-func isSmall(r *http.Request) bool {
-	return r.ContentLength == 0 && isIdempotent(r.Method) && r.Header["Upgrade"] == nil
-}
-
-// forward does for small requests what httputil.ReverseProxy does for all others. Those take much more
-// time, since their headers are copied and other goroutines speak with the backend.
+// forward takes a request to a backend, and the answer to the client. Each part goes on as soon as it has arrived.
 func (x *exchange) forward(w http.ResponseWriter, r *http.Request) {
-	x.small, x.out, x.url = true, *r, *r.URL
-	out := &x.out
-	out.URL, out.Body, out.Close = &x.url, nil, false
-	if x.route.Log { // it shows what the client has sent
-		out.Header = r.Header.Clone()
-	}
-	trailers := httpguts.HeaderValuesContainsToken(r.Header["Te"], "trailers")
-	dropHops(out.Header)
-	if trailers {
-		out.Header["Te"] = []string{"trailers"}
-	}
-	x.rewrite(&httputil.ProxyRequest{In: r, Out: out})
-	if out.Header["User-Agent"] == nil {
-		out.Header["User-Agent"] = noAgent
-	}
+	x.client, x.in = w, r
+	out := x.outgoing(r)
 	answer, err := x.RoundTrip(out)
-	if err != nil {
-		x.fail(w, out, err)
+	if x.gate.close(); err != nil {
+		x.fail(w, r, err)
 		return
 	}
 	defer answer.Body.Close()
+	if answer.StatusCode == http.StatusSwitchingProtocols {
+		x.upgrade(w, r, answer)
+		return
+	}
 	dropHops(answer.Header)
 	x.answer(answer)
 	header := w.Header()
-	maps.Copy(header, answer.Header)
-	for name := range answer.Trailer {
-		header.Add("Trailer", name)
+	addAll(header, answer.Header)
+	if len(answer.Trailer) > 0 {
+		header["Trailer"] = []string{strings.Join(slices.Sorted(maps.Keys(answer.Trailer)), ", ")}
 	}
-	w.WriteHeader(answer.StatusCode)
-	if answer.Body != http.NoBody {
-		b := buffers{}.Get()
-		defer buffers{}.Put(b)
-		for err == nil {
-			_, err = once(w, answer.Body, b)
+	if header["Content-Type"] == nil {
+		header["Content-Type"] = nil // net/http would guess one, and could turn an upload into a web page
+	}
+	x.writeHeader(answer.StatusCode)
+	if err := x.copyBody(answer); err != nil {
+		if !errors.Is(err, errClientGone) && r.Context().Err() == nil && x.body.fault() == nil {
+			x.failed(fmt.Errorf("the answer broke off: %w", err))
 		}
-		if err != io.EOF {
-			panic(http.ErrAbortHandler) // the client learns that there should be more
-		}
+		x.Flush()
+		panic(http.ErrAbortHandler) // the client learns that there should be more
 	}
 	if len(answer.Trailer) > 0 {
-		http.NewResponseController(w).Flush() // without a length, so that there can be trailers
+		x.Flush() // without a length, so that there can be trailers
 		for name, v := range answer.Trailer {
 			header[http.TrailerPrefix+name] = v
 		}
 	}
 }
 
-// noAgent keeps net/http from naming itself.
-var noAgent = []string{""}
+// outgoing returns the request that the backend gets.
+func (x *exchange) outgoing(r *http.Request) *http.Request {
+	x.out, x.url = *r, *r.URL
+	out := &x.out
+	out.URL, out.Body, out.Close = &x.url, nil, false
+	if x.route.Log { // it shows what the client has sent
+		out.Header = r.Header.Clone()
+	}
+	trailers, upgrade := httpguts.HeaderValuesContainsToken(r.Header["Te"], "trailers"), upgradeOf(r.Header)
+	dropHops(out.Header)
+	if trailers {
+		out.Header["Te"] = []string{"trailers"}
+	}
+	if upgrade != "" && r.ProtoAtLeast(1, 1) {
+		out.Header["Connection"], out.Header["Upgrade"] = []string{"Upgrade"}, []string{upgrade}
+	}
+	if r.ContentLength != 0 {
+		x.body = &upload{ReadCloser: x.expect(r, out)}
+		out.Body = x.body
+		if c := connOf(r); c != nil && r.ProtoMajor == 1 {
+			c.uploads = true
+		}
+	}
+	x.rewrite(r, out)
+	return out
+}
+
+// errClientGone is why an answer could not be written.
+var errClientGone = errors.New("the client takes no more")
+
+func (x *exchange) copyBody(answer *http.Response) error {
+	b := http1.Buffers.Get().(*http1.Buffer)
+	defer http1.Buffers.Put(b)
+	// The pool flushes by itself. An answer in gRPC that has only headers must end with them.
+	flush := answer.ProtoMajor > 1 && answer.ContentLength != 0
+	for {
+		if flush {
+			if err := x.Flush(); err != nil {
+				return err
+			}
+		}
+		n, err := answer.Body.Read(b[:])
+		if n > 0 {
+			if _, err := x.client.Write(b[:n]); err != nil {
+				return errClientGone
+			}
+			x.sent += int64(n)
+		}
+		if err == io.EOF {
+			return nil
+		} else if err != nil {
+			return err
+		}
+	}
+}
+
+// Flush implements http1.Client.
+func (x *exchange) Flush() error {
+	if http.NewResponseController(x.client).Flush() != nil {
+		return errClientGone
+	}
+	return nil
+}
+
+// Interim implements http1.Client.
+func (x *exchange) Interim(answer *http.Response) {
+	if answer.StatusCode == http.StatusContinue && x.gate.open() || !x.in.ProtoAtLeast(1, 1) {
+		return
+	}
+	header := x.client.Header()
+	final := maps.Clone(header)
+	clear(header)
+	dropHops(answer.Header)
+	maps.Copy(header, answer.Header)
+	x.writeHeader(answer.StatusCode)
+	clear(header)
+	maps.Copy(header, final)
+}
+
+// writeHeader begins an answer of the backend. The names get their spelling last, in stallGuard.
+func (x *exchange) writeHeader(status int) {
+	if c := connOf(x.in); c != nil && x.in.ProtoMajor == 1 {
+		c.answerSpelling = x.call.AnswerSpelling
+	}
+	x.client.WriteHeader(status)
+}
+
+func addAll(to, from http.Header) {
+	for name, values := range from {
+		if before := to[name]; before != nil {
+			values = slices.Concat(before, values)
+		}
+		to[name] = values
+	}
+}
 
 // hops are the headers that concern one connection alone, beside those that Connection lists (RFC 9110
 // section 7.6.1).

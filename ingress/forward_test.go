@@ -10,8 +10,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
-
 	"nodenet/spec"
 )
 
@@ -52,107 +50,6 @@ func scripted(t *testing.T, answer func(n int, request string) string) netip.Add
 }
 
 const okay = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
-
-// TestForwardIsAProxy: a small request takes the short way, and neither the backend nor the client can
-// see that.
-func TestForwardIsAProxy(t *testing.T) {
-	type seen struct {
-		Request, Early  string
-		Status          int
-		Header, Trailer http.Header
-		Body, Err       string
-	}
-	const get, ok = "GET / HTTP/1.1\r\nHost: x\r\n", "HTTP/1.1 200 OK\r\n"
-	const chunks = "Content-Type: text/css\r\nTransfer-Encoding: chunked\r\n"
-	for _, tc := range []struct{ what, request, answer string }{
-		{"plain", "GET /a%2Fb?c=d;e HTTP/1.1\r\nHost: x\r\nUser-Agent: y\r\nCookie: a=b\r\nCookie: c=d\r\n", okay},
-		{"no host, no agent", "GET / HTTP/1.0\r\n", okay},
-		{"empty PUT", "PUT / HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\n",
-			"HTTP/1.1 201 Created\r\nLocation: /new\r\nContent-Length: 0\r\n\r\n"},
-		{"hops", get + "Connection: keep-alive, x-secret, X-Forwarded-For\r\nKeep-Alive: 5\r\n" +
-			"X-Secret: a\r\nProxy-Authorization: b\r\nProxy-Connection: c\r\nTE: gzip, trailers\r\nTrailer: d\r\nX-Forwarded-For: 6.6.6.6\r\n",
-			ok + "Content-Length: 2\r\nConnection: X-Own\r\nX-Own: a\r\n" +
-				"Proxy-Authenticate: b\r\nKeep-Alive: 5\r\nUpgrade: h2c\r\n\r\nok"},
-		{"no trailers", get + "TE: gzip\r\n", okay},
-		{"several values", get, ok + "Set-Cookie: a=b\r\nSet-Cookie: c=d\r\nContent-Length: 2\r\n\r\nok"},
-		{"chunks", get, ok + chunks + "\r\n2\r\nok\r\n0\r\n\r\n"},
-		{"trailers", get,
-			ok + chunks + "Trailer: X-Sum\r\n\r\n2\r\nok\r\n0\r\nX-Sum: 7\r\n\r\n"},
-		{"trailers nobody announced", get,
-			ok + chunks + "\r\n2\r\nok\r\n0\r\nX-Sum: 7\r\n\r\n"},
-		{"early hints", get, "HTTP/1.1 103 Early Hints\r\nLink: </a.css>\r\n\r\n" + okay},
-		{"continue", get + "Expect: 100-continue\r\n", "HTTP/1.1 100 Continue\r\n\r\n" + okay},
-		{"no content", get, "HTTP/1.1 204 No Content\r\nContent-Length: 0\r\n\r\n"},
-		{"old backend", get, "HTTP/1.0 200 OK\r\nContent-Length: 2\r\n\r\nok"},
-		{"HEAD without a length", "HEAD / HTTP/1.1\r\nHost: x\r\n", ok + chunks + "\r\n"},
-		{"HEAD", "HEAD / HTTP/1.1\r\nHost: x\r\n", ok + "Content-Length: 5\r\n\r\n"},
-		{"not modified", get + "If-None-Match: a\r\n", "HTTP/1.1 304 Not Modified\r\nEtag: a\r\n\r\n"},
-		{"another protocol", get,
-			"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: y\r\n\r\n"},
-		{"two lengths", get, ok + "Content-Length: 2\r\nContent-Length: 3\r\n\r\nok"},
-		{"not HTTP", get, "220 mail.example.com ESMTP\r\n\r\n"},
-	} {
-		var got [2]seen
-		requests := make(chan string, 10)
-		at := scripted(t, func(_ int, request string) string { requests <- request; return tc.answer })
-		v := view(t, [][2]string{{"/", "web"}}, service("web", 80, at))
-		s := New(Options{})
-		s.table.Store(newTable(v))
-		for i, way := range []func(*exchange, http.ResponseWriter, *http.Request){
-			(*exchange).proxy, (*exchange).forward,
-		} {
-			srv := &http.Server{ReadHeaderTimeout: headerWait, IdleTimeout: idleWait, ErrorLog: discard}
-			srv.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				if !isSmall(r) {
-					t.Errorf("%s: not a small request", tc.what)
-				}
-				if r.URL.Path != "/first" {
-					way(&exchange{Server: s, client: w, asked: r.Host, path: r.URL.Path,
-						route: s.table.Load().find("", "/")}, w, r)
-				}
-			})
-			ln, err := net.Listen("tcp", "127.0.0.1:0")
-			if err != nil {
-				t.Fatal(err)
-			}
-			stop := srv.Close
-			go srv.Serve(ln)
-			c, err := net.Dial("tcp", ln.Addr().String())
-			if err != nil {
-				t.Fatal(err)
-			}
-			fmt.Fprint(c, "HEAD /first HTTP/1.1\r\nHost: x\r\n\r\n", tc.request, "\r\n") // it leaves its memory to the next one
-			r, out := bufio.NewReader(c), &got[i]
-			if _, err := http.ReadResponse(r, &http.Request{Method: "HEAD"}); err != nil {
-				t.Fatal(err)
-			}
-			method, _, _ := strings.Cut(tc.request, " ")
-			answer, err := http.ReadResponse(r, &http.Request{Method: method})
-			for err == nil && answer.StatusCode < 200 {
-				out.Early += fmt.Sprint(answer.StatusCode, answer.Header)
-				answer, err = http.ReadResponse(r, &http.Request{Method: method})
-			}
-			if err != nil {
-				t.Fatalf("%s: %v", tc.what, err)
-			}
-			body, err := io.ReadAll(answer.Body)
-			answer.Header.Del("Date")
-			if len(body) > 0 {
-				answer.Header.Del("Content-Length") // forward sends it when it has the whole answer at once
-			}
-			out.Request, out.Status, out.Header = <-requests, answer.StatusCode, answer.Header
-			out.Trailer, out.Body, out.Err = answer.Trailer, string(body), fmt.Sprint(err)
-			c.Close()
-			stop()
-			for len(requests) > 0 {
-				<-requests
-			}
-		}
-		if diff := cmp.Diff(got[0], got[1]); diff != "" {
-			t.Errorf("%s: httputil.ReverseProxy (-), forward (+)\n%s", tc.what, diff)
-		}
-	}
-}
 
 // TestBackendConnections: a connection serves one request after the other, and nothing that a backend does
 // wrong reaches the next client.

@@ -64,20 +64,20 @@ type Certificates interface {
 
 // Server takes requests once there is a route. It is safe for concurrent use.
 type Server struct {
-	opt     Options
-	log     *slog.Logger
-	loop    *reconcile.Loop[*table]
-	table   atomic.Pointer[table] // that requests see
-	direct  http1.Pool
-	plain   *http.Transport
-	grpc    *http.Transport
-	resting resting
-	logins  logins
-	metrics *metrics
-	running running
-	work    work
-	conns   *conns
-	streams *streams
+	opt      Options
+	log      *slog.Logger
+	loop     *reconcile.Loop[*table]
+	table    atomic.Pointer[table] // that requests see
+	pool     http1.Pool
+	grpc     *http.Transport
+	resting  resting
+	failures failures
+	logins   logins
+	metrics  *metrics
+	running  running
+	work     work
+	conns    *conns
+	streams  *streams
 
 	mu       sync.Mutex
 	problems map[uint16]string // ports that are not open, and why
@@ -97,7 +97,7 @@ func New(o Options) *Server {
 	s := &Server{opt: o, log: o.Logger, open: map[uint16]*listener{}, conns: newConns(o),
 		metrics: newMetrics(o.Registry)}
 	s.streams = newStreams(min(connLimit()/4, int(s.conns.memory/4/placeMemory)))
-	s.plain, s.grpc = newTransport(false), newTransport(true)
+	s.pool.Dial, s.grpc = dial, newTransport()
 	s.table.Store(tableOf(&Plan{}))
 	s.loop = reconcile.New(reconcile.Options[*table]{
 		Name: "ingress", Logger: s.log, Part: o.Part, Apply: s.apply,

@@ -225,8 +225,8 @@ func inMemory(t *testing.T, handler http.HandlerFunc) pipes {
 	s := New(Options{})
 	web := service("web", 80, netip.MustParseAddrPort("10.0.0.1:80"))
 	s.table.Store(newTable(view(t, [][2]string{{"/", "web"}}, web)))
-	s.plain.DialContext = func(context.Context, string, string) (net.Conn, error) { return back.dial(), nil }
-	s.grpc.DialContext = s.plain.DialContext
+	s.pool.Dial = func(context.Context, string, string) (net.Conn, error) { return back.dial(), nil }
+	s.grpc.DialContext = s.pool.Dial
 	srv := s.serve(front, false)
 	t.Cleanup(func() {
 		close(front)

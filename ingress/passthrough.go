@@ -104,34 +104,33 @@ func (s *Server) passThrough(h *tls.ClientHelloInfo) (*tls.Config, error) {
 		return nil, errClient
 	}
 	c.taken.Store(true)
-	go s.tunnel(c, r)
+	go s.tunnel(c, r, strings.ToLower(h.ServerName))
 	return nil, errPassed
 }
 
 // tunnel connects a client with a backend.
-func (s *Server) tunnel(c *held, r *route) {
+func (s *Server) tunnel(c *held, r *route, host string) {
 	defer s.running.begin().Add(-1)
 	defer c.Conn.Close()
-	for tried := []netip.AddrPort(nil); ; {
-		at, ok := r.pick("", tried, s.resting.has)
-		if !ok {
-			s.log.Debug("connection not passed through", "route", r.Key(), "tried", len(tried), "why", r.why)
-			return
-		}
-		to, err := dial(context.Background(), "tcp", at.String())
-		if err != nil {
-			s.resting.add(at, time.Now())
-			tried = append(tried, at)
-			continue
-		}
-		defer to.Close()
-		defer context.AfterFunc(c.lasts, func() { to.Close() })()
-		s.work.add(job{r.Service, at}, 1)
-		defer s.work.add(job{r.Service, at}, -1)
-		if _, err := to.Write(c.first); err == nil {
-			join(c.Conn, to)
-		}
+	x := &exchange{Server: s, route: r, host: host, path: r.Path, began: time.Now()}
+	defer x.end()
+	var to net.Conn
+	err := x.tryBackends(c.lasts, func(at netip.AddrPort) (again bool, err error) {
+		to, err = dial(c.lasts, "tcp", at.String())
+		return err != nil, err
+	})
+	if errors.Is(err, errNoBackend) {
+		s.log.Debug("connection not passed through", "route", r.key, "why", r.why)
+	} else if err != nil && c.lasts.Err() == nil {
+		x.failed(err)
+	}
+	if err != nil {
 		return
+	}
+	defer to.Close()
+	defer context.AfterFunc(c.lasts, func() { to.Close() })()
+	if _, err := to.Write(c.first); err == nil {
+		join(c.Conn, to)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -49,7 +50,7 @@ func (a accepting) Accept() (net.Conn, error) {
 		case err == nil:
 			a.port.fresh.Add(1)
 			from := c.(*client)
-			d := &decrypted{Conn: a.open(from), lasts: from.lasts}
+			d := &decrypted{Conn: a.open(from), lasts: from.lasts, number: from.number}
 			spare := context.AfterFunc(a.port.late, func() { from.Close() })
 			d.begun = sync.OnceFunc(func() { spare(); a.port.fresh.Done() })
 			d.fields = fields.NewReader(d.Conn, headerBytes)
@@ -75,6 +76,10 @@ func (p *portServer) start(ln accepting) {
 			return
 		}
 		c.multiplexed.Store(r.ProtoMajor > 1)
+		if r.ProtoMajor == 1 {
+			c.answer, c.spelling, c.uploads = w, fields.Restore(r.Header, c.fields.Head()), false
+			defer func() { c.answer, c.spelling, c.answerSpelling = nil, nil, nil }()
+		}
 		handler.ServeHTTP(w, r)
 	})
 	p.ConnContext = func(_ context.Context, c net.Conn) context.Context {
@@ -117,6 +122,18 @@ type decrypted struct {
 	refusal     error                // of greet
 	tls         *tls.ConnectionState // nil: not encrypted
 	multiplexed atomic.Bool          // it has had a request in HTTP/2
+
+	number   uint64                         // no other connection has it
+	login    atomic.Pointer[netip.AddrPort] // the backend at which a client has logged a connection in; see owner
+	releases sync.Once                      // the connections of such clients
+
+	// These are for the running request in HTTP/1.
+	answer                   http.ResponseWriter // that of net/http
+	spelling, answerSpelling fields.Spelling
+	uploads                  bool        // its body is for a backend
+	muted                    atomic.Bool // what is written goes nowhere
+	unread                   atomic.Bool // the client may still be sending a body
+	abandoned                atomic.Bool // net/http gets no more of it
 }
 
 type connKey struct{}
@@ -136,7 +153,7 @@ func (d *decrypted) Read(b []byte) (int, error) {
 	if !d.greeted {
 		d.greeted, d.refusal = true, d.greet()
 	}
-	if d.refusal != nil {
+	if d.refusal != nil || d.abandoned.Load() {
 		return 0, io.EOF // net/http would answer any other error
 	}
 	n, err := d.fields.Read(b)
@@ -172,10 +189,32 @@ func (d *decrypted) greet() error {
 	return secure.SetReadDeadline(time.Now().Add(headerWait))
 }
 
-// Close implements net.Conn.
+// Write implements net.Conn.
+func (d *decrypted) Write(b []byte) (int, error) {
+	if d.muted.Load() {
+		return len(b), nil
+	}
+	return d.Conn.Write(b)
+}
+
+// lingerWait is how long the rest of a refused body is taken, as in nginx.
+const lingerWait = 30 * time.Second
+
+// Close implements net.Conn. Closing a socket that still gets a body resets the connection, and a client that reads
+// only after it has sent everything would never see the answer (RFC 9112 section 9.6).
 func (d *decrypted) Close() error {
 	d.begun()
-	return d.Conn.Close()
+	if !d.unread.Swap(false) {
+		return d.Conn.Close()
+	}
+	go func() {
+		defer d.Conn.Close()
+		if d.CloseWrite() == nil {
+			d.SetReadDeadline(time.Now().Add(lingerWait))
+			io.Copy(io.Discard, d.Conn)
+		}
+	}()
+	return nil
 }
 
 // CloseWrite ends the stream to the client.

@@ -1,20 +1,17 @@
 package ingress
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
-	"errors"
+	"fmt"
 	"io"
-	"net"
+	"maps"
 	"net/http"
-	"net/http/httputil"
 	"net/netip"
 	"net/url"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"nodenet/ingress/http1"
@@ -29,6 +26,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if r.ProtoMajor == 2 {
 		defer s.admit(w, r, size)()
+		restoreExpect(r)
 	}
 	guard := guardStalls(w, r)
 	defer guard.end()
@@ -55,8 +53,10 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "the host or the request's target is not valid", http.StatusBadRequest)
 		return
 	}
-	if x.path, ok = cleanPath(r.URL.Path); !ok {
-		http.Error(w, "the path has . or .. in it", http.StatusBadRequest)
+	t := s.table.Load()
+	var refusal string
+	if x.path, refusal = t.routedPath(x.host, r.URL.Path); refusal != "" {
+		http.Error(w, refusal, http.StatusBadRequest)
 		return
 	}
 	if strings.HasPrefix(x.path, "/.well-known/acme-challenge/") && s.opt.Certificates != nil {
@@ -65,7 +65,6 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	t := s.table.Load()
 	if x.route = t.find(x.host, x.path); x.route == nil {
 		s.metrics.count("", http.StatusNotFound)
 		http.Error(w, "no route for "+x.host+x.path, http.StatusNotFound)
@@ -74,7 +73,7 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) {
 	defer func() { x.note(r) }()
 	if r.TLS == nil && s.redirects(x.route) {
 		x.status = http.StatusPermanentRedirect
-		http.Redirect(w, r, "https://"+s.secureHost(r.Host)+r.URL.RequestURI(), x.status)
+		http.Redirect(w, r, "https://"+s.secureHost(r.Host)+targetOf(r.URL, x.route.OddPaths), x.status)
 		return
 	}
 	if x.refused(t, w, r) {
@@ -88,22 +87,7 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) {
 	if strings.Contains(strings.ToLower(strings.Join(r.Header["Upgrade"], ",")), "h2c") {
 		delete(r.Header, "Upgrade") // further requests would pass unchecked
 	}
-	if isSmall(r) {
-		x.forward(w, r)
-	} else {
-		x.proxy(w, r)
-	}
-}
-
-// proxy takes a request to a backend, and the answer to the client.
-func (x *exchange) proxy(w http.ResponseWriter, r *http.Request) {
-	if r.Header.Get("Upgrade") != "" {
-		w = upgrader{w, r}
-	}
-	(&httputil.ReverseProxy{
-		Rewrite: x.rewrite, Transport: x, ModifyResponse: x.answer, ErrorHandler: x.fail, BufferPool: buffers{},
-		ErrorLog: discard,
-	}).ServeHTTP(w, r)
+	x.forward(w, r)
 }
 
 // redirects reports whether clients without TLS are sent to HTTPS. An address has a
@@ -121,13 +105,12 @@ func (s *Server) secureHost(asked string) string {
 	return host + ":" + strconv.Itoa(int(s.opt.HTTPS))
 }
 
-// exchange is a request on its way to a backend. It is the transport of its
-// own reverse proxy, since a request may go to several backends in turn.
+// exchange is a request on its way to a backend, or to several in turn.
 type exchange struct {
 	*Server
 	origin     origin
-	memory     http1.Answer
 	client     http.ResponseWriter
+	in         *http.Request
 	asked      string // host and port, as the client wrote them
 	host, path string // by which it is routed
 	route      *route
@@ -136,12 +119,15 @@ type exchange struct {
 	first      [1]netip.AddrPort // memory for tried
 	job        job               // at the last of them
 	status     int
-	sent       int64 // of the answer's body, in bytes; counted for the log alone
+	reason     error // why the backend has failed
+	sent       int64 // of the answer's body, in bytes
 	began      time.Time
 	cancel     context.CancelCauseFunc // nil: the route has no timeout
-	small      bool                    // see isSmall
-	out        http.Request            // a small request as its backend gets it
+	out        http.Request            // as the backend gets it
 	url        url.URL                 // of out
+	body       *upload                 // of out
+	gate       *gate
+	call       http1.Call
 }
 
 // begin sends the request to one more backend.
@@ -154,7 +140,7 @@ func (x *exchange) begin(at netip.AddrPort) {
 
 // end tells that the backend has finished, or that it has not begun.
 func (x *exchange) end() {
-	if len(x.tried) > 0 {
+	if x.job.at.IsValid() {
 		x.work.add(x.job, -1)
 	}
 }
@@ -169,57 +155,45 @@ func (x *exchange) note(r *http.Request) {
 		return
 	}
 	backend := ""
-	if len(x.tried) > 0 {
-		backend = x.tried[len(x.tried)-1].String()
+	if x.job.at.IsValid() {
+		backend = x.job.at.String()
 	}
-	x.log.Info("request", "client", r.RemoteAddr, "method", r.Method, "host", r.Host, "uri", r.RequestURI,
+	log := x.log
+	if x.reason != nil {
+		log = log.With("err", fmt.Sprintf("%.300s", x.reason))
+	}
+	log.Info("request", "client", r.RemoteAddr, "method", r.Method, "host", r.Host, "uri", r.RequestURI,
 		"proto", r.Proto, "status", x.status, "bytes", x.sent, "took", time.Since(x.began), "route", x.route.key,
 		"backend", backend, "agent", r.UserAgent())
 }
 
-// counted is the body of an answer.
-type counted struct {
-	io.ReadCloser
-	n *int64
-}
-
-func (c *counted) Read(b []byte) (int, error) {
-	n, err := c.ReadCloser.Read(b)
-	*c.n += int64(n)
-	return n, err
-}
-
-// rewrite makes the request that the backend gets.
-func (x *exchange) rewrite(p *httputil.ProxyRequest) {
-	p.Out.URL.Scheme, p.Out.URL.RawQuery = "http", p.In.URL.RawQuery
-	for name := range p.Out.Header {
-		if isForwarding(name) {
-			delete(p.Out.Header, name)
-		}
+// rewrite changes the request that the backend gets.
+func (x *exchange) rewrite(in, out *http.Request) {
+	out.URL.Scheme = "http"
+	for _, h := range [...]http.Header{out.Header, out.Trailer} {
+		maps.DeleteFunc(h, func(name string, _ []string) bool { return isForwarding(name) })
 	}
-	x.origin.name(p.In, p.Out.Header)
+	x.origin.name(in, out.Header)
 	if x.route.StripPrefix && x.route.Path != "/" {
-		p.Out.Header.Set("X-Forwarded-Prefix", x.route.Path)
+		out.Header.Set("X-Forwarded-Prefix", x.route.Path)
 	}
-	x.route.toService(p.Out.URL, x.path)
+	out.RequestURI = x.route.toService(out.URL, x.path)
 	for _, h := range x.route.RequestHeaders {
 		if strings.EqualFold(h.Name, "Host") {
-			p.Out.Host = h.Value
+			out.Host = h.Value
 		}
 	}
-	change(p.Out.Header, x.route.RequestHeaders)
+	change(out.Header, x.route.RequestHeaders)
 }
 
 // answer changes the backend's answer.
-func (x *exchange) answer(r *http.Response) error {
+func (x *exchange) answer(r *http.Response) {
 	x.status = r.StatusCode
 	x.metrics.answered(x.route.key, time.Since(x.began))
-	if x.route.Log && r.StatusCode != http.StatusSwitchingProtocols { // that body is written to, too
-		r.Body = &counted{r.Body, &x.sent}
-	}
-	at := x.tried[len(x.tried)-1]
-	if to := r.Header.Get("Location"); to != "" {
-		r.Header.Set("Location", x.route.toClient(to, r.Request.Host, at, url.URL{Scheme: x.origin.proto[0], Host: x.asked}))
+	at := x.job.at
+	for i, to := range r.Header["Location"] {
+		origin := url.URL{Scheme: x.origin.proto[0], Host: x.asked}
+		r.Header["Location"][i] = x.route.toClient(to, x.out.Host, at, origin, x.isOthers)
 	}
 	if x.route.Sticky && x.sticky != stickyValue(at) {
 		c := http.Cookie{Name: stickyCookie, Value: stickyValue(at), Path: x.route.Path, HttpOnly: true,
@@ -227,14 +201,13 @@ func (x *exchange) answer(r *http.Response) error {
 		r.Header.Add("Set-Cookie", c.String())
 	}
 	change(r.Header, x.route.ResponseHeaders)
-	x.client.Header()["Content-Type"] = nil // net/http would guess one, and could turn an upload into a web page
-	return nil
 }
 
-var (
-	errNoBackend = errors.New("no ready backend")
-	errSlow      = errors.New("no answer in time")
-)
+// isOthers reports whether another route names a path of the request's host. One for all paths does not.
+func (x *exchange) isOthers(path string) bool {
+	r := x.table.Load().find(x.host, path)
+	return r != nil && r.key != x.route.key && r.Path != "/"
+}
 
 // stickyCookie names the backend that a browser had. Its value does not give away the
 // address.
@@ -244,160 +217,3 @@ func stickyValue(at netip.AddrPort) string {
 	sum := sha256.Sum256([]byte(at.String()))
 	return hex.EncodeToString(sum[:8])
 }
-
-// fail answers for a backend that did not.
-func (x *exchange) fail(w http.ResponseWriter, r *http.Request, err error) {
-	x.status = http.StatusBadGateway
-	var big *http.MaxBytesError
-	switch {
-	case errors.As(err, &big):
-		if x.status = http.StatusRequestEntityTooLarge; r.ProtoMajor == 1 {
-			w.Header().Set("Connection", "close") // or net/http waits for the rest of the body
-		}
-	case errors.Is(err, errSlow):
-		x.status = http.StatusGatewayTimeout
-	case r.Context().Err() != nil:
-		x.status = statusClientGone
-	case errors.Is(err, errBody):
-		x.status = http.StatusBadRequest
-	case errors.Is(err, errNoBackend):
-		x.status = http.StatusServiceUnavailable
-	}
-	x.log.Debug("request failed", "route", x.route.key, "tried", len(x.tried), "err", err)
-	http.Error(w, http.StatusText(x.status)+": see `nodectl ingress ls`", x.status)
-}
-
-// statusClientGone is what nginx logs for a client that did not wait.
-const statusClientGone = 499
-
-// RoundTrip sends a request to a backend, and to another one if that cannot do harm.
-func (x *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
-	var body *upload
-	if r.Body != nil {
-		body = &upload{ReadCloser: r.Body}
-	}
-	if limit := time.Duration(x.route.Timeout); limit > 0 {
-		ctx, cancel := context.WithCancelCause(r.Context())
-		timer := time.AfterFunc(limit, func() { cancel(errSlow) })
-		defer timer.Stop()
-		body.pauses(timer, limit)
-		defer body.pauses(nil, 0)
-		r, x.cancel = r.WithContext(ctx), cancel
-	}
-	failure := errNoBackend
-	for {
-		at, ok := x.route.pick(x.sticky, x.tried, x.resting.has)
-		if !ok {
-			return nil, failure
-		}
-		x.begin(at)
-		answer, err := x.send(at, r, body)
-		if err == nil {
-			return answer, nil
-		}
-		dialed, slow := isDial(err), context.Cause(r.Context()) == errSlow
-		if dialed && (slow || r.Context().Err() == nil) {
-			x.resting.add(at, time.Now())
-		}
-		if slow {
-			return nil, errSlow
-		}
-		if r.Context().Err() != nil || body.begun() || !dialed && !(isIdempotent(r.Method) && body == nil) {
-			return nil, cmp.Or(body.fault(), err)
-		}
-		failure = err
-		// The view may have changed: backends come and go.
-		if now := x.table.Load().find(x.host, x.path); now != nil && now.Key() == x.route.key {
-			x.route = now
-		}
-	}
-}
-
-// send tries a request at one backend.
-func (x *exchange) send(at netip.AddrPort, r *http.Request, body *upload) (*http.Response, error) {
-	if !x.small || r.Host == "" {
-		r.URL.Host = at.String()
-	}
-	if x.small {
-		return x.direct.Send(at, r, x.client, &x.memory)
-	}
-	try, to := *r, *r.URL // the transport may still read them after it has failed
-	try.URL = &to
-	if body != nil {
-		try.Body = body
-	}
-	if isGRPC(r) {
-		return x.grpc.RoundTrip(&try)
-	}
-	return x.plain.RoundTrip(&try)
-}
-
-// isGRPC is false for application/grpc-web, which browsers send and backends take in HTTP/1.1.
-func isGRPC(r *http.Request) bool {
-	rest, ok := strings.CutPrefix(r.Header.Get("Content-Type"), "application/grpc")
-	return r.ProtoMajor == 2 && ok && (rest == "" || rest[0] == '+' || rest[0] == ';')
-}
-
-// isDial reports whether nothing was sent, because there was no connection.
-func isDial(err error) bool {
-	var op *net.OpError
-	return errors.As(err, &op) && op.Op == "dial"
-}
-
-// isIdempotent reports whether a request may be sent twice (RFC 9110 section 9.2.2).
-func isIdempotent(method string) bool {
-	switch method {
-	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace, http.MethodPut, http.MethodDelete:
-		return true
-	}
-	return false
-}
-
-// resting are the addresses to which there was no connection a moment ago. The zero
-// value is ready for use.
-type resting struct {
-	mu    sync.RWMutex
-	until map[netip.AddrPort]time.Time
-}
-
-// restFor is how long other backends are preferred.
-const restFor = 3 * time.Second
-
-func (r *resting) add(a netip.AddrPort, now time.Time) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.until == nil {
-		r.until = map[netip.AddrPort]time.Time{}
-	}
-	for a, t := range r.until {
-		if now.After(t) {
-			delete(r.until, a)
-		}
-	}
-	r.until[a] = now.Add(restFor)
-}
-
-func (r *resting) has(a netip.AddrPort) bool {
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	return len(r.until) > 0 && time.Now().Before(r.until[a])
-}
-
-// newTransport returns the connections to backends. gRPC is spoken in HTTP/2 without TLS.
-func newTransport(grpc bool) *http.Transport {
-	t := &http.Transport{
-		DialContext: dial, MaxIdleConnsPerHost: http1.MostIdle, IdleConnTimeout: time.Minute, DisableCompression: true,
-		Protocols: new(http.Protocols), HTTP2: &http.HTTP2Config{MaxReceiveBufferPerStream: streamWindow},
-	}
-	t.Protocols.SetHTTP1(!grpc)
-	t.Protocols.SetUnencryptedHTTP2(grpc)
-	return t
-}
-
-// buffers are those that answers pass through.
-type buffers struct{}
-
-var bufferPool = sync.Pool{New: func() any { return new([32 << 10]byte) }}
-
-func (buffers) Get() []byte  { return bufferPool.Get().(*[32 << 10]byte)[:] }
-func (buffers) Put(b []byte) { bufferPool.Put((*[32 << 10]byte)(b)) }

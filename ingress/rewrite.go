@@ -1,6 +1,7 @@
 package ingress
 
 import (
+	"cmp"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -19,16 +20,21 @@ func (r *route) rewritten() (to string, ok bool) {
 	return r.ReplacePrefix, r.ReplacePrefix != ""
 }
 
-// toService changes the path of a request. clean is the one by which it was routed.
-func (r *route) toService(u *url.URL, clean string) {
-	defer oneSlash(u)
-	to, ok := r.rewritten()
-	if !ok {
-		return
+// toService changes the path of a request, and returns its target. clean is the path by which it was routed.
+func (r *route) toService(u *url.URL, clean string) string {
+	if to, ok := r.rewritten(); ok {
+		r.replacePath(u, clean, to)
 	}
+	if !r.OddPaths {
+		oneSlash(u)
+	}
+	return targetOf(u, r.OddPaths)
+}
+
+func (r *route) replacePath(u *url.URL, clean, to string) {
 	from := strings.TrimSuffix(r.Path, "/")
 	plain, raw := strings.TrimPrefix(clean, from), "" // the client escaped or doubled what it need not
-	if rest, ok := strings.CutPrefix(u.EscapedPath(), from); ok && (rest == "" || rest[0] == '/') {
+	if rest, ok := strings.CutPrefix(rawPath(u), from); ok && (rest == "" || rest[0] == '/') {
 		plain, raw = strings.TrimPrefix(u.Path, from), rest
 	}
 	if r.Exact || plain == "" {
@@ -37,54 +43,135 @@ func (r *route) toService(u *url.URL, clean string) {
 	}
 	to = strings.TrimSuffix(to, "/")
 	if u.Path = to + plain; raw != "" {
-		raw = to + raw
+		raw = (&url.URL{Path: to}).EscapedPath() + raw
 	}
 	u.RawPath = raw
+}
+
+// rawPath returns a path as it was written. EscapedPath would write all of it anew if it has a character such as |.
+func rawPath(u *url.URL) string {
+	if u.RawPath != "" {
+		return u.RawPath
+	}
+	return u.EscapedPath()
+}
+
+// The characters that would give a path another end or other segments at some backends.
+var (
+	escapeEnds  = strings.NewReplacer(" ", "%20", "#", "%23")
+	escapeSlash = strings.NewReplacer(`\`, "%5C")
+)
+
+// targetOf returns the path and query of a URL as they were written.
+func targetOf(u *url.URL, odd bool) string {
+	target := escapeEnds.Replace(cmp.Or(rawPath(u), "/"))
+	if !odd {
+		target = escapeSlash.Replace(target)
+	}
+	if u.RawQuery != "" || u.ForceQuery {
+		target += "?" + u.RawQuery
+	}
+	return target
 }
 
 // oneSlash removes the empty segments at the start of a path. Some backends take //x/admin for the path /admin of a
 // host x (RFC 3986 section 4.2).
 func oneSlash(u *url.URL) {
 	if strings.HasPrefix(u.Path, "//") {
-		raw := u.EscapedPath()
+		raw := rawPath(u)
 		n := max(len(raw)-len(strings.TrimLeft(raw, "/"))-1, 0)
 		u.Path, u.RawPath = u.Path[n:], raw[n:]
 	}
 }
 
+// routedPath returns the path by which a request is routed, or why it is refused. A route with odd_paths takes
+// the dots in a path literally, unless a backend that resolves them could arrive at a protected route.
+func (t *table) routedPath(host, path string) (routed, refusal string) {
+	routed, clean := cleanPath(path)
+	if clean && !strings.HasPrefix(path, "//") {
+		return routed, ""
+	}
+	if !strings.HasPrefix(path, "/") {
+		return "", "the path does not begin with /"
+	}
+	if !clean {
+		for routed = path; strings.Contains(routed, "//"); {
+			routed = strings.ReplaceAll(routed, "//", "/")
+		}
+	}
+	found := t.find(host, routed)
+	if found == nil || !found.OddPaths {
+		if clean {
+			return routed, ""
+		}
+		return "", "the path has . or .. in it"
+	}
+	if t.sharesWithProtected(host, found) {
+		return "", "the path is odd, and a protected route of this host leads to the same service"
+	}
+	return routed, ""
+}
+
+// sharesWithProtected reports whether another route of a host is protected, and has a route's service or a backend of it.
+func (t *table) sharesWithProtected(host string, r *route) bool {
+	shared := func(b backend) bool {
+		return slices.ContainsFunc(r.backends, func(own backend) bool { return own.addr == b.addr })
+	}
+	for _, routes := range t.routesOf(host) {
+		for _, o := range routes {
+			if o != r && o.Protected() && (spec.KeyOf(o.Service) == spec.KeyOf(r.Service) || slices.ContainsFunc(o.backends, shared)) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // toClient changes where a service sends the client: the service knows neither the route's path, nor the client's
 // scheme and port, nor, if the route sets another one, the host name. asked is the host that the backend at was
-// asked for, and origin has the scheme and host that the client used.
-func (r *route) toClient(location, asked string, at netip.AddrPort, origin url.URL) string {
+// asked for, and origin has the scheme and host that the client used. A path of another route stays as it is, and so
+// does each byte that need not change.
+func (r *route) toClient(location, asked string, at netip.AddrPort, origin url.URL, isOthers func(path string) bool) string {
 	u, err := url.Parse(location)
-	if err != nil || location == "" {
+	if err != nil || u.Host == "" && (u.Scheme != "" || strings.HasPrefix(location, "//")) {
 		return location
+	}
+	site, path, end := "", location, ""
+	if i := strings.IndexAny(path, "?#"); i >= 0 {
+		path, end = path[:i], path[i:]
 	}
 	if u.Host != "" {
 		name, _ := cutPort(asked)
 		own := []string{asked, name + ":" + strconv.Itoa(int(at.Port())), at.String()} // nginx names its own port
-		if at.Port() == 80 && u.Scheme == "http" {
+		if at.Port() == 80 && u.Scheme == "http" || at.Port() == 443 && u.Scheme == "https" {
 			own = append(own, name)
 		}
 		if origin.Host == "" || !slices.ContainsFunc(own, func(h string) bool { return strings.EqualFold(h, u.Host) }) {
 			return location
 		}
-		if u.Host = origin.Host; u.Scheme == "http" {
-			u.Scheme = origin.Scheme
+		scheme, rest, _ := strings.Cut(path, "//")
+		authority, _, _ := strings.Cut(rest, "/")
+		if path = rest[len(authority):]; u.Scheme == "http" && origin.Scheme != "http" {
+			scheme = origin.Scheme + ":"
 		}
-	}
-	if to, ok := r.rewritten(); ok && strings.HasPrefix(u.Path, "/") && !(r.StripPrefix && r.Covers(u.Path)) {
-		to, from := strings.TrimSuffix(to, "/"), strings.TrimSuffix(r.Path, "/")
-		rest, ok := strings.CutPrefix(u.EscapedPath(), to)
-		switch {
-		case !ok || strings.HasPrefix(rest, "//"): // without its path, the latter would be a host
-		case rest == "":
-			u.Path, u.RawPath = r.Path, ""
-		case rest[0] == '/' && !r.Exact:
-			u.Path, u.RawPath = from+strings.TrimPrefix(u.Path, to), from+rest
+		if !strings.EqualFold(u.Host, origin.Host) {
+			authority = authority[:strings.LastIndexByte(authority, '@')+1] + origin.Host
 		}
+		site = scheme + "//" + authority
 	}
-	return u.String()
+	to, ok := r.rewritten()
+	if !ok || !strings.HasPrefix(path, "/") || to == "/" && (r.Path != "/" && r.Covers(u.Path) || isOthers(u.Path)) {
+		return site + path + end
+	}
+	from := (&url.URL{Path: r.Path}).EscapedPath()
+	switch rest, ok := strings.CutPrefix(path, strings.TrimSuffix(to, "/")); {
+	case !ok || strings.HasPrefix(rest, "//"): // without its path, the latter would be a host
+	case rest == "":
+		path = from
+	case rest[0] == '/' && !r.Exact && !strings.HasPrefix(rest, `/\`): // browsers take that for //
+		path = strings.TrimSuffix(from, "/") + rest
+	}
+	return site + path + end
 }
 
 // change sets and removes headers.

@@ -80,7 +80,7 @@ func TestLocation(t *testing.T) {
 		{strip, "http://inner:9090/", "http://inner:9090/"},
 	} {
 		origin := url.URL{Scheme: "https", Host: "a.example.com:8443"}
-		if got := tc.route.toClient(tc.location, "inner", netip.MustParseAddrPort("10.0.0.1:8080"), origin); got != tc.want {
+		if got := tc.route.toClient(tc.location, "inner", netip.MustParseAddrPort("10.0.0.1:8080"), origin, func(string) bool { return false }); got != tc.want {
 			t.Errorf("%s, sent to %s: client gets %s, want %s", tc.route.Key(), tc.location, got, tc.want)
 		}
 	}

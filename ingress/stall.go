@@ -4,6 +4,7 @@ import (
 	"io"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -14,7 +15,9 @@ const stallWait = 2 * time.Minute
 // stallGuard is the answer to a request, which it ends when the client stalls.
 type stallGuard struct {
 	http.ResponseWriter
-	last bool // the connection ends after the answer
+	conn *decrypted // in HTTP/1; otherwise nil
+	last bool       // the connection ends after the answer
+	body guardedBody
 
 	mu    sync.Mutex
 	ended bool // the handler has returned, and must leave the ResponseWriter alone
@@ -32,12 +35,25 @@ func guardStalls(w http.ResponseWriter, r *http.Request) *stallGuard {
 	}
 	// A proxy in front may see another end of a request with both a length and chunks, or with chunks in HTTP/1.0.
 	// RFC 9112 section 6.1 wants the connection closed then. net/http has dropped the header that would tell.
-	return &stallGuard{ResponseWriter: w, last: len(r.TransferEncoding) > 0 || !r.ProtoAtLeast(1, 1)}
+	g := &stallGuard{ResponseWriter: w, last: len(r.TransferEncoding) > 0 || !r.ProtoAtLeast(1, 1)}
+	if r.ProtoMajor == 1 {
+		g.conn = connOf(r)
+	}
+	return g
 }
 
 // WriteHeader implements http.ResponseWriter.
 func (g *stallGuard) WriteHeader(status int) {
-	if g.last && status >= 200 {
+	if g.conn != nil {
+		// net/http would wait for the rest of the body before it sends the answer, and take it from the backend.
+		if status >= 200 && g.conn.uploads && !g.body.whole.Load() {
+			g.last = true
+		}
+		g.conn.answerSpelling.Apply(g.Header())
+	}
+	if status < 200 {
+		defer g.writing().Stop()
+	} else if g.last {
 		g.Header().Set("Connection", "close")
 	}
 	g.ResponseWriter.WriteHeader(status)
@@ -48,6 +64,12 @@ func (g *stallGuard) end() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.ended = true
+	if g.conn != nil {
+		unread := g.body.ReadCloser != nil && !g.body.whole.Load()
+		if g.conn.unread.Store(unread); unread && g.last && g.conn.uploads {
+			g.conn.abandoned.Store(true) // net/http would lift the deadline of a read that it interrupts
+		}
+	}
 	http.NewResponseController(g.ResponseWriter).SetWriteDeadline(time.Now().Add(stallWait))
 }
 
@@ -86,15 +108,16 @@ func (g *stallGuard) guardBody(r *http.Request) *http.Request {
 		return r
 	}
 	out := *r // net/http looks at the type of its own request's body
-	out.Body = &guardedBody{ReadCloser: r.Body, guard: g, stream: r.ProtoMajor > 1}
+	g.body.ReadCloser, g.body.guard, g.body.stream, out.Body = r.Body, g, r.ProtoMajor > 1, &g.body
 	return &out
 }
 
 type guardedBody struct {
 	io.ReadCloser
 	guard  *stallGuard
-	stream bool  // of HTTP/2, whose deadline also expires while a slow backend keeps us from reading
-	err    error // after the body's end, the deadline belongs to net/http again
+	stream bool        // of HTTP/2, whose deadline also expires while a slow backend keeps us from reading
+	err    error       // after the body's end, the deadline belongs to net/http again
+	whole  atomic.Bool // it has been read to its end
 }
 
 // Read implements io.Reader.
@@ -106,5 +129,6 @@ func (b *guardedBody) Read(p []byte) (n int, _ error) {
 	if n, b.err = b.ReadCloser.Read(p); b.stream {
 		b.guard.set((*http.ResponseController).SetReadDeadline, time.Time{})
 	}
+	b.whole.Store(b.err == io.EOF)
 	return n, b.err
 }

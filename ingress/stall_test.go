@@ -51,10 +51,10 @@ func TestStalls(t *testing.T) {
 					v.Ingress[0].Timeout = spec.Duration(time.Second)
 					s := New(Options{})
 					s.table.Store(newTable(v))
-					s.plain.DialContext = func(context.Context, string, string) (net.Conn, error) { return back.dial(), nil }
+					s.pool.Dial = func(context.Context, string, string) (net.Conn, error) { return back.dial(), nil }
 					srv := s.serve(front, false)
 					defer func() { close(front); close(back); srv.Close(); backend.Close(); time.Sleep(11 * long) }()
-					client := newTransport(version == 2)
+					client := clientOfVersion(version)
 					client.DialContext = func(context.Context, string, string) (net.Conn, error) { return front.dial(), nil }
 
 					body, upload := io.Pipe()
@@ -100,7 +100,7 @@ func TestLongDownload(t *testing.T) {
 				w.Header().Set("Content-Length", fmt.Sprint(minutes*perMinute))
 				io.CopyN(w, zeros{}, minutes*perMinute)
 			})
-			client := newTransport(version == 2)
+			client := clientOfVersion(version)
 			client.DialContext = func(context.Context, string, string) (net.Conn, error) { return front.dial(), nil }
 			answer, err := (&http.Client{Transport: client}).Post("http://x/", "", io.LimitReader(zeros{}, 1)) // a GET needs real sockets
 			if err != nil {
@@ -115,4 +115,12 @@ func TestLongDownload(t *testing.T) {
 			}
 		})
 	}
+}
+
+// clientOfVersion speaks one version of HTTP, without TLS.
+func clientOfVersion(version int) *http.Transport {
+	t := &http.Transport{Protocols: new(http.Protocols)}
+	t.Protocols.SetHTTP1(version == 1)
+	t.Protocols.SetUnencryptedHTTP2(version == 2)
+	return t
 }

@@ -25,11 +25,11 @@ func (s *Server) Trace(_ context.Context, q url.Values) (*api.IngressTrace, erro
 	if !ok {
 		return &api.IngressTrace{URL: u.String(), Problem: "refused: the host is not valid"}, nil
 	}
-	path, ok := cleanPath(u.Path)
-	if !ok {
-		return &api.IngressTrace{URL: u.String(), Problem: "refused: the path has . or .. in it"}, nil
-	}
 	t := s.table.Load()
+	path, refusal := t.routedPath(host, u.Path)
+	if refusal != "" {
+		return &api.IngressTrace{URL: u.String(), Problem: "refused: " + refusal}, nil
+	}
 	r := t.find(host, path)
 	if p := t.passed(host); p != nil && u.Scheme == "https" {
 		r = p
@@ -68,6 +68,7 @@ func (s *Server) Trace(_ context.Context, q url.Values) (*api.IngressTrace, erro
 		closed = "this node takes no requests in " + u.Scheme + ": see `ingress` in the node block of its Nodefile"
 	}
 	out.Problem = cmp.Or(out.Problem, closed)
+	out.Failure = s.failures.last(r.key)
 	seen := *u
 	if r.toService(&seen, path); seen.Path != u.Path {
 		out.Path = seen.EscapedPath()

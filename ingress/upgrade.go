@@ -1,44 +1,73 @@
 package ingress
 
 import (
-	"bufio"
+	"bytes"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"strings"
+
+	"golang.org/x/net/http/httpguts"
 
 	"nodenet/ingress/http1"
 )
 
-// upgrader answers a request that may become a WebSocket. Thousands of them wait for data
-// most of the time, and should not hold a large buffer for each direction meanwhile.
-type upgrader struct {
-	http.ResponseWriter
-	request *http.Request
-}
-
-// Unwrap is for http.ResponseController.
-func (u upgrader) Unwrap() http.ResponseWriter { return u.ResponseWriter }
-
-// Hijack implements http.Hijacker.
-func (u upgrader) Hijack() (net.Conn, *bufio.ReadWriter, error) {
-	c, b, err := http.NewResponseController(u.ResponseWriter).Hijack()
-	if err != nil && u.request.ProtoMajor == 1 { // net/http has given the connection up, and a client can provoke that
-		connOf(u.request).Close()
+// upgradeOf returns the protocols to which a message wants to switch its connection; empty: none.
+func upgradeOf(h http.Header) string {
+	if !httpguts.HeaderValuesContainsToken(h["Connection"], "Upgrade") {
+		return ""
 	}
-	return frugal{c}, b, err
+	return strings.Join(h["Upgrade"], ", ")
 }
 
-// frugal is a connection from and to which io.Copy copies with little memory.
-type frugal struct{ net.Conn }
+// upgrade joins the client with a backend that has switched to another protocol, such as WebSocket.
+func (x *exchange) upgrade(w http.ResponseWriter, r *http.Request, answer *http.Response) {
+	backend, ok := answer.Body.(net.Conn)
+	protocol := answer.Header.Get("Upgrade")
+	if !ok || protocol == "" || !httpguts.HeaderValuesContainsToken(x.out.Header["Upgrade"], protocol) {
+		x.fail(w, r, fmt.Errorf("the backend switches to the protocol %q, which the client has not offered", protocol))
+		return
+	}
+	client, buffers, err := http.NewResponseController(w).Hijack()
+	if err != nil { // net/http has given the connection up, and a client can provoke that
+		x.status = statusClientGone
+		connOf(r).Close()
+		return
+	}
+	defer client.Close()
+	x.answer(answer)
+	addAll(answer.Header, w.Header())
+	x.call.AnswerSpelling.Apply(answer.Header)
+	fmt.Fprintf(buffers, "HTTP/1.1 101 %s\r\n", http.StatusText(answer.StatusCode))
+	answer.Header.Write(buffers)
+	buffers.WriteString("\r\n")
+	if buffers.Flush() != nil {
+		return
+	}
+	ahead, _ := buffers.Peek(buffers.Reader.Buffered())
+	join(&frugal{client, bytes.Clone(ahead)}, &frugal{Conn: backend})
+}
+
+// frugal is a connection from which io.Copy copies with little memory. Thousands of WebSockets wait for data
+// most of the time, and should not hold a large buffer for each direction meanwhile.
+type frugal struct {
+	net.Conn
+	ahead []byte // has been read from it
+}
 
 // WriteTo implements io.WriterTo.
-func (f frugal) WriteTo(w io.Writer) (int64, error) { return pass(w, f.Conn) }
+func (f *frugal) WriteTo(w io.Writer) (int64, error) {
+	if len(f.ahead) > 0 {
+		if _, err := w.Write(f.ahead); err != nil {
+			return 0, err
+		}
+	}
+	return pass(w, f.Conn)
+}
 
-// ReadFrom implements io.ReaderFrom.
-func (f frugal) ReadFrom(r io.Reader) (int64, error) { return pass(f.Conn, r) }
-
-// CloseWrite ends the stream to the client.
-func (f frugal) CloseWrite() error { return http1.CloseWrite(f.Conn) }
+// CloseWrite ends the stream to the other side.
+func (f *frugal) CloseWrite() error { return http1.CloseWrite(f.Conn) }
 
 // waitBuffer holds most messages.
 const waitBuffer = 2 << 10
@@ -50,11 +79,11 @@ func pass(to io.Writer, from io.Reader) (n int64, err error) {
 		var k int
 		if k, err = once(to, from, small); k == len(small) && err == nil {
 			n += int64(k)
-			large := buffers{}.Get()
+			large := http1.Buffers.Get().(*http1.Buffer)
 			for k = len(large); k == len(large) && err == nil; n += int64(k) {
-				k, err = once(to, from, large)
+				k, err = once(to, from, large[:])
 			}
-			buffers{}.Put(large)
+			http1.Buffers.Put(large)
 			continue
 		}
 		n += int64(k)

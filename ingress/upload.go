@@ -8,13 +8,12 @@ import (
 	"time"
 )
 
-// upload is the body of a request that may be sent again as long as nobody has
-// read from it. The server closes it. A nil upload is no body.
+// upload is the body of a request, which outlasts a backend that refuses the connection.
+// The server closes it. A nil upload is no body.
 type upload struct {
 	io.ReadCloser
 
 	mu      sync.Mutex
-	read    bool
 	err     error       // of the client's side; not io.EOF
 	timeout *time.Timer // nil: none runs
 	limit   time.Duration
@@ -32,7 +31,7 @@ func (u *upload) pauses(timeout *time.Timer, limit time.Duration) {
 // Read implements io.Reader.
 func (u *upload) Read(b []byte) (int, error) {
 	u.mu.Lock()
-	if u.read = true; u.timeout != nil {
+	if u.timeout != nil {
 		u.timeout.Stop()
 	}
 	u.mu.Unlock()
@@ -50,15 +49,6 @@ func (u *upload) Read(b []byte) (int, error) {
 
 // Close implements io.Closer.
 func (u *upload) Close() error { return nil }
-
-func (u *upload) begun() bool {
-	if u == nil {
-		return false
-	}
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	return u.read
-}
 
 var errBody = errors.New("read the request's body")
 

@@ -104,6 +104,9 @@ func (c *cli) ingressTraceCmd() *cobra.Command {
 		for _, b := range t.Backends {
 			row(w, "backend", b)
 		}
+		if t.Failure != "" {
+			row(w, "failed", t.Failure)
+		}
 		if t.Problem != "" {
 			row(w, "problem", t.Problem)
 		}

@@ -25,9 +25,10 @@ type Reader struct {
 	preface int     // how many bytes of the stream are those of the preface; -1: it is HTTP/1
 	frames  *frames // nil: not in HTTP/2
 	inHead  bool
-	lines   int  // since the last empty one
-	filled  bool // the current line is not empty
-	cr      bool // … or has at least a carriage return
+	head    []byte // see Head
+	lines   int    // since the last empty one
+	filled  bool   // the current line is not empty
+	cr      bool   // … or has at least a carriage return
 }
 
 // preface begins a connection in HTTP/2 (RFC 9113 section 3.4).
@@ -41,6 +42,19 @@ func NewReader(from io.Reader, size int) *Reader {
 // InHead tells whether net/http reads the head of a request next. The lines of a body do not count. In HTTP/1, it must
 // not be called during a read. In HTTP/2, it has no effect.
 func (r *Reader) InHead(yes bool) { r.inHead, r.lines = yes, 0 }
+
+// Head returns the bytes that were read for a request's head in HTTP/1, for Restore. It is called once for each request,
+// and the result is valid until the next head is read. A head that has arrived with the request before it is missing.
+func (r *Reader) Head() []byte {
+	head := r.head
+	if r.head = r.head[:0]; cap(head) > keptHead {
+		r.head = nil
+	}
+	return head
+}
+
+// keptHead is how many bytes an idle connection keeps for its next head.
+const keptHead = 2 << 10
 
 // Read implements io.Reader.
 func (r *Reader) Read(b []byte) (int, error) {
@@ -57,6 +71,9 @@ func (r *Reader) Read(b []byte) (int, error) {
 	}
 	n, err := r.from.Read(b)
 	rest := b[:n]
+	if r.frames == nil {
+		r.head = append(r.head, rest...)
+	}
 	for ; r.frames == nil && len(rest) > 0; rest = rest[1:] {
 		r.count(rest[0])
 	}
@@ -71,7 +88,7 @@ func (r *Reader) count(c byte) {
 	if r.preface < 0 || c != preface[r.preface] {
 		r.preface = -1
 	} else if r.preface++; r.preface == len(preface) {
-		r.frames = newFrames(r.size)
+		r.frames, r.head = newFrames(r.size), nil
 	}
 	switch {
 	case c == '\n' && r.filled:
