@@ -3,6 +3,7 @@ package ingress
 import (
 	"crypto/sha256"
 	"net/http"
+	"net/netip"
 	"path"
 	"slices"
 	"strings"
@@ -16,10 +17,12 @@ import (
 func (x *exchange) refused(t *table, w http.ResponseWriter, r *http.Request) bool {
 	limit := int64(x.route.MaxUploadMB) << 20
 	switch {
-	case !x.route.allows(r.RemoteAddr) || t.evaded(x.route, x.host, x.path) != nil:
+	case !x.route.allows(x.caller.addr) || t.evaded(x.route, x.host, x.path) != nil:
 		x.status = http.StatusForbidden
 	case x.route.PassThrough: // on a connection for another name: the client opens a new one (RFC 9110 section 15.5.20)
 		x.status = http.StatusMisdirectedRequest
+	case x.tooFast(w):
+		x.status = http.StatusTooManyRequests
 	case limit > 0 && r.ContentLength > limit:
 		x.status = http.StatusRequestEntityTooLarge
 	case len(x.route.Users) > 0:
@@ -38,7 +41,7 @@ func (x *exchange) refused(t *table, w http.ResponseWriter, r *http.Request) boo
 	return true
 }
 
-// evaded returns a route with clients or users that a request has missed only by the spelling of its path, or nil.
+// evaded returns a protected route that a request has missed only by the spelling of its path, or nil.
 func (t *table) evaded(found *route, host, path string) *route {
 	var loose string
 	for _, routes := range t.routesOf(host) {
@@ -70,12 +73,12 @@ func loosely(p string) string {
 	return strings.TrimSuffix(path.Clean("/"+strings.Join(segments, "/")), "/") + "/"
 }
 
-// allows reports whether a client, given by address and port, may use the route.
-func (r *route) allows(client string) bool {
+// allows reports whether a client may use the route.
+func (r *route) allows(client netip.Addr) bool {
 	if len(r.Clients) == 0 {
 		return true
 	}
-	return within(r.Clients, clientOf(client))
+	return within(r.Clients, client)
 }
 
 // logins remembers passwords that were right: checking one costs as much time as

@@ -26,6 +26,7 @@ import (
 type conns struct {
 	slots     chan struct{}  // one for each connection
 	balancers []netip.Prefix // each stands for many clients
+	proxies   []netip.Prefix // so do these
 	memory    uint64         // that the process may have, in bytes
 	used      func() uint64  // of it, with garbage
 	log       *slog.Logger
@@ -55,8 +56,9 @@ const (
 )
 
 func newConns(o Options) *conns {
-	return &conns{slots: make(chan struct{}, connLimit()), balancers: o.Balancers, memory: memoryLimit("/"),
-		used: memoryUsed, log: o.Logger, open: map[*client]bool{}, count: map[netip.Prefix]int{}}
+	return &conns{slots: make(chan struct{}, connLimit()), balancers: o.Balancers, proxies: o.TrustedProxies,
+		memory: memoryLimit("/"), used: memoryUsed, log: o.Logger, open: map[*client]bool{},
+		count: map[netip.Prefix]int{}}
 }
 
 // client is a connection that has a slot.
@@ -64,7 +66,7 @@ type client struct {
 	net.Conn
 	conns    *conns
 	balancer bool
-	site     netip.Prefix    // invalid for a balancer
+	site     netip.Prefix    // invalid for a balancer or trusted proxy
 	number   uint64          // in the order of arrival
 	lasts    context.Context // ends at Close, and cancels requests that wait for their backend
 	end      context.CancelFunc
@@ -74,7 +76,7 @@ type client struct {
 func (cs *conns) add(conn net.Conn) *client {
 	from := clientOf(conn.RemoteAddr().String())
 	c := &client{Conn: conn, conns: cs, balancer: within(cs.balancers, from)}
-	if c.lasts, c.end = context.WithCancel(context.Background()); !c.balancer {
+	if c.lasts, c.end = context.WithCancel(context.Background()); !c.balancer && !within(cs.proxies, from) {
 		c.site = siteOf(from)
 	}
 	cs.mu.Lock()

@@ -38,6 +38,8 @@ type Settings struct {
 	HTTP      uint16         // port for requests without TLS; 0: none
 	HTTPS     uint16         // port for requests with TLS; 0: none
 	Balancers []netip.Prefix // in front, that name the client by the PROXY protocol
+	// TrustedProxies name the client by X-Forwarded-For, and its scheme by X-Forwarded-Proto.
+	TrustedProxies []netip.Prefix
 }
 
 // Options configure a Server. The zero value takes no requests.
@@ -79,6 +81,9 @@ type Server struct {
 	conns    *conns
 	streams  *streams
 
+	rates       rates
+	compressors compressors
+
 	mu       sync.Mutex
 	problems map[uint16]string // ports that are not open, and why
 
@@ -98,6 +103,7 @@ func New(o Options) *Server {
 		metrics: newMetrics(o.Registry)}
 	s.streams = newStreams(min(connLimit()/4, int(s.conns.memory/4/placeMemory)))
 	s.pool.Dial, s.grpc = dial, newTransport()
+	s.compressors = newCompressors(s.conns.memory)
 	s.table.Store(tableOf(&Plan{}))
 	s.loop = reconcile.New(reconcile.Options[*table]{
 		Name: "ingress", Logger: s.log, Part: o.Part, Apply: s.apply,
@@ -222,5 +228,6 @@ func (s *Server) Status() (st api.SubsystemStatus, ok bool) {
 		st.Detail = fmt.Sprintf("ports %s, %s", strings.Trim(fmt.Sprint(ports), "[]"), word.Count(t.size(), "route"))
 	}
 	s.conns.report(&st)
+	t.plan.report(&st)
 	return st, len(t.hosts) > 0 || st.Error != ""
 }

@@ -1,34 +1,22 @@
 package ingress
 
 import (
-	"net"
 	"net/http"
 	"strconv"
 	"strings"
 )
 
-// origin has the headers that tell a backend who the client is. They are made once for all requests of a connection
-// that ask for the same host. The zero value is ready for use.
-type origin struct {
-	host, proto, client, forwarded [1]string
-}
-
-// name adds the headers for a request to those of its backend.
-func (o *origin) name(r *http.Request, to http.Header) {
-	if o.proto[0] == "" || o.host[0] != r.Host {
-		if o.host[0], o.proto[0] = r.Host, "http"; r.TLS != nil {
-			o.proto[0] = "https"
-		}
-		client, _, _ := net.SplitHostPort(r.RemoteAddr)
-		client, _, _ = strings.Cut(client, "%") // the zone has a meaning on this host alone
-		if o.client[0] = client; strings.Contains(client, ":") {
-			client = `"[` + client + `]"` // RFC 7239 section 6
-		}
-		o.forwarded[0] = "for=" + client + ";host=" + strconv.Quote(r.Host) + ";proto=" + o.proto[0]
+// name adds the headers that tell a backend who the client is, and which host it has asked for.
+func (c caller) name(host string, to http.Header) {
+	client := c.addr.String()
+	node := client
+	if c.addr.Is6() {
+		node = `"[` + client + `]"` // RFC 7239 section 6
 	}
-	to["X-Forwarded-Host"], to["X-Forwarded-Proto"] = o.host[:], o.proto[:]
-	if o.client[0] != "" {
-		to["X-Forwarded-For"], to["X-Real-Ip"], to["Forwarded"] = o.client[:], o.client[:], o.forwarded[:]
+	v := []string{host, c.scheme(), client, "for=" + node + ";host=" + strconv.Quote(host) + ";proto=" + c.scheme()}
+	to["X-Forwarded-Host"], to["X-Forwarded-Proto"] = v[0:1:1], v[1:2:2]
+	if c.addr.IsValid() {
+		to["X-Forwarded-For"], to["X-Real-Ip"], to["Forwarded"] = v[2:3:3], v[2:3:3], v[3:4:4]
 	}
 }
 

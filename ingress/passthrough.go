@@ -96,7 +96,7 @@ func (s *Server) passThrough(h *tls.ClientHelloInfo) (*tls.Config, error) {
 		return nil, nil
 	}
 	client := c.RemoteAddr().String()
-	allowed := r.allows(client)
+	allowed := r.allows(clientOf(client))
 	if r.Log {
 		s.log.Info("connection", "client", client, "host", h.ServerName, "route", r.key, "allowed", allowed)
 	}

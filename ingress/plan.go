@@ -20,6 +20,9 @@ type Plan struct {
 type Route struct {
 	*spec.IngressRoute `json:"Declared"`
 	Target
+	Auth        Target   // of forward_auth
+	Authorities [][]byte // the certificates of backend_ca, in DER
+	Fault       string   // of the route's settings on this node, for its status
 }
 
 // Target is where the requests for a service go.
@@ -46,14 +49,16 @@ type Planner struct {
 	last     *state.View
 	plan     *Plan
 	services map[string]bool // that the plan depends on, by key
+	files    caFiles         // that it depends on
 }
 
 // Plan returns the plan for a view. It is the one of the last call if nothing concerns it.
 func (p *Planner) Plan(v *state.View) *Plan {
-	if p.plan == nil || p.touches(v, v.Since(p.last)) {
-		p.plan, p.services = &Plan{}, map[string]bool{}
+	if p.plan == nil || p.touches(v, v.Since(p.last)) || p.files.stale() {
+		known := p.files
+		p.plan, p.services, p.files = &Plan{}, map[string]bool{}, caFiles{}
 		for _, r := range v.Ingress {
-			p.plan.Routes = append(p.plan.Routes, Route{IngressRoute: r, Target: p.resolve(v, r)})
+			p.plan.Routes = append(p.plan.Routes, p.route(v, r, known))
 		}
 		if len(v.Ingress) > 0 {
 			p.plan.Taken = p.taken(v)

@@ -37,7 +37,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (s *Server) handle(w http.ResponseWriter, r *http.Request) {
 	defer s.running.begin().Add(-1)
 	x := &exchange{Server: s, client: w, asked: r.Host, status: http.StatusOK, began: time.Now()}
-	x.tried = x.first[:0]
+	x.tried, x.caller = x.first[:0], callerOf(r, s.opt.TrustedProxies)
 	if r.Method == http.MethodConnect { // a backend's answer would begin a tunnel
 		http.Error(w, "no tunnels to other hosts", http.StatusMethodNotAllowed)
 		return
@@ -71,12 +71,12 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer func() { x.note(r) }()
-	if r.TLS == nil && s.redirects(x.route) {
+	if !x.caller.secure && s.redirects(x.route) {
 		x.status = http.StatusPermanentRedirect
 		http.Redirect(w, r, "https://"+s.secureHost(r.Host)+targetOf(r.URL, x.route.OddPaths), x.status)
 		return
 	}
-	if x.refused(t, w, r) {
+	if x.refused(t, w, r) || x.redirected(w, r) || x.denied(w, r) {
 		return
 	}
 	if x.route.Sticky {
@@ -87,13 +87,17 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) {
 	if strings.Contains(strings.ToLower(strings.Join(r.Header["Upgrade"], ",")), "h2c") {
 		delete(r.Header, "Upgrade") // further requests would pass unchecked
 	}
+	if x.route.Compress {
+		s.compressors.serve(w, r, func(w http.ResponseWriter) { x.forward(w, r) })
+		return
+	}
 	x.forward(w, r)
 }
 
 // redirects reports whether clients without TLS are sent to HTTPS. An address has a
 // certificate that few trust, so that is done for routes without a host name only to protect passwords.
 func (s *Server) redirects(r *route) bool {
-	return s.opt.HTTPS != 0 && (r.Host != "" || len(r.Users) > 0) && !r.AllowHTTP
+	return s.opt.HTTPS != 0 && (r.Host != "" || len(r.Users) > 0 || r.Authenticated()) && !r.AllowHTTP
 }
 
 // secureHost is where a client finds HTTPS that has asked for a host, perhaps with a port, without TLS.
@@ -108,7 +112,8 @@ func (s *Server) secureHost(asked string) string {
 // exchange is a request on its way to a backend, or to several in turn.
 type exchange struct {
 	*Server
-	origin     origin
+	caller     caller
+	grant      grant // of forward_auth
 	client     http.ResponseWriter
 	in         *http.Request
 	asked      string // host and port, as the client wrote them
@@ -162,7 +167,7 @@ func (x *exchange) note(r *http.Request) {
 	if x.reason != nil {
 		log = log.With("err", fmt.Sprintf("%.300s", x.reason))
 	}
-	log.Info("request", "client", r.RemoteAddr, "method", r.Method, "host", r.Host, "uri", r.RequestURI,
+	log.Info("request", "client", x.caller.logged(r), "method", r.Method, "host", r.Host, "uri", r.RequestURI,
 		"proto", r.Proto, "status", x.status, "bytes", x.sent, "took", time.Since(x.began), "route", x.route.key,
 		"backend", backend, "agent", r.UserAgent())
 }
@@ -173,7 +178,8 @@ func (x *exchange) rewrite(in, out *http.Request) {
 	for _, h := range [...]http.Header{out.Header, out.Trailer} {
 		maps.DeleteFunc(h, func(name string, _ []string) bool { return isForwarding(name) })
 	}
-	x.origin.name(in, out.Header)
+	x.caller.name(in.Host, out.Header)
+	x.grant.apply(out, x.route.AuthHeaders)
 	if x.route.StripPrefix && x.route.Path != "/" {
 		out.Header.Set("X-Forwarded-Prefix", x.route.Path)
 	}
@@ -192,7 +198,7 @@ func (x *exchange) answer(r *http.Response) {
 	x.metrics.answered(x.route.key, time.Since(x.began))
 	at := x.job.at
 	for i, to := range r.Header["Location"] {
-		origin := url.URL{Scheme: x.origin.proto[0], Host: x.asked}
+		origin := url.URL{Scheme: x.caller.scheme(), Host: x.asked}
 		r.Header["Location"][i] = x.route.toClient(to, x.out.Host, at, origin, x.isOthers)
 	}
 	if x.route.Sticky && x.sticky != stickyValue(at) {
@@ -200,6 +206,7 @@ func (x *exchange) answer(r *http.Response) {
 			SameSite: http.SameSiteLaxMode}
 		r.Header.Add("Set-Cookie", c.String())
 	}
+	x.grant.renew(r.Header)
 	change(r.Header, x.route.ResponseHeaders)
 }
 

@@ -3,6 +3,7 @@ package ingress
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"net"
 	"net/http"
@@ -80,19 +81,24 @@ func (x *exchange) tryBackends(ctx context.Context, try func(netip.AddrPort) (ag
 
 // send tries a request at one backend.
 func (x *exchange) send(to http1.Target, r *http.Request) (*http.Response, error) {
+	grpc, scheme := x.grpc, "http"
+	var config func() *tls.Config
+	if secure := x.route.tls; secure != nil {
+		grpc, scheme, to.TLS, config = secure.grpc, "https", secure.id, secure.config
+	}
 	if isGRPC(r) {
 		try, u := *r, *r.URL // the transport may still read them after it has failed
-		try.URL, try.RequestURI, u.Host = &u, "", to.Addr.String()
+		try.URL, try.RequestURI, u.Scheme, u.Host = &u, "", scheme, to.Addr.String()
 		if try.Header["User-Agent"] == nil {
 			try.Header["User-Agent"] = []string{""} // or net/http names itself
 		}
 		x.gate.open()
-		return x.grpc.RoundTrip(&try)
+		return grpc.RoundTrip(&try)
 	}
 	if r.Host == "" {
 		r.URL.Host = to.Addr.String()
 	}
-	x.call = http1.Call{To: to, Request: r, Client: x,
+	x.call = http1.Call{To: to, TLS: config, Request: r, Client: x,
 		Hurry: http1.Repeatable(r) && (len(x.route.backends) > len(x.tried) || x.route.spare != nil)}
 	if c := connOf(r); c != nil {
 		if x.call.Spelling = c.spelling; to.Owner != (http1.Owner{}) {
@@ -117,7 +123,7 @@ func (x *exchange) owner(r *http.Request) http1.Owner {
 	} else {
 		return http1.Owner{}
 	}
-	return http1.Owner{Conn: c.number, Client: clientOf(x.in.RemoteAddr)}
+	return http1.Owner{Conn: c.number, Client: x.caller.addr}
 }
 
 func logsConnectionIn(authorization string) bool {

@@ -27,7 +27,9 @@ type route struct {
 	backends []backend
 	total    int // of the weights
 	why      string
-	spare    *route // has the backends further away too; nil: none are preferred
+	spare    *route      // has the backends further away too; nil: none are preferred
+	auth     *route      // to the service of forward_auth; nil: none is asked
+	tls      *backendTLS // nil: the backends speak plain HTTP
 }
 
 // backend takes requests of a route.
@@ -39,6 +41,7 @@ type backend struct {
 // newRoute returns a route of a plan, with a spare for each further group of backends.
 func newRoute(p Route) *route {
 	out := &route{IngressRoute: p.IngressRoute, key: p.Key(), loose: loosely(p.Path), why: p.Why}
+	out.auth, out.tls = newAuthRoute(p), newBackendTLS(p)
 	to := out
 	for i, group := range p.Backends {
 		if i > 0 {

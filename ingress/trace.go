@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/http"
 	"net/netip"
 	"net/url"
 	"strings"
@@ -59,6 +60,17 @@ func (s *Server) Trace(_ context.Context, q url.Values) (*api.IngressTrace, erro
 	if e := t.evaded(r, host, path); e != nil && !r.PassThrough {
 		out.Problem = "refused: a backend may take the path for that of the protected route " + e.key
 	}
+	if r.auth != nil {
+		out.Auth = r.ForwardAuth.String()
+		if r.auth.why != "" {
+			out.Problem = cmp.Or(out.Problem, "forward_auth: "+r.auth.why)
+		}
+	}
+	if to, status := r.redirectOf(u.Host, u, path); status == http.StatusLoopDetected {
+		out.Problem = whyLoop
+	} else {
+		out.Redirect = to
+	}
 	if u.Scheme == "http" && s.redirects(r) {
 		out.Redirect = "https://" + s.secureHost(u.Host) + u.RequestURI()
 	}
@@ -69,6 +81,11 @@ func (s *Server) Trace(_ context.Context, q url.Values) (*api.IngressTrace, erro
 	}
 	out.Problem = cmp.Or(out.Problem, closed)
 	out.Failure = s.failures.last(r.key)
+	if r.auth != nil {
+		if last := s.failures.last(r.auth.key); last != "" {
+			out.Failure = strings.TrimPrefix(out.Failure+"; forward_auth "+last, "; ")
+		}
+	}
 	seen := *u
 	if r.toService(&seen, path); seen.Path != u.Path {
 		out.Path = seen.EscapedPath()

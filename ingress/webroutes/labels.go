@@ -34,7 +34,8 @@ func labelled(namespace string, labels map[string]string) (routes []spec.Ingress
 	if !declares { // as most
 		return nil, nil
 	}
-	if err := controller.MisspeltRestriction(labels, state.LabelIngress+"-client", state.LabelIngress+"-user"); err != nil {
+	if err := controller.MisspeltRestriction(labels, state.LabelIngress+"-client", state.LabelIngress+"-user",
+		state.LabelIngress+"-forward-auth"); err != nil {
 		return nil, err
 	}
 	text, service := labels[state.LabelIngress], labels[state.LabelService]
@@ -70,12 +71,31 @@ func labelled(namespace string, labels map[string]string) (routes []spec.Ingress
 		}
 		with.Host, with.Path, with.Exact = r.Host, r.Path, r.Exact
 		with.Service, with.Source = service+"."+cmp.Or(namespace, spec.DefaultNamespace), spec.FromLabel
-		if err := with.Validate(); err != nil {
-			return nil, fmt.Errorf("labels of ingress %s: %w", with.Key(), err)
+		r = servedOrRedirected(with)
+		if err := r.Validate(); err != nil {
+			return nil, fmt.Errorf("labels of ingress %s: %w", r.Key(), err)
 		}
-		routes = append(routes, with)
+		routes = append(routes, r)
+	}
+	if with.Redirect != "" && !slices.ContainsFunc(routes, func(r spec.IngressRoute) bool { return r.Redirect != "" }) {
+		return nil, fmt.Errorf("label %s-redirect=%s: leads to the route itself: add the route that is to be redirected to %s",
+			state.LabelIngress, with.Redirect, state.LabelIngress)
 	}
 	return routes, nil
+}
+
+// servedOrRedirected returns one of the routes that share an endpoint's labels. With a redirect, the route that it
+// leads to gets the service, and the others redirect: www.example.com and example.com can then be declared together.
+func servedOrRedirected(r spec.IngressRoute) spec.IngressRoute {
+	if r.Redirect == "" || r.RedirectsToItself() {
+		r.Redirect, r.RedirectStatus = "", 0
+		return r
+	}
+	return spec.IngressRoute{
+		Host: r.Host, Path: r.Path, Exact: r.Exact, Source: r.Source, Redirect: r.Redirect, RedirectStatus: r.RedirectStatus,
+		Certificate: r.Certificate, CertificateKey: r.CertificateKey, AllowHTTP: r.AllowHTTP, Log: r.Log,
+		ResponseHeaders: r.ResponseHeaders, Clients: r.Clients, Users: r.Users, RateLimit: r.RateLimit,
+	}
 }
 
 // CheckLabels returns what is wrong with the routes that labels declare.

@@ -171,7 +171,8 @@ func (n *Node) openLeases() {
 // ingressSettings are what the node block says about web requests.
 func (n *Node) ingressSettings() ingress.Settings {
 	node := &n.Config.Node
-	return ingress.Settings{HTTP: node.Ingress.HTTP, HTTPS: node.Ingress.HTTPS, Balancers: node.Balancers}
+	return ingress.Settings{HTTP: node.Ingress.HTTP, HTTPS: node.Ingress.HTTPS, Balancers: node.Balancers,
+		TrustedProxies: node.TrustedProxies}
 }
 
 // newCerts makes the certificates of web services.

@@ -48,6 +48,7 @@ var theirs = map[string][]string{
 	"go.uber.org/goleak":                 {},
 	"github.com/containernetworking/cni": {"internal/runtime/cni"},
 	"github.com/caddyserver/certmagic":   {"ingress/certs"},
+	"github.com/klauspost/compress":      {"ingress"},
 	"github.com/pires/go-proxyproto":     {"ingress"},
 }
 

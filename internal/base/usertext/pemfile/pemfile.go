@@ -59,6 +59,24 @@ func LoadPool(path string) (Pool, error) {
 	return p, nil
 }
 
+// LoadCertificates returns the certificates of a file in DER, at least one, and nothing else that it has. Errors name
+// the file.
+func LoadCertificates(path string) (certs [][]byte, _ error) {
+	f, err := read(path)
+	if err != nil {
+		return nil, err
+	}
+	for block, rest := pem.Decode(f.blocks); block != nil; block, rest = pem.Decode(rest) {
+		if _, err := x509.ParseCertificate(block.Bytes); err == nil {
+			certs = append(certs, block.Bytes)
+		}
+	}
+	if len(certs) == 0 {
+		return nil, cmp.Or(f.skipped, fmt.Errorf("%s has no certificate in PEM", path))
+	}
+	return certs, nil
+}
+
 // file has the intact blocks of a file in their plain form.
 type file struct {
 	blocks    []byte
