@@ -17,5 +17,8 @@ func TestMain(m *testing.M) {
 	if urls := os.Getenv(loadEnv); urls != "" {
 		ask(strings.Fields(urls))
 	}
+	if file := os.Getenv(appEnv); file != "" {
+		app(file)
+	}
 	scenario.Main(m)
 }
