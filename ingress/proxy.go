@@ -79,6 +79,9 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) {
 	if x.refused(t, w, r) || x.redirected(w, r) || x.denied(w, r) {
 		return
 	}
+	if x.refusedWebDAV(t, w, r) {
+		return
+	}
 	if x.route.Sticky {
 		if c, err := r.Cookie(stickyCookie); err == nil {
 			x.sticky = c.Value
