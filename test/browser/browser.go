@@ -1,0 +1,174 @@
+// Package browser drives a headless Chromium for tests. It speaks the DevTools protocol
+// (https://chromedevtools.github.io/devtools-protocol/) over two pipes, so the browser can run in any network
+// namespace and opens no port.
+package browser
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"testing"
+	"time"
+
+	"nodenet/test/needs"
+)
+
+// patience is how long the browser may take for anything, on a busy machine.
+const patience = 2 * time.Minute
+
+// Options of a browser.
+type Options struct {
+	Netns     string // of ip-netns(8), in which it runs; "": the test's own
+	Authority string // a file with a certificate that it trusts; "": none besides the public ones
+}
+
+// Browser is Chromium with one tab. Its methods fail the test, and must be called from the test's goroutine.
+type Browser struct {
+	t       *testing.T
+	pipe    *pipe
+	session string // of the tab
+}
+
+// flags keep the browser from asking for anything but the test's pages. Root cannot have its sandbox.
+var flags = []string{"--headless", "--remote-debugging-pipe", "--no-sandbox", "--no-zygote", "--disable-gpu",
+	"--disable-dev-shm-usage", "--no-first-run", "--no-default-browser-check", "--no-proxy-server", "--no-pings",
+	"--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-extensions",
+	"--disable-default-apps", "--disable-domain-reliability", "--disable-breakpad", "--disable-crash-reporter",
+	"--metrics-recording-only", "--password-store=basic",
+	"--disable-features=Translate,OptimizationHints,MediaRouter,NetworkTimeServiceQuerying,DnsOverHttps"}
+
+// Start starts a browser with an empty profile. It ends with the test.
+func Start(t *testing.T, o Options) *Browser {
+	t.Helper()
+	home := t.TempDir()
+	argv := slices.Concat([]string{needs.Program(t, "chromium"), "--user-data-dir=" + filepath.Join(home, "profile")}, flags)
+	if o.Netns != "" {
+		argv = append([]string{needs.Program(t, "ip"), "netns", "exec", o.Netns}, argv...)
+	}
+	if o.Authority != "" {
+		trust(t, home, o.Authority)
+	}
+	p, theirs, err := newPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var log bytes.Buffer
+	cmd := exec.Command(argv[0], argv[1:]...)
+	cmd.Env, cmd.ExtraFiles = []string{"HOME=" + home, "PATH=" + os.Getenv("PATH")}, theirs
+	cmd.Stderr, cmd.WaitDelay = &log, patience // Wait returns when its last child has closed it
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	err = cmd.Start()
+	closeAll(theirs...)
+	if err != nil {
+		p.close()
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		p.close() // it ends then
+		late := time.AfterFunc(patience/4, func() { _ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) })
+		defer late.Stop()
+		if err := cmd.Wait(); t.Failed() {
+			t.Logf("chromium: %v\n%s", err, &log)
+		}
+	})
+	b := &Browser{t: t, pipe: p}
+	var tab struct{ TargetID, SessionID string }
+	b.Call("Target.createTarget", Params{"url": "about:blank"}, &tab)
+	b.Call("Target.attachToTarget", Params{"targetId": tab.TargetID, "flatten": true}, &tab)
+	b.session = tab.SessionID
+	return b
+}
+
+// trust installs an authority as a user of Linux does.
+func trust(t *testing.T, home, file string) {
+	t.Helper()
+	dir := filepath.Join(home, ".pki", "nssdb")
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for _, args := range [][]string{{"-N", "--empty-password"}, {"-A", "-n", "test", "-t", "C,,", "-i", file}} {
+		cmd := exec.CommandContext(t.Context(), needs.Program(t, "certutil"), append(args, "-d", "sql:"+dir)...)
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("%s: %v\n%s", cmd, err, out)
+		}
+	}
+}
+
+// Params are those of a method of the protocol.
+type Params map[string]any
+
+// Call calls a method of the protocol for the tab, and decodes its result unless that is nil.
+func (b *Browser) Call(method string, params Params, result any) {
+	b.t.Helper()
+	if err := b.pipe.call(b.session, method, params, result); err != nil {
+		b.t.Fatal(err)
+	}
+}
+
+// Open goes to a URL and waits until its page has loaded.
+func (b *Browser) Open(url string) {
+	b.t.Helper()
+	var went struct{ ErrorText string }
+	if b.Call("Page.navigate", Params{"url": url}, &went); went.ErrorText != "" {
+		b.t.Fatalf("open %s: %s", url, went.ErrorText)
+	}
+	b.Until(`location.href != "about:blank" && document.readyState == "complete"`)
+}
+
+// Eval returns the value of a JavaScript expression, or of its promise: a string as it is, all else as JSON.
+func (b *Browser) Eval(expression string) string {
+	b.t.Helper()
+	value, err := b.eval(expression)
+	if err != nil {
+		b.t.Fatalf("%s: %v", expression, err)
+	}
+	return value
+}
+
+// Until waits until a JavaScript expression is true.
+func (b *Browser) Until(expression string) {
+	b.t.Helper()
+	ctx, cancel := context.WithTimeout(b.t.Context(), patience)
+	defer cancel()
+	for tick := time.Tick(50 * time.Millisecond); ; {
+		value, err := b.eval(expression) // it fails while one page replaces another
+		if value == "true" {
+			return
+		}
+		select {
+		case <-tick:
+		case <-ctx.Done():
+			text, _ := b.eval("document.body.innerText")
+			b.t.Fatalf("%s is %q (error: %v) on this page:\n%s", expression, value, err, text)
+		}
+	}
+}
+
+func (b *Browser) eval(expression string) (string, error) {
+	var out struct {
+		Result           struct{ Value json.RawMessage }
+		ExceptionDetails *struct {
+			Text      string
+			Exception struct{ Description string }
+		}
+	}
+	params := Params{"expression": expression, "awaitPromise": true, "returnByValue": true}
+	if err := b.pipe.call(b.session, "Runtime.evaluate", params, &out); err != nil {
+		return "", err
+	}
+	if e := out.ExceptionDetails; e != nil {
+		return "", fmt.Errorf("thrown: %s", cmp.Or(e.Exception.Description, e.Text))
+	}
+	var text string
+	if json.Unmarshal(out.Result.Value, &text) != nil {
+		text = string(out.Result.Value)
+	}
+	return text, nil
+}
