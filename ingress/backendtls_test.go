@@ -1,6 +1,7 @@
 package ingress
 
 import (
+	"bufio"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -11,6 +12,7 @@ import (
 	"encoding/pem"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
@@ -50,6 +52,13 @@ func signedBy(t *testing.T, by *tls.Certificate, names ...string) (_ *tls.Certif
 
 func secureBackend(t *testing.T, cert *tls.Certificate) netip.AddrPort {
 	srv := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header["Upgrade"] != nil { // echoes
+			c, buffers, _ := http.NewResponseController(w).Hijack()
+			defer c.Close()
+			io.WriteString(c, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+			io.Copy(c, buffers.Reader)
+			return
+		}
 		body, _ := io.ReadAll(r.Body)
 		w.Header().Set("From", r.RemoteAddr)
 		fmt.Fprint(w, r.Proto, " ", r.TLS.ServerName, " ", string(body))
@@ -70,7 +79,7 @@ func TestBackendTLS(t *testing.T) {
 		{"pve.test/a pve; backend_insecure", "200 HTTP/1.1 pve.test data"},
 		{"pve.test/b pve", "502 name a file with the certificate"},
 		{"pve.test/c pve; backend_ca " + deviceFile, "502 unknown authority"},
-		{"pve.test/d pve; backend_ca " + caFile, "200 HTTP/1.1 pve.test data"},
+		{"pve.test/d pve; compress; backend_ca " + caFile, "200 HTTP/1.1 pve.test data"},
 		{"a.test/a pve; backend_ca " + caFile, "502 write the certificate's name as backend_name"},
 		{"a.test/b pve; backend_name pve.test; backend_ca " + caFile, "200 HTTP/1.1 pve.test data"},
 		{"a.test/c pve; request_header Host pve.test:8006; backend_ca " + caFile, "200 HTTP/1.1 pve.test data"},
@@ -106,6 +115,25 @@ func TestBackendTLS(t *testing.T) {
 	s.table.Store(newTable(v))
 	if _, _, after := ask(t, srv, "GET", "pve.test", "/d", nil); after.Get("From") != before.Get("From") {
 		t.Error("a new table does not use the connections of the last one")
+	}
+
+	large := strings.Repeat("0123456789", 100_000)
+	if status, got, _ := ask(t, srv, "PUT", "pve.test", "/d", strings.NewReader(large)); !strings.HasSuffix(got, large) {
+		t.Errorf("a large body: %d with %d bytes", status, len(got))
+	}
+	console, err := net.Dial("tcp", srv.Listener.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer console.Close()
+	io.WriteString(console, "GET /d HTTP/1.1\r\nHost: pve.test\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+	from := bufio.NewReader(console)
+	if answer, err := http.ReadResponse(from, nil); err != nil || answer.StatusCode != 101 {
+		t.Fatalf("WebSocket: %v, %v", answer, err)
+	}
+	io.WriteString(console, "ping\n")
+	if line, err := from.ReadString('\n'); line != "ping\n" {
+		t.Errorf("WebSocket: %q, %v", line, err)
 	}
 
 	r, w := httptest.NewRequest("POST", "https://pve.test/d", strings.NewReader("call")), httptest.NewRecorder()

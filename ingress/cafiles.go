@@ -5,6 +5,7 @@ import (
 	"os"
 
 	"nodenet/internal/base/usertext/pemfile"
+	"nodenet/spec"
 )
 
 // caFiles are the files of backend_ca, by path. A plan has their certificates, since the process that serves may not
@@ -53,6 +54,17 @@ func (f caFile) read(path string) caFile {
 		}
 	}
 	return f
+}
+
+// CheckCAFile returns the fault that the status would show for the file of a route's backend_ca, or nil.
+func CheckCAFile(r *spec.IngressRoute) error {
+	if r.BackendCA == "" {
+		return nil
+	}
+	if err := (caFile{}).read(r.BackendCA).err; err != nil {
+		return fmt.Errorf("backend_ca: %w", err)
+	}
+	return nil
 }
 
 // stale reports whether a file has changed since it was read.

@@ -34,6 +34,7 @@ func TestCheckReadsFiles(t *testing.T) {
 		"upstream's CA":      {zone("forward . tls://192.0.2.1 {\ntls FILE\n}"), "text", "not PEM"},
 		"DNS over TLS":       {"tls://" + zone("tls FILE FILE"), "text", "not PEM"},
 		"web":                {"ingress a.test web {\ncertificate FILE FILE\n}\n", "text", "ingress a.test"},
+		"backend's CA":       {"ingress a.test web {\nbackend_tls\nbackend_ca FILE\n}\n", "text", "backend_ca: "},
 		"secret":             {"cluster {\nsecret FILE\n}\n", "AAAA\n", "3 bytes"},
 		"missing secret":     {"cluster {\njoin 203.0.113.77\n}\n", "", "needs the cluster's secret"},
 	} {

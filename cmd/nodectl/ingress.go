@@ -62,7 +62,7 @@ is the first TCP port. A route with --redirect has no SERVICE.`,
 		if len(args) > 1 {
 			r, err = spec.ParseIngress(args[0], args[1])
 		} else if !cmd.Flags().Changed("redirect") {
-			return out, usagef("ingress %s: no service, write SERVICE[:PORT] after the route, or --redirect URL", args[0])
+			return out, usagef("missing argument: write SERVICE[:PORT] after %s, or --redirect URL", args[0])
 		}
 		if err != nil {
 			return out, usagef("ingress %v", err)

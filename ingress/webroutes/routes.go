@@ -54,6 +54,11 @@ func apiRoute(v *state.View, r *spec.IngressRoute) api.IngressRoute {
 	if _, ok := s.TargetOf(r); !ok {
 		out.Problem = "the service has no such TCP port"
 	}
+	if r.Authenticated() && out.Problem == "" {
+		if problem := apiRoute(v, r.ForwardAuth.Route()).Problem; problem != "" {
+			out.Problem = "forward_auth: " + problem
+		}
+	}
 	out.Ready, out.Total = s.Count()
 	return out
 }

@@ -34,6 +34,11 @@ func TestRoutes(t *testing.T) {
 			t.Errorf("to %s: %+v, %v, want problem %q", to, got, err, want)
 		}
 	}
+	asking := route("a.example.com", "small")
+	asking.ForwardAuth = spec.AuthService{Service: "sso.default", Path: "/auth"}
+	if got, err := c.Add(t.Context(), asking); err != nil || got.Problem != "forward_auth: there is no service sso.default" {
+		t.Errorf("with forward_auth: %+v, %v", got, err)
+	}
 	if _, err := c.Add(t.Context(), spec.IngressRoute{Path: "x", Service: "web.default"}); fake.Code(err) != api.CodeInvalid {
 		t.Errorf("a path without a slash: %v", err)
 	}

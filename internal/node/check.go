@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"nodenet/config"
 	"nodenet/dns"
 	"nodenet/gossip/identity"
+	"nodenet/ingress"
 	"nodenet/ingress/certs"
 )
 
@@ -74,7 +76,7 @@ func readFiles(cfg *config.Config, report func(error)) {
 	}
 	for i := range cfg.Ingress {
 		r := &cfg.Ingress[i]
-		if err := certs.CheckFiles(r, time.Now()); err != nil && !cfg.Node.Ingress.Off {
+		if err := cmp.Or(certs.CheckFiles(r, time.Now()), ingress.CheckCAFile(r)); err != nil && !cfg.Node.Ingress.Off {
 			report(fmt.Errorf("%s: ingress %s: %w", cfg.File, r.Key(), err))
 		}
 	}
