@@ -47,7 +47,7 @@ install: build ## install to $(DESTDIR)$(PREFIX); existing files below $(SYSCONF
 	for kind in container network pod; do \
 	  install -D -m 644 packaging/podman/nodenet.conf $(DESTDIR)$(PREFIX)/share/containers/systemd/$$kind.d/nodenet.conf; done
 	install -D -m 644 packaging/systemd/nodenet.service $(DESTDIR)$(PREFIX)/lib/systemd/system/nodenet.service
-	install -m 644 packaging/systemd/nodenet-workload@.service packaging/systemd/nodenet-wireguard.service $(DESTDIR)$(PREFIX)/lib/systemd/system
+	install -m 644 packaging/systemd/nodenet-*.service $(DESTDIR)$(PREFIX)/lib/systemd/system
 	sed -i 's|/usr/bin/nodectl|$(PREFIX)/bin/nodectl|' $(DESTDIR)$(PREFIX)/lib/systemd/system/nodenet*.service
 	install -D -m 644 packaging/systemd/nodenet.sysusers $(DESTDIR)$(PREFIX)/lib/sysusers.d/nodenet.conf
 	install -D -m 644 packaging/systemd/10-nodenet.link $(DESTDIR)$(PREFIX)/lib/systemd/network/10-nodenet.link

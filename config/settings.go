@@ -80,7 +80,7 @@ var nodeSettings = []spec.Setting[Node]{
 		func(n *Node) *[]netip.Prefix { return &n.TrustedProxies }),
 	spec.Each("ingress_address", "ADDR...", "address of the LAN for web requests, which one of the servers that name it has",
 		func(n *Node) *[]netip.Addr { return &n.IngressAddresses }, sharedAddress),
-	spec.One("ingress_drain", "DURATION", "how long a restart of the daemon may wait for running web requests (default: 10s)",
+	spec.One("ingress_drain", "DURATION", "how long a restart of the web entry may wait for running requests (default: 10s)",
 		func(n *Node) *spec.Duration { return &n.IngressDrain }, spec.Between(time.Second, 24*time.Hour, time.Second)),
 	spec.Flag("slow_path", "every packet passes the bridge and all rules, those of established connections too",
 		func(n *Node) *bool { return &n.SlowPath }),

@@ -14,6 +14,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/netip"
 	"slices"
@@ -33,7 +34,7 @@ import (
 	"nodenet/spec/word"
 )
 
-// Settings are those of the node block. They may go to another process as JSON.
+// Settings are those of the node block. They may go to another process, see package ingress/process.
 type Settings struct {
 	HTTP      uint16         // port for requests without TLS; 0: none
 	HTTPS     uint16         // port for requests with TLS; 0: none
@@ -52,6 +53,8 @@ type Options struct {
 	Keeper       *fdstore.Sockets      // holds the sockets over a restart; nil: they end with the process
 	// Explain adds to the error of a socket who has its port. Nil: nobody is named.
 	Explain func(error) error
+	// Listen opens a port that the Keeper lacks. Nil: the function Listen.
+	Listen func(port uint16) (net.Listener, error)
 }
 
 // Certificates are those of the routes; see package ingress/certs.

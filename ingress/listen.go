@@ -3,7 +3,6 @@ package ingress
 import (
 	"context"
 	"crypto/tls"
-	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
@@ -35,32 +34,11 @@ type listener struct {
 }
 
 func (s *Server) listen(port uint16) (*listener, error) {
-	l := &listener{name: fmt.Sprintf("tcp-%d", port)}
-	ln, err := s.kept(l.name)
+	ln, err := s.opt.Open(port)
 	if err != nil {
-		s.log.Warn("socket of the previous process is not used", "port", port, "err", err)
-		s.opt.Keeper.Drop(l.name)
+		return nil, err
 	}
-	if ln == nil {
-		if ln, err = net.Listen("tcp", fmt.Sprintf(":%d", port)); err != nil {
-			return nil, err
-		}
-		if err := s.opt.Keeper.Keep(l.name, ln); err != nil {
-			s.log.Warn("connections that arrive while the daemon restarts are refused", "port", port, "err", err)
-		}
-	}
-	l.server = s.serve(ln, port == s.opt.HTTPS)
-	return l, nil
-}
-
-// kept returns the socket that the previous process left, or nil. Connections wait in it.
-func (s *Server) kept(name string) (net.Listener, error) {
-	f := s.opt.Keeper.Take(name)
-	if f == nil {
-		return nil, nil
-	}
-	defer f.Close()
-	return net.FileListener(f)
+	return &listener{name: SocketName(port), server: s.serve(ln, port == s.opt.HTTPS)}, nil
 }
 
 // serve answers on a socket.

@@ -9,7 +9,7 @@ import (
 	"nodenet/spec"
 )
 
-// Plan is all that a Server needs of the cluster's tables. It is immutable, and may go to another process as JSON.
+// Plan is all that a Server needs of the cluster's tables. It is immutable, and may go to another process.
 type Plan struct {
 	Routes []Route
 	// Taken are the TCP ports at which services take the connections for this node's address.
@@ -18,7 +18,7 @@ type Plan struct {
 
 // Route is a declared route with the backends that it leads to now.
 type Route struct {
-	*spec.IngressRoute `json:"Declared"`
+	*spec.IngressRoute `cbor:"Declared"`
 	Target
 	Auth        Target   // of forward_auth
 	Authorities [][]byte // the certificates of backend_ca, in DER

@@ -157,8 +157,9 @@ func (c *cli) cleanupCmd() *cobra.Command {
 		Use:   "cleanup",
 		Short: "Remove nodenet's links, routes and rules from the kernel",
 		Long: `Remove nodenet's own links, routes (protocol 78) and nftables tables from the
-kernel, its networks from Docker, and nothing else. The saved state stays, so the node keeps its identity
-and its addresses. Stop the daemon first.`,
+kernel, its networks from Docker, and nothing else. It also stops the web entry.
+The saved state stays, so the node keeps its identity and its addresses.
+Stop the daemon first.`,
 	}
 	configFlags(cmd, &o)
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, _ []string) (done api.Changes, err error) {

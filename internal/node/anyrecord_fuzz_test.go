@@ -26,6 +26,7 @@ import (
 	"nodenet/gossip"
 	"nodenet/gossip/identity"
 	"nodenet/ingress"
+	"nodenet/ingress/process"
 	"nodenet/internal/controller/leases"
 	"nodenet/internal/diag/inventory"
 	"nodenet/internal/state"
@@ -264,7 +265,7 @@ func newFakedNode(t *testing.T) (*Node, *record) {
 	must(err)
 	n.announce, err = announce.New(announce.Options{Part: n.parts.of("announce")})
 	must(err)
-	n.ingress = ingress.New(ingress.Options{Part: n.parts.of("ingress")})
+	n.ingress = process.New(process.Options{Options: ingress.Options{Part: n.parts.of("ingress")}})
 	n.openLeases()
 	n.dhcp = dhcp.New(dhcp.Options{Leases: n.leases, Owns: n.overlay.Owns, Part: n.parts.of("dhcp")})
 	n.certs = n.newCerts()

@@ -24,8 +24,8 @@ import (
 
 // Cleanup removes from the kernel what nodenet made, and nothing else: its
 // nft tables, links with its alias, routes of its protocol, the resolver
-// address, and it gives sysctls their old values back. It removes our networks from Docker
-// too. It keeps the state directory, and the rules and forwarding that containers of Docker and Podman need
+// address, and it gives sysctls their old values back. It removes our networks from Docker,
+// and stops the web entry. It keeps the state directory, and the rules and forwarding that containers of Docker and Podman need
 // until the next boot. It refuses while the daemon runs, which would put everything back.
 func Cleanup(ctx context.Context, o Options) ([]string, error) {
 	dir, socket := o.StateDir, cmp.Or(o.Socket, config.DefaultSocket)
@@ -46,6 +46,7 @@ func Cleanup(ctx context.Context, o Options) ([]string, error) {
 			return nil, fmt.Errorf("the daemon is running on %s: stop it first (systemctl stop nodenet)", dir)
 		}
 	}
+	entry, errEntry := quitWebEntry(ctx, dir)
 	var left []string
 	host, err0 := containerHost(dir, dns)
 	if err0 == nil {
@@ -57,5 +58,6 @@ func Cleanup(ctx context.Context, o Options) ([]string, error) {
 	links, err3 := overlay.Cleanup(ctx, dir, o.log())
 	networks, err4 := docker.Cleanup(ctx, socket)
 	resolver, err5 := format1.RemoveResolverAddr()
-	return slices.Concat(rules, answers, links, networks, resolver, left), errors.Join(err0, err1, err2, err3, err4, err5)
+	return slices.Concat(entry, rules, answers, links, networks, resolver, left),
+		errors.Join(errEntry, err0, err1, err2, err3, err4, err5)
 }

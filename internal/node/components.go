@@ -15,6 +15,7 @@ import (
 	"nodenet/gossip/identity"
 	"nodenet/ingress"
 	"nodenet/ingress/certs"
+	"nodenet/ingress/process"
 	"nodenet/internal/base/fdstore"
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/reconcile"
@@ -43,7 +44,7 @@ type components struct {
 	dhcp      *dhcp.Server
 	leases    *dhcp.LeaseTable
 	gossip    *gossip.Gossip
-	ingress   *ingress.Server
+	ingress   *process.Entry
 	webPlans  ingress.Planner
 	certs     *certs.Certs
 	paths     *probe.Prober
@@ -116,7 +117,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 	if n.dns, err = dns.New(dnsOptions); err != nil {
 		return err
 	}
-	n.ingress = ingress.New(ingressOptions)
+	n.ingress = n.newWebEntry(ingressOptions)
 	n.openPaths(reg)
 	n.openMesh()
 	n.openLeases()

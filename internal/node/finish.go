@@ -11,7 +11,7 @@ import (
 )
 
 // finishing returns a context that ends when ctx has ended and the web requests that ran
-// then have finished, too. All parts of the daemon go on for so long: two daemons must not
+// in the daemon then have finished, too. All parts of the daemon go on for so long: two daemons must not
 // change one kernel, and a connection with TLS cannot be handed to another process.
 func (n *Node) finishing(ctx context.Context) (context.Context, context.CancelFunc) {
 	work, stop := context.WithCancel(context.WithoutCancel(ctx))

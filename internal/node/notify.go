@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"os"
 	"strconv"
 	"time"
@@ -15,6 +16,17 @@ import (
 // its own records are written, also without a connected peer or with kernel errors: a
 // restart would not help, and `nodectl status` shows the problem.
 func (n *Node) runNotify(ctx context.Context) error {
+	return notify(ctx, n.Log, func() (string, bool) {
+		if !n.IsDeclared() {
+			return "", false
+		}
+		v := n.Store.Snapshot().View()
+		return fmt.Sprintf("nodes: %d, services: %d, revision: %d", len(v.Nodes), v.NumServices(), v.Rev), true
+	}, n.ends.Load)
+}
+
+// notify does that for any process. While it finishes its last requests, it asks for more time to stop.
+func notify(ctx context.Context, log *slog.Logger, status func() (text string, ready bool), finishes func() bool) error {
 	c, err := fdstore.Dial()
 	if c == nil {
 		return err
@@ -22,7 +34,7 @@ func (n *Node) runNotify(ctx context.Context) error {
 	defer c.Close()
 	send := func(s string) {
 		if _, err := c.Write([]byte(s)); err != nil {
-			n.Log.Warn("service manager not notified", "err", err)
+			log.Warn("service manager not notified", "err", err)
 		}
 	}
 	every := 5 * time.Second
@@ -35,17 +47,17 @@ func (n *Node) runNotify(ctx context.Context) error {
 	for {
 		select {
 		case <-tick.C:
-			if !started && !n.IsDeclared() {
+			text, ready := status()
+			if !started && !ready {
 				continue
 			}
-			v := n.Store.Snapshot().View()
-			line := fmt.Sprintf("STATUS=nodes: %d, services: %d, revision: %d", len(v.Nodes), v.NumServices(), v.Rev)
+			line := "STATUS=" + text
 			if !started {
 				started = true
 				tick.Reset(every)
 				line = "READY=1\n" + line
 			}
-			if n.ends.Load() {
+			if finishes() {
 				line += fmt.Sprintf("\nEXTEND_TIMEOUT_USEC=%d", (4 * every).Microseconds())
 			}
 			send(line + "\nWATCHDOG=1")

@@ -2,73 +2,184 @@ package names
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
-	"testing"
+	"os"
+	"strings"
 	"time"
-
-	"nodenet/test/scenario"
 )
 
-// requestFinishes: a restart waits for a running web request, longer than systemd would wait
-// for a silent daemon, and new requests are answered in the meantime.
-func requestFinishes(t *testing.T, s *scenario.Scenario, c *container) {
-	t.Helper()
-	const limit = 10 * time.Second // systemd's
-	c.run(fmt.Sprintf(`mkdir -p /run/systemd/system/nodenet.service.d
-		printf '[Service]\nTimeoutStopSec=%s\n' > /run/systemd/system/nodenet.service.d/limit.conf
-		printf 'node {\n    ingress_drain 10m\n}\n' >> /etc/nodenet/Nodefile
-		systemctl daemon-reload
+// site is a web route of the container, whose backend is in this test.
+type site struct {
+	*container
+	end chan bool // each value ends a long request
+}
+
+func newSite(c *container) *site {
+	c.t.Helper()
+	c.run(`printf 'node {\n    ingress_drain 10m\n}\n' >> /etc/nodenet/Nodefile
 		systemctl restart nodenet
 		nodectl service add slow --port 80:7001 --backend 192.168.1.10
-		nodectl ingress add / slow`, limit))
-	inside, end := "/proc/"+c.init+"/ns/net", make(chan bool)
+		nodectl ingress add / slow`)
+	w := &site{container: c, end: make(chan bool, 1)}
 	var backend net.Listener
-	inNetns(t, inside, func() (err error) { backend, err = net.Listen("tcp4", "192.168.1.10:7001"); return err })
-	srv := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		io.WriteString(w, "begin\n")
+	w.inside(func() (err error) { backend, err = net.Listen("tcp4", "192.168.1.10:7001"); return err })
+	srv := &http.Server{Handler: http.HandlerFunc(func(to http.ResponseWriter, r *http.Request) {
+		io.WriteString(to, "begin\n")
 		if r.URL.Path == "/long" {
-			http.NewResponseController(w).Flush()
-			<-end
-			io.WriteString(w, "end\n")
+			http.NewResponseController(to).Flush()
+			select {
+			case <-w.end:
+				io.WriteString(to, "end\n")
+			case <-r.Context().Done():
+			}
 		}
 	})}
 	go srv.Serve(backend)
-	defer srv.Close()
-	ask := func(path string) (line string, r *bufio.Reader) {
-		var conn net.Conn
-		inNetns(t, inside, func() (err error) { conn, err = net.Dial("tcp4", "192.168.1.10:80"); return err })
-		t.Cleanup(func() { conn.Close() })
-		fmt.Fprintf(conn, "GET %s HTTP/1.0\r\n\r\n", path)
-		r = bufio.NewReader(conn)
-		if answer, err := http.ReadResponse(r, nil); err == nil {
-			r = bufio.NewReader(answer.Body)
-		}
-		line, _ = r.ReadString('\n')
-		return line, r
-	}
-	s.Eventually("the route leads to the backend", soon, func() error {
-		if line, _ := ask("/"); line != "begin\n" {
+	c.t.Cleanup(func() { srv.Close() })
+	c.s.Eventually("the route leads to the backend", soon, func() error {
+		if line, _ := w.ask("/"); line != "begin\n" {
 			return fmt.Errorf("answer %q", line)
 		}
 		return nil
 	})
-	_, before := c.program()
-	line, rest := ask("/long")
-	c.run("systemctl restart --no-block nodenet")
-	c.until("the daemon is told to stop", `[ "$(systemctl show -p ActiveState --value nodenet)" = deactivating ]`)
-	time.Sleep(limit + limit/5) // the limit has to pass: the daemon is to outlast it
-	if now, _ := ask("/"); line != "begin\n" || now != "begin\n" {
-		t.Errorf("answers %q before the restart and %q while the daemon waits", line, now)
+	return w
+}
+
+func (w *site) inside(f func() error) { inNetns(w.t, "/proc/"+w.init+"/ns/net", f) }
+
+// ask returns the first line of an answer, and the rest.
+func (w *site) ask(path string) (line string, r *bufio.Reader) {
+	var conn net.Conn
+	w.inside(func() (err error) { conn, err = net.Dial("tcp4", "192.168.1.10:80"); return err })
+	w.t.Cleanup(func() { conn.Close() })
+	conn.SetDeadline(time.Now().Add(3 * soon))
+	fmt.Fprintf(conn, "GET %s HTTP/1.0\r\n\r\n", path)
+	r = bufio.NewReader(conn)
+	if answer, err := http.ReadResponse(r, nil); err == nil {
+		r = bufio.NewReader(answer.Body)
 	}
-	if _, pid := c.program(); pid != before {
-		t.Error("the daemon did not wait for the request")
+	line, _ = r.ReadString('\n')
+	return line, r
+}
+
+// begins returns the rest of an answer that must begin.
+func (w *site) begins(path, when string) *bufio.Reader {
+	w.t.Helper()
+	line, rest := w.ask(path)
+	if line != "begin\n" {
+		w.t.Fatalf("%s: the answer begins with %q", when, line)
 	}
-	close(end)
+	return rest
+}
+
+// finishes lets a long request end, which must still run.
+func (w *site) finishes(rest *bufio.Reader, when string) {
+	w.t.Helper()
+	w.end <- true
 	if line, _ := rest.ReadString('\n'); line != "end\n" {
-		t.Errorf("the request ended with %q", line)
+		w.t.Fatalf("%s: the request ended with %q", when, line)
 	}
-	c.until("the next daemon runs", `systemctl is-active nodenet && [ "$(systemctl show -p MainPID --value nodenet)" != `+before+` ]`)
+}
+
+func (c *container) pid(unit string) string {
+	return strings.TrimSpace(c.run("systemctl show -p MainPID --value " + unit))
+}
+
+func (c *container) untilNext(unit, before string) {
+	c.t.Helper()
+	c.until("the next process of "+unit+" runs",
+		`systemctl is-active `+unit+` && [ "$(systemctl show -p MainPID --value `+unit+`)" != `+before+` ]`)
+}
+
+// inDaemon: without the entry's unit, a restart waits for a running web request, longer than systemd would wait
+// for a silent daemon, and new requests are answered in the meantime.
+func (w *site) inDaemon() {
+	const limit = 10 * time.Second // systemd's
+	w.run(fmt.Sprintf(`mkdir -p /run/systemd/system/nodenet.service.d
+		printf '[Service]\nTimeoutStopSec=%s\n' > /run/systemd/system/nodenet.service.d/limit.conf
+		systemctl daemon-reload`, limit))
+	before, rest := w.pid("nodenet"), w.begins("/long", "before the restart")
+	w.run("systemctl restart --no-block nodenet")
+	w.until("the daemon is told to stop", `[ "$(systemctl show -p ActiveState --value nodenet)" = deactivating ]`)
+	time.Sleep(limit + limit/5) // the limit has to pass: the daemon is to outlast it
+	w.begins("/", "while the daemon waits")
+	if w.pid("nodenet") != before {
+		w.t.Error("the daemon did not wait for the request")
+	}
+	w.finishes(rest, "restart")
+	w.untilNext("nodenet", before)
+}
+
+const entry = "nodenet-web-entry"
+
+// inOwnUnit: the entry has no rights, and neither process ends with the other. Its socket is the same throughout.
+func (w *site) inOwnUnit() {
+	socket := func() string { return w.network("sh", "-c", "ss -Hlnte 'sport = :80' | grep -o 'ino:[0-9]*'") }
+	same := socket()
+	w.run("cp /shared/" + entry + ".unit /etc/systemd/system/" + entry + ".service; systemctl daemon-reload; systemctl restart nodenet")
+	rest, first := w.begins("/long", "with the unit"), w.pid(entry)
+	rights := w.run("cd /proc/" + first + "; cat status; systemctl show -p MemoryMax " + entry)
+	for _, line := range []string{`^Uid:\s+[1-9]`, `^CapBnd:\s+0+$`, `^MemoryMax=\d+$`} {
+		w.s.Want(rights, line)
+	}
+	if seen := w.run("cd /proc/" + first + "/root; find run/nodenet var/lib/nodenet etc/nodenet -mindepth 1"); seen != "" {
+		w.t.Errorf("the entry sees:\n%s", seen)
+	}
+	w.until("the status is the entry's", "nodectl status | grep '^ingress  *ok .*1 route$'")
+	w.s.Want(w.run("nodectl ingress trace http://192.168.1.10/"), "192.168.1.10:7001")
+
+	w.run("nodectl ingress add photos.test slow; nodectl ingress ca >/shared/ca.pem")
+	ca := "/proc/" + w.init + "/root/shared/ca.pem"
+	secure := func() error {
+		_, err := w.tryNetwork("curl", "-sf", "--noproxy", "*", "--cacert", ca, "--resolve", "photos.test:443:192.168.1.10",
+			"--fail-early", "https://photos.test/", "https://192.168.1.10/")
+		return err
+	}
+	w.run("systemctl restart nodenet; nodectl wait --converged; systemctl stop nodenet")
+	if err := secure(); err != nil {
+		w.t.Errorf("TLS while the daemon is stopped: %v", err)
+	}
+	w.run("systemctl start nodenet")
+	daemon := w.pid("nodenet")
+	w.run("systemctl kill --kill-whom=main -s KILL nodenet")
+	w.untilNext("nodenet", daemon)
+	w.finishes(rest, "after three daemons")
+
+	daemon = w.pid("nodenet")
+	w.run("systemctl kill -s KILL " + entry)
+	w.untilNext(entry, first)
+	rest = w.begins("/long", "after a crash of the entry")
+	if w.pid("nodenet") != daemon {
+		w.t.Error("the daemon has ended with the entry")
+	}
+
+	old := w.pid(entry)
+	w.run("cp /shared/nodectl /usr/bin/nodectl.new; mv /usr/bin/nodectl.new /usr/bin/nodectl; systemctl restart nodenet")
+	w.until("the entry waits for its request", "nodectl status | grep '^ingress  *ok .*nodectl was replaced'")
+	w.begins("/", "during the upgrade")
+	w.finishes(rest, "upgrade")
+	w.untilNext(entry, old)
+
+	rest, old = w.begins("/long", "after the upgrade"), w.pid(entry)
+	w.run("systemctl restart --no-block " + entry)
+	w.until("the entry is told to stop", "nodectl status | grep '^ingress  *ok .*told to stop'")
+	w.finishes(rest, "restart of the entry")
+	w.untilNext(entry, old)
+	w.s.Eventually("the next entry has its certificates", soon, secure)
+	if now := socket(); now != same {
+		w.t.Errorf("port 80 has socket %s, at first %s", now, same)
+	}
+}
+
+// shutDown: the machine does not wait for a request.
+func (w *site) shutDown() {
+	rest := w.begins("/long", "before the shutdown")
+	_, _ = w.try("systemctl poweroff") // the shutdown may end this command too
+	if _, err := rest.ReadString('\n'); errors.Is(err, os.ErrDeadlineExceeded) {
+		w.t.Error("the shutdown waits for a request")
+	}
 }

@@ -250,7 +250,7 @@ func TestSystemd(t *testing.T) {
 	nodectl := strings.TrimSpace(s.Run(scenario.Machine, "which nodectl"))
 	const units = "../../packaging/systemd/"
 	for from, to := range map[string]string{nodectl: "nodectl", units + "nodenet.service": "nodenet.service",
-		units + "nodenet-workload@.service": "nodenet-workload@.service"} {
+		units + "nodenet-workload@.service": "nodenet-workload@.service", units + entry + ".service": entry + ".unit"} {
 		must(t, copyFile(filepath.Join(shared, to), from))
 	}
 	// Another file with the same program: it is about which file runs.
@@ -331,11 +331,14 @@ func TestSystemd(t *testing.T) {
 			t.Errorf("%s: the daemon runs file %s, before %s", tt.name, newFile, file)
 		}
 	}
-	requestFinishes(t, s, c)
+	web := newSite(c)
+	web.inDaemon()
+	web.inOwnUnit()
 	endWorkload(s, c, worker)
 	if t.Failed() {
-		t.Log(c.try("systemctl status nodenet; journalctl --no-pager -n 100 -u nodenet"))
+		t.Log(c.try("systemctl status nodenet; journalctl --no-pager -n 100 -u 'nodenet*'"))
 	}
+	web.shutDown()
 }
 
 const getWorkload = "nodectl lab get http://192.168.1.10:8080/"

@@ -46,6 +46,12 @@ func packageUpgrade(t *testing.T, r release) {
 		srv.Until("docker run --rm --network pods bb wget -q -T 2 -O /dev/null http://web/ http://" + addr + "/")
 		srv.Run("docker run -d --name load --network pods bb sh -c '" + load + "' sh " + addr)
 	}
+	first.Run("nodectl ingress add / web")
+	for _, srv := range lan.Servers {
+		srv.Until("busybox wget -q -O /dev/null http://" + srv.Addr + "/")
+	}
+	port80 := func() string { return last.Run("ss -Hlnte 'sport = :80' | grep -o 'ino:[0-9]*'") }
+	socket := port80()
 	const workloads = "nodectl endpoints -o json | grep -E '\"(name|ready)\"|10\\.244\\.'"
 	first.Until("[ $(nodectl endpoints | grep -c '^load') = 3 ]")
 	before := first.Run(workloads)
@@ -53,6 +59,7 @@ func packageUpgrade(t *testing.T, r release) {
 	for _, srv := range lan.Servers {
 		srv.Run("DEBIAN_FRONTEND=noninteractive dpkg --force-unsafe-io -i /share/new.deb; grep -q '# mine' /etc/nodenet/Nodefile")
 		srv.Until("nodectl status && nodectl wait --converged --timeout 5s")
+		srv.Until("systemctl is-active nodenet-web-entry && busybox wget -q -O /dev/null http://" + srv.Addr + "/")
 		if srv == last {
 			break
 		}
@@ -77,4 +84,13 @@ func packageUpgrade(t *testing.T, r release) {
 	if after := first.Run(workloads); after != before {
 		t.Errorf("workloads before:\n%s\nafter:\n%s", before, after)
 	}
+
+	// Back: the release's daemon serves the web itself, on the socket that it had at first.
+	entry := last.Run("systemctl show -p MainPID --value nodenet-web-entry")
+	last.Run("DEBIAN_FRONTEND=noninteractive dpkg --force-unsafe-io -i /share/old.deb")
+	last.Until("[ ! -e /proc/" + entry + " ] && busybox wget -q -O /dev/null http://" + last.Addr + "/")
+	if now := port80(); now != socket {
+		t.Errorf("port 80 has socket %s, at first %s", now, socket)
+	}
+	first.Run("dpkg --remove nodenet; ! systemctl is-active nodenet-web-entry && [ -z \"$(ss -Hlnt 'sport = :80')\" ]")
 }

@@ -27,6 +27,11 @@ func MainPID(ctx context.Context, unit string) int {
 	return pid
 }
 
+// Loaded reports whether a unit is installed and not masked.
+func Loaded(ctx context.Context, unit string) bool {
+	return ask(ctx, "show", "--property=LoadState", "--value", unit) == "loaded"
+}
+
 // ShutsDown reports whether the whole machine is being shut down.
 func ShutsDown(ctx context.Context) bool { return ask(ctx, "is-system-running") == "stopping" }
 

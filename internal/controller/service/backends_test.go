@@ -227,7 +227,9 @@ func TestCountFlows(t *testing.T) {
 		Flows: func() (iter.Seq[Flow], error) {
 			return slices.Values([]Flow{flow(6, "10.96.0.20:80", "10.244.0.2:8080")}), nil
 		},
-		Requests: func(string) map[netip.Addr]int { return map[netip.Addr]int{a("10.244.0.2"): 2, a("10.244.0.9"): 1} },
+		Requests: func(string) (map[netip.Addr]int, error) {
+			return map[netip.Addr]int{a("10.244.0.2"): 2, a("10.244.0.9"): 1}, nil
+		},
 	})
 	here, err := ss.connsHere(state.NewView(state.View{}, nil, []*state.ServiceView{s}), s.Key())
 	if d := cmp.Diff(map[string]int{"one": 3}, here); d != "" || err != nil {

@@ -78,7 +78,11 @@ func (ss *Services) connsHere(v *state.View, key string) (map[string]int, error)
 	}
 	count := countFlows(s, flows)
 	if ss.Requests != nil {
-		for at, n := range ss.Requests(key) {
+		requests, err := ss.Requests(key)
+		if err != nil {
+			return nil, err
+		}
+		for at, n := range requests {
 			if i := slices.IndexFunc(s.Backends, func(b state.BackendOf) bool { return b.Addr == at }); i >= 0 {
 				count[s.Backends[i].Key] += n
 			}

@@ -25,7 +25,8 @@ type Options struct {
 	Ports     Ports
 	Announced func() map[netip.Addr]api.Announcement // the nodes that answer for external addresses; nil: none
 	Flows     func() (iter.Seq[Flow], error)         // the translated connections that this host tracks
-	Requests  func(key string) map[netip.Addr]int    // web requests of this host at a service's backends; nil: none
+	// Requests counts the web requests of this host at a service's backends; nil: none.
+	Requests func(key string) (map[netip.Addr]int, error)
 }
 
 // Ports are the ports of this host that are in use.

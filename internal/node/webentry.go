@@ -1,0 +1,96 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/netip"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"slices"
+	"syscall"
+	"time"
+
+	"nodenet/ingress"
+	"nodenet/ingress/process"
+	"nodenet/internal/base/systemd"
+)
+
+// webEntrySocket is in the RuntimeDirectory of the entry's unit.
+const webEntrySocket = "/run/nodenet-web-entry/daemon.sock"
+
+// newWebEntry makes the entry, which runs in its own unit if the daemon does and that unit is installed.
+func (n *Node) newWebEntry(o ingress.Options) *process.Entry {
+	_, logJSON := n.Log.Handler().(*slog.JSONHandler)
+	level := slog.LevelDebug
+	for level < slog.LevelError && !n.Log.Enabled(context.Background(), level) {
+		level++
+	}
+	return process.New(process.Options{Options: o, LogLevel: level, LogJSON: logJSON,
+		Drain: time.Duration(n.Config.Node.IngressDrain), Socket: webEntrySocket, Owner: filepath.Clean(n.dir),
+		Addrs: func() []netip.Addr {
+			h := n.host.now()
+			return slices.DeleteFunc(append([]netip.Addr{h.Advertise, h.Underlay}, h.Reachable...),
+				func(a netip.Addr) bool { return !a.IsValid() })
+		},
+		Managed: func(ctx context.Context) bool {
+			return n.sockets != nil && systemd.MainPID(ctx, unit) == os.Getpid() && systemd.Loaded(ctx, process.Unit)
+		},
+		Start: func(ctx context.Context) error { return systemd.Do(ctx, "start", process.Unit) },
+	})
+}
+
+// quitWebEntry ends the entry that the daemon of a state directory has left, and returns a line if there was one.
+func quitWebEntry(ctx context.Context, dir string) ([]string, error) {
+	ended, err := process.Quit(ctx, webEntrySocket, filepath.Clean(dir))
+	if err != nil {
+		return nil, fmt.Errorf("stop the web entry: %w: run `systemctl stop %s`", err, process.Unit)
+	}
+	if !ended {
+		return nil, nil
+	}
+	return []string{"stop the web entry"}, nil
+}
+
+// ServeWebEntry is the entry's process. SIGTERM lets it finish its requests. A second one, or SIGINT, ends that wait.
+// probe is for process.ThisProgram.
+func ServeWebEntry(logs io.Writer, probe ...string) error {
+	signals := make(chan os.Signal, 2)
+	signal.Notify(signals, syscall.SIGTERM, os.Interrupt)
+	defer signal.Stop(signals)
+	program, err := process.ThisProgram(probe...)
+	if err != nil {
+		return err
+	}
+	ln, err := net.ListenUnix("unix", &net.UnixAddr{Name: webEntrySocket})
+	if err != nil {
+		return fmt.Errorf("%w: the daemon starts this command, by %s", err, process.Unit)
+	}
+	p := process.NewProcess(logs, program)
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	go func() {
+		for told := false; ; told = true {
+			select {
+			case s := <-signals:
+				if p.Finish(); told || s == os.Interrupt {
+					p.Quit()
+				}
+			case <-ctx.Done():
+				return
+			}
+		}
+	}()
+	log := slog.New(slog.NewTextHandler(logs, nil))
+	go func() { _ = runTrim(ctx) }() // it has no error
+	go func() {
+		if err := notify(ctx, log, func() (string, bool) { return "", true }, p.Finishes); err != nil {
+			log.Error("service manager not notified", "err", err)
+		}
+	}()
+	p.Run(ln)
+	return nil
+}
