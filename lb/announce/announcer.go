@@ -200,13 +200,22 @@ func (a *announcer) step(now time.Time) time.Time {
 		return a.step(now)
 	}
 	if !now.Before(a.probeAt) {
-		a.send("probe", probe(a.addr, a.port.link.MAC))
+		a.send("probe", a.question())
 		a.probeAt = now.Add(every)
 	}
 	if a.probeAt.Before(due) {
 		return a.probeAt
 	}
 	return due
+}
+
+// question asks whether another host has the address. That of the web entry must stay with a node that restarts.
+func (a *announcer) question() Frame {
+	l := &a.port.link
+	if a.plan.Web && a.addr.Is6() && l.Local.IsValid() {
+		return solicitation(a.addr, l.MAC, l.Local)
+	}
+	return probe(a.addr, l.MAC)
 }
 
 // conflict handles a packet by which another host has the address. node is

@@ -282,7 +282,8 @@ func (k *lanKernel) Close() error { return nil }
 func (k *lanKernel) alone() (stop func()) {
 	w := k.h.l.plug(macN(k.h.i))
 	go w.receive(func(f Frame, _ error) {
-		if m, err := parse(&f); err == nil && m.sender != m.addr && k.answers(m.addr) {
+		if m, err := parse(&f); err == nil && m.sender != m.addr && k.answers(m.addr) &&
+			(m.addr.Is4() || m.sender.IsValid()) { // a probe of IPv6 has no option
 			_ = w.Send(answer(&m, macN(k.h.i), own6)) // it reports its own trouble
 		}
 	})

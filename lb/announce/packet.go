@@ -160,6 +160,14 @@ func probe(addr netip.Addr, mac MAC) Frame {
 		groupMAC(group(addr)))
 }
 
+// solicitation asks for an IPv6 address as a client does. Unlike a probe, it is also answered by the kernel of a node
+// whose daemon restarts.
+func solicitation(addr netip.Addr, mac MAC, local netip.Addr) Frame {
+	return ndFrame(&ndp.NeighborSolicitation{TargetAddress: addr,
+		Options: []ndp.Option{&ndp.LinkLayerAddress{Direction: ndp.Source, Addr: mac[:]}},
+	}, local, group(addr), groupMAC(group(addr)))
+}
+
 // advertisement comes from the link-local address of the interface (RFC 4861
 // §4.4) or, where there is none, from the announced one.
 func advertisement(addr netip.Addr, mac MAC, local, to netip.Addr, toMAC MAC) Frame {

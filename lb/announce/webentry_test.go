@@ -1,6 +1,7 @@
 package announce
 
 import (
+	"net/netip"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -91,4 +92,27 @@ func TestWebHolderWithOldTables(t *testing.T) {
 			}
 		}
 	})
+}
+
+// TestWebHolderRestarts: gossip calls the holder dead while its daemon restarts, but its kernel answers.
+func TestWebHolderRestarts(t *testing.T) {
+	for _, a := range []netip.Addr{addrN(202), netip.MustParseAddr("2001:db8::200")} {
+		synctest.Test(t, func(t *testing.T) {
+			list := webNodes(1, 0)
+			list[0].Web.Addrs[0].Addr, list[1].Web.Addrs[0].Addr = a, a
+			l := newLAN(t)
+			holder, standby := l.host(1), l.host(2)
+			holder.run(viewOf(1, list))
+			standby.run(viewOf(2, list))
+			defer standby.stop()
+			time.Sleep(time.Minute)
+			holder.stop()
+			defer holder.kernel.alone()()
+			standby.sees(viewOf(2, dead(list, 1)))
+			time.Sleep(6 * time.Second)
+			wantWho(t, l, a, 1)
+			time.Sleep(time.Minute) // it does not come back
+			wantWho(t, l, a, 2)
+		})
+	}
 }
