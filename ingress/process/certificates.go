@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"nodenet/ingress"
+	"nodenet/internal/base/supervise"
 	"nodenet/spec"
 )
 
@@ -89,6 +90,7 @@ const (
 // addresses, and no others.
 type issuer struct {
 	source ingress.Certificates
+	part   *supervise.Part // a call of the entry must not end the daemon
 	// anyAddr: a balancer names the address that a client connected to.
 	anyAddr bool
 
@@ -101,7 +103,7 @@ type issuer struct {
 }
 
 func newIssuer(o ingress.Options) *issuer {
-	return &issuer{source: o.Certificates, anyAddr: len(o.Balancers) > 0, addrs: map[netip.Addr]bool{}}
+	return &issuer{source: o.Certificates, part: o.Part, anyAddr: len(o.Balancers) > 0, addrs: map[netip.Addr]bool{}}
 }
 
 // changes returns the certificates of a plan and of some addresses that differ from those of the last call.
@@ -178,7 +180,7 @@ func isLocal(a netip.Addr) bool {
 }
 
 func (is *issuer) handlers() map[string]handler {
-	return map[string]handler{
+	all := map[string]handler{
 		callCertificate: plain(is.get),
 		callHTTPChallenge: plain(func(ctx context.Context, c challenge) (string, error) {
 			answer, _ := is.source.HTTPChallenge(ctx, c.Host, c.Path)
@@ -188,6 +190,15 @@ func (is *issuer) handlers() map[string]handler {
 			return pairOf(is.source.TLSChallenge(ctx, c.Host))
 		}),
 	}
+	for method, h := range all {
+		all[method] = func(ctx context.Context, call *frame) (answer frame, err error) {
+			if !is.part.Do(func() { answer, err = h(ctx, call) }) {
+				err = errors.New("internal error: see the daemon's log")
+			}
+			return answer, err
+		}
+	}
+	return all
 }
 
 // keyring is the entry's half. It implements ingress.Certificates.
