@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/netip"
 	"net/url"
 	"sync"
@@ -48,8 +49,8 @@ type Options struct {
 }
 
 // Entry is the web entry as the daemon sees it. It starts the process with the first route, and again whenever it has
-// ended. If no process can be had, it serves in the daemon for good. It never does so after a process has run: clients
-// that can crash the entry must not get to talk to root. It is safe for concurrent use.
+// ended. If no process can be had, it serves in the daemon for good. It never does so after its unit has run:
+// clients that can crash the entry must not get to talk to root. It is safe for concurrent use.
 type Entry struct {
 	opt     Options
 	loop    *reconcile.Loop[*ingress.Plan]
@@ -57,14 +58,16 @@ type Entry struct {
 	metrics *prometheus.Registry // of local
 
 	// The loop's own.
-	held   held
-	rev    uint64 // of local
-	absent bool   // there was no process at the last look, and none was started
-	inside bool   // local has got routes
+	held    held
+	rev     uint64 // of local
+	absent  bool   // there was no process at the last look, and none was started
+	managed bool   // Managed was true once
+	inside  bool   // local has got routes
 
 	mu      sync.Mutex
 	outside bool     // a process has run
 	session *session // nil: none is attached
+	spare   sockets  // of a process that has no successor, for local
 	report  report
 	trouble error     // with the process
 	renewed time.Time // when a session last replaced another
@@ -75,7 +78,7 @@ func New(o Options) *Entry {
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	e := &Entry{opt: o, metrics: prometheus.NewRegistry(), held: held{Options: o.Options, open: sockets{}}}
 	local := o.Options
-	local.Registry = e.metrics
+	local.Registry, local.Listen = e.metrics, e.listen
 	e.local = ingress.New(local)
 	e.loop = reconcile.New(reconcile.Options[*ingress.Plan]{Name: "ingress", Logger: o.Logger, Part: o.Part,
 		Apply: e.apply, Same: func(was, now *ingress.Plan) bool { return was == now }})
@@ -83,6 +86,17 @@ func New(o Options) *Entry {
 		o.Registry.MustRegister(collector{e})
 	}
 	return e
+}
+
+// listen opens a port for local.
+func (e *Entry) listen(port uint16) (net.Listener, error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	defer e.spare.drop(port)
+	if ln, err := e.spare.listener(port); err == nil {
+		return ln, nil
+	}
+	return ingress.Listen(port)
 }
 
 // Set gives the entry the plan of a revision. It never blocks.
@@ -183,14 +197,21 @@ const fixStart = "see " + seeLog + ", then restart the daemon"
 // connect attaches the process, which it starts if that is needed. Without a session and an error, there is none to have.
 func (e *Entry) connect(ctx context.Context, needed bool) (*session, error) {
 	managed := sync.OnceValue(func() bool {
-		_, outside := e.attached()
-		return outside || e.opt.Managed != nil && e.opt.Managed(ctx)
+		e.managed = e.managed || e.opt.Managed != nil && e.opt.Managed(ctx)
+		return e.managed
 	})
 	s := &session{issuer: newIssuer(e.opt.Options)}
 	var err error
 	s.wire, err = dial(ctx, e.opt.Socket, s.issuer.handlers())
 	switch absent := errors.Is(err, errAbsent); {
-	case absent && !needed, err != nil && !managed():
+	case absent && !needed:
+		return nil, nil
+	case err != nil && !managed():
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		if e.outside { // its unit is masked or gone, or the daemon was started by hand
+			e.outside, e.spare, e.held.open = false, e.held.open, sockets{}
+		}
 		return nil, nil
 	case absent:
 		// While the last process is ending, Start does nothing.

@@ -171,6 +171,20 @@ func TestEntryEnds(t *testing.T) {
 	eventually(t, "a green status", func() bool { st, _ := d.Status(); return st.OK && strings.Contains(st.Detail, "restarted") })
 }
 
+// TestUnitMasked: the daemon takes over from the last process, with the connections that wait.
+func TestUnitMasked(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.daemon(nil, "a.test").stop()
+	r.broken.Store(true)
+	d := r.daemon(func(o *Options) { o.Managed = func(context.Context) bool { return false } }, "a.test")
+	p := r.entry.Load()
+	p.Quit()
+	eventually(t, "the entry ends", p.ended.Load)
+	r.serves("a.test")
+	eventually(t, "a green status", func() bool { st, _ := d.Status(); return st.OK && d.isLocal() })
+}
+
 func TestUnitNeverStarts(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
