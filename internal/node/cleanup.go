@@ -22,11 +22,10 @@ import (
 	"nodenet/overlay"
 )
 
-// Cleanup removes from the kernel what nodenet made, and nothing else: its
-// nft tables, links with its alias, routes of its protocol, the resolver
-// address, and it gives sysctls their old values back. It removes our networks from Docker,
-// and stops the web entry. It keeps the state directory, and the rules and forwarding that containers of Docker and Podman need
-// until the next boot. It refuses while the daemon runs, which would put everything back.
+// Cleanup removes from the kernel what nodenet made, and nothing else: its nft tables, links with its alias, routes of
+// its protocol, the resolver address, and it gives sysctls their old values back. It removes our networks from Docker,
+// and stops the web entry. It keeps the state directory, and the rules and forwarding that containers of Docker and
+// Podman need until the next boot. It refuses while the daemon runs, which would put everything back.
 func Cleanup(ctx context.Context, o Options) ([]string, error) {
 	dir, socket := o.StateDir, cmp.Or(o.Socket, config.DefaultSocket)
 	var dns netip.Addr
