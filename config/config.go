@@ -97,6 +97,8 @@ type Cluster struct {
 	GossipPort uint16   `json:"gossipPort"`
 	SyncPort   uint16   `json:"syncPort"`
 	ACME       string   `json:"acme,omitempty"` // URL of the directory of a public authority; empty: that of Let's Encrypt
+	// ACMEDNS are the domains whose names this node can prove by a DNS record.
+	ACMEDNS []ACMEDNS `json:"acmeDns,omitempty"`
 }
 
 // Server is a DNS server block: its zones with scheme and port as written,

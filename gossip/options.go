@@ -63,6 +63,9 @@ type Options struct {
 	Part *supervise.Part
 	Now  func() time.Time // for what is shown and for token expiry; nil: time.Now
 
+	// Reseal is that of rotation.Options. It may be nil.
+	Reseal func(ctx context.Context, last bool) error
+
 	timings  timings                      // tests: shorter ones; zero: defaultTimings
 	saveRing func(identity.Keyring) error // tests: instead of saving it in StateDir
 

@@ -16,6 +16,7 @@ func (g *Gossip) newKeeper() (*rotation.Keeper, error) {
 		Identity: g.o.Identity, Name: g.o.Name, Secret: g.o.Secret, SecretFile: g.o.SecretFile, StateDir: g.o.StateDir,
 		Store: g.store, Logger: g.log, Now: g.now, Tick: g.t.sync, Rest: g.t.probe, Save: g.o.saveRing,
 		ClusterID: func() string { return g.Cluster().ID }, Named: g.named, Call: g.Call, Settled: g.verifyLinks,
+		Reseal: g.o.Reseal,
 		Peers: func() (peers []rotation.Peer) {
 			for _, l := range g.someLinks() {
 				peers = append(peers, rotation.Peer{ID: l.peer, Name: l.name})

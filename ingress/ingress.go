@@ -195,7 +195,7 @@ func (s *Server) closed(port uint16) (problem, fix string) {
 // ports lists those that are to be open.
 func (s *Server) ports(t *table) (ports []uint16) {
 	for _, p := range []uint16{s.opt.HTTP, s.opt.HTTPS} {
-		if p != 0 && len(t.hosts) > 0 {
+		if p != 0 && t.plan.Listens() {
 			ports = append(ports, p)
 		}
 	}
@@ -232,5 +232,5 @@ func (s *Server) Status() (st api.SubsystemStatus, ok bool) {
 	}
 	s.conns.report(&st)
 	t.plan.report(&st)
-	return st, len(t.hosts) > 0 || st.Error != ""
+	return st, t.plan.Listens() || st.Error != ""
 }

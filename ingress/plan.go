@@ -14,7 +14,13 @@ type Plan struct {
 	Routes []Route
 	// Taken are the TCP ports at which services take the connections for this node's address.
 	Taken []TakenPorts
+	// Former are routes from labels, with only their names and certificates. Those count while the container is down.
+	Former []*spec.IngressRoute
+	Linger bool // the ports stay open for Former
 }
+
+// Listens reports whether the ports are to be open.
+func (p *Plan) Listens() bool { return len(p.Routes) > 0 || p.Linger }
 
 // Route is a declared route with the backends that it leads to now.
 type Route struct {
@@ -46,6 +52,9 @@ type TakenPorts struct {
 
 // Planner makes plans from views. The zero value is ready for use, by one goroutine at a time.
 type Planner struct {
+	// Former returns Plan.Former and Plan.Linger. It may be nil.
+	Former func() ([]*spec.IngressRoute, bool)
+
 	last     *state.View
 	plan     *Plan
 	services map[string]bool // that the plan depends on, by key
@@ -62,6 +71,13 @@ func (p *Planner) Plan(v *state.View) *Plan {
 		}
 		if len(v.Ingress) > 0 {
 			p.plan.Taken = p.taken(v)
+		}
+	}
+	if p.Former != nil {
+		if former, linger := p.Former(); linger != p.plan.Linger || !slices.Equal(former, p.plan.Former) {
+			next := *p.plan
+			next.Former, next.Linger = former, linger
+			p.plan = &next
 		}
 	}
 	p.last = v

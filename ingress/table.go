@@ -15,8 +15,9 @@ import (
 type table struct {
 	// hosts has the routes of each host name, those with the longest path first. Names
 	// like *.example.com stand for all with one more label, and the empty one for every name.
-	hosts map[string][]*route
-	plan  *Plan // that it was made from
+	hosts  map[string][]*route
+	former map[string]*spec.IngressRoute // by host name
+	plan   *Plan                         // that it was made from
 }
 
 // route is a declared route with the backends that it leads to now.
@@ -62,6 +63,13 @@ func tableOf(p *Plan) *table {
 	for _, r := range p.Routes {
 		t.hosts[r.Host] = append(t.hosts[r.Host], newRoute(r))
 	}
+	t.former = map[string]*spec.IngressRoute{}
+	for _, r := range p.Former {
+		present := slices.ContainsFunc(t.hosts[r.Host], func(o *route) bool { return o.key == r.Key() })
+		if !present && (t.former[r.Host] == nil || r.Certificate != "") {
+			t.former[r.Host] = r
+		}
+	}
 	for _, routes := range t.hosts {
 		slices.SortFunc(routes, func(a, b *route) int {
 			return cmp.Or(cmp.Compare(len(b.Path), len(a.Path)), cmp.Compare(b.Key(), a.Key())) // exact ones first
@@ -96,9 +104,30 @@ func (t *table) find(host, path string) *route {
 	return nil
 }
 
-// named returns the route that says which certificate a host name has, or nil. A wildcard's certificate is
+// named returns the route that says which certificate a host name has, or nil. A former route counts after the
+// present ones of its name.
+func (t *table) named(host string) *spec.IngressRoute {
+	present := t.declared(host)
+	_, parent, _ := strings.Cut(host, ".")
+	var first *spec.IngressRoute
+	for _, name := range [...]string{host, "*." + parent} {
+		if present != nil && present.Host == name {
+			if first = cmp.Or(first, present); present.Certificate != "" {
+				return present
+			}
+		}
+		if r := t.former[name]; r != nil {
+			if first = cmp.Or(first, r); r.Certificate != "" {
+				return r
+			}
+		}
+	}
+	return cmp.Or(first, present)
+}
+
+// declared is named without the former routes. A wildcard's certificate is
 // also for names whose own routes have none. Among the routes of one name, those of labels come last.
-func (t *table) named(host string) (first *spec.IngressRoute) {
+func (t *table) declared(host string) (first *spec.IngressRoute) {
 	for _, routes := range t.routesOf(host) {
 		var labelled *spec.IngressRoute
 		for _, r := range routes {

@@ -44,6 +44,9 @@ type Options struct {
 	Peers func() []Peer
 	// Settled is called at an interval while no rotation is under way, by Run alone.
 	Settled func(context.Context)
+	// Reseal encrypts with the secret in use what was stored under a former one. It is called after a change of the
+	// secret in use, and with last before the former one is retired, which an error prevents. It may be nil.
+	Reseal func(ctx context.Context, last bool) error
 	// Save replaces the saving of a changed keyring in StateDir. It may be nil.
 	Save func(identity.Keyring) error
 }

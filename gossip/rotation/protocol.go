@@ -55,7 +55,7 @@ type Answer struct {
 }
 
 // Serve answers another node, or ourselves.
-func (k *Keeper) Serve(_ context.Context, from state.NodeID, req []byte) ([]byte, error) {
+func (k *Keeper) Serve(ctx context.Context, from state.NodeID, req []byte) ([]byte, error) {
 	var q Request
 	if err := wire.Dec.Unmarshal(req, &q); err != nil {
 		return nil, fmt.Errorf("request about the secret: %w", err)
@@ -89,7 +89,15 @@ func (k *Keeper) Serve(_ context.Context, from state.NodeID, req []byte) ([]byte
 		})
 	case OpUse:
 		err = k.change(func(r identity.Keyring) (identity.Keyring, error) { return r.Use(q.Print) })
+		if err == nil && k.o.Reseal != nil {
+			_ = k.o.Reseal(ctx, false) // it is tried again before the former secret is retired
+		}
 	case OpRetire:
+		if k.o.Reseal != nil {
+			if err := k.o.Reseal(ctx, true); err != nil {
+				return nil, fmt.Errorf("encrypt stored keys with the new secret: %w", err)
+			}
+		}
 		err = k.change(func(r identity.Keyring) (identity.Keyring, error) {
 			return r.Retire(q.Print, q.OldCA, k.o.Now())
 		})

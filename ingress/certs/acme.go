@@ -1,269 +1,191 @@
 package certs
 
 import (
-	"bytes"
-	"cmp"
 	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
 	"crypto/tls"
-	"encoding/json"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
 	"fmt"
-	"maps"
-	"path"
+	"net/http"
 	"slices"
-	"strings"
+	"strconv"
 	"time"
 
-	"github.com/caddyserver/certmagic"
 	"github.com/mholt/acmez/v3"
 	"github.com/mholt/acmez/v3/acme"
-	"go.uber.org/zap"
-
-	"nodenet/internal/base/backoff"
-	"nodenet/internal/controller"
-	"nodenet/internal/state"
-	"nodenet/spec"
 )
 
-// Certificates of a public authority come by ACME (RFC 8555). One node orders them,
-// one after the other, and every node answers the authority's questions.
-//
-//	chosen node ─► certmagic ─► order ─► authority ─► any node: /.well-known/acme-challenge
-//	                   │                                 ▲       or acme-tls/1
-//	                   └─► storage: Sealed records ──────┘
-//
-// A certificate is renewed when a third of its life is left.
-const renewAt = 3
-
-// orderRetries are the pauses after failed orders. They are long because the authorities count failures.
-var orderRetries = backoff.Policy{First: time.Minute, Most: 6 * time.Hour}
-
-// attempt is when the next order for a host name may be made.
-type attempt struct {
-	next time.Time
-	wait time.Duration
+// client speaks ACME (RFC 8555) with the authority, for one order or one question. One goroutine uses it.
+type client struct {
+	acme.Client
+	transport *http.Transport
+	now       func() time.Time
+	// retryAfter is when the authority allows the next request; zero: it has not said so.
+	retryAfter time.Time
 }
 
-// RunOrders gets the certificates of public authorities.
-func (c *Certs) RunOrders(ctx context.Context) error {
-	attempts := map[string]attempt{}
-	return c.Keep(ctx, controller.Task{Name: "certificates of a public authority", Every: 10 * time.Second,
-		Do:   func(ctx context.Context) error { return c.order(ctx, attempts) },
-		Only: func(r *state.Record) bool { return r.ID.Kind == state.KindIngress }})
+// requestWait is how long the authority has for an answer.
+const requestWait = 30 * time.Second
+
+// newClient returns a client, which the caller closes.
+func (c *Certs) newClient() *client {
+	cl := &client{now: c.Now, transport: &http.Transport{Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true,
+		TLSClientConfig: &tls.Config{RootCAs: c.Roots}}}
+	cl.Directory, cl.UserAgent, cl.PollInterval = c.directory(), "nodenet", c.poll
+	cl.HTTPClient = &http.Client{Transport: cl, Timeout: requestWait}
+	return cl
 }
 
-// order gets what is missing or about to end, if this node is the one that does.
-func (c *Certs) order(ctx context.Context, attempts map[string]attempt) error {
-	c.update(ctx) // Run logs its error
-	locked := false
-	hosts := publicHosts(c.Store.Snapshot().View())
-	maps.DeleteFunc(attempts, func(host string, _ attempt) bool { return !slices.Contains(hosts, host) })
-	for _, host := range hosts {
-		if c.Store.Snapshot().View().Chosen("certificates", nil) != c.Self || ctx.Err() != nil {
-			return nil
+func (cl *client) close() { cl.transport.CloseIdleConnections() }
+
+// maxRetryAfter is the longest period of Let's Encrypt's limits.
+const maxRetryAfter = 7 * 24 * time.Hour
+
+// RoundTrip notes the Retry-After of a refusal, which acmez neither returns nor waits for.
+func (cl *client) RoundTrip(r *http.Request) (*http.Response, error) {
+	if cl.now().Before(cl.retryAfter) {
+		if r.Body != nil {
+			_ = r.Body.Close()
 		}
-		a := attempts[host]
-		if !c.due(host) || time.Now().Before(a.next) {
-			continue
+		return nil, errors.New("the authority is not available, and asks for a pause")
+	}
+	resp, err := cl.transport.RoundTrip(r)
+	if err != nil || resp.StatusCode != http.StatusTooManyRequests && resp.StatusCode < http.StatusInternalServerError {
+		return resp, err
+	}
+	text := resp.Header.Get("Retry-After")
+	if seconds, err := strconv.ParseUint(text, 10, 32); err == nil {
+		cl.retryAfter = cl.now().Add(min(time.Duration(seconds)*time.Second, maxRetryAfter))
+	} else if at, err := http.ParseTime(text); err == nil {
+		cl.retryAfter = cl.now().Add(min(at.Sub(cl.now()), maxRetryAfter))
+	}
+	return resp, nil
+}
+
+// newKey returns a private key, and the same in PEM.
+func newKey() (*ecdsa.PrivateKey, []byte, error) {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return nil, nil, err
+	}
+	der, err := x509.MarshalECPrivateKey(key)
+	return key, pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: der}), err
+}
+
+// account returns the cluster's account. Only its key counts: the authority names the account that belongs to a key,
+// or makes one (RFC 8555 section 7.3.1). So it does no harm if the authority has lost the account, or if two nodes
+// have each stored one.
+func (c *Certs) account(ctx context.Context, cl *client) (acme.Account, error) {
+	name, values := c.accountName(), c.vault.read()
+	register := func(key *ecdsa.PrivateKey, text []byte) (acme.Account, error) {
+		a, err := cl.NewAccount(ctx, acme.Account{PrivateKey: key, TermsOfServiceAgreed: true})
+		if err != nil || a.Location == decode[acme.Account](values[name+".json"]).Location &&
+			slices.Equal(text, values[name+".key"]) {
+			return a, err
 		}
-		if !locked {
-			if err := c.lock(ctx); err != nil {
-				return fmt.Errorf("order certificates: %w", err)
+		return a, c.vault.write(ctx, map[string][]byte{name + ".key": text, name + ".json": encode(a)})
+	}
+	if block, _ := pem.Decode(values[name+".key"]); block != nil {
+		if key, err := x509.ParseECPrivateKey(block.Bytes); err == nil {
+			a, err := register(key, values[name+".key"])
+			closed := problemOf(err).Type == acme.ProblemTypeUnauthorized || a.Status == acme.StatusDeactivated
+			if !closed {
+				return a, err
 			}
-			defer c.unlock(ctx)
-			if locked = true; c.fresh(host) { // another node has ordered it in the meantime
-				continue
-			}
-		}
-		err := c.obtain(ctx, host)
-		if err == nil || ctx.Err() != nil {
-			delete(attempts, host)
-			continue
-		}
-		wait := orderRetries.Next(a.wait)
-		attempts[host] = attempt{time.Now().Add(wait), wait}
-		fault := fmt.Sprintf("certificate for %s, ordered by %s: %.2000s: next try after %s", host, c.Config.Node.Name,
-			err.Error(), spec.Duration(wait))
-		if err := c.vault.write(ctx, failedPrefix+host, []byte(fault), nil); err != nil {
-			return fmt.Errorf("%s: %w", fault, err)
+			c.Log.Warn("the authority has closed the cluster's account, a new one is made", "err", err)
 		}
 	}
-	return c.dropFailures(ctx, attempts)
+	key, text, err := newKey()
+	if err != nil {
+		return acme.Account{}, err
+	}
+	return register(key, text)
 }
 
-// failedPrefix and a host name make the name of the value that has the error of its last order. All nodes show it.
-const failedPrefix = "failed/"
+// problemOf returns the authority's own words in an error; zero: it has none.
+func problemOf(err error) (p acme.Problem) {
+	errors.As(err, &p)
+	return p
+}
 
-// failedOrders returns why certificates are missing, or not renewed.
-func (c *Certs) failedOrders(v *state.View, values map[string][]byte) (faults []string) {
-	for _, host := range publicHosts(v) {
-		if text := values[failedPrefix+host]; text != nil && c.due(host) {
-			faults = append(faults, string(text))
+// newOrder begins an order. A renewal names the certificate that it replaces, which exempts it from the limits
+// (RFC 9773 section 5). The authority refuses that if another account has ordered the certificate, or if it has been
+// replaced already, and authorities differ in the type of that error. The order is then made without.
+func (cl *client) newOrder(ctx context.Context, a acme.Account, host string, old *x509.Certificate) (acme.Order, error) {
+	order := acme.Order{Identifiers: []acme.Identifier{{Type: "dns", Value: host}}}
+	if dir, err := cl.GetDirectory(ctx); err == nil && dir.RenewalInfo != "" && old != nil {
+		renewal := order
+		renewal.Replaces, _ = acme.ARIUniqueIdentifier(old) // empty if it has none
+		made, err := cl.NewOrder(ctx, a, renewal)
+		p := problemOf(err)
+		if p.Type == "" || p.Type == acme.ProblemTypeRateLimited || cl.now().Before(cl.retryAfter) {
+			return made, err
 		}
 	}
-	return faults
+	return cl.NewOrder(ctx, a, order)
 }
 
-// dropFailures removes the errors of orders that are not tried again, if this node is the one that orders.
-func (c *Certs) dropFailures(ctx context.Context, attempts map[string]attempt) error {
-	if c.Store.Snapshot().View().Chosen("certificates", nil) != c.Self {
-		return nil
-	}
-	return c.vault.remove(ctx, func(name string) bool {
-		host, failed := strings.CutPrefix(name, failedPrefix)
-		return failed && attempts[host].wait == 0
-	})
+// siteInfo is stored beside a certificate. Release 36ac6160 cannot renew one without it.
+type siteInfo struct {
+	Names  []string         `json:"sans"`
+	Issuer acme.Certificate `json:"issuer_data"`
 }
 
-// publicHosts are the host names whose certificate comes from a public authority.
-func publicHosts(v *state.View) (hosts []string) {
-	for _, r := range v.Ingress {
-		if r.Certificate == spec.CertificateACME {
-			hosts = append(hosts, r.Host)
-		}
-	}
-	slices.Sort(hosts)
-	return slices.Compact(hosts)
-}
-
-// fresh reports whether the tables have a certificate that needs no renewal yet.
-func (c *Certs) fresh(host string) bool {
-	c.update(context.Background())
-	return !c.due(host)
-}
-
-// due reports whether a certificate has to be ordered.
-func (c *Certs) due(host string) bool {
-	cert, current := c.publicOf(host)
-	return !current || time.Until(cert.Leaf.NotAfter) <= cert.Leaf.NotAfter.Sub(cert.Leaf.NotBefore)/renewAt
-}
-
-// obtain makes one order, and returns when the certificate is in the tables. The
-// caller has the cluster's lock.
-func (c *Certs) obtain(ctx context.Context, host string) error {
-	var config *certmagic.Config
-	cache := certmagic.NewCache(certmagic.CacheOptions{Logger: zap.NewNop(),
-		GetConfigForCert: func(certmagic.Certificate) (*certmagic.Config, error) { return config, nil }})
-	defer cache.Stop()
-	config = certmagic.New(cache, certmagic.Config{Storage: &storage{c}, Logger: zap.NewNop(), DisableStorageCheck: true})
-	config.Issuers = []certmagic.Issuer{certmagic.NewACMEIssuer(config, certmagic.ACMEIssuer{
-		CA: c.Directory, TrustedRoots: c.Roots, Agreed: true, Logger: zap.NewNop(),
-		Email:       " ",         // none; certmagic would ask on the terminal
-		ListenHost:  "127.0.0.1", // certmagic listens, too, where the ports are free
-		AltHTTPPort: int(c.HTTP), AltTLSALPNPort: int(c.HTTPS),
-	})}
+// obtain makes one order, and returns when its certificate is in the tables. It calls prove if the authority wants
+// a proof for the host name.
+func (c *Certs) obtain(ctx context.Context, cl *client, host string, prove func(acme.Account, acme.Authorization) error) error {
 	c.Log.Info("certificate ordered", "host", host)
-	err := config.ObtainCertSync(ctx, host)
-	if err == nil && !c.fresh(host) { // there was one already
-		err = config.RenewCertSync(ctx, host, false)
+	account, err := c.account(ctx, cl)
+	if err != nil {
+		return err
 	}
+	var old *x509.Certificate
+	if cert, current := c.publicOf(host); current {
+		old = cert.Leaf
+	}
+	order, err := cl.newOrder(ctx, account, host, old)
+	if err != nil {
+		return err
+	}
+	for _, url := range order.Authorizations {
+		authz, err := cl.GetAuthorization(ctx, account, url)
+		if err == nil && authz.Status != acme.StatusValid {
+			err = prove(account, authz)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	key, keyText, err := newKey()
+	if err != nil {
+		return err
+	}
+	csr, err := acmez.NewCSR(key, []string{host})
+	if err != nil {
+		return err
+	}
+	if order, err = cl.FinalizeOrder(ctx, account, order, csr.Raw); err != nil {
+		return err
+	}
+	chains, err := cl.GetCertificateChain(ctx, account, order.Certificate)
+	if err != nil {
+		return err
+	}
+	if len(chains) == 0 {
+		return errors.New("the authority sent no certificate")
+	}
+	if _, err := tls.X509KeyPair(chains[0].ChainPEM, keyText); err != nil {
+		return fmt.Errorf("read the authority's certificate: %w", err)
+	}
+	name := c.siteName(host)
+	err = c.vault.write(context.WithoutCancel(ctx), map[string][]byte{name + ".crt": chains[0].ChainPEM,
+		name + ".key": keyText, name + ".json": encode(siteInfo{[]string{host}, chains[0]})})
 	if err == nil {
 		c.Log.Info("certificate issued", "host", host)
 	}
 	return err
-}
-
-// public is a certificate of a public authority, with the texts that it was read from.
-type public struct {
-	*tls.Certificate
-	cert, key []byte
-}
-
-// readPublic puts the certificates of public authorities together, by the name of their value. Their parts come one
-// after the other: until they fit, the former one stays. Each node does this at every change,
-// so those that are still the same are not read again.
-func readPublic(values map[string][]byte, was map[string]public) map[string]public {
-	out := map[string]public{}
-	for name, cert := range values {
-		base, ok := strings.CutSuffix(name, ".crt")
-		if !ok {
-			continue
-		}
-		p, key := was[name], values[base+".key"]
-		if !bytes.Equal(p.cert, cert) || !bytes.Equal(p.key, key) {
-			if pair, err := tls.X509KeyPair(cert, key); err == nil {
-				p = public{&pair, cert, key}
-			}
-		}
-		if p.Certificate != nil {
-			out[name] = p
-		}
-	}
-	return out
-}
-
-// publicOf returns the certificate for a host name, or nil. It is current if it comes from the authority of
-// Directory. That of a former authority serves until then.
-func (c *Certs) publicOf(host string) (cert *tls.Certificate, current bool) {
-	issuer := certmagic.ACMEIssuer{CA: cmp.Or(c.Directory, certmagic.DefaultACME.CA)}
-	own := acmePrefix + certmagic.StorageKeys.SiteCert(issuer.IssuerKey(), host)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if p, ok := c.public[own]; ok {
-		return p.Certificate, true
-	}
-	for name, p := range c.public {
-		if path.Base(name) == path.Base(own) && (cert == nil || p.Leaf.NotAfter.After(cert.Leaf.NotAfter)) {
-			cert = p.Certificate
-		}
-	}
-	return cert, false
-}
-
-// challengeWait is how long a question of an authority waits for its answer to
-// arrive from the node that made the order.
-const challengeWait = 3 * time.Second
-
-// challengeTokens is where certmagic stores the authority's questions, by host name.
-const challengeTokens = "/challenge_tokens/"
-
-// challenge returns what an authority wants to know from a host name; nil: no
-// order is under way. Only with path, it is the one that the authority asks for there.
-func (c *Certs) challenge(ctx context.Context, host, path string) *acme.Challenge {
-	ctx, cancel := context.WithTimeout(ctx, challengeWait)
-	defer cancel()
-	for {
-		values := c.vault.read()
-		for name, text := range values {
-			var ch acme.Challenge
-			if strings.HasSuffix(name, challengeTokens+certmagic.StorageKeys.Safe(host)+".json") &&
-				json.Unmarshal(text, &ch) == nil && (path == "" || path == ch.HTTP01ResourcePath()) {
-				return &ch
-			}
-		}
-		if values[lockName] == nil { // no order is under way anywhere
-			return nil
-		}
-		select {
-		case <-time.After(100 * time.Millisecond):
-		case <-ctx.Done():
-			return nil
-		}
-	}
-}
-
-// ordered reports whether a host name's certificate comes from a public authority. Nobody
-// else needs to wait.
-func (c *Certs) ordered(host string) bool {
-	return slices.Contains(publicHosts(c.Store.Snapshot().View()), host)
-}
-
-// HTTPChallenge answers an authority that asks for a path over HTTP.
-func (c *Certs) HTTPChallenge(ctx context.Context, host, path string) (answer string, ok bool) {
-	if !c.ordered(host) {
-		return "", false
-	}
-	if ch := c.challenge(ctx, host, path); ch != nil {
-		return ch.KeyAuthorization, true
-	}
-	return "", false
-}
-
-// TLSChallenge answers an authority that asks in a TLS handshake (RFC 8737).
-func (c *Certs) TLSChallenge(ctx context.Context, host string) (*tls.Certificate, error) {
-	if c.ordered(host) {
-		if ch := c.challenge(ctx, host, ""); ch != nil {
-			return acmez.TLSALPN01ChallengeCert(*ch)
-		}
-	}
-	return nil, fmt.Errorf("no order for %s", host)
 }

@@ -11,6 +11,7 @@ import (
 	"net/http/httptest"
 	"net/netip"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -23,14 +24,20 @@ import (
 
 // orders is a cluster of two nodes, of which one orders and the other answers the authority.
 type orders struct {
-	env       *fake.Env
-	c, other  *Certs
-	authority *pebble.Authority
-	unplug    func() // the authority no longer reaches a node
+	env            *fake.Env
+	c, other       *Certs
+	authority      *pebble.Authority
+	options        pebble.Options
+	ahead          atomic.Int64                                                  // of the nodes' clock
+	wrong          atomic.Bool                                                   // host names lead to no node
+	orders, checks atomic.Int32                                                  // that the authority was asked for
+	front          atomic.Pointer[func(http.ResponseWriter, *http.Request) bool] // see pebble.Options.Front
 }
 
-func newOrders(t *testing.T, life time.Duration) *orders {
+func newOrders(t *testing.T, with pebble.Options) *orders {
 	env := fake.New(t)
+	o := &orders{env: env}
+	env.Now = func() time.Time { return time.Now().Add(time.Duration(o.ahead.Load())) }
 	secrets := func() []Secret { return []Secret{{"a", []byte("secret a")}} }
 	other := New(Options{Env: env.Env, Secrets: secrets})
 	plain := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -58,17 +65,72 @@ func newOrders(t *testing.T, life time.Duration) *orders {
 		}
 	}()
 	port := func(a net.Addr) uint16 { return netip.MustParseAddrPort(a.String()).Port() }
-	o := Options{Env: env.Env, Secrets: secrets, HTTP: port(plain.Listener.Addr()), HTTPS: port(secure.Addr())}
-	authority, err := pebble.Start(pebble.Options{HTTP: o.HTTP, HTTPS: o.HTTPS, Life: life})
-	if err != nil {
+	with.HTTP, with.HTTPS = port(plain.Listener.Addr()), port(secure.Addr())
+	with.Addr = func(string) netip.Addr {
+		if o.wrong.Load() {
+			return netip.MustParseAddr("127.0.0.2")
+		}
+		return netip.MustParseAddr("127.0.0.1")
+	}
+	with.Front = func(w http.ResponseWriter, r *http.Request) bool {
+		if r.URL.Path == "/order-plz" {
+			o.orders.Add(1)
+		} else if strings.HasPrefix(r.URL.Path, "/chalZ/") {
+			o.checks.Add(1)
+		}
+		front := o.front.Load()
+		return front != nil && (*front)(w, r)
+	}
+	if o.authority, err = pebble.Start(with); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(authority.Close)
-	o.Directory, o.Roots = authority.URL+"/dir", x509.NewCertPool()
-	o.Roots.AddCert(authority.Certificate())
-	c := New(o)
-	c.settle = 0
-	return &orders{env, c, other, authority, func() { plain.Close(); secure.Close() }}
+	t.Cleanup(o.authority.Close)
+	other.Directory, other.Roots = o.authority.URL+"/dir", x509.NewCertPool()
+	other.Roots.AddCert(o.authority.Certificate())
+	o.options, o.c, o.other = with, other, other
+	o.restart()
+	return o
+}
+
+// restart replaces the node that orders with one that has only the tables.
+func (o *orders) restart() {
+	o.c = New(o.c.Options)
+	o.c.settle, o.c.poll = 0, 5*time.Millisecond
+}
+
+// pass lets time pass, and the node look for work.
+func (o *orders) pass(t *testing.T, d time.Duration) {
+	t.Helper()
+	o.ahead.Add(int64(d))
+	if err := o.c.order(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// answer lets the test answer for the authority. With nil, the authority answers again.
+func (o *orders) answer(path string, h http.HandlerFunc) {
+	o.front.Store(new(func(w http.ResponseWriter, r *http.Request) bool {
+		if h == nil || !strings.Contains(r.URL.Path, path) {
+			return false
+		}
+		h(w, r)
+		return true
+	}))
+}
+
+func (o *orders) wantIssued(t *testing.T, n int) {
+	t.Helper()
+	if got := o.authority.Issued(); got != n {
+		_ = o.c.update(t.Context())
+		t.Fatalf("%d certificates, want %d; faults: %q", got, n, o.c.Faults())
+	}
+}
+
+func (o *orders) store(t *testing.T, values map[string][]byte) {
+	t.Helper()
+	if err := o.c.vault.write(t.Context(), values); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // route declares one with a certificate of the authority.
@@ -85,7 +147,7 @@ func (o *orders) route(t *testing.T, at string) *spec.IngressRoute {
 // TestACME: one node orders, another one answers the authority, and each name gets one
 // certificate.
 func TestACME(t *testing.T) {
-	o := newOrders(t, 0)
+	o := newOrders(t, pebble.Options{})
 	env, c, other, authority := o.env, o.c, o.other, o.authority
 	var routes []*spec.IngressRoute
 	for i := range 4 {
@@ -93,9 +155,8 @@ func TestACME(t *testing.T) {
 			routes = append(routes, o.route(t, fmt.Sprintf("host%d.example.com%s", i, path)))
 		}
 	}
-	attempts := map[string]attempt{}
 	for range 2 {
-		c.order(t.Context(), attempts)
+		o.pass(t, 0)
 	}
 	if n := authority.Issued(); n != 4 || len(c.Faults()) != 0 {
 		t.Fatalf("%d certificates for 4 names, %v", n, c.Faults())
@@ -123,52 +184,22 @@ func TestACME(t *testing.T) {
 	if _, err := c.NewAuthority(t.Context(), api.Empty{}); err != nil {
 		t.Fatal(err)
 	}
-	if c.order(t.Context(), attempts); authority.Issued() != 8 {
+	if o.pass(t, 0); authority.Issued() != 8 {
 		t.Errorf("%d certificates after a new start, want 4 more", authority.Issued())
-	}
-}
-
-// TestFailedOrder: every node shows why an order failed. It is tried again later, or when the route is added again.
-func TestFailedOrder(t *testing.T) {
-	o := newOrders(t, 0)
-	attempts := map[string]attempt{}
-	o.route(t, "good.example.com")
-	o.c.order(t.Context(), attempts)
-	o.c.HTTP, o.c.HTTPS = 1, 1
-	o.unplug()
-	for range 2 {
-		r := o.route(t, "bad.example.com")
-		for range 2 {
-			o.c.order(t.Context(), attempts)
-		}
-		if a := attempts[r.Host]; a.wait != orderRetries.First {
-			t.Errorf("next attempt: %+v", a)
-		}
-		wantFault(t, o.c, r.Host)
-		wantFault(t, o.other, r.Host+", ordered by node1")
-
-		o.env.Put(state.Del(state.Cluster, state.KindIngress, r.Key()))
-		wantFault(t, o.c, "")
-		o.c.order(t.Context(), attempts)
-		for name := range o.c.vault.read() {
-			if strings.Contains(name, r.Host) {
-				t.Errorf("in the tables: %s", name)
-			}
-		}
 	}
 }
 
 // TestAnotherAuthority: somebody has tried a staging authority, and now names the real one. Its certificates replace
 // the others, which serve until then.
 func TestAnotherAuthority(t *testing.T) {
-	o := newOrders(t, 0)
+	o := newOrders(t, pebble.Options{})
 	r := o.route(t, "a.example.com")
-	o.c.order(t.Context(), map[string]attempt{})
+	o.pass(t, 0)
 	staged, err := o.c.Get(t.Context(), r, netip.Addr{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	next, err := pebble.Start(pebble.Options{HTTP: o.c.HTTP, HTTPS: o.c.HTTPS, Life: time.Hour})
+	next, err := pebble.Start(pebble.Options{HTTP: o.options.HTTP, HTTPS: o.options.HTTPS, Life: time.Hour})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -178,60 +209,52 @@ func TestAnotherAuthority(t *testing.T) {
 		t.Error("the former certificate does not serve in the meantime")
 	}
 	for range 2 {
-		o.c.order(t.Context(), map[string]attempt{})
+		o.pass(t, 0)
 	}
 	if got, err := o.c.Get(t.Context(), r, netip.Addr{}); err != nil || next.Issued() != 1 || time.Until(got.Leaf.NotAfter) > time.Hour {
 		t.Errorf("%d certificates of the new authority, want one that is served: %v", next.Issued(), err)
 	}
 }
 
-// TestRenewal: a certificate is replaced when a third of its life is left. There is one for each
-// handshake, also while the parts of the new one arrive.
-func TestRenewal(t *testing.T) {
-	o := newOrders(t, 4*time.Second)
-	r := o.route(t, "a.example.com")
-	o.c.order(t.Context(), map[string]attempt{})
-	if err := o.other.update(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	first, err := o.other.Get(t.Context(), r, netip.Addr{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	done := make(chan bool)
-	go func() {
-		defer close(done)
-		for attempts := map[string]attempt{}; o.authority.Issued() < 2 && t.Context().Err() == nil; time.Sleep(10 * time.Millisecond) {
-			o.c.order(t.Context(), attempts)
-		}
-	}()
-	for got := first; got.Leaf.Equal(first.Leaf); {
-		if err := o.other.update(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		if got, err = o.other.Get(t.Context(), r, netip.Addr{}); err != nil || !strings.HasPrefix(got.Leaf.Issuer.CommonName, "Pebble") {
-			t.Fatalf("during the renewal: %v, %v", got, err)
+// TestStoredNames: release 36ac6160 reads and writes accounts and certificates under these names.
+func TestStoredNames(t *testing.T) {
+	c := New(Options{})
+	const at = "acme-v02.api.letsencrypt.org-directory"
+	for got, want := range map[string]string{
+		c.accountName():                  "acme/acme/" + at + "/users/default/default",
+		c.challengeName("a.example.com"): "acme/acme/" + at + "/challenge_tokens/a.example.com.json",
+		c.siteName("a.example.com"):      "acme/certificates/" + at + "/a.example.com/a.example.com",
+		c.siteName("*.example.com"):      "acme/certificates/" + at + "/wildcard_.example.com/wildcard_.example.com",
+		New(Options{Directory: "https://CA.test:14000/a/dir/"}).issuerName(): "ca.test-14000-a-dir",
+	} {
+		if got != want {
+			t.Errorf("%s, want %s", got, want)
 		}
 	}
-	<-done
 }
 
-// TestLock: one node orders at a time. The lock ends with its node, and so do the
-// authority's questions to it.
+// TestLock: one node orders at a time, and no lock stops the orders for good.
 func TestLock(t *testing.T) {
-	env := fake.New(t)
-	c := New(Options{Env: env.Env, Secrets: func() []Secret { return []Secret{{"a", []byte("secret a")}} }})
-	c.settle = 0
+	o := newOrders(t, pebble.Options{})
 	const old = "acme/pebble/challenge_tokens/a.example.com.json"
-	for name, value := range map[string]string{lockName: "a node that is gone", old: "{}"} {
-		if err := c.vault.write(t.Context(), name, []byte(value), nil); err != nil {
-			t.Fatal(err)
-		}
+	o.store(t, map[string][]byte{lockName: []byte(o.env.Self)})
+	if o.pass(t, 0); o.c.lockHolder() != "" {
+		t.Error("a node keeps its lock after a crash")
 	}
-	if err := c.lock(t.Context()); err != nil || string(c.vault.read()[lockName]) != string(env.Self) || c.vault.read()[old] != nil {
-		t.Errorf("the lock of a node that is gone: %v, left %v", err, c.vault.read())
+
+	other := o.env.Other("node2")
+	o.store(t, map[string][]byte{lockName: []byte(other), old: []byte("{}")})
+	if locked, err := o.c.lock(t.Context()); !locked || o.c.vault.read()[old] != nil {
+		t.Errorf("the lock and the challenge of a dead node stay: %v", err)
 	}
-	if c.unlock(t.Context()); c.vault.read()[lockName] != nil {
-		t.Error("the lock stays")
+
+	o.env.Store.SetLiveness(map[state.NodeID]state.Live{other: {State: state.Alive}})
+	o.store(t, map[string][]byte{lockName: []byte(other)})
+	if locked, err := o.c.lock(t.Context()); locked || err != nil {
+		t.Errorf("taken at once from a node that is alive: %v", err)
+	}
+	o.ahead.Add(int64(lockPatience))
+	if locked, err := o.c.lock(t.Context()); !locked {
+		t.Errorf("never taken from a node that is alive: %v", err)
 	}
 }

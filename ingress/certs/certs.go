@@ -14,10 +14,12 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"nodenet/api"
+	"nodenet/ingress/certs/dns01"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 	"nodenet/spec"
@@ -28,9 +30,10 @@ type Options struct {
 	controller.Env
 	Secrets func() []Secret // of the cluster that are valid now, the one in use first
 
-	Directory   string         // URL of the public authority; empty: that of Let's Encrypt
-	Roots       *x509.CertPool // for the directory's own certificate; nil: the host's
-	HTTP, HTTPS uint16         // ports on which the nodes take web requests
+	Directory string         // URL of the public authority; empty: that of Let's Encrypt
+	Roots     *x509.CertPool // for the directory's own certificate; nil: the host's
+	DNS       dns01.Domains  // whose names this node can prove by a DNS record
+	HTTPS     uint16         // port on which this node takes web requests with TLS; 0: none
 }
 
 // Certs has the certificates. It is safe for concurrent use.
@@ -38,8 +41,13 @@ type Certs struct {
 	Options
 	vault  vault
 	settle time.Duration // see settleWait
+	poll   time.Duration // between questions about a running order; 0: acmez decides
 
-	updating sync.Mutex // held by update, so that older records never replace newer ones
+	updating sync.Mutex           // held by update, so that older records never replace newer ones
+	dueSince map[string]time.Time // by host name; update's own
+
+	orders orderState // RunOrders' own
+	former formerCache
 
 	mu        sync.Mutex
 	authority *authority
@@ -74,7 +82,7 @@ func (c *Certs) update(ctx context.Context) error {
 	c.mu.Lock()
 	c.public = readPublic(values, c.public)
 	c.mu.Unlock()
-	faults := slices.Concat(c.updateFiles(v), c.failedOrders(v, values))
+	faults := slices.Concat(c.updateFiles(v), c.publicFaults(v, values), c.authorityFaults(), c.DNS.Faults())
 	_, stored := state.Lookup[state.Sealed](sn, sealedID(rootName))
 	if stored && values[rootName] == nil {
 		faults = append(faults, "the certificate authority of the cluster is "+errLocked.Error()+
@@ -84,14 +92,19 @@ func (c *Certs) update(ctx context.Context) error {
 	if err := c.use(values[rootName]); err != nil {
 		return err
 	}
-	if v.Chosen("certificates", nil) != c.Self {
+	if !c.chosen() {
 		return nil
 	}
 	if len(v.Ingress) > 0 && !stored {
 		return c.renew(ctx)
 	}
-	return c.vault.renew(ctx)
+	return errors.Join(c.remember(ctx, v, values), c.vault.reseal(ctx))
 }
+
+// task is the name under which a node is chosen for the work that only one does.
+const task = "certificates"
+
+func (c *Certs) chosen() bool { return c.Store.Snapshot().View().Chosen(task, nil) == c.Self }
 
 // renew makes a new authority.
 func (c *Certs) renew(ctx context.Context) error {
@@ -99,7 +112,7 @@ func (c *Certs) renew(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("make a certificate authority: %w", err)
 	}
-	if err := c.vault.write(ctx, rootName, text, nil); err != nil {
+	if err := c.vault.write(ctx, map[string][]byte{rootName: text}); err != nil {
 		return err
 	}
 	return c.use(text)
@@ -161,10 +174,8 @@ func (c *Certs) NewAuthority(ctx context.Context, _ api.Empty) (*api.Authority, 
 	if err := c.renew(ctx); err != nil {
 		return nil, err
 	}
-	for _, what := range []string{"certificates", "acme"} { // the second has the account
-		if err := (&storage{c}).Delete(ctx, what); err != nil {
-			return nil, err
-		}
+	if err := c.vault.remove(ctx, func(name string) bool { return strings.HasPrefix(name, acmePrefix) }); err != nil {
+		return nil, err
 	}
 	return c.Authority(ctx)
 }

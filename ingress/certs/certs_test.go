@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
+	"fmt"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -88,6 +89,68 @@ func TestAuthority(t *testing.T) {
 	}
 }
 
+// TestReseal: a node that restarts right after a rotation of the secret can read all keys.
+func TestReseal(t *testing.T) {
+	env := fake.New(t)
+	a, b := Secret{"a", []byte("secret a")}, Secret{"b", []byte("secret b")}
+	env.Put(state.Put(state.Cluster, state.KindIngress, "/", spec.IngressRoute{Path: "/", Service: "web.default"}))
+	wantFault(t, New(Options{Env: env.Env, Secrets: func() []Secret { return []Secret{a} }}), "")
+	during := New(Options{Env: env.Env, Secrets: func() []Secret { return []Secret{b, a} }})
+	during.Self = "not the chosen one"
+	after := New(Options{Env: env.Env, Secrets: func() []Secret { return []Secret{b} }})
+	for _, step := range []struct {
+		last  bool
+		fault string
+	}{{last: false, fault: "ingress ca --new"}, {last: true}} {
+		if err := during.Reseal(t.Context(), step.last); err != nil {
+			t.Fatal(err)
+		}
+		wantFault(t, after, step.fault)
+	}
+
+	after.Now = func() time.Time { return time.Now().Add(rootLife - authorityWarning) }
+	wantFault(t, after, "the certificate authority of the cluster is valid until")
+}
+
+// TestFormerRoutes: a route from labels is remembered for a week, over restarts, unless something replaces it.
+func TestFormerRoutes(t *testing.T) {
+	env, now := fake.New(t), time.Now()
+	env.Now = func() time.Time { return now }
+	want := func(text string) {
+		t.Helper()
+		c := New(Options{Env: env.Env, Secrets: func() []Secret { return []Secret{{"a", []byte("a")}} }})
+		for range 2 { // the first makes the authority
+			if err := c.update(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		routes, listen := c.FormerRoutes()
+		got := fmt.Sprint("listen ", listen)
+		for _, r := range routes {
+			got += ", " + r.Key() + " " + r.Certificate
+		}
+		if got != text {
+			t.Errorf("%s, want %s", got, text)
+		}
+	}
+	r := spec.IngressRoute{Host: "a.test", Path: "/", Service: "web.default", Certificate: "acme", Source: spec.FromLabel}
+	up, down := state.Put(state.Owner, state.KindIngress, r.Key(), r), state.Del(state.Owner, state.KindIngress, r.Key())
+	for _, op := range []state.Op{up, down} {
+		env.Put(op)
+		want("listen true, a.test acme")
+	}
+	now = now.Add(formerListen)
+	want("listen false, a.test acme")
+	now = now.Add(formerLife)
+	want("listen false")
+
+	env.Put(up)
+	want("listen true, a.test acme")
+	r.Source = spec.FromCommand
+	env.Put(down, state.Put(state.Cluster, state.KindIngress, r.Key(), r))
+	want("listen false")
+}
+
 // TestFiles: a certificate from files. A fault shows before any client connects, and goes away once it is fixed.
 func TestFiles(t *testing.T) {
 	env := fake.New(t)
@@ -127,6 +190,8 @@ func TestFiles(t *testing.T) {
 	wantFault(t, c, "is for [b.example.com], not for a.example.com")
 	issue(r.Host, time.Now().Add(-2*leafLife))
 	wantFault(t, c, "expired on")
+	issue(r.Host, time.Now().Add(-leafLife+10*24*time.Hour))
+	wantFault(t, c, "expires on")
 	good := issue("*.example.com", time.Now())
 	wantFault(t, c, "")
 	serves(good)

@@ -99,6 +99,13 @@ func (c *Certs) updateFiles(v *state.View) (faults []string) {
 		}
 		if err := p.fault(r.Host, c.Now()); err != nil {
 			faults = append(faults, fmt.Sprintf("certificate %s: %v", r.Certificate, err))
+		} else if end := ending(p.cert.Leaf, c.Now()); end != "" {
+			faults = append(faults, fmt.Sprintf("certificate %s: %s: replace the files", r.Certificate, end))
+		}
+	}
+	for _, f := range c.formerList() {
+		if _, known := now[filesOf(f.Route)]; !known && f.Route.CertificateKey != "" && c.HTTPS != 0 {
+			now[filesOf(f.Route)] = c.files[filesOf(f.Route)].read(filesOf(f.Route))
 		}
 	}
 	c.mu.Lock()

@@ -45,9 +45,15 @@ func (s subject) anywhere() subject {
 // subjects returns a route for each subject of a plan, without addresses. Clients that name no route get that of nil.
 func subjects(p *ingress.Plan) map[subject]*spec.IngressRoute {
 	out := map[subject]*spec.IngressRoute{}
+	if !p.Listens() {
+		return out
+	}
+	out[subject{}] = nil
+	for _, r := range p.Former {
+		out[subjectOf(r, netip.Addr{})] = r
+	}
 	for _, r := range p.Routes {
 		out[subjectOf(r.IngressRoute, netip.Addr{})] = r.IngressRoute
-		out[subject{}] = nil
 	}
 	return out
 }

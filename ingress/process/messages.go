@@ -101,7 +101,7 @@ func decodePlan(data []byte) (*ingress.Plan, error) {
 
 // ports are those that a plan needs.
 func ports(s ingress.Settings, p *ingress.Plan) []uint16 {
-	if len(p.Routes) == 0 {
+	if !p.Listens() {
 		return nil
 	}
 	return slices.DeleteFunc([]uint16{s.HTTP, s.HTTPS}, func(port uint16) bool { return port == 0 })

@@ -17,6 +17,9 @@ import (
 // Routes are the ingress routes of the cluster.
 type Routes struct {
 	controller.Env
+	// Retry is called when a command adds a route with a certificate of a public authority. It may be nil.
+	Retry func(ctx context.Context, host string) error
+
 	conflicts atomic.Pointer[[]string] // see Conflicts
 }
 
@@ -75,6 +78,9 @@ func (c *Routes) Add(ctx context.Context, r spec.IngressRoute) (*api.IngressRout
 		}
 		return []state.Op{state.Put(state.Cluster, state.KindIngress, r.Key(), r)}, nil
 	})
+	if err == nil && r.Certificate == spec.CertificateACME && c.Retry != nil {
+		err = c.Retry(ctx, r.Host)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -16,6 +16,7 @@ import (
 	"nodenet/gossip/identity"
 	"nodenet/ingress"
 	"nodenet/ingress/certs"
+	"nodenet/ingress/certs/dns01"
 )
 
 // checkTime bounds CheckFiles. The unit runs it before the daemon, which starts without waiting for a huge file or
@@ -78,6 +79,11 @@ func readFiles(cfg *config.Config, report func(error)) {
 		r := &cfg.Ingress[i]
 		if err := cmp.Or(certs.CheckFiles(r, time.Now()), ingress.CheckCAFile(r)); err != nil && !cfg.Node.Ingress.Off {
 			report(fmt.Errorf("%s: ingress %s: %w", cfg.File, r.Key(), err))
+		}
+	}
+	for _, d := range dns01.New(cfg.Cluster.ACMEDNS, cfg.Node.StateDir) {
+		if err := d.CheckFiles(); err != nil {
+			report(fmt.Errorf("%s: %w", cfg.File, err))
 		}
 	}
 	dns.CheckFiles(cfg.Servers, report)

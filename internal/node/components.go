@@ -15,6 +15,7 @@ import (
 	"nodenet/gossip/identity"
 	"nodenet/ingress"
 	"nodenet/ingress/certs"
+	"nodenet/ingress/certs/dns01"
 	"nodenet/ingress/process"
 	"nodenet/internal/base/fdstore"
 	"nodenet/internal/base/hostaddr"
@@ -97,6 +98,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 		Ready: func() bool { st := n.lb.Status(); return st.OK && st.Applied > 0 },
 	}
 	n.certs = n.newCerts()
+	n.webPlans.Former = n.certs.FormerRoutes
 	ingressOptions := ingress.Options{
 		Settings: n.ingressSettings(), Logger: log("ingress"), Registry: reg, Part: n.parts.of("ingress"),
 		Explain:      sockets.Explain,
@@ -150,6 +152,7 @@ func (n *Node) openGossip(secret []byte, reg *prometheus.Registry) (err error) {
 		GossipPort: n.Config.Cluster.GossipPort, SyncPort: n.Config.Cluster.SyncPort, Join: n.Config.Cluster.Join,
 		Handlers: n.parts.handlers(), Logger: n.Log.With("part", "gossip"), Registry: reg, Part: n.parts.of("gossip"),
 		Endpoints: n.Config.Node.Endpoints, Stream: n.mesh.Serve,
+		Reseal:    func(ctx context.Context, last bool) error { return n.certs.Reseal(ctx, last) }, // certs is made later
 		Reachable: func() []netip.Addr { return n.host.now().Reachable },
 		Elsewhere: func() {
 			_ = n.host.look() // the status shows an error
@@ -180,7 +183,8 @@ func (n *Node) ingressSettings() ingress.Settings {
 func (n *Node) newCerts() *certs.Certs {
 	env, ports := n.Env, n.Config.Node.Ingress
 	env.Log, env.Part = n.Log.With("part", "certificates"), n.parts.of("certificates")
-	return certs.New(certs.Options{Env: env, HTTP: ports.HTTP, HTTPS: ports.HTTPS, Directory: n.Config.Cluster.ACME,
+	return certs.New(certs.Options{Env: env, HTTPS: ports.HTTPS, Directory: n.Config.Cluster.ACME,
+		DNS: dns01.New(n.Config.Cluster.ACMEDNS, n.dir),
 		Secrets: func() (out []certs.Secret) {
 			for _, s := range n.gossip.Keeper().Held().All() {
 				out = append(out, certs.Secret{Print: identity.Fingerprint(s), Bytes: s})

@@ -149,6 +149,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		return err
 	}
 	n.webRoutes = webroutes.New(n.Env)
+	n.webRoutes.Retry = func(ctx context.Context, host string) error { return n.certs.Retry(ctx, host) }
 	n.policies = policy.New(policy.Options{Env: n.Env, Rules: n.rules})
 	n.explainer = explain.New(explain.Options{
 		Env: n.Env, Links: n.overlay, Owner: n.space.Explain, Attachment: n.attachments.Attachment, Service: n.services.Show,

@@ -47,7 +47,7 @@ var theirs = map[string][]string{
 	"pgregory.net/rapid":                 {},
 	"go.uber.org/goleak":                 {},
 	"github.com/containernetworking/cni": {"internal/runtime/cni"},
-	"github.com/caddyserver/certmagic":   {"ingress/certs"},
+	"github.com/mholt/acmez":             {"ingress/certs"},
 	"github.com/klauspost/compress":      {"ingress"},
 	"github.com/pires/go-proxyproto":     {"ingress"},
 }

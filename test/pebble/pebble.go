@@ -39,7 +39,11 @@ type Options struct {
 	Ordered func(client netip.Addr)
 	// Fetched is called with each certificate that a client gets. Nil: it is not.
 	Fetched func(*x509.Certificate)
-	Log     io.Writer // gets pebble's log, too; nil: nothing does
+	// NameServer is the host:port that has the TXT records; empty: there are none.
+	NameServer string
+	// Front sees each request first, and reports whether it has answered it. Nil: pebble answers all.
+	Front func(http.ResponseWriter, *http.Request) bool
+	Log   io.Writer // gets pebble's log, too; nil: nothing does
 }
 
 // Authority runs until Close. Its directory is at URL + "/dir".
@@ -101,6 +105,11 @@ func (a *Authority) Issued() int {
 
 func (o *Options) resolve(w dns.ResponseWriter, q *dns.Msg) {
 	m := new(dns.Msg).SetReply(q)
+	if q.Question[0].Qtype == dns.TypeTXT && o.NameServer != "" {
+		if answer, _, err := (&dns.Client{Net: "tcp", Timeout: time.Minute}).Exchange(q, o.NameServer); err == nil {
+			m = answer
+		}
+	}
 	if question := q.Question[0]; question.Qtype == dns.TypeA {
 		addr := netip.AddrFrom4([4]byte{127, 0, 0, 1})
 		if o.Addr != nil {
@@ -117,6 +126,9 @@ func (o *Options) watch(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if from, err := netip.ParseAddrPort(r.RemoteAddr); err == nil && r.URL.Path == "/order-plz" && o.Ordered != nil {
 			o.Ordered(from.Addr())
+		}
+		if o.Front != nil && o.Front(w, r) {
+			return
 		}
 		answer := httptest.NewRecorder()
 		next.ServeHTTP(answer, r)

@@ -1,0 +1,107 @@
+package certs
+
+import (
+	"crypto/x509"
+	"fmt"
+	"strings"
+	"time"
+
+	"nodenet/internal/state"
+	"nodenet/spec"
+	"nodenet/spec/word"
+)
+
+// Each node looks at the certificates by itself, so that a fault shows even if the node that orders reports none.
+const (
+	// A certificate is a fault when a sixth of its life is left, but not before its last two weeks.
+	warnAt     = 6
+	warnBefore = 14 * 24 * time.Hour
+	// authorityWarning leaves time to install the next authority on all clients.
+	authorityWarning = 90 * 24 * time.Hour
+	// overdue is how long a certificate may wait for its order.
+	overdue = 10 * time.Minute
+)
+
+// ending says when a certificate expires, if that is soon or past.
+func ending(cert *x509.Certificate, now time.Time) string {
+	at := cert.NotAfter.UTC().Format("2006-01-02 15:04 UTC")
+	switch left := cert.NotAfter.Sub(now); {
+	case left < 0:
+		return "expired on " + at
+	case left < min(lifeOf(cert)/warnAt, warnBefore):
+		return "expires on " + at
+	}
+	return ""
+}
+
+// authorityFaults reports the end of the cluster's own authority.
+func (c *Certs) authorityFaults() []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.authority == nil || c.authority.cert.NotAfter.Sub(c.Now()) > authorityWarning {
+		return nil
+	}
+	return []string{"the certificate authority of the cluster is valid until " +
+		c.authority.cert.NotAfter.UTC().Format(time.DateOnly) +
+		": make a new one with `nodectl ingress ca --new`, and install it on the clients"}
+}
+
+// publicFaults returns why certificates of a public authority are missing, or not renewed.
+func (c *Certs) publicFaults(v *state.View, values map[string][]byte) (faults []string) {
+	hosts, was := publicHosts(v), c.dueSince
+	if c.dueSince = map[string]time.Time{}; len(hosts) == 0 {
+		return nil
+	}
+	all, now := orderersOf(v, values), c.Now()
+	for _, host := range hosts {
+		var end string
+		if cert, _ := c.publicOf(host); cert != nil {
+			end = ending(cert.Leaf, now)
+		}
+		h := c.historyOf(values, host)
+		if !c.due(host, &h) {
+			if end != "" {
+				faults = append(faults, fmt.Sprintf("certificate for %s: %s, although it is new: check the clocks", host, end))
+			}
+			continue
+		}
+		if c.dueSince[host] = was[host]; was[host].IsZero() || now.Before(h.next()) {
+			c.dueSince[host] = now
+		}
+		var fault string
+		switch orderer := v.NodeByID(all.of(host)); {
+		case orderer == nil:
+			fault = fmt.Sprintf("certificate for %s: %s", host, all.whyNone(host))
+		case h.Failure.Count > 0:
+			fault = h.fault(host)
+		case values[failedPrefix+host] != nil:
+			fault = string(values[failedPrefix+host])
+		case now.Before(h.next()):
+			fault = fmt.Sprintf("certificate for %s: the authority's limit of failed checks is reached: next try at %s UTC",
+				host, h.next().UTC().Format(time.DateTime))
+		case end != "" || now.Sub(c.dueSince[host]) >= overdue:
+			fault = fmt.Sprintf("certificate for %s: %s has not ordered it yet: see the log there", host, orderer.Name)
+		default:
+			continue
+		}
+		if end != "" {
+			fault += "; the present one " + end
+		}
+		faults = append(faults, fault)
+	}
+	return faults
+}
+
+// whyNone says why no node orders for a host name.
+func (o orderers) whyNone(host string) string {
+	var names []string
+	for _, id := range o.able(host) {
+		names = append(names, o.v.NodeByID(id).Name)
+	}
+	if len(names) > 0 {
+		return fmt.Sprintf("no node with `acme_dns` for it is up: start %s, or write the block on another node",
+			word.List(names, 3))
+	}
+	return fmt.Sprintf("`certificate %s` for a wildcard needs a DNS record: write `acme_dns %s { … }` in the cluster "+
+		"block of a node", spec.CertificateACME, strings.TrimPrefix(host, "*."))
+}
