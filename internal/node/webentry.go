@@ -33,7 +33,8 @@ func (n *Node) newWebEntry(o ingress.Options) *process.Entry {
 		Drain: time.Duration(n.Config.Node.IngressDrain), Socket: webEntrySocket, Owner: filepath.Clean(n.dir),
 		Addrs: func() []netip.Addr {
 			h := n.host.now()
-			return slices.DeleteFunc(append([]netip.Addr{h.Advertise, h.Underlay}, h.Reachable...),
+			return slices.DeleteFunc(
+				slices.Concat([]netip.Addr{h.Advertise, h.Underlay}, h.Reachable, n.Config.Node.IngressAddresses),
 				func(a netip.Addr) bool { return !a.IsValid() })
 		},
 		Managed: func(ctx context.Context) bool {
