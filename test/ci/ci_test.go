@@ -152,10 +152,10 @@ func TestSlowTestsRun(t *testing.T) {
 		}
 		return strings.Fields(out)
 	}
-	long := list(".ci/packages rapid")
+	long := list(".ci/packages rapid; .ci/packages speed")
 	for _, file := range list(`grep -rl --exclude-dir=bin --include='*_test.go' 'needs[.]Speed(' .`) {
 		if !slices.Contains(long, "./"+filepath.Dir(file)) {
-			t.Errorf("%s calls needs.Speed, but `make test-long` runs only packages with property tests", file)
+			t.Errorf("%s calls needs.Speed, but `make test-long` does not run its package", file)
 		}
 	}
 }
