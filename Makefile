@@ -31,7 +31,7 @@ SEED ?= -rapid.seed=1
 CHECKS ?= 30
 RAPID = $$(.ci/packages rapid)
 
-.PHONY: build install packages test check test-e2e test-systems test-cni test-kernels lint fuzz golden fixtures docs bench bench-gossip bench-dns bench-lb bench-dhcp bench-boot bench-compose bench-cni bench-net bench-ingress bench-growth soak demo clean help root go deps
+.PHONY: build install packages test check test-e2e test-systems test-cni test-kernels lint fuzz golden fixtures docs bench bench-gossip bench-dns bench-lb bench-dhcp bench-boot bench-compose bench-cni bench-net bench-ingress bench-ingress-scale bench-growth soak demo clean help root go deps
 
 build: go ## build ./bin/nodectl, and ./bin/nodenet, the plugin for container runtimes
 	$(PLAIN) go build -ldflags '$(LDFLAGS)' -o bin/ ./cmd/nodectl ./cmd/nodenet
@@ -257,11 +257,19 @@ bench-net: root build deps ## tunnels beside those built by hand, sites behind r
 	./.ci/deps systems && PATH="$(CURDIR)/bin:$$PATH" NODENET_E2E=1 $(PLAIN) go test -count=1 -timeout 30m -v -run TestVXLAN \
 	  ./test/bench/net -figures -debian | grep '|\|^ok\|FAIL\|SKIPPED' || status=1; exit $$status
 
-bench-ingress: root build deps ## web requests beside nginx, haproxy and Caddy; as root
+bench-ingress: root build deps ## CPU and latency of web requests beside Traefik, Caddy and nginx; as root
+	@./.ci/deps-bench nginx:nginx h2load:nghttp2-client
+	@./.ci/tools traefik caddy || true
+	@PATH="$(CURDIR)/bin:$$PATH" NODENET_E2E=1 NODENET_BUILT="$(CURDIR)/bin/nodectl" $(PLAIN) go test -count=1 -v ./test/web \
+	  -run '^TestFiguresOfRequests$$' -figures >bin/figures-ingress.log 2>&1; status=$$?; \
+	  grep ': | \|left out\|^ok\|FAIL\|SKIPPED' bin/figures-ingress.log; \
+	  [ $$status = 0 ] || echo 'all output is in bin/figures-ingress.log' >&2; exit $$status
+
+bench-ingress-scale: root build deps ## idle WebSockets, changes of backends, a certificate on 30 nodes; as root
 	@./.ci/deps-bench nginx:nginx haproxy:haproxy
-	@[ -x bin/caddy ] || GOBIN="$(CURDIR)/bin" go install github.com/caddyserver/caddy/v2/cmd/caddy@v2.11.9 || echo 'caddy cannot be built: left out' >&2
+	@./.ci/tools caddy || true
 	@PATH="$(CURDIR)/bin:$$PATH"; status=0; \
-	  go test -p 1 -count=1 -timeout 30m -v ./test/bench/ingress ./test/web -run '^TestFigures|^TestSystemThirtyNodes$$' -figures \
+	  go test -p 1 -count=1 -timeout 30m -v ./test/bench/ingress ./test/web -run '^TestFiguresOf(Sockets|Change)$$|^TestSystemThirtyNodes$$' -figures \
 	    >bin/figures-ingress.log 2>&1 || status=1; \
 	  (ulimit -n 32768) 2>/dev/null || { ./.ci/deps systems; \
 	    echo '== WebSockets again in a virtual machine: this one allows too few open files'; \

@@ -31,7 +31,10 @@ func (x *exchange) expect(r, out *http.Request) io.ReadCloser {
 
 // restoreExpect puts back the header that net/http takes from a request in HTTP/2. Only a field of the body tells.
 func restoreExpect(r *http.Request) {
-	if body := reflect.Indirect(reflect.ValueOf(r.Body)); r.ContentLength != 0 && body.Kind() == reflect.Struct {
+	if r.ContentLength == 0 {
+		return
+	}
+	if body := reflect.Indirect(reflect.ValueOf(r.Body)); body.Kind() == reflect.Struct {
 		if f := body.FieldByName("needsContinue"); f.Kind() == reflect.Bool && f.Bool() {
 			r.Header["Expect"] = []string{"100-continue"}
 		}

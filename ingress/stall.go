@@ -12,6 +12,9 @@ import (
 // http.Server are for whole requests, and would end long uploads and downloads.
 const stallWait = 2 * time.Minute
 
+// past is a deadline that interrupts a read or write.
+var past = time.Unix(1, 0)
+
 // stallGuard is the answer to a request, which it ends when the client stalls.
 type stallGuard struct {
 	http.ResponseWriter
@@ -84,7 +87,7 @@ func (g *stallGuard) set(deadline func(*http.ResponseController, time.Time) erro
 
 // writing returns a timer that interrupts a write. In HTTP/2, a deadline would also end an answer that pauses.
 func (g *stallGuard) writing() *time.Timer {
-	return time.AfterFunc(stallWait, func() { g.set((*http.ResponseController).SetWriteDeadline, time.Unix(1, 0)) })
+	return time.AfterFunc(stallWait, func() { g.set((*http.ResponseController).SetWriteDeadline, past) })
 }
 
 // Write implements http.ResponseWriter.
@@ -125,10 +128,12 @@ func (b *guardedBody) Read(p []byte) (n int, _ error) {
 	if b.err != nil {
 		return 0, b.err
 	}
-	b.guard.set((*http.ResponseController).SetReadDeadline, time.Now().Add(stallWait))
-	if n, b.err = b.ReadCloser.Read(p); b.stream {
-		b.guard.set((*http.ResponseController).SetReadDeadline, time.Time{})
+	if b.stream { // each change of a deadline would be a message to the connection's goroutine
+		defer time.AfterFunc(stallWait, func() { b.guard.set((*http.ResponseController).SetReadDeadline, past) }).Stop()
+	} else {
+		b.guard.set((*http.ResponseController).SetReadDeadline, time.Now().Add(stallWait))
 	}
+	n, b.err = b.ReadCloser.Read(p)
 	b.whole.Store(b.err == io.EOF)
 	return n, b.err
 }

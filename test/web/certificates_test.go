@@ -27,7 +27,7 @@ import (
 	"nodenet/test/scenario"
 )
 
-var figures = flag.Bool("figures", false, "measure how long it takes until a new certificate is on all nodes")
+var figures = flag.Bool("figures", false, "measure")
 
 // outsideEnv makes this program the authority: its plan in JSON.
 const outsideEnv = "NODENET_WEB_AUTHORITY"

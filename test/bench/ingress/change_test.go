@@ -18,10 +18,10 @@ import (
 // another one.
 func TestFiguresOfChange(t *testing.T) {
 	if !*figures {
-		needs.Target(t, "bench-ingress")
+		needs.Target(t, "bench-ingress-scale")
 	}
 	const port, changes = 15410, 100
-	s := ingress.New(ingress.Options{HTTP: port})
+	s := ingress.New(ingress.Options{Settings: ingress.Settings{HTTP: port}})
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan error)
 	go func() { ended <- s.Run(ctx) }()
@@ -43,7 +43,7 @@ func TestFiguresOfChange(t *testing.T) {
 	rev := uint64(0)
 	set := func(ports ...uint16) {
 		rev++
-		s.Set(viewOf(rev, ports...))
+		s.Set(rev, new(ingress.Planner).Plan(viewOf(rev, ports...)))
 	}
 	for range changes {
 		a, atA := backend("a")

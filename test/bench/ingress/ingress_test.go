@@ -1,9 +1,8 @@
-// Package ingress measures the way of web requests beside nginx, haproxy and Caddy.
+// Package ingress measures idle WebSockets beside nginx, haproxy and Caddy, and changes of backends.
 package ingress
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"flag"
 	"fmt"
@@ -18,13 +17,9 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"nodenet/ingress"
 	"nodenet/internal/state"
@@ -36,11 +31,6 @@ import (
 var (
 	figures = flag.Bool("figures", false, "measure")
 	debian  = flag.Bool("debian", false, "measure in a virtual machine, where root may open enough files")
-)
-
-const (
-	each    = 2 * time.Second // of load on one proxy in one round
-	clients = 32
 )
 
 // sockets is how many idle WebSockets there are: 10000, or what the limit for open files leaves
@@ -69,8 +59,8 @@ func TestMain(m *testing.M) {
 		}
 		log.Fatal(err)
 	case "ours":
-		s := ingress.New(ingress.Options{HTTP: port("PORT")})
-		s.Set(viewOf(1, port("BACKEND")))
+		s := ingress.New(ingress.Options{Settings: ingress.Settings{HTTP: port("PORT")}})
+		s.Set(1, new(ingress.Planner).Plan(viewOf(1, port("BACKEND"))))
 		s.Run(context.Background())
 	default:
 		if flag.Parse(); *debian {
@@ -90,58 +80,31 @@ func viewOf(rev uint64, ports ...uint16) *state.View {
 	return state.NewView(state.View{Rev: rev, Ingress: []*spec.IngressRoute{{Path: "/", Service: "web.default"}}}, nil, []*state.ServiceView{web})
 }
 
-const small = "hello, this is a small answer"
-
-// answer gives small answers, or begins a WebSocket. It makes no garbage, whose collection would delay requests.
+// answer begins a WebSocket, with the key of RFC 6455.
 func answer(c net.Conn) {
 	defer c.Close()
-	posted := false // the answer waits for the body's one line
-	out := number(fmt.Sprintf("HTTP/1.1 200 OK\r\nDate: %s\r\nEtag: \"#\"\r\nContent-Length: %d\r\n"+
-		"Content-Type: text/plain; charset=utf-8\r\n\r\n%s", time.Now().UTC().Format(http.TimeFormat), len(small), small))
 	for lines := bufio.NewScanner(c); lines.Scan(); {
-		if bytes.EqualFold(lines.Bytes(), []byte("Upgrade: websocket")) { // with the key of RFC 6455
-			out = number("HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n" +
+		if len(lines.Bytes()) == 0 {
+			io.WriteString(c, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"+
 				"Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZbK+xOo0=\r\n\r\n")
-		} else if bytes.HasPrefix(lines.Bytes(), []byte("POST ")) {
-			posted = true
-		} else if len(lines.Bytes()) == 0 && !posted || bytes.HasPrefix(lines.Bytes(), []byte("stars=")) {
-			posted = false
-			c.Write(out())
 		}
-	}
-}
-
-// number returns a message each time it is called, with the next number in the place of a #. A proxy thus gains
-// no more from repeated lines than it does with real clients.
-func number(text string) func() []byte {
-	before, after, found := strings.Cut(text, "#")
-	b, n := []byte(before), int64(1e6)
-	return func() []byte {
-		if n++; found {
-			b = append(strconv.AppendInt(b[:len(before)], n, 10), after...)
-		}
-		return b
 	}
 }
 
 // proxy is a program that leads requests to the backend.
 type proxy struct {
-	name  string
-	port  int
-	cmd   *exec.Cmd
-	rates []float64 // requests a CPU-second, by round
-	most  []float64 // requests a second
-
-	latency // at half load
+	name string
+	port int
+	cmd  *exec.Cmd
 }
 
 // servers starts the backend, nodenet and the other proxies, at ports that Linux gives to no connection.
-func servers(t *testing.T, names ...string) (backend *proxy, proxies []*proxy) {
+func servers(t *testing.T, names ...string) (proxies []*proxy) {
 	if !*figures {
-		needs.Target(t, "bench-ingress")
+		needs.Target(t, "bench-ingress-scale")
 	}
 	dir, self := t.TempDir(), os.Args[0]
-	backend = start(t, "backend", 15400, nil, []string{role + "=backend"}, self)
+	backend := start(t, "backend", 15400, nil, []string{role + "=backend"}, self)
 	b := backend.port
 	file := func(name, text string) string {
 		path := filepath.Join(dir, name)
@@ -176,7 +139,7 @@ proxy_set_header Upgrade $http_upgrade; proxy_set_header Connection $c; proxy_se
 		}
 		proxies = append(proxies, start(t, name, 15402+i, []string{"HOME=" + dir}, nil, others[name]...))
 	}
-	return backend, proxies
+	return proxies
 }
 
 // TestFiguresOfSockets: memory for WebSockets that nobody uses, in processes that have just started.
@@ -185,7 +148,7 @@ func TestFiguresOfSockets(t *testing.T) {
 	if *debian {
 		names = names[2:]
 	}
-	_, proxies := servers(t, names...)
+	proxies := servers(t, names...)
 	memory := map[string]float64{}
 	for _, p := range proxies {
 		memory[p.name] = idle(t, p)
@@ -195,68 +158,9 @@ func TestFiguresOfSockets(t *testing.T) {
 	}
 }
 
-// pin gives the proxies one core, and clients and backend the others.
-func pin(t *testing.T, backend *proxy, proxies []*proxy) {
-	var all, one unix.CPUSet
-	if err := unix.SchedGetaffinity(0, &all); err != nil || all.Count() < 2 {
-		t.Fatalf("want two cores: %d, %v", all.Count(), err)
-	}
-	rest := all
-	for cpu := 0; one.Count() == 0; cpu++ {
-		if rest.Clear(cpu); all.IsSet(cpu) {
-			one.Set(cpu)
-		}
-	}
-	set := func(pid int, cpus *unix.CPUSet) {
-		threads, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
-		for _, thread := range threads {
-			id, _ := strconv.Atoi(thread.Name())
-			unix.Setpriority(unix.PRIO_PROCESS, id, -20) // if allowed: other work on the machine waits
-			if err := unix.SchedSetaffinity(id, cpus); err != nil && err != unix.ESRCH {
-				t.Fatal(err)
-			}
-		}
-	}
-	for _, p := range proxies {
-		set(p.cmd.Process.Pid, &one)
-	}
-	set(backend.cmd.Process.Pid, &rest)
-	set(os.Getpid(), &rest)
-	t.Cleanup(func() { set(os.Getpid(), &all) })
-}
-
-// TestFigures: small answers to requests without a body.
-func TestFigures(t *testing.T) { compare(t, get, 7) }
-
-// TestFiguresOfPosts: requests with a body take the way through net/http.
-func TestFiguresOfPosts(t *testing.T) { compare(t, post, 5) }
-
-// compare lets the proxies take turns on one core, so that what else the machine does concerns all. Ours is the first.
-func compare(t *testing.T, request string, rounds int) {
-	backend, proxies := servers(t, "nginx", "haproxy", "caddy")
-	pin(t, backend, proxies)
-	for _, p := range proxies {
-		load(t, p.port, request) // warms up
-	}
-	for range rounds {
-		for _, p := range proxies {
-			before := p.cpu(t)
-			n := float64(load(t, p.port, request))
-			p.rates, p.most = append(p.rates, n/(p.cpu(t)-before)), append(p.most, n/each.Seconds())
-			half := n / each.Seconds() / 2 // of this moment: a shared machine's speed changes within a minute
-			p.measure(t, backend, request, half)
-		}
-	}
-	ours := proxies[0]
-	method := strings.Fields(request)[0]
-	t.Logf("| %-8s | requests a CPU-second | nodenet's ratio | half load, a second |", method)
-	for _, p := range proxies {
-		t.Logf("| %-8s | %21.0f | %13.2f × | %19.0f |", p.name, median(p.rates), median(ours.rates)/median(p.rates), median(p.most)/2)
-	}
-	t.Logf("| %-8s | ms added, median |  99 %% |  its quartiles | 99 %% without proxy | ms stolen a second |", method)
-	for _, p := range proxies {
-		t.Logf("| %-8s | %s |", p.name, p.columns())
-	}
+// percentile returns the value that a part of the list does not exceed.
+func percentile(list []float64, part float64) float64 {
+	return slices.Sorted(slices.Values(list))[int(part*float64(len(list)-1))]
 }
 
 func median(list []float64) float64 {
@@ -286,59 +190,6 @@ func start(t *testing.T, name string, port int, env, more []string, argv ...stri
 }
 
 func (p *proxy) addr() string { return fmt.Sprintf("127.0.0.1:%d", p.port) }
-
-// cpu is the time that the process has used, in seconds.
-func (p *proxy) cpu(t *testing.T) float64 {
-	tasks, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", p.cmd.Process.Pid))
-	if err != nil || len(tasks) == 0 {
-		t.Fatalf("%s has ended: %v", p.name, err)
-	}
-	var ns int64
-	for _, task := range tasks {
-		if b, err := os.ReadFile(task); err == nil {
-			n, _ := strconv.ParseInt(strings.Fields(string(b))[0], 10, 64)
-			ns += n
-		}
-	}
-	return float64(ns) / 1e9
-}
-
-// The requests, see number.
-const (
-	head = " /photos/#.jpg?size=small HTTP/1.1\r\nHost: web.example.com\r\nUser-Agent: bench\r\nAccept: */*\r\n"
-	get  = "GET" + head + "\r\n"
-	post = "POST" + head + "Content-Length: 8\r\n\r\nstars=5\n"
-)
-
-// load sends requests over connections that stay, and returns how many were answered.
-func load(t *testing.T, port int, request string) int64 {
-	var n atomic.Int64
-	var wg sync.WaitGroup
-	end := time.Now().Add(each)
-	for range clients {
-		wg.Go(func() {
-			c, err := net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", port))
-			if err != nil {
-				t.Error(err)
-				return
-			}
-			defer c.Close()
-			r, next := bufio.NewReader(c), number(request)
-			for time.Now().Before(end) {
-				c.Write(next())
-				answer, err := http.ReadResponse(r, nil)
-				if err != nil || answer.StatusCode != http.StatusOK {
-					t.Errorf("port %d: %v, %v", port, answer, err)
-					return
-				}
-				io.Copy(io.Discard, answer.Body)
-				n.Add(1)
-			}
-		})
-	}
-	wg.Wait()
-	return n.Load()
-}
 
 // idle returns how much memory a WebSocket takes that nobody uses.
 func idle(t *testing.T, p *proxy) float64 {
