@@ -1,6 +1,7 @@
 package webroutes
 
 import (
+	"context"
 	"net/netip"
 	"slices"
 	"strings"
@@ -146,5 +147,24 @@ func TestLabelsKeepProtection(t *testing.T) {
 				t.Errorf("routes %+v, conflicts %v and %v", c.List(true), v.Conflicts, c.Conflicts())
 			}
 		})
+	}
+}
+
+// TestAddRetries: a command that adds a route with a public certificate ends the pause after failed orders.
+func TestAddRetries(t *testing.T) {
+	c := New(fake.New(t).Env)
+	var hosts []string
+	c.Retry = func(_ context.Context, host string) error {
+		hosts = append(hosts, host)
+		return nil
+	}
+	for host, certificate := range map[string]string{"own.test": "", "public.test": spec.CertificateACME} {
+		r := spec.IngressRoute{Host: host, Path: "/", Service: "web.default", Certificate: certificate}
+		if _, err := c.Add(t.Context(), r); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if !slices.Equal(hosts, []string{"public.test"}) {
+		t.Errorf("tried again: %v", hosts)
 	}
 }
