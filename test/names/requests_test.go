@@ -91,8 +91,9 @@ func (c *container) pid(unit string) string {
 
 func (c *container) untilNext(unit, before string) {
 	c.t.Helper()
-	c.until("the next process of "+unit+" runs",
-		`systemctl is-active `+unit+` && [ "$(systemctl show -p MainPID --value `+unit+`)" != `+before+` ]`)
+	// One question: between two, the process may end.
+	c.until("the next process of "+unit+" runs", `eval "$(systemctl show -p ActiveState -p MainPID `+unit+`)"
+		[ $ActiveState = active ] && [ $MainPID != 0 ] && [ $MainPID != `+before+` ]`)
 }
 
 // inDaemon: without the entry's unit, a restart waits for a running web request, longer than systemd would wait
@@ -118,7 +119,9 @@ const entry = "nodenet-web-entry"
 
 // inOwnUnit: the entry has no rights, and neither process ends with the other. Its socket is the same throughout.
 func (w *site) inOwnUnit() {
-	socket := func() string { return w.network("sh", "-c", "ss -Hlnte 'sport = :80' | grep -o 'ino:[0-9]*'") }
+	socket := func() string {
+		return w.network("sh", "-c", "ss -Hlnte 'sport = :80' 2>/dev/null | grep -o 'ino:[0-9]*'")
+	}
 	same := socket()
 	w.run("cp /shared/" + entry + ".unit /etc/systemd/system/" + entry + ".service; systemctl daemon-reload; systemctl restart nodenet")
 	rest, first := w.begins("/long", "with the unit"), w.pid(entry)
@@ -147,6 +150,7 @@ func (w *site) inOwnUnit() {
 	daemon := w.pid("nodenet")
 	w.run("systemctl kill --kill-whom=main -s KILL nodenet")
 	w.untilNext("nodenet", daemon)
+	w.until("the daemon has taken the entry over", "nodectl status | grep '^ingress  *ok .*2 routes'")
 	w.finishes(rest, "after three daemons")
 
 	daemon = w.pid("nodenet")

@@ -50,7 +50,7 @@ func packageUpgrade(t *testing.T, r release) {
 	for _, srv := range lan.Servers {
 		srv.Until("busybox wget -q -O /dev/null http://" + srv.Addr + "/")
 	}
-	port80 := func() string { return last.Run("ss -Hlnte 'sport = :80' | grep -o 'ino:[0-9]*'") }
+	port80 := func() string { return last.Run("ss -Hlnte 'sport = :80' 2>/dev/null | grep -o 'ino:[0-9]*'") }
 	socket := port80()
 	const workloads = "nodectl endpoints -o json | grep -E '\"(name|ready)\"|10\\.244\\.'"
 	first.Until("[ $(nodectl endpoints | grep -c '^load') = 3 ]")
