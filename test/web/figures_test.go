@@ -52,10 +52,11 @@ func TestFiguresOfRequests(t *testing.T) {
 		for range rounds {
 			for _, p := range proxies {
 				options := fmt.Sprintf("%s -c %d --connect-to 192.168.1.11:%d https://a.test/x", kind.options, kind.clients, p.port)
-				before := p.cpu(t)
-				n := b.load("outside", "-D 1s "+options)
+				var before float64
+				n := b.load("outside", "-D 1s "+options, func() { before = p.cpu(t) })
 				cpu.add(kind.name, p.name, (p.cpu(t)-before)/float64(n))
 				slowest.add(kind.name, p.name, b.slowest("outside", options, kind.clients, p.pids))
+				t.Logf("%s, %s: %.0f µs, %.1f ms", kind.name, p.name, cpu[[2]string{kind.name, p.name}], slowest[[2]string{kind.name, p.name}])
 			}
 		}
 	}
@@ -185,9 +186,15 @@ func (p proxy) cpu(t *testing.T) (sum float64) {
 	return sum
 }
 
-// load runs h2load, and returns how many requests were answered. None may fail.
-func (b *bench) load(where, options string) int {
-	out, err := b.Exec(where, fmt.Sprintf("nice -n -20 taskset -c %d h2load %s", b.cores[1], options))
+// load runs h2load after begin, and returns how many requests were answered. None may fail. In HTTP/1.1, h2load 1.52
+// sometimes does not end when its time is over, and is then run again.
+func (b *bench) load(where, options string, begin func()) int {
+	var out string
+	var err error
+	for try := 0; try == 0 || try < 4 && err != nil; try++ {
+		begin()
+		out, err = b.Exec(where, fmt.Sprintf("timeout 3 nice -n -20 taskset -c %d h2load %s", b.cores[1], options))
+	}
 	if err != nil {
 		b.t.Fatal(out, err)
 	}
@@ -206,17 +213,17 @@ func (b *bench) slowest(where, options string, clients int, pids []int) float64 
 	prefer(-20)
 	defer prefer(0)
 	file := filepath.Join(b.Dir(), "times")
-	defer os.Remove(file)
 	const warmUp = 300 * time.Millisecond // for the handshakes
-	b.load(where, fmt.Sprintf("--warm-up-time %s -D 1s --rps %d --log-file %s %s", warmUp, pacedRate/clients, file, options))
+	options = fmt.Sprintf("--warm-up-time %s -D 1s --rps %d --log-file %s %s", warmUp, pacedRate/clients, file, options)
+	b.load(where, options, func() { os.Remove(file) })
 	text, err := os.ReadFile(file)
 	if err != nil {
 		b.t.Fatal(err)
 	}
 	var took []float64
 	for line := range strings.Lines(string(text)) { // start, status, µs
-		µs, _ := strconv.ParseFloat(strings.Fields(line)[2], 64)
-		took = append(took, µs/1000)
+		micros, _ := strconv.ParseFloat(strings.Fields(line)[2], 64)
+		took = append(took, micros/1000)
 	}
 	return quantile(took, 0.99)
 }
