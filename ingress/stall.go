@@ -18,9 +18,10 @@ var past = time.Unix(1, 0)
 // stallGuard is the answer to a request, which it ends when the client stalls.
 type stallGuard struct {
 	http.ResponseWriter
-	conn *decrypted // in HTTP/1; otherwise nil
-	last bool       // the connection ends after the answer
-	body guardedBody
+	conn  *decrypted // in HTTP/1; otherwise nil
+	last  bool       // the connection ends after the answer
+	body  guardedBody
+	timer *time.Timer // see writing
 
 	mu    sync.Mutex
 	ended bool // the handler has returned, and must leave the ResponseWriter alone
@@ -87,7 +88,12 @@ func (g *stallGuard) set(deadline func(*http.ResponseController, time.Time) erro
 
 // writing returns a timer that interrupts a write. In HTTP/2, a deadline would also end an answer that pauses.
 func (g *stallGuard) writing() *time.Timer {
-	return time.AfterFunc(stallWait, func() { g.set((*http.ResponseController).SetWriteDeadline, past) })
+	if g.timer == nil {
+		g.timer = time.AfterFunc(stallWait, func() { g.set((*http.ResponseController).SetWriteDeadline, past) })
+	} else {
+		g.timer.Reset(stallWait)
+	}
+	return g.timer
 }
 
 // Write implements http.ResponseWriter.
