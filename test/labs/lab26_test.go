@@ -1,7 +1,6 @@
 package labs
 
 import (
-	"errors"
 	"testing"
 
 	"nodenet/internal/lab"
@@ -53,17 +52,13 @@ func TestLab26Ingress(t *testing.T) {
 	for range 5 {
 		s.Want(s.Run("outside", curl+"--cacert ca.pem --resolve photos.example.com:443:192.168.1.13 https://photos.example.com/"), `^photos2 saw `)
 	}
-	s.Say("With the last route the ports close:")
+	s.Say("A route from labels ends with its last workload. That may be back soon, so the name keeps its certificate:")
 	for _, route := range []string{"/tomcat", "/httpd", "/"} {
 		s.Run("node2", "nodectl ingress rm "+route)
 	}
 	photos1.Detach()
 	photos2.Detach()
-	s.Eventually("node3 closes the port", scenarioTimeout, func() error {
-		if _, err := s.Exec("outside", curl+"http://192.168.1.13/"); err == nil {
-			return errors.New("there is an answer")
-		}
-		return nil
-	})
-	s.Want(s.Fail("outside", curl+"http://192.168.1.13/"), `(?i)refused|connect to`)
+	ask := curl + "--cacert ca.pem --resolve photos.example.com:443:192.168.1.13 https://photos.example.com/"
+	s.Until("outside", ask, `^no route for `)
+	s.Want(s.Run("outside", ask), `^no route for photos\.example\.com/$`)
 }
