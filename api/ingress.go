@@ -19,6 +19,13 @@ type IngressTrace struct {
 	Problem  string           `json:"problem,omitempty"`  // why none does
 	// Failure is when, where and why a backend of the route last failed a request on this node, within an hour.
 	Failure string `json:"failure,omitempty"`
+
+	Clients     []netip.Prefix `json:"clients,omitempty"`     // others get 403; empty: all are allowed
+	Users       []string       `json:"users,omitempty"`       // their names; others get 401
+	MaxUploadMB int            `json:"maxUploadMB,omitempty"` // a larger body gets 413
+	// CertificateRoute is the route whose setting certificate applies to the URL; empty: none does.
+	CertificateRoute string `json:"certificateRoute,omitempty"`
+	CertificateFault string `json:"certificateFault,omitempty"` // what is wrong with that certificate on this node
 }
 
 // Authority signs the certificates of web services that no public authority would.

@@ -46,7 +46,7 @@ type IngressRoute struct {
 	Users       []string       `json:"users,omitempty" cbor:"16,keyasint,omitempty"`       // NAME:HASH, the hash by bcrypt; empty: no password is asked for
 	MaxUploadMB int            `json:"maxUploadMB,omitempty" cbor:"17,keyasint,omitempty"` // 0: no limit
 	Timeout     Duration       `json:"timeout,omitzero" cbor:"18,keyasint,omitempty"`      // until an answer begins; 0: none
-	Log         bool           `json:"log,omitempty" cbor:"19,keyasint,omitempty"`         // each request has a line in the daemon's log
+	Log         bool           `json:"log,omitempty" cbor:"19,keyasint,omitempty"`         // each request has a line in the entry's log
 
 	OddPaths  bool      `json:"oddPaths,omitempty" cbor:"22,keyasint,omitempty"` // paths with //, . and .. reach the service as they are
 	Compress  bool      `json:"compress,omitempty" cbor:"23,keyasint,omitempty"`
@@ -82,8 +82,10 @@ var IngressSettings = []Setting[IngressRoute]{
 		"(default: the cluster signs one)",
 		Set: func(r *IngressRoute, args []string) (err error) {
 			if len(args) == 1 {
-				r.Certificate, err = word.OneOf(CertificateACME)(args[0])
-				return err
+				if r.Certificate, err = word.OneOf(CertificateACME)(args[0]); err != nil {
+					return fmt.Errorf("%s: write acme, or FILE KEYFILE for a certificate and its key", word.Shown(args[0]))
+				}
+				return nil
 			}
 			if r.Certificate, err = word.AbsPath(args[0]); err == nil {
 				r.CertificateKey, err = word.AbsPath(args[1])
@@ -115,7 +117,7 @@ var IngressSettings = []Setting[IngressRoute]{
 		func(r *IngressRoute) *int { return &r.MaxUploadMB }, word.IntIn(1, 1<<20)),
 	One("timeout", "DURATION", "time that the service has to begin its answer",
 		func(r *IngressRoute) *Duration { return &r.Timeout }, Between(time.Second, 24*time.Hour, time.Millisecond)),
-	Flag("log", "write a line for each request to the daemon's log", func(r *IngressRoute) *bool { return &r.Log }),
+	Flag("log", "write a line for each request to the web entry's log", func(r *IngressRoute) *bool { return &r.Log }),
 	Flag("odd_paths", "paths with //, . or .. reach the service as they are, as the keys of S3 need",
 		func(r *IngressRoute) *bool { return &r.OddPaths }),
 	Flag("compress", "compress answers of text with zstd or gzip", func(r *IngressRoute) *bool { return &r.Compress }),
@@ -228,6 +230,9 @@ func (r *IngressRoute) setService(service string) (err error) {
 // ParseIngressRoute parses [HOST][/PATH], by which a route is known.
 func ParseIngressRoute(s string) (r IngressRoute, err error) {
 	host, below, _ := strings.Cut(s, "/")
+	if rest, ok := strings.CutPrefix(below, "/"); ok && strings.HasSuffix(host, ":") {
+		return r, fmt.Errorf("%s: leave the scheme out, write %s", word.Shown(s), word.Shown(cmp.Or(rest, "HOST/PATH")))
+	}
 	if host, err = word.Punycode(host); err != nil {
 		return r, err
 	}

@@ -35,6 +35,8 @@ func TestIngressWords(t *testing.T) {
 		"a.test; redirect https://b.test$request_uri":    "without variables",
 		"a.test; redirect https://b.test{uri}":           "without variables",
 		"a.test; redirect https://b.test 200":            "301",
+		"a.test web; certificate ca.pem":                 "write acme, or FILE KEYFILE",
+		"https://a.test/x web":                           "https://a.test/x: leave the scheme out, write a.test/x",
 		"*.a.test web; certificate acme; odd_paths true": "",
 	} {
 		lines := strings.Split(text, "; ")
