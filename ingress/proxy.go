@@ -204,6 +204,9 @@ func (x *exchange) answer(r *http.Response) {
 		origin := url.URL{Scheme: x.caller.scheme(), Host: x.asked}
 		r.Header["Location"][i] = x.route.toClient(to, x.out.Host, at, origin, x.isOthers)
 	}
+	for i, cookie := range r.Header["Set-Cookie"] {
+		r.Header["Set-Cookie"][i] = x.route.cookieToClient(cookie, x.isOthers)
+	}
 	if x.route.Sticky && x.sticky != stickyValue(at) {
 		c := http.Cookie{Name: stickyCookie, Value: stickyValue(at), Path: x.route.Path, HttpOnly: true,
 			SameSite: http.SameSiteLaxMode}
