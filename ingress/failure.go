@@ -53,7 +53,7 @@ func (x *exchange) failed(err error) {
 // backendFailed keeps a reason for Trace, and logs it unless the route has had such a line a moment ago.
 func (s *Server) backendFailed(r *route, at netip.AddrPort, err error) {
 	reason := fmt.Sprintf("%.300s", err) // it may quote the backend
-	if count := s.failures.add(r.key, at, reason); count > 0 {
+	if count := s.failures.add(r, at, reason); count > 0 {
 		s.log.Warn("web request failed", "route", r.key, "backend", at, "err", reason, "count", count)
 	}
 }
@@ -65,6 +65,7 @@ type failures struct {
 }
 
 type failure struct {
+	service      string // that the route led to
 	backend      netip.AddrPort
 	reason       string
 	when, logged time.Time
@@ -77,14 +78,14 @@ const (
 )
 
 // add returns how many failures are to be logged now.
-func (fs *failures) add(route string, at netip.AddrPort, reason string) (count int) {
+func (fs *failures) add(r *route, at netip.AddrPort, reason string) (count int) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	if fs.byRoute == nil {
 		fs.byRoute = map[string]failure{}
 	}
-	f := fs.byRoute[route]
-	f.backend, f.reason, f.when = at, reason, time.Now()
+	f := fs.byRoute[r.key]
+	f.service, f.backend, f.reason, f.when = r.To(), at, reason, time.Now()
 	if f.unlogged++; time.Since(f.logged) >= failureEvery {
 		count, f.unlogged, f.logged = f.unlogged, 0, f.when
 		for key, old := range fs.byRoute { // routes come and go
@@ -93,16 +94,16 @@ func (fs *failures) add(route string, at netip.AddrPort, reason string) (count i
 			}
 		}
 	}
-	fs.byRoute[route] = f
+	fs.byRoute[r.key] = f
 	return count
 }
 
-// last describes the latest failure of a route; empty: there has been none for a while.
-func (fs *failures) last(route string) string {
+// last describes the latest failure of a route's present service; empty: there has been none for a while.
+func (fs *failures) last(r *route) string {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	f, ok := fs.byRoute[route]
-	if !ok || time.Since(f.when) > failureFor {
+	f, ok := fs.byRoute[r.key]
+	if !ok || f.service != r.To() || time.Since(f.when) > failureFor {
 		return ""
 	}
 	return fmt.Sprintf("%s ago at %s: %s", time.Since(f.when).Round(time.Second), f.backend, f.reason)

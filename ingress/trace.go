@@ -7,9 +7,11 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"path"
 	"strings"
 
 	"nodenet/api"
+	"nodenet/spec"
 )
 
 // Trace returns what becomes of a request for a URL, and why.
@@ -40,7 +42,15 @@ func (s *Server) Trace(_ context.Context, q url.Values) (*api.IngressTrace, erro
 			len(t.hosts[host]))}, nil
 	}
 	out := &api.IngressTrace{URL: u.String(), Route: r.Key(), Service: r.To(), Problem: r.why,
-		Backends: []netip.AddrPort{}}
+		Backends: []netip.AddrPort{}, Clients: r.Clients, MaxUploadMB: r.MaxUploadMB}
+	for _, user := range r.Users {
+		name, _, _ := strings.Cut(user, ":")
+		out.Users = append(out.Users, name)
+	}
+	if named := t.named(host); named != nil && named.Certificate != "" && !r.PassThrough &&
+		(u.Scheme == "https" || s.redirects(r)) {
+		out.CertificateRoute = named.Key()
+	}
 	switch {
 	case r.Host == "":
 		out.Why = "it is for every name"
@@ -65,6 +75,7 @@ func (s *Server) Trace(_ context.Context, q url.Values) (*api.IngressTrace, erro
 		if r.auth.why != "" {
 			out.Problem = cmp.Or(out.Problem, "forward_auth: "+r.auth.why)
 		}
+		out.Problem = cmp.Or(out.Problem, t.loginProblem(r, host))
 	}
 	if to, status := r.redirectOf(u.Host, u, path); status == http.StatusLoopDetected {
 		out.Problem = whyLoop
@@ -80,9 +91,9 @@ func (s *Server) Trace(_ context.Context, q url.Values) (*api.IngressTrace, erro
 		closed = "this node takes no requests in " + u.Scheme + ": see `ingress` in the node block of its Nodefile"
 	}
 	out.Problem = cmp.Or(out.Problem, closed)
-	out.Failure = s.failures.last(r.key)
+	out.Failure = s.failures.last(r)
 	if r.auth != nil {
-		if last := s.failures.last(r.auth.key); last != "" {
+		if last := s.failures.last(r.auth); last != "" {
 			out.Failure = strings.TrimPrefix(out.Failure+"; forward_auth "+last, "; ")
 		}
 	}
@@ -94,4 +105,38 @@ func (s *Server) Trace(_ context.Context, q url.Values) (*api.IngressTrace, erro
 		out.Backends = append(out.Backends, b.addr)
 	}
 	return out, nil
+}
+
+// loginProblem returns why browsers that ask for a host would not arrive at a route's auth_login; empty: they do.
+func (t *table) loginProblem(r *route, host string) string {
+	login, err := url.Parse(r.AuthLogin)
+	if r.AuthLogin == "" || err != nil {
+		return ""
+	}
+	if other, _ := hostOf(login.Host); login.Host != "" && other != host {
+		if host = other; len(t.hosts[host]) == 0 {
+			return "" // it may be served elsewhere
+		}
+	}
+	page := path.Clean("/" + login.Path)
+	problem := "no route leads there, so browsers get 404"
+	open, taken := spec.IngressRoute{Host: r.Host, Path: path.Dir(page)}, "/"
+	if len(t.hosts[host]) > 0 {
+		open.Host = host
+	}
+	if found := t.find(host, cmp.Or(login.Path, "/")); found != nil {
+		if found.AuthLogin == "" || found.ForwardAuth != r.ForwardAuth {
+			return ""
+		}
+		problem = "it needs a login itself, so browsers are redirected without end unless forward_auth lets it pass"
+		taken = found.Path
+	}
+	if len(open.Path) <= len(taken) {
+		open.Path = page
+	}
+	if len(open.Path) <= len(taken) { // an open route would replace the protected one
+		return fmt.Sprintf("auth_login %s: %s: name a page of the login service", r.AuthLogin, problem)
+	}
+	return fmt.Sprintf("auth_login %s: %s: run `nodectl ingress add '%s' %s`", r.AuthLogin, problem,
+		strings.ReplaceAll(open.Key(), "'", `'\''`), r.auth.To())
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/url"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -50,7 +51,8 @@ Every node takes web requests for HOST and leads those for PATH, and for all pat
 below it, to SERVICE. A path that ends in $ stands for itself alone. *.example.com is
 every name with one more label; without HOST the route is for all names. The most
 specific name counts, then the longest path. PORT is a number or a name; the default
-is the first TCP port. A route with --redirect has no SERVICE.`,
+is the first TCP port. A route with --redirect has no SERVICE.
+A route that is replaced keeps none of its settings: repeat those that it still needs.`,
 		Example: `  nodectl ingress add photos.example.com photos.apps
   nodectl ingress add photos.example.com/admin admin.apps:8080 --strip-prefix
   nodectl ingress add www.example.com --redirect https://example.com
@@ -70,8 +72,32 @@ is the first TCP port. A route with --redirect has no SERVICE.`,
 		if err := read(&r); err != nil {
 			return out, err
 		}
-		return add[api.IngressRoute](ctx, c, d, api.PathIngress, "ROUTE", r.Key(), r)
+		before, _ := api.Get[[]api.IngressRoute](ctx, d, api.PathIngress) // only for the warning
+		if out, err = add[api.IngressRoute](ctx, c, d, api.PathIngress, "ROUTE", r.Key(), r); err != nil {
+			return out, err
+		}
+		for _, was := range before {
+			if lost := lostProtections(&was.IngressRoute, &r); was.Key() == r.Key() && lost != nil {
+				fmt.Fprintf(c.err, "warning: route %s is no longer protected by %s: add replaces all settings, "+
+					"so repeat the command with those that you want to keep\n", r.Key(), strings.Join(lost, ", "))
+			}
+		}
+		return out, nil
 	}, one(ingressTable))
+}
+
+// lostProtections returns the flags that kept clients out of a route, and that its replacement lacks.
+func lostProtections(was, now *spec.IngressRoute) (flags []string) {
+	if len(was.Clients) > 0 && len(now.Clients) == 0 {
+		flags = append(flags, "--client")
+	}
+	if len(was.Users) > 0 && len(now.Users) == 0 {
+		flags = append(flags, "--user")
+	}
+	if was.Authenticated() && !now.Authenticated() {
+		flags = append(flags, "--forward-auth")
+	}
+	return flags
 }
 
 func (c *cli) ingressTraceCmd() *cobra.Command {
@@ -88,6 +114,18 @@ func (c *cli) ingressTraceCmd() *cobra.Command {
 	}, func(w io.Writer, t api.IngressTrace) {
 		if t.Route != "" {
 			row(w, "route", t.Route+": "+t.Why)
+		}
+		if t.CertificateFault != "" {
+			row(w, "tls", t.CertificateFault)
+		}
+		for _, p := range t.Clients {
+			row(w, "client", p)
+		}
+		for _, name := range t.Users {
+			row(w, "user", name)
+		}
+		if t.MaxUploadMB > 0 {
+			row(w, "max_upload", fmt.Sprintf("%d MB", t.MaxUploadMB))
 		}
 		if t.Auth != "" {
 			row(w, "auth", t.Auth)

@@ -105,3 +105,25 @@ func (o orderers) whyNone(host string) string {
 	return fmt.Sprintf("`certificate %s` for a wildcard needs a DNS record: write `acme_dns %s { … }` in the cluster "+
 		"block of a node", spec.CertificateACME, strings.TrimPrefix(host, "*."))
 }
+
+// FaultOf returns what is wrong with the certificate that a route names; empty: nothing, or there is no such route.
+func (c *Certs) FaultOf(route string) string {
+	for _, r := range c.Store.Snapshot().View().Ingress {
+		if r.Key() == route {
+			return c.faultOf(r)
+		}
+	}
+	return ""
+}
+
+func (c *Certs) faultOf(r *spec.IngressRoute) string {
+	if err := CheckFiles(r, c.Now()); err != nil {
+		return err.Error()
+	}
+	for _, fault := range c.Faults() {
+		if r.Certificate == spec.CertificateACME && strings.HasPrefix(fault, "certificate for "+r.Host+": ") {
+			return fault
+		}
+	}
+	return ""
+}

@@ -43,3 +43,21 @@ func TestFaultsNameTheCause(t *testing.T) {
 		}
 	}
 }
+
+func TestFaultOfRoute(t *testing.T) {
+	c := &Certs{faults: []string{"certificate for b.test: refused"}}
+	c.Now = time.Now
+	file := filepath.Join(t.TempDir(), "a.key")
+	if err := os.WriteFile(file, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: []byte("x")}), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for want, r := range map[string]*spec.IngressRoute{
+		"certificate " + file:    {Host: "a.test", Certificate: file, CertificateKey: file},
+		"certificate for b.test": {Host: "b.test", Certificate: spec.CertificateACME},
+		"":                       {Host: "c.test", Certificate: spec.CertificateACME},
+	} {
+		if got, _, _ := strings.Cut(c.faultOf(r), ": "); got != want {
+			t.Errorf("%s: %q, want %q", r.Host, got, want)
+		}
+	}
+}

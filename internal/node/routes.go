@@ -75,7 +75,7 @@ func (n *Node) routes() control.Routes {
 		}),
 		"POST " + api.PathIngress:   control.Post(n.webRoutes.Add),
 		"DELETE " + api.PathIngress: control.Delete(n.webRoutes.Remove),
-		"GET " + api.PathWebTrace:   control.Query(n.ingress.Trace),
+		"GET " + api.PathWebTrace:   control.Query(n.webTrace),
 		"GET " + api.PathAuthority:  control.Get(n.certs.Authority),
 		"POST " + api.PathAuthority: control.Post(n.certs.NewAuthority),
 		"GET " + api.PathLBDump:     guard("list the rules", control.Get(n.rules.Dump)),
@@ -189,4 +189,13 @@ func (n *Node) token(ctx context.Context, q api.TokenRequest) (*api.Token, error
 		return nil, err
 	}
 	return &api.Token{Token: t, ID: state.TokenID(p.ID).Key, Expires: spec.TimeOf(expires)}, nil
+}
+
+// webTrace adds to the entry's trace what only the daemon knows, since it reads and orders the certificates.
+func (n *Node) webTrace(ctx context.Context, q url.Values) (*api.IngressTrace, error) {
+	t, err := n.ingress.Trace(ctx, q)
+	if err == nil && t.CertificateRoute != "" {
+		t.CertificateFault = n.certs.FaultOf(t.CertificateRoute)
+	}
+	return t, err
 }
