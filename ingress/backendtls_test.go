@@ -55,8 +55,8 @@ func secureBackend(t *testing.T, cert *tls.Certificate) netip.AddrPort {
 		if r.Header["Upgrade"] != nil { // echoes
 			c, buffers, _ := http.NewResponseController(w).Hijack()
 			defer c.Close()
-			io.WriteString(c, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
-			io.Copy(c, buffers.Reader)
+			_, _ = io.WriteString(c, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+			_, _ = io.Copy(c, buffers.Reader)
 			return
 		}
 		body, _ := io.ReadAll(r.Body)
@@ -126,12 +126,12 @@ func TestBackendTLS(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer console.Close()
-	io.WriteString(console, "GET /d HTTP/1.1\r\nHost: pve.test\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+	_, _ = io.WriteString(console, "GET /d HTTP/1.1\r\nHost: pve.test\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
 	from := bufio.NewReader(console)
 	if answer, err := http.ReadResponse(from, nil); err != nil || answer.StatusCode != 101 {
 		t.Fatalf("WebSocket: %v, %v", answer, err)
 	}
-	io.WriteString(console, "ping\n")
+	_, _ = io.WriteString(console, "ping\n")
 	if line, err := from.ReadString('\n'); line != "ping\n" {
 		t.Errorf("WebSocket: %q, %v", line, err)
 	}

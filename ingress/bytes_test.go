@@ -20,13 +20,13 @@ type wire struct {
 
 func newWire(t *testing.T, c net.Conn) *wire {
 	t.Cleanup(func() { c.Close() })
-	c.SetDeadline(time.Now().Add(10 * time.Minute))
+	_ = c.SetDeadline(time.Now().Add(10 * time.Minute))
 	return &wire{c, t, bufio.NewReader(c)}
 }
 
 // say returns when all has been written or the other end is slow to read.
 func (w *wire) say(text string) {
-	go io.WriteString(w, text)
+	go func() { _, _ = io.WriteString(w, text) }()
 	synctest.Wait()
 }
 
@@ -234,7 +234,7 @@ func TestExpect(t *testing.T) {
 			client.ExpectContinueTimeout, client.DialContext = time.Hour, r.dialFront
 			request, _ := http.NewRequest("PUT", "http://x/", body)
 			request.ContentLength, request.Header["Expect"] = 2, []string{"100-continue"}
-			go client.RoundTrip(request)
+			go func() { _, _ = client.RoundTrip(request) }()
 			b := r.backend()
 			if b.head("Expect: 100-continue"); answer != "" {
 				b.say(answer + "Content-Length: 0\r\n\r\n")
@@ -259,7 +259,7 @@ func TestRefusalArrives(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer c.Close()
-		io.WriteString(c, "PUT "+path+ofX+"Content-Length: 30000000\r\n\r\n")
+		_, _ = io.WriteString(c, "PUT "+path+ofX+"Content-Length: 30000000\r\n\r\n")
 		if _, err := io.CopyN(c, zeros{}, 30000000); err != nil {
 			t.Errorf("%s: %v", path, err)
 		}

@@ -42,7 +42,7 @@ func TestCompress(t *testing.T) {
 			w.Header()[name] = values
 		}
 		if r.URL.Path == "/short" {
-			io.WriteString(w, page[:100])
+			_, _ = io.WriteString(w, page[:100])
 			return
 		}
 		http.ServeContent(w, r, "", time.Time{}, strings.NewReader(page))
@@ -91,7 +91,7 @@ func TestCompressedStreams(t *testing.T) {
 			http.NewResponseController(w).Flush()
 			<-next
 		}
-		io.WriteString(w, "first\n")
+		_, _ = io.WriteString(w, "first\n")
 		http.NewResponseController(w).Flush()
 		<-next
 		panic(http.ErrAbortHandler)

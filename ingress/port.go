@@ -96,13 +96,13 @@ func (p *portServer) start(ln accepting) {
 	p.Protocols.SetUnencryptedHTTP2(true)
 	p.late, p.expire = context.WithCancel(context.Background())
 	ln.port, p.stop = p, ln.Close
-	p.fresh.Go(func() { p.Serve(ln) })
+	p.fresh.Go(func() { _ = p.Serve(ln) })
 }
 
 // stopListening closes the socket. It returns when each connection has begun its first request. When ctx ends, it closes
 // those that have not. Shutdown alone would close them at once, and clients do not repeat a first request.
 func (p *portServer) stopListening(ctx context.Context) {
-	p.stop()
+	_ = p.stop()
 	defer p.expire()
 	done := make(chan struct{})
 	go func() { p.fresh.Wait(); close(done) }()
@@ -177,7 +177,7 @@ func (d *decrypted) greet() error {
 	err := secure.HandshakeContext(ctx)
 	if e, ok := errors.AsType[tls.RecordHeaderError](err); ok && e.Conn != nil &&
 		strings.Trim(string(e.RecordHeader[:3]), "ABCDEFGHIJKLMNOPQRSTUVWXYZ") == "" { // the start of a method
-		io.WriteString(e.Conn, "HTTP/1.0 400 Bad Request\r\n\r\nthis port is for https://\n")
+		_, _ = io.WriteString(e.Conn, "HTTP/1.0 400 Bad Request\r\n\r\nthis port is for https://\n")
 	}
 	if err != nil {
 		return err
@@ -210,8 +210,8 @@ func (d *decrypted) Close() error {
 	go func() {
 		defer d.Conn.Close()
 		if d.CloseWrite() == nil {
-			d.SetReadDeadline(time.Now().Add(lingerWait))
-			io.Copy(io.Discard, d.Conn)
+			_ = d.SetReadDeadline(time.Now().Add(lingerWait))
+			_, _ = io.Copy(io.Discard, d.Conn)
 		}
 	}()
 	return nil

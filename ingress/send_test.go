@@ -93,7 +93,7 @@ func TestUnaskedAnswer(t *testing.T) {
 	_, at := backendServer(t, func(w http.ResponseWriter, _ *http.Request) {
 		c, _, _ := http.NewResponseController(w).Hijack()
 		t.Cleanup(func() { c.Close() })
-		io.WriteString(c, okay)
+		_, _ = io.WriteString(c, okay)
 		idle <- c
 	})
 	_, srv := front(t, view(t, [][2]string{{"/", "web"}}, service("web", 80, at)))
@@ -102,7 +102,7 @@ func TestUnaskedAnswer(t *testing.T) {
 			t.Fatalf("%s: %d %q", method, status, body)
 		}
 		c := <-idle
-		io.WriteString(c, "HTTP/1.1 408 Request Timeout\r\nContent-Length: 0\r\n\r\n")
+		_, _ = io.WriteString(c, "HTTP/1.1 408 Request Timeout\r\nContent-Length: 0\r\n\r\n")
 		for tcpInfo(t, c).Unacked > 0 { // until it has arrived
 			time.Sleep(time.Millisecond)
 		}
@@ -112,7 +112,7 @@ func TestUnaskedAnswer(t *testing.T) {
 func tcpInfo(t *testing.T, c net.Conn) (info *unix.TCPInfo) {
 	raw, err := c.(syscall.Conn).SyscallConn()
 	if err == nil {
-		raw.Control(func(fd uintptr) { info, err = unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO) })
+		_ = raw.Control(func(fd uintptr) { info, err = unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO) })
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -165,7 +165,7 @@ func TestLostProbes(t *testing.T) {
 	}
 	defer c.Close()
 	raw, _ := c.(syscall.Conn).SyscallConn()
-	raw.Control(func(fd uintptr) {
+	_ = raw.Control(func(fd uintptr) {
 		timeout, _ := unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT)
 		if probes, _ := unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_KEEPCNT); probes < 3 || timeout != 0 {
 			t.Errorf("%d probes, and a timeout of %d ms", probes, timeout)

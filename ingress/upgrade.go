@@ -40,8 +40,8 @@ func (x *exchange) upgrade(w http.ResponseWriter, r *http.Request, answer *http.
 	addAll(answer.Header, w.Header())
 	x.call.AnswerSpelling.Apply(answer.Header)
 	fmt.Fprintf(buffers, "HTTP/1.1 101 %s\r\n", http.StatusText(answer.StatusCode))
-	answer.Header.Write(buffers)
-	buffers.WriteString("\r\n")
+	_ = answer.Header.Write(buffers)
+	_, _ = buffers.WriteString("\r\n")
 	if buffers.Flush() != nil {
 		return
 	}

@@ -223,8 +223,8 @@ func (c *conn) drained() bool {
 	if c.to.TLS == "" {
 		return true
 	}
-	c.SetReadDeadline(time.Unix(1, 0))
-	defer c.SetReadDeadline(time.Time{})
+	_ = c.SetReadDeadline(time.Unix(1, 0))
+	defer func() { _ = c.SetReadDeadline(time.Time{}) }()
 	_, err := c.Conn.Read(make([]byte, 1))
 	return errors.Is(err, os.ErrDeadlineExceeded)
 }

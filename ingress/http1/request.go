@@ -115,7 +115,8 @@ func beginUpload(c *conn, r *http.Request) *upload {
 	go func() {
 		defer close(u.done)
 		flushed := make(chan struct{})
-		alone := time.AfterFunc(headWait, func() { defer close(flushed); u.write(nil) }) // the next write has its error too
+		// The next write has this one's error too.
+		alone := time.AfterFunc(headWait, func() { defer close(flushed); _ = u.write(nil) })
 		if u.err = u.copy(body, length, trailer, names); !alone.Stop() {
 			<-flushed
 		}
@@ -163,7 +164,7 @@ func (u *upload) write(b []byte) error {
 		return nil
 	}
 	if u.late.Load() {
-		u.c.SetWriteDeadline(time.Now().Add(lateWait))
+		_ = u.c.SetWriteDeadline(time.Now().Add(lateWait))
 	}
 	_, err := u.c.Write(b)
 	return err
@@ -172,10 +173,10 @@ func (u *upload) write(b []byte) error {
 func (u *upload) writeChunk(b []byte, last bool, trailer http.Header, names []string) error {
 	u.turn <- struct{}{}
 	chunks := httputil.NewChunkedWriter(&u.c.w)
-	if chunks.Write(b); last {
+	if _, _ = chunks.Write(b); last { // into memory
 		chunks.Close()
 		for _, name := range names {
-			http.Header{name: trailer[name]}.Write(&u.c.w)
+			_ = http.Header{name: trailer[name]}.Write(&u.c.w)
 		}
 		u.c.w.WriteString("\r\n")
 	}
@@ -219,7 +220,7 @@ func (u *upload) finish(client Client) bool {
 		return false
 	}
 	u.late.Store(true)
-	u.c.SetWriteDeadline(time.Now().Add(lateWait))
-	defer u.c.SetWriteDeadline(time.Time{})
+	_ = u.c.SetWriteDeadline(time.Now().Add(lateWait))
+	defer func() { _ = u.c.SetWriteDeadline(time.Time{}) }()
 	return u.wait() == nil
 }

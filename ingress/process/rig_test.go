@@ -120,7 +120,7 @@ func newRig(t *testing.T) *rig {
 		conn, rw, _ := http.NewResponseController(w).Hijack()
 		defer conn.Close()
 		fmt.Fprint(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
-		io.Copy(conn, rw)
+		_, _ = io.Copy(conn, rw)
 	}))
 	t.Cleanup(backend.Close)
 	r := &rig{t: t, socket: filepath.Join(dir, "sock"), drain: time.Hour,
@@ -214,7 +214,7 @@ func (r *rig) send(host, path string) func() string {
 	fmt.Fprintf(conn, "GET %s HTTP/1.0\r\nHost: %s\r\n\r\n", path, host)
 	return func() string {
 		defer conn.Close()
-		conn.SetDeadline(time.Now().Add(30 * time.Second))
+		_ = conn.SetDeadline(time.Now().Add(30 * time.Second))
 		answer, err := http.ReadResponse(bufio.NewReader(conn), nil)
 		if err != nil {
 			return err.Error()

@@ -28,12 +28,12 @@ func newSite(c *container) *site {
 	var backend net.Listener
 	w.inside(func() (err error) { backend, err = net.Listen("tcp4", "192.168.1.10:7001"); return err })
 	srv := &http.Server{Handler: http.HandlerFunc(func(to http.ResponseWriter, r *http.Request) {
-		io.WriteString(to, "begin\n")
+		_, _ = io.WriteString(to, "begin\n")
 		if r.URL.Path == "/long" {
 			http.NewResponseController(to).Flush()
 			select {
 			case <-w.end:
-				io.WriteString(to, "end\n")
+				_, _ = io.WriteString(to, "end\n")
 			case <-r.Context().Done():
 			}
 		}
@@ -56,7 +56,7 @@ func (w *site) ask(path string) (line string, r *bufio.Reader) {
 	var conn net.Conn
 	w.inside(func() (err error) { conn, err = net.Dial("tcp4", "192.168.1.10:80"); return err })
 	w.t.Cleanup(func() { conn.Close() })
-	conn.SetDeadline(time.Now().Add(3 * soon))
+	_ = conn.SetDeadline(time.Now().Add(3 * soon))
 	fmt.Fprintf(conn, "GET %s HTTP/1.0\r\n\r\n", path)
 	r = bufio.NewReader(conn)
 	if answer, err := http.ReadResponse(r, nil); err == nil {

@@ -142,7 +142,7 @@ proxy_set_header X-Forwarded-For $remote_addr; } } }`))
 		var core unix.CPUSet
 		core.Set(b.cores[0])
 		for _, id := range threads(pids) {
-			unix.SchedSetaffinity(id, &core) // a thread may have ended
+			_ = unix.SchedSetaffinity(id, &core) // a thread may have ended
 		}
 		seen, proxies = append(seen, pids...), append(proxies, proxy{p.name, p.port, pids})
 	}
@@ -207,7 +207,7 @@ func (b *bench) load(where, options string, begin func()) int {
 func (b *bench) slowest(where, options string, clients int, pids []int) float64 {
 	prefer := func(nice int) {
 		for _, id := range threads(slices.Concat(pids, b.backendPids)) {
-			unix.Setpriority(unix.PRIO_PROCESS, id, nice)
+			_ = unix.Setpriority(unix.PRIO_PROCESS, id, nice)
 		}
 	}
 	prefer(-20)
