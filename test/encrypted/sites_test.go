@@ -17,7 +17,7 @@ import (
 	"nodenet/test/scenario"
 )
 
-// The nodes of TestSites, by their routers.
+// The nodes of TestSystemSites, by their routers.
 const (
 	atFirewall = 1 + iota
 	atElastic
@@ -84,15 +84,18 @@ func (s sites) wantTraffic(nodes ...int) {
 	for i, from := range nodes {
 		for _, to := range nodes[i+1:] {
 			s.Eventually(fmt.Sprintf("w%d reaches w%d", from, to), sitesPatience, func() error {
-				_, err := s.Exec(fmt.Sprint("w", from), fmt.Sprintf("ping -c 1 -W 1 -M do -s 1342 %s", s.addrs[to]))
+				// Lost probes lower a way's MTU for a moment, and a workload would remember that for ten minutes.
+				_, err := s.TryShell(fmt.Sprint("w", from),
+					fmt.Sprintf("ip route flush cache; ping -c 1 -W 3 -M do -s 1342 %s", s.addrs[to]))
 				return err
 			})
 		}
 	}
 }
 
-// TestSites has a node behind each kind of router. The two that others can reach have one port number open.
-func TestSites(t *testing.T) {
+// TestSystemSites has a node behind each kind of router. The two that others can reach have one port number open.
+// With the race detector, its fourteen processes starve.
+func TestSystemSites(t *testing.T) {
 	needs.Program(t, "tcpdump")
 	s := sites{addrs: map[int]netip.Addr{}, Scenario: scenario.Up(t, lab.Options{Timeout: 5 * time.Minute, Sites: []lab.Site{
 		{Kind: lab.SiteFirewall, Nodes: 1}, {Kind: lab.SiteElastic, Nodes: 1}, {Kind: lab.SiteHome, Nodes: 2},

@@ -95,7 +95,11 @@ func cborKeys(t *testing.T) map[string]bool {
 			}
 			key, _, _ := strings.Cut(reflect.StructTag(strings.Trim(f.Tag.Value, "`")).Get("cbor"), ",")
 			if key != "" && key != "-" {
-				keys[fmt.Sprintf("%s %s %s %s", name, key, f.Names[0], resolve(strings.Split(name, ".")[0], f.Type))] = true
+				field := "embedded"
+				if len(f.Names) > 0 {
+					field = f.Names[0].Name
+				}
+				keys[fmt.Sprintf("%s %s %s %s", name, key, field, resolve(strings.Split(name, ".")[0], f.Type))] = true
 			}
 		}
 	}
