@@ -1,6 +1,7 @@
 package apps
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"io"
 	"log"
@@ -37,6 +38,12 @@ func TestSystemBrowser(t *testing.T) {
 	want(`echoes(socket, 3 << 20)`, "true")
 	want(`firstEvent()`, "at once")
 	want(`fetch("upload", {method: "POST", body: new Uint8Array(8 << 20)}).then(r => r.text())`, "8388608")
+	want(`(async () => { // 16 MB in HTTP/2 arrive byte for byte
+		const body = new Uint32Array(4 << 20).map((_, i) => i);
+		const sent = new Uint8Array(await crypto.subtle.digest("SHA-256", body));
+		const got = await (await fetch("digest", {method: "POST", body})).text();
+		return got === "[" + sent.join(" ") + "]" ? "the same" : got;
+	})()`, "the same")
 	want(`Promise.all(Array.from({length: 300}, (_, i) => fetch("chat.html?" + i))).then(all => all.every(r => r.ok))`, "true")
 
 	s.Run("node1", "nodectl ingress add other.internal app")
@@ -51,6 +58,11 @@ func serveChat() {
 	http.Handle("/{$}", http.RedirectHandler("/chat.html", http.StatusFound))
 	http.HandleFunc("/chat.html", func(w http.ResponseWriter, r *http.Request) {
 		http.ServeFileFS(w, r, files, "testdata/chat.html")
+	})
+	http.HandleFunc("/digest", func(w http.ResponseWriter, r *http.Request) {
+		sum := sha256.New()
+		_, _ = io.Copy(sum, r.Body) // a part has another sum
+		fmt.Fprint(w, sum.Sum(nil))
 	})
 	http.HandleFunc("/upload", func(w http.ResponseWriter, r *http.Request) {
 		n, _ := io.Copy(io.Discard, r.Body)
