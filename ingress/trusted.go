@@ -44,7 +44,7 @@ func callerOf(r *http.Request, trusted []netip.Prefix) caller {
 	case "http", "ws":
 		c.secure = false
 	}
-	// Each proxy appends the address that it sees. What stands before the last untrusted one is the client's invention.
+	// Each proxy appends the address that it sees. The client can forge the entries before the last untrusted one.
 	hops := strings.Split(strings.Join(r.Header["X-Forwarded-For"], ","), ",")
 	for _, hop := range slices.Backward(hops) {
 		if hop = strings.TrimSpace(hop); hop == "" {

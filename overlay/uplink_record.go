@@ -114,8 +114,8 @@ func (k *netlinkKernel) recorded(c *card, beyond linkConfig, l netlink.Link) (ou
 	return out
 }
 
-// shareOf returns the part of a bridge's configuration that belongs to one of its cards: what the card has brought, and
-// of the rest what is in its subnets. What belongs to none is for the first card with addresses.
+// shareOf returns the part of a bridge's configuration that belongs to one of its cards: the card's own addresses
+// and routes, and later ones in its subnets. The first card with addresses gets the rest.
 func shareOf(dev string, all map[string]*card, conf linkConfig, br netlink.Link) (out linkConfig) {
 	devs := slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(d string) bool {
 		return all[d].Bridge != all[dev].Bridge || all[d].Returned

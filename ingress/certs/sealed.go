@@ -53,8 +53,8 @@ func cipherOf(secret []byte) (cipher.AEAD, error) {
 	return cipher.NewGCMWithRandomNonce(block)
 }
 
-// read returns all values by name. What cannot be read has the value of before, or none. The caller must not
-// change the map.
+// read returns all values by name. A value that cannot be decrypted keeps its last readable version, if there is one.
+// The caller must not change the map.
 func (v *vault) read() map[string][]byte {
 	v.mu.Lock()
 	defer v.mu.Unlock()

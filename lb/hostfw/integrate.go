@@ -137,7 +137,7 @@ func trust(rules []passRule) string {
 	return strings.TrimPrefix(line+bridges+policyFor(routed)+"; firewall-cmd --reload", "; ")
 }
 
-// policyFor continues that line for networks with plain routes. What another node sends on for a client outside comes
+// policyFor continues that line for networks with plain routes. A packet that another node forwards for a client outside comes
 // in by the network card with the client's address, and is not translated here. A zone accepts by the source alone; a
 // policy can ask for the destination, and opens nothing of the host itself (firewalld.policies(5)).
 func policyFor(routed []netip.Prefix) string {

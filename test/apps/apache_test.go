@@ -41,7 +41,7 @@ func anna(t *testing.T) string {
 
 // TestSystemGit: git pushes more than its buffer holds, so without a length, and clones it again. The route has a
 // password and another path. A push over the route's limit is refused in words.
-// What has to arrive is pushed in HTTP/1.1: in HTTP/2, Debian 12's git (libcurl 7.88) sends some bytes twice under load.
+// The large pushes use HTTP/1.1. In HTTP/2, Debian 12's git (libcurl 7.88) sends some bytes twice under load.
 func TestSystemGit(t *testing.T) {
 	s := newSite(t, "ingress git.internal app {\nreplace_prefix /git\n"+anna(t)+"\n}\n"+
 		"ingress small.internal app {\nreplace_prefix /git\nmax_upload 2\n}\n", "git.internal", "small.internal")

@@ -30,7 +30,7 @@ func checkProgram(file string) error {
 }
 
 // run calls the program with the arguments that the exec provider of go-acme/lego gives, so that scripts for it work.
-// What it prints may have credentials, so that goes to a file that only root can read.
+// Its output may have credentials, so it goes to a file that only root can read.
 func (d *Domain) run(ctx context.Context, do action, name, value string) error {
 	if err := checkProgram(d.Program); err != nil {
 		return err

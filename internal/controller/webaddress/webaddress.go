@@ -41,8 +41,8 @@ type Addresses struct {
 // New returns Addresses that do nothing until Run.
 func New(o Options) *Addresses { return &Addresses{Options: o} }
 
-// Record returns the part of the node's record; nil: the node names no address. What the node has written before
-// stays, so that a restart moves no address.
+// Record returns the part of the node's record; nil: the node names no address. The values that the node stored
+// earlier are kept, so that a restart moves no address.
 func (c *Addresses) Record() *state.WebEntry { return c.record(c.Store.Snapshot()) }
 
 func (c *Addresses) record(sn *state.Snapshot) *state.WebEntry {
