@@ -62,7 +62,7 @@ func serveChat() {
 	http.HandleFunc("/digest", func(w http.ResponseWriter, r *http.Request) {
 		sum := sha256.New()
 		_, _ = io.Copy(sum, r.Body) // a part has another sum
-		fmt.Fprint(w, sum.Sum(nil))
+		fmt.Fprintf(w, "%d", sum.Sum(nil))
 	})
 	http.HandleFunc("/upload", func(w http.ResponseWriter, r *http.Request) {
 		n, _ := io.Copy(io.Discard, r.Body)
