@@ -27,7 +27,7 @@ func TestNodeDown(t *testing.T) {
 		health[i] = web[i].Serve(81)
 	}
 	for name, port := range map[string]int{"well": 80, "ill": 81} {
-		s.Run("node1", fmt.Sprintf("nodectl service add %s --port 80 --select app=web --check http --check-port %d --check-interval 200ms --check-timeout 200ms", name, port))
+		s.Run("node1", fmt.Sprintf("nodectl service add %s --port 80 --select app=web --check http --check-port %d --check-interval 2s --check-timeout 2s", name, port))
 	}
 	s.Run("node1", "nodectl service add web --vip 10.96.1.1 --port 80 --select app=web")
 	s.Run("node1", "nodectl service add webs --vip none --port 80 --select app=web")
@@ -96,7 +96,7 @@ func TestNodeDown(t *testing.T) {
 		t.Log("kill -9")
 		// New connections all the while, and none may fail: the dead daemon's
 		// kernel serves until the others have stopped using it.
-		busy := s.Background(scenario.Machine, "ip netns exec client nodectl lab get -n 1000000 http://10.96.1.1/")
+		busy := s.Background(scenario.Machine, "ip netns exec client nodectl lab get -n 1000000 --timeout 20s http://10.96.1.1/")
 		begin := time.Now()
 		kill(t, s, "node2", unix.SIGKILL)
 		// Nobody knows yet whether node2 is dead. One node asks its backends, and

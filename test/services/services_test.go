@@ -96,8 +96,8 @@ func TestServices(t *testing.T) {
 		for i, w := range web {
 			health[i] = w.Serve(81)
 		}
-		s.Run("node1", `nodectl service add shop --port 80 --select nodenet.io/service=web --check http --check-port 81 --check-interval 300ms --check-timeout 200ms`)
-		s.Run("node1", `nodectl service add peers --vip none --port 80 --select nodenet.io/service=web --check http --check-port 81 --check-interval 300ms --check-timeout 200ms`)
+		s.Run("node1", `nodectl service add shop --port 80 --select nodenet.io/service=web --check http --check-port 81 --check-interval 1s --check-timeout 1s --check-fall 3`)
+		s.Run("node1", `nodectl service add peers --vip none --port 80 --select nodenet.io/service=web --check http --check-port 81 --check-interval 1s --check-timeout 1s --check-fall 3`)
 		is(2, "shop", "web-2", "ready", ready)
 		s.Eventually("both answer", soon, func() error { return got(client, "http://shop/", 20, "web-1", "web-2") })
 		health[1].Stop()

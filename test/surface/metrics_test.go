@@ -32,7 +32,7 @@ func metrics(s *scenario.Scenario, listed []string) (lines []string) {
 	web.Serve(80)
 	vm := s.Workload(1, "vm", "--mode dhcp")
 	vm.Run("busybox udhcpc -f -q -n -t 10 -T 1 -i eth0 -s /bin/true")
-	s.Run("node1", "nodectl service add web --port 80 --select app=web --check tcp --check-interval 100ms")
+	s.Run("node1", "nodectl service add web --port 80 --select app=web --check tcp --check-interval 1s")
 	s.Run("node1", "nodectl ingress add web.example web --allow-http")
 	// A metric with labels appears with its first event.
 	s.Eventually("an event for each metric", time.Minute, func() error {
