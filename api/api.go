@@ -59,6 +59,7 @@ const (
 	PathConflicts = "/v1/conflicts"    // []Conflict
 	PathForget    = "/v1/node/forget"  // POST ForgetRequest → Forgotten
 	PathEvicted   = "/v1/node/evicted" // []Evicted; DELETE ?key=NAME or ID lets it in again
+	PathDrain     = "/v1/node/drain"   // ?node=NAME: NodeDrain; POST DrainRequest → NodeDrain
 	PathLeave     = "/v1/leave"        // POST Empty → Empty
 
 	PathPeers    = "/v1/peers"         // []Peer
@@ -134,6 +135,8 @@ type Status struct {
 	Invalid    []InvalidRecord   `json:"invalidRecords,omitempty"`
 	// Encryption is the phase of the cluster: trial, carry or on; empty: off.
 	Encryption string `json:"encryption,omitempty"`
+	// Drained is when this node was drained; zero: it is not.
+	Drained spec.Time `json:"drainedSince,omitzero"`
 }
 
 // InvalidRecord is a record of the cluster's tables that does not validate. It
@@ -168,6 +171,8 @@ type Peer struct {
 	Path      *Path         `json:"path,omitempty"`     // in Status only; nil: not tried yet
 	// Encrypted is nil if encryption is off, or the node has no key yet.
 	Encrypted *EncryptedWay `json:"encrypted,omitempty"`
+	// Drained is when the node was drained; zero: it is not.
+	Drained spec.Time `json:"drainedSince,omitzero"`
 
 	OldPeer
 }

@@ -20,6 +20,7 @@ import (
 	"nodenet/internal/controller/deadnode"
 	"nodenet/internal/controller/declare"
 	"nodenet/internal/controller/device"
+	"nodenet/internal/controller/drain"
 	"nodenet/internal/controller/encryption"
 	"nodenet/internal/controller/lans"
 	"nodenet/internal/controller/members"
@@ -56,6 +57,7 @@ type controllers struct {
 	networks    *network.Networks
 	encryption  *encryption.Switch
 	devices     *device.Devices
+	drains      *drain.Drains
 	ports       *publish.Ports
 	services    *service.Services
 	health      *health.Health
@@ -86,6 +88,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	n.versions = &versions.Versions{Env: n.Env}
 	n.members = members.New(members.Options{Env: n.Env, Gossip: func() members.Gossip { return n.gossip },
 		TombstoneAge: tombstoneAge})
+	n.drains = drain.New(drain.Options{Env: n.Env})
 	n.networks = network.New(n.Env)
 	heard := func() bool { // a peer has sent its records
 		return slices.ContainsFunc(n.gossip.Peers(), func(p gossip.Peer) bool { return !p.LastSync.IsZero() })

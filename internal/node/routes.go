@@ -102,6 +102,8 @@ func (n *Node) routes() control.Routes {
 		"POST " + api.PathForget:    control.Post(n.space.Forget),
 		"GET " + api.PathEvicted:    control.Get(n.space.ListEvicted),
 		"DELETE " + api.PathEvicted: control.Delete(n.space.Readmit),
+		"GET " + api.PathDrain:      guard("ask other nodes", control.Query(n.drains.Show)),
+		"POST " + api.PathDrain:     control.Post(n.drains.Set),
 		"POST " + api.PathLeave:     n.serveLeave(),
 
 		"GET " + api.PathPeers:     control.Get(n.listPeers),

@@ -28,7 +28,7 @@ func (n *Node) status(context.Context) (*api.Status, error) {
 		Cluster: g.Cluster, ClusterID: g.ClusterID, Revision: v.Rev,
 		Services: n.services.List(sn),
 	}
-	s.Synced = g.Synced
+	s.Synced, s.Drained = g.Synced, v.NodeByID(n.Self).DrainedSince()
 	if s.Stale = !g.Heard && g.Known > 0; s.Stale {
 		s.StaleSince = s.Started
 	}
@@ -60,7 +60,7 @@ func (n *Node) peers(v *state.View) []api.Peer {
 		}
 		p := known[nv.ID]
 		p.Name, p.ID, p.State, p.Since = nv.Name, string(nv.ID), nv.State.String(), spec.TimeOf(nv.Since)
-		p.Address, p.Version = nv.Advertise, nv.Version
+		p.Address, p.Version, p.Drained = nv.Advertise, nv.Version, nv.DrainedSince()
 		via, mtu := n.overlay.PeerVia(nv.ID)
 		p.Via, p.MTU, p.Path = strings.Join(via, ","), mtu, n.paths.Path(nv.ID)
 		p.Encrypted = n.mesh.Way(nv.ID)

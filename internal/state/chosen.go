@@ -10,7 +10,8 @@ import (
 // It is the one whose ID and the task together hash highest among the nodes
 // that may do it: all nodes with the same view choose the same one, several
 // tasks are spread over the nodes, and a node that comes or goes moves only its
-// own. may selects the nodes that count; nil: those that are Available.
+// own. may selects the nodes that count; nil: those that are Available. A
+// drained node is chosen only if all that count are drained.
 //
 // Nodes with different views may both do a task for a moment. It must be one
 // that may be done twice.
@@ -18,18 +19,22 @@ func (v *View) Chosen(task string, may func(*NodeView) bool) NodeID {
 	if may == nil {
 		may = (*NodeView).Available
 	}
-	var best NodeID
+	var best *NodeView
 	var highest uint64
 	for i := range v.Nodes {
 		o := &v.Nodes[i]
 		if !may(o) {
 			continue
 		}
-		if h := preference(task, o.ID); best == "" || h > highest || h == highest && o.ID < best {
-			best, highest = o.ID, h
+		h := preference(task, o.ID)
+		if best == nil || cmp.Or(DrainedLast(o, best), cmp.Compare(highest, h), cmp.Compare(o.ID, best.ID)) < 0 {
+			best, highest = o, h
 		}
 	}
-	return best
+	if best == nil {
+		return ""
+	}
+	return best.ID
 }
 
 // Ranked returns the nodes that may do a task in the order in which they are
@@ -42,7 +47,8 @@ func (v *View) Ranked(task string, may func(*NodeView) bool) []*NodeView {
 		}
 	}
 	slices.SortFunc(list, func(a, b *NodeView) int {
-		return cmp.Or(cmp.Compare(preference(task, b.ID), preference(task, a.ID)), cmp.Compare(a.ID, b.ID))
+		return cmp.Or(DrainedLast(a, b), cmp.Compare(preference(task, b.ID), preference(task, a.ID)),
+			cmp.Compare(a.ID, b.ID))
 	})
 	return list
 }

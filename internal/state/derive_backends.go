@@ -159,6 +159,7 @@ func (d *derivation) backends(sv *ServiceView) {
 		if e := d.View.Workload(x.Workload); x.Workload.ID != "" && (e == nil || !slices.Contains(e.Addrs, x.Addr)) {
 			b.Ready, b.Failed, b.Why = false, true, "its workload "+x.Workload.ID+" is gone"
 		}
+		b.OnDrained = d.drainedHost(x)
 		d.checked(sv, &b)
 		add(b, x.Port)
 	}
@@ -173,6 +174,7 @@ func (d *derivation) backends(sv *ServiceView) {
 	d.administer(sv)
 	d.formerShadows(sv)
 	d.passOver(sv, containers)
+	d.drainNodes(sv)
 	d.damp(sv)
 	slowStart(sv)
 	slices.SortFunc(sv.Backends, compareBackends)

@@ -19,6 +19,7 @@ func (d *derivation) node(id NodeID) (NodeView, bool) {
 	live, known := d.sn.live[id]
 	nv := NodeView{ID: id, Node: *n, State: live.State, Since: live.Since, Serving: live.Serving,
 		Flapping: live.Flapping, Refused: d.ownership.nodes[id].Why, WireGuard: d.ownership.wireGuards[id]}
+	nv.Drain, _ = valueOf[Drain](d.sn.tables.get(DrainID(id)))
 	switch {
 	case id == d.Self:
 		nv.Self, nv.State, nv.Serving = true, Alive, true
@@ -71,6 +72,9 @@ func (d *derivation) nodesStep() {
 			delete(byID, id)
 		}
 		d.changed.Nodes = true
+		if !drainedAlike(was, byID[id]) {
+			d.allServices() // any may have an explicit backend there
+		}
 		if came := !there || was == nil; came || was.Name != is.Name {
 			d.renamed(id)
 			d.dirty.owners[id], d.dirty.servers[id] = true, d.dirty.servers[id] || came
@@ -91,9 +95,13 @@ func (d *derivation) nodesStep() {
 		return cmp.Or(strings.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
 	})
 	d.Nodes, d.nodeByID, d.nodeConflicts = nodes, make(map[NodeID]*NodeView, len(nodes)), nil
+	d.drained = nil
 	for i := range nodes {
 		n := &nodes[i]
 		d.nodeByID[n.ID] = n
+		if n.Drained() {
+			d.drained = append(d.drained, n)
+		}
 		if i > 0 && n.Name == nodes[i-1].Name {
 			d.nodeConflicts = append(d.nodeConflicts, Conflict{
 				What: "node " + n.Name, Winner: nodes[i-1].ID.Short(), Loser: n.ID.Short(),

@@ -61,6 +61,7 @@ func init() { // the functions of the table use the table
 		KindRing:           {[]Class{Ring}, func() value { return new(Range) }, rangeChanged},
 		KindForgotten:      {cluster, func() value { return new(Forgotten) }, forgottenChanged},
 		KindEvicted:        {cluster, func() value { return new(Evicted) }, forgottenChanged},
+		KindDrain:          {cluster, func() value { return new(Drain) }, drainChanged},
 		KindToken:          {cluster, func() value { return new(JoinToken) }, nil},
 		KindHorizon:        {cluster, func() value { return new(Horizon) }, nil},
 		KindShadow:         {owner, func() value { return new(Shadow) }, shadowChanged},

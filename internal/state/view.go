@@ -56,6 +56,7 @@ type View struct {
 	Invalid  []InvalidRecord // sorted by kind, class, owner, key; nothing else shows them
 
 	nodeByID  map[NodeID]*NodeView
+	drained   []*NodeView
 	endpoints tree[*EndpointView] // by network, address, ID
 	byOwner   tree[*EndpointView] // by owner, ID
 	services  tree[*ServiceView]  // by key
@@ -196,6 +197,7 @@ type NodeView struct {
 	Blocks   []Block // sorted by network, prefix; those that are another's left out; all with a Range but for self
 	// TunnelPorts are the UDP ports of the node's tunnels, sorted.
 	TunnelPorts []uint16
+	Drain       *Drain // nil: it is not drained
 	// WireGuard is nil while encryption is off, and until the node has a tunnel address.
 	WireGuard *WireGuard
 	// Refused is why nothing of the node is programmed: it uses the identity or an
@@ -247,20 +249,21 @@ type ServiceView struct {
 // BackendOf is one backend of a service: one address with a target port for
 // each port of the service.
 type BackendOf struct {
-	Key      string // by what Admin and Health records know it: see EndpointKey, BackendKey
-	Addr     netip.Addr
-	Targets  []uint16 // parallel to Service.Ports; 0: the backend lacks that port
-	Others   []Place  // its addresses of the same IP version on further networks of its namespace
-	Closed   []int    // see PassedOver
-	Hostname string   // for endpoint names in DNS; empty: the dashed address
-	Endpoint string   // endpoint ID; empty: explicit backend
-	Node     NodeID   // empty: outside the cluster or unknown
-	Why      string   // why it is not ready
-	By       NodeID   // whose check counts, if not that of its own node
-	Weight   uint16   // its share of new connections, 1 to 256; 0: 1
-	Declared uint16   // its share once it has started; Weight may be scaled until then
-	Step     uint8    // how many eighths of its share it has while it starts slowly; 0: all
-	Ready    bool     // to be used
+	Key       string // by what Admin and Health records know it: see EndpointKey, BackendKey
+	Addr      netip.Addr
+	Targets   []uint16 // parallel to Service.Ports; 0: the backend lacks that port
+	Others    []Place  // its addresses of the same IP version on further networks of its namespace
+	Closed    []int    // see PassedOver
+	Hostname  string   // for endpoint names in DNS; empty: the dashed address
+	Endpoint  string   // endpoint ID; empty: explicit backend
+	Node      NodeID   // empty: outside the cluster or unknown
+	Why       string   // why it is not ready
+	By        NodeID   // whose check counts, if not that of its own node
+	OnDrained NodeID   // the drained node that runs it, also of an explicit backend; empty: none
+	Weight    uint16   // its share of new connections, 1 to 256; 0: 1
+	Declared  uint16   // its share once it has started; Weight may be scaled until then
+	Step      uint8    // how many eighths of its share it has while it starts slowly; 0: all
+	Ready     bool     // to be used
 	// Draining: no new connections unless there is no ready backend; flows
 	// stay. It is not Ready then.
 	Draining bool

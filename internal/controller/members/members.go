@@ -45,6 +45,7 @@ func (m *Members) List(ctx context.Context) ([]api.Peer, error) {
 	var ask []state.NodeID
 	for _, p := range m.Gossip().Peers() {
 		d := PeerOf(&p)
+		d.Drained = sn.View().NodeByID(p.ID).DrainedSince()
 		if gone.Node(p.ID) {
 			d.State = "forgotten"
 		}

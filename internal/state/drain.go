@@ -1,0 +1,104 @@
+package state
+
+import (
+	"slices"
+
+	"nodenet/spec"
+)
+
+// KindDrain: class Cluster, key the node's ID, value Drain.
+const KindDrain Kind = "drain"
+
+// Drain asks all nodes to do without one: it keeps only the duties that no other can take. It lasts until the
+// record is deleted. The record is the cluster's, so that any node can write it, also for one that is down.
+type Drain struct {
+	By NodeID    `json:"by" cbor:"1,keyasint"`
+	At spec.Time `json:"at" cbor:"2,keyasint"`
+}
+
+// Validate implements value.
+func (d *Drain) Validate() error { return nil }
+
+// DrainID is the ID of the record that drains a node.
+func DrainID(id NodeID) ID { return ID{Class: Cluster, Kind: KindDrain, Key: string(id)} }
+
+func drainChanged(d *derivation, e edit) { d.dirty.nodes[NodeID(e.new.ID.Key)] = true }
+
+// Drained reports whether the node is to have no duty that another can take. The node may be nil.
+func (n *NodeView) Drained() bool { return n != nil && n.Drain != nil }
+
+// DrainedSince returns when the node was drained; zero: it is not, or the node is nil.
+func (n *NodeView) DrainedSince() (at spec.Time) {
+	if n.Drained() {
+		at = n.Drain.At
+	}
+	return at
+}
+
+// DrainedLast orders two nodes so that a drained one comes after one that is not.
+func DrainedLast(a, b *NodeView) int {
+	switch {
+	case a.Drained() == b.Drained():
+		return 0
+	case a.Drained():
+		return 1
+	}
+	return -1
+}
+
+// drainedAlike reports whether two versions of a node, which may be nil, drain the same backends.
+func drainedAlike(was, is *NodeView) bool {
+	return was.Drained() == is.Drained() &&
+		(!is.Drained() || was.Name == is.Name && slices.Equal(was.HostAddrs(), is.HostAddrs()))
+}
+
+// drainedHost returns the drained node that runs an explicit backend, as a workload or on the host; empty: none does.
+func (v *View) drainedHost(x *spec.Backend) NodeID {
+	for _, n := range v.drained {
+		if slices.Contains(n.HostAddrs(), x.Addr) {
+			return n.ID
+		}
+		if e := v.Workload(x.Workload); x.Workload.ID != "" && e != nil && e.Owner == n.ID {
+			return n.ID
+		}
+	}
+	return ""
+}
+
+// drainNodes drains the backends on drained nodes. One stays ready if it has a port that no ready backend of its IP
+// version serves elsewhere.
+func (v *View) drainNodes(sv *ServiceView) {
+	if len(v.drained) == 0 {
+		return
+	}
+	type use struct {
+		is4  bool
+		port int // index; -1: the address alone, as in DNS
+	}
+	uses := func(b *BackendOf) []use {
+		list := []use{{b.Addr.Is4(), -1}}
+		for i, target := range b.Targets {
+			if target != 0 && !slices.Contains(b.Closed, i) {
+				list = append(list, use{b.Addr.Is4(), i})
+			}
+		}
+		return list
+	}
+	elsewhere := map[use]bool{}
+	for i := range sv.Backends {
+		switch b := &sv.Backends[i]; {
+		case v.nodeByID[b.Node].Drained():
+			b.OnDrained = b.Node
+		case b.Ready && b.OnDrained == "":
+			for _, u := range uses(b) {
+				elsewhere[u] = true
+			}
+		}
+	}
+	for i := range sv.Backends {
+		b := &sv.Backends[i]
+		if b.OnDrained != "" && b.Ready && !slices.ContainsFunc(uses(b), func(u use) bool { return !elsewhere[u] }) {
+			b.Ready, b.Draining, b.Why = false, true, v.nodeByID[b.OnDrained].Name+" is drained"
+		}
+	}
+}
