@@ -20,7 +20,7 @@ const (
 	PathDoctor    = "/v1/doctor"    // []Check
 	PathEndpoints = "/v1/endpoints" // []Endpoint
 	PathRoutes    = "/v1/routes"    // []Route
-	PathTrail     = "/v1/trail"     // ?to=ADDRESS|NAME: Trail
+	PathTrail     = "/v1/trail"     // ?to=ADDRESS|NAME&kind=KIND: Trail; for the optional kind see TrailKinds
 	PathReserved  = "/v1/reserved"  // []spec.Reservation; POST one → the same; DELETE ?key=[NETWORK/]ADDRESS
 	PathLinks     = "/v1/links"     // []Link
 	PathFDB       = "/v1/fdb"       // []FDBEntry
@@ -442,14 +442,4 @@ type Check struct {
 	// Commands would make by hand what was checked, or show it. Only `nodectl explain` has them.
 	Commands []string `json:"commands,omitempty"`
 	Node     string   `json:"node,omitempty"` // that found it; empty: the one that was asked
-}
-
-// Trail is what leads packets from this node to a workload, a service or an address.
-type Trail struct {
-	Target  string     `json:"target"` // as it was asked for
-	Addr    netip.Addr `json:"addr,omitzero"`
-	Summary string     `json:"summary"`
-	// Steps are in the order in which they depend on each other: the first that
-	// failed is the reason for those after it.
-	Steps []Check `json:"steps"`
 }

@@ -156,7 +156,9 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	n.policies = policy.New(policy.Options{Env: n.Env, Rules: n.rules})
 	n.explainer = explain.New(explain.Options{
 		Env: n.Env, Links: n.overlay, Owner: n.space.Explain, Attachment: n.attachments.Attachment, Service: n.services.Show,
-		Trace: n.rules.Trace, Nodes: n.peers, HostAddrs: hostaddr.IPs,
+		Trace: n.rules.Trace, Nodes: n.peers, HostAddrs: hostaddr.IPs, Use: n.networkStatus, Policies: n.policies,
+		Subsystems: func(v *state.View) []api.SubsystemStatus { return n.parts.status(v) },
+		WebRoutes:  n.webRoutes.List, WebTrace: n.webTrace, Query: n.names.Query,
 	})
 	n.doctor = doctor.New(doctor.Options{
 		Env: n.Env, Dir: n.dir, Status: n.status,

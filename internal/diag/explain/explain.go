@@ -1,5 +1,6 @@
 // Package explain shows what leads packets from this node to a workload, a service or an address,
-// from its record to the last probe, and which part of that is broken.
+// from its record to the last probe, and which part of that is broken. It also explains nodes, networks, policies,
+// web routes, leases and names.
 package explain
 
 import (
@@ -35,6 +36,21 @@ type Options struct {
 	Nodes func(*state.View) []api.Peer
 	// HostAddrs are the addresses of this host's interfaces.
 	HostAddrs func() []netip.Addr
+	// Subsystems and Use are parts of `nodectl status`.
+	Subsystems func(*state.View) []api.SubsystemStatus
+	Use        func(*state.Snapshot, *state.View, *state.NetworkView) api.NetworkStatus
+	Policies   Policies
+	// WebRoutes lists the routes of the web entry, and WebTrace is `nodectl ingress trace`.
+	WebRoutes func(hashes bool) []api.IngressRoute
+	WebTrace  func(context.Context, url.Values) (*api.IngressTrace, error)
+	// Query asks this node's DNS server.
+	Query func(context.Context, api.DNSQuery) (*api.DNSAnswer, error)
+}
+
+// Policies are those of the cluster; see policy.Policies.
+type Policies interface {
+	List(context.Context) ([]api.Policy, error)
+	Test(context.Context, url.Values) (api.PolicyTest, error)
 }
 
 // Links compares the objects in the kernel with what the overlay wants; see overlay.Overlay.
@@ -50,23 +66,27 @@ type Explainer struct{ Options }
 // New returns an Explainer.
 func New(o Options) *Explainer { return &Explainer{o} }
 
-// Trail explains the address, workload or service that the query names.
-func (x *Explainer) Trail(ctx context.Context, q url.Values) (*api.Trail, error) {
-	t := &api.Trail{Target: q.Get("to")}
-	v := x.Store.Snapshot().View()
-	service, addr, err := find(v, t.Target)
+// destination explains an address, a workload or a service.
+func (x *Explainer) destination(ctx context.Context, v *state.View, t *api.Trail, target string) error {
+	service, addr, err := find(v, target)
 	if err != nil {
-		return nil, err
+		return err
 	}
+	return x.follow(ctx, v, t, service, addr)
+}
+
+// follow adds the way to a service and one of its backends or, without a service, to an address.
+func (x *Explainer) follow(ctx context.Context, v *state.View, t *api.Trail, service string,
+	addr netip.Addr) (err error) {
 	if service != "" {
 		if addr, err = x.service(ctx, t, service); err != nil || !addr.IsValid() {
-			return t, err
+			return err
 		}
 	}
 	t.Addr = cmp.Or(t.Addr, addr)
 	summary, steps, err := x.address(ctx, v, addr)
 	t.Summary, t.Steps = cmp.Or(t.Summary, summary), append(t.Steps, steps...)
-	return t, err
+	return err
 }
 
 // find returns the service or the address that people mean. Like in DNS, a service comes
@@ -89,9 +109,9 @@ func find(v *state.View, target string) (service string, a netip.Addr, err error
 		return "", a, api.Invalid("%v", err)
 	}
 	if len(found) > 0 {
-		e := found[max(0, slices.IndexFunc(found, func(e *state.EndpointView) bool { return !e.Secondary }))]
-		if len(e.Addrs) == 0 {
-			return "", a, api.Errorf(api.CodeNotReady, "workload %s has no address yet", target)
+		e, err := workloadCalled(v, target)
+		if err != nil {
+			return "", a, err
 		}
 		return "", e.Addrs[0], nil
 	}
@@ -267,20 +287,24 @@ const methodHere = "explain.here"
 
 // Handlers are the questions of other nodes.
 func (x *Explainer) Handlers() map[string]controller.Handler {
-	return map[string]controller.Handler{methodHere: controller.Handle(
-		func(ctx context.Context, _ state.NodeID, a netip.Addr) ([]api.Check, error) { return x.here(ctx, a) })}
+	return map[string]controller.Handler{
+		methodHere: handle(x.here),
+		methodNode: handle(func(context.Context, api.Empty) ([]api.Check, error) { return x.subsystems(), nil }),
+	}
+}
+
+// handle makes a Handler that gives all nodes the same answer.
+func handle[Q, A any](answer func(context.Context, Q) (A, error)) controller.Handler {
+	return controller.Handle(func(ctx context.Context, _ state.NodeID, q Q) (A, error) { return answer(ctx, q) })
 }
 
 // there asks the node of a workload for the last part of the way.
 func (x *Explainer) there(ctx context.Context, v *state.View, node state.NodeID, a netip.Addr) []api.Check {
-	steps, err := controller.Ask[[]api.Check](ctx, x.Peers, node, methodHere, 5*time.Second, a)
+	steps, err := controller.Ask[[]api.Check](ctx, x.Peers, node, methodHere, askLimit, a)
 	if err != nil {
 		steps = []api.Check{{Name: "workload", Status: api.CheckSkip, Detail: "its node does not answer: " + err.Error()}}
 	}
-	for i := range steps {
-		steps[i].Node = v.NodeName(node)
-	}
-	return steps
+	return foundBy(v.NodeName(node), steps)
 }
 
 // here explains the last part of the way to a workload of this node.

@@ -1,6 +1,7 @@
 package explain
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -25,8 +26,9 @@ func (x *Explainer) service(ctx context.Context, t *api.Trail, name string) (cho
 	if !s.VIP.IsValid() {
 		t.Addr = s.VIP6
 	}
-	t.Summary = fmt.Sprintf("service %s, %d of %d backends ready", name, s.Ready, s.Total)
-	record := api.Check{Name: "service", Status: api.CheckOK, Detail: t.Summary}
+	record := api.Check{Name: "service", Status: api.CheckOK,
+		Detail: fmt.Sprintf("service %s, %d of %d backends ready", name, s.Ready, s.Total)}
+	t.Summary = cmp.Or(t.Summary, record.Detail)
 	switch {
 	case s.External != "":
 		record.Detail = "an alias of " + s.External

@@ -1,0 +1,21 @@
+package api
+
+import "net/netip"
+
+// PathConnection explains a connection, and tries it from the client's place. Without from, the client is the node.
+const PathConnection = "/v1/trail/connection" // ?from=CLIENT&to=TARGET:PORT[/PROTOCOL]: Trail
+
+// TrailKinds are the values of kind for PathTrail. Without one, the first kind that has the name is explained.
+// A route is named by its key, and a lease by its address, its MAC address or its host name.
+var TrailKinds = []string{"address", "service", "workload", "node", "network", "policy", "route", "lease", "name"}
+
+// Trail is what leads packets from this node to a workload, a service or an address.
+type Trail struct {
+	Target  string     `json:"target"`         // as it was asked for
+	From    string     `json:"from,omitempty"` // the client of a connection
+	Addr    netip.Addr `json:"addr,omitzero"`
+	Summary string     `json:"summary"`
+	// Steps are in the order in which they depend on each other: the first that
+	// failed is the reason for those after it.
+	Steps []Check `json:"steps"`
+}

@@ -1,0 +1,54 @@
+package explain
+
+import (
+	"context"
+	"net/netip"
+	"strings"
+
+	mdns "github.com/miekg/dns"
+
+	"nodenet/api"
+)
+
+// resolved is the answer for a name.
+type resolved struct {
+	name  string // with the search domain that led to the answer
+	addrs []netip.Addr
+	rcode string
+}
+
+func (r *resolved) add(rr mdns.RR) {
+	if r.name == "" {
+		r.name = strings.TrimSuffix(rr.Header().Name, ".")
+	}
+	var a netip.Addr
+	switch rr := rr.(type) {
+	case *mdns.A:
+		a, _ = netip.AddrFromSlice(rr.A)
+	case *mdns.AAAA:
+		a, _ = netip.AddrFromSlice(rr.AAAA)
+	}
+	if a.IsValid() {
+		r.addrs = append(r.addrs, a.Unmap())
+	}
+}
+
+// resolve asks this node's DNS server as a client would, for IPv4 first. No packet has to reach the server.
+func (x *Explainer) resolve(ctx context.Context, name string, from netip.Addr) (r resolved, _ error) {
+	for _, typ := range []string{"A", "AAAA"} {
+		answer, err := x.Query(ctx, api.DNSQuery{Name: name, Type: typ, From: from})
+		if err != nil {
+			return r, err
+		}
+		r.rcode = answer.Rcode
+		for _, text := range answer.Answer {
+			if rr, err := mdns.NewRR(text); err == nil && rr != nil {
+				r.add(rr)
+			}
+		}
+		if len(r.addrs) > 0 {
+			break
+		}
+	}
+	return r, nil
+}
