@@ -35,6 +35,7 @@ const UserAgent = "nodenet"
 // branches with errors.As on its Code, and *UnreachableError without a daemon.
 type Client struct {
 	socket string
+	node   string // that requests are forwarded to; empty: none
 	http   *http.Client
 }
 
@@ -135,6 +136,8 @@ type UnreachableError struct {
 	Err    error // of dial(2), as package net reports it
 	// Stopped is the daemon's reason for refusing to run; empty: not known.
 	Stopped string
+	// Host is the other machine that has the socket; empty: this one. With a Host, Err is the whole reason.
+	Host string
 }
 
 // StoppedFile returns the path, next to a control socket, of the file in which a daemon
@@ -157,6 +160,8 @@ func IsDown(err error) bool {
 func (e *UnreachableError) Error() string {
 	const start = "start it with `systemctl start nodenet` or `nodectl run`, or name another socket with --socket"
 	switch {
+	case e.Host != "":
+		return fmt.Sprintf("%s: %v", e.Host, e.Err)
 	case e.Stopped != "" && IsDown(e.Err):
 		return "the nodenet daemon does not run: " + e.Stopped
 	case errors.Is(e.Err, fs.ErrNotExist):
@@ -233,24 +238,15 @@ func stream[T any](ctx context.Context, c *Client, method, path string, body any
 
 // send sends a request and returns the answer, unless it is an error.
 func (c *Client) send(ctx context.Context, method, path string, body any) (*http.Response, error) {
-	var rd io.Reader
-	if body != nil {
-		b, err := json.Marshal(body)
-		if err != nil {
-			return nil, fmt.Errorf("encode %s %s: %w", method, path, err)
-		}
-		rd = bytes.NewReader(b)
-	}
-	req, err := http.NewRequestWithContext(ctx, method, "http://nodenet"+path, rd)
+	req, err := c.request(ctx, method, path, body)
 	if err != nil {
 		return nil, fmt.Errorf("make request %s %s: %w", method, path, err)
 	}
-	req.Header.Set("User-Agent", UserAgent)
-	if body != nil {
-		req.Header.Set("Content-Type", "application/json")
-	}
 	resp, err := c.http.Do(req)
 	if err != nil {
+		if down, ok := errors.AsType[*UnreachableError](err); ok && ctx.Err() == nil {
+			return nil, down
+		}
 		if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" && ctx.Err() == nil {
 			return nil, unreachable(c.socket, op.Err)
 		}
@@ -265,6 +261,28 @@ func (c *Client) send(ctx context.Context, method, path string, body any) (*http
 		return nil, answerError(resp, method, path)
 	}
 	return resp, nil
+}
+
+// request encodes a request, for the client's node.
+func (c *Client) request(ctx context.Context, method, path string, body any) (_ *http.Request, err error) {
+	var encoded []byte
+	if body != nil {
+		if encoded, err = json.Marshal(body); err != nil {
+			return nil, err
+		}
+	}
+	if c.node != "" {
+		method, path, encoded = http.MethodGet, forwardPath(c.node, method, path, encoded), nil
+	}
+	req, err := http.NewRequestWithContext(ctx, method, "http://nodenet"+path, bytes.NewReader(encoded))
+	if err != nil {
+		return nil, err
+	}
+	req.Header.Set("User-Agent", UserAgent)
+	if encoded != nil {
+		req.Header.Set("Content-Type", "application/json")
+	}
+	return req, nil
 }
 
 // answerError turns a failed answer into an *Error, also one that is not JSON.

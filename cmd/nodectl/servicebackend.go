@@ -116,7 +116,7 @@ BACKEND is the name, ID or address of an endpoint, or an address with its port.`
 				return usagef("--undo and --deadline exclude one another")
 			}
 			drain := !undo
-			q.Service, q.Backend, q.Drain = serviceCalled(cmd.Context(), api.NewClient(c.socket), args[0]), args[1], &drain
+			q.Service, q.Backend, q.Drain = serviceCalled(cmd.Context(), c.client(), args[0]), args[1], &drain
 			s, err := api.Post[api.Service](cmd.Context(), c.client(), api.PathAdmin, q)
 			if err != nil {
 				return err

@@ -23,7 +23,7 @@ type request[T any] func(ctx context.Context, d *api.Client, args []string) (T, 
 // program.
 func verb[T any](c *cli, cmd *cobra.Command, ask request[T], table func(io.Writer, T)) *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		v, err := ask(cmd.Context(), api.NewClient(c.socket), args)
+		v, err := ask(cmd.Context(), c.client(), args)
 		if _, status := err.(statusError); err != nil && !status {
 			return err
 		}

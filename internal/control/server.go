@@ -176,6 +176,15 @@ const (
 // the same, but somebody may have changed it. Without credentials nothing is allowed.
 func Allowed(ctx context.Context) bool { return isMember(ctx, group) }
 
+type peerKey struct{}
+
+// FromPeer marks a request that another node has forwarded, once it is known to read only. Guard lets it pass. It
+// is never Allowed, so that it gets no secrets.
+func FromPeer(ctx context.Context) context.Context { return context.WithValue(ctx, peerKey{}, true) }
+
+// MayAsk reports whether a request may read what is costly, such as what all nodes must be asked for.
+func MayAsk(ctx context.Context) bool { return ctx.Value(peerKey{}) != nil || Allowed(ctx) }
+
 // isMember reports whether the process that connected runs as root, or as a member of a group.
 func isMember(ctx context.Context, group string) bool {
 	cred, ok := ctx.Value(credKey{}).(*unix.Ucred)
@@ -215,6 +224,8 @@ func Fail(w http.ResponseWriter, err error) {
 		status = http.StatusBadRequest
 	case api.CodeForbidden:
 		status = http.StatusForbidden
+	case api.CodeNoAnswer, api.CodeOlderNode:
+		status = http.StatusBadGateway
 	case api.CodeNotReady:
 		status = http.StatusServiceUnavailable
 	case api.CodeExhausted:
@@ -233,7 +244,7 @@ func reply(w http.ResponseWriter, status int, v any) {
 // action for the message.
 func Guard(do string, h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if !Allowed(r.Context()) && !(slices.Contains(ofWorkloads, r.URL.Path) && isMember(r.Context(), workloadGroup)) {
+		if !MayAsk(r.Context()) && !(slices.Contains(ofWorkloads, r.URL.Path) && isMember(r.Context(), workloadGroup)) {
 			Fail(w, api.Errorf(api.CodeForbidden, "not allowed: only root and members of group nodenet may %s", do))
 			return
 		}

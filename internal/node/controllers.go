@@ -22,6 +22,7 @@ import (
 	"nodenet/internal/controller/device"
 	"nodenet/internal/controller/drain"
 	"nodenet/internal/controller/encryption"
+	"nodenet/internal/controller/forward"
 	"nodenet/internal/controller/lans"
 	"nodenet/internal/controller/members"
 	"nodenet/internal/controller/names"
@@ -72,6 +73,7 @@ type controllers struct {
 	deadNodes   *deadnode.Resetter
 	doctor      *doctor.Doctor
 	explainer   *explain.Explainer
+	forwarder   *forward.Forwarder
 	docker      *docker.Docker
 	podman      *docker.Podman
 	nomad       *nomad.Nomad
@@ -170,6 +172,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	})
 	n.deadNodes = deadnode.New(deadnode.Options{View: func() *state.View { return n.Store.Snapshot().View() },
 		Log: n.Log.With("part", "dead nodes"), Flows: conntrack.Table{}, End: n.lb.End})
+	n.forwarder = forward.New(forward.Options{Env: n.Env, Routes: n.forwardedRoutes})
 	n.parts.list = n.list()
 	return nil
 }

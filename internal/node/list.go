@@ -98,6 +98,7 @@ func (n *Node) list() []part {
 		{name: "health ports", run: n.health.RunPorts},
 		{name: "policies", status: n.policies.Status, handlers: n.policies.Handlers},
 		{name: "explain", handlers: n.explainer.Handlers},
+		{name: "forward", handlers: n.forwarder.Handlers},
 		{name: "tombstones", run: n.members.Run, handlers: n.members.Handlers},
 		{name: "memory", run: runTrim},
 		{name: "notify", run: n.runNotify},

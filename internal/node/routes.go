@@ -58,7 +58,7 @@ func (n *Node) routes() control.Routes {
 		"POST " + api.PathServices:   control.Post(n.services.Add),
 		"DELETE " + api.PathServices: control.Delete(n.services.Remove),
 		"GET " + api.PathService: control.Query(func(ctx context.Context, q url.Values) (*api.Service, error) {
-			return n.services.Show(ctx, q.Get("name"), control.Allowed(ctx))
+			return n.services.Show(ctx, q.Get("name"), control.MayAsk(ctx))
 		}),
 		"POST " + api.PathBackends:    control.Post(n.services.ChangeBackend),
 		"POST " + api.PathAdmin:       control.Post(n.services.Administer),
@@ -114,6 +114,11 @@ func (n *Node) routes() control.Routes {
 		"POST " + api.PathToken:    control.Post(n.token),
 		"DELETE " + api.PathToken:  control.Delete(n.members.RevokeToken),
 		"POST " + api.PathSnapshot: control.Post(n.snapshot),
+
+		"GET " + api.PathForward:   guard("ask other nodes", n.forwarder.Serve),
+		"GET " + api.PathSummary:   control.Get(n.summary),
+		"GET " + api.PathStatusAll: guard("ask all nodes", control.Get(n.forwarder.StatusAll)),
+		"GET " + api.PathDoctorAll: guard("ask all nodes", control.Get(n.forwarder.DoctorAll)),
 
 		"GET " + api.PathEncryption:  control.Get(n.encryption.Show),
 		"POST " + api.PathEncryption: guard("switch encryption", n.encryption.Serve),

@@ -1,0 +1,86 @@
+package forward
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"nodenet/api"
+	"nodenet/internal/state"
+)
+
+const (
+	// atOnce is how many nodes are asked at the same time. Most of the time is spent waiting for them.
+	atOnce = 64
+	// How long one node may take for its summary, and for its checks.
+	summaryTime = 15 * time.Second
+	doctorTime  = 45 * time.Second
+	maxLine     = 1 << 20 // bytes of one node's answer
+)
+
+// StatusAll asks every node for its summary.
+func (f *Forwarder) StatusAll(ctx context.Context) ([]api.NodeSummary, error) {
+	return askAll(ctx, f, api.PathSummary, summaryTime, func(n api.Asked, s *api.Summary) api.NodeSummary {
+		return api.NodeSummary{Asked: n, Summary: s}
+	})
+}
+
+// DoctorAll has every node run its checks.
+func (f *Forwarder) DoctorAll(ctx context.Context) ([]api.NodeChecks, error) {
+	return askAll(ctx, f, api.PathDoctor, doctorTime, func(n api.Asked, checks []api.Check) api.NodeChecks {
+		return api.NodeChecks{Asked: n, Checks: append([]api.Check{}, checks...)}
+	})
+}
+
+// askAll returns a line for each node, sorted by name. A node without an answer has an error and a zero A.
+func askAll[A, Line any](ctx context.Context, f *Forwarder, path string, limit time.Duration,
+	line func(api.Asked, A) Line) ([]Line, error) {
+	nodes := f.Store.Snapshot().View().Nodes
+	out := make([]Line, len(nodes))
+	var g errgroup.Group
+	g.SetLimit(atOnce)
+	for i := range nodes {
+		g.Go(func() error {
+			if ctx.Err() != nil {
+				return ctx.Err()
+			}
+			n := &nodes[i]
+			asked := api.Asked{Node: n.Name, ID: string(n.ID), State: n.State.String(), Address: n.Advertise,
+				Version: n.Version}
+			if n.Self {
+				asked.State = state.Alive.String()
+			}
+			a, err := get[A](ctx, f, n, path, limit)
+			if err != nil {
+				asked.Error, asked.Code = err.Error(), api.CodeOf(err)
+			}
+			out[i] = line(asked, a)
+			return nil
+		})
+	}
+	return out, g.Wait()
+}
+
+// get decodes a node's answer at a path.
+func get[A any](ctx context.Context, f *Forwarder, n *state.NodeView, path string, limit time.Duration) (A, error) {
+	var a, none A
+	status, body, err := f.ask(ctx, n, request{Method: http.MethodGet, Path: path}, limit)
+	if err != nil {
+		return none, err
+	}
+	dec := json.NewDecoder(io.LimitReader(body, maxLine))
+	if status != http.StatusOK {
+		e := &api.Error{Message: http.StatusText(status)}
+		_ = dec.Decode(e) // without a message, the status has to do
+		return none, e
+	}
+	if err := dec.Decode(&a); err != nil {
+		return none, fmt.Errorf("answer of node %s: %w", n.Name, err)
+	}
+	return a, nil
+}

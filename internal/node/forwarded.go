@@ -1,0 +1,83 @@
+package node
+
+import (
+	"context"
+	"fmt"
+
+	"nodenet/api"
+	"nodenet/internal/control"
+	"nodenet/internal/state"
+)
+
+// forwarded are the routes that other nodes may ask for. Each changes nothing, has no secret in its answer, and
+// answers once, not with a stream.
+var forwarded = []string{
+	"GET " + api.PathStatus, "GET " + api.PathSummary, "GET " + api.PathDoctor, "GET " + api.PathPeers,
+	"GET " + api.PathEncryption, "GET " + api.PathEvicted, "GET " + api.PathDevices,
+
+	"GET " + api.PathEndpoints, "GET " + api.PathRoutes, "GET " + api.PathLinks, "GET " + api.PathFDB,
+	"GET " + api.PathNetworks, "GET " + api.PathLeases, "GET " + api.PathReserved,
+	"GET " + api.PathRing, "GET " + api.PathExplain, "GET " + api.PathConflicts, "GET " + api.PathTrail,
+
+	"GET " + api.PathServices, "GET " + api.PathService, "GET " + api.PathPublishes,
+	"GET " + api.PathPolicies, "GET " + api.PathPolicyTest,
+	"GET " + api.PathLBDump, "GET " + api.PathLBTrace, "GET " + api.PathFirewall,
+	"GET " + api.PathIngress, "GET " + api.PathWebTrace, "GET " + api.PathAuthority,
+
+	"GET " + api.PathNames, "POST " + api.PathDNSQuery, "POST " + api.PathDNSTrace, "POST " + api.PathDNSTop,
+}
+
+func (n *Node) forwardedRoutes() control.Routes {
+	all, out := n.routes(), control.Routes{}
+	for _, route := range forwarded {
+		out[route] = all[route]
+	}
+	return out
+}
+
+// maxProblems is how many problems a summary lists.
+const maxProblems = 20
+
+// summary is this node's line of `nodectl status --all`.
+func (n *Node) summary(ctx context.Context) (*api.Summary, error) {
+	st, err := n.status(ctx)
+	if err != nil {
+		return nil, err
+	}
+	s := &api.Summary{Started: st.Started, Nodes: len(st.Peers) + 1, Alive: 1, Problems: problems(st)}
+	for _, p := range st.Peers {
+		if p.State == state.Alive.String() {
+			s.Alive++
+		}
+	}
+	for range n.Store.Snapshot().View().EndpointsOf(n.Self) {
+		s.Workloads++
+	}
+	return s, nil
+}
+
+// problems lists what is wrong in a status.
+func problems(st *api.Status) []string {
+	out := []string{}
+	if st.Stale {
+		out = append(out, "no peer reached since the start")
+	}
+	if !st.Synced {
+		out = append(out, "not synced")
+	}
+	for _, s := range st.Subsystems {
+		switch {
+		case s.Error != "":
+			out = append(out, s.Name+": "+s.Error)
+		case !s.OK:
+			out = append(out, s.Name+": "+s.Detail)
+		}
+	}
+	for _, c := range st.Conflicts {
+		out = append(out, "conflict: "+c)
+	}
+	for _, r := range st.Invalid {
+		out = append(out, fmt.Sprintf("invalid %s %s: %s", r.Kind, r.Key, r.Reason))
+	}
+	return out[:min(len(out), maxProblems)]
+}
