@@ -42,3 +42,16 @@ type IngressRoute struct {
 	Total   int    `json:"total"`
 	Problem string `json:"problem,omitempty"` // why it leads nowhere
 }
+
+// PathCertificates answers with []Certificate.
+const PathCertificates = "/v1/ingress/certificates"
+
+// Certificate is what this node presents for a host name of the routes.
+type Certificate struct {
+	Host    string    `json:"host"`             // empty: for routes without one
+	Route   string    `json:"route"`            // whose setting applies
+	Source  string    `json:"source"`           // "cluster", "acme", or the path of a file
+	Issuer  string    `json:"issuer,omitempty"` // empty: the node has none from Source
+	Until   spec.Time `json:"until,omitzero"`   // with the source cluster: that of the authority
+	Problem string    `json:"problem,omitempty"`
+}

@@ -23,6 +23,7 @@ var forwarded = []string{
 	"GET " + api.PathPolicies, "GET " + api.PathPolicyTest,
 	"GET " + api.PathLBDump, "GET " + api.PathLBTrace, "GET " + api.PathFirewall,
 	"GET " + api.PathIngress, "GET " + api.PathWebTrace, "GET " + api.PathAuthority,
+	"GET " + api.PathCertificates,
 
 	"GET " + api.PathNames, "POST " + api.PathDNSQuery, "POST " + api.PathDNSTrace, "POST " + api.PathDNSTop,
 }

@@ -83,6 +83,8 @@ func (n *Node) routes() control.Routes {
 		"GET " + api.PathFirewall:   control.Get(n.rules.Firewalls),
 		"POST " + api.PathFirewall:  control.Post(n.rules.ChangeFirewalls),
 
+		"GET " + api.PathCertificates: control.Get(n.certs.List),
+
 		"POST " + api.PathAttach: control.Post(n.attachments.Attach),
 		"POST " + api.PathAdopt:  control.Post(n.adopt),
 		"POST " + api.PathDetach: control.Do(n.attachments.Detach),

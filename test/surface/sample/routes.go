@@ -89,6 +89,8 @@ func Routes() map[string]Route {
 		"POST /v1/token":          post[api.TokenRequest, api.Token](),
 		"DELETE /v1/token":        remove,
 		"POST /v1/snapshot":       post[api.SnapshotRequest, api.Snapshot](),
+
+		"GET /v1/ingress/certificates": get[[]api.Certificate](),
 	}
 }
 
