@@ -69,6 +69,7 @@ func TestJSONOfAllVerbs(t *testing.T) {
 	types := sample.Printed()
 	types["lab up"], types["lab status"] = labName{}, sample.Filled[labStatus]()
 	types["lab site renumber"], types["lab site set"] = sample.Filled[labSite](), sample.Filled[labSite]()
+	types["ui"] = sample.Filled[uiAddress]()
 	silent := "run capture lab-down lab-exec lab-logs lab-cut lab-kill lab-heal lab-start lab-workload-rm"
 	d := newFakeDaemon(t, sample.Answers())
 	var walk func(cmd *cobra.Command)

@@ -112,6 +112,8 @@ func Demo(ctx context.Context, w io.Writer, o Options, keep, bold bool) (err err
 		for _, line := range demoIdeas {
 			fmt.Fprintf(w, "    %s\n", d.text(line))
 		}
+		fmt.Fprintf(w, "\nTo see the cluster on a web page, run this as root and open the address that it prints:\n\n"+
+			"    %s ui --socket %s\n", ShellName(o.Binary), d.lab.Node(1).Socket)
 	}
 	return nil
 }

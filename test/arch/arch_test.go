@@ -24,7 +24,7 @@ var floors = [][]string{
 	{"internal/statedir", "internal/compat"},
 	{"internal/controller/*", "ingress/certs", "ingress/webroutes", "internal/runtime"},
 	{"internal/diag/*"},
-	{"internal/node"},
+	{"internal/node", "internal/ui"},
 	{"cmd"},
 }
 

@@ -172,3 +172,38 @@ func (b *Browser) eval(expression string) (string, error) {
 	}
 	return text, nil
 }
+
+// Screen sets the size of the window in CSS pixels, and the scheme that the system prefers: "dark" or "light".
+func (b *Browser) Screen(width, height int, scheme string) {
+	b.t.Helper()
+	b.Call("Emulation.setDeviceMetricsOverride",
+		Params{"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 600}, nil)
+	b.Call("Emulation.setEmulatedMedia", Params{"features": []Params{{"name": "prefers-color-scheme", "value": scheme}}}, nil)
+}
+
+// Screenshot writes what the window shows to a PNG file.
+func (b *Browser) Screenshot(file string) {
+	b.t.Helper()
+	var shot struct{ Data []byte }
+	b.Call("Page.captureScreenshot", Params{}, &shot)
+	if err := os.WriteFile(file, shot.Data, 0o644); err != nil {
+		b.t.Fatal(err)
+	}
+}
+
+var keyCodes = map[string]int{"Enter": 13, "Escape": 27, "Tab": 9, "ArrowDown": 40}
+
+// Press presses keys, one after the other: characters, or Enter, Escape, Tab and ArrowDown.
+func (b *Browser) Press(keys ...string) {
+	b.t.Helper()
+	for _, key := range keys {
+		text := key
+		if keyCodes[key] != 0 {
+			text = map[string]string{"Enter": "\r"}[key]
+		}
+		for _, event := range []string{"keyDown", "keyUp"} {
+			b.Call("Input.dispatchKeyEvent",
+				Params{"type": event, "key": key, "text": text, "windowsVirtualKeyCode": keyCodes[key]}, nil)
+		}
+	}
+}

@@ -1,0 +1,109 @@
+package ui
+
+import (
+	"context"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"nodenet/api"
+	"nodenet/spec"
+)
+
+const (
+	// mostEvents is how many of the newest events the page has.
+	mostEvents = 2000
+	// pausePerNode spaces requests that go to all nodes: 30 seconds with 1000 of them.
+	pausePerNode = 30 * time.Millisecond
+)
+
+// cluster is all that the page asks the daemon for.
+type cluster struct {
+	Options
+	ctx context.Context
+
+	status       *source[api.Status]
+	checks       *source[[]api.Check]
+	summaries    *source[[]api.NodeSummary]
+	endpoints    *source[[]api.Endpoint]
+	leases       *source[[]api.Lease]
+	routes       *source[[]api.IngressRoute]
+	certificates *source[[]api.Certificate]
+	policies     *source[[]api.Policy]
+	names        *source[[]spec.Name]
+	dns          *source[api.DNSTop]
+	events       *source[api.Events]
+	traffic      *source[rates]
+
+	mu     sync.Mutex
+	others map[string]*source[api.Status] // by the name of the node
+}
+
+func newCluster(ctx context.Context, o Options) *cluster {
+	d := o.Client
+	return &cluster{
+		Options: o, ctx: ctx, others: map[string]*source[api.Status]{},
+		status:       atPath[api.Status](ctx, d, api.PathStatus),
+		endpoints:    atPath[[]api.Endpoint](ctx, d, api.PathEndpoints),
+		leases:       atPath[[]api.Lease](ctx, d, api.PathLeases),
+		routes:       atPath[[]api.IngressRoute](ctx, d, api.PathIngress),
+		certificates: atPath[[]api.Certificate](ctx, d, api.PathCertificates),
+		policies:     atPath[[]api.Policy](ctx, d, api.PathPolicies),
+		names:        atPath[[]spec.Name](ctx, d, api.PathNames),
+		checks: newSource(ctx, doctorPause, func(ctx context.Context) ([]api.Check, error) {
+			return api.Get[[]api.Check](ctx, d, api.PathDoctor)
+		}),
+		summaries: newSource(ctx, func(all []api.NodeSummary) time.Duration { return pauseFor(len(all)) }, d.StatusAll),
+		dns: newSource(ctx, every[api.DNSTop](time.Second), func(ctx context.Context) (api.DNSTop, error) {
+			return api.Post[api.DNSTop](ctx, d, api.PathDNSTop, api.DNSTopRequest{})
+		}),
+		events: newSource(ctx, every[api.Events](time.Second), func(ctx context.Context) (api.Events, error) {
+			return d.Events(ctx, api.EventQuery{Limit: mostEvents})
+		}),
+		traffic: newSource(ctx, func(r rates) time.Duration { return pauseFor(r.Nodes) }, askRates(d)),
+	}
+}
+
+func atPath[T any](ctx context.Context, d *api.Client, path string) *source[T] {
+	return newSource(ctx, every[T](time.Second), func(ctx context.Context) (T, error) { return api.Get[T](ctx, d, path) })
+}
+
+func every[T any](d time.Duration) func(T) time.Duration { return func(T) time.Duration { return d } }
+
+func pauseFor(nodes int) time.Duration { return max(3*time.Second, time.Duration(nodes)*pausePerNode) }
+
+// doctorPause is long, because the doctor connects to services. After a failure it is short, to show the repair.
+func doctorPause(last []api.Check) time.Duration {
+	if slices.ContainsFunc(last, func(k api.Check) bool { return k.Status == api.CheckFail }) {
+		return 5 * time.Second
+	}
+	return time.Minute
+}
+
+// statusOf returns the source of another node's status.
+func (c *cluster) statusOf(node string) *source[api.Status] {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.others[node] == nil {
+		if len(c.others) > 2*ringNodes { // each holds all services
+			clear(c.others)
+		}
+		c.others[node] = newSource(c.ctx, every[api.Status](3*time.Second), c.Client.Node(node).Status)
+	}
+	return c.others[node]
+}
+
+var plainWord = regexp.MustCompile(`^[A-Za-z0-9_./:@%+,=-]+$`)
+
+// command returns a line of nodectl that is safe to paste into a shell.
+func (c *cluster) command(args ...string) string {
+	words := slices.Concat(c.Command, args)
+	for i, w := range words {
+		if !plainWord.MatchString(w) {
+			words[i] = "'" + strings.ReplaceAll(w, "'", `'\''`) + "'"
+		}
+	}
+	return strings.Join(words, " ")
+}

@@ -1,0 +1,82 @@
+// Follows the address, asks the server for that page again and again, and draws it.
+
+import {handleClicks} from './actions.js';
+import {details, explanations, showDetail} from './detail.js';
+import {byID, h, update} from './dom.js';
+import {handleKeys} from './keys.js';
+import {map, narrow} from './map.js';
+import {tiles, verdict} from './overview.js';
+import {failure, mark, number} from './parts.js';
+import {link, place} from './place.js';
+import {Poll} from './server.js';
+import {table} from './table.js';
+import {handleTheme} from './theme.js';
+
+const search = byID('search');
+let page; // the last answer
+let lost; // why there is no newer one
+let beforeSearch = link({view: 'overview'});
+
+const pages = new Poll(2000, (answer, error) => {
+  if (answer?.view !== page?.view && answer) scrollTo(0, 0);
+  page = answer ?? page;
+  lost = error?.message;
+  draw();
+});
+
+function draw() {
+  const down = lost ?? page?.down;
+  document.body.classList.toggle('down', Boolean(down));
+  document.title = [(down || page?.level === 'fail') && '(!)', page?.title, page?.cluster && `· ${page.cluster}`,
+    '· nodenet'].filter(Boolean).join(' ');
+  update(byID('down'), down && [mark('fail'), h('div', {}, h('strong', {}, 'No connection'), h('p', {}, down),
+    h('p', {}, 'The page keeps trying.', page?.node && ' What it shows below may be out of date.'))]);
+  update(byID('where'),
+    page?.readOnly && h('span', {class: 'badge'}, 'read-only'),
+    page?.node && h('span', {}, h('strong', {}, page.cluster), ` from ${page.node}`),
+    h('span', {class: `pulse ${down ? 'fail' : 'ok'}`}, down ? 'offline' : 'live'));
+  if (!page) return;
+  update(byID('nav'), page.nav.map(n =>
+    h('a', {href: link({view: n.view}), 'aria-current': n.view === page.view && 'page'},
+      h('span', {}, n.title), n.level !== 'ok' && mark(n.level), n.count > 0 && h('small', {}, number(n.count)))));
+  update(byID('view'), h('div', {'data-key': page.view, class: `view-${page.view}`},
+    !page.verdict && h('h1', {'data-key': 'title', class: page.title === page.tables?.[0].title && 'unseen'},
+      page.title),
+    verdict(page.verdict), failure(page.error), tiles(page.tiles), map(page.map), page.tables?.map(table),
+    page.note && h('p', {class: 'note'}, page.note)));
+}
+
+function go() {
+  const {show, ...rest} = place();
+  if (document.activeElement !== search) search.value = rest.q ?? '';
+  if (show?.startsWith('nodes/')) rest.focus = show.slice('nodes/'.length);
+  pages.follow(`page?${new URLSearchParams(rest)}`);
+  showDetail(show);
+  if (page?.view === rest.view) draw();
+}
+
+let typing;
+search.oninput = () => {
+  clearTimeout(typing);
+  typing = setTimeout(() => {
+    const q = search.value.trim();
+    const target = q ? link({view: 'search', q}) : beforeSearch;
+    if (place().view === 'search') {
+      location.replace(target); // Back leaves the search, instead of taking back a letter
+    } else {
+      beforeSearch = link({view: place().view});
+      location.hash = q ? target : beforeSearch;
+    }
+  }, 120);
+};
+byID('find').onsubmit = event => {
+  event.preventDefault();
+  if (page?.query === search.value.trim()) byID('view').querySelector('a.open')?.click();
+};
+
+addEventListener('hashchange', go);
+narrow.addEventListener('change', draw);
+handleTheme();
+handleKeys();
+handleClicks(() => [pages, details, explanations].forEach(poll => poll.now()));
+go();
