@@ -214,6 +214,9 @@ bench-gossip: go ## the figures of gossip; FIG_NODES=1000 wants 8 GB and minutes
 	@mkdir -p bin; go test -count=1 -timeout 30m ./gossip -run '^TestFigures$$' -figures -figures.nodes=$(FIG_NODES) -v >bin/figures.log 2>&1; status=$$?; \
 	  grep -v '^ *--- PASS\|^=== \|took' bin/figures.log; exit $$status
 
+bench-ui: go ## the web page with 1000 nodes and 10 000 services, in Chromium
+	go test -count=1 -v ./internal/ui -run '^TestFigures$$' -figures
+
 bench-lb: root build deps ## the figures of services, as root: in about three minutes
 	@./.ci/deps-bench haproxy:haproxy nginx:nginx+libnginx-mod-stream || echo 'haproxy and nginx cannot be installed: left out' >&2
 	@mkdir -p bin; go test -count=1 -timeout 15m ./test/bench/lb -run '^TestFigures$$' -figures -v >bin/figures-lb.log 2>&1; status=$$?; \

@@ -96,7 +96,7 @@ func uiSecret(file string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("read the secret: %w", err)
 	}
-	secret := usertext.Trim(string(b))
+	secret := usertext.Trim(strings.TrimSpace(string(b)))
 	if err := ui.CheckSecret(secret); err != nil {
 		return "", fmt.Errorf("secret in %s: %w", file, err)
 	}

@@ -71,15 +71,16 @@ function field(m, ways, right, bottom) {
   const few = others.length <= 40;
   const drawn = few ? ways : ways.filter(w => w.relayed || w.level === 'warn' || w.level === 'fail').slice(0, mostLines);
   const radius = Math.min(8, Math.sqrt(right * bottom / others.length) * 0.48);
-  const dot = node => svg('a', {'data-key': node.name, class: `dot ${node.level}`, tabindex: -1,
+  const levelOf = node => node.level === 'ok' && wayTo.get(node.name)?.level === 'warn' ? 'warn' : node.level;
+  const dot = node => svg('a', {'data-key': node.name, class: `dot ${levelOf(node)}`, tabindex: -1,
     href: beside({show: `nodes/${node.name}`})},
   svg('title', {}, `${node.name}: ${node.note}\n${wayTo.get(node.name)?.title ?? ''}`),
-  svg('circle', {cx: at.get(node.name).x, cy: at.get(node.name).y, r: node.level === 'ok' ? radius : radius * 1.35}),
+  svg('circle', {cx: at.get(node.name).x, cy: at.get(node.name).y, r: radius * (levelOf(node) === 'ok' ? 1 : 1.35)}),
   few && svg('text', {x: at.get(node.name).x, y: at.get(node.name).y + 20}, shorten(node.name, 12)));
   return [
     svg('g', {}, drawn.map(w => line(w, at, w.level === 'ok' && !w.relayed ? 'faint' : 'thin'))),
     svg('g', {}, others.map(dot)),
-    svg('g', {}, server(m.nodes.find(node => node.name === m.focus), point(0, -12), true, 'below')),
+    svg('g', {}, server(m.nodes.find(node => node.name === m.focus), point(0, 0), true)),
   ];
 }
 
@@ -99,8 +100,8 @@ function label(w, at, along) {
     lines.map((text, i) => svg('text', {y: -height / 2 + 14.5 + i * 14}, text)));
 }
 
-function server(node, {x, y}, chosen, side = y < -1 ? 'above' : 'below') {
-  const top = side === 'above' ? -43 : 37;
+function server(node, {x, y}, chosen) {
+  const top = y < -1 ? -43 : 37;
   return svg('a', {'data-key': node.name, class: `node ${node.level} ${chosen ? 'chosen' : ''}`,
     href: beside({show: `nodes/${node.name}`}), 'aria-label': `${node.name}: ${node.note}`},
   svg('g', {transform: `translate(${x} ${y})`},

@@ -1,0 +1,139 @@
+// Package ui drives the page of `nodectl ui` in Chromium, against a lab.
+package ui
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"testing"
+	"time"
+
+	"nodenet/internal/lab"
+	"nodenet/test/browser"
+	"nodenet/test/scenario"
+)
+
+func TestMain(m *testing.M) { scenario.Main(m) }
+
+var screenshots = flag.String("screenshots", "", "directory for pictures of the page")
+
+type page struct{ *browser.Browser }
+
+// shows waits until an element has a text.
+func (p page) shows(selector, text string) {
+	p.Until(fmt.Sprintf(`[...document.querySelectorAll(%q)].some(e => e.textContent.includes(%q))`, selector, text))
+}
+
+func (p page) visit(place string) { p.Eval(fmt.Sprintf("location.hash = %q", place)) }
+
+// change presses a button, and confirms the dialog that shows its command.
+func (p page) change(button, command string) {
+	p.Until(fmt.Sprintf(`!!document.querySelector(%q)`, button))
+	p.Eval(fmt.Sprintf(`document.querySelector(%q).click()`, button))
+	p.shows("dialog[open] .command", command)
+	p.Eval(`document.querySelector("#go").click()`)
+	p.Until(`!document.querySelector("dialog").open`)
+}
+
+func (p page) shoot(name string) {
+	if *screenshots != "" {
+		p.Screenshot(filepath.Join(*screenshots, name+".png"))
+	}
+}
+
+// serve starts the page on node1, and returns its address.
+func serve(s *scenario.Scenario, flags string) (url string) {
+	ui := s.Background("node1", "nodectl ui"+flags)
+	s.Eventually("the address of the page", 2*time.Minute, func() error {
+		if url = regexp.MustCompile(`http://\S+/\n`).FindString(ui.Output()); url == "" {
+			return errors.New(ui.Output())
+		}
+		return nil
+	})
+	return url[:len(url)-1]
+}
+
+func TestSystemPage(t *testing.T) {
+	const markup = "<img/src=x>"
+	s := scenario.Up(t, lab.Options{})
+	web1 := s.Workload(1, "web1", "--namespace shop --label app=web --label note="+markup)
+	web1.Serve(80)
+	s.Workload(2, "web2", "--namespace shop --label app=web").Serve(80)
+	s.Run("node1", "nodectl service add web.shop --port 80 --select app=web")
+	s.Run("node1", "nodectl ingress add shop.example.com web.shop")
+	s.Run("node1", "nodectl name add nas.example.com 192.0.2.9")
+	s.File("policy", "policy db.shop {\n select app=db\n deny ingress\n}\n")
+	s.Run("node1", "nodectl policy add -f policy")
+
+	p := page{browser.Start(t, browser.Options{Netns: filepath.Base(s.Lab.Node(1).Netns)})}
+	p.Screen(1280, 760, "light")
+	p.Open(serve(s, ""))
+	p.shows("h1", "All is well")
+	p.Until(`document.querySelectorAll(".map > svg .way.ok").length == 3`) // node1 is no end of the third
+	p.shoot("overview")
+
+	t.Log("the keyboard finds a workload, whose label stays text")
+	p.Press("/")
+	p.Call("Input.insertText", browser.Params{"text": web1.Addr}, nil)
+	p.shows(".view-search td", markup)
+	p.Press("Enter")
+	p.shows("#detail dd", markup)
+	p.Until(`!!document.querySelector("#explain li") && !document.querySelector("main img, #detail img")`)
+	p.Press("Escape")
+	p.Until(`document.querySelector("#detail").hidden`)
+
+	t.Log("rows lead to their explain")
+	for _, list := range []string{"nodes", "services", "networks", "web", "certificates", "dns", "policies"} {
+		p.visit("/" + list)
+		first := fmt.Sprintf(`document.querySelector('.view-%s a.open[href*="show=%[1]s"]')`, list)
+		p.Until("!!" + first)
+		p.Eval(first + ".click()")
+		p.Until(fmt.Sprintf(`!!document.querySelector('#detail > [data-key^=%q] #explain li')`, list))
+	}
+
+	t.Log("drains")
+	p.visit("/services?show=services/web.shop")
+	backend := fmt.Sprintf(`#detail tr[data-key=%q] .action`, web1.Addr)
+	p.change(backend, "nodectl service drain web.shop "+web1.Addr)
+	s.Until("node1", "nodectl service ls", "web1: draining")
+	p.shows(backend, "Undo")
+	p.change(backend, "--undo")
+	p.visit("/nodes?show=nodes/node2")
+	p.shows("#detail h2", "node2")
+	p.change(".panel-head .action", "nodectl node drain node2")
+	s.Until("node1", "nodectl service ls", "node2 is drained")
+	p.shows(".panel-head .action", "Undo")
+	p.change(".panel-head .action", "--undo")
+	s.Until("node1", "nodectl service ls", "2/2")
+
+	t.Log("a read-only page behind the web entry")
+	const secret = "0123456789abcdefghij"
+	s.File("secret", secret+"\n")
+	serve(s, " --read-only --listen 192.168.1.11:7951 --allow-host ui.example.com --secret-file secret")
+	s.Run("node1", "nodectl service add ui --port 80 --backend 192.168.1.11:7951")
+	s.Run("node1", "nodectl ingress add ui.example.com ui --allow-http --replace-prefix /"+secret+"/")
+	const curl = "curl -sm 20 -H Host:ui.example.com http://192.168.1.13/"
+	s.Until("outside", curl+"api/page?view=nodes", `"readOnly":true`)
+	s.Until("outside", curl+"api/change -d {}", "read-only")
+
+	t.Log("a node dies, then the page's own daemon")
+	p.visit("/overview")
+	s.Run(scenario.Machine, "nodectl lab kill -9 node2")
+	p.shows(".verdict li", "node2 is dead")
+	p.shows(".verdict .command", "nodectl explain node node2")
+	p.shows(".verdict li", "web.shop has 1 of 2 backends ready")
+	p.Screen(1280, 900, "dark")
+	p.shoot("fault")
+	p.Screen(360, 780, "dark")
+	for _, view := range []string{"overview", "workloads"} {
+		p.visit("/" + view)
+		p.Until(`!!document.querySelector(".view-` + view + `") && document.documentElement.scrollWidth <= 360`)
+		p.shoot("phone-" + view)
+	}
+	s.Run(scenario.Machine, "nodectl lab kill node1")
+	p.shows("#down", "not running")
+	s.Run(scenario.Machine, "nodectl lab start node1")
+	p.Until(`document.querySelector("#down").textContent == ""`)
+}
