@@ -68,11 +68,14 @@ func TestSystemPage(t *testing.T) {
 	s.Run("node1", "nodectl policy add -f policy")
 
 	p := page{browser.Start(t, browser.Options{Netns: filepath.Base(s.Lab.Node(1).Netns)})}
-	p.Screen(1280, 760, "light")
+	p.Screen(1280, 820, "light")
 	p.Open(serve(s, ""))
 	p.shows("h1", "All is well")
 	p.Until(`document.querySelectorAll(".map > svg .way.ok").length == 3`) // node1 is no end of the third
 	p.shoot("overview")
+	p.Press("1")
+	p.shows(".view-nodes td", "direct")
+	p.shoot("nodes")
 
 	t.Log("the keyboard finds a workload, whose label stays text")
 	p.Press("/")

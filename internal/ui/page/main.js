@@ -18,10 +18,14 @@ let lost; // why there is no newer one
 let beforeSearch = link({view: 'overview'});
 
 const pages = new Poll(2000, (answer, error) => {
-  if (answer?.view !== page?.view && answer) scrollTo(0, 0);
+  const turned = answer && answer.view !== page?.view;
   page = answer ?? page;
   lost = error?.message;
   draw();
+  if (turned) {
+    byID('nav').querySelector('[aria-current]')?.scrollIntoView({block: 'nearest', inline: 'center'});
+    scrollTo(0, 0);
+  }
 });
 
 function draw() {
