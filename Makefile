@@ -31,7 +31,7 @@ SEED ?= -rapid.seed=1
 CHECKS ?= 30
 RAPID = $$(.ci/packages rapid)
 
-.PHONY: build install packages test check test-e2e test-systems test-cni test-kernels lint fuzz golden fixtures docs bench bench-gossip bench-dns bench-lb bench-dhcp bench-boot bench-compose bench-cni bench-net bench-ingress bench-ingress-scale bench-growth soak demo clean help root go deps
+.PHONY: build install packages test check test-e2e test-systems test-cni test-kernels lint fuzz golden fixtures docs bench bench-gossip bench-dns bench-lb bench-ui bench-dhcp bench-boot bench-compose bench-cni bench-net bench-ingress bench-ingress-scale bench-growth soak demo clean help root go deps
 
 build: go ## build ./bin/nodectl, and ./bin/nodenet, the plugin for container runtimes
 	$(PLAIN) go build -ldflags '$(LDFLAGS)' -o bin/ ./cmd/nodectl ./cmd/nodenet

@@ -39,7 +39,7 @@ func (c *cli) uiCmd() *cobra.Command {
 The page has your rights on the control socket. Its address contains a secret:
 anyone who has it can see the cluster, and drain backends and nodes.
 
-On your own computer, 'nodectl ui --host ssh://USER@SERVER' shows that server's cluster.
+To open it from another machine, forward its port: ssh -L 7950:127.0.0.1:7950 SERVER
 
 Only a page with --read-only may listen on other addresses than loopback, for
 example behind a route of the web entry.`,
@@ -83,7 +83,7 @@ func uiListenAddress(text string, readOnly bool) (netip.AddrPort, error) {
 		return at, usagef("--listen %s: want an IP address and a port, such as %s", text, uiListen)
 	case !at.Addr().IsLoopback() && !readOnly:
 		return at, usagef("--listen %s: the page is not encrypted, so only --read-only may leave loopback; "+
-			"to make changes from another machine, run `nodectl ui --host ssh://USER@SERVER` there", text)
+			"to make changes from another machine, forward the port with `ssh -L`", text)
 	}
 	return at, nil
 }
