@@ -77,6 +77,7 @@ type Asked struct {
 	State   string     `json:"state"` // see Peer
 	Address netip.Addr `json:"address,omitzero"`
 	Version string     `json:"version,omitempty"`
+	Drained spec.Time  `json:"drainedSince,omitzero"`
 	Error   string     `json:"error,omitempty"` // why there is no answer
 	Code    string     `json:"code,omitempty"`  // of Error
 }

@@ -12,12 +12,16 @@ import (
 	"github.com/spf13/pflag"
 
 	"nodenet/api"
+	"nodenet/internal/control/overssh"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )
 
 // completeWithin bounds what a press of the tab key waits for.
-const completeWithin = 500 * time.Millisecond
+const (
+	completeWithin  = 500 * time.Millisecond
+	completeOverSSH = 3 * time.Second
+)
 
 // lister lists the possible values of a word. The arguments before it are args.
 type lister func(ctx context.Context, d *api.Client, args []string) ([]string, error)
@@ -86,7 +90,7 @@ func (c *cli) complete(cmd *cobra.Command, words []string) {
 			return c.completions(cmd, words[len(args)], args, begun)
 		}
 	}
-	cmd.LocalNonPersistentFlags().VisitAll(func(f *pflag.Flag) {
+	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
 		if word, _ := pflag.UnquoteUsage(f); known[word] != nil {
 			_ = cmd.RegisterFlagCompletionFunc(f.Name,
 				func(cmd *cobra.Command, args []string, begun string) ([]string, cobra.ShellCompDirective) {
@@ -103,14 +107,21 @@ func (c *cli) completions(cmd *cobra.Command, word string, args []string,
 	if word == "FILE" || word == "DIR" {
 		return nil, cobra.ShellCompDirectiveDefault
 	}
-	ctx, cancel := context.WithTimeout(cmd.Context(), completeWithin)
+	if _, err := c.chooseHost(cmd, overssh.Options{NoPrompt: true}); err != nil {
+		return nil, cobra.ShellCompDirectiveError
+	}
+	limit := completeWithin
+	if c.remote.ssh != nil {
+		limit = completeOverSSH
+	}
+	ctx, cancel := context.WithTimeout(cmd.Context(), limit)
 	defer cancel()
 	for w := range strings.SplitSeq(word, "|") {
 		list := known[w]
 		if list == nil {
 			continue
 		}
-		more, err := list(ctx, c.client(), args)
+		more, err := list(ctx, c.client().Node(""), args)
 		if err != nil {
 			return nil, cobra.ShellCompDirectiveError
 		}

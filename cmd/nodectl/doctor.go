@@ -20,9 +20,11 @@ func (c *cli) doctorCmd() *cobra.Command {
 it. The exit status is 1 when a check fails.`,
 	}, func(ctx context.Context, d *api.Client, _ []string) ([]api.Check, error) {
 		checks, err := api.Get[[]api.Check](ctx, d, api.PathDoctor)
-		if down, ok := errors.AsType[*api.UnreachableError](err); ok {
-			checks, err = append([]api.Check{{Name: "daemon", Status: api.CheckFail, Detail: down.Error()}},
-				node.DoctorOffline()...), nil
+		if down, ok := errors.AsType[*api.UnreachableError](err); ok && c.remote.node == "" {
+			checks, err = []api.Check{{Name: "daemon", Status: api.CheckFail, Detail: down.Error()}}, nil
+			if down.Host == "" { // they look at this machine
+				checks = append(checks, node.DoctorOffline()...)
+			}
 		}
 		if err == nil && slices.ContainsFunc(checks, func(k api.Check) bool { return k.Status == api.CheckFail }) {
 			err = statusError(exitError)

@@ -43,6 +43,7 @@ type cli struct {
 	rawErr io.Writer
 
 	socket string
+	remote remote
 	output string // table or json
 }
 
@@ -66,6 +67,7 @@ func (c *cli) execute(ctx context.Context, args []string) int {
 	defer out.flush()
 	defer diag.flush()
 	c.raw, c.rawErr, c.out, c.err = c.out, c.err, out, diag
+	defer c.remote.close()
 	root := newRoot(c)
 	root.SetIn(c.in)
 	root.SetOut(c.out)
@@ -107,11 +109,11 @@ gossip; there is no central server.
 Try it in network namespaces on this machine:  nodectl lab up --nodes 3`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
-		PersistentPreRunE: func(*cobra.Command, []string) error {
+		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
 			if c.output != "table" && c.output != "json" {
 				return usagef("--output %s: want table or json", c.output)
 			}
-			return nil
+			return c.chooseDaemon(cmd)
 		},
 	}
 	socket := usertext.Trim(os.Getenv(envSocket))
@@ -121,6 +123,7 @@ Try it in network namespaces on this machine:  nodectl lab up --nodes 3`,
 	root.PersistentFlags().StringVar(&c.socket, "socket", socket,
 		"control socket of the daemon (environment: "+envSocket+")")
 	root.PersistentFlags().StringVarP(&c.output, "output", "o", "table", "output format: table or json")
+	c.remote.addFlags(root)
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
 	root.AddGroup(
 		&cobra.Group{ID: "node", Title: "The node:"},
@@ -140,9 +143,9 @@ Try it in network namespaces on this machine:  nodectl lab up --nodes 3`,
 	section("workload", c.execCmd(), c.attachCmd(), c.detachCmd(), c.serviceCmd(), c.publishCmd(), c.ingressCmd(),
 		c.policyCmd(), c.nameCmd(), c.reserveCmd(), c.deviceCmd())
 	section("look",
-		show(c, "status", "Show this node with its peers, networks, services and problems", api.PathStatus,
-			dated(statusText)),
-		c.uiCmd(), c.doctorCmd(), c.explainCmd(), c.captureCmd(),
+		c.statusAll(show(c, "status", "Show this node with its peers, networks, services and problems", api.PathStatus,
+			dated(statusText))),
+		c.uiCmd(), c.doctorAll(c.doctorCmd()), c.explainCmd(), c.captureCmd(),
 		show(c, "peers", "List the other nodes: round trip time, missing records (LAG), traffic", api.PathPeers,
 			dated(peersTable)),
 		show(c, "conflicts", "List contradictory records, which one is used, and what to do", api.PathConflicts,
@@ -156,7 +159,7 @@ Try it in network namespaces on this machine:  nodectl lab up --nodes 3`,
 			show(c, "ls", "List the DHCP leases of all nodes", api.PathLeases, dated(leaseTable)),
 			remove(c, "end [NETWORK/]ADDRESS", "End a lease, as if its machine had released it", api.PathLeases,
 				func(args []string) (string, error) { return args[0], nil })))
-	root.AddCommand(c.versionCmd(), c.manCmd(), c.uplinkGuardCmd(), c.wireGuardCmd(), c.webEntryCmd())
+	root.AddCommand(c.versionCmd(), c.manCmd(), c.uplinkGuardCmd(), c.wireGuardCmd(), c.webEntryCmd(), c.stdioCmd())
 	c.finish(group(root))
 	oldcli.Extend(root)
 	return root
@@ -200,5 +203,3 @@ func nargs(lo, hi int, what string) cobra.PositionalArgs {
 		return nil
 	}
 }
-
-func (c *cli) client() *api.Client { return api.NewClient(c.socket) }

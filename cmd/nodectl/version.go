@@ -35,11 +35,25 @@ func (c *cli) versionCmd() *cobra.Command {
 		Go      string `json:"go"`
 		OS      string `json:"os"`
 		Arch    string `json:"arch"`
+		// With --host or --node: that node, and the version of its daemon.
+		Node   string `json:"node,omitempty"`
+		Daemon string `json:"daemon,omitempty"`
 	}
 	return verb(c, &cobra.Command{Use: "version", Short: "Print the version"},
-		func(context.Context, *api.Client, []string) (info, error) {
-			return info{versionString(), runtime.Version(), runtime.GOOS, runtime.GOARCH}, nil
-		}, func(w io.Writer, v info) { fmt.Fprintf(w, "nodectl %s %s %s/%s\n", v.Version, v.Go, v.OS, v.Arch) })
+		func(ctx context.Context, d *api.Client, _ []string) (info, error) {
+			v := info{Version: versionString(), Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH}
+			if c.remote.ssh == nil && c.remote.node == "" {
+				return v, nil
+			}
+			st, err := d.Status(ctx)
+			v.Node, v.Daemon = st.Node, st.Version
+			return v, err
+		}, func(w io.Writer, v info) {
+			fmt.Fprintf(w, "nodectl %s %s %s/%s\n", v.Version, v.Go, v.OS, v.Arch)
+			if v.Node != "" {
+				fmt.Fprintf(w, "daemon of %s: %s\n", v.Node, v.Daemon)
+			}
+		})
 }
 
 // manCmd writes man pages, for packagers.

@@ -13,7 +13,8 @@ import (
 // answers once, not with a stream.
 var forwarded = []string{
 	"GET " + api.PathStatus, "GET " + api.PathSummary, "GET " + api.PathDoctor, "GET " + api.PathPeers,
-	"GET " + api.PathEncryption, "GET " + api.PathEvicted, "GET " + api.PathDevices,
+	"GET " + api.PathEncryption, "GET " + api.PathEvicted, "GET " + api.PathDevices, "GET " + api.PathDrain,
+	"GET " + api.PathEvents, "GET " + api.PathTraffic, "GET " + api.PathConnection,
 
 	"GET " + api.PathEndpoints, "GET " + api.PathRoutes, "GET " + api.PathLinks, "GET " + api.PathFDB,
 	"GET " + api.PathNetworks, "GET " + api.PathLeases, "GET " + api.PathReserved,

@@ -51,7 +51,7 @@ func askAll[A, Line any](ctx context.Context, f *Forwarder, path string, limit t
 			}
 			n := &nodes[i]
 			asked := api.Asked{Node: n.Name, ID: string(n.ID), State: n.State.String(), Address: n.Advertise,
-				Version: n.Version}
+				Version: n.Version, Drained: n.DrainedSince()}
 			if n.Self {
 				asked.State = state.Alive.String()
 			}

@@ -19,6 +19,10 @@ func Routes() map[string]Route {
 	remove := Route{Answer: api.Empty{}}
 	return map[string]Route{
 		"GET /v1/status":          get[api.Status](),
+		"GET /v1/status/all":      get[[]api.NodeSummary](),
+		"GET /v1/summary":         get[api.Summary](),
+		"GET /v1/doctor/all":      get[[]api.NodeChecks](),
+		"GET /v1/forward":         get[api.Empty](), // that of the request which it carries
 		"GET /v1/doctor":          get[[]api.Check](),
 		"GET /v1/endpoints":       get[[]api.Endpoint](),
 		"GET /v1/routes":          get[[]api.Route](),

@@ -1,0 +1,139 @@
+package main
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"nodenet/api"
+	"nodenet/internal/base/usertext"
+	"nodenet/internal/control/overssh"
+)
+
+// envHost names the server where --host does not.
+const envHost = "NODENET_HOST"
+
+// ofThisMachine are the commands, and groups of commands, that use the files, processes or network namespaces of
+// the machine on which they run. They refuse a host.
+var ofThisMachine = []string{"run", "check", "init", "join", "cleanup", "runtime setup", "cni", "lab", "exec", "attach",
+	"detach", "capture", "dns host-setup", "snapshot restore"}
+
+// readers are the commands that take --node. The daemon has the list of the requests that it forwards.
+var readers = []string{"status", "doctor", "version", "peers", "conflicts", "explain", "routes", "links", "fdb",
+	"ipam", "ipam explain", "lb dump", "lb trace", "firewall status", "dns query", "dns trace", "dns top", "lease ls",
+	"reserve ls", "name ls", "network ls", "device ls", "publish ls", "service ls", "service show", "policy ls",
+	"policy show", "policy test", "ingress ls", "ingress show", "ingress trace", "ingress ca", "node evicted",
+	"encryption status", "events"}
+
+// remote is the daemon that a command asks, if that is not the one of this machine.
+type remote struct {
+	hostFlag string
+	node     string
+
+	host overssh.Host
+	ssh  *overssh.Transport // nil: this machine
+}
+
+func (r *remote) addFlags(root *cobra.Command) {
+	f := root.PersistentFlags()
+	f.StringVarP(&r.hostFlag, "host", "H", "",
+		"use the daemon of another server, at ssh://[USER@]SERVER[:PORT] (environment: "+envHost+")")
+	f.StringVar(&r.node, "node", "", "for commands that read: ask this `NODE` of the cluster")
+}
+
+func (r *remote) close() {
+	if r.ssh != nil {
+		r.ssh.Close()
+	}
+}
+
+// client returns a client for the daemon that the global flags name.
+func (c *cli) client() *api.Client {
+	if r := &c.remote; r.ssh != nil {
+		return api.NewClientVia(r.host.String(), r.ssh).Node(r.node)
+	}
+	return api.NewClient(c.socket).Node(c.remote.node)
+}
+
+// commandName is the path of a command without the program's name.
+func commandName(cmd *cobra.Command) string {
+	return strings.TrimPrefix(cmd.CommandPath(), cmd.Root().Name()+" ")
+}
+
+// chooseDaemon reads --host and --node, and refuses a command that cannot follow them.
+func (c *cli) chooseDaemon(cmd *cobra.Command) error {
+	name := commandName(cmd)
+	if cmd.Hidden || name == "help" || strings.HasPrefix(name, "completion") {
+		return nil // they ask no daemon, or are started by one
+	}
+	if cmd.Root().PersistentFlags().Changed("node") {
+		if c.remote.node == "" {
+			return usagef("--node is empty: name a node, or leave the flag out")
+		}
+		if !slices.Contains(readers, name) {
+			return usagef("%s does not take --node, which is for commands that only read: to run it for another "+
+				"server, use --host ssh://SERVER", cmd.CommandPath())
+		}
+	}
+	source, err := c.chooseHost(cmd, overssh.Options{Stderr: sshMessages{c.err}})
+	if err != nil || c.remote.ssh == nil {
+		return err
+	}
+	if slices.ContainsFunc(ofThisMachine, func(l string) bool { return strings.HasPrefix(name+" ", l+" ") }) {
+		return usagef("%s works on the machine where it runs, but %s names %s: run it there with `ssh %s %s …`, "+
+			"or here with --host=local", cmd.CommandPath(), source, c.remote.host,
+			strings.Join(c.remote.host.Login(), " "), cmd.CommandPath())
+	}
+	return nil
+}
+
+// chooseHost prepares the way to the host, and returns the flag or variable that named it. A flag overrides the
+// environment.
+func (c *cli) chooseHost(cmd *cobra.Command, o overssh.Options) (source string, err error) {
+	flags := cmd.Root().PersistentFlags()
+	source, text := "--host", c.remote.hostFlag
+	if !flags.Changed("host") {
+		source, text = envHost, usertext.Trim(os.Getenv(envHost))
+	}
+	switch {
+	case text == "" && source == envHost:
+		return source, nil
+	case text == "": // an empty variable in a script must not mean this machine
+		return source, usagef("--host is empty: want ssh://[USER@]SERVER, or local")
+	case text == "local", source == envHost && flags.Changed("socket"):
+		return source, os.Unsetenv(envHost) // for the programs that this one starts, such as a lab's daemons
+	case flags.Changed("socket"):
+		return source, usagef("--socket is for this machine: write that of the server after its name, as in "+
+			"--host ssh://SERVER%s", c.socket)
+	case source == envHost && usertext.Trim(os.Getenv(envSocket)) != "":
+		return source, usagef("both %s and %s are set: unset one, or choose with --host or --socket", envHost, envSocket)
+	}
+	if c.remote.host, err = overssh.ParseHost(text); err != nil {
+		return source, usageError{fmt.Errorf("%s: %w", source, err)}
+	}
+	c.remote.ssh = overssh.NewTransport(c.remote.host, o)
+	return source, nil
+}
+
+// sshMessages drops the carriage returns with which ssh ends its lines, since a textWriter would spell them out.
+type sshMessages struct{ to io.Writer }
+
+func (w sshMessages) Write(p []byte) (int, error) {
+	_, err := w.to.Write(bytes.ReplaceAll(p, []byte("\r"), nil))
+	return len(p), err
+}
+
+// stdioCmd is what --host runs on the other machine.
+func (c *cli) stdioCmd() *cobra.Command {
+	return &cobra.Command{
+		Use:    overssh.Command,
+		Short:  "Connect standard input and output to the control socket",
+		Hidden: true,
+		RunE:   func(cmd *cobra.Command, _ []string) error { return overssh.Serve(cmd.Context(), c.in, c.raw, c.socket) },
+	}
+}

@@ -1,0 +1,245 @@
+package overssh
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"nodenet/api"
+)
+
+const (
+	// retryAfter is how long a failed login answers for further requests. Without it, a command with several
+	// requests would log in several times, and could get its user banned.
+	retryAfter = 5 * time.Second
+	exitTime   = 2 * time.Second // for ssh to end by itself
+	maxNoise   = 64 << 10        // bytes before the greeting
+)
+
+// Options say how ssh is run.
+type Options struct {
+	Stderr   io.Writer // gets what ssh and the other machine report, from another goroutine; nil: nothing does
+	NoPrompt bool      // fail instead of asking for a password
+}
+
+// Transport carries requests to the control socket of a Host. It logs in at the first request, and again at the
+// first one after the connection was lost. It repeats no request. It is safe for concurrent use.
+type Transport struct {
+	host Host
+	o    Options
+	ctx  context.Context // ends with Close
+	stop context.CancelFunc
+	runs sync.WaitGroup // processes of ssh
+
+	mu   sync.Mutex
+	last *login
+}
+
+// login is one run of ssh. The other fields are set once done is closed.
+type login struct {
+	done chan struct{}
+	conn *http.ClientConn
+	err  error
+	at   time.Time
+}
+
+// NewTransport returns a Transport, which must be closed.
+func NewTransport(h Host, o Options) *Transport {
+	t := &Transport{host: h, o: o}
+	t.ctx, t.stop = context.WithCancel(context.Background())
+	return t
+}
+
+// Close ends ssh and waits for it.
+func (t *Transport) Close() {
+	t.mu.Lock()
+	t.stop()
+	t.mu.Unlock()
+	t.runs.Wait()
+}
+
+// RoundTrip implements http.RoundTripper. The error is an *api.UnreachableError if the daemon has not got the request.
+func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
+	conn, err := t.connection(r.Context())
+	if err != nil {
+		if r.Body != nil {
+			_ = r.Body.Close()
+		}
+		return nil, err
+	}
+	resp, err := conn.RoundTrip(r)
+	if err != nil && r.Context().Err() == nil {
+		return nil, fmt.Errorf("the connection was lost before the answer: %w", err)
+	}
+	if err != nil || resp.Header.Get(headerDown) == "" {
+		return resp, err
+	}
+	defer resp.Body.Close()
+	reason, _ := io.ReadAll(io.LimitReader(resp.Body, maxNoise)) // a part of it is better than none
+	return nil, t.unreachable(errors.New(strings.TrimSpace(string(reason))))
+}
+
+func (t *Transport) unreachable(err error) error {
+	return &api.UnreachableError{Host: t.host.String(), Socket: t.host.Socket, Err: err}
+}
+
+// connection waits for a login. The login outlasts ctx, since the user may still be typing a password.
+func (t *Transport) connection(ctx context.Context) (*http.ClientConn, error) {
+	t.mu.Lock()
+	if t.ctx.Err() != nil {
+		t.mu.Unlock()
+		return nil, t.unreachable(net.ErrClosed)
+	}
+	if t.last == nil || t.last.spent() {
+		l := &login{done: make(chan struct{})}
+		t.last = l
+		t.runs.Go(func() {
+			dialer := &http.Transport{Protocols: onlyHTTP2(), HTTP2: http2Config(),
+				DialContext: func(context.Context, string, string) (net.Conn, error) { return t.dial() }}
+			l.conn, l.err = dialer.NewClientConn(t.ctx, "http", "nodenet:80")
+			l.at = time.Now()
+			close(l.done)
+		})
+	}
+	l := t.last
+	t.mu.Unlock()
+	select {
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	case <-l.done:
+	}
+	if l.err != nil {
+		return nil, t.unreachable(l.err)
+	}
+	return l.conn, nil
+}
+
+// spent reports whether it is time for another login.
+func (l *login) spent() bool {
+	select {
+	case <-l.done:
+	default:
+		return false
+	}
+	if l.err != nil {
+		return time.Since(l.at) > retryAfter
+	}
+	return l.conn.Err() != nil
+}
+
+// args returns the arguments of ssh. As scp does, it turns off those of the user's settings that are for
+// interactive logins.
+func (t *Transport) args() []string {
+	args := []string{"-T", "-x", "-a", "-oClearAllForwardings=yes", "-oPermitLocalCommand=no", "-oRemoteCommand=none",
+		"-oConnectTimeout=30"}
+	if t.o.NoPrompt {
+		args = append(args, "-oBatchMode=yes")
+	}
+	args = append(append(args, t.host.Login()...), "nodectl", Command)
+	if t.host.Socket != "" {
+		args = append(args, "--socket", t.host.Socket)
+	}
+	return args
+}
+
+// dial starts ssh, and returns its standard input and output once Serve has greeted.
+func (t *Transport) dial() (net.Conn, error) {
+	conn, theirs, err := socketPair()
+	if err != nil {
+		return nil, fmt.Errorf("make a socket for ssh: %w", err)
+	}
+	ctx, end := context.WithCancel(t.ctx)
+	cmd := exec.CommandContext(ctx, "ssh", t.args()...)
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = theirs, theirs, t.o.Stderr
+	// Unlike SIGKILL, this lets ssh restore the terminal at a password prompt.
+	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(syscall.SIGTERM) }, exitTime
+	err = cmd.Start()
+	_ = theirs.Close()
+	if err != nil {
+		end()
+		_ = conn.Close()
+		return nil, fmt.Errorf("%w: install OpenSSH's client (Debian: openssh-client)", err)
+	}
+	exited := make(chan struct{})
+	t.runs.Go(func() {
+		_ = cmd.Wait() // see ProcessState
+		end()
+		_ = conn.Close() // a process that ssh left behind may still have the other end
+		close(exited)
+	})
+	if err = awaitGreeting(conn); err == nil {
+		return &sshConn{conn, end}, nil
+	}
+	defer time.AfterFunc(exitTime, end).Stop()
+	<-exited
+	if errors.Is(err, errNoise) {
+		return nil, err
+	}
+	return nil, loginError(t.host, cmd.ProcessState)
+}
+
+// sshConn ends its ssh when it is closed.
+type sshConn struct {
+	net.Conn
+	end context.CancelFunc
+}
+
+func (c *sshConn) Close() error {
+	defer c.end()
+	return c.Conn.Close()
+}
+
+func socketPair() (ours net.Conn, theirs *os.File, err error) {
+	fds, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return nil, nil, err
+	}
+	f, theirs := os.NewFile(uintptr(fds[0]), "ssh"), os.NewFile(uintptr(fds[1]), "ssh")
+	defer f.Close()
+	if ours, err = net.FileConn(f); err != nil {
+		_ = theirs.Close()
+		return nil, nil, err
+	}
+	return ours, theirs, nil
+}
+
+var errNoise = errors.New("the login prints much text, and does not start nodectl: look at the start files of the " +
+	"user's shell, and at ForceCommand in sshd's configuration")
+
+// awaitGreeting reads up to the end of the greeting, and no further.
+func awaitGreeting(r io.Reader) error {
+	var seen []byte
+	for b := make([]byte, 1); !bytes.HasSuffix(seen, []byte(greeting)); seen = append(seen, b[0]) {
+		if len(seen) > maxNoise {
+			return errNoise
+		}
+		if _, err := io.ReadFull(r, b); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// loginError explains why ssh ended without a greeting.
+func loginError(h Host, ssh *os.ProcessState) error {
+	try := "ssh " + strings.Join(h.Login(), " ")
+	switch ssh.ExitCode() {
+	case 255: // ssh's own
+		return fmt.Errorf("ssh could not log in: make `%s` work first", try)
+	case 127: // the shell's
+		return errors.New("nodectl is not installed there, or not in the PATH that commands get from sshd")
+	case 2: // nodectl's, for an unknown command
+		return errors.New("nodectl there is too old for --host: upgrade it, or log in and run the command there")
+	}
+	return fmt.Errorf("ssh ended before nodectl answered (%s): try `%s nodectl version`", ssh, try)
+}
