@@ -24,6 +24,7 @@ func (cs *changeSet) touch(k Target) {
 // settle updates the ports and returns the operations that lead the kernel from
 // the state before the changes to the one after them.
 func (ix *index) settle(cs *changeSet) (nft.Ops, staleFlows) {
+	ix.touched, ix.changed = cs.touched, true
 	var o nft.Ops
 	var stale staleFlows
 	var before, after elements // those that may differ

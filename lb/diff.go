@@ -160,14 +160,14 @@ func diffSets(family string, old, now []nft.Set) []nft.SetOp {
 
 // diffSet returns the operation that makes a set's elements those of want;
 // false: nothing to do. An interval set is replaced as a whole, because a
-// range that grows overlaps the one that it replaces.
+// range that grows overlaps the one that it replaces. One with counters is not: it would lose them.
 func diffSet(family string, have []nft.Elem, want nft.Set) (nft.SetOp, bool) {
 	op := nft.SetOp{Family: family, Set: want}
 	op.Set.Elems = nil
 	if want.Learned > 0 || slices.Equal(have, want.Elems) {
 		return op, false
 	}
-	if want.Interval {
+	if want.Interval && !want.Counted {
 		op.Flush, op.Add = len(have) > 0, want.Elems
 		return op, true
 	}

@@ -14,13 +14,15 @@ type setID uint8
 
 const (
 	// Of ports; the set of another portKind is so many further on.
-	setClass setID = iota                           // port → class
-	setSlots       = setClass + setID(numPortKinds) // port, slot → backend
-	setFrom        = setSlots + setID(numPortKinds) // clients that may use a port
+	setClass   setID = iota                             // port → class
+	setSlots         = setClass + setID(numPortKinds)   // port, slot → backend
+	setFrom          = setSlots + setID(numPortKinds)   // clients that may use a port
+	setPackets       = setFrom + setID(numPortKinds)    // port, with a counter; see meter.go
+	setConns         = setPackets + setID(numPortKinds) // the same for first packets
 	// Ranges have none of these.
-	setKeep = setFrom + setID(numPortKinds) // port → for how long clients keep their backends
-	setKept = setKeep + setID(ofRange)      // port, identity of a backend → backend
-	setOn   = setKept + setID(ofRange)      // host addresses on which a node port answers
+	setKeep = setConns + setID(numPortKinds) // port → for how long clients keep their backends
+	setKept = setKeep + setID(ofRange)       // port, identity of a backend → backend
+	setOn   = setKept + setID(ofRange)       // host addresses on which a node port answers
 )
 
 const (
@@ -149,6 +151,8 @@ func declare(v nft.Version) [numSets]nft.Set {
 			Interval: interval}
 		// Apart from those of single ports: a port may lie within another service's range.
 		out[setFrom+setID(kind)] = nft.Set{Name: name("from"), Key: slices.Concat(addr, port), Interval: true}
+		out[setPackets+setID(kind)] = nft.Set{Name: name("packets"), Key: port, Interval: interval, Counted: true}
+		out[setConns+setID(kind)] = nft.Set{Name: name("conns"), Key: port, Interval: interval, Counted: true}
 		if kind != ofRange {
 			out[setKeep+setID(kind)] = nft.Set{Name: name("keep"), Key: port, Val: class}
 			out[setKept+setID(kind)] = nft.Set{Name: name("affeps"), Key: slices.Concat(port, class), Val: backend}

@@ -37,6 +37,9 @@ type index struct {
 	made      chainset
 	live      *liveSets // what services share, and policies
 
+	changed bool                // since newIndex
+	touched map[Target]struct{} // ports of the newest change
+
 	services, backends int
 	shadowed           int             // see countShadowed
 	warned             map[string]bool // services with warnings

@@ -91,6 +91,7 @@ type LB struct {
 	guard    *nft.Conn  // lists strangers; nil as watch
 	flows    *flows     // nil: no connection skips the IP stack
 	cache    *flowcache.Cache
+	meter    meter
 
 	mu        sync.Mutex
 	desired   *desired
@@ -133,7 +134,7 @@ func New(o Options) (*LB, error) {
 		if err != nil {
 			return nil, err
 		}
-		b.opt.Kernel, denied = k, readDenied
+		b.opt.Kernel, denied, b.meter.read = k, readDenied, readUsage
 		if b.watch, err = nft.OpenWatch(b.loop.Wake); err != nil {
 			_ = k.Close()
 			return nil, err
@@ -151,6 +152,9 @@ func New(o Options) (*LB, error) {
 	}
 	b.cache = flowcache.New(b.log, o.Part)
 	b.m = newMetrics(o.Registry, denied)
+	if o.Registry != nil {
+		o.Registry.MustRegister(&b.meter)
+	}
 	b.loopback = loopback.New(b.log, o.Loopback, o.Keeper)
 	return b, nil
 }
@@ -345,6 +349,7 @@ func (b *LB) apply(want *desired) error {
 	b.loopback.Set(now.pub.proxied())
 	b.forget(stale, &want.l)
 	b.index = now
+	b.meter.follow(now)
 
 	b.m.applied.Inc()
 	b.m.operations.Add(float64(ops.Count()))

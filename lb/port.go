@@ -70,7 +70,7 @@ func (s *Frontend) class() class {
 // add adds the elements of a port, but for the slots that other has as well.
 func (es *elements) add(s, other *Frontend) {
 	c, v, kind := s.class(), nft.VersionOf(s.VIP), setID(s.kind())
-	if c == 0 {
+	if c == 0 && !s.counted() {
 		return
 	}
 	port := func(n uint16) nft.Key {
@@ -89,7 +89,13 @@ func (es *elements) add(s, other *Frontend) {
 		}
 		put(id+kind, e)
 	}
-	one(setClass, nil, c.elem())
+	if s.counted() {
+		one(setPackets, nil, "")
+		one(setConns, nil, "")
+	}
+	if c != 0 {
+		one(setClass, nil, c.elem())
+	}
 	if c.slots() == 0 {
 		return
 	}

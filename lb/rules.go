@@ -67,8 +67,10 @@ func host(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 func (t *Table) chains() []nft.Chain {
 	_, chains := t.versionChains(nft.V4)
 	guard6, chains6 := t.versionChains(nft.V6)
-	// Whatever is refused has no flow: nearly all packets pay for one comparison.
-	guard := []nft.Rule{{nft.MatchState{States: nft.Established | nft.Untracked}, nft.Accept},
+	// Whatever is refused has no flow: nearly all packets pay for two comparisons.
+	guard := []nft.Rule{{nft.CountIn{Chain: "packets"}},
+		{nft.MatchState{States: nft.Established | nft.Untracked}, nft.Accept},
+		{nft.CountIn{Chain: "conns", First: true}},
 		{nft.MatchPriority{Mask: uint32(afterMask), Value: uint32(after)}, nft.Jump("marked")},
 		{nft.Jump("guard")}}
 	if len(guard6) > 0 {
@@ -111,7 +113,7 @@ func (t *Table) chains() []nft.Chain {
 		{Name: "guard_out", Type: "filter", Hook: "output", Priority: -90, Rules: guardOut},
 		{Name: "forward", Type: "filter", Hook: "forward", Priority: 0, Rules: forward},
 		{Name: "post", Type: "nat", Hook: "postrouting", Priority: 100, Rules: post},
-		t.internals(), refusals(),
+		t.internals(), refusals(), countChain("packets", setPackets), countChain("conns", setConns),
 	}, chains, chains6, marked())
 }
 

@@ -36,12 +36,14 @@ func (t *Table) untracked() []nft.Chain {
 	}
 }
 
+const standInsName = "DNS of other nodes"
+
 // standIns derives the frontends of the resolver's addresses. No flow lasts: when a
 // daemon starts, those from the time without one end.
 func (env *environment) standIns() *serviceState {
 	out := new(serviceState)
 	for v, resolver := range [...]netip.Addr{nft.V4: env.l.Resolver, nft.V6: env.l.Resolver6} {
-		f := Frontend{Name: "DNS of other nodes", VIP: resolver, Port: 53}
+		f := Frontend{Name: standInsName, VIP: resolver, Port: 53}
 		for _, a := range env.l.StandIns {
 			if a.IsValid() && nft.VersionOf(a) == nft.Version(v) { // a node's record may have none
 				f.Backends = append(f.Backends, netip.AddrPortFrom(a, f.Port))

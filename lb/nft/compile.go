@@ -221,6 +221,8 @@ func (c *compiler) stmt(s Stmt) {
 		c.add(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: 6, Len: 2})
 		c.mask([]byte{0x3f, 0xff})
 		c.equal(true, 0, 0)
+	case MatchVersion:
+		c.need(s.V)
 	case MatchIPv6:
 		c.need(V6)
 	case MatchLocal: // [ fib daddr type => reg 1 ] [ cmp eq reg 1 0x00000002 ]
@@ -358,6 +360,8 @@ func (c *compiler) stmt(s Stmt) {
 			&expr.Meta{Key: expr.MetaKeyPKTTYPE, SourceRegister: true, Register: 1})
 	case Answer:
 		c.answer(s)
+	case CountIn:
+		c.countIn(s)
 	case Count:
 		c.add(&expr.Counter{})
 	case ClampMSS:

@@ -173,7 +173,7 @@ func KernelChain(t *nftables.Table, c *Chain) *nftables.Chain {
 
 func kernelSet(t *nftables.Table, s *Set) *nftables.Set {
 	ns := &nftables.Set{Table: t, Name: s.Name, Interval: s.Interval, IsMap: len(s.Val) > 0,
-		Concatenation: len(s.Key) > 1, HasTimeout: s.Timeout > 0}
+		Concatenation: len(s.Key) > 1, HasTimeout: s.Timeout > 0, Counter: s.Counted}
 	if s.Learned > 0 {
 		ns.Dynamic, ns.HasTimeout, ns.Size = true, true, uint32(s.Learned)
 	}

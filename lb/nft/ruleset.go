@@ -49,6 +49,7 @@ type Set struct {
 	Name     string
 	Key, Val []Kind
 	Interval bool
+	Counted  bool // each element counts the packets that it matches (Linux 5.7)
 	// Learned is how many elements the rules may add by themselves, each with a
 	// timeout; 0: none. They are not compared.
 	Learned int
@@ -124,6 +125,9 @@ func (r Ruleset) String() string {
 			fmt.Fprintf(&b, "\t%s %s {\n\t\t%s\n", what, s.Name, s.Declaration())
 			if s.Interval {
 				b.WriteString("\t\tflags interval\n")
+			}
+			if s.Counted {
+				b.WriteString("\t\tcounter\n")
 			}
 			if s.Learned > 0 {
 				fmt.Fprintf(&b, "\t\tsize %d\n\t\tflags dynamic,timeout\n", s.Learned)

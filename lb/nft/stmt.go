@@ -57,6 +57,8 @@ type (
 	MatchFragment struct{ V Version }
 	// MatchIPv6 matches IPv6 packets; Bridged: frames of them, in table bridge.
 	MatchIPv6 struct{ Bridged bool }
+	// MatchVersion matches the packets of an IP version in a table of family inet.
+	MatchVersion struct{ V Version }
 	// MatchLocal matches when the address is one of the host's own.
 	MatchLocal struct{ F Field }
 	// MatchReturn matches packets whose destination is behind the interface that

@@ -37,6 +37,9 @@ func (s MatchIPv6) String() string {
 	}
 	return "meta nfproto ipv6"
 }
+func (s MatchVersion) String() string {
+	return "meta nfproto " + [...]string{V4: "ipv4", V6: "ipv6"}[s.V]
+}
 func (s MatchLocal) String() string {
 	return "fib " + strings.TrimPrefix(s.F.String(), s.F.V.Header()+" ") + " type local"
 }

@@ -199,7 +199,7 @@ func (t *tracer) rule(r Rule) (verb, chain string) {
 			return "", ""
 		case PutPriority:
 			t.prio = s.Class
-		case Learn, Unlearn, Note, Count, SetMark, Offload: // of no use to this packet
+		case Learn, Unlearn, Note, Count, CountIn, SetMark, Offload: // of no use to this packet
 		case ClampMSS:
 			t.v.Clamp = true
 		case Notrack:
@@ -258,6 +258,8 @@ func (t *tracer) matches(s Stmt) bool {
 		}
 		prefix, wild := strings.CutSuffix(s.Pattern, "*")
 		return (device == prefix || wild && strings.HasPrefix(device, prefix)) != s.Not
+	case MatchVersion:
+		return t.is(s.V)
 	case MatchIPv6:
 		return t.is(V6)
 	case MatchSyn:
