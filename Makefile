@@ -57,6 +57,7 @@ install: build ## install to $(DESTDIR)$(PREFIX); existing files below $(SYSCONF
 	$(call configuration,packaging/networkmanager/nodenet.conf,NetworkManager/conf.d/nodenet.conf)
 	$(call configuration,packaging/iproute2/nodenet.conf,iproute2/rt_protos.d/nodenet.conf)
 	install -D -m 644 packaging/docker/nodenet.spec $(DESTDIR)/usr/lib/docker/plugins/nodenet.spec # Docker looks nowhere else
+	install -D -m 644 packaging/prometheus/alerts.yml $(DESTDIR)$(PREFIX)/share/nodenet/prometheus/alerts.yml
 	umask 022; bin/nodectl man $(DESTDIR)$(PREFIX)/share/man/man8
 	$(PLAIN) packaging/manpage | install -D -m 644 /dev/stdin $(DESTDIR)$(PREFIX)/share/man/man5/nodefile.5
 	gzip -9nf $(DESTDIR)$(PREFIX)/share/man/man5/nodefile.5 $(DESTDIR)$(PREFIX)/share/man/man8/nodectl*.8

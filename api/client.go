@@ -279,6 +279,9 @@ func (c *Client) request(ctx context.Context, method, path string, body any) (_ 
 		return nil, err
 	}
 	req.Header.Set("User-Agent", UserAgent)
+	if command, ok := ctx.Value(commandKey{}).(string); ok && method != http.MethodGet {
+		req.Header.Set(CommandHeader, command)
+	}
 	if encoded != nil {
 		req.Header.Set("Content-Type", "application/json")
 	}

@@ -16,13 +16,31 @@ const (
 
 // Kinds of events. More may be added.
 const (
-	EventChange  = "change"  // a command, or a request to the control socket
-	EventBackend = "backend" // a backend failed or recovered
-	EventService = "service" // a service lost its last ready backend, or has one again
-	EventNode    = "node"    // a node started, stopped, joined, died or returned
-	EventWay     = "way"     // the way between two nodes failed or recovered
-	EventStatus  = "status"  // a line of a node's status became faulty, or recovered
+	EventChange   = "change"   // a command, or a request to the control socket
+	EventWorkload = "workload" // a change that attaches or detaches a workload
+	EventBackend  = "backend"  // a backend failed or recovered
+	EventService  = "service"  // a service lost its last ready backend, or has one again
+	EventNode     = "node"     // a node started, stopped, died, returned or left
+	EventWay      = "way"      // the way between two nodes failed or recovered
+	EventStatus   = "status"   // a line of a node's status became faulty, or recovered
 )
+
+// EventKinds returns the kinds that this version records.
+func EventKinds() []string {
+	return []string{EventChange, EventWorkload, EventBackend, EventService, EventNode, EventWay, EventStatus}
+}
+
+// CommandHeader has the Command of a change, escaped as a path of a URL.
+const CommandHeader = "Nodenet-Command"
+
+type commandKey struct{}
+
+// WithCommand names the command that makes the requests of a context, for the cluster's history.
+// It must not contain secrets.
+func WithCommand(ctx context.Context, command string) context.Context {
+	const most = 1000 // bytes; the daemon keeps fewer
+	return context.WithValue(ctx, commandKey{}, url.PathEscape(command[:min(len(command), most)]))
+}
 
 // Event is one entry of the cluster's history.
 type Event struct {
@@ -42,6 +60,8 @@ type Events struct {
 	Events []Event `json:"events"`
 	// Cursor, as EventQuery.After, asks the same node for the events that reached it after this answer.
 	Cursor string `json:"cursor"`
+	// Partial is set if no node that keeps the history answered. Events of other nodes may be missing.
+	Partial bool `json:"partial,omitempty"`
 }
 
 // EventQuery selects events. The zero value selects all that the node has.
@@ -54,7 +74,7 @@ type EventQuery struct {
 	Wait  spec.Duration // with After: wait so long for an event, 20 seconds at most
 }
 
-// Events returns the history of the whole cluster. Every node keeps a copy of it.
+// Events returns the history of the whole cluster. Any node can be asked.
 func (c *Client) Events(ctx context.Context, q EventQuery) (Events, error) {
 	v := url.Values{"kind": {q.Kind}, "about": {q.About}, "limit": {strconv.Itoa(q.Limit)}, "after": {q.After},
 		"wait": {q.Wait.String()}}

@@ -322,6 +322,8 @@ add element inet nodenet npsvc { tcp . 30001 : 20:2 }
 delete element inet nodenet eps { 10.96.0.24 . tcp . 80 . 2 : 10.244.1.4 . 80 }
 add element inet nodenet npeps { tcp . 30001 . 0 : 10.244.0.2 . 80 }
 add element inet nodenet npeps { tcp . 30001 . 1 : 10.244.1.3 . 80 }
+add element inet nodenet nppackets { tcp . 30001 }
+add element inet nodenet npconns { tcp . 30001 }
 add element inet nodenet remote { 10.244.1.3 . tcp . 80 }
 `},
 		{"another address", svc("web", "10.96.0.25", "tcp", 80, 0, "10.244.1.3:80"), `
@@ -333,6 +335,12 @@ delete element inet nodenet eps { 10.96.0.24 . tcp . 80 . 1 : 10.244.0.2 . 80 }
 add element inet nodenet eps { 10.96.0.25 . tcp . 80 . 0 : 10.244.1.3 . 80 }
 delete element inet nodenet npeps { tcp . 30001 . 0 : 10.244.0.2 . 80 }
 delete element inet nodenet npeps { tcp . 30001 . 1 : 10.244.1.3 . 80 }
+delete element inet nodenet packets { 10.96.0.24 . tcp . 80 }
+add element inet nodenet packets { 10.96.0.25 . tcp . 80 }
+delete element inet nodenet nppackets { tcp . 30001 }
+delete element inet nodenet conns { 10.96.0.24 . tcp . 80 }
+add element inet nodenet conns { 10.96.0.25 . tcp . 80 }
+delete element inet nodenet npconns { tcp . 30001 }
 delete element inet nodenet vips { 10.96.0.24 }
 add element inet nodenet vips { 10.96.0.25 }
 delete element inet nodenet hairpin { 10.244.0.2 . 10.244.0.2 }
@@ -343,6 +351,8 @@ delete element bridge nodenet senders { 10.244.0.2 : 02:00:00:00:00:01 }
 		{"gone", nil, `
 delete element inet nodenet svc { 10.96.0.25 . tcp . 80 : 0:1 }
 delete element inet nodenet eps { 10.96.0.25 . tcp . 80 . 0 : 10.244.1.3 . 80 }
+delete element inet nodenet packets { 10.96.0.25 . tcp . 80 }
+delete element inet nodenet conns { 10.96.0.25 . tcp . 80 }
 delete element inet nodenet vips { 10.96.0.25 }
 `},
 	}

@@ -1,6 +1,7 @@
 package lb
 
 import (
+	"strings"
 	"testing"
 
 	"nodenet/api"
@@ -89,7 +90,7 @@ func TestTrafficIsCounted(t *testing.T) {
 	check("their return")
 	tp.node.nft("", "flush", "ruleset")
 	eventually(t, "the rules are back", func() bool {
-		return tp.node.tool("sh", "-c", "nft list tables | grep -c 'inet nodenet$'; true") == "1\n"
+		return strings.Contains(tables(tp.node)+";", "inet nodenet;")
 	})
 	check("a flush of all rules")
 	calls(t, tp.w2, "tcp", "10.96.0.21:80", "w1 10.244.0.3")

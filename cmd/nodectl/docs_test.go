@@ -133,7 +133,8 @@ func TestCommandsOfDocs(t *testing.T) {
 			continue
 		}
 		_, runs := harmless[strings.TrimPrefix(cmd.CommandPath(), "nodectl ")]
-		if !runs || !m.whole || strings.Contains(line, "$(") || cmd.Flags().Changed("file") {
+		if !runs || !m.whole || strings.Contains(line, "$(") || cmd.Flags().Changed("file") ||
+			cmd.Flags().Changed("follow") { // which never ends
 			continue
 		}
 		ran++

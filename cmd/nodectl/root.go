@@ -75,7 +75,7 @@ func (c *cli) execute(ctx context.Context, args []string) int {
 	cmd, args, err := typedArgs(root, args)
 	if err == nil {
 		root.SetArgs(args)
-		cmd, err = root.ExecuteContextC(ctx)
+		cmd, err = root.ExecuteContextC(api.WithCommand(ctx, commandLine(cmd, args)))
 	}
 	if err == nil {
 		return exitOK
@@ -145,7 +145,7 @@ Try it in network namespaces on this machine:  nodectl lab up --nodes 3`,
 	section("look",
 		c.statusAll(show(c, "status", "Show this node with its peers, networks, services and problems", api.PathStatus,
 			dated(statusText))),
-		c.uiCmd(), c.doctorAll(c.doctorCmd()), c.explainCmd(), c.captureCmd(),
+		c.uiCmd(), c.doctorAll(c.doctorCmd()), c.explainCmd(), c.eventsCmd(), c.captureCmd(),
 		show(c, "peers", "List the other nodes: round trip time, missing records (LAG), traffic", api.PathPeers,
 			dated(peersTable)),
 		show(c, "conflicts", "List contradictory records, which one is used, and what to do", api.PathConflicts,

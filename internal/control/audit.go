@@ -27,8 +27,8 @@ var questions = []string{api.PathCheck, api.PathDNSQuery, api.PathDNSTrace, api.
 // private begins what the log leaves out of a request: password hashes of a web route.
 var private = regexp.MustCompile(`(?i)"users"`)
 
-// audit logs who changed what.
-func audit(log *slog.Logger, h http.Handler) http.HandlerFunc {
+// audit logs who changed what, and hands it to record.
+func audit(log *slog.Logger, record func(api.Event), h http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet || slices.Contains(questions, r.URL.Path) {
 			h.ServeHTTP(w, r)
@@ -36,6 +36,7 @@ func audit(log *slog.Logger, h http.Handler) http.HandlerFunc {
 		}
 		body, _ := io.ReadAll(io.LimitReader(r.Body, maxLogged+1)) // the handler meets the error
 		r.Body = &rejoined{io.MultiReader(bytes.NewReader(body), r.Body), r.Body}
+		user := caller(r.Context()) // its process may be gone afterwards
 		s := &statusOf{ResponseWriter: w, status: http.StatusOK}
 		h.ServeHTTP(s, r)
 		what := strings.TrimSpace(string(body))
@@ -44,8 +45,11 @@ func audit(log *slog.Logger, h http.Handler) http.HandlerFunc {
 		} else if len(what) > maxLogged {
 			what = what[:maxLogged] + "…"
 		}
-		log.Info("audit", "user", caller(r.Context()), "request", r.Method+" "+r.URL.RequestURI(), "body", what,
+		log.Info("audit", "user", user, "request", r.Method+" "+r.URL.RequestURI(), "body", what,
 			"status", s.status)
+		if s.status != http.StatusForbidden { // or any user could fill the history
+			record(change(r, what, user, s.status))
+		}
 	}
 }
 

@@ -53,6 +53,9 @@ func (r Routes) Mux() *http.ServeMux {
 // Server is the control API on two sockets: one for root and the group nodenet, and
 // one next to it from which every user may read.
 type Server struct {
+	// Record gets an event for each request that changes something. It may be set before Run.
+	Record func(api.Event)
+
 	full, ro             http.Server
 	fullSocket, roSocket net.Listener
 }
@@ -60,9 +63,11 @@ type Server struct {
 // Listen opens the sockets: path, and the read-only one next to it. A caller must
 // make sure that no other daemon uses them.
 func Listen(path string, routes Routes, log *slog.Logger) (*Server, error) {
-	mux := audit(log, routes.Mux())
-	s := &Server{
-		full: http.Server{Handler: mux, ReadHeaderTimeout: headerWait, IdleTimeout: idleWait, ConnContext: withCredentials},
+	var s *Server
+	mux := audit(log, func(e api.Event) { s.Record(e) }, routes.Mux())
+	s = &Server{
+		Record: func(api.Event) {},
+		full:   http.Server{Handler: mux, ReadHeaderTimeout: headerWait, IdleTimeout: idleWait, ConnContext: withCredentials},
 		// Every user may connect to this one, and must not keep our descriptors: the
 		// longest answer is the doctor's.
 		ro: http.Server{Handler: limited(mux), ConnContext: withCredentials, ReadHeaderTimeout: headerWait,

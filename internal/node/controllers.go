@@ -22,6 +22,7 @@ import (
 	"nodenet/internal/controller/device"
 	"nodenet/internal/controller/drain"
 	"nodenet/internal/controller/encryption"
+	"nodenet/internal/controller/events"
 	"nodenet/internal/controller/forward"
 	"nodenet/internal/controller/lans"
 	"nodenet/internal/controller/members"
@@ -34,6 +35,7 @@ import (
 	"nodenet/internal/controller/service"
 	"nodenet/internal/controller/service/health"
 	"nodenet/internal/controller/space"
+	"nodenet/internal/controller/traffic"
 	"nodenet/internal/controller/versions"
 	"nodenet/internal/controller/webaddress"
 	"nodenet/internal/diag/doctor"
@@ -71,6 +73,8 @@ type controllers struct {
 	declarer    *declare.Declarer
 	rules       *rules.Rules
 	deadNodes   *deadnode.Resetter
+	events      *events.History
+	traffic     *traffic.Traffic
 	doctor      *doctor.Doctor
 	explainer   *explain.Explainer
 	forwarder   *forward.Forwarder
@@ -173,6 +177,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	n.deadNodes = deadnode.New(deadnode.Options{View: func() *state.View { return n.Store.Snapshot().View() },
 		Log: n.Log.With("part", "dead nodes"), Flows: conntrack.Table{}, End: n.lb.End})
 	n.forwarder = forward.New(forward.Options{Env: n.Env, Routes: n.forwardedRoutes})
+	n.openMonitoring(reg)
 	n.parts.list = n.list()
 	return nil
 }
@@ -190,7 +195,7 @@ func (n *Node) record(cfg *config.Config) state.Node {
 		PublicKey: n.identity.Public(), VTEPMAC: n.Self.VTEPMAC(), BootID: n.bootID, Version: n.opts.Version,
 		Started: n.started.Unix(), ServiceRange: cfg.ServiceRange.Prefix, ServiceRange6: cfg.ServiceRange.Prefix6,
 		LANs: n.lans.List(), Addrs: n.lans.OtherAddrs(), ReturnMarks: uint32(cfg.Node.Marks),
-		Features: n.Store.Features(), Web: n.webAddress.Record(),
+		Features: append(n.Store.Features(), events.Feature), Web: n.webAddress.Record(),
 	}
 	n.host.place(&rec)
 	return rec

@@ -100,6 +100,10 @@ func (n *Node) list() []part {
 		{name: "explain", handlers: n.explainer.Handlers},
 		{name: "forward", handlers: n.forwarder.Handlers},
 		{name: "tombstones", run: n.members.Run, handlers: n.members.Handlers},
+		{name: "events", run: n.events.Run, handlers: n.events.Handlers},
+		{name: "events on disk", run: n.events.RunFile},
+		{name: "events to keepers", run: n.events.RunPush},
+		{name: "traffic", handlers: n.traffic.Handlers},
 		{name: "memory", run: runTrim},
 		{name: "notify", run: n.runNotify},
 	}

@@ -108,6 +108,9 @@ func (n *Node) routes() control.Routes {
 		"POST " + api.PathDrain:     control.Post(n.drains.Set),
 		"POST " + api.PathLeave:     n.serveLeave(),
 
+		"GET " + api.PathEvents:  guard("read the history", control.Query(n.events.List)),
+		"GET " + api.PathTraffic: guard("list the counters", control.Query(n.traffic.Show)),
+
 		"GET " + api.PathPeers:     control.Get(n.listPeers),
 		"GET " + api.PathWait:      guard("wait", n.members.Wait),
 		"GET " + api.PathSecret:    guard("ask all nodes", control.Get(n.members.Secrets)),

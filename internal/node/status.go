@@ -41,11 +41,16 @@ func (n *Node) status(context.Context) (*api.Status, error) {
 	}
 	s.Subsystems = n.parts.status(v)
 	s.Invalid = declare.InvalidRecords(v)
-	s.Conflicts = slices.Concat(s.Conflicts, n.health.Faults(), n.certs.Faults(), n.webRoutes.Conflicts())
-	for _, c := range n.space.Conflicts(sn, v) {
-		s.Conflicts = append(s.Conflicts, space.ConflictText(&c))
-	}
+	s.Conflicts = n.conflicts(sn)
 	return s, nil
+}
+
+func (n *Node) conflicts(sn *state.Snapshot) []string {
+	list := slices.Concat(n.health.Faults(), n.certs.Faults(), n.webRoutes.Conflicts())
+	for _, c := range n.space.Conflicts(sn, sn.View()) {
+		list = append(list, space.ConflictText(&c))
+	}
+	return list
 }
 
 func (n *Node) peers(v *state.View) []api.Peer {

@@ -116,7 +116,10 @@ const secretFile = "cluster.secret"
 
 // clusterFiles belong to a membership. A secret in another directory was put there by
 // the operator.
-var clusterFiles = []string{"cluster.json", secretFile, "keyring.json", "tokens.json", "state.db"}
+var clusterFiles = []string{"cluster.json", secretFile, "keyring.json", "tokens.json", "state.db", EventsFile}
+
+// EventsFile has the recent history of the cluster.
+const EventsFile = "events.jsonl"
 
 // PutAway renames the files of a cluster that the node has left. Without the mark of
 // that it does nothing. The daemon must have ended: while it runs it keeps its peers'

@@ -92,6 +92,8 @@ type Options struct {
 	Odd func(state.NodeID) netip.Addr
 	// Changed is called when MTUs returns something else. It must not block.
 	Changed func()
+	// Event is called when a way gets a problem, and with "" when it works again. It may be nil, and must not block.
+	Event func(peer, problem string)
 
 	wire wire // tests; nil: sockets
 }
@@ -275,6 +277,11 @@ func (p *Prober) note(w *Way, f *finding) {
 		p.o.Log.Warn("packets to a node are lost", "peer", w.Name, "problem", f.problem().What, "fix", f.problem().Fix)
 	case f.problem().What == "" && was.What != "":
 		p.o.Log.Info("packets to a node arrive again", "peer", w.Name)
+	default:
+		return
+	}
+	if p.o.Event != nil {
+		p.o.Event(w.Name, f.problem().What)
 	}
 }
 

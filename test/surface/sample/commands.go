@@ -15,7 +15,7 @@ import (
 func Commands(snapshot, policies string) map[string]string {
 	return map[string]string{
 		"status": "", "doctor": "", "explain": "web", "peers": "", "conflicts": "", "version": "", "confirm": "",
-		"ipam": "", "ipam explain": Addr, "endpoints": "", "routes": "", "links": "", "fdb": "",
+		"events": "", "ipam": "", "ipam explain": Addr, "endpoints": "", "routes": "", "links": "", "fdb": "",
 		"lease ls": "", "lease end": Addr, "reserve add": Addr + " printer", "reserve rm": Addr, "reserve ls": "",
 		"lb dump": "", "lb trace": AddrPort + " --from 192.0.2.2",
 		"firewall status": "", "firewall integrate": "docker", "firewall remove": "",

@@ -1,0 +1,187 @@
+package events
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"nodenet/api"
+	"nodenet/internal/state"
+)
+
+const (
+	viewPause   = 50 * time.Millisecond // so that a burst of changes is compared once
+	statusEvery = 10 * time.Second
+)
+
+// watcher finds the events in what all nodes see. One node records each: that of a backend, the one that checks it,
+// or else the first keeper.
+type watcher struct {
+	record func(api.Event)
+	// down has what has failed and not recovered, by the key of the service: its backends, and "" for itself.
+	// A backend that is ready for the first time is no event.
+	down   map[string]map[string]bool
+	faults map[string]int // for how many looks a line of the status has been faulty
+}
+
+func newWatcher(record func(api.Event)) *watcher {
+	return &watcher{record: record, down: map[string]map[string]bool{}, faults: map[string]int{}}
+}
+
+// Run records what happens to nodes, services, backends and this node's status until ctx ends.
+func (h *History) Run(ctx context.Context) error {
+	h.started.Do(func() {
+		h.Record(api.Event{Kind: api.EventNode, Subject: h.Config.Node.Name, Text: "the daemon started, version " + h.Version})
+	})
+	feed := h.Store.Subscribe()
+	defer feed.Close()
+	status, minute := time.NewTicker(statusEvery), time.NewTicker(period)
+	defer status.Stop()
+	defer minute.Stop()
+	w := newWatcher(h.Record)
+	var old *state.View
+	var changed <-chan struct{}
+	var pause <-chan time.Time
+	for declared := h.Declared; ; {
+		select {
+		case <-declared:
+			old, declared, changed = h.Store.Snapshot().View(), nil, feed.C()
+		case <-changed:
+			_, _, sn := feed.Take()
+			w.compare(old, sn.View())
+			old, changed, pause = sn.View(), nil, time.After(viewPause)
+		case <-pause:
+			changed = feed.C()
+		case <-status.C:
+			w.status(h.Status())
+		case <-minute.C:
+			h.summarize()
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+func (w *watcher) compare(old, v *state.View) {
+	c := v.Since(old)
+	if c.All {
+		c = &state.Changes{Nodes: true}
+		for s := range v.Services() {
+			c.Services = append(c.Services, state.Change[state.ServiceView]{Old: old.Service(s.Key()), New: s})
+		}
+		maps.DeleteFunc(w.down, func(key string, _ map[string]bool) bool { return v.Service(key) == nil })
+	}
+	if !c.Nodes && len(c.Services) == 0 {
+		return
+	}
+	first := v.Chosen(Feature, keeps) == v.Self
+	if first && c.Nodes {
+		w.nodes(old, v)
+	}
+	for _, s := range c.Services {
+		switch {
+		case s.New == nil:
+			delete(w.down, s.Old.Key())
+		case s.Old != nil:
+			w.service(v, s.Old, s.New, first)
+		}
+	}
+}
+
+func (w *watcher) nodes(old, v *state.View) {
+	for i := range old.Nodes {
+		was := &old.Nodes[i]
+		e := api.Event{Kind: api.EventNode, Subject: was.Name}
+		switch now := v.NodeByID(was.ID); {
+		case was.Self:
+			continue
+		case now == nil:
+			e.Text = was.Name + " is no member any more"
+		case was.State.Living() && now.State == state.Dead:
+			e.Text, e.Failure = was.Name+" is dead: it does not answer", true
+		case was.State == state.Dead && now.State.Living():
+			e.Text = was.Name + " is alive again"
+		default:
+			continue
+		}
+		w.record(e)
+	}
+}
+
+func (w *watcher) service(v *state.View, old, s *state.ServiceView, first bool) {
+	was, down := w.down[s.Key()], map[string]bool{}
+	now := make(map[string]*state.BackendOf, len(s.Backends))
+	for i := range s.Backends {
+		now[s.Backends[i].Key] = &s.Backends[i]
+	}
+	for i := range old.Backends {
+		before := &old.Backends[i]
+		b := now[before.Key]
+		e := api.Event{Kind: api.EventBackend, Subject: s.FullName()}
+		switch {
+		case b == nil:
+			b, e.Text = before, "is gone"
+		case b.Ready && was[b.Key]:
+			e.Text = "is ready again"
+		case b.Ready, b.Draining:
+		case was[b.Key]:
+			down[b.Key] = true
+		case before.Ready || b.Failed && !before.Failed && !before.Draining:
+			e.Text, e.Failure, down[b.Key] = "is not ready: "+b.Why, true, true
+		}
+		if by := cmp.Or(b.Node, b.By); e.Text != "" && (by == v.Self || by == "" && first) {
+			e.Text = fmt.Sprintf("backend %s of %s %s", backendName(b), s.FullName(), e.Text)
+			w.record(e)
+		}
+	}
+	e := api.Event{Kind: api.EventService, Subject: s.FullName()}
+	switch serves := Serves(s); {
+	case !serves && Serves(old):
+		e.Text, e.Failure, down[""] = s.FullName()+" has no ready backend", true, true
+	case !serves && was[""]:
+		down[""] = true
+	case was[""]:
+		e.Text = s.FullName() + " has a ready backend again"
+	}
+	if e.Text != "" && first {
+		w.record(e)
+	}
+	if w.down[s.Key()] = down; len(down) == 0 {
+		delete(w.down, s.Key())
+	}
+}
+
+// Serves reports whether a service has a backend for new connections. A draining one is used if no other is ready.
+func Serves(s *state.ServiceView) bool {
+	return slices.ContainsFunc(s.Backends, func(b state.BackendOf) bool { return b.Ready || b.Draining })
+}
+
+func backendName(b *state.BackendOf) string {
+	if b.Hostname == "" {
+		return b.Addr.String()
+	}
+	return fmt.Sprintf("%s (%s)", b.Hostname, b.Addr)
+}
+
+// status records the lines that are faulty at two looks in a row: many are for a moment, after a change.
+func (w *watcher) status(lines []api.SubsystemStatus) {
+	faults := map[string]int{}
+	for _, s := range lines {
+		if s.OK || s.Name == "paths" || faults[s.Name] > 0 { // ways have their own events
+			continue
+		}
+		if faults[s.Name] = w.faults[s.Name] + 1; faults[s.Name] == 2 {
+			w.record(api.Event{Kind: api.EventStatus, Subject: s.Name, Failure: true,
+				Text: s.Name + ": " + cmp.Or(s.Error, s.Detail, "not ready")})
+		}
+	}
+	for name, n := range w.faults {
+		if n >= 2 && faults[name] == 0 {
+			w.record(api.Event{Kind: api.EventStatus, Subject: name, Text: name + " works again"})
+		}
+	}
+	w.faults = faults
+}

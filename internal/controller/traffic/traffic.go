@@ -1,0 +1,85 @@
+// Package traffic adds up what the balancers of all nodes have counted for each service.
+package traffic
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"net/url"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"nodenet/api"
+	"nodenet/internal/controller"
+	"nodenet/internal/state"
+	"nodenet/spec"
+)
+
+const (
+	method     = "traffic.read"
+	askTimeout = 5 * time.Second  // for one node
+	allTimeout = 20 * time.Second // for all
+)
+
+// Traffic answers questions about the counters. It is safe for concurrent use.
+type Traffic struct {
+	controller.Env
+	Read func() ([]api.ServiceTraffic, error) // this node's
+}
+
+// Handlers answer the other nodes.
+func (t *Traffic) Handlers() map[string]controller.Handler {
+	return map[string]controller.Handler{
+		method: controller.Handle(func(context.Context, state.NodeID, api.Empty) ([]api.ServiceTraffic, error) {
+			return t.Read()
+		}),
+	}
+}
+
+// Show answers a request for api.PathTraffic.
+func (t *Traffic) Show(ctx context.Context, q url.Values) (*api.Traffic, error) {
+	all, err := strconv.ParseBool(cmp.Or(q.Get("all"), "false"))
+	if err != nil {
+		return nil, api.Invalid("all %q: want true or false", q.Get("all"))
+	}
+	out, sums := &api.Traffic{Time: spec.TimeOf(t.Now())}, map[string]api.ServiceTraffic{}
+	add := func(list []api.ServiceTraffic) {
+		out.Nodes++
+		for _, s := range list {
+			sum := sums[s.Service]
+			s.Connections, s.Packets, s.Bytes = s.Connections+sum.Connections, s.Packets+sum.Packets, s.Bytes+sum.Bytes
+			sums[s.Service] = s
+		}
+	}
+	own, err := t.Read()
+	if err != nil {
+		return nil, err
+	}
+	add(own)
+	v := t.Store.Snapshot().View()
+	var others []state.NodeID
+	for i := range v.Nodes {
+		if n := &v.Nodes[i]; all && !n.Self && n.State.Living() {
+			others = append(others, n.ID)
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, allTimeout)
+	defer cancel()
+	var mu sync.Mutex
+	t.Each(ctx, others, func(ctx context.Context, id state.NodeID) {
+		list, err := controller.Ask[[]api.ServiceTraffic](ctx, t.Peers, id, method, askTimeout, api.Empty{})
+		mu.Lock()
+		defer mu.Unlock()
+		if err != nil {
+			out.Missing = append(out.Missing, v.NodeName(id))
+			return
+		}
+		add(list)
+	})
+	slices.Sort(out.Missing)
+	out.Services = slices.AppendSeq([]api.ServiceTraffic{}, maps.Values(sums))
+	slices.SortFunc(out.Services, func(a, b api.ServiceTraffic) int { return cmp.Compare(a.Service, b.Service) })
+	return out, nil
+}
