@@ -187,7 +187,8 @@ func TestRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	tables := func() string { // with handles, which a rule made anew does not keep
-		return tp.node.nft("", "-a", "list", "table", "inet", nft.TableName) + tp.node.nft("", "-a", "list", "table", "bridge", nft.TableName)
+		return tp.node.nft("", "-a", "--stateless", "list", "table", "inet", nft.TableName) +
+			tp.node.nft("", "-a", "--stateless", "list", "table", "bridge", nft.TableName)
 	}
 	was := tables()
 	tp.halt()

@@ -24,8 +24,8 @@ const maxLogged = 400
 // questions are requests with a body that change nothing.
 var questions = []string{api.PathCheck, api.PathDNSQuery, api.PathDNSTrace, api.PathDNSTop, api.PathDNSWait}
 
-// private begins what the log leaves out of a request: password hashes of a web route.
-var private = regexp.MustCompile(`(?i)"users"`)
+// private begins what the log leaves out of a request: password hashes and headers of a web route.
+var private = regexp.MustCompile(`(?i)"(users|requestHeaders|responseHeaders)"`)
 
 // audit logs who changed what, and hands it to record.
 func audit(log *slog.Logger, record func(api.Event), h http.Handler) http.HandlerFunc {

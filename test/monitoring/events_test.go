@@ -10,12 +10,14 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/lab"
+	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )
 
 func TestMain(m *testing.M) { scenario.Main(m) }
 
 func TestSystemHistoryAndTraffic(t *testing.T) {
+	needs.Linux(t, 6, 6) // for the flow cache
 	s := scenario.Up(t, lab.Options{Nodes: 3})
 	follow := s.Background("node1", "nodectl events --follow -o json")
 	web, client := s.Workload(3, "web", "--label app=web"), s.Workload(2, "client", "")
@@ -29,20 +31,26 @@ func TestSystemHistoryAndTraffic(t *testing.T) {
 
 	get := "curl -sf -m 20 http://10.96.0.80"
 	s.Until("node1", get, "web")
-	s.Until(client.Name, get, "web")
+	s.Eventually("the service answers the workload", time.Minute, func() error { _, err := client.Exec(get); return err })
 	c := api.NewClient(s.Lab.Node(3).Socket)
 	defer c.Close()
-	counted := func(least uint64) {
+	counted := func(connections, packets uint64) {
 		s.Eventually("the traffic of all nodes", time.Minute, func() error {
 			got, err := c.Traffic(t.Context(), true)
 			if err != nil || got.Nodes != 3 || len(got.Services) != 1 || got.Services[0].Service != "web.default" ||
-				got.Services[0].Connections < least || got.Services[0].Packets < 6*least {
+				got.Services[0].Connections < connections || got.Services[0].Packets < packets {
 				return fmt.Errorf("%+v, %w", got, err)
 			}
 			return nil
 		})
 	}
-	counted(2)
+	counted(2, 12)
+
+	busy := client.Start("ping -q -l 20 -i 0.002 " + web.Addr)
+	s.Until("node2", "nodectl status", "flow cache on")
+	client.Run("curl -sf http://10.96.0.80/?[1-500]") // on one connection
+	busy.Kill()
+	counted(3, 1000)
 
 	server.Stop()
 	s.Until("node2", "nodectl events web", `node3 +backend +backend .* of web.default is not ready: .*refused`,
@@ -52,7 +60,7 @@ func TestSystemHistoryAndTraffic(t *testing.T) {
 		`nodenet_service_connections_total\{namespace="default",service="web"\} [1-9]`)
 	web.Serve(80)
 	s.Until("node2", "nodectl events web", `of web.default is ready again`, `has a ready backend again`)
-	counted(2)
+	counted(3, 1000)
 
 	for _, node := range []string{"node3", "node1"} {
 		if err := s.Lab.Kill(t.Context(), node, syscall.SIGKILL); err != nil {
@@ -65,13 +73,12 @@ func TestSystemHistoryAndTraffic(t *testing.T) {
 	if err := s.Lab.Start(t.Context(), "node1"); err != nil {
 		t.Fatal(err)
 	}
-	out := s.Until("node1", "nodectl events --since 1d",
+	s.Until("node1", "nodectl events --since 1d",
 		`node3 +change +.*root: nodectl service add web --port 80`,
 		`node3 +change +.*root: nodectl ingress add web.example web --request-header …\n`,
 		`node3 +change +.*root: nodectl network rm none \(failed\)`,
 		`node2 +workload +.*root: nodectl attach`,
 		`(?s)node1 +node +the daemon started.*node1 +node +the daemon started`)
-	t.Log(out)
 	s.Reject(s.Run("node1", "nodectl events -o json"), "hunter2")
 
 	s.Run("node2", "nodectl name add last.example 192.0.2.1")

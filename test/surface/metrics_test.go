@@ -2,10 +2,14 @@ package surface
 
 import (
 	"fmt"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+	"testing"
 	"time"
+
+	"github.com/google/go-cmp/cmp"
 
 	"nodenet/test/scenario"
 )
@@ -14,6 +18,7 @@ var (
 	metricInSource = regexp.MustCompile(`Opts\{\s*Name: "(nodenet_\w+)",`)
 	metricType     = regexp.MustCompile(`(?m)^# TYPE (nodenet_\w+ \w+)`)
 	metricSample   = regexp.MustCompile(`(?m)^(nodenet_\w+)\{(.*)\}`)
+	metricRow      = regexp.MustCompile("^\\| `(nodenet_\\w+)` \\| (\\w+) \\|([^|]*)\\|")
 	metricLabel    = regexp.MustCompile(`(\w+)="(?:[^"\\]|\\.)*"`)
 )
 
@@ -23,7 +28,8 @@ var (
 //	metric nodenet_dns_queries_total{rcode}
 func metrics(s *scenario.Scenario, listed []string) (lines []string) {
 	expected := inSource(s.T(), metricInSource)
-	for _, rest := range after("metric ", listed) {
+	documented := documentedMetrics(s.T())
+	for _, rest := range after("metric ", slices.Concat(listed, documented)) {
 		if name, _, typed := strings.Cut(rest, " "); typed {
 			expected = append(expected, name)
 		}
@@ -33,6 +39,8 @@ func metrics(s *scenario.Scenario, listed []string) (lines []string) {
 	vm := s.Workload(1, "vm", "--mode dhcp")
 	vm.Run("busybox udhcpc -f -q -n -t 10 -T 1 -i eth0 -s /bin/true")
 	s.Run("node1", "nodectl service add web --port 80 --select app=web --check tcp --check-interval 1s")
+	s.Run("node1", "nodectl service add counted --port 80 --vip 10.96.0.80 --select app=web")
+	s.Run("node1", "nodectl service add unavailable --port 80 --select app=none")
 	s.Run("node1", "nodectl ingress add web.example web --allow-http")
 	// A metric with labels appears with its first event.
 	s.Eventually("an event for each metric", time.Minute, func() error {
@@ -46,7 +54,24 @@ func metrics(s *scenario.Scenario, listed []string) (lines []string) {
 		}
 		return nil
 	})
+	exported := slices.DeleteFunc(slices.Clone(lines), func(line string) bool { return strings.HasSuffix(line, "{le}") })
+	if diff := cmp.Diff(documented, exported); diff != "" {
+		s.T().Errorf("docs/metrics.md (-documented +exported):\n%s", diff)
+	}
 	return lines
+}
+
+// documentedMetrics returns the rows of docs/metrics.md in the form of the list.
+func documentedMetrics(t *testing.T) (lines []string) {
+	for _, row := range readLines(t, filepath.Join(root, "docs/metrics.md")) {
+		if m := metricRow.FindStringSubmatch(row); m != nil {
+			lines = append(lines, "metric "+m[1]+" "+m[2])
+			for label := range strings.FieldsSeq(m[3]) {
+				lines = append(lines, "metric "+m[1]+"{"+strings.Trim(label, "`,")+"}")
+			}
+		}
+	}
+	return sorted(lines)
 }
 
 // causeEvents ignores failures, which are events too.
@@ -56,6 +81,7 @@ func causeEvents(s *scenario.Scenario, web *scenario.Workload) {
 	s.Exec("node2", "curl -s -m 5 http://"+s.Lab.Node(1).Addr.String()+":7947/") // no TLS on the sync port
 	for _, command := range []string{
 		"nodectl wait --converged",
+		"curl -s -m 5 http://10.96.0.80",
 		"nodectl dns query www.example.com",
 		"curl -s -m 5 -H 'Host: web.example' http://" + s.Lab.Node(1).Addr.String(),
 		"nodectl service add udp --port 53/udp --backend " + web.Addr,
