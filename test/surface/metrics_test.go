@@ -19,6 +19,7 @@ var (
 	metricType     = regexp.MustCompile(`(?m)^# TYPE (nodenet_\w+ \w+)`)
 	metricSample   = regexp.MustCompile(`(?m)^(nodenet_\w+)\{(.*)\}`)
 	metricRow      = regexp.MustCompile("^\\| `(nodenet_\\w+)` \\| (\\w+) \\|([^|]*)\\|")
+	histogramPart  = regexp.MustCompile(`_seconds_(bucket|count|sum)\{`)
 	metricLabel    = regexp.MustCompile(`(\w+)="(?:[^"\\]|\\.)*"`)
 )
 
@@ -54,8 +55,13 @@ func metrics(s *scenario.Scenario, listed []string) (lines []string) {
 		}
 		return nil
 	})
-	exported := slices.DeleteFunc(slices.Clone(lines), func(line string) bool { return strings.HasSuffix(line, "{le}") })
-	if diff := cmp.Diff(documented, exported); diff != "" {
+	var exported []string
+	for _, line := range lines {
+		if !strings.HasSuffix(line, "{le}") {
+			exported = append(exported, histogramPart.ReplaceAllString(line, "_seconds{"))
+		}
+	}
+	if diff := cmp.Diff(documented, sorted(exported)); diff != "" {
 		s.T().Errorf("docs/metrics.md (-documented +exported):\n%s", diff)
 	}
 	return lines
