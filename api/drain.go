@@ -28,7 +28,7 @@ type NodeDrain struct {
 
 // Duty is something that a node does for others.
 type Duty struct {
-	Kind   string `json:"kind"` // backend, connections, address, relay, device, published port, node
+	Kind   string `json:"kind"` // backend, address, relay, device or node
 	Name   string `json:"name"`
 	Detail string `json:"detail"`
 }

@@ -17,6 +17,9 @@ type Plan struct {
 	// Former are routes from labels, with only their names and certificates. Those count while the container is down.
 	Former []*spec.IngressRoute
 	Linger bool // the ports stay open for Former
+	// Drained makes each connection end after its next request, so that the client comes back to the node that has
+	// the shared address now.
+	Drained bool
 }
 
 // Listens reports whether the ports are to be open.
@@ -70,7 +73,8 @@ func (p *Planner) Plan(v *state.View) *Plan {
 			p.plan.Routes = append(p.plan.Routes, p.route(v, r, known))
 		}
 		if len(v.Ingress) > 0 {
-			p.plan.Taken = p.taken(v)
+			self := v.NodeByID(v.Self)
+			p.plan.Taken, p.plan.Drained = p.taken(v), self.Drained() && self.Web != nil
 		}
 	}
 	if p.Former != nil {

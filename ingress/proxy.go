@@ -54,6 +54,9 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	t := s.table.Load()
+	if t.plan.Drained && r.Header["Upgrade"] == nil {
+		w.Header().Set("Connection", "close") // in HTTP/2, net/http sends GOAWAY for it
+	}
 	var refusal string
 	if x.path, refusal = t.routedPath(x.host, r.URL.Path); refusal != "" {
 		http.Error(w, refusal, http.StatusBadRequest)

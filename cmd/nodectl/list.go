@@ -126,6 +126,9 @@ func lastSync(p *api.Peer) string {
 // peerNote is what is out of the ordinary about a peer.
 func peerNote(p *api.Peer) string {
 	var notes []string
+	if p.Drained != 0 {
+		notes = append(notes, "drained")
+	}
 	if p.Flapping > 0 {
 		notes = append(notes, fmt.Sprintf("flapping, used again in %s", p.Flapping))
 	}

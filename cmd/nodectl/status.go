@@ -22,6 +22,10 @@ func statusText(w io.Writer, st api.Status, now time.Time) {
 		fmt.Fprintf(w, "stale since %s: using the saved state, no peer reached since the start\n",
 			clock(now, cmp.Or(st.StaleSince, st.Started)))
 	}
+	if st.Drained != 0 {
+		fmt.Fprintf(w, "drained since %s: `nodectl node drain --undo` gives this node its duties again\n",
+			clock(now, st.Drained))
+	}
 	if !st.Synced {
 		fmt.Fprintln(w, "not synced: gives out no addresses until the first full sync with a peer")
 	}

@@ -94,7 +94,6 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	n.versions = &versions.Versions{Env: n.Env}
 	n.members = members.New(members.Options{Env: n.Env, Gossip: func() members.Gossip { return n.gossip },
 		TombstoneAge: tombstoneAge})
-	n.drains = drain.New(drain.Options{Env: n.Env})
 	n.networks = network.New(n.Env)
 	heard := func() bool { // a peer has sent its records
 		return slices.ContainsFunc(n.gossip.Peers(), func(p gossip.Peer) bool { return !p.LastSync.IsZero() })
@@ -115,6 +114,8 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 			return inventory.Announcements(n.Store.Snapshot().View(), n.announce.Addresses())
 		},
 	})
+	n.drains = drain.New(drain.Options{Env: n.Env, Conns: n.services, Relies: n.mesh.Relies,
+		Announced: func() []announce.AddressStatus { return n.announce.Addresses() }})
 	env := n.Env
 	env.Log = n.Log.With("part", "health")
 	n.health = health.New(health.Options{Env: env, Registry: reg, Runner: n.parts.of("health"), Explain: sockets.Explain})

@@ -90,6 +90,7 @@ func (n *Node) list() []part {
 		{name: "restored", run: n.space.RunRestored},
 		{name: "vips", run: n.services.RunVIPs, handlers: n.services.Handlers},
 		{name: "drains", run: n.services.RunDrains},
+		{name: "drained nodes", run: n.drains.Run, handlers: n.drains.Handlers},
 		{name: "dead nodes", run: n.deadNodes.Run},
 		{name: "labels", run: n.services.RunLabels, status: n.services.LabelStatus},
 		{name: "shadows", run: n.services.RunShadows},

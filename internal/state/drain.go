@@ -78,7 +78,7 @@ func (v *View) drainNodes(sv *ServiceView) {
 	uses := func(b *BackendOf) []use {
 		list := []use{{b.Addr.Is4(), -1}}
 		for i, target := range b.Targets {
-			if target != 0 && !slices.Contains(b.Closed, i) {
+			if target != 0 && !b.PassedOver(i) {
 				list = append(list, use{b.Addr.Is4(), i})
 			}
 		}

@@ -51,6 +51,8 @@ type Responder interface {
 	Addrs() ([]netip.Addr, error)
 	// Set answers for exactly these addresses, for holdTime from now.
 	Set([]LinkAddrs) error
+	// HandOver has exactly these handovers from now on.
+	HandOver([]Handover) error
 	Close() error
 }
 
@@ -260,6 +262,7 @@ func (s *Speaker) pass(_ context.Context, v *state.View, why reconcile.Why) (aga
 			s.log.Warn("solicitations for an address may not be received", "link", p.link.Name, "err", err)
 		}
 	}
+	s.kernel.handOver()
 	sooner(s.kernel.refresh(ready, now))
 	if _, wait := s.opt.Sockets.Expire(now); wait > 0 {
 		sooner(now.Add(wait))

@@ -56,11 +56,12 @@ var burst = []time.Duration{0, 100 * time.Millisecond, 500 * time.Millisecond, t
 // A node that is not chosen any more goes to idle from everywhere, at once and
 // silently: the new owner announces itself.
 type announcer struct {
-	s    *Speaker
-	addr netip.Addr
-	plan *Address // nil: not announced any more
-	port *port    // nil: there is none, see why
-	why  string
+	s      *Speaker
+	addr   netip.Addr
+	plan   *Address // nil: not announced any more
+	port   *port    // nil: there is none, see why
+	why    string
+	former state.NodeID // that still has connections to the address, see Handover; empty: none
 
 	phase   phase
 	since   time.Time
@@ -124,6 +125,7 @@ func (a *announcer) log(why string) {
 func (a *announcer) update(plan *Address, able, inherited bool, now time.Time) {
 	was := a.plan
 	a.plan = plan
+	a.noteFormer(was)
 	switch {
 	case plan == nil || plan.Owner != a.s.plan.Self:
 		a.enter(idle, now, "another node is chosen")
@@ -245,7 +247,7 @@ func (a *announcer) conflict(mac MAC, node state.NodeID, now time.Time) {
 	switch {
 	case a.phase == yielded && node != "" && node == a.node:
 		a.freeAt = now.Add(silence(watchEvery))
-	case a.plan.Web && a.phase == probing:
+	case a.plan.Web && a.phase == probing && node != a.former:
 		// Taking it would cut that node's connections, and this node may have started with old tables.
 		a.rival, a.node = mac, node
 		a.yield(now, "another node still has it")

@@ -33,8 +33,18 @@ type Address struct {
 
 // Candidate is a node that could answer for an address.
 type Candidate struct {
-	Node  state.NodeID
-	State state.Liveness
+	Node    state.NodeID
+	State   state.Liveness
+	Drained bool
+	Addr    netip.Addr // its own on the LAN
+}
+
+// candidates describes nodes that are on the LAN of an address.
+func candidates(nodes []*state.NodeView, addr netip.Addr) (list []Candidate) {
+	for _, n := range nodes {
+		list = append(list, Candidate{n.ID, n.State, n.Drained(), addrOnLAN(n, addr)})
+	}
+	return list
 }
 
 // rank is a node's place in the order, or -1.
@@ -46,6 +56,12 @@ func (a *Address) rank(id state.NodeID) int {
 func (a *Address) living(id state.NodeID) bool {
 	r := a.rank(id)
 	return r >= 0 && a.Order[r].State.Living()
+}
+
+// drained reports whether a node of the order is drained.
+func (a *Address) drained(id state.NodeID) bool {
+	r := a.rank(id)
+	return r >= 0 && a.Order[r].Drained
 }
 
 // before returns the nodes that are preferred to another.
@@ -108,8 +124,8 @@ func unaffected(old, now *state.View) bool {
 // suspect node still counts: moving an address twice costs more than waiting
 // for certainty. Where all services want local backends, only nodes with a ready
 // one count. Nodes that reach no ready backend leave the address to others, which may
-// be alive beyond their sight. Nodes that flap come last, then those with fewer local backends,
-// and View.Ranked decides between equals. The hold that DNS answers have after
+// be alive beyond their sight. Drained nodes come last, then those that flap, then those with fewer
+// local backends, and View.Ranked decides between equals. The hold that DNS answers have after
 // a node's death does not apply. host is the node that has the address itself.
 func elect(v *state.View, addr netip.Addr, services []*state.ServiceView, host string) Address {
 	out := Address{Addr: addr, Services: keysOf(services)}
@@ -118,9 +134,7 @@ func elect(v *state.View, addr netip.Addr, services []*state.ServiceView, host s
 		return out
 	}
 	ranked := v.Ranked(addr.String(), func(n *state.NodeView) bool { return n.Refused == "" && onLAN(n, addr) })
-	for _, n := range ranked {
-		out.Order = append(out.Order, Candidate{n.ID, n.State})
-	}
+	out.Order = candidates(ranked, addr)
 	local, all := localBackends(services)
 	cut := cutOff(v, services, out.Order)
 	living := slices.ContainsFunc(ranked, func(n *state.NodeView) bool { return !n.Self && n.State.Living() })
@@ -130,7 +144,7 @@ func elect(v *state.View, addr netip.Addr, services []*state.ServiceView, host s
 	switch {
 	case len(able) > 0:
 		best := slices.MaxFunc(able, func(a, b *state.NodeView) int { // the first of equals
-			return cmp.Or(cmp.Compare(stable(a), stable(b)), cmp.Compare(local[a.ID], local[b.ID]))
+			return cmp.Or(state.DrainedLast(b, a), cmp.Compare(stable(a), stable(b)), cmp.Compare(local[a.ID], local[b.ID]))
 		})
 		out.Owner, out.Name = best.ID, best.Name
 	case len(out.Order) == 0:
@@ -206,7 +220,7 @@ func localBackends(services []*state.ServiceView) (count map[state.NodeID]int, a
 		}
 		nodes := map[state.NodeID]bool{}
 		for _, b := range s.Backends {
-			if b.Ready && b.Node != "" {
+			if (b.Ready || b.Draining && b.OnDrained != "") && b.Node != "" { // the others may be on no node of the LAN
 				nodes[b.Node] = true
 			}
 		}
@@ -219,8 +233,16 @@ func localBackends(services []*state.ServiceView) (count map[state.NodeID]int, a
 
 // onLAN reports whether a node has an interface on the LAN that an address
 // belongs to.
-func onLAN(n *state.NodeView, addr netip.Addr) bool {
-	return slices.ContainsFunc(n.LANs, func(x state.LAN) bool { return covers(x.Addr, addr) })
+func onLAN(n *state.NodeView, addr netip.Addr) bool { return addrOnLAN(n, addr).IsValid() }
+
+// addrOnLAN returns a node's own address on that LAN; invalid: it has none.
+func addrOnLAN(n *state.NodeView, addr netip.Addr) netip.Addr {
+	for _, x := range n.LANs {
+		if covers(x.Addr, addr) {
+			return x.Addr.Addr()
+		}
+	}
+	return netip.Addr{}
 }
 
 // covers reports whether a host of a LAN can have an address: the first and the

@@ -158,7 +158,7 @@ func (r *Rules) replace(want []LinkAddrs) error {
 }
 
 // Cleanup deletes the table netdev nodenet of the calling thread's network
-// namespace. It returns what it deleted; a table that is not there is no error.
+// namespace, and the handovers. It names that table; if it is not there, that is no error.
 func Cleanup(ctx context.Context) ([]string, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -168,6 +168,7 @@ func Cleanup(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 	defer func() { _ = r.Close() }()
+	_ = r.HandOver(nil) // it only deletes
 	gone, err := r.conn.DeleteTables(family)
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EOPNOTSUPP) {
 		return nil, nil

@@ -11,7 +11,8 @@ import (
 
 // electWeb chooses the node for a shared address of the web entry, among the living ones on its LAN that name it.
 // The connections end on that node, and a move cuts them. So the last holder keeps the address while its entry
-// answers, and also if no entry does. host is the node that has the address itself.
+// answers, and also if no entry does, unless it is drained.
+// host is the node that has the address itself.
 func electWeb(v *state.View, addr netip.Addr, services []*state.ServiceView, host string) Address {
 	out := Address{Addr: addr, Web: true, Services: keysOf(services)}
 	if host != "" {
@@ -21,14 +22,12 @@ func electWeb(v *state.View, addr netip.Addr, services []*state.ServiceView, hos
 	ranked := v.Ranked(addr.String(), func(n *state.NodeView) bool {
 		return n.Refused == "" && n.Web.Address(addr) != nil && onLAN(n, addr)
 	})
-	for _, n := range ranked {
-		out.Order = append(out.Order, Candidate{n.ID, n.State})
-	}
+	out.Order = candidates(ranked, addr)
 	able := slices.DeleteFunc(ranked, func(n *state.NodeView) bool { return n.Left || !n.Self && !n.State.Living() })
 	switch {
 	case len(able) > 0:
 		best := slices.MaxFunc(able, func(a, b *state.NodeView) int { // the first of equals
-			return cmp.Or(cmp.Compare(answers(a), answers(b)),
+			return cmp.Or(cmp.Compare(answers(a), answers(b)), state.DrainedLast(b, a),
 				cmp.Compare(a.Web.Address(addr).Term, b.Web.Address(addr).Term), cmp.Compare(stable(a), stable(b)))
 		})
 		out.Owner, out.Name = best.ID, best.Name

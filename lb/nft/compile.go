@@ -277,6 +277,10 @@ func (c *compiler) stmt(s Stmt) {
 		c.refusal()
 	case MatchDevice:
 		c.device(s.F, s.Not, s.Pattern)
+	case MatchClosing:
+		c.closing()
+	case Duplicate:
+		c.duplicate(s)
 	case Reply:
 		c.add(s.exprs()...)
 	case Offload: // [ ct load status => reg 1 ] … [ flow_offload established ]

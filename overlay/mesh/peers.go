@@ -26,14 +26,15 @@ const (
 
 // peer is another node. Mesh.mu guards it.
 type peer struct {
-	id     state.NodeID
-	name   string
-	signer ed25519.PublicKey
-	key    wireguard.Key
-	rec    *state.WireGuard
-	sync   uint16 // its port
-	living bool
-	proxy  netip.Addr // its endpoint's address while it is relayed
+	id      state.NodeID
+	name    string
+	signer  ed25519.PublicKey
+	key     wireguard.Key
+	rec     *state.WireGuard
+	sync    uint16 // its port
+	living  bool
+	drained bool
+	proxy   netip.Addr // its endpoint's address while it is relayed
 
 	device     wireguard.Peer // as last read
 	heard      time.Time      // when device.Received last grew
@@ -120,6 +121,7 @@ func (m *Mesh) update(p *peer, n *state.NodeView) {
 	was, now := p.rec, n.WireGuard
 	back := n.State.Living() && !p.living
 	p.name, p.signer, p.rec, p.sync, p.living = n.Name, n.PublicKey, now, n.SyncAt(), n.State.Living()
+	p.drained = n.Drained()
 	p.reset = p.reset || was.Session != now.Session
 	if back {
 		p.lost = time.Time{}

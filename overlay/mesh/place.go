@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"nodenet/api"
 	"nodenet/internal/state"
 )
 
@@ -103,14 +104,17 @@ func (p *peer) isPublic() bool {
 // sharedSpace is for the inside of providers (RFC 6598), and Tailscale uses it.
 var sharedSpace = netip.MustParsePrefix("100.64.0.0/10")
 
-// rankRelays orders the members that may be relays: living before dead ones, public before private ones, and then
-// differently on each node, which spreads the load.
+// rankRelays orders the members that may be relays: living before dead ones, public before private ones, drained
+// ones last among those, and then differently on each node, which spreads the load.
 func (m *Mesh) rankRelays() {
 	class := func(p *peer) (n int) {
 		if !p.living {
-			n += 2
+			n += 4
 		}
 		if !p.isPublic() {
+			n += 2
+		}
+		if p.drained {
 			n++
 		}
 		return n
@@ -148,6 +152,9 @@ func (m *Mesh) chooseRelays() {
 		if len(relays) == ownRelays || public && !p.isPublic() { // other sites could not use it
 			break
 		}
+		if p.drained && len(relays) > 0 { // it serves only until a better one is connected
+			break
+		}
 		if _, connected := m.hub.Place(p.id); connected {
 			relays, at.wanted[p.id], public = append(relays, p.id), true, public || p.isPublic()
 		} else if tried < small && len(relays)+pending < ownRelays+min(tried, maxTries-ownRelays) {
@@ -160,6 +167,26 @@ func (m *Mesh) chooseRelays() {
 	slices.Sort(relays)
 	at.relays = relays
 	m.hub.Hurry(at.nat || len(m.peers) <= small)
+}
+
+// Relies reports whether packets of this node may need another as their relay, and whether a third that is not
+// drained is as easy to reach.
+func (m *Mesh) Relies(id state.NodeID) (needs, spare bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	r, now := m.peers[id], time.Now()
+	if r == nil || !slices.Contains(m.place.relays, id) {
+		return false, false
+	}
+	for _, p := range m.peers {
+		if p == r || !p.living {
+			continue
+		}
+		kind := m.kindOf(p, now)
+		needs = needs || kind == api.WayRelayed || kind == api.WayIdle && !p.direct.IsValid()
+		spare = spare || !p.drained && !p.rec.Hidden() && (p.isPublic() || !r.isPublic())
+	}
+	return needs, spare
 }
 
 // locate learns from the relays whether this node is behind a router, and chooses the port.

@@ -46,6 +46,7 @@ type testNode struct {
 	record     *state.WireGuard
 	removed    map[wireguard.Key]int
 	evicted    bool
+	drained    bool
 	clients    []Client
 	unconfined bool // the rules for clients are missing
 
@@ -115,6 +116,9 @@ func (w *world) change(do func()) {
 			if !n.evicted || n == self {
 				v.Nodes = append(v.Nodes, state.NodeView{ID: n.id, Self: n == self, State: state.Alive, WireGuard: n.record,
 					Node: state.Node{Name: fmt.Sprint("node", n.index), PublicKey: n.key.Public().(ed25519.PublicKey)}})
+				if n.drained {
+					v.Nodes[len(v.Nodes)-1].Drain = &state.Drain{}
+				}
 			}
 		}
 		if v.Nodes = append(v.Nodes, w.others...); self.mesh != nil {

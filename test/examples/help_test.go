@@ -90,6 +90,7 @@ var settings = []setting{
 	{command: "init", where: "outside", each: "unset NODENET_SOCKET", shows: `(?s)prod.*nn1\.`,
 		after: "systemctl stop nodenet"},
 	{command: "secret rotate", shows: "rotated"},
+	{command: "node drain", shows: "(?s)node3 is drained and idle.*node3 is in service"},
 	{command: "node forget", shows: "forgot +node3",
 		before: "nodectl lab kill node3; while nodectl peers | grep 'node3.*alive'; do sleep 0.2; done"},
 	{command: "lab", where: machine, each: "unset NODENET_LAB", shows: "3 alive"},

@@ -23,6 +23,12 @@ import (
 // loadEnv makes this program clients, who ask these URLs until they are stopped.
 const loadEnv = "NODENET_WEB_LOAD"
 
+// pauseEnv is how long each of them waits between two requests.
+const pauseEnv = "NODENET_WEB_PAUSE"
+
+// oneRequest at the end of a URL makes them open a new connection each time.
+const oneRequest = "once"
+
 // TestNothingIsLost: clients ask two nodes without a pause. None of their requests fails while
 // Nodefiles are read again, routes change, and a backend drains, ends and comes back.
 func TestNothingIsLost(t *testing.T) {
@@ -114,6 +120,7 @@ func ask(urls []string) {
 	defer stop()
 	var all, failed atomic.Int64
 	var clients sync.WaitGroup
+	pause, _ := time.ParseDuration(os.Getenv(pauseEnv)) // none if it is not set
 	for i := range 8 {
 		method := "GET"
 		if i >= 4 && len(os.Args) == 1 { // those may not be sent twice
@@ -121,7 +128,7 @@ func ask(urls []string) {
 		}
 		clients.Go(func() {
 			client := &http.Client{Transport: &http.Transport{}}
-			for ctx.Err() == nil {
+			for ; ctx.Err() == nil; time.Sleep(pause) {
 				text, err := once(client, method, urls[i%len(urls)])
 				if err != nil {
 					failed.Add(1)
@@ -146,6 +153,7 @@ func once(client *http.Client, method, url string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	r.Close = strings.HasSuffix(url, oneRequest)
 	answer, err := client.Do(r)
 	if err != nil {
 		return "", err

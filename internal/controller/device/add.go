@@ -195,7 +195,7 @@ func networksFor(v *state.View, names []string) ([]string, error) {
 }
 
 // nodeFor returns the named node, or else the one that the device has, or else the best one: with a public address
-// if there is any, and among equals this one.
+// if there is any, among equals one that is not drained, and then this one.
 func nodeFor(sn *state.Snapshot, name string, d *state.Device) (state.NodeID, error) {
 	v := sn.View()
 	var usable []*state.NodeView
@@ -219,7 +219,7 @@ func nodeFor(sn *state.Snapshot, name string, d *state.Device) (state.NodeID, er
 		return "", fmt.Errorf("no living node can be its peer, and %w", refused)
 	}
 	return slices.MinFunc(usable, func(a, b *state.NodeView) int {
-		return cmp.Or(byReach(endpointOf(a), endpointOf(b)), falseFirst(!a.Self, !b.Self))
+		return cmp.Or(byReach(endpointOf(a), endpointOf(b)), state.DrainedLast(a, b), falseFirst(!a.Self, !b.Self))
 	}).ID, nil
 }
 

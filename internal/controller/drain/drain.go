@@ -1,29 +1,49 @@
 // Package drain takes a node out of service for maintenance.
 //
 // A command only writes a record (state.Drain). Whatever chooses a node for a duty reads it from the view, and
-// passes the node over.
+// passes the node over. This package then asks all nodes what still depends on the drained one.
 package drain
 
 import (
 	"context"
+	"net/netip"
 	"net/url"
+	"strings"
+	"sync"
 
 	"nodenet/api"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
+	"nodenet/lb/announce"
 	"nodenet/spec"
 )
 
 // Options of Drains.
 type Options struct {
 	controller.Env
+	Conns     Conns
+	Announced func() []announce.AddressStatus
+	// Relies reports whether this node needs another as its relay, and whether a third could take its place.
+	Relies func(state.NodeID) (needs, spare bool)
+}
+
+// Conns counts the open connections that this host has translated.
+type Conns interface {
+	// ConnsHere counts those through a service, and its web requests, by the key of the backend.
+	ConnsHere(v *state.View, service string) (map[string]int, error)
+	// ConnsTo counts those of TCP by the address that the client asked for.
+	ConnsTo() (map[netip.Addr]int, error)
 }
 
 // Drains are the drained nodes of the cluster. It is safe for concurrent use.
-type Drains struct{ Options }
+type Drains struct {
+	Options
+	mu    sync.Mutex
+	calms map[state.NodeID]calm
+}
 
 // New returns the drained nodes of the cluster.
-func New(o Options) *Drains { return &Drains{o} }
+func New(o Options) *Drains { return &Drains{Options: o, calms: map[state.NodeID]calm{}} }
 
 // Set drains a node, or undoes that. Done twice it changes nothing.
 func (d *Drains) Set(ctx context.Context, q api.DrainRequest) (*api.NodeDrain, error) {
@@ -33,7 +53,7 @@ func (d *Drains) Set(ctx context.Context, q api.DrainRequest) (*api.NodeDrain, e
 		case err != nil || n.Drained() != q.Undo:
 			return nil, err
 		case q.Undo:
-			return []state.Op{state.Del(state.Cluster, state.KindDrain, string(n.ID))}, nil
+			return []state.Op{undo(n.ID)}, nil
 		}
 		rec := state.Drain{By: d.Self, At: spec.TimeOf(d.Now())}
 		return []state.Op{state.Put(state.Cluster, state.KindDrain, string(n.ID), rec)}, nil
@@ -44,27 +64,42 @@ func (d *Drains) Set(ctx context.Context, q api.DrainRequest) (*api.NodeDrain, e
 	return d.Show(ctx, url.Values{"node": {q.Node}})
 }
 
-// Show tells how far a drain, or its end, has come.
-func (d *Drains) Show(_ context.Context, q url.Values) (*api.NodeDrain, error) {
-	v := d.Store.Snapshot().View()
-	n, err := find(v, q.Get("node"))
-	if err != nil {
-		return nil, err
-	}
-	out := &api.NodeDrain{Node: n.Name, ID: string(n.ID), State: n.State.String(), Drained: n.DrainedSince()}
-	if n.Drained() {
-		out.By = v.NodeName(n.Drain.By)
-	}
-	out.Done = d.Applied() >= v.Rev
-	return out, nil
+func undo(id state.NodeID) state.Op { return state.Del(state.Cluster, state.KindDrain, string(id)) }
+
+// Run deletes the records of nodes that have left or are forgotten. They would keep older nodes from joining.
+func (d *Drains) Run(ctx context.Context) error {
+	return d.Keep(ctx, controller.Task{Name: "drained nodes",
+		Do: func(ctx context.Context) error { return d.Ensure(ctx, d.orphans) },
+		Only: func(r *state.Record) bool {
+			return r.ID.Kind == state.KindNode || r.ID.Kind == state.KindForgotten || r.ID.Kind == state.KindDrain
+		}})
 }
 
-// find returns the node with a name or an ID; without one, this node.
-func find(v *state.View, name string) (*state.NodeView, error) {
-	for i := range v.Nodes {
-		if n := &v.Nodes[i]; name == "" && n.Self || n.Name == name || string(n.ID) == name {
-			return n, nil
+func (d *Drains) orphans(sn *state.Snapshot) (ops []state.Op) {
+	for r := range state.All[state.Drain](sn) {
+		id := state.NodeID(r.ID.Key)
+		n, known := state.Lookup[state.Node](sn, state.SelfID(id))
+		if (known && n.Left || sn.Gone().Node(id)) && sn.View().Chosen(r.ID.Key, nil) == d.Self {
+			ops = append(ops, undo(id))
 		}
 	}
-	return nil, api.Errorf(api.CodeNotFound, "no node %s: `nodectl peers` lists them", name)
+	return ops
+}
+
+// find returns the node with a name or the start of an ID; without either, this node.
+func find(v *state.View, text string) (*state.NodeView, error) {
+	var found []*state.NodeView
+	for i := range v.Nodes {
+		n := &v.Nodes[i]
+		if text == "" && n.Self || text != "" && n.Name == text || len(text) >= 6 && strings.HasPrefix(string(n.ID), text) {
+			found = append(found, n)
+		}
+	}
+	switch len(found) {
+	case 0:
+		return nil, api.Errorf(api.CodeNotFound, "no node %q: `nodectl peers` lists them", text)
+	case 1:
+		return found[0], nil
+	}
+	return nil, api.Invalid("%q matches the nodes %s and %s: give an ID", text, found[0].ID, found[1].ID)
 }

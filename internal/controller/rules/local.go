@@ -127,12 +127,20 @@ const enoughStandIns = 3
 // follow this one by name, so that each node stands in for as many. On its bridge, a node
 // sees the workload's own address, by which it completes names. A node without a block
 // answers at its own address. With encryption, only addresses in encrypted networks count.
-func standIns(v *state.View) (out []netip.Addr) {
+// Drained nodes stand in only if no other can.
+func standIns(v *state.View) []netip.Addr {
+	if out := standInsAmong(v, false); len(out) > 0 {
+		return out
+	}
+	return standInsAmong(v, true)
+}
+
+func standInsAmong(v *state.View, drained bool) (out []netip.Addr) {
 	self := slices.IndexFunc(v.Nodes, func(n state.NodeView) bool { return n.Self })
 	nodes := 0
 	for i := 1; i < len(v.Nodes) && self >= 0 && nodes < enoughStandIns; i++ {
 		n := &v.Nodes[(self+i)%len(v.Nodes)]
-		if n.State == state.Dead || !n.Serving || n.Refused != "" {
+		if n.State == state.Dead || !n.Serving || n.Refused != "" || n.Drained() != drained {
 			continue
 		}
 		encrypted := v.Encryption.Phase >= state.PhaseCarry

@@ -71,6 +71,8 @@ func TestStandIns(t *testing.T) {
 	}
 	self, dead := node("c", 3, "pods/10.244.3.0/24"), node("d", 4, "pods/10.244.4.0/24")
 	self.Self, dead.State = true, state.Dead
+	drained := node("d", 4)
+	drained.Drain = &state.Drain{}
 	for name, tt := range map[string]struct {
 		nodes []state.NodeView
 		want  []string
@@ -79,6 +81,8 @@ func TestStandIns(t *testing.T) {
 		"on the bridge":       {[]state.NodeView{self, node("e", 5, "pods/10.244.5.0/24", "pods/10.244.6.0/24")}, []string{"10.244.5.1"}},
 		"both versions":       {[]state.NodeView{self, node("e", 5, "dual/10.245.5.0/24")}, []string{"10.245.5.1", "fd00:245::501"}},
 		"no block":            {[]state.NodeView{self, node("e", 5)}, []string{"192.0.2.5"}},
+		"drained":             {[]state.NodeView{self, drained, node("e", 5)}, []string{"192.0.2.5"}},
+		"only a drained one":  {[]state.NodeView{self, drained}, []string{"192.0.2.4"}},
 		"no gateway":          {[]state.NodeView{self, node("e", 5, "bare/10.243.5.0/24")}, []string{"192.0.2.5"}},
 		"network unknown":     {[]state.NodeView{self, node("e", 5, "else/10.9.5.0/24")}, []string{"192.0.2.5"}},
 		"dead":                {[]state.NodeView{self, dead}, nil},

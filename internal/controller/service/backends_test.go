@@ -231,7 +231,7 @@ func TestCountFlows(t *testing.T) {
 			return map[netip.Addr]int{a("10.244.0.2"): 2, a("10.244.0.9"): 1}, nil
 		},
 	})
-	here, err := ss.connsHere(state.NewView(state.View{}, nil, []*state.ServiceView{s}), s.Key())
+	here, err := ss.ConnsHere(state.NewView(state.View{}, nil, []*state.ServiceView{s}), s.Key())
 	if d := cmp.Diff(map[string]int{"one": 3}, here); d != "" || err != nil {
 		t.Errorf("with web requests: %v, -want +got:\n%s", err, d)
 	}

@@ -66,8 +66,8 @@ func (t *flowTable) list(read func() (iter.Seq[Flow], error)) (iter.Seq[Flow], e
 	return flows, err
 }
 
-// connsHere counts this host's connections through a service and its web requests, by backend.
-func (ss *Services) connsHere(v *state.View, key string) (map[string]int, error) {
+// ConnsHere counts this host's connections through a service and its web requests, by backend.
+func (ss *Services) ConnsHere(v *state.View, key string) (map[string]int, error) {
 	s := v.Service(key)
 	if s == nil {
 		return nil, fmt.Errorf("no service %s here yet", key)
@@ -86,6 +86,21 @@ func (ss *Services) connsHere(v *state.View, key string) (map[string]int, error)
 			if i := slices.IndexFunc(s.Backends, func(b state.BackendOf) bool { return b.Addr == at }); i >= 0 {
 				count[s.Backends[i].Key] += n
 			}
+		}
+	}
+	return count, nil
+}
+
+// ConnsTo counts the TCP connections that this host has translated, by the address that the client asked for.
+func (ss *Services) ConnsTo() (map[netip.Addr]int, error) {
+	flows, err := ss.flows.list(ss.Flows)
+	if err != nil {
+		return nil, err
+	}
+	count := map[netip.Addr]int{}
+	for f := range flows {
+		if f.Proto == word.ProtocolNumber("tcp") {
+			count[f.Dest.Addr()]++
 		}
 	}
 	return count, nil
@@ -133,7 +148,7 @@ func serves(s *state.ServiceView, p *spec.ServicePort, f Flow) (shift uint16, ok
 func (ss *Services) Handlers() map[string]controller.Handler {
 	return map[string]controller.Handler{
 		methodConns: controller.Handle(func(_ context.Context, _ state.NodeID, q connsAsk) (a connsAnswer, err error) {
-			a.Count, err = ss.connsHere(ss.Store.Snapshot().View(), q.Service)
+			a.Count, err = ss.ConnsHere(ss.Store.Snapshot().View(), q.Service)
 			return a, err
 		}),
 	}
@@ -155,7 +170,7 @@ func (ss *Services) countConns(ctx context.Context, v *state.View, s *state.Serv
 		var count map[string]int
 		var err error
 		if id == ss.Self {
-			count, err = ss.connsHere(v, s.Key())
+			count, err = ss.ConnsHere(v, s.Key())
 		} else {
 			var a connsAnswer
 			a, err = controller.Ask[connsAnswer](ctx, ss.Peers, id, methodConns, connsTimeout, connsAsk{s.Key()})

@@ -79,6 +79,7 @@ func backendOf(sn *state.Snapshot, v *state.View, s *state.ServiceView, b *state
 			out.Health = "ok"
 		}
 	}
+	out.Draining = b.Draining && b.OnDrained != ""
 	if a, ok := state.Lookup[state.Admin](sn, adminID(s, b)); ok && a.Drain {
 		out.Draining, out.Until = true, a.Until
 	}

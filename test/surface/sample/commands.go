@@ -33,7 +33,7 @@ func Commands(snapshot, policies string) map[string]string {
 		"name add":    "a.example " + Addr, "name rm": "a.example", "name ls": "",
 		"network add": "apps", "network rm": "apps", "network ls": "",
 		"device add": "laptop", "device rm": "laptop", "device ls": "",
-		"node forget": "node2", "node evicted": "", "node readmit": "node2",
+		"node forget": "node2", "node evicted": "", "node readmit": "node2", "node drain": "node2 --detach",
 		"secret status": "", "secret rotate": "", "wait": "--converged", "snapshot save": snapshot,
 		"encryption on": "", "encryption off": "", "encryption status": "",
 	}

@@ -82,6 +82,8 @@ func Routes() map[string]Route {
 		"POST /v1/node/forget":    post[api.ForgetRequest, api.Forgotten](),
 		"GET /v1/node/evicted":    get[[]api.Evicted](),
 		"DELETE /v1/node/evicted": remove,
+		"GET /v1/node/drain":      get[api.NodeDrain](),
+		"POST /v1/node/drain":     post[api.DrainRequest, api.NodeDrain](),
 		"POST /v1/leave":          post[api.Empty, api.Empty](),
 		"GET /v1/events":          get[api.Events](),
 		"GET /v1/traffic":         get[api.Traffic](),

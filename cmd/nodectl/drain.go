@@ -1,0 +1,131 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"nodenet/api"
+	"nodenet/spec"
+	"nodenet/spec/word"
+)
+
+func (c *cli) nodeDrainCmd() *cobra.Command {
+	var q api.DrainRequest
+	var detach, force bool
+	timeout := spec.Duration(5 * time.Minute)
+	cmd := &cobra.Command{
+		Use:   "drain [NODE]",
+		Short: "Move a node's duties to the others, and wait until it is idle",
+		Long: `Prepare a node for a reboot or a repair; without NODE, this one. Its backends get
+no new connections, and its external addresses, relays and shared tasks move to
+other nodes. The command waits until the open connections have ended. Workloads
+keep running.
+
+The exit status is 0 once the node can stop without harm. It is 1 after --timeout,
+and if the node has a duty that no other can take, such as the last backend of a
+service. The node stays drained in all cases, also after ^C and after a reboot.
+
+--undo ends the drain, and waits until the node is alive and its backends are ready.`,
+		Example: `  nodectl node drain node3 --timeout 10m
+  nodectl node drain node3 --undo`,
+	}
+	cmd.Flags().BoolVar(&q.Undo, "undo", false, "give the node its duties again")
+	cmd.Flags().BoolVar(&detach, "detach", false, "do not wait")
+	cmd.Flags().BoolVar(&force, "force", false, "succeed although the node keeps duties that no other can take")
+	duration(cmd, &timeout, "timeout", time.Millisecond, 24*time.Hour, "how long to wait")
+	return verb(c, cmd, func(ctx context.Context, d *api.Client, args []string) (api.NodeDrain, error) {
+		if len(args) > 0 {
+			if q.Node = args[0]; q.Node == "" { // an unset variable of a script must not mean this node
+				return api.NodeDrain{}, usagef("NODE is empty: leave it out to drain this node")
+			}
+		}
+		st, err := d.Drain(ctx, q)
+		if err != nil || detach {
+			return st, err
+		}
+		if st, err = c.watchNodeDrain(ctx, d, st, time.Duration(timeout)); err != nil {
+			return st, err
+		}
+		switch {
+		case !st.Done:
+			fmt.Fprintf(c.err, "nodectl: not done within %s; %s\n", timeout, drainStays(&st))
+		case len(st.Kept) > 0 && !force:
+			fmt.Fprintf(c.err, "nodectl: what %s keeps will fail while it is down: move that, or accept it with --force; %s\n",
+				st.Node, drainStays(&st))
+		default:
+			return st, nil
+		}
+		return st, statusError(exitError)
+	}, nodeDrainText)
+}
+
+// watchNodeDrain prints what a drain or its end waits for, whenever that changes, until it is done or the time is over.
+func (c *cli) watchNodeDrain(ctx context.Context, d *api.Client, st api.NodeDrain,
+	limit time.Duration) (api.NodeDrain, error) {
+	tick, over := time.NewTicker(drainEvery/2), time.After(limit)
+	defer tick.Stop()
+	var shown []api.Duty
+	for !st.Done {
+		if !slices.Equal(shown, st.Waiting) {
+			shown = st.Waiting
+			var lines []string
+			for _, duty := range shown {
+				lines = append(lines, "("+duty.String()+")")
+			}
+			fmt.Fprintln(c.err, "waiting for", word.List(lines, 3))
+		}
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+		case <-over:
+			return st, nil
+		}
+		now, err := d.Draining(ctx, st.ID)
+		switch {
+		case ctx.Err() != nil:
+			return st, fmt.Errorf("interrupted; %s", drainStays(&st))
+		case err != nil:
+			return st, fmt.Errorf("%w; %s", err, drainStays(&st))
+		case st.Drained != 0 && now.Drained == 0:
+			return now, fmt.Errorf("another command has ended the drain of %s", st.Node)
+		case st.Drained == 0 && now.Drained != 0:
+			return now, fmt.Errorf("a command on %s has drained %s again", now.By, st.Node)
+		}
+		st = now
+	}
+	return st, nil
+}
+
+// drainStays says what a command leaves that ends early.
+func drainStays(st *api.NodeDrain) string {
+	if st.Drained == 0 {
+		return st.Node + " is not drained any more"
+	}
+	return fmt.Sprintf("%s stays drained until `nodectl node drain %[1]s --undo`", st.Node)
+}
+
+func nodeDrainText(w io.Writer, st api.NodeDrain) {
+	text := "drained"
+	switch {
+	case st.Drained == 0 && st.Done:
+		text = "in service"
+	case st.Drained == 0:
+		text = "not drained"
+	case st.State != "alive":
+		text += ", and " + st.State
+	case st.Done && len(st.Kept) == 0:
+		text += " and idle"
+	}
+	fmt.Fprintf(w, "%s is %s\n", st.Node, text)
+	for _, duty := range st.Waiting {
+		row(w, "waits for", duty.Kind+" "+duty.Name, duty.Detail)
+	}
+	for _, duty := range st.Kept {
+		row(w, "keeps", duty.Kind+" "+duty.Name, duty.Detail)
+	}
+}

@@ -1,0 +1,173 @@
+package drain
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"time"
+
+	"nodenet/api"
+	"nodenet/internal/controller"
+	"nodenet/internal/state"
+	"nodenet/lb/announce"
+	"nodenet/spec"
+	"nodenet/spec/word"
+)
+
+// method is the RPC by which a node asks another what it still has to do with a third.
+const method = "node.drain"
+
+const (
+	applyWait = time.Second
+	// calmTime must pass after a node's rules or announcements changed. Counts of connections may be half as old, and
+	// neighbours take a moment to learn where an address is.
+	calmTime = time.Second
+	// mostNamed bounds each list of an answer. The rest is named once these are done.
+	mostNamed = 1000
+)
+
+type question struct {
+	Node  state.NodeID `cbor:"1,keyasint"`
+	Since spec.Time    `cbor:"2,keyasint,omitempty"` // of its drain, as the asker has it; zero: it is not drained
+}
+
+type answer struct {
+	Behind  bool           `cbor:"1,keyasint,omitempty"` // the change is not in effect here, or only since a moment
+	Conns   map[string]int `cbor:"2,keyasint,omitempty"` // by the name of the backend or address
+	Taking  []netip.Addr   `cbor:"3,keyasint,omitempty"` // this node is chosen, and does not announce them yet
+	Relayed bool           `cbor:"4,keyasint,omitempty"` // this node needs it as a relay
+	NoSpare bool           `cbor:"5,keyasint,omitempty"` // and has no other
+}
+
+// calm is since when a node's drain, or its end, is in effect here.
+type calm struct {
+	drained spec.Time
+	since   time.Time
+}
+
+// Handlers are the questions of other nodes about drains.
+func (d *Drains) Handlers() map[string]controller.Handler {
+	return map[string]controller.Handler{method: controller.Handle(d.answer)}
+}
+
+func (d *Drains) answer(ctx context.Context, _ state.NodeID, q question) (a answer, err error) {
+	v := d.Store.Snapshot().View()
+	n := v.NodeByID(q.Node)
+	if n == nil || n.DrainedSince() != q.Since || !d.Settled(ctx, v.Rev, applyWait) {
+		return answer{Behind: true}, nil
+	}
+	plan := announce.Elect(v)
+	a.Taking = d.taking(plan, n.ID)
+	a.Behind = !d.isCalm(q, len(a.Taking) > 0)
+	if !n.Drained() || !n.State.Living() {
+		return a, nil
+	}
+	needs, spare := d.Relies(n.ID)
+	a.Relayed, a.NoSpare = needs, needs && !spare
+	a.Conns, err = d.conns(v, n, plan)
+	return a, err
+}
+
+// isCalm reports whether nothing about a drain has changed here for calmTime.
+func (d *Drains) isCalm(q question, changes bool) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	c, known := d.calms[q.Node]
+	if !known || changes || c.drained != q.Since {
+		c = calm{q.Since, time.Now()}
+		d.calms[q.Node] = c
+	}
+	return time.Since(c.since) >= calmTime
+}
+
+// taking returns the addresses on the LANs of a node that this one is about to announce. One that a host outside the
+// cluster has is not waited for.
+func (d *Drains) taking(plan *announce.Plan, id state.NodeID) (list []netip.Addr) {
+	now := d.Announced()
+	for _, p := range plan.Addrs {
+		if p.Owner != d.Self || len(list) == mostNamed ||
+			!slices.ContainsFunc(p.Order, func(c announce.Candidate) bool { return c.Node == id }) {
+			continue
+		}
+		if !slices.ContainsFunc(now, func(s announce.AddressStatus) bool {
+			return s.Addr == p.Addr && (s.Announced() || s.Conflict != announce.MAC{})
+		}) {
+			list = append(list, p.Addr)
+		}
+	}
+	return list
+}
+
+// conns counts this host's connections that the end of a drained node would cut: those to its draining backends, and
+// on the node itself those that came in by an address that has moved.
+func (d *Drains) conns(v *state.View, n *state.NodeView, plan *announce.Plan) (map[string]int, error) {
+	out := map[string]int{}
+	note := func(name string, count int) {
+		if count > 0 && len(out) < mostNamed {
+			out[name] = count
+		}
+	}
+	leaves := func(b state.BackendOf) bool { return b.OnDrained == n.ID && b.Draining }
+	for s := range v.Services() {
+		if !slices.ContainsFunc(s.Backends, leaves) {
+			continue
+		}
+		count, err := d.Conns.ConnsHere(v, s.Key())
+		if err != nil {
+			return nil, err
+		}
+		for _, b := range s.Backends {
+			if leaves(b) {
+				note(backendName(v, s, &b), count[b.Key])
+			}
+		}
+	}
+	if !n.Self || len(plan.Addrs) == 0 {
+		return out, nil
+	}
+	count, err := d.Conns.ConnsTo()
+	for _, p := range plan.Addrs {
+		if p.Owner != n.ID && p.Owner != "" {
+			note(p.Addr.String(), count[p.Addr])
+		}
+	}
+	return out, err
+}
+
+// duties words what the answers of all nodes have together.
+func duties(answers map[string]answer) (waiting, kept []api.Duty) {
+	conns := map[string]int{}
+	var behind, relayed, stranded []string
+	for node, a := range answers {
+		for name, count := range a.Conns {
+			conns[name] += count
+		}
+		for _, addr := range a.Taking {
+			waiting = append(waiting, api.Duty{Kind: "address", Name: addr.String(), Detail: "moves to " + node})
+		}
+		if a.Behind && len(a.Taking) == 0 {
+			behind = append(behind, node)
+		}
+		if a.NoSpare {
+			stranded = append(stranded, node)
+		} else if a.Relayed {
+			relayed = append(relayed, node)
+		}
+	}
+	for name, count := range conns {
+		kind := "backend"
+		if _, err := netip.ParseAddr(name); err == nil {
+			kind = "address"
+		}
+		waiting = append(waiting, api.Duty{Kind: kind, Name: name, Detail: word.Count(count, "connection") + " left"})
+	}
+	add := func(list []api.Duty, kind, before string, nodes []string, detail string) []api.Duty {
+		if slices.Sort(nodes); len(nodes) > 0 {
+			list = append(list, api.Duty{Kind: kind, Name: before + word.List(nodes, 3), Detail: detail})
+		}
+		return list
+	}
+	waiting = add(waiting, "node", "", behind, "the change is being applied")
+	waiting = add(waiting, "relay", "for ", relayed, "another one is being connected")
+	return waiting, add(nil, "relay", "for ", stranded, "no other node can be reached from outside")
+}

@@ -1,0 +1,136 @@
+package drain
+
+import (
+	"cmp"
+	"context"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"nodenet/api"
+	"nodenet/internal/controller"
+	"nodenet/internal/state"
+	"nodenet/lb/announce"
+)
+
+// askTimeout bounds the question to one node.
+const askTimeout = 5 * time.Second
+
+// feature is the name of the state.Feature by which a node tells that it answers.
+const feature = "node-drain"
+
+// Show tells how far a drain, or its end, has come.
+func (d *Drains) Show(ctx context.Context, q url.Values) (*api.NodeDrain, error) {
+	sn := d.Store.Snapshot()
+	v := sn.View()
+	n, err := find(v, q.Get("node"))
+	if err != nil {
+		return nil, err
+	}
+	out := &api.NodeDrain{Node: n.Name, ID: string(n.ID), State: n.State.String(), Drained: n.DrainedSince()}
+	answers, silent := d.askAll(ctx, v, question{n.ID, out.Drained})
+	out.Waiting, out.Kept = duties(answers)
+	out.Waiting = append(out.Waiting, silent...)
+	if n.Drained() {
+		out.By, out.Kept = v.NodeName(n.Drain.By), append(out.Kept, kept(v, n)...)
+	} else {
+		out.Waiting = append(out.Waiting, notBack(sn, n)...)
+	}
+	out.Waiting, out.Kept = sorted(out.Waiting), sorted(out.Kept)
+	out.Done = len(out.Waiting) == 0
+	return out, ctx.Err()
+}
+
+func sorted(list []api.Duty) []api.Duty {
+	slices.SortFunc(list, func(a, b api.Duty) int { return strings.Compare(a.String(), b.String()) })
+	return slices.Compact(list) // a backend may have two addresses
+}
+
+// askAll asks the living nodes whose version knows drains. The answers are by the names of the nodes.
+func (d *Drains) askAll(ctx context.Context, v *state.View, q question) (answers map[string]answer, silent []api.Duty) {
+	var ids []state.NodeID
+	for i := range v.Nodes {
+		n := &v.Nodes[i]
+		if n.Self || n.State.Living() && n.Refused == "" && slices.Contains(n.Features, feature) {
+			ids = append(ids, n.ID)
+		}
+	}
+	var mu sync.Mutex
+	answers = map[string]answer{}
+	d.Each(ctx, ids, func(ctx context.Context, id state.NodeID) {
+		var a answer
+		var err error
+		if id == d.Self {
+			a, err = d.answer(ctx, id, q)
+		} else {
+			a, err = controller.Ask[answer](ctx, d.Peers, id, method, askTimeout, q)
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		if err != nil {
+			silent = append(silent, api.Duty{Kind: "node", Name: v.NodeName(id), Detail: "no answer: " + err.Error()})
+			return
+		}
+		answers[v.NodeName(id)] = a
+	})
+	return answers, silent
+}
+
+// kept returns the duties of a drained node that no other can take. One that is down has none.
+func kept(v *state.View, n *state.NodeView) (list []api.Duty) {
+	if !n.State.Living() {
+		return nil
+	}
+	for s := range v.Services() {
+		for i := range s.Backends {
+			if b := &s.Backends[i]; b.OnDrained == n.ID && b.Ready {
+				list = append(list, api.Duty{Kind: "backend", Name: backendName(v, s, b),
+					Detail: "no ready backend on another node can take its place"})
+			}
+		}
+	}
+	for _, a := range announce.Elect(v).Addrs {
+		if a.Owner == n.ID {
+			list = append(list, api.Duty{Kind: "address", Name: a.Addr.String(), Detail: "no other node can take it"})
+		}
+	}
+	for _, x := range v.Devices {
+		if x.Node == n.ID && x.Problem == "" {
+			list = append(list, api.Duty{Kind: "device", Name: x.Name, Detail: "its configuration names this node"})
+		}
+	}
+	return list
+}
+
+// notBack returns what keeps a node that is not drained from doing its share. Backends that an operator has drained do
+// not count, nor those of a flapping node, which are used as soon as they are needed.
+func notBack(sn *state.Snapshot, n *state.NodeView) (list []api.Duty) {
+	if !n.Available() {
+		return []api.Duty{{Kind: "node", Name: n.Name, Detail: "it is " + n.State.String()}}
+	}
+	v := sn.View()
+	for s := range v.Services() {
+		for i := range s.Backends {
+			b := &s.Backends[i]
+			if b.Node != n.ID || b.Ready || b.Draining || n.Flapping && !b.Failed {
+				continue
+			}
+			id := state.ID{Class: state.Cluster, Kind: state.KindAdmin, Key: s.Key() + "/" + b.Key}
+			if a, ok := state.Lookup[state.Admin](sn, id); !ok || !a.Drain {
+				list = append(list, api.Duty{Kind: "backend", Name: backendName(v, s, b), Detail: "not ready: " + b.Why})
+			}
+		}
+	}
+	return list
+}
+
+// backendName is "web-1 of web.apps".
+func backendName(v *state.View, s *state.ServiceView, b *state.BackendOf) string {
+	name := b.Key
+	if e := v.Endpoint(b.Node, b.Endpoint); e != nil {
+		name = cmp.Or(e.Name, e.ID)
+	}
+	return name + " of " + s.FullName()
+}

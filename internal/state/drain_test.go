@@ -1,0 +1,53 @@
+package state
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"testing"
+)
+
+func TestBackendsOfDrainedNodes(t *testing.T) {
+	drained := &NodeView{ID: "b", Node: Node{Name: "node2"}, Drain: &Drain{}}
+	v := &View{nodeByID: map[NodeID]*NodeView{"a": {ID: "a"}, "b": drained}, drained: []*NodeView{drained}}
+	on := func(n NodeID, addr string, targets ...uint16) BackendOf {
+		return BackendOf{Node: n, Ready: true, Addr: netip.MustParseAddr(addr), Targets: targets}
+	}
+	const v4, v6 = "192.0.2.1", "2001:db8::1"
+	failed, closed := on("a", v4, 80), on("a", v4, 80)
+	failed.Ready, closed.Closed = false, []int{0}
+	for name, tt := range map[string]struct {
+		other, own BackendOf
+		drains     bool
+	}{
+		"another node serves":           {on("a", v4, 80), on("b", v4, 80), true},
+		"a host outside serves":         {on("", v4, 80), on("b", v4, 80), true},
+		"a service without ports":       {on("a", v4), on("b", v4), true},
+		"both are on the node":          {on("b", v4, 80), on("b", v4, 80), false},
+		"the other is not ready":        {failed, on("b", v4, 80), false},
+		"the other's port is closed":    {closed, on("b", v4, 80), false},
+		"the other lacks a port":        {on("a", v4, 80, 0), on("b", v4, 80, 443), false},
+		"the other lacks an IP version": {on("a", v4, 80), on("b", v6, 80), false},
+	} {
+		sv := &ServiceView{Backends: []BackendOf{tt.other, tt.own}}
+		v.drainNodes(sv)
+		if b := sv.Backends[1]; b.Draining != tt.drains || b.Ready == tt.drains || b.OnDrained != "b" ||
+			tt.drains && b.Why != "node2 is drained" || sv.Backends[0].Ready != tt.other.Ready {
+			t.Errorf("%s: %+v, want draining: %v", name, sv.Backends, tt.drains)
+		}
+	}
+}
+
+func TestDrainedNodeIsChosenLast(t *testing.T) {
+	v := &View{Nodes: []NodeView{{ID: "a", State: Alive, Drain: &Drain{}}, {ID: "b", State: Alive}, {ID: "c", State: Alive}}}
+	for i := range 50 {
+		task := fmt.Sprint("task ", i)
+		ranked := v.Ranked(task, (*NodeView).Available)
+		if id := v.Chosen(task, nil); id == "a" || ranked[0].ID != id || ranked[2].ID != "a" {
+			t.Fatalf("%s: %s is chosen, and %s ranked last", task, id, ranked[2].ID)
+		}
+	}
+	if id := (&View{Nodes: slices.Clone(v.Nodes[:1])}).Chosen("task", nil); id != "a" {
+		t.Errorf("the last node is drained, and %q is chosen", id)
+	}
+}
