@@ -114,6 +114,9 @@ func Answers() map[string]any {
 	switched := Filled[api.Encryption]()
 	switched.Error = ""
 	answers["POST /v1/encryption"] = switched
+	idle := Filled[api.NodeDrain]()
+	idle.Waiting, idle.Kept = nil, nil
+	answers["GET /v1/node/drain"], answers["POST /v1/node/drain"] = idle, idle
 
 	test, trace, route := Filled[api.PolicyTest](), Filled[api.IngressTrace](), Filled[api.IngressRoute]()
 	test.Results[0].Differs, trace.Problem = false, ""
