@@ -29,9 +29,10 @@ func (b block) takes(directive string) bool {
 
 // reader turns tokens into blocks.
 type reader struct {
-	toks   []token
-	at     int
-	faults *faults
+	toks     []token
+	at       int
+	faults   *faults
+	keywords []string // see parser
 }
 
 func (r *reader) more() bool { return r.at < len(r.toks) }
@@ -67,7 +68,7 @@ func (r *reader) blocks() []block {
 			if !closed {
 				r.faults.add(b.pos, b.name(), "not closed, add the missing }")
 			}
-		case slices.Contains(reserved, b.keys[0]):
+		case slices.Contains(reserved, b.keys[0]), slices.Contains(r.keywords, b.keys[0]):
 		case len(all) > 0 && all[len(all)-1].takes(b.keys[0]):
 			above := all[len(all)-1]
 			r.faults.add(b.pos, above.name(), "%s is outside of the block, put it in braces: `%s { %s }`", b.keys[0],
@@ -126,7 +127,7 @@ func (r *reader) bare(b *block, isFirst bool) bool {
 	if misspelt(*b) != "" {
 		return true // server suggests the word
 	}
-	if isFirst {
+	if isFirst && r.keywords == nil {
 		quiet := &faults{}
 		rest := &reader{toks: r.toks, at: r.at, faults: quiet}
 		lines, closed := rest.lines(1)

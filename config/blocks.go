@@ -42,8 +42,7 @@ func init() { // the functions in the table refer to it, which a declaration mus
 		{"network", "NAME RANGE [RANGE6]", names(spec.NetworkSettings), (*parser).network,
 			func(c *Config, w *printer) {
 				for i := range c.Networks {
-					n := &c.Networks[i]
-					w.block(spec.Print(n, spec.NetworkSettings), ranged(n.Prefix, n.Prefix6, "network", n.Name)...)
+					w.network(&c.Networks[i])
 				}
 			}},
 		{"services", "RANGE [RANGE6]", names(rangeSettings), (*parser).services,
@@ -54,7 +53,7 @@ func init() { // the functions in the table refer to it, which a declaration mus
 		{"service", "NAME[.NAMESPACE]", names(spec.ServiceSettings), (*parser).service,
 			func(c *Config, w *printer) {
 				for i := range c.Services {
-					w.block(spec.Print(&c.Services[i], spec.ServiceSettings), "service", c.Services[i].FullName())
+					w.service(&c.Services[i])
 				}
 			}},
 		{"publish", "PORT[-LAST][/PROTO] ADDR:PORT", nil, (*parser).publish,

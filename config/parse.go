@@ -97,6 +97,8 @@ type parser struct {
 	notices faults
 	saved   saved
 	cfg     Config
+	// keywords begin a block beside the reserved words; see ParseObjects.
+	keywords []string
 	// By title of the block, and of the directive after it. Of a directive that may be
 	// repeated only the lines that could be read count, as in the Config.
 	lines map[string][]Pos
@@ -127,7 +129,7 @@ func (p *parser) blocks(r io.Reader) ([]block, error) {
 	p.saved.cutWords(data, toks)
 	x.expand(toks, []string{p.cfg.File})
 	p.saved.report(&p.notices)
-	return (&reader{toks: x.out, faults: &p.faults}).blocks(), nil
+	return (&reader{toks: x.out, faults: &p.faults, keywords: p.keywords}).blocks(), nil
 }
 
 func (p *parser) finish() (*Config, error) {

@@ -49,6 +49,14 @@ type printer struct {
 	depth int
 }
 
+func (w *printer) network(n *spec.Network) {
+	w.block(spec.Print(n, spec.NetworkSettings), ranged(n.Prefix, n.Prefix6, "network", n.Name)...)
+}
+
+func (w *printer) service(s *spec.Service) {
+	w.block(spec.Print(s, spec.ServiceSettings), "service", s.FullName())
+}
+
 func (w *printer) policy(p *spec.Policy) {
 	w.block(spec.Print(p, spec.PolicySettings), "policy", p.FullName())
 }

@@ -264,6 +264,20 @@ func (r *IngressRoute) Key() string {
 // Protected reports whether a route is for some clients or users only.
 func (r *IngressRoute) Protected() bool { return len(r.Clients)+len(r.Users) > 0 || r.Authenticated() }
 
+// ProtectionsLost returns the directives that keep clients out of a route, and that its replacement lacks.
+func (r *IngressRoute) ProtectionsLost(next *IngressRoute) (names []string) {
+	if len(r.Clients) > 0 && len(next.Clients) == 0 {
+		names = append(names, "client")
+	}
+	if len(r.Users) > 0 && len(next.Users) == 0 {
+		names = append(names, "user")
+	}
+	if r.Authenticated() && !next.Authenticated() {
+		names = append(names, "forward_auth")
+	}
+	return names
+}
+
 // Authenticated reports whether a route has forward_auth.
 func (r *IngressRoute) Authenticated() bool { return r.ForwardAuth != AuthService{} }
 

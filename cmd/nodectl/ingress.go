@@ -88,14 +88,8 @@ A route that is replaced keeps none of its settings: repeat those that it still 
 
 // lostProtections returns the flags that kept clients out of a route, and that its replacement lacks.
 func lostProtections(was, now *spec.IngressRoute) (flags []string) {
-	if len(was.Clients) > 0 && len(now.Clients) == 0 {
-		flags = append(flags, "--client")
-	}
-	if len(was.Users) > 0 && len(now.Users) == 0 {
-		flags = append(flags, "--user")
-	}
-	if was.Authenticated() && !now.Authenticated() {
-		flags = append(flags, "--forward-auth")
+	for _, name := range was.ProtectionsLost(now) {
+		flags = append(flags, "--"+strings.ReplaceAll(name, "_", "-"))
 	}
 	return flags
 }

@@ -141,7 +141,7 @@ Try it in network namespaces on this machine:  nodectl lab up --nodes 3`,
 	section("cluster", c.initCmd(), c.tokenCmd(), c.joinCmd(), c.leaveCmd(), c.nodeCmd(), c.networkCmd(), c.secretCmd(),
 		c.encryptionCmd(), c.snapshotCmd(), c.waitCmd())
 	section("workload", c.execCmd(), c.attachCmd(), c.detachCmd(), c.serviceCmd(), c.publishCmd(), c.ingressCmd(),
-		c.policyCmd(), c.nameCmd(), c.reserveCmd(), c.deviceCmd())
+		c.policyCmd(), c.nameCmd(), c.reserveCmd(), c.deviceCmd(), c.applyCmd(), c.diffCmd(), c.exportCmd())
 	section("look",
 		c.statusAll(show(c, "status", "Show this node with its peers, networks, services and problems", api.PathStatus,
 			dated(statusText))),

@@ -68,18 +68,9 @@ func apiRoute(v *state.View, r *spec.IngressRoute) api.IngressRoute {
 
 // Add stores a route for the whole cluster.
 func (c *Routes) Add(ctx context.Context, r spec.IngressRoute) (*api.IngressRoute, error) {
-	r.Source = spec.FromCommand
-	if err := cmp.Or(r.Validate(), r.PathTypo(), spec.Typos(&r, spec.IngressSettings)); err != nil {
-		return nil, api.Invalid("ingress %s: %v", r.Key(), err)
-	}
-	err := c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) {
-		if err := declared(sn, r.Key(), "change"); err != nil {
-			return nil, err
-		}
-		return []state.Op{state.Put(state.Cluster, state.KindIngress, r.Key(), r)}, nil
-	})
-	if err == nil && r.Certificate == spec.CertificateACME && c.Retry != nil {
-		err = c.Retry(ctx, r.Host)
+	err := c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) { return c.AddOps(sn, &r) })
+	if err == nil {
+		err = c.Added(ctx, &r)
 	}
 	if err != nil {
 		return nil, err
@@ -88,10 +79,36 @@ func (c *Routes) Add(ctx context.Context, r spec.IngressRoute) (*api.IngressRout
 	return &out, nil
 }
 
+// AddOps completes a route and returns the changes of Add.
+func (c *Routes) AddOps(sn *state.Snapshot, r *spec.IngressRoute) ([]state.Op, error) {
+	r.Source = spec.FromCommand
+	if err := cmp.Or(r.Validate(), r.PathTypo(), spec.Typos(r, spec.IngressSettings)); err != nil {
+		return nil, api.Invalid("ingress %s: %v", r.Key(), err)
+	}
+	if err := declared(sn, r.Key(), "change"); err != nil {
+		return nil, err
+	}
+	return []state.Op{state.Put(state.Cluster, state.KindIngress, r.Key(), *r)}, nil
+}
+
+// Added follows the write of AddOps: a public certificate that failed is ordered again.
+func (c *Routes) Added(ctx context.Context, r *spec.IngressRoute) error {
+	if r.Certificate != spec.CertificateACME || c.Retry == nil {
+		return nil
+	}
+	return c.Retry(ctx, r.Host)
+}
+
+// Problem returns why a route leads nowhere, or "".
+func (c *Routes) Problem(v *state.View, r *spec.IngressRoute) string { return apiRoute(v, r).Problem }
+
 // declared refuses to touch a route that a node declares.
 func declared(sn *state.Snapshot, key, do string) error {
 	for rec, r := range state.All[spec.IngressRoute](sn) {
-		if rec.ID.Key == key && rec.ID.Class == state.Owner {
+		if rec.ID.Class != state.Owner {
+			break // the nodes' own records come first
+		}
+		if rec.ID.Key == key {
 			return controller.DeclaredBy(sn, &rec, r.Source, "ingress "+key, do)
 		}
 	}
@@ -100,18 +117,21 @@ func declared(sn *state.Snapshot, key, do string) error {
 
 // Remove deletes a route made by command.
 func (c *Routes) Remove(ctx context.Context, route string) error {
+	return c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) { return c.RemoveOps(sn, route) })
+}
+
+// RemoveOps returns the changes of Remove.
+func (c *Routes) RemoveOps(sn *state.Snapshot, route string) ([]state.Op, error) {
 	r, err := spec.ParseIngressRoute(route)
 	if err != nil {
-		return api.Invalid("%v", err)
+		return nil, api.Invalid("%v", err)
 	}
 	key := r.Key()
-	return c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) {
-		if !sn.Has(state.ID{Class: state.Cluster, Kind: state.KindIngress, Key: key}) {
-			if err := declared(sn, key, "remove"); err != nil {
-				return nil, err
-			}
-			return nil, api.Errorf(api.CodeNotFound, "no ingress route %s: `nodectl ingress ls` lists them", key)
+	if !sn.Has(state.ID{Class: state.Cluster, Kind: state.KindIngress, Key: key}) {
+		if err := declared(sn, key, "remove"); err != nil {
+			return nil, err
 		}
-		return []state.Op{state.Del(state.Cluster, state.KindIngress, key)}, nil
-	})
+		return nil, api.Errorf(api.CodeNotFound, "no ingress route %s: `nodectl ingress ls` lists them", key)
+	}
+	return []state.Op{state.Del(state.Cluster, state.KindIngress, key)}, nil
 }

@@ -22,7 +22,8 @@ import (
 const maxLogged = 400
 
 // questions are requests with a body that change nothing.
-var questions = []string{api.PathCheck, api.PathDNSQuery, api.PathDNSTrace, api.PathDNSTop, api.PathDNSWait}
+var questions = []string{api.PathCheck, api.PathDNSQuery, api.PathDNSTrace, api.PathDNSTop, api.PathDNSWait,
+	api.PathDiff}
 
 // private begins what the log leaves out of a request: password hashes and headers of a web route.
 var private = regexp.MustCompile(`(?i)"(users|requestHeaders|responseHeaders)"`)

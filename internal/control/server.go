@@ -29,8 +29,11 @@ import (
 	"nodenet/internal/state"
 )
 
-// maxBody bounds a request to the control socket.
-const maxBody = 1 << 20
+// maxBody bounds a request to the control socket. One with a whole file may have maxFile.
+const (
+	maxBody = 1 << 20
+	maxFile = 32 << 20
+)
 
 // How long a connection may take for its header, and rest between requests.
 const (
@@ -259,12 +262,16 @@ func Guard(do string, h http.HandlerFunc) http.HandlerFunc {
 
 // Decode reads the body of a request. Unknown fields are an error.
 func Decode(w http.ResponseWriter, r *http.Request, q any) error {
-	dec := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBody))
+	limit := int64(maxBody)
+	if r.URL.Path == api.PathApply || r.URL.Path == api.PathDiff {
+		limit = maxFile
+	}
+	dec := json.NewDecoder(http.MaxBytesReader(w, r.Body, limit))
 	dec.DisallowUnknownFields()
 	if err := dec.Decode(q); err != nil {
 		if errors.As(err, new(*http.MaxBytesError)) {
 			return api.Invalid("request to %s: larger than %d bytes, the limit for a request: send it in parts",
-				r.URL.Path, maxBody)
+				r.URL.Path, limit)
 		}
 		return api.Invalid("request to %s: %v", r.URL.Path, err)
 	}

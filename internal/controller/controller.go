@@ -86,6 +86,20 @@ func (e *Env) Change(ctx context.Context, w Writer, ops func(*state.Snapshot) ([
 	return nil
 }
 
+// ForEach returns the step of a state.Draft or a Write that has the ops of each item of a list.
+func ForEach[T any](list []T, ops func(*state.Snapshot, *T) ([]state.Op, error)) func(*state.Snapshot) ([]state.Op, error) {
+	return func(sn *state.Snapshot) (all []state.Op, _ error) {
+		for i := range list {
+			more, err := ops(sn, &list[i])
+			if err != nil {
+				return nil, err
+			}
+			all = append(all, more...)
+		}
+		return all, nil
+	}
+}
+
 // Ensure writes what a function makes of the newest tables, unless that is nothing.
 func (e *Env) Ensure(ctx context.Context, ops func(*state.Snapshot) []state.Op) error {
 	if len(ops(e.Store.Snapshot())) == 0 {

@@ -16,6 +16,7 @@ import (
 	"nodenet/gossip"
 	"nodenet/ingress/webroutes"
 	"nodenet/internal/base/hostaddr"
+	"nodenet/internal/controller/apply"
 	"nodenet/internal/controller/attach"
 	"nodenet/internal/controller/deadnode"
 	"nodenet/internal/controller/declare"
@@ -25,6 +26,7 @@ import (
 	"nodenet/internal/controller/events"
 	"nodenet/internal/controller/forward"
 	"nodenet/internal/controller/lans"
+	"nodenet/internal/controller/leases"
 	"nodenet/internal/controller/members"
 	"nodenet/internal/controller/names"
 	"nodenet/internal/controller/network"
@@ -68,6 +70,7 @@ type controllers struct {
 	policies    *policy.Policies
 	webRoutes   *webroutes.Routes
 	names       *names.Names
+	applier     *apply.Applier
 	lans        *lans.LANs
 	webAddress  *webaddress.Addresses
 	declarer    *declare.Declarer
@@ -161,6 +164,8 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	n.webRoutes = webroutes.New(n.Env)
 	n.webRoutes.Retry = func(ctx context.Context, host string) error { return n.certs.Retry(ctx, host) }
 	n.policies = policy.New(policy.Options{Env: n.Env, Rules: n.rules})
+	n.applier = apply.New(apply.Options{Env: n.Env, Space: n.space, Networks: n.networks, Leases: &leases.Leases{Env: n.Env},
+		Services: n.services, Ports: n.ports, Routes: n.webRoutes, Policies: n.policies, Names: n.names})
 	n.explainer = explain.New(explain.Options{
 		Env: n.Env, Links: n.overlay, Owner: n.space.Explain, Attachment: n.attachments.Attachment, Service: n.services.Show,
 		Trace: n.rules.Trace, Nodes: n.peers, HostAddrs: hostaddr.IPs, Use: n.networkStatus, Policies: n.policies,

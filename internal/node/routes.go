@@ -50,6 +50,10 @@ func (n *Node) routes() control.Routes {
 		"POST " + api.PathNetworks:   control.Post(n.networks.Add),
 		"DELETE " + api.PathNetworks: control.Delete(n.networks.Remove),
 
+		"POST " + api.PathApply: control.Post(n.applier.Apply),
+		"POST " + api.PathDiff:  control.Post(n.applier.Diff),
+		"GET " + api.PathExport: guard("export, which shows hashes of passwords", control.Get(n.applier.Export)),
+
 		"GET " + api.PathDevices:    guard("ask other nodes", control.Get(n.devices.List)),
 		"POST " + api.PathDevices:   control.Post(n.devices.Add),
 		"DELETE " + api.PathDevices: control.Delete(n.devices.Remove),

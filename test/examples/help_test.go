@@ -69,6 +69,9 @@ var settings = []setting{
 		">": "ping -c1 10.244.1.20; tcpdump -nr - <web.pcap | grep 'echo request'"}},
 	{command: "policy add", shows: `db\.apps`,
 		before: `printf 'policy db.apps {\n select app=db\n ingress {\n from labels app=web\n }\n}\n' >policies`},
+	{command: "apply", before: "echo 'name shop.example 192.0.2.80' >shop.conf", shows: `(?s)would add +name.*1 added`},
+	{command: "diff", after: "nodectl name rm shop.example"},
+	{command: "export", after: "nodectl diff -f cluster.conf && cat cluster.conf", shows: `(?s)network db .*policy db\.apps`},
 	{command: "policy test", before: "nodectl wait --converged", shows: "allowed"},
 	{command: "ingress add", before: `
 		nodectl service add photos.apps --port 80 --select app=web

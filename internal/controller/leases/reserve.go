@@ -27,31 +27,34 @@ func Reserved(sn *state.Snapshot) []spec.Reservation {
 // Reserve keeps an address for a machine. Without a network, the one with that address is
 // meant.
 func (c *Leases) Reserve(ctx context.Context, r spec.Reservation) (*spec.Reservation, error) {
+	err := c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) { return c.ReserveOps(sn, &r) })
+	return &r, err
+}
+
+// ReserveOps completes a reservation with its network, and returns the changes of Reserve.
+func (c *Leases) ReserveOps(sn *state.Snapshot, r *spec.Reservation) ([]state.Op, error) {
 	if err := cmp.Or(r.Validate(), r.Typo()); err != nil {
 		return nil, api.Invalid("reserve: %v", err)
 	}
 	if mac, err := word.MAC(r.MAC); err == nil {
 		r.MAC = mac // as DHCP compares it
 	}
-	err := c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) {
-		var on []string
-		for _, nw := range sn.View().Networks {
-			if spec.Usable(r.Addr, nw.Prefix) && (r.Network == "" || r.Network == nw.Name) {
-				on = append(on, nw.Name)
-			}
+	var on []string
+	for _, nw := range sn.View().Networks {
+		if spec.Usable(r.Addr, nw.Prefix) && (r.Network == "" || r.Network == nw.Name) {
+			on = append(on, nw.Name)
 		}
-		if len(on) == 0 {
-			return nil, api.Invalid("reserve %s: no host address of %s: `nodectl network ls` lists the ranges", r.Addr,
-				cmp.Or(r.Network, "any network"))
-		}
-		if len(on) > 1 {
-			return nil, api.Invalid("reserve %s: networks of this node with that host address: %q, want one; name it as "+
-				"NETWORK/ADDRESS", r.Addr, on)
-		}
-		r.Network = on[0]
-		return []state.Op{state.Put(state.Cluster, state.KindReservation, r.Key(), r)}, nil
-	})
-	return &r, err
+	}
+	if len(on) == 0 {
+		return nil, api.Invalid("reserve %s: no host address of %s: `nodectl network ls` lists the ranges", r.Addr,
+			cmp.Or(r.Network, "any network"))
+	}
+	if len(on) > 1 {
+		return nil, api.Invalid("reserve %s: networks of this node with that host address: %q, want one; name it as "+
+			"NETWORK/ADDRESS", r.Addr, on)
+	}
+	r.Network = on[0]
+	return []state.Op{state.Put(state.Cluster, state.KindReservation, r.Key(), *r)}, nil
 }
 
 // Unreserve ends the reservation of "ADDRESS" or "NETWORK/ADDRESS" that a command made.

@@ -44,44 +44,84 @@ func (c *Names) List(context.Context) ([]spec.Name, error) {
 
 // Add stores a static DNS record for the whole cluster.
 func (c *Names) Add(ctx context.Context, r spec.Name) (*spec.Name, error) {
-	v, err := spec.ParseName(r.Name, r.Type, r.Target)
-	if err = cmp.Or(v.Typo(), err); err != nil {
-		return nil, api.Invalid("name %s: %v", r.Name, err)
-	}
-	err = c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) {
-		for rec, o := range state.All[spec.Name](sn) {
-			if o.Name != v.Name || rec.ID.Key == v.Key() {
-				continue
-			}
-			if v.Type == "CNAME" || o.Type == "CNAME" {
+	err := c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) {
+		ops, err := putOps(sn, &r)
+		if err != nil {
+			return nil, err
+		}
+		for _, o := range state.All[spec.Name](sn) {
+			if excludes(&r, o) {
 				return nil, api.Errorf(api.CodeExists, "%s already has %s %s, and a name with a CNAME can have no other "+
 					"record: run `nodectl name rm %s` first", o.Name, o.Type, o.Target, o.Name)
 			}
 		}
-		return []state.Op{state.Put(state.Cluster, state.KindName, v.Key(), v)}, nil
+		return ops, nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &v, nil
+	return &r, nil
+}
+
+// putOps brings a record into its stored form, and stores it.
+func putOps(_ *state.Snapshot, r *spec.Name) ([]state.Op, error) {
+	v, err := spec.ParseName(r.Name, r.Type, r.Target)
+	if err = cmp.Or(v.Typo(), err); err != nil {
+		return nil, api.Invalid("name %s: %v", r.Name, err)
+	}
+	*r = v
+	return []state.Op{state.Put(state.Cluster, state.KindName, v.Key(), v)}, nil
+}
+
+// excludes reports whether two records cannot exist together (RFC 1034 section 3.6.2).
+func excludes(a, b *spec.Name) bool {
+	return a.Name == b.Name && a.Key() != b.Key() && (a.Type == "CNAME" || b.Type == "CNAME")
+}
+
+// ReplaceOps returns the changes by which each name of a list has the list's records and no others.
+func (c *Names) ReplaceOps(sn *state.Snapshot, list []spec.Name) ([]state.Op, error) {
+	list = slices.Clone(list)
+	ops, err := controller.ForEach(list, putOps)(sn)
+	if err != nil {
+		return nil, err
+	}
+	first, keys := map[string]*spec.Name{}, map[string]bool{}
+	for i := range list {
+		r := &list[i]
+		if o := first[r.Name]; o == nil {
+			first[r.Name] = r
+		} else if excludes(r, o) {
+			return nil, api.Invalid("name %s: %s %s and %s %s, but a name with a CNAME can have no other record: keep one",
+				r.Name, o.Type, o.Target, r.Type, r.Target)
+		}
+		keys[r.Key()] = true
+	}
+	for rec, o := range state.All[spec.Name](sn) {
+		if rec.ID.Class == state.Cluster && first[o.Name] != nil && !keys[rec.ID.Key] {
+			ops = append(ops, state.Del(state.Cluster, state.KindName, rec.ID.Key))
+		}
+	}
+	return ops, nil
 }
 
 // Remove removes the record with a key, or all records of a name.
 func (c *Names) Remove(ctx context.Context, key string) error {
-	return c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) {
-		var ops []state.Op
-		if sn.Has(state.ID{Class: state.Cluster, Kind: state.KindName, Key: key}) {
-			ops = append(ops, state.Del(state.Cluster, state.KindName, key))
+	return c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) { return c.RemoveOps(sn, key) })
+}
+
+// RemoveOps returns the changes of Remove.
+func (c *Names) RemoveOps(sn *state.Snapshot, key string) (ops []state.Op, _ error) {
+	if sn.Has(state.ID{Class: state.Cluster, Kind: state.KindName, Key: key}) {
+		ops = append(ops, state.Del(state.Cluster, state.KindName, key))
+	}
+	name := spec.PlainName(key)
+	for rec, v := range state.All[spec.Name](sn) {
+		if rec.ID.Class == state.Cluster && rec.ID.Key != key && v.Name == name {
+			ops = append(ops, state.Del(state.Cluster, state.KindName, rec.ID.Key))
 		}
-		for rec, v := range state.All[spec.Name](sn) {
-			if rec.ID.Class == state.Cluster && rec.ID.Key != key &&
-				v.Name == spec.PlainName(key) {
-				ops = append(ops, state.Del(state.Cluster, state.KindName, rec.ID.Key))
-			}
-		}
-		if len(ops) == 0 {
-			return nil, api.Errorf(api.CodeNotFound, "no static name %s: `nodectl name ls` lists them", key)
-		}
-		return ops, nil
-	})
+	}
+	if len(ops) == 0 {
+		return nil, api.Errorf(api.CodeNotFound, "no static name %s: `nodectl name ls` lists them", key)
+	}
+	return ops, nil
 }

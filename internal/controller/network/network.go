@@ -121,15 +121,9 @@ func (ns *Networks) found(ctx context.Context, q request) (a answer, err error) 
 		n.Reserved = q.Reserved
 		if old, ok := state.Lookup[state.ClusterNetwork](sn, recordID(n.Name)); ok {
 			err = same(&n, (*spec.Network)(old))
-		} else if sn.Has(recordID(n.Name)) {
-			err = api.Errorf(api.CodeExists, "network %s exists, but node %s cannot read it: see `nodectl status` there",
-				n.Name, ns.Config.Node.Name)
-		} else if err = ns.complete(sn, &n); err == nil {
-			made = true
-			ops = append(ops, state.Put(state.Cluster, state.KindClusterNetwork, n.Name, state.ClusterNetwork(n)))
-			if !n.Local() {
-				ops = append(ops, ipam.Bootstrap(sn, ns.Self, ns.RingID(), []ipam.Spec{ipam.NetworkSpec(n)})...)
-			}
+		} else {
+			ops, err = ns.makeOps(sn, &n)
+			made = err == nil
 		}
 		for _, r := range n.Reserved {
 			r.Network = n.Name
@@ -152,6 +146,22 @@ func (ns *Networks) found(ctx context.Context, q request) (a answer, err error) 
 	}
 	a.Records = append(a.Records, ipam.RingRecords(sn, q.Network.Name, ns.RingID())...)
 	return a, err
+}
+
+// makeOps completes a network that has no valid record, and stores it. On the founder its ring comes with it.
+func (ns *Networks) makeOps(sn *state.Snapshot, n *spec.Network) ([]state.Op, error) {
+	if sn.Has(recordID(n.Name)) {
+		return nil, api.Errorf(api.CodeExists, "network %s exists, but node %s cannot read it: see `nodectl status` there",
+			n.Name, ns.Config.Node.Name)
+	}
+	if err := ns.complete(sn, n); err != nil {
+		return nil, err
+	}
+	ops := []state.Op{state.Put(state.Cluster, state.KindClusterNetwork, n.Name, state.ClusterNetwork(*n))}
+	if !n.Local() {
+		ops = append(ops, ipam.Bootstrap(sn, ns.Self, ns.RingID(), []ipam.Spec{ipam.NetworkSpec(*n)})...)
+	}
+	return ops, nil
 }
 
 func recordID(name string) state.ID {
@@ -184,27 +194,30 @@ func same(n, old *spec.Network) error {
 
 // Remove removes a network from all nodes, unless it has workloads.
 func (ns *Networks) Remove(ctx context.Context, name string) error {
-	err := ns.Change(ctx, ns.Store, func(sn *state.Snapshot) ([]state.Op, error) {
-		if !sn.Has(recordID(name)) {
-			return nil, missing(sn, name)
-		}
-		if users := usersOf(sn.View(), name, ""); len(users) > 0 {
-			return nil, api.Errorf(api.CodeExists, "network %s has workloads: %s: detach them first", name,
-				word.List(users, maxListed))
-		}
-		ops := []state.Op{state.Del(state.Cluster, state.KindClusterNetwork, name)}
-		for rec, r := range state.All[spec.Reservation](sn) {
-			if r.Network == name && rec.ID.Class == state.Cluster {
-				ops = append(ops, state.Del(state.Cluster, state.KindReservation, rec.ID.Key))
-			}
-		}
-		return ops, nil
-	})
+	err := ns.Change(ctx, ns.Store, func(sn *state.Snapshot) ([]state.Op, error) { return ns.RemoveOps(sn, name) })
 	if err != nil {
 		return err
 	}
 	ns.Log.Info("network removed from the cluster", "network", name)
 	return ns.Change(ctx, ns.Store, ns.copies)
+}
+
+// RemoveOps removes a network with its reservations. The copies of the nodes follow.
+func (ns *Networks) RemoveOps(sn *state.Snapshot, name string) ([]state.Op, error) {
+	if !sn.Has(recordID(name)) {
+		return nil, missing(sn, name)
+	}
+	if users := usersOf(sn.View(), name, ""); len(users) > 0 {
+		return nil, api.Errorf(api.CodeExists, "network %s has workloads: %s: detach them first", name,
+			word.List(users, maxListed))
+	}
+	ops := []state.Op{state.Del(state.Cluster, state.KindClusterNetwork, name)}
+	for rec, r := range state.All[spec.Reservation](sn) {
+		if r.Network == name && rec.ID.Class == state.Cluster {
+			ops = append(ops, state.Del(state.Cluster, state.KindReservation, rec.ID.Key))
+		}
+	}
+	return ops, nil
 }
 
 // missing is the error for a network that was not made by a command.

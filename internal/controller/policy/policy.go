@@ -38,16 +38,7 @@ func (c *Policies) List(context.Context) ([]api.Policy, error) {
 
 // Add stores a policy for the whole cluster.
 func (c *Policies) Add(ctx context.Context, p spec.Policy) (*api.Policy, error) {
-	p.Namespace, p.Source = cmp.Or(p.Namespace, spec.DefaultNamespace), spec.FromCommand
-	if err := cmp.Or(p.Validate(), spec.Typos(&p, spec.PolicySettings)); err != nil {
-		return nil, api.Invalid("policy %s: %v", p.FullName(), err)
-	}
-	err := c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) {
-		if err := c.inNodefile(sn, p.Key(), p.FullName(), "change"); err != nil {
-			return nil, err
-		}
-		return []state.Op{state.Put(state.Cluster, state.KindPolicy, p.Key(), p)}, nil
-	})
+	err := c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) { return c.AddOps(sn, &p) })
 	if err != nil {
 		return nil, err
 	}
@@ -55,10 +46,36 @@ func (c *Policies) Add(ctx context.Context, p spec.Policy) (*api.Policy, error) 
 	return &out, nil
 }
 
+// AddOps completes a policy and returns the changes of Add.
+func (c *Policies) AddOps(sn *state.Snapshot, p *spec.Policy) ([]state.Op, error) {
+	p.Namespace, p.Source = cmp.Or(p.Namespace, spec.DefaultNamespace), spec.FromCommand
+	if err := cmp.Or(p.Validate(), spec.Typos(p, spec.PolicySettings)); err != nil {
+		return nil, api.Invalid("policy %s: %v", p.FullName(), err)
+	}
+	if err := c.inNodefile(sn, p.Key(), p.FullName(), "change"); err != nil {
+		return nil, err
+	}
+	return []state.Op{state.Put(state.Cluster, state.KindPolicy, p.Key(), *p)}, nil
+}
+
+// Warnings returns what `policy ls` would warn of, each with the name of its policy.
+func (c *Policies) Warnings(v *state.View, list []spec.Policy) (all []string) {
+	census := newCensus(v)
+	for i := range list {
+		for _, text := range census.describe(&list[i]).Warnings {
+			all = append(all, "policy "+list[i].FullName()+": "+text)
+		}
+	}
+	return all
+}
+
 // inNodefile refuses to touch a policy that a node's file declares.
 func (c *Policies) inNodefile(sn *state.Snapshot, key, name, do string) error {
 	for rec, o := range state.All[spec.Policy](sn) {
-		if o.Key() == key && rec.ID.Class == state.Owner {
+		if rec.ID.Class != state.Owner {
+			break // the nodes' own records come first
+		}
+		if rec.ID.Key == key {
 			return controller.DeclaredBy(sn, &rec, o.Source, "policy "+name, do)
 		}
 	}
@@ -67,14 +84,17 @@ func (c *Policies) inNodefile(sn *state.Snapshot, key, name, do string) error {
 
 // Remove deletes a policy made by command. name is NAME or NAME.NAMESPACE.
 func (c *Policies) Remove(ctx context.Context, name string) error {
+	return c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) { return c.RemoveOps(sn, name) })
+}
+
+// RemoveOps returns the changes of Remove.
+func (c *Policies) RemoveOps(sn *state.Snapshot, name string) ([]state.Op, error) {
 	key := spec.KeyOf(name)
-	return c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) {
-		if !sn.Has(state.ID{Class: state.Cluster, Kind: state.KindPolicy, Key: key}) {
-			if err := c.inNodefile(sn, key, name, "remove"); err != nil {
-				return nil, err
-			}
-			return nil, api.Errorf(api.CodeNotFound, "no policy %s: `nodectl policy ls` lists them", name)
+	if !sn.Has(state.ID{Class: state.Cluster, Kind: state.KindPolicy, Key: key}) {
+		if err := c.inNodefile(sn, key, name, "remove"); err != nil {
+			return nil, err
 		}
-		return []state.Op{state.Del(state.Cluster, state.KindPolicy, key)}, nil
-	})
+		return nil, api.Errorf(api.CodeNotFound, "no policy %s: `nodectl policy ls` lists them", name)
+	}
+	return []state.Op{state.Del(state.Cluster, state.KindPolicy, key)}, nil
 }

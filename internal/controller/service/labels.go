@@ -102,7 +102,7 @@ func labelService(namespace string, labels map[string]string, suffix string) (*s
 func (ss *Services) CheckLabels(namespace string, labels map[string]string) error {
 	list, err := labelServices(namespace, labels)
 	for i := range list {
-		err = cmp.Or(err, ss.faultsOf(&list[i]))
+		err = cmp.Or(err, ss.faultsOf(ss.Store.Snapshot(), &list[i]))
 	}
 	return err
 }

@@ -56,11 +56,12 @@ func (ss *Services) orphanOps(sn *state.Snapshot, now time.Time, synced bool) (o
 	return ops
 }
 
-// recordsOf returns the cluster's records of type T about backends of a service.
-func recordsOf[T any](sn *state.Snapshot, service string) (ids []state.ID) {
+// recordsOf returns the cluster's records of type T about backends, by the key of their service.
+func recordsOf[T any](sn *state.Snapshot) map[string][]state.ID {
+	ids := map[string][]state.ID{}
 	for rec := range state.Claims[T](sn) {
-		if s, _ := state.SplitBackendKey(rec.ID.Key); rec.ID.Class == state.Cluster && s == service {
-			ids = append(ids, rec.ID)
+		if s, _ := state.SplitBackendKey(rec.ID.Key); rec.ID.Class == state.Cluster {
+			ids[s] = append(ids[s], rec.ID)
 		}
 	}
 	return ids

@@ -51,52 +51,106 @@ func New(o Options) *Services { return &Services{Options: o} }
 // Add stores a service made by command, with its explicit backends as
 // records of their own and what it asks to have allocated, in one transaction.
 func (ss *Services) Add(ctx context.Context, s spec.Service) (*api.Service, error) {
-	s.Complete()
-	s.Source = spec.FromCommand
-	if err := ss.faultsOf(&s); err != nil {
+	if err := ss.complete(ss.Store.Snapshot(), &s); err != nil {
 		return nil, err
 	}
-	if err := spec.Typos(&s, spec.ServiceSettings); err != nil {
-		return nil, api.Invalid("service %s: %v", s.FullName(), err)
-	}
-	backends := s.Explicit
-	s.Explicit = nil
 	if err := ss.Ports.CheckNodePorts(s); err != nil {
 		return nil, err
 	}
 	err := ss.Change(ctx, ss.Space, func(sn *state.Snapshot) ([]state.Op, error) {
-		if err := ss.checkService(sn, s); err != nil {
-			return nil, err
-		}
-		if len(s.Addresses) > 0 {
-			if err := checkNodeAddresses(sn.View(), &s); err != nil {
-				return nil, err
-			}
-		}
-		ops, err := ss.vipOps(sn, ss.picker(sn), s)
+		ops, err := ss.addOps(sn, s, recordsOf[state.Backend](sn)[s.Key()])
 		if err != nil {
 			return nil, err
 		}
-		ops = append(ops, state.Put(state.Cluster, state.KindService, s.Key(), s))
-		want := map[string]bool{}
-		for _, b := range backends {
-			b := state.Backend{Namespace: s.Namespace, Service: s.Name, Backend: b}
-			key := backendKey(b)
-			want[key] = true
-			b.Workload = ss.workloadAt(sn, b.Addr)
-			ops = append(ops, state.Put(state.Cluster, state.KindBackend, key, b))
-		}
-		for _, id := range recordsOf[state.Backend](sn, s.Key()) {
-			if !want[id.Key] {
-				ops = append(ops, state.Del(id.Class, id.Kind, id.Key))
-			}
-		}
-		return ops, nil
+		allocated, err := ss.vipOps(sn, ss.picker(sn), s)
+		return append(allocated, ops...), err
 	})
 	if err != nil {
 		return nil, err
 	}
 	return ss.Show(ctx, s.FullName(), false)
+}
+
+// Plan adds to a draft what Add stores for each service. All are checked against the result, so they may exchange
+// addresses and ports. Allocation comes last: after ipam.ErrNeedSpace the draft has all the rest.
+func (ss *Services) Plan(d *state.Draft, list []spec.Service) error {
+	list = slices.Clone(list)
+	each := func(ops func(*state.Snapshot, *spec.Service) ([]state.Op, error)) error {
+		return d.Do(controller.ForEach(list, ops))
+	}
+	err := each(func(sn *state.Snapshot, s *spec.Service) ([]state.Op, error) {
+		err := ss.complete(sn, s)
+		return []state.Op{putService(*s)}, err
+	})
+	if err != nil {
+		return err
+	}
+	backends := recordsOf[state.Backend](d.Snapshot())
+	err = each(func(sn *state.Snapshot, s *spec.Service) ([]state.Op, error) {
+		ops, err := ss.addOps(sn, *s, backends[s.Key()])
+		return ops, about(s, err)
+	})
+	if err != nil {
+		return err
+	}
+	picker := ss.picker(d.Snapshot())
+	return each(func(sn *state.Snapshot, s *spec.Service) ([]state.Op, error) {
+		ops, err := ss.vipOps(sn, picker, *s)
+		return ops, about(s, err)
+	})
+}
+
+// about names the service in an error, which may be nil.
+func about(s *spec.Service, err error) error {
+	if err == nil || strings.HasPrefix(err.Error(), "service "+s.FullName()) {
+		return err
+	}
+	return fmt.Errorf("service %s: %w", s.FullName(), err)
+}
+
+// complete makes s a service of a command, and refuses one with faults.
+func (ss *Services) complete(sn *state.Snapshot, s *spec.Service) error {
+	s.Complete()
+	s.Source = spec.FromCommand
+	if err := ss.faultsOf(sn, s); err != nil {
+		return err
+	}
+	if err := spec.Typos(s, spec.ServiceSettings); err != nil {
+		return api.Invalid("service %s: %v", s.FullName(), err)
+	}
+	return nil
+}
+
+func putService(s spec.Service) state.Op {
+	s.Explicit = nil // records of their own
+	return state.Put(state.Cluster, state.KindService, s.Key(), s)
+}
+
+// addOps stores a complete service, and its explicit backends in place of the old ones.
+func (ss *Services) addOps(sn *state.Snapshot, s spec.Service, old []state.ID) ([]state.Op, error) {
+	if err := ss.checkService(sn, s); err != nil {
+		return nil, err
+	}
+	if len(s.Addresses) > 0 {
+		if err := checkNodeAddresses(sn.View(), &s); err != nil {
+			return nil, err
+		}
+	}
+	ops := []state.Op{putService(s)}
+	want := map[string]bool{}
+	for _, b := range s.Explicit {
+		b := state.Backend{Namespace: s.Namespace, Service: s.Name, Backend: b}
+		key := backendKey(b)
+		want[key] = true
+		b.Workload = ss.workloadAt(sn, b.Addr)
+		ops = append(ops, state.Put(state.Cluster, state.KindBackend, key, b))
+	}
+	for _, id := range old {
+		if !want[id.Key] {
+			ops = append(ops, state.Del(id.Class, id.Kind, id.Key))
+		}
+	}
+	return ops, nil
 }
 
 // workloadAt names the workload that is a backend added by its address. It stays
@@ -114,7 +168,7 @@ func (ss *Services) workloadAt(sn *state.Snapshot, a netip.Addr) spec.Workload {
 }
 
 // faultsOf returns all that is wrong with a service on this node.
-func (ss *Services) faultsOf(s *spec.Service) error {
+func (ss *Services) faultsOf(sn *state.Snapshot, s *spec.Service) error {
 	var texts []string
 	for _, f := range append(s.Faults(), ss.Config.ServiceRange.Faults(s)...) {
 		texts = append(texts, f.Text)
@@ -126,7 +180,7 @@ func (ss *Services) faultsOf(s *spec.Service) error {
 					"of the LAN")
 			}
 		}
-		for _, nw := range ss.Store.Snapshot().View().Networks {
+		for _, nw := range sn.View().Networks {
 			if !nw.Local() && !nw.OnLAN() && (nw.Prefix.Contains(a) || nw.Prefix6.Contains(a)) {
 				texts = append(texts, "address "+a.String()+" lies in network "+nw.Name+": choose one of the LAN")
 			}
@@ -153,8 +207,14 @@ func addressesOf(sn *state.Snapshot, s *spec.Service) []netip.Addr {
 func (ss *Services) checkService(sn *state.Snapshot, s spec.Service) error {
 	v4, v6 := sn.ServiceRanges()
 	mine := addressesOf(sn, &s)
+	key := s.Key()
+	named := len(mine) > 0 || s.VIP.IsValid() || s.VIP6.IsValid() || len(s.Addresses) > 0 || s.HealthPort != 0 ||
+		slices.ContainsFunc(s.Ports, func(p spec.ServicePort) bool { return p.NodePort != 0 })
 	for rec, o := range state.Claims[spec.Service](sn) {
-		if rec.ID.Key == s.Key() {
+		if rec.ID.Class != state.Owner && !named {
+			return nil // the nodes' own records come first, and s names nothing that another service could have
+		}
+		if rec.ID.Key == key {
 			if rec.ID.Class == state.Owner {
 				return controller.DeclaredBy(sn, &rec, o.Source, "service "+o.FullName(), "change")
 			}
@@ -188,7 +248,7 @@ func (ss *Services) checkService(sn *state.Snapshot, s spec.Service) error {
 		return api.Invalid("health port %d is the node's own, towards its peers: choose another", s.HealthPort)
 	}
 	for rec, a := range state.Claims[state.VIP](sn) {
-		if rec.ID.Key == s.Key() {
+		if rec.ID.Key == key {
 			continue
 		}
 		if a.Addr.IsValid() && (a.Addr == s.VIP || a.Addr == spec.Untwin(v4, v6, s.VIP6)) {
@@ -205,21 +265,26 @@ func (ss *Services) checkService(sn *state.Snapshot, s spec.Service) error {
 
 // Remove deletes a service made by command. name is NAME or NAME.NAMESPACE.
 func (ss *Services) Remove(ctx context.Context, name string) error {
-	key := spec.KeyOf(name)
-	return ss.Change(ctx, ss.Store, func(sn *state.Snapshot) ([]state.Op, error) {
+	return ss.Change(ctx, ss.Store, func(sn *state.Snapshot) ([]state.Op, error) { return ss.RemoveOps(sn, name) })
+}
+
+// RemoveOps returns the changes of Remove for each name.
+func (ss *Services) RemoveOps(sn *state.Snapshot, names ...string) ([]state.Op, error) {
+	backends, admins, healths := recordsOf[state.Backend](sn), recordsOf[state.Admin](sn), recordsOf[state.Health](sn)
+	return controller.ForEach(names, func(sn *state.Snapshot, name *string) ([]state.Op, error) {
+		key := spec.KeyOf(*name)
 		if !sn.Has(state.ID{Class: state.Cluster, Kind: state.KindService, Key: key}) {
 			for rec, o := range state.All[spec.Service](sn) {
 				if o.Key() == key {
 					return nil, controller.DeclaredBy(sn, &rec, o.Source, "service "+o.FullName(), "remove")
 				}
 			}
-			return nil, api.Errorf(api.CodeNotFound, "no service %s", name)
+			return nil, api.Errorf(api.CodeNotFound, "no service %s", *name)
 		}
 		ops := []state.Op{state.Del(state.Cluster, state.KindService, key), state.Del(state.Cluster, state.KindVIP, key)}
-		for _, id := range slices.Concat(recordsOf[state.Backend](sn, key), recordsOf[state.Admin](sn, key),
-			recordsOf[state.Health](sn, key)) {
+		for _, id := range slices.Concat(backends[key], admins[key], healths[key]) {
 			ops = append(ops, state.Del(id.Class, id.Kind, id.Key))
 		}
 		return ops, nil
-	})
+	})(sn)
 }

@@ -38,6 +38,9 @@ func Routes() map[string]Route {
 		"GET /v1/networks":        get[[]spec.Network](),
 		"POST /v1/networks":       post[spec.Network, spec.Network](),
 		"DELETE /v1/networks":     remove,
+		"POST /v1/apply":          post[api.ApplyRequest, api.Applied](),
+		"POST /v1/diff":           post[api.ApplyRequest, api.Applied](),
+		"GET /v1/export":          get[api.Export](),
 		"GET /v1/devices":         get[[]api.Device](),
 		"POST /v1/devices":        post[api.DeviceRequest, api.DeviceAccess](),
 		"DELETE /v1/devices":      remove,
@@ -111,6 +114,7 @@ func Answers() map[string]any {
 	progress, rotation, adopted := Filled[api.Progress](), Filled[api.Rotation](), Filled[[]api.Adopted]()
 	progress.Error, rotation.Error, adopted[0].Error = "", "", ""
 	answers["GET /v1/wait"], answers["POST /v1/secret/rotate"], answers["POST /v1/adopt"] = progress, rotation, adopted
+	answers["POST /v1/diff"] = api.Applied{Changes: []api.ObjectChange{}, Unchanged: 1, Warnings: []string{"text"}}
 	switched := Filled[api.Encryption]()
 	switched.Error = ""
 	answers["POST /v1/encryption"] = switched

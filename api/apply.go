@@ -1,0 +1,72 @@
+package api
+
+import (
+	"context"
+
+	"nodenet/spec"
+)
+
+// Paths for many objects at once.
+const (
+	PathApply  = "/v1/apply"  // POST ApplyRequest → Applied
+	PathDiff   = "/v1/diff"   // the same, but nothing is changed
+	PathExport = "/v1/export" // GET → Export
+)
+
+// ApplyRequest makes the cluster's objects equal to those of a file.
+type ApplyRequest struct {
+	// Owner names the file. What the request adds or changes belongs to it; empty: to no file.
+	Owner string `json:"owner,omitempty"`
+	// Prune removes what belongs to Owner and is not among the Objects.
+	Prune bool `json:"prune,omitempty"`
+	// Adopt gives all the Objects to Owner, also those that commands or other files made.
+	Adopt bool `json:"adopt,omitempty"`
+	// Force lets Prune go ahead although the Objects look like a part of the file only.
+	Force   bool         `json:"force,omitempty"`
+	Objects spec.Objects `json:"objects"`
+}
+
+// What an ApplyRequest does to an object.
+const (
+	ActionAdd    = "add"
+	ActionChange = "change"
+	ActionRemove = "remove"
+	ActionAdopt  = "adopt" // only its owner changes
+)
+
+// ObjectChange is the change of one object.
+type ObjectChange struct {
+	Action string `json:"action"` // one of the Action constants
+	Kind   string `json:"kind"`   // the first word of its block: network, reserve, service, ingress, policy or name
+	Name   string `json:"name"`
+	// Before and After are its block; empty: it does not exist. Hashes of passwords are masked.
+	Before string `json:"before,omitempty"`
+	After  string `json:"after,omitempty"`
+}
+
+// Applied is what an ApplyRequest did, or would do.
+type Applied struct {
+	Changes   []ObjectChange `json:"changes"`
+	Unchanged int            `json:"unchanged"` // objects of the request
+	Warnings  []string       `json:"warnings,omitempty"`
+}
+
+// Export is what commands have stored for the whole cluster. Routes have the hashes of their users' passwords.
+type Export struct {
+	Objects spec.Objects `json:"objects"`
+	// Omitted names what commands have stored besides, for which a file has no form.
+	Omitted []string `json:"omitted,omitempty"`
+}
+
+// Apply carries out all of a request or nothing of it.
+func (c *Client) Apply(ctx context.Context, r ApplyRequest) (Applied, error) {
+	return Post[Applied](ctx, c, PathApply, r)
+}
+
+// Diff returns what Apply would, and changes nothing.
+func (c *Client) Diff(ctx context.Context, r ApplyRequest) (Applied, error) {
+	return Post[Applied](ctx, c, PathDiff, r)
+}
+
+// Export returns the objects that commands and Apply have stored.
+func (c *Client) Export(ctx context.Context) (Export, error) { return Get[Export](ctx, c, PathExport) }

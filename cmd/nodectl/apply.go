@@ -1,0 +1,184 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"nodenet/api"
+	"nodenet/config"
+	"nodenet/spec"
+)
+
+func (c *cli) applyCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "apply -f FILE",
+		Short: "Make the cluster's networks, services, routes, policies and names equal to a file",
+		Long: `Add or replace the objects of a file: all of them, or none if one is refused. FILE has
+network, service, ingress and policy blocks as in a Nodefile, and lines
+  name NAME [TYPE] TARGET
+  reserve [NETWORK/]ADDRESS MACHINE
+
+What a file adds or changes belongs to it, and --prune removes only that. A file is known by its
+absolute path. With a line 'owner NAME' it is known by that name, wherever it is.`,
+		Example: `  nodectl apply -f shop.conf --dry-run
+  nodectl apply -f shop.conf --prune`,
+	}
+	o := newApplyFlags(cmd)
+	var dryRun bool
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "check the file and list the changes, but make none")
+	cmd.Flags().BoolVar(&o.request.Force, "force", false, "prune although the file looks empty or cut off")
+	return verb(c, cmd, func(ctx context.Context, d *api.Client, _ []string) (a api.Applied, err error) {
+		if err := o.read(c.in); err != nil {
+			return a, err
+		}
+		send := d.Apply
+		if dryRun {
+			send = d.Diff
+		}
+		a, err = send(ctx, o.request)
+		c.warnAll(a.Warnings)
+		return a, err
+	}, func(w io.Writer, a api.Applied) { appliedText(w, a, dryRun) })
+}
+
+// appliedText has a line for each change, and their numbers.
+func appliedText(w io.Writer, a api.Applied, dryRun bool) {
+	done := map[string]string{api.ActionAdd: "added", api.ActionChange: "changed", api.ActionRemove: "removed",
+		api.ActionAdopt: "adopted"}
+	count := map[string]int{}
+	for _, ch := range a.Changes {
+		count[ch.Action]++
+		if dryRun {
+			row(w, "would "+ch.Action, ch.Kind, ch.Name)
+		} else {
+			row(w, done[ch.Action], ch.Kind, ch.Name)
+		}
+	}
+	var parts []string
+	for _, action := range []string{api.ActionAdd, api.ActionChange, api.ActionRemove, api.ActionAdopt} {
+		if n := count[action]; n > 0 && dryRun {
+			parts = append(parts, fmt.Sprintf("%d to %s", n, action))
+		} else if n > 0 {
+			parts = append(parts, fmt.Sprintf("%d %s", n, done[action]))
+		}
+	}
+	fmt.Fprintln(w, strings.Join(append(parts, fmt.Sprintf("%d unchanged", a.Unchanged)), ", "))
+}
+
+func (c *cli) warnAll(warnings []string) {
+	for _, text := range warnings {
+		fmt.Fprintf(c.err, "warning: %s\n", escape(text, ""))
+	}
+}
+
+func (c *cli) diffCmd() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "diff -f FILE",
+		Short: "Show line by line what apply would change",
+		Long: `Show line by line what 'nodectl apply' would change. The exit status is 1 if there is a
+difference, as with diff(1).`,
+		Example: "  nodectl diff -f shop.conf --prune",
+	}
+	o := newApplyFlags(cmd)
+	o.request.Force = true // nothing is removed, and the output shows how much would be
+	differs := false
+	show := document(c, cmd, func(ctx context.Context, d *api.Client, _ []string) (a api.Applied, err error) {
+		if err := o.read(c.in); err != nil {
+			return a, err
+		}
+		a, err = d.Diff(ctx, o.request)
+		c.warnAll(a.Warnings)
+		differs = len(a.Changes) > 0
+		return a, err
+	}, diffText).RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := show(cmd, args); err != nil || !differs {
+			return err
+		}
+		return statusError(exitError)
+	}
+	return cmd
+}
+
+// diffText prints each changed block whole, with - before the lines that go and + before those that come.
+func diffText(a api.Applied) string {
+	var b strings.Builder
+	for _, ch := range a.Changes {
+		if ch.Action == api.ActionAdopt {
+			fmt.Fprintf(&b, "# %s %s would belong to this file\n", ch.Kind, escape(ch.Name, ""))
+			continue
+		}
+		before, after := slices.Collect(strings.Lines(ch.Before)), slices.Collect(strings.Lines(ch.After))
+		for len(before)+len(after) > 0 {
+			switch {
+			case len(before) > 0 && len(after) > 0 && before[0] == after[0]:
+				b.WriteString("  " + before[0])
+				before, after = before[1:], after[1:]
+			case len(before) > 0 && (!slices.Contains(after, before[0]) || slices.Contains(before, after[0]) &&
+				len(before) > len(after)):
+				b.WriteString("- " + before[0])
+				before = before[1:]
+			default:
+				b.WriteString("+ " + after[0])
+				after = after[1:]
+			}
+		}
+	}
+	return b.String()
+}
+
+func (c *cli) exportCmd() *cobra.Command {
+	return document(c, &cobra.Command{
+		Use:   "export",
+		Short: "Print the cluster's networks, services, routes, policies and names as a file for apply",
+		Long: `Print what commands and 'nodectl apply' have stored for the whole cluster. Applying the output
+changes nothing. What Nodefiles, labels and container runtimes declare is not in it.
+It has the hashes of the routes' passwords.`,
+		Example: "  nodectl export > cluster.conf",
+	}, func(ctx context.Context, d *api.Client, _ []string) (api.Export, error) {
+		e, err := d.Export(ctx)
+		if slices.ContainsFunc(e.Objects.Ingress, func(r spec.IngressRoute) bool { return len(r.Users) > 0 }) {
+			c.warnAll([]string{"the output has hashes of passwords: keep it private, or write `user {$VARIABLE}` in their place"})
+		}
+		return e, err
+	}, c.exportText)
+}
+
+// exportText prints the blocks. One that would be read as something else becomes a comment.
+func (c *cli) exportText(e api.Export) string {
+	var b strings.Builder
+	var last config.ObjectBlock
+	for _, block := range config.ObjectBlocks(&e.Objects) {
+		if b.Len() > 0 && (block.Kind != last.Kind || strings.HasSuffix(last.Text, "}\n") || strings.HasSuffix(block.Text, "}\n")) {
+			b.WriteByte('\n')
+		}
+		last = block
+		why := ""
+		if err := block.Readable(); err != nil {
+			why = err.Error()
+		} else if escape(block.Text, "\t\n") != block.Text {
+			why = "a value has invisible characters"
+		}
+		if why == "" {
+			b.WriteString(block.Text)
+			continue
+		}
+		note := fmt.Sprintf("%s %s is only a comment, because a file cannot hold it: %s", block.Kind, block.Name, why)
+		c.warnAll([]string{note})
+		for line := range strings.Lines(escape(note, "") + "\n" + block.Text) {
+			b.WriteString("# " + line)
+		}
+	}
+	for i, text := range e.Omitted {
+		if i == 0 {
+			b.WriteString("\n# Stored by commands too, but not in this file:\n")
+		}
+		b.WriteString("#   " + escape(text, "") + "\n")
+	}
+	return b.String()
+}

@@ -1,0 +1,91 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"nodenet/api"
+	"nodenet/config"
+	"nodenet/internal/base/usertext"
+)
+
+// applyFlags are those that `apply` and `diff` share.
+type applyFlags struct {
+	files   []string
+	request api.ApplyRequest
+}
+
+func newApplyFlags(cmd *cobra.Command) *applyFlags {
+	o, f := &applyFlags{}, cmd.Flags()
+	f.StringArrayVarP(&o.files, "file", "f", nil, "`FILE` with the objects, or - for the standard input")
+	f.BoolVar(&o.request.Prune, "prune", false, "remove what this file made and no longer has")
+	f.BoolVar(&o.request.Adopt, "adopt", false, "take over the file's objects from commands and other files")
+	return o
+}
+
+// read completes the request with the file's objects and its owner.
+func (o *applyFlags) read(stdin io.Reader) error {
+	if len(o.files) == 0 {
+		return usagef("missing -f FILE")
+	}
+	if len(o.files) > 1 {
+		return usagef("-f is given %d times: name one file, which may `import` others", len(o.files))
+	}
+	r, name, path := stdin, "standard input", ""
+	if o.files[0] != "-" {
+		name = o.files[0]
+		f, err := os.Open(name)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		if path, err = ownerPath(f); err != nil {
+			return err
+		}
+		r = f
+	}
+	data, err := usertext.Nodefile.Raw(r)
+	if err != nil {
+		return fmt.Errorf("read %s: %w", name, err)
+	}
+	file, err := config.ParseObjects(name, bytes.NewReader(data), config.Env{})
+	if err != nil {
+		return err
+	}
+	q := &o.request
+	q.Owner, q.Objects = cmp.Or(file.Owner, path), file.Objects
+	if q.Owner == "" && (q.Prune || q.Adopt) {
+		return usagef("--prune and --adopt must know which file this is, and %s has no path: add a line `owner NAME`", name)
+	}
+	if q.Prune && !q.Force && endsInsideLine(data) {
+		return fmt.Errorf("%s ends in the middle of a line, so it may be cut off: end the line, or add --force", name)
+	}
+	return nil
+}
+
+// ownerPath returns the absolute path of a file, or "" for a pipe and the like: all of those have the same few names.
+func ownerPath(f *os.File) (string, error) {
+	info, err := f.Stat()
+	if err != nil {
+		return "", err
+	}
+	path, err := filepath.Abs(f.Name())
+	if !info.Mode().IsRegular() || path == "/dev/stdin" || strings.HasPrefix(path, "/dev/fd/") ||
+		strings.HasPrefix(path, "/proc/") {
+		path = ""
+	}
+	return path, err
+}
+
+// endsInsideLine reports whether a file ends with neither a line nor a block.
+func endsInsideLine(data []byte) bool {
+	data = bytes.TrimRight(data, "\x00") // of UTF-16
+	return len(data) > 0 && !bytes.ContainsAny(data[len(data)-1:], "\r\n}")
+}

@@ -1,0 +1,168 @@
+// Package apply makes the cluster's objects equal to those of a file, in one transaction, and exports them.
+//
+// It has no rules for objects. Their controllers add the ops of their commands to one state.Draft, and the
+// difference between the tables before and after it is the answer.
+//
+//	request ─► plan ─► state.Draft ─► difference ─► answer
+//	                        └───────► Store.Write (not for Diff)
+package apply
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"nodenet/api"
+	"nodenet/internal/controller"
+	"nodenet/internal/state"
+	"nodenet/spec"
+)
+
+// Options of an Applier. The interfaces are the controllers of the objects.
+type Options struct {
+	controller.Env
+	Space    controller.Writer // for what allocates VIPs and node ports
+	Networks interface {
+		Plan(*state.Draft, []spec.Network) error
+		RemoveOps(sn *state.Snapshot, name string) ([]state.Op, error)
+		Founds(*state.Snapshot) bool
+		Add(context.Context, spec.Network) (*spec.Network, error)
+		Remove(ctx context.Context, name string) error
+	}
+	Leases interface {
+		ReserveOps(*state.Snapshot, *spec.Reservation) ([]state.Op, error)
+	}
+	Services interface {
+		Plan(*state.Draft, []spec.Service) error
+		RemoveOps(sn *state.Snapshot, names ...string) ([]state.Op, error)
+	}
+	Ports  interface{ CheckNodePorts(spec.Service) error }
+	Routes interface {
+		AddOps(*state.Snapshot, *spec.IngressRoute) ([]state.Op, error)
+		RemoveOps(sn *state.Snapshot, route string) ([]state.Op, error)
+		Added(context.Context, *spec.IngressRoute) error
+		Problem(*state.View, *spec.IngressRoute) string
+	}
+	Policies interface {
+		AddOps(*state.Snapshot, *spec.Policy) ([]state.Op, error)
+		RemoveOps(sn *state.Snapshot, name string) ([]state.Op, error)
+		Warnings(*state.View, []spec.Policy) []string
+	}
+	Names interface {
+		ReplaceOps(*state.Snapshot, []spec.Name) ([]state.Op, error)
+		RemoveOps(sn *state.Snapshot, name string) ([]state.Op, error)
+	}
+}
+
+// Applier carries out requests. It is safe for concurrent use.
+type Applier struct{ Options }
+
+// New returns an Applier.
+func New(o Options) *Applier { return &Applier{o} }
+
+// Diff returns what Apply would do.
+func (a *Applier) Diff(ctx context.Context, q api.ApplyRequest) (*api.Applied, error) {
+	p, err := a.rehearse(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	return p.answer(), nil
+}
+
+// rehearse plans a request on the newest tables, while other writes go on.
+func (a *Applier) rehearse(ctx context.Context, q api.ApplyRequest) (*plan, error) {
+	if err := a.WaitDeclared(ctx); err != nil {
+		return nil, err
+	}
+	p := &plan{Applier: a, q: q, rehearsal: true}
+	_, err := a.Store.Write(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
+		p.draft = a.Store.Draft(sn)
+		return nil, nil
+	})
+	if err == nil {
+		err = p.run()
+	}
+	for i := 0; err == nil && i < len(p.written.Services); i++ {
+		s := p.written.Services[i]
+		if !slices.ContainsFunc(s.Ports, func(p spec.ServicePort) bool { return p.NodePort != 0 }) {
+			continue
+		}
+		if err = a.Ports.CheckNodePorts(s); err != nil { // asks the kernel, so it stays out of the Write
+			err = fmt.Errorf("service %s: %w", s.FullName(), err)
+		}
+	}
+	return p, err
+}
+
+// Apply carries out all of a request or nothing of it.
+func (a *Applier) Apply(ctx context.Context, q api.ApplyRequest) (*api.Applied, error) {
+	p, err := a.rehearse(ctx, q)
+	if err != nil {
+		return nil, fmt.Errorf("nothing was changed: %w", err)
+	}
+	if len(p.draft.Ops()) == 0 {
+		return p.answer(), nil
+	}
+	made, err := a.makeNetworks(ctx, p)
+	if err == nil {
+		// Once begun, the write is awaited: only then is it known whether the networks have to go again.
+		err = a.Change(context.WithoutCancel(ctx), a.Space, func(sn *state.Snapshot) ([]state.Op, error) {
+			p = &plan{Applier: a, q: q, draft: a.Store.Draft(sn), made: made}
+			if err := errors.Join(ctx.Err(), p.run()); err != nil {
+				return nil, err
+			}
+			if fresh := p.newNetworks(); len(fresh) > 0 && !a.Networks.Founds(sn) {
+				return nil, api.Errorf(api.CodeNotReady, "network %s was removed a moment ago: try again", fresh[0].Name)
+			}
+			return p.draft.Ops(), nil
+		})
+	}
+	if err != nil {
+		return nil, a.removeNetworks(context.WithoutCancel(ctx), made, err)
+	}
+	out := p.answer()
+	for i := range p.written.Ingress {
+		r := &p.written.Ingress[i]
+		if err := a.Routes.Added(ctx, r); err != nil {
+			out.Warnings = append(out.Warnings, fmt.Sprintf("ingress %s: %v", r.Key(), err))
+		}
+	}
+	a.Log.Info("file applied", "owner", q.Owner, "changes", len(out.Changes))
+	return out, nil
+}
+
+// makeNetworks has the founder make the new networks of a rehearsal, unless this node is the founder: they then are
+// a part of the transaction. It returns the names of those that were made, also with an error.
+func (a *Applier) makeNetworks(ctx context.Context, p *plan) (made []string, _ error) {
+	if a.Networks.Founds(a.Store.Snapshot()) {
+		return nil, nil
+	}
+	for _, n := range p.newNetworks() {
+		if err := ctx.Err(); err != nil {
+			return made, err
+		}
+		n.Peers = nil // the transaction adds them
+		_, err := a.Networks.Add(context.WithoutCancel(ctx), n)
+		if err != nil {
+			return made, err
+		}
+		made = append(made, n.Name)
+	}
+	return made, nil
+}
+
+// removeNetworks undoes makeNetworks after an error, and returns that error with what is left.
+func (a *Applier) removeNetworks(ctx context.Context, made []string, cause error) error {
+	var left []string
+	for _, name := range made {
+		if err := a.Networks.Remove(ctx, name); err != nil {
+			left = append(left, fmt.Sprintf("network %s was added and could not be removed again (%v)", name, err))
+		}
+	}
+	if len(left) > 0 {
+		return fmt.Errorf("%w; %s; nothing else was changed", cause, strings.Join(left, "; "))
+	}
+	return fmt.Errorf("nothing was changed: %w", cause)
+}

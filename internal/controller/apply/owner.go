@@ -1,0 +1,173 @@
+package apply
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"nodenet/api"
+	"nodenet/internal/state"
+	"nodenet/spec"
+	"nodenet/spec/word"
+)
+
+// mark is the state.Applied of an object.
+type mark struct {
+	state.Applied
+	// current: the object exists, and no command has replaced it since.
+	current bool
+}
+
+func marksIn(sn *state.Snapshot, s *stored) map[ref]mark {
+	marks := map[ref]mark{}
+	for rec, a := range state.All[state.Applied](sn) {
+		kind, name, _ := strings.Cut(rec.ID.Key, " ")
+		r := ref{kind, name}
+		written, exists := s.written[r]
+		marks[r] = mark{*a, exists && !s.unreadable[r] && written <= rec.Version.HLC}
+	}
+	return marks
+}
+
+// owner returns the file to which an object belonged before the request, or "".
+func (p *plan) owner(r ref) string {
+	if m := p.marks[r]; m.current {
+		return m.Owner
+	}
+	return ""
+}
+
+// compare lists the changes of the draft, refuses those to objects of others, and adds the marks.
+func (p *plan) compare() error {
+	p.after = storedIn(p.draft.Snapshot())
+	blocks := blocksOf(p.after.Objects)
+	var marks []state.Op
+	foreign := map[string][]string{} // unchanged objects of the request, by their owner
+	p.unchanged = len(p.wanted)
+	for _, b := range blocks {
+		r := refOf(b)
+		if !p.wanted[r] {
+			continue
+		}
+		c := api.ObjectChange{Action: api.ActionChange, Kind: r.kind, Name: r.name, Before: p.oldText[r], After: b.Text}
+		owner := p.owner(r)
+		switch {
+		case c.Before == "":
+			c.Action = api.ActionAdd
+		case c.Before != c.After && owner != "" && owner != p.q.Owner && !p.q.Adopt:
+			return api.Errorf(api.CodeExists, "%s belongs to %s: change it there, or take it over with --adopt", r, owner)
+		case c.Before != c.After:
+		case owner == p.q.Owner:
+			continue
+		case p.q.Adopt:
+			c.Action = api.ActionAdopt
+		case owner == "" && p.marks[r].Owner == p.q.Owner: // a command changed it, and the file has caught up
+			marks = append(marks, p.markOp(r))
+			continue
+		default:
+			foreign[owner] = append(foreign[owner], r.String())
+			continue
+		}
+		p.unchanged--
+		p.changes, marks = append(p.changes, c), append(marks, p.markOp(r))
+	}
+	now := textsOf(blocks)
+	for _, b := range p.old {
+		r := refOf(b)
+		if now[r] != "" {
+			continue
+		}
+		if !p.pruned[r] {
+			return api.Errorf(api.CodeExists, "%s would be removed with its network: run `nodectl reserve rm %s` and "+
+				"remove it from its file, or keep the network", r, r.name)
+		}
+		p.changes = append(p.changes, api.ObjectChange{Action: api.ActionRemove, Kind: r.kind, Name: r.name, Before: b.Text})
+	}
+	p.warnOfForeign(foreign)
+	marks = append(marks, p.release(now)...)
+	return p.draft.Do(func(*state.Snapshot) ([]state.Op, error) { return marks, nil })
+}
+
+// markOp gives an object to the request's owner.
+func (p *plan) markOp(r ref) state.Op {
+	if p.q.Owner == "" {
+		return state.Del(state.Cluster, state.KindApplied, r.String())
+	}
+	return state.Put(state.Cluster, state.KindApplied, r.String(),
+		state.Applied{Owner: p.q.Owner, At: max(spec.TimeOf(p.Now()), p.marks[r].At+1)})
+}
+
+// release deletes the owner's marks that have no more use, and warns of its objects that the request lacks.
+func (p *plan) release(exist map[ref]string) (ops []state.Op) {
+	var left, replaced []string
+	for r, m := range p.marks {
+		switch {
+		case m.Owner != p.q.Owner || p.wanted[r] || p.before.unreadable[r]:
+			continue
+		case exist[r] != "" && !p.q.Prune:
+			if m.current {
+				left = append(left, r.String())
+			}
+			continue
+		case exist[r] != "":
+			replaced = append(replaced, r.String())
+		}
+		ops = append(ops, state.Del(state.Cluster, state.KindApplied, r.String()))
+	}
+	p.warn("no longer in the file, and kept without --prune", left)
+	p.warn("not pruned, because a command has changed it since the file made it", replaced)
+	return ops
+}
+
+// warnOfForeign names the objects that the request has but does not own.
+func (p *plan) warnOfForeign(byOwner map[string][]string) {
+	for _, owner := range slices.Sorted(maps.Keys(byOwner)) {
+		if owner != "" && p.q.Owner != "" {
+			p.warn("made by "+owner+", whose --prune can remove it, unless this file takes it over with --adopt", byOwner[owner])
+		} else if p.q.Prune {
+			p.warn("made by a command, so this file's --prune will never remove it without --adopt", byOwner[owner])
+		}
+	}
+}
+
+func (p *plan) warn(text string, objects []string) {
+	if slices.Sort(objects); len(objects) > 0 {
+		p.warnings = append(p.warnings, fmt.Sprintf("%s: %s", word.List(objects, maxListed), text))
+	}
+}
+
+// answer describes a plan that has run.
+func (p *plan) answer() *api.Applied {
+	out := &api.Applied{Changes: append([]api.ObjectChange{}, p.changes...), Unchanged: p.unchanged, Warnings: p.warnings}
+	if len(p.changes) == 0 {
+		return out
+	}
+	v := p.draft.Snapshot().View()
+	written, was := map[string]bool{}, map[string]*spec.IngressRoute{}
+	for i := range p.written.Ingress {
+		written[p.written.Ingress[i].Key()] = true
+	}
+	for i := range p.before.Ingress {
+		was[p.before.Ingress[i].Key()] = &p.before.Ingress[i]
+	}
+	for _, r := range v.Ingress {
+		key := r.Key()
+		concerned := written[key] || p.pruned[ref{kindService, r.Service}] || p.pruned[ref{kindService, r.ForwardAuth.Service}]
+		if !concerned {
+			continue
+		}
+		if problem := p.Routes.Problem(v, r); problem != "" {
+			out.Warnings = append(out.Warnings, fmt.Sprintf("ingress %s: %s", key, problem))
+		}
+		if old := was[key]; old != nil && written[key] {
+			if lost := old.ProtectionsLost(r); len(lost) > 0 {
+				out.Warnings = append(out.Warnings, fmt.Sprintf("ingress %s: no longer protected by %s", key, strings.Join(lost, ", ")))
+			}
+		}
+	}
+	if len(p.written.Policies) > 0 {
+		out.Warnings = append(out.Warnings, p.Policies.Warnings(v, p.written.Policies)...)
+	}
+	return out
+}
