@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net"
 	"net/url"
 	"slices"
 	"strings"
@@ -15,15 +16,16 @@ import (
 
 func (c *cli) explainCmd() *cobra.Command {
 	const things = "ADDRESS|ENDPOINT|SERVICE|NODE|NETWORK|POLICY|ROUTE|RECORD"
-	return verb(c, &cobra.Command{
+	var from string
+	cmd := verb(c, &cobra.Command{
 		ValidArgsFunction: func(cmd *cobra.Command, args []string, begun string) ([]string, cobra.ShellCompDirective) {
 			if len(args) > 1 || len(args) == 1 && !slices.Contains(api.TrailKinds, args[0]) {
 				return nil, cobra.ShellCompDirectiveNoFileComp
 			}
 			return c.completions(cmd, things, args, begun)
 		},
-		Use:   "explain [KIND] TARGET",
-		Short: "Show how packets get from this node to a workload, and what is broken on the way",
+		Use:   "explain [KIND] TARGET[:PORT] [--from CLIENT]",
+		Short: "Show how packets get to a workload, and why a connection fails",
 		Long: `Follow the way from this node to a workload, a service or an address: its record and
 owner, the other node, link, neighbour, forwarding entry and route, and the last
 probe. Each line is compared with the kernel. The commands shown would make the
@@ -31,6 +33,11 @@ same by hand.
 
 The first line that fails is the reason for those after it, and is shown with a
 fix. The exit status is 1 then.
+
+With a port (--from client web:80, or dns:53/udp) it explains a connection from
+that client: name, service, backend, policy and the way on both nodes, and what
+listens. It then connects from the client's place, and sends no data. If that
+fails, it follows the packets to the firewall or link at which they end.
 
 It also explains a node, a network, a policy, a web route, a lease or a DNS name.
 If several things have the same name, put the kind before it:
@@ -41,22 +48,46 @@ If several things have the same name, put the kind before it:
   nodectl explain web.apps
   nodectl explain node node2`,
 	}, func(ctx context.Context, d *api.Client, args []string) (api.Trail, error) {
-		q := url.Values{"to": args[len(args)-1:]}
-		if len(args) > 1 {
-			q.Set("kind", args[0])
+		if from != "" && len(args) > 1 {
+			return api.Trail{}, usagef("--from takes one argument: TARGET:PORT")
 		}
-		t, err := api.Get[api.Trail](ctx, d, api.PathTrail+"?"+q.Encode())
+		t, err := api.Get[api.Trail](ctx, d, trailPath(from, args))
 		if err == nil && slices.ContainsFunc(t.Steps, failed) {
 			err = statusError(exitError)
 		}
 		return t, err
 	}, trailTable)
+	cmd.Flags().StringVar(&from, "from", "",
+		"the client of the connection: an `ENDPOINT`, a node or an address (default: this node)")
+	return cmd
+}
+
+// trailPath is the request for what the command line names.
+func trailPath(from string, args []string) string {
+	target := args[len(args)-1]
+	q := url.Values{"to": {target}}
+	if len(args) > 1 {
+		q.Set("kind", args[0])
+	} else if from != "" || hasPort(target) {
+		q.Set("from", from)
+		return api.PathConnection + "?" + q.Encode()
+	}
+	return api.PathTrail + "?" + q.Encode()
+}
+
+// hasPort reports whether a target is HOST:PORT[/PROTOCOL]. IPv6 and MAC addresses and URLs are not.
+func hasPort(target string) bool {
+	hostPort, _, _ := strings.Cut(target, "/")
+	_, port, err := net.SplitHostPort(hostPort)
+	return err == nil && port != ""
 }
 
 func failed(c api.Check) bool { return c.Status == api.CheckFail }
 
 func trailTable(w io.Writer, t api.Trail) {
-	if t.Addr.IsValid() && t.Addr.String() != t.Target {
+	if t.From != "" {
+		t.Target = t.From + " to " + t.Target
+	} else if t.Addr.IsValid() && t.Addr.String() != t.Target {
 		t.Target += " " + t.Addr.String()
 	}
 	fmt.Fprintf(w, "%s: %s\n\n", t.Target, t.Summary)

@@ -170,7 +170,8 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		Env: n.Env, Links: n.overlay, Owner: n.space.Explain, Attachment: n.attachments.Attachment, Service: n.services.Show,
 		Trace: n.rules.Trace, Nodes: n.peers, HostAddrs: hostaddr.IPs, Use: n.networkStatus, Policies: n.policies,
 		Subsystems: func(v *state.View) []api.SubsystemStatus { return n.parts.status(v) },
-		WebRoutes:  n.webRoutes.List, WebTrace: n.webTrace, Query: n.names.Query,
+		WebRoutes:  n.webRoutes.List, WebTrace: n.webTrace, Query: n.names.Query, Resolver: n.resolver,
+		Refused: refusedByPeer,
 	})
 	n.doctor = doctor.New(doctor.Options{
 		Env: n.Env, Dir: n.dir, Status: n.status,

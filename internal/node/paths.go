@@ -28,7 +28,7 @@ func (n *Node) openPaths(reg *prometheus.Registry) {
 			}
 			return out
 		},
-		Refused: func(err error) bool { _, ok := errors.AsType[*gossip.RemoteError](err); return ok },
+		Refused: refusedByPeer,
 		Busy: func() map[state.NodeID]bool {
 			macs, out := n.overlay.Busy(time.Minute), map[state.NodeID]bool{}
 			for _, nv := range n.Store.Snapshot().View().Nodes {
@@ -46,6 +46,12 @@ func (n *Node) openPaths(reg *prometheus.Registry) {
 			return a
 		},
 	})
+}
+
+// refusedByPeer reports whether a call reached the other node, and failed there.
+func refusedByPeer(err error) bool {
+	_, ok := errors.AsType[*gossip.RemoteError](err)
+	return ok
 }
 
 // setPaths gives the prober its ways. Nodes of release 91ffd3da answer no probes.

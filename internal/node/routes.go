@@ -33,7 +33,8 @@ func (n *Node) routes() control.Routes {
 		"GET " + api.PathRoutes: look(n, func(sn *state.Snapshot) []api.Route {
 			return inventory.Routes(sn.View(), n.overlay.Routes())
 		}),
-		"GET " + api.PathTrail: guard("ask other nodes", control.Query(n.explainer.Trail)),
+		"GET " + api.PathTrail:      guard("ask other nodes", control.Query(n.explainer.Trail)),
+		"GET " + api.PathConnection: guard("try connections", control.Query(n.explainer.Connection)),
 		"GET " + api.PathLinks: control.Get(func(context.Context) ([]api.Link, error) {
 			return inventory.Links(n.Store.Snapshot().View(), n.overlay)
 		}),

@@ -1,6 +1,6 @@
 // Package explain shows what leads packets from this node to a workload, a service or an address,
 // from its record to the last probe, and which part of that is broken. It also explains nodes, networks, policies,
-// web routes, leases and names.
+// web routes, leases and names, and why a client cannot connect to a port.
 package explain
 
 import (
@@ -45,6 +45,10 @@ type Options struct {
 	WebTrace  func(context.Context, url.Values) (*api.IngressTrace, error)
 	// Query asks this node's DNS server.
 	Query func(context.Context, api.DNSQuery) (*api.DNSAnswer, error)
+	// Resolver returns the DNS settings that workloads of a namespace get.
+	Resolver func(namespace string) api.DNSConfig
+	// Refused reports whether a call reached the other node, and failed there.
+	Refused func(error) bool
 }
 
 // Policies are those of the cluster; see policy.Policies.
@@ -61,10 +65,13 @@ type Links interface {
 }
 
 // Explainer answers for this node.
-type Explainer struct{ Options }
+type Explainer struct {
+	Options
+	followers followers
+}
 
 // New returns an Explainer.
-func New(o Options) *Explainer { return &Explainer{o} }
+func New(o Options) *Explainer { return &Explainer{Options: o} }
 
 // destination explains an address, a workload or a service.
 func (x *Explainer) destination(ctx context.Context, v *state.View, t *api.Trail, target string) error {
@@ -288,8 +295,12 @@ const methodHere = "explain.here"
 // Handlers are the questions of other nodes.
 func (x *Explainer) Handlers() map[string]controller.Handler {
 	return map[string]controller.Handler{
-		methodHere: handle(x.here),
-		methodNode: handle(func(context.Context, api.Empty) ([]api.Check, error) { return x.subsystems(), nil }),
+		methodHere:       handle(x.here),
+		methodConnection: handle(x.connection),
+		methodArrive:     handle(x.arrive),
+		methodFollow:     handle(x.startFollower),
+		methodSeen:       handle(x.endFollower),
+		methodNode:       handle(func(context.Context, api.Empty) ([]api.Check, error) { return x.subsystems(), nil }),
 	}
 }
 

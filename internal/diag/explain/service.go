@@ -57,7 +57,7 @@ func (x *Explainer) service(ctx context.Context, t *api.Trail, name string) (cho
 		t.Steps = append(t.Steps, c)
 	}
 	for _, f := range frontends(s) {
-		c, target := x.frontend(ctx, f, backends)
+		c, target := x.frontend(ctx, x.hostAddr(f.to.Addr()), f, backends)
 		t.Steps = append(t.Steps, c)
 		if !chosen.IsValid() {
 			chosen = target
@@ -98,19 +98,25 @@ func frontends(s *api.Service) (out []frontend) {
 	return out
 }
 
-// frontend sends a connection from this node through the rules in the kernel.
-func (x *Explainer) frontend(ctx context.Context, f frontend, backends map[netip.Addr]string) (c api.Check,
-	target netip.Addr) {
+// hostAddr returns an address of this host in the IP version of another; invalid: it has none.
+func (x *Explainer) hostAddr(to netip.Addr) netip.Addr {
+	for _, a := range x.HostAddrs() {
+		if a.Is4() == to.Is4() && !a.IsLoopback() && !a.IsLinkLocalUnicast() {
+			return a
+		}
+	}
+	return netip.Addr{}
+}
+
+// frontend sends a connection through the rules in this node's kernel.
+func (x *Explainer) frontend(ctx context.Context, from netip.Addr, f frontend, backends map[netip.Addr]string) (
+	c api.Check, target netip.Addr) {
 	c = api.Check{Name: "frontend", Status: api.CheckOK, Detail: fmt.Sprintf("%s/%s", f.to, f.protocol)}
-	own := x.HostAddrs()
-	i := slices.IndexFunc(own, func(a netip.Addr) bool {
-		return a.Is4() == f.to.Addr().Is4() && !a.IsLoopback() && !a.IsLinkLocalUnicast()
-	})
-	if i < 0 {
+	if !from.IsValid() {
 		c.Status, c.Detail = api.CheckSkip, c.Detail+": this node has no address of that IP version"
 		return c, target
 	}
-	tr, err := x.Trace(ctx, url.Values{"from": {own[i].String()}, "to": {f.to.String()}, "protocol": {f.protocol},
+	tr, err := x.Trace(ctx, url.Values{"from": {from.String()}, "to": {f.to.String()}, "protocol": {f.protocol},
 		"slot": {strconv.Itoa(0)}})
 	name, known := backends[tr.Target.Addr()]
 	switch {
@@ -129,6 +135,6 @@ func (x *Explainer) frontend(ctx context.Context, f frontend, backends map[netip
 		return c, tr.Target.Addr()
 	}
 	c.Fix = fmt.Sprintf("`nodectl lb trace --from %s %s/%s` shows the rules, `nodectl status` whether they are up to date",
-		own[i], f.to, f.protocol)
+		from, f.to, f.protocol)
 	return c, target
 }

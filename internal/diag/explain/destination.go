@@ -1,0 +1,164 @@
+package explain
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"nodenet/api"
+	"nodenet/internal/state"
+	"nodenet/spec"
+)
+
+// maxTargets bounds how many backends or addresses of a name are tried.
+const maxTargets = 16
+
+// destination is what stands behind the address that the client connects to.
+type destination struct {
+	front   netip.AddrPort
+	targets []netip.AddrPort   // where the connection may end; none: a step says why
+	service *state.ServiceView // nil: none
+	entry   *state.NodeView    // whose port leads to the targets; nil: the client could connect to them itself
+}
+
+// destinationOf looks behind the addresses of the target.
+func (in *inquiry) destinationOf(ctx context.Context, addrs []netip.Addr) destination {
+	a := addrs[0]
+	d := destination{front: netip.AddrPortFrom(a, in.Port)}
+	node := nodeAt(in.v, a)
+	for s := range in.v.Services() {
+		own := s.IsVIP(a) || slices.Contains(s.Addresses, a)
+		for i, p := range s.Ports {
+			first := p.Port
+			if !own {
+				first = p.NodePort
+			}
+			if (own || node != nil && first != 0) && in.within(p.Protocol, first, max(p.Last, p.Port)-p.Port) {
+				if d.service = s; !own {
+					d.entry = node
+				}
+				d.targets = in.backends(ctx, d, i, in.Port-first)
+				return d
+			}
+		}
+		if own && node == nil {
+			in.add(in.noPort(s))
+			return d
+		}
+	}
+	if node != nil {
+		for rec, p := range state.All[spec.Publish](in.Store.Snapshot()) {
+			there := !p.HostAddr.IsValid() || p.HostAddr.IsUnspecified() || p.HostAddr == a
+			if rec.ID.Owner == node.ID && there && p.Target.Is4() == a.Is4() &&
+				in.within(p.Protocol, p.HostPort, max(p.Last, p.HostPort)-p.HostPort) {
+				d.entry, d.targets = node, []netip.AddrPort{netip.AddrPortFrom(p.Target, p.Port+in.Port-p.HostPort)}
+				in.add(ok("published", "port %d of %s leads to %s", in.Port, node.Name, d.targets[0]))
+				return d
+			}
+		}
+	}
+	if r := in.Config.ServiceRange; a != r.DNS && r.Prefix.Contains(a) {
+		in.add(fail("service", "`nodectl service ls` lists the services", "no service has the address %s", a))
+		return d
+	}
+	for _, other := range addrs[:min(len(addrs), maxTargets)] {
+		if other.Is4() == a.Is4() && mayProbe(other) {
+			d.targets = append(d.targets, netip.AddrPortFrom(other, in.Port))
+		}
+	}
+	return d
+}
+
+// within reports whether the question is for a port, or one of some more that follow it.
+func (q question) within(protocol string, first, more uint16) bool {
+	return protocol == q.Protocol && first <= q.Port && q.Port-first <= more
+}
+
+func (in *inquiry) noPort(s *state.ServiceView) api.Check {
+	var ports []string
+	for _, p := range s.Ports {
+		ports = append(ports, fmt.Sprintf("%d/%s", p.Port, p.Protocol))
+	}
+	return fail("service", "use one of its ports: "+some(ports), "service %s has no port %d/%s", s.FullName(), in.Port,
+		in.Protocol)
+}
+
+// checkBackends says whether a service has backends, and whether one is ready.
+func (in *inquiry) checkBackends(ctx context.Context, s *state.ServiceView) []api.Check {
+	name := s.FullName()
+	ready, all := s.Count()
+	if all == 0 && len(s.Selector) > 0 {
+		var labels []string
+		for _, key := range slices.Sorted(maps.Keys(s.Selector)) {
+			labels = append(labels, key+"="+s.Selector[key])
+		}
+		return []api.Check{fail("service", "`nodectl endpoints` shows labels and namespaces",
+			"service %s has no backend: no workload in namespace %s has %s", name, s.Namespace, some(labels))}
+	}
+	if all == 0 {
+		return []api.Check{fail("service", "nodectl service backend add "+name+" ADDRESS", "service %s has no backend", name)}
+	}
+	steps := []api.Check{ok("service", "service %s, %d of %d backends ready", name, ready, all)}
+	if ready == all {
+		return steps
+	}
+	shown, err := in.Service(ctx, name, false)
+	if err != nil {
+		return append(steps, skip("backend", "%v", err))
+	}
+	var reasons []string
+	fix := "`nodectl service show " + name + "` shows more"
+	for _, b := range shown.Backends {
+		if !b.Ready {
+			reasons = append(reasons, fmt.Sprintf("%s (%s)", cmp.Or(b.Name, b.Addr.String()), b.Why))
+		}
+	}
+	if ready > 0 {
+		return append(steps, warn("backend", fix, "not ready: %s", some(reasons)))
+	}
+	return append(steps, fail("backend", fix, "none is ready: %s", some(reasons)))
+}
+
+// backends returns where a port of a service leads for the client. offset is the place in a range of ports.
+func (in *inquiry) backends(ctx context.Context, d destination, port int, offset uint16) (out []netip.AddrPort) {
+	s := d.service
+	in.add(in.checkBackends(ctx, s)...)
+	if s.Ready() == 0 {
+		return nil
+	}
+	usable := slices.DeleteFunc(slices.Clone(s.Backends), func(b state.BackendOf) bool {
+		return !b.Ready || b.Addr.Is4() != d.front.Addr().Is4() || port >= len(b.Targets) || b.Targets[port] == 0
+	})
+	if len(usable) == 0 {
+		in.add(fail("backend", "`nodectl service show "+s.FullName()+"` shows their ports",
+			"no ready backend has a target for port %d/%s in this IP version", in.Port, in.Protocol))
+		return nil
+	}
+	choice, by := s.Inside, cmp.Or(d.entry, in.v.NodeByID(in.Self))
+	if d.entry != nil || in.client.outside.IsValid() {
+		choice = s.Outside
+	}
+	near := slices.DeleteFunc(slices.Clone(usable), func(b state.BackendOf) bool {
+		n := in.v.NodeByID(b.Node)
+		return n == nil || by == nil || n.ID != by.ID && (choice != spec.PolicyPreferZone || n.Zone != by.Zone)
+	})
+	if choice == spec.PolicyLocal && len(near) == 0 {
+		in.add(fail("backend", "start a backend on that node, or use prefer-node in place of local",
+			"the service uses only backends on the node that a client enters by, and that node has none"))
+		return nil
+	}
+	if choice != spec.PolicyAll && len(near) > 0 {
+		usable = near
+	}
+	for _, b := range usable[:min(len(usable), maxTargets)] {
+		a := b.Addr
+		if e := in.client.endpoint; e != nil {
+			a = b.On(e.Network)
+		}
+		out = append(out, netip.AddrPortFrom(a, b.Targets[port]+offset))
+	}
+	return out
+}

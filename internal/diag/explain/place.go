@@ -1,0 +1,150 @@
+package explain
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	mdns "github.com/miekg/dns"
+
+	"nodenet/api"
+	"nodenet/internal/base/netns"
+	"nodenet/internal/state"
+)
+
+// How long an attempt to connect may take. The kernel repeats a lost SYN after one second, and again after three.
+const firstLimit, tracedLimit = 1200 * time.Millisecond, 2 * time.Second
+
+// place is a network namespace of this host. The zero value is the node's own.
+type place struct {
+	netns  string // path
+	closed string // why it cannot be entered; empty: it can
+}
+
+func placeOf(e *state.EndpointView) place {
+	path := e.Netns
+	if e.Container != nil {
+		path = cmp.Or(e.Container.Netns, path)
+	}
+	switch id := api.NetnsID(path); {
+	case path == "":
+		return place{closed: nameOf(e) + " has no network namespace that nodenet knows"}
+	case id == "" || e.NetnsID != "" && id != e.NetnsID || id == api.NetnsID("/proc/thread-self/ns/net"):
+		return place{closed: "the network namespace of " + nameOf(e) + " is no longer at " + path}
+	}
+	return place{netns: path}
+}
+
+// do runs fn in the place. Sockets that fn opens stay there.
+func (p place) do(fn func() error) error {
+	switch {
+	case p.closed != "":
+		return errors.New(p.closed)
+	case p.netns == "":
+		return fn()
+	}
+	return netns.In(p.netns, fn)
+}
+
+// mayProbe reports whether nodenet connects to an address for others. Servers on loopback and link-local
+// addresses count on being out of reach.
+func mayProbe(a netip.Addr) bool { return a.IsGlobalUnicast() && a.Zone() == "" }
+
+// source returns the address that the kernel chooses for a destination. It sends nothing.
+func (p place) source(to netip.Addr) (a netip.Addr, _ error) {
+	err := p.do(func() error {
+		c, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(to, 9)))
+		if err != nil {
+			return err
+		}
+		a = c.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
+		return c.Close()
+	})
+	return a, err
+}
+
+// connect opens a TCP connection and closes it, or sends an empty datagram and waits for an answer. from is the
+// client's port; 0: any.
+func (p place) connect(ctx context.Context, protocol string, from uint16, to netip.AddrPort, limit time.Duration) error {
+	d := net.Dialer{Timeout: limit}
+	switch {
+	case !mayProbe(to.Addr()):
+		return errors.New("not tried, because the address is local to a host or a link")
+	case protocol == "tcp":
+		d.LocalAddr = &net.TCPAddr{Port: int(from)}
+	case protocol == "udp":
+		d.LocalAddr = &net.UDPAddr{Port: int(from)}
+	default:
+		return errors.ErrUnsupported
+	}
+	return p.do(func() error {
+		c, err := d.DialContext(ctx, protocol, to.String())
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		if protocol == "tcp" {
+			return nil
+		}
+		if _, err := c.Write(nil); err != nil {
+			return err
+		}
+		_ = c.SetReadDeadline(time.Now().Add(limit)) // it fails on a closed socket only
+		_, err = c.Read(make([]byte, 1))
+		return err
+	})
+}
+
+// isSilence reports whether an attempt ended without any answer.
+func isSilence(err error) bool {
+	e, ok := errors.AsType[net.Error](err)
+	return ok && e.Timeout()
+}
+
+// reason is the error of an attempt without its addresses.
+func reason(err error) string {
+	if errno, ok := errors.AsType[syscall.Errno](err); ok {
+		return errno.Error()
+	}
+	if isSilence(err) {
+		return "timed out"
+	}
+	return err.Error()
+}
+
+// resolvConf returns the resolver settings of a container, or of a namespace of ip-netns(8); nil: not known.
+func (p place) resolvConf() *mdns.ClientConfig {
+	dir, name := "/etc/netns", filepath.Join(filepath.Base(p.netns), "resolv.conf")
+	if process, ok := strings.CutSuffix(p.netns, "/ns/net"); ok {
+		dir, name = process+"/root", "etc/resolv.conf"
+	}
+	// The file is the container's: it may be a link to one of the host, a pipe, or endless.
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return nil
+	}
+	defer root.Close()
+	if info, err := root.Stat(name); err != nil || !info.Mode().IsRegular() {
+		return nil
+	}
+	f, err := root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return nil
+	}
+	defer f.Close()
+	_ = f.SetReadDeadline(time.Now().Add(time.Second)) // only a pipe takes one
+	conf, err := mdns.ClientConfigFromReader(io.LimitReader(f, 16<<10))
+	if err != nil {
+		return nil
+	}
+	conf.Search = conf.Search[:min(len(conf.Search), 16)]
+	return conf
+}

@@ -1,0 +1,253 @@
+package explain
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"nodenet/api"
+	"nodenet/internal/controller"
+	"nodenet/internal/state"
+	"nodenet/lb/hostfw"
+	"nodenet/lb/nft"
+	"nodenet/spec/word"
+)
+
+// A connection that fails for no reason in the records is tried once more, while each place on its way counts its
+// packets (hostfw.Follow). They are known by the client's port.
+
+const (
+	methodFollow = "explain.follow" // starts to count
+	methodSeen   = "explain.seen"   // ends it, and returns a sighting
+
+	maxFollowers = 32
+	followLimit  = 30 * time.Second // a follower ends then, if nobody has asked for its result
+	// firstPort is above the ports that Linux gives to clients, so other connections hardly count.
+	firstPort = 61000
+)
+
+// stop is a place on the way of a connection: a node, or a workload on it.
+type stop struct {
+	node     state.NodeID
+	workload netip.Addr     // invalid: the node itself
+	to       netip.AddrPort // the destination after translation; invalid: that of the client
+}
+
+// watch names a connection at one place of a node.
+type watch struct {
+	Workload netip.Addr     `cbor:"1,keyasint"`
+	From     netip.AddrPort `cbor:"2,keyasint"`
+	To       netip.AddrPort `cbor:"3,keyasint"`
+	Protocol string         `cbor:"4,keyasint"`
+}
+
+// sighting is what a place saw of one direction of a connection.
+type sighting struct {
+	Seen      bool       `cbor:"1,keyasint"`
+	Delivered bool       `cbor:"2,keyasint"`
+	Fault     *api.Check `cbor:"3,keyasint,omitempty"` // nil: it dropped nothing
+}
+
+// followers are those that count on this node. The zero value is ready, and safe for concurrent use.
+type followers struct {
+	mu   sync.Mutex
+	open map[watch]*hostfw.Follower
+}
+
+func (f *followers) take(w watch) *hostfw.Follower {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	defer delete(f.open, w)
+	return f.open[w]
+}
+
+// placeAt returns a workload of this node, or the node for an invalid address.
+func (x *Explainer) placeAt(a netip.Addr) (_ place, name string) {
+	v := x.Store.Snapshot().View()
+	if !a.IsValid() {
+		return place{}, v.NodeName(x.Self)
+	}
+	if e := v.WorkloadAt(a); e != nil && e.Owner == x.Self {
+		return placeOf(e), nameOf(e)
+	}
+	return place{closed: "this node has no workload " + a.String()}, a.String()
+}
+
+func (x *Explainer) startFollower(_ context.Context, w watch) (none api.Empty, _ error) {
+	f := &x.followers
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	switch {
+	case !w.From.IsValid() || !w.To.IsValid() || word.ProtocolNumber(w.Protocol) == 0:
+		return none, api.Invalid("%s to %s/%s is no connection", w.From, w.To, w.Protocol)
+	case len(f.open) >= maxFollowers || f.open[w] != nil:
+		return none, errors.New("too many connections are followed at once")
+	case f.open == nil:
+		f.open = map[watch]*hostfw.Follower{}
+	}
+	at, _ := x.placeAt(w.Workload)
+	return none, at.do(func() error {
+		follower, err := hostfw.Follow(nft.VersionOf(w.To.Addr()), word.ProtocolNumber(w.Protocol), w.From.Port())
+		if err != nil {
+			return err
+		}
+		f.open[w] = follower
+		time.AfterFunc(followLimit, func() {
+			if left := f.take(w); left != nil {
+				left.Close()
+			}
+		})
+		return nil
+	})
+}
+
+// endFollower returns the sightings of the client's packets and of the replies.
+func (x *Explainer) endFollower(_ context.Context, w watch) (out [2]sighting, _ error) {
+	follower := x.followers.take(w)
+	if follower == nil {
+		return out, errors.New("the connection is not followed any more")
+	}
+	defer follower.Close()
+	request, reply, err := follower.Passages()
+	_, name := x.placeAt(w.Workload)
+	return [2]sighting{w.sighting(name, request, "the client's packets"), w.sighting(name, reply, replies)}, err
+}
+
+const replies = "the replies"
+
+func (w watch) sighting(name string, p hostfw.Passage, packets string) sighting {
+	var c api.Check
+	where := "on " + name
+	if w.Workload.IsValid() {
+		where = "inside " + name
+	}
+	switch {
+	case len(p.Chains) > 0:
+		fix := p.Chains[0].Allow(p.Hook, w.From.Addr(), hostfw.Port{Proto: w.Protocol, Number: w.To.Port()})
+		if packets == replies {
+			fix = fmt.Sprintf("let that chain accept packets from %s/%s", w.To, w.Protocol)
+		}
+		c = fail("firewall", where+": "+fix, "chain %s %s stops %s", some(p.Chains), where, packets)
+	case p.Hook != "" && p.Legacy:
+		c = fail("firewall", "see `iptables-legacy-save` "+where, "a rule in the hook %s %s stops %s, probably one of "+
+			"iptables-legacy", p.Hook, where, packets)
+	case p.Hook != "":
+		c = fail("rules", fmt.Sprintf("`nodectl lb trace --from %s %s/%s` shows nodenet's rules, `nodectl doctor` the "+
+			"connection table", w.From.Addr(), w.To, w.Protocol), "%s end in the hook %s %s", packets, p.Hook, where)
+	case p.Unrouted:
+		c = fail("routing", "see ip_forward, rp_filter and `ip rule` "+where,
+			"%s arrive %s, and the kernel does not route them", packets, where)
+	default:
+		return sighting{Seen: p.Seen, Delivered: p.Delivered}
+	}
+	return sighting{Seen: true, Fault: &c}
+}
+
+// traced is the outcome of an attempt whose packets were counted.
+type traced struct {
+	result    error      // of the attempt
+	fault     *api.Check // nil: none was found
+	delivered bool       // the packets got to the target's kernel
+	unseen    error      // why a place could not count; nil: all did
+}
+
+// on calls a method on this node or another.
+func on[A any](ctx context.Context, x *Explainer, node state.NodeID, method string,
+	here func(context.Context, watch) (A, error), w watch) (A, error) {
+	if node == x.Self {
+		return here(ctx, w)
+	}
+	return controller.Ask[A](ctx, x.Peers, node, method, askLimit, w)
+}
+
+// trace connects to an address, and follows the packets through the client, this node and the stops behind it.
+func (in *inquiry) trace(ctx context.Context, protocol string, to netip.AddrPort, behind []stop) (t traced) {
+	stops := []stop{{node: in.Self}}
+	if e := in.client.endpoint; e != nil {
+		stops = slices.Insert(stops, 0, stop{node: in.Self, workload: e.Addrs[0]})
+	}
+	for _, s := range behind {
+		if i := slices.IndexFunc(stops, func(o stop) bool { return o.node == s.node && o.workload == s.workload }); i < 0 {
+			stops = append(stops, s)
+		} else if !s.workload.IsValid() {
+			stops[i] = s
+		}
+	}
+	from := netip.AddrPortFrom(in.source(to.Addr()), uint16(firstPort+rand.IntN(1<<16-firstPort)))
+	watchAt := func(s stop) watch {
+		return watch{Workload: s.workload, From: from, To: cmp.Or(s.to, to), Protocol: protocol}
+	}
+	errs, seen := make([]error, len(stops)), make([][2]sighting, len(stops))
+	for i, s := range stops {
+		_, errs[i] = on(ctx, in.Explainer, s.node, methodFollow, in.startFollower, watchAt(s))
+	}
+	t.result = in.place.connect(ctx, protocol, from.Port(), to, tracedLimit)
+	var way []stop
+	var requests, answers []sighting
+	for i, s := range stops {
+		if errs[i] == nil {
+			seen[i], errs[i] = on(ctx, in.Explainer, s.node, methodSeen, in.endFollower, watchAt(s))
+		}
+		if errs[i] != nil {
+			t.unseen = errs[i]
+			continue
+		}
+		way, requests, answers = append(way, s), append(requests, seen[i][0]), append(answers, seen[i][1])
+		t.delivered = t.delivered || seen[i][0].Delivered
+	}
+	if t.fault = in.loss(way, requests, t.result, "the client's packets"); t.fault == nil && isSilence(t.result) {
+		slices.Reverse(way)
+		slices.Reverse(answers)
+		t.fault = in.loss(way, answers, t.result, replies)
+	}
+	return t
+}
+
+// loss finds where the packets of one direction end; nil: at no place that can be named.
+func (in *inquiry) loss(way []stop, seen []sighting, result error, packets string) *api.Check {
+	last := -1 // a node that only bridges sees nothing, so a gap is no loss
+	for i, s := range seen {
+		if s.Fault != nil {
+			if way[i].node != in.Self {
+				s.Fault.Node = in.v.NodeName(way[i].node)
+			}
+			return s.Fault
+		}
+		if s.Seen {
+			last = i
+		}
+	}
+	var c api.Check
+	switch {
+	case last < 0 && packets != replies && len(way) > 0 && way[0].node == in.Self && !isSilence(result) && result != nil:
+		c = fail("routing", "see `ip route` and `ip rule` in the client", "no packet leaves the client: %s", reason(result))
+	case last < 0 || last == len(way)-1 || seen[last].Delivered:
+		return nil
+	case way[last].node != way[last+1].node && !way[last].workload.IsValid():
+		c = fail("way", "let the tunnel's port pass the firewalls of both nodes and between them; "+
+			"`nodectl doctor` on both tests it", "%s leave %s and do not arrive at %s", packets,
+			in.v.NodeName(way[last].node), in.v.NodeName(way[last+1].node))
+		for _, s := range way[last : last+2] {
+			if p := in.peerOf(in.v, s.node).Path; p != nil && p.Fix != "" {
+				c.Detail, c.Fix = c.Detail+": "+p.Problem, p.Fix
+			}
+		}
+	default:
+		c = fail("link", "see the neighbour entries, tc filters and bridge rules there, and use `nodectl capture`",
+			"%s leave %s and do not arrive at %s", packets, in.stopName(way[last]), in.stopName(way[last+1]))
+	}
+	return &c
+}
+
+func (in *inquiry) stopName(s stop) string {
+	if e := in.v.WorkloadAt(s.workload); e != nil {
+		return nameOf(e)
+	}
+	return in.v.NodeName(s.node)
+}

@@ -1,0 +1,152 @@
+package faults
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"nodenet/internal/lab"
+	"nodenet/test/scenario"
+)
+
+// explained is a fault, and the first line of `nodectl explain` for it.
+type explained struct {
+	fault           string
+	where           string // of inject and undo; empty: the machine
+	inject, undo    string // scripts
+	from, to, first string // from is the workload client if empty; first is a pattern
+	fix             string // a pattern
+}
+
+// chain is a script for a firewall with one rule. prefix is empty, or enters a namespace.
+func chain(prefix, hook, rule string) string {
+	return fmt.Sprintf("%snft 'table inet other { chain in_%s { type filter hook %[2]s priority 0; %s; }; }'", prefix, hook, rule)
+}
+
+func policyOf(text string) string {
+	return fmt.Sprintf("printf 'policy closed {\n%s\n}\n' | nodectl policy add -f -", text)
+}
+
+const (
+	inWeb, inClient = "ip netns exec web1 ", "ip netns exec client "
+	noChain         = "nft delete table inet other"
+	noPolicy        = "nodectl policy rm closed"
+)
+
+// The client is on node1. The only backend of the service web is web1 on node2, which has 10.244.2.10.
+var explainedFaults = []explained{
+	{fault: "a typing error", to: "wbe:80", first: `name: wbe has no address`, fix: `did you mean web\?`},
+	{fault: "another namespace", to: "shop:80", first: `name: there is no shop in namespace default`, fix: `shop\.apps`},
+	{fault: "a firewall drops DNS", where: "node1", inject: chain("", "input", "udp dport 53 drop"), undo: noChain,
+		to: "web:80", first: `resolver: no answer from 10\.96\.0\.10: chain inet other in_input on node1`},
+	{fault: "a port that the service lacks", to: "web:81", first: `service: .* has no port 81/tcp`, fix: `80/tcp`},
+	{fault: "a selector without a match", to: "shop.apps:80", first: `service: .* no workload in namespace apps has app=web`},
+	{fault: "the health check fails", to: "ill:80", first: `backend: none is ready: web1 \(.*refused`},
+	{fault: "the last backend is drained", where: "node1", inject: "nodectl service drain web web1 --detach",
+		undo: "nodectl service drain web web1 --undo", to: "web:80", first: `backend: none is ready: web1 \(.*drain`},
+	{fault: "a policy of the target", where: "node1", inject: policyOf("select app=web\ningress {\nfrom labels app=db\n}"),
+		undo: noPolicy, to: "web:80", first: `policy: the ingress of web1\.default is limited by closed\.default`},
+	{fault: "a policy of the client", where: "node1", inject: policyOf("select app=client\negress {\nto labels app=db\n}"),
+		undo: noPolicy, to: "10.96.1.1:80", first: `policy: the egress of client\.default is limited by closed\.default`},
+	{fault: "networks that are not peers", from: "apart", to: "10.244.2.10:80", first: `network: .* are not peers`},
+	{fault: "nothing listens", to: "wrong:80", first: `listener on node2: nothing listens on port 8080/tcp in web1`, fix: `open there: 80`},
+	{fault: "the server listens on loopback", to: "web1:53", first: `listener on node2: .* only on 127\.0\.0\.1:53`},
+	{fault: "a firewall in the target", inject: chain(inWeb, "input", "tcp dport 80 drop"), undo: inWeb + noChain,
+		to: "web:80", first: `firewall on node2: chain inet other in_input inside web1`, fix: `tcp dport 80 accept`},
+	{fault: "a firewall on the target's node", where: "node2", inject: chain("", "forward", "tcp dport 80 drop"), undo: noChain,
+		to: "web:80", first: `firewall on node2: chain inet other in_forward on node2`},
+	{fault: "a firewall on the client's node", where: "node1", inject: chain("", "forward", "tcp dport 80 reject"), undo: noChain,
+		to: "web:80", first: `firewall: chain inet other in_forward on node1`},
+	{fault: "a firewall in the client", inject: chain(inClient, "output", "tcp dport 80 reject"), undo: inClient + noChain,
+		to: "web:80", first: `firewall: chain inet other in_output inside client`},
+	{fault: "a firewall before a port of the host", where: "node1", inject: chain("", "input", "tcp dport 8000 reject"),
+		undo: noChain, to: "192.168.1.11:8000", first: `firewall: chain inet other in_input on node1`,
+		fix: `saddr 10\.244\.1\.10 tcp dport 8000 accept`},
+	{fault: "another route to the target", where: "node1", inject: "ip route add 10.244.2.10 via 192.168.1.1",
+		undo: "ip route del 10.244.2.10", to: "web:80", first: `way: .* via 192\.168\.1\.1 dev eth0`},
+	{fault: "another route for the replies", where: "node2", inject: "ip route add 10.244.1.10 via 192.168.1.1",
+		undo: "ip route del 10.244.1.10", to: "web:80", first: `way back on node2: .* via 192\.168\.1\.1 dev eth0`},
+	{fault: "the client has no default route", inject: "ip -n client route del default",
+		undo: "ip -n client route add default via 10.244.1.1", to: "web:80", first: `client: inside`, fix: `0\.0\.0\.0/0 via`},
+	{fault: "the target has no address", inject: "ip -n web1 addr flush dev eth0",
+		undo: "ip -n web1 addr add 10.244.2.10/24 dev eth0; ip -n web1 route add default via 10.244.2.1",
+		to:   "web:80", first: `workload on node2: inside`, fix: `addr add 10\.244\.2\.10`},
+	{fault: "one of two backends does not listen", to: "both:80", first: `listener on node2: nothing listens .* in idle`},
+	{fault: "the tunnel's port is closed", where: "node2", inject: chain("", "input", "udp dport 4789 drop"), undo: noChain,
+		to: "web:80", first: `way: the client's packets leave node1 and do not arrive at node2`},
+}
+
+// TestSystemExplain injects one fault after the other, and `nodectl explain --from` has to name each.
+func TestSystemExplain(t *testing.T) {
+	s := scenario.Up(t, lab.Options{Nodes: 2, Nodefile: pinned + "network other 10.50.0.0/16\n"})
+	s.Workload(1, "client", "--network pods --ip 10.244.1.10 --label app=client")
+	s.Workload(1, "apart", "--network other")
+	web := s.Workload(2, "web1", "--network pods --ip 10.244.2.10 --label app=web --label both=yes")
+	s.Workload(2, "idle", "--network pods --label both=yes")
+	web.Serve(80)
+	web.Start("nodectl lab upstream --listen 127.0.0.1")
+	s.Serve("node1", "host", 8000)
+	s.Shell("node1", `
+		nodectl service add web --vip 10.96.1.1 --port 80 --select app=web
+		nodectl service add shop.apps --port 80 --select app=web
+		nodectl service add wrong --port 80:8080 --select app=web
+		nodectl service add both --port 80 --select both=yes
+		nodectl service add ill --port 80 --select app=web --check tcp --check-port 81 --check-interval 1s --check-timeout 1s`)
+	s.Run("node2", "nodectl publish add 8080 web1:80")
+	s.Until("node1", "nodectl service show ill", `refused`)
+
+	works := func(where, args string) {
+		t.Helper()
+		s.Reject(s.Until(where, "nodectl explain "+args, `: it works$`), "FAIL")
+	}
+	works("node1", "--from client web:80")
+	works("node2", "--from client web1:80") // asked on another node than the client's
+	works("node1", "web:80")
+	works("node1", "--from node2 web:80")
+	works("node1", "--from client 192.168.1.11:8000")
+	works("node1", "--from client 192.168.1.12:8080")
+	works("node1", "--from client 10.96.0.10:53/udp")
+	s.Want(s.Run("node1", "nodectl explain --from 192.168.1.3 node2:8080"), `^published +ok`, `^connection +skip`)
+	for _, thing := range []string{"node1", "node node2", "pods", "network other", "web.default.svc.cluster.local"} {
+		s.Until("node1", "nodectl explain "+thing, ` ok `)
+	}
+
+	names := func(f explained) {
+		t.Helper()
+		command := fmt.Sprintf("nodectl explain --from %s %s", cmp.Or(f.from, "client"), f.to)
+		want := regexp.MustCompile(`^[^\n]*?: broken at ` + f.first + `(?s:.*)fix: .*` + f.fix)
+		s.Eventually("explain names: "+f.fault, time.Minute, func() error {
+			out, err := s.Exec("node1", command)
+			if err == nil || !want.MatchString(out) {
+				return fmt.Errorf("want exit status 1 and %s, got %v:\n%s", want, err, out)
+			}
+			return nil
+		})
+	}
+	for _, f := range explainedFaults {
+		where := cmp.Or(f.where, scenario.Machine)
+		if f.inject != "" {
+			s.Shell(where, f.inject)
+		}
+		names(f)
+		if f.undo != "" {
+			s.Shell(where, f.undo)
+			works("node1", "--from client web:80")
+		}
+	}
+	for _, where := range []string{"node1", "node2"} {
+		s.Reject(s.Run(where, "nft list tables"), "follow")
+	}
+	s.Reject(web.Run("nft list tables"), "follow")
+
+	if err := s.Lab.Kill(t.Context(), "node2", unix.SIGKILL); err != nil {
+		t.Fatal(err)
+	}
+	s.Run("node2", "ip link set eth0 down")
+	s.Until("node1", "nodectl peers", `node2 .*dead`)
+	names(explained{fault: "the target's node is dead", to: "web1:80", first: `peer: node2 .* is dead`})
+}
