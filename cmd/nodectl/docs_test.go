@@ -133,8 +133,10 @@ func TestCommandsOfDocs(t *testing.T) {
 			continue
 		}
 		_, runs := harmless[strings.TrimPrefix(cmd.CommandPath(), "nodectl ")]
-		if !runs || !m.whole || strings.Contains(line, "$(") || cmd.Flags().Changed("file") ||
-			cmd.Flags().Changed("follow") { // which never ends
+		// --follow never ends, and the others ask more than this one daemon.
+		apart := slices.ContainsFunc([]string{"file", "follow", "host", "all"}, cmd.Flags().Changed) ||
+			cmd.Root().PersistentFlags().Changed("node")
+		if !runs || !m.whole || strings.Contains(line, "$(") || apart {
 			continue
 		}
 		ran++

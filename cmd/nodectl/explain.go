@@ -46,7 +46,7 @@ If several things have the same name, put the kind before it:
 'nodectl ipam explain' has more about who uses an address and since when.`,
 		Example: `  nodectl explain 10.244.2.7
   nodectl explain web.apps
-  nodectl explain node node2`,
+  nodectl explain network pods`,
 	}, func(ctx context.Context, d *api.Client, args []string) (api.Trail, error) {
 		if from != "" && len(args) > 1 {
 			return api.Trail{}, usagef("--from takes one argument: TARGET:PORT")

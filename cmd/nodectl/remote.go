@@ -76,8 +76,8 @@ func (c *cli) chooseDaemon(cmd *cobra.Command) error {
 			return usagef("--node is empty: name a node, or leave the flag out")
 		}
 		if !slices.Contains(readers, name) {
-			return usagef("%s does not take --node, which is for commands that only read: to run it for another "+
-				"server, use --host ssh://SERVER", cmd.CommandPath())
+			return usagef("%s does not take --node, which is for commands that show a node's state and no secret: "+
+				"to run it for another server, use --host ssh://SERVER", cmd.CommandPath())
 		}
 	}
 	source, err := c.chooseHost(cmd, overssh.Options{Stderr: sshMessages{c.err}})

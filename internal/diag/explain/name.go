@@ -12,13 +12,13 @@ import (
 
 // resolved is the answer for a name.
 type resolved struct {
-	name  string // with the search domain that led to the answer
+	name  string // the full name that has the addresses
 	addrs []netip.Addr
 	rcode string
 }
 
 func (r *resolved) add(rr mdns.RR) {
-	if r.name == "" {
+	if len(r.addrs) == 0 { // the first name of an answer may be a guess from the search list, with a CNAME
 		r.name = strings.TrimSuffix(rr.Header().Name, ".")
 	}
 	var a netip.Addr
