@@ -108,6 +108,7 @@ func TestFailedDownload(t *testing.T) {
 			p := newProject(t)
 			p.write("bin/id", "#!/bin/sh\necho 0\n")
 			p.write("bin/apt-get", "#!/bin/sh\n")
+			p.write(".ci/apt-install", "#!/bin/sh\n")
 			for _, script := range scripts {
 				p.write(".ci/"+script, "#!/bin/sh\n[ "+script+" != "+failing+" ]\n")
 			}
