@@ -101,6 +101,20 @@ func TestChoiceOfDaemon(t *testing.T) {
 	}
 }
 
+// A command that is copied from the page must not act on the machine of the browser.
+func TestCommandsOfThePageNameTheHost(t *testing.T) {
+	failingSSH(t)
+	t.Setenv(envHost, "ssh://admin@a:2222")
+	c := &cli{}
+	defer c.remote.close()
+	if err := c.chooseDaemon(newRoot(c)); err != nil {
+		t.Fatal(err)
+	}
+	if got := strings.Join(c.commandWords(), " "); got != "nodectl --host ssh://admin@a:2222" {
+		t.Errorf("got %q", got)
+	}
+}
+
 func TestDoctorOfAHostChecksNothingHere(t *testing.T) {
 	failingSSH(t)
 	code, out := runLine(t, "doctor --host ssh://a -o json")

@@ -39,7 +39,7 @@ func (c *cli) uiCmd() *cobra.Command {
 The page has your rights on the control socket. Its address contains a secret:
 anyone who has it can see the cluster, and drain backends and nodes.
 
-To open it from another machine, forward its port: ssh -L 7950:127.0.0.1:7950 SERVER
+For a cluster elsewhere, run it on your own machine with --host ssh://SERVER.
 
 Only a page with --read-only may listen on other addresses than loopback, for
 example behind a route of the web entry.`,
@@ -106,6 +106,9 @@ func uiSecret(file string) (string, error) {
 // commandWords returns how another command reaches the same daemon.
 func (c *cli) commandWords() []string {
 	words := []string{"nodectl"}
+	if c.remote.ssh != nil { // also if the environment names it: the command may be typed in another terminal
+		return append(words, "--host", c.remote.host.String())
+	}
 	if c.socket != config.DefaultSocket && c.socket != usertext.Trim(os.Getenv(envSocket)) {
 		words = append(words, "--socket", c.socket)
 	}
