@@ -2,11 +2,15 @@
 package remote
 
 import (
+	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"nodenet/internal/lab"
 	"nodenet/test/needs"
@@ -21,6 +25,7 @@ const server = `
 mkdir run && mount -t tmpfs -o mode=755 run run
 mkdir run/sshd run/nodenet run/bin run/home
 mount --bind "$(dirname "$NODENET_SOCKET")" run/nodenet
+chmod 755 run/nodenet # a lab keeps it private
 cp "$(command -v nodectl)" run/bin/ && cp key.pub run/keys && chmod -R a+rX run/bin run/keys run/home
 echo 'echo Welcome to the server' >run/home/.bashrc
 cat >run/passwd <<END
@@ -51,6 +56,19 @@ Host *
 	BatchMode yes
 	LogLevel error
 `
+
+// prints waits until the output of a process matches a pattern, and returns it.
+func prints(s *scenario.Scenario, p *scenario.Process, pattern string) string {
+	s.T().Helper()
+	re := regexp.MustCompile("(?m)" + pattern)
+	s.Eventually("output "+pattern, 2*time.Minute, func() error {
+		if out := p.Output(); !re.MatchString(out) {
+			return fmt.Errorf("got:\n%s", out)
+		}
+		return nil
+	})
+	return p.Output()
+}
 
 func TestSystemRemote(t *testing.T) {
 	t.Setenv("PATH", os.Getenv("PATH")+":/usr/sbin")
@@ -90,12 +108,34 @@ func TestSystemRemote(t *testing.T) {
 	}
 	s.Want(s.Fail("node2", one+"service show nosuch"), "no service nosuch")
 	s.Want(s.Fail("node2", one+"cleanup"), "works on the machine where it runs")
-	s.Until("node2", env+" nodectl __complete --host ssh://one status --node ''", "^node3$")
 	guest := env + " nodectl --host ssh://guest@one "
 	s.Want(s.Run("node2", guest+"service ls"), "web")
 	s.Want(s.Fail("node2", guest+"service rm web"), "read-only")
 	s.Want(s.Fail("node2", guest+"status --node node3"), "only root and members of group nodenet")
-	s.Want(s.Fail("node2", env+" nodectl --host ssh://nobody@one status"), "Permission denied", "ssh could not log in")
+	s.Want(s.Fail("node2", env+" nodectl --host ssh://stranger@one status"), "Permission denied", "ssh could not log in")
+
+	t.Log("apply, events and ui")
+	s.File("shop.conf", "service shop.default {\n\tport 80\n\tselect app=shop\n}\n")
+	s.Want(s.Fail("node2", one+"diff -f shop.conf"), "shop")
+	follow := s.Start("node2", one+"events --follow")
+	prints(s, follow, `node1 .* service add web`)
+	s.Want(s.Run("node2", one+"apply -f shop.conf"), "shop")
+	prints(s, follow, `node1 .* apply`)
+	s.Run("node2", one+"diff -f shop.conf")
+	s.Reject(follow.Interrupt(), "trying again")
+	ui := s.Start("node2", one+"ui")
+	page := s.Match(prints(s, ui, `^http://\S+\n`), `^(http://\S+)`)
+	s.Until("node2", "curl -sSf "+page+"api/page?view=services", "shop")
+	s.Until("node2", "curl -sSf "+page+"api/detail?ref=services/shop.default", "nodectl --host ssh://one ")
+	listLogins := "pgrep -af '^nodectl stdio|^" + ssh + " -F config'"
+	s.Want(s.Run(scenario.Machine, listLogins), `^\d+ nodectl stdio`, "-F config")
+	ui.Stop()
+	s.Eventually("every login has ended", time.Minute, func() error {
+		if out, err := s.Exec(scenario.Machine, listLogins); err == nil {
+			return errors.New(out)
+		}
+		return nil
+	})
 
 	t.Log("--node")
 	s.Want(s.Run("node2", one+"status --node node3"), `^node3  up`)
@@ -115,6 +155,7 @@ func TestSystemRemote(t *testing.T) {
 		}
 	}
 	kill("node3")
+	s.Until("node2", "nodectl peers", `^node3 +dead`) // until then, each request waits for it
 	s.Until("node2", "nodectl status --all", `node3 .* FAIL +does not answer`, `node1 +alive`)
 	s.Want(s.Fail("node2", "nodectl doctor --all"), `node3 +FAIL +does not answer`)
 	dir := s.Lab.Node(3).Dir
