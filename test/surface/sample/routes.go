@@ -103,7 +103,6 @@ func Routes() map[string]Route {
 		"POST /v1/snapshot":        post[api.SnapshotRequest, api.Snapshot](),
 
 		"GET /v1/ingress/certificates": get[[]api.Certificate](),
-		"GET /v1/trail/connection":     get[api.Trail](),
 	}
 }
 
