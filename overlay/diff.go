@@ -120,6 +120,7 @@ type differ struct {
 
 	early, add, late []op
 	conflicts        []error
+	faults           []string // what early and add mend, in words
 }
 
 // diff returns the operations that turn obs into p, and an error for each object in
@@ -151,6 +152,13 @@ func newDiffer(p *Plan, obs *Observed) *differ {
 
 func (d *differ) plus(kind, text string, do func(Kernel) error) {
 	d.add = append(d.add, op{kind, text, do})
+}
+
+// fault notes what is wrong with a device. Of one that is made anew, only that is noted.
+func (d *differ) fault(dev, format string, a ...any) {
+	if !d.gone[dev] {
+		d.faults = append(d.faults, fmt.Sprintf(format, a...))
+	}
 }
 
 func (d *differ) minus(kind, text string, do func(Kernel) error) {
@@ -193,6 +201,7 @@ func (d *differ) links() {
 }
 
 func (d *differ) rebuild(name string) {
+	d.fault(name, "link %s has another kind or other fixed settings", name)
 	d.gone[name] = true
 	d.early = append(d.early, op{"link", "ip link del " + name, func(k Kernel) error { return k.DelLink(name) }})
 }
@@ -203,6 +212,7 @@ func (d *differ) devices() {
 		l, ok := d.obs.Links[want.Name]
 		switch {
 		case !ok || d.gone[want.Name]:
+			d.fault(want.Name, "link %s is missing", want.Name)
 			d.gone[want.Name] = true
 			d.plus("link", want.Add(), func(k Kernel) error { return k.AddLink(want) })
 			l = want
@@ -227,6 +237,7 @@ func (d *differ) devices() {
 // set makes a change of a link, if it is one.
 func (d *differ) set(c link.Link) {
 	if args := c.Args(); args != "" {
+		d.fault(c.Name, "%s %s", c.Name, unlike(c, d.obs.Links[c.Name]))
 		d.plus("link", "ip link set "+c.Name+args, func(k Kernel) error { return k.SetLink(c) })
 	}
 }
@@ -243,6 +254,7 @@ func (d *differ) linkAddrs(want, have link.Link) {
 				a, want.Network, h.Prefix, h.Dev, errClash))
 			continue
 		}
+		d.fault(want.Name, "%s lacks the address %s", want.Name, a)
 		d.plus("address", "ip addr add "+addrSpec(want.Name, a),
 			func(k Kernel) error { return k.AddAddr(want.Name, a) })
 	}
@@ -257,6 +269,7 @@ func (d *differ) sysctls(dev string) {
 			continue
 		}
 		if fresh := dev != "" && d.gone[dev]; fresh || s.applies(d.obs.Sysctls) {
+			d.fault(dev, "sysctl %s is not set", s.spec())
 			d.plus("sysctl", "sysctl -w "+s.spec(), func(k Kernel) error { return k.SetSysctl(s) })
 		}
 	}
@@ -339,6 +352,11 @@ func (d *differ) routes() {
 		if f, ok := foreign[r.key()]; ok {
 			d.conflicts = append(d.conflicts, fmt.Errorf("route %s dev %s is in the way: %w", f.Prefix, f.Dev, ErrForeign))
 			continue
+		}
+		if h, ok := have[r.key()]; ok {
+			d.fault(r.Dev, "the route to %s differs: it is %s", r.Prefix, h.spec())
+		} else {
+			d.fault(r.Dev, "the route to %s is missing", r.Prefix)
 		}
 		d.plus("route", "ip route replace "+r.spec(), func(k Kernel) error { return k.SetRoute(r) })
 	}

@@ -53,7 +53,7 @@ func (o *Overlay) Explain(dst netip.Addr, mac string) ([]api.Check, error) {
 			c.Name = "fdb"
 		}
 		if !slices.Contains(obs.Neighbors, n) {
-			c.Status, c.Detail, c.Fix = api.CheckFail, "missing", c.Commands[0]
+			c.Status, c.Detail, c.Fix = api.CheckFail, fmt.Sprintf("the entry for %s is missing", n.Addr), c.Commands[0]
 		}
 		out = append(out, c)
 	}
@@ -130,11 +130,31 @@ func evaluate(c *api.Check, d *differ) {
 	case err != nil:
 		c.Status, c.Detail, c.Fix = api.CheckFail, briefError{err}.Error(), fixFor(err)
 	case len(todo) > 0:
-		c.Status, c.Detail, c.Fix = api.CheckFail, "differs", strings.Join(todo, " && ")
-		if len(c.Commands) > 0 && todo[0] == c.Commands[0] {
-			c.Detail = "missing"
-		}
+		c.Status, c.Detail, c.Fix = api.CheckFail, strings.Join(d.faults, "; "), strings.Join(todo, " && ")
+		c.Detail = cmp.Or(c.Detail, "it needs `"+todo[0]+"`")
 	}
+}
+
+// unlike says in what a link differs from a change that it needs.
+func unlike(change, have link.Link) string {
+	var parts []string
+	if change.MAC != "" {
+		parts = append(parts, fmt.Sprintf("has the MAC %s, not %s", have.MAC, change.MAC))
+	}
+	if change.MTU != 0 {
+		parts = append(parts, fmt.Sprintf("has the MTU %d, not %d", have.MTU, change.MTU))
+	}
+	if change.Master != "" {
+		parts = append(parts, "is no port of "+change.Master)
+	}
+	if change.Up {
+		parts = append(parts, "is down")
+	}
+	change.MAC, change.MTU, change.Master, change.Up = "", 0, "", false
+	if rest := change.Args(); rest != "" {
+		parts = append(parts, "lacks the setting"+rest)
+	}
+	return strings.Join(parts, " and ")
 }
 
 func texts(d *differ) (out []string) {

@@ -2,6 +2,7 @@ package overlay
 
 import (
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 
@@ -133,20 +134,22 @@ func TestExplainWorkload(t *testing.T) {
 	for _, tc := range []struct {
 		ns                 *testNS
 		damage, want, undo string // empty: the fix
+		detail             string
 	}{
-		{w, "ip addr del 10.244.1.2/24 dev eth0", "inside", ""},
-		{w, "ip link set eth0 down", "inside", ""},
-		{w, "ip route del default", "inside", ""},
-		{w, "ip link set eth0 address 02:00:00:00:00:07", "inside", ""},
-		{w, "ip link set eth0 arp off", "neighbour", "ip link set eth0 arp on"},
-		{n.testNS, "ip link set " + port + " nomaster", "link", ""},
-		{n.testNS, "ip link set " + port + " down", "link", ""},
-		{n.testNS, "ip link del " + port, "link", "true"},
+		{w, "ip addr del 10.244.1.2/24 dev eth0", "inside", "", "eth0 lacks the address 10.244.1.2/24"},
+		{w, "ip link set eth0 down", "inside", "", "eth0 is down"},
+		{w, "ip route del default", "inside", "", "the route to 0.0.0.0/0 is missing"},
+		{w, "ip link set eth0 address 02:00:00:00:00:07", "inside", "", "eth0 has the MAC 02:00:00:00:00:07, not " + i.MAC},
+		{w, "ip link set eth0 arp off", "neighbour", "ip link set eth0 arp on", "nobody answers"},
+		{n.testNS, "ip link set " + port + " nomaster", "link", "", port + " is no port of "},
+		{n.testNS, "ip link set " + port + " down", "link", "", port + " is down"},
+		{n.testNS, "ip link del " + port, "link", "true", "link " + port + " is missing"},
 	} {
 		tc.ns.shell(tc.damage)
-		name, fix := broken(explain())
-		if name != tc.want {
-			t.Errorf("%s: %q is broken, want %q: %+v", tc.damage, name, tc.want, explain())
+		steps := explain()
+		name, fix := broken(steps)
+		if name != tc.want || !slices.ContainsFunc(steps, func(c api.Check) bool { return strings.HasPrefix(c.Detail, tc.detail) }) {
+			t.Errorf("%s: %q is broken, want %q with %q: %+v", tc.damage, name, tc.want, tc.detail, steps)
 		}
 		if tc.undo == "" {
 			tc.undo = strings.ReplaceAll(fix, "nsenter --net="+w.path, "")

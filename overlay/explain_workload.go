@@ -20,8 +20,9 @@ import (
 	"nodenet/spec"
 )
 
-// answerWait is how long a workload of this node may take to answer for its address.
-const answerWait = 2 * time.Second
+// A workload of this node may take answerWait to answer for its address, and is looked for answerLooks times at
+// least: on a busy machine the time may pass while the daemon does not run.
+const answerWait, answerLooks = 2 * time.Second, 50
 
 // ExplainInterface compares the link of a workload of this node with the kernel: the host's end and
 // its place on the bridge, then the device, the addresses and the routes in the namespace.
@@ -98,7 +99,7 @@ func (o *Overlay) explainPort(k *netlinkKernel, a *spec.Attachment, i *spec.Inte
 	if name := namespaceName(a.Netns); name != "" {
 		check.Commands[0] += " netns " + name
 	}
-	if check.Detail == "missing" {
+	if _, ok := obs.Links[end.Name]; !ok {
 		check.Fix = "detach the workload and attach it again, or restart its container"
 	}
 	return check, nil
@@ -213,10 +214,9 @@ func (o *Overlay) ExplainNeighbor(ctx context.Context, network string, addr neti
 
 // resolve makes the kernel ask for the MAC of a neighbour, also of one that it knows. Nil: nobody answered.
 func (k *netlinkKernel) resolve(ctx context.Context, dev netlink.Link, addr netip.Addr) (*netlink.Neigh, error) {
-	ctx, cancel := context.WithTimeout(ctx, answerWait)
-	defer cancel()
+	end := time.Now().Add(answerWait)
 	const settled, failed = netlink.NUD_REACHABLE | netlink.NUD_PERMANENT | netlink.NUD_NOARP, netlink.NUD_FAILED | netlink.NUD_INCOMPLETE
-	for asked := false; ; {
+	for asked, looks := false, 0; looks < answerLooks || time.Now().Before(end); looks++ {
 		list, err := rtnl.Dump(func() ([]netlink.Neigh, error) { return k.h.NeighList(dev.Attrs().Index, rtnl.FamilyOf(addr)) })
 		if err != nil {
 			return nil, fmt.Errorf("list neighbours: %w", err)
@@ -241,7 +241,8 @@ func (k *netlinkKernel) resolve(ctx context.Context, dev netlink.Link, addr neti
 		select {
 		case <-time.After(5 * time.Millisecond):
 		case <-ctx.Done():
-			return nil, nil
+			return nil, ctx.Err()
 		}
 	}
+	return nil, nil
 }
