@@ -71,10 +71,10 @@ var explainedFaults = []explained{
 	{fault: "another route for the replies", where: "node2", inject: "ip route add 10.244.1.10 via 192.168.1.1",
 		undo: "ip route del 10.244.1.10", to: "web:80", first: `way back on node2: .* via 192\.168\.1\.1 dev eth0`},
 	{fault: "the client has no default route", inject: "ip -n client route del default",
-		undo: "ip -n client route add default via 10.244.1.1", to: "web:80", first: `client: inside`, fix: `0\.0\.0\.0/0 via`},
+		undo: "ip -n client route add default via 10.244.1.1", to: "web:80", first: `client: inside: the route to 0\.0\.0\.0/0 is missing`, fix: `0\.0\.0\.0/0 via`},
 	{fault: "the target has no address", inject: "ip -n web1 addr flush dev eth0",
 		undo: "ip -n web1 addr add 10.244.2.10/24 dev eth0; ip -n web1 route add default via 10.244.2.1",
-		to:   "web:80", first: `workload on node2: inside`, fix: `addr add 10\.244\.2\.10`},
+		to:   "web:80", first: `workload on node2: inside: eth0 lacks the address 10\.244\.2\.10/24`, fix: `addr add 10\.244\.2\.10`},
 	{fault: "one of two backends does not listen", to: "both:80", first: `listener on node2: nothing listens .* in idle`},
 	{fault: "the tunnel's port is closed", where: "node2", inject: chain("", "input", "udp dport 4789 drop"), undo: noChain,
 		to: "web:80", first: `way: the client's packets leave node1 and do not arrive at node2`},
@@ -101,7 +101,7 @@ func TestSystemExplain(t *testing.T) {
 
 	works := func(where, args string) {
 		t.Helper()
-		s.Reject(s.Until(where, "nodectl explain "+args, `: it works$`), "FAIL")
+		s.Until(where, "nodectl explain "+args, `: it works$`) // with exit status 0, so no line has failed
 	}
 	works("node1", "--from client web:80")
 	works("node2", "--from client web1:80") // asked on another node than the client's
@@ -110,7 +110,7 @@ func TestSystemExplain(t *testing.T) {
 	works("node1", "--from client 192.168.1.11:8000")
 	works("node1", "--from client 192.168.1.12:8080")
 	works("node1", "--from client 10.96.0.10:53/udp")
-	s.Want(s.Run("node1", "nodectl explain --from 192.168.1.3 node2:8080"), `^published +ok`, `^connection +skip`)
+	s.Until("node1", "nodectl explain --from 192.168.1.3 node2:8080", `^published +ok`, `^connection +skip`)
 	for _, thing := range []string{"node1", "node node2", "pods", "network other", "web.default.svc.cluster.local"} {
 		s.Until("node1", "nodectl explain "+thing, ` ok `)
 	}
@@ -119,7 +119,7 @@ func TestSystemExplain(t *testing.T) {
 		t.Helper()
 		command := fmt.Sprintf("nodectl explain --from %s %s", cmp.Or(f.from, "client"), f.to)
 		want := regexp.MustCompile(`^[^\n]*?: broken at ` + f.first + `(?s:.*)fix: .*` + f.fix)
-		s.Eventually("explain names: "+f.fault, time.Minute, func() error {
+		s.Eventually("explain names: "+f.fault, 3*time.Minute, func() error {
 			out, err := s.Exec("node1", command)
 			if err == nil || !want.MatchString(out) {
 				return fmt.Errorf("want exit status 1 and %s, got %v:\n%s", want, err, out)
@@ -139,9 +139,13 @@ func TestSystemExplain(t *testing.T) {
 		}
 	}
 	for _, where := range []string{"node1", "node2"} {
-		s.Reject(s.Run(where, "nft list tables"), "follow")
+		s.Gone(where, "nft list tables", "follow")
 	}
-	s.Reject(web.Run("nft list tables"), "follow")
+	s.Gone(scenario.Machine, inWeb+"nft list tables", "follow")
+
+	s.Run("node1", "nodectl node drain node2 --detach")
+	s.Until("node1", "nodectl explain --from client web:80", `: it works$`, `^peer .* is alive and drained`,
+		`^backend .*node2 is drained, and runs web1\.default \(still used`)
 
 	if err := s.Lab.Kill(t.Context(), "node2", unix.SIGKILL); err != nil {
 		t.Fatal(err)

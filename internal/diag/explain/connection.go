@@ -27,7 +27,7 @@ import (
 const methodConnection = "explain.connection"
 
 // connectionLimit is how long that node may take, with its own questions to others.
-const connectionLimit = time.Minute
+const connectionLimit = 2 * time.Minute
 
 // question is the connection that is asked about.
 type question struct {

@@ -102,7 +102,7 @@ func (in *inquiry) checkBackends(ctx context.Context, s *state.ServiceView) []ap
 		return []api.Check{fail("service", "nodectl service backend add "+name+" ADDRESS", "service %s has no backend", name)}
 	}
 	steps := []api.Check{ok("service", "service %s, %d of %d backends ready", name, ready, all)}
-	if ready == all {
+	if steps = append(steps, in.drained(s)...); ready == all {
 		return steps
 	}
 	shown, err := in.Service(ctx, name, false)
@@ -120,6 +120,30 @@ func (in *inquiry) checkBackends(ctx context.Context, s *state.ServiceView) []ap
 		return append(steps, warn("backend", fix, "not ready: %s", some(reasons)))
 	}
 	return append(steps, fail("backend", fix, "none is ready: %s", some(reasons)))
+}
+
+// drained has a step for each drained node that runs backends of a service.
+func (in *inquiry) drained(s *state.ServiceView) (steps []api.Check) {
+	on := map[state.NodeID][]string{}
+	for _, b := range s.Backends {
+		if b.OnDrained == "" {
+			continue
+		}
+		name := b.Addr.String()
+		if e := in.v.WorkloadAt(b.Addr); e != nil {
+			name = nameOf(e)
+		}
+		if b.Ready {
+			name += " (still used, since no other node has a ready one)"
+		}
+		on[b.OnDrained] = append(on[b.OnDrained], name)
+	}
+	for _, id := range slices.Sorted(maps.Keys(on)) {
+		node := in.v.NodeName(id)
+		steps = append(steps, warn("backend", "after the maintenance: nodectl node drain --undo "+node,
+			"%s is drained, and runs %s", node, some(slices.Compact(on[id]))))
+	}
+	return steps
 }
 
 // backends returns where a port of a service leads for the client. offset is the place in a range of ports.

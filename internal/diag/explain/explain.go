@@ -227,6 +227,9 @@ func (x *Explainer) peerOf(v *state.View, id state.NodeID) api.Peer {
 func (x *Explainer) peer(v *state.View, id state.NodeID) api.Check {
 	p := x.peerOf(v, id)
 	c := api.Check{Name: "peer", Status: api.CheckOK, Detail: fmt.Sprintf("%s at %s is %s", p.Name, p.Address, p.State)}
+	if v.NodeByID(id).Drained() {
+		c.Detail += " and drained"
+	}
 	switch {
 	case p.State != state.Alive.String():
 		c.Status, c.Fix = api.CheckFail, "see whether "+p.Name+" runs, and `nodectl status` there"

@@ -18,8 +18,9 @@ import (
 
 const stepName, stepResolver = "name", "resolver"
 
-// resolverLimit is how long the client's DNS server may take for one answer.
-const resolverLimit = 3 * time.Second
+// resolverLimit is how long the client's DNS server may take for one answer. Unless the question is seen to be
+// dropped, the first server is asked again with slowResolverLimit: it may only be busy.
+const resolverLimit, slowResolverLimit = 3 * time.Second, 15 * time.Second
 
 // lookUp returns the addresses that the target has for the client; none: a step says why.
 func (in *inquiry) lookUp(ctx context.Context) ([]netip.Addr, error) {
@@ -93,15 +94,24 @@ func (in *inquiry) askResolver(ctx context.Context, exists bool) (r resolved, _ 
 	fix := fmt.Sprintf("give the client the nameserver %s and the search domains %s", some(ours.Nameservers),
 		some(ours.Search))
 	step := fail(stepResolver, fix, "the client's resolv.conf names no DNS server")
-	for _, text := range conf.Servers[:min(len(conf.Servers), 3)] { // as many as resolvers use
+	for i, text := range conf.Servers[:min(len(conf.Servers), 3)] { // as many as resolvers use
 		server, err := netip.ParseAddr(text)
 		if err != nil {
 			continue
 		}
-		err = in.place.do(func() (err error) {
-			r, err = exchange(ctx, server, conf.NameList(in.Host))
-			return err
-		})
+		ask := func(limit time.Duration) error {
+			return in.place.do(func() (err error) {
+				r, err = exchange(ctx, server, conf.NameList(in.Host), limit)
+				return err
+			})
+		}
+		var seen traced
+		if err = ask(resolverLimit); err != nil && slices.Contains(ours.Nameservers, text) && exists && !in.broken() {
+			seen = in.trace(ctx, "udp", netip.AddrPortFrom(server, 53), nil)
+		}
+		if i == 0 && exists && isSilence(err) && !seen.dropped && !in.broken() {
+			err = ask(slowResolverLimit)
+		}
 		switch {
 		case err == nil && slices.Contains(ours.Nameservers, text):
 			return r, fail(stepResolver, fix, "the search domains of the client (%s) do not lead to this name",
@@ -114,10 +124,7 @@ func (in *inquiry) askResolver(ctx context.Context, exists bool) (r resolved, _ 
 		default:
 			step = fail(stepResolver, "see the lines dns and host of `nodectl status`",
 				"the client gets no answer from %s: %s", server, reason(err))
-			if !exists || in.broken() {
-				continue
-			}
-			if seen := in.trace(ctx, "udp", netip.AddrPortFrom(server, 53), nil); seen.fault != nil {
+			if seen.fault != nil {
 				step.Detail, step.Fix = fmt.Sprintf("no answer from %s: %s", server, seen.fault.Detail), seen.fault.Fix
 			}
 		}
@@ -126,8 +133,8 @@ func (in *inquiry) askResolver(ctx context.Context, exists bool) (r resolved, _ 
 }
 
 // exchange asks a server for each name in turn, until one has addresses.
-func exchange(ctx context.Context, server netip.Addr, names []string) (r resolved, _ error) {
-	c := mdns.Client{Timeout: resolverLimit}
+func exchange(ctx context.Context, server netip.Addr, names []string, limit time.Duration) (r resolved, _ error) {
+	c := mdns.Client{Timeout: limit}
 	for _, name := range names {
 		for _, typ := range []uint16{mdns.TypeA, mdns.TypeAAAA} {
 			q := new(mdns.Msg).SetQuestion(name, typ).SetEdns0(mdns.DefaultMsgSize, false)

@@ -17,7 +17,7 @@ import (
 const methodNode = "explain.node"
 
 // askLimit is how long another node may take for a question about its kernel.
-const askLimit = 5 * time.Second
+const askLimit = 10 * time.Second
 
 func nodeCalled(v *state.View, name string) *state.NodeView {
 	i := slices.IndexFunc(v.Nodes, func(n state.NodeView) bool { return n.Name == name || string(n.ID) == name })

@@ -21,7 +21,22 @@ import (
 )
 
 // How long an attempt to connect may take. The kernel repeats a lost SYN after one second, and again after three.
-const firstLimit, tracedLimit = 1200 * time.Millisecond, 2 * time.Second
+// Silence that nothing else explains is believed only after lastLimit.
+const firstLimit, tracedLimit, lastLimit = 1200 * time.Millisecond, 2 * time.Second, 5 * time.Second
+
+// patiently returns a context that ends after a limit. The time is counted in short steps, so that which passes while
+// a busy machine does not run the daemon is not taken for the silence of others.
+func patiently(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
+	const step = 50 * time.Millisecond
+	ctx, cancel := context.WithCancelCause(ctx)
+	go func() {
+		for ; limit > 0 && ctx.Err() == nil; limit -= step {
+			time.Sleep(step)
+		}
+		cancel(os.ErrDeadlineExceeded)
+	}()
+	return ctx, func() { cancel(nil) }
+}
 
 // place is a network namespace of this host. The zero value is the node's own.
 type place struct {
@@ -74,7 +89,7 @@ func (p place) source(to netip.Addr) (a netip.Addr, _ error) {
 // connect opens a TCP connection and closes it, or sends an empty datagram and waits for an answer. from is the
 // client's port; 0: any.
 func (p place) connect(ctx context.Context, protocol string, from uint16, to netip.AddrPort, limit time.Duration) error {
-	d := net.Dialer{Timeout: limit}
+	var d net.Dialer
 	switch {
 	case !mayProbe(to.Addr()):
 		return errors.New("not tried, because the address is local to a host or a link")
@@ -85,7 +100,14 @@ func (p place) connect(ctx context.Context, protocol string, from uint16, to net
 	default:
 		return errors.ErrUnsupported
 	}
-	return p.do(func() error {
+	return p.do(func() (err error) {
+		ctx, cancel := patiently(ctx, limit)
+		defer cancel()
+		defer func() {
+			if errors.Is(err, context.Canceled) {
+				err = context.Cause(ctx)
+			}
+		}()
 		c, err := d.DialContext(ctx, protocol, to.String())
 		if err != nil {
 			return err
@@ -97,7 +119,7 @@ func (p place) connect(ctx context.Context, protocol string, from uint16, to net
 		if _, err := c.Write(nil); err != nil {
 			return err
 		}
-		_ = c.SetReadDeadline(time.Now().Add(limit)) // it fails on a closed socket only
+		context.AfterFunc(ctx, func() { _ = c.SetReadDeadline(time.Now()) }) // it fails on a closed socket only
 		_, err = c.Read(make([]byte, 1))
 		return err
 	})

@@ -54,9 +54,21 @@ func (in *inquiry) reach(ctx context.Context, addrs []netip.Addr) error {
 		if d.entry != nil {
 			nodes = slices.Insert(nodes, 0, stop{node: d.entry.ID})
 		}
-		in.conclude(tried, target, nodes, in.trace(ctx, in.Protocol, tried, nodes))
+		seen := in.trace(ctx, in.Protocol, tried, nodes)
+		if !seen.dropped {
+			seen.result = in.confirm(ctx, tried, seen.result)
+		}
+		in.conclude(tried, target, nodes, seen)
 	}
 	return nil
+}
+
+// confirm returns the result of an attempt. If TCP got no answer it tries for longer, since slow is not broken.
+func (in *inquiry) confirm(ctx context.Context, to netip.AddrPort, result error) error {
+	if in.Protocol != "tcp" || !isSilence(result) {
+		return result
+	}
+	return in.place.connect(ctx, in.Protocol, 0, to, lastLimit)
 }
 
 // source returns the client's address for a destination; invalid: it has none.
@@ -83,7 +95,11 @@ func (in *inquiry) try(ctx context.Context, d destination) (target, tried netip.
 	results := make([]error, len(all))
 	var wg sync.WaitGroup
 	for i, to := range all {
-		wg.Go(func() { results[i] = in.place.connect(ctx, in.Protocol, 0, to, firstLimit) })
+		wg.Go(func() {
+			if results[i] = in.place.connect(ctx, in.Protocol, 0, to, firstLimit); i > 0 {
+				results[i] = in.confirm(ctx, to, results[i]) // or a slow backend would hide a broken one
+			}
+		})
 	}
 	wg.Wait()
 	var bad []int

@@ -27,7 +27,7 @@ const (
 	methodSeen   = "explain.seen"   // ends it, and returns a sighting
 
 	maxFollowers = 32
-	followLimit  = 30 * time.Second // a follower ends then, if nobody has asked for its result
+	followLimit  = time.Minute // a follower ends then, if nobody has asked for its result
 	// firstPort is above the ports that Linux gives to clients, so other connections hardly count.
 	firstPort = 61000
 )
@@ -37,6 +37,7 @@ type stop struct {
 	node     state.NodeID
 	workload netip.Addr     // invalid: the node itself
 	to       netip.AddrPort // the destination after translation; invalid: that of the client
+	blind    bool           // it could not count, or did not tell in time
 }
 
 // watch names a connection at one place of a node.
@@ -153,6 +154,7 @@ func (w watch) sighting(name string, p hostfw.Passage, packets string) sighting 
 type traced struct {
 	result    error      // of the attempt
 	fault     *api.Check // nil: none was found
+	dropped   bool       // a place saw them end; any other fault is concluded from silence
 	delivered bool       // the packets got to the target's kernel
 	unseen    error      // why a place could not count; nil: all did
 }
@@ -188,23 +190,22 @@ func (in *inquiry) trace(ctx context.Context, protocol string, to netip.AddrPort
 		_, errs[i] = on(ctx, in.Explainer, s.node, methodFollow, in.startFollower, watchAt(s))
 	}
 	t.result = in.place.connect(ctx, protocol, from.Port(), to, tracedLimit)
-	var way []stop
 	var requests, answers []sighting
 	for i, s := range stops {
 		if errs[i] == nil {
 			seen[i], errs[i] = on(ctx, in.Explainer, s.node, methodSeen, in.endFollower, watchAt(s))
 		}
 		if errs[i] != nil {
-			t.unseen = errs[i]
-			continue
+			t.unseen, stops[i].blind, seen[i] = errs[i], true, [2]sighting{}
 		}
-		way, requests, answers = append(way, s), append(requests, seen[i][0]), append(answers, seen[i][1])
+		requests, answers = append(requests, seen[i][0]), append(answers, seen[i][1])
+		t.dropped = t.dropped || seen[i][0].Fault != nil || seen[i][1].Fault != nil
 		t.delivered = t.delivered || seen[i][0].Delivered
 	}
-	if t.fault = in.loss(way, requests, t.result, "the client's packets"); t.fault == nil && isSilence(t.result) {
-		slices.Reverse(way)
+	if t.fault = in.loss(stops, requests, t.result, "the client's packets"); t.fault == nil && isSilence(t.result) {
+		slices.Reverse(stops)
 		slices.Reverse(answers)
-		t.fault = in.loss(way, answers, t.result, replies)
+		t.fault = in.loss(stops, answers, t.result, replies)
 	}
 	return t
 }
@@ -225,6 +226,8 @@ func (in *inquiry) loss(way []stop, seen []sighting, result error, packets strin
 	}
 	var c api.Check
 	switch {
+	case last+1 < len(way) && way[last+1].blind:
+		return nil // they may have ended there
 	case last < 0 && packets != replies && len(way) > 0 && way[0].node == in.Self && !isSilence(result) && result != nil:
 		c = fail("routing", "see `ip route` and `ip rule` in the client", "no packet leaves the client: %s", reason(result))
 	case last < 0 || last == len(way)-1 || seen[last].Delivered:
