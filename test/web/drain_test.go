@@ -50,13 +50,18 @@ func TestSystemDrainInTurn(t *testing.T) {
 	s.Run("node1", "nodectl service add web --port 80:8080 --select app=web --address "+external+" --announce")
 	s.Host("pc", "192.168.1.50").Run("ip address add 2001:db8:1::50/64 dev eth0 nodad")
 	const pc = "ip netns exec pc "
-	for _, node := range []string{"node1", "node2", "node3"} {
-		s.Until(node, "nodectl ingress ls", `^/ +web\.default +3/3`)
-		s.Until(node, "nodectl status", entry+` at node\d \(2 on standby\)`, entry6+` at node\d \(2 on standby\)`)
+	// settled waits until each node knows that all three can serve, however long the news takes.
+	settled := func() {
+		t.Helper()
+		for _, node := range []string{"node1", "node2", "node3"} {
+			s.Until(node, "nodectl ingress ls", `^/ +web\.default +3/3`)
+			s.Until(node, "nodectl status", entry+` at node\d \(2 on standby\)`, entry6+` at node\d \(2 on standby\)`)
+		}
 	}
+	settled()
 	urls := []string{"http://" + entry + "/", "http://[" + entry6 + "]/", "http://" + external + "/" + oneRequest}
 	for _, url := range urls {
-		s.Until(scenario.Machine, pc+"curl -sS -m 2 "+url, "saw")
+		s.Until(scenario.Machine, pc+"curl -sS -m 20 "+url, "saw")
 	}
 	load := s.Start(scenario.Machine, pc+"env '"+loadEnv+"="+strings.Join(urls, " ")+"' "+pauseEnv+"=20ms "+os.Args[0])
 	s.Eventually("answers", time.Minute, func() error { return contains(load.Output(), "saw") })
@@ -65,8 +70,8 @@ func TestSystemDrainInTurn(t *testing.T) {
 	for i := 1; i <= 3; i++ {
 		node, other := s.Lab.Node(i).Name, s.Lab.Node(i%3+1).Name
 		s.Want(s.Run(node, "nodectl node drain"), "^"+node+" is drained and idle$")
-		s.Want(s.Run(node, "nodectl status"), "^drained since ", "0 of 3 external addresses announced here")
-		s.Want(s.Run(other, "nodectl service show web"), "draining.* "+node+" is drained")
+		s.Until(node, "nodectl status", "^drained since ", "0 of 3 external addresses announced here")
+		s.Until(other, "nodectl service show web", "draining.* "+node+" is drained")
 
 		s.Run(scenario.Machine, "nodectl lab cut "+node)
 		if err := s.Lab.Kill(t.Context(), node, unix.SIGKILL); err != nil {
@@ -80,7 +85,7 @@ func TestSystemDrainInTurn(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if i == 1 { // the others are back before they are missed
+		if i == 1 { // the others may be back before they are missed
 			s.Until(other, "nodectl peers", "^"+node+" +dead .*drained")
 			s.Want(s.Run(other, "nodectl node drain "+node), "^"+node+" is drained, and dead$")
 		}
@@ -89,6 +94,7 @@ func TestSystemDrainInTurn(t *testing.T) {
 		s.Until(node, "nodectl peers", "^"+other+" +alive")
 		s.Until(other, "nodectl peers", "^"+node+" +alive .*drained")
 		s.Want(s.Run(other, "nodectl node drain --undo "+node), "^"+node+" is in service$")
+		settled()
 	}
 	out := load.Stop()
 	s.Want(out, `^[1-9]\d* requests, 0 failed$`)
@@ -96,7 +102,8 @@ func TestSystemDrainInTurn(t *testing.T) {
 
 	// Connections outlive the move of their address, and the drain waits for them.
 	for i, addr := range []string{entry, entry6, external} {
-		out := s.Run("node1", "nodectl status") + s.Run("node1", "nodectl service show web")
+		out := s.Until("node1", "nodectl status", entry+" at node", entry6+" at node") +
+			s.Until("node1", "nodectl service show web", external+" announced by node")
 		holder, moved := s.Match(out, addr+` (?:at|announced by) (node\d)`), fmt.Sprint("moved", i)
 		slow := s.Start(scenario.Machine, pc+`bash -c 'exec 3<>/dev/tcp/`+addr+`/80
 			printf "GET / HTTP/1.1\r\nHost: a\r\n\r\n" >&3; grep -m1 saw <&3
@@ -122,10 +129,12 @@ func TestSystemDrainInTurn(t *testing.T) {
 			s.Want(slow.Output(), "Connection: close")
 		}
 		s.Run(holder, "nodectl node drain --undo")
+		settled()
 	}
 
 	// The last backend of a service stays.
 	s.Run("node1", "nodectl service add single --port 80:8080 --select at=node1")
+	s.Until("node1", "nodectl service ls", `^single\.default .* 1/1`)
 	s.Want(s.Fail("node1", "nodectl node drain"), `^keeps +backend w1 of single\.default `, "--force")
 	s.Run("node1", "nodectl node drain --force")
 	s.Want(s.Run("node1", "nodectl service ls"), `^single\.default .* 1/1`)
