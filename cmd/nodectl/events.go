@@ -139,5 +139,8 @@ func eventText(e *api.Event) string {
 	case e.Failure:
 		return e.User + ": " + e.Command + " (failed)"
 	}
+	if _, outcome, ok := strings.Cut(e.Text, ": "); ok {
+		return e.User + ": " + e.Command + " (" + outcome + ")"
+	}
 	return e.User + ": " + e.Command
 }

@@ -49,7 +49,7 @@ func audit(log *slog.Logger, record func(api.Event), h http.Handler) http.Handle
 		log.Info("audit", "user", user, "request", r.Method+" "+r.URL.RequestURI(), "body", what,
 			"status", s.status)
 		if s.status != http.StatusForbidden { // or any user could fill the history
-			record(change(r, what, user, s.status))
+			record(change(r, what, user, s.status, s.outcome))
 		}
 	}
 }
@@ -60,10 +60,11 @@ type rejoined struct {
 	io.Closer
 }
 
-// statusOf remembers the status of an answer.
+// statusOf remembers the status of an answer, and what it says has changed.
 type statusOf struct {
 	http.ResponseWriter
-	status int
+	status  int
+	outcome outcome
 }
 
 func (s *statusOf) WriteHeader(status int) {
@@ -73,6 +74,17 @@ func (s *statusOf) WriteHeader(status int) {
 
 // Unwrap is for http.ResponseController.
 func (s *statusOf) Unwrap() http.ResponseWriter { return s.ResponseWriter }
+
+// auditedBy returns the statusOf behind the wrappers of a ResponseWriter; nil: the request is not audited.
+func auditedBy(w http.ResponseWriter) *statusOf {
+	switch w := w.(type) {
+	case *statusOf:
+		return w
+	case interface{ Unwrap() http.ResponseWriter }:
+		return auditedBy(w.Unwrap())
+	}
+	return nil
+}
 
 // caller names the user of the process that connected, and who logged in to become it:
 // sudo changes the first, and never the second (proc_pid_loginuid(5)).

@@ -296,6 +296,9 @@ type Encoder interface {
 }
 
 func answer(w http.ResponseWriter, v any, err error) {
+	if s := auditedBy(w); s != nil && err == nil {
+		s.outcome = outcomeOf(v)
+	}
 	if e, ok := w.(Encoder); ok && err == nil {
 		v, err = e.Encode(v)
 	}

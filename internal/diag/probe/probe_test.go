@@ -178,6 +178,8 @@ func TestFindings(t *testing.T) {
 				changes := 0
 				a, b := newHost(idA, func() { changes++ }), newHost(idB, func() {})
 				a.peer, b.peer = b, a
+				var events []string
+				a.o.Event = func(peer, problem string) { events = append(events, peer+": "+problem) }
 				toB := Way{Node: idB, Name: "b", Alive: true, Local: addrA, Remote: addrB, Port: 4789, TunnelID: 1}
 				toA := Way{Node: idA, Name: "a", Alive: true, Local: addrB, Remote: addrA, Port: 4789, TunnelID: 1}
 				toB.Encrypted, toA.Encrypted = c.encrypted, c.encrypted
@@ -218,6 +220,10 @@ func TestFindings(t *testing.T) {
 				*b = fakeHost{Prober: b.Prober, id: idB, peer: a, mtu: 1500, sent: b.sent, got: b.got}
 				run(cmp.Or(map[string]time.Duration{"loss": 2 * time.Minute}[c.name], 25*time.Second))
 				check(a.Prober, idB, "", "")
+				if c.problem == "" && len(events) > 0 ||
+					c.problem != "" && (len(events) != 2 || events[0] == "b: " || events[1] != "b: ") {
+					t.Errorf("events %q: want one for a fault and one for its end", events)
+				}
 				if len(a.MTUs()) > 0 || changes != 2*min(c.mtu, 1) {
 					t.Errorf("after the repair: MTUs %v, %d changes", a.MTUs(), changes)
 				}
