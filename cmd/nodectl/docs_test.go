@@ -139,10 +139,6 @@ func TestCommandsOfDocs(t *testing.T) {
 		if !runs || !m.whole || strings.Contains(line, "$(") || apart {
 			continue
 		}
-		if global := cmd.Root().PersistentFlags(); global.Changed("host") || global.Changed("node") ||
-			cmd.Name() == "doctor" && cmd.Flags().Changed("all") {
-			continue // they need other machines
-		}
 		ran++
 		if code, _, diag := d.call(m.args...); code != exitOK {
 			t.Errorf("%s: nodectl %s: exit status %d: %s", m.where, line, code, diag)
