@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
+	"nodenet/internal/diag/describe"
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
@@ -155,7 +156,7 @@ func notAttached(ctx context.Context, d *api.Client, r api.DetachRequest) error 
 	all, _ := d.Endpoints(ctx)
 	var names []string
 	for i := range all {
-		if names = append(names, endpointName(&all[i])); names[i] == name {
+		if names = append(names, describe.EndpointName(&all[i])); names[i] == name {
 			if all[i].Kind == state.EndpointDevice {
 				return fmt.Errorf("%s is a device: run `nodectl device rm %s`", name, r.Name)
 			}

@@ -13,6 +13,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/diag/capture"
+	"nodenet/internal/diag/describe"
 	"nodenet/spec/word"
 )
 
@@ -84,7 +85,7 @@ func workloadHere(ctx context.Context, d *api.Client, target string) (found api.
 	var names []string
 	for i := range all {
 		e := &all[i]
-		names = append(names, endpointName(e))
+		names = append(names, describe.EndpointName(e))
 		is := slices.ContainsFunc(called, func(c api.Endpoint) bool { return c.ID == e.ID && c.Node == e.Node }) ||
 			slices.ContainsFunc(e.Addrs, func(a netip.Addr) bool { return a.String() == target })
 		if is && (found.ID == "" || e.Node == st.Node && found.Node != st.Node) {

@@ -13,6 +13,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/control/overssh"
+	"nodenet/internal/diag/describe"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )
@@ -29,7 +30,7 @@ type lister func(ctx context.Context, d *api.Client, args []string) ([]string, e
 // known are the words of usage lines that the daemon can list.
 var known = map[string]lister{
 	"SERVICE":  listed(api.PathServices, func(s *api.Service) string { return s.FullName() }),
-	"ENDPOINT": listed(api.PathEndpoints, endpointName),
+	"ENDPOINT": listed(api.PathEndpoints, describe.EndpointName),
 	"POLICY":   listed(api.PathPolicies, func(p *api.Policy) string { return p.FullName() }),
 	"ROUTE":    listed(api.PathIngress, func(r *api.IngressRoute) string { return r.Key() }),
 	"NETWORK":  listed(api.PathNetworks, func(n *spec.Network) string { return n.Name }),
@@ -68,14 +69,6 @@ func notFound(what, name string, names []string, lister string) error {
 		return fmt.Errorf("no %s %s: did you mean %s?", what, name, near)
 	}
 	return fmt.Errorf("no %s %s: 'nodectl %s' lists them", what, name, lister)
-}
-
-// endpointName is what other verbs call an endpoint by.
-func endpointName(e *api.Endpoint) string {
-	if e.Name == "" {
-		return ""
-	}
-	return e.Name + "." + e.Namespace
 }
 
 // complete makes the shell complete a command's arguments and flags, by the words

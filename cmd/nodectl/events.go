@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
+	"nodenet/internal/diag/describe"
 	"nodenet/spec"
 )
 
@@ -116,31 +117,15 @@ func (c *cli) printEvent(e *api.Event) error {
 		return err
 	}
 	escapeStrings(reflect.ValueOf(e).Elem())
-	_, err := fmt.Fprintf(c.out, "%s  %-12s  %-8s  %s\n", eventTime(e), e.Node, e.Kind, eventText(e))
+	_, err := fmt.Fprintf(c.out, "%s  %-12s  %-8s  %s\n", eventTime(e), e.Node, e.Kind, describe.Event(e))
 	return err
 }
 
 func eventTable(w io.Writer, list []api.Event) {
 	row(w, "TIME", "NODE", "KIND", "EVENT")
 	for i := range list {
-		row(w, eventTime(&list[i]), list[i].Node, list[i].Kind, eventText(&list[i]))
+		row(w, eventTime(&list[i]), list[i].Node, list[i].Kind, describe.Event(&list[i]))
 	}
 }
 
 func eventTime(e *api.Event) string { return e.Time.Go().Local().Format(time.DateTime) }
-
-// eventText prefers the command of a change to its request.
-func eventText(e *api.Event) string {
-	switch {
-	case e.User == "":
-		return e.Text
-	case e.Command == "":
-		return e.User + ": " + e.Text
-	case e.Failure:
-		return e.User + ": " + e.Command + " (failed)"
-	}
-	if _, outcome, ok := strings.Cut(e.Text, ": "); ok {
-		return e.User + ": " + e.Command + " (" + outcome + ")"
-	}
-	return e.User + ": " + e.Command
-}

@@ -13,6 +13,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/controller/encryption"
+	"nodenet/internal/diag/describe"
 	"nodenet/spec/word"
 )
 
@@ -41,7 +42,7 @@ func (c *cli) endpointsCmd() *cobra.Command {
 func endpointTable(w io.Writer, list []api.Endpoint) {
 	row(w, "NAME", "ADDRESS", "NODE", "NETWORK", "KIND", "READY", "LABELS")
 	for _, e := range list {
-		name, ready := endpointName(&e), cell(e.Ready)
+		name, ready := describe.EndpointName(&e), cell(e.Ready)
 		if name == "" {
 			name = e.ID
 		}
@@ -110,7 +111,7 @@ func peersTable(w io.Writer, list []api.Peer, now time.Time) {
 		if p.Lag != nil {
 			lag = cell(p.Lag)
 		}
-		note := strings.Trim(encryption.WayText(p.Name, p.Encrypted)+"; "+peerNote(&p), "; ")
+		note := strings.Trim(encryption.WayText(p.Name, p.Encrypted)+"; "+describe.PeerNote(&p), "; ")
 		row(w, p.Name, p.State, since, p.Address, p.RTT, lastSync(&p), lag, size(p.BytesIn), size(p.BytesOut), p.Version,
 			note)
 	}
@@ -121,30 +122,6 @@ func lastSync(p *api.Peer) string {
 		return "never"
 	}
 	return short(p.LastSync) + " ago"
-}
-
-// peerNote is what is out of the ordinary about a peer.
-func peerNote(p *api.Peer) string {
-	var notes []string
-	if p.Drained != 0 {
-		notes = append(notes, "drained")
-	}
-	if p.Flapping > 0 {
-		notes = append(notes, fmt.Sprintf("flapping, used again in %s", p.Flapping))
-	}
-	switch d := time.Duration(p.Skew).Round(100 * time.Millisecond); {
-	case d > time.Second:
-		notes = append(notes, fmt.Sprintf("clock %s ahead", d))
-	case d < -time.Second:
-		notes = append(notes, fmt.Sprintf("clock %s behind", -d))
-	}
-	if p.Path != nil && p.Path.Problem != "" {
-		notes = append(notes, p.Path.Problem)
-	}
-	if p.LastError != "" {
-		notes = append(notes, p.LastError)
-	}
-	return strings.Join(notes, "; ")
 }
 
 func (c *cli) conflictList(w io.Writer, list []api.Conflict) {

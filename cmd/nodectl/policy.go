@@ -16,6 +16,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/config"
+	"nodenet/internal/diag/describe"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )
@@ -94,20 +95,9 @@ func policyTable(w io.Writer, list []api.Policy) {
 	row(w, "POLICY", "SELECTS", "ENDPOINTS", "INGRESS", "EGRESS", "SOURCE")
 	for i := range list {
 		p := &list[i]
-		row(w, p.FullName(), cmp.Or(cell(p.Selector), "all"), p.Selects, direction(p.DenyIngress, p.Ingress),
-			direction(p.DenyEgress, p.Egress), p.Source)
+		row(w, p.FullName(), cmp.Or(cell(p.Selector), "all"), p.Selects, describe.Direction(p.DenyIngress, p.Ingress),
+			describe.Direction(p.DenyEgress, p.Egress), p.Source)
 	}
-}
-
-// direction is a policy's effect on ingress or egress.
-func direction(deny bool, rules []spec.PolicyRule) string {
-	switch {
-	case len(rules) > 0:
-		return word.Count(len(rules), "rule")
-	case deny:
-		return "deny"
-	}
-	return ""
 }
 
 func (c *cli) policyShowCmd() *cobra.Command {

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"io"
 	"reflect"
-	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
 
 	"nodenet/internal/compat/oldjson"
+	"nodenet/internal/diag/describe"
 	"nodenet/spec"
 )
 
@@ -113,12 +113,7 @@ func cell(v any) string {
 		}
 		return short(v)
 	case map[string]string:
-		var out []string
-		for k, value := range v {
-			out = append(out, k+"="+value)
-		}
-		slices.Sort(out)
-		return strings.Join(out, ",")
+		return describe.Labels(v)
 	case interface{ IsValid() bool }: // netip.Addr, netip.Prefix
 		if !v.IsValid() {
 			return ""

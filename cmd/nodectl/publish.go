@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
+	"nodenet/internal/diag/describe"
 	"nodenet/spec"
 )
 
@@ -54,7 +55,7 @@ func (c *cli) publishListCmd() *cobra.Command {
 				case len(e.Names) > 0:
 					names[e.ID] = e.Names[0]
 				case e.Kind != "attach": // its ID is not of the user's choice
-					names[e.ID] = endpointName(&e)
+					names[e.ID] = describe.EndpointName(&e)
 				}
 			}
 			return api.Get[[]spec.Publish](ctx, d, api.PathPublishes)

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
+	"nodenet/internal/diag/describe"
 	"nodenet/spec"
 )
 
@@ -68,7 +69,7 @@ func fullName(arg string) string {
 
 func serviceDetail(w io.Writer, s api.Service, now time.Time) {
 	fmt.Fprintf(w, "service\t%s.%s\n", s.Name, s.Namespace)
-	vip := vipText(&s)
+	vip := describe.VIP(&s)
 	switch {
 	case s.VIP6.IsValid() && s.VIP.IsValid():
 		vip += " " + s.VIP6.String()
@@ -76,7 +77,7 @@ func serviceDetail(w io.Writer, s api.Service, now time.Time) {
 		vip = s.VIP6.String()
 	}
 	fmt.Fprintf(w, "vip\t%s\n", vip)
-	fmt.Fprintf(w, "ports\t%s\n", portsText(s.Ports))
+	fmt.Fprintf(w, "ports\t%s\n", describe.Ports(s.Ports))
 	for _, d := range spec.Print(&s.Service, spec.ServiceSettings) {
 		if d.Name != "vip" && d.Name != "port" {
 			fmt.Fprintf(w, "%s\t%s\n", strings.ReplaceAll(d.Name, "_", " "), cmp.Or(settingText(&d), "yes"))

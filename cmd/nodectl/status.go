@@ -10,6 +10,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/controller/encryption"
+	"nodenet/internal/diag/describe"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )
@@ -90,7 +91,7 @@ func peerTable(w io.Writer, peers []api.Peer, now time.Time) {
 	for _, p := range slices.SortedStableFunc(slices.Values(peers),
 		func(a, b api.Peer) int { return strings.Compare(a.Name, b.Name) }) {
 		p.LastError = "" // see `nodectl peers`
-		if len(peers) > manyPeers && p.State == "alive" && peerNote(&p) == "" && !roundabout(p.Encrypted) {
+		if len(peers) > manyPeers && p.State == "alive" && describe.PeerNote(&p) == "" && !roundabout(p.Encrypted) {
 			well++
 			continue
 		}
@@ -105,7 +106,7 @@ func peerTable(w io.Writer, peers []api.Peer, now time.Time) {
 		if way := encryption.WayText(p.Name, p.Encrypted); way != "" {
 			via = strings.TrimPrefix(via+", "+way, ", ")
 		}
-		row(w, p.Name, state, p.Address, via, mtu, p.RTT, lastSync(&p), peerNote(&p))
+		row(w, p.Name, state, p.Address, via, mtu, p.RTT, lastSync(&p), describe.PeerNote(&p))
 	}
 	if well > 0 {
 		fmt.Fprintf(w, "%d more\talive: see `nodectl peers`\n", well)
@@ -168,64 +169,9 @@ func serviceTable(w io.Writer, services []api.Service) {
 	}
 	line("SERVICE", "VIP", "IPV6", "PORTS", "READY", "")
 	for _, s := range services {
-		line(s.FullName(), vipText(&s), s.VIP6, portsText(s.Ports),
-			fmt.Sprintf("%d/%d", s.Ready, s.Total), whyNotReady(&s))
+		line(s.FullName(), describe.VIP(&s), s.VIP6, describe.Ports(s.Ports),
+			fmt.Sprintf("%d/%d", s.Ready, s.Total), describe.WhyNotReady(&s))
 	}
-}
-
-func vipText(s *api.Service) string {
-	switch {
-	case s.External != "":
-		return "→" + s.External
-	case s.Headless:
-		return "none"
-	case !s.VIP.IsValid() && s.VIP6.IsValid():
-		return "-"
-	case !s.VIP.IsValid():
-		return "pending"
-	}
-	return s.VIP.String()
-}
-
-func portsText(ports []spec.ServicePort) string {
-	out := make([]string, 0, len(ports))
-	for _, p := range ports {
-		t := fmt.Sprint(p.Port)
-		if p.Last != 0 {
-			t += fmt.Sprintf("-%d", p.Last)
-		}
-		if p.NodePort != 0 {
-			t += fmt.Sprintf(":%d", p.NodePort)
-		}
-		switch {
-		case p.TargetName != "":
-			t += "→" + p.TargetName
-		case p.Target != 0 && p.Target != p.Port:
-			t += fmt.Sprintf("→%d", p.Target)
-		}
-		out = append(out, t+"/"+p.Protocol)
-	}
-	return strings.Join(out, " ")
-}
-
-// whyNotReady names the first two backends that are not ready, and why.
-func whyNotReady(s *api.Service) string {
-	if s.Total == 0 && s.External == "" {
-		if len(s.Selector) > 0 {
-			return "no endpoint in namespace " + s.Namespace + " has " + cell(s.Selector)
-		}
-		return "no backends"
-	}
-	var out []string
-	for _, b := range s.Backends {
-		if !b.Ready {
-			out = append(out, cmp.Or(b.Name, b.Addr.String())+": "+cmp.Or(b.Why, "not ready"))
-		}
-	}
-	if more := len(out) - 2; more > 0 {
-		out = append(out[:2], fmt.Sprintf("%d more", more))
-	}
-	return strings.Join(out, "; ")
 }
 
 func subsystemTable(w io.Writer, subsystems []api.SubsystemStatus) {

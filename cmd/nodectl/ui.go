@@ -109,6 +109,9 @@ func (c *cli) commandWords() []string {
 	if c.remote.ssh != nil { // also if the environment names it: the command may be typed in another terminal
 		return append(words, "--host", c.remote.host.String())
 	}
+	if c.remote.hostFlag == "local" {
+		words = append(words, "--host", "local")
+	}
 	if c.socket != config.DefaultSocket && c.socket != usertext.Trim(os.Getenv(envSocket)) {
 		words = append(words, "--socket", c.socket)
 	}

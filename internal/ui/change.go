@@ -72,7 +72,7 @@ func (c *cluster) serveChange(w http.ResponseWriter, r *http.Request) {
 }
 
 func (c *cluster) apply(ctx context.Context, ch change) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(api.WithCommand(ctx, c.command(ch.words()...)), patience)
 	defer cancel()
 	switch drain := !ch.Undo; {
 	case ch.Node != "" && ch.Service+ch.Backend == "":

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/internal/diag/describe"
 )
 
 var eventList = list{
@@ -19,29 +20,25 @@ func (l *look) eventRows() ([]row, error) {
 	history, err := l.events.get(l.ctx)
 	rows := make([]row, 0, len(history.Events))
 	for _, e := range slices.Backward(history.Events) {
-		r := row{Key: e.ID, Ref: refTo("nodes", e.Node), Level: unknown, also: []string{e.Kind, e.Subject}}
+		r := row{Key: e.ID, Ref: refTo("nodes", e.Node), Level: unknown, also: []string{e.Kind, e.Subject, e.Text}}
 		switch e.Kind {
 		case api.EventBackend, api.EventService:
 			r.Ref = cmp.Or(refTo("services", e.Subject), r.Ref)
 		case api.EventNode, api.EventWay:
 			r.Ref = cmp.Or(refTo("nodes", e.Subject), r.Ref)
 		}
-		what := e.Text
 		switch {
 		case e.Failure:
 			r.Level = failing
-		case e.Kind != api.EventChange:
+		case e.User == "": // what a user did is neither good nor bad
 			r.Level = well
-		}
-		if e.User != "" {
-			what = e.User + ": " + what
 		}
 		at, layout := e.Time.Go().Local(), time.TimeOnly
 		if time.Since(at) > 12*time.Hour {
 			layout = "Jan 2 15:04"
 		}
-		r.also = append(r.also, e.Command)
-		r.Cells = []cell{{Text: at.Format(layout), order: float64(e.Time)}, prose(what), link("nodes", e.Node)}
+		r.Cells = []cell{{Text: at.Format(layout), order: float64(e.Time)}, prose(describe.Event(&e)),
+			link("nodes", e.Node)}
 		rows = append(rows, r)
 	}
 	return rows, err

@@ -74,6 +74,7 @@ func (l *look) nodeRows() (rows []row, _ error) {
 			Cells: []cell{text(p.Name), {Text: state, Level: lv}, addresses(p.Address), text(w.how), roundTrip(w.rtt),
 				w.lossCell(), hosted, {Style: "prose"}}}
 		if p.State == alive {
+			p.Drained = 0 // the state says so already
 			r.Cells[7].Text = sentences(describe.PeerNote(&p), word.List(reported[p.Name], 1))
 			if w.Level != unknown {
 				r.Level = worse(r.Level, w.Level)

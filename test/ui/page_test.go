@@ -26,6 +26,21 @@ func (p page) shows(selector, text string) {
 	p.Until(fmt.Sprintf(`[...document.querySelectorAll(%q)].some(e => e.textContent.includes(%q))`, selector, text))
 }
 
+// showsDuring repeats some work until an element's text matches a pattern. It is for rates, which fall to 0 without it.
+func (p page) showsDuring(s *scenario.Scenario, work func() error, selector, pattern string) {
+	s.T().Helper()
+	want := regexp.MustCompile(pattern)
+	s.Eventually(selector+" matches "+pattern, 2*time.Minute, func() error {
+		err := work()
+		text := p.Eval(fmt.Sprintf(`[...document.querySelectorAll(%q)].map(e => e.innerText).join(" ").replace(/\s+/g, " ")`,
+			selector))
+		if !want.MatchString(text) {
+			return errors.Join(fmt.Errorf("it has %q", text), err)
+		}
+		return nil
+	})
+}
+
 func (p page) visit(place string) { p.Eval(fmt.Sprintf("location.hash = %q", place)) }
 
 // change presses a button, and confirms the dialog that shows its command.
@@ -61,6 +76,15 @@ func TestSystemPage(t *testing.T) {
 	web1 := s.Workload(1, "web1", "--namespace shop --label app=web --label note="+markup)
 	web1.Serve(80)
 	s.Workload(2, "web2", "--namespace shop --label app=web").Serve(80)
+	s.Run("node1", "nodectl network add vms --dhcp")
+	vm := s.Workload(1, "vm", "--network vms --mode dhcp")
+	leased := s.Match(vm.Run("busybox udhcpc -f -q -n -t 120 -T 1 -i eth0 -s /bin/true -x hostname:vm"),
+		`lease of (\S+) obtained`)
+	client := s.Workload(1, "client", "")
+	request := func() error { // a query to node1, and a connection
+		_, err := client.Exec("curl -sS -m 20 http://web.shop/")
+		return err
+	}
 	s.Run("node1", "nodectl service add web.shop --port 80 --select app=web")
 	s.Run("node1", "nodectl ingress add shop.example.com web.shop")
 	s.Run("node1", "nodectl name add nas.example.com 192.0.2.9")
@@ -72,10 +96,26 @@ func TestSystemPage(t *testing.T) {
 	p.Open(serve(s, ""))
 	p.shows("h1", "All is well")
 	p.Until(`document.querySelectorAll(".map > svg .way.ok").length == 3`) // node1 is no end of the third
+	p.shows(".view-overview td", "web.shop")
+	const above0 = `(0\.)?[1-9][\d.]*`
+	p.showsDuring(s, request, ".tile", `Traffic `+above0+` k?B/s `+above0+` connections/s`)
 	p.shoot("overview")
 	p.Press("1")
 	p.shows(".view-nodes td", "direct")
 	p.shoot("nodes")
+
+	t.Log("traffic, DNS rates and leases")
+	p.visit("/services")
+	p.showsDuring(s, request, ".view-services tbody tr", `web\.shop .* 2/2 `+above0+`/s `+above0+` k?B/s`)
+	p.shoot("services")
+	p.visit("/dns")
+	p.showsDuring(s, request, ".view-dns", `Queries `+above0+`/s .* web\.shop.* Busiest clients .*`+
+		regexp.QuoteMeta(client.Addr))
+	p.shoot("dns")
+	p.visit("/leases")
+	p.shows(".view-leases td.first", leased)
+	p.shows(`.view-leases td[data-column="Host name"]`, "vm")
+	p.shoot("leases")
 
 	t.Log("the keyboard finds a workload, whose label stays text")
 	p.Press("/")
@@ -88,7 +128,7 @@ func TestSystemPage(t *testing.T) {
 	p.Until(`document.querySelector("#detail").hidden`)
 
 	t.Log("rows lead to their explain")
-	for _, list := range []string{"nodes", "services", "networks", "web", "certificates", "dns", "policies"} {
+	for _, list := range []string{"nodes", "services", "networks", "leases", "web", "certificates", "dns", "policies"} {
 		p.visit("/" + list)
 		first := fmt.Sprintf(`document.querySelector('.view-%s a.open[href*="show=%[1]s"]')`, list)
 		p.Until("!!" + first)
@@ -111,6 +151,13 @@ func TestSystemPage(t *testing.T) {
 	p.change(".panel-head .action", "--undo")
 	s.Until("node1", "nodectl service ls", "2/2")
 
+	t.Log("the history has the commands of the page")
+	s.Until("node3", "nodectl events -o json", `"nodectl service drain web.shop `+web1.Addr+`"`,
+		`"nodectl node drain node2"`, `"nodectl node drain node2 --undo"`)
+	p.visit("/events")
+	p.shows(".view-events td", "nodectl node drain node2 --undo")
+	p.shoot("events")
+
 	t.Log("a read-only page behind the web entry")
 	const secret = "0123456789abcdefghij"
 	s.File("secret", secret+"\n")
@@ -127,6 +174,7 @@ func TestSystemPage(t *testing.T) {
 	p.shows(".verdict li", "node2 is dead")
 	p.shows(".verdict .command", "nodectl explain node node2")
 	p.shows(".verdict li", "web.shop has 1 of 2 backends ready")
+	p.Until(`[...document.querySelectorAll(".view-overview tr:has(.mark.fail)")].some(e => /node2/.test(e.textContent))`)
 	p.Screen(1280, 900, "dark")
 	p.shoot("fault")
 	p.Screen(360, 780, "dark")

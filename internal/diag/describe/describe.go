@@ -83,6 +83,9 @@ func WhyNotReady(s *api.Service) string {
 // PeerNote is what is out of the ordinary about a peer.
 func PeerNote(p *api.Peer) string {
 	var notes []string
+	if p.Drained != 0 {
+		notes = append(notes, "drained")
+	}
 	if p.Flapping > 0 {
 		notes = append(notes, fmt.Sprintf("flapping, used again in %s", p.Flapping))
 	}
@@ -118,4 +121,20 @@ func EndpointName(e *api.Endpoint) string {
 		return ""
 	}
 	return e.Name + "." + e.Namespace
+}
+
+// Event prefers the command of a change to its request.
+func Event(e *api.Event) string {
+	switch {
+	case e.User == "":
+		return e.Text
+	case e.Command == "":
+		return e.User + ": " + e.Text
+	case e.Failure:
+		return e.User + ": " + e.Command + " (failed)"
+	}
+	if _, outcome, ok := strings.Cut(e.Text, ": "); ok {
+		return e.User + ": " + e.Command + " (" + outcome + ")"
+	}
+	return e.User + ": " + e.Command
 }
