@@ -9,6 +9,9 @@ import (
 	"nodenet/internal/diag/describe"
 )
 
+// userChange marks what a user did, which is neither good nor bad.
+const userChange level = "done"
+
 var eventList = list{
 	name: "events", title: "Events", command: "events", rows: (*look).eventRows,
 	columns: []string{"Time", "Event", "Node"},
@@ -20,7 +23,7 @@ func (l *look) eventRows() ([]row, error) {
 	history, err := l.events.get(l.ctx)
 	rows := make([]row, 0, len(history.Events))
 	for _, e := range slices.Backward(history.Events) {
-		r := row{Key: e.ID, Ref: refTo("nodes", e.Node), Level: unknown, also: []string{e.Kind, e.Subject, e.Text}}
+		r := row{Key: e.ID, Ref: refTo("nodes", e.Node), Level: userChange, also: []string{e.Kind, e.Subject, e.Text}}
 		switch e.Kind {
 		case api.EventBackend, api.EventService:
 			r.Ref = cmp.Or(refTo("services", e.Subject), r.Ref)
@@ -30,7 +33,7 @@ func (l *look) eventRows() ([]row, error) {
 		switch {
 		case e.Failure:
 			r.Level = failing
-		case e.User == "": // what a user did is neither good nor bad
+		case e.User == "":
 			r.Level = well
 		}
 		at, layout := e.Time.Go().Local(), time.TimeOnly

@@ -92,7 +92,7 @@ func TestSystemPage(t *testing.T) {
 	s.Run("node1", "nodectl policy add -f policy")
 
 	p := page{browser.Start(t, browser.Options{Netns: filepath.Base(s.Lab.Node(1).Netns)})}
-	p.Screen(1280, 820, "light")
+	p.Screen(1280, 860, "light")
 	p.Open(serve(s, ""))
 	p.shows("h1", "All is well")
 	p.Until(`document.querySelectorAll(".map > svg .way.ok").length == 3`) // node1 is no end of the third
@@ -109,7 +109,7 @@ func TestSystemPage(t *testing.T) {
 	p.showsDuring(s, request, ".view-services tbody tr", `web\.shop .* 2/2 `+above0+`/s `+above0+` k?B/s`)
 	p.shoot("services")
 	p.visit("/dns")
-	p.showsDuring(s, request, ".view-dns", `Queries `+above0+`/s .* web\.shop.* Busiest clients .*`+
+	p.showsDuring(s, request, ".view-dns", `Queries `+above0+`/s .* web\.shop.* Busiest clients.*`+
 		regexp.QuoteMeta(client.Addr))
 	p.shoot("dns")
 	p.visit("/leases")
@@ -155,7 +155,7 @@ func TestSystemPage(t *testing.T) {
 	s.Until("node3", "nodectl events -o json", `"nodectl service drain web.shop `+web1.Addr+`"`,
 		`"nodectl node drain node2"`, `"nodectl node drain node2 --undo"`)
 	p.visit("/events")
-	p.shows(".view-events td", "nodectl node drain node2 --undo")
+	p.shows(".view-events tr:has(.mark.done) td", "nodectl node drain node2 --undo")
 	p.shoot("events")
 
 	t.Log("a read-only page behind the web entry")

@@ -44,8 +44,12 @@ const cell = (c, column) => h('td', {'data-column': c.text && column, class: c.s
 
 export const content = c => [
   c.share !== undefined && bar(c.share, c.level),
-  c.text && h(c.ref ? 'a' : 'span', {href: c.ref && beside({show: c.ref}), class: c.level}, c.text),
+  c.text && h(c.ref ? 'a' : 'span', {href: c.ref && beside({show: c.ref}), class: c.level}, keepFlags(c.text)),
 ];
+
+// A browser would end a line between the dashes of a flag and its name.
+const keepFlags = text =>
+  text.split(/(?<= )(--?[a-z][a-z-]{0,24})/).map((part, i) => i % 2 ? h('span', {class: 'flag'}, part) : part);
 
 function pager(t, length) {
   const turn = (name, offset, possible) =>
