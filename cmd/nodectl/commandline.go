@@ -10,9 +10,9 @@ import (
 
 var (
 	// secretFlag matches the flags whose values stay out of the cluster's history.
-	secretFlag = regexp.MustCompile(`^--[\w-]*(user|header|secret|token|password|passphrase|key|env|send)`)
+	secretFlag = regexp.MustCompile(`^--[\w-]*(user|header|secret|token|password|passphrase|key|env|send|replace-prefix)`)
 	// secretPart matches the login and the query of a URL, and the value of a label with a telling name.
-	secretPart = regexp.MustCompile(`(?is)(://)[^/]*:[^/]*@|(\?).+|((?:user|header|secret|token|pass|key)[^=]*=).+`)
+	secretPart = regexp.MustCompile(`(?is)(://)[^/]*:[^/]*@|(\?).+|((?:user|header|secret|token|pass|key|replace-prefix)[^=]*=).+`)
 	plainWord  = regexp.MustCompile(`^[\w@%+=:,./…-]+$`)
 )
 

@@ -17,6 +17,8 @@ func TestCommandLineHasNoSecrets(t *testing.T) {
 		"ingress add a --redirect https://u:SECRET@b/c?k=v": `ingress add a --redirect "https://…b/c?…"`,
 		"attach --label nodenet.ingress.user=ann:SECRET":    "attach --label nodenet.ingress.user=…",
 		"attach --label=db.password=SECRET":                 "attach --label=db.password=…",
+		"ingress add a ui --replace-prefix /SECRET/":        "ingress add a ui --replace-prefix …",
+		"attach --label a.replace-prefix=/SECRET/":          "attach --label a.replace-prefix=…",
 		"exec --name db mysql -pSECRET":                     "exec --name db …",
 		"exec -- mysql -pSECRET":                            "exec …",
 		"join SECRET":                                       "join …",

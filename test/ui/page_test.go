@@ -96,7 +96,7 @@ func TestSystemPage(t *testing.T) {
 	p.Open(serve(s, ""))
 	p.shows("h1", "All is well")
 	p.Until(`document.querySelectorAll(".map > svg .way.ok").length == 3`) // node1 is no end of the third
-	p.shows(".view-overview td", "web.shop")
+	p.Until(`!!document.querySelector(".view-overview td.prose")`)         // an event
 	const above0 = `(0\.)?[1-9][\d.]*`
 	p.showsDuring(s, request, ".tile", `Traffic `+above0+` k?B/s `+above0+` connections/s`)
 	p.shoot("overview")
@@ -167,6 +167,7 @@ func TestSystemPage(t *testing.T) {
 	const curl = "curl -sm 20 -H Host:ui.example.com http://192.168.1.13/"
 	s.Until("outside", curl+"api/page?view=nodes", `"readOnly":true`)
 	s.Until("outside", curl+"api/change -d {}", "read-only")
+	s.Reject(s.Until("outside", curl+"api/page?view=events", "ingress add ui.example.com"), secret)
 
 	t.Log("a node dies, then the page's own daemon")
 	p.visit("/overview")
@@ -174,7 +175,6 @@ func TestSystemPage(t *testing.T) {
 	p.shows(".verdict li", "node2 is dead")
 	p.shows(".verdict .command", "nodectl explain node node2")
 	p.shows(".verdict li", "web.shop has 1 of 2 backends ready")
-	p.Until(`[...document.querySelectorAll(".view-overview tr:has(.mark.fail)")].some(e => /node2/.test(e.textContent))`)
 	p.Screen(1280, 900, "dark")
 	p.shoot("fault")
 	p.Screen(360, 780, "dark")
@@ -183,6 +183,8 @@ func TestSystemPage(t *testing.T) {
 		p.Until(`!!document.querySelector(".view-` + view + `") && document.documentElement.scrollWidth <= 360`)
 		p.shoot("phone-" + view)
 	}
+	p.visit("/events")
+	p.shows(".view-events tr:has(.mark.fail) td", "node2 is dead")
 	s.Run(scenario.Machine, "nodectl lab kill node1")
 	p.shows("#down", "not running")
 	s.Run(scenario.Machine, "nodectl lab start node1")
