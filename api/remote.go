@@ -66,7 +66,10 @@ type Summary struct {
 	Nodes     int       `json:"nodes"` // that it knows, with itself
 	Alive     int       `json:"alive"` // of those
 	Workloads int       `json:"workloads"`
-	// Problems are those of this node, one line each. The first 20 are listed.
+	// Missed are the IDs of the first 100 nodes that it knows and does not see alive.
+	Missed []string `json:"missed,omitempty"`
+	// Problems are those of this node, one line each. The first 20 are listed. In a NodeSummary, a line before them
+	// tells if it misses nodes that the asking one sees alive.
 	Problems []string `json:"problems"`
 }
 

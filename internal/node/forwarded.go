@@ -67,6 +67,8 @@ func (n *Node) summary(ctx context.Context) (*api.Summary, error) {
 	for _, p := range st.Peers {
 		if p.State == state.Alive.String() {
 			s.Alive++
+		} else if len(s.Missed) < mostMissed {
+			s.Missed = append(s.Missed, p.ID)
 		}
 	}
 	for range n.Store.Snapshot().View().EndpointsOf(n.Self) {
@@ -74,6 +76,9 @@ func (n *Node) summary(ctx context.Context) (*api.Summary, error) {
 	}
 	return s, nil
 }
+
+// mostMissed bounds api.Summary.Missed.
+const mostMissed = 100
 
 // problems lists what is wrong in a status.
 func problems(st *api.Status) []string {

@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"nodenet/api"
 	"nodenet/internal/state"
+	"nodenet/spec/word"
 )
 
 const (
@@ -25,9 +27,45 @@ const (
 
 // StatusAll asks every node for its summary.
 func (f *Forwarder) StatusAll(ctx context.Context) ([]api.NodeSummary, error) {
-	return askAll(ctx, f, api.PathSummary, summaryTime, func(n api.Asked, s *api.Summary) api.NodeSummary {
+	all, err := askAll(ctx, f, api.PathSummary, summaryTime, func(n api.Asked, s *api.Summary) api.NodeSummary {
 		return api.NodeSummary{Asked: n, Summary: s}
 	})
+	noteMissed(all, string(f.Store.Snapshot().View().Self))
+	return all, err
+}
+
+// noteMissed gives a problem to each node that misses one which this node sees alive. Alone, it cannot tell a cut
+// from a node that is down.
+func noteMissed(all []api.NodeSummary, self string) {
+	alive, asker := map[string]string{}, ""
+	for _, n := range all {
+		if n.State == state.Alive.String() {
+			alive[n.ID] = n.Node
+		}
+		if n.ID == self {
+			asker = n.Node
+		}
+	}
+	for _, n := range all {
+		s := n.Summary
+		if s == nil || n.ID == self {
+			continue
+		}
+		var names []string
+		for _, id := range s.Missed {
+			if name, ok := alive[id]; ok {
+				names = append(names, name)
+			}
+		}
+		missed := word.List(names, 3)
+		if len(names) == 0 {
+			if s.Alive >= len(alive) {
+				continue
+			}
+			missed = word.Count(len(alive)-s.Alive, "node") // it does not know them, or they are beyond its list
+		}
+		s.Problems = slices.Insert(s.Problems, 0, fmt.Sprintf("does not see %s, which %s sees alive", missed, asker))
+	}
 }
 
 // DoctorAll has every node run its checks.
