@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"time"
 
@@ -127,5 +128,26 @@ func nodeDrainText(w io.Writer, st api.NodeDrain) {
 	}
 	for _, duty := range st.Kept {
 		row(w, "keeps", duty.Kind+" "+duty.Name, duty.Detail)
+	}
+}
+
+// drainedInUse names the drained nodes whose backends get connections. One that was idle may be needed again.
+func drainedInUse(w io.Writer, st *api.Status) {
+	drained := map[string]bool{st.Node: st.Drained != 0}
+	for i := range st.Peers {
+		drained[st.Peers[i].Name] = st.Peers[i].Drained != 0
+	}
+	services := map[string][]string{}
+	for i := range st.Services {
+		s := &st.Services[i]
+		for _, b := range s.Backends {
+			if b.Ready && drained[b.Node] {
+				services[b.Node] = append(services[b.Node], s.FullName())
+			}
+		}
+	}
+	for _, node := range slices.Sorted(maps.Keys(services)) {
+		fmt.Fprintf(w, "%s is drained, but still serves %s: `nodectl node drain %[1]s` lists what it keeps\n",
+			node, word.List(slices.Compact(services[node]), 3))
 	}
 }

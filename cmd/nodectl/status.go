@@ -24,9 +24,10 @@ func statusText(w io.Writer, st api.Status, now time.Time) {
 			clock(now, cmp.Or(st.StaleSince, st.Started)))
 	}
 	if st.Drained != 0 {
-		fmt.Fprintf(w, "drained since %s: `nodectl node drain --undo` gives this node its duties again\n",
-			clock(now, st.Drained))
+		fmt.Fprintf(w, "drained since %s: `nodectl node drain %s --undo` gives it its duties again\n",
+			clock(now, st.Drained), st.Node)
 	}
+	drainedInUse(w, &st)
 	if !st.Synced {
 		fmt.Fprintln(w, "not synced: gives out no addresses until the first full sync with a peer")
 	}

@@ -11,7 +11,8 @@ import (
 // that may do it: all nodes with the same view choose the same one, several
 // tasks are spread over the nodes, and a node that comes or goes moves only its
 // own. may selects the nodes that count; nil: those that are Available. A
-// drained node is chosen only if all that count are drained.
+// drained node is chosen only if all that count are drained, and then the one
+// that was drained last.
 //
 // Nodes with different views may both do a task for a moment. It must be one
 // that may be done twice.

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"slices"
 
 	"nodenet/spec"
@@ -35,11 +36,12 @@ func (n *NodeView) DrainedSince() (at spec.Time) {
 	return at
 }
 
-// DrainedLast orders two nodes so that a drained one comes after one that is not.
+// DrainedLast orders two nodes so that a drained one comes after one that is not. Of two drained ones, the one that
+// was drained first comes last: it may have been called idle, and be about to stop.
 func DrainedLast(a, b *NodeView) int {
 	switch {
 	case a.Drained() == b.Drained():
-		return 0
+		return cmp.Compare(b.DrainedSince(), a.DrainedSince())
 	case a.Drained():
 		return 1
 	}
@@ -48,7 +50,7 @@ func DrainedLast(a, b *NodeView) int {
 
 // drainedAlike reports whether two versions of a node, which may be nil, drain the same backends.
 func drainedAlike(was, is *NodeView) bool {
-	return was.Drained() == is.Drained() &&
+	return DrainedLast(was, is) == 0 &&
 		(!is.Drained() || was.Name == is.Name && slices.Equal(was.HostAddrs(), is.HostAddrs()))
 }
 
@@ -66,7 +68,7 @@ func (v *View) drainedHost(x *spec.Backend) NodeID {
 }
 
 // drainNodes drains the backends on drained nodes. One stays ready if it has a port that no ready backend of its IP
-// version serves elsewhere.
+// version serves elsewhere: on a node that is not drained, or was drained later.
 func (v *View) drainNodes(sv *ServiceView) {
 	if len(v.drained) == 0 {
 		return
@@ -84,20 +86,29 @@ func (v *View) drainNodes(sv *ServiceView) {
 		}
 		return list
 	}
-	elsewhere := map[use]bool{}
-	for i := range sv.Backends {
-		switch b := &sv.Backends[i]; {
-		case v.nodeByID[b.Node].Drained():
-			b.OnDrained = b.Node
-		case b.Ready && b.OnDrained == "":
-			for _, u := range uses(b) {
-				elsewhere[u] = true
-			}
-		}
-	}
+	var ready []*BackendOf
 	for i := range sv.Backends {
 		b := &sv.Backends[i]
-		if b.OnDrained != "" && b.Ready && !slices.ContainsFunc(uses(b), func(u use) bool { return !elsewhere[u] }) {
+		if v.nodeByID[b.Node].Drained() {
+			b.OnDrained = b.Node
+		}
+		if b.Ready {
+			ready = append(ready, b)
+		}
+	}
+	slices.SortFunc(ready, func(a, b *BackendOf) int {
+		return cmp.Or(DrainedLast(v.nodeByID[a.OnDrained], v.nodeByID[b.OnDrained]), cmp.Compare(a.OnDrained, b.OnDrained))
+	})
+	servedBy := map[use]NodeID{} // the first in that order; empty: no drained node
+	for _, b := range ready {
+		needed := b.OnDrained == ""
+		for _, u := range uses(b) {
+			if _, served := servedBy[u]; !served {
+				servedBy[u] = b.OnDrained
+			}
+			needed = needed || servedBy[u] == b.OnDrained
+		}
+		if !needed {
 			b.Ready, b.Draining, b.Why = false, true, v.nodeByID[b.OnDrained].Name+" is drained"
 		}
 	}

@@ -51,3 +51,41 @@ func TestDrainedNodeIsChosenLast(t *testing.T) {
 		t.Errorf("the last node is drained, and %q is chosen", id)
 	}
 }
+
+func TestNodeDrainedLastKeepsTheDuties(t *testing.T) {
+	v := &View{nodeByID: map[NodeID]*NodeView{}, Nodes: []NodeView{{ID: "a", State: Alive, Drain: &Drain{At: 1}},
+		{ID: "b", State: Alive, Drain: &Drain{At: 3}}, {ID: "c", State: Alive, Drain: &Drain{At: 2}}}}
+	for i := range v.Nodes {
+		v.nodeByID[v.Nodes[i].ID], v.drained = &v.Nodes[i], append(v.drained, &v.Nodes[i])
+	}
+	for i := range 50 {
+		if id := v.Chosen(fmt.Sprint("task ", i), nil); id != "b" {
+			t.Fatalf("task %d: %s is chosen, want b", i, id)
+		}
+	}
+	on := func(n NodeID, targets ...uint16) BackendOf {
+		return BackendOf{Node: n, Ready: true, Addr: netip.MustParseAddr("192.0.2.1"), Targets: targets}
+	}
+	for _, tt := range []struct {
+		backends []BackendOf
+		want     []NodeID
+	}{
+		{[]BackendOf{on("a", 80), on("b", 80), on("c", 80), on("b", 80)}, []NodeID{"b", "b"}},
+		{[]BackendOf{on("a", 80), {Node: "b"}, on("c", 80)}, []NodeID{"c"}},
+		{[]BackendOf{on("a", 80, 443), on("b", 80, 0), on("c", 80, 0)}, []NodeID{"a", "b"}},
+	} {
+		v.drainNodes(&ServiceView{Backends: tt.backends})
+		var got []NodeID
+		for _, b := range tt.backends {
+			if b.Ready {
+				got = append(got, b.Node)
+			}
+		}
+		if !slices.Equal(got, tt.want) {
+			t.Errorf("backends on %v are ready, want %v", got, tt.want)
+		}
+	}
+	if drainedAlike(&v.Nodes[0], &v.Nodes[1]) {
+		t.Error("a drain of another time does not derive the backends again")
+	}
+}

@@ -124,7 +124,8 @@ func (l *look) nodeProblems() (out []problem) {
 				x.Detail, x.Fix = p.Path.Problem, p.Path.Fix
 			}
 		case p.Drained != 0:
-			x.Detail, x.words = "Other nodes have its duties until you undo that.", change{Node: p.Name, Undo: true}.words()
+			x.Detail = "Until you undo that, it keeps only what no other node can take, such as a service's last backend."
+			x.words = change{Node: p.Name, Undo: true}.words()
 		case p.Flapping > 0:
 			x.Level, x.Title, x.Detail = warning, p.Name+" comes and goes", describe.PeerNote(&p)
 		default:

@@ -63,3 +63,13 @@ func TestFormerOwner(t *testing.T) {
 		}
 	}
 }
+
+func TestNodeDrainedLastKeepsTheAddress(t *testing.T) {
+	for last, want := range []string{"node1", "node2", "node3"} {
+		plain, entries := drained(nodes(3), 1, 2, 3), drained(webNodes(2, 1, 0), 1, 2, 3)
+		plain[last].Drain.At, entries[last].Drain.At = 1, 1
+		if a, b := owner(viewOf(1, plain, svc("web", addrN(202)))), owner(viewOf(1, entries)); a != want || b != want {
+			t.Errorf("owners %s and, of the web entry, %s; want %s", a, b, want)
+		}
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/internal/state"
 )
 
 // The way between two nodes stays while their relay is drained and stopped. The last relay serves although it is drained.
@@ -35,4 +36,17 @@ func TestDrainedRelay(t *testing.T) {
 			w.wantWay(time.Second, 0, 1, api.WayRelayed)
 		}
 	})
+}
+
+func TestRelayDrainedLastRanksFirst(t *testing.T) {
+	for _, last := range []state.NodeID{"a", "b", "c"} {
+		m := &Mesh{peers: map[state.NodeID]*peer{}}
+		for _, id := range []state.NodeID{"a", "b", "c"} {
+			m.peers[id] = &peer{id: id, rec: &state.WireGuard{}, living: true, drained: true, drainAt: 1}
+		}
+		m.peers[last].drainAt = 2
+		if m.rankRelays(); m.place.ranked[0].id != last {
+			t.Errorf("%s ranks first, want %s", m.place.ranked[0].id, last)
+		}
+	}
 }

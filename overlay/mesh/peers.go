@@ -34,6 +34,7 @@ type peer struct {
 	sync    uint16 // its port
 	living  bool
 	drained bool
+	drainAt spec.Time
 	proxy   netip.Addr // its endpoint's address while it is relayed
 
 	device     wireguard.Peer // as last read
@@ -121,7 +122,7 @@ func (m *Mesh) update(p *peer, n *state.NodeView) {
 	was, now := p.rec, n.WireGuard
 	back := n.State.Living() && !p.living
 	p.name, p.signer, p.rec, p.sync, p.living = n.Name, n.PublicKey, now, n.SyncAt(), n.State.Living()
-	p.drained = n.Drained()
+	p.drained, p.drainAt = n.Drained(), n.DrainedSince()
 	p.reset = p.reset || was.Session != now.Session
 	if back {
 		p.lost = time.Time{}

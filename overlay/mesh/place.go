@@ -105,7 +105,7 @@ func (p *peer) isPublic() bool {
 var sharedSpace = netip.MustParsePrefix("100.64.0.0/10")
 
 // rankRelays orders the members that may be relays: living before dead ones, public before private ones, drained
-// ones last among those, and then differently on each node, which spreads the load.
+// ones last among those (see state.DrainedLast), and then differently on each node, which spreads the load.
 func (m *Mesh) rankRelays() {
 	class := func(p *peer) (n int) {
 		if !p.living {
@@ -119,19 +119,20 @@ func (m *Mesh) rankRelays() {
 		}
 		return n
 	}
+	better := func(a, b *peer) int { return cmp.Or(class(a)-class(b), cmp.Compare(b.drainAt, a.drainAt)) }
 	var all []*peer
 	for _, p := range m.peers {
 		if !p.rec.Hidden() {
 			all = append(all, p)
 		}
 	}
-	slices.SortFunc(all, func(a, b *peer) int { return cmp.Or(class(a)-class(b), cmp.Compare(a.id, b.id)) })
+	slices.SortFunc(all, func(a, b *peer) int { return cmp.Or(better(a, b), cmp.Compare(a.id, b.id)) })
 	mixed := all
 	if m.place.nat {
 		mixed = all[:min(len(all), relayPool)]
 	}
 	slices.SortStableFunc(mixed, func(a, b *peer) int {
-		return cmp.Or(class(a)-class(b), cmp.Compare(m.spread(a.id), m.spread(b.id)))
+		return cmp.Or(better(a, b), cmp.Compare(m.spread(a.id), m.spread(b.id)))
 	})
 	m.place.ranked = all
 }

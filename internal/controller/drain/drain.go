@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"strings"
 	"sync"
+	"time"
 
 	"nodenet/api"
 	"nodenet/internal/controller"
@@ -55,13 +56,22 @@ func (d *Drains) Set(ctx context.Context, q api.DrainRequest) (*api.NodeDrain, e
 		case q.Undo:
 			return []state.Op{undo(n.ID)}, nil
 		}
-		rec := state.Drain{By: d.Self, At: spec.TimeOf(d.Now())}
+		rec := state.Drain{By: d.Self, At: nextTime(sn.View(), d.Now())}
 		return []state.Op{state.Put(state.Cluster, state.KindDrain, string(n.ID), rec)}, nil
 	})
 	if err != nil {
 		return nil, err
 	}
 	return d.Show(ctx, url.Values{"node": {q.Node}})
+}
+
+// nextTime dates a new drain after all others, whatever their nodes' clocks said: their order decides who keeps a duty.
+func nextTime(v *state.View, now time.Time) spec.Time {
+	at := spec.TimeOf(now)
+	for i := range v.Nodes {
+		at = max(at, v.Nodes[i].DrainedSince()+1)
+	}
+	return at
 }
 
 func undo(id state.NodeID) state.Op { return state.Del(state.Cluster, state.KindDrain, string(id)) }

@@ -122,3 +122,21 @@ func TestAnswersTogether(t *testing.T) {
 		t.Errorf("-want +got:\n%s", diff)
 	}
 }
+
+func TestDrainComesAfterThoseOfFasterClocks(t *testing.T) {
+	now := time.Now()
+	ahead := spec.TimeOf(now.Add(time.Hour))
+	v := &state.View{Nodes: []state.NodeView{{}, {Drain: &state.Drain{At: ahead}}}}
+	if at := nextTime(v, now); at != ahead+1 {
+		t.Errorf("drained at %d, want just after %d", at, ahead)
+	}
+}
+
+func TestKeptBackendNamesWhoComesBack(t *testing.T) {
+	e := fake.New(t)
+	s := &state.ServiceView{Backends: []state.BackendOf{{OnDrained: "x", Ready: true}, {OnDrained: e.Self, Draining: true}}}
+	got := whyKept(e.View(), s, &state.NodeView{ID: "x"})
+	if !strings.HasSuffix(got, "go back to the drained "+e.View().NodeName(e.Self)) {
+		t.Error(got)
+	}
+}

@@ -13,6 +13,7 @@ import (
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 	"nodenet/lb/announce"
+	"nodenet/spec/word"
 )
 
 // askTimeout bounds the question to one node.
@@ -86,8 +87,7 @@ func kept(v *state.View, n *state.NodeView) (list []api.Duty) {
 	for s := range v.Services() {
 		for i := range s.Backends {
 			if b := &s.Backends[i]; b.OnDrained == n.ID && b.Ready {
-				list = append(list, api.Duty{Kind: "backend", Name: backendName(v, s, b),
-					Detail: "no ready backend on another node can take its place"})
+				list = append(list, api.Duty{Kind: "backend", Name: backendName(v, s, b), Detail: whyKept(v, s, n)})
 			}
 		}
 	}
@@ -102,6 +102,21 @@ func kept(v *state.View, n *state.NodeView) (list []api.Duty) {
 		}
 	}
 	return list
+}
+
+// whyKept says why a drained node's backend stays in use, and which drained nodes would be used again without it.
+func whyKept(v *state.View, s *state.ServiceView, n *state.NodeView) string {
+	var others []string
+	for i := range s.Backends {
+		if b := &s.Backends[i]; b.OnDrained != "" && b.OnDrained != n.ID && b.Draining {
+			others = append(others, v.NodeName(b.OnDrained))
+		}
+	}
+	why := "no ready backend on another node can take its place"
+	if slices.Sort(others); len(others) > 0 {
+		why += "; if it stops, connections go back to the drained " + word.List(slices.Compact(others), 3)
+	}
+	return why
 }
 
 // notBack returns what keeps a node that is not drained from doing its share. Backends that an operator has drained do

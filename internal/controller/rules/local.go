@@ -127,20 +127,26 @@ const enoughStandIns = 3
 // follow this one by name, so that each node stands in for as many. On its bridge, a node
 // sees the workload's own address, by which it completes names. A node without a block
 // answers at its own address. With encryption, only addresses in encrypted networks count.
-// Drained nodes stand in only if no other can.
+// Drained nodes stand in only if no other can, the one that was drained last before the others.
 func standIns(v *state.View) []netip.Addr {
-	if out := standInsAmong(v, false); len(out) > 0 {
+	if out := standInsAmong(v, nil); len(out) > 0 {
 		return out
 	}
-	return standInsAmong(v, true)
+	for _, n := range v.Ranked("", (*state.NodeView).Drained) {
+		if out := standInsAmong(v, n); len(out) > 0 {
+			return out
+		}
+	}
+	return nil
 }
 
-func standInsAmong(v *state.View, drained bool) (out []netip.Addr) {
+// standInsAmong looks at the nodes that were drained together with one; nil: at those that are not drained.
+func standInsAmong(v *state.View, drained *state.NodeView) (out []netip.Addr) {
 	self := slices.IndexFunc(v.Nodes, func(n state.NodeView) bool { return n.Self })
 	nodes := 0
 	for i := 1; i < len(v.Nodes) && self >= 0 && nodes < enoughStandIns; i++ {
 		n := &v.Nodes[(self+i)%len(v.Nodes)]
-		if n.State == state.Dead || !n.Serving || n.Refused != "" || n.Drained() != drained {
+		if n.State == state.Dead || !n.Serving || n.Refused != "" || state.DrainedLast(n, drained) != 0 {
 			continue
 		}
 		encrypted := v.Encryption.Phase >= state.PhaseCarry
