@@ -252,7 +252,7 @@ func reply(w http.ResponseWriter, status int, v any) {
 // action for the message.
 func Guard(do string, h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if !MayAsk(r.Context()) && !(slices.Contains(ofWorkloads, r.URL.Path) && isMember(r.Context(), workloadGroup)) {
+		if !MayAsk(r.Context()) && (!slices.Contains(ofWorkloads, r.URL.Path) || !isMember(r.Context(), workloadGroup)) {
 			Fail(w, api.Errorf(api.CodeForbidden, "not allowed: only root and members of group nodenet may %s", do))
 			return
 		}

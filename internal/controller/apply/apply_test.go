@@ -46,7 +46,7 @@ func open(t *testing.T) *cluster {
 	return c
 }
 
-func (c *cluster) rev() uint64 { return c.Env.Store.Snapshot().Rev() }
+func (c *cluster) rev() uint64 { return c.Store.Snapshot().Rev() }
 
 // request reads a file. flags are those of the command.
 func (c *cluster) request(owner, flags, text string) api.ApplyRequest {
@@ -81,7 +81,7 @@ func (c *cluster) apply(owner, flags, text string, want ...string) *api.Applied 
 	if d := cmp.Diff(want, got); d != "" {
 		c.t.Errorf("changes (-want +got):\n%s", d)
 	}
-	if err := c.Env.Store.CheckView(); err != nil {
+	if err := c.Store.CheckView(); err != nil {
 		c.t.Error(err)
 	}
 	return done
@@ -187,7 +187,7 @@ func TestOneTransaction(t *testing.T) {
 	}
 	c.apply("shop", "", strings.Replace(shop, "01234", "43210", 1), "change ingress shop.example")
 	c.apply("shop", "prune force", "", all("remove")...)
-	for rec := range state.All[state.Applied](c.Env.Store.Snapshot()) {
+	for rec := range state.All[state.Applied](c.Store.Snapshot()) {
 		t.Errorf("%s is left", rec.ID)
 	}
 	if text := c.export(); text != "" || c.View().Network("front") != nil {
@@ -371,7 +371,7 @@ func TestNetworksOfTheFounder(t *testing.T) {
 	if err == nil || err.Error() != "nothing was changed: no space left" || c.export() != "" {
 		t.Errorf("%v; left: %s", err, c.export())
 	}
-	c.Space = c.Env.Store
+	c.Space = c.Store
 	c.apply("shop", "", shop, all("add")...)
 	c.apply("shop", "prune force", "", all("remove")...)
 }
