@@ -232,7 +232,8 @@ func (x *Explainer) peer(v *state.View, id state.NodeID) api.Check {
 	}
 	switch {
 	case p.State != state.Alive.String():
-		c.Status, c.Fix = api.CheckFail, "see whether "+p.Name+" runs, and `nodectl status` there"
+		c.Status = api.CheckFail
+		c.Fix = "see whether " + p.Name + " runs, and `nodectl status` there; if it does, check the way to it"
 	case !p.Connected && p.LastError != "":
 		c.Status, c.Detail = api.CheckWarn, c.Detail+", but gets no records: "+p.LastError
 	}
