@@ -162,10 +162,11 @@ func (c cluster) kill(ids ...state.NodeID) {
 	}
 }
 
-func TestHistoryOutlivesItsNodes(t *testing.T) {
+// newCluster returns living nodes, and their order as keepers.
+func newCluster(t *testing.T, nodes int) (cluster, []*state.NodeView) {
 	c := cluster{}
 	var some *History
-	for i := range 9 {
+	for i := range nodes {
 		env := fake.New(t)
 		node := state.Node{Name: fmt.Sprint("node", i), Advertise: netip.AddrFrom4([4]byte{192, 0, 2, byte(i + 1)}),
 			Features: []string{Feature}}
@@ -185,7 +186,30 @@ func TestHistoryOutlivesItsNodes(t *testing.T) {
 		}
 	}
 	c.kill()
-	ranked := some.Store.Snapshot().View().Ranked(Feature, keeps)
+	return c, some.Store.Snapshot().View().Ranked(Feature, keeps)
+}
+
+func TestCutBetweenTwoNodes(t *testing.T) {
+	c, ranked := newCluster(t, 4)
+	keeper, far, dead, h := ranked[0], ranked[1], ranked[2], c[ranked[3].ID]
+	known := map[state.NodeID]missed{}
+	c.kill(dead.ID)
+	h.Store.SetLiveness(map[state.NodeID]state.Live{keeper.ID: {State: state.Alive, Since: time.Now()},
+		far.ID: {State: state.Suspect, Since: time.Now()}, dead.ID: {State: state.Dead, Since: time.Now()}})
+	h.findCuts(t.Context(), known)
+	wantTexts(t, list(t, h, "kind=way").Events)
+	for range cutLooks {
+		h.findCuts(t.Context(), known)
+	}
+	cut := far.Name + " does not answer here, but " + keeper.Name + " sees it alive"
+	wantTexts(t, list(t, h, "kind=way").Events, cut)
+	c.kill()
+	h.findCuts(t.Context(), known)
+	wantTexts(t, list(t, h, "kind=way").Events, cut, "packets to "+far.Name+" arrive again")
+}
+
+func TestHistoryOutlivesItsNodes(t *testing.T) {
+	c, ranked := newCluster(t, 9)
 	source, asker, cutOff := c[ranked[8].ID], c[ranked[7].ID], c[ranked[6].ID]
 	for n := range batchSize + 1 {
 		source.journal.add(numbered(api.EventChange, n))

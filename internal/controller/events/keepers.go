@@ -131,6 +131,7 @@ func (h *History) Handlers() map[string]controller.Handler {
 		methodPull: controller.Handle(func(_ context.Context, _ state.NodeID, b batch) (batch, error) {
 			return h.batchAfter(b.Seq), nil
 		}),
+		methodAlive: controller.Handle(h.aliveOf),
 	}
 }
 

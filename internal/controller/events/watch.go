@@ -41,7 +41,7 @@ func (h *History) Run(ctx context.Context) error {
 	status, minute := time.NewTicker(statusEvery), time.NewTicker(period)
 	defer status.Stop()
 	defer minute.Stop()
-	w := newWatcher(h.Record)
+	w, missing := newWatcher(h.Record), map[state.NodeID]missed{}
 	var old *state.View
 	var changed <-chan struct{}
 	var pause <-chan time.Time
@@ -57,6 +57,7 @@ func (h *History) Run(ctx context.Context) error {
 			changed = feed.C()
 		case <-status.C:
 			w.status(h.Status())
+			h.findCuts(ctx, missing)
 		case <-minute.C:
 			h.summarize()
 		case <-ctx.Done():

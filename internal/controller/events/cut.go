@@ -1,0 +1,74 @@
+package events
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"nodenet/api"
+	"nodenet/internal/controller"
+	"nodenet/internal/state"
+)
+
+const (
+	methodAlive = "events.alive"
+
+	// cutLooks is how often a keeper is asked about a node, so that one which stays dead costs no calls.
+	cutLooks = 6
+)
+
+// missed is a node that is suspect or dead here. If a keeper sees it alive, the way between the two is cut. Probes do
+// not notice that, because they go to living nodes only.
+type missed struct {
+	looks int
+	alive int // answers in a row that it is alive; two, because the keeper may learn of a death later
+}
+
+func (m missed) cut() bool { return m.alive >= 2 }
+
+// findCuts records the ways that were cut or mended since the last look, and brings known up to date.
+func (h *History) findCuts(ctx context.Context, known map[state.NodeID]missed) {
+	v := h.Store.Snapshot().View()
+	maps.DeleteFunc(known, func(id state.NodeID, _ missed) bool { return v.NodeByID(id) == nil })
+	var ask []state.NodeID
+	for i := range v.Nodes {
+		n := &v.Nodes[i]
+		switch m := known[n.ID]; {
+		case n.Available():
+			if delete(known, n.ID); m.cut() {
+				h.Record(api.Event{Kind: api.EventWay, Subject: n.Name, Text: "packets to " + n.Name + " arrive again"})
+			}
+		case (n.State == state.Suspect || n.State == state.Dead) && !m.cut() && m.looks < cutLooks:
+			ask = append(ask, n.ID)
+		}
+	}
+	keepers := slices.DeleteFunc(current(v), func(id state.NodeID) bool { return id == h.Self })
+	if len(ask) == 0 || len(keepers) == 0 {
+		return
+	}
+	alive, err := controller.Ask[[]state.NodeID](ctx, h.Peers, keepers[0], methodAlive, callTimeout, ask)
+	if err != nil {
+		h.Log.Debug("keeper not asked about missed nodes", "node", keepers[0].Short(), "err", err)
+		return
+	}
+	for _, id := range ask {
+		m := missed{looks: known[id].looks + 1}
+		if slices.Contains(alive, id) {
+			m.alive = known[id].alive + 1
+		}
+		if known[id] = m; m.cut() {
+			name := v.NodeName(id)
+			h.Record(api.Event{Kind: api.EventWay, Subject: name, Failure: true,
+				Text: name + " does not answer here, but " + v.NodeName(keepers[0]) + " sees it alive"})
+		}
+	}
+}
+
+// aliveOf returns those of the nodes that this one sees alive.
+func (h *History) aliveOf(_ context.Context, _ state.NodeID, ids []state.NodeID) ([]state.NodeID, error) {
+	v := h.Store.Snapshot().View()
+	return slices.DeleteFunc(ids, func(id state.NodeID) bool {
+		n := v.NodeByID(id)
+		return n == nil || n.State != state.Alive
+	}), nil
+}
