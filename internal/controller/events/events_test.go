@@ -135,6 +135,20 @@ func TestRestart(t *testing.T) {
 	wantTexts(t, list(t, h, "after="+cursor).Events, "c", "d", "e")
 }
 
+func TestUnreadableFileIsKept(t *testing.T) {
+	o := newHistory(t).Options
+	if err := os.Symlink(t.TempDir(), o.File); err != nil { // even root cannot read a directory as a file
+		t.Fatal(err)
+	}
+	h := New(o)
+	h.Record(api.Event{Kind: api.EventChange, Text: "a"})
+	h.save()
+	if _, err := os.Readlink(o.File + ".unread"); err != nil {
+		t.Errorf("the file that could not be read is lost: %v", err)
+	}
+	wantTexts(t, list(t, New(o), "").Events, "a")
+}
+
 // cluster has the nodes that answer calls.
 type cluster map[state.NodeID]*History
 

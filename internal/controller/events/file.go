@@ -21,6 +21,7 @@ type file struct {
 }
 
 // load reads the file into a journal. It skips damaged lines, such as the last one after a power cut.
+// It renames a file that it cannot read, because the first save would replace it.
 func (f *file) load(j *journal) error {
 	b, err := os.ReadFile(f.path)
 	j.mu.Lock()
@@ -31,10 +32,10 @@ func (f *file) load(j *journal) error {
 			j.insert(e)
 		}
 	}
-	if errors.Is(err, fs.ErrNotExist) {
+	if err == nil || errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	return err
+	return errors.Join(err, os.Rename(f.path, f.path+".unread"))
 }
 
 // save appends what is new. The first call, and the one after an error, writes the whole file.
