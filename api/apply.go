@@ -15,7 +15,7 @@ const (
 
 // ApplyRequest makes the cluster's objects equal to those of a file.
 type ApplyRequest struct {
-	// Owner names the file. What the request adds or changes belongs to it; empty: to no file.
+	// Owner names the file, which then owns the objects that the request adds or changes. If it is empty, no file does.
 	Owner string `json:"owner,omitempty"`
 	// Prune removes what belongs to Owner and is not among the Objects.
 	Prune bool `json:"prune,omitempty"`

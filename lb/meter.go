@@ -24,7 +24,7 @@ import (
 
 // countChain returns the chain that looks packets up in the sets that begin at first.
 func countChain(name string, first setID) nft.Chain {
-	// What this host sends to itself was counted when it left.
+	// Packets from this host to itself were counted on their way out.
 	rules := []nft.Rule{{nft.MatchDevice{F: nft.Iif, Pattern: "lo"}, nft.Return}}
 	// nft reads the original port only after a match of one protocol.
 	for _, proto := range []uint8{nft.TCP, nft.UDP, nft.SCTP} {

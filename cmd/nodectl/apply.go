@@ -23,7 +23,7 @@ network, service, ingress and policy blocks as in a Nodefile, and lines
   name NAME [TYPE] TARGET
   reserve [NETWORK/]ADDRESS MACHINE
 
-What a file adds or changes belongs to it, and --prune removes only that. A file is known by its
+A file owns the objects that it adds or changes, and --prune removes only those. It is known by its
 absolute path. With a line 'owner NAME' it is known by that name, wherever it is.`,
 		Example: `  nodectl apply -f shop.conf --dry-run
   nodectl apply -f shop.conf --prune`,

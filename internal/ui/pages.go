@@ -139,7 +139,7 @@ func (l *look) search(p *page) {
 			p.Tables = append(p.Tables, t)
 		}
 	}
-	// What has the name itself comes before what only mentions it.
+	// The table with an exact match of the name comes first.
 	named := func(t table) bool { return len(t.Rows) > 0 && t.Rows[0].isCalled(p.Query) }
 	if i := slices.IndexFunc(p.Tables, named); i > 0 {
 		p.Tables = slices.Concat(p.Tables[i:i+1], p.Tables[:i], p.Tables[i+1:])

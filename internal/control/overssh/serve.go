@@ -15,7 +15,7 @@ import (
 	"nodenet/api"
 )
 
-// greeting is the line with which Serve begins. What comes before it is from the start files of the user's shell.
+// greeting is the first line that Serve writes. Earlier output comes from the start files of the user's shell.
 const greeting = "nodenet control socket, HTTP/2\n"
 
 // headerDown marks an answer that Serve made because it found no daemon. The body is the reason.

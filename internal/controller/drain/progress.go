@@ -19,7 +19,7 @@ import (
 // askTimeout bounds the question to one node.
 const askTimeout = 5 * time.Second
 
-// feature is the name of the state.Feature by which a node tells that it answers.
+// feature is the state.Feature of nodes that answer questions about a drain.
 const feature = "node-drain"
 
 // Show tells how far a drain, or its end, has come.

@@ -22,7 +22,7 @@ func (ns *Networks) Plan(d *state.Draft, list []spec.Network) error {
 	if err := d.Do(ns.copies); err != nil { // without those that the draft has removed
 		return err
 	}
-	// What the list names must be taken before anything is chosen.
+	// Networks that name their range or tunnel ID come first, so that neither is chosen for another one.
 	list = slices.Clone(list)
 	slices.SortStableFunc(list, func(a, b spec.Network) int { return leftOut(&a) - leftOut(&b) })
 	for i := range list {
