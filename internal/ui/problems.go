@@ -27,10 +27,13 @@ var problemList = list{
 	name: "problems", title: "Problems", command: "doctor --all", empty: "All is well.",
 	columns: []string{"Problem", "Detail", "What to type"},
 	rows: func(l *look) (rows []row, _ error) {
-		problems, _ := l.problems()
+		problems, unchecked := l.problems()
 		for _, p := range problems {
 			rows = append(rows, row{Key: p.Title, Ref: p.Ref, Level: p.Level, Cells: []cell{text(p.Title),
 				prose(sentences(p.Detail, p.Fix)), {Text: l.command(p.words...), Style: addressStyle}}})
+		}
+		if len(rows) == 0 && len(unchecked) > 0 {
+			return nil, errors.New(strings.Join(unchecked, " "))
 		}
 		return rows, nil
 	},

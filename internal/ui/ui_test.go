@@ -97,6 +97,9 @@ func TestErrorIsNoAbsence(t *testing.T) {
 	if v := pageAt(t, h, "view=overview").Verdict; v.Title == "All is well" || !strings.Contains(v.Summary, "this host") {
 		t.Errorf("without the doctor: %+v", v)
 	}
+	if got := pageAt(t, h, "view=problems").Tables[0].Error; !strings.Contains(got, "this host") {
+		t.Errorf("error of the problems without the doctor: %q", got)
+	}
 }
 
 func TestRouteKeepsItsSecrets(t *testing.T) {
