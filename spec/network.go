@@ -72,6 +72,17 @@ type Network struct {
 	Sets [][]Subnet `json:"sets,omitempty" cbor:"70,keyasint,omitempty"`
 	// Interfaces is how workloads are connected; empty: as ports of a bridge.
 	Interfaces string `json:"interfaces,omitempty" cbor:"80,keyasint,omitempty"`
+	// DNSAddress is the name server that DHCP names on a LAN. One living node has it at a time.
+	DNSAddress netip.Addr `json:"dnsAddress,omitzero" cbor:"90,keyasint,omitempty"`
+	// DHCPv6 gives machines with a lease the IPv6 address with the same offset.
+	DHCPv6 bool `json:"dhcpv6,omitempty" cbor:"91,keyasint,omitempty"`
+	// What else DHCP sends, and to which machines.
+	Options []DHCPOption `json:"options,omitempty" cbor:"92,keyasint,omitempty"`
+	Classes []DHCPClass  `json:"classes,omitempty" cbor:"93,keyasint,omitempty"`
+	Boot    []DHCPBoot   `json:"boot,omitempty" cbor:"94,keyasint,omitempty"`
+	// Relays pass on the DHCP requests of a LAN that no node is on. Each is known by the address in its
+	// requests (giaddr).
+	Relays []netip.Addr `json:"relays,omitempty" cbor:"95,keyasint,omitempty"`
 	// Reserved are the Nodefile's reservations, which are records of their own.
 	Reserved []Reservation `json:"reserved,omitempty" cbor:"-"`
 }
@@ -220,35 +231,15 @@ var NetworkSettings = []Setting[Network]{
 		Block: dhcpSettings},
 }
 
-var dhcpSettings = []Setting[Network]{
-	One("lease", "DURATION", "how long a lease lasts", func(n *Network) *Duration { return &n.LeaseTime },
-		Between(time.Second, maxLease, time.Second)),
-	One("namespace", "NAME", "namespace of the leases' names", func(n *Network) *string { return &n.Namespace },
-		word.Label("namespace", 63)),
-	Each("dns", "ADDR...", "name servers of the machines (default: the node's)",
-		func(n *Network) *[]netip.Addr { return &n.DNS }, word.Addr4),
-	One("domain", "NAME", "domain of the machines (default: the cluster's)", func(n *Network) *string { return &n.Domain },
-		word.Domain),
-	Each("ntp", "ADDR...", "time servers", func(n *Network) *[]netip.Addr { return &n.NTP }, word.Addr4),
-	{Name: "reserve", Args: "ADDR MAC|id:HEX|NAME", Help: "keep an address for one machine", Repeat: true,
-		Set: func(n *Network, args []string) error {
-			r, err := ParseReservation("", args[0], args[1])
-			n.Reserved = append(n.Reserved, r)
-			return err
-		},
-		Typos: func(args []string) error { return machineTypo(args[1]) },
-		Lines: func(n *Network) []Directive {
-			return linesOf(n.Reserved, func(r Reservation) []string { return []string{r.Addr.String(), r.Machine()} })
-		}},
-}
-
 // Complete gives the fields that were left out their defaults.
 func (n *Network) Complete() {
 	if n.OnLAN() {
 		n.Overlay = OverlayLAN
 	}
 	n.Overlay = cmp.Or(n.Overlay, OverlayWays[0])
-	if !n.HostBridge() {
+	if n.Relayed() { // no such link is made, but older nodes take a LAN without a bridge for invalid
+		n.Bridge, n.AddressesOnly = n.BridgeName(), true
+	} else if !n.HostBridge() {
 		n.Bridge = cmp.Or(n.Bridge, BridgePrefix+n.Name)
 	}
 	n.NoGateway = n.NoGateway || n.OnLAN() // the bridge has no address
@@ -282,6 +273,7 @@ func (n *Network) Faults() []Fault {
 	n.checkLAN(&f)
 	n.checkInterfaces(&f)
 	n.checkVLANs(&f)
+	n.checkDHCP(&f)
 	f.punycode("dhcp", n.Domain)
 	if n.Internal && n.Masquerade {
 		f.add("masquerade", "masquerade contradicts internal, keep one of them")

@@ -17,11 +17,15 @@ const OverlayLAN = "lan"
 // is routed there by nodenet: the LAN has a router of its own, if any. A network without
 // `overlay` is one if it has a directive that is about LANs only.
 func (n *Network) OnLAN() bool {
-	return n.Overlay == OverlayLAN || n.Overlay == "" && (n.First.IsValid() || len(n.Uplinks) > 0 || n.VLAN != 0 || len(n.Trunk) > 0)
+	return n.Overlay == OverlayLAN || n.Overlay == "" &&
+		(n.First.IsValid() || len(n.Uplinks) > 0 || n.VLAN != 0 || len(n.Trunk) > 0 || n.Relayed())
 }
 
+// Relayed reports whether the network is a LAN behind DHCP relays. It has leases, and no link on any node.
+func (n *Network) Relayed() bool { return len(n.Relays) > 0 }
+
 // HostBridge reports whether the network uses a bridge of the host, which is never changed.
-func (n *Network) HostBridge() bool { return n.OnLAN() && len(n.Uplinks) == 0 }
+func (n *Network) HostBridge() bool { return n.OnLAN() && len(n.Uplinks) == 0 && !n.Relayed() }
 
 // Segment reports whether the network is one Ethernet segment on all nodes. Each node gives
 // out addresses of its own blocks, and workloads have the whole range on their link, so that

@@ -52,6 +52,13 @@ func features() []Feature {
 		NewFeature("acme-wildcard", "`certificate acme` for a wildcard", func(r *spec.IngressRoute) bool {
 			return r.Certificate == spec.CertificateACME && strings.HasPrefix(r.Host, "*")
 		}),
+		// A network of a Nodefile is served by the node that has read it, so only those of the cluster count.
+		NewFeature("dhcp-options", "`option`, `class` or `boot` of DHCP", func(n *ClusterNetwork) bool {
+			return len(n.Options)+len(n.Classes)+len(n.Boot) > 0
+		}),
+		NewFeature("dhcp-relay", "`relay` of DHCP", func(n *ClusterNetwork) bool { return len(n.Relays) > 0 }),
+		NewFeature("dhcp-dns-address", "`dns_address` of DHCP", func(n *ClusterNetwork) bool { return n.DNSAddress.IsValid() }),
+		NewFeature("dhcp-ipv6", "`ipv6` of DHCP", func(n *ClusterNetwork) bool { return n.DHCPv6 }),
 	}
 }
 

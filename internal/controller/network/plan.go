@@ -84,5 +84,10 @@ func adjusted(old, n spec.Network) spec.Network {
 	old.Exclude, old.Trusted, old.NoSearch = n.Exclude, n.Trusted, n.NoSearch
 	old.DHCP, old.LeaseTime, old.Namespace = n.DHCP, n.LeaseTime, n.Namespace
 	old.DNS, old.NTP, old.Domain = n.DNS, n.NTP, n.Domain
+	old.Options, old.Classes, old.Boot = n.Options, n.Classes, n.Boot
+	old.DNSAddress, old.DHCPv6 = n.DNSAddress, n.DHCPv6
+	if old.Relayed() == n.Relayed() {
+		old.Relays = n.Relays
+	}
 	return old
 }
