@@ -37,6 +37,7 @@ type Scope struct {
 	Search    []string     // options 119 and, the first, 15
 	MTU       int          // option 26
 	LeaseTime time.Duration
+	Custom    Custom
 }
 
 // Subnet is a block of addresses that the node has opened.

@@ -72,6 +72,7 @@ type exchange struct {
 	client   Client
 	relay    netip.Addr // invalid: the client is on the link
 	serverID netip.Addr
+	custom   []uint8 // codes of the options that the operator set for this client
 }
 
 // handle decides about one request on a scope (RFC 2131 §4.3). It changes nothing

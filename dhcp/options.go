@@ -1,8 +1,10 @@
 package dhcp
 
 import (
+	"maps"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -58,6 +60,7 @@ func (x *exchange) parameters(lease Lease) {
 			x.reply.UpdateOption(o)
 		}
 	}
+	x.customize(subnet.Router)
 }
 
 // slices4 converts addresses for the codec.
@@ -84,11 +87,22 @@ const maxPacket = 1400
 func (x *exchange) fit() {
 	accepted, _ := x.request.MaxMessageSize() // 0: not given
 	const headers = 20 + 8
-	for _, o := range dispensable {
-		if len(x.reply.ToBytes()) <= min(max(dhcpv4.MaxMessageSize, int(accepted)), maxPacket)-headers {
-			return
+	room := min(max(dhcpv4.MaxMessageSize, int(accepted)), maxPacket) - headers
+	if len(x.reply.ToBytes()) <= room {
+		return
+	}
+	// All that may go is taken out, and what fits is put back: one long option must not cost the short ones.
+	all, shed := maps.Clone(x.reply.Options), x.shed()
+	for _, code := range shed {
+		delete(x.reply.Options, code)
+	}
+	for _, code := range slices.Backward(shed) {
+		if all[code] == nil {
+			continue
 		}
-		x.reply.DeleteOption(o)
+		if x.reply.Options[code] = all[code]; len(x.reply.ToBytes()) > room {
+			delete(x.reply.Options, code)
+		}
 	}
 }
 

@@ -51,6 +51,7 @@ func Scopes(v *state.View, cfg *config.Config, advertise netip.Addr, mtu func(st
 		if nw.Domain != "" {
 			sc.Search = []string{nw.Domain}
 		}
+		sc.Custom = dhcp.CustomOf(&nw.Network)
 		scopes = append(scopes, sc)
 	}
 	return scopes
