@@ -27,7 +27,7 @@ type objectLine struct {
 var objectLines = map[string]objectLine{
 	"owner":   {"NAME", (*parser).owner},
 	"network": {"NAME [RANGE] [RANGE6]", (*parser).clusterNetwork},
-	"reserve": {"[NETWORK/]ADDRESS MACHINE", (*parser).reserve},
+	"reserve": {"[NETWORK/]ADDRESS MACHINE [HOSTNAME]", (*parser).reserve},
 	"name":    {"NAME [TYPE] TARGET", (*parser).name},
 }
 
@@ -93,7 +93,7 @@ func (p *parser) reserve(b block, f *ObjectFile) {
 	if !named {
 		network, addr = "", network
 	}
-	r, err := spec.ParseReservation(network, addr, b.keys[2])
+	r, err := spec.ReadReservation(network, append([]string{addr}, b.keys[2:]...))
 	if err = cmp.Or(err, r.Typo()); err != nil {
 		p.faults.add(b.pos, b.name(), "%v", err)
 	} else if p.once(b.pos, b.name(), b.name(), "already at %s, keep one") {
@@ -130,7 +130,8 @@ func ObjectBlocks(o *spec.Objects) (all []ObjectBlock) {
 		add("network", n.Name, func(w *printer) { w.network(&n) })
 	}
 	for _, r := range o.Reservations {
-		add("reserve", r.Key(), func(w *printer) { w.line(Directive{Name: "reserve", Args: []string{r.Key(), r.Machine()}}) })
+		args := append([]string{r.Key()}, r.Args()[1:]...)
+		add("reserve", r.Key(), func(w *printer) { w.line(Directive{Name: "reserve", Args: args}) })
 	}
 	for _, s := range o.Services {
 		s.Explicit = slices.SortedFunc(slices.Values(s.Explicit), func(a, b spec.Backend) int {

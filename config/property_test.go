@@ -146,6 +146,7 @@ func anyNetwork(t *rapid.T, i int) spec.Network {
 			if err != nil {
 				t.Fatal(err)
 			}
+			r.Hostname = rapid.SampledFrom([]string{"", "tv"}).Draw(t, "host name")
 			n.Reserved = append(n.Reserved, r)
 		}
 	}

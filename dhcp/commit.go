@@ -194,7 +194,7 @@ func (t *LeaseTable) Decline(ctx context.Context, network string, c Client, addr
 // here before it ends at the client.
 func (t *LeaseTable) record(sn *state.Snapshot, at address, c Client, now time.Time, d time.Duration) state.LeaseValue {
 	l := sn.NewLease(at.network, at.addr)
-	l.MAC, l.ClientID, l.Hostname = c.MAC.String(), slices.Clone(c.ID), c.Hostname
+	l.MAC, l.ClientID, l.Hostname = c.MAC.String(), slices.Clone(c.ID), leaseName(sn, at, c)
 	l.Granted, l.Expires = now.Unix(), now.Add(d+time.Second-time.Nanosecond).Unix()
 	return l
 }

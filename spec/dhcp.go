@@ -20,15 +20,15 @@ var dhcpSettings = []Setting[Network]{
 	One("domain", "NAME", "domain of the machines (default: the cluster's)", func(n *Network) *string { return &n.Domain },
 		word.Domain),
 	Each("ntp", "ADDR...", "time servers", func(n *Network) *[]netip.Addr { return &n.NTP }, word.Addr4),
-	{Name: "reserve", Args: "ADDR MAC|id:HEX|NAME", Help: "keep an address for one machine", Repeat: true,
+	{Name: "reserve", Args: "ADDR MAC|id:HEX|NAME [HOSTNAME]", Help: "keep an address for one machine", Repeat: true,
 		Set: func(n *Network, args []string) error {
-			r, err := ParseReservation("", args[0], args[1])
+			r, err := ReadReservation("", args)
 			n.Reserved = append(n.Reserved, r)
 			return err
 		},
 		Typos: func(args []string) error { return machineTypo(args[1]) },
 		Lines: func(n *Network) []Directive {
-			return linesOf(n.Reserved, func(r Reservation) []string { return []string{r.Addr.String(), r.Machine()} })
+			return linesOf(n.Reserved, func(r Reservation) []string { return r.Args() })
 		}},
 	One("dns_address", "ADDR", "on a LAN, an address for DNS that moves to a living node",
 		func(n *Network) *netip.Addr { return &n.DNSAddress }, hostAddr4),

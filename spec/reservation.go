@@ -2,6 +2,7 @@ package spec
 
 import (
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"net/netip"
 	"strings"
@@ -19,6 +20,8 @@ type Reservation struct {
 	Name string `json:"name,omitempty" cbor:"4,keyasint,omitempty"`
 	// ClientID is DHCP's option 61 in lower-case hexadecimal.
 	ClientID string `json:"clientId,omitempty" cbor:"5,keyasint,omitempty"`
+	// Hostname is the name of the machine's DHCP lease, whatever the machine calls itself. Empty: its own.
+	Hostname string `json:"hostname,omitempty" cbor:"6,keyasint,omitempty"`
 }
 
 // ParseReservation reads an address and whom it is for: a MAC, "id:HEX", or a name.
@@ -39,6 +42,26 @@ func ParseReservation(network, addr, machine string) (Reservation, error) {
 		err = r.Validate()
 	}
 	return r, err
+}
+
+// ReadReservation reads the arguments of `reserve`: those of ParseReservation, and a host name if there is a third.
+func ReadReservation(network string, args []string) (Reservation, error) {
+	if len(args) < 2 || len(args) > 3 {
+		return Reservation{}, errors.New("write ADDRESS MACHINE [HOSTNAME]")
+	}
+	r, err := ParseReservation(network, args[0], args[1])
+	if err == nil && len(args) == 3 {
+		r.Hostname, err = word.Label("host name", 63)(args[2])
+	}
+	return r, err
+}
+
+// Args returns what ReadReservation reads.
+func (r *Reservation) Args() []string {
+	if r.Hostname == "" {
+		return []string{r.Addr.String(), r.Machine()}
+	}
+	return []string{r.Addr.String(), r.Machine(), r.Hostname}
 }
 
 // Machine returns whom the address is for, as ParseReservation reads it.
@@ -71,6 +94,9 @@ func (r *Reservation) Validate() error {
 	name, namespace, ok := strings.Cut(r.Name, ".")
 	if r.Name != "" && (!word.IsLabel(name) || ok && !word.IsLabel(namespace)) {
 		return fmt.Errorf("%s: neither a MAC, nor id:HEX, nor a name", r.Name)
+	}
+	if r.Hostname != "" && !word.IsLabel(r.Hostname) {
+		return fmt.Errorf("%s: not a host name, write letters, digits and inner hyphens", r.Hostname)
 	}
 	return nil
 }

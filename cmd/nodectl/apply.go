@@ -21,7 +21,7 @@ func (c *cli) applyCmd() *cobra.Command {
 		Long: `Add or replace the objects of a file: all of them, or none if one is refused. FILE has
 network, service, ingress and policy blocks as in a Nodefile, and lines
   name NAME [TYPE] TARGET
-  reserve [NETWORK/]ADDRESS MACHINE
+  reserve [NETWORK/]ADDRESS MACHINE [HOSTNAME]
 
 A file owns the objects that it adds or changes, and --prune removes only those. It is known by its
 absolute path. With a line 'owner NAME' it is known by that name, wherever it is.`,

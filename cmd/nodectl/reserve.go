@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -15,11 +16,12 @@ import (
 func (c *cli) reserveCmd() *cobra.Command {
 	return group(&cobra.Command{Use: "reserve", Short: "Addresses that are kept for one machine or workload"},
 		verb(c, &cobra.Command{
-			Use:   "add [NETWORK/]ADDRESS MACHINE",
+			Use:   "add [NETWORK/]ADDRESS MACHINE [HOSTNAME]",
 			Short: "Keep an address for one machine or workload",
 			Long: `Keep an address for one machine or workload. MACHINE is a MAC, a host name, id: and a
 DHCP client identifier in hexadecimal, or the NAME.NAMESPACE of a workload. A machine with
-another address gets this one when it renews its lease.`,
+another address gets this one when it renews its lease. With HOSTNAME its lease has that
+name in DNS, whatever the machine calls itself.`,
 			Example: `  nodectl reserve add 192.168.15.20 52:54:00:12:34:56
   nodectl reserve add office/192.168.15.21 printer`,
 		}, func(ctx context.Context, d *api.Client, args []string) (spec.Reservation, error) {
@@ -27,7 +29,7 @@ another address gets this one when it renews its lease.`,
 			if !ok {
 				network, addr = "", args[0]
 			}
-			r, err := spec.ParseReservation(network, addr, args[1])
+			r, err := spec.ReadReservation(network, append([]string{addr}, args[1:]...))
 			if err != nil {
 				return r, fmt.Errorf("reserve: %w", err)
 			}
@@ -39,8 +41,12 @@ another address gets this one when it renews its lease.`,
 }
 
 func reservationTable(w io.Writer, list []spec.Reservation) {
-	row(w, "NETWORK", "ADDRESS", "MACHINE")
+	columns := 3
+	if slices.ContainsFunc(list, func(r spec.Reservation) bool { return r.Hostname != "" }) {
+		columns++
+	}
+	row(w, []any{"NETWORK", "ADDRESS", "MACHINE", "HOST NAME"}[:columns]...)
 	for _, r := range list {
-		row(w, r.Network, r.Addr, r.Machine())
+		row(w, []any{r.Network, r.Addr, r.Machine(), r.Hostname}[:columns]...)
 	}
 }

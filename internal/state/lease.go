@@ -35,6 +35,8 @@ type LeaseValue struct {
 	// Ended marks a lease that is over. It stays so that the client gets the same
 	// address again, as long as nobody else needs it.
 	Ended bool `cbor:"11,keyasint,omitempty"`
+	// Imported marks a lease that another DHCP server granted, until its client renews it here.
+	Imported bool `cbor:"20,keyasint,omitempty"`
 }
 
 // NewLease returns the lease of an address by this node, without a client.

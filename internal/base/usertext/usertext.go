@@ -44,6 +44,7 @@ var (
 	PEM        = Kind{Name: "PEM file", Limit: 16 * miB}
 	JSON       = Kind{Name: "JSON file", Limit: 1 * miB, quotes: anyQuotes}
 	Settings   = Kind{Name: "file of settings", Limit: 1 * miB, comment: "#", quotes: anyQuotes} // TOML, units, sysctls
+	Leases     = Kind{Name: "file of a DHCP server", Limit: 64 * miB, comment: "#", quotes: anyQuotes}
 	Secret     = Kind{Name: "secret", Limit: 64 * kiB}
 	Token      = Kind{Name: "token", Limit: 64 * kiB}
 	Passphrase = Kind{Name: "passphrase file", Limit: 64 * kiB, quotes: allQuoted}

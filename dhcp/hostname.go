@@ -1,0 +1,22 @@
+package dhcp
+
+import (
+	"encoding/hex"
+
+	"nodenet/internal/state"
+	"nodenet/spec"
+)
+
+// HostLabel returns the name in DNS of a machine that calls itself name. It may be empty.
+func HostLabel(name string) string { return sanitize(name) }
+
+// leaseName returns the host name of a client's lease: the one in its reservation of the address, or else its own.
+func leaseName(sn *state.Snapshot, at address, c Client) string {
+	for _, r := range state.All[spec.Reservation](sn) {
+		if r.Hostname != "" && r.Addr == at.addr && r.Network == at.network &&
+			r.For(c.MAC.String(), hex.EncodeToString(c.ID), c.Hostname, "") {
+			return r.Hostname
+		}
+	}
+	return c.Hostname
+}
