@@ -83,7 +83,7 @@ func startFlow(t *testing.T, name, netns, network, addr string) *flow {
 	t.Helper()
 	f := &flow{name: name, stop: make(chan struct{}), last: time.Now()}
 	must(t, inNetns(netns, func() (err error) {
-		f.conn, err = net.DialTimeout(network, addr, 3*time.Second)
+		f.conn, err = net.DialTimeout(network, addr, soon)
 		return err
 	}))
 	t.Cleanup(func() { f.conn.Close() })
@@ -100,7 +100,8 @@ func (f *flow) fail(err error) {
 		f.refused++
 		return
 	}
-	if f.err == nil {
+	// The kernel reports a reset once: if the writer gets it, the reader sees the end of the stream.
+	if f.err == nil || errors.Is(f.err, io.EOF) && errors.Is(err, unix.ECONNRESET) {
 		f.err = err
 	}
 }

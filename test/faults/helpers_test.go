@@ -77,7 +77,7 @@ func converged(t *testing.T, s *scenario.Scenario) {
 }
 
 // backends is an answer for Eventually: does node i see so many ready
-// backends of a service? -1: it does not know the service.
+// backends of a service? -1: it does not know the service. If so, it waits for the node's kernel.
 func backends(t *testing.T, s *scenario.Scenario, i int, service string, want int) error {
 	c := s.Lab.Node(i).Client()
 	defer c.Close()
@@ -94,6 +94,7 @@ func backends(t *testing.T, s *scenario.Scenario, i int, service string, want in
 	if got != want {
 		return fmt.Errorf("node%d sees %d ready backends of %s, want %d", i, got, service, want)
 	}
+	s.Applied(i)
 	return nil
 }
 

@@ -39,6 +39,7 @@ import (
 	"testing"
 	"time"
 
+	"nodenet/api"
 	"nodenet/internal/lab"
 )
 
@@ -233,7 +234,31 @@ func (s *Scenario) repeat(where, cmdline string, check func(out string) error) (
 		}
 		return check(out)
 	})
+	var node int
+	if _, err := fmt.Sscanf(where, "node%d", &node); err == nil && records.MatchString(cmdline) {
+		s.Applied(node)
+	}
 	return out
+}
+
+// records matches commands that show what a node has learnt, which its kernel gets a moment later.
+var records = regexp.MustCompile(`^nodectl (endpoints|peers|routes|service|network|ingress ls)\b`)
+
+// Applied waits until the kernel and the sockets of a node hold all that its daemon knows now. It is for
+// the step between "the node lists a backend" and the first packet. If they never do, that packet shows it.
+func (s *Scenario) Applied(node int) {
+	c := s.Lab.Node(node).Client()
+	defer c.Close()
+	limit := slowed(15 * time.Second)
+	ctx, cancel := context.WithTimeout(s.t.Context(), 2*limit)
+	defer cancel()
+	now, err := c.Wait(ctx, false, 0, limit, func(api.Progress) {})
+	if err == nil {
+		_, err = c.Wait(ctx, false, now.Revision, limit, func(api.Progress) {})
+	}
+	if err != nil {
+		s.t.Logf("node%d has not applied what it knows: %v", node, err)
+	}
 }
 
 // Want fails the test unless the output matches each pattern: a regular

@@ -58,6 +58,7 @@ func TestServices(t *testing.T) {
 			}
 			return nil
 		})
+		s.Applied(node)
 		return b
 	}
 	ready := func(b *api.ServiceBackend) bool { return b.Ready }
