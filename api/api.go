@@ -263,6 +263,7 @@ type Route struct {
 type Lease struct {
 	Network  string     `json:"network"`
 	Addr     netip.Addr `json:"addr"`
+	Addr6    netip.Addr `json:"addr6,omitzero"` // from DHCPv6
 	MAC      string     `json:"mac"`
 	ClientID string     `json:"clientId,omitempty"` // hexadecimal
 	Hostname string     `json:"hostname,omitempty"`

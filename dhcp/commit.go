@@ -196,6 +196,8 @@ func (t *LeaseTable) record(sn *state.Snapshot, at address, c Client, now time.T
 	l := sn.NewLease(at.network, at.addr)
 	l.MAC, l.ClientID, l.Hostname = c.MAC.String(), slices.Clone(c.ID), leaseName(sn, at, c)
 	l.Granted, l.Expires = now.Unix(), now.Add(d+time.Second-time.Nanosecond).Unix()
+	old, _ := lookup(sn, at)
+	l.KeepIPv6(old, now.Unix())
 	return l
 }
 

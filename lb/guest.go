@@ -13,7 +13,8 @@ import (
 //
 //	its MAC            which is behind the port where it was first seen
 //	IPv4 addresses     that were leased to the MAC, or are reserved for it
-//	IPv6 addresses     of the node's blocks and link-local ones, each for the MAC that used it first
+//	IPv6 addresses     that were leased to the MAC; others of the node's blocks and link-local ones,
+//	                   each for the MAC that used it first
 //
 // Without an address it may ask for one. All other frames are dropped and reported: see
 // stranger.go.
@@ -52,9 +53,11 @@ func guestChains() []nft.Chain {
 			{nft.MatchAddr{F: nft.V6.Saddr(), Not: true, Prefix: none6}, nft.GoTo("guest6")},
 		}},
 		{Name: "guest6", Rules: []nft.Rule{
-			{nft.MatchAddr{F: nft.V6.Saddr(), Not: true, Prefix: linkLocal}, nft.NotIn("local6", nft.V6.Saddr()), refuse},
 			{nft.MatchICMP{V: nft.V6, First: 136, Last: 136}, nft.In("first6", nft.Target6),
-				nft.NotIn("homes6", nft.EtherSaddr, nft.Target6), refuse},
+				nft.NotIn("homes6", nft.EtherSaddr, nft.Target6), nft.NotIn("own6", nft.EtherSaddr, nft.Target6), refuse},
+			// A leased address counts in any node's block, and whoever used it before.
+			{nft.MatchIPv6{Bridged: true}, nft.In("own6", nft.EtherSaddr, nft.Source6), nft.Return},
+			{nft.MatchAddr{F: nft.V6.Saddr(), Not: true, Prefix: linkLocal}, nft.NotIn("local6", nft.V6.Saddr()), refuse},
 			{nft.MatchIPv6{Bridged: true}, nft.In("homes6", nft.EtherSaddr, nft.Source6), home, first, nft.Return},
 			{nft.MatchIPv6{Bridged: true}, nft.In("first6", nft.Source6), refuse},
 			{nft.MatchIPv6{Bridged: true}, home, first},

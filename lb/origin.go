@@ -95,6 +95,9 @@ func newOrigins(v *state.View, env *environment, live *liveSets) *origins {
 			}
 		}
 		taken = append(taken, v.Networks[i].Routers()...)
+		if v.Networks[i].ServesIPv6() {
+			taken = append(taken, state.Router6)
+		}
 	}
 	for _, a := range taken {
 		o.take(a, 1)

@@ -33,6 +33,12 @@ func (t *Table) askRules(v nft.Version) (out []nft.Rule) {
 		out = append(out, slices.Concat(ask,
 			nft.Rule{nft.In("attached", nft.Iif), nft.Answer{V: v, Map: stations}, nft.Accept}))
 	}
+	if t.segments && v == nft.V6 {
+		// The asker's own node answers for the router of machines with a lease. It is no station,
+		// because an answer without the kernel's router flag would delete their default route.
+		out = append(out, nft.Rule{nft.MatchICMP{V: nft.V6, First: 135, Last: 135}, nft.In("served", nft.Iif),
+			nft.MatchAddr{F: nft.Target6, Prefix: host(state.Router6)}, nft.Drop})
+	}
 	out = append(out, slices.Concat(ask, nft.Rule{nft.Lift{Fields: []nft.Field{target}, Map: stations}}))
 	if v == nft.V4 { // the client's own node is its DHCP server
 		out = append(out, nft.Rule{nft.MatchProto{Proto: nft.UDP}, nft.MatchPort{F: nft.Dport, Port: 67},

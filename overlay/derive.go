@@ -163,6 +163,9 @@ func (d *deriver) network(n *state.NetworkView) {
 			for _, r := range n.Routers() { // alone in its subnet, it is the source of nothing
 				b.Addrs = append(b.Addrs, netip.PrefixFrom(r, r.BitLen()))
 			}
+			if n.ServesIPv6() && src6.IsValid() {
+				b.Addrs = append(b.Addrs, netip.PrefixFrom(state.Router6, 128))
+			}
 		}
 		if b.Name != "" {
 			d.p.Links = append(d.p.Links, b)

@@ -15,6 +15,7 @@ import (
 
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/rtnl"
+	"nodenet/internal/state"
 	"nodenet/overlay/host"
 	"nodenet/overlay/link"
 )
@@ -176,7 +177,7 @@ func (k *netlinkKernel) observeAddrs(p *Plan, obs *Observed, f *overlapFinder) e
 		prefix := a.Prefix
 		f.addr(a)
 		name := f.name[a.Link]
-		if name == "lo" || prefix.Addr().IsLinkLocalUnicast() {
+		if name == "lo" || prefix.Addr().IsLinkLocalUnicast() && prefix.Addr() != state.Router6 {
 			continue
 		}
 		l, ok := obs.Links[name]

@@ -79,5 +79,11 @@ func (d *deriver) moved(n *state.NetworkView, node *state.NodeView, e *state.End
 			continue
 		}
 		d.p.Routes = append(d.p.Routes, r)
+		if twin := n.Twin(a); slices.Contains(e.Addrs, twin) {
+			bridge, _ := d.p.link(n.BridgeName())
+			if r6, ok := d.twinRoute(n, node, r, netip.PrefixFrom(twin, 128), bridge.Addr6()); ok {
+				d.p.Routes = append(d.p.Routes, r6)
+			}
+		}
 	}
 }

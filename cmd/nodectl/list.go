@@ -91,13 +91,20 @@ func fdbTable(w io.Writer, list []api.FDBEntry) {
 }
 
 func leaseTable(w io.Writer, list []api.Lease, now time.Time) {
-	row(w, "NETWORK", "ADDRESS", "MAC", "HOST NAME", "SERVER", "EXPIRES")
+	dual := slices.ContainsFunc(list, func(l api.Lease) bool { return l.Addr6.IsValid() })
+	line := func(cells ...any) { // the last column is there if any lease has an IPv6 address
+		if !dual {
+			cells = cells[:len(cells)-1]
+		}
+		row(w, cells...)
+	}
+	line("NETWORK", "ADDRESS", "MAC", "HOST NAME", "SERVER", "EXPIRES", "IPV6")
 	for _, l := range list {
 		expires := "expired"
 		if rest := left(now, l.Expires); rest != "" {
 			expires = "in " + rest
 		}
-		row(w, l.Network, l.Addr, l.MAC, l.Hostname, l.Server, expires)
+		line(l.Network, l.Addr, l.MAC, l.Hostname, l.Server, expires, l.Addr6)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"nodenet/config"
 	"nodenet/dhcp"
+	"nodenet/dhcp/dhcp6"
 	"nodenet/dns"
 	"nodenet/gossip"
 	"nodenet/gossip/identity"
@@ -43,6 +44,7 @@ type components struct {
 	announce  *announce.Speaker
 	dns       *dns.Server
 	dhcp      *dhcp.Server
+	dhcp6     *dhcp6.Server
 	leases    *dhcp.LeaseTable
 	gossip    *gossip.Gossip
 	ingress   *process.Entry
@@ -170,6 +172,8 @@ func (n *Node) openLeases() {
 	pool := leases.Pool{Env: n.Env, Alloc: n.alloc, Admitted: n.lb.Wait,
 		MayAllocate: func() error { return n.space.MayAllocate() }} // controllers are opened later
 	n.leases = pool.Table()
+	n.dhcp6 = dhcp6.New(dhcp6.Options{Leases: &pool, Owns: n.overlay.Owns, Logger: n.Log.With("part", "dhcp6"),
+		Part: n.parts.of("dhcp6")})
 }
 
 // ingressSettings are what the node block says about web requests.

@@ -47,6 +47,7 @@ func (n *Node) list() []part {
 			set: func(in *input) {
 				n.dhcp.Set(in.view.Rev, leases.Scopes(in.view, n.Config, in.host.Advertise, n.overlay.MTU))
 			}},
+		{name: "dhcp6", run: n.dhcp6.Run, once: true, set: n.setDHCP6, status: ifUsed(n.dhcp6.Status)},
 		{name: "gossip", once: true, status: n.gossipStatus,
 			run: n.afterSaved(func(ctx context.Context) error { return n.gossip.Run(ctx) })},
 		{name: "encryption", run: n.mesh.Run, once: true, set: n.setMesh, status: ifUsed(n.mesh.Status)},

@@ -116,6 +116,15 @@ func (n *Node) setLB(in *input) {
 	}))
 }
 
+// setDHCP6 gives the DHCPv6 server its machines.
+func (n *Node) setDHCP6(in *input) {
+	var resolver netip.Addr
+	if in.plan.Serves6(in.host.Resolver6) {
+		resolver = in.host.Resolver6
+	}
+	n.dhcp6.Set(in.view.Rev, leases.Scopes6(in.view, n.Config, resolver, n.overlay.MTU))
+}
+
 // ready reports whether the node serves: its own records are written and the
 // kernel holds what they ask for.
 func (n *Node) ready() bool {

@@ -192,7 +192,7 @@ func (d *derivation) leased(ref endpointRef, n *NodeView) (*EndpointView, *Refus
 		Endpoint: &Endpoint{
 			ID: leaseID + ref.key, Network: l.Network,
 			Namespace: cmp.Or(d.namespace[l.Network], "default"), Name: l.Hostname,
-			Addrs: []netip.Addr{l.Addr}, MAC: l.MAC, Kind: EndpointDHCP, Ready: true, Created: l.Granted,
+			Addrs: d.ownership.leaseAddrs(l), MAC: l.MAC, Kind: EndpointDHCP, Ready: true, Created: l.Granted,
 		},
 		Owner: l.Server, Lease: true,
 		Serving: n.Serving && n.Refused == "" && (n.Self || !d.localTo(l.Server, l.Network)),

@@ -31,7 +31,9 @@ func (d *derivation) ownershipStep() {
 	for network := range differing(was.open, is.open) {
 		d.reopened(network, was.open[network], is.open[network])
 	}
-	same := func(a, b *spec.Network) bool { return a.Prefix == b.Prefix && a.Local() == b.Local() }
+	same := func(a, b *spec.Network) bool {
+		return a.Prefix == b.Prefix && a.Prefix6 == b.Prefix6 && a.Local() == b.Local()
+	}
 	for _, all := range []map[string]networkScopes{was.prefixes, is.prefixes} {
 		for network := range all {
 			if !maps.EqualFunc(was.prefixes[network], is.prefixes[network], same) ||

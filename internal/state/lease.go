@@ -37,6 +37,9 @@ type LeaseValue struct {
 	Ended bool `cbor:"11,keyasint,omitempty"`
 	// Imported marks a lease that another DHCP server granted, until its client renews it here.
 	Imported bool `cbor:"20,keyasint,omitempty"`
+	// Addr6 is the address that the client has from DHCPv6, until Expires6 in Unix seconds.
+	Addr6    netip.Addr `cbor:"60,keyasint,omitzero"`
+	Expires6 int64      `cbor:"61,keyasint,omitempty"`
 }
 
 // NewLease returns the lease of an address by this node, without a client.
@@ -181,7 +184,7 @@ func (d *derivation) leasing(ref endpointRef, e *Endpoint) *Endpoint {
 		with.Why = ""
 	}
 	for _, l := range leases {
-		with.Addrs = append(with.Addrs, l.Addr)
+		with.Addrs = append(with.Addrs, d.ownership.leaseAddrs(l)...)
 		with.Name = cmp.Or(with.Name, l.Hostname)
 	}
 	return &with

@@ -254,9 +254,11 @@ func (o *ownership) checkBlocks() {
 	byNet := map[string][]block{}
 	for r, b := range allOf[Block](o.sn) {
 		id := r.ID.Owner
-		if list := o.former[b.Network]; b.Former() && !slices.Contains(list, b.Range) {
-			o.former[b.Network] = append(list, b.Range)
-			slices.SortFunc(o.former[b.Network], netip.Prefix.Compare)
+		for _, p := range [...]netip.Prefix{b.Range, b.Range6} {
+			if list := o.former[b.Network]; b.Former() && p.IsValid() && !slices.Contains(list, p) {
+				o.former[b.Network] = append(list, p)
+				slices.SortFunc(o.former[b.Network], netip.Prefix.Compare)
+			}
 		}
 		n, ok := valueOf[Node](o.sn.tables.get(SelfID(id)))
 		_, refused := o.nodes[id]

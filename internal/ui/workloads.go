@@ -117,8 +117,8 @@ func leaseKey(x *api.Lease) string { return x.Server + "/" + x.Network + "/" + x
 
 func leaseRow(x *api.Lease) row {
 	r := row{Ref: refTo("leases", leaseKey(x)), Level: well, also: []string{x.ClientID},
-		Cells: []cell{addresses(x.Addr), prose(x.Hostname), {Text: x.MAC, Style: addressStyle}, link("networks", x.Network),
-			link("nodes", x.Server), when(x.Expires)}}
+		Cells: []cell{addresses(x.Addr, x.Addr6), prose(x.Hostname), {Text: x.MAC, Style: addressStyle},
+			link("networks", x.Network), link("nodes", x.Server), when(x.Expires)}}
 	if x.Expires.Go().Before(time.Now()) {
 		r.Level = unknown
 	}

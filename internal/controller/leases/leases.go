@@ -22,8 +22,9 @@ func List(sn *state.Snapshot) []api.Lease {
 			continue
 		}
 		out = append(out, api.Lease{
-			Network: l.Network, Addr: l.Addr, MAC: l.MAC, ClientID: hex.EncodeToString(l.ClientID), Hostname: l.Hostname,
-			Server: sn.View().NodeName(l.Server), Granted: spec.Time(l.Granted), Expires: spec.Time(l.Expires),
+			Network: l.Network, Addr: l.Addr, Addr6: l.Addr6, MAC: l.MAC, ClientID: hex.EncodeToString(l.ClientID),
+			Hostname: l.Hostname, Server: sn.View().NodeName(l.Server),
+			Granted: spec.Time(l.Granted), Expires: spec.Time(l.Expires),
 		})
 	}
 	return out
