@@ -10,6 +10,9 @@ func (s MatchAddr) String() string {
 	if s.Prefix.IsSingleIP() {
 		p = s.Prefix.Addr().String()
 	}
+	if s.F == Target6 { // raw bytes have no type
+		p = fmt.Sprintf("%#x", s.Prefix.Addr().AsSlice())
+	}
 	return fmt.Sprintf("%s %s%s", s.F, not(s.Not), p)
 }
 func (s MatchProto) String() string { return "meta l4proto " + ProtoName(s.Proto) }
