@@ -1,0 +1,10 @@
+// Package lan holds the end-to-end tests of DHCP for virtual machines and LANs, with real clients.
+package lan
+
+import (
+	"testing"
+
+	"nodenet/test/scenario"
+)
+
+func TestMain(m *testing.M) { scenario.Main(m) }
