@@ -155,7 +155,10 @@ func TestSystemIPv6OfMachines(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	pods := func(name string) string { t.Helper(); return s.hasIPv6(name, "10.244.0.0/16", "fd00:10:244::/112", "far") }
+	pods := func(name string) string {
+		t.Helper()
+		return s.hasIPv6(name, "10.244.0.0/16", "fd00:10:244::/112", "far")
+	}
 	s.Workload(1, "near", "--network pods")
 	s.Workload(2, "far", "--network pods")
 	s.Workload(1, "seg1", "--network seg")
