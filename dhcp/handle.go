@@ -220,7 +220,7 @@ func (x *exchange) send(t dhcpv4.MessageType, addr netip.Addr) outcome {
 	case !nak && client.IsValid():
 		out.to = destination{netip.AddrPortFrom(client, clientPort), x.mac}
 	case nak || m.IsBroadcast() || len(m.ClientHWAddr) != 6:
-		out.to.addr = netip.AddrPortFrom(netip.AddrFrom4([4]byte{255, 255, 255, 255}), clientPort)
+		out.to.addr = netip.AddrPortFrom(everybody, clientPort)
 	default:
 		// The client cannot answer ARP yet: its address goes straight into
 		// the frame.

@@ -249,7 +249,9 @@ func (t *LeaseTable) Sweep(ctx context.Context) (done int, err error) {
 				if !v.Bound() {
 					ops = append(ops, state.Del(state.Lease, state.KindLease, r.ID.Key))
 				} else {
-					ops = append(ops, v.End(v.Expires))
+					end := v.End(v.Expires)
+					end.Gen = r.Version.Gen // a renewal by a node that is cut off wins
+					ops = append(ops, end)
 				}
 			}
 			n = len(ops)

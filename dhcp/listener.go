@@ -13,18 +13,19 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// listener serves one bridge. Server.mu guards all but scope and full.
+// listener serves one bridge. Server.mu guards all but scope, full and foreign.
 type listener struct {
-	server *Server
-	device string
-	scope  atomic.Pointer[Scope]
-	full   atomic.Bool    // the last DISCOVER found no address
-	sock   *socket        // nil: not listening
-	sink   net.PacketConn // see openSink; nil: none
-	ended  chan struct{}  // closed when the reader has ended
-	err    error          // why it does not listen
-	note   error          // a problem that does not keep it from listening
-	served bool           // has listened before
+	server  *Server
+	device  string
+	scope   atomic.Pointer[Scope]
+	full    atomic.Bool // the last DISCOVER found no address
+	foreign foreignServers
+	sock    *socket        // nil: not listening
+	sink    net.PacketConn // see openSink; nil: none
+	ended   chan struct{}  // closed when the reader has ended
+	err     error          // why it does not listen
+	note    error          // a problem that does not keep it from listening
+	served  bool           // has listened before
 }
 
 // close ends the socket and waits for its reader.
@@ -66,6 +67,7 @@ func (l *listener) look() {
 	case l.err == nil && !was:
 		l.served = true
 		log.Info("dhcp serving")
+		l.probe()
 		if l.note != nil {
 			log.Warn("dhcp serving next to another server", "err", l.note)
 		}
@@ -102,6 +104,7 @@ func (l *listener) open() error {
 	if err != nil {
 		return err
 	}
+	sock.replies = l.overhear
 	l.sock, l.ended = sock, make(chan struct{})
 	if l.sink, l.note = openSink(index); l.note != nil && l.server.opt.Explain != nil {
 		l.note = l.server.opt.Explain(l.note)
@@ -143,7 +146,7 @@ func (l *listener) receive(sock *socket) {
 			continue
 		}
 		r := request{from: l, sock: sock, src: from.(*net.UDPAddr).AddrPort().Addr().Unmap(), mac: sock.sender,
-			payload: slices.Clone(buf[:n]), arrived: now}
+			dst: sock.receiver, payload: slices.Clone(buf[:n]), arrived: now}
 		if !s.enqueue(r, client) {
 			s.drop(l.scope.Load(), dropBusy)
 		}

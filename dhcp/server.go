@@ -23,6 +23,7 @@ import (
 	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/supervise"
+	"nodenet/internal/state"
 	"nodenet/spec/word"
 )
 
@@ -36,6 +37,7 @@ type Options struct {
 	Registry prometheus.Registerer // nil: metrics are not exported
 	Part     *supervise.Part       // starts the server again after a panic; nil: none does
 	Explain  func(error) error     // adds to the error of a socket who has its port; nil: nobody is named
+	Record   func(api.Event)       // adds to the cluster's history; nil: there is none
 }
 
 const (
@@ -67,7 +69,9 @@ type Server struct {
 	enter func(f func())
 
 	loop    *reconcile.Loop[[]Scope]
-	current atomic.Pointer[[]*Scope] // scopes in use, for relayed requests
+	current atomic.Pointer[[]*Scope]   // scopes in use, for relayed requests
+	view    atomic.Pointer[state.View] // for the other servers of a LAN; nil: there are none
+	turns   turns
 
 	mu        sync.Mutex
 	listeners map[string]*listener // by device
@@ -77,12 +81,12 @@ type Server struct {
 
 // request is a message on its way from a listener to a worker.
 type request struct {
-	from    *listener
-	sock    *socket
-	src     netip.Addr
-	mac     net.HardwareAddr
-	payload []byte
-	arrived time.Time
+	from     *listener
+	sock     *socket
+	src, dst netip.Addr
+	mac      net.HardwareAddr
+	payload  []byte
+	arrived  time.Time
 }
 
 // New returns a Server without scopes.
@@ -107,6 +111,9 @@ func New(o Options) *Server {
 // afterwards.
 func (s *Server) Set(rev uint64, scopes []Scope) { s.loop.Set(rev, scopes) }
 
+// SetView tells the server which nodes share its LANs. It never blocks.
+func (s *Server) SetView(v *state.View) { s.view.Store(v) }
+
 // Relinked makes the server check soon whether its devices are still the
 // node's own. It never blocks.
 func (s *Server) Relinked() { s.loop.Wake() }
@@ -121,6 +128,7 @@ func (s *Server) Run(ctx context.Context) error {
 		wg.Go(func() { s.work(ctx, q) })
 	}
 	wg.Go(func() { s.sweep(ctx) })
+	wg.Go(func() { s.watchForeign(ctx) })
 	defer s.close()
 	return s.loop.Run(ctx)
 }
@@ -233,11 +241,19 @@ func (s *Server) serve(ctx context.Context, r request) {
 		s.drop(sc, dropMalformed)
 		return
 	}
+	v := s.view.Load()
+	if isProbe(v, m) {
+		return
+	}
 	s.metrics.requests.WithLabelValues(sc.Network, typeName(m.MessageType())).Inc()
 	own := sc
 	// A relay may name the subnet of a link that is not served.
 	if sc = scopeFor(own, *s.current.Load(), m); sc == nil || sc != own && !s.listening(sc.Device) {
 		s.drop(own, dropNoScope)
+		return
+	}
+	if sc.Shared && toAll(m, sc, r.dst) && !s.turns.mine(v, sc, s.opt.Leases, m) {
+		s.drop(sc, dropOther)
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
@@ -254,6 +270,9 @@ func (s *Server) serve(ctx context.Context, r request) {
 	default:
 		r.from.full.Store(full || r.from.full.Load() && out.action != actOffer)
 		log.Debug("dhcp", "type", m.MessageType(), "action", string(out.action), "addr", out.addr, "err", out.err)
+	}
+	if out.action == actWithdraw && !subnetOf(m).IsValid() {
+		r.from.sighted(m)
 	}
 	if out.reply == nil {
 		if !slices.Contains([]action{actRelease, actDecline, actWithdraw}, out.action) {
@@ -336,6 +355,9 @@ func (s *Server) Status() api.SubsystemStatus {
 			if free >= 0 {
 				text += fmt.Sprintf(", %.0f %% free", free*100)
 			}
+			if names := others(s.view.Load(), sc.Network); len(names) > 0 {
+				text += ", served with " + word.List(names, 3)
+			}
 			if free >= 0 && free <= scarce {
 				text += ": new machines soon get no address"
 				st.Fix = cmp.Or(st.Fix, "end leases that nobody needs (`nodectl lease ls`, `nodectl lease end`), shorten `lease`, "+
@@ -350,6 +372,9 @@ func (s *Server) Status() api.SubsystemStatus {
 					", or remove its `dhcp`"
 			}
 			problem(fmt.Sprintf("%s: %v", name, l.err), fix)
+		}
+		for _, a := range l.foreign.list(s.view.Load(), sc.Network) {
+			problem(foreignText(sc.Network, a), "turn off the DHCP server on "+a.String()+", or remove `dhcp` from "+name)
 		}
 		if l.note != nil {
 			problem(fmt.Sprintf("%s: %v", name, l.note), "stop the other DHCP server on "+sc.Device)

@@ -2,6 +2,7 @@ package dhcp
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"net"
@@ -15,15 +16,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// requests lets unfragmented IPv4 UDP packets to port 67 through. The socket
+// requests lets unfragmented IPv4 UDP packets to port 67 or 68 through. The socket
 // sees packets from the network header on.
 var requests = []bpf.Instruction{
 	bpf.LoadAbsolute{Off: 9, Size: 1},
-	bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.IPPROTO_UDP, SkipTrue: 6},
+	bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.IPPROTO_UDP, SkipTrue: 7},
 	bpf.LoadAbsolute{Off: 6, Size: 2},
-	bpf.JumpIf{Cond: bpf.JumpBitsSet, Val: 0x3fff, SkipTrue: 4},
+	bpf.JumpIf{Cond: bpf.JumpBitsSet, Val: 0x3fff, SkipTrue: 5},
 	bpf.LoadMemShift{Off: 0},
 	bpf.LoadIndirect{Off: 2, Size: 2},
+	bpf.JumpIf{Cond: bpf.JumpEqual, Val: clientPort, SkipTrue: 1},
 	bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: serverPort, SkipTrue: 1},
 	bpf.RetConstant{Val: 0xffff},
 	bpf.RetConstant{Val: 0},
@@ -38,8 +40,10 @@ const receiveBuffer = 2 << 20
 // the hardware addresses.
 type socket struct {
 	*packet.Conn
-	index  int              // of the interface
-	sender net.HardwareAddr // of the packet that was read last
+	index    int                  // of the interface
+	sender   net.HardwareAddr     // of the packet that was read last
+	receiver netip.Addr           // of that packet
+	replies  func(payload []byte) // gets the messages to clients; nil: nothing does
 }
 
 // openSocket binds to an interface by its index: one of the same name that appears
@@ -65,10 +69,16 @@ func openSocket(index int) (*socket, error) {
 // ReadFrom implements net.PacketConn. One reader at a time.
 func (s *socket) ReadFrom(b []byte) (int, net.Addr, error) {
 	n, from, err := s.Conn.ReadFrom(b)
-	if err == nil {
-		s.sender = from.(*packet.Addr).HardwareAddr
+	if err != nil || n < ipv4.HeaderLen {
+		return n, from, err
 	}
-	return n, from, err
+	s.sender, s.receiver = from.(*packet.Addr).HardwareAddr, netip.AddrFrom4([4]byte(b[16:20]))
+	const udpHeader = 8
+	if udp := b[min(n, int(b[0]&0xf)*4):n]; s.replies != nil && len(udp) > udpHeader &&
+		binary.BigEndian.Uint16(udp[2:]) == clientPort {
+		s.replies(udp[udpHeader:]) // the connection above skips it
+	}
+	return n, from, nil
 }
 
 // reply sends a message to a hardware address; nil: to all. It is safe for

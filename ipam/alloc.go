@@ -167,6 +167,9 @@ func (s *pool) take(a netip.Addr) (Grant, []state.Op, error) {
 	if !s.net.Prefix.Contains(a) {
 		return Grant{}, nil, outside(s.net.Prefix.String())
 	}
+	if s.anyServerGives(a) {
+		return s.takeAnywhere(a)
+	}
 	if b, ok := s.block(a); ok {
 		if why := s.why(a, b, true); why != "" {
 			return Grant{}, nil, fmt.Errorf("%s: %w", why, ErrInUse)

@@ -13,17 +13,18 @@ import (
 
 // pool is one network as one request sees it.
 type pool struct {
-	alloc  *Allocator
-	sn     *state.Snapshot
-	self   state.NodeID
-	net    *spec.Network
-	req    *Request
-	now    time.Time
-	t      *netTable // nil: nothing known of the network
-	opened []netip.Prefix
-	blocks []netip.Prefix // opened and ours to give from, in address order
-	fresh  map[netip.Addr]*state.Endpoint
-	lookup bool // the table may lack leases that the snapshot has
+	alloc   *Allocator
+	sn      *state.Snapshot
+	self    state.NodeID
+	net     *spec.Network
+	req     *Request
+	now     time.Time
+	t       *netTable // nil: nothing known of the network
+	opened  []netip.Prefix
+	blocks  []netip.Prefix // opened and ours to give from, in address order
+	fresh   map[netip.Addr]*state.Endpoint
+	servers []coServer // see coServers; nil: not listed yet
+	lookup  bool       // the table may lack leases that the snapshot has
 }
 
 // pool collects what a request needs. Callers hold a.mu.
@@ -148,6 +149,9 @@ func never(n *spec.Network, a netip.Addr, b netip.Prefix) string {
 	if a == gateway(n, b) || a == n.Router(b) {
 		return "gateway of " + b.String()
 	}
+	if a == n.DNSAddress {
+		return "the network's dns_address"
+	}
 	for _, x := range n.Exclude {
 		if x.Contains(a) {
 			return "excluded by " + x.String()
@@ -208,8 +212,10 @@ func (s *pool) why(a netip.Addr, b netip.Prefix, wanted bool) string {
 // leased names the holder of a lease, unless it ran out or is the client's own.
 func (s *pool) leased(l *state.LeaseValue) string {
 	switch {
-	case l == nil || l.Expires <= s.now.Unix() || s.net.Local() && l.Server != s.self:
+	case l == nil || s.net.Local() && l.Server != s.self:
 		return ""
+	case l.Expires <= s.now.Unix():
+		return s.mayBeRenewed(l)
 	case l.Declined:
 		return "declined: somebody else was seen to use it"
 	case s.req.MAC != "" && l.MAC == s.req.MAC:

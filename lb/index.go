@@ -66,6 +66,7 @@ func newIndex(v *state.View, l Local, had slots) *index {
 	}
 	ix.put("", env.standIns(), &cs)
 	ix.put(webEntryName, env.webEntry(), &cs)
+	ix.put(dnsAddressName, env.dnsAddresses(), &cs)
 	ix.publish(env.published(v), &cs)
 	for k, c := range ix.owners {
 		s := ix.owner(c)

@@ -44,7 +44,7 @@ func countChain(name string, first setID) nft.Chain {
 
 // counted reports whether the port is that of a service.
 func (s *Frontend) counted() bool {
-	return s.Name != "" && s.Name != webEntryName && s.Name != standInsName
+	return s.Name != "" && s.Name != webEntryName && s.Name != standInsName && s.Name != dnsAddressName
 }
 
 // countedPort is the first port of an element.

@@ -38,6 +38,7 @@ type Local struct {
 	Marks     uint32
 	Entrances Entrances
 	Web       WebEntry
+	DNS       DNSAddresses
 	held      bool // there are tables nodenet-hold, see standin.go
 	// loopback opens the listeners of ports published on loopback; nil: none.
 	loopback *loopback.Proxy

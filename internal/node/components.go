@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"nodenet/api"
 	"nodenet/config"
 	"nodenet/dhcp"
 	"nodenet/dhcp/dhcp6"
@@ -127,7 +128,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 	n.openLeases()
 	n.dhcp = dhcp.New(dhcp.Options{
 		Leases: n.leases, Owns: n.overlay.Owns, Logger: log("dhcp"), Registry: reg, Part: n.parts.of("dhcp"),
-		Explain: sockets.Explain,
+		Explain: sockets.Explain, Record: func(e api.Event) { n.events.Record(e) }, // events is made later
 	})
 	return nil
 }

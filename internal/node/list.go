@@ -45,6 +45,7 @@ func (n *Node) list() []part {
 			applied: func() uint64 { return n.overlay.Status().Applied }}, // it gets its plan first, see syncer.apply
 		{name: "dhcp", run: n.dhcp.Run, once: true, status: shown(n.dhcp.Status),
 			set: func(in *input) {
+				n.dhcp.SetView(in.view)
 				n.dhcp.Set(in.view.Rev, leases.Scopes(in.view, n.Config, in.host.Advertise, n.overlay.MTU))
 			}},
 		{name: "dhcp6", run: n.dhcp6.Run, once: true, set: n.setDHCP6, status: ifUsed(n.dhcp6.Status)},
@@ -90,6 +91,7 @@ func (n *Node) list() []part {
 		{name: "yield", run: n.space.RunYield},
 		{name: "restored", run: n.space.RunRestored},
 		{name: "vips", run: n.services.RunVIPs, handlers: n.services.Handlers},
+		{name: "leases of former nodes", run: (&leases.Leases{Env: n.Env}).RunAdopt},
 		{name: "drains", run: n.services.RunDrains},
 		{name: "drained nodes", run: n.drains.Run, handlers: n.drains.Handlers},
 		{name: "dead nodes", run: n.deadNodes.Run},

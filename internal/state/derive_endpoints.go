@@ -195,7 +195,7 @@ func (d *derivation) leased(ref endpointRef, n *NodeView) (*EndpointView, *Refus
 			Addrs: d.ownership.leaseAddrs(l), MAC: l.MAC, Kind: EndpointDHCP, Ready: true, Created: l.Granted,
 		},
 		Owner: l.Server, Lease: true,
-		Serving: n.Serving && n.Refused == "" && (n.Self || !d.localTo(l.Server, l.Network)),
+		Serving: (n.Serving || d.outlivesServer(l)) && n.Refused == "" && (n.Self || !d.localTo(l.Server, l.Network)),
 	}, nil
 }
 

@@ -44,6 +44,9 @@ func (d *derivation) node(id NodeID) (NodeView, bool) {
 			if used.encrypt(d.Encryption.Phase); used.Encapsulates() {
 				nv.TunnelPorts = append(nv.TunnelPorts, used.TunnelPort())
 			}
+			if n.DHCP && n.OnLAN() {
+				nv.DHCP = append(nv.DHCP, DHCPLAN{n.Name, n.DNSAddress})
+			}
 		}
 	}
 	slices.Sort(nv.TunnelPorts)

@@ -197,7 +197,8 @@ type NodeView struct {
 	Blocks   []Block // sorted by network, prefix; those that are another's left out; all with a Range but for self
 	// TunnelPorts are the UDP ports of the node's tunnels, sorted.
 	TunnelPorts []uint16
-	Drain       *Drain // nil: it is not drained
+	Drain       *Drain    // nil: it is not drained
+	DHCP        []DHCPLAN // sorted by network
 	// WireGuard is nil while encryption is off, and until the node has a tunnel address.
 	WireGuard *WireGuard
 	// Refused is why nothing of the node is programmed: it uses the identity or an

@@ -23,6 +23,7 @@ type Address struct {
 	Addr     netip.Addr
 	Services []string     // keys of those that announce it, sorted
 	Web      bool         // it is a shared address of the web entry
+	DNS      bool         // it is the `dns_address` of a LAN
 	Owner    state.NodeID // empty: no node answers, see Why
 	Name     string       // of Owner
 	Why      string
@@ -79,8 +80,8 @@ func Elect(v *state.View) *Plan {
 			services[a] = append(services[a], s)
 		}
 	}
-	web := v.WebAddresses()
-	for _, a := range web {
+	web, dns := v.WebAddresses(), v.DNSAddresses()
+	for _, a := range slices.Concat(web, dns) {
 		services[a] = slices.Clip(services[a]) // a key for each
 	}
 	p := &Plan{Self: v.Self, Nodes: map[MAC]state.NodeID{}}
@@ -106,8 +107,12 @@ func Elect(v *state.View) *Plan {
 		choose := elect
 		if slices.Contains(web, a) {
 			choose = electWeb
+		} else if slices.Contains(dns, a) {
+			choose = electDNS
 		}
-		p.Addrs = append(p.Addrs, choose(v, a, services[a], hosts[a]))
+		chosen := choose(v, a, services[a], hosts[a])
+		chosen.DNS = slices.Contains(dns, a)
+		p.Addrs = append(p.Addrs, chosen)
 	}
 	return p
 }

@@ -76,8 +76,11 @@ func (s *Speaker) Addresses() []AddressStatus {
 	return slices.Clone(s.status)
 }
 
-// FixWeb is the advice for trouble with an address of the web entry.
-const FixWeb = "see `ingress_address` in the node block of the Nodefiles, and docs/ingress.md"
+// The advice for trouble with an address of the web entry, and with that of a LAN's name server.
+const (
+	FixWeb = "see `ingress_address` in the node block of the Nodefiles, and docs/ingress.md"
+	FixDNS = "see `dns_address` in the dhcp block of the network, and docs/dhcp.md"
+)
 
 // Status reports the newest outcome.
 func (s *Speaker) Status() api.SubsystemStatus {
@@ -85,7 +88,7 @@ func (s *Speaker) Status() api.SubsystemStatus {
 	s.mu.Lock()
 	linksErr := s.linksErr
 	s.mu.Unlock()
-	mine := 0
+	mine, places := 0, ""
 	var trouble []string
 	fix := "see `nodectl service show`, and docs/services.md about external addresses"
 	for i := range addrs {
@@ -97,10 +100,15 @@ func (s *Speaker) Status() api.SubsystemStatus {
 			trouble = append(trouble, fmt.Sprintf("%s: %s", a.Addr, t))
 			if a.Web {
 				fix = FixWeb
+			} else if a.DNS {
+				fix = FixDNS
 			}
 		}
+		if a.DNS && a.Owner != "" {
+			places += fmt.Sprintf(", DNS address %s at %s", a.Addr, a.Name)
+		}
 	}
-	st.Detail = fmt.Sprintf("%d of %d external addresses announced here", mine, len(addrs))
+	st.Detail = fmt.Sprintf("%d of %d external addresses announced here", mine, len(addrs)) + places
 	if linksErr != nil {
 		st.Error = cmp.Or(st.Error, linksErr.Error())
 	}

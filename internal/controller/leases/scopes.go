@@ -10,6 +10,7 @@ import (
 	"nodenet/dhcp"
 	"nodenet/dns"
 	"nodenet/internal/state"
+	"nodenet/spec"
 )
 
 // Scopes returns the DHCP scopes of this node: one for each network that asks for DHCP, once a block is open. The
@@ -17,18 +18,22 @@ import (
 func Scopes(v *state.View, cfg *config.Config, advertise netip.Addr, mtu func(string) int) (scopes []dhcp.Scope) {
 	for i := range v.Networks {
 		nw := &v.Networks[i]
-		if !nw.DHCP || len(nw.Subnets()) == 0 {
+		subnets := nw.Subnets()
+		if nw.OnLAN() { // all blocks are on one link, and a node without any renews the leases of the others
+			subnets = append([]spec.Subnet{{Prefix: nw.Prefix, Gateway: nw.GatewayIn(nw.Prefix)}}, nw.Former...)
+		}
+		if !nw.DHCP || len(subnets) == 0 {
 			continue
 		}
 		resolver := cfg.ServiceRange.DNS
 		server := resolver
 		if nw.OnLAN() { // other servers are there too
-			server = advertise
+			server = addrOn(v, nw.Prefix, advertise)
 		}
 		sc := dhcp.Scope{Network: nw.Name, Device: nw.BridgeName(), Server: server,
 			MTU: mtu(nw.Name), LeaseTime: cmp.Or(time.Duration(nw.LeaseTime),
 				dhcp.DefaultLeaseTime), Shared: nw.OnLAN()}
-		for _, s := range nw.Subnets() {
+		for _, s := range subnets {
 			if !s.Prefix.Addr().Is4() {
 				continue
 			}
@@ -42,8 +47,11 @@ func Scopes(v *state.View, cfg *config.Config, advertise netip.Addr, mtu func(st
 			sc.DNS = []netip.Addr{resolver}
 			sc.Search = dns.WorkloadConfig(dns.ClusterZone(cfg.Servers), nw.Namespace, resolver).Search
 		}
-		if nw.OnLAN() && nw.Prefix.Contains(server) { // its machines reach that one
-			sc.DNS = []netip.Addr{server}
+		if nw.OnLAN() && nw.Prefix.Contains(advertise) { // its machines reach that one
+			sc.DNS = []netip.Addr{advertise}
+		}
+		if nw.DNSAddress.IsValid() {
+			sc.DNS = []netip.Addr{nw.DNSAddress}
 		}
 		if sc.NTP = nw.NTP; len(nw.DNS) > 0 {
 			sc.DNS = nw.DNS
@@ -55,4 +63,16 @@ func Scopes(v *state.View, cfg *config.Config, advertise netip.Addr, mtu func(st
 		scopes = append(scopes, sc)
 	}
 	return scopes
+}
+
+// addrOn returns this node's address on a LAN, or else the advertised one.
+func addrOn(v *state.View, lan netip.Prefix, advertise netip.Addr) netip.Addr {
+	if self := v.NodeByID(v.Self); self != nil && !lan.Contains(advertise) {
+		for _, l := range self.LANs {
+			if lan.Contains(l.Addr.Addr()) {
+				return l.Addr.Addr()
+			}
+		}
+	}
+	return advertise
 }

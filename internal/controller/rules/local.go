@@ -34,7 +34,7 @@ func (r *Rules) Local(v *state.View, h Host) lb.Local {
 		NoSCTP: !lb.TracksSCTP(), Links: h.Plan.Tunnels(), StandIns: standIns(v),
 		Marks: l.Marks, Guests: lb.Guests{Reserved: h.Reserved}, DeviceLink: link.WireGuardName,
 		Encryption: r.encryption(v, &h), HostBridges: hostBridges(v, &l), Entrances: r.entrances(v, &h),
-		Web: webEntry(v, &r.Config.Node),
+		Web: webEntry(v, &r.Config.Node), DNS: dnsAddresses(v),
 	}
 	for _, g := range h.Guests {
 		if slices.ContainsFunc(v.Networks, func(n state.NetworkView) bool {

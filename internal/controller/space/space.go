@@ -182,6 +182,7 @@ func (sp *Space) Run(ctx context.Context) error {
 				}
 				sp.confirmLate(ctx)
 				sp.shareRings(ctx)
+				sp.shareLANs(ctx)
 				shared = time.Now()
 			}
 			return sp.openBlocks(ctx)
@@ -246,6 +247,20 @@ func (sp *Space) shareRings(ctx context.Context) {
 		}
 		if err := sp.grow(ctx, name, netip.Prefix{}); err != nil {
 			sp.Log.Debug("no share of a ring yet", "ring", name, "err", err)
+		}
+	}
+}
+
+// shareLANs keeps a part of the free addresses of each LAN with DHCP here, for the time when other servers are dead.
+func (sp *Space) shareLANs(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, shareEvery/2)
+	defer cancel()
+	for nw := range state.Of[spec.Network](sp.Store.Snapshot(), sp.Self) {
+		if !nw.DHCP || !nw.OnLAN() {
+			continue
+		}
+		if err := ipam.Balance(ctx, sp.Store, sp.Self, sp.RingID(), ipam.NetworkSpec(*nw), asker{sp}); err != nil {
+			sp.Log.Debug("no larger share of a LAN", "network", nw.Name, "err", err)
 		}
 	}
 }

@@ -42,7 +42,9 @@ func (x *exam) checkAnnounced() []api.Check {
 			devices[a.Link] = true
 		}
 		fix := announce.FixWeb
-		if !a.Web {
+		if a.DNS {
+			fix = announce.FixDNS
+		} else if !a.Web {
 			fix = "see `nodectl service show " + strings.ReplaceAll(a.Services[0], "/", ".") +
 				"` and docs/services.md about external addresses"
 		}

@@ -1,0 +1,56 @@
+package state
+
+import (
+	"net/netip"
+	"slices"
+
+	"nodenet/spec"
+)
+
+// DHCPLAN is a LAN on which a node is one of the DHCP servers.
+type DHCPLAN struct {
+	Network    string
+	DNSAddress netip.Addr // that the node may hold; invalid: none
+}
+
+// ServesDHCP reports whether the node is one of the DHCP servers of a LAN.
+func (n *NodeView) ServesDHCP(network string) bool {
+	return n.Refused == "" && slices.ContainsFunc(n.DHCP, func(l DHCPLAN) bool { return l.Network == network })
+}
+
+// DNSAddresses returns each `dns_address` that any node names, sorted.
+func (v *View) DNSAddresses() (out []netip.Addr) {
+	for i := range v.Nodes {
+		for _, l := range v.Nodes[i].DHCP {
+			if l.DNSAddress.IsValid() && v.Nodes[i].Refused == "" && !slices.Contains(out, l.DNSAddress) {
+				out = append(out, l.DNSAddress)
+			}
+		}
+	}
+	slices.SortFunc(out, netip.Addr.Compare)
+	return out
+}
+
+// AttachedAt returns the nodes with an attachment that asks DHCP for its address with a MAC.
+func (v *View) AttachedAt(network, mac string) (nodes []NodeID) {
+	if v.clients.len() == 0 {
+		return nil
+	}
+	for x := range v.at(network, mac) {
+		if !x.ref.lease {
+			nodes = append(nodes, x.ref.owner)
+		}
+	}
+	return nodes
+}
+
+// onLAN reports whether a record is a network on a LAN.
+func onLAN(r *Record) bool {
+	n, ok := valueOf[spec.Network](r)
+	return ok && n.OnLAN()
+}
+
+// outlivesServer reports whether a lease counts while its server is dead: a machine on a LAN does not depend on it.
+func (d *derivation) outlivesServer(l *LeaseValue) bool {
+	return onLAN(d.sn.tables.get(ID{Class: Owner, Kind: KindNetwork, Owner: l.Server, Key: l.Network}))
+}

@@ -1,0 +1,39 @@
+package announce
+
+import (
+	"strings"
+	"testing"
+
+	"nodenet/internal/state"
+)
+
+func TestDNSOwner(t *testing.T) {
+	// Three nodes, of which the first n name the address. Their order for it is node2, node3, node1.
+	naming := func(n int) []state.NodeView {
+		list := nodes(3)
+		for i := range n {
+			list[i].DHCP = []state.DHCPLAN{{Network: "home", DNSAddress: addrN(202)}}
+		}
+		return list
+	}
+	drained, offLAN, own := naming(3), naming(1), naming(2)
+	drained[1].Drain = &state.Drain{}
+	offLAN[0].LANs = nil
+	own[2].Addrs = append(own[2].Addrs, addrN(202))
+	for name, tt := range map[string]struct {
+		nodes []state.NodeView
+		want  string
+	}{
+		"all name it":             {naming(3), "node2"},
+		"only those that name it": {naming(1), "node1"},
+		"the holder is dead":      {dead(naming(3), 2), "node3"},
+		"the holder is drained":   {drained, "node3"},
+		"all are dead":            {dead(naming(2), 1, 2), "no node with this `dns_address` is alive"},
+		"none is on its LAN":      {offLAN, "no node with this `dns_address` has an address"},
+		"a node has it":           {own, "node node3 has it"},
+	} {
+		if got := owner(viewOf(3, tt.nodes)); !strings.HasPrefix(got, tt.want) {
+			t.Errorf("%s: %s, want %s", name, got, tt.want)
+		}
+	}
+}
