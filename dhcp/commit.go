@@ -120,6 +120,7 @@ func (t *LeaseTable) Commit(ctx context.Context, network string, c Client, addr 
 		next := t.record(sn, at, c, now, d)
 		if own && !v.Ended {
 			next.Granted = v.Granted
+			next.KeepPort(sn, v)
 			if next.Hostname == "" {
 				next.Hostname = v.Hostname
 			}

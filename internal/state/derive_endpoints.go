@@ -188,6 +188,8 @@ func (d *derivation) leased(ref endpointRef, n *NodeView) (*EndpointView, *Refus
 	if _, ok := d.holder(l); ok {
 		return nil, nil
 	}
+	reach := d.reach(l.Server, l.Network)
+	physical := reach.lan && !l.OnPort // it runs on when its server is dead
 	return &EndpointView{
 		Endpoint: &Endpoint{
 			ID: leaseID + ref.key, Network: l.Network,
@@ -195,13 +197,13 @@ func (d *derivation) leased(ref endpointRef, n *NodeView) (*EndpointView, *Refus
 			Addrs: d.ownership.leaseAddrs(l), MAC: l.MAC, Kind: EndpointDHCP, Ready: true, Created: l.Granted,
 		},
 		Owner: l.Server, Lease: true,
-		Serving: (n.Serving || d.outlivesServer(l)) && n.Refused == "" && (n.Self || !d.localTo(l.Server, l.Network)),
+		Serving: physical || n.Serving && n.Refused == "" && (n.Self || !reach.local),
 	}, nil
 }
 
 // localTo reports whether a network is one that the node has for itself.
 func (d *derivation) localTo(owner NodeID, network string) bool {
-	return local(d.sn.tables.get(ID{Class: Owner, Kind: KindNetwork, Owner: owner, Key: network}))
+	return d.reach(owner, network).local
 }
 
 // ServicesOf returns the services whose selectors match an endpoint. Its cost does not depend on the others.

@@ -16,7 +16,7 @@ func networkChanged(d *derivation, e edit) {
 	id := e.new.ID.Owner
 	d.dirty.networks, d.dirty.ownership = true, true
 	d.dirty.nodes[id] = true // for the ports of its tunnels
-	if local(e.old) != local(e.new) || onLAN(e.old) != onLAN(e.new) {
+	if reachOf(e.old) != reachOf(e.new) {
 		d.dirty.owners[id], d.dirty.servers[id] = true, true
 	}
 }

@@ -150,7 +150,7 @@ func (w *world) op(t *rapid.T, self NodeID) Op {
 			op.Key += "x" // says something else than its key
 		}
 	case KindNetwork:
-		n := spec.Network{Name: pick("pods", "lan"), Overlay: pick(spec.OverlayVXLAN, spec.OverlayNone), TunnelID: uint32(num(1)), Namespace: pick("", "x", "y"),
+		n := spec.Network{Name: pick("pods", "lan"), Overlay: pick(spec.OverlayVXLAN, spec.OverlayNone, spec.OverlayLAN), TunnelID: uint32(num(1)), Namespace: pick("", "x", "y"),
 			Prefix: netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(num(1)), 0, 0}), 16), Source: pick(spec.FromNodefile, spec.FromCommand)}
 		op.Key, op.Value = n.Name, n
 	case KindClusterNetwork:
@@ -230,7 +230,7 @@ func (w *world) op(t *rapid.T, self NodeID) Op {
 		op.Class, op.Key, op.Value = Cluster, "lan/"+r.Addr.String(), r
 	case KindLease:
 		l := LeaseValue{Network: pick("pods", "lan"), Addr: addr(), MAC: mac(), Hostname: pick("", "printer"), Server: any(), Declined: num(5) == 0, Ended: num(5) == 0, Granted: int64(num(2))}
-		l.Local = num(2) == 0
+		l.Local, l.OnPort = num(2) == 0, num(2) == 0
 		op.Class, op.Key, op.Value = Lease, l.Key(), l
 	case KindRing:
 		p := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(4 * num(1))}), 28+num(2)).Masked()

@@ -3,8 +3,6 @@ package state
 import (
 	"net/netip"
 	"slices"
-
-	"nodenet/spec"
 )
 
 // DHCPLAN is a LAN on which a node is one of the DHCP servers.
@@ -42,15 +40,4 @@ func (v *View) AttachedAt(network, mac string) (nodes []NodeID) {
 		}
 	}
 	return nodes
-}
-
-// onLAN reports whether a record is a network on a LAN.
-func onLAN(r *Record) bool {
-	n, ok := valueOf[spec.Network](r)
-	return ok && n.OnLAN()
-}
-
-// outlivesServer reports whether a lease counts while its server is dead: a machine on a LAN does not depend on it.
-func (d *derivation) outlivesServer(l *LeaseValue) bool {
-	return onLAN(d.sn.tables.get(ID{Class: Owner, Kind: KindNetwork, Owner: l.Server, Key: l.Network}))
 }

@@ -40,6 +40,9 @@ type LeaseValue struct {
 	// Addr6 is the address that the client has from DHCPv6, until Expires6 in Unix seconds.
 	Addr6    netip.Addr `cbor:"60,keyasint,omitzero"`
 	Expires6 int64      `cbor:"61,keyasint,omitempty"`
+	// OnPort says that Server saw the machine behind one of its ports for virtual machines. Without it, a machine
+	// on a LAN belongs to no node, and Server is merely the one that answered last.
+	OnPort bool `cbor:"30,keyasint,omitempty"`
 }
 
 // NewLease returns the lease of an address by this node, without a client.
@@ -145,8 +148,8 @@ func (v *View) at(network, mac string) iter.Seq[client] {
 
 // holder returns the attachment that a lease belongs to; false: to none, such
 // as that of a machine on a physical port. On a segment of several nodes any of
-// them may be the server. Elsewhere a MAC may repeat, and a machine that moved
-// away from a dead node is not what was attached there.
+// them may be the server, unless the lease is OnPort. Elsewhere a MAC may repeat, and a
+// machine that moved away from a dead node is not what was attached there.
 func (d *derivation) holder(l *LeaseValue) (ref endpointRef, ok bool) {
 	for x := range d.at(l.Network, l.MAC) {
 		if x.ref.lease {
@@ -155,7 +158,8 @@ func (d *derivation) holder(l *LeaseValue) (ref endpointRef, ok bool) {
 		if x.ref.owner == l.Server {
 			return x.ref, true
 		}
-		if n := d.nodeByID[x.ref.owner]; !ok && n != nil && n.Serving && !d.localTo(x.ref.owner, l.Network) {
+		if n := d.nodeByID[x.ref.owner]; !ok && !l.OnPort && n != nil && n.Serving &&
+			!d.localTo(x.ref.owner, l.Network) {
 			ref, ok = x.ref, true
 		}
 	}
@@ -166,12 +170,15 @@ func (d *derivation) holder(l *LeaseValue) (ref endpointRef, ok bool) {
 // newest first.
 func (d *derivation) leasing(ref endpointRef, e *Endpoint) *Endpoint {
 	var leases []*LeaseValue
+	elsewhere := false
 	for x := range d.at(e.Network, e.MAC) {
 		r := d.sn.tables.get(x.ref.id())
 		if l, ok := valueOf[LeaseValue](r); ok && d.ownership.lease(r, l) == nil {
-			if holder, _ := d.holder(l); holder == ref {
+			holder, held := d.holder(l)
+			if holder == ref {
 				leases = append(leases, l)
 			}
+			elsewhere = elsewhere || held && holder.owner != ref.owner || l.OnPort && l.Server != ref.owner
 		}
 	}
 	slices.SortFunc(leases, func(a, b *LeaseValue) int {
@@ -182,6 +189,8 @@ func (d *derivation) leasing(ref endpointRef, e *Endpoint) *Endpoint {
 	with.Ready, with.Why = len(leases) > 0, "it has no DHCP lease"
 	if with.Ready {
 		with.Why = ""
+	} else if elsewhere && d.reach(ref.owner, e.Network).segment {
+		with.Why = whyStandby
 	}
 	for _, l := range leases {
 		with.Addrs = append(with.Addrs, d.ownership.leaseAddrs(l)...)

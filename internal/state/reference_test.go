@@ -186,9 +186,10 @@ func (v *reference) deriveEndpoints(sn *Snapshot, c *ownership) {
 		name  string
 	}
 	gone := sn.Gone()
-	local := map[place]bool{}
+	local, segment, lan := map[place]bool{}, map[place]bool{}, map[place]bool{}
 	namespace := map[string]string{}
 	for r, n := range All[spec.Network](sn) {
+		segment[place{r.ID.Owner, n.Name}], lan[place{r.ID.Owner, n.Name}] = n.Segment(), n.OnLAN()
 		if n.Local() {
 			local[place{r.ID.Owner, n.Name}] = true
 		}
@@ -204,7 +205,7 @@ func (v *reference) deriveEndpoints(sn *Snapshot, c *ownership) {
 			if r.ID.Owner == l.Server {
 				return &r
 			}
-			if n := v.nodeByID[r.ID.Owner]; other == nil && n != nil && n.Serving && !local[place{r.ID.Owner, l.Network}] {
+			if n := v.nodeByID[r.ID.Owner]; other == nil && !l.OnPort && n != nil && n.Serving && !local[place{r.ID.Owner, l.Network}] {
 				other = &r
 			}
 		}
@@ -225,8 +226,15 @@ func (v *reference) deriveEndpoints(sn *Snapshot, c *ownership) {
 			with.Kind, with.Addrs, with.Ready, with.Why = EndpointDHCP, nil, false, "it has no DHCP lease"
 			var leases []*LeaseValue
 			for lr, l := range All[LeaseValue](sn) {
-				if h := holder(l); h != nil && h.ID == r.ID && l.Bound() && c.lease(&lr, l) == nil {
+				if !l.Bound() || c.lease(&lr, l) != nil || e.MAC == "" || l.MAC != e.MAC || l.Network != e.Network {
+					continue
+				}
+				h := holder(l)
+				if h != nil && h.ID == r.ID {
 					leases = append(leases, l)
+				}
+				if segment[place{r.ID.Owner, e.Network}] && (h != nil && h.ID.Owner != r.ID.Owner || l.OnPort && l.Server != r.ID.Owner) {
+					with.Why = whyStandby
 				}
 			}
 			slices.SortFunc(leases, func(a, b *LeaseValue) int { return cmp.Or(cmp.Compare(b.Granted, a.Granted), a.Addr.Compare(b.Addr)) })
@@ -261,7 +269,8 @@ func (v *reference) deriveEndpoints(sn *Snapshot, c *ownership) {
 				Addrs: []netip.Addr{l.Addr}, MAC: l.MAC, Kind: EndpointDHCP, Ready: true, Created: l.Granted,
 			},
 			Owner: l.Server, Lease: true,
-			Serving: n.Serving && n.Refused == "" && (n.Self || !local[place{l.Server, l.Network}]),
+			Serving: lan[place{l.Server, l.Network}] && !l.OnPort ||
+				n.Serving && n.Refused == "" && (n.Self || !local[place{l.Server, l.Network}]),
 		})
 	}
 	slices.SortFunc(v.Endpoints, byPlace)

@@ -37,7 +37,7 @@ func adopt(sn *state.Snapshot) (ops []state.Op) {
 	for rec, l := range state.All[state.LeaseValue](sn) {
 		if _, left := former[l.Server]; left && l.Bound() && !l.Local && slices.Contains(mine, l.Network) {
 			next := *l
-			next.Server = v.Self
+			next.Server, next.OnPort = v.Self, false
 			op := state.Put(state.Lease, state.KindLease, next.Key(), next)
 			op.Gen = rec.Version.Gen // a renewal by another node wins
 			ops = append(ops, op)
