@@ -2,6 +2,7 @@ package dhcp
 
 import (
 	"net"
+	"net/netip"
 	"strings"
 	"testing"
 
@@ -106,6 +107,31 @@ func TestCustomOptions(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestOmittedOptionInStatus(t *testing.T) {
+	b := customBed(t, "option 224 text "+strings.Repeat("x", 400), "option 225 text "+strings.Repeat("x", 400))
+	s, sent := New(Options{Leases: b.leases}), new(lastReply)
+	l := &listener{server: s}
+	l.scope.Store(b.scope)
+	s.serve(t.Context(), request{from: l, sock: sent, payload: msg(dhcpv4.MessageTypeDiscover, macA, ask(224)).ToBytes()})
+	if len(*sent) == 0 || len(*sent) > 576-28 {
+		t.Errorf("the reply has %d bytes", len(*sent))
+	}
+	if st := s.Status(); st.Detail != "option 224 of pods is too long for a machine" || st.Fix == "" {
+		t.Errorf("status %+v", st)
+	}
+	s.hints.forgetUnless([]Scope{*b.scope})
+	if st := s.Status(); st.Fix != "" {
+		t.Errorf("status after a change of the settings: %+v", st)
+	}
+}
+
+type lastReply []byte
+
+func (r *lastReply) reply(msg []byte, _ netip.Addr, _ destination) error {
+	*r = msg
+	return nil
 }
 
 func TestBoot(t *testing.T) {

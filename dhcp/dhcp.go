@@ -38,6 +38,8 @@ type Scope struct {
 	MTU       int          // option 26
 	LeaseTime time.Duration
 	Custom    Custom
+	// Relays pass on the requests of a LAN that the node is not on. Such a scope has no Device, and they send to Server.
+	Relays []netip.Addr
 }
 
 // Subnet is a block of addresses that the node has opened.

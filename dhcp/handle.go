@@ -52,6 +52,7 @@ type outcome struct {
 	err    error      // with dropFault, and the reason for a DHCPNAK
 	// granted: the client did not have this lease before.
 	granted bool
+	omitted []uint8 // options of the operator that the client asked for, and that did not fit
 }
 
 const (
@@ -153,7 +154,7 @@ func (x *exchange) commit() outcome {
 	d := x.duration()
 	lease, err := x.leases.Commit(x.ctx, x.scope.Network, x.client, addr, d)
 	switch {
-	case errors.Is(err, ErrUnknown) && x.scope.Shared:
+	case errors.Is(err, ErrUnknown) && x.scope.Shared && !x.strayed(addr):
 		return outcome{action: dropUnknown, addr: addr}
 	case errors.Is(err, ErrUnknown), errors.Is(err, ErrNotYours), errors.Is(err, ErrExhausted):
 		// No address, no lease, no parameters (table 3).
@@ -209,14 +210,15 @@ func (x *exchange) inform(src netip.Addr) outcome {
 func (x *exchange) send(t dhcpv4.MessageType, addr netip.Addr) outcome {
 	m, nak := x.reply, t == dhcpv4.MessageTypeNak
 	m.UpdateOption(dhcpv4.OptMessageType(t))
-	x.fit()
-	out := outcome{reply: m, action: action(typeName(t)), addr: addr}
+	out := outcome{reply: m, action: action(typeName(t)), addr: addr, omitted: x.fit()}
 	switch client := addr4(m.ClientIPAddr); {
 	case x.relay.IsValid():
 		if nak { // the relay has to broadcast it: the client's address is wrong
 			m.SetBroadcast()
 		}
 		out.to = destination{netip.AddrPortFrom(x.relay, serverPort), x.mac}
+	case nak && len(x.scope.Relays) > 0: // of a renewal by the routers, where no broadcast goes
+		out.to.addr = netip.AddrPortFrom(addr, clientPort)
 	case !nak && client.IsValid():
 		out.to = destination{netip.AddrPortFrom(client, clientPort), x.mac}
 	case nak || m.IsBroadcast() || len(m.ClientHWAddr) != 6:

@@ -83,13 +83,13 @@ var dispensable = []dhcpv4.OptionCode{
 const maxPacket = 1400
 
 // fit keeps the message within what the client accepts (option 57; without
-// it a datagram of 576 bytes, RFC 2131 §2).
-func (x *exchange) fit() {
+// it a datagram of 576 bytes, RFC 2131 §2). It returns the operator's options that the client will miss.
+func (x *exchange) fit() (omitted []uint8) {
 	accepted, _ := x.request.MaxMessageSize() // 0: not given
 	const headers = 20 + 8
 	room := min(max(dhcpv4.MaxMessageSize, int(accepted)), maxPacket) - headers
 	if len(x.reply.ToBytes()) <= room {
-		return
+		return nil
 	}
 	// All that may go is taken out, and what fits is put back: one long option must not cost the short ones.
 	all, shed := maps.Clone(x.reply.Options), x.shed()
@@ -102,8 +102,12 @@ func (x *exchange) fit() {
 		}
 		if x.reply.Options[code] = all[code]; len(x.reply.ToBytes()) > room {
 			delete(x.reply.Options, code)
+			if slices.Contains(x.custom, code) && x.asksFor(code) {
+				omitted = append(omitted, code)
+			}
 		}
 	}
+	return omitted
 }
 
 // hostnameOf reads the client's name (option 12, or the first label of option

@@ -72,6 +72,8 @@ type Server struct {
 	current atomic.Pointer[[]*Scope]   // scopes in use, for relayed requests
 	view    atomic.Pointer[state.View] // for the other servers of a LAN; nil: there are none
 	turns   turns
+	relayed relayed
+	hints   hints
 
 	mu        sync.Mutex
 	listeners map[string]*listener // by device
@@ -82,7 +84,7 @@ type Server struct {
 // request is a message on its way from a listener to a worker.
 type request struct {
 	from     *listener
-	sock     *socket
+	sock     replier
 	src, dst netip.Addr
 	mac      net.HardwareAddr
 	payload  []byte
@@ -158,6 +160,7 @@ func (s *Server) close() {
 		l.close()
 	}
 	clear(s.listeners)
+	s.relayed.close()
 }
 
 // pass makes the listeners those of the desired scopes, and compares each with
@@ -168,6 +171,11 @@ func (s *Server) pass(_ context.Context, list []Scope, _ reconcile.Why) (again t
 	var errs []error
 	for i := range list {
 		sc := &list[i]
+		n, _ := s.opt.Leases.Usage(sc.Network)
+		s.metrics.leases.WithLabelValues(sc.Network).Set(float64(n))
+		if len(sc.Relays) > 0 {
+			continue
+		}
 		if other, ok := want[sc.Device]; ok {
 			errs = append(errs, fmt.Errorf("network %s: device %s already serves network %s", sc.Network,
 				sc.Device, other.Network))
@@ -175,8 +183,6 @@ func (s *Server) pass(_ context.Context, list []Scope, _ reconcile.Why) (again t
 		}
 		want[sc.Device] = sc
 		scopes = append(scopes, sc)
-		n, _ := s.opt.Leases.Usage(sc.Network)
-		s.metrics.leases.WithLabelValues(sc.Network).Set(float64(n))
 	}
 	s.current.Store(&scopes)
 
@@ -190,7 +196,8 @@ func (s *Server) pass(_ context.Context, list []Scope, _ reconcile.Why) (again t
 			s.opt.Logger.Info("dhcp stopped", "network", l.scope.Load().Network, "device", dev)
 		}
 	}
-	missing := false
+	s.hints.forgetUnless(list)
+	missing := s.setRelayed(list)
 	for dev, sc := range want {
 		l := s.listeners[dev]
 		if l == nil {
@@ -245,6 +252,9 @@ func (s *Server) serve(ctx context.Context, r request) {
 	if isProbe(v, m) {
 		return
 	}
+	if len(sc.Relays) == 0 && r.dst != everybody && s.relayed.poolOf(m, r.src) != nil {
+		return // the socket for relays has it too
+	}
 	s.metrics.requests.WithLabelValues(sc.Network, typeName(m.MessageType())).Inc()
 	own := sc
 	// A relay may name the subnet of a link that is not served.
@@ -273,6 +283,10 @@ func (s *Server) serve(ctx context.Context, r request) {
 	}
 	if out.action == actWithdraw && !subnetOf(m).IsValid() {
 		r.from.sighted(m)
+	}
+	for _, code := range out.omitted {
+		s.hint(fmt.Sprintf("option %d of %s is too long for a machine", code, sc.Network),
+			"shorten the options of network "+sc.Network+", or give each only to the class that needs it")
 	}
 	if out.reply == nil {
 		if !slices.Contains([]action{actRelease, actDecline, actWithdraw}, out.action) {
@@ -304,7 +318,7 @@ func (s *Server) drop(sc *Scope, why action) {
 // for a relayed one the scope of the subnet that the relay names. Nil: none.
 func scopeFor(own *Scope, all []*Scope, m *dhcpv4.DHCPv4) *Scope {
 	subnet := subnetOf(m)
-	if !subnet.IsValid() {
+	if !subnet.IsValid() || len(own.Relays) > 0 {
 		return own
 	}
 	for _, sc := range append([]*Scope{own}, all...) {
@@ -341,6 +355,22 @@ func (s *Server) Status() api.SubsystemStatus {
 	if s.invalid != nil {
 		problem(strings.ReplaceAll(s.invalid.Error(), "\n", "; "), "correct the network in the Nodefile, then reload")
 	}
+	served := func(sc *Scope) {
+		n, free := s.opt.Leases.Usage(sc.Network)
+		text := sc.Network + ": " + word.Count(n, "lease")
+		if free >= 0 {
+			text += fmt.Sprintf(", %.0f %% free", free*100)
+		}
+		if names := others(s.view.Load(), sc.Network); len(names) > 0 {
+			text += ", served with " + word.List(names, 3)
+		}
+		if free >= 0 && free <= scarce {
+			text += ": new machines soon get no address"
+			st.Fix = cmp.Or(st.Fix, "end leases that nobody needs (`nodectl lease ls`, `nodectl lease end`), shorten `lease`, "+
+				"or give network "+sc.Network+" a wider range")
+		}
+		details = append(details, text)
+	}
 	open := 0
 	for _, sc := range *s.current.Load() {
 		l := s.listeners[sc.Device]
@@ -350,20 +380,7 @@ func (s *Server) Status() api.SubsystemStatus {
 		name := "network " + sc.Network
 		if l.sock != nil {
 			open++
-			n, free := s.opt.Leases.Usage(sc.Network)
-			text := sc.Network + ": " + word.Count(n, "lease")
-			if free >= 0 {
-				text += fmt.Sprintf(", %.0f %% free", free*100)
-			}
-			if names := others(s.view.Load(), sc.Network); len(names) > 0 {
-				text += ", served with " + word.List(names, 3)
-			}
-			if free >= 0 && free <= scarce {
-				text += ": new machines soon get no address"
-				st.Fix = cmp.Or(st.Fix, "end leases that nobody needs (`nodectl lease ls`, `nodectl lease end`), shorten `lease`, "+
-					"or give "+name+" a wider range")
-			}
-			details = append(details, text)
+			served(sc)
 		} else {
 			details = append(details, sc.Network+": not served")
 			fix := "the overlay makes the bridge: see its line"
@@ -380,8 +397,19 @@ func (s *Server) Status() api.SubsystemStatus {
 			problem(fmt.Sprintf("%s: %v", name, l.note), "stop the other DHCP server on "+sc.Device)
 		}
 	}
+	for _, l := range s.relayed.list() {
+		if sc := l.scope.Load(); s.relayed.err == nil {
+			served(sc)
+		} else {
+			details = append(details, sc.Network+": not served")
+			problem(fmt.Sprintf("network %s: %v", sc.Network, s.relayed.err),
+				"`advertise` must be an IPv4 address of this host on which no other DHCP server or relay listens")
+		}
+	}
+	texts, fix := s.hints.list()
+	details, st.Fix = append(details, texts...), cmp.Or(st.Fix, fix)
 	st.Error = strings.Join(errs, "; ")
-	if st.OK = st.OK && s.invalid == nil && open == len(s.listeners); !st.OK {
+	if st.OK = st.OK && s.invalid == nil && s.relayed.err == nil && open == len(s.listeners); !st.OK {
 		st.Applied = 0
 	}
 	st.Detail = cmp.Or(strings.Join(details, "; "), "no network has dhcp")

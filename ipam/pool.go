@@ -149,6 +149,9 @@ func never(n *spec.Network, a netip.Addr, b netip.Prefix) string {
 	if a == gateway(n, b) || a == n.Router(b) {
 		return "gateway of " + b.String()
 	}
+	if slices.Contains(n.Relays, a) {
+		return "a DHCP relay of the network"
+	}
 	if a == n.DNSAddress {
 		return "the network's dns_address"
 	}

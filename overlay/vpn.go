@@ -201,7 +201,7 @@ func (d *deriver) keepLAN(r host.Rule) {
 	}
 	for i := range d.v.Networks {
 		n := &d.v.Networks[i]
-		if !n.OnLAN() || !taken(n.Prefix, n.BridgeName()) {
+		if !n.OnLAN() || n.Relayed() || !taken(n.Prefix, n.BridgeName()) {
 			continue
 		}
 		for j := range d.v.Nodes {

@@ -84,6 +84,14 @@ func (n *Network) checkDHCP(f *faults) {
 		n.Bridge != DeviceName(BridgePrefix, n.Name)) {
 		f.add("dhcp", "dhcp relay is for a LAN that no node is on: remove it, or overlay, bridge, uplink and vlan")
 	}
+	if n.Relayed() && !n.Gateway.IsValid() {
+		f.add("dhcp", "dhcp relay: the machines need a router to renew their leases, write `gateway ADDR`")
+	}
+	for _, a := range n.Relays {
+		if _, err := hostAddr4(a.String()); err != nil {
+			f.add("dhcp", "dhcp relay %v", err)
+		}
+	}
 	classes, seen := map[string]bool{"": true}, map[string]bool{}
 	// A network may have come as JSON, so each line is read again.
 	check := func(directive, class, what string, err error) {

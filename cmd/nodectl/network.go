@@ -65,7 +65,11 @@ func networksTable(w io.Writer, list []spec.Network) {
 				settings = append(settings, d.Name+" "+strings.Join(d.Args, " "))
 			}
 		}
-		row(w, n.Name, strings.TrimSpace(cell(n.Prefix)+" "+cell(n.Prefix6)), n.Overlay, n.BridgeName(),
+		bridge := n.BridgeName()
+		if n.Relayed() {
+			bridge, settings = "", append(settings, "relay")
+		}
+		row(w, n.Name, strings.TrimSpace(cell(n.Prefix)+" "+cell(n.Prefix6)), n.Overlay, bridge,
 			strings.Join(settings, " "), n.Source)
 	}
 }

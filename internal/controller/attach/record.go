@@ -217,6 +217,10 @@ func (c *Attachments) assign(sn *state.Snapshot, r *api.AttachRequest, n int) (o
 	if !ok && i.Mode != spec.ModeHost && i.Mode != spec.ModeNone {
 		return nil, c.unknownNetwork(sn, i.Network)
 	}
+	if ok && nw.Relayed() {
+		return nil, api.Invalid("network %s is a LAN behind a DHCP relay, and this node is not on it: choose another",
+			i.Network)
+	}
 	plug(i, nw)
 	switch {
 	case i.Kind != "" && i.Tap != nil:

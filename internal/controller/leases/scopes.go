@@ -53,6 +53,10 @@ func Scopes(v *state.View, cfg *config.Config, advertise netip.Addr, mtu func(st
 		if nw.DNSAddress.IsValid() {
 			sc.DNS = []netip.Addr{nw.DNSAddress}
 		}
+		if nw.Relayed() { // the node knows nothing of that LAN's links
+			sc.Relays, sc.Device, sc.Server, sc.MTU = nw.Relays, "", advertise, nw.MTU
+			sc.DNS = nameServers(v, nw.Name, advertise)
+		}
 		if sc.NTP = nw.NTP; len(nw.DNS) > 0 {
 			sc.DNS = nw.DNS
 		}
@@ -75,4 +79,16 @@ func addrOn(v *state.View, lan netip.Prefix, advertise netip.Addr) netip.Addr {
 		}
 	}
 	return advertise
+}
+
+// nameServers returns this node and other servers of a LAN behind relays, as many as the C library reads. Dead ones
+// count, since a lease outlasts most outages.
+func nameServers(v *state.View, network string, advertise netip.Addr) []netip.Addr {
+	list := []netip.Addr{advertise}
+	for i := range v.Nodes {
+		if n := &v.Nodes[i]; len(list) < 3 && !n.Self && n.ServesDHCP(network) && n.Advertise.Is4() {
+			list = append(list, n.Advertise)
+		}
+	}
+	return list
 }

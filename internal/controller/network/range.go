@@ -72,6 +72,9 @@ func (ns *Networks) complete(sn *state.Snapshot, n *spec.Network) error {
 		tunnels[o.TunnelID] = true
 		dual = dual || o.Prefix6.IsValid()
 	}
+	if !n.Prefix.IsValid() && n.Relayed() {
+		return api.Invalid("network %s: which LAN is behind the relay? Write its range after the name", n.Name)
+	}
 	if !n.Prefix.IsValid() {
 		if n.Prefix = next(used); !n.Prefix.IsValid() {
 			return api.Errorf(api.CodeExhausted, "network %s: no private range is free: name one", n.Name)
