@@ -122,8 +122,8 @@ func (s *pool) takeAnywhere(a netip.Addr) (Grant, []state.Op, error) {
 func Balance(ctx context.Context, store *state.Store, self state.NodeID, ringID string, spec Spec, asker Asker) error {
 	sn := store.Snapshot()
 	ring := Resolve(sn, spec.Ring, ringID)
-	if ring == nil {
-		return nil
+	if ring == nil { // the founder need not have the network in its Nodefile
+		return Grow(ctx, store, self, ringID, spec, netip.Prefix{}, asker)
 	}
 	var own, most holding
 	for _, h := range holdings(sn, ring, self, spec) {

@@ -140,3 +140,18 @@ func TestBalance(t *testing.T) {
 	}
 	balance(8, 10)
 }
+
+// A LAN may be in the Nodefiles of a few nodes, and not in that of the founder.
+func TestBalanceAsksForTheRing(t *testing.T) {
+	c, a, b := twoBoxes(t)
+	a.sees(b, state.Alive, noon)
+	b.sees(a, state.Alive, noon)
+	floor := home
+	floor.Name = "floor"
+	if err := Balance(t.Context(), b.store, b.id, ringID, NetworkSpec(floor), c); err != nil {
+		t.Fatal(err)
+	}
+	if ring := Resolve(b.store.Snapshot(), floor.Name, ringID); ring == nil || len(ring.Owned(b.id)) == 0 {
+		t.Errorf("the node owns nothing of the ring %+v", ring)
+	}
+}
