@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"iter"
 	"net/netip"
 	"slices"
 	"time"
@@ -13,11 +14,8 @@ import (
 	"nodenet/spec"
 )
 
-// Offer chooses an address and reserves it for a short time. A client with a live
-// lease is offered that; one whose lease expired, its old address if it is free;
-// any other, what the allocator chooses (RFC 2131 §4.3.1). Offers are in memory
-// only: clients repeat a DISCOVER after a restart.
-func (t *LeaseTable) Offer(ctx context.Context, network string, c Client) (lease Lease, err error) {
+// reserve chooses the address for Offer, and notes the offer.
+func (t *LeaseTable) reserve(ctx context.Context, network string, c Client) (lease Lease, err error) {
 	// While one offer opens a block, the others wait for it: they would search the full
 	// ones in vain.
 	t.offering.Lock()
@@ -51,11 +49,15 @@ func (t *LeaseTable) propose(sn *state.Snapshot, c Client, k clientKey) (Lease, 
 		t.offer(&offer{lease: l, client: k})
 		return l, ops, nil
 	}
-	if v := t.leaseOf(sn, k); v != nil && c.canUse(v.Addr) {
+	if v := t.previous(sn, c, k, now); v != nil {
 		if live(v, now) {
 			return leaseFrom(v), nil, nil
 		}
 		c.Requested = v.Addr
+	} else if c.Requested.IsValid() {
+		if _, had := lookup(sn, address{k.network, c.Requested}); had {
+			c.Requested = netip.Addr{} // a clone asks for the address of its original, which may be off
+		}
 	}
 	if o := t.byClient[k]; o != nil && now.Before(o.lease.Expires) && !t.reserved(sn, o.lease.Addr, k, now) {
 		o.lease.Expires = now.Add(offerTime)
@@ -81,7 +83,11 @@ func (t *LeaseTable) Commit(ctx context.Context, network string, c Client, addr 
 	lease Lease, err error,
 ) {
 	k, at := keyOf(network, c), address{network, addr}
-	indexed, fresh := false, false
+	if err := t.inherit(ctx, c, k, addr); err != nil {
+		return Lease{}, err
+	}
+	adopts := t.adopts(ctx, c, k, at)
+	indexed, fresh, renamed := false, false, ""
 	rev, err := t.store.Write(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
 		now := t.now()
 		t.mu.Lock()
@@ -100,7 +106,7 @@ func (t *LeaseTable) Commit(ctx context.Context, network string, c Client, addr 
 			lease = leaseFrom(v)
 		case o != nil && o.client != k:
 			return nil, fmt.Errorf("%s is offered to another client: %w", addr, ErrNotYours)
-		case o == nil && !own:
+		case o == nil && !own && !adopts:
 			return nil, fmt.Errorf("%s: %w", addr, ErrUnknown)
 		default:
 			// An attachment may have taken the address since the offer: ask for
@@ -110,6 +116,9 @@ func (t *LeaseTable) Commit(ctx context.Context, network string, c Client, addr 
 			l, more, err := t.choose(sn, c, k, now)
 			if err != nil && !errors.Is(err, ErrExhausted) {
 				return nil, err
+			}
+			if (err != nil || l.Addr != addr) && o == nil && !own {
+				return nil, fmt.Errorf("%s: %w", addr, ErrUnknown) // it may be another server's
 			}
 			if err != nil || l.Addr != addr {
 				return nil, fmt.Errorf("%s was taken: %w", addr, ErrNotYours)
@@ -121,14 +130,19 @@ func (t *LeaseTable) Commit(ctx context.Context, network string, c Client, addr 
 		if own && !v.Ended {
 			next.Granted = v.Granted
 			next.KeepPort(sn, v)
-			if next.Hostname == "" {
-				next.Hostname = v.Hostname
-			}
+		}
+		if !own {
+			v = nil
+		}
+		t.name(sn, &next, v, c, now)
+		if _, s := wantedName(&next); s == waiting && (v == nil || v.Hostname != next.Hostname) {
+			renamed = next.Hostname
 		}
 		lease.Expires, lease.New = time.Unix(next.Expires, 0), !own || v.Ended
-		// A client has one lease on a network: the one before is over.
-		if old := t.leaseOf(sn, k); old != nil && old.Addr != addr {
-			ops = append(ops, state.Del(state.Lease, state.KindLease, old.Key()))
+		for _, old := range t.leasesOf(sn, k) {
+			if old.Addr != addr && t.supersedes(c, k, old) {
+				ops = append(ops, state.Del(state.Lease, state.KindLease, old.Key()))
+			}
 		}
 		t.index(&next) // now, for the writes that come in the same batch
 		indexed = true
@@ -141,6 +155,9 @@ func (t *LeaseTable) Commit(ctx context.Context, network string, c Client, addr 
 		t.rebuild(t.store.Snapshot())
 	}
 	t.mu.Unlock()
+	if err == nil && renamed != "" {
+		t.report(network, "the machine with MAC %s is called %s, because another one has its name", c.MAC, renamed)
+	}
 	if err == nil && fresh && t.Settle != nil {
 		t.Settle(ctx, rev)
 	}
@@ -161,7 +178,7 @@ func (t *LeaseTable) Release(ctx context.Context, network string, c Client, addr
 	at := address{network, addr}
 	_, err := t.store.Write(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
 		v, ok := lookup(sn, at)
-		if !ok || v.Ended || !owns(v, keyOf(network, c)) {
+		if !ok || v.Ended || !owns(v, keyOf(network, c)) || !c.canUse(addr) {
 			return nil, fmt.Errorf("release %s: %w", addr, ErrUnknown)
 		}
 		return []state.Op{v.End(t.now().Unix())}, nil
@@ -178,11 +195,11 @@ func (t *LeaseTable) Decline(ctx context.Context, network string, c Client, addr
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		v, found := lookup(sn, at)
-		if o := t.offerOf(at, now); !(found && owns(v, k)) && (o == nil || o.client != k) {
+		if o := t.offerOf(at, now); !(found && owns(v, k) && c.canUse(addr)) && (o == nil || o.client != k) {
 			return nil, fmt.Errorf("decline %s: %w", addr, ErrUnknown)
 		}
 		next := t.record(sn, at, c, now, quarantineTime)
-		next.Hostname, next.Declined = "", true
+		next.MAC, next.ClientID, next.Hostname, next.Declined = "", nil, "", true // it is not known who uses it
 		return []state.Op{state.Put(state.Lease, state.KindLease, next.Key(), next)}, nil
 	})
 	if err == nil {
@@ -217,15 +234,29 @@ func (t *LeaseTable) reserved(sn *state.Snapshot, addr netip.Addr, k clientKey, 
 	return ok && live(v, now) && !owns(v, k)
 }
 
+// reservations returns those that are for a client.
+func (t *LeaseTable) reservations(sn *state.Snapshot, c Client, network string) iter.Seq[*spec.Reservation] {
+	return func(yield func(*spec.Reservation) bool) {
+		mac, id := c.MAC.String(), hex.EncodeToString(c.ID)
+		for rec, r := range state.All[spec.Reservation](sn) {
+			if r.Network != network || !r.For(mac, id, c.Hostname, "") {
+				continue
+			}
+			if owner := rec.ID.Owner; owner != "" && owner != t.store.Self() && sn.NewLease(r.Network, r.Addr).Local {
+				continue // for a LAN of another node
+			}
+			if !yield(r) {
+				return
+			}
+		}
+	}
+}
+
 // intended returns the address that is reserved for a client, if it can have that one.
 func (t *LeaseTable) intended(sn *state.Snapshot, c Client, k clientKey, now time.Time) (Lease, []state.Op, bool) {
-	mac, id := c.MAC.String(), hex.EncodeToString(c.ID)
-	for rec, r := range state.All[spec.Reservation](sn) {
-		if r.Network != k.network || !r.For(mac, id, c.Hostname, "") {
+	for r := range t.reservations(sn, c, k.network) {
+		if t.keptFromClone(sn, r, c, k, now) {
 			continue
-		}
-		if owner := rec.ID.Owner; owner != "" && owner != t.store.Self() && sn.NewLease(r.Network, r.Addr).Local {
-			continue // for a LAN of another node
 		}
 		c.Requested = r.Addr
 		if l, ops, err := t.choose(sn, c, k, now); err == nil && l.Addr == r.Addr {

@@ -17,6 +17,8 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"github.com/insomniacslk/dhcp/dhcpv4"
 )
 
 // Scope is the configuration of one bridge.
@@ -74,12 +76,37 @@ func (s *Scope) serverID() netip.Addr {
 // Client is the sender of a request.
 type Client struct {
 	MAC       net.HardwareAddr
-	ID        []byte     // option 61; nil: the MAC identifies the client
+	ID        []byte     // option 61; nil: none
 	Hostname  string     // a valid DNS label in lower case, or empty
 	Requested netip.Addr // option 50; invalid: none
+	State     ClientState
+	Relayed   bool // it is on a link that this node cannot ask
 	// OnLink holds the subnets of the client's link: it cannot use any other
 	// address. Empty: not known.
 	OnLink []Subnet
+}
+
+// ClientState is what a request shows of its sender (RFC 2131, figure 5).
+type ClientState uint8
+
+// The states of a client.
+const (
+	Discovering ClientState = iota
+	Selecting               // it takes an offer
+	Rebooting               // it asks for the address that it had
+	Renewing                // it uses its address
+)
+
+func stateOf(m *dhcpv4.DHCPv4) ClientState {
+	switch {
+	case m.MessageType() == dhcpv4.MessageTypeDiscover:
+		return Discovering
+	case addr4(m.ClientIPAddr).IsValid():
+		return Renewing
+	case m.Options.Has(dhcpv4.OptionServerIdentifier):
+		return Selecting
+	}
+	return Rebooting
 }
 
 // canUse reports whether an address is valid on the client's link.

@@ -247,6 +247,7 @@ func clientOf(m *dhcpv4.DHCPv4, s *Scope) Client {
 	if !addr4(m.ClientIPAddr).IsValid() { // it starts
 		c.OnLink = slices.DeleteFunc(slices.Clone(s.Subnets), func(n Subnet) bool { return n.Former })
 	}
+	c.State, c.Relayed = stateOf(m), addr4(m.GatewayIPAddr).IsValid()
 	// RFC 2132 §9.14: at least two bytes. A shorter one is no identifier.
 	if id := m.Options.Get(dhcpv4.OptionClientIdentifier); len(id) >= 2 {
 		c.ID = id

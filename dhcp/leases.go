@@ -2,10 +2,9 @@ package dhcp
 
 import (
 	"context"
-	"encoding/hex"
 	"fmt"
 	"net/netip"
-	"strings"
+	"slices"
 	"sync"
 	"time"
 
@@ -62,24 +61,30 @@ type LeaseTable struct {
 	// Settle returns when clients can use the addresses that they have at a revision, or
 	// when that takes too long. Nil: they always can.
 	Settle func(ctx context.Context, rev uint64)
+	// Link asks the machines. Nil: none is asked, and a client without a record is refused.
+	Link   Link
+	Report func(text string) // takes what an operator should hear of; nil: nobody does
 
 	store    Store
 	allocate AllocateFunc
 	feed     *state.Feed
 
-	offering sync.Mutex // see Offer; taken before mu
+	offering sync.Mutex // see reserve; taken before mu
 
 	mu       sync.Mutex
 	byAddr   map[address]*offer
 	byClient map[clientKey]*offer
-	// clients finds the lease of a client. It may be out of date: every hit is
-	// checked against a snapshot.
-	clients map[clientKey]netip.Addr
-}
+	// clients finds the leases of a MAC, and names those that ask for a host name. They may
+	// be out of date: every hit is checked against a snapshot.
+	clients map[clientKey][]netip.Addr
+	names   map[nameKey][]netip.Addr
+	// The keys of these two that Resolve has to look at.
+	sharedCards map[clientKey]bool
+	sharedNames map[nameKey]bool
+	full        map[string]time.Time // when a network was last reported to be full
 
-// clientKey identifies a client on a network: option 61 or else the MAC
-// (RFC 2131 §4.2). Both are in one space, told apart by a first letter.
-type clientKey struct{ network, client string }
+	answered map[rivalry]bool // belongs to Resolve
+}
 
 // address is an address of a network.
 type address struct {
@@ -102,7 +107,7 @@ type offer struct {
 // NewLeaseTable returns the table of a store's leases.
 func NewLeaseTable(store Store, allocate AllocateFunc) *LeaseTable {
 	t := &LeaseTable{store: store, allocate: allocate, feed: store.Subscribe(), byAddr: make(map[address]*offer),
-		byClient: make(map[clientKey]*offer)}
+		byClient: make(map[clientKey]*offer), full: make(map[string]time.Time)}
 	t.rebuild(store.Snapshot())
 	return t
 }
@@ -114,46 +119,46 @@ func (t *LeaseTable) now() time.Time {
 	return time.Now()
 }
 
-func keyOf(network string, c Client) clientKey {
-	if len(c.ID) > 0 {
-		return clientKey{network, "i" + string(c.ID)}
-	}
-	return clientKey{network, "m" + string(c.MAC)}
-}
-
-func keyOfLease(v *state.LeaseValue) clientKey {
-	mac, _ := hex.DecodeString(strings.ReplaceAll(v.MAC, ":", "")) // validated
-	return keyOf(v.Network, Client{ID: v.ClientID, MAC: mac})
-}
-
 // live reports whether a record reserves its address: the lease has not expired,
 // or the address is quarantined.
 func live(v *state.LeaseValue, now time.Time) bool { return v.Expires > now.Unix() }
 
-// owns reports whether a record is the client's lease.
-func owns(v *state.LeaseValue, k clientKey) bool { return !v.Declined && keyOfLease(v) == k }
-
 // rebuild makes the index from a snapshot. Callers hold mu, if there are others.
 func (t *LeaseTable) rebuild(sn *state.Snapshot) {
-	t.clients = make(map[clientKey]netip.Addr)
+	t.clients, t.names = make(map[clientKey][]netip.Addr, len(t.clients)), make(map[nameKey][]netip.Addr, len(t.names))
+	t.sharedCards, t.sharedNames = make(map[clientKey]bool), make(map[nameKey]bool)
 	for _, v := range state.All[state.LeaseValue](sn) {
 		t.index(v)
 	}
 }
 
 func (t *LeaseTable) index(v *state.LeaseValue) {
-	k := keyOfLease(v)
-	if _, known := t.clients[k]; !v.Declined && !(v.Ended && known) && t.ours(v) {
-		t.clients[k] = v.Addr
+	if v.Declined || !t.ours(v) {
+		return
 	}
+	if k := keyOfLease(v).card(); addTo(t.clients, k, v.Addr) > 1 {
+		t.sharedCards[k] = true
+	}
+	if name, s := wantedName(v); name != "" {
+		if n := (nameKey{v.Network, name}); addTo(t.names, n, v.Addr) > 1 || s == waiting {
+			t.sharedNames[n] = true
+		}
+	}
+}
+
+// addTo puts an address into an index, and returns how many the key has.
+func addTo[K comparable](index map[K][]netip.Addr, k K, a netip.Addr) int {
+	if i, found := slices.BinarySearchFunc(index[k], a, netip.Addr.Compare); !found {
+		index[k] = slices.Insert(index[k], i, a)
+	}
+	return len(index[k])
 }
 
 // ours reports whether a lease is one that this node can renew.
 func (t *LeaseTable) ours(v *state.LeaseValue) bool { return !v.Local || v.Server == t.store.Self() }
 
-// leaseOf returns the record of a client's lease, expired ones included, or
-// nil. Callers hold mu.
-func (t *LeaseTable) leaseOf(sn *state.Snapshot, k clientKey) *state.LeaseValue {
+// follow brings the index up to date. Callers hold mu.
+func (t *LeaseTable) follow() {
 	changed, all, newest := t.feed.Take()
 	if all {
 		t.rebuild(newest)
@@ -163,12 +168,17 @@ func (t *LeaseTable) leaseOf(sn *state.Snapshot, k clientKey) *state.LeaseValue 
 			t.index(v)
 		}
 	}
-	if addr, ok := t.clients[k]; ok {
-		if v, ok := lookup(sn, address{k.network, addr}); ok && owns(v, k) {
-			return v
+}
+
+// leasesOf returns the leases with a client's MAC, ended ones included. Callers hold mu.
+func (t *LeaseTable) leasesOf(sn *state.Snapshot, k clientKey) (list []*state.LeaseValue) {
+	t.follow()
+	for _, a := range t.clients[k.card()] {
+		if v, ok := lookup(sn, address{k.network, a}); ok && !v.Declined && keyOfLease(v).card() == k.card() {
+			list = append(list, v)
 		}
 	}
-	return nil
+	return list
 }
 
 // Offered reports whether an address is offered to a client at the moment. An

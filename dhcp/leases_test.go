@@ -49,9 +49,8 @@ func TestLeaseGrant(t *testing.T) {
 func TestLeaseIdentity(t *testing.T) {
 	b := newBed(t)
 	one := b.lease(macA, clientID("\x00one"))
-	// The identifier is the client, whatever card it uses (RFC 2131 §4.2).
-	if got := b.lease(macB, clientID("\x00one")); got != one {
-		t.Errorf("same identifier, other card: %s, want %s", got, one)
+	if got := b.lease(macB, clientID("\x00one")); got == one {
+		t.Errorf("a clone with the same identifier got %s too", got)
 	}
 	two := b.lease(macA, clientID("\x00two"))
 	if two == one {

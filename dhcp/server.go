@@ -131,6 +131,7 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 	wg.Go(func() { s.sweep(ctx) })
 	wg.Go(func() { s.watchForeign(ctx) })
+	wg.Go(func() { s.resolve(ctx) })
 	defer s.close()
 	return s.loop.Run(ctx)
 }
@@ -365,11 +366,15 @@ func (s *Server) Status() api.SubsystemStatus {
 			text += ", served with " + word.List(names, 3)
 		}
 		if free >= 0 && free <= scarce {
-			text += ": new machines soon get no address"
+			when := " soon"
+			if free == 0 {
+				when = ""
+			}
+			text += ": new machines" + when + " get no address"
 			st.Fix = cmp.Or(st.Fix, "end leases that nobody needs (`nodectl lease ls`, `nodectl lease end`), shorten `lease`, "+
 				"or give network "+sc.Network+" a wider range")
 		}
-		details = append(details, text)
+		details = append(details, text+s.opt.Leases.notes(sc.Network))
 	}
 	open := 0
 	for _, sc := range *s.current.Load() {

@@ -56,7 +56,7 @@ func (t *turns) mine(v *state.View, sc *Scope, l *LeaseTable, m *dhcpv4.DHCPv4) 
 	c, now := clientOf(m, sc), l.now()
 	k := keyOf(sc.Network, c)
 	l.mu.Lock()
-	lease := l.leaseOf(l.store.Snapshot(), k)
+	lease := l.previous(l.store.Snapshot(), c, k, l.now())
 	l.mu.Unlock()
 	place := slices.IndexFunc(order(v, sc.Network, c, lease, now), func(n *state.NodeView) bool { return n.Self })
 	var expires int64

@@ -26,6 +26,21 @@ func (a *Allocator) CloseBlocks(sn *state.Snapshot, self state.NodeID, now time.
 	if now.Sub(a.born) < DefaultRest { // what rested before a restart is not known
 		return nil
 	}
+	for _, b := range a.unused(sn, self, now, machineOff) {
+		ops = append(ops, closeOp(b))
+	}
+	return ops
+}
+
+func closeOp(b *state.Block) state.Op {
+	return state.Del(state.Owner, state.KindBlock, blockKey(b.Network, b.Prefix))
+}
+
+// unused returns the blocks for CloseBlocks, in address order. A lease that has ended counts as a use for the time
+// off. Callers hold mu.
+func (a *Allocator) unused(sn *state.Snapshot, self state.NodeID, now time.Time, off time.Duration) (
+	list []*state.Block,
+) {
 	if a.feed != nil {
 		a.follow()
 	}
@@ -49,7 +64,7 @@ func (a *Allocator) CloseBlocks(sn *state.Snapshot, self state.NodeID, now time.
 	}
 	for _, l := range state.Claims[state.LeaseValue](sn) {
 		n := nets[l.Network]
-		back := n != nil && n.Prefix.Contains(l.Addr) && now.Sub(time.Unix(l.Expires, 0)) < machineOff
+		back := n != nil && n.Prefix.Contains(l.Addr) && now.Sub(time.Unix(l.Expires, 0)) < off
 		if !l.Ended || back {
 			note(l.Network, l.Addr)
 		}
@@ -80,16 +95,16 @@ func (a *Allocator) CloseBlocks(sn *state.Snapshot, self state.NodeID, now time.
 		if used[b] > 0 || unreadable {
 			continue
 		}
-		ops = append(ops, state.Del(state.Owner, state.KindBlock, blockKey(b.Network, b.Prefix)))
+		list = append(list, b)
 	}
-	return ops
+	return list
 }
 
 // CloseNetwork returns the ops that close all blocks of self in a network that it has no more.
 func CloseNetwork(sn *state.Snapshot, self state.NodeID, network string) (ops []state.Op) {
 	for b := range state.Of[state.Block](sn, self) {
 		if b.Network == network {
-			ops = append(ops, state.Del(state.Owner, state.KindBlock, blockKey(network, b.Prefix)))
+			ops = append(ops, closeOp(b))
 		}
 	}
 	return ops

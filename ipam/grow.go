@@ -85,7 +85,9 @@ func Grow(ctx context.Context, store *state.Store, self state.NodeID, ringID str
 		if ring != nil {
 			a.Owned = count(ring.owned(self))
 		}
-		err = ask(ctx, store, asker, to, a)
+		if err = ask(ctx, store, asker, to, a); err == nil {
+			awaitClosed(ctx, store, self, to, ringID, spec.Ring)
+		}
 		if sn := store.Snapshot(); err == nil && !want.IsValid() {
 			if r := Resolve(sn, spec.Ring, ringID); r == nil || !satisfied(sn, r, self, spec, want) {
 				// The donor's records may still show us as owner of what we have passed on.
@@ -213,6 +215,12 @@ func nextDonor(sn *state.Snapshot, ring *Ring, self state.NodeID, ringID string,
 	})
 	for _, h := range hs {
 		if _, done := asked[h.node]; !done && h.spare > 0 {
+			return h.node, nil
+		}
+	}
+	idle := idleBlocks(sn, spec.Ring)
+	for _, h := range hs {
+		if _, done := asked[h.node]; !done && len(idle[h.node]) > 0 && live[h.node].State != state.Dead {
 			return h.node, nil
 		}
 	}

@@ -136,7 +136,7 @@ func (d *deriver) network(n *state.NetworkView) {
 		own, here = nil, false
 	}
 	net := Network{Name: n.Name, Bridge: bridge, Device: n.Device(), VLANs: n.PortVLANs(), MTU: mtu, Local: n.Local(),
-		Foreign: foreign, PTP: n.PTP(), Encrypted: n.Phase == state.PhaseOn}
+		Foreign: foreign, Trusted: n.Trusted, PTP: n.PTP(), Encrypted: n.Phase == state.PhaseOn}
 	for _, s := range own {
 		net.Blocks = append(net.Blocks, s.Prefix)
 	}

@@ -58,6 +58,8 @@ type Observed struct {
 	Overlaps  []Overlap         // of the host with the plan's ranges
 	Routing   host.Routing      // of other programs
 	Guests    []Guest
+	// Unguarded are our bridges with a port of somebody else that is no guest, such as a network card, by name.
+	Unguarded map[string]bool
 	// NotForwarding are the links that should forward IPv4, and have it turned off for themselves.
 	NotForwarding []string
 	// VLANs are those of the ports of bridges that separate VLANs, and of these bridges, by name.

@@ -10,7 +10,6 @@ import (
 
 	"nodenet/internal/base/rtnl"
 	"nodenet/overlay/link"
-	"nodenet/spec"
 )
 
 // Guest is a port that another program plugged into a bridge of ours, such as the tap of
@@ -49,7 +48,7 @@ func (k *netlinkKernel) guests(links []netlink.Link) ([]Guest, error) {
 	for _, l := range links {
 		a := l.Attrs()
 		network, on := bridges[a.MasterIndex]
-		if on && !link.IsOurs(l) && a.Group != spec.TrustedGroup && slices.Contains([]string{"tuntap", "veth"}, l.Type()) {
+		if on && !link.IsOurs(l) && guarded(l) {
 			found[a.Index] = &Guest{Name: a.Name, Network: network, MTU: a.MTU}
 		}
 	}

@@ -1,9 +1,11 @@
 package overlay
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
+	"slices"
 
 	"github.com/vishvananda/netlink"
 
@@ -15,12 +17,58 @@ import (
 )
 
 // InUse returns the MAC of a machine that has the address which an interface is about to get.
-// Empty: nobody answers (RFC 5227 section 2.1.1), or the network is not on a LAN.
+// Empty: nobody answers (RFC 5227 section 2.1.1), or nobody there can have an address unasked.
 func (o *Overlay) InUse(ctx context.Context, i *spec.Interface) (mac string, err error) {
-	if p := o.loop.Desired(); p == nil || !p.network(i.Network).LAN {
+	if !o.Unguarded(i.Network) {
 		return "", nil
 	}
 	return o.Answers(ctx, i)
+}
+
+// Unguarded reports whether a machine on a network can use an address that it was not given.
+func (o *Overlay) Unguarded(network string) bool {
+	p := o.loop.Desired()
+	if p == nil {
+		return false
+	}
+	n := p.network(network)
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return n.LAN || o.observed.Unguarded[n.Bridge] ||
+		n.Trusted && slices.ContainsFunc(o.observed.Guests, func(g Guest) bool { return g.Network == network })
+}
+
+// unguarded finds Observed.Unguarded.
+func unguarded(links []netlink.Link) (bridges map[string]bool) {
+	ours := map[int]string{}
+	for _, l := range links {
+		if link.IsOurs(l) && l.Type() == link.BridgeType {
+			ours[l.Attrs().Index] = l.Attrs().Name
+		}
+	}
+	for _, l := range links {
+		if name, on := ours[l.Attrs().MasterIndex]; on && !link.IsOurs(l) && !guarded(l) {
+			if bridges == nil {
+				bridges = map[string]bool{}
+			}
+			bridges[name] = true
+		}
+	}
+	return bridges
+}
+
+// guarded reports whether the rules check what comes in by a port of somebody else.
+func guarded(l netlink.Link) bool {
+	return l.Attrs().Group != spec.TrustedGroup && slices.Contains([]string{"tuntap", "veth"}, l.Type())
+}
+
+// Device returns the link by which this node is in a network. Empty: it has none.
+func (o *Overlay) Device(network string) string {
+	p := o.loop.Desired()
+	if p == nil || p.network(network).Foreign {
+		return ""
+	}
+	return cmp.Or(p.network(network).Device, p.network(network).Bridge)
 }
 
 // WorkloadPorts returns the network of each link that was made for a workload, by its name.

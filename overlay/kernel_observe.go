@@ -79,6 +79,7 @@ func (k *netlinkKernel) observe(p *Plan) (Observed, error) {
 	if obs.Guests, err = k.guests(links); err != nil {
 		return obs, fmt.Errorf("list guests: %w", err)
 	}
+	obs.Unguarded = unguarded(links)
 	obs.Overlaps = f.sorted()
 	k.watched.Store(&watched{bridges: bridgeNames(p), ranges: p.Ranges, hops: hopsOf(p), rules: obs.Routing.Rules,
 		vlans: slices.ContainsFunc(p.Networks, func(n Network) bool { return len(n.VLANs) > 0 })})

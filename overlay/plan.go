@@ -50,6 +50,7 @@ type Network struct {
 	// bridge of the host, which stays as it is.
 	LAN, Host bool
 	Encrypted bool // nodes accept none of its packets without encryption
+	Trusted   bool // guests may send from any address
 	PTP       bool // workloads exchange no frames with one another
 	// VLANs are those of the workloads' ports, if Bridge separates them. Device is the link by which
 	// this node is in the network: Bridge, or a link on it for one VLAN.

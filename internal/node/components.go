@@ -47,6 +47,7 @@ type components struct {
 	dhcp      *dhcp.Server
 	dhcp6     *dhcp6.Server
 	leases    *dhcp.LeaseTable
+	recovery  *leases.Recovery
 	gossip    *gossip.Gossip
 	ingress   *process.Entry
 	webPlans  ingress.Planner
@@ -170,11 +171,22 @@ func (n *Node) openGossip(secret []byte, reg *prometheus.Registry) (err error) {
 
 // openLeases makes the table of DHCP leases.
 func (n *Node) openLeases() {
-	pool := leases.Pool{Env: n.Env, Alloc: n.alloc, Admitted: n.lb.Wait,
+	pool := leases.Pool{Env: n.Env, Alloc: n.alloc, Admitted: n.lb.Wait, Bridges: n.overlay,
+		Record:      func(e api.Event) { n.events.Record(e) },
 		MayAllocate: func() error { return n.space.MayAllocate() }} // controllers are opened later
 	n.leases = pool.Table()
 	n.dhcp6 = dhcp6.New(dhcp6.Options{Leases: &pool, Owns: n.overlay.Owns, Logger: n.Log.With("part", "dhcp6"),
 		Part: n.parts.of("dhcp6")})
+}
+
+// openRecovery finds the machines whose leases were lost. The balancer must not have run yet.
+func (n *Node) openRecovery(restored bool) {
+	n.recovery = &leases.Recovery{Env: n.Env, Table: n.leases, MayAllocate: n.space.MayAllocate, Restored: restored}
+	sources, err := n.lb.Admitted()
+	if err != nil {
+		n.Log.Warn("machines whose leases were lost cannot be found", "err", err)
+	}
+	n.recovery.Note(sources)
 }
 
 // ingressSettings are what the node block says about web requests.

@@ -90,6 +90,7 @@ func (n *Node) list() []part {
 		{name: "space", run: n.space.Run, handlers: n.space.Handlers},
 		{name: "yield", run: n.space.RunYield},
 		{name: "restored", run: n.space.RunRestored},
+		{name: "lost leases", run: n.recovery.Run},
 		{name: "vips", run: n.services.RunVIPs, handlers: n.services.Handlers},
 		{name: "leases of former nodes", run: (&leases.Leases{Env: n.Env}).RunAdopt},
 		{name: "drains", run: n.services.RunDrains},

@@ -48,7 +48,9 @@ func (c *Leases) End(ctx context.Context, which string) error {
 		}
 		switch {
 		case len(found) == 1:
-			return []state.Op{found[0].End(c.Now().Unix())}, nil
+			l := *found[0]
+			l.Hostname = "" // another machine with that name need not wait for this one to start again
+			return []state.Op{l.End(c.Now().Unix())}, nil
 		case len(found) > 1:
 			return nil, api.Invalid("%s is leased on the networks %s and %s: write NETWORK/ADDRESS", which, found[0].Network,
 				found[1].Network)

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"time"
 
+	"nodenet/api"
 	"nodenet/dhcp"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
@@ -22,13 +23,26 @@ type Pool struct {
 	MayAllocate func() error
 	// Admitted returns once the bridge lets the leases of a revision send packets.
 	Admitted func(ctx context.Context, rev uint64) error
+	Bridges  Bridges         // nil: no machine is asked for an address
+	Record   func(api.Event) // nil: events are only logged
 }
 
 // Table returns a new table of leases that takes its addresses from the pool.
 func (p *Pool) Table() *dhcp.LeaseTable {
 	t := dhcp.NewLeaseTable(p.Store, p.allocate)
 	t.Now, t.Settle, t.Free = p.Now, p.settle, p.free
+	t.Report = p.report
+	if p.Bridges != nil {
+		t.Link = &link{Env: &p.Env, bridges: p.Bridges}
+	}
 	return t
+}
+
+func (p *Pool) report(text string) {
+	p.Log.Info("dhcp: " + text)
+	if p.Record != nil {
+		p.Record(api.Event{Kind: api.EventStatus, Subject: "dhcp", Text: "dhcp: " + text})
+	}
 }
 
 // settle delays the answer to a client, because the bridge drops what it sends too early.
@@ -38,22 +52,18 @@ func (p *Pool) settle(ctx context.Context, rev uint64) {
 	_ = p.Admitted(ctx, rev)
 }
 
-// free returns the unused fraction of a network's open blocks and of its next one.
+// free returns the part of a network's addresses that this node could give to new machines. Negative: not known.
 func (p *Pool) free(network string) float64 {
 	sn := p.Store.Snapshot()
 	nw, ok := p.Network(sn, network)
 	if !ok {
-		return 0
+		return -1
 	}
-	used, total, err := ipam.InUse(sn, p.Self, p.RingID(), *nw, time.Now())
-	if err != nil || total == 0 {
-		return 0
+	free, total, err := p.Alloc.Free(sn, p.Self, ipam.Request{Network: *nw, RingID: p.RingID(), Now: p.Now()})
+	if err != nil {
+		return -1
 	}
-	ops, _ := p.Alloc.Ahead(sn, p.Self, p.RingID(), *nw)
-	for _, op := range ops {
-		total += ipam.Size(op.Value.(state.Block).Prefix)
-	}
-	return 1 - float64(used)/float64(total)
+	return float64(free) / float64(max(total, 1))
 }
 
 // allocate chooses an address for a DHCP client.

@@ -99,6 +99,11 @@ func (sp *Space) give(ctx context.Context, from state.NodeID, q ipam.Ask) ([]sta
 	if sp.restored.Load() {
 		return nil, errRestored
 	}
+	if err := sp.Ensure(ctx, func(sn *state.Snapshot) []state.Op {
+		return sp.Alloc.CloseIdle(sn, sp.Self, q, sp.Now())
+	}); err != nil {
+		return nil, err
+	}
 	recs, err := ipam.ServeAsk(ctx, sp.Store, sp.Self, sp.RingID(), q)
 	if err == nil {
 		sp.Log.Debug("asked for address space", "ring", q.Ring, "by", from.Short())
