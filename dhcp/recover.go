@@ -2,6 +2,7 @@ package dhcp
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/netip"
 	"slices"
@@ -22,11 +23,11 @@ func (t *LeaseTable) Recover(ctx context.Context, network string, had []Binding,
 	n := 0
 	for _, b := range had {
 		var ops []state.Op
-		if _, err := t.store.Write(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
+		if _, err := t.store.Write(ctx, func(sn *state.Snapshot) (_ []state.Op, err error) {
 			t.mu.Lock()
 			defer t.mu.Unlock()
-			ops = t.recovery(sn, network, b, had, d, restored)
-			return ops, nil
+			ops, err = t.recovery(sn, network, b, had, d, restored)
+			return ops, err
 		}); err != nil {
 			return err
 		}
@@ -40,12 +41,12 @@ func (t *LeaseTable) Recover(ctx context.Context, network string, had []Binding,
 
 // recovery returns the ops for one binding. Callers hold mu.
 func (t *LeaseTable) recovery(sn *state.Snapshot, network string, b Binding, had []Binding, d time.Duration,
-	restored bool) (ops []state.Op) {
+	restored bool) (ops []state.Op, _ error) {
 	c, at, now := Client{MAC: b.MAC, Requested: b.Addr}, address{network, b.Addr}, t.now()
 	k := keyOf(network, c)
 	v, found := lookup(sn, at)
 	if found && (!restored || v.Server != t.store.Self()) {
-		return nil
+		return nil, nil
 	}
 	next := t.record(sn, at, c, now, d)
 	for _, old := range t.leasesOf(sn, k) {
@@ -64,10 +65,13 @@ func (t *LeaseTable) recovery(sn *state.Snapshot, network string, b Binding, had
 	}
 	if !found || !live(v, now) {
 		l, more, err := t.choose(sn, c, k, now)
-		if err != nil || l.Addr != b.Addr {
-			return nil
+		if err != nil && !errors.Is(err, ErrExhausted) {
+			return nil, err
+		}
+		if l.Addr != b.Addr {
+			return nil, nil
 		}
 		ops = append(ops, more...)
 	}
-	return append(ops, state.Put(state.Lease, state.KindLease, next.Key(), next))
+	return append(ops, state.Put(state.Lease, state.KindLease, next.Key(), next)), nil
 }
