@@ -35,7 +35,8 @@ func (a *Allocator) Free(sn *state.Snapshot, self state.NodeID, r Request) (free
 	total = count(set)
 	special := map[netip.Addr]bool{}
 	for _, b := range blocks {
-		for _, x := range []netip.Addr{b.Addr(), spec.Last(b), gateway(s.net, b), s.net.Router(b), s.net.DNSAddress} {
+		own := []netip.Addr{b.Addr(), spec.Last(b), gateway(s.net, b), s.net.Router(b), s.net.DNSAddress}
+		for _, x := range append(own, s.net.Relays...) {
 			if b.Contains(x) && never(s.net, x, b) != "" && !covers(excluded, addrRange{x, x}) {
 				special[x] = true
 			}
