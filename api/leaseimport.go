@@ -23,7 +23,7 @@ const (
 
 // LeaseImport is what another DHCP server has given out. All of it is imported, or nothing.
 type LeaseImport struct {
-	// Network limits the import to the addresses of one network. Empty: each address must be in a network with DHCP.
+	// Network limits the import to the addresses of one network. Empty: each address must be in some network.
 	Network      string         `json:"network,omitempty"`
 	Leases       []ForeignEntry `json:"leases,omitempty"`
 	Reservations []ForeignEntry `json:"reservations,omitempty"`

@@ -121,8 +121,8 @@ func TestCommandsOfDocs(t *testing.T) {
 	needs.Speed(t)
 	d := newFakeDaemon(t, sample.Answers())
 	harmless := sample.Commands("", "")
-	for _, writesFiles := range []string{"attach", "detach", "snapshot save"} {
-		delete(harmless, writesFiles)
+	for _, usesFiles := range []string{"attach", "detach", "snapshot save", "lease import"} {
+		delete(harmless, usesFiles)
 	}
 	all, ran := mentions(t), 0
 	for _, m := range all {

@@ -101,7 +101,9 @@ func leaseTable(w io.Writer, list []api.Lease, now time.Time) {
 	line("NETWORK", "ADDRESS", "MAC", "HOST NAME", "SERVER", "EXPIRES", "IPV6")
 	for _, l := range list {
 		expires := "expired"
-		if rest := left(now, l.Expires); rest != "" {
+		if l.Expires == api.Never {
+			expires = "never"
+		} else if rest := left(now, l.Expires); rest != "" {
 			expires = "in " + rest
 		}
 		line(l.Network, l.Addr, l.MAC, l.Hostname, l.Server, expires, l.Addr6)

@@ -156,7 +156,7 @@ Try it in network namespaces on this machine:  nodectl lab up --nodes 3`,
 		show(c, "links", "List the network devices of this host, and the workloads behind them", api.PathLinks, linkTable),
 		show(c, "fdb", "List which MAC is behind which port of the bridges and tunnels", api.PathFDB, fdbTable),
 		group(&cobra.Command{Use: "lease", Short: "DHCP leases"},
-			show(c, "ls", "List the DHCP leases of all nodes", api.PathLeases, dated(leaseTable)),
+			show(c, "ls", "List the DHCP leases of all nodes", api.PathLeases, dated(leaseTable)), c.leaseImportCmd(),
 			remove(c, "end [NETWORK/]ADDRESS", "End a lease, as if its machine had released it", api.PathLeases,
 				func(args []string) (string, error) { return args[0], nil })))
 	root.AddCommand(c.versionCmd(), c.manCmd(), c.uplinkGuardCmd(), c.wireGuardCmd(), c.webEntryCmd(), c.stdioCmd())

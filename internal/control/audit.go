@@ -23,7 +23,7 @@ const maxLogged = 400
 
 // questions are requests with a body that change nothing.
 var questions = []string{api.PathCheck, api.PathDNSQuery, api.PathDNSTrace, api.PathDNSTop, api.PathDNSWait,
-	api.PathDiff}
+	api.PathDiff, api.PathLeaseDiff}
 
 // private begins what the log leaves out of a request: password hashes and headers of a web route.
 var private = regexp.MustCompile(`(?i)"(users|requestHeaders|responseHeaders)"`)

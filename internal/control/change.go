@@ -29,6 +29,9 @@ func outcomeOf(answer any) (o outcome) {
 			return outcome{a.Node, a.Node + " is in service"}
 		}
 		return outcome{a.Node, a.Node + " is drained"}
+	case *api.LeasesImported:
+		o.text = fmt.Sprintf("%d leases and reservations added, %d changed", a.Count(api.ActionAdd),
+			a.Count(api.ActionChange))
 	case *api.Applied:
 		var parts []string
 		for _, c := range a.Changes[:min(len(a.Changes), maxNamed)] {
@@ -51,7 +54,7 @@ func change(r *http.Request, body, user string, status int, o outcome) api.Event
 	if slices.Contains(ofWorkloads, r.URL.Path) {
 		e.Kind = api.EventWorkload
 	}
-	if m := named.FindStringSubmatch(body); m != nil && r.URL.Path != api.PathApply { // a file has many names
+	if m := named.FindStringSubmatch(body); m != nil && !slices.Contains(withFiles, r.URL.Path) { // a file has many names
 		e.Subject = cmp.Or(e.Subject, m[1])
 	}
 	e.Command, _ = url.PathUnescape(r.Header.Get(api.CommandHeader)) // empty after an error

@@ -35,6 +35,9 @@ const (
 	maxFile = 32 << 20
 )
 
+// withFiles are the requests that carry whole files.
+var withFiles = []string{api.PathApply, api.PathDiff, api.PathLeaseImport, api.PathLeaseDiff}
+
 // How long a connection may take for its header, and rest between requests.
 const (
 	headerWait = 5 * time.Second
@@ -263,7 +266,7 @@ func Guard(do string, h http.HandlerFunc) http.HandlerFunc {
 // Decode reads the body of a request. Unknown fields are an error.
 func Decode(w http.ResponseWriter, r *http.Request, q any) error {
 	limit := int64(maxBody)
-	if r.URL.Path == api.PathApply || r.URL.Path == api.PathDiff {
+	if slices.Contains(withFiles, r.URL.Path) {
 		limit = maxFile
 	}
 	dec := json.NewDecoder(http.MaxBytesReader(w, r.Body, limit))

@@ -51,6 +51,9 @@ func (n *Node) routes() control.Routes {
 		"POST " + api.PathNetworks:   control.Post(n.networks.Add),
 		"DELETE " + api.PathNetworks: control.Delete(n.networks.Remove),
 
+		"POST " + api.PathLeaseImport: control.Post((&leases.Importer{Env: n.Env, MayAllocate: n.space.MayAllocate}).Import),
+		"POST " + api.PathLeaseDiff:   control.Post((&leases.Importer{Env: n.Env, MayAllocate: n.space.MayAllocate}).Diff),
+
 		"POST " + api.PathApply: control.Post(n.applier.Apply),
 		"POST " + api.PathDiff:  control.Post(n.applier.Diff),
 		"GET " + api.PathExport: guard("export, which shows hashes of passwords", control.Get(n.applier.Export)),

@@ -69,6 +69,8 @@ GET /v1/ipam Which node owns which addresses
 GET /v1/ipam/explain?addr=ADDRESS Who owns and uses an address
 GET /v1/leases List the DHCP leases
 DELETE /v1/leases?key=[NETWORK/]ADDRESS End a lease
+POST /v1/leases/import Take over the leases and reservations of another DHCP server
+POST /v1/leases/diff List what that would change
 GET /v1/reserved List the reserved addresses
 POST /v1/reserved Reserve an address
 DELETE /v1/reserved?key=[NETWORK/]ADDRESS End a reservation

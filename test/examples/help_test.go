@@ -72,6 +72,9 @@ var settings = []setting{
 	{command: "apply", before: "echo 'name shop.example 192.0.2.80' >shop.conf", shows: `(?s)would add +name.*1 added`},
 	{command: "diff", after: "nodectl name rm shop.example"},
 	{command: "export", after: "nodectl diff -f cluster.conf && cat cluster.conf", shows: `(?s)network db .*policy db\.apps`},
+	{command: "lease import", shows: `(?s)would add +lease.*2 added`,
+		before: `echo '0 02:00:00:00:00:01 192.168.15.30 tv *' >dhcp.leases
+			printf '[dhcp]\nhosts = ["02:00:00:00:00:01,192.168.15.30,tv"]\n' >pihole.toml`},
 	{command: "policy test", before: "nodectl wait --converged", shows: "allowed"},
 	{command: "ingress add", before: `
 		nodectl service add photos.apps --port 80 --select app=web

@@ -32,6 +32,8 @@ func Routes() map[string]Route {
 		"GET /v1/fdb":              get[[]api.FDBEntry](),
 		"GET /v1/leases":           get[[]api.Lease](),
 		"DELETE /v1/leases":        remove,
+		"POST /v1/leases/import":   post[api.LeaseImport, api.LeasesImported](),
+		"POST /v1/leases/diff":     post[api.LeaseImport, api.LeasesImported](),
 		"GET /v1/reserved":         get[[]spec.Reservation](),
 		"POST /v1/reserved":        post[spec.Reservation, spec.Reservation](),
 		"DELETE /v1/reserved":      remove,
