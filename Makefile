@@ -239,9 +239,12 @@ bench-dns: root go ## the name server beside nsd, knot, unbound, dnsmasq: querie
 	@./bin/bench-dns $(BENCHFLAGS)
 	@go test -run '^$$' -bench ZoneMemory -benchtime 1x ./dns/plugin/cluster | grep B/name
 
-bench-dhcp: root deps ## a thousand DHCP clients a second, beside Kea; as root
+bench-dhcp: root build deps ## 4000 DHCP clients a second beside Kea, a killed server, a VM that moves; as root
 	@./.ci/deps-bench perfdhcp:kea-admin kea-dhcp4:kea-dhcp4-server
-	@PATH="$$PWD/bin:$$PATH:/usr/sbin" go test -count=1 -v ./test/bench/dhcp -run '^TestFigures$$' -figures | grep 'leases of\|want\|^ok\|FAIL'
+	@PATH="$(CURDIR)/bin:$$PATH:/usr/sbin" NODENET_E2E=1 NODENET_BUILT="$(CURDIR)/bin/nodectl" $(PLAIN) go test -count=1 -timeout 30m -v \
+	  ./test/bench/dhcp -figures $(BENCHFLAGS) >bin/figures-dhcp.log 2>&1; status=$$?; \
+	  grep '_test.go:[0-9]*: \|^ok\|FAIL\|SKIPPED' bin/figures-dhcp.log; \
+	  [ $$status = 0 ] || echo 'all output is in bin/figures-dhcp.log' >&2; exit $$status
 
 bench-cni: root build ## the plugin for container runtimes beside the reference plugins; as root
 	@./.ci/deps-bench /usr/lib/cni/bridge:containernetworking-plugins iptables:iptables
