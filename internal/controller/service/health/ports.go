@@ -56,9 +56,9 @@ func (hc *Health) RunPorts(ctx context.Context) error {
 	for {
 		v := hc.Store.Snapshot().View()
 		if c := v.Since(last); again || c.All || len(c.Services) > 0 {
-			last, again = v, false
 			hc.ports.set(wantedPorts(v), hc.OwnAddrs(v))
 		}
+		last, again = v, false // or each change would be compared again and again
 		select {
 		case <-feed.C():
 			feed.Take()
