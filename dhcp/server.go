@@ -41,12 +41,6 @@ type Options struct {
 }
 
 const (
-	// workers bounds how many requests are in work at once. Most of them
-	// wait for the same flush of the disk, so there are more than CPUs.
-	workers = 256
-	// backlog is how many requests wait for one worker; more are dropped,
-	// and their clients ask again.
-	backlog = 8
 	// requestTimeout is less than the time after which clients repeat.
 	requestTimeout = 3 * time.Second
 	sweepEvery     = 30 * time.Second // for expired leases
@@ -62,7 +56,7 @@ type Server struct {
 	opt     Options
 	metrics metrics
 	seed    maphash.Seed
-	queues  [workers]chan request
+	queues  queues
 
 	// enter runs f in the network namespace that is served. Sockets keep the
 	// namespace that they were opened in; tests open them elsewhere.
@@ -81,7 +75,7 @@ type Server struct {
 	retry     time.Duration        // since a bridge is missing
 }
 
-// request is a message on its way from a listener to a worker.
+// request is a message on its way from a listener to serve.
 type request struct {
 	from     *listener
 	sock     replier
@@ -98,9 +92,6 @@ func New(o Options) *Server {
 	}
 	s := &Server{opt: o, metrics: newMetrics(o.Registry), seed: maphash.MakeSeed(), enter: func(f func()) { f() },
 		listeners: make(map[string]*listener)}
-	for i := range s.queues {
-		s.queues[i] = make(chan request, backlog)
-	}
 	s.current.Store(&[]*Scope{})
 	s.loop = reconcile.New(reconcile.Options[[]Scope]{
 		Name: "DHCP", Logger: o.Logger, Part: o.Part, Apply: s.pass, Reset: s.close,
@@ -125,10 +116,9 @@ func (s *Server) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	defer wg.Wait()
+	defer s.queues.stop()
 	defer cancel()
-	for _, q := range s.queues {
-		wg.Go(func() { s.work(ctx, q) })
-	}
+	s.queues.start(func(r request) { s.work(ctx, r) })
 	wg.Go(func() { s.sweep(ctx) })
 	wg.Go(func() { s.watchForeign(ctx) })
 	wg.Go(func() { s.resolve(ctx) })
@@ -217,30 +207,6 @@ func (s *Server) pass(_ context.Context, list []Scope, _ reconcile.Why) (again t
 	return s.retry, nil
 }
 
-// enqueue hands a request to the worker of its client, so that the messages
-// of one client stay in order.
-func (s *Server) enqueue(r request, client []byte) bool {
-	select {
-	case s.queues[maphash.Bytes(s.seed, client)%workers] <- r:
-		return true
-	default:
-		return false
-	}
-}
-
-func (s *Server) work(ctx context.Context, q <-chan request) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case r := <-q:
-			if !s.opt.Part.Do(func() { s.serve(ctx, r) }) {
-				s.drop(r.from.scope.Load(), dropFault)
-			}
-		}
-	}
-}
-
 // serve parses, handles and answers one request.
 func (s *Server) serve(ctx context.Context, r request) {
 	sc := r.from.scope.Load()
@@ -270,17 +236,21 @@ func (s *Server) serve(ctx context.Context, r request) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	out := handle(ctx, sc, s.opt.Leases, m, r.mac, r.src)
-	log := s.opt.Logger.With("network", sc.Network, "mac", m.ClientHWAddr.String())
+	log := func(level slog.Level, text string, args ...any) {
+		if s.opt.Logger.Enabled(ctx, level) {
+			s.opt.Logger.Log(ctx, level, text, append([]any{"network", sc.Network, "mac", m.ClientHWAddr.String()}, args...)...)
+		}
+	}
 	switch full := out.action == dropExhausted; {
 	case out.action == dropFault:
-		log.Warn("dhcp request not answered", "err", out.err)
+		log(slog.LevelWarn, "dhcp request not answered", "err", out.err)
 	case out.granted:
-		log.Info("dhcp lease", "addr", out.addr, "name", hostnameOf(m))
+		log(slog.LevelInfo, "dhcp lease", "addr", out.addr, "name", hostnameOf(m))
 	case full && !r.from.full.Swap(true):
-		log.Warn("dhcp has no address for a machine, nor for others after it", "err", out.err)
+		log(slog.LevelWarn, "dhcp has no address for a machine, nor for others after it", "err", out.err)
 	default:
 		r.from.full.Store(full || r.from.full.Load() && out.action != actOffer)
-		log.Debug("dhcp", "type", m.MessageType(), "action", string(out.action), "addr", out.addr, "err", out.err)
+		log(slog.LevelDebug, "dhcp", "type", m.MessageType(), "action", string(out.action), "addr", out.addr, "err", out.err)
 	}
 	if out.action == actWithdraw && !subnetOf(m).IsValid() {
 		r.from.sighted(m)
@@ -296,7 +266,7 @@ func (s *Server) serve(ctx context.Context, r request) {
 		return
 	}
 	if err := r.sock.reply(out.reply.ToBytes(), sc.serverID(), out.to); err != nil {
-		log.Debug("dhcp reply not sent", "err", err)
+		log(slog.LevelDebug, "dhcp reply not sent", "err", err)
 		s.drop(sc, dropFault)
 		return
 	}

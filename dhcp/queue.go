@@ -1,0 +1,81 @@
+package dhcp
+
+import (
+	"context"
+	"sync"
+)
+
+const (
+	// maxClients bounds how many clients are served at once. Most of them wait for the same flush of the disk.
+	maxClients = 2048
+	// backlog is how many more requests of one client wait. Others are dropped, and their clients ask again.
+	backlog = 8
+)
+
+// queues serves each client in a goroutine of its own. Its messages stay in order, and a client that waits for the
+// disk or for a probe delays no other one. The zero value drops all requests until start.
+type queues struct {
+	running sync.WaitGroup
+
+	mu      sync.Mutex
+	serve   func(request)
+	waiting map[string][]request // by hardware address; it has each client that is being served
+}
+
+// start has requests served until stop.
+func (q *queues) start(serve func(request)) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.serve, q.waiting = serve, map[string][]request{}
+}
+
+// stop drops the waiting requests, and returns when the others are served.
+func (q *queues) stop() {
+	q.mu.Lock()
+	q.serve, q.waiting = nil, nil
+	q.mu.Unlock()
+	q.running.Wait()
+}
+
+// add reports whether there is room for a request.
+func (q *queues) add(r request, client string) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	list, busy := q.waiting[client]
+	switch serve := q.serve; {
+	case serve == nil || len(list) == backlog || !busy && len(q.waiting) == maxClients:
+		return false
+	case busy:
+		q.waiting[client] = append(list, r)
+	default:
+		q.waiting[client] = nil
+		q.running.Go(func() {
+			for more := true; more; r, more = q.next(client) {
+				serve(r)
+			}
+		})
+	}
+	return true
+}
+
+func (q *queues) next(client string) (request, bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	list := q.waiting[client]
+	if len(list) == 0 {
+		delete(q.waiting, client)
+		return request{}, false
+	}
+	q.waiting[client] = list[1:]
+	return list[0], true
+}
+
+// enqueue has a request served after the earlier ones of its client.
+func (s *Server) enqueue(r request, client []byte) bool { return s.queues.add(r, string(client)) }
+
+// work serves a request. One that causes a panic fails alone.
+func (s *Server) work(ctx context.Context, r request) {
+	if !s.opt.Part.Do(func() { s.serve(ctx, r) }) {
+		s.drop(r.from.scope.Load(), dropFault)
+	}
+}
