@@ -87,10 +87,9 @@ func stormRound(t *testing.T, settings string) (ours, kea storm) {
 	s := scenario.Up(t, lab.Options{Nodes: 1, Nodefile: nodefile, Root: dirOnDisk(t)})
 	relay := s.Workload(1, "relay", "--network big")
 	measure := func(name string, pid func() int) storm {
-		s.Eventually(name+" answers", time.Minute, func() error {
-			_, err := relay.Exec("perfdhcp -4 -r 10 -n 1 -W 500000 -l eth0 10.77.0.1")
-			return err
-		})
+		// Its exit status does not tell: with -n it ends before the last answer.
+		s.Until(scenario.Machine, "sh -c 'ip netns exec relay perfdhcp -4 -r 10 -p 1 -l eth0 10.77.0.1 || true'",
+			`(?s)REQUEST-ACK.*?received packets: [1-9]`)
 		if *stormPprof != "" && name == "nodenet" {
 			p := s.Background("node1", "curl -so "+*stormPprof+" 127.0.0.1:6053/debug/pprof/profile?seconds=4")
 			defer func() { <-p.Done() }()
