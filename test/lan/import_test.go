@@ -1,0 +1,104 @@
+package lan
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"nodenet/internal/lab"
+	"nodenet/test/needs"
+	"nodenet/test/scenario"
+)
+
+// importScript gives udhcpc its address, and reports each lease.
+const importScript = `#!/bin/sh
+case $1 in
+bound|renew) ip address replace $ip/$mask dev $interface; echo "$1 $ip from $serverid" ;;
+esac
+`
+
+// importConf is the old server. Its range is wider than the new one.
+const importConf = `port=0
+no-ping
+interface=eth0
+dhcp-range=192.168.1.30,192.168.1.250,12h
+dhcp-host=02:00:00:00:02:01,192.168.1.20,Smart_Plug
+dhcp-host=02:00:00:00:02:02,192.168.1.21,infinite
+dhcp-host=02:00:00:00:02:09,192.168.1.29,printer
+`
+
+// TestSystemImport: two nodes take a LAN over from a real dnsmasq, and its clients keep their addresses.
+func TestSystemImport(t *testing.T) {
+	needs.Program(t, "dnsmasq")
+	needs.Program(t, "udhcpc")
+	s := scenario.Up(t, lab.Options{Nodes: 2})
+	script := filepath.Join(s.Dir(), "client.sh")
+	if err := os.WriteFile(script, []byte(importScript), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	s.File("dnsmasq.conf", importConf)
+	s.Host("old", "192.168.1.2")
+	old := s.Background(scenario.Machine, fmt.Sprintf(
+		"ip netns exec old dnsmasq --no-daemon --conf-file=%[1]s/dnsmasq.conf --dhcp-leasefile=%[1]s/dnsmasq.leases", s.Dir()))
+	machines := []struct{ name, addr string }{
+		{"esp", "192.168.1.20"}, {"nas", "192.168.1.21"},
+		{"low", "192.168.1.101"}, {"high", "192.168.1.198"}, // in the parts of both nodes
+		{"beyond", "192.168.1.240"},
+	}
+	ask := func(name string, mac int, flags string) {
+		s.Host(name, fmt.Sprintf("192.168.1.%d", 2+mac))
+		s.Shell(scenario.Machine, fmt.Sprintf("ip -n %s address flush dev eth0\nip -n %[1]s link set eth0 address 02:00:00:00:02:0%d",
+			name, mac))
+		s.Background(scenario.Machine, fmt.Sprintf("sh -c 'exec ip netns exec %s udhcpc -f -t 1000 -T 1 -i eth0 -s %s "+
+			"-x hostname:%[1]s -p %[1]s.pid %[3]s >%[1]s.out 2>&1'", name, script, flags))
+	}
+	for i, m := range machines {
+		ask(m.name, i+1, "-r "+m.addr)
+	}
+	for _, m := range machines {
+		s.Until(scenario.Machine, "cat "+m.name+".out", `^bound `+regexp.QuoteMeta(m.addr)+` from 192\.168\.1\.2$`)
+		s.Until(scenario.Machine, "cat dnsmasq.leases", regexp.QuoteMeta(m.addr)+" ")
+	}
+	old.Stop()
+
+	const network = "network home 192.168.1.0/24 {\nuplink eth0\ngateway 192.168.1.1\nrange 192.168.1.100-192.168.1.199\n%s}\n"
+	s.File("home.conf", fmt.Sprintf(network, ""))
+	s.Run("node1", "nodectl apply -f home.conf")
+	for _, node := range []string{"node1", "node2"} {
+		s.Until(node, "ip -o address show dev nn-home", `192\.168\.1\.1[12]/24`)
+		s.Until(node, "nodectl confirm")
+	}
+	const command = "nodectl lease import dnsmasq.leases dnsmasq.conf"
+	s.Want(s.Run("node1", command+" --dry-run"), `^8 to add`, `^would add +lease +192\.168\.1\.240 .* outside of the range`)
+	s.Reject(s.Run("node1", "nodectl lease ls"), `192`)
+	s.Want(s.Run("node1", command), `^8 added`, `serves no DHCP yet`)
+	s.Until("node2", "nodectl lease ls", `192\.168\.1\.21 .* nas .* never$`)
+	s.Until("node2", "nodectl export", `^reserve home/192\.168\.1\.20 02:00:00:00:02:01 smart-plug$`)
+	s.Until("node1", "nodectl events", `8 leases and reservations added`)
+	s.File("home.conf", fmt.Sprintf(network, "dhcp\n"))
+	s.Run("node1", "nodectl apply -f home.conf")
+
+	// Clients ask the old server first. When it is silent, they ask all.
+	for _, node := range []string{"node1", "node2"} {
+		s.Until(node, "nodectl status", `^dhcp +ok .*home: 5 leases`)
+	}
+	s.Run(scenario.Machine, "ip -n old address flush dev eth0")
+	for _, m := range machines {
+		s.Until(scenario.Machine, fmt.Sprintf("sh -c 'cat %[1]s.out; grep -q \"from 192.168.1.1\" %[1]s.out || "+
+			"{ kill -USR1 $(cat %[1]s.pid); sleep 1; }'", m.name), `^(renew|bound) \S+ from 192\.168\.1\.1[12]$`)
+		for _, lease := range regexp.MustCompile(`(?m)^(?:renew|bound) (\S+)`).FindAllStringSubmatch(
+			s.Run(scenario.Machine, "cat "+m.name+".out"), -1) {
+			if lease[1] != m.addr {
+				t.Errorf("%s had %s, and gets %s", m.name, m.addr, lease[1])
+			}
+		}
+		name := strings.Replace(m.name, "esp", "smart-plug", 1)
+		s.Until("node2", "nodectl dns query "+name+".default.pod.cluster.local", regexp.QuoteMeta(m.addr)+`$`)
+	}
+	ask("off", 9, "")
+	s.Until(scenario.Machine, "cat off.out", `^bound 192\.168\.1\.29 `)
+	s.Until("node2", command, `^0 added, 0 changed, 8 unchanged`)
+}
