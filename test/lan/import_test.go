@@ -26,7 +26,7 @@ no-ping
 interface=eth0
 dhcp-range=192.168.1.30,192.168.1.250,12h
 dhcp-host=02:00:00:00:02:01,192.168.1.20,Smart_Plug
-dhcp-host=02:00:00:00:02:02,192.168.1.21,infinite
+dhcp-host=02:00:00:00:02:02,id:*,192.168.1.21,infinite
 dhcp-host=02:00:00:00:02:09,192.168.1.29,printer
 `
 

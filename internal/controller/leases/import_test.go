@@ -123,7 +123,9 @@ func TestImportAndRenew(t *testing.T) {
 	m.renews(lanClient(1, "phone", 1, 2, 3), 150)
 	m.renews(lanClient(2, ""), 20)
 	m.renews(lanClient(3, "esp-1234"), 21)
-	m.renews(lanClient(5, ""), 152)
+	unknown := lanClient(5, "", 0xff, 5) // the old server was told to ignore client identifiers
+	unknown.State = dhcp.Renewing
+	m.renews(unknown, 152)
 	// This machine was off. Its reservation is outside of the range.
 	if l, err := m.table.Offer(t.Context(), "office", lanClient(6, "")); err != nil || l.Addr != lanAddr(22) {
 		t.Errorf("offered %s, %v", l.Addr, err)
