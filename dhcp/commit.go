@@ -18,8 +18,10 @@ import (
 func (t *LeaseTable) reserve(ctx context.Context, network string, c Client) (lease Lease, err error) {
 	// While one offer opens a block, the others wait for it: they would search the full
 	// ones in vain.
-	t.offering.Lock()
-	defer t.offering.Unlock()
+	if !t.offering.enter() {
+		return Lease{}, errBusy
+	}
+	defer t.offering.leave()
 	var ops []state.Op
 	propose := func(sn *state.Snapshot) ([]state.Op, error) {
 		lease, ops, err = t.propose(sn, c, keyOf(network, c))

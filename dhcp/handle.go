@@ -132,6 +132,8 @@ func (x *exchange) discover() outcome {
 	switch {
 	case errors.Is(err, ErrExhausted), errors.Is(err, ErrNotYours), errors.Is(err, ErrUnknown):
 		return outcome{action: dropExhausted, err: err}
+	case errors.Is(err, errBusy):
+		return outcome{action: dropBusy}
 	case err != nil:
 		return outcome{action: dropFault, err: fmt.Errorf("offer an address to %s: %w", x.client.MAC, err)}
 	}

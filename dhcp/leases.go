@@ -69,7 +69,7 @@ type LeaseTable struct {
 	allocate AllocateFunc
 	feed     *state.Feed
 
-	offering sync.Mutex // see reserve; taken before mu
+	offering line // see reserve; taken before mu
 
 	mu       sync.Mutex
 	byAddr   map[address]*offer

@@ -55,8 +55,9 @@ func (x *exchange) parameters(lease Lease) {
 		options = append(options, dhcpv4.Option{Code: dhcpv4.OptionInterfaceMTU, Value: dhcpv4.Uint16(s.MTU)})
 	}
 	x.reply.UpdateOption(dhcpv4.OptSubnetMask(mask))
+	all := len(x.request.Options.Get(dhcpv4.OptionParameterRequestList)) == 0
 	for _, o := range options {
-		if x.request.IsOptionRequested(o.Code) && len(o.Value.ToBytes()) > 0 {
+		if (all || x.asksFor(o.Code.Code())) && len(o.Value.ToBytes()) > 0 {
 			x.reply.UpdateOption(o)
 		}
 	}

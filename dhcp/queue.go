@@ -2,12 +2,14 @@ package dhcp
 
 import (
 	"context"
+	"errors"
 	"sync"
+	"sync/atomic"
 )
 
 const (
 	// maxClients bounds how many clients are served at once. Most of them wait for the same flush of the disk.
-	maxClients = 2048
+	maxClients = 4096
 	// backlog is how many more requests of one client wait. Others are dropped, and their clients ask again.
 	backlog = 8
 )
@@ -78,4 +80,30 @@ func (s *Server) work(ctx context.Context, r request) {
 	if !s.opt.Part.Do(func() { s.serve(ctx, r) }) {
 		s.drop(r.from.scope.Load(), dropFault)
 	}
+}
+
+// maxLine bounds how many new clients wait for their offers. A node that gets more than it can serve thus finishes
+// the leases that it has begun, instead of making offers that come too late.
+const maxLine = 256
+
+var errBusy = errors.New("too many clients wait for an offer")
+
+// line is a mutex that turns callers away while maxLine of them wait.
+type line struct {
+	length atomic.Int32
+	mu     sync.Mutex
+}
+
+func (l *line) enter() bool {
+	if l.length.Add(1) > maxLine {
+		l.length.Add(-1)
+		return false
+	}
+	l.mu.Lock()
+	return true
+}
+
+func (l *line) leave() {
+	l.mu.Unlock()
+	l.length.Add(-1)
 }

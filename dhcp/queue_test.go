@@ -42,3 +42,26 @@ func TestQueues(t *testing.T) {
 		t.Errorf("served %v, or after the stop", order)
 	}
 }
+
+func TestLineTurnsAway(t *testing.T) {
+	var l line
+	l.enter()
+	entered := make(chan bool)
+	for range maxLine {
+		go func() {
+			ok := l.enter()
+			if entered <- ok; ok {
+				l.leave()
+			}
+		}()
+	}
+	if <-entered {
+		t.Error("two are inside")
+	}
+	l.leave()
+	for range maxLine - 1 {
+		if !<-entered {
+			t.Error("one that had room was turned away")
+		}
+	}
+}
