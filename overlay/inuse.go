@@ -34,8 +34,7 @@ func (o *Overlay) Unguarded(network string) bool {
 	n := p.network(network)
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return n.LAN || o.observed.Unguarded[n.Bridge] ||
-		n.Trusted && slices.ContainsFunc(o.observed.Guests, func(g Guest) bool { return g.Network == network })
+	return n.LAN || n.Trusted || o.observed.Unguarded[n.Bridge]
 }
 
 // unguarded finds Observed.Unguarded.

@@ -109,14 +109,27 @@ func (p *Prober) send(addr netip.Addr) (*probe, error) {
 	return q, nil
 }
 
+// A timer that fires late shows that the process did not run, so that an answer may still be in the socket.
+const (
+	late      = 20 * time.Millisecond
+	lateWaits = 5
+)
+
 func (q *probe) wait(ctx context.Context) (net.HardwareAddr, error) {
-	end := time.NewTimer(time.Until(q.sent.Add(answerTime)))
-	defer end.Stop()
-	select {
-	case <-q.answered:
-	case <-end.C:
-	case <-ctx.Done():
-		return nil, ctx.Err()
+	d := max(0, time.Until(q.sent.Add(answerTime)))
+	for range lateWaits {
+		end := time.Now().Add(d)
+		select {
+		case <-q.answered:
+			return q.mac, nil
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-time.After(d):
+		}
+		if time.Since(end) < late {
+			break
+		}
+		d = late
 	}
 	select {
 	case <-q.answered:
