@@ -1,6 +1,7 @@
 package lb
 
 import (
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -16,11 +17,12 @@ func TestGuests(t *testing.T) {
 	one, two := frame{tp.w1.mac("eth0")}, frame{tp.w2.mac("eth0")}
 	local := testLocal()
 	rev := uint64(100)
+	var leases []*state.EndpointView
 	set := func(reserved ...spec.Reservation) {
 		rev++
 		local.Guests = Guests{Reserved: reserved, Ports: []GuestPort{
 			{"p1", []string{one.from.String()}}, {"p2", []string{two.from.String()}}}}
-		tp.lb.Set(state.NewView(state.View{Rev: rev, Self: selfID, Networks: testView().Networks}, nil, nil), local)
+		tp.lb.Set(state.NewView(state.View{Rev: rev, Self: selfID, Networks: testView().Networks}, leases, nil), local)
 		eventually(t, "the view is applied", func() bool { s := tp.lb.Status(); return s.OK && s.Applied == rev })
 	}
 	set()
@@ -55,4 +57,13 @@ func TestGuests(t *testing.T) {
 	if reported() {
 		t.Errorf("still reported: %q", tp.lb.allWarnings())
 	}
+
+	const elsewhere = "fd00:10:244::977" // in another node's block
+	leases = []*state.EndpointView{{Owner: selfID, Lease: true, Endpoint: &state.Endpoint{ID: "dhcp/x", Network: "pods",
+		MAC: two.from.String(), Addrs: []netip.Addr{addr(static), addr(a), addr(elsewhere)}}}}
+	set()
+	send("a leased address that another machine used first", "two", "one", two.udp(a, 9), true)
+	send("its neighbour advertisement", "two", "one", two.icmp6(136, a, a), true)
+	send("the machine that used it first", "one", "two", one.udp(a, 9), false)
+	send("a leased address of another block", "two", "one", two.udp(elsewhere, 9), true)
 }

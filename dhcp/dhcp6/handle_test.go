@@ -81,7 +81,8 @@ func TestHandle(t *testing.T) {
 	}{
 		{"solicit", message(dhcpv6.MessageTypeSolicit, duid, none), "ADVERTISE 2001:db8::7=3600", noEffect},
 		{"rapid commit", message(dhcpv6.MessageTypeSolicit, duid, none, rapid), "REPLY 2001:db8::7=3600", bind},
-		{"request of another address", message(dhcpv6.MessageTypeRequest, duid, ours, other), "REPLY 2001:db8::7=3600", bind},
+		{"request of another address", message(dhcpv6.MessageTypeRequest, duid, ours, other),
+			"REPLY 2001:db8::7=3600", bind},
 		{"request to another server", message(dhcpv6.MessageTypeRequest, duid, dhcpv6.OptServerID(serverID("x")), own),
 			"silence", noEffect},
 		{"request without a server", message(dhcpv6.MessageTypeRequest, duid, own), "silence", noEffect},

@@ -176,7 +176,7 @@ func TestSystemIPv6OfMachines(t *testing.T) {
 	s.dhclient("mover")
 	s.client("cd", "dhcpcd -B -f "+s.Dir()+"/dhcpcd.conf -c /bin/true eth0")
 	s.client("sd", networkd)
-	mover6 := s.dhclient6("mover", "mover.leases")
+	s.dhclient6("mover", "mover.leases")
 	iscAddr := pods("isc")
 	s.prints(isc, "BOUND6 "+iscAddr+" dns fd00:10:96::a search default.svc.cluster.local")
 	pods("cd")
@@ -196,8 +196,25 @@ func TestSystemIPv6OfMachines(t *testing.T) {
 	s.Until("node1", "nodectl status", `dhcp6 .*pods: offered to 4 machines; seg: offered to 1 machine`)
 	s.Run(scenario.Machine, "ip -n clone address del "+sd+"/128 dev eth0")
 
-	// MOVE
-	_ = mover6
+	// An attached machine is a backend and obeys policies over IPv6.
+	out := strings.Fields(s.Run("node1",
+		"nodectl attach --tap 1000:1000 --multi-queue --name db --network pods --label app=db"))
+	db := s.Hypervisor("node1", out[0], 1000, "db", out[1])
+	s.dhclient("db")
+	s.dhclient6("db", "db.leases")
+	dbURL := "http://[" + pods("db") + "]/"
+	db.Run("ip link set lo up") // Go listens on IPv6 only if it has ::1
+	db.Serve(80)
+	s.Run("node1", "nodectl service add db --port 80 --select app=db --families ipv6")
+	vip := strings.TrimSpace(s.in("far", "dig +short +time=1 @10.96.0.10 AAAA db.default.svc.cluster.local", "^fd00:"))
+	s.in("far", "curl -sS -m2 http://["+vip+"]/", "^db saw ")
+	s.in("sd", "curl -sS -m2 http://["+vip+"]/", "^db saw ")
+	s.File("policy", "policy db {\n select app=db\n ingress {\n from labels app=web\n }\n}\n")
+	s.Run("node1", "nodectl policy add -f policy")
+	s.Fail(scenario.Machine, "ip netns exec sd curl -sS -m1 "+dbURL)
+	s.Run("node1", "nodectl policy rm db")
+	s.in("sd", "curl -sS -m2 "+dbURL, "^db saw "+sd+"$")
+
 	s.hasIPv6("mover", "10.50.0.0/16", "fd00:10:50::/64", "seg2")
 
 	for _, name := range []string{"near", "far", "seg1", "seg2", "silent"} {
