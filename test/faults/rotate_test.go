@@ -69,9 +69,10 @@ func TestSecretRotate(t *testing.T) {
 	a, b := s.Workload(1, "a", ""), s.Workload(2, "b", "--label app=b --port http=80")
 	b.Serve(80)
 	s.Run("node1", "nodectl service add b --vip 10.96.1.1 --port 80 --select app=b")
-	s.Eventually("the service is there", soon, func() error { return backends(t, s, 1, "b", 1) })
-	settled(s, "node1")
-	settled(s, "node2")
+	for i := 1; i <= 2; i++ {
+		s.Eventually("the service is there", soon, func() error { return backends(t, s, i, "b", 1) })
+		settled(s, nodeName(i))
+	}
 	old := secretOf(t, s, 1)
 	before := [2]string{kernel(t, s, "node1"), kernel(t, s, "node2")}
 	kill(t, s, "node3", unix.SIGKILL)

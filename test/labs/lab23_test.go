@@ -102,6 +102,7 @@ func backends(s *scenario.Scenario, nodes int, service string, ready int) error 
 		if found != ready {
 			return fmt.Errorf("node%d sees %d ready backends of %s, want %d", i, found, service, ready)
 		}
+		s.Applied(i)
 	}
 	return nil
 }
