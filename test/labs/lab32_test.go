@@ -1,0 +1,105 @@
+package labs
+
+import (
+	"errors"
+	"syscall"
+	"testing"
+
+	"nodenet/internal/lab"
+	"nodenet/test/scenario"
+)
+
+// homeNodefile is the recipe of docs/dhcp.md, with the lab's name server in `forward`.
+const homeNodefile = `network home 192.168.1.0/24 {
+    uplink eth0
+    gateway 192.168.1.1
+    range 192.168.1.100-192.168.1.199
+    dhcp {
+        lease 12h
+        namespace home
+        domain home.arpa
+        dns_address 192.168.1.53
+        reserve 192.168.1.20 printer
+    }
+}
+.:53 {
+    rewrite name suffix .home.arpa .home.pod.cluster.local answer auto
+    cluster cluster.local in-addr.arpa {
+        fallthrough in-addr.arpa
+    }
+    forward . 203.0.113.10
+    cache 30
+    reload
+}
+`
+
+func TestLab32TwoBoxes(t *testing.T) {
+	s := scenario.New(t)
+	s.Page("docs/labs/32-two-boxes.md", "Lab 32: two boxes as a home's DHCP and DNS")
+	s.Varies("", `192\.168\.1\.(1\d\d)\b`, `node([12])`)
+	s.Varies("udhcpc", `from 192\.168\.1\.(1[12])\b`)
+	s.Varies("nodectl status", ` ok (.*)(?:served with|external addresses)`, `(?:: new machines.*)?$`)
+	s.Say(`
+		Two small machines give a LAN its addresses and names, and either may fail.`)
+	s.Up(lab.Options{Name: "lab32", Nodes: 2})
+	s.Say("Each box gets this addition to its Nodefile, and its daemon is restarted. Its address then moves to a bridge, which has to be confirmed:")
+	s.File("home.nodefile", homeNodefile)
+	for _, node := range []string{"node1", "node2"} {
+		s.Shell(node, "cat home.nodefile >>$"+lab.EnvNodeDir+"/Nodefile")
+		if err := errors.Join(s.Lab.Kill(t.Context(), node, syscall.SIGTERM), s.Lab.Start(t.Context(), node)); err != nil {
+			t.Fatal(err)
+		}
+		s.Eventually(node+" waits for that", scenarioTimeout, func() error {
+			out, _ := s.Exec(node, "nodectl status")
+			return contains(out, "eth0 is a port of nn-home now")
+		})
+		s.Run(node, "nodectl confirm")
+	}
+	s.Until("node1", "nodectl status", `served with node2(:|$)`, `DNS address`)
+	s.Until("node2", "nodectl status", `served with node1(:|$)`)
+
+	s.Say("The machines of this lab get their addresses with udhcpc and this script:")
+	s.File("bound.sh", `#!/bin/sh
+[ "$1" = bound ] || exit 0
+ip address flush dev $interface
+ip address add $ip/$mask dev $interface
+echo "$ip from $serverid, router $router, DNS $dns, domain $domain"
+`)
+	s.Run(scenario.Machine, "chmod +x bound.sh")
+	boot := func(name string) string {
+		t.Helper()
+		return s.Match(s.Shell(scenario.Machine, "ip netns exec "+name+" udhcpc -nq -t 60 -T 1 -s ./bound.sh -x hostname:"+
+			name+" 2>/dev/null"), `^(\S+) from \S+, router 192\.168\.1\.1, DNS 192\.168\.1\.53, domain home\.arpa$`)
+	}
+	laptop := s.Host("laptop", "192.168.1.2")
+	addr := boot("laptop")
+	resolves := func(name, addr string) {
+		t.Helper()
+		dig := "dig +short +timeout=2 @192.168.1.53 " + name
+		s.Until(scenario.Machine, "ip netns exec laptop "+dig, "^"+addr+"$")
+		s.Want(laptop.Run(dig), "^"+addr+"$")
+	}
+	s.Say("One box has answered, and both know the lease. One of them has the address of the name server:")
+	s.Until("node1", "nodectl lease ls", "laptop")
+	s.Until("node2", "nodectl lease ls", "laptop")
+	resolves("laptop.home.arpa", addr)
+	status := s.Shell("node1", `nodectl status | grep -E '^(dhcp|announce) '`)
+	holder, other := s.Match(status, `DNS address 192\.168\.1\.53 at (node\d)`), "node1"
+	if holder == other {
+		other = "node2"
+	}
+
+	s.Say("## A box dies\n\nThe one with that address loses its power:")
+	s.Run(scenario.Machine, "nodectl lab cut "+holder)
+	s.Run(scenario.Machine, "nodectl lab kill -9 "+holder)
+	s.Say("The printer gets its reserved address, a new phone gets a free one, and the laptop keeps its own:")
+	s.Host("printer", "192.168.1.3")
+	s.Want(boot("printer"), `^192\.168\.1\.20$`)
+	s.Host("phone", "192.168.1.4")
+	s.Reject(boot("phone"), "^"+addr+"$")
+	s.Want(boot("laptop"), "^"+addr+"$")
+	s.Say("After a few seconds the other box answers at the name server's address:")
+	s.Until(other, "nodectl status", `served with `+holder+` \(dead\)`, `1 of 1 external.* at `+other)
+	resolves("printer.home.arpa", `192\.168\.1\.20`)
+	s.Shell(other, `nodectl status | grep -E '^(dhcp|announce) '`)
+}
