@@ -43,9 +43,15 @@ type asker struct {
 
 // tries counts the messages of one exchange.
 type tries struct {
-	count   int
-	last    time.Time
-	expires int64 // of the client's lease. When it changes, some server has answered
+	count int
+	last  time.Time
+	of    round
+}
+
+// round is what stays the same during an exchange. The tries are counted from 1 again when it changes.
+type round struct {
+	expires int64        // of the client's lease. It changes when some server has answered
+	first   state.NodeID // server. It changes when that one is missed, and the next has had no try as the first
 }
 
 // mine reports whether this node answers a message to all servers. v is nil before the first view.
@@ -56,19 +62,23 @@ func (t *turns) mine(v *state.View, sc *Scope, l *LeaseTable, m *dhcpv4.DHCPv4) 
 	c, now := clientOf(m, sc), l.now()
 	k := keyOf(sc.Network, c)
 	l.mu.Lock()
-	lease := l.previous(l.store.Snapshot(), c, k, l.now())
+	lease := l.previous(l.store.Snapshot(), c, k, now)
 	l.mu.Unlock()
-	place := slices.IndexFunc(order(v, sc.Network, c, lease, now), func(n *state.NodeView) bool { return n.Self })
-	var expires int64
-	if lease != nil {
-		expires = lease.Expires
+	servers := order(v, sc.Network, c, lease, now)
+	place := slices.IndexFunc(servers, func(n *state.NodeView) bool { return n.Self })
+	if place <= 0 {
+		return true
 	}
-	try := t.count(asker{k, m.MessageType()}, expires, now)
+	r := round{first: servers[0].ID}
+	if lease != nil {
+		r.expires = lease.Expires
+	}
+	try := t.count(asker{k, m.MessageType()}, r, now)
 	return place < try || try > 2
 }
 
 // count notes a message, and returns which try of the client it is, from 1.
-func (t *turns) count(a asker, expires int64, now time.Time) int {
+func (t *turns) count(a asker, r round, now time.Time) int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.recent == nil || len(t.recent) >= maxAskers || now.Sub(t.since) > longestPause {
@@ -79,8 +89,8 @@ func (t *turns) count(a asker, expires int64, now time.Time) int {
 		x = t.before[a]
 	}
 	switch pause := now.Sub(x.last); {
-	case pause > longestPause || x.expires != expires:
-		x = tries{1, now, expires}
+	case pause > longestPause || x.of != r:
+		x = tries{1, now, r}
 	case pause >= sameTry:
 		x.count, x.last = x.count+1, now
 	}

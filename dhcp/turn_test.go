@@ -108,6 +108,17 @@ func TestLaterTriesGetMoreAnswers(t *testing.T) {
 	}
 }
 
+// Once the death of the first server is known, the second try needs no more than one answer.
+func TestSecondTryAfterADeath(t *testing.T) {
+	s := newServers(t, 3)
+	discover := msg(dhcpv4.MessageTypeDiscover, macA)
+	s.nodes[s.answer(discover)[0]].State = state.Dead
+	s.clock.add(4 * time.Second)
+	if got := s.answer(discover); len(got) != 1 {
+		t.Errorf("nodes %v answer, want one", got)
+	}
+}
+
 func TestWhoAnswersAKnownClient(t *testing.T) {
 	s := newServers(t, 3)
 	for i := range 20 {
