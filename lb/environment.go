@@ -50,7 +50,7 @@ func newEnvironment(v *state.View, l Local) *environment {
 	}
 	for _, b := range l.Bridges {
 		if b.usable() {
-			s.own = append(s.own, b.Own...)
+			s.own = append(s.own, b.here()...)
 		}
 	}
 	return s
@@ -262,7 +262,7 @@ func (env *environment) isLocal(a netip.Addr) bool {
 // zero: none of ours, or not there yet.
 func (env *environment) bridgeOf(a netip.Addr) (mac [6]byte) {
 	for _, br := range env.l.Bridges {
-		if len(br.MAC) == 6 && spec.Within(a, br.Own) {
+		if len(br.MAC) == 6 && (spec.Within(a, br.Own) || spec.Within(a, br.Arrived)) {
 			copy(mac[:], br.MAC)
 			break
 		}
@@ -291,7 +291,7 @@ func (env *environment) base(rev uint64) Table {
 		if b.Masquerade && !b.Internal {
 			t.Masquerade = append(append(t.Masquerade, b.Prefix, b.Prefix6), b.Others...)
 		}
-		for _, own := range b.Own {
+		for _, own := range b.here() {
 			t.routes = append(t.routes, nft.Route{Device: b.Name, Prefix: own})
 		}
 	}

@@ -18,6 +18,9 @@ import (
 //	a physical port, a LAN      may send anything, and so may a trusted one
 //	a port of another bridge    may send anything, but not from a MAC of the others
 //
+// On an Ethernet segment, the MAC of a lease is behind no port of the other nodes. The lease follows a
+// machine that moves: see package controller/leases.
+//
 // The bridge of a frame is unknown, since not every kernel has `meta ibrname`.
 
 // originChains are the rules for what comes in by a port.
@@ -76,11 +79,13 @@ type origins struct {
 	live      *liveSets
 	workloads map[string][]*state.EndpointView // by attachment
 	segments  map[string]bool                  // Ethernet segments, by network
+	trusted   map[string]bool                  // those of them whose guests may send anything
 	guests    Guests
 }
 
 func newOrigins(v *state.View, env *environment, live *liveSets) *origins {
-	o := &origins{env: env, live: live, workloads: make(map[string][]*state.EndpointView), segments: make(map[string]bool)}
+	o := &origins{env: env, live: live, workloads: make(map[string][]*state.EndpointView),
+		segments: make(map[string]bool), trusted: make(map[string]bool)}
 	var taken []netip.Addr
 	for _, a := range env.l.NodeAddrs {
 		// These are on no bridge.
@@ -144,6 +149,9 @@ func (o *origins) count(interfaces []*state.EndpointView, d int) {
 		}
 		if e.HostIf != "" {
 			o.live[setAttached][nft.V4].count(nft.Elem{Key: string(nft.Key(nil).Ifname(e.HostIf))}, d)
+			if e.Standby() { // its port sends nothing, or the switches would look for the machine here
+				continue
+			}
 			o.behind(mac, e.HostIf, d)
 			if e.Mode == spec.ModeLink {
 				o.live[setLinks][nft.V4].count(nft.Elem{Key: string(nft.Key(nil).Ifname(e.HostIf).Ether(mac))}, d)

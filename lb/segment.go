@@ -55,7 +55,7 @@ func (o *origins) addSegments(v *state.View) {
 		if !n.Ethernet() {
 			continue
 		}
-		o.segments[n.Name] = true
+		o.segments[n.Name], o.trusted[n.Name] = true, n.Trusted
 		for _, b := range o.env.l.Bridges {
 			for _, r := range n.Routers() {
 				if b.Network == n.Name && len(b.MAC) == 6 {
@@ -81,7 +81,8 @@ func (o *origins) station(e *state.EndpointView, d int) {
 	for _, a := range e.Addrs {
 		o.live.count(setStations, a, nft.Key(nil).Addr(a), string(nft.Key(nil).Ether(mac)), d)
 	}
-	if e.HostIf != "" && !e.Lease { // no machine that others plugged in has this MAC
+	// No machine that others plugged in here has this MAC.
+	if e.HostIf != "" && !e.Lease || e.Lease && e.Owner != o.env.l.Self && !o.trusted[e.Network] {
 		o.live[setMACs][nft.V4].count(nft.Elem{Key: string(nft.Key(nil).Ether(mac))}, d)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/lb/nft"
 	"nodenet/spec"
 )
@@ -121,6 +122,9 @@ func (s stranger) describe(want *desired) (text string, attached bool) {
 	}) {
 		return "", false
 	}
+	if text := s.migrated(want.v); text != "" {
+		return text, attached
+	}
 	if slices.Contains(want.l.NodeAddrs, s.addr) {
 		holder = "this node"
 	}
@@ -134,6 +138,25 @@ func (s stranger) describe(want *desired) (text string, attached bool) {
 		return text + fmt.Sprintf(": to allow it, run `nodectl reserve add %s %s`", s.addr, s.mac), false
 	}
 	return text + fmt.Sprintf(": to trust it, run `ip link set %s group %d`", s.port, spec.TrustedGroup), attached
+}
+
+// migrated describes a virtual machine that came from another node in a routed network; empty: it is none.
+func (s stranger) migrated(v *state.View) string {
+	for i := range v.Networks {
+		n := &v.Networks[i]
+		e := v.Machine(n.Name, s.mac)
+		if n.Segment() || n.Local() || e == nil || e.Owner == v.Self || !slices.Contains(e.Addrs, s.addr) {
+			continue
+		}
+		use := "a network with `overlay ethernet`"
+		if j := slices.IndexFunc(v.Networks, func(o state.NetworkView) bool { return o.Segment() && o.DHCP }); j >= 0 {
+			use = "network " + v.Networks[j].Name
+		}
+		return fmt.Sprintf("VM %s (%s) has come from %s to %s, but network %s is routed, and addresses cannot move: "+
+			"run its DHCP client anew, and put VMs that migrate on %s", cmp.Or(e.Name, s.mac), s.addr, v.NodeName(e.Owner),
+			s.port, n.Name, use)
+	}
+	return ""
 }
 
 // strangerTexts are those for people, first what can be allowed. The caller holds b.mu.

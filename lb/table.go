@@ -86,6 +86,16 @@ type BridgeInfo struct {
 	// Served is the port by which clients of other nodes' DHCP servers are on the bridge;
 	// empty: this node has none, or the others do not.
 	Served string
+	// Arrived are the addresses outside Own of machines that have moved here, Left those in Own of machines elsewhere.
+	Arrived, Left []netip.Prefix
+}
+
+// here returns the addresses that are behind the bridge on this node.
+func (b *BridgeInfo) here() (out []netip.Prefix) {
+	for _, p := range b.Own {
+		out = append(out, without(p, b.Left)...)
+	}
+	return append(out, b.Arrived...)
 }
 
 // Table is the desired state of the kernel at one revision. It is made by an

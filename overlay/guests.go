@@ -37,10 +37,13 @@ func (o *Overlay) Guests() []Guest {
 }
 
 // guests lists them. A MAC stays with the port where it was seen first until that port
-// is gone, even if the bridge has forgotten it.
+// is gone or the MAC comes from another node, even if the bridge has forgotten it.
 func (k *netlinkKernel) guests(links []netlink.Link) ([]Guest, error) {
-	bridges, found := map[int]string{}, map[int]*Guest{}
+	bridges, tunnels, found := map[int]string{}, map[int]bool{}, map[int]*Guest{}
 	for _, l := range links {
+		if link.IsOurs(l) && link.RoleOfLink(l) == link.Tunnel {
+			tunnels[l.Attrs().Index] = true
+		}
 		if link.IsOurs(l) && l.Type() == link.BridgeType {
 			bridges[l.Attrs().Index] = strings.TrimPrefix(l.Attrs().Alias, link.AliasPrefix)
 		}
@@ -52,19 +55,28 @@ func (k *netlinkKernel) guests(links []netlink.Link) ([]Guest, error) {
 			found[a.Index] = &Guest{Name: a.Name, Network: network, MTU: a.MTU}
 		}
 	}
+	if len(found) == 0 {
+		clear(k.homes)
+		return nil, nil
+	}
+	entries, err := rtnl.Dump(func() ([]netlink.Neigh, error) { return k.h.NeighList(0, unix.AF_BRIDGE) })
+	if err != nil {
+		return nil, fmt.Errorf("list MACs: %w", err)
+	}
+	for _, n := range entries {
+		if !tunnels[n.LinkIndex] || n.MasterIndex == 0 {
+			continue
+		}
+		if mac := n.HardwareAddr.String(); found[k.homes[mac]] != nil && found[k.homes[mac]].Network == bridges[n.MasterIndex] {
+			delete(k.homes, mac) // it may come back by another port
+		}
+	}
 	for mac, port := range k.homes {
 		if found[port] == nil {
 			delete(k.homes, mac)
 		} else {
 			found[port].MACs = append(found[port].MACs, mac)
 		}
-	}
-	if len(found) == 0 {
-		return nil, nil
-	}
-	entries, err := rtnl.Dump(func() ([]netlink.Neigh, error) { return k.h.NeighList(0, unix.AF_BRIDGE) })
-	if err != nil {
-		return nil, fmt.Errorf("list MACs: %w", err)
 	}
 	for _, n := range entries {
 		g, mac := found[n.LinkIndex], n.HardwareAddr.String()

@@ -52,11 +52,13 @@ func (d *deriver) segment(n *state.NetworkView, ends map[state.NodeID]netip.Addr
 	seen := map[string]bool{}
 	for e := range d.v.EndpointsOn(n.Name) {
 		node := nodes[e.Owner]
-		switch {
-		case node == nil || e.Refused != "":
-		case e.Lease:
+		if node == nil || e.Refused != "" || e.Standby() {
+			continue
+		}
+		if e.Lease || e.Leases() {
 			d.moved(n, node, e, src)
-		case node.ID != d.l.Self && joined && e.HostIf != "" && !seen[e.MAC]:
+		}
+		if node.ID != d.l.Self && joined && e.HostIf != "" && !seen[e.MAC] {
 			seen[e.MAC] = true
 			d.p.Neighbors = append(d.p.Neighbors, Neighbor{Dev: dev, Addr: End(n, node), MAC: e.MAC, FDB: true,
 				Bridged: true})
@@ -65,7 +67,7 @@ func (d *deriver) segment(n *state.NetworkView, ends map[state.NodeID]netip.Addr
 }
 
 // moved plans a route to a machine that has taken its address to another node, such as a virtual
-// machine. Its MAC is learned, since it may move on before it renews its lease.
+// machine.
 func (d *deriver) moved(n *state.NetworkView, node *state.NodeView, e *state.EndpointView, src netip.Addr) {
 	for _, a := range e.Addrs {
 		r := Route{Prefix: netip.PrefixFrom(a, a.BitLen()), Src: src, Network: n.Name}

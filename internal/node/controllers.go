@@ -50,6 +50,7 @@ import (
 	"nodenet/lb/announce"
 	"nodenet/lb/hostfw"
 	"nodenet/overlay"
+	"nodenet/overlay/bridgeport"
 	"nodenet/overlay/conntrack"
 	"nodenet/spec"
 )
@@ -72,6 +73,7 @@ type controllers struct {
 	names       *names.Names
 	applier     *apply.Applier
 	lans        *lans.LANs
+	moves       *leases.Moves
 	webAddress  *webaddress.Addresses
 	declarer    *declare.Declarer
 	rules       *rules.Rules
@@ -143,6 +145,9 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	n.names = names.New(names.Options{Env: n.Env, DNS: n.dns, Advertise: advertise})
 	n.openRecovery(restored)
 	n.lans = lans.New(n.Env, n.host.place)
+	env.Log, env.Part = n.Log.With("part", "moves"), n.parts.of("moves")
+	n.moves = leases.NewMoves(leases.MoveOptions{Env: env, Ports: bridgeport.Kernel{}, Admitted: n.lb.Wait,
+		Record: func(e api.Event) { n.events.Record(e) }})
 	n.webAddress = webaddress.New(webaddress.Options{Env: n.Env,
 		Announced: func() []announce.AddressStatus { return n.announce.Addresses() },
 		Check:     func(ctx context.Context) error { return webaddress.Ask(ctx, n.Config.Node.Ingress) }})
@@ -203,7 +208,7 @@ func (n *Node) record(cfg *config.Config) state.Node {
 		PublicKey: n.identity.Public(), VTEPMAC: n.Self.VTEPMAC(), BootID: n.bootID, Version: n.opts.Version,
 		Started: n.started.Unix(), ServiceRange: cfg.ServiceRange.Prefix, ServiceRange6: cfg.ServiceRange.Prefix6,
 		LANs: n.lans.List(), Addrs: n.lans.OtherAddrs(), ReturnMarks: uint32(cfg.Node.Marks),
-		Features: append(n.Store.Features(), events.Feature), Web: n.webAddress.Record(),
+		Features: append(n.Store.Features(), events.Feature, leases.MoveFeature), Web: n.webAddress.Record(),
 	}
 	n.host.place(&rec)
 	return rec

@@ -61,6 +61,7 @@ func (n *Node) list() []part {
 		{name: "unencrypted", status: encryption.Warning},
 		{name: "ports", run: n.ports.Run, status: atRevision(n.ports.Status)},
 		{name: "attachments", run: n.attachments.Run, status: atRevision(n.attachments.Status)},
+		{name: "moves", run: n.moves.Run, status: atRevision(n.moves.Status), handlers: n.moves.Handlers},
 		{name: "mtu", status: atRevision(n.overlay.MTUStatus)},
 		{name: "routes of containers", run: n.attachments.RunRoutes},
 		{name: "ranges",

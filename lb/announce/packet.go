@@ -2,7 +2,6 @@ package announce
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"net"
@@ -14,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/arp"
+	"nodenet/internal/base/nd"
 )
 
 // MAC is an Ethernet address. The zero MAC is no address.
@@ -123,17 +123,7 @@ func arpFrame(packet []byte, to MAC) Frame {
 }
 
 func ndFrame(m ndp.Message, src, dst netip.Addr, to MAC) Frame {
-	body, err := ndp.MarshalMessageChecksum(m, src, dst)
-	if err != nil {
-		panic(err) // not an IPv6 address, which callers exclude
-	}
-	b := make([]byte, ipv6.HeaderLen, ipv6.HeaderLen+len(body))
-	b[0] = ipv6.Version << 4
-	binary.BigEndian.PutUint16(b[4:], uint16(len(body)))
-	b[6], b[7] = unix.IPPROTO_ICMPV6, 255
-	copy(b[8:], src.AsSlice())
-	copy(b[24:], dst.AsSlice())
-	return Frame{Proto: unix.ETH_P_IPV6, To: to, Payload: append(b, body...)}
+	return Frame{Proto: unix.ETH_P_IPV6, To: to, Payload: nd.Packet(m, src, dst)}
 }
 
 // group is the multicast group that solicitations for an IPv6 address go to.

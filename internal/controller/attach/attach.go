@@ -128,6 +128,9 @@ func (c *Attachments) Attach(ctx context.Context, r api.AttachRequest) (*api.Att
 	if err := c.WaitDeclared(ctx); err != nil {
 		return nil, err
 	}
+	if err := c.inherit(&r); err != nil {
+		return nil, err
+	}
 	if err := checkRequest(&r); err != nil {
 		return nil, err
 	}

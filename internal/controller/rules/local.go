@@ -42,7 +42,7 @@ func (r *Rules) Local(v *state.View, h Host) lb.Local {
 		}) {
 			continue
 		}
-		out.Guests.Ports = append(out.Guests.Ports, lb.GuestPort{Name: g.Name, MACs: g.MACs})
+		out.Guests.Ports = append(out.Guests.Ports, lb.GuestPort{Name: g.Name, MACs: guestMACs(v, &g)})
 	}
 	cluster := []netip.Prefix{l.ServiceRange, l.ServiceRange6, v.DeviceRange}
 	if h.Plan.Serves6(l.Resolver6) {
@@ -86,6 +86,7 @@ func (r *Rules) Local(v *state.View, h Host) lb.Local {
 		}
 		if nw.Ethernet() && nw.DHCP {
 			b.Served = h.Plan.Tunnel(nw.Name)
+			addMoved(&b, v)
 		}
 		out.Bridges, out.Gateways = append(out.Bridges, b), append(out.Gateways, overlay.Gateways(&nw)...)
 	}
