@@ -19,9 +19,15 @@ func TestStations(t *testing.T) {
 	web, vm := at("web", "02:00:00:00:00:01", "10.50.7.2", false), at("vm", "02:00:00:00:00:02", "10.50.7.3", true)
 	for _, tt := range []struct {
 		overlay        string
+		trusted        bool
 		stations, macs int
-	}{{spec.OverlayEthernet, 2, 1}, {spec.OverlayVXLAN, 0, 0}} {
-		network := spec.Network{Name: "segment", Prefix: netip.MustParsePrefix("10.50.0.0/16"), Overlay: tt.overlay}
+	}{
+		{overlay: spec.OverlayEthernet, stations: 2, macs: 2},
+		{overlay: spec.OverlayEthernet, trusted: true, stations: 2, macs: 1},
+		{overlay: spec.OverlayVXLAN},
+	} {
+		network := spec.Network{Name: "segment", Prefix: netip.MustParsePrefix("10.50.0.0/16"), Overlay: tt.overlay,
+			Trusted: tt.trusted}
 		v := state.NewView(state.View{Networks: []state.NetworkView{{Network: network}}}, []*state.EndpointView{web, vm}, nil)
 		live := newLiveSets()
 		o := newOrigins(v, &environment{l: Local{Self: "self"}}, live)

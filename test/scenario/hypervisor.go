@@ -30,18 +30,8 @@ func (s *Scenario) Hypervisor(node, tap string, user int, name, mac string) *Wor
 		s.t.Fatalf("make the network card of %s: %v", name, err)
 	}
 	s.t.Cleanup(func() { inside.Close() })
-	for from, to := range map[*os.File]*os.File{outside: inside, inside: outside} {
-		go func() {
-			frame := make([]byte, 1<<16)
-			for {
-				n, err := from.Read(frame)
-				if err != nil {
-					return
-				}
-				_, _ = to.Write(frame[:n]) // a card that is down loses frames
-			}
-		}()
-	}
+	go relay(outside, func() *os.File { return inside })
+	go relay(inside, func() *os.File { return outside })
 	if out, err := s.Exec(Machine, fmt.Sprintf("ip -n %s link set eth0 address %s up", name, mac)); err != nil {
 		s.t.Fatalf("set eth0 of %s up: %v: %s", name, err, out)
 	}

@@ -121,8 +121,11 @@ func (m *Moves) claim(ctx context.Context, c claim) {
 	s := c.sender
 	news := no.text != "" && (no != s.refusal || time.Since(s.reported) > refusalTime)
 	s.refusal, s.reported, s.doubted = no, time.Now(), s.doubted || answers && no.text != ""
-	if moved {
-		s.doubted, s.yields, s.lost = false, false, time.Time{}
+	if rev != 0 {
+		if p := m.holder(c.port.Network, s.mac.String()); p != nil {
+			p.senders[s.mac.String()].holds = false
+		}
+		s.holds, s.former, s.doubted, s.yields, s.lost = true, false, false, false, time.Time{}
 	}
 	m.mu.Unlock()
 	if news {

@@ -68,6 +68,7 @@ type port struct {
 type sender struct {
 	mac      net.HardwareAddr
 	holds    bool      // it has the lease of that MAC
+	former   bool      // it had the lease, which has moved away since
 	lost     time.Time // when the lease left; zero: it has no right to take it back
 	yields   bool      // the machine before it takes the lease back, so that it gets no such right
 	doubted  bool      // it was seen while the machine answered elsewhere
@@ -275,13 +276,13 @@ func (m *Moves) filter(ctx context.Context, sn *state.Snapshot, p *port) {
 		s := p.senders[text]
 		at := m.locate(sn, p.Network, s.mac)
 		switch {
-		case s.busy:
-		case at.node == m.Self && !s.holds:
+		case s.busy || at.physical:
+		case at.node == m.Self && !s.holds && !s.former:
 			s.holds = m.holder(p.Network, text) == nil && (at.attachment == nil || at.attachment.HostIf == p.Name)
 		case at.node != m.Self && s.holds:
 			yields := s.yields
-			s.holds, s.yields = false, false
-			if len(at.leases) > 0 && !yields {
+			s.holds, s.yields, s.former = false, false, len(at.leases) > 0
+			if s.former && !yields {
 				// The machine may have been too slow for the question. Its answer would begin a handover back.
 				s.lost = time.Now()
 				m.start(func() { _, _ = m.Ports.Answers(ctx, p.Port, s.mac, at.addrs(), seniorTime) })
