@@ -143,6 +143,25 @@ func (s dual) hasIPv6(name, range4, range6, container string) string {
 	return v6
 }
 
+// moves takes a machine to node2. Its address, routes and router follow, and its client notices nothing.
+func (s dual) moves() {
+	addr := s.hasIPv6("mover", "10.50.0.0/16", "fd00:10:50::/64", "seg2")
+	s.Shell(scenario.Machine, fmt.Sprintf(`ip -n %[1]s-node1 link set tmover netns %[1]s-node2
+ip -n %[1]s-node2 link set tmover master nn-seg up`, s.Lab.Name()))
+	s.in("mover", "ping -c1 -W1 10.50.0.1")
+	s.Until("node1", "nodectl lease ls", " mover +node2 .* "+addr+"$")
+	mac := s.Match(s.Run("node2", "ip link show nn-seg"), `link/ether (\S+)`)
+	s.in("mover", "ip -6 neighbour show fe80::6e6e:1", mac+" router")
+	s.Run(scenario.Machine, "ip -n mover -6 neighbour flush dev eth0")
+	s.in("mover", "ping -c1 -W1 fe80::6e6e:1%eth0")
+	s.in("mover", "ip -6 neighbour show fe80::6e6e:1", mac+" router")
+	for node, container := range map[string]string{"node1": "seg1", "node2": "seg2"} {
+		s.hasIPv6("mover", "10.50.0.0/16", "fd00:10:50::/64", container)
+		s.Until(node, "ip -6 route show "+addr, "^"+addr+" ")
+		s.Until(node, "ping -c1 -W1 "+addr)
+	}
+}
+
 // TestSystemIPv6OfMachines: three real clients get IPv6, and nobody else hears of it.
 func TestSystemIPv6OfMachines(t *testing.T) {
 	needs.Program(t, "dhclient")
@@ -215,7 +234,7 @@ func TestSystemIPv6OfMachines(t *testing.T) {
 	s.Run("node1", "nodectl policy rm db")
 	s.in("sd", "curl -sS -m2 "+dbURL, "^db saw "+sd+"$")
 
-	s.hasIPv6("mover", "10.50.0.0/16", "fd00:10:50::/64", "seg2")
+	s.moves()
 
 	for _, name := range []string{"near", "far", "seg1", "seg2", "silent"} {
 		s.in(name, "cat /proc/net/snmp6", `^Icmp6InRouterAdvertisements\s+0$`)
