@@ -58,7 +58,7 @@ func (d *deriver) segment(n *state.NetworkView, ends map[state.NodeID]netip.Addr
 		if e.Lease || e.Leases() {
 			d.moved(n, node, e, src)
 		}
-		if node.ID != d.l.Self && joined && e.HostIf != "" && !seen[e.MAC] {
+		if !e.Lease && node.ID != d.l.Self && joined && e.HostIf != "" && !seen[e.MAC] {
 			seen[e.MAC] = true
 			d.p.Neighbors = append(d.p.Neighbors, Neighbor{Dev: dev, Addr: End(n, node), MAC: e.MAC, FDB: true,
 				Bridged: true})
