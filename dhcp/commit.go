@@ -150,6 +150,7 @@ func (t *LeaseTable) Commit(ctx context.Context, network string, c Client, addr 
 		indexed = true
 		return append(ops, state.Put(state.Lease, state.KindLease, next.Key(), next)), nil
 	})
+	t.committing.Lock()
 	t.mu.Lock()
 	if err == nil {
 		t.withdraw(k)
@@ -157,6 +158,7 @@ func (t *LeaseTable) Commit(ctx context.Context, network string, c Client, addr 
 		t.rebuild(t.store.Snapshot())
 	}
 	t.mu.Unlock()
+	t.committing.Unlock()
 	if err == nil && renamed != "" {
 		t.report(network, "the machine with MAC %s is called %s, because another one has its name", c.MAC, renamed)
 	}

@@ -89,9 +89,16 @@ func (t *LeaseTable) keptFromClone(sn *state.Snapshot, r *spec.Reservation, c Cl
 // inherit gives a client the live lease that its machine had under another identity. The client asks for addr, if
 // that is valid.
 func (t *LeaseTable) inherit(ctx context.Context, c Client, k clientKey, addr netip.Addr) error {
+	leave := t.committing.Unlock
+	if c.State != Discovering {
+		t.committing.Lock()
+	} else if leave = t.offering.leave; !t.offering.enter() {
+		return errBusy
+	}
 	t.mu.Lock()
 	v, reserved := t.predecessor(t.store.Snapshot(), c, k, addr)
 	t.mu.Unlock()
+	leave()
 	if v == nil || !v.Declined && !t.replaced(ctx, v, c, k, reserved) {
 		return nil
 	}

@@ -70,6 +70,9 @@ type LeaseTable struct {
 	feed     *state.Feed
 
 	offering line // see reserve; taken before mu
+	// committing is taken before mu by other requests. The store takes mu for each lease that it writes, and must not
+	// wait behind thousands of clients.
+	committing sync.Mutex
 
 	mu       sync.Mutex
 	byAddr   map[address]*offer
