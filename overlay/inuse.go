@@ -19,10 +19,20 @@ import (
 // InUse returns the MAC of a machine that has the address which an interface is about to get.
 // Empty: nobody answers (RFC 5227 section 2.1.1), or nobody there can have an address unasked.
 func (o *Overlay) InUse(ctx context.Context, i *spec.Interface) (mac string, err error) {
-	if !o.Unguarded(i.Network) {
+	if !o.Unguarded(i.Network) || o.onlyWorkloads(i.Network) {
 		return "", nil
 	}
 	return o.Answers(ctx, i)
+}
+
+// onlyWorkloads reports whether all on a network's bridge were attached, so that their addresses are known.
+// Containers on such a bridge start without the wait for a probe.
+func (o *Overlay) onlyWorkloads(network string) bool {
+	n := o.loop.Desired().network(network)
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return !n.LAN && !o.observed.Unguarded[n.Bridge] &&
+		!slices.ContainsFunc(o.observed.Guests, func(g Guest) bool { return g.Network == network })
 }
 
 // Unguarded reports whether a machine on a network can use an address that it was not given.
