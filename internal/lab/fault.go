@@ -124,7 +124,7 @@ func (l *Lab) Cuts() ([]Cut, error) {
 		if err != nil {
 			return nil, err
 		}
-		err = onLink(n.Netns, "eth0", func(eth0 netlink.Link) error {
+		err = onAddressed(n, func(eth0 netlink.Link) error {
 			neighs, err := netlink.NeighList(eth0.Attrs().Index, unix.AF_INET)
 			if err != nil {
 				return fmt.Errorf("list neighbours of %s: %w", n.Name, err)
@@ -147,7 +147,7 @@ func (l *Lab) Cuts() ([]Cut, error) {
 // setCut sets or removes the neighbour entry that sends all packets to an address into
 // the void.
 func setCut(from *Node, to netip.Addr, cut bool) error {
-	return onLink(from.Netns, "eth0", func(eth0 netlink.Link) error {
+	return onAddressed(from, func(eth0 netlink.Link) error {
 		nb := &netlink.Neigh{LinkIndex: eth0.Attrs().Index, Family: unix.AF_INET, State: unix.NUD_PERMANENT,
 			IP: to.AsSlice(), HardwareAddr: nowhere}
 		if !cut {
@@ -158,6 +158,18 @@ func setCut(from *Node, to netip.Addr, cut bool) error {
 			return fmt.Errorf("cut %s from %s: %w", from.Name, to, err)
 		}
 		return nil
+	})
+}
+
+// onAddressed calls fn with the link that has a node's address: eth0, or the bridge whose uplink it is.
+func onAddressed(n *Node, fn func(netlink.Link) error) error {
+	return onLink(n.Netns, "eth0", func(link netlink.Link) (err error) {
+		if bridge := link.Attrs().MasterIndex; bridge != 0 {
+			if link, err = netlink.LinkByIndex(bridge); err != nil {
+				return fmt.Errorf("find the bridge of eth0 in %s: %w", n.Name, err)
+			}
+		}
+		return fn(link)
 	})
 }
 

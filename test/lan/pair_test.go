@@ -114,11 +114,7 @@ supersede dhcp-renewal-time 2; supersede dhcp-rebinding-time 4;
 	p.has[addr] = "laptop"
 
 	t.Log("the nodes lose each other, and both reach the machines")
-	blackhole := func(verb string) {
-		s.Run("node1", "ip route "+verb+" blackhole 192.168.1.12")
-		s.Run("node2", "ip route "+verb+" blackhole 192.168.1.11")
-	}
-	blackhole("add")
+	s.Run(scenario.Machine, "nodectl lab cut node1 node2")
 	for i := range 6 {
 		p.boot(fmt.Sprintf("02:00:00:00:02:%02x", i))
 		if i == 2 {
@@ -126,7 +122,7 @@ supersede dhcp-renewal-time 2; supersede dhcp-rebinding-time 4;
 			s.Until("node2", "nodectl status", `node1 \((dead|suspect)\)`)
 		}
 	}
-	blackhole("del")
+	s.Run(scenario.Machine, "nodectl lab heal")
 	together()
 	for a := range p.has {
 		s.Until("node1", "nodectl lease ls", a+" ")
