@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"maps"
 	"net/netip"
+	"reflect"
 	"slices"
 
 	"nodenet/lb/nft"
@@ -216,6 +217,28 @@ func diffRuleset(k nft.Kernel, have []nft.Observed, want nft.Ruleset) nft.Ops {
 		}
 	}
 	return o
+}
+
+// changeRuleset is diffRuleset for a kernel that is known to hold a ruleset. Describing rules costs far more than
+// comparing them, so it is left out if only elements differ.
+func changeRuleset(k nft.Kernel, have, want nft.Ruleset) (o nft.Ops) {
+	if !slices.EqualFunc(have.Tables, want.Tables, sameButElements) {
+		return diffRuleset(k, observed(k, have), want)
+	}
+	for i, t := range want.Tables {
+		o.Sets = append(o.Sets, diffSets(t.Family, have.Tables[i].Sets, t.Sets)...)
+	}
+	return o
+}
+
+func sameButElements(a, b nft.TableSpec) bool {
+	for _, t := range []*nft.TableSpec{&a, &b} {
+		t.Sets = slices.Clone(t.Sets)
+		for i := range t.Sets {
+			t.Sets[i].Elems = nil
+		}
+	}
+	return reflect.DeepEqual(a, b)
 }
 
 // sameShape reports whether the kernel still has all tables of a ruleset with

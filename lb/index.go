@@ -345,3 +345,15 @@ func (l Local) equal(o Local) bool {
 	l.Guests, o.Guests = Guests{}, Guests{}
 	return reflect.DeepEqual(l, o)
 }
+
+// moved reports whether two Locals differ, but only in where machines are.
+func (l Local) moved(o Local) bool {
+	unmoved := func(l Local) Local {
+		l.Bridges = slices.Clone(l.Bridges)
+		for i := range l.Bridges {
+			l.Bridges[i].Arrived, l.Bridges[i].Left = nil, nil
+		}
+		return l
+	}
+	return !l.equal(o) && unmoved(l).equal(unmoved(o))
+}

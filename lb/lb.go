@@ -401,17 +401,20 @@ func (b *LB) plan(want *desired) (*index, nft.Ops, staleFlows, error) {
 			return b.index, ops, stale, nil
 		}
 	}
-	var have []nft.Observed
-	var had slots
-	if b.index != nil {
-		have, had = observed(b.opt.Kernel, b.index.table().Ruleset()), b.index.slots()
-	} else {
-		var err error
-		if have, err = b.opt.Kernel.Observe(true); err != nil {
-			return nil, nft.Ops{}, staleFlows{}, fmt.Errorf("list tables nodenet: %w", err)
+	if was := b.index; was != nil {
+		now := newIndex(want.v, want.l, was.slots())
+		next := now.table()
+		ops := changeRuleset(b.opt.Kernel, was.table().Ruleset(), next.Ruleset())
+		if was.env.l.moved(want.l) {
+			return now, ops, staleBetween(was, now), nil
 		}
-		had = slotsObserved(have)
+		return now, ops, everything(&next, was.slots()), nil
 	}
+	have, err := b.opt.Kernel.Observe(true)
+	if err != nil {
+		return nil, nft.Ops{}, staleFlows{}, fmt.Errorf("list tables nodenet: %w", err)
+	}
+	had := slotsObserved(have)
 	now := newIndex(want.v, want.l, had)
 	next := now.table()
 	return now, diffRuleset(b.opt.Kernel, have, next.Ruleset()), everything(&next, had), nil

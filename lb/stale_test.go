@@ -1,11 +1,15 @@
 package lb
 
 import (
+	"maps"
+	"net/netip"
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 
 	"nodenet/internal/state"
+	"nodenet/lb/nft"
 	"nodenet/spec"
 )
 
@@ -83,9 +87,16 @@ func TestStaleFlows(t *testing.T) {
 		"start, SCTP backend silent":   {nil, dia(func(*state.BackendOf) {}, w1, w2), true, ofSCTP, nil},
 		"TCP through the node, passes": {tcp(nil), tcp(fails), false, []string{"tcp 198.51.100.1:30131 198.51.100.1:30131"}, nil},
 	}
+	const moving = ", while a machine arrives"
+	for name, tt := range maps.Clone(tests) {
+		tests[name+moving] = tt
+	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			ct, k := new(tracked), newFake()
+			ct, k, local := new(tracked), newFake(), testLocal()
+			if strings.HasSuffix(name, moving) {
+				local = withArrival()
+			}
 			daemon := func() *LB {
 				b, err := New(Options{Kernel: k, Conntrack: ct, Loopback: deaf{}})
 				if err != nil {
@@ -111,7 +122,7 @@ func TestStaleFlows(t *testing.T) {
 			}
 			ct.track(tt.flows...)
 			all := ct.left()
-			if err := b.apply(&desired{view(2, tt.is), testLocal()}); err != nil {
+			if err := b.apply(&desired{view(2, tt.is), local}); err != nil {
 				t.Fatal(err)
 			}
 			var want []string
@@ -128,6 +139,43 @@ func TestStaleFlows(t *testing.T) {
 				t.Errorf("flows left (-want +got):\n%s", diff)
 			}
 		})
+	}
+}
+
+func withArrival() Local {
+	l := testLocal()
+	l.Bridges[0].Arrived = []netip.Prefix{pfx("10.244.1.2/32")}
+	return l
+}
+
+// describing counts the tables that it describes.
+type describing struct {
+	*fakeKernel
+	tables int
+}
+
+func (d *describing) Describe(t nft.TableSpec) nft.Shape { d.tables++; return d.fakeKernel.Describe(t) }
+
+// TestMoveIsCheap: a machine has no network until the pass ends, so that neither describes rules nor reads all flows.
+func TestMoveIsCheap(t *testing.T) {
+	ct, k := new(tracked), &describing{fakeKernel: newFake()}
+	b, err := New(Options{Kernel: k, Conntrack: ct, Loopback: deaf{}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	v := state.NewView(state.View{Rev: 1, Self: selfID}, nil,
+		[]*state.ServiceView{svc("u", "10.96.1.30", "udp", 53, 0, "10.244.1.2:53")})
+	for i, l := range []Local{testLocal(), withArrival(), testLocal()} {
+		ct.track("udp 10.96.7.7:53 10.244.0.3:53") // only a look at all flows finds it
+		k.tables = 0
+		if err := b.apply(&desired{v, l}); err != nil {
+			t.Fatal(err)
+		}
+		if i > 0 && (k.tables > 0 || len(ct.left()) != 1) {
+			t.Errorf("move %d: %d tables described, flows left: %v", i, k.tables, ct.left())
+		}
+		want := Derive(v, l)
+		wantKernel(t, k, &want)
 	}
 }
 
