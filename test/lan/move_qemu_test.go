@@ -18,6 +18,7 @@ const echoInit = `#!/bin/busybox sh
 for module in $(cat /modules); do insmod "/$module"; done
 ip link set eth0 up
 udhcpc -f -q -T 1 -i eth0 -s /lease -x hostname:qemu
+ping 10.245.255.254 >/dev/null & # a daemon that is held up may miss the announcements
 exec nc -ll -p 7 -e cat
 `
 

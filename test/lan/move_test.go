@@ -111,6 +111,7 @@ func (s *hosts) forge(victim *scenario.Guest, node, home string) {
 	forger.RunOn(tap)
 	forger.Run("ip address add " + victim.Addr + "/16 dev eth0")
 	ping := forger.Start("ping -i 0.2 " + s.client.Addr)
+	// If the victim's tap is not read in time, the forger has the lease for a moment. From its first refusal on it has not.
 	s.Until(node, `sh -c "nodectl status; true"`, `forger sends with the MAC of web \(`+victim.Addr+`\), which still answers on `+home)
 	ping.Stop()
 	forger.Fail("ping -c3 -i0.2 -W1 " + s.client.Addr)

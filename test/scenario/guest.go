@@ -18,7 +18,8 @@ type Guest struct {
 	MAC string
 
 	inside *os.File
-	tap    atomic.Pointer[os.File] // nil: it is paused
+	tap    atomic.Pointer[os.File]       // nil: it is paused
+	moved  atomic.Pointer[chan struct{}] // closed and replaced after each change of tap
 }
 
 // Guest makes one that is paused.
@@ -27,6 +28,7 @@ func (s *Scenario) Guest(name, mac string) *Guest {
 	s.Netns(name)
 	g := &Guest{Workload: s.workload[len(s.workload)-1], MAC: mac, inside: s.openTap(name, "eth0")}
 	s.Shell(Machine, fmt.Sprintf("ip -n %[1]s link set lo up; ip -n %[1]s link set eth0 address %s up", name, mac))
+	g.moved.Store(new(make(chan struct{})))
 	go relay(g.inside, g.tap.Load)
 	return g
 }
@@ -56,7 +58,8 @@ func relay(from *os.File, to func() *os.File) {
 }
 
 // Tap opens a tap device of a node, as a hypervisor does before the machine arrives. With a bridge it makes the
-// device and plugs it in, and closing the file removes it.
+// device and plugs it in, and closing the file removes it. Like QEMU, it reads one frame and no more while the machine
+// does not run there.
 func (g *Guest) Tap(node, name, bridge string) *os.File {
 	g.s.t.Helper()
 	tap := g.s.openTap(g.s.name+"-"+node, name)
@@ -64,10 +67,14 @@ func (g *Guest) Tap(node, name, bridge string) *os.File {
 		g.s.Run(node, "ip link set "+name+" master "+bridge+" up")
 	}
 	go relay(tap, func() *os.File {
-		if g.tap.Load() == tap {
-			return g.inside
+		for moved := g.moved.Load(); g.tap.Load() != tap; moved = g.moved.Load() {
+			select {
+			case <-*moved:
+			case <-g.s.t.Context().Done():
+				return nil
+			}
 		}
-		return nil
+		return g.inside
 	})
 	return tap
 }
@@ -75,6 +82,7 @@ func (g *Guest) Tap(node, name, bridge string) *os.File {
 // RunOn lets the machine run behind a tap, and announces it by RARP as QEMU does. Nil pauses it.
 func (g *Guest) RunOn(tap *os.File) {
 	g.tap.Store(tap)
+	close(*g.moved.Swap(new(make(chan struct{}))))
 	if tap != nil {
 		mac, _ := net.ParseMAC(g.MAC) // the kernel has accepted it
 		none := make([]byte, 4)

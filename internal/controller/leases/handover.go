@@ -26,7 +26,8 @@ import (
 //	          writes the lease ─► its rules admit the machine ─► tells the switches and the machine
 //
 // A hypervisor leaves the paused machine on its old port for a while, so only silence tells a move from a forger.
-// A new port waits for a short silence. If that was a mistake, the machine's late answer takes the lease back.
+// A short one will do only if the hypervisor does not read that port: a guest that is merely busy gets the long one.
+// If the hypervisor was held up itself, the machine's late answer takes the lease back.
 
 // MoveFeature is in the records of the nodes that answer methodAnswers.
 const MoveFeature = "vm-moves"
@@ -34,8 +35,9 @@ const MoveFeature = "vm-moves"
 const methodAnswers = "leases.answers"
 
 const (
-	shortSilence = 15 * time.Millisecond // for a port that has sent nothing else
-	longSilence  = 3 * time.Second       // for all others; longer than the pause of a migration
+	shortSilence = 15 * time.Millisecond // of a paused machine, if the new port has sent nothing else
+	longSilence  = 3 * time.Second       // in all other cases; longer than the pause of a migration
+	lanSilence   = time.Second           // of a machine that no node has seen behind a port
 	callTime     = 2 * time.Second       // for a question, besides the silence
 	// seniorTime is how long a machine gets its lease back although the new port answers too.
 	seniorTime = 10 * time.Second
@@ -106,7 +108,10 @@ type refusal struct {
 func (m *Moves) claim(ctx context.Context, c claim) {
 	answers, no := m.examine(ctx, c)
 	var rev uint64
-	if no.text == "" {
+	m.mu.Lock()
+	there := m.ports[c.port.Index] == c.port // it may have gone during a long silence
+	m.mu.Unlock()
+	if no.text == "" && there {
 		var err error
 		rev, err = m.Store.Write(ctx, func(sn *state.Snapshot) ([]state.Op, error) { return m.take(sn, c) })
 		if err != nil && !errors.Is(err, errOvertaken) {
@@ -198,7 +203,7 @@ func (m *Moves) ask(ctx context.Context, v *state.View, c claim) (bool, error) {
 	}
 	if !c.physical && old != nil && old.State != state.Dead && slices.Contains(old.Features, MoveFeature) {
 		q := question{Network: c.port.Network, MAC: c.sender.mac.String(), Long: c.doubted && !c.senior, Senior: c.senior}
-		answers, err := controller.Ask[bool](ctx, m.Peers, c.node, methodAnswers, q.silence()+callTime, q)
+		answers, err := controller.Ask[bool](ctx, m.Peers, c.node, methodAnswers, q.patience().Running+callTime, q)
 		if err == nil || old.State == state.Alive {
 			return answers, err
 		}
@@ -207,19 +212,24 @@ func (m *Moves) ask(ctx context.Context, v *state.View, c claim) (bool, error) {
 	m.mu.Lock()
 	outer := slices.DeleteFunc(slices.Clone(m.outer), func(p bridgeport.Port) bool { return p.Network != c.port.Network })
 	m.mu.Unlock()
-	silence := time.Second
-	if c.doubted {
-		silence = longSilence
+	silence := longSilence // no daemon would take the lease back
+	if c.physical && !c.doubted {
+		silence = lanSilence
 	}
-	return m.probe(ctx, outer, c.sender.mac, c.addrs(), silence)
+	return m.probe(ctx, outer, c.sender.mac, c.addrs(), always(silence))
 }
 
-func (q question) silence() time.Duration {
-	if q.Long {
-		return longSilence
+func (q question) patience() bridgeport.Patience {
+	switch {
+	case q.Senior:
+		return always(shortSilence)
+	case q.Long:
+		return always(longSilence)
 	}
-	return shortSilence
+	return bridgeport.Patience{Paused: shortSilence, Running: longSilence}
 }
+
+func always(d time.Duration) bridgeport.Patience { return bridgeport.Patience{Paused: d, Running: d} }
 
 // Handlers answer the questions of other nodes.
 func (m *Moves) Handlers() map[string]controller.Handler {
@@ -245,7 +255,7 @@ func (m *Moves) answer(ctx context.Context, _ state.NodeID, q question) (bool, e
 	if !listed {
 		return false, api.Errorf(api.CodeNotReady, "its daemon is starting or stopping")
 	}
-	answers, err := m.probe(ctx, ports, mac, at.addrs(), q.silence())
+	answers, err := m.probe(ctx, ports, mac, at.addrs(), q.patience())
 	if q.Senior && holder != nil {
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -257,7 +267,7 @@ func (m *Moves) answer(ctx context.Context, _ state.NodeID, q question) (bool, e
 
 // probe reports whether a machine answers behind any of some ports.
 func (m *Moves) probe(ctx context.Context, ports []bridgeport.Port, mac net.HardwareAddr, addrs []netip.Addr,
-	silence time.Duration,
+	wait bridgeport.Patience,
 ) (bool, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -265,7 +275,7 @@ func (m *Moves) probe(ctx context.Context, ports []bridgeport.Port, mac net.Hard
 	var g errgroup.Group
 	for _, p := range ports {
 		g.Go(func() error {
-			answers, err := m.Ports.Answers(ctx, p, mac, addrs, silence)
+			answers, err := m.Ports.Answers(ctx, p, mac, addrs, wait)
 			if answers {
 				found.Store(true)
 				cancel()
@@ -327,7 +337,7 @@ var announcePauses = [...]time.Duration{5 * time.Millisecond, 20 * time.Millisec
 // welcome repeats the announcements of the hypervisor, which were dropped, and gives the machine this node as its
 // gateway. Its packets would otherwise go by the old node until its ARP entry is stale.
 func (m *Moves) welcome(ctx context.Context, c claim, rev uint64) {
-	wait, cancel := context.WithTimeout(ctx, callTime)
+	wait, cancel := context.WithTimeout(ctx, seniorTime)
 	defer cancel()
 	_ = m.Admitted(wait, rev) // the balancer's status shows why not
 	v := m.Store.Snapshot().View()
@@ -344,7 +354,7 @@ func (m *Moves) welcome(ctx context.Context, c claim, rev uint64) {
 		if nw.ServesIPv6() && !nw.NoGateway {
 			gateways = append(gateways, state.Router6)
 		}
-		errs := []error{m.Ports.Learn(c.port.Port, c.sender.mac), m.Ports.Greet(c.port.Port, gateways)}
+		errs := []error{m.Ports.Learn(c.port.Port, c.sender.mac)}
 		m.mu.Lock()
 		outer := m.outer
 		m.mu.Unlock()
@@ -353,7 +363,7 @@ func (m *Moves) welcome(ctx context.Context, c claim, rev uint64) {
 				errs = append(errs, m.Ports.Announce(p, c.sender.mac))
 			}
 		}
-		if err := errors.Join(errs...); err != nil {
+		if err := errors.Join(append(errs, m.Ports.Greet(c.port.Port, gateways))...); err != nil {
 			m.Log.Debug("move not announced", "mac", c.sender.mac.String(), "err", err)
 		}
 		sleep(ctx, pause)

@@ -28,7 +28,7 @@ import (
 type Ports interface {
 	List([]*spec.Network) ([]bridgeport.Port, error)
 	Listen(bridgeport.Port) (bridgeport.Listener, error)
-	Answers(context.Context, bridgeport.Port, net.HardwareAddr, []netip.Addr, time.Duration) (bool, error)
+	Answers(context.Context, bridgeport.Port, net.HardwareAddr, []netip.Addr, bridgeport.Patience) (bool, error)
 	Learn(bridgeport.Port, net.HardwareAddr) error
 	Announce(bridgeport.Port, net.HardwareAddr) error
 	Greet(p bridgeport.Port, gateways []netip.Addr) error
@@ -285,7 +285,7 @@ func (m *Moves) filter(ctx context.Context, sn *state.Snapshot, p *port) {
 			if s.former && !yields {
 				// The machine may have been too slow for the question. Its answer would begin a handover back.
 				s.lost = time.Now()
-				m.start(func() { _, _ = m.Ports.Answers(ctx, p.Port, s.mac, at.addrs(), seniorTime) })
+				m.start(func() { _, _ = m.Ports.Answers(ctx, p.Port, s.mac, at.addrs(), always(seniorTime)) })
 			}
 		}
 		if at.settled || s.busy {

@@ -6,9 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"strings"
-	"sync"
 	"testing"
-	"time"
 
 	"nodenet/api"
 	"nodenet/internal/state"
@@ -17,17 +15,10 @@ import (
 	"nodenet/test/fake"
 )
 
-// quietPorts are ports behind which nobody answers. They note how long they were asked.
-type quietPorts struct {
-	bridgeport.Kernel
-	mu    sync.Mutex
-	asked []time.Duration
-}
+// quietPorts are ports behind which nobody answers.
+type quietPorts struct{ bridgeport.Kernel }
 
-func (q *quietPorts) Answers(_ context.Context, _ bridgeport.Port, _ net.HardwareAddr, _ []netip.Addr, d time.Duration) (bool, error) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.asked = append(q.asked, d)
+func (quietPorts) Answers(context.Context, bridgeport.Port, net.HardwareAddr, []netip.Addr, bridgeport.Patience) (bool, error) {
 	return false, nil
 }
 
@@ -93,7 +84,8 @@ func TestWhoIsAsked(t *testing.T) {
 				place: m.locate(env.Store.Snapshot(), "pods", movedMAC)})
 			got := "not"
 			if q := c.peer.asked; q != nil {
-				got = map[time.Duration]string{shortSilence: "short", longSilence: "long"}[q.silence()]
+				got = map[bridgeport.Patience]string{{Paused: shortSilence, Running: longSilence}: "short",
+					always(longSilence): "long"}[q.patience()]
 			}
 			if got != c.want || answers != c.answers || (err != nil) != c.fails {
 				t.Errorf("asked %s, answers %v, error %v", got, answers, err)
@@ -134,6 +126,16 @@ func TestLeaseThatMovedOnIsNotTaken(t *testing.T) {
 	c := claim{port: p, sender: &sender{mac: movedMAC}, place: place{node: "old"}}
 	if _, err := m.take(env.Store.Snapshot(), c); !errors.Is(err, errOvertaken) {
 		t.Errorf("error %v, want %v", err, errOvertaken)
+	}
+}
+
+func TestPortThatHasGoneGetsNoLease(t *testing.T) {
+	m, env, p := newMoves(t, "old")
+	delete(m.ports, p.Index)
+	m.Admitted = func(context.Context, uint64) error { return nil }
+	m.claim(t.Context(), claim{port: p, sender: &sender{mac: movedMAC}, place: m.locate(env.Store.Snapshot(), "pods", movedMAC)})
+	if at := m.locate(env.Store.Snapshot(), "pods", movedMAC); at.node != "old" {
+		t.Errorf("the lease is on %s", at.node)
 	}
 }
 
