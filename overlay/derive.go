@@ -36,6 +36,7 @@ type Local struct {
 	KernelWireGuard bool
 	// Declared are the links of the Nodefile.
 	Declared []spec.Link
+	Guests   []Guest // see Overlay.Guests
 }
 
 const (
@@ -81,6 +82,7 @@ func Derive(v *state.View, l Local) Plan {
 	d.node6()
 	d.rules()
 	d.besideOthers()
+	d.hairpins()
 	p.sort()
 	return p
 }

@@ -19,10 +19,11 @@ type Guest struct {
 	Network string
 	MACs    []string // that were first seen behind it, sorted
 	MTU     int
+	OneWay  bool // a service cannot lead its packets back to it; see hairpin.go
 }
 
 func (g Guest) equal(o Guest) bool {
-	return g.Name == o.Name && g.Network == o.Network && slices.Equal(g.MACs, o.MACs)
+	return g.Name == o.Name && g.Network == o.Network && g.OneWay == o.OneWay && slices.Equal(g.MACs, o.MACs)
 }
 
 // maxGuestMACs bounds how many MACs of a port are remembered. Nested machines have their own.

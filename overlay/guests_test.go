@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
@@ -39,7 +40,7 @@ func TestGuests(t *testing.T) {
 	}
 	want := func(what string, want ...Guest) {
 		t.Helper()
-		n.wait(what, func() bool { return cmp.Diff(want, n.ov.Guests()) == "" })
+		n.wait(what, func() bool { return cmp.Equal(want, n.ov.Guests(), cmpopts.IgnoreFields(Guest{}, "OneWay")) })
 	}
 	n.do(func() error {
 		for _, l := range []netlink.Link{
@@ -52,13 +53,13 @@ func TestGuests(t *testing.T) {
 		}
 		return nil
 	})
-	want("both ports", Guest{"vnet0", "pods", nil, 1500}, Guest{"vnet1", "pods", nil, 1500})
+	want("both ports", Guest{"vnet0", "pods", nil, 1500, false}, Guest{"vnet1", "pods", nil, 1500, false})
 	seen("vnet0", first)
-	want("a MAC", Guest{"vnet0", "pods", []string{first.String()}, 1500}, Guest{"vnet1", "pods", nil, 1500})
+	want("a MAC", Guest{"vnet0", "pods", []string{first.String()}, 1500, false}, Guest{"vnet1", "pods", nil, 1500, false})
 	seen("vnet1", first)
 	seen("vnet1", second)
-	want("a MAC stays where it was first", Guest{"vnet0", "pods", []string{first.String()}, 1500},
-		Guest{"vnet1", "pods", []string{second.String()}, 1500})
+	want("a MAC stays where it was first", Guest{"vnet0", "pods", []string{first.String()}, 1500, false},
+		Guest{"vnet1", "pods", []string{second.String()}, 1500, false})
 	n.do(func() error {
 		l, err := netlink.LinkByName("vnet0")
 		if err != nil {
@@ -66,5 +67,5 @@ func TestGuests(t *testing.T) {
 		}
 		return netlink.LinkSetNoMaster(l)
 	})
-	want("the port is gone", Guest{"vnet1", "pods", []string{first.String(), second.String()}, 1500})
+	want("the port is gone", Guest{"vnet1", "pods", []string{first.String(), second.String()}, 1500, false})
 }

@@ -79,6 +79,11 @@ func (k *netlinkKernel) observe(p *Plan) (Observed, error) {
 	if obs.Guests, err = k.guests(links); err != nil {
 		return obs, fmt.Errorf("list guests: %w", err)
 	}
+	markOneWay(obs.Guests, func(name string) bool {
+		return slices.ContainsFunc(links, func(l netlink.Link) bool {
+			return l.Attrs().Name == name && ports[l.Attrs().Index].hairpin
+		})
+	})
 	obs.Unguarded = unguarded(links)
 	obs.Overlaps = f.sorted()
 	k.watched.Store(&watched{bridges: bridgeNames(p), ranges: p.Ranges, hops: hopsOf(p), rules: obs.Routing.Rules,

@@ -196,6 +196,7 @@ func (o *Overlay) pass(ctx context.Context, p *Plan, why reconcile.Why) (time.Du
 		o.misfits = misfits
 		o.mu.Unlock()
 	}
+	o.setHairpins(p, &obs)
 	found, e := o.uplinks(p)
 	err = errors.Join(released, err, e)
 	found = append(found, p.Problems...)

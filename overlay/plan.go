@@ -27,7 +27,8 @@ type Plan struct {
 	Rules     []Rule // in the order in which they are added
 	Entrances []Entrance
 	Sysctls   []Sysctl
-	Ranges    []Range // that this node routes; see Overlap
+	Ranges    []Range  // that this node routes; see Overlap
+	Hairpins  []string // guests that get hairpin mode
 	// Problems are the parts of the cluster's tables that were left out.
 	Problems []Problem
 
@@ -285,7 +286,7 @@ func (p *Plan) equal(q *Plan) bool {
 	return reflect.DeepEqual(p.Networks, q.Networks) && reflect.DeepEqual(p.Links, q.Links) && // these are few
 		slices.Equal(p.Uplinks, q.Uplinks) && slices.Equal(p.Ports, q.Ports) &&
 		slices.Equal(p.Members, q.Members) && slices.Equal(p.Ranges, q.Ranges) &&
-		slices.Equal(p.Routes, q.Routes) &&
+		slices.Equal(p.Routes, q.Routes) && slices.Equal(p.Hairpins, q.Hairpins) &&
 		slices.Equal(p.Neighbors, q.Neighbors) && slices.Equal(p.Rules, q.Rules) &&
 		slices.Equal(p.Sysctls, q.Sysctls) && slices.Equal(p.Problems, q.Problems) && p.underlay == q.underlay
 }

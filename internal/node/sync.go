@@ -101,7 +101,7 @@ type input struct {
 
 func (s *syncer) apply(sn *state.Snapshot) {
 	v, l := sn.View(), s.host.now()
-	l.PathMTU = s.paths.MTUs()
+	l.PathMTU, l.Guests = s.paths.MTUs(), s.overlay.Guests()
 	l.KernelWireGuard = v.Encryption.Phase != state.PhaseOff && !s.Config.Node.UserspaceWireGuard && kernelHasWireGuard()
 	// The overlay comes first, because the others need its plan. Its encrypted tunnels wait for the balancer's gate.
 	s.parts.of("overlay").Do(func() { s.plan = overlay.Derive(v, l); s.overlay.Set(s.plan) })

@@ -61,6 +61,7 @@ func (s *hosts) plainTap() (*scenario.Guest, *os.File) {
 	web.Serve(80)
 	s.isOn("node1", "web", web.Addr)
 	s.Run("node1", "nodectl service add site --vip 10.96.0.80 --port 80 --node-port 30080 --backend "+web.Addr)
+	s.gets(web.Workload, "10.96.0.80", "web")
 	conn := s.connect(s.client, web)
 	web.Run("ping -c1 -w60 10.245.0.1")
 
@@ -85,6 +86,7 @@ func (s *hosts) plainTap() (*scenario.Guest, *os.File) {
 	s.Until(scenario.Machine, "ip -n web neigh show 10.245.0.1", gateway)
 	s.gets(s.neighbour, "10.96.0.80", "web")
 	s.gets(s.client, "10.96.0.80", "web")
+	s.gets(web.Workload, "10.96.0.80", "web")
 	s.gets(web.Workload, "203.0.113.10", "outside saw 192.168.1.12")
 	visitor := s.Host("visitor", "192.168.1.3")
 	for _, node := range []string{"192.168.1.11", "192.168.1.12", "192.168.1.13"} {
@@ -118,6 +120,7 @@ func (s *hosts) forge(victim *scenario.Guest, node, home string) {
 	forger.Fail("udhcpc -f -q -n -t 1 -T 1 -i eth0 -s /bin/true")
 	s.Until(node, "nodectl lease ls", victim.Addr+` .* `+home+` `)
 	_ = tap.Close()
+	victim.Run("ping -c1 -w60 " + s.client.Addr) // and corrects what the bridges have learned in that moment
 }
 
 func (s *hosts) attachedTap() {
