@@ -2,6 +2,8 @@ package spec
 
 import (
 	"fmt"
+	"strconv"
+	"strings"
 	"time"
 )
 
@@ -30,6 +32,8 @@ func Between(least, most, unit time.Duration) func(string) (Duration, error) {
 	return func(s string) (Duration, error) {
 		d, err := time.ParseDuration(s)
 		switch {
+		case err != nil && inHours(s) != "":
+			return 0, fmt.Errorf("%s: not a duration, the largest unit is h: write %s", s, inHours(s))
 		case err != nil:
 			return 0, fmt.Errorf("%s: not a duration, write e.g. 30s or 10m", s)
 		case d < least || d > most || d%unit != 0:
@@ -37,4 +41,19 @@ func Between(least, most, unit time.Duration) func(string) (Duration, error) {
 		}
 		return Duration(d), nil
 	}
+}
+
+// inHours rewrites a duration that begins with days or weeks, such as 1d or 1d12h. Empty: it is none.
+func inHours(s string) string {
+	for unit, hours := range map[string]uint64{"d": 24, "w": 7 * 24} {
+		number, rest, found := strings.Cut(s, unit)
+		n, err := strconv.ParseUint(number, 10, 12)
+		if !found || err != nil {
+			continue
+		}
+		if d, err := time.ParseDuration(fmt.Sprintf("%dh%s", n*hours, rest)); err == nil {
+			return Text(d)
+		}
+	}
+	return ""
 }
