@@ -61,7 +61,8 @@ func (t *LeaseTable) propose(sn *state.Snapshot, c Client, k clientKey) (Lease, 
 			c.Requested = netip.Addr{} // a clone asks for the address of its original, which may be off
 		}
 	}
-	if o := t.byClient[k]; o != nil && now.Before(o.lease.Expires) && !t.reserved(sn, o.lease.Addr, k, now) {
+	if o := t.byClient[k]; o != nil && now.Before(o.lease.Expires) && !t.reserved(sn, o.lease.Addr, k, now) &&
+		!slices.Contains(c.Withheld, o.lease.Addr) {
 		o.lease.Expires = now.Add(offerTime)
 		return o.lease, nil, nil
 	}
@@ -98,6 +99,8 @@ func (t *LeaseTable) Commit(ctx context.Context, network string, c Client, addr 
 		own := found && owns(v, k)
 		var ops []state.Op
 		switch o := t.offerOf(at, now); {
+		case slices.Contains(c.Withheld, addr):
+			return nil, fmt.Errorf("%s is the network's dns_address: %w", addr, ErrNotYours)
 		case t.misplaced(sn, c, k, addr, now):
 			return nil, fmt.Errorf("%s is not the address reserved for the client: %w", addr, ErrNotYours)
 		case found && !own && live(v, now):
@@ -279,7 +282,7 @@ func (t *LeaseTable) misplaced(sn *state.Snapshot, c Client, k clientKey, addr n
 
 // choose asks the allocator, and checks its answer.
 func (t *LeaseTable) choose(sn *state.Snapshot, c Client, k clientKey, now time.Time) (Lease, []state.Op, error) {
-	reserved := func(a netip.Addr) bool { return t.reserved(sn, a, k, now) }
+	reserved := func(a netip.Addr) bool { return t.reserved(sn, a, k, now) || slices.Contains(c.Withheld, a) }
 	a, err := t.allocate(sn, k.network, c, reserved)
 	if err != nil {
 		return Lease{}, nil, err

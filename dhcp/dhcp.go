@@ -42,6 +42,8 @@ type Scope struct {
 	Custom    Custom
 	// Relays pass on the requests of a LAN that the node is not on. Such a scope has no Device, and they send to Server.
 	Relays []netip.Addr
+
+	DNSAddress DNSAddress
 }
 
 // Subnet is a block of addresses that the node has opened.
@@ -84,6 +86,8 @@ type Client struct {
 	// OnLink holds the subnets of the client's link: it cannot use any other
 	// address. Empty: not known.
 	OnLink []Subnet
+	// Withheld are addresses that it must not get, nor keep.
+	Withheld []netip.Addr
 }
 
 // ClientState is what a request shows of its sender (RFC 2131, figure 5).
@@ -113,6 +117,9 @@ func stateOf(m *dhcpv4.DHCPv4) ClientState {
 func (c *Client) canUse(a netip.Addr) bool {
 	return len(c.OnLink) == 0 || slices.ContainsFunc(c.OnLink, func(n Subnet) bool { return n.Prefix.Contains(a) })
 }
+
+// mayKeep reports whether a lease on an address may go on.
+func (c *Client) mayKeep(a netip.Addr) bool { return c.canUse(a) && !slices.Contains(c.Withheld, a) }
 
 // Lease is an address as a client gets it.
 type Lease struct {

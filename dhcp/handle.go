@@ -245,7 +245,7 @@ func validHardware(m *dhcpv4.DHCPv4) bool {
 // clientOf reads the sender of a message.
 func clientOf(m *dhcpv4.DHCPv4, s *Scope) Client {
 	c := Client{MAC: m.ClientHWAddr, Hostname: hostnameOf(m), Requested: addr4(m.RequestedIPAddress()),
-		OnLink: s.Subnets}
+		OnLink: s.Subnets, Withheld: s.DNSAddress.Withheld}
 	if !addr4(m.ClientIPAddr).IsValid() { // it starts
 		c.OnLink = slices.DeleteFunc(slices.Clone(s.Subnets), func(n Subnet) bool { return n.Former })
 	}

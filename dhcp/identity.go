@@ -52,7 +52,7 @@ func owns(v *state.LeaseValue, k clientKey) bool { return !v.Declined && keyOfLe
 func (t *LeaseTable) previous(sn *state.Snapshot, c Client, k clientKey, now time.Time) (last *state.LeaseValue) {
 	rank := func(v *state.LeaseValue) int {
 		switch own := owns(v, k); {
-		case !c.canUse(v.Addr), !own && live(v, now):
+		case !c.mayKeep(v.Addr), !own && live(v, now):
 			return 0
 		case !own:
 			return 1
@@ -113,7 +113,7 @@ func (t *LeaseTable) predecessor(sn *state.Snapshot, c Client, k clientKey, addr
 	_ *state.LeaseValue, reserved bool,
 ) {
 	now := t.now()
-	usable := func(v *state.LeaseValue) bool { return live(v, now) && c.canUse(v.Addr) }
+	usable := func(v *state.LeaseValue) bool { return live(v, now) && c.mayKeep(v.Addr) }
 	if addr.IsValid() {
 		v, ok := lookup(sn, address{k.network, addr})
 		if ok && usable(v) && !owns(v, k) && k.mac != "" && keyOfLease(v).mac == k.mac {

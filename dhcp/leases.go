@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"nodenet/internal/state"
@@ -64,6 +65,8 @@ type LeaseTable struct {
 	// Link asks the machines. Nil: none is asked, and a client without a record is refused.
 	Link   Link
 	Report func(text string) // takes what an operator should hear of; nil: nobody does
+	// Unusable describes the reservations of a network that are never given out. Nil: not known.
+	Unusable func(network string) []string
 
 	store    Store
 	allocate AllocateFunc
@@ -87,6 +90,8 @@ type LeaseTable struct {
 	full        map[string]time.Time // when a network was last reported to be full
 
 	answered map[rivalry]bool // belongs to Resolve
+
+	dnsUsers atomic.Pointer[map[address]string] // see probeDNS
 }
 
 // address is an address of a network.

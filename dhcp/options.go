@@ -38,7 +38,7 @@ func (x *exchange) parameters(lease Lease) {
 	}
 	mask := net.CIDRMask(subnet.Prefix.Bits(), 32)
 	options := []dhcpv4.Option{
-		dhcpv4.OptDNS(slices4(s.DNS)...), dhcpv4.OptNTPServers(slices4(s.NTP)...),
+		dhcpv4.OptDNS(slices4(x.leases.nameServers(s))...), dhcpv4.OptNTPServers(slices4(s.NTP)...),
 		dhcpv4.OptBroadcastAddress(spec.Last(subnet.Prefix).AsSlice()), dhcpv4.OptHostName(x.client.Hostname),
 	}
 	if len(s.Search) > 0 {

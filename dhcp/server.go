@@ -69,6 +69,8 @@ type Server struct {
 	relayed relayed
 	hints   hints
 
+	rescoped chan struct{} // wakes watchDNS
+
 	mu        sync.Mutex
 	listeners map[string]*listener // by device
 	invalid   error                // scopes that cannot be served
@@ -91,7 +93,7 @@ func New(o Options) *Server {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
 	s := &Server{opt: o, metrics: newMetrics(o.Registry), seed: maphash.MakeSeed(), enter: func(f func()) { f() },
-		listeners: make(map[string]*listener)}
+		listeners: make(map[string]*listener), rescoped: make(chan struct{}, 1)}
 	s.current.Store(&[]*Scope{})
 	s.loop = reconcile.New(reconcile.Options[[]Scope]{
 		Name: "DHCP", Logger: o.Logger, Part: o.Part, Apply: s.pass, Reset: s.close,
@@ -122,6 +124,7 @@ func (s *Server) Run(ctx context.Context) error {
 	wg.Go(func() { s.sweep(ctx) })
 	wg.Go(func() { s.watchForeign(ctx) })
 	wg.Go(func() { s.resolve(ctx) })
+	wg.Go(func() { s.watchDNS(ctx) })
 	defer s.close()
 	return s.loop.Run(ctx)
 }
@@ -195,7 +198,9 @@ func (s *Server) pass(_ context.Context, list []Scope, _ reconcile.Why) (again t
 			l = &listener{server: s, device: dev}
 			s.listeners[dev] = l
 		}
-		l.scope.Store(sc)
+		if was := l.scope.Swap(sc); was == nil || !slices.Equal(was.DNS, sc.DNS) {
+			reconcile.Wake(s.rescoped)
+		}
 		l.look()
 		missing = missing || l.sock == nil
 	}
@@ -327,6 +332,7 @@ func (s *Server) Status() api.SubsystemStatus {
 		problem(strings.ReplaceAll(s.invalid.Error(), "\n", "; "), "correct the network in the Nodefile, then reload")
 	}
 	served := func(sc *Scope) {
+		s.opt.Leases.addressProblems(sc, problem)
 		n, free := s.opt.Leases.Usage(sc.Network)
 		text := sc.Network + ": " + word.Count(n, "lease")
 		if free >= 0 {

@@ -1,6 +1,7 @@
 package announce
 
 import (
+	"net/netip"
 	"strings"
 	"testing"
 
@@ -35,5 +36,20 @@ func TestDNSOwner(t *testing.T) {
 		if got := owner(viewOf(3, tt.nodes)); !strings.HasPrefix(got, tt.want) {
 			t.Errorf("%s: %s, want %s", name, got, tt.want)
 		}
+	}
+}
+
+func TestLeasedDNSAddressIsNotAnnounced(t *testing.T) {
+	list := nodes(1)
+	list[0].DHCP = []state.DHCPLAN{{Network: "home", DNSAddress: addrN(202)}}
+	free := viewOf(1, list)
+	guest := &state.Endpoint{ID: "lease", Network: "home", Name: "guest", Addrs: []netip.Addr{addrN(202)}}
+	leased := state.NewView(state.View{Rev: 2, Self: free.Self, Nodes: free.Nodes},
+		[]*state.EndpointView{{Endpoint: guest, Owner: idN(1), Lease: true}}, nil)
+	if got := owner(leased); !strings.HasPrefix(got, "leased to guest") {
+		t.Errorf("owner: %s, want none because of the lease", got)
+	}
+	if unaffected(free, leased) || unaffected(leased, free) {
+		t.Error("the plan does not follow the lease")
 	}
 }

@@ -120,7 +120,10 @@ func Elect(v *state.View) *Plan {
 // unaffected reports whether two views have the same plan.
 func unaffected(old, now *state.View) bool {
 	c := now.Since(old)
-	return !c.All && !c.Nodes && !slices.ContainsFunc(c.Services, func(s state.Change[state.ServiceView]) bool {
+	if c.All || c.Nodes || dnsUserChanged(now, c.Endpoints) {
+		return false
+	}
+	return !slices.ContainsFunc(c.Services, func(s state.Change[state.ServiceView]) bool {
 		return s.Old != nil && s.Old.Announce || s.New != nil && s.New.Announce
 	})
 }

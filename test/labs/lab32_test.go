@@ -24,6 +24,7 @@ const homeNodefile = `network home 192.168.1.0/24 {
 }
 .:53 {
     rewrite name suffix .home.arpa .home.pod.cluster.local answer auto
+    rewrite name suffix .in-addr.arpa .in-addr.arpa answer value (.*)\.home\.pod\.cluster\.local {1}.home.arpa
     cluster cluster.local in-addr.arpa {
         fallthrough in-addr.arpa
     }
@@ -83,6 +84,7 @@ echo "$ip from $serverid, router $router, DNS $dns, domain $domain"
 	s.Until("node1", "nodectl lease ls", "laptop")
 	s.Until("node2", "nodectl lease ls", "laptop")
 	resolves("laptop.home.arpa", addr)
+	resolves("-x "+addr, `laptop\.home\.arpa\.`)
 	status := s.Shell("node1", `nodectl status | grep -E '^(dhcp|announce) '`)
 	holder, other := s.Match(status, `DNS address 192\.168\.1\.53 at (node\d)`), "node1"
 	if holder == other {

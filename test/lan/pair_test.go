@@ -89,6 +89,9 @@ func TestSystemTwoServers(t *testing.T) {
 	s.Run("node1", "nodectl node drain node2 --undo")
 	together()
 
+	t.Log("dns_address changes")
+	p.changeDNSAddress()
+
 	t.Log("dhclient gets a short lease")
 	s.Host("laptop", "192.168.1.4")
 	script := p.write("dhclient.sh", `#!/bin/sh
@@ -153,7 +156,7 @@ supersede dhcp-renewal-time 2; supersede dhcp-rebinding-time 4;
 			resolves("m"+strings.ReplaceAll(mac[12:], ":", ""), a)
 		}
 	}
-	s.Reject(s.Run(survivor.Name, "nodectl events"), "outside the cluster")
+	s.Reject(s.Run(survivor.Name, "nodectl events"), "DHCP server outside", `192\.168\.1\.53: .*outside the cluster`)
 
 	t.Log("somebody turns another DHCP server on")
 	pc.Start("busybox udhcpd -f " + p.write("udhcpd.conf", fmt.Sprintf(

@@ -31,7 +31,7 @@ type Pool struct {
 func (p *Pool) Table() *dhcp.LeaseTable {
 	t := dhcp.NewLeaseTable(p.Store, p.allocate)
 	t.Now, t.Settle, t.Free = p.Now, p.settle, p.free
-	t.Report = p.report
+	t.Report, t.Unusable = p.report, p.unusable
 	if p.Bridges != nil {
 		t.Link = &link{Env: &p.Env, bridges: p.Bridges}
 	}

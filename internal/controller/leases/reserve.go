@@ -27,11 +27,18 @@ func Reserved(sn *state.Snapshot) []spec.Reservation {
 // Reserve keeps an address for a machine. Without a network, the one with that address is
 // meant.
 func (c *Leases) Reserve(ctx context.Context, r spec.Reservation) (*spec.Reservation, error) {
-	err := c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) { return c.ReserveOps(sn, &r) })
+	err := c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) {
+		ops, err := c.ReserveOps(sn, &r)
+		if err != nil {
+			return nil, err
+		}
+		return ops, checkUsable(sn, &r)
+	})
 	return &r, err
 }
 
-// ReserveOps completes a reservation with its network, and returns the changes of Reserve.
+// ReserveOps completes a reservation with its network, and returns the changes of Reserve. It accepts one that
+// is stored already even if it is never given out, so that a file with it can still be applied.
 func (c *Leases) ReserveOps(sn *state.Snapshot, r *spec.Reservation) ([]state.Op, error) {
 	if err := cmp.Or(r.Validate(), r.Typo()); err != nil {
 		return nil, api.Invalid("reserve: %v", err)
@@ -54,6 +61,12 @@ func (c *Leases) ReserveOps(sn *state.Snapshot, r *spec.Reservation) ([]state.Op
 			"NETWORK/ADDRESS", r.Addr, on)
 	}
 	r.Network = on[0]
+	id := state.ID{Class: state.Cluster, Kind: state.KindReservation, Key: r.Key()}
+	if old, ok := state.Lookup[spec.Reservation](sn, id); !ok || *old != *r {
+		if err := checkUsable(sn, r); err != nil {
+			return nil, err
+		}
+	}
 	return []state.Op{state.Put(state.Cluster, state.KindReservation, r.Key(), *r)}, nil
 }
 

@@ -28,7 +28,7 @@ func Scopes(v *state.View, cfg *config.Config, advertise netip.Addr, mtu func(st
 		resolver := cfg.ServiceRange.DNS
 		server := resolver
 		if nw.OnLAN() { // other servers are there too
-			server = addrOn(v, nw.Prefix, advertise)
+			server = addrOn(v.NodeByID(v.Self), nw.Prefix, advertise)
 		}
 		sc := dhcp.Scope{Network: nw.Name, Device: nw.BridgeName(), Server: server,
 			MTU: mtu(nw.Name), LeaseTime: cmp.Or(time.Duration(nw.LeaseTime),
@@ -50,12 +50,16 @@ func Scopes(v *state.View, cfg *config.Config, advertise netip.Addr, mtu func(st
 		if nw.OnLAN() && nw.Prefix.Contains(advertise) { // its machines reach that one
 			sc.DNS = []netip.Addr{advertise}
 		}
-		if nw.DNSAddress.IsValid() {
-			sc.DNS = []netip.Addr{nw.DNSAddress}
+		sc.DNSAddress.Withheld = dnsAddresses(v, &nw.Network)
+		if nw.DNSAddress.IsValid() && len(nw.DNS) == 0 {
+			sc.DNS, sc.DNSAddress.Fallback = []netip.Addr{nw.DNSAddress}, nameServers(v, nw, server)
+			if ownedByNode(v, nw.DNSAddress) { // it does not move, and that node may have no DNS server
+				sc.DNS, sc.DNSAddress.Fallback = sc.DNSAddress.Fallback, nil
+			}
 		}
 		if nw.Relayed() { // the node knows nothing of that LAN's links
 			sc.Relays, sc.Device, sc.Server, sc.MTU = nw.Relays, "", advertise, nw.MTU
-			sc.DNS = nameServers(v, nw.Name, advertise)
+			sc.DNS = nameServers(v, nw, advertise)
 		}
 		if sc.NTP = nw.NTP; len(nw.DNS) > 0 {
 			sc.DNS = nw.DNS
@@ -69,10 +73,10 @@ func Scopes(v *state.View, cfg *config.Config, advertise netip.Addr, mtu func(st
 	return scopes
 }
 
-// addrOn returns this node's address on a LAN, or else the advertised one.
-func addrOn(v *state.View, lan netip.Prefix, advertise netip.Addr) netip.Addr {
-	if self := v.NodeByID(v.Self); self != nil && !lan.Contains(advertise) {
-		for _, l := range self.LANs {
+// addrOn returns a node's address on a LAN, or else the advertised one. The node may be nil.
+func addrOn(n *state.NodeView, lan netip.Prefix, advertise netip.Addr) netip.Addr {
+	if n != nil && !lan.Contains(advertise) {
+		for _, l := range n.LANs {
 			if lan.Contains(l.Addr.Addr()) {
 				return l.Addr.Addr()
 			}
@@ -81,14 +85,49 @@ func addrOn(v *state.View, lan netip.Prefix, advertise netip.Addr) netip.Addr {
 	return advertise
 }
 
-// nameServers returns this node and other servers of a LAN behind relays, as many as the C library reads. Dead ones
-// count, since a lease outlasts most outages.
-func nameServers(v *state.View, network string, advertise netip.Addr) []netip.Addr {
-	list := []netip.Addr{advertise}
+// nameServers returns this node and other servers of a LAN, as many as the C library reads. Dead ones count, since a
+// lease outlasts most outages.
+func nameServers(v *state.View, nw *state.NetworkView, self netip.Addr) []netip.Addr {
+	list := []netip.Addr{self}
 	for i := range v.Nodes {
-		if n := &v.Nodes[i]; len(list) < 3 && !n.Self && n.ServesDHCP(network) && n.Advertise.Is4() {
-			list = append(list, n.Advertise)
+		n := &v.Nodes[i]
+		if len(list) == 3 || n.Self || !n.ServesDHCP(nw.Name) {
+			continue
+		}
+		a := n.Advertise
+		if !nw.Relayed() {
+			a = addrOn(n, nw.Prefix, a)
+		}
+		if a.Is4() {
+			list = append(list, a)
 		}
 	}
 	return list
+}
+
+// dnsAddresses returns each `dns_address` that a server of a network names. They differ while Nodefiles are changed.
+func dnsAddresses(v *state.View, nw *spec.Network) (list []netip.Addr) {
+	if !nw.OnLAN() {
+		return nil
+	}
+	if nw.DNSAddress.IsValid() {
+		list = append(list, nw.DNSAddress)
+	}
+	for _, a := range v.DNSAddresses() {
+		if a != nw.DNSAddress && nw.Prefix.Contains(a) {
+			list = append(list, a)
+		}
+	}
+	return list
+}
+
+// ownedByNode reports whether a node has an address on its interface to a LAN.
+func ownedByNode(v *state.View, a netip.Addr) bool {
+	for i := range v.Nodes {
+		if n := &v.Nodes[i]; n.Refused == "" &&
+			slices.ContainsFunc(n.LANs, func(l state.LAN) bool { return l.Addr.Addr() == a }) {
+			return true
+		}
+	}
+	return false
 }
