@@ -202,7 +202,8 @@ func (t *LeaseTable) Decline(ctx context.Context, network string, c Client, addr
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		v, found := lookup(sn, at)
-		if o := t.offerOf(at, now); !(found && owns(v, k) && c.canUse(addr)) && (o == nil || o.client != k) {
+		has := found && owns(v, k) && c.canUse(addr)
+		if o := t.offerOf(at, now); !has && (o == nil || o.client != k) {
 			return nil, fmt.Errorf("decline %s: %w", addr, ErrUnknown)
 		}
 		next := t.record(sn, at, c, now, quarantineTime)

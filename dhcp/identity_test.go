@@ -135,7 +135,7 @@ func TestCloneKeepsToItself(t *testing.T) {
 	b.release(macA, original, disk...)
 	b.clock.add(rebootTime)
 	b.leads("web", clone)
-	if got := b.bed.send(msg(dhcpv4.MessageTypeRequest, relayMAC, requested(original))); got.action != actNak {
+	if got := b.send(msg(dhcpv4.MessageTypeRequest, relayMAC, requested(original))); got.action != actNak {
 		t.Errorf("a third machine that claims %s: %s", original, got.action)
 	}
 }

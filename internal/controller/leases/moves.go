@@ -101,7 +101,7 @@ func (m *Moves) Run(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer m.work.Wait()
-	defer m.relist(ctx, nil, errors.New("stopped"))
+	defer func() { _ = m.relist(ctx, nil, errors.New("stopped")) }() // without ports it cannot fail
 	defer cancel()
 	feed := m.Store.Subscribe()
 	defer feed.Close()
@@ -146,7 +146,7 @@ func (m *Moves) list(ctx context.Context) (again time.Duration) {
 		}
 	}
 	if len(networks) == 0 {
-		m.relist(ctx, nil, nil)
+		_ = m.relist(ctx, nil, nil)
 		return lookEvery
 	}
 	for e := range v.EndpointsOf(m.Self) {
