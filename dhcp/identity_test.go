@@ -296,7 +296,7 @@ func TestRecover(t *testing.T) {
 	if err := b.leases.Recover(t.Context(), "pods", had, time.Hour, true); err != nil {
 		t.Fatal(err)
 	}
-	if n, _ := b.leases.Usage("pods"); n != 2 || b.record(former) != nil {
+	if n := b.leases.Count("pods"); n != 2 || b.record(former) != nil {
 		t.Errorf("%d leases; the one of the snapshot: %+v", n, b.record(former))
 	}
 	b.leads("web", stale)

@@ -55,9 +55,8 @@ const (
 // of class Lease. Any node renews any lease, because the record names its client.
 // It is safe for concurrent use; its fields are set before the first call.
 type LeaseTable struct {
-	// Free returns the free part of the addresses that this node can give out on a
-	// network, 0 to 1. Nil: not known.
-	Free func(network string) float64
+	// Room returns what is left of the addresses of a network. Nil, or a nil result: not known.
+	Room func(network string) *Room
 	Now  func() time.Time // nil: time.Now
 	// Settle returns when clients can use the addresses that they have at a revision, or
 	// when that takes too long. Nil: they always can.
@@ -232,19 +231,15 @@ func (t *LeaseTable) expireOffers(now time.Time) {
 	}
 }
 
-// Usage returns the number of live leases on a network, and the free part of
-// its addresses, negative when not known.
-func (t *LeaseTable) Usage(network string) (leases int, free float64) {
+// Count returns the number of live leases on a network.
+func (t *LeaseTable) Count(network string) (leases int) {
 	now := t.now()
 	for _, v := range state.All[state.LeaseValue](t.store.Snapshot()) {
 		if v.Network == network && v.Bound() && t.ours(v) && live(v, now) {
 			leases++
 		}
 	}
-	if t.Free == nil {
-		return leases, -1
-	}
-	return leases, t.Free(network)
+	return leases
 }
 
 // sweepBatch bounds one transaction of Sweep.

@@ -41,8 +41,8 @@ func TestLeaseGrant(t *testing.T) {
 	if v.Granted != now || v.Expires != now+1800+3600 || v.Hostname != "vm1" {
 		t.Errorf("renewed record %+v", *v)
 	}
-	if n, free := b.leases.Usage("pods"); n != 1 || free >= 0 {
-		t.Errorf("usage %d, %v, want 1 lease and no word on free addresses", n, free)
+	if n := b.leases.Count("pods"); n != 1 {
+		t.Errorf("%d leases, want 1", n)
 	}
 }
 
@@ -135,7 +135,7 @@ func TestLeaseDecline(t *testing.T) {
 	if out := b.send(msg(dhcpv4.MessageTypeRequest, macB, requested(addr))); out.action != actNak {
 		t.Errorf("quarantined address: %s, want a NAK", out.action)
 	}
-	if n, _ := b.leases.Usage("pods"); n != 1 {
+	if n := b.leases.Count("pods"); n != 1 {
 		t.Errorf("%d leases, want 1: a quarantined address is none", n)
 	}
 	b.clock.add(quarantineTime + time.Second)
@@ -168,7 +168,7 @@ func TestLeaseRelease(t *testing.T) {
 		if v := b.record(addr); v == nil || v.Bound() {
 			t.Errorf("%s: record %+v, want an ended lease", name, v)
 		}
-		if n, _ := b.leases.Usage("pods"); n != 0 {
+		if n := b.leases.Count("pods"); n != 0 {
 			t.Errorf("%s: %d leases", name, n)
 		}
 		if got := b.lease(macB); got != addr {
@@ -205,7 +205,7 @@ func TestLeaseLocal(t *testing.T) {
 		if out := b.send(msg(dhcpv4.MessageTypeRequest, mac, ciaddr(addr))); out.action != actAck {
 			t.Errorf("renewal: %s (%v)", out.action, out.err)
 		}
-		if n, _ := b.leases.Usage("pods"); n != 1 {
+		if n := b.leases.Count("pods"); n != 1 {
 			t.Errorf("%d leases, want the node's own", n)
 		}
 	}
@@ -269,7 +269,7 @@ func TestLeaseMove(t *testing.T) {
 	if b.record(old) != nil {
 		t.Error("the lease before is still there")
 	}
-	if n, _ := b.leases.Usage("pods"); n != 1 {
+	if n := b.leases.Count("pods"); n != 1 {
 		t.Errorf("%d leases, want 1", n)
 	}
 }
@@ -322,7 +322,7 @@ func TestLeaseDurable(t *testing.T) {
 	if b.record(addr) != nil || len(b.leases.clients) != 0 {
 		t.Error("a lease exists that was never written")
 	}
-	if n, _ := b.leases.Usage("pods"); n != 0 {
+	if n := b.leases.Count("pods"); n != 0 {
 		t.Errorf("%d leases counted, none written", n)
 	}
 	b.disk.set(nil)
@@ -361,7 +361,7 @@ func TestLeaseConcurrent(t *testing.T) {
 		}
 		seen[a] = i
 	}
-	if n, _ := b.leases.Usage("pods"); n != clients {
+	if n := b.leases.Count("pods"); n != clients {
 		t.Errorf("%d leases, want %d", n, clients)
 	}
 }

@@ -24,7 +24,6 @@ import (
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/supervise"
 	"nodenet/internal/state"
-	"nodenet/spec/word"
 )
 
 // Options configures a Server.
@@ -44,7 +43,6 @@ const (
 	// requestTimeout is less than the time after which clients repeat.
 	requestTimeout = 3 * time.Second
 	sweepEvery     = 30 * time.Second // for expired leases
-	scarce         = 0.2              // free part of a pool from which on status warns
 )
 
 // retries are the pauses before a missing bridge is looked for again.
@@ -165,8 +163,7 @@ func (s *Server) pass(_ context.Context, list []Scope, _ reconcile.Why) (again t
 	var errs []error
 	for i := range list {
 		sc := &list[i]
-		n, _ := s.opt.Leases.Usage(sc.Network)
-		s.metrics.leases.WithLabelValues(sc.Network).Set(float64(n))
+		s.metrics.leases.WithLabelValues(sc.Network).Set(float64(s.opt.Leases.Count(sc.Network)))
 		if len(sc.Relays) > 0 {
 			continue
 		}
@@ -331,25 +328,15 @@ func (s *Server) Status() api.SubsystemStatus {
 	if s.invalid != nil {
 		problem(strings.ReplaceAll(s.invalid.Error(), "\n", "; "), "correct the network in the Nodefile, then reload")
 	}
+	exhausted, scarceFix := false, ""
 	served := func(sc *Scope) {
 		s.opt.Leases.addressProblems(sc, problem)
-		n, free := s.opt.Leases.Usage(sc.Network)
-		text := sc.Network + ": " + word.Count(n, "lease")
-		if free >= 0 {
-			text += fmt.Sprintf(", %.0f %% free", free*100)
+		text, fix, full := s.pool(sc.Network)
+		if full {
+			exhausted = true
+			problem("network "+sc.Network+" has no free address", fix)
 		}
-		if names := others(s.view.Load(), sc.Network); len(names) > 0 {
-			text += ", served with " + word.List(names, 3)
-		}
-		if free >= 0 && free <= scarce {
-			when := " soon"
-			if free == 0 {
-				when = ""
-			}
-			text += ": new machines" + when + " get no address"
-			st.Fix = cmp.Or(st.Fix, "end leases that nobody needs (`nodectl lease ls`, `nodectl lease end`), shorten `lease`, "+
-				"or give network "+sc.Network+" a wider range")
-		}
+		scarceFix = cmp.Or(scarceFix, fix)
 		details = append(details, text+s.opt.Leases.notes(sc.Network))
 	}
 	open := 0
@@ -388,11 +375,12 @@ func (s *Server) Status() api.SubsystemStatus {
 		}
 	}
 	texts, fix := s.hints.list()
-	details, st.Fix = append(details, texts...), cmp.Or(st.Fix, fix)
+	details, st.Fix = append(details, texts...), cmp.Or(st.Fix, scarceFix, fix)
 	st.Error = strings.Join(errs, "; ")
 	if st.OK = st.OK && s.invalid == nil && s.relayed.err == nil && open == len(s.listeners); !st.OK {
 		st.Applied = 0
 	}
+	st.OK = st.OK && !exhausted // the scopes are applied all the same
 	st.Detail = cmp.Or(strings.Join(details, "; "), "no network has dhcp")
 	return st
 }

@@ -338,18 +338,3 @@ func waitFor(t *testing.T, what string, ok func() bool) {
 		}
 	}
 }
-
-// TestStatusNearlyFull: status warns before machines get no address.
-func TestStatusNearlyFull(t *testing.T) {
-	b := newBed(t)
-	s := New(Options{Leases: b.leases})
-	s.current.Store(&[]*Scope{b.scope})
-	s.listeners[b.scope.Device] = &listener{sock: &socket{}}
-	for free, want := range map[float64]string{
-		0.5: "pods: 0 leases, 50 % free", 0.2: "pods: 0 leases, 20 % free: new machines soon get no address"} {
-		b.leases.Free = func(string) float64 { return free }
-		if st := s.Status(); st.Detail != want || (st.Fix != "") != (free < 0.5) {
-			t.Errorf("%v free: %q, fix %q, want %q", free, st.Detail, st.Fix, want)
-		}
-	}
-}

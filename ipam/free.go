@@ -11,8 +11,9 @@ import (
 
 // Free counts the addresses that self could give to a new machine, and all that machines can have there: in its open
 // blocks, and in those that it could open or get from a living node. Resting and remembered addresses are free;
-// reserved ones are not.
-func (a *Allocator) Free(sn *state.Snapshot, self state.NodeID, r Request) (free, total uint64, err error) {
+// reserved ones are not. more are blocks of other nodes to count too.
+func (a *Allocator) Free(sn *state.Snapshot, self state.NodeID, r Request, more ...netip.Prefix) (free, total uint64,
+	err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	r.Network.Sets = r.Network.Sets[:min(1, len(r.Network.Sets))] // a workload has an address of each
@@ -27,7 +28,7 @@ func (a *Allocator) Free(sn *state.Snapshot, self state.NodeID, r Request) (free
 		}
 	}
 	excluded = normal(excluded)
-	blocks := slices.Concat(s.blocks, s.obtainable())
+	blocks := slices.Concat(s.blocks, s.obtainable(), more)
 	for _, b := range blocks {
 		set = append(set, rangeOf(b))
 	}

@@ -124,6 +124,31 @@ func (NoPeers) Call(context.Context, state.NodeID, string, []byte) ([]byte, erro
 // Synced implements controller.Peers.
 func (NoPeers) Synced() <-chan struct{} { return nil }
 
+// Peer writes the records of a living node with a Nodefile, and more of them.
+func (e *Env) Peer(node state.Node, cfg *config.Config, more ...state.Op) state.NodeID {
+	t := e.t
+	t.Helper()
+	id, err := identity.New()
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, err := state.NewStore(state.Options{Self: id.ID, Epoch: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	if _, err := s.Write(t.Context(), func(sn *state.Snapshot) ([]state.Op, error) {
+		return append(declare.RecordsOf(cfg, node).Ops(sn, id.ID), more...), nil
+	}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := e.Store.MergeDelta(s.Snapshot().Delta(id.ID, state.Mark{}, 0)); err != nil {
+		t.Fatal(err)
+	}
+	e.Store.SetLiveness(map[state.NodeID]state.Live{id.ID: {State: state.Alive, Since: time.Now()}})
+	return id.ID
+}
+
 // Other writes what another node has told, which is dead now: its records, and a
 // part of the pods that this node gave it.
 func (e *Env) Other(name string) state.NodeID {

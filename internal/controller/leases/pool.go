@@ -30,7 +30,7 @@ type Pool struct {
 // Table returns a new table of leases that takes its addresses from the pool.
 func (p *Pool) Table() *dhcp.LeaseTable {
 	t := dhcp.NewLeaseTable(p.Store, p.allocate)
-	t.Now, t.Settle, t.Free = p.Now, p.settle, p.free
+	t.Now, t.Settle, t.Room = p.Now, p.settle, p.room
 	t.Report, t.Unusable = p.report, p.unusable
 	if p.Bridges != nil {
 		t.Link = &link{Env: &p.Env, bridges: p.Bridges}
@@ -50,20 +50,6 @@ func (p *Pool) settle(ctx context.Context, rev uint64) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	_ = p.Admitted(ctx, rev)
-}
-
-// free returns the part of a network's addresses that this node could give to new machines. Negative: not known.
-func (p *Pool) free(network string) float64 {
-	sn := p.Store.Snapshot()
-	nw, ok := p.Network(sn, network)
-	if !ok {
-		return -1
-	}
-	free, total, err := p.Alloc.Free(sn, p.Self, ipam.Request{Network: *nw, RingID: p.RingID(), Now: p.Now()})
-	if err != nil {
-		return -1
-	}
-	return float64(free) / float64(max(total, 1))
 }
 
 // allocate chooses an address for a DHCP client.
