@@ -52,12 +52,14 @@ type Ports interface {
 type Declarer struct {
 	Options
 	newest atomic.Pointer[config.Config] // as declared last
+	faults atomic.Pointer[faults]        // only Run writes it
 }
 
 // New returns a Declarer.
 func New(o Options) *Declarer {
 	d := &Declarer{Options: o}
 	d.newest.Store(o.Config)
+	d.faults.Store(&faults{})
 	return d
 }
 
@@ -76,10 +78,15 @@ func (d *Declarer) Run(ctx context.Context) error {
 	if !d.IsDeclared() { // it is, when this task was restarted
 		close(d.Declared)
 	}
+	tick := time.NewTicker(statEvery)
+	defer tick.Stop()
+	var last lastLook
 	for {
 		select {
 		case <-hup:
 			d.reload(ctx)
+		case now := <-tick.C:
+			d.look(&last, now)
 		case <-d.Ports.Again():
 			if err := d.Declare(ctx, d.newest.Load()); err != nil && ctx.Err() == nil {
 				d.Log.Error("published ports of the Nodefile not declared", "err", err)
@@ -146,6 +153,7 @@ func (d *Declarer) await(ctx context.Context) bool {
 func (d *Declarer) reload(ctx context.Context) {
 	cfg, err := d.Load()
 	if err != nil {
+		d.faults.Store(&faults{file: err, reload: err})
 		d.Log.Error("Nodefile not reloaded", "err", err)
 		return
 	}
@@ -154,7 +162,9 @@ func (d *Declarer) reload(ctx context.Context) {
 		old.Cluster) {
 		d.Log.Warn("the node, cluster and services blocks take effect at the next restart")
 	}
-	if err := d.Declare(ctx, cfg); err != nil {
+	err = d.Declare(ctx, cfg)
+	d.faults.Store(&faults{reload: err})
+	if err != nil {
 		d.Log.Error("Nodefile not reloaded", "err", err)
 		return
 	}

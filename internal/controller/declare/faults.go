@@ -1,0 +1,73 @@
+package declare
+
+import (
+	"os"
+	"strings"
+	"time"
+
+	"nodenet/api"
+	"nodenet/spec/word"
+)
+
+// The daemon looks at the Nodefile by itself, because `systemctl reload` sends no signal if `nodectl check` fails, and
+// because a mistake that nobody has reloaded also stops the next start.
+const (
+	statEvery = time.Second
+	loadEvery = time.Minute // although the file is unchanged: one that it imports may not be
+)
+
+// faults is what is wrong with the Nodefile on disk. The zero value: nothing.
+type faults struct {
+	file   error // why it cannot be loaded now
+	reload error // why the last reload failed
+}
+
+// lastLook is the Nodefile as it was last loaded.
+type lastLook struct {
+	info os.FileInfo // nil: it was missing
+	at   time.Time
+}
+
+// look loads the Nodefile if it may have changed, and notes its mistakes. It declares nothing.
+func (d *Declarer) look(last *lastLook, now time.Time) {
+	info, err := os.Stat(d.Config.File)
+	if err == nil && !info.Mode().IsRegular() { // a pipe can be read only once
+		return
+	}
+	if sameFile(info, last.info) && now.Sub(last.at) < loadEvery {
+		return
+	}
+	*last = lastLook{info, now}
+	f := *d.faults.Load()
+	was := f.file
+	if _, f.file = d.Load(); f.file != nil && was == nil {
+		d.Log.Error("the Nodefile has mistakes: the next start fails", "err", f.file)
+	}
+	d.faults.Store(&f)
+}
+
+func sameFile(a, b os.FileInfo) bool {
+	if a == nil || b == nil {
+		return a == b
+	}
+	return os.SameFile(a, b) && a.Size() == b.Size() && a.ModTime().Equal(b.ModTime())
+}
+
+// mark makes a line of the status red if there is a fault.
+func (f *faults) mark(s *api.SubsystemStatus) {
+	const reload = "run `systemctl reload nodenet`, or send the daemon SIGHUP"
+	switch {
+	case f.file != nil:
+		s.Detail = "has mistakes: the daemon keeps its settings, but cannot start again"
+		s.Error, s.Fix = firstLines(f.file), "correct the file until `nodectl check` accepts it, then "+reload
+	case f.reload != nil:
+		s.Detail = "not reloaded: the daemon keeps its settings"
+		s.Error, s.Fix = "the last reload failed: "+firstLines(f.reload), "the file is valid now: "+reload
+	default:
+		return
+	}
+	s.OK = false
+}
+
+// firstLines shortens an error that has a line for each mistake.
+func firstLines(err error) string { return word.List(strings.Split(err.Error(), "\n"), 2) }

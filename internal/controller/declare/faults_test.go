@@ -1,0 +1,75 @@
+package declare
+
+import (
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"nodenet/config"
+	"nodenet/internal/controller"
+	"nodenet/internal/state"
+)
+
+type noPorts struct{}
+
+func (noPorts) Withhold(*state.Snapshot, map[string]any) func() { return func() {} }
+func (noPorts) Again() <-chan struct{}                          { return nil }
+
+// A Nodefile that would stop the next start is red with its line, also if no signal came.
+func TestBrokenNodefile(t *testing.T) {
+	dir := t.TempDir()
+	write := func(name, text string) {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	const good, bad = "import more\n", "import more\nnetwork vms 10.1.0.0/16 {\n dhcp {\n  leese 3m\n }\n}\n"
+	write("Nodefile", good)
+	write("more", "")
+	load := func() (*config.Config, error) {
+		return config.Load(filepath.Join(dir, "Nodefile"), config.Env{Hostname: "node1"})
+	}
+	cfg, err := load()
+	if err != nil {
+		t.Fatal(err)
+	}
+	store, err := state.NewStore(state.Options{Self: "syaahzptv7nhklhalgkqn3ck2y", Epoch: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer store.Close()
+	d := New(Options{Load: load, Ports: noPorts{},
+		Env:      controller.Env{Self: store.Self(), Store: store, Config: cfg, Log: slog.New(slog.DiscardHandler)},
+		Node:     func(*config.Config) state.Node { return state.Node{Name: "node1"} },
+		Networks: func(*state.Snapshot, map[string]any) []state.Op { return nil }})
+	var last lastLook
+	now := time.Now()
+	want := func(step, text string) {
+		t.Helper()
+		d.look(&last, now)
+		s, shown := d.Status(store.Snapshot().View())
+		if shown != (text != "") || s.OK == shown || !strings.Contains(s.Error+" "+s.Fix, text) {
+			t.Errorf("%s: %+v, want %q", step, s, text)
+		}
+	}
+	want("start", "")
+	write("Nodefile", bad)
+	want("no signal", "Nodefile:4: ")
+	write("Nodefile", good)
+	want("undone", "")
+
+	write("Nodefile", bad)
+	d.reload(t.Context())
+	want("refused", "Nodefile:4: ")
+	write("Nodefile", good)
+	want("corrected", "the file is valid now")
+	d.reload(t.Context())
+	want("reloaded", "")
+
+	write("more", "network vms {\n leese\n}\n")
+	now = now.Add(loadEvery)
+	want("an imported file", "more:2: ")
+}
