@@ -32,7 +32,7 @@ func (sp *Space) Conflicts(sn *state.Snapshot, v *state.View) []state.Conflict {
 			out = append(out, c)
 		}
 	}
-	return append(out, waiting(v, time.Now())...)
+	return slices.Concat(out, dhcpConflicts(sn, v), waiting(v, time.Now()))
 }
 
 // claimWait is how long an unconfirmed claim is no problem: its confirmation may still

@@ -285,6 +285,13 @@ func (sp *Space) MayAllocate() error {
 	return nil
 }
 
+// RestoredStatus is a line of the status while restored tables keep the node from giving out addresses.
+func (sp *Space) RestoredStatus(rev uint64) (api.SubsystemStatus, bool) {
+	return api.SubsystemStatus{Applied: rev, Detail: "gives out no addresses",
+		Error: "the state was restored from a snapshot, and no other node has sent the changes since",
+		Fix:   "start another node, or if none is left, restore again with --alone"}, sp.restored.Load()
+}
+
 // RunRestored lets a node with restored tables give out addresses once it has synced
 // with a peer.
 func (sp *Space) RunRestored(ctx context.Context) error {
