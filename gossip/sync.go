@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"nodenet/internal/state"
 )
 
 const (
@@ -20,6 +22,9 @@ const (
 func (g *Gossip) syncLoop(ctx context.Context) error {
 	rev, still := uint64(0), 0
 	return every(ctx, g.t.sync, func() {
+		if g.forgotAll() {
+			g.markCurrent()
+		}
 		still++
 		if now := g.store.Snapshot().Rev(); now != rev {
 			rev, still = now, 0
@@ -28,6 +33,29 @@ func (g *Gossip) syncLoop(ctx context.Context) error {
 			ls[0].startSync()
 		}
 	})
+}
+
+// forgotAll reports whether this node waits for its first sync although its last peer is forgotten. A node that never
+// held the tables, or has restored ones, cannot know that.
+func (g *Gossip) forgotAll() bool {
+	select {
+	case <-g.current:
+		return false
+	default:
+	}
+	sn := g.store.Snapshot()
+	gone := sn.Gone()
+	for r, n := range state.Claims[state.Node](sn) {
+		if id := r.ID.Owner; id != g.self && !n.Left && !gone.Node(id) {
+			return false
+		}
+	}
+	for r := range state.All[state.Forgotten](sn) {
+		if id := state.NodeID(r.ID.Key); id != g.self && gone.Node(id) {
+			return !g.fresh()
+		}
+	}
+	return false
 }
 
 // every calls fn after each interval until ctx ends.

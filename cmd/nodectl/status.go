@@ -29,7 +29,7 @@ func statusText(w io.Writer, st api.Status, now time.Time) {
 	}
 	drainedInUse(w, &st)
 	if !st.Synced {
-		fmt.Fprintln(w, "not synced: gives out no addresses until the first full sync with a peer")
+		fmt.Fprintln(w, "not synced: may lack changes of other nodes; new addresses come only from this node's own part")
 	}
 	for _, section := range []struct {
 		rows  int

@@ -90,7 +90,7 @@ func (n *Node) list() []part {
 		{name: "devices", status: device.Status, handlers: n.devices.Handlers},
 		{name: "space", run: n.space.Run, handlers: n.space.Handlers},
 		{name: "yield", run: n.space.RunYield},
-		{name: "restored", run: n.space.RunRestored},
+		{name: "restored", run: n.space.RunRestored, status: atRevision(n.space.RestoredStatus)},
 		{name: "lost leases", run: n.recovery.Run},
 		{name: "vips", run: n.services.RunVIPs, handlers: n.services.Handlers},
 		{name: "leases of former nodes", run: (&leases.Leases{Env: n.Env}).RunAdopt},

@@ -92,7 +92,8 @@ func (l *look) ownProblems() (out []problem) {
 	if st.Stale {
 		add(failing, st.Node+" has reached no other node since its start", "It uses the saved state.", "", doctor)
 	} else if !st.Synced {
-		add(warning, st.Node+" is not synced", "It gives out no addresses until it has synced with a peer.", "", doctor)
+		add(warning, st.Node+" is not synced",
+			"It may lack changes of other nodes. New addresses come only from its own part.", "", doctor)
 	}
 	brokenWay := slices.ContainsFunc(st.Peers, func(p api.Peer) bool { return p.Path != nil && p.Path.Problem != "" })
 	for _, s := range st.Subsystems {
