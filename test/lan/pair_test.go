@@ -55,6 +55,28 @@ func (p *pair) write(name, text string) string {
 	return path
 }
 
+// editsNodefile gives node1 a mistake, then a setting that node2 lacks, then its old Nodefile.
+func (p *pair) editsNodefile() {
+	node := p.Lab.Node(1)
+	edit := func(script string) {
+		p.Shell(scenario.Machine, "sed -i '"+script+"' "+filepath.Join(node.Dir, "Nodefile"))
+	}
+	reload := func() {
+		if err := syscall.Kill(node.Proc.PID, syscall.SIGHUP); err != nil {
+			p.T().Fatal(err)
+		}
+	}
+	edit("/^ *dhcp {/a leese 3h")
+	p.Until("node1", "nodectl status", `^nodefile +FAIL`, `Nodefile:\d+: .*leese`)
+	edit("s/^leese/lease/")
+	reload()
+	p.Until("node2", "nodectl status", `dhcp of network home: lease 1h here, 3h there.*node1`)
+	p.Gone("node1", "nodectl status", `^nodefile +FAIL`)
+	edit("/^lease 3h/d")
+	reload()
+	p.Gone("node2", "nodectl status", "dhcp of network")
+}
+
 // TestSystemTwoServers: two nodes serve a LAN through a drain, a partition and the death of one.
 func TestSystemTwoServers(t *testing.T) {
 	needs.Program(t, "dhclient")
@@ -88,6 +110,9 @@ func TestSystemTwoServers(t *testing.T) {
 	resolves("m0001", first)
 	s.Run("node1", "nodectl node drain node2 --undo")
 	together()
+
+	t.Log("a Nodefile has a mistake, then another setting")
+	p.editsNodefile()
 
 	t.Log("dns_address changes")
 	p.changeDNSAddress()
@@ -173,4 +198,8 @@ supersede dhcp-renewal-time 2; supersede dhcp-rebinding-time 4;
 	}
 	s.Until(survivor.Name, "nodectl events", found)
 	s.Until(survivor.Name, "nodectl status", found)
+
+	t.Log("the dead node is forgotten, so there is nobody to sync with")
+	s.Run(survivor.Name, "nodectl node forget --force "+victim)
+	s.Gone(survivor.Name, "nodectl status", "not synced")
 }
