@@ -27,7 +27,8 @@ func TestRoomOfTwoServers(t *testing.T) {
 		return cfg
 	}
 	block := func(s string) state.Op {
-		return state.Put(state.Owner, state.KindBlock, "home/"+s, state.Block{Network: "home", Prefix: netip.MustParsePrefix(s)})
+		return state.Put(state.Owner, state.KindBlock, "home/"+s,
+			state.Block{Network: "home", Prefix: netip.MustParsePrefix(s)})
 	}
 	env := fake.New(t)
 	env.Declare(home("192.168.1.199"))

@@ -25,7 +25,8 @@ func dhcpConflicts(sn *state.Snapshot, v *state.View) (out []state.Conflict) {
 		nodes := map[string][]string{} // by their differences
 		for rec, n := range state.All[spec.Network](sn) {
 			peer := v.NodeByID(rec.ID.Owner)
-			if n.Name != own.Name || peer == nil || peer.Self || !peer.ServesDHCP(n.Name) || n.OfCluster() && own.OfCluster() {
+			if n.Name != own.Name || peer == nil || peer.Self || !peer.ServesDHCP(n.Name) ||
+				n.OfCluster() && own.OfCluster() {
 				continue
 			}
 			diff := append(dhcpDiff(own, n), contradictions(reserved, reservations(sn, peer.ID, n.Name))...)
