@@ -283,6 +283,10 @@ func TestTransfer(t *testing.T) {
 		}
 		return records, messages, nil
 	}
+	waitFor(t, "the zone to be read", func() bool {
+		_, _, err := transfer("example.", "127.0.0.1")
+		return err == nil || !strings.Contains(err.Error(), "bad xfr rcode: 9")
+	})
 	if r, m, err := transfer("example.", "127.0.0.1"); err != nil || r != n+4 || m < 10 {
 		t.Errorf("%d records in %d messages, %v", r, m, err)
 	}
