@@ -94,20 +94,17 @@ func TestHandover(t *testing.T) {
 		t.Errorf("new configuration: %d queries were lost", lost)
 	}
 	busy.finish("restart and new configuration")
-	// A process that is killed takes along what it had read and not answered:
-	// one batch of each socket at most.
-	// Its connections end; who connects while there is none waits for the next.
-	const inHand = 64
+	// A killed process takes along its connections and the questions that it had read. How many those are depends
+	// on its speed, so the questions begin after its end. They wait for the next process, as do new connections.
 	torn := newTalk(t, s, node1.Netns, "127.0.0.1:8700")
 	torn.goesOn("before kill -9")
-	var early *talk
+	m.end(unix.SIGKILL)
+	early := newTalk(t, s, node1.Netns, "127.0.0.1:8700")
 	if lost := under("kill -9", func() {
-		m.end(unix.SIGKILL)
-		early = newTalk(t, s, node1.Netns, "127.0.0.1:8700")
 		m.start()
 		m.waitReady()
-	}); lost > inHand {
-		t.Errorf("kill -9: %d queries were lost, want no more than were being answered", lost)
+	}); lost != 0 {
+		t.Errorf("kill -9: %d queries were lost", lost)
 	}
 	torn.ends("kill -9")
 	early.finish("begun between kill -9 and start")

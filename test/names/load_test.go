@@ -32,17 +32,17 @@ func newPerf(t *testing.T, s *scenario.Scenario, enter, server string, queries .
 	return p
 }
 
-// under asks 1000 questions a second for four seconds, while fn happens, and returns
+// under asks 500 questions a second for four seconds, while fn happens, and returns
 // how many were lost.
 func (p *perf) under(what string, fn func()) (lost int) {
 	t := p.t
 	t.Helper()
 	// What waited for a process is answered at once, and dnsperf has to find room
 	// for it: a socket's takes some 270 answers (net.core.rmem_default), which are
-	// 10 s of a client's questions.
-	const rate, clients = 1000, 40
+	// 20 s of a client's questions. All questions fit into one socket of the server, however long it takes to start.
+	const rate, clients = 500, 40
 	// As many may be outstanding as are asked while no process runs.
-	run := p.s.Background(scenario.Machine, fmt.Sprintf("%s %s -s %s -d %s -l 4 -Q %d -c %d -T 1 -q 60000 -t 10 -S 1", p.enter, p.dnsperf, p.server, p.queries, rate, clients))
+	run := p.s.Background(scenario.Machine, fmt.Sprintf("%s %s -s %s -d %s -l 4 -Q %d -c %d -T 1 -q 60000 -t 60 -S 1", p.enter, p.dnsperf, p.server, p.queries, rate, clients))
 	p.s.Eventually("the load runs", soon, func() error {
 		if !strings.Contains(run.Output(), "Sending queries") {
 			return fmt.Errorf("%s", run.Output())
