@@ -44,7 +44,7 @@ type floors struct {
 
 // TestSystemOptions: real clients and real firmware get options, classes and boot files, on a LAN and behind a relay.
 func TestSystemOptions(t *testing.T) {
-	for _, program := range []string{"qemu-system-x86_64", "dnsmasq", "busybox"} {
+	for _, program := range []string{"qemu-system-x86_64", "dnsmasq", "busybox", "tcpdump"} {
 		needs.Program(t, program)
 	}
 	needs.System(t, ovmf)
@@ -158,7 +158,7 @@ func (f *floors) boot() {
 func (f *floors) relayed() {
 	printer := f.client("printer", "")
 	f.await(printer, `^event=bound ip=10\.20\.0\.50/24 router=10\.20\.0\.1 dns=\S+ \S+ server=\S+ tftp= mtu= own=cafe$`)
-	phone := f.client("phone", "-V 'Acme Phone 7' -T 30") // seconds that it waits for an answer
+	phone := f.client("phone", "-V 'Acme Phone 7'")
 	told := f.await(phone, `^event=bound .* tftp=provision\.example mtu= own=cafe$`)
 	addr, server := f.Match(told, ` ip=(\S+)/24`), f.Match(told, `server=192\.168\.1\.1(\d)`)
 	for _, dns := range strings.Fields(f.Match(told, `dns=(.*) server`)) {
@@ -167,8 +167,13 @@ func (f *floors) relayed() {
 	}
 
 	f.relay.Stop()
+	// The answer is read on the wire. udhcpc asks once, and misses one that comes before it has closed its sending socket.
+	wire := f.Background(scenario.Machine, "ip netns exec phone tcpdump -lnv --immediate-mode -i eth0 udp dst port 68")
+	f.await(wire, `listening on`)
 	f.Shell(scenario.Machine, "kill -USR1 $(cat phone.pid)") // renew now
-	f.await(phone, `^event=renew ip=`+regexp.QuoteMeta(addr)+`/`)
+	f.await(wire, fmt.Sprintf(`(?s)192\.168\.1\.1%s\.67 > %s\.68: .*Client-IP %[2]s\s+Your-IP %[2]s\s.*: ACK$`, server,
+		regexp.QuoteMeta(addr)), phone)
+	wire.Stop()
 	phone.Kill()
 	f.startRelay()
 
