@@ -141,13 +141,14 @@ func (w *talk) seen() (sent, got uint64, err error) {
 	return w.sent, w.got, w.err
 }
 
-// goesOn waits until what was sent by now has come back.
+// goesOn waits until what was sent by now has come back, and something at least: a new connection may still wait to
+// be accepted.
 func (w *talk) goesOn(what string) {
 	w.s.T().Helper()
 	sent, _, _ := w.seen()
 	w.s.Eventually(what+": the connection by loopback goes on", soon, func() error {
 		_, got, err := w.seen()
-		if err == nil && got < sent {
+		if err == nil && got < max(sent, 1) {
 			err = fmt.Errorf("%d of %d numbers came back", got, sent)
 		}
 		return err
