@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"nodenet/api"
+	"nodenet/internal/base/backoff"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 	"nodenet/overlay"
@@ -138,7 +139,7 @@ func (m *Moves) claim(ctx context.Context, c claim) {
 		m.Record(api.Event{Kind: api.EventWorkload, Subject: c.name(), Text: no.text, Failure: true})
 	}
 	if no.text != "" {
-		sleep(ctx, retryPause)
+		backoff.Sleep(ctx, retryPause)
 	}
 	m.mu.Lock()
 	s.busy = false
@@ -366,6 +367,6 @@ func (m *Moves) welcome(ctx context.Context, c claim, rev uint64) {
 		if err := errors.Join(append(errs, m.Ports.Greet(c.port.Port, gateways))...); err != nil {
 			m.Log.Debug("move not announced", "mac", c.sender.mac.String(), "err", err)
 		}
-		sleep(ctx, pause)
+		backoff.Sleep(ctx, pause)
 	}
 }

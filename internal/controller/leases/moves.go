@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
@@ -124,14 +125,7 @@ func (m *Moves) Run(ctx context.Context) error {
 			timer.Reset(m.list(ctx))
 		}
 		m.review(ctx)
-		sleep(ctx, lookPause)
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
+		backoff.Sleep(ctx, lookPause)
 	}
 }
 
@@ -224,7 +218,7 @@ func (m *Moves) listen(ctx context.Context, p *port, l bridgeport.Listener) {
 			break
 		}
 		if !m.heard(ctx, p, mac) {
-			sleep(ctx, lookPause)
+			backoff.Sleep(ctx, lookPause)
 		}
 	}
 	m.mu.Lock()
