@@ -98,6 +98,7 @@ func TestHandover(t *testing.T) {
 	// on its speed, so the questions begin after its end. They wait for the next process, as do new connections.
 	torn := newTalk(t, s, node1.Netns, "127.0.0.1:8700")
 	torn.goesOn("before kill -9")
+	load.rate = 500 // so that all fit into one socket, however long the start takes
 	m.end(unix.SIGKILL)
 	early := newTalk(t, s, node1.Netns, "127.0.0.1:8700")
 	if lost := under("kill -9", func() {

@@ -15,6 +15,7 @@ import (
 
 // perf asks a resolver by dnsperf while something happens to it.
 type perf struct {
+	rate    int
 	t       *testing.T
 	s       *scenario.Scenario
 	enter   string // what dnsperf's command line begins with
@@ -26,21 +27,22 @@ type perf struct {
 // newPerf skips the test where there is no dnsperf.
 func newPerf(t *testing.T, s *scenario.Scenario, enter, server string, queries ...string) *perf {
 	t.Helper()
-	p := &perf{t: t, s: s, enter: enter, server: server, queries: filepath.Join(t.TempDir(), "queries")}
+	p := &perf{rate: 1000, t: t, s: s, enter: enter, server: server, queries: filepath.Join(t.TempDir(), "queries")}
 	p.dnsperf = needs.Program(t, "dnsperf")
 	must(t, os.WriteFile(p.queries, []byte(strings.Join(queries, "\n")+"\n"), 0o644))
 	return p
 }
 
-// under asks 500 questions a second for four seconds, while fn happens, and returns
+// under asks p.rate questions a second for four seconds, while fn happens, and returns
 // how many were lost.
 func (p *perf) under(what string, fn func()) (lost int) {
 	t := p.t
 	t.Helper()
 	// What waited for a process is answered at once, and dnsperf has to find room
 	// for it: a socket's takes some 270 answers (net.core.rmem_default), which are
-	// 20 s of a client's questions. All questions fit into one socket of the server, however long it takes to start.
-	const rate, clients = 500, 40
+	// 10 s of a client's questions.
+	const clients = 40
+	rate := p.rate
 	// As many may be outstanding as are asked while no process runs.
 	run := p.s.Background(scenario.Machine, fmt.Sprintf("%s %s -s %s -d %s -l 4 -Q %d -c %d -T 1 -q 60000 -t 60 -S 1", p.enter, p.dnsperf, p.server, p.queries, rate, clients))
 	p.s.Eventually("the load runs", soon, func() error {
