@@ -20,7 +20,7 @@ type DHCPClass struct {
 	Prefix string `json:"prefix" cbor:"3,keyasint"`
 }
 
-// What a class compares with its prefix.
+// The fields of a request that a class can compare with its prefix.
 const (
 	ClassByVendor = "vendor" // option 60
 	ClassByUser   = "user"   // option 77
