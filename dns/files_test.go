@@ -23,7 +23,11 @@ func TestSlowFile(t *testing.T) {
 	for _, z := range zones {
 		text += z + " {\n hosts " + pipe + " {\n reload 0\n }\n}\n"
 	}
-	s := running(t, Options{Servers: servers(t, text)}, nil)
+	s, err := New(Options{Servers: servers(t, text)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	launch(t, s, nil)
 	if got := answers(ask(t, s, "up.example", "TXT")); got == "REFUSED" || got == "SERVFAIL" {
 		t.Errorf("answer %s while the file is being read", got)
 	}

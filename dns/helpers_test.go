@@ -11,6 +11,7 @@ import (
 	"go.uber.org/goleak"
 
 	"nodenet/config"
+	"nodenet/dns/plugin"
 	"nodenet/dns/plugin/plugintest"
 	"nodenet/internal/state"
 	"nodenet/spec"
@@ -138,6 +139,21 @@ func running(t testing.TB, o Options, v *state.View, addrs ...netip.Addr) *Serve
 // start is running for a server that the test has made itself.
 func start(t testing.TB, s *Server, v *state.View, addrs ...netip.Addr) *Server {
 	t.Helper()
+	launch(t, s, v, addrs...)
+	// Until it has read its file, `hosts` holds every name, and keeps questions from the packed path and the cache.
+	unread := func(p plugin.Named) bool {
+		h, ok := p.Plugin.(plugin.Holder)
+		return ok && p.Name == "hosts" && h.Holds("in-no-file.invalid.")
+	}
+	for _, b := range s.live.Load().blocks {
+		waitFor(t, "hosts files to be read", func() bool { return !slices.ContainsFunc(b.plugins, unread) })
+	}
+	return s
+}
+
+// launch is start without the wait for files.
+func launch(t testing.TB, s *Server, v *state.View, addrs ...netip.Addr) {
+	t.Helper()
 	s.loop.Set(0, desired{addrs: addrs})
 	if v != nil {
 		s.Set(v, addrs)
@@ -155,7 +171,6 @@ func start(t testing.TB, s *Server, v *state.View, addrs ...netip.Addr) *Server 
 		st := s.Status()
 		return s.running.Load() && (v == nil || st.Applied == v.Rev) && len(st.Listening) >= len(addrs)
 	})
-	return s
 }
 
 // setView and setAddrs replace a part of what a server was given.
