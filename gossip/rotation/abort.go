@@ -86,7 +86,7 @@ func (r *rotator) abort(ctx context.Context) (Rotation, error) {
 	for {
 		s := r.look(ctx)
 		if err := ctx.Err(); err != nil {
-			return s.Rotation, err
+			return r.reported, err
 		}
 		// Several new secrets, which evaluate calls an error, are what abort is for.
 		conflict := s.evaluate(r)

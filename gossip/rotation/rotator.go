@@ -106,6 +106,8 @@ type rotator struct {
 	dropped []string
 	refused map[state.NodeID]string
 	rested  bool
+	// reported is the result when time runs out during a look, which then knows less.
+	reported Rotation
 }
 
 // Rotate replaces the cluster's secret, or goes on with a rotation that is
@@ -173,6 +175,7 @@ func (k *Keeper) rotateNodes() []NodeSecrets {
 func (r *rotator) look(ctx context.Context) *inventory {
 	if r.heard == nil {
 		r.heard, r.refused, r.begun = map[state.NodeID]time.Time{}, map[state.NodeID]string{}, r.now()
+		r.reported.Step = StepNone
 	}
 	s := &inventory{Rotation: Rotation{Step: StepNone, Nodes: r.nodes()}}
 	s.Nodes = slices.DeleteFunc(s.Nodes, func(n NodeSecrets) bool {
@@ -222,6 +225,7 @@ func (r *rotator) skips(n *NodeSecrets) bool {
 
 func (r *rotator) report(s *inventory) {
 	s.Dropped = r.dropped
+	r.reported = s.Rotation
 	if r.o.Progress != nil {
 		r.o.Progress(s.Rotation)
 	}
@@ -236,7 +240,7 @@ func (r *rotator) run(ctx context.Context) (Rotation, error) {
 	for {
 		s := r.look(ctx)
 		if err := ctx.Err(); err != nil {
-			return s.Rotation, err
+			return r.reported, err
 		}
 		conflict := s.evaluate(r)
 		moved := false

@@ -291,6 +291,18 @@ func TestRotationCrashAtEveryWrite(t *testing.T) {
 	}
 }
 
+// Wherever the time runs out, the result names the node that is waited for.
+func TestInterruptedRotationNamesWhoIsMissing(t *testing.T) {
+	for asks := 10; asks < 25; asks++ {
+		m := newModel(3)
+		m.nodes[2].up, m.asks = false, asks
+		r, err := m.drive(m.nodes[0], RotateOptions{})
+		if !errors.Is(err, context.Canceled) || len(r.Waiting) != 1 || !strings.HasPrefix(r.Waiting[0], "node3 does not answer") {
+			t.Errorf("after %d questions: %v, waiting for %q", asks, err, r.Waiting)
+		}
+	}
+}
+
 // A node that is down holds up the switch; with force it goes on, and the
 // node is shut out.
 func TestRotationWaits(t *testing.T) {

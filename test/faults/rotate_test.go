@@ -50,6 +50,7 @@ func finished(t *testing.T, s *scenario.Scenario, p *scenario.Process, old strin
 			t.Errorf("node%d: mode of the secret: %v %v", i, st.Mode(), err)
 		}
 	}
+	converged(t, s) // a daemon that was killed after its last step may still be starting
 	var r api.Rotation
 	must(t, json.Unmarshal([]byte(s.Run("node2", "nodectl secret status -o json")), &r))
 	if r.Step != "none" || len(r.Nodes) != 3 {
@@ -100,7 +101,6 @@ func TestSecretRotate(t *testing.T) {
 	finished(t, s, p, old)
 	t.Logf("nodectl secret rotate:\n%s", p.Output())
 	s.Want(p.Output(), `(?s)step 1 of 3.*step 2 of 3.*step 3 of 3.*done`)
-	converged(t, s)
 
 	r := stream.finish(t)
 	if r.retransmits != 0 {
@@ -152,7 +152,6 @@ func TestSecretRotateKilled(t *testing.T) {
 	kill(t, s, "node2", unix.SIGKILL)
 	must(t, s.Lab.Start(t.Context(), "node2"))
 	finished(t, s, p, old)
-	converged(t, s)
 
 	// Begun and taken back.
 	old = secretOf(t, s, 1)
