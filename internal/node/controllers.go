@@ -153,7 +153,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		Check:     func(ctx context.Context) error { return webaddress.Ask(ctx, n.Config.Node.Ingress) }})
 	n.declarer = declare.New(declare.Options{
 		Env: n.Env, Load: func() (*config.Config, error) { return loadConfig(n.opts) }, Node: n.record,
-		Bootstrap: n.cluster.Bootstrap, HadPeers: len(n.cluster.Peers) > 0, Heard: heard,
+		Bootstrap: n.cluster.Bootstrap, HadPeers: len(n.cluster.Peers) > 0, Restored: restored, Heard: heard,
 		Yield: n.space.Yield, Ports: n.ports,
 		Reclaim: func(ctx context.Context) {
 			n.attachments.Reclaim(ctx)

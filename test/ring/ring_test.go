@@ -1,7 +1,9 @@
 package ring
 
 import (
+	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -160,9 +162,21 @@ func TestSnapshot(t *testing.T) {
 	out := s.Run("node2", "nodectl snapshot restore state.snapshot "+args)
 	s.Want(out, `no addresses are given out until another node`, `former tables are kept`)
 	t.Log(out)
+	// Its peer answers later than an ordinary start waits.
+	must(t, s.Lab.Cut("node1", "node2", false))
 	must(t, s.Lab.Start(t.Context(), "node2"))
+	s.Until("node2", "nodectl endpoints", `^early\.default`)
+	s.Eventually("node2 has run for a while", soon, func() error {
+		out, _ := s.Exec("node2", "nodectl status")
+		if !regexp.MustCompile(`^node2 +up ([6-9]s|\d\ds|\d+m)`).MatchString(out) {
+			return errors.New(out)
+		}
+		return nil
+	})
+	must(t, s.Lab.Heal("", ""))
 	s.Until("node2", "nodectl endpoints", `^early\.default`, `^late\.default`)
 	s.Until("node1", "nodectl endpoints", `^early\.default`, `^late\.default`)
+	s.Until("node2", "nodectl status") // it fails while the node gives out no addresses
 	s.Workload(2, "after", "")
 	s.Run("node2", "nodectl wait --converged")
 }

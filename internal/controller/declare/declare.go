@@ -22,6 +22,10 @@ import (
 // first own record. A node that boots alone continues with its saved state.
 const syncWait = 3 * time.Second
 
+// restoredWait is the same for restored tables. A write before the first sync discards the newer records that peers
+// hold of this node. It is below the 90 s that systemd gives a start.
+const restoredWait = time.Minute
+
 // Options of a Declarer.
 type Options struct {
 	controller.Env
@@ -29,6 +33,7 @@ type Options struct {
 	Node      func(*config.Config) state.Node // the node's own record
 	Bootstrap bool                            // this node created the cluster and its rings
 	HadPeers  bool                            // it knew other nodes when it was last up
+	Restored  bool                            // its tables are those of an earlier day
 	Heard     func() bool                     // whether a peer has sent its records
 	Yield     func(context.Context) error     // gives up address space of other nodes
 	Reclaim   func(context.Context)           // releases attachments that ended
@@ -127,9 +132,13 @@ func (d *Declarer) Lost() bool {
 // ended.
 func (d *Declarer) await(ctx context.Context) bool {
 	if !d.Lost() {
+		wait := syncWait
+		if d.Restored {
+			wait = restoredWait
+		}
 		select {
 		case <-d.Peers.Synced():
-		case <-time.After(syncWait):
+		case <-time.After(wait):
 			d.Log.Warn("no peer reached yet: continuing with the saved state")
 		case <-ctx.Done():
 			return false
