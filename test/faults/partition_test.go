@@ -24,6 +24,10 @@ func TestPartition(t *testing.T) {
 		s.Eventually("the service is there", soon, func() error { return backends(t, s, i, "w", 3) })
 	}
 
+	for _, node := range []string{"node1", "node3"} { // each gives out a VIP and a node port below
+		s.Until(node, "nodectl ipam", `(?s)^services .* `+node+` +alive .*^node ports .* `+node+` +alive`)
+	}
+
 	must(t, s.Lab.Cut("node3", "node1", false))
 	must(t, s.Lab.Cut("node3", "node2", false))
 	s.Eventually("both sides have noticed", time.Minute, func() error {

@@ -175,7 +175,7 @@ func apiError(err error) error {
 // each network, and a share of the VIPs and node ports. It closes blocks that are not
 // needed any more.
 func (sp *Space) Run(ctx context.Context) error {
-	var shared time.Time
+	var shared, asked time.Time
 	return sp.Keep(ctx, controller.Task{Name: "address space", Every: 10 * time.Second,
 		Do: func(ctx context.Context) error {
 			if sp.MayAllocate() != nil {
@@ -186,9 +186,12 @@ func (sp *Space) Run(ctx context.Context) error {
 					return err
 				}
 				sp.confirmLate(ctx)
-				sp.shareRings(ctx)
 				sp.shareLANs(ctx)
 				shared = time.Now()
+			}
+			// A new node learns of the rings only with its first sync, and must not wait for a tick then.
+			if time.Since(asked) >= shareEvery/2 && sp.shareRings(ctx) {
+				asked = time.Now()
 			}
 			return sp.openBlocks(ctx)
 		}})
@@ -241,12 +244,13 @@ const shareEvery = 10 * time.Second
 
 // shareRings asks for a part of the VIPs and node ports while peers are reachable, so
 // that a node that is cut off later can still allocate them. A failure is no fault: the
-// node asks again when it needs some.
-func (sp *Space) shareRings(ctx context.Context) {
+// node asks again when it needs some. It reports whether any of the rings is known.
+func (sp *Space) shareRings(ctx context.Context) (known bool) {
 	ctx, cancel := context.WithTimeout(ctx, shareEvery/2)
 	defer cancel()
 	for _, name := range []string{state.RingServices, state.RingNodePorts} {
 		ring := ipam.Resolve(sp.Store.Snapshot(), name, sp.RingID())
+		known = known || ring != nil
 		if ring == nil || len(ring.Owned(sp.Self)) > 0 {
 			continue
 		}
@@ -254,6 +258,7 @@ func (sp *Space) shareRings(ctx context.Context) {
 			sp.Log.Debug("no share of a ring yet", "ring", name, "err", err)
 		}
 	}
+	return known
 }
 
 // shareLANs keeps a part of the free addresses of each LAN with DHCP here, for the time when other servers are dead.
