@@ -98,8 +98,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 	announceOptions := announce.Options{
 		Logger: log("announce"), Registry: reg, Part: n.parts.of("announce"),
 		Changed: func(links []announce.Link) { n.lans.SetLinks(links); reconcile.Wake(n.taken) },
-		// What arrives for an external address is balanced once some rules are in the kernel.
-		Ready: func() bool { st := n.lb.Status(); return st.OK && st.Applied > 0 },
+		Ready:   func(rev uint64) bool { st := n.lb.Status(); return st.OK && st.Applied >= max(rev, 1) },
 	}
 	n.certs = n.newCerts()
 	n.webPlans.Former = n.certs.FormerRoutes

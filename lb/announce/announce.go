@@ -91,9 +91,9 @@ func (l Link) equal(o Link) bool {
 type Options struct {
 	System  System           // nil: Host
 	Sockets *fdstore.Sockets // for Host; nil: memberships of groups end with the process
-	// Ready reports whether this node can take what will arrive; nil: always.
-	// Until it can, it takes no address. It must not block.
-	Ready func() bool
+	// Ready reports whether this node's rules are those of a revision or a later one; nil: always. It takes no address
+	// before they are those of the view that chose it: older ones may refuse the clients. It must not block.
+	Ready func(rev uint64) bool
 	// Changed gets the links, first at the start and then whenever one
 	// changed; nil: nothing does. It must not block.
 	Changed  func([]Link)
@@ -142,7 +142,7 @@ func New(o Options) (*Speaker, error) {
 		o.System = Host{o.Sockets}
 	}
 	if o.Ready == nil {
-		o.Ready = func() bool { return true }
+		o.Ready = func(uint64) bool { return true }
 	}
 	s := &Speaker{opt: o, log: o.Logger, m: newMetrics(o.Registry), ports: map[int]*port{},
 		announcers: map[netip.Addr]*announcer{}}
@@ -209,7 +209,7 @@ func (s *Speaker) pass(_ context.Context, v *state.View, why reconcile.Why) (aga
 	if s.relinked.Swap(false) || why == reconcile.Tick {
 		s.relink()
 	}
-	now, ready := time.Now(), s.opt.Ready()
+	now, ready := time.Now(), s.opt.Ready(0)
 	var next time.Time
 	sooner := func(t time.Time) {
 		if !t.IsZero() && (next.IsZero() || t.Before(next)) {
@@ -238,12 +238,16 @@ func (s *Speaker) pass(_ context.Context, v *state.View, why reconcile.Why) (aga
 		if plan.Owner == s.plan.Self {
 			a.port, a.why = s.open(plan.Addr)
 		}
+		if a.phase == idle {
+			a.chosen = v.Rev
+		}
 		// An address is kept when the node stops being ready: its rules are as they
 		// were, and moving it would not help.
-		serves := ready || a.phase > waiting
+		serves := a.phase > waiting || a.port != nil && s.opt.Ready(a.chosen)
 		if a.port != nil {
 			a.port.addrs = append(a.port.addrs, plan.Addr)
 			if !serves {
+				ready = false
 				a.why = "this node does not serve yet"
 				sooner(now.Add(readyEvery))
 			}

@@ -409,6 +409,30 @@ func TestReady(t *testing.T) {
 	})
 }
 
+// TestRulesComeFirst: a node takes an address once its rules are those of the view that chose it, however many
+// views have followed.
+func TestRulesComeFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLAN(t)
+		s := svc("web", addrN(202))
+		hosts := cluster(l, 3, s)
+		defer stop(hosts)
+		hosts[1].stop()
+		h := hosts[2]
+		h.set(func() { h.stuck = 1 })
+		for rev := uint64(2); rev <= 3; rev++ {
+			v := viewOf(3, dead(nodes(3), 2), s)
+			v.Rev = rev
+			h.sees(v)
+			time.Sleep(time.Minute)
+			wantWho(t, l, addrN(202))
+		}
+		h.set(func() { h.stuck = 2 })
+		time.Sleep(time.Second)
+		wantWho(t, l, addrN(202), 3)
+	})
+}
+
 // TestIdleCostsNothing: the same plan again makes no frame, and the kernel is
 // told what it has to be told and no more.
 func TestIdleCostsNothing(t *testing.T) {

@@ -61,6 +61,7 @@ type announcer struct {
 	plan   *Address // nil: not announced any more
 	port   *port    // nil: there is none, see why
 	why    string
+	chosen uint64       // revision of the view that chose this node
 	former state.NodeID // that still has connections to the address, see Handover; empty: none
 
 	phase   phase

@@ -153,6 +153,7 @@ type lanHost struct {
 	mu    sync.Mutex
 	up    bool
 	ready bool
+	stuck uint64 // the revision of its rules; 0: the newest
 	look  chan struct{}
 
 	speaker *Speaker
@@ -196,10 +197,10 @@ func (h *lanHost) set(change func()) {
 
 // run starts the daemon with a view.
 func (h *lanHost) run(v *state.View) {
-	s, err := New(Options{System: h, Ready: func() bool {
+	s, err := New(Options{System: h, Ready: func(rev uint64) bool {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		return h.ready
+		return h.ready && (h.stuck == 0 || rev <= h.stuck)
 	}})
 	if err != nil {
 		h.l.t.Fatal(err)
