@@ -379,7 +379,9 @@ func (c *tracked) Mark(proto uint8, to netip.AddrPort, _ uint32, stale func(dst,
 	return c.Delete(proto, to, stale)
 }
 
-func (c *tracked) DeleteMarked(uint32) (int, error) { return 0, nil }
+func (c *tracked) DeleteMarked(uint32, func(dst, backend netip.AddrPort) bool) (int, error) {
+	return 0, nil
+}
 
 func (c *tracked) track(flows ...string) {
 	c.mu.Lock()

@@ -103,6 +103,7 @@ type LB struct {
 
 	// Owned by Run.
 	index    *index         // as the kernel is; nil: unknown, observe first
+	applied  *state.View    // the last one that reached the kernel
 	expected uint32         // generation of the ruleset after our last transaction, unless others came between
 	checked  uint32         // that generation when checkFirewalls began last
 	gated    netip.Prefix   // the tunnel addresses then
@@ -347,6 +348,7 @@ func (b *LB) apply(want *desired) error {
 	// First, so that clients see the end of a connection: it returns through a flow
 	// that is forgotten.
 	b.loopback.Set(now.pub.proxied())
+	b.forgetReturned(want)
 	b.forget(stale, &want.l)
 	b.index = now
 	b.meter.follow(now)

@@ -29,8 +29,8 @@ func (c tableIn) Mark(proto uint8, to netip.AddrPort, bits uint32, stale func(ds
 	return n, err
 }
 
-func (c tableIn) DeleteMarked(bits uint32) (n int, err error) {
-	c.do(func() { n, err = conntrack.Table{}.DeleteMarked(bits) })
+func (c tableIn) DeleteMarked(bits uint32, stale func(dst, backend netip.AddrPort) bool) (n int, err error) {
+	c.do(func() { n, err = conntrack.Table{}.DeleteMarked(bits, stale) })
 	return n, err
 }
 

@@ -22,8 +22,8 @@ type Conntrack interface {
 	Delete(proto uint8, to netip.AddrPort, stale func(dst, backend netip.AddrPort) bool) (int, error)
 	// Mark sets bits of the marks of such flows.
 	Mark(proto uint8, to netip.AddrPort, bits uint32, stale func(dst, backend netip.AddrPort) bool) (int, error)
-	// DeleteMarked deletes all flows that have these bits in their marks.
-	DeleteMarked(bits uint32) (int, error)
+	// DeleteMarked deletes the flows that have these bits in their marks and for which stale returns true.
+	DeleteMarked(bits uint32, stale func(dst, backend netip.AddrPort) bool) (int, error)
 }
 
 // endedFor is how long ended TCP flows are remembered.
@@ -52,10 +52,42 @@ func (b *LB) forgetEnded(marks uint32) time.Duration {
 	if ended.IsZero() || left > 0 {
 		return max(left, 0)
 	}
-	if _, err := b.opt.Conntrack.DeleteMarked(marks); err != nil {
+	b.deleteEnded(marks, func(_, _ netip.AddrPort) bool { return true })
+	return 0
+}
+
+// forgetReturned deletes the ended flows to the workloads of nodes that serve again. This node may have been the one
+// that was cut off. Its clients then went on through another node, and must not be reset when they come back.
+func (b *LB) forgetReturned(want *desired) {
+	was := b.applied
+	b.applied = want.v
+	b.mu.Lock()
+	none := b.ended.IsZero()
+	b.mu.Unlock()
+	if none || was == nil {
+		return
+	}
+	back := map[netip.Addr]bool{}
+	for i := range want.v.Nodes {
+		n := &want.v.Nodes[i]
+		if old := was.NodeByID(n.ID); !n.Serving || old == nil || old.Serving {
+			continue
+		}
+		for e := range want.v.EndpointsOf(n.ID) {
+			for _, a := range e.Addrs {
+				back[a] = true
+			}
+		}
+	}
+	if len(back) > 0 {
+		b.deleteEnded(want.l.Marks, func(_, backend netip.AddrPort) bool { return back[backend.Addr()] })
+	}
+}
+
+func (b *LB) deleteEnded(marks uint32, which func(dst, backend netip.AddrPort) bool) {
+	if _, err := b.opt.Conntrack.DeleteMarked(marks, which); err != nil {
 		b.log.Warn("ended flows not forgotten", "err", err)
 	}
-	return 0
 }
 
 // staleFlows are the ports whose flows may have to end after a change.

@@ -107,12 +107,11 @@ func (Table) Mark(proto uint8, to netip.AddrPort, bits uint32, stale func(dst, b
 	})
 }
 
-// DeleteMarked deletes all flows that have these bits in their marks, and returns how many
-// there were.
-func (Table) DeleteMarked(bits uint32) (n int, err error) {
+// DeleteMarked deletes the flows that have these bits in their marks and for which stale returns true. It returns how
+// many there were.
+func (Table) DeleteMarked(bits uint32, stale func(dst, backend netip.AddrPort) bool) (n int, err error) {
 	for _, family := range rtnl.Families {
-		all := func([]byte, Connection) bool { return true }
-		k, e := change(uint8(family), 0, markAttrs(bits), all, deletion)
+		k, e := change(uint8(family), 0, markAttrs(bits), byEnds(stale), deletion)
 		n, err = n+k, errors.Join(err, e)
 	}
 	return n, err

@@ -105,8 +105,14 @@ func TestAddressMovesDuringConnections(t *testing.T) {
 	})
 	t.Logf("%d connections", len(conns))
 	talk("after the move")
+	// node1 has given its connections up by then, and must not hold that against their clients.
+	s.Eventually("node1 ends its flows", soon, func() error {
+		return contains(daemonLog(s.Lab.Node(1), 0), `msg="stale flows ended" part=lb proto=tcp`)
+	})
 	s.Run(scenario.Machine, "nodectl lab heal")
 	moved("back", func(now []string) bool { return slices.Equal(now, moving) })
+	talk("on the way back")
+	s.Until("node1", "nodectl status", fmt.Sprintf(`^announce +ok +%d of`, len(moving)))
 	talk("after the way back")
 }
 
