@@ -82,25 +82,29 @@ packages: build ## .deb, .rpm and tarballs for amd64 and arm64, in ./dist
 	done
 	@cd dist && sha256sum nodenet* >SHA256SUMS && ls -sh1
 
-# The parts of the tests. Some compute and others wait: side by side they take little more than the processors need.
-TESTS := lint test-e2e test-properties test-pages test-others test-long
-SYSTEM_TESTS := test-vm test-servers
-define side-by-side
+# The tests run in stages, with two parts of a stage at a time. Daemons take a peer for dead that is short of processor
+# time, so the parts that start them have no compiler, linter or virtual machine beside them.
+COMPUTE := lint test-long test-others test-properties
+# Each word of the shell is a stage. A failure ends its stage only. The first stage builds for all.
+define stages
 @rm -f bin/test-times
-@+$(MAKE) --no-print-directory -j$(1) -Oline $(2)
-$(if $(3),@+$(MAKE) --no-print-directory $(3))
-@echo '== the slowest tests, in seconds'; sort -rn bin/test-times | head -n 10
+@+failed=; built=; for stage in $(1); do \
+  $(MAKE) --no-print-directory -j2 -Oline $$built $$stage || failed="$$failed [$$stage]"; \
+  [ -n "$$failed" ] || built='-o build -o build-race -o packages'; \
+done; \
+echo '== the slowest tests, in seconds'; sort -rn bin/test-times | head -n 10; \
+[ -z "$$failed" ] || { echo "== stages that failed:$$failed"; exit 1; }
 endef
-.PHONY: test-all test-unit test-crowd test-hosts $(TESTS) $(SYSTEM_TESTS) build-race deps-systems
+.PHONY: test-all test-unit test-crowd test-hosts test-pages test-vm test-servers $(COMPUTE) build-race deps-systems
 
 test: root go ## lint, unit tests, end to end; as root
-	$(call side-by-side,4,$(TESTS))
+	$(call stages,"$(COMPUTE)" test-e2e test-pages)
 
 test-systems: root go ## Debian under systemd, container runtimes, CNI suites, a virtual machine; as root
-	$(call side-by-side,2,$(SYSTEM_TESTS),test-crowd)
+	$(call stages,"test-vm packages" test-servers test-crowd)
 
-test-all: root go ## test and test-systems side by side, as CI runs them; as root
-	$(call side-by-side,4,test-vm $(TESTS) $(filter-out test-vm,$(SYSTEM_TESTS)),test-crowd)
+test-all: root go ## all of test and test-systems, as CI runs them; as root
+	$(call stages,"test-vm $(COMPUTE) packages" test-e2e "test-servers test-pages" test-crowd)
 
 test-unit: test-others test-properties test-long ## unit tests, with the race detector and then with more cases; as root
 
