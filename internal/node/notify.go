@@ -14,11 +14,12 @@ import (
 // runNotify reports to the service manager when the node is ready, its status, and that
 // it is alive (sd_notify(3)). Without NOTIFY_SOCKET it does nothing. A node is ready when
 // its own records are written, also without a connected peer or with kernel errors: a
-// restart would not help, and `nodectl status` shows the problem.
+// restart would not help, and `nodectl status` shows the problem. The same holds for a node
+// that has waited long for a peer with its records.
 func (n *Node) runNotify(ctx context.Context) error {
 	return notify(ctx, n.Log, func() (string, bool) {
 		if !n.IsDeclared() {
-			return "", false
+			return "waits for another node: see `nodectl status`", n.declarer.Stuck()
 		}
 		v := n.Store.Snapshot().View()
 		return fmt.Sprintf("nodes: %d, services: %d, revision: %d", len(v.Nodes), v.NumServices(), v.Rev), true

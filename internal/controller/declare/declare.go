@@ -22,9 +22,9 @@ import (
 // first own record. A node that boots alone continues with its saved state.
 const syncWait = 3 * time.Second
 
-// restoredWait is the same for restored tables. A write before the first sync discards the newer records that peers
-// hold of this node. It is below the 90 s that systemd gives a start.
-const restoredWait = time.Minute
+// startWait is how long the start of a node that cannot do without a peer lasts for the service manager. systemd
+// would end the daemon after 90 s.
+const startWait = time.Minute
 
 // Options of a Declarer.
 type Options struct {
@@ -58,6 +58,7 @@ type Declarer struct {
 	Options
 	newest atomic.Pointer[config.Config] // as declared last
 	faults atomic.Pointer[faults]        // only Run writes it
+	stuck  atomic.Bool                   // it has waited startWait for a peer, and waits on
 }
 
 // New returns a Declarer.
@@ -127,33 +128,36 @@ func (d *Declarer) Lost() bool {
 	return d.HadPeers && d.Store.Snapshot().Head(d.Self).Mark == (state.Mark{})
 }
 
-// await waits for a peer. A node that lost its records waits without a limit: its new
-// records would hide the old ones, and it would give out addresses twice. False: ctx
-// ended.
+// Stuck reports whether the node has waited long for the peer that it needs before its first write.
+func (d *Declarer) Stuck() bool { return d.stuck.Load() }
+
+// await waits for a peer. A node with lost or restored tables waits without a limit: its first write would discard
+// the records that only the peers have of it, and it would give out addresses twice. False: ctx ended.
 func (d *Declarer) await(ctx context.Context) bool {
-	if !d.Lost() {
-		wait := syncWait
-		if d.Restored {
-			wait = restoredWait
-		}
-		select {
-		case <-d.Peers.Synced():
-		case <-time.After(wait):
-			d.Log.Warn("no peer reached yet: continuing with the saved state")
-		case <-ctx.Done():
-			return false
-		}
-		return true
+	switch {
+	case d.Lost():
+		d.Log.Warn("the saved tables are lost: waiting for a peer that has them")
+		return d.awaitNeeded(ctx, d.Heard)
+	case d.Restored:
+		return d.awaitNeeded(ctx, d.IsSynced)
 	}
-	d.Log.Warn("the saved tables are lost: waiting for a peer that has them")
-	tick := time.NewTicker(100 * time.Millisecond)
-	defer tick.Stop()
-	for !d.Heard() {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
+	select {
+	case <-d.Peers.Synced():
+	case <-time.After(syncWait):
+		d.Log.Warn("no peer reached yet: continuing with the saved state")
+	case <-ctx.Done():
+		return false
+	}
+	return true
+}
+
+func (d *Declarer) awaitNeeded(ctx context.Context, answered func() bool) bool {
+	defer d.stuck.Store(false)
+	for began := time.Now(); !answered(); {
+		if !backoff.Sleep(ctx, 100*time.Millisecond) {
 			return false
 		}
+		d.stuck.Store(time.Since(began) >= startWait)
 	}
 	return true
 }
