@@ -39,6 +39,7 @@ type fakeHost struct {
 	peer   *fakeHost
 	deaf   bool // to what comes to the port of its tunnel
 	mtu    int  // largest packet that gets from here to the peer
+	queue  int  // takes that many probes of a volley, and drops the rest; 0: all
 	every  int  // loses each nth small probe to the peer; 0: none
 	sent   counts
 	got    uint32
@@ -63,8 +64,8 @@ func (h *fakeHost) knock(*Way)                 { h.volley(context.Background(), 
 func (h *fakeHost) volley(_ context.Context, w *Way, sizes ...int) (a answers) {
 	all := true
 	traffic.Lock()
-	for _, size := range sizes {
-		lost := h.peer.deaf || h.peer.old || size > h.mtu
+	for i, size := range sizes {
+		lost := h.peer.deaf || h.peer.old || size > h.mtu || h.queue > 0 && i >= h.queue
 		if w != nil && w.Port == 0 {
 			lost = h.peer.noPing || size > h.mtu || h.source && w.From == bridgeA
 		}
@@ -163,6 +164,7 @@ func TestFindings(t *testing.T) {
 			problem: "do not arrive there", fix: "on b: see `nodectl encryption status`", problemB: "do not arrive there"},
 		{name: "a narrow path", with: func(a, b *fakeHost) { a.mtu = 1400 }, mtu: 1400},
 		{name: "a narrower one", with: func(a, b *fakeHost) { a.mtu = 1237 }, mtu: 1237},
+		{name: "a full queue is no narrow path", with: func(a, _ *fakeHost) { a.queue = 3 }},
 		{name: "loss", with: func(a, b *fakeHost) { a.every = 4 }, problem: "% of the packets to it are lost", fix: "ip -s link"},
 		{name: "translated addresses", with: func(a, b *fakeHost) { b.odd, b.deaf = netip.MustParseAddr("203.0.113.5"), true },
 			problem: "it gives 192.0.2.2 as its address, but its connections come from 203.0.113.5",

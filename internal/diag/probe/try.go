@@ -89,7 +89,7 @@ func (p *Prober) measure(ctx context.Context, w *Way, f *finding, full int) Prob
 	case a.largest >= full:
 		f.mtu = full
 	case a.largest < want: // nothing that large arrives any more
-		f.mtu, f.searched = cmp.Or(p.search(ctx, w, a.largest, want), f.mtu), time.Now()
+		f.mtu, f.searched = cmp.Or(p.lower(ctx, w, a.largest, want), f.mtu), time.Now()
 	case time.Since(f.searched) >= search:
 		f.mtu, f.searched = cmp.Or(p.search(ctx, w, want, full), f.mtu), time.Now()
 	}
@@ -107,6 +107,17 @@ func (p *Prober) measure(ctx context.Context, w *Way, f *finding, full int) Prob
 		return Problem{fmt.Sprintf("%.0f %% of the packets from it are lost", 100*from), fix}
 	}
 	return Problem{}
+}
+
+// lower is search for a way that has lost large probes. A full queue drops the end of a volley, which looks like a
+// limit, and workloads remember a smaller MTU for ten minutes. So the result counts only if a packet of that size
+// arrives right behind larger ones that do not.
+func (p *Prober) lower(ctx context.Context, w *Way, good, bad int) int {
+	found := p.search(ctx, w, good, bad)
+	if found == 0 {
+		return 0
+	}
+	return p.wire.volley(ctx, w, bad, bad, found, found).largest
 }
 
 // search finds the largest packet that arrives, from a size that does and one that does
