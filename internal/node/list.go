@@ -7,6 +7,7 @@ import (
 	"nodenet/internal/controller"
 	"nodenet/internal/controller/device"
 	"nodenet/internal/controller/encryption"
+	"nodenet/internal/controller/events"
 	"nodenet/internal/controller/leases"
 	"nodenet/internal/controller/names"
 	"nodenet/internal/state"
@@ -56,6 +57,7 @@ func (n *Node) list() []part {
 		{name: "address", status: atRevision(n.host.status)},
 		{name: "host", run: n.doctor.Watch, status: atRevision(n.doctor.HostStatus)},
 		{name: "paths", run: n.paths.Run, set: n.setPaths, status: atRevision(n.paths.Status), handlers: n.paths.Handlers},
+		{name: events.CutLine, status: n.events.CutStatus},
 		{name: "switch", run: n.encryption.Run, status: n.encryption.Status, handlers: n.encryption.Handlers},
 		{name: "trials", run: n.encryption.RunTrials},
 		{name: "unencrypted", status: encryption.Warning},

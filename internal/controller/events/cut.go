@@ -2,12 +2,14 @@ package events
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 
 	"nodenet/api"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
+	"nodenet/spec/word"
 )
 
 const (
@@ -15,19 +17,24 @@ const (
 
 	// cutLooks is how often a keeper is asked about a node, so that one which stays dead costs no calls.
 	cutLooks = 6
+
+	// CutLine is the name of CutStatus in `nodectl status`.
+	CutLine = "cut"
 )
 
-// missed is a node that is suspect or dead here. If a keeper sees it alive, the way between the two is cut. Probes do
+// missed is a node that does not answer here. If a keeper sees it alive, the way between the two is cut. Probes do
 // not notice that, because they go to living nodes only.
 type missed struct {
-	looks int
-	alive int // answers in a row that it is alive; two, because the keeper may learn of a death later
+	looks  int
+	alive  int          // answers in a row that it is alive; two, because the keeper may learn of a death later
+	keeper state.NodeID // that gave the last answer
 }
 
 func (m missed) cut() bool { return m.alive >= 2 }
 
 // findCuts records the ways that were cut or mended since the last look, and brings known up to date.
 func (h *History) findCuts(ctx context.Context, known map[state.NodeID]missed) {
+	defer func() { h.missed.Store(new(maps.Clone(known))) }()
 	v := h.Store.Snapshot().View()
 	maps.DeleteFunc(known, func(id state.NodeID, _ missed) bool { return v.NodeByID(id) == nil })
 	var ask []state.NodeID
@@ -38,7 +45,7 @@ func (h *History) findCuts(ctx context.Context, known map[state.NodeID]missed) {
 			if delete(known, n.ID); m.cut() {
 				h.Record(api.Event{Kind: api.EventWay, Subject: n.Name, Text: "packets to " + n.Name + " arrive again"})
 			}
-		case (n.State == state.Suspect || n.State == state.Dead) && !m.cut() && m.looks < cutLooks:
+		case n.State != state.Left && !n.Left && (m.alive > 0 || m.looks < cutLooks):
 			ask = append(ask, n.ID)
 		}
 	}
@@ -52,16 +59,41 @@ func (h *History) findCuts(ctx context.Context, known map[state.NodeID]missed) {
 		return
 	}
 	for _, id := range ask {
-		m := missed{looks: known[id].looks + 1}
+		was := known[id]
+		m := missed{looks: was.looks + 1, keeper: keepers[0]}
 		if slices.Contains(alive, id) {
-			m.alive = known[id].alive + 1
+			m.looks, m.alive = 0, was.alive+1 // it may only be restarting when the keeper misses it too
 		}
-		if known[id] = m; m.cut() {
+		if known[id] = m; m.cut() && !was.cut() {
 			name := v.NodeName(id)
 			h.Record(api.Event{Kind: api.EventWay, Subject: name, Failure: true,
 				Text: name + " does not answer here, but " + v.NodeName(keepers[0]) + " sees it alive"})
 		}
 	}
+}
+
+// CutStatus is a red line while this node misses others that a keeper sees alive.
+func (h *History) CutStatus(v *state.View) (api.SubsystemStatus, bool) {
+	known := h.missed.Load()
+	if known == nil {
+		return api.SubsystemStatus{}, false
+	}
+	var names []string
+	var witness string
+	for id, m := range *known {
+		n, keeper := v.NodeByID(id), v.NodeByID(m.keeper)
+		if m.cut() && n != nil && !n.Available() && keeper != nil && keeper.Available() {
+			names, witness = append(names, n.Name), keeper.Name
+		}
+	}
+	if len(names) == 0 {
+		return api.SubsystemStatus{}, false
+	}
+	slices.Sort(names)
+	return api.SubsystemStatus{Applied: v.Rev,
+		Error: fmt.Sprintf("no answer from %s, which %s sees alive", word.List(names, 3), witness),
+		Fix:   "check the routes and firewalls between this node and " + names[0] + ": `nodectl doctor` tries the ports",
+	}, true
 }
 
 // aliveOf returns those of the nodes that this one sees alive.

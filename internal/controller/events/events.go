@@ -16,10 +16,12 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"nodenet/api"
 	"nodenet/internal/controller"
+	"nodenet/internal/state"
 	"nodenet/spec"
 )
 
@@ -38,6 +40,7 @@ type History struct {
 	file    file
 	keepers keepers
 	started sync.Once
+	missed  atomic.Pointer[map[state.NodeID]missed] // as of the last findCuts
 
 	mu    sync.Mutex
 	last  int64 // microseconds in the newest ID

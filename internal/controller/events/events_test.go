@@ -212,14 +212,40 @@ func TestCutBetweenTwoNodes(t *testing.T) {
 		far.ID: {State: state.Suspect, Since: time.Now()}, dead.ID: {State: state.Dead, Since: time.Now()}})
 	h.findCuts(t.Context(), known)
 	wantTexts(t, list(t, h, "kind=way").Events)
+	wantCut(t, h, "")
 	for range cutLooks {
 		h.findCuts(t.Context(), known)
 	}
 	cut := far.Name + " does not answer here, but " + keeper.Name + " sees it alive"
 	wantTexts(t, list(t, h, "kind=way").Events, cut)
+	wantCut(t, h, "no answer from "+far.Name+", which "+keeper.Name+" sees alive")
 	c.kill()
+	wantCut(t, h, "")
 	h.findCuts(t.Context(), known)
 	wantTexts(t, list(t, h, "kind=way").Events, cut, "packets to "+far.Name+" arrive again")
+}
+
+// The cut is there when this node starts, and ends with the death of the other one.
+func TestCutFromStartToDeath(t *testing.T) {
+	c, ranked := newCluster(t, 3)
+	keeper, far, h := ranked[0], ranked[1], c[ranked[2].ID]
+	known := map[state.NodeID]missed{}
+	h.Store.SetLiveness(map[state.NodeID]state.Live{keeper.ID: {State: state.Alive, Since: time.Now()},
+		far.ID: {State: state.Unknown, Since: time.Now()}})
+	for range 2 * cutLooks {
+		h.findCuts(t.Context(), known)
+	}
+	wantCut(t, h, "no answer from "+far.Name+", which "+keeper.Name+" sees alive")
+	c.kill(far.ID)
+	h.findCuts(t.Context(), known)
+	wantCut(t, h, "")
+}
+
+func wantCut(t *testing.T, h *History, want string) {
+	t.Helper()
+	if s, shown := h.CutStatus(h.Store.Snapshot().View()); s.Error != want || s.OK || shown != (want != "") {
+		t.Errorf("status %+v, shown %t; want %q", s, shown, want)
+	}
 }
 
 func TestHistoryOutlivesItsNodes(t *testing.T) {

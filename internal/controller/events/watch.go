@@ -171,7 +171,7 @@ func backendName(b *state.BackendOf) string {
 func (w *watcher) status(lines []api.SubsystemStatus) {
 	faults := map[string]int{}
 	for _, s := range lines {
-		if s.OK || s.Name == "paths" || faults[s.Name] > 0 { // ways have their own events
+		if s.OK || s.Name == "paths" || s.Name == CutLine || faults[s.Name] > 0 { // ways have their own events
 			continue
 		}
 		if faults[s.Name] = w.faults[s.Name] + 1; faults[s.Name] == 2 {
