@@ -25,8 +25,9 @@ const maxLogged = 400
 var questions = []string{api.PathCheck, api.PathDNSQuery, api.PathDNSTrace, api.PathDNSTop, api.PathDNSWait,
 	api.PathDiff, api.PathLeaseDiff}
 
-// private begins what the log leaves out of a request: password hashes and headers of a web route.
-var private = regexp.MustCompile(`(?i)"(users|requestHeaders|responseHeaders)"`)
+// private begins what the log leaves out of a request: password hashes and headers of a web route, also in labels.
+var private = regexp.MustCompile(
+	`(?i)"(users|(request|response)Headers|nodenet\.io\\?/ingress-(user|(request|response)-header))"`)
 
 // audit logs who changed what, and hands it to record.
 func audit(log *slog.Logger, record func(api.Event), h http.Handler) http.HandlerFunc {

@@ -38,6 +38,8 @@ func TestAudit(t *testing.T) {
 		}
 	}
 	_, _ = api.Post[api.Empty](ctx, c, api.PathServices, map[string]any{"Name": "b", "users": []string{"ann:$2a$10$hash"}})
+	_, _ = api.Post[api.Empty](ctx, c, api.PathServices,
+		map[string]map[string]string{"labels": {"nodenet.io/ingress-user": "ann:$2a$10$hash"}})
 	if _, err := api.Get[string](ctx, c, api.PathServices); err != nil {
 		t.Error(err)
 	}
@@ -50,7 +52,7 @@ func TestAudit(t *testing.T) {
 	if strings.Contains(log.String(), "$2a$") || strings.Contains(log.String(), "ann:") {
 		t.Errorf("a password hash is in the log:\n%s", log.String())
 	}
-	if len(lines) != 2 || len(lines[0]) > 2*maxLogged || !strings.Contains(lines[0], "user="+me.Username) && !strings.Contains(lines[0], "as "+me.Username) ||
+	if len(lines) != 3 || len(lines[0]) > 2*maxLogged || !strings.Contains(lines[0], "user="+me.Username) && !strings.Contains(lines[0], "as "+me.Username) ||
 		!strings.Contains(lines[0], `request="POST /v1/services" body="{\"Name\":\"xxx`) || !strings.Contains(lines[0], "status=200") {
 		t.Errorf("log:\n%s", log.String())
 	}

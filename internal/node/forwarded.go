@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"fmt"
-	"slices"
 
 	"nodenet/api"
 	"nodenet/internal/control"
@@ -35,23 +34,7 @@ func (n *Node) forwardedRoutes() control.Routes {
 	for _, route := range forwarded {
 		out[route] = all[route]
 	}
-	out["GET "+api.PathIngress] = control.Get(n.webRoutesForPeers)
 	return out
-}
-
-// webRoutesForPeers also hides the values of request headers, which may be keys for the backends.
-func (n *Node) webRoutesForPeers(context.Context) ([]api.IngressRoute, error) {
-	list := n.webRoutes.List(false)
-	for i := range list {
-		headers := slices.Clone(list[i].RequestHeaders)
-		for j := range headers {
-			if headers[j].Value != "" { // none removes the header
-				headers[j].Value = "(hidden)"
-			}
-		}
-		list[i].RequestHeaders = headers
-	}
-	return list, nil
 }
 
 // maxProblems is how many problems a summary lists.

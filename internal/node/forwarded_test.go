@@ -79,6 +79,12 @@ func TestForwardedAnswersHaveNoSecrets(t *testing.T) {
 	if _, err := n.webRoutes.Add(t.Context(), route); err != nil {
 		t.Fatal(err)
 	}
+	labels := map[string]string{state.LabelService: "shop:80", state.LabelIngress: "b.example",
+		state.LabelIngress + "-user": route.Users[0], state.LabelIngress + "-request-header": "X-Key " + key}
+	if _, err := n.attachments.Attach(t.Context(), api.AttachRequest{Attachment: spec.Attachment{ID: "c1", Labels: labels,
+		Interfaces: []spec.Interface{{Name: "eth0", Network: "pods", Mode: spec.ModeIPAM}}}}); err != nil {
+		t.Fatal(err)
+	}
 	before := n.Store.Snapshot().Rev()
 	for route, handler := range n.forwardedRoutes() {
 		if handler == nil {

@@ -15,6 +15,7 @@ import (
 	"nodenet/internal/control"
 	"nodenet/internal/controller/leases"
 	"nodenet/internal/controller/snapshot"
+	"nodenet/internal/diag/describe"
 	"nodenet/internal/diag/inventory"
 	"nodenet/internal/state"
 	"nodenet/internal/statedir"
@@ -25,11 +26,9 @@ import (
 func (n *Node) routes() control.Routes {
 	guard := control.Guard // these list all elements of the kernel, or ask all other nodes
 	return oldapi.Extend(&n.Env, control.Routes{
-		"GET " + api.PathStatus: control.Get(n.status),
-		"GET " + api.PathDoctor: control.Get(n.doctor.Run),
-		"GET " + api.PathEndpoints: look(n, func(sn *state.Snapshot) []api.Endpoint {
-			return inventory.Endpoints(sn.View(), n.overlay.Guests())
-		}),
+		"GET " + api.PathStatus:    control.Get(n.status),
+		"GET " + api.PathDoctor:    control.Get(n.doctor.Run),
+		"GET " + api.PathEndpoints: control.Get(n.endpoints),
 		"GET " + api.PathRoutes: look(n, func(sn *state.Snapshot) []api.Route {
 			return inventory.Routes(sn.View(), n.overlay.Routes())
 		}),
@@ -174,6 +173,17 @@ func (n *Node) adopt(ctx context.Context, q api.AdoptRequest) ([]api.Adopted, er
 // look answers a question about the newest state.
 func look[T any](n *Node, list func(*state.Snapshot) T) http.HandlerFunc {
 	return control.Get(func(context.Context) (T, error) { return list(n.Store.Snapshot()), nil })
+}
+
+// endpoints lists the workloads, with the secrets in their labels for those who may change them.
+func (n *Node) endpoints(ctx context.Context) ([]api.Endpoint, error) {
+	list := inventory.Endpoints(n.Store.Snapshot().View(), n.overlay.Guests())
+	if !control.Allowed(ctx) {
+		for i := range list {
+			list[i].Labels = describe.PublicLabels(list[i].Labels)
+		}
+	}
+	return list, nil
 }
 
 // serveLeave lets Run return once the caller has its answer.

@@ -107,7 +107,13 @@ func TestRouteKeepsItsSecrets(t *testing.T) {
 	answers[api.PathIngress] = []api.IngressRoute{{IngressRoute: spec.IngressRoute{Host: "a.example", Path: "/it's;",
 		Service: "s0.apps", Users: []string{"ann:hidden"}, ReplacePrefix: "/hidden/",
 		RequestHeaders: []spec.Header{{Name: "Authorization", Value: "hidden"}}}}}
+	answers[api.PathEndpoints] = []api.Endpoint{{ID: "c1", Labels: map[string]string{"app": "shop",
+		"nodenet.io/ingress-user": "ann:password", "nodenet.io/ingress-request-header": "X-Key password"}}}
 	h := handlerFor(t, Options{}, answers)
+	if _, page := call(h, home+"api/page?view=workloads", ""); strings.Contains(page, "password") ||
+		!strings.Contains(page, "app=shop") {
+		t.Errorf("labels: %s", page)
+	}
 	_, list := call(h, home+"api/page?view=web", "")
 	_, detail := call(h, home+"api/detail?ref=web/a.example/it's%3B", "")
 	if strings.Contains(list+detail, "hidden") || !strings.Contains(detail, `explain route 'a.example/it'\\''s;'`) {
