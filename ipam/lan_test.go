@@ -2,6 +2,7 @@ package ipam
 
 import (
 	"fmt"
+	"net/netip"
 	"testing"
 	"time"
 
@@ -57,6 +58,44 @@ func TestAnyServerHonoursReservations(t *testing.T) {
 	}
 	if owner.gives(phone, "192.168.1.21", noon) || owner.gives(phone, "192.168.1.70", noon) {
 		t.Error("an address outside of the range, or that of DNS, is given out")
+	}
+}
+
+func TestAnnouncedAddressesAreNotGivenOut(t *testing.T) {
+	c, owner, other := twoBoxes(t)
+	const service, entry, leased = "192.168.1.101", "192.168.1.102", "192.168.1.105"
+	free := func() uint64 {
+		n, _, err := owner.alloc.Free(owner.store.Snapshot(), owner.id, Request{Network: home, RingID: ringID, Now: noon})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return n
+	}
+	lease := state.LeaseValue{Network: home.Name, Addr: ip(leased), MAC: laptop, Server: owner.id,
+		Granted: noon.Unix(), Expires: noon.Add(time.Hour).Unix()}
+	put(t, owner.store, state.Put(state.Lease, state.KindLease, lease.Key(), lease))
+	before := free()
+
+	web := spec.Service{Name: "web", Namespace: "apps", Ports: []spec.ServicePort{{Protocol: "tcp", Port: 80}},
+		Announce: true, Addresses: []netip.Addr{ip(service), ip(leased)}}
+	put(t, other.store, state.Put(state.Cluster, state.KindService, web.Key(), web))
+	put(t, other.store, state.Put(state.Owner, state.KindNode, "self", state.Node{Name: "other",
+		Advertise: ip("192.168.1.12"), Web: &state.WebEntry{Addrs: []state.WebAddress{{Addr: ip(entry)}}}}))
+	c.sync(t)
+	if owner.gives(phone, service, noon) || owner.gives(phone, entry, noon) {
+		t.Error("an announced address is given out")
+	}
+	if !owner.gives(laptop, leased, noon) {
+		t.Error("a machine loses its lease to a service")
+	}
+	if got := free(); got != before-2 {
+		t.Errorf("%d addresses are free, want %d", got, before-2)
+	}
+
+	put(t, other.store, state.Del(state.Cluster, state.KindService, web.Key()))
+	c.sync(t)
+	if !owner.gives(phone, service, noon) {
+		t.Error("the address of a removed service is not free")
 	}
 }
 

@@ -25,6 +25,8 @@ type pool struct {
 	fresh   map[netip.Addr]*state.Endpoint
 	servers []coServer // see coServers; nil: not listed yet
 	lookup  bool       // the table may lack leases that the snapshot has
+
+	announced announced // empty unless the network is on a LAN
 }
 
 // pool collects what a request needs. Callers hold a.mu.
@@ -36,14 +38,17 @@ func (a *Allocator) pool(sn *state.Snapshot, self state.NodeID, r Request) (*poo
 	if !r.Network.Prefix.IsValid() {
 		return nil, fmt.Errorf("network %q has no prefix", r.Network.Name)
 	}
+	var t *table
 	if a.feed != nil && self == a.store.Self() {
 		a.follow()
-		s.t = a.index.nets[r.Network.Name]
-		s.lookup = true
+		t, s.lookup = a.index, true
 	} else {
-		t := newTable(self)
+		t = newTable(self)
 		t.load(sn, r.Network.Name)
-		s.t = t.nets[r.Network.Name]
+	}
+	s.t = t.nets[r.Network.Name]
+	if r.Network.OnLAN() {
+		s.announced = t.announced
 	}
 	blocks := map[string]*state.Block{}
 	if s.t != nil {
@@ -169,6 +174,9 @@ func (s *pool) why(a netip.Addr, b netip.Prefix, wanted bool) string {
 	if w := never(s.net, a, b); w != "" {
 		return w
 	}
+	if w := s.announcedFor(a); w != "" {
+		return w
+	}
 	if ep := s.fresh[a]; ep != nil && ep.ID != s.req.ID {
 		return "held by endpoint " + who(ep)
 	}
@@ -273,6 +281,9 @@ func (s *pool) free(b netip.Prefix, enough uint64) uint64 {
 		}
 	}
 	for a := range s.fresh {
+		note(a)
+	}
+	for a := range s.announced.byAddr {
 		note(a)
 	}
 	if s.t != nil {

@@ -16,6 +16,8 @@ type table struct {
 	// eps remembers what an endpoint held: a tombstone does not say.
 	eps  map[state.ID]*state.Endpoint
 	gone state.Gone // what counts no longer
+
+	announced announced
 }
 
 // netTable is the table of one network.
@@ -42,6 +44,7 @@ func newTable(self state.NodeID) *table {
 // load fills an empty table with one network, or with all when only is "".
 func (t *table) load(sn *state.Snapshot, only string) {
 	t.gone = sn.Gone()
+	t.announced.load(sn, t.gone)
 	for rec, ep := range state.Claims[state.Endpoint](sn) {
 		if t.gone.Record(&rec) {
 			continue
@@ -107,6 +110,8 @@ func (t *table) apply(rec *state.Record) (gone *state.Endpoint) {
 		if r, ok := state.Claim[spec.Reservation](rec); ok {
 			t.putReservation(rec.ID, r)
 		}
+	case state.KindService, state.KindNode:
+		t.announced.apply(rec, t.gone)
 	case state.KindBlock:
 		if rec.ID.Owner != t.self {
 			return nil

@@ -135,6 +135,9 @@ func (ss *Services) addOps(sn *state.Snapshot, s spec.Service, old []state.ID) (
 		if err := checkNodeAddresses(sn.View(), &s); err != nil {
 			return nil, err
 		}
+		if err := checkAnnounced(sn.View(), &s, ss.Store.Snapshot().View().Service(s.Key())); err != nil {
+			return nil, err
+		}
 	}
 	ops := []state.Op{putService(s)}
 	want := map[string]bool{}
