@@ -89,6 +89,8 @@ func open(path string, stdin io.Reader) (*file, usertext.Flaws, error) {
 
 var (
 	jsonStart = regexp.MustCompile(`^(?:\s|(?:#|//).*\n|(?s:/\*.*?\*/))*\{`)
+	// keaEdited finds the header of Kea's leases in any spelling. As dnsmasq's, each row would read as a reservation.
+	keaEdited = regexp.MustCompile(`(?im)^[^#\n]*\bvalid[ _-]?lifetime\b`)
 	tomlTable = regexp.MustCompile(`(?m)^\s*\[(?:dns|dhcp|misc)\]`)
 )
 
@@ -100,6 +102,10 @@ func (r *reader) parse(f *file) error {
 		return r.keaConfig(f)
 	case tomlTable.MatchString(f.text):
 		return r.pihole(f)
+	}
+	if at := keaEdited.FindStringIndex(f.text); at != nil {
+		return fmt.Errorf("%s: leases of Kea, but changed by a spreadsheet or an editor: import the file as Kea wrote it, "+
+			"which begins with %q", f.at(1+strings.Count(f.text[:at[0]], "\n")), keaHeader)
 	}
 	return r.dnsmasq(f)
 }
