@@ -91,7 +91,7 @@ func TestSystemCompose(t *testing.T) {
 	first.Run("docker run -d --init --network back -l nodenet.io/service=hidden:80 bb httpd -f")
 	first.Until("nodectl doctor | grep 'hidden.*internal network'")
 	for _, srv := range lan.Servers {
-		srv.Until("nodectl status")
+		srv.Until("nodectl status >/tmp/status && cat /tmp/status && ! grep -q FAIL /tmp/status")
 	}
 
 	page.act("Remove nodenet from a server", lan.Servers[:2])
@@ -135,6 +135,7 @@ func (p *shop) act(section string, asked []*servers.Server) {
 				srv.Until("nodectl service ls | grep '^api.* 3/3'")
 			}
 		}
+		p.lan.Each("systemctl reset-failed docker") // its unit allows three starts a minute
 		p.steps = from
 		p.follow(section)
 	}

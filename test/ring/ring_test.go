@@ -173,10 +173,11 @@ func TestSnapshot(t *testing.T) {
 		}
 		return nil
 	})
+	s.Want(s.Run("node2", "nodectl status"), `^restored +FAIL`)
 	must(t, s.Lab.Heal("", ""))
 	s.Until("node2", "nodectl endpoints", `^early\.default`, `^late\.default`)
 	s.Until("node1", "nodectl endpoints", `^early\.default`, `^late\.default`)
-	s.Until("node2", "nodectl status") // it fails while the node gives out no addresses
+	s.Gone("node2", "nodectl status", `^restored `)
 	s.Workload(2, "after", "")
 	s.Run("node2", "nodectl wait --converged")
 }
