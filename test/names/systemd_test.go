@@ -308,6 +308,11 @@ func TestSystemd(t *testing.T) {
 		file, pid := c.program()
 		busy := newTalk(t, s, inside, "127.0.0.1:8700")
 		busy.goesOn("before " + tt.name)
+		if tt.ends {
+			// A killed daemon cannot enlarge its queues. All questions must fit into one, which holds about 2500,
+			// however long the start takes.
+			load.rate = 500
+		}
 		lost := load.under(tt.name, func() { c.run(tt.script) })
 		if lost > tt.lost {
 			t.Errorf("%s: %d queries were lost, want %d at most", tt.name, lost, tt.lost)
