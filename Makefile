@@ -293,6 +293,7 @@ bench-compose: root packages deps-systems ## requests that fail in the acts of d
 	@$(E2E) NODENET_E2E=1 go test -count=1 -timeout 30m -v ./test/compose -requests 1000 | grep '|\|README\|^ok\|FAIL'
 
 bench-growth: root build ## what ten times as many records cost a daemon, and its memory; as root
+	@./.ci/deps-bench perfdhcp:kea-admin
 	@$(E2E) NODENET_E2E=1 go test -count=1 -timeout 30m -v ./test/bench/growth -figures $(BENCHFLAGS) | \
 	  grep '^|\|_test.go\|^ok\|FAIL'
 

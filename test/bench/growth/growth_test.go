@@ -34,9 +34,10 @@ func TestGrowth(t *testing.T) {
 	for _, k := range kinds {
 		t.Run(k.name, func(t *testing.T) {
 			var daemon, check [2][]time.Duration
-			for range *rounds {
+			for round := range *rounds {
 				for size, n := range []int{k.n, 10 * k.n} {
-					t.Run(fmt.Sprint(n), func(t *testing.T) {
+					// A repeated name would get a #, which begins a comment in the Nodefile's path to the file.
+					t.Run(fmt.Sprintf("%d-%d", n, round), func(t *testing.T) {
 						file := filepath.Join(t.TempDir(), "names")
 						if err := os.WriteFile(file, []byte(k.head), 0o600); err != nil {
 							t.Fatal(err)
