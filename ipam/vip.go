@@ -243,8 +243,10 @@ func holders(sn *state.Snapshot, ring string) map[netip.Addr][]string {
 	}
 	v4, v6 := sn.ServiceRanges()
 	for _, s := range state.Claims[spec.Service](sn) {
-		add(state.RingServices, s.VIP, s.Key())
-		add(state.RingServices, spec.Untwin(v4, v6, s.VIP6), s.Key())
+		if s.VIP.IsValid() || s.VIP6.IsValid() { // few name theirs, and making the key allocates
+			add(state.RingServices, s.VIP, s.Key())
+			add(state.RingServices, spec.Untwin(v4, v6, s.VIP6), s.Key())
+		}
 		for _, p := range s.Ports {
 			if p.NodePort != 0 {
 				add(state.RingNodePorts, PortAddr(p.NodePort), s.Key())

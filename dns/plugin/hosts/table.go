@@ -46,8 +46,9 @@ func newTable(text []byte) (*table, error) {
 	}
 	t := &table{
 		text: unsafe.String(unsafe.SliceData(text), len(text)),
-		more: make(map[uint32][]string), known: make(map[netip.Addr]uint32), names: make(map[string]uint32),
+		more: make(map[uint32][]string),
 	}
+	t.presize()
 	t.each(func(no int, addr, names string) bool {
 		a := parseAddr(addr)
 		switch {
@@ -79,6 +80,23 @@ func newTable(text []byte) (*table, error) {
 	})
 	t.addrs, t.first, t.sets = slices.Clip(t.addrs), slices.Clip(t.first), slices.Clip(t.sets)
 	return t, nil
+}
+
+// presize makes the maps as large as most files need them, since growing a large map moves all of it.
+func (t *table) presize() {
+	var lines, addrs int
+	var last string
+	t.each(func(_ int, addr, names string) bool {
+		if addr != last && parseAddr(addr).IsValid() { // a blocklist has one address
+			addrs, last = addrs+1, addr
+		}
+		if addr == last && names != "" {
+			lines++
+		}
+		return true
+	})
+	const most = 1 << 20 // the lines may all be the same
+	t.known, t.names = make(map[netip.Addr]uint32, min(addrs, most)), make(map[string]uint32, min(lines, most))
 }
 
 // cutNames splits what follows the address of a line where its names end: at another address, or at the comment of

@@ -11,20 +11,24 @@ import (
 )
 
 // translations return today's form of the value of a label; empty: the label has no effect.
-var translations = map[string]func(string) string{
-	state.LabelService + "-port":     ports,
-	state.LabelService + "-families": func(text string) string { return strings.Join(words(text), " ") },
-	state.LabelService + "-check":    strings.TrimSpace,
+var translations = []struct {
+	label     string
+	translate func(string) string
+}{
+	{state.LabelService + "-port", ports},
+	{state.LabelService + "-families", func(text string) string { return strings.Join(words(text), " ") }},
+	{state.LabelService + "-check", strings.TrimSpace},
 }
 
 // Translate returns the labels of an endpoint in today's form. It does not change its argument.
 func Translate(labels map[string]string) map[string]string {
-	for label, translate := range translations {
+	for _, t := range translations {
+		label := t.label
 		old, ok := labels[label]
 		if !ok {
 			continue
 		}
-		switch text := translate(old); text {
+		switch text := t.translate(old); text {
 		case "":
 			labels = maps.Clone(labels)
 			delete(labels, label)

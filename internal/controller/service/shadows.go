@@ -31,11 +31,16 @@ func (ss *Services) shadowOps(sn *state.Snapshot) (ops []state.Op) {
 	v := sn.View()
 	live := map[string]state.Shadow{}
 	holders := map[netip.Addr]*state.EndpointView{}
+	for _, s := range state.All[state.Shadow](sn) {
+		holders[s.Addr] = nil
+	}
 	shadowing := map[netip.Addr]bool{}
 	oldest := map[string]spec.Time{} // by network: when its oldest container was attached
 	for e := range v.EndpointsOf(ss.Self) {
 		for _, a := range e.Addrs {
-			holders[a] = e
+			if _, matters := holders[a]; matters {
+				holders[a] = e
+			}
 		}
 		if e.Kind != state.EndpointDocker {
 			continue

@@ -17,8 +17,13 @@ import (
 // RunVIPs gives services that name no address or node port what they need, and
 // removes records of services and backends that are gone.
 func (ss *Services) RunVIPs(ctx context.Context) error {
+	var swept time.Time
 	return ss.Keep(ctx, controller.Task{Name: "addresses of services", Every: 10 * time.Second,
 		Do: func(ctx context.Context) error {
+			if time.Since(swept) < time.Second { // orphans rest for minutes, and finding them reads all services
+				return ss.assignVIPs(ctx)
+			}
+			swept = time.Now()
 			sn := ss.Store.Snapshot()
 			return errors.Join(ss.assignVIPs(ctx), ss.writeUnchanged(ctx, sn, ss.orphanOps(sn, time.Now(), ss.IsSynced())))
 		}})

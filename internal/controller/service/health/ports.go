@@ -55,7 +55,7 @@ func (hc *Health) RunPorts(ctx context.Context) error {
 	again := true
 	for {
 		v := hc.Store.Snapshot().View()
-		if c := v.Since(last); again || c.All || len(c.Services) > 0 {
+		if c := v.Since(last); again || c.All || slices.ContainsFunc(c.Services, hasHealthPort) {
 			hc.ports.set(wantedPorts(v), hc.OwnAddrs(v))
 		}
 		last, again = v, false // or each change would be compared again and again
@@ -68,6 +68,10 @@ func (hc *Health) RunPorts(ctx context.Context) error {
 			return nil
 		}
 	}
+}
+
+func hasHealthPort(c state.Change[state.ServiceView]) bool {
+	return c.Old != nil && c.Old.HealthPort != 0 || c.New != nil && c.New.HealthPort != 0
 }
 
 // wantedPorts is which service has which port; of two that want one, the
