@@ -91,7 +91,8 @@ func TestSystemCompose(t *testing.T) {
 	first.Run("docker run -d --init --network back -l nodenet.io/service=hidden:80 bb httpd -f")
 	first.Until("nodectl doctor | grep 'hidden.*internal network'")
 	for _, srv := range lan.Servers {
-		srv.Until("nodectl status >/tmp/status && cat /tmp/status && ! grep -q FAIL /tmp/status")
+		// This LAN has no name server to forward to.
+		srv.Until("nodectl status >/tmp/status && ! grep -v '^dns ' /tmp/status | grep FAIL")
 	}
 
 	page.act("Remove nodenet from a server", lan.Servers[:2])
