@@ -89,7 +89,7 @@ func open(path string, stdin io.Reader) (*file, usertext.Flaws, error) {
 
 var (
 	jsonStart = regexp.MustCompile(`^(?:\s|(?:#|//).*\n|(?s:/\*.*?\*/))*\{`)
-	// keaEdited finds the header of Kea's leases in any spelling. As dnsmasq's, each row would read as a reservation.
+	// keaEdited finds the header of Kea's leases in any spelling. The reader for dnsmasq would skip all rows.
 	keaEdited = regexp.MustCompile(`(?im)^[^#\n]*\bvalid[ _-]?lifetime\b`)
 	tomlTable = regexp.MustCompile(`(?m)^\s*\[(?:dns|dhcp|misc)\]`)
 )

@@ -22,8 +22,8 @@ import (
 // first own record. A node that boots alone continues with its saved state.
 const syncWait = 3 * time.Second
 
-// startWait is how long the start of a node that cannot do without a peer lasts for the service manager. systemd
-// would end the daemon after 90 s.
+// startWait is the time after which a node that still waits for a peer reports ready. systemd ends a start that
+// takes 90 s.
 const startWait = time.Minute
 
 // Options of a Declarer.

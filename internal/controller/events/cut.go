@@ -62,7 +62,7 @@ func (h *History) findCuts(ctx context.Context, known map[state.NodeID]missed) {
 		was := known[id]
 		m := missed{looks: was.looks + 1, keeper: keepers[0]}
 		if slices.Contains(alive, id) {
-			m.looks, m.alive = 0, was.alive+1 // it may only be restarting when the keeper misses it too
+			m.looks, m.alive = 0, was.alive+1 // the limit counts only looks in which the keeper misses it too
 		}
 		if known[id] = m; m.cut() && !was.cut() {
 			name := v.NodeName(id)
