@@ -46,9 +46,10 @@ var retries = backoff.Policy{First: 100 * time.Millisecond, Most: 10 * time.Seco
 
 // Loop applies the newest desired state. Its methods are safe for concurrent use.
 type Loop[D any] struct {
-	opt  Options[D]
-	news chan struct{} // Set was called
-	wake chan struct{} // Wake was called
+	opt   Options[D]
+	news  chan struct{} // Set was called
+	wake  chan struct{} // Wake was called
+	hurry chan struct{} // awaited was set
 
 	mu      sync.Mutex
 	want    D
@@ -59,6 +60,7 @@ type Loop[D any] struct {
 	settled bool   // want was reached, or is the same as what was
 	err     error
 	passed  chan struct{} // closed after each pass, then replaced
+	awaited bool          // a caller has taken passed
 }
 
 // New returns a Loop that does nothing before Set and Run.
@@ -78,7 +80,8 @@ func New[D any](o Options[D]) *Loop[D] {
 	if o.Fix == nil {
 		o.Fix = func(error) string { return "" }
 	}
-	return &Loop[D]{opt: o, news: make(chan struct{}, 1), wake: make(chan struct{}, 1), passed: make(chan struct{})}
+	return &Loop[D]{opt: o, news: make(chan struct{}, 1), wake: make(chan struct{}, 1),
+		hurry: make(chan struct{}, 1), passed: make(chan struct{})}
 }
 
 // Set replaces the desired state, as of a revision. It never blocks. The loop
@@ -103,7 +106,20 @@ func (l *Loop[D]) Wake() { Wake(l.wake) }
 // done wakes the callers that wait for a pass. The caller holds l.mu.
 func (l *Loop[D]) done() {
 	close(l.passed)
-	l.passed = make(chan struct{})
+	l.passed, l.awaited = make(chan struct{}), false
+}
+
+// await returns the channel that the next pass closes, and exempts that pass from the budget. The caller holds l.mu.
+func (l *Loop[D]) await() <-chan struct{} {
+	l.awaited = true
+	Wake(l.hurry)
+	return l.passed
+}
+
+func (l *Loop[D]) isAwaited() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.awaited
 }
 
 // Run applies desired states until ctx ends, then returns nil. The world stays
@@ -111,7 +127,7 @@ func (l *Loop[D]) done() {
 func (l *Loop[D]) Run(ctx context.Context) error {
 	Schedule{
 		Pass: l.pass, Changed: l.news, Matters: l.isChanged, Woken: l.wake, Gap: l.opt.Gap, Tick: l.opt.Tick,
-		Retry: retries,
+		Awaited: l.isAwaited, Hurry: l.hurry, Retry: retries,
 	}.Run(ctx)
 	return nil
 }
@@ -177,11 +193,12 @@ var errPanic = errors.New("internal error: see the log")
 func (l *Loop[D]) Wait(ctx context.Context, rev uint64) error {
 	for {
 		l.mu.Lock()
-		applied, passed := l.applied, l.passed
-		l.mu.Unlock()
-		if applied >= rev {
+		if l.applied >= rev {
+			l.mu.Unlock()
 			return nil
 		}
+		passed := l.await()
+		l.mu.Unlock()
 		select {
 		case <-passed:
 		case <-ctx.Done():
@@ -229,5 +246,5 @@ func (l *Loop[D]) Desired() D {
 func (l *Loop[D]) Passed() <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.passed
+	return l.await()
 }

@@ -19,6 +19,9 @@ const (
 
 // Schedule decides when a pass runs: at start, after a change or an event, at an interval, and again after a failure.
 // It drives both Loop and the tasks of controllers. Pass and Retry are required.
+//
+// Passes for changes and events have a budget. Once a stream of them has used it up, they wait, and one pass covers
+// all that came in the meantime. Ticks, retries and the times that Pass asks for are never delayed.
 type Schedule struct {
 	// Pass does the work, and returns when it wants to be called again at the latest; 0: at the next tick.
 	Pass func(context.Context, Why) (again time.Duration, err error)
@@ -30,71 +33,137 @@ type Schedule struct {
 	Gap  time.Duration
 	Tick time.Duration // longest time between passes; 0: no limit
 
+	// Awaited reports whether a caller waits for the next pass, which is then outside the budget. Hurry signals that
+	// the result may have changed. Both may be nil.
+	Awaited func() bool
+	Hurry   <-chan struct{}
+
 	Retry  backoff.Policy
 	Failed func(err error, retry time.Duration) // called after each failed pass; may be nil
 }
 
 // Run runs passes, one at a time, until ctx ends.
 func (s Schedule) Run(ctx context.Context) {
-	timer := time.NewTimer(0)
-	defer timer.Stop()
-	var retry time.Duration // until the next try; 0: the last pass succeeded
-	var last time.Time      // end of the last pass
-	var verified time.Time  // end of the last one that was not for Woken
-	due := Changed          // the reason of the pass that the timer begins
-	for {
-		why := due
-		select {
-		case <-ctx.Done():
-			return
-		case <-timer.C:
-		case <-s.Changed:
-			if !s.Matters() {
-				continue
-			}
-			why = Changed
-		case <-s.Woken:
-			if s.Gap > 0 && retry > 0 || verified.IsZero() {
-				continue // the timer is near
-			}
-			if d := s.Gap - time.Since(last); d > 0 {
-				timer.Reset(d)
-				due = Woken
-				continue
-			}
-			why = Woken
-		}
-		if why == Changed {
-			select {
-			case <-s.Woken: // this pass covers the event too
-			default:
-			}
-		}
-		again, err := s.Pass(ctx, why)
-		last, due = time.Now(), Tick
-		if why != Woken {
-			verified = last
-		}
-		switch {
-		case ctx.Err() != nil:
-			return
-		case err != nil:
-			retry = s.Retry.Next(retry)
-			again, due = retry, Changed
-			if s.Failed != nil {
-				s.Failed(err, retry)
-			}
-		default:
-			retry = 0
-		}
-		// Frequent events do not put off the tick.
-		if tick := s.Tick - last.Sub(verified); s.Tick > 0 && (again <= 0 || again > tick) {
-			timer.Reset(tick)
-		} else if again > 0 {
-			timer.Reset(again)
+	r := runner{Schedule: s, timer: time.NewTimer(0), due: time.Now()}
+	defer r.timer.Stop()
+	for ctx.Err() == nil {
+		at, why, charged := r.next()
+		if !at.IsZero() && time.Until(at) <= 0 {
+			r.pass(ctx, why, charged)
 		} else {
-			timer.Stop()
+			r.wait(ctx, at)
 		}
+	}
+}
+
+// runner is the state of a running Schedule.
+type runner struct {
+	Schedule
+	timer  *time.Timer
+	budget budget
+
+	changed, woken bool          // since the last pass began
+	retry          time.Duration // until the next try; 0: the last pass succeeded
+	last           time.Time     // end of the last pass; zero: there was none
+	tick           time.Time     // the next one; zero: none
+	due            time.Time     // of the next pass if nothing happens; zero: never
+}
+
+// next returns when the next pass begins (zero: never), why, and whether the budget pays for it.
+func (r *runner) next() (at time.Time, why Why, charged bool) {
+	switch {
+	case r.changed && r.Awaited != nil && r.Awaited():
+		return r.last, Changed, false
+	case r.woken && r.Gap == 0:
+		return r.last, Woken, false
+	case r.changed:
+		at, why = later(r.last, r.budget.next()), Changed
+	case r.woken && r.retry == 0:
+		at, why = later(r.last.Add(r.Gap), r.budget.next()), Woken
+	}
+	switch {
+	case !at.IsZero() && (r.due.IsZero() || at.Before(r.due)):
+		return at, why, true
+	case r.retry > 0 || r.last.IsZero():
+		return r.due, Changed, false
+	}
+	return r.due, Tick, false
+}
+
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}
+
+// wait returns at a time, unless that is zero, or after a signal that may bring the next pass forward.
+func (r *runner) wait(ctx context.Context, until time.Time) {
+	if until.IsZero() {
+		r.timer.Stop()
+	} else {
+		r.timer.Reset(time.Until(until))
+	}
+	changed, woken := r.Changed, r.Woken
+	var hurry <-chan struct{}
+	if r.changed {
+		changed, hurry = nil, r.Hurry
+	}
+	if r.woken {
+		woken = nil
+	}
+	select {
+	case <-ctx.Done():
+	case <-r.timer.C:
+	case <-hurry:
+	case <-changed:
+		r.changed = r.Matters()
+	case <-woken:
+		r.woken = true
+	}
+}
+
+// pass runs one pass, which covers all signals so far, and plans the next.
+func (r *runner) pass(ctx context.Context, why Why, charged bool) {
+	if take(r.Changed) && r.Matters() || r.changed {
+		why = Changed
+	}
+	take(r.Woken)
+	r.changed, r.woken = false, false
+	began := time.Now()
+	again, err := r.Pass(ctx, why)
+	r.last = time.Now()
+	if charged {
+		r.budget.spend(began, r.last)
+	}
+	switch {
+	case ctx.Err() != nil:
+		return
+	case err != nil:
+		r.retry = r.Retry.Next(r.retry)
+		again = r.retry
+		if r.Failed != nil {
+			r.Failed(err, r.retry)
+		}
+	default:
+		r.retry = 0
+	}
+	if r.Tick > 0 && why != Woken { // frequent events do not put off the tick
+		r.tick = r.last.Add(r.Tick)
+	}
+	r.due = r.tick
+	if at := r.last.Add(again); again > 0 && (r.due.IsZero() || at.Before(r.due)) {
+		r.due = at
+	}
+}
+
+// take removes a waiting signal, and reports whether there was one.
+func take(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
 	}
 }
 
