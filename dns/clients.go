@@ -46,8 +46,7 @@ type clientInfo struct {
 // clientsOf derives the index of a view from an older one, or from scratch when that
 // is nil or belongs to other tables.
 func clientsOf(old *clientIndex, v *state.View, resolver []netip.Addr) *clientIndex {
-	c := &clientIndex{view: v, resolver: resolver, near: nearNodes(v), local: map[string]bool{},
-		noSearch: map[string]bool{}}
+	c := &clientIndex{view: v, resolver: resolver, local: map[string]bool{}, noSearch: map[string]bool{}}
 	for i := range v.Networks {
 		n := &v.Networks[i]
 		c.local[n.Name], c.noSearch[n.Name] = n.Local(), n.NoSearch
@@ -57,7 +56,12 @@ func clientsOf(old *clientIndex, v *state.View, resolver []netip.Addr) *clientIn
 	if old != nil && slices.Equal(old.resolver, resolver) {
 		diff = v.Since(old.view)
 	}
-	if diff == nil || diff.All || diff.Networks {
+	if diff == nil || diff.InNodes(state.NodeRest) {
+		c.near = nearNodes(v)
+	} else {
+		c.near = old.near
+	}
+	if diff == nil || diff.All || !maps.Equal(c.local, old.local) || !maps.Equal(c.noSearch, old.noSearch) {
 		for e := range v.Endpoints() {
 			d.endpoint(e, true)
 		}

@@ -91,7 +91,7 @@ func (p *Planner) Plan(v *state.View) *Plan {
 // touches reports whether the plan is another after a change.
 func (p *Planner) touches(v *state.View, c *state.Changes) bool {
 	concerns := func(s *state.ServiceView) bool { return s != nil && (p.services[s.Key()] || atOwnAddress(v, s)) }
-	return c.All || c.Ingress || len(p.plan.Routes) > 0 && (c.Nodes ||
+	return c.All || c.Ingress || len(p.plan.Routes) > 0 && (c.InNodes(state.NodeRest) ||
 		slices.ContainsFunc(c.Services, func(s state.Change[state.ServiceView]) bool {
 			return concerns(s.Old) || concerns(s.New)
 		}))

@@ -40,7 +40,7 @@ func BenchmarkUpdateBackend(b *testing.B) {
 				if i%2 == 1 {
 					x.Old, x.New = x.New, x.Old
 				}
-				ops, _ := ix.change(v, &state.Changes{Services: []state.Change[state.ServiceView]{x}})
+				ops, _ := ix.change(v, &state.Changes{Services: []state.Change[state.ServiceView]{x}}, new(changeSet))
 				if err := k.Apply(ops); err != nil {
 					b.Fatal(err)
 				}

@@ -34,7 +34,7 @@ type environment struct {
 }
 
 func newEnvironment(v *state.View, l Local) *environment {
-	s := &environment{l: l, far: make(map[string]bool), zones: zonesOf(v)}
+	s := &environment{l: l, own: l.own(), far: make(map[string]bool), zones: zonesOf(v)}
 	s.zone = s.zones[l.Self]
 	s.networks = networksOf(v, l)
 	s.blind = blindBlocks(v, &l)
@@ -47,11 +47,6 @@ func newEnvironment(v *state.View, l Local) *environment {
 			s.far[v.Networks[i].Name] = true
 		}
 		s.segments = s.segments || v.Networks[i].Ethernet()
-	}
-	for _, b := range l.Bridges {
-		if b.usable() {
-			s.own = append(s.own, b.here()...)
-		}
 	}
 	return s
 }

@@ -61,8 +61,8 @@ func daemons(n *state.NodeView) (out []Target) {
 	return out
 }
 
-// setDaemons updates the ports on which the nodes listen.
-func (ix *policyIndex) setDaemons(v *state.View) {
+// setListen updates the ports on which this node listens.
+func (ix *policyIndex) setListen(v *state.View) {
 	self := v.NodeByID(v.Self)
 	if self == nil {
 		self = new(state.NodeView) // its record has yet to be written
@@ -71,13 +71,5 @@ func (ix *policyIndex) setDaemons(v *state.View) {
 	listen.empty()
 	for _, p := range self.ListenPorts() {
 		listen.count(nft.Elem{Key: string(nft.Key(nil).Proto(word.ProtocolNumber(p.Protocol)).Port(p.Port))}, 1)
-	}
-	for v := range nft.Versions {
-		ix.live[setDaemons][v].empty()
-	}
-	for i := range v.Nodes {
-		for _, t := range daemons(&v.Nodes[i]) {
-			ix.live.count(setDaemons, t.Addr, keyTarget(t), "", 1)
-		}
 	}
 }

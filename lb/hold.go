@@ -69,7 +69,8 @@ func openHold() (*hold, error) {
 // errors, fragments and policies are not: connections survive without them until
 // the repair.
 func held(s *nft.Set) bool {
-	return s.Name == declared[nft.V4][setBackends].Name || s.Name == declared[nft.V6][setBackends].Name || ofDevices(s)
+	return s.Name == declared[nft.V4][setBackends].Name || s.Name == declared[nft.V6][setBackends].Name || ofDevices(s) ||
+		s.Name == nft.V4.Name("gate_own") || s.Name == nft.V6.Name("gate_own")
 }
 
 // holdTables are the tables without elements. The chains have the usual

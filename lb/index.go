@@ -64,9 +64,7 @@ func newIndex(v *state.View, l Local, had slots) *index {
 	for s := range v.Services() {
 		ix.put(s.Key(), env.service(v, s), &cs)
 	}
-	ix.put("", env.standIns(), &cs)
-	ix.put(webEntryName, env.webEntry(), &cs)
-	ix.put(dnsAddressName, env.dnsAddresses(), &cs)
+	ix.putBuiltIn(&cs)
 	ix.publish(env.published(v), &cs)
 	for k, c := range ix.owners {
 		s := ix.owner(c)
@@ -110,12 +108,20 @@ func (ix *index) put(name string, p *serviceState, cs *changeSet) {
 	}
 }
 
+// putBuiltIn puts the frontends that belong to no service.
+func (ix *index) putBuiltIn(cs *changeSet) {
+	ix.put("", ix.env.standIns(), cs)
+	ix.put(webEntryName, ix.env.webEntry(), cs)
+	ix.put(dnsAddressName, ix.env.dnsAddresses(), cs)
+}
+
 // publish makes p what is published.
 func (ix *index) publish(p *serviceState, cs *changeSet) {
 	ix.count(ix.pub, -1)
 	ix.count(p, 1)
-	cs.publishes = true
-	cs.wasPublished = ix.pub.publishes
+	if !cs.publishes {
+		cs.publishes, cs.wasPublished = true, ix.pub.publishes
+	}
 	ix.pub = p
 }
 
@@ -216,48 +222,29 @@ func (ix *index) owner(c []*Frontend) *Frontend {
 	return c[0]
 }
 
-// follow reports whether the changes to a view can be made service by
-// service: the base stays, no node went to another zone, and no endpoint moved
-// between networks under a service that does not show it.
-func (ix *index) follow(v *state.View, c *state.Changes) bool {
-	if ix.env.shadows != (ix.shadowedAfter(c) > 0) {
-		return false
-	}
-	if c.All || c.Networks || c.Nodes && (!maps.Equal(ix.env.zones, zonesOf(v)) ||
-		!slices.Equal(ix.env.blind, blindBlocks(v, &ix.env.l))) {
-		return false
-	}
-	for _, e := range c.Endpoints {
-		if e.Old != nil && e.New != nil && ix.env.far[e.Old.Network] != ix.env.far[e.New.Network] {
-			return false
-		}
-	}
-	return true
-}
-
 // change updates the index to a view that differs by c. It returns the
 // transaction that does the same in the kernel, and the flows that become stale.
 // Its cost is that of the services in c.
-func (ix *index) change(v *state.View, c *state.Changes) (nft.Ops, staleFlows) {
-	var cs changeSet
+func (ix *index) change(v *state.View, c *state.Changes, cs *changeSet) (nft.Ops, staleFlows) {
+	old := ix.view
 	ix.view, ix.base.Rev, ix.shadowed = v, v.Rev, ix.shadowedAfter(c)
 	for _, s := range c.Services {
 		if s.New == nil {
-			ix.put(s.Old.Key(), nil, &cs)
+			ix.put(s.Old.Key(), nil, cs)
 		} else {
-			ix.put(s.New.Key(), ix.env.service(v, s.New), &cs)
+			ix.put(s.New.Key(), ix.env.service(v, s.New), cs)
 		}
 	}
 	if c.Publishes {
-		ix.publish(ix.env.published(v), &cs)
+		ix.publish(ix.env.published(v), cs)
 	}
-	ix.pol.change(v, c)
+	ix.pol.change(old, v, c)
 	for _, x := range c.Endpoints {
 		ix.from.replace(x.Old, x.New)
 		ix.from.station(x.Old, -1)
 		ix.from.station(x.New, 1)
 	}
-	return ix.settle(&cs)
+	return ix.settle(cs)
 }
 
 // warnings returns all warnings in order. It costs what the services with warnings
@@ -338,22 +325,4 @@ func equalFrontend(a, b Frontend) bool {
 		slices.Equal(a.Backends, b.Backends) && slices.Equal(a.Sources, b.Sources) &&
 		slices.Equal(a.HostAddrs, b.HostAddrs) &&
 		slices.Equal(a.Lasting, b.Lasting)
-}
-
-// equal reports whether two Locals differ in nothing but guests, for which see plug.
-func (l Local) equal(o Local) bool {
-	l.Guests, o.Guests = Guests{}, Guests{}
-	return reflect.DeepEqual(l, o)
-}
-
-// moved reports whether two Locals differ, but only in where machines are.
-func (l Local) moved(o Local) bool {
-	unmoved := func(l Local) Local {
-		l.Bridges = slices.Clone(l.Bridges)
-		for i := range l.Bridges {
-			l.Bridges[i].Arrived, l.Bridges[i].Left = nil, nil
-		}
-		return l
-	}
-	return !l.equal(o) && unmoved(l).equal(unmoved(o))
 }

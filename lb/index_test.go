@@ -26,6 +26,7 @@ import (
 type world struct {
 	rev       uint64
 	local     Local
+	nodes     []state.NodeView
 	networks  []state.NetworkView
 	publishes []spec.Publish
 	endpoints map[string]*state.EndpointView
@@ -35,11 +36,12 @@ type world struct {
 func newWorld() *world {
 	v := testView()
 	return &world{rev: 1, local: testLocal(), networks: v.Networks,
+		nodes:     []state.NodeView{{ID: selfID, Self: true, Node: state.Node{Zone: "a"}}},
 		endpoints: map[string]*state.EndpointView{}, services: map[string]*state.ServiceView{}}
 }
 
 func (w *world) view() *state.View {
-	v := state.View{Rev: w.rev, Self: selfID, Networks: slices.Clone(w.networks), Publishes: slices.Clone(w.publishes)}
+	v := state.View{Rev: w.rev, Self: selfID, Nodes: w.nodes, Networks: slices.Clone(w.networks), Publishes: slices.Clone(w.publishes)}
 	var es []*state.EndpointView
 	var ss []*state.ServiceView
 	for _, e := range w.endpoints {
@@ -54,7 +56,10 @@ func (w *world) view() *state.View {
 // mutate changes one thing and reports whether services alone can follow it.
 func (w *world) mutate(t *rapid.T) (small bool) {
 	w.rev++
-	switch what := rapid.IntRange(0, 11).Draw(t, "what"); {
+	switch what := rapid.IntRange(0, 15).Draw(t, "what"); {
+	case what > 11:
+		w.mutateNodes(t)
+		return true
 	case what < 8: // a service comes, changes or goes
 		i := rapid.IntRange(0, 6).Draw(t, "service")
 		name := fmt.Sprintf("s%d", i)
@@ -156,6 +161,35 @@ func (w *world) mutate(t *rapid.T) (small bool) {
 	return false
 }
 
+// mutateNodes changes another node, or the blocks and addresses of this one.
+func (w *world) mutateNodes(t *rapid.T) {
+	blocks := rapid.SliceOfNDistinct(rapid.SampledFrom([]netip.Prefix{pfx("10.244.0.0/24"), pfx("10.244.1.0/29"),
+		pfx("10.244.1.8/29"), pfx("fd00:10:244::/120")}), 0, 3, rapid.ID).Draw(t, "blocks")
+	addrs := rapid.SliceOfNDistinct(rapid.SampledFrom([]netip.Addr{addr("192.0.2.11"), addr("198.51.100.1"),
+		addr("10.244.1.1"), addr("fd00:10:244::1")}), 1, 3, rapid.ID).Draw(t, "addresses")
+	switch rapid.IntRange(0, 5).Draw(t, "of nodes") {
+	case 0:
+		w.local.Bridges, w.networks = slices.Clone(w.local.Bridges), slices.Clone(w.networks)
+		w.local.Bridges[0].Own, w.networks[0].Own = blocks, blocks
+	case 1:
+		w.local.NodeAddrs = addrs
+	case 2:
+		w.local.StandIns = addrs
+	case 3:
+		w.local.Bridges = slices.Clone(w.local.Bridges)
+		w.local.Bridges[0].Arrived = []netip.Prefix{host(addrs[0])}
+	case 4:
+		w.nodes = w.nodes[:1]
+	default:
+		n := state.NodeView{ID: otherID, Serving: rapid.Bool().Draw(t, "serving"), Node: state.Node{Addrs: addrs,
+			VTEPMAC: otherID.VTEPMAC(), Zone: rapid.SampledFrom([]string{"a", "b"}).Draw(t, "zone")}}
+		for _, p := range blocks {
+			n.Blocks = append(n.Blocks, state.Block{Network: "pods", Prefix: p})
+		}
+		w.nodes = []state.NodeView{w.nodes[0], n}
+	}
+}
+
 // options draws what else a service can ask for.
 func options(t *rapid.T, s *state.ServiceView) {
 	policy := rapid.SampledFrom([]string{spec.PolicyAll, spec.PolicyAll, spec.PolicyLocal, spec.PolicyPreferNode, spec.PolicyPreferZone})
@@ -216,7 +250,7 @@ func TestIndexAgrees(t *testing.T) {
 			}
 			check(rt, t, b, k, w)
 			if small && was != nil && b.index != was {
-				rt.Fatal("everything was looked at for the sake of a service")
+				rt.Fatal("everything was looked at for the sake of a service, a node or a block")
 			}
 		}
 	})

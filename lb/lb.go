@@ -161,8 +161,8 @@ func New(o Options) (*LB, error) {
 }
 
 // Set replaces the view to balance by. It never blocks. Applying it costs as much
-// as it differs from the view before; the first one, and those with another Local
-// or changed networks, cost a walk over everything.
+// as it differs from the view before; the first one, and those with other settings
+// of the host or of networks, cost a walk over everything.
 func (b *LB) Set(v *state.View, l Local) {
 	l.held, l.loopback = b.hold != nil, b.loopback
 	want := &desired{v, l}
@@ -396,10 +396,8 @@ func (b *LB) transact(before uint32, ops nft.Ops) error {
 // flows that become stale. Where it can, it changes the existing index, and
 // then only what differs between the two views is looked at.
 func (b *LB) plan(want *desired) (*index, nft.Ops, staleFlows, error) {
-	if b.index != nil && b.index.env.l.equal(want.l) {
-		if c := want.v.Since(b.index.view); b.index.follow(want.v, c) {
-			b.index.from.plug(want.l.Guests)
-			ops, stale := b.index.change(want.v, c)
+	if b.index != nil {
+		if ops, stale, ok := b.index.follow(want.v, want.l); ok {
 			return b.index, ops, stale, nil
 		}
 	}
@@ -407,9 +405,6 @@ func (b *LB) plan(want *desired) (*index, nft.Ops, staleFlows, error) {
 		now := newIndex(want.v, want.l, was.slots())
 		next := now.table()
 		ops := changeRuleset(b.opt.Kernel, was.table().Ruleset(), next.Ruleset())
-		if was.env.l.moved(want.l) {
-			return now, ops, staleBetween(was, now), nil
-		}
 		return now, ops, everything(&next, was.slots()), nil
 	}
 	have, err := b.opt.Kernel.Observe(true)

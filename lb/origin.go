@@ -86,6 +86,18 @@ type origins struct {
 func newOrigins(v *state.View, env *environment, live *liveSets) *origins {
 	o := &origins{env: env, live: live, workloads: make(map[string][]*state.EndpointView),
 		segments: make(map[string]bool), trusted: make(map[string]bool)}
+	o.takeHost(v, 1)
+	for e := range v.EndpointsOf(env.l.Self) {
+		o.replace(nil, e)
+	}
+	o.addSegments(v)
+	o.plug(env.l.Guests)
+	return o
+}
+
+// takeHost adds d to the addresses of the host and its bridges.
+func (o *origins) takeHost(v *state.View, d int) {
+	env := o.env
 	var taken []netip.Addr
 	for _, a := range env.l.NodeAddrs {
 		// These are on no bridge.
@@ -105,14 +117,8 @@ func newOrigins(v *state.View, env *environment, live *liveSets) *origins {
 		}
 	}
 	for _, a := range taken {
-		o.take(a, 1)
+		o.take(a, d)
 	}
-	for e := range v.EndpointsOf(env.l.Self) {
-		o.replace(nil, e)
-	}
-	o.addSegments(v)
-	o.plug(env.l.Guests)
-	return o
 }
 
 // replace puts one endpoint in place of another. The other interfaces of the

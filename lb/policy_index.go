@@ -31,7 +31,7 @@ type policyIndex struct {
 	addrs    map[netip.Addr]*address
 	groups   map[string]*group
 	classes  [len(spec.Directions)]map[string]*policyClass // by text
-	nodes    map[netip.Addr]bool                           // addresses of the nodes; false: it means another machine here
+	nodes    map[netip.Addr]int                            // how many nodes have an address; see countNode
 
 	flat []netip.Prefix // networks whose bridge has no address to lift packets to
 
@@ -47,8 +47,8 @@ type policyIndex struct {
 func newPolicyIndex(v *state.View, env *environment, live *liveSets) *policyIndex {
 	ix := &policyIndex{
 		env: env, live: live, policies: make(map[string][]*spec.Policy), addrs: make(map[netip.Addr]*address),
-		groups: make(map[string]*group),
-		dirty:  make(map[netip.Addr]struct{}), idle: make(map[*policyClass]struct{}), ports: make(map[allowed]portsUse),
+		groups: make(map[string]*group), nodes: make(map[netip.Addr]int),
+		dirty: make(map[netip.Addr]struct{}), idle: make(map[*policyClass]struct{}), ports: make(map[allowed]portsUse),
 		numbers: make(map[uint32]bool), uncovered: make(map[netip.Addr]struct{}),
 	}
 	for i := range v.Networks {
@@ -62,7 +62,12 @@ func newPolicyIndex(v *state.View, env *environment, live *liveSets) *policyInde
 	for _, p := range v.Policies {
 		ix.policies[p.Namespace] = append(ix.policies[p.Namespace], p)
 	}
-	ix.setNodes(v)
+	for i := range v.Nodes {
+		ix.countNode(v, &v.Nodes[i], 1)
+	}
+	ix.setListen(v)
+	ix.setEntries(v)
+	ix.setDevices(v)
 	for e := range v.Endpoints() {
 		ix.addEndpoint(e)
 	}
@@ -70,12 +75,20 @@ func newPolicyIndex(v *state.View, env *environment, live *liveSets) *policyInde
 	return ix
 }
 
-// change updates the index to a view that differs by c.
-func (ix *policyIndex) change(v *state.View, c *state.Changes) {
-	if c.Nodes {
-		ix.setNodes(v)
+// change updates the index from one view to another that differs by c.
+func (ix *policyIndex) change(old, v *state.View, c *state.Changes) {
+	for _, x := range c.Members {
+		ix.countNode(old, x.Old, -1)
+		ix.countNode(v, x.New, 1)
 	}
-	ix.setPolicies(c.Policies)
+	if c.InNodes(state.NodeRest) {
+		ix.setListen(v)
+		ix.setEntries(v)
+	}
+	if c.Devices || c.InNodes(state.NodeBlocks|state.NodeRest) {
+		ix.setDevices(v)
+	}
+	ix.setPolicies(v, c.Policies)
 	for _, x := range c.Endpoints {
 		if x.Old != nil {
 			ix.removeEndpoint(x.Old)
@@ -131,7 +144,7 @@ func compareHolders(a, b *state.EndpointView) int {
 }
 
 // setPolicies replaces policies, and marks this node's addresses in their namespaces.
-func (ix *policyIndex) setPolicies(changes []state.Change[spec.Policy]) {
+func (ix *policyIndex) setPolicies(v *state.View, changes []state.Change[spec.Policy]) {
 	if len(changes) == 0 {
 		return
 	}
@@ -152,38 +165,40 @@ func (ix *policyIndex) setPolicies(changes []state.Change[spec.Policy]) {
 			delete(ix.policies, p.Namespace)
 		}
 	}
-	for a, x := range ix.addrs {
-		if namespaces[x.local] {
-			ix.dirty[a] = struct{}{}
+	ix.markOwn(v, func(e *state.EndpointView) bool { return namespaces[e.Namespace] })
+}
+
+// markOwn marks the addresses of some of this node's endpoints.
+func (ix *policyIndex) markOwn(v *state.View, which func(*state.EndpointView) bool) {
+	for e := range v.EndpointsOf(ix.env.l.Self) {
+		if which(e) {
+			for _, a := range e.Addrs {
+				ix.dirty[a] = struct{}{}
+			}
 		}
 	}
 }
 
-// setNodes updates the addresses of the nodes. The set has all of them: a client with the address of a node at another
-// site must be masqueraded too. Policies take it for no node.
-func (ix *policyIndex) setNodes(v *state.View) {
-	ix.setDaemons(v)
-	ix.setEntries(v)
-	ix.setDevices(v)
-	now := make(map[netip.Addr]bool)
-	for i := range v.Nodes {
-		for _, a := range v.AddrsOf(&v.Nodes[i]) {
-			now[a] = now[a] || !ix.env.misleads(v.Nodes[i].ID, a)
+// countNode adds d to the elements of a node, which may be nil. The set has all its addresses: a client with the
+// address of a node at another site must be masqueraded too. Policies take it for no node.
+func (ix *policyIndex) countNode(v *state.View, n *state.NodeView, d int) {
+	if n == nil {
+		return
+	}
+	for _, t := range daemons(n) {
+		ix.live.count(setDaemons, t.Addr, keyTarget(t), "", d)
+	}
+	for _, a := range v.AddrsOf(n) {
+		ix.live.count(setNodes, a, nft.Key(nil).Addr(a), "", d)
+		if ix.env.misleads(n.ID, a) {
+			continue
+		}
+		ix.dirty[a] = struct{}{}
+		ix.nodes[a] += d
+		if ix.nodes[a] == 0 {
+			delete(ix.nodes, a)
 		}
 	}
-	count := func(of, without map[netip.Addr]bool, d int) {
-		for a, node := range of {
-			if node != without[a] {
-				ix.dirty[a] = struct{}{}
-			}
-			if _, stays := without[a]; !stays {
-				ix.live.count(setNodes, a, nft.Key(nil).Addr(a), "", d)
-			}
-		}
-	}
-	count(ix.nodes, now, -1)
-	count(now, ix.nodes, 1)
-	ix.nodes = now
 }
 
 // warnings are about endpoints that policies cover in part only.

@@ -12,7 +12,6 @@ import (
 type address struct {
 	holders []*state.EndpointView // sorted by owner, ID; the first has it
 	group   *group                // of the first holder; nil: there is none
-	local   string                // namespace of the first holder, if it is this node's
 	class   [len(spec.Directions)]*policyClass
 	elems   []policyElem // that it has in the kernel
 }
@@ -22,8 +21,9 @@ type address struct {
 func (ix *policyIndex) updateDirty() {
 	for len(ix.dirty) > 0 {
 		for len(ix.dirty) > 0 {
-			for a := range ix.dirty {
-				delete(ix.dirty, a)
+			dirty := ix.dirty
+			ix.dirty = make(map[netip.Addr]struct{}) // an emptied map keeps its size, and is slow to walk
+			for a := range dirty {
 				ix.update(a)
 			}
 		}
@@ -40,7 +40,7 @@ func (ix *policyIndex) updateDirty() {
 // update derives the group, the classes and the elements of an address again.
 func (ix *policyIndex) update(a netip.Addr) {
 	x := ix.addrs[a]
-	node := ix.nodes[a]
+	node := ix.nodes[a] > 0
 	if x == nil {
 		x = &address{}
 		ix.addrs[a] = x
@@ -148,7 +148,6 @@ func (ix *policyIndex) classify(x *address, first *state.EndpointView) {
 	if first != nil && first.Owner == ix.env.l.Self {
 		ns = first.Namespace
 	}
-	x.local = ns
 	for _, d := range spec.Directions {
 		var now *policyClass
 		if ns != "" {

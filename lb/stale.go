@@ -1,7 +1,6 @@
 package lb
 
 import (
-	"cmp"
 	"net/netip"
 	"slices"
 	"time"
@@ -167,21 +166,6 @@ func everything(t *Table, had slots) staleFlows {
 	for _, p := range had.published {
 		flows.gone(Frontend{VIP: p.Addr, Proto: p.Proto, Port: p.Port})
 	}
-	return flows
-}
-
-// staleBetween adds the ports that differ between two indexes. Reading all flows would take longer than a machine's move.
-func staleBetween(was, now *index) (flows staleFlows) {
-	for k, is := range now.ports {
-		flows.change(cmp.Or(was.ports[k], new(Frontend)), is)
-	}
-	for k, s := range was.ports {
-		if now.ports[k] == nil {
-			none := s.none()
-			flows.change(s, &none)
-		}
-	}
-	flows.published(was.pub.publishes, now.pub.publishes)
 	return flows
 }
 

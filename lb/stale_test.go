@@ -219,8 +219,7 @@ func TestStalePublished(t *testing.T) {
 	}
 }
 
-// TestZones: a node that moves to another zone is looked at again, and nothing
-// is when a node changes otherwise.
+// TestZones: services follow a node to another zone. All are looked at only when this node moves.
 func TestZones(t *testing.T) {
 	b, err := New(Options{Kernel: newFake(), Loopback: deaf{}})
 	if err != nil {
@@ -239,7 +238,7 @@ func TestZones(t *testing.T) {
 	}{
 		{1, "a", "a", state.Alive, 1, true},
 		{2, "a", "a", state.Suspect, 1, false},
-		{3, "b", "a", state.Suspect, 2, true},
+		{3, "b", "a", state.Suspect, 2, false},
 		{4, "b", "b", state.Alive, 2, true},
 		{5, "c", "c", state.Alive, 1, true},
 	}

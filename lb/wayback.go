@@ -66,6 +66,13 @@ func blindBlocks(v *state.View, l *Local) (out []netip.Prefix) {
 	if l.Marks == 0 {
 		return nil
 	}
+	if v.NodeByID(l.Self) != nil && v.Marks(l.Marks)[l.Self].Bits == 0 && sameMarks(v, l.Marks) {
+		// There are more nodes than marks. The ranges stand for all blocks, so a new one changes nothing.
+		for i := range v.Networks {
+			out = append(out, v.Networks[i].Ranges()...)
+		}
+		return maximal(out)
+	}
 	found := make(map[uint32]bool) // by mask, which is nearly always the same
 	for i := range v.Nodes {
 		n := &v.Nodes[i]
@@ -87,6 +94,16 @@ func blindBlocks(v *state.View, l *Local) (out []netip.Prefix) {
 	return maximal(out)
 }
 
+// sameMarks reports whether all nodes use one mask.
+func sameMarks(v *state.View, mask uint32) bool {
+	for i := range v.Nodes {
+		if v.Nodes[i].ReturnMarks != mask {
+			return false
+		}
+	}
+	return true
+}
+
 // setEntries updates the marks of the other nodes. Their packets come from the tunnel's
 // device or, with plain routes, from the network card with the node's address.
 func (ix *policyIndex) setEntries(v *state.View) {
@@ -95,6 +112,9 @@ func (ix *policyIndex) setEntries(v *state.View) {
 	marks := v.Marks(ix.env.l.Marks)
 	for i := range v.Nodes {
 		n := &v.Nodes[i]
+		if marks[n.ID].Bits == 0 || n.ID == ix.env.l.Self {
+			continue
+		}
 		macs := map[string]bool{string(n.VTEPMAC): true}
 		for _, lan := range n.LANs {
 			if a := lan.Addr.Addr(); a == n.Underlay || a == n.Advertise {
@@ -102,7 +122,7 @@ func (ix *policyIndex) setEntries(v *state.View) {
 			}
 		}
 		for m := range macs {
-			if k := nft.Key(nil); len(m) == 6 && marks[n.ID].Bits != 0 && n.ID != ix.env.l.Self {
+			if k := nft.Key(nil); len(m) == 6 {
 				entries.count(nft.Elem{Key: string(k.Ether([6]byte([]byte(m)))), Val: class(marks[n.ID].Bits).elem()}, 1)
 			}
 		}

@@ -54,6 +54,9 @@ type deriver struct {
 	l Local
 	p *Plan
 
+	nodes  []state.NodeView // to which routes are planned
+	endsOf tunnelEnds
+
 	marks map[state.NodeID]state.NodeMark
 	ways  map[routeKey]int // places in p.Routes of the ways back by other nodes
 
@@ -66,12 +69,19 @@ type deriver struct {
 // The view has no two nodes with one address or one block. Routes, neighbours and FDB
 // entries of dead nodes stay, because no other node
 // can serve their blocks. Nodes that left are absent from the view.
-func Derive(v *state.View, l Local) Plan {
+func Derive(v *state.View, l Local) Plan { return derive(v, l, v.Nodes, tunnelEnds{}) }
+
+// tunnelEnds holds the results of deriver.ends, by network.
+type tunnelEnds map[string]map[state.NodeID]netip.Addr
+
+// derive is Derive with the routes to some nodes only. It fills in the ends that are missing.
+func derive(v *state.View, l Local, nodes []state.NodeView, ends tunnelEnds) Plan {
 	if l.UnderlayMTU <= 0 {
 		l.UnderlayMTU = defaultMTU
 	}
-	p := Plan{Rev: v.Rev, Routes: make([]Route, 0, 2*len(v.Nodes)+4)} // growing would copy them several times
-	d := deriver{v: v, l: l, p: &p, marks: v.Marks(l.Marks), ways: map[routeKey]int{}, devicesOf: devicesByNode(v)}
+	p := Plan{Rev: v.Rev, Routes: make([]Route, 0, 2*len(nodes)+4)} // growing would copy them several times
+	d := deriver{v: v, l: l, p: &p, marks: v.Marks(l.Marks), ways: map[routeKey]int{}, devicesOf: devicesByNode(v),
+		nodes: nodes, endsOf: ends}
 	for i := range v.Networks {
 		d.network(&v.Networks[i])
 	}
@@ -192,7 +202,10 @@ func (d *deriver) network(n *state.NetworkView) {
 	if n.Encapsulates() {
 		d.tunnel(n, mtu, src)
 	}
-	ends := d.ends(n)
+	if d.endsOf[n.Name] == nil {
+		d.endsOf[n.Name] = d.ends(n)
+	}
+	ends := d.endsOf[n.Name]
 	d.peers(n, ends, src, src6)
 	if n.Ethernet() {
 		d.segment(n, ends, src)
@@ -202,8 +215,8 @@ func (d *deriver) network(n *state.NetworkView) {
 // peers plans the way to each block of the other nodes.
 func (d *deriver) peers(n *state.NetworkView, ends map[state.NodeID]netip.Addr, src, src6 netip.Addr) {
 	ranges := n.Ranges()
-	for i := range d.v.Nodes {
-		node := &d.v.Nodes[i]
+	for i := range d.nodes {
+		node := &d.nodes[i]
 		remote, ok := ends[node.ID]
 		if !ok {
 			continue

@@ -38,6 +38,7 @@ type netlinkKernel struct {
 	seen      map[int]seen      // links by index, as Watch saw them last
 	worked    sync.Map          // names of ports that are being made or removed; see work
 	indexes   sync.Map          // of links by name, since the last Observe; see index
+	echoes    echoes
 }
 
 func newNetlinkKernel() (*netlinkKernel, error) {
@@ -161,10 +162,11 @@ func (k *netlinkKernel) SetNeighbor(n Neighbor) error {
 	if err != nil {
 		return err
 	}
+	set := k.h.NeighSet
 	if n.floods() {
-		return k.h.NeighAppend(e)
+		set = k.h.NeighAppend
 	}
-	return k.h.NeighSet(e)
+	return k.echoes.during(neighborEcho(unix.RTM_NEWNEIGH, e), func() error { return set(e) })
 }
 
 func (k *netlinkKernel) DelNeighbor(n Neighbor) error {
@@ -179,7 +181,7 @@ func (k *netlinkKernel) DelNeighbor(n Neighbor) error {
 		}
 		e.Flags = netlink.NTF_SELF
 	}
-	return unlessGone(k.h.NeighDel(e))
+	return unlessGone(k.echoes.during(neighborEcho(unix.RTM_DELNEIGH, e), func() error { return k.h.NeighDel(e) }))
 }
 
 func (k *netlinkKernel) route(r Route) (*netlink.Route, error) {
@@ -220,13 +222,18 @@ func (k *netlinkKernel) SetRoute(r Route) error {
 	if err != nil {
 		return err
 	}
-	return k.h.RouteReplace(n)
+	if w := k.watched.Load(); w != nil && r.How == ViaRoutes {
+		more := *w
+		more.hops = append(more.hops, r.Via)
+		k.watched.Store(&more)
+	}
+	return k.echoes.during(r.echo(unix.RTM_NEWROUTE), func() error { return k.h.RouteReplace(n) })
 }
 
 func (k *netlinkKernel) DelRoute(r Route) error {
 	n, err := k.route(r)
 	if err == nil {
-		err = k.h.RouteDel(n)
+		err = k.echoes.during(r.echo(unix.RTM_DELROUTE), func() error { return k.h.RouteDel(n) })
 	}
 	return unlessGone(err)
 }

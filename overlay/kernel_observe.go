@@ -34,6 +34,7 @@ func (k *netlinkKernel) Observe(p *Plan) (Observed, error) {
 func (k *netlinkKernel) observe(p *Plan) (Observed, error) {
 	obs := Observed{Links: map[string]link.Link{}, Sysctls: map[string]string{}}
 	k.indexes.Clear()
+	k.echoes.reset()
 	links, err := rtnl.Dump(k.h.LinkList)
 	if err != nil {
 		return obs, fmt.Errorf("list links: %w", err)

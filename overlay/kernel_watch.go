@@ -178,7 +178,7 @@ func (k *netlinkKernel) matters(m syscall.NetlinkMessage, own map[int]link.Role)
 		}
 	case unix.RTM_NEWROUTE, unix.RTM_DELROUTE:
 		if len(m.Data) < unix.SizeofRtMsg || m.Data[5] == link.RouteProtocol {
-			return true
+			return !k.echoes.take(echoOf(m))
 		}
 		for typ, v := range rtnl.Attributes(m.Data[unix.SizeofRtMsg:]) {
 			if bits := int(m.Data[1]); typ == unix.RTA_DST && (k.overlaps(v, bits) || k.leads(v, bits)) ||
@@ -187,13 +187,22 @@ func (k *netlinkKernel) matters(m syscall.NetlinkMessage, own map[int]link.Role)
 			}
 		}
 	case unix.RTM_NEWRULE, unix.RTM_DELRULE:
-		return true // hosts have few
+		return !k.echoes.take(echoOf(m)) // hosts have few
 	case unix.RTM_NEWNETCONF:
 		return changesSetting(m.Data)
 	case unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH:
 		// Tunnels learn MACs, bridges report new ones of guests.
 		learned := binary.NativeEndian.Uint16(m.Data[8:])&(netlink.NUD_PERMANENT|netlink.NUD_NOARP) == 0
-		return own[index] == link.Tunnel && !learned || own[index] == link.Guest
+		if own[index] != link.Tunnel {
+			return own[index] == link.Guest
+		}
+		if m.Header.Type == unix.RTM_DELNEIGH && m.Data[0] != unix.AF_BRIDGE {
+			learned = false // a neighbour loses its state before it is deleted
+		}
+		// Older kernels report a tunnel's own forwarding entry twice, once without its destination.
+		e := echoOf(m)
+		repeated := !e.to.IsValid() && m.Data[10]&netlink.NTF_SELF != 0
+		return !k.echoes.take(e) && !learned && !repeated
 	}
 	return false
 }

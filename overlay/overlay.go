@@ -90,8 +90,9 @@ type Overlay struct {
 	guarded    bool            // this process has started a guard
 
 	// opMu keeps passes and attachments apart. Attachments share it.
-	opMu sync.RWMutex
-	held *Plan // what the kernel was last seen to hold; nil: not known. See step.
+	opMu   sync.RWMutex
+	held   *Plan     // what the kernel was last seen to hold; nil: not known. See step.
+	listed time.Time // when it was seen
 	// disturbed is set by events since the kernel was last observed; watched, once there are any.
 	disturbed, watched atomic.Bool
 
@@ -256,7 +257,7 @@ func (o *Overlay) apply(ctx context.Context, p *Plan) (ops int, obs Observed, er
 				conflicts = append(conflicts, err)
 			}
 			if len(conflicts) == 0 {
-				o.held = p
+				o.held, o.listed = p, time.Now()
 			}
 			return ops, obs, errors.Join(conflicts...)
 		}

@@ -267,7 +267,7 @@ func (p *Plan) sort() {
 	slices.SortFunc(p.Links, func(a, b link.Link) int {
 		return cmp.Or(p.depth(a)-p.depth(b), link.Order(a.Kind.Type())-link.Order(b.Kind.Type()), by(a.Name, b.Name))
 	})
-	slices.SortFunc(p.Routes, func(a, b Route) int { return compareRouteKeys(a.key(), b.key()) })
+	slices.SortFunc(p.Routes, compareRoutes)
 	slices.SortFunc(p.Neighbors, compareNeighbors)
 	slices.SortFunc(p.Rules, compareRules)
 	slices.SortFunc(p.Sysctls, func(a, b Sysctl) int {
@@ -286,8 +286,8 @@ func (p *Plan) equal(q *Plan) bool {
 	return reflect.DeepEqual(p.Networks, q.Networks) && reflect.DeepEqual(p.Links, q.Links) && // these are few
 		slices.Equal(p.Uplinks, q.Uplinks) && slices.Equal(p.Ports, q.Ports) &&
 		slices.Equal(p.Members, q.Members) && slices.Equal(p.Ranges, q.Ranges) &&
-		slices.Equal(p.Routes, q.Routes) && slices.Equal(p.Hairpins, q.Hairpins) &&
-		slices.Equal(p.Neighbors, q.Neighbors) && slices.Equal(p.Rules, q.Rules) &&
+		same(p.Routes, q.Routes) && slices.Equal(p.Hairpins, q.Hairpins) &&
+		same(p.Neighbors, q.Neighbors) && same(p.Rules, q.Rules) &&
 		slices.Equal(p.Sysctls, q.Sysctls) && slices.Equal(p.Problems, q.Problems) && p.underlay == q.underlay
 }
 
@@ -311,6 +311,8 @@ type routeKey struct {
 }
 
 func (r Route) key() routeKey { return routeKey{r.Table, r.Prefix, r.Metric} }
+
+func compareRoutes(a, b Route) int { return compareRouteKeys(a.key(), b.key()) }
 
 func compareRouteKeys(a, b routeKey) int {
 	return cmp.Or(cmp.Compare(a.table, b.table),

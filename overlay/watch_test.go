@@ -1,6 +1,7 @@
 package overlay
 
 import (
+	"errors"
 	"testing"
 
 	"github.com/vishvananda/netlink"
@@ -84,5 +85,52 @@ func TestAttachmentsWakeNobody(t *testing.T) {
 	})
 	if until(unix.RTM_NEWLINK, "last") == 0 {
 		t.Error("a port without its bridge does not matter")
+	}
+}
+
+// The events of our own routes, rules and neighbours cause no pass. The same changes by another program do.
+func TestOwnChangesWakeNobody(t *testing.T) {
+	c := newCluster(t, spec.OverlayVXLAN, 1)
+	c.once()()
+	n := c.nodes[0]
+	k := n.ov.kernel.(*netlinkKernel)
+	var other *netlinkKernel
+	var events *nl.NetlinkSocket
+	n.do(func() (err error) {
+		if other, err = newNetlinkKernel(); err == nil {
+			events, err = nl.Subscribe(unix.NETLINK_ROUTE, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_NEIGH, unix.RTNLGRP_IPV4_RULE)
+		}
+		return err
+	})
+	t.Cleanup(other.Close)
+	t.Cleanup(events.Close)
+	own := k.known()
+	route := Route{Prefix: block(7), Via: ip("192.0.2.7"), Dev: "nv-pods", OnLink: true}
+	back := Route{Prefix: anywhere, Via: route.Via, Dev: route.Dev, OnLink: true, Table: wayTables + 7}
+	hop := Neighbor{Dev: route.Dev, Addr: route.Via, MAC: id2.VTEPMAC().String()}
+	fdb := Neighbor{Dev: hop.Dev, Addr: hop.Addr, MAC: hop.MAC, FDB: true}
+	rule := Rule{Pref: rulesWays, Mark: 7, Mask: 255, Table: back.Table}
+	wakes := func(by Kernel) (count int) {
+		if err := errors.Join(by.SetNeighbor(hop), by.SetNeighbor(fdb), by.SetRoute(route), by.SetRoute(back), by.AddRule(rule),
+			by.DelRoute(back), by.DelRoute(route), by.DelNeighbor(fdb), by.DelNeighbor(hop), by.DelRule(rule)); err != nil {
+			t.Fatal(err)
+		}
+		for {
+			msgs, _, err := events.Receive()
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, m := range msgs {
+				if k.matters(m, own) {
+					count++
+				}
+				if m.Header.Type == unix.RTM_DELRULE {
+					return count
+				}
+			}
+		}
+	}
+	if ours, theirs := wakes(k), wakes(other); ours != 0 || theirs < 9 {
+		t.Errorf("%d of our events matter and %d of another program's, want 0 and at least 9", ours, theirs)
 	}
 }

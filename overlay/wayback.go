@@ -260,11 +260,13 @@ func (r Rule) kernel() *netlink.Rule {
 }
 
 func (k *netlinkKernel) AddRule(r Rule) error {
-	err := k.h.RuleAdd(r.kernel())
+	err := k.echoes.during(r.echo(unix.RTM_NEWRULE), func() error { return k.h.RuleAdd(r.kernel()) })
 	if errors.Is(err, unix.EAFNOSUPPORT) && r.V6 {
 		return nil // IPv6 is switched off
 	}
 	return err
 }
 
-func (k *netlinkKernel) DelRule(r Rule) error { return unlessGone(k.h.RuleDel(r.kernel())) }
+func (k *netlinkKernel) DelRule(r Rule) error {
+	return unlessGone(k.echoes.during(r.echo(unix.RTM_DELRULE), func() error { return k.h.RuleDel(r.kernel()) }))
+}

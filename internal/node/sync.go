@@ -31,6 +31,7 @@ type syncer struct {
 	advertise netip.Addr        // as in the node's record
 	overlaps  []overlay.Overlap // of the host's routes with our ranges
 	plan      overlay.Plan      // the newest
+	planner   overlay.Planner
 }
 
 func (s *syncer) run(ctx context.Context) error {
@@ -104,7 +105,7 @@ func (s *syncer) apply(sn *state.Snapshot) {
 	l.PathMTU, l.Guests = s.paths.MTUs(), s.overlay.Guests()
 	l.KernelWireGuard = v.Encryption.Phase != state.PhaseOff && !s.Config.Node.UserspaceWireGuard && kernelHasWireGuard()
 	// The overlay comes first, because the others need its plan. Its encrypted tunnels wait for the balancer's gate.
-	s.parts.of("overlay").Do(func() { s.plan = overlay.Derive(v, l); s.overlay.Set(s.plan) })
+	s.parts.of("overlay").Do(func() { s.plan = s.planner.Plan(v, l); s.overlay.Set(s.plan) })
 	s.parts.set(&input{snapshot: sn, view: v, host: l, plan: s.plan})
 }
 

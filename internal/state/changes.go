@@ -13,6 +13,8 @@ import (
 type Changes struct {
 	All                                                   bool
 	Nodes, Networks, Publishes, Names, Ingress, Conflicts bool
+	Devices                                               bool
+	Members                                               []Change[NodeView]     // of Nodes, sorted by ID
 	Endpoints                                             []Change[EndpointView] // sorted by owner, ID
 	Services                                              []Change[ServiceView]  // sorted by key
 	Policies                                              []Change[spec.Policy]  // sorted by key
@@ -27,6 +29,32 @@ type Change[T any] struct{ Old, New *T }
 func (c *Changes) None() bool {
 	return !c.All && !c.Nodes && !c.Networks && !c.Publishes && !c.Names && !c.Ingress && !c.Conflicts &&
 		len(c.Endpoints) == 0 && len(c.Services) == 0 && len(c.Policies) == 0
+}
+
+// NodeParts is a set of the parts of a NodeView.
+type NodeParts uint8
+
+// The parts that differ in a change of a node. One that is added or removed differs in all.
+const (
+	NodeLiveness NodeParts = 1 << iota // State, Since, Serving and Flapping
+	NodeBlocks
+	NodeRest
+)
+
+// InNodes reports whether any node differs in one of some parts.
+func (c *Changes) InNodes(parts NodeParts) bool {
+	return c.All || slices.ContainsFunc(c.Members, func(x Change[NodeView]) bool {
+		if x.Old == nil || x.New == nil {
+			return true
+		}
+		a, b := *x.Old, *x.New
+		if parts&NodeBlocks != 0 && !slices.Equal(a.Blocks, b.Blocks) || parts&NodeLiveness != 0 &&
+			(a.State != b.State || !a.Since.Equal(b.Since) || a.Serving != b.Serving || a.Flapping != b.Flapping) {
+			return true
+		}
+		a.State, a.Since, a.Serving, a.Flapping, a.Blocks = b.State, b.Since, b.Serving, b.Flapping, b.Blocks
+		return parts&NodeRest != 0 && !reflect.DeepEqual(a, b)
+	})
 }
 
 // Since returns what differs from an older view of the same tables. Its cost
@@ -58,6 +86,7 @@ func (v *View) Since(old *View) *Changes {
 	}
 	c := &Changes{}
 	endpoints, services, policies := map[endpointRef]bool{}, map[string]bool{}, false
+	var nodes []NodeID
 	for _, s := range slices.Concat(v.steps[i:], old.steps[j:]) {
 		c.Nodes, c.Networks, c.Publishes = c.Nodes || s.Nodes, c.Networks || s.Networks, c.Publishes || s.Publishes
 		c.Names, c.Ingress, c.Conflicts = c.Names || s.Names, c.Ingress || s.Ingress, c.Conflicts || s.Conflicts
@@ -73,7 +102,13 @@ func (v *View) Since(old *View) *Changes {
 				c.Services = append(c.Services, Change[ServiceView]{was, is})
 			}
 		}
-		policies = policies || s.Policies
+		policies, c.Devices, nodes = policies || s.Policies, c.Devices || s.Devices, append(nodes, s.nodes...)
+	}
+	slices.Sort(nodes)
+	for _, id := range slices.Compact(nodes) {
+		if was, is := old.NodeByID(id), v.NodeByID(id); was != is {
+			c.Members = append(c.Members, Change[NodeView]{was, is})
+		}
 	}
 	if policies {
 		c.Policies = comparePolicies(old, v)
@@ -100,6 +135,8 @@ const (
 type step struct {
 	from, to                                                        uint64
 	Nodes, Networks, Publishes, Names, Policies, Ingress, Conflicts bool
+	Devices                                                         bool
+	nodes                                                           []NodeID
 	endpoints                                                       []endpointRef
 	services                                                        []string
 }
@@ -109,7 +146,7 @@ func addStep(steps []*step, s *step) []*step {
 	out := append(slices.Clone(steps[max(0, len(steps)-keptSteps+1):]), s)
 	refs := 0
 	for i := len(out) - 1; i >= 0; i-- {
-		if refs += len(out[i].endpoints) + len(out[i].services); refs > keptRefs {
+		if refs += len(out[i].endpoints) + len(out[i].services) + len(out[i].nodes); refs > keptRefs {
 			return slices.Clone(out[i+1:])
 		}
 	}
@@ -123,6 +160,8 @@ func (v *View) compare(old *View) *Changes {
 			!reflect.DeepEqual(old.Devices, v.Devices),
 		Networks: !reflect.DeepEqual(old.Networks, v.Networks) || old.Encryption != v.Encryption ||
 			old.DeviceRange != v.DeviceRange,
+		Devices:   !reflect.DeepEqual(old.Devices, v.Devices),
+		Members:   compareSorted(old.nodesByID(), v.nodesByID(), byNodeID, func(a, b *NodeView) bool { return sameValue(a, b) }),
 		Publishes: !slices.Equal(old.Publishes, v.Publishes),
 		Names:     !slices.Equal(old.Names, v.Names),
 		Ingress:   !slices.EqualFunc(old.Ingress, v.Ingress, func(a, b *spec.IngressRoute) bool { return sameValue(a, b) }),
@@ -133,6 +172,14 @@ func (v *View) compare(old *View) *Changes {
 		Services: compareTrees(old.services, v.services, byServiceKey, (*ServiceView).shows),
 		Policies: comparePolicies(old, v),
 	}
+}
+
+func (v *View) nodesByID() (out []*NodeView) {
+	for i := range v.Nodes {
+		out = append(out, &v.Nodes[i])
+	}
+	slices.SortFunc(out, byNodeID)
+	return out
 }
 
 func comparePolicies(old, now *View) []Change[spec.Policy] {

@@ -130,7 +130,11 @@ func (d *derivation) livenessStep() {
 	for id := range differing(d.live, d.sn.live) {
 		was, is := d.live[id], d.sn.live[id]
 		d.dirty.nodes[id] = true
-		d.dirty.ownership = d.dirty.ownership || was.State != is.State || was.Addr != is.Addr
+		// Liveness decides between nodes with one address, of which one is always refused.
+		if (was.State == Left) != (is.State == Left) ||
+			len(d.ownership.nodes) > 0 && (was.State != is.State || was.Addr != is.Addr) {
+			d.dirty.ownership = true
+		}
 	}
 	d.live, d.liveRev = d.sn.live, d.sn.liveRev
 }

@@ -193,7 +193,7 @@ func (d *derivation) backend(sv *ServiceView, e *EndpointView) BackendOf {
 		Endpoint: e.ID, Node: e.Owner,
 		Ready: e.Serving && e.Why == "", Weight: labelWeight(e.Labels), Targets: make([]uint16, len(sv.Ports)),
 	}
-	switch n := d.nodeByID[e.Owner]; {
+	switch n := d.NodeByID(e.Owner); {
 	case e.Serving:
 		b.Why = e.Why
 	case n != nil && n.Refused != "":

@@ -146,7 +146,7 @@ func (ref endpointRef) id() ID {
 // endpoint makes the view of one endpoint, or nil, with the refusal of its record
 // if there is one.
 func (d *derivation) endpoint(ref endpointRef) (*EndpointView, *Refusal) {
-	n := d.nodeByID[ref.owner]
+	n := d.NodeByID(ref.owner)
 	if n == nil {
 		return nil, nil
 	}

@@ -47,7 +47,7 @@ func (d *derivation) networksStep() {
 	d.networkConflicts = nil
 	for r, n := range allOf[spec.Network](d.sn) {
 		mine := own[n.Name]
-		peer := d.nodeByID[r.ID.Owner]
+		peer := d.NodeByID(r.ID.Owner)
 		if mine == nil || peer == nil || peer.Self || n.Local() && mine.Local() || n.OfCluster() {
 			continue
 		}
@@ -61,7 +61,7 @@ func (d *derivation) networksStep() {
 	d.dirty.conflicts = true
 
 	var list []NetworkView
-	self := d.nodeByID[d.Self]
+	self := d.NodeByID(d.Self)
 	for _, name := range slices.Sorted(maps.Keys(own)) {
 		n := own[name]
 		if n.Local() {

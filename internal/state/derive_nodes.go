@@ -2,7 +2,6 @@ package state
 
 import (
 	"cmp"
-	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -59,62 +58,90 @@ func (d *derivation) node(id NodeID) (NodeView, bool) {
 
 // nodesStep computes the dirty nodes again.
 func (d *derivation) nodesStep() {
-	if len(d.dirty.nodes) == 0 {
-		return
-	}
-	byID := maps.Clone(d.nodeByID)
+	changed, reorder := map[NodeID]*NodeView{}, false
 	for id := range d.dirty.nodes {
-		was := d.old.nodeByID[id]
-		is, there := d.node(id)
-		switch {
-		case !there && was == nil, there && was != nil && reflect.DeepEqual(*was, is):
-			continue
-		case there:
-			byID[id] = &is
-		default:
-			delete(byID, id)
+		was, is := d.old.NodeByID(id), (*NodeView)(nil)
+		if n, there := d.node(id); there {
+			is = &n
 		}
-		d.changed.Nodes = true
-		if !drainedAlike(was, byID[id]) {
+		if reflect.DeepEqual(was, is) {
+			continue
+		}
+		changed[id], d.changed.nodes = is, append(d.changed.nodes, id)
+		if !drainedAlike(was, is) {
 			d.allServices() // any may have an explicit backend there
 		}
-		if came := !there || was == nil; came || was.Name != is.Name {
+		if came := is == nil || was == nil; came || was.Name != is.Name {
+			reorder = true
 			d.renamed(id)
 			d.dirty.owners[id], d.dirty.servers[id] = true, d.dirty.servers[id] || came
-		} else if was.State != is.State || was.Serving != is.Serving || was.Flapping != is.Flapping ||
-			was.Refused != is.Refused {
+			continue
+		}
+		if was.State != is.State || was.Serving != is.Serving || was.Flapping != is.Flapping || was.Refused != is.Refused {
 			d.dirty.owners[id] = true
 		}
+		if is.Self || was.Advertise != is.Advertise || was.Underlay != is.Underlay ||
+			!slices.Equal(blockRanges(was), blockRanges(is)) {
+			d.dirty.networks = true // see addRanges
+		}
 	}
-	if !d.changed.Nodes {
+	if len(changed) == 0 {
 		return
 	}
-	d.dirty.networks = true // their ranges are those of all blocks
-	nodes := make([]NodeView, 0, len(byID))
-	for _, n := range byID {
-		nodes = append(nodes, *n)
+	d.changed.Nodes = true
+	if reorder {
+		d.sortNodes(changed)
+	} else {
+		d.Nodes = slices.Clone(d.Nodes)
+		for id, n := range changed {
+			d.Nodes[d.nodeAt[id]] = *n
+		}
 	}
-	slices.SortFunc(nodes, func(a, b NodeView) int {
-		return cmp.Or(strings.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
-	})
-	d.Nodes, d.nodeByID, d.nodeConflicts = nodes, make(map[NodeID]*NodeView, len(nodes)), nil
 	d.drained = nil
-	for i := range nodes {
-		n := &nodes[i]
-		d.nodeByID[n.ID] = n
-		if n.Drained() {
+	for i := range d.Nodes {
+		if n := &d.Nodes[i]; n.Drained() {
 			d.drained = append(d.drained, n)
 		}
-		if i > 0 && n.Name == nodes[i-1].Name {
+	}
+}
+
+// blockRanges returns the networks and ranges in which a node has blocks.
+func blockRanges(n *NodeView) (out []Block) {
+	for _, b := range n.Blocks {
+		out = append(out, Block{Network: b.Network, Range: b.Range, Range6: b.Range6})
+	}
+	return slices.Compact(out)
+}
+
+// sortNodes builds the list after nodes were added, removed (nil) or renamed.
+func (d *derivation) sortNodes(changed map[NodeID]*NodeView) {
+	order := make([]*NodeView, 0, len(d.Nodes)+len(changed))
+	for i := range d.Nodes {
+		if _, ok := changed[d.Nodes[i].ID]; !ok {
+			order = append(order, &d.Nodes[i])
+		}
+	}
+	for _, n := range changed {
+		if n != nil {
+			order = append(order, n)
+		}
+	}
+	slices.SortFunc(order, func(a, b *NodeView) int { return cmp.Or(strings.Compare(a.Name, b.Name), byNodeID(a, b)) })
+	d.Nodes, d.nodeConflicts = make([]NodeView, len(order)), nil
+	for i, n := range order {
+		d.Nodes[i] = *n
+		if i > 0 && n.Name == order[i-1].Name {
 			d.nodeConflicts = append(d.nodeConflicts, Conflict{
-				What: "node " + n.Name, Winner: nodes[i-1].ID.Short(), Loser: n.ID.Short(),
+				What: "node " + n.Name, Winner: order[i-1].ID.Short(), Loser: n.ID.Short(),
 				Detail: "two nodes have the same name: set `node { name … }` on one of them",
 			})
 		}
 	}
-	// The names of nodes are in other conflicts too.
-	d.dirty.conflicts = true
+	d.nodeAt, d.marks = indexNodes(d.Nodes), &markCache{byMask: map[uint32]map[NodeID]NodeMark{}}
+	d.dirty.conflicts = true // the names of nodes are in other conflicts too
 }
+
+func byNodeID(a, b *NodeView) int { return cmp.Compare(a.ID, b.ID) }
 
 // renamed marks what shows the name of a node.
 func (d *derivation) renamed(id NodeID) {

@@ -35,7 +35,7 @@ func declaredOnce[T any](d *derivation, old []*T, byKey func(a, b *T) int, bare 
 	list []*T, conflicts []Conflict) {
 	var declared []*Record
 	for r := range allOf[T](d.sn) {
-		if r.ID.Class != Owner || d.nodeByID[r.ID.Owner] != nil {
+		if r.ID.Class != Owner || d.NodeByID(r.ID.Owner) != nil {
 			declared = append(declared, r)
 		}
 	}

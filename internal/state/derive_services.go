@@ -56,7 +56,7 @@ func (d *derivation) declarations(key string) iter.Seq[*Record] {
 		// No node ID is before "!": what has no owner comes last.
 		first := &Record{ID: ID{Key: key, Owner: "!"}}
 		for r := range d.declared.run(first, func(r *Record) bool { return r.ID.Key == key }) {
-			if (r.ID.Class != Owner || d.nodeByID[r.ID.Owner] != nil) && !yield(r) {
+			if (r.ID.Class != Owner || d.NodeByID(r.ID.Owner) != nil) && !yield(r) {
 				return
 			}
 		}

@@ -152,7 +152,7 @@ func (d *derivation) devicesStep() {
 	for _, x := range slices.Concat(d.Devices, list) {
 		d.dirty.endpoints[endpointRef{owner: x.Node, key: deviceEndpointID + x.Name}] = true
 	}
-	d.Devices, d.changed.Nodes = list, true
+	d.Devices, d.changed.Nodes, d.changed.Devices = list, true, true
 }
 
 // checkDevices fills in the problems, and sorts the list by name. Two nodes may have given out one address at the
@@ -174,7 +174,7 @@ func (d *derivation) checkDevices(list []DeviceView) {
 	})
 	for i := range list {
 		x := &list[i]
-		switch node := d.nodeByID[x.Node]; {
+		switch node := d.NodeByID(x.Node); {
 		case d.Encryption.Phase != PhaseOn:
 			x.Problem = "encryption is off: run `nodectl encryption on`"
 		case node == nil || node.Refused != "":

@@ -89,7 +89,7 @@ func (v *View) drainNodes(sv *ServiceView) {
 	var ready []*BackendOf
 	for i := range sv.Backends {
 		b := &sv.Backends[i]
-		if v.nodeByID[b.Node].Drained() {
+		if v.NodeByID(b.Node).Drained() {
 			b.OnDrained = b.Node
 		}
 		if b.Ready {
@@ -97,7 +97,7 @@ func (v *View) drainNodes(sv *ServiceView) {
 		}
 	}
 	slices.SortFunc(ready, func(a, b *BackendOf) int {
-		return cmp.Or(DrainedLast(v.nodeByID[a.OnDrained], v.nodeByID[b.OnDrained]), cmp.Compare(a.OnDrained, b.OnDrained))
+		return cmp.Or(DrainedLast(v.NodeByID(a.OnDrained), v.NodeByID(b.OnDrained)), cmp.Compare(a.OnDrained, b.OnDrained))
 	})
 	servedBy := map[use]NodeID{} // the first in that order; empty: no drained node
 	for _, b := range ready {
@@ -109,7 +109,7 @@ func (v *View) drainNodes(sv *ServiceView) {
 			needed = needed || servedBy[u] == b.OnDrained
 		}
 		if !needed {
-			b.Ready, b.Draining, b.Why = false, true, v.nodeByID[b.OnDrained].Name+" is drained"
+			b.Ready, b.Draining, b.Why = false, true, v.NodeByID(b.OnDrained).Name+" is drained"
 		}
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 func TestBackendsOfDrainedNodes(t *testing.T) {
 	drained := &NodeView{ID: "b", Node: Node{Name: "node2"}, Drain: &Drain{}}
-	v := &View{nodeByID: map[NodeID]*NodeView{"a": {ID: "a"}, "b": drained}, drained: []*NodeView{drained}}
+	v := NewView(View{Nodes: []NodeView{{ID: "a"}, *drained}, drained: []*NodeView{drained}}, nil, nil)
 	on := func(n NodeID, addr string, targets ...uint16) BackendOf {
 		return BackendOf{Node: n, Ready: true, Addr: netip.MustParseAddr(addr), Targets: targets}
 	}
@@ -53,10 +53,10 @@ func TestDrainedNodeIsChosenLast(t *testing.T) {
 }
 
 func TestNodeDrainedLastKeepsTheDuties(t *testing.T) {
-	v := &View{nodeByID: map[NodeID]*NodeView{}, Nodes: []NodeView{{ID: "a", State: Alive, Drain: &Drain{At: 1}},
+	v := &View{nodeAt: map[NodeID]int{}, Nodes: []NodeView{{ID: "a", State: Alive, Drain: &Drain{At: 1}},
 		{ID: "b", State: Alive, Drain: &Drain{At: 3}}, {ID: "c", State: Alive, Drain: &Drain{At: 2}}}}
 	for i := range v.Nodes {
-		v.nodeByID[v.Nodes[i].ID], v.drained = &v.Nodes[i], append(v.drained, &v.Nodes[i])
+		v.nodeAt[v.Nodes[i].ID], v.drained = i, append(v.drained, &v.Nodes[i])
 	}
 	for i := range 50 {
 		if id := v.Chosen(fmt.Sprint("task ", i), nil); id != "b" {

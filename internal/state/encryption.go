@@ -92,7 +92,7 @@ func (d *derivation) encryptionStep() {
 	e := d.sn.Encryption()
 	if e.Phase != d.Encryption.Phase {
 		d.dirty.networks = true
-		for id := range d.nodeByID {
+		for id := range d.nodeAt {
 			d.dirty.nodes[id] = true
 		}
 	}

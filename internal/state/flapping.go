@@ -5,7 +5,7 @@ package state
 // than none.
 func (v *View) damp(sv *ServiceView) {
 	flapping := func(b *BackendOf) *NodeView {
-		if n := v.nodeByID[b.Node]; n != nil && n.Flapping && !n.Self {
+		if n := v.NodeByID(b.Node); n != nil && n.Flapping && !n.Self {
 			return n
 		}
 		return nil

@@ -6,7 +6,7 @@ import (
 )
 
 func TestFlappingNodeIsLastChoice(t *testing.T) {
-	nodes := map[NodeID]*NodeView{"a": {Node: Node{Name: "node1"}}, "b": {Node: Node{Name: "node2"}, Flapping: true}, "c": {Node: Node{Name: "node3"}, Flapping: true, Self: true}}
+	nodes := []NodeView{{ID: "a", Node: Node{Name: "node1"}}, {ID: "b", Node: Node{Name: "node2"}, Flapping: true}, {ID: "c", Node: Node{Name: "node3"}, Flapping: true, Self: true}}
 	on := func(n NodeID, ready bool) BackendOf {
 		return BackendOf{Node: n, Ready: ready, Addr: netip.MustParseAddr("192.0.2.1")}
 	}
@@ -22,7 +22,7 @@ func TestFlappingNodeIsLastChoice(t *testing.T) {
 		"not ready for its own reasons": {[]BackendOf{on("a", true), on("b", false)}, []bool{true, false}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			v, sv := &View{nodeByID: nodes}, &ServiceView{Backends: tt.in}
+			v, sv := NewView(View{Nodes: nodes}, nil, nil), &ServiceView{Backends: tt.in}
 			before := append([]BackendOf(nil), tt.in...)
 			v.damp(sv)
 			for i, b := range sv.Backends {

@@ -65,7 +65,7 @@ func (d *derivation) checked(sv *ServiceView, b *BackendOf) {
 //     is one.
 //   - An explicit backend has no node: the record of the node that checks it counts.
 func (v *View) healthRecord(sn *Snapshot, service string, b *BackendOf) (*Health, NodeID) {
-	if n := v.nodeByID[b.Node]; b.Node == "" || n != nil && (n.State == Suspect || n.State == Dead) {
+	if n := v.NodeByID(b.Node); b.Node == "" || n != nil && (n.State == Suspect || n.State == Dead) {
 		r := sn.tables.get(ID{Class: Cluster, Kind: KindHealth, Key: service + "/" + b.Key})
 		if h, ok := valueOf[Health](r); ok {
 			return h, r.Version.Node

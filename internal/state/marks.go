@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math/bits"
 	"slices"
+	"sync"
 )
 
 // maxMarks bounds the number of nodes that have a mark, and so the rules for them.
@@ -19,7 +20,26 @@ type NodeMark struct {
 // which package lb has for connections that are to end. With it, a node notes by which
 // other node a connection came. A node that comes or goes changes the
 // marks of hardly any other. If there are more nodes than values, some have none.
+// The caller must not change the result.
 func (v *View) Marks(mask uint32) map[NodeID]NodeMark {
+	if v.marks == nil {
+		return v.assignMarks(mask)
+	}
+	v.marks.Lock()
+	defer v.marks.Unlock()
+	if v.marks.byMask[mask] == nil {
+		v.marks.byMask[mask] = v.assignMarks(mask)
+	}
+	return v.marks.byMask[mask]
+}
+
+// markCache holds the results of Marks for one set of nodes.
+type markCache struct {
+	sync.Mutex
+	byMask map[uint32]map[NodeID]NodeMark
+}
+
+func (v *View) assignMarks(mask uint32) map[NodeID]NodeMark {
 	most := uint64(min(1<<bits.OnesCount32(mask)-2, maxMarks))
 	if mask == 0 || most == 0 {
 		return nil

@@ -55,7 +55,8 @@ type View struct {
 	Refusals []Refusal
 	Invalid  []InvalidRecord // sorted by kind, class, owner, key; nothing else shows them
 
-	nodeByID  map[NodeID]*NodeView
+	nodeAt    map[NodeID]int // index in Nodes
+	marks     *markCache     // shared by views with the same members; nil: none
 	drained   []*NodeView
 	endpoints tree[*EndpointView] // by network, address, ID
 	byOwner   tree[*EndpointView] // by owner, ID
@@ -89,10 +90,7 @@ type View struct {
 // two endpoints with one owner and ID, and of two services with one key, the
 // last stays.
 func NewView(v View, endpoints []*EndpointView, services []*ServiceView) *View {
-	v.nodeByID = make(map[NodeID]*NodeView, len(v.Nodes))
-	for i := range v.Nodes {
-		v.nodeByID[v.Nodes[i].ID] = &v.Nodes[i]
-	}
+	v.nodeAt, v.marks = indexNodes(v.Nodes), nil
 	v.endpoints, v.byOwner, v.services = newTree(byPlace), newTree(byOwner), newTree(byServiceKey)
 	for _, e := range endpoints {
 		v.putEndpoint(e)
@@ -104,7 +102,20 @@ func NewView(v View, endpoints []*EndpointView, services []*ServiceView) *View {
 }
 
 // NodeByID returns a node of the view, or nil.
-func (v *View) NodeByID(id NodeID) *NodeView { return v.nodeByID[id] }
+func (v *View) NodeByID(id NodeID) *NodeView {
+	if i, ok := v.nodeAt[id]; ok {
+		return &v.Nodes[i]
+	}
+	return nil
+}
+
+func indexNodes(nodes []NodeView) map[NodeID]int {
+	at := make(map[NodeID]int, len(nodes))
+	for i := range nodes {
+		at[nodes[i].ID] = i
+	}
+	return at
+}
 
 // Network returns the network with a name, or nil.
 func (v *View) Network(name string) *NetworkView {

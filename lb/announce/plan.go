@@ -120,7 +120,7 @@ func Elect(v *state.View) *Plan {
 // unaffected reports whether two views have the same plan.
 func unaffected(old, now *state.View) bool {
 	c := now.Since(old)
-	if c.All || c.Nodes || dnsUserChanged(now, c.Endpoints) {
+	if c.InNodes(state.NodeLiveness|state.NodeRest) || dnsUserChanged(now, c.Endpoints) {
 		return false
 	}
 	return !slices.ContainsFunc(c.Services, func(s state.Change[state.ServiceView]) bool {

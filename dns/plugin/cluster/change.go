@@ -53,8 +53,8 @@ func buildZone(v *state.View, opt zoneOptions) *zone {
 // size of the zone.
 func (z *zone) change(old, v *state.View) *zone {
 	diff := v.Since(old)
-	if z.odd || z.rev != old.Rev || diff.All || diff.Networks ||
-		z.opt.zonal && diff.Nodes && !maps.Equal(zonesOfNodes(old), zonesOfNodes(v)) {
+	if z.odd || z.rev != old.Rev || diff.All || z.opt.zonal && diff.InNodes(state.NodeRest) &&
+		!maps.Equal(zonesOfNodes(old), zonesOfNodes(v)) {
 		return nil
 	}
 	out := &zone{
@@ -62,6 +62,9 @@ func (z *zone) change(old, v *state.View) *zone {
 	}
 	d := newChangeSet(out)
 	minus, plus := newSources(d, out, old, -1), newSources(d, out, v, 1)
+	if !maps.Equal(minus.local, plus.local) {
+		return nil
+	}
 	for _, p := range diff.Services {
 		was, is := p.Old, p.New
 		switch {
@@ -87,12 +90,12 @@ func (z *zone) change(old, v *state.View) *zone {
 			plus.endpoint(p.New)
 		}
 	}
-	if diff.Nodes {
-		for i := range old.Nodes {
-			minus.node(&old.Nodes[i])
+	for _, p := range diff.Members {
+		if p.Old != nil {
+			minus.node(p.Old)
 		}
-		for i := range v.Nodes {
-			plus.node(&v.Nodes[i])
+		if p.New != nil {
+			plus.node(p.New)
 		}
 	}
 	if diff.Names {

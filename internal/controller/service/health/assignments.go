@@ -55,7 +55,7 @@ func (d *assignments) update(v *state.View) bool {
 		}
 		changed = changed || was > 0 || len(d.of[key]) > 0
 	}
-	if c.All || c.Nodes {
+	if c.InNodes(state.NodeLiveness | state.NodeRest) {
 		for key := range d.of {
 			if v.Service(key) == nil {
 				set(key, nil)
