@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"nodenet/internal/base/reconcile"
 	"nodenet/internal/state"
 	"nodenet/spec/word"
 )
@@ -77,13 +78,15 @@ func HasCard(n *state.NodeView, mac string) bool {
 
 // watchDNS probes when the name servers of a scope change, and from time to time.
 func (s *Server) watchDNS(ctx context.Context) {
-	t := time.NewTicker(dnsProbeEvery)
-	defer t.Stop()
 	for {
+		every := reconcile.Resync
+		if len(*s.current.Load()) > 0 {
+			every = dnsProbeEvery
+		}
 		select {
 		case <-ctx.Done():
 			return
-		case <-t.C:
+		case <-reconcile.Beat(every):
 		case <-s.rescoped:
 		}
 		s.opt.Part.Do(func() { s.opt.Leases.probeDNS(ctx, s.view.Load(), s.listenedScopes()) })

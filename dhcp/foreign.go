@@ -15,6 +15,7 @@ import (
 	"github.com/insomniacslk/dhcp/dhcpv4/nclient4"
 
 	"nodenet/api"
+	"nodenet/internal/base/reconcile"
 	"nodenet/internal/state"
 )
 
@@ -164,15 +165,8 @@ func (l *listener) probe() {
 
 // watchForeign probes the LANs and forgets silent servers until ctx ends.
 func (s *Server) watchForeign(ctx context.Context) {
-	t := time.NewTicker(probeEvery)
-	defer t.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case now := <-t.C:
-			s.opt.Part.Do(func() { s.probeAll(now) })
-		}
+	for reconcile.Sleep(ctx, probeEvery) {
+		s.opt.Part.Do(func() { s.probeAll(time.Now()) })
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"nodenet/internal/base/reconcile"
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
@@ -242,21 +243,29 @@ func (r *resolver) rename(ctx context.Context, v *state.LeaseValue, s standing) 
 	return err
 }
 
+// awaitRivals returns when Resolve may have work: leases share a name or a MAC, or records have changed. False: ctx
+// ended first.
+func (t *LeaseTable) awaitRivals(ctx context.Context) bool {
+	t.mu.Lock()
+	shared := len(t.sharedNames)+len(t.sharedCards) > 0
+	t.mu.Unlock()
+	if !shared {
+		select {
+		case <-t.feed.C():
+		case <-ctx.Done():
+		}
+	}
+	return ctx.Err() == nil
+}
+
 // resolve calls Resolve until ctx ends.
 func (s *Server) resolve(ctx context.Context) {
-	tick := time.NewTicker(resolveEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-			s.opt.Part.Do(func() {
-				if err := s.opt.Leases.Resolve(ctx); err != nil && ctx.Err() == nil {
-					s.opt.Logger.Debug("dhcp leases with one name or MAC not resolved", "err", err)
-				}
-			})
-		}
+	for s.opt.Leases.awaitRivals(ctx) && reconcile.Sleep(ctx, resolveEvery) {
+		s.opt.Part.Do(func() {
+			if err := s.opt.Leases.Resolve(ctx); err != nil && ctx.Err() == nil {
+				s.opt.Logger.Debug("dhcp leases with one name or MAC not resolved", "err", err)
+			}
+		})
 	}
 }
 

@@ -42,7 +42,6 @@ type Options struct {
 const (
 	// requestTimeout is less than the time after which clients repeat.
 	requestTimeout = 3 * time.Second
-	sweepEvery     = 30 * time.Second // for expired leases
 )
 
 // retries are the pauses before a missing bridge is looked for again.
@@ -128,19 +127,12 @@ func (s *Server) Run(ctx context.Context) error {
 }
 
 func (s *Server) sweep(ctx context.Context) {
-	t := time.NewTicker(sweepEvery)
-	defer t.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.C:
-			s.opt.Part.Do(func() {
-				if _, err := s.opt.Leases.Sweep(ctx); err != nil && ctx.Err() == nil {
-					s.opt.Logger.Warn("expired dhcp leases not removed", "err", err)
-				}
-			})
-		}
+	for reconcile.Sleep(ctx, reconcile.Resync) {
+		s.opt.Part.Do(func() {
+			if _, err := s.opt.Leases.Sweep(ctx); err != nil && ctx.Err() == nil {
+				s.opt.Logger.Warn("expired dhcp leases not removed", "err", err)
+			}
+		})
 	}
 }
 

@@ -23,7 +23,7 @@ type desired struct {
 
 // tick is how often interfaces named by `bind` are looked at, and the query rate
 // is measured.
-const tick = 5 * time.Second
+const tick = reconcile.Poll
 
 // Run serves until ctx ends; then it returns nil, after the lameduck period
 // of `health`. It may be called once.
@@ -173,7 +173,7 @@ func textOf(srv config.Server) string {
 // sample updates the query rate about every five seconds.
 func (s *Server) sample(now time.Time) {
 	d := now.Sub(s.sampled)
-	if d < 5*time.Second {
+	if d < tick-time.Second {
 		return
 	}
 	n := s.metrics.queries.Load()

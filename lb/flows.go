@@ -1,11 +1,13 @@
 package lb
 
 import (
+	"context"
 	"fmt"
 	"net"
 	"net/netip"
 	"os"
 	"slices"
+	"sync/atomic"
 
 	"nodenet/internal/base/reconcile"
 	"nodenet/lb/flowcache"
@@ -39,6 +41,8 @@ const FlowsName = "nodenet-flows"
 
 // flows is that table. It is not safe for concurrent use.
 type flows struct {
+	legacyChanged atomic.Bool // set by watchLegacy
+
 	conn     *nft.Conn
 	offloads bool         // the kernel has flowtables
 	links    []string     // that it was made for
@@ -79,7 +83,8 @@ func (b *LB) keepFlows(why reconcile.Why) {
 	t := &b.index.base
 	_, classes := b.index.pol.counts()
 	stale := b.watch.Interfered(f.since) || f.policed != (classes > 0) || !slices.Equal(f.ends, b.tunnelEnds())
-	if why != reconcile.Tick && !stale && len(f.devices) == len(f.links) && slices.Equal(f.links, t.Links) {
+	look := f.legacyChanged.Swap(false) || why == reconcile.Tick
+	if !look && !stale && len(f.devices) == len(f.links) && slices.Equal(f.links, t.Links) {
 		return
 	}
 	devices, names := present(t.Links)
@@ -106,6 +111,17 @@ func (b *LB) keepFlows(why reconcile.Why) {
 	b.cache.Set(b.index.view.Rev, cached)
 	if f.err != nil {
 		b.log.Debug("established connections take the longer way", "table", FlowsName, "err", f.err)
+	}
+}
+
+// watchLegacy asks for a pass when the first table of iptables-legacy appears or the last one goes, until ctx ends.
+func (b *LB) watchLegacy(ctx context.Context) {
+	for was := false; b.flows != nil && reconcile.Sleep(ctx, 2*reconcile.Poll); {
+		if now := hostfw.LegacyTables(); now != was {
+			was = now
+			b.flows.legacyChanged.Store(true)
+			b.loop.Wake()
+		}
 	}
 }
 

@@ -92,6 +92,7 @@ type LB struct {
 	flows    *flows     // nil: no connection skips the IP stack
 	cache    *flowcache.Cache
 	meter    meter
+	news     chan struct{} // records or ports have changed; see awaitStrangers
 
 	mu        sync.Mutex
 	desired   *desired
@@ -105,7 +106,8 @@ type LB struct {
 	index    *index         // as the kernel is; nil: unknown, observe first
 	applied  *state.View    // the last one that reached the kernel
 	expected uint32         // generation of the ruleset after our last transaction, unless others came between
-	checked  uint32         // that generation when checkFirewalls began last
+	listed   uint32         // generation at which our rules were last listed and found intact
+	checked  uint32         // expected when checkFirewalls began last
 	gated    netip.Prefix   // the tunnel addresses then
 	shared   hostfw.Devices // the host's bridges and the backends outside then
 	told     bool           // the watch tells of that transaction as of any other
@@ -121,7 +123,7 @@ const (
 // Run. With Options.Kernel nil it needs CAP_NET_ADMIN, and the network
 // namespace is the calling thread's.
 func New(o Options) (*LB, error) {
-	b := &LB{opt: o, log: o.Logger}
+	b := &LB{opt: o, log: o.Logger, news: make(chan struct{}, 1)}
 	if b.log == nil {
 		b.log = slog.New(slog.DiscardHandler)
 	}
@@ -167,6 +169,9 @@ func (b *LB) Set(v *state.View, l Local) {
 	l.held, l.loopback = b.hold != nil, b.loopback
 	want := &desired{v, l}
 	b.mu.Lock()
+	if was := b.desired; was == nil || was.v.Rev != v.Rev || len(was.l.Guests.Ports) != len(l.Guests.Ports) {
+		reconcile.Wake(b.news)
+	}
 	b.desired = want
 	b.mu.Unlock()
 	b.loop.Set(v.Rev, want)
@@ -186,6 +191,7 @@ func (b *LB) Run(ctx context.Context) error {
 		var reading sync.WaitGroup
 		reading.Go(b.watch.Read)
 		reading.Go(func() { b.watchStrangers(ctx) })
+		reading.Go(func() { b.watchLegacy(ctx) })
 		reading.Go(func() { _ = b.cache.Run(ctx) }) // it ends without an error
 		defer reading.Wait()
 		defer b.watch.Close()
@@ -293,8 +299,13 @@ func (b *LB) unchanged(g uint32) bool {
 	case !known && b.watch != nil && g != b.expected:
 		b.log.Info("notices of nftables are lost or late, comparing all rules")
 		return false
+	case b.watch != nil && g == b.listed:
+		// Each transaction raises the generation.
 	default:
 		ok, err = sameShape(b.opt.Kernel, b.index.outline().Ruleset())
+		if ok && err == nil {
+			b.listed = g
+		}
 	}
 	if !ok || err != nil {
 		b.log.Warn("nftables rules were changed from outside, restoring them", "by", by, "err", err)

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"nodenet/internal/base/reconcile"
 	"nodenet/internal/state"
 	"nodenet/lb/nft"
 	"nodenet/spec"
@@ -22,7 +23,8 @@ type stranger struct {
 }
 
 const (
-	strangersEvery  = time.Second      // between two looks
+	strangersEvery  = time.Second // between two looks, for strangersSoon after a change and while there are any
+	strangersSoon   = time.Minute
 	movedEvery      = 10 * time.Second // between two calls of Options.Moved for a port
 	strangerSeconds = 60               // that a silent one is remembered
 	maxStrangers    = 64
@@ -47,15 +49,9 @@ func strangerChain() nft.Chain {
 // watchStrangers keeps the list of them until ctx ends.
 func (b *LB) watchStrangers(ctx context.Context) {
 	defer b.guard.Close()
-	tick := time.NewTicker(strangersEvery)
-	defer tick.Stop()
 	told := make(map[string]time.Time)
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	var changed time.Time
+	for b.awaitStrangers(ctx, &changed) {
 		b.mu.Lock()
 		before, want := b.strangers, b.desired
 		b.mu.Unlock()
@@ -86,6 +82,30 @@ func (b *LB) watchStrangers(ctx context.Context) {
 				b.log.Warn(text)
 			}
 		}
+	}
+}
+
+// awaitStrangers waits for the next look, since the kernel does not report the elements that rules add. changed is
+// when records or ports changed last. False: ctx ended.
+func (b *LB) awaitStrangers(ctx context.Context, changed *time.Time) bool {
+	b.mu.Lock()
+	known, ports := len(b.strangers) > 0, b.desired.hasPorts()
+	b.mu.Unlock()
+	var beat <-chan time.Time
+	switch {
+	case known || ports && time.Since(*changed) < strangersSoon:
+		beat = reconcile.Beat(strangersEvery)
+	case ports:
+		beat = reconcile.Beat(reconcile.Poll)
+	}
+	select {
+	case <-ctx.Done():
+		return false
+	case <-beat:
+		return true
+	case <-b.news:
+		*changed = time.Now()
+		return reconcile.Sleep(ctx, strangersEvery)
 	}
 }
 

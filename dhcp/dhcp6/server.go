@@ -30,7 +30,6 @@ type Options struct {
 }
 
 const (
-	expireEvery = 30 * time.Second
 	// lookAgain is the pause before a missing bridge is looked for again.
 	lookAgain = time.Second
 	// patience is how long a machine may ask without an IPv4 lease before the status names it.
@@ -71,19 +70,12 @@ func (s *Server) Run(ctx context.Context) error {
 
 // expire runs without scopes too, because machines keep their addresses for a while after `ipv6` is removed.
 func (s *Server) expire(ctx context.Context) {
-	t := time.NewTicker(expireEvery)
-	defer t.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.C:
-			s.opt.Part.Do(func() {
-				if err := s.opt.Leases.Expire(ctx); err != nil && ctx.Err() == nil {
-					s.opt.Logger.Warn("expired dhcpv6 addresses not removed", "err", err)
-				}
-			})
-		}
+	for reconcile.Sleep(ctx, reconcile.Resync) {
+		s.opt.Part.Do(func() {
+			if err := s.opt.Leases.Expire(ctx); err != nil && ctx.Err() == nil {
+				s.opt.Logger.Warn("expired dhcpv6 addresses not removed", "err", err)
+			}
+		})
 	}
 }
 

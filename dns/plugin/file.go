@@ -13,6 +13,7 @@ import (
 	"time"
 	"weak"
 
+	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/usertext"
 )
 
@@ -83,15 +84,8 @@ func (f *File[T]) Run(ctx context.Context) {
 	if f.Every <= 0 {
 		return
 	}
-	t := time.NewTicker(f.Every)
-	defer t.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-t.C:
-			f.Refresh()
-		}
+	for reconcile.Sleep(ctx, f.Every) {
+		f.Refresh()
 	}
 }
 

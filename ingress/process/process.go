@@ -20,6 +20,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/ingress"
+	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/supervise"
 )
 
@@ -155,15 +156,15 @@ func (p *Process) accept(ln *net.UnixListener) {
 
 // watchProgram makes room for the daemon of a release that does not know this process.
 func (p *Process) watchProgram() {
-	tick := time.NewTicker(500 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-		case <-p.serving.Done():
-			return
+	for backoff.Sleep(p.serving, 500*time.Millisecond) {
+		if w := p.attached(); w != nil {
+			select {
+			case <-w.lasts.Done():
+			case <-p.serving.Done():
+			}
+			continue
 		}
-		if p.attached() != nil || !p.program.LacksEntry(p.serving) {
+		if !p.program.LacksEntry(p.serving) {
 			continue
 		}
 		p.mu.Lock()

@@ -5,6 +5,8 @@ import (
 	"runtime/debug"
 	"runtime/metrics"
 	"time"
+
+	"nodenet/internal/base/reconcile"
 )
 
 // Go lets the heap grow to twice what is in use, and keeps those pages. That saves collections while there
@@ -40,15 +42,8 @@ func (h heapUse) worthTrimming(before heapUse, trimmed uint64) bool {
 
 // runTrim returns unused memory to the system while the daemon rests.
 func runTrim(ctx context.Context) error {
-	tick := time.NewTicker(trimTick)
-	defer tick.Stop()
 	var trimmed uint64
-	for before := readHeapUse(); ; {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return nil
-		}
+	for before := readHeapUse(); reconcile.Sleep(ctx, trimTick); {
 		now := readHeapUse()
 		if now.worthTrimming(before, trimmed) {
 			debug.FreeOSMemory()
@@ -56,4 +51,5 @@ func runTrim(ctx context.Context) error {
 		}
 		before = now
 	}
+	return nil
 }

@@ -31,6 +31,7 @@ import (
 	"nodenet/api"
 	"nodenet/gossip"
 	"nodenet/gossip/identity"
+	"nodenet/internal/base/reconcile"
 	"nodenet/internal/compat/format1"
 	"nodenet/internal/control"
 	"nodenet/internal/controller"
@@ -84,6 +85,7 @@ type Node struct {
 // Run runs the daemon until ctx ends or the node leaves its cluster. The
 // kernel's state stays as it is: a restart disturbs nothing.
 func Run(ctx context.Context, o Options) error {
+	reconcile.Stagger()
 	n, err := open(o)
 	if err != nil {
 		return err

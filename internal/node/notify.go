@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"nodenet/internal/base/fdstore"
+	"nodenet/internal/base/reconcile"
 )
 
 // runNotify reports to the service manager when the node is ready, its status, and that
@@ -38,24 +39,21 @@ func notify(ctx context.Context, log *slog.Logger, status func() (text string, r
 			log.Warn("service manager not notified", "err", err)
 		}
 	}
-	every := 5 * time.Second
+	every := reconcile.Poll
 	if us, err := strconv.ParseInt(os.Getenv("WATCHDOG_USEC"), 10, 64); err == nil && us > 0 {
 		every = min(every, time.Duration(us)*time.Microsecond/3)
 	}
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	started := false
+	period, started := 50*time.Millisecond, false
 	for {
 		select {
-		case <-tick.C:
+		case <-reconcile.Beat(period):
 			text, ready := status()
 			if !started && !ready {
 				continue
 			}
 			line := "STATUS=" + text
 			if !started {
-				started = true
-				tick.Reset(every)
+				period, started = every, true
 				line = "READY=1\n" + line
 			}
 			if finishes() {

@@ -40,7 +40,7 @@ const (
 	// lifetime is that of an entry. TCP waits at least as long before it sends a segment again
 	// (TCP_RTO_MIN), so that one takes the slow path.
 	lifetime = 200 * time.Millisecond
-	// lookEvery is the time between two looks at the devices' counters.
+	// lookEvery is the time between two looks at the devices' counters while a tunnel is busy.
 	lookEvery = 2 * time.Second
 )
 
@@ -121,6 +121,9 @@ func (c *Cache) pass(_ context.Context, d Devices, why reconcile.Why) (time.Dura
 		c.log.Info("busy connections stay on the slow path: the flow cache needs Linux 6.6 and bpf(2)", "err", err)
 		c.stopped = true
 		c.close()
+	}
+	if c.traffic.all.of == nil { // the tunnels are quiet
+		return reconcile.Until(reconcile.Poll), nil
 	}
 	return lookEvery, nil
 }

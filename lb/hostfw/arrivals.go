@@ -23,11 +23,11 @@ import (
 const ArrivalsName = "nodenet-arrivals"
 
 const (
-	// ArrivalsEvery is how often Arrivals.Look should be called.
+	// ArrivalsEvery is how often Arrivals.Look should be called while Unsettled. Otherwise offeredSeconds is the limit.
 	ArrivalsEvery = 2 * time.Second
 	// A packet that passed is remembered for longer than its offer.
 	offeredSeconds, passedSeconds = 6, 8
-	listEvery                     = 5 * time.Second  // the rules of others, at most, while all packets pass
+	listEvery                     = 4 * time.Second  // the rules of others, at most, while all packets pass
 	closedFor                     = 10 * time.Minute // after the last packet
 )
 
@@ -57,6 +57,7 @@ type Arrivals struct {
 	legacy  bool
 	servers Servers
 	made    bool              // the table is there
+	fresh   bool              // it was replaced at the last look
 	open    map[way]bool      // of the web entry: a packet has passed under the present rules
 	lost    map[way]bool      // at the last look
 	closed  map[way]time.Time // lost at two looks in a row, and when last
@@ -112,6 +113,9 @@ func (a *Arrivals) Look(s Servers, generation uint32, now time.Time) ([]Closed, 
 	return slices.Compact(out), nil
 }
 
+// Unsettled reports whether the table is new, or a way is or may be closed.
+func (a *Arrivals) Unsettled() bool { return a.made && (a.fresh || len(a.lost)+len(a.closed) > 0) }
+
 // follow starts from scratch if the servers or the rules of other programs for this host's packets have changed.
 func (a *Arrivals) follow(s Servers, generation uint32, now time.Time) error {
 	chains, legacy := a.chains, LegacyTables()
@@ -125,7 +129,7 @@ func (a *Arrivals) follow(s Servers, generation uint32, now time.Time) error {
 	needed := legacy || len(chains) > 0
 	same := needed == a.made && legacy == a.legacy && slices.EqualFunc(chains, a.chains, localChain.equal) &&
 		slices.Equal(s.Resolvers, a.servers.Resolvers) && slices.Equal(s.Web, a.servers.Web)
-	a.chains, a.legacy, a.servers = chains, legacy, s
+	a.chains, a.legacy, a.servers, a.fresh = chains, legacy, s, !same
 	if same {
 		return nil
 	}

@@ -15,6 +15,7 @@ import (
 
 	"nodenet/config"
 	"nodenet/dns/plugin"
+	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/usertext"
 )
 
@@ -163,7 +164,7 @@ func (f *file) Run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(f.every):
+		case <-reconcile.Beat(f.every):
 			f.scan()
 		}
 	}

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	wire "github.com/miekg/dns"
+
+	"nodenet/internal/base/reconcile"
 )
 
 // Run keeps the list of upstreams up to date and probes those that are down.
@@ -21,13 +23,13 @@ func (f *Forward) Run(ctx context.Context) {
 		}
 	}()
 	tested := make(map[*upstream]time.Time) // for loops
-	refreshed := time.Time{}
+	var refresh time.Time
 	for {
-		if time.Since(refreshed) >= refreshEvery {
+		if !time.Now().Before(refresh) {
 			f.refresh()
-			refreshed = time.Now()
+			refresh = reconcile.Next(refreshEvery)
 		}
-		pause := refreshEvery
+		pause := time.Until(refresh)
 		ups := *f.upstreams.Load()
 		for _, u := range ups {
 			u.closeIdle()

@@ -43,7 +43,8 @@ type pool struct {
 	slots    [poolSockets]*socket
 	old      []*socket // take no more queries
 	scanning bool
-	ids      [256]byte // random
+	resting  chan struct{} // see rest; may be nil
+	ids      [256]byte     // random
 	idsLeft  int
 }
 
@@ -147,6 +148,7 @@ func (u *upstream) ask(k queryKey, w waiter, via *socket, now time.Time, query f
 		again: now.Add(u.overdue()), tries: 1}
 	binary.BigEndian.PutUint16(b, f.id)
 	s.open[f.id] = f
+	p.wake()
 	s.asked++
 	s.used = now
 	if k.name != "" {
@@ -326,12 +328,34 @@ func (u *upstream) notify(waiters []waiter, err error) {
 
 // scan handles timeouts as long as there is a socket.
 func (u *upstream) scan() {
-	t := time.NewTicker(scanEvery)
-	defer t.Stop()
-	for now := range t.C {
-		if !u.sweep(now) {
-			return
-		}
+	for time.Sleep(scanEvery); u.sweep(time.Now()); time.Sleep(scanEvery) {
+		u.rest()
+	}
+}
+
+// rest waits while no query is on its way, until it is time to look for idle sockets.
+func (u *upstream) rest() {
+	p := &u.pool
+	busy := func(s *socket) bool { return s != nil && len(s.open) > 0 }
+	p.mu.Lock()
+	if u.retired.Load() || len(p.old) > 0 || slices.ContainsFunc(p.slots[:], busy) {
+		p.mu.Unlock()
+		return
+	}
+	asked := make(chan struct{})
+	p.resting = asked
+	p.mu.Unlock()
+	select {
+	case <-asked:
+	case <-time.After(socketIdle):
+	}
+}
+
+// wake ends rest. The caller holds p.mu.
+func (p *pool) wake() {
+	if p.resting != nil {
+		close(p.resting)
+		p.resting = nil
 	}
 }
 

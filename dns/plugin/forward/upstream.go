@@ -267,6 +267,9 @@ func (u *upstream) closeIdle() {
 // retire closes all connections, and those in use when they are no longer needed.
 func (u *upstream) retire() {
 	u.retired.Store(true)
+	u.pool.mu.Lock()
+	u.pool.wake()
+	u.pool.mu.Unlock()
 	u.closeIdle()
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"nodenet/config"
 	"nodenet/dns/plugin"
+	"nodenet/internal/base/reconcile"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )
@@ -142,15 +143,9 @@ func (t *transfer) Run(ctx context.Context) {
 	if len(t.notify) == 0 {
 		return
 	}
-	tick := time.NewTicker(lookEvery)
-	defer tick.Stop()
-	for {
+	t.look(ctx)
+	for reconcile.Sleep(ctx, lookEvery) {
 		t.look(ctx)
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
 	}
 }
 

@@ -37,7 +37,7 @@ type Options[D any] struct {
 	// Fix returns what a person can do about an error. nil: there is no advice.
 	Fix func(error) string
 
-	Tick time.Duration // between passes that verify; 0: 30 s
+	Tick time.Duration // between passes that verify; 0: Resync
 	Gap  time.Duration // least time between passes that Wake causes; 0: 100 ms
 }
 
@@ -72,7 +72,7 @@ func New[D any](o Options[D]) *Loop[D] {
 		o.Part = supervise.New(o.Name, o.Logger)
 	}
 	if o.Tick == 0 {
-		o.Tick = 30 * time.Second
+		o.Tick = Resync
 	}
 	if o.Gap == 0 {
 		o.Gap = 100 * time.Millisecond

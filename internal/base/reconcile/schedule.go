@@ -31,7 +31,7 @@ type Schedule struct {
 	Woken   <-chan struct{} // something outside changed
 	// Gap is the least time before a pass for Woken, which also waits for a pending retry. 0: it never waits.
 	Gap  time.Duration
-	Tick time.Duration // longest time between passes; 0: no limit
+	Tick time.Duration // a pass runs at each beat of this period; 0: none
 
 	// Awaited reports whether a caller waits for the next pass, which is then outside the budget. Hurry signals that
 	// the result may have changed. Both may be nil.
@@ -66,6 +66,7 @@ type runner struct {
 	retry          time.Duration // until the next try; 0: the last pass succeeded
 	last           time.Time     // end of the last pass; zero: there was none
 	tick           time.Time     // the next one; zero: none
+	displaced      bool          // another pass ran when the tick was due
 	due            time.Time     // of the next pass if nothing happens; zero: never
 }
 
@@ -148,12 +149,22 @@ func (r *runner) pass(ctx context.Context, why Why, charged bool) {
 	default:
 		r.retry = 0
 	}
-	if r.Tick > 0 && why != Woken { // frequent events do not put off the tick
-		r.tick = r.last.Add(r.Tick)
-	}
+	r.planTick(why)
 	r.due = r.tick
 	if at := r.last.Add(again); again > 0 && (r.due.IsZero() || at.Before(r.due)) {
 		r.due = at
+	}
+}
+
+// planTick sets the next tick after a pass. Other passes do not put it off, because they may verify less. If a change
+// took its place, the tick follows at once, but only once: more changes may be waiting by then.
+func (r *runner) planTick(why Why) {
+	if r.Tick <= 0 || r.last.Before(r.tick) {
+		return
+	}
+	r.displaced = why != Tick && !r.displaced && !r.tick.IsZero() && r.retry == 0
+	if !r.displaced {
+		r.tick = Next(r.Tick)
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/base/portindex"
+	"nodenet/internal/base/reconcile"
 	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/spec"
@@ -268,26 +269,23 @@ func (c *Attachments) releaseLeases(sn *state.Snapshot, ids []string) (ops []sta
 	return ops
 }
 
-const (
-	// leakTick is how often endpoints whose link has gone are looked for, in
-	// case an event was missed.
-	leakTick = 30 * time.Second
-	// leakRetry is how soon those that could not be released are tried again.
-	leakRetry = time.Second
-)
+// leakRetry is how soon endpoints that could not be released are tried again.
+const leakRetry = time.Second
 
 // Run releases the endpoints of workloads that end without a detach.
 func (c *Attachments) Run(ctx context.Context) error {
 	if !c.Begin(ctx) {
 		return nil
 	}
-	leaks := time.NewTicker(leakTick)
+	leaks := time.NewTimer(reconcile.Until(reconcile.Resync)) // an event may have been missed
 	defer leaks.Stop()
 	for {
 		select {
 		case <-leaks.C:
 			if c.Reclaim(ctx) {
-				leaks.Reset(leakTick)
+				leaks.Reset(reconcile.Until(reconcile.Resync))
+			} else {
+				leaks.Reset(leakRetry)
 			}
 		case hostIf := <-c.Links.Unplugged():
 			list := []string{hostIf}

@@ -13,6 +13,7 @@ import (
 
 	"nodenet/config"
 	"nodenet/internal/base/backoff"
+	"nodenet/internal/base/reconcile"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 	"nodenet/ipam"
@@ -59,11 +60,12 @@ type Declarer struct {
 	newest atomic.Pointer[config.Config] // as declared last
 	faults atomic.Pointer[faults]        // only Run writes it
 	stuck  atomic.Bool                   // it has waited startWait for a peer, and waits on
+	looks  chan chan<- struct{}          // see lookNow
 }
 
 // New returns a Declarer.
 func New(o Options) *Declarer {
-	d := &Declarer{Options: o}
+	d := &Declarer{Options: o, looks: make(chan chan<- struct{}, 1)}
 	d.newest.Store(o.Config)
 	d.faults.Store(&faults{})
 	return d
@@ -84,15 +86,18 @@ func (d *Declarer) Run(ctx context.Context) error {
 	if !d.IsDeclared() { // it is, when this task was restarted
 		close(d.Declared)
 	}
-	tick := time.NewTicker(statEvery)
-	defer tick.Stop()
+	resync := reconcile.Beat(reconcile.Resync)
 	var last lastLook
 	for {
 		select {
 		case <-hup:
 			d.reload(ctx)
-		case now := <-tick.C:
+		case now := <-resync:
+			resync = reconcile.Beat(reconcile.Resync)
 			d.look(&last, now)
+		case done := <-d.looks:
+			d.look(&last, time.Now())
+			close(done)
 		case <-d.Ports.Again():
 			if err := d.Declare(ctx, d.newest.Load()); err != nil && ctx.Err() == nil {
 				d.Log.Error("published ports of the Nodefile not declared", "err", err)

@@ -12,8 +12,8 @@ import (
 // The daemon looks at the Nodefile by itself, because `systemctl reload` sends no signal if `nodectl check` fails, and
 // because a mistake that nobody has reloaded also stops the next start.
 const (
-	statEvery = time.Second
-	loadEvery = time.Minute // although the file is unchanged: one that it imports may not be
+	lookWait  = 100 * time.Millisecond // of the status, which a slow disk must not block
+	loadEvery = 50 * time.Second       // although the file is unchanged: one that it imports may not be
 )
 
 // faults is what is wrong with the Nodefile on disk. The zero value: nothing.
@@ -26,6 +26,23 @@ type faults struct {
 type lastLook struct {
 	info os.FileInfo // nil: it was missing
 	at   time.Time
+}
+
+// lookNow has Run look at the Nodefile, unless an earlier request is still waiting.
+func (d *Declarer) lookNow() {
+	if !d.IsDeclared() {
+		return
+	}
+	done := make(chan struct{})
+	select {
+	case d.looks <- done:
+	default:
+		return
+	}
+	select {
+	case <-done:
+	case <-time.After(lookWait):
+	}
 }
 
 // look loads the Nodefile if it may have changed, and notes its mistakes. It declares nothing.

@@ -13,6 +13,7 @@ func (d *Declarer) Status(v *state.View) (api.SubsystemStatus, bool) {
 	notices := d.newest.Load().Notices
 	s := api.SubsystemStatus{OK: true, Applied: v.Rev,
 		Detail: word.Count(len(notices), "notice") + ", see `nodectl check`: " + word.List(notices, 1)}
+	d.lookNow()
 	d.faults.Load().mark(&s)
 	return s, len(notices) > 0 || !s.OK
 }

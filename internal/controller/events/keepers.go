@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/internal/base/backoff"
+	"nodenet/internal/base/reconcile"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 )
@@ -143,13 +145,11 @@ func (h *History) RunPush(ctx context.Context) error {
 	for ctx.Err() == nil {
 		grown := h.journal.next()
 		h.push(ctx)
-		select {
-		case <-time.After(pushPause):
-		case <-ctx.Done():
-		}
+		pushed := time.Now()
 		select {
 		case <-grown:
-		case <-time.After(pushRetry):
+			backoff.Sleep(ctx, pushPause-time.Since(pushed))
+		case <-reconcile.Beat(pushRetry):
 		case <-ctx.Done():
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/internal/base/reconcile"
 	"nodenet/internal/state"
 )
 
@@ -38,9 +39,7 @@ func (h *History) Run(ctx context.Context) error {
 	})
 	feed := h.Store.Subscribe()
 	defer feed.Close()
-	status, minute := time.NewTicker(statusEvery), time.NewTicker(period)
-	defer status.Stop()
-	defer minute.Stop()
+	status, minute := reconcile.Beat(statusEvery), reconcile.Beat(period)
 	w, missing := newWatcher(h.Record), map[state.NodeID]missed{}
 	var old *state.View
 	var changed <-chan struct{}
@@ -55,10 +54,12 @@ func (h *History) Run(ctx context.Context) error {
 			old, changed, pause = sn.View(), nil, time.After(viewPause)
 		case <-pause:
 			changed = feed.C()
-		case <-status.C:
+		case <-status:
 			w.status(h.Status())
 			h.findCuts(ctx, missing)
-		case <-minute.C:
+			status = reconcile.Beat(statusEvery)
+		case <-minute:
+			minute = reconcile.Beat(period)
 			h.summarize()
 		case <-ctx.Done():
 			return nil

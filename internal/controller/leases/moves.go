@@ -84,7 +84,6 @@ const (
 	lookPause = 20 * time.Millisecond
 	// lookAgain is when a port that an attachment is about to make is looked for again.
 	lookAgain = 100 * time.Millisecond
-	lookEvery = 30 * time.Second
 )
 
 // NewMoves returns a Moves that does nothing before Run.
@@ -141,7 +140,7 @@ func (m *Moves) list(ctx context.Context) (again time.Duration) {
 	}
 	if len(networks) == 0 {
 		_ = m.relist(ctx, nil, nil)
-		return lookEvery
+		return reconcile.Until(reconcile.Resync)
 	}
 	for e := range v.EndpointsOf(m.Self) {
 		if e.HostIf != "" && slices.ContainsFunc(networks, func(n *spec.Network) bool { return n.Name == e.Network }) {
@@ -164,7 +163,7 @@ func (m *Moves) list(ctx context.Context) (again time.Duration) {
 	if slices.Contains(slices.Collect(maps.Values(leasing)), true) {
 		return lookAgain
 	}
-	return lookEvery
+	return reconcile.Until(reconcile.Resync)
 }
 
 // relist listens on the given ports, and on no others. With a reason why, the ports are unknown from now on.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"nodenet/internal/base/reconcile"
 	"nodenet/internal/state"
 )
 
@@ -57,19 +58,19 @@ func (m *Members) Run(ctx context.Context) error {
 	if !m.Begin(ctx) {
 		return nil
 	}
-	own := time.NewTicker(time.Hour)
-	defer own.Stop()
-	shared := time.NewTicker(10 * time.Minute)
-	defer shared.Stop()
+	own := reconcile.Beat(time.Hour)
+	shared := reconcile.Beat(10 * time.Minute)
 	for {
 		select {
-		case <-own.C:
+		case <-own:
+			own = reconcile.Beat(time.Hour)
 			if c, err := m.Store.Collect(time.Now().Add(-m.TombstoneAge)); err != nil {
 				m.Log.Warn("old tombstones not collected", "err", err)
 			} else if c > 0 {
 				m.Log.Debug("collected tombstones", "records", c)
 			}
-		case <-shared.C:
+		case <-shared:
+			shared = reconcile.Beat(10 * time.Minute)
 			if err := m.Collect(ctx); err != nil && ctx.Err() == nil {
 				m.Log.Warn("tombstones of shared records not collected", "err", err)
 			}

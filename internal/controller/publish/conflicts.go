@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"nodenet/api"
 	"nodenet/internal/base/portindex"
@@ -16,11 +15,6 @@ import (
 	"nodenet/internal/controller/publish/sockets"
 	"nodenet/internal/state"
 	"nodenet/spec"
-)
-
-const (
-	portTick   = 5 * time.Second  // between searches for processes that bound one of our ports later
-	orphanTick = 30 * time.Second // between searches for ports of workloads that are gone
 )
 
 // localhosts are where a port that is published on every address is served too.
@@ -257,17 +251,17 @@ func (ps *Ports) Run(ctx context.Context) error {
 	if !ps.Begin(ctx) {
 		return nil
 	}
-	tick := time.NewTicker(portTick)
-	defer tick.Stop()
-	orphans := time.NewTicker(orphanTick)
-	defer orphans.Stop()
+	tick := reconcile.Beat(reconcile.Poll)
+	orphans := reconcile.Beat(reconcile.Resync)
 	defer ps.held.close()
 	for {
 		ps.Hold()
 		ps.look()
 		select {
-		case <-tick.C:
-		case <-orphans.C:
+		case <-tick:
+			tick = reconcile.Beat(reconcile.Poll)
+		case <-orphans:
+			orphans = reconcile.Beat(reconcile.Resync)
 			ps.removeOrphans(ctx)
 		case <-ctx.Done():
 			return nil

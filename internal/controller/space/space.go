@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/internal/base/reconcile"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 	"nodenet/internal/statedir"
@@ -175,19 +176,19 @@ func apiError(err error) error {
 // each network, and a share of the VIPs and node ports. It closes blocks that are not
 // needed any more.
 func (sp *Space) Run(ctx context.Context) error {
-	var shared, asked time.Time
+	var share, asked time.Time
 	return sp.Keep(ctx, controller.Task{Name: "address space", Every: 10 * time.Second,
 		Do: func(ctx context.Context) error {
 			if sp.MayAllocate() != nil {
 				return nil
 			}
-			if time.Since(shared) >= shareEvery {
+			if !time.Now().Before(share) {
 				if err := sp.closeBlocks(ctx); err != nil {
 					return err
 				}
 				sp.confirmLate(ctx)
 				sp.shareLANs(ctx)
-				shared = time.Now()
+				share = reconcile.Next(shareEvery)
 			}
 			// A new node learns of the rings only with its first sync, and must not wait for a tick then.
 			if time.Since(asked) >= shareEvery/2 && sp.shareRings(ctx) {

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/internal/base/backoff"
+	"nodenet/internal/base/reconcile"
 	"nodenet/internal/state"
 	"nodenet/lb/hostfw"
 	"nodenet/lb/nft"
@@ -25,7 +27,8 @@ type watch struct {
 	failures []api.Check
 }
 
-// Watch repeats the cheap checks of the host until ctx ends, so that `status` shows their failures too.
+// Watch repeats the cheap checks of the host until ctx ends, so that `status` shows their failures too. The kernel has no
+// events for them. It looks more often while something may be wrong.
 func (d *Doctor) Watch(ctx context.Context) error {
 	arrivals, err := hostfw.OpenArrivals()
 	if err != nil {
@@ -37,8 +40,6 @@ func (d *Doctor) Watch(ctx context.Context) error {
 		return err
 	}
 	defer func() { _ = rules.Close() }()
-	tick := time.NewTicker(hostfw.ArrivalsEvery)
-	defer tick.Stop()
 	var r rounds
 	for {
 		v, now := d.Store.Snapshot().View(), time.Now()
@@ -65,10 +66,12 @@ func (d *Doctor) Watch(ctx context.Context) error {
 			checks = append(checks, fail("firewall", c.Fix, "%s", c.Problem))
 		}
 		d.report(checks)
-		select {
-		case <-ctx.Done():
+		pause := reconcile.Until(reconcile.Poll)
+		if len(r.failed) > 0 || r.nearlyFull || arrivals.Unsettled() {
+			pause = hostfw.ArrivalsEvery
+		}
+		if !backoff.Sleep(ctx, pause) {
 			return nil
-		case <-tick.C:
 		}
 	}
 }
@@ -128,10 +131,11 @@ func (d *Doctor) HostStatus(rev uint64) (api.SubsystemStatus, bool) {
 
 // rounds is what one round of Watch leaves for the next.
 type rounds struct {
-	failed  []api.Check
-	counted bool // lost is known
-	lost    int  // packets that the connection table has dropped
-	lostAt  time.Time
+	failed     []api.Check
+	counted    bool // lost is known
+	lost       int  // packets that the connection table has dropped
+	lostAt     time.Time
+	nearlyFull bool // the connection table
 }
 
 // lasting returns the checks that failed in the last round too. The daemon repairs some faults in between.
@@ -158,7 +162,7 @@ func (r *rounds) conntrack(h hostFacts, now time.Time) api.Check {
 	if r.counted && t.lost > r.lost && nearlyFull {
 		r.lostAt = now
 	}
-	r.counted, r.lost = true, t.lost
+	r.counted, r.lost, r.nearlyFull = true, t.lost, nearlyFull
 	if t.entries >= t.limit || nearlyFull && now.Sub(r.lostAt) < lossShownFor {
 		return t.full()
 	}

@@ -10,12 +10,14 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"os"
 	"strconv"
 	"strings"
 	"time"
 
 	"nodenet/api"
 	"nodenet/internal/base/backoff"
+	"nodenet/internal/base/reconcile"
 )
 
 // client has the few calls of Docker's API that are needed here.
@@ -196,7 +198,20 @@ func (c *client) follow(ctx context.Context, begun func(), handle func(event), e
 			wait = reconnects.First
 			ended(err)
 		}
-		backoff.Sleep(ctx, wait)
+		if wait < reconnects.Most {
+			backoff.Sleep(ctx, wait)
+		} else {
+			c.awaitSocket(ctx)
+		}
+	}
+}
+
+// awaitSocket returns at the next poll at which the socket may exist, or when ctx ends.
+func (c *client) awaitSocket(ctx context.Context) {
+	for reconcile.Sleep(ctx, reconcile.Poll) {
+		if _, err := os.Stat(c.socket); !errors.Is(err, os.ErrNotExist) {
+			return
+		}
 	}
 }
 

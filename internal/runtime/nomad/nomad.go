@@ -23,6 +23,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"os/exec"
 	"slices"
 	"strings"
 	"sync"
@@ -30,6 +31,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/base/backoff"
+	"nodenet/internal/base/reconcile"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 )
@@ -97,7 +99,21 @@ func (n *Nomad) follow(ctx context.Context) error {
 		if seen {
 			backoff.Sleep(ctx, n.pauses.poll)
 		} else {
-			backoff.Sleep(ctx, n.pauses.look)
+			n.awaitAgent(ctx)
+		}
+	}
+}
+
+// awaitAgent waits before the next search for a Nomad that has not run so far. A search lists the host's sockets, so
+// without a sign of Nomad it waits for the resync.
+func (n *Nomad) awaitAgent(ctx context.Context) {
+	resync := reconcile.Next(n.pauses.all)
+	for reconcile.Sleep(ctx, n.pauses.look) {
+		if n.isNamed() || len(n.endpoints()) > 0 || !time.Now().Before(resync) {
+			return
+		}
+		if _, err := exec.LookPath("nomad"); err == nil {
+			return
 		}
 	}
 }

@@ -97,7 +97,7 @@ func TestVXLAN(t *testing.T) {
 		}
 		for _, p := range pairs {
 			// The flow cache takes a few seconds to find busy workloads.
-			for begin := time.Now(); time.Since(begin) < 7*time.Second; time.Sleep(100 * time.Millisecond) {
+			for begin := time.Now(); time.Since(begin) < 10*time.Second; time.Sleep(100 * time.Millisecond) {
 				rounds(t, p.ours[0])
 				rounds(t, p.hand[0])
 			}

@@ -4,10 +4,10 @@ package health
 
 import (
 	"context"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/supervise"
 	"nodenet/internal/controller"
 	"nodenet/internal/controller/service/check"
@@ -16,10 +16,6 @@ import (
 
 // checkDir is where programs of exec checks have to lie on each node.
 const checkDir = "/etc/nodenet/checks"
-
-// staleTick is how often results are looked for that outlived their check in
-// spite of all: one may be written while its check is being given up.
-const staleTick = 10 * time.Second
 
 // Options of Health.
 type Options struct {
@@ -58,8 +54,7 @@ func (hc *Health) Run(ctx context.Context) error {
 	done := make(chan error, 1)
 	go func() { done <- hc.checks.Run(ctx) }()
 	defer func() { stop(); <-done }()
-	tick := time.NewTicker(staleTick)
-	defer tick.Stop()
+	tick := reconcile.Beat(reconcile.Resync)
 	d := newAssignments(hc.Self)
 	clean := true
 	for {
@@ -75,7 +70,8 @@ func (hc *Health) Run(ctx context.Context) error {
 		select {
 		case <-feed.C():
 			feed.Take()
-		case <-tick.C:
+		case <-tick: // a result may have been written while its check was given up
+			tick = reconcile.Beat(reconcile.Resync)
 			clean = true
 		case <-ctx.Done():
 			return nil // the checks have no errors to return

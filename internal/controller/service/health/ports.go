@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"nodenet/internal/base/reconcile"
 	"nodenet/internal/state"
 )
 
@@ -48,21 +49,25 @@ const portTick = 10 * time.Second
 func (hc *Health) RunPorts(ctx context.Context) error {
 	feed := hc.Store.Subscribe()
 	defer feed.Close()
-	tick := time.NewTicker(portTick)
-	defer tick.Stop()
+	var tick <-chan time.Time // nil: no service has a health port
 	defer hc.ports.set(nil, nil)
 	var last *state.View
 	again := true
 	for {
 		v := hc.Store.Snapshot().View()
 		if c := v.Since(last); again || c.All || slices.ContainsFunc(c.Services, hasHealthPort) {
-			hc.ports.set(wantedPorts(v), hc.OwnAddrs(v))
+			want := wantedPorts(v)
+			hc.ports.set(want, hc.OwnAddrs(v))
+			tick = nil
+			if len(want) > 0 {
+				tick = reconcile.Beat(portTick)
+			}
 		}
 		last, again = v, false // or each change would be compared again and again
 		select {
 		case <-feed.C():
 			feed.Take()
-		case <-tick.C:
+		case <-tick:
 			again = true
 		case <-ctx.Done():
 			return nil
