@@ -202,7 +202,7 @@ golden: go ## write the golden files anew; then read the diff
 	@git --no-pager diff --stat -- '*testdata*' 2>/dev/null || true
 
 fixtures: root build deps-systems ## store state with each release anew, for the tests of upgrades; then read the diff
-	@$(E2E) $(GOTEST) ./test/upgrade -run '^(TestWriteFixtures|TestStateOpens)$$' -args -fixtures
+	@$(E2E) $(GOTEST) ./test/upgrade -run '^(TestWriteFixtures|TestStateOpensWhole)$$' -args -fixtures
 
 docs: root build deps-systems ## write the labs' pages anew, with real output; then read the diff
 	@$(E2E) NODENET_UPDATE_DOCS=1 $(GOTEST) -run 'Lab[0-9]' ./test/labs ./test/vm

@@ -85,7 +85,7 @@ func packageUpgrade(t *testing.T, r release) {
 		t.Errorf("workloads before:\n%s\nafter:\n%s", before, after)
 	}
 
-	// Back: the release's daemon serves the web itself, on the socket that it had at first.
+	// Back: the release serves the web again, on the socket that it had at first.
 	entry := last.Run("systemctl show -p MainPID --value nodenet-web-entry")
 	last.Run("DEBIAN_FRONTEND=noninteractive dpkg --force-unsafe-io -i /share/old.deb")
 	last.Until("[ ! -e /proc/" + entry + " ] && busybox wget -q -O /dev/null http://" + last.Addr + "/")
