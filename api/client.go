@@ -169,6 +169,9 @@ func (e *UnreachableError) Error() string {
 	case errors.Is(e.Err, syscall.ECONNREFUSED):
 		return fmt.Sprintf("the nodenet daemon is not running: no process listens on the control socket %s: %s",
 			e.Socket, start)
+	case errors.Is(e.Err, syscall.EAGAIN): // the backlog is full
+		return fmt.Sprintf("the nodenet daemon accepts no connections on %s: it is frozen or overloaded: check "+
+			"`systemctl status nodenet` and the load of its host", e.Socket)
 	case errors.Is(e.Err, fs.ErrPermission):
 		return fmt.Sprintf("connect to the control socket %s: permission denied: run as root or as a member of the "+
 			"group that owns the socket (nodenet)", e.Socket)
@@ -227,6 +230,8 @@ func stream[T any](ctx context.Context, c *Client, method, path string, body any
 		var v T
 		if err := dec.Decode(&v); ctx.Err() != nil {
 			return last, ctx.Err()
+		} else if CodeOf(err) == CodeNoAnswer {
+			return last, err
 		} else if err != nil {
 			return last, fmt.Errorf("the daemon stopped: %w", err)
 		}
@@ -253,6 +258,9 @@ func (c *Client) send(ctx context.Context, method, path string, body any) (*http
 		// A *url.Error repeats the artificial URL.
 		if ue, ok := errors.AsType[*url.Error](err); ok {
 			err = ue.Err
+		}
+		if CodeOf(err) == CodeNoAnswer { // the transport has given up, and says why
+			return nil, err
 		}
 		return nil, fmt.Errorf("%s %s on %s: %w", method, path, c.socket, err)
 	}

@@ -114,7 +114,7 @@ func (c *cli) completions(cmd *cobra.Command, word string, args []string,
 		if list == nil {
 			continue
 		}
-		more, err := list(ctx, c.client().Node(""), args)
+		more, err := list(ctx, c.quietClient().Node(""), args)
 		if err != nil {
 			return nil, cobra.ShellCompDirectiveError
 		}

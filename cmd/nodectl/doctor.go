@@ -26,6 +26,9 @@ it. The exit status is 1 when a check fails.`,
 				checks = append(checks, node.DoctorOffline()...)
 			}
 		}
+		if api.CodeOf(err) == api.CodeNoAnswer && c.remote.node == "" {
+			checks, err = []api.Check{{Name: "daemon", Status: api.CheckFail, Detail: err.Error()}}, nil
+		}
 		if err == nil && slices.ContainsFunc(checks, func(k api.Check) bool { return k.Status == api.CheckFail }) {
 			err = statusError(exitError)
 		}

@@ -7,12 +7,14 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
 	"nodenet/internal/base/usertext"
 	"nodenet/internal/control/overssh"
+	"nodenet/internal/control/watchdog"
 )
 
 // envHost names the server where --host does not.
@@ -52,8 +54,29 @@ func (r *remote) close() {
 	}
 }
 
+// silenceLimit is how long a command without --timeout waits for a daemon that does not respond at all.
+const silenceLimit = 30 * time.Second
+
+// newWatchdog returns the transport of a command, once its daemon is chosen.
+func (c *cli) newWatchdog(cmd *cobra.Command) *watchdog.Transport {
+	w := &watchdog.Transport{Next: c.quietClient().Transport(), Daemon: c.socket, Limit: silenceLimit,
+		Notice: func(s string) { fmt.Fprintln(c.err, "nodectl:", s) }}
+	if c.remote.ssh != nil {
+		w.Daemon = c.remote.host.String()
+	}
+	if f := cmd.Flags().Lookup("timeout"); f != nil && f.Changed {
+		if d, err := time.ParseDuration(f.Value.String()); err == nil && d > 0 {
+			w.Limit = d
+		}
+	}
+	return w
+}
+
 // client returns a client for the daemon that the global flags name.
-func (c *cli) client() *api.Client {
+func (c *cli) client() *api.Client { return c.watchdog.Client().Node(c.remote.node) }
+
+// quietClient is client for callers that have deadlines of their own, and must not print.
+func (c *cli) quietClient() *api.Client {
 	if r := &c.remote; r.ssh != nil {
 		return api.NewClientVia(r.host.String(), r.ssh).Node(r.node)
 	}

@@ -14,6 +14,7 @@ import (
 	"nodenet/config"
 	"nodenet/internal/base/usertext"
 	"nodenet/internal/compat/oldcli"
+	"nodenet/internal/control/watchdog"
 	"nodenet/internal/node"
 )
 
@@ -42,9 +43,10 @@ type cli struct {
 	// rawErr is the same of standard error.
 	rawErr io.Writer
 
-	socket string
-	remote remote
-	output string // table or json
+	socket   string
+	remote   remote
+	watchdog *watchdog.Transport
+	output   string // table or json
 }
 
 // usageError is a mistake in how the command was called: exit status 2.
@@ -113,7 +115,9 @@ Try it in network namespaces on this machine:  nodectl lab up --nodes 3`,
 			if c.output != "table" && c.output != "json" {
 				return usagef("--output %s: want table or json", c.output)
 			}
-			return c.chooseDaemon(cmd)
+			err := c.chooseDaemon(cmd)
+			c.watchdog = c.newWatchdog(cmd)
+			return err
 		},
 	}
 	socket := usertext.Trim(os.Getenv(envSocket))

@@ -64,7 +64,7 @@ example behind a route of the web entry.`,
 				return fmt.Errorf("%w: choose another address with --listen", err)
 			}
 			defer l.Close()
-			o.Client, o.Command = c.client(), c.commandWords()
+			o.Client, o.Command = c.quietClient(), c.commandWords()
 			return c.serveUI(cmd.Context(), l, o)
 		},
 	}

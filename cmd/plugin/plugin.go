@@ -3,9 +3,12 @@
 package plugin
 
 import (
+	"fmt"
 	"os"
+	"time"
 
 	"nodenet/api"
+	"nodenet/internal/control/watchdog"
 	"nodenet/internal/runtime/cni"
 	"nodenet/internal/runtime/netavark"
 )
@@ -13,12 +16,22 @@ import (
 // Run answers if a runtime started the process, and returns the exit status.
 func Run(args []string, version string) (exit int, ok bool) {
 	if netavark.IsInvocation(args) {
-		daemon := func(socket string) netavark.Daemon { return api.NewClient(socket) }
+		daemon := func(socket string) netavark.Daemon { return client(socket) }
 		return netavark.Run(args, os.Getenv, os.Stdin, os.Stdout, os.Stderr, daemon, version), true
 	}
 	if len(args) == 0 || !cni.IsInvocation(args[0], os.Getenv) {
 		return 0, false
 	}
-	daemon := func(socket string) cni.Daemon { return api.NewClient(socket) }
+	daemon := func(socket string) cni.Daemon { return client(socket) }
 	return cni.Run(args[0], os.Getenv, os.Stdin, os.Stdout, os.Stderr, daemon, version), true
+}
+
+// silenceLimit is long, because a container that starts late is better than one that fails. It is below the plugins'
+// own deadline, whose error would not name the cause.
+const silenceLimit = 80 * time.Second
+
+func client(socket string) *api.Client {
+	w := &watchdog.Transport{Next: api.NewClient(socket).Transport(), Daemon: socket, Limit: silenceLimit,
+		Notice: func(s string) { fmt.Fprintln(os.Stderr, "nodenet:", s) }}
+	return w.Client()
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os/exec"
+	"regexp"
 	"strings"
 	"sync"
 	"syscall"
@@ -93,8 +94,11 @@ func (s *Scenario) run(ctx context.Context, where string, argv []string) (string
 	if ctx.Err() != nil {
 		err = fmt.Errorf("%w (after %s)", ctx.Err(), commandLimit)
 	}
-	return out.String(), err
+	return waitNotice.ReplaceAllString(out.String(), ""), err
 }
+
+// waitNotice is what any command may print on a busy machine. Only the output of a Process keeps it.
+var waitNotice = regexp.MustCompile(`(?m)^(nodectl|nodenet): waiting for the (daemon|response).*\n`)
 
 // begin starts a command; out gets what it writes.
 func (s *Scenario) begin(ctx context.Context, where string, argv []string, out io.Writer) (*exec.Cmd, error) {

@@ -149,7 +149,8 @@ func (f *Forwarder) ask(ctx context.Context, n *state.NodeView, q request, limit
 	case refused:
 		return 0, nil, fmt.Errorf("node %s: %s", n.Name, remote.Message)
 	case errors.Is(err, context.DeadlineExceeded):
-		return 0, nil, api.Errorf(api.CodeNoAnswer, "node %s does not answer within %s", n.Name, limit)
+		return 0, nil, api.Errorf(api.CodeNoAnswer, "node %s does not answer within %s: its daemon is frozen or "+
+			"overloaded, or the path to it is down: run `nodectl status` there", n.Name, limit)
 	case err != nil:
 		return 0, nil, api.Errorf(api.CodeNoAnswer, "node %s does not answer: %v", n.Name, err)
 	case a.Status != http.StatusOK && (a.Status < 400 || a.Status > 599): // a client would follow a redirect

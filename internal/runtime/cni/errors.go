@@ -45,6 +45,7 @@ var codeOf = map[string]uint{
 	api.CodeReadOnly:  types.ErrInvalidNetworkConfig,
 	api.CodeNotFound:  types.ErrInvalidNetworkConfig,
 	api.CodeNotReady:  types.ErrTryAgainLater,
+	api.CodeNoAnswer:  types.ErrTryAgainLater,
 	api.CodeExhausted: codeExhausted,
 	api.CodeDiffers:   codeDiffers,
 	api.CodeExists:    codeExists,
