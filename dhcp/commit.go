@@ -183,7 +183,7 @@ func (t *LeaseTable) Withdraw(network string, c Client) {
 func (t *LeaseTable) Release(ctx context.Context, network string, c Client, addr netip.Addr) error {
 	t.Withdraw(network, c)
 	at := address{network, addr}
-	_, err := t.store.Write(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
+	_, err := t.store.Report(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
 		v, ok := lookup(sn, at)
 		if !ok || v.Ended || !owns(v, keyOf(network, c)) || !c.canUse(addr) {
 			return nil, fmt.Errorf("release %s: %w", addr, ErrUnknown)

@@ -17,6 +17,7 @@ type Store interface {
 	Self() state.NodeID
 	Snapshot() *state.Snapshot
 	Write(ctx context.Context, fn func(*state.Snapshot) ([]state.Op, error)) (uint64, error)
+	Report(ctx context.Context, fn func(*state.Snapshot) ([]state.Op, error)) (uint64, error)
 	Subscribe() *state.Feed
 }
 
@@ -250,7 +251,7 @@ const sweepBatch = 512
 func (t *LeaseTable) Sweep(ctx context.Context) (done int, err error) {
 	for {
 		n := 0
-		_, err := t.store.Write(ctx, func(sn *state.Snapshot) (ops []state.Op, _ error) {
+		_, err := t.store.Report(ctx, func(sn *state.Snapshot) (ops []state.Op, _ error) {
 			now := t.now()
 			for r, v := range state.All[state.LeaseValue](sn) {
 				if len(ops) == sweepBatch {

@@ -100,6 +100,8 @@ type Gossip struct {
 
 	wg sync.WaitGroup // connections
 
+	saving sync.Mutex // orders the writes of the cluster file; taken after mu
+
 	mu        sync.Mutex
 	cluster   *identity.Cluster
 	advertise netip.Addr      // where peers reach us; see place.go
@@ -289,6 +291,12 @@ func (g *Gossip) fresh() bool {
 
 // save writes the cluster file; g.mu is held.
 func (g *Gossip) save(c *identity.Cluster) error {
+	g.saving.Lock()
+	defer g.saving.Unlock()
+	return g.writeCluster(c)
+}
+
+func (g *Gossip) writeCluster(c *identity.Cluster) error {
 	if g.o.StateDir == "" {
 		return nil
 	}
@@ -420,13 +428,22 @@ func (g *Gossip) savePeers() {
 	}
 	c := g.cluster.Clone()
 	c.Peers, c.Absent = addrs, dead
-	if err := g.save(c); err != nil {
+	// Replication needs g.mu, and must go on while the disk hangs.
+	was := g.cluster
+	g.saving.Lock()
+	g.mu.Unlock()
+	err := g.writeCluster(c)
+	g.saving.Unlock()
+	g.mu.Lock()
+	if err != nil {
 		if g.logRate.allow("save", g.now()) {
 			g.log.Error("peer addresses not saved", "err", err)
 		}
 		return
 	}
-	g.cluster = c
+	if g.cluster == was { // otherwise a later save has replaced this one
+		g.cluster = c
+	}
 }
 
 // drain discards a bounded amount of input before it closes a connection, so that

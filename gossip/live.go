@@ -78,7 +78,7 @@ func (g *Gossip) showLife(ctx context.Context, dead state.Mark) {
 		return
 	case <-g.synced: // before, our own past may not be complete
 	}
-	_, err := g.store.Write(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
+	_, err := g.store.Report(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
 		if sn.Head(g.self).Mark.Compare(dead) > 0 {
 			return nil, nil
 		}

@@ -100,12 +100,13 @@ func ForEach[T any](list []T, ops func(*state.Snapshot, *T) ([]state.Op, error))
 	}
 }
 
-// Ensure writes what a function makes of the newest tables, unless that is nothing.
+// Ensure writes what a function makes of the newest tables, unless that is nothing. It works without the disk, so the
+// ops must not allocate: see state.Store.Report.
 func (e *Env) Ensure(ctx context.Context, ops func(*state.Snapshot) []state.Op) error {
 	if len(ops(e.Store.Snapshot())) == 0 {
 		return nil
 	}
-	_, err := e.Store.Write(ctx, func(sn *state.Snapshot) ([]state.Op, error) { return ops(sn), nil })
+	_, err := e.Store.Report(ctx, func(sn *state.Snapshot) ([]state.Op, error) { return ops(sn), nil })
 	return err
 }
 

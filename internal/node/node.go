@@ -21,6 +21,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -182,7 +183,8 @@ func (n *Node) openState() (err error) {
 		n.Log.Warn("format of the state directory not noted", "err", err)
 	}
 	n.Store, err = state.NewStore(state.Options{Self: n.Self, Key: n.identity.Key, Log: n.db, Records: t.Records,
-		Heads: t.Heads, Cluster: n.cluster.ID, Logger: n.Log, Boot: n.boot, TombstoneAge: tombstoneAge})
+		Heads: t.Heads, Cluster: n.cluster.ID, Logger: n.Log, Boot: n.boot, TombstoneAge: tombstoneAge,
+		Spill: disk.SpillFile(strings.TrimSuffix(n.Config.Node.Socket, ".sock") + ".unsaved")})
 	if err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -13,6 +14,7 @@ import (
 	"nodenet/internal/controller/members"
 	"nodenet/internal/controller/space"
 	"nodenet/internal/state"
+	"nodenet/internal/statedir"
 	"nodenet/ipam"
 	"nodenet/spec"
 )
@@ -124,12 +126,19 @@ func (n *Node) horizonStatus(v *state.View) (api.SubsystemStatus, bool) {
 
 // saveStatus reports that the store cannot write to the disk.
 func (n *Node) saveStatus(v *state.View) (api.SubsystemStatus, bool) {
-	err := n.Store.SaveError()
-	if err == nil {
+	problem, fix := "", "make room in "+n.dir+" and check that its disk is writable"
+	switch err := n.Store.SaveError(); {
+	case errors.Is(err, state.ErrStalled):
+		fix = "check the disk of " + n.dir + " for errors and load (dmesg, iostat)"
+		fallthrough
+	case err != nil:
+		problem = "the last write failed, nothing new can be accepted: " + err.Error()
+	case statedir.Full(n.dir): // small writes still succeed, in free pages of the file
+		problem = "no space left on the disk of " + n.dir
+	default:
 		return api.SubsystemStatus{}, false
 	}
-	return api.SubsystemStatus{Applied: v.Rev,
-		Error: "the last write failed, nothing new can be accepted: " + err.Error(),
-		Fix:   "make room in " + n.dir + " and see that its disk is writable; the next change tries again",
+	return api.SubsystemStatus{Applied: v.Rev, Error: problem,
+		Fix: fix + "; health changes and removals still reach the cluster, and are saved when the disk works again",
 	}, true
 }

@@ -27,6 +27,7 @@ type batch struct {
 	begun     bool              // our whole history was written again
 	contested bool              // next.conflicts is our own copy
 	touched   bool              // something changed that is no record
+	saveErr   error             // why it is published before it is saved; see Report
 }
 
 func (s *Store) begin(cur *Snapshot) *batch {
@@ -42,6 +43,9 @@ func (s *Store) publish(b *batch) {
 	s.deriver.note(b.next.rev, b.edits)
 	b.next.asOf = s.clock.Next()
 	s.cur.Store(b.next)
+	if b.begun {
+		s.loaded = b.head(s.self).Mark
+	}
 	s.feedsMu.Lock()
 	for f := range s.feeds {
 		f.add(b.out)
@@ -100,6 +104,9 @@ func (b *batch) write(ctx context.Context, fn func(*Snapshot) ([]Op, error)) err
 	now := b.s.clock.wall().Time().Unix()
 	recs := make([]*Record, 0, len(ops))
 	for _, op := range ops {
+		if op.Class == Ring && b.saveErr != nil {
+			return b.saveErr
+		}
 		rec, err := b.record(op, now)
 		if err != nil {
 			return err
@@ -117,6 +124,9 @@ func (b *batch) write(ctx context.Context, fn func(*Snapshot) ([]Op, error)) err
 				b.s.began = max(b.s.epoch.Load(), b.head(b.s.self).Mark.Epoch)
 			}
 			m := b.head(b.s.self).Mark
+			if b.saveErr != nil && m.Compare(b.s.refused) < 0 {
+				m = b.s.refused // the disk may have another set under these marks
+			}
 			if e := b.s.epoch.Load(); e > m.Epoch {
 				m = Mark{Epoch: e}
 			}

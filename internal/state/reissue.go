@@ -25,7 +25,10 @@ func (s *Store) Reissue(held Mark) (n int, err error) {
 	if !s.wrote.Load() {
 		return 0, nil
 	}
-	err = s.do(context.Background(), &request{write: func(b *batch) (err error) { n, err = b.reissue(held); return err }})
+	err = s.do(context.Background(), &request{report: true, write: func(b *batch) (err error) {
+		n, err = b.reissue(held)
+		return err
+	}})
 	return n, err
 }
 

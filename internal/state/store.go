@@ -40,6 +40,7 @@ type Options struct {
 	Self    NodeID
 	Epoch   uint64   // of our own writes; see SetEpoch
 	Log     Log      // nil: NoLog
+	Spill   Spill    // nil: none
 	Clock   *Clock   // nil: a clock that reads time.Now
 	Records []Record // what the Log held at start
 	Heads   []Head   // heads that the Log held at start
@@ -97,10 +98,17 @@ type Store struct {
 	tombstoneAge time.Duration
 	reset        atomic.Pointer[HorizonReset]
 
-	// Changes by peers that are in memory only; the committer's own.
+	// Changes by peers and reports that are in memory only; the committer's own.
 	unsaved unsaved
 	due     *time.Timer // when to save them
 	waiting bool        // due is set
+	saving  pendingSave
+	saved   Mark // how far the Log has our own history
+	refused Mark // the highest own one in a Commit that failed
+
+	spill    Spill
+	spilling *diskCall // the last write to it
+	spilled  bool      // it is not empty
 
 	summer summer
 }
@@ -110,6 +118,7 @@ type Store struct {
 type request struct {
 	merge, write func(*batch) error // one of them
 	durable      bool               // done only when the Log has what it led to, as every write is
+	report       bool               // a write that is published even if the Log fails
 
 	rev  uint64
 	err  error
@@ -145,9 +154,9 @@ func NewStore(o Options) (*Store, error) {
 	}
 	s := &Store{
 		self: o.Self, log: o.Log, clock: o.Clock, logger: o.Logger, key: o.Key, deriver: &deriver{},
-		tombstoneAge: o.TombstoneAge,
-		queue:        make(chan *request, 4*maxBatch),
-		closed:       make(chan struct{}), done: make(chan struct{}),
+		tombstoneAge: o.TombstoneAge, spill: o.Spill,
+		queue:  make(chan *request, 4*maxBatch),
+		closed: make(chan struct{}), done: make(chan struct{}),
 		feeds: make(map[*Feed]struct{}),
 	}
 	cluster := o.Cluster // alone: a pointer into o would keep all that was loaded
@@ -204,7 +213,11 @@ func NewStore(o Options) (*Store, error) {
 	s.publish(b)
 	s.loaded = s.Snapshot().Head(o.Self).Mark
 	s.epoch.Store(max(o.Epoch, s.loaded.Epoch))
+	s.saved = s.loaded
 	go s.run()
+	if err := s.loadSpill(); err != nil {
+		s.logger.Warn("unsaved changes of the last run not loaded: only the peers have them", "err", err)
+	}
 	s.audits.Go(s.audit)
 	return s, nil
 }
@@ -381,7 +394,9 @@ func (s *Store) run() {
 			batch = append(batch, r)
 		case <-s.due.C:
 			s.waiting = false
-			_ = s.save(s.begin(s.cur.Load())) // logged, and tried again
+			s.saveDue()
+		case <-s.saving.done():
+			s.endBackgroundSave()
 		case <-s.closed:
 			_ = s.save(s.begin(s.cur.Load()))
 			return
@@ -402,7 +417,7 @@ func (s *Store) run() {
 // commit handles a batch in two steps. Changes by peers are applied to memory
 // first, and saved a moment later together with others: the peers hold them too.
 // Own writes become visible once they are in the Log, with all that they may
-// depend on.
+// depend on. While the Log fails, only requests that need it wait for it.
 func (s *Store) commit(reqs []*request) {
 	b := s.begin(s.cur.Load())
 	for _, r := range reqs {
@@ -418,6 +433,29 @@ func (s *Store) commit(reqs []*request) {
 		}
 	}
 
+	err := s.SaveError()
+	if err == nil || slices.ContainsFunc(reqs, func(r *request) bool { return r.waits() && !r.report }) {
+		err = s.commitWrites(reqs, anyShared(b.out))
+	}
+	if err != nil {
+		err = fmt.Errorf("save state: %w", err)
+		s.commitReports(reqs, err)
+	}
+	rev := s.cur.Load().rev
+	for _, r := range reqs {
+		if !r.waits() {
+			continue
+		}
+		if r.err == nil && !r.report {
+			r.err = err
+		}
+		r.rev = rev
+		close(r.done)
+	}
+}
+
+// commitWrites saves the writes of a batch and then publishes them. With urgent it saves even if there are none.
+func (s *Store) commitWrites(reqs []*request, urgent bool) error {
 	w := s.begin(s.cur.Load())
 	for _, r := range reqs {
 		if r.write != nil {
@@ -425,30 +463,15 @@ func (s *Store) commit(reqs []*request) {
 		}
 	}
 	w.sign()
-	var err error
-	if slices.ContainsFunc(reqs, (*request).waits) || anyShared(b.out) || len(w.out) > 0 || len(w.saves) > 0 ||
-		len(s.unsaved.records) >= saveRecords {
-		err = s.save(w)
+	if urgent || slices.ContainsFunc(reqs, (*request).waits) || len(s.unsaved.records) >= saveRecords {
+		if err := s.save(w); err != nil {
+			return err
+		}
 	} else if s.unsaved.len() > 0 {
 		s.saveIn(saveDelay)
 	}
-	if err == nil {
-		s.publish(w)
-		if w.begun {
-			s.loaded = s.cur.Load().Head(s.self).Mark
-		}
-	}
-	rev := s.cur.Load().rev
-	for _, r := range reqs {
-		if !r.waits() {
-			continue
-		}
-		if err != nil && r.err == nil {
-			r.err = fmt.Errorf("save state: %w", err)
-		}
-		r.rev = rev
-		close(r.done)
-	}
+	s.publish(w)
+	return nil
 }
 
 // waits reports whether a request is done only when the Log has what it led to.

@@ -86,6 +86,12 @@ func InUse(dir string) bool {
 	return errors.Is(unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB), unix.EWOULDBLOCK)
 }
 
+// Full reports whether df(1) would show no available space for the directory.
+func Full(dir string) bool {
+	var st unix.Statfs_t
+	return unix.Statfs(dir, &st) == nil && st.Blocks > 0 && st.Bavail == 0
+}
+
 // UsedBy reports whether a process has the directory's lock open.
 func UsedBy(dir string, pid int) bool {
 	lock, err := os.Stat(filepath.Join(dir, lockFile))

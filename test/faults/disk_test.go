@@ -23,29 +23,14 @@ func TestDiskFull(t *testing.T) {
 	a.Serve(80)
 	b.Serve(80)
 	s.Run("node2", "nodectl service add w --vip 10.96.1.1 --port 80 --select app=w")
-	kill(t, s, "node1", unix.SIGTERM)
-	state := filepath.Join(s.Lab.Node(1).Dir, "state")
-	small := filepath.Join(s.Dir(), "small")
-	must(t, os.Mkdir(small, 0o700))
-	must(t, unix.Mount("tmpfs", small, "tmpfs", 0, "size=8m,mode=700"))
-	t.Cleanup(func() { unix.Unmount(small, unix.MNT_DETACH) })
-	s.Run(scenario.Machine, "cp -a "+state+"/. "+small)
-	must(t, unix.Mount(small, state, "", unix.MS_BIND, ""))
-	t.Cleanup(func() { unix.Unmount(state, unix.MNT_DETACH) })
-	start(t, s, "node1")
+	state := s.OwnDisk(1)
+	converged(t, s)
 	s.Eventually("the service is there", soon, func() error { return backends(t, s, 1, "w", 2) })
 
-	filler := filepath.Join(state, "filler")
-	f, err := os.Create(filler)
-	must(t, err)
-	for chunk := make([]byte, 4096); ; {
-		if _, err := f.Write(chunk); err != nil {
-			break
-		}
-	}
-	f.Close()
+	makeRoom := s.FillDisk(state)
 	// The database has free pages of its own: fill those with work, until there is no more.
 	var out string
+	var err error
 	var done []string
 	for i := range 300 {
 		name := fmt.Sprintf("x%d", i)
@@ -85,7 +70,7 @@ func TestDiskFull(t *testing.T) {
 		return contains(out, " saw ")
 	})
 
-	must(t, os.Remove(filler))
+	makeRoom()
 	s.Eventually("attach works again", soon, func() error {
 		out, err := s.Exec("node1", "nodectl attach --netns "+refused+" --resolv-conf none")
 		if err != nil {
@@ -101,6 +86,65 @@ func TestDiskFull(t *testing.T) {
 	kill(t, s, "node1", unix.SIGKILL)
 	start(t, s, "node1")
 	agree(t, s, 2, soon)
+}
+
+// TestSickNodeTellsTheTruth: failed checks and removals on a node with a full disk reach the cluster, and a daemon that
+// is killed and starts without peers takes none of them back.
+func TestSickNodeTellsTheTruth(t *testing.T) {
+	s := scenario.Up(t, lab.Options{Nodes: 2, Nodefile: pinned})
+	state := s.OwnDisk(2)
+	converged(t, s)
+	workloads, servers := map[string]*scenario.Workload{}, map[string]*scenario.Process{}
+	for _, name := range []string{"fails", "ends", "detached", "later", "stays"} {
+		workloads[name] = s.Workload(2, name, "--label app=w")
+		servers[name] = workloads[name].Serve(80)
+	}
+	// The kernel has no trace of this one's detach.
+	s.Netns("nolink")
+	s.Run("node2", "nodectl attach --netns nolink --mode none --resolv-conf none")
+	s.Run("node1", "nodectl service add w --port 80 --select app=w --check tcp")
+	ready := func(node, want string) { t.Helper(); s.Until(node, "nodectl service ls", `^w\.default .* `+want) }
+	ready("node1", "5/5")
+	s.Until("node1", "nodectl endpoints", "nolink")
+
+	makeRoom := s.FillDisk(state)
+	s.Until("node2", "sh -c 'nodectl status || true'", `^state +FAIL`, `no space left`)
+	s.OutgrowDisk("node1", "node2")
+	servers["fails"].Stop()
+	ready("node1", "4/5")
+	workloads["ends"].Run("ip link del eth0")
+	ready("node1", "3/4")
+	s.Run("node2", "nodectl detach detached")
+	s.Run("node2", "nodectl detach nolink")
+	ready("node1", "2/3")
+	s.Gone("node1", "nodectl endpoints", "nolink")
+
+	restartAlone := func(want string) {
+		t.Helper()
+		kill(t, s, "node1", unix.SIGKILL)
+		kill(t, s, "node2", unix.SIGKILL)
+		must(t, s.Lab.Start(t.Context(), "node2"))
+		s.Want(s.Until("node2", "nodectl service ls"), `^w\.default .* `+want)
+		s.Until("node2", "nodectl endpoints", "^stays")
+		s.Reject(s.Run("node2", "nodectl endpoints"), "^ends", "^detached", "nolink")
+	}
+	restartAlone("2/3")
+	servers["later"].Stop()
+	ready("node2", "1/3")
+	must(t, s.Lab.Start(t.Context(), "node1"))
+	ready("node1", "1/3")
+	s.Until("node2", "sh -c 'nodectl status || true'", `the last write failed.*no space left`)
+	s.Netns("new")
+	s.Want(s.Fail("node2", "nodectl attach --netns new --resolv-conf none"), "no space left")
+
+	makeRoom()
+	converged(t, s)
+	s.Gone("node2", "ls "+filepath.Dir(s.Lab.Node(2).Socket), `\.unsaved`)
+	restartAlone("1/3")
+	start(t, s, "node1")
+	s.Attach(2, "new", "")
+	agree(t, s, 2, soon)
+	noDuplicates(t, s, 1)
 }
 
 // TestCorruptState: a state file that is garbage is kept for inspection, and

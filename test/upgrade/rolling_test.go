@@ -140,6 +140,29 @@ func TestSystemGoBack(t *testing.T) {
 	}
 }
 
+// TestSystemFullDiskBesideRelease: nodes of the last release follow a node with a full disk, also after its restart.
+func TestSystemFullDiskBesideRelease(t *testing.T) {
+	all := releases(t)
+	c := fill(t, all[len(all)-1])
+	c.Shell(scenario.Machine, fmt.Sprintf(`cp "$(command -v nodectl)" %s.next; mv %[1]s.next %[1]s`, c.program))
+	state := c.OwnDisk(2)
+	must(t, c.Lab.WaitConverged(t.Context()))
+	makeRoom := c.FillDisk(state)
+	c.OutgrowDisk("node1", "node2")
+	for _, workload := range []string{"db.shop", "web2.apps"} {
+		c.Until("node1", c.old+" endpoints", "^"+workload)
+		c.Until("node2", "nodectl detach "+workload)
+		c.Gone("node1", c.old+" endpoints", "^"+workload)
+		must(t, c.Lab.Kill(t.Context(), "node2", syscall.SIGKILL))
+		must(t, c.Lab.Start(t.Context(), "node2"))
+	}
+	makeRoom()
+	must(t, c.Lab.WaitConverged(t.Context()))
+	c.Run("node2", "nodectl wait --converged --timeout 1m")
+	c.Reject(c.Run("node3", c.old+" endpoints"), `^db\.shop`, `^web2\.apps`)
+	c.Reject(c.Run("node3", c.old+" conflicts"), "signed two")
+}
+
 // TestSystemUnluckyUpgrade: during the upgrade from the first release, node1 loses its tables and node3 dies.
 func TestSystemUnluckyUpgrade(t *testing.T) {
 	c := fill(t, releases(t)[0])

@@ -228,7 +228,7 @@ func (c *Attachments) Reclaim(ctx context.Context, hostIfs ...string) (done bool
 
 // release takes the records, addresses and published ports of endpoints back.
 func (c *Attachments) release(ctx context.Context, ids ...string) (uint64, error) {
-	rev, err := c.Store.Write(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
+	rev, err := c.Store.Report(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
 		var ops []state.Op
 		for _, id := range ids {
 			ops = append(ops, c.Alloc.Release(sn, c.Self, id, c.Now())...)

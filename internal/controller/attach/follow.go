@@ -18,7 +18,7 @@ func (c *Attachments) Follow(ctx context.Context, hostIf string) {
 			c.Log.Debug("the workload sends as somebody else", "id", e.ID, "err", err)
 			return
 		}
-		_, err = c.Store.Write(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
+		_, err = c.Store.Report(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
 			now, ok := state.Lookup[state.Endpoint](sn, c.endpointID(e.ID))
 			if !ok || now.NetnsID != e.NetnsID {
 				return nil, nil // it has ended

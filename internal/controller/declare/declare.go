@@ -82,7 +82,6 @@ func (d *Declarer) Run(ctx context.Context) error {
 	if !d.await(ctx) || !d.first(ctx) {
 		return nil
 	}
-	d.Reclaim(ctx)       // before the first attach: the machine may have been rebooted
 	if !d.IsDeclared() { // it is, when this task was restarted
 		close(d.Declared)
 	}
@@ -115,6 +114,7 @@ func (d *Declarer) first(ctx context.Context) bool {
 		// Ranges that this node lost must be given up before it gives out addresses.
 		err := d.Yield(ctx)
 		if err == nil {
+			d.Reclaim(ctx) // first, so that the new epoch never has workloads that ended, as with a reboot
 			err = d.Declare(ctx, d.Config)
 		}
 		if err == nil {
@@ -193,7 +193,7 @@ func (d *Declarer) reload(ctx context.Context) {
 // Declare makes the node's own records equal to cfg.
 func (d *Declarer) Declare(ctx context.Context, cfg *config.Config) error {
 	note := func() {}
-	_, err := d.Store.Write(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
+	_, err := d.Store.Report(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
 		want := RecordsOf(cfg, d.Node(cfg))
 		note = d.Ports.Withhold(sn, want[state.KindPublish])
 		ops := append(want.Ops(sn, d.Self), d.Networks(sn, want[state.KindNetwork])...)

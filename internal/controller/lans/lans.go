@@ -98,7 +98,7 @@ func (c *LANs) Run(ctx context.Context) error {
 
 func (c *LANs) write(ctx context.Context) error {
 	lans, addrs := c.List(), c.OtherAddrs()
-	_, err := c.Store.Write(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
+	_, err := c.Store.Report(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
 		self, ok := state.Lookup[state.Node](sn, state.SelfID(c.Self))
 		if !ok || self.Left {
 			return nil, nil

@@ -213,7 +213,7 @@ func (ss *Services) writeUnchanged(ctx context.Context, sn *state.Snapshot, ops 
 	if len(ops) == 0 {
 		return nil
 	}
-	_, err := ss.Store.Write(ctx, func(now *state.Snapshot) ([]state.Op, error) { return unchanged(sn, now, ops), nil })
+	_, err := ss.Store.Report(ctx, func(now *state.Snapshot) ([]state.Op, error) { return unchanged(sn, now, ops), nil })
 	return err
 }
 

@@ -88,7 +88,7 @@ func (hc *Health) checkOptions() check.Options {
 			return h
 		},
 		Store: func(ctx context.Context, key string, h state.Health) error {
-			_, err := hc.Store.Write(ctx, func(*state.Snapshot) ([]state.Op, error) {
+			_, err := hc.Store.Report(ctx, func(*state.Snapshot) ([]state.Op, error) {
 				if ctx.Err() != nil {
 					return nil, ctx.Err() // the check ended, and its record may be removed
 				}
@@ -108,7 +108,7 @@ func (hc *Health) dropHealth(ctx context.Context, sn *state.Snapshot, d *assignm
 	if len(stale) == 0 {
 		return
 	}
-	_, err := hc.Store.Write(ctx, func(*state.Snapshot) ([]state.Op, error) { return stale, nil })
+	_, err := hc.Store.Report(ctx, func(*state.Snapshot) ([]state.Op, error) { return stale, nil })
 	if err != nil && ctx.Err() == nil {
 		hc.Log.Error("old health results not removed", "err", err)
 	}
