@@ -246,7 +246,7 @@ func (t *LeaseTable) reserved(sn *state.Snapshot, addr netip.Addr, k clientKey, 
 func (t *LeaseTable) reservations(sn *state.Snapshot, c Client, network string) iter.Seq[*spec.Reservation] {
 	return func(yield func(*spec.Reservation) bool) {
 		mac, id := c.MAC.String(), hex.EncodeToString(c.ID)
-		for rec, r := range state.All[spec.Reservation](sn) {
+		for rec, r := range state.Find[spec.Reservation](sn, state.ReservedFor(mac, id, c.Hostname, "")...) {
 			if r.Network != network || !r.For(mac, id, c.Hostname, "") {
 				continue
 			}

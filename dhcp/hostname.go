@@ -12,8 +12,8 @@ func HostLabel(name string) string { return sanitize(name) }
 
 // leaseName returns the host name of a client's lease: the one in its reservation of the address, or else its own.
 func leaseName(sn *state.Snapshot, at address, c Client) string {
-	for _, r := range state.All[spec.Reservation](sn) {
-		if r.Hostname != "" && r.Addr == at.addr && r.Network == at.network &&
+	for _, r := range state.Find[spec.Reservation](sn, state.ByAddr(at.addr)) {
+		if r.Hostname != "" && r.Network == at.network &&
 			r.For(c.MAC.String(), hex.EncodeToString(c.ID), c.Hostname, "") {
 			return r.Hostname
 		}

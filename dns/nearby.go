@@ -97,18 +97,19 @@ func (s *Server) admits(b *block, q *plugin.Query) bool {
 	return s.nearby.isNode(s.applied.Load(), a)
 }
 
-// isNode reports whether an address is that of a node's host. The nodes of a view are
-// listed once, when somebody unknown asks.
+// isNode reports whether an address is that of a node's host. The nodes are
+// listed when somebody unknown asks, if they have changed.
 func (n *nearby) isNode(v *state.View, a netip.Addr) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if v != nil && n.view != v {
-		n.view, n.nodes = v, make(map[netip.Addr]bool)
+	if v != nil && v.Since(n.view).InNodes(state.NodeRest) {
+		n.nodes = make(map[netip.Addr]bool)
 		for i := range v.Nodes {
 			for _, addr := range v.Nodes[i].HostAddrs() {
 				n.nodes[addr] = true
 			}
 		}
 	}
+	n.view = v
 	return n.nodes[a]
 }

@@ -306,11 +306,11 @@ func (s *pool) next() (netip.Prefix, netip.Addr, error) {
 // blockTaken says what keeps a block from being opened, or "".
 func (s *pool) blockTaken(p netip.Prefix) string {
 	gone := s.sn.Gone()
-	for rec, b := range state.All[state.Block](s.sn) {
+	for rec, b := range s.sn.BlocksOverlapping(p) {
 		if gone.Record(&rec) {
 			continue
 		}
-		if (b.Network == s.net.Name || b.Former()) && b.Prefix.Overlaps(p) {
+		if b.Network == s.net.Name || b.Former() {
 			return "opened by " + nodeName(s.sn, rec.ID.Owner)
 		}
 	}
@@ -341,20 +341,15 @@ func (s *pool) current() (netip.Addr, bool) {
 }
 
 // reserved returns the addresses that are reserved for this client, sorted.
-func (s *pool) reserved() []netip.Addr {
-	var out []netip.Addr
-	if s.t != nil {
-		for a, m := range s.t.reservations {
-			for id, r := range m {
-				if s.mine(r) && !s.elsewhere(id) {
-					out = append(out, a)
-					break
-				}
-			}
+func (s *pool) reserved() (out []netip.Addr) {
+	terms := state.ReservedFor(s.req.MAC, s.req.ClientID, s.req.Name, s.req.Namespace)
+	for rec, r := range state.FindClaims[spec.Reservation](s.sn, terms...) {
+		if r.Network == s.net.Name && s.mine(r) && !s.elsewhere(rec.ID) {
+			out = append(out, r.Addr)
 		}
 	}
 	slices.SortFunc(out, netip.Addr.Compare)
-	return out
+	return slices.Compact(out)
 }
 
 // mine reports whether a reservation is for this client.

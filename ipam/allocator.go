@@ -37,7 +37,6 @@ type Allocator struct {
 	feed  *state.Feed
 	index *table // committed state, as of the feed's last change
 	mark  state.Mark
-	rings map[ringKey]*Ring
 }
 
 type (
@@ -54,7 +53,6 @@ type (
 		at       time.Time
 		id, name string
 	}
-	ringKey struct{ ring, id string }
 )
 
 // NewAllocator returns an Allocator with an index over a store. Close it
@@ -180,16 +178,13 @@ func (a *Allocator) follow() {
 		all = all || changed[i].ID.Kind == state.KindForgotten
 	}
 	if all || a.index == nil {
-		a.index, a.rings = newTable(self), nil
+		a.index = newTable(self)
 		a.index.load(sn, "")
 		a.mark = sn.Head(self).Mark
 		return
 	}
 	for i := range changed {
 		rec := &changed[i]
-		if rec.ID.Kind == state.KindRing {
-			a.rings = nil
-		}
 		if gone := a.index.apply(rec); gone != nil {
 			a.restGone(gone, time.Unix(rec.Time, 0))
 		}
@@ -209,25 +204,4 @@ func (a *Allocator) restGone(ep *state.Endpoint, at time.Time) {
 		}
 	}
 	a.restEndpoint(ep, at)
-}
-
-// ring returns a ring, from memory while no range changed.
-func (a *Allocator) ring(sn *state.Snapshot, ring, ringID string) *Ring {
-	if a.index == nil {
-		return Resolve(sn, ring, ringID)
-	}
-	k := ringKey{ring, ringID}
-	if r, ok := a.rings[k]; ok {
-		return r
-	}
-	// From committed state: a Write that fails must not stay in memory.
-	r := Resolve(a.store.Snapshot(), ring, ringID)
-	if r == nil {
-		return Resolve(sn, ring, ringID)
-	}
-	if a.rings == nil {
-		a.rings = map[ringKey]*Ring{}
-	}
-	a.rings[k] = r
-	return r
 }

@@ -232,8 +232,12 @@ func half(spare []netip.Prefix, bits int) []netip.Prefix {
 // spare returns what node owns of the useful part of a ring and could give away or
 // open: pieces of one unit or more that touch nothing in taken.
 func (r *Ring) spare(node state.NodeID, s Spec, taken []addrRange) []netip.Prefix {
-	set, bits := intersect(r.owned(node), s.useful()), s.unit()
-	wide := make([]addrRange, 0, len(taken))
+	return r.spareOf(s, taken)(node)
+}
+
+// spareOf is spare for many nodes: it sorts taken once.
+func (r *Ring) spareOf(s Spec, taken []addrRange) func(state.NodeID) []netip.Prefix {
+	bits, wide := s.unit(), make([]addrRange, 0, len(taken))
 	for _, t := range taken {
 		if t.from.BitLen() < bits {
 			continue // of the other family
@@ -243,8 +247,11 @@ func (r *Ring) spare(node state.NodeID, s Spec, taken []addrRange) []netip.Prefi
 			spec.Last(netip.PrefixFrom(t.to, bits)),
 		})
 	}
-	all := prefixes(subtract(set, normal(wide)))
-	return slices.DeleteFunc(all, func(p netip.Prefix) bool { return p.Bits() > bits })
+	wide = normal(wide)
+	return func(node state.NodeID) []netip.Prefix {
+		all := prefixes(subtract(intersect(r.owned(node), s.useful()), wide))
+		return slices.DeleteFunc(all, func(p netip.Prefix) bool { return p.Bits() > bits })
+	}
 }
 
 // busy returns what of a ring must stay where it is: what is closed, and
@@ -270,7 +277,7 @@ func closed(sn *state.Snapshot, r *Ring, node state.NodeID) []addrRange {
 		out = append(out, addrRange{first, first}, addrRange{last, last})
 	}
 	if r.Name == state.RingNodePorts {
-		for p := range published(sn) {
+		for p := range published(sn, 0, 1<<16-1) {
 			out = append(out, addrRange{PortAddr(p.HostPort), PortAddr(p.LastPort())})
 		}
 	}

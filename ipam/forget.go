@@ -81,8 +81,10 @@ func RingSum(sn *state.Snapshot, ringID string) []byte {
 // Space that was given away in good order never matters here: nothing of
 // one's own is in it.
 func GiveWay(sn *state.Snapshot, self state.NodeID, ringID string) []state.Op {
-	w := &yield{sn: sn, self: self, ringID: ringID, rings: map[string]*Ring{}}
-	w.against = roundsOf(sn, self, ringID).against
+	w := &yield{sn: sn, self: self, ringID: ringID}
+	if Resolve(sn, ringClaims, ringID) != nil {
+		w.against = roundsOf(sn, self, ringID).against
+	}
 	if f, ok := state.Lookup[state.Forgotten](sn, state.ID{Class: state.Cluster, Kind: state.KindForgotten,
 		Key: string(self)}); ok {
 		w.epoch = f.Epoch
@@ -109,22 +111,14 @@ type yield struct {
 	ringID  string
 	epoch   uint64 // what was written up to then does not count for others
 	against uint64 // see rounds
-	rings   map[string]*Ring
 	ops     []state.Op
 }
 
-func (w *yield) ring(name string) *Ring {
-	r, ok := w.rings[name]
-	if !ok {
-		r = Resolve(w.sn, name, w.ringID)
-		w.rings[name] = r
-	}
-	return r
-}
+func (w *yield) ring(name string) *Ring { return Resolve(w.sn, name, w.ringID) }
 
 // disturbed is the cheap question first: did anything of this kind happen at all?
 func (w *yield) disturbed() bool {
-	return slices.ContainsFunc(spaces(w.sn, w.ringID), func(name string) bool { return w.ring(name).disturbed() })
+	return slices.ContainsFunc(spaces(w.sn, w.ringID), func(name string) bool { return w.ring(name).disturbed })
 }
 
 // lost reports that a prefix was ours and is another's without our consent.
@@ -139,11 +133,6 @@ func (w *yield) lost(ring *Ring, p netip.Prefix, old bool) bool {
 // away: it was taken from it, or from whom it had it.
 func (r *Ring) unwilling(node state.NodeID, p netip.Prefix) bool {
 	return r.takenOver(p) || r.disputes(node, p)
-}
-
-// disturbed reports that some of the ring was taken over or is contested.
-func (r *Ring) disturbed() bool {
-	return len(r.Contested()) > 0 || slices.ContainsFunc(r.ranges, func(c claim) bool { return c.Gen >= round })
 }
 
 // disputes reports that a node claims some of a prefix and lost to another
@@ -163,8 +152,8 @@ func rewrite(k state.Kind, key string, v any) state.Op {
 }
 
 func (w *yield) blocks() {
-	for rec, b := range state.All[state.Block](w.sn) {
-		if rec.ID.Owner != w.self || !b.Prefix.IsValid() {
+	for rec, b := range state.ClaimsOf[state.Block](w.sn, w.self) {
+		if rec.Invalid() != nil {
 			continue
 		}
 		old := rec.Version.Epoch <= w.epoch
@@ -183,13 +172,13 @@ func (w *yield) blocks() {
 
 func (w *yield) endpoints() {
 	local := map[string]bool{}
-	for rec, n := range state.All[spec.Network](w.sn) {
-		if rec.ID.Owner == w.self && n.Local() {
+	for n := range state.Of[spec.Network](w.sn, w.self) {
+		if n.Local() {
 			local[n.Name] = true
 		}
 	}
-	for rec, ep := range state.All[state.Endpoint](w.sn) {
-		if rec.ID.Owner != w.self {
+	for rec, ep := range state.ClaimsOf[state.Endpoint](w.sn, w.self) {
+		if rec.Invalid() != nil {
 			continue
 		}
 		old, next := rec.Version.Epoch <= w.epoch, *ep
@@ -214,16 +203,16 @@ func (w *yield) endpoints() {
 
 // services gives up what self had allocated and another service has as well.
 func (w *yield) services() {
-	vips, ports := holders(w.sn, state.RingServices), holders(w.sn, state.RingNodePorts)
+	shared := func(ring string, a netip.Addr) bool {
+		return len(holdersOf(w.sn, ring, a)) > 1 && w.lost(w.ring(ring), netip.PrefixFrom(a, a.BitLen()), false)
+	}
 	for rec, v := range state.All[state.VIP](w.sn) {
 		if rec.Version.Node != w.self {
 			continue
 		}
-		twice := len(vips[v.Addr]) > 1 &&
-			w.lost(w.ring(state.RingServices), netip.PrefixFrom(v.Addr, v.Addr.BitLen()), false)
+		twice := shared(state.RingServices, v.Addr)
 		for _, p := range v.NodePorts {
-			twice = twice || len(ports[PortAddr(p)]) > 1 &&
-				w.lost(w.ring(state.RingNodePorts), netip.PrefixFrom(PortAddr(p), 32), false)
+			twice = twice || shared(state.RingNodePorts, PortAddr(p))
 		}
 		if twice {
 			w.ops = append(w.ops, state.Del(state.Cluster, state.KindVIP, rec.ID.Key))
@@ -235,7 +224,7 @@ func (w *yield) services() {
 // without consent. It takes a forgotten node that comes back, or two sides that forgot
 // one another. Blocks there are in the view's conflicts.
 func Orphans(sn *state.Snapshot, ringID string) []state.Conflict {
-	w := &yield{sn: sn, ringID: ringID, rings: map[string]*Ring{}}
+	w := &yield{sn: sn, ringID: ringID}
 	if !w.disturbed() {
 		return nil
 	}

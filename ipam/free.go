@@ -61,13 +61,13 @@ func (s *pool) obtainable() (blocks []netip.Prefix) {
 	if s.net.Local() {
 		return nil
 	}
-	ring, bits := s.alloc.ring(s.sn, s.net.Name, s.req.RingID), BlockBits(*s.net)
-	taken := closed(s.sn, ring, s.self)
+	ring, bits := Resolve(s.sn, s.net.Name, s.req.RingID), BlockBits(*s.net)
+	spare := ring.spareOf(NetworkSpec(*s.net), closed(s.sn, ring, s.self))
 	for _, id := range ring.Owners() {
 		if id != s.self && !s.sn.Live()[id].State.Living() {
 			continue
 		}
-		for _, piece := range ring.spare(id, NetworkSpec(*s.net), taken) {
+		for _, piece := range spare(id) {
 			for a := piece.Addr(); piece.Contains(a); a = spec.Last(blocks[len(blocks)-1]).Next() {
 				if blocks = append(blocks, netip.PrefixFrom(a, bits)); len(blocks) == maxCounted {
 					return blocks

@@ -165,14 +165,14 @@ type holding struct {
 
 // holdings returns what each owner has between spec.First and spec.Last.
 func holdings(sn *state.Snapshot, ring *Ring, self state.NodeID, spec Spec) []holding {
-	bits, taken := spec.unit(), append(busy(sn, ring, self), spec.reserved()...)
+	bits, spare := spec.unit(), ring.spareOf(spec, append(busy(sn, ring, self), spec.reserved()...))
 	var out []holding
 	for _, id := range ring.Owners() {
 		h := holding{node: id}
 		for _, p := range ring.spare(id, spec, nil) {
 			h.owned = satAdd(h.owned, units(p, bits))
 		}
-		for _, p := range ring.spare(id, spec, taken) {
+		for _, p := range spare(id) {
 			h.spare = satAdd(h.spare, units(p, bits))
 		}
 		out = append(out, h)

@@ -102,7 +102,7 @@ func (s *pool) anyServerGives(a netip.Addr) bool {
 	// The lease must have lasted beyond the loss of contact: then its owner keeps the address, see mayBeRenewed.
 	return slices.ContainsFunc(s.coServers(), func(c coServer) bool {
 		return !c.latest.IsZero() && time.Unix(l.Expires, 0).After(c.latest) &&
-			s.alloc.ring(s.sn, s.net.Name, s.req.RingID).Owns(c.id, netip.PrefixFrom(a, a.BitLen()))
+			Resolve(s.sn, s.net.Name, s.req.RingID).Owns(c.id, netip.PrefixFrom(a, a.BitLen()))
 	})
 }
 

@@ -63,7 +63,7 @@ func (a *Allocator) pool(sn *state.Snapshot, self state.NodeID, r Request) (*poo
 		}
 		return s, nil
 	}
-	ring := a.ring(sn, r.Network.Name, r.RingID)
+	ring := Resolve(sn, r.Network.Name, r.RingID)
 	if ring == nil {
 		return nil, ErrNoRing
 	}
@@ -111,7 +111,7 @@ func (s *pool) overlay(blocks map[string]*state.Block) {
 // ours, so that a node without that generation does not treat it as a conflict.
 func (s *pool) openOp(p netip.Prefix) state.Op {
 	b := state.Block{Network: s.net.Name, Prefix: p}
-	ring := Resolve(s.sn, s.net.Name, s.req.RingID) // what is remembered may be older
+	ring := Resolve(s.sn, s.net.Name, s.req.RingID)
 	for _, q := range ring.Parts {
 		if in := rangeOf(p); in.overlaps(q) {
 			b.Gen = max(b.Gen, q.Gen)

@@ -15,6 +15,9 @@ const DefaultQuarantine = 10 * time.Minute
 
 // quarantine returns what of the ring rests at a time. It is not sorted.
 func (r *Ring) quarantine(now time.Time) []addrRange {
+	if r.until <= now.Unix() {
+		return nil
+	}
 	var out []addrRange
 	for _, p := range r.Parts {
 		if p.Until > now.Unix() {

@@ -98,14 +98,8 @@ func normal(set []addrRange) []addrRange {
 // subtract returns a without b. Both are sets.
 func subtract(a, b []addrRange) []addrRange {
 	var out []addrRange
-	j := 0
 	for _, s := range a {
-		for j > 0 && b[j-1].to.Compare(s.from) >= 0 {
-			j--
-		}
-		for j < len(b) && b[j].to.Compare(s.from) < 0 {
-			j++
-		}
+		j, _ := slices.BinarySearchFunc(b, s.from, func(x addrRange, from netip.Addr) int { return x.to.Compare(from) })
 		whole := true
 		for k := j; k < len(b) && b[k].from.Compare(s.to) <= 0; k++ {
 			if b[k].from.Compare(s.from) > 0 {

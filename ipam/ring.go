@@ -1,8 +1,10 @@
 package ipam
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
+	"sync"
 
 	"nodenet/internal/state"
 )
@@ -19,38 +21,61 @@ type Ring struct {
 	// sorted: two clusters were founded apart. Their ranges are ignored.
 	Foreign []string
 
-	ranges []claim // of this ring ID, sorted by prefix
+	ranges    []claim // of this ring ID, sorted by prefix
+	byOwner   map[state.NodeID][]addrRange
+	until     int64 // the latest end of a quarantine
+	disturbed bool  // some of it was taken over or is contested
 }
 
 // claim is one Range record.
 type claim = state.RingClaim
 
 // Resolve returns the ring of that name and ID, or nil when the snapshot holds
-// no range of it. Its cost is O(n log n) in the number of ring records.
+// no range of it. It is computed once for each change of the ring records.
 func Resolve(sn *state.Snapshot, ring, ringID string) *Ring {
-	var claims []claim
-	var foreign []string
-	for rec, r := range state.All[state.Range](sn) {
-		switch {
-		case r.Ring != ring || !r.Prefix.IsValid() || r.Owner == "":
-		case r.RingID != ringID:
-			foreign = append(foreign, r.RingID)
-		default:
-			claims = append(claims, claim{Prefix: r.Prefix.Masked(), Owner: r.Owner, Gen: rec.Version.Gen, Until: r.Until})
+	if get := ringsOf(sn)[ringKey{ring, ringID}]; get != nil {
+		return get()
+	}
+	return nil
+}
+
+type ringKey struct{ ring, id string }
+
+// rings are those of a snapshot. Each is resolved at its first use.
+type rings map[ringKey]func() *Ring
+
+func ringsOf(sn *state.Snapshot) rings {
+	return state.Memo[state.Range](sn, func(sn *state.Snapshot) rings {
+		claims, all := map[ringKey][]claim{}, rings{}
+		for rec, r := range state.All[state.Range](sn) {
+			k := ringKey{r.Ring, r.RingID}
+			claims[k] = append(claims[k], claim{Prefix: r.Prefix, Owner: r.Owner, Gen: rec.Version.Gen, Until: r.Until})
 		}
-	}
-	if len(claims) == 0 {
-		return nil
-	}
-	slices.Sort(foreign)
-	r := resolve(claims)
-	r.Name, r.Foreign = ring, slices.Compact(foreign)
-	return r
+		for k, list := range claims {
+			all[k] = sync.OnceValue(func() *Ring {
+				r := resolve(list)
+				r.Name = k.ring
+				for other := range all {
+					if other.ring == k.ring && other != k {
+						r.Foreign = append(r.Foreign, other.id)
+					}
+				}
+				slices.Sort(r.Foreign)
+				return r
+			})
+		}
+		return all
+	})
 }
 
 // resolve makes a ring of claims, by the rule of state.ResolveRing.
 func resolve(claims []claim) *Ring {
-	return &Ring{Parts: state.ResolveRing(claims), ranges: claims}
+	r := &Ring{Parts: state.ResolveRing(claims), ranges: claims, byOwner: map[state.NodeID][]addrRange{}}
+	for _, p := range r.Parts {
+		r.byOwner[p.Owner], r.until = append(r.byOwner[p.Owner], addrRange{p.From, p.To}), max(r.until, p.Until)
+	}
+	r.disturbed = len(r.Contested()) > 0 || slices.ContainsFunc(claims, func(c claim) bool { return c.Gen >= round })
+	return r
 }
 
 // Part returns the part that holds an address.
@@ -72,14 +97,7 @@ func (r *Ring) Owner(a netip.Addr) state.NodeID {
 }
 
 // Owners returns every node that owns something, sorted.
-func (r *Ring) Owners() []state.NodeID {
-	var out []state.NodeID
-	for _, p := range r.Parts {
-		out = append(out, p.Owner)
-	}
-	slices.Sort(out)
-	return slices.Compact(out)
-}
+func (r *Ring) Owners() []state.NodeID { return slices.Sorted(maps.Keys(r.byOwner)) }
 
 // Owned returns what a node may give out, in the fewest aligned prefixes.
 func (r *Ring) Owned(node state.NodeID) []netip.Prefix { return prefixes(r.owned(node)) }
@@ -103,15 +121,7 @@ func (r *Ring) Share(node state.NodeID, s Spec) uint64 {
 	return count(intersect(r.owned(node), s.useful()))
 }
 
-func (r *Ring) owned(node state.NodeID) []addrRange {
-	var out []addrRange
-	for _, p := range r.Parts {
-		if p.Owner == node {
-			out = append(out, addrRange{p.From, p.To})
-		}
-	}
-	return normal(out)
-}
+func (r *Ring) owned(node state.NodeID) []addrRange { return normal(slices.Clone(r.byOwner[node])) }
 
 // gen returns the highest generation of all ranges that overlap a prefix,
 // those included that lost: a new record must stand above them all.

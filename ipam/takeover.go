@@ -98,9 +98,9 @@ func (k rounds) valid() bool { return k.mine > max(k.others, k.ranges) }
 // those that stand for a right.
 func spaces(sn *state.Snapshot, ringID string) []string {
 	names := map[string]bool{}
-	for _, r := range state.All[state.Range](sn) {
-		if r.RingID == ringID && r.Ring != ringSeat && r.Ring != ringClaims {
-			names[r.Ring] = true
+	for k := range ringsOf(sn) {
+		if k.id == ringID && k.ring != ringSeat && k.ring != ringClaims {
+			names[k.ring] = true
 		}
 	}
 	return slices.Sorted(maps.Keys(names))

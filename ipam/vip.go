@@ -2,10 +2,12 @@ package ipam
 
 import (
 	"cmp"
+	"encoding/binary"
 	"fmt"
 	"iter"
 	"net/netip"
 	"slices"
+	"sort"
 	"time"
 
 	"nodenet/internal/state"
@@ -24,8 +26,7 @@ func AddrPort(a netip.Addr) uint16 {
 	return uint16(b[2])<<8 | uint16(b[3])
 }
 
-// Picker picks VIPs and node ports within one Write, and none of them twice. It reads the services once,
-// however many it picks for.
+// Picker picks VIPs and node ports within one Write, and none of them twice.
 type Picker struct {
 	sn     *state.Snapshot
 	self   state.NodeID
@@ -36,7 +37,7 @@ type Picker struct {
 // picks is what a Picker knows of one ring.
 type picks struct {
 	*Ring
-	held   map[netip.Addr][]string // see holders
+	sn     *state.Snapshot
 	picked map[netip.Addr]bool
 	last   netip.Addr // the newest pick, from which the next search goes on
 }
@@ -53,7 +54,7 @@ func (p *Picker) ring(name string) *picks {
 		if ring == nil {
 			return nil
 		}
-		p.rings[name] = &picks{Ring: ring, held: holders(p.sn, name), picked: map[netip.Addr]bool{}}
+		p.rings[name] = &picks{Ring: ring, sn: p.sn, picked: map[netip.Addr]bool{}}
 	}
 	return p.rings[name]
 }
@@ -67,8 +68,9 @@ func (r *picks) take(self state.NodeID, within addrRange, start, want netip.Addr
 			return w
 		case r.picked[a]:
 			return "this request"
-		case len(r.held[a]) > 0:
-			return "service " + r.held[a][0]
+		}
+		if held := holdersOf(r.sn, r.Name, a); len(held) > 0 {
+			return "service " + held[0]
 		}
 		return ""
 	})
@@ -162,7 +164,7 @@ func (p *Picker) NodePort(first, last, want uint16, taken ...uint16) (uint16, er
 // PublishedPorts returns the ports from first to last that any node has published for a protocol. A
 // node port with such a number would not be reached on that node.
 func PublishedPorts(sn *state.Snapshot, protocol string, first, last uint16) (ports []uint16) {
-	for p := range published(sn) {
+	for p := range published(sn, first, last) {
 		for port := int(max(p.HostPort, first)); p.Protocol == protocol && port <= int(min(p.LastPort(), last)); port++ {
 			ports = append(ports, uint16(port))
 		}
@@ -170,11 +172,11 @@ func PublishedPorts(sn *state.Snapshot, protocol string, first, last uint16) (po
 	return ports
 }
 
-// published returns the published ports of all nodes, without those on loopback.
-func published(sn *state.Snapshot) iter.Seq[*spec.Publish] {
+// published returns the published ports of all nodes in or near a range, without those on loopback.
+func published(sn *state.Snapshot, first, last uint16) iter.Seq[*spec.Publish] {
 	gone := sn.Gone()
 	return func(yield func(*spec.Publish) bool) {
-		for rec, p := range state.Claims[spec.Publish](sn) {
+		for rec, p := range state.FindClaims[spec.Publish](sn, state.PublishedAt(first, last)...) {
 			if !gone.Record(&rec) && !p.HostAddr.IsLoopback() && !yield(p) {
 				return
 			}
@@ -189,7 +191,8 @@ func (r *Ring) single(self state.NodeID, within addrRange, start, want netip.Add
 	why func(netip.Addr) string) (netip.Addr, error) {
 	now := time.Now()
 	if !want.IsValid() {
-		a, ok := pick(intersect(r.usable(self, now), []addrRange{within}), start, func(a netip.Addr) bool { return why(a) == "" })
+		set, free := intersect(r.usable(self, now), []addrRange{within}), func(a netip.Addr) bool { return why(a) == "" }
+		a, ok := pick(set, skipRun(set, start, free), free)
 		if !ok {
 			return a, &NeedSpaceError{Ring: r.Name}
 		}
@@ -205,6 +208,33 @@ func (r *Ring) single(self state.NodeID, within addrRange, start, want netip.Add
 		return want, restError(until)
 	}
 	return want, nil
+}
+
+// longRun is how many addresses in use are passed one by one.
+const longRun = 64
+
+// skipRun returns where to look for a free address of a set, from start on. It finds the end of a long run of
+// addresses in use by bisection. That may miss gaps in the run, which pick finds when all else is taken.
+func skipRun(set []addrRange, start netip.Addr, free func(netip.Addr) bool) netip.Addr {
+	for _, s := range set {
+		if !s.from.Is4() || !start.Is4() || s.to.Less(start) {
+			continue
+		}
+		number := func(a netip.Addr) uint32 { return binary.BigEndian.Uint32(a.AsSlice()) }
+		first := max(number(s.from), number(start))
+		size := int(min(number(s.to)-first, 1<<29)) + 1
+		at := func(i int) netip.Addr {
+			return netip.AddrFrom4([4]byte(binary.BigEndian.AppendUint32(nil, first+uint32(i))))
+		}
+		from, to := 0, 0 // the run ends between these
+		for to < size && !free(at(to)) {
+			from, to = to+1, min(size, max(to+1, 2*(to-longRun/2)))
+		}
+		if end := from + sort.Search(to-from, func(i int) bool { return free(at(from + i)) }); end < size {
+			return at(end)
+		}
+	}
+	return start
 }
 
 // pick returns the first address of a set that is free, from start on and then
@@ -235,6 +265,21 @@ func pick(set []addrRange, start netip.Addr, free func(netip.Addr) bool) (netip.
 // (VIPs or node ports), given in the service or allocated. A VIP whose IPv6 address a
 // service names is held too: it has the same offset.
 func holders(sn *state.Snapshot, ring string) map[netip.Addr][]string {
+	return holdersAmong(sn, ring, state.Claims[spec.Service](sn), state.Claims[state.VIP](sn))
+}
+
+// holdersOf is holders for one address.
+func holdersOf(sn *state.Snapshot, ring string, a netip.Addr) []string {
+	v4, v6 := sn.ServiceRanges()
+	terms := []state.Term{state.ByAddr(a), state.ByAddr(spec.Twin(v4, v6, a))}
+	if ring == state.RingNodePorts {
+		terms = []state.Term{state.ByPort(AddrPort(a))}
+	}
+	return holdersAmong(sn, ring, state.FindClaims[spec.Service](sn, terms...), state.FindClaims[state.VIP](sn, terms[0]))[a]
+}
+
+func holdersAmong(sn *state.Snapshot, ring string, services iter.Seq2[state.Record, *spec.Service],
+	vips iter.Seq2[state.Record, *state.VIP]) map[netip.Addr][]string {
 	out := map[netip.Addr][]string{}
 	add := func(of string, a netip.Addr, service string) {
 		if of == ring && a.IsValid() && !slices.Contains(out[a], service) {
@@ -242,7 +287,7 @@ func holders(sn *state.Snapshot, ring string) map[netip.Addr][]string {
 		}
 	}
 	v4, v6 := sn.ServiceRanges()
-	for _, s := range state.Claims[spec.Service](sn) {
+	for _, s := range services {
 		if s.VIP.IsValid() || s.VIP6.IsValid() { // few name theirs, and making the key allocates
 			add(state.RingServices, s.VIP, s.Key())
 			add(state.RingServices, spec.Untwin(v4, v6, s.VIP6), s.Key())
@@ -253,7 +298,7 @@ func holders(sn *state.Snapshot, ring string) map[netip.Addr][]string {
 			}
 		}
 	}
-	for rec, v := range state.Claims[state.VIP](sn) {
+	for rec, v := range vips {
 		add(state.RingServices, v.Addr, rec.ID.Key)
 		for _, p := range v.NodePorts {
 			add(state.RingNodePorts, PortAddr(p), rec.ID.Key)

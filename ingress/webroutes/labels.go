@@ -117,7 +117,7 @@ func (c *Routes) declareLabels(ctx context.Context) error {
 	return c.Ensure(ctx, func(sn *state.Snapshot) []state.Op {
 		want := map[string]spec.IngressRoute{}
 		var conflicts []string
-		for e := range sn.View().EndpointsOf(c.Self) {
+		for _, e := range sn.OwnEndpoints(state.WithOwnLabels) {
 			routes, _ := labelled(e.Namespace, e.Labels) // refused when it was attached
 			for _, r := range routes {
 				first, taken := want[r.Key()]

@@ -110,11 +110,8 @@ func (c *Routes) Problem(v *state.View, r *spec.IngressRoute) string { return ap
 
 // declared refuses to touch a route that a node declares.
 func declared(sn *state.Snapshot, key, do string) error {
-	for rec, r := range state.All[spec.IngressRoute](sn) {
-		if rec.ID.Class != state.Owner {
-			break // the nodes' own records come first
-		}
-		if rec.ID.Key == key {
+	for rec, r := range state.Find[spec.IngressRoute](sn, state.ByKey(key)) {
+		if rec.ID.Class == state.Owner {
 			return controller.DeclaredBy(sn, &rec, r.Source, "ingress "+key, do)
 		}
 	}

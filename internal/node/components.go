@@ -53,6 +53,7 @@ type components struct {
 	webPlans  ingress.Planner
 	certs     *certs.Certs
 	paths     *probe.Prober
+	probed    *input // the last one of setPaths
 	mesh      *mesh.Mesh
 	wireGuard *wireguard.Device
 	placed    chan struct{} // the mesh has found other endpoints

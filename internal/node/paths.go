@@ -3,6 +3,7 @@ package node
 import (
 	"errors"
 	"net/netip"
+	"reflect"
 	"slices"
 	"time"
 
@@ -56,6 +57,11 @@ func refusedByPeer(err error) bool {
 
 // setPaths gives the prober its ways. Nodes of release 91ffd3da answer no probes.
 func (n *Node) setPaths(in *input) {
+	last := n.probed
+	n.probed = in
+	if last != nil && last.view != in.view && sameWays(last, in) { // the tick brings the same view, and asks gossip again
+		return
+	}
 	ways := probe.Ways(in.view, in.host, &in.plan)
 	full := min(in.host.UnderlayMTU, 65535)
 	if in.view.Encryption.Phase >= state.PhaseCarry {
@@ -63,4 +69,14 @@ func (n *Node) setPaths(in *input) {
 	}
 	n.paths.Set(full,
 		slices.DeleteFunc(ways, func(w probe.Way) bool { return n.gossip.IsFormat1(w.Node) }))
+}
+
+// sameWays reports whether two inputs give the prober the same ways. Those lead to the first block of each network.
+func sameWays(was, is *input) bool {
+	first := func(n *state.NodeView) []state.Block {
+		return slices.CompactFunc(slices.Clone(n.Blocks), func(a, b state.Block) bool { return a.Network == b.Network })
+	}
+	c := is.view.Since(was.view)
+	return !c.Networks && !c.InNodes(state.NodeLiveness|state.NodeRest) && reflect.DeepEqual(was.host, is.host) &&
+		!slices.ContainsFunc(c.Members, func(n state.Change[state.NodeView]) bool { return !slices.Equal(first(n.Old), first(n.New)) })
 }

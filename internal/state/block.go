@@ -52,5 +52,5 @@ func (b *Block) Validate() error {
 }
 
 func blockChanged(d *derivation, e edit) {
-	d.dirty.nodes[e.new.ID.Owner], d.dirty.ownership = true, true
+	d.dirty.nodes[e.new.ID.Owner], d.dirty.blocks = true, append(d.dirty.blocks, e)
 }

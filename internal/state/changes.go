@@ -201,7 +201,7 @@ func compareSorted[T any](a, b []*T, compare func(a, b *T) int, equal func(a, b 
 			d = 1
 		case len(b) == 0:
 			d = -1
-		default:
+		case a[0] != b[0]:
 			d = compare(a[0], b[0])
 		}
 		switch {

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -187,13 +188,27 @@ func places(interfaces []*EndpointView, like netip.Addr) (list []Place) {
 
 // VIPsOn returns the virtual addresses of the services that select an endpoint on a network, sorted.
 func (v *View) VIPsOn(network string) (list []netip.Addr) {
-	for e := range v.EndpointsOn(network) {
-		for s := range v.ServicesOf(e) {
-			list = append(list, s.VIP, s.VIP6)
-		}
+	for s := range v.selecting.run(selecting{network: network}, func(s selecting) bool { return s.network == network }) {
+		sv := v.service(s.namespace, s.name)
+		list = append(list, sv.VIP, sv.VIP6)
 	}
 	slices.SortFunc(list, netip.Addr.Compare)
 	return slices.DeleteFunc(slices.Compact(list), func(a netip.Addr) bool { return !a.IsValid() })
+}
+
+// selecting is a service under a network on which it selects an endpoint.
+type selecting struct{ network, namespace, name string }
+
+func compareSelecting(a, b selecting) int {
+	return cmp.Or(cmp.Compare(a.network, b.network), compareKeys(a.namespace, a.name, b.namespace, b.name))
+}
+
+// MovesVIPs reports whether VIPsOn may differ for any network.
+func (c *Changes) MovesVIPs() bool {
+	return c.All || slices.ContainsFunc(c.Services, func(s Change[ServiceView]) bool {
+		was, is := cmp.Or(s.Old, new(ServiceView)), cmp.Or(s.New, new(ServiceView))
+		return !slices.Equal(was.networks, is.networks) || len(is.networks) > 0 && (was.VIP != is.VIP || was.VIP6 != is.VIP6)
+	})
 }
 
 // ServiceCalled returns the service NAME[.NAMESPACE], or nil. A bare name that the default namespace lacks is

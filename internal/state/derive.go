@@ -26,7 +26,7 @@ func derive(sn *Snapshot) *View {
 func emptyView(self NodeID) *View {
 	v := NewView(View{Self: self}, nil, nil)
 	v.labels, v.selectors, v.vips = newTree(byLabel), newTree(compareSelectors), newTree(compareVIPs)
-	v.declared, v.further = newTree(compareDeclared), newTree(byFurther)
+	v.selecting = newTree(compareSelecting)
 	v.clients, v.workloads = newTree(compareClients), newTree(compareWorkloads)
 	v.refused, v.invalid, v.ownership = newTree(compareRefusals), newTree(compareIDs), &ownership{}
 	return v
@@ -53,10 +53,13 @@ type dirty struct {
 	endpoints map[endpointRef]bool
 	services  map[string]bool // by key
 	vips      map[netip.Addr]bool
+	blocks    []edit
 
-	forgotten                                                                     bool // a node was forgotten, or a forgotten one wrote
-	devices                                                                       bool
-	ownership, networks, names, policies, ingress, publishes, refusals, conflicts bool
+	names, policies, ingress, publishes []string // keys, in any order and repeated
+
+	forgotten                                bool // a node was forgotten, or a forgotten one wrote
+	devices                                  bool
+	ownership, networks, refusals, conflicts bool
 }
 
 // endpointRef names the record that an endpoint of the view is made of: a
@@ -107,7 +110,7 @@ func (v *View) clone() *View {
 	c.deriver = nil
 	c.endpoints, c.byOwner, c.services = v.endpoints.clone(), v.byOwner.clone(), v.services.clone()
 	c.labels, c.selectors, c.vips = v.labels.clone(), v.selectors.clone(), v.vips.clone()
-	c.declared, c.further = v.declared.clone(), v.further.clone()
+	c.further, c.selecting = v.further.clone(), v.selecting.clone()
 	c.clients, c.workloads = v.clients.clone(), v.workloads.clone()
 	c.refused, c.invalid = v.refused.clone(), v.invalid.clone()
 	return &c
@@ -168,7 +171,7 @@ func (d *derivation) conflictsStep() {
 			}
 		}
 	}
-	list := slices.Concat(d.nodeConflicts, d.networkConflicts, declared, d.policyConflicts, d.ingressConflicts, vips,
+	list := slices.Concat(d.nodeConflicts, d.networkConflicts, declared, d.policies.conflicts(), d.ingressConflicts, vips,
 		vips6,
 		d.sn.Conflicts(), conflictsOf(d.Refusals, d.NodeName))
 	if !slices.Equal(list, d.Conflicts) {
@@ -179,24 +182,47 @@ func (d *derivation) conflictsStep() {
 // KindName: class Owner or Cluster, key "<name> <type>", value spec.Name.
 const KindName Kind = "name"
 
-func nameChanged(d *derivation, _ edit) { d.dirty.names = true }
+func nameChanged(d *derivation, e edit) {
+	for _, r := range []*Record{e.old, e.new} {
+		if n, ok := valueOf[spec.Name](r); ok {
+			d.dirty.names = append(d.dirty.names, n.Name)
+		}
+	}
+}
 
-// namesStep makes the list of static names again. Each is there once, whatever
-// the number of nodes that declare it.
+// namesStep updates the static names. Each is there once, whatever the number of nodes that declare it.
 func (d *derivation) namesStep() {
-	if !d.dirty.names {
-		return
+	d.Names, d.changed.Names = spliced(d.Names, d.dirty.names, func(n spec.Name) string { return n.Name },
+		func(name string, _ []spec.Name) (list []spec.Name) {
+			for _, n := range Find[spec.Name](d.sn, ByName(name)) {
+				list = append(list, *n)
+			}
+			slices.SortFunc(list, func(a, b spec.Name) int {
+				return cmp.Or(strings.Compare(a.Type, b.Type), strings.Compare(a.Target, b.Target))
+			})
+			return slices.Compact(list)
+		})
+}
+
+// spliced returns a list, sorted by key, with the items of some keys replaced, and whether any differs. The other
+// items are copied without a look at them.
+func spliced[T comparable](list []T, keys []string, keyOf func(T) string, replace func(key string, was []T) []T) ([]T, bool) {
+	var parts [][]T
+	rest := list
+	for _, key := range slices.Compact(slices.Sorted(slices.Values(keys))) {
+		from, _ := slices.BinarySearchFunc(rest, key, func(x T, key string) int { return strings.Compare(keyOf(x), key) })
+		to := from
+		for to < len(rest) && keyOf(rest[to]) == key {
+			to++
+		}
+		if now := replace(key, rest[from:to]); !slices.Equal(now, rest[from:to]) {
+			parts, rest = append(parts, rest[:from], now), rest[to:]
+		}
 	}
-	var list []spec.Name
-	for _, n := range allOf[spec.Name](d.sn) {
-		list = append(list, *n)
+	if parts == nil {
+		return list, false
 	}
-	slices.SortFunc(list, func(a, b spec.Name) int {
-		return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(a.Type, b.Type), strings.Compare(a.Target, b.Target))
-	})
-	if list = slices.Compact(list); !slices.Equal(list, d.Names) {
-		d.Names, d.changed.Names = list, true
-	}
+	return slices.Concat(append(parts, rest)...), true
 }
 
 // differing returns the keys whose values are not the same in both maps.

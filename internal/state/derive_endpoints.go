@@ -46,26 +46,21 @@ func (d *derivation) endpointsStep() {
 			continue
 		}
 		if was != nil {
-			d.endpoints.remove(was)
-			d.byOwner.remove(was)
-			for _, a := range was.Addrs[min(1, len(was.Addrs)):] {
-				d.further.remove(further{a, was})
-			}
+			d.removeEndpoint(was)
 			for label := range was.serviceLabels() {
 				d.labels.remove(labelled{label, was})
 			}
 			d.markServicesOf(was)
 		}
 		if is != nil {
-			d.endpoints.put(is)
-			d.byOwner.put(is)
-			for _, a := range is.Addrs[min(1, len(is.Addrs)):] {
-				d.further.put(further{a, is})
-			}
+			d.putEndpoint(is)
 			for label := range is.serviceLabels() {
 				d.labels.put(labelled{label, is})
 			}
 			d.markServicesOf(is)
+		}
+		for _, p := range FindOwn[spec.Publish](d.sn, ByWorkload(cmp.Or(is, was).ID)) {
+			d.dirty.publishes = append(d.dirty.publishes, p.Key())
 		}
 		d.changed.endpoints = append(d.changed.endpoints, ref)
 	}

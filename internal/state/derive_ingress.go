@@ -11,18 +11,17 @@ import (
 // spec.IngressRoute.Key, value spec.IngressRoute.
 const KindIngress Kind = "ingress"
 
-func ingressChanged(d *derivation, _ edit) { d.dirty.ingress = true }
+func ingressChanged(d *derivation, e edit) { d.dirty.ingress = append(d.dirty.ingress, e.new.ID.Key) }
 
-func byIngressKey(a, b *spec.IngressRoute) int { return strings.Compare(a.Key(), b.Key()) }
-
-// ingressStep makes the list again.
+// ingressStep updates the dirty routes.
 func (d *derivation) ingressStep() {
-	if !d.dirty.ingress {
+	if len(d.dirty.ingress) == 0 {
 		return
 	}
-	list, conflicts := declaredOnce(d, d.old.Ingress, byIngressKey,
+	d.routes.update(d, d.dirty.ingress, (*spec.IngressRoute).Key,
 		func(r spec.IngressRoute) spec.IngressRoute { r.Source = ""; return r },
 		func(r *spec.IngressRoute) string { return "ingress " + r.Key() })
+	list, conflicts := slices.Clone(d.routes.list), d.routes.conflicts()
 	guards := slices.DeleteFunc(slices.Clone(list), func(r *spec.IngressRoute) bool {
 		return r.Source == spec.FromLabel || !r.Protected()
 	})
@@ -40,7 +39,9 @@ func (d *derivation) ingressStep() {
 	if !slices.Equal(list, d.Ingress) {
 		d.Ingress, d.changed.Ingress = list, true
 	}
-	d.ingressConflicts, d.dirty.conflicts = conflicts, true
+	if !slices.Equal(conflicts, d.ingressConflicts) {
+		d.ingressConflicts, d.dirty.conflicts = conflicts, true
+	}
 }
 
 // labelRank orders the declarations of a route, so that a workload's labels never remove a protection: they come

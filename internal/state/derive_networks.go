@@ -58,7 +58,7 @@ func (d *derivation) networksStep() {
 		}
 	}
 	d.networkConflicts = append(d.networkConflicts, clashes(d.sn, own)...)
-	d.dirty.conflicts = true
+	d.dirty.conflicts = d.dirty.conflicts || !slices.Equal(d.networkConflicts, d.old.networkConflicts)
 
 	var list []NetworkView
 	self := d.NodeByID(d.Self)

@@ -97,8 +97,9 @@ func (d *derivation) nodesStep() {
 			d.Nodes[d.nodeAt[id]] = *n
 		}
 	}
-	d.drained = nil
+	d.drained, d.noWeb = nil, true
 	for i := range d.Nodes {
+		d.noWeb = d.noWeb && d.Nodes[i].Web == nil
 		if n := &d.Nodes[i]; n.Drained() {
 			d.drained = append(d.drained, n)
 		}
@@ -145,8 +146,10 @@ func byNodeID(a, b *NodeView) int { return cmp.Compare(a.ID, b.ID) }
 
 // renamed marks what shows the name of a node.
 func (d *derivation) renamed(id NodeID) {
-	d.dirty.networks, d.dirty.policies, d.dirty.ingress = true, true, true
-	for r := range d.sn.tables.scan(ID{Class: Owner, Kind: KindService, Owner: id}) {
-		d.dirty.services[r.ID.Key] = true
+	d.dirty.networks = true
+	for _, kind := range []Kind{KindService, KindPolicy, KindIngress} {
+		for r := range d.sn.tables.scan(ID{Class: Owner, Kind: kind, Owner: id}) {
+			kinds[kind].changed(d, edit{r, r})
+		}
 	}
 }

@@ -12,7 +12,8 @@ import (
 // and marks those for which the answer changed. An endpoint, a lease or a
 // service that changes itself is examined where it is computed.
 func (d *derivation) ownershipStep() {
-	if !d.dirty.ownership {
+	if !d.dirty.ownership && d.old.Rev > 0 && !slices.ContainsFunc(d.dirty.blocks, d.entangled) {
+		d.blocksStep()
 		return
 	}
 	was, is := d.old.ownership, newOwnership(d.sn, d.gone)
@@ -29,7 +30,9 @@ func (d *derivation) ownershipStep() {
 		d.dirty.nodes[id.Owner] = true
 	}
 	for network := range differing(was.open, is.open) {
-		d.reopened(network, was.open[network], is.open[network])
+		for p := range differing(was.open[network].owners(), is.open[network].owners()) {
+			d.reopened(network, p)
+		}
 	}
 	same := func(a, b *spec.Network) bool {
 		return a.Prefix == b.Prefix && a.Prefix6 == b.Prefix6 && a.Local() == b.Local()
@@ -47,9 +50,60 @@ func (d *derivation) ownershipStep() {
 	}
 }
 
-// reopened marks the endpoints with addresses in blocks of a network that have
+// entangled reports whether the change of a block may affect other blocks or the ranges of its network.
+func (d *derivation) entangled(e edit) bool {
+	for _, r := range []*Record{e.old, e.new} {
+		b, ok := valueOf[Block](r)
+		if !ok {
+			continue
+		}
+		if b.Former() {
+			return true
+		}
+		for other, o := range d.sn.BlocksOverlapping(b.Prefix) {
+			if other.ID != r.ID && o.Network == b.Network {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// blocksStep examines only the blocks that changed. None of them is entangled.
+func (d *derivation) blocksStep() {
+	if len(d.dirty.blocks) == 0 {
+		return
+	}
+	o := *d.ownership
+	o.sn, o.gone, o.blocks, o.open = d.sn, d.gone, maps.Clone(o.blocks), maps.Clone(o.open)
+	for network, open := range o.open {
+		o.open[network] = &openBlocks{open.blocks.clone(), slices.Clone(open.bits)}
+	}
+	changed, now := map[ID]bool{}, map[*Record]*Block{}
+	for _, e := range d.dirty.blocks {
+		changed[e.new.ID] = true
+		delete(o.blocks, e.new.ID)
+		if b, ok := valueOf[Block](e.old); ok && o.open[b.Network] != nil {
+			o.open[b.Network].blocks.remove(openBlock{prefix: b.Prefix})
+			d.reopened(b.Network, b.Prefix)
+		}
+		r := d.sn.tables.get(e.new.ID)
+		if b, ok := valueOf[Block](r); ok {
+			now[r] = b
+			d.reopened(b.Network, b.Prefix)
+		}
+	}
+	o.found = slices.DeleteFunc(slices.Clone(o.found), func(x Refusal) bool { return changed[x.Record] })
+	o.checkBlocks(maps.All(now))
+	o.sn, o.gone = nil, Gone{}
+	slices.SortFunc(o.found, inOrder)
+	d.dirty.refusals = !slices.Equal(d.ownership.found, o.found)
+	d.ownership = &o
+}
+
+// reopened marks the endpoints with addresses in a block of a network that may have
 // another owner than before.
-func (d *derivation) reopened(network string, was, is *openBlocks) {
+func (d *derivation) reopened(network string, p netip.Prefix) {
 	first := func(a netip.Addr) *EndpointView {
 		e := &EndpointView{Endpoint: &Endpoint{Network: network}}
 		if a.IsValid() {
@@ -57,17 +111,15 @@ func (d *derivation) reopened(network string, was, is *openBlocks) {
 		}
 		return e
 	}
-	for p := range differing(was.owners(), is.owners()) {
-		inside := func(e *EndpointView) bool { return e.Network == network && p.Contains(e.Addrs[0]) }
-		for e := range d.old.endpoints.run(first(p.Addr()), inside) {
-			if !e.Lease {
-				d.dirty.endpoints[e.ref()] = true
-			}
+	inside := func(e *EndpointView) bool { return e.Network == network && p.Contains(e.Addrs[0]) }
+	for e := range d.old.endpoints.run(first(p.Addr()), inside) {
+		if !e.Lease {
+			d.dirty.endpoints[e.ref()] = true
 		}
-		also := func(f further) bool { return f.Network == network && p.Contains(f.addr) }
-		for f := range d.old.further.run(further{p.Addr(), first(netip.Addr{})}, also) {
-			d.dirty.endpoints[f.ref()] = true
-		}
+	}
+	also := func(f further) bool { return f.Network == network && p.Contains(f.addr) }
+	for f := range d.old.further.run(further{p.Addr(), first(netip.Addr{})}, also) {
+		d.dirty.endpoints[f.ref()] = true
 	}
 }
 
@@ -75,7 +127,11 @@ func (o *openBlocks) owners() map[netip.Prefix]NodeID {
 	if o == nil {
 		return nil
 	}
-	return o.owner
+	owners := make(map[netip.Prefix]NodeID, o.blocks.len())
+	for b := range o.blocks.all() {
+		owners[b.prefix] = b.owner
+	}
+	return owners
 }
 
 // serviceRuns returns the runs of addresses of the service ring, first and last,

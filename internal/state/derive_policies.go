@@ -1,7 +1,6 @@
 package state
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 
@@ -12,52 +11,57 @@ import (
 // "<namespace>/<name>", value spec.Policy.
 const KindPolicy Kind = "policy"
 
-func policyChanged(d *derivation, _ edit) { d.dirty.policies = true }
+func policyChanged(d *derivation, e edit) { d.dirty.policies = append(d.dirty.policies, e.new.ID.Key) }
 
 func byPolicyKey(a, b *spec.Policy) int { return strings.Compare(a.Key(), b.Key()) }
 
-// policiesStep makes the list again.
+// policiesStep updates the dirty policies.
 func (d *derivation) policiesStep() {
-	if !d.dirty.policies {
-		return
-	}
-	d.Policies, d.policyConflicts = declaredOnce(d, d.old.Policies, byPolicyKey,
+	d.changed.Policies = d.policies.update(d, d.dirty.policies, (*spec.Policy).Key,
 		func(p spec.Policy) spec.Policy { p.Source = ""; return p },
 		func(p *spec.Policy) string { return "policy " + p.FullName() })
-	d.changed.Policies, d.dirty.conflicts = true, true
+	d.Policies = d.policies.list
 }
 
-// declaredOnce lists what nodes and commands declare, sorted by key. Of several
-// declarations with one key the first by labelRank and compareDeclared counts;
-// one that differs is a conflict. bare leaves out where a thing was declared, and old
-// is the list before, whose pointers stay for what did not change.
-func declaredOnce[T any](d *derivation, old []*T, byKey func(a, b *T) int, bare func(T) T, title func(*T) string) (
-	list []*T, conflicts []Conflict) {
-	var declared []*Record
-	for r := range allOf[T](d.sn) {
-		if r.ID.Class != Owner || d.NodeByID(r.ID.Owner) != nil {
-			declared = append(declared, r)
+// declarations are what nodes and commands declare of a kind. Both lists are sorted by key, and shared between views.
+type declarations[T any] struct {
+	list     []*T // the declaration of each key that counts; one that did not change keeps its pointer
+	disputed []dispute
+}
+
+// dispute is the conflict with the first declaration of a key that differs.
+type dispute struct {
+	key string
+	Conflict
+}
+
+// update computes some keys again, and reports whether list changed. bare leaves out where a thing was declared.
+func (ds *declarations[T]) update(d *derivation, keys []string, keyOf func(*T) string, bare func(T) T,
+	title func(*T) string) (changed bool) {
+	found := map[string][]dispute{}
+	ds.list, changed = spliced(ds.list, keys, keyOf, func(key string, was []*T) []*T {
+		all := d.declared(kindFor[T](), key)
+		if len(all) == 0 {
+			return nil
 		}
-	}
-	slices.SortFunc(declared, func(a, b *Record) int {
-		return cmp.Or(strings.Compare(a.ID.Key, b.ID.Key), cmp.Compare(labelRank(a), labelRank(b)), compareDeclared(a, b))
+		first := all[0].val.(*T)
+		if i := slices.IndexFunc(all[1:], func(r *Record) bool { return !sameValue(bare(*first), bare(*r.val.(*T))) }); i >= 0 {
+			found[key] = []dispute{{key, d.declaredTwice(title(first), all[0], all[1+i])}}
+		}
+		if len(was) > 0 && sameValue(was[0], first) {
+			return was
+		}
+		return []*T{first}
 	})
-	var first *Record
-	differs := false // a declaration that differs was found
-	for _, r := range declared {
-		x := r.val.(*T)
-		if first == nil || first.ID.Key != r.ID.Key {
-			first, differs = r, false
-			if i, found := slices.BinarySearchFunc(old, x, byKey); found && sameValue(old[i], x) {
-				x = old[i] // the same pointer as before
-			}
-			list = append(list, x)
-			continue
-		}
-		if a := first.val.(*T); !differs && !sameValue(bare(*a), bare(*x)) {
-			differs = true
-			conflicts = append(conflicts, d.declaredTwice(title(a), first, r))
-		}
+	disputed, differ := spliced(ds.disputed, keys, func(x dispute) string { return x.key },
+		func(key string, _ []dispute) []dispute { return found[key] })
+	ds.disputed, d.dirty.conflicts = disputed, d.dirty.conflicts || differ
+	return changed
+}
+
+func (ds *declarations[T]) conflicts() (out []Conflict) {
+	for _, x := range ds.disputed {
+		out = append(out, x.Conflict)
 	}
-	return list, conflicts
+	return out
 }

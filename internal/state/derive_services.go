@@ -33,14 +33,7 @@ func compareDeclared(a, b *Record) int {
 		strings.Compare(string(a.ID.Owner), string(b.ID.Owner)), cmp.Compare(a.ID.Class, b.ID.Class))
 }
 
-func serviceChanged(d *derivation, e edit) {
-	d.dirty.services[e.new.ID.Key] = true
-	if _, ok := valueOf[spec.Service](e.new); ok {
-		d.declared.put(e.new)
-	} else {
-		d.declared.remove(e.new)
-	}
-}
+func serviceChanged(d *derivation, e edit) { d.dirty.services[e.new.ID.Key] = true }
 
 // allServices marks all services.
 func (d *derivation) allServices() {
@@ -49,18 +42,13 @@ func (d *derivation) allServices() {
 	}
 }
 
-// declarations returns those of a service by nodes that there are, and by
-// command.
-func (d *derivation) declarations(key string) iter.Seq[*Record] {
-	return func(yield func(*Record) bool) {
-		// No node ID is before "!": what has no owner comes last.
-		first := &Record{ID: ID{Key: key, Owner: "!"}}
-		for r := range d.declared.run(first, func(r *Record) bool { return r.ID.Key == key }) {
-			if (r.ID.Class != Owner || d.NodeByID(r.ID.Owner) != nil) && !yield(r) {
-				return
-			}
-		}
-	}
+// declared returns the valid declarations of a key by members and by command, the one that counts first.
+func (d *derivation) declared(kind Kind, key string) []*Record {
+	list := slices.DeleteFunc(d.sn.tables.find(ID{Kind: kind}, ByKey(key)), func(r *Record) bool {
+		return r.Invalid() != nil || r.ID.Class == Owner && d.NodeByID(r.ID.Owner) == nil
+	})
+	slices.SortStableFunc(list, func(a, b *Record) int { return cmp.Or(labelRank(a)-labelRank(b), compareDeclared(a, b)) })
+	return list
 }
 
 // servicesStep computes the dirty services again, then which of them has the
@@ -121,7 +109,8 @@ func (d *derivation) service(key string) *ServiceView {
 // conflict with the first other one that differs. What only labels of endpoints
 // declare comes after what Nodefiles and commands declare.
 func (d *derivation) declaration(key string) (first *Record, differs *Conflict) {
-	for r := range d.declarations(key) {
+	all := d.declared(KindService, key)
+	for _, r := range all {
 		if first == nil || byLabels(first) && !byLabels(r) {
 			first = r
 		}
@@ -129,7 +118,7 @@ func (d *derivation) declaration(key string) (first *Record, differs *Conflict) 
 			break
 		}
 	}
-	for r := range d.declarations(key) {
+	for _, r := range all {
 		if s := first.val.(*spec.Service); r != first && !sameService(s, r.val.(*spec.Service)) {
 			c := d.declaredTwice("service "+s.FullName(), first, r)
 			return first, &c
@@ -185,7 +174,13 @@ func (d *derivation) selected(sv *ServiceView) iter.Seq[*EndpointView] {
 		}
 		sv.by = d.rarest(sv)
 		for e := range d.withLabel(sv.Namespace, sv.by, sv.Selector[sv.by]) {
-			if len(e.Addrs) > 0 && !e.Secondary && spec.Matches(sv.Selector, e.Labels) && !yield(e.EndpointView) {
+			if !spec.Matches(sv.Selector, e.Labels) {
+				continue
+			}
+			if !slices.Contains(sv.networks, e.Network) {
+				sv.networks = append(sv.networks, e.Network)
+			}
+			if len(e.Addrs) > 0 && !e.Secondary && !yield(e.EndpointView) {
 				return
 			}
 		}
@@ -245,9 +240,15 @@ func target(p spec.ServicePort, ports []spec.Port) uint16 {
 func (d *derivation) index(was, is *ServiceView) {
 	if was != nil && was.by != "" {
 		d.selectors.remove(selector{was.Namespace, was.by, was.Selector[was.by], was.Name})
+		for _, network := range was.networks {
+			d.selecting.remove(selecting{network, was.Namespace, was.Name})
+		}
 	}
 	if is != nil && is.by != "" {
 		d.selectors.put(selector{is.Namespace, is.by, is.Selector[is.by], is.Name})
+		for _, network := range is.networks {
+			d.selecting.put(selecting{network, is.Namespace, is.Name})
+		}
 	}
 	for i := range 2 {
 		if was != nil && was.wants[i].IsValid() {
@@ -263,7 +264,8 @@ func (d *derivation) index(was, is *ServiceView) {
 
 // equal reports whether one view of a service can be used for another.
 func (s *ServiceView) equal(o *ServiceView) bool {
-	return s.wants == o.wants && s.by == o.by && sameValue(s.conflicts, o.conflicts) && s.shows(o)
+	return s.wants == o.wants && s.by == o.by && slices.Equal(s.networks, o.networks) &&
+		sameValue(s.conflicts, o.conflicts) && s.shows(o)
 }
 
 // shows reports whether two views of a service show the same.

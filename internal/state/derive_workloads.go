@@ -13,7 +13,9 @@ import (
 const KindPublish Kind = "publish"
 
 func publishChanged(d *derivation, e edit) {
-	d.dirty.publishes = d.dirty.publishes || e.new.ID.Owner == d.Self
+	if e.new.ID.Owner == d.Self {
+		d.dirty.publishes = append(d.dirty.publishes, e.new.ID.Key)
+	}
 }
 
 // Workload returns the endpoint that is named, or nil when it is gone.
@@ -42,24 +44,19 @@ func compareWorkloads(a, b workloadOf) int {
 	return cmp.Or(strings.Compare(a.workload, b.workload), strings.Compare(a.service, b.service))
 }
 
-// publishesStep makes the list again. It has this node's own ports. A port whose
+// publishesStep updates the list. It has this node's own ports. A port whose
 // workload is gone is closed; one whose workload has another address now
 // follows it.
 func (d *derivation) publishesStep() {
-	if !d.dirty.publishes && len(d.changed.endpoints) == 0 {
-		return
-	}
-	var list []spec.Publish
-	for r := range d.sn.tables.scan(ID{Class: Owner, Kind: KindPublish, Owner: d.Self}) {
-		if p, ok := valueOf[spec.Publish](r); ok {
-			if p := *p; p.Workload.ID == "" || d.follow(&p) {
-				list = append(list, p)
+	d.Publishes, d.changed.Publishes = spliced(d.Publishes, d.dirty.publishes, func(p spec.Publish) string { return p.Key() },
+		func(key string, _ []spec.Publish) []spec.Publish {
+			if p, ok := Lookup[spec.Publish](d.sn, ID{Class: Owner, Kind: KindPublish, Owner: d.Self, Key: key}); ok {
+				if p := *p; p.Workload.ID == "" || d.follow(&p) {
+					return []spec.Publish{p}
+				}
 			}
-		}
-	}
-	if !slices.Equal(list, d.Publishes) {
-		d.Publishes, d.changed.Publishes = list, true
-	}
+			return nil
+		})
 }
 
 // follow sets the target of a published port to the address that its workload

@@ -32,14 +32,30 @@ func (v *View) BackendAt(key string) *BackendOf {
 // or nil. Of several the one that policies apply to has it: the first by owner and
 // ID.
 func (v *View) WorkloadAt(a netip.Addr) *EndpointView {
-	for e := range v.byOwner.all() {
-		elsewhere := func(n NetworkView) bool { return n.Name == e.Network && n.Local() && e.Owner != v.Self }
-		if e.Refused == "" && e.Mode != "host" && slices.Contains(e.Addrs, a) &&
-			!slices.ContainsFunc(v.Networks, elsewhere) {
+	for _, e := range slices.SortedFunc(slices.Values(v.EndpointsAt(a)), byOwner) {
+		n := v.Network(e.Network)
+		if e.Refused == "" && e.Mode != "host" && (n == nil || !n.Local() || e.Owner == v.Self) {
 			return e
 		}
 	}
 	return nil
+}
+
+// EndpointsAt returns the endpoints that have an address, sorted by network. It costs a search in each network.
+func (v *View) EndpointsAt(a netip.Addr) (out []*EndpointView) {
+	on := func(network string, addrs ...netip.Addr) *EndpointView {
+		return &EndpointView{Endpoint: &Endpoint{Network: network, Addrs: addrs}}
+	}
+	for first, ok := v.endpoints.from(on("")); ok; first, ok = v.endpoints.from(on(first.Network + "\x00")) {
+		network := first.Network
+		out = slices.AppendSeq(out, v.endpoints.run(on(network, a), func(e *EndpointView) bool {
+			return e.Network == network && e.Addrs[0] == a
+		}))
+		for f := range v.further.run(further{a, on(network)}, func(f further) bool { return f.Network == network && f.addr == a }) {
+			out = append(out, f.EndpointView)
+		}
+	}
+	return out
 }
 
 // AddrsOf returns the addresses of a node: those of its host and of its bridges.
@@ -61,4 +77,26 @@ func (v *View) AddrsOf(n *NodeView) []netip.Addr {
 		}
 	}
 	return addrs
+}
+
+// OwnEndpoints returns the views of this node's attached endpoints with any of some terms, sorted by ID.
+func (sn *Snapshot) OwnEndpoints(terms ...Term) (out []*EndpointView) {
+	for _, e := range FindOwn[Endpoint](sn, terms...) {
+		if ev := sn.View().Endpoint(sn.self, e.ID); ev != nil {
+			out = append(out, ev)
+		}
+	}
+	return out
+}
+
+// ServicesWith returns the services of which a declaration or the VIP record has a term, sorted by key. That
+// declaration need not be the one that counts.
+func (sn *Snapshot) ServicesWith(term Term) (out []*ServiceView) {
+	for _, r := range append(sn.tables.find(ID{Kind: KindService}, term), sn.tables.find(ID{Kind: KindVIP}, term)...) {
+		if s := sn.View().Service(r.ID.Key); s != nil {
+			out = append(out, s)
+		}
+	}
+	slices.SortFunc(out, byServiceKey)
+	return slices.Compact(out)
 }

@@ -97,12 +97,13 @@ func set(a, b []ID) map[ID]bool {
 // without returns a snapshot in which some records are invalid. It copies the
 // tables: a published one must not be cloned beside the committer.
 func (sn *Snapshot) without(out map[ID]bool, why *invalid) *Snapshot {
-	tables := newTables()
+	tables := newTables(sn.self)
 	for r := range sn.tables.ids.all() {
 		if out[r.ID] && !r.Deleted {
 			r = r.invalidated(why)
 		}
 		tables.ids.put(r)
+		tables.reindex(nil, r)
 	}
 	return &Snapshot{
 		rev: sn.rev, asOf: sn.asOf, self: sn.self, live: sn.live, liveRev: sn.liveRev, conflicts: sn.conflicts,

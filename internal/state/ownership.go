@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"iter"
 	"maps"
 	"net"
 	"net/netip"
@@ -37,12 +38,17 @@ type networkScopes map[NodeID]*spec.Network
 
 // openBlocks finds the accepted block of a network that an address lies in.
 type openBlocks struct {
-	owner map[netip.Prefix]NodeID
-	bits  []int // lengths that occur, longest first
+	blocks tree[openBlock]
+	bits   []int // lengths that may occur, longest first
+}
+
+type openBlock struct {
+	prefix netip.Prefix
+	owner  NodeID
 }
 
 func (o *openBlocks) add(p netip.Prefix, owner NodeID) {
-	o.owner[p] = owner
+	o.blocks.put(openBlock{p, owner})
 	if i, found := slices.BinarySearchFunc(o.bits, p.Bits(), func(a, b int) int { return b - a }); !found {
 		o.bits = slices.Insert(o.bits, i, p.Bits())
 	}
@@ -51,8 +57,8 @@ func (o *openBlocks) add(p netip.Prefix, owner NodeID) {
 func (o *openBlocks) at(a netip.Addr) (netip.Prefix, NodeID, bool) {
 	for _, n := range o.bits {
 		if p, err := a.Prefix(n); err == nil {
-			if id, ok := o.owner[p]; ok {
-				return p, id, true
+			if b, ok := o.blocks.get(openBlock{prefix: p}); ok {
+				return p, b.owner, true
 			}
 		}
 	}
@@ -88,7 +94,7 @@ func newOwnership(sn *Snapshot, gone Gone) *ownership {
 	o.wireGuards = sn.WireGuards()
 	o.checkNodes()
 	o.resolveRings()
-	o.checkBlocks()
+	o.checkBlocks(allOf[Block](sn))
 	o.sn, o.gone = nil, Gone{}
 	slices.SortFunc(o.found, inOrder)
 	return o
@@ -244,7 +250,7 @@ func (o *ownership) byRing(r *Record, b *Block) (x Refusal, confirmed bool) {
 
 // checkBlocks settles which blocks are programmed: first by the ring, then, among
 // those that overlap, the confirmed ones before the others.
-func (o *ownership) checkBlocks() {
+func (o *ownership) checkBlocks(blocks iter.Seq2[*Record, *Block]) {
 	type block struct {
 		*Block
 		rec       *Record
@@ -252,7 +258,7 @@ func (o *ownership) checkBlocks() {
 		confirmed bool
 	}
 	byNet := map[string][]block{}
-	for r, b := range allOf[Block](o.sn) {
+	for r, b := range blocks {
 		id := r.ID.Owner
 		for _, p := range [...]netip.Prefix{b.Range, b.Range6} {
 			if list := o.former[b.Network]; b.Former() && p.IsValid() && !slices.Contains(list, p) {
@@ -278,8 +284,10 @@ func (o *ownership) checkBlocks() {
 			return cmp.Or(x.Prefix.Addr().Compare(y.Prefix.Addr()), cmp.Compare(x.Prefix.Bits(), y.Prefix.Bits()),
 				cmp.Compare(x.rec.ID.Owner, y.rec.ID.Owner))
 		})
-		open := &openBlocks{owner: map[netip.Prefix]NodeID{}}
-		o.open[network] = open
+		if o.open[network] == nil {
+			o.open[network] = &openBlocks{blocks: newTree(func(a, b openBlock) int { return a.prefix.Compare(b.prefix) })}
+		}
+		open := o.open[network]
 		for len(list) > 0 {
 			// Aligned prefixes nest: those that overlap follow the widest of them.
 			n := 1

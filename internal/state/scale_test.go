@@ -214,7 +214,7 @@ func TestHeapOfALargeCluster(t *testing.T) {
 	}
 	sn := s.Snapshot()
 	before := heap()
-	again := newTables()
+	again := newTables(scaleID(0))
 	var headers, values uint64
 	for r := range sn.tables.ids.all() {
 		headers += uint64(unsafe.Sizeof(*r))
@@ -241,4 +241,38 @@ func TestHeapOfALargeCluster(t *testing.T) {
 		t.Errorf("%d MiB, want at most %d", (total-empty)>>20, limit>>20)
 	}
 	runtime.KeepAlive(v)
+}
+
+// A new block, and a node that dies, make the view read that node's records only.
+func TestNodeChangesReadFewRecords(t *testing.T) {
+	s, err := NewStore(Options{Self: scaleID(0), Epoch: 1, Records: scaleRecords(t, scaleNodes)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	s.audits.Wait()
+	old := s.Snapshot().View()
+	check := func(what string, parts NodeParts) {
+		before := Visited()
+		v := s.Snapshot().View()
+		if n := Visited() - before; n > scaleNodes/5 {
+			t.Errorf("%s: %d records read among %d nodes", what, n, scaleNodes)
+		}
+		if c := v.Since(old); len(c.Members) != 1 || !c.InNodes(parts) || c.InNodes(^parts) {
+			t.Errorf("%s: %d nodes changed, or other parts than %b", what, len(c.Members), parts)
+		}
+		old = v
+	}
+	s.SetLiveness(map[NodeID]Live{scaleID(1): {State: Dead}})
+	check("death", NodeLiveness)
+	value, err := Encode(Block{Network: "pods", Prefix: netip.MustParsePrefix("10.140.0.0/24")})
+	if err != nil {
+		t.Fatal(err)
+	}
+	from := s.Snapshot().Head(scaleID(2)).Mark
+	r := Record{ID: ID{Owner, KindBlock, scaleID(2), "pods/10.140.0.0/24"}, Version: Version{Epoch: 1, Seq: from.Seq + 1}, Value: value}
+	if _, err := s.MergeDelta(Delta{Owner: r.ID.Owner, From: from, To: r.Version.mark(), Records: []Record{r}}); err != nil {
+		t.Fatal(err)
+	}
+	check("block", NodeBlocks)
 }

@@ -216,7 +216,7 @@ func (sn *Snapshot) View() *View {
 // allOf is All without copies of the records.
 func allOf[T any](sn *Snapshot) iter.Seq2[*Record, *T] {
 	return func(yield func(*Record, *T) bool) {
-		for r := range sn.tables.kind(kindOf(*new(T))) {
+		for r := range sn.tables.kind(kindFor[T]()) {
 			if v, ok := valueOf[T](r); ok && !yield(r, v) {
 				return
 			}
@@ -227,19 +227,13 @@ func allOf[T any](sn *Snapshot) iter.Seq2[*Record, *T] {
 // All returns the records of T's kind that are not deleted, of every owner,
 // sorted by class, owner and key.
 func All[T any](sn *Snapshot) iter.Seq2[Record, *T] {
-	return func(yield func(Record, *T) bool) {
-		for r, v := range allOf[T](sn) {
-			if !yield(*r, v) {
-				return
-			}
-		}
-	}
+	return values(sn.tables.kind(kindFor[T]()), valueOf[T])
 }
 
 // Of is All for the records of one owner.
 func Of[T any](sn *Snapshot, owner NodeID) iter.Seq[*T] {
 	return func(yield func(*T) bool) {
-		for r := range sn.tables.scan(ID{Class: Owner, Kind: kindOf(*new(T)), Owner: owner}) {
+		for r := range sn.tables.scan(ID{Class: Owner, Kind: kindFor[T](), Owner: owner}) {
 			if v, ok := valueOf[T](r); ok && !yield(v) {
 				return
 			}

@@ -176,7 +176,7 @@ func NewStore(o Options) (*Store, error) {
 	}
 	s.deriver.logger, s.deriver.ban = s.logger, s.ban
 	b := s.begin(&Snapshot{
-		self: o.Self, boot: o.Boot, tables: newTables(), heads: newTree(compareEntries), live: map[NodeID]Live{},
+		self: o.Self, boot: o.Boot, tables: newTables(o.Self), heads: newTree(compareEntries), live: map[NodeID]Live{},
 		conflicts: map[ID]Conflict{}, deriver: s.deriver,
 	})
 	for i := range o.Records {

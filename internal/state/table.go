@@ -3,7 +3,9 @@ package state
 import (
 	"cmp"
 	"iter"
+	"maps"
 	"strings"
+	"sync"
 )
 
 // tables holds all records in three orders: ids by kind, class, owner and key,
@@ -12,14 +14,21 @@ import (
 // all others by bucket.
 type tables struct {
 	ids, owned, shared tree[*Record]
+
+	self  NodeID
+	index tree[posting]
+	memos map[Kind]*sync.Map // see Memo
 }
 
-func newTables() tables {
-	return tables{newTree(compareIDs), newTree(compareMarks), newTree(compareBuckets)}
+func newTables(self NodeID) tables {
+	return tables{newTree(compareIDs), newTree(compareMarks), newTree(compareBuckets),
+		self, newTree(comparePostings), map[Kind]*sync.Map{}}
 }
 
 // clone returns tables of their own; the two share all that neither changes.
-func (t tables) clone() tables { return tables{t.ids.clone(), t.owned.clone(), t.shared.clone()} }
+func (t tables) clone() tables {
+	return tables{t.ids.clone(), t.owned.clone(), t.shared.clone(), t.self, t.index.clone(), maps.Clone(t.memos)}
+}
 
 // put stores a record and returns the one that it took the place of, or nil.
 func (t tables) put(r *Record) *Record {
@@ -29,11 +38,14 @@ func (t tables) put(r *Record) *Record {
 		t.order(old).remove(old)
 	}
 	t.order(r).put(r)
+	t.reindex(old, r)
 	return old
 }
 
 func (t tables) remove(r *Record) {
-	t.ids.remove(r)
+	if old, ok := t.ids.remove(r); ok {
+		t.reindex(old, nil)
+	}
 	t.order(r).remove(r)
 }
 

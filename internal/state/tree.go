@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/google/btree"
 )
@@ -48,11 +49,18 @@ func (t tree[T]) len() int {
 	return t.b.Len()
 }
 
+var visited atomic.Uint64
+
+// Visited returns how many records and items of views this process has iterated over. Tests measure work by it.
+func Visited() uint64 { return visited.Load() }
+
 // all returns the items in order.
 func (t tree[T]) all() iter.Seq[T] {
 	return func(yield func(T) bool) {
 		if t.b != nil {
-			t.b.Ascend(yield)
+			var n uint64
+			t.b.Ascend(func(item T) bool { n++; return yield(item) })
+			visited.Add(n)
 		}
 	}
 }
@@ -61,9 +69,19 @@ func (t tree[T]) all() iter.Seq[T] {
 func (t tree[T]) run(x T, belongs func(T) bool) iter.Seq[T] {
 	return func(yield func(T) bool) {
 		if t.b != nil {
-			t.b.AscendGreaterOrEqual(x, func(item T) bool { return belongs(item) && yield(item) })
+			var n uint64
+			t.b.AscendGreaterOrEqual(x, func(item T) bool { n++; return belongs(item) && yield(item) })
+			visited.Add(n)
 		}
 	}
+}
+
+// from returns the first item that is not before x.
+func (t tree[T]) from(x T) (first T, ok bool) {
+	for item := range t.run(x, func(T) bool { return true }) {
+		return item, true
+	}
+	return first, false
 }
 
 // noEndpoint sorts before every endpoint of an owner.

@@ -32,14 +32,8 @@ func ClaimsOf[T any](sn *Snapshot, owner NodeID) iter.Seq2[Record, *T] {
 }
 
 func claims[T any](sn *Snapshot, among ID) iter.Seq2[Record, *T] {
-	among.Kind = kindOf(*new(T))
-	return func(yield func(Record, *T) bool) {
-		for r := range sn.tables.scan(among) {
-			if v, ok := Claim[T](r); ok && !yield(*r, v) {
-				return
-			}
-		}
-	}
+	among.Kind = kindFor[T]()
+	return values(sn.tables.scan(among), Claim[T])
 }
 
 // MayHaveBackend reports whether the backend of a key "<namespace>/<service>/<backend>" is in the

@@ -3,6 +3,7 @@ package state
 import (
 	"iter"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -58,6 +59,7 @@ type View struct {
 	nodeAt    map[NodeID]int // index in Nodes
 	marks     *markCache     // shared by views with the same members; nil: none
 	drained   []*NodeView
+	noWeb     bool                // it is known that no node has a Web
 	endpoints tree[*EndpointView] // by network, address, ID
 	byOwner   tree[*EndpointView] // by owner, ID
 	services  tree[*ServiceView]  // by key
@@ -68,11 +70,11 @@ type View struct {
 	// What the next view is derived from; see derivation.
 	labels    tree[labelled]
 	selectors tree[selector]
+	selecting tree[selecting]
 	vips      tree[wantedVIP]
 	further   tree[further] // endpoints by their second address, third, …
 	clients   tree[client]  // attachments that use DHCP, and leases
 	workloads tree[workloadOf]
-	declared  tree[*Record]  // declarations of services
 	invalid   tree[*Record]  // by ID
 	refused   tree[*Refusal] // endpoints, leases and services
 	ownership *ownership
@@ -81,8 +83,10 @@ type View struct {
 	live      map[NodeID]Live
 	liveRev   uint64
 
-	contested                                                          map[ID]Conflict // found while merging
-	nodeConflicts, networkConflicts, policyConflicts, ingressConflicts []Conflict
+	contested                                         map[ID]Conflict // found while merging
+	nodeConflicts, networkConflicts, ingressConflicts []Conflict
+	policies                                          declarations[spec.Policy]
+	routes                                            declarations[spec.IngressRoute] // also those that Ingress leaves out
 }
 
 // NewView returns v with the given nodes' index, endpoints and services, which
@@ -92,6 +96,7 @@ type View struct {
 func NewView(v View, endpoints []*EndpointView, services []*ServiceView) *View {
 	v.nodeAt, v.marks = indexNodes(v.Nodes), nil
 	v.endpoints, v.byOwner, v.services = newTree(byPlace), newTree(byOwner), newTree(byServiceKey)
+	v.further = newTree(byFurther)
 	for _, e := range endpoints {
 		v.putEndpoint(e)
 	}
@@ -107,6 +112,14 @@ func (v *View) NodeByID(id NodeID) *NodeView {
 		return &v.Nodes[i]
 	}
 	return nil
+}
+
+// SelfIndex returns the place of this node in Nodes; -1: it has no record yet.
+func (v *View) SelfIndex() int {
+	if i, ok := v.nodeAt[v.Self]; ok {
+		return i
+	}
+	return slices.IndexFunc(v.Nodes, func(n NodeView) bool { return n.Self })
 }
 
 func indexNodes(nodes []NodeView) map[NodeID]int {
@@ -188,10 +201,22 @@ func (v *View) service(namespace, name string) *ServiceView {
 
 // putEndpoint stores an endpoint in place of the one with its owner and ID.
 func (v *View) putEndpoint(e *EndpointView) {
-	if old, ok := v.byOwner.put(e); ok {
-		v.endpoints.remove(old)
+	if old, ok := v.byOwner.get(e); ok {
+		v.removeEndpoint(old)
 	}
+	v.byOwner.put(e)
 	v.endpoints.put(e)
+	for _, a := range e.Addrs[min(1, len(e.Addrs)):] {
+		v.further.put(further{a, e})
+	}
+}
+
+func (v *View) removeEndpoint(e *EndpointView) {
+	v.byOwner.remove(e)
+	v.endpoints.remove(e)
+	for _, a := range e.Addrs[min(1, len(e.Addrs)):] {
+		v.further.remove(further{a, e})
+	}
 }
 
 // NodeView is a node with what is known of it.
@@ -255,6 +280,7 @@ type ServiceView struct {
 
 	wants     [2]netip.Addr // what it would have as VIP and VIP6 if no service came before
 	by        string        // the label by which its endpoints are found
+	networks  []string      // of those endpoints, sorted
 	conflicts [3]*Conflict  // over its declaration, VIP and VIP6; nil: none
 }
 

@@ -54,6 +54,9 @@ func (e *WebEntry) validate() error {
 
 // WebAddresses returns the addresses that any node names for the web entry, sorted.
 func (v *View) WebAddresses() (out []netip.Addr) {
+	if v.noWeb {
+		return nil
+	}
 	for i := range v.Nodes {
 		if n := &v.Nodes[i]; n.Web != nil && n.Refused == "" {
 			for _, w := range n.Web.Addrs {

@@ -190,17 +190,17 @@ func (c *Attachments) undo(ctx context.Context, a *spec.Attachment) error {
 // find returns the endpoints of an attachment of this node. An ID may name a
 // single one.
 func (c *Attachments) find(r api.DetachRequest) (id string, eps []*state.Endpoint) {
-	all := slices.Collect(state.Of[state.Endpoint](c.Store.Snapshot(), c.Self))
+	sn := c.Store.Snapshot()
 	if r.ID == "" && r.Name != "" { // an endpoint without a name is found by its ID only
 		ns := cmp.Or(r.Namespace, spec.DefaultNamespace)
-		for _, e := range all {
+		for _, e := range state.FindOwn[state.Endpoint](sn, state.ByName(r.Name)) {
 			if (e.Name == r.Name || e.Container != nil && e.Title() == r.Name) && e.Namespace == ns {
 				r.ID = spec.AttachmentID(e.ID)
 				break
 			}
 		}
 	}
-	for _, e := range all {
+	for _, e := range state.FindOwn[state.Endpoint](sn, state.ByWorkload(spec.AttachmentID(r.ID))) {
 		if r.ID != "" && (e.ID == r.ID || spec.AttachmentID(e.ID) == r.ID) {
 			eps = append(eps, e)
 		}

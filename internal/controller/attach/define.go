@@ -42,8 +42,8 @@ func (c *Attachments) define(ctx context.Context, name string, d *spec.Network) 
 			ops = ipam.ChangeRange(sn, c.Self, old, &nw)
 			nw.BridgeMAC = cmp.Or(nw.BridgeMAC, old.BridgeMAC)
 		}
-		for rec, o := range state.All[spec.Network](sn) {
-			if why := nw.Overlap(o); rec.ID.Owner == c.Self && o.Name != name && why != "" {
+		for o := range state.Of[spec.Network](sn, c.Self) {
+			if why := nw.Overlap(o); o.Name != name && why != "" {
 				return nil, api.Invalid("network %s: %s", name, why)
 			}
 		}

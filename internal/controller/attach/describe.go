@@ -93,12 +93,10 @@ func sameRecord(a, b *state.Endpoint) bool {
 // links by MAC.
 func (c *Attachments) described(sn *state.Snapshot, id string, d *api.Description, ifNames map[string]string) (
 	eps []*state.Endpoint) {
-	for e := range state.Of[state.Endpoint](sn, c.Self) {
-		if spec.AttachmentID(e.ID) == id {
-			now := *e
-			now.IfName = cmp.Or(ifNames[e.MAC], e.IfName)
-			eps = append(eps, &now)
-		}
+	for _, e := range state.FindOwn[state.Endpoint](sn, state.ByWorkload(id)) {
+		now := *e
+		now.IfName = cmp.Or(ifNames[e.MAC], e.IfName)
+		eps = append(eps, &now)
 	}
 	slices.SortFunc(eps, func(a, b *state.Endpoint) int { return strings.Compare(a.IfName, b.IfName) })
 	taken := map[string][]string{} // by namespace: the names that lead to an earlier interface

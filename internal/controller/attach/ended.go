@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"nodenet/api"
-	"nodenet/internal/base/portindex"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/state"
 	"nodenet/ipam"
@@ -128,18 +127,20 @@ func (c *Attachments) unplugged(ctx context.Context, e *state.Endpoint) bool {
 func (c *Attachments) inTheWay(r *api.AttachRequest) (list []*state.Endpoint) {
 	sn := c.Store.Snapshot()
 	publishes := map[string]bool{}
-	var asked portindex.Index[spec.Publish]
+	terms := []state.Term{state.ByWorkload(r.ID), state.ByName(r.Name)}
 	for _, q := range r.Publish {
-		asked.Add(q.HostPort, q.LastPort(), q)
-	}
-	for p := range state.Of[spec.Publish](sn, c.Self) {
-		for q := range asked.Within(p.HostPort, p.LastPort()) {
+		for _, p := range state.FindOwn[spec.Publish](sn, state.PublishedAt(q.HostPort, q.LastPort())...) {
 			if q.Overlaps(p) {
-				publishes[p.Workload.ID] = true
+				publishes[p.Workload.ID], terms = true, append(terms, state.ByWorkload(spec.AttachmentID(p.Workload.ID)))
 			}
 		}
 	}
-	for e := range state.Of[state.Endpoint](sn, c.Self) {
+	for _, i := range r.Interfaces {
+		for _, a := range i.Addrs {
+			terms = append(terms, state.ByAddr(a.Prefix.Addr()))
+		}
+	}
+	for _, e := range state.FindOwn[state.Endpoint](sn, terms...) {
 		same := spec.AttachmentID(e.ID) == r.ID
 		if !same && publishes[e.ID] || same && (e.NetnsID != r.NetnsID || c.ended(e)) || slices.ContainsFunc(r.Interfaces,
 			func(i spec.Interface) bool {
@@ -196,8 +197,8 @@ func (c *Attachments) Reclaim(ctx context.Context, hostIfs ...string) (done bool
 	over := map[string]*state.Endpoint{}
 	held := map[string]bool{}
 	done = true
-	for e := range state.Of[state.Endpoint](c.Store.Snapshot(), c.Self) {
-		if len(hostIfs) > 0 && !slices.Contains(hostIfs, e.HostIf) || !c.ended(e) {
+	for _, e := range c.behind(hostIfs) {
+		if !c.ended(e) {
 			continue
 		}
 		if id := spec.AttachmentID(e.ID); !held[id] {
@@ -226,6 +227,21 @@ func (c *Attachments) Reclaim(ctx context.Context, hostIfs ...string) (done bool
 	return done
 }
 
+// behind returns this node's endpoints with the given host's ends, or all if none is given.
+func (c *Attachments) behind(hostIfs []string) []*state.Endpoint {
+	if len(hostIfs) == 0 {
+		return slices.Collect(state.Of[state.Endpoint](c.Store.Snapshot(), c.Self))
+	}
+	return state.FindOwn[state.Endpoint](c.Store.Snapshot(), each(state.ByLink, hostIfs)...)
+}
+
+func each(by func(string) state.Term, values []string) (terms []state.Term) {
+	for _, v := range values {
+		terms = append(terms, by(v))
+	}
+	return terms
+}
+
 // release takes the records, addresses and published ports of endpoints back.
 func (c *Attachments) release(ctx context.Context, ids ...string) (uint64, error) {
 	rev, err := c.Store.Report(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
@@ -235,10 +251,8 @@ func (c *Attachments) release(ctx context.Context, ids ...string) (uint64, error
 		}
 		ops = append(ops, c.releaseLeases(sn, ids)...)
 		ops = append(ops, c.unpublish(sn, ids...)...)
-		for rec := range state.All[state.Health](sn) {
-			if _, id := state.SplitBackendKey(rec.ID.Key); rec.ID.Owner == c.Self && slices.Contains(ids, id) {
-				ops = append(ops, state.Del(state.Owner, state.KindHealth, rec.ID.Key))
-			}
+		for rec := range state.Find[state.Health](sn, each(state.ByWorkload, ids)...) {
+			ops = append(ops, state.Del(state.Owner, state.KindHealth, rec.ID.Key))
 		}
 		return ops, nil
 	})
@@ -257,13 +271,12 @@ func (c *Attachments) releaseLeases(sn *state.Snapshot, ids []string) (ops []sta
 			macs[[2]string{ep.Network, ep.MAC}] = true
 		}
 	}
-	if len(macs) == 0 {
-		return nil
-	}
-	for _, l := range state.All[state.LeaseValue](sn) {
-		if l.Server == c.Self && l.Bound() && macs[[2]string{l.Network, l.MAC}] {
-			c.Alloc.Rest(l.Network, l.Addr, ipam.LeaseClient(l.MAC), "", c.Now())
-			ops = append(ops, l.End(c.Now().Unix()))
+	for at := range macs {
+		for _, l := range sn.LeasesOf(at[0], at[1]) {
+			if l.Server == c.Self {
+				c.Alloc.Rest(l.Network, l.Addr, ipam.LeaseClient(l.MAC), "", c.Now())
+				ops = append(ops, l.End(c.Now().Unix()))
+			}
 		}
 	}
 	return ops

@@ -9,10 +9,7 @@ import (
 // Follow looks whether a workload has changed the MAC of its interface, as CNI's tuning plugin
 // does, and records the new one. Until then the bridge drops what the workload sends.
 func (c *Attachments) Follow(ctx context.Context, hostIf string) {
-	for e := range state.Of[state.Endpoint](c.Store.Snapshot(), c.Self) {
-		if e.HostIf != hostIf {
-			continue
-		}
+	for _, e := range state.FindOwn[state.Endpoint](c.Store.Snapshot(), state.ByLink(hostIf)) {
 		mac, err := c.Links.MAC(e.Netns, e.IfName)
 		if err != nil || mac == e.MAC {
 			c.Log.Debug("the workload sends as somebody else", "id", e.ID, "err", err)

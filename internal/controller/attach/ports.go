@@ -40,8 +40,8 @@ func (c *Attachments) Publish(ctx context.Context, endpoint string, ports []spec
 
 // unpublish closes the published ports of endpoints.
 func (c *Attachments) unpublish(sn *state.Snapshot, ids ...string) (ops []state.Op) {
-	for p := range state.Of[spec.Publish](sn, c.Self) {
-		if p.Workload.Node == string(c.Self) && slices.Contains(ids, p.Workload.ID) {
+	for _, p := range state.FindOwn[spec.Publish](sn, each(state.ByWorkload, ids)...) {
+		if p.Workload.Node == string(c.Self) {
 			ops = append(ops, state.Del(state.Owner, state.KindPublish, p.Key()))
 		}
 	}

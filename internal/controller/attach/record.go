@@ -130,8 +130,8 @@ func (c *Attachments) endpoints(sn *state.Snapshot, a *spec.Attachment) []*state
 		eps = append(eps, ep)
 	}
 	primary := slices.IndexFunc(eps, func(e *state.Endpoint) bool { return e.IfName == defaultIfName })
-	for e := range state.Of[state.Endpoint](sn, c.Self) {
-		if spec.AttachmentID(e.ID) != a.ID || e.Secondary || e.Namespace != a.Namespace || slices.ContainsFunc(eps,
+	for _, e := range state.FindOwn[state.Endpoint](sn, state.ByWorkload(a.ID)) {
+		if e.Secondary || e.Namespace != a.Namespace || slices.ContainsFunc(eps,
 			func(x *state.Endpoint) bool { return x.ID == e.ID }) {
 			continue
 		}
@@ -202,7 +202,7 @@ func (c *Attachments) assign(sn *state.Snapshot, r *api.AttachRequest, n int) (o
 	// The kernel takes no second default route of the same metric.
 	i.NoDefaultRoute = i.NoDefaultRoute || i.Metric == 0 && slices.ContainsFunc(before,
 		func(o spec.Interface) bool { return !o.NoDefaultRoute && len(o.Routes) > 0 })
-	for e := range state.Of[state.Endpoint](sn, c.Self) {
+	for _, e := range state.FindOwn[state.Endpoint](sn, state.ByWorkload(a.ID), state.ByName(a.Name)) {
 		if spec.AttachmentID(e.ID) == a.ID {
 			i.NoDefaultRoute = i.NoDefaultRoute || i.Metric == 0 && e.ID != id && !e.NoDefaultRoute && e.Gateway.IsValid()
 			continue

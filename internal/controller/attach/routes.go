@@ -1,6 +1,7 @@
 package attach
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,8 +26,9 @@ import (
 type routed struct {
 	wake chan struct{}
 
-	mu sync.Mutex
-	by map[string]*spec.Attachment // by ID
+	mu   sync.Mutex
+	by   map[string]*spec.Attachment // by ID
+	view *state.View                 // for which they are right; nil: none
 }
 
 // again has the routes of a container compared with the kernel: the runtime may have changed them.
@@ -34,6 +36,7 @@ func (r *routed) again(id string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.by, id)
+	r.view = nil
 	reconcile.Wake(r.wake)
 }
 
@@ -47,13 +50,21 @@ func (c *Attachments) RunRoutes(ctx context.Context) error {
 		Do: func(context.Context) error {
 			c.routed.mu.Lock()
 			defer c.routed.mu.Unlock()
+			sn := c.Store.Snapshot()
+			diff := sn.View().Since(c.routed.view)
+			c.routed.view = sn.View()
+			if !diff.Networks && !diff.MovesVIPs() && !slices.ContainsFunc(diff.Endpoints,
+				func(e state.Change[state.EndpointView]) bool { return cmp.Or(e.New, e.Old).Owner == c.Self }) {
+				return nil
+			}
 			var errs []error
 			done := map[string]*spec.Attachment{}
-			for _, a := range c.serviceRoutes(c.Store.Snapshot()) {
+			for _, a := range c.serviceRoutes(sn) {
 				if !reflect.DeepEqual(a, c.routed.by[a.ID]) {
 					err := c.RouteServices(a, c.Config.ServiceRange)
 					if err != nil && !errors.Is(err, fs.ErrNotExist) { // otherwise its process has ended
 						errs = append(errs, fmt.Errorf("container %s: %w", a.Name, err))
+						c.routed.view = nil
 						continue
 					}
 				}
@@ -68,7 +79,7 @@ func (c *Attachments) RunRoutes(ctx context.Context) error {
 // serviceRoutes returns the containers of this node. Each interface has the routes to the services that it reaches.
 func (c *Attachments) serviceRoutes(sn *state.Snapshot) (list []*spec.Attachment) {
 	containers := map[string][]*state.Endpoint{}
-	for e := range state.Of[state.Endpoint](sn, c.Self) {
+	for _, e := range state.FindOwn[state.Endpoint](sn, state.OfContainers) {
 		if (e.Kind == state.EndpointDocker || e.Kind == state.EndpointPodman) && e.Container != nil &&
 			e.Container.Netns != "" && e.Gateway.IsValid() && !e.Pending() {
 			id := spec.AttachmentID(e.ID)

@@ -22,6 +22,7 @@ const (
 // or else the first keeper.
 type watcher struct {
 	record func(api.Event)
+	keeper state.NodeID // the first one, in the last view
 	// down has what has failed and not recovered, by the key of the service: its backends, and "" for itself.
 	// A backend that is ready for the first time is no event.
 	down   map[string]map[string]bool
@@ -69,7 +70,8 @@ func (h *History) Run(ctx context.Context) error {
 
 func (w *watcher) compare(old, v *state.View) {
 	c := v.Since(old)
-	if c.All {
+	all := c.All
+	if all {
 		c = &state.Changes{Nodes: true}
 		for s := range v.Services() {
 			c.Services = append(c.Services, state.Change[state.ServiceView]{Old: old.Service(s.Key()), New: s})
@@ -79,7 +81,10 @@ func (w *watcher) compare(old, v *state.View) {
 	if !c.Nodes && len(c.Services) == 0 {
 		return
 	}
-	first := v.Chosen(Feature, keeps) == v.Self
+	if w.keeper == "" || all || c.InNodes(state.NodeLiveness|state.NodeRest) {
+		w.keeper = v.Chosen(Feature, keeps)
+	}
+	first := w.keeper == v.Self
 	if first && c.Nodes {
 		w.nodes(old, v)
 	}

@@ -313,20 +313,18 @@ func (m *Moves) take(sn *state.Snapshot, c claim) (ops []state.Op, _ error) {
 // takeBackends returns the ops by which what commands have said about one attachment applies to another: that it
 // is a backend, its weight, and that it is drained.
 func takeBackends(sn *state.Snapshot, from, to *state.EndpointView) (ops []state.Op) {
-	for r, b := range state.All[state.Backend](sn) {
-		if b.Workload.Node == string(from.Owner) && b.Workload.ID == from.ID {
+	for r, b := range state.Find[state.Backend](sn, state.ByWorkload(from.ID)) {
+		if b.Workload.Node == string(from.Owner) {
 			moved := *b
 			moved.Workload.Node, moved.Workload.ID = string(to.Owner), to.ID
 			ops = append(ops, state.Put(state.Cluster, state.KindBackend, r.ID.Key, moved))
 		}
 	}
-	for _, a := range state.All[state.Admin](sn) {
-		if a.Backend == state.EndpointKey(from.Owner, from.ID) {
-			moved := *a
-			moved.Backend = state.EndpointKey(to.Owner, to.ID)
-			ops = append(ops, state.Del(state.Cluster, state.KindAdmin, a.Key()),
-				state.Put(state.Cluster, state.KindAdmin, moved.Key(), moved))
-		}
+	for _, a := range state.Find[state.Admin](sn, state.ByWorkload(state.EndpointKey(from.Owner, from.ID))) {
+		moved := *a
+		moved.Backend = state.EndpointKey(to.Owner, to.ID)
+		ops = append(ops, state.Del(state.Cluster, state.KindAdmin, a.Key()),
+			state.Put(state.Cluster, state.KindAdmin, moved.Key(), moved))
 	}
 	return ops
 }

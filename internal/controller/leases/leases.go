@@ -4,6 +4,8 @@ package leases
 import (
 	"context"
 	"encoding/hex"
+	"net/netip"
+	"strings"
 
 	"nodenet/api"
 	"nodenet/internal/controller"
@@ -36,7 +38,7 @@ func (c *Leases) End(ctx context.Context, which string) error {
 	return c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) {
 		var found []*state.LeaseValue
 		elsewhere := ""
-		for _, l := range state.All[state.LeaseValue](sn) {
+		for _, l := range state.Find[state.LeaseValue](sn, byAddrIn(which)) {
 			if !l.Bound() || which != l.Addr.String() && which != l.Network+"/"+l.Addr.String() {
 				continue
 			}
@@ -60,4 +62,10 @@ func (c *Leases) End(ctx context.Context, which string) error {
 		}
 		return nil, api.Errorf(api.CodeNotFound, "no lease of %s: `nodectl lease ls` lists them", which)
 	})
+}
+
+// byAddrIn finds the records with the address of "ADDRESS" or "NETWORK/ADDRESS".
+func byAddrIn(which string) state.Term {
+	a, _ := netip.ParseAddr(which[strings.LastIndexByte(which, '/')+1:]) // no record has the invalid one
+	return state.ByAddr(a)
 }

@@ -11,8 +11,14 @@ import (
 	"nodenet/spec/word"
 )
 
-// Reserved lists the reserved addresses of all networks.
+// Reserved lists the reserved addresses of all networks. The caller must not change the list.
 func Reserved(sn *state.Snapshot) []spec.Reservation {
+	return state.Memo[spec.Reservation](sn, listReserved)
+}
+
+type reserved []spec.Reservation
+
+func listReserved(sn *state.Snapshot) reserved {
 	out := []spec.Reservation{}
 	seen := map[spec.Reservation]bool{} // several Nodefiles may have the same
 	for _, r := range state.All[spec.Reservation](sn) {
@@ -75,7 +81,7 @@ func (c *Leases) Unreserve(ctx context.Context, which string) error {
 	return c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) {
 		var ops []state.Op
 		declared := ""
-		for rec, r := range state.All[spec.Reservation](sn) {
+		for rec, r := range state.Find[spec.Reservation](sn, byAddrIn(which)) {
 			switch {
 			case which != r.Key() && which != r.Addr.String():
 			case rec.ID.Class == state.Owner:

@@ -19,11 +19,6 @@ func unusable(sn *state.Snapshot, nw *spec.Network) func(*spec.Reservation) stri
 	v := sn.View()
 	announced, nodes := map[netip.Addr]string{}, map[netip.Addr]*state.NodeView{}
 	if nw.OnLAN() {
-		for s := range v.Services() {
-			for i := 0; s.Announce && i < len(s.Addresses); i++ {
-				announced[s.Addresses[i]] = "announced for service " + s.FullName()
-			}
-		}
 		for _, a := range v.WebAddresses() {
 			announced[a] = "the ingress_address of a node"
 		}
@@ -42,7 +37,13 @@ func unusable(sn *state.Snapshot, nw *spec.Network) func(*spec.Reservation) stri
 		if n := nodes[r.Addr]; n != nil && !mayBeNode(sn, r, n) {
 			return "the address of node " + n.Name
 		}
-		return cmp.Or(ipam.Unreservable(v, *nw, r.Addr), announced[r.Addr])
+		why := cmp.Or(ipam.Unreservable(v, *nw, r.Addr), announced[r.Addr])
+		for _, s := range sn.ServicesWith(state.ByAddr(r.Addr)) {
+			if nw.OnLAN() && s.Announce && slices.Contains(s.Addresses, r.Addr) {
+				why = cmp.Or(why, "announced for service "+s.FullName())
+			}
+		}
+		return why
 	}
 }
 

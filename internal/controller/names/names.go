@@ -49,7 +49,7 @@ func (c *Names) Add(ctx context.Context, r spec.Name) (*spec.Name, error) {
 		if err != nil {
 			return nil, err
 		}
-		for _, o := range state.All[spec.Name](sn) {
+		for _, o := range state.Find[spec.Name](sn, state.ByName(r.Name)) {
 			if excludes(&r, o) {
 				return nil, api.Errorf(api.CodeExists, "%s already has %s %s, and a name with a CNAME can have no other "+
 					"record: run `nodectl name rm %s` first", o.Name, o.Type, o.Target, o.Name)
@@ -86,6 +86,7 @@ func (c *Names) ReplaceOps(sn *state.Snapshot, list []spec.Name) ([]state.Op, er
 		return nil, err
 	}
 	first, keys := map[string]*spec.Name{}, map[string]bool{}
+	var terms []state.Term
 	for i := range list {
 		r := &list[i]
 		if o := first[r.Name]; o == nil {
@@ -94,10 +95,10 @@ func (c *Names) ReplaceOps(sn *state.Snapshot, list []spec.Name) ([]state.Op, er
 			return nil, api.Invalid("name %s: %s %s and %s %s, but a name with a CNAME can have no other record: keep one",
 				r.Name, o.Type, o.Target, r.Type, r.Target)
 		}
-		keys[r.Key()] = true
+		keys[r.Key()], terms = true, append(terms, state.ByName(r.Name))
 	}
-	for rec, o := range state.All[spec.Name](sn) {
-		if rec.ID.Class == state.Cluster && first[o.Name] != nil && !keys[rec.ID.Key] {
+	for rec := range state.Find[spec.Name](sn, terms...) {
+		if rec.ID.Class == state.Cluster && !keys[rec.ID.Key] {
 			ops = append(ops, state.Del(state.Cluster, state.KindName, rec.ID.Key))
 		}
 	}
@@ -114,9 +115,8 @@ func (c *Names) RemoveOps(sn *state.Snapshot, key string) (ops []state.Op, _ err
 	if sn.Has(state.ID{Class: state.Cluster, Kind: state.KindName, Key: key}) {
 		ops = append(ops, state.Del(state.Cluster, state.KindName, key))
 	}
-	name := spec.PlainName(key)
-	for rec, v := range state.All[spec.Name](sn) {
-		if rec.ID.Class == state.Cluster && rec.ID.Key != key && v.Name == name {
+	for rec := range state.Find[spec.Name](sn, state.ByName(spec.PlainName(key))) {
+		if rec.ID.Class == state.Cluster && rec.ID.Key != key {
 			ops = append(ops, state.Del(state.Cluster, state.KindName, rec.ID.Key))
 		}
 	}

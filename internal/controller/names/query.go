@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
-	"slices"
 	"strings"
 	"time"
 
@@ -76,8 +75,8 @@ func (c *Names) searchNames(q api.DNSQuery) []string {
 	if strings.HasSuffix(q.Name, ".") || !q.From.IsValid() {
 		return []string{full}
 	}
-	for e := range c.Store.Snapshot().View().Endpoints() {
-		if !slices.Contains(e.Addrs, q.From) || strings.Count(q.Name, ".") >= workloadNdots {
+	for _, e := range c.Store.Snapshot().View().EndpointsAt(q.From) {
+		if strings.Count(q.Name, ".") >= workloadNdots {
 			continue
 		}
 		var names []string

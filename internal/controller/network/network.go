@@ -212,8 +212,8 @@ func (ns *Networks) RemoveOps(sn *state.Snapshot, name string) ([]state.Op, erro
 			word.List(users, maxListed))
 	}
 	ops := []state.Op{state.Del(state.Cluster, state.KindClusterNetwork, name)}
-	for rec, r := range state.All[spec.Reservation](sn) {
-		if r.Network == name && rec.ID.Class == state.Cluster {
+	for rec := range state.ClaimsUnder[spec.Reservation](sn, name+"/") {
+		if rec.Invalid() == nil {
 			ops = append(ops, state.Del(state.Cluster, state.KindReservation, rec.ID.Key))
 		}
 	}
@@ -262,8 +262,8 @@ func networks(sn *state.Snapshot) iter.Seq2[*state.NodeView, *spec.Network] {
 
 // usersOf names the workloads on a network, of one node or, with node "", of all.
 func usersOf(v *state.View, network string, node state.NodeID) (users []string) {
-	for e := range v.Endpoints() {
-		if e.Network != network || node != "" && e.Owner != node {
+	for e := range v.EndpointsOn(network) {
+		if node != "" && e.Owner != node {
 			continue
 		}
 		users = append(users, e.Title()+" on "+v.NodeName(e.Owner))

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"net/netip"
+	"sync"
 
 	"nodenet/api"
 	"nodenet/internal/controller"
@@ -26,14 +27,19 @@ type Rules interface {
 }
 
 // Policies are the policies of the cluster.
-type Policies struct{ Options }
+type Policies struct {
+	Options
+	mu     sync.Mutex
+	census census
+}
 
 // New returns the policies of the cluster.
-func New(o Options) *Policies { return &Policies{o} }
+func New(o Options) *Policies { return &Policies{Options: o} }
 
 // List returns all policies.
 func (c *Policies) List(context.Context) ([]api.Policy, error) {
-	return describeAll(c.Store.Snapshot().View()), nil
+	v := c.Store.Snapshot().View()
+	return c.describe(v, v.Policies...), nil
 }
 
 // Add stores a policy for the whole cluster.
@@ -42,8 +48,7 @@ func (c *Policies) Add(ctx context.Context, p spec.Policy) (*api.Policy, error) 
 	if err != nil {
 		return nil, err
 	}
-	out := newCensus(c.Store.Snapshot().View()).describe(&p)
-	return &out, nil
+	return &c.describe(c.Store.Snapshot().View(), &p)[0], nil
 }
 
 // AddOps completes a policy and returns the changes of Add.
@@ -60,7 +65,10 @@ func (c *Policies) AddOps(sn *state.Snapshot, p *spec.Policy) ([]state.Op, error
 
 // Warnings returns what `policy ls` would warn of, each with the name of its policy.
 func (c *Policies) Warnings(v *state.View, list []spec.Policy) (all []string) {
-	census := newCensus(v)
+	if len(list) == 0 {
+		return nil
+	}
+	census := new(census).follow(v) // that of a draft
 	for i := range list {
 		for _, text := range census.describe(&list[i]).Warnings {
 			all = append(all, "policy "+list[i].FullName()+": "+text)
@@ -71,11 +79,8 @@ func (c *Policies) Warnings(v *state.View, list []spec.Policy) (all []string) {
 
 // inNodefile refuses to touch a policy that a node's file declares.
 func (c *Policies) inNodefile(sn *state.Snapshot, key, name, do string) error {
-	for rec, o := range state.All[spec.Policy](sn) {
-		if rec.ID.Class != state.Owner {
-			break // the nodes' own records come first
-		}
-		if rec.ID.Key == key {
+	for rec, o := range state.Find[spec.Policy](sn, state.ByKey(key)) {
+		if rec.ID.Class == state.Owner {
 			return controller.DeclaredBy(sn, &rec, o.Source, "policy "+name, do)
 		}
 	}

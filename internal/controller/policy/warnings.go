@@ -17,7 +17,9 @@ import (
 const maxComparisons = 200_000
 
 // census has the workloads of a view by namespace and label, so that a policy costs as much as it selects.
+// The zero value is empty.
 type census struct {
+	view       *state.View
 	namespaces map[string]*workloads
 	names      []string // of the namespaces, sorted
 	compared   int
@@ -25,57 +27,99 @@ type census struct {
 
 // workloads are those of one namespace that a policy can protect.
 type workloads struct {
-	all      []*state.EndpointView
-	byLabel  map[string]map[string][]*state.EndpointView // by key and value
-	mistyped []mistyped
+	uses     int // networks, services and endpoints in the namespace
+	all      endpoints
+	byLabel  map[string]map[string]endpoints // by key and value
+	mistyped endpoints                       // with a label such as app="db"
 }
 
-// mistyped is a workload with a label such as app="db", and the labels that were meant.
-type mistyped struct {
-	*state.EndpointView
-	meant map[string]string
-}
+// endpoints are found by their owner and ID.
+type endpoints map[[2]string]*state.EndpointView
 
-func newCensus(v *state.View) *census {
-	c := &census{namespaces: map[string]*workloads{}}
-	in := func(namespace string) *workloads {
-		if c.namespaces[namespace] == nil {
-			c.namespaces[namespace] = &workloads{byLabel: map[string]map[string][]*state.EndpointView{}}
+func idOf(e *state.EndpointView) [2]string { return [2]string{string(e.Owner), e.ID} }
+
+// follow updates the census to a view, for one response.
+func (c *census) follow(v *state.View) *census {
+	old, diff := c.view, v.Since(c.view)
+	c.view = nil // after a panic, the next call begins anew
+	if diff.All {
+		old, c.namespaces = new(state.View), map[string]*workloads{}
+		c.use(spec.DefaultNamespace, 1)
+		for s := range v.Services() {
+			c.use(s.Namespace, 1)
 		}
-		return c.namespaces[namespace]
+		for e := range v.Endpoints() {
+			c.use(e.Namespace, 1).add(e)
+		}
 	}
-	in(spec.DefaultNamespace)
 	for i := range v.Networks {
-		in(cmp.Or(v.Networks[i].Namespace, spec.DefaultNamespace))
+		c.use(cmp.Or(v.Networks[i].Namespace, spec.DefaultNamespace), 1)
 	}
-	for s := range v.Services() {
-		in(s.Namespace)
+	for i := range old.Networks {
+		c.use(cmp.Or(old.Networks[i].Namespace, spec.DefaultNamespace), -1)
 	}
-	for e := range v.Endpoints() {
-		// A process in the node's own stack is not protected, so it does not count.
-		if w := in(e.Namespace); e.Mode != spec.ModeHost && len(e.Addrs) > 0 {
-			w.add(e)
+	for _, s := range diff.Services {
+		if s.Old == nil {
+			c.use(s.New.Namespace, 1)
+		} else if s.New == nil {
+			c.use(s.Old.Namespace, -1)
 		}
 	}
-	c.names = slices.Sorted(maps.Keys(c.namespaces))
+	for _, e := range diff.Endpoints {
+		if e.Old != nil {
+			c.use(e.Old.Namespace, -1).remove(e.Old)
+		}
+		if e.New != nil {
+			c.use(e.New.Namespace, 1).add(e.New)
+		}
+	}
+	c.view, c.names, c.compared = v, slices.Sorted(maps.Keys(c.namespaces)), 0
 	return c
 }
 
+// use adds d to the uses of a namespace, which exists while it has any.
+func (c *census) use(namespace string, d int) *workloads {
+	w := c.namespaces[namespace]
+	if w == nil {
+		w = &workloads{all: endpoints{}, byLabel: map[string]map[string]endpoints{}, mistyped: endpoints{}}
+		c.namespaces[namespace] = w
+	}
+	w.uses += d
+	if w.uses == 0 {
+		delete(c.namespaces, namespace)
+	}
+	return w
+}
+
 func (w *workloads) add(e *state.EndpointView) {
-	w.all = append(w.all, e)
-	suspect := false
+	if e.Mode == spec.ModeHost || len(e.Addrs) == 0 {
+		return // a process in the node's own stack is not protected, so it does not count
+	}
+	w.all[idOf(e)] = e
 	for k, v := range e.Labels {
 		if w.byLabel[k] == nil {
-			w.byLabel[k] = map[string][]*state.EndpointView{}
+			w.byLabel[k] = map[string]endpoints{}
 		}
-		w.byLabel[k][v] = append(w.byLabel[k][v], e)
-		suspect = suspect || word.Bare(k) != k || word.Bare(v) != v || strings.Contains(v, "=")
+		if w.byLabel[k][v] == nil {
+			w.byLabel[k][v] = endpoints{}
+		}
+		w.byLabel[k][v][idOf(e)] = e
+		if word.Bare(k) != k || word.Bare(v) != v || strings.Contains(v, "=") {
+			w.mistyped[idOf(e)] = e
+		}
 	}
-	if !suspect { // as most
-		return
-	}
-	if meant, differs := spec.MeantLabels(e.Labels); differs {
-		w.mistyped = append(w.mistyped, mistyped{e, meant})
+}
+
+func (w *workloads) remove(e *state.EndpointView) {
+	delete(w.all, idOf(e))
+	delete(w.mistyped, idOf(e))
+	for k, v := range e.Labels {
+		if delete(w.byLabel[k][v], idOf(e)); len(w.byLabel[k][v]) == 0 {
+			delete(w.byLabel[k], v)
+		}
+		if len(w.byLabel[k]) == 0 {
+			delete(w.byLabel, k)
+		}
 	}
 }
 
@@ -121,10 +165,14 @@ func (c *census) describe(p *spec.Policy) api.Policy {
 			didYouMean(cmp.Or(c.nearestSelector(w, p.Selector), c.elsewhere(p))))
 	}
 	if w != nil {
-		if i := slices.IndexFunc(w.mistyped, func(e mistyped) bool {
-			return spec.Matches(p.Selector, e.meant) && !spec.Matches(p.Selector, e.Labels)
-		}); i >= 0 {
-			warn("does not protect %s, which has quotes or separators in its labels: start it with %s", w.mistyped[i].Title(),
+		var missed []string
+		for _, e := range w.mistyped {
+			if meant, _ := spec.MeantLabels(e.Labels); spec.Matches(p.Selector, meant) && !spec.Matches(p.Selector, e.Labels) {
+				missed = append(missed, e.Title())
+			}
+		}
+		if len(missed) > 0 {
+			warn("does not protect %s, which has quotes or separators in its labels: start it with %s", slices.Min(missed),
 				labelText(p.Selector))
 		}
 	}
@@ -216,7 +264,7 @@ func labelText(labels map[string]string) string {
 // be older than its workloads.
 func (c *Policies) Status(v *state.View) (api.SubsystemStatus, bool) {
 	var warnings []string
-	for _, p := range describeAll(v) {
+	for _, p := range c.describe(v, v.Policies...) {
 		for _, w := range p.Warnings {
 			warnings = append(warnings, p.FullName()+": "+w)
 		}
@@ -225,14 +273,18 @@ func (c *Policies) Status(v *state.View) (api.SubsystemStatus, bool) {
 		Detail: word.Count(len(warnings), "warning") + ", see `nodectl policy ls`: " + word.List(warnings, 1)}, len(warnings) > 0
 }
 
-func describeAll(v *state.View) []api.Policy {
+// describe returns policies with what they select in a view, and with their warnings.
+func (c *Policies) describe(v *state.View, list ...*spec.Policy) []api.Policy {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	out := []api.Policy{}
-	if len(v.Policies) == 0 {
+	if len(list) == 0 {
+		c.census = census{} // frees its memory
 		return out
 	}
-	c := newCensus(v)
-	for _, p := range v.Policies {
-		out = append(out, c.describe(p))
+	c.census.follow(v)
+	for _, p := range list {
+		out = append(out, c.census.describe(p))
 	}
 	return out
 }

@@ -37,13 +37,15 @@ func hides(p *spec.Publish, np hostPort) bool {
 }
 
 // serviceAt returns the node port that p would hide.
-func (ps *Ports) serviceAt(p *spec.Publish, used portsInUse) (np hostPort, found bool) {
-	if r := ps.Config.ServiceRange.NodePorts; p.HostPort > r.Last || p.LastPort() < r.First {
-		return np, false
-	}
-	for np := range used.nodePorts().Within(p.HostPort, p.LastPort()) {
-		if hides(p, np) {
-			return np, true
+func (ps *Ports) serviceAt(sn *state.Snapshot, p *spec.Publish) (np hostPort, found bool) {
+	r := ps.Config.ServiceRange.NodePorts
+	for port := int(max(p.HostPort, r.First)); port <= int(min(p.LastPort(), r.Last)); port++ {
+		for _, s := range sn.ServicesWith(state.ByPort(uint16(port))) {
+			for _, np := range nodePorts(&s.Service) {
+				if hides(p, np) {
+					return np, true
+				}
+			}
 		}
 	}
 	return np, false
@@ -54,8 +56,8 @@ func (ps *Ports) serviceAt(p *spec.Publish, used portsInUse) (np hostPort, found
 func (ps *Ports) CheckNodePorts(s spec.Service) error {
 	sn := ps.Store.Snapshot()
 	v, wanted := sn.View(), nodePorts(&s)
-	for rec, p := range state.All[spec.Publish](sn) {
-		for _, np := range wanted {
+	for _, np := range wanted {
+		for rec, p := range state.Find[spec.Publish](sn, state.PublishedAt(np.HostPort, np.HostPort)...) {
 			if node := v.NodeByID(rec.ID.Owner); node != nil && hides(p, np) {
 				return api.Errorf(api.CodeExists, "node port %d/%s is published on %s, to %s: choose another",
 					np.HostPort, np.Protocol, node.Name, p.To())

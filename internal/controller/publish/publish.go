@@ -78,7 +78,7 @@ func (ps *Ports) Add(ctx context.Context, p spec.Publish) (*spec.Publish, error)
 		if p.Target, err = ps.target(sn, p, workload); err != nil {
 			return nil, err
 		}
-		if err := ps.checkPublish(sn, p, ps.inUse(sn)); err != nil {
+		if err := ps.checkPublish(sn, p); err != nil {
 			return nil, err
 		}
 		return []state.Op{state.Put(state.Owner, state.KindPublish, p.Key(), p)}, nil
@@ -93,7 +93,6 @@ func (ps *Ports) Add(ctx context.Context, p spec.Publish) (*spec.Publish, error)
 // them again for each interface of a container: a port belongs to the first. A port that
 // comes with an address of the endpoint as its target keeps it.
 func (ps *Ports) For(sn *state.Snapshot, ep *state.Endpoint, list []spec.Publish) (ops []state.Op, err error) {
-	used := ps.inUse(sn)
 	for _, p := range list {
 		if err := complete(&p); err != nil {
 			return nil, err
@@ -107,7 +106,7 @@ func (ps *Ports) For(sn *state.Snapshot, ep *state.Endpoint, list []spec.Publish
 		if other := ps.sibling(sn, &p); other != nil && ps.rank(sn, other) < ps.rank(sn, ep) {
 			continue
 		}
-		if err := ps.checkPublish(sn, p, used); err != nil {
+		if err := ps.checkPublish(sn, p); err != nil {
 			return nil, err
 		}
 		ops = append(ops, state.Put(state.Owner, state.KindPublish, p.Key(), p))
@@ -174,29 +173,10 @@ func (ps *Ports) published(sn *state.Snapshot) *portindex.Index[*spec.Publish] {
 	return &index
 }
 
-// portsInUse are the ports of a snapshot. Each index is made at its first use.
-type portsInUse struct {
-	published func() *portindex.Index[*spec.Publish]
-	nodePorts func() *portindex.Index[hostPort]
-}
-
-func (ps *Ports) inUse(sn *state.Snapshot) portsInUse {
-	return portsInUse{
-		published: sync.OnceValue(func() *portindex.Index[*spec.Publish] { return ps.published(sn) }),
-		nodePorts: sync.OnceValue(func() *portindex.Index[hostPort] {
-			var index portindex.Index[hostPort]
-			for _, np := range allNodePorts(sn.View()) {
-				index.Add(np.HostPort, np.HostPort, np)
-			}
-			return &index
-		}),
-	}
-}
-
 // checkPublish refuses a host port that is taken: by another published port,
 // by a node port or by what the node itself needs to reach its peers.
-func (ps *Ports) checkPublish(sn *state.Snapshot, p spec.Publish, used portsInUse) error {
-	for o := range used.published().Within(p.HostPort, p.LastPort()) {
+func (ps *Ports) checkPublish(sn *state.Snapshot, p spec.Publish) error {
+	for _, o := range state.FindOwn[spec.Publish](sn, state.PublishedAt(p.HostPort, p.LastPort())...) {
 		if o.Overlaps(&p) && !orphaned(sn, o) && (p.Source == spec.FromCommand || !sameWorkload(o, &p)) {
 			return api.Errorf(api.CodeExists, "port %s is published already: to %s:%d", o.Key(), o.Target, o.Port)
 		}
@@ -206,7 +186,7 @@ func (ps *Ports) checkPublish(sn *state.Snapshot, p spec.Publish, used portsInUs
 			return api.Invalid("port %d/%s is the node's own, towards its peers: publish another", port, p.Protocol)
 		}
 	}
-	if np, ok := ps.serviceAt(&p, used); ok {
+	if np, ok := ps.serviceAt(sn, &p); ok {
 		return api.Errorf(api.CodeExists, "port %s is taken by the %s: publish another", p.Key(), np)
 	}
 	return nil
@@ -222,8 +202,8 @@ func (ps *Ports) OwnPort(sn *state.Snapshot, p spec.Publish) uint16 {
 	case "tcp":
 		own = append(own, ps.Config.Cluster.SyncPort)
 	default:
-		for rec, nw := range state.All[spec.Network](sn) {
-			if rec.ID.Owner == ps.Self && nw.Port != 0 {
+		for nw := range state.Of[spec.Network](sn, ps.Self) {
+			if nw.Port != 0 {
 				own = append(own, nw.Port)
 			}
 		}

@@ -143,7 +143,7 @@ func standIns(v *state.View) []netip.Addr {
 
 // standInsAmong looks at the nodes that were drained together with one; nil: at those that are not drained.
 func standInsAmong(v *state.View, drained *state.NodeView) (out []netip.Addr) {
-	self := slices.IndexFunc(v.Nodes, func(n state.NodeView) bool { return n.Self })
+	self := v.SelfIndex()
 	nodes := 0
 	for i := 1; i < len(v.Nodes) && self >= 0 && nodes < enoughStandIns; i++ {
 		n := &v.Nodes[(self+i)%len(v.Nodes)]

@@ -147,7 +147,7 @@ func (ss *Services) declareLabels(ctx context.Context) error {
 // Where two declare one differently, the older endpoint's word counts.
 func (ss *Services) declared(sn *state.Snapshot) map[string]spec.Service {
 	want, by := map[string]spec.Service{}, map[string]*state.Endpoint{}
-	for e := range sn.View().EndpointsOf(ss.Self) {
+	for _, e := range sn.OwnEndpoints(state.WithOwnLabels) {
 		list, _ := labelServices(e.Namespace, e.Labels) // mistakes were refused when it was attached
 		for _, s := range list {
 			old := by[s.Key()]

@@ -46,8 +46,8 @@ func (ss *Services) orphanOps(sn *state.Snapshot, now time.Time, synced bool) (o
 				orphan(rec.ID, backendRest)
 			}
 		}
-		for rec := range state.All[state.Health](sn) {
-			if rec.ID.Class == state.Cluster && !v.MayHaveBackend(rec.ID.Key) {
+		for rec := range state.ClaimsUnder[state.Health](sn, "") {
+			if rec.Invalid() == nil && !v.MayHaveBackend(rec.ID.Key) {
 				orphan(rec.ID, backendRest)
 			}
 		}
@@ -56,13 +56,10 @@ func (ss *Services) orphanOps(sn *state.Snapshot, now time.Time, synced bool) (o
 	return ops
 }
 
-// recordsOf returns the cluster's records of type T about backends, by the key of their service.
-func recordsOf[T any](sn *state.Snapshot) map[string][]state.ID {
-	ids := map[string][]state.ID{}
-	for rec := range state.Claims[T](sn) {
-		if s, _ := state.SplitBackendKey(rec.ID.Key); rec.ID.Class == state.Cluster {
-			ids[s] = append(ids[s], rec.ID)
-		}
+// recordsOf returns the cluster's records of type T about the backends of a service.
+func recordsOf[T any](sn *state.Snapshot, service string) (ids []state.ID) {
+	for rec := range state.ClaimsUnder[T](sn, service+"/") {
+		ids = append(ids, rec.ID)
 	}
 	return ids
 }

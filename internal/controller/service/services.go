@@ -41,8 +41,9 @@ type Ports interface {
 // It is safe for concurrent use.
 type Services struct {
 	Options
-	flows   flowTable
-	orphans map[state.ID]time.Time // records that belong to nothing, and since when; RunVIPs' own
+	flows      flowTable
+	orphans    map[state.ID]time.Time // records that belong to nothing, and since when; RunVIPs' own
+	unassigned unassigned             // RunVIPs' own
 }
 
 // New returns the services of the cluster.
@@ -58,7 +59,7 @@ func (ss *Services) Add(ctx context.Context, s spec.Service) (*api.Service, erro
 		return nil, err
 	}
 	err := ss.Change(ctx, ss.Space, func(sn *state.Snapshot) ([]state.Op, error) {
-		ops, err := ss.addOps(sn, s, recordsOf[state.Backend](sn)[s.Key()])
+		ops, err := ss.addOps(sn, s)
 		if err != nil {
 			return nil, err
 		}
@@ -85,9 +86,8 @@ func (ss *Services) Plan(d *state.Draft, list []spec.Service) error {
 	if err != nil {
 		return err
 	}
-	backends := recordsOf[state.Backend](d.Snapshot())
 	err = each(func(sn *state.Snapshot, s *spec.Service) ([]state.Op, error) {
-		ops, err := ss.addOps(sn, *s, backends[s.Key()])
+		ops, err := ss.addOps(sn, *s)
 		return ops, about(s, err)
 	})
 	if err != nil {
@@ -127,7 +127,7 @@ func putService(s spec.Service) state.Op {
 }
 
 // addOps stores a complete service, and its explicit backends in place of the old ones.
-func (ss *Services) addOps(sn *state.Snapshot, s spec.Service, old []state.ID) ([]state.Op, error) {
+func (ss *Services) addOps(sn *state.Snapshot, s spec.Service) ([]state.Op, error) {
 	if err := ss.checkService(sn, s); err != nil {
 		return nil, err
 	}
@@ -148,7 +148,7 @@ func (ss *Services) addOps(sn *state.Snapshot, s spec.Service, old []state.ID) (
 		b.Workload = ss.workloadAt(sn, b.Addr)
 		ops = append(ops, state.Put(state.Cluster, state.KindBackend, key, b))
 	}
-	for _, id := range old {
+	for _, id := range recordsOf[state.Backend](sn, s.Key()) {
 		if !want[id.Key] {
 			ops = append(ops, state.Del(id.Class, id.Kind, id.Key))
 		}
@@ -211,12 +211,14 @@ func (ss *Services) checkService(sn *state.Snapshot, s spec.Service) error {
 	v4, v6 := sn.ServiceRanges()
 	mine := addressesOf(sn, &s)
 	key := s.Key()
-	named := len(mine) > 0 || s.VIP.IsValid() || s.VIP6.IsValid() || len(s.Addresses) > 0 || s.HealthPort != 0 ||
-		slices.ContainsFunc(s.Ports, func(p spec.ServicePort) bool { return p.NodePort != 0 })
-	for rec, o := range state.Claims[spec.Service](sn) {
-		if rec.ID.Class != state.Owner && !named {
-			return nil // the nodes' own records come first, and s names nothing that another service could have
-		}
+	terms := []state.Term{state.ByKey(key), state.ByPort(s.HealthPort)}
+	for _, a := range slices.Concat(mine, s.Addresses, []netip.Addr{s.VIP, s.VIP6}) {
+		terms = append(terms, state.ByAddr(a), state.ByAddr(spec.Twin(v4, v6, a)), state.ByAddr(spec.Untwin(v4, v6, a)))
+	}
+	for _, p := range s.Ports {
+		terms = append(terms, state.ByPort(p.NodePort))
+	}
+	for rec, o := range state.FindClaims[spec.Service](sn, terms...) {
 		if rec.ID.Key == key {
 			if rec.ID.Class == state.Owner {
 				return controller.DeclaredBy(sn, &rec, o.Source, "service "+o.FullName(), "change")
@@ -250,7 +252,7 @@ func (ss *Services) checkService(sn *state.Snapshot, s spec.Service) error {
 	if s.HealthPort != 0 && ss.Ports.OwnPort(sn, spec.Publish{Protocol: "tcp", HostPort: s.HealthPort}) != 0 {
 		return api.Invalid("health port %d is the node's own, towards its peers: choose another", s.HealthPort)
 	}
-	for rec, a := range state.Claims[state.VIP](sn) {
+	for rec, a := range state.FindClaims[state.VIP](sn, terms...) {
 		if rec.ID.Key == key {
 			continue
 		}
@@ -273,19 +275,17 @@ func (ss *Services) Remove(ctx context.Context, name string) error {
 
 // RemoveOps returns the changes of Remove for each name.
 func (ss *Services) RemoveOps(sn *state.Snapshot, names ...string) ([]state.Op, error) {
-	backends, admins, healths := recordsOf[state.Backend](sn), recordsOf[state.Admin](sn), recordsOf[state.Health](sn)
 	return controller.ForEach(names, func(sn *state.Snapshot, name *string) ([]state.Op, error) {
 		key := spec.KeyOf(*name)
 		if !sn.Has(state.ID{Class: state.Cluster, Kind: state.KindService, Key: key}) {
-			for rec, o := range state.All[spec.Service](sn) {
-				if o.Key() == key {
-					return nil, controller.DeclaredBy(sn, &rec, o.Source, "service "+o.FullName(), "remove")
-				}
+			for rec, o := range state.Find[spec.Service](sn, state.ByKey(key)) {
+				return nil, controller.DeclaredBy(sn, &rec, o.Source, "service "+o.FullName(), "remove")
 			}
 			return nil, api.Errorf(api.CodeNotFound, "no service %s", *name)
 		}
 		ops := []state.Op{state.Del(state.Cluster, state.KindService, key), state.Del(state.Cluster, state.KindVIP, key)}
-		for _, id := range slices.Concat(backends[key], admins[key], healths[key]) {
+		for _, id := range slices.Concat(recordsOf[state.Backend](sn, key), recordsOf[state.Admin](sn, key),
+			recordsOf[state.Health](sn, key)) {
 			ops = append(ops, state.Del(id.Class, id.Kind, id.Key))
 		}
 		return ops, nil

@@ -30,18 +30,9 @@ func (ss *Services) RunShadows(ctx context.Context) error {
 func (ss *Services) shadowOps(sn *state.Snapshot) (ops []state.Op) {
 	v := sn.View()
 	live := map[string]state.Shadow{}
-	holders := map[netip.Addr]*state.EndpointView{}
-	for _, s := range state.All[state.Shadow](sn) {
-		holders[s.Addr] = nil
-	}
 	shadowing := map[netip.Addr]bool{}
 	oldest := map[string]spec.Time{} // by network: when its oldest container was attached
-	for e := range v.EndpointsOf(ss.Self) {
-		for _, a := range e.Addrs {
-			if _, matters := holders[a]; matters {
-				holders[a] = e
-			}
-		}
+	for _, e := range sn.OwnEndpoints(state.OfContainers) {
 		if e.Kind != state.EndpointDocker {
 			continue
 		}
@@ -57,14 +48,20 @@ func (ss *Services) shadowOps(sn *state.Snapshot) (ops []state.Op) {
 			}
 		}
 	}
-	for rec, was := range state.All[state.Shadow](sn) {
-		if rec.ID.Owner != ss.Self {
+	for rec, was := range state.ClaimsOf[state.Shadow](sn, ss.Self) {
+		if rec.Invalid() != nil {
 			continue
 		}
 		now, isLive := live[rec.ID.Key]
 		delete(live, rec.ID.Key)
 		if !isLive {
-			now = ss.former(*was, holders[was.Addr])
+			var holder *state.EndpointView
+			for _, e := range v.EndpointsAt(was.Addr) {
+				if e.Owner == ss.Self {
+					holder = e
+				}
+			}
+			now = ss.former(*was, holder)
 		}
 		// Only a container that ran at the same time can know the address.
 		first, clients := oldest[now.Network]

@@ -1,9 +1,11 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
@@ -20,7 +22,7 @@ func (ss *Services) RunVIPs(ctx context.Context) error {
 	var swept time.Time
 	return ss.Keep(ctx, controller.Task{Name: "addresses of services", Every: 10 * time.Second,
 		Do: func(ctx context.Context) error {
-			if time.Since(swept) < time.Second { // orphans rest for minutes, and finding them reads all services
+			if time.Since(swept) < 5*time.Second { // orphans rest for minutes, and finding them reads all services
 				return ss.assignVIPs(ctx)
 			}
 			swept = time.Now()
@@ -37,8 +39,8 @@ func (ss *Services) assignVIPs(ctx context.Context) error {
 	v := sn.View()
 	v4, v6 := sn.ServiceRanges()
 	var waiting []*state.ServiceView
-	for s := range v.Services() {
-		if needsVIP(s, v4, v6) && v.Chosen(s.Key(), mayAssign(sn, s)) == ss.Self {
+	for _, s := range ss.unassigned.follow(v, func(s *state.ServiceView) bool { return needsVIP(s, v4, v6) }) {
+		if v.Chosen(s.Key(), mayAssign(sn, s)) == ss.Self {
 			waiting = append(waiting, s)
 		}
 	}
@@ -51,6 +53,36 @@ func (ss *Services) assignVIPs(ctx context.Context) error {
 		waiting = waiting[done:]
 	}
 	return errors.Join(errs...)
+}
+
+// unassigned are the services that wait for an address or a node port.
+type unassigned struct {
+	view *state.View
+	keys map[string]bool
+}
+
+// follow returns them for a newer view, sorted by key.
+func (u *unassigned) follow(v *state.View, waits func(*state.ServiceView) bool) (list []*state.ServiceView) {
+	c := v.Since(u.view)
+	// This node's record has the service ranges.
+	if c.All || slices.ContainsFunc(c.Members, func(n state.Change[state.NodeView]) bool { return n.New != nil && n.New.Self }) &&
+		c.InNodes(state.NodeRest) {
+		u.keys = map[string]bool{}
+		for s := range v.Services() {
+			u.keys[s.Key()] = true
+		}
+	}
+	for _, s := range c.Services {
+		u.keys[cmp.Or(s.New, s.Old).Key()] = true
+	}
+	keys := slices.Sorted(maps.Keys(u.keys))
+	u.view, u.keys = v, map[string]bool{}
+	for _, key := range keys {
+		if s := v.Service(key); s != nil && waits(s) {
+			list, u.keys[key] = append(list, s), true
+		}
+	}
+	return list
 }
 
 // vipsPerWrite bounds how long other writes wait for that of a large Nodefile's addresses.

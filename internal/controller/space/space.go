@@ -126,8 +126,8 @@ func (sp *Space) grow(ctx context.Context, ring string, want netip.Prefix) error
 // networks.
 func (sp *Space) specs(sn *state.Snapshot) []ipam.Spec {
 	specs := ipam.Specs(sp.Config.ServiceRange)
-	for rec, nw := range state.All[spec.Network](sn) {
-		if rec.ID.Owner == sp.Self && !nw.Local() {
+	for nw := range state.Of[spec.Network](sn, sp.Self) {
+		if !nw.Local() {
 			specs = append(specs, ipam.NetworkSpec(*nw))
 		}
 	}

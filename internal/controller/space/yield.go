@@ -20,7 +20,9 @@ var yieldKinds = map[state.Kind]bool{
 func (sp *Space) RunYield(ctx context.Context) error {
 	return sp.Keep(ctx, controller.Task{
 		Name: "space that is another node's", Do: sp.Yield,
-		Only: func(r *state.Record) bool { return yieldKinds[r.ID.Kind] },
+		Only: func(r *state.Record) bool {
+			return yieldKinds[r.ID.Kind] && (r.ID.Class != state.Owner || r.ID.Owner == sp.Self)
+		},
 	})
 }
 

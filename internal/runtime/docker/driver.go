@@ -197,8 +197,8 @@ func (d *Docker) joined(a *api.Attachment) *joinAnswer {
 
 // interfaces are the endpoints of a container.
 func (d *Docker) interfaces(sn *state.Snapshot, attachment string) (list []*state.Endpoint) {
-	for e := range state.Of[state.Endpoint](sn, d.Self) {
-		if e.Kind == state.EndpointDocker && !isReservation(e) && spec.AttachmentID(e.ID) == attachment {
+	for _, e := range state.FindOwn[state.Endpoint](sn, state.ByWorkload(attachment)) {
+		if e.Kind == state.EndpointDocker && !isReservation(e) {
 			list = append(list, e)
 		}
 	}

@@ -185,7 +185,7 @@ func (d *Docker) reserveAny(ctx context.Context, i spec.Interface, container str
 	if nw := sn.View().Network(i.Network); nw != nil {
 		blocks = nw.Own
 	}
-	for _, r := range state.All[spec.Reservation](sn) {
+	for _, r := range state.Find[spec.Reservation](sn, state.ReservedFor(i.MAC, "", "", "")...) {
 		if r.Network == i.Network && r.For(i.MAC, "", "", "") {
 			return d.reserve(ctx, i, netip.Addr{}) // the operator's choice comes before a guess
 		}
@@ -266,8 +266,8 @@ func (d *Docker) releaseAddress(ctx context.Context, q struct{ PoolID, Address s
 
 // reservation is the endpoint of an address that waits for its container, or nil.
 func (d *Docker) reservation(a netip.Addr) *state.Endpoint {
-	for e := range state.Of[state.Endpoint](d.Store.Snapshot(), d.Self) {
-		if isReservation(e) && slices.Contains(e.Addrs, a) {
+	for _, e := range state.FindOwn[state.Endpoint](d.Store.Snapshot(), state.ByAddr(a)) {
+		if isReservation(e) {
 			return e
 		}
 	}

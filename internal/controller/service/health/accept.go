@@ -39,7 +39,7 @@ func (hc *Health) RunNewBackends(ctx context.Context) error {
 			return r.ID.Kind == state.KindService || r.ID.Kind == state.KindEndpoint && r.ID.Owner == hc.Self
 		},
 		Do: func(context.Context) error {
-			want := awaitedPorts(hc.Store.Snapshot().View())
+			want := awaitedPorts(hc.Store.Snapshot())
 			for port, t := range running {
 				if !want[port] || t.ctx.Err() != nil {
 					t.stop()
@@ -65,9 +65,9 @@ type try struct {
 	stop context.CancelFunc
 }
 
-func awaitedPorts(v *state.View) map[awaited]bool {
-	ports := map[awaited]bool{}
-	for e := range v.EndpointsOf(v.Self) {
+func awaitedPorts(sn *state.Snapshot) map[awaited]bool {
+	v, ports := sn.View(), map[awaited]bool{}
+	for _, e := range sn.OwnEndpoints(state.OfContainers) {
 		if !e.Unproven() || e.Why != "" {
 			continue
 		}
