@@ -13,12 +13,12 @@ import (
 	"nodenet/internal/base/rtnl"
 )
 
-// echo identifies the event by which the kernel reports a change of a route, a rule or a neighbour. The sender's
-// port would not do: events of the forwarding database have none.
+// echo identifies the event by which the kernel reports a new address, or a change of a route, a rule or a neighbour.
+// The sender's port would not do: events of the forwarding database have none.
 type echo struct {
 	typ    uint16
 	family int
-	place  int          // table of a route or rule, link of a neighbour
+	place  int          // table of a route or rule, link of a neighbour or address
 	to     netip.Prefix // destination; invalid: it has none, or all
 }
 

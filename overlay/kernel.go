@@ -100,7 +100,8 @@ func (k *netlinkKernel) AddAddr(dev string, p netip.Prefix) error {
 	if err != nil {
 		return err
 	}
-	return k.h.AddrReplace(l, addrOn(p))
+	e := echo{typ: unix.RTM_NEWADDR, family: rtnl.FamilyOf(p.Addr()), place: l.Attrs().Index}
+	return k.echoes.during(e, func() error { return k.h.AddrReplace(l, addrOn(p)) })
 }
 
 func (k *netlinkKernel) DelAddr(dev string, p netip.Prefix) error {

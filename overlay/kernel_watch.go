@@ -169,7 +169,7 @@ func (k *netlinkKernel) matters(m syscall.NetlinkMessage, own map[int]link.Role)
 	case unix.RTM_NEWADDR, unix.RTM_DELADDR:
 		global := m.Data[3] == unix.RT_SCOPE_UNIVERSE                                               // on an uplink, it has to move to the bridge
 		if r, ok := own[index]; ok && r != link.Port && (r != link.Guest || global) || index == 1 { // lo is always 1
-			return true
+			return !k.echoes.take(echo{typ: m.Header.Type, family: int(m.Data[0]), place: index})
 		}
 		for typ, v := range rtnl.Attributes(m.Data[unix.SizeofIfAddrmsg:]) {
 			if (typ == unix.IFA_LOCAL || typ == unix.IFA_ADDRESS) && k.overlaps(v, 8*len(v)) {
@@ -179,6 +179,9 @@ func (k *netlinkKernel) matters(m syscall.NetlinkMessage, own map[int]link.Role)
 	case unix.RTM_NEWROUTE, unix.RTM_DELROUTE:
 		if len(m.Data) < unix.SizeofRtMsg || m.Data[5] == link.RouteProtocol {
 			return !k.echoes.take(echoOf(m))
+		}
+		if k.ofOwnAddr(m) {
+			return false
 		}
 		for typ, v := range rtnl.Attributes(m.Data[unix.SizeofRtMsg:]) {
 			if bits := int(m.Data[1]); typ == unix.RTA_DST && (k.overlaps(v, bits) || k.leads(v, bits)) ||
@@ -203,6 +206,20 @@ func (k *netlinkKernel) matters(m syscall.NetlinkMessage, own map[int]link.Role)
 		e := echoOf(m)
 		repeated := !e.to.IsValid() && m.Data[10]&netlink.NTF_SELF != 0
 		return !k.echoes.take(e) && !learned && !repeated
+	}
+	return false
+}
+
+// ofOwnAddr reports whether the kernel added a route for an address on a link of ours. That has its own event.
+func (k *netlinkKernel) ofOwnAddr(m syscall.NetlinkMessage) bool {
+	if m.Header.Type != unix.RTM_NEWROUTE || m.Data[5] != unix.RTPROT_KERNEL {
+		return false
+	}
+	for typ, v := range rtnl.Attributes(m.Data[unix.SizeofRtMsg:]) {
+		if typ == unix.RTA_OIF {
+			l := k.seen[int(binary.NativeEndian.Uint32(v))]
+			return l.Ours && l.Role() != link.Port
+		}
 	}
 	return false
 }

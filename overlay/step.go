@@ -2,9 +2,13 @@ package overlay
 
 import (
 	"context"
+	"maps"
+	"net/netip"
 	"reflect"
 	"slices"
 	"time"
+
+	"nodenet/overlay/link"
 )
 
 // relistEvery bounds the time without a look at the kernel when constant changes put off the tick.
@@ -12,15 +16,15 @@ const relistEvery = 10 * time.Minute
 
 // step goes from the plan that the kernel is known to hold to the next one, without a look at all
 // objects: of a thousand peers one has changed. False: it could not, and the kernel has to be observed.
-// Routes, neighbours and rules change this way. Links and addresses do not, because the kernel takes others
-// along with them.
+// Routes, neighbours and rules change this way, and the addresses of new blocks are added. Other changes of links
+// and addresses do not, because the kernel takes others along with them.
 func (o *Overlay) step(ctx context.Context, p *Plan) (ops int, obs Observed, ok bool) {
 	o.opMu.Lock()
 	defer o.opMu.Unlock()
 	was := o.held
 	o.held = nil
 	if was == nil || o.disturbed.Load() || time.Since(o.listed) > relistEvery ||
-		!reflect.DeepEqual(was.Links, p.Links) || !reflect.DeepEqual(was.Networks, p.Networks) ||
+		!sameButNewBlocks(was, p) ||
 		!slices.Equal(was.Ports, p.Ports) || !slices.Equal(was.Members, p.Members) ||
 		!slices.Equal(was.Ranges, p.Ranges) || !slices.Equal(was.Sysctls, p.Sysctls) || was.underlay != p.underlay {
 		return 0, obs, false
@@ -28,7 +32,7 @@ func (o *Overlay) step(ctx context.Context, p *Plan) (ops int, obs Observed, ok 
 	o.mu.Lock()
 	obs = o.observed
 	o.mu.Unlock()
-	want, have := Plan{Links: p.Links}, Observed{Links: obs.Links}
+	want, have := Plan{Links: p.Links}, Observed{Links: obs.Links, HostAddrs: obs.HostAddrs}
 	have.Routes, want.Routes = differences(was.Routes, p.Routes, compareRoutes)
 	have.Neighbors, want.Neighbors = differences(was.Neighbors, p.Neighbors, compareNeighbors)
 	have.Rules, want.Rules = differences(was.Rules, p.Rules, compareRules)
@@ -38,9 +42,7 @@ func (o *Overlay) step(ctx context.Context, p *Plan) (ops int, obs Observed, ok 
 		}
 	}
 	todo, conflicts := diff(&want, &have)
-	if len(conflicts) > 0 || slices.ContainsFunc(todo, func(x op) bool {
-		return x.kind == "link" || x.kind == "address"
-	}) {
+	if len(conflicts) > 0 || slices.ContainsFunc(todo, func(x op) bool { return x.kind == "link" }) {
 		return 0, obs, false
 	}
 	for _, x := range todo {
@@ -52,8 +54,31 @@ func (o *Overlay) step(ctx context.Context, p *Plan) (ops int, obs Observed, ok 
 		o.log.Debug("overlay", "op", x.text)
 	}
 	obs.Routes, obs.Neighbors, obs.Rules = p.Routes, p.Neighbors, p.Rules
+	if slices.ContainsFunc(todo, func(x op) bool { return x.kind == "address" }) {
+		obs.Links = maps.Clone(obs.Links)
+		for _, l := range p.Links {
+			if now := obs.Links[l.Name]; !l.Shared {
+				now.Addrs = l.Addrs
+				obs.Links[l.Name] = now
+			}
+		}
+	}
 	o.held = p
 	return ops, obs, true
+}
+
+// sameButNewBlocks reports whether the links and networks of a plan differ from an earlier one's at most by further
+// blocks and their addresses.
+func sameButNewBlocks(was, p *Plan) bool {
+	return slices.EqualFunc(was.Networks, p.Networks, func(a, b Network) bool {
+		a.Blocks = b.Blocks
+		return reflect.DeepEqual(a, b)
+	}) && slices.EqualFunc(was.Links, p.Links, func(a, b link.Link) bool {
+		if !a.Shared && !slices.ContainsFunc(a.Addrs, func(x netip.Prefix) bool { return !slices.Contains(b.Addrs, x) }) {
+			a.Addrs = b.Addrs
+		}
+		return reflect.DeepEqual(a, b)
+	})
 }
 
 // differences returns what only one of two lists has. Both are in the same order.

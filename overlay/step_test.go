@@ -4,6 +4,10 @@ import (
 	"cmp"
 	"slices"
 	"testing"
+
+	"nodenet/internal/state"
+	"nodenet/overlay/link"
+	"nodenet/spec"
 )
 
 func TestDifferences(t *testing.T) {
@@ -20,5 +24,26 @@ func TestDifferences(t *testing.T) {
 	}
 	if gone, come := differences(was, was, byKey); len(gone)+len(come) > 0 {
 		t.Errorf("between equal lists: %v and %v", gone, come)
+	}
+}
+
+// A new block, of this node or another, is applied without a listing. The result needs no repair.
+func TestNewBlocksAreSteps(t *testing.T) {
+	c := newCluster(t, spec.OverlayVXLAN, 2)
+	c.once()
+	ov := c.nodes[0].ov
+	ov.watched.Store(true)
+	if err := ov.loop.Pass(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	c.view.Nodes[1].Blocks = append(c.view.Nodes[1].Blocks, state.Block{Network: "pods", Prefix: block(7)})
+	p := c.plan(0)
+	bridge := &p.Links[slices.IndexFunc(p.Links, func(l link.Link) bool { return l.Name == "nn-pods" })]
+	bridge.Addrs, p.Networks[0].Blocks = append(bridge.Addrs, pfx("10.244.9.1/24")), append(p.Networks[0].Blocks, pfx("10.244.9.0/24"))
+	if ops, _, ok := ov.step(t.Context(), &p); !ok || ops != 2 {
+		t.Fatalf("step: %d operations, done: %t; want an address and a route", ops, ok)
+	}
+	if ops, _, err := ov.apply(t.Context(), &p); err != nil || ops != 0 {
+		t.Errorf("%d operations were left: %v", ops, err)
 	}
 }

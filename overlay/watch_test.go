@@ -98,7 +98,8 @@ func TestOwnChangesWakeNobody(t *testing.T) {
 	var events *nl.NetlinkSocket
 	n.do(func() (err error) {
 		if other, err = newNetlinkKernel(); err == nil {
-			events, err = nl.Subscribe(unix.NETLINK_ROUTE, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_NEIGH, unix.RTNLGRP_IPV4_RULE)
+			events, err = nl.Subscribe(unix.NETLINK_ROUTE, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_NEIGH, unix.RTNLGRP_IPV4_RULE,
+				unix.RTNLGRP_IPV4_IFADDR)
 		}
 		return err
 	})
@@ -112,6 +113,7 @@ func TestOwnChangesWakeNobody(t *testing.T) {
 	rule := Rule{Pref: rulesWays, Mark: 7, Mask: 255, Table: back.Table}
 	wakes := func(by Kernel) (count int) {
 		if err := errors.Join(by.SetNeighbor(hop), by.SetNeighbor(fdb), by.SetRoute(route), by.SetRoute(back), by.AddRule(rule),
+			by.AddAddr("nn-pods", pfx("10.244.9.1/24")),
 			by.DelRoute(back), by.DelRoute(route), by.DelNeighbor(fdb), by.DelNeighbor(hop), by.DelRule(rule)); err != nil {
 			t.Fatal(err)
 		}
