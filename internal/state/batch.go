@@ -46,11 +46,7 @@ func (s *Store) publish(b *batch) {
 	if b.begun {
 		s.loaded = b.head(s.self).Mark
 	}
-	s.feedsMu.Lock()
-	for f := range s.feeds {
-		f.add(b.out)
-	}
-	s.feedsMu.Unlock()
+	s.notify(b.out)
 }
 
 // snapshot is the state with what the batch did so far.

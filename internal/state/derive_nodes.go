@@ -18,6 +18,7 @@ func (d *derivation) node(id NodeID) (NodeView, bool) {
 	live, known := d.sn.live[id]
 	nv := NodeView{ID: id, Node: *n, State: live.State, Since: live.Since, Serving: live.Serving,
 		Flapping: live.Flapping, Refused: d.ownership.nodes[id].Why, WireGuard: d.ownership.wireGuards[id]}
+	nv.Stalled, nv.Unsteady, nv.LastResort = live.Stalled, live.Unsteady, live.LastResort
 	nv.Drain, _ = valueOf[Drain](d.sn.tables.get(DrainID(id)))
 	switch {
 	case id == d.Self:
@@ -77,7 +78,8 @@ func (d *derivation) nodesStep() {
 			d.dirty.owners[id], d.dirty.servers[id] = true, d.dirty.servers[id] || came
 			continue
 		}
-		if was.State != is.State || was.Serving != is.Serving || was.Flapping != is.Flapping || was.Refused != is.Refused {
+		if was.State != is.State || was.Serving != is.Serving || was.Flapping != is.Flapping || was.Refused != is.Refused ||
+			was.LastResort != is.LastResort {
 			d.dirty.owners[id] = true
 		}
 		if is.Self || was.Advertise != is.Advertise || was.Underlay != is.Underlay ||

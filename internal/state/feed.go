@@ -1,7 +1,9 @@
 package state
 
 import (
+	"slices"
 	"sync"
+	"time"
 )
 
 // feedLimit bounds what a slow reader can make us keep.
@@ -58,6 +60,42 @@ func (f *Feed) add(recs []Record) {
 		f.changed = append(f.changed, recs...)
 	}
 	f.mu.Unlock()
+}
+
+// Coalesce delays the signals for changes by peers and of liveness, so that all readers handle many at once and share
+// one view. 0 ends that. Own writes are always signalled at once.
+func (s *Store) Coalesce(delay time.Duration) {
+	s.feedsMu.Lock()
+	defer s.feedsMu.Unlock()
+	s.feedDelay = delay
+}
+
+// notify gives changed records to all feeds.
+func (s *Store) notify(recs []Record) {
+	s.feedsMu.Lock()
+	defer s.feedsMu.Unlock()
+	now := s.feedDelay == 0 ||
+		slices.ContainsFunc(recs, func(r Record) bool { return r.ID.Owner == s.self || r.Version.Node == s.self })
+	for f := range s.feeds {
+		if f.add(recs); now {
+			f.signal()
+		}
+	}
+	if now || s.feedsDue {
+		return
+	}
+	s.feedsDue = true
+	time.AfterFunc(s.feedDelay, func() {
+		s.feedsMu.Lock()
+		defer s.feedsMu.Unlock()
+		s.feedsDue = false
+		for f := range s.feeds {
+			f.signal()
+		}
+	})
+}
+
+func (f *Feed) signal() {
 	select {
 	case f.c <- struct{}{}:
 	default: // a signal waits there already

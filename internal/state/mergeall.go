@@ -86,7 +86,11 @@ func (s *Store) mergeEach(ds []Delta, list []int, out []Merged) {
 				continue
 			}
 			if errors.Is(c.Err, errMoved) {
-				out[i].Err = s.tally(c, sn)
+				if s.news(c.Delta, sn.Head(c.Owner)) {
+					out[i].Err = s.tally(c, sn)
+				} else {
+					ready[k] = nil // overtaken
+				}
 				continue
 			}
 			out[i], ready[k] = c.Merged, nil

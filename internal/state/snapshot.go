@@ -46,7 +46,14 @@ type Live struct {
 	// Flapping: it died and came back again and again. It serves, but
 	// services prefer backends elsewhere while there are any.
 	Flapping bool
-	// Addr is where an authenticated stream of it comes from; invalid: there is none.
+	// Stalled: it is Suspect, because its daemon exists but does not respond. Other nodes take over its roles.
+	Stalled bool
+	// Unsteady: it stalled again and again, so floating IPs prefer other nodes.
+	Unsteady bool
+	// LastResort: it is Dead, but serves because its kernel still forwards. Services prefer backends elsewhere.
+	LastResort bool
+	// Addr is where an authenticated stream of it comes from. Invalid: there is none, or it comes from an address that
+	// only this node's record names.
 	Addr netip.Addr
 }
 

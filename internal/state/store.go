@@ -85,8 +85,10 @@ type Store struct {
 
 	interner interner
 
-	feedsMu sync.Mutex
-	feeds   map[*Feed]struct{}
+	feedsMu   sync.Mutex
+	feeds     map[*Feed]struct{}
+	feedDelay time.Duration // see Coalesce
+	feedsDue  bool          // a timer will signal the feeds
 
 	// How far our own history went when it was last known to be whole: at
 	// start, and after a Reissue; the committer's own.

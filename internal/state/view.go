@@ -231,6 +231,8 @@ type NodeView struct {
 	Serving  bool
 	Flapping bool    // serving, but services prefer backends on other nodes
 	Blocks   []Block // sorted by network, prefix; those that are another's left out; all with a Range but for self
+	// See Live.
+	Stalled, Unsteady, LastResort bool
 	// TunnelPorts are the UDP ports of the node's tunnels, sorted.
 	TunnelPorts []uint16
 	Drain       *Drain    // nil: it is not drained
