@@ -239,6 +239,11 @@ func (b *LB) verify(why reconcile.Why) bool {
 	if why == reconcile.Woken && b.watch.UpTo(b.expected) {
 		return true
 	}
+	if b.index != nil && b.watch.UpTo(b.expected) && time.Since(b.compared) < checkEvery {
+		if g, err := b.opt.Kernel.Generation(); err == nil && g == b.expected {
+			return true // the kernel has counted no transaction since ours
+		}
+	}
 	if b.index == nil || !b.intact() {
 		b.index = nil
 		return false
@@ -416,7 +421,7 @@ func (b *LB) plan(want *desired) (*index, nft.Ops, staleFlows, error) {
 		now := newIndex(want.v, want.l, was.slots())
 		next := now.table()
 		ops := changeRuleset(b.opt.Kernel, was.table().Ruleset(), next.Ruleset())
-		return now, ops, everything(&next, was.slots()), nil
+		return now, ops, staleBetween(was, now), nil
 	}
 	have, err := b.opt.Kernel.Observe(true)
 	if err != nil {

@@ -1,6 +1,7 @@
 package lb
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"time"
@@ -169,6 +170,21 @@ func everything(t *Table, had slots) staleFlows {
 	return flows
 }
 
+// staleBetween adds the ports that differ between two indexes. Each reading of flows walks the kernel's whole table.
+func staleBetween(was, now *index) (flows staleFlows) {
+	for k, is := range now.ports {
+		flows.change(cmp.Or(was.ports[k], new(Frontend)), is)
+	}
+	for k, s := range was.ports {
+		if now.ports[k] == nil {
+			none := s.none()
+			flows.change(s, &none)
+		}
+	}
+	flows.published(was.pub.publishes, now.pub.publishes)
+	return flows
+}
+
 // gone adds a port that no longer exists, or a range.
 func (flows *staleFlows) gone(s Frontend) {
 	if s.Last != 0 || flows.ports[s.target()] == nil {
@@ -296,10 +312,11 @@ func (b *LB) end(k Target, marks uint32, stale func(dst, backend netip.AddrPort)
 	var n int
 	var err error
 	if to := netip.AddrPortFrom(k.Addr, k.Port); k.Proto == nft.TCP && marks != 0 {
-		b.mu.Lock()
-		b.ended = time.Now()
-		b.mu.Unlock()
-		n, err = b.opt.Conntrack.Mark(k.Proto, to, marks, stale)
+		if n, err = b.opt.Conntrack.Mark(k.Proto, to, marks, stale); n > 0 {
+			b.mu.Lock()
+			b.ended = time.Now()
+			b.mu.Unlock()
+		}
 	} else {
 		n, err = b.opt.Conntrack.Delete(k.Proto, to, stale)
 	}

@@ -27,6 +27,7 @@ type Watch struct {
 
 	mu      sync.Mutex
 	moved   chan struct{} // closed and replaced at each transaction
+	lost    bool          // Lose was called; it counts while newest is 0
 	newest  uint32        // generation; 0: none seen
 	since   uint32        // all later ones are known
 	touched []Touch       // oldest first
@@ -46,7 +47,8 @@ const (
 	groupNFTables = 7       // NFNLGRP_NFTABLES
 	watchBuffer   = 8 << 20 // what the kernel may queue: a cold load is some MB
 	maxTouched    = 4096    // more are not remembered
-	catchUp       = 50 * time.Millisecond
+	// The messages of a transaction come unless the kernel reports a loss, however long the reader waits for the CPU.
+	catchUp, catchUpLost = 3 * time.Second, 50 * time.Millisecond
 )
 
 // OpenWatch subscribes in the calling thread's network namespace. It needs
@@ -136,7 +138,7 @@ func (w *Watch) commit(t Touch, ours, shaped bool) {
 func (w *Watch) Lose() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.newest, w.touched = 0, nil
+	w.newest, w.touched, w.lost = 0, nil, true
 	w.notify()
 }
 
@@ -220,8 +222,14 @@ func (w *Watch) Between(from, g uint32) (list []Touch, known bool) {
 			}
 			return list, true
 		}
+		var giveUp <-chan time.Time
+		if newest == 0 && w.lost {
+			giveUp = time.After(catchUpLost)
+		}
 		w.mu.Unlock()
 		select {
+		case <-giveUp:
+			return nil, false
 		case <-moved:
 		case <-ctx.Done():
 			return nil, false
