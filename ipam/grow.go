@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"math"
+	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"strings"
@@ -16,6 +18,14 @@ import (
 
 // askTimeout bounds how long one silent peer holds up a Grow.
 const askTimeout = 5 * time.Second
+
+// AskTimeout returns how long a donor may take. In a large cluster it may have many requests before this one.
+func AskTimeout(sn *state.Snapshot) time.Duration {
+	if len(sn.Live()) > FewNodes {
+		return 3 * askTimeout
+	}
+	return askTimeout
+}
 
 // Asker carries an Ask to another node and returns what its ServeAsk gave.
 // Implementations must be safe for concurrent use.
@@ -118,7 +128,7 @@ func makeRing(ctx context.Context, store *state.Store, self state.NodeID, ringID
 
 // ask asks one node and stores what it answered.
 func ask(ctx context.Context, store *state.Store, asker Asker, to state.NodeID, a Ask) error {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, AskTimeout(store.Snapshot()))
 	defer cancel()
 	recs, err := asker.Ask(ctx, to, a)
 	if err != nil {
@@ -207,6 +217,9 @@ func nextDonor(sn *state.Snapshot, ring *Ring, self state.NodeID, ringID string,
 	}
 	hs := slices.DeleteFunc(holdings(sn, ring, self, spec), func(h holding) bool { return h.node == self })
 	live := sn.Live()
+	if len(live) > FewNodes {
+		scatter(hs, self)
+	}
 	slices.SortFunc(hs, func(a, b holding) int {
 		return cmp.Or(
 			cmp.Compare(rank(live[a.node]), rank(live[b.node])),
@@ -225,6 +238,20 @@ func nextDonor(sn *state.Snapshot, ring *Ring, self state.NodeID, ringID string,
 		}
 	}
 	return "", exhausted(sn, ring, self, spec, asked)
+}
+
+// FewNodes is up to how many nodes all ask the owner with the most to spare.
+const FewNodes = 9
+
+// scatter scales each spare count at random. Nodes that start together would otherwise all ask one donor, which halves
+// what it has for each, and soon has nothing. The factor is fixed for a pair of nodes, so one link serves all rings.
+func scatter(hs []holding, self state.NodeID) {
+	for i := range hs {
+		if hs[i].spare > 0 {
+			pair := rand.New(rand.NewPCG(uint64(crc32.ChecksumIEEE([]byte(self+hs[i].node))), 0))
+			hs[i].spare = 1 + uint64(min(float64(hs[i].spare)*1024/pair.ExpFloat64(), 1<<62))
+		}
+	}
 }
 
 // wantDonor returns the owner of a wanted range. A range of several owners

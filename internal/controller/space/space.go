@@ -60,7 +60,7 @@ type asker struct{ *Space }
 
 // Ask implements ipam.Asker.
 func (a asker) Ask(ctx context.Context, to state.NodeID, q ipam.Ask) ([]state.Record, error) {
-	recs, err := controller.Ask[[]state.Record](ctx, a.Peers, to, methodAsk, 5*time.Second, q)
+	recs, err := controller.Ask[[]state.Record](ctx, a.Peers, to, methodAsk, ipam.AskTimeout(a.Store.Snapshot()), q)
 	if at, ok := a.promised.Load(to); err == nil && ok && time.Since(at.(time.Time)) < promiseTime {
 		return nil, errors.New("it is being forgotten")
 	}
@@ -190,6 +190,13 @@ func (sp *Space) Run(ctx context.Context) error {
 				sp.shareLANs(ctx)
 				share = reconcile.Next(shareEvery)
 			}
+			// Among many new nodes the first donors are overrun. The block is needed first.
+			if len(sp.Store.Snapshot().Live()) > ipam.FewNodes {
+				if err := sp.openBlocks(ctx); err != nil && !slices.ContainsFunc(sp.Store.Snapshot().View().Networks,
+					func(nw state.NetworkView) bool { return len(nw.Own) > 0 }) {
+					return err
+				}
+			}
 			// A new node learns of the rings only with its first sync, and must not wait for a tick then.
 			if time.Since(asked) >= shareEvery/2 && sp.shareRings(ctx) {
 				asked = time.Now()
@@ -247,7 +254,7 @@ const shareEvery = 10 * time.Second
 // that a node that is cut off later can still allocate them. A failure is no fault: the
 // node asks again when it needs some. It reports whether any of the rings is known.
 func (sp *Space) shareRings(ctx context.Context) (known bool) {
-	ctx, cancel := context.WithTimeout(ctx, shareEvery/2)
+	ctx, cancel := context.WithTimeout(ctx, ipam.AskTimeout(sp.Store.Snapshot()))
 	defer cancel()
 	for _, name := range []string{state.RingServices, state.RingNodePorts} {
 		ring := ipam.Resolve(sp.Store.Snapshot(), name, sp.RingID())
