@@ -175,14 +175,14 @@ func (c *cli) labDemoCmd(f *labFlags) *cobra.Command {
 func labUpFlags(cmd *cobra.Command, f *labFlags, o *lab.Options) func() error {
 	var file string
 	fl := cmd.Flags()
-	fl.IntVar(&o.Nodes, "nodes", 3, "number of nodes")
+	fl.IntVar(&o.Nodes, "nodes", 3, "number of nodes, up to 200")
 	fl.StringVar(&o.Overlay, "overlay", spec.OverlayWays[0],
 		"connection between the nodes: "+strings.Join(spec.OverlayWays, ", "))
 	fl.StringVar(&file, "nodefile", "",
 		"file with all blocks of the Nodefiles except node and cluster; {$NODENET_NODE} and {$NODENET_INDEX} differ for "+
 			"each node")
 	fl.StringVar(&o.Join, "join", lab.JoinSecret, "how nodes join the cluster: secret or token")
-	fl.DurationVar(&o.Timeout, "timeout", time.Minute, "time limit for the cluster to converge")
+	fl.DurationVar(&o.Timeout, "timeout", 0, "time limit for the cluster to converge (default 3m, or 4s for each node if that is more)")
 	cmd.MarkFlagFilename("nodefile")
 	return func() error {
 		o.Name, o.Root = f.name, f.root

@@ -19,7 +19,10 @@ type NodeState struct {
 }
 
 // States asks all nodes at once. The result is in the nodes' order.
-func (l *Lab) States(ctx context.Context) ([]NodeState, error) {
+func (l *Lab) States(ctx context.Context) ([]NodeState, error) { return l.states(ctx, "") }
+
+// states asks only the named node; "": all.
+func (l *Lab) states(ctx context.Context, only string) ([]NodeState, error) {
 	nodes, err := l.Nodes()
 	if err != nil {
 		return nil, err
@@ -28,7 +31,7 @@ func (l *Lab) States(ctx context.Context) ([]NodeState, error) {
 	var wg sync.WaitGroup
 	for i, n := range nodes {
 		out[i] = NodeState{Node: n, Running: n.Proc.Alive()}
-		if !out[i].Running {
+		if !out[i].Running || only != "" && n.Name != only {
 			continue
 		}
 		wg.Go(func() {
@@ -66,6 +69,8 @@ func Problems(states []NodeState) []string {
 			continue
 		case s.Err != nil:
 			add("%v", s.Err)
+			continue
+		case s.Status == nil: // it was not asked
 			continue
 		}
 		peers := map[string]string{}
@@ -118,16 +123,27 @@ func Problems(states []NodeState) []string {
 // the error lists them, with the end of the logs of the nodes concerned. A
 // daemon that has ended by itself is an error at once.
 func (l *Lab) WaitConverged(ctx context.Context) error {
-	for {
-		asked := time.Now()
-		states, err := l.States(ctx)
+	// While one node is known to lag, the others are left alone: each status lists all nodes.
+	for lagging := nodeName(1); ; {
+		asked, late := time.Now(), ctx.Err() != nil
+		if late {
+			lagging = ""
+		}
+		states, err := l.states(context.WithoutCancel(ctx), lagging)
 		if err != nil {
 			return err
 		}
 		problems := Problems(states)
-		if len(problems) == 0 {
+		switch {
+		case len(problems) == 0 && lagging == "":
 			return nil
+		case len(problems) == 0:
+			lagging = ""
+			continue
+		case late:
+			return fmt.Errorf("the cluster has not converged: %w\n%s", ctx.Err(), diagnosis(states, problems))
 		}
+		lagging, _, _ = strings.Cut(problems[len(problems)-1], ":")
 		for _, s := range states {
 			if s.Node.Proc != (Proc{}) && !s.Running {
 				return fmt.Errorf("the cluster cannot converge:\n%s", diagnosis(states, problems))
@@ -135,7 +151,6 @@ func (l *Lab) WaitConverged(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("the cluster has not converged: %w\n%s", ctx.Err(), diagnosis(states, problems))
 		// Answering takes processor time from daemons that may be short of it.
 		case <-time.After(min(100*time.Millisecond+2*time.Since(asked), 2*time.Second)):
 		}
@@ -146,7 +161,12 @@ func (l *Lab) WaitConverged(ctx context.Context) error {
 func diagnosis(states []NodeState, problems []string) string {
 	var b strings.Builder
 	concerned := map[string]bool{}
-	for _, p := range problems {
+	const most = 40 // a large lab may have thousands
+	for i, p := range problems {
+		if i == most {
+			fmt.Fprintf(&b, "  and %d more problems\n", len(problems)-most)
+			break
+		}
 		fmt.Fprintf(&b, "  %s\n", p)
 		name, _, _ := strings.Cut(p, ":")
 		concerned[name] = true

@@ -15,7 +15,7 @@ import (
 )
 
 // demoStep is a part of the demonstration. {web1.apps} in a command is the address of
-// that workload.
+// that workload. node3 stands for the last node.
 type demoStep struct {
 	title    string
 	await    string // condition before the commands: node3 uses this many backends of web.apps
@@ -173,11 +173,12 @@ func ShellName(binary string) string {
 }
 
 func (d *demo) step(ctx context.Context, s demoStep) error {
+	last := strings.NewReplacer("node3", nodeName(d.o.Nodes), nodeAddr(3).String(), nodeAddr(d.o.Nodes).String())
 	if s.title != "" {
 		d.title(s.title)
 	}
 	if s.await != "" {
-		if err := d.await(ctx, s.await, s.backends); err != nil {
+		if err := d.await(ctx, last.Replace(s.await), s.backends); err != nil {
 			return err
 		}
 	}
@@ -186,6 +187,7 @@ func (d *demo) step(ctx context.Context, s demoStep) error {
 		return err
 	}
 	for _, line := range s.run {
+		line = last.Replace(line)
 		for _, w := range workloads {
 			line = strings.ReplaceAll(line, "{"+w.Ref()+"}", w.Addr.String())
 		}
@@ -199,13 +201,18 @@ func (d *demo) step(ctx context.Context, s demoStep) error {
 	return nil
 }
 
-// await waits until node3 uses so many backends of web.apps.
+// await waits until the last node uses so many backends of web.apps.
 func (d *demo) await(ctx context.Context, what string, backends int) error {
-	c := d.lab.Node(3).Client()
+	c := d.lab.Node(d.o.Nodes).Client()
 	defer c.Close()
 	start := time.Now()
 	err := poll(ctx, 45*time.Second, func() error {
 		st, err := c.Status(ctx)
+		if err == nil && slices.ContainsFunc(st.Subsystems, func(s api.SubsystemStatus) bool {
+			return s.Applied < st.Revision && (s.Name == "lb" || s.Name == "dns")
+		}) {
+			return fmt.Errorf("%s: revision %d is not applied yet", what, st.Revision)
+		}
 		if err == nil && !slices.ContainsFunc(st.Services, func(s api.Service) bool {
 			return s.Name == "web" && s.Namespace == "apps" && s.Ready == backends
 		}) {
@@ -214,7 +221,7 @@ func (d *demo) await(ctx context.Context, what string, backends int) error {
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("wait on node3: %w", err)
+		return fmt.Errorf("wait on %s: %w", nodeName(d.o.Nodes), err)
 	}
 	fmt.Fprintf(d.w, "(%s after %.1f s)\n", what, time.Since(start).Seconds())
 	return nil

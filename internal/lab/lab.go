@@ -62,7 +62,7 @@ type Options struct {
 	Sites   []Site
 	Binary  string        // the nodectl to run; "": this program
 	Root    string        // "": DefaultRoot
-	Timeout time.Duration // for the cluster to converge; 0: three minutes
+	Timeout time.Duration // for the cluster to converge; 0: three minutes, or 4 s for each node
 	// Idle leaves the daemons out: namespaces and links only.
 	Idle bool
 	// Stopped writes the nodes' files, but leaves their daemons to Lab.Start. It needs JoinSecret.
@@ -77,7 +77,7 @@ func (o *Options) setDefaults() error {
 	}
 	o.Name, o.Nodes, o.Root = cmp.Or(o.Name, "demo"), cmp.Or(o.Nodes, 3), cmp.Or(o.Root, DefaultRoot)
 	o.Overlay, o.Join = cmp.Or(o.Overlay, spec.OverlayWays[0]), cmp.Or(o.Join, JoinSecret)
-	o.Timeout = cmp.Or(o.Timeout, 3*time.Minute)
+	o.Timeout = cmp.Or(o.Timeout, max(3*time.Minute, time.Duration(o.Nodes)*4*time.Second))
 	if o.Progress == nil {
 		o.Progress = func(string) {}
 	}
@@ -112,6 +112,9 @@ func Up(ctx context.Context, o Options) (_ *Lab, err error) {
 		return nil, err
 	}
 	if err := checkPrivileges(); err != nil {
+		return nil, err
+	}
+	if err := checkNeighbours(o.Nodes, neighbourLimit); err != nil {
 		return nil, err
 	}
 	l := &Lab{dir: filepath.Join(o.Root, o.Name), progress: o.Progress}

@@ -61,8 +61,11 @@ func (l *Lab) boot(ctx context.Context, o Options) error {
 	if o.Stopped {
 		return nil
 	}
+	if o.Join == JoinSecret {
+		return l.startAll()
+	}
 	for _, n := range rec.Nodes {
-		if o.Join == JoinToken && n != first {
+		if n != first {
 			if err := l.joinByToken(ctx, first, n); err != nil {
 				return err
 			}
@@ -130,26 +133,41 @@ func (l *Lab) joinByToken(ctx context.Context, member, n *Node) error {
 // Start starts the daemon of a node. It does not wait for the daemon to be
 // ready: WaitConverged does.
 func (l *Lab) Start(ctx context.Context, node string) error {
-	v, err := l.View(node)
-	if err != nil {
-		return err
-	}
-	return l.update(func(r *record) error {
-		n, err := r.node(node)
-		if err != nil {
-			return err
-		}
-		if n.Proc.Alive() {
-			return fmt.Errorf("%s runs already, as process %d", n.Name, n.Proc.PID)
-		}
-		// The daemon outlives ctx: it belongs to the lab.
-		n.Proc, err = start(v, n.Log(), r.Binary, "run", "--config", n.config(), "--state",
-			n.state(), "--socket", n.Socket)
-		if err != nil {
-			return fmt.Errorf("start %s: %w", n.Name, err)
+	return l.update(func(r *record) error { return l.startDaemon(r, node) })
+}
+
+// startAll starts all daemons at once. The record is written also after an error, so that Down finds them.
+func (l *Lab) startAll() (failed error) {
+	err := l.update(func(r *record) error {
+		for _, n := range r.Nodes {
+			if failed = l.startDaemon(r, n.Name); failed != nil {
+				break
+			}
+			l.progress(fmt.Sprintf("%s %s started", n.Name, n.Addr))
 		}
 		return nil
 	})
+	return errors.Join(failed, err)
+}
+
+func (l *Lab) startDaemon(r *record, node string) error {
+	n, err := r.node(node)
+	if err != nil {
+		return err
+	}
+	if n.Proc.Alive() {
+		return fmt.Errorf("%s runs already, as process %d", n.Name, n.Proc.PID)
+	}
+	v, err := l.view(r, node)
+	if err != nil {
+		return err
+	}
+	// The daemon outlives the caller's context: it belongs to the lab.
+	n.Proc, err = start(v, n.Log(), r.Binary, "run", "--config", n.config(), "--state", n.state(), "--socket", n.Socket)
+	if err != nil {
+		return fmt.Errorf("start %s: %w", n.Name, err)
+	}
+	return nil
 }
 
 // Kill signals the daemon of a node and waits until it has ended. Its

@@ -3,8 +3,10 @@ package lab
 import (
 	"fmt"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 
 	"nodenet/config"
@@ -22,7 +24,10 @@ var (
 )
 
 // maxNodes is what one machine bears; the IP plan would allow 244.
-const maxNodes = 64
+const maxNodes = 200
+
+// maxSiteNodes leaves room in a site's public prefix for renumbering.
+const maxSiteNodes = 64
 
 // Namespaces of the lab that are no nodes and no workloads.
 const (
@@ -47,6 +52,21 @@ func checkPlan(name string, nodes int) error {
 	}
 	if nodes < 1 || nodes > maxNodes {
 		return fmt.Errorf("%d nodes: want 1 to %d", nodes, maxNodes)
+	}
+	return nil
+}
+
+// neighbourLimit is the size of the ARP table, which all network namespaces share.
+const neighbourLimit = "/proc/sys/net/ipv4/neigh/default/gc_thresh3"
+
+// checkNeighbours reports a lab whose nodes would overflow that table, and then lose packets at random. The lab changes
+// no setting of the machine itself.
+func checkNeighbours(nodes int, file string) error {
+	text, _ := os.ReadFile(file) // only the machine's own namespace has it
+	limit, err := strconv.Atoi(strings.TrimSpace(string(text)))
+	if need := nodes * nodes; err == nil && limit < need {
+		return fmt.Errorf("%d nodes need %d ARP entries, and this machine allows %d: run `sysctl -w "+
+			"net.ipv4.neigh.default.gc_thresh2=%d net.ipv4.neigh.default.gc_thresh3=%d`", nodes, need, limit, 2*need, 4*need)
 	}
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -307,5 +308,18 @@ func TestServeAndGet(t *testing.T) {
 	cancel()
 	if err := <-done; err != nil {
 		t.Error(err)
+	}
+}
+
+func TestCheckNeighbours(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "gc_thresh3")
+	if err := os.WriteFile(file, []byte("1024\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := checkNeighbours(30, file); err != nil {
+		t.Errorf("30 nodes: %v", err)
+	}
+	if err := checkNeighbours(100, file); err == nil || !strings.Contains(err.Error(), "gc_thresh3=40000") {
+		t.Errorf("100 nodes: %v, want the command that raises the limit", err)
 	}
 }

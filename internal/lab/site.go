@@ -45,8 +45,8 @@ func ParseSite(s string) (Site, error) {
 }
 
 func (s Site) validate() error {
-	if s.Nodes < 1 || s.Nodes > maxNodes {
-		return fmt.Errorf("want 1 to %d nodes in a site, as in home:2", maxNodes)
+	if s.Nodes < 1 || s.Nodes > maxSiteNodes {
+		return fmt.Errorf("want 1 to %d nodes in a site, as in home:2", maxSiteNodes)
 	}
 	_, err := routerOf(s.Kind)
 	return err

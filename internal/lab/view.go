@@ -21,6 +21,10 @@ func (l *Lab) View(where string) (netns.View, error) {
 	if err != nil {
 		return netns.View{}, err
 	}
+	return l.view(rec, where)
+}
+
+func (l *Lab) view(rec *record, where string) (netns.View, error) {
 	path := "PATH=" + filepath.Join(l.dir, "bin") + string(os.PathListSeparator) + os.Getenv("PATH")
 	v := netns.View{Hostname: where, Env: []string{path, "NODENET_LAB=" + l.Name()}}
 	dir := ""
