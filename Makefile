@@ -31,7 +31,7 @@ SEED ?= -rapid.seed=1
 CHECKS ?= 30
 RAPID = $$(.ci/packages rapid)
 
-.PHONY: build install packages test check test-e2e test-systems test-cni test-kernels lint fuzz golden fixtures docs bench bench-gossip bench-dns bench-lb bench-ui bench-dhcp bench-boot bench-compose bench-cni bench-net bench-ingress bench-ingress-scale bench-growth soak demo clean help root go deps
+.PHONY: build install packages test check test-e2e test-systems test-cni test-kernels lint fuzz golden fixtures docs bench bench-gossip bench-dns bench-lb bench-ui bench-dhcp bench-boot bench-compose bench-cni bench-net bench-ingress bench-ingress-scale bench-growth bench-crowd bench-restart soak demo clean help root go deps
 
 build: go ## build ./bin/nodectl, and ./bin/nodenet, the plugin for container runtimes
 	$(PLAIN) go build -ldflags '$(LDFLAGS)' -o bin/ ./cmd/nodectl ./cmd/nodenet
@@ -143,10 +143,10 @@ HOSTS_SEED ?= 1
 test-hosts: root build deps-systems ## set-ups of hosts crossed with the ways of a packet; PART=all: on all networks; as root
 	@$(E2E) $(GOTEST) -timeout 3h ./test/hosts -part=$(PART) -seed=$(HOSTS_SEED)
 
-# Thirty daemons need both processors, so they run after all other parts.
-CROWD := ^TestSystemThirtyNodes$$
+# These need both processors, so they run after all other parts.
+CROWD := ^TestSystem(ThirtyNodes|Crowd)$$
 test-crowd: root build
-	@echo '== thirty nodes'; $(E2E) $(GOTEST) -run '$(CROWD)' ./test/web
+	@echo '== many nodes'; $(E2E) $(GOTEST) -p 1 -run '$(CROWD)' ./test/web ./test/overload
 
 # A virtual machine takes a whole processor (see test/scenario/boot), so one runs at a time, and they begin early.
 # The demonstration runs on the old kernel.
@@ -218,6 +218,13 @@ bench: go ## benchmarks
 bench-gossip: go ## the figures of gossip; FIG_NODES=1000 wants 8 GB and minutes
 	@mkdir -p bin; go test -count=1 -timeout 30m ./gossip -run '^TestFigures$$' -figures -figures.nodes=$(FIG_NODES) -v >bin/figures.log 2>&1; status=$$?; \
 	  grep -v '^ *--- PASS\|^=== \|took' bin/figures.log; exit $$status
+
+bench-crowd: root build deps ## cold start and idle CPU of 64 real daemons beside Serf; BENCHFLAGS='-nodes 128'; as root
+	@./.ci/deps-bench serf:serf
+	@$(E2E) NODENET_E2E=1 go test -count=1 -timeout 60m -v ./test/bench/crowd -figures $(BENCHFLAGS) | grep '_test.go\|^ok\|FAIL'
+
+bench-restart: go ## a simulated power cut of FIG_NODES nodes, with loss and CPU time
+	@$(PLAIN) go test -count=1 -timeout 2h -v ./gossip -run '^TestPowerCut$$' -restart.nodes=$(FIG_NODES)
 
 bench-ui: go ## the web page with 1000 nodes and 10 000 services, in Chromium
 	go test -count=1 -v ./internal/ui -run '^TestFigures$$' -figures

@@ -153,7 +153,7 @@ func (l *lab) node(name string, o nodeOpts) *testNode {
 		Handlers: o.handlers,
 		Logger:   slog.New(slog.NewTextHandler(n.log, &slog.HandlerOptions{Level: slog.LevelDebug})),
 
-		timings: timings{probe: 100 * time.Millisecond, ping: 150 * time.Millisecond, sync: 100 * time.Millisecond,
+		timings: timings{keep: time.Minute, probe: 100 * time.Millisecond, ping: 150 * time.Millisecond, sync: 100 * time.Millisecond,
 			retry: 500 * time.Millisecond, hold: 300 * time.Millisecond, grace: 2 * time.Second, handshake: 5 * time.Second},
 	}
 	if o.edit != nil {

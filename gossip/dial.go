@@ -15,6 +15,8 @@ import (
 const (
 	retryMin = 200 * time.Millisecond
 	maxDials = 8 // at the same time
+	// One rotation in so many dials a new partner. The others only close spare links.
+	newPartnerEvery = 6
 )
 
 // target is an address that a peer may answer at. It is tried for ever.
@@ -22,6 +24,7 @@ type target struct {
 	id       state.NodeID // of the node whose record has this address; empty: unknown
 	answered state.NodeID // who really was there the last time; a replaced node keeps its address
 	self     bool         // we answered ourselves there
+	refused  bool         // the last dial was, for a lasting reason
 	dialing  bool
 	next     time.Time
 	wait     time.Duration
@@ -33,8 +36,13 @@ type target struct {
 func (g *Gossip) dialLoop(ctx context.Context) error {
 	slots := make(chan struct{}, maxDials)
 	rotation := g.nextRotation()
-	for {
-		g.refreshTargets()
+	var refreshed uint64 // revision
+	for stale := true; ; {
+		began := time.Now()
+		if rev := g.store.Snapshot().Rev(); stale || rev != refreshed || !g.large() {
+			refreshed = rev
+			g.refreshTargets()
+		}
 		rotate := !time.Now().Before(rotation)
 		if rotate {
 			rotation = g.nextRotation()
@@ -42,7 +50,7 @@ func (g *Gossip) dialLoop(ctx context.Context) error {
 		addrs, settled := g.due(rotate)
 		wait := min(g.t.retry, time.Until(rotation)) // new nodes and lost links do not wait for it, see wakeDial
 		if !settled {
-			wait = min(retryMin, wait)
+			wait = min(retryMin+g.Backoff(), wait)
 		}
 		for _, addr := range addrs {
 			select {
@@ -58,11 +66,16 @@ func (g *Gossip) dialLoop(ctx context.Context) error {
 				g.dialed(addr, err)
 			})
 		}
+		if stale { // or an idle node would wake twice
+			g.pace(ctx, began)
+		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-time.After(wait):
+			stale = !settled || len(addrs) > 0
 		case <-g.wakeDial:
+			stale = true
 		}
 	}
 }
@@ -149,7 +162,7 @@ func (g *Gossip) large() bool { return len(g.monitor.Table())-1 > maxMesh }
 func (g *Gossip) due(rotate bool) (out []string, settled bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	now := time.Now()
+	now, slack := time.Now(), g.lag.slack()
 	full := g.large() && g.meshSize() >= maxMesh
 	settled = true
 	var lost, back, spare []string
@@ -164,7 +177,7 @@ func (g *Gossip) due(rotate bool) (out []string, settled bool) {
 		case linked || t.self || t.dialing || now.Before(t.next):
 		case !full:
 			out = append(out, addr)
-		case t.id != "" && g.monitor.Returns(t.id):
+		case t.id != "" && g.monitor.Table()[t.id].State == state.Dead && g.monitor.Returns(t.id):
 			back = append(back, addr)
 		case t.id != "" && !g.monitor.Table()[t.id].State.Living():
 			lost = append(lost, addr)
@@ -175,19 +188,36 @@ func (g *Gossip) due(rotate bool) (out []string, settled bool) {
 	if g.large() && !full {
 		// As many as are missing: what is dialed beyond that is soon closed again.
 		rand.Shuffle(len(out), func(i, j int) { out[i], out[j] = out[j], out[i] })
-		out = out[:min(len(out), max(0, maxMesh-g.meshSize()-dialing))]
+		missing := maxMesh - g.meshSize()
+		if slack > 0 && g.meshSize() > 0 {
+			missing = min(1, maxMesh/2-g.meshSize())
+		}
+		out = out[:min(len(out), max(0, missing-dialing))]
+	}
+	if !g.large() && !g.cluster.Synced && !g.cluster.Bootstrap && len(out) > 0 {
+		// Each seed would send a new node the whole state. The next one gets its turn if the last one takes long.
+		out = []string{out[rand.IntN(len(out))]}
+		if dialing+len(g.links) > 0 && now.Before(g.searchAt) {
+			out = nil
+		} else {
+			g.searchAt = now.Add(g.t.sync*time.Duration(1+4*len(g.links)) + 2*slack)
+		}
 	}
 	if len(back) > 0 {
 		lost = back // they are likely to answer
 	}
-	if len(lost) > 0 {
+	if len(lost) > 0 && !now.Before(g.searchAt) {
+		g.searchAt = now.Add(slack)
+		if len(back) == 0 {
+			g.searchAt = g.searchAt.Add(g.t.sync)
+		}
 		// Lost nodes are tried in a large cluster too: this finds the other side of a
 		// partition. One at a time, or a node that starts would dial them all.
 		out = append(out, lost[rand.IntN(len(lost))])
 	}
 	if full && rotate {
 		// A new partner or fewer old ones, so that no clique keeps to itself.
-		if g.meshSize() == maxMesh && len(spare) > 0 {
+		if g.meshSize() == maxMesh && len(spare) > 0 && slack == 0 && rand.IntN(newPartnerEvery) == 0 {
 			out = append(out, spare[rand.IntN(len(spare))])
 		}
 		g.prune()
@@ -195,7 +225,7 @@ func (g *Gossip) due(rotate bool) (out []string, settled bool) {
 	for _, addr := range out {
 		g.targets[addr].dialing = true
 	}
-	return out, full || settled
+	return out, full && len(back) == 0 || settled
 }
 
 // prune closes spare links, whose keepalives cost both sides. It closes only half, because the peers prune too.
@@ -231,7 +261,7 @@ func (g *Gossip) dialed(addr string, err error) {
 		return
 	}
 	t.dialing = false
-	t.err = ""
+	t.err, t.refused = "", false
 	if err == nil {
 		t.wait = 0
 		t.next = time.Now().Add(retryMin)
@@ -247,7 +277,7 @@ func (g *Gossip) dialed(addr string, err error) {
 	if refused && quiet(re.Code) {
 		return
 	}
-	t.err = err.Error()
+	t.err, t.refused = err.Error(), refused && re.Code != codeBusy
 	if t.id != "" && g.links[t.id] == nil {
 		g.info(t.id).lastError = t.err
 	}

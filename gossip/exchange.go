@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"sync"
+	"time"
 
 	"nodenet/internal/state"
 )
@@ -14,6 +15,8 @@ import (
 type exchanges struct {
 	mu     sync.Mutex
 	opened uint64
+	at     time.Time // when the last one was opened
+	waits  bool      // none has ended since
 	ended  uint64
 	whole  uint64     // of ended: the last one in which we held nothing back
 	head   state.Mark // of ours, in the peer's last digest
@@ -24,7 +27,15 @@ type exchanges struct {
 func (e *exchanges) asked() {
 	e.mu.Lock()
 	e.opened++
+	e.at, e.waits = time.Now(), true
 	e.mu.Unlock()
+}
+
+// open reports whether an exchange is under way. One whose frames were dropped never ends, so an old one does not count.
+func (e *exchanges) open() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.waits && time.Since(e.at) < callTimeout
 }
 
 // last returns the number of the exchange opened last.
@@ -47,9 +58,11 @@ func (e *exchanges) note(f frame, more bool, self state.NodeID) {
 			}
 		}
 	case *same:
+		e.waits = false
 		e.ended++
 		e.whole, e.equal = e.ended, true
 	case *done:
+		e.waits = false
 		e.ended++
 		if e.equal = false; !more {
 			e.whole = e.ended

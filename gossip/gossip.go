@@ -51,7 +51,7 @@ import (
 const (
 	protoVersion = 1
 	// maxMesh is up to how many other nodes a link is kept to each.
-	maxMesh = 8
+	maxMesh = liveness.FullMesh
 	// maxHandlers bounds calls of others that run at the same time,
 	// peerHandlers those of one peer.
 	maxHandlers  = 48
@@ -77,6 +77,7 @@ type Gossip struct {
 	encoded  encoded
 	met      *metrics
 	tokens   *jointoken.Issuer
+	lag      lag
 	barred   atomic.Bool // see transport
 
 	early    *gate
@@ -112,8 +113,10 @@ type Gossip struct {
 	known     map[netip.Addr]bool // addresses of nodes, and of whom we are to join
 	refusals  map[string]Refusal
 	members   *memberlist.Memberlist
-	heard     bool   // a peer was heard since start
-	syncPort  uint16 // that we really listen on
+	syncAt    time.Time // see maySync
+	searchAt  time.Time // not before: the next dial of a seed, or of a lost node in a large cluster
+	heard     bool      // a peer was heard since start
+	syncPort  uint16    // that we really listen on
 }
 
 // peerInfo is what is remembered of a node beyond one connection.
@@ -400,12 +403,18 @@ func hostPort(s string, port uint16) string {
 // saveLoop keeps the peers' addresses on disk, so that a node that starts
 // finds the others even when its seeds are gone.
 func (g *Gossip) saveLoop(ctx context.Context) error {
-	err := every(ctx, 5*g.t.sync, g.savePeers)
+	var saved uint64 // revision
+	err := every(ctx, 5*g.t.sync, func() {
+		if rev := g.store.Snapshot().Rev(); (saved == 0 || !g.large() || rev != saved && !g.Busy()) && g.savePeers() {
+			saved = rev
+		}
+	})
 	g.savePeers()
 	return err
 }
 
-func (g *Gossip) savePeers() {
+// savePeers reports whether the file is up to date.
+func (g *Gossip) savePeers() bool {
 	addrs := g.peerAddrs()
 	_, left := g.recorded()
 	g.mu.Lock()
@@ -424,7 +433,7 @@ func (g *Gossip) savePeers() {
 	}
 	if g.cluster.ID == "" || slices.Equal(addrs, g.cluster.Peers) &&
 		maps.EqualFunc(dead, g.cluster.Absent, time.Time.Equal) {
-		return
+		return g.cluster.ID != ""
 	}
 	c := g.cluster.Clone()
 	c.Peers, c.Absent = addrs, dead
@@ -439,11 +448,12 @@ func (g *Gossip) savePeers() {
 		if g.logRate.allow("save", g.now()) {
 			g.log.Error("peer addresses not saved", "err", err)
 		}
-		return
+		return false
 	}
 	if g.cluster == was { // otherwise a later save has replaced this one
 		g.cluster = c
 	}
+	return g.cluster == c
 }
 
 // drain discards a bounded amount of input before it closes a connection, so that

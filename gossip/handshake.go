@@ -108,11 +108,15 @@ func (g *Gossip) answer(ctx context.Context, raw net.Conn, remote netip.Addr, sl
 	defer slot.done()
 	stop := context.AfterFunc(ctx, func() { raw.Close() })
 	defer stop()
-	raw.SetDeadline(time.Now().Add(g.t.handshake))
+	raw.SetDeadline(time.Now().Add(g.t.handshake + g.lag.slack()))
 	c := tlsConfig(g.keeper.Held().Cert, alpnSync, alpnJoin, alpnStream)
 	c.GetConfigForClient = func(h *tls.ClientHelloInfo) (*tls.Config, error) {
-		if !slot.greet(g.keeper.Held().Caller(h.ServerName)) {
+		member := g.keeper.Held().Caller(h.ServerName)
+		if !slot.greet(member) {
 			return nil, errBusy
+		}
+		if member != "" {
+			return nil, raw.SetDeadline(time.Now().Add(g.t.slowHandshake() + g.lag.slack()))
 		}
 		return nil, nil
 	}
@@ -127,7 +131,8 @@ func (g *Gossip) answer(ctx context.Context, raw net.Conn, remote netip.Addr, sl
 		g.answerJoin(tc, remote)
 		return
 	}
-	id, err := g.keeper.Held().Verify(conn.ConnectionState())
+	held := g.keeper.Held()
+	id, err := held.Verify(conn.ConnectionState())
 	if err != nil {
 		g.refuse(conn, remote.String(), id, g.secretRefusal(id, err))
 		return
@@ -167,6 +172,7 @@ func (g *Gossip) answer(ctx context.Context, raw net.Conn, remote netip.Addr, sl
 	}
 	mine := g.hello(id)
 	l := g.newLink(conn, id, h, remote.String(), false)
+	l.proof = provedBy(held)
 	if !g.addLink(l) {
 		g.refuse(conn, remote.String(), id, &refuse{Code: codeDuplicate, Reason: "there is a connection already"})
 		return
@@ -182,7 +188,9 @@ func (g *Gossip) answer(ctx context.Context, raw net.Conn, remote netip.Addr, sl
 
 // dialTLS connects to a sync port. The connection ends with ctx until stop is called.
 func (g *Gossip) dialTLS(ctx context.Context, addr, protocol string) (conn secureConn, stop func() bool, err error) {
-	raw, err := g.o.net.dialFrom(ctx, g.sourceFor(addr), addr)
+	dialing, cancel := context.WithTimeout(ctx, g.t.handshake+g.lag.slack())
+	defer cancel()
+	raw, err := g.o.net.dialFrom(dialing, g.sourceFor(addr), addr)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -204,14 +212,15 @@ func (g *Gossip) dialTLS(ctx context.Context, addr, protocol string) (conn secur
 // connect opens a connection to an address and returns the link that came of
 // it, which serves in a goroutine of its own.
 func (g *Gossip) connect(ctx context.Context, addr string) (*link, error) {
-	hctx, cancel := context.WithTimeout(ctx, g.t.handshake)
+	hctx, cancel := context.WithTimeout(ctx, g.t.slowHandshake()+g.lag.slack())
 	defer cancel()
 	conn, stop, err := g.dialTLS(hctx, addr, alpnSync)
 	if err != nil {
 		return nil, err
 	}
 	defer stop()
-	id, err := g.keeper.Held().Verify(conn.ConnectionState())
+	held := g.keeper.Held()
+	id, err := held.Verify(conn.ConnectionState())
 	if err != nil {
 		r := g.secretRefusal(id, err)
 		if g.toldRetired(conn, err) {
@@ -225,7 +234,7 @@ func (g *Gossip) connect(ctx context.Context, addr string) (*link, error) {
 		conn.Close()
 		return nil, &RefusedError{codeDuplicate, "there is a connection already"}
 	}
-	l, err := g.greet(hctx, conn, id, addr)
+	l, err := g.greet(hctx, conn, id, addr, provedBy(held))
 	if err != nil {
 		conn.Close()
 		if re, ok := errors.AsType[*RefusedError](err); ok {
@@ -241,7 +250,7 @@ func (g *Gossip) connect(ctx context.Context, addr string) (*link, error) {
 }
 
 // greet exchanges hellos as the caller.
-func (g *Gossip) greet(ctx context.Context, conn secureConn, id state.NodeID, addr string) (*link, error) {
+func (g *Gossip) greet(ctx context.Context, conn secureConn, id state.NodeID, addr string, proof linkProof) (*link, error) {
 	if err := writeFrame(conn, g.hello(id)); err != nil {
 		return nil, fmt.Errorf("send hello to %s: %w", addr, err)
 	}
@@ -265,6 +274,7 @@ func (g *Gossip) greet(ctx context.Context, conn secureConn, id state.NodeID, ad
 			return nil, &RefusedError{r.Code, r.Reason}
 		}
 		l := g.newLink(conn, id, f, addr, true)
+		l.proof = proof
 		if !g.addLink(l) {
 			return nil, &RefusedError{codeDuplicate, "there is a connection already"}
 		}

@@ -49,6 +49,9 @@ type link struct {
 	load   int       // the writer's own: changes in the last push
 	pushAt time.Time // likewise: when that was
 
+	reading atomic.Bool // the reader waits for the peer, and not for this node
+	awaited time.Time   // keepAlive's own: the first ping since the peer was heard
+
 	pingMu sync.Mutex
 	pingID uint64
 	pingAt time.Time
@@ -199,13 +202,23 @@ func (l *link) next(due *time.Timer) ([]byte, error) {
 }
 
 // keepAlive pings a peer that has been silent for almost an interval: one side's
-// pings keep both informed. The round trip is measured all the same. A peer that
-// stays silent runs into the reader's deadline.
-func (l *link) keepAlive() {
+// pings keep both informed. The round trip is measured all the same. It closes the
+// link to a peer that stays silent.
+func (l *link) keepAlive(interval, slack time.Duration) {
 	l.pingMu.Lock()
 	pinged := time.Since(l.pingAt)
 	l.pingMu.Unlock()
-	if time.Since(l.heardAt()) > l.g.t.ping*3/4 || pinged > 5*l.g.t.ping {
+	now, heard := time.Now(), l.heardAt()
+	silent := now.Sub(heard) > interval*3/4
+	switch {
+	case !silent:
+	case !l.awaited.After(heard) || !l.reading.Load():
+		l.awaited = now
+	case now.Sub(l.awaited) > max(l.g.t.keepalive()-l.g.t.ping*3/2, interval)+slack:
+		go l.close(errSilent)
+		return
+	}
+	if silent && pinged > interval/2 || pinged > 5*interval {
 		l.ping()
 	}
 }
@@ -246,9 +259,6 @@ func (l *link) read(ctx context.Context) error {
 			case <-l.closed:
 				return nil
 			default:
-			}
-			if ne, ok := errors.AsType[net.Error](err); ok && ne.Timeout() {
-				return errSilent
 			}
 			return err
 		}
@@ -332,7 +342,8 @@ func (l *link) replicate(f frame) {
 	if o.synced {
 		g.noteSync(l, o.proven)
 	}
-	if o.fresh != nil {
+	// Most forwarded copies arrive second. A busy node of a large cluster leaves the spreading to the exchanges.
+	if o.fresh != nil && !g.Busy() && !g.fresh() {
 		g.forward(o.fresh, l.peer)
 	}
 }
@@ -353,9 +364,7 @@ func (l *link) startSync() {
 	l.reply([]frame{f})
 }
 
-func (l *link) paced() net.Conn {
-	return &pacedConn{l.conn, l.g.t.keepalive(), func() { l.heard.Store(int64(time.Since(l.opened))) }}
-}
+func (l *link) paced() net.Conn { return &pacedConn{l.conn, l} }
 
 // heardAt returns when the last frame came.
 func (l *link) heardAt() time.Time { return l.opened.Add(time.Duration(l.heard.Load())) }

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"syscall"
 	"time"
 
 	"nodenet/internal/base/reconcile"
@@ -71,7 +72,7 @@ func (g *Gossip) addLink(l *link) bool {
 	delete(g.refusals, netip.AddrPortFrom(p.addr, p.sync).String())
 	for _, addr := range []string{l.addr, netip.AddrPortFrom(p.addr, p.sync).String()} {
 		if t := g.targets[addr]; t != nil {
-			t.answered, t.err = l.peer, ""
+			t.answered, t.err, t.refused = l.peer, "", false
 		}
 	}
 	g.mu.Unlock()
@@ -91,7 +92,9 @@ func (g *Gossip) serveLink(ctx context.Context, l *link) {
 	g.log.Log(ctx, g.linkLevel(nil), "peer connected", "peer", l.name, "node", l.peer, "addr", l.addr)
 	g.monitor.Wake()
 	g.tellAbsent(l)
-	l.startSync()
+	if !l.syncs() || !g.large() || l.outbound && g.maySync() {
+		l.startSync()
+	}
 	if l.hello.Dead != (state.Mark{}) {
 		g.wg.Go(func() { g.o.Part.Do(func() { g.showLife(ctx, l.hello.Dead) }) })
 	}
@@ -100,8 +103,9 @@ func (g *Gossip) serveLink(ctx context.Context, l *link) {
 
 // dropLink forgets a link that ended.
 func (g *Gossip) dropLink(l *link, err error) {
-	if l.close(err); errors.Is(err, io.EOF) {
-		err = nil // the peer closed in good order, as prune does all the time
+	if l.close(err); errors.Is(err, io.EOF) || g.large() && (errors.Is(err, syscall.EPIPE) ||
+		errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)) {
+		err = nil // the peer closed, as prune does all the time; frames that were under way then cause a reset
 	}
 	g.mu.Lock()
 	current := g.links[l.peer] == l

@@ -21,7 +21,9 @@ const methodLiving = "gossip.living"
 func (g *Gossip) newMonitor() *liveness.Monitor {
 	return liveness.New(liveness.Options{
 		Store: g.store, Logger: g.log, Heard: g.heardOf, Addrs: g.linkAddrs, Withdrawn: g.tellStarters,
-		Timings: liveness.Timings{Probe: g.t.probe, Life: g.t.life(), Hold: g.t.hold, Grace: g.t.grace, Ask: g.t.sync},
+		Timings: liveness.Timings{Probe: g.t.probe, Life: g.t.life(), Hold: g.t.hold, Keep: g.t.keep, Grace: g.t.grace,
+			Ask: g.t.sync},
+		Probe: g.probeKernel, Slack: g.lag.slack, Pace: g.pace,
 		Ask: func(ctx context.Context, ids []state.NodeID) {
 			g.wg.Go(func() { g.o.Part.Do(func() { g.askLiving(ctx, ids) }) })
 		},
@@ -101,7 +103,7 @@ func (g *Gossip) askLiving(ctx context.Context, ids []state.NodeID) {
 	if len(links) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, g.t.life())
+	ctx, cancel := context.WithTimeout(ctx, g.t.life()+g.lag.slack())
 	defer cancel()
 	req, err := wire.Enc.Marshal(ids)
 	if err != nil {

@@ -64,6 +64,7 @@ func (e *events) NotifyPingComplete(n *memberlist.Node, _ time.Duration, _ []byt
 	if id, epoch, ok := parseMember(n.Name); ok {
 		e.g.monitor.Ack(id, epoch)
 	}
+	e.g.restAfterAck()
 }
 
 func (g *Gossip) memberUp(n *memberlist.Node) {
@@ -136,22 +137,22 @@ func (g *Gossip) startMembers(epoch uint64) (*memberlist.Memberlist, error) {
 			bind = netip.IPv6Unspecified()
 		}
 	}
-	nt, err := g.o.net.members(netip.AddrPortFrom(bind, g.o.GossipPort), newGate(memberConns, g.isKnown), &g.barred)
+	nt, err := g.o.net.members(netip.AddrPortFrom(bind, g.o.GossipPort), newGate(memberConns, g.isKnown), &g.barred,
+		g.patience)
 	if err != nil {
 		return nil, fmt.Errorf("open the port of membership, which `gossip_port` in the cluster block of the Nodefile "+
 			"moves: %w", err)
 	}
 	c := memberlist.DefaultLANConfig()
 	c.Name = memberName(g.self, epoch)
-	c.Transport = nt
+	c.Transport = patientTransport{nt, g}
 	c.BindPort = int(g.o.GossipPort)
 	c.AdvertiseAddr, c.AdvertisePort = at.String(), int(g.o.GossipPort)
 	c.Label = g.Cluster().ID
 	c.Keyring = g.keeper.MemberKeys()
 	c.ProbeInterval, c.ProbeTimeout = probe, probe/2
-	c.SuspicionMult = 4
+	c.SuspicionMult = 3
 	c.SuspicionMaxTimeoutMult = 3
-	c.AwarenessMaxMultiplier = 4
 	c.GossipInterval = g.t.probe
 	c.TCPTimeout = 4 * probe
 	c.GossipToTheDeadTime = g.t.forget
@@ -187,8 +188,22 @@ func (g *Gossip) memberLoop(ctx context.Context) error {
 		case <-time.After(g.t.sync):
 		}
 	}
+	if g.fresh() { // it does not know yet whether the membership runs inside the tunnel
+		select {
+		case <-ctx.Done():
+		case <-g.synced:
+		case <-time.After(g.t.grace):
+		}
+	}
 	for ctx.Err() == nil {
-		if err := g.takePart(ctx); err != nil {
+		// Outside the tunnel a new node would meet only other new nodes, and lose them when they move inside.
+		if g.store.Snapshot().Encryption().Phase == state.PhaseOn && !g.tunnels.Load().members {
+			select {
+			case <-ctx.Done():
+			case <-g.moved:
+			case <-time.After(g.t.retry):
+			}
+		} else if err := g.takePart(ctx); err != nil {
 			return err
 		}
 	}
@@ -221,13 +236,18 @@ func (g *Gossip) takePart(ctx context.Context) error {
 			g.log.Info("membership begins again: others know a newer epoch of this node", "was", epoch, "is", g.store.Epoch())
 			return nil
 		}
+		wait, joined := g.rejoin(ctx, ml, began)
+		wake := g.wakeJoin
+		if joined && g.large() { // a join carries the whole list of members, both ways
+			wait, wake = g.t.probe*time.Duration(1+ml.NumMembers()/64), nil
+		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-g.moved:
 			return nil
-		case <-time.After(g.rejoin(ctx, ml, began)):
-		case <-g.wakeJoin:
+		case <-time.After(wait):
+		case <-wake:
 		}
 	}
 }
@@ -235,12 +255,15 @@ func (g *Gossip) takePart(ctx context.Context) error {
 // rejoin introduces us to nodes that memberlist does not list, and returns when
 // to try again. Those with a link come first: they are there for certain. began is when
 // memberlist was started: of nodes seen before, it knows nothing.
-func (g *Gossip) rejoin(ctx context.Context, ml *memberlist.Memberlist, began time.Time) (wait time.Duration) {
+func (g *Gossip) rejoin(ctx context.Context, ml *memberlist.Memberlist, began time.Time) (wait time.Duration, joined bool) {
 	recs := map[state.NodeID]*state.Node{}
 	for r, n := range state.All[state.Node](g.store.Snapshot()) {
 		recs[r.ID.Owner] = n
 	}
 	now, wait := time.Now(), g.t.retry
+	if g.large() && now.Sub(began) > g.t.grace {
+		wait = g.t.grace // losses wake the loop
+	}
 	var linked, others []string
 	tunnels := g.tunnels.Load()
 	g.mu.Lock()
@@ -251,7 +274,7 @@ func (g *Gossip) rejoin(ctx context.Context, ml *memberlist.Memberlist, began ti
 		n := recs[id]
 		m, known := g.monitor.Member(id)
 		listed := m.Up && !m.Acked.Before(began)
-		if known && !listed && now.Sub(began) > 2*g.t.retry {
+		if known && !listed && now.Sub(began) > 2*g.t.retry+g.lag.slack() {
 			g.monitor.Leave(id, m.Epoch, false)
 		}
 		var addr netip.AddrPort
@@ -290,9 +313,11 @@ func (g *Gossip) rejoin(ctx context.Context, ml *memberlist.Memberlist, began ti
 		}
 		if _, err := ml.Join([]string{addr}); err != nil {
 			g.log.Debug("membership not joined", "addr", addr, "err", err)
+		} else if joined = true; g.large() {
+			break
 		}
 	}
-	return wait
+	return wait, joined
 }
 
 // lineLog turns memberlist's log lines into debug records.

@@ -9,9 +9,12 @@ import (
 	"net/netip"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/hashicorp/memberlist"
 	"golang.org/x/sys/unix"
+
+	"nodenet/internal/base/synprobe"
 )
 
 // network is where sockets come from: every one that gossip opens passes
@@ -21,6 +24,8 @@ type network struct {
 	dial func(ctx context.Context, addr string) (net.Conn, error)
 	// listen takes streams on a port; nil: TCP. Its address is a *net.TCPAddr.
 	listen func(port uint16) (net.Listener, error)
+	// syn probes ports; nil: synprobe.Probe.
+	syn func(context.Context, time.Duration, synprobe.Result, ...synprobe.Target) (synprobe.Result, error)
 	// secure stands in for TLS; nil: TLS 1.3.
 	secure func(raw net.Conn, c *tls.Config) secureConn
 	// transport carries memberlist; nil: UDP and TCP.
@@ -72,6 +77,14 @@ func (n *network) dialFrom(ctx context.Context, bind netip.Addr, addr string) (n
 	return d.DialContext(ctx, "tcp", addr)
 }
 
+func (n *network) probeSYN(ctx context.Context, timeout time.Duration, enough synprobe.Result,
+	targets ...synprobe.Target) (synprobe.Result, error) {
+	if n.syn != nil {
+		return n.syn(ctx, timeout, enough, targets...)
+	}
+	return synprobe.Probe(ctx, timeout, enough, targets...)
+}
+
 // maxSegment fits, with all headers, into the least MTU of IPv6 (1280 bytes).
 const maxSegment = 1180
 
@@ -100,11 +113,12 @@ func (n *network) client(raw net.Conn, c *tls.Config) secureConn {
 }
 
 // members opens the gossip port, with a gate before its streams.
-func (n *network) members(bind netip.AddrPort, g *gate, barred *atomic.Bool) (memberlist.NodeAwareTransport, error) {
+func (n *network) members(bind netip.AddrPort, g *gate, barred *atomic.Bool,
+	patience func() time.Duration) (memberlist.NodeAwareTransport, error) {
 	if n.transport != nil {
 		return n.transport(bind.Port())
 	}
-	return newTransport(bind, g, barred)
+	return newTransport(bind, g, barred, patience)
 }
 
 // Protocols negotiated on the sync port (ALPN).

@@ -13,6 +13,7 @@ import (
 
 	"nodenet/gossip/identity"
 	"nodenet/internal/base/supervise"
+	"nodenet/internal/base/synprobe"
 	"nodenet/internal/state"
 )
 
@@ -56,6 +57,9 @@ type Options struct {
 	SyncPort   uint16   // 0: 7947, TCP
 	Join       []string // seeds: host or host:port of the sync port
 
+	// DataPath returns ports that packets reach as they reach a node's workloads. It may be nil.
+	DataPath func(state.NodeID) []synprobe.Target
+
 	Handlers map[string]Handler // by method
 	Logger   *slog.Logger
 	Registry prometheus.Registerer
@@ -80,20 +84,25 @@ type timings struct {
 	sync      time.Duration // between comparisons of the tables
 	retry     time.Duration // longest pause between attempts to reach a peer
 	hold      time.Duration // for which a dead node keeps serving
+	keep      time.Duration // for which a node keeps serving while only its kernel responds
 	grace     time.Duration // for which a node not seen since our start keeps serving after we met another one
 	handshake time.Duration // from accept to the end of the hellos
 	forget    time.Duration // for which memberlist still tells a dead node about the others; then only rejoin brings it back
 }
 
 var defaultTimings = timings{probe: 500 * time.Millisecond, ping: time.Second, sync: time.Second,
-	retry: 5 * time.Second,
-	hold:  3 * time.Second, grace: 30 * time.Second, handshake: 5 * time.Second, forget: 30 * time.Second}
+	retry: 5 * time.Second, keep: 2 * time.Minute,
+	hold: 3 * time.Second, grace: 30 * time.Second, handshake: 5 * time.Second, forget: 30 * time.Second}
 
 // life is how long a frame on a stream shows that its sender is there.
 func (t *timings) life() time.Duration { return 3 * t.ping }
 
 // keepalive is after how long without a byte a stream is given up.
 func (t *timings) keepalive() time.Duration { return 5 * t.ping }
+
+// slowHandshake is how long a handshake with a member may take once TCP has connected. A busy node that gave up sooner
+// would have done the expensive part in vain, and would do it again.
+func (t *timings) slowHandshake() time.Duration { return 4 * t.handshake }
 
 // challenge is how long the other holder of a node key has to answer.
 func (t *timings) challenge() time.Duration { return 2 * t.handshake / 5 }

@@ -14,10 +14,11 @@ import (
 )
 
 const (
-	fanout    = 6                    // copies of a change that one node sends
-	maxSent   = 16                   // node IDs named in a push
-	pushLimit = 512                  // changes that wait for one link; more are left to a comparison
-	pushDelay = 3 * time.Millisecond // for changes that come together
+	fanout     = 6                    // copies of a change that one node sends
+	busyFanout = 2                    // the same for a node that is short of CPU
+	maxSent    = 16                   // node IDs named in a push
+	pushLimit  = 512                  // changes that wait for one link; more are left to a comparison
+	pushDelay  = 3 * time.Millisecond // for changes that come together
 	// pushGap is how many push delays lie between two pushes on one link: with
 	// many changes a second they travel together, a lone one leaves at once.
 	pushGap = 5
@@ -172,9 +173,13 @@ func (g *Gossip) forward(p *push, from state.NodeID) {
 	links := g.syncingLinks()
 	rand.Shuffle(len(links), func(i, j int) { links[i], links[j] = links[j], links[i] })
 	var to []*link
+	copies := fanout
+	if g.Busy() {
+		copies = busyFanout
+	}
 	sent := append(slices.Clone(p.Sent), g.self)
 	for _, l := range links {
-		if l.peer != from && !slices.Contains(p.Sent, l.peer) && len(to) < fanout {
+		if l.peer != from && !slices.Contains(p.Sent, l.peer) && len(to) < copies {
 			to = append(to, l)
 			sent = append(sent, l.peer)
 		}
@@ -256,7 +261,7 @@ func (l *link) push() {
 // open an exchange now: one that is under way brings what is missing.
 func (l *link) mayStartSync() bool {
 	now := time.Now()
-	if now.Sub(l.asked) < gapEvery*pushDelay {
+	if now.Sub(l.asked) < gapEvery*pushDelay || !l.g.maySync() {
 		return false
 	}
 	l.asked = now

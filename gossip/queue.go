@@ -121,26 +121,26 @@ func pop[T any](list *[]T) T {
 	return first
 }
 
-// pacedConn gives each read and each piece that is written a deadline of its own, and
-// notes that the peer is there: a large frame over a slow path is no silence.
+// pacedConn gives each piece that is written a deadline of its own, and notes at each
+// read that the peer is there: a large frame over a slow path is no silence.
 type pacedConn struct {
 	net.Conn
-	each  time.Duration
-	heard func()
+	link *link
 }
 
 func (c *pacedConn) Read(b []byte) (int, error) {
-	c.SetReadDeadline(time.Now().Add(c.each))
+	c.link.reading.Store(true)
+	defer c.link.reading.Store(false)
 	n, err := c.Conn.Read(b)
 	if n > 0 {
-		c.heard()
+		c.link.heard.Store(int64(time.Since(c.link.opened)))
 	}
 	return n, err
 }
 
 func (c *pacedConn) Write(b []byte) (n int, err error) {
 	for piece := range slices.Chunk(b, pieceBytes) {
-		c.SetWriteDeadline(time.Now().Add(c.each))
+		c.SetWriteDeadline(time.Now().Add(c.link.g.t.keepalive() + c.link.g.lag.slack()))
 		k, err := c.Conn.Write(piece)
 		if n += k; err != nil {
 			return n, err

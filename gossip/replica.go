@@ -1,11 +1,13 @@
 package gossip
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"sync/atomic"
 
 	"nodenet/internal/state"
@@ -322,6 +324,12 @@ func (r *replica) apply(s *session, f *push, o *outcome) (gap bool) {
 			}
 		}
 	}
+	// An exchange brings whole buckets, of which little is new.
+	sn := r.tables.Snapshot()
+	f = &push{Records: slices.DeleteFunc(slices.Clone(f.Records), func(rec state.Record) bool {
+		have, ok := sn.Get(rec.ID)
+		return ok && have.Version == rec.Version && have.Deleted == rec.Deleted && bytes.Equal(have.Value, rec.Value)
+	})}
 	if len(f.Records) > 0 {
 		applied, err := r.tables.Merge(f.Records, false)
 		good := f.Records

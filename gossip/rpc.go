@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"time"
 
 	"nodenet/gossip/internal/wire"
@@ -80,27 +81,38 @@ func callResult(r *response, err error) string {
 	return "ok"
 }
 
+// syncAddr returns the advertised address of a node's sync port; invalid: unknown.
+func (g *Gossip) syncAddr(id state.NodeID) netip.AddrPort {
+	if n, ok := state.Lookup[state.Node](g.store.Snapshot(), state.SelfID(id)); ok && n.Advertise.IsValid() {
+		return netip.AddrPortFrom(n.Advertise, cmp.Or(n.SyncPort, DefaultSyncPort))
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if p := g.peers[id]; p != nil && p.addr.IsValid() {
+		return netip.AddrPortFrom(p.addr, p.sync)
+	}
+	m, _ := g.monitor.Member(id)
+	return netip.AddrPortFrom(m.Addr, m.SyncPort)
+}
+
 // reach connects to a node by what is known of its address.
 func (g *Gossip) reach(ctx context.Context, to state.NodeID) (*link, error) {
-	var addr netip.AddrPort
 	g.mu.Lock()
-	if p := g.peers[to]; p != nil && p.addr.IsValid() {
-		addr = netip.AddrPortFrom(p.addr, p.sync)
-	}
 	running := g.ctx != nil && g.ctx.Err() == nil
 	g.mu.Unlock()
-	id := state.SelfID(to)
-	if n, ok := state.Lookup[state.Node](g.store.Snapshot(), id); ok && n.Advertise.IsValid() {
-		addr = netip.AddrPortFrom(n.Advertise, cmp.Or(n.SyncPort, DefaultSyncPort))
-	}
-	addrs := g.tunnels.Load().syncAddrs(to, addr)
+	addrs := g.tunnels.Load().syncAddrs(to, g.syncAddr(to))
 	if !running || len(addrs) == 0 {
 		return nil, ErrNoPeer
 	}
-	addr = addrs[len(addrs)-1] // a tunnel address can be reached wherever the node is
+	// A tunnel address can be reached wherever the node is. But a large cluster sets up tunnels on demand, and a new
+	// node's key may not have arrived there yet.
+	addr, other := addrs[len(addrs)-1], addrs[0]
+	if g.large() && g.nearLink(other.Addr()) {
+		addr, other = other, addr
+	}
 	l, err := g.connect(ctx, addr.String())
-	if err != nil && len(addrs) > 1 && g.link(to) == nil {
-		addr = addrs[0]
+	if (err != nil || l.peer != to) && len(addrs) > 1 && g.link(to) == nil {
+		addr = other
 		l, err = g.connect(ctx, addr.String())
 	}
 	switch {
@@ -113,6 +125,13 @@ func (g *Gossip) reach(ctx context.Context, to state.NodeID) (*link, error) {
 		return l, nil // it came the other way meanwhile
 	}
 	return nil, fmt.Errorf("%w: %w", ErrNoPeer, err)
+}
+
+// nearLink reports whether this node has a link outside the tunnel into the /24 or /64 of an address, and so probably
+// reaches that address too.
+func (g *Gossip) nearLink(a netip.Addr) bool {
+	subnet := netip.PrefixFrom(a, min(a.BitLen()-8, 64))
+	return slices.ContainsFunc(g.someLinks(), func(l *link) bool { return subnet.Contains(g.outside(l.remote())) })
 }
 
 // call sends a request and waits.

@@ -38,6 +38,14 @@ type linkProof struct {
 	tries int    // failed, for another one
 }
 
+// provedBy returns what a handshake proves that was verified with these secrets: the one in use, if there is no other.
+func provedBy(held *identity.Secrets) linkProof {
+	if len(held.CAs) != 1 {
+		return linkProof{}
+	}
+	return linkProof{print: identity.Fingerprint(held.Primary)}
+}
+
 // verifyLinks closes the connections of peers that do not hold the secret in use. A rotation leaves
 // connections alone, so one that was opened with
 // the former secret would otherwise outlive it.

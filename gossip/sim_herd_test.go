@@ -47,6 +47,7 @@ type herdOptions struct {
 	nodes      int
 	seed       uint64
 	membership bool // real memberlist
+	charged    bool // see simCPU
 	edit       func(*Options)
 }
 
@@ -78,6 +79,9 @@ func newHerd(t testing.TB, o herdOptions) *herd {
 			t.Fatal(err)
 		}
 		n.host = h.net.host(n.addr)
+		if o.charged {
+			n.host.cpu = new(simCPU)
+		}
 		sockets := n.host.network()
 		sockets.secure = newPlainConn
 		if !o.membership {

@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"nodenet/internal/base/reconcile"
+	"nodenet/internal/base/synprobe"
 )
 
 // simNet is a network in memory: directed paths between hosts, each with
@@ -98,6 +99,7 @@ type simPath struct {
 type simHost struct {
 	net  *simNet
 	addr netip.Addr
+	cpu  *simCPU
 
 	// Guarded by net.mu.
 	down      bool
@@ -235,9 +237,40 @@ func (h *simHost) network() network {
 			}
 			return h.dial(ctx, ap)
 		},
+		syn:       h.probe,
 		listen:    func(port uint16) (net.Listener, error) { return h.listen(port), nil },
 		transport: func(port uint16) (memberlist.NodeAwareTransport, error) { return newSimTransport(h, port), nil },
 	}
+}
+
+// probe sends five SYNs, as synprobe does. They cost the other host no CPU.
+func (h *simHost) probe(ctx context.Context, timeout time.Duration, _ synprobe.Result,
+	targets ...synprobe.Target) (best synprobe.Result, _ error) {
+	for try := 0; try < 5 && best == synprobe.Silent && ctx.Err() == nil; try++ {
+		time.Sleep(timeout / 5)
+		for _, t := range targets {
+			best = max(best, h.syn(t.To))
+		}
+	}
+	return best, ctx.Err()
+}
+
+func (h *simHost) syn(to netip.AddrPort) synprobe.Result {
+	n := h.net
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	there, out, back := n.hosts[to.Addr()], n.path(h.addr, to.Addr()), n.path(to.Addr(), h.addr)
+	if there == nil || !n.passes(h, there) || !n.passes(there, h) || out.rng.Float64() < out.loss || back.rng.Float64() < back.loss {
+		return synprobe.Silent
+	}
+	if l := there.listeners[to.Port()]; l != nil {
+		select {
+		case <-l.done:
+		default:
+			return synprobe.Open
+		}
+	}
+	return synprobe.Refused
 }
 
 func (h *simHost) listen(port uint16) *simListener {
@@ -344,6 +377,7 @@ type simSegment struct {
 	at   time.Time // when it arrives, if the path is open
 	data []byte
 	end  error // io.EOF or a reset, instead of data
+	paid bool  // the reader's CPU was charged
 }
 
 func newSimConns(from, to *simHost, port uint16) (dialed, accepted *simConn) {
@@ -354,6 +388,10 @@ func newSimConns(from, to *simHost, port uint16) (dialed, accepted *simConn) {
 	a.other, b.other = b, a
 	a.membership = port == DefaultGossipPort
 	b.membership = a.membership
+	if !a.membership {
+		from.cpu.charge(costHandshake)
+		to.cpu.charge(costHandshake)
+	}
 	n := from.net
 	n.mu.Lock()
 	from.conns[a], to.conns[b] = true, true
@@ -378,7 +416,7 @@ func (c *simConn) put(data []byte, end error) {
 	if k := len(o.in); k > 0 && o.in[k-1].at.After(at) {
 		at = o.in[k-1].at // TCP keeps the order
 	}
-	o.in = append(o.in, simSegment{at, data, end})
+	o.in = append(o.in, simSegment{at: at, data: data, end: end})
 	o.mu.Unlock()
 	reconcile.Wake(o.poke)
 }
@@ -427,6 +465,10 @@ func (c *simConn) Read(b []byte) (int, error) {
 				if wait < 0 || left < wait {
 					wait = left
 				}
+			} else if !s.paid {
+				s.at, s.paid = now.Add(c.local.cpu.receive(len(s.data))), true
+				c.mu.Unlock()
+				continue
 			} else if s.end != nil {
 				c.err = s.end
 				c.mu.Unlock()
@@ -574,6 +616,9 @@ func (t *simTransport) WriteTo(b []byte, addr string) (time.Time, error) {
 		return now, nil
 	}
 	d := p.delay()
+	if to := n.hosts[ap.Addr()]; to != nil {
+		d += to.cpu.receive(len(data))
+	}
 	time.AfterFunc(d, func() { n.deliver(h.addr, ap.Addr(), data) })
 	return now, nil
 }

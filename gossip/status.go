@@ -10,6 +10,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/state"
+	"nodenet/spec/word"
 )
 
 // showRefusal is how long a refusal that does not repeat is shown.
@@ -68,6 +69,13 @@ func (g *Gossip) Peers() []Peer {
 		}
 	}
 	g.mu.Unlock()
+	for id, l := range g.monitor.Table() {
+		if p := at(id); l.Stalled && l.Serving {
+			p.LastError = "its daemon does not respond; its workloads stay in use while packets reach them"
+		} else if l.LastResort {
+			p.LastError = "its daemon is down; its workloads stay in use where a service has no others"
+		}
+	}
 	for r, n := range state.All[state.Node](g.store.Snapshot()) {
 		p := at(r.ID.Owner)
 		p.Name, p.Version = cmp.Or(n.Name, p.Name), n.Version
@@ -113,10 +121,10 @@ func (g *Gossip) Frozen() bool { return g.monitor.Frozen() }
 func (g *Gossip) Status() Status {
 	gone := g.store.Snapshot().Gone()
 	s := Status{SubsystemStatus: api.SubsystemStatus{OK: true}}
-	alive := 0
+	alive, live := 0, g.monitor.Table()
 	var other netip.Addr // of a peer
 	var skews []time.Duration
-	var format1 []string
+	var format1, stalled []string
 	for _, p := range g.Peers() {
 		if p.State == state.Left || gone.Node(p.ID) {
 			continue
@@ -126,13 +134,16 @@ func (g *Gossip) Status() Status {
 		if g.IsFormat1(p.ID) {
 			format1 = append(format1, p.Name)
 		}
+		if l := live[p.ID]; l.Stalled && l.Serving {
+			stalled = append(stalled, p.Name)
+		}
 		if p.SkewKnown {
 			skews = append(skews, p.Skew)
 		}
 		if p.Connected {
 			s.Connected++
 		}
-		if p.State == state.Alive || p.State == state.Suspect {
+		if p.State.Living() && !live[p.ID].Stalled {
 			alive++
 		}
 	}
@@ -161,6 +172,9 @@ func (g *Gossip) Status() Status {
 
 	s.Skew, s.SkewOf = skewOf(skews), len(skews)
 	s.Detail = fmt.Sprintf("%d of %d peers alive, %d connected", alive, s.Known, s.Connected)
+	if len(stalled) > 0 {
+		s.Detail += "; no response from the daemon on " + word.List(stalled, 3) + ", whose workloads stay in use"
+	}
 	switch {
 	case s.ClusterID == "":
 		s.OK = false
@@ -190,6 +204,10 @@ func (g *Gossip) Status() Status {
 		s.OK = false
 		s.Error = "over half of the nodes were lost at once: withdrawals are frozen"
 		s.Fix = "check this node's network"
+	case g.lag.starved():
+		s.OK, unreached = false, nil
+		s.Error = "this daemon is short of CPU or was frozen: changes and failover are slow"
+		s.Fix = "look for load, swapping and CPU limits on this host (`top`, /proc/pressure); it recovers by itself"
 	case s.Skew.Abs() > badSkew:
 		s.OK = false
 		s.Error = "this node's clock is " + skewText(-s.Skew) + " that of most peers"

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"time"
 
+	"nodenet/internal/base/reconcile"
 	"nodenet/internal/state"
 )
 
@@ -15,12 +17,15 @@ const (
 	// comparison, from restAfter intervals after the last change on.
 	restAfter = 10
 	restEvery = 5
+	// restPings is how many times less often a large cluster pings a peer that the membership watches anyway.
+	restPings = 20
 )
 
 // syncLoop compares digests with a random peer. A change that a push did not
 // bring is found by this node or, at once, by one that has it.
 func (g *Gossip) syncLoop(ctx context.Context) error {
 	rev, still := uint64(0), 0
+	var last time.Time
 	return every(ctx, g.t.sync, func() {
 		if g.forgotAll() {
 			g.markCurrent()
@@ -29,8 +34,15 @@ func (g *Gossip) syncLoop(ctx context.Context) error {
 		if now := g.store.Snapshot().Rev(); now != rev {
 			rev, still = now, 0
 		}
+		if time.Since(last) < min(g.Backoff(), g.t.retry) {
+			return
+		}
+		last = time.Now()
 		if ls := slices.DeleteFunc(g.someLinks(), (*link).isFormat1); len(ls) > 0 && (still <= restAfter || still%restEvery == 0) {
-			ls[0].startSync()
+			// A peer that has yet to finish an exchange would send the same records twice.
+			if i := slices.IndexFunc(ls, func(l *link) bool { return !l.given.open() }); i >= 0 || !g.large() && !g.fresh() {
+				ls[max(0, i)].startSync()
+			}
 		}
 	})
 }
@@ -60,15 +72,22 @@ func (g *Gossip) forgotAll() bool {
 
 // every calls fn after each interval until ctx ends.
 func every(ctx context.Context, interval time.Duration, fn func()) error {
-	tick := time.NewTicker(interval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-			fn()
-		}
+	for reconcile.Sleep(ctx, interval) {
+		fn()
+	}
+	return nil
+}
+
+// pace waits after a pass over all nodes that began at some time. Events that come meanwhile share the next pass, so
+// that N nodes that start do not cost N passes. A small cluster's passes are too short to matter.
+func (g *Gossip) pace(ctx context.Context, began time.Time) {
+	if !g.large() {
+		return
+	}
+	rest := 4*time.Since(began) + time.Duration(len(g.monitor.Table()))*time.Millisecond/2 + g.lag.slack()/4
+	select {
+	case <-ctx.Done():
+	case <-time.After(min(rest, g.t.sync)):
 	}
 }
 
@@ -76,10 +95,37 @@ func every(ctx context.Context, interval time.Duration, fn func()) error {
 // less often than one for each.
 func (g *Gossip) pingLoop(ctx context.Context) error {
 	return every(ctx, g.t.ping, func() {
+		runtime.Gosched() // a timer's goroutine runs ahead of those that wait
+		g.lag.tick(reconcile.Until(g.t.ping))
+		if g.lag.starved() && g.logRate.allow("starved", g.now()) {
+			g.log.Warn("this daemon is short of CPU or was frozen: its timeouts are longer until it recovers")
+		}
+		slack, large := g.lag.slack(), g.large()
+		g.store.Coalesce(min(g.Backoff(), g.t.retry))
 		for _, l := range g.someLinks() {
-			l.keepAlive()
+			interval := g.t.ping
+			if m, known := g.monitor.Member(l.peer); large && (m.Up || !known) {
+				interval *= restPings
+			}
+			l.keepAlive(interval, slack)
 		}
 	})
+}
+
+// maySync reports whether an exchange may begin outside the regular ones. Its digests grow with the cluster, and
+// exchanges that run side by side fetch the same records.
+func (g *Gossip) maySync() bool {
+	if !g.large() {
+		return true
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	now := time.Now()
+	if now.Before(g.syncAt) {
+		return false
+	}
+	g.syncAt = now.Add(g.t.sync/2 + 2*g.lag.slack())
+	return true
 }
 
 // syncAll compares digests with every peer.

@@ -22,18 +22,19 @@ const memberBuffer = 2 << 20
 // most of what an idle node leaves to the garbage collector, and let any number of strangers'
 // streams in. memberlist itself gives a stream 4 probe intervals in all.
 type transport struct {
-	udp     *net.UDPConn
-	tcp     *net.TCPListener
-	gate    *gate
-	barred  *atomic.Bool // the kernel refused the last packet, as it does for a firewall's rule
-	packets chan *memberlist.Packet
-	streams chan net.Conn
-	done    chan struct{}
-	stop    func()
-	wg      sync.WaitGroup
+	udp      *net.UDPConn
+	tcp      *net.TCPListener
+	gate     *gate
+	barred   *atomic.Bool         // the kernel refused the last packet, as it does for a firewall's rule
+	patience func() time.Duration // with the streams of known nodes
+	packets  chan *memberlist.Packet
+	streams  chan net.Conn
+	done     chan struct{}
+	stop     func()
+	wg       sync.WaitGroup
 }
 
-func newTransport(bind netip.AddrPort, g *gate, barred *atomic.Bool) (*transport, error) {
+func newTransport(bind netip.AddrPort, g *gate, barred *atomic.Bool, patience func() time.Duration) (*transport, error) {
 	ln, err := (&net.ListenConfig{Control: listening}).Listen(context.Background(), "tcp", bind.String())
 	if err != nil {
 		return nil, err
@@ -46,7 +47,7 @@ func newTransport(bind netip.AddrPort, g *gate, barred *atomic.Bool) (*transport
 	}
 	udp := packets.(*net.UDPConn)
 	_ = udp.SetReadBuffer(memberBuffer) // the kernel cuts it to its limit
-	t := &transport{udp: udp, tcp: tcp, gate: g, barred: barred, packets: make(chan *memberlist.Packet),
+	t := &transport{udp: udp, tcp: tcp, gate: g, barred: barred, patience: patience, packets: make(chan *memberlist.Packet),
 		streams: make(chan net.Conn), done: make(chan struct{})}
 	t.stop = sync.OnceFunc(func() {
 		close(t.done)
@@ -108,11 +109,12 @@ func (t *transport) accept() {
 			continue
 		}
 		gc := &gatedConn{heardConn: heardConn{c, p}, left: memberBytesEarly}
+		c = gc
 		if p.trusted {
-			gc.left = memberBytes
+			gc.left, c = memberBytes, patientConn{gc, t.patience}
 		}
 		select {
-		case t.streams <- gc:
+		case t.streams <- c:
 		case <-t.done:
 			gc.Close()
 			return

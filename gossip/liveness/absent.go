@@ -23,10 +23,10 @@ type Absence struct {
 }
 
 // absent returns the nodes whose records are not used although they never left, and since when they are dead.
-func absent(live map[state.NodeID]state.Live) map[state.NodeID]time.Time {
+func (k *tracker) absent(now time.Time) map[state.NodeID]time.Time {
 	out := map[state.NodeID]time.Time{}
-	for id, l := range live {
-		if !l.Serving && l.State != state.Left {
+	for id, l := range k.live {
+		if !l.Serving && l.State != state.Left && (l.State == state.Dead || !k.late(id, now)) {
 			out[id] = l.Since
 		}
 	}
@@ -38,7 +38,7 @@ func absent(live map[state.NodeID]state.Live) map[state.NodeID]time.Time {
 func (m *Monitor) Absent() (dead map[state.NodeID]time.Time, sure bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return absent(m.track.live), m.track.accompanied(m.track.live)
+	return m.track.absent(time.Now()), m.track.accompanied(m.track.live)
 }
 
 // Recall starts with the liveness that this node saved when it last ran, so that
@@ -58,7 +58,8 @@ func (m *Monitor) Recall(dead map[state.NodeID]time.Time) {
 // Absences returns the dead nodes for a peer, which passes them to Believe.
 func (m *Monitor) Absences() (list []Absence) {
 	sn := m.o.Store.Snapshot()
-	for id, since := range absent(m.Table()) {
+	dead, _ := m.Absent()
+	for id, since := range dead {
 		list = append(list, Absence{id, uint32(max(0, time.Since(since)/time.Second)), sn.Head(id)})
 	}
 	return list

@@ -130,6 +130,7 @@ func (k *tracker) unconfirmed() (ids []state.NodeID) {
 func (k *tracker) prune(known map[state.NodeID]bool) {
 	strange := func(id state.NodeID) bool { return !known[id] }
 	maps.DeleteFunc(k.doubts, func(id state.NodeID, _ doubt) bool { return strange(id) })
+	maps.DeleteFunc(k.silences, func(id state.NodeID, _ *silence) bool { return strange(id) })
 	maps.DeleteFunc(k.told, func(id state.NodeID, _ time.Time) bool { return strange(id) })
 }
 
@@ -149,9 +150,9 @@ func (m *Monitor) settleDoubts(ctx context.Context, p *pace) time.Duration {
 	m.mu.Unlock()
 	if len(ids) == 0 {
 		*p = pace{}
-		return m.o.Timings.Life
+		return m.o.Timings.Grace
 	}
-	least := m.o.Timings.Ask / 50
+	least := min(m.o.Timings.Ask/50+m.o.Slack(), m.o.Timings.Ask)
 	if len(ids) != p.nodes {
 		p.nodes, p.pause = len(ids), least
 	}

@@ -20,6 +20,7 @@ type Timings struct {
 	Probe time.Duration // between the membership's probes
 	Life  time.Duration // for which a frame on a link shows that its sender is there
 	Hold  time.Duration // for which a dead node keeps serving
+	Keep  time.Duration // for which a node keeps serving while only its kernel responds
 	Grace time.Duration // for which a node not seen since our start keeps serving after we met another one
 	Ask   time.Duration // longest pause between questions to peers about who lives
 }
@@ -37,6 +38,12 @@ type Options struct {
 	Addrs func() map[state.NodeID]netip.Addr
 	// Ask asks a peer which of some nodes live, without waiting. The answer goes to Confirm.
 	Ask func(context.Context, []state.NodeID)
+	// Probe probes the kernel of a node, and waits for the result. Several calls run at once.
+	Probe func(context.Context, state.NodeID) Kernel
+	// Slack returns the time to add to timeouts, because this node is late itself.
+	Slack func() time.Duration
+	// Pace waits after work that began at some time, so that events that come meanwhile share the next pass.
+	Pace func(ctx context.Context, began time.Time)
 	// NodesChanged is called after a change in the records of nodeKinds.
 	NodesChanged func()
 	// Withdrawn is called after a node has stopped serving.
@@ -87,6 +94,8 @@ func (m *Monitor) Hold(id state.NodeID) time.Duration {
 
 // Run keeps the store's liveness table true until ctx ends.
 func (m *Monitor) Run(ctx context.Context) error {
+	var probes sync.WaitGroup
+	defer probes.Wait()
 	feed := m.o.Store.Subscribe()
 	defer feed.Close()
 	timer := time.NewTimer(0)
@@ -115,7 +124,10 @@ func (m *Monitor) Run(ctx context.Context) error {
 				continue
 			}
 		}
+		began := time.Now()
 		timer.Reset(min(m.update(nodes, &last), m.settleDoubts(ctx, &questions)))
+		m.probeSilent(ctx, &probes)
+		m.o.Pace(ctx, began)
 	}
 }
 
@@ -127,16 +139,25 @@ type nodeList struct {
 	known []state.NodeID
 	left  map[state.NodeID]bool
 	names map[state.NodeID]string
+	// owners has the node whose record names an address; empty: several do.
+	owners map[netip.Addr]state.NodeID
 }
 
 func nodesOf(sn *state.Snapshot) *nodeList {
-	l := &nodeList{left: map[state.NodeID]bool{}, names: map[state.NodeID]string{}}
+	l := &nodeList{left: map[state.NodeID]bool{}, names: map[state.NodeID]string{}, owners: map[netip.Addr]state.NodeID{}}
 	for r, n := range state.All[state.Node](sn) {
 		l.known = append(l.known, r.ID.Owner)
 		if n.Left {
 			l.left[r.ID.Owner] = true
 		}
 		l.names[r.ID.Owner] = n.Name
+		for _, a := range []netip.Addr{n.Advertise, n.Underlay} {
+			other, named := l.owners[a]
+			l.owners[a] = r.ID.Owner
+			if named && other != r.ID.Owner {
+				l.owners[a] = ""
+			}
+		}
 	}
 	for r := range state.Claims[state.Evicted](sn) {
 		if id := state.NodeID(r.ID.Key); id != sn.Self() {
@@ -148,14 +169,16 @@ func nodesOf(sn *state.Snapshot) *nodeList {
 
 // update computes and publishes the liveness, and returns when to do so again at the latest.
 func (m *Monitor) update(nodes *nodeList, last *map[state.NodeID]state.Live) time.Duration {
-	heard := m.o.Heard()
+	heard, slack := m.o.Heard(), m.o.Slack()
 	m.mu.Lock()
+	m.track.slack = slack
 	wasFrozen := m.track.freeze != nil
 	live, next := m.track.compute(time.Now(), nodes.known, nodes.left, heard)
 	frozen := m.track.freeze != nil
 	m.mu.Unlock()
 	for id, addr := range m.o.Addrs() {
-		if x, ok := live[id]; ok {
+		// Links come and go all the time, and each change of the table wakes every part of the daemon.
+		if x, ok := live[id]; ok && nodes.owners[addr] != id {
 			x.Addr = addr
 			live[id] = x
 		}

@@ -1,6 +1,7 @@
 package liveness
 
 import (
+	"cmp"
 	"maps"
 	"time"
 
@@ -10,6 +11,8 @@ import (
 const (
 	freezeWindow = 15 * time.Second // losses within it count together
 	freezeLimit  = 10 * time.Minute // longest freeze of withdrawals
+	// FullMesh is up to how many other nodes a node has a link to each, and so hears from each every second.
+	FullMesh = 8
 )
 
 // tracker turns membership events, signs of life on the stream and node
@@ -28,6 +31,11 @@ type tracker struct {
 	flaps   map[state.NodeID]*flap
 	copies  map[state.NodeID]map[uint64]bool // epochs of copies of a node's disk
 
+	stalls   map[state.NodeID]*flap // like flaps, for a daemon that stalls
+	silences map[state.NodeID]*silence
+	probing  int           // probes of silences that run
+	slack    time.Duration // added to timeouts, because this node is late itself
+
 	// mark is how far a node's signed history is known; nil: not at all.
 	mark   func(state.NodeID) state.Mark
 	doubts map[state.NodeID]doubt
@@ -37,15 +45,16 @@ type tracker struct {
 // freeze holds back withdrawals while this node is probably the one that is
 // cut off.
 type freeze struct {
-	since time.Time
-	base  int // live nodes before the loss, this one included
-	lost  map[state.NodeID]bool
+	since    time.Time
+	base     int // live nodes before the loss, this one included
+	lost     map[state.NodeID]bool
+	isolated time.Time // when this node last had no contact with any peer
 }
 
 func newTracker(self state.NodeID, t Timings, now time.Time) *tracker {
 	return &tracker{self: self, started: now, t: t, members: map[state.NodeID]*Member{},
 		live: map[state.NodeID]state.Live{}, told: map[state.NodeID]time.Time{}, flaps: map[state.NodeID]*flap{},
-		doubts: map[state.NodeID]doubt{}}
+		doubts: map[state.NodeID]doubt{}, stalls: map[state.NodeID]*flap{}, silences: map[state.NodeID]*silence{}}
 }
 
 // join notes that memberlist has seen a node, and reports whether that counts:
@@ -118,26 +127,37 @@ func (k *tracker) compute(now time.Time, known []state.NodeID, left map[state.No
 		ids[id] = true
 	}
 	up := 1
+	var contact time.Time // the last with any peer
 	for id, m := range k.members {
 		ids[id] = true
 		if m.Up {
 			up++
 		}
+		if id != k.self && m.Acked.After(contact) {
+			contact = m.Acked
+		}
 	}
-	for id := range heard {
+	for id, h := range heard {
 		ids[id] = true
+		if h.After(contact) {
+			contact = h
+		}
 	}
 	ids[k.self] = true
 
 	// memberlist does not publish its suspicions. A member that answers
-	// neither on the stream nor to probes for this long is one.
-	silence := max(k.t.Life, 3*time.Duration(up)*k.t.Probe)
+	// neither on the stream nor to probes for this long is one. Without a link
+	// to each member, two lost probes would look the same.
+	overdue, meshed := max(k.t.Life, 3*time.Duration(up)*k.t.Probe)+k.slack, len(ids)-len(left)-1 <= FullMesh
+	timed := meshed || k.starting(now) // time alone may change the result
 	out := make(map[state.NodeID]state.Live, len(ids))
 	for id := range ids {
 		was, seen := k.live[id]
 		m := k.members[id]
 		h := heard[id]
 		talking := !h.IsZero() && now.Sub(h) < k.t.Life
+		// A large cluster's membership takes a while to show a new node, whose link may be quiet or closed by then.
+		joining := !meshed && m == nil && was.State.Living() && now.Sub(h) < k.t.Grace+3*k.slack
 		k.review(id, !h.IsZero(), talking)
 		shown := m != nil && m.Up && k.proven(id)
 		if shown || m != nil && !m.Up || !h.IsZero() {
@@ -148,21 +168,26 @@ func (k *tracker) compute(now time.Time, known []state.NodeID, left map[state.No
 		switch {
 		case left[id]:
 			st = state.Left
-		case id == k.self || talking:
+		case id == k.self || talking || joining:
 			st = state.Alive
 		case shown:
 			st = state.Alive
-			if !m.Acked.IsZero() && now.Sub(m.Acked) > silence && now.Sub(h) > silence {
+			if meshed && !m.Acked.IsZero() && now.Sub(m.Acked) > overdue && now.Sub(h) > overdue {
 				st = state.Suspect
 			}
 		case isTold || k.doubts[id].dead || m != nil && !m.Up || !h.IsZero():
 			st = state.Dead
 		}
-		l := state.Live{State: st, Since: was.Since}
+		st, stalled := k.weigh(id, was.State, st, now)
+		timed = timed || joining || talking && !shown || k.silences[id] != nil && now.Sub(k.silences[id].since) < k.t.Keep
+		l := state.Live{State: st, Since: was.Since, Stalled: stalled}
 		if !seen || was.State != st {
 			l.Since = now
 			if !seen && st == state.Unknown {
 				l.Since = k.started
+			}
+			if s := k.silences[id]; st == state.Dead && s != nil && now.Sub(s.since) < k.t.Hold {
+				l.Since = s.since // the probe does not prolong the hold
 			}
 			if st == state.Dead && isTold {
 				l.Since = told
@@ -179,25 +204,35 @@ func (k *tracker) compute(now time.Time, known []state.NodeID, left map[state.No
 	if !k.starting(now) {
 		k.prune(ids)
 	}
-	k.massLoss(now, out)
+	k.massLoss(now, contact, out)
 	k.countDeaths(now, out)
+	k.countStalls(now, out)
 	for id, l := range out {
-		switch l.State {
-		case state.Alive, state.Suspect:
-			l.Serving = true
-			l.Flapping = k.hold(id, now) > 0
-		case state.Dead:
-			_, told := k.told[id]
-			l.Serving = !told && (now.Sub(l.Since) < k.t.Hold || k.freeze != nil && k.freeze.lost[id])
-		case state.Unknown:
-			// A node without a peer goes on with its saved state: it cannot tell
-			// whether the others are gone or itself is cut off.
-			l.Serving = k.starting(now)
-		}
-		out[id] = l
+		out[id] = k.serve(id, l, now)
 	}
 	k.live = out
-	return maps.Clone(out), k.next(now, out)
+	return maps.Clone(out), k.next(now, out, timed)
+}
+
+// serve decides how the records of a node in some state are used.
+func (k *tracker) serve(id state.NodeID, l state.Live, now time.Time) state.Live {
+	was := k.live[id]
+	switch l.State {
+	case state.Alive, state.Suspect:
+		l.Serving = !l.Stalled || k.forwards(id, now)
+		l.Flapping = k.hold(id, now) > 0
+		l.Unsteady = k.stalls[id] != nil && k.stalls[id].hold(now) > 0
+	case state.Dead:
+		_, told := k.told[id]
+		held := was.Serving && now.Sub(l.Since) < k.t.Hold || k.freeze != nil && k.freeze.lost[id]
+		l.LastResort = !told && !held && was.Serving && k.forwards(id, now)
+		l.Serving = !told && held || l.LastResort
+	case state.Unknown:
+		// A node without a peer goes on with its saved state: it cannot tell
+		// whether the others are gone or itself is cut off.
+		l.Serving = k.starting(now) || was.Serving && k.late(id, now) && k.forwards(id, now)
+	}
+	return l
 }
 
 // accompanied reports whether another node is there.
@@ -245,6 +280,17 @@ func (k *tracker) countDeaths(now time.Time, cur map[state.NodeID]state.Live) {
 	}
 }
 
+// countStalls adds to the penalties of the nodes that have just recovered from a stall.
+func (k *tracker) countStalls(now time.Time, cur map[state.NodeID]state.Live) {
+	for id, l := range cur {
+		if l.State == state.Alive && k.live[id].Stalled {
+			k.stalls[id] = cmp.Or(k.stalls[id], &flap{})
+			k.stalls[id].add(flapDeath, now)
+		}
+	}
+	maps.DeleteFunc(k.stalls, func(_ state.NodeID, f *flap) bool { return f.hold(now) == 0 && f.now(now) < 1 })
+}
+
 // hold returns how much longer services prefer other nodes to a flapping one.
 func (k *tracker) hold(id state.NodeID, now time.Time) time.Duration {
 	if f := k.flaps[id]; f != nil {
@@ -257,8 +303,12 @@ func (k *tracker) hold(id state.NodeID, now time.Time) time.Duration {
 // nodes are lost within one window, it is more likely that this node is cut
 // off than that all of them died. It ends when most are back, or after
 // freezeLimit: a real mass outage must not be served for ever.
-func (k *tracker) massLoss(now time.Time, cur map[state.NodeID]state.Live) {
-	alive := 0
+//
+// The membership probes one node at a time, so in a large cluster it would take minutes to lose half. Therefore one
+// loss is enough for a node that has had no contact with any peer since before that loss.
+func (k *tracker) massLoss(now, contact time.Time, cur map[state.NodeID]state.Live) {
+	alive, isolated, missing := 0, false, false
+	quiet := len(cur)-1 > FullMesh && !contact.IsZero() && now.Sub(contact) > k.t.Life
 	lost := map[state.NodeID]bool{}
 	for id, l := range cur {
 		switch l.State {
@@ -267,11 +317,17 @@ func (k *tracker) massLoss(now time.Time, cur map[state.NodeID]state.Live) {
 		case state.Dead:
 			if _, told := k.told[id]; !told && now.Sub(l.Since) <= freezeWindow {
 				lost[id] = true
+				isolated = isolated || quiet && l.Since.After(contact) && k.live[id].State != state.Dead
 			}
+			missing = missing || k.freeze != nil && k.freeze.lost[id]
 		}
 	}
 	if f := k.freeze; f != nil {
-		if 2*alive > f.base || now.Sub(f.since) > freezeLimit {
+		if quiet {
+			f.isolated = now
+		}
+		recovers := missing && now.Sub(f.isolated) < freezeWindow
+		if 2*alive > f.base && !recovers || now.Sub(f.since) > freezeLimit {
 			k.freeze = nil
 			return
 		}
@@ -279,20 +335,26 @@ func (k *tracker) massLoss(now time.Time, cur map[state.NodeID]state.Live) {
 		return
 	}
 	base := alive + len(lost)
-	if base < 5 || 2*len(lost) <= base {
+	if base < 5 || 2*len(lost) <= base && !isolated {
 		return
 	}
 	k.freeze = &freeze{since: now, base: base, lost: lost}
+	if isolated {
+		k.freeze.isolated = now
+	}
 }
 
 // next is how long the result stays valid without a new event.
-func (k *tracker) next(now time.Time, cur map[state.NodeID]state.Live) time.Duration {
-	d := k.t.Life / 2
+func (k *tracker) next(now time.Time, cur map[state.NodeID]state.Live, timed bool) time.Duration {
+	d := k.t.Grace
+	if timed || k.freeze != nil {
+		d = k.t.Life / 2
+	}
 	for id, l := range cur {
 		if l.Flapping {
 			d = min(d, k.hold(id, now))
 		}
-		if l.State == state.Dead && l.Serving {
+		if (l.State == state.Dead || l.Stalled) && l.Serving {
 			if rest := k.t.Hold - now.Sub(l.Since); rest > 0 {
 				d = min(d, rest)
 			}

@@ -3,9 +3,9 @@ package rotation
 import (
 	"context"
 	"slices"
-	"time"
 
 	"nodenet/gossip/identity"
+	"nodenet/internal/base/reconcile"
 )
 
 // Run keeps a node that missed something of a rotation from staying
@@ -35,7 +35,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(wait):
+		case <-reconcile.Beat(wait):
 		case <-k.wake:
 		}
 	}

@@ -22,7 +22,9 @@ import (
 	"nodenet/internal/base/fdstore"
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/reconcile"
+	"nodenet/internal/base/synprobe"
 	"nodenet/internal/compat/oldmetrics"
+	"nodenet/internal/controller/deadnode"
 	"nodenet/internal/controller/leases"
 	"nodenet/internal/controller/publish/sockets"
 	"nodenet/internal/diag/probe"
@@ -155,6 +157,7 @@ func (n *Node) openGossip(secret []byte, reg *prometheus.Registry) (err error) {
 		Store: n.Store, Name: n.Config.Node.Name, Advertise: n.host.now().Advertise, Bind: bind,
 		GossipPort: n.Config.Cluster.GossipPort, SyncPort: n.Config.Cluster.SyncPort, Join: n.Config.Cluster.Join,
 		Handlers: n.parts.handlers(), Logger: n.Log.With("part", "gossip"), Registry: reg, Part: n.parts.of("gossip"),
+		DataPath:  func(id state.NodeID) []synprobe.Target { return deadnode.DataPath(n.Store.Snapshot().View(), id) },
 		Endpoints: n.Config.Node.Endpoints, Stream: n.mesh.Serve,
 		Reseal:    func(ctx context.Context, last bool) error { return n.certs.Reseal(ctx, last) }, // certs is made later
 		Reachable: func() []netip.Addr { return n.host.now().Reachable },

@@ -98,7 +98,7 @@ func (n *Node) list() []part {
 		{name: "leases of former nodes", run: (&leases.Leases{Env: n.Env}).RunAdopt},
 		{name: "drains", run: n.services.RunDrains},
 		{name: "drained nodes", run: n.drains.Run, handlers: n.drains.Handlers},
-		{name: "dead nodes", run: n.deadNodes.Run},
+		{name: "dead nodes", run: n.deadNodes.Run, set: func(*input) { n.deadNodes.Wake() }},
 		{name: "labels", run: n.services.RunLabels, status: n.services.LabelStatus},
 		{name: "shadows", run: n.services.RunShadows},
 		{name: "health", run: n.health.Run},

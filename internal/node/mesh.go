@@ -41,6 +41,7 @@ func (n *Node) openMesh() {
 			defer cancel()
 			return n.lb.Wait(ctx, rev) == nil
 		},
+		Backoff: func() time.Duration { return n.gossip.Backoff() },
 		Changed: func() { reconcile.Wake(n.placed) },
 	})
 }

@@ -16,6 +16,7 @@ func (n *Node) openMonitoring(reg *prometheus.Registry) {
 	env := n.Env
 	env.Log, env.Part = n.Log.With("part", "events"), n.parts.of("events")
 	n.events = events.New(events.Options{Env: env, File: filepath.Join(n.dir, statedir.EventsFile), Version: n.opts.Version,
+		Busy:   func() bool { return n.gossip.Busy() },
 		Status: func() []api.SubsystemStatus { return n.parts.status(n.Store.Snapshot().View()) }})
 	n.traffic = &traffic.Traffic{Env: n.Env, Read: n.lb.Traffic}
 	reg.MustRegister(statusMetrics{n})

@@ -19,7 +19,7 @@ func (n *Node) openPaths(reg *prometheus.Registry) {
 	n.paths = probe.New(probe.Options{
 		Self: n.Self, Peers: latePeers{n}, SyncPort: n.Config.Cluster.SyncPort, Log: n.Log.With("part", "paths"),
 		Registry: reg, Part: n.parts.of("paths"), Changed: func() { reconcile.Wake(n.narrowed) },
-		Event: n.wayChanged,
+		Event: n.wayChanged, Slack: func() time.Duration { return n.gossip.Slack() },
 		Streams: func() map[state.NodeID]string {
 			out := map[state.NodeID]string{}
 			for _, p := range n.gossip.Peers() {

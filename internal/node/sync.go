@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"nodenet/internal/base/hostaddr"
+	"nodenet/internal/base/reconcile"
 	"nodenet/internal/controller/leases"
 	"nodenet/internal/controller/rules"
 	"nodenet/internal/state"
@@ -37,10 +38,7 @@ type syncer struct {
 func (s *syncer) run(ctx context.Context) error {
 	feed := s.Store.Subscribe()
 	defer feed.Close()
-	tick := time.NewTicker(localTick)
-	defer tick.Stop()
-	check := time.NewTicker(checkTick)
-	defer check.Stop()
+	tick, check := reconcile.Beat(localTick), reconcile.Beat(checkTick)
 	// Without an own record, this is a first start or the state was lost. The kernel may
 	// still have links of workloads whose records only the peers have, so it is not changed
 	// before the first sync.
@@ -55,7 +53,8 @@ func (s *syncer) run(ctx context.Context) error {
 		case <-feed.C():
 			_, _, sn := feed.Take()
 			s.apply(sn)
-		case <-tick.C:
+		case <-tick:
+			tick = reconcile.Beat(localTick)
 			s.applyLocal()
 		case <-s.taken:
 			s.overlaps = s.overlay.Overlaps()
@@ -63,7 +62,8 @@ func (s *syncer) run(ctx context.Context) error {
 			s.dhcp.Relinked()
 		case <-s.narrowed:
 			s.apply(s.Store.Snapshot())
-		case <-check.C:
+		case <-check:
+			check = reconcile.Beat(checkTick)
 			if err := s.Store.CheckView(); err != nil {
 				s.Log.Error("derived state was wrong and is derived again", "err", err)
 			}

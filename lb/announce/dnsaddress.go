@@ -26,7 +26,7 @@ func electDNS(v *state.View, addr netip.Addr, services []*state.ServiceView, hos
 			slices.ContainsFunc(n.DHCP, func(l state.DHCPLAN) bool { return l.DNSAddress == addr })
 	})
 	out.Order = candidates(ranked, addr)
-	able := slices.DeleteFunc(ranked, func(n *state.NodeView) bool { return n.Left || !n.Self && !n.State.Living() })
+	able := slices.DeleteFunc(ranked, func(n *state.NodeView) bool { return n.Left || !n.Responds() })
 	switch {
 	case len(able) > 0:
 		best := slices.MaxFunc(able, func(a, b *state.NodeView) int { // the first of equals

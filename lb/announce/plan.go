@@ -43,7 +43,11 @@ type Candidate struct {
 // candidates describes nodes that are on the LAN of an address.
 func candidates(nodes []*state.NodeView, addr netip.Addr) (list []Candidate) {
 	for _, n := range nodes {
-		list = append(list, Candidate{n.ID, n.State, n.Drained(), addrOnLAN(n, addr)})
+		st := n.State
+		if n.Stalled { // its kernel soon stops answering ARP
+			st = state.Dead
+		}
+		list = append(list, Candidate{n.ID, st, n.Drained(), addrOnLAN(n, addr)})
 	}
 	return list
 }
@@ -147,7 +151,7 @@ func elect(v *state.View, addr netip.Addr, services []*state.ServiceView, host s
 	cut := cutOff(v, services, out.Order)
 	living := slices.ContainsFunc(ranked, func(n *state.NodeView) bool { return !n.Self && n.State.Living() })
 	able := slices.DeleteFunc(ranked, func(n *state.NodeView) bool {
-		return n.Left || cut || !n.Self && !n.State.Living() || all && local[n.ID] == 0
+		return n.Left || cut || !n.Responds() || all && local[n.ID] == 0
 	})
 	switch {
 	case len(able) > 0:
@@ -178,7 +182,7 @@ func keysOf(services []*state.ServiceView) (keys []string) {
 
 // stable is 0 for a node that flaps, and 1 for others.
 func stable(n *state.NodeView) int {
-	if n.Flapping && !n.Self {
+	if (n.Flapping || n.Unsteady) && !n.Self {
 		return 0
 	}
 	return 1
@@ -194,7 +198,7 @@ func cutOff(v *state.View, services []*state.ServiceView, order []Candidate) boo
 		for i := range s.Backends {
 			b := &s.Backends[i]
 			n := v.NodeByID(b.Node)
-			switch reached := b.Node == "" || n != nil && (n.Self || n.State.Living()); {
+			switch reached := b.Node == "" || n != nil && (n.Self || n.State.Living() || n.LastResort && b.Ready); {
 			case reached && (b.Ready || b.Draining):
 				return false
 			case !reached:

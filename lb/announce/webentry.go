@@ -23,7 +23,7 @@ func electWeb(v *state.View, addr netip.Addr, services []*state.ServiceView, hos
 		return n.Refused == "" && n.Web.Address(addr) != nil && onLAN(n, addr)
 	})
 	out.Order = candidates(ranked, addr)
-	able := slices.DeleteFunc(ranked, func(n *state.NodeView) bool { return n.Left || !n.Self && !n.State.Living() })
+	able := slices.DeleteFunc(ranked, func(n *state.NodeView) bool { return n.Left || !n.Responds() })
 	switch {
 	case len(able) > 0:
 		best := slices.MaxFunc(able, func(a, b *state.NodeView) int { // the first of equals

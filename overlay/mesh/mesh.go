@@ -50,7 +50,7 @@ type Device interface {
 	Change(context.Context, []wireguard.Change) error
 }
 
-// Options of a Mesh. All but Endpoints, Part and, without clients, Confined are needed.
+// Options of a Mesh. All but Endpoints, Backoff, Part and, without clients, Confined are needed.
 type Options struct {
 	Self      state.NodeID
 	Key       ed25519.PrivateKey // the node's
@@ -65,6 +65,8 @@ type Options struct {
 	Linked func(ctx context.Context, rev uint64)
 	// Confined waits for a moment until the rules of a revision limit what clients reach, and reports whether they do.
 	Confined func(ctx context.Context, rev uint64) bool
+	// Backoff returns for how long to put off work that can wait, because this node is short of CPU.
+	Backoff func() time.Duration
 	// Changed is called when Record returns something else. It must not block.
 	Changed func()
 
@@ -109,32 +111,37 @@ type Mesh struct {
 	// Only passes use these.
 	polled, passed time.Time
 
-	mu      sync.Mutex
-	ctx     context.Context // of Run, for connections
-	in      *input          // as last configured; nil: encryption is off
-	wire    wire            // nil while it is off
-	peers   map[state.NodeID]*peer
-	byProxy map[netip.Addr]*peer
-	proxies uint32         // loopback addresses given out
-	inner   []netip.Prefix // the cluster's ranges
-	clients map[wireguard.Key]wireguard.Peer
-	copied  []string // names of the nodes whose key is another peer's
-	place   place
-	record  *state.WireGuard
-	known   bool // record says what this node's record should be
+	mu       sync.Mutex
+	ctx      context.Context // of Run, for connections
+	in       *input          // as last configured; nil: encryption is off
+	wire     wire            // nil while it is off
+	peers    map[state.NodeID]*peer
+	byProxy  map[netip.Addr]*peer
+	proxies  uint32         // loopback addresses given out
+	inner    []netip.Prefix // the cluster's ranges
+	clients  map[wireguard.Key]wireguard.Peer
+	copied   []string // names of the nodes whose key is another peer's
+	place    place
+	backoff  time.Duration // as of the last pass
+	watching int           // peers that were watched then, or since
+	record   *state.WireGuard
+	known    bool // record says what this node's record should be
 }
 
 // New returns a Mesh that does nothing before Set and Run.
 func New(o Options) *Mesh {
 	m := &Mesh{o: o, private: wireguard.PrivateKey(o.Key), checks: rate.NewLimiter(maxChecks, maxChecks)}
 	m.public = m.private.PublicKey()
+	if o.Backoff == nil {
+		m.o.Backoff = func() time.Duration { return 0 }
+	}
 	if o.open == nil {
 		m.o.open = func(r receiver) (wire, error) { return openSockets(r, o.Part) }
 	}
 	m.loop = reconcile.New(reconcile.Options[*input]{Name: "encryption", Logger: o.Logger, Part: o.Part, Apply: m.pass,
 		Same: (*input).same, Fix: fixFor, Gap: 20 * time.Millisecond})
 	m.hub = relay.New(relay.Options{Self: o.Self, Port: o.SyncPort, Logger: o.Logger, Part: o.Part, Dial: o.Dial,
-		Member: m.member, Deliver: m.relayed, Changed: m.loop.Wake})
+		Member: m.member, Deliver: m.relayed, Changed: m.loop.Wake, Backoff: m.o.Backoff})
 	return m
 }
 
@@ -188,7 +195,7 @@ func (m *Mesh) pass(ctx context.Context, in *input, _ reconcile.Why) (time.Durat
 	var changes []wireguard.Change
 	fresh, every := m.in == nil || !m.in.same(in), pollSmall
 	if len(in.view.Nodes) > small {
-		every = pollLarge
+		every = pollLarge + m.o.Backoff()
 	}
 	if fresh || time.Since(m.polled) >= every-tick/2 || m.place.port != m.place.listening {
 		m.polled = time.Time{} // after a failure the next pass reads again
@@ -214,8 +221,21 @@ func (m *Mesh) pass(ctx context.Context, in *input, _ reconcile.Why) (time.Durat
 		return time.Millisecond, nil
 	}
 	m.publish(record)
-	return tick, nil
+	return m.nextPass(), nil
 }
+
+// nextPass returns the time until the next pass. A node that watches no peer only polls the device.
+func (m *Mesh) nextPass() time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.large() && m.watching == 0 {
+		return reconcile.Until(pollLarge) + m.backoff/4
+	}
+	return tick + min(m.backoff/4, pingEvery)
+}
+
+// large reports whether only paths in use are watched. Nodes count before they have a key.
+func (m *Mesh) large() bool { return m.in != nil && len(m.in.view.Nodes)-1 > small }
 
 // admit returns the clients that the device may have. A new one waits for its rules, which are missing after a boot.
 func (m *Mesh) admit(ctx context.Context, in *input, have *wireguard.State) []Client {
@@ -274,6 +294,7 @@ func (m *Mesh) advanceAll(changes []wireguard.Change) (_ []wireguard.Change, kic
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now := time.Now()
+	m.backoff, m.watching = m.o.Backoff(), 0
 	m.chooseRelays()
 	m.locate()
 	for _, p := range m.peers {

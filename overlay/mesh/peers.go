@@ -18,6 +18,8 @@ const (
 	// lostBytes without an answer are more than keep-alives: a handshake has 148.
 	lostBytes = 148
 	busyTime  = 30 * time.Second
+	// fewWatched is how many paths a node watches while it is short of CPU, when every path seems to lose packets.
+	fewWatched = 2
 	// mappingTime is for how long routers certainly keep an idle way open.
 	mappingTime = 15 * time.Second
 	// sessionTime is for how long WireGuard uses the keys of a handshake.
@@ -205,8 +207,11 @@ func (m *Mesh) observe(p *peer, d wireguard.Peer, now time.Time) {
 		p.heard, p.unanswered = now, 0
 	}
 	// The membership calls dead nodes all the time. They find this one when they come back.
-	if received >= busyBytes || p.living && (sent+received >= busyBytes || lostBefore && p.unanswered >= lostBytes) {
+	used := received >= busyBytes || p.living && sent+received >= busyBytes
+	losing := p.living && lostBefore && p.unanswered >= lostBytes
+	if m.backoff == 0 && (used || losing) || losing && m.watching < fewWatched {
 		p.busyUntil, p.unanswered = now.Add(busyTime), 0
+		m.watching++
 	}
 	switch {
 	case p.moved || d.Endpoint == m.endpoint(p):

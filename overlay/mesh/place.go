@@ -131,9 +131,14 @@ func (m *Mesh) rankRelays() {
 	if m.place.nat {
 		mixed = all[:min(len(all), relayPool)]
 	}
-	slices.SortStableFunc(mixed, func(a, b *peer) int {
-		return cmp.Or(better(a, b), cmp.Compare(m.spread(a.id), m.spread(b.id)))
-	})
+	order := make(map[*peer]uint64, len(mixed))
+	for _, p := range mixed {
+		// A large cluster keeps its relays: each new node would otherwise make some others rewrite their records.
+		if !m.large() || !slices.Contains(m.place.relays, p.id) {
+			order[p] = m.spread(p.id)
+		}
+	}
+	slices.SortStableFunc(mixed, func(a, b *peer) int { return cmp.Or(better(a, b), cmp.Compare(order[a], order[b])) })
 	m.place.ranked = all
 }
 
@@ -167,7 +172,7 @@ func (m *Mesh) chooseRelays() {
 	}
 	slices.Sort(relays)
 	at.relays = relays
-	m.hub.Hurry(at.nat || len(m.peers) <= small)
+	m.hub.Hurry(at.nat || !m.large())
 }
 
 // Relies reports whether packets of this node may need another as their relay, and whether a third that is not

@@ -110,7 +110,7 @@ func (m *Mesh) Status() (api.SubsystemStatus, bool) {
 	now, count := time.Now(), map[string]int{}
 	var lost []string
 	for _, p := range m.peers {
-		if count[m.kindOf(p, now)]++; p.living && !p.lost.IsZero() && now.Sub(p.lost) >= lostTime {
+		if count[m.kindOf(p, now)]++; p.living && !p.lost.IsZero() && now.Sub(p.lost) >= lostTime+m.backoff {
 			lost = append(lost, p.name)
 		}
 	}

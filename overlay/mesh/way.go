@@ -121,7 +121,9 @@ func (p *peer) abandon() {
 
 // watched reports whether the way to a peer is kept tried.
 func (m *Mesh) watched(p *peer, now time.Time) bool {
-	return len(m.peers) <= small || now.Before(p.busyUntil) || slices.Contains(m.place.relays, p.id)
+	// Pings to its relays show a node whether UDP works, and keep a NAT router's mapping open.
+	return !m.large() || now.Before(p.busyUntil) ||
+		slices.Contains(m.place.relays, p.id) && (m.place.nat || p.straight.since.IsZero())
 }
 
 // advance takes the next step on the ways to a peer.
@@ -130,13 +132,14 @@ func (m *Mesh) advance(p *peer, now time.Time) {
 		m.rest(p, now)
 		return
 	}
-	maps.DeleteFunc(p.probes, func(_ uint64, x probe) bool { return now.Sub(x.sent) > probeLife })
+	m.watching++
+	maps.DeleteFunc(p.probes, func(_ uint64, x probe) bool { return now.Sub(x.sent) > probeLife+m.backoff })
 	relayed := p.around.answers(now, giveUp)
 	if p.direct.IsValid() {
 		// Only a relay that answers is better than a silent direct way. If the peer's daemon is dead, both are silent,
 		// and WireGuard still carries packets.
 		s := &p.straight
-		if !s.asked.IsZero() && now.Sub(s.asked) >= giveUp+2*p.around.rtt && relayed &&
+		if !s.asked.IsZero() && now.Sub(s.asked) >= giveUp+m.backoff+2*p.around.rtt && relayed &&
 			now.Sub(p.around.since) >= doubtAfter+2*p.around.rtt {
 			m.o.Logger.Info("direct way lost, packets take a relay", "peer", p.name, "endpoint", p.direct)
 			p.abandon()
@@ -147,6 +150,9 @@ func (m *Mesh) advance(p *peer, now time.Time) {
 	if p.sure(now) {
 		p.around, p.lost = path{}, time.Time{}
 		return
+	}
+	if m.large() && p.direct.IsValid() && now.Sub(p.straight.asked) < doubtAfter+m.backoff {
+		return // a ping by relay would need a new TLS connection
 	}
 	if !p.around.asked.IsZero() && min(now.Sub(p.around.asked), now.Sub(p.turned)) >= doubtAfter+tick {
 		p.turn, p.turned = p.turn+1, now

@@ -77,7 +77,7 @@ func (c *conn) serve(ctx context.Context, r *reader) {
 
 // expect ends the connection unless a frame comes by the time of the next ping or its answer.
 func (c *conn) expect() error {
-	return c.SetReadDeadline(time.Now().Add(time.Duration(c.pause.Load()) + slack))
+	return c.SetReadDeadline(time.Now().Add(time.Duration(c.pause.Load()) + slack + 2*c.hub.o.Backoff()))
 }
 
 // abort closes the connection without waiting for the peer, as the farewell of TLS would.

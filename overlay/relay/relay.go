@@ -31,7 +31,7 @@ const (
 
 var redials = backoff.Policy{First: 200 * time.Millisecond, Most: 5 * time.Second}
 
-// Options of a Hub. All but Part are needed. The functions are called without a lock of the Hub, and must not block,
+// Options of a Hub. All but Part and Backoff are needed. The functions are called without a lock of the Hub, and must not block,
 // except Dial.
 type Options struct {
 	Self   state.NodeID
@@ -43,6 +43,8 @@ type Options struct {
 	Member func(state.NodeID) bool
 	// Deliver takes a packet that is said to come from a node. It must not keep the packet.
 	Deliver func(from, via state.NodeID, packet []byte)
+	// Backoff spaces dials, and is added to timeouts, while this node is short of CPU.
+	Backoff func() time.Duration
 	Changed func() // a connection began or ended, or its Place changed
 }
 
@@ -64,6 +66,7 @@ type Hub struct {
 	mu      sync.RWMutex
 	in, out map[state.NodeID]*conn
 	tries   map[state.NodeID]*try
+	dialed  time.Time // last
 }
 
 // try is the state of the attempts to connect to a node.
@@ -75,6 +78,9 @@ type try struct {
 
 // New returns a Hub without connections.
 func New(o Options) *Hub {
+	if o.Backoff == nil {
+		o.Backoff = func() time.Duration { return 0 }
+	}
 	return &Hub{o: o, began: time.Now(), in: map[state.NodeID]*conn{}, out: map[state.NodeID]*conn{},
 		tries: map[state.NodeID]*try{}}
 }
@@ -88,19 +94,20 @@ func (h *Hub) Hurry(on bool) { h.hurry.Store(on) }
 // Connect begins to connect to a node, unless there is a connection, an attempt, or a pause after a failed one.
 // It reports whether the last attempt has failed. The connection lasts until ctx ends, at most.
 func (h *Hub) Connect(ctx context.Context, node state.NodeID, at []netip.AddrPort) (failed bool) {
+	gap := 2 * h.o.Backoff()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	t := cmp.Or(h.tries[node], new(try))
 	h.tries[node] = t
-	if t.running || time.Now().Before(t.next) {
+	if t.running || time.Now().Before(t.next) || time.Since(h.dialed) < gap {
 		return t.pause > 0 && h.out[node] == nil
 	}
-	t.running = true
+	t.running, h.dialed = true, time.Now()
 	h.wg.Go(func() {
 		began := time.Now()
 		h.o.Part.Do(func() { h.call(ctx, node, at) })
 		h.mu.Lock()
-		if time.Since(began) > 2*dialTime { // it had worked
+		if time.Since(began) > 2*dialTime+gap { // it had worked
 			t.pause = 0
 		} else {
 			t.pause = redials.Next(t.pause)
@@ -126,7 +133,7 @@ func (h *Hub) call(ctx context.Context, node state.NodeID, at []netip.AddrPort) 
 
 // dialAny returns the first connection that succeeds, or nil.
 func (h *Hub) dialAny(ctx context.Context, node state.NodeID, at []netip.AddrPort) (first net.Conn) {
-	ctx, cancel := context.WithTimeout(ctx, dialTime)
+	ctx, cancel := context.WithTimeout(ctx, dialTime+h.o.Backoff())
 	defer cancel()
 	conns := make(chan net.Conn, len(at))
 	for i, addr := range at {
@@ -177,7 +184,7 @@ func (h *Hub) Serve(ctx context.Context, node state.NodeID, raw net.Conn) {
 
 // connectBack tells a caller whether others can connect to it. Only the address that it calls from is tried.
 func (h *Hub) connectBack(ctx context.Context, c *conn, at netip.AddrPort) {
-	ctx, cancel := context.WithTimeout(ctx, checkTime)
+	ctx, cancel := context.WithTimeout(ctx, checkTime+h.o.Backoff())
 	defer cancel()
 	verdict := frame{kind: kindReached}
 	if back, err := h.o.Dial(ctx, at, c.peer); err == nil {

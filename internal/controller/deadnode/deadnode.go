@@ -6,10 +6,8 @@ package deadnode
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"maps"
-	"net"
 	"net/netip"
 	"slices"
 	"sync"
@@ -17,12 +15,14 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/base/reconcile"
+	"nodenet/internal/base/synprobe"
 	"nodenet/internal/state"
 	"nodenet/overlay/conntrack"
 )
 
 const (
-	lookEvery  = time.Second     // at the view
+	gather     = time.Second     // nodes that are withdrawn within it share one reading of the connection table
 	probeEvery = 5 * time.Second // while a dead node's kernel answers
 	probeFor   = 3 * time.Second // enough for a lost SYN to be sent again
 	listEvery  = time.Minute     // a large connection table takes a second to read
@@ -42,7 +42,7 @@ type Options struct {
 	Flows Flows
 	// End makes the kernel answer the next packet of each connection to these targets with a reset.
 	End func(gone func(target netip.AddrPort) bool)
-	// Answers reports whether a host is behind an address; nil: a TCP connection decides.
+	// Answers reports whether a host is behind an address; nil: a TCP SYN decides.
 	Answers func(context.Context, netip.AddrPort) bool
 	// Prompt makes the client of a TCP connection send a packet; nil: by a raw socket.
 	Prompt func(conntrack.Connection) error
@@ -53,6 +53,7 @@ type Resetter struct {
 	Options
 	open           map[state.NodeID][]conntrack.Connection // has a key for each withdrawn node
 	listed, probed time.Time
+	wake           chan struct{}
 }
 
 // New returns a Resetter that does nothing until Run.
@@ -63,50 +64,96 @@ func New(o Options) *Resetter {
 	if o.Prompt == nil {
 		o.Prompt = prompt
 	}
-	return &Resetter{Options: o, open: map[state.NodeID][]conntrack.Connection{}}
+	return &Resetter{Options: o, open: map[state.NodeID][]conntrack.Connection{}, wake: make(chan struct{}, 1)}
 }
+
+// Wake makes Run look at a new view. It never blocks, and is safe for concurrent use.
+func (r *Resetter) Wake() { reconcile.Wake(r.wake) }
 
 // Run works until ctx ends.
 func (r *Resetter) Run(ctx context.Context) error {
-	tick := time.NewTicker(lookEvery)
-	defer tick.Stop()
+	var again <-chan time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.C:
-			r.look(ctx, time.Now())
+		case <-r.wake:
+		case <-again:
+		}
+		again = nil
+		if r.look(ctx, time.Now()) {
+			again = time.After(probeEvery)
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(gather):
 		}
 	}
 }
 
 func withdrawn(n *state.NodeView) bool { return n != nil && !n.Serving }
 
-// look does what is due.
-func (r *Resetter) look(ctx context.Context, now time.Time) {
+// look does what is due, and reports whether more may become due without a new view.
+func (r *Resetter) look(ctx context.Context, now time.Time) (again bool) {
 	v := r.View()
 	maps.DeleteFunc(r.open, func(id state.NodeID, _ []conntrack.Connection) bool { return !withdrawn(v.NodeByID(id)) })
 	news, watched := false, false
 	for i := range v.Nodes {
 		if n := &v.Nodes[i]; withdrawn(n) {
 			open, known := r.open[n.ID]
+			if !known && len(workloads(v, n)) == 0 { // not worth a reading of the table
+				r.open[n.ID], known = nil, true
+			}
 			news, watched = news || !known, watched || len(open) > 0
 		}
 	}
 	if !news && (!watched || now.Sub(r.probed) < probeEvery) {
-		return
+		return watched
 	}
 	r.probed = now
 	if news || now.Sub(r.listed) >= listEvery {
 		if err := r.list(v); err != nil {
 			r.Log.Debug("connections to dead nodes not listed", "err", err)
-			return
+			return true
 		}
 		r.listed = now
 	}
 	if silent := r.silent(ctx, v); len(silent) > 0 && ctx.Err() == nil {
 		r.reset(silent)
 	}
+	return true
+}
+
+// workloads returns the endpoints of a node that other nodes can send packets to.
+func workloads(v *state.View, n *state.NodeView) (out []*state.EndpointView) {
+	for e := range v.EndpointsOf(n.ID) {
+		// In a network that each node has for itself, the address is that of a workload here.
+		if nw := v.Network(e.Network); e.Refused == "" && len(e.Addrs) > 0 && (nw == nil || !nw.Local()) {
+			out = append(out, e)
+		}
+	}
+	return out
+}
+
+// DataPath returns a few ports whose response shows that packets reach the workloads of a node; none: it has no
+// workloads. A firewall may hide the gateway, and a policy any workload.
+func DataPath(v *state.View, id state.NodeID) (out []synprobe.Target) {
+	const each, discardPort = 2, 9
+	n := v.NodeByID(id)
+	if n == nil || len(workloads(v, n)) == 0 {
+		return nil
+	}
+	for _, e := range workloads(v, n) {
+		// A DHCP client of a segment may be any machine there, which outlives its server.
+		if nw := v.Network(e.Network); len(out) < each && (e.Kind != state.EndpointDHCP || nw != nil && !nw.Segment()) {
+			out = append(out, synprobe.Target{To: netip.AddrPortFrom(e.Addrs[0], discardPort)})
+		}
+	}
+	gates := gateways(v, n)
+	for _, g := range gates[:min(len(gates), each)] {
+		out = append(out, synprobe.Target{To: g})
+	}
+	return out
 }
 
 // list finds the open connections to the workloads of withdrawn nodes. No new ones are led there.
@@ -122,11 +169,7 @@ func (r *Resetter) list(v *state.View) error {
 			continue
 		}
 		r.open[n.ID] = nil
-		for e := range v.EndpointsOf(n.ID) {
-			// In a network that each node has for itself, the address is that of a workload here.
-			if nw := v.Network(e.Network); e.Refused != "" || nw != nil && nw.Local() {
-				continue
-			}
+		for _, e := range workloads(v, n) {
 			for _, a := range e.Addrs {
 				owners[a] = n.ID
 			}
@@ -196,13 +239,8 @@ func (r *Resetter) probe(ctx context.Context, list []netip.AddrPort) map[netip.A
 
 // answers takes a refusal for an answer too. An error of this host, such as a lack of sockets, proves no failure.
 func answers(ctx context.Context, a netip.AddrPort) bool {
-	c, err := (&net.Dialer{Timeout: probeFor}).DialContext(ctx, "tcp", a.String())
-	if err == nil {
-		_ = c.Close()
-		return true
-	}
-	return slices.ContainsFunc([]error{unix.ECONNREFUSED, unix.EMFILE, unix.ENFILE, unix.ENOMEM, unix.EADDRNOTAVAIL},
-		func(e error) bool { return errors.Is(err, e) })
+	got, err := synprobe.Probe(ctx, probeFor, synprobe.Refused, synprobe.Target{To: a})
+	return got != synprobe.Silent || err != nil
 }
 
 // reset ends the connections to silent targets, unless their node has returned in the meantime.

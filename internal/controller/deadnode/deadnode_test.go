@@ -81,6 +81,22 @@ func TestReset(t *testing.T) {
 	}
 }
 
+type countedFlows struct {
+	fakeFlows
+	reads int
+}
+
+func (f *countedFlows) Translated() ([]conntrack.Connection, error) { f.reads++; return nil, nil }
+
+func TestNodeWithoutWorkloadsCostsNoDump(t *testing.T) {
+	v := state.NewView(state.View{Self: "a", Nodes: []state.NodeView{{ID: "b", State: state.Dead}}}, nil, nil)
+	var flows countedFlows
+	New(Options{View: func() *state.View { return v }, Flows: &flows}).look(t.Context(), time.Now())
+	if flows.reads != 0 {
+		t.Errorf("the connection table was read %d times", flows.reads)
+	}
+}
+
 // TestPrompt: a client that sends nothing answers the prompt, by IPv4 and IPv6.
 func TestPrompt(t *testing.T) {
 	needs.Root(t, "a network namespace")

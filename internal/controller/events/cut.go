@@ -50,7 +50,7 @@ func (h *History) findCuts(ctx context.Context, known map[state.NodeID]missed) {
 		}
 	}
 	keepers := slices.DeleteFunc(current(v), func(id state.NodeID) bool { return id == h.Self })
-	if len(ask) == 0 || len(keepers) == 0 {
+	if len(ask) == 0 || len(keepers) == 0 || h.busy() {
 		return
 	}
 	alive, err := controller.Ask[[]state.NodeID](ctx, h.Peers, keepers[0], methodAlive, callTimeout, ask)

@@ -28,6 +28,8 @@ import (
 // Options of a History.
 type Options struct {
 	controller.Env
+	// Busy reports whether calls to the keepers should wait: all nodes call the same three. It may be nil.
+	Busy    func() bool
 	File    string
 	Version string                       // of the daemon
 	Status  func() []api.SubsystemStatus // the lines of `nodectl status`

@@ -137,6 +137,8 @@ func (h *History) Handlers() map[string]controller.Handler {
 	}
 }
 
+func (h *History) busy() bool { return h.Busy != nil && h.Busy() }
+
 // RunPush sends each event to the keepers until ctx ends. Without events it calls nobody.
 func (h *History) RunPush(ctx context.Context) error {
 	if !h.Begin(ctx) {
@@ -144,7 +146,9 @@ func (h *History) RunPush(ctx context.Context) error {
 	}
 	for ctx.Err() == nil {
 		grown := h.journal.next()
-		h.push(ctx)
+		if !h.busy() {
+			h.push(ctx)
+		}
 		pushed := time.Now()
 		select {
 		case <-grown:

@@ -147,7 +147,7 @@ func standInsAmong(v *state.View, drained *state.NodeView) (out []netip.Addr) {
 	nodes := 0
 	for i := 1; i < len(v.Nodes) && self >= 0 && nodes < enoughStandIns; i++ {
 		n := &v.Nodes[(self+i)%len(v.Nodes)]
-		if n.State == state.Dead || !n.Serving || n.Refused != "" || state.DrainedLast(n, drained) != 0 {
+		if n.State == state.Dead || n.Stalled || !n.Serving || n.Refused != "" || state.DrainedLast(n, drained) != 0 {
 			continue
 		}
 		encrypted := v.Encryption.Phase >= state.PhaseCarry

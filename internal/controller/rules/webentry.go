@@ -52,7 +52,7 @@ func ownAddress(n *state.NodeView, shared netip.Addr) netip.Addr {
 // othersServe reports whether the entry of another living node answers for an address.
 func othersServe(v *state.View, a netip.Addr) bool {
 	return slices.ContainsFunc(v.Nodes, func(n state.NodeView) bool {
-		return !n.Self && n.Refused == "" && n.State.Living() && n.Web.Address(a) != nil && !n.Web.Down &&
+		return !n.Self && n.Refused == "" && n.Responds() && n.Web.Address(a) != nil && !n.Web.Down &&
 			slices.ContainsFunc(n.LANs, func(l state.LAN) bool { return l.Addr.Contains(a) })
 	})
 }

@@ -171,7 +171,7 @@ func place(v *state.View, a *announce.AddressStatus) string {
 
 func standby(v *state.View, a *announce.AddressStatus) (count int) {
 	for _, c := range a.Order {
-		if n := v.NodeByID(c.Node); n != nil && n.ID != a.Owner && n.State.Living() && n.Web != nil && !n.Web.Down &&
+		if n := v.NodeByID(c.Node); n != nil && n.ID != a.Owner && n.Responds() && n.Web != nil && !n.Web.Down &&
 			!n.Drained() {
 			count++
 		}

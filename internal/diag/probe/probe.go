@@ -90,6 +90,8 @@ type Options struct {
 	// Odd returns the address that the stream of a node comes from, if it is none of the
 	// node's own.
 	Odd func(state.NodeID) netip.Addr
+	// Slack returns by how much this node's timeouts should grow, because it is short of CPU. It may be nil.
+	Slack func() time.Duration
 	// Changed is called when MTUs returns something else. It must not block.
 	Changed func()
 	// Event is called when a way gets a problem, and with "" when it works again. It may be nil, and must not block.
@@ -141,7 +143,7 @@ func (p *Prober) Set(full int, ways []Way) {
 	maps.DeleteFunc(p.found, func(k key, _ *finding) bool { return now[k].Node == "" })
 	p.ways, p.full = now, full
 	p.wire.set(now)
-	if fresh {
+	if fresh && len(now) <= 2*maxBusy { // a large cluster's new paths wait for their turn
 		reconcile.Wake(p.wake)
 	}
 }
@@ -186,6 +188,9 @@ func (p *Prober) Run(ctx context.Context) error {
 
 // round tries the ways that are due, and returns when to do so again.
 func (p *Prober) round(ctx context.Context) time.Duration {
+	if p.late() {
+		return hurry
+	}
 	streams := p.o.Streams()
 	var g errgroup.Group
 	for _, w := range p.due(streams) {
@@ -194,7 +199,9 @@ func (p *Prober) round(ctx context.Context) time.Duration {
 				p.mu.Lock()
 				old, full := p.found[w.key()], p.full
 				p.mu.Unlock()
-				p.note(&w, p.try(ctx, &w, old, full, streams[w.Node]))
+				if f := p.try(ctx, &w, old, full, streams[w.Node]); !p.late() {
+					p.note(&w, f)
+				}
 			})
 			return nil
 		})
@@ -210,6 +217,9 @@ func (p *Prober) round(ctx context.Context) time.Duration {
 	}
 	return calm
 }
+
+// late reports whether this node is too short of CPU to tell a lost probe from a late one.
+func (p *Prober) late() bool { return p.o.Slack != nil && p.o.Slack() > answerTime }
 
 // due chooses the ways to try now: those in trouble, new ones, those in use, and a few
 // of the others, longest untried first.
@@ -239,9 +249,16 @@ func (p *Prober) due(streams map[state.NodeID]string) (out []Way) {
 		}
 		return t
 	}
+	// Each node begins after its own ID, or all would probe the same peer at once.
+	turn := func(w Way) state.NodeID {
+		if w.Node < p.o.Self {
+			return "~" + w.Node
+		}
+		return w.Node
+	}
 	for _, list := range [][]Way{bad, rest} {
 		slices.SortFunc(list, func(a, b Way) int {
-			return cmp.Or(tried(a).Compare(tried(b)), cmp.Compare(a.Node, b.Node), cmp.Compare(a.Port, b.Port))
+			return cmp.Or(tried(a).Compare(tried(b)), cmp.Compare(turn(a), turn(b)), cmp.Compare(a.Port, b.Port))
 		})
 	}
 	out = bad[:min(len(bad), maxBad)]

@@ -100,7 +100,7 @@ func (s *sockets) receive(ctx context.Context, c *socket.Conn) {
 	b := make([]byte, messageSize) // the rest is padding
 	limit := rate.NewLimiter(2000, 500)
 	for limit.Wait(ctx) == nil { // anybody in the LAN can send tunnel packets
-		n, from, err := c.Recvfrom(ctx, b, 0)
+		n, from, err := c.Recvfrom(context.Background(), b, 0) // Close ends it; a context would cost a goroutine each time
 		l, ok := from.(*unix.SockaddrLinklayer)
 		if err != nil || !ok {
 			continue

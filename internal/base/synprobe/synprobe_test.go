@@ -1,0 +1,49 @@
+package synprobe
+
+import (
+	"net"
+	"net/netip"
+	"os/exec"
+	"runtime"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"nodenet/test/needs"
+)
+
+func TestProbe(t *testing.T) {
+	needs.Root(t, "a network namespace")
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	runtime.LockOSThread() // the thread ends with the test, and so does its namespace
+	must(unix.Unshare(unix.CLONE_NEWNET))
+	must(exec.Command(needs.Program(t, "ip"), "link", "set", "lo", "up").Run())
+	frozen, err := net.Listen("tcp", ":80") // never accepts
+	must(err)
+	defer func() { _ = frozen.Close() }()
+	for name, c := range map[string]struct {
+		targets []string
+		want    Result
+	}{
+		"no target":       {want: Silent},
+		"no route":        {[]string{"192.0.2.1:80"}, Silent},
+		"closed port":     {[]string{"127.0.0.1:81"}, Refused},
+		"frozen program":  {[]string{"127.0.0.1:80"}, Open},
+		"IPv6":            {[]string{"[::1]:80"}, Open},
+		"the best counts": {[]string{"192.0.2.1:80", "127.0.0.1:81", "127.0.0.1:80"}, Open},
+	} {
+		var targets []Target
+		for _, a := range c.targets {
+			targets = append(targets, Target{To: netip.MustParseAddrPort(a)})
+		}
+		if got, err := Probe(t.Context(), time.Second, Open, targets...); got != c.want || err != nil {
+			t.Errorf("%s: %d, %v; want %d", name, got, err, c.want)
+		}
+	}
+}
