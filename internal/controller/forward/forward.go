@@ -152,7 +152,7 @@ func (f *Forwarder) ask(ctx context.Context, n *state.NodeView, q request, limit
 		return 0, nil, api.Errorf(api.CodeNoAnswer, "node %s does not answer within %s: its daemon is frozen or "+
 			"overloaded, or the path to it is down: run `nodectl status` there", n.Name, limit)
 	case err != nil:
-		return 0, nil, api.Errorf(api.CodeNoAnswer, "node %s does not answer: %v", n.Name, err)
+		return 0, nil, api.Errorf(api.CodeNoAnswer, "node %s does not answer: %v: run `nodectl status` there", n.Name, err)
 	case a.Status != http.StatusOK && (a.Status < 400 || a.Status > 599): // a client would follow a redirect
 		return 0, nil, fmt.Errorf("answer of node %s: unexpected status %d", n.Name, a.Status)
 	}
