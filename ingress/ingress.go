@@ -126,7 +126,8 @@ func (s *Server) Set(rev uint64, p *Plan) {
 	s.loop.Set(rev, t)
 }
 
-// Wait returns once requests are routed by a revision, or with ctx's error.
+// Wait returns once requests are routed by a revision, or with ctx's error. It does not wait for a port that another
+// program has: see Status.
 func (s *Server) Wait(ctx context.Context, rev uint64) error { return s.loop.Wait(ctx, rev) }
 
 // apply makes a table the one that requests see, and listens while it has routes.

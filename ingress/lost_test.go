@@ -13,12 +13,13 @@ import (
 	"testing"
 
 	"nodenet/internal/state"
+	"nodenet/test/needs"
 )
 
 // TestNothingIsLost: under load, no request fails while routes come and go, and backends come, drain and
 // end. Of two backends that end without a word, one at a time, no GET is lost.
 func TestNothingIsLost(t *testing.T) {
-	s := New(Options{Settings: Settings{HTTP: gone(t).Port()}})
+	s := New(Options{Settings: Settings{HTTP: needs.Port(t)}})
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan error)
 	go func() { ended <- s.Run(ctx) }()
@@ -33,6 +34,9 @@ func TestNothingIsLost(t *testing.T) {
 		s.Set(v.Rev, new(Planner).Plan(v))
 		if err := s.Wait(ctx, rev); err != nil {
 			t.Fatal(err)
+		}
+		if problem, _ := s.closed(s.opt.HTTP); problem != "" {
+			t.Fatal(problem)
 		}
 	}
 	backend := func() (*httptest.Server, netip.AddrPort) {

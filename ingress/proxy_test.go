@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"nodenet/internal/state"
+	"nodenet/test/needs"
 )
 
 // backendServer answers with a function, and is gone at the end of the test.
@@ -24,12 +25,7 @@ func backendServer(t *testing.T, f http.HandlerFunc) (*httptest.Server, netip.Ad
 
 // gone is an address at which nobody listens.
 func gone(t *testing.T) netip.AddrPort {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return netip.MustParseAddrPort(l.Addr().String())
+	return netip.AddrPortFrom(netip.MustParseAddr("127.0.0.1"), needs.Port(t))
 }
 
 // front is an ingress with the routes of a view.

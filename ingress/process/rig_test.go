@@ -29,6 +29,7 @@ import (
 
 	"nodenet/ingress"
 	"nodenet/spec"
+	"nodenet/test/needs"
 )
 
 func must(t *testing.T, err error) {
@@ -101,13 +102,6 @@ type rig struct {
 	entry    atomic.Pointer[running]
 }
 
-func freePort(t *testing.T) uint16 {
-	ln, err := ingress.Listen(0)
-	must(t, err)
-	defer ln.Close()
-	return uint16(ln.Addr().(*net.TCPAddr).Port)
-}
-
 func newRig(t *testing.T) *rig {
 	dir, err := os.MkdirTemp("", "entry") // the path of a socket must be short
 	must(t, err)
@@ -126,7 +120,7 @@ func newRig(t *testing.T) *rig {
 	r := &rig{t: t, socket: filepath.Join(dir, "sock"), drain: time.Hour,
 		backend: netip.MustParseAddrPort(backend.Listener.Addr().String())}
 	for r.settings.HTTP == r.settings.HTTPS {
-		r.settings = ingress.Settings{HTTP: freePort(t), HTTPS: freePort(t)}
+		r.settings = ingress.Settings{HTTP: needs.Port(t), HTTPS: needs.Port(t)}
 	}
 	t.Cleanup(func() {
 		if p := r.entry.Load(); p != nil {

@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"encoding/base64"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -68,28 +67,20 @@ func Start(t *testing.T, records ...string) *Server {
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	s := &Server{Secret: base64.StdEncoding.EncodeToString([]byte(rand.Text())), KeyFile: filepath.Join(dir, "key")}
-	for range 5 { // another program may take the port first
-		ln, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
+	s.Addr = fmt.Sprint("127.0.0.1:", needs.Port(t))
+	for name, text := range map[string]string{
+		"conf": fmt.Sprintf(conf, dir, strings.Replace(s.Addr, ":", "@", 1), s.Secret),
+		"zone": zone + strings.Join(records, "\n") + "\n",
+		"key":  "hmac-sha256:acme:" + s.Secret + "\n",
+	} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		s.Addr = ln.Addr().String()
-		_ = ln.Close()
-		for name, text := range map[string]string{
-			"conf": fmt.Sprintf(conf, dir, strings.Replace(s.Addr, ":", "@", 1), s.Secret),
-			"zone": zone + strings.Join(records, "\n") + "\n",
-			"key":  "hmac-sha256:acme:" + s.Secret + "\n",
-		} {
-			if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if s.run(t, exec.Command(program, "-c", filepath.Join(dir, "conf"))) {
-			return s
-		}
 	}
-	t.Fatal("knotd does not start")
-	return nil
+	if !s.run(t, exec.Command(program, "-c", filepath.Join(dir, "conf"))) {
+		t.Fatal("knotd does not start")
+	}
+	return s
 }
 
 // run reports whether the server has begun to answer for its zone.
