@@ -66,6 +66,7 @@ import (
 
 func TestPasses(t *testing.T)  {}
 func TestFails(t *testing.T)   { t.Error("wrong") }
+func TestDiffers(t *testing.T) { t.Error("(-page +scenario):\n1\n2\n3\n4\n+ last"); t.Log("a: end of its log: \nb") }
 func TestProgram(t *testing.T) { needs.Program(t, "nosuch") }
 func TestDebian(t *testing.T)  { needs.System(t, "/nosuch") }
 func TestKernel(t *testing.T)  { t.Run("new", func(t *testing.T) { needs.Linux(t, 99, 0) }) }
@@ -79,6 +80,7 @@ func TestFigures(t *testing.T) { needs.Target(t, "bench") }
 	}{
 		{"a test passes", "-run Passes ./a", green, "1 passed, 0 skipped"},
 		{"a test fails", "-run 'Passes|Fails' ./a", red, "--- FAIL: TestFails"},
+		{"a diff is repeated whole", "-run Differs ./a", red, "+ last\nFAIL\tnodenet/a"},
 		{"a program is missing", "-run 'Passes|Program' ./a", red, "needs nosuch"},
 		{"a system is missing", "-run 'Passes|Debian' ./a", red, "needs /nosuch"},
 		{"skips are named", "-run 'Passes|Kernel|Figures' ./a", green,

@@ -25,6 +25,7 @@ func TestLab21ClusterDNS(t *testing.T) {
 	web := s.Workload(2, "web", "--namespace apps --label app=web --ip 10.244.2.5")
 	s.Want(test.Addr+" "+web.Addr, `^10\.244\.1\.5 10\.244\.2\.5$`)
 	web.Serve(80)
+	s.Until("node1", "nodectl endpoints", `^web\.apps .* yes`)
 	s.Run("node1", "nodectl service add web-service.apps --vip 10.107.37.188 --port 80 --select app=web")
 	s.Eventually("both nodes know the service", scenarioTimeout, func() error {
 		for _, w := range []*scenario.Workload{test, web} {

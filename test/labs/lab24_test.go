@@ -17,7 +17,7 @@ func TestLab24NodePort(t *testing.T) {
 	s.Up(lab.Options{Name: "lab24", Nodes: 3, Nodefile: pinned})
 	web := s.Workload(2, "web", "--label app=web")
 	web.Serve(8080)
-	s.Until("node1", "nodectl endpoints", `^web\.`)
+	s.Until("node1", "nodectl endpoints", `^web\..* yes`)
 	s.Run("node1", "nodectl service add web-service --port 80:8080 --select app=web --node-port 30080")
 	s.Eventually("all nodes have the service", scenarioTimeout, func() error { return backends(s, 3, "web-service", 1) })
 	s.Want(s.Run("node3", "nodectl service ls"), `web-service.*30080`)

@@ -145,6 +145,10 @@ ip -n $LAN link del lan1`)
 	s.Want(phone.Run(curl+url), `^web\d saw `)
 	s.Want(phone.Run("ip neigh show "+addr), `lladdr `+node1)
 
+	// Each node finds the other side alive at its own time. Until then it counts fewer pods, and elects other owners.
+	for _, node := range []string{"node1", "node2", "node3"} {
+		s.Until(node, "nodectl status", `3 nodes, 3 alive`, `^web\.default .* 3/3`)
+	}
 	s.Say("## An address that somebody has\n\nnodenet asks before it takes an address, and leaves it to whoever answers:")
 	s.Run("node3", "nodectl service add clash --port 80:8080 --select app=web --address 192.168.1.50 --announce")
 	s.Eventually("somebody has found the pc", scenarioTimeout, func() error {

@@ -196,7 +196,7 @@ var shows = regexp.MustCompile(`^nodectl (status|links|fdb|routes|endpoints|expl
 
 // settle repeats the last command, if it only shows a state, until its output is that of the committed page. The page
 // gets the last output. The test has got the first one, so it still sees what must hold at once.
-func (s *Scenario) settle(where, cmdline string) {
+func (s *Scenario) settle(where, cmdline string, again func() (string, error)) {
 	p := &s.page
 	if p.path == "" || p.stale || !shows.MatchString(cmdline) || !p.lastDiffers() {
 		return
@@ -206,7 +206,7 @@ func (s *Scenario) settle(where, cmdline string) {
 		limit = 3 * time.Second // the page may be wrong: a state that has lasted so long is the one to write
 	}
 	err := s.eventually(limit, func() error {
-		out, _ := s.Exec(where, cmdline) // a failure shows in the output
+		out, _ := again() // a failure shows in the output
 		p.parts = p.parts[:len(p.parts)-1]
 		if p.command(where, cmdline, out); p.lastDiffers() {
 			return errors.New("the output differs")

@@ -40,7 +40,7 @@ func (s *Scenario) Try(where, cmdline string) (string, error) {
 	s.t.Helper()
 	out, err := s.Exec(where, cmdline)
 	s.page.command(where, cmdline, out)
-	s.settle(where, cmdline)
+	s.settle(where, cmdline, func() (string, error) { return s.Exec(where, cmdline) })
 	return out, err
 }
 
@@ -78,8 +78,12 @@ func (s *Scenario) Shell(where, script string) string {
 func (s *Scenario) TryShell(where, script string) (string, error) {
 	s.t.Helper()
 	script = strings.TrimSpace(script)
-	out, err := s.run(s.t.Context(), where, []string{"sh", "-ec", script})
+	run := func() (string, error) { return s.run(s.t.Context(), where, []string{"sh", "-ec", script}) }
+	out, err := run()
 	s.page.command(where, script, out)
+	if !strings.ContainsAny(script, ";&\n") { // one pipeline
+		s.settle(where, script, run)
+	}
 	return out, err
 }
 
