@@ -55,12 +55,13 @@ var theirs = map[string][]string{
 type pkg struct {
 	ImportPath string
 	Imports    []string // not those of tests
+	GoFiles    []string
 }
 
 // packages asks the go command, which knows build constraints.
 func packages(t *testing.T) []pkg {
 	t.Helper()
-	cmd := exec.Command("go", "list", "-json=ImportPath,Imports", module+"/...")
+	cmd := exec.Command("go", "list", "-json=ImportPath,Imports,GoFiles", module+"/...")
 	cmd.Dir = "../.."
 	out, err := cmd.Output()
 	if err != nil {

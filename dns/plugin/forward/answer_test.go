@@ -165,3 +165,23 @@ func TestPoolIdle(t *testing.T) {
 		t.Errorf("answer %s", got)
 	}
 }
+
+// A pool without queries stops its scans, and the next query starts them again.
+func TestPoolRests(t *testing.T) {
+	up := plugintest.NewUpstream(t, plugintest.Says("A 192.0.2.7"))
+	s, at := serving(t, "forward . "+up.Addr.String())
+	exchangeUDP(t, at, asking("a.example.", nil))
+	p := &(*forwardOf(s).upstreams.Load())[0].pool
+	var resting chan struct{}
+	for ; resting == nil; time.Sleep(time.Millisecond) {
+		p.mu.Lock()
+		resting = p.resting
+		p.mu.Unlock()
+	}
+	exchangeUDP(t, at, asking("b.example.", nil))
+	select {
+	case <-resting:
+	default:
+		t.Error("a query did not end the rest, so it could not time out")
+	}
+}

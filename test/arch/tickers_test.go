@@ -1,0 +1,50 @@
+package arch
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// tickers are the daemon's files that may have a time.Ticker, and for how long it runs.
+var tickers = map[string]string{
+	"gossip/sync.go":                           "always: anti-entropy",
+	"ingress/drain.go":                         "while the ingress stops",
+	"internal/control/watchdog/watchdog.go":    "during a command",
+	"internal/controller/attach/ended.go":      "during a command",
+	"internal/controller/deadnode/deadnode.go": "always",
+	"internal/controller/encryption/answer.go": "during a trial",
+	"internal/controller/members/converge.go":  "during a command",
+	"internal/controller/names/trace.go":       "during a command",
+	"internal/controller/space/evict.go":       "during a command",
+	"internal/controller/space/forget.go":      "during a command",
+	"internal/node/sync.go":                    "always: the host's addresses, and the check of the view",
+	"internal/runtime/nomad/session.go":        "while Nomad runs",
+	"internal/state/diskcall.go":               "during a write",
+	"overlay/plug.go":                          "during a command",
+	"overlay/relay/conn.go":                    "while a relay is connected",
+	"overlay/uplink.go":                        "while an uplink moves",
+}
+
+// Each ticker wakes an idle daemon at times of its own.
+func TestNoNewTickers(t *testing.T) {
+	ticker := regexp.MustCompile(`\btime\.(NewTicker|Tick)\(`)
+	for _, p := range packages(t) {
+		dir := strings.TrimPrefix(p.ImportPath, module+"/")
+		if within(dir, "cmd") || within(dir, "test") || within(dir, "internal/lab") {
+			continue
+		}
+		for _, name := range p.GoFiles {
+			file := filepath.Join(dir, name)
+			text, err := os.ReadFile(filepath.Join("../..", file))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if ticker.Match(text) && tickers[file] == "" {
+				t.Errorf("%s has a ticker: see \"Periodic work\" in internal/base/reconcile/README.md", file)
+			}
+		}
+	}
+}
