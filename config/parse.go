@@ -181,7 +181,7 @@ func misspelt(b block) string {
 		return ""
 	}
 	for _, k := range b.keys[1:] {
-		if strings.Contains(k, "/") || !zoneKey.MatchString(k) {
+		if strings.Contains(k, "/") || !zoneKey().MatchString(k) {
 			return meant
 		}
 	}

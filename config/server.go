@@ -3,13 +3,16 @@ package config
 import (
 	"regexp"
 	"strings"
+	"sync"
 )
 
 // zoneKey is a key of a server block: [SCHEME://]ZONE[:PORT], ZONE a domain or a
 // prefix of addresses. Zones may have letters that host names have not. Package dns
 // checks the rest.
-var zoneKey = regexp.MustCompile(`^([a-z0-9]+://)?` +
-	`(\.|[\pL\pM\pN_/-]+(\.[\pL\pM\pN_/-]+)*\.?|[0-9a-fA-F:.]+/[0-9]+)?(:[0-9]+)?$`)
+var zoneKey = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^([a-z0-9]+://)?` +
+		`(\.|[\pL\pM\pN_/-]+(\.[\pL\pM\pN_/-]+)*\.?|[0-9a-fA-F:.]+/[0-9]+)?(:[0-9]+)?$`)
+})
 
 // server takes a block whose keys are DNS zones. Package dns defines
 // its directives.
@@ -24,7 +27,7 @@ func (p *parser) server(b block) {
 		case k == "import":
 			p.faults.add(b.pos, "", "import begins a line of its own, not a list of zones (a zone is written import.)")
 			return
-		case !zoneKey.MatchString(k):
+		case !zoneKey().MatchString(k):
 			p.faults.add(b.pos, "", "%s: not a DNS zone, write e.g. example.org or .:53, or begin the block with one "+
 				"of: %s", k, strings.Join(reserved, ", "))
 			return

@@ -3,11 +3,12 @@ package lb
 import (
 	"context"
 	"fmt"
-	"net"
 	"net/netip"
 	"os"
 	"slices"
 	"sync/atomic"
+
+	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/reconcile"
 	"nodenet/lb/flowcache"
@@ -127,10 +128,14 @@ func (b *LB) watchLegacy(ctx context.Context) {
 
 // present returns those of some devices that are there, with their numbers and without.
 func present(links []string) (devices, names []string) {
-	all, _ := net.Interfaces()
-	for _, i := range all {
-		if slices.Contains(links, i.Name) {
-			devices, names = append(devices, fmt.Sprint(i.Name, " ", i.Index)), append(names, i.Name)
+	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return nil, nil
+	}
+	defer unix.Close(fd)
+	for _, name := range links { // a list of all links would hold up containers that start
+		if r, err := unix.NewIfreq(name); err == nil && unix.IoctlIfreq(fd, unix.SIOCGIFINDEX, r) == nil {
+			devices, names = append(devices, fmt.Sprint(name, " ", r.Uint32())), append(names, name)
 		}
 	}
 	return devices, names

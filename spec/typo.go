@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"nodenet/spec/word"
 )
@@ -168,7 +169,9 @@ func headerTypo(args []string) error {
 }
 
 // likeClientID is a DHCP client identifier: at least a type and a MAC (RFC 2132 section 9.14).
-var likeClientID = regexp.MustCompile(`^(?i:[0-9a-f]{2}){7,}$`)
+var likeClientID = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^(?i:[0-9a-f]{2}){7,}$`)
+})
 
 // machineTypo finds a mistyped MAC or client identifier that passes for a name, and a word that could be either.
 func machineTypo(machine string) error {
@@ -176,7 +179,7 @@ func machineTypo(machine string) error {
 	switch {
 	case err != nil && word.LikeMAC(machine):
 		return fmt.Errorf("%s: not a MAC, so it counts as a host name; write a MAC like 52:54:00:12:34:56, or id:HEX", machine)
-	case likeClientID.MatchString(machine):
+	case likeClientID().MatchString(machine):
 		return fmt.Errorf("%s: counts as a host name; for a DHCP client identifier write id:%[1]s", machine)
 	case err == nil && len(machine) == 12:
 		return fmt.Errorf("%s: counts as a MAC, write %s; for a workload of that name write NAME.NAMESPACE", machine, mac)

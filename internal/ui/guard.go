@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 )
 
 // headers are on every answer. The policy allows only the page's own files, no inline script or style, no frame
@@ -25,11 +26,13 @@ var headers = map[string]string{
 	"X-Content-Type-Options":       "nosniff",
 }
 
-var secretForm = regexp.MustCompile(`^[A-Za-z0-9_-]{20,200}$`)
+var secretForm = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^[A-Za-z0-9_-]{20,200}$`)
+})
 
 // CheckSecret reports whether a secret is long enough, and can be part of an address.
 func CheckSecret(secret string) error {
-	if !secretForm.MatchString(secret) {
+	if !secretForm().MatchString(secret) {
 		return errors.New("want one line of 20 to 200 letters, digits, - and _, such as `openssl rand -hex 16` prints")
 	}
 	return nil

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"regexp"
 	"strings"
+	"sync"
 	"unicode"
 )
 
@@ -119,15 +120,17 @@ func HostTypo(s string) error {
 }
 
 // macForms are the ways in which systems print a MAC: Linux and Windows; Cisco and Huawei; HP; Hyper-V.
-var macForms = regexp.MustCompile(`^(?i:[0-9a-f]{2}((:[0-9a-f]{2}){5}|(-[0-9a-f]{2}){5})|` +
-	`[0-9a-f]{4}((\.[0-9a-f]{4}){2}|(-[0-9a-f]{4}){2})|[0-9a-f]{6}-?[0-9a-f]{6})$`)
+var macForms = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^(?i:[0-9a-f]{2}((:[0-9a-f]{2}){5}|(-[0-9a-f]{2}){5})|` +
+		`[0-9a-f]{4}((\.[0-9a-f]{4}){2}|(-[0-9a-f]{4}){2})|[0-9a-f]{6}-?[0-9a-f]{6})$`)
+})
 
 var macSeparators = strings.NewReplacer(":", "", "-", "", ".", "")
 
 // MAC parses the Ethernet address of an interface and writes it as the kernel does.
 func MAC(s string) (string, error) {
 	m, err := net.ParseMAC(s)
-	if err != nil && macForms.MatchString(s) {
+	if err != nil && macForms().MatchString(s) {
 		m, err = hex.DecodeString(macSeparators.Replace(s))
 	}
 	if err != nil || len(m) != 6 || m[0]&1 != 0 {
@@ -136,9 +139,11 @@ func MAC(s string) (string, error) {
 	return m.String(), nil
 }
 
-var nearMAC = regexp.MustCompile(`^(?i:[0-9a-fo]{1,3}(-[0-9a-z]{1,3}){4,7})$`)
+var nearMAC = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^(?i:[0-9a-fo]{1,3}(-[0-9a-z]{1,3}){4,7})$`)
+})
 
 // LikeMAC reports whether a name is a MAC with hyphens, perhaps with a group too many, too few or mistyped.
 func LikeMAC(s string) bool {
-	return nearMAC.MatchString(s) && strings.ContainsAny(s, "0123456789")
+	return nearMAC().MatchString(s) && strings.ContainsAny(s, "0123456789")
 }

@@ -14,6 +14,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 )
 
 // Command is the command of nodectl that ssh starts on the other machine. It calls Serve.
@@ -28,15 +29,19 @@ type Host struct {
 // These allow no character that ssh would take for an option, or a shell for syntax: ssh puts names into a
 // ProxyCommand, and the path into a command line for the user's shell.
 var (
-	plainName = regexp.MustCompile(`^[\pL\pN_][\pL\pN_.@+-]*$`)
-	plainPath = regexp.MustCompile(`^[\pL\pN_./+-]*$`)
+	plainName = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^[\pL\pN_][\pL\pN_.@+-]*$`)
+	})
+	plainPath = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^[\pL\pN_./+-]*$`)
+	})
 )
 
 const form = "ssh://[USER@]SERVER[:PORT][/SOCKET]"
 
 // ParseHost reads ssh://[USER@]SERVER[:PORT][/SOCKET]. Its errors do not repeat a password.
 func ParseHost(text string) (Host, error) {
-	if plainName.MatchString(text) {
+	if plainName().MatchString(text) {
 		return Host{}, fmt.Errorf("write ssh://%s", text)
 	}
 	u, err := url.Parse(text)
@@ -50,15 +55,15 @@ func ParseHost(text string) (Host, error) {
 	switch {
 	case hasPassword:
 		return Host{}, errors.New("leave the password out: ssh asks for it, or uses your key")
-	case u.User != nil && !plainName.MatchString(h.User):
+	case u.User != nil && !plainName().MatchString(h.User):
 		return Host{}, fmt.Errorf("%q is not the name of a user", h.User)
 	case addr.Is6() != strings.HasPrefix(u.Host, "["):
 		return Host{}, errors.New("put an IPv6 address, and nothing else, in brackets")
-	case !plainName.MatchString(h.Name) && (addrErr != nil || !plainPath.MatchString(addr.Zone())):
+	case !plainName().MatchString(h.Name) && (addrErr != nil || !plainPath().MatchString(addr.Zone())):
 		return Host{}, fmt.Errorf("%q is not the name or address of a server", h.Name)
 	case h.Port != "" && (portErr != nil || port == 0):
 		return Host{}, fmt.Errorf("port %s: want 1 to 65535", h.Port)
-	case !plainPath.MatchString(h.Socket):
+	case !plainPath().MatchString(h.Socket):
 		return Host{}, fmt.Errorf("socket %q: want a path of letters, digits and _./+-", h.Socket)
 	}
 	return h, nil
