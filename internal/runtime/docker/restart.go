@@ -35,7 +35,7 @@ func starting[Q, A any](call func(context.Context, Q) (A, error)) func(context.C
 // after its end, and no event shows that.
 var searches = backoff.Policy{First: time.Second, Most: time.Minute}
 
-// searchDown is the longest pause while the runtime does not answer.
+// searchDown is the longest pause while the runtime does not answer. After it, only the socket is polled.
 const searchDown = 4 * time.Second
 
 // restarter starts the containers of one runtime.
@@ -56,8 +56,11 @@ func (r restarter) run(ctx context.Context) error {
 	r.began = r.Now()
 	for pause := searches.First; ctx.Err() == nil; pause = searches.Next(pause) {
 		switch err := r.search(ctx); {
+		case api.IsDown(err) && pause > searchDown:
+			pause = searchDown
+			r.client.awaitSocket(ctx)
+			continue
 		case api.IsDown(err):
-			pause = min(pause, searchDown)
 		case err != nil && ctx.Err() == nil:
 			r.Log.Warn("containers with a restart policy are not all started, will try again", "err", err)
 		}
