@@ -10,17 +10,15 @@ import (
 
 // tickers are the daemon's files that may have a time.Ticker, and for how long it runs.
 var tickers = map[string]string{
-	"gossip/sync.go":                           "always: anti-entropy",
+	"gossip/sync.go":                           "while a caller waits for a sync",
 	"ingress/drain.go":                         "while the ingress stops",
 	"internal/control/watchdog/watchdog.go":    "during a command",
 	"internal/controller/attach/ended.go":      "during a command",
-	"internal/controller/deadnode/deadnode.go": "always",
 	"internal/controller/encryption/answer.go": "during a trial",
 	"internal/controller/members/converge.go":  "during a command",
 	"internal/controller/names/trace.go":       "during a command",
 	"internal/controller/space/evict.go":       "during a command",
 	"internal/controller/space/forget.go":      "during a command",
-	"internal/node/sync.go":                    "always: the host's addresses, and the check of the view",
 	"internal/runtime/nomad/session.go":        "while Nomad runs",
 	"internal/state/diskcall.go":               "during a write",
 	"overlay/plug.go":                          "during a command",
