@@ -37,10 +37,16 @@ func (g *Gossip) dialLoop(ctx context.Context) error {
 	slots := make(chan struct{}, maxDials)
 	rotation := g.nextRotation()
 	var refreshed uint64 // revision
+	var refreshAt time.Time // not before, in a large cluster
 	for stale := true; ; {
 		began := time.Now()
-		if rev := g.store.Snapshot().Rev(); stale || rev != refreshed || !g.large() {
-			refreshed = rev
+		if stale {
+			refreshed = 0
+		}
+		if rev := g.store.Snapshot().Rev(); !g.large() || rev != refreshed && !began.Before(refreshAt) {
+			if refreshed = rev; g.large() {
+				refreshAt = began.Add(g.t.retry)
+			}
 			g.refreshTargets()
 		}
 		rotate := !time.Now().Before(rotation)

@@ -89,7 +89,13 @@ func TestPowerCut(t *testing.T) {
 		for _, n := range h.nodes {
 			h.endpoint(n)
 		}
-		took := h.await("all nodes are alive and equal", func() bool { return h.allAlive() && h.equal() })
+		began := time.Now()
+		took := h.await("all nodes are alive and equal", func() bool {
+			if d := time.Since(began); d > 0 && d%(2*time.Second) == 0 {
+				t.Logf("after %s: %d deaths, %.0f MiB", d, deaths.Load(), used())
+			}
+			return h.allAlive() && h.equal()
+		})
 		var charged time.Duration
 		for _, n := range h.nodes {
 			n.host.cpu.mu.Lock()

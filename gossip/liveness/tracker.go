@@ -149,7 +149,7 @@ func (k *tracker) compute(now time.Time, known []state.NodeID, left map[state.No
 	// neither on the stream nor to probes for this long is one. Without a link
 	// to each member, two lost probes would look the same.
 	overdue, meshed := max(k.t.Life, 3*time.Duration(up)*k.t.Probe)+k.slack, len(ids)-len(left)-1 <= FullMesh
-	timed := meshed || k.starting(now) // time alone may change the result
+	timed := meshed // time alone may change the result
 	out := make(map[state.NodeID]state.Live, len(ids))
 	for id := range ids {
 		was, seen := k.live[id]
@@ -349,6 +349,8 @@ func (k *tracker) next(now time.Time, cur map[state.NodeID]state.Live, timed boo
 	d := k.t.Grace
 	if timed || k.freeze != nil {
 		d = k.t.Life / 2
+	} else if !k.company.IsZero() && k.starting(now) {
+		d -= now.Sub(k.company)
 	}
 	for id, l := range cur {
 		if l.Flapping {

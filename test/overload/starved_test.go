@@ -144,7 +144,7 @@ func TestSystemStarved(t *testing.T) {
 				}
 			}
 			for i := 1; i <= nodes && c.encrypt; i++ { // a relayed path passes the daemons
-				s.Gone(node(i), "nodectl status", "relay")
+				s.Until(node(i), "nodectl status", "4 direct")
 			}
 			stop := traffic(s, targets)
 			pid := func(i int) int { return s.Lab.Node(i%nodes + 1).Proc.PID }
