@@ -15,7 +15,7 @@ import (
 
 // TestNodeDown: a node that others hear nothing of keeps its routes, because
 // nobody else could serve its prefix; its names and backends are not used
-// until it is back. Until that is decided another node checks them in its stead.
+// until it is back. While its kernel forwards, its names stay. Until that is decided another node checks them in its stead.
 func TestNodeDown(t *testing.T) {
 	s := scenario.Up(t, lab.Options{Nodes: 3, Nodefile: pinned})
 	client := s.Workload(1, "client", "")
@@ -31,6 +31,7 @@ func TestNodeDown(t *testing.T) {
 	}
 	s.Run("node1", "nodectl service add web --vip 10.96.1.1 --port 80 --select app=web")
 	s.Run("node1", "nodectl service add webs --vip none --port 80 --select app=web")
+	forwards := true // node2's kernel
 	ready := func(n int) {
 		t.Helper()
 		s.Eventually(fmt.Sprintf("nodes 1 and 3 use %d backends", n), time.Minute, func() error {
@@ -43,7 +44,7 @@ func TestNodeDown(t *testing.T) {
 					return fmt.Errorf("node%d answers %q for webs", i, got)
 				}
 				got = lookup(s, nodeName(i), "web2.default.pod.cluster.local")
-				if (got != "") != (n == 2) {
+				if (got != "") != (n == 2 || forwards) {
 					return fmt.Errorf("node%d answers %q for web2, want it only when node2 is in use", i, got)
 				}
 			}
@@ -140,6 +141,7 @@ func TestNodeDown(t *testing.T) {
 		t.Log("cable out")
 		begin := time.Now()
 		must(t, s.Lab.Cut("node2", "", false))
+		forwards = false
 		ready(1)
 		t.Logf("out of use after %s", time.Since(begin).Round(100*time.Millisecond))
 		served("web3")

@@ -61,7 +61,7 @@ func TestClientsOfWhatIsGone(t *testing.T) {
 	s.Run("node1", "nodectl detach web")
 	end(stays)
 
-	// The daemon alone dies: the backend is withdrawn, and its connections go on.
+	// The daemon alone dies: the backend gets no new connections, and its open connections go on.
 	s.Workload(1, "last", "--label app=web")
 	echo(t, "/run/netns/last", 7000)
 	s.Eventually("the workload is a backend", soon, func() error { return backends(t, s, 2, "web", 1) })
@@ -78,10 +78,12 @@ func TestClientsOfWhatIsGone(t *testing.T) {
 		}))
 		defer idle[name].Close()
 	}
+	s.Workload(2, "spare", "--label app=web")
+	s.Eventually("there is another backend", soon, func() error { return backends(t, s, 2, "web", 2) })
 	s.Shell("node1", `nft 'add table inet asked; add chain inet asked dns { type filter hook input priority 0; }
 add rule inet asked dns tcp dport 53 counter'`)
 	kill(t, s, "node1", unix.SIGKILL)
-	s.Eventually("the backend is withdrawn", time.Minute, func() error { return backends(t, s, 2, "web", 0) })
+	s.Eventually("the backend is withdrawn", time.Minute, func() error { return backends(t, s, 2, "web", 1) })
 	s.Until("node1", "nft list table inet asked", `counter packets ([2-9]|\d\d)`) // node2 has asked twice
 	for _, f := range busy {
 		if err := f.seen().err; err != nil {
