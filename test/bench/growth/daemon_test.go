@@ -65,8 +65,9 @@ func (d *daemon) cpu() time.Duration {
 }
 
 // rest returns cpu once the daemon has used less than a twentieth of a core for a while.
-func (d *daemon) rest() time.Duration {
-	const window = 300 * time.Millisecond
+func (d *daemon) rest() time.Duration { return d.restFor(300 * time.Millisecond) }
+
+func (d *daemon) restFor(window time.Duration) time.Duration {
 	for before := d.cpu(); ; {
 		time.Sleep(window)
 		now := d.cpu()

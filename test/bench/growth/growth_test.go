@@ -20,6 +20,7 @@ import (
 var (
 	figures  = flag.Bool("figures", false, "measure")
 	rounds   = flag.Int("figures.rounds", 3, "measurements of which the median counts")
+	each     = flag.Int("figures.changes", 30, "how often TestOneChange makes each change, up to 100")
 	idle     = flag.Duration("figures.idle", 150*time.Second, "how long daemons rest before their memory is read")
 	profiles = flag.String("figures.profiles", "", "directory for profiles of CPU and heap; empty: none")
 )
@@ -83,6 +84,9 @@ func (k kind) adder(d *daemon, n int) func() error {
 func median(d []time.Duration) time.Duration { return slices.Sorted(slices.Values(d))[len(d)/2] }
 
 func ratio(d [2][]time.Duration) string {
+	if median(d[0]) == 0 {
+		return ""
+	}
 	return fmt.Sprintf("%.1f", float64(median(d[1]))/float64(median(d[0])))
 }
 
