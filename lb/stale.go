@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/lb/nft"
 )
 
@@ -64,7 +65,7 @@ func (b *LB) forgetReturned(want *desired) {
 	b.mu.Lock()
 	none := b.ended.IsZero()
 	b.mu.Unlock()
-	if none || was == nil {
+	if none || was == nil || !want.v.Since(was).InNodes(state.NodeLiveness) {
 		return
 	}
 	back := map[netip.Addr]bool{}

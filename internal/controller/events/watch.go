@@ -81,11 +81,12 @@ func (w *watcher) compare(old, v *state.View) {
 	if !c.Nodes && len(c.Services) == 0 {
 		return
 	}
-	if w.keeper == "" || all || c.InNodes(state.NodeLiveness|state.NodeRest) {
+	members := all || c.InNodes(state.NodeLiveness|state.NodeRest)
+	if w.keeper == "" || members {
 		w.keeper = v.Chosen(Feature, keeps)
 	}
 	first := w.keeper == v.Self
-	if first && c.Nodes {
+	if first && members {
 		w.nodes(old, v)
 	}
 	for _, s := range c.Services {
