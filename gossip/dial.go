@@ -36,7 +36,7 @@ type target struct {
 func (g *Gossip) dialLoop(ctx context.Context) error {
 	slots := make(chan struct{}, maxDials)
 	rotation := g.nextRotation()
-	var refreshed uint64 // revision
+	var refreshed uint64    // revision
 	var refreshAt time.Time // not before, in a large cluster
 	for stale := true; ; {
 		began := time.Now()
@@ -194,6 +194,7 @@ func (g *Gossip) due(rotate bool) (out []string, settled bool) {
 	if g.large() && !full {
 		// As many as are missing: what is dialed beyond that is soon closed again.
 		rand.Shuffle(len(out), func(i, j int) { out[i], out[j] = out[j], out[i] })
+		g.preferLive(out)
 		missing := maxMesh - g.meshSize()
 		if slack > 0 && g.meshSize() > 0 {
 			missing = min(1, maxMesh/2-g.meshSize())
@@ -232,6 +233,22 @@ func (g *Gossip) due(rotate bool) (out []string, settled bool) {
 		g.targets[addr].dialing = true
 	}
 	return out, full && len(back) == 0 || settled
+}
+
+// preferLive moves the addresses of live nodes to the front, and a seed while there is no link: after an outage, most
+// other dials would time out. g.mu is held.
+func (g *Gossip) preferLive(addrs []string) {
+	front, seed, live := 0, "", g.monitor.Table()
+	if seeds := slices.Concat(g.o.Join, g.cluster.Seeds); len(seeds) > 0 && len(g.links) == 0 {
+		seed = hostPort(seeds[rand.IntN(len(seeds))], DefaultSyncPort)
+	}
+	searched := g.now().Sub(time.UnixMicro(g.started)) > g.t.sync // or all nodes would dial the seeds after a power cut
+	for i, addr := range addrs {
+		if live[g.targets[addr].id].State == state.Alive || searched && addr == seed {
+			addrs[front], addrs[i] = addr, addrs[front]
+			front++
+		}
+	}
 }
 
 // prune closes spare links, whose keepalives cost both sides. It closes only half, because the peers prune too.

@@ -114,6 +114,18 @@ type Status struct {
 	SkewOf int
 }
 
+// Skew returns Skew and SkewOf of the Status, without a pass over all nodes.
+func (g *Gossip) Skew() (time.Duration, int) {
+	var skews []time.Duration
+	gone, live := g.store.Snapshot().Gone(), g.monitor.Table()
+	for _, l := range g.someLinks() {
+		if d, known := l.clock.ahead(); known && live[l.peer].State != state.Left && !gone.Node(l.peer) {
+			skews = append(skews, d)
+		}
+	}
+	return skewOf(skews), len(skews)
+}
+
 // Frozen reports whether withdrawals are held back.
 func (g *Gossip) Frozen() bool { return g.monitor.Frozen() }
 
@@ -123,7 +135,6 @@ func (g *Gossip) Status() Status {
 	s := Status{SubsystemStatus: api.SubsystemStatus{OK: true}}
 	alive, live := 0, g.monitor.Table()
 	var other netip.Addr // of a peer
-	var skews []time.Duration
 	var format1, stalled []string
 	for _, p := range g.Peers() {
 		if p.State == state.Left || gone.Node(p.ID) {
@@ -136,9 +147,6 @@ func (g *Gossip) Status() Status {
 		}
 		if l := live[p.ID]; l.Stalled && l.Serving {
 			stalled = append(stalled, p.Name)
-		}
-		if p.SkewKnown {
-			skews = append(skews, p.Skew)
 		}
 		if p.Connected {
 			s.Connected++
@@ -170,7 +178,7 @@ func (g *Gossip) Status() Status {
 	slices.SortFunc(s.Refused, func(a, b Refusal) int { return b.When.Compare(a.When) })
 	slices.Sort(unreached)
 
-	s.Skew, s.SkewOf = skewOf(skews), len(skews)
+	s.Skew, s.SkewOf = g.Skew()
 	s.Detail = fmt.Sprintf("%d of %d peers alive, %d connected", alive, s.Known, s.Connected)
 	if len(stalled) > 0 {
 		s.Detail += "; no response from the daemon on " + word.List(stalled, 3) + ", whose workloads stay in use"

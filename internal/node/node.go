@@ -197,10 +197,7 @@ func (n *Node) openState() (err error) {
 // openEnv completes what the controllers are given.
 func (n *Node) openEnv() {
 	n.alloc = ipam.NewAllocator(n.Store)
-	n.clock.Skews = func() (time.Duration, int) {
-		s := n.gossip.Status()
-		return s.Skew, s.SkewOf
-	}
+	n.clock.Skews = func() (time.Duration, int) { return n.gossip.Skew() }
 	n.Peers, n.Part = latePeers{n}, n.parts.of("api")
 	n.RingID = func() string { return n.gossip.Cluster().RingID }
 	n.Now, n.Declared = n.clock.Now, make(chan struct{})

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/internal/base/netns"
+	"nodenet/lb/nft"
 	"nodenet/spec"
 	"nodenet/test/needs"
 )
@@ -18,8 +20,15 @@ var changes = []struct {
 	make func(p *peers, i int)
 }{
 	{"none", func(*peers, int) {}},
-	{"a peer's new endpoint behind a service", func(p *peers, i int) { p.write(p.store, putEndpoint(0, endpointsPerNode+i, i)) }},
-	{"a peer's new block", func(p *peers, i int) { p.write(p.store, putBlock(0, 1+i)) }},
+	{"a peer's new endpoint behind a service", func(p *peers, i int) {
+		before := p.generation()
+		p.write(p.store, putEndpoint(0, endpointsPerNode+i, i))
+		p.await(func() bool { return p.generation() != before })
+	}},
+	{"a peer's new block", func(p *peers, i int) {
+		p.write(p.store, putBlock(0, 1+i))
+		p.await(func() bool { return p.routed(1 + i) })
+	}},
 	{"`service add`", func(p *peers, i int) {
 		_, err := api.Post[api.Service](p.Context(), p.client, api.PathServices, spec.Service{Name: fmt.Sprint("new", i), Namespace: "default",
 			Selector: map[string]string{"app": fmt.Sprint("web", i)}, Ports: []spec.ServicePort{{Protocol: "tcp", Port: 80}}})
@@ -74,10 +83,35 @@ func (p *peers) verify() {
 	if s.Ready != backendsPerService+2 {
 		p.Errorf("%d backends are ready, want %d: if the peers were withdrawn, lower -figures.changes", s.Ready, backendsPerService+2)
 	}
-	block := peerBlock(0, *each).String()
-	if out, err := p.lab.Exec(p.Context(), p.node.Name, "ip", "route", "show", block); err != nil || !strings.Contains(out, block) {
-		p.Errorf("no route to %s: %v", block, err)
+}
+
+// await waits until a peer's change is in the kernel. A daemon that was busy a moment ago applies it later.
+func (p *peers) await(done func() bool) {
+	for end := time.Now().Add(time.Minute); !done(); time.Sleep(5 * time.Millisecond) {
+		if time.Now().After(end) {
+			p.Fatal("the change does not reach the kernel")
+		}
 	}
+}
+
+func (p *peers) routed(block int) bool {
+	prefix := peerBlock(0, block).String()
+	out, err := p.lab.Exec(p.Context(), p.node.Name, "ip", "route", "show", prefix)
+	return err == nil && strings.Contains(out, prefix)
+}
+
+// generation counts the node's nftables transactions.
+func (p *peers) generation() (g uint32) {
+	p.must(netns.In(p.node.Netns, func() error {
+		k, err := nft.OpenKernel()
+		if err != nil {
+			return err
+		}
+		defer func() { _ = k.Close() }()
+		g, err = k.Generation()
+		return err
+	}))
+	return g
 }
 
 func meanMillis(list []time.Duration) (mean float64) {
