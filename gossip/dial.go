@@ -207,7 +207,7 @@ func (g *Gossip) due(rotate bool) (out []string, settled bool) {
 		if dialing+len(g.links) > 0 && now.Before(g.searchAt) {
 			out = nil
 		} else {
-			g.searchAt = now.Add(g.t.sync*time.Duration(1+4*len(g.links)) + 2*slack)
+			g.searchAt = now.Add(g.t.sync*time.Duration(1+9*len(g.links)) + 2*slack)
 		}
 	}
 	if len(back) > 0 {

@@ -101,6 +101,8 @@ type Gossip struct {
 
 	wg sync.WaitGroup // connections
 
+	adopting sync.Mutex // no link begins before the store has the cluster's ID; taken before mu
+
 	saving sync.Mutex // orders the writes of the cluster file; taken after mu
 
 	mu        sync.Mutex
@@ -317,8 +319,11 @@ func (g *Gossip) Cluster() identity.Cluster {
 // adoptCluster takes in what a peer's hello says about us and about the cluster.
 // It refuses a peer of another cluster.
 func (g *Gossip) adoptCluster(h *hello) *refuse {
+	g.adopting.Lock()
+	defer g.adopting.Unlock()
 	g.mu.Lock()
 	c := g.cluster.Clone()
+	first := c.ID == ""
 	switch {
 	case c.ID == "" && h.ClusterID == "":
 		g.mu.Unlock()
@@ -342,7 +347,6 @@ func (g *Gossip) adoptCluster(h *hello) *refuse {
 			g.log.Warn("the cluster has another name than the Nodefile gives", "configured",
 				c.Name, "cluster", h.Cluster)
 		}
-		first := c.ID == ""
 		c.ID, c.RingID = cmp.Or(c.ID, h.ClusterID), cmp.Or(c.RingID, h.RingID)
 		c.Name = cmp.Or(h.Cluster, c.Name)
 		for _, s := range g.o.Join {
@@ -356,17 +360,17 @@ func (g *Gossip) adoptCluster(h *hello) *refuse {
 			return &refuse{Code: codeBusy, Reason: g.o.Name + " cannot save what it learned of the cluster: see its log"}
 		}
 		g.cluster = c
-		if first {
-			if err := g.store.SetCluster(c.ID); err != nil { // others refuse our records until the next write
-				g.log.Error("own records not signed for the cluster", "err", err)
-			}
-			close(g.named)
-			g.log.Info("joined cluster", "cluster", c.Name, "id", c.ID, "ring", c.RingID, "peer", h.Name)
-		}
 	}
 	g.heard = true
 	g.mu.Unlock()
 
+	if first { // without g.mu: the store may be running a write that asks for the ring ID
+		if err := g.store.SetCluster(c.ID); err != nil { // others refuse our records until the next write
+			g.log.Error("own records not signed for the cluster", "err", err)
+		}
+		close(g.named)
+		g.log.Info("joined cluster", "cluster", c.Name, "id", c.ID, "ring", c.RingID, "peer", h.Name)
+	}
 	if h.Held >= g.store.Epoch() && h.Held < 1<<62 {
 		g.store.SetEpoch(h.Held + 1)
 	}

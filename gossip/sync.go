@@ -100,7 +100,7 @@ func (g *Gossip) pingLoop(ctx context.Context) error {
 		if g.lag.starved() && g.logRate.allow("starved", g.now()) {
 			g.log.Warn("this daemon is short of CPU or was frozen: its timeouts are longer until it recovers")
 		}
-		slack, large := g.lag.slack(), g.large()
+		slack, large := g.lag.slack(), g.large() || g.fresh() // a new node does not know the size yet
 		g.store.Coalesce(min(g.Backoff(), g.t.retry))
 		for _, l := range g.someLinks() {
 			interval := g.t.ping

@@ -77,6 +77,9 @@ func (k *tracker) probesDue(now time.Time) map[state.NodeID]*silence {
 	due, interval := map[state.NodeID]*silence{}, k.t.Probe*time.Duration(2+len(k.live)/16)+k.slack
 	for id, s := range k.silences {
 		matters := k.late(id, now) || k.live[id].Serving && k.forwards(id, now)
+		if k.live[id].State == state.Unknown && min(now.Sub(s.since), now.Sub(s.probed)) < 8*k.slack {
+			continue // a busy node has many that the membership has yet to show
+		}
 		if matters && !s.probing && k.probing < maxProbes && (now.Sub(s.probed) >= interval || !s.pathLost.IsZero() &&
 			now.Sub(s.probed) >= k.t.Probe) {
 			s.probing, due[id] = true, s
