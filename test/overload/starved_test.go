@@ -100,7 +100,8 @@ func throttle(pid int) (resume func()) {
 func serve(s *scenario.Scenario, i int) string {
 	name := fmt.Sprintf("w%d", i)
 	s.Workload(i, name, "--label app="+name).Serve(80)
-	out := s.Run(node(i), fmt.Sprintf("nodectl service add s%d --port 80 --select app=%s --node-port %d", i, name, 30080+i))
+	out := s.Run(node(i), fmt.Sprintf("nodectl service add s%d --port 80 --check http --select app=%s --node-port %d",
+		i, name, 30080+i))
 	return s.Match(out, `(10\.\d+\.\d+\.\d+)`) + ":80"
 }
 

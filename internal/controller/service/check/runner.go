@@ -24,6 +24,13 @@ const (
 // storeAgain is how long to wait after a result could not be stored.
 const storeAgain = time.Second
 
+// A daemon that was frozen or starved notices it by its timers.
+const (
+	lateBy      = 100 * time.Millisecond // a timeout that fires so late says nothing about the backend
+	mostExtra   = 20 * time.Second       // that the check gets then
+	pausedAfter = 3 * time.Second        // a check that is so overdue has an outdated result
+)
+
 // Options says where results come from and go to.
 type Options struct {
 	// Load returns the result that is stored for an assignment.
@@ -135,7 +142,7 @@ func (r *Runner) start(c *checker) {
 func (r *Runner) serve(ctx context.Context, c *checker, d Assignment) {
 	now := time.Now()
 	h := begin(d, r.opt.Load(c.key), now)
-	failing := false
+	failing, outdated := false, false
 	defer func() { r.metrics.turn(failing, false) }()
 	// Those that begin together must not ask together for ever after.
 	next := now.Add(rand.N(min(time.Duration(h.assignment.Interval), time.Second)/4 + 1))
@@ -172,6 +179,7 @@ func (r *Runner) serve(ctx context.Context, c *checker, d Assignment) {
 		if h.assignment.Type == "" || now.Before(next) {
 			continue
 		}
+		outdated = outdated || now.Sub(next) > pausedAfter
 		next = now.Add(jitter(time.Duration(h.assignment.Interval)))
 		err := r.ask(ctx, h.assignment)
 		if ctx.Err() != nil {
@@ -184,6 +192,10 @@ func (r *Runner) serve(ctx context.Context, c *checker, d Assignment) {
 			} else {
 				r.opt.Logger.Warn("backend fails its check", "check", c.key, "err", h.why)
 			}
+		}
+		// Other nodes use this node's result again as soon as it responds, so the missed checks follow at once.
+		if outdated = outdated && err != nil && h.ok; outdated {
+			next = time.Now()
 		}
 	}
 }
@@ -216,10 +228,17 @@ func (r *Runner) ask(ctx context.Context, d Assignment) error {
 		return ctx.Err()
 	}
 	defer func() { <-slots }()
-	limited, cancel := context.WithTimeout(ctx, time.Duration(d.Timeout))
-	defer cancel()
 	start := time.Now()
-	err := r.opt.run(limited, d.Probe)
+	try := func(timeout time.Duration) error {
+		limited, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		return r.opt.run(limited, d.Probe)
+	}
+	timeout := time.Duration(d.Timeout)
+	err := try(timeout)
+	if late := time.Since(start) - timeout; err != nil && late > lateBy && ctx.Err() == nil {
+		err = try(timeout + min(16*late, mostExtra))
+	}
 	if ctx.Err() == nil {
 		r.metrics.ran(d.Type, err, time.Since(start))
 	}
