@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"time"
 
 	"nodenet/gossip/identity"
@@ -108,7 +109,7 @@ func (g *Gossip) answer(ctx context.Context, raw net.Conn, remote netip.Addr, sl
 	defer slot.done()
 	stop := context.AfterFunc(ctx, func() { raw.Close() })
 	defer stop()
-	raw.SetDeadline(time.Now().Add(g.t.handshake + g.lag.slack()))
+	_ = raw.SetDeadline(time.Now().Add(g.t.handshake + g.lag.slack()))
 	c := tlsConfig(g.keeper.Held().Cert, alpnSync, alpnJoin, alpnStream)
 	c.GetConfigForClient = func(h *tls.ClientHelloInfo) (*tls.Config, error) {
 		member := g.keeper.Held().Caller(h.ServerName)
@@ -204,7 +205,11 @@ func (g *Gossip) dialTLS(ctx context.Context, addr, protocol string) (conn secur
 	if err := conn.HandshakeContext(ctx); err != nil {
 		stop()
 		raw.Close()
-		return nil, nil, fmt.Errorf("TLS handshake with %s: %w: is that nodenet's sync port?", addr, err)
+		hint := "is that nodenet's sync port?"
+		if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded) {
+			hint = "the daemon there may be frozen or overloaded"
+		}
+		return nil, nil, fmt.Errorf("TLS handshake with %s: %w: %s", addr, err, hint)
 	}
 	return conn, stop, nil
 }

@@ -140,7 +140,7 @@ func (c *pacedConn) Read(b []byte) (int, error) {
 
 func (c *pacedConn) Write(b []byte) (n int, err error) {
 	for piece := range slices.Chunk(b, pieceBytes) {
-		c.SetWriteDeadline(time.Now().Add(c.link.g.t.keepalive() + c.link.g.lag.slack()))
+		_ = c.SetWriteDeadline(time.Now().Add(c.link.g.t.keepalive() + c.link.g.lag.slack()))
 		k, err := c.Conn.Write(piece)
 		if n += k; err != nil {
 			return n, err

@@ -201,7 +201,7 @@ func labUpFlags(cmd *cobra.Command, f *labFlags, o *lab.Options) func() error {
 func (c *cli) labDownCmd(f *labFlags) *cobra.Command {
 	return &cobra.Command{
 		Use:   "down",
-		Short: "Remove a lab with all its processes, namespaces and files",
+		Short: "Remove a lab with its daemons, workloads, namespaces and files",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			l, err := f.open()
 			if errors.Is(err, fs.ErrNotExist) {

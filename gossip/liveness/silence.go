@@ -20,6 +20,9 @@ import (
 // maxProbes bounds the nodes that are probed at the same time.
 const maxProbes = 128
 
+// keepSlack is how many times its slack a late node waits beyond Timings.Keep: its own membership may be what lags.
+const keepSlack = 15
+
 // Kernel is the result of probing a node.
 type Kernel struct {
 	Listens  bool // the daemon's process exists
@@ -29,9 +32,10 @@ type Kernel struct {
 // silence is the state of a node whose daemon does not respond. Until the first probe ends, its kernel counts as alive.
 type silence struct {
 	since    time.Time
-	closed   bool      // a probe found no process
-	pathLost time.Time // zero: the data path responds
-	probed   time.Time // when the last probe ended
+	extra    time.Duration // added to Timings.Keep, because this node was late itself
+	closed   bool          // a probe found no process
+	pathLost time.Time     // zero: the data path responds
+	probed   time.Time     // when the last probe ended
 	probing  bool
 }
 
@@ -47,6 +51,9 @@ func (k *tracker) weigh(id state.NodeID, was, st state.Liveness, now time.Time) 
 	if k.silences[id] == nil {
 		k.silences[id] = &silence{since: now}
 	}
+	if s := k.silences[id]; !s.closed {
+		s.extra = max(s.extra, keepSlack*k.slack)
+	}
 	switch {
 	case !k.late(id, now):
 		return st, false
@@ -59,7 +66,7 @@ func (k *tracker) weigh(id state.NodeID, was, st state.Liveness, now time.Time) 
 // late reports whether a silent node's daemon may still respond.
 func (k *tracker) late(id state.NodeID, now time.Time) bool {
 	s := k.silences[id]
-	return s != nil && !s.closed && now.Sub(s.since) < k.t.Keep
+	return s != nil && !s.closed && now.Sub(s.since) < k.t.Keep+s.extra
 }
 
 // forwards reports whether a silent node's workloads count as reachable.
@@ -68,7 +75,7 @@ func (k *tracker) forwards(id state.NodeID, now time.Time) bool {
 	if k.late(id, now) {
 		hold += k.slack
 	}
-	return s != nil && now.Sub(s.since) < k.t.Keep && (s.pathLost.IsZero() || now.Sub(s.pathLost) < hold)
+	return s != nil && now.Sub(s.since) < k.t.Keep+s.extra && (s.pathLost.IsZero() || now.Sub(s.pathLost) < hold)
 }
 
 // probesDue returns the nodes to probe now, and marks them. A node of a large cluster is probed by many, and so less

@@ -39,7 +39,7 @@ func TestSilentNode(t *testing.T) {
 		"frozen without a data path": {first: Kernel{Listens: true}, later: off,
 			want: []string{"0 stalled", "3 suspect, withdrawn", "31 dead, withdrawn"}},
 		"a late node waits for a frozen one": {first: frozen, later: frozen, slack: 10 * time.Second,
-			want: []string{"0 alive", "10 stalled", "120 dead", "123 dead, withdrawn"}},
+			want: []string{"0 alive", "10 stalled", "270 dead", "273 dead, withdrawn"}},
 		"a late node notices a power cut": {first: off, later: off, slack: 10 * time.Second,
 			want: []string{"0 alive", "1 dead", "3 dead, withdrawn"}},
 	} {
@@ -53,7 +53,7 @@ func TestSilentNode(t *testing.T) {
 			var got []string
 			var running *silence
 			last, kernel := "", c.first
-			for second := range 200 {
+			for second := range 300 {
 				now := start.Add(time.Duration(second) * time.Second)
 				if second == 30 {
 					kernel = c.later
@@ -66,7 +66,7 @@ func TestSilentNode(t *testing.T) {
 					got = append(got, fmt.Sprint(second, " ", last))
 				}
 				running = k.probesDue(now)[n[1]]
-				if running != nil && second > 120 {
+				if running != nil && second > 270 {
 					t.Fatalf("still probed at second %d", second)
 				}
 			}

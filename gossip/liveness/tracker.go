@@ -179,7 +179,8 @@ func (k *tracker) compute(now time.Time, known []state.NodeID, left map[state.No
 			st = state.Dead
 		}
 		st, stalled := k.weigh(id, was.State, st, now)
-		timed = timed || joining || talking && !shown || k.silences[id] != nil && now.Sub(k.silences[id].since) < k.t.Keep
+		timed = timed || joining || talking && !shown || k.late(id, now) || k.forwards(id, now) ||
+			st == state.Dead && now.Sub(was.Since) < k.t.Keep // its link may speak again
 		l := state.Live{State: st, Since: was.Since, Stalled: stalled}
 		if !seen || was.State != st {
 			l.Since = now

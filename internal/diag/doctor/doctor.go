@@ -216,6 +216,9 @@ func (x *exam) checkPeers() (out []api.Check) {
 				c.Fix = fmt.Sprintf("see that the node is up, and that it reaches a member on port %d by TCP and UDP",
 					x.Config.Cluster.SyncPort)
 			}
+			if n := x.view.NodeByID(state.NodeID(p.ID)); n != nil && n.Stalled {
+				c.Fix = "its daemon may be frozen or starved: check the load and `systemctl status nodenet` there"
+			}
 			if long, fix := longDead(p.Name, p.State, p.Since, time.Now()); long != "" {
 				c.Detail, c.Fix = c.Detail+", "+long, fix
 			}
