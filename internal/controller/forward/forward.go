@@ -137,7 +137,6 @@ func isDown(n *state.NodeView) bool {
 // ask returns a node's answer to a request. A node that is known to be down is not waited for.
 func (f *Forwarder) ask(ctx context.Context, n *state.NodeView, q request, limit time.Duration) (status int,
 	body io.Reader, err error) {
-	began := time.Now()
 	if isDown(n) {
 		return 0, nil, api.Errorf(api.CodeNoAnswer, "node %s does not answer: it is dead", n.Name)
 	}
@@ -150,9 +149,8 @@ func (f *Forwarder) ask(ctx context.Context, n *state.NodeView, q request, limit
 	case refused:
 		return 0, nil, fmt.Errorf("node %s: %s", n.Name, remote.Message)
 	case errors.Is(err, context.DeadlineExceeded):
-		return 0, nil, api.Errorf(api.CodeNoAnswer, "node %s does not answer within %s: its daemon is frozen or "+
-			"overloaded, or the path to it is down: run `nodectl status` there", n.Name,
-			min(limit, time.Since(began).Round(time.Second)))
+		return 0, nil, api.Errorf(api.CodeNoAnswer, "node %s does not answer in time: its daemon is frozen or "+
+			"overloaded, or the path to it is down: run `nodectl status` there", n.Name)
 	case err != nil:
 		return 0, nil, api.Errorf(api.CodeNoAnswer, "node %s does not answer: %v: run `nodectl status` there", n.Name, err)
 	case a.Status != http.StatusOK && (a.Status < 400 || a.Status > 599): // a client would follow a redirect

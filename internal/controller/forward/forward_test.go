@@ -135,7 +135,7 @@ func TestNodesWithoutAnAnswer(t *testing.T) {
 	c.add("moved", serving(control.Routes{"GET /name": http.RedirectHandler("/other", http.StatusFound).ServeHTTP}))
 	for _, tt := range []struct{ node, code, want string }{
 		{"dead", api.CodeNoAnswer, "it is dead"}, {"cut", api.CodeNoAnswer, "not connected"},
-		{"slow", api.CodeNoAnswer, "within 1m"}, {"older", api.CodeOlderNode, "upgrade it"},
+		{"slow", api.CodeNoAnswer, "frozen or overloaded"}, {"older", api.CodeOlderNode, "upgrade it"},
 		{"fewer", api.CodeOlderNode, "upgrade it"}, {"twin", api.CodeInvalid, "use an ID"},
 		{"moved", "", "unexpected status 302"}, {"oldr", api.CodeNotFound, "did you mean older"},
 	} {
