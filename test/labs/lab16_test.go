@@ -44,6 +44,7 @@ network vms 10.245.0.0/16 {
 
 	s.Say("It has the cluster's resolver, and the way out:")
 	pod := s.Workload(2, "pod", "--network vms")
+	s.Until(scenario.Machine, "ip netns exec vm dig +short pod.default.pod.cluster.local", "^"+pod.Addr+"$")
 	s.Want(vm.Run("dig +short pod.default.pod.cluster.local"), "^"+pod.Addr+"$")
 	s.Want(vm.Run(curl+"http://203.0.113.10/"), `^outside saw 192\.168\.1\.11$`)
 	s.Say("On the other node its name leads to it:")

@@ -45,6 +45,9 @@ func (s *Scenario) Attach(node int, name, flags string) *Workload {
 	if addr, _, ok := strings.Cut(strings.TrimSpace(out), "/"); ok {
 		w.Addr = addr
 	}
+	if s.page.path != "" { // the next command of a page is often on another node, and comes sooner than a reader could type it
+		_, _ = s.Exec(w.Node, "nodectl wait --converged --timeout 5s") // fails on pages that cut nodes off
+	}
 	for i, old := range s.workload {
 		if old.Name == name {
 			s.workload[i] = w
