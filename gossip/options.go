@@ -101,7 +101,7 @@ func (t *timings) life() time.Duration { return 3 * t.ping }
 func (t *timings) keepalive() time.Duration { return 5 * t.ping }
 
 // slowHandshake is how long a handshake with a member may take once TCP has connected. A busy node that gave up sooner
-// would have done the expensive part in vain, and would do it again.
+// would have to repeat the expensive part.
 func (t *timings) slowHandshake() time.Duration { return 4 * t.handshake }
 
 // challenge is how long the other holder of a node key has to answer.

@@ -17,7 +17,7 @@ import (
 
 var restartNodes = flag.Int("restart.nodes", 50, "nodes of TestPowerCut")
 
-// What a simulated node pays for its input. The test prints the sum beside the CPU time that the simulation really took.
+// A simulated node is charged this CPU time for its input. The test prints the sum beside the measured CPU time.
 const (
 	costMessage   = 300 * time.Microsecond
 	costByte      = 500 * time.Nanosecond
