@@ -82,6 +82,8 @@ type Interface struct {
 	Peer string `json:"peer,omitempty"`
 	// Reserved is the endpoint of mode ipam whose address the interface takes over.
 	Reserved string `json:"reserved,omitempty"`
+	// NoIPv6 leaves out the IPv6 address and routes of a dual-stack network.
+	NoIPv6 bool `json:"noIpv6,omitempty"`
 }
 
 // Tap says who may use the network card of a virtual machine without being root, and whether by

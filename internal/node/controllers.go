@@ -130,6 +130,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 			return errors.Join(n.services.CheckLabels(namespace, labels), webroutes.CheckLabels(namespace, labels))
 		},
 		RouteServices: n.overlay.RouteServices,
+		IPv6Disabled:  n.overlay.IPv6Disabled,
 		LabelsFollow:  func(a *spec.Attachment) bool { return n.docker.LabelsFollow(a) || n.podman.LabelsFollow(a) },
 		Held:          n.leases.Offered, Advertise: advertise, Boot: n.boot,
 		Resolver: n.resolver,
@@ -139,7 +140,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	n.podman = docker.NewPodman(docker.PodmanOptions{Env: env, Describe: n.attachments.Describe})
 	env.Log, env.Part = n.Log.With("part", "docker"), n.parts.of("docker")
 	n.docker = docker.New(docker.Options{Env: env, Attachments: n.attachments, Networks: n.networks, Podman: n.podman,
-		HasLink: n.overlay.HasLink, Gateways: n.overlay.DefaultGateways, HoldPorts: n.ports.Hold})
+		HasLink: n.overlay.HasLink, Gateways: n.overlay.DefaultGateways, HoldPorts: n.ports.Hold, Sysctls: n.overlay})
 	env.Log, env.Part = n.Log.With("part", "nomad"), n.parts.of("nomad")
 	n.nomad = nomad.New(nomad.Options{Env: env, Attachments: n.attachments, Getenv: os.Getenv, IsRoots: sockets.IsRoots})
 	n.names = names.New(names.Options{Env: n.Env, DNS: n.dns, Advertise: advertise})

@@ -143,6 +143,16 @@ func TestSystemDocker(t *testing.T) {
 	two.sees(once+"ping -c1 -W3 db", "1 packets received")
 	s.Gone("node2", "nodectl endpoints", "db.storage")
 
+	t.Log("disable_ipv6 stays set, at the start and on a network that is connected later")
+	const noIPv6 = " --sysctl net.ipv6.conf.all.disable_ipv6=1 bb sleep 1000"
+	one.run(run + "v4early --network pods" + noIPv6)
+	one.run(run + "v4late" + noIPv6 + " && docker network connect pods v4late")
+	for _, name := range []string{"v4early", "v4late"} {
+		s.Reject(one.run("docker exec "+name+" ip address"), "inet6")
+		s.Until("node1", "nodectl endpoints", name+`\.default +10\.244\.\S+ +node1`)
+	}
+	one.run("docker rm -f v4early v4late")
+
 	t.Log("nothing stays")
 	one.run("docker rm -f db web1")
 	two.run("docker rm -f web2")

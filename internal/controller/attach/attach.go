@@ -80,6 +80,8 @@ type Options struct {
 	LabelsFollow func(*spec.Attachment) bool
 	// RouteServices gives a container its routes to services; see overlay.Overlay.
 	RouteServices func(*spec.Attachment, spec.ServiceRange) error
+	// IPv6Disabled reads a workload's disable_ipv6; see overlay.Overlay. Nil: none has it set.
+	IPv6Disabled func(netns, ifName string) bool
 }
 
 // Links makes, removes and compares interfaces; see overlay.Overlay.
@@ -134,6 +136,7 @@ func (c *Attachments) Attach(ctx context.Context, r api.AttachRequest) (*api.Att
 	if err := checkRequest(&r); err != nil {
 		return nil, err
 	}
+	c.keepIPv6Off(&r)
 	a := &r.Attachment
 	a.Kind = cmp.Or(a.Kind, state.EndpointAttach)
 	a.Boot, a.Created = c.Boot, spec.Time(time.Now().Unix())

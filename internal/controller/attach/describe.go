@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -64,8 +65,12 @@ func (c *Attachments) Describe(ctx context.Context, id string, d api.Description
 		}
 	}
 	d.Labels = completeLabels(d.Labels)
+	noIPv6 := c.lostIPv6(id, d.Netns, ifNames)
 	err = c.Ensure(ctx, func(sn *state.Snapshot) (ops []state.Op) {
 		for _, e := range c.described(sn, id, &d, ifNames) {
+			if noIPv6[e.ID] {
+				e.Addrs = slices.DeleteFunc(slices.Clone(e.Addrs), netip.Addr.Is6)
+			}
 			if was, ok := state.Lookup[state.Endpoint](sn, c.endpointID(e.ID)); ok && !sameRecord(was, e) {
 				ops = append(ops, state.Put(state.Owner, state.KindEndpoint, e.ID, *e))
 			}

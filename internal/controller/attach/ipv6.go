@@ -1,9 +1,13 @@
 package attach
 
 import (
+	"cmp"
 	"net/netip"
+	"slices"
+	"strings"
 
 	"nodenet/api"
+	"nodenet/internal/state"
 	"nodenet/spec"
 )
 
@@ -13,6 +17,9 @@ func wanted(nw *spec.Network, i *spec.Interface) (netip.Addr, error) {
 	ip, ip6 := i.Addr(false).Prefix.Addr(), i.Addr(true).Prefix.Addr()
 	if !ip6.IsValid() {
 		return ip, nil
+	}
+	if i.NoIPv6 {
+		return ip, api.Invalid("address %s: the interface has noIpv6: leave one of them out", ip6)
 	}
 	if !nw.Prefix6.IsValid() {
 		return ip, api.Invalid("address %s: network %s has no IPv6 prefix: write one after %s in the Nodefile",
@@ -29,4 +36,35 @@ func wanted(nw *spec.Network, i *spec.Interface) (netip.Addr, error) {
 			"or for one of them", ip, ip6, twin, ip6)
 	}
 	return twin, nil
+}
+
+// keepIPv6Off sets NoIPv6 for the interfaces of a namespace with disable_ipv6, unless they ask for an IPv6 address.
+//
+// Docker before version 26 sets that sysctl in all its namespaces, also those that Nomad passes to CNI. There, and for
+// configurations of the reference plugins, IPv6 is enabled as these do (containernetworking/cni#531).
+func (c *Attachments) keepIPv6Off(r *api.AttachRequest) {
+	if c.IPv6Disabled == nil || r.Netns == "" || r.Define != nil || strings.Contains(r.Netns, "/docker/netns/") {
+		return
+	}
+	for n := range r.Interfaces {
+		i := &r.Interfaces[n]
+		nw, ok := c.Network(c.Store.Snapshot(), i.Network)
+		if ok && nw.Prefix6.IsValid() && !i.Addr(true).Prefix.IsValid() && c.IPv6Disabled(r.Netns, "") {
+			i.NoIPv6 = true
+		}
+	}
+}
+
+// lostIPv6 returns the IDs of a container's dual-stack endpoints whose interface has disable_ipv6. Most runtimes
+// apply sysctls after the network, and the kernel then removes the address. ifNames are by MAC.
+func (c *Attachments) lostIPv6(id, netns string, ifNames map[string]string) map[string]bool {
+	if c.IPv6Disabled == nil || netns == "" {
+		return nil
+	}
+	lost := map[string]bool{}
+	for _, e := range state.FindOwn[state.Endpoint](c.Store.Snapshot(), state.ByWorkload(id)) {
+		lost[e.ID] = slices.ContainsFunc(e.Addrs, netip.Addr.Is6) && e.Addrs[0].Is4() &&
+			c.IPv6Disabled(netns, cmp.Or(ifNames[e.MAC], e.IfName))
+	}
+	return lost
 }

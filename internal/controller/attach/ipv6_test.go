@@ -39,3 +39,27 @@ func TestWantedIPv6Address(t *testing.T) {
 		})
 	}
 }
+
+func TestIPv6StaysOff(t *testing.T) {
+	for name, tt := range map[string]struct{ netns, ask, want string }{
+		"disabled":           {"/run/netns/off", "10.244.0.9", "10.244.0.9"},
+		"enabled":            {"/run/netns/on", "10.244.0.9", "10.244.0.9 fd00:10:244::9"},
+		"address requested":  {"/run/netns/off", "fd00:10:244::9", "10.244.0.9 fd00:10:244::9"},
+		"disabled by Docker": {"/var/run/docker/netns/off", "10.244.0.9", "10.244.0.9 fd00:10:244::9"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := newNode(t)
+			n.IPv6Disabled = func(netns, _ string) bool { return strings.HasSuffix(netns, "off") }
+			r := request("w", "pods", "", tt.ask)
+			r.Netns = tt.netns
+			n.keepIPv6Off(&r)
+			ep, err := n.reserved(t, r)
+			if got := strings.Join(texts(ep.Addrs), " "); err != nil || got != tt.want {
+				t.Fatalf("got %s, %v, want %s", got, err, tt.want)
+			}
+			if i := n.Attachment(&ep).Interfaces[0]; len(i.Addrs) != len(ep.Addrs) || len(i.Routes) != len(ep.Addrs) {
+				t.Errorf("CHECK expects %v and %v", i.Addrs, i.Routes)
+			}
+		})
+	}
+}

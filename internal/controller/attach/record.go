@@ -67,6 +67,7 @@ func (c *Attachments) attachment(eps ...*state.Endpoint) *spec.Attachment {
 		case len(e.Addrs) > 0 && len(nw.Sets) > 0:
 			addresses(&i, c.subnetAddrs(sn, nw, e))
 		case len(e.Addrs) > 0:
+			i.NoIPv6 = nw.Prefix6.IsValid() && !slices.ContainsFunc(e.Addrs, netip.Addr.Is6)
 			address(&i, c.when(sn, nw, e), netip.PrefixFrom(e.Addrs[0], e.PrefixLen), e.Gateway)
 		}
 		a.Interfaces = append(a.Interfaces, i)
@@ -100,7 +101,9 @@ func (c *Attachments) when(sn *state.Snapshot, nw *spec.Network, e *state.Endpoi
 func address(i *spec.Interface, nw *spec.Network, p netip.Prefix, gateway netip.Addr) {
 	more := i.Routes
 	i.Addrs, i.Routes = []spec.InterfaceAddr{{Prefix: p, Gateway: gateway}}, nil
-	if a := nw.Twin(p.Addr()); a.IsValid() {
+	if i.NoIPv6 {
+		more = slices.DeleteFunc(slices.Clone(more), func(r spec.Route) bool { return r.Prefix.Addr().Is6() })
+	} else if a := nw.Twin(p.Addr()); a.IsValid() {
 		i.Addrs = append(i.Addrs, spec.InterfaceAddr{Prefix: netip.PrefixFrom(a, nw.TwinPrefix(p).Bits()),
 			Gateway: nw.Twin(gateway)})
 	}

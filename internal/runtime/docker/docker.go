@@ -10,7 +10,7 @@
 //
 //   - dockerd moves and configures the interface itself. So attach leaves the container's end in the node's
 //     namespace (Interface.Peer).
-//   - At Join, which dockerd calls before the container has a process, there is no network namespace yet.
+//   - Before version 28, a container that starts has no network namespace yet at Join.
 //   - A range is requested before its network exists, and a network is made without its name. The name comes
 //     with Docker's list of networks.
 //   - Never ask Docker's API from within a call of the driver. dockerd may hold a lock until the call returns.
@@ -66,6 +66,8 @@ type Options struct {
 	HasLink   func(name string) bool                   // in the node's own network namespace
 	Gateways  func(netns string) ([]netip.Addr, error) // of the default routes there
 	HoldPorts func()                                   // see publish.Ports.Hold
+
+	Sysctls Sysctls // nil: no container has disable_ipv6
 }
 
 // Attachments are the workloads of this node; see attach.Attachments.
@@ -106,6 +108,7 @@ type Docker struct {
 	deleted   map[string]chan struct{} // by Docker's ID: removed by somebody else; closed once that is carried over
 	had       map[string]dockerNetwork // by name: what this dockerd had after the last comparison
 	sandboxes string                   // the directory with the network namespaces of containers
+	noIPv6    map[string]string        // by Docker's ID of an endpoint: its network namespace, if that has disable_ipv6
 	adopted   map[string]bool          // attachments of running containers that Adopt connects
 	offered   map[string]bool          // names of networks that the cluster and Docker have
 	version   string                   // of Docker; empty: it does not run
@@ -118,7 +121,7 @@ func New(o Options) *Docker {
 	d := &Docker{Options: o, client: newClient(apiSocket(o.Config.Node.Socket)),
 		endpoints: map[string]endpoint{}, asked: map[netip.Prefix]bool{}, made: map[string]*spec.Network{},
 		removed: map[string]bool{}, adopted: map[string]bool{}, offered: map[string]bool{}, warnings: map[string]string{},
-		deleted: map[string]chan struct{}{}, sandboxes: "/var/run/docker/netns"}
+		deleted: map[string]chan struct{}{}, noIPv6: map[string]string{}, sandboxes: "/var/run/docker/netns"}
 	d.networks = reconcile.New(reconcile.Options[[]spec.Network]{
 		Name: "docker", Logger: o.Log, Part: o.Part, Apply: d.applyNetworks, Same: sameNetworks,
 	})

@@ -82,13 +82,17 @@ func (d *Docker) deleteNetwork(_ context.Context, q struct{ NetworkID string }) 
 // endpoint is what CreateEndpoint says of a container's interface.
 type endpoint struct {
 	Address, AddressIPv6, MacAddress string
-	trusted                          bool
+	trusted, noIPv6                  bool
 }
 
 type endpointRequest struct {
 	EndpointID string
 	Interface  endpoint
-	Options    struct{ Trusted string } // among the values of --driver-opt
+	NetworkID  string
+	Options    struct { // among the values of --driver-opt
+		Trusted string
+		Sysctls string `json:"com.docker.network.endpoint.sysctls"`
+	}
 }
 
 // createEndpoint remembers the address. The container is known at Join, a moment later.
@@ -101,10 +105,11 @@ func (d *Docker) createEndpoint(_ context.Context, q endpointRequest) (any, erro
 	if q.Interface.trusted, err = strconv.ParseBool(cmp.Or(q.Options.Trusted, "false")); err != nil {
 		return nil, fmt.Errorf("option %s: %q: write true or false", driveropts.Trusted, q.Options.Trusted)
 	}
+	q.Interface.noIPv6 = d.declinesIPv6(&q)
 	d.mu.Lock()
 	d.endpoints[q.EndpointID] = q.Interface
 	d.mu.Unlock()
-	if r := d.reservation(p.Addr()); r != nil && q.Interface.AddressIPv6 == "" {
+	if r := d.reservation(p.Addr()); r != nil && q.Interface.AddressIPv6 == "" && !q.Interface.noIPv6 {
 		// The cluster has IPv6 on this network, and Docker does not know.
 		if nw, ok := d.Network(d.Store.Snapshot(), r.Network); ok && nw.Prefix6.IsValid() {
 			out["AddressIPv6"] = netip.PrefixFrom(nw.Twin(p.Addr()), 128-(32-p.Bits())).String()
@@ -146,11 +151,17 @@ func (d *Docker) join(ctx context.Context, q joinRequest) (*joinAnswer, error) {
 	}
 	// All interfaces of a container are one attachment. Their names follow once it runs.
 	i := spec.Interface{Name: short(q.EndpointID), Network: r.Network, MAC: e.MacAddress, Reserved: r.ID,
-		Addrs: []spec.InterfaceAddr{spec.Wanted(p.Addr())}, NoDefaultRoute: true, Trusted: e.trusted}
+		Addrs: []spec.InterfaceAddr{spec.Wanted(p.Addr())}, NoDefaultRoute: true, Trusted: e.trusted, NoIPv6: e.noIPv6}
 	req := api.AttachRequest{Attachment: spec.Attachment{ID: short(path.Base(q.SandboxKey)), Kind: state.EndpointDocker}}
 	if nw, ok := d.Network(d.Store.Snapshot(), r.Network); ok {
 		req.Namespace = nw.Namespace // the container may ask for names at once
 		i.Trusted = i.Trusted || nw.Trusted && nw.Source == spec.FromDocker
+		if nw.Prefix6.IsValid() && !i.NoIPv6 && d.disabledIn(q.SandboxKey) {
+			i.NoIPv6 = true
+			d.mu.Lock()
+			d.noIPv6[q.EndpointID] = q.SandboxKey
+			d.mu.Unlock()
+		}
 	}
 	i.Peer = spec.PeerName(req.EndpointID(i.Name))
 	req.Interfaces = []spec.Interface{i}
@@ -221,6 +232,7 @@ func (d *Docker) connected(id string) *state.Endpoint {
 func (d *Docker) deleteEndpoint(ctx context.Context, q struct{ EndpointID string }) (empty, error) {
 	d.mu.Lock()
 	delete(d.endpoints, q.EndpointID)
+	delete(d.noIPv6, q.EndpointID)
 	d.mu.Unlock()
 	if e := d.connected(q.EndpointID); e != nil {
 		return empty{}, d.detach(ctx, e)

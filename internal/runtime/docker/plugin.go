@@ -91,7 +91,7 @@ func (d *Docker) calls() http.Handler {
 		"/NetworkDriver.DeleteNetwork":               answer(d.Part, d.deleteNetwork),
 		"/NetworkDriver.CreateEndpoint":              answer(d.Part, d.createEndpoint),
 		"/NetworkDriver.DeleteEndpoint":              answer(d.Part, d.deleteEndpoint),
-		"/NetworkDriver.EndpointOperInfo":            fixed(map[string]any{"Value": empty{}}),
+		"/NetworkDriver.EndpointOperInfo":            answer(d.Part, d.endpointInfo),
 		"/NetworkDriver.Join":                        answer(d.Part, starting(d.join)),
 		"/NetworkDriver.Leave":                       fixed(empty{}), // DeleteEndpoint follows
 		"/NetworkDriver.ProgramExternalConnectivity": answer(d.Part, starting(d.publish)),
