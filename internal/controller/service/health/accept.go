@@ -7,10 +7,9 @@ import (
 	"sync"
 	"time"
 
+	"nodenet/internal/base/synprobe"
 	"nodenet/internal/controller"
-	"nodenet/internal/controller/service/check"
 	"nodenet/internal/state"
-	"nodenet/spec"
 )
 
 // A container's port is tried often at first, when most programs open theirs, and then once a second.
@@ -25,8 +24,8 @@ type awaited struct {
 	addr     netip.AddrPort
 }
 
-// RunNewBackends connects to the ports that services wait for, until each has accepted one connection; see
-// state.Container.Unproven.
+// RunNewBackends probes the ports that services wait for, until each is open; see state.Container.Unproven. No health
+// check asks for this, so the probe is half-open and the program sees no connection.
 func (hc *Health) RunNewBackends(ctx context.Context) error {
 	var tries sync.WaitGroup
 	defer tries.Wait()
@@ -84,14 +83,11 @@ func awaitedPorts(sn *state.Snapshot) map[awaited]bool {
 	return ports
 }
 
-// await returns when the port has accepted a connection and its endpoint says so, or with ctx.
+// await returns when the port is open and its endpoint says so, or with ctx.
 func (hc *Health) await(ctx context.Context, port awaited) {
-	probe := check.Probe{Probe: spec.Probe{Type: spec.CheckTCP}, Addr: port.addr}
 	for wait := tryFirst; ; wait = min(wait+wait/4, tryMost) {
-		limited, cancel := context.WithTimeout(ctx, tryMost)
-		err := probe.Run(limited)
-		cancel()
-		if err == nil && hc.Ensure(ctx, func(sn *state.Snapshot) []state.Op { return hc.accepted(sn, port) }) == nil {
+		got, _ := synprobe.Probe(ctx, tryMost, synprobe.Refused, synprobe.Target{To: port.addr}) // repeated after an error
+		if got == synprobe.Open && hc.Ensure(ctx, func(sn *state.Snapshot) []state.Op { return hc.accepted(sn, port) }) == nil {
 			return
 		}
 		select {

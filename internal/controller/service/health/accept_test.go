@@ -116,3 +116,33 @@ func TestNewBackendIsTakenIn(t *testing.T) {
 	listen(fmt.Sprint("127.0.0.3:", port))
 	become("ready ready")
 }
+
+// On a starved host the kernel may complete a probe's handshake, so the test only requires that not all do.
+func TestNewBackendSeesNoConnection(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = l.Close() }()
+	const probes = 5
+	hc := New(Options{Env: fake.New(t).Env})
+	for range probes {
+		hc.await(t.Context(), awaited{addr: netip.MustParseAddrPort(l.Addr().String())})
+	}
+	last, err := net.Dial("tcp", l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = last.Close() }()
+	for range probes {
+		c, err := l.Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = c.Close()
+		if c.RemoteAddr().String() == last.LocalAddr().String() {
+			return
+		}
+	}
+	t.Error("the program has accepted a connection for each probe")
+}
