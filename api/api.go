@@ -444,3 +444,6 @@ type Check struct {
 	Commands []string `json:"commands,omitempty"`
 	Node     string   `json:"node,omitempty"` // that found it; empty: the one that was asked
 }
+
+// PathDoctorPassive is PathDoctor without the connections to services, for programs that poll.
+const PathDoctorPassive = "/v1/doctor/passive"

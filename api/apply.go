@@ -39,7 +39,7 @@ type ObjectChange struct {
 	Action string `json:"action"` // one of the Action constants
 	Kind   string `json:"kind"`   // the first word of its block: network, reserve, service, ingress, policy or name
 	Name   string `json:"name"`
-	// Before and After are its block; empty: it does not exist. Hashes of passwords are masked.
+	// Before and After are its block; empty: it does not exist. Secrets are masked.
 	Before string `json:"before,omitempty"`
 	After  string `json:"after,omitempty"`
 }
@@ -51,7 +51,7 @@ type Applied struct {
 	Warnings  []string       `json:"warnings,omitempty"`
 }
 
-// Export is what commands have stored for the whole cluster. Routes have the hashes of their users' passwords.
+// Export is what commands have stored for the whole cluster. It includes secrets.
 type Export struct {
 	Objects spec.Objects `json:"objects"`
 	// Omitted names what commands have stored besides, for which a file has no form.

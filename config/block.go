@@ -17,7 +17,7 @@ type block struct {
 
 // name is the block's title in errors: its first two keys.
 func (b block) name() string {
-	return strings.Join(b.keys[:min(2, len(b.keys))], " ")
+	return shownLine(b.keys[:min(2, len(b.keys))])
 }
 
 // takes reports whether a word is a directive of the block's kind. It is false for a server block.
@@ -72,7 +72,7 @@ func (r *reader) blocks() []block {
 		case len(all) > 0 && all[len(all)-1].takes(b.keys[0]):
 			above := all[len(all)-1]
 			r.faults.add(b.pos, above.name(), "%s is outside of the block, put it in braces: `%s { %s }`", b.keys[0],
-				strings.Join(above.keys, " "), strings.Join(b.keys, " "))
+				strings.Join(above.keys, " "), shownLine(b.keys))
 			continue
 		default:
 			if !r.bare(&b, len(all) == 0) {
@@ -94,7 +94,7 @@ func (r *reader) keys() (keys []string, opened bool) {
 		switch {
 		case t.text == "{":
 			if comma {
-				r.faults.add(t.pos, strings.Join(keys, " "), "no key after the comma, remove the comma")
+				r.faults.add(t.pos, shownLine(keys), "no key after the comma, remove the comma")
 			}
 			r.at++
 			return keys, true
@@ -115,7 +115,7 @@ func (r *reader) keys() (keys []string, opened bool) {
 		}
 	}
 	if comma {
-		r.faults.add(r.toks[r.at-1].pos, strings.Join(keys, " "), "no key after the comma, remove the comma")
+		r.faults.add(r.toks[r.at-1].pos, shownLine(keys), "no key after the comma, remove the comma")
 	}
 	return keys, false
 }

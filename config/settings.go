@@ -93,7 +93,7 @@ var clusterSettings = []spec.Setting[Cluster]{
 	spec.Each("join", "HOST[:PORT]...", "nodes to join", func(c *Cluster) *[]string { return &c.Join },
 		word.HostPort).WithTypos(word.HostTypo),
 	spec.One("secret", "FILE", "file with the cluster's secret", func(c *Cluster) *string { return &c.Secret },
-		word.AbsPath),
+		keyFile),
 	spec.One("gossip_port", "PORT", "TCP and UDP port of gossip", func(c *Cluster) *uint16 { return &c.GossipPort },
 		word.Port),
 	spec.One("sync_port", "PORT", "TCP port of replication, and UDP port of encryption", func(c *Cluster) *uint16 { return &c.SyncPort },

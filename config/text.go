@@ -53,7 +53,8 @@ func (s *saved) cutWords(data []byte, toks []token) {
 		for ; len(toks) > 0 && toks[0].pos.Line == no; toks = toks[1:] {
 			read[toks[0].text] = toks[0].pos
 		}
-		for w := range strings.FieldsSeq(line) {
+		words := strings.Fields(line)
+		for i, w := range words {
 			kept, lost, _ := strings.Cut(w, "#")
 			if kept == "" {
 				break
@@ -66,7 +67,8 @@ func (s *saved) cutWords(data []byte, toks []token) {
 				s.flaws.add(pos, "", "%s: the part from # on is dropped, write the port as in %s", w, at)
 			} else if '0' <= lost[0] && lost[0] <= '9' || kept[0] == '/' || strings.Contains(kept, "://") {
 				s.flaws.add(pos, "", "%s: the part from # on is dropped, put the word in double quotes, or a blank "+
-					"before a comment", w)
+					"before a comment", shownWord(words[:i+1]))
+				break // the rest of the line is a comment
 			}
 		}
 	}

@@ -84,8 +84,8 @@ func TestNotices(t *testing.T) {
 		". { forward . 2001:db8::1#5353 }":                                           "as in [2001:db8::1]:5353",
 		"ingress a.test web { response_header Link /a#top }":                         "in double quotes",
 		"ingress a.test web { response_header -Server }":                             "write Server alone",
-		"ingress a.test web { request_header Host $host }":                           "$host is sent as it is",
-		"ingress a.test web { request_header X-Real-IP {remote_host} }":              "{remote_host} is sent as it is",
+		"ingress a.test web { request_header Host $host }":                           "Host: a variable is sent as it is",
+		"ingress a.test web { request_header X-Real-IP {remote_host} }":              "X-Real-IP: a variable is sent as it is",
 
 		". {\nforward . 192.0.2.53 # not 192.0.2.53#5353\nlog#all\n}":                                   "",
 		`ingress a.test web { response_header Link "/a#top" US$dollar $5 {"a":1} }`:                     "",

@@ -103,16 +103,17 @@ var IngressSettings = []Setting[IngressRoute]{
 	Flag("strip_prefix", "remove the route's path from the request's before the service gets it",
 		func(r *IngressRoute) *bool { return &r.StripPrefix }),
 	One("replace_prefix", "PATH", "put this path in the place of the route's before the service gets the request",
-		func(r *IngressRoute) *string { return &r.ReplacePrefix }, parsePath).WithTypos(prefixTypo),
+		func(r *IngressRoute) *string { return &r.ReplacePrefix }, parsePath).WithTypos(prefixTypo).
+		WithSecret(secretString(hideAll, func(r *IngressRoute) *string { return &r.ReplacePrefix })),
 	headerSetting("request_header", "header that the service gets; without a value: does not get",
-		func(r *IngressRoute) *[]Header { return &r.RequestHeaders }),
+		func(r *IngressRoute) *[]Header { return &r.RequestHeaders }, func(string) bool { return true }),
 	headerSetting("response_header", "header that the client gets; without a value: does not get",
-		func(r *IngressRoute) *[]Header { return &r.ResponseHeaders }),
+		func(r *IngressRoute) *[]Header { return &r.ResponseHeaders }, SecretName),
 	Flag("sticky", "a cookie keeps each browser at its backend", func(r *IngressRoute) *bool { return &r.Sticky }),
 	Prefixes("client", "clients that are allowed (default: all)",
 		func(r *IngressRoute) *[]netip.Prefix { return &r.Clients }),
 	Each("user", "NAME:HASH...", "user who may log in, as `htpasswd -nB NAME` prints it",
-		func(r *IngressRoute) *[]string { return &r.Users }, parseUser),
+		func(r *IngressRoute) *[]string { return &r.Users }, parseUser).WithSecret(secretHashes),
 	One("max_upload", "MEGABYTES", "limit for the body of a request",
 		func(r *IngressRoute) *int { return &r.MaxUploadMB }, word.IntIn(1, 1<<20)),
 	One("timeout", "DURATION", "time that the service has to begin its answer",
@@ -135,7 +136,8 @@ var IngressSettings = []Setting[IngressRoute]{
 	Flag("backend_insecure", "do not verify the service's certificate",
 		func(r *IngressRoute) *bool { return &r.BackendInsecure }),
 	One("forward_auth", "SERVICE[:PORT]/PATH", "ask this service whether a request may pass",
-		func(r *IngressRoute) *AuthService { return &r.ForwardAuth }, parseAuthService),
+		func(r *IngressRoute) *AuthService { return &r.ForwardAuth }, parseAuthService).
+		WithSecret(secretString(HideQuery, func(r *IngressRoute) *string { return &r.ForwardAuth.Path })),
 	Each("auth_header", "NAME...", "header of forward_auth's answer that the service gets",
 		func(r *IngressRoute) *[]string { return &r.AuthHeaders }, parseAuthHeader),
 	One("auth_login", "URL", "where browsers are sent if forward_auth answers 401",
@@ -156,8 +158,8 @@ func checkHeaderName(name string) error {
 	return nil
 }
 
-// headerSetting is a header on each line.
-func headerSetting(name, help string, at func(*IngressRoute) *[]Header) Setting[IngressRoute] {
+// headerSetting is a header on each line. secret says by a header's name whether its value is secret.
+func headerSetting(name, help string, at func(*IngressRoute) *[]Header, secret func(string) bool) Setting[IngressRoute] {
 	return Setting[IngressRoute]{
 		Name: name, Args: "NAME [VALUE...]", Help: help, Repeat: true, Commas: true, Typos: headerTypo,
 		Set: func(r *IngressRoute, args []string) error {
@@ -179,7 +181,7 @@ func headerSetting(name, help string, at func(*IngressRoute) *[]Header) Setting[
 				return []string{h.Name, h.Value}
 			})
 		},
-	}
+	}.WithSecret(secretHeaders(secret, at))
 }
 
 // parsePath parses a path, perhaps with a slash at its end.

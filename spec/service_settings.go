@@ -79,7 +79,7 @@ var ServiceSettings = []Setting[Service]{
 		func(s *Service) *string { return &s.Outside }, parsePolicy),
 	One("slow_start", "DURATION", "time that a new backend takes to reach its whole share",
 		func(s *Service) *Duration { return &s.SlowStart }, Between(time.Second, time.Hour, time.Millisecond)),
-	{Name: "check", Args: "TYPE [ARG...]", Help: `health check: tcp, "http [PATH]", "https [PATH]", "exec PROGRAM [ARG...]", udp or "dns [NAME]"`,
+	Setting[Service]{Name: "check", Args: "TYPE [ARG...]", Help: `health check: tcp, "http [PATH]", "https [PATH]", "exec PROGRAM [ARG...]", udp or "dns [NAME]"`,
 		Set: func(s *Service, args []string) (err error) {
 			s.Probe, err = ParseProbe(args)
 			return err
@@ -96,7 +96,7 @@ var ServiceSettings = []Setting[Service]{
 			}
 			return []Directive{{Args: []string{s.Probe.Type}, Block: Print(s, probeSettings)}}
 		},
-		Block: probeSettings},
+		Block: probeSettings}.WithSecret(Secret[Service]{Text: hideCheck}),
 }
 
 // probeSettings are the lines in the braces after `check TYPE`.
@@ -104,7 +104,8 @@ var probeSettings = []Setting[Service]{
 	probeSetting(One("port", "PORT", "port to check (default: the first port's target)",
 		func(p *Probe) *uint16 { return &p.Port }, word.Port)),
 	probeSetting(One("path", "PATH", "path that an http check asks for (default: /)",
-		func(p *Probe) *string { return &p.Path }, word.URLPath)),
+		func(p *Probe) *string { return &p.Path }, word.URLPath).
+		WithSecret(secretString(HideQuery, func(p *Probe) *string { return &p.Path }))),
 	probeSetting(One("host", "NAME", "host name that an http check asks for, or name that a dns check looks up",
 		func(p *Probe) *string { return &p.Host }, word.Host)),
 	probeSetting(Setting[Probe]{Name: "command", Args: "PROGRAM [ARG...]", Help: "program that an exec check runs",
@@ -113,7 +114,7 @@ var probeSettings = []Setting[Service]{
 			return err
 		},
 		Typos: func(args []string) error { return word.Stray(args[0]) },
-		Lines: func(p *Probe) []Directive { return lineIf(len(p.Command) > 0, p.Command...) }}),
+		Lines: func(p *Probe) []Directive { return lineIf(len(p.Command) > 0, p.Command...) }}.WithSecret(secretArguments)),
 	probeSetting(One("interval", "DURATION", "time between two checks (default: 2s)",
 		func(p *Probe) *Duration { return &p.Interval }, Between(minInterval, maxInterval, time.Millisecond))),
 	probeSetting(One("timeout", "DURATION", "time that one check may take (default: 1s)",
@@ -126,8 +127,17 @@ var probeSettings = []Setting[Service]{
 
 // probeSetting makes a probe's setting one of the service that has the probe.
 func probeSetting(s Setting[Probe]) Setting[Service] {
+	var secret *Secret[Service]
+	if s.Secret != nil {
+		secret = &Secret[Service]{Text: s.Secret.Text, Value: func(svc *Service, mask Mask) {
+			if svc.Probe != nil {
+				svc.Probe = new(*svc.Probe)
+				s.Secret.Value(svc.Probe, mask)
+			}
+		}}
+	}
 	return Setting[Service]{
-		Name: s.Name, Args: s.Args, Help: s.Help, Typos: s.Typos,
+		Name: s.Name, Args: s.Args, Help: s.Help, Typos: s.Typos, Secret: secret,
 		Set: func(svc *Service, args []string) error {
 			if svc.Probe == nil { // its type was wrong, and reported
 				return s.Set(&Probe{}, args)

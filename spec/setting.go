@@ -31,6 +31,8 @@ type Setting[T any] struct {
 	Typos func(args []string) error
 	// Block are the settings in the directive's own braces; nil: it has none.
 	Block []Setting[T]
+	// Secret is the part that output hides; nil: none. WithSecret sets it.
+	Secret *Secret[T]
 }
 
 // Directive is a line of a Nodefile with its arguments and the lines in its
@@ -238,7 +240,7 @@ func (s *Setting[T]) SetText(t *T, text string) error {
 			args = strings.Split(args[0], ",")
 		}
 		if len(args) < least || most > 0 && len(args) > most {
-			return fmt.Errorf("%q: want %s", line, s.Args)
+			return fmt.Errorf("%q: want %s", s.HideText(line, Hide), s.Args)
 		}
 		if err := s.Set(t, args); err != nil {
 			return err

@@ -161,9 +161,9 @@ func headerTypo(args []string) error {
 		return fmt.Errorf("%s: the sign would be part of the name, write %s alone to remove the header, or with a "+
 			"value to set it", name, bare)
 	}
-	if v := headerVariable.FindString(strings.Join(args[1:], " ")); v != "" {
-		return fmt.Errorf("%s: %s is sent as it is, write a fixed value or remove the line; the service gets Host and "+
-			"X-Forwarded-For without one", name, v)
+	if headerVariable.MatchString(strings.Join(args[1:], " ")) {
+		return fmt.Errorf("%s: a variable is sent as it is, write a fixed value or remove the line; the service gets "+
+			"Host and X-Forwarded-For without one", name)
 	}
 	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -11,7 +12,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/config"
-	"nodenet/spec"
+	"nodenet/internal/redact"
 )
 
 func (c *cli) applyCmd() *cobra.Command {
@@ -138,12 +139,13 @@ func (c *cli) exportCmd() *cobra.Command {
 		Short: "Print the cluster's networks, services, routes, policies and names as a file for apply",
 		Long: `Print what commands and 'nodectl apply' have stored for the whole cluster. Applying the output
 changes nothing. What Nodefiles, labels and container runtimes declare is not in it.
-It has the hashes of the routes' passwords.`,
+It has secrets, such as the hashes of the routes' passwords.`,
 		Example: "  nodectl export > cluster.conf",
 	}, func(ctx context.Context, d *api.Client, _ []string) (api.Export, error) {
 		e, err := d.Export(ctx)
-		if slices.ContainsFunc(e.Objects.Ingress, func(r spec.IngressRoute) bool { return len(r.Users) > 0 }) {
-			c.warnAll([]string{"the output has hashes of passwords: keep it private, or write `user {$VARIABLE}` in their place"})
+		if !reflect.DeepEqual(redact.Value(e.Objects), e.Objects) {
+			c.warnAll([]string{"the output has secrets, such as hashes of passwords or values of headers: keep it private, " +
+				"or write {$VARIABLE} in their place"})
 		}
 		return e, err
 	}, c.exportText)

@@ -6,14 +6,15 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"nodenet/internal/redact"
+	"nodenet/spec"
 )
 
 var (
-	// secretFlag matches the flags whose values stay out of the cluster's history.
-	secretFlag = regexp.MustCompile(`^--[\w-]*(user|header|secret|token|password|passphrase|key|env|send|replace-prefix)`)
-	// secretPart matches the login and the query of a URL, and the value of a label with a telling name.
-	secretPart = regexp.MustCompile(`(?is)(://)[^/]*:[^/]*@|(\?).+|((?:user|header|secret|token|pass|key|replace-prefix)[^=]*=).+`)
-	plainWord  = regexp.MustCompile(`^[\w@%+=:,./…-]+$`)
+	plainWord = regexp.MustCompile(`^[\w@%+=:,./…-]+$`)
+	labelName = regexp.MustCompile(`(?:^|,)"?([^,=]+)=`)
 )
 
 // commandLine returns a command as the cluster's history shows it: without secrets, and without the arguments of a
@@ -24,20 +25,12 @@ func commandLine(cmd *cobra.Command, args []string) string {
 	if strings.Contains(cmd.Use, "COMMAND") || strings.Contains(cmd.Use, "TOKEN") {
 		own = strings.Count(cmd.CommandPath(), " ")
 	}
-	for i, a := range args {
+	for i, a := range hideArgs(cmd, args, func(string) string { return hidden }) {
 		isValue := i > 0 && takesValue(cmd, args[i-1])
 		if !isValue && (a == "--" || !strings.HasPrefix(a, "-")) {
 			if own--; own < 0 {
 				return strings.Join(append(words, hidden), " ")
 			}
-		}
-		switch name, _, assigns := strings.Cut(a, "="); {
-		case isValue && secretFlag.MatchString(args[i-1]):
-			a = hidden
-		case assigns && secretFlag.MatchString(name):
-			a = name + "=" + hidden
-		default:
-			a = secretPart.ReplaceAllString(a, "$1$2$3"+hidden)
 		}
 		if !plainWord.MatchString(a) {
 			a = strconv.Quote(a)
@@ -45,4 +38,78 @@ func commandLine(cmd *cobra.Command, args []string) string {
 		words = append(words, a)
 	}
 	return strings.Join(words, " ")
+}
+
+// errorText returns an error without the secrets that it quotes from the command line.
+func errorText(cmd *cobra.Command, args []string, err error) string {
+	var secrets []string
+	hideArgs(cmd, args, func(secret string) string {
+		secrets = append(secrets, secret)
+		return spec.Hidden
+	})
+	return redact.Text(spec.HideIn(err.Error(), secrets...), spec.Hide)
+}
+
+// hideArgs masks the values of flags and labels that have a secret.
+func hideArgs(cmd *cobra.Command, args []string, mask spec.Mask) (out []string) {
+	given := map[*pflag.Flag]string{} // a repeated flag may continue its line: --check exec --check PROGRAM
+	for i, a := range args {
+		name, value, _ := strings.Cut(a, "=")
+		if i > 0 && takesValue(cmd, args[i-1]) {
+			name, value = args[i-1], a
+		}
+		head := strings.TrimSuffix(a, value)
+		switch f := cmd.Flag(strings.TrimPrefix(name, "--")); {
+		case f == nil || value == "":
+		case f.Value.Type() == "stringToString":
+			a = head + hideLabels(value, mask)
+		default:
+			given[f] = strings.TrimSpace(given[f] + " " + value)
+			if hasSecret(f, value) || hasSecret(f, given[f]) {
+				a = head + mask(value)
+			}
+		}
+		out = append(out, redact.Text(a, mask))
+	}
+	return out
+}
+
+// hideLabels masks KEY=VALUE,... from its first secret on, because a secret may contain commas and equals signs.
+func hideLabels(text string, mask spec.Mask) string {
+	names := labelName.FindAllStringSubmatchIndex(text, -1)
+	for i, at := range names {
+		value := text[at[1]:]
+		if i+1 < len(names) {
+			value = text[at[1]:names[i+1][0]]
+		}
+		if redact.Label(text[at[2]:at[3]], value, mask) != value {
+			return text[:at[1]] + mask(text[at[1]:])
+		}
+	}
+	if redact.LabelName(text) != text {
+		return mask(text)
+	}
+	return text
+}
+
+// hasSecret reports whether a flag is that of a setting, and the value has a secret of it.
+func hasSecret(f *pflag.Flag, value string) bool {
+	v := f.Value
+	if wrapper, ok := v.(interface{ Unwrap() pflag.Value }); ok {
+		v = wrapper.Unwrap()
+	}
+	s, ok := v.(*settingFlag)
+	return ok && s.hide(value, spec.Hide) != value
+}
+
+// shownArgs returns surplus arguments for a message. They may be the rest of a secret whose quotes were forgotten.
+func shownArgs(cmd *cobra.Command, args []string) []string {
+	shown := args
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		line := strings.Trim(f.Value.String(), "[]") + " " + strings.Join(args, " ")
+		if hasSecret(f, line) || f.Value.Type() == "stringToString" && hideLabels(line, spec.Hide) != line {
+			shown = []string{spec.Hidden}
+		}
+	})
+	return shown
 }

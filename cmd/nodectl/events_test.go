@@ -11,18 +11,22 @@ import (
 func TestCommandLineHasNoSecrets(t *testing.T) {
 	root := newRoot(&cli{})
 	for typed, want := range map[string]string{ // _ stands for a space inside an argument
-		"service add web --port 80 --select app=web":        "service add web --port 80 --select app=web",
-		"ingress add a web --user ann:SECRET --sticky":      "ingress add a web --user … --sticky",
-		"ingress add --request-header=X-Key_SECRET a web":   "ingress add --request-header=… a web",
-		"ingress add a --redirect https://u:SECRET@b/c?k=v": `ingress add a --redirect "https://…b/c?…"`,
-		"attach --label nodenet.ingress.user=ann:SECRET":    "attach --label nodenet.ingress.user=…",
-		"attach --label=db.password=SECRET":                 "attach --label=db.password=…",
-		"ingress add a ui --replace-prefix /SECRET/":        "ingress add a ui --replace-prefix …",
-		"attach --label a.replace-prefix=/SECRET/":          "attach --label a.replace-prefix=…",
-		"exec --name db mysql -pSECRET":                     "exec --name db …",
-		"exec -- mysql -pSECRET":                            "exec …",
-		"join SECRET":                                       "join …",
-		"name add a TXT two_words":                          `name add a TXT "two words"`,
+		"service add web --port 80 --select app=web":           "service add web --port 80 --select app=web",
+		"ingress add a web --user ann:SECRET --sticky":         "ingress add a web --user … --sticky",
+		"ingress add --request-header=X-Key_SECRET a web":      "ingress add --request-header=… a web",
+		"ingress add a --redirect https://u:SECRET@b/c?key=v":  `ingress add a --redirect "https://…@b/c?key=…"`,
+		"attach --label nodenet.ingress.user=ann:SECRET":       "attach --label nodenet.ingress.user=…",
+		"attach --label=db.password=SECRET":                    "attach --label=db.password=…",
+		"ingress add a ui --replace-prefix /SECRET/":           "ingress add a ui --replace-prefix …",
+		"attach --label nodenet.io/replace-prefix=/SECRET/":    "attach --label nodenet.io/replace-prefix=…",
+		"exec --name db mysql -pSECRET":                        "exec --name db …",
+		"exec -- mysql -pSECRET":                               "exec …",
+		"service add a --check exec_/bin/x_SECRET":             "service add a --check …",
+		"service add a --check exec --check /x --check SECRET": "service add a --check exec --check /x --check …",
+		"service add a --check http --check-path /?k=SECRET":   "service add a --check http --check-path …",
+		"attach --label a=b,nodenet.io/ingress-usr=x,y=SECRET": "attach --label a=b,nodenet.io/ingress-usr=…",
+		"join SECRET":              "join …",
+		"name add a TXT two_words": `name add a TXT "two words"`,
 	} {
 		args := strings.Fields(typed)
 		for i := range args {

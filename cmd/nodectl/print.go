@@ -12,6 +12,7 @@ import (
 
 	"nodenet/internal/compat/oldjson"
 	"nodenet/internal/diag/describe"
+	"nodenet/internal/redact"
 	"nodenet/spec"
 )
 
@@ -19,12 +20,24 @@ import (
 // meaning or goes away; new keys may be added at any time.
 const apiVersion = 1
 
+// revealing are the commands whose text has the secrets that the daemon gives to the user, as -o json has.
+var revealing = []string{"export", "ingress show", "ingress trace"}
+
+// shown returns what the text of a command may show of a response.
+func shown[T any](c *cli, v T) T {
+	if c.reveals {
+		return v
+	}
+	return redact.Value(v)
+}
+
 // printAnswer writes v as JSON, or calls table with a writer that aligns columns. For that it escapes the strings
 // of v in place.
 func printAnswer[T any](c *cli, v T, table func(io.Writer, T)) error {
 	if c.output == "json" {
 		return printJSON(c.out, v)
 	}
+	v = shown(c, v)
 	escapeStrings(reflect.ValueOf(&v).Elem())
 	return columns(c.out, func(w io.Writer) { table(w, v) })
 }

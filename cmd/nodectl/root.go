@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -47,6 +48,7 @@ type cli struct {
 	remote   remote
 	watchdog *watchdog.Transport
 	output   string // table or json
+	reveals  bool   // the command is one of revealing
 }
 
 // usageError is a mistake in how the command was called: exit status 2.
@@ -74,10 +76,10 @@ func (c *cli) execute(ctx context.Context, args []string) int {
 	root.SetIn(c.in)
 	root.SetOut(c.out)
 	root.SetErr(c.err)
-	cmd, args, err := typedArgs(root, args)
+	cmd, typed, err := typedArgs(root, args)
 	if err == nil {
-		root.SetArgs(args)
-		cmd, err = root.ExecuteContextC(api.WithCommand(ctx, commandLine(cmd, args)))
+		root.SetArgs(typed)
+		cmd, err = root.ExecuteContextC(api.WithCommand(ctx, commandLine(cmd, typed)))
 	}
 	if err == nil {
 		return exitOK
@@ -85,7 +87,7 @@ func (c *cli) execute(ctx context.Context, args []string) int {
 	if status, ok := errors.AsType[statusError](err); ok {
 		return int(status)
 	}
-	fmt.Fprintf(c.err, "nodectl: %v\n", err)
+	fmt.Fprintf(c.err, "nodectl: %s\n", errorText(cmd, args, err))
 	if _, ok := errors.AsType[usageError](err); ok {
 		fmt.Fprintf(c.err, "Run '%s --help' for usage.\n", cmd.CommandPath())
 		return exitUsage
@@ -115,6 +117,7 @@ Try it in network namespaces on this machine:  nodectl lab up --nodes 3`,
 			if c.output != "table" && c.output != "json" {
 				return usagef("--output %s: want table or json", c.output)
 			}
+			c.reveals = slices.Contains(revealing, commandName(cmd))
 			err := c.chooseDaemon(cmd)
 			c.watchdog = c.newWatchdog(cmd)
 			return err
@@ -200,9 +203,9 @@ func nargs(lo, hi int, what string) cobra.PositionalArgs {
 		case len(args) < lo:
 			return usagef("%s: missing argument: %s", cmd.CommandPath(), what)
 		case len(args) > hi && what == "":
-			return usagef("%s takes no arguments, got %q", cmd.CommandPath(), args)
+			return usagef("%s takes no arguments, got %q", cmd.CommandPath(), shownArgs(cmd, args))
 		case len(args) > hi:
-			return usagef("%s: too many arguments: want %s, got %q", cmd.CommandPath(), what, args)
+			return usagef("%s: too many arguments: want %s, got %q", cmd.CommandPath(), what, shownArgs(cmd, args))
 		}
 		return nil
 	}

@@ -15,6 +15,7 @@ import (
 	"nodenet/api"
 	"nodenet/config"
 	"nodenet/internal/node"
+	"nodenet/internal/redact"
 	"nodenet/spec/word"
 )
 
@@ -34,7 +35,7 @@ connections over a restart or an upgrade; 'nodectl cleanup' removes them.`,
 			if err := l.UnmarshalText([]byte(level)); err != nil {
 				return usagef("--log-level %s: want debug, info, warn or error", level)
 			}
-			opts := &slog.HandlerOptions{Level: l}
+			opts := &slog.HandlerOptions{Level: l, ReplaceAttr: redact.Attr}
 			switch format {
 			case "text":
 				o.Logger = slog.New(slog.NewTextHandler(c.err, opts))
@@ -74,7 +75,7 @@ func (c *cli) socketIfSet(cmd *cobra.Command) string {
 // notices prints remarks that are no errors.
 func (c *cli) notices(list []string) {
 	for _, n := range list {
-		fmt.Fprintf(c.err, "notice: %s\n", n)
+		fmt.Fprintf(c.err, "notice: %s\n", redact.Value(n))
 	}
 }
 

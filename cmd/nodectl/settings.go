@@ -12,6 +12,7 @@ import (
 type settingFlag struct {
 	args  string
 	lines []string
+	hide  func(string, spec.Mask) string
 }
 
 func (f *settingFlag) String() string { return strings.Join(f.lines, ",") }
@@ -33,7 +34,7 @@ func settingFlags[T any](f *pflag.FlagSet, settings []spec.Setting[T], prefix st
 	for i := range settings {
 		s := &settings[i]
 		name := prefix + s.Flag()
-		v := &settingFlag{args: s.Args}
+		v := &settingFlag{args: s.Args, hide: s.HideText}
 		f.Var(v, name, s.Help)
 		if s.Args == "" {
 			f.Lookup(name).NoOptDefVal = "true"

@@ -42,7 +42,7 @@ func document[T any](c *cli, cmd *cobra.Command, ask request[T], text func(T) st
 		if c.output == "json" {
 			return printJSON(c.out, v)
 		}
-		_, err = io.WriteString(c.out, text(v))
+		_, err = io.WriteString(c.out, text(shown(c, v)))
 		return err
 	}
 	return cmd

@@ -22,6 +22,7 @@ import (
 	"nodenet/ingress"
 	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/supervise"
+	"nodenet/internal/redact"
 )
 
 // Program is the installed file that a process was started from.
@@ -76,7 +77,7 @@ func NewProcess(logs io.Writer, program Program) *Process {
 }
 
 func (p *Process) logger(s Setup) *slog.Logger {
-	o := &slog.HandlerOptions{Level: s.LogLevel}
+	o := &slog.HandlerOptions{Level: s.LogLevel, ReplaceAttr: redact.Attr}
 	if s.LogJSON {
 		return slog.New(slog.NewJSONHandler(p.logs, o)).With("part", "ingress")
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"nodenet/internal/controller"
+	"nodenet/internal/redact"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -28,7 +29,7 @@ func labelled(namespace string, labels map[string]string) (routes []spec.Ingress
 		rest, ours := strings.CutPrefix(label, state.LabelIngress)
 		named := func(s spec.Setting[spec.IngressRoute]) bool { return "-"+s.Flag() == rest }
 		if ours && rest != "" && !slices.ContainsFunc(spec.IngressSettings, named) {
-			return nil, fmt.Errorf("label %s: there is no such setting, see `nodectl ingress add --help`", label)
+			return nil, fmt.Errorf("label %s: there is no such setting, see `nodectl ingress add --help`", redact.LabelName(label))
 		}
 	}
 	if !declares { // as most

@@ -4,8 +4,6 @@ package webroutes
 import (
 	"cmp"
 	"context"
-	"slices"
-	"strings"
 	"sync/atomic"
 
 	"nodenet/api"
@@ -26,26 +24,12 @@ type Routes struct {
 // New returns the ingress routes of the cluster.
 func New(env controller.Env) *Routes { return &Routes{Env: env} }
 
-// List returns all routes. The secrets are for those who may change routes: hashes of passwords, and the values of
-// request headers, which may be keys for the backends.
-func (c *Routes) List(secrets bool) []api.IngressRoute {
+// List returns all routes.
+func (c *Routes) List() []api.IngressRoute {
 	v := c.Store.Snapshot().View()
 	out := []api.IngressRoute{}
 	for _, r := range v.Ingress {
-		x := apiRoute(v, r)
-		if !secrets {
-			x.Users = slices.Clone(x.Users)
-			for i, u := range x.Users {
-				x.Users[i], _, _ = strings.Cut(u, ":")
-			}
-			x.RequestHeaders = slices.Clone(x.RequestHeaders)
-			for i, h := range x.RequestHeaders {
-				if h.Value != "" { // none removes the header
-					x.RequestHeaders[i].Value = "(hidden)"
-				}
-			}
-		}
-		out = append(out, x)
+		out = append(out, apiRoute(v, r))
 	}
 	return out
 }

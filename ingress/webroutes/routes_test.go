@@ -46,7 +46,7 @@ func TestRoutes(t *testing.T) {
 	cfg := *env.Config
 	cfg.Ingress = []spec.IngressRoute{route("b.example.com", "web")}
 	env.Declare(&cfg)
-	if list := c.List(true); len(list) != 2 || list[1].Source != spec.FromNodefile {
+	if list := c.List(); len(list) != 2 || list[1].Source != spec.FromNodefile {
 		t.Errorf("routes: %+v", list)
 	}
 	if _, err := c.Add(t.Context(), route("b.example.com", "other")); fake.Code(err) != api.CodeReadOnly {
@@ -58,7 +58,7 @@ func TestRoutes(t *testing.T) {
 		}
 	}
 	env.Declare(env.Config)
-	if list := c.List(true); len(list) != 0 {
+	if list := c.List(); len(list) != 0 {
 		t.Errorf("left: %+v", list)
 	}
 }
@@ -74,7 +74,7 @@ func TestLabels(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	list := c.List(true)
+	list := c.List()
 	if len(list) != 2 || list[1].Key() != "photos.example.com/album" || list[1].To() != "photos.apps" || !list[1].StripPrefix || list[1].Source != spec.FromLabel {
 		t.Errorf("routes: %+v", list)
 	}
@@ -82,8 +82,8 @@ func TestLabels(t *testing.T) {
 		t.Errorf("removed by command: %v", err)
 	}
 	env.Put(state.Del(state.Owner, state.KindEndpoint, "a"))
-	if err := c.declareLabels(t.Context()); err != nil || len(c.List(true)) != 0 {
-		t.Errorf("after its end: %+v, %v", c.List(true), err)
+	if err := c.declareLabels(t.Context()); err != nil || len(c.List()) != 0 {
+		t.Errorf("after its end: %+v, %v", c.List(), err)
 	}
 	for _, bad := range []map[string]string{
 		{"nodenet.io/ingress": "a.example.com"},
@@ -144,7 +144,7 @@ func TestLabelsKeepProtection(t *testing.T) {
 			v := env.View()
 			open := slices.ContainsFunc(v.Ingress, func(r *spec.IngressRoute) bool { return len(r.Clients) == 0 })
 			if reported := len(v.Conflicts)+len(c.Conflicts()) > 0; open != tc.open || reported == tc.open {
-				t.Errorf("routes %+v, conflicts %v and %v", c.List(true), v.Conflicts, c.Conflicts())
+				t.Errorf("routes %+v, conflicts %v and %v", c.List(), v.Conflicts, c.Conflicts())
 			}
 		})
 	}

@@ -1,14 +1,12 @@
 package control
 
 import (
-	"bytes"
 	"context"
-	"io"
+	"encoding/json"
 	"log/slog"
 	"net/http"
 	"os"
 	"os/user"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/api"
+	"nodenet/internal/redact"
 )
 
 // maxLogged bounds how much of a request the log repeats, in bytes.
@@ -25,10 +24,6 @@ const maxLogged = 400
 var questions = []string{api.PathCheck, api.PathDNSQuery, api.PathDNSTrace, api.PathDNSTop, api.PathDNSWait,
 	api.PathDiff, api.PathLeaseDiff}
 
-// private begins what the log leaves out of a request: password hashes and headers of a web route, also in labels.
-var private = regexp.MustCompile(
-	`(?i)"(users|(request|response)Headers|nodenet\.io\\?/ingress-(user|(request|response)-header))"`)
-
 // audit logs who changed what, and hands it to record.
 func audit(log *slog.Logger, record func(api.Event), h http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
@@ -36,29 +31,15 @@ func audit(log *slog.Logger, record func(api.Event), h http.Handler) http.Handle
 			h.ServeHTTP(w, r)
 			return
 		}
-		body, _ := io.ReadAll(io.LimitReader(r.Body, maxLogged+1)) // the handler meets the error
-		r.Body = &rejoined{io.MultiReader(bytes.NewReader(body), r.Body), r.Body}
 		user := caller(r.Context()) // its process may be gone afterwards
 		s := &statusOf{ResponseWriter: w, status: http.StatusOK}
 		h.ServeHTTP(s, r)
-		what := strings.TrimSpace(string(body))
-		if at := private.FindStringIndex(what); at != nil {
-			what = what[:at[0]] + "…"
-		} else if len(what) > maxLogged {
-			what = what[:maxLogged] + "…"
-		}
-		log.Info("audit", "user", user, "request", r.Method+" "+r.URL.RequestURI(), "body", what,
+		log.Info("audit", "user", user, "request", r.Method+" "+r.URL.RequestURI(), "body", s.body,
 			"status", s.status)
 		if s.status != http.StatusForbidden { // or any user could fill the history
-			record(change(r, what, user, s.status, s.outcome))
+			record(change(r, s.body, user, s.status, s.outcome))
 		}
 	}
-}
-
-// rejoined is a body of which the beginning was read.
-type rejoined struct {
-	io.Reader
-	io.Closer
 }
 
 // statusOf remembers the status of an answer, and what it says has changed.
@@ -66,6 +47,19 @@ type statusOf struct {
 	http.ResponseWriter
 	status  int
 	outcome outcome
+	body    string // empty: the request was not decoded, so its secrets are not known
+}
+
+// decoded keeps the beginning of a request for the log.
+func (s *statusOf) decoded(request any) {
+	if _, raw := request.(*json.RawMessage); raw {
+		return
+	}
+	b, _ := json.Marshal(redact.Value(request)) // it came from JSON
+	s.body = string(b[:min(len(b), maxLogged)])
+	if len(b) > maxLogged {
+		s.body += "…"
+	}
 }
 
 func (s *statusOf) WriteHeader(status int) {

@@ -24,7 +24,12 @@ func audited[Q, A any](t *testing.T, path string, q Q, a A, refusal error) (even
 	}
 	var b bytes.Buffer
 	h := audit(slog.New(slog.NewTextHandler(&b, nil)), func(e api.Event) { events = append(events, e) },
-		http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { answer(w, a, refusal) }))
+		http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if err := Decode(w, r, new(Q)); err != nil {
+				t.Error(err)
+			}
+			answer(w, r, a, refusal)
+		}))
 	h(httptest.NewRecorder(), httptest.NewRequestWithContext(context.Background(), http.MethodPost, path, bytes.NewReader(body)))
 	return events, b.String()
 }

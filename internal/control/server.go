@@ -26,7 +26,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/api"
+	"nodenet/internal/redact"
 	"nodenet/internal/state"
+	"nodenet/spec"
 )
 
 // maxBody bounds a request to the control socket. One with a whole file may have maxFile.
@@ -221,7 +223,7 @@ func isMember(ctx context.Context, group string) bool {
 func Fail(w http.ResponseWriter, err error) {
 	e := &api.Error{}
 	errors.As(err, &e)
-	e = &api.Error{Message: err.Error(), Code: e.Code}
+	e = &api.Error{Message: redact.Text(err.Error(), spec.Hide), Code: e.Code}
 	if _, ok := errors.AsType[*state.Unsupported](err); ok {
 		e.Code = api.CodeInvalid
 	}
@@ -278,6 +280,9 @@ func Decode(w http.ResponseWriter, r *http.Request, q any) error {
 		}
 		return api.Invalid("request to %s: %v", r.URL.Path, err)
 	}
+	if s := auditedBy(w); s != nil {
+		s.decoded(q)
+	}
 	return nil
 }
 
@@ -288,7 +293,7 @@ func Stream[T any](w http.ResponseWriter) (send func(T)) {
 	w.WriteHeader(http.StatusOK)
 	enc, out := json.NewEncoder(w), http.NewResponseController(w)
 	return func(v T) {
-		_ = enc.Encode(v)
+		_ = enc.Encode(redact.Value(v))
 		_ = out.Flush()
 	}
 }
@@ -298,9 +303,13 @@ type Encoder interface {
 	Encode(answer any) (json.RawMessage, error)
 }
 
-func answer(w http.ResponseWriter, v any, err error) {
+// answer sends the result of a request. Only callers who are Allowed get its secrets.
+func answer(w http.ResponseWriter, r *http.Request, v any, err error) {
 	if s := auditedBy(w); s != nil && err == nil {
 		s.outcome = outcomeOf(v)
+	}
+	if err == nil && !Allowed(r.Context()) {
+		v = redact.Value(v)
 	}
 	if e, ok := w.(Encoder); ok && err == nil {
 		v, err = e.Encode(v)
@@ -316,7 +325,7 @@ func answer(w http.ResponseWriter, v any, err error) {
 func Get[T any](fn func(context.Context) (T, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		v, err := fn(r.Context())
-		answer(w, v, err)
+		answer(w, r, v, err)
 	}
 }
 
@@ -324,7 +333,7 @@ func Get[T any](fn func(context.Context) (T, error)) http.HandlerFunc {
 func Query[T any](fn func(context.Context, url.Values) (T, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		v, err := fn(r.Context(), r.URL.Query())
-		answer(w, v, err)
+		answer(w, r, v, err)
 	}
 }
 
@@ -337,7 +346,7 @@ func Post[Q, A any](fn func(context.Context, Q) (A, error)) http.HandlerFunc {
 			return
 		}
 		v, err := fn(r.Context(), q)
-		answer(w, v, err)
+		answer(w, r, v, err)
 	})
 }
 
@@ -349,6 +358,6 @@ func Do[Q any](fn func(context.Context, Q) error) http.HandlerFunc {
 // Delete deletes the record with the key in the query.
 func Delete(fn func(context.Context, string) error) http.HandlerFunc {
 	return Guard("change things", func(w http.ResponseWriter, r *http.Request) {
-		answer(w, api.Empty{}, fn(r.Context(), r.URL.Query().Get("key")))
+		answer(w, r, api.Empty{}, fn(r.Context(), r.URL.Query().Get("key")))
 	})
 }

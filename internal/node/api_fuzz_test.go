@@ -79,7 +79,9 @@ func (noHost) Integrated() []string                                   { return n
 // that it refuses has changed no record.
 func FuzzAPI(f *testing.F) {
 	routes := slices.Sorted(maps.Keys((&Node{}).routes()))
-	routes = slices.DeleteFunc(routes, func(r string) bool { return r == "GET "+api.PathDoctor }) // tries out this kernel
+	routes = slices.DeleteFunc(routes, func(r string) bool { // these try out this kernel
+		return r == "GET "+api.PathDoctor || r == "GET "+api.PathDoctorPassive
+	})
 	for i, route := range routes {
 		junk := []string{"?name=%00&key=%ff&addr=x&to=x"}
 		if strings.HasPrefix(route, "POST") {

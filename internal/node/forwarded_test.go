@@ -106,7 +106,7 @@ func TestForwardedAnswersHaveNoSecrets(t *testing.T) {
 	if n.Store.Snapshot().Rev() != before {
 		t.Error("records have changed")
 	}
-	if whole, _ := json.Marshal(n.webRoutes.List(true)); !strings.Contains(string(whole), hash) ||
+	if whole, _ := json.Marshal(n.webRoutes.List()); !strings.Contains(string(whole), hash) ||
 		!strings.Contains(string(whole), key) {
 		t.Errorf("the route has lost its secrets: %s", whole)
 	}

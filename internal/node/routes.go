@@ -15,7 +15,6 @@ import (
 	"nodenet/internal/control"
 	"nodenet/internal/controller/leases"
 	"nodenet/internal/controller/snapshot"
-	"nodenet/internal/diag/describe"
 	"nodenet/internal/diag/inventory"
 	"nodenet/internal/state"
 	"nodenet/internal/statedir"
@@ -55,7 +54,7 @@ func (n *Node) routes() control.Routes {
 
 		"POST " + api.PathApply: control.Post(n.applier.Apply),
 		"POST " + api.PathDiff:  control.Post(n.applier.Diff),
-		"GET " + api.PathExport: guard("export, which shows hashes of passwords", control.Get(n.applier.Export)),
+		"GET " + api.PathExport: guard("export, which shows secrets", control.Get(n.applier.Export)),
 
 		"GET " + api.PathDevices:    guard("ask other nodes", control.Get(n.devices.List)),
 		"POST " + api.PathDevices:   control.Post(n.devices.Add),
@@ -77,8 +76,8 @@ func (n *Node) routes() control.Routes {
 		"POST " + api.PathPolicies:   control.Post(n.policies.Add),
 		"DELETE " + api.PathPolicies: control.Delete(n.policies.Remove),
 		"GET " + api.PathPolicyTest:  guard("test policies", control.Query(n.policies.Test)),
-		"GET " + api.PathIngress: control.Get(func(ctx context.Context) ([]api.IngressRoute, error) {
-			return n.webRoutes.List(control.Allowed(ctx)), nil
+		"GET " + api.PathIngress: control.Get(func(context.Context) ([]api.IngressRoute, error) {
+			return n.webRoutes.List(), nil
 		}),
 		"POST " + api.PathIngress:   control.Post(n.webRoutes.Add),
 		"DELETE " + api.PathIngress: control.Delete(n.webRoutes.Remove),
@@ -132,6 +131,8 @@ func (n *Node) routes() control.Routes {
 		"GET " + api.PathStatusAll: guard("ask all nodes", control.Get(n.forwarder.StatusAll)),
 		"GET " + api.PathDoctorAll: guard("ask all nodes", control.Get(n.forwarder.DoctorAll)),
 
+		"GET " + api.PathDoctorPassive: control.Get(n.doctor.RunPassive),
+
 		"GET " + api.PathEncryption:  control.Get(n.encryption.Show),
 		"POST " + api.PathEncryption: guard("switch encryption", n.encryption.Serve),
 	})
@@ -175,15 +176,8 @@ func look[T any](n *Node, list func(*state.Snapshot) T) http.HandlerFunc {
 	return control.Get(func(context.Context) (T, error) { return list(n.Store.Snapshot()), nil })
 }
 
-// endpoints lists the workloads, with the secrets in their labels for those who may change them.
-func (n *Node) endpoints(ctx context.Context) ([]api.Endpoint, error) {
-	list := inventory.Endpoints(n.Store.Snapshot().View(), n.overlay.Guests())
-	if !control.Allowed(ctx) {
-		for i := range list {
-			list[i].Labels = describe.PublicLabels(list[i].Labels)
-		}
-	}
-	return list, nil
+func (n *Node) endpoints(context.Context) ([]api.Endpoint, error) {
+	return inventory.Endpoints(n.Store.Snapshot().View(), n.overlay.Guests()), nil
 }
 
 // serveLeave lets Run return once the caller has its answer.

@@ -32,7 +32,8 @@ const purposes = `
 GET /v1/status The node with its peers, networks, services and problems
 GET /v1/summary The status in short
 GET /v1/status/all The summary of every node
-GET /v1/doctor Run this node's checks
+GET /v1/doctor Run this node's checks, which connect to each service
+GET /v1/doctor/passive The same without those connections, for polling
 GET /v1/doctor/all Run the checks of every node
 GET /v1/forward?node=NAME&method=GET&path=PATH&body=JSON Ask another node; the answer is that of the path
 GET /v1/peers The other nodes, and the ways to them
@@ -107,7 +108,7 @@ GET /v1/lb/trace?from=ADDRESS&to=ADDRESS:PORT&protocol=tcp&slot=N What those rul
 GET /v1/firewall The other firewalls of this machine
 POST /v1/firewall Add nodenet's rules to them, or remove those
 # The web entry
-GET /v1/ingress List the web routes; with the hashes of passwords only for admins
+GET /v1/ingress List the web routes
 POST /v1/ingress Add a web route
 DELETE /v1/ingress?key=ROUTE Remove a web route
 GET /v1/ingress/trace?url=URL Where a request would go
@@ -180,7 +181,7 @@ func typeName(v any) string {
 
 // whoMay tries a route without credentials.
 func whoMay(routes control.Routes, method, path string) string {
-	if path == api.PathDoctor { // it would try out this machine's kernel
+	if path == api.PathDoctor || path == api.PathDoctorPassive { // it would try out this machine's kernel
 		return "all"
 	}
 	w := httptest.NewRecorder()

@@ -53,7 +53,7 @@ func newCluster(ctx context.Context, o Options) *cluster {
 		policies:     atPath[[]api.Policy](ctx, d, api.PathPolicies),
 		names:        atPath[[]spec.Name](ctx, d, api.PathNames),
 		checks: newSource(ctx, doctorPause, func(ctx context.Context) ([]api.Check, error) {
-			return api.Get[[]api.Check](ctx, d, api.PathDoctor)
+			return api.Get[[]api.Check](ctx, d, api.PathDoctorPassive)
 		}),
 		summaries: newSource(ctx, func(all []api.NodeSummary) time.Duration { return pauseFor(len(all)) }, d.StatusAll),
 		dns: newSource(ctx, every[api.DNSTop](time.Second), func(ctx context.Context) (api.DNSTop, error) {
@@ -74,7 +74,7 @@ func every[T any](d time.Duration) func(T) time.Duration { return func(T) time.D
 
 func pauseFor(nodes int) time.Duration { return max(3*time.Second, time.Duration(nodes)*pausePerNode) }
 
-// doctorPause is long, because the doctor connects to services. After a failure it is short, to show the repair.
+// doctorPause is long, because the doctor tries out the kernel. After a failure it is short, to show the repair.
 func doctorPause(last []api.Check) time.Duration {
 	if slices.ContainsFunc(last, func(k api.Check) bool { return k.Status == api.CheckFail }) {
 		return 5 * time.Second

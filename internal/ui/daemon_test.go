@@ -42,7 +42,7 @@ func madeUp(nodes, services int) map[string]any {
 		st.Services = append(st.Services, s)
 	}
 	answers := map[string]any{api.PathStatus: st, api.PathEndpoints: endpoints}
-	for _, path := range []string{api.PathDoctor, api.PathStatusAll, api.PathLeases, api.PathIngress, api.PathCertificates,
+	for _, path := range []string{api.PathDoctorPassive, api.PathStatusAll, api.PathLeases, api.PathIngress, api.PathCertificates,
 		api.PathPolicies, api.PathNames, api.PathEvents, api.PathTraffic} {
 		answers[path] = nil
 	}

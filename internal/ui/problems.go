@@ -226,17 +226,8 @@ func (l *look) doctorProblems(checks []api.Check) (out []problem) {
 			slices.ContainsFunc(l.st.Subsystems, func(s api.SubsystemStatus) bool { return s.Name == k.Name }) {
 			continue
 		}
-		x := problem{Level: level(k.Status), Title: k.Name + " on " + l.st.Node, Detail: k.Detail, Fix: k.Fix,
-			Ref: refTo("nodes", l.st.Node), words: []string{"doctor"}}
-		if name, ok := strings.CutPrefix(k.Name, "service "); ok {
-			i := slices.IndexFunc(l.st.Services, func(s api.Service) bool { return s.FullName() == name })
-			if i < 0 || l.st.Services[i].Ready == 0 {
-				continue
-			}
-			x.Title, x.Ref = name+" does not answer", refTo("services", name)
-			x.words = []string{"service", "show", name}
-		}
-		out = append(out, x)
+		out = append(out, problem{Level: level(k.Status), Title: k.Name + " on " + l.st.Node, Detail: k.Detail, Fix: k.Fix,
+			Ref: refTo("nodes", l.st.Node), words: []string{"doctor"}})
 	}
 	return out
 }

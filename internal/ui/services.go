@@ -66,6 +66,9 @@ func (l *look) serviceDetail(name string, d *detail) {
 		d.add("Announced", text(sentences(a.Addr.String()+" by "+cmp.Or(a.Node, "no node"), a.Problem)))
 	}
 	d.add("Selects", text(describe.Labels(s.Selector)))
+	if err == nil && s.Probe == nil && s.External == "" {
+		d.add("Health check", prose("none; `"+l.command("doctor")+"` tries one connection"))
+	}
 	if traffic, err := l.traffic.peek(); err == nil && traffic.of[name].Packets > 0 {
 		t := traffic.of[name]
 		d.add("In total", text(amount(float64(t.Connections), " connections, ").Text+

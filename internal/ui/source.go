@@ -5,6 +5,8 @@ import (
 	"errors"
 	"sync"
 	"time"
+
+	"nodenet/internal/redact"
 )
 
 const (
@@ -94,6 +96,7 @@ func (s *source[T]) run(changes int) {
 	ctx, cancel := context.WithTimeout(s.ctx, patience)
 	defer cancel()
 	v, err := s.ask(ctx)
+	v = redact.Value(v) // before the search can match a secret
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.err, s.took, s.answered = err, time.Since(s.began), changes

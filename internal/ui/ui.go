@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/internal/redact"
 )
 
 //go:embed page
@@ -74,7 +75,7 @@ func reply[T any](w http.ResponseWriter, v T, err error) {
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(v) // an error means that the browser hung up
+	_ = json.NewEncoder(w).Encode(redact.Value(v)) // an error means that the browser hung up
 }
 
 // errorText is an error for the page; empty for nil.

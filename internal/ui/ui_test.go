@@ -89,7 +89,7 @@ func TestManyProblems(t *testing.T) {
 func TestErrorIsNoAbsence(t *testing.T) {
 	answers := madeUp(2, 1)
 	delete(answers, api.PathLeases)
-	delete(answers, api.PathDoctor)
+	delete(answers, api.PathDoctorPassive)
 	h := handlerFor(t, Options{}, answers)
 	if got := pageAt(t, h, "view=leases").Tables[0].Error; !strings.Contains(got, "older") {
 		t.Errorf("error of the leases: %q", got)

@@ -22,7 +22,6 @@ var routeList = list{
 	},
 }
 
-// routeRow leaves out the password hashes, headers and paths that a route adds: they can be secrets.
 func routeRow(r *api.IngressRoute) row {
 	to, ready, lv := cell{Text: r.To(), Ref: refTo("services", r.Service)}, cell{}, well
 	switch {

@@ -32,7 +32,7 @@ func workloadRow(e *api.Endpoint) row {
 	return row{Ref: refTo("workloads", e.ID), Level: lv, also: append([]string{e.ID, e.MAC}, e.Names...),
 		Cells: []cell{text(cmp.Or(describe.EndpointName(e), e.ID)), addresses(e.Addrs...), link("nodes", e.Node),
 			link("networks", e.Network), text(e.Kind), {Text: state, Level: lv},
-			prose(describe.Labels(describe.PublicLabels(e.Labels)))}}
+			prose(describe.Labels(e.Labels))}}
 }
 
 func (l *look) workloadDetail(id string, d *detail) {

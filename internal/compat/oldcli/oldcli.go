@@ -72,6 +72,12 @@ func (h *heldBack) Set(s string) error {
 	return nil
 }
 
+// Unwrap returns the flag's own value.
+func (h *heldBack) Unwrap() pflag.Value { return h.Value }
+
+// String returns the values so far.
+func (h *heldBack) String() string { return strings.Join(h.values, ",") }
+
 // Extend adds the old flags and readings to the commands below root.
 func Extend(root *cobra.Command) {
 	cmd, _, _ := root.Find([]string{"service", "add"})

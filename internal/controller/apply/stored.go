@@ -2,14 +2,18 @@ package apply
 
 import (
 	"context"
+	"crypto/hmac"
+	"crypto/rand"
 	"crypto/sha256"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 
 	"nodenet/api"
 	"nodenet/config"
+	"nodenet/internal/redact"
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
@@ -95,19 +99,19 @@ func backendsIn(sn *state.Snapshot) map[string][]spec.Backend {
 	return backends
 }
 
-// blocksOf returns the blocks of objects, for comparing and showing. A digest stands for each hash of a password,
-// because the output of `diff` ends up in logs.
+// blocksOf returns the blocks of objects, for comparing and showing. A digest stands for each secret, because the
+// output of `diff` ends up in logs.
 func blocksOf(o spec.Objects) []config.ObjectBlock {
-	o.Ingress = slices.Clone(o.Ingress)
-	for i := range o.Ingress {
-		r := &o.Ingress[i]
-		r.Users = slices.Clone(r.Users)
-		for j, u := range r.Users {
-			name, _, _ := strings.Cut(u, ":")
-			r.Users[j] = fmt.Sprintf("%s:(hidden-%.6x)", name, sha256.Sum256([]byte(u)))
-		}
-	}
-	return config.ObjectBlocks(&o)
+	return config.ObjectBlocks(new(redact.With(o, digest)))
+}
+
+// digestKey keeps the reader of a digest from testing guesses.
+var digestKey = sync.OnceValue(rand.Text)
+
+func digest(secret string) string {
+	mac := hmac.New(sha256.New, []byte(digestKey()))
+	_, _ = mac.Write([]byte(secret)) // never fails
+	return fmt.Sprintf("(hidden-%.6x)", mac.Sum(nil))
 }
 
 // textsOf returns the texts of blocks by object.

@@ -4,7 +4,6 @@ package describe
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -22,20 +21,6 @@ func Labels(labels map[string]string) string {
 	}
 	slices.Sort(out)
 	return strings.Join(out, ",")
-}
-
-// secretLabels give a web route its password hashes, and headers that may be keys for its backends.
-var secretLabels = []string{"nodenet.io/ingress-user", "nodenet.io/ingress-request-header"}
-
-// PublicLabels returns a workload's labels without secrets. It does not change its argument.
-func PublicLabels(labels map[string]string) map[string]string {
-	for _, key := range secretLabels {
-		if labels[key] != "" {
-			labels = maps.Clone(labels)
-			labels[key] = "(hidden)"
-		}
-	}
-	return labels
 }
 
 // VIP is the IPv4 address of a service, or why it has none.

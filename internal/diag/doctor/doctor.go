@@ -111,7 +111,15 @@ type exam struct {
 }
 
 // Run makes every check, from the host up to a workload's view.
-func (d *Doctor) Run(ctx context.Context) ([]api.Check, error) {
+func (d *Doctor) Run(ctx context.Context) ([]api.Check, error) { return d.run(ctx, (*exam).checkVIPs) }
+
+// RunPassive is Run without connections to services. Programs count empty connections as errors: MariaDB blocks
+// a client after 100 of them.
+func (d *Doctor) RunPassive(ctx context.Context) ([]api.Check, error) {
+	return d.run(ctx, func(*exam) []api.Check { return nil })
+}
+
+func (d *Doctor) run(ctx context.Context, services func(*exam) []api.Check) ([]api.Check, error) {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	st, err := d.Status(ctx)
@@ -123,8 +131,8 @@ func (d *Doctor) Run(ctx context.Context) ([]api.Check, error) {
 		Offline, x.checkDisk, func() []api.Check { return checkSite(thisHost{sockets.Kernel{}}, x.site()) },
 	}
 	checks = append(checks, d.Others...)
-	checks = append(checks, x.checkFirewalls, x.checkComponents, x.checkRecords, x.checkPeers, x.checkDNS, x.checkVIPs,
-		x.checkAnnounced, x.checkConflicts)
+	checks = append(checks, x.checkFirewalls, x.checkComponents, x.checkRecords, x.checkPeers, x.checkDNS,
+		func() []api.Check { return services(x) }, x.checkAnnounced, x.checkConflicts)
 	var out []api.Check
 	for _, check := range checks {
 		out = append(out, check()...)

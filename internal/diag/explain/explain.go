@@ -41,7 +41,7 @@ type Options struct {
 	Use        func(*state.Snapshot, *state.View, *state.NetworkView) api.NetworkStatus
 	Policies   Policies
 	// WebRoutes lists the routes of the web entry, and WebTrace is `nodectl ingress trace`.
-	WebRoutes func(hashes bool) []api.IngressRoute
+	WebRoutes func() []api.IngressRoute
 	WebTrace  func(context.Context, url.Values) (*api.IngressTrace, error)
 	// Query asks this node's DNS server.
 	Query func(context.Context, api.DNSQuery) (*api.DNSAnswer, error)

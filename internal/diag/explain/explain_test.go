@@ -56,7 +56,7 @@ func TestTrail(t *testing.T) {
 			return []api.SubsystemStatus{{Name: "dns", OK: true}, {Name: "lb"}}
 		},
 		Use:       func(*state.Snapshot, *state.View, *state.NetworkView) api.NetworkStatus { return api.NetworkStatus{} },
-		WebRoutes: func(bool) []api.IngressRoute { return []api.IngressRoute{{IngressRoute: route}} },
+		WebRoutes: func() []api.IngressRoute { return []api.IngressRoute{{IngressRoute: route}} },
 		WebTrace:  func(context.Context, url.Values) (*api.IngressTrace, error) { return &entry, nil },
 		Query: func(_ context.Context, q api.DNSQuery) (*api.DNSAnswer, error) {
 			if q.Name != static.Name {

@@ -142,7 +142,7 @@ func (x *Explainer) route(ctx context.Context, v *state.View, t *api.Trail) erro
 	if !slices.ContainsFunc(v.Ingress, func(r *spec.IngressRoute) bool { return r.Key() == key }) {
 		return missing("route", t.Target, "ingress ls")
 	}
-	for _, r := range x.WebRoutes(false) {
+	for _, r := range x.WebRoutes() {
 		if r.Key() != key {
 			continue
 		}

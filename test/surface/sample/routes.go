@@ -24,6 +24,7 @@ func Routes() map[string]Route {
 		"GET /v1/doctor/all":       get[[]api.NodeChecks](),
 		"GET /v1/forward":          get[api.Empty](), // that of the request which it carries
 		"GET /v1/doctor":           get[[]api.Check](),
+		"GET /v1/doctor/passive":   get[[]api.Check](),
 		"GET /v1/endpoints":        get[[]api.Endpoint](),
 		"GET /v1/routes":           get[[]api.Route](),
 		"GET /v1/trail/connection": get[api.Trail](),

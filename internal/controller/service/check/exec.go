@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"time"
+
+	"nodenet/spec"
 )
 
 // outputLimit is how much of the first line of a program's output is shown, in bytes.
@@ -57,7 +59,7 @@ func (p Probe) exec(ctx context.Context) error {
 		return nil
 	case errors.As(err, &exit):
 		text := exit.ProcessState.String()
-		if line := firstLine(out.String(), outputLimit); line != "" {
+		if line := firstLine(spec.HideIn(out.String(), p.Command[1:]...), outputLimit); line != "" {
 			text += ": " + line
 		}
 		return fmt.Errorf("exec %s: %s", name, text)

@@ -10,6 +10,8 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+
+	"nodenet/spec"
 )
 
 // http makes one GET on a connection of its own. Redirects are answers, not
@@ -17,14 +19,13 @@ import (
 func (p Probe) http(ctx context.Context) error {
 	at, err := url.ParseRequestURI(cmp.Or(p.Path, "/"))
 	if err != nil {
-		return fmt.Errorf("path %s: %w", p.Path, err)
+		return fmt.Errorf("path %s: %w", spec.HideQuery(p.Path, spec.Hide), errors.Unwrap(err))
 	}
 	at.Scheme, at.Host = p.Type, net.JoinHostPort(p.host(), strconv.Itoa(int(p.Addr.Port())))
-	shown := *at
-	shown.Host = p.Addr.String()
+	shown := p.Type + "://" + p.Addr.String() + spec.HideQuery(at.RequestURI(), spec.Hide)
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, at.String(), nil)
 	if err != nil {
-		return fmt.Errorf("GET %s: %w", &shown, err)
+		return fmt.Errorf("GET %s: %w", shown, err)
 	}
 	if p.Host != "" {
 		req.Host = p.Host
@@ -49,11 +50,11 @@ func (p Probe) http(ctx context.Context) error {
 		if ue, ok := errors.AsType[*url.Error](err); ok {
 			err = ue.Err
 		}
-		return fmt.Errorf("GET %s: %w", &shown, reason(ctx, err))
+		return fmt.Errorf("GET %s: %w", shown, reason(ctx, err))
 	}
 	resp.Body.Close()
 	if resp.StatusCode < 200 || resp.StatusCode >= 400 {
-		return fmt.Errorf("GET %s: status %d", &shown, resp.StatusCode)
+		return fmt.Errorf("GET %s: status %d", shown, resp.StatusCode)
 	}
 	return nil
 }
