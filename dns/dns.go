@@ -82,6 +82,8 @@ type Options struct {
 	// Keeper holds the sockets over a restart of the process. Nil: they end
 	// with it.
 	Keeper *fdstore.Sockets
+	// Claim calls open, unless the address is kept for another program. Nil: none is.
+	Claim func(at netip.AddrPort, open func() error) error
 }
 
 // Server serves DNS. It is safe for concurrent use.

@@ -122,7 +122,7 @@ func (s *Server) wanted(now time.Time) (out []wantedServer) {
 	if s.mayListen(now) {
 		for at, t := range l.tables {
 			w := wantedServer{name: "listen " + at.String(), at: at,
-				fix:  "stop the other program, or give the block another address with `bind`",
+				fix:  "stop the other program and run `nodectl handover PORT`, or give the block another address with `bind`",
 				open: func() (*server, error) { return s.openPlain(at) },
 			}
 			if at.scheme != "" {
@@ -179,7 +179,7 @@ func (s *Server) listen(now time.Time, addrs []netip.Addr) (again time.Duration)
 		if _, ok := s.served[name]; ok {
 			continue
 		}
-		srv, err := e.open()
+		srv, err := s.claim(e)
 		if err != nil {
 			refused[name] = true
 			s.note(name, s.opt.Explain(err), e.fix)
@@ -205,6 +205,15 @@ func (s *Server) listen(now time.Time, addrs []netip.Addr) (again time.Duration)
 	}
 	s.retry = retries.Next(s.retry)
 	return s.retry
+}
+
+// claim opens a server, unless its address is kept for another program.
+func (s *Server) claim(w wantedServer) (srv *server, err error) {
+	if s.opt.Claim == nil || w.at == (site{}) {
+		return w.open()
+	}
+	err = s.opt.Claim(w.at.addr, func() (err error) { srv, err = w.open(); return err })
+	return srv, err
 }
 
 // addresses are those that are listened on, in the order of addrs.

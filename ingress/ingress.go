@@ -173,7 +173,7 @@ func (s *Server) apply(_ context.Context, t *table, _ reconcile.Why) (again time
 const retryAfter = 5 * time.Second
 
 const (
-	fixPort    = "stop the other program" + otherPorts
+	fixPort    = "stop the other program and run `nodectl handover PORT`" + otherPorts
 	otherPorts = ", or write `ingress off` or `ingress 8080 8443` in the node block of the Nodefile"
 )
 

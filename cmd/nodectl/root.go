@@ -144,7 +144,8 @@ Try it in network namespaces on this machine:  nodectl lab up --nodes 3`,
 			root.AddCommand(cmd)
 		}
 	}
-	section("node", c.runCmd(), c.checkCmd(), c.confirmCmd(), c.cleanupCmd(), c.runtimeCmd(), c.cniCmd(), c.labCmd())
+	section("node", c.runCmd(), c.checkCmd(), c.confirmCmd(), c.handoverCmd(), c.cleanupCmd(), c.runtimeCmd(),
+		c.cniCmd(), c.labCmd())
 	section("cluster", c.initCmd(), c.tokenCmd(), c.joinCmd(), c.leaveCmd(), c.nodeCmd(), c.networkCmd(), c.secretCmd(),
 		c.encryptionCmd(), c.snapshotCmd(), c.waitCmd())
 	section("workload", c.execCmd(), c.attachCmd(), c.detachCmd(), c.serviceCmd(), c.publishCmd(), c.ingressCmd(),

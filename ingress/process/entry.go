@@ -76,6 +76,9 @@ type Entry struct {
 // New returns an entry that does nothing before Run.
 func New(o Options) *Entry {
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
+	if o.Listen == nil {
+		o.Listen = ingress.Listen
+	}
 	e := &Entry{opt: o, metrics: prometheus.NewRegistry(), held: held{Options: o.Options, open: sockets{}}}
 	local := o.Options
 	local.Registry, local.Listen = e.metrics, e.listen
@@ -91,12 +94,13 @@ func New(o Options) *Entry {
 // listen opens a port for local.
 func (e *Entry) listen(port uint16) (net.Listener, error) {
 	e.mu.Lock()
-	defer e.mu.Unlock()
-	defer e.spare.drop(port)
-	if ln, err := e.spare.listener(port); err == nil {
+	ln, err := e.spare.listener(port)
+	e.spare.drop(port)
+	e.mu.Unlock()
+	if err == nil {
 		return ln, nil
 	}
-	return ingress.Listen(port)
+	return e.opt.Listen(port)
 }
 
 // Set gives the entry the plan of a revision. It never blocks.

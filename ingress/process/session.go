@@ -112,25 +112,26 @@ func (h *held) keep(want []uint16, offered sockets) (changed bool) {
 			changed = true
 		}
 	}
-	h.Listen = func(port uint16) (net.Listener, error) {
+	o := h.Options
+	o.Listen = func(port uint16) (net.Listener, error) {
 		if ln, err := offered.listener(port); err == nil {
 			return ln, nil
 		}
-		return ingress.Listen(port)
+		return h.Listen(port)
 	}
 	problems := map[uint16]string{}
 	for _, port := range want {
 		if _, ok := h.open[port]; ok {
 			continue
 		}
-		ln, err := h.Open(port)
+		ln, err := o.Open(port)
 		if err == nil {
 			err = h.open.add(port, ln)
 		}
 		switch {
 		case err == nil:
 			changed = true
-		case h.problems[port] != "": // Explain reads the sockets of all processes
+		case h.problems[port] != "" && errors.Is(err, syscall.EADDRINUSE): // Explain reads the sockets of all processes
 			problems[port] = h.problems[port]
 		case h.Explain != nil:
 			problems[port] = h.Explain(err).Error()

@@ -28,6 +28,7 @@ var apiSeeds = map[string][]string{
 	"POST /v1/services":  {`{"name":"web","namespace":"apps","ports":[{"protocol":"tcp","port":80}]}`, `{"name":"web","ports":[{"port":0}]}`},
 	"POST /v1/backends":  {`{"service":"web.apps","backend":{"addr":"192.0.2.7","port":80,"weight":-1}}`},
 	"POST /v1/admin":     {`{"service":"web.apps","backend":"x","drain":true,"deadline":"-5s"}`},
+	"POST /v1/handover":  {`{"ports":[80,443]}`},
 	"POST /v1/publishes": {`{"protocol":"tcp","hostPort":8080,"last":8070,"target":"10.244.0.2","port":80}`, `{"target":"192.0.2.1"}`},
 	"POST /v1/policies":  {`{"name":"a","namespace":"b","ingress":[{"ports":[{"protocol":"tcp","port":9,"last":1}]}]}`},
 	"POST /v1/firewall":  {`{"names":["nope"]}`, `{"remove":true,"dryRun":true}`},

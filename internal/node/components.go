@@ -97,6 +97,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 			}
 			return cfg.Servers, nil
 		},
+		Claim: func(at netip.AddrPort, open func() error) error { return n.ports.Claim(at, open) },
 	}
 	announceOptions := announce.Options{
 		Logger: log("announce"), Registry: reg, Part: n.parts.of("announce"),
@@ -111,7 +112,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 		Certificates: n.certs,
 	}
 	if n.sockets != nil {
-		ingressOptions.Keeper = fdstore.New(n.sockets, "ingress-", log("ingress"))
+		ingressOptions.Keeper = fdstore.New(n.sockets, ingressSockets, log("ingress"))
 		lbOptions.Keeper = fdstore.New(n.sockets, "lb-", log("lb"))
 		dnsOptions.Keeper = fdstore.New(n.sockets, "dns-", log("dns"))
 		announceOptions.Sockets = fdstore.New(n.sockets, "announce-", log("announce"))

@@ -6,6 +6,7 @@ import (
 	"iter"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -111,7 +112,10 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	}
 	n.ports = publish.New(publish.Options{
 		Env: n.Env, Sockets: sockets.Kernel{}, NoSCTP: func() bool { return !lb.TracksSCTP() },
-		Binds: true, Resolvers: resolvers,
+		Binds: true, Resolvers: resolvers, OwnersFile: filepath.Join(n.dir, "port-owners.json"), IngressHas: ingressHas,
+		Containers: func(ctx context.Context, ports []uint16) (map[netip.AddrPort]string, error) {
+			return n.docker.Publishers(ctx, ports)
+		},
 	})
 	n.services = service.New(service.Options{
 		Env: n.Env, Space: n.space, Ports: n.ports, Flows: translated, Requests: n.ingress.Requests,
@@ -140,7 +144,8 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	n.podman = docker.NewPodman(docker.PodmanOptions{Env: env, Describe: n.attachments.Describe})
 	env.Log, env.Part = n.Log.With("part", "docker"), n.parts.of("docker")
 	n.docker = docker.New(docker.Options{Env: env, Attachments: n.attachments, Networks: n.networks, Podman: n.podman,
-		HasLink: n.overlay.HasLink, Gateways: n.overlay.DefaultGateways, HoldPorts: n.ports.Hold, Sysctls: n.overlay})
+		HasLink: n.overlay.HasLink, Gateways: n.overlay.DefaultGateways, HoldPorts: n.ports.Hold, Sysctls: n.overlay,
+		Started: n.ports.ContainerStarted})
 	env.Log, env.Part = n.Log.With("part", "nomad"), n.parts.of("nomad")
 	n.nomad = nomad.New(nomad.Options{Env: env, Attachments: n.attachments, Getenv: os.Getenv, IsRoots: sockets.IsRoots})
 	n.names = names.New(names.Options{Env: n.Env, DNS: n.dns, Advertise: advertise})
@@ -151,7 +156,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		Record: func(e api.Event) { n.events.Record(e) }})
 	n.webAddress = webaddress.New(webaddress.Options{Env: n.Env,
 		Announced: func() []announce.AddressStatus { return n.announce.Addresses() },
-		Check:     func(ctx context.Context) error { return webaddress.Ask(ctx, n.Config.Node.Ingress) }})
+		Check:     n.checkIngress})
 	n.declarer = declare.New(declare.Options{
 		Env: n.Env, Load: func() (*config.Config, error) { return loadConfig(n.opts) }, Node: n.record,
 		Bootstrap: n.cluster.Bootstrap, HadPeers: len(n.cluster.Peers) > 0, Restored: restored, Heard: heard,

@@ -62,6 +62,8 @@ func (n *Node) list() []part {
 		{name: "trials", run: n.encryption.RunTrials},
 		{name: "unencrypted", status: encryption.Warning},
 		{name: "ports", run: n.ports.Run, status: atRevision(n.ports.Status)},
+		{name: "owners of ports", run: n.ports.RunOwners},
+		{name: "ports of containers", run: n.ports.RunContainers},
 		{name: "attachments", run: n.attachments.Run, status: atRevision(n.attachments.Status)},
 		{name: "moves", run: n.moves.Run, status: atRevision(n.moves.Status), handlers: n.moves.Handlers},
 		{name: "mtu", status: atRevision(n.overlay.MTUStatus)},

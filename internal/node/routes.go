@@ -71,6 +71,7 @@ func (n *Node) routes() control.Routes {
 		"GET " + api.PathPublishes:    control.Get(n.ports.List),
 		"POST " + api.PathPublishes:   control.Post(n.ports.Add),
 		"DELETE " + api.PathPublishes: control.Delete(n.ports.Remove),
+		"POST " + api.PathHandover:    control.Post(n.ports.Handover),
 
 		"GET " + api.PathPolicies:    control.Get(n.policies.List),
 		"POST " + api.PathPolicies:   control.Post(n.policies.Add),

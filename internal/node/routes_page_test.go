@@ -99,6 +99,7 @@ GET /v1/traffic?all=true Connections and packets of each service
 GET /v1/publishes List the published ports
 POST /v1/publishes Publish a port
 DELETE /v1/publishes?key=KEY Close a published port
+POST /v1/handover Use ports that another program had
 GET /v1/policies List the policies
 POST /v1/policies Add a policy
 DELETE /v1/policies?key=NAME.NAMESPACE Remove a policy

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -11,16 +12,22 @@ import (
 	"os/signal"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
 	"nodenet/ingress"
 	"nodenet/ingress/process"
 	"nodenet/internal/base/systemd"
+	"nodenet/internal/controller/publish/sockets"
+	"nodenet/internal/controller/webaddress"
 )
 
 // webEntrySocket is in the RuntimeDirectory of the entry's unit.
 const webEntrySocket = "/run/nodenet-web-entry/daemon.sock"
+
+// ingressSockets is the prefix of the ingress's sockets in systemd's store.
+const ingressSockets = "ingress-"
 
 // newWebEntry makes the entry, which runs in its own unit if the daemon does and that unit is installed.
 func (n *Node) newWebEntry(o ingress.Options) *process.Entry {
@@ -28,6 +35,13 @@ func (n *Node) newWebEntry(o ingress.Options) *process.Entry {
 	level := slog.LevelDebug
 	for level < slog.LevelError && !n.Log.Enabled(context.Background(), level) {
 		level++
+	}
+	n.closeFormerPorts(o.Settings)
+	o.Listen = func(port uint16) (net.Listener, error) {
+		if err := n.ports.CheckIngress(port); err != nil {
+			return nil, err
+		}
+		return ingress.Listen(port)
 	}
 	return process.New(process.Options{Options: o, LogLevel: level, LogJSON: logJSON,
 		Drain: time.Duration(n.Config.Node.IngressDrain), Socket: webEntrySocket, Owner: filepath.Clean(n.dir),
@@ -42,6 +56,35 @@ func (n *Node) newWebEntry(o ingress.Options) *process.Entry {
 		},
 		Start: func(ctx context.Context) error { return systemd.Do(ctx, "start", process.Unit) },
 	})
+}
+
+// closeFormerPorts closes the inherited sockets of ports that the Nodefile no longer gives the ingress, so that another
+// proxy can start right after the restart.
+func (n *Node) closeFormerPorts(s ingress.Settings) {
+	if n.sockets == nil {
+		return
+	}
+	for _, kept := range n.sockets.Left() {
+		name, ok := strings.CutPrefix(kept, ingressSockets)
+		if !ok || name == ingress.SocketName(s.HTTP) || name == ingress.SocketName(s.HTTPS) {
+			continue
+		}
+		if err := errors.Join(n.sockets.Take(kept).Close(), n.sockets.Drop(kept)); err != nil {
+			n.Log.Warn("former port of the ingress is not closed", "socket", name, "err", err)
+		}
+	}
+}
+
+// ingressHas reports whether the ingress's own process holds a socket.
+func ingressHas(inode uint32) bool { return sockets.CommandHas("web-entry", inode) }
+
+// checkIngress is the health check of the shared address. It sends nothing to another program's port.
+func (n *Node) checkIngress(ctx context.Context) error {
+	ports := n.Config.Node.Ingress
+	if err := n.ports.CheckIngress(ports.HTTP, ports.HTTPS); err != nil {
+		return fmt.Errorf("its port is %w", err)
+	}
+	return webaddress.Ask(ctx, ports)
 }
 
 // quitWebEntry ends the entry that the daemon of a state directory has left, and returns a line if there was one.

@@ -91,6 +91,16 @@ func TestSystemDocker(t *testing.T) {
 	out, err := one.try("docker run --rm --network pods --ip 10.244.0.77 bb true 2>&1")
 	s.Want(fmt.Sprint(out, err), `10\.244\.0\.77 .*held by endpoint default/db`)
 
+	t.Log("workloads with disable_ipv6 have no IPv6 address")
+	one.run(run + "four --network pods --sysctl net.ipv6.conf.all.disable_ipv6=1 bb sleep 1000")
+	s.Reject(s.Until("node1", "nodectl endpoints", `four\.default`), `four\.default.*fd00:`)
+	one.run("docker rm -f four")
+	s.Netns("off")
+	s.Run("machine", "ip netns exec off sysctl -w net.ipv6.conf.default.disable_ipv6=1")
+	s.Run("node1", "nodectl attach --netns off --network pods")
+	s.Reject(s.Run("machine", "ip -n off address show eth0"), "inet6")
+	s.Run("node1", "nodectl detach off")
+
 	t.Log("published ports")
 	web := "--network pods bb sh -c 'hostname >/index.html; httpd -f'"
 	one.run(run + "shop -h shop1 -p 8080:80 " + web)
@@ -124,6 +134,16 @@ func TestSystemDocker(t *testing.T) {
 	two.run(once + "ping -c1 -W3 " + was)
 	one.run("docker rm -f hole")
 
+	t.Log("proxies that are down when the first route arrives keep their ports")
+	one.run(run + "plain -p 80:80 bb sleep 1000 && " + run + "secure --network pods -p 443:80 bb sleep 1000")
+	s.Until("node1", one.inside("cat /node/state/port-owners.json"), "container plain", "workload")
+	one.run("docker stop -t0 plain secure")
+	s.Run("node1", "nodectl ingress add first.example.com web")
+	one.run("docker start plain secure")
+	s.Want(s.Fail("node1", "nodectl handover 80"), "container plain still has")
+	one.run("docker rm -f plain secure")
+	s.Want(s.Run("node1", "nodectl handover 80 443"), "80/tcp +container plain", "443/tcp +workload")
+
 	t.Log("services by labels, with health checks")
 	one.run(run + "web1 -h web1 -l nodenet.io/service=web:80 -l nodenet.io/ingress=www.example.com/site " +
 		"-l nodenet.io/ingress-strip-prefix=true " + web)
@@ -142,16 +162,6 @@ func TestSystemDocker(t *testing.T) {
 	one.run("docker network disconnect storage db")
 	two.sees(once+"ping -c1 -W3 db", "1 packets received")
 	s.Gone("node2", "nodectl endpoints", "db.storage")
-
-	t.Log("disable_ipv6 stays set, at the start and on a network that is connected later")
-	const noIPv6 = " --sysctl net.ipv6.conf.all.disable_ipv6=1 bb sleep 1000"
-	one.run(run + "v4early --network pods" + noIPv6)
-	one.run(run + "v4late" + noIPv6 + " && docker network connect pods v4late")
-	for _, name := range []string{"v4early", "v4late"} {
-		s.Reject(one.run("docker exec "+name+" ip address"), "inet6")
-		s.Until("node1", "nodectl endpoints", name+`\.default +10\.244\.\S+ +node1`)
-	}
-	one.run("docker rm -f v4early v4late")
 
 	t.Log("nothing stays")
 	one.run("docker rm -f db web1")

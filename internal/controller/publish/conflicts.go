@@ -70,8 +70,9 @@ type Conflict struct {
 	socket   sockets.Socket
 	process  string // as sockets.Host.Owners returns it; empty: not known
 	withheld bool   // the port is declared and not in use
-	other    string // the published port or node port that is in the way; empty: a process is
+	other    string // the published port, node port or stopped owner that is in the way; empty: a process is
 	dns      bool   // the process is this node's DNS server
+	ingress  bool   // the process is this node's ingress
 }
 
 // cause says what has the port.
@@ -96,6 +97,9 @@ func (c Conflict) String() string {
 // Fix says what to do.
 func (c Conflict) Fix() string {
 	switch {
+	case c.ingress:
+		return "add a route with `nodectl ingress add` instead, or free the port: write `ingress off` or " +
+			"`ingress 8080 8443` in the node block of the Nodefile and restart nodenet"
 	case c.dns:
 		return "take that address out of `bind` in the Nodefile's DNS block and restart nodenet, or publish the port " +
 			"on another address"
@@ -103,6 +107,8 @@ func (c Conflict) Fix() string {
 		return "publish another port, or give the service another node port"
 	case c.port.nodePort != "":
 		return "move the process to a port outside the node ports, or give the service another node port"
+	case c.withheld && c.socket.At.IsValid():
+		return fmt.Sprintf("stop the process and run `nodectl handover %d`, or publish another port", c.socket.At.Port())
 	case c.withheld:
 		return "stop the process or publish another port; the port comes into use within seconds"
 	}
@@ -139,7 +145,11 @@ func (ps *Ports) conflicts(ports ...hostPort) (out []Conflict, err error) {
 		rival := func(s sockets.Socket) bool { return p.Source == state.EndpointDocker || !ps.reserved(s, owners) }
 		if j := slices.IndexFunc(taken[i], rival); j >= 0 {
 			s := taken[i][j]
-			out = append(out, Conflict{port: p, socket: s, process: owners()[s.Inode], dns: ps.ownDNS(s)})
+			c := Conflict{port: p, socket: s, process: owners()[s.Inode], dns: ps.ownDNS(s)}
+			if ps.atIngressPort(s) && s.At.Addr().IsUnspecified() && ps.isOwn(s) {
+				c.process, c.ingress = "nodenet's ingress", true
+			}
+			out = append(out, c)
 		}
 	}
 	return out, nil
@@ -173,7 +183,7 @@ func (ps *Ports) checkFree(ports ...hostPort) error {
 		return nil
 	}
 	c, fix := found[0], "stop it, or choose another port"
-	if c.dns {
+	if c.dns || c.ingress {
 		fix = c.Fix()
 	}
 	if ps.OwnPort(ps.Store.Snapshot(), spec.Publish{Protocol: c.port.Protocol, HostPort: c.socket.At.Port()}) != 0 {
@@ -200,6 +210,7 @@ func (ps *Ports) Withhold(sn *state.Snapshot, want map[string]any) (note func())
 	if err != nil {
 		ps.Log.Warn("processes with the same port are not looked for", "err", err)
 	}
+	out = ps.withFormer(out, added)
 	published := ps.published(sn)
 	for _, p := range added {
 		for o := range published.Within(p.HostPort, p.LastPort()) {

@@ -119,7 +119,7 @@ func TestRangesOverlap(t *testing.T) {
 }
 
 // TestNodefileGivesWay: a port of a Nodefile that a process has is not taken
-// from it, and comes into use when the process has gone. One that is in use
+// from it, and comes into use when it is handed over. One that is in use
 // stays so when somebody binds it later, which the status tells.
 func TestNodefileGivesWay(t *testing.T) {
 	env, ps, host := newPorts(t, "tcp 0.0.0.0:8080 nginx (pid 812)")
@@ -158,6 +158,10 @@ func TestNodefileGivesWay(t *testing.T) {
 	}
 	step("8081/tcp", "published port 8080/tcp is not in use: nginx (pid 812) listens on 0.0.0.0:8080/tcp")
 	host.List = nil
+	step("8081/tcp", "published port 8080/tcp is not in use: it is kept for nginx")
+	if _, err := ps.Handover(t.Context(), api.Handover{Ports: []uint16{8080}}); err != nil {
+		t.Fatal(err)
+	}
 	step("8080/tcp 8081/tcp", "")
 	host.List = []string{"tcp 192.0.2.1:8080 nginx (pid 813)", "tcp 127.0.0.1:8081 conmon (pid 814)"}
 	step("8080/tcp 8081/tcp", "published port 8080/tcp takes the packets of a process: nginx (pid 813) listens on 192.0.2.1:8080/tcp")

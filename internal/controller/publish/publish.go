@@ -24,6 +24,11 @@ type Options struct {
 	Binds   bool         // whether Hold opens sockets
 	// Resolvers returns where the node's DNS server listens without `bind`; nil: it has none.
 	Resolvers func(*state.View) []netip.Addr
+
+	OwnersFile string                  // keeps the owners of ports over a reboot; empty: none does
+	IngressHas func(inode uint32) bool // whether the ingress's own process has a socket; nil: there is none
+	// Containers names the containers on Docker's own bridges that publish one of some TCP ports; nil: there are none.
+	Containers func(context.Context, []uint16) (map[netip.AddrPort]string, error)
 }
 
 // Ports are the published ports of a node. It is safe for concurrent use.
@@ -31,6 +36,9 @@ type Ports struct {
 	Options
 	again chan struct{}
 	held  holds
+
+	owners  owners
+	started chan struct{} // wakes RunContainers
 
 	mu sync.Mutex
 	// Ports of the Nodefile that gave way, and processes whose port is ours.
@@ -40,7 +48,12 @@ type Ports struct {
 
 // New returns the published ports of a node.
 func New(o Options) *Ports {
-	return &Ports{Options: o, again: make(chan struct{}, 1), uses: map[uint32]use{}}
+	ps := &Ports{Options: o, again: make(chan struct{}, 1), uses: map[uint32]use{}, started: make(chan struct{}, 1),
+		owners: owners{file: o.OwnersFile}}
+	if err := ps.owners.load(); err != nil {
+		ps.Log.Error("owners of ports not read: only running programs keep theirs", "file", o.OwnersFile, "err", err)
+	}
+	return ps
 }
 
 // List returns the published ports that are in use.

@@ -68,6 +68,7 @@ type Options struct {
 	HoldPorts func()                                   // see publish.Ports.Hold
 
 	Sysctls Sysctls // nil: no container has disable_ipv6
+	Started func()  // is called when any container may have started, and must not block; may be nil
 }
 
 // Attachments are the workloads of this node; see attach.Attachments.

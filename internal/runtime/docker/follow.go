@@ -24,7 +24,11 @@ func (d *Docker) follow(ctx context.Context) error {
 	d.client.follow(ctx, func() {
 		d.following.Store(true)
 		reconcile.Wake(d.containers.wake)
+		d.started()
 	}, func(e event) {
+		if e.Action == "start" {
+			d.started()
+		}
 		d.containers.event(ctx, e)
 		d.addresses.event(e, d.Now())
 		if e.Type == "network" && e.Actor.Attributes["type"] == Driver {
@@ -40,6 +44,12 @@ func (d *Docker) follow(ctx context.Context) error {
 		d.version, d.had = "", nil
 	})
 	return nil
+}
+
+func (d *Docker) started() {
+	if d.Started != nil {
+		d.Started()
+	}
 }
 
 // greet asks for the version of a Docker that has not answered yet. Its networks are made after that,

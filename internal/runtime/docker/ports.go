@@ -5,9 +5,12 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"net/netip"
+	"net/url"
 	"path"
 	"slices"
+	"strings"
 
 	"nodenet/api"
 	"nodenet/internal/state"
@@ -208,4 +211,33 @@ func (m *portMapping) publish() (p spec.Publish, err error) {
 	}
 	p.HostAddr = p.HostAddr.Unmap()
 	return p, nil
+}
+
+// Publishers names the running containers on Docker's own networks that publish one of some TCP ports.
+func (d *Docker) Publishers(ctx context.Context, ports []uint16) (map[netip.AddrPort]string, error) {
+	var quoted []string
+	for _, port := range ports {
+		quoted = append(quoted, fmt.Sprintf(`"%d/tcp"`, port))
+	}
+	var list []struct {
+		summary
+		Ports []struct {
+			IP         netip.Addr
+			PublicPort uint16
+			Type       string
+		}
+	}
+	query := url.Values{"filters": {`{"publish":[` + strings.Join(quoted, ",") + `]}`}}
+	if err := d.client.call(ctx, http.MethodGet, "/containers/json", query, nil, &list); err != nil {
+		return nil, fmt.Errorf("list containers: %w", err)
+	}
+	names := map[netip.AddrPort]string{}
+	for _, c := range list {
+		for _, p := range c.Ports {
+			if p.Type == "tcp" && slices.Contains(ports, p.PublicPort) {
+				names[netip.AddrPortFrom(cmp.Or(p.IP, netip.IPv4Unspecified()), p.PublicPort)] = c.name()
+			}
+		}
+	}
+	return names, nil
 }

@@ -26,7 +26,7 @@ func Commands(snapshot, policies string) map[string]string {
 		"service add": "web --port 80", "service rm": "web", "service ls": "", "service show": "web",
 		"service backend add": "web " + Addr, "service backend rm": "web " + Addr,
 		"service weight": "web x 1", "service drain": "web x",
-		"publish add": "80 " + AddrPort, "publish rm": "80", "publish ls": "",
+		"publish add": "80 " + AddrPort, "publish rm": "80", "publish ls": "", "handover": "80",
 		"ingress add": "a.example web", "ingress rm": "a.example", "ingress ls": "", "ingress show": "a.example",
 		"ingress ca": "", "ingress trace": "a.example",
 		"policy add": "-f " + policies, "policy rm": "text.text", "policy ls": "", "policy show": "text.text",

@@ -56,6 +56,7 @@ func Routes() map[string]Route {
 		"POST /v1/admin":           post[api.AdminRequest, api.Service](),
 		"GET /v1/publishes":        get[[]spec.Publish](),
 		"POST /v1/publishes":       post[spec.Publish, spec.Publish](),
+		"POST /v1/handover":        post[api.Handover, []api.PortOwner](),
 		"DELETE /v1/publishes":     remove,
 		"GET /v1/policies":         get[[]api.Policy](),
 		"POST /v1/policies":        post[spec.Policy, api.Policy](),

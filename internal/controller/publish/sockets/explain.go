@@ -30,12 +30,7 @@ func explain(h Host, err error) error {
 		return err
 	}
 	bound, berr := h.Bound()
-	want := at.Addr().Unmap()
-	i := slices.IndexFunc(bound, func(s Socket) bool {
-		has := s.At.Addr()
-		return s.Proto == op.Net[:3] && s.At.Port() == at.Port() &&
-			(has == want || has.IsUnspecified() || !want.IsValid() || want.IsUnspecified())
-	})
+	i := slices.IndexFunc(bound, func(s Socket) bool { return s.Proto == op.Net[:3] && s.Collides(at) })
 	if berr != nil || i < 0 {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -27,6 +28,14 @@ type Socket struct {
 	// connections, or bytes of datagrams. Of SCTP it is not known.
 	Waiting uint32
 	User    uint32 // whose socket it is; of SCTP not known
+}
+
+// Collides reports whether the socket keeps another one of its protocol from binding an address. A wildcard there
+// is for both IP versions, as in package net.
+func (s Socket) Collides(at netip.AddrPort) bool {
+	has, want := s.At.Addr(), at.Addr().Unmap().WithZone("")
+	return s.At.Port() == at.Port() && (has == want || !want.IsValid() || want.IsUnspecified() ||
+		has.IsUnspecified() && (has.Is4() == want.Is4() || has.Is6() && !s.V6))
 }
 
 // Host lists the host's sockets and their processes.
@@ -138,7 +147,8 @@ func (Kernel) Owners(inodes ...uint32) map[uint32]string {
 		missing[inode] = true
 	}
 	procs, _ := filepath.Glob("/proc/[0-9]*")
-	for _, dir := range procs {
+	self := "/proc/" + strconv.Itoa(os.Getpid()) // first, because systemd has copies of the daemon's sockets
+	for _, dir := range append([]string{self}, procs...) {
 		owner := ""
 		for inode := range socketsOf(dir) {
 			if !missing[inode] {
@@ -164,6 +174,16 @@ func (Kernel) Own(inode uint32) bool {
 		}
 	}
 	return false
+}
+
+// CommandHas reports whether a process with a certain first argument holds a socket.
+func CommandHas(arg string, inode uint32) bool {
+	procs, _ := filepath.Glob("/proc/[0-9]*")
+	return slices.ContainsFunc(procs, func(dir string) bool {
+		line, _ := os.ReadFile(dir + "/cmdline") // empty: it has ended
+		_, args, _ := strings.Cut(string(line), "\x00")
+		return strings.HasPrefix(args, arg+"\x00") && slices.Contains(slices.Collect(socketsOf(dir)), inode)
+	})
 }
 
 // socketsOf returns the inodes of a process's sockets.

@@ -1,0 +1,39 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"nodenet/api"
+	"nodenet/spec/word"
+)
+
+func (c *cli) handoverCmd() *cobra.Command {
+	return verb(c, &cobra.Command{
+		Use:   "handover PORT...",
+		Short: "Let this node use ports that a container or host program had",
+		Long: `Let this node use ports that a container or host program had. The ingress, the DNS
+server and the published ports of the Nodefile leave such a port alone, even while its
+owner is stopped and after a reboot. Stop the owner first. The port opens within
+seconds if the node needs it.`,
+		Example: "  docker rm -f traefik && nodectl handover 80 443",
+	}, func(ctx context.Context, d *api.Client, args []string) ([]api.PortOwner, error) {
+		var q api.Handover
+		for _, arg := range args {
+			port, err := word.Port(arg)
+			if err != nil {
+				return nil, usagef("port %v", err)
+			}
+			q.Ports = append(q.Ports, port)
+		}
+		return api.Post[[]api.PortOwner](ctx, d, api.PathHandover, q)
+	}, func(w io.Writer, list []api.PortOwner) {
+		row(w, "PORT", "FORMER OWNER")
+		for _, o := range list {
+			row(w, fmt.Sprintf("%d/%s", o.Port, o.Protocol), o.Owner)
+		}
+	})
+}
