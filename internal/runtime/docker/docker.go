@@ -109,7 +109,7 @@ type Docker struct {
 	deleted   map[string]chan struct{} // by Docker's ID: removed by somebody else; closed once that is carried over
 	had       map[string]dockerNetwork // by name: what this dockerd had after the last comparison
 	sandboxes string                   // the directory with the network namespaces of containers
-	noIPv6    map[string]string        // by Docker's ID of an endpoint: its network namespace, if that has disable_ipv6
+	noIPv6    map[string]string        // by Docker's short ID of an endpoint: its sandbox, until restoreSysctl
 	adopted   map[string]bool          // attachments of running containers that Adopt connects
 	offered   map[string]bool          // names of networks that the cluster and Docker have
 	version   string                   // of Docker; empty: it does not run
@@ -127,7 +127,7 @@ func New(o Options) *Docker {
 		Name: "docker", Logger: o.Log, Part: o.Part, Apply: d.applyNetworks, Same: sameNetworks,
 	})
 	d.containers = newContainers(o.Env, d.client, runtime{
-		name: "Docker", kind: state.EndpointDocker, describe: o.Attachments.Describe, readAll: d.readAll,
+		name: "Docker", kind: state.EndpointDocker, describe: d.describe, readAll: d.readAll,
 		attachment: func(c *container) string { return short(c.NetworkSettings.SandboxID) },
 		fix:        "let dockerd listen on " + d.client.socket,
 	})

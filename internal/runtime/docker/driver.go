@@ -159,7 +159,7 @@ func (d *Docker) join(ctx context.Context, q joinRequest) (*joinAnswer, error) {
 		if nw.Prefix6.IsValid() && !i.NoIPv6 && d.disabledIn(q.SandboxKey) {
 			i.NoIPv6 = true
 			d.mu.Lock()
-			d.noIPv6[q.EndpointID] = q.SandboxKey
+			d.noIPv6[i.Name] = q.SandboxKey
 			d.mu.Unlock()
 		}
 	}
@@ -232,7 +232,7 @@ func (d *Docker) connected(id string) *state.Endpoint {
 func (d *Docker) deleteEndpoint(ctx context.Context, q struct{ EndpointID string }) (empty, error) {
 	d.mu.Lock()
 	delete(d.endpoints, q.EndpointID)
-	delete(d.noIPv6, q.EndpointID)
+	delete(d.noIPv6, short(q.EndpointID))
 	d.mu.Unlock()
 	if e := d.connected(q.EndpointID); e != nil {
 		return empty{}, d.detach(ctx, e)

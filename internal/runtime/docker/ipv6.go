@@ -3,7 +3,11 @@ package docker
 import (
 	"context"
 	"net/netip"
+	"path"
 	"strings"
+
+	"nodenet/api"
+	"nodenet/internal/state"
 )
 
 // Docker 28 applies a container's sysctls first, and then enables IPv6 on each interface that has an IPv6 address.
@@ -41,19 +45,36 @@ func (d *Docker) disabledIn(sandbox string) bool {
 	return d.Sysctls != nil && (version == "" || major(version) >= 26) && d.Sysctls.IPv6Disabled(sandbox, "")
 }
 
-// endpointInfo disables IPv6 again where Docker had an address before Join named the container. This is the only
-// call that follows the configuration of every interface and precedes the container's program.
-func (d *Docker) endpointInfo(_ context.Context, q struct{ EndpointID string }) (out struct{ Value empty }, _ error) {
+// restoreSysctl disables IPv6 again, once, where Docker had an address before Join named the container. Docker must
+// have configured the interface.
+func (d *Docker) restoreSysctl(e *state.Endpoint) {
+	id := path.Base(e.ID)
 	d.mu.Lock()
-	sandbox := d.noIPv6[q.EndpointID]
+	sandbox := d.noIPv6[id]
+	delete(d.noIPv6, id)
 	d.mu.Unlock()
 	if sandbox == "" {
-		return out, nil
+		return
 	}
+	if err := d.Sysctls.DisableIPv6(sandbox, e.Addrs[0]); err != nil {
+		d.Log.Warn("disable_ipv6 of a container is not restored", "endpoint", e.ID, "err", err)
+	}
+}
+
+// endpointInfo is the call that follows the configuration of an interface and precedes the container's program.
+func (d *Docker) endpointInfo(_ context.Context, q struct{ EndpointID string }) (out struct{ Value empty }, _ error) {
 	if e := d.connected(q.EndpointID); e != nil {
-		if err := d.Sysctls.DisableIPv6(sandbox, e.Addrs[0]); err != nil { // Docker would ignore the error
-			d.Log.Warn("disable_ipv6 of a container is not restored", "endpoint", e.ID, "err", err)
-		}
+		d.restoreSysctl(e)
 	}
 	return out, nil
+}
+
+// describe makes up for endpointInfo, which Docker may skip for a container with ports on another network.
+func (d *Docker) describe(ctx context.Context, id string, desc api.Description) error {
+	for _, e := range d.interfaces(d.Store.Snapshot(), id) {
+		if _, connected := desc.NetworkAliases[e.Network]; connected {
+			d.restoreSysctl(e)
+		}
+	}
+	return d.Attachments.Describe(ctx, id, desc)
 }

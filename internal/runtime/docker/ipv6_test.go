@@ -5,6 +5,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"nodenet/api"
 )
 
 // sysctls is a host on which the sandbox "off" has disable_ipv6.
@@ -21,10 +23,11 @@ func (s *sysctls) DisableIPv6(string, netip.Addr) error {
 func TestIPv6StaysOff(t *testing.T) {
 	for name, tt := range map[string]struct {
 		network, sysctl, sandbox string
-		restored                 bool
+		restored, late           bool
 	}{
 		"Docker knows the IPv6 prefix": {network: "dual", sandbox: "off"},
 		"Docker does not know it":      {network: "plain", sandbox: "off", restored: true},
+		"ports on another network":     {network: "plain", sandbox: "off", restored: true, late: true},
 		"one interface":                {network: "plain", sandbox: "on", sysctl: "net.ipv6.conf.ifname.disable_ipv6=1"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -42,9 +45,16 @@ func TestIPv6StaysOff(t *testing.T) {
 			if e := n.connected("e1"); strings.Contains(got, "fd00:") || e == nil || len(e.Addrs) != 1 {
 				t.Errorf("Join: %s, endpoint %+v, want IPv4 alone", got, e)
 			}
-			got = n.call("NetworkDriver.EndpointOperInfo", `{"EndpointID": "e1"}`)
-			if got != `{"Value":{}}` || host.restored.Load() != tt.restored {
-				t.Errorf("EndpointOperInfo: %s, sysctl restored: %v", got, host.restored.Load())
+			if tt.late {
+				d := api.Description{Name: "c", NetworkAliases: map[string][]string{"pods": nil}}
+				if err := n.containers.describe(t.Context(), tt.sandbox, d); err != nil {
+					t.Fatal(err)
+				}
+			} else if got = n.call("NetworkDriver.EndpointOperInfo", `{"EndpointID": "e1"}`); got != `{"Value":{}}` {
+				t.Errorf("EndpointOperInfo: %s", got)
+			}
+			if got := host.restored.Load(); got != tt.restored {
+				t.Errorf("sysctl restored: %v, want %v", got, tt.restored)
 			}
 		})
 	}
