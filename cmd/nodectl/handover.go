@@ -19,7 +19,7 @@ func (c *cli) handoverCmd() *cobra.Command {
 server and the published ports of the Nodefile leave such a port alone, even while its
 owner is stopped and after a reboot. Stop the owner first. The port opens within
 seconds if the node needs it.`,
-		Example: "  docker rm -f traefik && nodectl handover 80 443",
+		Example: "  nodectl handover 80 443",
 	}, func(ctx context.Context, d *api.Client, args []string) ([]api.PortOwner, error) {
 		var q api.Handover
 		for _, arg := range args {
