@@ -1,0 +1,238 @@
+package surface
+
+import (
+	"maps"
+	"net/url"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+
+	"nodenet/internal/lab"
+	"nodenet/test/scenario"
+	"nodenet/test/surface/sample"
+)
+
+const (
+	marker     = "Zq7marker"
+	markedHash = "$2y$05$" + marker + "jklmnopqrstuvABCDEFGHIJKLMNOPQRSTUVWXYZ01234"
+	asNobody   = "setpriv --reuid 65534 --regid 65534 --clear-groups "
+	webName    = "web.default.svc.cluster.local"
+)
+
+// marked plants the marker for each %, and a password hash with it for each HASH.
+var marked = strings.NewReplacer("%", marker, "HASH", markedHash).Replace
+
+// The first route has mistakes that a node starts with. The others differ between the nodes.
+const secretNodefile = `network pods 10.244.0.0/16
+ingress typos.example web {
+	request_header X-Key %#1%
+	replace_prefix /%*
+}
+ingress differs.example web {
+	request_header X-Key %{$NODENET_INDEX}
+}
+service differs {
+	port 80
+	select app=web
+	check exec /bin/check %{$NODENET_INDEX}
+}
+`
+
+const secretObjects = `owner shop
+service web {
+	port 80
+	select app=web
+	check http /up?k=%
+}
+ingress a.example web {
+	certificate acme
+	user ann:HASH
+	request_header Authorization "Bearer %"
+	response_header Set-Cookie id=%
+	replace_prefix /%/
+	forward_auth web/auth?k=%
+}
+`
+
+// A search looks for secrets in output.
+type search struct {
+	*scenario.Scenario
+	secrets []string
+}
+
+func (s *search) in(what, out string) string {
+	s.T().Helper()
+	for _, secret := range s.secrets {
+		if i := strings.Index(out, secret); i >= 0 {
+			s.T().Errorf("%s shows a secret: %q", what, out[max(0, i-120):i+len(secret)])
+		}
+	}
+	return out
+}
+
+// try searches the output of a command on node1, whether it succeeds or not.
+func (s *search) try(command string) string {
+	s.T().Helper()
+	out, _ := s.Exec("node1", command)
+	return s.in(command, out)
+}
+
+func (s *search) read(file string) string {
+	b, err := os.ReadFile(file)
+	must(s.T(), err)
+	return strings.TrimSpace(string(b))
+}
+
+// TestSecrets plants a marker in each kind of secret, and searches all commands, routes, pages, logs, events and
+// metrics for it. Only a peer can write invalid records: see TestInvalidRecordsShowNoSecrets in internal/node.
+func TestSecrets(t *testing.T) {
+	s := &search{scenario.New(t), []string{marker}}
+	s.plant()
+	s.mistakes()
+	s.pages()
+	s.routes()
+	s.whatRootKeeps()
+	s.commands()
+	s.Want(s.try("nodectl events -o json"), `--request-header`)
+	for _, n := range []*lab.Node{s.Lab.Node(1), s.Lab.Node(2)} {
+		s.Want(s.in("the log of "+n.Name, s.read(n.Log())), `audit.*lost\.example`)
+		s.in("the metrics of "+n.Name, s.Run(n.Name, "curl -sf http://127.0.0.1:9153/metrics"))
+	}
+}
+
+func (s *search) plant() {
+	t := s.T()
+	key := filepath.Join(s.Dir(), "tsig")
+	must(t, os.WriteFile(key, []byte(marked("hmac-sha256:acme:%AAA\n")), 0o600))
+	s.Up(lab.Options{Nodes: 2, Encrypt: true, Nodefile: marked(secretNodefile),
+		Cluster: marked("acme https://ann:%@127.0.0.1:1/dir?token=%\n") +
+			"acme_dns a.example {\nserver 127.0.0.1:1\nkey " + key + "\n}"})
+	must(t, os.Chmod(s.Lab.Node(1).Dir, 0o755)) // as /run/nodenet is
+	// Without Nomad this makes the status red, so the lab must be up first.
+	t.Setenv("NOMAD_TOKEN", marker)
+	t.Setenv("NOMAD_ADDR", marked("http://ann:%@127.0.0.1:1"))
+	must(t, s.Lab.Kill(t.Context(), "node2", syscall.SIGTERM))
+	must(t, s.Lab.Start(t.Context(), "node2"))
+	s.Until("node1", "nodectl status --node node2", `ask Nomad`)
+	s.secrets = append(s.secrets, s.read(filepath.Join(s.Lab.Node(1).Dir, "state", "cluster.secret")),
+		s.Match(s.Run("node1", "nodectl token -o json"), `"token": "(.+)"`),
+		s.Match(s.Run("node1", "nodectl device add phone --network pods"), `^PrivateKey = (.+)`))
+
+	s.File("objects", marked(secretObjects))
+	s.in("apply", s.Run("node1", "nodectl apply -f objects -o json"))
+	// A runtime passes on labels that nodectl refuses.
+	_, err := s.Lab.Attach(t.Context(), 1, lab.WorkloadOptions{Name: "app", Labels: map[string]string{
+		"app": "web", "nodenet.io/service": "shop:80", "nodenet.io/ingress": "shop.example",
+		"nodenet.io/service-check":                   marked("http /?k=%"),
+		"nodenet.io/ingress-user":                    marked("ann:HASH"),
+		"nodenet.io/ingress-request-header":          marked("X-Key %"),
+		"nodenet.io/ingress-replace-prefix":          marked("/%"),
+		"nodenet.io/ingres-request-headers":          marked("X-Key %"),
+		"nodenet.ingress.replace_prefix":             marked("/%"),
+		marked("nodenet.io/user: ann:%"):             "",
+		"traefik.http.middlewares.a.basicauth.users": marked("ann:{SHA}%"),
+		"database": marked("postgres://ann:%@db/shop"),
+	}})
+	must(t, err)
+
+	must(t, s.Lab.Cut("node1", "node2", false))
+	for _, node := range []string{"node1", "node2"} {
+		s.Run(node, marked("nodectl ingress add lost.example web --user ann:HASH --request-header 'X-Key %"+node+"'"))
+		s.Run(node, marked("nodectl service add lost --vip none --port 80 --check 'exec /bin/check %"+node+"'"))
+	}
+	must(t, s.Lab.Heal("node1", "node2"))
+	s.Until("node1", "sh -c 'nodectl conflicts; nodectl conflicts --node node2'", `"lost\.example"`, `"lost"`, `service differs`)
+	s.Until("node1", "nodectl service show web", `GET http`)
+}
+
+// mistakes searches the errors that quote their input.
+func (s *search) mistakes() {
+	for _, args := range []string{
+		"ingress add b.example web --request-header X-Key:%", "ingress add b.example web --request-header X-Key %",
+		"ingress add b.example web --request-header '“X-Key %”'", "ingress add b.example web --user 'ann %'",
+		"ingress add b.example web --replace-prefix '/a %'", "ingress add b.example web --replace-prefix '/%;'",
+		"ingress add b.example --redirect https://ann:%@c.example", "ingress add b.example web --forward-auth web?k=%",
+		"service add b --port 80 --check 'http up?k=%'", "service add b --port 80 --check 'exec /bin/check' %",
+		"attach --mode host --label nodenet.io/ingress-user:%", "attach --mode host --label db.password='%;'",
+	} {
+		s.Want(s.try("nodectl "+marked(args)), `^nodectl: `)
+	}
+	for _, text := range []string{
+		"ingress b.example web\nrequest_header X-Key %", "owner a\nuser ann:%", "ingress b.example web {\nuser ann:\nHASH\n}",
+		"ingress b.example web {\nrequest_header X-Key=%\nrequest_heder X-Key %\n}", "cluster {\nsecret %\n}",
+		"ingress b.example web { request_header X-Key %#1% }", "service b {\ncheck exec \"check %\"\n}",
+	} {
+		s.File("wrong", marked(text)+"\n")
+		s.Want(s.try("nodectl diff -f wrong")+s.try("nodectl check --strict wrong"), `^nodectl: `)
+	}
+}
+
+func (s *search) pages() {
+	base := openPage(s.Scenario)
+	all := s.in("the page", allPages(s.Scenario, base))
+	s.Want(all, `nodenet.io/ingress-user=`, `"explain":"route/a.example"`)
+	s.Reject(s.Run("node1", "curl -sSf "+base+"page?view=search&q="+marker), `"ref":`)
+}
+
+// routes reads each route as another user, and as another node.
+func (s *search) routes() {
+	socket, all := s.Lab.Node(1).Socket, ""
+	for _, path := range after("route GET ", routes(s.Scenario, nil)) {
+		path += "?name=web.default&to=a.example&url=https://a.example/x"
+		all += s.try(asNobody + "curl -sS --unix-socket " + strings.TrimSuffix(socket, ".sock") + "-ro.sock http://nodenet" + path)
+		_, out, err := call(s.T().Context(), s.Scenario, "GET /v1/forward?node=node2&method=GET&path="+url.QueryEscape(path), "")
+		must(s.T(), err)
+		s.in("forwarded "+path, out)
+	}
+	s.Want(all, `"users":\["ann"\]`, `"name":"Authorization","value":"\(hidden\)"`)
+}
+
+func (s *search) whatRootKeeps() {
+	for _, args := range []string{"export", "ingress show a.example", "ingress trace a.example", "ingress ls -o json",
+		"endpoints -o json", "service show web -o json", "conflicts -o json"} {
+		out, _ := s.Exec("node1", "nodectl "+args) // the route has no ready backend
+		s.Want(out, marker)
+	}
+	s.Shell("node1", "nodectl export >exported; nodectl diff -f exported")
+
+	s.File("changed", strings.ReplaceAll(marked(strings.ReplaceAll(secretObjects, "%", "%2")), "01234", "43210"))
+	s.try("nodectl diff -f changed -o json")
+	s.Want(s.try("nodectl diff -f changed"), `^\+ +path`, `^\+ +user`, `^\+ +request_header`, `^\+ +response_header`,
+		`^\+ +replace_prefix`, `^\+ +forward_auth`)
+	s.File("masked", s.Run("node1", asNobody+"nodectl ingress show differs.example"))
+	s.Want(s.try("nodectl diff -f masked"), `is a placeholder`)
+}
+
+var (
+	// notRun work on the machine's files and processes, or do not end.
+	notRun = regexp.MustCompile(`^(run|init|join|cleanup|cni|lab|exec|capture|ui|runtime|dns host-setup|snapshot restore)\b`)
+	// notAsRoot are meant to show secrets to root, or would take away what was planted.
+	notAsRoot = regexp.MustCompile(`^(export|leave|ingress (show|trace|add|rm)|service (add|rm)|node (forget|drain)|` +
+		`secret rotate|encryption o|firewall integrate)`)
+)
+
+// commands runs each command of the help: as another user, and as root.
+func (s *search) commands() {
+	arguments := sample.Commands("snapshot", "objects")
+	maps.Copy(arguments, map[string]string{"check": filepath.Join(s.Lab.Node(1).Dir, "Nodefile"),
+		"dns query": webName, "dns trace": webName, "dns wait": webName + " --timeout 1s"})
+	for _, name := range after("command nodectl ", help(s.Scenario, "nodectl")) {
+		if strings.Contains(name, ":") || notRun.MatchString(name) {
+			continue
+		}
+		command := "nodectl " + name + " " + arguments[name]
+		s.try(asNobody + command)
+		if name != "check" { // it prints the caller's own file
+			s.try(asNobody + command + " -o json")
+		}
+		if !notAsRoot.MatchString(name) {
+			s.try(command)
+		}
+	}
+	for _, args := range []string{"status --all", "doctor --all", "explain a.example", "conflicts --node node2 -o json"} {
+		s.try("nodectl " + args)
+	}
+}
