@@ -20,6 +20,7 @@ type IngressTrace struct {
 	// Failure is when, where and why a backend of the route last failed a request on this node, within an hour.
 	Failure string `json:"failure,omitempty"`
 
+	Private     bool           `json:"private,omitempty"`     // untrusted clients get 403
 	Clients     []netip.Prefix `json:"clients,omitempty"`     // others get 403; empty: all are allowed
 	Users       []string       `json:"users,omitempty"`       // their names; others get 401
 	MaxUploadMB int            `json:"maxUploadMB,omitempty"` // a larger body gets 413
@@ -41,6 +42,7 @@ type IngressRoute struct {
 	Ready   int    `json:"ready"`
 	Total   int    `json:"total"`
 	Problem string `json:"problem,omitempty"` // why it leads nowhere
+	Access  string `json:"access,omitempty"`  // AccessPublic or AccessPrivate, as in force
 }
 
 // PathCertificates answers with []Certificate.

@@ -258,6 +258,9 @@ func (g *Gossip) Run(ctx context.Context) error {
 // must be able to start alone, but should first receive its own records from them.
 func (g *Gossip) Synced() <-chan struct{} { return g.synced }
 
+// Current is closed once no peer is known to hold more than this node did at its start. Unlike Synced, it has no timeout.
+func (g *Gossip) Current() <-chan struct{} { return g.current }
+
 // markCurrent records that no peer is known to hold more than this node does.
 func (g *Gossip) markCurrent() {
 	g.markSynced()

@@ -42,6 +42,10 @@ type IngressRoute struct {
 	ResponseHeaders []Header `json:"responseHeaders,omitempty" cbor:"13,keyasint,omitempty"`
 	Sticky          bool     `json:"sticky,omitempty" cbor:"14,keyasint,omitempty"` // a cookie keeps a browser at its backend
 
+	// Private serves only trusted clients, and Public everyone. Without either, the host name decides: see LocalUse.
+	Private bool `json:"private,omitempty" cbor:"35,keyasint,omitempty"`
+	Public  bool `json:"public,omitempty" cbor:"36,keyasint,omitempty"`
+
 	Clients     []netip.Prefix `json:"clients,omitempty" cbor:"15,keyasint,omitempty"`     // that are allowed; empty: all
 	Users       []string       `json:"users,omitempty" cbor:"16,keyasint,omitempty"`       // NAME:HASH, the hash by bcrypt; empty: no password is asked for
 	MaxUploadMB int            `json:"maxUploadMB,omitempty" cbor:"17,keyasint,omitempty"` // 0: no limit
@@ -110,6 +114,9 @@ var IngressSettings = []Setting[IngressRoute]{
 	headerSetting("response_header", "header that the client gets; without a value: does not get",
 		func(r *IngressRoute) *[]Header { return &r.ResponseHeaders }, SecretName),
 	Flag("sticky", "a cookie keeps each browser at its backend", func(r *IngressRoute) *bool { return &r.Sticky }),
+	Flag("private", "serve only trusted clients (default for local-use names, such as those under home.arpa)",
+		func(r *IngressRoute) *bool { return &r.Private }),
+	Flag("public", "serve the internet too (default for all other names)", func(r *IngressRoute) *bool { return &r.Public }),
 	Prefixes("client", "clients that are allowed (default: all)",
 		func(r *IngressRoute) *[]netip.Prefix { return &r.Clients }),
 	Each("user", "NAME:HASH...", "user who may log in, as `htpasswd -nB NAME` prints it",
@@ -268,6 +275,9 @@ func (r *IngressRoute) Protected() bool { return len(r.Clients)+len(r.Users) > 0
 
 // ProtectionsLost returns the directives that keep clients out of a route, and that its replacement lacks.
 func (r *IngressRoute) ProtectionsLost(next *IngressRoute) (names []string) {
+	if r.Private && !next.Private && !next.Public {
+		names = append(names, "private")
+	}
 	if len(r.Clients) > 0 && len(next.Clients) == 0 {
 		names = append(names, "client")
 	}
@@ -319,7 +329,7 @@ func (r *IngressRoute) Validate() error {
 	}
 	if r.PassThrough {
 		for _, d := range Print(r, IngressSettings) {
-			if !slices.Contains([]string{"pass_through", "client", "log"}, d.Name) {
+			if !slices.Contains([]string{"pass_through", "private", "public", "client", "log"}, d.Name) {
 				return fmt.Errorf("pass_through and %s exclude each other: only the service can read the requests", d.Name)
 			}
 		}

@@ -125,6 +125,8 @@ func parseAuthHeader(s string) (string, error) {
 // validateCombination finds settings that have no effect with or without others.
 func (r *IngressRoute) validateCombination() error {
 	switch {
+	case r.Private && r.Public:
+		return errors.New("private and public exclude each other")
 	case r.StripPrefix && r.ReplacePrefix != "":
 		return errors.New("strip_prefix and replace_prefix exclude each other")
 	case !r.BackendTLS && (r.BackendName != "" || r.BackendCA != "" || r.BackendInsecure):
@@ -142,7 +144,8 @@ func (r *IngressRoute) validateCombination() error {
 	case r.RedirectsToItself():
 		return fmt.Errorf("redirect %s: leads to this route again; for its path alone, end the route with $", r.Redirect)
 	}
-	allowed := []string{"redirect", "certificate", "allow_http", "response_header", "client", "user", "rate_limit", "log"}
+	allowed := []string{"redirect", "certificate", "allow_http", "response_header", "client", "user", "rate_limit", "log",
+		"private", "public"}
 	for _, d := range Print(r, IngressSettings) {
 		if !slices.Contains(allowed, d.Name) {
 			return fmt.Errorf("redirect and %s exclude each other: no service gets the requests", d.Name)

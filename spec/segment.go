@@ -77,8 +77,7 @@ func (n *Network) checkLAN(f *faults) {
 	if n.Prefix6.IsValid() {
 		f.add("", "%s: workloads on a LAN have IPv4 addresses only, remove the range", n.Prefix6)
 	}
-	for what, given := range map[string]bool{"masquerade": n.Masquerade, "internal": n.Internal,
-		"peer": len(n.Peers) > 0} {
+	for what, given := range map[string]bool{"masquerade": n.Masquerade, "internal": n.Internal} {
 		if given {
 			f.add(what, "%s has no meaning on a LAN, whose traffic nodenet does not route: remove it", what)
 		}

@@ -40,6 +40,8 @@ type Cluster struct {
 	Provisional bool `json:"provisional,omitempty"`
 	// Encrypt: this node made the cluster with encryption. The tables say whether it is still on.
 	Encrypt bool `json:"encrypt,omitempty"`
+	// Closed: this node created the cluster closed to untrusted clients. The cluster state has the present mode.
+	Closed bool `json:"closed,omitempty"`
 }
 
 // NewCluster makes a cluster with random IDs; the caller's node owns every

@@ -13,7 +13,7 @@ import (
 type Changes struct {
 	All                                                   bool
 	Nodes, Networks, Publishes, Names, Ingress, Conflicts bool
-	Devices                                               bool
+	Devices, Trust                                        bool
 	Members                                               []Change[NodeView]     // of Nodes, sorted by ID
 	Endpoints                                             []Change[EndpointView] // sorted by owner, ID
 	Services                                              []Change[ServiceView]  // sorted by key
@@ -27,7 +27,7 @@ type Change[T any] struct{ Old, New *T }
 
 // None reports that nothing changed.
 func (c *Changes) None() bool {
-	return !c.All && !c.Nodes && !c.Networks && !c.Publishes && !c.Names && !c.Ingress && !c.Conflicts &&
+	return !c.All && !c.Nodes && !c.Networks && !c.Publishes && !c.Names && !c.Ingress && !c.Conflicts && !c.Trust &&
 		len(c.Endpoints) == 0 && len(c.Services) == 0 && len(c.Policies) == 0
 }
 
@@ -86,7 +86,7 @@ func (v *View) Since(old *View) *Changes {
 			return &Changes{All: true}
 		}
 	}
-	c := &Changes{}
+	c := &Changes{Trust: !v.Trust.Equal(&old.Trust)}
 	endpoints, services, policies := map[endpointRef]bool{}, map[string]bool{}, false
 	var nodes []NodeID
 	for _, s := range slices.Concat(v.steps[i:], old.steps[j:]) {
@@ -162,6 +162,7 @@ func (v *View) compare(old *View) *Changes {
 			!reflect.DeepEqual(old.Devices, v.Devices),
 		Networks: !reflect.DeepEqual(old.Networks, v.Networks) || old.Encryption != v.Encryption ||
 			old.DeviceRange != v.DeviceRange,
+		Trust:     !v.Trust.Equal(&old.Trust),
 		Devices:   !reflect.DeepEqual(old.Devices, v.Devices),
 		Members:   compareSorted(old.nodesByID(), v.nodesByID(), byNodeID, func(a, b *NodeView) bool { return sameValue(a, b) }),
 		Publishes: !slices.Equal(old.Publishes, v.Publishes),

@@ -26,6 +26,8 @@ type Container struct {
 	Unproven bool     `cbor:"4,keyasint,omitempty"`
 	Accepted []uint16 `cbor:"5,keyasint,omitempty"` // ports that have accepted a connection, sorted
 	Netns    string   `cbor:"6,keyasint,omitempty"` // path of its network namespace, on its node
+	// Uplink is set when its default route is on a network of its runtime, such as Docker's bridge.
+	Uplink bool `cbor:"7,keyasint,omitempty"`
 }
 
 func (c *Container) validate() error {

@@ -58,7 +58,7 @@ type dirty struct {
 	names, policies, ingress, publishes []string // keys, in any order and repeated
 
 	forgotten                                bool // a node was forgotten, or a forgotten one wrote
-	devices                                  bool
+	devices, trust                           bool
 	ownership, networks, refusals, conflicts bool
 }
 
@@ -94,6 +94,7 @@ func (v *View) next(sn *Snapshot, edits []edit) *View {
 	d.endpointsStep()
 	d.servicesStep()
 	d.policiesStep()
+	d.trustStep()
 	d.ingressStep()
 	d.namesStep()
 	d.publishesStep()

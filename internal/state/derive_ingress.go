@@ -23,7 +23,7 @@ func (d *derivation) ingressStep() {
 		func(r *spec.IngressRoute) string { return "ingress " + r.Key() })
 	list, conflicts := slices.Clone(d.routes.list), d.routes.conflicts()
 	guards := slices.DeleteFunc(slices.Clone(list), func(r *spec.IngressRoute) bool {
-		return r.Source == spec.FromLabel || !r.Protected()
+		return r.Source == spec.FromLabel || !r.Protected() && !r.Private
 	})
 	list = slices.DeleteFunc(list, func(r *spec.IngressRoute) bool {
 		if r.Source != spec.FromLabel {
@@ -32,7 +32,7 @@ func (d *derivation) ingressStep() {
 		i := slices.IndexFunc(guards, func(g *spec.IngressRoute) bool { return takesFrom(r, g) })
 		if i >= 0 {
 			conflicts = append(conflicts, Conflict{What: "ingress " + r.Key(), Winner: "route " + guards[i].Key(), Loser: "labels",
-				Detail: "labels cannot take requests from a route with client, user or forward_auth: use `nodectl ingress add` instead"})
+				Detail: "labels cannot take requests from a route with private, client, user or forward_auth: use `nodectl ingress add` instead"})
 		}
 		return i >= 0
 	})
@@ -48,13 +48,24 @@ func (d *derivation) ingressStep() {
 // last, and among them a protected route comes first.
 func labelRank(r *Record) int {
 	route, ok := r.val.(*spec.IngressRoute)
-	switch {
-	case !ok || !byLabels(r):
+	if !ok || !byLabels(r) {
 		return 0
-	case route.Protected():
-		return 1
 	}
-	return 2
+	return 1 + Openness(route)
+}
+
+// Openness orders the declarations of one route, from the most restricted at 0.
+func Openness(r *spec.IngressRoute) (n int) {
+	if !r.Protected() {
+		n = 3
+	}
+	switch {
+	case r.Private:
+		return n
+	case r.Public:
+		return n + 2
+	}
+	return n + 1
 }
 
 // takesFrom reports whether a route gets requests that another one would get without it. Routes without a host

@@ -20,12 +20,12 @@ type Feature struct {
 	Name    string // in node records and hellos; it never changes
 	Setting string // as users know it: "`forward_auth` of a route"
 	Kind    Kind   // of the records that can have it
-	used    func(*Record) bool
+	used    func(*Snapshot, *Record) bool
 }
 
 // NewFeature returns the feature of the values of type T for which used is true.
 func NewFeature[T any](name, setting string, used func(*T) bool) Feature {
-	return Feature{Name: name, Setting: setting, Kind: kindOf(*new(T)), used: func(r *Record) bool {
+	return Feature{Name: name, Setting: setting, Kind: kindOf(*new(T)), used: func(_ *Snapshot, r *Record) bool {
 		v, ok := valueOf[T](r)
 		return ok && used(v)
 	}}
@@ -59,8 +59,17 @@ func features() []Feature {
 		NewFeature("dhcp-relay", "`relay` of DHCP", func(n *ClusterNetwork) bool { return len(n.Relays) > 0 }),
 		NewFeature("dhcp-dns-address", "`dns_address` of DHCP", func(n *ClusterNetwork) bool { return n.DNSAddress.IsValid() }),
 		NewFeature("dhcp-ipv6", "`ipv6` of DHCP", func(n *ClusterNetwork) bool { return n.DHCPv6 }),
+		NewFeature(FeatureClosed, "that the cluster is closed", func(m *TrustMode) bool { return m.Closed && !m.Initial }),
+		NewFeature("trust-rules", "a rule of `nodectl trust`", func(*TrustRule) bool { return true }),
+		privateRoutes,
+		NewFeature("lan-peers", "`peer` of a network on a LAN", hasLANPeers),
+		NewFeature("cluster-lan-peers", "`--peer` of a network on a LAN", func(n *ClusterNetwork) bool {
+			return hasLANPeers((*spec.Network)(n))
+		}),
 	}
 }
+
+func hasLANPeers(n *spec.Network) bool { return n.OnLAN() && len(n.Peers) > 0 }
 
 // Features returns the names of this node's features.
 func (s *Store) Features() []string { return featureNames(s.features) }
@@ -122,7 +131,7 @@ func nameOr(n *Node, id NodeID) string {
 // unsupported returns why a record must not be written yet, or nil.
 func (s *Store) unsupported(sn *Snapshot, r *Record) *Unsupported {
 	for _, f := range s.features {
-		if f.Kind != r.ID.Kind || !f.used(r) {
+		if f.Kind != r.ID.Kind || !f.used(sn, r) {
 			continue
 		}
 		if nodes := sn.lacking(f); len(nodes) > 0 {
@@ -136,7 +145,7 @@ func (s *Store) unsupported(sn *Snapshot, r *Record) *Unsupported {
 func (sn *Snapshot) firstUser(f Feature) *Record {
 	gone := sn.Gone()
 	for r := range sn.tables.kind(f.Kind) {
-		if f.used(r) && !gone.Record(r) {
+		if f.used(sn, r) && !gone.Record(r) {
 			return r
 		}
 	}

@@ -24,7 +24,7 @@ func TestFeaturesOfRoutes(t *testing.T) {
 		{spec.IngressRoute{ForwardAuth: spec.AuthService{Service: "sso.default", Path: "/"}}, []string{"forward-auth"}},
 	} {
 		r := &Record{ID: ID{Kind: KindIngress}, val: &tc.route}
-		used := slices.DeleteFunc(features(), func(f Feature) bool { return f.Kind != KindIngress || !f.used(r) })
+		used := slices.DeleteFunc(features(), func(f Feature) bool { return f.Kind != KindIngress || !f.used(nil, r) })
 		if got := featureNames(used); !slices.Equal(got, tc.want) {
 			t.Errorf("%+v: %v, want %v", tc.route, got, tc.want)
 		}

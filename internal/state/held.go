@@ -41,12 +41,16 @@ func closedForm(r *Record) value {
 	case *spec.Policy:
 		return &spec.Policy{Namespace: v.Namespace, Name: v.Name, Source: v.Source, Selector: v.Selector,
 			DenyIngress: v.DenyIngress || len(v.Ingress) > 0, DenyEgress: v.DenyEgress || len(v.Egress) > 0}
+	case *spec.Network:
+		apart := *v
+		apart.Peers = nil
+		return &apart
 	case *spec.Service: // it keeps its name, and has no backends
 		return &spec.Service{Namespace: v.Namespace, Name: v.Name, Source: v.Source, Headless: true}
 	case *spec.IngressRoute: // without it, a more general route would get its requests
 		nobody := netip.PrefixFrom(netip.AddrFrom4([4]byte{255, 255, 255, 255}), 32)
 		return &spec.IngressRoute{Host: v.Host, Path: v.Path, Exact: v.Exact, Source: v.Source,
-			Service: "held-back.default", Clients: []netip.Prefix{nobody}}
+			Service: "held-back.default", Clients: []netip.Prefix{nobody}, Public: v.LocalUse()} // or it would need a feature
 	}
 	return nil
 }
@@ -113,7 +117,7 @@ func (s *Store) heldOps(sn *Snapshot) (ops []Op) {
 		}
 		for r := range sn.tables.scan(ID{Class: Owner, Kind: f.Kind, Owner: s.self}) {
 			again := func(op Op) bool { return op.Kind == r.ID.Kind && op.Key == r.ID.Key }
-			if f.used(r) && closedForm(r) != nil && !slices.ContainsFunc(ops, again) {
+			if f.used(sn, r) && closedForm(r) != nil && !slices.ContainsFunc(ops, again) {
 				ops = append(ops, Put(Owner, r.ID.Kind, r.ID.Key, r.val))
 			}
 		}

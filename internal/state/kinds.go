@@ -69,6 +69,8 @@ func init() { // the functions of the table use the table
 		KindWireGuard:      {owner, func() value { return new(WireGuard) }, encryptionChanged},
 		KindDevice:         {cluster, func() value { return new(Device) }, deviceChanged},
 		KindDeviceRange:    {cluster, func() value { return new(DeviceRange) }, deviceChanged},
+		KindTrustMode:      {cluster, func() value { return new(TrustMode) }, trustChanged},
+		KindTrustRule:      {cluster, func() value { return new(TrustRule) }, trustChanged},
 		KindApplied:        {cluster, func() value { return new(Applied) }, nil},
 		KindHeld:           {owner, func() value { return new(Held) }, nil},
 		KindSynced:         {owner, func() value { return new(Synced) }, nil},

@@ -439,7 +439,7 @@ func (v *reference) guardRoutes() {
 			continue
 		}
 		v.Conflicts = append(v.Conflicts, Conflict{What: "ingress " + r.Key(), Winner: "route " + all[i].Key(), Loser: "labels",
-			Detail: "labels cannot take requests from a route with client, user or forward_auth: use `nodectl ingress add` instead"})
+			Detail: "labels cannot take requests from a route with private, client, user or forward_auth: use `nodectl ingress add` instead"})
 	}
 }
 

@@ -46,6 +46,7 @@ type View struct {
 	Conflicts []Conflict
 	// Encryption is the cluster's record. Its change counts as one of Nodes and Networks.
 	Encryption Encryption
+	Trust      Trust
 	// Devices are sorted by name. Their change counts as one of Nodes.
 	Devices []DeviceView
 	// DeviceRange has their addresses; invalid: there never was one, or encryption is off. Its change counts as one of

@@ -19,7 +19,7 @@ const module = "nodenet"
 var floors = [][]string{
 	{"spec", "internal/base"},
 	{"api", "config", "internal/state"},
-	{"internal/base/reconcile", "internal/redact"}, // they know types of api
+	{"internal/base/reconcile", "internal/redact", "internal/trust"}, // they know types of api
 	{"dns", "ipam", "dhcp", "lb", "overlay", "gossip", "ingress", "internal/control", "internal/controller", "internal/lab"},
 	{"internal/statedir", "internal/compat"},
 	{"internal/controller/*", "ingress/certs", "ingress/webroutes", "internal/runtime"},

@@ -3,9 +3,11 @@
 package hostaddr
 
 import (
+	"fmt"
 	"net/netip"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/rtnl"
 )
@@ -49,13 +51,44 @@ func IPs() (out []netip.Addr) {
 func Subnets() (out []netip.Prefix) {
 	addrs, _ := List()
 	for _, a := range addrs {
-		p := a.Prefix
-		if a.Peer.IsValid() {
-			p = netip.PrefixFrom(a.IP(), a.Peer.Bits())
-		}
-		if p.IsValid() {
+		if p := a.subnet(); p.IsValid() {
 			out = append(out, p)
 		}
 	}
 	return out
+}
+
+func (a Addr) subnet() netip.Prefix {
+	if a.Peer.IsValid() {
+		return netip.PrefixFrom(a.IP(), a.Peer.Bits())
+	}
+	return a.Prefix
+}
+
+// Named is an element of Subnets with the name of its interface.
+type Named struct {
+	Interface string
+	Prefix    netip.Prefix
+}
+
+// ListNamed returns the addresses that are not link-local. It asks for each name, because a list of all links would
+// delay containers that start.
+func ListNamed() (out []Named, _ error) {
+	addrs, err := List()
+	if err != nil {
+		return nil, fmt.Errorf("list addresses: %w", err)
+	}
+	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return nil, fmt.Errorf("read interface names: %w", err)
+	}
+	defer func() { _ = unix.Close(fd) }()
+	for _, a := range addrs {
+		var r unix.Ifreq
+		r.SetUint32(uint32(a.Link))
+		if !a.IP().IsLinkLocalUnicast() && unix.IoctlIfreq(fd, unix.SIOCGIFNAME, &r) == nil { // else the link is gone
+			out = append(out, Named{r.Name(), a.subnet()})
+		}
+	}
+	return out, nil
 }
