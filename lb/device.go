@@ -100,19 +100,6 @@ func (t *Table) unmaskedDevices(v nft.Version) []nft.Rule {
 // deviceSets are the sets of these chains.
 var deviceSets = []setID{setDevices, setDeviceReach, setDeviceLinks, setGateways}
 
-// deviceCopies returns them without elements, for table nodenet-hold.
-func deviceCopies() (out []nft.Set) {
-	for _, id := range deviceSets {
-		out = append(out, declared[nft.V4][id])
-	}
-	return out
-}
-
-// ofDevices reports whether a set is one of them.
-func ofDevices(s *nft.Set) bool {
-	return slices.ContainsFunc(deviceSets, func(id setID) bool { return declared[nft.V4][id].Name == s.Name })
-}
-
 // setDevices updates them.
 func (ix *policyIndex) setDevices(v *state.View) {
 	for _, id := range deviceSets {

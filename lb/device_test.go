@@ -100,12 +100,13 @@ func TestDeviceRulesSurviveAFlush(t *testing.T) {
 	defer h.close()
 	table := deviceTable()
 	for range 2 {
-		if err := h.fill(&table, &table.elems); err != nil {
+		if err := h.fill(&table, table.Ruleset()); err != nil {
 			t.Fatal(err)
 		}
 	}
 	s.nft("", "flush", "ruleset")
 	got := s.nft("", "list", "table", "inet", HoldName)
+	got = got[strings.Index(got, "set deviceaddrs"):] // the sets of policies come first
 	for _, want := range []string{"chain devices_input", "chain devices_forward", laptop + " . 10.244.0.0/16", "10.244.1.1"} {
 		if strings.Count(got, want) != 1 {
 			t.Errorf("want %q once in:\n%s", want, got)

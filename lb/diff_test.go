@@ -303,7 +303,6 @@ func TestRulesAreReplacedByChain(t *testing.T) {
 	delete(have[0].Shape.Chains, "later")
 	const want = `
 flush chain inet nodenet raw6
-flush chain inet nodenet internals
 flush chain inet nodenet dispatch6
 flush chain inet nodenet vip6
 flush chain inet nodenet unserved6
@@ -311,6 +310,7 @@ flush chain inet nodenet guard6
 flush chain inet nodenet resolver6
 flush chain inet nodenet translated6
 add chain inet nodenet later
+flush chain inet nodenet internals
 flush chain inet nodenet permit
 `
 	if diff := cmp.Diff(want, "\n"+opsText(diffRuleset(k, have, now.Ruleset()))); diff != "" {

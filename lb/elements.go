@@ -46,11 +46,12 @@ const (
 	setPeersOut    // class . daddr → ports
 	setNetsIn      // the same for ranges of addresses
 	setNetsOut
-	setPorts   // ports . proto . port range
-	setNodes   // addresses of nodes
-	setDaemons // address . proto . port on which a node takes packets of its peers
-	setListen  // the same ports of this node, on any address
-	setEntries // MAC of another node → mark of the connections that it sends on
+	setPorts    // ports . proto . port range
+	setNodes    // addresses of nodes
+	setDaemons  // address . proto . port on which a node takes packets of its peers
+	setListen   // the same ports of this node, on any address
+	setEntries  // MAC of another node → mark of the connections that it sends on
+	setNodeMACs // see boundary.go
 
 	// See device.go.
 	setDevices     // their addresses
@@ -58,7 +59,8 @@ const (
 	setDeviceLinks // by which their packets may arrive
 	setGateways    // addresses of nodes in those networks
 
-	setPoliced // address of a local endpoint → MAC of its bridge; table bridge
+	setPoliced     // address of a local endpoint → MAC of its bridge; table bridge
+	setPolicedMACs // their own MACs
 
 	// The senders that table bridge accepts; see origin.go.
 	setAttached // ports that we attached
@@ -112,6 +114,8 @@ func declare(v nft.Version) [numSets]nft.Set {
 		setDaemons:     {Name: v.Name("daemons"), Key: target},
 		setListen:      {Name: "listen", Key: target[1:]},
 		setEntries:     {Name: "entries", Key: mac, Val: class},
+		setNodeMACs:    {Name: "nodemacs", Key: mac},
+		setPolicedMACs: {Name: "policedmacs", Key: mac},
 		setDevices:     {Name: "deviceaddrs", Key: []nft.Kind{nft.KindAddr}},
 		setDeviceReach: {Name: "devicereach", Key: []nft.Kind{nft.KindAddr, nft.KindAddr}, Interval: true},
 		setDeviceLinks: {Name: "devicelinks", Key: []nft.Kind{nft.KindIfname}},

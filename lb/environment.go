@@ -272,7 +272,7 @@ func (env *environment) base(rev uint64) Table {
 	t := Table{Rev: rev, Range: l.Range.Masked(), Range6: l.Range6.Masked(), Resolver: l.Resolver,
 		Resolver6: l.Resolver6, held: l.held, marks: l.Marks, blind: env.blind, card: env.card, segments: env.segments,
 		shadows: env.shadows, Addrs: slices.Clone(l.NodeAddrs), Networks: env.networks, gate: env.gate,
-		entrances: l.Entrances}
+		entrances: l.Entrances, boundary: l.Boundary}
 	for _, b := range l.Bridges {
 		if !b.usable() {
 			continue
@@ -291,7 +291,7 @@ func (env *environment) base(rev uint64) Table {
 		}
 	}
 	t.devices, t.routes = env.devices, append(t.routes, env.devices.routes()...)
-	t.routes = append(t.routes, env.gate.routes...)
+	t.routes = slices.Concat(t.routes, env.gate.routes, l.Boundary.Routes)
 	t.Links = append(t.Links, l.Links...)
 	t.Tunnels = slices.Clone(l.Links)
 	t.Masquerade, t.Cluster, t.Local, t.Shared = maximal(t.Masquerade), maximal(l.ClusterPrefixes),

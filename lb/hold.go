@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 
 	"golang.org/x/sys/unix"
 
@@ -29,6 +30,7 @@ const HoldName = "nodenet-hold"
 // The first table also has the chains that lead questions to the daemon's DNS server,
 // see standin.go, and those that confine devices, see device.go.
 // With encryption it has a copy of the gate, see gate.go.
+// Both have copies of the rules of policies and of the boundary, so a flush opens no gap in them.
 //
 // With the flag "owner" (NFT_TABLE_F_OWNER, Linux 5.12), `flush ruleset` of
 // other programs skips the tables, and the kernel removes them when the socket
@@ -65,19 +67,62 @@ func openHold() (*hold, error) {
 	return &hold{conn: c}, nil
 }
 
-// held reports whether a set is copied. The sets for ICMP
-// errors, fragments and policies are not: connections survive without them until
-// the repair.
-func held(s *nft.Set) bool {
-	return s.Name == declared[nft.V4][setBackends].Name || s.Name == declared[nft.V6][setBackends].Name || ofDevices(s) ||
-		s.Name == nft.V4.Name("gate_own") || s.Name == nft.V6.Name("gate_own")
+// heldSets are the sets of the copied chains, by their names for IPv4. The sets for ICMP errors and fragments are not
+// among them: connections survive without these until the repair.
+var heldSets = sync.OnceValue(func() map[string]bool {
+	t := Table{Bridges: []Bridge{{Internal: true}}, devices: deviceLimits{link: "any"}}
+	names := map[string]bool{"gate_own": true}
+	for _, c := range slices.Concat(t.filterChains(), t.deviceChains(), []nft.Chain{heldLift()}) {
+		for _, s := range slices.Concat(c.Rules...) {
+			switch s := s.(type) {
+			case nft.MatchSet:
+				names[baseName(s.Set)] = true
+			case nft.SetPriority:
+				names[baseName(s.Map)] = true
+			case nft.Lift:
+				names[baseName(s.Map)] = true
+			}
+		}
+	}
+	return names
+})
+
+// held reports whether a set is copied.
+func held(s *nft.Set) bool { return heldSets()[baseName(s.Name)] }
+
+// heldOf returns the copied sets of a table, without those of the gate.
+func heldOf(t *nft.TableSpec) []nft.Set {
+	return slices.DeleteFunc(slices.Clone(t.Sets), func(s nft.Set) bool { return !held(&s) || baseName(s.Name) == "gate_own" })
+}
+
+func heldLift() nft.Chain {
+	return nft.Chain{Name: "lift", Type: "filter", Hook: "prerouting", Priority: 1, // after ours
+		Rules: slices.Concat([]nft.Rule{{nft.MatchReceiver{Host: true}, nft.Accept}, answerRule(nft.V4), answerRule(nft.V6)},
+			policeRules(nft.V4), policeRules(nft.V6))}
+}
+
+// heldFilters returns the copies of filterChains. They come after the originals, which count the drops, and cost an
+// established flow one comparison each.
+func (t *Table) heldFilters() []nft.Chain {
+	chains := t.filterChains()
+	for i := range chains {
+		c, known := &chains[i], nft.MatchState{States: nft.Established | nft.Untracked}
+		if c.Hook == "forward" {
+			known.States = nft.Established // another program may exempt workloads from tracking
+		}
+		if c.Hook != "" {
+			c.Name, c.Priority, c.Rules = "held_"+c.Name, c.Priority+1, append([]nft.Rule{{known, nft.Accept}}, c.Rules...)
+		}
+	}
+	return chains
 }
 
 // holdTables are the tables without elements. The chains have the usual
 // priorities; an empty one changes no decision of other chains.
 func holdTables() []nft.TableSpec {
+	empty := Table{}.Ruleset()
 	return []nft.TableSpec{
-		{Family: "inet", Name: HoldName, Owned: true, Sets: slices.Concat(deviceCopies(), new(Table).gateSets(), []nft.Set{l4}),
+		{Family: "inet", Name: HoldName, Owned: true, Sets: append(heldOf(empty.Table("inet")), new(Table).gateSets()...),
 			Chains: append(new(Table).untracked(), []nft.Chain{
 				{Name: "prerouting", Type: "nat", Hook: "prerouting", Priority: -100},
 				{Name: "input", Type: "nat", Hook: "input", Priority: 100},
@@ -86,30 +131,24 @@ func holdTables() []nft.TableSpec {
 				// No hook and no rule leads here, so no packet reaches it.
 				{Name: "tracked", Rules: []nft.Rule{{nft.MatchDNAT{}, nft.Accept}}},
 			}...)},
-		{Family: "bridge", Name: HoldName, Owned: true,
-			Sets: []nft.Set{declared[nft.V4][setBackends], declared[nft.V6][setBackends]}, Chains: []nft.Chain{
-				{Name: "lift", Type: "filter", Hook: "prerouting", Priority: 1, // after ours
-					Rules: []nft.Rule{answerRule(nft.V4), answerRule(nft.V6)}},
-			}},
+		{Family: "bridge", Name: HoldName, Owned: true, Sets: heldOf(empty.Table("bridge")), Chains: []nft.Chain{heldLift()}},
 	}
 }
 
 // fill makes the copies equal to the sets of our tables, and leads the questions to
 // a table's resolvers to the daemon.
-func (h *hold) fill(t *Table, elems *elements) error {
+func (h *hold) fill(t *Table, rs nft.Ruleset) error {
 	var o nft.Ops
 	h.gated = h.gated || t.gate.link != ""
 	if h.gated {
 		o = t.gateOps()
 	}
-	for _, c := range append(t.untracked(), t.deviceChains()...) {
+	for _, c := range slices.Concat(t.untracked(), t.deviceChains(), t.heldFilters()) {
 		o.Chains = append(o.Chains, nft.ChainOp{Family: "inet", Table: HoldName, Chain: c, Flush: true})
 	}
-	for _, family := range []string{"inet", "bridge"} {
-		for _, s := range elems.of(family) {
-			if held(&s) {
-				o.Sets = append(o.Sets, nft.SetOp{Family: family, Table: HoldName, Set: s, Flush: true, Add: s.Elems})
-			}
+	for i, table := range rs.Tables {
+		for _, s := range heldOf(&rs.Tables[i]) {
+			o.Sets = append(o.Sets, nft.SetOp{Family: table.Family, Table: HoldName, Set: s, Flush: true, Add: s.Elems})
 		}
 	}
 	return h.conn.Apply(o)
@@ -135,22 +174,28 @@ func (h *hold) close() {
 }
 
 // keepHold applies a finished transaction to the copies, or fills all of them if
-// the index is new. A failure is only logged: the copies matter only if somebody
-// flushes all rules, and other nodes answer questions as well.
+// the index is new.
 //
 // The generation that this makes is not counted as our own, since filling empty
 // copies with nothing makes none. The watch reports that it changed none of our
 // tables.
-func (b *LB) keepHold(now *index, ops nft.Ops) {
+func (b *LB) keepHold(now *index, ops nft.Ops) error {
 	if b.hold == nil {
-		return
+		return nil
 	}
 	changes := ofHeld(ops.Sets)
 	if now == b.index && (len(changes) == 0 || b.hold.conn.Apply(nft.Ops{Sets: changes}) == nil) {
-		return
+		return nil
 	}
-	if err := b.hold.fill(&now.base, now.live.elements()); err != nil {
-		b.log.Warn("other nodes may answer the DNS questions of workloads here; and when somebody flushes all rules, "+
-			"connections within a bridge may be reset and unencrypted packets accepted", "tables", HoldName, "err", err)
+	if err := b.hold.fill(&now.base, b.filters(now)); err != nil {
+		return fmt.Errorf("program tables %s: %w", HoldName, err)
 	}
+	return nil
+}
+
+// filters returns the ruleset of an index without its services.
+func (b *LB) filters(ix *index) nft.Ruleset {
+	t := ix.base
+	t.elems = *ix.live.elements()
+	return b.inherited.keep(t.Ruleset())
 }

@@ -252,7 +252,7 @@ func loadableBy(s *space, r nft.Ruleset) func(string) string {
 		}
 	}
 	s.t.Log("nft cannot load lookups of a protocol in interval sets: these rules are not compared")
-	rule := regexp.MustCompile(`(?m)^.*meta l4proto \. (th dport|ct original proto-dst) [^@\n]*@(` + strings.Join(names, "|") + `)\b.*\n`)
+	rule := regexp.MustCompile(`(?m)^.*meta l4proto \. (th [sd]port|ct original proto-dst) [^@\n]*@(` + strings.Join(names, "|") + `)\b.*\n`)
 	return func(text string) string { return rule.ReplaceAllString(text, "") }
 }
 

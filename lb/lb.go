@@ -17,7 +17,7 @@
 //
 // Table bridge nodenet lifts the replies of local backends into the IP stack
 // when the client sits on the same bridge. Tables inet and bridge
-// nodenet-hold keep flows alive while somebody's flush of all rules is repaired.
+// nodenet-hold keep flows alive and policies in force while somebody's flush of all rules is repaired.
 //
 // Package nft is the language of the rules, hostfw deals with other programs' firewalls, and loopback serves
 // published ports on 127.0.0.1.
@@ -36,6 +36,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"reflect"
+	"slices"
 	"sync"
 	"time"
 
@@ -49,6 +50,7 @@ import (
 	"nodenet/lb/hostfw"
 	"nodenet/lb/loopback"
 	"nodenet/lb/nft"
+	"nodenet/spec"
 )
 
 // Options configure an LB. The zero value works in a process that may
@@ -56,6 +58,7 @@ import (
 type Options struct {
 	Kernel    nft.Kernel       // nil: the kernel's nftables, see OpenKernel
 	Conntrack Conntrack        // nil: stale flows are left alone
+	Flows     Flows            // nil: flows that a policy denies are left alone
 	Loopback  loopback.IO      // nil: the process's network namespace
 	Keeper    *fdstore.Sockets // nil: what is published on loopback ends with Run
 	Logger    *slog.Logger
@@ -112,6 +115,10 @@ type LB struct {
 	shared   hostfw.Devices // the host's bridges and the backends outside then
 	told     bool           // the watch tells of that transaction as of any other
 	compared time.Time      // when the index was compared with one from scratch
+
+	inherited inherited
+	saved     *[]*spec.Policy // at the start, until the first sync
+	lapsed    bool            // the kernel was without our filters, and the flows of that time are not checked yet
 }
 
 const (
@@ -326,6 +333,12 @@ func (b *LB) unchanged(g uint32) bool {
 func (b *LB) apply(want *desired) error {
 	start := time.Now()
 	k := b.opt.Kernel
+	if b.inherited != nil {
+		b.index = nil // it lacks the inherited elements
+	}
+	if !want.l.Stale {
+		b.inherited = nil
+	}
 	if b.index != nil {
 		// Before the index is changed: until then it is what the kernel should have.
 		if g, err := k.Generation(); err == nil && g != b.expected && !b.unchanged(g) {
@@ -360,7 +373,11 @@ func (b *LB) apply(want *desired) error {
 		b.expected = before
 	}
 	took := time.Since(start)
-	b.keepHold(now, ops)
+	if err := b.keepHold(now, ops); err != nil {
+		return err
+	}
+	b.recheck(b.applied, now, b.missedPolicies(want) || b.lapsed)
+	b.lapsed = false
 	// First, so that clients see the end of a connection: it returns through a flow
 	// that is forgotten.
 	b.loopback.Set(now.pub.proxied())
@@ -378,7 +395,7 @@ func (b *LB) apply(want *desired) error {
 	isolated, classes := now.pol.counts()
 	b.m.isolated.Set(float64(isolated))
 	b.m.classes.Set(float64(classes))
-	warnings := append(now.warnings(), now.pol.warnings()...)
+	warnings := slices.Concat(b.inherited.warnings(), now.warnings(), now.pol.warnings())
 	b.mu.Lock()
 	b.warnings = warnings
 	if !ops.Empty() {
@@ -430,7 +447,13 @@ func (b *LB) plan(want *desired) (*index, nft.Ops, staleFlows, error) {
 	had := slotsObserved(have)
 	now := newIndex(want.v, want.l, had)
 	next := now.table()
-	return now, diffRuleset(b.opt.Kernel, have, next.Ruleset()), everything(&next, had), nil
+	rs := next.Ruleset()
+	if b.applied == nil && b.inherited == nil && want.l.Stale {
+		b.inherited = inherit(have, rs)
+	}
+	ops := diffRuleset(b.opt.Kernel, have, b.inherited.keep(rs))
+	b.lapsed = b.lapsed || len(have) < len(rs.Tables) && (b.applied == nil || b.hold == nil)
+	return now, ops, everything(&next, had), nil
 }
 
 // Cleanup deletes the tables inet nodenet and bridge nodenet of the calling

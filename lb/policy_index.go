@@ -185,6 +185,7 @@ func (ix *policyIndex) countNode(v *state.View, n *state.NodeView, d int) {
 	if n == nil {
 		return
 	}
+	ix.countNodeMACs(v, n, d)
 	for _, t := range daemons(n) {
 		ix.live.count(setDaemons, t.Addr, keyTarget(t), "", d)
 	}

@@ -12,14 +12,14 @@ type deniedPackets struct {
 }
 
 var deniedDesc = prometheus.NewDesc("nodenet_policy_denied_packets_total",
-	"Packets dropped, by the reason: networks, egress or ingress.", []string{"by"}, nil)
+	"Packets dropped, by the reason: networks, egress, ingress or untrusted.", []string{"by"}, nil)
 
 // Describe implements prometheus.Collector.
 func (deniedPackets) Describe(ch chan<- *prometheus.Desc) { ch <- deniedDesc }
 
 // Collect implements prometheus.Collector.
 func (d deniedPackets) Collect(ch chan<- prometheus.Metric) {
-	sum := map[string]uint64{"networks": 0, "egress": 0, "ingress": 0}
+	sum := map[string]uint64{"networks": 0, "egress": 0, "ingress": 0, "untrusted": 0}
 	if d.read != nil {
 		chains, err := d.read()
 		if err != nil {

@@ -68,8 +68,21 @@ func networksOf(v *state.View, l Local) []NetworkInfo {
 // packet's priority, as in the rules of services. Packets that free matches pass.
 func policyChains(free []nft.Rule) []nft.Chain {
 	denied := []nft.Rule{{nft.Count{}, nft.Drop}}
-	permit := append(free, fencedTargets()...)
+	permit := slices.Concat(free, fencedTargets(), []nft.Rule{
+		{neighbours, nft.In("switched", nft.Iif, nft.Oif), nft.Accept}, // br_netfilter brings them here
+		{nft.NotIn("links", nft.Iif), nft.Jump("transit")},
+	})
 	var ways []nft.Chain
+	// judge returns the rule that applies a direction's policy of the workload at self.
+	judge := func(v nft.Version, chain, direction string, self, other nft.Field) nft.Rule {
+		pick := []nft.Field{nft.Priority, other}
+		ways = append(ways, nft.Chain{Name: v.Name(chain), Rules: append([]nft.Rule{
+			{nft.SetPriority{Fields: pick, Map: v.Name(direction + "peers")}, nft.GoTo(chain + "-ports")},
+			{nft.SetPriority{Fields: pick, Map: v.Name(direction + "nets")}, nft.GoTo(chain + "-ports")},
+		}, denied...)})
+		return nft.Rule{nft.SetPriority{Fields: []nft.Field{self}, Map: v.Name("pol" + direction)}, nft.Jump(v.Name(chain))}
+	}
+	var resumed []nft.Rule
 	for _, v := range nft.Versions {
 		saddr, daddr := v.Saddr(), v.Daddr()
 		permit = append(permit,
@@ -77,28 +90,25 @@ func policyChains(free []nft.Rule) []nft.Chain {
 			nft.Rule{nft.In(v.Name("networks"), saddr), nft.In(v.Name("networks"), daddr),
 				nft.NotIn(v.Name("reach"), saddr, daddr),
 				nft.NotIn(v.Name("nodes"), saddr), nft.GoTo("isolated")},
-			nft.Rule{nft.SetPriority{Fields: []nft.Field{saddr}, Map: v.Name("polout")}, nft.Jump(v.Name("egress"))},
-			nft.Rule{nft.SetPriority{Fields: []nft.Field{daddr}, Map: v.Name("polin")}, nft.Jump(v.Name("ingress"))},
-		)
-		way := func(name, ports, peers, nets string, other nft.Field) nft.Chain {
-			pick := []nft.Field{nft.Priority, other}
-			return nft.Chain{Name: v.Name(name), Rules: append([]nft.Rule{
-				{nft.SetPriority{Fields: pick, Map: v.Name(peers)}, nft.GoTo(ports)},
-				{nft.SetPriority{Fields: pick, Map: v.Name(nets)}, nft.GoTo(ports)},
-			}, denied...)}
-		}
-		ways = append(ways, way("egress", "egress-ports", "outpeers", "outnets", daddr),
-			way("ingress", "ingress-ports", "inpeers", "innets", saddr))
+			judge(v, "egress", "out", saddr, daddr), judge(v, "ingress", "in", daddr, saddr))
+		resumed = append(resumed, judge(v, "egress-reply", "out", daddr, saddr), judge(v, "ingress-reply", "in", saddr, daddr))
 	}
-	onPorts := func(name string) nft.Chain {
-		return nft.Chain{Name: name, Rules: append([]nft.Rule{
+	// Connection tracking picks up an unknown TCP connection in the direction of the first segment that it sees. A
+	// server could so resume a denied one. A segment to an ephemeral port must therefore be allowed as a reply too.
+	const ephemeral = 32768
+	permit = append(permit, nft.Rule{fullTCP, nft.MatchSyn{Not: true}, nft.MatchPortBelow{F: nft.Sport, Port: ephemeral},
+		nft.MatchPortBelow{F: nft.Dport, Not: true, Port: ephemeral}, nft.Jump("resumed")})
+	onPorts := func(name string, port nft.Field) nft.Chain {
+		return nft.Chain{Name: name + "-ports", Rules: append([]nft.Rule{
 			{nft.MatchPriority{Mask: nft.AllBits, Value: allPorts}, nft.PutPriority{}, nft.Return},
-			{inL4, nft.In("polports", nft.Priority, nft.Proto, nft.Dport), nft.PutPriority{}, nft.Return},
+			{inL4, nft.In("polports", nft.Priority, nft.Proto, port), nft.PutPriority{}, nft.Return},
 		}, denied...)}
 	}
 	return slices.Concat(
-		[]nft.Chain{{Name: "permit", Rules: permit}, {Name: "isolated", Rules: denied}},
-		ways, []nft.Chain{onPorts("egress-ports"), onPorts("ingress-ports")},
+		[]nft.Chain{{Name: "permit", Rules: permit}, {Name: "resumed", Rules: resumed}, {Name: "isolated", Rules: denied},
+			{Name: "untrusted", Rules: denied}},
+		ways, []nft.Chain{onPorts("egress", nft.Dport), onPorts("ingress", nft.Dport), onPorts("egress-reply", nft.Sport),
+			onPorts("ingress-reply", nft.Sport)},
 	)
 }
 
@@ -106,10 +116,15 @@ func policyChains(free []nft.Rule) []nft.Chain {
 // also where the other end sits on the same bridge: both directions of a flow
 // pass the chains above and connection tracking, whether or not the host has
 // bridge-nf-call-iptables on and the kernel tracks connections on bridges.
-// Neighbour discovery stays on the link, as it must (RFC 4861 §7.1).
+// Neighbour discovery stays on the link, as it must (RFC 4861 §7.1). Other packets to link-local addresses cannot be
+// routed, and would pass every policy.
 func policeRules(v nft.Version) (out []nft.Rule) {
 	if v == nft.V6 {
 		out = []nft.Rule{{neighbours, nft.Accept}}
+		for _, mac := range []nft.Field{nft.EtherSaddr, nft.EtherDaddr} {
+			out = append(out, nft.Rule{nft.MatchAddr{F: v.Daddr(), Prefix: linkLocal}, nft.MatchReceiver{},
+				nft.In("policedmacs", mac), nft.Drop})
+		}
 	}
 	for _, f := range []nft.Field{v.Saddr(), v.Daddr()} {
 		out = append(out, nft.Rule{nft.MatchReceiver{}, nft.Lift{Fields: []nft.Field{f}, Map: v.Name("policed")}})

@@ -66,6 +66,9 @@ func (ix *policyIndex) update(a netip.Addr) {
 		flat := spec.Within(a, ix.flat)
 		if m := ix.env.bridgeOf(a); m != [6]byte{} && !flat {
 			add(setPoliced, nft.Key(nil).Addr(a), nft.Key(nil).Ether(m), "")
+			if mac, ok := parseMAC(first.MAC); ok {
+				add(setPolicedMACs, nft.Key(nil).Ether(mac), nil, "")
+			}
 		} else if first.Kind != state.EndpointDevice { // all its packets are routed
 			ix.uncovered[a] = struct{}{}
 		}
@@ -95,13 +98,18 @@ func (ix *policyIndex) update(a netip.Addr) {
 			admit(c)
 		}
 	}
-	v := nft.VersionOf(a)
+	set := func(id setID) *liveSet {
+		if id == setPolicedMACs { // one for both IP versions
+			return &ix.live[id][nft.V4]
+		}
+		return &ix.live[id][nft.VersionOf(a)]
+	}
 	for _, e := range x.elems {
-		ix.live[e.set][v].count(e.Elem, -1)
+		set(e.set).count(e.Elem, -1)
 		ix.countPorts(e.ports, -1)
 	}
 	for _, e := range elems {
-		ix.live[e.set][v].count(e.Elem, 1)
+		set(e.set).count(e.Elem, 1)
 	}
 	x.elems = elems
 	if first == nil && !node {

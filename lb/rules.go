@@ -19,9 +19,8 @@ func (t Table) Ruleset() nft.Ruleset {
 		made.need(&t.Frontends[i])
 	}
 	elems.sort()
-	inet.Sets = slices.Concat(elems.of("inet"), t.smallSets(), t.networkSets(), made.bucketSets())
-	inet.Chains = slices.Concat(t.chains(), policyChains(t.toStandIn(nft.Accept)), fence(), t.deviceChains(),
-		made.chains())
+	inet.Sets = slices.Concat(elems.of("inet"), t.smallSets(), t.networkSets(), t.boundarySets(), made.bucketSets())
+	inet.Chains = slices.Concat(t.chains(), t.filterChains(), t.deviceChains(), made.chains())
 	if t.gate.link != "" {
 		inet.Sets, inet.Chains = append(inet.Sets, t.gateSets()...),
 			append(inet.Chains, t.gateChains(t.gate.toGates(nft.Count{}, nft.Drop)...)...)
@@ -87,12 +86,6 @@ func (t *Table) chains() []nft.Chain {
 	for _, v := range nft.Versions {
 		pre = append(pre, returning(v))
 	}
-	forward := []nft.Rule{clampRule()}
-	if t.hasInternal() {
-		forward = append(forward, nft.Rule{nft.Jump("internals")})
-	}
-	forward = append(forward, nft.Rule{nft.MatchState{States: nft.Established | nft.Related}, nft.Accept},
-		nft.Rule{nft.GoTo("permit")})
 	post := []nft.Rule{{nft.MatchDNAT{}, nft.Jump("translated")}}
 	for _, v := range nft.Versions {
 		if v == nft.V6 {
@@ -111,10 +104,22 @@ func (t *Table) chains() []nft.Chain {
 		{Name: "out", Type: "nat", Hook: "output", Priority: -100, Rules: append(toListeners(), dispatch...)},
 		{Name: "guard_pre", Type: "filter", Hook: "prerouting", Priority: -90, Rules: guard},
 		{Name: "guard_out", Type: "filter", Hook: "output", Priority: -90, Rules: guardOut},
-		{Name: "forward", Type: "filter", Hook: "forward", Priority: 0, Rules: forward},
 		{Name: "post", Type: "nat", Hook: "postrouting", Priority: 100, Rules: post},
-		t.internals(), refusals(), countChain("packets", setPackets), countChain("conns", setConns),
+		refusals(), countChain("packets", setPackets), countChain("conns", setConns),
 	}, chains, chains6, marked())
+}
+
+// filterChains decide who may reach whom. Table nodenet-hold has a copy.
+func (t *Table) filterChains() []nft.Chain {
+	forward := []nft.Rule{clampRule()}
+	if t.hasInternal() {
+		forward = append(forward, nft.Rule{nft.Jump("internals")})
+	}
+	forward = append(forward, nft.Rule{nft.MatchState{States: nft.Established | nft.Related}, nft.Accept},
+		nft.Rule{nft.GoTo("permit")})
+	return slices.Concat(boundaryChains(),
+		[]nft.Chain{{Name: "forward", Type: "filter", Hook: "forward", Priority: 0, Rules: forward}, t.internals()},
+		policyChains(t.toStandIn(nft.Accept)), fence())
 }
 
 // toListeners leads the host's own packets to a port published on loopback to the
@@ -145,7 +150,13 @@ func (t *Table) internals() nft.Chain {
 		return out
 	}
 	from, to := nft.In("internal", nft.Iif), nft.In("internal", nft.Oif)
-	out.Rules = append(t.toStandIn(nft.Return), nft.Rule{nft.In("switched", nft.Iif, nft.Oif), nft.Return})
+	out.Rules = []nft.Rule{{nft.In("switched", nft.Iif, nft.Oif), nft.Return}}
+	for _, v := range nft.Versions {
+		// A fallback resolver would see the node as the client of a node-local network, and forward its queries.
+		out.Rules = append(out.Rules, nft.Rule{from, nft.NotIn(v.Name("cluster"), v.Saddr()),
+			nft.NotIn(v.Name("inside"), v.Saddr(), v.Daddr()), nft.Drop})
+	}
+	out.Rules = append(out.Rules, t.toStandIn(nft.Return)...)
 	for _, v := range nft.Versions {
 		outside := nft.NotIn(v.Name("inside"), v.Saddr(), v.Daddr())
 		out.Rules = append(out.Rules, nft.Rule{from, outside, nft.Drop}, nft.Rule{to, outside, nft.Drop})

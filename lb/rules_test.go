@@ -70,8 +70,9 @@ inet pre: nat prerouting -100
 inet out: nat output -100
 inet guard_pre: filter prerouting -90
 inet guard_out: filter output -90
-inet forward: filter forward 0
 inet post: nat postrouting 100
+inet boundary: filter prerouting -110
+inet forward: filter forward 0
 inet input: filter input 0
 bridge lift: filter prerouting 0
 `
@@ -166,8 +167,8 @@ func TestTraceStates(t *testing.T) {
 	}
 }
 
-// TestTraceEstablished: a packet of a connection between workloads asks none of the sets of table inet, however
-// many services there are.
+// TestTraceEstablished: a reply of a connection between workloads asks none of the sets of table inet, however
+// many services there are. In the other direction, the boundary looks up the interface.
 func TestTraceEstablished(t *testing.T) {
 	l := testLocal()
 	l.Marks = 0xff000000

@@ -19,7 +19,9 @@ var l4 = nft.SetOf("l4", []nft.Kind{nft.KindProto}, []uint8{nft.TCP, nft.UDP, nf
 // smallSets are those that grow with this node's own workloads and networks.
 func (t *Table) smallSets() []nft.Set {
 	var internal []string
+	var switched []Crossing
 	for _, b := range t.Bridges {
+		switched = append(switched, Crossing{b.Name, b.Name})
 		if b.Internal {
 			internal = append(internal, b.Name)
 		}
@@ -30,8 +32,7 @@ func (t *Table) smallSets() []nft.Set {
 		nft.SetOf("links", device, t.Links, nft.Key(nil).Ifname),
 		nft.SetOf("tunnels", device, t.Tunnels, nft.Key(nil).Ifname),
 		nft.SetOf("internal", device, internal, nft.Key(nil).Ifname),
-		nft.SetOf("switched", []nft.Kind{nft.KindIfname, nft.KindIfname}, internal,
-			func(n string) nft.Key { return nft.Key(nil).Ifname(n).Ifname(n) }),
+		crossings("switched", switched),
 	}
 	for _, v := range nft.Versions {
 		sets = append(sets, t.addrSets(v)...)

@@ -20,7 +20,7 @@ func TestTraceStandIn(t *testing.T) {
 		"by TCP":                     {"nn-t0", w1, "10.96.0.10:53/tcp", []netip.Addr{addr("10.244.1.1")}, "accept to 10.244.1.1:53"},
 		"node without a block":       {"nn-t0", w1, question, []netip.Addr{addr("192.0.2.12")}, "accept to 192.0.2.12:53 masquerade"},
 		"workload of a network here": {"nn-t1", "172.30.0.5", question, []netip.Addr{addr("10.244.1.1")}, "accept to 10.244.1.1:53 masquerade"},
-		"internal network":           {"nn-t2", "172.31.0.5", question, []netip.Addr{addr("10.244.1.1")}, "accept to 10.244.1.1:53 masquerade"},
+		"internal network here":      {"nn-t2", "172.31.0.5", question, []netip.Addr{addr("10.244.1.1")}, "drop to 10.244.1.1:53"},
 		"the node itself":            {"", "10.96.0.10", question, []netip.Addr{addr("10.244.1.1")}, "accept to 10.244.1.1:53 masquerade"},
 		"IPv6":                       {"nn-t0", "fd00:10:244::2", "[fd00:10:96::a]:53/udp", []netip.Addr{addr("10.244.1.1"), addr("fd00:10:244::101")}, "accept to [fd00:10:244::101]:53"},
 		"another port":               {"nn-t0", w1, "10.96.0.10:80/tcp", []netip.Addr{addr("10.244.1.1")}, "reset"},

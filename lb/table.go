@@ -64,6 +64,9 @@ type Local struct {
 	// DeviceLink is the WireGuard device, by which other nodes, laptops and phones come in.
 	DeviceLink string
 	Encryption Encryption
+	Boundary   Boundary
+	// Stale is set until the first sync with a peer: the view may be older than the kernel, see inherit.go.
+	Stale bool
 	// NodePortFirst and NodePortLast bound the node ports that are used; both
 	// zero: no bound.
 	NodePortFirst, NodePortLast uint16
@@ -129,6 +132,7 @@ type Table struct {
 	marks              uint32
 	entrances          Entrances
 	gate               gate
+	boundary           Boundary
 	blind              []netip.Prefix // see environment.blind
 	card               uint32         // see cardMark
 	segments           bool           // see environment.segments

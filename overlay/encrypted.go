@@ -140,7 +140,12 @@ func (o *Overlay) awaitGate(ctx context.Context, p *Plan) error {
 			return errNoGate
 		}
 	}
-	o.gated = need
+	if o.gate != nil && !o.begun { // at boot, the rules for untrusted clients come before forwarding
+		ctx, cancel := context.WithTimeout(ctx, gateWait)
+		defer cancel()
+		_ = o.gate(ctx, p.Rev) // routes are useful without nftables too, and the balancer reports its own errors
+	}
+	o.gated, o.begun = need, true
 	return nil
 }
 

@@ -87,6 +87,7 @@ type Overlay struct {
 	hadUplinks bool            // there may be cards to give back; only passes use it
 	wasDown    map[string]bool // cards whose bridge has lost its routes; only passes use it
 	gated      []string        // the tunnels that the gate is known to protect; only passes use it
+	begun      bool            // a pass has waited for the gate; only passes use it
 	guarded    bool            // this process has started a guard
 
 	// opMu keeps passes and attachments apart. Attachments share it.

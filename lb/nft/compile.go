@@ -94,6 +94,10 @@ func (c *compiler) load(fields ...Field) {
 		c.arp = true
 		c.protocol(unix.ETH_P_ARP)
 	}
+	if c.family == nftables.TableFamilyINet && slices.Contains(fields, EtherSaddr) { // a VPN's packets have no such header
+		c.add(&expr.Meta{Key: expr.MetaKeyIIFTYPE, Register: 1},
+			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binaryutil.NativeEndian.PutUint16(unix.ARPHRD_ETHER)})
+	}
 	at := 0
 	for _, f := range fields {
 		reg := register(at)
@@ -137,6 +141,8 @@ func (c *compiler) load(fields ...Field) {
 			c.add(&expr.Meta{Key: expr.MetaKeyPRIORITY, Register: reg})
 		case FieldEther: // [ payload load 6b @ link header + 6 => reg 1 ]
 			c.add(&expr.Payload{DestRegister: reg, Base: expr.PayloadBaseLLHeader, Offset: 6, Len: 6})
+		case FieldEtherDaddr:
+			c.add(&expr.Payload{DestRegister: reg, Base: expr.PayloadBaseLLHeader, Len: 6})
 		case FieldSlot: // [ numgen reg 11 = random mod 2 ]
 			c.add(&expr.Numgen{Register: reg, Modulus: f.Mod, Type: unix.NFT_NG_RANDOM})
 		}
@@ -196,6 +202,13 @@ func (c *compiler) stmt(s Stmt) {
 	case MatchPort:
 		c.load(s.F)
 		c.equal(false, binaryutil.BigEndian.PutUint16(s.Port)...)
+	case MatchPortBelow:
+		c.load(s.F)
+		op := expr.CmpOpLt
+		if s.Not {
+			op = expr.CmpOpGte
+		}
+		c.add(&expr.Cmp{Op: op, Register: 1, Data: binaryutil.BigEndian.PutUint16(s.Port)})
 	case MatchVNI: // [ payload load 3b @ transport header + 12 => reg 1 ]
 		c.add(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 12, Len: 3})
 		c.equal(false, binaryutil.BigEndian.PutUint32(s.VNI)[1:]...)

@@ -68,6 +68,7 @@ const (
 	// Of frames on a bridge; Trace has none.
 	FieldKind // of the port: the type of link
 	FieldEther
+	FieldEtherDaddr
 	FieldArpEther // the sender's, in an ARP packet
 	FieldArpAddr
 	FieldArpTarget // the address that an ARP packet asks for
@@ -88,6 +89,7 @@ var (
 
 	IifKind    = Field{ID: FieldKind}
 	EtherSaddr = Field{ID: FieldEther}
+	EtherDaddr = Field{ID: FieldEtherDaddr}
 	ArpEther   = Field{ID: FieldArpEther}
 	ArpAddr    = Field{ID: FieldArpAddr}
 	ArpTarget  = Field{ID: FieldArpTarget}
@@ -115,7 +117,7 @@ func (f Field) String() string {
 	}
 	return [...]string{FieldProto: "meta l4proto", FieldSport: "th sport", FieldDport: "th dport", FieldIif: "iifname",
 		FieldOif: "oifname", FieldOrigDport: "ct original proto-dst", FieldPriority: "meta priority",
-		FieldKind: "meta iifkind", FieldEther: "ether saddr", FieldArpEther: "arp saddr ether",
+		FieldKind: "meta iifkind", FieldEther: "ether saddr", FieldEtherDaddr: "ether daddr", FieldArpEther: "arp saddr ether",
 		FieldArpAddr: "arp saddr ip", FieldArpTarget: "arp daddr ip", FieldSource6: "@nh,64,128", FieldTarget6: "@th,64,128"}[f.ID]
 }
 
@@ -123,7 +125,7 @@ func (f Field) size() int {
 	switch f.ID {
 	case FieldIif, FieldOif, FieldKind, FieldSource6, FieldTarget6:
 		return 16
-	case FieldEther, FieldArpEther:
+	case FieldEther, FieldEtherDaddr, FieldArpEther:
 		return 8
 	}
 	if f.isAddr() && f.V == V6 {

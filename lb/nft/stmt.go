@@ -46,6 +46,12 @@ type (
 		F    Field
 		Port uint16
 	}
+	// MatchPortBelow matches source or destination ports below a number, or with Not all others.
+	MatchPortBelow struct {
+		F    Field
+		Not  bool
+		Port uint16
+	}
 	// MatchVNI compares the network identifier of VXLAN (RFC 7348, section 5); a match of UDP comes before it.
 	MatchVNI struct{ VNI uint32 }
 	// MatchICMP matches ICMP or ICMPv6 messages of a range of types.

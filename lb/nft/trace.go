@@ -245,6 +245,8 @@ func (t *tracer) matches(s Stmt) bool {
 	case MatchPort:
 		return s.F == Dport && p.Dport == s.Port || s.F == Sport && p.Sport == s.Port ||
 			s.F == OrigDport && t.orig.Port() == s.Port
+	case MatchPortBelow:
+		return (s.F == Dport && p.Dport < s.Port || s.F == Sport && p.Sport < s.Port) != s.Not
 	case MatchVNI:
 		return p.VNI == s.VNI
 	case MatchICMP:

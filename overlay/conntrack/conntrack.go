@@ -141,6 +141,12 @@ func change(family, proto uint8, filter []*nl.RtAttr, stale selector,
 			found = append(found, msg)
 		}
 	})
+	n, failed := send(found, request)
+	return n, errors.Join(err, failed)
+}
+
+// send sends a request for each flow, and returns how many were carried out.
+func send(found [][]byte, request func(msg []byte) *nl.NetlinkRequest) (n int, err error) {
 	for _, msg := range found {
 		_, rerr := request(msg).Execute(unix.NETLINK_NETFILTER, 0)
 		if rerr != nil && !errors.Is(rerr, fs.ErrNotExist) {
@@ -164,6 +170,15 @@ func conntrackRequest(family uint8, operation, flags int) *nl.NetlinkRequest {
 // eachFlow dumps the flows of an IP version and a protocol, or of all that have ports
 // with proto 0. After an error some may be missing.
 func eachFlow(family, proto uint8, filter []*nl.RtAttr, yield func(msg []byte, c Connection)) error {
+	return dump(family, proto, filter, func(msg []byte, c Connection) {
+		if c.Dest.Port() != 0 && c.Target.Port() != 0 {
+			yield(msg, c)
+		}
+	})
+}
+
+// dump is eachFlow with the flows that have no ports.
+func dump(family, proto uint8, filter []*nl.RtAttr, yield func(msg []byte, c Connection)) error {
 	req := conntrackRequest(family, nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP)
 	for _, attr := range filter {
 		req.AddData(attr)
@@ -183,7 +198,7 @@ func eachFlow(family, proto uint8, filter []*nl.RtAttr, yield func(msg []byte, c
 				_, c.Target, _ = parseTuple(tuple)
 			}
 		}
-		if c.Dest.Port() != 0 && c.Target.Port() != 0 && c.Dest.Addr().IsValid() && c.Target.Addr().IsValid() {
+		if c.Dest.Addr().IsValid() && c.Target.Addr().IsValid() {
 			yield(msg, c)
 		}
 		return true

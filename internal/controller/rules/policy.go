@@ -16,6 +16,9 @@ func (c *Rules) TracePolicy(src netip.Addr, dst netip.AddrPort, proto uint8) (k 
 	if err != nil {
 		return k, err
 	}
+	// Policies also judge untrusted clients, which come by a published port.
+	inet := rs.Table("inet")
+	inet.Chains = slices.DeleteFunc(inet.Chains, func(c nft.Chain) bool { return c.Name == lb.BoundaryChain })
 	v := nft.Trace(rs, nft.Packet{In: rs.Arrival(src), Src: src, Dst: dst.Addr(), Proto: proto, Sport: 40000,
 		Dport: dst.Port()})
 	k.Allowed = v.Action == "accept"

@@ -1,0 +1,117 @@
+package rules
+
+import (
+	"net/netip"
+	"slices"
+
+	"nodenet/internal/state"
+	"nodenet/internal/trust"
+	"nodenet/lb"
+	"nodenet/lb/nft"
+	"nodenet/spec"
+)
+
+// boundary describes the host's clients and LANs to the balancer.
+func boundary(v *state.View, h *Host) lb.Boundary {
+	c := h.Clients
+	if c == nil {
+		return lb.Boundary{}
+	}
+	b := lb.Boundary{Trusted: c.Forwarded, AtEdges: c.AtEdges, Underlay: h.Local.UnderlayDev,
+		LANs: slices.Clone(trust.Private)}
+	for i := range v.Networks {
+		n := &v.Networks[i]
+		if n.Overlay == spec.OverlayRoutes || n.Overlay == spec.OverlayAuto || n.Phase == state.PhaseCarry {
+			b.Plain = append(b.Plain, n.Ranges()...)
+		} else if tunnel := h.Plan.Tunnel(n.Name); tunnel != "" {
+			for _, p := range n.Ranges() {
+				b.Routes = append(b.Routes, nft.Route{Device: tunnel, Prefix: p})
+			}
+		}
+	}
+	for _, a := range c.Own {
+		b.Host = append(b.Host, trust.Single(a))
+	}
+	nics := nicsOf(v, h)
+	for _, s := range c.Subnets {
+		b.Host, b.LANs = append(b.Host, s.Prefix), append(b.LANs, s.Prefix)
+		if _, attached := h.Local.Devices[s.Interface]; attached {
+			b.Routes = append(b.Routes, nft.Route{Device: s.Interface, Prefix: s.Prefix})
+		}
+		switch {
+		case !slices.Contains(c.Edges, s.Interface):
+			b.Inner = append(b.Inner, s.Prefix)
+		case s.Interface == b.Underlay || slices.ContainsFunc(nics, func(n nic) bool { return n.name == s.Interface }):
+			b.Edges = append(b.Edges, s.Interface) // a VPN vouches for its source addresses
+		}
+	}
+	for _, all := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
+		b.Routes = append(b.Routes, nft.Route{Device: b.Underlay, Prefix: netip.PrefixFrom(all, 0)})
+	}
+	for _, in := range nics {
+		for _, out := range nics {
+			crossing := lb.Crossing{In: in.name, Out: out.name}
+			switch {
+			case in.name == out.name || in.joins(out):
+			case len(in.networks) > 0 && len(out.networks) > 0 && !in.routed && !out.routed:
+				b.Apart = append(b.Apart, crossing)
+			default:
+				for _, version := range nft.Versions {
+					if v.Trust.Closed && !h.Router[version] || slices.Contains(c.Denied, in.name) {
+						b.NoTransit[version] = append(b.NoTransit[version], crossing)
+					}
+				}
+			}
+		}
+	}
+	return b
+}
+
+// nic is an Ethernet interface with other machines behind it. Bridges of containers and VMs are none.
+type nic struct {
+	name     string
+	networks []*state.NetworkView // on its LAN
+	routed   bool                 // the host is that LAN's router by its own settings, so its own firewall decides
+}
+
+func nicsOf(v *state.View, h *Host) (nics []nic) {
+	var names []string
+	for _, s := range h.Clients.Subnets {
+		names = append(names, s.Interface)
+	}
+	for i := range v.Networks {
+		if v.Networks[i].OnLAN() {
+			names = append(names, v.Networks[i].BridgeName())
+		}
+	}
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		n, device := nic{name: name}, h.Local.Devices[name]
+		for i := range v.Networks {
+			nw := &v.Networks[i]
+			tagged := nw.HostBridge() && nw.VLAN != 0 // its packets reach IP by a VLAN interface
+			if nw.OnLAN() && (nw.BridgeName() == name && !tagged ||
+				slices.ContainsFunc(device.Addrs, func(p netip.Prefix) bool { return nw.Has(p.Addr()) })) {
+				n.networks = append(n.networks, nw)
+				n.routed = n.routed || h.Router[nft.V4] && slices.Contains(h.Clients.Own, nw.Gateway)
+			}
+		}
+		reached := func(p netip.Prefix) bool { return slices.Contains(h.Local.Reachable, p.Addr()) }
+		if n.networks != nil || device.MAC != "" && slices.ContainsFunc(device.Addrs, reached) {
+			nics = append(nics, n)
+		}
+	}
+	return nics
+}
+
+// joins reports whether two interfaces are on one network, or on peers.
+func (n nic) joins(o nic) bool {
+	for _, a := range n.networks {
+		for _, b := range o.networks {
+			if a == b || slices.Contains(a.Peers, b.Name) || slices.Contains(b.Peers, a.Name) {
+				return true
+			}
+		}
+	}
+	return false
+}

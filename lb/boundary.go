@@ -1,0 +1,131 @@
+package lb
+
+import (
+	"net/netip"
+	"slices"
+
+	"nodenet/internal/state"
+	"nodenet/lb/nft"
+	"nodenet/spec/word"
+)
+
+// A node forwards packets, so any neighbour can use it as a router. The boundary drops those of untrusted clients (see
+// package trust) to workloads and service addresses, and keeps the node from joining its LANs. Node ports, published
+// ports and external addresses are meant for outsiders, and pass: the check comes before their translation.
+//
+// Every packet of a client is checked, so its connections end when its trust does.
+
+// Boundary describes the clients and LANs of this host. The zero value drops nothing.
+type Boundary struct {
+	Trusted []netip.Prefix // nil: everyone
+	// Edges are the NICs with untrusted neighbours. Only sources in AtEdges count there.
+	Edges   []string
+	AtEdges []netip.Prefix
+	Inner   []netip.Prefix // the subnets of the other interfaces
+	// Underlay is the interface by which other nodes send to the ranges in Plain without a tunnel.
+	Underlay string
+	Plain    []netip.Prefix
+	// Host are the host's own subnets and addresses. They stay reachable if they lie inside a range of the cluster.
+	Host []netip.Prefix
+
+	// Apart are the interfaces of networks on LANs that are not peers. NoTransit are further pairs, between which only
+	// translated connections pass. Both apply to destinations in LANs, so a node can remain a gateway to the internet.
+	Apart     []Crossing
+	NoTransit [len(nft.Versions)][]Crossing
+	LANs      []netip.Prefix
+
+	Routes []nft.Route // to other nodes' workloads and to the outside, for nft.Trace
+}
+
+// Crossing is the path of a forwarded packet.
+type Crossing struct{ In, Out string }
+
+func crossings(name string, list []Crossing) nft.Set {
+	return nft.SetOf(name, []nft.Kind{nft.KindIfname, nft.KindIfname}, list,
+		func(c Crossing) nft.Key { return nft.Key(nil).Ifname(c.In).Ifname(c.Out) })
+}
+
+// guarded returns the destinations that only trusted clients reach.
+func (t *Table) guarded() (out []netip.Prefix) {
+	if t.boundary.Trusted == nil {
+		return nil
+	}
+	ranges := []netip.Prefix{t.Range, t.Range6}
+	for _, n := range t.Networks {
+		ranges = append(ranges, n.Prefix[:]...)
+	}
+	for _, p := range maximal(ranges) {
+		holes := slices.DeleteFunc(slices.Clone(t.boundary.Host), func(h netip.Prefix) bool { return word.Inside(p, h) })
+		out = append(out, without(p, holes)...)
+	}
+	return maximal(append(out, host(t.Resolver), host(t.Resolver6)))
+}
+
+func (t *Table) boundarySets() []nft.Set {
+	b, guarded := &t.boundary, t.guarded()
+	names := func(set string, list ...string) nft.Set {
+		list = slices.DeleteFunc(slices.Clone(list), func(s string) bool { return s == "" })
+		return nft.SetOf(set, []nft.Kind{nft.KindIfname}, list, nft.Key(nil).Ifname)
+	}
+	out := []nft.Set{names("edges", b.Edges...), names("underlay", b.Underlay), names("vouched", "lo", t.gate.link),
+		crossings("apart", b.Apart)}
+	for _, v := range nft.Versions {
+		out = append(out, intervals(v, "guarded", guarded), intervals(v, "trusted", maximal(b.Trusted)),
+			intervals(v, "atedges", maximal(b.AtEdges)), intervals(v, "innersubnets", maximal(b.Inner)),
+			intervals(v, "plain", maximal(b.Plain)), intervals(v, "lanranges", maximal(b.LANs)),
+			crossings(v.Name("notransit"), b.NoTransit[v]))
+	}
+	return out
+}
+
+// BoundaryChain is the base chain that drops untrusted clients.
+const BoundaryChain = "boundary"
+
+func boundaryChains() []nft.Chain {
+	pre := []nft.Rule{{nft.MatchReply{}, nft.Accept}, {nft.In("links", nft.Iif), nft.Accept}}
+	admit := []nft.Rule{
+		{nft.MatchState{States: nft.Related}, nft.Return}, {neighbours, nft.Return},
+		{nft.In("vouched", nft.Iif), nft.Return},
+		{nft.In("nodemacs", nft.EtherSaddr), nft.Return}, // with plain routes, it passes on the clients of its node ports
+		{nft.In("edges", nft.Iif), nft.GoTo("admit_edge")},
+	}
+	var edge, transit []nft.Rule
+	for _, v := range nft.Versions {
+		from := func(set string) nft.Stmt { return nft.In(v.Name(set), v.Saddr()) }
+		to := func(set string) nft.Stmt { return nft.In(v.Name(set), v.Daddr()) }
+		underlay := nft.In("underlay", nft.Iif)
+		pre = append(pre, nft.Rule{to("guarded"), nft.GoTo("admit")})
+		admit = append(admit, nft.Rule{from("trusted"), nft.Return}, nft.Rule{from("nodes"), nft.Return})
+		edge = append(edge, nft.Rule{from("atedges"), nft.Return},
+			nft.Rule{underlay, to("plain"), from("cluster"), nft.Return},
+			nft.Rule{underlay, to("plain"), from("nodes"), nft.Return})
+		transit = append(transit,
+			// A port that is published on the address of one LAN is not for the neighbours on another.
+			nft.Rule{nft.In("edges", nft.Iif), to("networks"), nft.In(v.Name("innersubnets"), v.OrigDaddr()), nft.Jump("admit")},
+			nft.Rule{to("networks"), nft.Return}, nft.Rule{nft.MatchDNAT{}, to("nodes"), nft.Return},
+			nft.Rule{nft.In("apart", nft.Iif, nft.Oif), to("lanranges"), nft.GoTo("isolated")})
+	}
+	transit = append(transit, nft.Rule{nft.MatchDNAT{}, nft.Return})
+	for _, v := range nft.Versions {
+		transit = append(transit, nft.Rule{nft.In(v.Name("lanranges"), v.Daddr()),
+			nft.In(v.Name("notransit"), nft.Iif, nft.Oif), nft.GoTo("isolated")})
+	}
+	refuse := nft.Rule{nft.GoTo("untrusted")}
+	return []nft.Chain{
+		{Name: BoundaryChain, Type: "filter", Hook: "prerouting", Priority: -110, Rules: pre},
+		{Name: "admit", Rules: append(admit, refuse)}, {Name: "admit_edge", Rules: append(edge, refuse)},
+		{Name: "transit", Rules: transit},
+	}
+}
+
+// countNodeMACs adds d to the MACs from which a node sends by plain routes.
+func (ix *policyIndex) countNodeMACs(v *state.View, n *state.NodeView, d int) {
+	if v.Encryption.Phase == state.PhaseOn {
+		return
+	}
+	for _, lan := range n.LANs {
+		if a := lan.Addr.Addr(); len(lan.MAC) == 6 && (a == n.Underlay || a == n.Advertise) {
+			ix.live[setNodeMACs][nft.V4].count(nft.Elem{Key: string(nft.Key(nil).Ether([6]byte(lan.MAC)))}, d)
+		}
+	}
+}

@@ -1,0 +1,130 @@
+package lb
+
+import (
+	"maps"
+	"net/netip"
+	"reflect"
+	"slices"
+	"sync"
+
+	"nodenet/internal/state"
+	"nodenet/lb/nft"
+	"nodenet/spec"
+)
+
+// Policies judge the first packet of a flow. That verdict is void when an address passes to another workload, when
+// labels change, or if the rules were missing or outdated at the time. Such flows are judged again.
+
+// Flows ends flows that a policy denies.
+type Flows interface {
+	// Cut deletes the tracked flows for which denied returns true, and returns their number. If ends is not nil, it
+	// looks only at flows from or to these addresses.
+	Cut(ends []netip.Addr, denied func(proto uint8, src, dst, target netip.AddrPort) bool) (int, error)
+	// DropQueued drops the packets that have passed the rules and wait for neighbour resolution.
+	DropQueued(to netip.Addr) error
+}
+
+// recheck follows a transaction. was is the view before it, or nil. With all, no earlier verdict counts.
+func (b *LB) recheck(was *state.View, now *index, all bool) {
+	if b.opt.Flows == nil || !all && (was == nil || len(now.view.Policies) == 0) {
+		return
+	}
+	var ends []netip.Addr
+	fresh := map[netip.Addr]bool{} // the addresses of new isolated workloads; true: the interface is still to be created
+	for _, x := range changedEndpoints(was, now.view) {
+		if x.Old != nil && x.New != nil && x.Old.Namespace == x.New.Namespace && maps.Equal(x.Old.Labels, x.New.Labels) &&
+			slices.Equal(x.Old.Addrs, x.New.Addrs) && x.Old.Created == x.New.Created {
+			continue
+		}
+		if x.Old != nil && now.pol.admitted(x.Old) {
+			ends = append(ends, x.Old.Addrs...)
+		}
+		if x.New == nil || !now.pol.isolates(x.New) {
+			continue
+		}
+		for _, a := range x.New.Addrs {
+			ends, fresh[a] = append(ends, a), !x.New.Ready && !x.New.Lease && !x.New.Leases()
+		}
+	}
+	if all {
+		ends = nil
+	} else if ends == nil {
+		return
+	}
+	rules := sync.OnceValue(func() nft.Ruleset { return forwardFilter(b.filters(now)) })
+	n, err := b.opt.Flows.Cut(ends, func(proto uint8, src, dst, target netip.AddrPort) bool {
+		if fresh[src.Addr()] || fresh[target.Addr()] {
+			return true
+		}
+		return dst.Addr() != now.base.resolver(nft.VersionOf(dst.Addr())) && nft.Trace(rules(), nft.Packet{
+			In: rules().Arrival(src.Addr()), Proto: proto,
+			Src: src.Addr(), Sport: src.Port(), Dst: target.Addr(), Dport: target.Port(),
+		}).Action != "accept"
+	})
+	if err != nil {
+		b.log.Warn("denied flows not ended", "err", err)
+	} else if n > 0 {
+		b.log.Info("denied flows ended", "flows", n)
+	}
+	for a := range fresh { // only now, because packets of the old flows have passed until here
+		if err := b.opt.Flows.DropQueued(a); err != nil {
+			b.log.Warn("queued packets not dropped", "to", a, "err", err)
+		}
+	}
+	if b.flows != nil && (n > 0 || err != nil) {
+		b.flows.devices = nil // the flowtable may have them too, and is created again
+	}
+}
+
+// changedEndpoints returns the differences of two views. If they are too far apart, it compares this node's endpoints.
+func changedEndpoints(was, now *state.View) (out []state.Change[state.EndpointView]) {
+	if c := now.Since(was); was == nil || !c.All {
+		return c.Endpoints
+	}
+	for e := range now.EndpointsOf(now.Self) {
+		out = append(out, state.Change[state.EndpointView]{Old: was.Endpoint(e.Owner, e.ID), New: e})
+	}
+	return out
+}
+
+// missedPolicies reports whether the first sync after a start has brought other policies than the saved ones. Call it
+// once for each applied view.
+func (b *LB) missedPolicies(want *desired) bool {
+	if b.applied == nil && want.l.Stale {
+		b.saved = new(want.v.Policies)
+	}
+	if b.saved == nil || want.l.Stale {
+		return false
+	}
+	saved := *b.saved
+	b.saved = nil
+	return len(want.v.Policies) > 0 && !reflect.DeepEqual(saved, want.v.Policies)
+}
+
+// forwardFilter returns a ruleset whose only hook is that of policies. It changes the chains of rs.
+func forwardFilter(rs nft.Ruleset) nft.Ruleset {
+	inet := *rs.Table("inet")
+	inet.Chains = slices.DeleteFunc(inet.Chains, func(c nft.Chain) bool { return c.Hook != "" && c.Name != "forward" })
+	rs.Tables = []nft.TableSpec{inet}
+	return rs
+}
+
+// isolates reports whether a policy closes an endpoint on this node.
+func (ix *policyIndex) isolates(e *state.EndpointView) bool {
+	return slices.ContainsFunc(e.Addrs, func(a netip.Addr) bool {
+		x := ix.addrs[a]
+		return x != nil && (x.class[spec.Ingress] != nil || x.class[spec.Egress] != nil)
+	})
+}
+
+// admitted reports whether a policy in force on this node allows an endpoint by its namespace or labels.
+func (ix *policyIndex) admitted(e *state.EndpointView) bool {
+	for _, classes := range ix.classes {
+		for _, c := range classes {
+			if slices.ContainsFunc(c.peers, func(p classPeer) bool { return p.Is(p.namespace, e.Namespace, e.Labels) }) {
+				return true
+			}
+		}
+	}
+	return false
+}
