@@ -78,6 +78,10 @@ type Options struct {
 	Boot        string                                  // see ThisBoot
 	// LabelsFollow reports whether a runtime will describe a new attachment; nil: none does.
 	LabelsFollow func(*spec.Attachment) bool
+	// Filtered returns once the packet rules of a revision are in the kernel; nil: nothing waits for them.
+	Filtered func(ctx context.Context, rev uint64) error
+	// Gateways returns the next hops of the default routes in a network namespace; nil: they are unknown.
+	Gateways func(netns string) ([]netip.Addr, error)
 	// RouteServices gives a container its routes to services; see overlay.Overlay.
 	RouteServices func(*spec.Attachment, spec.ServiceRange) error
 	// IPv6Disabled reads a workload's disable_ipv6; see overlay.Overlay. Nil: none has it set.
@@ -154,13 +158,13 @@ func (c *Attachments) Attach(ctx context.Context, r api.AttachRequest) (*api.Att
 	if err := c.makeWay(ctx, &r); err != nil {
 		return nil, err
 	}
+	before := c.Store.Snapshot().View()
 	saved, err := c.reserveFree(ctx, &r)
 	if err != nil {
 		return nil, err
 	}
 	var rev uint64
-	err = c.Links.Attach(ctx, a)
-	err = errors.Join(<-saved, err)
+	err = c.connect(ctx, a, before, saved)
 	if err == nil {
 		rev, err = c.Store.Write(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
 			eps := c.endpoints(sn, a)

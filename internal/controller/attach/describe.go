@@ -64,6 +64,10 @@ func (c *Attachments) Describe(ctx context.Context, id string, d api.Description
 			return err
 		}
 	}
+	uplink, err := c.hasUplink(id, &d)
+	if err != nil {
+		return err
+	}
 	d.Labels = completeLabels(d.Labels)
 	noIPv6 := c.lostIPv6(id, d.Netns, ifNames)
 	err = c.Ensure(ctx, func(sn *state.Snapshot) (ops []state.Op) {
@@ -71,6 +75,7 @@ func (c *Attachments) Describe(ctx context.Context, id string, d api.Description
 			if noIPv6[e.ID] {
 				e.Addrs = slices.DeleteFunc(slices.Clone(e.Addrs), netip.Addr.Is6)
 			}
+			e.Container.Uplink = uplink
 			if was, ok := state.Lookup[state.Endpoint](sn, c.endpointID(e.ID)); ok && !sameRecord(was, e) {
 				ops = append(ops, state.Put(state.Owner, state.KindEndpoint, e.ID, *e))
 			}
@@ -85,6 +90,20 @@ func (c *Attachments) Describe(ctx context.Context, id string, d api.Description
 		return api.Invalid("labels of %s declare no service: %v", d.Name, err)
 	}
 	return nil
+}
+
+// hasUplink reports whether a container on internal networks alone has a default route by a network of its runtime.
+func (c *Attachments) hasUplink(id string, d *api.Description) (bool, error) {
+	sn := c.Store.Snapshot()
+	eps := state.FindOwn[state.Endpoint](sn, state.ByWorkload(id))
+	external := func(e *state.Endpoint) bool { nw, ok := c.Network(sn, e.Network); return !ok || !nw.Internal }
+	if c.Gateways == nil || len(d.NetworkAliases) <= len(eps) || slices.ContainsFunc(eps, external) {
+		return false, nil
+	}
+	gateways, err := c.Gateways(d.Netns)
+	return slices.ContainsFunc(gateways, func(via netip.Addr) bool {
+		return !slices.ContainsFunc(sn.View().Networks, func(n state.NetworkView) bool { return n.Has(via) })
+	}), err
 }
 
 // sameRecord compares endpoints as they are stored, where an empty list and none are the same.

@@ -163,11 +163,27 @@ func (c *Attachments) remove(ctx context.Context, eps ...*state.Endpoint) error 
 			linked = append(linked, e.ID)
 		}
 	}
+	policed := len(c.Store.Snapshot().View().Policies) > 0
+	if policed { // a workload's policy ends with its record, so the record has to outlast the link
+		if err := c.withdraw(ctx, ids); err != nil {
+			return err
+		}
+		if err := c.unplug(ctx, eps, linked); err != nil {
+			return err
+		}
+	}
 	rev, err := c.release(ctx, ids...)
 	if err != nil {
 		return err
 	}
 	c.Settle(ctx, rev)
+	if policed {
+		return nil
+	}
+	return c.unplug(ctx, eps, linked)
+}
+
+func (c *Attachments) unplug(ctx context.Context, eps []*state.Endpoint, linked []string) error {
 	var errs []error
 	for _, e := range eps {
 		errs = append(errs, c.unplugCard(e))
