@@ -11,6 +11,9 @@ import (
 	"sync/atomic"
 
 	"golang.org/x/crypto/bcrypt"
+
+	"nodenet/internal/trust"
+	"nodenet/spec"
 )
 
 // refused answers a request that its route does not take, and reports whether it did.
@@ -49,7 +52,7 @@ func (t *table) evaded(found *route, host, path string) *route {
 			if r == found {
 				return nil
 			}
-			if !r.Protected() {
+			if !r.guardedFrom(found) {
 				continue
 			}
 			if loose == "" {
@@ -75,10 +78,24 @@ func loosely(p string) string {
 
 // allows reports whether a client may use the route.
 func (r *route) allows(client netip.Addr) bool {
-	if len(r.Clients) == 0 {
-		return true
+	if r.Private && !r.trusted.Contains(client.WithZone("")) {
+		return false
 	}
-	return within(r.Clients, client)
+	return len(r.Clients) == 0 || within(r.Clients, client)
+}
+
+// guardedFrom reports whether a route may refuse clients of another one.
+func (r *route) guardedFrom(o *route) bool { return r.Protected() || r.Private && !o.Private }
+
+// Admitting returns the routes of a plan that accept a client's address.
+func (p *Plan) Admitting(client netip.Addr) (routes []*spec.IngressRoute) {
+	trusted := trust.Set(p.Trusted)
+	for _, r := range p.Routes {
+		if (&route{IngressRoute: r.IngressRoute, trusted: trusted}).allows(client) {
+			routes = append(routes, r.IngressRoute)
+		}
+	}
+	return routes
 }
 
 // logins remembers passwords that were right: checking one costs as much time as

@@ -6,12 +6,14 @@ import (
 	"slices"
 
 	"nodenet/internal/state"
+	"nodenet/internal/trust"
 	"nodenet/spec"
 )
 
 // Plan is all that a Server needs of the cluster's tables. It is immutable, and may go to another process.
 type Plan struct {
-	Routes []Route
+	Routes  []Route
+	Trusted []netip.Prefix // the clients of private routes; empty if there is no such route
 	// Taken are the TCP ports at which services take the connections for this node's address.
 	Taken []TakenPorts
 	// Former are routes from labels, with only their names and certificates. Those count while the container is down.
@@ -57,7 +59,10 @@ type TakenPorts struct {
 type Planner struct {
 	// Former returns Plan.Former and Plan.Linger. It may be nil.
 	Former func() ([]*spec.IngressRoute, bool)
+	// Trust returns the trusted clients. Nil: there are none.
+	Trust func(*state.View) *trust.Clients
 
+	clients  *trust.Clients // of the plan; nil: it has no private route
 	last     *state.View
 	plan     *Plan
 	services map[string]bool // that the plan depends on, by key
@@ -66,11 +71,16 @@ type Planner struct {
 
 // Plan returns the plan for a view. It is the one of the last call if nothing concerns it.
 func (p *Planner) Plan(v *state.View) *Plan {
-	if p.plan == nil || p.touches(v, v.Since(p.last)) || p.files.stale() {
+	if p.plan == nil || p.touches(v, v.Since(p.last)) || p.files.stale() || p.clients != nil && p.clients != p.Trust(v) {
 		known := p.files
 		p.plan, p.services, p.files = &Plan{}, map[string]bool{}, caFiles{}
 		for _, r := range v.Ingress {
 			p.plan.Routes = append(p.plan.Routes, p.route(v, r, known))
+		}
+		p.clients = nil
+		if p.Trust != nil && slices.ContainsFunc(v.Ingress, v.Trust.Private) {
+			p.clients = p.Trust(v)
+			p.plan.Trusted = p.clients.Prefixes()
 		}
 		if len(v.Ingress) > 0 {
 			self := v.NodeByID(v.Self)
@@ -91,7 +101,8 @@ func (p *Planner) Plan(v *state.View) *Plan {
 // touches reports whether the plan is another after a change.
 func (p *Planner) touches(v *state.View, c *state.Changes) bool {
 	concerns := func(s *state.ServiceView) bool { return s != nil && (p.services[s.Key()] || atOwnAddress(v, s)) }
-	return c.All || c.Ingress || len(p.plan.Routes) > 0 && (c.InNodes(state.NodeRest) ||
+	return c.All || c.Ingress || len(p.plan.Routes) > 0 && (c.InNodes(state.NodeRest) || c.Trust ||
+		slices.ContainsFunc(c.Endpoints, relabelled) ||
 		slices.ContainsFunc(c.Services, func(s state.Change[state.ServiceView]) bool {
 			return concerns(s.Old) || concerns(s.New)
 		}))
@@ -125,7 +136,7 @@ func (p *Planner) taken(v *state.View) (taken []TakenPorts) {
 // service's `outside` chooses among them.
 func (p *Planner) resolve(v *state.View, r *spec.IngressRoute) (out Target) {
 	p.services[spec.KeyOf(r.Service)] = true
-	s := v.Service(spec.KeyOf(r.Service))
+	s, _ := Backends(v, r)
 	if s == nil {
 		return Target{Why: "there is no service " + r.Service}
 	}

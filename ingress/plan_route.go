@@ -13,6 +13,10 @@ import (
 // route resolves what a route needs beside its declaration. known are the files of the last plan.
 func (p *Planner) route(v *state.View, r *spec.IngressRoute, known caFiles) Route {
 	out := Route{IngressRoute: r}
+	if private := v.Trust.Private(r); private != r.Private || r.Public { // the server knows only Private
+		out.IngressRoute = new(*r)
+		out.Private, out.Public = private, false
+	}
 	if r.Redirect != "" {
 		return out
 	}
@@ -65,15 +69,16 @@ func mayAsk(v *state.View, r *spec.IngressRoute) bool {
 		return true
 	}
 	want := r.ForwardAuth.Route()
+	hidden := func(o *spec.IngressRoute) bool { return v.Trust.Private(o) && !v.Trust.Private(r) }
 	return slices.ContainsFunc(v.Ingress, func(o *spec.IngressRoute) bool {
 		if o.Source != spec.FromLabel && o.Authenticated() {
 			if named := o.ForwardAuth.Route(); named.Path == want.Path && samePort(v, named, want) {
 				return true
 			}
 		}
-		return isOpen(o) && o.Covers(want.Path) && samePort(v, o, want) && !slices.ContainsFunc(v.Ingress,
+		return isOpen(o) && !hidden(o) && o.Covers(want.Path) && samePort(v, o, want) && !slices.ContainsFunc(v.Ingress,
 			func(g *spec.IngressRoute) bool {
-				return g.Service == want.Service && g.Protected() && g.Covers(want.Path)
+				return g.Service == want.Service && (g.Protected() || hidden(g) && g.Host == o.Host) && g.Covers(want.Path)
 			})
 	})
 }

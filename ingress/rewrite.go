@@ -119,7 +119,7 @@ func (t *table) sharesWithProtected(host string, r *route) bool {
 	}
 	for _, routes := range t.routesOf(host) {
 		for _, o := range routes {
-			if o != r && o.Protected() && (spec.KeyOf(o.Service) == spec.KeyOf(r.Service) || slices.ContainsFunc(o.backends, shared)) {
+			if o != r && o.guardedFrom(r) && (spec.KeyOf(o.Service) == spec.KeyOf(r.Service) || slices.ContainsFunc(o.backends, shared)) {
 				return true
 			}
 		}

@@ -8,6 +8,9 @@ import (
 	"slices"
 	"strings"
 
+	"go4.org/netipx"
+
+	"nodenet/internal/trust"
 	"nodenet/spec"
 )
 
@@ -23,8 +26,9 @@ type table struct {
 // route is a declared route with the backends that it leads to now.
 type route struct {
 	*spec.IngressRoute
-	key      string // as people write it
-	loose    string // its path, see loosely
+	trusted  *netipx.IPSet // the clients of a private route
+	key      string        // as people write it
+	loose    string        // its path, see loosely
 	backends []backend
 	total    int // of the weights
 	why      string
@@ -60,8 +64,11 @@ func newRoute(p Route) *route {
 // tableOf orders the routes of a plan.
 func tableOf(p *Plan) *table {
 	t := &table{hosts: map[string][]*route{}, plan: p}
-	for _, r := range p.Routes {
-		t.hosts[r.Host] = append(t.hosts[r.Host], newRoute(r))
+	trusted := trust.Set(p.Trusted)
+	for _, planned := range p.Routes {
+		r := newRoute(planned)
+		r.trusted = trusted
+		t.hosts[r.Host] = append(t.hosts[r.Host], r)
 	}
 	t.former = map[string]*spec.IngressRoute{}
 	for _, r := range p.Former {

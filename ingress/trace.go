@@ -42,7 +42,7 @@ func (s *Server) Trace(_ context.Context, q url.Values) (*api.IngressTrace, erro
 			len(t.hosts[host]))}, nil
 	}
 	out := &api.IngressTrace{URL: u.String(), Route: r.Key(), Service: r.To(), Problem: r.why,
-		Backends: []netip.AddrPort{}, Clients: r.Clients, MaxUploadMB: r.MaxUploadMB}
+		Backends: []netip.AddrPort{}, Private: r.Private, Clients: r.Clients, MaxUploadMB: r.MaxUploadMB}
 	for _, user := range r.Users {
 		name, _, _ := strings.Cut(user, ":")
 		out.Users = append(out.Users, name)

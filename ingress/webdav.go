@@ -30,7 +30,7 @@ func (x *exchange) refusedWebDAV(t *table, w http.ResponseWriter, r *http.Reques
 		x.status, why = http.StatusBadRequest, "the destination is not one valid URL without . or .. in its path"
 	case target == nil: // the status for another server, RFC 4918 section 9.9.4
 		x.status, why = http.StatusBadGateway, "no route leads the destination to the same service"
-	case target.Protected() && !target.protectedAs(x.route):
+	case target.guardedFrom(x.route) && !target.protectedAs(x.route):
 		x.status, why = http.StatusForbidden, "the destination has another protection: download and upload instead"
 	default:
 		values[0] = to
@@ -125,5 +125,6 @@ func (r *route) pathOfClient(path string) (string, bool) {
 
 // protectedAs reports whether two routes let the same clients in.
 func (r *route) protectedAs(o *route) bool {
-	return slices.Equal(r.Clients, o.Clients) && slices.Equal(r.Users, o.Users) && r.ForwardAuth == o.ForwardAuth
+	return slices.Equal(r.Clients, o.Clients) && slices.Equal(r.Users, o.Users) && r.ForwardAuth == o.ForwardAuth &&
+		r.Private == o.Private
 }

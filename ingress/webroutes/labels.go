@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"nodenet/ingress"
 	"nodenet/internal/controller"
 	"nodenet/internal/redact"
 	"nodenet/internal/state"
@@ -36,7 +37,7 @@ func labelled(namespace string, labels map[string]string) (routes []spec.Ingress
 		return nil, nil
 	}
 	if err := controller.MisspeltRestriction(labels, state.LabelIngress+"-client", state.LabelIngress+"-user",
-		state.LabelIngress+"-forward-auth"); err != nil {
+		state.LabelIngress+"-forward-auth", state.LabelIngress+"-private"); err != nil {
 		return nil, err
 	}
 	text, service := labels[state.LabelIngress], labels[state.LabelService]
@@ -63,12 +64,9 @@ func labelled(namespace string, labels map[string]string) (routes []spec.Ingress
 			state.LabelService)
 	}
 	for at := range strings.SplitSeq(text, ",") {
-		r, err := spec.ParseIngressRoute(strings.TrimSpace(at))
+		r, err := ingress.LabelledRoute(at)
 		if err != nil {
 			return nil, fmt.Errorf("label %s: %w", state.LabelIngress, err)
-		}
-		if meant, ok := r.Corrected(); ok { // a container's labels cannot be edited, so /api/* is not refused
-			r = meant
 		}
 		with.Host, with.Path, with.Exact = r.Host, r.Path, r.Exact
 		with.Service, with.Source = service+"."+cmp.Or(namespace, spec.DefaultNamespace), spec.FromLabel
@@ -96,6 +94,7 @@ func servedOrRedirected(r spec.IngressRoute) spec.IngressRoute {
 		Host: r.Host, Path: r.Path, Exact: r.Exact, Source: r.Source, Redirect: r.Redirect, RedirectStatus: r.RedirectStatus,
 		Certificate: r.Certificate, CertificateKey: r.CertificateKey, AllowHTTP: r.AllowHTTP, Log: r.Log,
 		ResponseHeaders: r.ResponseHeaders, Clients: r.Clients, Users: r.Users, RateLimit: r.RateLimit,
+		Private: r.Private, Public: r.Public,
 	}
 }
 
@@ -130,7 +129,7 @@ func (c *Routes) declareLabels(ctx context.Context) error {
 					conflicts = append(conflicts, "ingress "+r.Key()+": declared differently by labels on this node, "+
 						"or by them and its Nodefile: make the declarations agree")
 				}
-				if !taken || r.Protected() && !first.Protected() {
+				if !taken || state.Openness(&r) < state.Openness(&first) {
 					want[r.Key()] = r
 				}
 			}

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"nodenet/api"
+	"nodenet/ingress"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 	"nodenet/spec"
@@ -35,11 +36,14 @@ func (c *Routes) List() []api.IngressRoute {
 }
 
 func apiRoute(v *state.View, r *spec.IngressRoute) api.IngressRoute {
-	out := api.IngressRoute{IngressRoute: *r}
+	out := api.IngressRoute{IngressRoute: *r, Access: api.AccessPublic}
+	if v.Trust.Private(r) {
+		out.Access = api.AccessPrivate
+	}
 	if r.Redirect != "" {
 		return out
 	}
-	s := v.Service(spec.KeyOf(r.Service))
+	s, _ := ingress.Backends(v, r)
 	if s == nil {
 		out.Problem = "there is no service " + r.Service
 		return out

@@ -1,0 +1,73 @@
+package ingress
+
+import (
+	"slices"
+	"strings"
+
+	"nodenet/internal/state"
+	"nodenet/spec"
+)
+
+// Compose projects share a service if their labels give it the same name, and `web` is a common one. Each project
+// protects its own routes, so a route from labels must not reach the containers behind another project's routes.
+
+// labelProject is set by Docker Compose and podman-compose. Containers without it count as one project.
+const labelProject = "com.docker.compose.project"
+
+// Backends returns the service of a route with only the backends that the route may reach, or nil if there is no such
+// service. foreign are the projects of the other backends, sorted.
+func Backends(v *state.View, r *spec.IngressRoute) (s *state.ServiceView, foreign []string) {
+	s = v.Service(spec.KeyOf(r.Service))
+	if s == nil || r.Source != spec.FromLabel {
+		return s, nil
+	}
+	labels := func(b *state.BackendOf) (project, routes string) {
+		if e := v.Endpoint(b.Node, b.Endpoint); e != nil {
+			return e.Labels[labelProject], e.Labels[state.LabelIngress]
+		}
+		return "", ""
+	}
+	own := map[string]bool{}
+	for i := range s.Backends {
+		if project, routes := labels(&s.Backends[i]); !own[project] && declares(routes, r) {
+			own[project] = true
+		}
+	}
+	limited := *s
+	limited.Backends = slices.DeleteFunc(slices.Clone(s.Backends), func(b state.BackendOf) bool {
+		project, routes := labels(&b)
+		if routes == "" || own[project] {
+			return false
+		}
+		foreign = append(foreign, project)
+		return true
+	})
+	slices.Sort(foreign)
+	return &limited, slices.Compact(foreign)
+}
+
+// declares reports whether the value of an ingress label names a route.
+func declares(label string, r *spec.IngressRoute) bool {
+	for text := range strings.SplitSeq(label, ",") {
+		if named, err := LabelledRoute(text); err == nil && named.Key() == r.Key() {
+			return true
+		}
+	}
+	return false
+}
+
+// LabelledRoute parses one route of an ingress label. A container's labels cannot be edited, so /api/* is corrected,
+// not refused.
+func LabelledRoute(text string) (spec.IngressRoute, error) {
+	r, err := spec.ParseIngressRoute(strings.TrimSpace(text))
+	if meant, ok := r.Corrected(); ok && err == nil {
+		return meant, nil
+	}
+	return r, err
+}
+
+// relabelled reports whether a change of an endpoint may change Backends although its service stays the same.
+func relabelled(x state.Change[state.EndpointView]) bool {
+	return x.Old != nil && x.New != nil && (x.Old.Labels[labelProject] != x.New.Labels[labelProject] ||
+		x.Old.Labels[state.LabelIngress] != x.New.Labels[state.LabelIngress])
+}
