@@ -117,7 +117,7 @@ func (c Conflict) Fix() string {
 
 // conflicts returns the first socket that each port is in the way of. Nothing on the resolver's address is
 // one. Nor is a socket that only reserves its port, except for Docker's containers.
-func (ps *Ports) conflicts(ports ...hostPort) (out []Conflict, err error) {
+func (ps *Ports) conflicts(mode probing, ports ...hostPort) (out []Conflict, err error) {
 	if ps.Sockets == nil || len(ports) == 0 {
 		return nil, nil
 	}
@@ -142,7 +142,7 @@ func (ps *Ports) conflicts(ports ...hostPort) (out []Conflict, err error) {
 	owners := sync.OnceValue(func() map[uint32]string { return ps.Sockets.Owners(inodes...) })
 	for i, p := range ports {
 		// Docker reserves no port on our networks, so such a socket is another container's.
-		rival := func(s sockets.Socket) bool { return p.Source == state.EndpointDocker || !ps.reserved(s, owners) }
+		rival := func(s sockets.Socket) bool { return p.Source == state.EndpointDocker || !ps.reserved(s, owners, mode) }
 		if j := slices.IndexFunc(taken[i], rival); j >= 0 {
 			s := taken[i][j]
 			c := Conflict{port: p, socket: s, process: owners()[s.Inode], dns: ps.ownDNS(s)}
@@ -170,11 +170,11 @@ func (ps *Ports) CheckFree(list ...spec.Publish) error {
 }
 
 func (ps *Ports) checkFree(ports ...hostPort) error {
-	found, err := ps.conflicts(ports...)
+	found, err := ps.conflicts(active, ports...)
 	if len(found) > 0 && ps.Sockets.Own(found[0].socket.Inode) {
 		// Perhaps the balancer has not yet closed the port of a workload that has just ended.
 		ps.Settle(context.Background(), ps.Store.Snapshot().Rev())
-		found, err = ps.conflicts(ports...)
+		found, err = ps.conflicts(active, ports...)
 	}
 	if err != nil {
 		ps.Log.Warn("processes with the same port are not looked for", "err", err)
@@ -206,7 +206,7 @@ func (ps *Ports) Withhold(sn *state.Snapshot, want map[string]any) (note func())
 			added = append(added, hostPort{Publish: v.(spec.Publish)})
 		}
 	}
-	out, err := ps.conflicts(added...)
+	out, err := ps.conflicts(passive, added...)
 	if err != nil {
 		ps.Log.Warn("processes with the same port are not looked for", "err", err)
 	}
@@ -287,7 +287,7 @@ func (ps *Ports) look() {
 	if again {
 		reconcile.Wake(ps.again)
 	}
-	found, err := ps.find()
+	found, err := ps.find(passive)
 	if err != nil {
 		ps.Log.Debug("processes with the same port are not looked for", "err", err)
 		return
@@ -297,8 +297,15 @@ func (ps *Ports) look() {
 	}
 }
 
+// Probe connects once to each unknown program that has one of our ports, to find those that only reserve it.
+func (ps *Ports) Probe() {
+	if _, err := ps.find(active); err == nil { // Checks reports the error
+		ps.look()
+	}
+}
+
 // find looks for conflicts of the ports that are in use now.
-func (ps *Ports) find() ([]Conflict, error) {
+func (ps *Ports) find(mode probing) ([]Conflict, error) {
 	v := ps.Store.Snapshot().View()
 	var list []hostPort
 	for _, p := range v.Publishes {
@@ -306,7 +313,7 @@ func (ps *Ports) find() ([]Conflict, error) {
 		list = append(list, hostPort{Publish: p, dual: ep != nil && slices.ContainsFunc(ep.Addrs, netip.Addr.Is6)})
 	}
 	nodePorts := allNodePorts(v)
-	found, err := ps.conflicts(append(list, nodePorts...)...)
+	found, err := ps.conflicts(mode, append(list, nodePorts...)...)
 	return append(found, hidden(v, nodePorts)...), err
 }
 
@@ -330,7 +337,7 @@ func (ps *Ports) Again() <-chan struct{} { return ps.again }
 
 // Checks looks for processes that have a published port or a node port.
 func (ps *Ports) Checks() (out []api.Check) {
-	found, err := ps.find()
+	found, err := ps.find(passive)
 	if err != nil {
 		return []api.Check{{Name: "ports", Status: api.CheckSkip, Detail: err.Error()}}
 	}

@@ -248,3 +248,22 @@ func TestReservationIsLookedAtTwice(t *testing.T) {
 		t.Errorf("after the process has read: %v, want code %s", err, api.CodeExists)
 	}
 }
+
+// The periodic search connects to no program. A command may.
+func TestSearchIsPassive(t *testing.T) {
+	env, host := fake.New(t), &queued{Sockets: &fake.Sockets{}}
+	ps := New(Options{Env: env.Env, Sockets: host})
+	if _, err := ps.Add(t.Context(), spec.Publish{HostPort: 3306, Target: netip.MustParseAddr("10.244.0.9"), Port: 1}); err != nil {
+		t.Fatal(err)
+	}
+	host.List = []string{"tcp 0.0.0.0:3306 unknown (pid 9)"}
+	ps.look()
+	ps.Checks()
+	if _, red := ps.Status(1); !red || host.waiting != 0 {
+		t.Errorf("conflict %t after %d connections, want one without any", red, host.waiting)
+	}
+	ps.Probe()
+	if s, red := ps.Status(1); red {
+		t.Errorf("after a probe has found a reservation: %s", s.Error)
+	}
+}

@@ -24,6 +24,15 @@ const (
 	served   use = iota + 1 // a program takes what arrives
 	reserves                // one of reservers has it
 	ignored                 // nobody has taken what arrived so far
+	unprobed                // it counts as served
+)
+
+// probing says whether a search may connect to an unknown program. Only commands may.
+type probing bool
+
+const (
+	passive probing = false
+	active  probing = true
 )
 
 // ownerSearch returns the owners of sockets by inode. It searches at the first call.
@@ -32,20 +41,23 @@ type ownerSearch func() map[uint32]string
 // reserved reports whether a socket only reserves its port. Its packets may go
 // elsewhere then. Other programs than reservers are recognised by what they do:
 // nobody takes what arrives.
-func (ps *Ports) reserved(s sockets.Socket, owners ownerSearch) bool {
+func (ps *Ports) reserved(s sockets.Socket, owners ownerSearch, mode probing) bool {
 	ps.mu.Lock()
 	u := ps.uses[s.Inode]
 	ps.mu.Unlock()
 	switch {
-	case u == 0:
-		u = ps.useOf(s, owners()[s.Inode])
+	case u == 0, u == unprobed && mode == active:
+		u = ps.useOf(s, owners()[s.Inode], mode)
 	case u == ignored && s.Waiting == 0 && ps.emptied(s):
 		u = served
 	}
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
+	if known := ps.uses[s.Inode]; u == unprobed && known != 0 { // a command has probed it meanwhile
+		u = known
+	}
 	ps.uses[s.Inode] = u
-	return u != served
+	return u == reserves || u == ignored
 }
 
 // emptied reports whether a socket's queue is empty now. The listing that s is from may be older than the probe that
@@ -55,11 +67,14 @@ func (ps *Ports) emptied(s sockets.Socket) bool {
 	return slices.Contains(bound, s)
 }
 
-func (ps *Ports) useOf(s sockets.Socket, owner string) use {
+func (ps *Ports) useOf(s sockets.Socket, owner string, mode probing) use {
 	switch program, _, _ := strings.Cut(owner, " "); {
 	case slices.Contains(reservers, program):
 		return reserves
-	case !slices.Contains(servers, program) && ps.Sockets.Ignored(s):
+	case slices.Contains(servers, program):
+	case mode == passive && s.Waiting == 0: // with something in the queue, Ignored sends nothing
+		return unprobed
+	case ps.Sockets.Ignored(s):
 		return ignored
 	}
 	return served

@@ -89,6 +89,8 @@ type Options struct {
 	Firewalls func() ([]hostfw.FirewallState, error)     // the other firewalls of the host
 	Announced func() []announce.AddressStatus            // which nodes answer for external addresses
 	Others    []func() []api.Check                       // of other components
+	// Probe lets other components connect to programs before their checks. RunPassive skips it. It may be nil.
+	Probe func()
 	// Programmed reports whether the overlay has set up the kernel without an error.
 	Programmed func() bool
 }
@@ -111,7 +113,12 @@ type exam struct {
 }
 
 // Run makes every check, from the host up to a workload's view.
-func (d *Doctor) Run(ctx context.Context) ([]api.Check, error) { return d.run(ctx, (*exam).checkVIPs) }
+func (d *Doctor) Run(ctx context.Context) ([]api.Check, error) {
+	if d.Probe != nil {
+		d.Probe()
+	}
+	return d.run(ctx, (*exam).checkVIPs)
+}
 
 // RunPassive is Run without connections to services. Programs count empty connections as errors: MariaDB blocks
 // a client after 100 of them.

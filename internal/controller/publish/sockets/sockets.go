@@ -27,6 +27,7 @@ type Socket struct {
 	// Waiting is more than 0 while something has arrived that nobody has taken:
 	// connections, or bytes of datagrams. Of SCTP it is not known.
 	Waiting uint32
+	Link    uint32 // index of the interface that it is bound to; 0: none
 	User    uint32 // whose socket it is; of SCTP not known
 }
 
@@ -104,13 +105,14 @@ func (Kernel) Bound() ([]Socket, error) {
 }
 
 // parseDiag reads a struct inet_diag_msg with its attributes: family, three
-// bytes, ports at 4 and 6, addresses at 8 and 24, the receive queue at 56, user at 64, inode at 68.
+// bytes, ports at 4 and 6, addresses at 8 and 24, the interface at 40, the receive queue at 56,
+// user at 64, inode at 68.
 func parseDiag(b []byte, proto string) (Socket, bool) {
 	if len(b) < diagMessageLen {
 		return Socket{}, false
 	}
 	s := Socket{Proto: proto, Inode: binary.NativeEndian.Uint32(b[68:]), Waiting: binary.NativeEndian.Uint32(b[56:]),
-		User: binary.NativeEndian.Uint32(b[64:])}
+		User: binary.NativeEndian.Uint32(b[64:]), Link: binary.NativeEndian.Uint32(b[40:])}
 	port := binary.BigEndian.Uint16(b[4:])
 	addr := netip.AddrFrom4([4]byte(b[8:12]))
 	if b[0] == unix.AF_INET6 {
