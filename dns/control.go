@@ -50,12 +50,14 @@ func (s *Server) Run(ctx context.Context) error {
 }
 
 // pass makes zones, server blocks and sockets those that are desired.
-func (s *Server) pass(_ context.Context, d desired, _ reconcile.Why) (again time.Duration, err error) {
+func (s *Server) pass(_ context.Context, d desired, why reconcile.Why) (again time.Duration, err error) {
 	now := time.Now()
 	blocks, ended, reload := s.reload(now)
 	s.derive(blocks, d)
-	s.nearby.setOwn(d.addrs)
-	s.updateNearby()
+	if s.opt.Trust != nil && why != reconcile.Changed {
+		s.opt.Trust.Refresh()
+	}
+	s.updateNearby(d.addrs)
 	s.publish(blocks, d.addrs)
 	for _, b := range ended {
 		s.closing.Go(func() { s.end(b) }) // a runner may be reading a large file

@@ -43,6 +43,7 @@ import (
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/supervise"
 	"nodenet/internal/state"
+	"nodenet/internal/trust"
 )
 
 // Options configure a Server. Only Servers is required.
@@ -66,9 +67,8 @@ type Options struct {
 	// Ready reports whether the rest of the node is ready, for the `ready`
 	// directive. Nil: always.
 	Ready func() bool
-	// Subnets returns those that this host is in, whose clients are answered; see nearby.
-	// Nil: everybody is.
-	Subnets func() []netip.Prefix
+	// Trust has the clients that are answered; see nearby. The server is its only user. Nil: everybody is.
+	Trust *trust.Tracker
 	// ListenPacket and Listen open sockets; network is "udp" or "tcp" and the
 	// address is never a wildcard unless `bind` says so. Nil: sockets with
 	// IP_FREEBIND, so that an address need not exist yet, and for UDP one a

@@ -1,6 +1,8 @@
 package dns
 
 import (
+	"cmp"
+	"context"
 	"net/netip"
 	"slices"
 	"sync"
@@ -9,68 +11,55 @@ import (
 
 	"nodenet/dns/plugin"
 	"nodenet/internal/state"
+	"nodenet/internal/trust"
 	"nodenet/spec"
 )
 
-// nearby are the clients that blocks with `cluster` or `forward` answer: in subnets of
-// this host and in networks of the cluster, devices, and other nodes. Anyone else would learn the
-// names of services, and could use the server to attack others. An `acl` that allows a
-// client admits it too. Blocks that only have zones of their own answer everybody.
+// nearby are the clients that blocks with `cluster` or `forward` answer: see package trust. Anyone else would learn
+// the names of services, and could use the server to attack others. An `acl` that allows a client admits it too.
+// Blocks that only have zones of their own answer everybody.
 type nearby struct {
-	prefixes atomic.Pointer[[]netip.Prefix] // nil: everybody is near
+	// prefixes are answered in the receive loop; nil: everybody is. Internal networks and nodes need the chain.
+	prefixes atomic.Pointer[[]netip.Prefix]
+	clients  atomic.Pointer[trust.Clients]
 
-	mu      sync.Mutex
-	own     []netip.Addr   // of this server: the host's processes ask from the address that they ask
-	subnets []netip.Prefix // of this host
-	read    time.Time
-	view    *state.View         // that the nodes are of
-	nodes   map[netip.Addr]bool // addresses of their hosts
+	mu  sync.Mutex
+	own []netip.Addr // of this server: the host's processes ask from the address that they ask
 }
 
-// subnetsAge is how old the list of subnets may be when an unknown client asks.
-const subnetsAge = 100 * time.Millisecond
-
-func (n *nearby) isOld() bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return time.Since(n.read) > subnetsAge
-}
-
-func (n *nearby) setOwn(addrs []netip.Addr) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.own = addrs
-}
-
-// updateNearby takes over the networks of the view, and the subnets of this host if they
-// were not read just now.
-func (s *Server) updateNearby() {
-	if s.opt.Subnets == nil {
+// updateNearby follows the applied view. With own nil, the server's addresses stay.
+func (s *Server) updateNearby(own []netip.Addr) {
+	if s.opt.Trust == nil {
 		return
 	}
 	n := &s.nearby
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if time.Since(n.read) > subnetsAge {
-		n.subnets, n.read = s.opt.Subnets(), time.Now()
+	v := cmp.Or(s.applied.Load(), &state.View{Trust: state.Trust{Closed: true}})
+	clients := s.opt.Trust.For(v)
+	if own == nil {
+		own = n.own
 	}
-	list := slices.Clone(n.subnets)
-	for _, a := range n.own {
-		list = append(list, netip.PrefixFrom(a, a.BitLen()))
+	if clients == n.clients.Load() && slices.Equal(own, n.own) {
+		return
 	}
-	if v := s.applied.Load(); v != nil {
-		if v.DeviceRange.IsValid() {
-			list = append(list, v.DeviceRange)
-		}
-		for i := range v.Networks {
-			for _, p := range v.Networks[i].Ranges() {
-				if p.IsValid() && !slices.Contains(list, p) {
-					list = append(list, p)
-				}
-			}
-		}
+	list := trust.Set(clients.Answered(), internalRanges(v)...).Prefixes()
+	for _, a := range own {
+		list = append(list, trust.Single(a))
 	}
+	slices.SortStableFunc(list, func(a, b netip.Prefix) int { return a.Bits() - b.Bits() }) // the likely ones first
+	n.own = own
+	n.clients.Store(clients)
 	n.prefixes.Store(&list)
+}
+
+func internalRanges(v *state.View) (ranges []netip.Prefix) {
+	for i := range v.Networks {
+		if v.Networks[i].Internal {
+			ranges = append(ranges, v.Networks[i].Ranges()...)
+		}
+	}
+	return ranges
 }
 
 // isNear reports whether an address is in one of the prefixes; with nil it always is.
@@ -78,10 +67,19 @@ func isNear(prefixes *[]netip.Prefix, a netip.Addr) bool {
 	return prefixes == nil || spec.Within(a, *prefixes)
 }
 
-// admits reports whether a block answers the client of a question.
+// admits reports whether a block answers the client of a query. It sets Query.Confined.
 func (s *Server) admits(b *block, q *plugin.Query) bool {
 	a := q.Client.Addr().Unmap().WithZone("")
-	if !b.private || isNear(s.nearby.prefixes.Load(), a) || a.IsLinkLocalUnicast() || a == q.Local.Addr() {
+	if isNear(s.nearby.prefixes.Load(), a) || a == q.Local.Addr() {
+		return true
+	}
+	if v := s.applied.Load(); v != nil && spec.Within(a, internalRanges(v)) {
+		if confined, _ := s.clients.Load().confined(a); confined {
+			q.Confined = func(ctx context.Context) bool { return s.awaitConfined(ctx, a) }
+		}
+		return true
+	}
+	if !b.private {
 		return true
 	}
 	for acl := range plugin.Select[interface{ Allows(*plugin.Query) bool }](b.plugins) {
@@ -89,27 +87,35 @@ func (s *Server) admits(b *block, q *plugin.Query) bool {
 			return true
 		}
 	}
-	if s.nearby.isOld() {
-		if s.updateNearby(); isNear(s.nearby.prefixes.Load(), a) { // by a new interface
-			return true
-		}
+	if s.opt.Trust.OnNewSubnet(a) {
+		s.updateNearby(nil)
 	}
-	return s.nearby.isNode(s.applied.Load(), a)
+	return isNear(s.nearby.prefixes.Load(), a) || s.nearby.clients.Load().IsNode(a)
 }
 
-// isNode reports whether an address is that of a node's host. The nodes are
-// listed when somebody unknown asks, if they have changed.
-func (n *nearby) isNode(v *state.View, a netip.Addr) bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if v != nil && v.Since(n.view).InNodes(state.NodeRest) {
-		n.nodes = make(map[netip.Addr]bool)
-		for i := range v.Nodes {
-			for _, addr := range v.Nodes[i].HostAddrs() {
-				n.nodes[addr] = true
+// confined reports whether the client at an address of an internal network has no other kind of network. That is not
+// certain until its runtime has described a container.
+func (c *clientIndex) confined(a netip.Addr) (confined, certain bool) {
+	certain = true
+	for _, e := range c.shards[shardOf(a)][a].of {
+		certain = certain && !e.Pending()
+		for i := range c.view.Interfaces(e.Owner, spec.AttachmentID(e.ID)) {
+			if n := c.view.Network(i.Network); n != nil && !n.Internal || i.Container != nil && i.Container.Uplink {
+				return false, true
 			}
 		}
 	}
-	n.view = v
-	return n.nodes[a]
+	return true, certain
+}
+
+// awaitConfined delays the first queries of a container until its networks are known.
+func (s *Server) awaitConfined(ctx context.Context, a netip.Addr) bool {
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second) // less than Docker's resolver waits
+	defer cancel()
+	for {
+		clients := s.clients.Load()
+		if confined, certain := clients.confined(a); certain || s.loop.Wait(ctx, clients.view.Rev+1) != nil {
+			return confined
+		}
+	}
 }

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	wire "github.com/miekg/dns"
+
+	"nodenet/internal/trust"
 )
 
 // TestNearby: names of the cluster and of other servers are for clients in the cluster and in
@@ -25,15 +27,15 @@ example.org {
 }
 `
 	var joined atomic.Bool
-	subnets := func() []netip.Prefix {
+	subnets := &trust.Tracker{Read: func() ([]trust.Address, error) {
 		if joined.Load() {
-			return []netip.Prefix{netip.MustParsePrefix("203.0.113.1/24")}
+			return []trust.Address{{Interface: "eth0", Prefix: netip.MustParsePrefix("203.0.113.1/24")}}, nil
 		}
-		return []netip.Prefix{netip.MustParsePrefix("192.168.1.11/24")}
-	}
+		return []trust.Address{{Interface: "eth0", Prefix: netip.MustParsePrefix("192.168.1.11/24")}}, nil
+	}}
 	v := testView()
 	v.Nodes[1].Advertise = addr("192.0.2.12")
-	s := running(t, Options{Servers: servers(t, closed), Subnets: subnets}, v)
+	s := running(t, Options{Servers: servers(t, closed), Trust: subnets}, v)
 	ask := func(from, name string) string {
 		m := new(wire.Msg).SetQuestion(name, wire.TypeSOA)
 		r, err := s.Query(t.Context(), m, netip.AddrPortFrom(addr(from), 40000), false, nil)
@@ -64,8 +66,8 @@ example.org {
 // TestNearbyPacked: the receive loop leaves clients from elsewhere to the chain, but not the
 // processes of the host, which ask from the server's own address.
 func TestNearbyPacked(t *testing.T) {
-	subnets := func() []netip.Prefix { return nil }
-	s := running(t, Options{Servers: servers(t, fmt.Sprintf("cluster.local:%d {\n cluster\n}", freePort(t))), Subnets: subnets}, testView(), addr("127.0.0.1"))
+	subnets := &trust.Tracker{Read: func() ([]trust.Address, error) { return nil, nil }}
+	s := running(t, Options{Servers: servers(t, fmt.Sprintf("cluster.local:%d {\n cluster\n}", freePort(t))), Trust: subnets}, testView(), addr("127.0.0.1"))
 	q, err := new(wire.Msg).SetQuestion("web-service.apps.svc.cluster.local.", wire.TypeA).Pack()
 	if err != nil {
 		t.Fatal(err)

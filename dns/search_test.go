@@ -53,7 +53,7 @@ func askFrom(t testing.TB, s *Server, from, name, qtype string) *wire.Msg {
 	}
 	a := netip.AddrPortFrom(addr(from), 40000)
 	var out [defaultBufsize]byte
-	r := &responder{Writer: packed.Writer{Now: time.Now(), Turn: 1}}
+	r := &responder{Writer: packed.Writer{Now: time.Now(), Turn: 1}, near: s.nearby.prefixes.Load()}
 	r.Clients, r.Client = s.clientsNow(), a.Addr()
 	n := r.respond(s.live.Load().main, q, out[:])
 	want := s.answerPacket(context.Background(), s.live.Load().main, q, a, "udp")

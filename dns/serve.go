@@ -230,7 +230,7 @@ func (s *Server) runChain(ctx context.Context, q *query) (reply *wire.Msg) {
 	q.Block = q.block.name
 	if !s.admits(q.block, &q.Query) {
 		q.Explain(wire.ExtendedErrorCodeProhibited,
-			"the client is outside of the cluster and its subnets: `acl { allow net PREFIX }` admits it")
+			"the client is not trusted: `nodectl trust add PREFIX` or `acl { allow net PREFIX }` admits it")
 		return plugin.Refusal(wire.RcodeRefused)
 	}
 	if q.block.debug && q.Trace == nil {

@@ -112,6 +112,9 @@ func (c *cli) ingressTraceCmd() *cobra.Command {
 		if t.CertificateFault != "" {
 			row(w, "tls", t.CertificateFault)
 		}
+		if t.Private {
+			row(w, "access", "private: only for trusted clients, see `nodectl trust ls`")
+		}
 		for _, p := range t.Clients {
 			row(w, "client", p)
 		}
@@ -146,14 +149,14 @@ func (c *cli) ingressTraceCmd() *cobra.Command {
 }
 
 func ingressTable(w io.Writer, list []api.IngressRoute) {
-	row(w, "ROUTE", "SERVICE", "READY", "SOURCE")
+	row(w, "ROUTE", "SERVICE", "READY", "SOURCE", "ACCESS")
 	for i := range list {
 		r := &list[i]
 		if r.Redirect != "" {
-			row(w, r.Key(), r.Redirect, "redirect", r.Source)
+			row(w, r.Key(), r.Redirect, "redirect", r.Source, r.Access)
 			continue
 		}
-		row(w, r.Key(), r.To(), cmp.Or(r.Problem, fmt.Sprintf("%d/%d", r.Ready, r.Total)), r.Source)
+		row(w, r.Key(), r.To(), cmp.Or(r.Problem, fmt.Sprintf("%d/%d", r.Ready, r.Total)), r.Source, r.Access)
 	}
 }
 

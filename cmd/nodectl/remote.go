@@ -30,7 +30,7 @@ var readers = []string{"status", "doctor", "version", "peers", "conflicts", "exp
 	"ipam", "ipam explain", "lb dump", "lb trace", "firewall status", "dns query", "dns trace", "dns top", "lease ls",
 	"reserve ls", "name ls", "network ls", "device ls", "publish ls", "service ls", "service show", "policy ls",
 	"policy show", "policy test", "ingress ls", "ingress show", "ingress trace", "ingress ca", "node evicted",
-	"encryption status", "events"}
+	"encryption status", "events", "trust ls", "exposure"}
 
 // remote is the daemon that a command asks, if that is not the one of this machine.
 type remote struct {

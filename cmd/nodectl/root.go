@@ -147,13 +147,13 @@ Try it in network namespaces on this machine:  nodectl lab up --nodes 3`,
 	section("node", c.runCmd(), c.checkCmd(), c.confirmCmd(), c.handoverCmd(), c.cleanupCmd(), c.runtimeCmd(),
 		c.cniCmd(), c.labCmd())
 	section("cluster", c.initCmd(), c.tokenCmd(), c.joinCmd(), c.leaveCmd(), c.nodeCmd(), c.networkCmd(), c.secretCmd(),
-		c.encryptionCmd(), c.snapshotCmd(), c.waitCmd())
+		c.encryptionCmd(), c.trustCmd(), c.snapshotCmd(), c.waitCmd())
 	section("workload", c.execCmd(), c.attachCmd(), c.detachCmd(), c.serviceCmd(), c.publishCmd(), c.ingressCmd(),
 		c.policyCmd(), c.nameCmd(), c.reserveCmd(), c.deviceCmd(), c.applyCmd(), c.diffCmd(), c.exportCmd())
 	section("look",
 		c.statusAll(show(c, "status", "Show this node with its peers, networks, services and problems", api.PathStatus,
 			dated(statusText))),
-		c.uiCmd(), c.doctorAll(c.doctorCmd()), c.explainCmd(), c.eventsCmd(), c.captureCmd(),
+		c.uiCmd(), c.doctorAll(c.doctorCmd()), c.explainCmd(), c.exposureCmd(), c.eventsCmd(), c.captureCmd(),
 		show(c, "peers", "List the other nodes: round trip time, missing records (LAG), traffic", api.PathPeers,
 			dated(peersTable)),
 		show(c, "conflicts", "List contradictory records, which one is used, and what to do", api.PathConflicts,

@@ -43,6 +43,10 @@ type Query struct {
 	// Trace records the way of the question. Nil: it is not recorded.
 	Trace *Trace
 
+	// Confined is set for a client on an internal network, and reports whether its queries must stay in the cluster.
+	// It may block. Such a client neither reads nor fills a cache, whose refreshes go upstream.
+	Confined func(context.Context) bool
+
 	// Options are EDNS options for upstreams, beside those that forward sends by
 	// itself. Answers to questions with such options are not cached.
 	Options []wire.EDNS0

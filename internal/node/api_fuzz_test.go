@@ -28,6 +28,8 @@ var apiSeeds = map[string][]string{
 	"POST /v1/services":  {`{"name":"web","namespace":"apps","ports":[{"protocol":"tcp","port":80}]}`, `{"name":"web","ports":[{"port":0}]}`},
 	"POST /v1/backends":  {`{"service":"web.apps","backend":{"addr":"192.0.2.7","port":80,"weight":-1}}`},
 	"POST /v1/admin":     {`{"service":"web.apps","backend":"x","drain":true,"deadline":"-5s"}`},
+	"POST /v1/trust":     {`{"prefix":"192.0.2.0/24","deny":true}`, `{"prefix":"192.0.2.1/24"}`, `{"node":"nope"}`},
+	"DELETE /v1/trust":   {"?key=192.0.2.0/24"},
 	"POST /v1/handover":  {`{"ports":[80,443]}`},
 	"POST /v1/publishes": {`{"protocol":"tcp","hostPort":8080,"last":8070,"target":"10.244.0.2","port":80}`, `{"target":"192.0.2.1"}`},
 	"POST /v1/policies":  {`{"name":"a","namespace":"b","ingress":[{"ports":[{"protocol":"tcp","port":9,"last":1}]}]}`},
@@ -94,7 +96,7 @@ func FuzzAPI(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, i uint8, input string) {
 		n := newTestNode(t)
-		n.attachments.Links, n.rules.LB = noHost{}, noHost{}
+		n.attachments.Links, n.rules.LB, n.attachments.Filtered = noHost{}, noHost{}, nil
 		socket := filepath.Join(t.TempDir(), "s")
 		srv, err := control.Listen(socket, n.routes(), n.Log)
 		if err != nil {

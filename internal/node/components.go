@@ -20,7 +20,6 @@ import (
 	"nodenet/ingress/certs/dns01"
 	"nodenet/ingress/process"
 	"nodenet/internal/base/fdstore"
-	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/synprobe"
 	"nodenet/internal/compat/oldmetrics"
@@ -83,13 +82,13 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 		return err
 	}
 	lbOptions := lb.Options{Logger: log("lb"), Registry: reg, Conntrack: conntrack.Table{}, Part: n.parts.of("lb"),
-		SlowPath: n.Config.Node.SlowPath,
-		Host:     func() (hostfw.Host, error) { return containerHost(n.dir, n.Config.ServiceRange.DNS) },
-		Moved:    func(hostIf string) { n.attachments.Follow(context.Background(), hostIf) }}
+		SlowPath: n.Config.Node.SlowPath, Flows: conntrack.Table{},
+		Host:  func() (hostfw.Host, error) { return containerHost(n.dir, n.Config.ServiceRange.DNS) },
+		Moved: func(hostIf string) { n.attachments.Follow(context.Background(), hostIf) }}
 	dnsOptions := dns.Options{
 		Servers: n.Config.Servers, Logger: log("dns"), Registry: oldmetrics.Extend(reg), Ready: n.ready,
-		Part:    n.parts.of("dns"),
-		Subnets: hostaddr.Subnets, Explain: sockets.Explain,
+		Part:  n.parts.of("dns"),
+		Trust: n.newTracker(), Explain: sockets.Explain,
 		Load: func() ([]config.Server, error) {
 			cfg, err := loadConfig(n.opts)
 			if err != nil {

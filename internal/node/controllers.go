@@ -19,6 +19,7 @@ import (
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/controller/apply"
 	"nodenet/internal/controller/attach"
+	"nodenet/internal/controller/boundary"
 	"nodenet/internal/controller/deadnode"
 	"nodenet/internal/controller/declare"
 	"nodenet/internal/controller/device"
@@ -69,6 +70,7 @@ type controllers struct {
 	services    *service.Services
 	health      *health.Health
 	attachments *attach.Attachments
+	boundary    *boundary.Boundary
 	policies    *policy.Policies
 	webRoutes   *webroutes.Routes
 	names       *names.Names
@@ -90,7 +92,8 @@ type controllers struct {
 }
 
 func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err error) {
-	n.sync.Node = n
+	n.sync.Node, n.sync.trusted = n, n.newTracker()
+	n.webPlans.Trust = n.sync.trusted.For
 	advertise := func() netip.Addr { return n.host.now().Advertise }
 	n.space = space.New(space.Options{
 		Env: n.Env, Alloc: n.alloc, Dir: n.dir, Restored: restored,
@@ -134,6 +137,8 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 			return errors.Join(n.services.CheckLabels(namespace, labels), webroutes.CheckLabels(namespace, labels))
 		},
 		RouteServices: n.overlay.RouteServices,
+		Gateways:      n.overlay.DefaultGateways,
+		Filtered:      n.lb.Wait,
 		IPv6Disabled:  n.overlay.IPv6Disabled,
 		LabelsFollow:  func(a *spec.Attachment) bool { return n.docker.LabelsFollow(a) || n.podman.LabelsFollow(a) },
 		Held:          n.leases.Offered, Advertise: advertise, Boot: n.boot,
@@ -167,9 +172,8 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		},
 		Networks: n.networks.Copies,
 	})
-	if n.cluster.Encrypt {
-		n.declarer.Initial = encryption.Initial
-	}
+	n.declarer.Initial = n.initialRecords
+	n.boundary = &boundary.Boundary{Env: n.Env, Clients: n.clientsNow}
 	if n.rules, err = rules.New(rules.Options{Env: n.Env, LB: n.lb, Dir: n.dir}); err != nil {
 		return err
 	}
@@ -190,6 +194,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		Firewalls:  func() ([]hostfw.FirewallState, error) { return n.lb.Firewalls() },
 		Announced:  func() []announce.AddressStatus { return n.announce.Addresses() },
 		Others:     []func() []api.Check{n.ports.Checks},
+		Probe:      n.ports.Probe,
 		Resolvers:  resolvers,
 		Programmed: func() bool { s := n.overlay.Status(); return s.OK && s.Applied > 0 && n.IsDeclared() },
 	})

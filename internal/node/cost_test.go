@@ -24,7 +24,7 @@ func TestCommandsReadFewRecords(t *testing.T) {
 // recordsRead returns what each command reads on a node with size records of each kind.
 func recordsRead(t *testing.T, size int) map[string]uint64 {
 	n, ctx := newTestNode(t), t.Context()
-	n.attachments.Links = noHost{}
+	n.attachments.Links, n.attachments.Filtered = noHost{}, nil
 	at := func(a, b byte, i int) netip.Addr { return netip.AddrFrom4([4]byte{a, b, byte(i >> 8), byte(i)}) }
 	name := func(i int) string { return fmt.Sprint("x", i) }
 	service := func(i int) spec.Service {

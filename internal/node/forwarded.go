@@ -21,7 +21,7 @@ var forwarded = []string{
 	"GET " + api.PathRing, "GET " + api.PathExplain, "GET " + api.PathConflicts, "GET " + api.PathTrail,
 
 	"GET " + api.PathServices, "GET " + api.PathService, "GET " + api.PathPublishes,
-	"GET " + api.PathPolicies, "GET " + api.PathPolicyTest,
+	"GET " + api.PathPolicies, "GET " + api.PathPolicyTest, "GET " + api.PathTrust, "GET " + api.PathExposure,
 	"GET " + api.PathLBDump, "GET " + api.PathLBTrace, "GET " + api.PathFirewall,
 	"GET " + api.PathIngress, "GET " + api.PathWebTrace, "GET " + api.PathAuthority,
 	"GET " + api.PathCertificates,

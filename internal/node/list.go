@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"nodenet/api"
+	"nodenet/ingress/webroutes"
 	"nodenet/internal/controller"
 	"nodenet/internal/controller/device"
 	"nodenet/internal/controller/encryption"
@@ -61,6 +62,7 @@ func (n *Node) list() []part {
 		{name: "switch", run: n.encryption.Run, status: n.encryption.Status, handlers: n.encryption.Handlers},
 		{name: "trials", run: n.encryption.RunTrials},
 		{name: "unencrypted", status: encryption.Warning},
+		{name: "trust", status: n.boundary.Status},
 		{name: "ports", run: n.ports.Run, status: atRevision(n.ports.Status)},
 		{name: "owners of ports", run: n.ports.RunOwners},
 		{name: "ports of containers", run: n.ports.RunContainers},
@@ -77,6 +79,7 @@ func (n *Node) list() []part {
 			set: func(in *input) { n.ingress.Set(in.view.Rev, n.webPlans.Plan(in.view)) }},
 		{name: "ingress address", run: n.webAddress.Run, status: n.webAddress.Status},
 		{name: "ingress labels", run: n.webRoutes.RunLabels},
+		{name: "projects", status: webroutes.ClashStatus},
 		{name: "certificates", run: n.certs.Run},
 		{name: "certificate orders", run: n.certs.RunOrders},
 		{name: "docker", run: n.docker.Run, once: true, status: ifUsed(n.docker.Status), handlers: n.docker.Handlers,

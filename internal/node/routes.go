@@ -134,6 +134,13 @@ func (n *Node) routes() control.Routes {
 
 		"GET " + api.PathDoctorPassive: control.Get(n.doctor.RunPassive),
 
+		"GET " + api.PathTrust:       control.Get(n.boundary.Show),
+		"POST " + api.PathTrust:      control.Post(n.boundary.Add),
+		"DELETE " + api.PathTrust:    control.Delete(n.boundary.Remove),
+		"POST " + api.PathTrustMode:  control.Post(n.boundary.SetMode),
+		"GET " + api.PathExposure:    guard("list the rules", control.Query(n.exposure)),
+		"GET " + api.PathExposureAll: guard("ask all nodes", control.Query(n.forwarder.ExposureAll)),
+
 		"GET " + api.PathEncryption:  control.Get(n.encryption.Show),
 		"POST " + api.PathEncryption: guard("switch encryption", n.encryption.Serve),
 	})

@@ -60,6 +60,12 @@ POST /v1/token Issue a token for joining
 DELETE /v1/token?key=ID Revoke a token
 GET /v1/secret How far a change of the cluster's secret has got
 POST /v1/secret/rotate Change the cluster's secret; a stream, one answer a line
+GET /v1/trust The rules for trusted clients, and this node's subnets
+POST /v1/trust Trust or deny a prefix
+DELETE /v1/trust?key=PREFIX[@NODE] Remove such a rule
+POST /v1/trust/mode Close or open the cluster
+GET /v1/exposure?from=SOURCE The targets that outside clients reach on this node
+GET /v1/exposure/all?from=SOURCE The same for every node
 GET /v1/encryption Whether traffic between nodes is encrypted
 POST /v1/encryption Switch encryption; a stream, one answer a line
 # Networks and addresses

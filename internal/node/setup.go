@@ -107,6 +107,7 @@ func newCluster(cfg *config.Config, adjust func(*identity.Cluster)) (*identity.C
 		return nil, fmt.Errorf("read cluster secret: %w", err)
 	}
 	c := identity.NewCluster(cfg.Cluster.Name)
+	c.Closed = true
 	adjust(c)
 	return c, c.Save(cfg.Node.StateDir)
 }

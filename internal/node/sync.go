@@ -12,6 +12,8 @@ import (
 	"nodenet/internal/controller/leases"
 	"nodenet/internal/controller/rules"
 	"nodenet/internal/state"
+	"nodenet/internal/trust"
+	"nodenet/lb/nft"
 	"nodenet/overlay"
 	"nodenet/overlay/link"
 )
@@ -33,6 +35,11 @@ type syncer struct {
 	overlaps  []overlay.Overlap // of the host's routes with our ranges
 	plan      overlay.Plan      // the newest
 	planner   overlay.Planner
+	trusted   *trust.Tracker
+	router    [len(nft.Versions)]bool // see rules.Host
+	// behind is closed by the first sync with a peer, and nil once the components have that state.
+	behind  <-chan struct{}
+	joining bool // the node had no state at its start
 }
 
 func (s *syncer) run(ctx context.Context) error {
@@ -42,14 +49,24 @@ func (s *syncer) run(ctx context.Context) error {
 	// Without an own record, this is a first start or the state was lost. The kernel may
 	// still have links of workloads whose records only the peers have, so it is not changed
 	// before the first sync.
-	if !s.saved() && !s.Begin(ctx) {
+	s.joining = !s.saved()
+	if s.joining && !s.Begin(ctx) {
 		return nil
 	}
 	s.hostAddrs = hostaddr.IPs()
 	s.overlaps = firstOverlaps(s.Config, s.Log)
+	select {
+	case <-s.gossip.Current():
+	default:
+		s.behind = s.gossip.Current()
+	}
+	s.observeClients()
 	s.apply(s.Store.Snapshot())
 	for {
 		select {
+		case <-s.behind:
+			s.behind = nil
+			s.apply(s.Store.Snapshot())
 		case <-feed.C():
 			_, _, sn := feed.Take()
 			s.apply(sn)
@@ -80,6 +97,7 @@ func (s *syncer) applyLocal() {
 	if now, missing := s.host.status(0); missing && now != before {
 		s.Log.Warn(now.Error, "fix", now.Fix)
 	}
+	s.observeClients()
 	at := s.host.now().Advertise
 	s.gossip.Move(at)
 	if now := hostaddr.IPs(); !slices.Equal(now, s.hostAddrs) || at != s.advertise {
@@ -102,6 +120,10 @@ type input struct {
 
 func (s *syncer) apply(sn *state.Snapshot) {
 	v, l := sn.View(), s.host.now()
+	if s.behind != nil && s.joining && !v.Trust.Chosen { // routes may arrive before the cluster's mode
+		v = new(*v)
+		v.Trust.Closed = true
+	}
 	l.PathMTU, l.Guests = s.paths.MTUs(), s.overlay.Guests()
 	l.KernelWireGuard = v.Encryption.Phase != state.PhaseOff && !s.Config.Node.UserspaceWireGuard && kernelHasWireGuard()
 	// The overlay comes first, because the others need its plan. Its encrypted tunnels wait for the balancer's gate.
@@ -114,6 +136,7 @@ func (n *Node) setLB(in *input) {
 	n.lb.Set(in.view, n.rules.Local(in.view, rules.Host{
 		Local: in.host, Plan: &in.plan, Addrs: n.sync.hostAddrs, Overlaps: n.sync.overlaps,
 		Guests: n.overlay.Guests(), Reserved: leases.Reserved(in.snapshot), Way: n.mesh.Way,
+		Clients: n.sync.trusted.For(in.view), Router: n.sync.router, Stale: n.sync.behind != nil,
 	}))
 }
 

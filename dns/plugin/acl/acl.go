@@ -120,6 +120,17 @@ func (a *acl) Allows(q *plugin.Query) bool {
 	return i >= 0 && a.rules[i].action == allow
 }
 
+// Refuses reports whether a rule forbids the query.
+func (a *acl) Refuses(q *plugin.Query) bool { return a.rule(q) >= 0 && !a.Allows(q) }
+
+// Nets returns the prefixes of all rules.
+func (a *acl) Nets() (nets []netip.Prefix) {
+	for _, r := range a.rules {
+		nets = append(nets, r.nets...)
+	}
+	return nets
+}
+
 // rule returns the rule that decides about a question, or -1.
 func (a *acl) rule(q *plugin.Query) int {
 	if a.zones.Match(q.Name) == "" {

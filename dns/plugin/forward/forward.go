@@ -179,6 +179,10 @@ func (f *Forward) Serve(ctx context.Context, q *plugin.Query, next plugin.Handle
 		return next(ctx, q)
 	}
 	q.Source = "forward"
+	if q.Confined != nil && q.Confined(ctx) { // after REFUSED or SERVFAIL, a runtime's resolver would try its next server
+		q.Explain(wire.ExtendedErrorCodeProhibited, "the client is on an internal network")
+		return plugin.Refusal(wire.RcodeNameError), nil
+	}
 	if f.inflight.Add(1) > f.concurrent {
 		f.inflight.Add(-1)
 		f.metrics.shed.Inc()

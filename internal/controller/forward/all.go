@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"slices"
 	"time"
 
@@ -72,6 +73,13 @@ func noteMissed(all []api.NodeSummary, self string) {
 func (f *Forwarder) DoctorAll(ctx context.Context) ([]api.NodeChecks, error) {
 	return askAll(ctx, f, api.PathDoctor, doctorTime, func(n api.Asked, checks []api.Check) api.NodeChecks {
 		return api.NodeChecks{Asked: n, Checks: append([]api.Check{}, checks...)}
+	})
+}
+
+// ExposureAll asks every node what outside clients can reach there.
+func (f *Forwarder) ExposureAll(ctx context.Context, q url.Values) ([]api.NodeExposure, error) {
+	return askAll(ctx, f, api.PathExposure+"?"+q.Encode(), doctorTime, func(n api.Asked, own [1]api.NodeExposure) api.NodeExposure {
+		return api.NodeExposure{Asked: n, Sources: append([]api.ExposureSource{}, own[0].Sources...)}
 	})
 }
 

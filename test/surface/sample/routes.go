@@ -99,6 +99,12 @@ func Routes() map[string]Route {
 		"GET /v1/wait":             get[api.Progress](),
 		"GET /v1/secret":           get[api.Rotation](),
 		"POST /v1/secret/rotate":   post[api.RotateRequest, api.Rotation](),
+		"GET /v1/trust":            get[api.Trust](),
+		"POST /v1/trust":           post[api.TrustRule, api.Trust](),
+		"DELETE /v1/trust":         remove,
+		"POST /v1/trust/mode":      post[api.TrustMode, api.Trust](),
+		"GET /v1/exposure":         get[[]api.NodeExposure](),
+		"GET /v1/exposure/all":     get[[]api.NodeExposure](),
 		"GET /v1/encryption":       get[api.Encryption](),
 		"POST /v1/encryption":      post[api.EncryptionRequest, api.Encryption](),
 		"GET /v1/token":            get[[]api.IssuedToken](),
@@ -123,6 +129,9 @@ func Answers() map[string]any {
 	switched := Filled[api.Encryption]()
 	switched.Error = ""
 	answers["POST /v1/encryption"] = switched
+	exposed := Filled[[]api.NodeExposure]()
+	exposed[0].Error = ""
+	answers["GET /v1/exposure/all"] = exposed
 	idle := Filled[api.NodeDrain]()
 	idle.Waiting, idle.Kept = nil, nil
 	answers["GET /v1/node/drain"], answers["POST /v1/node/drain"] = idle, idle

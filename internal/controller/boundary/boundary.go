@@ -1,0 +1,114 @@
+// Package boundary changes which clients the cluster trusts. Package trust has the definition.
+package boundary
+
+import (
+	"context"
+	"slices"
+
+	"nodenet/api"
+	"nodenet/internal/controller"
+	"nodenet/internal/state"
+	"nodenet/internal/trust"
+	"nodenet/spec/word"
+)
+
+// Boundary carries out the commands of `nodectl trust`.
+type Boundary struct {
+	controller.Env
+	Clients func(*state.View) *trust.Clients
+}
+
+// Initial returns the record that a new cluster begins with.
+func Initial(sn *state.Snapshot) []state.Op {
+	if _, exists := sn.Get(state.TrustModeID); exists {
+		return nil
+	}
+	return putMode(state.TrustMode{Closed: true, Initial: true})
+}
+
+func putMode(m state.TrustMode) []state.Op {
+	return []state.Op{state.Put(state.Cluster, state.KindTrustMode, m.Key(), m)}
+}
+
+// Show returns the cluster's mode and rules, and this node's subnets.
+func (c *Boundary) Show(context.Context) (*api.Trust, error) {
+	v := c.Store.Snapshot().View()
+	out := &api.Trust{TrustMode: api.TrustMode{Open: !v.Trust.Closed}, Node: c.Config.Node.Name, Rules: []api.TrustRule{},
+		Subnets: append([]api.Subnet{}, c.Clients(v).Subnets...)}
+	for _, r := range v.Trust.Rules {
+		out.Rules = append(out.Rules, api.TrustRule(r))
+	}
+	return out, nil
+}
+
+// SetMode closes or opens the cluster.
+func (c *Boundary) SetMode(ctx context.Context, m api.TrustMode) (*api.Trust, error) {
+	return c.change(ctx, func(*state.Snapshot) ([]state.Op, error) { return putMode(state.TrustMode{Closed: !m.Open}), nil })
+}
+
+// Add stores a rule, in place of one with the same prefix and node.
+func (c *Boundary) Add(ctx context.Context, q api.TrustRule) (*api.Trust, error) {
+	r := state.TrustRule(q)
+	if err := r.Validate(); err != nil {
+		return nil, api.Invalid("trust: %v", err)
+	}
+	return c.change(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
+		v := sn.View()
+		if r.Node != "" && !slices.ContainsFunc(v.Nodes, func(n state.NodeView) bool { return n.Name == r.Node }) {
+			return nil, api.Errorf(api.CodeNotFound, "no node %s: `nodectl status --all` lists them", r.Node)
+		}
+		if r.Deny && trust.OfCluster(v, r.Prefix) {
+			return nil, api.Invalid("%s belongs to the cluster, which is always trusted: limit workloads and devices "+
+				"with `nodectl policy add`", r.Prefix)
+		}
+		return []state.Op{state.Put(state.Cluster, state.KindTrustRule, r.Key(), r)}, nil
+	})
+}
+
+// Remove deletes the rule with a key.
+func (c *Boundary) Remove(ctx context.Context, key string) error {
+	return c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) {
+		if !sn.Has(state.ID{Class: state.Cluster, Kind: state.KindTrustRule, Key: key}) {
+			return nil, api.Errorf(api.CodeNotFound, "no rule %s: `nodectl trust ls` lists the rules, and "+
+				"`nodectl trust deny` withdraws the trust of a subnet", word.Shown(key))
+		}
+		return []state.Op{state.Del(state.Cluster, state.KindTrustRule, key)}, nil
+	})
+}
+
+func (c *Boundary) change(ctx context.Context, ops func(*state.Snapshot) ([]state.Op, error)) (*api.Trust, error) {
+	if err := c.Change(ctx, c.Store, ops); err != nil {
+		return nil, err
+	}
+	return c.Show(ctx)
+}
+
+// Status returns the line of `status` about a cluster that is open without an operator's decision.
+func (c *Boundary) Status(v *state.View) (api.SubsystemStatus, bool) {
+	var older, routes []string
+	for i := range v.Nodes {
+		if n := &v.Nodes[i]; !n.Self && !slices.Contains(n.Features, state.FeatureClosed) {
+			older = append(older, n.Name)
+		}
+	}
+	s := api.SubsystemStatus{OK: true, Applied: v.Rev}
+	if v.Trust.Chosen {
+		s.Detail = "WARNING: the older nodenet on " + word.List(older, 3) + " lets untrusted clients reach workloads and DNS"
+		s.Fix = "upgrade nodenet there"
+		return s, v.Trust.Closed && older != nil
+	}
+	for _, r := range v.Ingress {
+		if r.LocalUse() && !r.Private && !r.Public {
+			routes = append(routes, r.Key())
+		}
+	}
+	s.Detail = "WARNING: the cluster is open: any client with a route reaches its workloads, and public subnets get its DNS"
+	if routes != nil {
+		s.Detail += "; public routes with local-use names: " + word.List(routes, 3)
+	}
+	s.Fix = "run `nodectl trust close`; `nodectl exposure` shows who has access, and `nodectl trust open` keeps it so"
+	if older != nil {
+		s.Fix = "upgrade " + word.List(older, 3) + ", then " + s.Fix
+	}
+	return s, c.IsDeclared() && c.IsSynced()
+}

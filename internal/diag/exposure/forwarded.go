@@ -1,0 +1,129 @@
+package exposure
+
+import (
+	"net/netip"
+	"slices"
+
+	"nodenet/api"
+	"nodenet/internal/state"
+	"nodenet/internal/trust"
+	"nodenet/lb"
+	"nodenet/spec"
+	"nodenet/spec/word"
+)
+
+// anyProtocol is reserved for experiments (RFC 3692), so only a rule for all ports and protocols accepts it.
+const anyProtocol = 253
+
+// translated adds the first of some addresses at which a port is translated to a backend that accepts the client.
+func (w *walk) translated(kind, name string, addrs []netip.Addr, p spec.PolicyPort, slots int) {
+	for _, a := range addrs {
+		for slot := range slots {
+			v, arrives := w.trace(a, word.ProtocolNumber(p.Protocol), p.First, slot)
+			if !v.DNAT {
+				break
+			}
+			if arrives {
+				w.add(api.ExposureTarget{Kind: kind, Name: name, To: trust.Single(a), Ports: ports(p.First, p.Last, p.Protocol)})
+				return
+			}
+		}
+	}
+}
+
+func (w *walk) published() {
+	for _, p := range w.View.Publishes {
+		addrs, name := w.nodeAddrs(), p.Target.String()
+		if p.HostAddr.IsValid() && !p.HostAddr.IsUnspecified() {
+			addrs = []netip.Addr{p.HostAddr}
+		}
+		if e := w.View.WorkloadAt(p.Target); e != nil {
+			name = e.Title()
+		}
+		if !p.HostAddr.IsLoopback() {
+			w.translated("published", name, addrs, spec.PolicyPort{Protocol: p.Protocol, First: p.HostPort, Last: p.LastPort()}, 1)
+		}
+	}
+}
+
+func (w *walk) services() {
+	own := w.nodeAddrs()
+	for s := range w.View.Services() {
+		slots := 0
+		for i := range s.Backends {
+			slots = min(slots+max(1, int(s.Backends[i].Weight)), lb.MaxSlots)
+		}
+		for _, p := range s.Ports {
+			port := spec.PolicyPort{Protocol: p.Protocol, First: p.Port, Last: p.Last}
+			if p.NodePort != 0 {
+				w.translated("node-port", s.FullName(), own, spec.PolicyPort{Protocol: p.Protocol, First: p.NodePort}, slots)
+			}
+			for _, a := range s.Addresses {
+				w.translated("external", s.FullName(), []netip.Addr{a}, port, slots)
+			}
+			w.translated("service", s.FullName(), []netip.Addr{s.VIP, s.VIP6}, port, slots)
+		}
+	}
+}
+
+// workloads adds those of this node, with the ports that their policies allow.
+func (w *walk) workloads() {
+	named := policyPorts(w.View)
+	for e := range w.View.EndpointsOf(w.View.Self) {
+		nw := w.View.Network(e.Network)
+		if nw == nil || e.Mode == spec.ModeHost || nw.OnLAN() && (e.Lease || w.Kind != fromLAN) {
+			continue
+		}
+		for _, a := range e.Addrs {
+			t := api.ExposureTarget{Kind: "workload", Name: e.Title(), To: trust.Single(a)}
+			if _, all := w.trace(a, anyProtocol, 0, 0); all || nw.OnLAN() && w.Prefix.Contains(a) {
+				w.add(t)
+				continue
+			}
+			for _, p := range named {
+				_, first := w.trace(a, word.ProtocolNumber(p.Protocol), p.First, 0)
+				if _, last := w.trace(a, word.ProtocolNumber(p.Protocol), p.Last, 0); first && last {
+					t.Ports = ports(p.First, p.Last, p.Protocol)
+					w.add(t)
+				}
+			}
+		}
+	}
+}
+
+// policyPorts returns the ranges of ports that any policy names.
+func policyPorts(v *state.View) (all []spec.PolicyPort) {
+	for _, p := range v.Policies {
+		for _, r := range slices.Concat(p.Ingress, p.Egress) {
+			for _, port := range r.Ports {
+				if !slices.Contains(all, port) {
+					all = append(all, port)
+				}
+			}
+		}
+	}
+	return all
+}
+
+// beyond adds what the node forwards to: the workloads of other nodes, and its other LANs.
+func (w *walk) beyond() {
+	through := func(kind, name string, to netip.Prefix, note string) {
+		if _, arrives := w.trace(spec.Last(to), anyProtocol, 0, 0); arrives {
+			w.add(api.ExposureTarget{Kind: kind, Name: name, To: to, Note: note})
+		}
+	}
+	for i := range w.View.Networks {
+		nw := &w.View.Networks[i]
+		if nw.OnLAN() || nw.Local() || nw.Internal || len(w.View.Nodes) == 1 || w.Kind == fromDevice {
+			continue // other nodes list what a device reaches there
+		}
+		for _, p := range nw.Ranges() {
+			through("network", nw.Name, p, "workloads of other nodes, as their policies allow")
+		}
+	}
+	for _, s := range w.lans() {
+		if s.Interface != w.in && slices.ContainsFunc(w.Clients.Own, s.Prefix.Contains) {
+			through("lan", s.Interface, s.Prefix, "the node routes to it")
+		}
+	}
+}
