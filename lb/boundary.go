@@ -78,8 +78,11 @@ func (t *Table) boundarySets() []nft.Set {
 	return out
 }
 
-// BoundaryChain is the base chain that drops untrusted clients.
-const BoundaryChain = "boundary"
+// The base chain that checks clients, and the chain that drops the untrusted ones.
+const (
+	BoundaryChain  = "boundary"
+	UntrustedChain = "untrusted"
+)
 
 func boundaryChains() []nft.Chain {
 	pre := []nft.Rule{{nft.MatchReply{}, nft.Accept}, {nft.In("links", nft.Iif), nft.Accept}}
@@ -110,7 +113,7 @@ func boundaryChains() []nft.Chain {
 		transit = append(transit, nft.Rule{nft.In(v.Name("lanranges"), v.Daddr()),
 			nft.In(v.Name("notransit"), nft.Iif, nft.Oif), nft.GoTo("isolated")})
 	}
-	refuse := nft.Rule{nft.GoTo("untrusted")}
+	refuse := nft.Rule{nft.GoTo(UntrustedChain)}
 	return []nft.Chain{
 		{Name: BoundaryChain, Type: "filter", Hook: "prerouting", Priority: -110, Rules: pre},
 		{Name: "admit", Rules: append(admit, refuse)}, {Name: "admit_edge", Rules: append(edge, refuse)},

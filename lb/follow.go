@@ -58,7 +58,7 @@ func (ix *index) follow(v *state.View, l Local) (ops nft.Ops, stale staleFlows, 
 // settings returns l without what changes with blocks, nodes and machines.
 func (l Local) settings() Local {
 	l.Guests, l.StandIns, l.Gateways, l.NodeAddrs, l.Encryption.Remote = Guests{}, nil, nil, nil, nil
-	l.Web.Ports, l.Boundary, l.Stale = nil, Boundary{}, false
+	l.Web.Ports, l.Boundary, l.Stale, l.Unrecorded = nil, Boundary{}, false, false
 	l.Bridges = slices.Clone(l.Bridges)
 	for i := range l.Bridges {
 		b := &l.Bridges[i]

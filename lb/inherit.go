@@ -1,6 +1,8 @@
 package lb
 
 import (
+	"encoding/binary"
+	"maps"
 	"slices"
 	"strings"
 
@@ -55,6 +57,34 @@ func inherit(have []nft.Observed, saved nft.Ruleset) (in inherited) {
 	return in
 }
 
+// inheritUnrecorded keeps the kernel's policies for the addresses that no endpoint has. A workload whose record is lost
+// has no labels either, so nothing else could tell its policies.
+func inheritUnrecorded(have []nft.Observed, want nft.Ruleset, ix *policyIndex) inherited {
+	in, classes := inherit(have, want), map[string]bool{}
+	retain := func(keep func(nft.Elem) bool, names ...string) {
+		for name, set := range in {
+			if slices.Contains(names, baseName(name)) {
+				kept := slices.DeleteFunc(slices.Clone(set.kernel), func(e nft.Elem) bool { return !keep(e) })
+				in[name] = inheritedSet{kernel: kept, saved: set.saved}
+			}
+		}
+	}
+	unrecorded := func(e nft.Elem) bool { return ix.addrs[nft.ReadAddr(e.Key)] == nil }
+	retain(func(e nft.Elem) bool {
+		if unrecorded(e) {
+			classes[e.Val] = !ix.numbers[binary.NativeEndian.Uint32([]byte(e.Val))] // else the index has its peers
+		}
+		return unrecorded(e)
+	}, "polin", "polout")
+	if len(classes) == 0 {
+		return nil
+	}
+	retain(unrecorded, "policed")
+	retain(func(e nft.Elem) bool { return classes[e.Key[:nft.KindClass.Size()]] }, "inpeers", "outpeers", "innets", "outnets")
+	maps.DeleteFunc(in, func(name string, _ inheritedSet) bool { return slices.Contains(inheritedWhole, baseName(name)) })
+	return in
+}
+
 // keep returns a ruleset with the inherited elements. It changes the sets of rs.
 func (in inherited) keep(rs nft.Ruleset) nft.Ruleset {
 	for _, t := range rs.Tables {
@@ -95,8 +125,8 @@ func (s *inheritedSet) merge(want []nft.Elem) (out []nft.Elem) {
 	return nft.Sorted(out) // the first of two with one key stays
 }
 
-func (in inherited) warnings() []string {
-	if in == nil {
+func (in inherited) warnings(l *Local) []string {
+	if in == nil || !l.Stale {
 		return nil
 	}
 	return []string{"the kernel has other policies or trusted clients than the saved state: they stay until a peer is reached"}

@@ -395,7 +395,7 @@ func (b *LB) apply(want *desired) error {
 	isolated, classes := now.pol.counts()
 	b.m.isolated.Set(float64(isolated))
 	b.m.classes.Set(float64(classes))
-	warnings := slices.Concat(b.inherited.warnings(), now.warnings(), now.pol.warnings())
+	warnings := slices.Concat(b.inherited.warnings(&want.l), now.warnings(), now.pol.warnings())
 	b.mu.Lock()
 	b.warnings = warnings
 	if !ops.Empty() {
@@ -450,6 +450,8 @@ func (b *LB) plan(want *desired) (*index, nft.Ops, staleFlows, error) {
 	rs := next.Ruleset()
 	if b.applied == nil && b.inherited == nil && want.l.Stale {
 		b.inherited = inherit(have, rs)
+	} else if !want.l.Stale && want.l.Unrecorded {
+		b.inherited = inheritUnrecorded(have, rs, now.pol)
 	}
 	ops := diffRuleset(b.opt.Kernel, have, b.inherited.keep(rs))
 	b.lapsed = b.lapsed || len(have) < len(rs.Tables) && (b.applied == nil || b.hold == nil)

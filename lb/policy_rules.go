@@ -106,7 +106,7 @@ func policyChains(free []nft.Rule) []nft.Chain {
 	}
 	return slices.Concat(
 		[]nft.Chain{{Name: "permit", Rules: permit}, {Name: "resumed", Rules: resumed}, {Name: "isolated", Rules: denied},
-			{Name: "untrusted", Rules: denied}},
+			{Name: UntrustedChain, Rules: denied}},
 		ways, []nft.Chain{onPorts("egress", nft.Dport), onPorts("ingress", nft.Dport), onPorts("egress-reply", nft.Sport),
 			onPorts("ingress-reply", nft.Sport)},
 	)

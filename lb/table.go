@@ -67,6 +67,8 @@ type Local struct {
 	Boundary   Boundary
 	// Stale is set until the first sync with a peer: the view may be older than the kernel, see inherit.go.
 	Stale bool
+	// Unrecorded is set while workloads may exist that have lost their records.
+	Unrecorded bool
 	// NodePortFirst and NodePortLast bound the node ports that are used; both
 	// zero: no bound.
 	NodePortFirst, NodePortLast uint16

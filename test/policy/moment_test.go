@@ -88,8 +88,9 @@ func (tr *traffic) serve(name string) {
 		for c, err := tcp.Accept(); err == nil; c, err = tcp.Accept() {
 			tr.running.Go(func() {
 				_ = c.SetDeadline(time.Now().Add(time.Second))
-				b, _ := io.ReadAll(c)
-				tr.count(tr.arrived, name+" got "+string(b))
+				b := make([]byte, 128)
+				n, _ := c.Read(b)
+				tr.count(tr.arrived, name+" got "+string(b[:n]))
 				_ = c.Close()
 			})
 		}
@@ -231,6 +232,16 @@ func transitions(tr *traffic, netfilter string) {
 	tr.Run("node1", attachDB)
 	tr.holds("at the address of an open workload")
 
+	former := tr.Workload(2, "former", "--label app=web --ip 10.244.2.77")
+	tr.send("denied", former, dbSockets[0])
+	tr.works("with the label", "denied former to "+dbSockets[0]+"/udp")
+	tr.Run("node2", "nodectl detach former")
+	tr.Gone("node1", "nodectl endpoints", "^former")
+	tr.Applied(1)
+	tr.Eventually("its last messages have arrived", time.Minute, func() error { return tr.leaks("meanwhile") })
+	tr.Run("node2", "nodectl attach --netns former --ip 10.244.2.77")
+	tr.holds("from the address and port of an allowed client")
+
 	for _, name := range []string{"db", "near"} {
 		tr.Run(scenario.Machine, fmt.Sprintf("ip -n %s address add fe80::%d/64 dev eth0 nodad", name, len(name)))
 	}
@@ -262,14 +273,25 @@ func transitions(tr *traffic, netfilter string) {
 	tr.Run("node1", "nodectl detach db")
 }
 
-// TestOlderStateWithoutPeer: the kernel's newer policy stays for as long as no peer answers.
+// TestOlderStateWithoutPeer: the kernel's newer policy stays for as long as no peer answers. It stays after that for
+// a workload that the older state lacks, whose record the node has discarded by then.
 func TestOlderStateWithoutPeer(t *testing.T) {
-	tr := newTraffic(t)
+	for name, recorded := range map[string]bool{"with the workload": true, "without it": false} {
+		t.Run(name, func(t *testing.T) { olderState(newTraffic(t), recorded) })
+	}
+}
+
+func olderState(tr *traffic, recorded bool) {
 	tr.serve("db")
-	tr.Run("node1", attachDB)
+	if recorded {
+		tr.Run("node1", attachDB)
+	}
 	web, other := tr.Workload(1, "web", "--label app=web"), tr.Workload(1, "other", "")
 	state := tr.Lab.Node(1).Dir + "/state/state.db"
 	tr.restart(syscall.SIGTERM, func() { tr.Run(scenario.Machine, "cp "+state+" older.db") })
+	if !recorded {
+		tr.Run("node1", attachDB)
+	}
 	tr.addPolicy("node2", fmt.Sprintf(dbPolicy, ""))
 	tr.Until("node1", "nft list map inet nodenet polin", dbAddr)
 	tr.send("allowed", web, dbSockets...)
@@ -282,6 +304,13 @@ func TestOlderStateWithoutPeer(t *testing.T) {
 	})
 	tr.Gone("node1", "nodectl status", "they stay until")
 	tr.holds("after the sync")
+	if !recorded {
+		tr.restart(syscall.SIGTERM, func() {})
+		tr.Until("node1", "nodectl wait --converged --timeout 5s")
+		tr.Until("node1", "nodectl status", "have lost their records")
+		tr.holds("after another start")
+		return
+	}
 	tr.Run("node1", "nodectl policy rm db")
 	tr.works("without the policy", "denied other to "+dbSockets[0]+"/tcp")
 	tr.Run("node1", "nodectl detach db")

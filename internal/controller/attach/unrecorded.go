@@ -54,6 +54,11 @@ func (c *Attachments) unrecorded() map[string]string {
 	return nil
 }
 
+// MayLackRecords reports whether there are workloads without a record, or nobody has looked yet.
+func (c *Attachments) MayLackRecords() bool {
+	return c.existing.Load() == nil || len(c.unrecorded()) > 0
+}
+
 // inUse returns the MAC of a machine or workload that has the address of an interface; empty: none.
 func (c *Attachments) inUse(ctx context.Context, i *spec.Interface) (string, error) {
 	if slices.Contains(slices.Collect(maps.Values(c.unrecorded())), i.Network) {
@@ -69,7 +74,8 @@ func (c *Attachments) Status(rev uint64) (api.SubsystemStatus, bool) {
 		return api.SubsystemStatus{}, false
 	}
 	return api.SubsystemStatus{Name: "workloads", Desired: rev, Applied: rev,
-		Error: fmt.Sprintf("the workloads behind %s have lost their records: they have no names, services or policies",
+		Error: fmt.Sprintf("the workloads behind %s have lost their records: they have no names or services, and their "+
+			"policies are no longer updated",
 			word.List(names, 5)),
 		Fix: "restart them, or run `ip link del " + names[0] + "` and attach that one again",
 	}, true

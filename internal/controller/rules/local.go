@@ -25,8 +25,8 @@ type Host struct {
 	Reserved []spec.Reservation
 	Clients  *trust.Clients
 	// Router is set for an IP version that the host would forward without nodenet.
-	Router [len(nft.Versions)]bool
-	Stale  bool // see lb.Local
+	Router            [len(nft.Versions)]bool
+	Stale, Unrecorded bool // see lb.Local
 	// Way returns the encrypted way to a node; nil: there is none.
 	Way func(state.NodeID) *api.EncryptedWay
 }
@@ -40,7 +40,8 @@ func (r *Rules) Local(v *state.View, h Host) lb.Local {
 		NoSCTP: !lb.TracksSCTP(), Links: h.Plan.Tunnels(), StandIns: standIns(v),
 		Marks: l.Marks, Guests: lb.Guests{Reserved: h.Reserved}, DeviceLink: link.WireGuardName,
 		Encryption: r.encryption(v, &h), HostBridges: hostBridges(v, &l), Entrances: r.entrances(v, &h),
-		Web: webEntry(v, &r.Config.Node), DNS: dnsAddresses(v), Boundary: boundary(v, &h), Stale: h.Stale,
+		Web: webEntry(v, &r.Config.Node), DNS: dnsAddresses(v), Boundary: boundary(v, &h),
+		Stale: h.Stale, Unrecorded: h.Unrecorded,
 	}
 	for _, g := range h.Guests {
 		if slices.ContainsFunc(v.Networks, func(n state.NetworkView) bool {
