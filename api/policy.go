@@ -54,4 +54,6 @@ type PolicyKernel struct {
 	Chain   string   `json:"chain,omitempty"`
 	Lookups []string `json:"lookups,omitempty"`
 	Error   string   `json:"error,omitempty"` // it was not reachable
+	// Untrusted means that the node drops this client unless it uses a published port, node port or external address.
+	Untrusted bool `json:"untrusted,omitempty"`
 }

@@ -43,7 +43,7 @@ func (s *Server) updateNearby(own []netip.Addr) {
 	if clients == n.clients.Load() && slices.Equal(own, n.own) {
 		return
 	}
-	list := trust.Set(clients.Answered(), internalRanges(v)...).Prefixes()
+	list := trust.Set(clients.Answered(), clients.Internal...).Prefixes()
 	for _, a := range own {
 		list = append(list, trust.Single(a))
 	}
@@ -51,15 +51,6 @@ func (s *Server) updateNearby(own []netip.Addr) {
 	n.own = own
 	n.clients.Store(clients)
 	n.prefixes.Store(&list)
-}
-
-func internalRanges(v *state.View) (ranges []netip.Prefix) {
-	for i := range v.Networks {
-		if v.Networks[i].Internal {
-			ranges = append(ranges, v.Networks[i].Ranges()...)
-		}
-	}
-	return ranges
 }
 
 // isNear reports whether an address is in one of the prefixes; with nil it always is.
@@ -73,7 +64,7 @@ func (s *Server) admits(b *block, q *plugin.Query) bool {
 	if isNear(s.nearby.prefixes.Load(), a) || a == q.Local.Addr() {
 		return true
 	}
-	if v := s.applied.Load(); v != nil && spec.Within(a, internalRanges(v)) {
+	if spec.Within(a, s.nearby.clients.Load().Internal) {
 		if confined, _ := s.clients.Load().confined(a); confined {
 			q.Confined = func(ctx context.Context) bool { return s.awaitConfined(ctx, a) }
 		}

@@ -20,7 +20,7 @@ import (
 func (x *exchange) refused(t *table, w http.ResponseWriter, r *http.Request) bool {
 	limit := int64(x.route.MaxUploadMB) << 20
 	switch {
-	case !x.route.allows(x.caller.addr) || t.evaded(x.route, x.host, x.path) != nil:
+	case !x.route.allows(x.caller.addr) || x.relaysOutsider(r) || t.evaded(x.route, x.host, x.path) != nil:
 		x.status = http.StatusForbidden
 	case x.route.PassThrough: // on a connection for another name: the client opens a new one (RFC 9110 section 15.5.20)
 		x.status = http.StatusMisdirectedRequest
@@ -42,6 +42,23 @@ func (x *exchange) refused(t *table, w http.ResponseWriter, r *http.Request) boo
 	}
 	http.Error(w, http.StatusText(x.status), x.status)
 	return true
+}
+
+// relaysOutsider reports whether any proxy, even if it is no trusted_proxy, asks a private route for an untrusted
+// client. The header can be forged, but here it only takes access away.
+func (x *exchange) relaysOutsider(r *http.Request) bool {
+	if !x.route.Private {
+		return false
+	}
+	for hop := range strings.SplitSeq(strings.Join(r.Header["X-Forwarded-For"], ","), ",") {
+		if hop = strings.TrimSpace(hop); hop == "" {
+			continue
+		}
+		if a := parseHop(hop); !x.route.trusted.Contains(a) && !within(x.opt.TrustedProxies, a) {
+			return true
+		}
+	}
+	return false
 }
 
 // evaded returns a protected route that a request has missed only by the spelling of its path, or nil.

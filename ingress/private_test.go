@@ -12,28 +12,34 @@ import (
 	"nodenet/spec"
 )
 
-// TestPrivateRoutes: the client counts, not a trusted proxy in front of it, and no spelling of a path leads around.
+// TestPrivateRoutes: the client counts, not a proxy in front of it, and no spelling of a path leads around.
 func TestPrivateRoutes(t *testing.T) {
+	t.Run("trusted_proxy", func(t *testing.T) { privateRoutes(t, netip.MustParsePrefix("127.0.0.0/8")) })
+	t.Run("undeclared proxy", func(t *testing.T) { privateRoutes(t) })
+}
+
+func privateRoutes(t *testing.T, proxies ...netip.Prefix) {
 	_, at := backendServer(t, func(http.ResponseWriter, *http.Request) {})
 	v := declared(t, []string{"shop.home.arpa web", "shop.home.arpa/api web", "demo.home.arpa web; public", "*.lan web", "nas web",
 		"myhome.arpa web", "example.com web", "example.com/admin web; private", "old.internal; redirect https://example.com"},
 		service("web", 80, at))
 	v.Trust.Closed = true
+	v.Networks = []state.NetworkView{{Network: spec.Network{Name: "back", Prefix: netip.MustParsePrefix("10.245.0.0/16"), Internal: true}}}
 	s, srv := front(t, v)
-	s.opt.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
+	s.opt.TrustedProxies = proxies
 	planner := Planner{Trust: func(v *state.View) *trust.Clients {
 		return trust.Derive(v, "self", []trust.Address{{Interface: "eth0", Prefix: netip.MustParsePrefix("192.168.1.11/24")}})
 	}}
 	s.table.Store(tableOf(planner.Plan(v)))
-	for target, want := range map[string][2]int{ // from the LAN, from the internet
+	for target, want := range map[string][2]int{ // from the LAN; from the internet or an internal network
 		"shop.home.arpa/": {200, 403}, "SHOP.home.arpa./": {200, 403}, "shop.home.arpa/API": {200, 403}, "demo.home.arpa/": {200, 200},
 		"tv.lan/": {200, 403}, "nas/": {200, 403}, "myhome.arpa/": {200, 200}, "old.internal/": {308, 403},
 		"example.com/": {200, 200}, "example.com/admin": {200, 403}, "example.com/Admin": {403, 403},
 	} {
 		host, path, _ := strings.Cut(target, "/")
-		for i, client := range []string{"192.168.1.5", "192.168.1.5, 203.0.113.9"} {
-			if got, _, _ := ask(t, srv, "GET", host, "/"+path, nil, "X-Forwarded-For", client); got != want[i] {
-				t.Errorf("%s from %s: %d, want %d", target, client, got, want[i])
+		for i, client := range []string{"192.168.1.5", "192.168.1.5, 203.0.113.9", "10.245.0.2"} {
+			if got, _, _ := ask(t, srv, "GET", host, "/"+path, nil, "X-Forwarded-For", client); got != want[min(i, 1)] {
+				t.Errorf("%s from %s: %d, want %d", target, client, got, want[min(i, 1)])
 			}
 		}
 	}

@@ -102,7 +102,7 @@ func SecretName(name string) bool {
 		strings.HasSuffix(name, "-key") || strings.HasSuffix(name, "-pass")
 }
 
-var secretWords = []string{"passw", "passphrase", "secret", "token", "credential", "cookie", "authorization", "apikey",
+var secretWords = []string{"passw", "pwd", "passphrase", "secret", "token", "credential", "cookie", "authorization", "apikey",
 	"basicauth", "basic-auth", "digestauth", "requestheader", "request-header", "header-up"}
 
 // maskFrom masks the rest of a text, if there is one.

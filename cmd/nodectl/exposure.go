@@ -37,7 +37,8 @@ close more. The exit status is 1 if a node does not respond.`,
 		case slices.ContainsFunc(list, func(n api.NodeExposure) bool { return n.Error != "" }):
 			err = statusError(exitError)
 		case !slices.ContainsFunc(list, func(n api.NodeExposure) bool { return len(n.Sources) > 0 }):
-			err = fmt.Errorf("--from %s: no such source: `nodectl exposure` lists all", word.Shown(*from))
+			err = fmt.Errorf("--from %s: no such source outside the cluster: `nodectl exposure` lists all, and "+
+				"`nodectl policy test` is for workloads", word.Shown(*from))
 		}
 		return list, err
 	}, exposureTable)

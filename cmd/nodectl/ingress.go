@@ -5,7 +5,9 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net/netip"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -75,6 +77,10 @@ A route that is replaced keeps none of its settings: repeat those that it still 
 		before, _ := api.Get[[]api.IngressRoute](ctx, d, api.PathIngress) // only for the warning
 		if out, err = add[api.IngressRoute](ctx, c, d, api.PathIngress, "ROUTE", r.Key(), r); err != nil {
 			return out, err
+		}
+		public := func(p netip.Prefix) bool { return !p.Addr().IsPrivate() }
+		if out.Access == api.AccessPrivate && !r.Private && slices.ContainsFunc(r.Clients, public) {
+			row(c.err, "warning: route "+r.Key()+" is private, so a --client must be trusted too: add --public to rely on --client alone")
 		}
 		for _, was := range before {
 			if lost := lostProtections(&was.IngressRoute, &r); was.Key() == r.Key() && lost != nil {

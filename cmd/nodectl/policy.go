@@ -173,6 +173,9 @@ func policyTestText(w io.Writer, t *api.PolicyTest, lookups bool) {
 		fmt.Fprintf(w, "  ingress   %s\n", sideText(r.Ingress))
 		for _, k := range r.Kernel {
 			fmt.Fprintf(w, "  kernel    %s\n", kernelText(k))
+			if k.Untrusted {
+				row(w, "  trust     "+k.Node+" does not trust the client: only published ports, node ports and external addresses work")
+			}
 			if lookups {
 				for _, l := range k.Lookups {
 					fmt.Fprintf(w, "            %s\n", l)

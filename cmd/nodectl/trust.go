@@ -54,6 +54,10 @@ func (c *cli) trustRuleCmd(rule api.TrustRule, cmd *cobra.Command) *cobra.Comman
 		if rule.Prefix, err = word.PrefixOrAddr(args[0]); err != nil {
 			return t, usageError{err}
 		}
+		if rule.Prefix.Bits() == 0 && !rule.Deny {
+			row(c.err, "warning: this trusts the whole internet: it gets private routes and recursive DNS. "+
+				"`nodectl trust rm "+rule.Prefix.String()+"` undoes it")
+		}
 		return api.Post[api.Trust](ctx, d, api.PathTrust, rule)
 	}, trustTable)
 }

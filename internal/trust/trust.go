@@ -33,7 +33,8 @@ type Clients struct {
 	Edges   []string
 	AtEdges []netip.Prefix
 	// Denied are the interfaces whose subnets are all denied.
-	Denied []string
+	Denied   []string
+	Internal []netip.Prefix // internal networks, without this node's addresses
 
 	trusted  *netipx.IPSet
 	answered *netipx.IPSet
@@ -46,9 +47,9 @@ func (c *Clients) Contains(a netip.Addr) bool { return c.trusted.Contains(a) || 
 // IsNode reports whether an address is that of a member's host.
 func (c *Clients) IsNode(a netip.Addr) bool { return c.nodes().Contains(a) }
 
-// Prefixes returns all trusted clients.
+// Prefixes returns the clients of private routes. Those would lead workloads out of an internal network.
 func (c *Clients) Prefixes() []netip.Prefix {
-	return append(c.trusted.Prefixes(), c.nodes().Prefixes()...)
+	return append(Set(c.trusted.Prefixes(), c.Internal...).Prefixes(), c.nodes().Prefixes()...)
 }
 
 // Answered returns the clients of DNS, except nodes. In an open cluster they include the node's public subnets.
@@ -93,9 +94,16 @@ func Derive(v *state.View, node string, addrs []Address) *Clients {
 	denied := judge(c.Subnets, rules)
 
 	cluster, lans := networksOf(v)
+	var own []netip.Prefix
 	for _, a := range addrs {
-		cluster = append(cluster, Single(a.Prefix.Addr()))
+		own = append(own, Single(a.Prefix.Addr()))
 	}
+	for i := range v.Networks {
+		if v.Networks[i].Internal {
+			c.Internal = append(c.Internal, Set(v.Networks[i].Ranges(), own...).Prefixes()...)
+		}
+	}
+	cluster = append(cluster, own...)
 	var attached []netip.Prefix
 	for _, s := range c.Subnets {
 		attached = append(attached, s.Prefix)
@@ -115,13 +123,30 @@ func Derive(v *state.View, node string, addrs []Address) *Clients {
 	c.answered = c.trusted
 	forwarded := c.trusted
 	if !v.Trust.Closed {
-		c.answered, forwarded = with(append(lans, attached...)), with(everyone)
+		c.answered, forwarded = with(formerlyAnswered(v, addrs)), with(everyone)
+	}
+	if !v.Trust.Closed && v.Trust.Chosen { // an upgrade alone admits nobody
+		c.answered = Set(append(c.answered.Prefixes(), c.trusted.Prefixes()...))
 	}
 	if !forwarded.Equal(Set(everyone)) {
 		c.Forwarded = forwarded.Prefixes()
 		c.findEdges(v.Trust.Closed, Set(rules.apply(Set(lans, denied...))), rules, denied)
 	}
 	return c
+}
+
+// formerlyAnswered returns the DNS clients of releases without this package.
+func formerlyAnswered(v *state.View, addrs []Address) (all []netip.Prefix) {
+	for _, a := range addrs {
+		all = append(all, a.Prefix)
+	}
+	for i := range v.Networks {
+		all = append(all, v.Networks[i].Ranges()...)
+	}
+	if len(v.Trust.Rules) == 0 {
+		all = append(all, linkLocal...)
+	}
+	return all
 }
 
 // findEdges sets Edges, AtEdges and Denied. outside are the trusted clients without the cluster.

@@ -70,12 +70,12 @@ func TestTrustedClients(t *testing.T) {
 
 // TestOpenCluster: forwarding and DNS are as in earlier releases, and private routes stay closed.
 func TestOpenCluster(t *testing.T) {
-	addrs := addresses("eth0=203.0.113.7/24")
+	addrs := addresses("eth0=203.0.113.7/24 eth0=2001:db8::7/128")
 	v := cluster(addrs[0].Prefix.Addr(), "")
 	v.Trust.Closed = false
 	c, neighbour := Derive(v, "self", addrs), netip.MustParseAddr("203.0.113.9")
 	if c.Forwarded != nil || c.Edges != nil || c.Contains(neighbour) || !spec.Within(neighbour, c.Answered()) ||
-		spec.Within(netip.MustParseAddr("192.0.2.1"), c.Answered()) {
+		spec.Within(netip.MustParseAddr("2001:db8::8"), c.Answered()) {
 		t.Errorf("forwarded %v, edges %v, trusted %v, answered %v", c.Forwarded, c.Edges, c.Prefixes(), c.Answered())
 	}
 }

@@ -36,6 +36,9 @@ func routeRow(r *api.IngressRoute) row {
 		ready = readiness(r.Ready, r.Total, lv)
 	}
 	var limits []string
+	if r.Access == api.AccessPrivate {
+		limits = append(limits, "trusted clients")
+	}
 	if len(r.Clients) > 0 {
 		limits = append(limits, addresses(r.Clients...).Text)
 	}

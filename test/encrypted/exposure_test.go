@@ -234,8 +234,10 @@ func TestExposure(t *testing.T) {
 	want["guest"], want["internet"] = public, trusted
 	check("with rules")
 	s.Want(s.Run("node1", "nodectl trust ls"), `^2001:db8:2::/64 +node1 +guests +no `)
-	s.Want(s.Run("node2", "nodectl exposure --node node1 --from internet"), `^node1, from the internet by IPv4 on wan `,
+	s.Want(s.Run("node2", "nodectl exposure --node node1 --from internet"), `^node1, from the internet by IPv4 on wan `, `^node1, from 192\.0\.2\.0/24 \(trusted`,
 		`^  ingress +public\.example\.com +198\.51\.100\.11 +80/tcp 443/tcp`)
+	s.Want(s.Run("node2", "nodectl policy test --from 192.168.2.50 --to near:80"), "node1 does not trust the client")
+	s.Want(s.Fail("node1", "nodectl explain near:80 --from 192.168.2.50"), "not a trusted client")
 
 	s.Shell("node2", "nodectl trust rm 192.0.2.0/24; nodectl trust rm 2001:db8:ff::/48; nodectl trust open")
 	want["internet"] = public + routed + "shop.home.arpa nas "

@@ -87,6 +87,7 @@ func (c *Policies) policyResult(ctx context.Context, v *state.View, src netip.Ad
 	for _, id := range ask {
 		k, err := c.policyKernel(ctx, id, policyProbe{src, dst, proto})
 		k.Node = v.NodeName(id)
+		k.Untrusted = k.Untrusted && len(endAt(v, src).nodes) == 0 // nodes use the tunnels
 		if err != nil {
 			k.Error = err.Error()
 		} else {

@@ -209,6 +209,9 @@ func (in *inquiry) checkPolicy(ctx context.Context, d destination, src netip.Add
 		in.add(fail("network", "put both into one network, or make their networks peers", "%s", r.Networks))
 	case r.Networks != "" && d.entry == nil && d.service == nil:
 		in.add(fail("network", "publish a port of the workload", "%s", r.Networks))
+	case d.entry == nil && d.service == nil && slices.ContainsFunc(r.Kernel, func(k api.PolicyKernel) bool { return k.Untrusted }):
+		in.add(fail("trust", "publish a port, or run `nodectl trust add "+r.From.String()+"`",
+			"%s is not a trusted client of the workload's node", r.From))
 	case !r.Egress.Allowed:
 		in.add(denies(r.Egress, "egress", cmp.Or(r.Ingress.Endpoint, to.Addr().String())))
 	case !r.Ingress.Allowed:

@@ -82,12 +82,14 @@ func (n *Node) sources() (list []source) {
 	return list
 }
 
+var sharedSpace = netip.MustParsePrefix("100.64.0.0/10") // RFC 6598
+
+func isPublic(a netip.Addr) bool { return !a.IsPrivate() && !sharedSpace.Contains(a) }
+
 // publicInterfaces returns those with a public address of an IP version.
 func (n *Node) publicInterfaces(version netip.Prefix) (names []string) {
-	shared := netip.MustParsePrefix("100.64.0.0/10") // RFC 6598
 	for _, s := range n.Clients.Subnets {
-		if a := s.Prefix.Addr(); version.Contains(a) && !a.IsPrivate() && !shared.Contains(a) && n.attached(s) &&
-			!n.ofContainers(s) {
+		if a := s.Prefix.Addr(); version.Contains(a) && isPublic(a) && n.attached(s) && !n.ofContainers(s) {
 			names = append(names, s.Interface)
 		}
 	}
@@ -182,10 +184,14 @@ func (n *Node) selected(list []source, text string) []source {
 	a, err := netip.ParseAddr(text)
 	if err != nil {
 		return slices.DeleteFunc(list, func(s source) bool {
+			if text == fromInternet && s.Kind != fromDevice && isPublic(s.client) && (s.Kind == fromPrefix || !s.Trusted || s.client.Is4()) {
+				return false // a part of it, unlike the IPv6 prefix of a home
+			}
 			return text != "" && text != s.Kind && text != s.Name && text != spec.Text(s.Prefix)
 		})
 	}
-	list = slices.DeleteFunc(list, func(s source) bool { return !s.Prefix.Contains(a.Unmap()) })
+	member := n.Clients.IsNode(a) || trust.OfCluster(n.View, trust.Single(a))
+	list = slices.DeleteFunc(list, func(s source) bool { return !s.Prefix.Contains(a.Unmap()) || member && s.Kind != fromDevice })
 	bits := 0
 	for _, s := range list {
 		bits = max(bits, s.Prefix.Bits())
