@@ -13,7 +13,7 @@ import (
 // Zones returns the zones that the server answers for a client on one of its sockets. False: it has no such socket.
 func (s *Server) Zones(client netip.Addr, socket netip.AddrPort) (zones []string, listens bool) {
 	for at, t := range s.live.Load().tables {
-		if at.addr != socket && !(at.addr.Port() == socket.Port() && at.addr.Addr().IsUnspecified()) {
+		if at.addr != socket && (at.addr.Port() != socket.Port() || !at.addr.Addr().IsUnspecified()) {
 			continue
 		}
 		listens = true

@@ -10,6 +10,7 @@ import (
 	"strconv"
 
 	"nodenet/api"
+	"nodenet/lb"
 )
 
 // maxFrontends bounds how many addresses and ports of a service are looked up in the rules.
@@ -123,6 +124,9 @@ func (x *Explainer) frontend(ctx context.Context, from netip.Addr, f frontend, b
 	case err != nil:
 		c.Status, c.Detail = api.CheckSkip, c.Detail+": "+err.Error()
 		return c, target
+	case slices.Contains(tr.Chains, lb.UntrustedChain):
+		return fail(c.Name, "use a node port or an external address, or run `nodectl trust add "+from.String()+"`",
+			"%s: this node does not trust %s", c.Detail, from), target
 	case tr.Action != "accept":
 		c.Status, c.Detail = api.CheckFail, fmt.Sprintf("%s: the rules of this node answer with %s", c.Detail, tr.Action)
 	case !known:
