@@ -23,7 +23,7 @@ func (c *cli) exposureCmd() *cobra.Command {
 		Long: `List what the internet, each LAN and each device can reach on each node. The list
 comes from nodenet's rules in the kernel, and no packet is sent. Other firewalls may
 close more. The exit status is 1 if a node does not respond.`,
-		Example: "  nodectl exposure --from internet\n  nodectl exposure --node vps --from 203.0.113.9",
+		Example: "  nodectl exposure --from internet\n  nodectl exposure --node node2 --from 203.0.113.9",
 	}
 	from := cmd.Flags().String("from", "", "only this `SOURCE`: internet, lan, device, the name of a device or interface, or an address")
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, _ []string) ([]api.NodeExposure, error) {

@@ -1,6 +1,7 @@
 package faults
 
 import (
+	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -46,6 +47,10 @@ policy quiet.apps {
 				"dig +tcp +search +short +tries=1 +time=2 web": `^10\.96\.1\.1$`,
 			} {
 				out, err := w.Exec("timeout 3 " + cmdline)
+				if w.Name == "secret" && strings.HasSuffix(cmdline, ".com") { // no node forwards for an internal network
+					s.Reject(out, want)
+					continue
+				}
 				if err != nil {
 					t.Errorf("%s: %s: %s: %v: %s", when, w.Name, cmdline, err, out)
 					continue

@@ -170,7 +170,10 @@ ip -n $LAN link del lan1`)
 		pc.Run(fmt.Sprintf("ip route replace 10.96.0.0/12 via 192.168.1.1%d", i))
 		s.Want(pc.Run(curl+"http://"+vip+"/"), `^`+first+` saw `)
 	}
-	s.Say("The router of this lab has such a route, so the host behind it gets there as well; what is no service is dropped:")
+	s.Say("The router of this lab has such a route, so the host behind it gets there too, once it is [trusted](../trust.md). " +
+		"An address without a service is dropped:")
+	s.Fail("outside", curl+"http://"+vip+"/")
+	s.Run("node1", "nodectl trust add 203.0.113.0/24")
 	s.Want(s.Run("outside", curl+"http://"+vip+"/"), `^web\d saw `)
 	s.Fail("outside", curl+"http://10.96.0.99/")
 }

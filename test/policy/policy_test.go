@@ -77,7 +77,7 @@ func TestPolicy(t *testing.T) {
 }
 
 // TestNetworks: two networks do not reach one another, whatever the way, until
-// one of them has the other as a peer; what is outside reaches both.
+// one of them has the other as a peer; trusted clients outside reach both.
 func TestNetworks(t *testing.T) {
 	b := bed{scenario.Up(t, lab.Options{Nodes: 2, Nodefile: nodefile})}
 	pod1, pod2 := b.Workload(1, "pod1", ""), b.Workload(2, "pod2", "")
@@ -91,6 +91,7 @@ func TestNetworks(t *testing.T) {
 	apart := []get{{back2, direct, true}, {back2, vip, true}, {pod2, pod1.Addr + ":80", true},
 		{pod1, direct, false}, {pod2, direct, false}, {pod1, vip, false}, {pod2, vip, false}, {back1, pod1.Addr + ":80", false}, {back2, pod1.Addr + ":80", false}}
 	b.want("a network reaches itself, and no other", apart...)
+	b.Run("node1", "nodectl trust add 203.0.113.0/24")
 	for _, where := range []string{"node1", "node2", "outside"} {
 		b.Run(where, "curl -sS --max-time 2 http://"+vip+"/")
 	}

@@ -15,7 +15,7 @@ import (
 func TestOddHost(t *testing.T) {
 	s := scenario.Up(t, lab.Options{Nodes: 2, Nodefile: "network pods 10.244.0.0/16 {\n    masquerade\n    dhcp\n}\n"})
 	s.Workload(2, "a", "--label nodenet.io/service=web:8080").Serve(8080)
-	s.Run("node2", "nodectl ingress add web.internal web")
+	s.Run("node2", "nodectl ingress add web.internal web --public")
 	s.File("ca.pem", s.Until("node1", "nodectl ingress ca", "END CERTIFICATE"))
 
 	s.Netns("client")
