@@ -133,9 +133,13 @@ func (c *Cache) again(q *plugin.Query, k string, e *packed.Entry, next plugin.Ha
 	if r.ctx == nil || now.Before(e.Again) {
 		return nil
 	}
+	done := make(chan struct{})
+	if current := c.find(k, now); current != nil && current != e { // replaced since the caller found it
+		close(done)
+		return done
+	}
 	ask := q.With(q.Msg.Question[0].Name, q.Type, q.Class)
 	ask.Trace = nil
-	done := make(chan struct{})
 	ctx, cancel := context.WithTimeout(r.ctx, refreshTimeout)
 	if !r.jobs.TryGo(func() error {
 		defer close(done)

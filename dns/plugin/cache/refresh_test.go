@@ -1,12 +1,16 @@
 package cache
 
 import (
+	"context"
 	"fmt"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	wire "github.com/miekg/dns"
+
+	"nodenet/dns/plugin"
+	"nodenet/dns/plugin/packed"
 )
 
 // TestServeStale: after its end an answer is used while the upstream is away,
@@ -82,6 +86,32 @@ func TestPrefetch(t *testing.T) {
 		func() bool { return s.Ask(t, "popular.example A").Answer[0].Header().Ttl == 100 })
 	if got := u.asked.Load(); got != 3 {
 		t.Errorf("%d queries, want 3", got)
+	}
+}
+
+// TestReplacedEntryIsNotRefreshed: a query that found an entry just before a refresh replaced it
+// gets the new answer, and sends nothing upstream.
+func TestReplacedEntryIsNotRefreshed(t *testing.T) {
+	u := newUpstream(t, says("A 192.0.2.7"))
+	s, clock := caching(t, "cache 60 {\n serve_stale 1h verify\n }", u)
+	c, ok := s.Plugins[0].Plugin.(*Cache)
+	if !ok {
+		t.Fatal("the first plugin is not the cache")
+	}
+	q := &plugin.Query{Name: "example.org.", Type: wire.TypeA, Class: wire.ClassINET}
+	q.Msg = new(wire.Msg).SetQuestion(q.Name, q.Type)
+	key := packed.Key(q.Name, q.Type, q.Class, false, false)
+	s.Ask(t, "example.org A")
+	clock.add(2 * time.Minute)
+	old := c.find(key, clock.Now())
+	waitFor(t, "the refresh", func() bool { return s.Ask(t, "example.org A").Answer[0].Header().Ttl == 60 })
+
+	next := func(ctx context.Context, q *plugin.Query) (*wire.Msg, error) { return u.Serve(ctx, q, nil) }
+	if r := c.verified(t.Context(), q, key, old, next); r == nil || r.Answer[0].Header().Ttl != 60 {
+		t.Errorf("answer %v, want the new one", r)
+	}
+	if got := u.asked.Load(); got != 2 {
+		t.Errorf("%d queries, want 2", got)
 	}
 }
 
