@@ -39,7 +39,7 @@ func TestClonedDisk(t *testing.T) {
 		must(t, os.RemoveAll(state))
 		s.Run(scenario.Machine, "cp -a "+filepath.Join(n2.Dir, "state")+" "+state)
 	}
-	said1, said2 := logSize(s.Lab.Node(1)), logSize(n2)
+	said1, said2, said3 := logSize(s.Lab.Node(1)), logSize(n2), logSize(s.Lab.Node(3))
 	run := func() string {
 		t.Helper()
 		out, err := s.Exec("node4", "nodectl run --config "+filepath.Join(n4.Dir, "Nodefile")+" --state "+state+" --socket "+n4.Socket)
@@ -61,7 +61,9 @@ func TestClonedDisk(t *testing.T) {
 			s.Want(out, `does not run`, `192\.168\.1\.12`, `192\.168\.1\.14`)
 		}
 	}
-	s.Want(daemonLog(s.Lab.Node(1), said1)+daemonLog(n2, said2), `copies of one disk.*192\.168\.1\.14`)
+	// The copy stops at the first refusal, which can come from any member.
+	logs := daemonLog(s.Lab.Node(1), said1) + daemonLog(n2, said2) + daemonLog(s.Lab.Node(3), said3)
+	s.Want(logs, `copies of one disk.*192\.168\.1\.14`)
 	s.Reject(daemonLog(n2, said2), `level=ERROR`, `nodenet stops`, `written anew`)
 	s.Want(a.Run("nodectl lab get -n 5 http://10.96.1.1/"), `5 b`)
 	for i := 1; i <= 3; i++ {
