@@ -19,7 +19,7 @@ import (
 type Feature struct {
 	Name    string // in node records and hellos; it never changes
 	Setting string // as users know it: "`forward_auth` of a route"
-	Kind    Kind   // of the records that can have it
+	Kind    Kind   // of the records that can have it; empty for a rule
 	used    func(*Snapshot, *Record) bool
 }
 
@@ -30,6 +30,10 @@ func NewFeature[T any](name, setting string, used func(*T) bool) Feature {
 		return ok && used(v)
 	}}
 }
+
+// NewRule returns the feature for a rule of merging or collecting records. No record is refused for
+// it: the code of the rule asks Snapshot.Lacking. effect names what users gain, as a noun phrase.
+func NewRule(name, effect string) Feature { return Feature{Name: name, Setting: effect} }
 
 // features returns what was added since release 36ac6160, which lists none. A new field that older
 // nodes must not ignore is a row here. So is a new value of an old field. If Nodefiles or labels
@@ -108,12 +112,12 @@ func (u *Unsupported) Fix() string {
 // maxNamed bounds the nodes in a message.
 const maxNamed = 10
 
-// lacking returns the names of the other members that lack a feature. Dead members count: they
+// Lacking returns the names of the other members that lack a feature. Dead members count: they
 // come back with their old version.
-func (sn *Snapshot) lacking(f Feature) (names []string) {
+func (sn *Snapshot) Lacking(name string) (names []string) {
 	gone := sn.Gone()
 	for r, n := range Claims[Node](sn) {
-		if id := r.ID.Owner; id != sn.self && !n.Left && !gone.Node(id) && !slices.Contains(n.Features, f.Name) {
+		if id := r.ID.Owner; id != sn.self && !n.Left && !gone.Node(id) && !slices.Contains(n.Features, name) {
 			names = append(names, nameOr(n, id))
 		}
 	}
@@ -134,7 +138,7 @@ func (s *Store) unsupported(sn *Snapshot, r *Record) *Unsupported {
 		if f.Kind != r.ID.Kind || !f.used(sn, r) {
 			continue
 		}
-		if nodes := sn.lacking(f); len(nodes) > 0 {
+		if nodes := sn.Lacking(f.Name); len(nodes) > 0 {
 			return &Unsupported{Record: r.ID, Setting: f.Setting, Nodes: nodes}
 		}
 	}
@@ -143,6 +147,9 @@ func (s *Store) unsupported(sn *Snapshot, r *Record) *Unsupported {
 
 // firstUser returns a record that has a feature, or nil.
 func (sn *Snapshot) firstUser(f Feature) *Record {
+	if f.used == nil {
+		return nil
+	}
 	gone := sn.Gone()
 	for r := range sn.tables.kind(f.Kind) {
 		if f.used(sn, r) && !gone.Record(r) {
@@ -157,13 +164,28 @@ func (sn *Snapshot) firstUser(f Feature) *Record {
 func (s *Store) Ignored() (list []*Unsupported) {
 	sn := s.Snapshot()
 	for _, f := range s.features {
-		if nodes := sn.lacking(f); len(nodes) > 0 {
+		if nodes := sn.Lacking(f.Name); len(nodes) > 0 {
 			if r := sn.firstUser(f); r != nil {
 				list = append(list, &Unsupported{Record: r.ID, Setting: f.Setting, Nodes: nodes})
 			}
 		}
 	}
 	return list
+}
+
+// WaitingRules returns the effects of the rules that are not in force, and the members that lack them.
+func (s *Store) WaitingRules() (effects, nodes []string) {
+	sn := s.Snapshot()
+	for _, f := range s.features {
+		if f.used != nil {
+			continue
+		}
+		if lacking := sn.Lacking(f.Name); len(lacking) > 0 {
+			effects, nodes = append(effects, f.Setting), append(nodes, lacking...)
+		}
+	}
+	slices.Sort(nodes)
+	return effects, slices.Compact(nodes)
 }
 
 // Admits returns an error if the cluster uses a feature that a new node lacks.

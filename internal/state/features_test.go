@@ -137,3 +137,19 @@ func TestDeclarationsAreHeldBack(t *testing.T) {
 		})
 	}
 }
+
+func TestRuleWaitsForAllMembers(t *testing.T) {
+	m := newMixed(t)
+	m.features = append(m.features, NewRule("tidy", "tidy records"))
+	m.oldHas()
+	if effects, nodes := m.WaitingRules(); strings.Join(append(effects, nodes...), "/") != "tidy records/old" {
+		t.Errorf("%q wait for %q", effects, nodes)
+	}
+	if err := m.Admits(nil); err != nil || len(m.Ignored()) > 0 {
+		t.Errorf("a rule counts as a setting in use: %v, %v", err, m.Ignored())
+	}
+	m.oldHas("tidy")
+	if _, nodes := m.WaitingRules(); len(nodes) > 0 {
+		t.Errorf("after the upgrade, the rule waits for %q", nodes)
+	}
+}

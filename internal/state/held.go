@@ -112,7 +112,7 @@ func (s *Store) heldOps(sn *Snapshot) (ops []Op) {
 		}
 	}
 	for _, f := range s.features {
-		if len(sn.lacking(f)) == 0 {
+		if len(sn.Lacking(f.Name)) == 0 {
 			continue
 		}
 		for r := range sn.tables.scan(ID{Class: Owner, Kind: f.Kind, Owner: s.self}) {

@@ -41,6 +41,10 @@ func (c *Versions) Status(v *state.View) (api.SubsystemStatus, bool) {
 	for _, version := range slices.Sorted(maps.Keys(nodes)) {
 		parts = append(parts, fmt.Sprintf("%s on %s", version, word.List(nodes[version], 3)))
 	}
+	effects, older := c.Store.WaitingRules()
+	if len(older) > 0 {
+		parts = append(parts, fmt.Sprintf("upgrade %s for %s", word.List(older, 10), strings.Join(effects, ", ")))
+	}
 	s := api.SubsystemStatus{Name: "versions", Desired: v.Rev, Applied: v.Rev, Detail: strings.Join(parts, "; ")}
 	for _, u := range c.Store.Ignored() {
 		problems, s.Fix = append(problems, u.Cause()), u.Fix()
@@ -50,5 +54,5 @@ func (c *Versions) Status(v *state.View) (api.SubsystemStatus, bool) {
 	}
 	slices.Sort(problems)
 	s.OK, s.Error = len(problems) == 0, word.List(slices.Compact(problems), 3)
-	return s, len(nodes) > 1 || !s.OK
+	return s, len(nodes) > 1 || len(older) > 0 || !s.OK
 }
