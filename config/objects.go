@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"maps"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -15,6 +16,8 @@ import (
 // ObjectFile is a file for `nodectl apply`.
 type ObjectFile struct {
 	Owner string // of its `owner` line; empty: it has none
+	// ImportDirs are the directories in which imports with a wildcard looked for files. They may not exist.
+	ImportDirs []string
 	spec.Objects
 }
 
@@ -65,6 +68,9 @@ func ParseObjects(file string, r io.Reader, env Env) (*ObjectFile, error) {
 		return nil, err
 	}
 	f.Services, f.Ingress, f.Policies = p.cfg.Services, p.cfg.Ingress, p.cfg.Policies
+	for _, pattern := range p.patterns {
+		f.ImportDirs = append(f.ImportDirs, filepath.Dir(pattern[:strings.IndexAny(pattern, "*?[")]))
+	}
 	return &f, nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"slices"
 	"strings"
 
@@ -106,6 +107,7 @@ type parser struct {
 
 	published []Pos // of cfg.Publishes
 	taken     map[resource]string
+	patterns  []string // of imports
 }
 
 func newParser(file string, env Env) *parser {
@@ -128,6 +130,7 @@ func (p *parser) blocks(r io.Reader) ([]block, error) {
 	toks := lex(p.cfg.File, data)
 	p.saved.cutWords(data, toks)
 	x.expand(toks, []string{p.cfg.File})
+	p.patterns = slices.Sorted(maps.Keys(x.globs))
 	p.saved.report(&p.notices)
 	return (&reader{toks: x.out, faults: &p.faults, keywords: p.keywords}).blocks(), nil
 }

@@ -32,7 +32,8 @@ absolute path. With a line 'owner NAME' it is known by that name, wherever it is
 	o := newApplyFlags(cmd)
 	var dryRun bool
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "check the file and list the changes, but make none")
-	cmd.Flags().BoolVar(&o.request.Force, "force", false, "prune although the file looks empty or cut off")
+	cmd.Flags().BoolVar(&o.request.Force, "force", false,
+		"prune although the file looks empty or cut off, or an import's directory is missing")
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, _ []string) (a api.Applied, err error) {
 		if err := o.read(c.in); err != nil {
 			return a, err
@@ -42,7 +43,7 @@ absolute path. With a line 'owner NAME' it is known by that name, wherever it is
 			send = d.Diff
 		}
 		a, err = send(ctx, o.request)
-		c.warnAll(a.Warnings)
+		c.warnAll(slices.Concat(o.warnings, a.Warnings))
 		return a, err
 	}, func(w io.Writer, a api.Applied) { appliedText(w, a, dryRun) })
 }
@@ -93,7 +94,7 @@ difference, as with diff(1).`,
 			return a, err
 		}
 		a, err = d.Diff(ctx, o.request)
-		c.warnAll(a.Warnings)
+		c.warnAll(slices.Concat(o.warnings, a.Warnings))
 		differs = len(a.Changes) > 0
 		return a, err
 	}, diffText).RunE

@@ -62,3 +62,29 @@ func TestExportOfVariable(t *testing.T) {
 		t.Errorf("exit status %d:\n%s%s", code, out, diag)
 	}
 }
+
+// Git does not keep an empty directory, so --force must get past the refusal (fluxcd/flux2#2660).
+func TestPruneWithoutImportDirectory(t *testing.T) {
+	d := newFakeDaemon(t, map[string]any{"POST " + api.PathApply: api.Applied{}})
+	t.Chdir(t.TempDir())
+	for _, tt := range []struct {
+		pattern, flags string
+		code           int
+		diag           string
+	}{
+		{"gone/*.conf", "--prune", exitError, "open gone: no such file or directory, so --prune would remove"},
+		{"gone/*/app.conf", "--prune", exitError, "open gone"},
+		{"f/*.conf", "--prune", exitError, "not a directory"},
+		{"gone/*.conf", "--prune --force", exitOK, "warning: f: import: open gone"},
+		{"gone/*.conf", "", exitOK, "warning: f: import: open gone"},
+		{"app-*.conf", "--prune", exitOK, ""},
+	} {
+		if err := os.WriteFile("f", []byte("name a.example 192.0.2.1\nimport "+tt.pattern+"\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		code, _, diag := d.call(strings.Fields("apply -f f " + tt.flags)...)
+		if code != tt.code || !strings.Contains(diag, tt.diag) {
+			t.Errorf("%+v: exit status %d: %s", tt, code, diag)
+		}
+	}
+}

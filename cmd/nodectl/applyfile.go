@@ -18,8 +18,9 @@ import (
 
 // applyFlags are those that `apply` and `diff` share.
 type applyFlags struct {
-	files   []string
-	request api.ApplyRequest
+	files    []string
+	request  api.ApplyRequest
+	warnings []string // about the file
 }
 
 func newApplyFlags(cmd *cobra.Command) *applyFlags {
@@ -66,6 +67,21 @@ func (o *applyFlags) read(stdin io.Reader) error {
 	}
 	if q.Prune && !q.Force && endsInsideLine(data) {
 		return fmt.Errorf("%s ends in the middle of a line, so it may be cut off: end the line, or add --force", name)
+	}
+	return o.checkImports(name, file.ImportDirs)
+}
+
+// checkImports refuses to prune if the directory of an import cannot be read: it would count as an empty one.
+func (o *applyFlags) checkImports(name string, dirs []string) error {
+	for _, dir := range dirs {
+		switch _, err := os.ReadDir(dir); {
+		case err == nil:
+		case o.request.Prune && !o.request.Force:
+			return fmt.Errorf("%s: import: %w, so --prune would remove the objects of that directory: restore it, "+
+				"remove the import, or add --force", name, err)
+		default:
+			o.warnings = append(o.warnings, fmt.Sprintf("%s: import: %v", name, err))
+		}
 	}
 	return nil
 }
