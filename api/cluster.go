@@ -135,10 +135,11 @@ type Progress struct {
 	Done     bool     `json:"done"`
 	Revision uint64   `json:"revision"`          // of this node, that the others are to hold
 	Applied  uint64   `json:"applied,omitempty"` // by this node's kernel; with a wanted revision
-	Nodes    int      `json:"nodes,omitempty"`   // alive, this one included; 0: only this one was asked for
+	Nodes    int      `json:"nodes,omitempty"`   // alive, or all for a Quorum, with this one; 0: only this one was asked for
 	Holding  int      `json:"holding,omitempty"`
 	Waiting  []string `json:"waiting,omitempty"` // nodes that are not ready, with the reason
 	Dead     []string `json:"dead,omitempty"`    // not waited for
+	Warning  string   `json:"warning,omitempty"` // the live nodes are no majority
 	Error    string   `json:"error,omitempty"`
 }
 
@@ -179,6 +180,10 @@ func (c *Client) Wait(ctx context.Context, converged bool, revision uint64, time
 	progress func(Progress)) (Progress, error) {
 	q := url.Values{"converged": {strconv.FormatBool(converged)}, "revision": {strconv.FormatUint(revision, 10)},
 		"timeout": {timeout.String()}}
+	return c.wait(ctx, q, progress)
+}
+
+func (c *Client) wait(ctx context.Context, q url.Values, progress func(Progress)) (Progress, error) {
 	return stream(ctx, c, http.MethodGet, PathWait+"?"+q.Encode(), nil, func(p *Progress) (bool, error) {
 		if p.Error != "" {
 			return true, &Error{Message: p.Error, Code: CodeNotReady}

@@ -63,6 +63,8 @@ func (r Routes) Mux() *http.ServeMux {
 type Server struct {
 	// Record gets an event for each request that changes something. It may be set before Run.
 	Record func(api.Event)
+	// Warning returns the api.WarningHeader for such a request, or "". It may be set before Run.
+	Warning func() string
 
 	full, ro             http.Server
 	fullSocket, roSocket net.Listener
@@ -72,10 +74,11 @@ type Server struct {
 // make sure that no other daemon uses them.
 func Listen(path string, routes Routes, log *slog.Logger) (*Server, error) {
 	var s *Server
-	mux := audit(log, func(e api.Event) { s.Record(e) }, routes.Mux())
+	mux := audit(log, func(e api.Event) { s.Record(e) }, warn(func() string { return s.Warning() }, routes.Mux()))
 	s = &Server{
-		Record: func(api.Event) {},
-		full:   http.Server{Handler: mux, ReadHeaderTimeout: headerWait, IdleTimeout: idleWait, ConnContext: withCredentials},
+		Record:  func(api.Event) {},
+		Warning: func() string { return "" },
+		full:    http.Server{Handler: mux, ReadHeaderTimeout: headerWait, IdleTimeout: idleWait, ConnContext: withCredentials},
 		// Every user may connect to this one, and must not keep our descriptors: the
 		// longest answer is the doctor's.
 		ro: http.Server{Handler: limited(mux), ConnContext: withCredentials, ReadHeaderTimeout: headerWait,
@@ -100,6 +103,19 @@ func Listen(path string, routes Routes, log *slog.Logger) (*Server, error) {
 	}
 	s.roSocket = &perUser{Listener: s.roSocket, open: make(map[uint32]int)}
 	return s, nil
+}
+
+// warn adds a warning to the responses to changes. That to an apply has its own, and a burst of attachments must not
+// wait for views.
+func warn(warning func() string, h http.Handler) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if auditedBy(w) != nil && r.URL.Path != api.PathApply && !slices.Contains(ofWorkloads, r.URL.Path) {
+			if text := warning(); text != "" {
+				w.Header().Set(api.WarningHeader, text)
+			}
+		}
+		h.ServeHTTP(w, r)
+	}
 }
 
 // ofWorkloads are the changes that members of the group nodenet-workloads may make.

@@ -73,12 +73,18 @@ type Writer interface {
 }
 
 // Change carries out a command: it waits until the node is ready, writes, and
-// returns once what was written can be used on this node.
+// returns once what was written can be used on this node. Its ops have state.Op.Intent.
 func (e *Env) Change(ctx context.Context, w Writer, ops func(*state.Snapshot) ([]state.Op, error)) error {
 	if err := e.WaitDeclared(ctx); err != nil {
 		return err
 	}
-	rev, err := w.Write(ctx, ops)
+	rev, err := w.Write(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
+		list, err := ops(sn)
+		for i := range list {
+			list[i].Intent = true
+		}
+		return list, err
+	})
 	if err != nil {
 		return err
 	}

@@ -247,7 +247,7 @@ func (n *Node) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	srv.Record = n.events.Record
+	srv.Record, srv.Warning = n.events.Record, n.members.Isolated
 	n.Log.Info("nodenet starts", "node", n.Config.Node.Name, "id", string(n.Self), "epoch", n.Store.Epoch(),
 		"version", n.opts.Version, "advertise", n.host.now().Advertise, "state", n.dir)
 	work, stop := n.finishing(ctx)

@@ -38,7 +38,7 @@ GET /v1/doctor/all Run the checks of every node
 GET /v1/forward?node=NAME&method=GET&path=PATH&body=JSON Ask another node; the answer is that of the path
 GET /v1/peers The other nodes, and the ways to them
 GET /v1/conflicts Records that contradict each other
-GET /v1/wait?revision=N&converged=true&timeout=30s Wait until changes have arrived; a stream, one answer a line
+GET /v1/wait?revision=N&converged=true&for=majority&timeout=30s Wait until changes have arrived; a stream, one answer a line
 GET /v1/events?since=TIME&kind=KIND&about=TEXT&limit=N&after=CURSOR&wait=10s The cluster's recent history
 GET /v1/trail?to=TARGET&kind=KIND Explain an address, a name or an object
 GET /v1/trail/connection?from=CLIENT&to=TARGET:PORT Find out why a connection fails

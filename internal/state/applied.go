@@ -9,7 +9,7 @@ import (
 // KindApplied: class Cluster, key "<word of the block> <name>" of an object, value Applied.
 const KindApplied Kind = "applied"
 
-// Applied names the file that made an object. It is written after the object's records, in the same transaction.
+// Applied names the file that made an object. It is written with the object's records, in the same transaction.
 // If one of those is newer, a command has replaced the object since, and it belongs to no file.
 type Applied struct {
 	Owner string `json:"owner" cbor:"1,keyasint"`

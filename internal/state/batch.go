@@ -99,6 +99,7 @@ func (b *batch) write(ctx context.Context, fn func(*Snapshot) ([]Op, error)) err
 	}
 	now := b.s.clock.wall().Time().Unix()
 	recs := make([]*Record, 0, len(ops))
+	var intents []*Record
 	for _, op := range ops {
 		if op.Class == Ring && b.saveErr != nil {
 			return b.saveErr
@@ -110,6 +111,10 @@ func (b *batch) write(ctx context.Context, fn func(*Snapshot) ([]Op, error)) err
 		all, err := b.supported(op, rec, now)
 		if err != nil {
 			return err
+		}
+		if op.Intent && op.Class == Cluster {
+			intents = append(intents, all...)
+			continue
 		}
 		recs = append(recs, slices.DeleteFunc(all, func(r *Record) bool { return b.unchanged(op, r) })...)
 	}
@@ -129,13 +134,8 @@ func (b *batch) write(ctx context.Context, fn func(*Snapshot) ([]Op, error)) err
 			rec.Version = Version{Epoch: m.Epoch, Seq: m.Seq + 1}
 			b.tally(rec)
 		} else {
-			rec.Version.HLC, rec.Version.Node = b.s.clock.Next(), b.s.self
+			rec.Version.HLC, rec.Version.Node = b.after(b.s.clock.Next(), rec.ID), b.s.self
 			old := b.get(rec.ID)
-			if old != nil && rec.Version.HLC <= old.Version.HLC {
-				// Its writer's clock is beyond MaxSkew, and ours does not follow
-				// it. A write that succeeds here must win on every node.
-				rec.Version.HLC = old.Version.HLC + 1
-			}
 			if rec.ID.Class == Cluster {
 				rec.Base = baseOf(old)
 				b.settled(rec)
@@ -149,6 +149,7 @@ func (b *batch) write(ctx context.Context, fn func(*Snapshot) ([]Op, error)) err
 		}
 		b.put(rec)
 	}
+	b.putIntents(intents)
 	return nil
 }
 
@@ -226,6 +227,7 @@ func (b *batch) merge(recs []Record, limit HLC) int {
 			continue
 		}
 		b.put(&r)
+		b.supersede(&r)
 		n++
 	}
 	return n

@@ -26,7 +26,7 @@ func derive(sn *Snapshot) *View {
 func emptyView(self NodeID) *View {
 	v := NewView(View{Self: self}, nil, nil)
 	v.labels, v.selectors, v.vips = newTree(byLabel), newTree(compareSelectors), newTree(compareVIPs)
-	v.selecting = newTree(compareSelecting)
+	v.selecting, v.nodePorts = newTree(compareSelecting), newTree(compareWantedPorts)
 	v.clients, v.workloads = newTree(compareClients), newTree(compareWorkloads)
 	v.refused, v.invalid, v.ownership = newTree(compareRefusals), newTree(compareIDs), &ownership{}
 	return v
@@ -53,6 +53,7 @@ type dirty struct {
 	endpoints map[endpointRef]bool
 	services  map[string]bool // by key
 	vips      map[netip.Addr]bool
+	nodePorts map[nodePort]bool
 	blocks    []edit
 
 	names, policies, ingress, publishes []string // keys, in any order and repeated
@@ -77,6 +78,7 @@ func (v *View) next(sn *Snapshot, edits []edit) *View {
 	d := &derivation{View: v.clone(), old: v, sn: sn, dirty: dirty{
 		nodes: map[NodeID]bool{}, owners: map[NodeID]bool{}, servers: map[NodeID]bool{},
 		endpoints: map[endpointRef]bool{}, services: map[string]bool{}, vips: map[netip.Addr]bool{},
+		nodePorts: map[nodePort]bool{},
 	}}
 	d.Rev = sn.rev
 	for _, e := range edits {
@@ -92,6 +94,7 @@ func (v *View) next(sn *Snapshot, edits []edit) *View {
 	d.networksStep()
 	d.devicesStep()
 	d.endpointsStep()
+	d.rankingStep()
 	d.servicesStep()
 	d.policiesStep()
 	d.trustStep()
@@ -111,7 +114,7 @@ func (v *View) clone() *View {
 	c.deriver = nil
 	c.endpoints, c.byOwner, c.services = v.endpoints.clone(), v.byOwner.clone(), v.services.clone()
 	c.labels, c.selectors, c.vips = v.labels.clone(), v.selectors.clone(), v.vips.clone()
-	c.further, c.selecting = v.further.clone(), v.selecting.clone()
+	c.further, c.selecting, c.nodePorts = v.further.clone(), v.selecting.clone(), v.nodePorts.clone()
 	c.clients, c.workloads = v.clients.clone(), v.workloads.clone()
 	c.refused, c.invalid = v.refused.clone(), v.invalid.clone()
 	return &c
@@ -164,8 +167,9 @@ func (d *derivation) conflictsStep() {
 		return
 	}
 	d.contested = d.sn.conflicts
-	var declared, vips, vips6 []Conflict
+	var declared, vips, vips6, ports []Conflict
 	for s := range d.services.all() {
+		ports = append(ports, s.portConflicts()...)
 		for i, list := range []*[]Conflict{&declared, &vips, &vips6} {
 			if c := s.conflicts[i]; c != nil && (i < 2 || s.conflicts[1] == nil || s.conflicts[1].Winner != c.Winner) {
 				*list = append(*list, *c)
@@ -173,8 +177,7 @@ func (d *derivation) conflictsStep() {
 		}
 	}
 	list := slices.Concat(d.nodeConflicts, d.networkConflicts, declared, d.policies.conflicts(), d.ingressConflicts, vips,
-		vips6,
-		d.sn.Conflicts(), conflictsOf(d.Refusals, d.NodeName))
+		vips6, ports, d.sn.Conflicts(), conflictsOf(d.Refusals, d.NodeName))
 	if !slices.Equal(list, d.Conflicts) {
 		d.Conflicts, d.changed.Conflicts = list, true
 	}

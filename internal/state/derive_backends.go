@@ -3,6 +3,7 @@ package state
 import (
 	"cmp"
 	"fmt"
+	"iter"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -73,6 +74,18 @@ func SplitBackendKey(key string) (service, backend string) {
 		return parts[0] + "/" + parts[1], parts[2]
 	}
 	return "", ""
+}
+
+// StrayBackends returns the backends that one node added while another one removed their service.
+func (sn *Snapshot) StrayBackends() iter.Seq2[Record, *Backend] {
+	return values(sn.tables.kind(KindBackend), func(r *Record) (*Backend, bool) {
+		key, _ := SplitBackendKey(r.ID.Key)
+		service := sn.tables.get(ID{Class: Cluster, Kind: KindService, Key: key})
+		if service == nil || !service.Deleted || len(sn.tables.find(ID{Kind: KindService}, ByKey(key))) > 0 {
+			return nil, false
+		}
+		return valueOf[Backend](r)
+	})
 }
 
 func backendChanged(d *derivation, e edit) {

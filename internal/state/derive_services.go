@@ -57,6 +57,7 @@ func (d *derivation) servicesStep() {
 	for key := range d.dirty.services {
 		was, is := d.old.Service(key), d.service(key)
 		d.index(was, is)
+		d.indexPorts(was, is)
 		if is != nil {
 			d.services.put(is)
 		} else if was != nil {
@@ -65,6 +66,9 @@ func (d *derivation) servicesStep() {
 	}
 	for a := range d.dirty.vips {
 		d.assign(a)
+	}
+	for p := range d.dirty.nodePorts {
+		d.assignPort(p)
 	}
 	for key := range d.dirty.services {
 		was, is := d.old.Service(key), d.Service(key)
@@ -76,7 +80,8 @@ func (d *derivation) servicesStep() {
 			d.changed.services = append(d.changed.services, key)
 		}
 		none := &ServiceView{}
-		d.dirty.conflicts = d.dirty.conflicts || !sameValue(cmp.Or(was, none).conflicts, cmp.Or(is, none).conflicts)
+		d.dirty.conflicts = d.dirty.conflicts || !sameValue(cmp.Or(was, none).conflicts, cmp.Or(is, none).conflicts) ||
+			!slices.Equal(cmp.Or(was, none).portConflicts(), cmp.Or(is, none).portConflicts())
 	}
 }
 
@@ -87,7 +92,8 @@ func (d *derivation) service(key string) *ServiceView {
 		d.refuse(ID{Kind: KindService, Key: key}, "", nil)
 		return nil
 	}
-	sv := &ServiceView{Service: *first.val.(*spec.Service)}
+	declared := first.val.(*spec.Service)
+	sv := &ServiceView{Service: *declared, declared: declared}
 	sv.conflicts[0] = differs
 	sv.Ports = slices.Clone(sv.Ports)
 	var allocated netip.Addr
@@ -100,6 +106,7 @@ func (d *derivation) service(key string) *ServiceView {
 			}
 		}
 	}
+	sv.claims = claimedPorts(&sv.Service)
 	d.addresses(sv, allocated)
 	d.backends(sv)
 	return sv
@@ -265,6 +272,7 @@ func (d *derivation) index(was, is *ServiceView) {
 // equal reports whether one view of a service can be used for another.
 func (s *ServiceView) equal(o *ServiceView) bool {
 	return s.wants == o.wants && s.by == o.by && slices.Equal(s.networks, o.networks) &&
+		slices.Equal(s.claims, o.claims) && sameValue(s.declared, o.declared) &&
 		sameValue(s.conflicts, o.conflicts) && s.shows(o)
 }
 

@@ -109,12 +109,15 @@ func vip6Outside(id ID, s *spec.Service, r [2]netip.Prefix) *Refusal {
 	return nil
 }
 
-// assign gives an address to the first of the services that want it.
+// assign gives an address to the first of the services that want it; see ranked.
 func (d *derivation) assign(a netip.Addr) {
 	v := version(a)
 	var winner *ServiceView
+	var rivals []*ServiceView
 	for w := range d.vips.run(wantedVIP{addr: a}, func(w wantedVIP) bool { return w.addr == a }) {
-		s := d.View.service(w.namespace, w.name)
+		rivals = append(rivals, d.View.service(w.namespace, w.name))
+	}
+	for _, s := range d.ranked(rivals) {
 		t := *s
 		at := [2]*netip.Addr{&t.VIP, &t.VIP6}[v]
 		if *at, t.conflicts[1+v] = a, nil; winner == nil {

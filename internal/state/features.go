@@ -66,6 +66,7 @@ func features() []Feature {
 		NewFeature(FeatureClosed, "that the cluster is closed", func(m *TrustMode) bool { return m.Closed && !m.Initial }),
 		NewFeature("trust-rules", "a rule of `nodectl trust`", func(*TrustRule) bool { return true }),
 		privateRoutes,
+		NewRule(FeatureWholeObjects, "concurrent changes that replace whole services and names"),
 		NewFeature("lan-peers", "`peer` of a network on a LAN", hasLANPeers),
 		NewFeature("cluster-lan-peers", "`--peer` of a network on a LAN", func(n *ClusterNetwork) bool {
 			return hasLANPeers((*spec.Network)(n))

@@ -7,13 +7,13 @@ import (
 
 // How many overwritten values are remembered, and for how long.
 const (
-	maxLosses = 64
+	maxLosses = 1024
 	lossAge   = 24 * time.Hour
 )
 
 // Loss is a value of a Cluster record that was overwritten by a node that had not
 // seen it: a change is lost although no one decided so. It is dropped with the next
-// write that saw the winner.
+// write that saw the winner and changes it.
 type Loss struct {
 	ID            ID
 	Winner, Loser Record
@@ -51,9 +51,7 @@ func (b *batch) compete(a, z *Record) {
 		win, lose = z, a
 	}
 	b.settled(win)
-	// A base of 0 is that of a version which does not say.
-	if win.Base == 0 || win.Base >= lose.Version.HLC || lose.Deleted == win.Deleted &&
-		string(lose.Value) == string(win.Value) {
+	if win.descendsFrom(lose.Version) || sameContent(win, lose) || !worthReporting(win, lose) {
 		return
 	}
 	for _, l := range b.next.losses {
@@ -61,14 +59,31 @@ func (b *batch) compete(a, z *Record) {
 			return
 		}
 	}
-	list := append(slices.Clone(b.next.losses), Loss{ID: win.ID, Winner: *win, Loser: *lose, At: b.s.clock.wall().Time()})
+	// The list is lost at a restart, the log is not.
+	b.s.logger.Info("concurrent write lost", "record", lose.ID.String(), "node", string(lose.Version.Node),
+		"winner", string(win.Version.Node))
+	list := append(b.next.losses, Loss{ID: win.ID, Winner: *win, Loser: *lose, At: b.s.clock.wall().Time()})
 	b.next.losses = list[max(0, len(list)-maxLosses):]
 	b.touched = true
 }
 
+func sameContent(a, b *Record) bool {
+	return a.Deleted == b.Deleted && string(a.Value) == string(b.Value)
+}
+
+// worthReporting leaves out results of checks and bookkeeping, which would push lost commands off the list.
+func worthReporting(win, lose *Record) bool {
+	if win.ID.Kind == KindApplied {
+		a, ok1 := valueOf[Applied](win)
+		z, ok2 := valueOf[Applied](lose)
+		return ok1 && ok2 && a.Owner != z.Owner
+	}
+	return win.ID.Kind != KindHealth
+}
+
 // settled forgets what lost against versions that the writer of r had seen.
 func (b *batch) settled(r *Record) {
-	over := func(l Loss) bool { return l.ID == r.ID && r.Base >= l.Winner.Version.HLC }
+	over := func(l Loss) bool { return l.ID == r.ID && r.Base >= l.Winner.Version.HLC && !sameContent(r, &l.Winner) }
 	if r.Base > noBase && slices.ContainsFunc(b.next.losses, over) {
 		b.next.losses = slices.DeleteFunc(slices.Clone(b.next.losses), over)
 		b.touched = true

@@ -144,7 +144,7 @@ type Version struct {
 type Record struct {
 	ID      ID      `cbor:"1,keyasint"`
 	Version Version `cbor:"2,keyasint"`
-	// Deleted makes the record a tombstone; Value is then empty.
+	// Deleted makes the record a tombstone; Value is then empty, except in kindReplaced.
 	Deleted bool  `cbor:"3,keyasint,omitempty"`
 	bucket  uint8 // its BucketOf, once it is in a Store
 	// Time is when the record was written by its writer's clock, in Unix
@@ -156,6 +156,8 @@ type Record struct {
 	// Base is, in a Cluster record, the clock reading of the version that its
 	// writer replaced, 1 when there was none. It has no part in the order.
 	Base HLC `cbor:"6,keyasint,omitempty"`
+	// Lineage says more than Base about the versions that a command replaced. Older nodes drop it.
+	Lineage *Lineage `cbor:"7,keyasint,omitempty"`
 
 	val any // decoded once, when the record enters a Store
 }

@@ -137,6 +137,8 @@ type Op struct {
 	// Gen is the generation of a Lease or Ring record; 0 means one above the
 	// current one.
 	Gen uint64
+	// Intent marks a user's change of a Cluster record, which is written even if it changes nothing here.
+	Intent bool
 }
 
 // Put returns an Op that stores v.

@@ -73,6 +73,8 @@ type View struct {
 	selectors tree[selector]
 	selecting tree[selecting]
 	vips      tree[wantedVIP]
+	nodePorts tree[wantedPort]
+	laterWins bool          // see ranked
 	further   tree[further] // endpoints by their second address, third, …
 	clients   tree[client]  // attachments that use DHCP, and leases
 	workloads tree[workloadOf]
@@ -281,6 +283,8 @@ type ServiceView struct {
 	// refuses a connection, it is worth trying again.
 	Spare []int
 
+	declared  *spec.Service // see Declaration
+	claims    []portClaim
 	wants     [2]netip.Addr // what it would have as VIP and VIP6 if no service came before
 	by        string        // the label by which its endpoints are found
 	networks  []string      // of those endpoints, sorted

@@ -23,7 +23,9 @@ import (
 // Options of an Applier. The interfaces are the controllers of the objects.
 type Options struct {
 	controller.Env
-	Space    controller.Writer // for what allocates VIPs and node ports
+	Space controller.Writer // for what allocates VIPs and node ports
+	// Compare reports whether all members are known to have the objects of this node, and warns if few respond.
+	Compare  func(context.Context) (current bool, warning string)
 	Networks interface {
 		Plan(*state.Draft, []spec.Network) error
 		RemoveOps(sn *state.Snapshot, name string) ([]state.Op, error)
@@ -98,11 +100,15 @@ func (a *Applier) rehearse(ctx context.Context, q api.ApplyRequest) (*plan, erro
 
 // Apply carries out all of a request or nothing of it.
 func (a *Applier) Apply(ctx context.Context, q api.ApplyRequest) (*api.Applied, error) {
+	if err := a.WaitDeclared(ctx); err != nil {
+		return nil, fmt.Errorf("nothing was changed: %w", err)
+	}
+	current, warning := a.Compare(ctx) // first, so that the plan has all that the members have confirmed
 	p, err := a.rehearse(ctx, q)
 	if err != nil {
 		return nil, fmt.Errorf("nothing was changed: %w", err)
 	}
-	if len(p.draft.Ops()) == 0 {
+	if current && len(p.draft.Ops()) == 0 {
 		return p.answer(), nil
 	}
 	made, err := a.makeNetworks(ctx, p)
@@ -116,13 +122,16 @@ func (a *Applier) Apply(ctx context.Context, q api.ApplyRequest) (*api.Applied, 
 			if fresh := p.newNetworks(); len(fresh) > 0 && !a.Networks.Founds(sn) {
 				return nil, api.Errorf(api.CodeNotReady, "network %s was removed a moment ago: try again", fresh[0].Name)
 			}
-			return p.draft.Ops(), nil
+			return p.ops(current), nil
 		})
 	}
 	if err != nil {
 		return nil, a.removeNetworks(context.WithoutCancel(ctx), made, err)
 	}
 	out := p.answer()
+	if warning != "" {
+		out.Warnings = append(out.Warnings, warning)
+	}
 	for i := range p.written.Ingress {
 		r := &p.written.Ingress[i]
 		if err := a.Routes.Added(ctx, r); err != nil {

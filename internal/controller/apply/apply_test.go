@@ -33,6 +33,7 @@ type cluster struct {
 	services *service.Services
 	networks *network.Networks
 	leases   *leases.Leases
+	cutOff   bool
 }
 
 func open(t *testing.T) *cluster {
@@ -41,6 +42,7 @@ func open(t *testing.T) *cluster {
 	c := &cluster{Env: env, t: t, networks: network.New(env.Env), leases: &leases.Leases{Env: env.Env},
 		services: service.New(service.Options{Env: env.Env, Space: env.Store, Ports: ports})}
 	c.Applier = apply.New(apply.Options{Env: env.Env, Space: env.Store, Networks: c.networks, Leases: c.leases,
+		Compare:  func(context.Context) (bool, string) { return !c.cutOff, "" },
 		Services: c.services, Ports: ports, Routes: webroutes.New(env.Env),
 		Policies: policy.New(policy.Options{Env: env.Env}), Names: names.New(names.Options{Env: env.Env})})
 	return c

@@ -22,8 +22,7 @@ type mark struct {
 func marksIn(sn *state.Snapshot, s *stored) map[ref]mark {
 	marks := map[ref]mark{}
 	for rec, a := range state.All[state.Applied](sn) {
-		kind, name, _ := strings.Cut(rec.ID.Key, " ")
-		r := ref{kind, name}
+		r := refTo(rec.ID.Object())
 		written, exists := s.written[r]
 		marks[r] = mark{*a, exists && !s.unreadable[r] && written <= rec.Version.HLC}
 	}

@@ -57,6 +57,21 @@ func (p *plan) run() error {
 	return nil
 }
 
+// ops returns the write of a plan that has run. Unless all members are current, it covers the unchanged objects too:
+// another node may have changed or removed them.
+func (p *plan) ops(current bool) []state.Op {
+	ops := slices.Clone(p.draft.Ops())
+	for _, c := range p.changes {
+		ops = append(ops, state.Whole(ref{c.Kind, c.Name}.object()))
+	}
+	if !current {
+		for r := range p.wanted {
+			ops = append(ops, state.Whole(r.object()))
+		}
+	}
+	return ops
+}
+
 // want notes the objects of one kind that the request has, prunes the others, and returns the names of those that
 // differ from the stored ones.
 func (p *plan) want(kind string, o spec.Objects, remove removal) (differs map[string]bool, _ error) {

@@ -34,6 +34,13 @@ type ref struct{ kind, name string }
 
 func refOf(b config.ObjectBlock) ref { return ref{b.Kind, b.Name} }
 
+func refTo(o state.Object) ref {
+	kind, name, _ := strings.Cut(string(o), " ")
+	return ref{kind, name}
+}
+
+func (r ref) object() state.Object { return state.Object(r.String()) }
+
 // String is also the key of the object's state.Applied.
 func (r ref) String() string { return r.kind + " " + r.name }
 
@@ -46,24 +53,16 @@ type stored struct {
 
 func storedIn(sn *state.Snapshot) *stored {
 	s := &stored{written: map[ref]state.HLC{}, unreadable: map[ref]bool{}}
-	asIs := func(key string) string { return key }
-	dotted := func(key string) string {
-		namespace, name, _ := strings.Cut(key, "/")
-		return name + "." + namespace
-	}
-	for _, n := range collect[state.ClusterNetwork](s, sn, kindNetwork, asIs) {
+	for _, n := range collect[state.ClusterNetwork](s, sn) {
 		if n.Source == spec.FromCommand { // container runtimes make theirs themselves
 			s.Networks = append(s.Networks, spec.Network(n))
 		}
 	}
-	s.Reservations = collect[spec.Reservation](s, sn, kindReserve, asIs)
-	s.Services = collect[spec.Service](s, sn, kindService, dotted)
-	s.Ingress = collect[spec.IngressRoute](s, sn, kindIngress, asIs)
-	s.Policies = collect[spec.Policy](s, sn, kindPolicy, dotted)
-	s.Names = collect[spec.Name](s, sn, kindName, func(key string) string {
-		name, _, _ := strings.Cut(key, " ")
-		return name
-	})
+	s.Reservations = collect[spec.Reservation](s, sn)
+	s.Services = collect[spec.Service](s, sn)
+	s.Ingress = collect[spec.IngressRoute](s, sn)
+	s.Policies = collect[spec.Policy](s, sn)
+	s.Names = collect[spec.Name](s, sn)
 	backends := backendsIn(sn)
 	for i := range s.Services {
 		x := &s.Services[i]
@@ -72,10 +71,10 @@ func storedIn(sn *state.Snapshot) *stored {
 	return s
 }
 
-// collect returns the valid values of the cluster's records of type T. name leads from a key to the object's name.
-func collect[T any](s *stored, sn *state.Snapshot, kind string, name func(key string) string) (list []T) {
+// collect returns the valid values of the cluster's records of type T.
+func collect[T any](s *stored, sn *state.Snapshot) (list []T) {
 	for rec, v := range state.Claims[T](sn) {
-		switch r := (ref{kind, name(rec.ID.Key)}); {
+		switch r := refTo(rec.ID.Object()); {
 		case rec.ID.Class != state.Cluster:
 		case rec.Invalid() != nil:
 			s.unreadable[r] = true

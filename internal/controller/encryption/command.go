@@ -68,10 +68,13 @@ func (s *Switch) Want(ctx context.Context, q api.EncryptionRequest) error {
 		if e.Wanted != on {
 			e.Wanted, e.Force, e.Failure = on, false, ""
 		}
-		if e.Force = (e.Force || q.Force) && !arrived(e); e == was {
+		e.Force = (e.Force || q.Force) && !arrived(e)
+		ops := put(e)
+		ops[0].Intent = on && arrived(e) // it must win over an earlier `encryption off` that has not arrived
+		if e == was && !ops[0].Intent {
 			return nil, nil
 		}
-		return put(e), nil
+		return ops, nil
 	})
 	if err != nil {
 		return err

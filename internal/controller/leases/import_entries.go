@@ -186,6 +186,9 @@ func (p *importPlan) addReservation(e *importEntry) {
 			old.Machine(), e.Addr)
 	case taken && (old.declared || old.Hostname != "" || r.Hostname == ""):
 		e.out.Action, e.out.Hostname = api.ActionKeep, old.Hostname
+		if !old.declared { // another node may have removed it
+			p.ops = append(p.ops, state.Put(state.Cluster, state.KindReservation, old.Key(), old.Reservation))
+		}
 	case !taken && has:
 		e.skip("%s is reserved for this machine", other)
 	default:

@@ -11,6 +11,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/control"
+	"nodenet/internal/controller"
 	"nodenet/internal/state"
 )
 
@@ -19,24 +20,30 @@ const (
 	maxWait     = time.Hour
 )
 
-// converge waits until each live node has all records that this node has now, and until
-// this node's kernel is at revision. It calls report at each step.
-func (m *Members) converge(ctx context.Context, converged bool, revision uint64, report func(api.Progress)) error {
+// goal is what a wait is for.
+type goal struct {
+	converged bool       // the live nodes have all records that this node has now
+	quorum    api.Quorum // if not empty, these nodes instead, and on their disks
+	revision  uint64     // of this node's kernel
+}
+
+// converge waits for a goal. It calls report at each step.
+func (m *Members) converge(ctx context.Context, g goal, report func(api.Progress)) error {
 	target := m.Store.Snapshot()
 	holding := map[state.NodeID]bool{}
 	tick := time.NewTicker(convergeAsk)
 	defer tick.Stop()
-	for {
-		p := m.progress(ctx, target, converged, holding)
-		if revision > 0 {
+	for first := true; ; first = false {
+		p := m.progress(ctx, target, g, holding)
+		if g.revision > 0 {
 			p.Applied = m.Applied()
-			if p.Applied < revision {
+			if p.Applied < g.revision {
 				p.Done = false
 				p.Waiting = append(p.Waiting,
-					fmt.Sprintf("%s (kernel has revision %d of %d)", m.Config.Node.Name, p.Applied, revision))
+					fmt.Sprintf("%s (kernel has revision %d of %d)", m.Config.Node.Name, p.Applied, g.revision))
 			}
 		}
-		if ctx.Err() == nil || p.Done {
+		if ctx.Err() == nil || p.Done || first {
 			report(p)
 		}
 		if p.Done {
@@ -51,32 +58,34 @@ func (m *Members) converge(ctx context.Context, converged bool, revision uint64,
 }
 
 // progress asks the nodes that may still lack records of the target.
-func (m *Members) progress(ctx context.Context, target *state.Snapshot, converged bool,
+func (m *Members) progress(ctx context.Context, target *state.Snapshot, g goal,
 	holding map[state.NodeID]bool) api.Progress {
 	p := api.Progress{Done: true, Revision: target.Rev()}
-	if !converged {
+	if !g.converged && g.quorum == "" {
 		return p
 	}
-	p.Nodes, p.Holding = 1, 1
-	var ask []state.NodeID
 	v := m.Store.Snapshot().View()
-	for _, nv := range v.Nodes {
-		switch {
-		case nv.Self:
-		case nv.State == state.Dead || nv.State == state.Unknown:
-			p.Dead = append(p.Dead, nv.Name)
-		default:
-			p.Nodes++
-			if holding[nv.ID] {
-				p.Holding++
-			} else {
-				ask = append(ask, nv.ID)
-			}
+	ask, dead := others(v)
+	p.Nodes, p.Dead = 1+len(ask), dead
+	ask = slices.DeleteFunc(ask, func(id state.NodeID) bool { return holding[id] })
+	p.Holding = p.Nodes - len(ask)
+	if g.quorum == "" {
+		p.Warning = minorityWarning(len(v.Nodes), dead)
+	} else {
+		p.Nodes, p.Dead = p.Nodes+len(dead), nil
+		for _, name := range dead {
+			p.Waiting = append(p.Waiting, name+" (not alive)")
 		}
 	}
+	needed := g.quorum.Of(p.Nodes)
+	ctx, enough := context.WithCancel(ctx)
+	defer enough()
 	var mu sync.Mutex
 	m.Each(ctx, ask, func(ctx context.Context, id state.NodeID) {
 		lacks, err := m.lacks(ctx, id, target)
+		if err == nil && lacks == 0 && g.quorum != "" {
+			_, err = controller.Ask[holdsAnswer](ctx, m.Peers, id, methodHolds, holdsTimeout, holdsAsk{Flush: true})
+		}
 		mu.Lock()
 		defer mu.Unlock()
 		switch {
@@ -88,9 +97,15 @@ func (m *Members) progress(ctx context.Context, target *state.Snapshot, converge
 			holding[id] = true
 			p.Holding++
 		}
+		if p.Holding >= needed {
+			enough()
+		}
 	})
 	slices.Sort(p.Waiting)
-	p.Done = len(p.Waiting) == 0
+	p.Done = p.Holding >= needed
+	if p.Done {
+		p.Waiting = nil
+	}
 	return p
 }
 
@@ -107,6 +122,11 @@ func (m *Members) Wait(w http.ResponseWriter, r *http.Request) {
 		control.Fail(w, api.Invalid("wait: revision %q: want a number", q.Get("revision")))
 		return
 	}
+	g := goal{converged: q.Get("converged") == "true", quorum: api.Quorum(q.Get("for")), revision: revision}
+	if g.quorum != "" && !g.quorum.Valid() {
+		control.Fail(w, api.Invalid("wait: for %q: want majority or all", g.quorum))
+		return
+	}
 	ctx, cancel := context.WithTimeout(r.Context(), timeout)
 	defer cancel()
 	if err := m.WaitDeclared(ctx); err != nil {
@@ -116,7 +136,7 @@ func (m *Members) Wait(w http.ResponseWriter, r *http.Request) {
 	send := control.Stream[api.Progress](w)
 	var last api.Progress
 	report := func(p api.Progress) { last = p; send(p) }
-	if err := m.converge(ctx, q.Get("converged") == "true", revision, report); err != nil {
+	if err := m.converge(ctx, g, report); err != nil {
 		last.Done = false
 		last.Error = fmt.Sprintf("not within %s: %s", timeout, &last)
 		report(last)

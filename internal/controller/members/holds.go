@@ -29,6 +29,8 @@ type holdsAsk struct {
 	Heads   []state.Head `cbor:"1,keyasint,omitempty"`
 	Buckets []state.Sum  `cbor:"2,keyasint,omitempty"`
 	Items   []holdsItem  `cbor:"3,keyasint,omitempty"`
+	Objects bool         `cbor:"4,keyasint,omitempty"` // asks for holdsAnswer.Objects
+	Flush   bool         `cbor:"5,keyasint,omitempty"` // respond once all records are on disk
 }
 
 type holdsItem struct {
@@ -37,9 +39,10 @@ type holdsItem struct {
 }
 
 type holdsAnswer struct {
-	Behind []state.Head `cbor:"1,keyasint,omitempty"` // Mark: what the answerer holds
-	Differ []int        `cbor:"2,keyasint,omitempty"`
-	Lacks  int          `cbor:"3,keyasint,omitempty"` // of Items
+	Behind  []state.Head `cbor:"1,keyasint,omitempty"` // Mark: what the answerer holds
+	Differ  []int        `cbor:"2,keyasint,omitempty"`
+	Lacks   int          `cbor:"3,keyasint,omitempty"` // of Items
+	Objects []byte       `cbor:"4,keyasint,omitempty"` // state.Snapshot.ObjectSum, if buckets differ
 }
 
 // Handlers are the questions of other nodes about the tables.
@@ -66,7 +69,13 @@ func (m *Members) holds(_ context.Context, _ state.NodeID, q holdsAsk) (a holdsA
 			a.Lacks++
 		}
 	}
-	return a, nil
+	if q.Objects && len(a.Differ) > 0 {
+		a.Objects = sn.ObjectSum()
+	}
+	if q.Flush {
+		err = m.Store.Flush()
+	}
+	return a, err
 }
 
 // lacks asks a node how many records of a snapshot it does not hold yet.

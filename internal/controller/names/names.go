@@ -55,7 +55,12 @@ func (c *Names) Add(ctx context.Context, r spec.Name) (*spec.Name, error) {
 					"record: run `nodectl name rm %s` first", o.Name, o.Type, o.Target, o.Name)
 			}
 		}
-		return ops, nil
+		// Another node may have added a record that this one excludes.
+		if r.Type == "CNAME" {
+			return append(ops, state.Whole(state.NameObject(r.Name))), nil
+		}
+		alias := spec.Name{Name: r.Name, Type: "CNAME"}
+		return append(ops, state.Del(state.Cluster, state.KindName, alias.Key())), nil
 	})
 	if err != nil {
 		return nil, err
@@ -122,6 +127,9 @@ func (c *Names) RemoveOps(sn *state.Snapshot, key string) (ops []state.Op, _ err
 	}
 	if len(ops) == 0 {
 		return nil, api.Errorf(api.CodeNotFound, "no static name %s: `nodectl name ls` lists them", key)
+	}
+	if ops[0].Key != key {
+		ops = append(ops, state.Whole(state.NameObject(spec.PlainName(key))))
 	}
 	return ops, nil
 }

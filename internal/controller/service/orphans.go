@@ -41,6 +41,9 @@ func (ss *Services) orphanOps(sn *state.Snapshot, now time.Time, synced bool) (o
 		}
 	}
 	if synced { // before that, the backend may be yet to come
+		for rec := range sn.StrayBackends() {
+			orphan(rec.ID, serviceRest)
+		}
 		for rec := range state.All[state.Admin](sn) {
 			if !v.MayHaveBackend(rec.ID.Key) {
 				orphan(rec.ID, backendRest)

@@ -139,7 +139,7 @@ func (ss *Services) addOps(sn *state.Snapshot, s spec.Service) ([]state.Op, erro
 			return nil, err
 		}
 	}
-	ops := []state.Op{putService(s)}
+	ops := []state.Op{putService(s), state.Whole(state.ServiceObject(s.Key()))}
 	want := map[string]bool{}
 	for _, b := range s.Explicit {
 		b := state.Backend{Namespace: s.Namespace, Service: s.Name, Backend: b}
@@ -283,7 +283,8 @@ func (ss *Services) RemoveOps(sn *state.Snapshot, names ...string) ([]state.Op, 
 			}
 			return nil, api.Errorf(api.CodeNotFound, "no service %s", *name)
 		}
-		ops := []state.Op{state.Del(state.Cluster, state.KindService, key), state.Del(state.Cluster, state.KindVIP, key)}
+		ops := []state.Op{state.Del(state.Cluster, state.KindService, key), state.Del(state.Cluster, state.KindVIP, key),
+			state.Whole(state.ServiceObject(key))}
 		for _, id := range slices.Concat(recordsOf[state.Backend](sn, key), recordsOf[state.Admin](sn, key),
 			recordsOf[state.Health](sn, key)) {
 			ops = append(ops, state.Del(id.Class, id.Kind, id.Key))

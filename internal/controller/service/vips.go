@@ -94,7 +94,7 @@ func (ss *Services) assignSome(ctx context.Context, list []*state.ServiceView) (
 	_, err = ss.Space.Write(ctx, func(sn *state.Snapshot) (ops []state.Op, _ error) {
 		picker := ss.picker(sn)
 		for done = 0; done < len(list); done++ {
-			more, err := ss.vipOps(sn, picker, list[done].Service)
+			more, err := ss.vipOps(sn, picker, list[done].Declaration())
 			if err != nil && done == 0 {
 				return nil, err
 			}
@@ -128,7 +128,7 @@ func needsVIP(s *state.ServiceView, v4, v6 netip.Prefix) bool {
 	if s.External != "" {
 		return false
 	}
-	if !s.VIP.IsValid() && !s.VIP6.IsValid() && s.NeedsOffset(v4, v6) {
+	if lacksVIP(s) && s.NeedsOffset(v4, v6) {
 		return true
 	}
 	return s.NodePorts && slices.ContainsFunc(s.Ports, func(p spec.ServicePort) bool {
@@ -145,7 +145,7 @@ func (ss *Services) vipOps(sn *state.Snapshot, picker *ipam.Picker, s spec.Servi
 	}
 	old, _ := state.Claim[state.VIP](&rec)
 	var vip state.VIP
-	if old != nil {
+	if old != nil && !allocatedTwice(sn, s.Key(), state.ByAddr(old.Addr), lacksVIP) {
 		vip.Addr = old.Addr
 	}
 	if s.External != "" {
@@ -165,7 +165,8 @@ func (ss *Services) vipOps(sn *state.Snapshot, picker *ipam.Picker, s spec.Servi
 			key := fmt.Sprintf("%d/%s", p.Port, p.Protocol)
 			switch {
 			case p.NodePort != 0 || p.Last != 0: // a range has none
-			case old != nil && old.NodePorts[key] != 0:
+			case old != nil && old.NodePorts[key] != 0 &&
+				!allocatedTwice(sn, s.Key(), state.ByPort(old.NodePorts[key]), lacksNodePort(old.NodePorts[key])):
 				vip.NodePorts[key] = old.NodePorts[key]
 			default:
 				taken := append(portsOf(vip.NodePorts), ipam.PublishedPorts(sn, p.Protocol, first, last)...)
@@ -181,6 +182,26 @@ func (ss *Services) vipOps(sn *state.Snapshot, picker *ipam.Picker, s spec.Servi
 		return nil, nil
 	}
 	return []state.Op{state.Put(state.Cluster, state.KindVIP, s.Key(), vip)}, nil
+}
+
+// allocatedTwice reports whether a service has lost an allocation to another service that has it too. That happens if
+// one side of a partition removes the service and reuses its address, while the other side writes it again.
+func allocatedTwice(sn *state.Snapshot, key string, what state.Term, lost func(*state.ServiceView) bool) bool {
+	for rec := range state.Find[state.VIP](sn, what) {
+		if rec.ID.Key != key {
+			s := sn.View().Service(key)
+			return s != nil && lost(s)
+		}
+	}
+	return false
+}
+
+func lacksVIP(s *state.ServiceView) bool { return !s.VIP.IsValid() && !s.VIP6.IsValid() }
+
+func lacksNodePort(port uint16) func(*state.ServiceView) bool {
+	return func(s *state.ServiceView) bool {
+		return !slices.ContainsFunc(s.Ports, func(p spec.ServicePort) bool { return p.NodePort == port })
+	}
 }
 
 func portsOf(m map[string]uint16) []uint16 {

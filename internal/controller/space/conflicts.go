@@ -57,7 +57,7 @@ func (sp *Space) ListConflicts(context.Context) ([]api.Conflict, error) {
 	sn := sp.Store.Snapshot()
 	v := sn.View()
 	out := []api.Conflict{}
-	for _, c := range sp.Conflicts(sn, v) {
+	for _, c := range append(sp.Conflicts(sn, v), serviceConflicts(sn, v)...) {
 		a := api.Conflict{What: c.What, Winner: c.Winner, Loser: c.Loser, Detail: c.Detail}
 		if key, ok := strings.CutPrefix(c.What, "service "); ok {
 			a.WinnerValue, a.LoserValue = serviceValues(sn, v, key, c)
