@@ -23,9 +23,10 @@ import (
 // fakeDaemon answers the control API with fixed values and notes the bodies
 // of what was asked.
 type fakeDaemon struct {
-	socket string
-	asked  []string  // "METHOD URI body"
-	refuse api.Error // answer to everything else
+	socket  string
+	asked   []string  // "METHOD URI body"
+	warning string    // about changes
+	refuse  api.Error // answer to everything else
 }
 
 func newFakeDaemon(t *testing.T, answers map[string]any) *fakeDaemon {
@@ -40,6 +41,9 @@ func newFakeDaemon(t *testing.T, answers map[string]any) *fakeDaemon {
 		body.ReadFrom(r.Body)
 		d.asked = append(d.asked, strings.TrimSpace(r.Method+" "+r.RequestURI+" "+body.String()))
 		v, ok := answers[r.Method+" "+r.URL.Path]
+		if d.warning != "" && r.Method != http.MethodGet && ok {
+			w.Header().Set(api.WarningHeader, d.warning)
+		}
 		if !ok {
 			w.WriteHeader(http.StatusConflict)
 			v = d.refuse

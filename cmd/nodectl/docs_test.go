@@ -134,7 +134,7 @@ func TestCommandsOfDocs(t *testing.T) {
 		}
 		_, runs := harmless[strings.TrimPrefix(cmd.CommandPath(), "nodectl ")]
 		// --follow never ends, and the others ask more than this one daemon.
-		apart := slices.ContainsFunc([]string{"file", "follow", "host", "all"}, cmd.Flags().Changed) ||
+		apart := slices.ContainsFunc([]string{"file", "follow", "host", "all", "wait", "for"}, cmd.Flags().Changed) ||
 			cmd.Root().PersistentFlags().Changed("node")
 		if !runs || !m.whole || strings.Contains(line, "$(") || apart {
 			continue

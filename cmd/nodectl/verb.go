@@ -146,6 +146,9 @@ func (c *cli) finish(cmd *cobra.Command) {
 	if cmd.Aliases == nil {
 		cmd.Aliases = aliases[cmd.Name()]
 	}
+	if slices.Contains(writers, commandName(cmd)) {
+		c.addWait(cmd)
+	}
 	c.complete(cmd, words)
 }
 
