@@ -300,3 +300,14 @@ func TestTwoServicesClaimTheSame(t *testing.T) {
 		}
 	})
 }
+
+// As in moby/swarmkit#1494.
+func TestNodePortTwiceInOneService(t *testing.T) {
+	c, s := open(t), fake.Web("")
+	s.Ports = []spec.ServicePort{{Name: "a", Port: 80, NodePort: 30080}, {Name: "b", Port: 81, NodePort: 30080}}
+	s.Complete()
+	c.Put(state.Put(state.Cluster, state.KindService, s.Key(), s))
+	if got := c.conflicts(); got != "node port 30080/tcp\n" {
+		t.Errorf("conflicts %q", got)
+	}
+}

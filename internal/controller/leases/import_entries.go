@@ -186,7 +186,7 @@ func (p *importPlan) addReservation(e *importEntry) {
 			old.Machine(), e.Addr)
 	case taken && (old.declared || old.Hostname != "" || r.Hostname == ""):
 		e.out.Action, e.out.Hostname = api.ActionKeep, old.Hostname
-		if !old.declared { // another node may have removed it
+		if !old.declared && len(p.sn.View().Nodes) > 1 { // another node may have removed it
 			p.ops = append(p.ops, state.Put(state.Cluster, state.KindReservation, old.Key(), old.Reservation))
 		}
 	case !taken && has:

@@ -39,11 +39,19 @@ func (ss *Services) assignVIPs(ctx context.Context) error {
 	v := sn.View()
 	v4, v6 := sn.ServiceRanges()
 	var waiting []*state.ServiceView
+	duplicates, now := map[string]time.Time{}, ss.Now()
 	for _, s := range ss.unassigned.follow(v, func(s *state.ServiceView) bool { return needsVIP(s, v4, v6) }) {
+		if _, lost := allocation(sn, s.Key()); lost {
+			duplicates[s.Key()] = cmp.Or(ss.duplicates[s.Key()], now)
+			if now.Sub(duplicates[s.Key()]) < duplicateRest {
+				continue
+			}
+		}
 		if v.Chosen(s.Key(), mayAssign(sn, s)) == ss.Self {
 			waiting = append(waiting, s)
 		}
 	}
+	ss.duplicates = duplicates
 	var errs []error
 	for len(waiting) > 0 {
 		done, err := ss.assignSome(ctx, waiting[:min(len(waiting), vipsPerWrite)])
@@ -143,11 +151,8 @@ func (ss *Services) vipOps(sn *state.Snapshot, picker *ipam.Picker, s spec.Servi
 		return nil, fmt.Errorf("its allocated address cannot be read (%w): upgrade nodenet on this node, or remove "+
 			"the service and add it again", err)
 	}
-	old, _ := state.Claim[state.VIP](&rec)
-	var vip state.VIP
-	if old != nil && !allocatedTwice(sn, s.Key(), state.ByAddr(old.Addr), lacksVIP) {
-		vip.Addr = old.Addr
-	}
+	old, _ := allocation(sn, s.Key())
+	vip := state.VIP{Addr: old.Addr}
 	if s.External != "" {
 		return nil, nil
 	}
@@ -165,8 +170,7 @@ func (ss *Services) vipOps(sn *state.Snapshot, picker *ipam.Picker, s spec.Servi
 			key := fmt.Sprintf("%d/%s", p.Port, p.Protocol)
 			switch {
 			case p.NodePort != 0 || p.Last != 0: // a range has none
-			case old != nil && old.NodePorts[key] != 0 &&
-				!allocatedTwice(sn, s.Key(), state.ByPort(old.NodePorts[key]), lacksNodePort(old.NodePorts[key])):
+			case old.NodePorts[key] != 0:
 				vip.NodePorts[key] = old.NodePorts[key]
 			default:
 				taken := append(portsOf(vip.NodePorts), ipam.PublishedPorts(sn, p.Protocol, first, last)...)
@@ -184,25 +188,38 @@ func (ss *Services) vipOps(sn *state.Snapshot, picker *ipam.Picker, s spec.Servi
 	return []state.Op{state.Put(state.Cluster, state.KindVIP, s.Key(), vip)}, nil
 }
 
-// allocatedTwice reports whether a service has lost an allocation to another service that has it too. That happens if
-// one side of a partition removes the service and reuses its address, while the other side writes it again.
-func allocatedTwice(sn *state.Snapshot, key string, what state.Term, lost func(*state.ServiceView) bool) bool {
-	for rec := range state.Find[state.VIP](sn, what) {
-		if rec.ID.Key != key {
-			s := sn.View().Service(key)
-			return s != nil && lost(s)
-		}
+// duplicateRest is how long two services have one allocation before the loser gets a new one. The removal of one of
+// them may not have arrived yet.
+const duplicateRest = 10 * time.Second
+
+// allocation returns what was allocated for a service, without what it has lost to another service with the same
+// allocation. That happens if one side of a partition removes the service and reuses its address, while the other side
+// writes it again.
+func allocation(sn *state.Snapshot, key string) (kept state.VIP, lostAny bool) {
+	old, ok := state.Lookup[state.VIP](sn, state.ID{Class: state.Cluster, Kind: state.KindVIP, Key: key})
+	if !ok {
+		return kept, false
 	}
-	return false
+	shares := func(what state.Term) *state.ServiceView {
+		for rec := range state.Find[state.VIP](sn, what) {
+			if rec.ID.Key != key {
+				return sn.View().Service(key)
+			}
+		}
+		return nil
+	}
+	if s := shares(state.ByAddr(old.Addr)); s == nil || !lacksVIP(s) {
+		kept.Addr = old.Addr
+	}
+	kept.NodePorts = maps.Clone(old.NodePorts)
+	maps.DeleteFunc(kept.NodePorts, func(_ string, port uint16) bool {
+		s := shares(state.ByPort(port))
+		return s != nil && !slices.ContainsFunc(s.Ports, func(p spec.ServicePort) bool { return p.NodePort == port })
+	})
+	return kept, kept.Addr != old.Addr || len(kept.NodePorts) < len(old.NodePorts)
 }
 
 func lacksVIP(s *state.ServiceView) bool { return !s.VIP.IsValid() && !s.VIP6.IsValid() }
-
-func lacksNodePort(port uint16) func(*state.ServiceView) bool {
-	return func(s *state.ServiceView) bool {
-		return !slices.ContainsFunc(s.Ports, func(p spec.ServicePort) bool { return p.NodePort == port })
-	}
-}
 
 func portsOf(m map[string]uint16) []uint16 {
 	out := make([]uint16, 0, len(m))

@@ -50,6 +50,10 @@ func TestAllocatedTwice(t *testing.T) {
 		vip.NodePorts["81/tcp"] = uint16(30081 + i)
 		env.Put(putService(s), state.Put(state.Cluster, state.KindVIP, s.Key(), vip))
 	}
+	if err := ss.assignVIPs(t.Context()); err != nil || len(env.View().Conflicts) != 2 {
+		t.Fatalf("while a removal may still arrive: %v, conflicts %v", err, env.View().Conflicts)
+	}
+	ss.Now = func() time.Time { return time.Now().Add(duplicateRest) }
 	if err := ss.assignVIPs(t.Context()); err != nil {
 		t.Fatal(err)
 	}

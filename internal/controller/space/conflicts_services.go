@@ -21,6 +21,7 @@ func serviceConflicts(sn *state.Snapshot, v *state.View) (out []state.Conflict) 
 		} else if s.HealthPort != 0 {
 			health[s.HealthPort] = s
 		}
+		out = append(out, repeatedNodePorts(s)...)
 		for _, a := range s.Addresses {
 			for _, first := range external[a] {
 				if port := sharedPort(first, s); port != "" && first != s {
@@ -35,6 +36,21 @@ func serviceConflicts(sn *state.Snapshot, v *state.View) (out []state.Conflict) 
 		out = append(out, state.Conflict{What: rec.ID.String(), Winner: "the removal of " + string(rec.ID.Object()),
 			Loser: written(v, &rec), Detail: "its service was removed: to use it, add the service again with backend " +
 				b.String()})
+	}
+	return out
+}
+
+// repeatedNodePorts returns the node ports that a service names for two of its own ports.
+func repeatedNodePorts(s *state.ServiceView) (out []state.Conflict) {
+	for i, p := range s.Ports {
+		for _, first := range s.Ports[:i] {
+			if p.NodePort != 0 && p.NodePort == first.NodePort && p.Protocol == first.Protocol {
+				out = append(out, state.Conflict{What: fmt.Sprintf("node port %d/%s", p.NodePort, p.Protocol),
+					Winner: fmt.Sprint(s.FullName(), ":", first.Port), Loser: fmt.Sprint(s.FullName(), ":", p.Port),
+					Detail: "two ports of one service claim it: give one of them another"})
+				break
+			}
+		}
 	}
 	return out
 }
