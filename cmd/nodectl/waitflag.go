@@ -56,7 +56,8 @@ func (c *cli) addWait(cmd *cobra.Command) {
 		}
 		_, err := c.client().WaitFor(cmd.Context(), quorum.Quorum, time.Duration(timeout), func(api.Progress) {})
 		if err != nil {
-			return fmt.Errorf("the change is stored on this node and is not undone, but --wait %s failed: %w", &quorum, err)
+			return fmt.Errorf("the change is stored on this node and is not undone, but --wait %s failed: %w",
+				&quorum, err)
 		}
 		return nil
 	}

@@ -311,3 +311,19 @@ func TestNodePortTwiceInOneService(t *testing.T) {
 		t.Errorf("conflicts %q", got)
 	}
 }
+
+func TestMarkOfAbandonedFileIsDeleted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := open(t)
+		c.run(db(1), removeName)
+		time.Sleep(25 * time.Hour)
+		c.apply("other", "", denial, "add policy db.default")
+		var marks []string
+		for rec := range state.All[state.Applied](c.Store.Snapshot()) {
+			marks = append(marks, rec.ID.Key)
+		}
+		if d := cmp.Diff([]string{"policy db.default", "service db.default"}, marks); d != "" {
+			t.Errorf("marks (-want +got):\n%s", d)
+		}
+	})
+}

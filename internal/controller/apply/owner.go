@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"nodenet/api"
 	"nodenet/internal/state"
@@ -116,6 +117,20 @@ func (p *plan) release(exist map[ref]string) (ops []state.Op) {
 	}
 	p.warn("no longer in the file, and kept without --prune", left)
 	p.warn("not pruned, because a command has changed it since the file made it", replaced)
+	return ops
+}
+
+// markRest is the age from which the mark of a removed object is deleted. Until then its file can warn of it.
+const markRest = 24 * time.Hour
+
+// abandoned deletes the marks of objects that commands have removed, for files that may never be applied again. Only
+// requests add marks, so this bounds their number. All members must be current, or one may still have the object.
+func (p *plan) abandoned() (ops []state.Op) {
+	for r, m := range p.marks {
+		if _, exists := p.after.written[r]; !exists && !p.after.unreadable[r] && p.Now().Sub(m.At.Go()) > markRest {
+			ops = append(ops, state.Del(state.Cluster, state.KindApplied, r.String()))
+		}
+	}
 	return ops
 }
 

@@ -68,6 +68,8 @@ func (p *plan) ops(current bool) []state.Op {
 		for r := range p.wanted {
 			ops = append(ops, state.Whole(r.object()))
 		}
+	} else {
+		ops = append(ops, p.abandoned()...)
 	}
 	return ops
 }

@@ -2,6 +2,7 @@ package service
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"nodenet/internal/state"
@@ -42,7 +43,10 @@ func (ss *Services) orphanOps(sn *state.Snapshot, now time.Time, synced bool) (o
 	}
 	if synced { // before that, the backend may be yet to come
 		for rec := range sn.StrayBackends() {
-			orphan(rec.ID, serviceRest)
+			// A node out of reach may have added the service again.
+			if !slices.ContainsFunc(v.Nodes, func(n state.NodeView) bool { return !n.State.Living() }) {
+				orphan(rec.ID, serviceRest)
+			}
 		}
 		for rec := range state.All[state.Admin](sn) {
 			if !v.MayHaveBackend(rec.ID.Key) {
