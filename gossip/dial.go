@@ -161,7 +161,7 @@ func (g *Gossip) refreshTargets() {
 }
 
 // large reports whether there are too many other nodes for a link to each.
-func (g *Gossip) large() bool { return len(g.monitor.Table())-1 > maxMesh }
+func (g *Gossip) large() bool { return g.monitor.Size()-1 > maxMesh }
 
 // due picks the addresses to dial now and marks them; settled says that there
 // are links enough, or one to each target.

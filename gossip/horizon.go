@@ -52,9 +52,11 @@ func (e *extents) note(peer state.NodeID, asOf state.HLC, others []extent, limit
 	}
 }
 
-func (e *extents) list() []extent {
+func (e *extents) list(sn *state.Snapshot) []extent {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	horizon := sn.Horizon().Before // only former members are behind it
+	maps.DeleteFunc(e.held, func(id state.NodeID, h state.HLC) bool { return h < horizon && sn.EpochOf(id) == 0 })
 	out := make([]extent, 0, len(e.held))
 	for id, h := range e.held {
 		out = append(out, extent{id, h})

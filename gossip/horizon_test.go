@@ -74,7 +74,8 @@ func (n *fleetNode) start() {
 }
 
 func (n *fleetNode) join() {
-	write(n.f.t, n.s, state.Put(state.Owner, state.KindNode, "self", state.Node{Name: n.id.Short(), BootID: n.f.now.String()}))
+	write(n.f.t, n.s, state.Put(state.Owner, state.KindNode, "self", state.Node{Name: n.id.Short(), BootID: n.f.now.String(),
+		Features: state.Features()}))
 }
 
 func (n *fleetNode) put(key, value string) {

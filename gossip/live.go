@@ -27,7 +27,14 @@ func (g *Gossip) newMonitor() *liveness.Monitor {
 		Ask: func(ctx context.Context, ids []state.NodeID) {
 			g.wg.Go(func() { g.o.Part.Do(func() { g.askLiving(ctx, ids) }) })
 		},
-		NodesChanged: func() {
+		NodesChanged: func(expired []state.NodeID) {
+			g.mu.Lock()
+			for _, id := range expired {
+				if g.links[id] == nil {
+					delete(g.peers, id)
+				}
+			}
+			g.mu.Unlock()
 			g.readTunnels()
 			g.closeEvicted()
 			reconcile.Wake(g.wakeDial)

@@ -180,7 +180,7 @@ func (r *replica) handle(s *session, f frame) outcome {
 			end := &done{More: more, Fresh: r.isFresh(), AsOf: sn.AsOf(), Caught: !behind && r.tells(sn, f),
 				Horizon: sn.Horizon().Before}
 			if f.Whole {
-				end.Extents = r.extents.list()
+				end.Extents = r.extents.list(sn)
 			}
 			o.reply = append(reply, end)
 			if behind {
@@ -190,7 +190,7 @@ func (r *replica) handle(s *session, f frame) outcome {
 			d := s.digest(sn)
 			d.Answer, d.More, d.Fresh, d.Behind = true, more, r.isFresh(), behind
 			if d.Whole = f.Whole; d.Whole {
-				d.Extents = r.extents.list()
+				d.Extents = r.extents.list(sn)
 			}
 			s.more = more
 			o.reply = append(reply, d)

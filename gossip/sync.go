@@ -84,7 +84,7 @@ func (g *Gossip) pace(ctx context.Context, began time.Time) {
 	if !g.large() {
 		return
 	}
-	rest := 4*time.Since(began) + time.Duration(len(g.monitor.Table()))*time.Millisecond/2 + g.lag.slack()/4
+	rest := 4*time.Since(began) + time.Duration(g.monitor.Size())*time.Millisecond/2 + g.lag.slack()/4
 	select {
 	case <-ctx.Done():
 	case <-time.After(min(rest, g.t.sync)):

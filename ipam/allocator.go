@@ -1,6 +1,7 @@
 package ipam
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
 	"sync"
@@ -159,6 +160,21 @@ func (a *Allocator) sticky(network, id, name string, now time.Time, d time.Durat
 		}
 	}
 	return addr, ok
+}
+
+// dropRemoved releases the memory for networks that self no longer has. Callers hold mu.
+func (a *Allocator) dropRemoved(sn *state.Snapshot, self state.NodeID, now time.Time) {
+	removed := func(name string) bool {
+		return !sn.Has(state.ID{Class: state.Owner, Kind: state.KindNetwork, Owner: self, Key: name})
+	}
+	maps.DeleteFunc(a.cursor, func(k cursorKey, _ netip.Addr) bool { return removed(k.network) })
+	maps.DeleteFunc(a.rests, func(_ restKey, r rest) bool { return now.Sub(r.at) > machineOff })
+	if len(a.rests) == 0 {
+		a.rests = nil
+	}
+	if a.index != nil {
+		maps.DeleteFunc(a.index.nets, func(name string, n *netTable) bool { return n.empty() && removed(name) })
+	}
 }
 
 // given notes that an address was picked.

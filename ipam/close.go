@@ -26,6 +26,7 @@ func (a *Allocator) CloseBlocks(sn *state.Snapshot, self state.NodeID, now time.
 	if now.Sub(a.born) < DefaultRest { // what rested before a restart is not known
 		return nil
 	}
+	a.dropRemoved(sn, self, now)
 	for _, b := range a.unused(sn, self, now, machineOff) {
 		ops = append(ops, closeOp(b))
 	}

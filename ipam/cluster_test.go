@@ -71,7 +71,7 @@ func (l *faultLog) hasCrashed() bool {
 	return l.crashed
 }
 
-func (l *faultLog) Commit(batch []state.Record, _ []state.Head, _ []state.ID) error {
+func (l *faultLog) Commit(batch []state.Record, _ []state.Head, remove []state.ID) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.crashed || l.next == crashBefore {
@@ -80,6 +80,9 @@ func (l *faultLog) Commit(batch []state.Record, _ []state.Head, _ []state.ID) er
 	}
 	for _, r := range batch {
 		l.records[r.ID] = r
+	}
+	for _, id := range remove {
+		delete(l.records, id)
 	}
 	if l.next == crashAfter {
 		l.crashed = true

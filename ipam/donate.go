@@ -30,81 +30,7 @@ type Ask struct {
 // than that is given in several.
 const maxGift = 32
 
-// ringSeat is a ring of one address. Who owns it may make new rings. No
-// network can have its name.
-const ringSeat = "(rings)"
-
-var seatPrefix = netip.MustParsePrefix("0.0.0.0/32")
-
-// Bootstrap returns the ops that give what nobody owns of each ring to self, and
-// with the first of them the right to make rings. Only the founder
-// of a cluster may run it on a table without ranges; everybody else must have
-// synced first. From then on it does nothing on any node but the one that has
-// that right: two nodes that learn of a new network together do not both found
-// its ring (Grow asks the one that may). Local networks must be left out.
-func Bootstrap(sn *state.Snapshot, self state.NodeID, ringID string, specs []Spec) []state.Op {
-	if !MayFound(sn, self, ringID) {
-		return nil
-	}
-	var ops []state.Op
-	// As high as the right to make rings: above what a founder whose right was
-	// taken over may have made without anybody hearing of it.
-	gen := uint64(1)
-	if seat := Resolve(sn, ringSeat, ringID); seat != nil {
-		gen = seat.gen(seatPrefix)
-	} else {
-		specs = append([]Spec{{Ring: ringSeat, Prefix: seatPrefix}}, specs...)
-	}
-	for _, s := range specs {
-		for _, p := range s.missing(Resolve(sn, s.Ring, ringID)) {
-			ops = append(ops, rangeOp(state.Range{Ring: s.Ring, RingID: ringID, Prefix: p, Owner: self}, gen))
-		}
-	}
-	return ops
-}
-
-// missing returns what of the prefix no node owns: all of it while there is no ring, and
-// the new part after the range of a network has changed.
-func (s Spec) missing(r *Ring) []netip.Prefix {
-	switch {
-	case s.Ring == "" || !s.Prefix.IsValid():
-		return nil
-	case r == nil:
-		return []netip.Prefix{s.Prefix.Masked()}
-	case s.Ring == state.RingServices || s.Ring == state.RingNodePorts:
-		return nil
-	}
-	var known []addrRange
-	for _, p := range r.Parts {
-		known = append(known, addrRange{p.From, p.To})
-	}
-	return prefixes(subtract([]addrRange{rangeOf(s.Prefix)}, normal(known)))
-}
-
-// MayFound reports whether self may make new rings: it has that right, or
-// nobody is known to.
-func MayFound(sn *state.Snapshot, self state.NodeID, ringID string) bool {
-	return Founder(sn, ringID) == "" || founds(sn, self, ringID)
-}
-
-// founds reports whether self has the right to make rings. One that it took
-// over counts once that is confirmed.
-func founds(sn *state.Snapshot, self state.NodeID, ringID string) bool {
-	r := Resolve(sn, ringSeat, ringID)
-	return r != nil && r.Parts[0].Owner == self && r.Parts[0].Until != state.Unconfirmed
-}
-
-// Founder returns the node that may make new rings, or "". A ring of its own
-// says so, because a part of another ring may be known here without its start.
-func Founder(sn *state.Snapshot, ringID string) state.NodeID {
-	r := Resolve(sn, ringSeat, ringID)
-	if r == nil {
-		return ""
-	}
-	return r.Parts[0].Owner
-}
-
-// Donate returns the ops by which self, the owner, hands space to a.To: half
+// Donate returns the ops by which self, the owner, hands space to a.To: about half
 // of what it can spare in aligned blocks, or exactly a.Want. It never gives a
 // block that it opened, nor one that holds an address in use or that a third
 // node's Nodefile pins. No ops and no error mean that a.To owns more than it
@@ -115,12 +41,12 @@ func Donate(sn *state.Snapshot, self state.NodeID, ringID string, a Ask) ([]stat
 	if !a.To.Valid() || a.To == self {
 		return nil, fmt.Errorf("donate %s: %q is not another node", title(a.Ring), a.To)
 	}
-	if a.Ring == ringSeat {
+	if slices.Contains(seats, a.Ring) {
 		return nil, fmt.Errorf("donate %s: only a node that leaves gives that away: %w", title(a.Ring), ErrInUse)
 	}
 	var ops []state.Op
 	ring := Resolve(sn, a.Ring, ringID)
-	if founds(sn, self, ringID) {
+	if Founder(sn, ringID) != "" {
 		ops = Bootstrap(sn, self, ringID, []Spec{a.Spec})
 	}
 	if len(ops) > 0 {
@@ -202,8 +128,8 @@ func (s addrRange) String() string {
 	return s.from.String() + "-" + s.to.String()
 }
 
-// half picks half of the units, rounded up, in as few pieces as it can: the
-// largest first, from the top of the range.
+// half picks up to half of the units, rounded up, in as few pieces as it can: the largest first, from the top of the
+// range. It stops a quarter short, since each further piece would be smaller and cost a record.
 func half(spare []netip.Prefix, bits int) []netip.Prefix {
 	var total uint64
 	for _, p := range spare {
@@ -212,7 +138,7 @@ func half(spare []netip.Prefix, bits int) []netip.Prefix {
 	left := total - total/2
 	pieces := slices.Clone(spare)
 	var out []netip.Prefix
-	for left > 0 && len(pieces) > 0 && len(out) < maxGift {
+	for slack := left / 4; left > slack && len(pieces) > 0 && len(out) < maxGift; {
 		slices.SortFunc(pieces, func(a, b netip.Prefix) int {
 			return cmp.Or(cmp.Compare(a.Bits(), b.Bits()), b.Addr().Compare(a.Addr()))
 		})

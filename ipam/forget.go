@@ -41,7 +41,7 @@ func Forget(sn *state.Snapshot, self state.NodeID, ringID string, node state.Nod
 			take(r.Ring, r.From, pending(Resolve(sn, r.Ring, ringID), self, &rec))
 		}
 	}
-	for _, name := range append(spaces(sn, ringID), ringSeat) {
+	for _, name := range append(spaces(sn, ringID), seats...) {
 		if ring := Resolve(sn, name, ringID); ring != nil && node != "" {
 			take(name, node, ring.Owned(node))
 		}
@@ -184,7 +184,7 @@ func (w *yield) endpoints() {
 		old, next := rec.Version.Epoch <= w.epoch, *ep
 		for _, a := range ep.Addrs {
 			ring := w.ring(ep.Network)
-			if local[ep.Network] || !w.lost(ring, netip.PrefixFrom(a, a.BitLen()), old) {
+			if local[ep.Network] || ep.Leases() || !w.lost(ring, netip.PrefixFrom(a, a.BitLen()), old) {
 				continue
 			}
 			owner, ok := ring.Part(a)
@@ -244,7 +244,7 @@ func Orphans(sn *state.Snapshot, ringID string) []state.Conflict {
 	var out []state.Conflict
 	for rec, ep := range state.All[state.Endpoint](sn) {
 		ring, node := w.ring(ep.Network), rec.ID.Owner
-		if ring == nil || gone.Record(&rec) {
+		if ring == nil || gone.Record(&rec) || ep.Leases() {
 			continue
 		}
 		for _, a := range ep.Addrs {

@@ -21,7 +21,7 @@ const askTimeout = 5 * time.Second
 
 // AskTimeout returns how long a donor may take. In a large cluster it may have many requests before this one.
 func AskTimeout(sn *state.Snapshot) time.Duration {
-	if len(sn.Live()) > FewNodes {
+	if sn.Size() > FewNodes {
 		return 3 * askTimeout
 	}
 	return askTimeout
@@ -52,11 +52,15 @@ func ServeAsk(ctx context.Context, store *state.Store, self state.NodeID, ringID
 	return RingRecords(store.Snapshot(), a.Ring, ringID), nil
 }
 
-// RingRecords returns the records of a ring, as a donor sends them; "": of all rings.
+// RingRecords returns the records of a ring that still count, as a donor sends them; "": of all rings.
 func RingRecords(sn *state.Snapshot, ring, ringID string) []state.Record {
 	var out []state.Record
 	for rec, r := range state.All[state.Range](sn) {
-		if (ring == "" || r.Ring == ring) && r.RingID == ringID {
+		if ring != "" && r.Ring != ring || r.RingID != ringID {
+			continue
+		}
+		c := claim{Prefix: r.Prefix, Gen: rec.Version.Gen}
+		if r.Ring == ringClaims || !c.Superseded(Resolve(sn, r.Ring, ringID).Parts) {
 			out = append(out, rec)
 		}
 	}
@@ -111,13 +115,10 @@ func Grow(ctx context.Context, store *state.Store, self state.NodeID, ringID str
 
 // makeRing founds a ring that is missing when that falls to self.
 func makeRing(ctx context.Context, store *state.Store, self state.NodeID, ringID string, spec Spec) error {
-	if sn := store.Snapshot(); len(spec.missing(Resolve(sn, spec.Ring, ringID))) == 0 || !founds(sn, self, ringID) {
+	if len(spec.creatable(store.Snapshot(), self, ringID)) == 0 {
 		return nil
 	}
 	_, err := store.Write(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
-		if !founds(sn, self, ringID) {
-			return nil, nil
-		}
 		return Bootstrap(sn, self, ringID, []Spec{spec}), nil
 	})
 	if err != nil {
@@ -199,17 +200,8 @@ func rank(l state.Live) int {
 func nextDonor(sn *state.Snapshot, ring *Ring, self state.NodeID, ringID string, spec Spec, want netip.Prefix,
 	asked map[state.NodeID]error) (state.NodeID, error) {
 	if missing := spec.missing(ring); len(missing) > 0 {
-		f := Founder(sn, ringID)
-		err, done := asked[f]
-		switch {
-		case !done && f != "" && f != self:
-			return f, nil
-		case missing[0] != spec.Prefix.Masked(): // others may have some of the rest
-		case done:
-			return "", fmt.Errorf("grow %s: %w for %s: only %[4]s can make it: start %[4]s, or, if it is gone for good, "+
-				"type `nodectl node forget %[4]s` (%[5]v)", title(spec.Ring), ErrNoRing, spec.Prefix, nodeName(sn, f), err)
-		default:
-			return "", fmt.Errorf("grow %s: %w", title(spec.Ring), ErrNoRing)
+		if to, err := nextCreator(sn, self, ringID, spec, missing, want, asked); to != "" || err != nil {
+			return to, err
 		}
 	}
 	if want.IsValid() {
@@ -217,7 +209,7 @@ func nextDonor(sn *state.Snapshot, ring *Ring, self state.NodeID, ringID string,
 	}
 	hs := slices.DeleteFunc(holdings(sn, ring, self, spec), func(h holding) bool { return h.node == self })
 	live := sn.Live()
-	if len(live) > FewNodes {
+	if sn.Size() > FewNodes {
 		scatter(hs, self)
 	}
 	slices.SortFunc(hs, func(a, b holding) int {
@@ -238,6 +230,30 @@ func nextDonor(sn *state.Snapshot, ring *Ring, self state.NodeID, ringID string,
 		}
 	}
 	return "", exhausted(sn, ring, self, spec, asked)
+}
+
+// nextCreator returns which node to ask for addresses that nobody owns. Without one it fails, unless the owners of the
+// rest can serve the request.
+func nextCreator(sn *state.Snapshot, self state.NodeID, ringID string, spec Spec, missing []addrRange, want netip.Prefix,
+	asked map[state.NodeID]error) (state.NodeID, error) {
+	wanted := rangeOf(cmp.Or(want, spec.Prefix))
+	needed := covers(missing, wanted)
+	err := fmt.Errorf("grow %s: %w", title(spec.Ring), ErrNoRing)
+	for _, id := range []state.NodeID{Founder(sn, ringID), Deputy(sn, ringID)} {
+		if id == "" || id == self || len(intersect(spec.creatable(sn, id, ringID), []addrRange{wanted})) == 0 {
+			continue
+		}
+		cause, done := asked[id]
+		if l := sn.Live()[id]; !done && (needed || l.State != state.Dead && !l.Stalled) {
+			return id, nil
+		}
+		err = fmt.Errorf("grow %s: %w for %s: only %[4]s can make it: start %[4]s, or, if it is gone for good, "+
+			"type `nodectl node forget %[4]s` (%[5]v)", title(spec.Ring), ErrNoRing, wanted, nodeName(sn, id), cause)
+	}
+	if !needed {
+		return "", nil
+	}
+	return "", err
 }
 
 // FewNodes is up to how many nodes all ask the owner with the most to spare.

@@ -106,6 +106,8 @@ type Spec struct {
 	// configured node ports). Zero: the whole prefix.
 	First netip.Addr `cbor:"7,keyasint,omitempty"`
 	Last  netip.Addr `cbor:"8,keyasint,omitempty"`
+	// Deputy is the part of the prefix that only the deputy may create; zero: none.
+	Deputy netip.Prefix `cbor:"10,keyasint,omitzero"`
 	// Reserved addresses are nobody's to have: the resolver's.
 	Reserved []netip.Addr `cbor:"-"`
 }
@@ -113,7 +115,7 @@ type Spec struct {
 // NetworkSpec returns the ring of a network. Local networks have none: the
 // caller must leave them out.
 func NetworkSpec(n spec.Network) Spec {
-	return Spec{Ring: n.Name, Prefix: n.Prefix.Masked(), Block: BlockBits(n)}
+	return Spec{Ring: n.Name, Prefix: n.Prefix.Masked(), Block: BlockBits(n), Deputy: deputyShare(&n)}
 }
 
 // ServicesSpec returns the ring of the service VIPs; reserved as in Picker.VIP.
@@ -211,7 +213,7 @@ func title(ring string) string {
 		return "services"
 	case state.RingNodePorts:
 		return "node ports"
-	case ringSeat:
+	case ringSeat, ringDeputy:
 		return "the right to make rings"
 	}
 	return "network " + ring

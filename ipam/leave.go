@@ -60,12 +60,12 @@ func HandOver(ctx context.Context, store *state.Store, self state.NodeID, ringID
 // transaction that finds nothing which the heir does not hold.
 func tellAndWrite(ctx context.Context, store *state.Store, to state.NodeID, heir Heir,
 	know func(*state.Snapshot) []state.Record, fn func(*state.Snapshot) ([]state.Op, error)) error {
+	told := map[state.ID]state.Version{}
 	for range handOverTries {
-		recs := know(store.Snapshot())
+		recs := slices.DeleteFunc(know(store.Snapshot()), func(r state.Record) bool { return told[r.ID] == r.Version })
 		if err := heir.Take(ctx, to, recs); err != nil {
 			return err
 		}
-		told := make(map[state.ID]state.Version, len(recs))
 		for i := range recs {
 			told[recs[i].ID] = recs[i].Version
 		}
@@ -136,14 +136,13 @@ func Leave(sn *state.Snapshot, self state.NodeID, ringID string, to state.NodeID
 	return ops
 }
 
-// leaveSeat returns the op that hands over the right to make rings, if self
-// has it.
-func leaveSeat(sn *state.Snapshot, self state.NodeID, ringID string, to state.NodeID) []state.Op {
-	if Founder(sn, ringID) != self {
-		return nil
+// leaveSeat returns the ops that hand over the seats that self has.
+func leaveSeat(sn *state.Snapshot, self state.NodeID, ringID string, to state.NodeID) (ops []state.Op) {
+	for _, name := range seats {
+		if seat := seatOf(sn, name, ringID); seat.Owner == self {
+			r := state.Range{Ring: name, RingID: ringID, Prefix: seatPrefix, Owner: to, Donor: self, Until: seat.Until}
+			ops = append(ops, rangeOp(r, seat.Gen+1))
+		}
 	}
-	seat := Resolve(sn, ringSeat, ringID)
-	r := state.Range{Ring: ringSeat, RingID: ringID, Prefix: seatPrefix, Owner: to, Donor: self,
-		Until: seat.Parts[0].Until}
-	return []state.Op{rangeOp(r, seat.gen(seatPrefix)+1)}
+	return ops
 }

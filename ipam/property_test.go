@@ -53,7 +53,13 @@ func simulate(t *testing.T, atLeast, atMost int, steps func(*rapid.T, *sim) map[
 			c := newCluster(t, rapid.IntRange(atLeast, atMost).Draw(t, "nodes"))
 			defer c.close()
 			found(t, c.nodes[0], simSpecs...)
-			t.Repeat(steps(t, &sim{cluster: c, acked: map[state.ID]netip.Addr{}, vips: map[string]state.VIP{}}))
+			m := &sim{cluster: c, acked: map[state.ID]netip.Addr{}, vips: map[string]state.VIP{}}
+			actions := steps(t, m)
+			if rapid.Bool().Draw(t, "compaction") {
+				m.upgrade(t)
+				actions["compact"] = m.compact
+			}
+			t.Repeat(actions)
 		})
 	})
 }

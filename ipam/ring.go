@@ -51,13 +51,15 @@ func ringsOf(sn *state.Snapshot) rings {
 			k := ringKey{r.Ring, r.RingID}
 			claims[k] = append(claims[k], claim{Prefix: r.Prefix, Owner: r.Owner, Gen: rec.Version.Gen, Until: r.Until})
 		}
+		ids := map[string][]string{}
 		for k, list := range claims {
+			ids[k.ring] = append(ids[k.ring], k.id)
 			all[k] = sync.OnceValue(func() *Ring {
 				r := resolve(list)
 				r.Name = k.ring
-				for other := range all {
-					if other.ring == k.ring && other != k {
-						r.Foreign = append(r.Foreign, other.id)
+				for _, id := range ids[k.ring] {
+					if id != k.id {
+						r.Foreign = append(r.Foreign, id)
 					}
 				}
 				slices.Sort(r.Foreign)

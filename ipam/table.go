@@ -30,6 +30,10 @@ type netTable struct {
 	newestAddr   netip.Addr              // its address, the highest where several are as new
 }
 
+func (n *netTable) empty() bool {
+	return len(n.own)+len(n.others)+len(n.leases)+len(n.reservations)+len(n.blocks) == 0
+}
+
 // holder is the endpoint with an address. Two may have one after a forced takeover, so
 // that one of them going does not free it.
 type holder struct {
@@ -105,7 +109,10 @@ func (t *table) apply(rec *state.Record) (gone *state.Endpoint) {
 		}
 	case state.KindReservation:
 		if network, addr, ok := splitAddrKey(rec.ID.Key); ok {
-			delete(t.net(network).reservations[addr], rec.ID)
+			all := t.net(network).reservations
+			if delete(all[addr], rec.ID); len(all[addr]) == 0 {
+				delete(all, addr)
+			}
 		}
 		if r, ok := state.Claim[spec.Reservation](rec); ok {
 			t.putReservation(rec.ID, r)

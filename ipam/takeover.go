@@ -40,9 +40,7 @@ const (
 	middle = round / 2
 )
 
-// ringClaims is a ring of one address, whose owner may take over space. No
-// network can have its name.
-const ringClaims = "(takeovers)"
+const ringClaims = state.RingClaims
 
 // ErrClaim: self holds no claim, or another node has claimed after it. Claim
 // again and ask the majority again.
@@ -99,7 +97,7 @@ func (k rounds) valid() bool { return k.mine > max(k.others, k.ranges) }
 func spaces(sn *state.Snapshot, ringID string) []string {
 	names := map[string]bool{}
 	for k := range ringsOf(sn) {
-		if k.id == ringID && k.ring != ringSeat && k.ring != ringClaims {
+		if k.id == ringID && !slices.Contains(seats, k.ring) && k.ring != ringClaims {
 			names[k.ring] = true
 		}
 	}
@@ -137,7 +135,7 @@ func Confirm(sn *state.Snapshot, self state.NodeID, ringID string,
 		}
 		ring := Resolve(sn, r.Ring, ringID)
 		r.Until = 0
-		if d := rest(r.Ring, r.From); d > 0 && r.Ring != ringSeat {
+		if d := rest(r.Ring, r.From); d > 0 && !slices.Contains(seats, r.Ring) {
 			r.Until = now.Add(d).Unix()
 		}
 		for _, r.Prefix = range pending(ring, self, &rec) {
@@ -176,14 +174,14 @@ func (w *yield) renew(forgotten bool) {
 			taken[r.Ring] = append(taken[r.Ring], rangeOf(r.Prefix))
 		}
 	}
-	for _, name := range append(spaces(w.sn, w.ringID), ringSeat) {
+	for _, name := range append(spaces(w.sn, w.ringID), seats...) {
 		ring := w.ring(name)
 		if ring == nil {
 			continue
 		}
 		for _, part := range ring.Parts {
 			r := state.Range{Ring: name, RingID: w.ringID, Owner: w.self, Until: part.Until}
-			if forgotten && name != ringSeat {
+			if forgotten && !slices.Contains(seats, name) {
 				r.Until = state.Unconfirmed
 			}
 			own := []addrRange{{part.From, part.To}}

@@ -44,8 +44,8 @@ type Options struct {
 	Slack func() time.Duration
 	// Pace waits after work that began at some time, so that events that come meanwhile share the next pass.
 	Pace func(ctx context.Context, began time.Time)
-	// NodesChanged is called after a change in the records of nodeKinds.
-	NodesChanged func()
+	// NodesChanged is called after a change in the records of nodeKinds, with the nodes whose records were dropped.
+	NodesChanged func(expired []state.NodeID)
 	// Withdrawn is called after a node has stopped serving.
 	Withdrawn func()
 }
@@ -76,6 +76,13 @@ func (m *Monitor) Table() map[state.NodeID]state.Live {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.track.live
+}
+
+// Size returns the number of nodes in Table, without former members.
+func (m *Monitor) Size() int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.track.size
 }
 
 // Frozen reports whether withdrawals are held back after a mass loss.
@@ -118,8 +125,10 @@ func (m *Monitor) Run(ctx context.Context) error {
 			}
 			switch {
 			case all:
+				expired := slices.DeleteFunc(nodes.known, func(id state.NodeID) bool { return sn.Has(state.SelfID(id)) })
 				nodes = nodesOf(sn)
-				m.o.NodesChanged()
+				m.drop(expired)
+				m.o.NodesChanged(expired)
 			case !returns:
 				continue
 			}
@@ -131,14 +140,30 @@ func (m *Monitor) Run(ctx context.Context) error {
 	}
 }
 
+// drop removes what is remembered of nodes, unless they are in the membership.
+func (m *Monitor) drop(ids []state.NodeID) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, id := range ids {
+		if p := m.track.members[id]; p == nil || !p.Up {
+			delete(m.track.members, id)
+			delete(m.track.copies, id)
+			delete(m.track.base, id)
+		}
+	}
+}
+
 // nodeKinds are the records that say which nodes there are, and where.
-var nodeKinds = []state.Kind{state.KindNode, state.KindEvicted, state.KindEncryption, state.KindWireGuard}
+var nodeKinds = []state.Kind{
+	state.KindNode, state.KindEvicted, state.KindForgotten, state.KindEncryption, state.KindWireGuard,
+}
 
 // nodeList is what Run wants of the node records.
 type nodeList struct {
-	known []state.NodeID
-	left  map[state.NodeID]bool
-	names map[state.NodeID]string
+	known     []state.NodeID
+	left      map[state.NodeID]bool
+	names     map[state.NodeID]string
+	forgotten int // of known, and not in left
 	// owners has the node whose record names an address; empty: several do.
 	owners map[netip.Addr]state.NodeID
 }
@@ -164,6 +189,12 @@ func nodesOf(sn *state.Snapshot) *nodeList {
 			l.left[id] = true
 		}
 	}
+	gone := sn.Gone()
+	for _, id := range l.known {
+		if gone.Node(id) && !l.left[id] {
+			l.forgotten++
+		}
+	}
 	return l
 }
 
@@ -171,7 +202,7 @@ func nodesOf(sn *state.Snapshot) *nodeList {
 func (m *Monitor) update(nodes *nodeList, last *map[state.NodeID]state.Live) time.Duration {
 	heard, slack := m.o.Heard(), m.o.Slack()
 	m.mu.Lock()
-	m.track.slack = slack
+	m.track.slack, m.track.forgotten = slack, nodes.forgotten
 	wasFrozen := m.track.freeze != nil
 	live, next := m.track.compute(time.Now(), nodes.known, nodes.left, heard)
 	frozen := m.track.freeze != nil

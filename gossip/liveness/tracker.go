@@ -37,7 +37,10 @@ type tracker struct {
 	slack    time.Duration // added to timeouts, because this node is late itself
 
 	// mark is how far a node's signed history is known; nil: not at all.
-	mark   func(state.NodeID) state.Mark
+	mark      func(state.NodeID) state.Mark
+	forgotten int // how many of the known nodes are
+	size      int // see Monitor.Size
+
 	doubts map[state.NodeID]doubt
 	base   map[state.NodeID]state.Mark // see CaughtUp; nil: it has not been yet
 }
@@ -144,11 +147,17 @@ func (k *tracker) compute(now time.Time, known []state.NodeID, left map[state.No
 		}
 	}
 	ids[k.self] = true
+	k.size = len(ids) - k.forgotten
+	for id := range left {
+		if ids[id] {
+			k.size--
+		}
+	}
 
 	// memberlist does not publish its suspicions. A member that answers
 	// neither on the stream nor to probes for this long is one. Without a link
 	// to each member, two lost probes would look the same.
-	overdue, meshed := max(k.t.Life, 3*time.Duration(up)*k.t.Probe)+k.slack, len(ids)-len(left)-1 <= FullMesh
+	overdue, meshed := max(k.t.Life, 3*time.Duration(up)*k.t.Probe)+k.slack, k.size-1 <= FullMesh
 	timed := meshed // time alone may change the result
 	out := make(map[state.NodeID]state.Live, len(ids))
 	for id := range ids {

@@ -25,7 +25,7 @@ type Handler = func(ctx context.Context, from state.NodeID, req []byte) ([]byte,
 func Handle[Q, A any](answer func(context.Context, state.NodeID, Q) (A, error)) Handler {
 	return func(ctx context.Context, from state.NodeID, req []byte) ([]byte, error) {
 		var q Q
-		if err := state.Decode(req, &q); err != nil {
+		if err := state.DecodeMessage(req, &q); err != nil {
 			return nil, fmt.Errorf("decode request: %w", err)
 		}
 		a, err := answer(ctx, from, q)
@@ -49,7 +49,7 @@ func Ask[A any](ctx context.Context, p Peers, to state.NodeID, method string, li
 	if err != nil {
 		return a, err
 	}
-	if err := state.Decode(resp, &a); err != nil {
+	if err := state.DecodeMessage(resp, &a); err != nil {
 		return a, fmt.Errorf("answer of %s: %w", to.Short(), err)
 	}
 	return a, nil

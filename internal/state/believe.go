@@ -3,6 +3,7 @@ package state
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -68,6 +69,9 @@ func (s *Store) provenHorizon(sn *Snapshot, to HLC) error {
 		return nil
 	}
 	members, _ := sn.Members()
+	if to > sn.Horizon().Extent && sn.outdated(members, to) {
+		return nil
+	}
 	for _, id := range members {
 		if held, ok := Lookup[Synced](sn, syncedID(id)); ok && id != s.self && held.Through < to {
 			return fmt.Errorf("tombstones collected up to %s, but node %s holds all records only up to %s: %w",
@@ -76,6 +80,16 @@ func (s *Store) provenHorizon(sn *Snapshot, to HLC) error {
 		}
 	}
 	return nil
+}
+
+// outdated reports whether this replica's list of members is older than a horizon, so that those which are behind it
+// may be long gone. The proof is an extent beyond it, signed by this node before its disk was reset, or by two others.
+func (sn *Snapshot) outdated(members []NodeID, horizon HLC) bool {
+	beyond := slices.DeleteFunc(slices.Clone(members), func(id NodeID) bool {
+		held, ok := Lookup[Synced](sn, syncedID(id))
+		return !ok || held.Through < horizon
+	})
+	return len(beyond) >= 2 || slices.Contains(beyond, sn.self)
 }
 
 func syncedID(id NodeID) ID { return ID{Class: Owner, Kind: KindSynced, Owner: id, Key: "self"} }

@@ -143,12 +143,14 @@ type step struct {
 	services                                                        []string
 }
 
-// addStep returns the steps with one more, as many of the last as are kept.
-func addStep(steps []*step, s *step) []*step {
+// addStep returns the steps with one more, as many of the last as are kept. Comparing all items of a view is
+// cheaper than following more references than it has items.
+func addStep(steps []*step, s *step, items int) []*step {
+	limit := min(keptRefs, keptSteps+items)
 	out := append(slices.Clone(steps[max(0, len(steps)-keptSteps+1):]), s)
 	refs := 0
 	for i := len(out) - 1; i >= 0; i-- {
-		if refs += len(out[i].endpoints) + len(out[i].services) + len(out[i].nodes); refs > keptRefs {
+		if refs += len(out[i].endpoints) + len(out[i].services) + len(out[i].nodes); refs > limit {
 			return slices.Clone(out[i+1:])
 		}
 	}

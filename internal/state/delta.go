@@ -147,6 +147,9 @@ func (b *batch) delta(c *checked) (int, error) {
 	if !b.s.news(d, held) {
 		return 0, nil // old by now
 	}
+	if c.whole() && b.next.refusesOwner(d) {
+		return 0, nil
+	}
 	if d.To == mark && held.Signed() {
 		b.signedTwice(d)
 	}

@@ -104,7 +104,7 @@ func (v *View) next(sn *Snapshot, edits []edit) *View {
 	d.conflictsStep()
 	d.changed.from, d.changed.to = v.Rev, d.Rev
 	changed := d.changed // a pointer into d would keep the old view alive, and through its steps all before it
-	d.steps = addStep(v.steps, &changed)
+	d.steps = addStep(v.steps, &changed, d.NumEndpoints()+d.NumServices()+len(d.Nodes))
 	return d.View
 }
 

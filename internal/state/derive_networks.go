@@ -96,15 +96,23 @@ func (d *derivation) leasesOf(network string) {
 }
 
 // clashes lists the networks of the cluster that this node cannot have, because of others
-// that it declares itself.
+// that it declares itself or that were added on its side of a partition.
 func clashes(sn *Snapshot, own map[string]*NetworkView) (list []Conflict) {
+	names := slices.Sorted(maps.Keys(own))
 	for _, shared := range allOf[ClusterNetwork](sn) {
 		n := (*spec.Network)(shared)
-		for _, name := range slices.Sorted(maps.Keys(own)) {
+		if mine := own[n.Name]; mine != nil && mine.OfCluster() {
+			continue
+		}
+		for _, name := range names {
 			o := &own[name].Network
 			why := ""
 			switch {
 			case o.OfCluster():
+				if why := n.Clash(o); why != "" && sn.Has(ID{Class: Cluster, Kind: KindClusterNetwork, Key: name}) {
+					list = append(list, Conflict{What: "network " + n.Name, Winner: "network " + name, Loser: "network " + n.Name,
+						Detail: why + ": remove one of the two with `nodectl network rm`"})
+				}
 			case name == n.Name:
 				why = spec.NetworkDiff(o, n)
 			default:

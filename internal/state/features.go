@@ -67,6 +67,7 @@ func features() []Feature {
 		NewFeature("trust-rules", "a rule of `nodectl trust`", func(*TrustRule) bool { return true }),
 		privateRoutes,
 		NewRule(FeatureWholeObjects, "concurrent changes that replace whole services and names"),
+		NewRule(FeatureCompaction, "compaction of the cluster state and failover of `network add`"),
 		NewFeature("lan-peers", "`peer` of a network on a LAN", hasLANPeers),
 		NewFeature("cluster-lan-peers", "`--peer` of a network on a LAN", func(n *ClusterNetwork) bool {
 			return hasLANPeers((*spec.Network)(n))

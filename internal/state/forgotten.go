@@ -20,6 +20,8 @@ type Forgotten struct {
 	Name  string    `json:"name,omitempty" cbor:"4,keyasint,omitempty"`
 	// Forced: without the consent of a majority.
 	Forced bool `json:"forced,omitempty" cbor:"5,keyasint,omitempty"`
+	// Expired: the node's records are dropped; see ExpireForgotten.
+	Expired bool `json:"-" cbor:"6,keyasint,omitempty"`
 }
 
 // Validate implements value.

@@ -20,7 +20,7 @@ import (
 //     extent says that they hold everything of that age.
 //
 // The horizon is kept as a record of this replica's own: it does not travel
-// with the others, and no bucket counts it. Ring records have no tombstones.
+// with the others, and no bucket counts it.
 
 // KindHorizon is the kind of the record that holds a replica's horizon. It
 // exists once, under the key "local", and is never sent.
@@ -157,6 +157,7 @@ func (s *Store) RaiseHorizon(to HLC) (int, error) {
 			s.clock.Observe(to)
 		}
 		n = b.sweep(h.Before)
+		b.compact()
 		return nil
 	})
 	return n, err
@@ -189,15 +190,15 @@ func (s *Store) ReplaceBucket(bucket int, horizon HLC, recs []Record, rewrite bo
 	}
 	n := 0
 	err := s.step(func(b *batch) error {
-		n = b.merge(recs, 0)
+		n = b.merge(b.pruneRings(recs), 0)
 		var gone, newer []*Record
 		for r := range b.next.tables.inBucket(bucket) {
 			v, held := theirs[r.ID]
 			switch {
-			case r.ID.Class == Ring || !r.ID.counted():
+			case !r.ID.counted():
 			case !held && r.Version.HLC <= horizon:
 				gone = append(gone, r)
-			case rewrite && (!held || Compare(r.ID.Class, v, r.Version) < 0):
+			case rewrite && r.ID.Class != Ring && (!held || Compare(r.ID.Class, v, r.Version) < 0):
 				newer = append(newer, r)
 			}
 		}

@@ -65,3 +65,10 @@ func (in *interner) labels(m map[string]string) map[string]string {
 	in.sets[string(in.key)] = m
 	return m
 }
+
+// reset releases the strings of records that are gone.
+func (in *interner) reset() {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.texts, in.sets = nil, nil
+}

@@ -185,6 +185,20 @@ func Encode(v any) ([]byte, error) { return encMode.Marshal(v) }
 // Decode parses CBOR with the limits that hold for bytes from outside.
 func Decode(b []byte, v any) error { return decMode.Unmarshal(b, v) }
 
+// DecodeMessage is Decode for a request or response of a member, whose lists may grow with the cluster. The size of a
+// frame bounds them.
+func DecodeMessage(b []byte, v any) error { return messageMode.Unmarshal(b, v) }
+
+var messageMode = func() cbor.DecMode {
+	o := decMode.DecOptions()
+	o.MaxArrayElements = 1 << 17
+	dm, err := o.DecMode()
+	if err != nil {
+		panic(err)
+	}
+	return dm
+}()
+
 // sameValue reports whether two decoded values are equal.
 func sameValue(a, b any) bool { return reflect.DeepEqual(a, b) }
 

@@ -9,8 +9,8 @@ import (
 
 // Log makes changes of the tables durable. Commit returns when they would
 // survive a crash; they are all saved, or none. It puts records and heads in the
-// place of those with their IDs, then removes records. The Store makes one call
-// at a time.
+// place of those with their IDs, then removes records. An empty head need not be
+// kept. The Store makes one call at a time.
 type Log interface {
 	Commit(records []Record, heads []Head, remove []ID) error
 }

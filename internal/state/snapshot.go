@@ -38,6 +38,9 @@ type Head struct {
 	Key  []byte `cbor:"6,keyasint,omitempty"`
 }
 
+// Empty reports whether the head names nothing but its owner.
+func (h *Head) Empty() bool { return h.Mark == Mark{} && h.Floor == Mark{} && len(h.Key) == 0 }
+
 // Live is the state of one node in the membership.
 type Live struct {
 	State   Liveness

@@ -198,6 +198,9 @@ func NewStore(o Options) (*Store, error) {
 	b.heal()
 	b.sweep(b.horizon().Before) // a crash came between the horizon and what it collects
 	for _, h := range o.Heads {
+		if h.Empty() && b.entry(h.Owner) == nil {
+			continue
+		}
 		e := b.edit(h.Owner)
 		e.head.Floor = h.Floor
 		// Records beyond the head come from a version that did not sign.
@@ -315,7 +318,7 @@ func (s *Store) Merge(recs []Record, durable bool) (n int, err error) {
 		}
 	}
 	err = s.do(context.Background(), &request{durable: durable, merge: func(b *batch) error {
-		n = b.merge(recs, b.stale(durable))
+		n = b.merge(b.pruneRings(recs), b.stale(durable))
 		return nil
 	}})
 	return n, err
@@ -355,6 +358,7 @@ func (s *Store) SetLiveness(m map[NodeID]Live) {
 // given time and raises the owners' floors.
 func (s *Store) Collect(before time.Time) (n int, err error) {
 	err = s.step(func(b *batch) error { n = b.collect(before); return nil })
+	s.interner.reset()
 	return n, err
 }
 
@@ -466,6 +470,7 @@ func (s *Store) commitWrites(reqs []*request, urgent bool) error {
 			r.err = r.write(w)
 		}
 	}
+	w.pruneRings(w.out)
 	w.sign()
 	if urgent || slices.ContainsFunc(reqs, (*request).waits) || len(s.unsaved.records) >= saveRecords {
 		if err := s.save(w); err != nil {

@@ -19,7 +19,7 @@ import (
 //	A ◄─ how many of them it lacks ─────────────────── B
 const methodHolds = "state.holds"
 
-// holdsPart bounds what is listed in one message; state.Decode takes 4096.
+// holdsPart bounds what is listed in one message; earlier releases decode 4096.
 const holdsPart = 2000
 
 // holdsTimeout bounds one call.
@@ -82,7 +82,9 @@ func (m *Members) holds(_ context.Context, _ state.NodeID, q holdsAsk) (a holdsA
 func (m *Members) lacks(ctx context.Context, to state.NodeID, sn *state.Snapshot) (int, error) {
 	ctx, cancel := context.WithTimeout(ctx, holdsTimeout)
 	defer cancel()
-	heads, buckets := sn.Heads(), sn.Buckets()
+	// What this node has collected since the snapshot will never reach the other one.
+	now, buckets := m.Store.Snapshot(), sn.Buckets()
+	heads := slices.DeleteFunc(sn.Heads(), func(h state.Head) bool { return now.EpochOf(h.Owner) == 0 })
 	for i := range heads {
 		heads[i] = heads[i].Bare()
 	}
@@ -111,7 +113,9 @@ func (m *Members) lacks(ctx context.Context, to state.NodeID, sn *state.Snapshot
 			return 0, fmt.Errorf("%s names bucket %d of %d", to.Short(), i, state.NumBuckets)
 		}
 		for _, r := range sn.Bucket(i) {
-			items = append(items, holdsItem{r.ID, r.Version})
+			if _, kept := now.Get(r.ID); kept {
+				items = append(items, holdsItem{r.ID, r.Version})
+			}
 		}
 	}
 	for part := range slices.Chunk(items, holdsPart) {

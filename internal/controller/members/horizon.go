@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"nodenet/internal/base/reconcile"
+	"nodenet/internal/controller"
 	"nodenet/internal/state"
 )
 
@@ -42,6 +43,9 @@ func (m *Members) Collect(ctx context.Context) error {
 	if sn.View().Chosen("horizon", nil) != m.Self {
 		return nil
 	}
+	if err := m.Ensure(ctx, (*state.Snapshot).ExpireForgotten); err != nil {
+		return err
+	}
 	to := sn.NextHorizon(time.Now(), m.TombstoneAge)
 	if to.Time().Sub(sn.Horizon().Before.Time()) < horizonStep {
 		return nil
@@ -51,6 +55,15 @@ func (m *Members) Collect(ctx context.Context) error {
 		m.Log.Debug("collected tombstones of shared records", "records", c, "before", to.Time())
 	}
 	return err
+}
+
+// RunReturn signs a new extent when this node has caught up after so long that the others have dropped its records.
+// They accept them again with it.
+func (m *Members) RunReturn(ctx context.Context) error {
+	return m.Keep(ctx, controller.Task{
+		Name: "extent", Only: func(r *state.Record) bool { return r.ID.Kind == state.KindHorizon },
+		Do: func(ctx context.Context) error { return m.Ensure(ctx, (*state.Snapshot).Renew) },
+	})
 }
 
 // Run collects old tombstones.

@@ -53,11 +53,21 @@ func (ns *Networks) Copies(sn *state.Snapshot, nodefile map[string]any) (ops []s
 			copied[n.Name] = n // or a Nodefile has just dropped it
 		}
 	}
+	// Two sides of a partition may have added networks that clash. Each node keeps the one that it has.
+	kept := map[string]spec.Network{}
+	for name, n := range copied {
+		if x, ok := state.Lookup[state.ClusterNetwork](sn, recordID(name)); ok {
+			kept[name] = spec.Network(*x)
+		} else if n.OfCluster() && len(usersOf(sn.View(), name, ns.Self)) > 0 {
+			kept[name] = *n
+		}
+	}
 	for _, x := range state.All[state.ClusterNetwork](sn) {
 		n := spec.Network(*x)
-		if inTheWay(&n, declared) {
+		if inTheWay(&n, declared) || copied[n.Name] == nil && inTheWay(&n, kept) {
 			continue
 		}
+		kept[n.Name] = n
 		if old := copied[n.Name]; old != nil {
 			ops = append(ops, ipam.ChangeRange(sn, ns.Self, old, &n)...)
 		}
@@ -82,7 +92,7 @@ func (ns *Networks) Copies(sn *state.Snapshot, nodefile map[string]any) (ops []s
 	return ops
 }
 
-// inTheWay reports whether the networks that a node declares itself keep it from having n.
+// inTheWay reports whether the networks that a node has keep it from having n.
 func inTheWay(n *spec.Network, declared map[string]spec.Network) bool {
 	for name, o := range declared {
 		if name == n.Name || n.Clash(&o) != "" {

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"strings"
 	"time"
 
 	"nodenet/api"
@@ -26,7 +27,7 @@ type Networks struct{ controller.Env }
 // New returns the networks of the cluster.
 func New(env controller.Env) *Networks { return &Networks{env} }
 
-// methodAdd is the RPC by which a node asks the founder for a network.
+// methodAdd is the RPC by which a node asks the founder or the deputy for a network.
 const methodAdd = "network.add"
 
 // request asks for a network. CBOR leaves its reservations out.
@@ -51,8 +52,8 @@ func (ns *Networks) Handlers() map[string]controller.Handler {
 // one. It is on this node when Add returns. A network that exists with the same settings is no
 // error.
 //
-// One node makes all networks, the one that may make their rings of addresses. So no two
-// nodes choose the same range.
+// The founder creates all networks, and the deputy while the founder does not respond. They choose ranges from
+// separate pools.
 func (ns *Networks) Add(ctx context.Context, n spec.Network) (*spec.Network, error) {
 	if err := ns.WaitDeclared(ctx); err != nil {
 		return nil, err
@@ -77,7 +78,11 @@ func (ns *Networks) Add(ctx context.Context, n spec.Network) (*spec.Network, err
 	if err := ns.Change(ctx, ns.Store, ns.copies); err != nil {
 		return nil, err
 	}
-	made, ok := ns.Network(ns.Store.Snapshot(), n.Name)
+	sn := ns.Store.Snapshot()
+	made, ok := ns.Network(sn, n.Name)
+	if !ok && !sn.Has(recordID(n.Name)) {
+		return nil, api.Errorf(api.CodeNotReady, "network %s was removed on another node a moment ago: try again", n.Name)
+	}
 	if !ok || !made.OfCluster() {
 		return nil, api.Errorf(api.CodeExists, "network %s is on the other nodes, but this node's Nodefile is in its way: "+
 			"see `nodectl conflicts`", n.Name)
@@ -85,27 +90,47 @@ func (ns *Networks) Add(ctx context.Context, n spec.Network) (*spec.Network, err
 	return made, nil
 }
 
-// ask has the founder make a network.
+// creators returns the nodes that may create networks, in the order in which they are asked.
+func (ns *Networks) creators(sn *state.Snapshot) []state.NodeID {
+	founder, deputy := ipam.Founder(sn, ns.RingID()), ipam.Deputy(sn, ns.RingID())
+	if deputy == "" || deputy == founder {
+		return []state.NodeID{founder}
+	}
+	if l := sn.Live()[founder]; founder != ns.Self && (l.State == state.Dead || l.Stalled) {
+		return []state.NodeID{deputy, founder}
+	}
+	return []state.NodeID{founder, deputy}
+}
+
+// ask has the founder or the deputy create a network.
 func (ns *Networks) ask(ctx context.Context, q request) (a answer, err error) {
 	sn := ns.Store.Snapshot()
-	switch to := ipam.Founder(sn, ns.RingID()); to {
-	case "":
+	if ipam.Founder(sn, ns.RingID()) == "" {
 		return a, api.Errorf(api.CodeNotReady, "network %s: this node has not synced with its cluster yet: try again",
 			q.Network.Name)
-	case ns.Self:
-		a, err = ns.found(ctx, q)
-	default:
-		a, err = controller.Ask[answer](ctx, ns.Peers, to, methodAdd, 10*time.Second, q)
-		if err != nil {
-			name := sn.View().NodeName(to)
-			return a, api.Errorf(api.CodeNotReady, "network %s: only node %s can make networks, and it does not answer "+
-				"(%v): start it, or if it is gone for good, run `nodectl node forget %[2]s`", q.Network.Name, name, err)
+	}
+	var names, causes []string
+	for _, to := range ns.creators(sn) {
+		if to != ns.Self {
+			a, err = controller.Ask[answer](ctx, ns.Peers, to, methodAdd, 10*time.Second, q)
+		} else if a, err = ns.found(ctx, q); err != nil {
+			return a, err
+		}
+		switch {
+		case err != nil:
+			names, causes = append(names, sn.View().NodeName(to)), append(causes, err.Error())
+		case a.Refused == nil:
+			return a, nil
+		case a.Refused.Code != api.CodeNotReady:
+			return a, a.Refused
 		}
 	}
-	if err == nil && a.Refused != nil {
-		err = a.Refused
+	if len(names) == 0 {
+		return a, a.Refused
 	}
-	return a, err
+	return a, api.Errorf(api.CodeNotReady, "network %s: only node %s can create networks, and there is no response (%s): "+
+		"start %s, or if it is gone for good, run `nodectl node forget %[4]s`", q.Network.Name,
+		strings.Join(names, " or "), strings.Join(causes, "; "), names[0])
 }
 
 // found makes a network on the node that may.
@@ -113,7 +138,7 @@ func (ns *Networks) found(ctx context.Context, q request) (a answer, err error) 
 	var ids []state.ID
 	made := false
 	_, err = ns.Store.Write(ctx, func(sn *state.Snapshot) (ops []state.Op, err error) {
-		if !ns.IsDeclared() || !ipam.MayFound(sn, ns.Self, ns.RingID()) {
+		if !ns.IsDeclared() || !ipam.MayFound(sn, ns.Self, ns.RingID()) && ipam.Deputy(sn, ns.RingID()) != ns.Self {
 			return nil, api.Errorf(api.CodeNotReady, "network %s: node %s cannot make networks yet: try again in a moment",
 				q.Network.Name, ns.Config.Node.Name)
 		}
@@ -121,14 +146,20 @@ func (ns *Networks) found(ctx context.Context, q request) (a answer, err error) 
 		n.Reserved = q.Reserved
 		if old, ok := state.Lookup[state.ClusterNetwork](sn, recordID(n.Name)); ok {
 			err = same(&n, (*spec.Network)(old))
+			if repeatCounts(sn, &n, old) {
+				ops = []state.Op{state.Put(state.Cluster, state.KindClusterNetwork, n.Name, *old)}
+			}
 		} else {
-			ops, err = ns.makeOps(sn, &n)
+			ops, err = ns.makeOps(sn, &n, ns.Self)
 			made = err == nil
 		}
 		for _, r := range n.Reserved {
 			r.Network = n.Name
 			ops = append(ops, state.Put(state.Cluster, state.KindReservation, r.Key(), r))
 			ids = append(ids, state.ID{Class: state.Cluster, Kind: state.KindReservation, Key: r.Key()})
+		}
+		for i := range ops {
+			ops[i].Intent = made || n.Source == spec.FromCommand
 		}
 		return ops, err
 	})
@@ -148,13 +179,20 @@ func (ns *Networks) found(ctx context.Context, q request) (a answer, err error) 
 	return a, err
 }
 
-// makeOps completes a network that has no valid record, and stores it. On the founder its ring comes with it.
-func (ns *Networks) makeOps(sn *state.Snapshot, n *spec.Network) ([]state.Op, error) {
+// repeatCounts reports whether adding a network again gives it a new version, which wins over an earlier removal on
+// another node. A runtime recognizes its own networks by their versions, so these get one only if a node is missing.
+func repeatCounts(sn *state.Snapshot, n *spec.Network, old *state.ClusterNetwork) bool {
+	missing := func(o state.NodeView) bool { return !o.Available() }
+	return n.Source == spec.FromCommand && (old.Source == n.Source || slices.ContainsFunc(sn.View().Nodes, missing))
+}
+
+// makeOps completes a network that has no valid record, and stores it. This node's part of its ring comes with it.
+func (ns *Networks) makeOps(sn *state.Snapshot, n *spec.Network, creator state.NodeID) ([]state.Op, error) {
 	if sn.Has(recordID(n.Name)) {
 		return nil, api.Errorf(api.CodeExists, "network %s exists, but node %s cannot read it: see `nodectl status` there",
 			n.Name, ns.Config.Node.Name)
 	}
-	if err := ns.complete(sn, n); err != nil {
+	if err := ns.complete(sn, n, creator); err != nil {
 		return nil, err
 	}
 	ops := []state.Op{state.Put(state.Cluster, state.KindClusterNetwork, n.Name, state.ClusterNetwork(*n))}

@@ -237,7 +237,18 @@ func TestFounder(t *testing.T) {
 		env.Put(op)
 	}
 	_, err := ns.Add(t.Context(), spec.Network{Name: "apps"})
-	if fake.Code(err) != api.CodeNotReady || !strings.Contains(err.Error(), "only node node2 can make networks") {
+	if fake.Code(err) != api.CodeNotReady || !strings.Contains(err.Error(), "only node node2 can create networks") {
 		t.Errorf("%v", err)
+	}
+}
+
+// Plain routes cannot carry IPv6 over an IPv4 underlay.
+func TestRoutesNetworkGetsNoIPv6(t *testing.T) {
+	_, ns := open(t)
+	add(t, ns, spec.Network{Name: "dual", Prefix: prefix("10.50.0.0/16"), Prefix6: prefix("fd00:50::/112")})
+	for overlay, want := range map[string]bool{spec.OverlayRoutes: false, spec.OverlayVXLAN: true} {
+		if n := add(t, ns, spec.Network{Name: overlay, Overlay: overlay}); n.Prefix6.IsValid() != want {
+			t.Errorf("overlay %s: IPv6 range %s", overlay, n.Prefix6)
+		}
 	}
 }

@@ -23,7 +23,7 @@ func (ns *Networks) Plan(d *state.Draft, list []spec.Network) error {
 		return err
 	}
 	// Networks that name their range or tunnel ID come first, so that neither is chosen for another one.
-	list = slices.Clone(list)
+	list, creator := slices.Clone(list), ns.creators(d.Snapshot())[0]
 	slices.SortStableFunc(list, func(a, b spec.Network) int { return leftOut(&a) - leftOut(&b) })
 	for i := range list {
 		list[i].Source = spec.FromCommand
@@ -35,7 +35,7 @@ func (ns *Networks) Plan(d *state.Draft, list []spec.Network) error {
 			return api.Invalid("network %s: %v", n.Name, err)
 		}
 		n.Peers = nil // until all exist
-		if err := d.Do(func(sn *state.Snapshot) ([]state.Op, error) { return ns.makeOps(sn, &n) }); err != nil {
+		if err := d.Do(func(sn *state.Snapshot) ([]state.Op, error) { return ns.makeOps(sn, &n, creator) }); err != nil {
 			return err
 		}
 	}

@@ -1,21 +1,31 @@
 package network
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
+	"slices"
+
+	"go4.org/netipx"
 
 	"nodenet/api"
 	"nodenet/internal/state"
+	"nodenet/ipam"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )
 
-// pools are where ranges come from, and their length. The first continues after the
-// range of the default network.
-var pools = []struct {
+// pool is where ranges come from, and their length.
+type pool struct {
 	from netip.Prefix
 	bits int
-}{
+}
+
+// deputyPools are those of the deputy. The founder uses them last, so the two choose different ranges in a partition.
+var deputyPools = []pool{{netip.MustParsePrefix("10.192.0.0/11"), 16}, {netip.MustParsePrefix("172.30.0.0/15"), 20}}
+
+// pools are those of the founder. The first continues after the range of the default network.
+var pools = []pool{
 	{netip.MustParsePrefix("10.244.0.0/14"), 16},
 	{netip.MustParsePrefix("10.248.0.0/13"), 16},
 	{netip.MustParsePrefix("10.0.0.0/8"), 16},
@@ -26,6 +36,9 @@ var pools = []struct {
 // firstTunnel is the least VXLAN identifier of a network of the cluster: Nodefiles count
 // theirs from 1.
 const firstTunnel = 10001
+
+// deputyTunnel is the least one that the deputy chooses.
+const deputyTunnel = 100001
 
 // leastBlocks is how many bits number the blocks of a small network, so that each of up to 16
 // nodes gets one.
@@ -54,7 +67,7 @@ func apart(sn *state.Snapshot, n *spec.Network) string {
 }
 
 // complete gives a new network what it came without, and refuses what is not free.
-func (ns *Networks) complete(sn *state.Snapshot, n *spec.Network) error {
+func (ns *Networks) complete(sn *state.Snapshot, n *spec.Network, creator state.NodeID) error {
 	if n.Name == state.RingServices || n.Name == state.RingNodePorts {
 		return api.Invalid("network %s: the name has a meaning of its own: choose another", n.Name)
 	}
@@ -76,11 +89,11 @@ func (ns *Networks) complete(sn *state.Snapshot, n *spec.Network) error {
 		return api.Invalid("network %s: which LAN is behind the relay? Write its range after the name", n.Name)
 	}
 	if !n.Prefix.IsValid() {
-		if n.Prefix = next(used); !n.Prefix.IsValid() {
+		if n.Prefix = ns.next(sn, creator, used); !n.Prefix.IsValid() {
 			return api.Errorf(api.CodeExhausted, "network %s: no private range is free: name one", n.Name)
 		}
 	}
-	if dual && !n.OnLAN() && !n.Prefix6.IsValid() {
+	if dual && !n.OnLAN() && routable6(sn, n) && !n.Prefix6.IsValid() {
 		n.Prefix6 = beside(n.Prefix)
 	}
 	if n.Block == 0 && !n.Local() && !n.Segment() {
@@ -94,7 +107,11 @@ func (ns *Networks) complete(sn *state.Snapshot, n *spec.Network) error {
 	}
 	n.Complete()
 	if n.Encapsulates() && n.TunnelID == 0 {
-		for n.TunnelID = firstTunnel; tunnels[n.TunnelID]; {
+		n.TunnelID = firstTunnel
+		if creator != ipam.Founder(sn, ns.RingID()) {
+			n.TunnelID = deputyTunnel
+		}
+		for tunnels[n.TunnelID] {
 			n.TunnelID++
 		}
 	}
@@ -116,6 +133,13 @@ func (ns *Networks) complete(sn *state.Snapshot, n *spec.Network) error {
 		}
 	}
 	return nil
+}
+
+// routable6 reports whether the overlay of a network can carry IPv6. Plain routes need an IPv6 underlay.
+func routable6(sn *state.Snapshot, n *spec.Network) bool {
+	return n.Overlay != spec.OverlayRoutes || !slices.ContainsFunc(sn.View().Nodes, func(o state.NodeView) bool {
+		return cmp.Or(o.Underlay, o.Advertise).Is4()
+	})
 }
 
 // use is a range that a new network must not have.
@@ -186,25 +210,41 @@ func (ns *Networks) Overlap(sn *state.Snapshot, p netip.Prefix) string {
 // Free returns the range that a new network would get now, if others were taken too; invalid:
 // none. Docker asks for it before it says the network's name.
 func (ns *Networks) Free(taken ...netip.Prefix) netip.Prefix {
-	used := ns.used(ns.Store.Snapshot(), "")
+	sn := ns.Store.Snapshot()
+	used := ns.used(sn, "")
 	for _, p := range taken {
 		used = append(used, use{Prefix: p})
 	}
-	return next(used)
+	return ns.next(sn, ns.creators(sn)[0], used)
 }
 
 // Check returns why Add would refuse a network, as far as this node knows.
-func (ns *Networks) Check(n spec.Network) error { return ns.complete(ns.Store.Snapshot(), &n) }
+func (ns *Networks) Check(n spec.Network) error {
+	sn := ns.Store.Snapshot()
+	return ns.complete(sn, &n, ns.creators(sn)[0])
+}
 
-// next returns the first range that nothing overlaps; invalid: none.
-func next(used []use) netip.Prefix {
+// next returns the first range of a creator's pools that nothing overlaps; invalid: none.
+func (ns *Networks) next(sn *state.Snapshot, creator state.NodeID, used []use) netip.Prefix {
+	var taken netipx.IPSetBuilder
+	for _, u := range used {
+		taken.AddPrefix(u.Prefix)
+	}
+	last := firstFree(deputyPools, &taken)
+	if creator != ipam.Founder(sn, ns.RingID()) {
+		return last
+	}
+	for _, p := range deputyPools {
+		taken.AddPrefix(p.from)
+	}
+	return cmp.Or(firstFree(pools, &taken), last)
+}
+
+func firstFree(pools []pool, taken *netipx.IPSetBuilder) netip.Prefix {
+	set, _ := taken.IPSet() // the error only names invalid prefixes, which overlap nothing
 	for _, pool := range pools {
 		for p := netip.PrefixFrom(pool.from.Addr(), pool.bits); pool.from.Overlaps(p); {
-			free := true
-			for _, u := range used {
-				free = free && !u.Overlaps(p)
-			}
-			if free {
+			if !set.OverlapsPrefix(p) {
 				return p
 			}
 			p = netip.PrefixFrom(spec.Last(p).Next(), pool.bits)

@@ -73,20 +73,24 @@ func (sp *Space) victim(sn *state.Snapshot, text string) (state.NodeID, string, 
 			names[r.Owner] = r.Owner.Short() // also of a node without a record
 		}
 	}
+	for rec, f := range state.All[state.Forgotten](sn) {
+		names[state.NodeID(rec.ID.Key)] = f.Name
+	}
+	left := map[state.NodeID]bool{}
 	for rec, nd := range state.Claims[state.Node](sn) {
-		names[rec.ID.Owner] = nd.Name
+		names[rec.ID.Owner], left[rec.ID.Owner] = nd.Name, nd.Left
 	}
 	var found, dead []state.NodeID
 	gone := sn.Gone()
 	for id, name := range names {
 		if name == text || string(id) == text || len(text) >= 6 && strings.HasPrefix(string(id), text) {
 			found = append(found, id)
-			if id != sp.Self && !sn.Live()[id].State.Living() && !gone.Node(id) {
+			if id != sp.Self && !sn.Live()[id].State.Living() && !gone.Node(id) && !left[id] {
 				dead = append(dead, id)
 			}
 		}
 	}
-	if len(found) > 1 && len(dead) == 1 {
+	if len(found) > 1 && len(dead) > 0 {
 		found = dead
 	}
 	slices.Sort(found)

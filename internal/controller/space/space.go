@@ -38,7 +38,8 @@ type Space struct {
 	leaving    atomic.Bool // the address space is being handed over: nothing is allocated
 	restored   atomic.Bool // the tables are those of an earlier day
 	promised   sync.Map    // NodeID → when this node agreed that it may be forgotten
-	takingOver sync.Mutex  // held while this node takes space over
+	takingOver sync.Mutex  // held while this node takes space over, or compacts it
+	compacted  compaction  // guarded by takingOver
 }
 
 // New returns a node's part in the address space.
@@ -69,19 +70,36 @@ func (a asker) Ask(ctx context.Context, to state.NodeID, q ipam.Ask) ([]state.Re
 
 // Take implements ipam.Heir.
 func (a asker) Take(ctx context.Context, to state.NodeID, recs []state.Record) error {
-	_, err := controller.Ask[struct{}](ctx, a.Peers, to, methodTake, 10*time.Second, recs)
-	return err
+	for {
+		n, size := 0, 0
+		for ; n < min(len(recs), takeRecords) && size < takeBytes; n++ {
+			size += len(recs[n].ID.Key) + len(recs[n].Value)
+		}
+		_, err := controller.Ask[struct{}](ctx, a.Peers, to, methodTake, 10*time.Second, recs[:n])
+		if recs = recs[n:]; err != nil || len(recs) == 0 {
+			return err
+		}
+	}
 }
+
+// The bounds of one request of Take. Earlier releases decode at most 4096 records.
+const (
+	takeRecords = 2000
+	takeBytes   = 1 << 20
+)
 
 // Handlers are the questions of other nodes about address space.
 func (sp *Space) Handlers() map[string]controller.Handler {
 	return map[string]controller.Handler{
 		methodAsk: controller.Handle(sp.give), methodTake: controller.Handle(sp.take),
-		methodForget: controller.Handle(sp.agree),
+		methodForget: controller.Handle(sp.agree), methodSurrender: controller.Handle(sp.surrender),
 	}
 }
 
 func (sp *Space) take(_ context.Context, from state.NodeID, recs []state.Record) (none struct{}, err error) {
+	if sp.leaving.Load() {
+		return none, errors.New("that node is leaving too: try again when it has left")
+	}
 	var shared []state.Record
 	for _, r := range recs {
 		if r.ID.Class != state.Owner { // owner-scoped records travel as deltas
@@ -91,7 +109,7 @@ func (sp *Space) take(_ context.Context, from state.NodeID, recs []state.Record)
 	if _, err := sp.Store.Merge(shared, true); err != nil {
 		return none, err
 	}
-	sp.Log.Info("took records over", "from", from.Short(), "records", len(shared))
+	sp.Log.Debug("took records over", "from", from.Short(), "records", len(shared))
 	return none, nil
 }
 
@@ -191,7 +209,7 @@ func (sp *Space) Run(ctx context.Context) error {
 				share = reconcile.Next(shareEvery)
 			}
 			// Among many new nodes the first donors are overrun. The block is needed first.
-			if len(sp.Store.Snapshot().Live()) > ipam.FewNodes {
+			if sp.Store.Snapshot().Size() > ipam.FewNodes {
 				if err := sp.openBlocks(ctx); err != nil && !slices.ContainsFunc(sp.Store.Snapshot().View().Networks,
 					func(nw state.NetworkView) bool { return len(nw.Own) > 0 }) {
 					return err

@@ -209,7 +209,7 @@ func (d *DB) Commit(records []state.Record, heads []state.Head, remove []state.I
 			}
 		}
 		for i := range heads {
-			if err := put(hb, []byte(heads[i].Owner), &heads[i]); err != nil {
+			if err := putHead(hb, &heads[i]); err != nil {
 				return err
 			}
 		}
@@ -226,6 +226,13 @@ func (d *DB) Commit(records []state.Record, heads []state.Head, remove []state.I
 		return err
 	}
 	return fmt.Errorf("write %s: %w", d.path, err)
+}
+
+func putHead(b *bolt.Bucket, h *state.Head) error {
+	if h.Empty() {
+		return b.Delete([]byte(h.Owner))
+	}
+	return put(b, []byte(h.Owner), h)
 }
 
 func put(b *bolt.Bucket, key []byte, v any) error {
