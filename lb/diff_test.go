@@ -373,16 +373,21 @@ func (c *tracked) Delete(proto uint8, to netip.AddrPort, stale func(dst, backend
 	return n - len(c.flows), nil
 }
 
-// track makes the flows, each "<proto> <dst> <backend>", the only ones.
-// Mark ends flows as well.
-func (c *tracked) Mark(proto uint8, to netip.AddrPort, _ uint32, stale func(dst, backend netip.AddrPort) bool) (int, error) {
-	return c.Delete(proto, to, stale)
+func (c *tracked) EndTCP(to netip.AddrPort, _ uint32, stale func(_, _ netip.AddrPort) bool) (int, func() error, error) {
+	n, err := c.Delete(nft.TCP, to, stale)
+	return n, func() error { return nil }, err
+}
+
+// DeleteUnanswered finds none: all of these flows have had replies.
+func (c *tracked) DeleteUnanswered(uint8, netip.AddrPort, func(_, _ netip.AddrPort) bool) (int, error) {
+	return 0, nil
 }
 
 func (c *tracked) DeleteMarked(uint32, func(dst, backend netip.AddrPort) bool) (int, error) {
 	return 0, nil
 }
 
+// track makes the flows, each "<proto> <dst> <backend>", the only ones.
 func (c *tracked) track(flows ...string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

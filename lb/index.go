@@ -321,7 +321,7 @@ func (ix *index) agrees() string {
 
 func equalFrontend(a, b Frontend) bool {
 	return a.Name == b.Name && compareFrontend(a, b) == 0 && a.Last == b.Last && a.class() == b.class() &&
-		a.Affinity == b.Affinity &&
+		a.Affinity == b.Affinity && a.Vacant == b.Vacant &&
 		slices.Equal(a.Backends, b.Backends) && slices.Equal(a.Sources, b.Sources) &&
 		slices.Equal(a.HostAddrs, b.HostAddrs) &&
 		slices.Equal(a.Lasting, b.Lasting)

@@ -116,6 +116,7 @@ type LB struct {
 	told     bool           // the watch tells of that transaction as of any other
 	compared time.Time      // when the index was compared with one from scratch
 
+	followUps []followUp // oldest first
 	inherited inherited
 	saved     *[]*spec.Policy // at the start, until the first sync
 	lapsed    bool            // the kernel was without our filters, and the flows of that time are not checked yet
@@ -231,7 +232,7 @@ func (b *LB) pass(_ context.Context, want *desired, why reconcile.Why) (again ti
 		b.checkFirewalls()
 	}
 	b.keepFlows(why)
-	due := []time.Duration{b.loopback.Tend(time.Now()), b.forgetEnded(want.l.Marks), b.Again()}
+	due := []time.Duration{b.loopback.Tend(time.Now()), b.followUp(&want.l), b.forgetEnded(want.l.Marks), b.Again()}
 	for _, d := range due {
 		if d > 0 && (again == 0 || d < again) {
 			again = d

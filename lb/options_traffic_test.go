@@ -24,9 +24,15 @@ func (c tableIn) Delete(proto uint8, to netip.AddrPort, stale func(dst, backend 
 	return n, err
 }
 
-func (c tableIn) Mark(proto uint8, to netip.AddrPort, bits uint32, stale func(dst, backend netip.AddrPort) bool) (n int, err error) {
-	c.do(func() { n, err = conntrack.Table{}.Mark(proto, to, bits, stale) })
+func (c tableIn) DeleteUnanswered(proto uint8, to netip.AddrPort, stale func(_, _ netip.AddrPort) bool) (n int, err error) {
+	c.do(func() { n, err = conntrack.Table{}.DeleteUnanswered(proto, to, stale) })
 	return n, err
+}
+
+func (c tableIn) EndTCP(to netip.AddrPort, bits uint32, stale func(_, _ netip.AddrPort) bool) (n int, _ func() error, err error) {
+	var prompt func() error
+	c.do(func() { n, prompt, err = conntrack.Table{}.EndTCP(to, bits, stale) })
+	return n, func() (err error) { c.do(func() { err = prompt() }); return err }, err
 }
 
 func (c tableIn) DeleteMarked(bits uint32, stale func(dst, backend netip.AddrPort) bool) (n int, err error) {

@@ -25,7 +25,7 @@ func (d *derivation) shadows(i int, offset uint16, base Frontend) {
 		}
 		m := d.members(i, offset, at.Network)[nft.VersionOf(at.Addr)]
 		f := base
-		f.VIP, f.Lasting = at.Addr, m.lasting
+		f.VIP, f.Lasting, f.Vacant = at.Addr, m.lasting, d.vacant(at)
 		if own := slices.IndexFunc(m.candidates, func(c candidate) bool {
 			return c.to.Addr() == at.Addr && !c.draining
 		}); own >= 0 {
@@ -47,10 +47,15 @@ func (d *derivation) liftShadows() {
 			continue
 		}
 		d.need(setShadows, at.Addr, nft.Key(nil).Addr(at.Addr), string(nft.Key(nil).Ether(mac)))
-		if !slices.ContainsFunc(d.s.Backends, func(b state.BackendOf) bool { return b.On(at.Network) == at.Addr }) {
+		if d.vacant(at) {
 			d.need(setVacant, at.Addr, nft.Key(nil).Addr(at.Addr), string(nft.Key(nil).Ether(mac)))
 		}
 	}
+}
+
+// vacant reports whether no backend has an address that shadows the service.
+func (d *derivation) vacant(at state.Place) bool {
+	return !slices.ContainsFunc(d.s.Backends, func(b state.BackendOf) bool { return b.On(at.Network) == at.Addr })
 }
 
 // countShadowed returns how many services have shadows.

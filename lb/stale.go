@@ -15,14 +15,18 @@ import (
 //
 // A TCP client is sent a reset in answer to its next packet. Its flow stays until then,
 // with a mark: an answer that is under way would not find the client without the flow,
-// and a client that only waits for it sends no packet.
+// and a client that only waits for it sends no packet. See LB.followUp for such a client.
 type Conntrack interface {
 	// Delete deletes the tracked flows of a protocol to a destination for which stale
 	// returns true. An unspecified address stands for all of its IP version, port 0
 	// for all ports.
 	Delete(proto uint8, to netip.AddrPort, stale func(dst, backend netip.AddrPort) bool) (int, error)
-	// Mark sets bits of the marks of such flows.
-	Mark(proto uint8, to netip.AddrPort, bits uint32, stale func(dst, backend netip.AddrPort) bool) (int, error)
+	// DeleteUnanswered deletes those of such flows that have had no reply.
+	DeleteUnanswered(proto uint8, to netip.AddrPort, stale func(dst, backend netip.AddrPort) bool) (int, error)
+	// EndTCP sets bits of the marks of such flows. It deletes those without a reply, so that their next SYN is
+	// balanced again, and all if bits is 0. prompt makes the clients send a packet.
+	EndTCP(to netip.AddrPort, bits uint32, stale func(dst, backend netip.AddrPort) bool) (n int, prompt func() error,
+		err error)
 	// DeleteMarked deletes the flows that have these bits in their marks and for which stale returns true.
 	DeleteMarked(bits uint32, stale func(dst, backend netip.AddrPort) bool) (int, error)
 }
@@ -37,7 +41,7 @@ func (t *Table) ended() nft.Rule {
 	for rest := t.marks; rest != 0; rest &= rest - 1 {
 		r = append(r, nft.MatchMark{Bits: rest & -rest})
 	}
-	return append(r, nft.MatchReply{Not: true}, fullTCP, nft.MatchSyn{Not: true}, reset)
+	return append(r, nft.MatchReply{Not: true}, fullTCP, reset)
 }
 
 // forgetEnded deletes the flows of clients that had the time to learn it. It returns when
@@ -100,6 +104,8 @@ type staleFlows struct {
 	// all is set when ports is complete, as after a start. Flows to other
 	// addresses of the service ranges are stale then too.
 	all *Table
+	// moved are the ports that took a backend out of their slots, or got their first one.
+	moved []Target
 }
 
 func (flows *staleFlows) add(s *Frontend) {
@@ -113,20 +119,27 @@ func (flows *staleFlows) add(s *Frontend) {
 	flows.ports[s.target()] = s
 }
 
-func (flows *staleFlows) empty() bool {
-	return len(flows.ports) == 0 && len(flows.ranges) == 0 && flows.all == nil
-}
-
 // change adds a port if its flows may have become stale: a backend went, or a UDP
 // or SCTP client that was refused has an entry without one.
 func (flows *staleFlows) change(was, is *Frontend) {
-	if !subset(was.Lasting, is.Lasting) || is.Proto != nft.TCP && len(was.Backends) == 0 && len(is.Backends) > 0 {
+	if !subset(was.Lasting, is.Lasting) || is.Proto != nft.TCP && len(was.Backends) == 0 && len(is.Backends) > 0 ||
+		is.Vacant && !was.Vacant {
 		flows.add(is)
+	}
+	if len(is.Backends) > 0 && (len(was.Backends) == 0 || !subset(was.Backends, is.Backends)) {
+		flows.moved = append(flows.moved, is.target())
 	}
 }
 
 func subset(of, in []netip.AddrPort) bool {
-	return !slices.ContainsFunc(of, func(b netip.AddrPort) bool { return !slices.Contains(in, b) })
+	if len(of) <= len(in) && slices.Equal(of, in[:len(of)]) {
+		return true
+	}
+	has := map[netip.AddrPort]bool{}
+	for _, b := range in {
+		has[b] = true
+	}
+	return !slices.ContainsFunc(of, func(b netip.AddrPort) bool { return !has[b] })
 }
 
 // published does the same for published ports.
@@ -227,8 +240,8 @@ func (flows *staleFlows) stale(proto uint8, hosts []netip.Addr) func(dst, backen
 			return false
 		case s == nil:
 			return flows.all.virtual(dst)
-		case proto == nft.TCP && dst == backend: // a server of the host's own
-			return false
+		case proto == nft.TCP && dst == backend: // a server of the host's own, or a container that shadows its service
+			return s.Vacant
 		}
 		if s.Last != 0 { // its backends are kept with the first port
 			backend = netip.AddrPortFrom(backend.Addr(), s.Port)
@@ -282,16 +295,22 @@ func (flows *staleFlows) reads() map[Target]bool {
 
 // forget ends the flows that a change made stale.
 func (b *LB) forget(flows staleFlows, l *Local) {
-	if b.opt.Conntrack == nil || flows.empty() {
+	if b.opt.Conntrack == nil {
 		return
 	}
+	later := followUp{due: time.Now().Add(replyGrace), moved: flows.moved}
 	for k := range flows.reads() {
-		b.end(k, l.Marks, flows.stale(k.Proto, l.NodeAddrs))
+		if prompt := b.end(k, l.Marks, flows.stale(k.Proto, l.NodeAddrs)); prompt != nil {
+			later.prompts = append(later.prompts, prompt)
+		}
+	}
+	if len(later.moved)+len(later.prompts) > 0 {
+		b.followUps = append(b.followUps, later)
 	}
 }
 
-// End ends the TCP and SCTP connections that were translated to a backend for which gone returns true.
-func (b *LB) End(gone func(backend netip.AddrPort) bool) {
+// End ends the translated TCP and SCTP connections for which gone returns true. Idle TCP clients are reset too.
+func (b *LB) End(gone func(dst, backend netip.AddrPort) bool) {
 	b.mu.Lock()
 	want := b.desired
 	b.mu.Unlock()
@@ -300,27 +319,42 @@ func (b *LB) End(gone func(backend netip.AddrPort) bool) {
 	}
 	for _, all := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
 		for _, proto := range []uint8{nft.TCP, nft.SCTP} {
-			b.end(Target{all, proto, 0}, want.l.Marks, func(dst, backend netip.AddrPort) bool {
-				return dst != backend && gone(backend)
+			prompt := b.end(Target{all, proto, 0}, want.l.Marks, func(dst, backend netip.AddrPort) bool {
+				return dst != backend && gone(dst, backend)
 			})
+			if prompt != nil {
+				prompt()
+			}
 		}
 	}
 	b.loop.Wake() // for forgetEnded
 }
 
-// end ends the stale flows to a destination.
-func (b *LB) end(k Target, marks uint32, stale func(dst, backend netip.AddrPort) bool) {
-	var n int
-	var err error
-	if to := netip.AddrPortFrom(k.Addr, k.Port); k.Proto == nft.TCP && marks != 0 {
-		if n, err = b.opt.Conntrack.Mark(k.Proto, to, marks, stale); n > 0 {
-			b.mu.Lock()
-			b.ended = time.Now()
-			b.mu.Unlock()
-		}
-	} else {
-		n, err = b.opt.Conntrack.Delete(k.Proto, to, stale)
+// end ends the stale flows to a destination. prompt resets their idle clients; nil: there are none.
+func (b *LB) end(k Target, marks uint32, stale func(dst, backend netip.AddrPort) bool) (prompt func()) {
+	to := netip.AddrPortFrom(k.Addr, k.Port)
+	if k.Proto != nft.TCP {
+		n, err := b.opt.Conntrack.Delete(k.Proto, to, stale)
+		b.noteEnded(k, n, err)
+		return nil
 	}
+	n, send, err := b.opt.Conntrack.EndTCP(to, marks, stale)
+	if b.noteEnded(k, n, err); n == 0 {
+		return nil
+	}
+	if marks != 0 {
+		b.mu.Lock()
+		b.ended = time.Now()
+		b.mu.Unlock()
+	}
+	return func() {
+		if err := send(); err != nil {
+			b.log.Warn("idle clients of ended flows not reset", "err", err)
+		}
+	}
+}
+
+func (b *LB) noteEnded(k Target, n int, err error) {
 	switch {
 	case err != nil:
 		b.log.Warn("stale flows not ended", "proto", nft.ProtoName(k.Proto), "err", err)

@@ -161,6 +161,8 @@ type Frontend struct {
 	// Lasting are the backends whose flows go on: also draining ones and, except
 	// for UDP, silent ones. They are sorted.
 	Lasting []netip.AddrPort
+	// Vacant: VIP is the address of a container that is gone, see state.Shadow. Untranslated flows to it are stale.
+	Vacant bool
 }
 
 // Publish is a published port of the node's own addresses.

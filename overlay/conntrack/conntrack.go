@@ -4,6 +4,7 @@ package conntrack
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -26,6 +27,8 @@ type Connection struct {
 	Proto     uint8
 	Src, Dest netip.AddrPort // of the first packet
 	Target    netip.AddrPort // the source of the answers
+	Peer      netip.AddrPort // the client as the target sees it
+	Mark      uint32
 }
 
 // Translated lists the open connections whose destination this host translated.
@@ -61,15 +64,12 @@ func (Table) Delete(proto uint8, to netip.AddrPort, stale func(dst, backend neti
 	return change(uint8(rtnl.FamilyOf(to.Addr())), proto, flowFilter(proto, to), byEnds(stale), deletion)
 }
 
-// DeleteUnanswered deletes the translated flows that have had no reply from a target for which gone returns true.
-func (Table) DeleteUnanswered(gone func(target netip.AddrPort) bool) (err error) {
-	for _, family := range rtnl.Families {
-		_, e := change(uint8(family), 0, nil, func(msg []byte, c Connection) bool {
-			return c.Dest != c.Target && gone(c.Target) && !answered(msg)
-		}, deletion)
-		err = errors.Join(err, e)
-	}
-	return err
+// DeleteUnanswered is Delete for the flows that have had no reply.
+func (Table) DeleteUnanswered(proto uint8, to netip.AddrPort,
+	stale func(dst, backend netip.AddrPort) bool) (int, error) {
+	return change(uint8(rtnl.FamilyOf(to.Addr())), proto, flowFilter(proto, to), func(msg []byte, c Connection) bool {
+		return !answered(msg) && stale(c.Dest, c.Target)
+	}, deletion)
 }
 
 // answered reports whether a flow has had a reply.
@@ -90,10 +90,23 @@ func byEnds(stale func(dst, backend netip.AddrPort) bool) selector {
 	return func(_ []byte, c Connection) bool { return stale(c.Dest, c.Target) }
 }
 
-// Mark sets bits of the marks of the flows that Delete would delete.
-func (Table) Mark(proto uint8, to netip.AddrPort, bits uint32, stale func(dst, backend netip.AddrPort) bool) (int, error) {
-	family := uint8(rtnl.FamilyOf(to.Addr()))
-	return change(family, proto, flowFilter(proto, to), byEnds(stale), func(msg []byte) *nl.NetlinkRequest {
+// EndTCP sets bits of the marks of the TCP flows that Delete would delete. It deletes those that have had no reply,
+// or are closed, and all if bits is 0. promptAll makes the clients of the open ones send a packet; it is never nil.
+func (Table) EndTCP(to netip.AddrPort, bits uint32,
+	stale func(dst, backend netip.AddrPort) bool) (n int, promptAll func() error, err error) {
+	var open []Connection
+	selected := func(msg []byte, c Connection) bool {
+		ends := stale(c.Dest, c.Target)
+		if ends && answered(msg) && !closed(msg) {
+			open = append(open, c)
+		}
+		return ends
+	}
+	family, filter := uint8(rtnl.FamilyOf(to.Addr())), flowFilter(unix.IPPROTO_TCP, to)
+	n, err = change(family, unix.IPPROTO_TCP, filter, selected, func(msg []byte) *nl.NetlinkRequest {
+		if bits == 0 || !answered(msg) || closed(msg) {
+			return deletion(msg)
+		}
 		req := conntrackRequest(family, nl.IPCTNL_MSG_CT_NEW, unix.NLM_F_ACK) // changes it, without NLM_F_CREATE
 		for typ, v := range rtnl.Attributes(msg[nfgenLen:]) {
 			if typ == nl.CTA_TUPLE_ORIG {
@@ -105,6 +118,12 @@ func (Table) Mark(proto uint8, to netip.AddrPort, bits uint32, stale func(dst, b
 		}
 		return req
 	})
+	return n, func() (first error) {
+		for _, c := range open {
+			first = cmp.Or(first, prompt(c))
+		}
+		return first
+	}, err
 }
 
 // DeleteMarked deletes the flows that have these bits in their marks and for which stale returns true. It returns how
@@ -195,7 +214,9 @@ func dump(family, proto uint8, filter []*nl.RtAttr, yield func(msg []byte, c Con
 					return true
 				}
 			case nl.CTA_TUPLE_REPLY:
-				_, c.Target, _ = parseTuple(tuple)
+				_, c.Target, c.Peer = parseTuple(tuple)
+			case nl.CTA_MARK:
+				c.Mark = binary.BigEndian.Uint32(tuple)
 			}
 		}
 		if c.Dest.Addr().IsValid() && c.Target.Addr().IsValid() {

@@ -32,7 +32,6 @@ const (
 // Flows is the connection tracking table, see conntrack.Table.
 type Flows interface {
 	Translated() ([]conntrack.Connection, error)
-	DeleteUnanswered(gone func(target netip.AddrPort) bool) error
 }
 
 // Options of a Resetter. All are required, unless they say otherwise.
@@ -40,12 +39,10 @@ type Options struct {
 	View  func() *state.View
 	Log   *slog.Logger
 	Flows Flows
-	// End makes the kernel answer the next packet of each connection to these targets with a reset.
-	End func(gone func(target netip.AddrPort) bool)
+	// End resets the translated connections for which gone returns true.
+	End func(gone func(dst, target netip.AddrPort) bool)
 	// Answers reports whether a host is behind an address; nil: a TCP SYN decides.
 	Answers func(context.Context, netip.AddrPort) bool
-	// Prompt makes the client of a TCP connection send a packet; nil: by a raw socket.
-	Prompt func(conntrack.Connection) error
 }
 
 // Resetter watches the connections to withdrawn nodes. It is not safe for concurrent use.
@@ -60,9 +57,6 @@ type Resetter struct {
 func New(o Options) *Resetter {
 	if o.Answers == nil {
 		o.Answers = answers
-	}
-	if o.Prompt == nil {
-		o.Prompt = prompt
 	}
 	return &Resetter{Options: o, open: map[state.NodeID][]conntrack.Connection{}, wake: make(chan struct{}, 1)}
 }
@@ -246,38 +240,22 @@ func answers(ctx context.Context, a netip.AddrPort) bool {
 // reset ends the connections to silent targets, unless their node has returned in the meantime.
 func (r *Resetter) reset(silent map[netip.AddrPort]bool) {
 	v := r.View()
-	var ended []conntrack.Connection
 	gone := map[netip.AddrPort]bool{}
 	for id, open := range r.open {
-		n, before := v.NodeByID(id), len(ended)
+		n := v.NodeByID(id)
 		r.open[id] = slices.DeleteFunc(open, func(c conntrack.Connection) bool {
 			if !silent[c.Target] || !withdrawn(n) {
 				return false
 			}
-			gone[c.Target], ended = true, append(ended, c)
+			gone[c.Target] = true
 			return true
 		})
-		if count := len(ended) - before; count > 0 {
+		if count := len(open) - len(r.open[id]); count > 0 {
 			r.Log.Info("backends of a dead node do not answer, resetting their connections", "node", n.Name,
 				"connections", count)
 		}
 	}
-	if len(ended) == 0 {
-		return
-	}
-	isGone := func(target netip.AddrPort) bool { return gone[target] }
-	// The next SYN of a client that is still connecting then gets another backend.
-	failed := r.Flows.DeleteUnanswered(isGone)
-	r.End(isGone)
-	for _, c := range ended {
-		if c.Proto != unix.IPPROTO_TCP {
-			continue
-		}
-		if err := r.Prompt(c); err != nil {
-			failed = err
-		}
-	}
-	if failed != nil {
-		r.Log.Warn("some clients of a dead node may wait until their timeout", "err", failed)
+	if len(gone) > 0 {
+		r.End(func(_, target netip.AddrPort) bool { return gone[target] })
 	}
 }

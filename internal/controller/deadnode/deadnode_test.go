@@ -3,13 +3,8 @@ package deadnode
 import (
 	"context"
 	"log/slog"
-	"net"
 	"net/netip"
-	"os"
-	"os/exec"
-	"runtime"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -19,14 +14,11 @@ import (
 	"nodenet/internal/state"
 	"nodenet/overlay/conntrack"
 	"nodenet/spec"
-	"nodenet/test/needs"
 )
 
 type fakeFlows []conntrack.Connection
 
 func (f fakeFlows) Translated() ([]conntrack.Connection, error) { return f, nil }
-
-func (fakeFlows) DeleteUnanswered(func(netip.AddrPort) bool) error { return nil }
 
 // TestReset: connections end only if their node is withdrawn, and neither its gateway nor the backend answers.
 func TestReset(t *testing.T) {
@@ -57,16 +49,12 @@ func TestReset(t *testing.T) {
 				Nodes: []state.NodeView{{ID: "b", State: state.Dead, Serving: c.serving,
 					Blocks: []state.Block{{Network: "pods", Prefix: netip.MustParsePrefix("10.244.2.0/24")}}}},
 			}, []*state.EndpointView{endpoint(web), endpoint(db)}, nil)
-			var ended, prompted []string
+			var ended []string
 			r := New(Options{View: func() *state.View { return v }, Log: slog.New(slog.DiscardHandler), Flows: flows,
 				Answers: func(_ context.Context, a netip.AddrPort) bool { return slices.Contains(c.answering, a.String()) },
-				Prompt: func(c conntrack.Connection) error {
-					prompted = append(prompted, c.Target.String())
-					return nil
-				},
-				End: func(gone func(netip.AddrPort) bool) {
+				End: func(gone func(_, _ netip.AddrPort) bool) {
 					for _, f := range flows {
-						if gone(f.Target) {
+						if gone(f.Dest, f.Target) {
 							ended = append(ended, f.Target.String())
 						}
 					}
@@ -74,7 +62,7 @@ func TestReset(t *testing.T) {
 			now := time.Now()
 			r.look(t.Context(), now)
 			r.look(t.Context(), now.Add(probeEvery))
-			if d := cmp.Diff(c.want, ended) + cmp.Diff(c.want, prompted); d != "" {
+			if d := cmp.Diff(c.want, ended); d != "" {
 				t.Errorf("-want +got:\n%s", d)
 			}
 		})
@@ -94,43 +82,5 @@ func TestNodeWithoutWorkloadsCostsNoDump(t *testing.T) {
 	New(Options{View: func() *state.View { return v }, Flows: &flows}).look(t.Context(), time.Now())
 	if flows.reads != 0 {
 		t.Errorf("the connection table was read %d times", flows.reads)
-	}
-}
-
-// TestPrompt: a client that sends nothing answers the prompt, by IPv4 and IPv6.
-func TestPrompt(t *testing.T) {
-	needs.Root(t, "a network namespace")
-	for _, host := range []string{"127.0.0.1", "[::1]"} {
-		t.Run(host, func(t *testing.T) {
-			runtime.LockOSThread() // the thread ends with the test, and so does its namespace
-			must(t, unix.Unshare(unix.CLONE_NEWNET))
-			must(t, exec.Command(needs.Program(t, "ip"), "link", "set", "lo", "up").Run())
-			server, err := net.Listen("tcp", host+":0")
-			must(t, err)
-			defer server.Close()
-			client, err := net.Dial("tcp", server.Addr().String())
-			must(t, err)
-			defer client.Close()
-			must(t, prompt(conntrack.Connection{Src: netip.MustParseAddrPort(client.LocalAddr().String()),
-				Dest: netip.MustParseAddrPort(client.RemoteAddr().String())}))
-			for end := time.Now().Add(time.Minute); ; runtime.Gosched() {
-				text, err := os.ReadFile("/proc/thread-self/net/netstat")
-				must(t, err)
-				lines := strings.Split(string(text), "\n")
-				if strings.Fields(lines[1])[slices.Index(strings.Fields(lines[0]), "TCPChallengeACK")] != "0" {
-					return
-				}
-				if time.Now().After(end) {
-					t.Fatal("the client sent no ACK")
-				}
-			}
-		})
-	}
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
 	}
 }

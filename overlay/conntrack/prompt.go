@@ -1,4 +1,4 @@
-package deadnode
+package conntrack
 
 import (
 	"encoding/binary"
@@ -7,8 +7,6 @@ import (
 	"slices"
 
 	"golang.org/x/sys/unix"
-
-	"nodenet/overlay/conntrack"
 )
 
 // prompt makes the client of a connection send a packet, which the kernel can then answer with a reset. A client that
@@ -16,7 +14,7 @@ import (
 //
 // The prompt is a SYN+ACK from the address that the client connected to. The client must answer it with an ACK
 // (RFC 5961 section 4.2). Connection tracking makes no entry for such a segment, and so does not translate it.
-func prompt(c conntrack.Connection) error {
+func prompt(c Connection) error {
 	family := unix.AF_INET6
 	var to unix.Sockaddr = &unix.SockaddrInet6{Addr: c.Src.Addr().As16()}
 	if c.Src.Addr().Is4() {

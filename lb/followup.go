@@ -1,0 +1,56 @@
+package lb
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+)
+
+// replyGrace is how long a backend that was taken out may still reply. Acting at once would lose replies in flight.
+const replyGrace = 2 * time.Second
+
+// followUp is what remains to do replyGrace after a change.
+type followUp struct {
+	due     time.Time
+	moved   []Target // see staleFlows
+	prompts []func() // see LB.end
+}
+
+// followUp frees the clients that still wait for a backend that was taken out. Those of ended flows are reset. Flows
+// without any reply are balanced again: repeated SYNs and one-way UDP would keep them alive. It returns when to call it
+// again; 0: there is no need.
+func (b *LB) followUp(l *Local) time.Duration {
+	var flows staleFlows
+	for ; len(b.followUps) > 0 && time.Until(b.followUps[0].due) <= 0; b.followUps = b.followUps[1:] {
+		for _, prompt := range b.followUps[0].prompts {
+			prompt()
+		}
+		for _, k := range b.followUps[0].moved {
+			if s := b.index.ports[k]; s != nil && len(s.Backends) > 0 {
+				flows.add(s)
+			}
+		}
+	}
+	for k := range flows.reads() {
+		n, err := b.opt.Conntrack.DeleteUnanswered(k.Proto, netip.AddrPortFrom(k.Addr, k.Port),
+			func(dst, backend netip.AddrPort) bool {
+				s := flows.port(k.Proto, dst, backend, l.NodeAddrs)
+				return s != nil && !s.mayChoose(backend)
+			})
+		b.noteEnded(k, n, err)
+	}
+	if len(b.followUps) == 0 {
+		b.followUps = nil
+		return 0
+	}
+	return max(time.Until(b.followUps[0].due), replyGrace/4) // close changes share a reading of the flows
+}
+
+// mayChoose reports whether a new flow could get a backend.
+func (s *Frontend) mayChoose(backend netip.AddrPort) bool {
+	if s.Last != 0 {
+		backend = netip.AddrPortFrom(backend.Addr(), s.Port)
+	}
+	// The slots for other networks are not in Backends.
+	return slices.Contains(s.Backends, backend) || s.Rule&byNetwork == byNetwork && slices.Contains(s.Lasting, backend)
+}
