@@ -11,6 +11,7 @@ import (
 	"nodenet/internal/statedir"
 	"nodenet/ipam"
 	"nodenet/spec"
+	"nodenet/spec/word"
 )
 
 // Leave gives the node's address space to another node and announces its end to the
@@ -97,8 +98,40 @@ func (sp *Space) checkNoWorkloads(sn *state.Snapshot) error {
 		}
 	}
 	if len(left) == 0 {
-		return nil
+		return sp.checkNoMachines(sn)
 	}
 	return api.Invalid("%d workloads are attached (%s): detach them first", len(left),
 		strings.Join(left[:min(3, len(left))], ", "))
+}
+
+// checkNoMachines refuses while DHCP clients depend on this node: they run on it, or it is their LAN's last server.
+func (sp *Space) checkNoMachines(sn *state.Snapshot) error {
+	v := sn.View()
+	var hosted, served []string
+	for _, l := range state.Claims[state.LeaseValue](sn) {
+		nw := v.Network(l.Network)
+		if nw == nil || !l.Bound() || l.Expires <= sp.Now().Unix() {
+			continue
+		}
+		name := strings.TrimSpace(l.Hostname + " " + l.Addr.String())
+		if !nw.OnLAN() || l.OnPort {
+			if l.Server == sp.Self {
+				hosted = append(hosted, name)
+			}
+			continue
+		}
+		servers := v.Ranked(l.Network, func(n *state.NodeView) bool { return n.Available() && n.ServesDHCP(l.Network) })
+		if len(servers) == 1 && servers[0].Self {
+			served = append(served, name)
+		}
+	}
+	switch {
+	case len(hosted) > 0:
+		return api.Invalid("machines with a DHCP lease depend on this node (%s): move them, or stop them and run "+
+			"`nodectl lease end ADDRESS`", word.List(hosted, 3))
+	case len(served) > 0:
+		return api.Invalid("this node is the last DHCP server of machines on its LAN (%s): serve DHCP there on another "+
+			"node, or remove `dhcp` from the network", word.List(served, 3))
+	}
+	return nil
 }
