@@ -84,9 +84,7 @@ func (s sites) wantTraffic(nodes ...int) {
 	for i, from := range nodes {
 		for _, to := range nodes[i+1:] {
 			s.Eventually(fmt.Sprintf("w%d reaches w%d", from, to), sitesPatience, func() error {
-				// Lost probes lower a way's MTU for a moment, and a workload would remember that for ten minutes.
-				_, err := s.TryShell(fmt.Sprint("w", from),
-					fmt.Sprintf("ip route flush cache; ping -c 1 -W 3 -M do -s 1342 %s", s.addrs[to]))
+				_, err := s.Exec(fmt.Sprint("w", from), fmt.Sprintf("ping -c 1 -W 1 -M do -s 1342 %s", s.addrs[to]))
 				return err
 			})
 		}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"math/rand/v2"
 	"net/netip"
 	"strings"
 	"sync"
@@ -37,10 +38,11 @@ type fakeHost struct {
 	*Prober
 	id     state.NodeID
 	peer   *fakeHost
-	deaf   bool // to what comes to the port of its tunnel
-	mtu    int  // largest packet that gets from here to the peer
-	queue  int  // takes that many probes of a volley, and drops the rest; 0: all
-	every  int  // loses each nth small probe to the peer; 0: none
+	deaf   bool       // to what comes to the port of its tunnel
+	mtu    int        // largest packet that gets from here to the peer
+	queue  int        // takes that many probes of a volley, and drops the rest; 0: all
+	every  int        // loses each nth small probe to the peer; 0: none
+	coin   *rand.Rand // loses half of the probes; nil: none
 	sent   counts
 	got    uint32
 	stream string // error of the last connection; empty: there is one
@@ -69,6 +71,7 @@ func (h *fakeHost) volley(_ context.Context, w *Way, sizes ...int) (a answers) {
 		if w != nil && w.Port == 0 {
 			lost = h.peer.noPing || size > h.mtu || h.source && w.From == bridgeA
 		}
+		lost = lost || h.coin != nil && h.coin.IntN(2) == 0
 		if size == 0 {
 			h.sent.sent++
 			lost = lost || h.every > 0 && h.sent.sent%uint32(h.every) == 0
@@ -232,6 +235,20 @@ func TestFindings(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Workloads would keep a smaller MTU for ten minutes.
+func TestLossDoesNotLowerTheMTU(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := newHost(idA, func() {}), newHost(idB, func() {})
+		a.peer, b.peer, a.coin = b, a, rand.New(rand.NewPCG(1, 2))
+		a.Set(1500, []Way{{Node: idB, Name: "b", Alive: true, Local: addrA, Remote: addrB, Port: 4789, TunnelID: 1}})
+		for round := range 5000 {
+			if time.Sleep(a.round(t.Context())); len(a.MTUs()) > 0 {
+				t.Fatalf("round %d: MTUs %v", round, a.MTUs())
+			}
+		}
+	})
 }
 
 // A new node does not make others' path MTUs unknown.

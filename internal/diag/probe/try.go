@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -111,13 +112,13 @@ func (p *Prober) measure(ctx context.Context, w *Way, f *finding, full int) Prob
 
 // lower is search for a way that has lost large probes. A full queue drops the end of a volley, which looks like a
 // limit, and workloads remember a smaller MTU for ten minutes. So the result counts only if a packet of that size
-// arrives right behind larger ones that do not.
+// arrives right behind larger ones that do not. There are so many of those that random loss does not take them all.
 func (p *Prober) lower(ctx context.Context, w *Way, good, bad int) int {
 	found := p.search(ctx, w, good, bad)
 	if found == 0 {
 		return 0
 	}
-	return p.wire.volley(ctx, w, bad, bad, found, found).largest
+	return p.wire.volley(ctx, w, slices.Repeat([]int{bad, bad, found}, ladder/2)...).largest
 }
 
 // search finds the largest packet that arrives, from a size that does and one that does
