@@ -118,8 +118,7 @@ func followREADME(s *scenario.Scenario, lan *servers.LAN) {
 	lan.Servers[0].Until("nodectl status | grep '3 nodes, 3 alive'")
 }
 
-// act follows a section under load. The goal is one failed request in 1000, which `make bench-compose` measures. Here
-// a single one may fail: a busy machine can delay the notice of a stop signal for longer than a request takes.
+// act follows a section under load. No request may fail.
 func (p *shop) act(section string, asked []*servers.Server) {
 	t := p.s.T()
 	t.Helper()
@@ -143,7 +142,7 @@ func (p *shop) act(section string, asked []*servers.Server) {
 	p.await(l, 20)
 	l.stop()
 	t.Logf("| %s | %d of %d failed |", section, len(l.failures), l.count())
-	if len(l.failures) > 1+l.count()/1000 {
+	if len(l.failures) > 0 {
 		t.Errorf("%s: these requests failed:\n%s", section, strings.Join(l.failures, "\n"))
 	}
 }

@@ -39,7 +39,11 @@ func TestSystemEncryptedServers(t *testing.T) {
 
 	second.Reboot()
 	first.Until(ping)
-	second.Until("nodectl status")
+	for _, srv := range lan.Servers {
+		// The exit status of `status` ignores problems. This LAN has no name server to forward to.
+		srv.Until("nodectl status | tee /tmp/status; grep '2 nodes, 2 alive' /tmp/status && " +
+			"grep -E '^encryption +ok' /tmp/status && ! grep -v '^dns ' /tmp/status | grep FAIL")
+	}
 
 	second.Run("docker rm -f on-server2; dpkg -r nodenet; ! ip link show nw-cluster")
 	second.Until("! systemctl is-active nodenet-wireguard && ! ip rule | grep 240.0.0.0")

@@ -97,7 +97,7 @@ func TestNodeDown(t *testing.T) {
 		t.Log("kill -9")
 		// New connections all the while, and none may fail: the dead daemon's
 		// kernel serves until the others have stopped using it.
-		busy := s.Background(scenario.Machine, "ip netns exec client nodectl lab get -n 1000000 --timeout 20s http://10.96.1.1/")
+		busy := s.Background(scenario.Machine, "ip netns exec client nodectl lab get -n 1000000 http://10.96.1.1/")
 		begin := time.Now()
 		kill(t, s, "node2", unix.SIGKILL)
 		// Nobody knows yet whether node2 is dead. One node asks its backends, and
