@@ -11,6 +11,8 @@ import (
 type DrainRequest struct {
 	Node string `json:"node,omitempty"` // name or ID; empty: the node that is asked
 	Undo bool   `json:"undo,omitempty"`
+	// Deadline is the time after which remaining connections are reset; zero: an earlier deadline stays, if any.
+	Deadline spec.Duration `json:"deadline,omitempty"`
 }
 
 // NodeDrain tells what a node still does for the cluster.
@@ -20,6 +22,7 @@ type NodeDrain struct {
 	State   string    `json:"state"`                 // as in Peer
 	Drained spec.Time `json:"drainedSince,omitzero"` // zero: it is not drained
 	By      string    `json:"by,omitempty"`          // the node on which it was asked for
+	Until   spec.Time `json:"until,omitzero"`        // the deadline; zero: none
 	// Done: nothing is left to wait for. A drained node is idle then, unless it has Kept duties.
 	Done    bool   `json:"done"`
 	Waiting []Duty `json:"waiting,omitempty"` // what ends or moves by itself

@@ -25,25 +25,33 @@ func (c *cli) nodeDrainCmd() *cobra.Command {
 		Long: `Prepare a node for a reboot or a repair; without NODE, this one. Its backends get
 no new connections, and its external addresses, relays and shared tasks move to
 other nodes. The command waits until the open connections have ended. Workloads
-keep running.
+keep running. Connection pools and UDP sessions may never end: after --deadline,
+remaining connections are reset, and UDP clients get another backend.
 
 The exit status is 0 once the node can stop without harm. It is 1 after --timeout,
 and if the node has a duty that no other can take, such as the last backend of a
 service. The node stays drained in all cases, also after ^C and after a reboot.
 
 --undo ends the drain, and waits until the node is alive and its backends are ready.`,
-		Example: `  nodectl node drain node3 --timeout 10m
+		Example: `  nodectl node drain node3 --deadline 2m
   nodectl node drain node3 --undo`,
 	}
 	cmd.Flags().BoolVar(&q.Undo, "undo", false, "give the node its duties again")
 	cmd.Flags().BoolVar(&detach, "detach", false, "do not wait")
 	cmd.Flags().BoolVar(&force, "force", false, "succeed although the node keeps duties that no other can take")
-	duration(cmd, &timeout, "timeout", time.Millisecond, 24*time.Hour, "how long to wait")
+	duration(cmd, &timeout, "timeout", time.Millisecond, 24*time.Hour, "how long to wait; by default it counts from the deadline")
+	duration(cmd, &q.Deadline, "deadline", time.Second, 24*time.Hour, "reset remaining connections after this time")
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, args []string) (api.NodeDrain, error) {
 		if len(args) > 0 {
 			if q.Node = args[0]; q.Node == "" { // an unset variable of a script must not mean this node
 				return api.NodeDrain{}, usagef("NODE is empty: leave it out to drain this node")
 			}
+		}
+		if q.Undo && q.Deadline != 0 {
+			return api.NodeDrain{}, usagef("--undo and --deadline exclude one another")
+		}
+		if !cmd.Flags().Changed("timeout") {
+			timeout += q.Deadline
 		}
 		st, err := d.Drain(ctx, q)
 		if err != nil || detach {
@@ -55,6 +63,9 @@ service. The node stays drained in all cases, also after ^C and after a reboot.
 		switch {
 		case !st.Done:
 			fmt.Fprintf(c.err, "nodectl: not done within %s; %s\n", timeout, drainStays(&st))
+			if st.Drained != 0 && st.Until == 0 {
+				fmt.Fprintln(c.err, "nodectl: --deadline ends remaining connections and UDP sessions")
+			}
 		case len(st.Kept) > 0 && !force:
 			fmt.Fprintf(c.err, "nodectl: what %s keeps will fail while it is down: move that, or accept it with --force; %s\n",
 				st.Node, drainStays(&st))

@@ -121,12 +121,13 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		},
 	})
 	n.services = service.New(service.Options{
-		Env: n.Env, Space: n.space, Ports: n.ports, Flows: translated, Requests: n.ingress.Requests,
+		Env: n.Env, Space: n.space, Ports: n.ports, Flows: n.translated, Requests: n.ingress.Requests,
 		Announced: func() map[netip.Addr]api.Announcement {
 			return inventory.Announcements(n.Store.Snapshot().View(), n.announce.Addresses())
 		},
 	})
-	n.drains = drain.New(drain.Options{Env: n.Env, Conns: n.services, Relies: n.mesh.Relies,
+	n.drains = drain.New(drain.Options{Env: n.Env, Conns: n.services, Relies: n.mesh.Relies, End: n.lb.End,
+		Sockets:   sockets.OpenTCP,
 		Announced: func() []announce.AddressStatus { return n.announce.Addresses() }})
 	env := n.Env
 	env.Log = n.Log.With("part", "health")
@@ -226,9 +227,10 @@ func (n *Node) record(cfg *config.Config) state.Node {
 	return rec
 }
 
-// translated lists the connections whose destination this host translated.
-func translated() (iter.Seq[service.Flow], error) {
+// translated lists the open connections whose destination this host translated.
+func (n *Node) translated() (iter.Seq[service.Flow], error) {
 	list, err := conntrack.Table{}.Translated()
+	list = n.drains.Open(context.Background(), list) // callers share the result
 	return func(yield func(service.Flow) bool) {
 		for _, c := range list {
 			if !yield(service.Flow{Proto: c.Proto, Dest: c.Dest, Target: c.Target}) {

@@ -15,6 +15,9 @@ const KindDrain Kind = "drain"
 type Drain struct {
 	By NodeID    `json:"by" cbor:"1,keyasint"`
 	At spec.Time `json:"at" cbor:"2,keyasint"`
+	// Until is the deadline for open connections; zero: none. A node sets Ended after it, so that views need no clock.
+	Until spec.Time `json:"until,omitzero" cbor:"3,keyasint,omitempty"`
+	Ended bool      `json:"ended,omitempty" cbor:"4,keyasint,omitempty"`
 }
 
 // Validate implements value.
@@ -27,6 +30,9 @@ func drainChanged(d *derivation, e edit) { d.dirty.nodes[NodeID(e.new.ID.Key)] =
 
 // Drained reports whether the node is to have no duty that another can take. The node may be nil.
 func (n *NodeView) Drained() bool { return n != nil && n.Drain != nil }
+
+// DrainEnded reports whether the node is drained and its deadline is over. The node may be nil.
+func (n *NodeView) DrainEnded() bool { return n.Drained() && n.Drain.Ended }
 
 // DrainedSince returns when the node was drained; zero: it is not, or the node is nil.
 func (n *NodeView) DrainedSince() (at spec.Time) {
@@ -50,7 +56,7 @@ func DrainedLast(a, b *NodeView) int {
 
 // drainedAlike reports whether two versions of a node, which may be nil, drain the same backends.
 func drainedAlike(was, is *NodeView) bool {
-	return DrainedLast(was, is) == 0 &&
+	return DrainedLast(was, is) == 0 && was.DrainEnded() == is.DrainEnded() &&
 		(!is.Drained() || was.Name == is.Name && slices.Equal(was.HostAddrs(), is.HostAddrs()))
 }
 
@@ -110,6 +116,11 @@ func (v *View) drainNodes(sv *ServiceView) {
 		}
 		if !needed {
 			b.Ready, b.Draining, b.Why = false, true, v.NodeByID(b.OnDrained).Name+" is drained"
+		}
+	}
+	for i := range sv.Backends {
+		if b := &sv.Backends[i]; b.Draining && v.NodeByID(b.OnDrained).DrainEnded() {
+			b.Draining, b.Failed = false, true
 		}
 	}
 }

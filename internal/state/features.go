@@ -46,6 +46,7 @@ func features() []Feature {
 		// Switching it off stays possible after a member has gone back to an older version.
 		NewFeature("encryption", "encryption", func(e *Encryption) bool { return e.Wanted }),
 		NewFeature("node-drain", "that a node is drained", func(*Drain) bool { return true }),
+		NewFeature("drain-deadline", "`--deadline` of a node's drain", func(d *Drain) bool { return d.Until != 0 }),
 		NewFeature("odd-paths", "`odd_paths` of a route", func(r *spec.IngressRoute) bool { return r.OddPaths }),
 		NewFeature("rate-limit", "`rate_limit` of a route", func(r *spec.IngressRoute) bool { return r.RateLimit.Requests > 0 }),
 		NewFeature("redirect", "`redirect` or `add_slash` of a route", func(r *spec.IngressRoute) bool {

@@ -132,6 +132,16 @@ func TestSystemDrainInTurn(t *testing.T) {
 		settled()
 	}
 
+	// A deadline resets an idle connection to an address that has moved.
+	holder := s.Match(s.Until("node1", "nodectl status", entry+" at node"), entry+` at (node\d)`)
+	idle := s.Start(scenario.Machine, pc+`bash -c 'exec 3<>/dev/tcp/`+entry+`/80
+		printf "GET / HTTP/1.1\r\nHost: a\r\n\r\n" >&3; cat <&3'`)
+	s.Eventually("a response", time.Minute, func() error { return contains(idle.Output(), "saw") })
+	s.Want(s.Run(holder, "nodectl node drain --deadline 3s"), "is drained and idle$")
+	s.Eventually("a reset", time.Minute, func() error { return contains(idle.Output(), "reset by peer") })
+	s.Run(holder, "nodectl node drain --undo")
+	settled()
+
 	// The last backend of a service stays.
 	s.Run("node1", "nodectl service add single --port 80:8080 --select at=node1")
 	s.Until("node1", "nodectl service ls", `^single\.default .* 1/1`)

@@ -29,6 +29,7 @@ const (
 type question struct {
 	Node  state.NodeID `cbor:"1,keyasint"`
 	Since spec.Time    `cbor:"2,keyasint,omitempty"` // of its drain, as the asker has it; zero: it is not drained
+	Ended bool         `cbor:"3,keyasint,omitempty"` // its deadline is over
 }
 
 type answer struct {
@@ -41,19 +42,20 @@ type answer struct {
 
 // calm is since when a node's drain, or its end, is in effect here.
 type calm struct {
-	drained spec.Time
-	since   time.Time
+	of    question
+	since time.Time
 }
 
 // Handlers are the questions of other nodes about drains.
 func (d *Drains) Handlers() map[string]controller.Handler {
-	return map[string]controller.Handler{method: controller.Handle(d.answer)}
+	return map[string]controller.Handler{method: controller.Handle(d.answer),
+		methodClosed: controller.Handle(d.closed)}
 }
 
 func (d *Drains) answer(ctx context.Context, _ state.NodeID, q question) (a answer, err error) {
 	v := d.Store.Snapshot().View()
 	n := v.NodeByID(q.Node)
-	if n == nil || n.DrainedSince() != q.Since || !d.Settled(ctx, v.Rev, applyWait) {
+	if n == nil || n.DrainedSince() != q.Since || q.Ended != n.DrainEnded() || !d.Settled(ctx, v.Rev, applyWait) {
 		return answer{Behind: true}, nil
 	}
 	plan := announce.Elect(v)
@@ -73,8 +75,8 @@ func (d *Drains) isCalm(q question, changes bool) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	c, known := d.calms[q.Node]
-	if !known || changes || c.drained != q.Since {
-		c = calm{q.Since, time.Now()}
+	if !known || changes || c.of != q {
+		c = calm{q, time.Now()}
 		d.calms[q.Node] = c
 	}
 	return time.Since(c.since) >= calmTime
@@ -122,14 +124,12 @@ func (d *Drains) conns(v *state.View, n *state.NodeView, plan *announce.Plan) (m
 			}
 		}
 	}
-	if !n.Self || len(plan.Addrs) == 0 {
+	if !n.Self || len(plan.Addrs) == 0 || n.DrainEnded() {
 		return out, nil
 	}
 	count, err := d.Conns.ConnsTo()
-	for _, p := range plan.Addrs {
-		if p.Owner != n.ID && p.Owner != "" {
-			note(p.Addr.String(), count[p.Addr])
-		}
+	for _, a := range moved(plan, n.ID) {
+		note(a.String(), count[a])
 	}
 	return out, err
 }

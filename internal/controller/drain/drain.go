@@ -6,6 +6,7 @@ package drain
 
 import (
 	"context"
+	"errors"
 	"net/netip"
 	"net/url"
 	"strings"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/internal/base/reconcile"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 	"nodenet/lb/announce"
@@ -26,6 +28,10 @@ type Options struct {
 	Announced func() []announce.AddressStatus
 	// Relies reports whether this node needs another as its relay, and whether a third could take its place.
 	Relies func(state.NodeID) (needs, spare bool)
+	// Sockets lists the open TCP sockets of the calling thread's network namespace. A listener's peer has port 0.
+	Sockets func(yield func(local, peer netip.AddrPort)) error
+	// End resets the translated connections of this host for which gone returns true.
+	End func(gone func(dst, backend netip.AddrPort) bool)
 }
 
 // Conns counts the open connections that this host has translated.
@@ -46,17 +52,26 @@ type Drains struct {
 // New returns the drained nodes of the cluster.
 func New(o Options) *Drains { return &Drains{Options: o, calms: map[state.NodeID]calm{}} }
 
-// Set drains a node, or undoes that. Done twice it changes nothing.
+// Set drains a node, or undoes that. Done twice it changes nothing but a deadline that is not over yet.
 func (d *Drains) Set(ctx context.Context, q api.DrainRequest) (*api.NodeDrain, error) {
+	if q.Deadline < 0 || q.Deadline > 0 && q.Undo {
+		return nil, api.Invalid("deadline %s: give a positive one, and none to undo a drain", q.Deadline)
+	}
 	err := d.Change(ctx, d.Store, func(sn *state.Snapshot) ([]state.Op, error) {
 		n, err := find(sn.View(), q.Node)
 		switch {
-		case err != nil || n.Drained() != q.Undo:
+		case err != nil || n.Drained() != q.Undo && (q.Deadline == 0 || n.DrainEnded()):
 			return nil, err
 		case q.Undo:
 			return []state.Op{undo(n.ID)}, nil
 		}
 		rec := state.Drain{By: d.Self, At: nextTime(sn.View(), d.Now())}
+		if n.Drained() {
+			rec = *n.Drain
+		}
+		if q.Deadline > 0 { // rounded up to the next second
+			rec.Until = spec.TimeOf(d.Now().Add(time.Duration(q.Deadline))) + 1
+		}
 		return []state.Op{state.Put(state.Cluster, state.KindDrain, string(n.ID), rec)}, nil
 	})
 	if err != nil {
@@ -76,10 +91,21 @@ func nextTime(v *state.View, now time.Time) spec.Time {
 
 func undo(id state.NodeID) state.Op { return state.Del(state.Cluster, state.KindDrain, string(id)) }
 
-// Run deletes the records of nodes that have left or are forgotten. They would keep older nodes from joining.
+// Run enforces deadlines, and deletes the records of nodes that have left or are forgotten. Those would keep older
+// nodes from joining.
 func (d *Drains) Run(ctx context.Context) error {
-	return d.Keep(ctx, controller.Task{Name: "drained nodes",
-		Do: func(ctx context.Context) error { return d.Ensure(ctx, d.orphans) },
+	wake := make(chan struct{}, 1)
+	tick := time.AfterFunc(deadlineTick, func() { reconcile.Wake(wake) })
+	defer tick.Stop()
+	return d.Keep(ctx, controller.Task{Name: "drained nodes", Wake: wake,
+		Do: func(ctx context.Context) error {
+			if v := d.Store.Snapshot().View(); awaitsDeadline(v.NodeByID(d.Self)) {
+				tick.Reset(deadlineTick)
+			} else {
+				d.resetMoved(v)
+			}
+			return errors.Join(d.Ensure(ctx, d.overdue), d.Ensure(ctx, d.orphans))
+		},
 		Only: func(r *state.Record) bool {
 			return r.ID.Kind == state.KindNode || r.ID.Kind == state.KindForgotten || r.ID.Kind == state.KindDrain
 		}})

@@ -31,10 +31,11 @@ func (d *Drains) Show(ctx context.Context, q url.Values) (*api.NodeDrain, error)
 		return nil, err
 	}
 	out := &api.NodeDrain{Node: n.Name, ID: string(n.ID), State: n.State.String(), Drained: n.DrainedSince()}
-	answers, silent := d.askAll(ctx, v, question{n.ID, out.Drained})
+	answers, silent := d.askAll(ctx, v, question{n.ID, out.Drained, n.DrainEnded()})
 	out.Waiting, out.Kept = duties(answers)
 	out.Waiting = append(out.Waiting, silent...)
 	if n.Drained() {
+		out.Until = n.Drain.Until
 		out.By, out.Kept = v.NodeName(n.Drain.By), append(out.Kept, kept(v, n)...)
 	} else {
 		out.Waiting = append(out.Waiting, notBack(sn, n)...)
@@ -108,7 +109,8 @@ func kept(v *state.View, n *state.NodeView) (list []api.Duty) {
 func whyKept(v *state.View, s *state.ServiceView, n *state.NodeView) string {
 	var others []string
 	for i := range s.Backends {
-		if b := &s.Backends[i]; b.OnDrained != "" && b.OnDrained != n.ID && b.Draining {
+		if b := &s.Backends[i]; b.OnDrained != "" && b.OnDrained != n.ID &&
+			(b.Draining || v.NodeByID(b.OnDrained).DrainEnded()) {
 			others = append(others, v.NodeName(b.OnDrained))
 		}
 	}

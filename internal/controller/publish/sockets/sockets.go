@@ -60,6 +60,9 @@ type Kernel struct{}
 const (
 	sockDiagByFamily = 20 // SOCK_DIAG_BY_FAMILY
 	diagV6Only       = 11 // INET_DIAG_SKV6ONLY
+	allStates        = 1<<13 - 1
+	stateFinWait2    = 5  // TCP_FIN_WAIT2
+	stateTimeWait    = 6  // TCP_TIME_WAIT
 	stateClose       = 7  // TCP_CLOSE, of UDP: not connected
 	stateListen      = 10 // TCP_LISTEN
 	diagRequestLen   = 56 // struct inet_diag_req_v2
@@ -83,11 +86,7 @@ func (Kernel) Bound() ([]Socket, error) {
 		{unix.AF_INET, unix.IPPROTO_UDP, stateClose, "udp"},
 		{unix.AF_INET6, unix.IPPROTO_UDP, stateClose, "udp"},
 	} {
-		req := make([]byte, diagRequestLen)
-		req[0], req[1] = q.family, q.proto
-		binary.NativeEndian.PutUint32(req[4:], 1<<q.state)
-		msgs, err := c.Execute(netlink.Message{
-			Header: netlink.Header{Type: sockDiagByFamily, Flags: netlink.Request | netlink.Dump}, Data: req})
+		msgs, err := dump(c, q.family, q.proto, 1<<q.state)
 		if errors.Is(err, unix.ENOENT) {
 			continue // a kernel without this family or without udp_diag
 		}
@@ -102,6 +101,38 @@ func (Kernel) Bound() ([]Socket, error) {
 	}
 	list, err := sctpSockets(sctpEndpoints)
 	return append(out, list...), err
+}
+
+// dump lists the sockets whose states have a bit in states.
+func dump(c *netlink.Conn, family, proto uint8, states uint32) ([]netlink.Message, error) {
+	req := make([]byte, diagRequestLen)
+	req[0], req[1] = family, proto
+	binary.NativeEndian.PutUint32(req[4:], states)
+	return c.Execute(netlink.Message{
+		Header: netlink.Header{Type: sockDiagByFamily, Flags: netlink.Request | netlink.Dump}, Data: req})
+}
+
+// OpenTCP lists the TCP sockets of the calling thread's network namespace that listen, or may still carry data.
+func OpenTCP(yield func(local, peer netip.AddrPort)) error {
+	c, err := netlink.Dial(unix.NETLINK_INET_DIAG, nil)
+	if err != nil {
+		return fmt.Errorf("list TCP sockets: %w", err)
+	}
+	defer c.Close()
+	for family, size := range map[uint8]int{unix.AF_INET: 4, unix.AF_INET6: 16} {
+		msgs, err := dump(c, family, unix.IPPROTO_TCP, allStates&^(1<<stateTimeWait|1<<stateClose))
+		if err != nil {
+			return fmt.Errorf("list TCP sockets: %w", err)
+		}
+		for _, m := range msgs {
+			// In FIN_WAIT2 all data is delivered, and without an inode no process can read more.
+			if s, ok := parseDiag(m.Data, "tcp"); ok && (m.Data[1] != stateFinWait2 || s.Inode != 0) {
+				peer, _ := netip.AddrFromSlice(m.Data[24 : 24+size])
+				yield(s.At, netip.AddrPortFrom(peer.Unmap(), binary.BigEndian.Uint16(m.Data[6:])))
+			}
+		}
+	}
+	return nil
 }
 
 // parseDiag reads a struct inet_diag_msg with its attributes: family, three
