@@ -39,7 +39,8 @@ service. The node stays drained in all cases, also after ^C and after a reboot.
 	cmd.Flags().BoolVar(&q.Undo, "undo", false, "give the node its duties again")
 	cmd.Flags().BoolVar(&detach, "detach", false, "do not wait")
 	cmd.Flags().BoolVar(&force, "force", false, "succeed although the node keeps duties that no other can take")
-	duration(cmd, &timeout, "timeout", time.Millisecond, 24*time.Hour, "how long to wait; by default it counts from the deadline")
+	duration(cmd, &timeout, "timeout", time.Millisecond, 24*time.Hour,
+		"how long to wait; by default it counts from the deadline")
 	duration(cmd, &q.Deadline, "deadline", time.Second, 24*time.Hour, "reset remaining connections after this time")
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, args []string) (api.NodeDrain, error) {
 		if len(args) > 0 {
