@@ -155,6 +155,8 @@ func TestNodeDown(t *testing.T) {
 		if got := lookup(s, "node2", "web2.default.pod.cluster.local"); got != "10.244.2.2" {
 			t.Errorf("node2 answers %q for its own web2", got)
 		}
+		// It may withdraw the others later than they withdraw it.
+		s.Eventually("node2 uses its own backend only", time.Minute, func() error { return backends(t, s, 2, "web", 1) })
 		s.Want(s.Run("node2", curl+"http://10.96.1.1/"), "^web2 saw")
 		begin = time.Now()
 		must(t, s.Lab.Heal("node2", ""))
