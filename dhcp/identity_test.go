@@ -303,3 +303,15 @@ func TestRecover(t *testing.T) {
 	b.leads("db", ip("192.0.2.70"))
 	b.renew(macB, ip("192.0.2.70"), actAck, clientID("\xffdb"))
 }
+
+// A daemon may end before it has saved a peer's reservation that its kernel already has.
+func TestRecoverSkipsReservation(t *testing.T) {
+	b, addr := wired(newBed(t)), ip("192.0.2.70")
+	b.reserve(spec.Reservation{Addr: addr, MAC: macA.String()})
+	if err := b.leases.Recover(t.Context(), "pods", []Binding{{macA, addr}}, time.Hour, false); err != nil {
+		t.Fatal(err)
+	}
+	if l := b.record(addr); l != nil {
+		t.Errorf("a machine that never sent a request has the lease %+v", l)
+	}
+}

@@ -48,6 +48,11 @@ func (t *LeaseTable) recovery(sn *state.Snapshot, network string, b Binding, had
 	if found && (!restored || v.Server != t.store.Self()) {
 		return nil, nil
 	}
+	for r := range t.reservations(sn, c, network) {
+		if !found && r.Addr == b.Addr {
+			return nil, nil // the kernel admits a reserved MAC without a lease
+		}
+	}
 	next := t.record(sn, at, c, now, d)
 	for _, old := range t.leasesOf(sn, k) {
 		admitted := slices.ContainsFunc(had, func(x Binding) bool { return x.Addr == old.Addr && x.MAC.String() == old.MAC })
