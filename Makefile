@@ -95,16 +95,16 @@ done; \
 echo '== the slowest tests, in seconds'; sort -rn bin/test-times | head -n 10; \
 [ -z "$$failed" ] || { echo "== stages that failed:$$failed"; exit 1; }
 endef
-.PHONY: test-all test-unit test-crowd test-hosts test-pages test-vm test-servers $(COMPUTE) build-race deps-systems
+.PHONY: test-all test-unit test-crowd test-robustness soak-daemons test-hosts test-pages test-vm test-servers $(COMPUTE) build-race deps-systems
 
 test: root go ## lint, unit tests, end to end; as root
 	$(call stages,"$(COMPUTE)" test-e2e test-pages)
 
 test-systems: root go ## Debian under systemd, container runtimes, CNI suites, a virtual machine; as root
-	$(call stages,"test-vm packages" test-servers test-crowd)
+	$(call stages,"test-vm packages" test-servers test-robustness test-crowd)
 
 test-all: root go ## all of test and test-systems, as CI runs them; as root
-	$(call stages,"test-vm $(COMPUTE) packages" test-e2e "test-servers test-pages" test-crowd)
+	$(call stages,"test-vm $(COMPUTE) packages" test-e2e "test-servers test-pages" test-robustness test-crowd)
 
 test-unit: test-others test-properties test-long ## unit tests, with the race detector and then with more cases; as root
 
@@ -135,7 +135,11 @@ test-pages: root build deps
 	@echo '== labs, examples and the interface'; $(E2E) $(GOTEST) -p 2 -skip '^TestSystem' $(PAGES)
 
 test-servers: root packages deps-systems
-	@echo '== other systems'; $(E2E) $(GOTEST) -p 2 -run '^TestSystem' -skip '$(CROWD)' $$(.ci/packages systems)
+	@echo '== other systems'; $(E2E) $(GOTEST) -p 2 -run '^TestSystem' -skip '$(CROWD)' \
+	  $$(.ci/packages systems | grep -vxF ./test/robustness)
+
+test-robustness: root build deps-systems
+	@echo '== random commands and faults'; $(E2E) $(GOTEST) -run '^TestSystem' ./test/robustness
 
 # test-servers runs a seeded part of this table.
 PART ?= table
@@ -234,7 +238,11 @@ bench-lb: root build deps ## the figures of services, as root: in about three mi
 	@mkdir -p bin; go test -count=1 -timeout 15m ./test/bench/lb -run '^TestFigures$$' -figures -v >bin/figures-lb.log 2>&1; status=$$?; \
 	  grep -v '^ *--- PASS\|^=== \|took' bin/figures-lb.log; exit $$status
 
-soak: go ## properties, then simulated clusters for SOAK (30m), with new seeds; a failure says how to replay it
+soak-daemons: root build deps ## random commands and faults on real daemons for SOAK (30m), with new seeds; as root
+	@./.ci/releases
+	@$(E2E) NODENET_E2E=1 go test -v -vet=off -count=1 -timeout 0 ./test/robustness -run Robustness -soak $(SOAK)
+
+soak: soak-daemons ## that, then properties, then simulated clusters for SOAK; a failure says how to replay it; as root
 	@$(PLAIN) go test -count=1 -timeout 30m $(RAPID) -run "$$(.ci/properties)" -rapid.checks=1000
 	@go test -c -o bin/soak.test ./gossip
 	@end=$$(( $$(date +%s) + $$(echo '$(SOAK)' | sed 's/h$$/*3600/; s/m$$/*60/; s/s$$//') )); first=$$(( $$(date +%s) * 1000 )); ran=0; bad=0; \

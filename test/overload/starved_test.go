@@ -81,21 +81,6 @@ func traffic(s *scenario.Scenario, targets map[string][]string) (stop func()) {
 	return stop
 }
 
-// throttle lets a process run for 20 ms in each 400, until resume is called.
-func throttle(pid int) (resume func()) {
-	var done atomic.Bool
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		for !done.Load() {
-			_ = unix.Kill(pid, unix.SIGSTOP)
-			time.Sleep(380 * time.Millisecond)
-			_ = unix.Kill(pid, unix.SIGCONT)
-			time.Sleep(20 * time.Millisecond)
-		}
-	})
-	return func() { done.Store(true); wg.Wait() }
-}
-
 // serve gives a node the only backend of a service, and returns the service's address.
 func serve(s *scenario.Scenario, i int) string {
 	name := fmt.Sprintf("w%d", i)
@@ -151,7 +136,7 @@ func TestSystemStarved(t *testing.T) {
 			pid := func(i int) int { return s.Lab.Node(i%nodes + 1).Proc.PID }
 			for i, d := range c.freezes {
 				must(t, unix.Kill(pid(i), unix.SIGSTOP))
-				second, third := throttle(pid(i+1)), throttle(pid(i+2))
+				second, third := scenario.Throttle(pid(i+1)), scenario.Throttle(pid(i+2))
 				time.Sleep(d)
 				second()
 				third()

@@ -1,0 +1,290 @@
+package robustness
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// slots is the number of objects of each kind. With few of them, writes collide often.
+const slots = 3
+
+// generator draws operations of one command. It returns the zero operation if the cluster offers none.
+type generator struct {
+	command string
+	kind    string // of the objects that it writes
+	weight  int    // 0: 1
+	draw    func(draw) operation
+}
+
+// fileKinds are the kinds of objects in the files for apply.
+var fileKinds = []string{"service", "name", "policy", "ingress", "reserve"}
+
+// rivals reports whether two generators write the same objects.
+func (g generator) rivals(h generator) bool {
+	return g.kind == h.kind || g.kind == "file" && slices.Contains(fileKinds, h.kind) ||
+		h.kind == "file" && slices.Contains(fileKinds, g.kind)
+}
+
+var generators = []generator{
+	{command: "apply", kind: "file", weight: 3, draw: draw.apply},
+	{command: "apply --prune", kind: "file", draw: draw.pruneWithoutImport},
+	{command: "service add", kind: "service", weight: 2, draw: draw.addService},
+	{command: "service rm", kind: "service", draw: draw.remove},
+	{command: "service backend add", kind: "service", weight: 2, draw: draw.backend},
+	{command: "service backend rm", kind: "service", draw: draw.backend},
+	{command: "service weight", kind: "weight", draw: draw.weight},
+	{command: "service drain", kind: "draining", draw: draw.drainBackend},
+	{command: "name add", kind: "name", weight: 2, draw: draw.addName},
+	{command: "name rm", kind: "name", draw: draw.remove},
+	{command: "policy add", kind: "policy", draw: draw.addPolicy},
+	{command: "policy rm", kind: "policy", draw: draw.remove},
+	{command: "ingress add", kind: "ingress", draw: draw.addRoute},
+	{command: "ingress rm", kind: "ingress", draw: draw.remove},
+	{command: "reserve add", kind: "reserve", draw: draw.reserve},
+	{command: "reserve rm", kind: "reserve", draw: draw.remove},
+	{command: "lease import", kind: "reserve", draw: draw.importReservation},
+	{command: "network add", kind: "network", weight: 2, draw: draw.addNetwork},
+	{command: "network rm", kind: "network", draw: draw.remove},
+	{command: "device add", kind: "device", draw: draw.addDevice},
+	{command: "device rm", kind: "device", draw: draw.remove},
+	{command: "trust add", kind: "trust", draw: draw.trust},
+	{command: "trust deny", kind: "trust", draw: draw.trust},
+	{command: "trust rm", kind: "trust", draw: draw.trust},
+	{command: "trust open", kind: "mode", draw: draw.trust},
+	{command: "trust close", kind: "mode", draw: draw.trust},
+	{command: "node drain", kind: "drain", draw: draw.drainNode},
+	{command: "attach", kind: "endpoint", weight: 3, draw: draw.attachAny},
+	{command: "detach", kind: "endpoint", weight: 2, draw: draw.detachAny},
+	{command: "exec", kind: "endpoint", draw: func(d draw) operation { return d.op("-- true") }},
+	{command: dhcpClient, kind: "endpoint", draw: func(d draw) operation { return d.lease(d.node) }},
+	{command: "lease end", kind: "endpoint", draw: draw.detachAny},
+	{command: "publish add", kind: "publish", draw: draw.publish},
+	{command: "publish rm", kind: "publish", draw: draw.publish},
+}
+
+// draw is what a generator gets.
+type draw struct {
+	*cluster
+	*rand.Rand
+	command    string
+	node, slot int
+}
+
+func (d draw) op(args string, writes ...write) operation {
+	return operation{node: d.node, cmdline: "nodectl " + d.command + " " + args, writes: writes}
+}
+
+func (op operation) unless(refusal string) operation { op.refusal = refusal; return op }
+func (op operation) reading(stdin string) operation  { op.stdin = stdin; return op }
+
+var nameFormats = map[string]string{
+	"service": "svc%d.default", "name": "name%d.example.com", "policy": "policy%d.default",
+	"ingress": "route%d.example.com", "reserve": "pods/10.244.250.1%d", "network": "net%d", "device": "device%d",
+	"trust": "10.2%d.0.0/16",
+}
+
+func inSlot(kind string, slot int) object { return object{kind, fmt.Sprintf(nameFormats[kind], slot)} }
+
+func (d draw) object(kind string) object { return inSlot(kind, d.slot) }
+func (d draw) server() string            { return pick(d.Rand, servers...) }
+
+// Refusals that several commands share.
+const (
+	missing   = `nodectl: (there is )?no |has no backend|is not reserved`
+	portTaken = `node port \d+`
+	reserved  = `is reserved`
+)
+
+// declare draws an object of a file, in the words of export.
+func (d draw) declare(kind string) write {
+	o := d.object(kind)
+	switch kind {
+	case "service":
+		ports := pick(d.Rand, []string{"port 7000/tcp"}, []string{"port 7000/tcp", "nodeport"},
+			[]string{"port 7000/tcp nodeport 31000"})
+		return put(o, append(ports, pick(d.Rand, "backend "+d.server(), "select app="+app(d.IntN(slots))))...)
+	case "name":
+		return put(o, "A "+d.server())
+	case "policy":
+		return put(o, "select app="+app(d.slot), pick(d.Rand, "deny ingress", "deny egress"))
+	case "ingress":
+		return put(o, "allow_http", "redirect https://"+pick(d.Rand, "a", "b", "c")+".example.com")
+	}
+	return put(o, fmt.Sprintf("52:54:00:00:0%d:0%d", d.slot, d.IntN(2)))
+}
+
+// text returns the object as a file has it.
+func (w write) text() string {
+	if w.kind == "name" || w.kind == "reserve" {
+		return fmt.Sprintf("%s %s\n", w.object, w.value[0])
+	}
+	return fmt.Sprintf("%s {\n%s\n}\n", w.object, strings.Join(w.value, "\n"))
+}
+
+func (d draw) apply() operation {
+	op := d.op("-f - --adopt --prune --force").reading(fmt.Sprintf("owner file%d\n", d.slot))
+	var omitted []object
+	for _, kind := range fileKinds {
+		if w := d.declare(kind); d.IntN(3) > 0 {
+			op.writes, op.stdin = append(op.writes, w), op.stdin+w.text()
+		} else {
+			omitted = append(omitted, w.object)
+		}
+	}
+	op.then = func(out string, err error) (pruned []write) {
+		for _, o := range omitted {
+			if err != nil || regexp.MustCompile(`(?m)^removed .*`+o.name).MatchString(out) {
+				pruned = append(pruned, remove(o))
+			}
+		}
+		return pruned
+	}
+	return op.unless(portTaken)
+}
+
+func (d draw) pruneWithoutImport() operation {
+	if d.old(d.node) {
+		return operation{}
+	}
+	op := d.op("-f -").unless("unmounted")
+	op.invalid = true
+	return op.reading(fmt.Sprintf("owner file%d\nimport %s/unmounted/*.conf\nname kept%[1]d.example.com 192.0.2.1\n",
+		d.slot, d.Dir()))
+}
+
+func (d draw) remove() operation {
+	o := d.object(strings.Fields(d.command)[0])
+	return d.op(o.name, remove(o)).unless(missing + `|network \S+ (still )?has`)
+}
+
+func (d draw) addService() operation {
+	w := d.declare("service")
+	flags := strings.NewReplacer(" nodeport ", " --node-port ", "--nodeport", "--node-port auto")
+	// It ends by showing the service, which another node may have removed by then.
+	return d.op(w.name+flags.Replace(" --"+strings.Join(w.value, " --")), w).unless(portTaken + "|" + missing)
+}
+
+func (d draw) backend() operation {
+	o, addr, change := d.object("service"), d.server(), addLine
+	if d.command == "service backend rm" {
+		change = removeLine
+	}
+	return d.op(o.name+" "+addr, change(o, "backend "+addr)).unless(missing)
+}
+
+func (d draw) weight() operation {
+	o, weight := object{"weight", servers[0]}, pick(d.Rand, "2", "3", "default")
+	if weight == "default" {
+		return d.op("fixed "+o.name+" default", remove(o))
+	}
+	return d.op("fixed "+o.name+" "+weight, put(o, weight))
+}
+
+func (d draw) drainBackend() operation {
+	return d.drain("fixed "+servers[1], object{"draining", servers[1]})
+}
+
+func (d draw) drainNode() operation {
+	if d.lastRelease {
+		return operation{}
+	}
+	name := nodeName(d.slot + 1)
+	return d.drain(name+" --force", object{"drain", name})
+}
+
+func (d draw) drain(args string, o object) operation {
+	return pick(d.Rand, d.op(args+" --detach", put(o, exists)), d.op(args+" --detach --undo", remove(o)))
+}
+
+func (d draw) addName() operation {
+	w := d.declare("name")
+	return d.op(w.name+" "+w.value[0], addLine(w.object, w.value[0]))
+}
+
+func (d draw) addPolicy() operation {
+	w := d.declare("policy")
+	return d.op("-f -", w).reading(w.text())
+}
+
+func (d draw) addRoute() operation {
+	w := d.declare("ingress")
+	return d.op(w.name+" --allow-http --redirect "+w.value.after("redirect ")[0], w)
+}
+
+func (d draw) reserve() operation {
+	w := d.declare("reserve")
+	return d.op(w.name+" "+w.value[0], w).unless(reserved)
+}
+
+func (d draw) importReservation() operation {
+	if d.old(d.node) {
+		return operation{}
+	}
+	w := d.declare("reserve")
+	return d.op("-", w).reading("dhcp-host=" + w.value[0] + "," + strings.TrimPrefix(w.name, "pods/") + "\n").
+		unless(reserved)
+}
+
+func (d draw) addNetwork() operation {
+	o := d.object("network")
+	return d.op(o.name, put(o, exists)).unless("exists|removed")
+}
+
+func (d draw) addDevice() operation {
+	if !d.encrypted {
+		return operation{}
+	}
+	o := d.object("device")
+	return d.op(o.name+" --network pods --node "+nodeName(d.node), put(o, nodeName(d.node))).unless("exists")
+}
+
+var trustMode = object{"trust", "open"}
+
+func (d draw) trust() operation {
+	o, verb := d.object("trust"), strings.TrimPrefix(d.command, "trust ")
+	switch {
+	case d.lastRelease:
+		return operation{}
+	case verb == "open":
+		return d.op("", put(trustMode, exists))
+	case verb == "close":
+		return d.op("", remove(trustMode))
+	case verb == "rm":
+		return d.remove()
+	}
+	return d.op(o.name, put(o, verb))
+}
+
+func (d draw) attachAny() operation {
+	if network := d.object("network"); d.IntN(3) == 0 && d.agreed[network] != nil {
+		op := d.attach(d.node, "isolated", "--network "+network.name)
+		// A network is put back if a workload starts on it while another node removes it.
+		op.writes = append(op.writes, write{object: network, value: lines(exists), unknown: true})
+		return op.unless(`no network`)
+	}
+	return d.attach(d.node, app(d.slot), serviceLabels(app(d.slot)))
+}
+
+func (d draw) detachAny() operation {
+	for _, w := range d.workloads {
+		if w.node == d.node && w.held && w.app != probe && w.app != vault &&
+			(w.app == machine) == (d.command == "lease end") {
+			return d.detach(w)
+		}
+	}
+	return operation{}
+}
+
+func published(node, port int) object { return object{"publish", fmt.Sprintf("node%d:%d", node, port)} }
+
+func (d draw) publish() operation {
+	port, target := 8000+d.slot, d.find(d.node, probe)
+	if d.command == "publish rm" {
+		return d.op(fmt.Sprint(port), remove(published(d.node, port))).unless(missing)
+	}
+	return d.op(fmt.Sprintf("%d %s:7000", port, target.name), put(published(d.node, port), target.addrs[0].String())).
+		unless("published already")
+}
