@@ -140,6 +140,7 @@ test-servers: root packages deps-systems
 
 test-robustness: root build deps-systems
 	@echo '== random commands and faults'; $(E2E) $(GOTEST) -run '^TestSystem' ./test/robustness
+	@echo '== the same with the last release'; $(E2E) $(GOTEST) -run Robustness ./test/robustness -seeds=120 -rounds=7
 
 # test-servers runs a seeded part of this table.
 PART ?= table

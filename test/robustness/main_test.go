@@ -17,7 +17,7 @@ import (
 )
 
 var (
-	seeds      = flag.String("seeds", "39,120", "the seeds to run, separated by commas")
+	seeds      = flag.String("seeds", "39", "the seeds to run, separated by commas")
 	soak       = flag.Duration("soak", 0, "run new seeds for this long instead")
 	onlyFaults = flag.String("faults", "", "use only the faults that match this regular expression")
 	onlyOps    = flag.String("ops", "", "use only the operations that match this regular expression")
