@@ -263,7 +263,7 @@ func (d draw) attachAny() operation {
 		op := d.attach(d.node, "isolated", "--network "+network.name)
 		// A network is put back if a workload starts on it while another node removes it.
 		op.writes = append(op.writes, write{object: network, value: lines(exists), unknown: true})
-		return op.unless(`no network`)
+		return op.unless("is not declared on this node")
 	}
 	return d.attach(d.node, app(d.slot), serviceLabels(app(d.slot)))
 }
