@@ -113,6 +113,9 @@ func (d draw) declare(kind string) write {
 	case "ingress":
 		return put(o, "allow_http", "redirect https://"+pick(d.Rand, "a", "b", "c")+".example.com")
 	}
+	if d.lastRelease { // after a restore, it takes a reserved MAC for a machine with a lease
+		return put(o, fmt.Sprintf("host%d%d", d.slot, d.IntN(2)))
+	}
 	return put(o, fmt.Sprintf("52:54:00:00:0%d:0%d", d.slot, d.IntN(2)))
 }
 
