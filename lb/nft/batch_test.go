@@ -30,7 +30,7 @@ func libraryBytes(t *testing.T, o Ops) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_ = (&Conn{c}).Apply(o) // no answer comes
+	_ = (&Conn{conn: c}).Apply(o) // no answer comes
 	return anonymous(out)
 }
 

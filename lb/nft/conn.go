@@ -17,19 +17,26 @@ import (
 
 // Conn is a lasting netlink socket: closing one after a deletion waits for the kernel's garbage collection, 12 ms and
 // more. It is not safe for concurrent use.
-type Conn struct{ conn *nftables.Conn }
+type Conn struct {
+	conn *nftables.Conn
+	fd   int // -1 once it is closed
+}
 
 // Open opens the nftables of the calling thread's network namespace. The Conn stays in that namespace.
 func Open() (*Conn, error) {
-	c, err := nftables.New(nftables.AsLasting())
+	c, fd, err := dial()
 	if err != nil {
 		return nil, fmt.Errorf("open nftables: %w", Explain(err))
 	}
-	return &Conn{c}, nil
+	return &Conn{c, fd}, nil
 }
 
 // Close removes the tables that are Owned, and leaves all others.
-func (k *Conn) Close() error { return k.conn.CloseLasting() }
+func (k *Conn) Close() error {
+	fd := k.fd
+	k.fd = -1
+	return hangUp(k.conn, fd)
+}
 
 // Raw is the socket for the rules of other programs, which this package's language cannot express.
 func (k *Conn) Raw() *nftables.Conn { return k.conn }

@@ -77,7 +77,7 @@ func inherited(pid, count, names string) map[string]*os.File {
 		if i >= len(list) {
 			continue
 		}
-		f := os.NewFile(uintptr(first+i), list[i])
+		f := os.NewFile(uintptr(moveUp(first+i)), list[i])
 		if out[list[i]] == nil {
 			out[list[i]] = f
 		} else {
@@ -85,6 +85,19 @@ func inherited(pid, count, names string) map[string]*os.File {
 		}
 	}
 	return out
+}
+
+// moveUp keeps the numbers from 512 to 1023 free for libraries that use select(2), as that of nftables does.
+func moveUp(fd int) int {
+	if fd < 512 || fd >= 1024 {
+		return fd
+	}
+	high, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 1024)
+	if err != nil {
+		return fd // the socket is worth more than its number
+	}
+	unix.Close(fd)
+	return high
 }
 
 // Dial connects to the service manager's socket; nil: there is none.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"runtime/debug"
 	"sync"
 
 	"golang.org/x/sys/unix"
@@ -15,7 +16,28 @@ const Current = "/proc/thread-self/ns/net"
 
 // OnThread runs fn on an operating system thread of its own, which ends
 // afterwards, together with all changes that fn made to it.
-func OnThread(fn func() error) error { return <-start(fn) }
+func OnThread(fn func() error) error { return rethrow(<-start(func() error { return catch(fn) })) }
+
+// panicError carries a panic to the goroutine of the caller, whose supervisor can survive it.
+type panicError string
+
+func (p panicError) Error() string { return string(p) }
+
+func catch(fn func() error) (err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = panicError(fmt.Sprintf("%v\n%s", p, debug.Stack()))
+		}
+	}()
+	return fn()
+}
+
+func rethrow(err error) error {
+	if p, ok := errors.AsType[panicError](err); ok {
+		panic(p)
+	}
+	return err
+}
 
 func start(fn func() error) <-chan error {
 	errc := make(chan error, 1)
@@ -130,8 +152,8 @@ func isCurrent(ns *os.File) bool {
 func (t *Thread) Do(f func() error) error {
 	res := make(chan error, 1)
 	select {
-	case t.work <- func() { res <- f() }:
-		return <-res
+	case t.work <- func() { res <- catch(f) }:
+		return rethrow(<-res)
 	case <-t.done:
 		return ErrClosed
 	}
