@@ -33,9 +33,9 @@ func (d *deriver) declared() {
 
 // depth is how many planned links are below one.
 func (p *Plan) depth(l link.Link) (n int) {
-	for ; n < len(p.Links); n++ {
+	for ; l.Parent != "" && n < len(p.Links); n++ {
 		i := slices.IndexFunc(p.Links, func(o link.Link) bool { return o.Name == l.Parent })
-		if l.Parent == "" || i < 0 {
+		if i < 0 {
 			break
 		}
 		l = p.Links[i]

@@ -263,6 +263,7 @@ func routeOf(n netlink.Route, byIndex map[int]string) (Route, bool) {
 }
 
 func (k *netlinkKernel) observeNeighbors(obs *Observed) error {
+	dumps := map[int]map[int][]netlink.Neigh{} // by family and link: the kernel sends those of all links anyway
 	for _, name := range slices.Sorted(maps.Keys(obs.Links)) {
 		l := obs.Links[name]
 		if !l.Ours || !l.Mapped() {
@@ -274,11 +275,17 @@ func (k *netlinkKernel) observeNeighbors(obs *Observed) error {
 			}
 		}
 		for _, family := range []int{unix.AF_INET, unix.AF_INET6, unix.AF_BRIDGE} {
-			neighs, err := rtnl.Dump(func() ([]netlink.Neigh, error) { return k.h.NeighList(l.Index, family) })
-			if err != nil {
-				return err
+			if dumps[family] == nil {
+				all, err := rtnl.Dump(func() ([]netlink.Neigh, error) { return k.h.NeighList(0, family) })
+				if err != nil {
+					return err
+				}
+				dumps[family] = map[int][]netlink.Neigh{}
+				for _, n := range all {
+					dumps[family][n.LinkIndex] = append(dumps[family][n.LinkIndex], n)
+				}
 			}
-			bridged := map[string]bool{}
+			neighs, bridged := dumps[family][l.Index], map[string]bool{}
 			for _, n := range neighs {
 				if n.LinkIndex == l.Index && n.MasterIndex != 0 && n.State&netlink.NUD_NOARP != 0 {
 					bridged[n.HardwareAddr.String()] = true

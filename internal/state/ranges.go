@@ -68,8 +68,9 @@ func (n *NetworkView) addRanges(nodes []NodeView, defs networkScopes) {
 		if def != nil && shared {
 			found = append(found, def.Prefix, def.Prefix6)
 		}
-		for _, b := range node.Blocks {
-			if b.Network != n.Name || !b.Former() || !node.Self && !shared {
+		for j := range node.Blocks {
+			b := &node.Blocks[j]
+			if !b.Former() || b.Network != n.Name || !node.Self && !shared {
 				continue
 			}
 			found = append(found, b.Range, b.Range6)
