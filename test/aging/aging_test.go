@@ -1,6 +1,7 @@
 package aging
 
 import (
+	"context"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -193,5 +194,26 @@ func TestLeaveWithManyServices(t *testing.T) {
 		if !ring.Owns(c.nodes[1].Self, c.nodes[1].Config.ServiceRange.Prefix) {
 			t.Errorf("the heir does not own the service range: %v", ring.Parts)
 		}
+	})
+}
+
+// No node gives its ranges to one that is leaving too.
+func TestNodesLeaveTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 6, state.Features())
+		for _, n := range c.nodes {
+			n.serve(n.Config.Node.Name)
+			n.space.Goodbye = func(context.Context) error { return nil } // the others still count it as alive
+		}
+		c.sync()
+		for _, n := range c.nodes[:5] {
+			c.check(n.space.Leave(t.Context()))
+		}
+		c.sync()
+		for _, n := range c.nodes[:5] {
+			n.close()
+		}
+		c.nodes = c.nodes[5:]
+		c.wantConsistent()
 	})
 }

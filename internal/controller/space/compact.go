@@ -27,8 +27,9 @@ func (sp *Space) Appoint(ctx context.Context) error {
 	if !ipam.NeedsDeputy(sn, sp.Self, sp.RingID()) || !sp.IsSynced() || sp.MayAllocate() != nil {
 		return nil
 	}
-	to := sn.View().Chosen("deputy", func(o *state.NodeView) bool { return !o.Self && o.Available() })
-	if to == "" {
+	to, err := sp.findHeir(ctx)
+	if err != nil {
+		sp.Log.Debug("no deputy yet", "err", err) // there is no other node, or it is leaving
 		return nil
 	}
 	sp.takingOver.Lock()

@@ -28,13 +28,13 @@ func (sp *Space) Leave(ctx context.Context) (err error) {
 			sp.leaving.Store(false)
 		}
 	}()
-	heir := sp.Store.Snapshot().View().Chosen("take over from "+string(sp.Self),
-		func(o *state.NodeView) bool { return !o.Self && o.Available() })
-	if heir == "" {
-		return api.Errorf(api.CodeNotReady, "no other node is alive to take over this node's address space: start "+
-			"one, or just stop this daemon")
-	}
+	sp.takingOver.Lock() // ranges that are being collected arrive first
+	defer sp.takingOver.Unlock()
 	if err := sp.checkNoWorkloads(sp.Store.Snapshot()); err != nil {
+		return err
+	}
+	heir, err := sp.findHeir(ctx)
+	if err != nil {
 		return err
 	}
 	if err := ipam.HandOver(ctx, sp.Store, sp.Self, sp.RingID(), heir, asker{sp}); err != nil {
@@ -71,6 +71,20 @@ func (sp *Space) Leave(ctx context.Context) (err error) {
 	}
 	sp.Log.Info("left the cluster", "heir", heir.Short())
 	return nil
+}
+
+// findHeir returns a node that takes records over. One that is leaving too refuses.
+func (sp *Space) findHeir(ctx context.Context) (state.NodeID, error) {
+	var err error = api.Errorf(api.CodeNotReady, "no other node is alive to take over this node's address space: start "+
+		"one, or just stop this daemon")
+	for _, o := range sp.Store.Snapshot().View().Ranked("take over from "+string(sp.Self),
+		func(o *state.NodeView) bool { return !o.Self && o.Available() }) {
+		if err = (asker{sp}).Take(ctx, o.ID, nil); err == nil {
+			return o.ID, nil
+		}
+		err = fmt.Errorf("hand the address space over to %s: %w", o.Name, err)
+	}
+	return "", err
 }
 
 // deletions removes a node's own records of a kind.
