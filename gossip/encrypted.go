@@ -3,6 +3,7 @@ package gossip
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -43,6 +44,13 @@ func (g *Gossip) readTunnels() {
 	}
 	if was == nil || was.own != t.own {
 		reconcile.Wake(g.tunneled)
+	}
+	if was != nil && was.within != t.within {
+		for _, l := range g.someLinks() {
+			if was.within.Contains(l.remote()) { // it would swallow calls until it times out
+				l.close(errors.New("its tunnel is gone"))
+			}
+		}
 	}
 }
 
