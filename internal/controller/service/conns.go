@@ -118,7 +118,8 @@ func countFlows(s *state.ServiceView, flows iter.Seq[Flow]) map[string]int {
 			}
 			for j := range s.Backends {
 				b := &s.Backends[j]
-				if b.Addr == f.Target.Addr() && b.Targets[i] != 0 && b.Targets[i]+shift == f.Target.Port() {
+				its := b.Addr == f.Target.Addr() || hasPlace(b.Others, f.Target.Addr())
+				if its && b.Targets[i] != 0 && b.Targets[i]+shift == f.Target.Port() {
 					count[b.Key]++
 					break
 				}
@@ -141,7 +142,11 @@ func serves(s *state.ServiceView, p *spec.ServicePort, f Flow) (shift uint16, ok
 	if d.Port() < p.Port || d.Port() > cmp.Or(p.Last, p.Port) {
 		return 0, false
 	}
-	return d.Port() - p.Port, s.IsVIP(d.Addr()) || slices.Contains(s.Addresses, d.Addr())
+	return d.Port() - p.Port, s.IsVIP(d.Addr()) || slices.Contains(s.Addresses, d.Addr()) || hasPlace(s.Shadows, d.Addr())
+}
+
+func hasPlace(list []state.Place, a netip.Addr) bool {
+	return slices.ContainsFunc(list, func(p state.Place) bool { return p.Addr == a })
 }
 
 // Handlers are the questions of other nodes about services.

@@ -43,7 +43,7 @@ type Services struct {
 	Options
 	flows      flowTable
 	orphans    map[state.ID]time.Time // records that belong to nothing, and since when; RunVIPs' own
-	duplicates map[string]time.Time   // services that have lost an allocation, and since when; RunVIPs' own
+	delayed    map[string]time.Time   // services with an allocationDelay, and since when; RunVIPs' own
 	unassigned unassigned             // RunVIPs' own
 }
 

@@ -39,11 +39,11 @@ func (ss *Services) assignVIPs(ctx context.Context) error {
 	v := sn.View()
 	v4, v6 := sn.ServiceRanges()
 	var waiting []*state.ServiceView
-	duplicates, now := map[string]time.Time{}, ss.Now()
+	delayed, now := map[string]time.Time{}, ss.Now()
 	for _, s := range ss.unassigned.follow(v, func(s *state.ServiceView) bool { return needsVIP(s, v4, v6) }) {
-		if _, lost := allocation(sn, s.Key()); lost {
-			duplicates[s.Key()] = cmp.Or(ss.duplicates[s.Key()], now)
-			if now.Sub(duplicates[s.Key()]) < duplicateRest {
+		if delay := allocationDelay(sn, s.Key()); delay > 0 {
+			delayed[s.Key()] = cmp.Or(ss.delayed[s.Key()], now)
+			if now.Sub(delayed[s.Key()]) < delay {
 				continue
 			}
 		}
@@ -51,7 +51,7 @@ func (ss *Services) assignVIPs(ctx context.Context) error {
 			waiting = append(waiting, s)
 		}
 	}
-	ss.duplicates = duplicates
+	ss.delayed = delayed
 	var errs []error
 	for len(waiting) > 0 {
 		done, err := ss.assignSome(ctx, waiting[:min(len(waiting), vipsPerWrite)])
@@ -191,6 +191,23 @@ func (ss *Services) vipOps(sn *state.Snapshot, picker *ipam.Picker, s spec.Servi
 // duplicateRest is how long two services have one allocation before the loser gets a new one. The removal of one of
 // them may not have arrived yet.
 const duplicateRest = 10 * time.Second
+
+// arrivalWait is how long an allocation may arrive after the service that another node wrote with it. A large apply
+// travels in many frames.
+const arrivalWait = 30 * time.Second
+
+// allocationDelay returns how long to wait for further records before allocating for a service.
+func allocationDelay(sn *state.Snapshot, key string) time.Duration {
+	if _, lost := allocation(sn, key); lost {
+		return duplicateRest
+	}
+	s, ok := sn.Get(state.ID{Class: state.Cluster, Kind: state.KindService, Key: key})
+	vip, _ := sn.Get(state.ID{Class: state.Cluster, Kind: state.KindVIP, Key: key})
+	if ok && !s.Deleted && s.Version.Node != sn.Self() && vip.Version.HLC < s.Version.HLC {
+		return arrivalWait
+	}
+	return 0
+}
 
 // allocation returns what was allocated for a service, without what it has lost to another service with the same
 // allocation. That happens if one side of a partition removes the service and reuses its address, while the other side
