@@ -52,7 +52,8 @@ type Drains struct {
 // New returns the drained nodes of the cluster.
 func New(o Options) *Drains { return &Drains{Options: o, calms: map[state.NodeID]calm{}} }
 
-// Set drains a node, or undoes that. Done twice it changes nothing but a deadline that is not over yet.
+// Set drains a node, or undoes that. Done twice it changes nothing but a deadline that is not over yet,
+// and the version, which must win over earlier commands on other nodes.
 func (d *Drains) Set(ctx context.Context, q api.DrainRequest) (*api.NodeDrain, error) {
 	if q.Deadline < 0 || q.Deadline > 0 && q.Undo {
 		return nil, api.Invalid("deadline %s: give a positive one, and none to undo a drain", q.Deadline)
@@ -60,7 +61,7 @@ func (d *Drains) Set(ctx context.Context, q api.DrainRequest) (*api.NodeDrain, e
 	err := d.Change(ctx, d.Store, func(sn *state.Snapshot) ([]state.Op, error) {
 		n, err := find(sn.View(), q.Node)
 		switch {
-		case err != nil || n.Drained() != q.Undo && (q.Deadline == 0 || n.DrainEnded()):
+		case err != nil:
 			return nil, err
 		case q.Undo:
 			return []state.Op{undo(n.ID)}, nil
@@ -69,7 +70,7 @@ func (d *Drains) Set(ctx context.Context, q api.DrainRequest) (*api.NodeDrain, e
 		if n.Drained() {
 			rec = *n.Drain
 		}
-		if q.Deadline > 0 { // rounded up to the next second
+		if q.Deadline > 0 && !n.DrainEnded() { // rounded up to the next second
 			rec.Until = spec.TimeOf(d.Now().Add(time.Duration(q.Deadline))) + 1
 		}
 		return []state.Op{state.Put(state.Cluster, state.KindDrain, string(n.ID), rec)}, nil

@@ -69,9 +69,12 @@ func TestDrainAndUndo(t *testing.T) {
 	}
 	set(false)
 	want("keeps backend 192.168.1.11 of web.apps: no ready backend on another node can take its place")
-	rev := e.View().Rev
-	if set(false); e.View().Rev != rev {
-		t.Error("a second drain has written something")
+	id := state.ID{Class: state.Cluster, Kind: state.KindDrain, Key: string(e.Self)}
+	first, _ := e.Store.Snapshot().Get(id)
+	set(false)
+	if second, _ := e.Store.Snapshot().Get(id); string(second.Value) != string(first.Value) ||
+		second.Version.HLC <= first.Version.HLC {
+		t.Errorf("a second drain must renew the same value: %+v, then %+v", first, second)
 	}
 
 	web.Explicit = append(web.Explicit, spec.Backend{Addr: netip.MustParseAddr("192.0.2.7")})
