@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -151,28 +150,34 @@ func (c *cluster) measure(node int) (usage, error) {
 // map, the emptied chains of encryption, and sets whose elements time out.
 var lasting = regexp.MustCompile(`^(lb|np)-\d|^gate_|^(bkt|first6|homes6)$`)
 
+var (
+	nftTable    = regexp.MustCompile(`(?ms)^table \S+ (\S+) \{(.*?)^\}`)
+	nftObject   = regexp.MustCompile(`(?ms)^\t(\w+) (\S+) \{[^\n]*(.*?)^\t\}`)
+	nftElements = regexp.MustCompile(`(?s)elements = \{.*`)
+)
+
+// countRuleset reads the text form, because nft 1.0.6 garbles the JSON of a table with flags.
 func (c *cluster) countRuleset(node int, u usage) error {
-	out, err := c.run(node, patience, "nft -j list ruleset", "")
+	out, err := c.run(node, patience, "nft -a list ruleset", "")
 	if err != nil {
 		return err
 	}
-	var ruleset struct {
-		Nftables []map[string]struct {
-			Table, Chain, Name string
-			Elem               []json.RawMessage
-		}
-	}
-	if err := json.Unmarshal([]byte(out), &ruleset); err != nil {
-		return fmt.Errorf("ruleset of node%d: %w", node, err)
-	}
-	for _, item := range ruleset.Nftables {
-		for kind, o := range item {
-			if lasting.MatchString(o.Chain + o.Name) {
+	for _, table := range nftTable.FindAllStringSubmatch(out, -1) {
+		u["nft tables"]++
+		for _, o := range nftObject.FindAllStringSubmatch(table[2], -1) {
+			kind, name, body := o[1], o[2], o[3]
+			if lasting.MatchString(name) {
 				continue
 			}
-			u[strings.TrimSpace("nft "+kind+"s "+o.Table)]++
-			u["elements of "+o.Name] += len(o.Elem)
+			u["nft "+kind+"s "+table[1]]++
+			u["nft rules "+table[1]] += strings.Count(body, "# handle")
+			if elements := nftElements.FindString(body); elements != "" {
+				u["elements of "+name] += 1 + strings.Count(elements, ",")
+			}
 		}
+	}
+	if u["nft rules nodenet"] == 0 || u["elements of networks"] == 0 {
+		return fmt.Errorf("node%d: no rules or no networks in:\n%s", node, out)
 	}
 	return nil
 }

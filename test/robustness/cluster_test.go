@@ -98,7 +98,8 @@ func (c *cluster) setBrNetfilter(node int) {
 		return
 	}
 	on := 0
-	if c.brNetfilter {
+	// With it, a policy on the last release drops neighbour discovery between local workloads.
+	if c.brNetfilter && (!c.dualStack || !c.old(node)) {
 		on = 1
 	}
 	c.Run(nodeName(node),
