@@ -111,8 +111,10 @@ func (c *cluster) allowed(what string, before, now int) bool {
 		return now <= c.size
 	case "forgotten records", "token records":
 		return now <= 2*len(c.former)
-	case "ring records", "removed networks' ring records": // the last release does not merge them
-		return now <= 2*before || c.lastRelease
+	case "ring records": // compaction leaves each node up to four ranges in each of the three rings
+		return now <= before+4*3*c.size || c.lastRelease
+	case "removed networks' ring records": // the last release does not compact
+		return now == 0 || c.lastRelease
 	}
 	return now <= before
 }

@@ -94,8 +94,7 @@ func newCluster(t *testing.T, seed uint64) *cluster {
 
 func (c *cluster) setBrNetfilter(node int) {
 	if _, err := os.Stat("/proc/sys/net/bridge"); err != nil {
-		c.t.Log("this kernel has no br_netfilter")
-		return
+		needs.Kernel(c.t, "br_netfilter")
 	}
 	on := 0
 	// With it, a policy on the last release drops neighbour discovery between local workloads.
