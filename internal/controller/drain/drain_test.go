@@ -143,3 +143,28 @@ func TestKeptBackendNamesWhoComesBack(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+// A node that counts as dead here may still serve clients.
+func TestDeadNodeMayBeInUse(t *testing.T) {
+	e := fake.New(t)
+	addr := netip.MustParseAddr("192.168.1.12")
+	dead := e.Peer(state.Node{Name: "node2", Advertise: addr, Features: state.Features()}, e.Config)
+	third := e.Peer(state.Node{Name: "node3", Features: state.Features()}, e.Config)
+	web := fake.Web("10.96.0.9")
+	web.Ports[0].Protocol, web.Explicit = "tcp", []spec.Backend{{Addr: addr}}
+	e.Put(state.Put(state.Cluster, state.KindService, web.Key(), web))
+	for want, live := range map[string]map[state.NodeID]state.Live{
+		"":        {dead: {State: state.Dead}, third: {State: state.Alive}},
+		"backend": {dead: {State: state.Dead, Serving: true, LastResort: true}, third: {State: state.Alive}},
+		"node":    {dead: {State: state.Dead}, third: {State: state.Dead}},
+	} {
+		e.Store.SetLiveness(live)
+		st, err := newDrains(e, conns{}).Set(t.Context(), api.DrainRequest{Node: "node2"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := append(st.Kept, api.Duty{})[0].Kind; got != want {
+			t.Errorf("keeps %v, want kind %q", st.Kept, want)
+		}
+	}
+}

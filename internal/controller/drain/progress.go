@@ -3,6 +3,7 @@ package drain
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net/url"
 	"slices"
 	"strings"
@@ -36,7 +37,7 @@ func (d *Drains) Show(ctx context.Context, q url.Values) (*api.NodeDrain, error)
 	out.Waiting = append(out.Waiting, silent...)
 	if n.Drained() {
 		out.Until = n.Drain.Until
-		out.By, out.Kept = v.NodeName(n.Drain.By), append(out.Kept, kept(v, n)...)
+		out.By, out.Kept = v.NodeName(n.Drain.By), append(out.Kept, kept(sn, n)...)
 	} else {
 		out.Waiting = append(out.Waiting, notBack(sn, n)...)
 	}
@@ -80,9 +81,15 @@ func (d *Drains) askAll(ctx context.Context, v *state.View, q question) (answers
 	return answers, silent
 }
 
-// kept returns the duties of a drained node that no other can take. One that is down has none.
-func kept(v *state.View, n *state.NodeView) (list []api.Duty) {
-	if !n.State.Living() {
+// kept returns the duties of a drained node that no other can take. One that is down has none, unless only its daemon
+// is, or this node is the one that is cut off.
+func kept(sn *state.Snapshot, n *state.NodeView) (list []api.Duty) {
+	v := sn.View()
+	if !n.State.Living() && !sn.Live()[n.ID].LastResort {
+		if reached := len(v.Ranked("", (*state.NodeView).Responds)); 2*reached < len(v.Nodes) {
+			return []api.Duty{{Kind: "node", Name: n.Name,
+				Detail: fmt.Sprintf("it may be in use, since this node reaches only %d of %d nodes", reached, len(v.Nodes))}}
+		}
 		return nil
 	}
 	for s := range v.Services() {
