@@ -249,6 +249,10 @@ func nextCreator(sn *state.Snapshot, self state.NodeID, ringID string, spec Spec
 		}
 		err = fmt.Errorf("grow %s: %w for %s: only %[4]s can make it: start %[4]s, or, if it is gone for good, "+
 			"type `nodectl node forget %[4]s` (%[5]v)", title(spec.Ring), ErrNoRing, wanted, nodeName(sn, id), cause)
+		if !covers(missing, rangeOf(spec.Prefix)) {
+			err = fmt.Errorf("%s is in the part of %s that %s allocates, and that node does not respond (%v): start it, or "+
+				"choose another address: %w", wanted, title(spec.Ring), nodeName(sn, id), cause, ErrNoRing)
+		}
 	}
 	if !needed {
 		return "", nil

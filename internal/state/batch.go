@@ -2,6 +2,7 @@ package state
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -112,7 +113,9 @@ func (b *batch) write(ctx context.Context, fn func(*Snapshot) ([]Op, error)) err
 		if err != nil {
 			return err
 		}
-		if op.Intent && op.Class == Cluster {
+		if op.Overrules {
+			rec.Base = noBase
+		} else if op.Intent && op.Class == Cluster {
 			intents = append(intents, all...)
 			continue
 		}
@@ -137,7 +140,7 @@ func (b *batch) write(ctx context.Context, fn func(*Snapshot) ([]Op, error)) err
 			rec.Version.HLC, rec.Version.Node = b.after(b.s.clock.Next(), rec.ID), b.s.self
 			old := b.get(rec.ID)
 			if rec.ID.Class == Cluster {
-				rec.Base = baseOf(old)
+				rec.Base = cmp.Or(rec.Base, baseOf(old))
 				b.settled(rec)
 			}
 			if rec.ID.Class != Cluster && rec.Version.Gen == 0 {

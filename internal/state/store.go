@@ -134,6 +134,8 @@ type Op struct {
 	Key    string
 	Value  any // nil with Delete
 	Delete bool
+	// Overrules marks a Cluster record that undoes a command. Other nodes report what it replaces as a Loss.
+	Overrules bool
 	// Gen is the generation of a Lease or Ring record; 0 means one above the
 	// current one.
 	Gen uint64

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 
@@ -120,6 +121,21 @@ func TestRepeatedNetworkAddCounts(t *testing.T) {
 			if _, ok := n.Network(n.Store.Snapshot(), "shop"); !ok {
 				t.Errorf("%s lacks the network that was added last", n.Config.Node.Name)
 			}
+		}
+	})
+}
+
+func TestUndoneRemovalIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 2, state.Features())
+		c.nodes[0].addNetwork("shop", "")
+		c.isolate(c.nodes[0])
+		c.nodes[1].attach("shop")
+		c.check(c.nodes[0].networks.Remove(t.Context(), "shop"))
+		c.isolate(nil)
+		list, err := c.nodes[0].space.ListConflicts(t.Context())
+		if c.check(err); len(list) != 1 || !strings.Contains(list[0].What, "shop") {
+			t.Errorf("conflicts: %+v", list)
 		}
 	})
 }

@@ -130,7 +130,8 @@ func (a *Applier) Apply(ctx context.Context, q api.ApplyRequest) (*api.Applied, 
 	}
 	out := p.answer()
 	if warning != "" {
-		out.Warnings = append(out.Warnings, warning)
+		out.Warnings = append(out.Warnings, warning,
+			"unchanged objects were written again too, and override earlier changes on those nodes")
 	}
 	for i := range p.written.Ingress {
 		r := &p.written.Ingress[i]

@@ -86,7 +86,9 @@ func (ns *Networks) Copies(sn *state.Snapshot, nodefile map[string]any) (ops []s
 		case !sn.Has(recordID(name)):
 			ns.Log.Warn("a network was removed on another node, but it has workloads here: it is put back", "network", name,
 				"workloads", word.List(users, maxListed))
-			ops = append(ops, state.Put(state.Cluster, state.KindClusterNetwork, name, state.ClusterNetwork(*n)))
+			back := state.Put(state.Cluster, state.KindClusterNetwork, name, state.ClusterNetwork(*n))
+			back.Overrules = true
+			ops = append(ops, back)
 		}
 	}
 	return ops
