@@ -70,7 +70,6 @@ func TestReset(t *testing.T) {
 }
 
 type countedFlows struct {
-	fakeFlows
 	reads int
 }
 

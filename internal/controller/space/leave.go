@@ -75,7 +75,7 @@ func (sp *Space) Leave(ctx context.Context) (err error) {
 
 // findHeir returns a node that takes records over. One that is leaving too refuses.
 func (sp *Space) findHeir(ctx context.Context) (state.NodeID, error) {
-	var err error = api.Errorf(api.CodeNotReady, "no other node is alive to take over this node's address space: start "+
+	err := api.Errorf(api.CodeNotReady, "no other node is alive to take over this node's address space: start "+
 		"one, or just stop this daemon")
 	for _, o := range sp.Store.Snapshot().View().Ranked("take over from "+string(sp.Self),
 		func(o *state.NodeView) bool { return !o.Self && o.Available() }) {
