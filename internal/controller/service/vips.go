@@ -121,10 +121,11 @@ func (ss *Services) picker(sn *state.Snapshot) *ipam.Picker {
 }
 
 // mayAssign selects the nodes that may allocate for a service. A suspect node keeps its
-// turn: the address that it gave may be on its way.
+// turn: the address that it gave may be on its way. Older versions do not replace a lost allocation.
 func mayAssign(sn *state.Snapshot, s *state.ServiceView) func(*state.NodeView) bool {
+	_, lost := allocation(sn, s.Key())
 	return func(nv *state.NodeView) bool {
-		if !nv.Self && !nv.State.Living() {
+		if !nv.Self && (!nv.State.Living() || lost && !slices.Contains(nv.Features, state.FeatureWholeObjects)) {
 			return false
 		}
 		return s.Source != spec.FromNodefile ||

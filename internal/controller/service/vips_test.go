@@ -50,6 +50,11 @@ func TestAllocatedTwice(t *testing.T) {
 		vip.NodePorts["81/tcp"] = uint16(30081 + i)
 		env.Put(putService(s), state.Put(state.Cluster, state.KindVIP, s.Key(), vip))
 	}
+	// It is the turn of an older node, which would keep the duplicate.
+	living := func(n *state.NodeView) bool { return n.Self || n.State.Living() }
+	for i := 0; i < 100 && env.View().Chosen("default/b", living) == ss.Self; i++ {
+		env.Peer(state.Node{Name: fmt.Sprint("old", i)}, env.Config)
+	}
 	if err := ss.assignVIPs(t.Context()); err != nil || len(env.View().Conflicts) != 2 {
 		t.Fatalf("while a removal may still arrive: %v, conflicts %v", err, env.View().Conflicts)
 	}
