@@ -232,7 +232,7 @@ bench-restart: go ## a simulated power cut of FIG_NODES nodes, with loss and CPU
 	@$(PLAIN) go test -count=1 -timeout 2h -v ./gossip -run '^TestPowerCut$$' -restart.nodes=$(FIG_NODES)
 
 bench-ui: go ## the web page with 1000 nodes and 10 000 services, in Chromium
-	go test -count=1 -v ./internal/ui -run '^TestFigures$$' -figures
+	go test -count=1 -v ./daemon/ui -run '^TestFigures$$' -figures
 
 bench-lb: root build deps ## the figures of services, as root: in about three minutes
 	@./.ci/deps-bench haproxy:haproxy nginx:nginx+libnginx-mod-stream || echo 'haproxy and nginx cannot be installed: left out' >&2

@@ -5,8 +5,8 @@ import (
 	"net/netip"
 	"slices"
 
-	"nodenet/internal/base/portindex"
 	"nodenet/spec"
+	"nodenet/spec/portindex"
 	"nodenet/spec/word"
 )
 

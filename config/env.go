@@ -4,7 +4,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"nodenet/internal/base/usertext"
+	"nodenet/config/usertext"
 )
 
 // Env is the part of the machine that a Nodefile can refer to. The zero value is the

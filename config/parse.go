@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"nodenet/internal/base/usertext"
+	"nodenet/config/usertext"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )

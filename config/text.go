@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"strings"
 
-	"nodenet/internal/base/usertext"
+	"nodenet/config/usertext"
 )
 
 // saved is what the parser knows of how its files were saved.

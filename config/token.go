@@ -12,7 +12,7 @@ import (
 
 	"github.com/coredns/caddy/caddyfile"
 
-	"nodenet/internal/base/usertext"
+	"nodenet/config/usertext"
 	"nodenet/spec/word"
 )
 

@@ -15,8 +15,8 @@ import (
 
 	wire "github.com/miekg/dns"
 
+	"nodenet/config/usertext/pemfile"
 	"nodenet/dns/plugin"
-	"nodenet/internal/base/usertext/pemfile"
 )
 
 // tlsFiles are the arguments of `tls`.

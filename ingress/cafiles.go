@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"os"
 
-	"nodenet/internal/base/usertext/pemfile"
+	"nodenet/config/usertext/pemfile"
 	"nodenet/spec"
 )
 

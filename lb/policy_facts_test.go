@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/internal/controller/policy"
+	"nodenet/daemon/controller/policy"
 	"nodenet/internal/state"
 	"nodenet/lb/nft"
 	"nodenet/spec"

@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"nodenet/api"
-	"nodenet/internal/controller/policy"
+	"nodenet/daemon/controller/policy"
 	"nodenet/internal/state"
 	"nodenet/lb/nft"
 	"nodenet/spec"

@@ -13,7 +13,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/config"
-	"nodenet/internal/base/usertext"
+	"nodenet/config/usertext"
 )
 
 // applyFlags are those that `apply` and `diff` share.

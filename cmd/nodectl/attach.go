@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
-	"nodenet/internal/diag/describe"
+	"nodenet/daemon/diag/describe"
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"

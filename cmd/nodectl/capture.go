@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
-	"nodenet/internal/diag/capture"
-	"nodenet/internal/diag/describe"
+	"nodenet/daemon/diag/capture"
+	"nodenet/daemon/diag/describe"
 	"nodenet/spec/word"
 )
 

@@ -14,8 +14,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"nodenet/api"
+	"nodenet/daemon/controller/snapshot"
 	"nodenet/gossip/identity"
-	"nodenet/internal/controller/snapshot"
 	"nodenet/spec"
 	"nodenet/test/fake"
 )

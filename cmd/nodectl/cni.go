@@ -8,8 +8,8 @@ import (
 
 	"nodenet/api"
 	"nodenet/config"
-	"nodenet/internal/runtime/cni"
-	"nodenet/internal/runtime/setup"
+	"nodenet/daemon/runtime/cni"
+	"nodenet/daemon/runtime/setup"
 )
 
 func (c *cli) cniCmd() *cobra.Command {

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"nodenet/api"
+	"nodenet/daemon/diag/describe"
 	"nodenet/internal/control/overssh"
-	"nodenet/internal/diag/describe"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )

@@ -10,7 +10,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/config"
-	"nodenet/internal/node"
+	"nodenet/daemon/node"
 )
 
 func (c *cli) dnsHostSetupCmd() *cobra.Command {

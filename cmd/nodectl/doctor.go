@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
-	"nodenet/internal/node"
+	"nodenet/daemon/node"
 )
 
 func (c *cli) doctorCmd() *cobra.Command {

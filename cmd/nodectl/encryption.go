@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
-	"nodenet/internal/controller/encryption"
+	"nodenet/daemon/controller/encryption"
 	"nodenet/spec/word"
 )
 

@@ -12,7 +12,7 @@ import (
 	"unicode/utf8"
 
 	"nodenet/api"
-	"nodenet/internal/controller/hostdns"
+	"nodenet/daemon/controller/hostdns"
 )
 
 // Labels of images, names from DHCP clients and the like end up in what nodectl prints. They stay text in two

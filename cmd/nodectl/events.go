@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
-	"nodenet/internal/diag/describe"
+	"nodenet/daemon/diag/describe"
 	"nodenet/spec"
 )
 

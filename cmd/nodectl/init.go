@@ -12,10 +12,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
-	"nodenet/internal/base/usertext"
+	"nodenet/config/usertext"
+	"nodenet/daemon/node"
+	"nodenet/daemon/runtime/setup"
 	"nodenet/internal/lab"
-	"nodenet/internal/node"
-	"nodenet/internal/runtime/setup"
 	"nodenet/spec"
 )
 

@@ -3,8 +3,8 @@ package main
 import (
 	"testing"
 
+	"nodenet/daemon/node"
 	"nodenet/internal/lab"
-	"nodenet/internal/node"
 )
 
 func TestLabNodesKeepToTheirOwnFiles(t *testing.T) {

@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/api"
+	"nodenet/config/usertext"
 	"nodenet/internal/base/netns"
-	"nodenet/internal/base/usertext"
 	"nodenet/internal/lab"
 	"nodenet/spec"
 )

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
-	"nodenet/internal/controller/encryption"
-	"nodenet/internal/diag/describe"
+	"nodenet/daemon/controller/encryption"
+	"nodenet/daemon/diag/describe"
 	"nodenet/spec/word"
 )
 

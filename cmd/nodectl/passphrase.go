@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
-	"nodenet/internal/base/usertext"
+	"nodenet/config/usertext"
 )
 
 func passphraseFlag(cmd *cobra.Command, from *string) {

@@ -16,7 +16,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/config"
-	"nodenet/internal/diag/describe"
+	"nodenet/daemon/diag/describe"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )

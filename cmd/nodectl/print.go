@@ -10,8 +10,8 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"nodenet/daemon/diag/describe"
 	"nodenet/internal/compat/oldjson"
-	"nodenet/internal/diag/describe"
 	"nodenet/internal/redact"
 	"nodenet/spec"
 )

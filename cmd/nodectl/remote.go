@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
-	"nodenet/internal/base/usertext"
+	"nodenet/config/usertext"
 	"nodenet/internal/control/overssh"
 	"nodenet/internal/control/watchdog"
 )

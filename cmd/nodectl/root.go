@@ -13,10 +13,10 @@ import (
 
 	"nodenet/api"
 	"nodenet/config"
-	"nodenet/internal/base/usertext"
+	"nodenet/config/usertext"
+	"nodenet/daemon/node"
 	"nodenet/internal/compat/oldcli"
 	"nodenet/internal/control/watchdog"
-	"nodenet/internal/node"
 )
 
 // Exit statuses. A command run by `lab exec` passes its own on.

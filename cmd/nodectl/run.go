@@ -14,7 +14,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/config"
-	"nodenet/internal/node"
+	"nodenet/daemon/node"
 	"nodenet/internal/redact"
 	"nodenet/spec/word"
 )

@@ -12,8 +12,8 @@ import (
 
 	"nodenet/api"
 	"nodenet/config"
-	"nodenet/internal/node"
-	"nodenet/internal/runtime/setup"
+	"nodenet/daemon/node"
+	"nodenet/daemon/runtime/setup"
 )
 
 func (c *cli) runtimeCmd() *cobra.Command {

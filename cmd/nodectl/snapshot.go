@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
+	"nodenet/daemon/node"
 	"nodenet/internal/base/atomicfile"
-	"nodenet/internal/node"
 )
 
 func (c *cli) snapshotCmd() *cobra.Command {

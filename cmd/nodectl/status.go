@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"nodenet/api"
-	"nodenet/internal/controller/encryption"
-	"nodenet/internal/diag/describe"
+	"nodenet/daemon/controller/encryption"
+	"nodenet/daemon/diag/describe"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )

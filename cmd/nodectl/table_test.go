@@ -14,7 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"nodenet/api"
-	"nodenet/internal/controller/hostdns"
+	"nodenet/daemon/controller/hostdns"
 	"nodenet/spec"
 )
 

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"nodenet/internal/base/usertext"
+	"nodenet/config/usertext"
 )
 
 // typedArgs returns the command that is called, and its arguments as usertext.Value reads them. Names of existing

@@ -17,8 +17,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"nodenet/config"
-	"nodenet/internal/base/usertext"
-	"nodenet/internal/ui"
+	"nodenet/config/usertext"
+	"nodenet/daemon/ui"
 	"nodenet/spec/word"
 )
 

@@ -3,7 +3,7 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"nodenet/internal/node"
+	"nodenet/daemon/node"
 )
 
 // webEntryCmd is the program of nodenet-web-entry.service. Running entries call later releases with --probe.

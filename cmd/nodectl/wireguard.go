@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"nodenet/internal/node"
+	"nodenet/daemon/node"
 )
 
 // wireGuardCmd is started by the daemon, where the kernel has no WireGuard.

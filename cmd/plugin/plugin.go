@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/daemon/runtime/cni"
+	"nodenet/daemon/runtime/netavark"
 	"nodenet/internal/control/watchdog"
-	"nodenet/internal/runtime/cni"
-	"nodenet/internal/runtime/netavark"
 )
 
 // Run answers if a runtime started the process, and returns the exit status.

@@ -13,7 +13,7 @@ import (
 	"github.com/BurntSushi/toml"
 
 	"nodenet/api"
-	"nodenet/internal/base/usertext"
+	"nodenet/config/usertext"
 	"nodenet/spec"
 )
 

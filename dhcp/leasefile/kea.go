@@ -16,7 +16,7 @@ import (
 	"strings"
 
 	"nodenet/api"
-	"nodenet/internal/base/usertext"
+	"nodenet/config/usertext"
 	"nodenet/spec"
 )
 

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"nodenet/api"
-	"nodenet/internal/base/usertext"
+	"nodenet/config/usertext"
 )
 
 // Stdin is the path that stands for the standard input.

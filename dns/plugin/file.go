@@ -13,8 +13,8 @@ import (
 	"time"
 	"weak"
 
+	"nodenet/config/usertext"
 	"nodenet/internal/base/reconcile"
-	"nodenet/internal/base/usertext"
 )
 
 // File is a file whose content a directive uses as a T. It is read in the

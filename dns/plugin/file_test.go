@@ -6,9 +6,9 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"nodenet/config/usertext"
 	"nodenet/dns/plugin"
 	"nodenet/dns/plugin/plugintest"
-	"nodenet/internal/base/usertext"
 )
 
 // TestFileShared: directives of one server share what is read, whoever notices a

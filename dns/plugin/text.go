@@ -7,7 +7,7 @@ import (
 
 	wire "github.com/miekg/dns"
 
-	"nodenet/internal/base/usertext"
+	"nodenet/config/usertext"
 	"nodenet/spec/word"
 )
 

@@ -9,8 +9,8 @@ import (
 	"os"
 	"path/filepath"
 
+	"nodenet/config/usertext"
 	"nodenet/internal/base/atomicfile"
-	"nodenet/internal/base/usertext"
 )
 
 // private reports a file that others on this machine can read.

@@ -11,8 +11,8 @@ import (
 	"fmt"
 	"strings"
 
+	"nodenet/config/usertext"
 	"nodenet/gossip/internal/wire"
-	"nodenet/internal/base/usertext"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"os"
 	"time"
 
-	"nodenet/internal/base/usertext/pemfile"
+	"nodenet/config/usertext/pemfile"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )

@@ -15,17 +15,37 @@ const module = "nodenet"
 
 // floors lists the groups of packages from the bottom up. A package belongs to the longest group that it is in; NAME/*
 // makes a group of each directory in NAME. It may import its own group and lower floors. So neither components nor
-// controllers import one another: internal/node connects them.
+// controllers import one another: daemon/node connects them.
 var floors = [][]string{
-	{"spec", "internal/base"},
+	{"spec", "internal/base", "config/usertext"},
 	{"api", "config", "internal/state"},
 	{"internal/base/reconcile", "internal/redact", "internal/trust"}, // they know types of api
 	{"dns", "ipam", "dhcp", "lb", "overlay", "gossip", "ingress", "internal/control", "internal/controller", "internal/lab"},
-	{"internal/statedir", "internal/compat"},
-	{"internal/controller/*", "ingress/certs", "ingress/webroutes", "internal/runtime"},
-	{"internal/diag/*"},
-	{"internal/node", "internal/ui"},
+	{"daemon/statedir", "internal/compat"},
+	{"daemon/controller/*", "ingress/certs", "ingress/webroutes", "daemon/runtime"},
+	{"daemon/diag/*"},
+	{"daemon/node", "daemon/ui"},
 	{"cmd"},
+}
+
+// folders lists the top-level folders from the bottom up. Each imports only those of earlier rows.
+var folders = [][]string{
+	{"spec"},
+	{"api", "config"},
+	{"internal"},
+	{"dns", "ipam", "dhcp", "lb", "overlay", "gossip", "ingress"},
+	{"daemon"},
+	{"cmd"},
+}
+
+// pointsDown reports whether an import stays in its top-level folder or goes to a lower one.
+func pointsDown(from, to string) bool {
+	from, _, _ = strings.Cut(from, "/")
+	to, _, _ = strings.Cut(to, "/")
+	row := func(folder string) int {
+		return slices.IndexFunc(folders, func(row []string) bool { return slices.Contains(row, folder) })
+	}
+	return from == to || row(to) < row(from)
 }
 
 // theirs says who may import a library: what is behind it, others must not see.
@@ -46,7 +66,7 @@ var theirs = map[string][]string{
 	"github.com/rogpeppe/go-internal":    {},
 	"pgregory.net/rapid":                 {},
 	"go.uber.org/goleak":                 {},
-	"github.com/containernetworking/cni": {"internal/runtime/cni"},
+	"github.com/containernetworking/cni": {"daemon/runtime/cni"},
 	"github.com/mholt/acmez":             {"ingress/certs"},
 	"github.com/klauspost/compress":      {"ingress"},
 	"github.com/pires/go-proxyproto":     {"ingress"},
@@ -123,7 +143,7 @@ func allowed(from, to string) bool {
 	}
 	group, floor := place(from)
 	toGroup, toFloor := place(to)
-	return toFloor >= 0 && (toGroup == group || toFloor < floor)
+	return pointsDown(from, to) && toFloor >= 0 && (toGroup == group || toFloor < floor)
 }
 
 func TestImports(t *testing.T) {
@@ -137,7 +157,7 @@ func TestImports(t *testing.T) {
 		}
 		for _, imp := range p.Imports {
 			if to, ok := strings.CutPrefix(imp, module+"/"); ok && !allowed(from, to) {
-				t.Errorf("%s imports %s: declare an interface instead, and connect the two in internal/node", from, to)
+				t.Errorf("%s imports %s: declare an interface instead, and connect the two in daemon/node", from, to)
 			}
 			for lib, users := range theirs {
 				if within(imp, lib) && !slices.ContainsFunc(users, func(u string) bool { return within(from, u) }) {
@@ -157,18 +177,20 @@ func TestAllowed(t *testing.T) {
 			{"dns", "internal/state"},
 			{"dns", "dns/plugin/cache"},
 			{"dns/plugin/cache", "dns/plugin/packed"},
-			{"internal/controller/attach", "ipam"},
-			{"internal/controller/attach", "internal/controller"},
-			{"internal/controller/service/health", "internal/controller/service/check"},
-			{"cmd/nodectl", "internal/node"},
+			{"daemon/controller/attach", "ipam"},
+			{"daemon/controller/attach", "internal/controller"},
+			{"daemon/controller/service/health", "daemon/controller/service/check"},
+			{"cmd/nodectl", "daemon/node"},
 		},
 		false: {
 			{"dns", "lb"},
 			{"dns/plugin/cache", "dns/plugin/forward"},
 			{"ingress", "ingress/certs"},
-			{"internal/controller", "internal/controller/attach"},
-			{"internal/controller/attach", "internal/controller/service"},
+			{"internal/controller", "daemon/controller/attach"},
+			{"daemon/controller/attach", "daemon/controller/service"},
 			{"api", "internal/state"},
+			{"config", "internal/base/backoff"},
+			{"internal/compat/format1", "gossip"},
 			{"newcomer", "spec"},
 			{"cmd/nodectl", "newcomer"},
 		},

@@ -10,20 +10,20 @@ import (
 
 // tickers are the daemon's files that may have a time.Ticker, and for how long it runs.
 var tickers = map[string]string{
-	"gossip/sync.go":                           "while a caller waits for a sync",
-	"ingress/drain.go":                         "while the ingress stops",
-	"internal/control/watchdog/watchdog.go":    "during a command",
-	"internal/controller/attach/ended.go":      "during a command",
-	"internal/controller/encryption/answer.go": "during a trial",
-	"internal/controller/members/converge.go":  "during a command",
-	"internal/controller/names/trace.go":       "during a command",
-	"internal/controller/space/evict.go":       "during a command",
-	"internal/controller/space/forget.go":      "during a command",
-	"internal/runtime/nomad/session.go":        "while Nomad runs",
-	"internal/state/diskcall.go":               "during a write",
-	"overlay/plug.go":                          "during a command",
-	"overlay/relay/conn.go":                    "while a relay is connected",
-	"overlay/uplink.go":                        "while an uplink moves",
+	"gossip/sync.go":                         "while a caller waits for a sync",
+	"ingress/drain.go":                       "while the ingress stops",
+	"internal/control/watchdog/watchdog.go":  "during a command",
+	"daemon/controller/attach/ended.go":      "during a command",
+	"daemon/controller/encryption/answer.go": "during a trial",
+	"daemon/controller/members/converge.go":  "during a command",
+	"daemon/controller/names/trace.go":       "during a command",
+	"daemon/controller/space/evict.go":       "during a command",
+	"daemon/controller/space/forget.go":      "during a command",
+	"daemon/runtime/nomad/session.go":        "while Nomad runs",
+	"internal/state/diskcall.go":             "during a write",
+	"overlay/plug.go":                        "during a command",
+	"overlay/relay/conn.go":                  "while a relay is connected",
+	"overlay/uplink.go":                      "while an uplink moves",
 }
 
 // Each ticker wakes an idle daemon at times of its own.

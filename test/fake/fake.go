@@ -18,9 +18,9 @@ import (
 
 	"nodenet/api"
 	"nodenet/config"
+	"nodenet/daemon/controller/declare"
 	"nodenet/gossip/identity"
 	"nodenet/internal/controller"
-	"nodenet/internal/controller/declare"
 	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/spec"

@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"strings"
 
-	"nodenet/internal/controller/publish/sockets"
+	"nodenet/daemon/controller/publish/sockets"
 )
 
 // Sockets are the sockets of a host that is not there: "tcp 0.0.0.0:80

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"unicode/utf16"
 
-	"nodenet/internal/base/usertext"
+	"nodenet/config/usertext"
 )
 
 // way is a way to save a file.

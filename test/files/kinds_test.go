@@ -11,6 +11,9 @@ import (
 	"testing"
 
 	"nodenet/config"
+	"nodenet/config/usertext"
+	"nodenet/config/usertext/pemfile"
+	"nodenet/daemon/runtime/cni"
 	"nodenet/dns/plugin"
 	zonefile "nodenet/dns/plugin/file"
 	"nodenet/dns/plugin/hosts"
@@ -18,9 +21,6 @@ import (
 	"nodenet/dns/plugin/plugintest"
 	"nodenet/gossip/identity"
 	"nodenet/gossip/jointoken"
-	"nodenet/internal/base/usertext"
-	"nodenet/internal/base/usertext/pemfile"
-	"nodenet/internal/runtime/cni"
 )
 
 // kind is a kind of file, with a sample whose first line matters.

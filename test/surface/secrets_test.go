@@ -87,7 +87,7 @@ func (s *search) read(file string) string {
 }
 
 // TestSecrets plants a marker in each kind of secret, and searches all commands, routes, pages, logs, events and
-// metrics for it. Only a peer can write invalid records: see TestInvalidRecordsShowNoSecrets in internal/node.
+// metrics for it. Only a peer can write invalid records: see TestInvalidRecordsShowNoSecrets in daemon/node.
 func TestSecrets(t *testing.T) {
 	s := &search{scenario.New(t), []string{marker}}
 	s.plant()

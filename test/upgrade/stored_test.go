@@ -22,9 +22,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"nodenet/daemon/controller/snapshot"
 	"nodenet/gossip/identity"
 	"nodenet/internal/compat/format1"
-	"nodenet/internal/controller/snapshot"
 	"nodenet/internal/state"
 	"nodenet/internal/state/disk"
 	"nodenet/test/needs"

@@ -11,8 +11,8 @@ import (
 	wire "github.com/miekg/dns"
 
 	"nodenet/config"
+	"nodenet/config/usertext"
 	"nodenet/dns/plugin"
-	"nodenet/internal/base/usertext"
 )
 
 // autopath is one directive. Its answers are put together of answers that the

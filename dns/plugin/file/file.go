@@ -14,9 +14,9 @@ import (
 	wire "github.com/miekg/dns"
 
 	"nodenet/config"
+	"nodenet/config/usertext"
 	"nodenet/dns/plugin"
 	"nodenet/internal/base/reconcile"
-	"nodenet/internal/base/usertext"
 )
 
 // file is one directive: a file that is read once for each of its zones, or the files of

@@ -9,7 +9,7 @@ import (
 
 	wire "github.com/miekg/dns"
 
-	"nodenet/internal/base/usertext"
+	"nodenet/config/usertext"
 )
 
 // Limits of one zone. A record takes some hundred bytes of memory, however short its text is. $GENERATE and a repeated

@@ -10,8 +10,8 @@ import (
 
 	wire "github.com/miekg/dns"
 
+	"nodenet/config/usertext"
 	"nodenet/dns/plugin"
-	"nodenet/internal/base/usertext"
 	"nodenet/spec/word"
 )
 

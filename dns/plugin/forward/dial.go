@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"nodenet/config/usertext/pemfile"
 	"nodenet/dns/plugin"
-	"nodenet/internal/base/usertext/pemfile"
 )
 
 // dialOptions are for connections to upstreams. Immutable but for the certificates.

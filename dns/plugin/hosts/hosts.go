@@ -11,8 +11,8 @@ import (
 	wire "github.com/miekg/dns"
 
 	"nodenet/config"
+	"nodenet/config/usertext"
 	"nodenet/dns/plugin"
-	"nodenet/internal/base/usertext"
 )
 
 // DefaultFile is read without an argument.

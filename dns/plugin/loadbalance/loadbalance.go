@@ -15,8 +15,8 @@ import (
 	wire "github.com/miekg/dns"
 
 	"nodenet/config"
+	"nodenet/config/usertext"
 	"nodenet/dns/plugin"
-	"nodenet/internal/base/usertext"
 )
 
 type loadbalance struct {

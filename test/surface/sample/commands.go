@@ -3,11 +3,11 @@ package sample
 import (
 	"nodenet/api"
 	"nodenet/config"
-	"nodenet/internal/controller/hostdns"
-	"nodenet/internal/controller/snapshot"
+	"nodenet/daemon/controller/hostdns"
+	"nodenet/daemon/controller/snapshot"
+	"nodenet/daemon/node"
+	"nodenet/daemon/runtime/setup"
 	"nodenet/internal/lab"
-	"nodenet/internal/node"
-	"nodenet/internal/runtime/setup"
 )
 
 // Commands returns the commands that need nothing but a daemon with the Answers, with their arguments.

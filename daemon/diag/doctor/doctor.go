@@ -1,0 +1,311 @@
+// Package doctor finds the reasons why a node does not work, from the host's kernel
+// up to a workload's view, and names the remedies.
+package doctor
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"nodenet/api"
+	"nodenet/daemon/controller/encryption"
+	"nodenet/daemon/controller/publish/sockets"
+	"nodenet/daemon/controller/service/check"
+	"nodenet/gossip"
+	"nodenet/internal/controller"
+	"nodenet/internal/state"
+	"nodenet/lb"
+	"nodenet/lb/announce"
+	"nodenet/lb/hostfw"
+	"nodenet/overlay/link"
+	"nodenet/spec"
+)
+
+// Offline makes the checks that need no running daemon.
+func Offline() []api.Check {
+	return slices.Concat([]api.Check{checkPrivileges()}, checkKernel(), checkHost(thisHost{}))
+}
+
+// checkKernel tries the features that the data path needs, in a network namespace of
+// its own.
+func checkKernel() (out []api.Check) {
+	var working []string
+	for _, f := range link.Probe() {
+		if f.Err != nil {
+			out = append(out, fail("kernel: "+f.Name, f.Fix, "%v", f.Err))
+		} else {
+			working = append(working, f.Name)
+		}
+	}
+	if fix, err := lb.ProbeKernel(); err != nil {
+		out = append(out, fail("kernel: nftables", fix, "%v", err))
+	} else {
+		working = append(working, "nftables")
+	}
+	if len(working) > 0 {
+		out = slices.Insert(out, 0, ok("kernel", "%s tried and working", strings.Join(working, ", ")))
+	}
+	return out
+}
+
+// checkPrivileges finds missing capabilities (capabilities(7)).
+func checkPrivileges() api.Check {
+	var have [2]unix.CapUserData
+	if err := unix.Capget(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &have[0]); err != nil {
+		return warn("privileges", "", "read capabilities: %v", err)
+	}
+	var missing []string
+	for _, c := range []struct {
+		bit  uint
+		name string
+	}{
+		{unix.CAP_NET_ADMIN, "CAP_NET_ADMIN (links, routes, nftables)"},
+		{unix.CAP_NET_RAW, "CAP_NET_RAW (DHCP)"},
+		{unix.CAP_NET_BIND_SERVICE, "CAP_NET_BIND_SERVICE (port 53)"},
+		{unix.CAP_SYS_ADMIN, "CAP_SYS_ADMIN (entering network namespaces)"},
+	} {
+		if have[0].Effective&(1<<c.bit) == 0 {
+			missing = append(missing, c.name)
+		}
+	}
+	if len(missing) > 0 {
+		return fail("privileges", "run as root or with packaging/systemd/nodenet.service", "missing: %s",
+			strings.Join(missing, ", "))
+	}
+	return ok("privileges", "all that the daemon needs")
+}
+
+// Options of a Doctor.
+type Options struct {
+	controller.Env
+	Dir       string                                     // state directory
+	Status    func(context.Context) (*api.Status, error) // what `nodectl status` shows
+	Resolvers func(*state.View) []netip.Addr             // where this node's own server block listens
+	Firewalls func() ([]hostfw.FirewallState, error)     // the other firewalls of the host
+	Announced func() []announce.AddressStatus            // which nodes answer for external addresses
+	Others    []func() []api.Check                       // of other components
+	// Probe lets other components connect to programs before their checks. RunPassive skips it. It may be nil.
+	Probe func()
+	// Programmed reports whether the overlay has set up the kernel without an error.
+	Programmed func() bool
+}
+
+// Doctor examines this node.
+type Doctor struct {
+	Options
+	watch watch
+}
+
+// New returns the Doctor of this node.
+func New(o Options) *Doctor { return &Doctor{Options: o} }
+
+// exam is one run, with the input of its checks.
+type exam struct {
+	*Doctor
+	ctx    context.Context
+	view   *state.View
+	status *api.Status
+}
+
+// Run makes every check, from the host up to a workload's view.
+func (d *Doctor) Run(ctx context.Context) ([]api.Check, error) {
+	if d.Probe != nil {
+		d.Probe()
+	}
+	return d.run(ctx, (*exam).checkVIPs)
+}
+
+// RunPassive is Run without connections to services. Programs count empty connections as errors: MariaDB blocks
+// a client after 100 of them.
+func (d *Doctor) RunPassive(ctx context.Context) ([]api.Check, error) {
+	return d.run(ctx, func(*exam) []api.Check { return nil })
+}
+
+func (d *Doctor) run(ctx context.Context, services func(*exam) []api.Check) ([]api.Check, error) {
+	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+	defer cancel()
+	st, err := d.Status(ctx)
+	if err != nil {
+		return nil, err
+	}
+	x := &exam{d, ctx, d.Store.Snapshot().View(), st}
+	checks := []func() []api.Check{
+		Offline, x.checkDisk, func() []api.Check { return checkSite(thisHost{sockets.Kernel{}}, x.site()) },
+	}
+	checks = append(checks, d.Others...)
+	checks = append(checks, x.checkFirewalls, x.checkComponents, x.checkRecords, x.checkPeers, x.checkDNS,
+		func() []api.Check { return services(x) }, x.checkAnnounced, x.checkConflicts)
+	var out []api.Check
+	for _, check := range checks {
+		out = append(out, check()...)
+	}
+	return out, nil
+}
+
+func (x *exam) checkConflicts() (out []api.Check) {
+	for _, text := range x.status.Conflicts {
+		out = append(out, warn("conflict", "", "%s", text))
+	}
+	return out
+}
+
+func (x *exam) checkRecords() (out []api.Check) {
+	for _, r := range x.status.Invalid {
+		out = append(out, warn("record", r.Fix, "%s %s of %s is not used: %s", r.Kind, r.Key, r.Node, r.Reason))
+	}
+	return out
+}
+
+func (x *exam) checkDisk() []api.Check {
+	const name = "state directory"
+	var st unix.Statfs_t
+	if err := unix.Statfs(x.Dir, &st); err != nil {
+		return []api.Check{fail(name, "", "%v", err)}
+	}
+	free := st.Bavail * uint64(st.Bsize) >> 20
+	if free < 64 {
+		return []api.Check{warn(name, "make room: without it no address can be given out", "%s, %d MiB free",
+			x.Dir, free)}
+	}
+	return []api.Check{ok(name, "%s, %d MiB free", x.Dir, free)}
+}
+
+func (x *exam) checkComponents() (out []api.Check) {
+	for _, s := range x.status.Subsystems {
+		switch {
+		case !s.OK:
+			out = append(out, fail(s.Name, s.Fix, "%s", s.Error))
+		case s.Applied < s.Desired:
+			out = append(out, warn(s.Name, "", "revision %d applied, %d wanted", s.Applied, s.Desired))
+		case strings.HasPrefix(s.Detail, encryption.WarningPrefix):
+			out = append(out, warn(s.Name, s.Fix, "%s", strings.TrimPrefix(s.Detail, encryption.WarningPrefix)))
+		default:
+			out = append(out, ok(s.Name, "%s", s.Detail))
+		}
+	}
+	return out
+}
+
+func (x *exam) checkPeers() (out []api.Check) {
+	// The status has this line while the node's own address is missing.
+	away := slices.ContainsFunc(x.status.Subsystems, func(s api.SubsystemStatus) bool { return s.Name == "address" })
+	for _, p := range x.status.Peers {
+		c := ok("peer "+p.Name, "%s at %s", p.State, p.Address)
+		if p.RTT > 0 {
+			c.Detail += fmt.Sprintf(", %.2f ms", time.Duration(p.RTT).Seconds()*1000)
+		}
+		if w := p.Encrypted; w != nil {
+			c.Detail += ", " + encryption.WayText(p.Name, w)
+			if w.Kind == api.WayRelayed && !x.behindNAT(x.Self) && !x.behindNAT(state.NodeID(p.ID)) {
+				c.Status = api.CheckWarn
+				c.Fix = fmt.Sprintf("for a direct way, which is faster, let %d/udp through between the nodes",
+					x.Config.Cluster.SyncPort)
+			}
+		}
+		if skew := time.Duration(p.Skew); skew.Abs() > gossip.ShowSkew {
+			c.Detail += fmt.Sprintf(", its clock is off by %s", skew.Round(100*time.Millisecond))
+			if skew.Abs() > time.Minute {
+				c.Status, c.Fix = api.CheckWarn, "set the clocks of both nodes with NTP: they decide which of two "+
+					"changes is newer"
+			}
+		}
+		if p.Flapping > 0 {
+			c.Status = api.CheckWarn
+			c.Detail += fmt.Sprintf(", flapping, back in %s", p.Flapping)
+			c.Fix = "it died and came back again and again: look at its log, its load and its network"
+		}
+		if p.Path != nil && p.Path.Problem != "" {
+			c.Status, c.Fix = api.CheckFail, p.Path.Fix
+			c.Detail += ": " + p.Path.Problem
+		}
+		if p.State != state.Alive.String() {
+			c.Status = api.CheckFail
+			c.Fix = fmt.Sprintf("see that the node is up and that tcp and udp %d and tcp %d between the nodes are open",
+				x.Config.Cluster.GossipPort, x.Config.Cluster.SyncPort)
+			if x.view.Encryption.Phase == state.PhaseOn {
+				c.Fix = fmt.Sprintf("see that the node is up, and that it reaches a member on port %d by TCP and UDP",
+					x.Config.Cluster.SyncPort)
+			}
+			if n := x.view.NodeByID(state.NodeID(p.ID)); n != nil && n.Stalled {
+				c.Fix = "its daemon may be frozen or starved: check the load and `systemctl status nodenet` there"
+			}
+			if long, fix := longDead(p.Name, p.State, p.Since, time.Now()); long != "" {
+				c.Detail, c.Fix = c.Detail+", "+long, fix
+			}
+			if away {
+				c.Fix = "see the address line above: this node is the one that cannot be reached"
+			}
+		}
+		out = append(out, c)
+	}
+	if len(out) == 0 {
+		out = append(out, skip("peers", "a cluster of one"))
+	}
+	return out
+}
+
+func (x *exam) behindNAT(id state.NodeID) bool {
+	n := x.view.NodeByID(id)
+	return n != nil && n.WireGuard != nil && n.WireGuard.Hidden()
+}
+
+// longDead returns the remedy for a node that has been dead for a day:
+// its routes and addresses stay until it is forgotten. Empty: there is nothing to do.
+func longDead(name, is string, since spec.Time, now time.Time) (detail, fix string) {
+	d := now.Sub(since.Go())
+	if is != state.Dead.String() || since == 0 || d < 24*time.Hour {
+		return "", ""
+	}
+	return fmt.Sprintf("for %d h: its routes and addresses stay", int(d.Hours())),
+		fmt.Sprintf("bring it back; if it is gone for good, `nodectl node forget %s` takes its addresses over", name)
+}
+
+// maxServices bounds the services that are tried.
+const maxServices = 50
+
+func (x *exam) isInternal(b state.BackendOf) bool {
+	e := x.view.WorkloadAt(b.Addr)
+	if e == nil {
+		return false
+	}
+	nw := x.view.Network(e.Network)
+	return nw != nil && nw.Internal
+}
+
+// checkVIPs connects to one TCP port of each service that should answer.
+func (x *exam) checkVIPs() (out []api.Check) {
+	seen := 0
+	for s := range x.view.Services() {
+		seen++
+		vip := s.VIP
+		if !vip.IsValid() {
+			vip = s.VIP6
+		}
+		i := slices.IndexFunc(s.Ports, func(p spec.ServicePort) bool { return p.Protocol == "tcp" })
+		if !vip.IsValid() || s.Ready() == 0 || i < 0 {
+			continue
+		}
+		if len(out) == maxServices {
+			return append(out, skip("services", "%d more not tried", x.view.NumServices()-seen+1))
+		}
+		name, a := fmt.Sprintf("service %s.%s", s.Name, s.Namespace), netip.AddrPortFrom(vip, s.Ports[i].Port)
+		if slices.ContainsFunc(s.Backends, x.isInternal) {
+			out = append(out, skip(name, "not tried: this server cannot connect to an internal network"))
+			continue
+		}
+		ctx, cancel := context.WithTimeout(x.ctx, spec.DefaultTimeout)
+		if err := (check.Probe{Probe: spec.Probe{Type: spec.CheckTCP}, Addr: a}).Run(ctx); err != nil {
+			out = append(out, fail(name, "see `nodectl service show`: does the workload listen on that port?",
+				"%v", err))
+		} else {
+			out = append(out, ok(name, "%s connects", a))
+		}
+		cancel()
+	}
+	return out
+}

@@ -1,0 +1,147 @@
+// Package exposure lists the targets on a node that the internet, each LAN and each device can reach. It traces one
+// client of each through the packet rules in the kernel, and asks DNS and ingress for their verdicts. It sends no
+// packet. The rules of other firewalls are not applied, so they may close more.
+package exposure
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"nodenet/api"
+	"nodenet/config"
+	"nodenet/daemon/controller/policy"
+	"nodenet/daemon/controller/publish/sockets"
+	"nodenet/ingress"
+	"nodenet/internal/state"
+	"nodenet/internal/trust"
+	"nodenet/lb/nft"
+	"nodenet/overlay"
+	"nodenet/spec"
+)
+
+// Node is one node at one moment.
+type Node struct {
+	View     *state.View
+	Host     overlay.Local
+	Config   *config.Node
+	Rules    nft.Ruleset // as in the kernel
+	Clients  *trust.Clients
+	Sockets  sockets.Host
+	DNS      DNS
+	Ingress  *ingress.Plan
+	Forwards func(v6 bool) bool
+}
+
+// DNS is the node's server; see dns.Server.
+type DNS interface {
+	Zones(client netip.Addr, socket netip.AddrPort) (zones []string, listens bool)
+	ACLPrefixes() []netip.Prefix
+}
+
+// maxTargets bounds the response of one node.
+const maxTargets = 4000
+
+// List returns the sources with their targets. from is a kind, name or address of sources; empty: all.
+func (n *Node) List(ctx context.Context, from string) ([]api.ExposureSource, error) {
+	listeners, err := n.listeners()
+	if err != nil {
+		return nil, fmt.Errorf("list the host's sockets: %w", err)
+	}
+	out, room := []api.ExposureSource{}, maxTargets
+	for _, s := range n.selected(n.sources(), from) {
+		if ctx.Err() != nil {
+			return nil, ctx.Err()
+		}
+		s.Reaches = []api.ExposureTarget{}
+		w := walk{Node: n, source: s, forwards: n.Forwards(s.client.Is6()), index: map[targetKey]int{}}
+		if !s.remote { // its own node sends on nothing but packets to workloads
+			w.sockets(listeners)
+			w.published()
+			w.services()
+			w.beyond()
+		}
+		w.workloads()
+		shown := min(room, len(w.Reaches))
+		w.Reaches, w.Omitted, room = w.Reaches[:shown], len(w.Reaches)-shown, room-shown
+		out = append(out, w.ExposureSource)
+	}
+	return out, nil
+}
+
+// walk collects the targets of one source.
+type walk struct {
+	*Node
+	source
+	forwards bool
+	index    map[targetKey]int // in Reaches
+}
+
+type targetKey struct {
+	kind, name string
+	to         netip.Prefix
+}
+
+// add records a target, or further ports of one.
+func (w *walk) add(t api.ExposureTarget) {
+	key := targetKey{t.Kind, t.Name, t.To}
+	i, known := w.index[key]
+	if !known {
+		w.index[key], w.Reaches = len(w.Reaches), append(w.Reaches, t)
+		return
+	}
+	for _, port := range t.Ports {
+		if !slices.Contains(w.Reaches[i].Ports, port) {
+			w.Reaches[i].Ports = append(w.Reaches[i].Ports, port)
+		}
+	}
+}
+
+// trace follows the client's first packet. slot chooses among the backends of a service. The policies that another
+// node enforces come from the view.
+func (w *walk) trace(to netip.Addr, proto uint8, port uint16, slot int) (_ nft.Verdict, arrives bool) {
+	if to.BitLen() != w.client.BitLen() {
+		return nft.Verdict{}, false
+	}
+	v := nft.Trace(w.Rules, nft.Packet{In: w.in, Src: w.client, Sport: 40000, Dst: to, Proto: proto, Dport: port,
+		Rand: uint32(slot)})
+	if v.Action != "accept" || !w.forwards && !slices.Contains(w.Rules.Addrs, v.Target.Addr()) {
+		return v, false
+	}
+	if w.remote {
+		return v, policy.Evaluate(w.View, w.client, v.Target, proto).Egress.Allowed
+	}
+	e := w.View.WorkloadAt(v.Target.Addr())
+	if !v.DNAT || e == nil || e.Owner == w.View.Self {
+		return v, true
+	}
+	if nw := w.View.Network(e.Network); nw != nil && nw.Internal {
+		return v, false
+	}
+	from := w.client
+	if v.Masquerade {
+		from = w.Host.Advertise
+	}
+	return v, len(w.View.Policies) == 0 || policy.Evaluate(w.View, from, v.Target, proto).Ingress.Allowed
+}
+
+// nodeAddrs returns the node's addresses of the client's IP version, those on its own link first.
+func (w *walk) nodeAddrs() []netip.Addr {
+	var near, far []netip.Addr
+	for _, a := range w.Clients.Own {
+		switch {
+		case a.Is4() != w.client.Is4():
+		case slices.ContainsFunc(w.Host.Devices[w.in].Addrs, func(p netip.Prefix) bool { return p.Addr() == a }):
+			near = append(near, a)
+		default:
+			far = append(far, a)
+		}
+	}
+	return append(near, far...)
+}
+
+// ports returns a range as ExposureTarget has it.
+func ports(first, last uint16, protocol string) []spec.PolicyPort {
+	return []spec.PolicyPort{{Protocol: protocol, First: first, Last: max(first, last)}}
+}

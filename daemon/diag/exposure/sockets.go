@@ -1,0 +1,119 @@
+package exposure
+
+import (
+	"cmp"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"nodenet/api"
+	"nodenet/daemon/controller/publish/sockets"
+	"nodenet/internal/state"
+	"nodenet/internal/trust"
+	"nodenet/lb/nft"
+	"nodenet/spec"
+	"nodenet/spec/word"
+)
+
+// listener is a socket that other machines may reach.
+type listener struct {
+	sockets.Socket
+	program string
+	ours    bool
+	only    string // the interface that it is bound to; empty: none
+}
+
+func (n *Node) listeners() (out []listener, _ error) {
+	all, err := n.Sockets.Bound()
+	all = slices.DeleteFunc(all, func(s sockets.Socket) bool {
+		return !s.At.Addr().IsUnspecified() && !s.At.Addr().IsGlobalUnicast()
+	})
+	slices.SortFunc(all, func(a, b sockets.Socket) int {
+		return cmp.Or(cmp.Compare(a.At.Port(), b.At.Port()), a.At.Compare(b.At), cmp.Compare(a.Proto, b.Proto))
+	})
+	var inodes []uint32
+	for _, s := range all {
+		inodes = append(inodes, s.Inode)
+	}
+	owners := n.Sockets.Owners(inodes...)
+	for _, s := range all {
+		l := listener{Socket: s, program: owners[s.Inode], ours: n.Sockets.Own(s.Inode)}
+		if link, err := net.InterfaceByIndex(int(s.Link)); err == nil {
+			l.only = link.Name
+		}
+		out = append(out, l)
+	}
+	return out, err
+}
+
+// sockets adds the node's own servers, at its address and at the shared ones that are translated to them.
+func (w *walk) sockets(listeners []listener) {
+	self, shared, own := cmp.Or(w.View.NodeByID(w.View.Self), new(state.NodeView)), w.View.WebAddresses(), w.nodeAddrs()
+	for _, lan := range self.DHCP {
+		shared = append(slices.Clip(shared), lan.DNSAddress)
+	}
+	for _, l := range listeners {
+		if l.only != "" && l.only != w.in {
+			continue
+		}
+		bound, wildcard := l.At.Addr().Unmap(), l.At.Addr().IsUnspecified()
+		addrs := []netip.Addr{bound}
+		if wildcard {
+			if w.client.Is4() && l.V6 || w.client.Is6() && bound.Is4() {
+				continue
+			}
+			addrs = own[:min(1, len(own))]
+		}
+		for _, a := range slices.Concat(addrs, shared) {
+			v, arrives := w.trace(a, word.ProtocolNumber(l.Proto), l.At.Port(), 0)
+			if to := v.Target.Addr(); arrives && v.Target.Port() == l.At.Port() &&
+				(to == bound || wildcard && slices.Contains(own, to)) {
+				w.server(&l, a, self)
+			}
+		}
+	}
+}
+
+// server adds what a listener serves to the client at an address.
+func (w *walk) server(l *listener, at netip.Addr, self *state.NodeView) {
+	port := l.At.Port()
+	add := func(kind, name, note string) {
+		w.add(api.ExposureTarget{Kind: kind, Name: name, To: trust.Single(at), Ports: ports(port, 0, l.Proto), Note: note})
+	}
+	zones, isDNS := w.DNS.Zones(w.client, l.At)
+	switch web := w.Config.Ingress; {
+	case l.ours && isDNS:
+		if len(zones) > 0 {
+			add("dns", strings.Join(zones, " "), "")
+		}
+	case l.ours && l.Proto == "tcp" && (port == web.HTTP || port == web.HTTPS):
+		for _, r := range w.Ingress.Admitting(w.client) {
+			note := ""
+			if len(r.Users) > 0 || r.Authenticated() {
+				note = "after a login"
+			}
+			add("ingress", r.Key(), note)
+		}
+	case l.Proto == "udp" && slices.Contains(self.TunnelPorts, port):
+		if open := w.openTunnels(at, port); open != nil {
+			add("cluster", "vxlan", "unauthenticated: anyone can send packets into "+word.List(open, 3))
+		}
+	case slices.Contains(self.ListenPorts(), spec.Port{Protocol: l.Proto, Port: port}):
+		add("cluster", "membership", "needs the cluster's secret or a key")
+	default:
+		add("host", l.program, "")
+	}
+}
+
+// openTunnels returns the networks that accept VXLAN packets of the client on a port.
+func (w *walk) openTunnels(at netip.Addr, port uint16) (names []string) {
+	for i := range w.View.Networks {
+		n := &w.View.Networks[i]
+		p := nft.Packet{In: w.in, Src: w.client, Dst: at, Proto: nft.UDP, Dport: port, VNI: n.TunnelID}
+		if n.Encapsulates() && n.TunnelPort() == port && nft.Trace(w.Rules, p).Action == "accept" {
+			names = append(names, n.Name)
+		}
+	}
+	return names
+}

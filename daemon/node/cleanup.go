@@ -1,0 +1,62 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"nodenet/config"
+	"nodenet/daemon/runtime/docker"
+	"nodenet/daemon/statedir"
+	"nodenet/internal/compat/format1"
+	"nodenet/lb"
+	"nodenet/lb/announce"
+	"nodenet/lb/hostfw"
+	"nodenet/overlay"
+)
+
+// Cleanup removes from the kernel what nodenet made, and nothing else: its nft tables, links with its alias, routes of
+// its protocol, the resolver address, and it gives sysctls their old values back. It removes our networks from Docker,
+// and stops the web entry. It keeps the state directory, and the rules and forwarding that containers of Docker and
+// Podman need until the next boot. It refuses while the daemon runs, which would put everything back.
+func Cleanup(ctx context.Context, o Options) ([]string, error) {
+	dir, socket := o.StateDir, cmp.Or(o.Socket, config.DefaultSocket)
+	var dns netip.Addr
+	cfg, err := loadConfig(o)
+	switch {
+	case err == nil:
+		dir, socket, dns = cfg.Node.StateDir, cfg.Node.Socket, cfg.ServiceRange.DNS
+	case dir == "": // with --state it works without a valid Nodefile
+		return nil, err
+	}
+	if err := statedir.CheckFormat(dir); err != nil {
+		return nil, err
+	}
+	if f, err := os.Open(filepath.Join(dir, "lock")); err == nil {
+		defer f.Close()
+		if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+			return nil, fmt.Errorf("the daemon is running on %s: stop it first (systemctl stop nodenet)", dir)
+		}
+	}
+	entry, errEntry := quitWebEntry(ctx, dir)
+	var left []string
+	host, err0 := containerHost(dir, dns)
+	if err0 == nil {
+		left, err0 = hostfw.LeaveContainerRules(host)
+	}
+	err0 = errors.Join(err0, overlay.CutOff())
+	rules, err1 := lb.Cleanup(ctx)
+	answers, err2 := announce.Cleanup(ctx)
+	links, err3 := overlay.Cleanup(ctx, dir, o.log())
+	networks, err4 := docker.Cleanup(ctx, socket)
+	resolver, err5 := format1.RemoveResolverAddr()
+	return slices.Concat(entry, rules, answers, links, networks, resolver, left),
+		errors.Join(errEntry, err0, err1, err2, err3, err4, err5)
+}

@@ -1,0 +1,222 @@
+package node
+
+import (
+	"context"
+	"log/slog"
+	"net/netip"
+	"os"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"nodenet/api"
+	"nodenet/config"
+	"nodenet/daemon/controller/deadnode"
+	"nodenet/daemon/controller/leases"
+	"nodenet/daemon/controller/publish/sockets"
+	"nodenet/daemon/diag/probe"
+	"nodenet/dhcp"
+	"nodenet/dhcp/dhcp6"
+	"nodenet/dns"
+	"nodenet/gossip"
+	"nodenet/gossip/identity"
+	"nodenet/ingress"
+	"nodenet/ingress/certs"
+	"nodenet/ingress/certs/dns01"
+	"nodenet/ingress/process"
+	"nodenet/internal/base/fdstore"
+	"nodenet/internal/base/reconcile"
+	"nodenet/internal/base/synprobe"
+	"nodenet/internal/compat/oldmetrics"
+	"nodenet/internal/state"
+	"nodenet/lb"
+	"nodenet/lb/announce"
+	"nodenet/lb/hostfw"
+	"nodenet/overlay"
+	"nodenet/overlay/conntrack"
+	"nodenet/overlay/mesh"
+	"nodenet/overlay/wireguard"
+)
+
+// components keep something outside the process equal to the state.
+type components struct {
+	parts     parts
+	sockets   *fdstore.Systemd // nil: no service manager
+	overlay   *overlay.Overlay
+	lb        *lb.LB
+	announce  *announce.Speaker
+	dns       *dns.Server
+	dhcp      *dhcp.Server
+	dhcp6     *dhcp6.Server
+	leases    *dhcp.LeaseTable
+	recovery  *leases.Recovery
+	gossip    *gossip.Gossip
+	ingress   *process.Entry
+	webPlans  ingress.Planner
+	certs     *certs.Certs
+	paths     *probe.Prober
+	probed    *input // the last one of setPaths
+	mesh      *mesh.Mesh
+	wireGuard *wireguard.Device
+	placed    chan struct{} // the mesh has found other endpoints
+	taken     chan struct{} // there is something new on the host
+	narrowed  chan struct{} // the MTU of a way changed
+}
+
+func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
+	log := func(part string) *slog.Logger { return n.Log.With("part", part) }
+	n.taken, n.narrowed = make(chan struct{}, 1), make(chan struct{}, 1)
+	n.overlay, err = overlay.New(overlay.Options{
+		Logger: log("overlay"), Registry: reg, StateDir: n.dir, Part: n.parts.of("overlay"),
+		HostChanged: func() {
+			_ = n.host.look() // the status shows an error
+			reconcile.Wake(n.taken)
+		}, Explain: sockets.Explain, Guard: guardUplinks(n.dir),
+		OtherLink:  func(name string) { n.lb.LinkChanged(name); n.moves.Relinked() },
+		Namespaces: n.namespaces,
+		Gate:       func(ctx context.Context, rev uint64) error { return n.lb.Wait(ctx, rev) },
+	})
+	if err != nil {
+		return err
+	}
+	if n.sockets, err = fdstore.OpenSystemd(log("sockets")); err != nil {
+		return err
+	}
+	lbOptions := lb.Options{Logger: log("lb"), Registry: reg, Conntrack: conntrack.Table{}, Part: n.parts.of("lb"),
+		SlowPath: n.Config.Node.SlowPath, Flows: conntrack.Table{},
+		Host:  func() (hostfw.Host, error) { return containerHost(n.dir, n.Config.ServiceRange.DNS) },
+		Moved: func(hostIf string) { n.attachments.Follow(context.Background(), hostIf) }}
+	dnsOptions := dns.Options{
+		Servers: n.Config.Servers, Logger: log("dns"), Registry: oldmetrics.Extend(reg), Ready: n.ready,
+		Part:  n.parts.of("dns"),
+		Trust: n.newTracker(), Explain: sockets.Explain,
+		Load: func() ([]config.Server, error) {
+			cfg, err := loadConfig(n.opts)
+			if err != nil {
+				return nil, err
+			}
+			return cfg.Servers, nil
+		},
+		Claim: func(at netip.AddrPort, open func() error) error { return n.ports.Claim(at, open) },
+	}
+	announceOptions := announce.Options{
+		Logger: log("announce"), Registry: reg, Part: n.parts.of("announce"),
+		Changed: func(links []announce.Link) { n.lans.SetLinks(links); reconcile.Wake(n.taken) },
+		Ready:   func(rev uint64) bool { st := n.lb.Status(); return st.OK && st.Applied >= max(rev, 1) },
+	}
+	n.certs = n.newCerts()
+	n.webPlans.Former = n.certs.FormerRoutes
+	ingressOptions := ingress.Options{
+		Settings: n.ingressSettings(), Logger: log("ingress"), Registry: reg, Part: n.parts.of("ingress"),
+		Explain:      sockets.Explain,
+		Certificates: n.certs,
+	}
+	if n.sockets != nil {
+		ingressOptions.Keeper = fdstore.New(n.sockets, ingressSockets, log("ingress"))
+		lbOptions.Keeper = fdstore.New(n.sockets, "lb-", log("lb"))
+		dnsOptions.Keeper = fdstore.New(n.sockets, "dns-", log("dns"))
+		announceOptions.Sockets = fdstore.New(n.sockets, "announce-", log("announce"))
+	}
+	if n.lb, err = lb.New(lbOptions); err != nil {
+		return err
+	}
+	if n.announce, err = announce.New(announceOptions); err != nil {
+		return err
+	}
+	if n.dns, err = dns.New(dnsOptions); err != nil {
+		return err
+	}
+	n.ingress = n.newWebEntry(ingressOptions)
+	n.openPaths(reg)
+	n.openMesh()
+	n.openLeases()
+	n.dhcp = dhcp.New(dhcp.Options{
+		Leases: n.leases, Owns: n.overlay.Owns, Logger: log("dhcp"), Registry: reg, Part: n.parts.of("dhcp"),
+		Explain: sockets.Explain, Record: func(e api.Event) { n.events.Record(e) }, // events is made later
+	})
+	return nil
+}
+
+// namespaces returns the paths of the network namespaces of this node's workloads.
+func (n *Node) namespaces() (paths []string) {
+	for e := range state.Of[state.Endpoint](n.Store.Snapshot(), n.Self) {
+		if paths = append(paths, e.Netns); e.Container != nil {
+			paths = append(paths, e.Container.Netns)
+		}
+	}
+	return paths
+}
+
+func (n *Node) openGossip(secret []byte, reg *prometheus.Registry) (err error) {
+	// An address that may change is followed; the sockets need not.
+	bind := netip.Addr{}
+	if n.host.fixed() {
+		bind = n.host.now().Advertise
+	}
+	n.gossip, err = gossip.New(gossip.Options{
+		Identity: n.identity, Cluster: n.cluster, Secret: secret, SecretFile: n.Config.Cluster.Secret, StateDir: n.dir,
+		Store: n.Store, Name: n.Config.Node.Name, Advertise: n.host.now().Advertise, Bind: bind,
+		GossipPort: n.Config.Cluster.GossipPort, SyncPort: n.Config.Cluster.SyncPort, Join: n.Config.Cluster.Join,
+		Handlers: n.parts.handlers(), Logger: n.Log.With("part", "gossip"), Registry: reg, Part: n.parts.of("gossip"),
+		DataPath:  func(id state.NodeID) []synprobe.Target { return deadnode.DataPath(n.Store.Snapshot().View(), id) },
+		Endpoints: n.Config.Node.Endpoints, Stream: n.mesh.Serve,
+		Reseal:    func(ctx context.Context, last bool) error { return n.certs.Reseal(ctx, last) }, // certs is made later
+		Reachable: func() []netip.Addr { return n.host.now().Reachable },
+		Elsewhere: func() {
+			_ = n.host.look() // the status shows an error
+			reconcile.Wake(n.taken)
+		},
+	})
+	if err == nil {
+		n.host.reached = n.reached
+	}
+	return err
+}
+
+// openLeases makes the table of DHCP leases.
+func (n *Node) openLeases() {
+	pool := leases.Pool{Env: n.Env, Alloc: n.alloc, Admitted: n.lb.Wait, Bridges: n.overlay,
+		Record:      func(e api.Event) { n.events.Record(e) },
+		MayAllocate: func() error { return n.space.MayAllocate() }} // controllers are opened later
+	n.leases = pool.Table()
+	n.dhcp6 = dhcp6.New(dhcp6.Options{Leases: &pool, Owns: n.overlay.Owns, Logger: n.Log.With("part", "dhcp6"),
+		Part: n.parts.of("dhcp6")})
+}
+
+// openRecovery finds the machines whose leases were lost. The balancer must not have run yet.
+func (n *Node) openRecovery(restored bool) {
+	n.recovery = &leases.Recovery{Env: n.Env, Table: n.leases, MayAllocate: n.space.MayAllocate, Restored: restored}
+	sources, err := n.lb.Admitted()
+	if err != nil {
+		n.Log.Warn("machines whose leases were lost cannot be found", "err", err)
+	}
+	n.recovery.Note(sources)
+}
+
+// ingressSettings are what the node block says about web requests.
+func (n *Node) ingressSettings() ingress.Settings {
+	node := &n.Config.Node
+	return ingress.Settings{HTTP: node.Ingress.HTTP, HTTPS: node.Ingress.HTTPS, Balancers: node.Balancers,
+		TrustedProxies: node.TrustedProxies}
+}
+
+// newCerts makes the certificates of web services.
+func (n *Node) newCerts() *certs.Certs {
+	env, ports := n.Env, n.Config.Node.Ingress
+	env.Log, env.Part = n.Log.With("part", "certificates"), n.parts.of("certificates")
+	return certs.New(certs.Options{Env: env, HTTPS: ports.HTTPS, Directory: n.Config.Cluster.ACME,
+		DNS: dns01.New(n.Config.Cluster.ACMEDNS, n.dir),
+		Secrets: func() (out []certs.Secret) {
+			for _, s := range n.gossip.Keeper().Held().All() {
+				out = append(out, certs.Secret{Print: identity.Fingerprint(s), Bytes: s})
+			}
+			return out
+		}})
+}
+
+// stopAnswering takes back what the kernel answers for by itself, when the
+// node leaves: another node takes the addresses over at once.
+func stopAnswering(log *slog.Logger) {
+	if _, err := announce.Cleanup(context.Background()); err != nil && !os.IsNotExist(err) {
+		log.Error("external addresses are answered for a few seconds more", "err", err)
+	}
+}

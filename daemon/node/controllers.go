@@ -1,0 +1,241 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"nodenet/api"
+	"nodenet/config"
+	"nodenet/daemon/controller/apply"
+	"nodenet/daemon/controller/attach"
+	"nodenet/daemon/controller/boundary"
+	"nodenet/daemon/controller/deadnode"
+	"nodenet/daemon/controller/declare"
+	"nodenet/daemon/controller/device"
+	"nodenet/daemon/controller/drain"
+	"nodenet/daemon/controller/encryption"
+	"nodenet/daemon/controller/events"
+	"nodenet/daemon/controller/forward"
+	"nodenet/daemon/controller/lans"
+	"nodenet/daemon/controller/leases"
+	"nodenet/daemon/controller/members"
+	"nodenet/daemon/controller/names"
+	"nodenet/daemon/controller/network"
+	"nodenet/daemon/controller/policy"
+	"nodenet/daemon/controller/publish"
+	"nodenet/daemon/controller/publish/sockets"
+	"nodenet/daemon/controller/rules"
+	"nodenet/daemon/controller/service"
+	"nodenet/daemon/controller/service/health"
+	"nodenet/daemon/controller/space"
+	"nodenet/daemon/controller/traffic"
+	"nodenet/daemon/controller/versions"
+	"nodenet/daemon/controller/webaddress"
+	"nodenet/daemon/diag/doctor"
+	"nodenet/daemon/diag/explain"
+	"nodenet/daemon/diag/inventory"
+	"nodenet/daemon/runtime/docker"
+	"nodenet/daemon/runtime/nomad"
+	"nodenet/dns"
+	"nodenet/gossip"
+	"nodenet/ingress/webroutes"
+	"nodenet/internal/base/hostaddr"
+	"nodenet/internal/state"
+	"nodenet/lb"
+	"nodenet/lb/announce"
+	"nodenet/lb/hostfw"
+	"nodenet/overlay"
+	"nodenet/overlay/bridgeport"
+	"nodenet/overlay/conntrack"
+	"nodenet/spec"
+)
+
+// controllers change records, for commands and by themselves.
+type controllers struct {
+	space       *space.Space
+	members     *members.Members
+	versions    *versions.Versions
+	networks    *network.Networks
+	encryption  *encryption.Switch
+	devices     *device.Devices
+	drains      *drain.Drains
+	ports       *publish.Ports
+	services    *service.Services
+	health      *health.Health
+	attachments *attach.Attachments
+	boundary    *boundary.Boundary
+	policies    *policy.Policies
+	webRoutes   *webroutes.Routes
+	names       *names.Names
+	applier     *apply.Applier
+	lans        *lans.LANs
+	moves       *leases.Moves
+	webAddress  *webaddress.Addresses
+	declarer    *declare.Declarer
+	rules       *rules.Rules
+	deadNodes   *deadnode.Resetter
+	events      *events.History
+	traffic     *traffic.Traffic
+	doctor      *doctor.Doctor
+	explainer   *explain.Explainer
+	forwarder   *forward.Forwarder
+	docker      *docker.Docker
+	podman      *docker.Podman
+	nomad       *nomad.Nomad
+}
+
+func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err error) {
+	n.sync.Node, n.sync.trusted = n, n.newTracker()
+	n.webPlans.Trust = n.sync.trusted.For
+	advertise := func() netip.Addr { return n.host.now().Advertise }
+	n.space = space.New(space.Options{
+		Env: n.Env, Alloc: n.alloc, Dir: n.dir, Restored: restored,
+		Route:   func(network string, a netip.Addr) string { return inventory.RouteTo(n.overlay.Routes(), network, a) },
+		Goodbye: func(ctx context.Context) error { return n.gossip.Leave(ctx) },
+	})
+	n.versions = &versions.Versions{Env: n.Env}
+	n.members = members.New(members.Options{Env: n.Env, Gossip: func() members.Gossip { return n.gossip },
+		TombstoneAge: tombstoneAge})
+	n.networks = network.New(n.Env)
+	heard := func() bool { // a peer has sent its records
+		return slices.ContainsFunc(n.gossip.Peers(), func(p gossip.Peer) bool { return !p.LastSync.IsZero() })
+	}
+	n.encryption = encryption.New(encryption.Options{Env: n.Env, Ways: n.mesh, Registry: reg, Heard: heard,
+		Overlap: n.networks.Overlap, Firewall: n.lb.EncryptedDrop})
+	resolvers := func(v *state.View) []netip.Addr {
+		l := n.host.now()
+		return names.Resolvers(v, l, overlay.Derive(v, l))
+	}
+	n.ports = publish.New(publish.Options{
+		Env: n.Env, Sockets: sockets.Kernel{}, NoSCTP: func() bool { return !lb.TracksSCTP() },
+		Binds: true, Resolvers: resolvers, OwnersFile: filepath.Join(n.dir, "port-owners.json"), IngressHas: ingressHas,
+		Containers: func(ctx context.Context, ports []uint16) (map[netip.AddrPort]string, error) {
+			return n.docker.Publishers(ctx, ports)
+		},
+	})
+	n.services = service.New(service.Options{
+		Env: n.Env, Space: n.space, Ports: n.ports, Flows: n.translated, Requests: n.ingress.Requests,
+		Announced: func() map[netip.Addr]api.Announcement {
+			return inventory.Announcements(n.Store.Snapshot().View(), n.announce.Addresses())
+		},
+	})
+	n.drains = drain.New(drain.Options{Env: n.Env, Conns: n.services, Relies: n.mesh.Relies, End: n.lb.End,
+		Sockets:   sockets.OpenTCP,
+		Announced: func() []announce.AddressStatus { return n.announce.Addresses() }})
+	env := n.Env
+	env.Log = n.Log.With("part", "health")
+	n.health = health.New(health.Options{Env: env, Registry: reg, Runner: n.parts.of("health"), Explain: sockets.Explain})
+	n.attachments = attach.New(attach.Options{
+		Env: n.Env, Space: n.space, Alloc: n.alloc, Links: n.overlay, Bridges: n.overlay, Ports: n.ports,
+		CheckLabels: func(namespace string, labels map[string]string) error {
+			return errors.Join(n.services.CheckLabels(namespace, labels), webroutes.CheckLabels(namespace, labels))
+		},
+		RouteServices: n.overlay.RouteServices,
+		Gateways:      n.overlay.DefaultGateways,
+		Filtered:      n.lb.Wait,
+		IPv6Disabled:  n.overlay.IPv6Disabled,
+		LabelsFollow:  func(a *spec.Attachment) bool { return n.docker.LabelsFollow(a) || n.podman.LabelsFollow(a) },
+		Held:          n.leases.Offered, Advertise: advertise, Boot: n.boot,
+		Resolver: n.resolver,
+	})
+	n.devices = device.New(device.Options{Env: n.Env, Ranges: n.networks, Session: n.deviceSession, Resolver: n.resolver})
+	env.Log, env.Part = n.Log.With("part", "podman"), n.parts.of("podman")
+	n.podman = docker.NewPodman(docker.PodmanOptions{Env: env, Describe: n.attachments.Describe})
+	env.Log, env.Part = n.Log.With("part", "docker"), n.parts.of("docker")
+	n.docker = docker.New(docker.Options{Env: env, Attachments: n.attachments, Networks: n.networks, Podman: n.podman,
+		HasLink: n.overlay.HasLink, Gateways: n.overlay.DefaultGateways, HoldPorts: n.ports.Hold, Sysctls: n.overlay,
+		Started: n.ports.ContainerStarted})
+	env.Log, env.Part = n.Log.With("part", "nomad"), n.parts.of("nomad")
+	n.nomad = nomad.New(nomad.Options{Env: env, Attachments: n.attachments, Getenv: os.Getenv, IsRoots: sockets.IsRoots})
+	n.names = names.New(names.Options{Env: n.Env, DNS: n.dns, Advertise: advertise})
+	n.openRecovery(restored)
+	n.lans = lans.New(n.Env, n.host.place)
+	env.Log, env.Part = n.Log.With("part", "moves"), n.parts.of("moves")
+	n.moves = leases.NewMoves(leases.MoveOptions{Env: env, Ports: bridgeport.Kernel{}, Admitted: n.lb.Wait,
+		Record: func(e api.Event) { n.events.Record(e) }})
+	n.webAddress = webaddress.New(webaddress.Options{Env: n.Env,
+		Announced: func() []announce.AddressStatus { return n.announce.Addresses() },
+		Check:     n.checkIngress})
+	n.declarer = declare.New(declare.Options{
+		Env: n.Env, Load: func() (*config.Config, error) { return loadConfig(n.opts) }, Node: n.record,
+		Bootstrap: n.cluster.Bootstrap, HadPeers: len(n.cluster.Peers) > 0, Restored: restored, Heard: heard,
+		Yield: n.space.Yield, Ports: n.ports,
+		Reclaim: func(ctx context.Context) {
+			n.attachments.Reclaim(ctx)
+			n.attachments.NoteExisting()
+		},
+		Networks: n.networks.Copies,
+	})
+	n.declarer.Initial = n.initialRecords
+	n.boundary = &boundary.Boundary{Env: n.Env, Clients: n.clientsNow}
+	if n.rules, err = rules.New(rules.Options{Env: n.Env, LB: n.lb, Dir: n.dir}); err != nil {
+		return err
+	}
+	n.webRoutes = webroutes.New(n.Env)
+	n.webRoutes.Retry = func(ctx context.Context, host string) error { return n.certs.Retry(ctx, host) }
+	n.policies = policy.New(policy.Options{Env: n.Env, Rules: n.rules})
+	n.applier = apply.New(apply.Options{Env: n.Env, Space: n.space, Networks: n.networks, Leases: &leases.Leases{Env: n.Env},
+		Services: n.services, Ports: n.ports, Routes: n.webRoutes, Policies: n.policies, Names: n.names,
+		Compare: n.members.Compare})
+	n.explainer = explain.New(explain.Options{
+		Env: n.Env, Links: n.overlay, Owner: n.space.Explain, Attachment: n.attachments.Attachment, Service: n.services.Show,
+		Trace: n.rules.Trace, Nodes: n.peers, HostAddrs: hostaddr.IPs, Use: n.networkStatus, Policies: n.policies,
+		Subsystems: func(v *state.View) []api.SubsystemStatus { return n.parts.status(v) },
+		WebRoutes:  n.webRoutes.List, WebTrace: n.webTrace, Query: n.names.Query, Resolver: n.resolver,
+		Refused: refusedByPeer,
+	})
+	n.doctor = doctor.New(doctor.Options{
+		Env: n.Env, Dir: n.dir, Status: n.status,
+		Firewalls:  func() ([]hostfw.FirewallState, error) { return n.lb.Firewalls() },
+		Announced:  func() []announce.AddressStatus { return n.announce.Addresses() },
+		Others:     []func() []api.Check{n.ports.Checks},
+		Probe:      n.ports.Probe,
+		Resolvers:  resolvers,
+		Programmed: func() bool { s := n.overlay.Status(); return s.OK && s.Applied > 0 && n.IsDeclared() },
+	})
+	n.deadNodes = deadnode.New(deadnode.Options{View: func() *state.View { return n.Store.Snapshot().View() },
+		Log: n.Log.With("part", "dead nodes"), Flows: conntrack.Table{}, End: n.lb.End})
+	n.forwarder = forward.New(forward.Options{Env: n.Env, Routes: n.forwardedRoutes})
+	n.openMonitoring(reg)
+	n.parts.list = n.list()
+	return nil
+}
+
+// resolver returns the DNS settings of workloads and devices in a namespace.
+func (n *Node) resolver(namespace string) api.DNSConfig {
+	return dns.WorkloadConfig(dns.ClusterZone(n.Config.Servers), namespace, n.Config.ServiceRange.DNS)
+}
+
+// record is this node's own record.
+func (n *Node) record(cfg *config.Config) state.Node {
+	rec := state.Node{
+		Name: cfg.Node.Name, Zone: cfg.Node.Zone,
+		GossipPort: cfg.Cluster.GossipPort, SyncPort: cfg.Cluster.SyncPort,
+		PublicKey: n.identity.Public(), VTEPMAC: n.Self.VTEPMAC(), BootID: n.bootID, Version: n.opts.Version,
+		Started: n.started.Unix(), ServiceRange: cfg.ServiceRange.Prefix, ServiceRange6: cfg.ServiceRange.Prefix6,
+		LANs: n.lans.List(), Addrs: n.lans.OtherAddrs(), ReturnMarks: uint32(cfg.Node.Marks),
+		Features: append(n.Store.Features(), events.Feature, leases.MoveFeature), Web: n.webAddress.Record(),
+	}
+	n.host.place(&rec)
+	return rec
+}
+
+// translated lists the open connections whose destination this host translated.
+func (n *Node) translated() (iter.Seq[service.Flow], error) {
+	list, err := conntrack.Table{}.Translated()
+	list = n.drains.Open(context.Background(), list) // callers share the result
+	return func(yield func(service.Flow) bool) {
+		for _, c := range list {
+			if !yield(service.Flow{Proto: c.Proto, Dest: c.Dest, Target: c.Target}) {
+				return
+			}
+		}
+	}, err
+}

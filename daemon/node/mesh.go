@@ -1,0 +1,107 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"os"
+	"reflect"
+	"slices"
+	"time"
+
+	"nodenet/daemon/controller/device"
+	"nodenet/internal/base/reconcile"
+	"nodenet/internal/base/systemd"
+	"nodenet/internal/controller"
+	"nodenet/internal/state"
+	"nodenet/overlay/mesh"
+	"nodenet/overlay/wireguard"
+)
+
+const wireGuardUnit = "nodenet-wireguard.service"
+
+func (n *Node) openMesh() {
+	n.placed = make(chan struct{}, 1)
+	n.wireGuard = &wireguard.Device{Start: startWireGuard}
+	n.mesh = mesh.New(mesh.Options{
+		Self: n.Self, Key: n.identity.Key, SyncPort: n.Config.Cluster.SyncPort, Endpoints: n.Config.Node.Endpoints,
+		Device: n.wireGuard, Logger: n.Log.With("part", "encryption"), Part: n.parts.of("encryption"),
+		Dial: func(ctx context.Context, at netip.AddrPort, to state.NodeID) (net.Conn, error) {
+			return n.gossip.DialStream(ctx, at, to)
+		},
+		Linked: func(ctx context.Context, rev uint64) {
+			ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+			defer cancel()
+			_ = n.overlay.Wait(ctx, rev) // a missing device is an error of the mesh too
+		},
+		Confined: func(ctx context.Context, rev uint64) bool {
+			ctx, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
+			defer cancel()
+			return n.lb.Wait(ctx, rev) == nil
+		},
+		Backoff: func() time.Duration { return n.gossip.Backoff() },
+		Changed: func() { reconcile.Wake(n.placed) },
+	})
+}
+
+// setMesh gives the mesh the addresses at which this host listens for other nodes, and its devices.
+func (n *Node) setMesh(in *input) {
+	h := mesh.Host{Addrs: []netip.Addr{in.host.Underlay, in.host.Advertise}}
+	if !n.host.fixed() {
+		h.Addrs = slices.Concat(h.Addrs, in.host.Reachable)
+	}
+	for _, d := range in.view.Devices {
+		if d.Node == n.Self && d.Problem == "" {
+			h.Clients = append(h.Clients, mesh.Client{Key: wireguard.Key(d.PublicKey), Allowed: netip.PrefixFrom(d.Addr, 32)})
+		}
+	}
+	n.mesh.Set(in.view, h)
+}
+
+// deviceSession returns what WireGuard has seen of a device of this node.
+func (n *Node) deviceSession(key [32]byte) device.Session {
+	p, _ := n.mesh.Client(key)
+	s := device.Session{From: p.Endpoint, Sent: uint64(p.Sent), Received: uint64(p.Received)}
+	if !p.Handshake.IsZero() {
+		s.Handshake = p.Handshake.Unix()
+	}
+	return s
+}
+
+// keepWireGuard keeps the node's record equal to what the mesh has found.
+func (n *Node) keepWireGuard(ctx context.Context) error {
+	id := state.WireGuardID(n.Self)
+	return n.Keep(ctx, controller.Task{Name: "the node's endpoints", Wake: n.placed,
+		Only: func(r *state.Record) bool { return r.ID == id },
+		Do: func(ctx context.Context) error {
+			return n.Ensure(ctx, func(sn *state.Snapshot) []state.Op {
+				want, known := n.mesh.Record()
+				have, _ := state.Lookup[state.WireGuard](sn, id)
+				self, member := state.Lookup[state.Node](sn, state.SelfID(n.Self))
+				switch {
+				case !known || !member || self.Left || reflect.DeepEqual(want, have):
+					return nil
+				case want == nil:
+					return []state.Op{state.Del(id.Class, id.Kind, id.Key)}
+				}
+				return []state.Op{state.Put(id.Class, id.Kind, id.Key, *want)}
+			})
+		}})
+}
+
+// startWireGuard starts the process that encrypts where the kernel cannot. Under systemd it has a unit of its own,
+// because the daemon's unit ends all its processes.
+func startWireGuard(ctx context.Context) error {
+	if systemd.MainPID(ctx, unit) == os.Getpid() && systemd.Do(ctx, "start", wireGuardUnit) == nil {
+		return nil
+	}
+	if err := startDetached("wireguard"); err != nil {
+		return fmt.Errorf("run `nodectl wireguard`: %w", err)
+	}
+	return nil
+}
+
+// ServeWireGuard is what that process does.
+func ServeWireGuard(ctx context.Context, log *slog.Logger) error { return wireguard.Serve(ctx, log) }

@@ -1,0 +1,82 @@
+package node
+
+import (
+	"errors"
+	"net/netip"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"nodenet/daemon/diag/probe"
+	"nodenet/gossip"
+	"nodenet/internal/base/reconcile"
+	"nodenet/internal/state"
+)
+
+func (n *Node) openPaths(reg *prometheus.Registry) {
+	n.paths = probe.New(probe.Options{
+		Self: n.Self, Peers: latePeers{n}, SyncPort: n.Config.Cluster.SyncPort, Log: n.Log.With("part", "paths"),
+		Registry: reg, Part: n.parts.of("paths"), Changed: func() { reconcile.Wake(n.narrowed) },
+		Event: n.wayChanged, Slack: func() time.Duration { return n.gossip.Slack() },
+		Streams: func() map[state.NodeID]string {
+			out := map[state.NodeID]string{}
+			for _, p := range n.gossip.Peers() {
+				if p.State == state.Alive && !p.Connected && p.LastError != "" {
+					out[p.ID] = p.LastError
+				}
+			}
+			return out
+		},
+		Refused: refusedByPeer,
+		Busy: func() map[state.NodeID]bool {
+			macs, out := n.overlay.Busy(time.Minute), map[state.NodeID]bool{}
+			for _, nv := range n.Store.Snapshot().View().Nodes {
+				out[nv.ID] = macs[nv.ID.VTEPMAC().String()]
+			}
+			return out
+		},
+		Cause: probe.LocalCause(n.host.now),
+		Odd: func(id state.NodeID) netip.Addr {
+			sn := n.Store.Snapshot()
+			a, nv := sn.Live()[id].Addr, sn.View().NodeByID(id)
+			if nv == nil || slices.Contains(nv.HostAddrs(), a) {
+				return netip.Addr{}
+			}
+			return a
+		},
+	})
+}
+
+// refusedByPeer reports whether a call reached the other node, and failed there.
+func refusedByPeer(err error) bool {
+	_, ok := errors.AsType[*gossip.RemoteError](err)
+	return ok
+}
+
+// setPaths gives the prober its ways. Nodes of release 91ffd3da answer no probes.
+func (n *Node) setPaths(in *input) {
+	last := n.probed
+	n.probed = in
+	if last != nil && last.view != in.view && sameWays(last, in) { // the tick brings the same view, and asks gossip again
+		return
+	}
+	ways := probe.Ways(in.view, in.host, &in.plan)
+	full := min(in.host.UnderlayMTU, 65535)
+	if in.view.Encryption.Phase >= state.PhaseCarry {
+		full = in.host.WireGuardMTU()
+	}
+	n.paths.Set(full,
+		slices.DeleteFunc(ways, func(w probe.Way) bool { return n.gossip.IsFormat1(w.Node) }))
+}
+
+// sameWays reports whether two inputs give the prober the same ways. Those lead to the first block of each network.
+func sameWays(was, is *input) bool {
+	first := func(n *state.NodeView) []state.Block {
+		return slices.CompactFunc(slices.Clone(n.Blocks), func(a, b state.Block) bool { return a.Network == b.Network })
+	}
+	c := is.view.Since(was.view)
+	return !c.Networks && !c.InNodes(state.NodeLiveness|state.NodeRest) && reflect.DeepEqual(was.host, is.host) &&
+		!slices.ContainsFunc(c.Members, func(n state.Change[state.NodeView]) bool { return !slices.Equal(first(n.Old), first(n.New)) })
+}

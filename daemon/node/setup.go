@@ -1,0 +1,253 @@
+package node
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"nodenet/api"
+	"nodenet/config"
+	"nodenet/daemon/controller/attach"
+	"nodenet/daemon/controller/hostdns"
+	"nodenet/daemon/controller/snapshot"
+	"nodenet/daemon/diag/doctor"
+	"nodenet/daemon/runtime/setup"
+	"nodenet/daemon/statedir"
+	"nodenet/dns"
+	"nodenet/gossip/identity"
+	"nodenet/internal/base/hostaddr"
+	"nodenet/internal/state"
+	"nodenet/overlay"
+)
+
+// environment is what a Nodefile may ask of this host.
+func environment() config.Env {
+	host, _ := os.Hostname()
+	return config.Env{LookupEnv: os.LookupEnv, Hostname: host, CheckServers: dns.Validate, ServerTypos: dns.Typos}
+}
+
+func loadConfig(o Options) (*config.Config, error) {
+	cfg, err := config.Load(cmp.Or(o.ConfigFile, config.DefaultFile), environment())
+	if err != nil {
+		return nil, err
+	}
+	if o.StateDir != "" {
+		if cfg.Cluster.Secret == filepath.Join(cfg.Node.StateDir, "cluster.secret") {
+			cfg.Cluster.Secret = filepath.Join(o.StateDir, "cluster.secret")
+		}
+		cfg.Node.StateDir = o.StateDir
+	}
+	if o.Socket != "" {
+		cfg.Node.Socket = o.Socket
+	}
+	return cfg, nil
+}
+
+// Check validates a Nodefile as the daemon would, without starting anything.
+// The notices are no errors: those of the Config, and remarks.
+func Check(file string) (*config.Config, []string, error) {
+	cfg, err := loadConfig(Options{ConfigFile: file})
+	if err != nil {
+		return nil, nil, err
+	}
+	return cfg, slices.Concat(cfg.Notices, cfg.Notes(), dns.Notices(cfg.Servers), hostNotices(cfg)), nil
+}
+
+// openCluster loads the node's cluster. Without a saved one, a node with a join list
+// gets the cluster from its peers, and any other creates a new one, which is replaced
+// when the node gets a join list before the cluster is used.
+func openCluster(cfg *config.Config, log *slog.Logger) (*identity.Cluster, error) {
+	c, err := identity.LoadCluster(cfg.Node.StateDir)
+	others := othersOf(cfg.Cluster.Join)
+	if err == nil && (len(others) == 0 || statedir.GiveWay(cfg.Node.StateDir, c, log) != nil) {
+		return c, nil
+	}
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return nil, err
+	}
+	if len(others) > 0 {
+		if _, err := os.Stat(cfg.Cluster.Secret); err != nil {
+			return nil, errNoSecret(cfg, others[0])
+		}
+		return &identity.Cluster{Name: cfg.Cluster.Name, Seeds: others}, nil
+	}
+	c, err = newCluster(cfg, func(c *identity.Cluster) { c.Provisional = true })
+	if err == nil {
+		log.Info("made a new cluster", "cluster", c.Name, "id", c.ID)
+	}
+	return c, err
+}
+
+func errNoSecret(cfg *config.Config, peer string) error {
+	return fmt.Errorf("cluster { join %s } needs the cluster's secret in %s: copy it from a member, or "+
+		"use `nodectl join TOKEN`", peer, cfg.Cluster.Secret)
+}
+
+// reachedBefore returns the address of this host at which a peer was connected last.
+func reachedBefore(dir string) []netip.Addr {
+	if c, err := identity.LoadCluster(dir); err == nil && c.Addr.IsValid() {
+		return []netip.Addr{c.Addr}
+	}
+	return nil
+}
+
+// newCluster makes a cluster of one, whose ring this node owns. It is saved after adjust.
+func newCluster(cfg *config.Config, adjust func(*identity.Cluster)) (*identity.Cluster, error) {
+	if _, err := os.Stat(cfg.Cluster.Secret); errors.Is(err, os.ErrNotExist) {
+		if err := identity.WriteSecret(cfg.Cluster.Secret, identity.NewSecret()); err != nil {
+			return nil, err
+		}
+	} else if err != nil {
+		return nil, fmt.Errorf("read cluster secret: %w", err)
+	}
+	c := identity.NewCluster(cfg.Cluster.Name)
+	c.Closed = true
+	adjust(c)
+	return c, c.Save(cfg.Node.StateDir)
+}
+
+// othersOf leaves this host's own addresses out of a join list, so that all
+// nodes can share one Nodefile.
+func othersOf(join []string) []string {
+	own := hostaddr.IPs()
+	return slices.DeleteFunc(slices.Clone(join), func(j string) bool {
+		host, _, err := net.SplitHostPort(j)
+		if err != nil {
+			host = j
+		}
+		a, err := netip.ParseAddr(host)
+		return err == nil && slices.Contains(own, a)
+	})
+}
+
+// Membership is the cluster that a node was made a member of.
+type Membership struct {
+	Cluster    string   `json:"cluster"`
+	ClusterID  string   `json:"clusterId"`
+	NodeID     string   `json:"nodeId,omitempty"`
+	SecretFile string   `json:"secretFile"`
+	Seeds      []string `json:"seeds,omitempty"`
+	Encrypted  bool     `json:"encrypted,omitempty"` // by init
+	Notices    []string `json:"notices,omitempty"`   // problems of this host; see hostNotices
+
+	Runtimes []setup.Runtime `json:"runtimes,omitempty"` // that were set up afterwards
+}
+
+// Init makes a cluster of one in the state directory: secret, ID and ring. An
+// empty name is the Nodefile's. It refuses where a cluster exists.
+func Init(o Options, name string, encrypt bool) (*Membership, error) {
+	cfg, err := prepare(o)
+	if err != nil {
+		return nil, err
+	}
+	for _, r := range rangesOf(cfg) {
+		if encrypt && r.Prefix.Overlaps(state.DefaultTunnelRange) {
+			return nil, fmt.Errorf("%s %s overlaps %s, the range of the tunnel addresses: leave out --encrypt, and run "+
+				"`nodectl encryption on --range PREFIX` afterwards", r.Title, r.Prefix, state.DefaultTunnelRange)
+		}
+	}
+	dir := cfg.Node.StateDir
+	if c, err := identity.LoadCluster(dir); err == nil {
+		if err := giveWay(dir, c, o.log()); err != nil {
+			return nil, err
+		}
+	}
+	cfg.Cluster.Name = cmp.Or(name, cfg.Cluster.Name)
+	id, err := identity.Load(dir)
+	if err != nil {
+		return nil, err
+	}
+	c, err := newCluster(cfg, func(c *identity.Cluster) { c.Encrypt = encrypt })
+	if err != nil {
+		return nil, err
+	}
+	m := membership(cfg, c)
+	m.NodeID, m.Encrypted = string(id.ID), encrypt
+	return m, statedir.ForgetLeaving(dir)
+}
+
+// rangesOf returns the IPv4 ranges of a Nodefile.
+func rangesOf(cfg *config.Config) []overlay.Range {
+	ranges := overlay.RangesOf("services", cfg.ServiceRange.Prefix)
+	for _, n := range cfg.Networks {
+		ranges = append(ranges, overlay.RangesOf("network "+n.Name, n.Prefix)...)
+	}
+	return ranges
+}
+
+// giveWay is statedir.GiveWay while no daemon runs.
+func giveWay(dir string, c *identity.Cluster, log *slog.Logger) error {
+	lock, err := statedir.Open(dir)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	return statedir.GiveWay(dir, c, log)
+}
+
+// prepare makes the state directory ready for a new membership.
+func prepare(o Options) (*config.Config, error) {
+	cfg, err := loadConfig(o)
+	if err != nil {
+		return nil, err
+	}
+	if err := statedir.CheckFormat(cfg.Node.StateDir); err != nil {
+		return nil, err
+	}
+	if err := os.MkdirAll(cfg.Node.StateDir, 0o700); err != nil {
+		return nil, fmt.Errorf("create state directory: %w", err)
+	}
+	return cfg, statedir.PutAway(cfg.Node.StateDir)
+}
+
+func membership(cfg *config.Config, c *identity.Cluster) *Membership {
+	return &Membership{Cluster: c.Name, ClusterID: c.ID, SecretFile: cfg.Cluster.Secret, Seeds: c.Seeds,
+		Notices: hostNotices(cfg)}
+}
+
+// HostDNSPlan are the changes of PlanHostDNS.
+type HostDNSPlan = hostdns.Plan
+
+// PlanHostDNS plans how the host's own programs resolve cluster names, with further
+// search domains, or with undo how to restore the earlier setup. It changes nothing.
+func PlanHostDNS(o Options, search []string, undo bool) (*HostDNSPlan, error) {
+	cfg, err := loadConfig(o)
+	if err != nil {
+		return nil, err
+	}
+	return hostdns.New(hostdns.Options{Config: cfg, Search: search, Undo: undo})
+}
+
+// Restored is a snapshot that was put in place.
+type Restored = snapshot.Restored
+
+// SealSnapshot encrypts a saved snapshot; see snapshot.Seal.
+func SealSnapshot(data []byte, passphrase string) ([]byte, error) {
+	return snapshot.Seal(data, passphrase)
+}
+
+// Restore puts a snapshot into the state directory of a daemon that does not run;
+// see snapshot.Restore.
+func Restore(o Options, file string, alone bool, passphrase func() ([]string, error)) (*Restored, error) {
+	cfg, err := loadConfig(o)
+	if err != nil {
+		return nil, err
+	}
+	boot, err := attach.ThisBoot()
+	if err != nil {
+		return nil, err
+	}
+	return snapshot.Restore(snapshot.RestoreOptions{
+		Dir: cfg.Node.StateDir, Secret: cfg.Cluster.Secret, File: file, Alone: alone, Logger: o.log(),
+		Passphrase: passphrase, Boot: boot,
+	})
+}
+
+// DoctorOffline makes the checks that need no running daemon.
+func DoctorOffline() []api.Check { return doctor.Offline() }

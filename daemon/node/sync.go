@@ -1,0 +1,157 @@
+package node
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"nodenet/daemon/controller/leases"
+	"nodenet/daemon/controller/rules"
+	"nodenet/internal/base/hostaddr"
+	"nodenet/internal/base/reconcile"
+	"nodenet/internal/state"
+	"nodenet/internal/trust"
+	"nodenet/lb/nft"
+	"nodenet/overlay"
+	"nodenet/overlay/link"
+)
+
+const (
+	// localTick is how often the host's own addresses are looked at again.
+	localTick = 10 * time.Second
+	// checkTick is how often the view that is kept up to date is compared with
+	// one derived from scratch.
+	checkTick = 10 * time.Minute
+)
+
+// syncer hands each new snapshot to the components. It never waits for them:
+// each applies the newest state that it was given.
+type syncer struct {
+	*Node
+	hostAddrs []netip.Addr      // of all interfaces, every localTick
+	advertise netip.Addr        // as in the node's record
+	overlaps  []overlay.Overlap // of the host's routes with our ranges
+	plan      overlay.Plan      // the newest
+	planner   overlay.Planner
+	trusted   *trust.Tracker
+	router    [len(nft.Versions)]bool // see rules.Host
+	// behind is closed by the first sync with a peer, and nil once the components have that state.
+	behind  <-chan struct{}
+	joining bool // the node had no state at its start
+}
+
+func (s *syncer) run(ctx context.Context) error {
+	feed := s.Store.Subscribe()
+	defer feed.Close()
+	tick, check := reconcile.Beat(localTick), reconcile.Beat(checkTick)
+	// Without an own record, this is a first start or the state was lost. The kernel may
+	// still have links of workloads whose records only the peers have, so it is not changed
+	// before the first sync.
+	s.joining = !s.saved()
+	if s.joining && !s.Begin(ctx) {
+		return nil
+	}
+	s.hostAddrs = hostaddr.IPs()
+	s.overlaps = firstOverlaps(s.Config, s.Log)
+	select {
+	case <-s.gossip.Current():
+	default:
+		s.behind = s.gossip.Current()
+	}
+	s.observeClients()
+	s.apply(s.Store.Snapshot())
+	for {
+		select {
+		case <-s.behind:
+			s.behind = nil
+			s.apply(s.Store.Snapshot())
+		case <-feed.C():
+			_, _, sn := feed.Take()
+			s.apply(sn)
+		case <-tick:
+			tick = reconcile.Beat(localTick)
+			s.applyLocal()
+		case <-s.taken:
+			s.overlaps = s.overlay.Overlaps()
+			s.applyLocal()
+			s.dhcp.Relinked()
+		case <-s.narrowed:
+			s.apply(s.Store.Snapshot())
+		case <-check:
+			check = reconcile.Beat(checkTick)
+			if err := s.Store.CheckView(); err != nil {
+				s.Log.Error("derived state was wrong and is derived again", "err", err)
+			}
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// applyLocal looks at the host again and applies what follows from it.
+func (s *syncer) applyLocal() {
+	before, _ := s.host.status(0)
+	_ = s.host.look()
+	if now, missing := s.host.status(0); missing && now != before {
+		s.Log.Warn(now.Error, "fix", now.Fix)
+	}
+	s.observeClients()
+	at := s.host.now().Advertise
+	s.gossip.Move(at)
+	if now := hostaddr.IPs(); !slices.Equal(now, s.hostAddrs) || at != s.advertise {
+		s.hostAddrs, s.advertise = now, at
+		s.lans.Wake()
+	}
+	s.apply(s.Store.Snapshot())
+}
+
+// kernelHasWireGuard is asked only with encryption, because the question loads the module.
+var kernelHasWireGuard = sync.OnceValue(link.KernelHasWireGuard)
+
+// input is what components derive their desired state from.
+type input struct {
+	snapshot *state.Snapshot
+	view     *state.View
+	host     overlay.Local
+	plan     overlay.Plan
+}
+
+func (s *syncer) apply(sn *state.Snapshot) {
+	v, l := sn.View(), s.host.now()
+	if s.behind != nil && s.joining && !v.Trust.Chosen { // routes may arrive before the cluster's mode
+		v = new(*v)
+		v.Trust.Closed = true
+	}
+	l.PathMTU, l.Guests = s.paths.MTUs(), s.overlay.Guests()
+	l.KernelWireGuard = v.Encryption.Phase != state.PhaseOff && !s.Config.Node.UserspaceWireGuard && kernelHasWireGuard()
+	// The overlay comes first, because the others need its plan. Its encrypted tunnels wait for the balancer's gate.
+	s.parts.of("overlay").Do(func() { s.plan = s.planner.Plan(v, l); s.overlay.Set(s.plan) })
+	s.parts.set(&input{snapshot: sn, view: v, host: l, plan: s.plan})
+}
+
+// setLB gives the balancer the view and the facts of this host.
+func (n *Node) setLB(in *input) {
+	n.lb.Set(in.view, n.rules.Local(in.view, rules.Host{
+		Local: in.host, Plan: &in.plan, Addrs: n.sync.hostAddrs, Overlaps: n.sync.overlaps,
+		Guests: n.overlay.Guests(), Reserved: leases.Reserved(in.snapshot), Way: n.mesh.Way,
+		Clients: n.sync.trusted.For(in.view), Router: n.sync.router, Stale: n.sync.behind != nil,
+		Unrecorded: n.attachments.MayLackRecords(),
+	}))
+}
+
+// setDHCP6 gives the DHCPv6 server its machines.
+func (n *Node) setDHCP6(in *input) {
+	var resolver netip.Addr
+	if in.plan.Serves6(in.host.Resolver6) {
+		resolver = in.host.Resolver6
+	}
+	n.dhcp6.Set(in.view.Rev, leases.Scopes6(in.view, n.Config, resolver, n.overlay.MTU))
+}
+
+// ready reports whether the node serves: its own records are written and the
+// kernel holds what they ask for.
+func (n *Node) ready() bool {
+	return n.IsDeclared() && n.overlay.Status().OK && n.lb.Status().OK
+}

@@ -1,0 +1,60 @@
+package node
+
+import (
+	"context"
+	"net/url"
+
+	"nodenet/api"
+	"nodenet/daemon/controller/boundary"
+	"nodenet/daemon/controller/encryption"
+	"nodenet/daemon/controller/publish/sockets"
+	"nodenet/daemon/diag/exposure"
+	"nodenet/ingress"
+	"nodenet/internal/base/hostaddr"
+	"nodenet/internal/state"
+	"nodenet/internal/trust"
+	"nodenet/lb/nft"
+	"nodenet/overlay"
+)
+
+func (n *Node) newTracker() *trust.Tracker {
+	return &trust.Tracker{Node: n.Config.Node.Name, Read: hostaddr.ListNamed}
+}
+
+// clientsNow returns the trusted clients for a command.
+func (n *Node) clientsNow(v *state.View) *trust.Clients { return n.newTracker().For(v) }
+
+// observeClients reads what the boundary depends on besides the view.
+func (s *syncer) observeClients() {
+	s.trusted.Refresh()
+	if v4, v6, err := overlay.IsRouter(s.dir); err == nil { // the overlay reports errors of that file
+		s.router[nft.V4], s.router[nft.V6] = v4, v6
+	}
+}
+
+// initialRecords are those that the cluster was created with.
+func (n *Node) initialRecords(sn *state.Snapshot) (ops []state.Op) {
+	if n.cluster.Encrypt {
+		ops = encryption.Initial(sn)
+	}
+	if n.cluster.Closed {
+		ops = append(ops, boundary.Initial(sn)...)
+	}
+	return ops
+}
+
+// exposure lists what outside clients reach on this node.
+func (n *Node) exposure(ctx context.Context, q url.Values) ([]api.NodeExposure, error) {
+	v := n.Store.Snapshot().View()
+	n.Settle(ctx, v.Rev)
+	rules, err := n.rules.LB.Inspect()
+	if err != nil {
+		return nil, err
+	}
+	web := ingress.Planner{Trust: n.clientsNow}
+	node := exposure.Node{View: v, Host: n.host.now(), Rules: rules, Clients: n.clientsNow(v), Config: &n.Config.Node,
+		Sockets: sockets.Kernel{}, DNS: n.dns, Ingress: web.Plan(v), Forwards: overlay.Forwards}
+	sources, err := node.List(ctx, q.Get("from"))
+	return []api.NodeExposure{{Sources: sources, Asked: api.Asked{Node: n.Config.Node.Name, ID: string(n.Self),
+		State: state.Alive.String(), Address: node.Host.Advertise, Version: n.opts.Version}}}, err
+}

@@ -1,0 +1,127 @@
+package ui
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"nodenet/api"
+	"nodenet/daemon/diag/describe"
+	"nodenet/spec"
+)
+
+var workloadList = list{
+	name: "workloads", title: "Workloads", kind: "Workload", command: "endpoints",
+	columns: []string{"Workload", "Address", "Node", "Network", "Kind", "State", "Labels"},
+	empty:   "No container, VM or process is connected yet.",
+	rows:    func(l *look) ([]row, error) { return rowsOf(l, l.endpoints, workloadRow) },
+	more:    (*look).workloadDetail,
+}
+
+func workloadRow(e *api.Endpoint) row {
+	state, lv := "ready", well
+	switch {
+	case !e.Ready:
+		state, lv = "not ready", warning
+	case !e.Serving:
+		state, lv = "node gone", failing
+	}
+	return row{Ref: refTo("workloads", e.ID), Level: lv, also: append([]string{e.ID, e.MAC}, e.Names...),
+		Cells: []cell{text(cmp.Or(describe.EndpointName(e), e.ID)), addresses(e.Addrs...), link("nodes", e.Node),
+			link("networks", e.Network), text(e.Kind), {Text: state, Level: lv},
+			prose(describe.Labels(e.Labels))}}
+}
+
+func (l *look) workloadDetail(id string, d *detail) {
+	e := find(l, l.endpoints, func(e *api.Endpoint) bool { return e.ID == id })
+	if e == nil {
+		return
+	}
+	d.explains(l, "workload", e.ID)
+	d.add("Names", text(strings.Join(e.Names, ", ")))
+	d.add("MAC", text(e.MAC))
+	d.add("Link on the node", text(e.HostIf))
+	d.add("Connected", when(e.Created))
+	for i := range l.st.Services {
+		s := &l.st.Services[i]
+		if len(d.Facts) < pageRows && slices.ContainsFunc(s.Backends, func(b api.ServiceBackend) bool {
+			return b.Endpoint == id
+		}) {
+			d.add("Backend of", link("services", s.FullName()))
+		}
+	}
+}
+
+var networkList = list{
+	name: "networks", title: "Networks", kind: "Network", command: "network ls",
+	columns: []string{"Network", "Range", "Addresses in use", "On this node", "Overlay", "MTU", "Leases"},
+	empty:   "There is no network yet. `nodectl network add` makes one.",
+	rows:    (*look).networkRows,
+	more: func(l *look, name string, d *detail) {
+		d.explains(l, "network", name)
+		d.addRelated(l, workloadList, refTo("networks", name))
+	},
+}
+
+// nearlyFull is the share of a network's addresses from which it has a warning.
+const nearlyFull = 0.9
+
+func (l *look) networkRows() (rows []row, _ error) {
+	endpoints, err := l.endpoints.get(l.ctx)
+	for _, n := range l.st.Networks {
+		used := 0
+		for i := range endpoints {
+			// Each node has the whole range of a network without an overlay for itself.
+			if e := &endpoints[i]; e.Network == n.Name && (n.Overlay != spec.OverlayNone || e.Node == l.st.Node) {
+				used++
+			}
+		}
+		size := math.Exp2(float64(n.Prefix.Addr().BitLen() - n.Prefix.Bits()))
+		use, lv := bar(grouped(used), float64(used)/size, ""), well
+		if size <= 1<<30 {
+			use.Text += " of " + grouped(int(size))
+		}
+		if *use.Share >= nearlyFull {
+			use.Level, lv = warning, warning
+		}
+		var mtu, leases cell
+		if n.MTU > 0 {
+			mtu = cell{Text: strconv.Itoa(n.MTU), order: float64(n.MTU)}
+		}
+		if n.DHCP {
+			leases = count(n.Leases)
+		}
+		rows = append(rows, row{Ref: refTo("networks", n.Name), Level: lv, also: []string{addresses(n.Blocks...).Text},
+			Cells: []cell{text(n.Name), addresses(n.Prefix, n.Prefix6), use, count(n.Used), text(n.Overlay), mtu, leases}})
+	}
+	return rows, err
+}
+
+var leaseList = list{
+	name: "leases", title: "Leases", kind: "Lease", command: "lease ls",
+	columns: []string{"Address", "Host name", "MAC", "Network", "Server", "Expires"},
+	empty:   "No machine has an address by DHCP.",
+	rows:    func(l *look) ([]row, error) { return rowsOf(l, l.leases, leaseRow) },
+	more: func(l *look, key string, d *detail) {
+		if x := find(l, l.leases, func(x *api.Lease) bool { return leaseKey(x) == key }); x != nil {
+			d.explains(l, "lease", x.Addr.String())
+			d.add("Granted", when(x.Granted))
+			d.add("Client ID", text(x.ClientID))
+		}
+	},
+}
+
+func leaseKey(x *api.Lease) string { return x.Server + "/" + x.Network + "/" + x.Addr.String() }
+
+func leaseRow(x *api.Lease) row {
+	r := row{Ref: refTo("leases", leaseKey(x)), Level: well, also: []string{x.ClientID},
+		Cells: []cell{addresses(x.Addr, x.Addr6), prose(x.Hostname), {Text: x.MAC, Style: addressStyle},
+			link("networks", x.Network), link("nodes", x.Server), when(x.Expires)}}
+	if x.Expires.Go().Before(time.Now()) {
+		r.Level = unknown
+	}
+	return r
+}
