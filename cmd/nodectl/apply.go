@@ -16,7 +16,7 @@ import (
 )
 
 func (c *cli) applyCmd() *cobra.Command {
-	cmd := &cobra.Command{
+	cmd := writer(&cobra.Command{
 		Use:   "apply -f FILE",
 		Short: "Make the cluster's networks, services, routes, policies and names equal to a file",
 		Long: `Add or replace the objects of a file: all of them, or none if one is refused. FILE has
@@ -28,7 +28,7 @@ A file owns the objects that it adds or changes, and --prune removes only those.
 absolute path. With a line 'owner NAME' it is known by that name, wherever it is.`,
 		Example: `  nodectl apply -f shop.conf --dry-run
   nodectl apply -f shop.conf --prune`,
-	}
+	})
 	o := newApplyFlags(cmd)
 	var dryRun bool
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "check the file and list the changes, but make none")
@@ -135,14 +135,14 @@ func diffText(a api.Applied) string {
 }
 
 func (c *cli) exportCmd() *cobra.Command {
-	return document(c, &cobra.Command{
+	return document(c, revealing(&cobra.Command{
 		Use:   "export",
 		Short: "Print the cluster's networks, services, routes, policies and names as a file for apply",
 		Long: `Print what commands and 'nodectl apply' have stored for the whole cluster. Applying the output
 changes nothing. What Nodefiles, labels and container runtimes declare is not in it.
 It has secrets, such as the hashes of the routes' passwords.`,
 		Example: "  nodectl export > cluster.conf",
-	}, func(ctx context.Context, d *api.Client, _ []string) (api.Export, error) {
+	}), func(ctx context.Context, d *api.Client, _ []string) (api.Export, error) {
 		e, err := d.Export(ctx)
 		if !reflect.DeepEqual(redact.Value(e.Objects), e.Objects) {
 			c.warnAll([]string{"the output has secrets, such as hashes of passwords or values of headers: keep it private, " +

@@ -26,7 +26,7 @@ func (c *cli) attachCmd() *cobra.Command {
 	var a attachFlags
 	var netns, resolv, tapUser string
 	var multiQueue bool
-	cmd := &cobra.Command{
+	cmd := localOnly(writer(&cobra.Command{
 		Use:   "attach --netns NAME|PATH|PID | --tap USER",
 		Short: "Connect a network namespace or a virtual machine to a network",
 		Long: `Connect a network namespace to a network. It gets an interface with an address from
@@ -55,7 +55,7 @@ For a namespace under /run/netns the resolver configuration is written to
   nodectl attach --netns 4711 --name db --ip 10.244.1.9
   nodectl attach --netns router --network pods --network storage --trusted
   nodectl attach --tap libvirt-qemu --name vm1 --network vms`,
-	}
+	}))
 	f := cmd.Flags()
 	f.StringVar(&netns, "netns", "", "network namespace: a name under "+netnsDir+", a path or a process ID")
 	a.add(f, "name in DNS (default: the namespace's name)")
@@ -116,12 +116,12 @@ For a namespace under /run/netns the resolver configuration is written to
 
 func (c *cli) detachCmd() *cobra.Command {
 	var id string
-	cmd := &cobra.Command{
+	cmd := localOnly(writer(&cobra.Command{
 		Use:   "detach [ENDPOINT] [--id ID]",
 		Short: "Disconnect a network namespace",
 		Long: `Disconnect a network namespace of this node, given as NAME[.NAMESPACE] or by its ID:
 its interface, its address and its name are removed.`,
-	}
+	}))
 	cmd.Flags().StringVar(&id, "id", "", "identity that was given to attach")
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, args []string) (none api.Empty, err error) {
 		r := api.DetachRequest{ID: id}

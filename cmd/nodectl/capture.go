@@ -18,7 +18,7 @@ import (
 )
 
 func (c *cli) captureCmd() *cobra.Command {
-	cmd := &cobra.Command{
+	cmd := localOnly(&cobra.Command{
 		Use:   "capture ENDPOINT [FILTER...]",
 		Short: "Write the packets of a workload to standard output, for tcpdump or Wireshark",
 		Long: `Capture the packets of a workload of this node, given as NAME[.NAMESPACE], ID or
@@ -32,7 +32,7 @@ The program that reads the packets may filter further.`,
   nodectl capture web tcp port 80 | wireshark -k -i -
   ssh root@node2 nodectl capture db | wireshark -k -i -
   nodectl capture web.apps > web.pcap`,
-	}
+	})
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if isTerminal(c.raw) {
 			return usagef("packets are no text: append '| tcpdump -nr -', '| wireshark -k -i -' or '> FILE'")

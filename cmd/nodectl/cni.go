@@ -29,12 +29,12 @@ ones, and to those that containerd's configuration names.`,
 	f.BoolVar(&o.Force, "force", false, "overwrite files that nodenet did not write")
 	cmd.MarkFlagDirname("conf-dir")
 	cmd.MarkFlagDirname("bin-dir")
-	return group(&cobra.Command{
+	return group(localOnly(&cobra.Command{
 		Use:   "cni",
 		Short: "The CNI plugin for container runtimes",
 		Long: `The CNI plugin for container runtimes. nodectl itself is the plugin, when a
 runtime calls it (CNI_COMMAND is set) or when its file is named nodenet.`,
-	}, verb(c, cmd, func(context.Context, *api.Client, []string) (done api.Changes, err error) {
+	}), verb(c, cmd, func(context.Context, *api.Client, []string) (done api.Changes, err error) {
 		o.Socket = c.socketIfSet(cmd)
 		if o.Also, err = containerdDirs(cmd); err != nil {
 			return done, err

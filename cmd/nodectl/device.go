@@ -43,7 +43,7 @@ type addedDevice struct {
 }
 
 func (c *cli) deviceAddCmd() *cobra.Command {
-	cmd := &cobra.Command{
+	cmd := writer(&cobra.Command{
 		Use:   "add NAME",
 		Short: "Let a laptop or a phone in, and print its configuration",
 		Long: `Let a laptop or a phone in. It resolves the cluster's names, and reaches the networks that
@@ -54,7 +54,7 @@ QR code of it. Both contain the private key, which is stored nowhere and cannot 
 To change a device's networks or labels, add it again with its --public-key.`,
 		Example: `  nodectl device add phone --network pods
   (umask 077; nodectl device add laptop --network pods --label role=admin >laptop.conf)`,
-	}
+	})
 	var o deviceFlags
 	f := cmd.Flags()
 	f.StringSliceVar(&o.request.Networks, "network", nil, "a `NETWORK` that it may reach; needed if there are several")

@@ -22,12 +22,12 @@ func (c *cli) dnsCmd() *cobra.Command {
 }
 
 func (c *cli) dnsQueryCmd() *cobra.Command {
-	return dnsVerb(c, &cobra.Command{
+	return dnsVerb(c, reader(&cobra.Command{
 		Use:   "query NAME [TYPE]",
 		Short: "Query the node's DNS server, as a client or workload does",
 		Example: `  nodectl dns query web.apps.svc.cluster.local
   nodectl dns query web --from client.apps`,
-	}, queryAt[api.DNSAnswer](api.PathDNSQuery), dnsAnswer)
+	}), queryAt[api.DNSAnswer](api.PathDNSQuery), dnsAnswer)
 }
 
 // dnsVerb completes a verb with the arguments NAME [TYPE] and flags for the query.

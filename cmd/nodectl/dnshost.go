@@ -17,7 +17,7 @@ func (c *cli) dnsHostSetupCmd() *cobra.Command {
 	var o node.Options
 	var search []string
 	var dryRun, undo bool
-	cmd := &cobra.Command{
+	cmd := localOnly(&cobra.Command{
 		Use:   "host-setup",
 		Short: "Let the host's own programs resolve cluster names",
 		Long: `Let the host's own programs resolve cluster names. With systemd-resolved, only
@@ -27,7 +27,7 @@ there. --dry-run writes nothing; --undo restores the earlier setup.`,
 		Example: `  nodectl dns host-setup --dry-run
   nodectl dns host-setup --search default.svc.cluster.local
   nodectl dns host-setup --undo`,
-	}
+	})
 	f := cmd.Flags()
 	f.BoolVar(&dryRun, "dry-run", false, "only print the changes")
 	f.BoolVar(&undo, "undo", false, "undo an earlier host-setup")

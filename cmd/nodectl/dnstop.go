@@ -16,7 +16,7 @@ import (
 func (c *cli) dnsTopCmd() *cobra.Command {
 	q := api.DNSTopRequest{Interval: spec.Duration(time.Second)}
 	var once bool
-	cmd := &cobra.Command{
+	cmd := reader(&cobra.Command{
 		Use:   "top",
 		Short: "Show the load of the node's DNS server",
 		Long: `Show the rate, response codes, times and cache hits of the DNS server, with the most
@@ -49,7 +49,7 @@ numbers are estimates.`,
 				}
 			}
 		},
-	}
+	})
 	duration(cmd, &q.Interval, "interval", 100*time.Millisecond, time.Minute, "how long to count")
 	cmd.Flags().IntVar(&q.Rows, "rows", 10, "number of names and clients")
 	cmd.Flags().BoolVar(&once, "once", false, "show one interval and end")

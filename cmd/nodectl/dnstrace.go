@@ -13,7 +13,7 @@ import (
 
 func (c *cli) dnsTraceCmd() *cobra.Command {
 	var all bool
-	cmd := &cobra.Command{
+	cmd := reader(&cobra.Command{
 		Use:   "trace NAME [TYPE]",
 		Short: "Follow a query through the node's DNS server",
 		Long: `Send a query like 'nodectl dns query' and show its path: each name of the search
@@ -22,7 +22,7 @@ the answer (a record of the cluster, a line of a file or another server), and th
 of a cached answer. The query counts in the metrics, and its answer is cached.`,
 		Example: `  nodectl dns trace web --from client.apps
   nodectl dns trace example.com AAAA`,
-	}
+	})
 	cmd.Flags().BoolVarP(&all, "all", "a", false, "include directives that only passed the query on")
 	return dnsVerb(c, cmd, queryAt[api.DNSTrace](api.PathDNSTrace),
 		func(w io.Writer, t api.DNSTrace) { dnsTraceTable(w, &t, all, time.Now()) })

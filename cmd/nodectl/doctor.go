@@ -13,12 +13,12 @@ import (
 )
 
 func (c *cli) doctorCmd() *cobra.Command {
-	return verb(c, &cobra.Command{
+	return verb(c, reader(&cobra.Command{
 		Use:   "doctor",
 		Short: "Find problems of this node and show how to fix them",
 		Long: `Run the daemon's checks. If the daemon is not running, run those that work without
 it. The exit status is 1 when a check fails.`,
-	}, func(ctx context.Context, d *api.Client, _ []string) ([]api.Check, error) {
+	}), func(ctx context.Context, d *api.Client, _ []string) ([]api.Check, error) {
 		checks, err := api.Get[[]api.Check](ctx, d, api.PathDoctor)
 		if down, ok := errors.AsType[*api.UnreachableError](err); ok && c.remote.node == "" {
 			checks, err = []api.Check{{Name: "daemon", Status: api.CheckFail, Detail: down.Error()}}, nil

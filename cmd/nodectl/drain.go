@@ -19,7 +19,7 @@ func (c *cli) nodeDrainCmd() *cobra.Command {
 	var q api.DrainRequest
 	var detach, force bool
 	timeout := spec.Duration(5 * time.Minute)
-	cmd := &cobra.Command{
+	cmd := writer(&cobra.Command{
 		Use:   "drain [NODE]",
 		Short: "Move a node's duties to the others, and wait until it is idle",
 		Long: `Prepare a node for a reboot or a repair; without NODE, this one. Its backends get
@@ -35,7 +35,7 @@ service. The node stays drained in all cases, also after ^C and after a reboot.
 --undo ends the drain, and waits until the node is alive and its backends are ready.`,
 		Example: `  nodectl node drain node3 --deadline 2m
   nodectl node drain node3 --undo`,
-	}
+	})
 	cmd.Flags().BoolVar(&q.Undo, "undo", false, "give the node its duties again")
 	cmd.Flags().BoolVar(&detach, "detach", false, "do not wait")
 	cmd.Flags().BoolVar(&force, "force", false, "succeed although the node keeps duties that no other can take")

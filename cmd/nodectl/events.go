@@ -22,7 +22,7 @@ func (c *cli) eventsCmd() *cobra.Command {
 	var q api.EventQuery
 	var since string
 	var follow bool
-	cmd := &cobra.Command{
+	cmd := reader(&cobra.Command{
 		Use:   "events [TEXT]",
 		Short: "Show the cluster's recent history: who changed what, and what failed when",
 		Long: `Show the recent history of the whole cluster, oldest first: changes with their
@@ -33,7 +33,7 @@ that mention it, such as a service, node or user.
 With --follow and -o json, each event is one line.`,
 		Example: `  nodectl events
   nodectl events --since 2h --kind change`,
-	}
+	})
 	cmd.Flags().StringVar(&since, "since", "", "a `TIME` such as 30m, 2d, 2026-01-31 or \"2026-01-31 12:00\"")
 	cmd.Flags().StringVar(&q.Kind, "kind", "", "only one `KIND`: "+strings.Join(api.EventKinds(), ", "))
 	cmd.Flags().IntVarP(&q.Limit, "limit", "n", 0, "only the newest `N` events")

@@ -28,7 +28,7 @@ const daemonWait = 30 * time.Second
 func (c *cli) execCmd() *cobra.Command {
 	var a attachFlags
 	var as string
-	cmd := &cobra.Command{
+	cmd := localOnly(&cobra.Command{
 		Use:   "exec [--name NAME] [--publish 8080:80] -- COMMAND [ARG...]",
 		Short: "Run a program with an address and a name of its own",
 		Long: `Run a program in a network namespace of its own. It gets an address, a name and
@@ -46,7 +46,7 @@ In the namespace every user may listen on ports below 1024.`,
 		ValidArgsFunction: func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 			return nil, cobra.ShellCompDirectiveDefault // files
 		},
-	}
+	})
 	f := cmd.Flags()
 	f.SetInterspersed(false) // flags after the first argument belong to the command
 	a.add(f, "name in DNS (default: none)")

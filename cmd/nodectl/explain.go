@@ -17,7 +17,7 @@ import (
 func (c *cli) explainCmd() *cobra.Command {
 	const things = "ADDRESS|ENDPOINT|SERVICE|NODE|NETWORK|POLICY|ROUTE|RECORD"
 	var from string
-	cmd := verb(c, &cobra.Command{
+	cmd := verb(c, reader(&cobra.Command{
 		ValidArgsFunction: func(cmd *cobra.Command, args []string, begun string) ([]string, cobra.ShellCompDirective) {
 			if len(args) > 1 || len(args) == 1 && !slices.Contains(api.TrailKinds, args[0]) {
 				return nil, cobra.ShellCompDirectiveNoFileComp
@@ -47,7 +47,7 @@ If several things have the same name, put the kind before it:
 		Example: `  nodectl explain 10.244.2.7
   nodectl explain web.apps
   nodectl explain network pods`,
-	}, func(ctx context.Context, d *api.Client, args []string) (api.Trail, error) {
+	}), func(ctx context.Context, d *api.Client, args []string) (api.Trail, error) {
 		if from != "" && len(args) > 1 {
 			return api.Trail{}, usagef("--from takes one argument: TARGET:PORT")
 		}

@@ -17,14 +17,14 @@ import (
 )
 
 func (c *cli) exposureCmd() *cobra.Command {
-	cmd := &cobra.Command{
+	cmd := reader(&cobra.Command{
 		Use:   "exposure",
 		Short: "List what the internet, each LAN and each device can reach on each node",
 		Long: `List what the internet, each LAN and each device can reach on each node. The list
 comes from nodenet's rules in the kernel, and no packet is sent. Other firewalls may
 close more. The exit status is 1 if a node does not respond.`,
 		Example: "  nodectl exposure --from internet\n  nodectl exposure --node node2 --from 203.0.113.9",
-	}
+	})
 	from := cmd.Flags().String("from", "", "only this `SOURCE`: internet, lan, device, the name of a device or interface, or an address")
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, _ []string) ([]api.NodeExposure, error) {
 		path := api.PathExposureAll

@@ -14,7 +14,7 @@ import (
 
 func (c *cli) nodeCmd() *cobra.Command {
 	var q api.ForgetRequest
-	cmd := &cobra.Command{
+	cmd := writer(&cobra.Command{
 		Use:   "forget NODE",
 		Short: "Take over the address space of a node that is gone for good",
 		Long: `Take over the address space of a node that is gone for good, because its disk is
@@ -31,7 +31,7 @@ nothing that it writes counts. That is for a machine that somebody else controls
 still has the cluster's secret, so run 'nodectl secret rotate' afterwards.`,
 		Example: "  nodectl node forget node3",
 		Args:    nargs(1, 1, "NODE, by name or ID (see 'nodectl peers')"),
-	}
+	})
 	cmd.Flags().BoolVar(&q.Force, "force", false, "skip the consent of the other nodes (dangerous)")
 	cmd.Flags().BoolVar(&q.Evict, "evict", false, "shut the node out first, even while it runs")
 	duration(cmd, &q.Quarantine, "quarantine", time.Second, 365*24*time.Hour,

@@ -28,13 +28,13 @@ func (c *cli) ingressCmd() *cobra.Command {
 
 func (c *cli) ingressAuthorityCmd() *cobra.Command {
 	var renew bool
-	cmd := &cobra.Command{
+	cmd := reader(writer(&cobra.Command{
 		Use:   "ca",
 		Short: "Print the certificate of the authority that signs for the cluster's web services",
 		Long: `Print the certificate of the authority that signs for the cluster's web services.
 Browsers and programs trust these services once they trust this certificate.`,
 		Example: "  nodectl ingress ca > /usr/local/share/ca-certificates/nodenet.crt && update-ca-certificates",
-	}
+	}))
 	cmd.Flags().BoolVar(&renew, "new", false, "after a leak: make a new authority, whose certificate clients need, and order public certificates again")
 	return document(c, cmd, func(ctx context.Context, d *api.Client, _ []string) (api.Authority, error) {
 		if renew {
@@ -45,7 +45,7 @@ Browsers and programs trust these services once they trust this certificate.`,
 }
 
 func (c *cli) ingressAddCmd() *cobra.Command {
-	cmd := &cobra.Command{
+	cmd := writer(&cobra.Command{
 		Use:   "add ROUTE [SERVICE[:PORT]]",
 		Short: "Add a route for the whole cluster, or replace it",
 		Long: `Add a route for the whole cluster, or replace it. ROUTE is HOST, /PATH or HOST/PATH.
@@ -59,7 +59,7 @@ A route that is replaced keeps none of its settings: repeat those that it still 
   nodectl ingress add photos.example.com/admin admin.apps:8080 --strip-prefix
   nodectl ingress add www.example.com --redirect https://example.com
   nodectl ingress add / fallback`,
-	}
+	})
 	read := settingFlags(cmd.Flags(), spec.IngressSettings, "")
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, args []string) (out api.IngressRoute, err error) {
 		r, err := spec.ParseIngressRoute(args[0])
@@ -101,11 +101,11 @@ func lostProtections(was, now *spec.IngressRoute) (flags []string) {
 }
 
 func (c *cli) ingressTraceCmd() *cobra.Command {
-	return verb(c, &cobra.Command{
+	return verb(c, reader(revealing(&cobra.Command{
 		Use:     "trace URL",
 		Short:   "Show which route and backend a request for a URL gets, and why",
 		Example: "  nodectl ingress trace https://photos.example.com/album",
-	}, func(ctx context.Context, d *api.Client, args []string) (t api.IngressTrace, err error) {
+	})), func(ctx context.Context, d *api.Client, args []string) (t api.IngressTrace, err error) {
 		t, err = api.Get[api.IngressTrace](ctx, d, api.PathWebTrace+"?"+url.Values{"url": {args[0]}}.Encode())
 		if err == nil && t.Problem != "" {
 			err = statusError(exitError)
@@ -167,10 +167,10 @@ func ingressTable(w io.Writer, list []api.IngressRoute) {
 }
 
 func (c *cli) ingressShowCmd() *cobra.Command {
-	return document(c, &cobra.Command{
+	return document(c, reader(revealing(&cobra.Command{
 		Use:   "show ROUTE",
 		Short: "Print a route as a line of a Nodefile",
-	}, func(ctx context.Context, d *api.Client, args []string) (r api.IngressRoute, err error) {
+	})), func(ctx context.Context, d *api.Client, args []string) (r api.IngressRoute, err error) {
 		want, err := spec.ParseIngressRoute(args[0])
 		if err != nil {
 			return r, usagef("%v", err)

@@ -22,7 +22,7 @@ import (
 func (c *cli) initCmd() *cobra.Command {
 	var o node.Options
 	var name string
-	cmd := &cobra.Command{
+	cmd := localOnly(&cobra.Command{
 		Use:   "init",
 		Short: "Create a cluster on this node, while the daemon is stopped",
 		Long: `Create a cluster: its ID, its secret, and this node as the first owner of all
@@ -30,7 +30,7 @@ address ranges. Run it once, on one node, while the daemon is stopped; the other
 nodes join with a token or with a copy of the secret. A daemon that is started
 without it creates a cluster by itself, which init replaces until it is used.`,
 		Example: "  nodectl init --cluster prod && systemctl start nodenet && nodectl token",
-	}
+	})
 	configFlags(cmd, &o)
 	cmd.Flags().StringVar(&name, "cluster", "", "name of the cluster (default: the Nodefile's)")
 	encrypt := cmd.Flags().Bool("encrypt", false, "encrypt the traffic between the nodes from the start")
@@ -41,7 +41,7 @@ without it creates a cluster by itself, which init replaces until it is used.`,
 
 func (c *cli) joinCmd() *cobra.Command {
 	var o node.Options
-	cmd := &cobra.Command{
+	cmd := localOnly(&cobra.Command{
 		Use:   "join TOKEN",
 		Short: "Join the cluster that a token is for",
 		Long: `Join the cluster that a token is for; '-' reads the token from standard input.
@@ -52,7 +52,7 @@ is used.`,
 		Example: `  nodectl join nn1.pgGDcTE5Mi4x...
   nodectl join --setup nn1.pgGDcTE5Mi4x...`,
 		Args: nargs(1, 1, "TOKEN (from 'nodectl token' on a member)"),
-	}
+	})
 	configFlags(cmd, &o)
 	withSetup := cmd.Flags().Bool("setup", false, "afterwards, do what 'nodectl runtime setup --restart' does")
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, args []string) (*node.Membership, error) {
@@ -120,7 +120,8 @@ on the new node.`,
   nodectl token --uses 5 --ttl 10m`,
 	}
 	cmd.AddCommand(
-		show(c, "ls", "List the tokens of all nodes, and who used them", api.PathToken, dated(tokenTable)),
+		verb(c, &cobra.Command{Use: "ls", Short: "List the tokens of all nodes, and who used them"},
+			get[[]api.IssuedToken](api.PathToken), dated(tokenTable)),
 		remove(c, "revoke ID", "Void a token that is not used up", api.PathToken,
 			func(args []string) (string, error) { return args[0], nil }))
 	duration(cmd, &q.TTL, "ttl", time.Second, 30*24*time.Hour, "how long the token is valid")

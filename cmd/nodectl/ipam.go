@@ -18,20 +18,20 @@ import (
 
 func (c *cli) ipamCmd() *cobra.Command {
 	var all bool
-	cmd := &cobra.Command{
+	cmd := reader(&cobra.Command{
 		Use:   "ipam",
 		Short: "Show the owners of the networks, VIPs and node ports",
 		Long: `Show which node owns which range of each network, of the service VIPs and of the node
 ports, how much of it is in use, and problems: ranges in quarantine after a takeover
 and ranges with more than one owner. Nodes exchange VIPs and node ports one by one, so
 they are summed up for each node unless --all is given.`,
-	}
+	})
 	cmd.Flags().BoolVar(&all, "all", false, "show every range")
-	cmd.AddCommand(verb(c, &cobra.Command{
+	cmd.AddCommand(verb(c, reader(&cobra.Command{
 		Use:     "explain ADDRESS",
 		Short:   "Show who uses an address, why and since when",
 		Example: "  nodectl ipam explain 10.244.1.7",
-	}, func(ctx context.Context, d *api.Client, args []string) (e api.Explanation, err error) {
+	}), func(ctx context.Context, d *api.Client, args []string) (e api.Explanation, err error) {
 		a, err := netip.ParseAddr(args[0])
 		if err != nil {
 			return e, usagef("%q: not an IP address", args[0])

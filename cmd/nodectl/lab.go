@@ -68,7 +68,7 @@ func (f *labFlags) complete(cmd *cobra.Command) {
 
 func (c *cli) labCmd() *cobra.Command {
 	var f labFlags
-	cmd := group(&cobra.Command{
+	cmd := group(localOnly(&cobra.Command{
 		Use:   "lab",
 		Short: "Run a cluster in network namespaces on this machine",
 		Long: `Run a whole cluster on one machine, to try nodenet and to test it: a LAN in network
@@ -79,7 +79,7 @@ machine's own network is not changed.`,
   nodectl lab exec node2 -- nodectl status
   nodectl lab cut node1 node2; nodectl lab status; nodectl lab heal
   nodectl lab down`,
-	})
+	}))
 	cmd.PersistentFlags().StringVar(&f.name, "name", cmp.Or(os.Getenv("NODENET_LAB"), "demo"),
 		"name of the lab (environment: NODENET_LAB)")
 	cmd.PersistentFlags().StringVar(&f.root, "dir", lab.DefaultRoot, "parent directory of the labs' directories")

@@ -16,24 +16,24 @@ import (
 
 func (c *cli) lbCmd() *cobra.Command {
 	return group(&cobra.Command{Use: "lb", Short: "Show the load balancer's rules in the kernel"},
-		document(c, &cobra.Command{
+		document(c, reader(&cobra.Command{
 			Use:   "dump",
 			Short: "Print this node's rules and elements from the kernel, in nft's syntax",
-		}, get[api.LBDump](api.PathLBDump), func(d api.LBDump) string { return d.Ruleset }),
+		}), get[api.LBDump](api.PathLBDump), func(d api.LBDump) string { return d.Ruleset }),
 		c.lbTraceCmd())
 }
 
 func (c *cli) lbTraceCmd() *cobra.Command {
 	var from string
 	var slot uint32
-	cmd := &cobra.Command{
+	cmd := reader(&cobra.Command{
 		Use:   "trace ADDRESS:PORT[/PROTOCOL] --from ADDRESS",
 		Short: "Follow the first packet of a flow through this node's rules",
 		Long: `Follow the first packet of a flow through the rules of this node, as the kernel has
 them: the chains and map lookups, the chosen backend, and whether the source address
 is kept. No packet is sent. Rules of other firewalls are not included.`,
 		Example: "  nodectl lb trace --from 10.244.1.7 10.96.0.20:80/tcp",
-	}
+	})
 	cmd.Flags().StringVar(&from, "from", "", "source address: of a workload, of the node or from outside")
 	cmd.Flags().Uint32Var(&slot, "slot", 0, "random number that selects the backend, modulo their number")
 	_ = cmd.MarkFlagRequired("from")

@@ -12,7 +12,7 @@ import (
 )
 
 func (c *cli) leaseImportCmd() *cobra.Command {
-	cmd := &cobra.Command{
+	cmd := writer(&cobra.Command{
 		Use:   "import FILE...",
 		Short: "Take over the leases and reservations of dnsmasq, Pi-hole or Kea",
 		Long: `Take over the leases and reservations of another DHCP server, so that its machines keep their
@@ -25,7 +25,7 @@ same files changes nothing. FILE may be - for the standard input.
   Kea        /var/lib/kea/kea-leases4.csv, /etc/kea/kea-dhcp4.conf`,
 		Example: `  nodectl lease import dhcp.leases pihole.toml --dry-run
   nodectl lease import dhcp.leases pihole.toml --network office`,
-	}
+	})
 	var dryRun bool
 	var network string
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "check the files and list the changes, but make none")

@@ -15,7 +15,7 @@ import (
 
 func (c *cli) nameCmd() *cobra.Command {
 	return group(&cobra.Command{Use: "name", Short: "Static DNS records, served by every node"},
-		verb(c, &cobra.Command{
+		verb(c, writer(&cobra.Command{
 			Use:   "add NAME [A|AAAA|CNAME] TARGET",
 			Short: "Add a static DNS record for the whole cluster",
 			Long: `Add a static DNS record for the whole cluster. NAME is absolute, with or without a
@@ -23,7 +23,7 @@ final dot. Without a type, an address makes an A or AAAA record, and anything el
 a CNAME. A name can have several addresses, or a single CNAME.`,
 			Example: `  nodectl name add food.web-server 192.168.1.10
   nodectl name add eat.web-server CNAME food.web-server`,
-		}, func(ctx context.Context, d *api.Client, args []string) (spec.Name, error) {
+		}), func(ctx context.Context, d *api.Client, args []string) (spec.Name, error) {
 			kind := strings.Join(args[1:len(args)-1], "")
 			n, err := spec.ParseName(args[0], kind, args[len(args)-1])
 			if err != nil {

@@ -22,7 +22,7 @@ func (c *cli) networkCmd() *cobra.Command {
 }
 
 func (c *cli) networkAddCmd() *cobra.Command {
-	cmd := &cobra.Command{
+	cmd := writer(&cobra.Command{
 		Use:   "add NAME [RANGE [RANGE6]]",
 		Short: "Add a network on all nodes",
 		Long: `Add a network on all nodes, also on those that join later. Without RANGE it gets one that is
@@ -31,7 +31,7 @@ For workloads that need the internet, use --masquerade.`,
 		Example: `  nodectl network add apps --masquerade
   nodectl network add db 10.60.0.0/16 --internal
   nodectl network add vms --dhcp --dhcp-lease 12h`,
-	}
+	})
 	read := settingFlags(cmd.Flags(), spec.NetworkSettings, "")
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, args []string) (n spec.Network, err error) {
 		n.Name = args[0]

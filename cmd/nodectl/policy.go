@@ -32,13 +32,13 @@ func (c *cli) policyCmd() *cobra.Command {
 
 func (c *cli) policyAddCmd() *cobra.Command {
 	var file string
-	cmd := &cobra.Command{
+	cmd := writer(&cobra.Command{
 		Use:   "add -f FILE",
 		Short: "Add policies for the whole cluster, or replace them",
 		Long: `Add policies for the whole cluster, or replace them. FILE contains policy blocks as in
 a Nodefile; - is the standard input.`,
 		Example: "  nodectl policy add -f policies",
-	}
+	})
 	cmd.Flags().StringVarP(&file, "file", "f", "", "`FILE` with policy blocks, or -")
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, _ []string) (made []api.Policy, err error) {
 		policies, err := c.readPolicies(file)
@@ -101,10 +101,10 @@ func policyTable(w io.Writer, list []api.Policy) {
 }
 
 func (c *cli) policyShowCmd() *cobra.Command {
-	return document(c, &cobra.Command{
+	return document(c, reader(&cobra.Command{
 		Use:   "show POLICY",
 		Short: "Print a policy as a block of a Nodefile",
-	}, func(ctx context.Context, d *api.Client, args []string) (p api.Policy, err error) {
+	}), func(ctx context.Context, d *api.Client, args []string) (p api.Policy, err error) {
 		list, err := api.Get[[]api.Policy](ctx, d, api.PathPolicies)
 		if err != nil {
 			return p, err
@@ -124,7 +124,7 @@ func (c *cli) policyShowCmd() *cobra.Command {
 func (c *cli) policyTestCmd() *cobra.Command {
 	var from, to string
 	var lookups bool
-	cmd := &cobra.Command{
+	cmd := reader(&cobra.Command{
 		Use:   "test --from END --to END:PORT[/PROTOCOL]",
 		Short: "Show whether a connection is allowed, and by which rule",
 		Long: `Show whether a new connection is allowed, and by which policy or network isolation:
@@ -133,7 +133,7 @@ of both nodes. END is an address, an endpoint or a service; the last two are giv
 NAME.NAMESPACE. For a service every backend is tested. No packet is sent. The exit
 status is 1 when a connection is denied or a kernel differs from the records.`,
 		Example: "  nodectl policy test --from web.apps --to db.apps:3306",
-	}
+	})
 	cmd.Flags().StringVar(&from, "from", "", "client: an address, or an endpoint or service NAME.NAMESPACE")
 	cmd.Flags().StringVar(&to, "to", "", "server: the same, with :PORT and optionally /udp or /sctp")
 	cmd.Flags().BoolVarP(&lookups, "verbose", "v", false, "show the lookups in the kernels' sets")

@@ -20,9 +20,6 @@ import (
 // meaning or goes away; new keys may be added at any time.
 const apiVersion = 1
 
-// revealing are the commands whose text has the secrets that the daemon gives to the user, as -o json has.
-var revealing = []string{"export", "ingress show", "ingress trace"}
-
 // shown returns what the text of a command may show of a response.
 func shown[T any](c *cli, v T) T {
 	if c.reveals {

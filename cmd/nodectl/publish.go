@@ -15,7 +15,7 @@ import (
 
 func (c *cli) publishCmd() *cobra.Command {
 	return group(&cobra.Command{Use: "publish", Short: "Forward ports of this node to workloads"},
-		verb(c, &cobra.Command{
+		verb(c, writer(&cobra.Command{
 			Use:   "add [HOSTADDR:]PORT[-LAST][/PROTO] TARGET:PORT",
 			Short: "Publish a port of this node, or a range of ports",
 			Long: `Publish a port of this node. A range of ports goes to the same number of ports of
@@ -29,7 +29,7 @@ workload ends. Any other address stays published until 'nodectl publish rm'.`,
   nodectl publish add 192.168.1.11:5353/udp 10.244.0.7:53
   nodectl publish add 3868/sctp 10.244.0.2:3868
   nodectl publish add 8000-8010 10.244.0.2:9000`,
-		}, func(ctx context.Context, d *api.Client, args []string) (spec.Publish, error) {
+		}), func(ctx context.Context, d *api.Client, args []string) (spec.Publish, error) {
 			target, err := withAddress(ctx, d, args[1])
 			if err != nil {
 				return spec.Publish{}, err
@@ -47,7 +47,7 @@ workload ends. Any other address stays published until 'nodectl publish rm'.`,
 
 func (c *cli) publishListCmd() *cobra.Command {
 	names := map[string]string{} // by the ID of the endpoint
-	return verb(c, &cobra.Command{Use: "ls", Short: "List the published ports of this node"},
+	return verb(c, reader(&cobra.Command{Use: "ls", Short: "List the published ports of this node"}),
 		func(ctx context.Context, d *api.Client, _ []string) ([]spec.Publish, error) {
 			all, _ := d.Endpoints(ctx) // without them, the table has IDs
 			for _, e := range all {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
 	"strings"
 	"time"
 
@@ -19,18 +18,6 @@ import (
 
 // envHost names the server where --host does not.
 const envHost = "NODENET_HOST"
-
-// ofThisMachine are the commands, and groups of commands, that use the files, processes or network namespaces of
-// the machine on which they run. They refuse a host.
-var ofThisMachine = []string{"run", "check", "init", "join", "cleanup", "runtime setup", "cni", "lab", "exec", "attach",
-	"detach", "capture", "dns host-setup", "snapshot restore"}
-
-// readers are the commands that take --node. The daemon has the list of the requests that it forwards.
-var readers = []string{"status", "doctor", "version", "peers", "conflicts", "explain", "routes", "links", "fdb",
-	"ipam", "ipam explain", "lb dump", "lb trace", "firewall status", "dns query", "dns trace", "dns top", "lease ls",
-	"reserve ls", "name ls", "network ls", "device ls", "publish ls", "service ls", "service show", "policy ls",
-	"policy show", "policy test", "ingress ls", "ingress show", "ingress trace", "ingress ca", "node evicted",
-	"encryption status", "events", "trust ls", "exposure"}
 
 // remote is the daemon that a command asks, if that is not the one of this machine.
 type remote struct {
@@ -98,7 +85,7 @@ func (c *cli) chooseDaemon(cmd *cobra.Command) error {
 		if c.remote.node == "" {
 			return usagef("--node is empty: name a node, or leave the flag out")
 		}
-		if !slices.Contains(readers, name) {
+		if !takesNode.of(cmd) {
 			return usagef("%s does not take --node, which is for commands that show a node's state and no secret: "+
 				"to run it for another server, use --host ssh://SERVER", cmd.CommandPath())
 		}
@@ -107,7 +94,7 @@ func (c *cli) chooseDaemon(cmd *cobra.Command) error {
 	if err != nil || c.remote.ssh == nil {
 		return err
 	}
-	if slices.ContainsFunc(ofThisMachine, func(l string) bool { return strings.HasPrefix(name+" ", l+" ") }) {
+	if refusesHost.within(cmd) {
 		return usagef("%s works on the machine where it runs, but %s names %s: run it there with `ssh %s %s …`, "+
 			"or here with --host=local", cmd.CommandPath(), source, c.remote.host,
 			strings.Join(c.remote.host.Login(), " "), cmd.CommandPath())

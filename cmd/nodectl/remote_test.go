@@ -59,7 +59,7 @@ func TestCommandsOfThisMachineRefuseAHost(t *testing.T) {
 		err := c.chooseDaemon(cmd)
 		c.remote.close()
 		if remote != (err == nil) || !remote && !strings.Contains(err.Error(), "ssh -p 2222 admin@server "+cmd.CommandPath()) {
-			t.Errorf("%s: got %v; does it belong into ofThisMachine?", cmd.CommandPath(), err)
+			t.Errorf("%s: got %v; is it localOnly?", cmd.CommandPath(), err)
 		}
 	}
 	walk(newRoot(c))
@@ -125,10 +125,10 @@ func TestDoctorOfAHostChecksNothingHere(t *testing.T) {
 
 // With --node, no request is for the node of the socket.
 func TestReadersAskTheNode(t *testing.T) {
-	args := sample.Commands("", "")
+	args, root := sample.Commands("", ""), newRoot(&cli{})
 	d := newFakeDaemon(t, nil)
-	for _, name := range readers {
-		if _, ok := args[name]; !ok {
+	for name := range args {
+		if cmd, _, err := root.Find(strings.Fields(name)); err != nil || !takesNode.of(cmd) {
 			continue
 		}
 		d.asked = nil

@@ -15,7 +15,7 @@ import (
 
 func (c *cli) reserveCmd() *cobra.Command {
 	return group(&cobra.Command{Use: "reserve", Short: "Addresses that are kept for one machine or workload"},
-		verb(c, &cobra.Command{
+		verb(c, writer(&cobra.Command{
 			Use:   "add [NETWORK/]ADDRESS MACHINE [HOSTNAME]",
 			Short: "Keep an address for one machine or workload",
 			Long: `Keep an address for one machine or workload. MACHINE is a MAC, a host name, id: and a
@@ -24,7 +24,7 @@ another address gets this one when it renews its lease. With HOSTNAME its lease 
 name in DNS, whatever the machine calls itself.`,
 			Example: `  nodectl reserve add 192.168.15.20 52:54:00:12:34:56
   nodectl reserve add office/192.168.15.21 printer`,
-		}, func(ctx context.Context, d *api.Client, args []string) (spec.Reservation, error) {
+		}), func(ctx context.Context, d *api.Client, args []string) (spec.Reservation, error) {
 			network, addr, ok := strings.Cut(args[0], "/")
 			if !ok {
 				network, addr = "", args[0]

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -48,7 +47,7 @@ type cli struct {
 	remote   remote
 	watchdog *watchdog.Transport
 	output   string // table or json
-	reveals  bool   // the command is one of revealing
+	reveals  bool   // the command has the trait showsSecrets
 }
 
 // usageError is a mistake in how the command was called: exit status 2.
@@ -117,7 +116,7 @@ Try it in network namespaces on this machine:  nodectl lab up --nodes 3`,
 			if c.output != "table" && c.output != "json" {
 				return usagef("--output %s: want table or json", c.output)
 			}
-			c.reveals = slices.Contains(revealing, commandName(cmd))
+			c.reveals = showsSecrets.of(cmd)
 			err := c.chooseDaemon(cmd)
 			c.watchdog = c.newWatchdog(cmd)
 			return err

@@ -22,7 +22,7 @@ import (
 func (c *cli) runCmd() *cobra.Command {
 	o := node.Options{Version: versionString()}
 	var level, format string
-	cmd := &cobra.Command{
+	cmd := localOnly(&cobra.Command{
 		Use:   "run",
 		Short: "Run the daemon in the foreground",
 		Long: `Run the daemon in the foreground until SIGTERM or SIGINT.
@@ -48,7 +48,7 @@ connections over a restart or an upgrade; 'nodectl cleanup' removes them.`,
 			o.Socket = c.socketIfSet(cmd)
 			return node.Run(cmd.Context(), o)
 		},
-	}
+	})
 	configFlags(cmd, &o)
 	cmd.Flags().StringVar(&level, "log-level", "info", "lowest level that is logged: debug, info, warn, error")
 	cmd.Flags().StringVar(&format, "log-format", "text", "log format on standard error: text or json")
@@ -101,7 +101,7 @@ func checkUntil(ctx context.Context, file string) (*config.Config, []string, err
 
 func (c *cli) checkCmd() *cobra.Command {
 	var full, strict bool
-	cmd := &cobra.Command{
+	cmd := localOnly(&cobra.Command{
 		Use:   "check [FILE]",
 		Short: "Check a Nodefile and report all mistakes at once",
 		Long: `Check a Nodefile and report all mistakes at once.
@@ -146,7 +146,7 @@ notice, and an error with --strict.`,
 					word.Count(len(cfg.Publishes), "published port"), word.Count(len(cfg.Servers), "DNS server block"))
 			})
 		},
-	}
+	})
 	cmd.Flags().BoolVar(&full, "print", false, "print the configuration with every default filled in")
 	cmd.Flags().BoolVar(&strict, "strict", false, "also refuse the mistakes that the daemon starts with")
 	return cmd
@@ -154,14 +154,14 @@ notice, and an error with --strict.`,
 
 func (c *cli) cleanupCmd() *cobra.Command {
 	var o node.Options
-	cmd := &cobra.Command{
+	cmd := localOnly(&cobra.Command{
 		Use:   "cleanup",
 		Short: "Remove nodenet's links, routes and rules from the kernel",
 		Long: `Remove nodenet's own links, routes (protocol 78) and nftables tables from the
 kernel, its networks from Docker, and nothing else. It also stops the web entry.
 The saved state stays, so the node keeps its identity and its addresses.
 Stop the daemon first.`,
-	}
+	})
 	configFlags(cmd, &o)
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, _ []string) (done api.Changes, err error) {
 		if st, err := d.Status(ctx); err == nil {

@@ -25,7 +25,7 @@ func (c *cli) runtimeSetupCmd() *cobra.Command {
 	var o setup.Options
 	var file string
 	var undo bool
-	cmd := &cobra.Command{
+	cmd := localOnly(&cobra.Command{
 		Use:   "setup",
 		Short: "Set up the container runtimes of this server to use nodenet",
 		Long: `Find the container runtimes of this server, and set up each to use nodenet: Docker,
@@ -36,7 +36,7 @@ exit status is 1 when a runtime could not be set up.`,
 		Example: `  nodectl runtime setup --dry-run
   nodectl runtime setup --restart
   nodectl runtime setup --undo`,
-	}
+	})
 	f := cmd.Flags()
 	f.BoolVar(&o.DryRun, "dry-run", false, "only print the changes")
 	f.BoolVar(&o.Restart, "restart", false, "restart Docker if it needs that")

@@ -17,7 +17,8 @@ func (c *cli) secretCmd() *cobra.Command {
 		Short: "Show and replace the cluster's secret",
 		Long: `Show and replace the cluster's secret. Secrets are shown as fingerprints, which
 reveal nothing.`,
-	}, show(c, "status", "Show which secrets each node has", api.PathSecret, secretTable),
+	}, verb(c, &cobra.Command{Use: "status", Short: "Show which secrets each node has"},
+		get[api.Rotation](api.PathSecret), secretTable),
 		c.secretRotateCmd())
 }
 

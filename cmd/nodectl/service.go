@@ -23,17 +23,17 @@ func (c *cli) serviceCmd() *cobra.Command {
 		remove(c, "rm SERVICE", "Remove a service that was added with a command", api.PathServices,
 			func(args []string) (string, error) { return fullName(args[0]), nil }),
 		show(c, "ls", "List the services", api.PathServices, serviceTable),
-		verb(c, &cobra.Command{
+		verb(c, reader(&cobra.Command{
 			Use:   "show SERVICE",
 			Short: "Show a service with its backends: weight, health, connections",
-		}, func(ctx context.Context, d *api.Client, args []string) (api.Service, error) {
+		}), func(ctx context.Context, d *api.Client, args []string) (api.Service, error) {
 			return d.Service(ctx, serviceCalled(ctx, d, args[0]))
 		}, dated(serviceDetail)),
 		c.serviceBackendCmd(), c.serviceWeightCmd(), c.serviceDrainCmd())
 }
 
 func (c *cli) serviceAddCmd() *cobra.Command {
-	cmd := &cobra.Command{
+	cmd := writer(&cobra.Command{
 		Use:   "add NAME[.NAMESPACE]",
 		Short: "Add a service for the whole cluster, or replace it",
 		Long: `Add a service for the whole cluster, or replace it. The flags are the directives of
@@ -46,7 +46,7 @@ with a weight.`,
   nodectl service add rtp --port 6000-6010/udp --select app=rtp --balance maglev --address 192.0.2.200 --announce
   nodectl service add six --port 80 --select app=web --families ipv6
   nodectl service add mail --external mail.example.com`,
-	}
+	})
 	read := settingFlags(cmd.Flags(), spec.ServiceSettings, "")
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, args []string) (api.Service, error) {
 		var s spec.Service

@@ -18,14 +18,14 @@ import (
 
 func (c *cli) serviceBackendCmd() *cobra.Command {
 	var weight int
-	add := &cobra.Command{
+	add := writer(&cobra.Command{
 		Use:   "add SERVICE ADDR[:PORT]",
 		Short: "Add a backend, or change its weight",
 		Long: `Add a backend by its address, or change its weight. If the address belongs to a
 workload, the backend ends with that workload.`,
 		Example: `  nodectl service backend add db.apps 192.0.2.7:3306
   nodectl service backend add db.apps 192.0.2.8 --weight 10`,
-	}
+	})
 	add.Flags().IntVar(&weight, "weight", 0, "share of connections, 1 to 256 (default 1)")
 	return group(&cobra.Command{Use: "backend", Short: "Backends by address, outside of nodenet or without labels"},
 		c.changeBackend(add, func(q *api.BackendChange) error {
@@ -35,10 +35,10 @@ workload, the backend ends with that workload.`,
 			q.Backend.Weight = cmp.Or(weight, q.Backend.Weight)
 			return nil
 		}),
-		c.changeBackend(&cobra.Command{
+		c.changeBackend(writer(&cobra.Command{
 			Use:   "rm SERVICE ADDR[:PORT]",
 			Short: "Remove a backend that was added with a command",
-		}, func(q *api.BackendChange) error { q.Remove = true; return nil }))
+		}), func(q *api.BackendChange) error { q.Remove = true; return nil }))
 }
 
 // changeBackend is a verb with the arguments SERVICE ADDR[:PORT], whose request
@@ -72,7 +72,7 @@ func (c *cli) changeBackend(cmd *cobra.Command, complete func(*api.BackendChange
 }
 
 func (c *cli) serviceWeightCmd() *cobra.Command {
-	return verb(c, &cobra.Command{
+	return verb(c, writer(&cobra.Command{
 		Use:   "weight SERVICE BACKEND N|default",
 		Short: "Change a backend's share of new connections",
 		Long: `Change a backend's share of new connections: a backend with weight N, from 1 to 256,
@@ -83,7 +83,7 @@ BACKEND is the name, ID or address of an endpoint, or an address with its port.`
 		Example: `  nodectl service weight web.apps web-canary 1
   nodectl service weight web.apps web-1 99
   nodectl service weight web.apps 10.244.1.2 default`,
-	}, func(ctx context.Context, d *api.Client, args []string) (s api.Service, err error) {
+	}), func(ctx context.Context, d *api.Client, args []string) (s api.Service, err error) {
 		weight := 0
 		if args[2] != "default" {
 			if weight, err = word.Number(args[2], 1, spec.MaxWeight); err != nil {
@@ -101,7 +101,7 @@ const drainEvery = time.Second
 func (c *cli) serviceDrainCmd() *cobra.Command {
 	var q api.AdminRequest
 	var undo, detach bool
-	cmd := &cobra.Command{
+	cmd := writer(&cobra.Command{
 		Use:   "drain SERVICE BACKEND",
 		Short: "Send a backend no new connections and wait until the old ones end",
 		Long: `Send a backend no new connections, unless the service has no other backend, and
@@ -126,7 +126,7 @@ BACKEND is the name, ID or address of an endpoint, or an address with its port.`
 			}
 			return printAnswer(c, s, dated(serviceDetail))
 		},
-	}
+	})
 	duration(cmd, &q.Deadline, "deadline", time.Second, 365*24*time.Hour, "reset remaining connections after this time "+
 		"(default: never)")
 	cmd.Flags().BoolVar(&undo, "undo", false, "use the backend again")

@@ -68,7 +68,7 @@ func (c *cli) snapshotRestoreCmd() *cobra.Command {
 	var o node.Options
 	var alone bool
 	var from string
-	cmd := &cobra.Command{
+	cmd := localOnly(&cobra.Command{
 		Use:   "restore FILE",
 		Short: "Restore a saved state while the daemon is stopped",
 		Long: `Restore a saved state into the state directory while the daemon is stopped. A
@@ -79,7 +79,7 @@ Address space may have changed hands since the snapshot was saved, so the node
 gives out no addresses until it has synced with another node. With --alone it
 does not wait: use that only when no other node is left.`,
 		Args: nargs(1, 1, "FILE (from 'nodectl snapshot save')"),
-	}
+	})
 	configFlags(cmd, &o)
 	passphraseFlag(cmd, &from)
 	cmd.Flags().BoolVar(&alone, "alone", false, "do not wait for another node, because none is left")

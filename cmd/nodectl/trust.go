@@ -33,18 +33,18 @@ IPv6 prefixes on their links, and the prefixes that you add. Of two rules, the o
 with the longer prefix decides.`,
 	},
 		show(c, "ls", "List the rules, and which subnets this node trusts", api.PathTrust, trustTable),
-		c.trustRuleCmd(api.TrustRule{}, &cobra.Command{Use: "add PREFIX", Short: "Trust the clients in a prefix",
-			Example: "  nodectl trust add 10.20.0.0/16\n  nodectl trust add 100.64.0.0/10 --on node1"}),
-		c.trustRuleCmd(api.TrustRule{Deny: true}, &cobra.Command{Use: "deny PREFIX",
+		c.trustRuleCmd(api.TrustRule{}, writer(&cobra.Command{Use: "add PREFIX", Short: "Trust the clients in a prefix",
+			Example: "  nodectl trust add 10.20.0.0/16\n  nodectl trust add 100.64.0.0/10 --on node1"})),
+		c.trustRuleCmd(api.TrustRule{Deny: true}, writer(&cobra.Command{Use: "deny PREFIX",
 			Short:   "Withdraw the trust of a subnet, such as a guest LAN or a provider's private range",
-			Example: "  nodectl trust deny 192.168.2.0/24\n  nodectl trust deny 10.19.0.0/16 --on node2"}),
+			Example: "  nodectl trust deny 192.168.2.0/24\n  nodectl trust deny 10.19.0.0/16 --on node2"})),
 		rm,
-		verb(c, &cobra.Command{Use: "close", Short: "Close the cluster to untrusted clients, as a new one is"},
+		verb(c, writer(&cobra.Command{Use: "close", Short: "Close the cluster to untrusted clients, as a new one is"}),
 			post[api.Trust](api.PathTrustMode, api.TrustMode{}), trustTable),
-		verb(c, &cobra.Command{Use: "open", Short: "Open workloads and routes with local-use names to all clients",
+		verb(c, writer(&cobra.Command{Use: "open", Short: "Open workloads and routes with local-use names to all clients",
 			Long: `Let every client with a route reach workloads and service addresses. Public subnets of
 a node get its DNS, and routes with local-use names become public. Denied prefixes and
-routes with 'private' stay closed. To admit one network, use 'nodectl trust add'.`},
+routes with 'private' stay closed. To admit one network, use 'nodectl trust add'.`}),
 			post[api.Trust](api.PathTrustMode, api.TrustMode{Open: true}), trustTable))
 }
 

@@ -60,12 +60,12 @@ func post[T any](path string, q any) request[T] {
 
 // show is a verb without arguments that prints a part of the daemon's state.
 func show[T any](c *cli, use, short, path string, table func(io.Writer, T)) *cobra.Command {
-	return verb(c, &cobra.Command{Use: use, Short: short}, get[T](path), table)
+	return verb(c, reader(&cobra.Command{Use: use, Short: short}), get[T](path), table)
 }
 
 // remove is a verb that deletes the record with the key that its arguments name.
 func remove(c *cli, use, short, path string, key func([]string) (string, error)) *cobra.Command {
-	return verb(c, &cobra.Command{Use: use, Short: short},
+	return verb(c, writer(&cobra.Command{Use: use, Short: short}),
 		func(ctx context.Context, d *api.Client, args []string) (none api.Empty, err error) {
 			k, err := key(args)
 			if err == nil {
@@ -146,7 +146,7 @@ func (c *cli) finish(cmd *cobra.Command) {
 	if cmd.Aliases == nil {
 		cmd.Aliases = aliases[cmd.Name()]
 	}
-	if slices.Contains(writers, commandName(cmd)) {
+	if takesWait.of(cmd) {
 		c.addWait(cmd)
 	}
 	c.complete(cmd, words)

@@ -39,7 +39,7 @@ func (c *cli) versionCmd() *cobra.Command {
 		Node   string `json:"node,omitempty"`
 		Daemon string `json:"daemon,omitempty"`
 	}
-	return verb(c, &cobra.Command{Use: "version", Short: "Print the version"},
+	return verb(c, reader(&cobra.Command{Use: "version", Short: "Print the version"}),
 		func(ctx context.Context, d *api.Client, _ []string) (info, error) {
 			v := info{Version: versionString(), Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH}
 			if c.remote.ssh == nil && c.remote.node == "" {

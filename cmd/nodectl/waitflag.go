@@ -12,13 +12,6 @@ import (
 	"nodenet/spec"
 )
 
-// writers are the commands that take --wait. Others, such as `encryption on`, wait for all nodes anyway.
-var writers = []string{"apply", "network add", "network rm", "service add", "service rm", "service backend add",
-	"service backend rm", "service weight", "service drain", "ingress add", "ingress rm", "ingress ca", "policy add",
-	"policy rm", "name add", "name rm", "reserve add", "reserve rm", "device add", "device rm", "publish add",
-	"publish rm", "trust add", "trust deny", "trust rm", "trust open", "trust close", "token revoke", "lease end",
-	"lease import", "node drain", "node forget", "node readmit", "attach", "detach"}
-
 // quorumFlag is a flag for an api.Quorum.
 type quorumFlag struct{ api.Quorum }
 

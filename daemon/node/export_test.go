@@ -1,14 +1,10 @@
 package node
 
-import (
-	"testing"
+import "testing"
 
-	"nodenet/internal/control"
-)
-
-// RoutesOfTestNode returns all routes, and those that are forwarded. It is for tests that need package sample,
+// RoutesOfTestNode returns all routes. It is for tests that need package sample,
 // which imports this one.
-func RoutesOfTestNode(t *testing.T) (all, forwarded control.Routes) {
+func RoutesOfTestNode(t *testing.T) []section {
 	n, _ := forwardingNode(t)
-	return n.routes(), n.forwardedRoutes()
+	return n.sections()
 }

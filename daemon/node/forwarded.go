@@ -5,37 +5,8 @@ import (
 	"fmt"
 
 	"nodenet/api"
-	"nodenet/internal/control"
 	"nodenet/internal/state"
 )
-
-// forwarded are the routes that other nodes may ask for. Each changes nothing, has no secret in its answer, and
-// answers once, not with a stream.
-var forwarded = []string{
-	"GET " + api.PathStatus, "GET " + api.PathSummary, "GET " + api.PathDoctor, "GET " + api.PathPeers,
-	"GET " + api.PathEncryption, "GET " + api.PathEvicted, "GET " + api.PathDevices, "GET " + api.PathDrain,
-	"GET " + api.PathEvents, "GET " + api.PathTraffic, "GET " + api.PathConnection,
-
-	"GET " + api.PathEndpoints, "GET " + api.PathRoutes, "GET " + api.PathLinks, "GET " + api.PathFDB,
-	"GET " + api.PathNetworks, "GET " + api.PathLeases, "GET " + api.PathReserved,
-	"GET " + api.PathRing, "GET " + api.PathExplain, "GET " + api.PathConflicts, "GET " + api.PathTrail,
-
-	"GET " + api.PathServices, "GET " + api.PathService, "GET " + api.PathPublishes,
-	"GET " + api.PathPolicies, "GET " + api.PathPolicyTest, "GET " + api.PathTrust, "GET " + api.PathExposure,
-	"GET " + api.PathLBDump, "GET " + api.PathLBTrace, "GET " + api.PathFirewall,
-	"GET " + api.PathIngress, "GET " + api.PathWebTrace, "GET " + api.PathAuthority,
-	"GET " + api.PathCertificates,
-
-	"GET " + api.PathNames, "POST " + api.PathDNSQuery, "POST " + api.PathDNSTrace, "POST " + api.PathDNSTop,
-}
-
-func (n *Node) forwardedRoutes() control.Routes {
-	all, out := n.routes(), control.Routes{}
-	for _, route := range forwarded {
-		out[route] = all[route]
-	}
-	return out
-}
 
 // maxProblems is how many problems a summary lists.
 const maxProblems = 20

@@ -86,9 +86,9 @@ func TestForwardedAnswersHaveNoSecrets(t *testing.T) {
 		t.Fatal(err)
 	}
 	before := n.Store.Snapshot().Rev()
-	for route, handler := range n.forwardedRoutes() {
-		if handler == nil {
-			t.Fatalf("%s is not served", route)
+	for route, r := range n.routes() {
+		if !r.Is(control.Forwarded) {
+			continue
 		}
 		path, reads := strings.CutPrefix(route, "GET ")
 		if !reads || path == api.PathDoctor || path == api.PathConnection { // these two try things out

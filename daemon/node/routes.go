@@ -21,129 +21,186 @@ import (
 	"nodenet/spec"
 )
 
-// routes is the control API: the handler of each method and path.
-func (n *Node) routes() control.Routes {
+// section is a table of docs/control-socket.md, which a test writes from these rows.
+type section struct {
+	Title  string
+	Routes []control.Route
+}
+
+// sections are the control API, with one row for each route.
+func (n *Node) sections() []section {
+	const forwarded, readOnly = control.Forwarded, control.ReadOnly
+	get, post, del := control.Method("GET"), control.Method("POST"), control.Method("DELETE")
 	guard := control.Guard // these list all elements of the kernel, or ask all other nodes
-	return oldapi.Extend(&n.Env, control.Routes{
-		"GET " + api.PathStatus:    control.Get(n.status),
-		"GET " + api.PathDoctor:    control.Get(n.doctor.Run),
-		"GET " + api.PathEndpoints: control.Get(n.endpoints),
-		"GET " + api.PathRoutes: look(n, func(sn *state.Snapshot) []api.Route {
-			return inventory.Routes(sn.View(), n.overlay.Routes())
-		}),
-		"GET " + api.PathTrail:      guard("ask other nodes", control.Query(n.explainer.Trail)),
-		"GET " + api.PathConnection: guard("try connections", control.Query(n.explainer.Connection)),
-		"GET " + api.PathLinks: control.Get(func(context.Context) ([]api.Link, error) {
-			return inventory.Links(n.Store.Snapshot().View(), n.overlay)
-		}),
-		"GET " + api.PathFDB: control.Get(func(context.Context) ([]api.FDBEntry, error) {
-			return inventory.FDB(n.Store.Snapshot().View(), n.overlay)
-		}),
-		"GET " + api.PathLeases:      look(n, leases.List),
-		"DELETE " + api.PathLeases:   control.Delete((&leases.Leases{Env: n.Env}).End),
-		"GET " + api.PathReserved:    look(n, leases.Reserved),
-		"POST " + api.PathReserved:   control.Post((&leases.Leases{Env: n.Env}).Reserve),
-		"DELETE " + api.PathReserved: control.Delete((&leases.Leases{Env: n.Env}).Unreserve),
-		"POST " + api.PathConfirm:    control.Post(n.confirm),
-		"GET " + api.PathNetworks:    look(n, inventory.Networks),
-		"POST " + api.PathNetworks:   control.Post(n.networks.Add),
-		"DELETE " + api.PathNetworks: control.Delete(n.networks.Remove),
+	leased, importer := &leases.Leases{Env: n.Env}, &leases.Importer{Env: n.Env, MayAllocate: n.space.MayAllocate}
+	return []section{
+		{"This node and the cluster", []control.Route{
+			get(api.PathStatus, "The node with its peers, networks, services and problems",
+				control.Get(n.status), forwarded),
+			get(api.PathSummary, "The status in short", control.Get(n.summary), forwarded),
+			get(api.PathStatusAll, "The summary of every node",
+				guard("ask all nodes", control.Get(n.forwarder.StatusAll))),
+			get(api.PathDoctor, "Run this node's checks, which connect to each service",
+				control.Get(n.doctor.Run), forwarded),
+			get(api.PathDoctorPassive, "The same without those connections, for polling",
+				control.Get(n.doctor.RunPassive)),
+			get(api.PathDoctorAll, "Run the checks of every node",
+				guard("ask all nodes", control.Get(n.forwarder.DoctorAll))),
+			get(api.PathForward+"?node=NAME&method=GET&path=PATH&body=JSON",
+				"Ask another node; the answer is that of the path", guard("ask other nodes", n.forwarder.Serve)),
+			get(api.PathPeers, "The other nodes, and the ways to them", control.Get(n.listPeers), forwarded),
+			get(api.PathConflicts, "Records that contradict each other", control.Get(n.space.ListConflicts), forwarded),
+			get(api.PathWait+"?revision=N&converged=true&for=majority&timeout=30s",
+				"Wait until changes have arrived; a stream, one answer a line", guard("wait", n.members.Wait)),
+			get(api.PathEvents+"?since=TIME&kind=KIND&about=TEXT&limit=N&after=CURSOR&wait=10s",
+				"The cluster's recent history", guard("read the history", control.Query(n.events.List)), forwarded),
+			get(api.PathTrail+"?to=TARGET&kind=KIND", "Explain an address, a name or an object",
+				guard("ask other nodes", control.Query(n.explainer.Trail)), forwarded),
+			get(api.PathConnection+"?from=CLIENT&to=TARGET:PORT", "Find out why a connection fails",
+				guard("try connections", control.Query(n.explainer.Connection)), forwarded),
+			get(api.PathDrain+"?node=NAME", "What a drained node still does",
+				guard("ask other nodes", control.Query(n.drains.Show)), forwarded),
+			post(api.PathDrain, "Drain a node, or undo that", control.Post(n.drains.Set)),
+			post(api.PathForget, "Remove a node that is gone", control.Post(n.space.Forget)),
+			get(api.PathEvicted, "The nodes that are shut out", control.Get(n.space.ListEvicted), forwarded),
+			del(api.PathEvicted+"?key=NODE", "Let a node in again", control.Delete(n.space.Readmit)),
+			post(api.PathLeave, "Leave the cluster, and stop the daemon", n.serveLeave()),
+			post(api.PathConfirm, "Keep network cards as uplinks", control.Post(n.confirm)),
+		}},
+		{"The cluster in a file", []control.Route{
+			post(api.PathApply, "Make all changes of a file, or none",
+				control.Post(n.applier.Apply), control.WithFile, control.OwnWarning),
+			post(api.PathDiff, "List those changes without making them",
+				control.Post(n.applier.Diff), readOnly, control.WithFile),
+			get(api.PathExport, "What the cluster stores by command",
+				guard("export, which shows secrets", control.Get(n.applier.Export))),
+			post(api.PathSnapshot, "Take a snapshot", control.Post(n.snapshot)),
+		}},
+		{"Secrets", []control.Route{
+			get(api.PathToken, "The tokens that were issued, without their secret part", control.Get(n.members.Tokens)),
+			post(api.PathToken, "Issue a token for joining", control.Post(n.token)),
+			del(api.PathToken+"?key=ID", "Revoke a token", control.Delete(n.members.RevokeToken)),
+			get(api.PathSecret, "How far a change of the cluster's secret has got",
+				guard("ask all nodes", control.Get(n.members.Secrets))),
+			post(api.PathRotate, "Change the cluster's secret; a stream, one answer a line",
+				guard("rotate the secret", n.members.Rotate)),
+			get(api.PathTrust, "The rules for trusted clients, and this node's subnets",
+				control.Get(n.boundary.Show), forwarded),
+			post(api.PathTrust, "Trust or deny a prefix", control.Post(n.boundary.Add)),
+			del(api.PathTrust+"?key=PREFIX[@NODE]", "Remove such a rule", control.Delete(n.boundary.Remove)),
+			post(api.PathTrustMode, "Close or open the cluster", control.Post(n.boundary.SetMode)),
+			get(api.PathExposure+"?from=SOURCE", "The targets that outside clients reach on this node",
+				guard("list the rules", control.Query(n.exposure)), forwarded),
+			get(api.PathExposureAll+"?from=SOURCE", "The same for every node",
+				guard("ask all nodes", control.Query(n.forwarder.ExposureAll))),
+			get(api.PathEncryption, "Whether traffic between nodes is encrypted",
+				control.Get(n.encryption.Show), forwarded),
+			post(api.PathEncryption, "Switch encryption; a stream, one answer a line",
+				guard("switch encryption", n.encryption.Serve)),
+		}},
+		{"Networks and addresses", []control.Route{
+			get(api.PathNetworks, "List the networks", look(n, inventory.Networks), forwarded),
+			post(api.PathNetworks, "Add a network", control.Post(n.networks.Add)),
+			del(api.PathNetworks+"?key=NAME", "Remove a network", control.Delete(n.networks.Remove)),
+			get(api.PathRing, "Which node owns which addresses", control.Get(n.space.Rings), forwarded),
+			get(api.PathExplain+"?addr=ADDRESS", "Who owns and uses an address",
+				control.Query(n.space.Explain), forwarded),
+			get(api.PathLeases, "List the DHCP leases", look(n, leases.List), forwarded),
+			del(api.PathLeases+"?key=[NETWORK/]ADDRESS", "End a lease", control.Delete(leased.End)),
+			post(api.PathLeaseImport, "Take over the leases and reservations of another DHCP server",
+				control.Post(importer.Import), control.WithFile),
+			post(api.PathLeaseDiff, "List what that would change",
+				control.Post(importer.Diff), readOnly, control.WithFile),
+			get(api.PathReserved, "List the reserved addresses", look(n, leases.Reserved), forwarded),
+			post(api.PathReserved, "Reserve an address", control.Post(leased.Reserve)),
+			del(api.PathReserved+"?key=[NETWORK/]ADDRESS", "End a reservation", control.Delete(leased.Unreserve)),
+			get(api.PathRoutes, "This node's routes to other nodes", look(n, func(sn *state.Snapshot) []api.Route {
+				return inventory.Routes(sn.View(), n.overlay.Routes())
+			}), forwarded),
+			get(api.PathLinks, "This node's bridges and tunnels",
+				control.Get(func(context.Context) ([]api.Link, error) {
+					return inventory.Links(n.Store.Snapshot().View(), n.overlay)
+				}), forwarded),
+			get(api.PathFDB, "This node's forwarding entries",
+				control.Get(func(context.Context) ([]api.FDBEntry, error) {
+					return inventory.FDB(n.Store.Snapshot().View(), n.overlay)
+				}), forwarded),
+		}},
+		{"Workloads and devices", []control.Route{
+			get(api.PathEndpoints, "List the workloads of all nodes", control.Get(n.endpoints), forwarded),
+			post(api.PathAttach, "Connect a workload", control.Post(n.attachments.Attach), control.OfWorkloads),
+			post(api.PathAllocate, "An older name of attach", control.Post(n.attachments.Attach)),
+			post(api.PathDetach, "Disconnect a workload", control.Do(n.attachments.Detach), control.OfWorkloads),
+			post(api.PathCheck, "Compare a workload's interfaces with the kernel",
+				control.Post(n.attachments.Check), readOnly, control.OfWorkloads),
+			post(api.PathAdopt, "Connect running containers", control.Post(n.adopt)),
+			get(api.PathDevices, "List the devices", guard("ask other nodes", control.Get(n.devices.List)), forwarded),
+			post(api.PathDevices, "Add a device", control.Post(n.devices.Add)),
+			del(api.PathDevices+"?key=NAME", "Cut a device off", control.Delete(n.devices.Remove)),
+		}},
+		{"Services and policies", []control.Route{
+			get(api.PathServices, "List the services", look(n, n.services.List), forwarded),
+			get(api.PathService+"?name=NAME.NAMESPACE", "One service; for admins with the connections of its backends",
+				control.Query(func(ctx context.Context, q url.Values) (*api.Service, error) {
+					return n.services.Show(ctx, q.Get("name"), control.MayAsk(ctx))
+				}), forwarded),
+			post(api.PathServices, "Add a service", control.Post(n.services.Add)),
+			del(api.PathServices+"?key=NAME.NAMESPACE", "Remove a service", control.Delete(n.services.Remove)),
+			post(api.PathBackends, "Add or remove a backend", control.Post(n.services.ChangeBackend)),
+			post(api.PathAdmin, "Weight or drain a backend", control.Post(n.services.Administer)),
+			get(api.PathTraffic+"?all=true", "Connections and packets of each service",
+				guard("list the counters", control.Query(n.traffic.Show)), forwarded),
+			get(api.PathPublishes, "List the published ports", control.Get(n.ports.List), forwarded),
+			post(api.PathPublishes, "Publish a port", control.Post(n.ports.Add)),
+			del(api.PathPublishes+"?key=KEY", "Close a published port", control.Delete(n.ports.Remove)),
+			post(api.PathHandover, "Use ports that another program had", control.Post(n.ports.Handover)),
+			get(api.PathPolicies, "List the policies", control.Get(n.policies.List), forwarded),
+			post(api.PathPolicies, "Add a policy", control.Post(n.policies.Add)),
+			del(api.PathPolicies+"?key=NAME.NAMESPACE", "Remove a policy", control.Delete(n.policies.Remove)),
+			get(api.PathPolicyTest+"?from=END&to=END&port=N&protocol=tcp", "Whether policies allow a connection",
+				guard("test policies", control.Query(n.policies.Test)), forwarded),
+			get(api.PathLBDump, "This node's rules in the kernel",
+				guard("list the rules", control.Get(n.rules.Dump)), forwarded),
+			get(api.PathLBTrace+"?from=ADDRESS&to=ADDRESS:PORT&protocol=tcp&slot=N",
+				"What those rules do with a packet", guard("list the rules", control.Query(n.rules.Trace)), forwarded),
+			get(api.PathFirewall, "The other firewalls of this machine", control.Get(n.rules.Firewalls), forwarded),
+			post(api.PathFirewall, "Add nodenet's rules to them, or remove those",
+				control.Post(n.rules.ChangeFirewalls)),
+		}},
+		{"The web entry", []control.Route{
+			get(api.PathIngress, "List the web routes",
+				control.Get(func(context.Context) ([]api.IngressRoute, error) {
+					return n.webRoutes.List(), nil
+				}), forwarded),
+			post(api.PathIngress, "Add a web route", control.Post(n.webRoutes.Add)),
+			del(api.PathIngress+"?key=ROUTE", "Remove a web route", control.Delete(n.webRoutes.Remove)),
+			get(api.PathWebTrace+"?url=URL", "Where a request would go", control.Query(n.webTrace), forwarded),
+			get(api.PathCertificates, "List the certificates", control.Get(n.certs.List), forwarded),
+			get(api.PathAuthority, "The cluster's own certificate authority",
+				control.Get(n.certs.Authority), forwarded),
+			post(api.PathAuthority, "Make a new authority", control.Post(n.certs.NewAuthority)),
+		}},
+		{"DNS", []control.Route{
+			get(api.PathNames, "List the names that were added", control.Get(n.names.List), forwarded),
+			post(api.PathNames, "Add a name", control.Post(n.names.Add)),
+			del(api.PathNames+"?key=NAME", "Remove a name", control.Delete(n.names.Remove)),
+			post(api.PathDNSQuery, "Ask this node's DNS server", control.Post(n.names.Query), forwarded, readOnly),
+			post(api.PathDNSTrace, "The same, with the steps to the answer",
+				control.Post(n.names.Trace), forwarded, readOnly),
+			post(api.PathDNSWait, "Wait until a name has an answer", control.Post(n.names.Wait), readOnly),
+			post(api.PathDNSTop, "Measure who asks for what", control.Post(n.names.Top), forwarded, readOnly),
+		}},
+	}
+}
 
-		"POST " + api.PathLeaseImport: control.Post((&leases.Importer{Env: n.Env, MayAllocate: n.space.MayAllocate}).Import),
-		"POST " + api.PathLeaseDiff:   control.Post((&leases.Importer{Env: n.Env, MayAllocate: n.space.MayAllocate}).Diff),
-
-		"POST " + api.PathApply: control.Post(n.applier.Apply),
-		"POST " + api.PathDiff:  control.Post(n.applier.Diff),
-		"GET " + api.PathExport: guard("export, which shows secrets", control.Get(n.applier.Export)),
-
-		"GET " + api.PathDevices:    guard("ask other nodes", control.Get(n.devices.List)),
-		"POST " + api.PathDevices:   control.Post(n.devices.Add),
-		"DELETE " + api.PathDevices: control.Delete(n.devices.Remove),
-
-		"GET " + api.PathServices:    look(n, n.services.List),
-		"POST " + api.PathServices:   control.Post(n.services.Add),
-		"DELETE " + api.PathServices: control.Delete(n.services.Remove),
-		"GET " + api.PathService: control.Query(func(ctx context.Context, q url.Values) (*api.Service, error) {
-			return n.services.Show(ctx, q.Get("name"), control.MayAsk(ctx))
-		}),
-		"POST " + api.PathBackends:    control.Post(n.services.ChangeBackend),
-		"POST " + api.PathAdmin:       control.Post(n.services.Administer),
-		"GET " + api.PathPublishes:    control.Get(n.ports.List),
-		"POST " + api.PathPublishes:   control.Post(n.ports.Add),
-		"DELETE " + api.PathPublishes: control.Delete(n.ports.Remove),
-		"POST " + api.PathHandover:    control.Post(n.ports.Handover),
-
-		"GET " + api.PathPolicies:    control.Get(n.policies.List),
-		"POST " + api.PathPolicies:   control.Post(n.policies.Add),
-		"DELETE " + api.PathPolicies: control.Delete(n.policies.Remove),
-		"GET " + api.PathPolicyTest:  guard("test policies", control.Query(n.policies.Test)),
-		"GET " + api.PathIngress: control.Get(func(context.Context) ([]api.IngressRoute, error) {
-			return n.webRoutes.List(), nil
-		}),
-		"POST " + api.PathIngress:   control.Post(n.webRoutes.Add),
-		"DELETE " + api.PathIngress: control.Delete(n.webRoutes.Remove),
-		"GET " + api.PathWebTrace:   control.Query(n.webTrace),
-		"GET " + api.PathAuthority:  control.Get(n.certs.Authority),
-		"POST " + api.PathAuthority: control.Post(n.certs.NewAuthority),
-		"GET " + api.PathLBDump:     guard("list the rules", control.Get(n.rules.Dump)),
-		"GET " + api.PathLBTrace:    guard("list the rules", control.Query(n.rules.Trace)),
-		"GET " + api.PathFirewall:   control.Get(n.rules.Firewalls),
-		"POST " + api.PathFirewall:  control.Post(n.rules.ChangeFirewalls),
-
-		"GET " + api.PathCertificates: control.Get(n.certs.List),
-
-		"POST " + api.PathAttach: control.Post(n.attachments.Attach),
-		"POST " + api.PathAdopt:  control.Post(n.adopt),
-		"POST " + api.PathDetach: control.Do(n.attachments.Detach),
-		"POST " + api.PathCheck:  control.Post(n.attachments.Check),
-
-		"GET " + api.PathNames:     control.Get(n.names.List),
-		"POST " + api.PathNames:    control.Post(n.names.Add),
-		"DELETE " + api.PathNames:  control.Delete(n.names.Remove),
-		"POST " + api.PathDNSQuery: control.Post(n.names.Query),
-		"POST " + api.PathDNSTrace: control.Post(n.names.Trace),
-		"POST " + api.PathDNSTop:   control.Post(n.names.Top),
-		"POST " + api.PathDNSWait:  control.Post(n.names.Wait),
-
-		"GET " + api.PathRing:       control.Get(n.space.Rings),
-		"GET " + api.PathExplain:    control.Query(n.space.Explain),
-		"GET " + api.PathConflicts:  control.Get(n.space.ListConflicts),
-		"POST " + api.PathForget:    control.Post(n.space.Forget),
-		"GET " + api.PathEvicted:    control.Get(n.space.ListEvicted),
-		"DELETE " + api.PathEvicted: control.Delete(n.space.Readmit),
-		"GET " + api.PathDrain:      guard("ask other nodes", control.Query(n.drains.Show)),
-		"POST " + api.PathDrain:     control.Post(n.drains.Set),
-		"POST " + api.PathLeave:     n.serveLeave(),
-
-		"GET " + api.PathEvents:  guard("read the history", control.Query(n.events.List)),
-		"GET " + api.PathTraffic: guard("list the counters", control.Query(n.traffic.Show)),
-
-		"GET " + api.PathPeers:     control.Get(n.listPeers),
-		"GET " + api.PathWait:      guard("wait", n.members.Wait),
-		"GET " + api.PathSecret:    guard("ask all nodes", control.Get(n.members.Secrets)),
-		"POST " + api.PathRotate:   guard("rotate the secret", n.members.Rotate),
-		"GET " + api.PathToken:     control.Get(n.members.Tokens),
-		"POST " + api.PathToken:    control.Post(n.token),
-		"DELETE " + api.PathToken:  control.Delete(n.members.RevokeToken),
-		"POST " + api.PathSnapshot: control.Post(n.snapshot),
-
-		"GET " + api.PathForward:   guard("ask other nodes", n.forwarder.Serve),
-		"GET " + api.PathSummary:   control.Get(n.summary),
-		"GET " + api.PathStatusAll: guard("ask all nodes", control.Get(n.forwarder.StatusAll)),
-		"GET " + api.PathDoctorAll: guard("ask all nodes", control.Get(n.forwarder.DoctorAll)),
-
-		"GET " + api.PathDoctorPassive: control.Get(n.doctor.RunPassive),
-
-		"GET " + api.PathTrust:       control.Get(n.boundary.Show),
-		"POST " + api.PathTrust:      control.Post(n.boundary.Add),
-		"DELETE " + api.PathTrust:    control.Delete(n.boundary.Remove),
-		"POST " + api.PathTrustMode:  control.Post(n.boundary.SetMode),
-		"GET " + api.PathExposure:    guard("list the rules", control.Query(n.exposure)),
-		"GET " + api.PathExposureAll: guard("ask all nodes", control.Query(n.forwarder.ExposureAll)),
-
-		"GET " + api.PathEncryption:  control.Get(n.encryption.Show),
-		"POST " + api.PathEncryption: guard("switch encryption", n.encryption.Serve),
-	})
+func (n *Node) routes() control.Routes {
+	routes := control.Routes{}
+	for _, s := range n.sections() {
+		for _, r := range s.Routes {
+			routes[r.Key()] = oldapi.Extend(&n.Env, r)
+		}
+	}
+	return routes
 }
 
 func (n *Node) snapshot(_ context.Context, q api.SnapshotRequest) (*api.Snapshot, error) {

@@ -53,11 +53,11 @@ func TestInvalidRecordsShowNoSecrets(t *testing.T) {
 		t.Errorf("want %d invalid records, and no secret even for root: %s", len(recs)-1, text)
 	}
 	n.rules.LB = noHost{}
-	for route, handler := range n.routes() {
+	for route, r := range n.routes() {
 		// The doctor tries out this kernel, and repeats the status.
 		if path, reads := strings.CutPrefix(route, "GET "); reads && !strings.HasPrefix(path, api.PathDoctor) {
 			w := httptest.NewRecorder()
-			handler(w, httptest.NewRequest(http.MethodGet, path+"?name=http.default&url=r2.example", nil))
+			r.Serve(w, httptest.NewRequest(http.MethodGet, path+"?name=http.default&url=r2.example", nil))
 			if strings.Contains(w.Body.String(), marker) {
 				t.Errorf("%s: %s", route, w.Body)
 			}

@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"os"
 	"os/user"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -20,14 +19,10 @@ import (
 // maxLogged bounds how much of a request the log repeats, in bytes.
 const maxLogged = 400
 
-// questions are requests with a body that change nothing.
-var questions = []string{api.PathCheck, api.PathDNSQuery, api.PathDNSTrace, api.PathDNSTop, api.PathDNSWait,
-	api.PathDiff, api.PathLeaseDiff}
-
 // audit logs who changed what, and hands it to record.
 func audit(log *slog.Logger, record func(api.Event), h http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if r.Method == http.MethodGet || slices.Contains(questions, r.URL.Path) {
+		if r.Method == http.MethodGet || routeOf(r).Is(ReadOnly) {
 			h.ServeHTTP(w, r)
 			return
 		}

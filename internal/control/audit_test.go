@@ -22,8 +22,10 @@ func TestAudit(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "s")
 	got := ""
 	add := Do(func(_ context.Context, q struct{ Name string }) error { got = q.Name; return nil })
-	srv, err := Listen(socket, Routes{"POST /v1/services": add, "POST " + api.PathDNSQuery: add,
-		"GET /v1/services": Get(func(context.Context) (string, error) { return "", nil })}, slog.New(slog.NewTextHandler(&log, nil)))
+	srv, err := Listen(socket, Routes{"POST /v1/services": {Serve: add},
+		"POST " + api.PathDNSQuery: {Serve: add, Traits: []Trait{ReadOnly}},
+		"GET /v1/services":         {Serve: Get(func(context.Context) (string, error) { return "", nil })}},
+		slog.New(slog.NewTextHandler(&log, nil)))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"net/url"
 	"regexp"
-	"slices"
 	"strings"
 
 	"nodenet/api"
@@ -51,10 +50,10 @@ func outcomeOf(answer any) (o outcome) {
 // may repeat a secret.
 func change(r *http.Request, body, user string, status int, o outcome) api.Event {
 	e := api.Event{Kind: api.EventChange, User: user, Subject: r.URL.Query().Get("key"), Failure: status >= 400}
-	if slices.Contains(ofWorkloads, r.URL.Path) {
+	if routeOf(r).Is(OfWorkloads) {
 		e.Kind = api.EventWorkload
 	}
-	if m := named.FindStringSubmatch(body); m != nil && !slices.Contains(withFiles, r.URL.Path) { // a file has many names
+	if m := named.FindStringSubmatch(body); m != nil && !routeOf(r).Is(WithFile) { // a file has many names
 		e.Subject = cmp.Or(e.Subject, m[1])
 	}
 	e.Command, _ = url.PathUnescape(r.Header.Get(api.CommandHeader)) // empty after an error

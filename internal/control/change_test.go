@@ -30,6 +30,8 @@ func audited[Q, A any](t *testing.T, path string, q Q, a A, refusal error) (even
 			}
 			answer(w, r, a, refusal)
 		}))
+	h = Routes{"POST " + api.PathApply: {Traits: []Trait{WithFile}},
+		"POST " + api.PathDiff: {Traits: []Trait{WithFile, ReadOnly}}}.resolve(h)
 	h(httptest.NewRecorder(), httptest.NewRequestWithContext(context.Background(), http.MethodPost, path, bytes.NewReader(body)))
 	return events, b.String()
 }

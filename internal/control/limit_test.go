@@ -16,7 +16,7 @@ import (
 // number, and the full socket stays usable.
 func TestIdleConnectionsAreLimited(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "s")
-	s, err := Listen(path, Routes{"GET /x": func(w http.ResponseWriter, _ *http.Request) {}}, slog.New(slog.DiscardHandler))
+	s, err := Listen(path, Routes{"GET /x": {Serve: func(w http.ResponseWriter, _ *http.Request) {}}}, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}

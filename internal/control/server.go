@@ -1,9 +1,4 @@
 // Package control serves the control API on unix sockets and checks who calls.
-//
-//	control.Routes{
-//		"GET /v1/x":  control.Get(list),
-//		"POST /v1/x": control.Post(change), // root and group nodenet only
-//	}
 package control
 
 import (
@@ -37,26 +32,11 @@ const (
 	maxFile = 32 << 20
 )
 
-// withFiles are the requests that carry whole files.
-var withFiles = []string{api.PathApply, api.PathDiff, api.PathLeaseImport, api.PathLeaseDiff}
-
 // How long a connection may take for its header, and rest between requests.
 const (
 	headerWait = 5 * time.Second
 	idleWait   = 30 * time.Second
 )
-
-// Routes are handlers by method and path: "GET /v1/status".
-type Routes map[string]http.HandlerFunc
-
-// Mux returns a handler that calls the right one.
-func (r Routes) Mux() *http.ServeMux {
-	mux := http.NewServeMux()
-	for pattern, h := range r {
-		mux.HandleFunc(pattern, h)
-	}
-	return mux
-}
 
 // Server is the control API on two sockets: one for root and the group nodenet, and
 // one next to it from which every user may read.
@@ -78,11 +58,12 @@ func Listen(path string, routes Routes, log *slog.Logger) (*Server, error) {
 	s = &Server{
 		Record:  func(api.Event) {},
 		Warning: func() string { return "" },
-		full:    http.Server{Handler: mux, ReadHeaderTimeout: headerWait, IdleTimeout: idleWait, ConnContext: withCredentials},
+		full: http.Server{Handler: routes.resolve(mux), ReadHeaderTimeout: headerWait, IdleTimeout: idleWait,
+			ConnContext: withCredentials},
 		// Every user may connect to this one, and must not keep our descriptors: the
 		// longest answer is the doctor's.
-		ro: http.Server{Handler: limited(mux), ConnContext: withCredentials, ReadHeaderTimeout: headerWait,
-			ReadTimeout: headerWait,
+		ro: http.Server{Handler: routes.resolve(limited(mux)), ConnContext: withCredentials,
+			ReadHeaderTimeout: headerWait, ReadTimeout: headerWait,
 			IdleTimeout: idleWait, WriteTimeout: 30 * time.Second},
 	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
@@ -105,11 +86,10 @@ func Listen(path string, routes Routes, log *slog.Logger) (*Server, error) {
 	return s, nil
 }
 
-// warn adds a warning to the responses to changes. That to an apply has its own, and a burst of attachments must not
-// wait for views.
+// warn adds a warning to the responses to changes. A burst of attachments must not wait for views.
 func warn(warning func() string, h http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if auditedBy(w) != nil && r.URL.Path != api.PathApply && !slices.Contains(ofWorkloads, r.URL.Path) {
+		if auditedBy(w) != nil && !routeOf(r).Is(OwnWarning) && !routeOf(r).Is(OfWorkloads) {
 			if text := warning(); text != "" {
 				w.Header().Set(api.WarningHeader, text)
 			}
@@ -118,13 +98,10 @@ func warn(warning func() string, h http.Handler) http.HandlerFunc {
 	}
 }
 
-// ofWorkloads are the changes that members of the group nodenet-workloads may make.
-var ofWorkloads = []string{api.PathAttach, api.PathDetach, api.PathCheck}
-
 // limited is for the socket that every user may connect to.
 func limited(h http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if r.Method != http.MethodGet && !slices.Contains(ofWorkloads, r.URL.Path) {
+		if r.Method != http.MethodGet && !routeOf(r).Is(OfWorkloads) {
 			Fail(w, api.Errorf(api.CodeForbidden, "this socket is read-only: to change something, run as root or as a "+
 				"member of group nodenet"))
 			return
@@ -273,7 +250,7 @@ func reply(w http.ResponseWriter, status int, v any) {
 // action for the message.
 func Guard(do string, h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if !MayAsk(r.Context()) && (!slices.Contains(ofWorkloads, r.URL.Path) || !isMember(r.Context(), workloadGroup)) {
+		if !MayAsk(r.Context()) && (!routeOf(r).Is(OfWorkloads) || !isMember(r.Context(), workloadGroup)) {
 			Fail(w, api.Errorf(api.CodeForbidden, "not allowed: only root and members of group nodenet may %s", do))
 			return
 		}
@@ -284,7 +261,7 @@ func Guard(do string, h http.HandlerFunc) http.HandlerFunc {
 // Decode reads the body of a request. Unknown fields are an error.
 func Decode(w http.ResponseWriter, r *http.Request, q any) error {
 	limit := int64(maxBody)
-	if slices.Contains(withFiles, r.URL.Path) {
+	if routeOf(r).Is(WithFile) {
 		limit = maxFile
 	}
 	dec := json.NewDecoder(http.MaxBytesReader(w, r.Body, limit))

@@ -38,7 +38,7 @@ const (
 // Options are what a Forwarder needs.
 type Options struct {
 	controller.Env
-	// Routes returns the routes that other nodes may ask for. It is called once, at the first request.
+	// Routes returns the routes of the control API. It is called once, at the first request.
 	Routes func() control.Routes
 }
 
@@ -91,7 +91,7 @@ func (f *Forwarder) forward(r *http.Request) (status int, body io.Reader, err er
 	if err != nil {
 		return 0, nil, err
 	}
-	if f.routes()[q.route()] == nil {
+	if !f.routes()[q.route()].Is(control.Forwarded) {
 		return 0, nil, api.Errorf(api.CodeForbidden, "%s is not forwarded: nodes only pass on requests that read, "+
 			"and none for secrets: run the command on %s, or with --host", q.route(), node.Name)
 	}
@@ -168,8 +168,8 @@ func (f *Forwarder) Handlers() map[string]controller.Handler {
 }
 
 func (f *Forwarder) answer(ctx context.Context, _ state.NodeID, q request) (response, error) {
-	handler := f.routes()[q.route()]
-	if handler == nil {
+	route := f.routes()[q.route()]
+	if !route.Is(control.Forwarded) {
 		return response{}, nil
 	}
 	r, err := http.NewRequestWithContext(control.FromPeer(ctx), q.Method, q.Path, bytes.NewReader(q.Body))
@@ -185,7 +185,7 @@ func (f *Forwarder) answer(ctx context.Context, _ state.NodeID, q request) (resp
 	}
 	var body bytes.Buffer
 	w := &recorder{Writer: gzip.NewWriter(&body), header: http.Header{}, status: http.StatusOK}
-	handler(w, r)
+	route.Serve(w, r)
 	if err := w.Close(); err != nil {
 		return response{}, err
 	}

@@ -32,11 +32,11 @@ type cluster struct {
 	live  map[state.NodeID]state.Live
 }
 
-func newCluster(t *testing.T, routes control.Routes) *cluster {
+func newCluster(t *testing.T, routes handlers) *cluster {
 	c := &cluster{t: t, nodes: map[state.NodeID]call{}, live: map[state.NodeID]state.Live{}}
 	env := fake.New(t)
 	env.Peers = c
-	c.Forwarder = New(Options{Env: env.Env, Routes: func() control.Routes { return routes }})
+	c.Forwarder = New(Options{Env: env.Env, Routes: routes.forwarded})
 	c.nodes[c.Self] = serving(routes)
 	return c
 }
@@ -84,8 +84,8 @@ func (c *cluster) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 // serving is a node that answers these routes for others.
-func serving(routes control.Routes) call {
-	handler := New(Options{Routes: func() control.Routes { return routes }}).Handlers()[method]
+func serving(routes handlers) call {
+	handler := New(Options{Routes: routes.forwarded}).Handlers()[method]
 	return func(ctx context.Context, req []byte) ([]byte, error) { return handler(ctx, "", req) }
 }
 
@@ -93,8 +93,8 @@ func failing(err error) call {
 	return func(context.Context, []byte) ([]byte, error) { return nil, err }
 }
 
-func says(text string) control.Routes {
-	return control.Routes{
+func says(text string) handlers {
+	return handlers{
 		"GET /name": control.Get(func(context.Context) (string, error) { return text, nil }),
 		"POST /echo": control.Post(func(_ context.Context, q string) (string, error) {
 			if q == "" {
@@ -132,7 +132,7 @@ func TestNodesWithoutAnAnswer(t *testing.T) {
 	c.add("fewer", serving(nil))
 	c.add("twin", serving(says("one")))
 	c.add("twin", serving(says("two")))
-	c.add("moved", serving(control.Routes{"GET /name": http.RedirectHandler("/other", http.StatusFound).ServeHTTP}))
+	c.add("moved", serving(handlers{"GET /name": http.RedirectHandler("/other", http.StatusFound).ServeHTTP}))
 	for _, tt := range []struct{ node, code, want string }{
 		{"dead", api.CodeNoAnswer, "it is dead"}, {"cut", api.CodeNoAnswer, "not connected"},
 		{"slow", api.CodeNoAnswer, "frozen or overloaded"}, {"older", api.CodeOlderNode, "upgrade it"},
@@ -164,8 +164,8 @@ func TestBothNodesRefuseOtherRoutes(t *testing.T) {
 }
 
 func TestAllOfAThousandNodes(t *testing.T) {
-	summary := func(workloads int) control.Routes {
-		return control.Routes{"GET " + api.PathSummary: control.Get(func(context.Context) (api.Summary, error) {
+	summary := func(workloads int) handlers {
+		return handlers{"GET " + api.PathSummary: control.Get(func(context.Context) (api.Summary, error) {
 			return api.Summary{Workloads: workloads}, nil
 		})}
 	}
@@ -204,4 +204,14 @@ func TestAllOfAThousandNodes(t *testing.T) {
 			t.Fatalf("%+v: %+v", n.Asked, n.Summary)
 		}
 	}
+}
+
+type handlers map[string]http.HandlerFunc
+
+func (hs handlers) forwarded() control.Routes {
+	routes := control.Routes{}
+	for key, h := range hs {
+		routes[key] = control.Route{Serve: h, Traits: []control.Trait{control.Forwarded}}
+	}
+	return routes
 }

@@ -25,20 +25,17 @@ import (
 	"nodenet/internal/controller"
 )
 
-// Extend adds the old routes and forms to routes, and returns them. It uses env only in requests.
-func Extend(env *controller.Env, routes control.Routes) control.Routes {
-	routes["POST "+api.PathAllocate] = routes["POST "+api.PathAttach]
-	for path, key := range oldKeys {
-		routes["DELETE "+path] = withKey(key, routes["DELETE "+path])
+// Extend returns a route that also takes the old forms. It uses env only in requests.
+func Extend(env *controller.Env, route control.Route) control.Route {
+	next := route.Serve
+	if key := oldKeys[route.Path()]; key != nil && route.Method == http.MethodDelete {
+		next = withKey(key, next)
 	}
-	bodies := oldBodies(env)
-	for route, next := range routes {
-		routes[route] = func(w http.ResponseWriter, r *http.Request) { next(encoder{w, oldjson.Marshal}, r) }
-		if translate, ok := bodies[route]; ok {
-			routes[route] = withBody(translate, next)
-		}
+	route.Serve = func(w http.ResponseWriter, r *http.Request) { next(encoder{w, oldjson.Marshal}, r) }
+	if translate, ok := oldBodies(env)[route.Key()]; ok {
+		route.Serve = withBody(translate, next)
 	}
-	return routes
+	return route
 }
 
 // oldKeys finds the key of the record to delete in a query, by path.
