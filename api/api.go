@@ -137,6 +137,8 @@ type Status struct {
 	Encryption string `json:"encryption,omitempty"`
 	// Drained is when this node was drained; zero: it is not.
 	Drained spec.Time `json:"drainedSince,omitzero"`
+	// Problems is all that is wrong, failures first. It is nil in the response of an older node.
+	Problems []Problem `json:"problems"`
 }
 
 // InvalidRecord is a record of the cluster's tables that does not validate. It
@@ -221,6 +223,8 @@ type SubsystemStatus struct {
 	Detail  string `json:"detail"`          // one line for people
 	Error   string `json:"error,omitempty"` // the last error, empty when it has passed
 	Fix     string `json:"fix,omitempty"`   // what to do about it
+	// Severity is that of the part's worst problem; empty: it has none. A warning leaves OK true.
+	Severity string `json:"severity,omitempty"`
 }
 
 // Endpoint is an attachment, a DHCP lease or a static host, on any node.
@@ -443,6 +447,7 @@ type Check struct {
 	// Commands would make by hand what was checked, or show it. Only `nodectl explain` has them.
 	Commands []string `json:"commands,omitempty"`
 	Node     string   `json:"node,omitempty"` // that found it; empty: the one that was asked
+	Code     string   `json:"code,omitempty"` // of the Problem that was found
 }
 
 // PathDoctorPassive is PathDoctor without the connections to services, for programs that poll.

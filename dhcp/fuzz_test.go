@@ -115,7 +115,7 @@ func waitStatus(t *testing.T, s *Server, ok func(api.SubsystemStatus) bool) api.
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
 	for {
-		st := s.Status()
+		st := s.Status().Line()
 		if ok(st) {
 			return st
 		}

@@ -48,7 +48,7 @@ func TestStatusOfAPool(t *testing.T) {
 		if err := s.loop.Pass(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		st := s.Status()
+		st := s.Status().Line()
 		if st.Detail != "pods: 0 leases, "+tt.detail || st.OK == tt.red || (st.Error != "") != tt.red ||
 			!strings.HasPrefix(st.Fix, tt.fix) || (st.Fix == "") != (tt.fix == "") {
 			t.Errorf("%s: %+v", name, st)

@@ -23,6 +23,7 @@ import (
 	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/supervise"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 )
 
@@ -304,32 +305,38 @@ func typeName(t dhcpv4.MessageType) string {
 	return strings.ToLower(t.String())
 }
 
+var (
+	notServed       = health.Failure("dhcp-not-served")
+	poolFull        = health.Failure("dhcp-pool-full")
+	poolLow         = health.Warning("dhcp-pool-low")
+	otherServer     = health.Failure("dhcp-other-server")
+	addressUnusable = health.Failure("dhcp-address-unusable")
+	leaseNotice     = health.Warning("dhcp-notice")
+)
+
 // Status lists the networks that are served, and the problems.
-func (s *Server) Status() api.SubsystemStatus {
+func (s *Server) Status() health.Report {
 	st := s.loop.Status()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var errs, details []string
-	problem := func(text, fix string) {
-		errs = append(errs, text)
-		st.Fix = cmp.Or(st.Fix, fix)
-	}
-	if st.Error != "" {
-		problem(st.Error, "")
-	}
+	var details []string
 	if s.invalid != nil {
-		problem(strings.ReplaceAll(s.invalid.Error(), "\n", "; "), "correct the network in the Nodefile, then reload")
+		st.Add(notServed, "", strings.ReplaceAll(s.invalid.Error(), "\n", "; "),
+			"correct the network in the Nodefile, then reload")
 	}
-	exhausted, scarceFix := false, ""
+	applied := st.Line().OK
 	served := func(sc *Scope) {
-		s.opt.Leases.addressProblems(sc, problem)
+		s.opt.Leases.addressProblems(sc, func(text, fix string) { st.Add(addressUnusable, sc.Network, text, fix) })
 		text, fix, full := s.pool(sc.Network)
 		if full {
-			exhausted = true
-			problem("network "+sc.Network+" has no free address", fix)
+			st.Add(poolFull, sc.Network, "network "+sc.Network+" has no free address", fix)
+		} else if fix != "" {
+			st.Add(poolLow, sc.Network, "network "+sc.Network+" has few free addresses", fix)
 		}
-		scarceFix = cmp.Or(scarceFix, fix)
-		details = append(details, text+s.opt.Leases.notes(sc.Network))
+		if notes := s.opt.Leases.notes(sc.Network); notes != "" {
+			st.Add(leaseNotice, sc.Network, "network "+sc.Network+notes, "")
+		}
+		details = append(details, text)
 	}
 	open := 0
 	for _, sc := range *s.current.Load() {
@@ -348,13 +355,14 @@ func (s *Server) Status() api.SubsystemStatus {
 				fix = "write `bridge DEVICE` with a name that is free in the block of " + name +
 					", or remove its `dhcp`"
 			}
-			problem(fmt.Sprintf("%s: %v", name, l.err), fix)
+			st.Add(notServed, sc.Network, fmt.Sprintf("%s: %v", name, l.err), fix)
 		}
 		for _, a := range l.foreign.list(s.view.Load(), sc.Network) {
-			problem(foreignText(sc.Network, a), "turn off the DHCP server on "+a.String()+", or remove `dhcp` from "+name)
+			st.Add(otherServer, sc.Network, foreignText(sc.Network, a),
+				"turn off the DHCP server on "+a.String()+", or remove `dhcp` from "+name)
 		}
 		if l.note != nil {
-			problem(fmt.Sprintf("%s: %v", name, l.note), "stop the other DHCP server on "+sc.Device)
+			st.Add(otherServer, sc.Network, fmt.Sprintf("%s: %v", name, l.note), "stop the other DHCP server on "+sc.Device)
 		}
 	}
 	for _, l := range s.relayed.list() {
@@ -362,17 +370,15 @@ func (s *Server) Status() api.SubsystemStatus {
 			served(sc)
 		} else {
 			details = append(details, sc.Network+": not served")
-			problem(fmt.Sprintf("network %s: %v", sc.Network, s.relayed.err),
+			st.Add(notServed, sc.Network, fmt.Sprintf("network %s: %v", sc.Network, s.relayed.err),
 				"`advertise` must be an IPv4 address of this host on which no other DHCP server or relay listens")
 		}
 	}
 	texts, fix := s.hints.list()
-	details, st.Fix = append(details, texts...), cmp.Or(st.Fix, scarceFix, fix)
-	st.Error = strings.Join(errs, "; ")
-	if st.OK = st.OK && s.invalid == nil && s.relayed.err == nil && open == len(s.listeners); !st.OK {
-		st.Applied = 0
+	st.AddEach(leaseNotice, texts, fix)
+	if !applied || s.relayed.err != nil || open != len(s.listeners) {
+		st.Applied, st.Starting = 0, true
 	}
-	st.OK = st.OK && !exhausted // the scopes are applied all the same
-	st.Detail = cmp.Or(strings.Join(details, "; "), "no network has dhcp")
+	st.Summary = cmp.Or(strings.Join(details, "; "), "no network has dhcp")
 	return st
 }

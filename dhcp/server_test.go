@@ -166,7 +166,7 @@ esac`)
 	if v := b.record(ip("192.0.2.10")); v == nil || v.Hostname != "box" || v.MAC != macA.String() {
 		t.Errorf("record %+v", v)
 	}
-	if st := s.Status(); st.Detail != "pods: 1 lease" {
+	if st := s.Status().Line(); st.Detail != "pods: 1 lease" {
 		t.Errorf("detail %q", st.Detail)
 	}
 	if err := cmd.Process.Signal(syscall.SIGUSR2); err != nil { // release

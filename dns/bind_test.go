@@ -32,7 +32,7 @@ func TestBindInterface(t *testing.T) {
 	want := []netip.AddrPort{netip.AddrPortFrom(addr("127.0.0.1"), uint16(port))}
 	waitFor(t, "the socket", func() bool { return slices.Equal(s.Status().Listening, want) })
 	waitFor(t, "the interface that is not there", func() bool {
-		return strings.Contains(s.Status().Error, "find interface nnt-none")
+		return strings.Contains(s.Status().Line().Error, "find interface nnt-none")
 	})
 }
 

@@ -61,7 +61,7 @@ func TestReplacedBlockLeavesProblems(t *testing.T) {
 	old := s.live.Load().blocks[0]
 	old.reload = 20 * time.Millisecond
 	start(t, s, nil)
-	reported := func() bool { return strings.Count(s.Status().Error, "no such file") == 3 }
+	reported := func() bool { return strings.Count(s.Status().Line().Error, "no such file") == 3 }
 	waitFor(t, "the missing file to be reported", reported)
 	set("whoami")
 	ended := func() bool {
@@ -86,9 +86,9 @@ func TestSkippedLinesInStatus(t *testing.T) {
 	if got := answers(ask(t, s, "a.example", "A")); got != "192.0.2.1" {
 		t.Errorf("the first line gives %s", got)
 	}
-	if st := s.Status(); st.Error != "" || !strings.Contains(st.Detail, path+": 2 lines skipped: line 2:") {
-		t.Errorf("status %q with the error %q", st.Detail, st.Error)
+	if st := s.Status(); st.Line().Error != "" || !strings.Contains(st.Line().Detail, path+": 2 lines skipped: line 2:") {
+		t.Errorf("status %q with the error %q", st.Line().Detail, st.Line().Error)
 	}
 	save("192.0.2.1 a.example\n")
-	waitFor(t, "the end of the notice", func() bool { return !strings.Contains(s.Status().Detail, "skipped") })
+	waitFor(t, "the end of the notice", func() bool { return !strings.Contains(s.Status().Line().Detail, "skipped") })
 }

@@ -107,15 +107,15 @@ func TestAddressInUse(t *testing.T) {
 	setAddrs(s, addr("127.0.0.1"), taken.Addr())
 	waitFor(t, "the problem to show", func() bool {
 		st := s.Status()
-		return !st.OK && strings.Contains(st.Error, taken.String()) &&
-			strings.Contains(st.Error, "address already in use") && st.Fix != ""
+		return !st.Line().OK && strings.Contains(st.Line().Error, taken.String()) &&
+			strings.Contains(st.Line().Error, "address already in use") && st.Line().Fix != ""
 	})
 	if _, err := over("udp", netip.AddrPortFrom(addr("127.0.0.1"), uint16(port)), "cluster.local",
 		wire.TypeSOA); err != nil {
 		t.Errorf("the other address: %v", err)
 	}
 	pc.Close()
-	waitFor(t, "the address to be taken over", func() bool { return s.Status().OK && len(s.Status().Listening) == 2 })
+	waitFor(t, "the address to be taken over", func() bool { return s.Status().Line().OK && len(s.Status().Listening) == 2 })
 }
 
 // TestSocketFails: a socket that fails is opened again.
@@ -198,14 +198,14 @@ func TestReload(t *testing.T) {
 		t.Errorf("%d sockets were opened, want 2", n)
 	}
 	broken.Store(true)
-	waitFor(t, "the error to show", func() bool { return strings.Contains(s.Status().Error, "broken") })
+	waitFor(t, "the error to show", func() bool { return strings.Contains(s.Status().Line().Error, "broken") })
 	if got := get(p1); got != "192.0.2.2" {
 		t.Errorf("after a faulty file: %s", got)
 	}
 	broken.Store(false)
 	set(text("192.0.2.3", p1))
 	waitFor(t, "recovery", func() bool {
-		return s.Status().OK && get(p1) == "192.0.2.3" && len(s.Status().Listening) == 1
+		return s.Status().Line().OK && get(p1) == "192.0.2.3" && len(s.Status().Listening) == 1
 	})
 }
 
@@ -389,7 +389,7 @@ func TestLab22(t *testing.T) {
 			return resp.StatusCode == 200
 		})
 	}
-	if d := s.Status().Detail; !strings.HasPrefix(d, "10.96.0.10:53, 0 q/s") {
+	if d := s.Status().Line().Detail; !strings.HasPrefix(d, "10.96.0.10:53, 0 q/s") {
 		t.Errorf("Detail %q", d)
 	}
 }

@@ -188,8 +188,8 @@ func TestSaved(t *testing.T) {
 			}
 		}
 		status := s.Status()
-		if status.Saved != st.want || strings.Contains(status.Detail, "saved state") != st.want {
-			t.Errorf("%s: saved %t, %q", st.what, status.Saved, status.Detail)
+		if status.Saved != st.want || strings.Contains(status.Line().Detail, "saved state") != st.want {
+			t.Errorf("%s: saved %t, %q", st.what, status.Saved, status.Line().Detail)
 		}
 	}
 }

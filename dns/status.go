@@ -2,6 +2,7 @@ package dns
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -10,15 +11,15 @@ import (
 
 	wire "github.com/miekg/dns"
 
-	"nodenet/api"
 	"nodenet/dns/plugin"
 	"nodenet/dns/plugin/forward"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 )
 
 // Status is what the server does now.
 type Status struct {
-	api.SubsystemStatus
+	health.Report
 	Listening []netip.AddrPort
 	Queries   uint64  // since New
 	QPS       float64 // over the last seconds
@@ -32,11 +33,16 @@ type Status struct {
 // Upstream is a server that queries are forwarded to.
 type Upstream = forward.Upstream
 
+var (
+	dnsFailed = health.Failure("dns-failed")
+	dnsNotice = health.Warning("dns-notice")
+)
+
 // Status reports what the server does. It is cheap and safe to call at any
 // time.
 func (s *Server) Status() Status {
 	st := Status{
-		SubsystemStatus: s.loop.Status(), Queries: s.metrics.queries.Load(), CacheHit: -1, Upstreams: s.upstreams(),
+		Report: s.loop.Status(), Queries: s.metrics.queries.Load(), CacheHit: -1, Upstreams: s.upstreams(),
 		Saved: s.saved.Load(),
 	}
 	hits, misses := s.metrics.hits.Load(), s.metrics.misses.Load()
@@ -45,25 +51,16 @@ func (s *Server) Status() Status {
 	}
 	s.mu.Lock()
 	st.Listening, st.QPS = s.listening, s.rate
-	var errs, fixes, notices []string
-	if st.Error != "" {
-		errs = append(errs, st.Error)
-	}
-	for _, p := range s.problems {
+	problems := slices.SortedFunc(maps.Values(s.problems), func(a, b problem) int { return strings.Compare(a.err, b.err) })
+	s.mu.Unlock()
+	for _, p := range problems {
 		if p.notice {
-			notices = append(notices, p.err)
+			st.Add(dnsNotice, "", p.err, "")
 		} else {
-			errs, fixes = append(errs, p.err), append(fixes, p.fix)
+			st.Add(dnsFailed, "", p.err, p.fix)
 		}
 	}
-	s.mu.Unlock()
-	slices.Sort(errs)
-	slices.Sort(fixes)
-	errs, fixes = slices.Compact(errs), slices.Compact(fixes) // blocks may share a file
-	st.Error, st.Fix = strings.Join(errs, "; "), strings.Join(fixes, "; ")
-	st.OK = s.running.Load() && len(errs) == 0
-	slices.Sort(notices)
-	st.Detail = strings.Join(append([]string{st.line()}, slices.Compact(notices)...), "; ")
+	st.Starting, st.Summary = !s.running.Load(), st.line()
 	return st
 }
 

@@ -241,10 +241,10 @@ func TestTLS(t *testing.T) {
 	}
 	replace(newCert, cert)
 	waitFor(t, "the status to show the fault",
-		func() bool { over(); return strings.Contains(s.Status().Error, "certificate "+cert) })
+		func() bool { over(); return strings.Contains(s.Status().Line().Error, "certificate "+cert) })
 	replace(newKey, key)
 	waitFor(t, "the renewed certificate",
-		func() bool { return over() == "WWW.example. 192.0.2.7" && s.Status().Error == "" })
+		func() bool { return over() == "WWW.example. 192.0.2.7" && s.Status().Line().Error == "" })
 }
 
 // TestTransfer: a zone that takes many messages arrives whole, and only at

@@ -340,7 +340,7 @@ func TestThreeNodesConverge(t *testing.T) {
 					t.Errorf("%s: peer %+v", n.name, p)
 				}
 			}
-			if s := n.Status(); !s.OK || s.Error != "" || s.Connected != 2 || s.Cluster != "prod" {
+			if s := n.Status(); !s.Line().OK || s.Line().Error != "" || s.Connected != 2 || s.Cluster != "prod" {
 				t.Errorf("%s: status %+v", n.name, s)
 			}
 		}
@@ -402,7 +402,7 @@ func TestWrongSecret(t *testing.T) {
 		if r := b.Status().Refused[0]; r.Addr != a.sync() || r.Node != a.id.ID || r.When.IsZero() {
 			t.Errorf("refusal %+v, want the address %s", r, a.sync())
 		}
-		if s := b.Status(); s.OK || s.ClusterID != "" || s.Fix == "" {
+		if s := b.Status(); s.Line().OK || s.ClusterID != "" || s.Line().Fix == "" {
 			t.Errorf("status of the stranger: %+v", s)
 		}
 		if n := len(b.store.Snapshot().Heads()); n != 0 {

@@ -19,7 +19,7 @@ func TestOldNodeCannotJoin(t *testing.T) {
 	a.write(state.Put(state.Cluster, state.KindName, n.Key(), n))
 
 	b := l.node("node2", nodeOpts{cluster: &identity.Cluster{}, secret: secret, join: []string{a.sync()}})
-	eventually(t, "node2 is told why", func() bool { return strings.Contains(b.Status().Detail, "uses `name`") })
+	eventually(t, "node2 is told why", func() bool { return strings.Contains(b.Status().Line().Detail, "uses `name`") })
 	token, _, err := a.IssueToken(0, 1)
 	if err != nil {
 		t.Fatal(err)

@@ -87,8 +87,8 @@ func TestClockJumps(t *testing.T) {
 				near := func(d, want time.Duration) bool { return (d - want).Abs() < time.Second }
 				for _, n := range s.nodes {
 					st := n.g.Status()
-					if bad := n == off; bad == st.OK || bad && !strings.Contains(st.Error, "clock") {
-						s.violated("%s: OK %v, %q", n.name, st.OK, st.Error)
+					if bad := n == off; bad == st.Line().OK || bad && !strings.Contains(st.Line().Error, "clock") {
+						s.violated("%s: OK %v, %q", n.name, st.Line().OK, st.Line().Error)
 					}
 					for _, p := range n.g.Peers() {
 						want := time.Duration(0)
@@ -112,7 +112,7 @@ func TestClockJumps(t *testing.T) {
 				s.settle()
 				s.eventually(30*time.Second, "nobody shows a difference any more", func() bool {
 					for _, n := range s.nodes {
-						if st := n.g.Status(); !st.OK {
+						if st := n.g.Status(); !st.Line().OK {
 							return false
 						}
 					}

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"nodenet/api"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/spec/word"
 )
@@ -99,7 +99,7 @@ func (g *Gossip) Peers() []Peer {
 
 // Status is the state of the subsystem.
 type Status struct {
-	api.SubsystemStatus
+	health.Report
 
 	ClusterID, Cluster string
 	Synced             bool
@@ -129,10 +129,23 @@ func (g *Gossip) Skew() (time.Duration, int) {
 // Frozen reports whether withdrawals are held back.
 func (g *Gossip) Frozen() bool { return g.monitor.Frozen() }
 
+var (
+	notJoined     = health.Failure("not-joined")
+	oldFormat     = health.Failure("peer-format")
+	outputBlocked = health.Failure("firewall-output")
+	notSynced     = health.Failure("not-synced", "address-missing")
+	majorityLost  = health.Failure("majority-lost", "address-missing")
+	daemonStarved = health.Failure("daemon-starved")
+	clockWrong    = health.Failure("clock-wrong")
+	peerStalled   = health.Warning("peer-stalled")
+	peerRefused   = health.Warning("peer-refused")
+	secretFile    = health.Warning("secret-file")
+)
+
 // Status returns the state of the subsystem.
 func (g *Gossip) Status() Status {
 	gone := g.store.Snapshot().Gone()
-	s := Status{SubsystemStatus: api.SubsystemStatus{OK: true}}
+	var s Status
 	alive, live := 0, g.monitor.Table()
 	var other netip.Addr // of a peer
 	var format1, stalled []string
@@ -179,59 +192,59 @@ func (g *Gossip) Status() Status {
 	slices.Sort(unreached)
 
 	s.Skew, s.SkewOf = g.Skew()
-	s.Detail = fmt.Sprintf("%d of %d peers alive, %d connected", alive, s.Known, s.Connected)
-	if len(stalled) > 0 {
-		s.Detail += "; no response from the daemon on " + word.List(stalled, 3) + ", whose workloads stay in use"
+	s.Summary = fmt.Sprintf("%d of %d peers alive, %d connected", alive, s.Known, s.Connected)
+	fail := func(c *health.Code, text, fix string) {
+		if len(unreached) > 0 {
+			text += " (" + unreached[0] + ")"
+		}
+		s.Add(c, "", text, fix)
 	}
 	switch {
 	case s.ClusterID == "":
-		s.OK = false
-		s.Error = "no peer has let this node into its cluster yet"
-		s.Fix = "check that the addresses under join are right and that the secret is the cluster's; or run `nodectl " +
-			"join TOKEN`"
+		fail(notJoined, "no peer has let this node into its cluster yet",
+			"check that the addresses under join are right and that the secret is the cluster's; or run `nodectl join TOKEN`")
 	case len(format1) > 0:
-		s.OK = false
-		s.Error, s.Fix = format1Status(format1)
+		text, fix := format1Status(format1)
+		fail(oldFormat, text, fix)
 	case other.IsValid() && alive == 0 && g.barred.Load() && g.store.Snapshot().Encryption().Phase == state.PhaseOff:
-		s.OK = false
-		s.Error = "a firewall of this host, such as a VPN's kill switch, does not let packets to other nodes out"
-		s.Fix = "accept packets to the other nodes before the rule that drops them, e.g. `iptables -I OUTPUT -d " +
-			other.String() + " -j ACCEPT` for each node"
+		fail(outputBlocked, "a firewall of this host, such as a VPN's kill switch, does not let packets to other nodes out",
+			"accept packets to the other nodes before the rule that drops them, e.g. `iptables -I OUTPUT -d "+
+				other.String()+" -j ACCEPT` for each node")
 	case !s.Synced:
-		s.OK = false
-		s.Error = "not synced with any peer since start"
-		s.Fix = "start another node of the cluster, or open ports " +
-			fmt.Sprintf("%d/tcp, %d/tcp and %d/udp between the nodes", g.o.SyncPort, g.o.GossipPort, g.o.GossipPort)
-		if g.store.Snapshot().Encryption().Phase == state.PhaseOn {
-			s.Fix = fmt.Sprintf("start another node of the cluster, or open port %d for TCP and UDP on one", g.o.SyncPort)
-			if len(s.Refused) > 0 { // the port is open
-				s.Fix = s.Refused[0].Reason
-			}
-		}
+		fail(notSynced, "not synced with any peer since start", g.fixAlone(s.Refused))
 	case s.Frozen:
-		s.OK = false
-		s.Error = "over half of the nodes were lost at once: withdrawals are frozen"
-		s.Fix = "check this node's network"
+		fail(majorityLost, "over half of the nodes were lost at once: withdrawals are frozen", "check this node's network")
 	case g.lag.starved():
-		s.OK, unreached = false, nil
-		s.Error = "this daemon is short of CPU or was frozen: changes and failover are slow"
-		s.Fix = "look for load, swapping and CPU limits on this host (`top`, /proc/pressure); it recovers by itself"
+		s.Add(daemonStarved, "", "this daemon is short of CPU or was frozen: changes and failover are slow",
+			"look for load, swapping and CPU limits on this host (`top`, /proc/pressure); it recovers by itself")
 	case s.Skew.Abs() > badSkew:
-		s.OK = false
-		s.Error = "this node's clock is " + skewText(-s.Skew) + " that of most peers"
-		s.Fix = "set it with NTP (chrony, systemd-timesyncd): the cluster goes on, but whose change is newer is " +
-			"decided by the clocks, and certificates and tokens of others look expired"
+		fail(clockWrong, "this node's clock is "+skewText(-s.Skew)+" that of most peers",
+			"set it with NTP (chrony, systemd-timesyncd): the cluster goes on, but whose change is newer is "+
+				"decided by the clocks, and certificates and tokens of others look expired")
 	}
-	if !s.OK && len(unreached) > 0 {
-		s.Error += " (" + unreached[0] + ")"
+	if len(stalled) > 0 {
+		s.Add(peerStalled, "", "no response from the daemon on "+word.List(stalled, 3)+", whose workloads stay in use",
+			"check the load and `systemctl status nodenet` there")
 	}
 	if note := g.keeper.Note(); note != "" {
-		s.Detail += "; " + note
+		s.Add(secretFile, "", note, "")
 	} else if !g.keeper.Held().Settled() {
-		s.Detail += "; the cluster secret is being rotated: see `nodectl secret status`"
+		s.Summary += "; the cluster secret is being rotated: see `nodectl secret status`"
 	}
 	if len(s.Refused) > 0 {
-		s.Detail += fmt.Sprintf("; refused %s: %s", s.Refused[0].Addr, s.Refused[0].Reason)
+		s.Add(peerRefused, "", fmt.Sprintf("refused %s: %s", s.Refused[0].Addr, s.Refused[0].Reason), "")
 	}
 	return s
+}
+
+// fixAlone says what to do on a node that reaches no peer.
+func (g *Gossip) fixAlone(refused []Refusal) string {
+	switch {
+	case g.store.Snapshot().Encryption().Phase != state.PhaseOn:
+		return fmt.Sprintf("start another node of the cluster, or open ports %d/tcp, %d/tcp and %[2]d/udp between the nodes",
+			g.o.SyncPort, g.o.GossipPort)
+	case len(refused) > 0: // the port is open
+		return refused[0].Reason
+	}
+	return fmt.Sprintf("start another node of the cluster, or open port %d for TCP and UDP on one", g.o.SyncPort)
 }

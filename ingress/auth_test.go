@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"nodenet/api"
+	"nodenet/internal/health"
 	"nodenet/spec"
 )
 
@@ -125,10 +125,10 @@ func TestLabelsAskWhatIsKnown(t *testing.T) {
 				r.Source = spec.FromLabel
 			}
 		}
-		plan, st := new(Planner).Plan(v), api.SubsystemStatus{OK: true}
+		plan, st := new(Planner).Plan(v), health.Report{}
 		plan.report(&st)
-		if asks := len(plan.Routes[0].Auth.Backends) > 0; asks != allowed || st.OK != allowed {
-			t.Errorf("beside %s: asks: %t, status %q", other, asks, st.Error)
+		if asks := len(plan.Routes[0].Auth.Backends) > 0; asks != allowed || st.Line().OK != allowed {
+			t.Errorf("beside %s: asks: %t, status %q", other, asks, st.Line().Error)
 		}
 	}
 }

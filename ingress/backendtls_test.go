@@ -24,7 +24,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"nodenet/api"
+	"nodenet/internal/health"
 )
 
 // signedBy returns a certificate for some names and a file with it. Without an authority, it is its own.
@@ -151,12 +151,12 @@ func TestAuthorityFile(t *testing.T) {
 	var p Planner
 	check := func(err error, certs int, fault string) {
 		t.Helper()
-		plan, st := p.Plan(v), api.SubsystemStatus{OK: true}
+		plan, st := p.Plan(v), health.Report{}
 		plan.report(&st)
 		r := plan.Routes[0]
-		if err != nil || len(r.Authorities) != certs || (r.Why == "") != (certs > 0) || st.OK != (fault == "") ||
-			!strings.Contains(st.Error, fault) || p.Plan(v) != plan {
-			t.Errorf("%v, %d certificates, status %q; want %d and %q", err, len(r.Authorities), st.Error, certs, fault)
+		if err != nil || len(r.Authorities) != certs || (r.Why == "") != (certs > 0) || st.Line().OK != (fault == "") ||
+			!strings.Contains(st.Line().Error, fault) || p.Plan(v) != plan {
+			t.Errorf("%v, %d certificates, status %q; want %d and %q", err, len(r.Authorities), st.Line().Error, certs, fault)
 		}
 	}
 	cert, _ := signedBy(t, nil)

@@ -14,8 +14,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"nodenet/api"
 	"nodenet/ingress/http1"
+	"nodenet/internal/health"
 )
 
 // conns limits the connections of all ports, by their number and by the memory that they take.
@@ -233,12 +233,14 @@ const lackFor = time.Minute
 
 const fixLack = "block attackers in the firewall, or share the load among more servers"
 
+var connectionLimit = health.Warning("ingress-limit")
+
 // report adds to a status why connections were closed a moment ago.
-func (cs *conns) report(st *api.SubsystemStatus) {
+func (cs *conns) report(st *health.Report) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	if time.Since(cs.lackAt) <= lackFor {
-		st.Detail, st.Fix = st.Detail+"; "+cs.lack, cmp.Or(st.Fix, fixLack)
+		st.Add(connectionLimit, "", cs.lack, fixLack)
 	}
 }
 

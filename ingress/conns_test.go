@@ -80,11 +80,11 @@ func TestOneClientTakesAll(t *testing.T) {
 		if n := c.open(t, greedy); n < 250 || n > 300 {
 			t.Errorf("the greedy client has %d connections, want most of the 300 that are left", n)
 		}
-		if st, _ := c.Status(); !strings.Contains(st.Detail, "2001:db8::999 had 1000") {
+		if st, _ := c.Status(); !strings.Contains(st.Line().Detail, "2001:db8::999 had 1000") {
 			t.Errorf("status %+v", st)
 		}
 		time.Sleep(2 * idleWait) // the connections and the warning end
-		if st, _ := c.Status(); st.Fix != "" || len(c.Server.conns.count)+c.Server.conns.crowds > 0 {
+		if st, _ := c.Status(); st.Line().Fix != "" || len(c.Server.conns.count)+c.Server.conns.crowds > 0 {
 			t.Errorf("later: status %+v, %+v", st, c.Server.conns)
 		}
 	})
@@ -141,7 +141,7 @@ func TestCrowdOfAddresses(t *testing.T) {
 		c.connect(browser, 6)
 		c.connect("2001:db8:%d::1", 500)
 		time.Sleep(time.Second) // memory is freed
-		if st, _ := c.Status(); c.open(t, browser) != 6 || !strings.HasSuffix(st.Detail, "of 506 connections were closed") {
+		if st, _ := c.Status(); c.open(t, browser) != 6 || !strings.HasSuffix(st.Line().Detail, "of 506 connections were closed") {
 			t.Errorf("the browser has %d connections; status %+v", c.open(t, browser), st)
 		}
 	})

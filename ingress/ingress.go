@@ -25,11 +25,11 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"nodenet/api"
 	"nodenet/ingress/http1"
 	"nodenet/internal/base/fdstore"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/supervise"
+	"nodenet/internal/health"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )
@@ -213,25 +213,25 @@ func (s *Server) Run(ctx context.Context) error {
 	return err
 }
 
+var portClosed = health.Failure("ingress-port")
+
 // Status reports whether the ports are open. It is false before there is anything
 // to report.
-func (s *Server) Status() (st api.SubsystemStatus, ok bool) {
+func (s *Server) Status() (st health.Report, ok bool) {
 	st = s.loop.Status()
 	t := s.table.Load()
 	ports := s.ports(t)
-	var problems []string
 	for _, port := range ports {
 		if problem, fix := s.closed(port); problem != "" {
-			problems = append(problems, problem)
-			st.OK, st.Error, st.Fix = false, strings.Join(problems, "; "), fix
+			st.Add(portClosed, fmt.Sprint(port), problem, fix)
 		}
 	}
 	if len(ports) == 0 {
-		st.Detail = "off"
+		st.Summary = "off"
 	} else {
-		st.Detail = fmt.Sprintf("ports %s, %s", strings.Trim(fmt.Sprint(ports), "[]"), word.Count(t.size(), "route"))
+		st.Summary = fmt.Sprintf("ports %s, %s", strings.Trim(fmt.Sprint(ports), "[]"), word.Count(t.size(), "route"))
 	}
 	s.conns.report(&st)
 	t.plan.report(&st)
-	return st, t.plan.Listens() || st.Error != ""
+	return st, t.plan.Listens() || st.Failed()
 }

@@ -2,12 +2,10 @@ package ingress
 
 import (
 	"slices"
-	"strings"
 
-	"nodenet/api"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/spec/word"
 )
 
 // route resolves what a route needs beside its declaration. known are the files of the last plan.
@@ -48,16 +46,14 @@ func (p *Planner) route(v *state.View, r *spec.IngressRoute, known caFiles) Rout
 	return out
 }
 
+var routeInvalid = health.Failure("route-invalid")
+
 // report adds the faults of routes to a status.
-func (p *Plan) report(st *api.SubsystemStatus) {
-	var faults []string
+func (p *Plan) report(st *health.Report) {
 	for _, r := range p.Routes {
 		if r.Fault != "" {
-			faults = append(faults, "route "+r.Key()+": "+r.Fault)
+			st.Add(routeInvalid, r.Key(), "route "+r.Key()+": "+r.Fault, "")
 		}
-	}
-	if len(faults) > 0 {
-		st.OK, st.Error = false, strings.TrimPrefix(st.Error+"; "+word.List(faults, 3), "; ")
 	}
 }
 

@@ -175,7 +175,7 @@ func TestPortIsTaken(t *testing.T) {
 	}
 	st, _ := s.Status()
 	got, err := s.Trace(t.Context(), map[string][]string{"url": {"http://a.example.com/"}})
-	if err != nil || st.OK || !strings.Contains(st.Error, "in use") || got.Problem != st.Error {
+	if err != nil || st.Line().OK || !strings.Contains(st.Line().Error, "in use") || got.Problem != st.Line().Error {
 		t.Errorf("status %+v, trace %+v, %v", st, got, err)
 	}
 }
@@ -192,7 +192,7 @@ func TestAddressIsTaken(t *testing.T) {
 	s.table.Store(newTable(v))
 	const want = "port 443: service web.default takes its connections at 192.0.2.1"
 	got, err := s.Trace(t.Context(), map[string][]string{"url": {"https://a.example.com/"}})
-	if st, _ := s.Status(); err != nil || st.Error != want || got.Problem != want {
+	if st, _ := s.Status(); err != nil || st.Line().Error != want || got.Problem != want {
 		t.Errorf("status %+v, trace %+v, %v", st, got, err)
 	}
 }

@@ -424,7 +424,7 @@ func TestRun(t *testing.T) {
 		}
 		set(1)
 		synctest.Wait()
-		if s := b.Status(); !s.OK || s.Applied != 1 || !strings.HasPrefix(s.Detail, "1 service, 0 backends, applied ") {
+		if s := b.Status().Line(); !s.OK || s.Applied != 1 || !strings.HasPrefix(s.Detail, "1 service, 0 backends, applied ") {
 			t.Errorf("status %+v", s)
 		}
 		// Questions that nobody answered, one to another host's port, and one
@@ -453,20 +453,20 @@ func TestRun(t *testing.T) {
 		set(5, "10.244.0.3:53")
 		time.Sleep(time.Minute) // virtual: ticks
 		synctest.Wait()
-		if k.applies() != calls || b.Status().Applied != 5 {
-			t.Errorf("%d transactions for the same table, status %+v", k.applies()-calls, b.Status())
+		if k.applies() != calls || b.Status().Line().Applied != 5 {
+			t.Errorf("%d transactions for the same table, status %+v", k.applies()-calls, b.Status().Line())
 		}
 
 		k.with(func() { k.fail = fmt.Errorf("set: %w", nft.ErrNoPermission) })
 		set(6)
 		synctest.Wait()
-		if s := b.Status(); s.OK || s.Applied != 5 || s.Desired != 6 || !strings.Contains(s.Fix, "CAP_NET_ADMIN") {
+		if s := b.Status().Line(); s.OK || s.Applied != 5 || s.Desired != 6 || !strings.Contains(s.Fix, "CAP_NET_ADMIN") {
 			t.Errorf("status of a failure %+v", s)
 		}
 		k.with(func() { k.fail = nil })
 		time.Sleep(time.Second)
 		synctest.Wait()
-		if s := b.Status(); !s.OK || s.Applied != 6 || s.Error != "" {
+		if s := b.Status().Line(); !s.OK || s.Applied != 6 || s.Error != "" {
 			t.Errorf("status after recovery %+v", s)
 		}
 

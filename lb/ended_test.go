@@ -26,7 +26,7 @@ func TestAnswerUnderWay(t *testing.T) {
 		l := testLocal()
 		l.Marks = 0xff000000
 		tp.lb.Set(v, l)
-		eventually(t, "the view is applied", func() bool { s := tp.lb.Status(); return s.OK && s.Applied == v.Rev })
+		eventually(t, "the view is applied", func() bool { s := tp.lb.Status().Line(); return s.OK && s.Applied == v.Rev })
 	}
 	server, err := tp.w1.Listen(t.Context(), "tcp", ":7300")
 	if err != nil {

@@ -105,7 +105,7 @@ func TestIntegrate(t *testing.T) {
 			eventually(t, "it passes without a firewall", pass(true))
 			c.set(t, tp.node)
 			eventually(t, "the firewall drops it and the status says so", func() bool {
-				s := tp.lb.Status()
+				s := tp.lb.Status().Line()
 				return pass(false)() && !s.OK && strings.Contains(s.Fix, "nodectl firewall integrate "+name)
 			})
 			// Counters move with the traffic above, and are not rules.
@@ -135,7 +135,7 @@ func TestIntegrate(t *testing.T) {
 			if d := cmp.Diff(lines, integrate([]string{name}, false, false)); d != "" {
 				t.Errorf("what is done is not what the dry run said (-dry +done):\n%s", d)
 			}
-			eventually(t, "it passes with our rules", func() bool { return pass(true)() && tp.lb.Status().OK })
+			eventually(t, "it passes with our rules", func() bool { return pass(true)() && tp.lb.Status().Line().OK })
 			if again := integrate([]string{name}, false, false); len(again) != 0 {
 				t.Errorf("the same again does %q", again)
 			}

@@ -130,7 +130,7 @@ func TestGateInKernel(t *testing.T) {
 	set := func(v *state.View, rev uint64) {
 		v.Rev = rev
 		tp.lb.Set(v, gateLocal())
-		eventually(t, "the view is applied", func() bool { return tp.lb.Status().Applied == rev })
+		eventually(t, "the view is applied", func() bool { return tp.lb.Status().Line().Applied == rev })
 	}
 	plain := func(want ...string) string { return tp.w1.call("tcp", "10.244.1.2:8080", want...) }
 	for i, p := range []state.Phase{state.PhaseCarry, state.PhaseOn, state.PhaseOff, state.PhaseOn} {

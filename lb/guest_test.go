@@ -23,7 +23,7 @@ func TestGuests(t *testing.T) {
 		local.Guests = Guests{Reserved: reserved, Ports: []GuestPort{
 			{"p1", []string{one.from.String()}}, {"p2", []string{two.from.String()}}}}
 		tp.lb.Set(state.NewView(state.View{Rev: rev, Self: selfID, Networks: testView().Networks}, leases, nil), local)
-		eventually(t, "the view is applied", func() bool { s := tp.lb.Status(); return s.OK && s.Applied == rev })
+		eventually(t, "the view is applied", func() bool { s := tp.lb.Status().Line(); return s.OK && s.Applied == rev })
 	}
 	set()
 	wires := map[string]*wire{"one": tp.w1.wire("eth0"), "two": tp.w2.wire("eth0")}

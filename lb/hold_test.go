@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/api"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/lb/hostfw"
 )
@@ -54,9 +54,9 @@ func TestHold(t *testing.T) {
 	}
 	fw := hostfw.New(hostfw.Options{Logger: slog.New(slog.DiscardHandler)})
 	fw.Check(k.Conn, hostfw.Devices{Bridges: []string{"nn-pods"}, IPv6: true})
-	var status api.SubsystemStatus
-	if fw.AddStatus(&status); status.Error != "" {
-		t.Errorf("taken for a firewall: %s", status.Error)
+	var status health.Report
+	if fw.AddStatus(&status); status.Line().Error != "" {
+		t.Errorf("taken for a firewall: %s", status.Line().Error)
 	}
 	s.do(func() {
 		if drops, err := hostfw.InputDrops([]hostfw.Port{{Proto: "tcp", Number: 7946}}); err != nil || len(drops) != 0 {

@@ -18,7 +18,7 @@ func TestRepairElements(t *testing.T) {
 	tp := newTopology(t, testView())
 	tp.node.nft("table inet other {\n set s { type ipv4_addr; elements = { 192.0.2.9 }; }\n chain c { ip saddr @s counter drop; }\n}\n", "-f", "-")
 	other := tp.node.nft("", "-j", "list", "table", "inet", "other")
-	eventually(t, "settled", func() bool { return tp.lb.Status().OK })
+	eventually(t, "settled", func() bool { return tp.lb.Status().Line().OK })
 	whole := tp.node.nft("", "-s", "list", "ruleset")
 	for _, cmd := range []string{
 		"delete element inet nodenet vips { 10.96.0.20 }",

@@ -212,7 +212,7 @@ func TestOrigin(t *testing.T) {
 			v := state.NewView(state.View{Rev: rev, Self: selfID, Networks: testView().Networks}, kind.ends, nil)
 			local.Guests = kind.guests
 			tp.lb.Set(v, local)
-			eventually(t, "the view is applied", func() bool { s := tp.lb.Status(); return s.OK && s.Applied == rev })
+			eventually(t, "the view is applied", func() bool { s := tp.lb.Status().Line(); return s.OK && s.Applied == rev })
 			for i, tt := range tests {
 				last := own.of(0x88b5, byte(i), 99) // a protocol for experiments
 				from.send(tt.frame)

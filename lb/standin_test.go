@@ -61,7 +61,7 @@ func TestStandIn(t *testing.T) {
 	l := testLocal()
 	l.StandIns = []netip.Addr{addr("10.244.1.2"), addr("fd00:10:244::102")}
 	tp.lb.Set(state.NewView(state.View{Rev: 2}, nil, nil), l)
-	eventually(t, "the stand-ins are known", func() bool { return tp.lb.Status().Applied == 2 })
+	eventually(t, "the stand-ins are known", func() bool { return tp.lb.Status().Line().Applied == 2 })
 	answered("dns")
 	tp.halt()
 	answered("far")

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"nodenet/api"
+	"nodenet/internal/health"
 	"nodenet/lb/nft"
 	"nodenet/spec/word"
 )
@@ -23,25 +23,22 @@ func fixFor(err error) string {
 	return "see the log; the same change is retried every 10 seconds"
 }
 
+var lbNotice = health.Warning("lb-notice")
+
 // Status reports the newest outcome.
-func (b *LB) Status() api.SubsystemStatus {
+func (b *LB) Status() health.Report {
 	s := b.loop.Status()
 	warnings := b.allWarnings()
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	s.Detail = fmt.Sprintf("%s, %s", word.Count(b.sizes[0], "service"), word.Count(b.sizes[1], "backend"))
+	s.Summary = fmt.Sprintf("%s, %s", word.Count(b.sizes[0], "service"), word.Count(b.sizes[1], "backend"))
 	if !b.changed.IsZero() {
-		s.Detail += ", applied " + ago(time.Since(b.changed)) + " ago"
+		s.Summary += ", applied " + ago(time.Since(b.changed)) + " ago"
 	}
 	if n := len(b.cache.Attached()); n > 0 {
-		s.Detail += ", flow cache on " + word.Count(n, "link")
+		s.Summary += ", flow cache on " + word.Count(n, "link")
 	}
-	if len(warnings) > 0 {
-		s.Detail += "; " + warnings[0]
-		if n := len(warnings) - 1; n > 0 {
-			s.Detail += fmt.Sprintf(" (and %d more)", n)
-		}
-	}
+	s.AddEach(lbNotice, warnings, "")
 	b.AddStatus(&s)
 	return s
 }

@@ -212,7 +212,7 @@ func (tp *topology) set(v *state.View) {
 	tp.t.Helper()
 	tp.lb.Set(v, testLocal())
 	eventually(tp.t, "the view is applied", func() bool {
-		s := tp.lb.Status()
+		s := tp.lb.Status().Line()
 		return s.OK && s.Applied == v.Rev
 	})
 }

@@ -171,7 +171,7 @@ func TestRepair(t *testing.T) {
 	}
 	t.Run("foreign changes are none of ours", func(t *testing.T) {
 		tp.node.nft("", "add", "table", "inet", "other")
-		eventually(t, "noticed", func() bool { return tp.lb.Status().OK })
+		eventually(t, "noticed", func() bool { return tp.lb.Status().Line().OK })
 		if !strings.Contains(tp.node.nft("", "list", "tables"), "inet other") {
 			t.Error("a foreign table is gone")
 		}

@@ -12,7 +12,7 @@ func TestFixIsTried(t *testing.T) {
 	status := func(part string) func() bool {
 		return func() bool {
 			tp.w1.call("tcp", "10.244.1.2:8080")
-			s := tp.lb.Status()
+			s := tp.lb.Status().Line()
 			return !s.OK && strings.Contains(s.Error, part)
 		}
 	}
@@ -24,7 +24,7 @@ func TestFixIsTried(t *testing.T) {
 	tp.node.nft("", "insert", "rule", "ip", "filter", "FORWARD", devices+"accept")
 	tp.node.nft("", "insert", "rule", "ip", "filter", "FORWARD", "ct state established accept")
 	eventually(t, "packets pass", func() bool {
-		return tp.w1.call("tcp", "10.244.1.2:8080") == "far 10.244.0.2" && tp.lb.Status().OK
+		return tp.w1.call("tcp", "10.244.1.2:8080") == "far 10.244.0.2" && tp.lb.Status().Line().OK
 	})
 	if s := tp.node.nft("", "list", "tables"); strings.Contains(s, "nodenet-trial") {
 		t.Errorf("left over:\n%s", s)
@@ -37,11 +37,11 @@ func TestRuleForTheRange(t *testing.T) {
 	tp.node.nft("table inet fw {\nchain forward {\ntype filter hook forward priority 0;\nip saddr 10.0.0.0/8 drop\n}\n}\n",
 		"-f", "-")
 	eventually(t, "the rule is noticed", func() bool {
-		s := tp.lb.Status()
+		s := tp.lb.Status().Line()
 		return !s.OK && strings.Contains(s.Error, "drops connections between workloads")
 	})
-	tp.node.nft(strings.TrimPrefix(tp.lb.Status().Fix, "nft ")+"\n", "-f", "-")
+	tp.node.nft(strings.TrimPrefix(tp.lb.Status().Line().Fix, "nft ")+"\n", "-f", "-")
 	eventually(t, "packets pass", func() bool {
-		return tp.w1.call("tcp", "10.244.1.2:8080") == "far 10.244.0.2" && tp.lb.Status().OK
+		return tp.w1.call("tcp", "10.244.1.2:8080") == "far 10.244.0.2" && tp.lb.Status().Line().OK
 	})
 }

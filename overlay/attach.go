@@ -176,7 +176,7 @@ func (o *Overlay) waitBridge(ctx context.Context, k *netlinkKernel, i *spec.Inte
 		case <-passed:
 		case <-ctx.Done():
 			err := fmt.Errorf("bridge %s %s: %w", i.Bridge, why, ctx.Err())
-			if status := o.Status(); status.Error != "" {
+			if status := o.Status().Line(); status.Error != "" {
 				err = fmt.Errorf("%w; the overlay's last error: %s", err, status.Error)
 			}
 			return nil, err

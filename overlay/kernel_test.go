@@ -211,7 +211,7 @@ func TestSecondApplyAndRestartDoNothing(t *testing.T) {
 	if diff := cmp.Diff(before, n.snapshot()); diff != "" {
 		t.Errorf("restart changed the kernel (-before +after):\n%s", diff)
 	}
-	if s := n.ov.Status(); !s.OK || s.Detail != "1 peer, 1 route, no drift" {
+	if s := n.ov.Status().Line(); !s.OK || s.Detail != "1 peer, 1 route, no drift" {
 		t.Errorf("status %+v", s)
 	}
 }
@@ -396,7 +396,7 @@ func TestThousandNodes(t *testing.T) {
 	if ops := n.ops.take(); len(ops) != 3 {
 		t.Errorf("one node less: %d operations", len(ops))
 	}
-	if s := n.ov.Status(); s.Detail != "998 peers, 998 routes, no drift" {
+	if s := n.ov.Status().Line(); s.Detail != "998 peers, 998 routes, no drift" {
 		t.Errorf("status %+v", s)
 	}
 }

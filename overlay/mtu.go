@@ -10,8 +10,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"nodenet/api"
 	"nodenet/internal/base/netns"
+	"nodenet/internal/health"
 	"nodenet/overlay/link"
 	"nodenet/spec/word"
 )
@@ -149,11 +149,15 @@ func (n *namespaces) find(id int) string {
 	return n.paths[id]
 }
 
+var (
+	workloadMTU = health.Failure("workload-mtu")
+	machineMTU  = health.Warning("vm-mtu")
+)
+
 // MTUStatus returns the line of `status` about workloads with another MTU than their network's. False: there are none.
-func (o *Overlay) MTUStatus(rev uint64) (api.SubsystemStatus, bool) {
+func (o *Overlay) MTUStatus() (r health.Report) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	s := api.SubsystemStatus{OK: true, Desired: rev, Applied: rev}
 	var ports []string
 	var first misfit
 	for _, m := range o.misfits {
@@ -162,15 +166,14 @@ func (o *Overlay) MTUStatus(rev uint64) (api.SubsystemStatus, bool) {
 				first = m
 			}
 			ports = append(ports, m.port)
-		} else if s.OK {
-			s.OK, s.Fix = false, "restart that workload: `nodectl links` shows it"
-			s.Error = fmt.Sprintf("the workload behind %s keeps the MTU %d, but network %s has %d, so large packets may "+
-				"be lost: %v", m.port, m.have, m.network, m.want, m.err)
+		} else {
+			r.Add(workloadMTU, m.port, fmt.Sprintf("the workload behind %s keeps the MTU %d, but network %s has %d, so large packets may "+
+				"be lost: %v", m.port, m.have, m.network, m.want, m.err), "restart that workload: `nodectl links` shows it")
 		}
 	}
 	if len(ports) > 0 {
-		s.Detail = fmt.Sprintf("machines behind %s may have another MTU than their network: restart them, or set %d "+
-			"inside (DHCP gives it) and run `ip link set %s mtu %[2]d`", word.List(ports, 5), first.want, first.port)
+		r.Add(machineMTU, "", fmt.Sprintf("machines behind %s may have another MTU than their network: restart them, or set %d "+
+			"inside (DHCP gives it) and run `ip link set %s mtu %[2]d`", word.List(ports, 5), first.want, first.port), "")
 	}
-	return s, len(o.misfits) > 0
+	return r
 }

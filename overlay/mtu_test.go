@@ -9,6 +9,7 @@ import (
 
 	"nodenet/overlay/link"
 	"nodenet/spec"
+	"nodenet/test/report"
 )
 
 // The main thread stays out of the tests' namespaces: /proc/PID/ns/net would lead to the one that it is in.
@@ -75,7 +76,7 @@ func TestWorkloadsFollowMTU(t *testing.T) {
 		if want := [...]int{step.want, step.want, step.want, step.want, 1300, step.tap}; got != want {
 			t.Errorf("underlay %d: MTUs %v, want %v", step.underlay, got, want)
 		}
-		s, shown := n.ov.MTUStatus(1)
+		s, shown := report.Shown(n.ov.MTUStatus())
 		if stale := step.tap != step.want; shown != stale || !s.OK ||
 			stale && !strings.Contains(s.Detail, "ip link set "+tap+" mtu 1370") {
 			t.Errorf("underlay %d: status %+v, shown: %t", step.underlay, s, shown)
@@ -95,7 +96,7 @@ func TestWorkloadsFollowMTU(t *testing.T) {
 	})
 	n.setMTU("eth0", 1500)
 	c.apply()
-	if s, _ := n.ov.MTUStatus(1); s.OK || !strings.Contains(s.Error, lost+" keeps the MTU 8950") ||
+	if s, _ := report.Shown(n.ov.MTUStatus()); s.OK || !strings.Contains(s.Error, lost+" keeps the MTU 8950") ||
 		!strings.Contains(s.Detail, "guest0") || n.mtu("guest0") != 8950 || plain.mtu("eth0") != 1450 {
 		t.Errorf("status %+v, the guest has %d, a workload %d", s, n.mtu("guest0"), plain.mtu("eth0"))
 	}

@@ -241,7 +241,7 @@ func (n *testNode) start(stateDir string) {
 func (n *testNode) set(p Plan) {
 	n.t.Helper()
 	n.ov.Set(p)
-	n.wait("the plan to be applied", func() bool { s := n.ov.Status(); return s.Applied == p.Rev && s.Error == "" })
+	n.wait("the plan to be applied", func() bool { s := n.ov.Status().Line(); return s.Applied == p.Rev && s.Error == "" })
 }
 
 // drift is how many operations undid what others had changed.
@@ -263,7 +263,7 @@ func (n *testNode) wait(what string, ok func() bool) {
 		select {
 		case <-passed:
 		case <-deadline:
-			n.t.Fatalf("%s: waited in vain for %s; status %+v", n.name, what, n.ov.Status())
+			n.t.Fatalf("%s: waited in vain for %s; status %+v", n.name, what, n.ov.Status().Line())
 		}
 	}
 }

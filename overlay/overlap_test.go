@@ -111,7 +111,7 @@ func TestOverlapsWhileRunning(t *testing.T) {
 	r := &netlink.Route{Dst: rtnl.IPNet(pfx("10.244.5.0/24")), LinkIndex: eth0, Protocol: unix.RTPROT_STATIC}
 	n.do(func() error { return netlink.RouteAdd(r) })
 	n.wait("the route to be reported", func() bool { return len(n.ov.Overlaps()) == 1 })
-	if s := n.ov.Status(); !s.OK {
+	if s := n.ov.Status().Line(); !s.OK {
 		t.Errorf("status %+v", s)
 	}
 	n.do(func() error { return netlink.RouteDel(r) })

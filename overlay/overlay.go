@@ -16,7 +16,6 @@
 package overlay
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,9 +28,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"nodenet/api"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/supervise"
+	"nodenet/internal/health"
 	"nodenet/spec/word"
 )
 
@@ -286,33 +285,30 @@ func (o *Overlay) apply(ctx context.Context, p *Plan) (ops int, obs Observed, er
 		"that nodenet owns", maxPasses)
 }
 
+var (
+	overlayIncomplete = health.Failure("overlay-incomplete")
+	uplinkLease       = health.Warning("uplink-lease")
+)
+
 // Status returns the state after the last pass. A plan's problems count as an
 // error, though the rest of the plan is applied.
-func (o *Overlay) Status() api.SubsystemStatus {
+func (o *Overlay) Status() health.Report {
 	s := o.loop.Status()
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	s.Detail = "no plan yet"
+	s.Summary = "no plan yet"
 	if o.tried != nil {
 		drift := "no drift"
 		if o.drift > 0 {
 			drift = fmt.Sprintf("%d repaired", o.drift)
 		}
 		peers, routes := o.tried.peers()
-		s.Detail = fmt.Sprintf("%s, %s, %s", word.Count(peers, "peer"), word.Count(routes, "route"), drift)
+		s.Summary = fmt.Sprintf("%s, %s, %s", word.Count(peers, "peer"), word.Count(routes, "route"), drift)
 	}
-	s.Detail = strings.Join(append([]string{s.Detail}, o.leaseNotes...), "; ")
-	if len(o.problems) == 0 {
-		return s
+	s.AddEach(uplinkLease, o.leaseNotes, "")
+	for _, p := range o.problems {
+		s.Add(overlayIncomplete, "", p.Text, p.Fix)
 	}
-	text := o.problems[0].Text
-	if n := len(o.problems); n > 1 {
-		text = fmt.Sprintf("%s (and %d more)", text, n-1)
-	}
-	if s.Error != "" {
-		text = s.Error + "; " + text
-	}
-	s.OK, s.Error, s.Fix = false, text, cmp.Or(s.Fix, o.problems[0].Fix)
 	return s
 }
 

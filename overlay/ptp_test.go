@@ -63,6 +63,6 @@ func TestPTP(t *testing.T) {
 		}
 		return netlink.LinkDel(l)
 	})
-	n.wait("the repair", func() bool { s := n.ov.Status(); return n.drift() > drift && s.OK })
+	n.wait("the repair", func() bool { s := n.ov.Status().Line(); return n.drift() > drift && s.OK })
 	check()
 }

@@ -160,7 +160,7 @@ func TestRandomTransitions(t *testing.T) {
 			if ops := tr.take(); len(ops) != 0 {
 				t.Fatalf("applied twice, the second time did %v", ops)
 			}
-			if s := o.Status(); s.Applied != p.Rev {
+			if s := o.Status().Line(); s.Applied != p.Rev {
 				t.Fatalf("status %+v", s)
 			}
 			for _, r := range o.Routes() {
@@ -230,7 +230,7 @@ func TestErrorDoesNotStopTheRest(t *testing.T) {
 	if _, ok := k.routes[routeKey{prefix: pfx("10.244.2.0/24")}]; ok {
 		t.Error("the foreign route was replaced")
 	}
-	s := o.Status()
+	s := o.Status().Line()
 	if s.OK || s.Applied != 0 || s.Desired != 7 || s.Fix == "" {
 		t.Errorf("status %+v", s)
 	}
@@ -284,7 +284,7 @@ func TestRunBacksOff(t *testing.T) {
 		o.opMu.Unlock()
 		time.Sleep(31 * time.Second)
 		synctest.Wait()
-		if s := o.Status(); len(tr.take()) == 0 || !strings.Contains(s.Detail, "repaired") {
+		if s := o.Status().Line(); len(tr.take()) == 0 || !strings.Contains(s.Detail, "repaired") {
 			t.Errorf("after the tick: %+v", s)
 		}
 		cancel()
@@ -383,10 +383,10 @@ func TestPanicEndsOnePass(t *testing.T) {
 		t.Fatal(err)
 	}
 	o.Set(Derive(testView(spec.OverlayVXLAN, "10.244.1.0/24"), testLocal()))
-	if err := o.loop.Pass(t.Context()); err == nil || !strings.Contains(part.Trouble(), "oops") || o.Status().OK {
-		t.Errorf("after the panic: %v, %q, %+v", err, part.Trouble(), o.Status())
+	if err := o.loop.Pass(t.Context()); err == nil || !strings.Contains(part.Trouble(), "oops") || o.Status().Line().OK {
+		t.Errorf("after the panic: %v, %q, %+v", err, part.Trouble(), o.Status().Line())
 	}
-	if err := o.loop.Pass(t.Context()); err != nil || !o.Status().OK {
-		t.Errorf("the next pass: %v, %+v", err, o.Status())
+	if err := o.loop.Pass(t.Context()); err != nil || !o.Status().Line().OK {
+		t.Errorf("the next pass: %v, %+v", err, o.Status().Line())
 	}
 }

@@ -61,7 +61,7 @@ func TestDriftIsRepaired(t *testing.T) {
 			drift := n.drift()
 			n.do(tt.breakIt)
 			// Events wake the reconciler: far sooner than its tick.
-			n.wait("the repair", func() bool { s := n.ov.Status(); return n.drift() > drift && s.OK })
+			n.wait("the repair", func() bool { s := n.ov.Status().Line(); return n.drift() > drift && s.OK })
 			mustAsk(t, a, "10.244.2.2:7", "10.244.1.2")
 		})
 	}
@@ -205,8 +205,8 @@ func TestForeignObjectsAreRespected(t *testing.T) {
 	}
 	n.start(t.TempDir())
 	n.ov.Set(c.plan(0))
-	n.wait("the report", func() bool { return strings.Contains(n.ov.Status().Error, "route 10.244.2.0/24") })
-	s := n.ov.Status()
+	n.wait("the report", func() bool { return strings.Contains(n.ov.Status().Line().Error, "route 10.244.2.0/24") })
+	s := n.ov.Status().Line()
 	if s.OK || !strings.Contains(s.Error, "nodenet did not make its bridge nn-pods") || !strings.Contains(s.Error, "route 10.244.2.0/24") || s.Fix == "" {
 		t.Errorf("status %+v", s)
 	}
@@ -242,7 +242,7 @@ func TestForeignObjectsAreRespected(t *testing.T) {
 	})
 	<-changed
 	n.ov.Set(c.plan(0))
-	n.wait("the report", func() bool { return strings.Contains(n.ov.Status().Error, "did not make its bridge nn-pods") })
+	n.wait("the report", func() bool { return strings.Contains(n.ov.Status().Line().Error, "did not make its bridge nn-pods") })
 	if own, err := n.ov.Owns(n.index("nn-pods")); own || err != nil {
 		t.Errorf("owns a bridge of somebody else: %v, %v", own, err)
 	}

@@ -160,7 +160,7 @@ func TestUplinkWithLease(t *testing.T) {
 	h := newUplinkHost(t, "ip address add 192.168.1.11/24 dev eth0 valid_lft 86400 preferred_lft 86400")
 	h.plan("eth0")
 	h.want("ip -4 address show nn-lan", "valid_lft forever")
-	if s := h.o.Status(); !strings.Contains(s.Detail, "192.168.1.11 came by DHCP") {
+	if s := h.o.Status().Line(); !strings.Contains(s.Detail, "192.168.1.11 came by DHCP") {
 		t.Errorf("status %+v", s)
 	}
 	h.plan()

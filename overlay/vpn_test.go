@@ -137,8 +137,8 @@ func TestRulesOfOthers(t *testing.T) {
 			for packet, want := range tt.ways {
 				n.leaves(packet, want)
 			}
-			if found := n.ov.Overlaps(); len(found) != tt.overlaps || !n.ov.Status().OK {
-				t.Errorf("overlaps %v, status %+v", found, n.ov.Status())
+			if found := n.ov.Overlaps(); len(found) != tt.overlaps || !n.ov.Status().Line().OK {
+				t.Errorf("overlaps %v, status %+v", found, n.ov.Status().Line())
 			}
 			n.shell(`ip rule | grep -vE 'proto 78|^(0|3276[67]):' | tr -d : |
 				while read -r pref rule; do ip rule del pref $pref $rule; done
@@ -155,18 +155,18 @@ func TestRulesOfOthers(t *testing.T) {
 func TestRuleWithoutRoomBeforeIt(t *testing.T) {
 	n := newGuestNode(t)
 	n.shell("ip rule add pref 2 not fwmark 51820 lookup 9")
-	if n.follow(); !n.ov.Status().OK {
-		t.Fatalf("with an empty table: %+v", n.ov.Status())
+	if n.follow(); !n.ov.Status().Line().OK {
+		t.Fatalf("with an empty table: %+v", n.ov.Status().Line())
 	}
 	n.shell("ip route add 10.0.0.0/8 dev vpn table 9")
 	n.follow()
-	s := n.ov.Status()
+	s := n.ov.Status().Line()
 	if s.OK || !strings.Contains(s.Error, "rule 2 ") || !strings.Contains(s.Error, "10.0.0.0/8") {
 		t.Fatalf("status %+v", s)
 	}
 	n.shell(s.Fix)
-	if n.follow(); !n.ov.Status().OK {
-		t.Errorf("after %s: %+v", s.Fix, n.ov.Status())
+	if n.follow(); !n.ov.Status().Line().OK {
+		t.Errorf("after %s: %+v", s.Fix, n.ov.Status().Line())
 	}
 	n.leaves(toFar, "dev nv-pods")
 	n.leaves("10.9.0.1", "dev vpn")
@@ -184,19 +184,19 @@ func TestNodeLostToVPN(t *testing.T) {
 		n := newGuestNode(t)
 		n.c.view.Nodes = append(n.c.view.Nodes, node(id4, "node4", "198.51.100.4", lan2, "10.244.4.0/24"))
 		n.shell(setUp)
-		if n.follow(); !n.ov.Status().OK {
-			t.Errorf("%s: while it is alive: %+v", setUp, n.ov.Status())
+		if n.follow(); !n.ov.Status().Line().OK {
+			t.Errorf("%s: while it is alive: %+v", setUp, n.ov.Status().Line())
 		}
 		n.c.view.Nodes[2].State = state.Dead
 		n.follow()
-		s := n.ov.Status()
+		s := n.ov.Status().Line()
 		if s.OK != (want == "") || !strings.Contains(s.Error, want) {
 			t.Fatalf("%s: status %+v, want %q", setUp, s, want)
 		}
 		if !s.OK {
 			n.shell(strings.Split(s.Fix, "; or ")[0])
-			if n.follow(); !n.ov.Status().OK {
-				t.Errorf("after %s: %+v", s.Fix, n.ov.Status())
+			if n.follow(); !n.ov.Status().Line().OK {
+				t.Errorf("after %s: %+v", s.Fix, n.ov.Status().Line())
 			}
 			n.leaves("198.51.100.4", "dev eth0")
 		}

@@ -146,7 +146,7 @@ func (n *Node) lookAtAll(t *testing.T, log *record) {
 				return name + " " + text
 			}
 		}
-		if s := n.lb.Status(); s.Error != "" {
+		if s := n.lb.Status().Line(); s.Error != "" {
 			return "lb: " + s.Error
 		}
 		return ""

@@ -187,8 +187,8 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	n.explainer = explain.New(explain.Options{
 		Env: n.Env, Links: n.overlay, Owner: n.space.Explain, Attachment: n.attachments.Attachment, Service: n.services.Show,
 		Trace: n.rules.Trace, Nodes: n.peers, HostAddrs: hostaddr.IPs, Use: n.networkStatus, Policies: n.policies,
-		Subsystems: func(v *state.View) []api.SubsystemStatus { return n.parts.status(v) },
-		WebRoutes:  n.webRoutes.List, WebTrace: n.webTrace, Query: n.names.Query, Resolver: n.resolver,
+		Health:    n.verdict,
+		WebRoutes: n.webRoutes.List, WebTrace: n.webTrace, Query: n.names.Query, Resolver: n.resolver,
 		Refused: refusedByPeer,
 	})
 	n.doctor = doctor.New(doctor.Options{
@@ -198,7 +198,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		Others:     []func() []api.Check{n.ports.Checks},
 		Probe:      n.ports.Probe,
 		Resolvers:  resolvers,
-		Programmed: func() bool { s := n.overlay.Status(); return s.OK && s.Applied > 0 && n.IsDeclared() },
+		Programmed: func() bool { s := n.overlay.Status().Line(); return s.OK && s.Applied > 0 && n.IsDeclared() },
 	})
 	n.deadNodes = deadnode.New(deadnode.Options{View: func() *state.View { return n.Store.Snapshot().View() },
 		Log: n.Log.With("part", "dead nodes"), Flows: conntrack.Table{}, End: n.lb.End})

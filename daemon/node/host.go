@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"nodenet/api"
 	"nodenet/config"
 	"nodenet/internal/base/hostaddr"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/overlay"
 	"nodenet/overlay/host"
@@ -131,19 +131,20 @@ func (h *ownAddrs) find() (l host.Net, err error) {
 	return l, err
 }
 
+var addressMissing = health.Failure("address-missing")
+
 // status is a line of the status while the node's address is missing.
-func (h *ownAddrs) status(rev uint64) (api.SubsystemStatus, bool) {
+func (h *ownAddrs) status() (r health.Report) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.err == nil {
-		return api.SubsystemStatus{}, false
+		return r
 	}
-	s := api.SubsystemStatus{Name: "address", Desired: rev, Applied: rev,
-		Error: h.err.Error() + ": other nodes do not reach this one",
-		Fix:   "see `ip address`: is the network card there, and did DHCP give it an address?"}
+	fix := "see `ip address`: is the network card there, and did DHCP give it an address?"
 	if h.fixed() {
-		s.Fix = "give an interface this address again; or correct or remove the line in the node block, and restart " +
+		fix = "give an interface this address again; or correct or remove the line in the node block, and restart " +
 			"the daemon"
 	}
-	return s, true
+	r.Add(addressMissing, "", h.err.Error()+": other nodes do not reach this one", fix)
+	return r
 }

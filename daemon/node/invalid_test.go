@@ -68,7 +68,8 @@ func TestPanicOfOneComponent(t *testing.T) {
 	n.parts.of("drains").Do(func() { panic("oops") })
 	n.sync.apply(n.Store.Snapshot())
 	red := map[string]bool{}
-	for _, s := range n.parts.status(n.Store.Snapshot().View()) {
+	lines, _ := n.verdict(n.Store.Snapshot())
+	for _, s := range lines {
 		if strings.Contains(s.Error, "oops") && !s.OK && s.Fix != "" {
 			red[s.Name] = true
 		}

@@ -1,14 +1,19 @@
 package node
 
 import (
+	"cmp"
 	"path/filepath"
+	"slices"
+	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"nodenet/api"
 	"nodenet/daemon/controller/events"
 	"nodenet/daemon/controller/traffic"
+	"nodenet/daemon/diag/findings"
 	"nodenet/daemon/statedir"
+	"nodenet/internal/health"
 )
 
 // openMonitoring makes the history, and the metrics about the node as a whole.
@@ -16,8 +21,12 @@ func (n *Node) openMonitoring(reg *prometheus.Registry) {
 	env := n.Env
 	env.Log, env.Part = n.Log.With("part", "events"), n.parts.of("events")
 	n.events = events.New(events.Options{Env: env, File: filepath.Join(n.dir, statedir.EventsFile), Version: n.opts.Version,
-		Busy:   func() bool { return n.gossip.Busy() },
-		Status: func() []api.SubsystemStatus { return n.parts.status(n.Store.Snapshot().View()) }})
+		Busy: func() bool { return n.gossip.Busy() },
+		Problems: func() []api.Problem { // nodes, services and paths have events of their own
+			return slices.DeleteFunc(n.problems(), func(p api.Problem) bool {
+				return findings.OfCluster(p.Part) || p.Part == "paths" || p.Part == events.CutLine
+			})
+		}})
 	n.traffic = &traffic.Traffic{Env: n.Env, Read: n.lb.Traffic}
 	reg.MustRegister(statusMetrics{n})
 }
@@ -35,6 +44,9 @@ func (n *Node) wayChanged(peer, problem string) {
 type statusMetrics struct{ *Node }
 
 var (
+	problemsDesc = prometheus.NewDesc("nodenet_problems",
+		"Current problems of `nodectl status`, without those that another one causes.",
+		[]string{"code", "severity", "subject"}, nil)
 	statusDesc = prometheus.NewDesc("nodenet_status_ok",
 		"1 if a line of `nodectl status` is well, else 0.", []string{"part"}, nil)
 	conflictsDesc = prometheus.NewDesc("nodenet_status_conflicts",
@@ -45,6 +57,7 @@ var (
 
 // Describe implements prometheus.Collector.
 func (statusMetrics) Describe(ch chan<- *prometheus.Desc) {
+	ch <- problemsDesc
 	ch <- statusDesc
 	ch <- conflictsDesc
 	ch <- unavailableDesc
@@ -55,7 +68,11 @@ func (m statusMetrics) Collect(ch chan<- prometheus.Metric) {
 	sn := m.Store.Snapshot()
 	v := sn.View()
 	ok := map[string]float64{}
-	for _, s := range m.parts.status(v) { // two lines may have one name
+	lines, problems := m.verdict(sn)
+	for labels, count := range problemSeries(problems) {
+		ch <- prometheus.MustNewConstMetric(problemsDesc, prometheus.GaugeValue, count, labels[:]...)
+	}
+	for _, s := range lines { // two lines may have one name
 		if _, seen := ok[s.Name]; !s.OK {
 			ok[s.Name] = 0
 		} else if !seen {
@@ -65,10 +82,29 @@ func (m statusMetrics) Collect(ch chan<- prometheus.Metric) {
 	for part, value := range ok {
 		ch <- prometheus.MustNewConstMetric(statusDesc, prometheus.GaugeValue, value, part)
 	}
-	ch <- prometheus.MustNewConstMetric(conflictsDesc, prometheus.GaugeValue, float64(len(m.conflicts(sn))))
+	ch <- prometheus.MustNewConstMetric(conflictsDesc, prometheus.GaugeValue, float64(len(conflictsIn(problems))))
 	for s := range v.Services() {
 		if s.External == "" && !events.Serves(s) {
 			ch <- prometheus.MustNewConstMetric(unavailableDesc, prometheus.GaugeValue, 1, s.Namespace, s.Name)
 		}
 	}
+}
+
+// maxSubjects bounds the series of one code. Further problems are counted without a subject.
+const maxSubjects = 10
+
+// problemSeries counts problems by the labels of problemsDesc.
+func problemSeries(problems []api.Problem) map[[3]string]float64 {
+	series, seen := map[[3]string]float64{}, map[string]int{}
+	for _, p := range health.Roots(problems) {
+		labels := [3]string{p.Code, p.Severity, cmp.Or(p.Subject, p.Part)}
+		if seen[p.Code]++; seen[p.Code] > maxSubjects {
+			labels[2] = ""
+		}
+		for i := range labels {
+			labels[i] = strings.ToValidUTF8(labels[i], "?")
+		}
+		series[labels]++
+	}
+	return series
 }

@@ -4,25 +4,22 @@ import (
 	"fmt"
 	"log/slog"
 
-	"nodenet/api"
 	"nodenet/config"
+	"nodenet/internal/health"
 	"nodenet/overlay"
 	"nodenet/overlay/host"
 	"nodenet/spec"
 )
 
+var rangeOverlap = health.Failure("range-overlap")
+
 // overlapStatus is the line of the status for routes and addresses of the host
-// inside nodenet's ranges; false: there are none.
-func overlapStatus(found []overlay.Overlap, rev uint64) (api.SubsystemStatus, bool) {
-	if len(found) == 0 {
-		return api.SubsystemStatus{}, false
+// inside nodenet's ranges.
+func overlapStatus(found []overlay.Overlap) (r health.Report) {
+	for _, o := range found {
+		r.Add(rangeOverlap, "", o.String(), overlay.OverlapFix)
 	}
-	s := api.SubsystemStatus{Name: "ranges", Desired: rev, Applied: rev, Error: found[0].String(),
-		Fix: overlay.OverlapFix}
-	if more := len(found) - 1; more > 0 {
-		s.Error += fmt.Sprintf(" (and %d more)", more)
-	}
-	return s, true
+	return r
 }
 
 // firstOverlaps looks for overlaps before the overlay does: the balancer drops packets

@@ -3,7 +3,6 @@ package node
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"log/slog"
 	"math"
 	"slices"
@@ -13,6 +12,7 @@ import (
 	"nodenet/api"
 	"nodenet/gossip"
 	"nodenet/internal/base/supervise"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 )
 
@@ -21,6 +21,8 @@ import (
 type parts struct {
 	log  *slog.Logger
 	list []part // see Node.list
+
+	registry health.Registry
 
 	mu     sync.Mutex
 	byName map[string]*supervise.Part
@@ -99,8 +101,8 @@ func (p *parts) handlers() map[string]gossip.Handler {
 	return out
 }
 
-// status returns the lines of `nodectl status`.
-func (p *parts) status(v *state.View) (lines []api.SubsystemStatus) {
+// reports returns what the parts publish, in the order of the list.
+func (p *parts) reports(v *state.View) (lines []health.Report) {
 	for _, t := range p.list {
 		if t.status == nil {
 			continue
@@ -117,7 +119,7 @@ const fixPanic = "please report it with the stack in the daemon's log; if it com
 
 // troubles marks the subsystems that panicked recently, and adds a line for each task
 // that did.
-func (p *parts) troubles(list []api.SubsystemStatus, rev uint64) []api.SubsystemStatus {
+func (p *parts) troubles(list []health.Report, rev uint64) []health.Report {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	shown := len(list)
@@ -126,16 +128,12 @@ func (p *parts) troubles(list []api.SubsystemStatus, rev uint64) []api.Subsystem
 		if text == "" {
 			continue
 		}
-		i := slices.IndexFunc(list[:shown], func(s api.SubsystemStatus) bool { return s.Name == name })
+		i := slices.IndexFunc(list[:shown], func(s health.Report) bool { return s.Name == name })
 		if i < 0 {
-			list = append(list, api.SubsystemStatus{Name: name, Desired: rev, Applied: rev, Error: text, Fix: fixPanic})
-			continue
+			i, list = len(list), append(list, health.Report{Name: name, Desired: rev, Applied: rev})
 		}
-		if list[i].Error != "" {
-			text = fmt.Sprintf("%s; %s", text, list[i].Error)
-		}
-		list[i].OK, list[i].Error, list[i].Fix = false, text, cmp.Or(list[i].Fix, fixPanic)
+		list[i].Problems = append([]api.Problem{health.Panicked.Problem("", text, fixPanic)}, list[i].Problems...)
 	}
-	slices.SortFunc(list[shown:], func(a, b api.SubsystemStatus) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(list[shown:], func(a, b health.Report) int { return strings.Compare(a.Name, b.Name) })
 	return list
 }

@@ -5,15 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"strings"
 	"time"
 
 	"nodenet/api"
 	"nodenet/daemon/controller/declare"
 	"nodenet/daemon/controller/members"
-	"nodenet/daemon/controller/space"
 	"nodenet/daemon/statedir"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/spec"
@@ -41,21 +40,24 @@ func (n *Node) status(context.Context) (*api.Status, error) {
 	for i := range v.Networks {
 		s.Networks = append(s.Networks, n.networkStatus(sn, v, &v.Networks[i]))
 	}
-	s.Subsystems = n.parts.status(v)
-	s.Invalid = declare.InvalidRecords(v)
-	s.Conflicts = n.conflicts(sn)
+	s.Subsystems, s.Problems = n.verdict(sn)
+	s.Invalid, s.Conflicts = declare.InvalidRecords(v), conflictsIn(s.Problems)
 	return s, nil
 }
 
-func (n *Node) conflicts(sn *state.Snapshot) []string {
-	list := slices.Concat(n.health.Faults(), n.certs.Faults(), n.webRoutes.Conflicts())
-	for _, c := range n.space.Conflicts(sn, sn.View()) {
-		list = append(list, space.ConflictText(&c))
+// peers returns the other nodes with the paths to them.
+func (n *Node) peers(v *state.View) []api.Peer {
+	out := n.membership(v)
+	for i := range out {
+		p, id := &out[i], state.NodeID(out[i].ID)
+		via, mtu := n.overlay.PeerVia(id)
+		p.Via, p.MTU, p.Path, p.Encrypted = strings.Join(via, ","), mtu, n.paths.Path(id), n.mesh.Way(id)
 	}
-	return list
+	return out
 }
 
-func (n *Node) peers(v *state.View) []api.Peer {
+// membership returns the other nodes as gossip sees them.
+func (n *Node) membership(v *state.View) []api.Peer {
 	known := map[state.NodeID]api.Peer{}
 	for _, p := range n.gossip.Peers() {
 		known[p.ID] = members.PeerOf(&p)
@@ -68,9 +70,6 @@ func (n *Node) peers(v *state.View) []api.Peer {
 		p := known[nv.ID]
 		p.Name, p.ID, p.State, p.Since = nv.Name, string(nv.ID), nv.State.String(), spec.TimeOf(nv.Since)
 		p.Address, p.Version, p.Drained = nv.Advertise, nv.Version, nv.DrainedSince()
-		via, mtu := n.overlay.PeerVia(nv.ID)
-		p.Via, p.MTU, p.Path = strings.Join(via, ","), mtu, n.paths.Path(nv.ID)
-		p.Encrypted = n.mesh.Way(nv.ID)
 		out = append(out, p)
 	}
 	return out
@@ -98,47 +97,47 @@ func (n *Node) networkStatus(sn *state.Snapshot, v *state.View, nw *state.Networ
 	return out
 }
 
-func (n *Node) gossipStatus(v *state.View) (api.SubsystemStatus, bool) {
+func (n *Node) gossipStatus(v *state.View) health.Report {
 	g := n.gossip.Status()
-	s := g.SubsystemStatus
-	s.Applied = v.Rev
-	if !s.OK && g.Connected == 0 && len(g.Refused) == 0 {
-		n.doctor.ExplainIsolation(&s, v, n.host.now().OnLink)
+	if g.Failed() && g.Connected == 0 && len(g.Refused) == 0 {
+		n.doctor.ExplainIsolation(&g.Problems[0], v, n.host.now().OnLink)
 	}
-	return s, true
+	return g.Report
 }
 
-func (n *Node) announceStatus(*state.View) (api.SubsystemStatus, bool) {
+func (n *Node) announceStatus(*state.View) (health.Report, bool) {
 	s := n.announce.Status()
-	return s, len(n.announce.Addresses()) > 0 || s.Error != ""
+	return s, len(n.announce.Addresses()) > 0 || s.Failed()
 }
 
-// horizonStatus reports that the store gave up a tombstone horizon in the future.
-func (n *Node) horizonStatus(v *state.View) (api.SubsystemStatus, bool) {
-	r := n.Store.HorizonReset()
-	if r == nil {
-		return api.SubsystemStatus{}, false
-	}
-	return api.SubsystemStatus{OK: true, Applied: v.Rev, Detail: fmt.Sprintf(
-		"this node's clock was wrong: the tombstone horizon, in the future at %s, was given up at %s",
-		r.Was.Time().UTC().Format(time.RFC3339), r.At.UTC().Format(time.RFC3339))}, true
-}
+var (
+	clockWasWrong = health.Warning("clock-was-wrong")
+	diskFailed    = health.Failure("disk-failed")
+	healthPort    = health.Failure("health-port")
+)
 
-// saveStatus reports that the store cannot write to the disk.
-func (n *Node) saveStatus(v *state.View) (api.SubsystemStatus, bool) {
-	problem, fix := "", "make room in "+n.dir+" and check that its disk is writable"
+// storeStatus reports that the store cannot write to the disk, or gave up a tombstone horizon in the future.
+func (n *Node) storeStatus() (r health.Report) {
+	const meanwhile = "; health changes and removals still reach the cluster, and are saved when the disk works again"
+	fix := "make room in " + n.dir + " and check that its disk is writable"
 	switch err := n.Store.SaveError(); {
 	case errors.Is(err, state.ErrStalled):
 		fix = "check the disk of " + n.dir + " for errors and load (dmesg, iostat)"
 		fallthrough
 	case err != nil:
-		problem = "the last write failed, nothing new can be accepted: " + err.Error()
+		r.Add(diskFailed, "", "the last write failed, nothing new can be accepted: "+err.Error(), fix+meanwhile)
 	case statedir.Full(n.dir): // small writes still succeed, in free pages of the file
-		problem = "no space left on the disk of " + n.dir
-	default:
-		return api.SubsystemStatus{}, false
+		r.Add(diskFailed, "", "no space left on the disk of "+n.dir, fix+meanwhile)
 	}
-	return api.SubsystemStatus{Applied: v.Rev, Error: problem,
-		Fix: fix + "; health changes and removals still reach the cluster, and are saved when the disk works again",
-	}, true
+	if h := n.Store.HorizonReset(); h != nil {
+		r.Add(clockWasWrong, "", fmt.Sprintf(
+			"this node's clock was wrong: the tombstone horizon, in the future at %s, was given up at %s",
+			h.Was.Time().UTC().Format(time.RFC3339), h.At.UTC().Format(time.RFC3339)), "set the clock with NTP")
+	}
+	return r
+}
+
+func (n *Node) healthPortStatus() (r health.Report) {
+	r.AddEach(healthPort, n.health.Faults(), "")
+	return r
 }

@@ -92,9 +92,9 @@ func (s *syncer) run(ctx context.Context) error {
 
 // applyLocal looks at the host again and applies what follows from it.
 func (s *syncer) applyLocal() {
-	before, _ := s.host.status(0)
+	before := s.host.status().Line()
 	_ = s.host.look()
-	if now, missing := s.host.status(0); missing && now != before {
+	if now := s.host.status().Line(); !now.OK && now != before {
 		s.Log.Warn(now.Error, "fix", now.Fix)
 	}
 	s.observeClients()
@@ -153,5 +153,5 @@ func (n *Node) setDHCP6(in *input) {
 // ready reports whether the node serves: its own records are written and the
 // kernel holds what they ask for.
 func (n *Node) ready() bool {
-	return n.IsDeclared() && n.overlay.Status().OK && n.lb.Status().OK
+	return n.IsDeclared() && n.overlay.Status().Line().OK && n.lb.Status().Line().OK
 }

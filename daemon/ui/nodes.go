@@ -1,6 +1,7 @@
 package ui
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -143,7 +144,8 @@ func (l *look) nodeDetail(name string, d *detail) {
 func (l *look) partsTable(name string, st *api.Status) table {
 	var rows []row
 	for _, s := range st.Subsystems {
-		r := row{Key: s.Name, Level: well, Cells: []cell{text(s.Name), prose(sentences(s.Error, s.Fix, s.Detail))}}
+		r := row{Key: s.Name, Level: cmp.Or(level(s.Severity), well),
+			Cells: []cell{text(s.Name), prose(sentences(s.Error, s.Fix, s.Detail))}}
 		if !s.OK {
 			r.Level = failing
 		}

@@ -14,9 +14,9 @@ import (
 	"sync"
 	"time"
 
-	"nodenet/api"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/supervise"
+	"nodenet/internal/health"
 	"nodenet/spec/word"
 )
 
@@ -168,32 +168,31 @@ func (b *bridge) listensOn(index int) bool {
 	return !b.ended && b.ifi.Index == index
 }
 
+var (
+	notServed = health.Failure("dhcp6-not-served")
+	impaired  = health.Failure("dhcp6-impaired")
+)
+
 // Status lists the networks that are served, and the problems; false: no network asks for IPv6.
-func (s *Server) Status() (api.SubsystemStatus, bool) {
+func (s *Server) Status() (health.Report, bool) {
 	st := s.loop.Status()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var details, errs []string
-	if st.Error != "" {
-		errs = append(errs, st.Error)
-	}
+	var details []string
 	for _, network := range slices.Sorted(maps.Keys(s.missing)) {
-		st.OK, st.Applied, st.Fix = false, 0, "see the lines of dhcp and the overlay"
+		st.Applied = 0
 		details = append(details, network+": not served")
-		errs = append(errs, fmt.Sprintf("network %s: %v", network, s.missing[network]))
+		st.Add(notServed, network, fmt.Sprintf("network %s: %v", network, s.missing[network]),
+			"see the lines of dhcp and the overlay")
 	}
 	for _, network := range slices.Sorted(maps.Keys(s.bridges)) {
 		served, problems := s.bridges[network].report()
 		details = append(details, network+": offered to "+word.Count(served, "machine"))
-		if len(problems) > 0 {
-			text := "network " + network + ": " + problems[0].text
-			if len(problems) > 1 {
-				text += fmt.Sprintf(" (and %d more)", len(problems)-1)
-			}
-			errs, st.Fix = append(errs, text), cmp.Or(st.Fix, problems[0].fix)
+		for _, p := range problems {
+			st.Add(impaired, network, "network "+network+": "+p.text, p.fix)
 		}
 	}
-	st.Detail, st.Error = strings.Join(details, "; "), strings.Join(errs, "; ")
+	st.Summary = strings.Join(details, "; ")
 	return st, len(details) > 0
 }
 

@@ -21,6 +21,7 @@ import (
 	"nodenet/api"
 	"nodenet/ingress/certs/dns01"
 	"nodenet/internal/controller"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -56,7 +57,7 @@ type Certs struct {
 	issued    map[string]*tls.Certificate // by the authority, by name or address
 	public    map[string]public           // from a public one, see readPublic
 	files     map[[2]string]pair
-	faults    []string
+	faults    []api.Problem
 }
 
 // New returns certificates, which are complete while Run runs.
@@ -82,11 +83,14 @@ func (c *Certs) update(ctx context.Context) error {
 	c.mu.Lock()
 	c.public = readPublic(values, c.public)
 	c.mu.Unlock()
-	faults := slices.Concat(c.updateFiles(v), c.publicFaults(v, values), c.authorityFaults(), c.DNS.Faults())
+	faults := slices.Concat(c.updateFiles(v), c.publicFaults(v, values), c.authorityFaults())
+	for _, text := range c.DNS.Faults() {
+		faults = append(faults, notRenewed.Problem("", text, ""))
+	}
 	_, stored := state.Lookup[state.Sealed](sn, sealedID(rootName))
 	if stored && values[rootName] == nil {
-		faults = append(faults, "the certificate authority of the cluster is "+errLocked.Error()+
-			": make a new one with `nodectl ingress ca --new`")
+		faults = append(faults, notValid.Problem("CA", "the certificate authority of the cluster is "+errLocked.Error()+
+			": make a new one with `nodectl ingress ca --new`", ""))
 	}
 	c.report(faults)
 	if err := c.use(values[rootName]); err != nil {
@@ -137,24 +141,24 @@ func (c *Certs) use(text []byte) error {
 }
 
 // report replaces the faults, and logs the new ones.
-func (c *Certs) report(faults []string) {
+func (c *Certs) report(faults []api.Problem) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	slices.Sort(faults)
+	slices.SortFunc(faults, func(a, b api.Problem) int { return strings.Compare(a.Text, b.Text) })
 	faults = slices.Compact(faults)
 	for _, fault := range faults {
 		if !slices.Contains(c.faults, fault) {
-			c.Log.Warn("certificate is missing or not valid", "err", fault)
+			c.Log.Warn("certificate is missing or not valid", "err", fault.Text)
 		}
 	}
 	c.faults = faults
 }
 
-// Faults are the certificates that are missing or not valid, and why.
-func (c *Certs) Faults() []string {
+// Status reports the certificates that are missing or not valid, and why.
+func (c *Certs) Status() health.Report {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return slices.Clone(c.faults)
+	return health.Report{Problems: slices.Clone(c.faults)}
 }
 
 // Authority returns the certificate of the cluster's authority.

@@ -1,11 +1,14 @@
 package certs
 
 import (
+	"crypto/tls"
 	"crypto/x509"
 	"fmt"
 	"strings"
 	"time"
 
+	"nodenet/api"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
@@ -22,6 +25,16 @@ const (
 	overdue = 10 * time.Minute
 )
 
+var (
+	notValid   = health.Failure("certificate-invalid")
+	notRenewed = health.Warning("certificate-renewal")
+)
+
+// valid reports whether there is a certificate that has not expired.
+func valid(cert *tls.Certificate, now time.Time) bool {
+	return cert != nil && !now.After(cert.Leaf.NotAfter)
+}
+
 // ending says when a certificate expires, if that is soon or past.
 func ending(cert *x509.Certificate, now time.Time) string {
 	at := cert.NotAfter.UTC().Format("2006-01-02 15:04 UTC")
@@ -35,33 +48,40 @@ func ending(cert *x509.Certificate, now time.Time) string {
 }
 
 // authorityFaults reports the end of the cluster's own authority.
-func (c *Certs) authorityFaults() []string {
+func (c *Certs) authorityFaults() []api.Problem {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.authority == nil || c.authority.cert.NotAfter.Sub(c.Now()) > authorityWarning {
 		return nil
 	}
-	return []string{"the certificate authority of the cluster is valid until " +
-		c.authority.cert.NotAfter.UTC().Format(time.DateOnly) +
-		": make a new one with `nodectl ingress ca --new`, and install it on the clients"}
+	code := notRenewed
+	if c.Now().After(c.authority.cert.NotAfter) {
+		code = notValid
+	}
+	return []api.Problem{code.Problem("CA", "the certificate authority of the cluster is valid until "+
+		c.authority.cert.NotAfter.UTC().Format(time.DateOnly)+
+		": make a new one with `nodectl ingress ca --new`, and install it on the clients", "")}
 }
 
 // publicFaults returns why certificates of a public authority are missing, or not renewed.
-func (c *Certs) publicFaults(v *state.View, values map[string][]byte) (faults []string) {
+func (c *Certs) publicFaults(v *state.View, values map[string][]byte) (faults []api.Problem) {
 	hosts, was := publicHosts(v), c.dueSince
 	if c.dueSince = map[string]time.Time{}; len(hosts) == 0 {
 		return nil
 	}
 	all, now := orderersOf(v, values), c.Now()
 	for _, host := range hosts {
-		var end string
+		end, code := "", notValid
 		if cert, _ := c.publicOf(host); cert != nil {
-			end = ending(cert.Leaf, now)
+			if end = ending(cert.Leaf, now); valid(cert, now) {
+				code = notRenewed
+			}
 		}
 		h := c.historyOf(values, host)
 		if !c.due(host, &h) {
 			if end != "" {
-				faults = append(faults, fmt.Sprintf("certificate for %s: %s, although it is new: check the clocks", host, end))
+				faults = append(faults, code.Problem(host,
+					fmt.Sprintf("certificate for %s: %s, although it is new: check the clocks", host, end), ""))
 			}
 			continue
 		}
@@ -87,7 +107,7 @@ func (c *Certs) publicFaults(v *state.View, values map[string][]byte) (faults []
 		if end != "" {
 			fault += "; the present one " + end
 		}
-		faults = append(faults, fault)
+		faults = append(faults, code.Problem(host, fault, ""))
 	}
 	return faults
 }
@@ -120,9 +140,9 @@ func (c *Certs) faultOf(r *spec.IngressRoute) string {
 	if err := CheckFiles(r, c.Now()); err != nil {
 		return err.Error()
 	}
-	for _, fault := range c.Faults() {
-		if r.Certificate == spec.CertificateACME && strings.HasPrefix(fault, "certificate for "+r.Host+": ") {
-			return fault
+	for _, fault := range c.Status().Problems {
+		if r.Certificate == spec.CertificateACME && strings.HasPrefix(fault.Text, "certificate for "+r.Host+": ") {
+			return fault.Text
 		}
 	}
 	return ""

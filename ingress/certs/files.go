@@ -8,6 +8,7 @@ import (
 	"os"
 	"time"
 
+	"nodenet/api"
 	"nodenet/config/usertext/pemfile"
 	"nodenet/internal/state"
 	"nodenet/spec"
@@ -86,7 +87,7 @@ func (c *Certs) file(r *spec.IngressRoute) *tls.Certificate {
 }
 
 // updateFiles reads the files of all routes if they have changed, and returns their faults.
-func (c *Certs) updateFiles(v *state.View) (faults []string) {
+func (c *Certs) updateFiles(v *state.View) (faults []api.Problem) {
 	now := map[[2]string]pair{}
 	for _, r := range v.Ingress {
 		if r.CertificateKey == "" || c.HTTPS == 0 {
@@ -98,9 +99,14 @@ func (c *Certs) updateFiles(v *state.View) (faults []string) {
 			now[filesOf(r)] = p
 		}
 		if err := p.fault(r.Host, c.Now()); err != nil {
-			faults = append(faults, fmt.Sprintf("certificate %s: %v", r.Certificate, err))
+			code := notValid
+			if errors.Is(err, p.skipped) || p.err != nil && valid(p.cert, c.Now()) {
+				code = notRenewed
+			}
+			faults = append(faults, code.Problem(r.Host, fmt.Sprintf("certificate %s: %v", r.Certificate, err), ""))
 		} else if end := ending(p.cert.Leaf, c.Now()); end != "" {
-			faults = append(faults, fmt.Sprintf("certificate %s: %s: replace the files", r.Certificate, end))
+			faults = append(faults, notRenewed.Problem(r.Host,
+				fmt.Sprintf("certificate %s: %s: replace the files", r.Certificate, end), ""))
 		}
 	}
 	for _, f := range c.formerList() {

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"nodenet/api"
 	"nodenet/spec"
 )
 
@@ -45,7 +46,7 @@ func TestFaultsNameTheCause(t *testing.T) {
 }
 
 func TestFaultOfRoute(t *testing.T) {
-	c := &Certs{faults: []string{"certificate for b.test: refused"}}
+	c := &Certs{faults: []api.Problem{{Text: "certificate for b.test: refused"}}}
 	c.Now = time.Now
 	file := filepath.Join(t.TempDir(), "a.key")
 	if err := os.WriteFile(file, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: []byte("x")}), 0o600); err != nil {

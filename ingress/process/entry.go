@@ -18,6 +18,7 @@ import (
 	"nodenet/api"
 	"nodenet/ingress"
 	"nodenet/internal/base/reconcile"
+	"nodenet/internal/health"
 )
 
 // Unit is the name of the process's unit.
@@ -290,22 +291,28 @@ func (e *Entry) isLocal() bool {
 	return !outside || s == nil && p != nil && len(ports(e.opt.Settings, p)) == 0
 }
 
+var (
+	processFailed = health.Failure("ingress-process")
+	runsAsRoot    = health.Warning("ingress-as-root")
+	restarted     = health.Warning("ingress-restarted")
+)
+
 // Status reports whether requests are taken. It is false before there is anything to report.
-func (e *Entry) Status() (st api.SubsystemStatus, ok bool) {
+func (e *Entry) Status() (st health.Report, ok bool) {
 	e.mu.Lock()
 	outside, trouble, renewed := e.outside, e.trouble, e.renewed
-	st, ok = e.report.Status, e.report.Used
+	st, ok = e.report.health(), e.report.Used
 	e.mu.Unlock()
 	switch {
 	case outside && trouble != nil:
-		st, ok = api.SubsystemStatus{Error: "the web entry's process: " + trouble.Error(), Fix: "see " + seeLog}, true
+		st, ok = health.Report{}, true
+		st.Add(processFailed, "", "the web entry's process: "+trouble.Error(), "see "+seeLog)
 	case e.isLocal():
 		if st, ok = e.local.Status(); trouble != nil {
-			st.Detail += fmt.Sprintf("; in the daemon, as root: %v", trouble)
-			st.Fix = cmp.Or(st.Fix, fixStart)
+			st.Add(runsAsRoot, "", fmt.Sprintf("in the daemon, as root: %v", trouble), fixStart)
 		}
 	case time.Since(renewed) < time.Minute:
-		st.Detail += "; its process was restarted a moment ago"
+		st.Add(restarted, "", "its process was restarted a moment ago", "see "+seeLog)
 	}
 	own := e.loop.Status()
 	st.Name, st.Desired, st.Applied = "", own.Desired, own.Applied

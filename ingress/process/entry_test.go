@@ -36,7 +36,7 @@ func TestBothArrangements(t *testing.T) {
 			d.route("a.test", "public.test")
 			want(t, "a process", r.entry.Load() != nil, managed)
 			r.serves("a.test")
-			if st, shown := d.Status(); !shown || !st.OK || !strings.HasSuffix(st.Detail, "2 routes") || st.Applied != 2 {
+			if st, shown := d.Status(); !shown || !st.Line().OK || !strings.HasSuffix(st.Line().Detail, "2 routes") || st.Applied != 2 {
 				t.Errorf("status %+v", st)
 			}
 			want(t, "by name", r.certificate("127.0.0.1", "a.test"), "0 a.test")
@@ -105,7 +105,7 @@ func TestDaemonAway(t *testing.T) {
 
 	d = r.daemon(func(o *Options) { o.Managed = nil }, "a.test", "c.test")
 	r.serves("c.test")
-	if st, _ := d.Status(); !st.OK || !w.echoes() || r.entry.Load() != first || first.Finishes() {
+	if st, _ := d.Status(); !st.Line().OK || !w.echoes() || r.entry.Load() != first || first.Finishes() {
 		t.Errorf("the entry or its WebSocket has ended: %+v", st)
 	}
 	want(t, "key of a removed route", first.keys.certs[subject{Host: "b.test"}] == nil, true)
@@ -139,7 +139,7 @@ func TestRenewal(t *testing.T) {
 			d = r.daemon(nil, "a.test", "new.test")
 			if !tt.cut {
 				r.serves("new.test")
-				if st, _ := d.Status(); !st.OK || !strings.Contains(st.Detail, tt.why) || !w.echoes() || first.ended.Load() {
+				if st, _ := d.Status(); !st.Line().OK || !strings.Contains(st.Line().Detail, tt.why) || !w.echoes() || first.ended.Load() {
 					t.Errorf("while the WebSocket is open: %+v", st)
 				}
 				w.Close()
@@ -157,7 +157,7 @@ func TestEntryEnds(t *testing.T) {
 	d := r.daemon(nil, "a.test")
 	r.broken.Store(true)
 	r.entry.Load().Quit()
-	eventually(t, "a red status", func() bool { st, _ := d.Status(); return strings.Contains(st.Error, "the unit failed") })
+	eventually(t, "a red status", func() bool { st, _ := d.Status(); return strings.Contains(st.Line().Error, "the unit failed") })
 	answer := r.send("b.test", "/")
 	d.route("b.test")
 	must(t, d.Wait(t.Context(), d.rev+1))
@@ -168,7 +168,10 @@ func TestEntryEnds(t *testing.T) {
 	}
 	r.broken.Store(false)
 	want(t, "the request that waited", answer(), "200 hello")
-	eventually(t, "a green status", func() bool { st, _ := d.Status(); return st.OK && strings.Contains(st.Detail, "restarted") })
+	eventually(t, "a green status", func() bool {
+		st, _ := d.Status()
+		return st.Line().OK && strings.Contains(st.Line().Detail, "restarted")
+	})
 }
 
 // TestUnitMasked: the daemon takes over from the last process, with the connections that wait.
@@ -182,7 +185,7 @@ func TestUnitMasked(t *testing.T) {
 	p.Quit()
 	eventually(t, "the entry ends", p.ended.Load)
 	r.serves("a.test")
-	eventually(t, "a green status", func() bool { st, _ := d.Status(); return st.OK && d.isLocal() })
+	eventually(t, "a green status", func() bool { st, _ := d.Status(); return st.Line().OK && d.isLocal() })
 }
 
 func TestUnitNeverStarts(t *testing.T) {
@@ -192,7 +195,7 @@ func TestUnitNeverStarts(t *testing.T) {
 	d := r.daemon(nil, "a.test")
 	d.route("b.test")
 	r.serves("b.test")
-	if st, _ := d.Status(); !st.OK || !strings.HasSuffix(st.Detail, "in the daemon, as root: the unit failed") || st.Fix == "" {
+	if st, _ := d.Status(); !st.Line().OK || !strings.HasSuffix(st.Line().Detail, "in the daemon, as root: the unit failed") || st.Line().Fix == "" {
 		t.Errorf("status %+v", st)
 	}
 }
@@ -204,11 +207,11 @@ func TestPortOfAnotherProgram(t *testing.T) {
 	must(t, err)
 	defer other.Close()
 	d := r.daemon(func(o *Options) { o.Explain = func(error) error { return errors.New("caf\xe9 has it") } }, "a.test")
-	if st, _ := d.Status(); st.OK || !strings.HasSuffix(st.Error, "caf\xe9 has it") {
+	if st, _ := d.Status(); st.Line().OK || !strings.HasSuffix(st.Line().Error, "caf\xe9 has it") {
 		t.Errorf("status %+v", st)
 	}
 	other.Close()
-	eventually(t, "a green status", func() bool { st, _ := d.Status(); return st.OK })
+	eventually(t, "a green status", func() bool { st, _ := d.Status(); return st.Line().OK })
 	r.serves("a.test")
 }
 

@@ -19,6 +19,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/ingress"
+	"nodenet/internal/health"
 	"nodenet/spec"
 )
 
@@ -61,8 +62,21 @@ type update struct {
 
 // report answers an update.
 type report struct {
-	Status api.SubsystemStatus
-	Used   bool // Status is worth showing
+	Health *health.Report      // nil from an older process
+	Status api.SubsystemStatus // the same, for an older daemon
+	Used   bool                // it is worth showing
+}
+
+// health returns a copy of what the process has reported.
+func (r *report) health() health.Report {
+	h := health.Report{Summary: r.Status.Detail, Starting: !r.Status.OK}
+	if r.Health != nil {
+		h = *r.Health
+		h.Problems = slices.Clone(h.Problems)
+	} else if r.Status.Error != "" {
+		h.Add(processFailed, "", r.Status.Error, r.Status.Fix)
+	}
+	return h
 }
 
 type challenge struct{ Host, Path string }

@@ -22,6 +22,7 @@ import (
 	"nodenet/ingress"
 	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/supervise"
+	"nodenet/internal/health"
 	"nodenet/internal/redact"
 )
 
@@ -257,14 +258,14 @@ func (p *Process) update(ctx context.Context, u update, call *frame) (r report, 
 		}
 		p.keys.keep(plan)
 	}
-	r.Status, r.Used = server.Status()
+	h, used := server.Status()
 	if trouble := part.Trouble(); trouble != "" {
-		r.Status.OK, r.Status.Error, r.Status.Fix = false, trouble, "please report it with the stack in "+seeLog
+		h.Add(health.Panicked, "", trouble, "please report it with the stack in "+seeLog)
 	}
 	if why := context.Cause(p.finishing); why != nil {
-		r.Status.Detail += fmt.Sprintf("; %v, so it restarts when its requests have finished", why)
+		h.Summary += fmt.Sprintf("; %v, so it restarts when its requests have finished", why)
 	}
-	return r, nil
+	return report{Health: &h, Status: h.Line(), Used: used}, nil
 }
 
 // serverFor starts the server at the first update. If the process has to finish, the drain of u applies.

@@ -4,14 +4,16 @@ import (
 	"cmp"
 	"fmt"
 
-	"nodenet/api"
 	"nodenet/ingress"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/spec/word"
 )
 
+var projectsClash = health.Warning("projects-share-service")
+
 // ClashStatus returns the line of `status` about Compose projects that share a service but not its routes.
-func ClashStatus(v *state.View) (api.SubsystemStatus, bool) {
+func ClashStatus(v *state.View) (s health.Report) {
 	var clashes []string
 	for _, r := range v.Ingress {
 		_, foreign := ingress.Backends(v, r)
@@ -20,8 +22,9 @@ func ClashStatus(v *state.View) (api.SubsystemStatus, bool) {
 				cmp.Or(project, "(none)"), r.Service))
 		}
 	}
-	return api.SubsystemStatus{OK: true, Applied: v.Rev,
-		Detail: "WARNING: Compose projects with different routes share a service: " + word.List(clashes, 3),
-		Fix:    "give each project its own name in the label " + state.LabelService + ": the service's address still reaches them all",
-	}, len(clashes) > 0
+	if len(clashes) > 0 {
+		s.Add(projectsClash, "", "Compose projects with different routes share a service: "+word.List(clashes, 3),
+			"give each project its own name in the label "+state.LabelService+": the service's address still reaches them all")
+	}
+	return s
 }

@@ -326,7 +326,7 @@ func TestStranger(t *testing.T) {
 		if diff := cmp.Diff([]MAC{strangerMAC}, l.who(addrN(202), clientMAC)); diff != "" {
 			t.Errorf("who answers (-want +got):\n%s", diff)
 		}
-		st := hosts[1].speaker.Status()
+		st := hosts[1].speaker.Status().Line()
 		if st.OK || !strings.Contains(st.Error, "192.0.2.202: in use by 02:00:00:00:07:07, a host outside the cluster") {
 			t.Errorf("status %+v", st)
 		}
@@ -334,7 +334,7 @@ func TestStranger(t *testing.T) {
 		there.Store(false)
 		time.Sleep(silence(watchHost) + watchHost)
 		wantWho(t, l, addrN(202), 2)
-		if st := hosts[1].speaker.Status(); !st.OK {
+		if st := hosts[1].speaker.Status().Line(); !st.OK {
 			t.Errorf("status %+v", st)
 		}
 		// It comes back and claims it: we defend what we have, not too often.
@@ -356,11 +356,11 @@ func TestStranger(t *testing.T) {
 		if defended < 5 || defended > 12 {
 			t.Errorf("defended %d times within a minute", defended)
 		}
-		if st := hosts[1].speaker.Status(); st.OK || !strings.Contains(st.Error, "also announced by 02:00:00:00:07:07") {
+		if st := hosts[1].speaker.Status().Line(); st.OK || !strings.Contains(st.Error, "also announced by 02:00:00:00:07:07") {
 			t.Errorf("status %+v", st)
 		}
 		time.Sleep(conflictShow + time.Minute)
-		if st := hosts[1].speaker.Status(); !st.OK {
+		if st := hosts[1].speaker.Status().Line(); !st.OK {
 			t.Errorf("long after, status %+v", st)
 		}
 	})

@@ -273,7 +273,7 @@ func TestHostAnswers(t *testing.T) {
 	list[0].LANs = nil
 	sp, stop = node.start(viewOf(1, list, svc("web", ext4, ext6)))
 	defer stop()
-	waitFor(t, "the plan is applied", 5*time.Second, func() bool { return sp.Status().Applied > 0 })
+	waitFor(t, "the plan is applied", 5*time.Second, func() bool { return sp.Status().Line().Applied > 0 })
 	for _, a := range []netip.Addr{ext4, ext6} {
 		waitFor(t, "nobody answers", 10*time.Second, func() bool { return client.resolve("eth0", a) == MAC{} })
 	}

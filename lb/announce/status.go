@@ -1,13 +1,11 @@
 package announce
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
-	"nodenet/api"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 )
 
@@ -82,40 +80,36 @@ const (
 	FixDNS = "see `dns_address` in the dhcp block of the network, and docs/dhcp.md"
 )
 
+var notAnnounced = health.Failure("address-not-announced")
+
 // Status reports the newest outcome.
-func (s *Speaker) Status() api.SubsystemStatus {
+func (s *Speaker) Status() health.Report {
 	st, addrs := s.loop.Status(), s.Addresses()
 	s.mu.Lock()
 	linksErr := s.linksErr
 	s.mu.Unlock()
 	mine, places := 0, ""
-	var trouble []string
-	fix := "see `nodectl service show`, and docs/services.md about external addresses"
 	for i := range addrs {
 		a := &addrs[i]
 		if a.Announced() {
 			mine++
 		}
 		if t := a.Trouble(); t != "" {
-			trouble = append(trouble, fmt.Sprintf("%s: %s", a.Addr, t))
+			fix := "see `nodectl service show`, and docs/services.md about external addresses"
 			if a.Web {
 				fix = FixWeb
 			} else if a.DNS {
 				fix = FixDNS
 			}
+			st.Add(notAnnounced, a.Addr.String(), fmt.Sprintf("%s: %s", a.Addr, t), fix)
 		}
 		if a.DNS && a.Owner != "" {
 			places += fmt.Sprintf(", DNS address %s at %s", a.Addr, a.Name)
 		}
 	}
-	st.Detail = fmt.Sprintf("%d of %d external addresses announced here", mine, len(addrs)) + places
+	st.Summary = fmt.Sprintf("%d of %d external addresses announced here", mine, len(addrs)) + places
 	if linksErr != nil {
-		st.Error = cmp.Or(st.Error, linksErr.Error())
+		st.Add(health.NotApplied, "", linksErr.Error(), "")
 	}
-	if st.Error == "" && len(trouble) > 0 {
-		st.Error = strings.Join(trouble, "; ")
-		st.Fix = fix
-	}
-	st.OK = st.OK && st.Error == ""
 	return st
 }

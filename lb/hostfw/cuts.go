@@ -8,7 +8,7 @@ import (
 
 	"github.com/google/nftables"
 
-	"nodenet/api"
+	"nodenet/internal/health"
 	"nodenet/lb/nft"
 )
 
@@ -105,8 +105,8 @@ func (b *Keeper) checkCuts(k *kernel, spans []Span) {
 }
 
 // addCuts makes a status without an error red.
-func addCuts(s *api.SubsystemStatus, cuts []cut) {
-	if len(cuts) == 0 || s.Error != "" {
+func addCuts(s *health.Report, cuts []cut) {
+	if len(cuts) == 0 || s.Failed() {
 		return
 	}
 	c := cuts[0]
@@ -114,8 +114,8 @@ func addCuts(s *api.SubsystemStatus, cuts []cut) {
 	for _, c := range cuts {
 		fixes = append(fixes, c.fix())
 	}
-	s.OK, s.Fix = false, strings.Join(slices.Compact(fixes), "; ")
-	s.Error = fmt.Sprintf("another firewall drops connections between workloads of this node and of others in %s: "+
+	text := fmt.Sprintf("another firewall drops connections between workloads of this node and of others in %s: "+
 		"the rule with handle %d in `nft -a list chain %s %s %s`", c.within, c.rule.Handle, c.base.Family, c.base.Table,
 		c.rule.Chain.Name)
+	s.Add(forwardDropped, "", text, strings.Join(slices.Compact(fixes), "; "))
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"nodenet/api"
+	"nodenet/internal/health"
 	"nodenet/test/needs"
 )
 
@@ -55,9 +56,9 @@ func TestCuts(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				st := api.SubsystemStatus{OK: true}
+				st := health.Report{}
 				addCuts(&st, cuts)
-				return st
+				return st.Line()
 			}
 			st := status()
 			if st.OK == c.red {

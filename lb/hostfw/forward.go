@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"nodenet/api"
+	"nodenet/internal/health"
 )
 
 // ForeignChain is a chain of another program: Docker's, ufw's, or an
@@ -66,10 +66,12 @@ func (k *kernel) fixFor(d ForeignChain, rules []passRule) string {
 	return d.fix(rules)
 }
 
+var forwardDropped = health.Failure("firewall-forward")
+
 // addForwardDrops adds the chains that drop our packets to a status. Their rules may look
 // right in the meantime, and packets get lost nevertheless.
-func addForwardDrops(s *api.SubsystemStatus, drops []ForeignChain, fix string, t trial) {
-	if len(drops) == 0 || s.Error != "" {
+func addForwardDrops(s *health.Report, drops []ForeignChain, fix string, t trial) {
+	if len(drops) == 0 || s.Failed() {
 		return
 	}
 	var chains []string
@@ -80,18 +82,17 @@ func addForwardDrops(s *api.SubsystemStatus, drops []ForeignChain, fix string, t
 		}
 		chains = append(chains, name)
 	}
-	s.OK = false
-	s.Error = fmt.Sprintf("another firewall drops forwarded %s, those of workloads too: chain %s drops what it does "+
+	text := fmt.Sprintf("another firewall drops forwarded %s, those of workloads too: chain %s drops what it does "+
 		"not know and has no rule for some of our devices or backends", packets(drops), strings.Join(chains, ", "))
-	s.Fix = fix
 	switch {
 	case len(t.lost) > 0:
-		s.Error = fmt.Sprintf("another firewall still drops packets %s: look for conditions in the rules of chain %s",
+		text = fmt.Sprintf("another firewall still drops packets %s: look for conditions in the rules of chain %s",
 			strings.Join(t.lost, ", "), strings.Join(chains, ", "))
 	case !t.began.IsZero():
-		s.Error = fmt.Sprintf("chain %s has rules for all our devices now: a few seconds will show whether packets pass",
+		text = fmt.Sprintf("chain %s has rules for all our devices now: a few seconds will show whether packets pass",
 			strings.Join(chains, ", "))
 	}
+	s.Add(forwardDropped, "", text, fix)
 }
 
 // packets names the packets that are dropped.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"nodenet/api"
+	"nodenet/internal/health"
 	"nodenet/lb/nft"
 	"nodenet/test/needs"
 )
@@ -78,9 +78,9 @@ table ip filter {
 			if !strings.Contains(fix, c.fix) {
 				t.Errorf("fix %q does not say %q", fix, c.fix)
 			}
-			var st api.SubsystemStatus
-			st.OK = true
-			if addForwardDrops(&st, drops, fix, trial{}); st.OK != (len(c.want) == 0) || (st.Fix == "") != st.OK || !strings.Contains(st.Error, c.status) {
+			var st health.Report
+			st.Line().OK = true
+			if addForwardDrops(&st, drops, fix, trial{}); st.Line().OK != (len(c.want) == 0) || (st.Line().Fix == "") != st.Line().OK || !strings.Contains(st.Line().Error, c.status) {
 				t.Errorf("status %+v", st)
 			}
 		})

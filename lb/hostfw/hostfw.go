@@ -23,7 +23,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"nodenet/api"
+	"nodenet/internal/health"
 	"nodenet/lb/nft"
 )
 
@@ -141,22 +141,28 @@ func (b *Keeper) Check(c *nft.Conn, d Devices) {
 	}
 }
 
+var (
+	tunnelDropped  = health.Failure("firewall-tunnel")
+	containersOpen = health.Failure("containers-exposed")
+	bridgeDropped  = health.Failure("firewall-bridge")
+)
+
 // AddStatus makes a status without an error red if containers are unguarded or our packets are dropped.
-func (b *Keeper) AddStatus(s *api.SubsystemStatus) {
-	if problem, fix := b.EncryptedDrop(); problem != "" && s.Error == "" {
-		s.OK, s.Error, s.Fix = false, problem, fix
+func (b *Keeper) AddStatus(s *health.Report) {
+	if problem, fix := b.EncryptedDrop(); problem != "" && !s.Failed() {
+		s.Add(tunnelDropped, "", problem, fix)
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.unguarded != nil && s.Error == "" {
-		s.OK, s.Error = false, "unpublished ports of Docker's containers may be open: "+b.unguarded.Error()
-		s.Fix = "load the modules nft_compat and xt_conntrack, or run `iptables -P FORWARD DROP` and `nodectl firewall " +
-			"integrate docker`"
+	if b.unguarded != nil && !s.Failed() {
+		s.Add(containersOpen, "", "unpublished ports of Docker's containers may be open: "+b.unguarded.Error(),
+			"load the modules nft_compat and xt_conntrack, or run `iptables -P FORWARD DROP` and `nodectl firewall "+
+				"integrate docker`")
 	}
-	if b.switched != nil && s.Error == "" {
-		s.OK, s.Error = false, "br_netfilter drops connections to services whose backends are behind "+
-			strings.Join(b.bridges, ", ")+": "+b.switched.Error()
-		s.Fix = "run `sysctl -w net.bridge.bridge-nf-call-iptables=0` if no other program needs it, or use Linux 5.10 or newer"
+	if b.switched != nil && !s.Failed() {
+		s.Add(bridgeDropped, "", "br_netfilter drops connections to services whose backends are behind "+
+			strings.Join(b.bridges, ", ")+": "+b.switched.Error(),
+			"run `sysctl -w net.bridge.bridge-nf-call-iptables=0` if no other program needs it, or use Linux 5.10 or newer")
 	}
 	addForwardDrops(s, b.drops, b.dropsFix, b.trial)
 	addCuts(s, b.cuts)

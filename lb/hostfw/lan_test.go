@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"nodenet/api"
+	"nodenet/internal/health"
 	"nodenet/test/needs"
 )
 
@@ -34,10 +35,10 @@ func TestIntegrateLAN(t *testing.T) {
 				Traffic: func() ([]string, []netip.Prefix) { return d.Bridges, nil }})
 			k := s.kernel()
 			status := func() api.SubsystemStatus {
-				st := api.SubsystemStatus{OK: true}
+				st := health.Report{}
 				b.Check(k.Conn, d)
 				b.AddStatus(&st)
-				return st
+				return st.Line()
 			}
 			if st := status(); st.OK != (c.want == "green") || !st.OK && !strings.Contains(st.Fix, "-i vmbr0 -o vmbr0 -d 192.168.1.128/26") {
 				t.Errorf("status %+v, want %s", st, c.want)

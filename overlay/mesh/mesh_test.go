@@ -120,7 +120,7 @@ func TestEvictedNodeIsOut(t *testing.T) {
 			t.Error("it is still a peer")
 		}
 		time.Sleep(15 * time.Second)
-		if s, _ := w.nodes[1].mesh.Status(); s.OK || !strings.Contains(s.Error, "no way to node0") {
+		if s, _ := w.nodes[1].mesh.Status(); s.Line().OK || !strings.Contains(s.Line().Error, "no way to node0") {
 			t.Errorf("its status: %+v", s)
 		}
 	})
@@ -139,7 +139,7 @@ func TestCopiedKeyHarmsNobody(t *testing.T) {
 		if now, _ := a.peer(b.public()); now != before {
 			t.Errorf("the peer has changed from %+v to %+v", before, now)
 		}
-		if s, _ := a.mesh.Status(); s.OK || !strings.Contains(s.Error, "other0") || !strings.Contains(s.Error, "other1") {
+		if s, _ := a.mesh.Status(); s.Line().OK || !strings.Contains(s.Line().Error, "other0") || !strings.Contains(s.Line().Error, "other1") {
 			t.Errorf("status: %+v", s)
 		}
 	})
@@ -203,7 +203,7 @@ func TestIdlePeersCostNoPackets(t *testing.T) {
 			a.device.Peers[key] = p
 		})
 		time.Sleep(20 * time.Second)
-		if s, _ := a.mesh.Status(); s.OK || !strings.Contains(s.Error, "no way to other7,") {
+		if s, _ := a.mesh.Status(); s.Line().OK || !strings.Contains(s.Line().Error, "no way to other7,") {
 			t.Errorf("status after packets to a peer were lost: %+v", s)
 		}
 	})

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/overlay/wireguard"
 	"nodenet/spec"
@@ -99,8 +100,13 @@ func (m *Mesh) untried(v *state.View) []state.NodeID {
 	})
 }
 
+var (
+	keyCopied = health.Failure("wireguard-key-copied")
+	noTunnel  = health.Failure("wireguard-no-path", "address-missing")
+)
+
 // Status returns the line of `nodectl status`; false: encryption is off.
-func (m *Mesh) Status() (api.SubsystemStatus, bool) {
+func (m *Mesh) Status() (health.Report, bool) {
 	in, s := m.loop.Desired(), m.loop.Status()
 	if in == nil || in.view.Encryption.Phase == state.PhaseOff {
 		return s, false
@@ -121,18 +127,18 @@ func (m *Mesh) Status() (api.SubsystemStatus, bool) {
 	if n := count[api.WayNone]; n > 0 {
 		words = append(words, fmt.Sprintf("%d without a way", n))
 	}
-	s.Detail = strings.Join(words, ", ") + m.place.text()
+	s.Summary = strings.Join(words, ", ") + m.place.text()
 	switch {
-	case s.Error != "":
+	case s.Failed():
 	case len(m.copied) > 0:
-		s.OK, s.Error = false, word.List(m.copied, 3)+": left out, because its key for WireGuard is that of another node"
-		s.Fix = "reinstall nodenet there, or shut it out: nodectl node forget --evict " + m.copied[0]
+		s.Add(keyCopied, "", word.List(m.copied, 3)+": left out, because its key for WireGuard is that of another node",
+			"reinstall nodenet there, or shut it out: nodectl node forget --evict "+m.copied[0])
 	case len(lost) > 0:
 		slices.Sort(lost)
-		s.OK, s.Error = false, "no way to "+word.List(lost, 3)+", neither direct nor by a relay"
-		s.Fix = fmt.Sprintf("unless the line of gossip shows a refusal, open %[1]d/tcp and %[1]d/udp on a node that both "+
-			"can reach; if a router or a cloud translates its address, write `endpoint ADDRESS` into its node "+
-			"block", m.o.SyncPort)
+		s.Add(noTunnel, "", "no way to "+word.List(lost, 3)+", neither direct nor by a relay",
+			fmt.Sprintf("unless the line of gossip shows a refusal, open %[1]d/tcp and %[1]d/udp on a node that both "+
+				"can reach; if a router or a cloud translates its address, write `endpoint ADDRESS` into its node "+
+				"block", m.o.SyncPort))
 	}
 	return s, true
 }

@@ -19,10 +19,13 @@ const module = "nodenet"
 var floors = [][]string{
 	{"spec", "internal/base", "config/usertext"},
 	{"api", "config", "internal/state"},
+	{"internal/health"},
 	{"internal/base/reconcile", "internal/redact", "internal/trust"}, // they know types of api
 	{"dns", "ipam", "dhcp", "lb", "overlay", "gossip", "ingress", "internal/control", "internal/controller", "internal/lab"},
 	{"daemon/statedir", "internal/compat"},
 	{"daemon/controller/*", "ingress/certs", "ingress/webroutes", "daemon/runtime"},
+	{"daemon/diag/describe"},
+	{"daemon/diag/findings"},
 	{"daemon/diag/*"},
 	{"daemon/node", "daemon/ui"},
 	{"cmd"},

@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"nodenet/api"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
@@ -67,16 +67,17 @@ func (c *Attachments) inUse(ctx context.Context, i *spec.Interface) (string, err
 	return c.Links.InUse(ctx, i)
 }
 
+var recordsLost = health.Failure("workload-records-lost")
+
 // Status returns the line of `status` about workloads without a record. False: there are none.
-func (c *Attachments) Status(rev uint64) (api.SubsystemStatus, bool) {
+func (c *Attachments) Status() (r health.Report) {
 	names := slices.Sorted(maps.Keys(c.unrecorded()))
 	if len(names) == 0 {
-		return api.SubsystemStatus{}, false
+		return r
 	}
-	return api.SubsystemStatus{Name: "workloads", Desired: rev, Applied: rev,
-		Error: fmt.Sprintf("the workloads behind %s have lost their records: they have no names or services, and their "+
-			"policies are no longer updated",
-			word.List(names, 5)),
-		Fix: "restart them, or run `ip link del " + names[0] + "` and attach that one again",
-	}, true
+	r.Name = "workloads"
+	r.Add(recordsLost, "", fmt.Sprintf("the workloads behind %s have lost their records: they have no names or "+
+		"services, and their policies are no longer updated", word.List(names, 5)),
+		"restart them, or run `ip link del "+names[0]+"` and attach that one again")
+	return r
 }

@@ -7,6 +7,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/controller"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/internal/trust"
 	"nodenet/spec/word"
@@ -83,32 +84,36 @@ func (c *Boundary) change(ctx context.Context, ops func(*state.Snapshot) ([]stat
 	return c.Show(ctx)
 }
 
+var clusterOpen = health.Warning("cluster-open")
+
 // Status returns the line of `status` about a cluster that is open without an operator's decision.
-func (c *Boundary) Status(v *state.View) (api.SubsystemStatus, bool) {
+func (c *Boundary) Status(v *state.View) (s health.Report) {
 	var older, routes []string
 	for i := range v.Nodes {
 		if n := &v.Nodes[i]; !n.Self && !slices.Contains(n.Features, state.FeatureClosed) {
 			older = append(older, n.Name)
 		}
 	}
-	s := api.SubsystemStatus{OK: true, Applied: v.Rev}
-	if v.Trust.Chosen {
-		s.Detail = "WARNING: the older nodenet on " + word.List(older, 3) + " lets untrusted clients reach workloads and DNS"
-		s.Fix = "upgrade nodenet there"
-		return s, v.Trust.Closed && older != nil
+	if v.Trust.Chosen && v.Trust.Closed && older != nil {
+		s.Add(clusterOpen, "", "the older nodenet on "+word.List(older, 3)+" lets untrusted clients reach workloads and DNS",
+			"upgrade nodenet there")
+	}
+	if v.Trust.Chosen || !c.IsDeclared() || !c.IsSynced() {
+		return s
 	}
 	for _, r := range v.Ingress {
 		if r.LocalUse() && !r.Private && !r.Public {
 			routes = append(routes, r.Key())
 		}
 	}
-	s.Detail = "WARNING: the cluster is open: any client with a route reaches its workloads, and public subnets get its DNS"
+	text := "the cluster is open: any client with a route reaches its workloads, and public subnets get its DNS"
 	if routes != nil {
-		s.Detail += "; public routes with local-use names: " + word.List(routes, 3)
+		text += "; public routes with local-use names: " + word.List(routes, 3)
 	}
-	s.Fix = "run `nodectl trust close`; `nodectl exposure` shows who has access, and `nodectl trust open` keeps it so"
+	fix := "run `nodectl trust close`; `nodectl exposure` shows who has access, and `nodectl trust open` keeps it so"
 	if older != nil {
-		s.Fix = "upgrade " + word.List(older, 3) + ", then " + s.Fix
+		fix = "upgrade " + word.List(older, 3) + ", then " + fix
 	}
-	return s, c.IsDeclared() && c.IsSynced()
+	s.Add(clusterOpen, "", text, fix)
+	return s
 }

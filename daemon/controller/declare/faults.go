@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"nodenet/api"
+	"nodenet/internal/health"
 	"nodenet/spec/word"
 )
 
@@ -70,20 +70,22 @@ func sameFile(a, b os.FileInfo) bool {
 	return os.SameFile(a, b) && a.Size() == b.Size() && a.ModTime().Equal(b.ModTime())
 }
 
+var (
+	nodefileInvalid = health.Failure("nodefile-invalid")
+	notReloaded     = health.Failure("nodefile-not-reloaded")
+)
+
 // mark makes a line of the status red if there is a fault.
-func (f *faults) mark(s *api.SubsystemStatus) {
+func (f *faults) mark(s *health.Report) {
 	const reload = "run `systemctl reload nodenet`, or send the daemon SIGHUP"
 	switch {
 	case f.file != nil:
-		s.Detail = "has mistakes: the daemon keeps its settings, but cannot start again"
-		s.Error, s.Fix = firstLines(f.file), "correct the file until `nodectl check` accepts it, then "+reload
+		s.Summary = "has mistakes: the daemon keeps its settings, but cannot start again"
+		s.Add(nodefileInvalid, "", firstLines(f.file), "correct the file until `nodectl check` accepts it, then "+reload)
 	case f.reload != nil:
-		s.Detail = "not reloaded: the daemon keeps its settings"
-		s.Error, s.Fix = "the last reload failed: "+firstLines(f.reload), "the file is valid now: "+reload
-	default:
-		return
+		s.Summary = "not reloaded: the daemon keeps its settings"
+		s.Add(notReloaded, "", "the last reload failed: "+firstLines(f.reload), "the file is valid now: "+reload)
 	}
-	s.OK = false
 }
 
 // firstLines shortens an error that has a line for each mistake.

@@ -11,6 +11,7 @@ import (
 	"nodenet/config"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
+	"nodenet/test/report"
 )
 
 type noPorts struct{}
@@ -50,7 +51,7 @@ func TestBrokenNodefile(t *testing.T) {
 	want := func(step, text string) {
 		t.Helper()
 		d.look(&last, now)
-		s, shown := d.Status(store.Snapshot().View())
+		s, shown := report.Shown(d.Status())
 		if shown != (text != "") || s.OK == shown || !strings.Contains(s.Error+" "+s.Fix, text) {
 			t.Errorf("%s: %+v, want %q", step, s, text)
 		}

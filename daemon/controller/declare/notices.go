@@ -1,21 +1,19 @@
 package declare
 
 import (
-	"nodenet/api"
 	"nodenet/config"
-	"nodenet/internal/state"
-	"nodenet/spec/word"
+	"nodenet/internal/health"
 )
 
-// Status shows the faults of the Nodefile on disk, or else the notices of the one in use; false: there are none.
+var nodefileNotice = health.Warning("nodefile-notice")
+
+// Status shows the faults of the Nodefile on disk, or else the notices of the one in use.
 // Notices are not red, because an upgrade must not turn a working node into a failed one.
-func (d *Declarer) Status(v *state.View) (api.SubsystemStatus, bool) {
-	notices := d.newest.Load().Notices
-	s := api.SubsystemStatus{OK: true, Applied: v.Rev,
-		Detail: word.Count(len(notices), "notice") + ", see `nodectl check`: " + word.List(notices, 1)}
+func (d *Declarer) Status() (r health.Report) {
+	r.AddEach(nodefileNotice, d.newest.Load().Notices, "`nodectl check` lists all notices")
 	d.lookNow()
-	d.faults.Load().mark(&s)
-	return s, len(notices) > 0 || !s.OK
+	d.faults.Load().mark(&r)
+	return r
 }
 
 func (d *Declarer) logNotices(cfg *config.Config) {

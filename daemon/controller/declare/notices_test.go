@@ -9,13 +9,13 @@ import (
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/test/fake"
+	"nodenet/test/report"
 )
 
 // A mistyped selector has a line in the status that is not red, and the workload that was meant is protected.
 func TestMistypedNodefile(t *testing.T) {
 	env := fake.New(t)
-	v := env.Store.Snapshot().View()
-	if line, shown := declare.New(declare.Options{Env: env.Env}).Status(v); shown {
+	if line, shown := report.Shown(declare.New(declare.Options{Env: env.Env}).Status()); shown {
 		t.Errorf("without a mistake: %+v", line)
 	}
 	cfg, err := config.Parse("Nodefile", strings.NewReader("policy db {\n select app=db;\n deny ingress\n}"),
@@ -25,7 +25,7 @@ func TestMistypedNodefile(t *testing.T) {
 	}
 	o := declare.Options{Env: env.Env}
 	o.Config = cfg
-	if line, shown := declare.New(o).Status(v); !shown || !line.OK || !strings.Contains(line.Detail, "Nodefile:2: ") {
+	if line, shown := report.Shown(declare.New(o).Status()); !shown || !line.OK || !strings.Contains(line.Detail, "Nodefile:2: ") {
 		t.Errorf("status: %+v", line)
 	}
 	p, _ := declare.RecordsOf(cfg, state.Node{})[state.KindPolicy]["default/db-corrected"].(spec.Policy)

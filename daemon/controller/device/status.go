@@ -5,16 +5,18 @@ import (
 	"slices"
 	"strings"
 
-	"nodenet/api"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 )
 
-// Status is the line of `status` for devices that are cut off; false: there are none. It is no fault that they are cut
+var deviceCut = health.Failure("device-cut-off")
+
+// Status is the line of `status` for devices that are cut off. It is no fault that they are cut
 // off while encryption is not on: the operator has turned it off.
-func Status(v *state.View) (api.SubsystemStatus, bool) {
+func Status(v *state.View) (r health.Report) {
 	cut := slices.DeleteFunc(slices.Clone(v.Devices), func(d state.DeviceView) bool { return d.Problem == "" })
 	if len(cut) == 0 || v.Encryption.Phase != state.PhaseOn {
-		return api.SubsystemStatus{}, false
+		return r
 	}
 	who := "device " + cut[0].Name + " is"
 	if len(cut) > 1 {
@@ -29,5 +31,6 @@ func Status(v *state.View) (api.SubsystemStatus, bool) {
 			break
 		}
 	}
-	return api.SubsystemStatus{Applied: v.Rev, Error: who + " cut off: " + cause, Fix: fix}, true
+	r.Add(deviceCut, cut[0].Name, who+" cut off: "+cause, fix)
+	return r
 }

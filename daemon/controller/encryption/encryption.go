@@ -16,6 +16,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/controller"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/spec/word"
 )
@@ -157,18 +158,18 @@ func (s *Switch) port(v *state.View) uint16 {
 	return s.Config.Cluster.SyncPort
 }
 
+var switchStuck = health.Failure("encryption-stuck")
+
 // Status returns the line of `status` while the cluster switches. It is red if a step takes too long.
-func (s *Switch) Status(v *state.View) (api.SubsystemStatus, bool) {
+func (s *Switch) Status(v *state.View) (r health.Report) {
 	e := v.Encryption
 	if arrived(e) {
-		return api.SubsystemStatus{}, false
+		return r
 	}
-	line := api.SubsystemStatus{OK: true, Applied: v.Rev,
-		Detail: "encryption is being switched " + goal(e) + ", phase " + e.Phase.String()}
+	r.Summary = "encryption is being switched " + goal(e) + ", phase " + e.Phase.String()
 	if took, waiting := s.progress(version(s.Store.Snapshot())); took >= stuckAfter {
-		line.OK = false
-		line.Error = "stuck for " + word.Short(took.Round(time.Second)) + ", waiting for " + word.List(waiting, maxNamed)
-		line.Fix = "see `nodectl status` on these nodes, or go on without them: `nodectl encryption " + goal(e) + " --force`"
+		r.Add(switchStuck, "", "stuck for "+word.Short(took.Round(time.Second))+", waiting for "+word.List(waiting, maxNamed),
+			"see `nodectl status` on these nodes, or go on without them: `nodectl encryption "+goal(e)+" --force`")
 	}
-	return line, true
+	return r
 }

@@ -14,6 +14,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/test/fake"
+	"nodenet/test/report"
 )
 
 var (
@@ -83,7 +84,7 @@ func TestOutdatedNodeTakesNoStep(t *testing.T) {
 		outdated := state.Encryption{Phase: state.PhaseCarry, Range: state.DefaultTunnelRange, Force: true}
 		n.put(put(outdated)...)
 		time.Sleep(2 * stuckAfter)
-		if line, _ := n.Status(n.Store.Snapshot().View()); n.record() != outdated || !strings.Contains(line.Error, "node2") {
+		if line, _ := report.Shown(n.Status(n.Store.Snapshot().View())); n.record() != outdated || !strings.Contains(line.Error, "node2") {
 			t.Errorf("record %+v, status %+v", n.record(), line)
 		}
 		n.want(forcedOff)
@@ -121,7 +122,7 @@ func TestStuckSwitch(t *testing.T) {
 		nodes[1].want(api.EncryptionRequest{Wanted: "off", Timeout: spec.Duration(20 * time.Second)}, waiting)
 		for _, wantOK := range []bool{true, false} {
 			for _, n := range nodes {
-				line, shown := n.Status(n.Store.Snapshot().View())
+				line, shown := report.Shown(n.Status(n.Store.Snapshot().View()))
 				if !shown || line.OK != wantOK || strings.Contains(line.Error, waiting) == wantOK {
 					t.Errorf("status of %s: %+v", n.name, line)
 				}
@@ -231,11 +232,11 @@ network many 10.51.0.0/16 {
 	if d := cmp.Diff(want, unencrypted(env.Store.Snapshot())); d != "" {
 		t.Errorf("-want +got:\n%s", d)
 	}
-	if line, _ := Warning(env.View()); line.Fix != "" {
+	if line, _ := report.Shown(Warning(env.View())); line.Fix != "" {
 		t.Errorf("the advice does not help against `remote`: %+v", line)
 	}
 	env.Put(Initial(env.Store.Snapshot())...)
-	if line, _ := Warning(env.View()); !line.OK || line.Fix != "" || !strings.HasSuffix(line.Detail,
+	if line, _ := report.Shown(Warning(env.View())); !line.OK || line.Fix != "" || !strings.HasSuffix(line.Detail,
 		"traffic of far goes unencrypted to public addresses: 203.0.113.7") {
 		t.Errorf("status: %+v", line)
 	}
@@ -249,10 +250,10 @@ func TestWarningAboutPublicPeers(t *testing.T) {
 		"203.0.113.9": true, "2001:db8::9": true, "192.168.1.9": false, "100.64.0.9": false, "fd00::9": false,
 	} {
 		for phase := range state.PhaseOn + 1 {
-			line, shown := Warning(&state.View{
+			line, shown := report.Shown(Warning(&state.View{
 				Nodes:    []state.NodeView{{Node: state.Node{Name: "vps", Advertise: netip.MustParseAddr(addr)}}},
 				Networks: []state.NetworkView{{Network: spec.Network{Name: "pods", Overlay: spec.OverlayVXLAN}, Phase: phase}},
-			})
+			}))
 			if shown != (warns && phase < state.PhaseCarry) || shown && (!line.OK || !strings.Contains(line.Detail, "vps ("+addr)) {
 				t.Errorf("%s in phase %s: %t, %+v", addr, phase, shown, line)
 			}

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"nodenet/api"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
@@ -76,16 +77,18 @@ func exposed(v *state.View) (text string, curable bool) {
 		word.List(append(peers, slices.Compact(remotes)...), 3)), curable
 }
 
-// WarningPrefix begins the detail of a line of `status` that is not red, but that `doctor` warns of.
-const WarningPrefix = "WARNING: "
+var unencryptedTraffic = health.Warning("unencrypted")
 
 // Warning returns the line of `status` about unencrypted traffic to public addresses. It is never red: the way
 // there may be a private one.
-func Warning(v *state.View) (api.SubsystemStatus, bool) {
+func Warning(v *state.View) (r health.Report) {
 	text, curable := exposed(v)
-	line := api.SubsystemStatus{OK: true, Applied: v.Rev, Detail: WarningPrefix + text}
+	fix := ""
 	if curable && !v.Encryption.Wanted {
-		line.Fix = "run `nodectl encryption on`"
+		fix = "run `nodectl encryption on`"
 	}
-	return line, text != ""
+	if text != "" {
+		r.Add(unencryptedTraffic, "", text, fix)
+	}
+	return r
 }

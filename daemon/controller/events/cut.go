@@ -8,6 +8,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/controller"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/spec/word"
 )
@@ -73,10 +74,10 @@ func (h *History) findCuts(ctx context.Context, known map[state.NodeID]missed) {
 }
 
 // CutStatus is a red line while this node misses others that a keeper sees alive.
-func (h *History) CutStatus(v *state.View) (api.SubsystemStatus, bool) {
+func (h *History) CutStatus(v *state.View) (r health.Report) {
 	known := h.missed.Load()
 	if known == nil {
-		return api.SubsystemStatus{}, false
+		return r
 	}
 	var names []string
 	var witness string
@@ -87,13 +88,12 @@ func (h *History) CutStatus(v *state.View) (api.SubsystemStatus, bool) {
 		}
 	}
 	if len(names) == 0 {
-		return api.SubsystemStatus{}, false
+		return r
 	}
 	slices.Sort(names)
-	return api.SubsystemStatus{Applied: v.Rev,
-		Error: fmt.Sprintf("no answer from %s, which %s sees alive", word.List(names, 3), witness),
-		Fix:   "check the routes and firewalls between this node and " + names[0] + ": `nodectl doctor` tries the ports",
-	}, true
+	r.Add(health.Partition, "", fmt.Sprintf("no answer from %s, which %s sees alive", word.List(names, 3), witness),
+		"check the routes and firewalls between this node and "+names[0]+": `nodectl doctor` tries the ports")
+	return r
 }
 
 // aliveOf returns those of the nodes that this one sees alive.

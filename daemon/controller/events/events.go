@@ -29,10 +29,10 @@ import (
 type Options struct {
 	controller.Env
 	// Busy reports whether calls to the keepers should wait: all nodes call the same three. It may be nil.
-	Busy    func() bool
-	File    string
-	Version string                       // of the daemon
-	Status  func() []api.SubsystemStatus // the lines of `nodectl status`
+	Busy     func() bool
+	File     string
+	Version  string               // of the daemon
+	Problems func() []api.Problem // of the health registry
 }
 
 // History records this node's events and exchanges them with other nodes. It is safe for concurrent use.

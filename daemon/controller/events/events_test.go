@@ -18,6 +18,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/test/fake"
+	"nodenet/test/report"
 )
 
 func newHistory(t *testing.T) *History {
@@ -243,7 +244,7 @@ func TestCutFromStartToDeath(t *testing.T) {
 
 func wantCut(t *testing.T, h *History, want string) {
 	t.Helper()
-	if s, shown := h.CutStatus(h.Store.Snapshot().View()); s.Error != want || s.OK || shown != (want != "") {
+	if s, shown := report.Shown(h.CutStatus(h.Store.Snapshot().View())); s.Error != want || s.OK == shown || shown != (want != "") {
 		t.Errorf("status %+v, shown %t; want %q", s, shown, want)
 	}
 }
@@ -304,7 +305,11 @@ func TestWatcher(t *testing.T) {
 
 	got = nil
 	for _, ok := range []bool{false, true, false, false, false, true, true} {
-		w.status([]api.SubsystemStatus{{Name: "lb", OK: ok, Error: "no rules"}})
+		p := api.Problem{Part: "lb", Severity: api.SeverityFail, Text: "no rules"}
+		if ok {
+			p.Severity = api.SeverityWarn
+		}
+		w.status([]api.Problem{p, p})
 	}
 	wantTexts(t, got, "lb: no rules", "lb works again")
 }

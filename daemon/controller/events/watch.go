@@ -26,11 +26,11 @@ type watcher struct {
 	// down has what has failed and not recovered, by the key of the service: its backends, and "" for itself.
 	// A backend that is ready for the first time is no event.
 	down   map[string]map[string]bool
-	faults map[string]int // for how many looks a line of the status has been faulty
+	faults map[string]map[string]int // for how many looks a failure has lasted, by part and code
 }
 
 func newWatcher(record func(api.Event)) *watcher {
-	return &watcher{record: record, down: map[string]map[string]bool{}, faults: map[string]int{}}
+	return &watcher{record: record, down: map[string]map[string]bool{}}
 }
 
 // Run records what happens to nodes, services, backends and this node's status until ctx ends.
@@ -56,7 +56,7 @@ func (h *History) Run(ctx context.Context) error {
 		case <-pause:
 			changed = feed.C()
 		case <-status:
-			w.status(h.Status())
+			w.status(h.Problems())
 			h.findCuts(ctx, missing)
 			status = reconcile.Beat(statusEvery)
 		case <-minute:
@@ -174,21 +174,26 @@ func backendName(b *state.BackendOf) string {
 	return fmt.Sprintf("%s (%s)", b.Hostname, b.Addr)
 }
 
-// status records the lines that are faulty at two looks in a row: many are for a moment, after a change.
-func (w *watcher) status(lines []api.SubsystemStatus) {
-	faults := map[string]int{}
-	for _, s := range lines {
-		if s.OK || s.Name == "paths" || s.Name == CutLine || faults[s.Name] > 0 { // ways have their own events
+// status records the failures that last for two looks in a row: many last a moment, after a change.
+func (w *watcher) status(problems []api.Problem) {
+	faults := map[string]map[string]int{}
+	for _, p := range problems {
+		if !p.Failed() {
 			continue
 		}
-		if faults[s.Name] = w.faults[s.Name] + 1; faults[s.Name] == 2 {
-			w.record(api.Event{Kind: api.EventStatus, Subject: s.Name, Failure: true,
-				Text: s.Name + ": " + cmp.Or(s.Error, s.Detail, "not ready")})
+		looks := w.faults[p.Part][p.Code] + 1
+		if faults[p.Part] == nil {
+			faults[p.Part] = map[string]int{}
+			maps.Copy(faults[p.Part], w.faults[p.Part]) // they end when the part works again
 		}
+		if looks == 2 && faults[p.Part][p.Code] < looks {
+			w.record(api.Event{Kind: api.EventStatus, Subject: p.Part, Failure: true, Text: p.Part + ": " + p.Text})
+		}
+		faults[p.Part][p.Code] = looks
 	}
-	for name, n := range w.faults {
-		if n >= 2 && faults[name] == 0 {
-			w.record(api.Event{Kind: api.EventStatus, Subject: name, Text: name + " works again"})
+	for part, looks := range w.faults {
+		if faults[part] == nil && slices.Max(slices.Collect(maps.Values(looks))) >= 2 {
+			w.record(api.Event{Kind: api.EventStatus, Subject: part, Text: part + " works again"})
 		}
 	}
 	w.faults = faults

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"nodenet/api"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/spec/word"
 )
@@ -65,7 +66,12 @@ func noteMissed(all []api.NodeSummary, self string) {
 			}
 			missed = word.Count(len(alive)-s.Alive, "node") // it does not know them, or they are beyond its list
 		}
-		s.Problems = slices.Insert(s.Problems, 0, fmt.Sprintf("does not see %s, which %s sees alive", missed, asker))
+		p := health.Partition.Problem("", fmt.Sprintf("does not see %s, which %s sees alive", missed, asker),
+			"check the routes and firewalls between these nodes")
+		s.Problems = slices.Insert(s.Problems, 0, p.Text)
+		if s.Findings != nil {
+			s.Findings = slices.Insert(s.Findings, 0, p)
+		}
 	}
 }
 

@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -16,6 +15,7 @@ import (
 	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/controller"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/overlay/bridgeport"
 	"nodenet/spec"
@@ -309,14 +309,17 @@ func (m *Moves) holder(network, mac string) *port {
 // refusalTime is how long status shows a refusal after the sender's last frame.
 const refusalTime = time.Minute
 
+var (
+	moveFailed  = health.Failure("vm-move-failed")
+	moveRefused = health.Warning("vm-move-refused")
+)
+
 // Status names the machines that were refused. There is no line without one.
-func (m *Moves) Status(rev uint64) (api.SubsystemStatus, bool) {
+func (m *Moves) Status() (r health.Report) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	st := api.SubsystemStatus{Desired: rev, Applied: rev, OK: true}
-	var details, faults []string
 	if m.err != nil {
-		faults, st.Fix = append(faults, m.err.Error()), "run nodenet with CAP_NET_RAW, and with enough open files"
+		r.Add(moveFailed, "", m.err.Error(), "run nodenet with CAP_NET_RAW, and with enough open files")
 	}
 	for _, index := range slices.Sorted(maps.Keys(m.ports)) {
 		p := m.ports[index]
@@ -324,12 +327,11 @@ func (m *Moves) Status(rev uint64) (api.SubsystemStatus, bool) {
 			switch s := p.senders[mac]; {
 			case s.refusal.text == "" || time.Since(s.reported) > refusalTime:
 			case s.refusal.fix == "":
-				details = append(details, s.refusal.text)
+				r.Add(moveRefused, "", s.refusal.text, "")
 			default:
-				faults, st.Fix = append(faults, s.refusal.text), cmp.Or(st.Fix, s.refusal.fix)
+				r.Add(moveFailed, "", s.refusal.text, s.refusal.fix)
 			}
 		}
 	}
-	st.Detail, st.Error, st.OK = strings.Join(details, "; "), strings.Join(faults, "; "), len(faults) == 0
-	return st, len(details)+len(faults) > 0
+	return r
 }

@@ -6,14 +6,16 @@ import (
 	"slices"
 	"strings"
 
-	"nodenet/api"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/spec/word"
 )
 
+var nameShared = health.Warning("name-shared")
+
 // Status returns the line of `status` about containers on several servers that have one name, such as the
 // databases of one Compose project for staging and for production. False: there are none.
-func Status(v *state.View) (api.SubsystemStatus, bool) {
+func Status(v *state.View) (r health.Report) {
 	holders := map[string][]*state.EndpointView{}
 	for e := range v.Endpoints() {
 		if !e.Serving || e.Kind != state.EndpointDocker && e.Kind != state.EndpointPodman {
@@ -45,10 +47,12 @@ func Status(v *state.View) (api.SubsystemStatus, bool) {
 	if len(list) > 3 {
 		list = append(list[:3], fmt.Sprintf("and %d more", len(list)-3))
 	}
-	return api.SubsystemStatus{Name: "names", OK: true, Desired: v.Rev, Applied: v.Rev,
-		Detail: "containers on different servers have one name, so a client may get any of them: " +
-			strings.Join(list, "; ") + ". Rename them or their Compose project, or make them backends of one " +
-			"service with the label " + state.LabelService}, len(list) > 0
+	if len(list) > 0 {
+		r.Add(nameShared, "", "containers on different servers have one name, so a client may get any of them: "+
+			strings.Join(list, "; "),
+			"rename them or their Compose project, or make them backends of one service with the label "+state.LabelService)
+	}
+	return r
 }
 
 // oneService reports whether some service selects all the endpoints.

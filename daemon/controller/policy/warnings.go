@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"nodenet/api"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
@@ -260,17 +261,17 @@ func labelText(labels map[string]string) string {
 	return strings.Join(words, " ")
 }
 
-// Status shows the warnings of the policies; false: there are none. The line is not red, because a policy may well
+var policyIneffective = health.Warning("policy-ineffective")
+
+// Status shows the warnings of the policies. The line is not red, because a policy may well
 // be older than its workloads.
-func (c *Policies) Status(v *state.View) (api.SubsystemStatus, bool) {
-	var warnings []string
+func (c *Policies) Status(v *state.View) (r health.Report) {
 	for _, p := range c.describe(v, v.Policies...) {
 		for _, w := range p.Warnings {
-			warnings = append(warnings, p.FullName()+": "+w)
+			r.Add(policyIneffective, p.FullName(), p.FullName()+": "+w, "compare `nodectl policy ls` with `nodectl endpoints`")
 		}
 	}
-	return api.SubsystemStatus{OK: true, Applied: v.Rev,
-		Detail: word.Count(len(warnings), "warning") + ", see `nodectl policy ls`: " + word.List(warnings, 1)}, len(warnings) > 0
+	return r
 }
 
 // describe returns policies with what they select in a view, and with their warnings.

@@ -10,6 +10,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/test/fake"
+	"nodenet/test/report"
 )
 
 type labels = map[string]string
@@ -52,7 +53,7 @@ func TestWarnings(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		line, shown := c.Status(c.Store.Snapshot().View())
+		line, shown := report.Shown(c.Status(c.Store.Snapshot().View()))
 		if shown != (tc.want != "") || !line.OK || !strings.Contains(line.Detail, tc.want) ||
 			!strings.Contains(strings.Join(added.Warnings, "\n"), tc.want) {
 			t.Errorf("%+v: warnings %q, status %+v", tc, added.Warnings, line)

@@ -12,6 +12,7 @@ import (
 	"nodenet/api"
 	"nodenet/daemon/controller/publish/sockets"
 	"nodenet/internal/base/reconcile"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/portindex"
@@ -317,19 +318,17 @@ func (ps *Ports) find(mode probing) ([]Conflict, error) {
 	return append(found, hidden(v, nodePorts)...), err
 }
 
-// Status is the line of the status for ports; false: there are no conflicts.
-func (ps *Ports) Status(rev uint64) (api.SubsystemStatus, bool) {
+var portTaken = health.Failure("port-taken")
+
+// Status is the line of the status for ports.
+func (ps *Ports) Status() (r health.Report) {
 	ps.mu.Lock()
 	all := slices.Concat(ps.withheld, ps.shadowed)
 	ps.mu.Unlock()
-	if len(all) == 0 {
-		return api.SubsystemStatus{}, false
+	for _, c := range all {
+		r.Add(portTaken, "", c.String(), c.Fix())
 	}
-	s := api.SubsystemStatus{Name: "ports", Desired: rev, Applied: rev, Error: all[0].String(), Fix: all[0].Fix()}
-	if more := len(all) - 1; more > 0 {
-		s.Error += fmt.Sprintf(" (and %d more)", more)
-	}
-	return s, true
+	return r
 }
 
 // Again receives when withheld ports should be declared once more.
@@ -345,7 +344,7 @@ func (ps *Ports) Checks() (out []api.Check) {
 	all := slices.Concat(ps.withheld, found)
 	ps.mu.Unlock()
 	for _, c := range all {
-		out = append(out, api.Check{Name: "ports", Status: api.CheckFail, Detail: c.String(), Fix: c.Fix()})
+		out = append(out, health.Check("ports", portTaken.Problem("", c.String(), c.Fix())))
 	}
 	if len(out) == 0 {
 		out = []api.Check{{Name: "ports", Status: api.CheckOK,

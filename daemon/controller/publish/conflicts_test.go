@@ -12,6 +12,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/test/fake"
+	"nodenet/test/report"
 )
 
 // A port takes packets of the IP versions that are behind it.
@@ -151,7 +152,7 @@ func TestNodefileGivesWay(t *testing.T) {
 		if got := strings.Join(keys, " "); got != wantKeys {
 			t.Errorf("published %q, want %q", got, wantKeys)
 		}
-		s, red := ps.Status(1)
+		s, red := report.Shown(ps.Status())
 		if red != (wantStatus != "") || !strings.Contains(s.Error, wantStatus) || red && s.Fix == "" {
 			t.Errorf("status %+v, want %q", s, wantStatus)
 		}
@@ -194,7 +195,7 @@ func TestNodePortAndProcesses(t *testing.T) {
 	env.Put(state.Put(state.Cluster, state.KindService, svc.Key(), svc))
 	host.List = []string{"tcp 192.0.2.1:30080 node (pid 8)"}
 	ps.look()
-	if s, _ := ps.Status(1); !strings.Contains(s.Error, "node port 30080/tcp of service web.default takes the packets of a process: node (pid 8)") {
+	if s, _ := report.Shown(ps.Status()); !strings.Contains(s.Error, "node port 30080/tcp of service web.default takes the packets of a process: node (pid 8)") {
 		t.Errorf("status %+v", s)
 	}
 }
@@ -259,11 +260,11 @@ func TestSearchIsPassive(t *testing.T) {
 	host.List = []string{"tcp 0.0.0.0:3306 unknown (pid 9)"}
 	ps.look()
 	ps.Checks()
-	if _, red := ps.Status(1); !red || host.waiting != 0 {
+	if _, red := report.Shown(ps.Status()); !red || host.waiting != 0 {
 		t.Errorf("conflict %t after %d connections, want one without any", red, host.waiting)
 	}
 	ps.Probe()
-	if s, red := ps.Status(1); red {
+	if s, red := report.Shown(ps.Status()); red {
 		t.Errorf("after a probe has found a reservation: %s", s.Error)
 	}
 }

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"nodenet/api"
 	"nodenet/internal/compat/oldlabels"
 	"nodenet/internal/controller"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
@@ -107,9 +107,10 @@ func (ss *Services) CheckLabels(namespace string, labels map[string]string) erro
 	return err
 }
 
-// LabelStatus shows the labels of this node's workloads that look like nodenet's but have no effect; false: there
-// are none.
-func (ss *Services) LabelStatus(v *state.View) (api.SubsystemStatus, bool) {
+var labelUnknown = health.Warning("label-unknown")
+
+// LabelStatus shows the labels of this node's workloads that look like nodenet's but have no effect.
+func (ss *Services) LabelStatus(v *state.View) (r health.Report) {
 	var warnings []string
 	for e := range v.EndpointsOf(ss.Self) {
 		for _, typo := range controller.LabelTypos(e.Labels) {
@@ -117,9 +118,8 @@ func (ss *Services) LabelStatus(v *state.View) (api.SubsystemStatus, bool) {
 		}
 	}
 	slices.Sort(warnings)
-	warnings = slices.Compact(warnings)
-	return api.SubsystemStatus{OK: true, Applied: v.Rev,
-		Detail: word.Count(len(warnings), "warning") + ": " + word.List(warnings, 3)}, len(warnings) > 0
+	r.AddEach(labelUnknown, slices.Compact(warnings), "correct the label, and create the workload again")
+	return r
 }
 
 // RunLabels keeps the services that this node's endpoints declare by labels as

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net/netip"
+	"slices"
 
 	"nodenet/api"
 	"nodenet/internal/state"
@@ -113,4 +114,15 @@ func (ss *Services) announced() map[netip.Addr]api.Announcement {
 		return nil
 	}
 	return ss.Announced()
+}
+
+// Lacking lists the services that have no backend, or one that is not ready.
+func (ss *Services) Lacking(sn *state.Snapshot) (out []api.Service) {
+	v := sn.View()
+	for s := range v.Services() {
+		if len(s.Backends) == 0 || slices.ContainsFunc(s.Backends, func(b state.BackendOf) bool { return !b.Ready }) {
+			out = append(out, serviceOf(sn, v, s))
+		}
+	}
+	return out
 }

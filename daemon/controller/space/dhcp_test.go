@@ -9,6 +9,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/test/fake"
+	"nodenet/test/report"
 )
 
 func homeWith(t *testing.T, dhcp string) *config.Config {
@@ -77,7 +78,7 @@ func TestDHCPDefaults(t *testing.T) {
 func TestRestoredStatus(t *testing.T) {
 	env := fake.New(t)
 	for _, restored := range []bool{false, true} {
-		if s, shown := New(Options{Env: env.Env, Restored: restored}).RestoredStatus(1); shown != restored || s.OK {
+		if s, shown := report.Shown(New(Options{Env: env.Env, Restored: restored}).RestoredStatus()); shown != restored || s.OK == shown {
 			t.Errorf("restored %v: shown %v, %+v", restored, shown, s)
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"nodenet/daemon/statedir"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/controller"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/spec"
@@ -316,11 +317,16 @@ func (sp *Space) MayAllocate() error {
 	return nil
 }
 
+var stateRestored = health.Failure("state-restored")
+
 // RestoredStatus is a line of the status while restored tables keep the node from giving out addresses.
-func (sp *Space) RestoredStatus(rev uint64) (api.SubsystemStatus, bool) {
-	return api.SubsystemStatus{Applied: rev, Detail: "gives out no addresses",
-		Error: "the state was restored from a snapshot, and no other node has sent the changes since",
-		Fix:   "start another node, or if none is left, restore again with --alone"}, sp.restored.Load()
+func (sp *Space) RestoredStatus() (r health.Report) {
+	if sp.restored.Load() {
+		r.Summary = "gives out no addresses"
+		r.Add(stateRestored, "", "the state was restored from a snapshot, and no other node has sent the changes since",
+			"start another node, or if none is left, restore again with --alone")
+	}
+	return r
 }
 
 // RunRestored lets a node with restored tables give out addresses once it has synced

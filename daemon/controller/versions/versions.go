@@ -12,6 +12,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/controller"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/spec/word"
 )
@@ -30,29 +31,35 @@ func (c *Versions) Run(ctx context.Context) error {
 	})
 }
 
+var (
+	upgradePending = health.Warning("upgrade-pending")
+	upgradeNeeded  = health.Failure("upgrade-needed")
+)
+
 // Status returns the line of `status`. False: all nodes run one version, and nothing waits.
-func (c *Versions) Status(v *state.View) (api.SubsystemStatus, bool) {
+func (c *Versions) Status(v *state.View) (r health.Report) {
 	nodes := map[string][]string{}
 	for _, n := range v.Nodes {
 		version := cmp.Or(n.Version, "an unnamed version")
 		nodes[version] = append(nodes[version], n.Name)
 	}
-	var parts, problems []string
+	var parts []string
 	for _, version := range slices.Sorted(maps.Keys(nodes)) {
 		parts = append(parts, fmt.Sprintf("%s on %s", version, word.List(nodes[version], 3)))
 	}
 	effects, older := c.Store.WaitingRules()
 	if len(older) > 0 {
-		parts = append(parts, fmt.Sprintf("upgrade %s for %s", word.List(older, 10), strings.Join(effects, ", ")))
+		r.Add(upgradePending, "", fmt.Sprintf("upgrade %s for %s", word.List(older, 10), strings.Join(effects, ", ")), "")
 	}
-	s := api.SubsystemStatus{Name: "versions", Desired: v.Rev, Applied: v.Rev, Detail: strings.Join(parts, "; ")}
 	for _, u := range c.Store.Ignored() {
-		problems, s.Fix = append(problems, u.Cause()), u.Fix()
+		r.Add(upgradeNeeded, "", u.Cause(), u.Fix())
 	}
 	for _, u := range c.Store.HeldBack() {
-		problems, s.Fix = append(problems, u.Cause()+", so it is held back and closed"), u.Fix()
+		r.Add(upgradeNeeded, "", u.Cause()+", so it is held back and closed", u.Fix())
 	}
-	slices.Sort(problems)
-	s.OK, s.Error = len(problems) == 0, word.List(slices.Compact(problems), 3)
-	return s, len(nodes) > 1 || len(older) > 0 || !s.OK
+	slices.SortFunc(r.Problems, func(a, b api.Problem) int { return cmp.Compare(a.Text, b.Text) })
+	if len(nodes) > 1 || !r.Empty() {
+		r.Summary = strings.Join(parts, "; ")
+	}
+	return r
 }

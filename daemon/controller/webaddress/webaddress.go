@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"nodenet/api"
 	"nodenet/internal/controller"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/lb/announce"
 )
@@ -136,24 +136,25 @@ func (c *Addresses) isDown(ctx context.Context) bool {
 	return !down
 }
 
+var ingressSilent = health.Failure("ingress-silent")
+
 // Status tells where each address is, and whether this node could take it.
-func (c *Addresses) Status(v *state.View) (api.SubsystemStatus, bool) {
+func (c *Addresses) Status(v *state.View) (r health.Report) {
 	var places []string
 	for _, a := range c.Announced() {
 		if a.Web {
 			places = append(places, place(v, &a))
 		}
 	}
-	st := api.SubsystemStatus{OK: true, Desired: v.Rev, Applied: v.Rev, Detail: strings.Join(places, ", ")}
-	if own := c.Record(); own != nil && own.Down {
-		st.OK, st.Error = false, "this server's web entry does not answer"
+	r.Summary = strings.Join(places, ", ")
+	if own := c.Record(); own != nil && own.Down && len(places) > 0 {
+		text := "this server's web entry does not answer"
 		if err := c.failure.Load(); err != nil {
-			st.Error += fmt.Sprintf(" (%v)", *err)
+			text += fmt.Sprintf(" (%v)", *err)
 		}
-		st.Error += "; " + st.Detail
-		st.Fix = "see the line `ingress`, and the log of the entry"
+		r.Add(ingressSilent, "", text+"; "+r.Summary, "see the line `ingress`, and the log of the entry")
 	}
-	return st, len(places) > 0
+	return r
 }
 
 // place says which node has an address, and how many others could take it.

@@ -15,6 +15,7 @@ import (
 	"nodenet/lb/announce"
 	"nodenet/spec"
 	"nodenet/test/fake"
+	"nodenet/test/report"
 )
 
 // TestRecord: the record follows three checks in a row, and a restart finds it as it was.
@@ -44,7 +45,7 @@ func TestRecord(t *testing.T) {
 		if err := c.pass(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		st, _ := c.Status(env.Store.Snapshot().View())
+		st, _ := report.Shown(c.Status(env.Store.Snapshot().View()))
 		got, down := New(o).Record(), want[i] == 'd'
 		if got.Down != down || got.Addrs[0].Term != 1 || st.OK == down || strings.Contains(st.Error, "port 80") != down {
 			t.Fatalf("after %s: record %+v, status %+v", checks[:i+1], got, st)

@@ -8,7 +8,6 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/base/hostaddr"
-	"nodenet/lb/announce"
 )
 
 // checkOwnExternal finds announced addresses that an interface of this host has.
@@ -27,7 +26,7 @@ func (d *Doctor) checkOwnExternal() (out []api.Check) {
 }
 
 func ownExternal(a netip.Addr) api.Check {
-	return fail("external address "+a.String(), fmt.Sprintf("ip address flush to %s", a),
+	return finding(addressOnHost, "external address "+a.String(), fmt.Sprintf("ip address flush to %s", a),
 		"an interface of this host has it: the kernel answers for it whichever node is elected")
 }
 
@@ -41,22 +40,13 @@ func (x *exam) checkAnnounced() []api.Check {
 		if a.Link != "" {
 			devices[a.Link] = true
 		}
-		fix := announce.FixWeb
-		if a.DNS {
-			fix = announce.FixDNS
-		} else if !a.Web {
-			fix = "see `nodectl service show " + strings.ReplaceAll(a.Services[0], "/", ".") +
-				"` and docs/services.md about external addresses"
-		}
 		switch {
 		case a.Owner != "" && slices.Contains(hostaddr.IPs(), a.Addr):
 			out = append(out, ownExternal(a.Addr))
-		case a.Trouble() != "" && a.Owner == "":
-			out = append(out, warn(name, fix, "%s", a.Trouble()))
-		case a.Trouble() != "":
-			out = append(out, fail(name, fix, "%s", a.Trouble()))
+		case a.Trouble() != "": // the health registry has it
 		case a.Mine && a.To != "":
-			out = append(out, warn(name, "", "%s has it, which gossip does not reach from here", x.view.NodeName(a.To)))
+			out = append(out, finding(hostAdvice, name,
+				"", "%s has it, which gossip does not reach from here", x.view.NodeName(a.To)))
 		case a.Mine:
 			out = append(out, ok(name, "%s here, on %s", a.State, a.Link))
 		default:
@@ -66,7 +56,7 @@ func (x *exam) checkAnnounced() []api.Check {
 	for dev := range devices {
 		if path := "net/ipv4/conf/" + dev + "/proxy_arp"; len(devices) > 1 && (thisHost{}).Read("sys/"+path) == "1" {
 			name := strings.ReplaceAll(path, "/", ".")
-			out = append(out, warn("proxy ARP", "sysctl "+name+"=0",
+			out = append(out, finding(hostAdvice, "proxy ARP", "sysctl "+name+"=0",
 				"%s = 1: the kernel may answer for addresses that another node announces", name))
 		}
 	}

@@ -31,18 +31,19 @@ func (x *exam) checkDNS() []api.Check {
 	name := "dns-version." + wire.Fqdn(dns.ClusterZone(x.Config.Servers))
 	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(server))
 	if err != nil {
-		return append(out, fail("dns answer", "", "ask %s: %v", server, err))
+		return append(out, finding(dnsTestFailed, "dns answer", "", "ask %s: %v", server, err))
 	}
 	defer conn.Close()
 	r, rtt, err := (&wire.Client{Timeout: 2 * time.Second}).ExchangeWithConnContext(x.ctx,
 		new(wire.Msg).SetQuestion(name, wire.TypeTXT), &wire.Conn{Conn: conn})
 	switch {
 	case err != nil:
-		return append(out, fail("dns answer",
+		return append(out, finding(dnsTestFailed, "dns answer",
 			"see the dns and lb lines above; another server may hold port 53 of that address",
 			"ask %s for %s: %v", server, name, err))
 	case r.Rcode != wire.RcodeSuccess || len(r.Answer) == 0:
-		out = append(out, fail("dns answer", "", "%s answers %s for %s", server, wire.RcodeToString[r.Rcode], name))
+		out = append(out, finding(dnsTestFailed, "dns answer",
+			"", "%s answers %s for %s", server, wire.RcodeToString[r.Rcode], name))
 	default:
 		out = append(out, ok("dns answer", "%s answers in %.2f ms", server, float64(rtt.Microseconds())/1000))
 	}
@@ -54,10 +55,11 @@ func checkLocal(resolver netip.Addr) api.Check {
 	local, dev, err := host.IsLocal(resolver)
 	switch {
 	case err != nil:
-		return fail("dns address", "", "%v", err)
+		return finding(resolverMissing, "dns address", "", "%v", err)
 	case !local:
-		return fail("dns address", "the daemon sets it on lo while it runs: see the overlay line above, and `ip route "+
-			"get "+resolver.String()+"`", "%s is not an address of this host: questions to it leave by %s", resolver, dev)
+		return finding(resolverMissing, "dns address",
+			"the daemon sets it on lo while it runs: see the overlay line above, and `ip route "+
+				"get "+resolver.String()+"`", "%s is not an address of this host: questions to it leave by %s", resolver, dev)
 	}
 	return ok("dns address", "%s is local", resolver)
 }
@@ -72,7 +74,7 @@ func checkUntracked(client, server netip.AddrPort) api.Check {
 	client = netip.AddrPortFrom(client.Addr().Unmap(), client.Port())
 	flows, err := conntrack.Table{}.Flows(server)
 	if err != nil {
-		return warn(name, "load the kernel module nf_conntrack_netlink", "%v", err)
+		return finding(hostAdvice, name, "load the kernel module nf_conntrack_netlink", "%v", err)
 	}
 	flows = slices.DeleteFunc(flows, func(c conntrack.Connection) bool { return c.Proto != unix.IPPROTO_UDP })
 	for _, f := range flows {
@@ -81,11 +83,12 @@ func checkUntracked(client, server netip.AddrPort) api.Check {
 			if f.Target != f.Dest {
 				detail += fmt.Sprintf(" and translated to %s", f.Target)
 			}
-			return fail(name, fix, "%s", detail)
+			return finding(dnsTestFailed, name, fix, "%s", detail)
 		}
 	}
 	if len(flows) > 0 {
-		return warn(name, fix, "%d questions of others are tracked, such as one of %s", len(flows), flows[0].Src)
+		return finding(hostAdvice, name,
+			fix, "%d questions of others are tracked, such as one of %s", len(flows), flows[0].Src)
 	}
 	return ok(name, "a question from %s to %s is neither tracked nor translated", client, server)
 }

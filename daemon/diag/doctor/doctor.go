@@ -13,10 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/api"
-	"nodenet/daemon/controller/encryption"
 	"nodenet/daemon/controller/publish/sockets"
 	"nodenet/daemon/controller/service/check"
-	"nodenet/gossip"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 	"nodenet/lb"
@@ -37,13 +35,13 @@ func checkKernel() (out []api.Check) {
 	var working []string
 	for _, f := range link.Probe() {
 		if f.Err != nil {
-			out = append(out, fail("kernel: "+f.Name, f.Fix, "%v", f.Err))
+			out = append(out, finding(hostUnfit, "kernel: "+f.Name, f.Fix, "%v", f.Err))
 		} else {
 			working = append(working, f.Name)
 		}
 	}
 	if fix, err := lb.ProbeKernel(); err != nil {
-		out = append(out, fail("kernel: nftables", fix, "%v", err))
+		out = append(out, finding(hostUnfit, "kernel: nftables", fix, "%v", err))
 	} else {
 		working = append(working, "nftables")
 	}
@@ -57,7 +55,7 @@ func checkKernel() (out []api.Check) {
 func checkPrivileges() api.Check {
 	var have [2]unix.CapUserData
 	if err := unix.Capget(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &have[0]); err != nil {
-		return warn("privileges", "", "read capabilities: %v", err)
+		return finding(hostAdvice, "privileges", "", "read capabilities: %v", err)
 	}
 	var missing []string
 	for _, c := range []struct {
@@ -74,7 +72,7 @@ func checkPrivileges() api.Check {
 		}
 	}
 	if len(missing) > 0 {
-		return fail("privileges", "run as root or with packaging/systemd/nodenet.service", "missing: %s",
+		return finding(hostUnfit, "privileges", "run as root or with packaging/systemd/nodenet.service", "missing: %s",
 			strings.Join(missing, ", "))
 	}
 	return ok("privileges", "all that the daemon needs")
@@ -138,8 +136,8 @@ func (d *Doctor) run(ctx context.Context, services func(*exam) []api.Check) ([]a
 		Offline, x.checkDisk, func() []api.Check { return checkSite(thisHost{sockets.Kernel{}}, x.site()) },
 	}
 	checks = append(checks, d.Others...)
-	checks = append(checks, x.checkFirewalls, x.checkComponents, x.checkRecords, x.checkPeers, x.checkDNS,
-		func() []api.Check { return services(x) }, x.checkAnnounced, x.checkConflicts)
+	checks = append(checks, x.checkFirewalls, x.partLines, x.peerLines, x.checkDNS,
+		func() []api.Check { return services(x) }, x.checkAnnounced, x.clusterLines)
 	var out []api.Check
 	for _, check := range checks {
 		out = append(out, check()...)
@@ -147,122 +145,18 @@ func (d *Doctor) run(ctx context.Context, services func(*exam) []api.Check) ([]a
 	return out, nil
 }
 
-func (x *exam) checkConflicts() (out []api.Check) {
-	for _, text := range x.status.Conflicts {
-		out = append(out, warn("conflict", "", "%s", text))
-	}
-	return out
-}
-
-func (x *exam) checkRecords() (out []api.Check) {
-	for _, r := range x.status.Invalid {
-		out = append(out, warn("record", r.Fix, "%s %s of %s is not used: %s", r.Kind, r.Key, r.Node, r.Reason))
-	}
-	return out
-}
-
 func (x *exam) checkDisk() []api.Check {
 	const name = "state directory"
 	var st unix.Statfs_t
 	if err := unix.Statfs(x.Dir, &st); err != nil {
-		return []api.Check{fail(name, "", "%v", err)}
+		return []api.Check{finding(hostUnfit, name, "", "%v", err)}
 	}
 	free := st.Bavail * uint64(st.Bsize) >> 20
 	if free < 64 {
-		return []api.Check{warn(name, "make room: without it no address can be given out", "%s, %d MiB free",
+		return []api.Check{finding(hostAdvice, name, "make room: without it no address can be given out", "%s, %d MiB free",
 			x.Dir, free)}
 	}
 	return []api.Check{ok(name, "%s, %d MiB free", x.Dir, free)}
-}
-
-func (x *exam) checkComponents() (out []api.Check) {
-	for _, s := range x.status.Subsystems {
-		switch {
-		case !s.OK:
-			out = append(out, fail(s.Name, s.Fix, "%s", s.Error))
-		case s.Applied < s.Desired:
-			out = append(out, warn(s.Name, "", "revision %d applied, %d wanted", s.Applied, s.Desired))
-		case strings.HasPrefix(s.Detail, encryption.WarningPrefix):
-			out = append(out, warn(s.Name, s.Fix, "%s", strings.TrimPrefix(s.Detail, encryption.WarningPrefix)))
-		default:
-			out = append(out, ok(s.Name, "%s", s.Detail))
-		}
-	}
-	return out
-}
-
-func (x *exam) checkPeers() (out []api.Check) {
-	// The status has this line while the node's own address is missing.
-	away := slices.ContainsFunc(x.status.Subsystems, func(s api.SubsystemStatus) bool { return s.Name == "address" })
-	for _, p := range x.status.Peers {
-		c := ok("peer "+p.Name, "%s at %s", p.State, p.Address)
-		if p.RTT > 0 {
-			c.Detail += fmt.Sprintf(", %.2f ms", time.Duration(p.RTT).Seconds()*1000)
-		}
-		if w := p.Encrypted; w != nil {
-			c.Detail += ", " + encryption.WayText(p.Name, w)
-			if w.Kind == api.WayRelayed && !x.behindNAT(x.Self) && !x.behindNAT(state.NodeID(p.ID)) {
-				c.Status = api.CheckWarn
-				c.Fix = fmt.Sprintf("for a direct way, which is faster, let %d/udp through between the nodes",
-					x.Config.Cluster.SyncPort)
-			}
-		}
-		if skew := time.Duration(p.Skew); skew.Abs() > gossip.ShowSkew {
-			c.Detail += fmt.Sprintf(", its clock is off by %s", skew.Round(100*time.Millisecond))
-			if skew.Abs() > time.Minute {
-				c.Status, c.Fix = api.CheckWarn, "set the clocks of both nodes with NTP: they decide which of two "+
-					"changes is newer"
-			}
-		}
-		if p.Flapping > 0 {
-			c.Status = api.CheckWarn
-			c.Detail += fmt.Sprintf(", flapping, back in %s", p.Flapping)
-			c.Fix = "it died and came back again and again: look at its log, its load and its network"
-		}
-		if p.Path != nil && p.Path.Problem != "" {
-			c.Status, c.Fix = api.CheckFail, p.Path.Fix
-			c.Detail += ": " + p.Path.Problem
-		}
-		if p.State != state.Alive.String() {
-			c.Status = api.CheckFail
-			c.Fix = fmt.Sprintf("see that the node is up and that tcp and udp %d and tcp %d between the nodes are open",
-				x.Config.Cluster.GossipPort, x.Config.Cluster.SyncPort)
-			if x.view.Encryption.Phase == state.PhaseOn {
-				c.Fix = fmt.Sprintf("see that the node is up, and that it reaches a member on port %d by TCP and UDP",
-					x.Config.Cluster.SyncPort)
-			}
-			if n := x.view.NodeByID(state.NodeID(p.ID)); n != nil && n.Stalled {
-				c.Fix = "its daemon may be frozen or starved: check the load and `systemctl status nodenet` there"
-			}
-			if long, fix := longDead(p.Name, p.State, p.Since, time.Now()); long != "" {
-				c.Detail, c.Fix = c.Detail+", "+long, fix
-			}
-			if away {
-				c.Fix = "see the address line above: this node is the one that cannot be reached"
-			}
-		}
-		out = append(out, c)
-	}
-	if len(out) == 0 {
-		out = append(out, skip("peers", "a cluster of one"))
-	}
-	return out
-}
-
-func (x *exam) behindNAT(id state.NodeID) bool {
-	n := x.view.NodeByID(id)
-	return n != nil && n.WireGuard != nil && n.WireGuard.Hidden()
-}
-
-// longDead returns the remedy for a node that has been dead for a day:
-// its routes and addresses stay until it is forgotten. Empty: there is nothing to do.
-func longDead(name, is string, since spec.Time, now time.Time) (detail, fix string) {
-	d := now.Sub(since.Go())
-	if is != state.Dead.String() || since == 0 || d < 24*time.Hour {
-		return "", ""
-	}
-	return fmt.Sprintf("for %d h: its routes and addresses stay", int(d.Hours())),
-		fmt.Sprintf("bring it back; if it is gone for good, `nodectl node forget %s` takes its addresses over", name)
 }
 
 // maxServices bounds the services that are tried.
@@ -300,7 +194,8 @@ func (x *exam) checkVIPs() (out []api.Check) {
 		}
 		ctx, cancel := context.WithTimeout(x.ctx, spec.DefaultTimeout)
 		if err := (check.Probe{Probe: spec.Probe{Type: spec.CheckTCP}, Addr: a}).Run(ctx); err != nil {
-			out = append(out, fail(name, "see `nodectl service show`: does the workload listen on that port?",
+			out = append(out, finding(connectFailed, name,
+				"see `nodectl service show`: does the workload listen on that port?",
 				"%v", err))
 		} else {
 			out = append(out, ok(name, "%s connects", a))

@@ -27,7 +27,7 @@ func firewallChecks(list []hostfw.FirewallState, legacy bool) []api.Check {
 			if fix = "run " + fix; !found {
 				fix = "start it, or `nodectl firewall remove " + f.Name + "`"
 			}
-			out = append(out, warn(name, fix, "%s", detail))
+			out = append(out, finding(firewallAdvice, name, fix, "%s", detail))
 		case f.On:
 			out = append(out, ok(name, "integrated, %d rules", len(f.Rules)))
 		case f.Found:
@@ -36,7 +36,7 @@ func firewallChecks(list []hostfw.FirewallState, legacy bool) []api.Check {
 		}
 	}
 	if legacy {
-		out = append(out, warn("iptables-legacy",
+		out = append(out, finding(firewallAdvice, "iptables-legacy",
 			"see that `iptables-legacy -S FORWARD` lets nn-+ pass, or switch to iptables-nft",
 			"this host has rules of iptables-legacy, of which nodenet checks only the policy of FORWARD"))
 	}

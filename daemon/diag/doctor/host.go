@@ -55,8 +55,9 @@ func checkHost(h hostFacts) []api.Check {
 
 func checkForwarding(h hostFacts) api.Check {
 	if v := h.Read("sys/net/ipv4/ip_forward"); v != "1" {
-		return fail("ip forwarding", "the daemon sets it while it runs; if it does, something sets it back: look in "+
-			"/etc/sysctl.d", "net.ipv4.ip_forward = %s", v)
+		return finding(forwardingOff, "ip forwarding",
+			"the daemon sets it while it runs; if it does, something sets it back: look in "+
+				"/etc/sysctl.d", "net.ipv4.ip_forward = %s", v)
 	}
 	return ok("ip forwarding", "net.ipv4.ip_forward = 1")
 }
@@ -88,7 +89,7 @@ func checkReversePath(h hostFacts) api.Check {
 	if dropped := counters(h.Read("net/netstat"), "TcpExt:", 10, "IPReversePathFilter"); dropped > 0 {
 		c.Detail += fmt.Sprintf(", %d packets dropped since boot", dropped)
 		if all == 1 || def == 1 {
-			c.Status, c.Fix = api.CheckWarn, "if peers or workloads lose packets: sysctl -w "+
+			c.Status, c.Code, c.Fix = hostAdvice.Severity, hostAdvice.Name, "if peers or workloads lose packets: sysctl -w "+
 				"net.ipv4.conf.all.rp_filter=2 (loose; the larger of all and the device's own holds)"
 		}
 	}
@@ -136,7 +137,8 @@ func (t connTable) fix() string {
 }
 
 func (t connTable) full() api.Check {
-	return fail("conntrack", t.fix(), "the connection table is full, %d of %d entries: new connections are dropped",
+	return finding(conntrackFull, "conntrack",
+		t.fix(), "the connection table is full, %d of %d entries: new connections are dropped",
 		t.entries, t.limit)
 }
 
@@ -149,7 +151,7 @@ func checkConntrack(h hostFacts) []api.Check {
 	}
 	c := ok("conntrack", "%d of %d entries", t.entries, t.limit)
 	if t.entries > t.limit*8/10 || t.lost > 0 {
-		c.Status, c.Fix = api.CheckWarn, t.fix()
+		c.Status, c.Code, c.Fix = hostAdvice.Severity, hostAdvice.Name, t.fix()
 	}
 	if t.entries >= t.limit {
 		c = t.full()
@@ -158,7 +160,7 @@ func checkConntrack(h hostFacts) []api.Check {
 	}
 	out := []api.Check{c}
 	if v, found := number(h, "sys/net/netfilter/nf_conntrack_tcp_loose"); found && v == 0 {
-		out = append(out, warn("conntrack loose", "sysctl -w net.netfilter.nf_conntrack_tcp_loose=1",
+		out = append(out, finding(hostAdvice, "conntrack loose", "sysctl -w net.netfilter.nf_conntrack_tcp_loose=1",
 			"net.netfilter.nf_conntrack_tcp_loose = 0: connections that are no longer in the table are not picked up "+
 				"again, and hang"))
 	}
@@ -232,7 +234,8 @@ func checkPortRange(h hostFacts, np spec.PortRange) api.Check {
 		return ok(name, "%s, which are reserved", detail)
 	}
 	with := strings.TrimPrefix(reserved+","+np.String(), ",")
-	return warn(name, "sysctl -w net.ipv4.ip_local_reserved_ports="+with+", and in /etc/sysctl.d", "%s", detail)
+	return finding(hostAdvice, name,
+		"sysctl -w net.ipv4.ip_local_reserved_ports="+with+", and in /etc/sysctl.d", "%s", detail)
 }
 
 // covers reports whether a list like 8080,9000-9010 has every port from lo to
@@ -275,8 +278,9 @@ func checkInput(h hostFacts, s site) api.Check {
 		only6 = " (only IPv6 is hit)"
 	}
 	names := strings.Join(ports, " ")
-	return warn(name, "unless a rule without a port lets them in: accept "+names+" in that firewall, from the other "+
-		"nodes, from workloads (53, 67) and from web clients",
+	return finding(firewallAdvice, name,
+		"unless a rule without a port lets them in: accept "+names+" in that firewall, from the other "+
+			"nodes, from workloads (53, 67) and from web clients",
 		"chain %s drops unknown packets and names none of %s%s", d.ForeignChain, names, only6)
 }
 
@@ -295,8 +299,9 @@ func checkResolvers(h hostFacts, ours []netip.Addr) api.Check {
 		}
 		owner := fmt.Sprintf("%s at %s/%s", cmp.Or(h.Owners(s.Inode)[s.Inode], "a process"), s.At, s.Proto)
 		if s.At.Addr().IsUnspecified() || slices.Contains(ours, s.At.Addr()) {
-			return fail(name, "bind it to addresses of its own (dnsmasq: bind-interfaces and listen-address), or give "+
-				"our server block others with `bind`", "%s is in the way of the node's own name server", owner)
+			return finding(dnsTestFailed, name,
+				"bind it to addresses of its own (dnsmasq: bind-interfaces and listen-address), or give "+
+					"our server block others with `bind`", "%s is in the way of the node's own name server", owner)
 		}
 		if !slices.Contains(harmless, owner) {
 			harmless = append(harmless, owner)

@@ -17,15 +17,15 @@ const mostSources = 3
 
 // ExplainIsolation adds to the red status of a node without peers that a firewall of its host has no rule for their
 // ports. That alone makes no status red: a rule without a port may let them in. onLink has the networks of the card.
-func (d *Doctor) ExplainIsolation(s *api.SubsystemStatus, v *state.View, onLink []netip.Prefix) {
+func (d *Doctor) ExplainIsolation(s *api.Problem, v *state.View, onLink []netip.Prefix) {
 	explainIsolation(thisHost{}, s, membershipPorts(v, &d.Config.Cluster), peerSources(v, d.Config.Cluster.Join, onLink))
 }
 
-func explainIsolation(h hostFacts, s *api.SubsystemStatus, ports []hostfw.Port, from []netip.Prefix) {
+func explainIsolation(h hostFacts, s *api.Problem, ports []hostfw.Port, from []netip.Prefix) {
 	drops, _ := h.InputDrops(ports) // without them, the cause is not known
 	for _, d := range drops {
 		if fix := d.FixAll(from); fix != "" {
-			s.Error += fmt.Sprintf("; chain %s of this host drops unknown packets, and has no rule for %s", d.ForeignChain,
+			s.Text += fmt.Sprintf("; chain %s of this host drops unknown packets, and has no rule for %s", d.ForeignChain,
 				strings.Trim(fmt.Sprint(d.Ports), "[]"))
 			s.Fix = fix + " (other nodes need such rules too); or " + s.Fix
 			return

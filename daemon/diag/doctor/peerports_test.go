@@ -17,15 +17,15 @@ func TestExplainIsolation(t *testing.T) {
 		return hostfw.InputDrop{Ports: ports,
 			ForeignChain: hostfw.ForeignChain{Family: family, Table: "filter", Chain: "INPUT", Firewall: hostfw.UFW}}
 	}
-	red := api.SubsystemStatus{Error: "not synced", Fix: "start another node"}
+	red := api.Problem{Text: "not synced", Fix: "start another node"}
 	for name, c := range map[string]struct {
 		drops []hostfw.InputDrop
-		want  api.SubsystemStatus
+		want  api.Problem
 	}{
 		"no firewall":              {want: red},
 		"one for the other family": {drops: []hostfw.InputDrop{ufw("ip6")}, want: red},
-		"ufw": {drops: []hostfw.InputDrop{ufw("ip6"), ufw("ip")}, want: api.SubsystemStatus{
-			Error: "not synced; chain ip filter INPUT of this host drops unknown packets, and has no rule for 7947/tcp",
+		"ufw": {drops: []hostfw.InputDrop{ufw("ip6"), ufw("ip")}, want: api.Problem{
+			Text: "not synced; chain ip filter INPUT of this host drops unknown packets, and has no rule for 7947/tcp",
 			Fix: "ufw allow proto tcp from 192.168.1.0/24 to any port 7947; " +
 				"ufw allow proto tcp from 198.51.100.7 to any port 7947 (other nodes need such rules too); or start another node",
 		}},

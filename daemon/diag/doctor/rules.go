@@ -39,8 +39,9 @@ func checkSavedRules(h hostFacts) api.Check {
 	files := h.RuleFiles()
 	for _, path := range slices.Sorted(maps.Keys(files)) {
 		if m := ourTables.FindStringSubmatch(files[path]); m != nil {
-			return warn(name, "save the rules again without nodenet's tables: nft list tables | grep -v ' nodenet' | "+
-				"while read -r t; do nft list $t; done",
+			return finding(firewallAdvice, name,
+				"save the rules again without nodenet's tables: nft list tables | grep -v ' nodenet' | "+
+					"while read -r t; do nft list $t; done",
 				"%s has table %s in it: nft refuses the whole file, the host's own rules too", path, m[1])
 		}
 	}

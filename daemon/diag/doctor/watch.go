@@ -2,7 +2,6 @@ package doctor
 
 import (
 	"context"
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -12,6 +11,7 @@ import (
 	"nodenet/api"
 	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/reconcile"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/lb/hostfw"
 	"nodenet/lb/nft"
@@ -63,7 +63,7 @@ func (d *Doctor) Watch(ctx context.Context) error {
 			d.Log.Debug("packets through other firewalls are not noted", "err", err)
 		}
 		for _, c := range closed {
-			checks = append(checks, fail("firewall", c.Fix, "%s", c.Problem))
+			checks = append(checks, finding(inputDropped, "firewall", c.Fix, "%s", c.Problem))
 		}
 		d.report(checks)
 		pause := reconcile.Until(reconcile.Poll)
@@ -111,22 +111,17 @@ func hasCheck(list []api.Check, name string) bool {
 	return slices.ContainsFunc(list, func(c api.Check) bool { return c.Name == name })
 }
 
-// HostStatus is the line of `status` for what Watch has found; false: nothing.
-func (d *Doctor) HostStatus(rev uint64) (api.SubsystemStatus, bool) {
+// HostStatus reports what Watch has found.
+func (d *Doctor) HostStatus() (r health.Report) {
 	d.watch.mu.Lock()
 	defer d.watch.mu.Unlock()
-	if len(d.watch.failures) == 0 {
-		return api.SubsystemStatus{}, false
+	for _, c := range d.watch.failures {
+		if !strings.Contains(c.Detail, c.Name) {
+			c.Detail = c.Name + ": " + c.Detail
+		}
+		r.Problems = append(r.Problems, api.Problem{Code: c.Code, Severity: c.Status, Text: c.Detail, Fix: c.Fix})
 	}
-	first := d.watch.failures[0]
-	s := api.SubsystemStatus{Desired: rev, Applied: rev, Error: first.Name + ": " + first.Detail, Fix: first.Fix}
-	if strings.Contains(first.Detail, first.Name) {
-		s.Error = first.Detail
-	}
-	if more := len(d.watch.failures) - 1; more > 0 {
-		s.Error += fmt.Sprintf(" (and %d more)", more)
-	}
-	return s, true
+	return r
 }
 
 // rounds is what one round of Watch leaves for the next.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/test/report"
 )
 
 // TestWatchConntrack: a table that drops packets for lack of room fails at two looks in a row, until it has room.
@@ -40,7 +41,7 @@ func TestWatchConntrack(t *testing.T) {
 		if step.fix != "" {
 			want = "sysctl -w net.netfilter.nf_conntrack_max" + step.fix + "# and in /etc/sysctl.d"
 		}
-		if s, shown := d.HostStatus(1); s.Fix != want || shown != (want != "") || s.OK {
+		if s, shown := report.Shown(d.HostStatus()); s.Fix != want || shown != (want != "") || s.OK == shown {
 			t.Errorf("%s: got %+v, want the fix %q", step.what, s, want)
 		}
 	}

@@ -36,10 +36,10 @@ type Options struct {
 	Nodes func(*state.View) []api.Peer
 	// HostAddrs are the addresses of this host's interfaces.
 	HostAddrs func() []netip.Addr
-	// Subsystems and Use are parts of `nodectl status`.
-	Subsystems func(*state.View) []api.SubsystemStatus
-	Use        func(*state.Snapshot, *state.View, *state.NetworkView) api.NetworkStatus
-	Policies   Policies
+	// Health and Use are parts of `nodectl status`.
+	Health   func(*state.Snapshot) ([]api.SubsystemStatus, []api.Problem)
+	Use      func(*state.Snapshot, *state.View, *state.NetworkView) api.NetworkStatus
+	Policies Policies
 	// WebRoutes lists the routes of the web entry, and WebTrace is `nodectl ingress trace`.
 	WebRoutes func() []api.IngressRoute
 	WebTrace  func(context.Context, url.Values) (*api.IngressTrace, error)

@@ -52,8 +52,9 @@ func TestTrail(t *testing.T) {
 	var entry api.IngressTrace
 	x := New(Options{
 		Policies: policy.New(policy.Options{Env: env.Env}),
-		Subsystems: func(*state.View) []api.SubsystemStatus {
-			return []api.SubsystemStatus{{Name: "dns", OK: true}, {Name: "lb"}}
+		Health: func(*state.Snapshot) ([]api.SubsystemStatus, []api.Problem) {
+			return []api.SubsystemStatus{{Name: "dns", OK: true}, {Name: "lb"}},
+				[]api.Problem{{Part: "lb", Severity: api.SeverityFail}}
 		},
 		Use:       func(*state.Snapshot, *state.View, *state.NetworkView) api.NetworkStatus { return api.NetworkStatus{} },
 		WebRoutes: func() []api.IngressRoute { return []api.IngressRoute{{IngressRoute: route}} },

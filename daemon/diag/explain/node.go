@@ -1,7 +1,6 @@
 package explain
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -10,6 +9,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/controller"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 )
 
@@ -64,16 +64,7 @@ func (x *Explainer) node(ctx context.Context, v *state.View, t *api.Trail) error
 	return nil
 }
 
-func (x *Explainer) subsystems() (steps []api.Check) {
-	for _, s := range x.Subsystems(x.Store.Snapshot().View()) {
-		if s.OK {
-			steps = append(steps, ok(s.Name, "%s", s.Detail))
-		} else {
-			steps = append(steps, fail(s.Name, s.Fix, "%s", cmp.Or(s.Error, s.Detail)))
-		}
-	}
-	return steps
-}
+func (x *Explainer) subsystems() []api.Check { return health.Checks(x.Health(x.Store.Snapshot())) }
 
 // network explains a network: its addresses, its bridge here, and the nodes that have a part of it.
 func (x *Explainer) network(_ context.Context, v *state.View, t *api.Trail) error {

@@ -32,6 +32,7 @@ import (
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/supervise"
 	"nodenet/internal/controller"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/spec/word"
 )
@@ -335,15 +336,20 @@ func (p *Prober) Path(node state.NodeID) *api.Path {
 	return out
 }
 
+var (
+	probesOff  = health.Failure("probes-off")
+	pathBroken = health.Failure("path-broken", "address-missing")
+	pathMTU    = health.Warning("path-mtu")
+)
+
 // Status returns a line for `nodectl status` when packets are lost, or when a way
 // carries smaller ones than this node's device. False: there is nothing to say.
-func (p *Prober) Status(rev uint64) (api.SubsystemStatus, bool) {
-	s := api.SubsystemStatus{Name: "paths", OK: true, Desired: rev, Applied: rev}
+func (p *Prober) Status() (r health.Report) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.err != nil {
-		s.OK, s.Error, s.Fix = false, "no probes: "+p.err.Error(), "run with CAP_NET_RAW"
-		return s, true
+		r.Add(probesOff, "", "no probes: "+p.err.Error(), "run with CAP_NET_RAW")
+		return r
 	}
 	bad, fixes, narrow := map[string][]string{}, map[string]string{}, map[int][]string{}
 	for k, w := range p.ways {
@@ -359,20 +365,19 @@ func (p *Prober) Status(rev uint64) (api.SubsystemStatus, bool) {
 			narrow[f.mtu] = append(narrow[f.mtu], w.Name)
 		}
 	}
-	if len(bad) > 0 {
+	for len(bad) > 0 {
 		what, names := most(bad)
-		s.OK, s.Error, s.Fix = false, names+": "+what, fixes[bad[what][0]+what]
-		if n := len(bad) - 1; n > 0 {
-			s.Error += fmt.Sprintf(" (and %s, see the peers)", word.Count(n, "other problem"))
+		for _, name := range bad[what] {
+			r.Add(pathBroken, name, names+": "+what, fixes[name+what])
 		}
+		delete(bad, what)
 	}
 	if len(narrow) > 0 {
 		mtu, names := most(narrow)
-		s.Detail = fmt.Sprintf("packets over %d bytes do not get to %s: routes use what does", mtu, names)
-		s.Fix = cmp.Or(s.Fix, fmt.Sprintf("nothing has to be done; for full speed, let the network between carry %d bytes",
-			p.full))
+		r.Add(pathMTU, "", fmt.Sprintf("packets over %d bytes do not get to %s: routes use what does", mtu, names),
+			fmt.Sprintf("nothing has to be done; for full speed, let the network between carry %d bytes", p.full))
 	}
-	return s, len(bad)+len(narrow) > 0
+	return r
 }
 
 // most returns the key with the longest list of names, and these in short.

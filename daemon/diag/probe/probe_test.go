@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"nodenet/internal/state"
+	"nodenet/test/report"
 )
 
 // Two nodes with a network between them, of which each direction may lose packets.
@@ -206,7 +207,7 @@ func TestFindings(t *testing.T) {
 						!strings.Contains(got.Fix, fix) {
 						t.Errorf("found %+v, want %q and %q", got, problem, fix)
 					}
-					if s, said := p.Status(1); s.OK != (problem == "") || !said && problem != "" {
+					if s, said := report.Shown(p.Status()); s.OK != (problem == "") || !said && problem != "" {
 						t.Errorf("status: %+v", s)
 					}
 				}

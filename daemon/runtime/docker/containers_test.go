@@ -102,7 +102,7 @@ func (n *node) webWaits(why string) *state.Endpoint {
 func (n *node) statusHas(text string) {
 	n.t.Helper()
 	eventually(n.t, func() error {
-		if s, ok := n.Status(); !ok || !strings.Contains(s.Detail, text) {
+		if s, ok := n.Status(); !ok || !strings.Contains(s.Line().Detail, text) {
 			return fmt.Errorf("no %q in status: %+v", text, s)
 		}
 		return nil

@@ -29,7 +29,6 @@
 package docker
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -47,6 +46,7 @@ import (
 	"nodenet/config"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/controller"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -163,22 +163,27 @@ func (d *Docker) Run(ctx context.Context) error {
 // Set gives the newest view.
 func (d *Docker) Set(v *state.View) { d.networks.Set(v.Rev, networksOf(v)) }
 
+var (
+	labelsUnused   = health.Warning("labels-unused")
+	networkDiffers = health.Warning("docker-network")
+	pluginDown     = health.Failure("docker-plugin")
+)
+
 // Status reports how it goes. False: there is no Docker here.
-func (d *Docker) Status() (s api.SubsystemStatus, ok bool) {
+func (d *Docker) Status() (s health.Report, ok bool) {
 	s = d.networks.Status()
-	warnings := slices.Clone(d.containers.warnings())
+	s.AddEach(labelsUnused, d.containers.warnings(), "")
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	s.Detail = fmt.Sprintf("version %s, networks: %s", d.version, strings.Join(slices.Sorted(maps.Keys(d.offered)), ", "))
+	s.Summary = fmt.Sprintf("version %s, networks: %s", d.version, strings.Join(slices.Sorted(maps.Keys(d.offered)), ", "))
 	for _, about := range slices.Sorted(maps.Keys(d.warnings)) {
-		warnings = append(warnings, d.warnings[about])
+		s.Add(networkDiffers, about, d.warnings[about], "")
 	}
 	if d.version == "" {
-		s.Detail = "not connected"
+		s.Summary = "not connected"
 	}
-	s.Detail = strings.Join(append([]string{s.Detail}, warnings...), "; ")
 	if d.plugin != nil {
-		s.OK, s.Error = false, cmp.Or(s.Error, d.plugin.Error())
+		s.Add(pluginDown, "", d.plugin.Error(), "")
 	}
 	return s, d.version != "" || len(d.containers.attached()) > 0
 }

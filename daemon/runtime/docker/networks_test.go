@@ -268,7 +268,7 @@ func TestNetworkInTheWay(t *testing.T) {
 	d := n.startDocker(dockerNetwork{ID: "b", Name: "pods", Driver: "bridge"})
 	d.has("cut", "pods")
 	eventually(t, func() error {
-		if s, ok := n.Status(); !ok || !s.OK || !strings.Contains(s.Detail, "Docker has a network pods of its own") {
+		if s, ok := n.Status(); !ok || !s.Line().OK || !strings.Contains(s.Line().Detail, "Docker has a network pods of its own") {
 			return fmt.Errorf("status %+v", s)
 		}
 		return nil

@@ -7,7 +7,6 @@ import (
 	"net/url"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -16,6 +15,7 @@ import (
 	"nodenet/config"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/controller"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -66,10 +66,9 @@ func (p *Podman) Run(ctx context.Context) error {
 func (p *Podman) LabelsFollow(a *spec.Attachment) bool { return p.containers.labelsFollow(a) }
 
 // Status returns the line of `status`. False: there is nothing to remark.
-func (p *Podman) Status(rev uint64) (api.SubsystemStatus, bool) {
-	list := p.containers.warnings()
-	return api.SubsystemStatus{Name: "podman", OK: true, Desired: rev, Applied: rev, Detail: strings.Join(list, "; ")},
-		len(list) > 0
+func (p *Podman) Status() (r health.Report) {
+	r.AddEach(labelsUnused, p.containers.warnings(), "")
+	return r
 }
 
 func (p *Podman) follow(ctx context.Context) error {

@@ -14,6 +14,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/test/fake"
+	"nodenet/test/report"
 )
 
 // TestPodman has a Podman that sends no event about its attached container.
@@ -41,7 +42,7 @@ func TestPodman(t *testing.T) {
 	t.Log("without its socket")
 	web := state.Endpoint{ID: "abc/eth0", Kind: state.EndpointPodman, Namespace: "apps", Name: "web", Ready: true}
 	env.Endpoint(web)
-	if s, ok := p.Status(1); !ok || !strings.Contains(s.Detail, "podman.socket`; policies that select by labels do not protect web.apps") {
+	if s, ok := report.Shown(p.Status()); !ok || !strings.Contains(s.Detail, "podman.socket`; policies that select by labels do not protect web.apps") {
 		t.Errorf("status: %+v", s)
 	}
 	if p.LabelsFollow(&spec.Attachment{Kind: state.EndpointPodman}) {
@@ -93,7 +94,7 @@ func TestPodman(t *testing.T) {
 	env.Put(state.Put(state.Cluster, state.KindService, service.Key(), service))
 	stops.Store(true)
 	described("stopping", func(d *api.Description) bool { return d.Stopping })
-	if s, ok := p.Status(1); ok {
+	if s, ok := report.Shown(p.Status()); ok {
 		t.Errorf("status: %+v", s)
 	}
 	stop()

@@ -19,6 +19,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/test/fake"
+	"nodenet/test/report"
 )
 
 // agent is a Nomad with the habits that the package's comment lists, and the node that follows it.
@@ -226,7 +227,7 @@ func (a *agent) backends() string {
 }
 
 func (a *agent) status() string {
-	s, ok := a.Status(1)
+	s, ok := report.Shown(a.Status())
 	switch {
 	case !ok:
 		return ""

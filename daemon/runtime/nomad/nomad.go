@@ -33,6 +33,7 @@ import (
 	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/controller"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 )
 
@@ -191,22 +192,26 @@ func (n *Nomad) set(texts map[string]string, key string, err error) bool {
 	return texts[key] != was
 }
 
+var (
+	nomadDown   = health.Failure("nomad-unreachable")
+	nomadNotice = health.Warning("nomad-notice")
+)
+
 // Status reports how it goes at a revision of the tables. False: there is no Nomad here. A fault of the
 // connection is a failure where Nomad's services are in use or asked for, and a remark elsewhere.
-func (n *Nomad) Status(rev uint64) (s api.SubsystemStatus, ok bool) {
+func (n *Nomad) Status() (r health.Report) {
 	distinct := func(texts map[string]string) []string { return slices.Compact(slices.Sorted(maps.Values(texts))) }
 	n.mu.Lock()
 	node, faults, details := n.node, distinct(n.faults), distinct(n.notes)
 	n.mu.Unlock()
-	s = api.SubsystemStatus{Name: "nomad", OK: true, Desired: rev, Applied: rev}
 	if len(faults) > 0 && (n.isNamed() || n.hasServices()) {
-		s.OK, s.Error, faults = false, strings.Join(faults, "; "), nil
-		s.Fix = "see that Nomad's agent runs and has a server, and check " + envFile +
-			"; until then, services stay as they are"
+		r.AddEach(nomadDown, faults, "see that Nomad's agent runs and has a server, and check "+envFile+
+			"; until then, services stay as they are")
+		faults = nil
 	}
-	if details = append(faults, details...); node != "" {
-		details = slices.Insert(details, 0, "node "+node[:min(len(node), 8)])
+	r.AddEach(nomadNotice, append(faults, details...), "")
+	if node != "" {
+		r.Summary = "node " + node[:min(len(node), 8)]
 	}
-	s.Detail = strings.Join(details, "; ")
-	return s, s.Detail != "" || !s.OK
+	return r
 }

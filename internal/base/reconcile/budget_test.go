@@ -66,7 +66,7 @@ func TestBudget(t *testing.T) {
 					set()
 					time.Sleep(c.pass)
 					synctest.Wait()
-					if l.Status().Applied != rev {
+					if l.Status().Line().Applied != rev {
 						t.Errorf("change %d after a quiet time was delayed", i+1)
 					}
 				}

@@ -14,9 +14,9 @@ import (
 	"sync"
 	"time"
 
-	"nodenet/api"
 	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/supervise"
+	"nodenet/internal/health"
 )
 
 // Options of a Loop. Apply is required.
@@ -208,17 +208,18 @@ func (l *Loop[D]) Wait(ctx context.Context, rev uint64) error {
 }
 
 // Status returns what is known after the last pass. The component adds Detail, and the daemon Name.
-func (l *Loop[D]) Status() api.SubsystemStatus {
+func (l *Loop[D]) Status() health.Report {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	s := api.SubsystemStatus{Desired: l.desired, Applied: l.applied, OK: l.applied > 0 && l.err == nil}
+	r := health.Report{Desired: l.desired, Applied: l.applied, Starting: l.applied == 0}
 	if l.err != nil {
-		s.Error = l.err.Error()
+		fix := ""
 		if l.opt.Fix != nil {
-			s.Fix = l.opt.Fix(l.err)
+			fix = l.opt.Fix(l.err)
 		}
+		r.Add(health.NotApplied, "", l.err.Error(), fix)
 	}
-	return s
+	return r
 }
 
 // Pass applies the newest state once, for callers for which no loop runs.

@@ -61,7 +61,7 @@ func TestApplies(t *testing.T) {
 				t.Fatalf("revision %d: world %d, %v", rev+1, w.is, err)
 			}
 		}
-		if s := l.Status(); !s.OK || s.Applied != 3 || s.Desired != 3 {
+		if s := l.Status().Line(); !s.OK || s.Applied != 3 || s.Desired != 3 {
 			t.Errorf("status %+v", s)
 		}
 	})
@@ -86,7 +86,7 @@ func TestRetries(t *testing.T) {
 		l := start(t, &w, Options[int]{Fix: func(error) string { return "run as root" }})
 		l.Set(1, 7)
 		synctest.Wait()
-		if s := l.Status(); s.OK || s.Error != "no permission" || s.Fix != "run as root" {
+		if s := l.Status().Line(); s.OK || s.Error != "no permission" || s.Fix != "run as root" {
 			t.Errorf("after a failure: %+v", s)
 		}
 		began := time.Now()
@@ -103,11 +103,11 @@ func TestPanicStartsFromScratch(t *testing.T) {
 		l := start(t, &w, Options[int]{})
 		l.Set(1, 7)
 		synctest.Wait()
-		if s := l.Status(); s.OK || w.resets != 1 {
+		if s := l.Status().Line(); s.OK || w.resets != 1 {
 			t.Errorf("after a panic: %+v, %d resets", s, w.resets)
 		}
 		_ = l.Wait(t.Context(), 1)
-		if s := l.Status(); !s.OK || w.is != 7 {
+		if s := l.Status().Line(); !s.OK || w.is != 7 {
 			t.Errorf("afterwards: %+v, world %d", s, w.is)
 		}
 	})

@@ -219,8 +219,8 @@ func (r *running) change(t *testing.T, changes int) (calls times, events []time.
 		r.write(t, op)
 		events = append(events, (<-r.k.applied).Sub(began))
 	}
-	if s := r.lb.Status(); s.Error != "" {
-		t.Fatalf("status: %s", s.Error)
+	if s := r.lb.Status(); s.Line().Error != "" {
+		t.Fatalf("status: %s", s.Line().Error)
 	}
 	return r.k.times(), events
 }

@@ -121,8 +121,8 @@ func TestRoutes(t *testing.T) {
 		return time.Since(begin), processor() - used
 	}
 	took, cpu := apply(false)
-	if s := o.Status(); s.Error != "" {
-		t.Fatal(s.Error)
+	if s := o.Status(); s.Line().Error != "" {
+		t.Fatal(s.Line().Error)
 	}
 	figure(t, fmt.Sprintf("routes to %d peers, cold", peers), took, cpu)
 	var times, cpus []time.Duration

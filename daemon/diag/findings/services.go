@@ -1,0 +1,63 @@
+package findings
+
+import (
+	"fmt"
+	"slices"
+
+	"nodenet/api"
+	"nodenet/daemon/diag/describe"
+	"nodenet/internal/health"
+)
+
+var (
+	serviceDown     = health.Failure("service-down")
+	serviceEmpty    = health.Warning("service-empty")
+	serviceDegraded = health.Warning("service-degraded")
+	routeUnserved   = health.Failure("route-no-backend")
+)
+
+// Services reports the services that lack ready backends. Those on drained nodes are not missed while others serve.
+func Services(services []api.Service, nodes []api.Peer) health.Report {
+	drained := map[string]bool{}
+	for i := range nodes {
+		drained[nodes[i].Name] = nodes[i].Drained != 0
+	}
+	r := health.Report{Name: PartServices}
+	for i := range services {
+		s := &services[i]
+		code, text := serviceDegraded, fmt.Sprintf("has %d of %d backends ready", s.Ready, s.Total)
+		switch {
+		case s.External != "":
+			continue
+		case s.Total == 0:
+			code, text = serviceEmpty, "has no backend"
+		case s.Ready == 0 && !slices.ContainsFunc(s.Backends, func(b api.ServiceBackend) bool { return b.Draining }):
+			code, text = serviceDown, "has no ready backend"
+		case !slices.ContainsFunc(s.Backends, func(b api.ServiceBackend) bool { return !b.Ready && !drained[b.Node] }):
+			continue
+		}
+		if s.Total > 0 || len(s.Selector) > 0 {
+			text += ": " + describe.WhyNotReady(s)
+		}
+		name := s.FullName()
+		r.Add(code, name, name+" "+text, "`nodectl explain service "+name+"` checks its backends")
+	}
+	return r
+}
+
+// Routes reports the ingress routes that have no backend to forward to.
+func Routes(routes []api.IngressRoute) health.Report {
+	r := health.Report{Name: PartRoutes}
+	for i := range routes {
+		route := &routes[i]
+		cause := route.Problem
+		if cause == "" && route.Redirect == "" && route.Total == 0 {
+			cause = "service " + route.Service + " has no backend"
+		}
+		if cause != "" {
+			r.Add(routeUnserved, route.Key(), "route "+route.Key()+" is not served: "+cause,
+				"start the service's workloads, or correct or remove the route: see `nodectl ingress ls`")
+		}
+	}
+	return r
+}
