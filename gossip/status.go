@@ -134,6 +134,7 @@ var (
 	oldFormat     = health.Failure("peer-format")
 	outputBlocked = health.Failure("firewall-output")
 	notSynced     = health.Failure("not-synced", "address-missing")
+	noPeers       = health.Failure("no-peers", "address-missing")
 	majorityLost  = health.Failure("majority-lost", "address-missing")
 	daemonStarved = health.Failure("daemon-starved")
 	clockWrong    = health.Failure("clock-wrong")
@@ -214,6 +215,8 @@ func (g *Gossip) Status() Status {
 		fail(notSynced, "not synced with any peer since start", g.fixAlone(s.Refused))
 	case s.Frozen:
 		fail(majorityLost, "over half of the nodes were lost at once: withdrawals are frozen", "check this node's network")
+	case alive == 0 && expectsPeers(g.store.Snapshot().View()):
+		fail(noPeers, "this node reaches none of its peers: it is cut off, or they are all down", g.fixAlone(s.Refused))
 	case g.lag.starved():
 		s.Add(daemonStarved, "", "this daemon is short of CPU or was frozen: changes and failover are slow",
 			"look for load, swapping and CPU limits on this host (`top`, /proc/pressure); it recovers by itself")
@@ -235,6 +238,11 @@ func (g *Gossip) Status() Status {
 		s.Add(peerRefused, "", fmt.Sprintf("refused %s: %s", s.Refused[0].Addr, s.Refused[0].Reason), "")
 	}
 	return s
+}
+
+// expectsPeers reports whether another member should be up. A drained one may be off for maintenance.
+func expectsPeers(v *state.View) bool {
+	return slices.ContainsFunc(v.Nodes, func(n state.NodeView) bool { return !n.Self && !n.Left && n.Drain == nil })
 }
 
 // fixAlone says what to do on a node that reaches no peer.

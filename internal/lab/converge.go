@@ -3,6 +3,7 @@ package lab
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -100,7 +101,7 @@ func Problems(states []NodeState) []string {
 			}
 		}
 		for _, sub := range s.Status.Subsystems {
-			if sub.OK {
+			if sub.OK || onlyStaged(s.Status, sub.Name) {
 				if sub.Applied < sub.Desired {
 					add("%s has applied revision %d of %d", sub.Name, sub.Applied, sub.Desired)
 				}
@@ -117,6 +118,22 @@ func Problems(states []NodeState) []string {
 		}
 	}
 	return out
+}
+
+// staged are the codes of failures that a lab's user brings about. They do not mean that a node lags behind.
+var staged = []string{"no-peers", "certificate-invalid", "health-port", "dhcp-other-server", "dhcp-address-unusable",
+	"dhcp6-impaired"}
+
+// onlyStaged reports whether a part has failures, and all of them are staged.
+func onlyStaged(st *api.Status, part string) (found bool) {
+	for _, p := range st.Problems {
+		if p.Part == part && p.Failed() {
+			if found = slices.Contains(staged, p.Code); !found {
+				break
+			}
+		}
+	}
+	return found
 }
 
 // WaitConverged returns nil once there are no Problems. When ctx ends before,

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/api"
+	"nodenet/daemon/controller/policy"
 	"nodenet/daemon/controller/publish/sockets"
 	"nodenet/daemon/controller/service/check"
 	"nodenet/internal/controller"
@@ -22,6 +23,7 @@ import (
 	"nodenet/lb/hostfw"
 	"nodenet/overlay/link"
 	"nodenet/spec"
+	"nodenet/spec/word"
 )
 
 // Offline makes the checks that need no running daemon.
@@ -171,6 +173,33 @@ func (x *exam) isInternal(b state.BackendOf) bool {
 	return nw != nil && nw.Internal
 }
 
+// closedToNode says why the operator's own rules keep this node from a port of a service; empty: they do not.
+func (x *exam) closedToNode(s *state.ServiceView, port int, vip netip.Addr) string {
+	if slices.ContainsFunc(s.Backends, x.isInternal) {
+		return "this server cannot connect to an internal network"
+	}
+	if s.Inside == spec.PolicyLocal &&
+		!slices.ContainsFunc(s.Backends, func(b state.BackendOf) bool { return b.Ready && b.Node == x.Self }) {
+		return "it uses only local backends, and this node has none"
+	}
+	self := x.view.NodeByID(x.Self)
+	if self == nil || len(x.view.Policies) == 0 {
+		return ""
+	}
+	for _, b := range s.Backends {
+		for _, from := range x.view.AddrsOf(self) {
+			if !b.Ready || b.Addr.Is4() != vip.Is4() || from.Is4() != vip.Is4() {
+				continue
+			}
+			r := policy.Evaluate(x.view, from, netip.AddrPortFrom(b.Addr, b.Targets[port]), unix.IPPROTO_TCP)
+			if !r.Ingress.Allowed {
+				return "policy " + word.List(r.Ingress.Isolated, 3) + " does not allow connections from this node"
+			}
+		}
+	}
+	return ""
+}
+
 // checkVIPs connects to one TCP port of each service that should answer.
 func (x *exam) checkVIPs() (out []api.Check) {
 	seen := 0
@@ -184,12 +213,12 @@ func (x *exam) checkVIPs() (out []api.Check) {
 		if !vip.IsValid() || s.Ready() == 0 || i < 0 {
 			continue
 		}
-		if len(out) == maxServices {
+		if end, _ := x.ctx.Deadline(); len(out) == maxServices || time.Until(end) < spec.DefaultTimeout {
 			return append(out, skip("services", "%d more not tried", x.view.NumServices()-seen+1))
 		}
 		name, a := fmt.Sprintf("service %s.%s", s.Name, s.Namespace), netip.AddrPortFrom(vip, s.Ports[i].Port)
-		if slices.ContainsFunc(s.Backends, x.isInternal) {
-			out = append(out, skip(name, "not tried: this server cannot connect to an internal network"))
+		if why := x.closedToNode(s, i, vip); why != "" {
+			out = append(out, skip(name, "not tried: %s", why))
 			continue
 		}
 		ctx, cancel := context.WithTimeout(x.ctx, spec.DefaultTimeout)
