@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
+	"nodenet/daemon/diag/findings"
 	"nodenet/spec/word"
 )
 
@@ -30,17 +31,12 @@ func orAll[T any](c *cli, cmd *cobra.Command, help string, ask request[T], table
 	return cmd
 }
 
-func (c *cli) statusAll(status *cobra.Command) *cobra.Command {
-	return orAll(c, status, "ask all nodes, and print a line for each", get[[]api.NodeSummary](api.PathStatusAll),
-		dated(summaryTable))
-}
-
 func (c *cli) doctorAll(doctor *cobra.Command) *cobra.Command {
 	return orAll(c, doctor, "check all nodes, and print a line for each; a node without an answer counts as failed",
 		func(ctx context.Context, d *api.Client, _ []string) ([]api.NodeChecks, error) {
 			list, err := d.DoctorAll(ctx)
 			if slices.ContainsFunc(list, func(n api.NodeChecks) bool {
-				return n.Error != "" || slices.ContainsFunc(n.Checks, failed)
+				return n.Error != "" && n.Drained == 0 || slices.ContainsFunc(n.Checks, failed)
 			}) {
 				err = statusError(exitError)
 			}
@@ -57,19 +53,36 @@ func summaryTable(w io.Writer, list []api.NodeSummary, now time.Time) {
 		}
 		s := n.Summary
 		if s == nil {
-			row(w, n.Node, state, n.Address, n.Version, "", "", "", noAnswer(&n.Asked), whyNoAnswer(&n.Asked))
+			row(w, n.Node, state, n.Address, n.Version, "", "", "", summaryResult(&n), summaryDetail(&n))
 			continue
 		}
-		result, detail := "ok", ""
-		if len(s.Problems) > 0 {
-			result, detail = "FAIL", s.Problems[0]
-		}
-		if more := len(s.Problems) - 1; more > 0 {
-			detail += fmt.Sprintf(" (and %d more)", more)
-		}
 		row(w, n.Node, state, n.Address, n.Version, age(now, s.Started), fmt.Sprintf("%d/%d", s.Alive, s.Nodes),
-			fmt.Sprint(s.Workloads), result, detail)
+			fmt.Sprint(s.Workloads), summaryResult(&n), summaryDetail(&n))
 	}
+}
+
+func summaryResult(n *api.NodeSummary) string {
+	if n.Summary == nil {
+		return noAnswer(&n.Asked)
+	}
+	if problems := findings.OfSummary(n.Summary); len(problems) > 0 {
+		return resultWord(problems[0].Severity)
+	}
+	return wordOK
+}
+
+func summaryDetail(n *api.NodeSummary) (detail string) {
+	if n.Summary == nil {
+		return whyNoAnswer(&n.Asked)
+	}
+	problems := findings.OfSummary(n.Summary)
+	if len(problems) > 0 {
+		detail = findings.Sentence(problems[0])
+	}
+	if len(problems) > 1 {
+		detail += fmt.Sprintf(" (and %d more)", len(problems)-1)
+	}
+	return detail
 }
 
 func checksTable(w io.Writer, list []api.NodeChecks) {
@@ -112,6 +125,9 @@ func firstOf(checks []api.Check) string {
 func noAnswer(n *api.Asked) string {
 	if n.Code == api.CodeOlderNode {
 		return "unknown"
+	}
+	if n.Drained != 0 {
+		return findings.NodeDrained.Severity
 	}
 	return "FAIL"
 }

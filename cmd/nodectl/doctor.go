@@ -39,11 +39,7 @@ it. The exit status is 1 when a check fails.`,
 func doctorTable(w io.Writer, checks []api.Check) {
 	row(w, "CHECK", "RESULT", "")
 	for _, k := range checks {
-		result := k.Status
-		if result == api.CheckFail {
-			result = "FAIL"
-		}
-		row(w, k.Name, result, k.Detail)
+		row(w, k.Name, resultWord(k.Status), k.Detail)
 		if k.Fix != "" {
 			io.WriteString(w, "\t\tfix: "+k.Fix+"\n")
 		}

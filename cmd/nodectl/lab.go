@@ -164,7 +164,7 @@ func (c *cli) labDemoCmd(f *labFlags) *cobra.Command {
 		if err := read(); err != nil {
 			return err
 		}
-		bold := isTerminal(c.raw) && os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb"
+		bold := hasColour(c.raw)
 		return lab.Demo(cmd.Context(), c.raw, o, keep, bold)
 	}
 	return cmd

@@ -11,11 +11,13 @@ import (
 	"nodenet/api"
 	"nodenet/daemon/controller/encryption"
 	"nodenet/daemon/diag/describe"
+	"nodenet/daemon/diag/findings"
+	"nodenet/internal/health"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )
 
-// statusText prints the status screen; now dates what the status counts from.
+// statusText prints the status in the piped format; now dates what the status counts from.
 func statusText(w io.Writer, st api.Status, now time.Time) {
 	head := fmt.Sprintf("%s  up %s  %s", st.Node, age(now, st.Started), clusterLine(&st))
 	fmt.Fprintf(w, "%-66s  revision %d, applied %d\n", head, st.Revision, applied(&st))
@@ -38,7 +40,7 @@ func statusText(w io.Writer, st api.Status, now time.Time) {
 		{len(st.Peers), func() { peerTable(w, st.Peers, now) }},
 		{len(st.Networks), func() { networkTable(w, st.Networks) }},
 		{len(st.Services), func() { serviceTable(w, st.Services) }},
-		{len(st.Subsystems), func() { subsystemTable(w, st.Subsystems) }},
+		{len(st.Subsystems), func() { subsystemTable(w, slices.Concat(st.Subsystems, clusterFailures(&st))) }},
 		{len(st.Conflicts), func() {
 			for _, s := range st.Conflicts {
 				fmt.Fprintf(w, "conflict\t%s\n", s)
@@ -56,6 +58,18 @@ func statusText(w io.Writer, st api.Status, now time.Time) {
 			section.print()
 		}
 	}
+}
+
+// clusterFailures returns a line for failed peers, services and routes. Their warnings are notes in the tables.
+func clusterFailures(st *api.Status) (lines []api.SubsystemStatus) {
+	for _, part := range []string{findings.PartPeers, findings.PartServices, findings.PartRoutes} {
+		r := health.Report{Name: part, Problems: slices.DeleteFunc(slices.Clone(st.Problems),
+			func(p api.Problem) bool { return p.Part != part || !p.Failed() })}
+		if r.Failed() {
+			lines = append(lines, r.Line())
+		}
+	}
+	return lines
 }
 
 func clusterLine(st *api.Status) string {
@@ -87,15 +101,21 @@ func applied(st *api.Status) uint64 {
 const manyPeers = 30
 
 func peerTable(w io.Writer, peers []api.Peer, now time.Time) {
+	listed := slices.DeleteFunc(slices.Clone(peers), func(p api.Peer) bool {
+		p.LastError = ""
+		return len(peers) > manyPeers && p.State == "alive" && describe.PeerNote(&p) == "" && !roundabout(p.Encrypted)
+	})
+	slices.SortStableFunc(listed, func(a, b api.Peer) int { return strings.Compare(a.Name, b.Name) })
+	peerRows(w, listed, now)
+	if well := len(peers) - len(listed); well > 0 {
+		fmt.Fprintf(w, "%d more\talive: see `nodectl peers`\n", well)
+	}
+}
+
+func peerRows(w io.Writer, peers []api.Peer, now time.Time) {
 	row(w, "PEER", "STATE", "ADDRESS", "VIA", "MTU", "RTT", "LAST SYNC", "")
-	well := 0
-	for _, p := range slices.SortedStableFunc(slices.Values(peers),
-		func(a, b api.Peer) int { return strings.Compare(a.Name, b.Name) }) {
+	for _, p := range peers {
 		p.LastError = "" // see `nodectl peers`
-		if len(peers) > manyPeers && p.State == "alive" && describe.PeerNote(&p) == "" && !roundabout(p.Encrypted) {
-			well++
-			continue
-		}
 		state, mtu := p.State, ""
 		if state != "alive" && p.Since > 0 {
 			state += " " + age(now, p.Since)
@@ -108,9 +128,6 @@ func peerTable(w io.Writer, peers []api.Peer, now time.Time) {
 			via = strings.TrimPrefix(via+", "+way, ", ")
 		}
 		row(w, p.Name, state, p.Address, via, mtu, p.RTT, lastSync(&p), describe.PeerNote(&p))
-	}
-	if well > 0 {
-		fmt.Fprintf(w, "%d more\talive: see `nodectl peers`\n", well)
 	}
 }
 
@@ -177,7 +194,7 @@ func serviceTable(w io.Writer, services []api.Service) {
 
 func subsystemTable(w io.Writer, subsystems []api.SubsystemStatus) {
 	for _, s := range subsystems {
-		state, detail := "ok", s.Detail
+		state, detail := resultWord(s.Severity), s.Detail
 		if !s.OK {
 			state = "FAIL"
 		}

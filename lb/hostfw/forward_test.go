@@ -79,7 +79,6 @@ table ip filter {
 				t.Errorf("fix %q does not say %q", fix, c.fix)
 			}
 			var st health.Report
-			st.Line().OK = true
 			if addForwardDrops(&st, drops, fix, trial{}); st.Line().OK != (len(c.want) == 0) || (st.Line().Fix == "") != st.Line().OK || !strings.Contains(st.Line().Error, c.status) {
 				t.Errorf("status %+v", st)
 			}

@@ -1,0 +1,96 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"io"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"nodenet/api"
+	"nodenet/daemon/diag/findings"
+	"nodenet/internal/health"
+)
+
+// statusFlags are those of `nodectl status`.
+type statusFlags struct{ all, check, full bool }
+
+func (c *cli) statusCmd() *cobra.Command {
+	var f statusFlags
+	cmd := reader(&cobra.Command{
+		Use:   "status",
+		Short: "Show this node with its peers, networks, services and problems",
+		Long: `Show this node with its peers, networks, services and problems.
+
+On a terminal the output fits one screen, with the problems first. NO_COLOR turns
+colours off. Piped output is complete. The exit status is 0 whenever the daemon
+responds, unless you give --check.`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			switch {
+			case !f.all:
+				return oneNode.run(cmd.Context(), c, f)
+			case c.remote.node != "":
+				return usagef("give --all or --node, not both")
+			}
+			return allNodes.run(cmd.Context(), c, f)
+		},
+	})
+	cmd.Flags().BoolVar(&f.all, "all", false, "ask all nodes, and print a line for each")
+	cmd.Flags().BoolVar(&f.check, "check", false, "exit with 1 if there is a failure; warnings do not count")
+	cmd.Flags().BoolVar(&f.full, "full", false, "on a terminal too, print everything in the piped format")
+	return cmd
+}
+
+// statusForm is the request of `status` or of `status --all`, and how its response is shown.
+type statusForm[T any] struct {
+	path   string
+	piped  func(io.Writer, T, time.Time)
+	fitted func(*viewport, T, time.Time)
+	failed func(T) bool
+}
+
+var (
+	oneNode = statusForm[api.Status]{api.PathStatus, statusText, statusScreen,
+		func(st api.Status) bool { return health.Failed(findings.Of(&st)) }}
+	allNodes = statusForm[[]api.NodeSummary]{api.PathStatusAll, summaryTable, summaryScreen,
+		func(list []api.NodeSummary) bool {
+			return slices.ContainsFunc(list, func(n api.NodeSummary) bool { return summaryResult(&n) == wordFail })
+		}}
+)
+
+func (form statusForm[T]) run(ctx context.Context, c *cli, f statusFlags) error {
+	v, err := api.Get[T](ctx, c.client(), form.path)
+	if err != nil {
+		return err
+	}
+	if port := viewportOf(c.raw); port != nil && c.output != "json" && !f.full {
+		v = shown(c, v)
+		escapeStrings(reflect.ValueOf(&v).Elem())
+		form.fitted(port, v, time.Now())
+		_, err = io.WriteString(c.raw, port.String())
+	} else {
+		err = printAnswer(c, v, dated(form.piped))
+	}
+	if err == nil && f.check && form.failed(v) {
+		return statusError(exitError)
+	}
+	return err
+}
+
+// The results in tables.
+const (
+	wordOK   = "ok"
+	wordWarn = "warn"
+	wordFail = "FAIL"
+)
+
+// resultWord spells a severity, or the result of a check.
+func resultWord(severity string) string {
+	if severity == api.SeverityFail {
+		return wordFail
+	}
+	return cmp.Or(severity, wordOK)
+}
