@@ -39,6 +39,10 @@ that client: name, service, backend, policy and the way on both nodes, and what
 listens. It then connects from the client's place, and sends no data. If that
 fails, it follows the packets to the firewall or link at which they end.
 
+With --from and a URL it also sends a GET request, with the client's proxy and
+CAs. If the ingress fails the request, it goes on to the route's backends.
+"It works" is followed by what was tried.
+
 It also explains a node, a network, a policy, a web route, a lease or a DNS name.
 If several things have the same name, put the kind before it:
 ` + strings.Join(api.TrailKinds, ", ") + `.
@@ -49,7 +53,7 @@ If several things have the same name, put the kind before it:
   nodectl explain network pods`,
 	}), func(ctx context.Context, d *api.Client, args []string) (api.Trail, error) {
 		if from != "" && len(args) > 1 {
-			return api.Trail{}, usagef("--from takes one argument: TARGET:PORT")
+			return api.Trail{}, usagef("--from takes one argument: TARGET:PORT or a URL")
 		}
 		t, err := api.Get[api.Trail](ctx, d, trailPath(from, args))
 		if err == nil && slices.ContainsFunc(t.Steps, failed) {

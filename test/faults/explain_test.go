@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"regexp"
+	"strings"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -20,6 +20,29 @@ type explained struct {
 	inject, undo    string // scripts
 	from, to, first string // from is the workload client if empty; first is a pattern
 	fix             string // a pattern
+}
+
+// apply runs inject or undo, and waits until both nodes have applied the records that it wrote.
+func (f explained) apply(s *scenario.Scenario, script string) {
+	s.T().Helper()
+	if script != "" {
+		s.Shell(cmp.Or(f.where, scenario.Machine), script)
+	}
+	if strings.Contains(script, "nodectl") {
+		s.Run(f.where, "nodectl wait --converged")
+		s.Applied(1)
+		s.Applied(2)
+	}
+}
+
+// judge asks once, as an operator does.
+func (f explained) judge(s *scenario.Scenario) {
+	s.T().Helper()
+	want := regexp.MustCompile(`^[^\n]*?: broken at ` + f.first + `(?s:.*)fix: .*` + f.fix)
+	out, err := s.Exec("node1", fmt.Sprintf("nodectl explain --from %s %s", cmp.Or(f.from, "client"), f.to))
+	if err == nil || !want.MatchString(out) {
+		s.T().Errorf("%s: want exit status 1 and %s, got %v:\n%s", f.fault, want, err, out)
+	}
 }
 
 // chain is a script for a firewall with one rule. prefix is empty, or enters a namespace.
@@ -75,6 +98,12 @@ var explainedFaults = []explained{
 	{fault: "the target has no address", inject: "ip -n web1 addr flush dev eth0",
 		undo: "ip -n web1 addr add 10.244.2.10/24 dev eth0; ip -n web1 route add default via 10.244.2.1",
 		to:   "web:80", first: `workload on node2: inside: eth0 lacks the address 10\.244\.2\.10/24`, fix: `addr add 10\.244\.2\.10`},
+	{fault: "a dead gateway in the client", inject: "ip -n client route add 10.96.1.1 via 10.244.1.99",
+		undo: "ip -n client route del 10.96.1.1", to: "web:80", first: `route: client\.default routes .* via 10\.244\.1\.99`},
+	{fault: "the target has no return path", inject: "ip -n web1 route add blackhole 10.244.1.0/24",
+		undo: "ip -n web1 route del 10.244.1.0/24", to: "web:80", first: `route on node2: web1\.default has no usable route`},
+	{fault: "the client does not use DNS", inject: "echo hosts: files >" + clientEtc + "nsswitch.conf",
+		undo: "rm " + clientEtc + "nsswitch.conf", to: "web:80", first: `resolver: .*nsswitch\.conf`},
 	{fault: "one of two backends does not listen", to: "both:80", first: `listener on node2: nothing listens .* in idle`},
 	{fault: "the tunnel's port is closed", where: "node2", inject: chain("", "input", "udp dport 4789 drop"), undo: noChain,
 		to: "web:80", first: `way: the client's packets leave node1 and do not arrive at node2`},
@@ -101,40 +130,26 @@ func TestSystemExplain(t *testing.T) {
 
 	works := func(where, args string) {
 		t.Helper()
-		s.Until(where, "nodectl explain "+args, `: it works$`) // with exit status 0, so no line has failed
+		s.Until(where, "nodectl explain "+args, `: it works: `) // with exit status 0, so no line has failed
 	}
 	works("node1", "--from client web:80")
 	works("node2", "--from client web1:80") // asked on another node than the client's
-	works("node1", "web:80")
-	works("node1", "--from node2 web:80")
+	works("node1", "10.96.1.1:80")
+	works("node1", "--from node2 10.96.1.1:80")
+	s.Want(s.Run("node1", "nodectl explain web:80"), `: it connects, but the host does not resolve web to 10\.96\.1\.1`)
 	works("node1", "--from client 192.168.1.11:8000")
 	works("node1", "--from client 192.168.1.12:8080")
-	works("node1", "--from client 10.96.0.10:53/udp")
+	s.Until("node1", "nodectl explain --from client 10.96.0.10:53/udp", `replies were not tried$`, `^connection +ok`)
 	s.Until("node1", "nodectl explain --from 192.168.1.3 node2:8080", `^published +ok`, `^connection +skip`)
 	for _, thing := range []string{"node1", "node node2", "pods", "network other", "web.default.svc.cluster.local"} {
 		s.Until("node1", "nodectl explain "+thing, ` ok `)
 	}
 
-	names := func(f explained) {
-		t.Helper()
-		command := fmt.Sprintf("nodectl explain --from %s %s", cmp.Or(f.from, "client"), f.to)
-		want := regexp.MustCompile(`^[^\n]*?: broken at ` + f.first + `(?s:.*)fix: .*` + f.fix)
-		s.Eventually("explain names: "+f.fault, 3*time.Minute, func() error {
-			out, err := s.Exec("node1", command)
-			if err == nil || !want.MatchString(out) {
-				return fmt.Errorf("want exit status 1 and %s, got %v:\n%s", want, err, out)
-			}
-			return nil
-		})
-	}
 	for _, f := range explainedFaults {
-		where := cmp.Or(f.where, scenario.Machine)
-		if f.inject != "" {
-			s.Shell(where, f.inject)
-		}
-		names(f)
+		f.apply(s, f.inject)
+		f.judge(s)
 		if f.undo != "" {
-			s.Shell(where, f.undo)
+			f.apply(s, f.undo)
 			works("node1", "--from client web:80")
 		}
 	}
@@ -144,7 +159,7 @@ func TestSystemExplain(t *testing.T) {
 	s.Gone(scenario.Machine, inWeb+"nft list tables", "follow")
 
 	s.Run("node1", "nodectl node drain node2 --detach")
-	s.Until("node1", "nodectl explain --from client web:80", `: it works$`, `^peer .* is alive and drained`,
+	s.Until("node1", "nodectl explain --from client web:80", `: it works: `, `^peer .* is alive and drained`,
 		`^backend .*node2 is drained, and runs web1\.default \(still used`)
 
 	if err := s.Lab.Kill(t.Context(), "node2", unix.SIGKILL); err != nil {
@@ -152,5 +167,5 @@ func TestSystemExplain(t *testing.T) {
 	}
 	s.Run("node2", "ip link set eth0 down")
 	s.Until("node1", "nodectl peers", `node2 .*dead`)
-	names(explained{fault: "the target's node is dead", to: "web1:80", first: `peer: node2 .* is dead`})
+	explained{fault: "the target's node is dead", to: "web1:80", first: `peer: node2 .* is dead`}.judge(s)
 }

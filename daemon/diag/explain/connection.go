@@ -23,8 +23,8 @@ import (
 //	client ─► name ─► service, backend ─► peer ─► policy ─► way ─► workload, way back, listener ─► connection
 //	                                                                (on the target's node)          (a real one)
 
-// methodConnection is the RPC that asks the client's node.
-const methodConnection = "explain.connection"
+// These RPCs ask the client's node. A URL has its own, because an older node would ignore it and only connect.
+const methodConnection, methodRequest = "explain.connection", "explain.request"
 
 // connectionLimit is how long that node may take, with its own questions to others.
 const connectionLimit = 2 * time.Minute
@@ -35,14 +35,33 @@ type question struct {
 	Host     string `cbor:"2,keyasint"`
 	Port     uint16 `cbor:"3,keyasint"`
 	Protocol string `cbor:"4,keyasint"`
+	URL      string `cbor:"5,keyasint,omitempty"` // to request; empty: only connect
+}
+
+func parseURL(text string) (*url.URL, error) {
+	u, err := url.Parse(text)
+	switch {
+	case err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || portOf(u) == 0:
+		return nil, api.Invalid("the target is no valid URL: write http[s]://HOST[:PORT][/PATH], or TARGET:PORT")
+	case u.User != nil:
+		return nil, api.Invalid("explain sends no credentials: remove them from the URL")
+	}
+	return u, nil
 }
 
 func parseQuestion(from, to string) (q question, _ error) {
+	if strings.Contains(to, "://") {
+		u, err := parseURL(to)
+		if err != nil {
+			return q, err
+		}
+		return question{From: from, Host: u.Hostname(), Port: portOf(u), Protocol: "tcp", URL: to}, nil
+	}
 	hostPort, protocol, _ := strings.Cut(to, "/")
 	host, port, err := net.SplitHostPort(hostPort)
 	n, badPort := strconv.ParseUint(port, 10, 16)
 	if err != nil || badPort != nil {
-		return q, api.Invalid("target %q: write TARGET:PORT, such as web:80, dns:53/udp or [fd00::7]:80", to)
+		return q, api.Invalid("target %q: write a URL or TARGET:PORT, such as web:80, dns:53/udp or [fd00::7]:80", to)
 	}
 	q = question{From: from, Host: host, Port: uint16(n), Protocol: cmp.Or(protocol, "tcp")}
 	return q, q.validate()
@@ -66,6 +85,7 @@ type client struct {
 	node     state.NodeID        // that explains it
 	endpoint *state.EndpointView // nil: no workload
 	outside  netip.Addr          // invalid: a workload or a node
+	settings settings
 }
 
 func (x *Explainer) clientCalled(v *state.View, name string) (client, error) {
@@ -75,7 +95,11 @@ func (x *Explainer) clientCalled(v *state.View, name string) (client, error) {
 	e, err := workloadCalled(v, name)
 	switch {
 	case err == nil && e.Mode == "host":
-		return client{name: e.FullName(), node: e.Owner}, nil
+		c := client{name: e.FullName(), node: e.Owner}
+		if e.Container != nil && e.Owner == x.Self {
+			c.settings = settingsIn(e.Container.Netns)
+		}
+		return c, nil
 	case err == nil:
 		return client{name: nameOf(e), node: e.Owner, endpoint: e}, nil
 	case api.CodeOf(err) != api.CodeNotFound:
@@ -132,11 +156,14 @@ func (x *Explainer) Connection(ctx context.Context, query url.Values) (*api.Trai
 		t.Steps[0].Detail = "the client's node " + t.Steps[0].Detail
 		t.Summary = brokenAt(t.Steps[0])
 	default:
-		name := v.NodeName(from.node)
+		name, method := v.NodeName(from.node), methodConnection
+		if q.URL != "" {
+			method = methodRequest
+		}
 		if from.endpoint != nil {
 			q.From = from.endpoint.Addrs[0].String() // there, the name may mean another workload
 		}
-		if t, err = controller.Ask[*api.Trail](ctx, x.Peers, from.node, methodConnection, connectionLimit, q); t == nil {
+		if t, err = controller.Ask[*api.Trail](ctx, x.Peers, from.node, method, connectionLimit, q); t == nil {
 			return nil, api.Errorf(api.CodeNotReady, "ask %s, the node of %s: %v; run the command there, or upgrade "+
 				"that node if it is older", name, from.name, err)
 		}
@@ -164,6 +191,37 @@ type inquiry struct {
 	client client
 	place  place // of the client
 	steps  []api.Check
+
+	url, proxy *url.URL // nil: none. With a proxy, Host and Port are its own
+	proven     string   // what was tried with success; empty: nothing
+	caveat     string   // why the client may fail all the same; empty: no reason is known
+}
+
+// qualify adds a step that rules out the verdict "it works".
+func (in *inquiry) qualify(step api.Check) {
+	in.add(step)
+	in.caveat = cmp.Or(in.caveat, step.Detail)
+}
+
+// blame makes a warning the cause of the failures after it, if there are any.
+func (in *inquiry) blame(name string) {
+	i := slices.IndexFunc(in.steps, func(c api.Check) bool { return c.Name == name && c.Status == api.CheckWarn })
+	if i >= 0 && slices.ContainsFunc(in.steps[i:], failed) {
+		in.steps[i].Status = api.CheckFail
+	}
+}
+
+// verdict claims no more than was tried.
+func (in *inquiry) verdict() string {
+	switch i := slices.IndexFunc(in.steps, failed); {
+	case i >= 0:
+		return brokenAt(in.steps[i])
+	case in.proven == "":
+		return "nothing is broken as far as can be seen"
+	case in.caveat != "":
+		return "it connects, but " + in.caveat
+	}
+	return "it works: " + in.proven
 }
 
 func (in *inquiry) add(steps ...api.Check) { in.steps = append(in.steps, steps...) }
@@ -186,26 +244,31 @@ func (x *Explainer) connection(ctx context.Context, q question) (*api.Trail, err
 	if err := in.checkClient(ctx); err != nil {
 		return nil, err
 	}
+	if q.URL != "" {
+		if in.url, err = parseURL(q.URL); err != nil {
+			return nil, err
+		}
+	}
+	in.checkProxy()
 	addrs, err := in.lookUp(ctx)
 	if err != nil {
 		return nil, err
 	}
-	t := &api.Trail{From: in.client.name, Summary: "nothing is broken as far as can be seen"}
+	t := &api.Trail{From: in.client.name}
 	if len(addrs) > 0 {
 		t.Addr = addrs[0]
-		if err := in.reach(ctx, addrs); err != nil {
+		d, err := in.reach(ctx, addrs)
+		if err != nil {
 			return nil, err
 		}
-	}
-	if last := in.steps[len(in.steps)-1]; last.Name == stepConnection && last.Status == api.CheckOK {
-		t.Summary = "it works"
-		for i, c := range in.steps { // packets have proved these harmless; the name was not part of that
-			if failed(c) && c.Name != stepName && c.Name != stepResolver {
-				in.steps[i].Status = api.CheckWarn
-			}
+		if in.blame(stepOverride); in.url != nil && in.proven != "" && !in.broken() {
+			in.request(ctx, d)
 		}
 	}
-	t.Steps = in.steps
+	if in.proxy != nil && (in.proven == "" || in.isInternal(in.url.Hostname())) {
+		in.blame("proxy")
+	}
+	t.Summary, t.Steps = in.verdict(), in.steps
 	return t, nil
 }
 
@@ -219,6 +282,7 @@ func (in *inquiry) checkClient(ctx context.Context) error {
 		in.add(ok("client", "node %s itself", in.v.NodeName(in.Self)))
 	default:
 		in.place = placeOf(e)
+		in.client.settings = settingsIn(in.place.netns)
 		step, err := in.checkWorkload(ctx, "client", e)
 		in.add(step)
 		return err

@@ -24,6 +24,14 @@ type destination struct {
 	entry   *state.NodeView    // whose port leads to the targets; nil: the client could connect to them itself
 }
 
+// direct returns the front, and the targets that the client can try one by one.
+func (d destination) direct() []netip.AddrPort {
+	if d.entry != nil || len(d.targets) < 2 {
+		return []netip.AddrPort{d.front}
+	}
+	return append([]netip.AddrPort{d.front}, d.targets...)
+}
+
 // destinationOf looks behind the addresses of the target.
 func (in *inquiry) destinationOf(ctx context.Context, addrs []netip.Addr) destination {
 	a := addrs[0]
@@ -176,6 +184,11 @@ func (in *inquiry) backends(ctx context.Context, d destination, port int, offset
 	}
 	if choice != spec.PolicyAll && len(near) > 0 {
 		usable = near
+	}
+	if d.entry != nil && len(usable) > 1 {
+		in.qualify(skip("backends", "a node port chooses the backend, so not all %d were tried", len(usable)))
+	} else if len(usable) > maxTargets {
+		in.qualify(skip("backends", "only %d of %d backends were tried", maxTargets, len(usable)))
 	}
 	for _, b := range usable[:min(len(usable), maxTargets)] {
 		a := b.Addr

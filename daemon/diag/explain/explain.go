@@ -301,6 +301,7 @@ func (x *Explainer) Handlers() map[string]controller.Handler {
 	return map[string]controller.Handler{
 		methodHere:       handle(x.here),
 		methodConnection: handle(x.connection),
+		methodRequest:    handle(x.connection),
 		methodArrive:     handle(x.arrive),
 		methodFollow:     handle(x.startFollower),
 		methodSeen:       handle(x.endFollower),

@@ -123,6 +123,7 @@ func (x *Explainer) policy(ctx context.Context, v *state.View, t *api.Trail) err
 				t.Steps = append(t.Steps, ok(d.String(), "denied, unless a rule allows it; this policy has %d", len(rules)))
 			}
 		}
+		t.Steps = append(t.Steps, blockedRoutes(v, p.FullName())...)
 		for _, w := range p.Warnings {
 			t.Steps = append(t.Steps, warn("policy", "`nodectl endpoints` shows labels and namespaces", "%s", w))
 		}
@@ -154,6 +155,7 @@ func (x *Explainer) route(ctx context.Context, v *state.View, t *api.Trail) erro
 			t.Steps = append(t.Steps, ok("web route", "%s", t.Summary))
 		}
 		t.Steps = append(t.Steps, x.entry(ctx, &r.IngressRoute)...)
+		t.Steps = append(t.Steps, x.checkUpstreams(ctx, v, &r.IngressRoute)...)
 		if s := v.Service(spec.KeyOf(r.Service)); s != nil {
 			return x.follow(ctx, v, t, s.FullName(), netip.Addr{})
 		}

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	mdns "github.com/miekg/dns"
@@ -16,7 +17,7 @@ import (
 	"nodenet/spec/word"
 )
 
-const stepName, stepResolver = "name", "resolver"
+const stepName, stepResolver, stepOverride = "name", "resolver", "override"
 
 // resolverLimit is how long the client's DNS server may take for one answer. Unless the question is seen to be
 // dropped, the first server is asked again with slowResolverLimit: it may only be busy.
@@ -28,34 +29,77 @@ func (in *inquiry) lookUp(ctx context.Context) ([]netip.Addr, error) {
 		return []netip.Addr{a.Unmap()}, nil
 	}
 	var from netip.Addr
+	want := resolved{name: in.Host}
 	if e := in.client.endpoint; e != nil {
 		from = e.Addrs[0]
-	} else if addrs := in.called(); len(addrs) > 0 { // a host need not use the cluster's DNS
-		in.add(ok(stepName, "%s is %s in the cluster's records", in.Host, some(addrs)))
-		return addrs, nil
+	} else {
+		want.addrs = in.called()
 	}
-	want, err := in.resolve(ctx, in.Host, from)
-	if err != nil {
-		return nil, err
+	recorded := len(want.addrs) > 0
+	if !recorded {
+		var err error
+		if want, err = in.resolve(ctx, in.Host, from); err != nil {
+			return nil, err
+		}
 	}
 	got, resolver := want, api.Check{}
-	if in.client.endpoint != nil && in.place.closed == "" {
-		got, resolver = in.askResolver(ctx, len(want.addrs) > 0)
+	if in.place.closed == "" {
+		got, resolver = in.resolveAsClient(ctx, len(want.addrs) > 0 && !recorded)
 	}
 	switch {
+	case recorded && (len(got.addrs) == 0 || !mayProbe(got.addrs[0])): // a host need not use the cluster's DNS
+		in.qualify(warn(stepName, "let programs on the host use the address", "the host does not resolve %s to %s, "+
+			"its address in the cluster", in.Host, some(want.addrs)))
+		return want.addrs, nil
+	case in.overrides(got, want):
+		in.qualify(warn(stepOverride, "correct that setting in the client", "%s turns %s into %s; in the cluster it is %s",
+			got.by, in.Host, some(got.addrs), some(want.addrs)))
+		return got.addrs, nil
 	case len(got.addrs) > 0:
-		in.add(ok(stepName, "%s is %s", got.name, some(got.addrs)))
+		in.add(ok(stepName, "%s", strings.TrimSuffix(got.name+" is "+some(got.addrs)+", by "+got.by, ", by ")))
 		return got.addrs, nil
 	case len(want.addrs) > 0:
 		in.add(ok(stepName, "%s is %s", want.name, some(want.addrs)), resolver)
 		return want.addrs, nil
 	}
 	if n := nodeCalled(in.v, in.Host); n != nil {
-		in.add(warn(stepName, "let the client use the address", "DNS has no %s; that node is %s", in.Host, n.Advertise))
+		in.qualify(warn(stepName, "let the client use the address", "DNS has no %s; that node is %s", in.Host, n.Advertise))
 		return []netip.Addr{n.Advertise}, nil
 	}
 	in.add(in.whyNoName(ctx, want.rcode)...)
 	return nil, nil
+}
+
+// overrides reports whether a setting of the client leads the name to another server than the cluster does.
+func (in *inquiry) overrides(got, want resolved) bool {
+	if got.by == "" || len(got.addrs) == 0 || len(want.addrs) == 0 || slices.Contains(want.addrs, got.addrs[0]) {
+		return false
+	}
+	service, _, _ := find(in.v, want.addrs[0].String()) // an address is always found
+	s := in.v.Service(spec.KeyOf(service))
+	if strings.HasPrefix(got.by, byNameserver) { // public names vary by resolver, and Docker's knows its containers
+		return (s != nil || in.v.WorkloadAt(want.addrs[0]) != nil) && in.v.WorkloadAt(got.addrs[0]) == nil
+	}
+	return s == nil || !slices.ContainsFunc(s.Backends, func(b state.BackendOf) bool { return b.Addr == got.addrs[0] })
+}
+
+const byNameserver = "the nameserver "
+
+// resolveAsClient goes through the client's sources of names. The step says why that failed.
+func (in *inquiry) resolveAsClient(ctx context.Context, exists bool) (r resolved, step api.Check) {
+	step = fail(stepResolver, "add dns to its line hosts", "the client's /etc/nsswitch.conf does not use DNS")
+	asked := false
+	for _, source := range in.client.settings.nameSources() {
+		switch {
+		case len(r.addrs) > 0:
+		case source == "files":
+			r = resolved{name: in.Host, addrs: in.client.settings.hosts(in.Host), by: "/etc/hosts"}
+		case !asked && (source == "dns" || source == "resolve"):
+			r, step = in.askResolver(ctx, exists)
+			asked = true
+		}
+	}
+	return r, step
 }
 
 // called returns the addresses of the service, workload or node with the target's name.
@@ -86,12 +130,12 @@ func (in *inquiry) called() (addrs []netip.Addr) {
 // askResolver resolves the name from the client's place, with its own resolv.conf. The step says why that
 // failed, and is for a name that is known to exist.
 func (in *inquiry) askResolver(ctx context.Context, exists bool) (r resolved, _ api.Check) {
-	ours := in.Resolver(in.client.endpoint.Namespace)
-	conf := in.place.resolvConf()
-	if conf == nil {
-		conf = &mdns.ClientConfig{Servers: ours.Nameservers, Search: ours.Search, Ndots: 5}
+	namespace := spec.DefaultNamespace
+	if e := in.client.endpoint; e != nil {
+		namespace = e.Namespace
 	}
-	fix := fmt.Sprintf("give the client the nameserver %s and the search domains %s", some(ours.Nameservers),
+	ours, conf := in.Resolver(namespace), in.client.settings.resolvConf()
+	fix := fmt.Sprintf("give the client's resolv.conf the nameserver %s and the search domains %s", some(ours.Nameservers),
 		some(ours.Search))
 	step := fail(stepResolver, fix, "the client's resolv.conf names no DNS server")
 	for i, text := range conf.Servers[:min(len(conf.Servers), 3)] { // as many as resolvers use
@@ -99,20 +143,32 @@ func (in *inquiry) askResolver(ctx context.Context, exists bool) (r resolved, _ 
 		if err != nil {
 			continue
 		}
+		var asked string
 		ask := func(limit time.Duration) error {
 			return in.place.do(func() (err error) {
-				r, err = exchange(ctx, server, conf.NameList(in.Host), limit)
+				r, asked, err = exchange(ctx, server, conf.NameList(in.Host), limit)
 				return err
 			})
 		}
 		var seen traced
 		if err = ask(resolverLimit); err != nil && slices.Contains(ours.Nameservers, text) && exists && !in.broken() {
+			if found := detour(in.v, in.client.endpoint, server); len(found) > 0 {
+				return r, fail(stepResolver, found[0].Fix, "%s", found[0].Detail)
+			}
 			seen = in.trace(ctx, "udp", netip.AddrPortFrom(server, 53), nil)
 		}
 		if i == 0 && exists && isSilence(err) && !seen.dropped && !in.broken() {
 			err = ask(slowResolverLimit)
 		}
+		domain := strings.Trim(strings.TrimPrefix(asked, in.Host), ".")
+		if domain != "" && !slices.Contains(ours.Search, domain) {
+			r.by = "the search domain " + domain + " in resolv.conf"
+		} else if !slices.Contains(ours.Nameservers, text) {
+			r.by = byNameserver + text + " in resolv.conf"
+		}
 		switch {
+		case err == nil && (r.rcode == "SERVFAIL" || r.rcode == "REFUSED"): // resolvers go on to the next server
+			step = fail(stepResolver, fix, "the client asks %s, which answers %s", server, r.rcode)
 		case err == nil && slices.Contains(ours.Nameservers, text):
 			return r, fail(stepResolver, fix, "the search domains of the client (%s) do not lead to this name",
 				some(conf.Search))
@@ -132,29 +188,30 @@ func (in *inquiry) askResolver(ctx context.Context, exists bool) (r resolved, _ 
 	return r, step
 }
 
-// exchange asks a server for each name in turn, until one has addresses.
-func exchange(ctx context.Context, server netip.Addr, names []string, limit time.Duration) (r resolved, _ error) {
+// exchange asks a server for each name in turn, until one has addresses. It returns that name too.
+func exchange(ctx context.Context, server netip.Addr, names []string, limit time.Duration) (r resolved,
+	_ string, _ error) {
 	c := mdns.Client{Timeout: limit}
 	for _, name := range names {
 		for _, typ := range []uint16{mdns.TypeA, mdns.TypeAAAA} {
 			q := new(mdns.Msg).SetQuestion(name, typ).SetEdns0(mdns.DefaultMsgSize, false)
 			answer, _, err := c.ExchangeContext(ctx, q, net.JoinHostPort(server.String(), "53"))
 			if err != nil {
-				return r, err
+				return r, "", err
 			}
 			r = resolved{rcode: mdns.RcodeToString[answer.Rcode]}
 			for _, rr := range answer.Answer {
 				r.add(rr)
 			}
 			if len(r.addrs) > 0 {
-				return r, nil
+				return r, name, nil
 			}
 			if answer.Rcode != mdns.RcodeSuccess {
 				break
 			}
 		}
 	}
-	return r, nil
+	return r, "", nil
 }
 
 // whyNoName looks in the records for what the target may stand for.

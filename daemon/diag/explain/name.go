@@ -15,6 +15,7 @@ type resolved struct {
 	name  string // the full name that has the addresses
 	addrs []netip.Addr
 	rcode string
+	by    string // the client's setting that gave the addresses; empty: the cluster's DNS did
 }
 
 func (r *resolved) add(rr mdns.RR) {

@@ -4,16 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"io"
 	"net"
 	"net/netip"
 	"os"
-	"path/filepath"
-	"strings"
 	"syscall"
 	"time"
-
-	mdns "github.com/miekg/dns"
 
 	"nodenet/api"
 	"nodenet/internal/base/netns"
@@ -86,43 +81,44 @@ func (p place) source(to netip.Addr) (a netip.Addr, _ error) {
 	return a, err
 }
 
-// connect opens a TCP connection and closes it, or sends an empty datagram and waits for an answer. from is the
-// client's port; 0: any.
-func (p place) connect(ctx context.Context, protocol string, from uint16, to netip.AddrPort, limit time.Duration) error {
+// dial opens a socket in the place. from is the client's port; 0: any.
+func (p place) dial(ctx context.Context, protocol string, from uint16, to netip.AddrPort) (c net.Conn, _ error) {
 	var d net.Dialer
 	switch {
 	case !mayProbe(to.Addr()):
-		return errors.New("not tried, because the address is local to a host or a link")
-	case protocol == "tcp":
-		d.LocalAddr = &net.TCPAddr{Port: int(from)}
+		return nil, errors.New("not tried, because the address is local to a host or a link")
 	case protocol == "udp":
 		d.LocalAddr = &net.UDPAddr{Port: int(from)}
-	default:
-		return errors.ErrUnsupported
+	case protocol != "tcp":
+		return nil, errors.ErrUnsupported
+	case from != 0:
+		d.LocalAddr = &net.TCPAddr{Port: int(from)}
 	}
-	return p.do(func() (err error) {
-		ctx, cancel := patiently(ctx, limit)
-		defer cancel()
-		defer func() {
-			if errors.Is(err, context.Canceled) {
-				err = context.Cause(ctx)
-			}
-		}()
-		c, err := d.DialContext(ctx, protocol, to.String())
-		if err != nil {
-			return err
-		}
-		defer c.Close()
-		if protocol == "tcp" {
-			return nil
-		}
-		if _, err := c.Write(nil); err != nil {
-			return err
-		}
-		context.AfterFunc(ctx, func() { _ = c.SetReadDeadline(time.Now()) }) // it fails on a closed socket only
-		_, err = c.Read(make([]byte, 1))
+	err := p.do(func() (err error) { c, err = d.DialContext(ctx, protocol, to.String()); return err })
+	if errors.Is(err, context.Canceled) {
+		err = context.Cause(ctx)
+	}
+	return c, err
+}
+
+// connect opens a TCP connection and closes it, or sends an empty datagram and waits for an answer.
+func (p place) connect(ctx context.Context, protocol string, from uint16, to netip.AddrPort, limit time.Duration) error {
+	ctx, cancel := patiently(ctx, limit)
+	defer cancel()
+	c, err := p.dial(ctx, protocol, from, to)
+	if err != nil {
 		return err
-	})
+	}
+	defer c.Close()
+	if protocol == "tcp" {
+		return nil
+	}
+	if _, err := c.Write(nil); err != nil {
+		return err
+	}
+	context.AfterFunc(ctx, func() { _ = c.SetReadDeadline(time.Now()) }) // it fails on a closed socket only
+	_, err = c.Read(make([]byte, 1))
+	return err
 }
 
 // isSilence reports whether an attempt ended without any answer.
@@ -140,33 +136,4 @@ func reason(err error) string {
 		return "timed out"
 	}
 	return err.Error()
-}
-
-// resolvConf returns the resolver settings of a container, or of a namespace of ip-netns(8); nil: not known.
-func (p place) resolvConf() *mdns.ClientConfig {
-	dir, name := "/etc/netns", filepath.Join(filepath.Base(p.netns), "resolv.conf")
-	if process, ok := strings.CutSuffix(p.netns, "/ns/net"); ok {
-		dir, name = process+"/root", "etc/resolv.conf"
-	}
-	// The file is the container's: it may be a link to one of the host, a pipe, or endless.
-	root, err := os.OpenRoot(dir)
-	if err != nil {
-		return nil
-	}
-	defer root.Close()
-	if info, err := root.Stat(name); err != nil || !info.Mode().IsRegular() {
-		return nil
-	}
-	f, err := root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0)
-	if err != nil {
-		return nil
-	}
-	defer f.Close()
-	_ = f.SetReadDeadline(time.Now().Add(time.Second)) // only a pipe takes one
-	conf, err := mdns.ClientConfigFromReader(io.LimitReader(f, 16<<10))
-	if err != nil {
-		return nil
-	}
-	conf.Search = conf.Search[:min(len(conf.Search), 16)]
-	return conf
 }

@@ -3,16 +3,17 @@ package explain
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"net/url"
 	"slices"
 	"strconv"
 	"sync"
+	"syscall"
 
 	"nodenet/api"
 	"nodenet/daemon/controller/policy"
-	"nodenet/internal/controller"
 	"nodenet/internal/state"
 	"nodenet/spec/word"
 )
@@ -20,25 +21,27 @@ import (
 const stepConnection = "connection"
 
 // reach explains the way to the target's addresses. Of several backends it follows one that fails, if there is one.
-func (in *inquiry) reach(ctx context.Context, addrs []netip.Addr) error {
+func (in *inquiry) reach(ctx context.Context, addrs []netip.Addr) (d destination, _ error) {
 	if a := addrs[0]; !mayProbe(a) {
 		in.add(fail("address", "use the name of a workload or a service, or the address of a node",
 			"%s does not lead beyond the client or its link, and is not tried", a))
-		return nil
+		return d, nil
 	}
-	d := in.destinationOf(ctx, addrs)
-	if len(d.targets) == 0 {
-		return nil
+	if d = in.destinationOf(ctx, addrs); len(d.targets) == 0 {
+		return d, nil
 	}
 	if !in.source(d.front.Addr()).IsValid() {
 		in.add(fail("address", "use an address of the other IP version", "the client has no address or route for %s",
 			d.front.Addr()))
-		return nil
+		return d, nil
 	}
 	target, tried, result := in.try(ctx, d)
+	if result != nil && (d.service != nil || in.v.WorkloadAt(tried.Addr()) != nil) {
+		in.add(detour(in.v, in.client.endpoint, tried.Addr())...)
+	}
 	nodes, err := in.checkWay(ctx, d, target)
 	if err != nil {
-		return err
+		return d, err
 	}
 	switch {
 	case in.place.closed != "" || in.Protocol == "sctp":
@@ -58,9 +61,43 @@ func (in *inquiry) reach(ctx context.Context, addrs []netip.Addr) error {
 		if !seen.dropped {
 			seen.result = in.confirm(ctx, tried, seen.result)
 		}
-		in.conclude(tried, target, nodes, seen)
+		if seen.result == nil && !isSilence(result) {
+			in.add(intermittent(tried, result))
+		} else {
+			in.conclude(tried, target, nodes, seen)
+		}
 	}
-	return nil
+	if last := in.steps[len(in.steps)-1]; last.Status == api.CheckOK {
+		in.succeeded(ctx, d, last)
+	}
+	return d, nil
+}
+
+// succeeded notes what a successful attempt proves.
+func (in *inquiry) succeeded(ctx context.Context, d destination, attempt api.Check) {
+	if d.entry == nil || len(d.targets) == 1 { // or another backend may have answered
+		for i, c := range in.steps {
+			if c.Name == stepListener && c.Status == api.CheckWarn && in.url == nil {
+				in.caveat = cmp.Or(in.caveat, c.Detail) // the kernel accepts connections for a program that hangs
+			}
+			if failed(c) && c.Name != stepName && c.Name != stepResolver { // packets have proved it harmless
+				in.steps[i].Status = api.CheckWarn
+			}
+		}
+	}
+	in.proven = attempt.Detail
+	if in.Protocol == "tcp" {
+		in.proven = "a TCP connection opens; no request was sent"
+		in.checkEstablished(ctx, d.front, d.targets)
+	}
+	if in.url == nil && in.Protocol == "tcp" && in.isIngress(d) {
+		in.qualify(skip(stepRequest, "only to the ingress: give --from and a URL to try a route"))
+	}
+}
+
+func intermittent(to netip.AddrPort, err error) api.Check {
+	return fail(stepConnection, "look for rate limits, a server that restarts, and a client without free ports",
+		"only some connections to %s succeed: %s", to, reason(err))
 }
 
 // confirm returns the result of an attempt. If TCP got no answer it tries for longer, since slow is not broken.
@@ -88,10 +125,7 @@ func (in *inquiry) source(to netip.Addr) netip.Addr {
 
 // try connects to the front and to each target. It returns the target to look at, and the attempt that stands for it.
 func (in *inquiry) try(ctx context.Context, d destination) (target, tried netip.AddrPort, result error) {
-	all := []netip.AddrPort{d.front}
-	if d.entry == nil && len(d.targets) > 1 {
-		all = append(all, d.targets...)
-	}
+	all := d.direct()
 	results := make([]error, len(all))
 	var wg sync.WaitGroup
 	for i, to := range all {
@@ -163,16 +197,7 @@ func (in *inquiry) checkWay(ctx context.Context, d destination, target netip.Add
 	if p := in.peerOf(in.v, node).Path; remote && p != nil && p.Problem != "" {
 		in.add(warn("probe", p.Fix, "%s", p.Problem))
 	}
-	q := arrival{From: src, To: target, Protocol: in.Protocol}
-	if !remote {
-		steps, err = in.arrive(ctx, q)
-	} else if steps, err = controller.Ask[[]api.Check](ctx, in.Peers, node, methodArrive, 2*askLimit, q); err == nil {
-		foundBy(in.v.NodeName(node), steps)
-	} else if name := in.v.NodeName(node); in.Refused(err) {
-		steps, err = []api.Check{skip("workload", "%s cannot check it, and may be older: %v", name, err)}, nil
-	} else {
-		steps, err = []api.Check{warn("peer", "`nodectl explain node "+name+"`", "%s does not answer: %v", name, err)}, nil
-	}
+	steps, err = in.arriveAt(ctx, in.v, node, arrival{From: src, To: target, Protocol: in.Protocol})
 	in.add(steps...)
 	if stops = []stop{{node: node, to: target}}; e != nil {
 		stops = append(stops, stop{node: node, workload: a, to: target})
@@ -252,8 +277,16 @@ func (in *inquiry) conclude(tried, target netip.AddrPort, stops []stop, seen tra
 		last = in.connected(tried)
 	case seen.fault != nil:
 		in.add(*seen.fault)
+	case seen.delivered && e != nil && seen.end.workload == e.Addrs[0] && !slices.Contains(e.Addrs, target.Addr()),
+		seen.end.workload == target.Addr() && errors.Is(seen.result, syscall.ECONNREFUSED) &&
+			slices.ContainsFunc(in.steps, func(c api.Check) bool { return c.Name == stepListener && c.Status == api.CheckOK }):
+		name := in.stopName(seen.end)
+		in.add(fail("redirect", "start the sidecar proxy, or remove its NAT rule: see `nft list ruleset` and "+
+			"`iptables-save -t nat` inside "+name, "the packets are delivered inside %s, but not to the server's socket: "+
+			"probably a NAT rule there redirects them", name))
 	case !failed(last) && seen.delivered:
 		last = ok(stepConnection, "a datagram to %s arrives", tried)
+		in.caveat = cmp.Or(in.caveat, "the server does not answer an empty datagram, so replies were not tried")
 	case !failed(last):
 	case seen.unseen != nil:
 		last.Fix = fmt.Sprintf("its packets could not be followed (%v): use `nodectl capture` at both ends", seen.unseen)

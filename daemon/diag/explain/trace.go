@@ -141,6 +141,8 @@ func (w watch) sighting(name string, p hostfw.Passage, packets string) sighting 
 	case p.Hook != "":
 		c = fail("rules", fmt.Sprintf("`nodectl lb trace --from %s %s/%s` shows nodenet's rules, `nodectl doctor` the "+
 			"connection table", w.From.Addr(), w.To, w.Protocol), "%s end in the hook %s %s", packets, p.Hook, where)
+	case p.Unrouted && !w.Workload.IsValid() && w.To.Addr().Is4() && readIn("/proc/sys/net/ipv4", "ip_forward") == "0\n":
+		c = fail("routing", where+": sysctl -w net.ipv4.ip_forward=1, and see /etc/sysctl.d", "IP forwarding is off %s", where)
 	case p.Unrouted:
 		c = fail("routing", "see ip_forward, rp_filter and `ip rule` "+where,
 			"%s arrive %s, and the kernel does not route them", packets, where)
@@ -156,6 +158,7 @@ type traced struct {
 	fault     *api.Check // nil: none was found
 	dropped   bool       // a place saw them end; any other fault is concluded from silence
 	delivered bool       // the packets got to the target's kernel
+	end       stop       // where they were delivered
 	unseen    error      // why a place could not count; nil: all did
 }
 
@@ -200,7 +203,9 @@ func (in *inquiry) trace(ctx context.Context, protocol string, to netip.AddrPort
 		}
 		requests, answers = append(requests, seen[i][0]), append(answers, seen[i][1])
 		t.dropped = t.dropped || seen[i][0].Fault != nil || seen[i][1].Fault != nil
-		t.delivered = t.delivered || seen[i][0].Delivered
+		if seen[i][0].Delivered {
+			t.delivered, t.end = true, s
+		}
 	}
 	if t.fault = in.loss(stops, requests, t.result, "the client's packets"); t.fault == nil && isSilence(t.result) {
 		slices.Reverse(stops)

@@ -1,0 +1,34 @@
+package explain
+
+import (
+	"net/netip"
+
+	"nodenet/api"
+	"nodenet/internal/state"
+	"nodenet/overlay"
+)
+
+// detour returns a failed step if a workload's own routes or neighbour entries keep its packets from an address of
+// the cluster, as those of a VPN do. e may be nil.
+func detour(v *state.View, e *state.EndpointView, to netip.Addr) []api.Check {
+	var h overlay.Hop
+	var err error
+	if e == nil || placeOf(e).do(func() error { h, err = overlay.HopTo(to); return nil }) != nil || h.Src == to {
+		return nil
+	}
+	name, own, peer := nameOf(e), v.WorkloadAt(h.Src), v.WorkloadAt(h.Addr)
+	fix := "see `ip route get " + to.String() + "` and `ip rule` inside " + name
+	switch {
+	case err != nil:
+		return []api.Check{fail("route", fix, "%s has no usable route to %s: %v", name, to, err)}
+	case own == nil || own.MAC != "" && own.MAC != h.DevMAC:
+		return []api.Check{fail("route", fix+"; exempt the cluster's ranges from that route",
+			"%s routes %s to %s, which is not its interface in the cluster", name, to, h.Dev)}
+	case h.Silent && h.Addr != to && nodeAt(v, h.Addr) == nil:
+		return []api.Check{fail("route", fix, "%s routes %s via %s, which does not answer", name, to, h.Addr)}
+	case peer != nil && peer.Owner == e.Owner && peer.MAC != "" && h.MAC != "" && peer.MAC != h.MAC:
+		return []api.Check{fail("neighbour", "inside "+name+": ip neigh del "+h.Addr.String()+" dev "+h.Dev,
+			"%s has the MAC %s for %s, not %s", name, h.MAC, h.Addr, peer.MAC)}
+	}
+	return nil
+}
