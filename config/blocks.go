@@ -50,30 +50,15 @@ func init() { // the functions in the table refer to it, which a declaration mus
 				r := &c.ServiceRange
 				w.block(spec.Print(r, rangeSettings), ranged(r.Prefix, r.Prefix6, "services")...)
 			}},
-		{"service", "NAME[.NAMESPACE]", names(spec.ServiceSettings), (*parser).service,
-			func(c *Config, w *printer) {
-				for i := range c.Services {
-					w.service(&c.Services[i])
-				}
-			}},
+		Services.inNodefile(func(c *Config) *[]spec.Service { return &c.Services }),
 		{"publish", "PORT[-LAST][/PROTO] ADDR:PORT", nil, (*parser).publish,
 			func(c *Config, w *printer) {
 				for i := range c.Publishes {
 					w.line(Directive{Name: "publish", Args: []string{c.Publishes[i].Key(), c.Publishes[i].To()}})
 				}
 			}},
-		{"policy", "NAME[.NAMESPACE]", names(spec.PolicySettings), (*parser).policy,
-			func(c *Config, w *printer) {
-				for i := range c.Policies {
-					w.policy(&c.Policies[i])
-				}
-			}},
-		{"ingress", "ROUTE [SERVICE[.NAMESPACE][:PORT]]", names(spec.IngressSettings), (*parser).ingress,
-			func(c *Config, w *printer) {
-				for i := range c.Ingress {
-					w.ingress(&c.Ingress[i])
-				}
-			}},
+		Policies.inNodefile(func(c *Config) *[]spec.Policy { return &c.Policies }),
+		Ingress.inNodefile(func(c *Config) *[]spec.IngressRoute { return &c.Ingress }),
 	}
 	for _, k := range blockKinds {
 		reserved = append(reserved, k.word)
@@ -97,12 +82,19 @@ func (p *parser) block(b block) {
 		return
 	}
 	k := &blockKinds[i]
+	p.hasKeys(b, k)
+	b.keys = append(b.keys, make([]string, len(strings.Fields(k.keys)))...) // missing ones are empty
+	k.parse(p, b)
+}
+
+// hasKeys reports whether a block has as many keys as its kind takes, and adds a fault if not.
+func (p *parser) hasKeys(b block, k *blockKind) bool {
 	least, most := (&spec.Setting[any]{Args: k.keys}).Arity()
 	if n := len(b.keys) - 1; n < least || n > most {
 		p.faults.add(b.pos, b.name(), "%s after %s, write `%s`", word.Count(n, "word"), k.word, k.usage())
+		return false
 	}
-	b.keys = append(b.keys, make([]string, most)...) // missing ones are empty
-	k.parse(p, b)
+	return true
 }
 
 func (p *parser) node(b block) {
@@ -185,79 +177,6 @@ func (p *parser) network(b block) {
 		p.place(title, n.Faults())
 	}
 	p.cfg.Networks = append(p.cfg.Networks, n)
-}
-
-// named reads the NAME[.NAMESPACE] of a service or policy block. The title is empty
-// for a block whose name is taken.
-func (p *parser) named(b block) (name, namespace, title string) {
-	kind := b.keys[0]
-	name, namespace, dotted := strings.Cut(b.keys[1], ".")
-	if !dotted {
-		namespace = spec.DefaultNamespace
-	}
-	name = p.label(b, b.name(), kind+" name", name)
-	if namespace = p.label(b, b.name(), "namespace", word.AsNamespace(namespace)); name == "" || namespace == "" {
-		return "", "", b.name()
-	}
-	title = kind + " " + name + "." + namespace
-	if !p.once(b.pos, title, title, "a "+kind+" of this name is at %s, rename one or change its namespace") {
-		title = ""
-	}
-	return name, namespace, title
-}
-
-func (p *parser) service(b block) {
-	name, namespace, title := p.named(b)
-	if title == "" {
-		return
-	}
-	s := spec.Service{Name: name, Namespace: namespace}
-	settings(p, title, &s, b.body, spec.ServiceSettings)
-	if name != "" {
-		p.place(title, s.Faults())
-		p.cfg.Services = append(p.cfg.Services, s)
-	}
-}
-
-func (p *parser) policy(b block) {
-	name, namespace, title := p.named(b)
-	if title == "" {
-		return
-	}
-	pol := spec.Policy{Name: name, Namespace: namespace}
-	settings(p, title, &pol, b.body, spec.PolicySettings)
-	if name == "" {
-		return
-	}
-	if err := pol.Validate(); err != nil && !p.bad[title+" deny"] {
-		p.faults.add(b.pos, title, "%v", err)
-	}
-	p.cfg.Policies = append(p.cfg.Policies, pol)
-}
-
-func (p *parser) ingress(b block) {
-	if b.keys[1] == "" {
-		return
-	}
-	r, err := spec.ParseIngressRoute(b.keys[1])
-	if b.keys[2] != "" {
-		r, err = spec.ParseIngress(b.keys[1], b.keys[2])
-	}
-	if err != nil {
-		p.faults.add(b.pos, b.name(), "%v", err)
-		return
-	}
-	title := "ingress " + r.Key()
-	if p.once(b.pos, title, title, "this route is already at %s, keep one") {
-		settings(p, title, &r, b.body, spec.IngressSettings)
-		if err := r.Validate(); err != nil {
-			p.faults.add(b.pos, title, "%v", err)
-		}
-		if err := r.PathTypo(); err != nil {
-			p.notices.add(b.pos, title, "%v", err)
-		}
-		p.cfg.Ingress = append(p.cfg.Ingress, r)
-	}
 }
 
 func (p *parser) publish(b block) {

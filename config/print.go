@@ -20,20 +20,6 @@ func (c *Config) String() string {
 	return w.b.String()
 }
 
-// PolicyBlock returns a policy as a Nodefile has it.
-func PolicyBlock(p *spec.Policy) string {
-	var w printer
-	w.policy(p)
-	return w.b.String()
-}
-
-// IngressBlock returns a route as a Nodefile has it.
-func IngressBlock(r *spec.IngressRoute) string {
-	var w printer
-	w.ingress(r)
-	return w.b.String()
-}
-
 // ranged adds the ranges to the keys of a block that has them.
 func ranged(v4, v6 netip.Prefix, keys ...string) []string {
 	keys = append(keys, v4.String())

@@ -187,5 +187,5 @@ func (c *cli) ingressShowCmd() *cobra.Command {
 			names = append(names, r.Key())
 		}
 		return r, notFound("route", want.Key(), names, "ingress ls")
-	}, func(r api.IngressRoute) string { return config.IngressBlock(&r.IngressRoute) })
+	}, func(r api.IngressRoute) string { return config.Ingress.Text(r.IngressRoute) })
 }

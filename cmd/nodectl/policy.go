@@ -118,7 +118,7 @@ func (c *cli) policyShowCmd() *cobra.Command {
 			names = append(names, p.FullName())
 		}
 		return p, notFound("policy", name, names, "policy ls")
-	}, func(p api.Policy) string { return config.PolicyBlock(&p.Policy) })
+	}, func(p api.Policy) string { return config.Policies.Text(p.Policy) })
 }
 
 func (c *cli) policyTestCmd() *cobra.Command {

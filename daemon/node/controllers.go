@@ -181,9 +181,11 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	n.webRoutes = webroutes.New(n.Env)
 	n.webRoutes.Retry = func(ctx context.Context, host string) error { return n.certs.Retry(ctx, host) }
 	n.policies = policy.New(policy.Options{Env: n.Env, Rules: n.rules})
-	n.applier = apply.New(apply.Options{Env: n.Env, Space: n.space, Networks: n.networks, Leases: &leases.Leases{Env: n.Env},
-		Services: n.services, Ports: n.ports, Routes: n.webRoutes, Policies: n.policies, Names: n.names,
-		Compare: n.members.Compare})
+	n.applier = apply.New(apply.Options{Env: n.Env, Space: n.space, Networks: n.networks, Compare: n.members.Compare,
+		Kinds: []apply.Kind{
+			apply.Of(n.networks.Kind()), apply.Of((&leases.Leases{Env: n.Env}).Kind()), apply.Of(n.services.Kind()),
+			apply.Of(n.webRoutes.Kind()), apply.Of(n.policies.Kind()), apply.Of(n.names.Kind()),
+		}})
 	n.explainer = explain.New(explain.Options{
 		Env: n.Env, Links: n.overlay, Owner: n.space.Explain, Attachment: n.attachments.Attachment, Service: n.services.Show,
 		Trace: n.rules.Trace, Nodes: n.peers, HostAddrs: hostaddr.IPs, Use: n.networkStatus, Policies: n.policies,

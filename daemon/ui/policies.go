@@ -16,7 +16,7 @@ var policyList = list{
 	more: func(l *look, name string, d *detail) {
 		d.explains(l, "policy", name)
 		if p := find(l, l.policies, func(p *api.Policy) bool { return p.FullName() == name }); p != nil {
-			d.Text = config.PolicyBlock(&p.Policy)
+			d.Text = config.Policies.Text(p.Policy)
 		}
 	},
 }

@@ -93,9 +93,6 @@ func (c *Routes) Added(ctx context.Context, r *spec.IngressRoute) error {
 	return c.Retry(ctx, r.Host)
 }
 
-// Problem returns why a route leads nowhere, or "".
-func (c *Routes) Problem(v *state.View, r *spec.IngressRoute) string { return apiRoute(v, r).Problem }
-
 // declared refuses to touch a route that a node declares.
 func declared(sn *state.Snapshot, key, do string) error {
 	for rec, r := range state.Find[spec.IngressRoute](sn, state.ByKey(key)) {

@@ -34,6 +34,13 @@ type value interface{ Validate() error }
 // its type and a row here. Types that users declare are in package spec.
 var kinds map[Kind]kind
 
+// objectKinds has the kind of the records that declare an Object, by its first word.
+var objectKinds = map[string]Kind{"network": KindClusterNetwork, "reserve": KindReservation, "service": KindService,
+	"ingress": KindIngress, "policy": KindPolicy, "name": KindName}
+
+// objectWords is the reverse of objectKinds.
+var objectWords = map[Kind]string{}
+
 // byType leads from a value's type back to its kind.
 var byType = map[reflect.Type]Kind{}
 
@@ -74,6 +81,9 @@ func init() { // the functions of the table use the table
 		KindApplied:        {cluster, func() value { return new(Applied) }, nil},
 		KindHeld:           {owner, func() value { return new(Held) }, nil},
 		KindSynced:         {owner, func() value { return new(Synced) }, nil},
+	}
+	for first, k := range objectKinds {
+		objectWords[k] = first
 	}
 	for k, row := range kinds {
 		byType[reflect.TypeOf(row.value()).Elem()] = k

@@ -3,6 +3,7 @@ package state
 import (
 	"crypto/sha256"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 
@@ -24,27 +25,17 @@ func dotted(key string) string {
 	return name + "." + namespace
 }
 
-// objectKinds has the kind of the records that declare an Object, by its first word.
-var objectKinds = map[string]Kind{"network": KindClusterNetwork, "reserve": KindReservation, "service": KindService,
-	"ingress": KindIngress, "policy": KindPolicy, "name": KindName}
-
 // Object returns the one to which a record belongs, if any.
 func (id ID) Object() Object {
 	if id.Class != Cluster {
 		return ""
 	}
 	switch id.Kind {
-	case KindClusterNetwork:
-		return Object("network " + id.Key)
-	case KindReservation:
-		return Object("reserve " + id.Key)
 	case KindService, KindVIP:
 		return ServiceObject(id.Key)
 	case KindBackend:
 		service, _ := SplitBackendKey(id.Key)
 		return ServiceObject(service)
-	case KindIngress:
-		return Object("ingress " + id.Key)
 	case KindPolicy:
 		return Object("policy " + dotted(id.Key))
 	case KindName:
@@ -53,7 +44,33 @@ func (id ID) Object() Object {
 	case KindApplied, kindReplaced:
 		return Object(id.Key)
 	}
+	if first := objectWords[id.Kind]; first != "" {
+		return Object(first + " " + id.Key)
+	}
 	return ""
+}
+
+// Declarations returns the live records that declare Objects, invalid ones too.
+func (sn *Snapshot) Declarations() iter.Seq[*Record] {
+	return func(yield func(*Record) bool) {
+		for k := range objectWords {
+			for r := range sn.tables.scan(ID{Class: Cluster, Kind: k}) {
+				if !r.Deleted && !yield(r) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// Remove returns the ops that delete the records of an Object.
+func (sn *Snapshot) Remove(o Object) (ops []Op) {
+	for _, r := range sn.tables.object(o) {
+		if !r.Deleted {
+			ops = append(ops, Del(Cluster, r.ID.Kind, r.ID.Key))
+		}
+	}
+	return ops
 }
 
 // kind returns that of the records that declare the object.

@@ -11,7 +11,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"nodenet/api"
@@ -20,41 +19,19 @@ import (
 	"nodenet/spec"
 )
 
-// Options of an Applier. The interfaces are the controllers of the objects.
+// Options of an Applier.
 type Options struct {
 	controller.Env
 	Space controller.Writer // for what allocates VIPs and node ports
 	// Compare reports whether all members are known to have the objects of this node, and warns if few respond.
-	Compare  func(context.Context) (current bool, warning string)
+	Compare func(context.Context) (current bool, warning string)
+	// Kinds are planned in this order, so each may refer to those before it.
+	Kinds []Kind
+	// Networks are created by one node of the cluster, outside of the transaction.
 	Networks interface {
-		Plan(*state.Draft, []spec.Network) error
-		RemoveOps(sn *state.Snapshot, name string) ([]state.Op, error)
 		Founds(*state.Snapshot) bool
 		Add(context.Context, spec.Network) (*spec.Network, error)
 		Remove(ctx context.Context, name string) error
-	}
-	Leases interface {
-		ReserveOps(*state.Snapshot, *spec.Reservation) ([]state.Op, error)
-	}
-	Services interface {
-		Plan(*state.Draft, []spec.Service) error
-		RemoveOps(sn *state.Snapshot, names ...string) ([]state.Op, error)
-	}
-	Ports  interface{ CheckNodePorts(spec.Service) error }
-	Routes interface {
-		AddOps(*state.Snapshot, *spec.IngressRoute) ([]state.Op, error)
-		RemoveOps(sn *state.Snapshot, route string) ([]state.Op, error)
-		Added(context.Context, *spec.IngressRoute) error
-		Problem(*state.View, *spec.IngressRoute) string
-	}
-	Policies interface {
-		AddOps(*state.Snapshot, *spec.Policy) ([]state.Op, error)
-		RemoveOps(sn *state.Snapshot, name string) ([]state.Op, error)
-		Warnings(*state.View, []spec.Policy) []string
-	}
-	Names interface {
-		ReplaceOps(*state.Snapshot, []spec.Name) ([]state.Op, error)
-		RemoveOps(sn *state.Snapshot, name string) ([]state.Op, error)
 	}
 }
 
@@ -86,14 +63,8 @@ func (a *Applier) rehearse(ctx context.Context, q api.ApplyRequest) (*plan, erro
 	if err == nil {
 		err = p.run()
 	}
-	for i := 0; err == nil && i < len(p.written.Services); i++ {
-		s := p.written.Services[i]
-		if !slices.ContainsFunc(s.Ports, func(p spec.ServicePort) bool { return p.NodePort != 0 }) {
-			continue
-		}
-		if err = a.Ports.CheckNodePorts(s); err != nil { // asks the kernel, so it stays out of the Write
-			err = fmt.Errorf("service %s: %w", s.FullName(), err)
-		}
+	for i := 0; err == nil && i < len(a.Kinds); i++ {
+		err = a.Kinds[i].check(p)
 	}
 	return p, err
 }
@@ -133,11 +104,8 @@ func (a *Applier) Apply(ctx context.Context, q api.ApplyRequest) (*api.Applied, 
 		out.Warnings = append(out.Warnings, warning,
 			"unchanged objects were written again too, and override earlier changes on those nodes")
 	}
-	for i := range p.written.Ingress {
-		r := &p.written.Ingress[i]
-		if err := a.Routes.Added(ctx, r); err != nil {
-			out.Warnings = append(out.Warnings, fmt.Sprintf("ingress %s: %v", r.Key(), err))
-		}
+	for _, k := range a.Kinds {
+		out.Warnings = append(out.Warnings, k.finish(ctx, p)...)
 	}
 	a.Log.Info("file applied", "owner", q.Owner, "changes", len(out.Changes))
 	return out, nil

@@ -33,6 +33,8 @@ type cluster struct {
 	services *service.Services
 	networks *network.Networks
 	leases   *leases.Leases
+	policies *policy.Policies
+	names    *names.Names
 	cutOff   bool
 }
 
@@ -40,11 +42,13 @@ func open(t *testing.T) *cluster {
 	env := fake.New(t)
 	ports := publish.New(publish.Options{Env: env.Env})
 	c := &cluster{Env: env, t: t, networks: network.New(env.Env), leases: &leases.Leases{Env: env.Env},
+		policies: policy.New(policy.Options{Env: env.Env}), names: names.New(names.Options{Env: env.Env}),
 		services: service.New(service.Options{Env: env.Env, Space: env.Store, Ports: ports})}
-	c.Applier = apply.New(apply.Options{Env: env.Env, Space: env.Store, Networks: c.networks, Leases: c.leases,
-		Compare:  func(context.Context) (bool, string) { return !c.cutOff, "" },
-		Services: c.services, Ports: ports, Routes: webroutes.New(env.Env),
-		Policies: policy.New(policy.Options{Env: env.Env}), Names: names.New(names.Options{Env: env.Env})})
+	c.Applier = apply.New(apply.Options{Env: env.Env, Space: env.Store, Networks: c.networks,
+		Compare: func(context.Context) (bool, string) { return !c.cutOff, "" },
+		Kinds: []apply.Kind{apply.Of(c.networks.Kind()), apply.Of(c.leases.Kind()), apply.Of(c.services.Kind()),
+			apply.Of(webroutes.New(env.Env).Kind()), apply.Of(c.policies.Kind()), apply.Of(c.names.Kind()),
+		}})
 	return c
 }
 

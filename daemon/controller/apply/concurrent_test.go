@@ -13,8 +13,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"nodenet/api"
-	"nodenet/daemon/controller/names"
-	"nodenet/daemon/controller/policy"
 	"nodenet/daemon/controller/space"
 	"nodenet/internal/state"
 	"nodenet/spec"
@@ -59,19 +57,19 @@ func addBackend(host byte) command {
 
 func addName(target string) command {
 	return func(c *cluster) error {
-		_, err := c.Names.(*names.Names).Add(c.t.Context(), spec.Name{Name: "db.example", Target: target})
+		_, err := c.names.Add(c.t.Context(), spec.Name{Name: "db.example", Target: target})
 		return err
 	}
 }
 
-func removeName(c *cluster) error { return c.Names.(*names.Names).Remove(c.t.Context(), "db.example") }
+func removeName(c *cluster) error { return c.names.Remove(c.t.Context(), "db.example") }
 
 func removeService(c *cluster) error { return c.services.Remove(c.t.Context(), "db") }
 
 const denial = "policy db {\nselect app=db\ndeny ingress\n}\n"
 
 func addPolicy(c *cluster) error {
-	_, err := c.Policies.(*policy.Policies).Add(c.t.Context(), c.request("", "", denial).Objects.Policies[0])
+	_, err := c.policies.Add(c.t.Context(), c.request("", "", denial).Objects.Policies[0])
 	return err
 }
 

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"nodenet/api"
@@ -40,7 +39,7 @@ func (p *plan) owner(r ref) string {
 
 // compare lists the changes of the draft, refuses those to objects of others, and adds the marks.
 func (p *plan) compare() error {
-	p.after = storedIn(p.draft.Snapshot())
+	p.after = p.storedIn(p.draft.Snapshot())
 	blocks := blocksOf(p.after.Objects)
 	var marks []state.Op
 	foreign := map[string][]string{} // unchanged objects of the request, by their owner
@@ -154,34 +153,8 @@ func (p *plan) warn(text string, objects []string) {
 // answer describes a plan that has run.
 func (p *plan) answer() *api.Applied {
 	out := &api.Applied{Changes: append([]api.ObjectChange{}, p.changes...), Unchanged: p.unchanged, Warnings: p.warnings}
-	if len(p.changes) == 0 {
-		return out
-	}
-	v := p.draft.Snapshot().View()
-	written, was := map[string]bool{}, map[string]*spec.IngressRoute{}
-	for i := range p.written.Ingress {
-		written[p.written.Ingress[i].Key()] = true
-	}
-	for i := range p.before.Ingress {
-		was[p.before.Ingress[i].Key()] = &p.before.Ingress[i]
-	}
-	for _, r := range v.Ingress {
-		key := r.Key()
-		concerned := written[key] || p.pruned[ref{kindService, r.Service}] || p.pruned[ref{kindService, r.ForwardAuth.Service}]
-		if !concerned {
-			continue
-		}
-		if problem := p.Routes.Problem(v, r); problem != "" {
-			out.Warnings = append(out.Warnings, fmt.Sprintf("ingress %s: %s", key, problem))
-		}
-		if old := was[key]; old != nil && written[key] {
-			if lost := old.ProtectionsLost(r); len(lost) > 0 {
-				out.Warnings = append(out.Warnings, fmt.Sprintf("ingress %s: no longer protected by %s", key, strings.Join(lost, ", ")))
-			}
-		}
-	}
-	if len(p.written.Policies) > 0 {
-		out.Warnings = append(out.Warnings, p.Policies.Warnings(v, p.written.Policies)...)
+	for _, k := range p.Kinds {
+		out.Warnings = append(out.Warnings, k.warnings(p)...)
 	}
 	return out
 }

@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -17,16 +16,6 @@ import (
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
-)
-
-// The kinds of objects are the first words of their blocks.
-const (
-	kindNetwork = "network"
-	kindReserve = "reserve"
-	kindService = "service"
-	kindIngress = "ingress"
-	kindPolicy  = "policy"
-	kindName    = "name"
 )
 
 // ref names an object.
@@ -51,51 +40,19 @@ type stored struct {
 	unreadable map[ref]bool      // it has an invalid record, perhaps of a newer version
 }
 
-func storedIn(sn *state.Snapshot) *stored {
+func (a *Applier) storedIn(sn *state.Snapshot) *stored {
 	s := &stored{written: map[ref]state.HLC{}, unreadable: map[ref]bool{}}
-	for _, n := range collect[state.ClusterNetwork](s, sn) {
-		if n.Source == spec.FromCommand { // container runtimes make theirs themselves
-			s.Networks = append(s.Networks, spec.Network(n))
+	for rec := range sn.Declarations() {
+		if r := refTo(rec.ID.Object()); rec.Invalid() != nil {
+			s.unreadable[r] = true
+		} else {
+			s.written[r] = max(s.written[r], rec.Version.HLC)
 		}
 	}
-	s.Reservations = collect[spec.Reservation](s, sn)
-	s.Services = collect[spec.Service](s, sn)
-	s.Ingress = collect[spec.IngressRoute](s, sn)
-	s.Policies = collect[spec.Policy](s, sn)
-	s.Names = collect[spec.Name](s, sn)
-	backends := backendsIn(sn)
-	for i := range s.Services {
-		x := &s.Services[i]
-		x.Explicit = slices.Concat(x.Explicit, backends[x.Key()])
+	for _, k := range a.Kinds {
+		k.collect(sn, s)
 	}
 	return s
-}
-
-// collect returns the valid values of the cluster's records of type T.
-func collect[T any](s *stored, sn *state.Snapshot) (list []T) {
-	for rec, v := range state.Claims[T](sn) {
-		switch r := refTo(rec.ID.Object()); {
-		case rec.ID.Class != state.Cluster:
-		case rec.Invalid() != nil:
-			s.unreadable[r] = true
-		default:
-			s.written[r] = max(s.written[r], rec.Version.HLC)
-			list = append(list, *v)
-		}
-	}
-	return list
-}
-
-// backendsIn returns the backends that commands added, by the key of their service.
-func backendsIn(sn *state.Snapshot) map[string][]spec.Backend {
-	backends := map[string][]spec.Backend{}
-	for rec, b := range state.All[state.Backend](sn) {
-		service, _ := state.SplitBackendKey(rec.ID.Key)
-		x := b.Backend
-		x.Workload = spec.Workload{} // of this cluster at this time
-		backends[service] = append(backends[service], x)
-	}
-	return backends
 }
 
 // blocksOf returns the blocks of objects, for comparing and showing. A digest stands for each secret, because the
@@ -131,36 +88,30 @@ func (a *Applier) Export(ctx context.Context) (*api.Export, error) {
 		return nil, err
 	}
 	sn := a.Store.Snapshot()
-	s := storedIn(sn)
-	out := &api.Export{Objects: s.Objects}
-	omit := func(what string, names []string) {
-		if slices.Sort(names); len(names) > 0 {
-			out.Omitted = append(out.Omitted, what+": "+word.List(slices.Compact(names), maxListed))
-		}
-	}
-	var unreadable, devices, admins, published []string
+	s := a.storedIn(sn)
+	out, omitted := &api.Export{Objects: s.Objects}, map[string][]string{}
+	omit := func(what, name string) { omitted[what] = append(omitted[what], name) }
 	for r := range s.unreadable {
-		unreadable = append(unreadable, r.String())
+		omit("what this node cannot read, see `nodectl status`", r.String())
 	}
 	for rec := range state.All[state.Device](sn) {
-		devices = append(devices, rec.ID.Key)
+		omit("devices", rec.ID.Key)
 	}
 	for _, x := range state.All[state.Admin](sn) {
-		admins = append(admins, x.Namespace+"/"+x.Service)
+		omit("weights and drains in services", x.Namespace+"/"+x.Service)
 	}
 	for rec, p := range state.All[spec.Publish](sn) {
 		if node := sn.View().NodeByID(rec.ID.Owner); node != nil && p.Source == spec.FromCommand {
-			published = append(published, p.Key()+" on "+node.Name)
+			omit("published ports", p.Key()+" on "+node.Name)
 		}
 	}
-	backends := backendsIn(sn)
-	for i := range s.Services {
-		delete(backends, s.Services[i].Key())
+	for _, k := range a.Kinds {
+		k.omitted(sn, omit)
 	}
-	omit("what this node cannot read, see `nodectl status`", unreadable)
-	omit("backends added to services of Nodefiles or labels", slices.Collect(maps.Keys(backends)))
-	omit("weights and drains in services", admins)
-	omit("published ports", published)
-	omit("devices", devices)
+	for what, names := range omitted {
+		slices.Sort(names)
+		out.Omitted = append(out.Omitted, what+": "+word.List(slices.Compact(names), maxListed))
+	}
+	slices.Sort(out.Omitted)
 	return out, nil
 }

@@ -12,43 +12,75 @@ import (
 // Records are what a node declares: values by kind, then by key.
 type Records map[state.Kind]map[string]any
 
-// kinds are those that a Nodefile declares.
-var kinds = []state.Kind{state.KindNode, state.KindNetwork, state.KindService, state.KindPublish, state.KindPolicy,
-	state.KindIngress, state.KindReservation}
+// kind is a kind of record that a Nodefile declares.
+type kind struct {
+	records func(*config.Config) map[string]any
+	// declared returns the keys of a node's records that came from its Nodefile, invalid ones too.
+	declared func(*state.Snapshot, state.NodeID) []string
+}
+
+var kinds = map[state.Kind]kind{
+	state.KindNetwork: kindOf(config.Networks.Name, func(n *spec.Network) *string { return &n.Source },
+		func(c *config.Config) []spec.Network { return c.Networks }),
+	state.KindService: kindOf((*spec.Service).Key, func(s *spec.Service) *string { return &s.Source },
+		func(c *config.Config) []spec.Service { return c.Services }),
+	state.KindPolicy: kindOf((*spec.Policy).Key, func(p *spec.Policy) *string { return &p.Source },
+		func(c *config.Config) []spec.Policy {
+			corrected, _ := c.Corrected()
+			return slices.Concat(c.Policies, corrected)
+		}),
+	state.KindIngress: kindOf((*spec.IngressRoute).Key, func(r *spec.IngressRoute) *string { return &r.Source },
+		func(c *config.Config) []spec.IngressRoute {
+			_, corrected := c.Corrected()
+			return slices.Concat(c.Ingress, corrected)
+		}),
+	state.KindPublish: kindOf((*spec.Publish).Key, func(p *spec.Publish) *string { return &p.Source },
+		func(c *config.Config) (list []spec.Publish) {
+			for _, p := range c.Publishes {
+				p.Target = c.Aim(&p)
+				list = append(list, p)
+			}
+			return list
+		}),
+	state.KindReservation: kindOf((*spec.Reservation).Key,
+		func(*spec.Reservation) *string { return new(spec.FromNodefile) }, // a node's own have no other source
+		func(c *config.Config) (list []spec.Reservation) {
+			for _, n := range c.Networks {
+				list = append(list, n.Reserved...)
+			}
+			return list
+		}),
+}
+
+func kindOf[T any](key func(*T) string, source func(*T) *string, in func(*config.Config) []T) kind {
+	return kind{
+		records: func(c *config.Config) map[string]any {
+			all := map[string]any{}
+			for _, x := range in(c) {
+				*source(&x) = spec.FromNodefile
+				all[key(&x)] = x
+			}
+			return all
+		},
+		declared: func(sn *state.Snapshot, self state.NodeID) (keys []string) {
+			for r, v := range state.ClaimsOf[T](sn, self) {
+				if *source(v) == spec.FromNodefile {
+					keys = append(keys, r.ID.Key)
+				}
+			}
+			return keys
+		},
+	}
+}
 
 // Declares reports whether records of a kind come from a Nodefile.
-func Declares(kind state.Kind) bool { return slices.Contains(kinds, kind) }
+func Declares(k state.Kind) bool { return k == state.KindNode || kinds[k].records != nil }
 
 // RecordsOf returns the records of a Nodefile. self is the node's own record.
 func RecordsOf(cfg *config.Config, self state.Node) Records {
-	want := Records{}
-	for _, k := range kinds {
-		want[k] = map[string]any{}
-	}
-	want[state.KindNode]["self"] = self
-	for _, nw := range cfg.Networks {
-		nw.Source = spec.FromNodefile
-		want[state.KindNetwork][nw.Name] = nw
-		for _, r := range nw.Reserved {
-			want[state.KindReservation][r.Key()] = r
-		}
-	}
-	for _, x := range cfg.Services {
-		x.Source = spec.FromNodefile
-		want[state.KindService][x.Key()] = x
-	}
-	for _, p := range cfg.Publishes {
-		p.Target, p.Source = cfg.Aim(&p), spec.FromNodefile
-		want[state.KindPublish][p.Key()] = p
-	}
-	policies, routes := cfg.Corrected()
-	for _, p := range slices.Concat(cfg.Policies, policies) {
-		p.Source = spec.FromNodefile
-		want[state.KindPolicy][p.Key()] = p
-	}
-	for _, r := range slices.Concat(cfg.Ingress, routes) {
-		r.Source = spec.FromNodefile
-		want[state.KindIngress][r.Key()] = r
+	want := Records{state.KindNode: {"self": self}}
+	for k, row := range kinds {
+		want[k] = row.records(cfg)
 	}
 	return want
 }
@@ -62,26 +94,16 @@ func (want Records) Ops(sn *state.Snapshot, self state.NodeID) []state.Op {
 			ops = append(ops, ipam.ChangeRange(sn, self, v, &now)...)
 		}
 	}
-	ops = slices.Concat(ops,
-		dropped(sn, self, want, func(v *spec.Network) string { return v.Source }),
-		dropped(sn, self, want, func(v *spec.Service) string { return v.Source }),
-		dropped(sn, self, want, func(v *spec.Publish) string { return v.Source }),
-		dropped(sn, self, want, func(v *spec.Policy) string { return v.Source }),
-		dropped(sn, self, want, func(v *spec.IngressRoute) string { return v.Source }),
-		dropped(sn, self, want, func(*spec.Reservation) string { return spec.FromNodefile }))
+	for k, row := range kinds {
+		for _, key := range row.declared(sn, self) {
+			if _, keep := want[k][key]; !keep {
+				ops = append(ops, state.Del(state.Owner, k, key))
+			}
+		}
+	}
 	for k, m := range want {
 		for key, v := range m {
 			ops = append(ops, state.Put(state.Owner, k, key, v))
-		}
-	}
-	return ops
-}
-
-// dropped removes the records of T's kind that the Nodefile had and has no more, invalid ones too.
-func dropped[T any](sn *state.Snapshot, self state.NodeID, want Records, source func(*T) string) (ops []state.Op) {
-	for r, v := range state.ClaimsOf[T](sn, self) {
-		if _, keep := want[r.ID.Kind][r.ID.Key]; !keep && source(v) == spec.FromNodefile {
-			ops = append(ops, state.Del(state.Owner, r.ID.Kind, r.ID.Key))
 		}
 	}
 	return ops

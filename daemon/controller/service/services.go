@@ -278,7 +278,7 @@ func (ss *Services) Remove(ctx context.Context, name string) error {
 func (ss *Services) RemoveOps(sn *state.Snapshot, names ...string) ([]state.Op, error) {
 	return controller.ForEach(names, func(sn *state.Snapshot, name *string) ([]state.Op, error) {
 		key := spec.KeyOf(*name)
-		if !sn.Has(state.ID{Class: state.Cluster, Kind: state.KindService, Key: key}) {
+		if !sn.Has(serviceID(key)) {
 			for rec, o := range state.Find[spec.Service](sn, state.ByKey(key)) {
 				return nil, controller.DeclaredBy(sn, &rec, o.Source, "service "+o.FullName(), "remove")
 			}

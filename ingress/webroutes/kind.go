@@ -1,0 +1,46 @@
+package webroutes
+
+import (
+	"fmt"
+	"strings"
+
+	"nodenet/config"
+	"nodenet/internal/controller"
+	"nodenet/internal/state"
+	"nodenet/spec"
+)
+
+// Kind describes ingress routes.
+func (c *Routes) Kind() controller.Kind[spec.IngressRoute] {
+	return controller.Kind[spec.IngressRoute]{Kind: config.Ingress, Put: controller.PutEach(c.AddOps),
+		Warnings: warnings, Written: c.Added}
+}
+
+// warnings names the routes that a write leaves without a service or a protection.
+func warnings(before, v *state.View, list []spec.IngressRoute) (all []string) {
+	written, was := map[string]bool{}, map[string]*spec.IngressRoute{}
+	for i := range list {
+		written[list[i].Key()] = true
+	}
+	for _, r := range before.Ingress {
+		was[r.Key()] = r
+	}
+	pruned := func(name string) bool {
+		return before.Service(spec.KeyOf(name)) != nil && v.Service(spec.KeyOf(name)) == nil
+	}
+	for _, r := range v.Ingress {
+		key := r.Key()
+		if !written[key] && !pruned(r.Service) && !pruned(r.ForwardAuth.Service) {
+			continue
+		}
+		if problem := apiRoute(v, r).Problem; problem != "" {
+			all = append(all, fmt.Sprintf("ingress %s: %s", key, problem))
+		}
+		if old := was[key]; old != nil {
+			if lost := old.ProtectionsLost(r); len(lost) > 0 {
+				all = append(all, fmt.Sprintf("ingress %s: no longer protected by %s", key, strings.Join(lost, ", ")))
+			}
+		}
+	}
+	return all
+}

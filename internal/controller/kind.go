@@ -1,0 +1,47 @@
+package controller
+
+import (
+	"context"
+
+	"nodenet/config"
+	"nodenet/internal/state"
+)
+
+// Kind describes one kind of object: its form in files, and the operations of its controller. Only Kind and Put are
+// required.
+type Kind[T any] struct {
+	*config.Kind[T]
+
+	// Stored lists the objects of commands and files; nil: the function Stored does.
+	Stored func(*state.Snapshot) []T
+	// Omitted notes what commands have stored besides, for which a file has no form.
+	Omitted func(sn *state.Snapshot, omit func(what, name string))
+
+	// Complete fills in what the name of an object depends on.
+	Complete func(*state.Snapshot, *T) error
+	// Put adds the objects that differ from the stored ones to a draft, after Remove. There may be none.
+	Put func(*state.Draft, []T) error
+	// Remove returns the ops that prune an object; nil: its records are deleted.
+	Remove func(sn *state.Snapshot, name string) ([]state.Op, error)
+	// Check refuses an object by what only the kernel knows. It runs outside of the write.
+	Check func(T) error
+	// Warnings describes the effects of a write that its user may not expect.
+	Warnings func(before, after *state.View, written []T) []string
+	// Written follows the write of an object. Its error is a warning.
+	Written func(context.Context, *T) error
+}
+
+// Stored returns the values of the cluster's valid records of type T.
+func Stored[T any](sn *state.Snapshot) (list []T) {
+	for rec, v := range state.ClaimsUnder[T](sn, "") {
+		if rec.Invalid() == nil {
+			list = append(list, *v)
+		}
+	}
+	return list
+}
+
+// PutEach returns the Kind.Put for objects that do not depend on each other.
+func PutEach[T any](ops func(*state.Snapshot, *T) ([]state.Op, error)) func(*state.Draft, []T) error {
+	return func(d *state.Draft, list []T) error { return d.Do(ForEach(list, ops)) }
+}
