@@ -104,6 +104,9 @@ func trailTable(w io.Writer, t api.Trail) {
 			}
 			k.Commands = k.Commands[1:]
 		}
+		if k.Code != "" {
+			text += " [" + k.Code + "]"
+		}
 		if k.Node != "" {
 			k.Name += " on " + k.Node
 		}

@@ -128,6 +128,8 @@ func TestSystemExplain(t *testing.T) {
 	s.Run("node2", "nodectl publish add 8080 web1:80")
 	s.Until("node1", "nodectl service show ill", `refused`)
 
+	s.Want(s.Fail("node1", "nodectl explain service ill"), `^service +FAIL .*\[service-down\]`)
+
 	works := func(where, args string) {
 		t.Helper()
 		s.Until(where, "nodectl explain "+args, `: it works: `) // with exit status 0, so no line has failed
@@ -168,4 +170,5 @@ func TestSystemExplain(t *testing.T) {
 	s.Run("node2", "ip link set eth0 down")
 	s.Until("node1", "nodectl peers", `node2 .*dead`)
 	explained{fault: "the target's node is dead", to: "web1:80", first: `peer: node2 .* is dead`}.judge(s)
+	s.Want(s.Run("node1", "nodectl explain node node2"), `^peer +warn .*\[node-drained\]`) // as in status
 }

@@ -24,7 +24,8 @@ func plain(env *fake.Env) *Explainer {
 		Owner: func(context.Context, url.Values) (*api.Explanation, error) {
 			return &api.Explanation{Network: "pods", Summary: "network pods"}, nil
 		},
-		Nodes: func(*state.View) []api.Peer { return nil },
+		Health: func(*state.Snapshot) ([]api.SubsystemStatus, []api.Problem) { return nil, nil },
+		Nodes:  func(*state.View) []api.Peer { return nil },
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"nodenet/api"
+	"nodenet/daemon/diag/findings"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -96,6 +97,15 @@ func (in *inquiry) noPort(s *state.ServiceView) api.Check {
 
 // checkBackends says whether a service has backends, and whether one is ready.
 func (in *inquiry) checkBackends(ctx context.Context, s *state.ServiceView) []api.Check {
+	steps := in.readiness(ctx, s)
+	found := in.problems().about("service", s.FullName(), findings.PartServices)
+	if last := &steps[len(steps)-1]; len(found) > 0 && last.Status != api.CheckOK {
+		last.Code = found[0].Code
+	}
+	return steps
+}
+
+func (in *inquiry) readiness(ctx context.Context, s *state.ServiceView) []api.Check {
 	name := s.FullName()
 	ready, all := s.Count()
 	if all == 0 && len(s.Selector) > 0 {

@@ -15,6 +15,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/daemon/controller/encryption"
+	"nodenet/daemon/diag/findings"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 	"nodenet/spec"
@@ -224,16 +225,22 @@ func (x *Explainer) peerOf(v *state.View, id state.NodeID) api.Peer {
 	return api.Peer{Name: v.NodeName(id), State: state.Unknown.String()}
 }
 
+// peer is a node that packets must reach. So it fails while the node is down, also for maintenance.
 func (x *Explainer) peer(v *state.View, id state.NodeID) api.Check {
 	p := x.peerOf(v, id)
 	c := api.Check{Name: "peer", Status: api.CheckOK, Detail: fmt.Sprintf("%s at %s is %s", p.Name, p.Address, p.State)}
 	if v.NodeByID(id).Drained() {
 		c.Detail += " and drained"
 	}
+	if found := x.problems().about(c.Name, p.Name, findings.PartPeers); len(found) > 0 {
+		c.Status, c.Code, c.Fix = found[0].Status, found[0].Code, found[0].Fix
+		if p.State == state.Alive.String() && !v.NodeByID(id).Drained() {
+			c.Detail = found[0].Detail
+		}
+	}
 	switch {
 	case p.State != state.Alive.String():
-		c.Status = api.CheckFail
-		c.Fix = "see whether " + p.Name + " runs, and `nodectl status` there; if it does, check the way to it"
+		c.Status, c.Fix = api.CheckFail, cmp.Or(c.Fix, "see `nodectl peers`")
 	case !p.Connected && p.LastError != "":
 		c.Status, c.Detail = api.CheckWarn, c.Detail+", but gets no records: "+p.LastError
 	}
@@ -276,10 +283,8 @@ func (x *Explainer) probe(v *state.View, id state.NodeID) []api.Check {
 	switch way := p.Path; {
 	case way == nil:
 		c.Status, c.Detail = api.CheckSkip, "none yet: a node tries the ways that are in use, and the others in turn"
-	case way.Problem != "":
-		c.Status, c.Detail, c.Fix = api.CheckFail, way.Problem, way.Fix
 	case !way.Reached:
-		c.Status, c.Detail = api.CheckWarn, "the last one was not answered"
+		c.Status, c.Detail = api.CheckSkip, "the last one was not answered"
 	default:
 		c.Detail = fmt.Sprintf("answered in %s, %s ago", way.RTT, time.Since(way.Tried.Go()).Round(time.Second))
 		if way.MTU > 0 {
@@ -290,7 +295,7 @@ func (x *Explainer) probe(v *state.View, id state.NodeID) []api.Check {
 			mtu.Detail += fmt.Sprintf("; %s %d bytes arrive", where, way.MTU)
 		}
 	}
-	return []api.Check{mtu, c}
+	return append([]api.Check{mtu}, x.problems().or(c, p.Name, partPaths)...)
 }
 
 // methodHere is the RPC for the last part of the way, on the workload's node.

@@ -10,6 +10,8 @@ import (
 
 	"nodenet/api"
 	"nodenet/daemon/controller/policy"
+	"nodenet/daemon/diag/findings"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/test/fake"
@@ -49,12 +51,19 @@ func TestTrail(t *testing.T) {
 	env.Put(state.Put(state.Cluster, state.KindPolicy, closed.Key(), closed))
 	static := spec.Name{Name: "db.example.com", Type: "A", Target: here.String()}
 	env.Put(state.Put(state.Cluster, state.KindName, static.Key(), static))
-	var entry api.IngressTrace
+	entry := api.IngressTrace{CertificateRoute: route.Key()}
+	var certificate []api.Problem
 	x := New(Options{
 		Policies: policy.New(policy.Options{Env: env.Env}),
 		Health: func(*state.Snapshot) ([]api.SubsystemStatus, []api.Problem) {
-			return []api.SubsystemStatus{{Name: "dns", OK: true}, {Name: "lb"}},
-				[]api.Problem{{Part: "lb", Severity: api.SeverityFail}}
+			peers := []api.Peer{peer}
+			reports := []health.Report{{Name: "lb", Starting: true}, {Name: partCertificates, Problems: certificate},
+				findings.Nodes(peers, "", env.Now()), findings.Services([]api.Service{service}, peers)}
+			if peer.Path.Problem != "" {
+				reports = append(reports, health.Report{Name: partPaths,
+					Problems: []api.Problem{{Severity: api.SeverityFail, Subject: peer.Name}}})
+			}
+			return []api.SubsystemStatus{{Name: "dns"}, {Name: "lb"}}, new(health.Registry).Collect(reports, env.Now())
 		},
 		Use:       func(*state.Snapshot, *state.View, *state.NetworkView) api.NetworkStatus { return api.NetworkStatus{} },
 		WebRoutes: func() []api.IngressRoute { return []api.IngressRoute{{IngressRoute: route}} },
@@ -112,12 +121,17 @@ func TestTrail(t *testing.T) {
 		{"an unknown name", "name bd.example.com", "name", "name", nil},
 		{"a route", "shop.example.com", "web-route web-entry service backend frontend record route link neighbour", "", nil},
 		{"its certificate", "route shop.example.com", "web-route certificate web-entry service backend frontend record route link neighbour",
-			"certificate", func() { entry.CertificateFault = "expired" }},
+			"certificate", func() { certificate = []api.Problem{{Severity: api.SeverityFail, Subject: route.Host}} }},
+		{"a certificate that status only warns of", "route shop.example.com",
+			"web-route certificate web-entry service backend frontend record route link neighbour", "",
+			func() { entry.CertificateFault, certificate[0].Severity = "expires soon", api.SeverityWarn }},
 		{"rules that refuse", "web.apps", "service backend frontend record route link neighbour", "frontend", func() { trace.Action = "drop" }},
 		{"no backend is ready", "web.apps", "service backend frontend", "service frontend", func() { service.Ready, service.Backends[0].Ready = 0, false }},
 		{"a node without an answer", there.String(), "record peer route mtu probe workload", "", nil},
 		{"packets get lost", there.String(), "record peer route mtu probe workload", "probe", func() { peer.Path.Problem = "lost" }},
 		{"a dead node", there.String(), "record peer route mtu probe workload", "peer probe", func() { peer.State = "dead" }},
+		{"a node that is down for maintenance", "node node2", "peer route mtu probe", "",
+			func() { peer.Drained, peer.Path.Problem = 1, "" }},
 		{"encrypted", there.String(), "record peer encryption route mtu probe workload", "", func() {
 			peer.State, peer.Path.Problem, peer.Encrypted = "alive", "", &api.EncryptedWay{Kind: api.WayRelayed}
 			e := state.Encryption{Phase: state.PhaseCarry, Range: state.DefaultTunnelRange}

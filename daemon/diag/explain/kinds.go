@@ -12,6 +12,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/daemon/controller/leases"
+	"nodenet/daemon/diag/findings"
 	"nodenet/dns"
 	"nodenet/internal/state"
 	"nodenet/spec"
@@ -148,12 +149,7 @@ func (x *Explainer) route(ctx context.Context, v *state.View, t *api.Trail) erro
 			continue
 		}
 		t.Summary = fmt.Sprintf("route %s leads to %s", key, cmp.Or(r.Redirect, "service "+r.Service))
-		if r.Problem != "" {
-			t.Steps = append(t.Steps, fail("web route", "`nodectl service ls` lists the services with their ports", "%s",
-				r.Problem))
-		} else {
-			t.Steps = append(t.Steps, ok("web route", "%s", t.Summary))
-		}
+		t.Steps = append(t.Steps, x.problems().or(ok("web route", "%s", t.Summary), key, findings.PartRoutes, partIngress)...)
 		t.Steps = append(t.Steps, x.entry(ctx, &r.IngressRoute)...)
 		t.Steps = append(t.Steps, x.checkUpstreams(ctx, v, &r.IngressRoute)...)
 		if s := v.Service(spec.KeyOf(r.Service)); s != nil {
@@ -171,8 +167,12 @@ func (x *Explainer) entry(ctx context.Context, r *spec.IngressRoute) (steps []ap
 		return []api.Check{skip("web entry", "%v", err)}
 	}
 	more := "`nodectl ingress trace " + u.String() + "` shows more"
-	if tr.CertificateFault != "" {
-		steps = append(steps, fail("certificate", more, "%s", tr.CertificateFault))
+	subject := "CA"
+	if tr.CertificateRoute != "" {
+		subject, _, _ = strings.Cut(tr.CertificateRoute, "/")
+	}
+	if !r.PassThrough {
+		steps = x.problems().about("certificate", subject, partCertificates)
 	}
 	switch {
 	case tr.Problem != "":

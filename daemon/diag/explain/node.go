@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/daemon/diag/findings"
 	"nodenet/internal/controller"
 	"nodenet/internal/health"
 	"nodenet/internal/state"
@@ -35,10 +36,11 @@ func (x *Explainer) node(ctx context.Context, v *state.View, t *api.Trail) error
 	}
 	t.Addr = n.Advertise
 	if n.Self {
-		t.Summary, t.Steps = "this node", x.subsystems()
+		t.Summary, t.Steps = "this node", append(x.problems().about("node", n.Name, findings.PartPeers), x.subsystems()...)
 		return nil
 	}
-	t.Summary, t.Steps = "a node that is "+n.State.String(), []api.Check{x.peer(v, n.ID)}
+	peer := x.peer(v, n.ID)
+	t.Summary, t.Steps = "a node that is "+n.State.String(), x.problems().or(peer, n.Name, findings.PartPeers)
 	if n.Refused != "" {
 		t.Steps = append(t.Steps, fail("record", "see `nodectl conflicts`", "%s", n.Refused))
 	}
@@ -54,7 +56,7 @@ func (x *Explainer) node(ctx context.Context, v *state.View, t *api.Trail) error
 		return err
 	}
 	t.Steps = slices.Concat(t.Steps, steps, x.probe(v, n.ID))
-	if failed(t.Steps[0]) {
+	if failed(peer) {
 		return nil
 	}
 	if steps, err = controller.Ask[[]api.Check](ctx, x.Peers, n.ID, methodNode, askLimit, api.Empty{}); err != nil {
@@ -90,15 +92,15 @@ func (x *Explainer) network(_ context.Context, v *state.View, t *api.Trail) erro
 		t.Steps = append(t.Steps, steps...)
 	}
 	var reached []string
+	all := x.problems()
 	for _, p := range x.Nodes(v) {
 		n := v.NodeByID(state.NodeID(p.ID))
-		switch {
-		case n == nil || !slices.ContainsFunc(n.Blocks, func(b state.Block) bool { return b.Network == nw.Name }):
-		case p.State != state.Alive.String():
-			t.Steps = append(t.Steps, warn("peer", "`nodectl explain node "+p.Name+"`", "%s is %s", p.Name, p.State))
-		case p.Path != nil && p.Path.Problem != "":
-			t.Steps = append(t.Steps, fail("probe", p.Path.Fix, "%s: %s", p.Name, p.Path.Problem))
-		default:
+		if n == nil || !slices.ContainsFunc(n.Blocks, func(b state.Block) bool { return b.Network == nw.Name }) {
+			continue
+		}
+		found := append(all.about("peer", p.Name, findings.PartPeers), all.about("probe", p.Name, partPaths)...)
+		t.Steps = append(t.Steps, found...)
+		if p.State == state.Alive.String() && !slices.ContainsFunc(found, failed) {
 			reached = append(reached, p.Name)
 		}
 	}

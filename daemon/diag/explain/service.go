@@ -8,8 +8,10 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 
 	"nodenet/api"
+	"nodenet/daemon/diag/findings"
 	"nodenet/lb"
 )
 
@@ -30,15 +32,13 @@ func (x *Explainer) service(ctx context.Context, t *api.Trail, name string) (cho
 	record := api.Check{Name: "service", Status: api.CheckOK,
 		Detail: fmt.Sprintf("service %s, %d of %d backends ready", name, s.Ready, s.Total)}
 	t.Summary = cmp.Or(t.Summary, record.Detail)
-	switch {
-	case s.External != "":
+	if s.External != "" {
 		record.Detail = "an alias of " + s.External
-	case s.Total == 0:
-		record.Status, record.Fix = api.CheckFail, "start a workload with its labels, or `nodectl service backend add "+name+" ADDRESS`"
-	case s.Ready == 0:
-		record.Status, record.Fix = api.CheckFail, "`nodectl service show "+name+"` shows why"
 	}
-	t.Steps = append(t.Steps, record)
+	for _, c := range x.problems().or(record, name, findings.PartServices) {
+		c.Fix = strings.Replace(c.Fix, "explain service "+name+"` checks", "service show "+name+"` lists", 1)
+		t.Steps = append(t.Steps, c)
+	}
 	for _, a := range s.Announced {
 		t.Steps = append(t.Steps, announced(&a))
 	}
