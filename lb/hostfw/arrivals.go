@@ -53,7 +53,8 @@ type Arrivals struct {
 	k       *kernel
 	rules   uint32 // the generation that chains were listed at
 	listed  time.Time
-	chains  []localChain
+	chains  []*chain
+	digest  string // of chains
 	legacy  bool
 	servers Servers
 	made    bool              // the table is there
@@ -118,16 +119,16 @@ func (a *Arrivals) Unsettled() bool { return a.made && (a.fresh || len(a.lost)+l
 
 // follow starts from scratch if the servers or the rules of other programs for this host's packets have changed.
 func (a *Arrivals) follow(s Servers, generation uint32, now time.Time) error {
-	chains, legacy := a.chains, LegacyTables()
+	chains, was, legacy := a.chains, a.digest, LegacyTables()
 	if generation != a.rules && (len(a.lost)+len(a.closed) > 0 || now.Sub(a.listed) >= listEvery) {
 		var err error
-		if chains, err = a.k.localChains(); err != nil {
+		if chains, err = a.k.filters(localHooks...); err != nil {
 			return err
 		}
-		a.rules, a.listed = generation, now
+		a.rules, a.listed, a.digest = generation, now, digest(chains, s)
 	}
 	needed := legacy || len(chains) > 0
-	same := needed == a.made && legacy == a.legacy && slices.EqualFunc(chains, a.chains, localChain.equal) &&
+	same := needed == a.made && legacy == a.legacy && was == a.digest &&
 		slices.Equal(s.Resolvers, a.servers.Resolvers) && slices.Equal(s.Web, a.servers.Web)
 	a.chains, a.legacy, a.servers, a.fresh = chains, legacy, s, !same
 	if same {
@@ -165,23 +166,21 @@ var multicast = [...]netip.Prefix{
 var localHooks = []string{"input", "output"}
 
 func arrivalsTable(s Servers) nft.TableSpec {
-	t := nft.TableSpec{Family: "inet", Name: ArrivalsName, Owned: true}
-	for _, stage := range []struct {
-		name     string
-		priority int
-		seconds  uint32
-	}{{"offered", -500, offeredSeconds}, {"passed", 1000, passedSeconds}} {
-		for _, hook := range localHooks {
-			c := nft.Chain{Name: stage.name + "_" + hook + "_chain", Type: "filter", Hook: hook, Priority: stage.priority}
-			for _, v := range nft.Versions {
-				set := noteSet(stage.name, hook, v)
-				t.Sets = append(t.Sets, set)
-				c.Rules = append(c.Rules, noteRules(s, hook, v, nft.Note{Set: set.Name, Seconds: stage.seconds})...)
-			}
-			t.Chains = append(t.Chains, c)
+	var sets []nft.Set
+	note := func(name, hook string, priority int, seconds uint32) stage {
+		at := stage{hook: hook, priority: priority}
+		for _, v := range nft.Versions {
+			set := noteSet(name, hook, v)
+			sets = append(sets, set)
+			at.rules = append(at.rules, noteRules(s, hook, v, nft.Note{Set: set.Name, Seconds: seconds})...)
 		}
+		return at
 	}
-	return t
+	var stages []stage
+	for _, hook := range localHooks {
+		stages = append(stages, note("offered", hook, -500, offeredSeconds), note("passed", hook, 1000, passedSeconds))
+	}
+	return observer(ArrivalsName, stages, sets...)
 }
 
 // noteRules returns the rules for one set. The answers of the web entry need none: every firewall lets the replies of a

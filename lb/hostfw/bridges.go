@@ -44,12 +44,6 @@ const flaggedType = 0x88b5
 
 const inetIngress = 5 // NF_INET_INGRESS, Linux 5.10
 
-// plannedChain is a chain with the expressions of its rules.
-type plannedChain struct {
-	*nftables.Chain
-	rules [][]expr.Any
-}
-
 // bridgeChains returns the chains of both tables for the bridges that have the host's addresses.
 func bridgeChains(bridges []string) []plannedChain {
 	if len(bridges) == 0 {
@@ -107,8 +101,7 @@ func bridgeChains(bridges []string) []plannedChain {
 
 // ofVersion matches the packets of an IP version.
 func ofVersion(v nft.Version) []expr.Any {
-	proto := [...]byte{nft.V4: unix.NFPROTO_IPV4, nft.V6: unix.NFPROTO_IPV6}[v]
-	return []expr.Any{&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1}, &expr.Cmp{Register: 1, Data: []byte{proto}}}
+	return []expr.Any{&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1}, &expr.Cmp{Register: 1, Data: []byte{nfproto[v]}}}
 }
 
 // translated matches connections with a translated source or destination.
@@ -150,35 +143,15 @@ func setDestination(v nft.Version, reply, source bool) []expr.Any {
 // setBridgeRules makes the kernel hold the tables for these bridges, in one transaction. It returns the tables that
 // it has deleted or replaced.
 func (k *kernel) setBridgeRules(bridges []string) (deleted []*nftables.Table, _ error) {
-	have, err := k.conn.ListChains()
+	s, err := k.ruleset()
 	if err != nil {
-		return nil, fmt.Errorf("list chains: %w", nft.Explain(err))
+		return nil, err
 	}
-	have = slices.DeleteFunc(have, func(c *nftables.Chain) bool { return c.Table.Name != bridgesTable })
-	want := bridgeChains(bridges)
-	same := len(have) == len(want)
-	for _, c := range have {
-		rules, err := k.rulesOf(c)
-		if err != nil {
-			return nil, err
-		}
-		same = same && slices.ContainsFunc(want, func(w plannedChain) bool {
-			return w.Name == c.Name && sameRules(rules, w.rules)
-		})
-		if !slices.ContainsFunc(deleted, func(t *nftables.Table) bool { return t.Family == c.Table.Family }) {
-			deleted = append(deleted, c.Table)
-		}
+	have := s.where(func(c *chain) bool { return c.Table == bridgesTable })
+	if err := unread(have...); err != nil {
+		return nil, err
 	}
-	if same {
-		return nil, nil
-	}
-	for _, t := range deleted {
-		k.conn.DelTable(t)
-	}
-	for _, c := range want {
-		k.conn.AddTable(c.Table)
-		k.append(k.conn.AddChain(c.Chain), c.rules)
-	}
+	deleted = k.replaceTables(have, bridgeChains(bridges))
 	if err := k.conn.Flush(); err != nil {
 		return nil, fmt.Errorf("change the tables %s: %w", bridgesTable, nft.Explain(err))
 	}

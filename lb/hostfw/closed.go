@@ -5,141 +5,38 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 
 	"nodenet/lb/nft"
 )
 
-// localChain is a base chain of another program that may drop packets to or from this host.
-type localChain struct {
-	ForeignChain
-	output    bool
-	byDefault bool        // it drops what no rule accepts
-	handles   []uint64    // of the rules that it leads to
-	named     [][2]uint16 // the ports in those that do not drop
-	dropped   [][2]uint16 // the ports in the others
-}
-
-func (c localChain) equal(o localChain) bool {
-	return c.ForeignChain == o.ForeignChain && c.byDefault == o.byDefault && slices.Equal(c.handles, o.handles) &&
-		slices.Equal(c.named, o.named) && slices.Equal(c.dropped, o.dropped)
-}
-
-// localChains lists them.
-func (k *kernel) localChains() (out []localChain, _ error) {
-	chains, err := k.conn.ListChains()
-	if err != nil {
-		return nil, fmt.Errorf("list chains: %w", nft.Explain(err))
-	}
+// digest changes when chains get other rules, or another verdict on the ports of the servers.
+func digest(chains []*chain, s Servers) string {
+	var text []byte
 	for _, c := range chains {
-		family := ipFamily(c.Table)
-		if strings.HasPrefix(c.Table.Name, nft.TableName) || family == "" || c.Type != nftables.ChainTypeFilter ||
-			c.Hooknum == nil || *c.Hooknum != *nftables.ChainHookInput && *c.Hooknum != *nftables.ChainHookOutput {
-			continue
+		text = fmt.Append(text, c.String(), c.dropsByDefault(), c.admitsPort(Port{"udp", 53}), c.admitsPort(Port{"tcp", 53}))
+		for _, p := range s.Web {
+			text = fmt.Append(text, c.admitsPort(Port{"tcp", p}))
 		}
-		rules, err := k.reachedFrom(c)
-		if err != nil {
-			return nil, err
-		}
-		l := localChain{ForeignChain: ForeignChain{Family: family, Table: c.Table.Name, Chain: c.Name},
-			output: *c.Hooknum == *nftables.ChainHookOutput, byDefault: c.Policy != nil && *c.Policy == nftables.ChainPolicyDrop}
-		mayDrop := l.byDefault
-		for _, r := range rules {
-			ports, err := k.portsOf(r)
-			if err != nil {
-				return nil, err
-			}
-			l.handles = append(l.handles, r.Handle)
-			if slices.ContainsFunc(r.Exprs, refuses) {
-				mayDrop, l.dropped = true, append(l.dropped, ports...)
-				l.byDefault = l.byDefault || r.Chain.Name == c.Name && !slices.ContainsFunc(r.Exprs, isCondition)
-			} else {
-				l.named = append(l.named, ports...)
-			}
-			if strings.HasPrefix(r.Chain.Name, "ufw") || strings.HasPrefix(jumpOf(r), "ufw") {
-				l.Firewall = UFW
-			}
-		}
-		if c.Table.Name == Firewalld {
-			l.Firewall = Firewalld
-		}
-		if mayDrop {
-			out = append(out, l)
+		for _, r := range c.reached() {
+			text = fmt.Appendln(text, r.Handle, r.verdict)
 		}
 	}
-	return out, nil
-}
-
-// ipFamily returns the family of a table; empty: it is not for IP packets.
-func ipFamily(t *nftables.Table) string {
-	for _, name := range []string{"ip", "ip6", "inet"} {
-		if nft.Families[name] == t.Family {
-			return name
-		}
-	}
-	return ""
-}
-
-// reachedFrom lists the rules of a chain, and of those that it jumps to.
-func (k *kernel) reachedFrom(c *nftables.Chain) (out []*nftables.Rule, _ error) {
-	names := []string{c.Name}
-	for i := 0; i < len(names); i++ {
-		rules, err := k.rulesOf(&nftables.Chain{Table: c.Table, Name: names[i]})
-		if err != nil {
-			return nil, err
-		}
-		out = append(out, rules...)
-		for _, r := range rules {
-			if to := jumpOf(r); to != "" && !slices.Contains(names, to) {
-				names = append(names, to)
-			}
-		}
-	}
-	return out, nil
-}
-
-// jumpOf returns the chain that a rule leads to; empty: none.
-func jumpOf(r *nftables.Rule) string {
-	for _, e := range r.Exprs {
-		if v, ok := e.(*expr.Verdict); ok {
-			return v.Chain
-		}
-	}
-	return ""
-}
-
-// refuses reports whether an expression drops or rejects a packet.
-func refuses(e expr.Any) bool {
-	switch e := e.(type) {
-	case *expr.Reject:
-		return true
-	case *expr.Target:
-		return e.Name == "REJECT"
-	case *expr.Verdict:
-		return e.Kind == expr.VerdictDrop
-	}
-	return false
-}
-
-func isCondition(e expr.Any) bool {
-	switch e := e.(type) {
-	case *expr.Counter, *expr.Log:
-		return false
-	case *expr.Match:
-		return e.Name != "comment"
-	}
-	return !refuses(e)
+	return string(text)
 }
 
 // suspects returns the chains that may drop the packets of a way. They are sure if their rules show it.
 func (a *Arrivals) suspects(w way) (out []ForeignChain, sure bool) {
 	var others []ForeignChain
-	has := func(ranges [][2]uint16) bool { return len(withoutPorts([]Port{w.port}, ranges)) == 0 }
 	for _, c := range a.chains {
+		p := w.port.sample(w.version, c.hook)
+		dropsPort := func(r *rule) bool {
+			_, names := r.match(&p)
+			return names && r.verdict == expr.VerdictDrop
+		}
 		switch {
-		case c.output != w.answers || c.Family != "inet" && c.Family != w.version.Header():
-		case c.byDefault && !has(c.named), w.device != "" && has(c.dropped):
+		case (c.hook == "output") != w.answers || !c.sees(w.version):
+		case c.dropsByDefault() && !c.admitsPort(w.port), w.device != "" && slices.ContainsFunc(c.reached(), dropsPort):
 			out = append(out, c.ForeignChain)
 		default:
 			others = append(others, c.ForeignChain)

@@ -190,11 +190,11 @@ func (b *Keeper) keepContainerRules(k *kernel) {
 	}
 	h, err := b.opt.Host()
 	if err == nil {
-		var unread error
-		if h.legacyDrops, unread = legacyPolicyDrops(); unread != nil {
-			b.log.Debug("policy of iptables-legacy not read, taken for DROP", "err", unread)
-			h.legacyDrops = true
+		legacy, failed := legacyChain()
+		if failed != nil {
+			b.log.Debug("policy of iptables-legacy not read, taken for DROP", "err", failed)
 		}
+		h.legacyDrops = failed != nil || legacy.policyDrops
 		var passes []passRule
 		if len(b.Integrated()) > 0 || h.legacyDrops {
 			passes = b.passRules()

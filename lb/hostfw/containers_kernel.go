@@ -1,6 +1,7 @@
 package hostfw
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -11,89 +12,48 @@ import (
 	"nodenet/lb/nft"
 )
 
-// chainRules is a chain with its rules.
-type chainRules struct {
-	*nftables.Chain
-	rules []*nftables.Rule
-}
-
-// listing has the chains of one IP version that the rules for containers concern, by table and name.
-type listing map[[2]string]chainRules
-
-func (k *kernel) listContainerChains(all []*nftables.Chain, v nft.Version) (listing, error) {
-	l := listing{}
-	for _, c := range all {
-		ours := c.Table.Name == containersTable || c.Table.Name == leftTable
-		dockers := c.Table.Name == "filter" && slices.Contains([]string{"FORWARD", "DOCKER-BRIDGE", guardChain}, c.Name)
-		if c.Table.Family != nft.Families[v.Header()] {
-			continue
-		}
-		listed := chainRules{Chain: c}
-		if ours || dockers {
-			var err error
-			if listed.rules, err = k.rulesOf(c); err != nil {
-				return nil, err
-			}
-		}
-		l[[2]string{c.Table.Name, c.Name}] = listed
-	}
-	return l, nil
-}
-
-func (l listing) chain(table, name string) chainRules { return l[[2]string{table, name}] }
-
-// facts reads what planContainers needs.
-func (l listing) facts(v nft.Version) *firewallFacts {
-	forward := l.chain("filter", "FORWARD")
-	f := &firewallFacts{forward: forward.Chain != nil, docker: l.chain("filter", "DOCKER").Chain != nil,
-		guarded: l.chain("filter", guardChain).Chain != nil, legacy: slices.Contains(legacyTables(v.Header()), "filter")}
-	if f.forward {
-		f.drops = forward.Policy != nil && *forward.Policy == nftables.ChainPolicyDrop ||
-			endsInDrop(slices.DeleteFunc(slices.Clone(forward.rules), jumpsTo(guardChain)))
-	}
-	for _, r := range slices.Concat(forward.rules, l.chain("filter", "DOCKER-BRIDGE").rules) {
-		if to := parseMatch(r.Exprs); jumpsTo("DOCKER")(r) && to.out && to.device != "" {
+// containerFacts reads what planContainers needs. ours are the chains of our tables for containers.
+func (s *ruleset) containerFacts(v nft.Version, ours []*chain) (*firewallFacts, error) {
+	filter := func(name string) *chain { return s.chain(v.Header(), "filter", name) }
+	forward, bridges, guard := filter("FORWARD"), filter("DOCKER-BRIDGE"), filter(guardChain)
+	f := &firewallFacts{forward: forward.raw != nil, drops: forward.dropsByDefault(), docker: filter("DOCKER").raw != nil,
+		guarded: guard.raw != nil, legacy: slices.Contains(legacyTables(v.Header()), "filter")}
+	for _, r := range slices.Concat(forward.rules, bridges.rules) {
+		if to := r.asPass(); jumpsTo("DOCKER")(r) && to.out && to.device != "" {
 			f.bridges = append(f.bridges, to.device)
 		}
 	}
 	slices.Sort(f.bridges)
 	f.bridges = slices.Compact(f.bridges)
-	for _, table := range []string{containersTable, leftTable} {
-		f.guarded = f.guarded || slices.ContainsFunc(l.chain(table, "forward").rules,
-			func(r *nftables.Rule) bool { return len(r.Exprs) == 1 })
-		if rules := l.chain(table, "dns").rules; len(rules) > 0 && len(rules[len(rules)-1].Exprs) > 1 {
-			if c, ok := rules[len(rules)-1].Exprs[1].(*expr.Cmp); ok { // see compile
-				f.fallback, _ = netip.AddrFromSlice(c.Data)
+	for _, c := range ours {
+		for _, r := range c.rules {
+			f.guarded = f.guarded || c.Chain == "forward" && len(r.conditions) == 0
+			if c.Chain == "dns" {
+				f.fallback = r.asPass().network.Addr()
 			}
 		}
 	}
-	return f
-}
-
-func jumpsTo(chain string) func(*nftables.Rule) bool {
-	return func(r *nftables.Rule) bool {
-		return slices.ContainsFunc(r.Exprs, func(e expr.Any) bool {
-			v, ok := e.(*expr.Verdict)
-			return ok && v.Chain == chain
-		})
-	}
+	return f, cmp.Or(unread(ours...), unread(forward, bridges, guard))
 }
 
 // setContainerRules makes the kernel hold the rules of planContainers, ours in the named table, and returns them.
 func (k *kernel) setContainerRules(table string, h *Host, passes []passRule) (want [len(nft.Versions)]containerRules,
 	_ error) {
-	all, err := k.conn.ListChains()
+	s, err := k.ruleset()
 	if err != nil {
-		return want, fmt.Errorf("list chains: %w", nft.Explain(err))
+		return want, err
 	}
 	for _, v := range nft.Versions {
-		l, err := k.listContainerChains(all, v)
+		ours := s.where(func(c *chain) bool {
+			return c.Family == v.Header() && (c.Table == containersTable || c.Table == leftTable)
+		})
+		facts, err := s.containerFacts(v, ours)
 		if err != nil {
 			return want, err
 		}
-		want[v] = planContainers(v, h, l.facts(v), passes)
-		err = k.setLastRule(l, v, want[v].last)
-		k.setContainersTable(l, v, table, &want[v])
+		want[v] = planContainers(v, h, facts, passes)
+		err = k.setLastRule(s, v, want[v].last)
+		k.replaceTables(ours, want[v].chains(v, table))
 		if err == nil {
 			err = k.conn.Flush()
 		}
@@ -106,11 +66,11 @@ func (k *kernel) setContainerRules(table string, h *Host, passes []passRule) (wa
 
 // setLastRule queues what makes Docker's table have guardChain with these rules, and FORWARD end with the
 // jump there. Rules that others have appended thus come first, as they do before a policy.
-func (k *kernel) setLastRule(l listing, v nft.Version, guard []bridgeRule) error {
-	forward, have := l.chain("filter", "FORWARD"), l.chain("filter", guardChain)
+func (k *kernel) setLastRule(s *ruleset, v nft.Version, guard []bridgeRule) error {
+	forward, have := s.chain(v.Header(), "filter", "FORWARD"), s.chain(v.Header(), "filter", guardChain)
 	t := &nftables.Table{Name: "filter", Family: nft.Families[v.Header()]}
 	want := compileAll(v, guard, true)
-	if guard != nil && (have.Chain == nil || !sameRules(have.rules, want)) {
+	if guard != nil && (have.raw == nil || !sameRules(have.rules, want)) {
 		c := k.conn.AddChain(&nftables.Chain{Name: guardChain, Table: t})
 		k.conn.FlushChain(c)
 		k.append(c, want)
@@ -121,73 +81,32 @@ func (k *kernel) setLastRule(l listing, v nft.Version, guard []bridgeRule) error
 	}
 	for _, r := range forward.rules {
 		if jumpsTo(guardChain)(r) {
-			if err := k.conn.DelRule(&nftables.Rule{Table: t, Chain: forward.Chain, Handle: r.Handle}); err != nil {
+			if err := k.conn.DelRule(&nftables.Rule{Table: t, Chain: forward.raw, Handle: r.Handle}); err != nil {
 				return err
 			}
 		}
 	}
 	if guard != nil {
-		k.append(forward.Chain, compileAll(v, []bridgeRule{{verb: "jump"}}, true))
-	} else if have.Chain != nil {
-		k.conn.FlushChain(have.Chain)
-		k.conn.DelChain(have.Chain)
+		k.append(forward.raw, compileAll(v, []bridgeRule{{verb: "jump"}}, true))
+	} else if have.raw != nil {
+		k.conn.FlushChain(have.raw)
+		k.conn.DelChain(have.raw)
 	}
 	return nil
 }
 
-// setContainersTable queues what makes the named table hold our rules, and removes the one of the other name.
-func (k *kernel) setContainersTable(l listing, v nft.Version, name string, want *containerRules) {
-	chains := []struct {
-		nft.Chain
-		rules [][]expr.Any
-	}{
-		{nft.Chain{Name: guardChain}, compileAll(v, want.guard, false)},
-		{nft.Chain{Name: "forward", Type: "filter", Hook: "forward", Priority: -1}, compileAll(v, want.entries, false)},
+// chains returns those of our table.
+func (r *containerRules) chains(v nft.Version, table string) []plannedChain {
+	t := &nftables.Table{Name: table, Family: nft.Families[v.Header()]}
+	plan := func(c nft.Chain, rules []bridgeRule) plannedChain {
+		return plannedChain{nft.KernelChain(t, &c), compileAll(v, rules, false)}
+	}
+	return slices.DeleteFunc([]plannedChain{
+		plan(nft.Chain{Name: guardChain}, r.guard),
+		plan(nft.Chain{Name: "forward", Type: "filter", Hook: "forward", Priority: -1}, r.entries),
 		// After chain pre, so that other nodes come first.
-		{nft.Chain{Name: "dns", Type: "nat", Hook: "prerouting", Priority: -99}, compileAll(v, want.dns, false)},
-	}
-	same := true
-	for _, c := range chains {
-		same = same && sameRules(l.chain(name, c.Name).rules, c.rules)
-	}
-	for _, table := range []string{containersTable, leftTable} {
-		there := l.chain(table, "forward").Chain != nil || l.chain(table, "dns").Chain != nil
-		if there && (table != name || !same) {
-			k.conn.DelTable(&nftables.Table{Name: table, Family: nft.Families[v.Header()]})
-		}
-	}
-	for _, c := range chains {
-		if !same && len(c.rules) > 0 {
-			t := k.conn.AddTable(&nftables.Table{Name: name, Family: nft.Families[v.Header()]})
-			k.append(k.conn.AddChain(nft.KernelChain(t, &c.Chain)), c.rules)
-		}
-	}
-}
-
-func (k *kernel) append(c *nftables.Chain, rules [][]expr.Any) {
-	for _, exprs := range rules {
-		k.conn.AddRule(&nftables.Rule{Table: c.Table, Chain: c, Exprs: exprs})
-	}
-}
-
-// sameRules compares the values and verdicts of rules. The kernel fills in other fields.
-func sameRules(have []*nftables.Rule, want [][]expr.Any) bool {
-	values := func(exprs []expr.Any) (out []string) {
-		for _, e := range exprs {
-			switch e := e.(type) {
-			case *expr.Cmp:
-				out = append(out, fmt.Sprint(e.Op, e.Data))
-			case *expr.Immediate:
-				out = append(out, fmt.Sprint(e.Data))
-			case *expr.Verdict:
-				out = append(out, fmt.Sprint(e.Kind, e.Chain))
-			}
-		}
-		return out
-	}
-	return slices.EqualFunc(have, want, func(r *nftables.Rule, exprs []expr.Any) bool {
-		return slices.Equal(values(r.Exprs), values(exprs))
-	})
+		plan(nft.Chain{Name: "dns", Type: "nat", Hook: "prerouting", Priority: -99}, r.dns),
+	}, func(c plannedChain) bool { return len(c.rules) == 0 })
 }
 
 // compileAll returns the expressions of rules. For a table of iptables they are those that iptables-nft writes:
@@ -208,7 +127,7 @@ func compileAll(v nft.Version, rules []bridgeRule, iptables bool) (out [][]expr.
 	return out
 }
 
-// compile returns the expressions of all but the field known. The address of a question comes first.
+// compile returns the expressions of all but the field known.
 func (r bridgeRule) compile(v nft.Version, counted bool) []expr.Any {
 	var out nft.Rule
 	if r.question.IsValid() {

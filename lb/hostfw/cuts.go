@@ -1,12 +1,11 @@
 package hostfw
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
-
-	"github.com/google/nftables"
 
 	"nodenet/internal/health"
 	"nodenet/lb/nft"
@@ -29,10 +28,11 @@ type Span struct {
 // does not count.
 func (s Span) samples() (in, out []sample) {
 	here, there := s.Here.Addr().Next(), s.There.Addr().Next()
+	p := newSample(nft.VersionOf(here), nft.TCP)
 	for range 2 {
 		here, there = here.Next(), there.Next()
-		in = append(in, sample{s.Tunnel, s.Bridge, there, here})
-		out = append(out, sample{s.Bridge, s.Tunnel, here, there})
+		in = append(in, p.via(s.Tunnel, s.Bridge).from(there).to(here))
+		out = append(out, p.via(s.Bridge, s.Tunnel).from(here).to(there))
 	}
 	return in, out
 }
@@ -40,18 +40,14 @@ func (s Span) samples() (in, out []sample) {
 // cut is a rule of another program that drops new connections between the workloads of a range.
 type cut struct {
 	base   ForeignChain
-	rule   *nftables.Rule
+	rule   *rule
 	within netip.Prefix
 }
 
 // fix accepts no more than that, so bans of outside clients stay in force.
 func (c cut) fix() string {
 	if c.base.Family != "inet" && c.base.Chain == "FORWARD" {
-		iptables := "iptables"
-		if c.base.only6() {
-			iptables = "ip6tables"
-		}
-		return fmt.Sprintf("%s -t %s -I FORWARD -s %s -d %[3]s -j ACCEPT", iptables, c.base.Table, c.within)
+		return fmt.Sprintf("%s -t %s -I FORWARD -s %s -d %[3]s -j ACCEPT", c.base.iptables(), c.base.Table, c.within)
 	}
 	return fmt.Sprintf("nft insert rule %s %s saddr %s %[2]s daddr %[3]s accept", c.base,
 		nft.VersionOf(c.within.Addr()).Header(), c.within)
@@ -59,33 +55,27 @@ func (c cut) fix() string {
 
 // cuts finds such rules.
 func (k *kernel) cuts(spans []Span) (out []cut, _ error) {
-	chains, err := k.conn.ListChains()
-	if err != nil {
-		return nil, fmt.Errorf("list chains: %w", nft.Explain(err))
-	}
+	chains, err := k.filters("forward")
 	for _, c := range chains {
-		base := ForeignChain{Family: ipFamily(c.Table), Table: c.Table.Name, Chain: c.Name}
-		if strings.HasPrefix(base.Table, nft.TableName) || base.Table == reloadingFirewalld || c.Hooknum == nil ||
-			*c.Hooknum != *nftables.ChainHookForward || c.Type != nftables.ChainTypeFilter {
-			continue
-		}
-		w := newWalk(k, c)
 		for _, s := range spans {
-			if base.Family != "inet" && base.Family != nft.VersionOf(s.Range.Addr()).Header() {
-				continue
-			}
 			in, back := s.samples()
-			if rule := w.dropsAll(in); rule != nil {
-				out = append(out, cut{base, rule, s.Range})
-			} else if rule := w.dropsAll(back); rule != nil {
-				out = append(out, cut{base, rule, s.Range})
+			if r := cmp.Or(c.dropping(in), c.dropping(back)); r != nil && c.sees(nft.VersionOf(s.Range.Addr())) {
+				out = append(out, cut{c.ForeignChain, r, s.Range})
 			}
-		}
-		if w.err != nil {
-			return nil, w.err
 		}
 	}
-	return out, nil
+	return out, err
+}
+
+// dropping returns a rule that drops one of the samples, if all are dropped. The chain's default does not count:
+// forwardDrops judges that.
+func (c *chain) dropping(samples []sample) (r *rule) {
+	for _, p := range samples {
+		if r, _ = c.follow(&p, yes, false); r == nil || r == c.rules[len(c.rules)-1] && r.dropsAll() {
+			return nil
+		}
+	}
+	return r
 }
 
 // checkCuts keeps what it knew if the rules cannot be read.

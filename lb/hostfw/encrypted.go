@@ -5,9 +5,6 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/google/nftables"
-	"github.com/google/nftables/expr"
-
 	"nodenet/lb/nft"
 )
 
@@ -63,92 +60,30 @@ func (b *Keeper) checkEncrypted(k *kernel, e Encrypted) {
 	}
 }
 
-// encryptedDrops finds chains that drop packets to this host by default, and lead to no rule for the device, for the
-// tunnel addresses, or for each port from any source.
+// encryptedDrops finds chains that drop packets to this host by default, and lack a rule for one of the ports.
 func (k *kernel) encryptedDrops(e Encrypted) (out []ForeignChain, _ error) {
 	if e.Link == "" {
 		return nil, nil
 	}
-	chains, err := k.dropping(nftables.ChainHookInput)
-	if err != nil {
-		return nil, err
-	}
+	chains, err := k.filters("input")
 	for _, c := range chains {
-		if c.Family == "ip6" {
-			continue
-		}
-		if open, err := k.admits(c.reached(), e); err != nil {
-			return nil, err
-		} else if !open {
+		if c.sees(nft.V4) && c.dropsByDefault() && slices.ContainsFunc(e.Ports, func(p Port) bool {
+			// The device gets a new index whenever it is created, so a rule with an index is for another one.
+			return !c.admits(p.sample(nft.V4, c.hook).via(e.Link, "").with(inIndex, 0, 0, 0, 0).from(e.Range.Addr()))
+		}) {
 			out = append(out, c.ForeignChain)
 		}
 	}
-	return out, nil
+	return out, err
 }
 
-func (k *kernel) admits(rules []*nftables.Rule, e Encrypted) (bool, error) {
-	closed := slices.Clone(e.Ports)
-	for _, r := range rules {
-		if slices.ContainsFunc(r.Exprs, func(x expr.Any) bool {
-			v, ok := x.(*expr.Verdict)
-			return ok && v.Kind == expr.VerdictDrop
-		}) {
-			continue
-		}
-		m := parseMatch(r.Exprs)
-		missing, err := k.unnamed(r, []string{e.Link})
-		if err != nil || len(missing) == 0 || m.network.IsValid() && m.network == e.Range {
-			return err == nil, err
-		}
-		if slices.ContainsFunc(r.Exprs, readsOrigin) {
-			continue
-		}
-		named, err := k.portsOf(r)
-		if err != nil {
-			return false, err
-		}
-		closed = withoutPorts(closed, named)
-	}
-	return len(closed) == 0, nil
-}
-
-// readsOrigin reports whether an expression reads the device or the source address of a packet.
-func readsOrigin(e expr.Any) bool {
-	switch e := e.(type) {
-	case *expr.Meta:
-		return e.Key == expr.MetaKeyIIF || e.Key == expr.MetaKeyIIFNAME
-	case *expr.Payload:
-		return e.Base == expr.PayloadBaseNetworkHeader && (e.Offset == 12 || e.Offset == 8 && e.Len > 1) // IPv4, IPv6
-	}
-	return false
-}
-
-// reached returns the rules of the chain and of those that it leads to. One table has the chains of all hooks.
-func (c *dropChain) reached() (out []*nftables.Rule) {
-	names := []string{c.Chain}
-	for i := 0; i < len(names); i++ {
-		for _, r := range c.rules {
-			if r.Chain.Name != names[i] {
-				continue
-			}
-			out = append(out, r)
-			for _, e := range r.Exprs {
-				if v, ok := e.(*expr.Verdict); ok && v.Chain != "" && !slices.Contains(names, v.Chain) {
-					names = append(names, v.Chain)
-				}
-			}
-		}
-	}
-	return out
-}
-
-// DeviceDrops returns the chains of other programs that drop what WireGuard brings to a port. It opens a netlink
-// socket in the calling thread's network namespace.
-func DeviceDrops(device string, p Port) ([]ForeignChain, error) {
-	c, err := nft.Open()
+// DeviceDrops returns the chains of other programs that drop what WireGuard brings from a tunnel address to a port. It
+// opens a netlink socket in the calling thread's network namespace.
+func DeviceDrops(device string, from netip.Addr, p Port) ([]ForeignChain, error) {
+	k, err := openKernel()
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = c.Close() }()
-	return kernelOf(c).encryptedDrops(Encrypted{Link: device, Ports: []Port{p}})
+	defer func() { _ = k.Close() }()
+	return k.encryptedDrops(Encrypted{Link: device, Range: netip.PrefixFrom(from, from.BitLen()), Ports: []Port{p}})
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
@@ -16,13 +15,8 @@ import (
 // around each chain of another program that can drop:
 //
 //	forward  −2000 count ─► −1 count ─► 0 ufw, Docker ─► 1 count ─► 2000 count
-//
-// The table changes no packet. The kernel removes it with the socket (Linux 5.12).
 
 const firstStage, lastStage = -2000, 2000
-
-// followedHooks are in the order of their numbers, NF_INET_PRE_ROUTING first.
-var followedHooks = []string{"prerouting", "input", "forward", "output", "postrouting"}
 
 // Passage is how far the packets of one direction of a connection got in a network namespace.
 type Passage struct {
@@ -34,15 +28,6 @@ type Passage struct {
 	Chains []ForeignChain
 	Legacy bool // iptables-legacy has tables here, whose chains are not among Chains
 }
-
-// stage is a point in a hook at which packets are counted.
-type stage struct {
-	hook     string
-	priority int
-	next     []ForeignChain // up to the following stage
-}
-
-func (s stage) name() string { return fmt.Sprintf("%s%+d", s.hook, s.priority) }
 
 // Follower counts the packets of one connection. It is not safe for concurrent use.
 type Follower struct {
@@ -58,19 +43,15 @@ func Follow(v nft.Version, proto uint8, port uint16) (_ *Follower, err error) {
 	if f.k, err = openKernel(); err != nil {
 		return nil, err
 	}
-	if f.stages, err = f.k.stages(v); err != nil {
-		f.Close()
-		return nil, err
-	}
-	t := nft.TableSpec{Family: "inet", Name: f.table, Owned: true}
 	count := func(field nft.Field) nft.Rule {
 		return nft.Rule{nft.MatchProto{Proto: proto}, nft.MatchPort{F: field, Port: port}, nft.Count{}}
 	}
-	for _, s := range f.stages {
-		t.Chains = append(t.Chains, nft.Chain{Name: s.name(), Type: "filter", Hook: s.hook, Priority: s.priority,
-			Rules: []nft.Rule{count(nft.Sport), count(nft.Dport)}})
+	s, err := f.k.ruleset()
+	if err == nil {
+		f.stages = s.stages(v, count(nft.Sport), count(nft.Dport))
+		err = f.k.Apply(nft.Ops{Replace: []nft.TableSpec{observer(f.table, f.stages)}})
 	}
-	if err := f.k.Apply(nft.Ops{Replace: []nft.TableSpec{t}}); err != nil {
+	if err != nil {
 		f.Close()
 		return nil, fmt.Errorf("add table %s: %w", f.table, err)
 	}
@@ -81,54 +62,23 @@ func Follow(v nft.Version, proto uint8, port uint16) (_ *Follower, err error) {
 func (f *Follower) Close() { _ = f.k.Close() }
 
 // stages returns the stages of all hooks, in order.
-func (k *kernel) stages(v nft.Version) (out []stage, _ error) {
-	chains, err := k.conn.ListChains()
-	if err != nil {
-		return nil, fmt.Errorf("list chains: %w", nft.Explain(err))
-	}
-	otherVersion := [...]string{nft.V4: "ip6", nft.V6: "ip"}[v]
-	for number, hook := range followedHooks {
+func (s *ruleset) stages(v nft.Version, rules ...nft.Rule) (out []stage) {
+	for _, hook := range hooks {
 		foreign, priorities := map[int][]ForeignChain{}, []int{firstStage, lastStage}
-		for _, c := range chains {
-			family := ipFamily(c.Table)
-			if strings.HasPrefix(c.Table.Name, nft.TableName) || family == "" || family == otherVersion ||
-				c.Hooknum == nil || int(*c.Hooknum) != number || c.Priority == nil {
-				continue
-			}
-			rules, err := k.reachedFrom(c)
-			if err != nil {
-				return nil, err
-			}
-			p := min(max(int(*c.Priority), firstStage+1), lastStage-1)
-			if c.Policy != nil && *c.Policy == nftables.ChainPolicyDrop ||
-				slices.ContainsFunc(rules, func(r *nftables.Rule) bool { return slices.ContainsFunc(r.Exprs, refuses) }) {
-				foreign[p-1] = append(foreign[p-1], ForeignChain{family, c.Table.Name, c.Name, firewallOf(c, rules)})
+		for _, c := range s.chains {
+			if c.hook == hook && c.foreign() && c.sees(v) && c.raw.Priority != nil && c.mayDrop() {
+				p := min(max(int(*c.raw.Priority), firstStage+1), lastStage-1)
+				foreign[p-1] = append(foreign[p-1], c.ForeignChain)
 				priorities = append(priorities, p-1, p+1)
 			}
 		}
 		slices.Sort(priorities)
 		for _, p := range slices.Compact(priorities) {
 			// A chain with the priority of a stage may run after it.
-			out = append(out, stage{hook, p, slices.Concat(foreign[p], foreign[p-1])})
+			out = append(out, stage{hook, p, rules, slices.Concat(foreign[p], foreign[p-1])})
 		}
 	}
-	return out, nil
-}
-
-// firewallOf returns the name of the firewall that a base chain with its rules belongs to; empty: none that we know.
-func firewallOf(c *nftables.Chain, rules []*nftables.Rule) string {
-	jumps := func(prefix string) bool {
-		return slices.ContainsFunc(rules, func(r *nftables.Rule) bool { return strings.HasPrefix(jumpOf(r), prefix) })
-	}
-	switch {
-	case c.Table.Name == Firewalld:
-		return Firewalld
-	case jumps("ufw"):
-		return UFW
-	case jumps("DOCKER-USER"):
-		return Docker
-	}
-	return ""
+	return out
 }
 
 // Passages returns how far the client's packets got, and the replies.

@@ -2,10 +2,12 @@ package hostfw
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 
 	"nodenet/internal/health"
+	"nodenet/lb/nft"
 )
 
 // ForeignChain is a chain of another program: Docker's, ufw's, or an
@@ -20,18 +22,60 @@ func (c ForeignChain) String() string { return c.Family + " " + c.Table + " " + 
 // only6 reports whether the chain is for IPv6 packets alone.
 func (d ForeignChain) only6() bool { return d.Family == "ip6" }
 
+// sees reports whether packets of an IP version pass the chain.
+func (d ForeignChain) sees(v nft.Version) bool { return d.Family == "inet" || d.Family == v.Header() }
+
+// iptables returns the program that changes the chain, if it is one of iptables.
+func (d ForeignChain) iptables() string { return d.Family + "tables" }
+
+// forwardDrops finds chains that drop forwarded packets by default, and lack a rule for some of ours. An accept in our
+// tables cannot undo such a drop, since every chain of the hook must let a packet pass (nft(8), "accept").
+func (k *kernel) forwardDrops(d Devices) (out []ForeignChain, _ error) {
+	if !bridgesFiltered() {
+		d.LANs = nil
+	}
+	if len(d.Bridges)+len(d.LANs) == 0 {
+		return nil, nil
+	}
+	chains, err := k.filters("forward")
+	if legacy, err := legacyChain(); err == nil { // keepContainerRules logs the error
+		chains = append(chains, legacy)
+	}
+	for _, c := range chains {
+		if c.dropsByDefault() && (!c.forwards(nft.V4, d) || d.IPv6 && !c.forwards(nft.V6, d)) {
+			out = append(out, c.ForeignChain)
+		}
+	}
+	return out, err
+}
+
+// anyConnection is to a reserved port, so that a rule for some ports does not count as one for all.
+func anyConnection(v nft.Version) sample {
+	return newSample(v, nft.TCP, inName, outName, sources[v], dests[v], bridged).port(destPort, 49151)
+}
+
+// forwards reports whether a chain has rules for all our packets of an IP version.
+func (c *chain) forwards(v nft.Version, d Devices) bool {
+	p := anyConnection(v)
+	lacks := func(device string) bool {
+		return !c.admits(p.via(device, ""), p.via("", device)) && (v == nft.V6 || len(d.Ranges) == 0 ||
+			slices.ContainsFunc(d.Ranges, func(r netip.Prefix) bool {
+				return !c.admits(p.via(device, device).from(r.Addr()).to(r.Addr()))
+			}))
+	}
+	return !c.sees(v) || !slices.ContainsFunc(d.all(), lacks) &&
+		!slices.ContainsFunc(d.LANs, func(l LAN) bool { return v == nft.V4 && !c.admitsLAN(l) }) &&
+		!slices.ContainsFunc(d.Outside, func(a netip.Addr) bool { return nft.VersionOf(a) == v && !c.admitsOutside(a) })
+}
+
 // fix names the commands that let packets pass, if the chain drops unknown forwarded ones.
 func (d ForeignChain) fix(rules []passRule) string {
-	iptables := "iptables"
-	if d.only6() {
-		iptables = "ip6tables"
-	}
 	switch {
 	case d == legacyForward:
 		return commands(rules, d.Family, legacyName+" -I FORWARD %s -j ACCEPT") + " # again after each boot"
 	case d.Firewall == Docker:
 		return "nodectl firewall integrate docker; or by hand: " +
-			commands(rules, d.Family, iptables+" -I DOCKER-USER %s -j ACCEPT")
+			commands(rules, d.Family, d.iptables()+" -I DOCKER-USER %s -j ACCEPT")
 	case d.Firewall == UFW:
 		// ufw cannot ask for translated connections, and accepts replies by itself.
 		rules = slices.DeleteFunc(slices.Clone(rules), func(r passRule) bool { return r.translated && !r.out })
@@ -42,7 +86,7 @@ func (d ForeignChain) fix(rules []passRule) string {
 	case d.Firewall == Firewalld:
 		return "nodectl firewall integrate firewalld; or by hand: " + trust(rules)
 	case d.Family != "inet" && d.Table == "filter" && d.Chain == "FORWARD":
-		return commands(rules, d.Family, iptables+" -I FORWARD %s -j ACCEPT")
+		return commands(rules, d.Family, d.iptables()+" -I FORWARD %s -j ACCEPT")
 	}
 	var out []string
 	for _, r := range rules {

@@ -1,9 +1,10 @@
 // Package hostfw deals with the firewalls of other programs on the host: Docker's, ufw, firewalld and an
 // administrator's own. An accept in our tables cannot undo their drops.
 //
+//	ruleset.go, rule.go   parse their rules, once for each generation; legacy.go those of iptables-legacy
+//	walk.go               follows a sample packet through them
 //	forward.go, input.go  find chains that drop our packets, and name the fix
-//	legacy.go             reads the rules of iptables-legacy for that
-//	cuts.go               finds single rules that cut workloads from each other; walk.go and ipset.go read them
+//	cuts.go               finds single rules that cut workloads from each other
 //	encrypted.go          does so for what WireGuard brings
 //	trial.go              lets packets decide whether a corrected firewall passes them
 //	arrivals.go           lets packets show that DNS or the web entry is closed; closed.go names chain and fix
@@ -61,6 +62,7 @@ type Keeper struct {
 	log     *slog.Logger
 	passing sync.Mutex  // held while rules in others' chains change
 	recheck atomic.Bool // something that Check depends on has changed outside nftables
+	kernel  *kernel     // of the last Check, with its snapshot
 	checked time.Time   // when the last Check ended
 
 	mu        sync.Mutex
@@ -103,7 +105,10 @@ func (b *Keeper) checkAgain() {
 // Conn each time, because it owns the table of a trial.
 func (b *Keeper) Check(c *nft.Conn, d Devices) {
 	defer func() { b.checked = time.Now() }()
-	k := kernelOf(c)
+	if b.kernel == nil || b.kernel.Conn != c {
+		b.kernel = kernelOf(c)
+	}
+	k := b.kernel
 	b.keepContainerRules(k) // first: it limits what the passes let through
 	b.mu.Lock()
 	b.encrypted, b.shared = d.Encrypted.Link, append(lanRules(d.LANs), outsideRules(d.Outside)...)
@@ -116,11 +121,6 @@ func (b *Keeper) Check(c *nft.Conn, d Devices) {
 	if err != nil {
 		b.log.Debug("other firewalls not looked at", "err", err)
 		return
-	}
-	if legacy, err := legacyDrops(d); err != nil {
-		b.log.Debug("other firewalls not looked at", "err", err)
-	} else if legacy {
-		drops = append(drops, legacyForward)
 	}
 	was, fix := len(b.drops), ""
 	if len(drops) > 0 {
@@ -163,6 +163,9 @@ func (b *Keeper) AddStatus(s *health.Report) {
 		s.Add(bridgeDropped, "", "br_netfilter drops connections to services whose backends are behind "+
 			strings.Join(b.bridges, ", ")+": "+b.switched.Error(),
 			"run `sysctl -w net.bridge.bridge-nf-call-iptables=0` if no other program needs it, or use Linux 5.10 or newer")
+	}
+	if len(b.drops) > 0 && slices.Contains(b.firewalls, b.drops[0].Firewall) {
+		addCuts(s, b.cuts) // a rule comes before ours, so `integrate` is no fix
 	}
 	addForwardDrops(s, b.drops, b.dropsFix, b.trial)
 	addCuts(s, b.cuts)

@@ -21,34 +21,27 @@ func (k *kernel) listPlaces() ([]placed, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list tables: %w", nft.Explain(err))
 	}
-	chains, err := k.conn.ListChains()
+	s, err := k.ruleset()
 	if err != nil {
-		return nil, fmt.Errorf("list chains: %w", nft.Explain(err))
+		return nil, err
 	}
 	out := make([]placed, 0, len(places))
 	for _, p := range places {
-		at := placed{ForeignChain: p}
-		f := nft.Families[p.Family]
-		for _, t := range tables {
-			if t.Family == f && t.Name == p.Table {
-				at.owned = t.Flags&nftables.TableFlagOwner != 0
-			}
+		c := s.chain(p.Family, p.Table, p.Chain)
+		if c.err != nil {
+			return nil, c.err
 		}
-		i := slices.IndexFunc(chains, func(c *nftables.Chain) bool {
-			return c.Table.Family == f && c.Table.Name == p.Table && c.Name == p.Chain
-		})
-		if i >= 0 {
-			at.there = true
-			rules, err := k.rulesOf(chains[i])
-			if err != nil {
-				return nil, err
-			}
-			for _, r := range rules {
-				if tag, ok := userdata.GetString(r.UserData, userdata.TypeComment); ok && tag == firewallTag {
-					pass := parsePass(r.Exprs)
-					pass.input = p.isInput()
-					at.rules = append(at.rules, taggedRule{pass, r.Handle})
+		at := placed{ForeignChain: p, there: c.raw != nil, owned: slices.ContainsFunc(tables, func(t *nftables.Table) bool {
+			return t.Family == nft.Families[p.Family] && t.Name == p.Table && t.Flags&nftables.TableFlagOwner != 0
+		})}
+		for _, r := range c.rules {
+			if tag, _ := userdata.GetString(r.UserData, userdata.TypeComment); tag == firewallTag {
+				var pass passRule // an edited rule comes out as a different one, and is replaced
+				if r.verdict == expr.VerdictAccept {
+					pass = r.asPass()
 				}
+				pass.input = p.isInput()
+				at.rules = append(at.rules, taggedRule{pass, r.Handle})
 			}
 		}
 		out = append(out, at)
@@ -56,59 +49,28 @@ func (k *kernel) listPlaces() ([]placed, error) {
 	return out, nil
 }
 
-// parsePass reads one of our rules back. An edited rule comes out as a different
-// one, and is replaced.
-func parsePass(exprs []expr.Any) passRule {
-	if !slices.ContainsFunc(exprs, func(e expr.Any) bool {
-		v, ok := e.(*expr.Verdict)
-		return ok && v.Kind == expr.VerdictAccept
-	}) {
-		return passRule{}
-	}
-	return parseMatch(exprs)
-}
-
-// parseMatch reads the conditions of a rule on devices and on a network.
-func parseMatch(exprs []expr.Any) passRule {
-	r := passRule{translated: slices.ContainsFunc(exprs, asksTranslated)}
-	var loaded expr.Any
+// asPass returns the rule's conditions on devices, on a network and on translation.
+func (r *rule) asPass() (p passRule) {
 	var devices [2]string // in and out
-	bits := 0
-	for _, e := range exprs {
-		switch e := e.(type) {
-		case *expr.Bitwise:
-			bits, _ = net.IPMask(e.Mask).Size()
-		case *expr.Cmp:
-			switch l := loaded.(type) {
-			case *expr.Meta:
-				name, _, whole := strings.Cut(string(e.Data), "\x00")
-				if !whole { // compared as far as it goes
-					name += "*"
-				}
-				switch l.Key {
-				case expr.MetaKeyIIFNAME:
-					devices[0] = name
-				case expr.MetaKeyOIFNAME:
-					devices[1] = name
-				}
-			case *expr.Payload:
-				// The source and the destination in the headers of IPv4 and IPv6. Whole bytes need no mask.
-				size := map[uint32]int{12: 4, 16: 4, 8: 16, 24: 16}[l.Offset]
-				if l.Base == expr.PayloadBaseNetworkHeader && len(e.Data) <= size {
-					a, _ := netip.AddrFromSlice(slices.Concat(e.Data, make([]byte, size-len(e.Data))))
-					r.out, r.network = l.Offset >= 16, netip.PrefixFrom(a, cmp.Or(bits, 8*len(e.Data)))
-				}
-			}
-		default:
-			loaded, bits = e, 0
+	for _, c := range r.conditions {
+		switch size := map[field]int{source4: 4, dest4: 4, source6: 16, dest6: 16}[c.field]; {
+		case c.field == ctStatus:
+			p.translated = true
+		case len(c.equals) == 0:
+		case c.field == inName || c.field == outName: // a name without an end is compared as far as it goes
+			devices[c.field-inName], _, _ = strings.Cut(string(c.equals)+"*", "\x00")
+		case len(c.equals) <= size:
+			a, _ := netip.AddrFromSlice(slices.Concat(c.equals, make([]byte, size-len(c.equals))))
+			bits, _ := net.IPMask(c.mask).Size() // whole bytes need no mask
+			p.out, p.network = slices.Contains(dests[:], c.field), netip.PrefixFrom(a, cmp.Or(bits, 8*len(c.equals)))
 		}
 	}
 	if devices[0] == devices[1] {
-		r.within = devices[0]
-	} else if !r.network.IsValid() {
-		r.out, r.device = devices[1] != "", cmp.Or(devices[1], devices[0])
+		p.within = devices[0]
+	} else if !p.network.IsValid() {
+		p.out, p.device = devices[1] != "", cmp.Or(devices[1], devices[0])
 	}
-	return r
+	return p
 }
 
 // compilePass makes the rule as iptables-nft writes it, so that `iptables -S`

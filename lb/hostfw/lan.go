@@ -4,8 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/google/nftables"
-	"github.com/google/nftables/expr"
+	"nodenet/lb/nft"
 )
 
 // LAN is a network whose workloads share a bridge with machines of others. With br_netfilter, their packets pass the
@@ -26,12 +25,9 @@ func lanRules(lans []LAN) (out []passRule) {
 	return out
 }
 
-// passedBy reports whether a rule looks like one for the LAN's packets: it is about bridged packets, or about
-// its workloads. Those that name only its bridge are found like the rules for our own devices.
-func (l LAN) passedBy(r *nftables.Rule) bool {
-	named := slices.ContainsFunc(l.Workloads, parseMatch(r.Exprs).network.Overlaps)
-	return named || slices.ContainsFunc(r.Exprs, func(e expr.Any) bool {
-		x, ok := e.(*expr.Match)
-		return ok && x.Name == "physdev"
-	})
+// admitsLAN reports whether a chain has a rule for the LAN's bridge, for bridged packets, or for its workloads.
+func (c *chain) admitsLAN(l LAN) bool {
+	p := anyConnection(nft.V4).via(l.Bridge, l.Bridge).with(bridged, 1)
+	return len(l.Workloads) == 0 ||
+		slices.ContainsFunc(l.Workloads, func(w netip.Prefix) bool { return c.admits(p.from(w.Addr()).to(w.Addr())) })
 }

@@ -1,6 +1,7 @@
 package hostfw
 
 import (
+	"cmp"
 	"log/slog"
 	"net/netip"
 	"os"
@@ -30,7 +31,7 @@ func TestIntegrateLAN(t *testing.T) {
 				needs.Kernel(t, "br_netfilter")
 			}
 			s.run("*filter\n:FORWARD DROP\n:DOCKER-USER -\n-A FORWARD -j DOCKER-USER\n-A FORWARD -i nn-+ -j ACCEPT\n"+
-				"-A FORWARD "+c.byHand+" -j DOCKER-USER\nCOMMIT\n", "iptables-restore")
+				"-A FORWARD "+cmp.Or(c.byHand, "-i docker0")+" -j ACCEPT\nCOMMIT\n", "iptables-restore")
 			b := New(Options{Logger: slog.New(slog.DiscardHandler), Wake: func() {},
 				Traffic: func() ([]string, []netip.Prefix) { return d.Bridges, nil }})
 			k := s.kernel()

@@ -1,15 +1,15 @@
 package hostfw
 
 import (
+	"bytes"
+	"cmp"
 	"encoding/binary"
-	"errors"
 	"fmt"
-	"net"
-	"net/netip"
-	"slices"
-	"strings"
 	"unsafe"
 
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"github.com/google/nftables/xt"
 	"golang.org/x/sys/unix"
 )
 
@@ -25,74 +25,28 @@ const (
 	getInfo, getEntries = 64, 65 // IPT_SO_GET_INFO, IPT_SO_GET_ENTRIES
 
 	infoSize      = 84 // of struct ipt_getinfo
-	infoPolicies  = 56 // underflow: for each hook, where its policy is among the entries
+	infoFirst     = 44 // hook_entry of FORWARD: where its first rule is among the entries
+	infoPolicy    = 64 // underflow of FORWARD: where its policy is
 	infoTableSize = 80
 	entriesSize   = 32 // in struct ipt_get_entries
 	entriesTable  = 40 // on a 64-bit machine
 
-	entrySize   = 112 // of struct ipt_entry, without matches and target
-	entryIn     = 16
-	entryOut    = 32
-	entryTarget = 88
-	entryNext   = 90
-	ipSize      = 84 // of its struct ipt_ip, which has the conditions on addresses, devices and protocol
-	targetSize  = 36 // of struct xt_standard_target: length, name, verdict
+	entrySize     = 112 // of struct ipt_entry, without matches and target
+	entryProto    = 80
+	entryFlags    = 82
+	entryInverted = 83
+	entryTarget   = 88
+	entryNext     = 90
+	headerSize    = 32 // of a match or a target: length, name, revision
 
-	legacyDrop, legacyAccept = -1, -2
+	flagGoto = 1 << 1 // IPT_F_GOTO
 )
 
-// legacyRule is a rule or a policy.
-type legacyRule struct {
-	policyOf int // the hook; -1: it is a rule
-	verdict  int32
-	always   bool // it has no condition
-	devices  [2]string
-	networks [2]netip.Prefix
-}
-
-// legacyDrops reports whether iptables-legacy drops forwarded packets by default, and has no rule that may be for ours.
-func legacyDrops(d Devices) (bool, error) {
-	if len(d.Bridges) == 0 || !LegacyRules() { // asking for the table would make it
-		return false, nil
+// legacyChain reads the chain FORWARD in the calling thread's network namespace. It is empty if there is none.
+func legacyChain() (*chain, error) {
+	if !LegacyRules() { // asking for the table would make it
+		return new(chain), nil
 	}
-	rules, err := readLegacyFilter()
-	if err != nil {
-		return false, fmt.Errorf("read table filter of %s: %w", legacyName, err)
-	}
-	drops, missing := false, d.all()
-	for i, r := range rules {
-		if r.policyOf == unix.NF_INET_FORWARD {
-			last := rules[max(i-1, 0)] // a chain's policy follows its rules
-			drops = r.verdict == legacyDrop || last.policyOf < 0 && last.always && last.verdict == legacyDrop
-		}
-		if r.policyOf >= 0 {
-			continue
-		}
-		if r.verdict == legacyAccept && (r.always || slices.ContainsFunc(d.Ranges, func(p netip.Prefix) bool {
-			return p.Overlaps(r.networks[0]) || p.Overlaps(r.networks[1])
-		})) {
-			return false, nil
-		}
-		for _, name := range r.devices {
-			missing = slices.DeleteFunc(missing, func(dev string) bool { return matches(strings.Replace(name, "+", "*", 1), dev) })
-		}
-	}
-	return drops && len(missing) > 0, nil
-}
-
-// legacyPolicyDrops reports whether the policy of FORWARD is DROP there.
-func legacyPolicyDrops() (bool, error) {
-	if !LegacyRules() {
-		return false, nil
-	}
-	rules, err := readLegacyFilter()
-	return slices.ContainsFunc(rules, func(r legacyRule) bool {
-		return r.policyOf == unix.NF_INET_FORWARD && r.verdict == legacyDrop
-	}), err
-}
-
-// readLegacyFilter lists the table filter in the calling thread's network namespace.
-func readLegacyFilter() (out []legacyRule, _ error) {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, err
@@ -108,45 +62,76 @@ func readLegacyFilter() (out []legacyRule, _ error) {
 	if err := askTable(fd, getEntries, answer); err != nil {
 		return nil, err
 	}
-	policies := map[int]int{} // hooks by the place of their policy
-	for _, hook := range []int{unix.NF_INET_LOCAL_IN, unix.NF_INET_FORWARD, unix.NF_INET_LOCAL_OUT} {
-		policies[int(binary.NativeEndian.Uint32(info[infoPolicies+4*hook:]))] = hook
-	}
-	for at, table := 0, answer[entriesTable:]; at < len(table); {
-		r, length, err := parseLegacyRule(table[at:])
-		if err != nil {
-			return nil, err
-		}
-		if hook, ok := policies[at]; ok {
-			r.policyOf = hook
-		}
-		out, at = append(out, r), at+length
-	}
-	return out, nil
+	return parseLegacy(answer[entriesTable:], int(binary.NativeEndian.Uint32(info[infoFirst:])),
+		int(binary.NativeEndian.Uint32(info[infoPolicy:])))
 }
 
-func parseLegacyRule(e []byte) (r legacyRule, length int, _ error) {
-	if len(e) < entrySize {
-		return r, 0, errors.New("an entry is cut off")
+// parseLegacy returns the base chain between two offsets of a table, with the chains that it jumps to.
+func parseLegacy(table []byte, first, policy int) (*chain, error) {
+	chains := map[int]*chain{first: {ForeignChain: legacyForward}} // by the offset of the first rule
+	chainAt := func(at int) *chain {
+		chains[at] = cmp.Or(chains[at], new(chain))
+		return chains[at]
 	}
-	target, length := int(binary.NativeEndian.Uint16(e[entryTarget:])), int(binary.NativeEndian.Uint16(e[entryNext:]))
-	if length < entrySize || length > len(e) {
-		return r, 0, fmt.Errorf("an entry has %d bytes", length)
+	c := chains[first]
+	for at := first; at+entrySize <= len(table); {
+		e := table[at:]
+		target, length := int(binary.NativeEndian.Uint16(e[entryTarget:])), int(binary.NativeEndian.Uint16(e[entryNext:]))
+		if target < entrySize || target+headerSize > length || length > len(e) {
+			return nil, fmt.Errorf("an entry of %s has %d bytes", legacyName, length)
+		}
+		r, name := legacyConditions(e[:target]), unix.ByteSliceToString(e[target+2:target+headerSize])
+		r.parseTarget(name)
+		if name == "" && target+headerSize+4 <= length { // a verdict, or an offset
+			switch to := int(int32(binary.NativeEndian.Uint32(e[target+headerSize:]))); {
+			case to == unix.NFT_RETURN: // XT_RETURN has the same value
+				r.verdict = expr.VerdictReturn
+			case to < 0:
+				r.verdict = expr.VerdictKind(-to - 1)
+			case e[entryFlags]&flagGoto != 0:
+				r.verdict, r.target = expr.VerdictGoto, chainAt(to)
+			default:
+				r.verdict, r.target = expr.VerdictJump, chainAt(to)
+			}
+		}
+		if at == policy || name == "ERROR" { // the latter heads each chain of a user
+			c.policyDrops, c = r.dropsAll(), chainAt(at+length)
+		} else {
+			c.rules = append(c.rules, r)
+		}
+		at += length
 	}
-	r.policyOf = -1
-	r.always = target == entrySize && !slices.ContainsFunc(e[:ipSize], func(b byte) bool { return b != 0 })
-	if target+targetSize <= length && e[target+2] == 0 { // a verdict is the target without a name
-		r.verdict = int32(binary.NativeEndian.Uint32(e[target+targetSize-4:]))
-	} else if target+targetSize <= length && unix.ByteSliceToString(e[target+2:length]) == "REJECT" {
-		r.verdict = legacyDrop
-	}
-	for i, device := range []int{entryIn, entryOut} {
-		r.devices[i] = unix.ByteSliceToString(e[device : device+unix.IFNAMSIZ])
-		if bits, _ := net.IPMask(e[8+4*i:][:4]).Size(); bits > 0 { // source, destination, and their masks
-			r.networks[i] = netip.PrefixFrom(netip.AddrFrom4([4]byte(e[4*i:])), bits)
+	return chains[first], nil
+}
+
+// legacyConditions reads an entry up to its target.
+func legacyConditions(e []byte) *rule {
+	r := &rule{Rule: new(nftables.Rule), verdict: expr.VerdictContinue}
+	masked := func(f field, inverted byte, value, mask []byte) { // inverted is one of IPT_INV_*
+		if o := (operand{f, mask, make([]byte, len(mask))}); !bytes.Equal(mask, o.xor) {
+			r.require(f, e[entryInverted]&inverted != 0, func(v []byte) answer {
+				return answerOf(bytes.Equal(o.of(v), o.of(value)))
+			})
 		}
 	}
-	return r, length, nil
+	masked(source4, 0x08, e[0:4], e[8:12])
+	masked(dest4, 0x10, e[4:8], e[12:16])
+	masked(inName, 0x01, e[16:32], e[48:64])
+	masked(outName, 0x02, e[32:48], e[64:80])
+	if proto := binary.NativeEndian.Uint16(e[entryProto:]); proto != 0 {
+		masked(ipProtocol, 0x40, []byte{byte(proto)}, []byte{0xff})
+	}
+	if e[entryFlags]&^flagGoto != 0 { // fragments
+		r.conditions = append(r.conditions, condition{})
+	}
+	for e := e[entrySize:]; len(e) >= headerSize; {
+		size := min(max(int(binary.NativeEndian.Uint16(e)), headerSize), len(e))
+		m := &expr.Match{Name: unix.ByteSliceToString(e[2 : headerSize-1]), Rev: uint32(e[headerSize-1])}
+		m.Info, _ = xt.Unmarshal(m.Name, unix.NFPROTO_IPV4, m.Rev, e[headerSize:size]) // nil is a match that may hold
+		r.parseMatch(nftables.TableFamilyIPv4, m)
+		e = e[size:]
+	}
+	return r
 }
 
 // askTable is getsockopt(2) with a buffer that names the table filter. Package unix has none that sends a buffer.

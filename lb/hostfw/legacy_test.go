@@ -27,10 +27,11 @@ func TestLegacyDrops(t *testing.T) {
 		"a rule for all packets": {docker + "iptables-legacy -A FORWARD -j ACCEPT", passed},
 	} {
 		t.Run(name, func(t *testing.T) {
-			newSpace(t).run("", "sh", "-ec", c.script)
-			got, err := legacyDrops(Devices{Bridges: []string{"nn-pods"}, Tunnels: []string{"nv-pods"},
+			s := newSpace(t)
+			s.run("", "sh", "-ec", c.script)
+			got, err := s.kernel().forwardDrops(Devices{Bridges: []string{"nn-pods"}, Tunnels: []string{"nv-pods"},
 				Ranges: []netip.Prefix{pfx("10.244.0.0/16")}})
-			if err != nil || got != (c.want == dropped) {
+			if err != nil || (len(got) > 0) != (c.want == dropped) {
 				t.Errorf("drops: %v, %v; want packets to be %s", got, err, c.want)
 			}
 		})

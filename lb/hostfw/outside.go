@@ -1,12 +1,14 @@
 package hostfw
 
 import (
+	"encoding/binary"
 	"net/netip"
 	"slices"
 
-	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"github.com/google/nftables/xt"
+
+	"nodenet/lb/nft"
 )
 
 // A client outside asks a node port or an external address, and the backend is outside our networks too: a machine of
@@ -43,24 +45,15 @@ func outsideRules(backends []netip.Addr) (out []passRule) {
 	return out
 }
 
-// asksTranslated reports whether an expression looks for connections with a translated destination.
-func asksTranslated(e expr.Any) bool {
-	switch e := e.(type) {
-	case *expr.Ct:
-		return e.Key == expr.CtKeySTATUS
-	case *expr.Match:
-		info, ok := e.Info.(*xt.ConntrackMtinfo3)
-		return ok && info.StateMask&xtDNAT != 0
-	}
-	return false
-}
-
-// passesOutside reports whether a rule looks like one for a backend: it names its address, or accepts translated
-// connections, or packets that leave by the device that they came from.
-func passesOutside(r *nftables.Rule, backend netip.Addr) bool {
-	if m := parseMatch(r.Exprs); m.network.IsValid() {
-		return m.network.Contains(backend)
-	}
-	m := parsePass(r.Exprs)
-	return m.translated || m.within != "" && patternOf(m.within) == ""
+// admitsOutside reports whether a chain has a rule for a backend: for its address, for translated connections, or for
+// packets that leave by the device that they came from.
+func (c *chain) admitsOutside(backend netip.Addr) bool {
+	v := nft.VersionOf(backend)
+	p := newSample(v, nft.TCP, sources[v], dests[v], ctStatus).with(ipProtocol).
+		with(ctStatus, binary.NativeEndian.AppendUint32(nil, statusDNAT)...)
+	return c.admits(p.from(backend).to(backend), p.with(ctStatus).to(backend)) ||
+		slices.ContainsFunc(c.reached(), func(r *rule) bool {
+			m := r.asPass()
+			return r.verdict == expr.VerdictAccept && !m.network.IsValid() && m.within != "" && patternOf(m.within) == ""
+		})
 }

@@ -27,20 +27,17 @@ const (
 var crossing = []nft.Kind{nft.KindIfname, nft.KindIfname}
 
 func trialTable(devices []string) nft.TableSpec {
-	note := func(name string) nft.Chain {
+	note := func(name string, priority int) stage {
 		n := nft.Note{Fields: []nft.Field{nft.Iif, nft.Oif}, Set: name, Seconds: 60}
-		return nft.Chain{Name: name + "-chain", Type: "filter", Hook: "forward", Rules: []nft.Rule{
+		return stage{hook: "forward", priority: priority, rules: []nft.Rule{
 			{nft.MatchState{States: nft.Established | nft.Related}, nft.Accept}, {nft.In("links", nft.Iif), n, nft.Accept},
 			{nft.In("links", nft.Oif), n},
 		}}
 	}
-	offered, passed := note("offered"), note("passed")
-	offered.Priority, passed.Priority = -500, 1 // the newest chain of a priority is the first
-	return nft.TableSpec{Family: "inet", Name: trialName, Owned: true, Chains: []nft.Chain{offered, passed},
-		Sets: []nft.Set{
-			nft.SetOf("links", []nft.Kind{nft.KindIfname}, devices, nft.Key(nil).Ifname),
-			{Name: "offered", Key: crossing, Learned: 1024}, {Name: "passed", Key: crossing, Learned: 1024},
-		}}
+	// The newest chain of a priority is the first.
+	return observer(trialName, []stage{note("offered", -500), note("passed", 1)},
+		nft.SetOf("links", []nft.Kind{nft.KindIfname}, devices, nft.Key(nil).Ifname),
+		nft.Set{Name: "offered", Key: crossing, Learned: 1024}, nft.Set{Name: "passed", Key: crossing, Learned: 1024})
 }
 
 // lost returns the ways on which packets were offered and none passed.

@@ -23,7 +23,7 @@ func LocalCause(local func() overlay.Local) func(port uint16, from netip.Addr) (
 		dev := local().UnderlayDev
 		_, back, err := host.IsLocal(from)
 		if back == link.WireGuardName {
-			if chains, _ := hostfw.DeviceDrops(back, hostfw.Port{Proto: "udp", Number: port}); len(chains) > 0 {
+			if chains, _ := hostfw.DeviceDrops(back, from, hostfw.Port{Proto: "udp", Number: port}); len(chains) > 0 {
 				return fmt.Sprintf("chain %s drops them", chains[0]), chains[0].AllowDevice(back)
 			}
 			return "", ""
