@@ -1,6 +1,11 @@
 package hosts
 
-import "testing"
+import (
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+)
 
 // TestSystemUFW: ufw as installed drops what comes in and what is forwarded.
 func TestSystemUFW(t *testing.T) {
@@ -12,6 +17,21 @@ func TestSystemUFW(t *testing.T) {
 			h.guardsHost()
 		},
 		then: []func(*hosts){func(h *hosts) { h.each("ufw reload") }, restartNodenet},
+	})
+}
+
+// TestSystemUFWOfTheManual: its rules open all ports, and do not hide that forwarded packets are dropped.
+func TestSystemUFWOfTheManual(t *testing.T) {
+	page, err := os.ReadFile("../../docs/install.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	rules := strings.Join(regexp.MustCompile(`(?m)^ufw .*`).FindAllString(string(page), -1), "; ")
+	cross(t, setup{
+		debian:   true,
+		networks: []string{vxlan},
+		cause:    `chain ip6? filter FORWARD`,
+		start:    func(h *hosts) { h.each(rules + "; ufw --force enable") },
 	})
 }
 
