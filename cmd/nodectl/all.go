@@ -36,7 +36,7 @@ func (c *cli) doctorAll(doctor *cobra.Command) *cobra.Command {
 		func(ctx context.Context, d *api.Client, _ []string) ([]api.NodeChecks, error) {
 			list, err := d.DoctorAll(ctx)
 			if slices.ContainsFunc(list, func(n api.NodeChecks) bool {
-				return n.Error != "" && n.Drained == 0 || slices.ContainsFunc(n.Checks, failed)
+				return n.Error != "" || slices.ContainsFunc(n.Checks, failed)
 			}) {
 				err = statusError(exitError)
 			}
@@ -125,9 +125,6 @@ func firstOf(checks []api.Check) string {
 func noAnswer(n *api.Asked) string {
 	if n.Code == api.CodeOlderNode {
 		return "unknown"
-	}
-	if n.Drained != 0 {
-		return findings.NodeDrained.Severity
 	}
 	return "FAIL"
 }

@@ -156,7 +156,7 @@ func TestOneWayOut(t *testing.T) {
 	}
 	for pattern, allowed := range map[string][]string{
 		`os\.Std(out|err)|fmt\.Print`: {"main.go"},
-		`\bc\.raw(Err)?\b`:            {"root.go", "capture.go", "device.go", "dnstop.go", "lab.go", "remote.go"},
+		`\bc\.raw(Err)?\b`:            {"root.go", "capture.go", "device.go", "dnstop.go", "lab.go", "remote.go", "viewport.go"},
 		`\bcolumns\(|tabwriter\.`:     {"print.go"},
 	} {
 		for _, file := range files {

@@ -34,9 +34,21 @@ func printAnswer[T any](c *cli, v T, table func(io.Writer, T)) error {
 	if c.output == "json" {
 		return printJSON(c.out, v)
 	}
+	return columns(c.out, func(w io.Writer) { table(w, printable(c, v)) })
+}
+
+// printable returns a response as a table gets it: without secrets, and with escaped strings.
+func printable[T any](c *cli, v T) T {
 	v = shown(c, v)
 	escapeStrings(reflect.ValueOf(&v).Elem())
-	return columns(c.out, func(w io.Writer) { table(w, v) })
+	return v
+}
+
+// tableLines returns the aligned lines of a table.
+func tableLines(table func(io.Writer)) []string {
+	var b strings.Builder
+	_ = columns(&b, table) // a Builder does not fail
+	return strings.FieldsFunc(b.String(), func(r rune) bool { return r == '\n' })
 }
 
 // printJSON writes an object, or a list of objects, each with its apiVersion.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"io"
-	"reflect"
 	"slices"
 	"time"
 
@@ -66,11 +65,9 @@ func (form statusForm[T]) run(ctx context.Context, c *cli, f statusFlags) error 
 	if err != nil {
 		return err
 	}
-	if port := viewportOf(c.raw); port != nil && c.output != "json" && !f.full {
-		v = shown(c, v)
-		escapeStrings(reflect.ValueOf(&v).Elem())
-		form.fitted(port, v, time.Now())
-		_, err = io.WriteString(c.raw, port.String())
+	if port := c.viewport(); port != nil && !f.full {
+		form.fitted(port, printable(c, v), time.Now())
+		err = c.printViewport(port)
 	} else {
 		err = printAnswer(c, v, dated(form.piped))
 	}

@@ -10,24 +10,29 @@ import (
 	"golang.org/x/term"
 )
 
-// viewport collects the lines of one screen, and drops what does not fit.
+// viewport collects the lines of one screen, and drops what does not fit. Its colours are the only escape codes.
 type viewport struct {
 	width, height int
 	colour        bool
 	lines         []string
 }
 
-// viewportOf returns nil unless w is a terminal. One row stays free for the prompt.
-func viewportOf(w io.Writer) *viewport {
-	f, ok := w.(*os.File)
-	if !ok || !isTerminal(w) {
+// viewport returns nil unless tables go to a terminal. One row stays free for the prompt.
+func (c *cli) viewport() *viewport {
+	f, ok := c.raw.(*os.File)
+	if !ok || !isTerminal(f) || c.output == "json" {
 		return nil
 	}
 	width, height, err := term.GetSize(int(f.Fd()))
 	if err != nil || width == 0 || height == 0 { // a serial console has no size
 		width, height = 80, 24
 	}
-	return &viewport{width: width, height: max(height-1, 1), colour: hasColour(w)}
+	return &viewport{width: width, height: max(height-1, 1), colour: hasColour(f)}
+}
+
+func (c *cli) printViewport(v *viewport) error {
+	_, err := io.WriteString(c.raw, v.String())
+	return err
 }
 
 func hasColour(w io.Writer) bool {
@@ -38,7 +43,7 @@ func (v *viewport) free() int { return v.height - len(v.lines) }
 
 func (v *viewport) add(lines ...string) {
 	for _, line := range lines[:min(len(lines), v.free())] {
-		if fitting(line, v.width) < len(line) {
+		if line = escape(line, ""); fitting(line, v.width) < len(line) {
 			line = line[:fitting(line, v.width-1)] + "…"
 		}
 		v.lines = append(v.lines, line)
@@ -58,7 +63,7 @@ func (v *viewport) addCut(lines []string, n int, command string) {
 // fitting returns how many bytes of s fit into a width. Characters that may be wide count twice.
 func fitting(s string, width int) int {
 	for i, r := range s {
-		if width--; r >= 0x1100 {
+		if width--; r >= 0x1100 && (r < 0x2000 || r >= 0x2300) { // punctuation and arrows are narrow
 			width--
 		}
 		if width < 0 {
@@ -101,11 +106,4 @@ func (v *viewport) String() string {
 		b.WriteString(line + "\n")
 	}
 	return b.String()
-}
-
-// tableLines returns the aligned lines of a table.
-func tableLines(table func(io.Writer)) []string {
-	var b strings.Builder
-	_ = columns(&b, table) // a Builder does not fail
-	return strings.FieldsFunc(b.String(), func(r rune) bool { return r == '\n' })
 }

@@ -5,6 +5,7 @@ import (
 	"os"
 	"regexp"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -49,5 +50,18 @@ func TestProblemSeriesAreBounded(t *testing.T) {
 	got := problemSeries(problems)
 	if len(got) != 12 || got[[3]string{"down", "fail", ""}] != 4990 || got[[3]string{"odd", "warn", "a?"}] != 1 {
 		t.Errorf("series: %v", got)
+	}
+}
+
+func TestAStuckPartIsAProblem(t *testing.T) {
+	var p parts
+	for minute, step := range []struct {
+		applied  uint64
+		problems int
+	}{{1, 0}, {2, 0}, {2, 1}, {9, 0}, {9, 0}} {
+		list := []health.Report{{Name: "lb", Desired: 9, Applied: step.applied}}
+		if p.noteLag(list, time.Unix(int64(minute)*60, 0)); len(list[0].Problems) != step.problems {
+			t.Errorf("minute %d: %+v", minute, list[0])
+		}
 	}
 }

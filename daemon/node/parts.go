@@ -3,11 +3,13 @@ package node
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"log/slog"
 	"math"
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"nodenet/api"
 	"nodenet/gossip"
@@ -26,6 +28,13 @@ type parts struct {
 
 	mu     sync.Mutex
 	byName map[string]*supervise.Part
+	behind map[string]progress // of the parts that have not applied the newest revision
+}
+
+// progress is since when a part has been behind at one revision.
+type progress struct {
+	applied uint64
+	since   time.Time
 }
 
 // of returns the part with a name, a new one at the first call.
@@ -112,7 +121,33 @@ func (p *parts) reports(v *state.View) (lines []health.Report) {
 			lines = append(lines, s)
 		}
 	}
+	p.noteLag(lines, time.Now())
 	return p.troubles(lines, v.Rev)
+}
+
+var lagging = health.Warning("lagging")
+
+// noteLag gives a problem to each part that is behind without an error, and has applied nothing for a minute.
+func (p *parts) noteLag(list []health.Report, now time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	behind := map[string]progress{}
+	for i := range list {
+		r := &list[i]
+		if r.Applied >= r.Desired || r.Starting || r.Failed() {
+			continue
+		}
+		last, known := p.behind[r.Name]
+		if !known || last.applied != r.Applied {
+			last = progress{r.Applied, now}
+		}
+		behind[r.Name] = last
+		if now.Sub(last.since) >= time.Minute {
+			r.Add(lagging, "", fmt.Sprintf("%s has been at revision %d for over a minute, so later changes are not in force",
+				r.Name, r.Applied), "check the load and `journalctl -u nodenet`; restarting the daemon drops no packet")
+		}
+	}
+	p.behind = behind
 }
 
 const fixPanic = "please report it with the stack in the daemon's log; if it comes back, restart the daemon"

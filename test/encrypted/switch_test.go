@@ -168,7 +168,7 @@ func TestSwitch(t *testing.T) {
 	flowing("on", "1370")
 	works()
 	s.Until("node1", "nodectl status", `3 alive, encrypted`, `^node2 +alive .* vxlan, direct +1370 `, `^node3 +alive .*, relayed `,
-		`^unencrypted +ok +WARNING: traffic of far goes unencrypted to public addresses: 203\.0\.113\.10$`)
+		`^unencrypted +warn +WARNING: traffic of far goes unencrypted to public addresses: 203\.0\.113\.10$`)
 	s.Want(s.Run("node1", "nodectl peers"), `^node2 .* direct$`)
 	s.Until("node1", "nodectl explain web.default", `^encryption +ok +direct to 192\.168\.1\.12:7947`, `^wireguard +ok .* dev nw-cluster`)
 	s.Want(s.Run("node1", "nodectl routes"), `^routed +10\.245\.2\.0/24 +node2 +alive +vxlan .* encrypted$`)

@@ -58,7 +58,8 @@ type cluster struct {
 	disks      map[int]string // the state directories
 	former     []string       // the IDs of replaced nodes
 	step       int
-	serial     int // for the names of workloads
+	serial     int  // for the names of workloads
+	disturbed  bool // a round has begun
 
 	mu        sync.Mutex // for writing the following, and for reading them beside the test's goroutine
 	workloads []*workload

@@ -85,6 +85,7 @@ func (c *cluster) runRound(number int, f fault) {
 	r.victim, r.other = order[0]+1, order[1]+1
 	c.note("round %d: %s, node%d", number, f.name, r.victim)
 	first := len(c.history)
+	c.disturbed = true
 	f.run(r)
 	for _, command := range f.commands {
 		ran := func(e entry) bool { return strings.HasPrefix(e.text, "nodectl "+command) }

@@ -58,6 +58,7 @@ func (r round) awaitDeath() {
 	for _, node := range r.nodes {
 		if node != r.victim {
 			r.eventually(patience, func() error { return r.sees(node, r.victim) })
+			r.reports(node, "peer-down")
 		}
 	}
 }
@@ -130,6 +131,7 @@ func (r round) longPartition() {
 	side := []int{r.victim}
 	r.cut(side, false)
 	r.awaitDeath()
+	r.reports(r.victim, "no-peers", "majority-lost")
 	r.operate(pairs, conditions{cutOff: side, degraded: true})
 	if !r.lastRelease {
 		r.perform(conditions{}, operation{node: r.victim, cmdline: "nodectl wait --for majority --timeout 500ms",
@@ -164,6 +166,7 @@ func (r round) fullDisk() {
 	r.File("ballast", text)
 	r.perform(conditions{}, ballast)
 	r.operate(pairs, conditions{degraded: true})
+	r.reports(r.victim, "disk-failed")
 	r.kill()
 	makeRoom()
 	r.start()

@@ -53,6 +53,7 @@ func runSeed(t *testing.T, seed uint64) {
 	c.generators = matching(t, generators, *onlyOps, func(g generator) string { return g.command })
 	before := c.baseline()
 	c.furnish()
+	c.breakTraffic()
 	order := rand.New(rand.NewPCG(seed, 0)).Perm(len(deck))
 	for i := range cmp.Or(*rounds, len(deck)) {
 		c.runRound(i+1, deck[order[i%len(deck)]])

@@ -26,6 +26,7 @@ func (c *cluster) verify() {
 		return
 	}
 	c.eventually(patience, c.checkTraffic)
+	c.eventually(patience, c.checkHealthy)
 	c.mu.Lock()
 	breach := c.breach
 	c.mu.Unlock()

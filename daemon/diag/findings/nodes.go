@@ -14,7 +14,7 @@ var (
 	peerDown     = health.Failure("peer-down", "address-missing", "firewall-output")
 	peerFlapping = health.Warning("peer-flapping")
 	peerClock    = health.Warning("peer-clock", "clock-wrong")
-	// NodeDrained also covers a drained node that is down, which is expected.
+	// NodeDrained reminds the operator to undo a drain.
 	NodeDrained = health.Warning("node-drained")
 )
 
@@ -26,16 +26,13 @@ func Nodes(nodes []api.Peer, ports string, now time.Time) health.Report {
 		text := p.Name + " is " + p.State
 		switch down := now.Sub(p.Since.Go()); {
 		case p.State == "left" || p.State == "forgotten":
-		case p.Drained != 0:
-			if text += ", drained"; p.State == alive {
-				text = p.Name + " is drained"
-			}
-			r.Add(NodeDrained, p.Name, text, "after the maintenance, run `nodectl node drain "+p.Name+" --undo`")
 		case p.State == "dead" && p.Since != 0 && down >= 24*time.Hour:
 			r.Add(peerDown, p.Name, fmt.Sprintf("%s for %d h: its routes and addresses stay", text, int(down.Hours())),
 				"bring it back; if it is gone for good, `nodectl node forget "+p.Name+"` takes its addresses over")
 		case p.State != alive:
 			r.Add(peerDown, p.Name, text, "check `systemctl status nodenet` and the load there, and that "+ports)
+		case p.Drained != 0:
+			r.Add(NodeDrained, p.Name, p.Name+" is drained", "after the maintenance, run `nodectl node drain "+p.Name+" --undo`")
 		case p.Flapping > 0:
 			r.Add(peerFlapping, p.Name, fmt.Sprintf("%s is flapping: services use it again in %s", p.Name, p.Flapping),
 				"it failed and returned repeatedly: check its log, its load and its network")
