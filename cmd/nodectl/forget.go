@@ -36,8 +36,8 @@ still has the cluster's secret, so run 'nodectl secret rotate' afterwards.`,
 	cmd.Flags().BoolVar(&q.Evict, "evict", false, "shut the node out first, even while it runs")
 	duration(cmd, &q.Quarantine, "quarantine", time.Second, 365*24*time.Hour,
 		"how long its ranges stay unused (default 10m, or its DHCP lease time if longer)")
-	return group(&cobra.Command{Use: "node", Short: "Drain nodes, remove those that are gone, and shut nodes out"},
-		c.nodeDrainCmd(),
+	return group(&cobra.Command{Use: "node", Short: "List and drain nodes, remove those that are gone, and shut nodes out"},
+		c.nodeListCmd(), c.nodeDrainCmd(),
 		show(c, "evicted", "List the nodes that were shut out", api.PathEvicted, func(w io.Writer, list []api.Evicted) {
 			row(w, "NODE", "ID", "EVICTED BY", "AT")
 			for _, e := range list {

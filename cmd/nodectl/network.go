@@ -15,7 +15,7 @@ import (
 
 func (c *cli) networkCmd() *cobra.Command {
 	return group(&cobra.Command{Use: "network", Aliases: []string{"net"}, Short: "Networks of the whole cluster"},
-		c.networkAddCmd(),
+		c.networkAddCmd(), c.networkShowCmd(),
 		remove(c, "rm NETWORK", "Remove a network that was added with a command or by a container runtime", api.PathNetworks,
 			func(args []string) (string, error) { return args[0], nil }),
 		show(c, "ls", "List the networks of this node", api.PathNetworks, networksTable))

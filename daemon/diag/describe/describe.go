@@ -80,6 +80,14 @@ func WhyNotReady(s *api.Service) string {
 	return strings.Join(out, "; ")
 }
 
+// Members returns the nodes of the cluster, beginning with that of the status.
+func Members(st *api.Status) []api.Peer {
+	self := api.Peer{Name: st.Node, ID: st.NodeID, State: "alive", Address: st.Advertise, Version: st.Version,
+		Drained: st.Drained}
+	return slices.DeleteFunc(append([]api.Peer{self}, st.Peers...),
+		func(p api.Peer) bool { return p.State == "left" || p.State == "forgotten" })
+}
+
 // PeerNote is what is out of the ordinary about a peer.
 func PeerNote(p *api.Peer) string {
 	var notes []string

@@ -32,7 +32,7 @@ func Commands(snapshot, policies string) map[string]string {
 		"policy add": "-f " + policies, "policy rm": "text.text", "policy ls": "", "policy show": "text.text",
 		"policy test": "--from a --to b:80",
 		"name add":    "a.example " + Addr, "name rm": "a.example", "name ls": "",
-		"network add": "apps", "network rm": "apps", "network ls": "",
+		"network add": "apps", "network rm": "apps", "network ls": "", "network show": "text", "node ls": "",
 		"apply": "-f " + policies, "diff": "-f " + policies, "export": "",
 		"device add": "laptop", "device rm": "laptop", "device ls": "",
 		"node forget": "node2", "node evicted": "", "node readmit": "node2", "node drain": "node2 --detach",
