@@ -117,7 +117,7 @@ func (n *Node) list() []part {
 		{name: "events", run: n.events.Run, handlers: n.events.Handlers},
 		{name: "events on disk", run: n.events.RunFile},
 		{name: "events to keepers", run: n.events.RunPush},
-		{name: "traffic", handlers: n.traffic.Handlers},
+		{name: "traffic", run: n.traffic.Run, handlers: n.traffic.Handlers},
 		{name: "memory", run: runTrim},
 		{name: "notify", run: n.runNotify},
 	}

@@ -27,7 +27,7 @@ func (n *Node) openMonitoring(reg *prometheus.Registry) {
 				return findings.OfCluster(p.Part) || p.Part == "paths" || p.Part == events.CutLine
 			})
 		}})
-	n.traffic = &traffic.Traffic{Env: n.Env, Read: n.lb.Traffic}
+	n.traffic = &traffic.Traffic{Env: n.Env, Read: n.lb.Traffic, Sources: n.historySources()}
 	reg.MustRegister(statusMetrics{n})
 }
 

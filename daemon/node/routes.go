@@ -150,6 +150,8 @@ func (n *Node) sections() []section {
 			post(api.PathAdmin, "Weight or drain a backend", control.Post(n.services.Administer)),
 			get(api.PathTraffic+"?all=true", "Connections and packets of each service",
 				guard("list the counters", control.Query(n.traffic.Show)), forwarded),
+			get(api.PathHistory, "The last hour of all nodes by minute, with requests and errors of each route",
+				guard("ask all nodes", control.Get(n.traffic.History))),
 			get(api.PathPublishes, "List the published ports", control.Get(n.ports.List), forwarded),
 			post(api.PathPublishes, "Publish a port", control.Post(n.ports.Add)),
 			del(api.PathPublishes+"?key=KEY", "Close a published port", control.Delete(n.ports.Remove)),

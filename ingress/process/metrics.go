@@ -17,19 +17,48 @@ func (collector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
 func (c collector) Collect(to chan<- prometheus.Metric) {
-	var all families
-	if s, outside := c.attached(); !outside {
-		all, _ = c.metrics.Gather()
-	} else if s != nil {
-		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
-		defer cancel()
-		all, _ = call[families](ctx, s.wire, callMetrics, nothing{}, nil)
-		// One invalid metric would make the whole scrape fail.
-		check := prometheus.NewRegistry()
-		check.MustRegister(all)
-		all, _ = check.Gather()
-	}
+	all, _ := c.gather()
 	all.Collect(to)
+}
+
+// gather returns false while the process does not respond.
+func (e *Entry) gather() (families, bool) {
+	s, outside := e.attached()
+	if !outside {
+		all, err := e.metrics.Gather()
+		// Until the first pass, a process that outlived the last daemon may have the counters.
+		return all, err == nil && (len(all) > 0 || e.loop.Status().Applied > 0)
+	}
+	if s == nil {
+		return nil, false
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+	defer cancel()
+	all, err := call[families](ctx, s.wire, callMetrics, nothing{}, nil)
+	// One invalid metric would make the whole scrape fail.
+	check := prometheus.NewRegistry()
+	check.MustRegister(all)
+	all, _ = check.Gather()
+	return all, err == nil
+}
+
+// EachCount passes on the number of requests of each route and status class, such as 5xx. It returns false if they are
+// not known. It reads the metrics, which the process of an older release has too.
+func (e *Entry) EachCount(f func(route, class string, n uint64)) bool {
+	all, ok := e.gather()
+	for _, family := range all {
+		if family.GetName() != "nodenet_ingress_requests_total" {
+			continue
+		}
+		for _, m := range family.GetMetric() {
+			labels := map[string]string{}
+			for _, l := range m.GetLabel() {
+				labels[l.GetName()] = l.GetValue()
+			}
+			f(labels["route"], labels["status"], uint64(m.GetCounter().GetValue()))
+		}
+	}
+	return ok
 }
 
 // families are gathered metrics, as a prometheus.Collector.

@@ -1,4 +1,4 @@
-// Package traffic adds up what the balancers of all nodes have counted for each service.
+// Package traffic adds up what the balancers of all nodes have counted for each service, and keeps the last hour.
 package traffic
 
 import (
@@ -26,7 +26,12 @@ const (
 // Traffic answers questions about the counters. It is safe for concurrent use.
 type Traffic struct {
 	controller.Env
-	Read func() ([]api.ServiceTraffic, error) // this node's
+	Read    func() ([]api.ServiceTraffic, error) // this node's
+	Sources []*Source                            // of the history
+
+	mu    sync.Mutex // also for the state of Sources
+	hour  hour
+	began time.Time
 }
 
 // Handlers answer the other nodes.
@@ -34,6 +39,9 @@ func (t *Traffic) Handlers() map[string]controller.Handler {
 	return map[string]controller.Handler{
 		method: controller.Handle(func(context.Context, state.NodeID, api.Empty) ([]api.ServiceTraffic, error) {
 			return t.Read()
+		}),
+		historyMethod: controller.Handle(func(context.Context, state.NodeID, api.Empty) (api.History, error) {
+			return t.ownHistory(), nil
 		}),
 	}
 }
@@ -58,10 +66,19 @@ func (t *Traffic) Show(ctx context.Context, q url.Values) (*api.Traffic, error) 
 		return nil, err
 	}
 	add(own)
-	v := t.Store.Snapshot().View()
+	if all {
+		out.Missing = askOthers(ctx, t, t.Store.Snapshot().View(), method, add)
+	}
+	out.Services = slices.AppendSeq([]api.ServiceTraffic{}, maps.Values(sums))
+	slices.SortFunc(out.Services, func(a, b api.ServiceTraffic) int { return cmp.Compare(a.Service, b.Service) })
+	return out, nil
+}
+
+// askOthers passes the response of each live node to add, one at a time. It returns the nodes that gave none.
+func askOthers[A any](ctx context.Context, t *Traffic, v *state.View, method string, add func(A)) (missing []string) {
 	var others []state.NodeID
 	for i := range v.Nodes {
-		if n := &v.Nodes[i]; all && !n.Self && n.State.Living() {
+		if n := &v.Nodes[i]; !n.Self && n.State.Living() {
 			others = append(others, n.ID)
 		}
 	}
@@ -69,17 +86,15 @@ func (t *Traffic) Show(ctx context.Context, q url.Values) (*api.Traffic, error) 
 	defer cancel()
 	var mu sync.Mutex
 	t.Each(ctx, others, func(ctx context.Context, id state.NodeID) {
-		list, err := controller.Ask[[]api.ServiceTraffic](ctx, t.Peers, id, method, askTimeout, api.Empty{})
+		a, err := controller.Ask[A](ctx, t.Peers, id, method, askTimeout, api.Empty{})
 		mu.Lock()
 		defer mu.Unlock()
 		if err != nil {
-			out.Missing = append(out.Missing, v.NodeName(id))
+			missing = append(missing, v.NodeName(id))
 			return
 		}
-		add(list)
+		add(a)
 	})
-	slices.Sort(out.Missing)
-	out.Services = slices.AppendSeq([]api.ServiceTraffic{}, maps.Values(sums))
-	slices.SortFunc(out.Services, func(a, b api.ServiceTraffic) int { return cmp.Compare(a.Service, b.Service) })
-	return out, nil
+	slices.Sort(missing)
+	return missing
 }

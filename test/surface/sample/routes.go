@@ -95,6 +95,7 @@ func Routes() map[string]Route {
 		"POST /v1/leave":           post[api.Empty, api.Empty](),
 		"GET /v1/events":           get[api.Events](),
 		"GET /v1/traffic":          get[api.Traffic](),
+		"GET /v1/traffic/history":  get[api.History](),
 		"GET /v1/peers":            get[[]api.Peer](),
 		"GET /v1/wait":             get[api.Progress](),
 		"GET /v1/secret":           get[api.Rotation](),
