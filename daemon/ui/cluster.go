@@ -36,6 +36,7 @@ type cluster struct {
 	dns          *source[api.DNSTop]
 	events       *source[api.Events]
 	traffic      *source[rates]
+	history      *source[history]
 
 	mu     sync.Mutex
 	others map[string]*source[api.Status] // by the name of the node
@@ -43,7 +44,7 @@ type cluster struct {
 
 func newCluster(ctx context.Context, o Options) *cluster {
 	d := o.Client
-	return &cluster{
+	c := &cluster{
 		Options: o, ctx: ctx, others: map[string]*source[api.Status]{},
 		status:       atPath[api.Status](ctx, d, api.PathStatus),
 		endpoints:    atPath[[]api.Endpoint](ctx, d, api.PathEndpoints),
@@ -64,6 +65,8 @@ func newCluster(ctx context.Context, o Options) *cluster {
 		}),
 		traffic: newSource(ctx, func(r rates) time.Duration { return pauseFor(r.Nodes) }, askRates(d)),
 	}
+	c.history = newSource(ctx, func(h history) time.Duration { return 2 * pauseFor(h.Nodes) }, c.askHistory)
+	return c
 }
 
 func atPath[T any](ctx context.Context, d *api.Client, path string) *source[T] {

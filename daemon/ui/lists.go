@@ -14,6 +14,8 @@ type look struct {
 	*cluster
 	ctx context.Context
 	st  *api.Status
+
+	registry func() *registry
 }
 
 // A list is one kind of row. It has a page of its own, and the search covers it.

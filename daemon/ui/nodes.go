@@ -7,7 +7,6 @@ import (
 
 	"nodenet/api"
 	"nodenet/daemon/diag/describe"
-	"nodenet/spec/word"
 )
 
 const alive = "alive"
@@ -19,31 +18,20 @@ var nodeList = list{
 
 // membersOf returns the nodes of the cluster: that of the status, then the others by name.
 func membersOf(st *api.Status) []api.Peer {
-	all := make([]api.Peer, 1, len(st.Peers)+1)
-	all[0] = api.Peer{Name: st.Node, ID: st.NodeID, State: alive, Address: st.Advertise, Version: st.Version,
-		Drained: st.Drained}
-	for _, p := range st.Peers {
-		if p.State != "left" && p.State != "forgotten" {
-			all = append(all, p)
-		}
-	}
+	all := describe.Members(st)
 	slices.SortFunc(all[1:], func(a, b api.Peer) int { return compareNames(a.Name, b.Name) })
 	return all
 }
 
 // nodeState returns how a node is, in a word or two.
-func nodeState(p *api.Peer) (string, level) {
+func nodeState(p *api.Peer) string {
 	switch {
-	case p.Drained != 0 && p.State == alive:
-		return "drained", warning
-	case p.Drained != 0:
-		return p.State + ", drained", warning // it is expected to be off
+	case p.Drained == 0:
+		return p.State
 	case p.State == alive:
-		return alive, well
-	case p.State == "dead":
-		return p.State, failing
+		return "drained"
 	}
-	return p.State, warning
+	return p.State + ", drained"
 }
 
 // workloadsByNode is nil while they are not known.
@@ -60,9 +48,9 @@ func (l *look) workloadsByNode() map[string]int {
 }
 
 func (l *look) nodeRows() (rows []row, _ error) {
-	workloads, reported := l.workloadsByNode(), l.reported()
+	workloads := l.workloadsByNode()
 	for i, p := range membersOf(l.st) {
-		state, lv := nodeState(&p)
+		state, lv := nodeState(&p), l.memberLevel(&p)
 		w, hosted := wayOf(l.st.Node, &p), cell{}
 		if i == 0 {
 			w = way{how: "this node", Level: well}
@@ -76,29 +64,13 @@ func (l *look) nodeRows() (rows []row, _ error) {
 				w.lossCell(), hosted, {Style: "prose"}}}
 		if p.State == alive {
 			p.Drained = 0 // the state says so already
-			r.Cells[7].Text = sentences(describe.PeerNote(&p), word.List(reported[p.Name], 1))
-			if w.Level != unknown {
-				r.Level = worse(r.Level, w.Level)
-			}
-			if len(reported[p.Name]) > 0 {
-				r.Level = failing
-			}
+			own := l.registry().on[p.Name]
+			r.Cells[7].Text = sentences(describe.PeerNote(&p), firstText(own))
+			r.Level = worse(lv, severity(slices.Concat(own, l.about("paths", p.Name))))
 		}
 		rows = append(rows, r)
 	}
 	return rows, nil
-}
-
-// reported returns the problems that the other nodes have found on themselves, by node.
-func (l *look) reported() map[string][]string {
-	all, _ := l.summaries.peek() // the first screen names the error
-	out := map[string][]string{}
-	for _, n := range all {
-		if n.Summary != nil && n.Node != l.st.Node {
-			out[n.Node] = n.Summary.Problems
-		}
-	}
-	return out
 }
 
 // statusAt returns a node's own status.

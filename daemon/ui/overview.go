@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"nodenet/api"
+	"nodenet/daemon/diag/findings"
 	"nodenet/spec/word"
 )
 
@@ -21,6 +22,7 @@ type verdict struct {
 
 func (l *look) overview(p *page, problems []problem, unchecked []string, focus string) {
 	p.Title, p.Verdict, p.Tiles, p.Map = "Overview", l.verdict(problems, unchecked), l.figures(), l.nodeMap(focus)
+	p.Hour, p.Note = l.hourTiles(), l.historyNote()
 	if p.Down != "" {
 		p.Verdict = &verdict{Level: unknown, Title: "The state is not known", Summary: "The daemon does not answer."}
 	}
@@ -66,14 +68,15 @@ func (l *look) verdict(problems []problem, unchecked []string) *verdict {
 
 func (l *look) figures() []tile {
 	members := membersOf(l.st)
-	nodes := tile{Label: "Nodes", Value: grouped(len(members)), Note: "all alive", View: nodeList.name}
+	nodes := tile{Label: "Nodes", Value: grouped(len(members)), Note: "all alive", View: nodeList.name,
+		Level: l.partLevel(findings.PartPeers)}
 	if l.st.Encryption == api.EncryptionOn {
 		nodes.Note += ", encrypted"
 	}
 	if n := tally(members, func(p *api.Peer) bool { return p.State != alive }); n > 0 {
-		nodes.Note, nodes.Level = grouped(n)+" not alive", failing
+		nodes.Note = grouped(n) + " not alive"
 	} else if n := tally(members, func(p *api.Peer) bool { return p.Drained != 0 }); n > 0 {
-		nodes.Note, nodes.Level = grouped(n)+" drained", warning
+		nodes.Note = grouped(n) + " drained"
 	}
 
 	ready, total := 0, 0
@@ -81,10 +84,7 @@ func (l *look) figures() []tile {
 		ready, total = ready+l.st.Services[i].Ready, total+l.st.Services[i].Total
 	}
 	services := tile{Label: "Services", Value: grouped(len(l.st.Services)), View: serviceList.name,
-		Note: grouped(ready) + " of " + grouped(total) + " backends ready"}
-	if ready < total {
-		services.Level = warning
-	}
+		Note: grouped(ready) + " of " + grouped(total) + " backends ready", Level: l.partLevel(findings.PartServices)}
 
 	workloads := tile{Label: "Workloads", Value: "–", Note: "in " + word.Count(len(l.st.Networks), "network"),
 		View: workloadList.name}
@@ -94,11 +94,11 @@ func (l *look) figures() []tile {
 
 	web := tile{Label: "Web routes", Value: "–", View: routeList.name}
 	if all, err := l.routes.peek(); err == nil {
-		n := tally(all, func(r *api.IngressRoute) bool { return r.Redirect == "" && r.Ready == 0 })
+		n := tally(all, func(r *api.IngressRoute) bool { return severity(l.routeProblems(r)) == failing })
 		if web.Value = grouped(len(all)); n > 0 {
-			web.Note, web.Level = grouped(n)+" without a backend", failing
+			web.Note, web.Level = grouped(n)+" failing", failing
 		} else if len(all) > 0 {
-			web.Note = "all have a backend"
+			web.Note = "none failing"
 		}
 	}
 	return []tile{nodes, services, workloads, web, l.trafficTile()}

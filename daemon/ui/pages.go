@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 )
 
@@ -31,6 +32,7 @@ type page struct {
 	Verdict *verdict `json:"verdict,omitempty"`
 	Error   string   `json:"error,omitempty"`
 	Tiles   []tile   `json:"tiles,omitempty"`
+	Hour    []tile   `json:"hour,omitempty"`
 	Map     *nodeMap `json:"map,omitempty"`
 	Tables  []table  `json:"tables,omitempty"`
 	Note    string   `json:"note,omitempty"`
@@ -50,6 +52,7 @@ type tile struct {
 	Note  string `json:"note"`
 	Level level  `json:"level,omitempty"`
 	View  string `json:"view,omitempty"` // that it leads to
+	Graph *graph `json:"graph,omitempty"`
 }
 
 // look returns the newest status. With an error it is the last good one, or empty.
@@ -58,7 +61,9 @@ func (c *cluster) look(ctx context.Context) (*look, error) {
 	if d := c.status.waiting(); err == nil && d > silence {
 		err = fmt.Errorf("the daemon has not answered for %s", d.Round(time.Second))
 	}
-	return &look{c, ctx, &st}, err
+	l := &look{cluster: c, ctx: ctx, st: &st}
+	l.registry = sync.OnceValue(l.readRegistry)
+	return l, err
 }
 
 func (c *cluster) page(ctx context.Context, q url.Values) (*page, error) {
@@ -100,6 +105,7 @@ func (l *look) complete(p *page, focus string) {
 	case serviceList.name:
 		p.Note = l.trafficNote()
 	case routeList.name:
+		p.Note = l.historyNote()
 		p.Tables = append(p.Tables, l.table(certificateList, selection{size: shortRows}, nil))
 	case nameList.name:
 		l.dnsRates(p)

@@ -8,6 +8,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/daemon/diag/describe"
+	"nodenet/daemon/diag/findings"
 )
 
 var serviceList = list{
@@ -17,22 +18,13 @@ var serviceList = list{
 	rows:    (*look).serviceRows, more: (*look).serviceDetail,
 }
 
-func serviceLevel(s *api.Service) level {
-	switch {
-	case s.External != "" || s.Total > 0 && s.Ready == s.Total:
-		return well
-	case s.Ready == 0 && s.Total > 0:
-		return failing
-	}
-	return warning
-}
-
 func (l *look) serviceRows() ([]row, error) {
 	traffic, err := l.traffic.peek() // trafficNote has the error
 	rows := make([]row, len(l.st.Services))
 	for i := range l.st.Services {
 		s := &l.st.Services[i]
-		name, lv := s.FullName(), serviceLevel(s)
+		name := s.FullName()
+		lv := severity(l.about(findings.PartServices, name))
 		var ready, connections, bytes cell
 		if s.External == "" {
 			ready = readiness(s.Ready, s.Total, lv)

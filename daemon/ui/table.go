@@ -42,6 +42,7 @@ type cell struct {
 	Level level    `json:"level,omitempty"`
 	Ref   ref      `json:"ref,omitempty"`
 	Share *float64 `json:"share,omitempty"` // of a bar, 0 to 1
+	Graph *graph   `json:"graph,omitempty"`
 
 	order float64 // sorts before Text does
 }

@@ -136,3 +136,50 @@ func TestRates(t *testing.T) {
 		}
 	}
 }
+
+// TestLevelsFollowTheRegistry: the counts of backends decide nothing, and another node's finding counts.
+func TestLevelsFollowTheRegistry(t *testing.T) {
+	answers := madeUp(3, 2)
+	st := answers[api.PathStatus].(*api.Status)
+	st.Services[0].Ready = 2 // the third is on a drained node
+	down := api.Problem{Code: "service-down", Severity: api.SeverityFail, Part: "services", Subject: "s1.apps"}
+	st.Problems = []api.Problem{down,
+		{Code: "certificate-renewal", Severity: api.SeverityWarn, Part: "certificates", Subject: "a"}}
+	answers[api.PathStatusAll] = []api.NodeSummary{
+		{Asked: api.Asked{Node: "node2"}, Summary: &api.Summary{Problems: []string{"down"}, Findings: []api.Problem{down}}},
+		{Asked: api.Asked{Node: "node3"}, Summary: &api.Summary{Findings: []api.Problem{
+			{Code: "route-failing", Severity: api.SeverityFail, Part: "ingress", Subject: "c"}}}}}
+	route := func(host, service string) api.IngressRoute {
+		return api.IngressRoute{IngressRoute: spec.IngressRoute{Host: host, Service: service}, Ready: 2, Total: 3}
+	}
+	answers[api.PathIngress] = []api.IngressRoute{route("a", "s0.apps"), route("b", "s1.apps"), route("c", "s0.apps")}
+	answers[api.PathCertificates] = []api.Certificate{{Host: "a", Source: "acme", Issuer: "CA", Problem: "not renewed"}}
+	h := handlerFor(t, Options{}, answers)
+	for strings.Contains(pageAt(t, h, "view=overview").Verdict.Summary, "Still checking") {
+		time.Sleep(10 * time.Millisecond)
+	}
+	got := map[ref]level{}
+	for _, view := range []string{"nodes", "services", "web", "certificates"} {
+		for _, r := range pageAt(t, h, "view="+view).Tables[0].Rows {
+			got[r.Ref] = r.Level
+		}
+	}
+	if diff := cmp.Diff(map[ref]level{"nodes/node1": warning, "nodes/node2": well, "nodes/node3": failing,
+		"services/s0.apps": well, "services/s1.apps": failing, "web/a": well, "web/b": failing, "web/c": failing,
+		"certificates/a": warning}, got); diff != "" {
+		t.Error(diff)
+	}
+}
+
+func TestOlderDaemonHasNoHour(t *testing.T) {
+	answers := madeUp(1, 1)
+	delete(answers, api.PathHistory)
+	h := handlerFor(t, Options{}, answers)
+	var p page
+	for end := time.Now().Add(time.Minute); p.Note == "" && time.Now().Before(end); {
+		p = pageAt(t, h, "view=overview")
+	}
+	if len(p.Hour) > 0 || !strings.Contains(p.Note, "older") {
+		t.Errorf("graphs %+v with the note %q", p.Hour, p.Note)
+	}
+}

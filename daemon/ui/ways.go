@@ -56,10 +56,9 @@ func wayOf(from string, p *api.Peer) way {
 	problem := ""
 	switch {
 	case p.State != alive:
-		_, w.Level = nodeState(p)
 		w.how, w.Relayed, w.rtt, w.Label = "", false, 0, []string{"no answer"}
-		if w.Level != failing {
-			w.Level = unknown
+		if p.State == "dead" && p.Drained == 0 {
+			w.Level = failing
 		}
 	case p.Encrypted != nil && p.Encrypted.Kind == api.WayNone:
 		w.Level, w.Label = failing, []string{"no way"}
@@ -100,15 +99,15 @@ func (w *way) lossCell() cell {
 
 // nodeMap returns the map around a node; around this one, if the focus is no member.
 func (l *look) nodeMap(focus string) *nodeMap {
-	members, workloads, reported := membersOf(l.st), l.workloadsByNode(), l.reported()
+	members, workloads, reported := membersOf(l.st), l.workloadsByNode(), l.registry().on
 	chosen := max(0, slices.IndexFunc(members, func(p api.Peer) bool { return p.Name == focus }))
 	m := &nodeMap{Focus: members[chosen].Name, Complete: len(members) <= ringNodes, Note: "round trips between the nodes"}
 	known := map[string]bool{}
 	for _, p := range members {
-		state, lv := nodeState(&p)
+		state, lv := nodeState(&p), l.memberLevel(&p)
 		switch {
 		case p.State == alive && len(reported[p.Name]) > 0:
-			state, lv = word.Count(len(reported[p.Name]), "problem"), failing
+			state, lv = word.Count(len(reported[p.Name]), "problem"), worse(lv, severity(reported[p.Name]))
 		case lv == well && workloads != nil:
 			state = word.Count(workloads[p.Name], "workload")
 		}

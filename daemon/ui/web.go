@@ -10,9 +10,9 @@ import (
 
 var routeList = list{
 	name: "web", title: "Web routes", kind: "Web route", command: "ingress ls",
-	columns: []string{"Route", "Leads to", "Ready", "Open to", "Note"},
+	columns: []string{"Route", "Leads to", "Ready", "Requests, 1 h", "5xx errors, 1 h", "Open to", "Note"},
 	empty:   "There is no web route yet. `nodectl ingress add` makes one.",
-	rows:    func(l *look) ([]row, error) { return rowsOf(l, l.routes, routeRow) },
+	rows:    (*look).routeRows,
 	more: func(l *look, key string, d *detail) {
 		d.explains(l, "route", key)
 		host, _, _ := strings.Cut(key, "/")
@@ -22,15 +22,15 @@ var routeList = list{
 	},
 }
 
-func routeRow(r *api.IngressRoute) row {
-	to, ready, lv := cell{Text: r.To(), Ref: refTo("services", r.Service)}, cell{}, well
-	switch {
-	case r.Redirect != "":
+func (l *look) routeRows() ([]row, error) {
+	hour := l.lastHour()
+	return rowsOf(l, l.routes, func(r *api.IngressRoute) row { return routeRow(r, l.routeProblems(r), hour) })
+}
+
+func routeRow(r *api.IngressRoute, problems []api.Problem, hour *history) row {
+	to, ready, lv := cell{Text: r.To(), Ref: refTo("services", r.Service)}, cell{}, severity(problems)
+	if r.Redirect != "" {
 		to = text("redirect to " + r.Redirect)
-	case r.Problem != "" || r.Ready == 0:
-		lv = failing
-	case r.Ready < r.Total:
-		lv = warning
 	}
 	if r.Total > 0 {
 		ready = readiness(r.Ready, r.Total, lv)
@@ -49,14 +49,16 @@ func routeRow(r *api.IngressRoute) row {
 		limits = append(limits, "login at "+r.ForwardAuth.Route().To())
 	}
 	return row{Ref: refTo("web", r.Key()), Level: lv,
-		Cells: []cell{text(r.Key()), to, ready, prose(cmp.Or(sentences(limits...), "everyone")), prose(r.Problem)}}
+		Cells: []cell{text(r.Key()), to, ready,
+			hour.cell(api.SeriesRequests, r.Key()), hour.cell(api.SeriesErrors, r.Key()),
+			prose(cmp.Or(sentences(limits...), "everyone")), prose(cmp.Or(r.Problem, firstText(problems)))}}
 }
 
 var certificateList = list{
 	name: "certificates", title: "Certificates", kind: "Certificate", command: "ingress ls",
 	columns: []string{"Host name", "From", "Issuer", "Expires", "Note"},
 	empty:   "Each host name of a route gets one.",
-	rows:    func(l *look) ([]row, error) { return rowsOf(l, l.certificates, certificateRow) },
+	rows:    func(l *look) ([]row, error) { return rowsOf(l, l.certificates, l.certificateRow) },
 	more: func(l *look, name string, d *detail) {
 		if c := find(l, l.certificates, func(c *api.Certificate) bool { return certificateName(c) == name }); c != nil {
 			d.explains(l, "route", c.Route)
@@ -67,13 +69,15 @@ var certificateList = list{
 
 func certificateName(c *api.Certificate) string { return cmp.Or(c.Host, "any name") }
 
-func certificateRow(c *api.Certificate) row {
-	lv, note := well, c.Problem
-	switch {
-	case c.Problem != "":
-		lv = failing
-	case c.Issuer == "":
-		lv, note = warning, "this node does not have it yet"
+func (l *look) certificateRow(c *api.Certificate) row {
+	name := c.Host
+	if c.Source == "cluster" {
+		name = "CA"
+	}
+	problems := l.about("certificates", name)
+	lv, note := severity(problems), cmp.Or(c.Problem, firstText(problems))
+	if lv == well && (c.Issuer == "" || c.Problem != "") { // no verdict yet, or an older daemon
+		lv, note = unknown, cmp.Or(note, "this node does not have it yet")
 	}
 	return row{Ref: refTo("certificates", certificateName(c)), Level: lv,
 		Cells: []cell{text(certificateName(c)), prose(c.Source), prose(c.Issuer), when(c.Until), prose(note)}}

@@ -86,10 +86,22 @@ func TestSystemPage(t *testing.T) {
 		return err
 	}
 	s.Run("node1", "nodectl service add web.shop --port 80 --select app=web")
-	s.Run("node1", "nodectl ingress add shop.example.com web.shop")
+	s.Run("node1", "nodectl ingress add shop.example.com web.shop --allow-http")
 	s.Run("node1", "nodectl name add nas.example.com 192.0.2.9")
+	s.Workload(3, "db", "--namespace shop --label app=db")
 	s.File("policy", "policy db.shop {\n select app=db\n deny ingress\n}\n")
 	s.Run("node1", "nodectl policy add -f policy")
+
+	t.Log("requests to two nodes, before the page runs")
+	s.Run("node1", "nodectl service add closed --port 80 --backend "+web1.Addr+":81")
+	s.Run("node1", "nodectl ingress add api.example.com closed --allow-http")
+	s.Run("node1", "nodectl wait --converged --timeout 2m")
+	for _, node := range []int{2, 3} {
+		s.Applied(node)
+		at := " http://" + s.Lab.Node(node).Addr.String()
+		s.Until("outside", "curl -sSf -m 20 -H Host:shop.example.com"+at+"/[1-10]")
+		s.Want(s.Run("outside", "curl -sSi -m 20 -H Host:api.example.com"+at), "^HTTP/1.1 502")
+	}
 
 	p := page{browser.Start(t, browser.Options{Netns: filepath.Base(s.Lab.Node(1).Netns)})}
 	p.Screen(1280, 860, "light")
@@ -99,7 +111,14 @@ func TestSystemPage(t *testing.T) {
 	p.Until(`!!document.querySelector(".view-overview td.prose")`)         // an event
 	const above0 = `(0\.)?[1-9][\d.]*`
 	p.showsDuring(s, request, ".tile", `Traffic `+above0+` k?B/s `+above0+` connections/s`)
+	p.shows(`[data-key=hour] .tile:has(.graph.fail path[d]) strong`, "2")
 	p.shoot("overview")
+	p.visit("/web")
+	p.showsDuring(s, request, ".view-web tr:has(.graph path[d])",
+		`api\.example\.com .* 1/1 2 2 everyone shop\.example\.com .* 2/2 20 0 everyone`)
+	p.shoot("web")
+	s.Run("node1", "nodectl ingress rm api.example.com")
+	s.Run("node1", "nodectl service rm closed")
 	p.Press("1")
 	p.shows(".view-nodes td", "direct")
 	p.shoot("nodes")
@@ -175,6 +194,7 @@ func TestSystemPage(t *testing.T) {
 	p.shows(".verdict li", "node2 is dead")
 	p.shows(".verdict .command", "nodectl explain node node2")
 	p.shows(".verdict li", "web.shop has 1 of 2 backends ready")
+	p.shows(".note", "The graphs lack node2")
 	p.Screen(1280, 900, "dark")
 	p.shoot("fault")
 	p.Screen(360, 780, "dark")

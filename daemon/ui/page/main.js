@@ -46,7 +46,8 @@ function draw() {
   update(byID('view'), h('div', {'data-key': page.view, class: `view-${page.view}`},
     !page.verdict && h('h1', {'data-key': 'title', class: page.title === page.tables?.[0].title && 'unseen'},
       page.title),
-    verdict(page.verdict), failure(page.error), tiles(page.tiles), map(page.map), page.tables?.map(table),
+    verdict(page.verdict), failure(page.error), tiles(page.tiles, 'tiles'), tiles(page.hour, 'hour'),
+    map(page.map), page.tables?.map(table),
     page.note && h('p', {class: 'note'}, page.note)));
 }
 

@@ -1,7 +1,7 @@
 // The verdict of the first screen, and the figures that head a page.
 
 import {h} from './dom.js';
-import {advice, command, mark, number} from './parts.js';
+import {advice, command, graph, mark, number} from './parts.js';
 import {beside, link} from './place.js';
 
 export const verdict = v => v && h('section', {class: `verdict ${v.level}`, 'data-key': 'verdict'},
@@ -16,6 +16,6 @@ const problem = p => h('li', {'data-key': p.title}, mark(p.level),
     advice(p.fix)),
   command(p.command));
 
-export const tiles = list => list && h('div', {class: 'tiles', 'data-key': 'tiles'}, list.map(t =>
+export const tiles = (list, key) => list && h('div', {class: 'tiles', 'data-key': key}, list.map(t =>
   h(t.view ? 'a' : 'div', {class: 'tile', href: t.view && link({view: t.view})},
-    h('span', {}, t.label), h('strong', {}, t.value), h('small', {class: t.level}, t.note))));
+    h('span', {}, t.label), h('strong', {}, t.value), graph(t.graph), h('small', {class: t.level}, t.note))));

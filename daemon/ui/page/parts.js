@@ -36,4 +36,14 @@ export const bar = (share, level) =>
     svg('rect', {width: '100%', height: '100%', rx: 3}),
     svg('rect', {width: `${share > 0 ? Math.max(4, Math.min(share, 1) * 100) : 0}%`, height: '100%', rx: 3}));
 
+// graph draws a bar for each minute. A single request stays visible beside a peak.
+export function graph(g) {
+  if (!g) return undefined;
+  const top = Math.max(...g.counts);
+  const bars = g.counts.map((n, i) => n ? `M${i} 20v-${Math.max(1.5, 20 * n / top).toFixed(1)}h1V20z` : '');
+  return svg('svg',
+    {class: `graph ${g.level ?? ''}`, viewBox: `0 0 ${bars.length} 20`, preserveAspectRatio: 'none', role: 'img'},
+    svg('title', {}, `The last hour: ${g.peak}`), svg('path', {d: bars.join('')}));
+}
+
 export const failure = text => text && h('p', {class: 'failure'}, mark('warn'), h('span', {}, text));

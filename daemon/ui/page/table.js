@@ -1,7 +1,7 @@
 // Tables. The server filters, sorts and cuts them, so the browser never holds more than one page of rows.
 
 import {h} from './dom.js';
-import {actionButton, advice, bar, command, failure, mark, number} from './parts.js';
+import {actionButton, advice, bar, command, failure, graph, mark, number} from './parts.js';
 import {beside, link, place} from './place.js';
 
 export function table(t) {
@@ -44,6 +44,7 @@ const cell = (c, column) => h('td', {'data-column': c.text && column, class: c.s
 
 export const content = c => [
   c.share !== undefined && bar(c.share, c.level),
+  graph(c.graph),
   c.text && h(c.ref ? 'a' : 'span', {href: c.ref && beside({show: c.ref}), class: c.level}, keepFlags(c.text)),
 ];
 
