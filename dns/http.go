@@ -38,6 +38,9 @@ func (s *Server) openHTTP(addr string, paths []string) (*server, error) {
 	mux := http.NewServeMux()
 	for _, path := range paths {
 		mux.Handle("GET "+path, s.httpHandler(path))
+		if path == "/metrics" {
+			mux.HandleFunc("GET /targets", s.serveTargets)
+		}
 	}
 	return serveWeb(&http.Server{Handler: mux, ReadHeaderTimeout: 5 * time.Second}, ln, nil), nil
 }

@@ -28,7 +28,7 @@ func (n *Node) openMonitoring(reg *prometheus.Registry) {
 			})
 		}})
 	n.traffic = &traffic.Traffic{Env: n.Env, Read: n.lb.Traffic, Sources: n.historySources()}
-	reg.MustRegister(statusMetrics{n})
+	reg.MustRegister(statusMetrics{n}, inventoryMetrics{n})
 }
 
 // wayChanged records that packets to a node are lost or, without a problem, that they arrive again.

@@ -8,6 +8,13 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: 'Prometheus cannot reach the daemon on {{ $labels.instance }}. Run `systemctl status nodenet` there.'
+      - alert: NodenetProblem
+        expr: count by (code, severity, subject) (nodenet_problems)
+        for: 5m
+        labels:
+          severity: '{{ if eq $labels.severity "fail" }}critical{{ else }}warning{{ end }}'
+        annotations:
+          summary: '{{ $labels.code }}: {{ $labels.subject }}, on {{ $value }} of the nodes. Run `nodectl status --all`.'
       - alert: NodenetNodeDead
         expr: max(nodenet_gossip_peers{state="dead"}) > 0
         for: 5m

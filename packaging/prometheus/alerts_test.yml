@@ -136,3 +136,20 @@ tests:
           - exp_labels: {route: a.example, severity: warning}
             exp_annotations:
               summary: 'Over 5% of requests for a.example fail. Run `nodectl ingress trace` for it.'
+  - interval: 1m
+    input_series:
+      - {series: 'nodenet_problems{instance="a",code="service-down",severity="fail",subject="web.shop"}', values: _x11 1x60}
+      - {series: 'nodenet_problems{instance="b",code="service-down",severity="fail",subject="web.shop"}', values: _x11 1x60}
+      - {series: 'nodenet_problems{instance="b",code="peer-clock",severity="warn",subject="a"}', values: _x11 1x60}
+    alert_rule_test:
+      - eval_time: 12m
+        alertname: NodenetProblem
+      - eval_time: 40m
+        alertname: NodenetProblem
+        exp_alerts:
+          - exp_labels: {code: service-down, subject: web.shop, severity: critical}
+            exp_annotations:
+              summary: 'service-down: web.shop, on 2 of the nodes. Run `nodectl status --all`.'
+          - exp_labels: {code: peer-clock, subject: a, severity: warning}
+            exp_annotations:
+              summary: 'peer-clock: a, on 1 of the nodes. Run `nodectl status --all`.'
