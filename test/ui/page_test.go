@@ -98,6 +98,8 @@ func TestSystemPage(t *testing.T) {
 	s.Run("node1", "nodectl wait --converged --timeout 2m")
 	for _, node := range []int{2, 3} {
 		s.Applied(node)
+		// A daemon's first reading, which is its baseline, may otherwise come after the requests.
+		s.Run(scenario.Machine, "curl -sSf --unix-socket "+s.Lab.Node(node).Socket+" http://localhost/v1/traffic/history")
 		at := " http://" + s.Lab.Node(node).Addr.String()
 		s.Until("outside", "curl -sSf -m 20 -H Host:shop.example.com"+at+"/[1-10]")
 		s.Want(s.Run("outside", "curl -sSi -m 20 -H Host:api.example.com"+at), "^HTTP/1.1 502")
@@ -112,6 +114,7 @@ func TestSystemPage(t *testing.T) {
 	const above0 = `(0\.)?[1-9][\d.]*`
 	p.showsDuring(s, request, ".tile", `Traffic `+above0+` k?B/s `+above0+` connections/s`)
 	p.shows(`[data-key=hour] .tile:has(.graph.fail path[d]) strong`, "2")
+	p.showsDuring(s, request, ".tile", `DNS queries, 1 h [1-9].* Connections, 1 h [1-9].* Transferred, 1 h [1-9]`)
 	p.shoot("overview")
 	p.visit("/web")
 	p.showsDuring(s, request, ".view-web tr:has(.graph path[d])",
