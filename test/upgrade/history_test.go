@@ -1,0 +1,29 @@
+package upgrade
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"nodenet/internal/lab"
+	"nodenet/test/scenario"
+)
+
+// TestSystemLookAtOlderNode: the last hour names a node that keeps none, and the listing commands work with its daemon.
+func TestSystemLookAtOlderNode(t *testing.T) {
+	s, program := scenario.New(t), filepath.Join(t.TempDir(), "nodectl")
+	nodectl := strings.TrimSpace(s.Shell(scenario.Machine, "command -v nodectl"))
+	s.Run(scenario.Machine, "cp "+nodectl+" "+program)
+	s.Up(lab.Options{Nodes: 2, Binary: program, Stopped: true})
+	must(t, s.Lab.Start(t.Context(), "node1"))
+	s.Shell(scenario.Machine,
+		fmt.Sprintf("cp %s %s.next; mv %[2]s.next %[2]s", release{"cfe2e613", "2"}.built(t, "nodectl"), program))
+	must(t, s.Lab.Start(t.Context(), "node2"))
+	for _, node := range []string{"node1", "node2"} {
+		s.Until(node, nodectl+" node ls", "^node1 +alive", "^node2 +alive")
+		s.Until(node, nodectl+" network show pods", " node2 +alive")
+	}
+	s.Want(s.Run(scenario.Machine, "curl -sSf --unix-socket "+s.Lab.Node(1).Socket+" http://localhost/v1/traffic/history"),
+		`"nodes":1,"missing":\["node2"\]`)
+}
