@@ -21,6 +21,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/controller"
+	"nodenet/internal/redact"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -60,6 +61,7 @@ func New(o Options) *History {
 
 // Record adds an event of this node, and fills in its ID, time and node. It never waits for the disk or the network.
 func (h *History) Record(e api.Event) {
+	e = redact.Value(e) // it is saved, and sent to other nodes
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.storm.admits(e) {
