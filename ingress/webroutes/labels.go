@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -117,7 +118,7 @@ func (c *Routes) declareLabels(ctx context.Context) error {
 	return c.Ensure(ctx, func(sn *state.Snapshot) []state.Op {
 		want := map[string]spec.IngressRoute{}
 		var conflicts []string
-		for _, e := range sn.OwnEndpoints(state.WithOwnLabels) {
+		for _, e := range declaring(sn) {
 			routes, _ := labelled(e.Namespace, e.Labels) // refused when it was attached
 			for _, r := range routes {
 				first, taken := want[r.Key()]
@@ -137,6 +138,30 @@ func (c *Routes) declareLabels(ctx context.Context) error {
 		slices.Sort(conflicts)
 		c.conflicts.Store(new(slices.Compact(conflicts)))
 		return controller.LabelOps(sn, c.Self, state.KindIngress, want, func(r *spec.IngressRoute) string { return r.Source })
+	})
+}
+
+// declaring returns this node's endpoints whose labels count. A container on several networks has its service in the
+// namespace of each, but a route has one service. The choice does not depend on the order of the interfaces, so
+// replicas agree: internal networks come last, and the default namespace first.
+func declaring(sn *state.Snapshot) []*state.EndpointView {
+	rank := func(e *state.EndpointView) int {
+		switch nw := sn.View().Network(e.Network); {
+		case nw != nil && nw.Internal:
+			return 2
+		case e.Namespace != spec.DefaultNamespace:
+			return 1
+		}
+		return 0
+	}
+	all, byWorkload := sn.OwnEndpoints(state.WithOwnLabels), map[string][]*state.EndpointView{}
+	for _, e := range all {
+		byWorkload[spec.AttachmentID(e.ID)] = append(byWorkload[spec.AttachmentID(e.ID)], e)
+	}
+	return slices.DeleteFunc(all, func(e *state.EndpointView) bool {
+		return slices.ContainsFunc(byWorkload[spec.AttachmentID(e.ID)], func(o *state.EndpointView) bool {
+			return cmp.Or(rank(o)-rank(e), strings.Compare(o.Namespace, e.Namespace)) < 0 && maps.Equal(o.Labels, e.Labels)
+		})
 	})
 }
 

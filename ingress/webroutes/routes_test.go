@@ -168,3 +168,27 @@ func TestAddRetries(t *testing.T) {
 		t.Errorf("tried again: %v", hosts)
 	}
 }
+
+// A container has its labels in the namespace of each of its networks.
+func TestRouteOnTwoNetworks(t *testing.T) {
+	for _, tc := range []struct {
+		first, second, secondID, service string
+		conflicts                        int
+	}{
+		{"back", "default", "a/eth1", "web.default", 0},
+		{"default", "back", "a/eth1", "web.default", 0},
+		{"front", "back", "a/eth1", "web.back", 0},
+		{"default", "back", "other/eth0", "web.default", 1},
+	} {
+		env := fake.New(t)
+		c := New(env.Env)
+		labels := map[string]string{state.LabelService: "web", state.LabelIngress: "a.test"}
+		addr := netip.MustParseAddr("10.244.0.2")
+		env.Endpoint(state.Endpoint{ID: "a/eth0", Namespace: tc.first, Addrs: []netip.Addr{addr}, Labels: labels})
+		env.Endpoint(state.Endpoint{ID: tc.secondID, Namespace: tc.second, Addrs: []netip.Addr{addr.Next()}, Labels: labels})
+		err := c.declareLabels(t.Context())
+		if got := c.List(); err != nil || len(got) != 1 || got[0].Service != tc.service || len(c.Conflicts()) != tc.conflicts {
+			t.Errorf("%+v: routes %+v, conflicts %q, %v", tc, got, c.Conflicts(), err)
+		}
+	}
+}
