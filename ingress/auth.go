@@ -64,6 +64,7 @@ func (x *exchange) denied(w http.ResponseWriter, r *http.Request) bool {
 		return true
 	}
 	defer answer.Body.Close()
+	ask.route.outcome.succeeded()
 	if answer.StatusCode/100 != 2 {
 		x.passDenial(w, r, answer)
 		return true

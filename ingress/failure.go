@@ -38,6 +38,11 @@ func (x *exchange) fail(w http.ResponseWriter, r *http.Request, err error) {
 		x.status = http.StatusBadGateway
 		x.failed(err)
 	}
+	if x.unreached != nil {
+		x.countFailure(x.unreached)
+	} else if x.reason != nil && x.shouldSucceed() {
+		x.countFailure(x.reason)
+	}
 	if x.reason == nil {
 		x.log.Debug("request failed", "route", x.route.key, "tried", len(x.tried), "err", err)
 	}

@@ -132,6 +132,7 @@ func (s *Server) Wait(ctx context.Context, rev uint64) error { return s.loop.Wai
 
 // apply makes a table the one that requests see, and listens while it has routes.
 func (s *Server) apply(_ context.Context, t *table, _ reconcile.Why) (again time.Duration, _ error) {
+	t.inheritOutcomes(s.table.Load())
 	s.metrics.forget(s.table.Swap(t), t)
 	problems := map[uint16]string{}
 	for _, port := range s.ports(t) {
@@ -233,5 +234,6 @@ func (s *Server) Status() (st health.Report, ok bool) {
 	}
 	s.conns.report(&st)
 	t.plan.report(&st)
+	st.Problems = append(st.Problems, t.failing()...)
 	return st, t.plan.Listens() || st.Failed()
 }

@@ -124,9 +124,13 @@ func (s *Server) tunnel(c *held, r *route, host string) {
 	} else if err != nil && c.lasts.Err() == nil {
 		x.failed(err)
 	}
+	if x.unreached != nil {
+		x.countFailure(x.unreached)
+	}
 	if err != nil {
 		return
 	}
+	x.route.outcome.succeeded()
 	defer to.Close()
 	defer context.AfterFunc(c.lasts, func() { to.Close() })()
 	if _, err := to.Write(c.first); err == nil {

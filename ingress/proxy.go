@@ -131,6 +131,7 @@ type exchange struct {
 	job        job               // at the last of them
 	status     int
 	reason     error // why the backend has failed
+	unreached  error // why no backend accepted the connection, even if the client gave up later
 	sent       int64 // of the answer's body, in bytes
 	began      time.Time
 	cancel     context.CancelCauseFunc // nil: the route has no timeout
@@ -201,6 +202,7 @@ func (x *exchange) rewrite(in, out *http.Request) {
 // answer changes the backend's answer.
 func (x *exchange) answer(r *http.Response) {
 	x.status = r.StatusCode
+	x.countResponse(r.StatusCode)
 	x.metrics.answered(x.route.key, time.Since(x.began))
 	at := x.job.at
 	for i, to := range r.Header["Location"] {

@@ -64,6 +64,9 @@ func (x *exchange) tryBackends(ctx context.Context, try func(netip.AddrPort) (ag
 		again, err := try(at)
 		if isDial(err) && (ctx.Err() == nil || context.Cause(ctx) == errSlow) {
 			x.resting.add(at, time.Now())
+			x.unreached = err
+		} else if !isDial(err) {
+			x.unreached = nil
 		}
 		if !again || ctx.Err() != nil {
 			return err

@@ -35,6 +35,7 @@ type route struct {
 	spare    *route      // has the backends further away too; nil: none are preferred
 	auth     *route      // to the service of forward_auth; nil: none is asked
 	tls      *backendTLS // nil: the backends speak plain HTTP
+	outcome  *outcome
 }
 
 // backend takes requests of a route.
@@ -45,7 +46,7 @@ type backend struct {
 
 // newRoute returns a route of a plan, with a spare for each further group of backends.
 func newRoute(p Route) *route {
-	out := &route{IngressRoute: p.IngressRoute, key: p.Key(), loose: loosely(p.Path), why: p.Why}
+	out := &route{IngressRoute: p.IngressRoute, key: p.Key(), loose: loosely(p.Path), why: p.Why, outcome: new(outcome)}
 	out.auth, out.tls = newAuthRoute(p), newBackendTLS(p)
 	to := out
 	for i, group := range p.Backends {

@@ -14,6 +14,7 @@ import (
 	"nodenet/api"
 	"nodenet/ingress"
 	"nodenet/spec"
+	"nodenet/test/needs"
 )
 
 func want[T any](t *testing.T, what string, got, want T) {
@@ -229,4 +230,17 @@ func TestEarlierRelease(t *testing.T) {
 	want(t, "the WebSocket goes on", w.echoes(), true)
 	w.Close()
 	eventually(t, "the entry ends", p.ended.Load)
+}
+
+func TestFailingRouteOfProcess(t *testing.T) {
+	r := newRig(t)
+	r.backend = netip.AddrPortFrom(r.backend.Addr(), needs.Port(t))
+	d := r.daemon(nil, "a.test")
+	for range 40 {
+		want(t, "status", r.send("a.test", "/")()[:3], "502")
+	}
+	eventually(t, "the problem", func() bool {
+		st, _ := d.Status()
+		return len(st.Problems) == 1 && st.Problems[0].Code == "route-failing" && st.Problems[0].Subject == "a.test"
+	})
 }
