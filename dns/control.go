@@ -114,7 +114,7 @@ func (s *Server) derive(blocks []*block, d desired) {
 	}
 }
 
-// reload reads the server blocks again when a `reload` is due, and returns those
+// reload takes the server blocks of Reload, or reads them when a `reload` is due. It returns those
 // that count from now on, those that ended, and when the next reload is due. Blocks
 // that did not change go on with their caches and upstreams. A faulty file changes
 // nothing.
@@ -126,11 +126,14 @@ func (s *Server) reload(now time.Time) (blocks, ended []*block, next time.Durati
 			every = min(every, b.reload)
 		}
 	}
-	if s.opt.Load == nil || now.Sub(s.lastLoad) < every {
+	load := s.opt.Load
+	if given := s.reloaded.Swap(nil); given != nil {
+		load = func() ([]config.Server, error) { return *given, nil }
+	} else if load == nil || now.Sub(s.lastLoad) < every {
 		return blocks, nil, every - now.Sub(s.lastLoad)
 	}
 	s.lastLoad = now
-	servers, err := s.opt.Load()
+	servers, err := load()
 	var loaded []*block
 	if err == nil {
 		loaded, _, err = parseServers(servers)

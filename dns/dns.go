@@ -50,6 +50,8 @@ import (
 type Options struct {
 	// Servers are the server blocks, as config.Parse returns them.
 	Servers []config.Server
+	// Resolver is the address that workloads query. Zero: Status does not check that it serves the cluster zone.
+	Resolver netip.Addr
 	// Logger receives transitions and, with `log`, queries. Nil: discarded.
 	Logger *slog.Logger
 	// Registry receives the metrics and is what the `prometheus` directive
@@ -102,6 +104,9 @@ type Server struct {
 	nearby   nearby         // clients that are answered
 	limiter  *limit.Limiter // of sockets without `ratelimit`
 	files    plugin.Files   // that server blocks read
+
+	searched string                          // the zone that workloads search, until the next start
+	reloaded atomic.Pointer[[]config.Server] // from Reload, until the loop takes them
 
 	// mu guards what Status shows beyond the atomic values.
 	mu        sync.Mutex
@@ -160,6 +165,7 @@ func New(o Options) (*Server, error) {
 	s := &Server{
 		opt:      o,
 		log:      o.Logger,
+		searched: ClusterZone(o.Servers),
 		problems: make(map[problemKey]problem),
 		served:   make(map[string]opened),
 		pool:     newWorkers(maxWorkers),
@@ -193,6 +199,12 @@ func (s *Server) Set(v *state.View, addrs []netip.Addr) {
 		}
 	}
 	s.loop.Set(v.Rev, desired{v, clean})
+}
+
+// Reload replaces the server blocks, whether or not one has the directive `reload`. It never blocks.
+func (s *Server) Reload(servers []config.Server) {
+	s.reloaded.Store(&servers)
+	s.loop.Wake()
 }
 
 // Wait returns once answers follow from a revision, or with ctx's error.

@@ -60,6 +60,7 @@ func (s *Server) Status() Status {
 			st.Add(dnsFailed, "", p.err, p.fix)
 		}
 	}
+	s.reportClusterZone(&st.Report)
 	st.Starting, st.Summary = !s.running.Load(), st.line()
 	return st
 }

@@ -3,8 +3,13 @@ package dns
 import (
 	"fmt"
 	"net/netip"
+	"slices"
+	"strings"
 	"testing"
 	"time"
+
+	"nodenet/api"
+	"nodenet/internal/state"
 )
 
 func TestStatusLine(t *testing.T) {
@@ -37,4 +42,58 @@ func TestForwardToSelf(t *testing.T) {
 	if got := answers(ask(t, s, "example.org", "A")); got != "SERVFAIL" {
 		t.Errorf("answer %s", got)
 	}
+}
+
+func hasProblem(s *Server, code, text string) bool {
+	return slices.ContainsFunc(s.Status().Problems, func(p api.Problem) bool {
+		return p.Code == code && strings.Contains(p.Text, text)
+	})
+}
+
+// No block here has the directive `reload`.
+func TestClusterZoneAfterReload(t *testing.T) {
+	at := addr("127.0.0.1")
+	for _, c := range []struct {
+		blocks             string
+		noWorkloads, fails bool
+	}{
+		{blocks: ". {\n prometheus\n}\n", fails: true},
+		{blocks: ". {\n prometheus\n}\n", noWorkloads: true, fails: true},
+		{blocks: ". {\n whoami\n}\n", fails: true},
+		{blocks: ". {\n whoami\n}\n", noWorkloads: true},
+		{blocks: ". {\n cluster\n prometheus\n}\n"},
+		{blocks: ". {\n cluster new.test\n}\n", fails: true},
+		{blocks: ". {\n cluster new.test cluster.local\n}\n"},
+		{blocks: ".:1053 {\n cluster\n}\n", fails: true},
+		{blocks: ". {\n cluster\n bind 127.0.0.2\n}\n", fails: true},
+		{blocks: ". {\n cluster\n bind ::\n}\n"},
+		{blocks: ". {\n cluster\n}\nlocal {\n whoami\n}\n", fails: true},
+		{blocks: fmt.Sprintf("cluster.local {\n forward . 127.0.0.1:%d\n}\n", freePort(t))},
+	} {
+		v := testView()
+		if c.noWorkloads {
+			v = state.NewView(state.View{Rev: 1}, nil, nil)
+		}
+		s := running(t, loopback(Options{Servers: servers(t, ". {\n cluster\n}\n"), Resolver: at}), v, at)
+		before := s.live.Load().blocks
+		s.Reload(servers(t, c.blocks))
+		waitFor(t, "the new blocks", func() bool { return !slices.Equal(s.live.Load().blocks, before) })
+		if hasProblem(s, "dns-cluster-unserved", "cluster.local") != c.fails {
+			t.Errorf("%+v: %+v", c, s.Status().Problems)
+		}
+	}
+}
+
+func TestOneUpstreamDown(t *testing.T) {
+	at, dead, live := addr("127.0.0.1"), freePort(t), freePort(t)
+	upstream := func(port int) {
+		running(t, Options{Servers: servers(t, fmt.Sprintf(".:%d {\n whoami\n}\n", port))}, nil, at)
+	}
+	upstream(live)
+	text := fmt.Sprintf(". {\n forward . %s:%d %[1]s:%[3]d {\n policy sequential\n }\n}\n", at, dead, live)
+	s := running(t, loopback(Options{Servers: servers(t, text)}), nil, at)
+	ask(t, s, "example.org", "A")
+	waitFor(t, "a warning", func() bool { return hasProblem(s, "dns-notice", fmt.Sprintf("from %s:%d,", at, dead)) })
+	upstream(dead)
+	waitFor(t, "its end", func() bool { return len(s.Status().Problems) == 0 })
 }

@@ -121,6 +121,9 @@ func (c *Cluster) Zone() (zone string, ttl uint32) {
 	return c.opt.forward[0], c.opt.ttl
 }
 
+// Serves reports whether a zone is one of the directive's forward zones.
+func (c *Cluster) Serves(zone string) bool { return slices.Contains(c.opt.forward, zone) }
+
 // Nearest reports whether addresses that are near come first.
 func (c *Cluster) Nearest() bool { return !c.anyOrder }
 

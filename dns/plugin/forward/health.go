@@ -11,6 +11,7 @@ import (
 
 	wire "github.com/miekg/dns"
 
+	"nodenet/dns/plugin"
 	"nodenet/internal/base/reconcile"
 )
 
@@ -67,13 +68,14 @@ func (f *Forward) problemKey() string { return "forward " + f.from + " in " + f.
 
 // report shows problems with the upstreams in the status.
 func (f *Forward) report(ups []*upstream) {
-	healthy, looping := 0, ""
+	var looping string
+	var down []string
 	for _, u := range ups {
 		switch {
 		case u.looping.Load():
 			looping = u.String()
-		case !u.down.Load():
-			healthy++
+		case u.down.Load():
+			down = append(down, u.String())
 		}
 	}
 	switch {
@@ -82,8 +84,11 @@ func (f *Forward) report(ups []*upstream) {
 			"forward to a server outside of this node")
 	case len(ups) == 0:
 		f.env.Note(f.problemKey(), errors.New("no upstream"), "name a server outside of this node in "+f.targets())
-	case healthy == 0:
+	case len(down) == len(ups):
 		f.env.Note(f.problemKey(), errors.New("no upstream answers"), "check that they can be reached: "+f.targets())
+	case len(down) > 0:
+		f.env.Note(f.problemKey(), plugin.AsNotice(fmt.Errorf("no response from %s, so the other upstreams are used",
+			strings.Join(down, ", "))), "")
 	default:
 		f.env.Note(f.problemKey(), nil, "")
 	}
