@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -14,6 +15,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/daemon/diag/describe"
+	"nodenet/daemon/runtime/crash"
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
@@ -120,7 +122,8 @@ func (c *cli) detachCmd() *cobra.Command {
 		Use:   "detach [ENDPOINT] [--id ID]",
 		Short: "Disconnect a network namespace",
 		Long: `Disconnect a network namespace of this node, given as NAME[.NAMESPACE] or by its ID:
-its interface, its address and its name are removed.`,
+its interface, its address and its name are removed. For a workload that has crashed,
+it ends the problem in status.`,
 	}))
 	cmd.Flags().StringVar(&id, "id", "", "identity that was given to attach")
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, args []string) (none api.Empty, err error) {
@@ -134,16 +137,26 @@ its interface, its address and its name are removed.`,
 			r.Name, r.Namespace = spec.SplitName(args[0])
 		}
 		_, missing := d.Check(ctx, r)
+		unknown := api.CodeOf(missing) == api.CodeNotFound && !hasCrashed(ctx, d, r)
 		// Also without an attachment: an earlier attempt may have left its link.
 		if err := d.Detach(ctx, r); err != nil {
 			return none, err
 		}
 		removeResolvConf(netnsEtcDir, id, r.Namespace, r.Name)
-		if api.CodeOf(missing) == api.CodeNotFound {
+		if unknown {
 			return none, notAttached(ctx, d, r)
 		}
 		return none, nil
 	}, nothing)
+}
+
+// hasCrashed reports whether the node has a problem that a detach ends.
+func hasCrashed(ctx context.Context, d *api.Client, r api.DetachRequest) bool {
+	st, err := d.Status(ctx)
+	return err == nil && slices.ContainsFunc(st.Problems, func(p api.Problem) bool {
+		name, namespace := spec.SplitName(p.Subject)
+		return p.Code == crash.Code.Name && name == r.Name && namespace == r.Namespace
+	})
 }
 
 // notAttached is the error for an endpoint that this node does not have. It names the

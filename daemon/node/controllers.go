@@ -41,6 +41,7 @@ import (
 	"nodenet/daemon/diag/doctor"
 	"nodenet/daemon/diag/explain"
 	"nodenet/daemon/diag/inventory"
+	"nodenet/daemon/runtime/crash"
 	"nodenet/daemon/runtime/docker"
 	"nodenet/daemon/runtime/nomad"
 	"nodenet/dns"
@@ -86,6 +87,7 @@ type controllers struct {
 	doctor      *doctor.Doctor
 	explainer   *explain.Explainer
 	forwarder   *forward.Forwarder
+	crashes     *crash.Crashes
 	docker      *docker.Docker
 	podman      *docker.Podman
 	nomad       *nomad.Nomad
@@ -132,6 +134,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	env := n.Env
 	env.Log = n.Log.With("part", "health")
 	n.health = health.New(health.Options{Env: env, Registry: reg, Runner: n.parts.of("health"), Explain: sockets.Explain})
+	n.crashes = crash.New(n.Env, filepath.Join(n.dir, "crashes.json"))
 	n.attachments = attach.New(attach.Options{
 		Env: n.Env, Space: n.space, Alloc: n.alloc, Links: n.overlay, Bridges: n.overlay, Ports: n.ports,
 		CheckLabels: func(namespace string, labels map[string]string) error {
@@ -143,15 +146,15 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		IPv6Disabled:  n.overlay.IPv6Disabled,
 		LabelsFollow:  func(a *spec.Attachment) bool { return n.docker.LabelsFollow(a) || n.podman.LabelsFollow(a) },
 		Held:          n.leases.Offered, Advertise: advertise, Boot: n.boot,
-		Resolver: n.resolver,
+		Resolver: n.resolver, Crashes: n.crashes,
 	})
 	n.devices = device.New(device.Options{Env: n.Env, Ranges: n.networks, Session: n.deviceSession, Resolver: n.resolver})
 	env.Log, env.Part = n.Log.With("part", "podman"), n.parts.of("podman")
-	n.podman = docker.NewPodman(docker.PodmanOptions{Env: env, Describe: n.attachments.Describe})
+	n.podman = docker.NewPodman(docker.PodmanOptions{Env: env, Describe: n.attachments.Describe, Crashes: n.crashes})
 	env.Log, env.Part = n.Log.With("part", "docker"), n.parts.of("docker")
 	n.docker = docker.New(docker.Options{Env: env, Attachments: n.attachments, Networks: n.networks, Podman: n.podman,
 		HasLink: n.overlay.HasLink, Gateways: n.overlay.DefaultGateways, HoldPorts: n.ports.Hold, Sysctls: n.overlay,
-		Started: n.ports.ContainerStarted})
+		Started: n.ports.ContainerStarted, Crashes: n.crashes})
 	env.Log, env.Part = n.Log.With("part", "nomad"), n.parts.of("nomad")
 	n.nomad = nomad.New(nomad.Options{Env: env, Attachments: n.attachments, Getenv: os.Getenv, IsRoots: sockets.IsRoots})
 	n.names = names.New(names.Options{Env: n.Env, DNS: n.dns, Advertise: advertise})
@@ -171,7 +174,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 			n.attachments.Reclaim(ctx)
 			n.attachments.NoteExisting()
 		},
-		Networks: n.networks.Copies,
+		Networks: n.networks.Copies, ReloadDNS: n.dns.Reload,
 	})
 	n.declarer.Initial = n.initialRecords
 	n.boundary = &boundary.Boundary{Env: n.Env, Clients: n.clientsNow}
@@ -219,10 +222,10 @@ func (n *Node) resolver(namespace string) api.DNSConfig {
 func (n *Node) record(cfg *config.Config) state.Node {
 	rec := state.Node{
 		Name: cfg.Node.Name, Zone: cfg.Node.Zone,
-		GossipPort: cfg.Cluster.GossipPort, SyncPort: cfg.Cluster.SyncPort,
+		GossipPort: n.Config.Cluster.GossipPort, SyncPort: n.Config.Cluster.SyncPort, // a reload does not move them
 		PublicKey: n.identity.Public(), VTEPMAC: n.Self.VTEPMAC(), BootID: n.bootID, Version: n.opts.Version,
 		Started: n.started.Unix(), ServiceRange: cfg.ServiceRange.Prefix, ServiceRange6: cfg.ServiceRange.Prefix6,
-		LANs: n.lans.List(), Addrs: n.lans.OtherAddrs(), ReturnMarks: uint32(cfg.Node.Marks),
+		LANs: n.lans.List(), Addrs: n.lans.OtherAddrs(), ReturnMarks: uint32(n.Config.Node.Marks),
 		Features: append(n.Store.Features(), events.Feature, leases.MoveFeature), Web: n.webAddress.Record(),
 	}
 	n.host.place(&rec)

@@ -86,6 +86,13 @@ type Options struct {
 	RouteServices func(*spec.Attachment, spec.ServiceRange) error
 	// IPv6Disabled reads a workload's disable_ipv6; see overlay.Overlay. Nil: none has it set.
 	IPv6Disabled func(netns, ifName string) bool
+	Crashes      Crashes // may be nil
+}
+
+// Crashes are those of this node's workloads; see crash.Crashes.
+type Crashes interface {
+	WatchPrograms()
+	Dismiss(api.DetachRequest)
 }
 
 // Links makes, removes and compares interfaces; see overlay.Overlay.
@@ -178,6 +185,9 @@ func (c *Attachments) Attach(ctx context.Context, r api.AttachRequest) (*api.Att
 	if err != nil {
 		return nil, errors.Join(err, c.undo(ctx, a))
 	}
+	if c.Crashes != nil && a.Kind == state.EndpointAttach && len(a.Labels) > 0 {
+		c.Crashes.WatchPrograms() // before the program starts, since it may crash at once
+	}
 	c.Settle(ctx, rev)
 	for _, i := range a.Interfaces {
 		c.Log.Info("attached", "id", a.ID, "interface", i.Name, "network", i.Network, "addrs", i.Addrs, "mode", i.Mode)
@@ -223,6 +233,9 @@ func (c *Attachments) Detach(ctx context.Context, r api.DetachRequest) error {
 	}
 	if err := c.WaitDeclared(ctx); err != nil {
 		return err
+	}
+	if c.Crashes != nil {
+		c.Crashes.Dismiss(r)
 	}
 	id, _ := c.find(r)
 	if id == "" {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"os"
 	"os/signal"
-	"reflect"
 	"sync/atomic"
 	"time"
 
@@ -38,6 +37,7 @@ type Options struct {
 	Heard     func() bool                     // whether a peer has sent its records
 	Yield     func(context.Context) error     // gives up address space of other nodes
 	Reclaim   func(context.Context)           // releases attachments that ended
+	ReloadDNS func([]config.Server)           // takes the server blocks of a reload
 	Ports     Ports
 	// Networks returns what keeps the networks of the cluster beside those of the Nodefile.
 	Networks func(sn *state.Snapshot, nodefile map[string]any) []state.Op
@@ -175,16 +175,15 @@ func (d *Declarer) reload(ctx context.Context) {
 		d.Log.Error("Nodefile not reloaded", "err", err)
 		return
 	}
-	old := d.Config
-	if !reflect.DeepEqual(cfg.Node, old.Node) || cfg.ServiceRange != old.ServiceRange || !reflect.DeepEqual(cfg.Cluster,
-		old.Cluster) {
-		d.Log.Warn("the node, cluster and services blocks take effect at the next restart")
-	}
 	err = d.Declare(ctx, cfg)
 	d.faults.Store(&faults{reload: err})
 	if err != nil {
 		d.Log.Error("Nodefile not reloaded", "err", err)
 		return
+	}
+	d.ReloadDNS(cfg.Servers)
+	if blocks := d.needRestart(); len(blocks) > 0 {
+		d.Log.Warn("changes of the Nodefile take effect at the next restart", "blocks", blocks)
 	}
 	d.logNotices(cfg)
 	d.Log.Info("Nodefile reloaded", "file", cfg.File)

@@ -42,7 +42,8 @@ func TestBrokenNodefile(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer store.Close()
-	d := New(Options{Load: load, Ports: noPorts{},
+	var servers []config.Server
+	d := New(Options{Load: load, Ports: noPorts{}, ReloadDNS: func(s []config.Server) { servers = s },
 		Env:      controller.Env{Self: store.Self(), Store: store, Config: cfg, Log: slog.New(slog.DiscardHandler)},
 		Node:     func(*config.Config) state.Node { return state.Node{Name: "node1"} },
 		Networks: func(*state.Snapshot, map[string]any) []state.Op { return nil }})
@@ -69,6 +70,19 @@ func TestBrokenNodefile(t *testing.T) {
 	want("corrected", "the file is valid now")
 	d.reload(t.Context())
 	want("reloaded", "")
+
+	for block, text := range map[string]string{"node": "node {\n ingress off\n}\n", "cluster": "cluster other {\n}\n",
+		"services": "services 10.97.0.0/16\n"} {
+		write("more", text+block+".test {\n whoami\n}\n")
+		d.reload(t.Context())
+		if p := d.Status().Problems; len(p) != 1 || p[0].Code != "restart-needed" || p[0].Subject != block ||
+			servers[0].Keys[0] != block+".test" {
+			t.Errorf("block %s: problems %+v, DNS blocks %+v", block, p, servers)
+		}
+	}
+	write("more", "")
+	d.reload(t.Context())
+	want("as at the start", "")
 
 	write("more", "network vms {\n leese\n}\n")
 	now = now.Add(loadEvery)

@@ -163,6 +163,7 @@ type container struct {
 	}
 	HostConfig struct {
 		NetworkMode     string
+		AutoRemove      bool
 		PublishAllPorts bool
 		PortBindings    map[string][]struct{ HostPort string }
 	}

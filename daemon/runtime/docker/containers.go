@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/api"
+	"nodenet/daemon/runtime/crash"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
@@ -39,6 +40,7 @@ type runtime struct {
 	attachment func(*container) string
 	describe   func(ctx context.Context, id string, d api.Description) error
 	readAll    func(context.Context) error // calls read for every container that may be attached
+	crashes    *crash.Crashes
 }
 
 // containers gives the attachments of one runtime their names, labels and state. Events only say which
@@ -50,9 +52,10 @@ type containers struct {
 	wake   chan struct{} // to read all
 	work   sync.WaitGroup
 
-	mu      sync.Mutex
-	known   map[string]*tracked // by the runtime's ID
-	failure error               // of the last attempt to read all
+	mu       sync.Mutex
+	known    map[string]*tracked // by the runtime's ID
+	failure  error               // of the last attempt to read all
+	labelled map[string]bool     // by ID: it was in the last list, with labels of nodenet
 }
 
 // tracked is one container. containers.mu guards its data.
@@ -63,6 +66,9 @@ type tracked struct {
 	last    *container                // nil: not read yet
 	signals map[unix.Signal]time.Time // when it got each
 	fault   error                     // in its labels
+
+	unattached bool      // it runs with labels of nodenet, but without an endpoint
+	stopped    time.Time // when somebody last asked it to end
 }
 
 func newContainers(env controller.Env, c *client, r runtime) *containers {
@@ -84,8 +90,8 @@ func (cs *containers) attached() (list []*state.Endpoint) {
 }
 
 func (cs *containers) isAttached(c *container) bool {
-	id := cs.attachment(c)
-	return slices.ContainsFunc(cs.attached(), func(e *state.Endpoint) bool { return spec.AttachmentID(e.ID) == id })
+	return slices.ContainsFunc(state.FindOwn[state.Endpoint](cs.Store.Snapshot(), state.ByWorkload(cs.attachment(c))),
+		func(e *state.Endpoint) bool { return e.Kind == cs.kind && !isReservation(e) })
 }
 
 // run reads all containers at an interval, after each error, and when labels are overdue.
@@ -105,7 +111,7 @@ func (cs *containers) run(ctx context.Context) error {
 			return false
 		},
 		Do: func(ctx context.Context) error {
-			err := cs.readAll(ctx)
+			err := cmp.Or(cs.readAll(ctx), cs.readLabelled(ctx))
 			cs.forgetEnded()
 			cs.mu.Lock()
 			defer cs.mu.Unlock()
@@ -124,8 +130,8 @@ func (cs *containers) forgetEnded() {
 	}
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	maps.DeleteFunc(cs.known, func(_ string, t *tracked) bool {
-		if t.queued || !t.reading.TryLock() {
+	maps.DeleteFunc(cs.known, func(id string, t *tracked) bool {
+		if t.queued || t.unattached || cs.labelled[id] || !t.reading.TryLock() {
 			return false
 		}
 		defer t.reading.Unlock()
@@ -143,10 +149,12 @@ func (cs *containers) track(id string) *tracked {
 
 // event takes up an event without waiting for anything.
 func (cs *containers) event(ctx context.Context, e event) {
+	cs.noteLifecycle(ctx, e)
 	switch action, _, _ := strings.Cut(e.Action, ":"); e.Type + " " + action {
 	case "network connect", "network disconnect": // Podman has the container as the actor
 		cs.readSoon(ctx, cmp.Or(e.Actor.Attributes["container"], e.Actor.ID))
-	case "container start", "container rename", "container health_status", "container pause", "container unpause":
+	case "container start", "container rename", "container health_status", "container pause", "container unpause",
+		"container die", "container died":
 		cs.readSoon(ctx, e.Actor.ID)
 	case "container kill":
 		if signal, err := strconv.Atoi(e.Actor.Attributes["signal"]); err == nil {
@@ -202,6 +210,9 @@ func (cs *containers) read(ctx context.Context, id string) (attachment string, _
 	var c container
 	err := cs.client.call(ctx, http.MethodGet, "/containers/"+id+"/json", nil, nil, &c)
 	if statusOf(err) == http.StatusNotFound || err == nil && c.State.Pid == 0 {
+		cs.mu.Lock()
+		defer cs.mu.Unlock()
+		t.unattached = false
 		return "", nil
 	}
 	if err != nil {
@@ -211,7 +222,7 @@ func (cs *containers) read(ctx context.Context, id string) (attachment string, _
 	if t.last != nil && t.last.State.Pid != c.State.Pid {
 		clear(t.signals) // they were for its last run
 	}
-	t.last = &c
+	t.last, t.unattached = &c, len(ownLabels(c.Config.Labels)) > 0 && !cs.isAttached(&c)
 	cs.mu.Unlock()
 	return cs.attachment(&c), cs.write(ctx, t)
 }

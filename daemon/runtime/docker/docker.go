@@ -44,6 +44,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/config"
+	"nodenet/daemon/runtime/crash"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/controller"
 	"nodenet/internal/health"
@@ -59,6 +60,7 @@ type Options struct {
 	controller.Env
 	Attachments Attachments
 	Networks    Networks
+	Crashes     *crash.Crashes
 	Podman      *Podman // of the same node, whose containers may have networks that were made with Docker
 
 	// Without these, stale endpoints are not recognised, an endpoint is taken for the gateway of both IP
@@ -127,7 +129,7 @@ func New(o Options) *Docker {
 		Name: "docker", Logger: o.Log, Part: o.Part, Apply: d.applyNetworks, Same: sameNetworks,
 	})
 	d.containers = newContainers(o.Env, d.client, runtime{
-		name: "Docker", kind: state.EndpointDocker, describe: d.describe, readAll: d.readAll,
+		name: "Docker", kind: state.EndpointDocker, describe: d.describe, readAll: d.readAll, crashes: o.Crashes,
 		attachment: func(c *container) string { return short(c.NetworkSettings.SandboxID) },
 		fix:        "let dockerd listen on " + d.client.socket,
 	})
@@ -173,6 +175,7 @@ var (
 func (d *Docker) Status() (s health.Report, ok bool) {
 	s = d.networks.Status()
 	s.AddEach(labelsUnused, d.containers.warnings(), "")
+	d.containers.reportUnattached(&s)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	s.Summary = fmt.Sprintf("version %s, networks: %s", d.version, strings.Join(slices.Sorted(maps.Keys(d.offered)), ", "))

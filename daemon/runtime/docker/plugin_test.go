@@ -84,7 +84,7 @@ func newNode(t *testing.T, changes ...func(*node)) *node {
 	t.Cleanup(alloc.Close)
 	n := &node{t: t, env: env, links: &links{}, driver: newClient(pluginSocket(env.Config.Node.Socket))}
 	n.ports = publish.New(publish.Options{Env: env.Env})
-	n.Docker = New(Options{Env: env.Env, Networks: network.New(env.Env), Attachments: attach.New(attach.Options{
+	n.Docker = New(Options{Env: env.Env, Crashes: crashesOf(env), Networks: network.New(env.Env), Attachments: attach.New(attach.Options{
 		Env: env.Env, Space: space{env.Store}, Alloc: alloc, Links: n.links, Ports: n.ports,
 		CheckLabels:  func(string, map[string]string) error { return nil },
 		LabelsFollow: func(a *spec.Attachment) bool { return n.LabelsFollow(a) },

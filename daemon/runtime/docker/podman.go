@@ -13,6 +13,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/config"
+	"nodenet/daemon/runtime/crash"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/controller"
 	"nodenet/internal/health"
@@ -34,6 +35,7 @@ type PodmanOptions struct {
 	controller.Env
 	// Describe gives an attachment its names, labels and health.
 	Describe func(ctx context.Context, id string, d api.Description) error
+	Crashes  *crash.Crashes
 }
 
 // NewPodman returns the connection to this node's Podman.
@@ -44,7 +46,7 @@ func NewPodman(o PodmanOptions) *Podman {
 	}
 	p := &Podman{PodmanOptions: o, client: newClient(socket)}
 	p.containers = newContainers(o.Env, p.client, runtime{
-		name: "Podman", kind: state.EndpointPodman, describe: o.Describe, readAll: p.readAll,
+		name: "Podman", kind: state.EndpointPodman, describe: o.Describe, readAll: p.readAll, crashes: o.Crashes,
 		attachment: func(c *container) string { return c.ID },
 		fix:        "run `systemctl enable --now podman.socket`",
 	})
@@ -68,6 +70,7 @@ func (p *Podman) LabelsFollow(a *spec.Attachment) bool { return p.containers.lab
 // Status returns the line of `status`. False: there is nothing to remark.
 func (p *Podman) Status() (r health.Report) {
 	r.AddEach(labelsUnused, p.containers.warnings(), "")
+	p.containers.reportUnattached(&r)
 	return r
 }
 

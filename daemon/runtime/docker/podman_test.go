@@ -22,7 +22,7 @@ func TestPodman(t *testing.T) {
 	env := fake.New(t)
 	env.Config.Node.Socket = filepath.Join(t.TempDir(), "nodectl.sock")
 	var last atomic.Pointer[api.Description]
-	p := NewPodman(PodmanOptions{Env: env.Env, Describe: func(_ context.Context, id string, d api.Description) error {
+	p := NewPodman(PodmanOptions{Env: env.Env, Crashes: crashesOf(env), Describe: func(_ context.Context, id string, d api.Description) error {
 		if id != "abc" {
 			t.Errorf("described %s", id)
 		}

@@ -26,6 +26,7 @@ type summary struct {
 	ID              string `json:"Id"`
 	Names           []string
 	State           string
+	Labels          map[string]string
 	HostConfig      struct{ NetworkMode string }
 	NetworkSettings struct {
 		Networks map[string]struct {
