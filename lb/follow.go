@@ -58,7 +58,7 @@ func (ix *index) follow(v *state.View, l Local) (ops nft.Ops, stale staleFlows, 
 // settings returns l without what changes with blocks, nodes and machines.
 func (l Local) settings() Local {
 	l.Guests, l.StandIns, l.Gateways, l.NodeAddrs, l.Encryption.Remote = Guests{}, nil, nil, nil, nil
-	l.Web.Ports, l.Boundary, l.Stale, l.Unrecorded = nil, Boundary{}, false, false
+	l.Floating.Ports, l.Boundary, l.Stale, l.Unrecorded = nil, Boundary{}, false, false
 	l.Bridges = slices.Clone(l.Bridges)
 	for i := range l.Bridges {
 		b := &l.Bridges[i]
@@ -154,7 +154,7 @@ func (ix *index) setEnvironment(next *environment, v *state.View, c *state.Chang
 	old, s := ix.view, ix.env.shiftTo(next, c)
 	shifted := len(s.addrs)+len(s.nodes) > 0
 	if !shifted && !c.Networks && slices.Equal(ix.env.l.StandIns, next.l.StandIns) &&
-		slices.Equal(ix.env.l.Web.Ports, next.l.Web.Ports) {
+		slices.Equal(ix.env.l.Floating.Ports, next.l.Floating.Ports) {
 		*ix.env = *next
 		return
 	}
@@ -175,8 +175,7 @@ func (ix *index) setEnvironment(next *environment, v *state.View, c *state.Chang
 		}
 		ix.publish(new(serviceState), cs)
 	}
-	ix.put(webEntryName, nil, cs)
-	ix.put(dnsAddressName, nil, cs)
+	ix.put(floatingKey, nil, cs)
 	ix.from.takeHost(old, -1)
 
 	*ix.env = *next

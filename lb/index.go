@@ -111,8 +111,7 @@ func (ix *index) put(name string, p *serviceState, cs *changeSet) {
 // putBuiltIn puts the frontends that belong to no service.
 func (ix *index) putBuiltIn(cs *changeSet) {
 	ix.put("", ix.env.standIns(), cs)
-	ix.put(webEntryName, ix.env.webEntry(), cs)
-	ix.put(dnsAddressName, ix.env.dnsAddresses(), cs)
+	ix.put(floatingKey, ix.env.floating(), cs)
 }
 
 // publish makes p what is published.

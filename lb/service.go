@@ -48,7 +48,7 @@ func (env *environment) service(v *state.View, s *state.ServiceView) *serviceSta
 	for _, a := range s.Addresses {
 		if s.Serves(a) && env.external(d.serviceState, s, a) && !slices.Contains(d.externals, a) {
 			d.externals = append(d.externals, a)
-			if s.Announce && !slices.Contains(env.l.Web.Addrs, a) { // another node may serve the entry's ports
+			if s.Announce && !slices.Contains(env.l.Floating.Ingress, a) { // another node may serve the entry's ports
 				d.reserved = append(d.reserved, a)
 			}
 		}

@@ -37,8 +37,7 @@ type Local struct {
 	// outside asked, with the values of state.View.Marks; 0: they do not.
 	Marks     uint32
 	Entrances Entrances
-	Web       WebEntry
-	DNS       DNSAddresses
+	Floating  Floating
 	held      bool // there are tables nodenet-hold, see standin.go
 	// loopback opens the listeners of ports published on loopback; nil: none.
 	loopback *loopback.Proxy

@@ -22,6 +22,7 @@ import (
 	"nodenet/daemon/controller/drain"
 	"nodenet/daemon/controller/encryption"
 	"nodenet/daemon/controller/events"
+	"nodenet/daemon/controller/floating"
 	"nodenet/daemon/controller/forward"
 	"nodenet/daemon/controller/lans"
 	"nodenet/daemon/controller/leases"
@@ -37,7 +38,6 @@ import (
 	"nodenet/daemon/controller/space"
 	"nodenet/daemon/controller/traffic"
 	"nodenet/daemon/controller/versions"
-	"nodenet/daemon/controller/webaddress"
 	"nodenet/daemon/diag/doctor"
 	"nodenet/daemon/diag/explain"
 	"nodenet/daemon/diag/inventory"
@@ -78,7 +78,7 @@ type controllers struct {
 	applier     *apply.Applier
 	lans        *lans.LANs
 	moves       *leases.Moves
-	webAddress  *webaddress.Addresses
+	floating    *floating.Addresses
 	declarer    *declare.Declarer
 	rules       *rules.Rules
 	deadNodes   *deadnode.Resetter
@@ -163,7 +163,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	env.Log, env.Part = n.Log.With("part", "moves"), n.parts.of("moves")
 	n.moves = leases.NewMoves(leases.MoveOptions{Env: env, Ports: bridgeport.Kernel{}, Admitted: n.lb.Wait,
 		Record: func(e api.Event) { n.events.Record(e) }})
-	n.webAddress = webaddress.New(webaddress.Options{Env: n.Env,
+	n.floating = floating.New(floating.Options{Env: n.Env,
 		Announced: func() []announce.AddressStatus { return n.announce.Addresses() },
 		Check:     n.checkIngress})
 	n.declarer = declare.New(declare.Options{
@@ -226,7 +226,7 @@ func (n *Node) record(cfg *config.Config) state.Node {
 		PublicKey: n.identity.Public(), VTEPMAC: n.Self.VTEPMAC(), BootID: n.bootID, Version: n.opts.Version,
 		Started: n.started.Unix(), ServiceRange: cfg.ServiceRange.Prefix, ServiceRange6: cfg.ServiceRange.Prefix6,
 		LANs: n.lans.List(), Addrs: n.lans.OtherAddrs(), ReturnMarks: uint32(n.Config.Node.Marks),
-		Features: append(n.Store.Features(), events.Feature, leases.MoveFeature), Web: n.webAddress.Record(),
+		Features: append(n.Store.Features(), events.Feature, leases.MoveFeature), Web: n.floating.Record(),
 	}
 	n.host.place(&rec)
 	return rec

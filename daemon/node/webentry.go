@@ -16,8 +16,8 @@ import (
 	"syscall"
 	"time"
 
+	"nodenet/daemon/controller/floating"
 	"nodenet/daemon/controller/publish/sockets"
-	"nodenet/daemon/controller/webaddress"
 	"nodenet/ingress"
 	"nodenet/ingress/process"
 	"nodenet/internal/base/systemd"
@@ -84,7 +84,7 @@ func (n *Node) checkIngress(ctx context.Context) error {
 	if err := n.ports.CheckIngress(ports.HTTP, ports.HTTPS); err != nil {
 		return fmt.Errorf("its port is %w", err)
 	}
-	return webaddress.Ask(ctx, ports)
+	return floating.Ask(ctx, ports)
 }
 
 // quitWebEntry ends the entry that the daemon of a state directory has left, and returns a line if there was one.

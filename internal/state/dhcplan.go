@@ -16,19 +16,6 @@ func (n *NodeView) ServesDHCP(network string) bool {
 	return n.Refused == "" && slices.ContainsFunc(n.DHCP, func(l DHCPLAN) bool { return l.Network == network })
 }
 
-// DNSAddresses returns each `dns_address` that any node names, sorted.
-func (v *View) DNSAddresses() (out []netip.Addr) {
-	for i := range v.Nodes {
-		for _, l := range v.Nodes[i].DHCP {
-			if l.DNSAddress.IsValid() && v.Nodes[i].Refused == "" && !slices.Contains(out, l.DNSAddress) {
-				out = append(out, l.DNSAddress)
-			}
-		}
-	}
-	slices.SortFunc(out, netip.Addr.Compare)
-	return out
-}
-
 // AttachedAt returns the nodes with an attachment that asks DHCP for its address with a MAC.
 func (v *View) AttachedAt(network, mac string) (nodes []NodeID) {
 	if v.clients.len() == 0 {

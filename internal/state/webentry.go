@@ -51,19 +51,3 @@ func (e *WebEntry) validate() error {
 	}
 	return nil
 }
-
-// WebAddresses returns the addresses that any node names for the web entry, sorted.
-func (v *View) WebAddresses() (out []netip.Addr) {
-	if v.noWeb {
-		return nil
-	}
-	for i := range v.Nodes {
-		if n := &v.Nodes[i]; n.Web != nil && n.Refused == "" {
-			for _, w := range n.Web.Addrs {
-				out = append(out, w.Addr)
-			}
-		}
-	}
-	slices.SortFunc(out, netip.Addr.Compare)
-	return slices.Compact(out)
-}

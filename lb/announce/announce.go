@@ -220,7 +220,7 @@ func (s *Speaker) pass(_ context.Context, v *state.View, why reconcile.Why) (aga
 		p.addrs = nil
 	}
 	maps.DeleteFunc(s.announcers, func(addr netip.Addr, a *announcer) bool {
-		gone := !slices.ContainsFunc(s.plan.Addrs, func(p Address) bool { return p.Addr == addr })
+		gone := !slices.ContainsFunc(s.plan.Addrs, func(p state.FloatingIP) bool { return p.Addr == addr })
 		if gone {
 			a.update(nil, false, false, now)
 		}
@@ -307,7 +307,7 @@ func linkFor(links []Link, addr netip.Addr) *Link {
 	for i := range links {
 		l := &links[i]
 		for _, p := range l.Addrs {
-			if covers(p, addr) && (best == nil || l.Up && !best.Up || l.Up == best.Up && p.Bits() > bits) {
+			if state.Covers(p, addr) && (best == nil || l.Up && !best.Up || l.Up == best.Up && p.Bits() > bits) {
 				best, bits = l, p.Bits()
 			}
 		}

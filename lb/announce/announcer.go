@@ -58,8 +58,8 @@ var burst = []time.Duration{0, 100 * time.Millisecond, 500 * time.Millisecond, t
 type announcer struct {
 	s      *Speaker
 	addr   netip.Addr
-	plan   *Address // nil: not announced any more
-	port   *port    // nil: there is none, see why
+	plan   *state.FloatingIP // nil: not announced any more
+	port   *port             // nil: there is none, see why
 	why    string
 	chosen uint64       // revision of the view that chose this node
 	former state.NodeID // that still has connections to the address, see Handover; empty: none
@@ -123,7 +123,7 @@ func (a *announcer) log(why string) {
 // more. able: the node can answer, since it serves and its link is up.
 // inherited: the kernel went on answering while no daemon ran, so the address is
 // taken without a probe.
-func (a *announcer) update(plan *Address, able, inherited bool, now time.Time) {
+func (a *announcer) update(plan *state.FloatingIP, able, inherited bool, now time.Time) {
 	was := a.plan
 	a.plan = plan
 	a.noteFormer(was)
@@ -137,13 +137,13 @@ func (a *announcer) update(plan *Address, able, inherited bool, now time.Time) {
 		a.take(now, "it was answered for during a restart")
 	case a.phase <= waiting:
 		a.probeAt, a.freeAt = now, now.Add(probeTime)
-		if slices.ContainsFunc(plan.before(a.s.plan.Self), func(c Candidate) bool { return c.State == state.Unknown }) {
+		if slices.ContainsFunc(plan.Before(a.s.plan.Self), func(c state.Candidate) bool { return c.State == state.Unknown }) {
 			a.freeAt = now.Add(probeUnknown)
 		}
 		a.enter(probing, now, "this node is chosen")
-	case a.phase == announced && was != nil && slices.ContainsFunc(plan.Order, func(c Candidate) bool {
+	case a.phase == announced && was != nil && slices.ContainsFunc(plan.Order, func(c state.Candidate) bool {
 		// It may have had the address while the two nodes were cut off from each other.
-		return c.State == state.Alive && was.rank(c.Node) >= 0 && !was.living(c.Node)
+		return c.State == state.Alive && was.Rank(c.Node) >= 0 && !was.Living(c.Node)
 	}):
 		a.restart(now)
 	}
@@ -191,7 +191,7 @@ func (a *announcer) step(now time.Time) time.Time {
 				a.next = now.Add(repeatEvery)
 			}
 		}
-		if !slices.ContainsFunc(a.plan.before(a.s.plan.Self), func(c Candidate) bool { return !c.State.Living() }) {
+		if !slices.ContainsFunc(a.plan.Before(a.s.plan.Self), func(c state.Candidate) bool { return !c.State.Living() }) {
 			return a.next
 		}
 		every, due = checkEvery, a.next
@@ -215,7 +215,7 @@ func (a *announcer) step(now time.Time) time.Time {
 // question asks whether another host has the address. That of the web entry must stay with a node that restarts.
 func (a *announcer) question() Frame {
 	l := &a.port.link
-	if a.plan.Web && a.addr.Is6() && l.Local.IsValid() {
+	if a.plan.Role == state.RoleIngress && a.addr.Is6() && l.Local.IsValid() {
 		return solicitation(a.addr, l.MAC, l.Local)
 	}
 	return probe(a.addr, l.MAC)
@@ -228,8 +228,8 @@ func (a *announcer) conflict(mac MAC, node state.NodeID, now time.Time) {
 		return
 	}
 	self := a.s.plan.Self
-	rank := a.plan.rank(node)
-	preferred := rank >= 0 && rank < a.plan.rank(self)
+	rank := a.plan.Rank(node)
+	preferred := rank >= 0 && rank < a.plan.Rank(self)
 	if node == "" {
 		known := a.rival == mac && now.Sub(a.conflictAt) <= conflictShow
 		a.rival, a.node, a.conflictAt = mac, "", now
@@ -248,17 +248,17 @@ func (a *announcer) conflict(mac MAC, node state.NodeID, now time.Time) {
 	switch {
 	case a.phase == yielded && node != "" && node == a.node:
 		a.freeAt = now.Add(silence(watchEvery))
-	case a.plan.Web && a.phase == probing && node != a.former:
+	case a.plan.Role == state.RoleIngress && a.phase == probing && node != a.former:
 		// Taking it would cut that node's connections, and this node may have started with old tables.
 		a.rival, a.node = mac, node
 		a.yield(now, "another node still has it")
-	case preferred && !a.plan.living(node):
+	case preferred && !a.plan.Living(node):
 		// Gossip does not reach it, but for all others it is the owner. It may
 		// not receive our announcements either.
 		a.rival, a.node = mac, node
 		a.yield(now, "a preferred node has it, which gossip does not reach")
 	case a.phase != announced || now.Sub(a.defendedAt) < pause:
-	case node != "" && !preferred && a.defended >= defendTimes && a.plan.living(node):
+	case node != "" && !preferred && a.defended >= defendTimes && a.plan.Living(node):
 		// It receives our announcements and insists: it does not choose us, most
 		// likely because we flap, which we cannot see.
 		a.rival, a.node = mac, node

@@ -30,7 +30,7 @@ func TestDNSOwner(t *testing.T) {
 		"the holder is dead":      {dead(naming(3), 2), "node3"},
 		"the holder is drained":   {drained, "node3"},
 		"all are dead":            {dead(naming(2), 1, 2), "no node with this `dns_address` is alive"},
-		"none is on its LAN":      {offLAN, "no node with this `dns_address` has an address"},
+		"none is on its LAN":      {offLAN, "no node with this `dns_address` has an interface"},
 		"a node has it":           {own, "node node3 has it"},
 	} {
 		if got := owner(viewOf(3, tt.nodes)); !strings.HasPrefix(got, tt.want) {

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"nodenet/internal/state"
 	"nodenet/lb/nft"
 )
 
@@ -20,15 +21,15 @@ type Handover struct {
 
 // noteFormer remembers from which node a drain moves the address to this one. It is forgotten when that node dies,
 // so that connections to services go on here.
-func (a *announcer) noteFormer(was *Address) {
+func (a *announcer) noteFormer(was *state.FloatingIP) {
 	self, now := a.s.plan.Self, a.plan
 	switch {
 	case now == nil || now.Owner != self:
 		a.former = ""
-	case was != nil && was.Owner != self && (now.drained(was.Owner) || was.drained(self)):
+	case was != nil && was.Owner != self && (now.Drained(was.Owner) || was.Drained(self)):
 		a.former = was.Owner
 	}
-	if a.former != "" && !now.living(a.former) {
+	if a.former != "" && !now.Living(a.former) {
 		a.former = ""
 	}
 }
@@ -40,7 +41,7 @@ func (k *kernel) handOver() {
 	for i := range k.s.plan.Addrs {
 		p := &k.s.plan.Addrs[i]
 		if a := k.s.announcers[p.Addr]; a.former != "" && a.port != nil {
-			want = append(want, Handover{p.Addr, p.Order[p.rank(a.former)].Addr, a.port.link.Name, a.port.link.Index})
+			want = append(want, Handover{p.Addr, p.Order[p.Rank(a.former)].Addr, a.port.link.Name, a.port.link.Index})
 		}
 	}
 	if k.responder == nil || slices.Equal(want, k.handovers) && (k.handed || len(k.s.ports) == 0) {

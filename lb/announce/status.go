@@ -12,7 +12,7 @@ import (
 // AddressStatus is one external address as this node sees it. State and the
 // fields after it are set for addresses of this node only.
 type AddressStatus struct {
-	Address
+	state.FloatingIP
 	Mine     bool
 	State    string // "announced", "probing", "waiting", "yielded", "in use by another host"
 	Link     string
@@ -46,7 +46,7 @@ func (s *Speaker) publish(now time.Time) {
 	count := 0
 	for i := range s.plan.Addrs {
 		p := &s.plan.Addrs[i]
-		st := AddressStatus{Address: *p, Mine: p.Owner == s.plan.Self}
+		st := AddressStatus{FloatingIP: *p, Mine: p.Owner == s.plan.Self}
 		if a := s.announcers[p.Addr]; st.Mine {
 			st.State, st.Why = a.String(), a.why
 			if a.port != nil {
@@ -74,11 +74,11 @@ func (s *Speaker) Addresses() []AddressStatus {
 	return slices.Clone(s.status)
 }
 
-// The advice for trouble with an address of the web entry, and with that of a LAN's name server.
-const (
-	FixWeb = "see `ingress_address` in the node block of the Nodefiles, and docs/ingress.md"
-	FixDNS = "see `dns_address` in the dhcp block of the network, and docs/dhcp.md"
-)
+var fixes = map[state.Role]string{
+	state.RoleService: "see `nodectl service show`, and docs/services.md about external addresses",
+	state.RoleIngress: "see `ingress_address` in the node block of the Nodefiles, and docs/ingress.md",
+	state.RoleDNS:     "see `dns_address` in the dhcp block of the network, and docs/dhcp.md",
+}
 
 var notAnnounced = health.Failure("address-not-announced")
 
@@ -95,15 +95,9 @@ func (s *Speaker) Status() health.Report {
 			mine++
 		}
 		if t := a.Trouble(); t != "" {
-			fix := "see `nodectl service show`, and docs/services.md about external addresses"
-			if a.Web {
-				fix = FixWeb
-			} else if a.DNS {
-				fix = FixDNS
-			}
-			st.Add(notAnnounced, a.Addr.String(), fmt.Sprintf("%s: %s", a.Addr, t), fix)
+			st.Add(notAnnounced, a.Addr.String(), fmt.Sprintf("%s: %s", a.Addr, t), fixes[a.Role])
 		}
-		if a.DNS && a.Owner != "" {
+		if a.Role == state.RoleDNS && a.Owner != "" {
 			places += fmt.Sprintf(", DNS address %s at %s", a.Addr, a.Name)
 		}
 	}

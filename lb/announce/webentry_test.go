@@ -49,7 +49,7 @@ func TestWebOwner(t *testing.T) {
 			// A service on the same address follows the entry.
 			for _, v := range []*state.View{viewOf(3, tt.nodes), viewOf(3, tt.nodes, svc("ssh", addrN(202)))} {
 				list := Elect(v).Addrs
-				if len(list) != 1 || !list[0].Web || list[0].Name != tt.owner || !strings.Contains(list[0].Why, tt.why) {
+				if len(list) != 1 || list[0].Role != state.RoleIngress || list[0].Name != tt.owner || !strings.Contains(list[0].Why, tt.why) {
 					t.Errorf("got %+v, want %q %q", list, tt.owner, tt.why)
 				}
 			}
@@ -68,7 +68,7 @@ func TestWebTerm(t *testing.T) {
 		"one of two":              {dead(webNodes(1, 4), 2)[:2], 5},
 		"cut off from the others": {dead(webNodes(1, 4, 0), 2, 3), 1},
 	} {
-		if got := Term(viewOf(1, tt.nodes), addrN(202)); got != tt.want {
+		if got := viewOf(1, tt.nodes).Term(addrN(202)); got != tt.want {
 			t.Errorf("%s: term %d, want %d", name, got, tt.want)
 		}
 	}

@@ -88,7 +88,7 @@ func (d *Drains) taking(plan *announce.Plan, id state.NodeID) (list []netip.Addr
 	now := d.Announced()
 	for _, p := range plan.Addrs {
 		if p.Owner != d.Self || len(list) == mostNamed ||
-			!slices.ContainsFunc(p.Order, func(c announce.Candidate) bool { return c.Node == id }) {
+			!slices.ContainsFunc(p.Order, func(c state.Candidate) bool { return c.Node == id }) {
 			continue
 		}
 		if !slices.ContainsFunc(now, func(s announce.AddressStatus) bool {

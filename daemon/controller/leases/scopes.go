@@ -113,7 +113,7 @@ func dnsAddresses(v *state.View, nw *spec.Network) (list []netip.Addr) {
 	if nw.DNSAddress.IsValid() {
 		list = append(list, nw.DNSAddress)
 	}
-	for _, a := range v.DNSAddresses() {
+	for _, a := range v.FloatingAddrs(state.RoleDNS) {
 		if a != nw.DNSAddress && nw.Prefix.Contains(a) {
 			list = append(list, a)
 		}

@@ -19,19 +19,13 @@ func unusable(sn *state.Snapshot, nw *spec.Network) func(*spec.Reservation) stri
 	v := sn.View()
 	announced, nodes := map[netip.Addr]string{}, map[netip.Addr]*state.NodeView{}
 	if nw.OnLAN() {
-		for _, a := range v.WebAddresses() {
+		for _, a := range v.FloatingAddrs(state.RoleIngress) {
 			announced[a] = "the ingress_address of a node"
 		}
 		for _, a := range dnsAddresses(v, nw) {
 			announced[a] = "the network's dns_address"
 		}
-		for i := range v.Nodes {
-			if n := &v.Nodes[i]; n.Refused == "" {
-				for _, a := range n.HostAddrs() {
-					nodes[a] = n
-				}
-			}
-		}
+		nodes = v.Hosts()
 	}
 	return func(r *spec.Reservation) string {
 		if n := nodes[r.Addr]; n != nil && !mayBeNode(sn, r, n) {

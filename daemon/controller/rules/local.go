@@ -40,7 +40,7 @@ func (r *Rules) Local(v *state.View, h Host) lb.Local {
 		NoSCTP: !lb.TracksSCTP(), Links: h.Plan.Tunnels(), StandIns: standIns(v),
 		Marks: l.Marks, Guests: lb.Guests{Reserved: h.Reserved}, DeviceLink: link.WireGuardName,
 		Encryption: r.encryption(v, &h), HostBridges: hostBridges(v, &l), Entrances: r.entrances(v, &h),
-		Web: webEntry(v, &r.Config.Node), DNS: dnsAddresses(v), Boundary: boundary(v, &h),
+		Floating: floating(v, &r.Config.Node), Boundary: boundary(v, &h),
 		Stale: h.Stale, Unrecorded: h.Unrecorded,
 	}
 	for _, g := range h.Guests {

@@ -49,10 +49,8 @@ func (n *Node) listeners() (out []listener, _ error) {
 
 // sockets adds the node's own servers, at its address and at the shared ones that are translated to them.
 func (w *walk) sockets(listeners []listener) {
-	self, shared, own := cmp.Or(w.View.NodeByID(w.View.Self), new(state.NodeView)), w.View.WebAddresses(), w.nodeAddrs()
-	for _, lan := range self.DHCP {
-		shared = append(slices.Clip(shared), lan.DNSAddress)
-	}
+	self, own := cmp.Or(w.View.NodeByID(w.View.Self), new(state.NodeView)), w.nodeAddrs()
+	shared := append(w.View.FloatingAddrs(state.RoleIngress), self.FloatingAddrs(state.RoleDNS)...)
 	for _, l := range listeners {
 		if l.only != "" && l.only != w.in {
 			continue

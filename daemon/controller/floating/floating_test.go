@@ -1,4 +1,4 @@
-package webaddress
+package floating
 
 import (
 	"context"
@@ -26,7 +26,7 @@ func TestRecord(t *testing.T) {
 	var failure error
 	o := Options{Env: env, Check: func(context.Context) error { return failure },
 		Announced: func() []announce.AddressStatus {
-			return []announce.AddressStatus{{Address: announce.Address{Addr: shared, Web: true}, State: "announced"}}
+			return []announce.AddressStatus{{FloatingIP: state.FloatingIP{Addr: shared, Role: state.RoleIngress}, State: "announced"}}
 		}}
 	c := New(o)
 	if err := env.Ensure(t.Context(), func(sn *state.Snapshot) []state.Op {

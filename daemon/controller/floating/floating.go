@@ -1,7 +1,7 @@
-// Package webaddress keeps in a node's record what all nodes need to choose the holder of a shared address of the
+// Package floating keeps in a node's record what all nodes need to choose the holder of a shared address of the
 // web entry: the addresses that the node may take, whether its entry answers, and which ones it took last.
 // Package announce makes the choice and answers on the LAN.
-package webaddress
+package floating
 
 import (
 	"context"
@@ -102,8 +102,8 @@ func (c *Addresses) pass(ctx context.Context) error {
 
 // term returns the term of an address that this node has announced until a moment ago.
 func (c *Addresses) term(v *state.View, w *state.WebAddress) uint64 {
-	term := announce.Term(v, w.Addr)
-	if term != w.Term && slices.ContainsFunc(announce.Elect(v).Addrs, func(a announce.Address) bool {
+	term := v.Term(w.Addr)
+	if term != w.Term && slices.ContainsFunc(v.FloatingIPs(), func(a state.FloatingIP) bool {
 		return a.Addr == w.Addr && a.Owner == c.Self
 	}) {
 		return term
@@ -142,7 +142,7 @@ var ingressSilent = health.Failure("ingress-silent")
 func (c *Addresses) Status(v *state.View) (r health.Report) {
 	var places []string
 	for _, a := range c.Announced() {
-		if a.Web {
+		if a.Role == state.RoleIngress {
 			places = append(places, place(v, &a))
 		}
 	}

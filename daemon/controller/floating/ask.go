@@ -1,4 +1,4 @@
-package webaddress
+package floating
 
 import (
 	"context"

@@ -1,0 +1,170 @@
+package state
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"nodenet/spec"
+)
+
+// setting is the word of the Nodefile for the role.
+func (r Role) setting() string {
+	return map[Role]string{RoleService: "`announce`", RoleIngress: "`ingress_address`", RoleDNS: "`dns_address`"}[r]
+}
+
+// inUse says which node, machine or workload has a floating IP as its own, and how it becomes free; empty: none.
+func (v *View) inUse(f *FloatingIP, host *NodeView) string {
+	switch e := v.WorkloadAt(f.Addr); { // it may be asleep, and then no probe finds it
+	case host != nil && f.Role == RoleService:
+		return fmt.Sprintf("node %s has it on an interface and answers for it: remove `announce`", host.Name)
+	case host != nil:
+		return fmt.Sprintf("node %s has it on an interface: write a free address after %s", host.Name, f.Role.setting())
+	case e == nil || f.Role != RoleDNS:
+		return ""
+	case !e.Lease && e.Kind != EndpointDHCP:
+		return fmt.Sprintf("workload %s has it: attach that again, or write a free address after `dns_address`",
+			cmp.Or(e.Name, e.MAC, e.ID))
+	default:
+		return fmt.Sprintf("leased to %s, which gets another address at its next renewal: if that machine is gone, run "+
+			"`nodectl lease end %s`", cmp.Or(e.Name, e.MAC, e.ID), f.Addr)
+	}
+}
+
+// elect chooses the owner among the live candidates. A suspect node still counts: moving an address twice costs more
+// than waiting for certainty. Versions mix, so a change here needs a Feature.
+//
+// Where all services want local backends, only nodes with a ready one count. Nodes that reach no ready backend leave
+// the address to others, which may be alive beyond their sight. Connections to the ingress end on the owner, and a move
+// cuts them, so the node that took its address last keeps it.
+func (v *View) elect(f *FloatingIP, services []*ServiceView) {
+	ranked := v.Ranked(f.Addr.String(), func(n *NodeView) bool { return n.MayHold(f.Role, f.Addr) })
+	for _, n := range ranked {
+		c := Candidate{n.ID, n.State, n.Drained(), n.LANOf(f.Addr).Addr()}
+		if n.Stalled { // its kernel soon stops answering ARP
+			c.State = Dead
+		}
+		f.Order = append(f.Order, c)
+	}
+	if f.Role != RoleService {
+		services = nil
+	}
+	local, all := localBackends(services)
+	cut := cutOff(v, services, f.Order)
+	living := slices.ContainsFunc(ranked, func(n *NodeView) bool { return !n.Self && n.State.Living() })
+	able := slices.DeleteFunc(ranked, func(n *NodeView) bool {
+		return n.Left || cut || !n.Responds() || all && local[n.ID] == 0
+	})
+	silent := func(n *NodeView) bool { return f.Role == RoleIngress && n.Web.Down }
+	flaps := func(n *NodeView) bool { return (n.Flapping || n.Unsteady) && !n.Self }
+	term := func(n *NodeView) uint64 { return cmp.Or(n.Web.Address(f.Addr), &WebAddress{}).Term }
+	switch {
+	case len(able) > 0:
+		best := slices.MinFunc(able, func(a, b *NodeView) int { // the first of equals
+			return cmp.Or(lastIf(silent, a, b), DrainedLast(a, b),
+				cmp.Compare(term(b), term(a)), lastIf(flaps, a, b), cmp.Compare(local[b.ID], local[a.ID]))
+		})
+		f.Owner, f.Name = best.ID, best.Name
+	case f.Role != RoleService && len(f.Order) == 0:
+		f.Why = "no node with this " + f.Role.setting() + " has an interface on its LAN"
+	case f.Role != RoleService:
+		f.Why = "no node with this " + f.Role.setting() + " is alive"
+	case len(f.Order) == 0:
+		f.Why = "no node has an interface on its LAN: route it to any node, or give a node an address in its prefix"
+	case all:
+		f.Why = "no living node on its LAN has a ready backend, and the service wants local ones"
+	case cut && living:
+		f.Why = "no living node reaches a ready backend: the address is left to nodes that gossip does not reach"
+	case cut:
+		f.Why = "this node reaches no ready backend, and no other node on the LAN is alive"
+	default:
+		f.Why = "no node on its LAN is alive"
+	}
+}
+
+// lastIf orders the nodes with a property after the others.
+func lastIf(is func(*NodeView) bool, a, b *NodeView) int {
+	switch {
+	case is(a) == is(b):
+		return 0
+	case is(a):
+		return 1
+	}
+	return -1
+}
+
+// cutOff reports whether this node would refuse clients that another node may serve: it reaches no backend, and there
+// may be some beyond its sight. A node that has lost most peers at once keeps their backends ready in its tables.
+// Otherwise they are withdrawn, and a minority may not even know the workloads that a selector matches.
+func cutOff(v *View, services []*ServiceView, order []Candidate) bool {
+	kept, withdrawn, selects := false, false, false
+	for _, s := range services {
+		selects = selects || len(s.Selector) > 0
+		for i := range s.Backends {
+			b := &s.Backends[i]
+			n := v.NodeByID(b.Node)
+			switch reached := b.Node == "" || n != nil && (n.Self || n.State.Living() || n.LastResort && b.Ready); {
+			case reached && (b.Ready || b.Draining):
+				return false
+			case !reached:
+				kept, withdrawn = kept || b.Ready, true
+			}
+		}
+	}
+	unseen := slices.ContainsFunc(order, func(c Candidate) bool { return c.Node != v.Self && !c.State.Living() })
+	return kept || unseen && (withdrawn || selects && 2*v.liveNodes() <= len(v.Nodes))
+}
+
+// localBackends counts for each node the services with a policy of local
+// backends that have a ready one there; all: every service has that policy.
+func localBackends(services []*ServiceView) (count map[NodeID]int, all bool) {
+	count, all = map[NodeID]int{}, len(services) > 0
+	for _, s := range services {
+		if s.Outside != spec.PolicyLocal {
+			all = false
+			continue
+		}
+		nodes := map[NodeID]bool{}
+		for _, b := range s.Backends {
+			if (b.Ready || b.Draining && b.OnDrained != "") && b.Node != "" { // the others may be on no node of the LAN
+				nodes[b.Node] = true
+			}
+		}
+		for id := range nodes {
+			count[id]++
+		}
+	}
+	return count, all
+}
+
+// liveNodes counts this node and the live ones.
+func (v *View) liveNodes() (count int) {
+	for i := range v.Nodes {
+		if n := &v.Nodes[i]; n.Self || n.State.Living() {
+			count++
+		}
+	}
+	return count
+}
+
+// Term returns the term that this node has to write once it announces an address of the web entry: its own, or a
+// higher one than all others. A node that is cut off from most others keeps its own, or it would take the address
+// from them when it returns.
+func (v *View) Term(addr netip.Addr) uint64 {
+	var own, others uint64
+	for i := range v.Nodes {
+		n := &v.Nodes[i]
+		switch w := n.Web.Address(addr); {
+		case w == nil:
+		case n.Self:
+			own = w.Term
+		default:
+			others = max(others, w.Term)
+		}
+	}
+	if 2*v.liveNodes() < len(v.Nodes) {
+		return own
+	}
+	return max(own, others+1)
+}

@@ -1,0 +1,78 @@
+package announce
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"testing"
+
+	"nodenet/internal/state"
+	"nodenet/spec"
+)
+
+// TestElectsAsReleased: in any cluster with an older member, both versions elect the same owner in the same order.
+func TestElectsAsReleased(t *testing.T) {
+	r, addr, owned := rand.New(rand.NewPCG(1, 1)), addrN(202), map[state.Role]int{}
+	oneIn := func(n int) bool { return r.IntN(n) == 0 }
+	for range 20000 {
+		list, web, dns := nodes(1+r.IntN(5)), oneIn(3), oneIn(2)
+		self := 1 + r.IntN(len(list))
+		for i := range list {
+			n := &list[i]
+			n.State = []state.Liveness{state.Alive, state.Alive, state.Suspect, state.Dead, state.Unknown}[r.IntN(5)]
+			n.Flapping, n.Unsteady, n.Stalled = oneIn(5), oneIn(5), i+1 != self && oneIn(8)
+			switch r.IntN(20) {
+			case 0:
+				n.LANs = nil
+			case 1:
+				n.Refused = "a clone"
+			case 2:
+				n.Addrs = []netip.Addr{addr}
+			case 3, 4, 5, 6:
+				n.Drain = &state.Drain{}
+			}
+			if web && !oneIn(4) {
+				n.Web = &state.WebEntry{Down: oneIn(3), Addrs: []state.WebAddress{{Addr: addr, Term: r.Uint64N(3)}}}
+			}
+			if dns && !oneIn(4) {
+				n.DHCP = []state.DHCPLAN{{Network: "home", DNSAddress: addr}}
+			}
+		}
+		var services []*state.ServiceView
+		for i := range r.IntN(3) {
+			s := svc(fmt.Sprint("s", i), addr)
+			if oneIn(2) {
+				s.Outside = spec.PolicyLocal
+			}
+			if oneIn(2) {
+				s.Selector = map[string]string{"app": "a"}
+			}
+			for range r.IntN(4) {
+				s.Backends = append(s.Backends, state.BackendOf{Node: idN(1 + r.IntN(5)), Ready: !oneIn(3), Draining: oneIn(6)})
+			}
+			services = append(services, s)
+		}
+		var got, want string
+		for _, a := range viewOf(self, list, services...).FloatingIPs() {
+			if got += fmt.Sprintln(a.Addr, a.Owner, a.Order, a.Services); a.Owner != "" {
+				owned[a.Role]++
+			}
+		}
+		for i := range list { // the release cannot tell a stalled daemon from a dead one
+			n := &list[i]
+			n.Flapping = n.Flapping || n.Unsteady
+			if n.Stalled {
+				n.State = state.Dead
+			}
+		}
+		for _, a := range electReleased(viewOf(self, list, services...)) {
+			want += fmt.Sprintln(a.Addr, a.Owner, a.Order, a.Services)
+		}
+		if got != want {
+			t.Fatalf("elected %sthe release %snodes: %+v", got, want, list)
+		}
+	}
+	if min(owned[state.RoleService], owned[state.RoleIngress], owned[state.RoleDNS]) < 1000 {
+		t.Errorf("too few elections with an owner: %v", owned)
+	}
+}
