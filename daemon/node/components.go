@@ -102,7 +102,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 	announceOptions := announce.Options{
 		Logger: log("announce"), Registry: reg, Part: n.parts.of("announce"),
 		Changed: func(links []announce.Link) { n.lans.SetLinks(links); reconcile.Wake(n.taken) },
-		Ready:   func(rev uint64) bool { st := n.lb.Status().Line(); return st.OK && st.Applied >= max(rev, 1) },
+		Ready:   func(rev uint64) bool { return n.floating.Ready(rev) },
 	}
 	n.certs = n.newCerts()
 	n.webPlans.Former = n.certs.FormerRoutes

@@ -163,9 +163,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	env.Log, env.Part = n.Log.With("part", "moves"), n.parts.of("moves")
 	n.moves = leases.NewMoves(leases.MoveOptions{Env: env, Ports: bridgeport.Kernel{}, Admitted: n.lb.Wait,
 		Record: func(e api.Event) { n.events.Record(e) }})
-	n.floating = floating.New(floating.Options{Env: n.Env,
-		Announced: func() []announce.AddressStatus { return n.announce.Addresses() },
-		Check:     n.checkIngress})
+	n.floating = n.newFloating()
 	n.declarer = declare.New(declare.Options{
 		Env: n.Env, Load: func() (*config.Config, error) { return loadConfig(n.opts) }, Node: n.record,
 		Bootstrap: n.cluster.Bootstrap, HadPeers: len(n.cluster.Peers) > 0, Restored: restored, Heard: heard,
@@ -227,6 +225,7 @@ func (n *Node) record(cfg *config.Config) state.Node {
 		Started: n.started.Unix(), ServiceRange: cfg.ServiceRange.Prefix, ServiceRange6: cfg.ServiceRange.Prefix6,
 		LANs: n.lans.List(), Addrs: n.lans.OtherAddrs(), ReturnMarks: uint32(n.Config.Node.Marks),
 		Features: append(n.Store.Features(), events.Feature, leases.MoveFeature), Web: n.floating.Record(),
+		Unfit: n.floating.Unfit(),
 	}
 	n.host.place(&rec)
 	return rec

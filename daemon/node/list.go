@@ -77,6 +77,7 @@ func (n *Node) list() []part {
 		{name: "ingress", run: n.ingress.Run, once: true, wait: n.ingress.Wait, status: ifUsed(n.ingress.Status),
 			set: func(in *input) { n.ingress.Set(in.view.Rev, n.webPlans.Plan(in.view)) }},
 		{name: "ingress address", run: n.floating.Run, status: ofView(n.floating.Status)},
+		{name: "dns address", status: ifAny(n.floating.DNSStatus)},
 		{name: "ingress labels", run: n.webRoutes.RunLabels},
 		{name: "projects", status: ofView(webroutes.ClashStatus)},
 		{name: "certificates", run: n.certs.Run, status: ifAny(n.certs.Status)},

@@ -69,6 +69,7 @@ func features() []Feature {
 		privateRoutes,
 		NewRule(FeatureWholeObjects, "concurrent changes that replace whole services and names"),
 		NewRule(FeatureCompaction, "compaction of the cluster state and failover of `network add`"),
+		NewRule(FeatureFitness, "failover of floating IPs from a failed load balancer or DNS server"),
 		NewFeature("lan-peers", "`peer` of a network on a LAN", hasLANPeers),
 		NewFeature("cluster-lan-peers", "`--peer` of a network on a LAN", func(n *ClusterNetwork) bool {
 			return hasLANPeers((*spec.Network)(n))

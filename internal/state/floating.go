@@ -10,7 +10,7 @@ import (
 // Role is what a floating IP is for. Roles are bits, so that a value can be a set of them.
 type Role uint8
 
-// The roles.
+// The roles. Node records hold these values.
 const (
 	RoleService Role = 1 << iota // `announce` of a service
 	RoleIngress                  // `ingress_address` of a node

@@ -9,6 +9,9 @@ import (
 	"nodenet/spec"
 )
 
+// FeatureFitness makes elections respect Node.Unfit. An older node would elect another owner.
+const FeatureFitness = "floating-fitness"
+
 // setting is the word of the Nodefile for the role.
 func (r Role) setting() string {
 	return map[Role]string{RoleService: "`announce`", RoleIngress: "`ingress_address`", RoleDNS: "`dns_address`"}[r]
@@ -57,12 +60,17 @@ func (v *View) elect(f *FloatingIP, services []*ServiceView) {
 		return n.Left || cut || !n.Responds() || all && local[n.ID] == 0
 	})
 	silent := func(n *NodeView) bool { return f.Role == RoleIngress && n.Web.Down }
+	unfit := func(n *NodeView) bool { return n.Unfit&f.Role != 0 }
+	if slices.ContainsFunc(able, unfit) &&
+		slices.ContainsFunc(v.Nodes, func(n NodeView) bool { return !slices.Contains(n.Features, FeatureFitness) }) {
+		unfit = silent
+	}
 	flaps := func(n *NodeView) bool { return (n.Flapping || n.Unsteady) && !n.Self }
 	term := func(n *NodeView) uint64 { return cmp.Or(n.Web.Address(f.Addr), &WebAddress{}).Term }
 	switch {
 	case len(able) > 0:
 		best := slices.MinFunc(able, func(a, b *NodeView) int { // the first of equals
-			return cmp.Or(lastIf(silent, a, b), DrainedLast(a, b),
+			return cmp.Or(lastIf(silent, a, b), lastIf(unfit, a, b), DrainedLast(a, b),
 				cmp.Compare(term(b), term(a)), lastIf(flaps, a, b), cmp.Compare(local[b.ID], local[a.ID]))
 		})
 		f.Owner, f.Name = best.ID, best.Name

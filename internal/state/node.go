@@ -52,6 +52,8 @@ type Node struct {
 	Features []string `cbor:"20,keyasint,omitempty"`
 	// Web is nil unless the node may take a shared address of the web entry.
 	Web *WebEntry `cbor:"21,keyasint,omitempty"`
+	// Unfit are the roles that the node cannot perform now. It is the last choice for their floating IPs.
+	Unfit Role `cbor:"22,keyasint,omitempty"`
 }
 
 // LAN is an address of a node's interface with the prefix of its segment.

@@ -21,6 +21,9 @@ func TestElectsAsReleased(t *testing.T) {
 			n := &list[i]
 			n.State = []state.Liveness{state.Alive, state.Alive, state.Suspect, state.Dead, state.Unknown}[r.IntN(5)]
 			n.Flapping, n.Unsteady, n.Stalled = oneIn(5), oneIn(5), i+1 != self && oneIn(8)
+			if i > 0 {
+				n.Features, n.Unfit = []string{state.FeatureFitness}, state.Role(r.IntN(8))
+			}
 			switch r.IntN(20) {
 			case 0:
 				n.LANs = nil
@@ -74,5 +77,28 @@ func TestElectsAsReleased(t *testing.T) {
 	}
 	if min(owned[state.RoleService], owned[state.RoleIngress], owned[state.RoleDNS]) < 1000 {
 		t.Errorf("too few elections with an owner: %v", owned)
+	}
+}
+
+// TestUnfitComesLast: the order for the address is node2, node3, node1.
+func TestUnfitComesLast(t *testing.T) {
+	for _, role := range []state.Role{state.RoleService, state.RoleIngress, state.RoleDNS} {
+		for unfit, want := range map[[3]state.Role]string{
+			{0, role, 0}: "node3", {0, role, role}: "node1", {0, ^role, 0}: "node2", {role, role, role}: "node2",
+		} {
+			list := nodes(3)
+			for i := range list {
+				list[i].Features, list[i].Unfit = state.Features(), unfit[i]
+				switch role {
+				case state.RoleIngress:
+					list[i].Web = &state.WebEntry{Addrs: []state.WebAddress{{Addr: addrN(202)}}}
+				case state.RoleDNS:
+					list[i].DHCP = []state.DHCPLAN{{DNSAddress: addrN(202)}}
+				}
+			}
+			if got := owner(viewOf(1, list, svc("web", addrN(202)))); got != want {
+				t.Errorf("role %d, unfit %v: %s, want %s", role, unfit, got, want)
+			}
+		}
 	}
 }

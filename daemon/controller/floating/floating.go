@@ -1,17 +1,18 @@
-// Package floating keeps in a node's record what all nodes need to choose the holder of a shared address of the
-// web entry: the addresses that the node may take, whether its entry answers, and which ones it took last.
-// Package announce makes the choice and answers on the LAN.
+// Package floating keeps in a node's record what all nodes need to elect the owners of floating IPs: the roles that
+// the node can perform, its ingress addresses, and which of them it took last. See state.View.FloatingIPs.
 package floating
 
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"reflect"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
+	"nodenet/internal/base/reconcile"
 	"nodenet/internal/controller"
 	"nodenet/internal/health"
 	"nodenet/internal/state"
@@ -29,17 +30,20 @@ type Options struct {
 	controller.Env
 	Announced func() []announce.AddressStatus
 	Check     func(context.Context) error // asks this node's web entry; see Ask
+	Balancer  func() health.Report
+	DNS       func() (listening []netip.AddrPort, starting bool)
 }
 
 // Addresses are this node's shared addresses. They are safe for concurrent use.
 type Addresses struct {
 	Options
-	failure atomic.Pointer[error] // of the last check that failed
-	against int                   // checks in a row that contradict the record; Run's own
+	failure     atomic.Pointer[error] // of the last check that failed
+	down, unfit streak                // Run's own
+	again       chan struct{}
 }
 
 // New returns Addresses that do nothing until Run.
-func New(o Options) *Addresses { return &Addresses{Options: o} }
+func New(o Options) *Addresses { return &Addresses{Options: o, again: make(chan struct{}, 1)} }
 
 // Record returns the part of the node's record; nil: the node names no address. The values that the node stored
 // earlier are kept, so that a restart moves no address.
@@ -66,16 +70,16 @@ func (c *Addresses) record(sn *state.Snapshot) *state.WebEntry {
 
 // Run keeps the node's record up to date until ctx ends.
 func (c *Addresses) Run(ctx context.Context) error {
+	t := controller.Task{Name: "floating IPs in the node's record", Do: c.pass, Every: checkEvery,
+		Only: func(*state.Record) bool { return false }}
 	if len(c.Config.Node.IngressAddresses) == 0 {
-		<-ctx.Done()
-		return nil
+		t.Every, t.Wake = reconcile.Poll, c.again
 	}
-	return c.Keep(ctx, controller.Task{Name: "web entry in the node's record", Do: c.pass, Every: checkEvery,
-		Only: func(*state.Record) bool { return false }})
+	return c.Keep(ctx, t)
 }
 
 func (c *Addresses) pass(ctx context.Context) error {
-	down := c.isDown(ctx)
+	down, unfit := c.Record() != nil && c.isDown(ctx), c.checkRoles()
 	if ctx.Err() != nil {
 		return nil
 	}
@@ -86,14 +90,16 @@ func (c *Addresses) pass(ctx context.Context) error {
 			return nil
 		}
 		now := *self
-		now.Web = c.record(sn)
-		now.Web.Down = down
+		now.Web, now.Unfit = c.record(sn), unfit
+		if now.Web != nil {
+			now.Web.Down = down
+		}
 		for i := range held {
 			if w := now.Web.Address(held[i].Addr); w != nil && held[i].Announced() {
 				w.Term = c.term(sn.View(), w)
 			}
 		}
-		if reflect.DeepEqual(now.Web, self.Web) {
+		if reflect.DeepEqual(now.Web, self.Web) && now.Unfit == self.Unfit {
 			return nil
 		}
 		return []state.Op{state.Put(state.Owner, state.KindNode, "self", now)}
@@ -121,18 +127,14 @@ func (c *Addresses) isDown(ctx context.Context) bool {
 		c.failure.Store(&err)
 	}
 	down := c.Record().Down
-	if c.against++; down == (err != nil) {
-		c.against = 0
-	}
 	switch {
-	case c.against < checksInARow:
+	case !c.down.confirms(down != (err != nil)):
 		return down
 	case down:
 		c.Log.Info("the web entry answers again")
 	default:
 		c.Log.Error("the web entry does not answer: its address is left to other servers", "err", err)
 	}
-	c.against = 0
 	return !down
 }
 
@@ -173,7 +175,7 @@ func place(v *state.View, a *announce.AddressStatus) string {
 func standby(v *state.View, a *announce.AddressStatus) (count int) {
 	for _, c := range a.Order {
 		if n := v.NodeByID(c.Node); n != nil && n.ID != a.Owner && n.Responds() && n.Web != nil && !n.Web.Down &&
-			!n.Drained() {
+			!n.Drained() && n.Unfit&state.RoleIngress == 0 {
 			count++
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"nodenet/config"
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/lb/announce"
 	"nodenet/spec"
@@ -76,6 +77,26 @@ func TestAsk(t *testing.T) {
 	} {
 		if err := Ask(t.Context(), ports); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
+// TestBalancerFails: all roles follow three checks in a row, and a start changes nothing.
+func TestBalancerFails(t *testing.T) {
+	env := fake.New(t).Env
+	var balancer health.Report
+	c := New(Options{Env: env, Balancer: func() health.Report { return balancer },
+		Announced: func() []announce.AddressStatus {
+			return []announce.AddressStatus{{FloatingIP: state.FloatingIP{Order: []state.Candidate{{Node: env.Self}}}}}
+		}})
+	const checks, want = "sss--+---sss+++", "000000007777770"
+	for i, check := range checks {
+		balancer = health.Report{Starting: check == 's'}
+		if check == '-' {
+			balancer.Add(health.NotApplied, "", "no memory", "")
+		}
+		if err := c.pass(t.Context()); err != nil || c.Unfit() != state.Role(want[i]-'0') {
+			t.Fatalf("after %s: unfit for %03b, %v", checks[:i+1], c.Unfit(), err)
 		}
 	}
 }

@@ -1,0 +1,18 @@
+package node
+
+import (
+	"net/netip"
+
+	"nodenet/daemon/controller/floating"
+	"nodenet/internal/health"
+	"nodenet/lb/announce"
+)
+
+// newFloating connects the checks for floating IPs to components that are created later.
+func (n *Node) newFloating() *floating.Addresses {
+	return floating.New(floating.Options{Env: n.Env,
+		Announced: func() []announce.AddressStatus { return n.announce.Addresses() },
+		Check:     n.checkIngress,
+		Balancer:  func() health.Report { return n.lb.Status() },
+		DNS:       func() ([]netip.AddrPort, bool) { s := n.dns.Status(); return s.Listening, s.Starting }})
+}
