@@ -107,7 +107,7 @@ func (n *Node) gossipStatus(v *state.View) health.Report {
 
 func (n *Node) announceStatus(*state.View) (health.Report, bool) {
 	s := n.announce.Status()
-	return s, len(n.announce.Addresses()) > 0 || s.Failed()
+	return s, len(n.announce.Addresses())+len(s.Problems) > 0
 }
 
 var (

@@ -79,7 +79,7 @@ func (v *View) elect(f *FloatingIP, services []*ServiceView) {
 	case f.Role != RoleService:
 		f.Why = "no node with this " + f.Role.setting() + " is alive"
 	case len(f.Order) == 0:
-		f.Why = "no node has an interface on its LAN: route it to any node, or give a node an address in its prefix"
+		f.Why = "no node has an interface on its LAN: remove `announce` if it is routed, or connect a node to that LAN"
 	case all:
 		f.Why = "no living node on its LAN has a ready backend, and the service wants local ones"
 	case cut && living:

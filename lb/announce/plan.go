@@ -1,17 +1,20 @@
 package announce
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 
+	"nodenet/api"
 	"nodenet/internal/state"
 )
 
 // Plan holds which node answers for which address. It is immutable.
 type Plan struct {
-	Self  state.NodeID
-	Addrs []state.FloatingIP   // sorted by Addr
-	Nodes map[MAC]state.NodeID // by the Ethernet addresses on their LANs
+	Self     state.NodeID
+	Addrs    []state.FloatingIP   // sorted by Addr
+	Nodes    map[MAC]state.NodeID // by the Ethernet addresses on their LANs
+	Problems []api.Problem        // of external addresses that are not among Addrs
 }
 
 // Elect returns the plan of a view.
@@ -24,6 +27,7 @@ func Elect(v *state.View) *Plan {
 			}
 		}
 	}
+	p.Problems = unannounced(v, p.Addrs)
 	return p
 }
 
@@ -33,8 +37,10 @@ func unaffected(old, now *state.View) bool {
 	if c.InNodes(state.NodeLiveness|state.NodeRest) || dnsUserChanged(now, c.Endpoints) {
 		return false
 	}
+	var none state.ServiceView
 	return !slices.ContainsFunc(c.Services, func(s state.Change[state.ServiceView]) bool {
-		return s.Old != nil && s.Old.Announce || s.New != nil && s.New.Announce
+		was, is := cmp.Or(s.Old, &none), cmp.Or(s.New, &none)
+		return was.Announce || is.Announce || !slices.Equal(was.Addresses, is.Addresses)
 	})
 }
 

@@ -87,6 +87,9 @@ func (s *Speaker) Status() health.Report {
 	st, addrs := s.loop.Status(), s.Addresses()
 	s.mu.Lock()
 	linksErr := s.linksErr
+	if s.plan != nil {
+		st.Problems = append(st.Problems, s.plan.Problems...)
+	}
 	s.mu.Unlock()
 	mine, places := 0, ""
 	for i := range addrs {

@@ -24,6 +24,9 @@ func TestSystemUnfitOwner(t *testing.T) {
 	s.Until("node1", "nodectl status", `served with node2(:|$)`)
 	s.Host("pc", "192.168.1.3")
 
+	s.Run("node1", "nodectl service add plain --port 81 --backend 192.168.1.3 --address 192.168.1.200")
+	s.Until("node2", "nodectl status", "cannot reach external address 192.168.1.200")
+
 	t.Log("a firewall drops what the owner forwards")
 	s.Run("node1", "nodectl service add w --port 80 --backend 192.168.1.3 --announce --address 192.168.1.200")
 	owner := s.Match(s.Until("node1", "nodectl service show w", "announced by node"), `announced by (node\d)`)

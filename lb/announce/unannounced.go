@@ -1,0 +1,38 @@
+package announce
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+
+	"nodenet/api"
+	"nodenet/internal/health"
+	"nodenet/internal/state"
+)
+
+// It is a warning, because a router may have a host route for the address, which no node can see.
+var unreachable = health.Warning("address-unreachable")
+
+// unannounced returns a problem for each external address on a LAN for which no node answers ARP or neighbour
+// discovery. Addresses outside all LANs are taken to be routed.
+func unannounced(v *state.View, floating []state.FloatingIP) (out []api.Problem) {
+	hosts := sync.OnceValue(v.Hosts)
+	for s := range v.Services() {
+		for _, a := range s.Addresses {
+			if s.Announce || hosts()[a] != nil ||
+				slices.ContainsFunc(floating, func(f state.FloatingIP) bool { return f.Addr == a }) {
+				continue
+			}
+			on := v.Ranked("", func(n *state.NodeView) bool { return n.MayHold(state.RoleService, a) })
+			// Hosting providers route a public /64 to the one server that has it on its interface.
+			if len(on) == 0 || len(on) == 1 && a.Is6() && !a.IsPrivate() {
+				continue
+			}
+			out = append(out, unreachable.Problem(a.String(),
+				fmt.Sprintf("service %s: clients in %s cannot reach external address %s: no node has it or announces it",
+					s.Key(), on[0].LANOf(a).Masked(), a),
+				"add `announce` to the service, or use the address of a node"))
+		}
+	}
+	return out
+}
