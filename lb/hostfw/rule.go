@@ -40,7 +40,8 @@ func jumpsTo(name string) func(*rule) bool {
 }
 
 func (r *rule) require(f field, invert bool, test func([]byte) answer) {
-	r.conditions = append(r.conditions, condition{field: f, test: func(v []byte) answer { return test(v).inverted(invert) }})
+	r.conditions = append(r.conditions,
+		condition{field: f, test: func(v []byte) answer { return test(v).inverted(invert) }})
 }
 
 // parse returns one rule, or one for each verdict of a verdict map.
