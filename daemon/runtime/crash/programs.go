@@ -1,6 +1,7 @@
 package crash
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"strconv"
@@ -12,6 +13,9 @@ import (
 	"nodenet/api"
 	"nodenet/internal/state"
 )
+
+// exitWait bounds the wait for a process that has begun to exit.
+const exitWait = 2 * time.Second
 
 // netns is a program's network namespace. `nodectl exec` attaches it by the path /proc/PID/ns/net.
 type netns struct{ path, id string }
@@ -76,9 +80,14 @@ func (cs *Crashes) watch(e *state.Endpoint) (stop func()) {
 	go func() {
 		defer close(done)
 		defer f.Close()
-		if raw.Read(noteExit) != nil {
-			noteExit(0) // the exit may be the reason for stop
+		if raw.Read(noteExit) == nil || api.NetnsID(e.Netns) == e.NetnsID {
+			return
 		}
+		// An exiting process leaves its namespace first, so its endpoint can go before there is an exit status.
+		for err := error(unix.EINTR); errors.Is(err, unix.EINTR); {
+			_, err = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, int(exitWait.Milliseconds()))
+		}
+		noteExit(0)
 	}()
 	return func() {
 		_ = f.SetReadDeadline(time.Now()) // fails after the exit
@@ -96,7 +105,7 @@ func exitStatus(pidfd, pid int) (_ unix.WaitStatus, known bool) {
 	}
 	const exitCode = 52 - 3 // proc_pid_stat(5), counted from the state
 	fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
-	if len(fields) <= exitCode || fields[0] != "Z" {
+	if len(fields) <= exitCode || fields[0] != "Z" && fields[0] != "X" {
 		return 0, false
 	}
 	status, err := strconv.Atoi(fields[exitCode])
