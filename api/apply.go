@@ -49,6 +49,8 @@ type Applied struct {
 	Changes   []ObjectChange `json:"changes"`
 	Unchanged int            `json:"unchanged"` // objects of the request
 	Warnings  []string       `json:"warnings,omitempty"`
+	// Problems are those of the request's objects that are stored but not in force. Warnings has their texts too.
+	Problems []Problem `json:"problems,omitempty"`
 }
 
 // Export is what commands have stored for the whole cluster. It includes secrets.

@@ -63,6 +63,9 @@ func (k *Kind[T]) inNodefile(in func(*Config) *[]T) blockKind {
 		}}
 }
 
+// Title names an object among those of all kinds: "service web.shop".
+func (k *Kind[T]) Title(x *T) string { return k.Word + " " + k.Name(x) }
+
 // Text returns an object as a file has it.
 func (k *Kind[T]) Text(x T) string {
 	if k.sort != nil {

@@ -12,6 +12,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/config"
+	"nodenet/internal/health"
 	"nodenet/internal/redact"
 )
 
@@ -95,7 +96,7 @@ difference, as with diff(1).`,
 		}
 		a, err = d.Diff(ctx, o.request)
 		c.warnAll(slices.Concat(o.warnings, a.Warnings))
-		differs = len(a.Changes) > 0
+		differs = len(a.Changes) > 0 || health.Failed(a.Problems)
 		return a, err
 	}, diffText).RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {

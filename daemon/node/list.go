@@ -92,6 +92,7 @@ func (n *Node) list() []part {
 		{name: "state", status: ifAny(n.storeStatus)},
 		{name: "sync", run: n.sync.run},
 		{name: "nodefile", status: ifAny(n.declarer.Status)},
+		{name: "objects", status: ifAny(n.applier.Status)},
 		{name: "declare", run: n.declarer.Run},
 		{name: "networks", run: n.networks.Run, handlers: n.networks.Handlers},
 		{name: "devices", status: ofView(device.Status), handlers: n.devices.Handlers},

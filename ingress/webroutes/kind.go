@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"nodenet/api"
 	"nodenet/config"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
@@ -12,7 +13,8 @@ import (
 
 // Kind describes ingress routes.
 func (c *Routes) Kind() controller.Kind[spec.IngressRoute] {
-	return controller.Kind[spec.IngressRoute]{Kind: config.Ingress, Put: controller.PutEach(c.AddOps),
+	return controller.Kind[spec.IngressRoute]{Kind: config.Ingress, Problems: overridden,
+		Put:      controller.PutEach(c.AddOps),
 		Warnings: warnings, Written: c.Added}
 }
 
@@ -40,6 +42,16 @@ func warnings(before, v *state.View, list []spec.IngressRoute) (all []string) {
 			if lost := old.ProtectionsLost(r); len(lost) > 0 {
 				all = append(all, fmt.Sprintf("ingress %s: no longer protected by %s", key, strings.Join(lost, ", ")))
 			}
+		}
+	}
+	return all
+}
+
+func overridden(sn *state.Snapshot) (all []api.Problem) {
+	source := func(x *spec.IngressRoute) string { return x.Source }
+	for _, x := range sn.View().Ingress {
+		if x.Source == spec.FromNodefile {
+			all = append(all, controller.OverriddenBy(sn, config.Ingress, x.Key(), source, nil)...)
 		}
 	}
 	return all

@@ -4,6 +4,7 @@ package webroutes
 import (
 	"cmp"
 	"context"
+	"slices"
 	"sync/atomic"
 
 	"nodenet/api"
@@ -62,7 +63,13 @@ func apiRoute(v *state.View, r *spec.IngressRoute) api.IngressRoute {
 
 // Add stores a route for the whole cluster.
 func (c *Routes) Add(ctx context.Context, r spec.IngressRoute) (*api.IngressRoute, error) {
-	err := c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) { return c.AddOps(sn, &r) })
+	err := c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) {
+		ops, err := c.AddOps(sn, &r)
+		if err == nil && !sn.Has(state.ID{Class: state.Cluster, Kind: state.KindIngress, Key: r.Key()}) {
+			err = declared(sn, r.Key(), "change", spec.FromLabel)
+		}
+		return ops, err
+	})
 	if err == nil {
 		err = c.Added(ctx, &r)
 	}
@@ -73,13 +80,13 @@ func (c *Routes) Add(ctx context.Context, r spec.IngressRoute) (*api.IngressRout
 	return &out, nil
 }
 
-// AddOps completes a route and returns the changes of Add.
+// AddOps completes a route and returns the changes of Add. It counts before labels, so they do not block it.
 func (c *Routes) AddOps(sn *state.Snapshot, r *spec.IngressRoute) ([]state.Op, error) {
 	r.Source = spec.FromCommand
 	if err := cmp.Or(r.Validate(), r.PathTypo(), spec.Typos(r, spec.IngressSettings)); err != nil {
 		return nil, api.Invalid("ingress %s: %v", r.Key(), err)
 	}
-	if err := declared(sn, r.Key(), "change"); err != nil {
+	if err := declared(sn, r.Key(), "change", spec.FromNodefile); err != nil {
 		return nil, err
 	}
 	return []state.Op{state.Put(state.Cluster, state.KindIngress, r.Key(), *r)}, nil
@@ -93,10 +100,10 @@ func (c *Routes) Added(ctx context.Context, r *spec.IngressRoute) error {
 	return c.Retry(ctx, r.Host)
 }
 
-// declared refuses to touch a route that a node declares.
-func declared(sn *state.Snapshot, key, do string) error {
+// declared refuses to touch a route that a node declares in one of some sources.
+func declared(sn *state.Snapshot, key, do string, sources ...string) error {
 	for rec, r := range state.Find[spec.IngressRoute](sn, state.ByKey(key)) {
-		if rec.ID.Class == state.Owner {
+		if rec.ID.Class == state.Owner && slices.Contains(sources, r.Source) {
 			return controller.DeclaredBy(sn, &rec, r.Source, "ingress "+key, do)
 		}
 	}
@@ -116,7 +123,7 @@ func (c *Routes) RemoveOps(sn *state.Snapshot, route string) ([]state.Op, error)
 	}
 	key := r.Key()
 	if !sn.Has(state.ID{Class: state.Cluster, Kind: state.KindIngress, Key: key}) {
-		if err := declared(sn, key, "remove"); err != nil {
+		if err := declared(sn, key, "remove", spec.FromNodefile, spec.FromLabel); err != nil {
 			return nil, err
 		}
 		return nil, api.Errorf(api.CodeNotFound, "no ingress route %s: `nodectl ingress ls` lists them", key)

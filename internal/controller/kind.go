@@ -3,6 +3,7 @@ package controller
 import (
 	"context"
 
+	"nodenet/api"
 	"nodenet/config"
 	"nodenet/internal/state"
 )
@@ -16,6 +17,8 @@ type Kind[T any] struct {
 	Stored func(*state.Snapshot) []T
 	// Omitted notes what commands have stored besides, for which a file has no form.
 	Omitted func(sn *state.Snapshot, omit func(what, name string))
+	// Problems lists the objects that are stored but not in force. Each subject is a Title.
+	Problems func(*state.Snapshot) []api.Problem
 
 	// Complete fills in what the name of an object depends on.
 	Complete func(*state.Snapshot, *T) error

@@ -179,8 +179,9 @@ func (d *derivation) backends(sv *ServiceView) {
 	for i := range sv.Explicit {
 		explicit(&sv.Explicit[i])
 	}
+	overrides := d.sn.Overrides(&sv.Service)
 	for r := range d.sn.tables.scan(ID{Class: Cluster, Kind: KindBackend, Key: sv.Key() + "/"}) {
-		if b, ok := valueOf[Backend](r); ok && b.Namespace == sv.Namespace && b.Service == sv.Name {
+		if b, ok := valueOf[Backend](r); ok && !overrides && b.Namespace == sv.Namespace && b.Service == sv.Name {
 			explicit(&b.Backend)
 		}
 	}
@@ -192,6 +193,12 @@ func (d *derivation) backends(sv *ServiceView) {
 	slowStart(sv)
 	slices.SortFunc(sv.Backends, compareBackends)
 	sv.Backends = slices.Clone(sv.Backends) // append left room for up to as many again
+}
+
+// Overrides reports whether a service of a Nodefile hides one of a command or a file. The Backend records belong to
+// the hidden one then.
+func (sn *Snapshot) Overrides(s *spec.Service) bool {
+	return s.Source == spec.FromNodefile && sn.Has(ID{Class: Cluster, Kind: KindService, Key: s.Key()})
 }
 
 func compareBackends(a, b BackendOf) int {

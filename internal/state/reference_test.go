@@ -353,6 +353,9 @@ func (v *reference) deriveServices(sn *Snapshot, c *ownership) {
 		if !sv.Headless && sv.External == "" {
 			v.giveAddresses(sn, c, sv, allocated)
 		}
+		if sv.Source == spec.FromNodefile && sn.Has(ID{Class: Cluster, Kind: KindService, Key: key}) {
+			delete(explicit, key)
+		}
 		v.backends(sn, sv, byNamespace[sv.Namespace], append(slices.Clone(sv.Explicit), explicit[key]...))
 		v.Services = append(v.Services, sv)
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"nodenet/api"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 	"nodenet/ipam"
@@ -16,6 +17,7 @@ import (
 type Kind interface {
 	collect(*state.Snapshot, *stored)
 	omitted(sn *state.Snapshot, omit func(what, name string))
+	problems(*state.Snapshot) []api.Problem
 	plan(*plan) error
 	check(*plan) error
 	warnings(*plan) []string
@@ -45,6 +47,13 @@ func (k kind[T]) omitted(sn *state.Snapshot, omit func(what, name string)) {
 	if k.Omitted != nil {
 		k.Omitted(sn, omit)
 	}
+}
+
+func (k kind[T]) problems(sn *state.Snapshot) []api.Problem {
+	if k.Problems == nil {
+		return nil
+	}
+	return k.Problems(sn)
 }
 
 // plan prunes first, so that a new object can take the place of an old one.

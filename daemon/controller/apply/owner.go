@@ -156,5 +156,11 @@ func (p *plan) answer() *api.Applied {
 	for _, k := range p.Kinds {
 		out.Warnings = append(out.Warnings, k.warnings(p)...)
 	}
+	for _, problem := range p.problems(p.draft.Snapshot()) {
+		if p.wanted[refTo(state.Object(problem.Subject))] {
+			out.Problems = append(out.Problems, problem)
+			out.Warnings = append(out.Warnings, problem.Text+": "+problem.Fix)
+		}
+	}
 	return out
 }

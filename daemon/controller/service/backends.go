@@ -46,6 +46,9 @@ func (ss *Services) ChangeBackend(ctx context.Context, q api.BackendChange) (*ap
 			return nil, noService(q.Service)
 		case s.External != "":
 			return nil, api.Invalid("service %s is a name for %s, it has no backends", s.FullName(), s.External)
+		case !q.Remove && sn.Overrides(&s.Service):
+			return nil, api.Errorf(api.CodeReadOnly, "service %s of a command or a file is overridden by a Nodefile: "+
+				"add the backend there, or run `nodectl service rm %[1]s` first", s.FullName())
 		case !q.Remove && !s.Serves(q.Backend.Addr):
 			return nil, api.Invalid("backend %s: service %s has %s alone: add a backend of that IP version, or make "+
 				"the service again with both families", q.Backend, s.FullName(), s.Family())

@@ -3,6 +3,7 @@ package service
 import (
 	"slices"
 
+	"nodenet/api"
 	"nodenet/config"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
@@ -11,7 +12,8 @@ import (
 
 // Kind describes services with their explicit backends.
 func (ss *Services) Kind() controller.Kind[spec.Service] {
-	return controller.Kind[spec.Service]{Kind: config.Services, Put: ss.Plan, Stored: stored,
+	return controller.Kind[spec.Service]{Kind: config.Services, Problems: overridden,
+		Put: ss.Plan, Stored: stored,
 		Complete: func(_ *state.Snapshot, s *spec.Service) error { s.Complete(); return nil },
 		Remove:   func(sn *state.Snapshot, name string) ([]state.Op, error) { return ss.RemoveOps(sn, name) },
 		Check: func(s spec.Service) error {
@@ -53,4 +55,14 @@ func withExplicit(sn *state.Snapshot, s spec.Service) spec.Service {
 		}
 	}
 	return s
+}
+
+func overridden(sn *state.Snapshot) (all []api.Problem) {
+	source := func(x *spec.Service) string { return x.Source }
+	for x := range sn.View().Services() {
+		if x.Source == spec.FromNodefile {
+			all = append(all, controller.OverriddenBy(sn, config.Services, x.Key(), source, withExplicit)...)
+		}
+	}
+	return all
 }

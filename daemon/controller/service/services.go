@@ -221,7 +221,8 @@ func (ss *Services) checkService(sn *state.Snapshot, s spec.Service) error {
 	}
 	for rec, o := range state.FindClaims[spec.Service](sn, terms...) {
 		if rec.ID.Key == key {
-			if rec.ID.Class == state.Owner {
+			// A stored service counts before labels. Plan has stored it by now, so no label blocks a file.
+			if rec.ID.Class == state.Owner && (o.Source != spec.FromLabel || !sn.Has(serviceID(key))) {
 				return controller.DeclaredBy(sn, &rec, o.Source, "service "+o.FullName(), "change")
 			}
 			continue
