@@ -37,7 +37,7 @@ const (
 // ObjectChange is the change of one object.
 type ObjectChange struct {
 	Action string `json:"action"` // one of the Action constants
-	Kind   string `json:"kind"`   // the first word of its block: network, reserve, service, ingress, policy or name
+	Kind   string `json:"kind"`   // the first word of its block, such as network or service
 	Name   string `json:"name"`
 	// Before and After are its block; empty: it does not exist. Secrets are masked.
 	Before string `json:"before,omitempty"`

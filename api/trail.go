@@ -7,6 +7,7 @@ const PathConnection = "/v1/trail/connection" // ?from=CLIENT&to=TARGET:PORT[/PR
 
 // TrailKinds are the values of kind for PathTrail. Without one, the first kind that has the name is explained.
 // A route is named by its key, and a lease by its address, its MAC address or its host name.
+// The first word of any block of a file for `nodectl apply` is a kind too.
 var TrailKinds = []string{"address", "service", "workload", "node", "network", "policy", "route", "lease", "name"}
 
 // Trail is what leads packets from this node to a workload, a service or an address.

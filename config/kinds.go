@@ -3,6 +3,7 @@ package config
 import (
 	"cmp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"nodenet/spec"
@@ -10,7 +11,7 @@ import (
 )
 
 // objectKinds are those of a file for `nodectl apply`, in the order in which they are printed.
-var objectKinds = []objectKind{Networks, Reservations, Services, Ingress, Policies, Names}
+var objectKinds = []objectKind{Networks, Reservations, Services, Ingress, Policies, Names, Weights, Publishes, Devices}
 
 // The kinds of objects.
 var (
@@ -48,6 +49,25 @@ var (
 		print: func(w *printer, n *spec.Name) {
 			w.line(Directive{Name: "name", Args: []string{n.Name, n.Type, n.Target}})
 		},
+	}
+	Weights = &Kind[spec.Weight]{Word: "weight", keys: "SERVICE BACKEND N",
+		In:   func(o *spec.Objects) *[]spec.Weight { return &o.Weights },
+		Name: (*spec.Weight).Key, parse: (*parser).weight,
+		print: func(w *printer, x *spec.Weight) {
+			w.line(Directive{Name: "weight", Args: []string{x.Service, x.Backend, strconv.Itoa(x.Weight)}})
+		},
+	}
+	Publishes = &Kind[spec.NodePublish]{Word: "publish", keys: "NODE PORT[-LAST][/PROTO] TARGET:PORT",
+		In:   func(o *spec.Objects) *[]spec.NodePublish { return &o.Publishes },
+		Name: (*spec.NodePublish).Key, parse: (*parser).nodePublish,
+		print: func(w *printer, p *spec.NodePublish) {
+			w.line(Directive{Name: "publish", Args: []string{p.Node, p.Publish.Key(), p.To()}})
+		},
+	}
+	Devices = &Kind[spec.Device]{Word: "device", keys: "NAME", settings: spec.DeviceSettings,
+		In:   func(o *spec.Objects) *[]spec.Device { return &o.Devices },
+		Name: func(d *spec.Device) string { return d.Name }, parse: (*parser).device,
+		print: func(w *printer, d *spec.Device) { w.block(spec.Print(d, spec.DeviceSettings), "device", d.Name) },
 	}
 )
 
@@ -145,12 +165,7 @@ func (p *parser) reserve(b block) *spec.Reservation {
 		network, addr = "", network
 	}
 	r, err := spec.ReadReservation(network, append([]string{addr}, b.keys[2:]...))
-	if err = cmp.Or(err, r.Typo()); err != nil {
-		p.faults.add(b.pos, b.name(), "%v", err)
-	} else if p.once(b.pos, b.name(), b.name(), "already at %s, keep one") {
-		return &r
-	}
-	return nil
+	return accept(p, b, &r, b.keys[1], cmp.Or(err, r.Typo()))
 }
 
 func (p *parser) name(b block) *spec.Name {
@@ -161,6 +176,36 @@ func (p *parser) name(b block) *spec.Name {
 		p.faults.add(b.pos, b.name(), "%v", err)
 	} else if p.once(b.pos, b.name(), "name "+n.Key(), "this record is already at %s, keep one") {
 		return &n
+	}
+	return nil
+}
+
+func (p *parser) weight(b block) *spec.Weight {
+	settings[spec.Weight](p, b.name(), nil, b.body, nil)
+	n, err := word.Number(b.keys[3], 1, spec.MaxWeight)
+	w := &spec.Weight{Service: b.keys[1], Backend: b.keys[2], Weight: n}
+	w.Complete()
+	return accept(p, b, w, w.Key(), cmp.Or(err, w.Validate()))
+}
+
+func (p *parser) nodePublish(b block) *spec.NodePublish {
+	settings[spec.NodePublish](p, b.name(), nil, b.body, nil)
+	x, err := spec.ParseNodePublish(b.keys[1], b.keys[2], b.keys[3])
+	return accept(p, b, &x, x.Key(), err)
+}
+
+func (p *parser) device(b block) *spec.Device {
+	d := &spec.Device{Name: p.label(b, b.name(), "device name", b.keys[1])}
+	settings(p, b.name(), d, b.body, spec.DeviceSettings)
+	return accept(p, b, d, d.Name, d.Validate())
+}
+
+// accept returns the object of a block, unless it has an error or its name is taken.
+func accept[T any](p *parser, b block, x *T, name string, err error) *T {
+	if err != nil {
+		p.faults.add(b.pos, b.name(), "%v", err)
+	} else if p.once(b.pos, b.name(), b.keys[0]+" "+name, "already at %s, keep one") {
+		return x
 	}
 	return nil
 }

@@ -8,4 +8,7 @@ type Objects struct {
 	Ingress      []IngressRoute `json:"ingress,omitempty"`
 	Policies     []Policy       `json:"policies,omitempty"`
 	Names        []Name         `json:"names,omitempty"` // the records of one name are one object
+	Weights      []Weight       `json:"weights,omitempty"`
+	Publishes    []NodePublish  `json:"publishes,omitempty"`
+	Devices      []Device       `json:"devices,omitempty"`
 }

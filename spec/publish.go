@@ -2,6 +2,7 @@ package spec
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net/netip"
 	"strings"
@@ -170,4 +171,56 @@ func (p *Publish) ValidatePorts() error {
 		return fmt.Errorf("host address %s: not a plain IPv4 or IPv6 address", p.HostAddr)
 	}
 	return nil
+}
+
+// NodePublish is a published port in a file for the whole cluster. The node with that name opens it.
+type NodePublish struct {
+	Node    string  `json:"node" cbor:"1,keyasint"`
+	Publish Publish `json:"publish" cbor:"2,keyasint"` // without Workload and Source
+	// TargetName takes the place of the target's address: the port follows the workload with that name.
+	TargetName string `json:"targetName,omitempty" cbor:"3,keyasint,omitempty"`
+}
+
+// ParseNodePublish is ParsePublish for a target that may be the name of a workload.
+func ParseNodePublish(node, host, target string) (p NodePublish, err error) {
+	p.Node = strings.ToLower(node)
+	if name, ports, found := strings.Cut(target, ":"); !found || !isWorkloadName(name) {
+		p.Publish, err = ParsePublish(host, target)
+	} else if p.Publish, err = ParsePublished(host); err == nil {
+		p.TargetName = name
+		p.Publish.Port, err = word.TargetPorts(ports, p.Publish.HostPort, p.Publish.Last)
+	}
+	p.Publish.Complete()
+	return p, cmp.Or(err, p.Validate())
+}
+
+// isWorkloadName is false for a mistyped address too.
+func isWorkloadName(s string) bool {
+	return (word.IsLabel(s) || word.IsContainerName(s)) && strings.Trim(s, "0123456789.") != ""
+}
+
+// Key returns NODE:[HOSTADDR:]PORT[-LAST]/PROTO, the key of the record.
+func (p *NodePublish) Key() string { return p.Node + ":" + p.Publish.Key() }
+
+// To returns TARGET:PORT.
+func (p *NodePublish) To() string {
+	if p.TargetName != "" {
+		return fmt.Sprintf("%s:%d", p.TargetName, p.Publish.Port)
+	}
+	return p.Publish.To()
+}
+
+// Validate returns what is wrong with the port by itself, or nil.
+func (p *NodePublish) Validate() error {
+	switch {
+	case !word.IsLabel(p.Node):
+		return fmt.Errorf("node %q: write its name as `nodectl status` shows it", p.Node)
+	case p.Publish.Workload != Workload{} || p.Publish.Source != "":
+		return errors.New("workload and source: the node sets them, leave them out")
+	case p.TargetName == "":
+		return p.Publish.Validate()
+	case !isWorkloadName(p.TargetName) || p.Publish.Target.IsValid():
+		return fmt.Errorf("target %q: write either the name of a workload or an address", p.TargetName)
+	}
+	return p.Publish.ValidatePorts()
 }

@@ -80,6 +80,7 @@ type Backend struct {
 const (
 	FromNodefile = "nodefile"
 	FromCommand  = "command"
+	FromFile     = "file"  // a published port of a file for `nodectl apply`
 	FromLabel    = "label" // a label of an endpoint
 	FromCNI      = "cni"   // a CNI configuration
 	FromDocker   = "docker"

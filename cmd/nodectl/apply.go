@@ -19,11 +19,14 @@ import (
 func (c *cli) applyCmd() *cobra.Command {
 	cmd := writer(&cobra.Command{
 		Use:   "apply -f FILE",
-		Short: "Make the cluster's networks, services, routes, policies and names equal to a file",
+		Short: "Make the cluster's networks, services, routes and other objects equal to a file",
 		Long: `Add or replace the objects of a file: all of them, or none if one is refused. FILE has
 network, service, ingress and policy blocks as in a Nodefile, and lines
   name NAME [TYPE] TARGET
   reserve [NETWORK/]ADDRESS MACHINE [HOSTNAME]
+  weight SERVICE BACKEND N
+  publish NODE [HOSTADDR:]PORT[-LAST][/PROTO] TARGET:PORT
+and device blocks with the directives public_key, network, namespace, node and label.
 
 A file owns the objects that it adds or changes, and --prune removes only those. It is known by its
 absolute path. With a line 'owner NAME' it is known by that name, wherever it is.`,
@@ -138,7 +141,7 @@ func diffText(a api.Applied) string {
 func (c *cli) exportCmd() *cobra.Command {
 	return document(c, revealing(&cobra.Command{
 		Use:   "export",
-		Short: "Print the cluster's networks, services, routes, policies and names as a file for apply",
+		Short: "Print the cluster's networks, services, routes and other objects as a file for apply",
 		Long: `Print what commands and 'nodectl apply' have stored for the whole cluster. Applying the output
 changes nothing. What Nodefiles, labels and container runtimes declare is not in it.
 It has secrets, such as the hashes of the routes' passwords.`,

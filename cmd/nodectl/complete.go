@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"nodenet/api"
+	"nodenet/config"
 	"nodenet/daemon/diag/describe"
 	"nodenet/internal/control/overssh"
 	"nodenet/spec"
@@ -51,6 +52,27 @@ var known = map[string]lister{
 		}
 		return names, err
 	},
+}
+
+// Each other kind of object is known by its word in capitals. NAME stands for any new name.
+func init() {
+	for _, kind := range config.ObjectWords() {
+		if w := strings.ToUpper(kind); known[w] == nil && w != "NAME" {
+			known[w] = exported(kind)
+		}
+	}
+}
+
+func exported(kind string) lister {
+	return func(ctx context.Context, d *api.Client, _ []string) (names []string, err error) {
+		e, err := d.Export(ctx)
+		for _, b := range config.ObjectBlocks(&e.Objects) {
+			if b.Kind == kind {
+				names = append(names, b.Name)
+			}
+		}
+		return names, err
+	}
 }
 
 func listed[T any](path string, name func(*T) string) lister {

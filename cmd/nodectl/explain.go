@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
+	"nodenet/daemon/diag/explain"
 )
 
 func (c *cli) explainCmd() *cobra.Command {
@@ -19,8 +20,11 @@ func (c *cli) explainCmd() *cobra.Command {
 	var from string
 	cmd := verb(c, reader(&cobra.Command{
 		ValidArgsFunction: func(cmd *cobra.Command, args []string, begun string) ([]string, cobra.ShellCompDirective) {
-			if len(args) > 1 || len(args) == 1 && !slices.Contains(api.TrailKinds, args[0]) {
+			if len(args) > 1 || len(args) == 1 && !slices.Contains(explain.Kinds(), args[0]) {
 				return nil, cobra.ShellCompDirectiveNoFileComp
+			}
+			if len(args) == 1 && !slices.Contains(api.TrailKinds, args[0]) {
+				return c.completions(cmd, strings.ToUpper(args[0]), args, begun)
 			}
 			return c.completions(cmd, things, args, begun)
 		},
@@ -45,7 +49,7 @@ CAs. If the ingress fails the request, it goes on to the route's backends.
 
 It also explains a node, a network, a policy, a web route, a lease or a DNS name.
 If several things have the same name, put the kind before it:
-` + strings.Join(api.TrailKinds, ", ") + `.
+` + strings.Join(explain.Kinds(), ", ") + `.
 
 'nodectl ipam explain' has more about who uses an address and since when.`,
 		Example: `  nodectl explain 10.244.2.7

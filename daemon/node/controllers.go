@@ -186,13 +186,14 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		Kinds: []apply.Kind{
 			apply.Of(n.networks.Kind()), apply.Of((&leases.Leases{Env: n.Env}).Kind()), apply.Of(n.services.Kind()),
 			apply.Of(n.webRoutes.Kind()), apply.Of(n.policies.Kind()), apply.Of(n.names.Kind()),
+			apply.Of(service.WeightKind()), apply.Of(n.ports.Kind()), apply.Of(n.devices.Kind()),
 		}})
 	n.explainer = explain.New(explain.Options{
 		Env: n.Env, Links: n.overlay, Owner: n.space.Explain, Attachment: n.attachments.Attachment, Service: n.services.Show,
 		Trace: n.rules.Trace, Nodes: n.peers, HostAddrs: hostaddr.IPs, Use: n.networkStatus, Policies: n.policies,
 		Health:    n.verdict,
 		WebRoutes: n.webRoutes.List, WebTrace: n.webTrace, Query: n.names.Query, Resolver: n.resolver,
-		Refused: refusedByPeer,
+		Refused: refusedByPeer, Objects: n.applier,
 	})
 	n.doctor = doctor.New(doctor.Options{
 		Env: n.Env, Dir: n.dir, Status: n.status,

@@ -65,6 +65,7 @@ func (n *Node) list() []part {
 		{name: "trust", status: ofView(n.boundary.Status)},
 		{name: "ports", run: n.ports.Run, status: ifAny(n.ports.Status)},
 		{name: "owners of ports", run: n.ports.RunOwners},
+		{name: "ports of files", run: n.ports.RunFiles},
 		{name: "ports of containers", run: n.ports.RunContainers},
 		{name: "attachments", run: n.attachments.Run, status: ifAny(n.attachments.Status)},
 		{name: "moves", run: n.moves.Run, status: ifAny(n.moves.Status), handlers: n.moves.Handlers},

@@ -1,6 +1,7 @@
 package webroutes
 
 import (
+	"context"
 	"fmt"
 	"strings"
 
@@ -15,7 +16,16 @@ import (
 func (c *Routes) Kind() controller.Kind[spec.IngressRoute] {
 	return controller.Kind[spec.IngressRoute]{Kind: config.Ingress, Problems: overridden,
 		Put:      controller.PutEach(c.AddOps),
-		Warnings: warnings, Written: c.Added}
+		Warnings: warnings,
+		Done: func(ctx context.Context, _ *state.View, written []spec.IngressRoute, _ []string) (failed []string) {
+			for _, r := range written {
+				if err := c.Added(ctx, &r); err != nil {
+					failed = append(failed, fmt.Sprintf("ingress %s: %v", r.Key(), err))
+				}
+			}
+			return failed
+		},
+	}
 }
 
 // warnings names the routes that a write leaves without a service or a protection.

@@ -15,10 +15,15 @@ type Kind[T any] struct {
 
 	// Stored lists the objects of commands and files; nil: the function Stored does.
 	Stored func(*state.Snapshot) []T
+	// OfCommands lists the objects that commands keep in other records than files do. They hide stored ones of the
+	// same name, and belong to no file.
+	OfCommands func(*state.Snapshot) []T
 	// Omitted notes what commands have stored besides, for which a file has no form.
 	Omitted func(sn *state.Snapshot, omit func(what, name string))
 	// Problems lists the objects that are stored but not in force. Each subject is a Title.
 	Problems func(*state.Snapshot) []api.Problem
+	// OwnStatus means that the controller reports them in the status itself.
+	OwnStatus bool
 
 	// Complete fills in what the name of an object depends on.
 	Complete func(*state.Snapshot, *T) error
@@ -30,8 +35,8 @@ type Kind[T any] struct {
 	Check func(T) error
 	// Warnings describes the effects of a write that its user may not expect.
 	Warnings func(before, after *state.View, written []T) []string
-	// Written follows the write of an object. Its error is a warning.
-	Written func(context.Context, *T) error
+	// Done follows the write. It gets the names of the pruned objects.
+	Done func(ctx context.Context, before *state.View, written []T, pruned []string) (warnings []string)
 }
 
 // Stored returns the values of the cluster's valid records of type T.

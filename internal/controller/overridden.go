@@ -13,6 +13,9 @@ import (
 // ObjectOverridden is the problem of an object that another declaration keeps out of force.
 var ObjectOverridden = health.Failure("object-overridden")
 
+// TargetMissing is the problem of an object whose node, workload or backend does not exist.
+var TargetMissing = health.Warning("object-target-missing")
+
 // Overridden returns the problem of an object that the Nodefile of a node contradicts.
 func Overridden(sn *state.Snapshot, title string, by state.NodeID) api.Problem {
 	node, from := sn.View().NodeName(by), ""

@@ -185,6 +185,7 @@ func (d *derivation) backends(sv *ServiceView) {
 			explicit(&b.Backend)
 		}
 	}
+	d.weigh(sv)
 	d.administer(sv)
 	d.formerShadows(sv)
 	d.passOver(sv, containers)
@@ -237,6 +238,37 @@ func (d *derivation) backend(sv *ServiceView, e *EndpointView) BackendOf {
 		stopping(&b, e)
 	}
 	return b
+}
+
+// KindWeight: class Cluster, key as of spec.Weight.Key, value spec.Weight. The weight of an Admin counts before it.
+const KindWeight Kind = "weight"
+
+func weightChanged(d *derivation, e edit) {
+	service, _, _ := strings.Cut(e.new.ID.Key, "/")
+	d.dirty.services[spec.KeyOf(service)] = true
+}
+
+// Weighs reports whether a weight names a backend of its service.
+func (v *View) Weighs(w *spec.Weight, b *BackendOf) bool {
+	e := v.Endpoint(b.Node, b.Endpoint)
+	if e == nil {
+		return b.Key == w.Backend
+	}
+	a, _ := netip.ParseAddr(w.Backend)
+	return e.Name == w.Backend || e.FullName() == w.Backend || slices.Contains(e.Names(), w.Backend) ||
+		slices.Contains(e.Addrs, a)
+}
+
+// weigh applies the weights of files.
+func (d *derivation) weigh(sv *ServiceView) {
+	for _, w := range values(d.sn.tables.scan(ID{Class: Cluster, Kind: KindWeight, Key: sv.FullName() + "/"}),
+		valueOf[spec.Weight]) {
+		for i := range sv.Backends {
+			if b := &sv.Backends[i]; d.Weighs(w, b) {
+				b.Weight = weight(w.Weight)
+			}
+		}
+	}
 }
 
 // administer applies the operator's settings to the backends. One that is not

@@ -12,6 +12,10 @@ import (
 // KindPublish: class Owner, key as of spec.Publish.Key, value spec.Publish.
 const KindPublish Kind = "publish"
 
+// KindNodePublish: class Cluster, key as of spec.NodePublish.Key, value spec.NodePublish. Its node writes a
+// KindPublish for it.
+const KindNodePublish Kind = "node-publish"
+
 func publishChanged(d *derivation, e edit) {
 	if e.new.ID.Owner == d.Self {
 		d.dirty.publishes = append(d.dirty.publishes, e.new.ID.Key)

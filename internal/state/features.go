@@ -67,6 +67,8 @@ func features() []Feature {
 		NewFeature(FeatureClosed, "that the cluster is closed", func(m *TrustMode) bool { return m.Closed && !m.Initial }),
 		NewFeature("trust-rules", "a rule of `nodectl trust`", func(*TrustRule) bool { return true }),
 		privateRoutes,
+		NewFeature("file-weights", "`weight` in a file", func(*spec.Weight) bool { return true }),
+		NewFeature("file-ports", "`publish` in a file", func(*spec.NodePublish) bool { return true }),
 		NewRule(FeatureWholeObjects, "concurrent changes that replace whole services and names"),
 		NewRule(FeatureCompaction, "compaction of the cluster state and failover of `network add`"),
 		NewRule(FeatureFitness, "failover of floating IPs from a failed load balancer or DNS server"),

@@ -36,7 +36,8 @@ var kinds map[Kind]kind
 
 // objectKinds has the kind of the records that declare an Object, by its first word.
 var objectKinds = map[string]Kind{"network": KindClusterNetwork, "reserve": KindReservation, "service": KindService,
-	"ingress": KindIngress, "policy": KindPolicy, "name": KindName}
+	"ingress": KindIngress, "policy": KindPolicy, "name": KindName, "weight": KindWeight, "publish": KindNodePublish,
+	"device": KindDevice}
 
 // objectWords is the reverse of objectKinds.
 var objectWords = map[Kind]string{}
@@ -58,6 +59,8 @@ func init() { // the functions of the table use the table
 		KindService:        {both, func() value { return new(spec.Service) }, serviceChanged},
 		KindBackend:        {cluster, func() value { return new(Backend) }, backendChanged},
 		KindAdmin:          {cluster, func() value { return new(Admin) }, backendChanged},
+		KindWeight:         {cluster, func() value { return new(spec.Weight) }, weightChanged},
+		KindNodePublish:    {cluster, func() value { return new(spec.NodePublish) }, nil},
 		KindPolicy:         {both, func() value { return new(spec.Policy) }, policyChanged},
 		KindIngress:        {both, func() value { return new(spec.IngressRoute) }, ingressChanged},
 		KindSealed:         {cluster, func() value { return new(Sealed) }, nil},

@@ -1,6 +1,8 @@
 package robustness
 
 import (
+	"bytes"
+	"encoding/base64"
 	"fmt"
 	"math/rand/v2"
 	"regexp"
@@ -137,6 +139,13 @@ func (d draw) apply() operation {
 			omitted = append(omitted, w.object)
 		}
 	}
+	for _, b := range d.furtherBlocks() {
+		if d.IntN(3) > 0 {
+			op.writes, op.stdin = append(op.writes, b.write), op.stdin+b.source
+		} else {
+			omitted = append(omitted, b.object)
+		}
+	}
 	op.then = func(out string, err error) (pruned []write) {
 		for _, o := range omitted {
 			if err != nil || regexp.MustCompile(`(?m)^removed .*`+o.name).MatchString(out) {
@@ -145,7 +154,37 @@ func (d draw) apply() operation {
 		}
 		return pruned
 	}
-	return op.unless(portTaken)
+	return op.unless(portTaken + "|no node node1")
+}
+
+// block is a write with its text in a file.
+type block struct {
+	write
+	source string
+}
+
+// filePort is the first port that files publish, on node1.
+const filePort = 8100
+
+// furtherBlocks draws a weight, a published port and a device. Commands write other ones, because they keep weights and
+// ports in other records, for which the later write need not win.
+func (d draw) furtherBlocks() []block {
+	if d.lastRelease {
+		return nil
+	}
+	port, target := fmt.Sprint(filePort+d.slot, "/tcp"), d.server()+":7000"
+	blocks := []block{{put(object{"file-port", "node1:" + port}, target), "publish node1 " + port + " " + target + "\n"}}
+	if weight := pick(d.Rand, "2", "3"); d.slot == 0 {
+		blocks = append(blocks, block{put(object{"weight", servers[1]}, weight),
+			"weight fixed " + servers[1] + " " + weight + "\n"})
+	}
+	if d.encrypted {
+		o := object{"device", fmt.Sprint("laptop", d.slot)}
+		key := base64.StdEncoding.EncodeToString(bytes.Repeat([]byte{byte(1 + 2*d.slot + d.IntN(2))}, 32))
+		blocks = append(blocks, block{put(o, nodeName(d.node)),
+			put(o, "public_key "+key, "network pods", "node "+nodeName(d.node)).text()})
+	}
+	return blocks
 }
 
 func (d draw) pruneWithoutImport() operation {

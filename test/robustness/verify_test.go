@@ -58,6 +58,7 @@ func (c *cluster) sweep() (wrote bool) {
 
 func (c *cluster) checkRecords() (got contents, err error) {
 	var conflicts string
+	open := contents{}
 	for _, node := range c.nodes {
 		own, err := c.observe(node)
 		if err != nil {
@@ -82,7 +83,16 @@ func (c *cluster) checkRecords() (got contents, err error) {
 			conflicts += conflict.What + "\n"
 		}
 		for _, p := range ports {
-			got.add(published(node, int(p.HostPort)), p.Target.String())
+			if p.Source == spec.FromFile {
+				open.add(object{"file-port", nodeName(node) + ":" + p.Key()}, p.To())
+			} else {
+				got.add(published(node, int(p.HostPort)), p.Target.String())
+			}
+		}
+	}
+	for _, o := range append(got.sorted(), open.sorted()...) {
+		if o.kind == "file-port" && !slices.Equal(got[o], open[o]) {
+			return nil, violated(o.name, "%s is stored as %s and open as %s", o, got[o], open[o])
 		}
 	}
 	return got, c.check(got, conflicts)
@@ -149,9 +159,13 @@ func parseExport(text string) contents {
 		if line[0] != ' ' {
 			block, words = object{words[0], words[1]}, words[2:]
 		}
-		if rest := strings.Join(words, " "); block.kind == "network" { // the cluster chooses its settings
+		switch rest := strings.Join(words, " "); {
+		case block.kind == "network": // the cluster chooses its settings
 			got.add(block, exists)
-		} else if rest != "{" {
+		case block.kind == "publish" && words[0] >= fmt.Sprint(filePort):
+			got.add(object{"file-port", block.name + ":" + words[0]}, words[1])
+		case block.kind == "publish", block.kind == "weight", block.kind == "device": // observed by their effects
+		case rest != "{":
 			got.add(block, rest)
 		}
 	}

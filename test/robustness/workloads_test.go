@@ -181,7 +181,9 @@ func (c *cluster) vacate(node int, except string) {
 		if o := published(node, 8000+slot); c.agreed[o] != nil {
 			c.nodectl(node, fmt.Sprint("publish rm ", 8000+slot), remove(o))
 		}
-		if o := inSlot("device", slot); slices.Contains(c.agreed[o], nodeName(node)) {
+	}
+	for _, o := range c.agreed.sorted() {
+		if o.kind == "device" && slices.Contains(c.agreed[o], nodeName(node)) {
 			c.nodectl(node, "device rm "+o.name, remove(o))
 		}
 	}

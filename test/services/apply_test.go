@@ -65,3 +65,21 @@ func TestSystemApply(t *testing.T) {
 	s.Until("node2", "nodectl apply -f empty.conf --prune --force", "4 removed")
 	s.Gone("node1", "nodectl network ls", "shop")
 }
+
+// A file on one node publishes a port of another. The port and the weight follow the workload's name.
+func TestSystemApplyPortsAndWeights(t *testing.T) {
+	s := scenario.Up(t, lab.Options{Nodes: 2})
+	const service = "owner shop\nservice web {\nport 80\nselect app=web\n}\n"
+	s.File("old.conf", service)
+	s.File("new.conf", service+"weight web a 7\npublish node2 8080 a:80\n")
+	s.Want(s.Run("node1", "nodectl apply -f new.conf"), "3 added")
+	s.Until("node2", "nodectl status", "there is no workload a")
+	s.Workload(1, "a", "--namespace default --label app=web").Serve(80)
+	s.Until("node2", "curl -fsm 5 http://127.0.0.1:8080/")
+	s.Until("node2", "nodectl service show web -o json", `"weight": 7`)
+	s.Until("node2", "nodectl diff -f new.conf")
+	s.Want(s.Run("node1", "nodectl __complete explain publish ''"), "node2:8080/tcp")
+	s.Want(s.Run("node1", "nodectl explain publish node2:8080/tcp"), "belongs to file shop")
+	s.Want(s.Run("node1", "nodectl apply -f old.conf --prune"), "2 removed")
+	s.Gone("node2", "nodectl publish ls", "8080")
+}

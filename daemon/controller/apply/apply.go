@@ -99,13 +99,13 @@ func (a *Applier) Apply(ctx context.Context, q api.ApplyRequest) (*api.Applied, 
 	if err != nil {
 		return nil, a.removeNetworks(context.WithoutCancel(ctx), made, err)
 	}
+	for _, k := range a.Kinds {
+		p.warnings = append(p.warnings, k.finish(ctx, p)...)
+	}
 	out := p.answer()
 	if warning != "" {
 		out.Warnings = append(out.Warnings, warning,
 			"unchanged objects were written again too, and override earlier changes on those nodes")
-	}
-	for _, k := range a.Kinds {
-		out.Warnings = append(out.Warnings, k.finish(ctx, p)...)
 	}
 	a.Log.Info("file applied", "owner", q.Owner, "changes", len(out.Changes))
 	return out, nil

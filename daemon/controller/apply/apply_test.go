@@ -13,6 +13,7 @@ import (
 	"nodenet/api"
 	"nodenet/config"
 	"nodenet/daemon/controller/apply"
+	"nodenet/daemon/controller/device"
 	"nodenet/daemon/controller/leases"
 	"nodenet/daemon/controller/names"
 	"nodenet/daemon/controller/network"
@@ -35,6 +36,8 @@ type cluster struct {
 	leases   *leases.Leases
 	policies *policy.Policies
 	names    *names.Names
+	ports    *publish.Ports
+	devices  *device.Devices
 	cutOff   bool
 }
 
@@ -44,10 +47,13 @@ func open(t *testing.T) *cluster {
 	c := &cluster{Env: env, t: t, networks: network.New(env.Env), leases: &leases.Leases{Env: env.Env},
 		policies: policy.New(policy.Options{Env: env.Env}), names: names.New(names.Options{Env: env.Env}),
 		services: service.New(service.Options{Env: env.Env, Space: env.Store, Ports: ports})}
+	c.ports, c.devices = ports, device.New(device.Options{Env: env.Env, Ranges: c.networks,
+		Resolver: func(string) api.DNSConfig { return api.DNSConfig{} }})
 	c.Applier = apply.New(apply.Options{Env: env.Env, Space: env.Store, Networks: c.networks,
 		Compare: func(context.Context) (bool, string) { return !c.cutOff, "" },
 		Kinds: []apply.Kind{apply.Of(c.networks.Kind()), apply.Of(c.leases.Kind()), apply.Of(c.services.Kind()),
 			apply.Of(webroutes.New(env.Env).Kind()), apply.Of(c.policies.Kind()), apply.Of(c.names.Kind()),
+			apply.Of(service.WeightKind()), apply.Of(ports.Kind()), apply.Of(c.devices.Kind()),
 		}})
 	return c
 }

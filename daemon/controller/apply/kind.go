@@ -1,6 +1,7 @@
 package apply
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +19,7 @@ type Kind interface {
 	collect(*state.Snapshot, *stored)
 	omitted(sn *state.Snapshot, omit func(what, name string))
 	problems(*state.Snapshot) []api.Problem
+	ownStatus() bool
 	plan(*plan) error
 	check(*plan) error
 	warnings(*plan) []string
@@ -41,7 +43,18 @@ type kind[T any] struct{ controller.Kind[T] }
 
 func (k kind[T]) ref(x *T) ref { return ref{k.Word, k.Name(x)} }
 
-func (k kind[T]) collect(sn *state.Snapshot, s *stored) { *k.In(&s.Objects) = k.Stored(sn) }
+func (k kind[T]) collect(sn *state.Snapshot, s *stored) {
+	list := k.Stored(sn)
+	if k.OfCommands != nil {
+		more := k.OfCommands(sn)
+		for _, x := range more {
+			s.ofCommand[k.ref(&x)] = true
+		}
+		list = append(slices.DeleteFunc(list, func(x T) bool { return s.ofCommand[k.ref(&x)] }), more...)
+		slices.SortFunc(list, func(a, b T) int { return cmp.Compare(k.Name(&a), k.Name(&b)) })
+	}
+	*k.In(&s.Objects) = list
+}
 
 func (k kind[T]) omitted(sn *state.Snapshot, omit func(what, name string)) {
 	if k.Omitted != nil {
@@ -55,6 +68,8 @@ func (k kind[T]) problems(sn *state.Snapshot) []api.Problem {
 	}
 	return k.Problems(sn)
 }
+
+func (k kind[T]) ownStatus() bool { return k.OwnStatus }
 
 // plan prunes first, so that a new object can take the place of an old one.
 func (k kind[T]) plan(p *plan) error {
@@ -105,13 +120,14 @@ func (k kind[T]) warnings(p *plan) []string {
 }
 
 func (k kind[T]) finish(ctx context.Context, p *plan) (warnings []string) {
-	if k.Written == nil {
+	if k.Done == nil {
 		return nil
 	}
-	for _, x := range *k.In(&p.written) {
-		if err := k.Written(ctx, &x); err != nil {
-			warnings = append(warnings, fmt.Sprintf("%s: %v", k.ref(&x), err))
+	var pruned []string
+	for r := range p.pruned {
+		if r.kind == k.Word {
+			pruned = append(pruned, r.name)
 		}
 	}
-	return warnings
+	return k.Done(ctx, p.first.View(), *k.In(&p.written), pruned)
 }

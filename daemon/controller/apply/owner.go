@@ -24,7 +24,7 @@ func marksIn(sn *state.Snapshot, s *stored) map[ref]mark {
 	for rec, a := range state.All[state.Applied](sn) {
 		r := refTo(rec.ID.Object())
 		written, exists := s.written[r]
-		marks[r] = mark{*a, exists && !s.unreadable[r] && written <= rec.Version.HLC}
+		marks[r] = mark{*a, exists && !s.unreadable[r] && !s.ofCommand[r] && written <= rec.Version.HLC}
 	}
 	return marks
 }
@@ -74,7 +74,7 @@ func (p *plan) compare() error {
 	now := textsOf(blocks)
 	for _, b := range p.old {
 		r := refOf(b)
-		if now[r] != "" {
+		if now[r] != "" || p.before.ofCommand[r] { // the latter ends with what it refers to
 			continue
 		}
 		if !p.pruned[r] {

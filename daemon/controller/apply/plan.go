@@ -94,7 +94,9 @@ func (p *plan) want(o spec.Objects) (differs map[ref]bool, _ error) {
 		if p.wanted[r] {
 			return nil, api.Invalid("%s: given twice, keep one", r)
 		}
-		p.wanted[r], differs[r] = true, b.Text != p.oldText[r]
+		m, marked := p.marks[r]
+		takesOver := p.before.ofCommand[r] && (p.q.Adopt || marked && m.Owner == p.q.Owner)
+		p.wanted[r], differs[r] = true, b.Text != p.oldText[r] || takesOver
 	}
 	return differs, nil
 }

@@ -38,10 +38,11 @@ type stored struct {
 	spec.Objects
 	written    map[ref]state.HLC // of the object's newest record
 	unreadable map[ref]bool      // it has an invalid record, perhaps of a newer version
+	ofCommand  map[ref]bool      // see controller.Kind.OfCommands
 }
 
 func (a *Applier) storedIn(sn *state.Snapshot) *stored {
-	s := &stored{written: map[ref]state.HLC{}, unreadable: map[ref]bool{}}
+	s := &stored{written: map[ref]state.HLC{}, unreadable: map[ref]bool{}, ofCommand: map[ref]bool{}}
 	for rec := range sn.Declarations() {
 		if r := refTo(rec.ID.Object()); rec.Invalid() != nil {
 			s.unreadable[r] = true
@@ -93,17 +94,6 @@ func (a *Applier) Export(ctx context.Context) (*api.Export, error) {
 	omit := func(what, name string) { omitted[what] = append(omitted[what], name) }
 	for r := range s.unreadable {
 		omit("what this node cannot read, see `nodectl status`", r.String())
-	}
-	for rec := range state.All[state.Device](sn) {
-		omit("devices", rec.ID.Key)
-	}
-	for _, x := range state.All[state.Admin](sn) {
-		omit("weights and drains in services", x.Namespace+"/"+x.Service)
-	}
-	for rec, p := range state.All[spec.Publish](sn) {
-		if node := sn.View().NodeByID(rec.ID.Owner); node != nil && p.Source == spec.FromCommand {
-			omit("published ports", p.Key()+" on "+node.Name)
-		}
 	}
 	for _, k := range a.Kinds {
 		k.omitted(sn, omit)

@@ -27,33 +27,13 @@ const maxListed = 10
 // Add lets a device in, and returns what its configuration needs. If its node does not confirm that, the answer names
 // the problem: an error would lose the private key of a device that exists.
 func (ds *Devices) Add(ctx context.Context, q api.DeviceRequest) (*api.DeviceAccess, error) {
-	key, err := base64.StdEncoding.DecodeString(q.PublicKey)
-	if err != nil || state.CheckWireGuardKey(key) != nil {
-		return nil, api.Invalid("device %s: not a public key: want the 44 characters that `wg pubkey` prints", q.Name)
-	}
-	if err := ds.WaitDeclared(ctx); err != nil {
-		return nil, err
-	}
-	in, err := ds.rangeFor(q)
-	if err != nil {
-		return nil, err
-	}
 	var d *state.Device
 	var out *api.DeviceAccess
-	err = ds.Change(ctx, ds.Store, func(sn *state.Snapshot) (ops []state.Op, err error) {
-		if old, ok := state.Lookup[state.DeviceRange](sn, state.DeviceRangeID); !ok || old.Prefix != in {
-			if ok && len(sn.View().Devices) > 0 {
-				return nil, api.Errorf(api.CodeExists, "the devices have the range %s: to change it, remove them all first",
-					old.Prefix)
-			}
-			ops = append(ops, state.Put(state.Cluster, state.KindDeviceRange, state.DeviceRangeID.Key,
-				state.DeviceRange{Prefix: in}))
+	err := ds.Change(ctx, ds.Store, func(sn *state.Snapshot) (ops []state.Op, err error) {
+		if d, ops, err = ds.addOps(sn, q, nil); err == nil {
+			out = ds.access(sn, d)
 		}
-		if d, err = ds.complete(sn, q, key, in); err != nil {
-			return nil, err
-		}
-		out = ds.access(sn, d)
-		return append(ops, state.Put(state.Cluster, state.KindDevice, d.Name, *d)), nil
+		return ops, err
 	})
 	if err != nil {
 		return nil, err
@@ -66,9 +46,35 @@ func (ds *Devices) Add(ctx context.Context, q api.DeviceRequest) (*api.DeviceAcc
 	return out, nil
 }
 
+// addOps returns the record for a request, and the ops that store it. Its node need not have the coming networks yet.
+func (ds *Devices) addOps(sn *state.Snapshot, q api.DeviceRequest, coming []string) (*state.Device, []state.Op, error) {
+	key, err := base64.StdEncoding.DecodeString(q.PublicKey)
+	if err != nil || state.CheckWireGuardKey(key) != nil {
+		return nil, nil, api.Invalid("device %s: not a public key: want the 44 characters that `wg pubkey` prints",
+			q.Name)
+	}
+	in, err := ds.rangeFor(sn, q)
+	if err != nil {
+		return nil, nil, err
+	}
+	var ops []state.Op
+	if old, ok := state.Lookup[state.DeviceRange](sn, state.DeviceRangeID); !ok || old.Prefix != in {
+		if ok && len(sn.View().Devices) > 0 {
+			return nil, nil, api.Errorf(api.CodeExists,
+				"the devices have the range %s: to change it, remove them all first", old.Prefix)
+		}
+		ops = append(ops, state.Put(state.Cluster, state.KindDeviceRange, state.DeviceRangeID.Key,
+			state.DeviceRange{Prefix: in}))
+	}
+	d, err := ds.complete(sn, q, key, in, coming)
+	if err != nil {
+		return nil, nil, err
+	}
+	return d, append(ops, state.Put(state.Cluster, state.KindDevice, d.Name, *d)), nil
+}
+
 // rangeFor returns the range of the devices: the one in the request, the cluster's, or a free one.
-func (ds *Devices) rangeFor(q api.DeviceRequest) (netip.Prefix, error) {
-	sn := ds.Store.Snapshot()
+func (ds *Devices) rangeFor(sn *state.Snapshot, q api.DeviceRequest) (netip.Prefix, error) {
 	v, in := sn.View(), q.Range
 	switch {
 	case v.Encryption.Phase != state.PhaseOn && v.Encryption.Wanted:
@@ -103,7 +109,7 @@ func (ds *Devices) rangeFor(q api.DeviceRequest) (netip.Prefix, error) {
 
 // complete makes the record for a request.
 func (ds *Devices) complete(sn *state.Snapshot, q api.DeviceRequest, key []byte,
-	in netip.Prefix) (*state.Device, error) {
+	in netip.Prefix, coming []string) (*state.Device, error) {
 	v := sn.View()
 	d := &state.Device{Name: q.Name, PublicKey: key, Labels: q.Labels, Created: spec.TimeOf(ds.Now())}
 	if holder := keyHolder(v, d); holder != "" {
@@ -119,7 +125,8 @@ func (ds *Devices) complete(sn *state.Snapshot, q api.DeviceRequest, key []byte,
 	}
 	var err error
 	if d.Networks, err = networksFor(v, q.Networks); err == nil {
-		d.Node, err = nodeFor(sn, q.Node, d)
+		needed := slices.DeleteFunc(slices.Clone(d.Networks), func(n string) bool { return slices.Contains(coming, n) })
+		d.Node, err = nodeFor(sn, q.Node, d, needed)
 	}
 	if err == nil {
 		first := slices.Concat(q.Networks, d.Networks)[0]
@@ -196,13 +203,13 @@ func networksFor(v *state.View, names []string) ([]string, error) {
 
 // nodeFor returns the named node, or else the one that the device has, or else the best one: with a public address
 // if there is any, among equals one that is not drained, and then this one.
-func nodeFor(sn *state.Snapshot, name string, d *state.Device) (state.NodeID, error) {
+func nodeFor(sn *state.Snapshot, name string, d *state.Device, networks []string) (state.NodeID, error) {
 	v := sn.View()
 	var usable []*state.NodeView
 	var refused error
 	for i := range v.Nodes {
 		n := &v.Nodes[i]
-		err := serves(sn, n, d.Networks)
+		err := serves(sn, n, networks)
 		switch {
 		case name != "" && (n.Name == name || string(n.ID) == name), name == "" && n.ID == d.Node:
 			return n.ID, err

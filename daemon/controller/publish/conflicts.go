@@ -282,6 +282,9 @@ func (ps *Ports) Run(ctx context.Context) error {
 }
 
 func (ps *Ports) look() {
+	if len(ps.files.errors()) > 0 {
+		reconcile.Wake(ps.files.retry)
+	}
 	ps.mu.Lock()
 	again := len(ps.withheld) > 0
 	ps.mu.Unlock()

@@ -36,6 +36,7 @@ type Ports struct {
 	Options
 	again chan struct{}
 	held  holds
+	files files
 
 	owners  owners
 	started chan struct{} // wakes RunContainers
@@ -49,7 +50,7 @@ type Ports struct {
 // New returns the published ports of a node.
 func New(o Options) *Ports {
 	ps := &Ports{Options: o, again: make(chan struct{}, 1), uses: map[uint32]use{}, started: make(chan struct{}, 1),
-		owners: owners{file: o.OwnersFile}}
+		files: files{retry: make(chan struct{}, 1)}, owners: owners{file: o.OwnersFile}}
 	if err := ps.owners.load(); err != nil {
 		ps.Log.Error("owners of ports not read: only running programs keep theirs", "file", o.OwnersFile, "err", err)
 	}
@@ -93,6 +94,9 @@ func (ps *Ports) Add(ctx context.Context, p spec.Publish) (*spec.Publish, error)
 		}
 		if err := ps.checkPublish(sn, p); err != nil {
 			return nil, err
+		}
+		if sn.Has(ps.fileID(p.Key())) {
+			return nil, api.Errorf(api.CodeExists, "port %s is published already, by a file: change it there", p.Key())
 		}
 		return []state.Op{state.Put(state.Owner, state.KindPublish, p.Key(), p)}, nil
 	})
@@ -237,7 +241,11 @@ func (ps *Ports) Remove(ctx context.Context, key string) error {
 	return ps.Change(ctx, ps.Store, func(sn *state.Snapshot) ([]state.Op, error) {
 		p, ok := state.Lookup[spec.Publish](sn,
 			state.ID{Class: state.Owner, Kind: state.KindPublish, Owner: ps.Self, Key: key})
-		switch {
+		switch id := ps.fileID(key); {
+		case sn.Has(id) && !ok:
+			return []state.Op{state.Del(id.Class, id.Kind, id.Key)}, nil
+		case sn.Has(id) && replaceable(p):
+			return []state.Op{state.Del(id.Class, id.Kind, id.Key), state.Del(state.Owner, state.KindPublish, key)}, nil
 		case !ok:
 			return nil, api.Errorf(api.CodeNotFound, "no published port %s on this node", key)
 		case p.Source == spec.FromNodefile:

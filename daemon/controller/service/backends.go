@@ -106,8 +106,9 @@ func (ss *Services) Administer(ctx context.Context, q api.AdminRequest) (*api.Se
 		if old, ok := state.Lookup[state.Admin](sn, adminID(s, b)); ok {
 			a = *old
 		}
+		var ops []state.Op
 		if q.Weight != nil {
-			a.Weight = *q.Weight
+			a.Weight, ops = *q.Weight, dropWeights(sn, s, b)
 		}
 		if q.Drain != nil {
 			a.Drain, a.Until, a.Ended = *q.Drain, 0, false
@@ -115,15 +116,20 @@ func (ss *Services) Administer(ctx context.Context, q api.AdminRequest) (*api.Se
 				a.Until = spec.TimeOf(ss.Now().Add(time.Duration(q.Deadline)))
 			}
 		}
-		if a.Weight == 0 && !a.Drain {
-			return []state.Op{state.Del(state.Cluster, state.KindAdmin, a.Key())}, nil
-		}
-		return []state.Op{state.Put(state.Cluster, state.KindAdmin, a.Key(), a)}, nil
+		return append(ops, adminOp(a)), nil
 	})
 	if err != nil {
 		return nil, err
 	}
 	return ss.Show(ctx, q.Service, false)
+}
+
+// adminOp stores an Admin, or deletes one that sets nothing.
+func adminOp(a state.Admin) state.Op {
+	if a.Weight == 0 && !a.Drain {
+		return state.Del(state.Cluster, state.KindAdmin, a.Key())
+	}
+	return state.Put(state.Cluster, state.KindAdmin, a.Key(), a)
 }
 
 // pickBackend finds the backend that people call by an endpoint's name, ID or

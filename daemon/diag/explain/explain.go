@@ -25,7 +25,8 @@ import (
 // Options of an Explainer.
 type Options struct {
 	controller.Env
-	Links Links
+	Links   Links
+	Objects Objects
 	// Owner is `nodectl ipam explain`.
 	Owner func(context.Context, url.Values) (*api.Explanation, error)
 	// Attachment returns what a workload of this node was given.

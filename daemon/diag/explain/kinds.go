@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/config"
 	"nodenet/daemon/controller/leases"
 	"nodenet/daemon/diag/findings"
 	"nodenet/dns"
@@ -18,21 +19,35 @@ import (
 	"nodenet/spec"
 )
 
+// Objects are those of commands and files; see apply.Applier.
+type Objects interface {
+	Explain(t *api.Trail, kind string) error
+}
+
+// Kinds returns all that Trail takes: those with an explanation of their own, then the other kinds of objects.
+func Kinds() []string {
+	own := func(kind string) bool { return slices.Contains(api.TrailKinds, kind) }
+	return slices.Concat(api.TrailKinds, slices.DeleteFunc(config.ObjectWords(), own))
+}
+
 // Trail explains what the query names.
 func (x *Explainer) Trail(ctx context.Context, q url.Values) (*api.Trail, error) {
 	t, kind := &api.Trail{Target: q.Get("to")}, q.Get("kind")
 	v := x.Store.Snapshot().View()
 	kinds := map[string]func(context.Context, *state.View, *api.Trail) error{
 		"address": x.namedAddress, "service": x.namedService, "workload": x.workload, "node": x.node,
-		"network": x.network, "policy": x.policy, "route": x.route, "lease": x.lease, "name": x.name,
+		"network": x.network, "policy": x.policy, "route": x.route, "ingress": x.route, "lease": x.lease,
+		"name": x.name,
 	}
 	switch {
 	case t.Target == "":
 		return nil, api.Invalid("explain: name an address, a workload, a service or a node")
 	case kinds[kind] != nil:
 		return t, kinds[kind](ctx, v, t)
+	case slices.Contains(Kinds(), kind):
+		return t, x.Objects.Explain(t, kind)
 	case kind != "":
-		return nil, api.Invalid("kind %q: use %s", kind, strings.Join(api.TrailKinds, ", "))
+		return nil, api.Invalid("kind %q: use %s", kind, strings.Join(Kinds(), ", "))
 	}
 	unknown := x.destination(ctx, v, t, t.Target)
 	if api.CodeOf(unknown) != api.CodeNotFound {

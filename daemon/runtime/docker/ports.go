@@ -167,7 +167,7 @@ func (d *Docker) publishFree(ctx context.Context, e *state.Endpoint, list []spec
 func (d *Docker) publishes(e *state.Endpoint, ports []spec.Publish) bool {
 	for p := range state.Of[spec.Publish](d.Store.Snapshot(), d.Self) {
 		overlaps := func(o spec.Publish) bool { return p.Overlaps(&o) }
-		if p.Workload.Node == string(d.Self) && p.Workload.ID == e.ID &&
+		if p.Workload.Node == string(d.Self) && p.Workload.ID == e.ID && p.Source != spec.FromFile &&
 			(ports == nil || slices.ContainsFunc(ports, overlaps)) {
 			return true
 		}
