@@ -21,6 +21,9 @@ type Kind[T any] struct {
 	sort func(*T)
 	// part names a value, if all those with one Name are one object; nil: each value is one.
 	part func(*T) string
+	// validate and clash find what the cluster would refuse although it parses; see CheckObjects. Each may be nil.
+	validate func(T) error
+	clash    func(a, b *T) string
 }
 
 // objectKind is a Kind of any type.
@@ -28,6 +31,7 @@ type objectKind interface {
 	word() string
 	read(*parser, block, *spec.Objects)
 	blocksIn(*spec.Objects) []ObjectBlock
+	check(*spec.Objects) error
 }
 
 // ObjectWords returns the first words of the blocks of all kinds.

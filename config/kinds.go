@@ -18,6 +18,7 @@ var (
 	Networks = &Kind[spec.Network]{Word: "network", keys: "NAME [RANGE] [RANGE6]",
 		In:   func(o *spec.Objects) *[]spec.Network { return &o.Networks },
 		Name: func(n *spec.Network) string { return n.Name }, parse: (*parser).clusterNetwork, print: (*printer).network,
+		validate: validateNetwork, clash: networksClash,
 	}
 	Reservations = &Kind[spec.Reservation]{Word: "reserve", keys: "[NETWORK/]ADDRESS MACHINE [HOSTNAME]",
 		In:   func(o *spec.Objects) *[]spec.Reservation { return &o.Reservations },
@@ -28,7 +29,7 @@ var (
 	}
 	Services = &Kind[spec.Service]{Word: "service", keys: "NAME[.NAMESPACE]", settings: spec.ServiceSettings,
 		In:   func(o *spec.Objects) *[]spec.Service { return &o.Services },
-		Name: (*spec.Service).FullName, parse: (*parser).service, print: (*printer).service,
+		Name: (*spec.Service).FullName, parse: (*parser).service, print: (*printer).service, clash: servicesClash,
 		sort: func(s *spec.Service) {
 			s.Explicit = slices.SortedFunc(slices.Values(s.Explicit), func(a, b spec.Backend) int {
 				return cmp.Or(a.Addr.Compare(b.Addr), cmp.Compare(a.Port, b.Port))
@@ -46,6 +47,7 @@ var (
 	Names = &Kind[spec.Name]{Word: "name", keys: "NAME [TYPE] TARGET",
 		In:   func(o *spec.Objects) *[]spec.Name { return &o.Names },
 		Name: func(n *spec.Name) string { return n.Name }, part: (*spec.Name).Key, parse: (*parser).name,
+		clash: namesClash,
 		print: func(w *printer, n *spec.Name) {
 			w.line(Directive{Name: "name", Args: []string{n.Name, n.Type, n.Target}})
 		},
@@ -59,14 +61,14 @@ var (
 	}
 	Publishes = &Kind[spec.NodePublish]{Word: "publish", keys: "NODE PORT[-LAST][/PROTO] TARGET:PORT",
 		In:   func(o *spec.Objects) *[]spec.NodePublish { return &o.Publishes },
-		Name: (*spec.NodePublish).Key, parse: (*parser).nodePublish,
+		Name: (*spec.NodePublish).Key, parse: (*parser).nodePublish, clash: portsClash,
 		print: func(w *printer, p *spec.NodePublish) {
 			w.line(Directive{Name: "publish", Args: []string{p.Node, p.Publish.Key(), p.To()}})
 		},
 	}
 	Devices = &Kind[spec.Device]{Word: "device", keys: "NAME", settings: spec.DeviceSettings,
 		In:   func(o *spec.Objects) *[]spec.Device { return &o.Devices },
-		Name: func(d *spec.Device) string { return d.Name }, parse: (*parser).device,
+		Name: func(d *spec.Device) string { return d.Name }, parse: (*parser).device, clash: devicesClash,
 		print: func(w *printer, d *spec.Device) { w.block(spec.Print(d, spec.DeviceSettings), "device", d.Name) },
 	}
 )

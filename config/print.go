@@ -22,7 +22,9 @@ func (c *Config) String() string {
 
 // ranged adds the ranges to the keys of a block that has them.
 func ranged(v4, v6 netip.Prefix, keys ...string) []string {
-	keys = append(keys, v4.String())
+	if v4.IsValid() {
+		keys = append(keys, v4.String())
+	}
 	if v6.IsValid() {
 		keys = append(keys, v6.String())
 	}

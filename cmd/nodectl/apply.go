@@ -87,12 +87,14 @@ func (c *cli) diffCmd() *cobra.Command {
 		Use:   "diff -f FILE",
 		Short: "Show line by line what apply would change",
 		Long: `Show line by line what 'nodectl apply' would change. The exit status is 1 if there is a
-difference, as with diff(1).`,
+difference, if a Nodefile overrides an object of the file, or after an error. With
+--detailed-exit-code it is 2 after an error, as with diff(1).`,
 		Example: "  nodectl diff -f shop.conf --prune",
 	}
 	o := newApplyFlags(cmd)
 	o.request.Force = true // nothing is removed, and the output shows how much would be
-	differs := false
+	var differs, detailed bool
+	cmd.Flags().BoolVar(&detailed, "detailed-exit-code", false, "exit with 2 after an error, and 1 only for differences")
 	show := document(c, cmd, func(ctx context.Context, d *api.Client, _ []string) (a api.Applied, err error) {
 		if err := o.read(c.in); err != nil {
 			return a, err
@@ -103,7 +105,11 @@ difference, as with diff(1).`,
 		return a, err
 	}, diffText).RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := show(cmd, args); err != nil || !differs {
+		err := show(cmd, args)
+		if err != nil && detailed {
+			return errorWithStatus{err, exitUsage}
+		}
+		if err != nil || !differs {
 			return err
 		}
 		return statusError(exitError)

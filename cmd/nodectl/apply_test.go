@@ -88,3 +88,61 @@ func TestPruneWithoutImportDirectory(t *testing.T) {
 		}
 	}
 }
+
+// kubernetes/kubectl#707 and #1408: errors, also those of the command line, had the exit status of a difference.
+func TestDiffExitStatus(t *testing.T) {
+	t.Chdir(t.TempDir())
+	if err := os.WriteFile("f", []byte("owner a\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, tt := range []struct {
+		args            string
+		response        api.Applied
+		plain, detailed int
+	}{
+		{"-f f", api.Applied{}, 0, 0},
+		{"-f f", api.Applied{Changes: []api.ObjectChange{{}}}, 1, 1},
+		{"-f f", api.Applied{Problems: []api.Problem{{Severity: api.SeverityFail}}}, 1, 1},
+		{"-f f", api.Applied{Problems: []api.Problem{{Severity: api.SeverityWarn}}}, 0, 0},
+		{"-f missing", api.Applied{}, 1, 2},
+		{"-f f --socket missing", api.Applied{}, 1, 2},
+		{"-f", api.Applied{}, 2, 2},
+	} {
+		d := newFakeDaemon(t, map[string]any{"POST " + api.PathDiff: tt.response})
+		for flag, want := range map[string]int{"": tt.plain, "--detailed-exit-code ": tt.detailed} {
+			if code, _, diag := d.call(strings.Fields("diff " + flag + tt.args)...); code != want {
+				t.Errorf("%s%s: exit status %d, want %d: %s", flag, tt.args, code, want, diag)
+			}
+		}
+	}
+}
+
+func TestCheckOfObjects(t *testing.T) {
+	d := newFakeDaemon(t, nil)
+	t.Chdir(t.TempDir())
+	const vip = " {\nport 80\nvip 10.96.0.9\n}\n"
+	for _, tt := range []struct {
+		args, text string
+		code       int
+		want       string
+	}{
+		{"-f f", "network a\nnetwork a-very-long-network-name 10.1.0.0/16\nweight web a 2\n", exitOK, "3 objects"},
+		{"-f f --print", "network a\n", exitOK, "network a {"},
+		{"f", "owner a\nname a.example 192.0.2.1\n", exitOK, "f is valid for apply: 1 object"},
+		{"f", "owner a\nwieght web a 2\n", exitError, "did you mean weight?"},
+		{"f", "network a\n", exitError, "nodectl check -f f"},
+		{"-f f", "network a 10.1.0.0/16\nnetwork b 10.1.2.0/24\n", exitError, "overlaps"},
+		{"-f f", "network a 10.1.0.0/16 {\nexclude 10.2.0.0/24\n}\n", exitError, "network a: "},
+		{"-f f", "service a" + vip + "service b" + vip, exitError, "the same VIP"},
+		{"-f f", "name a.example 192.0.2.1\nname a.example b.example\n", exitError, "CNAME"},
+		{"-f f", "publish a 80-90 b:80\npublish a 85 b:80\n", exitError, "overlap"},
+	} {
+		if err := os.WriteFile("f", []byte(tt.text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		code, out, diag := d.call(strings.Fields("check " + tt.args)...)
+		if code != tt.code || !strings.Contains(out+diag, tt.want) || len(d.asked) > 0 {
+			t.Errorf("%+v: exit status %d, requests %q: %s%s", tt, code, d.asked, out, diag)
+		}
+	}
+}

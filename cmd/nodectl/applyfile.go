@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -14,6 +15,8 @@ import (
 	"nodenet/api"
 	"nodenet/config"
 	"nodenet/config/usertext"
+	"nodenet/spec"
+	"nodenet/spec/word"
 )
 
 // applyFlags are those that `apply` and `diff` share.
@@ -104,4 +107,46 @@ func ownerPath(f *os.File) (string, error) {
 func endsInsideLine(data []byte) bool {
 	data = bytes.TrimRight(data, "\x00") // of UTF-16
 	return len(data) > 0 && !bytes.ContainsAny(data[len(data)-1:], "\r\n}")
+}
+
+// checkObjects is `check` of a file for apply.
+func (c *cli) checkObjects(o applyFlags, full bool) error {
+	err := o.read(c.in)
+	if err == nil {
+		err = config.CheckObjects(&o.request.Objects)
+	}
+	c.warnAll(o.warnings)
+	if err != nil {
+		return fmt.Errorf("%s is not valid for apply:\n%w", o.files[0], err)
+	}
+	return printAnswer(c, o.request.Objects, func(w io.Writer, all spec.Objects) {
+		blocks := config.ObjectBlocks(&all)
+		if !full {
+			fmt.Fprintf(w, "%s is valid for apply: %s\n", o.files[0], word.Count(len(blocks), "object"))
+			return
+		}
+		for _, b := range blocks {
+			fmt.Fprint(c.out, b.Text)
+		}
+	})
+}
+
+// looksApplicable reports whether a file has an owner line, and whether apply could read it.
+func looksApplicable(file string) (owned, valid bool) {
+	if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() { // a pipe cannot be read again
+		return false, false
+	}
+	f, err := os.Open(file)
+	if err != nil {
+		return false, false
+	}
+	defer f.Close()
+	data, err := usertext.Nodefile.Raw(f)
+	if err != nil {
+		return false, false
+	}
+	if objects, err := config.ParseObjects(file, bytes.NewReader(data), config.Env{}); err == nil {
+		return objects.Owner != "", true
+	}
+	return regexp.MustCompile(`(?m)^owner[ \t]`).Match(data), false
 }

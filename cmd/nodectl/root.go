@@ -58,6 +58,14 @@ func (e usageError) Unwrap() error { return e.err }
 
 func usagef(format string, a ...any) error { return usageError{fmt.Errorf(format, a...)} }
 
+// errorWithStatus is an error that ends the program with another status than exitError.
+type errorWithStatus struct {
+	error
+	status int
+}
+
+func (e errorWithStatus) Unwrap() error { return e.error }
+
 // statusError ends the program with a status and no message of its own: the command
 // has already printed everything.
 type statusError int
@@ -90,6 +98,9 @@ func (c *cli) execute(ctx context.Context, args []string) int {
 	if _, ok := errors.AsType[usageError](err); ok {
 		fmt.Fprintf(c.err, "Run '%s --help' for usage.\n", cmd.CommandPath())
 		return exitUsage
+	}
+	if e, ok := errors.AsType[errorWithStatus](err); ok {
+		return e.status
 	}
 	if errors.Is(err, node.ErrLeft) {
 		return exitLeft

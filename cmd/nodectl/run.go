@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -101,15 +102,23 @@ func checkUntil(ctx context.Context, file string) (*config.Config, []string, err
 
 func (c *cli) checkCmd() *cobra.Command {
 	var full, strict bool
+	var objects applyFlags
 	cmd := localOnly(&cobra.Command{
 		Use:   "check [FILE]",
-		Short: "Check a Nodefile and report all mistakes at once",
+		Short: "Check a Nodefile or a file for apply, and report all mistakes at once",
 		Long: `Check a Nodefile and report all mistakes at once.
 
 It also reads the files that the daemon would read: zones, hosts files,
 resolv.conf, certificates and the cluster's secret. A fault in one of them is a
-notice, and an error with --strict.`,
+notice, and an error with --strict.
+
+With -f, or if FILE has an 'owner' line, it checks a file for 'nodectl apply'. That needs
+no cluster, so only 'nodectl diff' finds what clashes with the cluster's other objects.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(objects.files) > 0 {
+				objects.files = append(objects.files, args...)
+				return c.checkObjects(objects, full)
+			}
 			file := config.DefaultFile
 			if len(args) > 0 {
 				file = args[0]
@@ -117,6 +126,14 @@ notice, and an error with --strict.`,
 			cfg, notices, err := checkUntil(cmd.Context(), file)
 			if err := cmd.Context().Err(); err != nil {
 				return err
+			}
+			if err != nil && filepath.Base(file) != filepath.Base(config.DefaultFile) {
+				switch owned, valid := looksApplicable(file); {
+				case owned:
+					return c.checkObjects(applyFlags{files: args}, full)
+				case valid:
+					err = fmt.Errorf("%w\nif it is a file for apply, run `nodectl check -f %s`", err, file)
+				}
 			}
 			if err == nil {
 				files := node.CheckFiles(cmd.Context(), cfg)
@@ -147,6 +164,7 @@ notice, and an error with --strict.`,
 			})
 		},
 	})
+	cmd.Flags().StringArrayVarP(&objects.files, "file", "f", nil, "a `FILE` for apply, or - for the standard input")
 	cmd.Flags().BoolVar(&full, "print", false, "print the configuration with every default filled in")
 	cmd.Flags().BoolVar(&strict, "strict", false, "also refuse the mistakes that the daemon starts with")
 	return cmd
