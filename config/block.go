@@ -124,10 +124,10 @@ func (r *reader) keys() (keys []string, opened bool) {
 // Corefile with one server may leave the braces out. Anywhere else a brace
 // is missing, or the word is misspelt.
 func (r *reader) bare(b *block, isFirst bool) bool {
-	if misspelt(*b) != "" {
-		return true // server suggests the word
+	if misspelt(*b) != "" || r.keywords != nil {
+		return true // server or ParseObjects suggests the word
 	}
-	if isFirst && r.keywords == nil {
+	if isFirst {
 		quiet := &faults{}
 		rest := &reader{toks: r.toks, at: r.at, faults: quiet}
 		lines, closed := rest.lines(1)
