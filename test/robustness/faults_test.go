@@ -256,15 +256,19 @@ func (r round) lose() {
 	r.kill()
 	r.awaitDeath()
 	var gone []write
+	var devices []object
 	for _, o := range r.agreed.sorted() {
 		here := slices.Contains(r.agreed[o], nodeName(r.victim))
 		if o.kind == "device" && here {
-			r.nodectl(r.other, "device rm "+o.name, remove(o))
+			devices = append(devices, o)
 		} else if here || o.kind == "publish" && strings.HasPrefix(o.name, nodeName(r.victim)) {
 			gone = append(gone, remove(o))
 		}
 	}
 	r.nodectl(r.other, "node forget --quarantine 1s "+nodeName(r.victim), gone...)
+	for _, o := range devices { // before that, the command fails because the dead node does not confirm it
+		r.nodectl(r.other, "device rm "+o.name, remove(o))
+	}
 	r.replace()
 }
 
