@@ -23,8 +23,8 @@ const RingClaims = "(takeovers)"
 func (sn *Snapshot) Compacts() bool {
 	members, _ := sn.Members()
 	return slices.Contains(members, sn.self) && !slices.ContainsFunc(members, func(id NodeID) bool {
-		n, _ := Claim[Node](sn.tables.get(SelfID(id)))
-		return !slices.Contains(n.Features, FeatureCompaction) && !sn.Expired(id)
+		n, ok := Claim[Node](sn.tables.get(SelfID(id))) // an invalid record may have another ID
+		return (!ok || !slices.Contains(n.Features, FeatureCompaction)) && !sn.Expired(id)
 	})
 }
 
