@@ -60,6 +60,20 @@ func statusText(w io.Writer, st api.Status, now time.Time) {
 	}
 }
 
+// statusInFull is statusText, followed by every problem.
+func statusInFull(w io.Writer, st api.Status, now time.Time) {
+	statusText(w, st, now)
+	for i, p := range findings.Of(&st) {
+		if i == 0 {
+			fmt.Fprintln(w)
+		}
+		row(w, resultWord(p.Severity), p.Code, p.Text)
+		if p.Fix != "" {
+			fmt.Fprintf(w, "\t\tfix: %s\n", p.Fix)
+		}
+	}
+}
+
 // clusterFailures returns a line for failed peers, services and routes. Their warnings are notes in the tables.
 func clusterFailures(st *api.Status) (lines []api.SubsystemStatus) {
 	for _, part := range []string{findings.PartPeers, findings.PartServices, findings.PartRoutes} {

@@ -25,10 +25,14 @@ func (c *cli) statusCmd() *cobra.Command {
 		Long: `Show this node with its peers, networks, services and problems.
 
 On a terminal the output fits one screen, with the problems first. NO_COLOR turns
-colours off. Piped output is complete. The exit status is 0 whenever the daemon
+colours off. Piped output has all tables. The exit status is 0 whenever the daemon
 responds, unless you give --check.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			switch {
+			case !f.all && f.full:
+				form := oneNode
+				form.piped = statusInFull
+				return form.run(cmd.Context(), c, f)
 			case !f.all:
 				return oneNode.run(cmd.Context(), c, f)
 			case c.remote.node != "":
@@ -39,7 +43,7 @@ responds, unless you give --check.`,
 	})
 	cmd.Flags().BoolVar(&f.all, "all", false, "ask all nodes, and print a line for each")
 	cmd.Flags().BoolVar(&f.check, "check", false, "exit with 1 if there is a failure; warnings do not count")
-	cmd.Flags().BoolVar(&f.full, "full", false, "on a terminal too, print everything in the piped format")
+	cmd.Flags().BoolVar(&f.full, "full", false, "print all tables and all problems with their codes")
 	return cmd
 }
 

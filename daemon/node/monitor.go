@@ -48,7 +48,7 @@ var (
 		"Current problems of `nodectl status`, without those that another one causes.",
 		[]string{"code", "severity", "subject"}, nil)
 	statusDesc = prometheus.NewDesc("nodenet_status_ok",
-		"1 if a line of `nodectl status` is well, else 0.", []string{"part"}, nil)
+		"0 if a part of the daemon has a failure, else 1.", []string{"part"}, nil)
 	conflictsDesc = prometheus.NewDesc("nodenet_status_conflicts",
 		"Conflicts in `nodectl status`, including faults of certificates and health checks.", nil, nil)
 	unavailableDesc = prometheus.NewDesc("nodenet_service_unavailable",
