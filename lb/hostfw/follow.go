@@ -23,6 +23,7 @@ type Passage struct {
 	Seen      bool
 	Delivered bool // they passed the hook input
 	Unrouted  bool // they arrived, and the kernel neither delivered nor forwarded them
+	NewPort   bool // masquerade changed the port, so later places do not recognize them
 	// Hook is where they were dropped; empty: in none. Chains are those of other programs at that point.
 	Hook   string
 	Chains []ForeignChain
@@ -114,6 +115,7 @@ func (f *Follower) passage(seen []bool) Passage {
 		}
 		p.Seen, entered[s.hook] = true, true
 	}
+	p.NewPort = entered["postrouting"] && !passed["postrouting"] && p.Hook == ""
 	p.Delivered = passed["input"]
 	p.Unrouted = passed["prerouting"] && !entered["input"] && !entered["forward"]
 	return p
@@ -127,5 +129,18 @@ func (d ForeignChain) Allow(hook string, from netip.Addr, to Port) string {
 	case hook != "input":
 		d.Firewall = "" // the commands of firewalls are for that hook
 	}
-	return InputDrop{d, []Port{to}}.Fix(netip.PrefixFrom(from, from.BitLen()))
+	fix := InputDrop{d, []Port{to}}.Fix(netip.PrefixFrom(from, from.BitLen()))
+	if hook == "forward" { // the replies pass the same chain
+		fix += "; " + d.AllowReplies()
+	}
+	return fix
+}
+
+// AllowReplies returns the command that lets the replies of accepted connections pass the chain.
+func (d ForeignChain) AllowReplies() string {
+	if tool := map[string]string{"ip": "iptables", "ip6": "ip6tables"}[d.Family]; tool != "" && d.Table == "filter" &&
+		slices.Contains([]string{"INPUT", "FORWARD", "OUTPUT"}, d.Chain) {
+		return tool + " -I " + d.Chain + " -m conntrack --ctstate ESTABLISHED,RELATED -j ACCEPT"
+	}
+	return fmt.Sprintf("nft insert rule %s ct state established,related accept", d)
 }

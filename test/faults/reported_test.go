@@ -89,6 +89,9 @@ var reportedFaults = []reported{
 	{"moby/libnetwork#2661", "", explained{fault: "large packets are lost", where: "node1",
 		inject: chain("", "prerouting", "udp dport 4789 meta length > 500 drop"), undo: noChain,
 		first: `mtu: small packets reach`}},
+	{"moby/moby#32048", "", explained{fault: "a stale DNAT rule", where: "node2", to: "http://192.168.1.12:8088/",
+		inject: "nft 'table inet other { chain in { type nat hook prerouting priority -150; " +
+			"tcp dport 8088 dnat ip to 10.244.2.77:80; }; }'", undo: noChain, first: `nat on node2: .* to 10\.244\.2\.77:80`}},
 }
 
 // application has a large page, a redirect to HTTPS and a login. As a proxy it fails.
@@ -135,6 +138,7 @@ func TestSystemExplainReported(t *testing.T) {
 			nodectl name add ${to%:*}.test 192.168.1.11
 		done
 		nodectl name add web.default.svc.cluster.local.wild.test 192.168.1.1 # what a wildcard would answer`)
+	s.Run("node2", "nodectl publish add 8088 10.244.2.10:80 --wait all")
 	s.File("node2.pid", strconv.Itoa(s.Lab.Node(2).Proc.PID))
 	s.File("ca.pem", s.Until("node1", "nodectl ingress ca", "BEGIN"))
 	s.Shell(scenario.Machine, "touch hosts; cp "+clientEtc+"resolv.conf .; cp hosts ca.pem "+clientEtc)
@@ -202,4 +206,6 @@ func TestSystemExplainReported(t *testing.T) {
 	const blocked = ` +policy closed\.default keeps the ingress on node1 from web1\.default:80`
 	s.Want(s.Fail("node1", "nodectl explain route web.test"), `^policy +FAIL`+blocked)
 	s.Want(s.Run("node2", "nodectl explain policy closed"), `^policy +warn`+blocked)
+	s.Shell("node1", "for i in 1 2 3 4 5; do curl -s -m 5 -H 'Host: web.test' 192.168.1.11 & done; wait")
+	s.Until("node1", "nodectl status --full", `^FAIL +route-failing +.* web\.test`)
 }

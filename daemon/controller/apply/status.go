@@ -46,6 +46,8 @@ func (a *Applier) Explain(t *api.Trail, kind string) error {
 		t.Steps = append(t.Steps, api.Check{Name: "stored", Status: api.CheckOK,
 			Commands: strings.Split(strings.TrimSpace(b.Text), "\n")})
 		t.Steps = append(t.Steps, a.checks(r.String())...)
+		t.Steps = append(t.Steps, api.Check{Name: "traffic", Status: api.CheckSkip,
+			Detail: "not tried: `nodectl explain --from CLIENT ADDRESS:PORT` tries a connection"})
 		return nil
 	}
 	return api.Errorf(api.CodeNotFound, "no %s of a command or a file: they have %s", r,

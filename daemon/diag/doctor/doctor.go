@@ -224,7 +224,7 @@ func (x *exam) checkVIPs() (out []api.Check) {
 		ctx, cancel := context.WithTimeout(x.ctx, spec.DefaultTimeout)
 		if err := (check.Probe{Probe: spec.Probe{Type: spec.CheckTCP}, Addr: a}).Run(ctx); err != nil {
 			out = append(out, finding(connectFailed, name,
-				"see `nodectl service show`: does the workload listen on that port?",
+				fmt.Sprintf("`nodectl explain %s` finds the cause", a),
 				"%v", err))
 		} else {
 			out = append(out, ok(name, "%s connects", a))

@@ -226,7 +226,7 @@ func (x *Explainer) peerOf(v *state.View, id state.NodeID) api.Peer {
 	return api.Peer{Name: v.NodeName(id), State: state.Unknown.String()}
 }
 
-// peer is a node that packets must reach. So it fails while the node is down, also for maintenance.
+// peer is a node that packets must reach. So it fails while the node is down.
 func (x *Explainer) peer(v *state.View, id state.NodeID) api.Check {
 	p := x.peerOf(v, id)
 	c := api.Check{Name: "peer", Status: api.CheckOK, Detail: fmt.Sprintf("%s at %s is %s", p.Name, p.Address, p.State)}

@@ -46,6 +46,7 @@ type watch struct {
 	From     netip.AddrPort `cbor:"2,keyasint"`
 	To       netip.AddrPort `cbor:"3,keyasint"`
 	Protocol string         `cbor:"4,keyasint"`
+	Front    netip.AddrPort `cbor:"5,keyasint"` // what the client connects to, before translation
 }
 
 // sighting is what a place saw of one direction of a connection.
@@ -53,15 +54,22 @@ type sighting struct {
 	Seen      bool       `cbor:"1,keyasint"`
 	Delivered bool       `cbor:"2,keyasint"`
 	Fault     *api.Check `cbor:"3,keyasint,omitempty"` // nil: it dropped nothing
+	NewPort   bool       `cbor:"4,keyasint,omitempty"` // see hostfw.Passage
+}
+
+// following is the count at one place.
+type following struct {
+	*hostfw.Follower
+	earlier map[netip.AddrPort]netip.AddrPort // the translations at its start
 }
 
 // followers are those that count on this node. The zero value is ready, and safe for concurrent use.
 type followers struct {
 	mu   sync.Mutex
-	open map[watch]*hostfw.Follower
+	open map[watch]*following
 }
 
-func (f *followers) take(w watch) *hostfw.Follower {
+func (f *followers) take(w watch) *following {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	defer delete(f.open, w)
@@ -90,7 +98,7 @@ func (x *Explainer) startFollower(_ context.Context, w watch) (none api.Empty, _
 	case len(f.open) >= maxFollowers || f.open[w] != nil:
 		return none, errors.New("too many connections are followed at once")
 	case f.open == nil:
-		f.open = map[watch]*hostfw.Follower{}
+		f.open = map[watch]*following{}
 	}
 	at, _ := x.placeAt(w.Workload)
 	return none, at.do(func() error {
@@ -98,7 +106,7 @@ func (x *Explainer) startFollower(_ context.Context, w watch) (none api.Empty, _
 		if err != nil {
 			return err
 		}
-		f.open[w] = follower
+		f.open[w] = &following{follower, w.translations()}
 		time.AfterFunc(followLimit, func() {
 			if left := f.take(w); left != nil {
 				left.Close()
@@ -117,7 +125,9 @@ func (x *Explainer) endFollower(_ context.Context, w watch) (out [2]sighting, _ 
 	defer follower.Close()
 	request, reply, err := follower.Passages()
 	_, name := x.placeAt(w.Workload)
-	return [2]sighting{w.sighting(name, request, "the client's packets"), w.sighting(name, reply, replies)}, err
+	out = [2]sighting{w.sighting(name, request, "the client's packets"), w.sighting(name, reply, replies)}
+	out[0].Fault = cmp.Or(w.foreignNAT(name, follower.earlier), out[0].Fault)
+	return out, err
 }
 
 const replies = "the replies"
@@ -132,7 +142,7 @@ func (w watch) sighting(name string, p hostfw.Passage, packets string) sighting 
 	case len(p.Chains) > 0:
 		fix := p.Chains[0].Allow(p.Hook, w.From.Addr(), hostfw.Port{Proto: w.Protocol, Number: w.To.Port()})
 		if packets == replies {
-			fix = fmt.Sprintf("let that chain accept packets from %s/%s", w.To, w.Protocol)
+			fix = fmt.Sprintf("let that chain accept packets from %s/%s: %s", w.To, w.Protocol, p.Chains[0].AllowReplies())
 		}
 		c = fail("firewall", where+": "+fix, "chain %s %s stops %s", some(p.Chains), where, packets)
 	case p.Hook != "" && p.Legacy:
@@ -147,7 +157,7 @@ func (w watch) sighting(name string, p hostfw.Passage, packets string) sighting 
 		c = fail("routing", "see ip_forward, rp_filter and `ip rule` "+where,
 			"%s arrive %s, and the kernel does not route them", packets, where)
 	default:
-		return sighting{Seen: p.Seen, Delivered: p.Delivered}
+		return sighting{Seen: p.Seen, Delivered: p.Delivered, NewPort: p.NewPort}
 	}
 	return sighting{Seen: true, Fault: &c}
 }
@@ -186,7 +196,7 @@ func (in *inquiry) trace(ctx context.Context, protocol string, to netip.AddrPort
 	}
 	from := netip.AddrPortFrom(in.source(to.Addr()), uint16(firstPort+rand.IntN(1<<16-firstPort)))
 	watchAt := func(s stop) watch {
-		return watch{Workload: s.workload, From: from, To: cmp.Or(s.to, to), Protocol: protocol}
+		return watch{Workload: s.workload, From: from, To: cmp.Or(s.to, to), Protocol: protocol, Front: to}
 	}
 	errs, seen := make([]error, len(stops)), make([][2]sighting, len(stops))
 	for i, s := range stops {
@@ -231,7 +241,7 @@ func (in *inquiry) loss(way []stop, seen []sighting, result error, packets strin
 	}
 	var c api.Check
 	switch {
-	case last+1 < len(way) && way[last+1].blind:
+	case last+1 < len(way) && way[last+1].blind, last >= 0 && seen[last].NewPort:
 		return nil // they may have ended there
 	case last < 0 && packets != replies && len(way) > 0 && way[0].node == in.Self && !isSilence(result) && result != nil:
 		c = fail("routing", "see `ip route` and `ip rule` in the client", "no packet leaves the client: %s", reason(result))
