@@ -140,8 +140,7 @@ func (g *Gossip) syncAll() {
 // writing it is the caller's task, as is ending Run afterwards. With nobody
 // connected there is nothing to do; an error means that nobody confirmed.
 func (g *Gossip) Leave(ctx context.Context) error {
-	links := g.someLinks()
-	if len(links) == 0 {
+	if len(g.someLinks()) == 0 {
 		g.savePeers() // without those that left
 		if known := max(len(g.peerAddrs()), len(g.Cluster().Peers)); known > 0 {
 			return fmt.Errorf("leave cluster: no peer is connected (%d known): they will see this node as dead; "+
@@ -149,8 +148,8 @@ func (g *Gossip) Leave(ctx context.Context) error {
 		}
 		return nil
 	}
-	err := g.handOver(ctx, links)
-	for _, l := range links {
+	err := g.handOver(ctx)
+	for _, l := range g.someLinks() {
 		l.send(&bye{})
 	}
 	g.mu.Lock()
@@ -164,22 +163,28 @@ func (g *Gossip) Leave(ctx context.Context) error {
 	return err
 }
 
-// handOver waits until every peer of the list that is still there holds what
-// we hold now, or one at least when the time is up.
-func (g *Gossip) handOver(ctx context.Context, links []*link) error {
+// reconnectSyncs is for how many sync intervals handOver waits for a new link after it has lost all. The record that
+// says Left removes the node's tunnels, and with them the links inside.
+const reconnectSyncs = 20
+
+// handOver waits until every connected peer holds what we hold now, or one at least when the time is up.
+func (g *Gossip) handOver(ctx context.Context) error {
 	mark := g.store.Snapshot().Head(g.self).Mark
-	target := make(map[*link]uint64, len(links))
-	for _, l := range links {
-		l.startSync()
-		target[l] = l.given.last()
-	}
+	target, alone := map[*link]uint64{}, 0
 	tick := time.NewTicker(max(g.t.sync/10, 5*time.Millisecond))
 	defer tick.Stop()
 	again := time.NewTicker(g.t.sync)
 	defer again.Stop()
 	for {
-		holds, open := 0, 0
+		links := g.someLinks()
 		for _, l := range links {
+			if _, known := target[l]; !known {
+				l.startSync()
+				target[l] = l.given.last()
+			}
+		}
+		holds, open := 0, 0
+		for l := range target {
 			has := l.given.has(target[l], mark)
 			select {
 			case <-l.closed:
@@ -195,9 +200,9 @@ func (g *Gossip) handOver(ctx context.Context, links []*link) error {
 			}
 		}
 		switch {
-		case open == 0:
+		case open == 0 && alone >= reconnectSyncs:
 			return errors.New("leave cluster: all peers disconnected before they had everything")
-		case holds == open:
+		case open > 0 && holds == open:
 			return nil
 		}
 		select {
@@ -207,6 +212,9 @@ func (g *Gossip) handOver(ctx context.Context, links []*link) error {
 			}
 			return fmt.Errorf("leave cluster: no peer confirmed that it has everything: %w", ctx.Err())
 		case <-again.C:
+			if open == 0 {
+				alone++
+			}
 			for _, l := range links {
 				l.startSync()
 			}

@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 
+	"nodenet/api"
 	"nodenet/internal/state"
 )
 
@@ -217,5 +218,14 @@ func (c *cluster) countRecords(node int, u usage) error {
 			}
 		}
 	}
-	return nil
+	// A backend that was added beside the removal of its service stays for ten minutes, as a conflict.
+	var conflicts []api.Conflict
+	err = c.query(node, "conflicts", &conflicts)
+	for _, conflict := range conflicts {
+		if strings.HasPrefix(conflict.Detail, "its service was removed") {
+			c.t.Logf("node%d keeps %s", node, conflict.What)
+			u["backend records"]--
+		}
+	}
+	return err
 }
