@@ -144,16 +144,24 @@ func diffText(a api.Applied) string {
 	return b.String()
 }
 
+const pathExportAll = api.PathExport + "?all=true"
+
 func (c *cli) exportCmd() *cobra.Command {
-	return document(c, revealing(&cobra.Command{
+	cmd := revealing(&cobra.Command{
 		Use:   "export",
 		Short: "Print the cluster's networks, services, routes and other objects as a file for apply",
 		Long: `Print what commands and 'nodectl apply' have stored for the whole cluster. Applying the output
 changes nothing. What Nodefiles, labels and container runtimes declare is not in it.
 It has secrets, such as the hashes of the routes' passwords.`,
 		Example: "  nodectl export > cluster.conf",
-	}), func(ctx context.Context, d *api.Client, _ []string) (api.Export, error) {
-		e, err := d.Export(ctx)
+	})
+	all := cmd.Flags().Bool("all", false, "add the published ports, weights and devices that belong to no file")
+	return document(c, cmd, func(ctx context.Context, d *api.Client, _ []string) (api.Export, error) {
+		path := api.PathExport
+		if *all {
+			path = pathExportAll
+		}
+		e, err := api.Get[api.Export](ctx, d, path)
 		if !reflect.DeepEqual(redact.Value(e.Objects), e.Objects) {
 			c.warnAll([]string{"the output has secrets, such as hashes of passwords or values of headers: keep it private, " +
 				"or write {$VARIABLE} in their place"})

@@ -65,7 +65,7 @@ func init() {
 
 func exported(kind string) lister {
 	return func(ctx context.Context, d *api.Client, _ []string) (names []string, err error) {
-		e, err := d.Export(ctx)
+		e, err := api.Get[api.Export](ctx, d, pathExportAll)
 		for _, b := range config.ObjectBlocks(&e.Objects) {
 			if b.Kind == kind {
 				names = append(names, b.Name)

@@ -72,8 +72,8 @@ func (n *Node) sections() []section {
 				control.Post(n.applier.Apply), control.WithFile, control.OwnWarning),
 			post(api.PathDiff, "List those changes without making them",
 				control.Post(n.applier.Diff), readOnly, control.WithFile),
-			get(api.PathExport, "What the cluster stores by command",
-				guard("export, which shows secrets", control.Get(n.applier.Export))),
+			get(api.PathExport+"?all=true", "What the cluster stores by command",
+				guard("export, which shows secrets", control.Query(n.applier.Export))),
 			post(api.PathSnapshot, "Take a snapshot", control.Post(n.snapshot)),
 		}},
 		{"Secrets", []control.Route{

@@ -20,6 +20,9 @@ type Kind[T any] struct {
 	OfCommands func(*state.Snapshot) []T
 	// Omitted notes what commands have stored besides, for which a file has no form.
 	Omitted func(sn *state.Snapshot, omit func(what, name string))
+	// Unportable names the objects of a kind that refers to nodes or workloads, so that another cluster may refuse
+	// them. Those that belong to no file are exported only on request. Empty: all are exported.
+	Unportable string
 	// Problems lists the objects that are stored but not in force. Each subject is a Title.
 	Problems func(*state.Snapshot) []api.Problem
 	// OwnStatus means that the controller reports them in the status itself.

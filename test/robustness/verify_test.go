@@ -105,7 +105,11 @@ func (c *cluster) observe(node int) (contents, error) {
 		endpoints []api.Endpoint
 		trust     api.Trust
 	)
-	export, err := c.run(node, patience, "nodectl export", "")
+	command := "nodectl export --all"
+	if c.old(node) {
+		command = "nodectl export"
+	}
+	export, err := c.run(node, patience, command, "")
 	err = errors.Join(err, c.query(node, "status", &status), c.query(node, "endpoints", &endpoints))
 	if !c.lastRelease {
 		err = errors.Join(err, c.query(node, "trust ls", &trust))

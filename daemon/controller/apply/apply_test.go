@@ -112,7 +112,7 @@ func (c *cluster) refused(owner, flags, text, want string) {
 
 func (c *cluster) export() (text string) {
 	c.t.Helper()
-	e, err := c.Export(c.t.Context())
+	e, err := c.Export(c.t.Context(), map[string][]string{"all": {"true"}})
 	c.must(err)
 	for _, b := range config.ObjectBlocks(&e.Objects) {
 		c.must(b.Readable())

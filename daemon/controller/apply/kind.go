@@ -18,6 +18,7 @@ import (
 type Kind interface {
 	collect(*state.Snapshot, *stored)
 	omitted(sn *state.Snapshot, omit func(what, name string))
+	keepPortable(o *spec.Objects, marks map[ref]mark, omit func(what, name string))
 	problems(*state.Snapshot) []api.Problem
 	ownStatus() bool
 	plan(*plan) error
@@ -60,6 +61,16 @@ func (k kind[T]) omitted(sn *state.Snapshot, omit func(what, name string)) {
 	if k.Omitted != nil {
 		k.Omitted(sn, omit)
 	}
+}
+
+func (k kind[T]) keepPortable(o *spec.Objects, marks map[ref]mark, omit func(what, name string)) {
+	*k.In(o) = slices.DeleteFunc(*k.In(o), func(x T) bool {
+		drop := k.Unportable != "" && !marks[k.ref(&x)].current
+		if drop {
+			omit(k.Unportable+" (`export --all` has them)", k.Name(&x))
+		}
+		return drop
+	})
 }
 
 func (k kind[T]) problems(sn *state.Snapshot) []api.Problem {

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"nodenet/api"
+	"nodenet/config"
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/test/fake"
@@ -68,6 +69,15 @@ func TestOlderFilePrunesNoNewKinds(t *testing.T) {
 	_, err = c.devices.Add(t.Context(), api.DeviceRequest{Name: "phone", PublicKey: keyText(1)})
 	c.must(err)
 
+	exports := func(want int) { // a plain export must still apply to another cluster
+		t.Helper()
+		e, err := c.Export(t.Context(), nil)
+		c.must(err)
+		if got := len(config.ObjectBlocks(&e.Objects)); got != want || len(e.Omitted) != 4-want {
+			t.Errorf("%d objects in a plain export, want %d; omitted: %q", got, want, e.Omitted)
+		}
+	}
+	exports(1)
 	text, rev := c.export(), c.rev()
 	c.apply("f", "prune adopt force", old)
 	c.apply("f", "prune", text)
@@ -77,6 +87,7 @@ func TestOlderFilePrunesNoNewKinds(t *testing.T) {
 		t.Errorf("%d writes after the export\n%s", c.rev()-rev, text)
 	}
 	c.apply("f", "adopt", text, "adopt weight web.default/a", "adopt publish node1:8080/tcp", "adopt device phone")
+	exports(4)
 	c.weighs(3)
 	c.published("8080/tcp 10.244.0.2:80")
 	trail := api.Trail{Target: "phone"}

@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"fmt"
+	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -83,8 +84,8 @@ func textsOf(blocks []config.ObjectBlock) map[ref]string {
 // maxListed bounds how many objects a message names.
 const maxListed = 5
 
-// Export returns what commands have stored for the whole cluster.
-func (a *Applier) Export(ctx context.Context) (*api.Export, error) {
+// Export returns what commands have stored for the whole cluster. For the parameter all, see Kind.Unportable.
+func (a *Applier) Export(ctx context.Context, q url.Values) (*api.Export, error) {
 	if err := a.WaitDeclared(ctx); err != nil { // or the tables may be empty still
 		return nil, err
 	}
@@ -95,8 +96,12 @@ func (a *Applier) Export(ctx context.Context) (*api.Export, error) {
 	for r := range s.unreadable {
 		omit("what this node cannot read, see `nodectl status`", r.String())
 	}
+	marks := marksIn(sn, s)
 	for _, k := range a.Kinds {
 		k.omitted(sn, omit)
+		if q.Get("all") != "true" {
+			k.keepPortable(&out.Objects, marks, omit)
+		}
 	}
 	for what, names := range omitted {
 		slices.Sort(names)

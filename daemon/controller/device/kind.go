@@ -19,7 +19,7 @@ import (
 // Kind describes devices.
 func (ds *Devices) Kind() controller.Kind[spec.Device] {
 	return controller.Kind[spec.Device]{Kind: config.Devices, Stored: stored, Put: ds.plan, Done: ds.confirm,
-		Complete: withDefaults, Warnings: outdated, Problems: cutOff, OwnStatus: true}
+		Complete: withDefaults, Warnings: outdated, Problems: cutOff, OwnStatus: true, Unportable: "devices"}
 }
 
 func stored(sn *state.Snapshot) (list []spec.Device) {

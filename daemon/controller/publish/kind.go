@@ -20,6 +20,7 @@ var portBlocked = health.Failure("file-port-blocked")
 // Kind describes published ports. A file stores them for the whole cluster, and each node opens its own: see RunFiles.
 func (ps *Ports) Kind() controller.Kind[spec.NodePublish] {
 	return controller.Kind[spec.NodePublish]{Kind: config.Publishes, Put: ps.plan, Problems: ps.closed,
+		Unportable: "published ports",
 		Complete:   func(_ *state.Snapshot, p *spec.NodePublish) error { p.Publish.Complete(); return nil },
 		OfCommands: func(sn *state.Snapshot) []spec.NodePublish { return ofCommands(sn, func(_, _ string) {}) },
 		Omitted:    func(sn *state.Snapshot, omit func(what, name string)) { ofCommands(sn, omit) },

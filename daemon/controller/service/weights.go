@@ -13,7 +13,7 @@ import (
 
 // WeightKind describes weights. A command's belongs to one workload and ends with it. A file's belongs to a name.
 func WeightKind() controller.Kind[spec.Weight] {
-	return controller.Kind[spec.Weight]{Kind: config.Weights, Put: controller.PutEach(putWeight),
+	return controller.Kind[spec.Weight]{Kind: config.Weights, Put: controller.PutEach(putWeight), Unportable: "weights",
 		Complete: func(_ *state.Snapshot, w *spec.Weight) error { w.Complete(); return nil },
 		Problems: unusedWeights,
 		OfCommands: func(sn *state.Snapshot) (list []spec.Weight) {
@@ -101,7 +101,7 @@ func unusedWeights(sn *state.Snapshot) (all []api.Problem) {
 			if b := v.BackendAt(id.Key); int(b.Declared) != w.Weight {
 				all = append(all, controller.ObjectOverridden.Problem(title,
 					fmt.Sprintf("%s is not in force: a command or another line gives %s the weight %d", title, b.Addr,
-						b.Declared), "keep one of the weights that `nodectl export` shows for this backend"))
+						b.Declared), "keep one of the weights that `nodectl export --all` shows for this backend"))
 			}
 		}
 	}
