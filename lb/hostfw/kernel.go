@@ -77,9 +77,9 @@ func sameRules(have []*rule, want [][]expr.Any) bool {
 		for _, e := range exprs {
 			switch e := e.(type) {
 			case *expr.Cmp:
-				out = append(out, fmt.Sprint(e.Op, e.Data))
+				out = append(out, fmt.Sprintf("%d %x", e.Op, e.Data))
 			case *expr.Immediate:
-				out = append(out, fmt.Sprint(e.Data))
+				out = append(out, fmt.Sprintf("%x", e.Data))
 			case *expr.Verdict:
 				out = append(out, fmt.Sprint(e.Kind, e.Chain))
 			}

@@ -62,7 +62,7 @@ func TestLabelsWithoutEndpoint(t *testing.T) {
 				t.Fatal(err)
 			}
 			srv := &http.Server{Handler: mux}
-			go srv.Serve(l)
+			go func() { _ = srv.Serve(l) }()
 			defer srv.Close()
 			ctx, stop := context.WithCancel(t.Context())
 			done := make(chan error)
