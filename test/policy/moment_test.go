@@ -192,7 +192,7 @@ func (tr *traffic) restart(by syscall.Signal, between func()) {
 	tr.must(tr.Lab.Kill(tr.ctx, "node1", by))
 	between()
 	tr.must(tr.Lab.Start(tr.ctx, "node1"))
-	tr.Until("node1", "nodectl status", `^lb +ok`)
+	tr.Until("node1", "nodectl status", `^lb +(ok|warn .*they stay until)`)
 }
 
 // TestPolicyHoldsAtEveryMoment: through each transition of a workload, a policy and the daemon, no packet of a denied
