@@ -118,7 +118,8 @@ func TestOmittedOptionInStatus(t *testing.T) {
 	if len(*sent) == 0 || len(*sent) > 576-28 {
 		t.Errorf("the reply has %d bytes", len(*sent))
 	}
-	if st := s.Status().Line(); st.Detail != "option 224 of pods is too long for a machine" || st.Fix == "" {
+	if st := s.Status().Line(); !strings.HasSuffix(st.Detail, "WARNING: option 224 of pods is too long for a machine") ||
+		st.Fix == "" {
 		t.Errorf("status %+v", st)
 	}
 	s.hints.forgetUnless([]Scope{*b.scope})

@@ -12,7 +12,7 @@ import (
 
 // The status says what it counts, warns before machines get no address, and is red when they get none.
 func TestStatusOfAPool(t *testing.T) {
-	const soon, none = ": new machines soon get no address", ": new machines get no address"
+	const soon, none = ": new machines soon get no address; WARNING: network pods has few free addresses", ": new machines get no address"
 	for name, tt := range map[string]struct {
 		room        Room
 		peer        state.Liveness // of a second server, if lan

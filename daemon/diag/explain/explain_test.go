@@ -130,7 +130,7 @@ func TestTrail(t *testing.T) {
 		{"a node without an answer", there.String(), "record peer route mtu probe workload", "", nil},
 		{"packets get lost", there.String(), "record peer route mtu probe workload", "probe", func() { peer.Path.Problem = "lost" }},
 		{"a dead node", there.String(), "record peer route mtu probe workload", "peer probe", func() { peer.State = "dead" }},
-		{"a node that is down for maintenance", "node node2", "peer route mtu probe", "",
+		{"a node that is down for maintenance", "node node2", "peer route mtu probe", "peer",
 			func() { peer.Drained, peer.Path.Problem = 1, "" }},
 		{"encrypted", there.String(), "record peer encryption route mtu probe workload", "", func() {
 			peer.State, peer.Path.Problem, peer.Encrypted = "alive", "", &api.EncryptedWay{Kind: api.WayRelayed}
