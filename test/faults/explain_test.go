@@ -170,5 +170,5 @@ func TestSystemExplain(t *testing.T) {
 	s.Run("node2", "ip link set eth0 down")
 	s.Until("node1", "nodectl peers", `node2 .*dead`)
 	explained{fault: "the target's node is dead", to: "web1:80", first: `peer: node2 .* is dead`}.judge(s)
-	s.Want(s.Run("node1", "nodectl explain node node2"), `^peer +warn .*\[node-drained\]`) // as in status
+	s.Want(s.Fail("node1", "nodectl explain node node2"), `^peer +FAIL .*\[peer-down\]`) // as in status
 }
