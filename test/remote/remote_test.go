@@ -143,7 +143,9 @@ func TestSystemRemote(t *testing.T) {
 	s.Want(s.Run("node2", "nodectl --node node3 lb dump"), "nodenet")
 	s.Want(s.Fail("node2", "nodectl --node node3 ingress ca --new"), "is not forwarded")
 	s.Want(s.Fail("node2", "nodectl --node nod3 status"), "did you mean node3")
-	s.Until("node2", one+"status --all", `node1 +alive .* 3/3 +0 +ok`, `node2 +alive .* ok`, `node3 +alive .* ok`)
+	const empty = `warn +services: shop.default has no backend`
+	s.Until("node2", one+"status --all --check", `node1 +alive .* 3/3 +0 +`+empty, `node2 +alive .* `+empty,
+		`node3 +alive .* `+empty)
 	out, _ := s.Try("node2", one+"doctor --all") // its results depend on the machine
 	s.Want(out, `^NODE.*\n(node\d +(ok|warn|FAIL) .*\n){3}$`)
 	s.Reject(out, "does not answer")
