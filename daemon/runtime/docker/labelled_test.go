@@ -24,6 +24,11 @@ func crashesOf(env *fake.Env) *crash.Crashes {
 	return crash.New(env.Env, filepath.Join(env.Dir, "crashes.json"))
 }
 
+// detacher accepts the detach of containers that have ended.
+type detacher struct{ Attachments }
+
+func (detacher) Detach(context.Context, api.DetachRequest) error { return nil }
+
 // The containers ran before the daemon started, so no event names them.
 // See https://github.com/traefik/traefik/issues/5535 and https://github.com/traefik/traefik/pull/6763.
 func TestLabelsWithoutEndpoint(t *testing.T) {
@@ -38,7 +43,7 @@ func TestLabelsWithoutEndpoint(t *testing.T) {
 			p := NewPodman(PodmanOptions{Env: env.Env, Crashes: crashesOf(env)})
 			cs, status := p.containers, p.Status
 			if kind == state.EndpointDocker {
-				d := New(Options{Env: env.Env, Crashes: crashesOf(env)})
+				d := New(Options{Env: env.Env, Crashes: crashesOf(env), Attachments: detacher{}})
 				cs, status = d.containers, func() health.Report { r, _ := d.Status(); return r }
 			}
 			cs.describe = func(context.Context, string, api.Description) error { return nil }
