@@ -154,7 +154,7 @@ var (
 	machineMTU  = health.Warning("vm-mtu")
 )
 
-// MTUStatus returns the line of `status` about workloads with another MTU than their network's. False: there are none.
+// MTUStatus returns the line of `status` about workloads with another MTU than their network's.
 func (o *Overlay) MTUStatus() (r health.Report) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -69,7 +69,7 @@ func (c *Attachments) inUse(ctx context.Context, i *spec.Interface) (string, err
 
 var recordsLost = health.Failure("workload-records-lost")
 
-// Status returns the line of `status` about workloads without a record. False: there are none.
+// Status returns the line of `status` about workloads without a record.
 func (c *Attachments) Status() (r health.Report) {
 	names := slices.Sorted(maps.Keys(c.unrecorded()))
 	if len(names) == 0 {

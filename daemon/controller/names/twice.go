@@ -14,7 +14,7 @@ import (
 var nameShared = health.Warning("name-shared")
 
 // Status returns the line of `status` about containers on several servers that have one name, such as the
-// databases of one Compose project for staging and for production. False: there are none.
+// databases of one Compose project for staging and for production.
 func Status(v *state.View) (r health.Report) {
 	holders := map[string][]*state.EndpointView{}
 	for e := range v.Endpoints() {

@@ -36,7 +36,7 @@ var (
 	upgradeNeeded  = health.Failure("upgrade-needed")
 )
 
-// Status returns the line of `status`. False: all nodes run one version, and nothing waits.
+// Status reports mixed versions, and what waits for an upgrade.
 func (c *Versions) Status(v *state.View) (r health.Report) {
 	nodes := map[string][]string{}
 	for _, n := range v.Nodes {

@@ -343,7 +343,7 @@ var (
 )
 
 // Status returns a line for `nodectl status` when packets are lost, or when a way
-// carries smaller ones than this node's device. False: there is nothing to say.
+// carries smaller ones than this node's device.
 func (p *Prober) Status() (r health.Report) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -67,7 +67,7 @@ func (p *Podman) Run(ctx context.Context) error {
 // LabelsFollow reports whether a new attachment is Podman's, and its labels can be read once it runs.
 func (p *Podman) LabelsFollow(a *spec.Attachment) bool { return p.containers.labelsFollow(a) }
 
-// Status returns the line of `status`. False: there is nothing to remark.
+// Status reports the problems of Podman's containers.
 func (p *Podman) Status() (r health.Report) {
 	r.AddEach(labelsUnused, p.containers.warnings(), "")
 	p.containers.reportUnattached(&r)

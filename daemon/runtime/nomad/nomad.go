@@ -197,7 +197,7 @@ var (
 	nomadNotice = health.Warning("nomad-notice")
 )
 
-// Status reports how it goes at a revision of the tables. False: there is no Nomad here. A fault of the
+// Status reports on the agent and its allocations. It is empty without Nomad. A fault of the
 // connection is a failure where Nomad's services are in use or asked for, and a remark elsewhere.
 func (n *Nomad) Status() (r health.Report) {
 	distinct := func(texts map[string]string) []string { return slices.Compact(slices.Sorted(maps.Values(texts))) }
