@@ -71,8 +71,25 @@ func (c *cluster) removeEverything() {
 		c.perform(conditions{}, operation{node: 1, cmdline: "nodectl apply -f - --prune --force",
 			stdin: fmt.Sprintf("owner file%d\n", slot)})
 	}
+	c.removeStrayBackends()
 	c.agreed, c.writes = nil, nil
 	c.verify()
+}
+
+// removeStrayBackends replaces and removes each service that got a backend while another node removed it. The daemon
+// would keep that backend for ten minutes, as a conflict.
+func (c *cluster) removeStrayBackends() {
+	c.converge()
+	var conflicts []api.Conflict
+	c.must(c.query(1, "conflicts", &conflicts))
+	for _, conflict := range conflicts {
+		if strings.HasPrefix(conflict.Detail, "its service was removed") {
+			c.t.Logf("stray backend: %s", conflict.What)
+			name := strings.TrimPrefix(conflict.Winner, "the removal of service ")
+			c.nodectl(1, "service add "+name+" --port 7000 --select app=none")
+			c.nodectl(1, "service rm "+name)
+		}
+	}
 }
 
 // returnsTo waits until no node holds more than the baseline allows. Blocks and rings are released in the background.
@@ -218,14 +235,5 @@ func (c *cluster) countRecords(node int, u usage) error {
 			}
 		}
 	}
-	// A backend that was added beside the removal of its service stays for ten minutes, as a conflict.
-	var conflicts []api.Conflict
-	err = c.query(node, "conflicts", &conflicts)
-	for _, conflict := range conflicts {
-		if strings.HasPrefix(conflict.Detail, "its service was removed") {
-			c.t.Logf("node%d keeps %s", node, conflict.What)
-			u["backend records"]--
-		}
-	}
-	return err
+	return nil
 }
