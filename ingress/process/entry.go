@@ -71,7 +71,7 @@ type Entry struct {
 	spare   sockets  // of a process that has no successor, for local
 	report  report
 	trouble error     // with the process
-	renewed time.Time // when a session last replaced another
+	renewed time.Time // when a session last replaced one that broke off
 }
 
 // New returns an entry that does nothing before Run.
@@ -207,7 +207,7 @@ func (e *Entry) connect(ctx context.Context, needed bool) (*session, error) {
 	})
 	s := &session{issuer: newIssuer(e.opt.Options)}
 	var err error
-	s.wire, err = dial(ctx, e.opt.Socket, s.issuer.handlers())
+	s.wire, err = dial(ctx, e.opt.Socket, s.calls())
 	switch absent := errors.Is(err, errAbsent); {
 	case absent && !needed:
 		return nil, nil
@@ -225,7 +225,7 @@ func (e *Entry) connect(ctx context.Context, needed bool) (*session, error) {
 			if err := e.opt.Start(ctx); err != nil {
 				return nil, err
 			}
-			s.wire, err = dial(ctx, e.opt.Socket, s.issuer.handlers())
+			s.wire, err = dial(ctx, e.opt.Socket, s.calls())
 		}
 	}
 	if err == nil {
@@ -248,7 +248,7 @@ func (e *Entry) connect(ctx context.Context, needed bool) (*session, error) {
 	if e.outside = true; err != nil {
 		return nil, err
 	}
-	if e.session != nil {
+	if e.session != nil && !e.session.goodbye.Load() {
 		e.renewed = time.Now()
 	}
 	e.session = s

@@ -126,6 +126,7 @@ func TestRenewal(t *testing.T) {
 		{name: "program", why: "nodectl was replaced", change: func(r *rig) { r.entry.Load().replaced.Store(true) }},
 		{name: "settings", why: "its settings have changed",
 			change: func(r *rig) { r.settings.Balancers = []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")} }},
+		{name: "stopped", why: "it was told to stop", change: func(r *rig) { r.entry.Load().Finish() }},
 		{name: "endless WebSocket", cut: true, change: func(r *rig) { r.entry.Load().replaced.Store(true) }},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -147,6 +148,9 @@ func TestRenewal(t *testing.T) {
 			}
 			eventually(t, "the next entry", func() bool { return r.entry.Load() != first })
 			r.serves("new.test")
+			d.route("new.test")
+			st, _ := d.Status()
+			want(t, "problems after a planned restart", st.Problems, nil)
 		})
 	}
 }
@@ -157,6 +161,7 @@ func TestEntryEnds(t *testing.T) {
 	r := newRig(t)
 	d := r.daemon(nil, "a.test")
 	r.broken.Store(true)
+	r.entry.Load().daemon.Store(nil) // as in a crash, it says no goodbye
 	r.entry.Load().Quit()
 	eventually(t, "a red status", func() bool { st, _ := d.Status(); return strings.Contains(st.Line().Error, "the unit failed") })
 	answer := r.send("b.test", "/")

@@ -39,6 +39,7 @@ const (
 	callCertificate   = "certificate"    // subject → keyPair
 	callHTTPChallenge = "http-challenge" // challenge → its answer; empty: none
 	callTLSChallenge  = "tls-challenge"  // challenge → keyPair
+	callGoodbye       = "goodbye"        // nothing → nothing; the entry ends on purpose
 )
 
 type nothing struct{}

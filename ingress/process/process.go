@@ -113,6 +113,7 @@ func (p *Process) Run(ln *net.UnixListener) {
 	accepting.Go(p.watchProgram)
 	<-p.finishing.Done()
 	p.log.Load().Info("web entry stops", "why", context.Cause(p.finishing))
+	p.sayGoodbye()
 	p.mu.Lock()
 	server, drain := p.server, p.drain
 	p.mu.Unlock()
@@ -130,6 +131,15 @@ func (p *Process) Run(ln *net.UnixListener) {
 	p.mu.Unlock()
 	ln.Close()
 	accepting.Wait()
+}
+
+// sayGoodbye tells the daemon if the entry is finishing, so that its end does not count as a crash.
+func (p *Process) sayGoodbye() {
+	if w := p.attached(); w != nil && p.Finishes() {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+		defer cancel()
+		_, _ = call[nothing](ctx, w, callGoodbye, nothing{}, nil) // an older daemon has no such call
+	}
 }
 
 // accept closes all connections when ln is closed.
@@ -219,6 +229,7 @@ func (p *Process) attach(w *wire, call *frame) (answer frame, err error) {
 	if was := p.daemon.Swap(w); was != nil && was != w {
 		was.close()
 	}
+	p.sayGoodbye()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.outdated = p.program.Replaced()

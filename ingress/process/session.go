@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/fxamacker/cbor/v2"
@@ -80,6 +81,17 @@ type session struct {
 	issuer  *issuer
 	offered sockets // by the entry, until the first update
 	plan    *ingress.Plan
+	goodbye atomic.Bool // the entry ends on purpose
+}
+
+// calls returns the handlers of the entry's calls.
+func (s *session) calls() map[string]handler {
+	calls := s.issuer.handlers()
+	calls[callGoodbye] = plain(func(context.Context, nothing) (nothing, error) {
+		s.goodbye.Store(true)
+		return nothing{}, nil
+	})
+	return calls
 }
 
 // attach makes the entry this daemon's.

@@ -160,6 +160,7 @@ func (w *site) inOwnUnit() {
 	if w.pid("nodenet") != daemon {
 		w.t.Error("the daemon has ended with the entry")
 	}
+	w.until("the crash is a warning", "nodectl status | grep '^ingress  *warn .*was restarted'")
 
 	old := w.pid(entry)
 	w.run("cp /shared/nodectl /usr/bin/nodectl.new; mv /usr/bin/nodectl.new /usr/bin/nodectl; systemctl restart nodenet")
@@ -170,7 +171,8 @@ func (w *site) inOwnUnit() {
 
 	rest, old = w.begins("/long", "after the upgrade"), w.pid(entry)
 	w.run("systemctl restart --no-block " + entry)
-	w.until("the entry is told to stop", "nodectl status | grep '^ingress  *ok .*told to stop'")
+	w.until("the entry is told to stop", "nodectl status | grep '^ingress .*told to stop'")
+	w.s.Want(w.run("nodectl status"), `^ingress +ok `) // the upgrade has left no warning
 	w.finishes(rest, "restart of the entry")
 	w.untilNext(entry, old)
 	w.s.Eventually("the next entry has its certificates", soon, secure)
