@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"syscall"
 	"testing"
@@ -50,6 +51,7 @@ func Start(t *testing.T, o Options) *Browser {
 	home := t.TempDir()
 	argv := slices.Concat([]string{needs.Program(t, "chromium"), "--user-data-dir=" + filepath.Join(home, "profile")}, flags)
 	if o.Netns != "" {
+		awaitAddresses(t, o.Netns)
 		argv = append([]string{needs.Program(t, "ip"), "netns", "exec", o.Netns}, argv...)
 	}
 	if o.Authority != "" {
@@ -84,6 +86,24 @@ func Start(t *testing.T, o Options) *Browser {
 	b.Call("Target.attachToTarget", Params{"targetId": tab.TargetID, "flatten": true}, &tab)
 	b.session = tab.SessionID
 	return b
+}
+
+// unsettled matches an address in duplicate address detection, and a link whose carrier the kernel has yet to act on.
+var unsettled = regexp.MustCompile(`tentative|NO-CARRIER.*LOWER_UP`)
+
+// awaitAddresses waits until the links of a namespace have their addresses. A new link gets its IPv6 link-local
+// address after a second or two, and Chromium then aborts its requests with ERR_NETWORK_CHANGED.
+func awaitAddresses(t *testing.T, netns string) {
+	t.Helper()
+	for end := time.Now().Add(patience); ; time.Sleep(50 * time.Millisecond) {
+		out, err := exec.CommandContext(t.Context(), needs.Program(t, "ip"), "-n", netns, "address").CombinedOutput()
+		if err != nil || time.Now().After(end) {
+			t.Fatalf("the addresses of %s do not settle (error: %v):\n%s", netns, err, out)
+		}
+		if !unsettled.Match(out) {
+			return
+		}
+	}
 }
 
 // trust installs an authority as a user of Linux does.
