@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -385,8 +386,8 @@ func TestAffinity(t *testing.T) {
 		set(w1, w2, far)
 		keeps(x.s, x.to, second)
 	}
+	listed := tp.node.nft("", "list", "table", "inet", "nodenet")
 	t.Run("nft lists it", func(t *testing.T) {
-		listed := tp.node.nft("", "list", "table", "inet", "nodenet")
 		if !strings.Contains(listed, "update @aff {") || !strings.Contains(listed, "expires") {
 			t.Errorf("nothing learned is listed:\n%s", listed)
 		}
@@ -402,8 +403,11 @@ func TestAffinity(t *testing.T) {
 		for r := range uint32(3) {
 			v := nft.Trace(rs, nft.Packet{In: "eth0", Src: addr("192.0.2.1"), Dst: addr("10.96.1.12"), Proto: nft.TCP, Dport: 80, Rand: r})
 			if got := v.Target.String(); !strings.HasPrefix(whole[want], got) {
-				t.Errorf("slot %d: traced to %s, the kernel chose %s", r, got, want)
+				t.Errorf("slot %d: traced to %s, the kernel chose %s; lookups: %v", r, got, want, v.Lookups)
 			}
+		}
+		if t.Failed() {
+			t.Log("nft listed before:", regexp.MustCompile(`map aff\w* {[^}]*}`).FindAllString(listed, -1))
 		}
 	})
 }
