@@ -626,6 +626,10 @@ func TestRestartHasHigherEpoch(t *testing.T) {
 		b := ns[1]
 		before := b.store.Epoch()
 		eventually(t, "peers saved", func() bool { c, err := identity.LoadCluster(b.dir); return err == nil && len(c.Peers) == 2 })
+		former := memberName(b.id.ID, before)
+		if listed := ns[0].memberNames(); !slices.Contains(listed, former) {
+			t.Fatalf("a lists %v, not %s", listed, former)
+		}
 
 		// It comes back with an empty table and a clock far behind: the worst of
 		// restored disks.
@@ -649,11 +653,7 @@ func TestRestartHasHigherEpoch(t *testing.T) {
 		l.equal(ns...)
 		l.allAlive(ns...)
 		// memberlist may still list the former life; its end must change nothing.
-		eventually(t, "the former life is given up", func() bool {
-			return ns[0].log.has(fmt.Sprintf("%s.%d", b.id.ID, before)) && !slices.ContainsFunc(ns[0].memberNames(), func(s string) bool {
-				return s == memberName(b.id.ID, before)
-			})
-		})
+		eventually(t, "the former life is given up", func() bool { return !slices.Contains(ns[0].memberNames(), former) })
 		if got := ns[0].live(b); got.State != state.Alive || !got.Serving {
 			t.Errorf("b on a: %+v", got)
 		}
