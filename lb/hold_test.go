@@ -5,6 +5,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"strings"
 	"testing"
 	"time"
 
@@ -23,6 +24,16 @@ func (s *space) hold() *hold {
 		s.t.Fatal(err)
 	}
 	return h
+}
+
+// awaitRelease waits until the tables of closed sockets are gone. A program that a parallel test starts has a copy of
+// every socket of this process until its exec, and the kernel removes a table with the last copy.
+func (s *space) awaitRelease() {
+	s.t.Helper()
+	eventually(s.t, "the owned tables go with their sockets", func() bool {
+		left := tables(s)
+		return !strings.Contains(left, HoldName) && !strings.Contains(left, FlowsName)
+	})
 }
 
 // TestHold: the tables stay when others flush everything, are nobody else's to
@@ -64,6 +75,7 @@ func TestHold(t *testing.T) {
 		}
 	})
 	h.close()
+	s.awaitRelease()
 	if got := list(); got != "" {
 		t.Errorf("after its end: %q, want nothing", got)
 	}
@@ -122,6 +134,7 @@ func TestHoldKeepsFlows(t *testing.T) {
 		}
 	}
 	h.close()
+	tp.node.awaitRelease()
 	for _, vip := range vips {
 		if say(vip, 300*time.Millisecond) == nil {
 			t.Errorf("%s goes on without any table: the test sees nothing", vip)

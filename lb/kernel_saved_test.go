@@ -67,6 +67,7 @@ func TestSavedRules(t *testing.T) {
 		t.Errorf("tables %q", got)
 	}
 	h.close()
+	s.awaitRelease()
 	if out, err := s.load("flush ruleset\n" + all); err != nil {
 		t.Errorf("without a daemon: %v\n%s", err, out)
 	}
@@ -88,6 +89,7 @@ func TestHoldOfAFile(t *testing.T) {
 		t.Errorf("after a flush of everything: tables %q", got)
 	}
 	h.close()
+	s.awaitRelease()
 	if got := tables(s); got != "" {
 		t.Errorf("after its end: tables %q", got)
 	}

@@ -206,6 +206,7 @@ func (tp *topology) halt() {
 		tp.t.Errorf("Run: %v", err)
 	}
 	tp.ended = nil
+	tp.node.awaitRelease()
 }
 
 func (tp *topology) set(v *state.View) {
