@@ -61,6 +61,7 @@ func TestSystemPodman(t *testing.T) {
 		t.Errorf("start without the daemon: %v: %s", err, out)
 	}
 	must(t, s.Lab.Start(t.Context(), "node1"))
+	s.Until("node1", "nodectl endpoints")
 	one.run("podman start db")
 	ping(two, "web", "db")
 	ping(one, "db", "web")

@@ -36,6 +36,9 @@ func TestSystemRouteSettings(t *testing.T) {
 	if err := errors.Join(s.Lab.Kill(t.Context(), "node1", unix.SIGTERM), s.Lab.Start(t.Context(), "node1")); err != nil {
 		t.Fatal(err)
 	}
+	if err := s.Lab.WaitConverged(t.Context()); err != nil {
+		t.Fatal(err)
+	}
 	client, proxy := s.Host("client", "192.168.1.2"), s.Host("proxy", "192.168.1.3")
 	until := func(from *scenario.Workload, args string, patterns ...string) {
 		t.Helper()
