@@ -90,7 +90,8 @@ func (b *LB) keepFlows(why reconcile.Why) {
 	}
 	devices, names := present(t.Links)
 	legacy := hostfw.LegacyTables()
-	if len(devices) == 0 || !stale && f.err == nil && legacy == f.legacy && slices.Equal(devices, f.devices) {
+	same := slices.Equal(devices, f.devices) && slices.Equal(f.links, t.Links) // a device may go before its name does
+	if len(devices) == 0 || !stale && f.err == nil && legacy == f.legacy && same {
 		return
 	}
 	f.links, f.devices, f.legacy, f.policed = t.Links, devices, legacy, classes > 0
