@@ -10,6 +10,7 @@ import (
 func TestFlowsForgetRemovedTunnel(t *testing.T) {
 	v, l := testView(), testLocal()
 	tp := newTopology(t, v)
+	tp.lb.StopCache() // it would attach to that lo when it is busy
 	listed := func() bool {
 		return strings.Contains(tp.node.nft("", "list", "set", "inet", FlowsName, "tunnels"), "nv-gone")
 	}
