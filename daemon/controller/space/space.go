@@ -238,7 +238,11 @@ func (sp *Space) openBlocks(ctx context.Context) error {
 			continue
 		}
 		_, err = sp.Write(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
-			return sp.Alloc.Ahead(sn, sp.Self, sp.RingID(), nw.Network)
+			current, ok := sp.Network(sn, nw.Name) // it may have been changed or removed since
+			if !ok {
+				return nil, nil
+			}
+			return sp.Alloc.Ahead(sn, sp.Self, sp.RingID(), *current)
 		})
 		if err != nil {
 			errs = append(errs, fmt.Errorf("open a block of network %s: %w", nw.Name, err))

@@ -5,6 +5,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -165,5 +166,23 @@ func TestServiceRangeStays(t *testing.T) {
 	got := sp.Conflicts(env.Store.Snapshot(), env.View())
 	if len(got) != 1 || !strings.Contains(ConflictText(&got[0]), "write `services 10.96.0.0/12` in the Nodefile") {
 		t.Errorf("conflicts %+v", got)
+	}
+}
+
+func TestRemovedNetworkGetsNoBlock(t *testing.T) {
+	for removed, want := range map[bool]int{false: 1, true: 0} {
+		env, sp := newSpace(t)
+		// The first call comes after openBlocks has listed the networks, and before it writes.
+		sp.RingID = sync.OnceValue(func() string {
+			if removed {
+				env.Put(state.Del(state.Owner, state.KindNetwork, "pods"))
+			}
+			return env.RingID()
+		})
+		err := sp.openBlocks(t.Context())
+		blocks := slices.Collect(state.Of[state.Block](env.Store.Snapshot(), env.Self))
+		if err != nil || len(blocks) != want {
+			t.Errorf("removed=%t: %d blocks, want %d: %v", removed, len(blocks), want, err)
+		}
 	}
 }
