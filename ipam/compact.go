@@ -67,7 +67,7 @@ func (r *Ring) inside(p netip.Prefix) []claim {
 func usedRings(sn *state.Snapshot) map[string]bool {
 	used, gone := map[string]bool{state.RingServices: true, state.RingNodePorts: true}, sn.Gone()
 	for rec, n := range state.Claims[spec.Network](sn) {
-		if !gone.Record(&rec) {
+		if !gone.Record(&rec) && !sn.HasLeft(rec.ID.Owner) {
 			used[rec.ID.Key] = !n.OnLAN()
 		}
 	}

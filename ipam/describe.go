@@ -89,7 +89,7 @@ func nodeState(sn *state.Snapshot, id state.NodeID) string {
 	if sn.Gone().Node(id) {
 		return "forgotten"
 	}
-	if nd, ok := state.Lookup[state.Node](sn, state.SelfID(id)); ok && nd.Left {
+	if sn.HasLeft(id) {
 		return "left"
 	}
 	return "unknown"

@@ -48,7 +48,7 @@ func Founder(sn *state.Snapshot, ringID string) state.NodeID {
 // ring, so there is none in a cluster that has one.
 func Deputy(sn *state.Snapshot, ringID string) state.NodeID {
 	id := seatOf(sn, ringDeputy, ringID).Owner
-	if n, ok := state.Lookup[state.Node](sn, state.SelfID(id)); id == "" || ok && n.Left || !sn.Compacts() {
+	if id == "" || sn.HasLeft(id) || !sn.Compacts() {
 		return ""
 	}
 	return id

@@ -67,6 +67,12 @@ func (sn *Snapshot) Gone() Gone {
 	return g
 }
 
+// HasLeft reports whether a node has announced that it leaves for good.
+func (sn *Snapshot) HasLeft(id NodeID) bool {
+	n, ok := Lookup[Node](sn, SelfID(id))
+	return ok && n.Left
+}
+
 // WasForgotten returns the highest epoch in which what this node wrote does
 // not count for others, 0 when it was never forgotten.
 func (sn *Snapshot) WasForgotten() uint64 {

@@ -1,12 +1,14 @@
 package aging
 
 import (
+	"context"
 	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"nodenet/internal/state"
 	"nodenet/ipam"
@@ -136,6 +138,41 @@ func TestUndoneRemovalIsReported(t *testing.T) {
 		list, err := c.nodes[0].space.ListConflicts(t.Context())
 		if c.check(err); len(list) != 1 || !strings.Contains(list[0].What, "shop") {
 			t.Errorf("conflicts: %+v", list)
+		}
+	})
+}
+
+// An earlier release may copy the networks again between `leave` and its exit.
+func TestFormerMemberKeepsNoRing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, state.Features())
+		shop, leaver := c.nodes[0].addNetwork("shop", ""), c.nodes[2]
+		leaver.space.Goodbye = func(ctx context.Context) error {
+			_, err := leaver.Store.Write(ctx, func(*state.Snapshot) ([]state.Op, error) {
+				return []state.Op{state.Put(state.Owner, state.KindNetwork, "shop", *shop)}, nil
+			})
+			return err
+		}
+		c.replace(2, false)
+		c.check(c.nodes[0].networks.Remove(t.Context(), "shop"))
+		c.settle()
+		if ring := ipam.Resolve(c.nodes[0].Store.Snapshot(), "shop", ringID); ring != nil {
+			t.Errorf("the ring of the removed network remains: %+v", ring.Parts)
+		}
+	})
+}
+
+func TestLeavingNodeCopiesNoNetwork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 2, state.Features())
+		c.nodes[0].addNetwork("shop", "")
+		leaver := c.nodes[1]
+		c.check(leaver.space.Leave(t.Context()))
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+		defer cancel()
+		c.check(leaver.networks.Run(ctx))
+		if _, ok := leaver.Network(leaver.Store.Snapshot(), "shop"); ok {
+			t.Error("the node has the network again after it left")
 		}
 	})
 }

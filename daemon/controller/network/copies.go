@@ -24,6 +24,9 @@ func (ns *Networks) Run(ctx context.Context) error {
 }
 
 func (ns *Networks) copies(sn *state.Snapshot) ([]state.Op, error) {
+	if sn.HasLeft(ns.Self) { // no other node could delete these records
+		return nil, nil
+	}
 	declared := map[string]any{}
 	for n := range state.Of[spec.Network](sn, ns.Self) {
 		if !n.OfCluster() {
