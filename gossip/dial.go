@@ -25,6 +25,7 @@ type target struct {
 	answered state.NodeID // who really was there the last time; a replaced node keeps its address
 	self     bool         // we answered ourselves there
 	refused  bool         // the last dial was, for a lasting reason
+	learned  time.Time    // when answered or refused was set
 	dialing  bool
 	next     time.Time
 	wait     time.Duration
@@ -300,7 +301,10 @@ func (g *Gossip) dialed(addr string, err error) {
 	if refused && quiet(re.Code) {
 		return
 	}
-	t.err, t.refused = err.Error(), refused && re.Code != codeBusy
+	t.err = err.Error()
+	if refused && re.Code != codeBusy && re.Code != codeNone {
+		t.refused, t.learned = true, time.Now()
+	}
 	if t.id != "" && g.links[t.id] == nil {
 		g.info(t.id).lastError = t.err
 	}

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"time"
 
 	"nodenet/gossip/liveness"
 	"nodenet/internal/base/synprobe"
@@ -48,13 +49,21 @@ func (g *Gossip) syncPorts(id state.NodeID) (out []synprobe.Target) {
 			addrs = slices.DeleteFunc(addrs, func(a netip.AddrPort) bool { return a == at })
 		}
 	}
+	member, _ := g.monitor.Member(id)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, a := range addrs {
-		// A daemon that refuses this node is not late.
-		if t := g.targets[a.String()]; t == nil || !t.self && !t.refused && cmp.Or(t.answered, id) == id {
+		if t := g.targets[a.String()]; t == nil || !t.rulesOut(id, member.Acked, live) {
 			out = append(out, synprobe.Target{From: g.sourceFor(a.String()), To: a})
 		}
 	}
 	return out
+}
+
+// rulesOut reports whether an open port at this address would not show that a node is merely late: another daemon is
+// there, or one that refuses us. A large cluster may never dial the address again, so a dial's result expires when
+// the membership has seen the node since.
+func (t *target) rulesOut(id state.NodeID, seen time.Time, live map[state.NodeID]state.Live) bool {
+	other := cmp.Or(t.answered, id) != id
+	return t.self || other && live[t.answered].State.Living() || (other || t.refused) && !seen.After(t.learned)
 }

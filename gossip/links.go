@@ -72,7 +72,7 @@ func (g *Gossip) addLink(l *link) bool {
 	delete(g.refusals, netip.AddrPortFrom(p.addr, p.sync).String())
 	for _, addr := range []string{l.addr, netip.AddrPortFrom(p.addr, p.sync).String()} {
 		if t := g.targets[addr]; t != nil {
-			t.answered, t.err, t.refused = l.peer, "", false
+			t.answered, t.learned, t.err, t.refused = l.peer, time.Now(), "", false
 		}
 	}
 	g.mu.Unlock()
@@ -153,7 +153,7 @@ func (g *Gossip) linked(id state.NodeID, addr string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if t := g.targets[addr]; t != nil {
-		t.answered = id
+		t.answered, t.learned = id, time.Now()
 	}
 	return g.links[id] != nil
 }
