@@ -27,7 +27,8 @@ func (s *Scenario) FlowCache(overlay string) {
 	nft := func(rules string) { s.t.Helper(); s.Run("node1", "nft '"+rules+"'") }
 	// The daemon takes a table of this name for no firewall.
 	nft("table bridge nodenet-test { chain c { type filter hook prerouting priority 0; tcp sport 80 counter; }; }")
-	client.Start("ping -q -l 20 -i 0.002 " + server.Addr) // busy, however slowly the requests go
+	// Only busy links get the cache. Each ping is 30 fragments, so that an emulated processor makes enough packets too.
+	client.Start("ping -q -s 20000 -i 0.05 " + server.Addr)
 	curl := client.Start("curl -s --rate 200/s -w connects=%{num_connects} http://" + server.Addr + "/?[1-9999999]")
 	count := func() (answers, slow int) {
 		slow, _ = strconv.Atoi(s.Match(s.Run("node1", "nft list table bridge nodenet-test"), `packets (\d+)`))
