@@ -37,6 +37,26 @@ type trial struct {
 	cancel  context.CancelFunc // nil: it has not begun
 }
 
+// due holds the revisions that this node must apply for one version of the record.
+type due struct {
+	version state.Version
+	revs    map[bool]uint64 // by question.Try
+}
+
+// dueRev returns the revision at which a question was first asked. A slow node would never have applied the newest
+// one, since the trial itself changes records.
+func (s *Switch) dueRev(sn *state.Snapshot, try bool) uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.due.revs == nil || s.due.version != version(sn) {
+		s.due = due{version(sn), map[bool]uint64{}}
+	}
+	if _, asked := s.due.revs[try]; !asked {
+		s.due.revs[try] = sn.View().Rev
+	}
+	return s.due.revs[try]
+}
+
 // Handlers answer the other nodes.
 func (s *Switch) Handlers() map[string]controller.Handler {
 	return map[string]controller.Handler{
@@ -89,7 +109,7 @@ func (s *Switch) answer(ctx context.Context, q question) answer {
 			return answer{Problem: "has no WireGuard key yet"}
 		}
 	}
-	if !s.Settled(ctx, v.Rev, time.Second) {
+	if !s.Settled(ctx, s.dueRev(sn, q.Try), time.Second) {
 		return answer{Problem: "has not applied the change"}
 	}
 	if s.Firewall != nil && q.Record.Wanted && q.Record.Phase == state.PhaseTrial {

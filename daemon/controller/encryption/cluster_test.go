@@ -44,11 +44,13 @@ type node struct {
 	phase   state.Phase
 	changed time.Time
 	pending *state.View
+	awaited map[uint64]time.Time // when each revision was first waited for
 }
 
 type faults struct {
 	dead    bool   // no other node reaches it, and they know it
 	stuck   bool   // its kernel takes no changes
+	slow    bool   // its records keep changing, and it needs seconds for each revision
 	unheard bool   // it has just started
 	way     string // the kind of its ways; empty: direct
 }
@@ -86,7 +88,7 @@ func (c *cluster) add(name string, at netip.Addr) {
 	c.t.Cleanup(func() { store.Close() })
 	cfg, err := config.Parse("", strings.NewReader(""), config.Env{Hostname: name})
 	c.must(err)
-	n := &node{c: c, name: name, registry: prometheus.NewRegistry()}
+	n := &node{c: c, name: name, registry: prometheus.NewRegistry(), awaited: map[uint64]time.Time{}}
 	env := controller.Env{Self: id.ID, Store: store, Config: cfg, Log: slog.New(slog.DiscardHandler), Peers: n,
 		Declared: make(chan struct{}), Wait: n.wait}
 	close(env.Declared)
@@ -157,6 +159,8 @@ func (c *cluster) exchange() {
 		v := n.Store.Snapshot().View()
 		if v.Encryption.Phase != state.PhaseOff && v.NodeByID(n.Self).WireGuard == nil {
 			n.putKey(false)
+		} else if v.Encryption.Phase != state.PhaseOff && n.has().slow {
+			n.putKey(!v.NodeByID(n.Self).WireGuard.NAT)
 		}
 		c.mu.Lock()
 		if n.pending != nil && !n.stuck && time.Since(n.changed) >= 500*time.Millisecond {
@@ -192,9 +196,12 @@ func (n *node) copyFrom(o *node) {
 func (n *node) wait(ctx context.Context, rev uint64) error {
 	for ; ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
 		n.c.mu.Lock()
-		applied := n.applied
+		if n.awaited[rev].IsZero() {
+			n.awaited[rev] = time.Now()
+		}
+		applied := n.applied >= rev && (!n.slow || time.Since(n.awaited[rev]) >= 3*time.Second)
 		n.c.mu.Unlock()
-		if applied >= rev {
+		if applied {
 			return nil
 		}
 	}

@@ -50,6 +50,7 @@ type Switch struct {
 	commanded bool // a command has written the record on this node, since the start
 	step      step
 	trial     trial
+	due       due
 }
 
 // New returns a Switch.

@@ -113,6 +113,14 @@ func TestFailedTrial(t *testing.T) {
 	})
 }
 
+func TestSlowNodePassesTheTrial(t *testing.T) {
+	withCluster(t, 2, func(c *cluster) {
+		c.nodes[1].set(faults{slow: true})
+		c.nodes[0].want(on)
+		c.wantPhase(state.PhaseOn, c.nodes...)
+	})
+}
+
 func TestStuckSwitch(t *testing.T) {
 	withCluster(t, 3, func(c *cluster) {
 		nodes := c.ranked()
