@@ -310,6 +310,34 @@ func TestWatchSlip(t *testing.T) {
 	}
 }
 
+// TestWatchAfterEmptyRepair: a repair that finds nothing to do makes no transaction, so the next change from outside
+// is not taken for it. That happens when the repair before has listed the second of two changes already.
+func TestWatchAfterEmptyRepair(t *testing.T) {
+	for _, change := range []string{"flush chain inet nodenet dispatch", "flush map inet nodenet eps", "flush ruleset"} {
+		t.Run(change, func(t *testing.T) {
+			s := newSpace(t)
+			b, stop := watched(t, s, s.kernel())
+			defer stop()
+			repair := func() {
+				t.Helper()
+				b.index = nil
+				if err := b.apply(&desired{testView(), testLocal()}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			repair()
+			s.nft("flush map inet nodenet svc\n", "-f", "-")
+			repair()
+			s.nft("", "add", "table", "inet", FlowsName)
+			repair()
+			s.nft(change+"\n", "-f", "-")
+			if b.intact() {
+				t.Error("the change is not noticed")
+			}
+		})
+	}
+}
+
 // TestWatchEnds: without traffic the reader ends when the watch is closed.
 func TestWatchEnds(t *testing.T) {
 	s := newSpace(t)

@@ -115,7 +115,7 @@ type LB struct {
 	checked  uint32         // expected when checkFirewalls began last
 	gated    netip.Prefix   // the tunnel addresses then
 	shared   hostfw.Devices // the host's bridges and the backends outside then
-	told     bool           // the watch tells of that transaction as of any other
+	told     bool           // a transaction of ours set expected, and the watch reports it like any other
 	compared time.Time      // when the index was compared with one from scratch
 
 	followUps []followUp // oldest first
@@ -375,7 +375,8 @@ func (b *LB) apply(want *desired) error {
 		b.expected = before + 1
 		b.watch.Forget(before)
 	case b.index == nil:
-		b.expected = before
+		b.expected, b.told = before, false // no transaction of ours made that generation
+		b.watch.Forget(before)
 	}
 	took := time.Since(start)
 	if err := b.keepHold(now, ops); err != nil {
