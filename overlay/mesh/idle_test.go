@@ -21,8 +21,10 @@ func (w *world) atHome() (vps, home *testNode) {
 func (w *world) datagrams(n, peer *testNode, bytes int64) (count int) {
 	w.change(func() { count = -w.sent[n.addr] })
 	for range 60 {
+		// Not at the instant of a poll: chance would decide whether that one or the next counts the bytes.
+		time.Sleep(tick / 5)
 		n.carry(peer, bytes, bytes)
-		time.Sleep(time.Second)
+		time.Sleep(time.Second - tick/5)
 	}
 	w.change(func() { count += w.sent[n.addr] })
 	return count
