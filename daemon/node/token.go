@@ -39,8 +39,8 @@ func (n *Node) token(ctx context.Context, q api.TokenRequest) (*api.Token, error
 		return nil, err
 	}
 	out := &api.Token{Token: t, ID: state.TokenID(p.ID).Key, Expires: spec.TimeOf(expires), For: p.Dial}
-	if dial == "" {
-		out.Warning = behindNAT(n.Store.Snapshot().View())
+	if v := n.Store.Snapshot().View(); dial == "" && v.Encryption.Phase != state.PhaseOff && n.mesh.Hidden(ctx) {
+		out.Warning = behindNAT(v)
 	}
 	return out, nil
 }
@@ -62,14 +62,11 @@ func dialTarget(q api.TokenRequest) (string, error) {
 	return q.For, nil
 }
 
-// behindNAT returns the warning for a token that only this node's site can redeem, or "".
+// behindNAT returns the warning for a token that only this node's site can redeem.
 func behindNAT(v *state.View) string {
-	if self := v.NodeByID(v.Self); self == nil || self.WireGuard == nil || !self.WireGuard.Hidden() {
-		return ""
-	}
 	var reachable []string
 	for i := range v.Nodes {
-		if n := &v.Nodes[i]; n.State.Living() && n.WireGuard != nil && !n.WireGuard.Hidden() {
+		if n := &v.Nodes[i]; !n.Self && n.State.Living() && n.WireGuard != nil && !n.WireGuard.Hidden() {
 			reachable = append(reachable, n.Name)
 		}
 	}

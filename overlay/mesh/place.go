@@ -2,6 +2,7 @@ package mesh
 
 import (
 	"cmp"
+	"context"
 	"crypto/sha256"
 	"encoding/binary"
 	"net/netip"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/internal/base/backoff"
 	"nodenet/internal/state"
 	"nodenet/overlay/relay"
 )
@@ -22,6 +24,8 @@ const (
 	// A node behind a router takes one of these ports. With the same port, the router would map several nodes
 	// unpredictably (netbirdio/netbird#2703). They lie below node ports and the kernel's own.
 	firstHiddenPort, hiddenPorts = 20000, 10000
+	// locateTime is enough to connect to a relay, and for its attempt to connect back.
+	locateTime = 5 * time.Second
 )
 
 // place is where this node is in the network, as its relays see it.
@@ -266,11 +270,31 @@ func (m *Mesh) locate() {
 			at.local = append(at.local, a)
 		}
 	}
-	switch hidden := at.nat && len(at.public)+len(m.in.host.Names) == 0; {
-	case !hidden:
+	switch {
+	case !m.hidden():
 		at.port = m.o.SyncPort
 	case at.settled && at.port == m.o.SyncPort:
 		at.port = firstHiddenPort + uint16(m.spread("")%hiddenPorts)
+	}
+}
+
+// hidden reports whether nodes at other sites cannot begin a connection to this one, as far as is known.
+func (m *Mesh) hidden() bool { return m.place.nat && len(m.place.public)+len(m.in.host.Names) == 0 }
+
+// Hidden reports whether this node is behind NAT without a forwarded port. Relays tell that a moment after a start or
+// a join, so it waits for them, at most for locateTime. Encryption must be on.
+func (m *Mesh) Hidden(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, locateTime)
+	defer cancel()
+	for {
+		m.mu.Lock()
+		running := m.in != nil && m.record != nil
+		hidden := running && m.hidden()
+		known := running && (m.place.settled || !slices.ContainsFunc(m.place.ranked, func(p *peer) bool { return p.living }))
+		m.mu.Unlock()
+		if known || !backoff.Sleep(ctx, tick/10) {
+			return hidden
+		}
 	}
 }
 

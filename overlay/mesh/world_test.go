@@ -47,6 +47,7 @@ type testNode struct {
 	removed    map[wireguard.Key]int
 	evicted    bool
 	translated bool // its connections have a private address at its own end
+	closed     bool // nobody can connect to it
 	drained    bool
 	clients    []Client
 	unconfined bool // the rules for clients are missing
@@ -187,7 +188,7 @@ func (n *testNode) dial(_ context.Context, at netip.AddrPort, id state.NodeID) (
 	n.w.mu.Lock()
 	defer n.w.mu.Unlock()
 	to := n.w.at(at.Addr())
-	if to == nil || to.id != id {
+	if to == nil || to.id != id || to.closed {
 		return nil, errors.New("refused")
 	}
 	here, there := net.Pipe()
