@@ -23,10 +23,11 @@ func TestUplink(t *testing.T) {
 		t.Helper()
 		s.Until("node1", "sh -c 'nodectl status; true'", text)
 	}
-	// The time for confirming is over.
+	// The time for confirming is over. Without their lock, daemon or guard could write back what they have just read.
 	late := func() {
 		t.Helper()
-		s.Run("node1", `sed -i 's/"until": "[^"]*"/"until": "2020-01-01T00:00:00Z"/' `+s.Lab.Node(1).Dir+"/state/uplinks.json")
+		dir := s.Lab.Node(1).Dir + "/state"
+		s.Run("node1", "flock "+dir+` sed -i 's/"until": "[^"]*"/"until": "2020-01-01T00:00:00Z"/' `+dir+"/uplinks.json")
 	}
 	routes := s.Run("node1", "ip route show default")
 
