@@ -190,7 +190,7 @@ func places(interfaces []*EndpointView, like netip.Addr) (list []Place) {
 
 // VIPsOn returns the virtual addresses of the services that select an endpoint on a network, sorted.
 func (v *View) VIPsOn(network string) (list []netip.Addr) {
-	for s := range v.selecting.run(selecting{network: network}, func(s selecting) bool { return s.network == network }) {
+	for s := range ascend(v.selecting, selecting{network: network}, func(s selecting) bool { return s.network == network }) {
 		sv := v.service(s.namespace, s.name)
 		list = append(list, sv.VIP, sv.VIP6)
 	}

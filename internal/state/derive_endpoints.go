@@ -208,7 +208,7 @@ func (v *View) ServicesOf(e *EndpointView) iter.Seq[*ServiceView] {
 		for label, value := range e.serviceLabels() {
 			at := selector{namespace: e.Namespace, label: label, value: value}
 			same := func(s selector) bool { s.name = ""; return s == at }
-			for s := range v.selectors.run(at, same) {
+			for s := range ascend(v.selectors, at, same) {
 				if sv := v.service(s.namespace, s.name); sv != nil && spec.Matches(sv.Selector, e.Labels) && !yield(sv) {
 					return
 				}
@@ -223,7 +223,7 @@ func (d *derivation) markServicesOf(e *EndpointView) {
 	for sv := range d.old.ServicesOf(e) {
 		d.dirty.services[sv.Key()] = true
 	}
-	for w := range d.workloads.run(workloadOf{workload: e.ID}, func(w workloadOf) bool { return w.workload == e.ID }) {
+	for w := range ascend(d.workloads, workloadOf{workload: e.ID}, func(w workloadOf) bool { return w.workload == e.ID }) {
 		d.dirty.services[w.service] = true
 	}
 }

@@ -61,7 +61,7 @@ func (d *derivation) indexPorts(was, is *ServiceView) {
 // assignPort leaves a node port to one service for each IP version.
 func (d *derivation) assignPort(p nodePort) {
 	var rivals, holders []*ServiceView
-	for w := range d.nodePorts.run(wantedPort{nodePort: p}, func(w wantedPort) bool { return w.nodePort == p }) {
+	for w := range ascend(d.nodePorts, wantedPort{nodePort: p}, func(w wantedPort) bool { return w.nodePort == p }) {
 		rivals = append(rivals, d.View.service(w.namespace, w.name))
 	}
 	for _, s := range d.ranked(rivals) {

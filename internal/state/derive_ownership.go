@@ -112,13 +112,13 @@ func (d *derivation) reopened(network string, p netip.Prefix) {
 		return e
 	}
 	inside := func(e *EndpointView) bool { return e.Network == network && p.Contains(e.Addrs[0]) }
-	for e := range d.old.endpoints.run(first(p.Addr()), inside) {
+	for e := range ascend(d.old.endpoints, first(p.Addr()), inside) {
 		if !e.Lease {
 			d.dirty.endpoints[e.ref()] = true
 		}
 	}
 	also := func(f further) bool { return f.Network == network && p.Contains(f.addr) }
-	for f := range d.old.further.run(further{p.Addr(), first(netip.Addr{})}, also) {
+	for f := range ascend(d.old.further, further{p.Addr(), first(netip.Addr{})}, also) {
 		d.dirty.endpoints[f.ref()] = true
 	}
 }

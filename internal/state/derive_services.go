@@ -219,7 +219,7 @@ func (d *derivation) rarest(sv *ServiceView) string {
 // withLabel returns the endpoints of a namespace that have a label.
 func (d *derivation) withLabel(namespace, label, value string) iter.Seq[labelled] {
 	probe := &EndpointView{Endpoint: &Endpoint{Namespace: namespace, Labels: map[string]string{label: value}}}
-	return d.labels.run(labelled{label, probe}, func(e labelled) bool {
+	return ascend(d.labels, labelled{label, probe}, func(e labelled) bool {
 		return e.Namespace == namespace && e.label == label && e.Labels[label] == value
 	})
 }

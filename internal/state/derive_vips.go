@@ -114,7 +114,7 @@ func (d *derivation) assign(a netip.Addr) {
 	v := version(a)
 	var winner *ServiceView
 	var rivals []*ServiceView
-	for w := range d.vips.run(wantedVIP{addr: a}, func(w wantedVIP) bool { return w.addr == a }) {
+	for w := range ascend(d.vips, wantedVIP{addr: a}, func(w wantedVIP) bool { return w.addr == a }) {
 		rivals = append(rivals, d.View.service(w.namespace, w.name))
 	}
 	for _, s := range d.ranked(rivals) {

@@ -30,7 +30,7 @@ func (v *View) Workload(w spec.Workload) *EndpointView {
 		network, text, _ := strings.Cut(key, "/")
 		addr, _ := netip.ParseAddr(text)
 		at := &Endpoint{ID: w.ID, Network: network, Addrs: []netip.Addr{addr}}
-		for x := range v.endpoints.run(&EndpointView{Endpoint: at}, func(x *EndpointView) bool { return x.ID == w.ID }) {
+		for x := range ascend(v.endpoints, &EndpointView{Endpoint: at}, func(x *EndpointView) bool { return x.ID == w.ID }) {
 			e = x
 		}
 	}

@@ -46,12 +46,12 @@ func (v *View) EndpointsAt(a netip.Addr) (out []*EndpointView) {
 	on := func(network string, addrs ...netip.Addr) *EndpointView {
 		return &EndpointView{Endpoint: &Endpoint{Network: network, Addrs: addrs}}
 	}
-	for first, ok := v.endpoints.from(on("")); ok; first, ok = v.endpoints.from(on(first.Network + "\x00")) {
+	for first, ok := seek(v.endpoints, on("")); ok; first, ok = seek(v.endpoints, on(first.Network+"\x00")) {
 		network := first.Network
-		out = slices.AppendSeq(out, v.endpoints.run(on(network, a), func(e *EndpointView) bool {
+		out = slices.AppendSeq(out, ascend(v.endpoints, on(network, a), func(e *EndpointView) bool {
 			return e.Network == network && e.Addrs[0] == a
 		}))
-		for f := range v.further.run(further{a, on(network)}, func(f further) bool { return f.Network == network && f.addr == a }) {
+		for f := range ascend(v.further, further{a, on(network)}, func(f further) bool { return f.Network == network && f.addr == a }) {
 			out = append(out, f.EndpointView)
 		}
 	}

@@ -178,7 +178,7 @@ func (t tables) reindex(old, now *Record) {
 func (t tables) find(among ID, terms ...Term) (out []*Record) {
 	first := &Record{ID: among}
 	for _, term := range terms {
-		for p := range t.index.run(posting{term, first}, func(p posting) bool {
+		for p := range ascend(t.index, posting{term, first}, func(p posting) bool {
 			return p.term == term && p.rec.ID.Kind == among.Kind && (among.Owner == "" || p.rec.ID.Owner == among.Owner)
 		}) {
 			out = append(out, p.rec)
@@ -225,7 +225,7 @@ func (sn *Snapshot) BlocksOverlapping(p netip.Prefix) iter.Seq2[Record, *Block] 
 		terms = append(terms, byPrefix(netip.PrefixFrom(p.Addr(), bits).Masked()))
 	}
 	last := byPrefix(netip.PrefixFrom(spec.Last(p), p.Addr().BitLen()))
-	for x := range sn.tables.index.run(posting{byPrefix(p.Masked()), new(Record)}, func(x posting) bool { return x.term <= last }) {
+	for x := range ascend(sn.tables.index, posting{byPrefix(p.Masked()), new(Record)}, func(x posting) bool { return x.term <= last }) {
 		terms = append(terms, x.term)
 	}
 	return Find[Block](sn, terms...)

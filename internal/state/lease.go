@@ -152,7 +152,7 @@ func (d *derivation) sameClient(s client) {
 
 // at returns the attachments of a client, then the leases.
 func (v *View) at(network, mac string) iter.Seq[client] {
-	return v.clients.run(client{network: network, mac: mac},
+	return ascend(v.clients, client{network: network, mac: mac},
 		func(x client) bool { return x.network == network && x.mac == mac })
 }
 

@@ -149,6 +149,7 @@ func BenchmarkEndpointChange(b *testing.B) {
 			}
 		})
 		owner := scaleID(1)
+		ready = true // of another endpoint
 		b.Run(fmt.Sprintf("merge/%d", n), func(b *testing.B) {
 			defer reportCPU(b)()
 			for b.Loop() {

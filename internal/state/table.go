@@ -68,7 +68,7 @@ func (t tables) kind(k Kind) iter.Seq[*Record] { return t.scan(ID{Kind: k}) }
 // scan returns the records that agree with id in kind, and in class and owner
 // where it has them, and whose keys begin with its key.
 func (t tables) scan(id ID) iter.Seq[*Record] {
-	return t.ids.run(&Record{ID: id}, func(r *Record) bool {
+	return ascend(t.ids, &Record{ID: id}, func(r *Record) bool {
 		return r.ID.Kind == id.Kind && (id.Class == 0 || r.ID.Class == id.Class) &&
 			(id.Owner == "" || r.ID.Owner == id.Owner) && strings.HasPrefix(r.ID.Key, id.Key)
 	})
@@ -77,7 +77,7 @@ func (t tables) scan(id ID) iter.Seq[*Record] {
 // history returns the records of an owner from a mark on, oldest first.
 func (t tables) history(owner NodeID, from Mark) iter.Seq[*Record] {
 	probe := &Record{ID: ID{Class: Owner, Owner: owner}, Version: Version{Epoch: from.Epoch, Seq: from.Seq}}
-	return t.owned.run(probe, func(r *Record) bool { return r.ID.Owner == owner })
+	return ascend(t.owned, probe, func(r *Record) bool { return r.ID.Owner == owner })
 }
 
 // at returns the record of an owner that has a version, or nil.
@@ -93,7 +93,7 @@ func (t tables) at(owner NodeID, m Mark) *Record {
 
 // inBucket returns the records of one bucket.
 func (t tables) inBucket(i int) iter.Seq[*Record] {
-	return t.shared.run(&Record{bucket: uint8(i)}, func(r *Record) bool { return int(r.bucket) == i })
+	return ascend(t.shared, &Record{bucket: uint8(i)}, func(r *Record) bool { return int(r.bucket) == i })
 }
 
 func compareIDs(a, b *Record) int {

@@ -19,14 +19,29 @@ const treeDegree = 32
 // all nodes that neither changes. Many may read a tree; put, remove and clone
 // need that nobody else does one of these three. The zero tree is empty and
 // may only be read.
-type tree[T any] struct{ b *btree.BTreeG[T] }
+type tree[T any] struct{ b orderedSet[T] }
+
+// orderedSet keeps the B-tree's type out of View and Snapshot. The compiler instantiates every generic type that a
+// package can reach, private fields included, so each importer would compile a dozen B-trees again.
+type orderedSet[T any] interface {
+	ReplaceOrInsert(T) (T, bool)
+	Delete(T) (T, bool)
+	Get(T) (T, bool)
+	Len() int
+	Ascend(btree.ItemIteratorG[T])
+	clone() orderedSet[T]
+}
+
+type bTree[T any] struct{ *btree.BTreeG[T] }
+
+func (b bTree[T]) clone() orderedSet[T] { return bTree[T]{b.Clone()} }
 
 func newTree[T any](compare func(a, b T) int) tree[T] {
-	return tree[T]{btree.NewG(treeDegree, func(a, b T) bool { return compare(a, b) < 0 })}
+	return tree[T]{bTree[T]{btree.NewG(treeDegree, func(a, b T) bool { return compare(a, b) < 0 })}}
 }
 
 // clone returns a tree of its own with the same items.
-func (t tree[T]) clone() tree[T] { return tree[T]{t.b.Clone()} }
+func (t tree[T]) clone() tree[T] { return tree[T]{t.b.clone()} }
 
 // put stores x and returns the item that it took the place of.
 func (t tree[T]) put(x T) (T, bool) { return t.b.ReplaceOrInsert(x) }
@@ -65,20 +80,21 @@ func (t tree[T]) all() iter.Seq[T] {
 	}
 }
 
-// run returns the items from x on, in order, up to the first that does not belong.
-func (t tree[T]) run(x T, belongs func(T) bool) iter.Seq[T] {
+// ascend returns the items from x on, in order, up to the first that does not belong. It calls the B-tree directly:
+// the interface would move each caller's closures to the heap. As a method it would expose that type to importers.
+func ascend[T any](t tree[T], x T, belongs func(T) bool) iter.Seq[T] {
 	return func(yield func(T) bool) {
-		if t.b != nil {
+		if b, ok := t.b.(bTree[T]); ok {
 			var n uint64
-			t.b.AscendGreaterOrEqual(x, func(item T) bool { n++; return belongs(item) && yield(item) })
+			b.AscendGreaterOrEqual(x, func(item T) bool { n++; return belongs(item) && yield(item) })
 			visited.Add(n)
 		}
 	}
 }
 
-// from returns the first item that is not before x.
-func (t tree[T]) from(x T) (first T, ok bool) {
-	for item := range t.run(x, func(T) bool { return true }) {
+// seek returns the first item that is not before x.
+func seek[T any](t tree[T], x T) (first T, ok bool) {
+	for item := range ascend(t, x, func(T) bool { return true }) {
 		return item, true
 	}
 	return first, false

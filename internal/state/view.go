@@ -168,7 +168,7 @@ func (v *View) Endpoints() iter.Seq[*EndpointView] { return v.endpoints.all() }
 // depend on the other networks'.
 func (v *View) EndpointsOn(network string) iter.Seq[*EndpointView] {
 	first := &EndpointView{Endpoint: &Endpoint{Network: network}}
-	return v.endpoints.run(first, func(e *EndpointView) bool { return e.Network == network })
+	return ascend(v.endpoints, first, func(e *EndpointView) bool { return e.Network == network })
 }
 
 // NumEndpoints returns how many endpoints there are.
@@ -178,13 +178,13 @@ func (v *View) NumEndpoints() int { return v.endpoints.len() }
 // not depend on the other nodes'.
 func (v *View) EndpointsOf(node NodeID) iter.Seq[*EndpointView] {
 	first := &EndpointView{Owner: node, Endpoint: noEndpoint}
-	return v.byOwner.run(first, func(e *EndpointView) bool { return e.Owner == node })
+	return ascend(v.byOwner, first, func(e *EndpointView) bool { return e.Owner == node })
 }
 
 // Interfaces returns the endpoints of an attachment that has interfaces.
 func (v *View) Interfaces(node NodeID, attachment string) iter.Seq[*EndpointView] {
 	first := &EndpointView{Owner: node, Endpoint: &Endpoint{ID: attachment + "/"}}
-	return v.byOwner.run(first, func(e *EndpointView) bool {
+	return ascend(v.byOwner, first, func(e *EndpointView) bool {
 		return e.Owner == node && strings.HasPrefix(e.ID, first.ID)
 	})
 }
