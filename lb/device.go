@@ -57,17 +57,12 @@ func (t *Table) deviceChains() []nft.Chain {
 		}
 	}
 	genuine := []nft.Rule{{nft.NotIn("deviceaddrs", saddr), nft.Drop}, {nft.NotIn("devicelinks", nft.Iif), nft.Drop}}
-	var resolver, standIn []nft.Rule
+	standIn := t.dnsFlows(nft.V4, nft.MatchDNAT{}, nft.Accept)
+	var resolver []nft.Rule
 	if t.Resolver.IsValid() {
-		to, asked := nft.MatchAddr{F: daddr, Prefix: host(t.Resolver)},
-			nft.MatchAddr{F: nft.V4.OrigDaddr(), Prefix: host(t.Resolver)}
+		to := nft.MatchAddr{F: daddr, Prefix: host(t.Resolver)}
 		resolver = []nft.Rule{{to, inL4, nft.MatchPort{F: nft.Dport, Port: 53}, nft.Accept},
 			{to, nft.EchoRequest(nft.V4), nft.Accept}}
-		// The port counts, because Docker publishes others on every local address. nft cannot load it after inL4.
-		for _, proto := range []uint8{nft.TCP, nft.UDP} {
-			standIn = append(standIn, nft.Rule{asked, nft.MatchProto{Proto: proto},
-				nft.MatchPort{F: nft.OrigDport, Port: 53}, nft.MatchDNAT{}, nft.Accept})
-		}
 	}
 	// Not what is merely related: a device could send ICMP errors about the connections of others.
 	established, reply := nft.MatchState{States: nft.Established}, nft.MatchReply{}
@@ -90,11 +85,9 @@ func (t *Table) unmaskedDevices(v nft.Version) []nft.Rule {
 	if t.devices.link == "" || v != nft.V4 {
 		return nil
 	}
-	rule := nft.Rule{nft.In("deviceaddrs", v.Saddr())}
-	if t.Resolver.IsValid() { // a stand-in answers only to nodes
-		rule = append(rule, nft.MatchAddr{F: v.OrigDaddr(), Not: true, Prefix: host(t.Resolver)})
-	}
-	return []nft.Rule{append(rule, nft.Return)}
+	device := nft.In("deviceaddrs", v.Saddr())
+	// A fallback resolver answers only to nodes.
+	return append(t.dnsFlows(v, device, nft.Masquerade{}), nft.Rule{device, nft.Return})
 }
 
 // deviceSets are the sets of these chains.

@@ -56,7 +56,8 @@ func (b *LB) recheck(was *state.View, now *index, all bool) {
 		if fresh[src.Addr()] || fresh[target.Addr()] {
 			return true
 		}
-		return dst.Addr() != now.base.resolver(nft.VersionOf(dst.Addr())) && nft.Trace(rules(), nft.Packet{
+		dns := netip.AddrPortFrom(now.base.resolver(nft.VersionOf(dst.Addr())), 53)
+		return dst != dns && nft.Trace(rules(), nft.Packet{
 			In: rules().Arrival(src.Addr()), Proto: proto,
 			Src: src.Addr(), Sport: src.Port(), Dst: target.Addr(), Dport: target.Port(),
 		}).Action != "accept"

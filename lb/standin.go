@@ -59,12 +59,26 @@ func (env *environment) standIns() *serviceState {
 	return out
 }
 
-// toStandIn matches forwarded packets of flows to the resolver's address, which are
+// dnsFlows returns rules that match DNS flows to the resolver's address, and end with the given statements. The port
+// counts, because others are published on that address: by Docker, and for devices.
+func (t *Table) dnsFlows(v nft.Version, then ...nft.Stmt) (out []nft.Rule) {
+	if a := t.resolver(v); a.IsValid() {
+		for _, proto := range []uint8{nft.TCP, nft.UDP} { // nft cannot load the port after inL4
+			out = append(out, append(nft.Rule{nft.MatchAddr{F: v.OrigDaddr(), Prefix: host(a)},
+				nft.MatchProto{Proto: proto}, nft.MatchPort{F: nft.OrigDport, Port: 53}}, then...))
+		}
+	}
+	return out
+}
+
+// toStandIn matches forwarded packets of these flows, and ICMP errors, which are
 // as free to pass as those to the node's own server.
 func (t *Table) toStandIn(pass nft.Do) (out []nft.Rule) {
 	for _, v := range nft.Versions {
 		if a := t.resolver(v); a.IsValid() {
-			out = append(out, nft.Rule{nft.MatchAddr{F: v.OrigDaddr(), Prefix: host(a)}, pass})
+			out = append(out, t.dnsFlows(v, pass)...)
+			out = append(out, nft.Rule{nft.MatchState{States: nft.Related},
+				nft.MatchAddr{F: v.OrigDaddr(), Prefix: host(a)}, pass})
 		}
 	}
 	return out
