@@ -52,10 +52,25 @@ func (s *Server) serveDevice(ctx context.Context, q *query) (*wire.Msg, error) {
 // servedInTunnel reports whether a host name has a route that a device uses inside its tunnel.
 func servedInTunnel(v *state.View, d *state.DeviceView, host string) bool {
 	_, parent, _ := strings.Cut(host, ".")
-	for _, name := range []string{host, "*." + parent} {
+	names := []string{host}
+	if !isEndpointName(v, host) { // a device that resolves its endpoint again would lose its tunnel
+		names = append(names, "*."+parent)
+	}
+	for _, name := range names {
 		named := func(r *spec.IngressRoute) bool { return r.Host == name }
 		if slices.ContainsFunc(v.Ingress, named) { // its own routes come before those of a wildcard
 			return slices.ContainsFunc(v.Ingress, func(r *spec.IngressRoute) bool { return named(r) && v.NeedsTunnelFor(d.Device, r) })
+		}
+	}
+	return false
+}
+
+// isEndpointName reports whether a host name is the `endpoint` of a node.
+func isEndpointName(v *state.View, host string) bool {
+	named := func(endpoint string) bool { return strings.HasPrefix(endpoint, host+":") }
+	for i := range v.Nodes {
+		if w := v.Nodes[i].WireGuard; w != nil && slices.ContainsFunc(w.Names, named) {
+			return true
 		}
 	}
 	return false

@@ -71,6 +71,17 @@ func (t *Table) grantedPorts(v nft.Version) []nft.Rule {
 	return []nft.Rule{{inL4, toGrantedIngress, nft.Accept}, {inL4, toGrantedPort, nft.Accept}}
 }
 
+// grantedAtResolver translates granted published ports and node ports at the resolver's address too. A device resolves
+// the name of a route to that address, and would otherwise lose the name's other ports.
+func (t *Table) grantedAtResolver(v nft.Version) []nft.Rule {
+	if t.devices.link == "" || v != nft.V4 {
+		return nil
+	}
+	to := nft.MatchAddr{F: deviceDaddr, Prefix: host(t.Resolver)}
+	return []nft.Rule{{to, inL4, nft.MatchPort{F: nft.Dport, Port: 53}, nft.Return},
+		{to, inL4, toGrantedPort, nft.GoTo("host")}}
+}
+
 // maskedDevices masquerades what leaves the cluster: a LAN has no route to devices.
 func (t *Table) maskedDevices() []nft.Rule {
 	if t.devices.link == "" {

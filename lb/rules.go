@@ -203,7 +203,8 @@ func (t *Table) versionChains(v nft.Version) (guard []nft.Rule, chains []nft.Cha
 	if a := t.resolver(v); a.IsValid() {
 		to, from := nft.MatchAddr{F: daddr, Prefix: host(a)}, nft.MatchAddr{F: saddr, Prefix: host(a)}
 		dispatch = []nft.Rule{{to, inL4, nft.SetPriority{Fields: target, Map: v.Name("svc")},
-			nft.Vmap{F: nft.Priority, Map: "bkt"}}, {to, nft.Return}}
+			nft.Vmap{F: nft.Priority, Map: "bkt"}}}
+		dispatch = append(append(dispatch, t.grantedAtResolver(v)...), nft.Rule{to, nft.Return})
 		translated = []nft.Rule{{from, nft.Masquerade{}}} // a client on the node itself, whose question goes to a stand-in
 		guard = []nft.Rule{{to, nft.GoTo(v.Name("resolver"))}}
 		// ICMP errors about answers belong to DNS; a client on the node itself

@@ -179,6 +179,7 @@ func (s remote) grants() *stockDevice {
 	s.Run("node1", "nodectl network rm edge")
 	s.Want(s.Run("node1", "nodectl policy test --from phone --to 10.244.2.1:2222"), `node1 lets it pass`)
 	s.Want(s.Run("node1", "nodectl exposure --node node2 --from phone"), `^ +host .* 2222/tcp`)
+	s.portsAtRouteName(phone, key, vault)
 	s.Want(s.Fail("node1", "nodectl device add tablet --lan 192.168.1.0/24"), `192\.168\.1\.0/24@node`)
 	grant("--lan 192.168.1.0/24@node2 --host-port 2222", "NAS", "service of NAS", "port of VPS", "public VPS port",
 		"port at home", "node2 on its LAN", "node3 on its LAN")
@@ -189,6 +190,29 @@ func (s remote) grants() *stockDevice {
 	s.Run("node1", "nodectl device rm tablet")
 	s.Want(s.Run("node1", "nodectl device ls"), `^phone .* --lan 192\.168\.1\.0/24@node2$`)
 	return phone
+}
+
+// portsAtRouteName: the name of a private route resolves to the resolver's address, and keeps its granted ports there,
+// as a Git server with HTTPS and SSH needs.
+func (s remote) portsAtRouteName(phone *stockDevice, key string, vault *scenario.Workload) {
+	git := s.Workload(1, "fargit", "--label app=git")
+	git.Serve(80)
+	s.Run("node1", "nodectl publish add 2223 "+git.Addr+":80")
+	s.Run("node1", "nodectl publish add 2224 "+git.Addr+":80")
+	s.Run("node1", "nodectl service add farport --port 80 --node-port 30022 --select app=vault")
+	const curl = "ip netns exec farphone curl -sSf --max-time 2 10.96.0.10:"
+	grant := "nodectl device add phone --public-key " + key + " --ingress --host-port 2222,2223,30022"
+	s.Run("node1", grant)
+	s.Until(scenario.Machine, curl+"2222", "^host1 saw "+phone.addr)
+	s.Until(scenario.Machine, curl+"2223", "^fargit saw "+phone.addr)
+	s.Fail(scenario.Machine, curl+"2224")
+	s.Run("node1", grant+" --network pods")
+	s.Until(scenario.Machine, curl+"30022", "^"+vault.Name+" saw "+phone.addr)
+
+	s.T().Log("only DNS is exempt from policies at that address")
+	s.Shell("node1", "nodectl policy add -f - <<END\npolicy git {\n select app=git\n deny ingress\n}\nEND")
+	s.Fail(scenario.Machine, curl+"2223")
+	s.Run("node1", "nodectl policy rm git")
 }
 
 func (s remote) failover(phone *stockDevice) {

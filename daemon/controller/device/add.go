@@ -120,7 +120,8 @@ func (ds *Devices) complete(sn *state.Snapshot, q api.DeviceRequest, key []byte,
 		d.Addr, d.Created, d.Node = old.Addr, old.Created, old.Node
 	} else if sn.Has(state.DeviceID(d.Name)) {
 		return nil, api.Errorf(api.CodeExists, "device %s exists: choose another name, or remove it first with "+
-			"`nodectl device rm %[1]s`", d.Name)
+			"`nodectl device rm %[1]s`; to change its grants, pass its --public-key from `nodectl device ls -o json`",
+			d.Name)
 	} else if d.Addr = freeAddr(v, in, key); !d.Addr.IsValid() {
 		return nil, api.Errorf(api.CodeExhausted, "device %s: no address of %s is free: remove another device", d.Name, in)
 	}
