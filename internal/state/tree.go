@@ -29,19 +29,19 @@ type orderedSet[T any] interface {
 	Get(T) (T, bool)
 	Len() int
 	Ascend(btree.ItemIteratorG[T])
-	clone() orderedSet[T]
+	Copy() orderedSet[T]
 }
 
 type bTree[T any] struct{ *btree.BTreeG[T] }
 
-func (b bTree[T]) clone() orderedSet[T] { return bTree[T]{b.Clone()} }
+func (b bTree[T]) Copy() orderedSet[T] { return bTree[T]{b.Clone()} }
 
 func newTree[T any](compare func(a, b T) int) tree[T] {
 	return tree[T]{bTree[T]{btree.NewG(treeDegree, func(a, b T) bool { return compare(a, b) < 0 })}}
 }
 
 // clone returns a tree of its own with the same items.
-func (t tree[T]) clone() tree[T] { return tree[T]{t.b.clone()} }
+func (t tree[T]) clone() tree[T] { return tree[T]{t.b.Copy()} }
 
 // put stores x and returns the item that it took the place of.
 func (t tree[T]) put(x T) (T, bool) { return t.b.ReplaceOrInsert(x) }
