@@ -134,25 +134,14 @@ func (sp *Space) Forget(ctx context.Context, q api.ForgetRequest) (*api.Forgotte
 	f := &api.Forgotten{Node: name, ID: string(id), Forced: q.Force, Ranges: []string{}}
 	sp.takingOver.Lock()
 	defer sp.takingOver.Unlock()
-	v, err := sp.claim(ctx, id, limit)
-	if err != nil {
-		return nil, err
+	deadline := time.Now().Add(limit)
+	written, err := sp.voteAndTakeOver(ctx, f, q, limit)
+	for errors.Is(err, errStaleVote) && time.Now().Before(deadline) {
+		written, err = sp.voteAndTakeOver(ctx, f, q, limit)
 	}
-	f.Known, f.Agreed = v.known, v.names
-	if !v.majority() {
-		why := fmt.Sprintf("forget %s: %d of %d nodes agree (%s), more than half are needed", name, len(v.agree),
-			v.known, strings.Join(v.names, ", "))
-		if len(v.against) > 0 {
-			why += ": " + strings.Join(v.against, "; ")
-		}
-		if !q.Force {
-			return nil, api.Errorf(api.CodeNotReady, "%s: start other nodes, or give --force if you are certain that it "+
-				"does not run anywhere", why)
-		}
-		f.Warnings = append(f.Warnings, why+"; done because of --force: if it or an unreachable node still gives "+
-			"out addresses, some will be given out twice")
+	if errors.Is(err, errStaleVote) {
+		return nil, api.Errorf(api.CodeNotReady, "forget %s: %v: try again", name, err)
 	}
-	written, err := sp.takeOver(ctx, id, name, q, v)
 	if err != nil {
 		return nil, err
 	}
@@ -180,6 +169,34 @@ func (sp *Space) Forget(ctx context.Context, q api.ForgetRequest) (*api.Forgotte
 		q.Force, "ranges", f.Ranges)
 	sp.Settle(ctx, sp.Store.Snapshot().Rev())
 	return f, nil
+}
+
+// errStaleVote means that the rings changed after the nodes had agreed on them. Any donation does that.
+var errStaleVote = errors.New("address space changed hands meanwhile")
+
+// voteAndTakeOver is one attempt to take over the space of the node that f names. It notes the votes in f.
+func (sp *Space) voteAndTakeOver(ctx context.Context, f *api.Forgotten, q api.ForgetRequest,
+	limit time.Duration) ([]state.Op, error) {
+	id, name := state.NodeID(f.ID), f.Node
+	v, err := sp.claim(ctx, id, limit)
+	if err != nil {
+		return nil, err
+	}
+	f.Known, f.Agreed = v.known, v.names
+	if !v.majority() {
+		why := fmt.Sprintf("forget %s: %d of %d nodes agree (%s), more than half are needed", name, len(v.agree),
+			v.known, strings.Join(v.names, ", "))
+		if len(v.against) > 0 {
+			why += ": " + strings.Join(v.against, "; ")
+		}
+		if !q.Force {
+			return nil, api.Errorf(api.CodeNotReady, "%s: start other nodes, or give --force if you are certain that it "+
+				"does not run anywhere", why)
+		}
+		f.Warnings = append(f.Warnings, why+"; done because of --force: if it or an unreachable node still gives "+
+			"out addresses, some will be given out twice")
+	}
+	return sp.takeOver(ctx, id, name, q, v)
 }
 
 // votes are the answers of the other nodes about one that is to be forgotten.
@@ -293,7 +310,7 @@ func (sp *Space) takeOver(ctx context.Context, id state.NodeID, name string, q a
 			return nil, api.Errorf(api.CodeInvalid, "forget %s: it came back meanwhile", name)
 		}
 		if !q.Force && !v.current(sn, sp.RingID()) {
-			return nil, api.Errorf(api.CodeNotReady, "forget %s: address space changed hands meanwhile: try again", name)
+			return nil, errStaleVote
 		}
 		var err error
 		if done, err = ipam.Forget(sn, sp.Self, sp.RingID(), id); err != nil {
