@@ -24,6 +24,13 @@ type Addr struct {
 // IP returns the address without its subnet.
 func (a Addr) IP() netip.Addr { return a.Prefix.Addr() }
 
+// Receives reports whether the address has its local route, without which nothing arrives there. A tentative address
+// (RFC 4862 §5.4) has none. A new IPv6 address gets it from a work queue, and can be bound before that.
+func (a Addr) Receives() bool {
+	routes, err := netlink.RouteGetWithOptions(a.IP().AsSlice(), &netlink.RouteGetOptions{OifIndex: a.Link})
+	return err == nil && len(routes) > 0 && routes[0].Type == unix.RTN_LOCAL
+}
+
 // List returns all addresses in the kernel's order. After an error the list may be incomplete.
 func List() ([]Addr, error) { return Read(&netlink.Handle{}, nil, netlink.FAMILY_ALL) }
 

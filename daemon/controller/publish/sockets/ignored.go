@@ -84,14 +84,8 @@ func linkLocal() netip.Addr {
 			continue
 		}
 		for _, a := range addrs {
-			if a.Link != l.Index || !a.IP().Is6() || !a.IP().IsLinkLocalUnicast() {
-				continue
-			}
-			// A tentative address (RFC 4862 §5.4) receives nothing, and cannot be bound.
-			at := a.IP().WithZone(strconv.Itoa(l.Index))
-			if c, err := net.ListenUDP("udp6", net.UDPAddrFromAddrPort(netip.AddrPortFrom(at, 0))); err == nil {
-				c.Close()
-				return at
+			if a.Link == l.Index && a.IP().Is6() && a.IP().IsLinkLocalUnicast() && a.Receives() {
+				return a.IP().WithZone(strconv.Itoa(l.Index))
 			}
 		}
 	}

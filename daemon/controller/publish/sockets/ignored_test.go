@@ -2,10 +2,8 @@ package sockets
 
 import (
 	"net"
-	"net/netip"
 	"os/exec"
 	"runtime"
-	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -40,19 +38,22 @@ func TestStays(t *testing.T) {
 }
 
 // The address of a link without carrier stays tentative, and nothing arrives there.
+// Nor does anything arrive at an address that the kernel has not yet given its local route.
 func TestIgnoredBesideTentativeAddress(t *testing.T) {
 	needs.Root(t, "makes a network namespace")
 	runtime.LockOSThread() // the thread ends with the test
 	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 		t.Fatal(err)
 	}
-	ip := exec.Command("ip", "-batch", "-")
-	ip.Stdin = strings.NewReader(`link set lo up
-link add first up type veth peer name unplugged
-address add fe80::1/64 dev first
-link add second up type bridge
-address add fe80::2/64 dev second nodad
-`)
+	ip := exec.Command("timeout", "60", "sh", "-ec", `ip link set lo up
+		ip link add first up type veth peer name unplugged
+		ip address add fe80::1/64 dev first
+		for i in 2 3; do
+			ip link add br$i type bridge; ip link set br$i addrgenmode none; ip link set br$i up
+			ip address add fe80::$i/64 dev br$i nodad
+			until ip -6 route show table local fe80::$i | grep -q .; do sleep 0.01; done
+		done
+		ip -6 route delete table local local fe80::2 dev br2`)
 	if out, err := ip.CombinedOutput(); err != nil {
 		t.Fatalf("ip: %v: %s", err, out)
 	}
@@ -65,7 +66,7 @@ address add fe80::2/64 dev second nodad
 	if err != nil || len(list) != 1 {
 		t.Fatalf("sockets %v, %v", list, err)
 	}
-	if to := list[0].near().Addr(); to == netip.IPv6Loopback() || !(Kernel{}).Ignored(list[0]) {
+	if to := list[0].near().Addr(); to.WithZone("").String() != "fe80::3" || !(Kernel{}).Ignored(list[0]) {
 		t.Errorf("the reservation is not recognised by way of %s", to)
 	}
 }
