@@ -277,7 +277,7 @@ func split(line string) ([]string, error) {
 // Show puts what a background command has written so far on the page, as a
 // shell does that has it in the same window, and returns it.
 func (s *Scenario) Show(p *Process) string {
-	if strings.Contains(p.Output(), " captured\n") {
+	if strings.Contains(p.Output(), " captured") { // its newline comes with a later write
 		<-p.done // tcpdump is ending, and has two more lines to write
 	}
 	out := p.Output()
