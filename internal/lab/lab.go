@@ -107,7 +107,7 @@ type Lab struct {
 // Up makes a lab and waits until its cluster has converged. When it fails it
 // takes down what it had made, and its error lists what kept the cluster from
 // converging. When ctx ends before that, the same happens.
-func Up(ctx context.Context, o Options) (_ *Lab, err error) {
+func Up(ctx context.Context, o Options) (up *Lab, err error) {
 	if err := o.setDefaults(); err != nil {
 		return nil, err
 	}
@@ -128,6 +128,9 @@ func Up(ctx context.Context, o Options) (_ *Lab, err error) {
 		return nil, fmt.Errorf("create lab directory: %w", err)
 	}
 	defer func() {
+		if err == nil && ctx.Err() != nil { // the last steps can succeed without noticing that
+			up, err = nil, fmt.Errorf("bring up lab %s: %w", o.Name, ctx.Err())
+		}
 		if err != nil {
 			// ctx may have ended: that is often why we are here.
 			clean, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)

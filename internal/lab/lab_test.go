@@ -426,18 +426,20 @@ func TestUpFails(t *testing.T) {
 func TestUpCancelled(t *testing.T) {
 	needRoot(t)
 	before := traces(t)
-	ctx, cancel := context.WithCancel(t.Context())
-	o := Options{Name: fmt.Sprintf("nnt-lab-%d", os.Getpid()), Root: filepath.Join(t.TempDir(), "labs"), Nodes: 2}
-	o.Progress = func(s string) {
-		if strings.HasPrefix(s, "node1") {
-			cancel() // as Ctrl-C does
+	for _, step := range []string{"node1", "waiting", "converged"} {
+		ctx, cancel := context.WithCancel(t.Context())
+		o := Options{Name: fmt.Sprintf("nnt-lab-%d", os.Getpid()), Root: filepath.Join(t.TempDir(), "labs"), Nodes: 2}
+		o.Progress = func(s string) {
+			if strings.HasPrefix(s, step) {
+				cancel() // as Ctrl-C does
+			}
 		}
-	}
-	if _, err := Up(ctx, o); err == nil {
-		t.Fatal("the lab is up")
-	}
-	if diff := cmp.Diff(before, traces(t)); diff != "" {
-		t.Errorf("left behind (-before +after):\n%s", diff)
+		if l, err := Up(ctx, o); err == nil {
+			t.Errorf("cancelled at %q, yet the lab is up (taking it down: %v)", step, l.Down(t.Context()))
+		}
+		if diff := cmp.Diff(before, traces(t)); diff != "" {
+			t.Errorf("cancelled at %q, left behind (-before +after):\n%s", step, diff)
+		}
 	}
 }
 
