@@ -24,6 +24,7 @@ type FloatingIP struct {
 	Services []string // keys of those that announce it, sorted
 	Owner    NodeID   // empty: no node holds it, see Why
 	Name     string   // of Owner
+	Provider bool     // a cloud provider routes it to the owner, and no node answers ARP for it
 	Why      string
 	Order    []Candidate // as View.Ranked returns them, whether they are alive or not
 }

@@ -60,6 +60,8 @@ type Node struct {
 	Resolvers []LANResolver `cbor:"25,keyasint,omitempty"`
 	// NoUpstream is set while the node cannot resolve outside names, so that no other leaves a `dns_address` to it.
 	NoUpstream bool `cbor:"24,keyasint,omitempty"`
+	// Speaker is nil unless the node announces routes.
+	Speaker *Speaker `cbor:"28,keyasint,omitempty"`
 	// DNS is nil on a node of an earlier release.
 	DNS *NodeDNS `cbor:"23,keyasint,omitempty"`
 	// Router is the MAC of the host's default gateway, by which sites with the same addresses are told apart. It is set

@@ -1,0 +1,198 @@
+package state
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"slices"
+)
+
+// Method is how packets from outside find a node.
+type Method string
+
+// The methods. The API has these words.
+const (
+	ByARP      Method = "arp" // or neighbour discovery
+	ByProvider Method = "provider"
+	ByBGP      Method = "bgp"    // or a kernel table
+	ByStatic   Method = "static" // routes that nodenet neither sets nor sees
+)
+
+// MaxNextHops bounds the nodes that announce one address by BGP. A segment may have to pass all of them.
+const MaxNextHops = 4
+
+// ExternalAddr is an address of services, the ingress or DNS that no node has as its own.
+type ExternalAddr struct {
+	Addr     netip.Addr
+	Role     Role // as in FloatingIP
+	Services []*ServiceView
+	Method   Method
+	// Candidates are the nodes that could attract it, as View.Ranked returns them, whether they are alive or not.
+	Candidates []*NodeView
+	Nodes      []NodeID // that attract it now; ByStatic: none is known
+	Why        string   // why no node does
+}
+
+// ExternalAddrs returns all of them, sorted. Nodes with equal views get equal results. It reads all services.
+func (v *View) ExternalAddrs() (out []ExternalAddr) {
+	all := map[netip.Addr]ExternalAddr{}
+	for s := range v.Services() {
+		for _, a := range s.Addresses {
+			all[a] = ExternalAddr{Addr: a, Role: RoleService, Services: append(all[a].Services, s)}
+		}
+	}
+	floating := map[netip.Addr]FloatingIP{}
+	for _, f := range v.FloatingIPs() {
+		floating[f.Addr], all[f.Addr] = f, ExternalAddr{Addr: f.Addr, Role: f.Role, Services: all[f.Addr].Services}
+	}
+	for i := 0; len(all) > 0 && i < len(v.Nodes); i++ {
+		for _, a := range append(v.Nodes[i].HostAddrs(), v.Nodes[i].Translated()...) {
+			if !floating[a].Provider {
+				delete(all, a)
+			}
+		}
+	}
+	for _, a := range slices.SortedFunc(maps.Keys(all), netip.Addr.Compare) {
+		x := all[a]
+		if f := floating[a]; len(f.Order) > 0 || f.Provider || f.Role == RoleDNS {
+			v.float(&x, &f)
+		} else {
+			v.route(&x)
+		}
+		out = append(out, x)
+	}
+	return out
+}
+
+// float fills in the nodes of an address that has one owner.
+func (v *View) float(x *ExternalAddr, f *FloatingIP) {
+	x.Method, x.Why = ByARP, f.Why
+	if f.Provider {
+		x.Method = ByProvider
+	}
+	for _, c := range f.Order {
+		x.Candidates = append(x.Candidates, v.NodeByID(c.Node))
+	}
+	if f.Owner != "" {
+		x.Nodes = []NodeID{f.Owner}
+	}
+}
+
+// route fills in the nodes of an address that routers send to the cluster. An address of a LAN may belong to a
+// machine there, so BGP never announces it.
+func (v *View) route(x *ExternalAddr) {
+	onLAN := slices.ContainsFunc(v.Nodes, func(n NodeView) bool { return n.LANOf(x.Addr).IsValid() })
+	serves := func(n *NodeView) bool {
+		return n.Refused == "" && (x.Role == RoleService || n.Web.Address(x.Addr) != nil)
+	}
+	x.Method = ByBGP
+	x.Candidates = v.Ranked(x.Addr.String(), func(n *NodeView) bool {
+		return !onLAN && serves(n) && n.Speaker.Covers(x.Addr)
+	})
+	if len(x.Candidates) == 0 {
+		x.Method, x.Candidates = ByStatic, v.Ranked(x.Addr.String(), serves)
+		return
+	}
+	able := x.Candidates
+	if x.Role == RoleService {
+		local, all := localBackends(x.Services)
+		able = slices.DeleteFunc(slices.Clone(able), func(n *NodeView) bool { return all && local[n.ID] == 0 })
+		if !slices.ContainsFunc(x.Services, hasBackend) || cutOff(v, x.Services, nil) {
+			able = nil
+		}
+	}
+	if x.Nodes = nextHops(able, x.Addr, x.Role); len(x.Nodes) == 0 {
+		x.Why = "no live node with `bgp` reaches a ready backend"
+	}
+}
+
+func hasBackend(s *ServiceView) bool {
+	return slices.ContainsFunc(s.Backends, func(b BackendOf) bool { return b.Ready || b.Draining })
+}
+
+// nextHops picks the nodes that announce an address. Those without a session, unfit and drained ones count only if
+// there is no better one.
+func nextHops(ranked []*NodeView, a netip.Addr, role Role) (ids []NodeID) {
+	able := slices.DeleteFunc(slices.Clone(ranked), func(n *NodeView) bool { return n.Left || !n.Responds() })
+	down := func(n *NodeView) bool { return !n.Speaker.Up(a) }
+	unfit := func(n *NodeView) bool { return n.Unfit&role != 0 || role == RoleIngress && n.Web.Down }
+	compare := func(a, b *NodeView) int { return cmp.Or(lastIf(down, a, b), lastIf(unfit, a, b), DrainedLast(a, b)) }
+	slices.SortStableFunc(able, compare)
+	for _, n := range able[:min(len(able), MaxNextHops)] {
+		if compare(able[0], n) == 0 {
+			ids = append(ids, n.ID)
+		}
+	}
+	return ids
+}
+
+// AttractionKind is what a prefix is for.
+type AttractionKind string
+
+// The kinds. The API has these words.
+const (
+	AttractsPods     AttractionKind = "pod-cidr"
+	AttractsNetwork  AttractionKind = "network"
+	AttractsAddress  AttractionKind = "address"
+	AttractsServices AttractionKind = "service-range"
+)
+
+// Attraction is a prefix whose packets a node may draw from outside.
+type Attraction struct {
+	Prefix  netip.Prefix
+	Kind    AttractionKind
+	Method  Method
+	Network string        // of AttractsPods and AttractsNetwork
+	Address *ExternalAddr // of AttractsAddress
+	Nodes   []NodeID      // that attract it now
+	Active  bool          // the node is one of them
+}
+
+// Attracted returns the plan of a node, sorted by prefix. ARP, BGP and providers carry it out.
+func (v *View) Attracted(n *NodeView) []Attraction {
+	out := append(v.providerPrefixes(n), v.speakerPrefixes(n)...)
+	for _, x := range v.ExternalAddrs() {
+		if slices.ContainsFunc(x.Candidates, func(c *NodeView) bool { return c.ID == n.ID }) {
+			out = append(out, Attraction{Prefix: netip.PrefixFrom(x.Addr, x.Addr.BitLen()), Kind: AttractsAddress,
+				Method: x.Method, Address: &x, Nodes: x.Nodes})
+		}
+	}
+	out = slices.DeleteFunc(out, func(a Attraction) bool { return !a.Prefix.IsValid() })
+	for i := range out {
+		out[i].Active = slices.Contains(out[i].Nodes, n.ID)
+	}
+	slices.SortStableFunc(out, func(a, b Attraction) int { return a.Prefix.Compare(b.Prefix) })
+	return out
+}
+
+// Routable reports whether routers may learn the network's prefixes. n may be nil.
+func (n *NetworkView) Routable() bool { return n != nil && !n.Internal && !n.Local() && !n.OnLAN() }
+
+// speakerPrefixes returns the blocks and service ranges that a node's Speaker asks for.
+func (v *View) speakerPrefixes(n *NodeView) (out []Attraction) {
+	if n.Speaker == nil || n.Refused != "" {
+		return nil
+	}
+	for _, b := range n.Blocks {
+		if nw := v.Network(b.Network); nw.Routable() && slices.Contains(n.Speaker.Networks, b.Network) {
+			for _, p := range []netip.Prefix{b.Prefix, b.Twin(&nw.Network)} {
+				out = append(out, Attraction{Prefix: p, Kind: AttractsPods, Method: ByBGP, Network: b.Network,
+					Nodes: []NodeID{n.ID}})
+			}
+		}
+	}
+	for _, p := range []netip.Prefix{n.ServiceRange, n.ServiceRange6} {
+		if n.Speaker.Services {
+			out = append(out, Attraction{Prefix: p, Kind: AttractsServices, Method: ByBGP,
+				Nodes: nextHops(v.rangeSpeakers(p), p.Addr(), RoleService)})
+		}
+	}
+	return out
+}
+
+// rangeSpeakers ranks the nodes that may announce a service range.
+func (v *View) rangeSpeakers(p netip.Prefix) []*NodeView {
+	return v.Ranked("service range", func(n *NodeView) bool {
+		return n.Refused == "" && n.Speaker != nil && n.Speaker.Services && (n.ServiceRange == p || n.ServiceRange6 == p)
+	})
+}

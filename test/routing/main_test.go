@@ -1,0 +1,11 @@
+// Package routing tests how routers and clouds reach the cluster: BGP, provider programs, and open connections when an
+// address moves.
+package routing
+
+import (
+	"testing"
+
+	"nodenet/test/scenario"
+)
+
+func TestMain(m *testing.M) { scenario.Main(m) }
