@@ -226,7 +226,8 @@ func (d *deriver) peers(n *state.NetworkView, ends map[state.NodeID]netip.Addr, 
 		used, used6 := d.wayBack(n, node, remote)
 		used = d.toDevices(n, node, remote, src) || used
 		by4, by6 := d.toSite(n, node, remote, src, src6)
-		used, used6 = used || by4 || by6, used6 || by6
+		carries, carries6 := d.toCarrier(n, node)
+		used, used6 = used || by4 || by6 || carries, used6 || by6 || carries6
 		for _, b := range node.Blocks {
 			if b.Network != n.Name {
 				continue

@@ -27,8 +27,10 @@ func tunnelOverhead(underlay netip.Addr) int {
 	return 50
 }
 
+const tunnelPrefix = "nv-"
+
 // tunnelName returns the name of a network's tunnel device.
-func tunnelName(network string) string { return spec.DeviceName("nv-", network) }
+func tunnelName(network string) string { return spec.DeviceName(tunnelPrefix, network) }
 
 // tunnel plans the tunnel device of a network. It has the address of the node's bridge too.
 // Masquerade takes the device's address, and the answers to this one return by the tunnel.

@@ -19,6 +19,7 @@ import (
 	"nodenet/lb"
 	"nodenet/lb/announce"
 	"nodenet/lb/hostfw"
+	"nodenet/lb/passon"
 	"nodenet/overlay"
 )
 
@@ -53,6 +54,8 @@ func Cleanup(ctx context.Context, o Options) ([]string, error) {
 	}
 	err0 = errors.Join(err0, overlay.CutOff())
 	rules, err1 := lb.Cleanup(ctx)
+	passing, err := passon.Cleanup()
+	rules, err1 = append(rules, passing...), errors.Join(err1, err)
 	answers, err2 := announce.Cleanup(ctx)
 	links, err3 := overlay.Cleanup(ctx, dir, o.log())
 	networks, err4 := docker.Cleanup(ctx, socket)

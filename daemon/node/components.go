@@ -33,6 +33,7 @@ import (
 	"nodenet/lb"
 	"nodenet/lb/announce"
 	"nodenet/lb/hostfw"
+	"nodenet/lb/passon"
 	"nodenet/overlay"
 	"nodenet/overlay/conntrack"
 	"nodenet/overlay/mesh"
@@ -44,6 +45,7 @@ type components struct {
 	parts     parts
 	sockets   *fdstore.Systemd // nil: no service manager
 	overlay   *overlay.Overlay
+	passOn    *passon.Rules
 	lb        *lb.LB
 	announce  *announce.Speaker
 	dns       *dns.Server
@@ -106,7 +108,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 	announceOptions := announce.Options{
 		Logger: log("announce"), Registry: reg, Part: n.parts.of("announce"),
 		Changed: func(links []announce.Link) { n.lans.SetLinks(links); reconcile.Wake(n.taken) },
-		Ready:   func(rev uint64) bool { return n.floating.Ready(rev) },
+		Ready:   n.mayAttract,
 	}
 	n.certs = n.newCerts()
 	n.webPlans.Former = n.certs.FormerRoutes
@@ -124,6 +126,9 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 	lbOptions.Admits = func(client netip.Addr, target netip.AddrPort, proto uint8) bool {
 		return policy.AdmitsProxied(n.Store.Snapshot().View(), client, target, proto)
 	}
+	n.passOn = passon.New(passon.Options{Logger: log("pass on"), Part: n.parts.of("pass on"),
+		Changed: func() { n.carrier.Wake() }})
+	lbOptions.Replacing = n.passOn.Restore
 	if n.lb, err = lb.New(lbOptions); err != nil {
 		return err
 	}

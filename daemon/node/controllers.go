@@ -17,6 +17,7 @@ import (
 	"nodenet/daemon/controller/apply"
 	"nodenet/daemon/controller/attach"
 	"nodenet/daemon/controller/boundary"
+	"nodenet/daemon/controller/carrier"
 	"nodenet/daemon/controller/deadnode"
 	"nodenet/daemon/controller/declare"
 	"nodenet/daemon/controller/device"
@@ -84,6 +85,7 @@ type controllers struct {
 	floating    *floating.Addresses
 	declarer    *declare.Declarer
 	rules       *rules.Rules
+	carrier     *carrier.Carrier
 	deadNodes   *deadnode.Resetter
 	events      *events.History
 	traffic     *traffic.Traffic
@@ -222,6 +224,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	})
 	n.deadNodes = deadnode.New(deadnode.Options{View: func() *state.View { return n.Store.Snapshot().View() },
 		Log: n.Log.With("part", "dead nodes"), Flows: conntrack.Table{}, End: n.lb.End})
+	n.carrier = carrier.New(carrier.Options{Env: n.Env, Uses: n.passOn.Uses, Flows: conntrack.Table{}.Translated})
 	n.forwarder = forward.New(forward.Options{Env: n.Env, Routes: n.routes})
 	n.openMonitoring(reg)
 	n.parts.list = n.list()
@@ -236,7 +239,7 @@ func (n *Node) resolver(namespace string) api.DNSConfig {
 // record is this node's own record.
 func (n *Node) record(cfg *config.Config) state.Node {
 	rec := state.Node{
-		Name: cfg.Node.Name, Zone: cfg.Node.Zone,
+		Name: cfg.Node.Name, Zone: cfg.Node.Zone, Carries: n.carrier.Record(),
 		GossipPort: n.Config.Cluster.GossipPort, SyncPort: n.Config.Cluster.SyncPort, // a reload does not move them
 		PublicKey: n.identity.Public(), VTEPMAC: n.Self.VTEPMAC(), BootID: n.bootID, Version: n.opts.Version,
 		Started: n.started.Unix(), ServiceRange: cfg.ServiceRange.Prefix, ServiceRange6: cfg.ServiceRange.Prefix6,

@@ -76,6 +76,8 @@ func (n *Node) list() []part {
 		{name: "moves", run: n.moves.Run, status: ifAny(n.moves.Status), handlers: n.moves.Handlers},
 		{name: "mtu", status: ifAny(n.overlay.MTUStatus)},
 		{name: "routes of containers", run: n.attachments.RunRoutes},
+		{name: "pass on", run: n.passOn.Run, once: true, set: n.setPassOn, status: ifAny(n.passOn.Status)},
+		{name: "carrier", run: n.carrier.Run},
 		{name: "ranges", status: ifAny(func() health.Report { return overlapStatus(n.overlay.Overlaps()) })},
 		{name: "announce", run: n.announce.Run, once: true, status: n.announceStatus,
 			set: func(in *input) { n.announce.Set(in.view) }},

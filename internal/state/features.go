@@ -100,6 +100,7 @@ func features() []Feature {
 		NewFeature("dns-blocklists", "blocklists", func(*spec.Blocklist) bool { return true }),
 		NewFeature("dns-rules", "blocked and allowed names", func(*spec.DNSRule) bool { return true }),
 		NewFeature("dns-log", "the query log", func(*spec.QueryLog) bool { return true }),
+		NewRule(FeaturePassOn, "connections that outlast any move of their external address"),
 		NewRule(FeatureWholeObjects, "concurrent changes that replace whole services and names"),
 		NewRule(FeatureCompaction, "compaction of the cluster state and failover of `network add`"),
 		NewRule(FeatureFitness, "failover of floating IPs from a failed load balancer or DNS server"),

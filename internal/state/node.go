@@ -52,6 +52,8 @@ type Node struct {
 	ReturnMarks uint32 `cbor:"19,keyasint,omitempty"`
 	// Features are those of the node's version; see Feature.
 	Features []string `cbor:"20,keyasint,omitempty"`
+	// Carries are the external addresses and service ranges to which clients outside may have connections by this node.
+	Carries []netip.Prefix `cbor:"29,keyasint,omitempty"`
 	// Web is nil unless the node may take a shared address of the web entry.
 	Web *WebEntry `cbor:"21,keyasint,omitempty"`
 	// Unfit are the roles that the node cannot perform now. It is the last choice for their floating IPs.
@@ -93,6 +95,9 @@ func (n *Node) Validate() error {
 	}
 	if err := checkPrefixes("on-link prefix", n.OnLink...); err != nil {
 		return err
+	}
+	if len(n.Carries) > MaxCarried {
+		return fmt.Errorf("connections to more than %d external addresses", MaxCarried)
 	}
 	for _, l := range n.LANs {
 		if !l.Addr.IsValid() || l.Addr.Addr().Is4In6() || len(l.MAC) != 0 && len(l.MAC) != 6 {

@@ -11,7 +11,8 @@ import (
 )
 
 // Handover keeps the TCP connections of an address that has come to this node by a drain, or by the end of one.
-// They began on the former owner, and only its kernel can translate them.
+// They began on the former owner, and only its kernel can translate them. It is for a rolling upgrade: once all
+// members have state.FeaturePassOn, package passon does this.
 type Handover struct {
 	Addr   netip.Addr
 	Former netip.Addr // the former owner's own address on the LAN
@@ -40,7 +41,7 @@ func (k *kernel) handOver() {
 	var want []Handover
 	for i := range k.s.plan.Addrs {
 		p := &k.s.plan.Addrs[i]
-		if a := k.s.announcers[p.Addr]; a.former != "" && a.port != nil {
+		if a := k.s.announcers[p.Addr]; a.former != "" && a.port != nil && !k.s.loop.Desired().PassesOn() {
 			want = append(want, Handover{p.Addr, p.Order[p.Rank(a.former)].Addr, a.port.link.Name, a.port.link.Index})
 		}
 	}

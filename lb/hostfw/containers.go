@@ -55,6 +55,9 @@ type Forwarding struct {
 // those that are made while no daemon runs. A trailing "*" matches any rest.
 var runtimeBridges = []string{"docker0", "br-*", "podman*", "cni-podman*", "nerdctl0", "nomad"}
 
+// RuntimeBridges returns patterns for the names of the bridges of container runtimes.
+func RuntimeBridges() []string { return slices.Clone(runtimeBridges) }
+
 // generated is a name that a runtime has made up, unlike br-lan.
 var generated = regexp.MustCompile(`^(br-[0-9a-f]{12}|(cni-)?podman\d+)$`)
 

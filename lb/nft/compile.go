@@ -296,6 +296,10 @@ func (c *compiler) stmt(s Stmt) {
 		c.device(s.F, s.Not, s.Pattern)
 	case MatchClosing:
 		c.closing()
+	case MatchTTL:
+		c.matchTTL(s)
+	case SetTTL:
+		c.setTTL(s)
 	case Duplicate:
 		c.duplicate(s)
 	case Reply:

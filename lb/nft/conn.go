@@ -229,6 +229,12 @@ func (k *Conn) Elements(family, table string, s *Set) ([]Elem, error) {
 	return k.elements(kernelSet(kernelTable(family, table, false), s))
 }
 
+// HasRules reports whether a chain exists and is not empty.
+func (k *Conn) HasRules(family, table, chain string) bool {
+	rules, err := k.conn.GetRules(kernelTable(family, table, false), &nftables.Chain{Name: chain})
+	return err == nil && len(rules) > 0
+}
+
 // Sets lists the names and the elements of the sets of table TableName. A table that is missing has none.
 func (k *Conn) Sets(family string) (out []Set, _ error) {
 	sets, err := k.conn.GetSets(kernelTable(family, TableName, false))

@@ -16,13 +16,50 @@ type (
 	// families ip and ip6 have it.
 	Duplicate struct {
 		To    netip.Addr
-		Index int // of the device
+		Index int // of the device; 0: that of the route to To
+	}
+	// MatchTTL matches a range of TTLs, or with IPv6 of hop limits.
+	MatchTTL struct {
+		V        Version
+		Min, Max uint8
+	}
+	// SetTTL replaces the TTL or hop limit.
+	SetTTL struct {
+		V   Version
+		TTL uint8
 	}
 )
 
 func (MatchClosing) String() string { return "tcp flags & (fin | rst) != 0" }
 
 func (s Duplicate) String() string { return fmt.Sprintf("dup to %s device %d", s.To, s.Index) }
+
+func (s MatchTTL) String() string { return fmt.Sprintf("%s %d-%d", ttlName[s.V], s.Min, s.Max) }
+
+func (s SetTTL) String() string { return fmt.Sprintf("%s set %d", ttlName[s.V], s.TTL) }
+
+var (
+	ttlName   = [...]string{V4: "ip ttl", V6: "ip6 hoplimit"}
+	ttlOffset = [...]uint32{V4: 8, V6: 7}
+)
+
+func (c *compiler) matchTTL(s MatchTTL) {
+	c.add(load(expr.PayloadBaseNetworkHeader, ttlOffset[s.V], 1, 1),
+		&expr.Range{Op: expr.CmpOpEq, Register: 1, FromData: []byte{s.Min}, ToData: []byte{s.Max}})
+}
+
+// setTTL writes IPv4's TTL together with the protocol, because the checksum is updated in units of two bytes.
+func (c *compiler) setTTL(s SetTTL) {
+	write := &expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: 1, Base: expr.PayloadBaseNetworkHeader,
+		Offset: ttlOffset[s.V], Len: 1}
+	if s.V == V6 {
+		c.add(immediate(1, s.TTL), write)
+		return
+	}
+	write.Len, write.CsumType, write.CsumOffset = 2, expr.CsumTypeInet, 10
+	c.add(&expr.Payload{DestRegister: 1, Base: write.Base, Offset: write.Offset, Len: 2},
+		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 2, Mask: []byte{0, 0xff}, Xor: []byte{s.TTL, 0}}, write)
+}
 
 func (c *compiler) closing() {
 	const fin, rst = 1 << 0, 1 << 2
@@ -32,6 +69,10 @@ func (c *compiler) closing() {
 }
 
 func (c *compiler) duplicate(s Duplicate) {
+	if s.Index == 0 {
+		c.add(immediate(1, s.To.AsSlice()...), &expr.Dup{RegAddr: 1})
+		return
+	}
 	c.add(immediate(1, s.To.AsSlice()...), immediate(2, binary.NativeEndian.AppendUint32(nil, uint32(s.Index))...),
 		&expr.Dup{RegAddr: 1, RegDev: 2, IsRegDevSet: true})
 }
