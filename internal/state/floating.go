@@ -146,7 +146,15 @@ func (n *NodeView) Target(floating netip.Addr) netip.Addr {
 	if n.Advertise.BitLen() == floating.BitLen() {
 		return n.Advertise
 	}
-	return n.LANOf(floating).Addr()
+	if lan := n.LANOf(floating); lan.IsValid() {
+		return lan.Addr()
+	}
+	for _, a := range n.HostAddrs() { // it is routed
+		if a.BitLen() == floating.BitLen() && a.IsGlobalUnicast() {
+			return a
+		}
+	}
+	return netip.Addr{}
 }
 
 // LANOf returns the node's own address on the LAN that an address belongs to; invalid: it has none.

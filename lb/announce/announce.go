@@ -206,6 +206,7 @@ func (s *Speaker) pass(_ context.Context, v *state.View, why reconcile.Why) (aga
 	if why == reconcile.Changed || s.plan == nil {
 		was := s.plan
 		s.plan = Elect(v)
+		s.plan.Addrs = withoutRouted(v, s.plan.Addrs)
 		if was != nil && !slices.Equal(was.bridges, s.plan.bridges) {
 			s.relinked.Store(true)
 		}

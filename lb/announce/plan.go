@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
+	"sync"
 
 	"nodenet/api"
 	"nodenet/internal/state"
@@ -39,6 +40,21 @@ func Elect(v *state.View) *Plan {
 	}
 	p.Problems = unannounced(v, p.Addrs)
 	return p
+}
+
+// withoutRouted removes the addresses that need no ARP. A service's address that only a static route could deliver
+// stays, and is reported: its `announce` has no effect.
+func withoutRouted(v *state.View, all []state.FloatingIP) []state.FloatingIP {
+	external := sync.OnceValue(v.ExternalAddrs)
+	return slices.DeleteFunc(all, func(f state.FloatingIP) bool {
+		if f.Provider || len(f.Order) > 0 ||
+			slices.ContainsFunc(v.Nodes, func(n state.NodeView) bool { return n.LANOf(f.Addr).IsValid() }) {
+			return f.Provider
+		}
+		return slices.ContainsFunc(external(), func(x state.ExternalAddr) bool {
+			return x.Addr == f.Addr && (x.Method == state.ByBGP || x.Role == state.RoleIngress)
+		})
+	})
 }
 
 // DNSBridges returns the bridges on which a `dns_address` can be announced.

@@ -67,8 +67,15 @@ func (c *Addresses) checkSoon() {
 	}
 }
 
+// mayAttract reports whether this node is a candidate for any address.
+func (c *Addresses) mayAttract() bool {
+	self, ok := state.Lookup[state.Node](c.Store.Snapshot(), state.SelfID(c.Self))
+	return ok && self.Speaker != nil ||
+		slices.ContainsFunc(c.Announced(), func(a announce.AddressStatus) bool { return a.Rank(c.Self) >= 0 })
+}
+
 func (c *Addresses) failedRoles() (roles state.Role) {
-	if !slices.ContainsFunc(c.Announced(), func(a announce.AddressStatus) bool { return a.Rank(c.Self) >= 0 }) {
+	if !c.mayAttract() {
 		return 0
 	}
 	switch r := c.Balancer(); {

@@ -3,6 +3,7 @@
 package floating
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -147,9 +148,18 @@ var ingressSilent = health.Failure("ingress-silent")
 // Status tells where each address is, and whether this node could take it.
 func (c *Addresses) Status(v *state.View) (r health.Report) {
 	var places []string
-	for _, a := range c.Announced() {
+	onLANs := c.Announced()
+	for _, a := range onLANs {
 		if a.Role == state.RoleIngress {
 			places = append(places, place(v, &a))
+		}
+	}
+	if len(places) < len(v.FloatingAddrs(state.RoleIngress)) {
+		for _, x := range v.ExternalAddrs() {
+			if x.Role == state.RoleIngress && x.Method != state.ByARP &&
+				!slices.ContainsFunc(onLANs, func(a announce.AddressStatus) bool { return a.Addr == x.Addr }) {
+				places = append(places, routed(v, &x))
+			}
 		}
 	}
 	r.Summary = strings.Join(places, ", ")
@@ -161,6 +171,19 @@ func (c *Addresses) Status(v *state.View) (r health.Report) {
 		r.Add(ingressSilent, "", text+"; "+r.Summary, "see the line `ingress`, and the log of the entry")
 	}
 	return r
+}
+
+// routed says how an address outside the LANs reaches the cluster.
+func routed(v *state.View, x *state.ExternalAddr) string {
+	if x.Method == state.ByStatic {
+		return x.Addr.String() + " by static routes (on no node's LAN)"
+	}
+	var names []string
+	for _, id := range x.Nodes {
+		names = append(names, v.NodeName(id))
+	}
+	by := map[state.Method]string{state.ByBGP: "BGP", state.ByProvider: "the cloud provider"}[x.Method]
+	return fmt.Sprintf("%s routed by %s to %s", x.Addr, by, cmp.Or(strings.Join(names, " and "), "no node"))
 }
 
 // place says which node has an address, and how many others could take it.
