@@ -18,6 +18,8 @@ const (
 	// itself, since hosts begin at 64, 128 or 255.
 	firstTTL = 180
 	lastTTL  = firstTTL - maxHops
+	// unsureTTL takes its place if the first node is unsure. The last one may not know yet that this node has returned.
+	unsureTTL = firstTTL + 1 + maxHops
 	// seenTime is how long the kernel remembers a new connection to an address.
 	seenTime = 10 * time.Second
 	// maxUnclaimed bounds the connections in their grace time. Further ones are reset at once.
@@ -96,7 +98,7 @@ func (p *plan) table(v nft.Version, index func(dev string) int) nft.TableSpec {
 
 // fromNode matches the packets that another node has passed on.
 func fromNode(v nft.Version, devices string, more ...nft.Stmt) nft.Rule {
-	rule := nft.Rule{nft.MatchTTL{V: v, Min: lastTTL, Max: firstTTL}}
+	rule := nft.Rule{nft.MatchTTL{V: v, Min: lastTTL, Max: unsureTTL}}
 	if devices != "" {
 		rule = append(rule, nft.MatchDevice{F: nft.Iif, Pattern: devices})
 	}
@@ -132,7 +134,10 @@ func (p *plan) entry(r *ruleset) {
 	r.add("unknown", append(seen, nft.In("addrs", v.Daddr()),
 		nft.Note{Fields: []nft.Field{v.Daddr()}, Set: "seen", Seconds: seconds(seenTime)})...)
 	r.add("from_client", fromNode(v, p.devices, nft.GoTo("from_node"))...)
-	r.add("from_node", nft.MatchTTL{V: v, Min: lastTTL, Max: lastTTL}, nft.GoTo("unclaimed"))
+	for _, last := range []uint8{lastTTL, unsureTTL - maxHops} {
+		r.add("from_node", nft.MatchTTL{V: v, Min: last, Max: last}, nft.GoTo("unclaimed"))
+	}
+	r.add("unclaimed", nft.MatchTTL{V: v, Min: unsureTTL - maxHops, Max: unsureTTL}, nft.Jump("wait"))
 	if headers := [...]int{nft.V4: 40, nft.V6: 60}[v]; p.mtu > headers { // the client's segments must fit into a tunnel
 		r.add("replies", tcp, nft.MatchSyn{}, nft.ClampMSS{Size: uint16(p.mtu - headers)})
 	}
@@ -151,6 +156,9 @@ func (r *ruleset) target(t *target, devices string) {
 		r.add("served", append(rule, nft.GoTo("from_client"))...)
 	}
 	count := nft.SetTTL{V: r.v, TTL: firstTTL}
+	if t.unsure {
+		count.TTL = unsureTTL
+	}
 	r.send("from_client", t.first, to, count)
 	r.send("from_node", t.next, to)
 	if t.unsure {
@@ -171,7 +179,7 @@ func (r *ruleset) unclaimed() {
 	r.add("unclaimed", tcp, nft.Count{}, nft.Reject{Reset: true})
 	r.add("unclaimed", nft.Drop)
 	conn := []nft.Field{r.v.Saddr(), nft.Sport, r.v.Daddr(), nft.Dport}
-	const remembered = 5 * time.Minute // more than the longest interval between retransmissions
+	const remembered = 3 * time.Minute // more than the longest interval between retransmissions
 	r.add("wait", tcp, nft.NotIn("waited", conn...), nft.Note{Fields: conn, Set: "waited", Seconds: seconds(remembered)},
 		nft.Note{Fields: conn, Set: "waiting", Seconds: seconds(grace)})
 	r.add("wait", tcp, nft.In("waiting", conn...), nft.Drop)

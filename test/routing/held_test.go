@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -183,7 +184,7 @@ func (m *movingLab) hold(count int, addrs ...string) (conns heldConns) {
 		}
 		return nil
 	}))
-	m.T().Cleanup(conns.close)
+	m.T().Cleanup(slices.Clone(conns).close)
 	m.kept("at first", conns)
 	return conns
 }
