@@ -42,6 +42,7 @@ configuration = to=$(DESTDIR)$(SYSCONF)/$(2); [ -e $$to ] || [ -L $$to ] || inst
 install: build ## install to $(DESTDIR)$(PREFIX); existing files below $(SYSCONF) stay
 	install -D -m 755 $(PROGRAMS)/nodectl $(DESTDIR)$(PREFIX)/bin/nodectl
 	install -D -m 755 $(PROGRAMS)/nodenet $(DESTDIR)$(PREFIX)/lib/nodenet/nodenet
+	install -D -m 755 -t $(DESTDIR)$(PREFIX)/lib/nodenet/providers packaging/providers/aws packaging/providers/hetzner
 	install -d $(DESTDIR)$(PREFIX)/lib/netavark # Podman looks for drivers there
 	ln -sfn ../nodenet/nodenet $(DESTDIR)$(PREFIX)/lib/netavark/nodenet
 	for kind in container network pod; do \

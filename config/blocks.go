@@ -59,6 +59,7 @@ func init() { // the functions in the table refer to it, which a declaration mus
 			}},
 		Policies.inNodefile(func(c *Config) *[]spec.Policy { return &c.Policies }),
 		Ingress.inNodefile(func(c *Config) *[]spec.IngressRoute { return &c.Ingress }),
+		{providerWord, "", names(providerSettings), (*parser).provider, printProvider},
 		{traefikWord, "", traefikDirectives(), (*parser).traefik, func(c *Config, w *printer) { w.traefik(c.Traefik) }},
 	}
 	for _, k := range blockKinds {

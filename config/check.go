@@ -17,6 +17,7 @@ func (p *parser) check() {
 	p.checkRanges()
 	p.checkLinks()
 	p.checkNetworks()
+	p.checkProvider()
 	p.checkServices()
 	p.checkPublishes()
 }

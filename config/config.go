@@ -48,7 +48,8 @@ type Config struct {
 	Policies     []spec.Policy       `json:"policies,omitempty"`
 	Ingress      []spec.IngressRoute `json:"ingress,omitempty"`
 	Traefik      *spec.TraefikLabels `json:"traefikLabels,omitempty"` // nil: Traefik's labels are not read
-	Servers      []Server            `json:"servers,omitempty"`       // DNS server blocks in file order; never empty
+	Provider     *Provider           `json:"cloudProvider,omitempty"`
+	Servers      []Server            `json:"servers,omitempty"` // DNS server blocks in file order; never empty
 
 	// Notices are mistakes that an earlier release started with, each as "file:line: block: mistake, remedy".
 	// The daemon starts and shows them in its status; `nodectl check --strict` refuses them.

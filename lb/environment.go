@@ -304,7 +304,7 @@ func (env *environment) base(rev uint64) Table {
 	t.devices, t.routes = env.devices, append(t.routes, env.devices.routes()...)
 	t.routes = slices.Concat(t.routes, env.gate.routes, l.Boundary.Routes)
 	t.Links = append(t.Links, l.Links...)
-	t.Tunnels = slices.Clone(l.Links)
+	t.Tunnels, t.provider = slices.Clone(l.Links), l.Floating.Provider
 	t.Masquerade, t.Cluster, t.Local, t.Shared = maximal(t.Masquerade), maximal(l.ClusterPrefixes),
 		maximal(env.own), maximal(l.Shared)
 	slices.SortStableFunc(t.Bridges, func(a, b Bridge) int { return strings.Compare(a.Name, b.Name) })

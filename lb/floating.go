@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"nodenet/internal/base/synprobe"
 	"nodenet/internal/state"
 	"nodenet/lb/nft"
 )
@@ -11,8 +12,9 @@ import (
 // Floating has the floating IPs of the daemon's own servers. Only the destination is translated, to a socket of this
 // host, so the server sees the client's address.
 type Floating struct {
-	Ingress []netip.Addr   // of the whole cluster, sorted
-	Ports   []FloatingPort // that this node serves. It leaves the other addresses to their owners
+	Ingress  []netip.Addr   // of the whole cluster, sorted
+	Ports    []FloatingPort // that this node serves. It leaves the other addresses to their owners
+	Provider []netip.Prefix // external addresses that a cloud provider may route to this node
 }
 
 // FloatingPort forwards a port of a floating IP to a socket.
@@ -42,4 +44,22 @@ func (env *environment) floating() *serviceState {
 		}
 	}
 	return out
+}
+
+// remoteProbes lets the daemon test whether a provider's address responds on the node that holds it.
+func (t *Table) remoteProbes() []nft.Rule {
+	if len(t.provider) == 0 {
+		return nil
+	}
+	return []nft.Rule{{nft.MatchPriority{Mask: nft.AllBits, Value: synprobe.RemotePriority}, nft.Accept}}
+}
+
+// unusedAddrs drops packets for a provider's addresses that nothing uses. They would loop between node and router.
+func (t *Table) unusedAddrs() (rules []nft.Rule) {
+	for _, p := range t.provider {
+		v := nft.VersionOf(p.Addr())
+		rules = append(rules, nft.Rule{nft.MatchAddr{F: v.Daddr(), Prefix: p}, nft.NotIn(v.Name("external"), v.Daddr()),
+			nft.NotIn(v.Name("nodes"), v.Daddr()), nft.MatchReturn{V: v}, nft.Drop})
+	}
+	return rules
 }

@@ -106,8 +106,9 @@ func (t *Table) chains() []nft.Chain {
 	}
 	return slices.Concat(raw, t.wayBack(), t.byEntrance(), t.fromCard(), []nft.Chain{
 		{Name: "pre", Type: "nat", Hook: "prerouting", Priority: -100, Rules: pre},
-		{Name: "out", Type: "nat", Hook: "output", Priority: -100, Rules: append(toListeners(), dispatch...)},
-		{Name: "guard_pre", Type: "filter", Hook: "prerouting", Priority: -90, Rules: guard},
+		{Name: "out", Type: "nat", Hook: "output", Priority: -100,
+			Rules: slices.Concat(t.remoteProbes(), toListeners(), dispatch)},
+		{Name: "guard_pre", Type: "filter", Hook: "prerouting", Priority: -90, Rules: slices.Concat(guard, t.unusedAddrs())},
 		{Name: "guard_out", Type: "filter", Hook: "output", Priority: -90, Rules: guardOut},
 		{Name: "post", Type: "nat", Hook: "postrouting", Priority: 100, Rules: post},
 		refusals(), countChain("packets", setPackets), countChain("conns", setConns),

@@ -139,6 +139,7 @@ type Table struct {
 	boundary           Boundary
 	blind              []netip.Prefix // see environment.blind
 	card               uint32         // see cardMark
+	provider           []netip.Prefix // see Floating
 	segments           bool           // see environment.segments
 	shadows            bool           // see environment.shadows
 	served             []string       // see BridgeInfo

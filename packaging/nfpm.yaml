@@ -14,6 +14,8 @@ description: |
   DNS name, a route to all others, load-balanced services and published ports,
   without Kubernetes and without a central server.
 suggests:
+  - curl # with jq, for the programs of cloud providers
+  - jq
   - sqlite3 # for importing Pi-hole's gravity.db
 contents:
   - src: bin/root/usr

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"nodenet/config"
+	"nodenet/daemon/controller/provider"
 	"nodenet/dns"
 	"nodenet/gossip/identity"
 	"nodenet/ingress"
@@ -80,6 +81,9 @@ func readFiles(cfg *config.Config, report func(error)) {
 		if err := cmp.Or(certs.CheckFiles(r, time.Now()), ingress.CheckCAFile(r)); err != nil && !cfg.Node.Ingress.Off {
 			report(fmt.Errorf("%s: ingress %s: %w", cfg.File, r.Key(), err))
 		}
+	}
+	if err := provider.CheckFiles(cfg.Provider); err != nil {
+		report(fmt.Errorf("%s: cloud_provider: %w", cfg.File, err))
 	}
 	for _, d := range dns01.New(cfg.Cluster.ACMEDNS, cfg.Node.StateDir) {
 		if err := d.CheckFiles(); err != nil {

@@ -33,6 +33,7 @@ import (
 	"nodenet/daemon/controller/names"
 	"nodenet/daemon/controller/network"
 	"nodenet/daemon/controller/policy"
+	"nodenet/daemon/controller/provider"
 	"nodenet/daemon/controller/publish"
 	"nodenet/daemon/controller/publish/sockets"
 	"nodenet/daemon/controller/rules"
@@ -83,6 +84,7 @@ type controllers struct {
 	lans        *lans.LANs
 	moves       *leases.Moves
 	floating    *floating.Addresses
+	provider    *provider.Failover
 	declarer    *declare.Declarer
 	rules       *rules.Rules
 	carrier     *carrier.Carrier
@@ -136,7 +138,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	})
 	n.drains = drain.New(drain.Options{Env: n.Env, Conns: n.services, Relies: n.mesh.Relies, End: n.lb.End,
 		Sockets:   sockets.OpenTCP,
-		Announced: func() []announce.AddressStatus { return n.announce.Addresses() }})
+		Announced: n.heldAddresses})
 	env := n.Env
 	env.Log = n.Log.With("part", "health")
 	n.health = health.New(health.Options{Env: env, Registry: reg, Runner: n.parts.of("health"), Explain: sockets.Explain})
@@ -172,6 +174,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	n.moves = leases.NewMoves(leases.MoveOptions{Env: env, Ports: bridgeport.Kernel{}, Admitted: n.lb.Wait,
 		Record: func(e api.Event) { n.events.Record(e) }})
 	n.floating = n.newFloating()
+	n.provider = provider.New(provider.Options{Env: n.Env, Dir: n.dir, Ready: n.floating.Ready})
 	n.declarer = declare.New(declare.Options{
 		Env: n.Env, Load: func() (*config.Config, error) { return loadConfig(n.opts) }, Node: n.record,
 		Bootstrap: n.cluster.Bootstrap, HadPeers: len(n.cluster.Peers) > 0, Restored: restored, Heard: heard,
@@ -245,7 +248,7 @@ func (n *Node) record(cfg *config.Config) state.Node {
 		Started: n.started.Unix(), ServiceRange: cfg.ServiceRange.Prefix, ServiceRange6: cfg.ServiceRange.Prefix6,
 		LANs: n.lans.List(), Addrs: n.lans.OtherAddrs(), ReturnMarks: uint32(n.Config.Node.Marks),
 		Features: append(n.Store.Features(), events.Feature, leases.MoveFeature), Web: n.floating.Record(),
-		Unfit: n.floating.Unfit(), DNS: n.dns.Summary(),
+		Unfit: n.floating.Unfit(), Provider: n.provider.Record(), DNS: n.dns.Summary(),
 		NoUpstream: n.floating.NoUpstream(), Resolvers: n.lans.Resolvers(), Router: n.lans.Router(),
 	}
 	n.host.place(&rec)

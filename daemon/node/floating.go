@@ -17,3 +17,12 @@ func (n *Node) newFloating() *floating.Addresses {
 		Resolves:  func(probe bool) bool { return n.dns.Resolves(probe) },
 		DNS:       func() ([]netip.AddrPort, bool) { s := n.dns.Status(); return s.Listening, s.Starting }})
 }
+
+// heldAddresses adds what the cloud provider routes to this node to the addresses on LANs.
+func (n *Node) heldAddresses() []announce.AddressStatus {
+	list := n.announce.Addresses()
+	for _, a := range n.provider.Held() {
+		list = append(list, announce.Taken(a))
+	}
+	return list
+}

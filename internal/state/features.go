@@ -82,6 +82,7 @@ func features() []Feature {
 			return n.DNSAddress6.IsValid()
 		}),
 		NewFeature("dhcp-guest", "`guest` of DHCP", func(n *ClusterNetwork) bool { return n.Guest }),
+		NewRule(FeatureProvider, "failover by `cloud_provider`"),
 		NewRule(FeatureLANResolvers, "failover of DNS on LANs where nodes have no address"),
 		NewFeature("dhcp-ipv6", "`ipv6` of DHCP", func(n *ClusterNetwork) bool { return n.DHCPv6 }),
 		NewFeature(FeatureClosed, "that the cluster is closed", func(m *TrustMode) bool { return m.Closed && !m.Initial }),

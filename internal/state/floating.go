@@ -17,7 +17,7 @@ const (
 	RoleDNS                      // `dns_address` of a LAN
 )
 
-// FloatingIP is an address of a LAN that one node holds at a time.
+// FloatingIP is an address of a LAN or of a cloud provider that one node holds at a time.
 type FloatingIP struct {
 	Addr     netip.Addr
 	Role     Role     // by which the owner is elected; of several, the first of ingress, DNS and service
@@ -61,9 +61,10 @@ func (a *FloatingIP) Before(id NodeID) []Candidate { return a.Order[:max(0, a.Ra
 // It reads all services.
 func (v *View) FloatingIPs() (out []FloatingIP) {
 	roles, services := map[netip.Addr]Role{}, map[netip.Addr][]*ServiceView{}
+	routes := v.ProviderRoutes()
 	for s := range v.Services() {
 		for _, a := range s.Addresses {
-			if s.Announce {
+			if s.Announce || routeOf(routes, a) != nil {
 				roles[a], services[a] = RoleService, append(services[a], s)
 			}
 		}
@@ -79,8 +80,10 @@ func (v *View) FloatingIPs() (out []FloatingIP) {
 		for _, s := range services[a] {
 			f.Services = append(f.Services, s.Key())
 		}
-		if f.Why = v.inUse(&f, hosts()[a]); f.Why == "" {
-			v.elect(&f, services[a])
+		if r := routeOf(routes, a); r != nil && f.Role != RoleDNS {
+			f.Provider, f.Owner, f.Name, f.Why, f.Order = true, r.Owner, r.Name, r.Why, r.Order
+		} else if f.Why = v.inUse(&f, hosts()[a]); f.Why == "" {
+			v.electOnLAN(&f, services[a])
 		}
 		out = append(out, f)
 	}

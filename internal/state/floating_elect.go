@@ -35,17 +35,24 @@ func (v *View) inUse(f *FloatingIP, host *NodeView) string {
 	}
 }
 
+// electOnLAN chooses the node that answers ARP.
+func (v *View) electOnLAN(f *FloatingIP, services []*ServiceView) {
+	ranked := v.Ranked(f.Addr.String(), func(n *NodeView) bool { return n.MayHold(f.Role, f.Addr) })
+	if slices.ContainsFunc(ranked, func(n *NodeView) bool { return !slices.Contains(n.Features, FeatureLANResolvers) }) {
+		ranked = slices.DeleteFunc(ranked, func(n *NodeView) bool { return !n.LANOf(f.Addr).IsValid() })
+	}
+	v.elect(f, services, ranked, func(n *NodeView) ProviderClaim {
+		return ProviderClaim{Term: cmp.Or(n.Web.Address(f.Addr), &WebAddress{}).Term}
+	})
+}
+
 // elect chooses the owner among the live candidates. A suspect node still counts: moving an address twice costs more
 // than waiting for certainty. Versions mix, so a change here needs a Feature.
 //
 // Where all services want local backends, only nodes with a ready one count. Nodes that reach no ready backend leave
 // the address to others, which may be alive beyond their sight. Connections to the ingress end on the owner, and a move
-// cuts them, so the node that took its address last keeps it.
-func (v *View) elect(f *FloatingIP, services []*ServiceView) {
-	ranked := v.Ranked(f.Addr.String(), func(n *NodeView) bool { return n.MayHold(f.Role, f.Addr) })
-	if slices.ContainsFunc(ranked, func(n *NodeView) bool { return !slices.Contains(n.Features, FeatureLANResolvers) }) {
-		ranked = slices.DeleteFunc(ranked, func(n *NodeView) bool { return !n.LANOf(f.Addr).IsValid() })
-	}
+// cuts them, so the node that took its address last keeps it. So does the node that took a provider's address.
+func (v *View) elect(f *FloatingIP, services []*ServiceView, ranked []*NodeView, claim func(*NodeView) ProviderClaim) {
 	for _, n := range ranked {
 		c := Candidate{n.ID, n.State, n.Drained(), n.LANOf(f.Addr).Addr()}
 		if n.Stalled { // its kernel soon stops answering ARP
@@ -69,14 +76,18 @@ func (v *View) elect(f *FloatingIP, services []*ServiceView) {
 		unfit = silent
 	}
 	flaps := func(n *NodeView) bool { return (n.Flapping || n.Unsteady) && !n.Self }
-	term := func(n *NodeView) uint64 { return cmp.Or(n.Web.Address(f.Addr), &WebAddress{}).Term }
+	failed := func(n *NodeView) bool { return claim(n).Failed }
 	switch {
 	case len(able) > 0:
 		best := slices.MinFunc(able, func(a, b *NodeView) int { // the first of equals
-			return cmp.Or(lastIf(silent, a, b), lastIf(unfit, a, b), DrainedLast(a, b),
-				cmp.Compare(term(b), term(a)), lastIf(flaps, a, b), cmp.Compare(local[b.ID], local[a.ID]))
+			return cmp.Or(lastIf(failed, a, b), lastIf(silent, a, b), lastIf(unfit, a, b), DrainedLast(a, b),
+				cmp.Compare(claim(b).Term, claim(a).Term), lastIf(flaps, a, b), cmp.Compare(local[b.ID], local[a.ID]))
 		})
 		f.Owner, f.Name = best.ID, best.Name
+	case f.Provider && (all || cut):
+		f.Why = "no live node that names it in `cloud_provider` can use a ready backend"
+	case f.Provider:
+		f.Why = "no node that names it in `cloud_provider` is alive"
 	case f.Role != RoleService && len(f.Order) == 0:
 		f.Why = "no node with this " + f.Role.setting() + " has an interface on its LAN"
 	case f.Role != RoleService:

@@ -56,6 +56,8 @@ type Node struct {
 	Carries []netip.Prefix `cbor:"29,keyasint,omitempty"`
 	// Web is nil unless the node may take a shared address of the web entry.
 	Web *WebEntry `cbor:"21,keyasint,omitempty"`
+	// Provider has what the node may ask its cloud provider to route to it.
+	Provider []ProviderClaim `cbor:"31,keyasint,omitempty"`
 	// Unfit are the roles that the node cannot perform now. It is the last choice for their floating IPs.
 	Unfit Role `cbor:"22,keyasint,omitempty"`
 	// Resolvers has an entry for each network with a NetworkView.DNSBridge.
@@ -98,6 +100,9 @@ func (n *Node) Validate() error {
 	}
 	if len(n.Carries) > MaxCarried {
 		return fmt.Errorf("connections to more than %d external addresses", MaxCarried)
+	}
+	if err := validateClaims(n.Provider); err != nil {
+		return err
 	}
 	for _, l := range n.LANs {
 		if !l.Addr.IsValid() || l.Addr.Addr().Is4In6() || len(l.MAC) != 0 && len(l.MAC) != 6 {

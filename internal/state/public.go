@@ -31,6 +31,11 @@ func (n *NodeView) Translated() []netip.Addr {
 		return nil
 	}
 	addrs := slices.Clone(n.Public)
+	for _, c := range n.Provider {
+		if c.Kind == ClaimNAT {
+			addrs = append(addrs, c.Prefix.Addr())
+		}
+	}
 	if n.WireGuard != nil {
 		for _, e := range n.WireGuard.Public {
 			addrs = append(addrs, e.Addr())

@@ -13,7 +13,7 @@ import (
 // Plan holds which node answers for which address. It is immutable.
 type Plan struct {
 	Self     state.NodeID
-	Addrs    []state.FloatingIP   // sorted by Addr
+	Addrs    []state.FloatingIP   // sorted by Addr, then the ranges that a provider routes
 	Nodes    map[MAC]state.NodeID // by the Ethernet addresses on their LANs
 	Problems []api.Problem        // of external addresses that are not among Addrs
 
@@ -39,6 +39,11 @@ func Elect(v *state.View) *Plan {
 		}
 	}
 	p.Problems = unannounced(v, p.Addrs)
+	for _, r := range v.ProviderRoutes() { // a drain waits for them too
+		if !r.Claim.External() {
+			p.Addrs = append(p.Addrs, r.FloatingIP)
+		}
+	}
 	return p
 }
 

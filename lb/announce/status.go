@@ -2,6 +2,7 @@ package announce
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -23,6 +24,11 @@ type AddressStatus struct {
 
 // Announced reports whether this node answers for the address.
 func (a *AddressStatus) Announced() bool { return a.State == announced.String() }
+
+// Taken returns the status of an address that a cloud provider routes to this node.
+func Taken(a netip.Addr) AddressStatus {
+	return AddressStatus{FloatingIP: state.FloatingIP{Addr: a, Provider: true}, Mine: true, State: announced.String()}
+}
 
 // Trouble returns what is wrong with an address in one sentence; "": nothing.
 func (a *AddressStatus) Trouble() string {

@@ -31,6 +31,9 @@ func (d *Declarer) needRestart() (blocks []string) {
 	if !reflect.DeepEqual(was.Node, now.Node) {
 		blocks = append(blocks, "node")
 	}
+	if !reflect.DeepEqual(was.Provider, now.Provider) {
+		blocks = append(blocks, "cloud_provider")
+	}
 	if !reflect.DeepEqual(was.Cluster, now.Cluster) {
 		blocks = append(blocks, "cluster")
 	}

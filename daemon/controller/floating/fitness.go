@@ -70,7 +70,7 @@ func (c *Addresses) checkSoon() {
 // mayAttract reports whether this node is a candidate for any address.
 func (c *Addresses) mayAttract() bool {
 	self, ok := state.Lookup[state.Node](c.Store.Snapshot(), state.SelfID(c.Self))
-	return ok && self.Speaker != nil ||
+	return ok && (self.Speaker != nil || len(self.Provider) > 0) ||
 		slices.ContainsFunc(c.Announced(), func(a announce.AddressStatus) bool { return a.Rank(c.Self) >= 0 })
 }
 

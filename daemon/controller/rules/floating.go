@@ -17,6 +17,11 @@ func floating(v *state.View, node *config.Node) lb.Floating {
 	if self == nil {
 		return out
 	}
+	for _, c := range self.Provider {
+		if c.External() {
+			out.Provider = append(out.Provider, c.Prefix)
+		}
+	}
 	add := func(role state.Role, a netip.Addr, port, to uint16) {
 		p := lb.FloatingPort{Role: role, At: netip.AddrPortFrom(a, port), To: netip.AddrPortFrom(self.Target(a), to)}
 		if p.To.IsValid() && p.To != p.At &&
@@ -38,6 +43,10 @@ func floating(v *state.View, node *config.Node) lb.Floating {
 		add(state.RoleIngress, a, web.HTTPS, web.HTTPS)
 		add(state.RoleIngress, a, config.DefaultHTTP, web.HTTP) // the usual ports work whichever ones each node has
 		add(state.RoleIngress, a, config.DefaultHTTPS, web.HTTPS)
+		if self.Claim(netip.PrefixFrom(a, a.BitLen())).Kind == state.ClaimNAT {
+			add(state.RoleIngress, self.Advertise, config.DefaultHTTP, web.HTTP)
+			add(state.RoleIngress, self.Advertise, config.DefaultHTTPS, web.HTTPS)
+		}
 	}
 	return out
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/miekg/dns"
 
 	"nodenet/config"
+	"nodenet/internal/base/program"
 )
 
 // Domain writes the records for the names of one `acme_dns` block. It is safe for concurrent use.
@@ -84,7 +85,7 @@ func (d *Domain) CheckFiles() (err error) {
 	case d.Cloudflare != "":
 		_, err = readToken(d.Cloudflare)
 	case d.Program != "":
-		err = checkProgram(d.Program)
+		err = program.Check(d.Program)
 	default:
 		_, err = readKey(d.Key)
 	}

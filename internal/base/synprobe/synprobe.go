@@ -32,7 +32,12 @@ const (
 type Target struct {
 	From netip.Addr
 	To   netip.AddrPort
+	// Remote sends the probe to the network even if this node's load balancer serves the address.
+	Remote bool
 }
+
+// RemotePriority is the SO_PRIORITY by which the load balancer's rules recognize a Remote probe.
+const RemotePriority = 0x6e6f0000
 
 // Probe returns the best response of any target, as soon as one is good enough or all have responded. It reads the
 // sockets after each sleep, so a caller that was starved of CPU misses no response. An error is one of this host, such
@@ -104,6 +109,11 @@ func connect(t Target) (_ int32, sent bool, _ error) {
 	}
 	_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_QUICKACK, 0)
 	_ = unix.SetsockoptLinger(fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
+	if t.Remote {
+		if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PRIORITY, RemotePriority); err != nil {
+			return -1, false, errors.Join(err, unix.Close(fd))
+		}
+	}
 	if t.From.IsValid() {
 		_ = unix.Bind(fd, sockaddr(netip.AddrPortFrom(t.From, 0))) // otherwise the route decides
 	}

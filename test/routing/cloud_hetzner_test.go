@@ -1,0 +1,92 @@
+package routing
+
+import (
+	"net"
+	"net/http"
+	"syscall"
+	"testing"
+
+	"nodenet/internal/base/netns"
+	"nodenet/test/hcloud"
+)
+
+const cloudIP6 = "2001:db8:7::/64"
+
+func cloudHetzner(c *cloudLab, nodeLines, providerLines string) *hcloud.Mock {
+	mock := hcloud.New(c.route, cloudIP, cloudIP6)
+	server := &http.Server{Handler: mock}
+	c.must(netns.In("/run/netns/"+c.Lab.Name()+"-rtr", func() error {
+		l, err := net.Listen("tcp", cloudAPI)
+		if err == nil {
+			go func() { _ = server.Serve(l) }()
+		}
+		return err
+	}))
+	c.T().Cleanup(func() { _ = server.Close() })
+	c.start("hetzner", nodeLines, providerLines, func(i int) string { return hcloud.Settings("http://"+cloudAPI, i) })
+	return mock
+}
+
+// TestCloudHetznerDrain: floating IPs and a route leave a drained node, in spite of a rate limit and a conflict.
+func TestCloudHetznerDrain(t *testing.T) {
+	c := cloudUp(t, 3)
+	mock := cloudHetzner(c, "ingress_address "+cloudIP+" 2001:db8:7::1 192.0.2.80",
+		"addresses "+cloudIP+" "+cloudIP6+"\nnetworks pods")
+	hosts := []string{cloudIP, cloudIP + ":81", "[2001:db8:7::1]", "[2001:db8:7::2]:81"}
+	for _, w := range c.web("--address " + cloudIP + " --address 2001:db8:7::2") {
+		hosts = append(hosts, w.Addr+":81")
+	}
+	c.reaches(hosts...)
+	c.Until("node2", "nodectl status", cloudIP+" routed by the cloud provider to node", "192.0.2.80 by static routes")
+
+	t.Log("unused addresses do not loop")
+	c.Reject(c.Fail("outside", "sh -c 'ping -c1 -W1 10.244.200.1 & ping -c1 -W1 2001:db8:7::99; wait $!'"), "(?i)exceeded")
+
+	first := c.owner(1, cloudIP)
+	mock.With(func(s *hcloud.State) { s.Remaining, s.Conflicts = 0, 1 })
+	drain := c.Background("node1", "nodectl node drain "+cloudNode(first))
+	const waiting = cloudIP + ` waiting for (node\d)`
+	next := c.Match(c.Until("node1", cloudStatus, waiting), waiting)
+	c.Until(next, cloudStatus, "rate limit")
+	c.reaches(cloudIP + ":81")
+	mock.With(func(s *hcloud.State) { s.Remaining = 3600 })
+	<-drain.Done()
+	c.Want(drain.Output(), "moves to "+next, "idle")
+	mock.With(func(s *hcloud.State) {
+		for target, holder := range s.Holders {
+			if holder == first || holder == 0 {
+				t.Errorf("after the drain of node%d, %s is at server %d", first, target, holder)
+			}
+		}
+	})
+	c.reaches(hosts...)
+	c.hides(hcloud.Token)
+}
+
+// TestCloudHetznerPair: without a majority, the address moves only when it stops responding. It does not move back.
+func TestCloudHetznerPair(t *testing.T) {
+	c := cloudUp(t, 2)
+	mock := cloudHetzner(c, "ingress_address "+cloudIP, "addresses "+cloudIP)
+	c.web("--address " + cloudIP)
+	c.reaches(cloudIP, cloudIP+":81")
+	i := c.owner(1, cloudIP)
+	first, second := cloudNode(i), cloudNode(3-i)
+	mock.With(func(s *hcloud.State) { s.Changes = 0 })
+
+	c.must(c.Lab.Cut(first, second, false))
+	c.Until(second, cloudStatus, "the holder still responds", `holder: server \d`)
+	c.must(c.Lab.Kill(t.Context(), first, syscall.SIGKILL))
+	c.Until(second, cloudStatus, cloudIP+" at "+second)
+	c.reaches(cloudIP, cloudIP+":81")
+
+	t.Log("the first node returns with its old term")
+	c.must(c.Lab.Start(t.Context(), first))
+	c.Until(first, cloudStatus, "the holder still responds")
+	c.must(c.Lab.Heal(first, second))
+	c.Until(first, cloudStatus, cloudIP+" at "+second)
+	mock.With(func(s *hcloud.State) {
+		if s.Changes != 1 {
+			t.Errorf("the address moved %d times, want once", s.Changes)
+		}
+	})
+}
