@@ -83,6 +83,11 @@ func derive(in *Input, now time.Time) *plan {
 		}
 		t := target{prefix: a.Prefix, ports: portsOf(a.Address, in.WebPorts), method: a.Method, active: a.Active}
 		p.link(in, &t, carriers[a.Prefix])
+		if a.Method == state.ByProvider {
+			if n := v.ProviderHolder(a.Prefix.Addr()); n != nil && !n.Self && forwards(n) {
+				t.holder = in.Hop(n, a.Prefix.Addr())
+			}
+		}
 		t.unsure = p.unsure(v, &a, carriers[a.Prefix], now)
 		p.targets = append(p.targets, t)
 	}

@@ -81,6 +81,7 @@ func (p *plan) table(v nft.Version, index func(dev string) int) nft.TableSpec {
 	conn := []nft.Kind{addr, nft.KindPort, addr, nft.KindPort}
 	out.Sets = []nft.Set{nft.SetOf("addrs", []nft.Kind{addr}, addrs, nft.Key(nil).Addr),
 		{Name: "seen", Key: []nft.Kind{addr}, Learned: 2 * state.MaxCarried},
+		{Name: "direct", Key: []nft.Kind{addr, addr}, Learned: maxUnclaimed},
 		{Name: "waiting", Key: conn, Learned: maxUnclaimed}, {Name: "waited", Key: conn, Learned: maxUnclaimed}}
 	out.Chains = []nft.Chain{
 		{Name: "pre", Type: "filter", Hook: "prerouting", Priority: -105},  // after the trust boundary, before translation
@@ -144,7 +145,7 @@ func (p *plan) entry(r *ruleset) {
 }
 
 func (r *ruleset) target(t *target, devices string) {
-	to, from := nft.MatchAddr{F: r.v.Daddr(), Prefix: t.prefix}, nft.MatchAddr{F: r.v.Saddr(), Prefix: t.prefix}
+	to := nft.MatchAddr{F: r.v.Daddr(), Prefix: t.prefix}
 	if !t.prefix.IsSingleIP() {
 		r.add("pre", to, nft.GoTo("unknown"))
 	}
@@ -166,9 +167,24 @@ func (r *ruleset) target(t *target, devices string) {
 		r.add("unclaimed", to, tcp, nft.Jump("wait"))
 	}
 	if t.method == state.ByProvider {
-		r.send("replies", t.holder, from, tcp, count)
-		// If it were tracked here, the client's segments would no longer be passed on.
-		r.add("relayed", fromNode(r.v, devices, from, nft.Notrack{})...)
+		r.relay(t, devices)
+	}
+}
+
+// relay adds the rules by which replies leave through the node that holds a provider's address.
+func (r *ruleset) relay(t *target, devices string) {
+	saddr, daddr := r.v.Saddr(), r.v.Daddr()
+	to, from := nft.MatchAddr{F: daddr, Prefix: t.prefix}, nft.MatchAddr{F: saddr, Prefix: t.prefix}
+	if !t.prefix.IsSingleIP() {
+		r.add("post", from, nft.GoTo("replies"))
+	}
+	// If the holder tracked a reply, it would no longer pass the client's segments on.
+	r.add("relayed", fromNode(r.v, devices, from, nft.Notrack{})...)
+	if t.holder.Via.IsValid() {
+		// A client that arrives here directly gets its replies so: somebody may have moved the address by hand.
+		r.add("relayed", fromNode(r.v, devices, to, nft.Accept)...)
+		r.add("relayed", to, tcp, nft.Note{Fields: []nft.Field{saddr, daddr}, Set: "direct", Seconds: seconds(seenTime)})
+		r.send("replies", t.holder, from, tcp, nft.NotIn("direct", daddr, saddr), nft.SetTTL{V: r.v, TTL: firstTTL})
 	}
 }
 

@@ -73,13 +73,15 @@ done
 	t.Logf("%s answered again %s after node2 knew that node1 is dead", addr, gap)
 	announcer(s, "node3", addr, "node2")
 	s.Eventually("the watch has said so", scenarioTimeout, func() error { return contains(watch.Output(), "no answer for") })
-	s.Say("Most of that time is what it takes to be sure of the death. The same pod answers:")
+	s.Say("Most of that time is what it takes to be sure of the death. Connections through node1 may be reset. " +
+		"New ones reach the same pod:")
 	s.Want(s.Show(watch), `^no answer for \d+ ms, then: `+first+` saw `)
 	watch.Stop()
 	s.Want(pc.Run("ip neigh show "+addr), `lladdr `+node2)
 	s.Want(s.Run("node3", "nodectl service show web"), `^address +`+addr+` announced by node2$`)
 
-	s.Say("It comes back, and the address with it. Nobody notices:")
+	s.Say("It comes back, and the address with it. No request fails, and node1 passes the segments of " +
+		"[open connections](../services.md#open-connections) on to node2:")
 	watch = pc.Start("sh watch.sh " + url)
 	s.Run(scenario.Machine, "nodectl lab heal node1")
 	s.Run(scenario.Machine, "nodectl lab start node1")
