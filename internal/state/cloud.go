@@ -147,6 +147,17 @@ func (r *ProviderRoute) admits(n *NodeView) bool {
 		!slices.ContainsFunc(r.Ingress, func(a netip.Addr) bool { return n.Web.Address(a) == nil || !n.Target(a).IsValid() })
 }
 
+// ProviderHolder returns the node that last took an address from a cloud provider, or nil. Only that node can send
+// from the address. During a move it is not yet the owner.
+func (v *View) ProviderHolder(a netip.Addr) *NodeView {
+	for _, r := range slices.Backward(v.claimedRoutes()) { // the longest prefix first
+		if r.Claim.Prefix.Contains(a) {
+			return v.NodeByID(r.Holder)
+		}
+	}
+	return nil
+}
+
 // routeOf returns the longest prefix with an external address, or nil.
 func routeOf(routes []ProviderRoute, a netip.Addr) (best *ProviderRoute) {
 	for i := range routes {

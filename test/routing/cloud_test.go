@@ -113,6 +113,7 @@ func (c *cloudLab) web(flags string) (backends []*scenario.Workload) {
 	}
 	c.Run("node1", "nodectl service add web --port 81 --select app=web "+flags)
 	c.Run("node1", "nodectl ingress add / web --public")
+	c.Run("node1", "nodectl trust add 203.0.113.0/24") // it stands for the private network too
 	return backends
 }
 
