@@ -5,15 +5,19 @@ import (
 	"net/http"
 	"syscall"
 	"testing"
+	"time"
 
 	"nodenet/internal/base/netns"
 	"nodenet/test/hcloud"
 )
 
-const cloudIP6 = "2001:db8:7::/64"
+const (
+	cloudIP6              = "2001:db8:7::/64"
+	cloudEcho, cloudEcho6 = "198.51.100.8", "2001:db8:7::8"
+)
 
 func cloudHetzner(c *cloudLab, nodeLines, providerLines string) *hcloud.Mock {
-	mock := hcloud.New(c.route, cloudIP, cloudIP6)
+	mock := hcloud.New(c.route, cloudIP, cloudIP6, cloudEcho)
 	server := &http.Server{Handler: mock}
 	c.must(netns.In("/run/netns/"+c.Lab.Name()+"-rtr", func() error {
 		l, err := net.Listen("tcp", cloudAPI)
@@ -27,11 +31,12 @@ func cloudHetzner(c *cloudLab, nodeLines, providerLines string) *hcloud.Mock {
 	return mock
 }
 
-// TestCloudHetznerDrain: floating IPs and a route leave a drained node, in spite of a rate limit and a conflict.
+// TestCloudHetznerDrain: floating IPs and a route leave a drained node, in spite of a rate limit and a conflict. Open
+// connections go on, although the router accepts their replies only from the new owner.
 func TestCloudHetznerDrain(t *testing.T) {
 	c := cloudUp(t, 3)
 	mock := cloudHetzner(c, "ingress_address "+cloudIP+" 2001:db8:7::1 192.0.2.80",
-		"addresses "+cloudIP+" "+cloudIP6+"\nnetworks pods")
+		"addresses "+cloudIP+" "+cloudIP6+" "+cloudEcho+"\nnetworks pods")
 	hosts := []string{cloudIP, cloudIP + ":81", "[2001:db8:7::1]", "[2001:db8:7::2]:81"}
 	for _, w := range c.web("--address " + cloudIP + " --address 2001:db8:7::2") {
 		hosts = append(hosts, w.Addr+":81")
@@ -42,15 +47,35 @@ func TestCloudHetznerDrain(t *testing.T) {
 	t.Log("unused addresses do not loop")
 	c.Reject(c.Fail("outside", "sh -c 'ping -c1 -W1 10.244.200.1 & ping -c1 -W1 2001:db8:7::99; wait $!'"), "(?i)exceeded")
 
-	first := c.owner(1, cloudIP)
+	const first = 1
+	c.Shell("node1", "for verb in drain ; do nodectl node $verb node2 & nodectl node $verb node3; wait $!; done")
+	c.Until("node1", cloudStatus, `cloud provider +ok +(\S+ at node1,? ?){4}$`)
+	m := &movingLab{Scenario: c.Scenario, nodes: []string{"node1", "node2", "node3"},
+		outside: c.Existing(c.Lab.Name() + "-out")}
+	for i := 2; i <= 3; i++ {
+		m.serve(c.Workload(i, "echo"+cloudNode(i), "--label app=echo"))
+	}
+	c.Run("node1", "nodectl service add echo --port 80:8080 --select app=echo --address "+cloudEcho+" --address "+cloudEcho6)
+	c.Until("node1", "nodectl service ls", `^echo\.default .* (2/2|4/4)`)
+	conns := m.hold(10, cloudEcho, cloudEcho6)
+
 	mock.With(func(s *hcloud.State) { s.Remaining, s.Conflicts = 0, 1 })
 	drain := c.Background("node1", "nodectl node drain "+cloudNode(first))
 	const waiting = cloudIP + ` waiting for (node\d)`
 	next := c.Match(c.Until("node1", cloudStatus, waiting), waiting)
 	c.Until(next, cloudStatus, "rate limit")
 	c.reaches(cloudIP + ":81")
-	mock.With(func(s *hcloud.State) { s.Remaining = 3600 })
-	<-drain.Done()
+	m.kept("while the provider refuses", conns)
+	m.kept("during the move", conns, func() {
+		mock.With(func(s *hcloud.State) { s.Remaining = 3600 })
+		c.Until("node1", cloudStatus, cloudEcho+" at node[23]", cloudIP6+" at node[23]")
+	})
+	conns.close()
+	select {
+	case <-drain.Done():
+	case <-time.After(time.Minute):
+		t.Fatal("the drain does not end: " + drain.Output())
+	}
 	c.Want(drain.Output(), "moves to "+next, "idle")
 	mock.With(func(s *hcloud.State) {
 		for target, holder := range s.Holders {
