@@ -240,7 +240,9 @@ bench-restart: go ## a simulated power cut of FIG_NODES nodes, with loss and CPU
 bench-ui: go ## the web page with 1000 nodes and 10 000 services, in Chromium
 	go test -count=1 -v ./daemon/ui -run '^TestFigures$$' -figures
 
-bench-lb: root build deps ## the figures of services, as root: in about three minutes
+bench-lb: root build deps ## the figures of services, as root: in about ten minutes
+	@./.ci/releases
+	@$(E2E) NODENET_E2E=1 NODENET_FIGURES=1 go test -count=1 ./test/routing -run '^TestFigures$$' -v | grep -v '^ *--- PASS\|^=== '
 	@./.ci/deps-bench haproxy:haproxy nginx:nginx+libnginx-mod-stream || echo 'haproxy and nginx cannot be installed: left out' >&2
 	@mkdir -p bin; go test -count=1 -timeout 15m ./test/bench/lb -run '^TestFigures$$' -figures -v >bin/figures-lb.log 2>&1; status=$$?; \
 	  grep -v '^ *--- PASS\|^=== \|took' bin/figures-lb.log; exit $$status

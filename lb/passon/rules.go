@@ -111,7 +111,7 @@ func (p *plan) entry(r *ruleset) {
 	v := r.v
 	r.add("pre", nft.MatchState{States: nft.Established | nft.Related | nft.Untracked}, nft.Accept)
 	r.add("pre", nft.In("addrs", v.Daddr()), nft.GoTo("unknown"))
-	r.add("post", nft.In("addrs", v.Saddr()), nft.GoTo("replies"))
+	r.add("post", tcp, nft.MatchSyn{}, nft.In("addrs", v.Saddr()), nft.GoTo("replies"))
 	r.add("replies", nft.MatchState{States: nft.Untracked}, nft.Accept)
 	for _, local := range p.inside {
 		if nft.VersionOf(local.Addr()) == v {
@@ -175,12 +175,10 @@ func (r *ruleset) target(t *target, devices string) {
 func (r *ruleset) relay(t *target, devices string) {
 	saddr, daddr := r.v.Saddr(), r.v.Daddr()
 	to, from := nft.MatchAddr{F: daddr, Prefix: t.prefix}, nft.MatchAddr{F: saddr, Prefix: t.prefix}
-	if !t.prefix.IsSingleIP() {
-		r.add("post", from, nft.GoTo("replies"))
-	}
 	// If the holder tracked a reply, it would no longer pass the client's segments on.
 	r.add("relayed", fromNode(r.v, devices, from, nft.Notrack{})...)
 	if t.holder.Via.IsValid() {
+		r.add("post", from, nft.GoTo("replies"))
 		// A client that arrives here directly gets its replies so: somebody may have moved the address by hand.
 		r.add("relayed", fromNode(r.v, devices, to, nft.Accept)...)
 		r.add("relayed", to, tcp, nft.Note{Fields: []nft.Field{saddr, daddr}, Set: "direct", Seconds: seconds(seenTime)})

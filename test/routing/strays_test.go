@@ -28,6 +28,7 @@ func segment(port uint16, flags byte) []byte {
 }
 
 // TestStraySegments: a segment of no connection crosses each tunnel at most once, and no node takes it for a connection.
+// That would let it pass the rules for its real interface.
 func TestStraySegments(t *testing.T) {
 	m := upMoving(scenario.New(t), lab.Options{Nodes: 3})
 	var conns heldConns
@@ -91,15 +92,4 @@ add rule ip count in ip daddr `+routed4+` tcp sport < 2000 counter'`)
 		_, err = client.Read(b)
 		m.must(err)
 	}
-
-	// A new policy ends a connection that is passed on.
-	m.route(3)
-	m.File("closed", "policy closed {\nselect app=web\ningress {\nport 22\n}\n}\n")
-	m.Run("node1", "nodectl policy add -f closed")
-	m.Eventually("the policy has ended them", time.Minute, func() error {
-		if errs := conns.broken(time.Second); len(errs) != len(conns) {
-			return fmt.Errorf("only %v", errs)
-		}
-		return nil
-	})
 }

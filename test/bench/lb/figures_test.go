@@ -96,6 +96,7 @@ func TestFigures(t *testing.T) {
 		name string
 		fn   func(*testing.T, *figureTable)
 	}{
+		{"external", figExternal},
 		{"updates", figUpdates}, {"others", figOthers}, {"traffic", figTraffic},
 		{"kept", figKept}, {"guard", figGuard},
 	} {
