@@ -107,11 +107,12 @@ func (h *hosts) deploy() {
 	h.on(1, fmt.Sprintf(`add() {
 			nodectl service add to-$1 --select app=$1 --vip $2 --address %[2]s --announce \
 				--port "tcp $3:%[1]d nodeport $3" --port "udp $3:%[1]d/udp nodeport $3"
+			nodectl service add routed-$1 --select app=$1 --address $4 --port %[1]d
 		}
-		add near %[3]s %[4]d; add far %[5]s %[6]d
+		add near %[3]s %[4]d %[9]s; add far %[5]s %[6]d %[10]s
 		for proto in tcp udp; do nodectl publish add %[7]d/$proto %[8]s:%[1]d; done
 		nodectl ingress add /near to-near; nodectl ingress add /far to-far`,
-		port, external, nearVIP, nearPort, farVIP, farPort, published, h.near.Addr))
+		port, external, nearVIP, nearPort, farVIP, farPort, published, h.near.Addr, nearRouted, farRouted))
 }
 
 // shell returns the command that runs a script on a node, with $CARD, $ADDR and $NODENET_INDEX.

@@ -29,6 +29,8 @@ const (
 	// external belongs to both services. Whichever node announces it has one backend near and one far.
 	external = "192.168.1.201"
 
+	nearRouted, farRouted = "198.18.0.1", "198.18.0.2"
+
 	answerLimit = 2 * time.Second
 )
 
@@ -57,6 +59,7 @@ func (h *hosts) ways() (out []way) {
 	}
 	both("outside to external address, node1's backend", world, at(external, nearPort), "near")
 	both("outside to external address, node2's backend", world, at(external, farPort), "far")
+	out = append(out, h.moving(nearRouted, "near"), h.moving(farRouted, "far"))
 	for _, entry := range h.entries {
 		both("outside to node port, near, at "+entry, world, at(entry, nearPort), "near")
 		both("outside to node port, far, at "+entry, world, at(entry, farPort), "far")
@@ -129,7 +132,23 @@ func converse(name, from, proto, to string, talk func(net.Conn) error) way {
 
 // tcp is a web request with full-size packets in both directions, which the named server must answer.
 func tcp(name, from, to, server string) way {
-	return converse(name, from, "tcp", to, func(c net.Conn) error {
+	return converse(name, from, "tcp", to, post(to, server))
+}
+
+// moving is tcp to a routed address. The router changes from node1 to node2 after the handshake.
+func (h *hosts) moving(addr, server string) way {
+	route := func(via string) error {
+		_, err := h.Lab.Exec(h.t.Context(), "router", "ip", "route", "replace", addr, "via", via)
+		return err
+	}
+	w := converse("outside to a moving address, "+server, h.netns("outside"), "tcp", at(addr, port), func(c net.Conn) error {
+		return errors.Join(route("192.168.1.12"), post(addr, server)(c))
+	})
+	return way{w.name, func() error { return errors.Join(route("192.168.1.11"), w.try()) }}
+}
+
+func post(to, server string) func(net.Conn) error {
+	return func(c net.Conn) error {
 		payload := strings.Repeat("x", 16<<10)
 		req, err := http.NewRequest(http.MethodPost, "http://"+to+"/"+server, strings.NewReader(payload))
 		if err != nil {
@@ -147,7 +166,7 @@ func tcp(name, from, to, server string) way {
 			err = fmt.Errorf("%s: %.60q", resp.Status, got)
 		}
 		return err
-	})
+	}
 }
 
 // udp sends several datagrams from one socket: the later ones belong to a known connection, and take other rules.
