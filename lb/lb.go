@@ -71,7 +71,7 @@ type Options struct {
 	Host func() (hostfw.Host, error)
 	// Admits judges each IPv6 client of a port that is relayed to an IPv4 target. Nil: none passes.
 	Admits loopback.Admits
-	// Replacing is called before whole tables are programmed, as after a flush. Nil: it is not called.
+	// Replacing is called before and after whole tables are programmed, as after a flush. Nil: it is not called.
 	Replacing func()
 	// SlowPath makes every packet pass all chains: there is no table nodenet-flows and no flow cache.
 	SlowPath bool
@@ -418,6 +418,7 @@ func (b *LB) apply(want *desired) error {
 func (b *LB) transact(before uint32, ops nft.Ops) error {
 	if len(ops.Replace) > 0 && b.opt.Replacing != nil {
 		b.opt.Replacing()
+		defer b.opt.Replacing()
 	}
 	if b.told = ops.Count() < manyOps || !b.watch.Leave(); b.told {
 		return b.opt.Kernel.Apply(ops)

@@ -30,7 +30,7 @@ func (k *kernel) apply(v nft.Version, want *nft.TableSpec) (err error) {
 	case len(want.Chains) == 0 && (present || have != nil):
 		err = k.conn.Apply(nft.Ops{Delete: []nft.TableSpec{*want}})
 	case len(want.Chains) == 0:
-	case !present || k.update(want) != nil:
+	case !present || have == nil || len(have.Chains) != len(want.Chains) || k.update(have, want) != nil:
 		err = k.conn.Apply(nft.Ops{Replace: []nft.TableSpec{*want}})
 	}
 	k.have[v] = want
@@ -40,14 +40,9 @@ func (k *kernel) apply(v nft.Version, want *nft.TableSpec) (err error) {
 	return err
 }
 
-// update changes a table in place. While a whole table is replaced, a packet can miss both versions of a base chain,
-// and its connection would be reset.
-func (k *kernel) update(want *nft.TableSpec) error {
-	addrs := *want.Set("addrs")
-	have, err := k.conn.Elements(want.Family, tableName, &addrs)
-	if err != nil {
-		return err
-	}
+// update changes a table in place, which keeps what its rules have added to sets.
+func (k *kernel) update(was, want *nft.TableSpec) error {
+	addrs, have := *want.Set("addrs"), was.Set("addrs").Elems
 	without := func(a, b []nft.Elem) []nft.Elem {
 		return slices.DeleteFunc(slices.Clone(a), func(e nft.Elem) bool { return slices.Contains(b, e) })
 	}
@@ -55,10 +50,6 @@ func (k *kernel) update(want *nft.TableSpec) error {
 		Del: without(have, addrs.Elems), Add: without(addrs.Elems, have)}}}
 	for _, c := range want.Chains {
 		ops.Chains = append(ops.Chains, nft.ChainOp{Family: want.Family, Table: tableName, Chain: c, Flush: true})
-	}
-	if want.Chains[len(want.Chains)-1].Name != "relayed" && k.conn.HasRules(want.Family, tableName, "relayed") {
-		ops.Chains = append(ops.Chains,
-			nft.ChainOp{Family: want.Family, Table: tableName, Chain: nft.Chain{Name: "relayed"}, Flush: true})
 	}
 	return k.conn.Apply(ops)
 }

@@ -119,11 +119,12 @@ func (r *Rules) apply() (complete bool) {
 	return complete
 }
 
-// Restore programs the rules again if another program has flushed them. They must return before those of the load
-// balancer, which would take the connections of other nodes for its own.
+// Restore creates the tables anew. Without them, the load balancer would take the connections of other nodes for its
+// own. So they must exist before its table, and yet be younger: `nft flush ruleset` unhooks the oldest table first.
 func (r *Rules) Restore() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	clear(r.kernel.have[:])
 	if r.plan != nil {
 		r.apply()
 	}

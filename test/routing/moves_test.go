@@ -45,7 +45,7 @@ func TestNextHopsChange(t *testing.T) {
 	}, m.settle)
 	m.kept("its firewall is flushed", conns, func() {
 		m.Run("node2", "nft flush ruleset")
-		m.Until("node2", "nft list tables", "ip nodenet-passon", "inet nodenet$")
+		m.Until("node2", "nft list tables", "(?s)inet nodenet$.*ip nodenet-passon") // see passon.Rules.Restore
 	})
 
 	// Connections through a dead node are reset, and the others go on.
