@@ -62,6 +62,8 @@ func (c *cloudAWS) restrict() {
 	out := c.call("iam", "CreateAccessKey&UserName=nodenet")
 	c.key, c.secret = c.field(out, "AccessKeyId"), c.field(out, "SecretAccessKey")
 	c.Run("router", cloudCurl+"-f -H Content-Type:text/plain -d 0 http://"+cloudAPI+"/moto-api/reset-auth")
+	c.Want(c.Run("router", cloudCurl+"-u "+c.key+":wrong --aws-sigv4 aws:amz:us-east-1:ec2 "+
+		"-d Version=2016-11-15&Action=DescribeAddresses -m 60 http://"+cloudAPI+"/"), "AuthFailure")
 }
 
 // follow makes the router do what moto's state says, and returns the nodes with the address and the route.

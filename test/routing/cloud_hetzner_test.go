@@ -47,8 +47,9 @@ func TestCloudHetznerDrain(t *testing.T) {
 	t.Log("unused addresses do not loop")
 	c.Reject(c.Fail("outside", "sh -c 'ping -c1 -W1 10.244.200.1 & ping -c1 -W1 2001:db8:7::99; wait $!'"), "(?i)exceeded")
 
+	t.Log("all goes to node1, and does not move back")
 	const first = 1
-	c.Shell("node1", "for verb in drain ; do nodectl node $verb node2 & nodectl node $verb node3; wait $!; done")
+	c.Shell("node1", "for f in '' --undo; do nodectl node drain $f node2 & nodectl node drain $f node3; wait $!; done")
 	c.Until("node1", cloudStatus, `cloud provider +ok +(\S+ at node1,? ?){4}$`)
 	m := &movingLab{Scenario: c.Scenario, nodes: []string{"node1", "node2", "node3"},
 		outside: c.Existing(c.Lab.Name() + "-out")}
