@@ -45,7 +45,10 @@ func TestCloudHetznerDrain(t *testing.T) {
 	c.Until("node2", "nodectl status", cloudIP+" routed by the cloud provider to node", "192.0.2.80 by static routes")
 
 	t.Log("unused addresses do not loop")
-	c.Reject(c.Fail("outside", "sh -c 'ping -c1 -W1 10.244.200.1 & ping -c1 -W1 2001:db8:7::99; wait $!'"), "(?i)exceeded")
+	c.Shell("router", `nft add rule inet cloud sources ip daddr 10.244.200.1 counter
+		nft add rule inet cloud sources ip6 daddr 2001:db8:7::99 counter`)
+	c.Fail("outside", "sh -c 'ping -c1 -W1 10.244.200.1 & ping -c1 -W1 2001:db8:7::99; wait $!'")
+	c.Want(c.Run("router", "nft list chain inet cloud sources"), "200.1 counter packets 0 ", "::99 counter packets 0 ")
 
 	t.Log("all goes to node1, and does not move back")
 	const first = 1
