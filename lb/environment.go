@@ -289,7 +289,7 @@ func (env *environment) base(rev uint64) Table {
 			continue
 		}
 		t.Bridges = append(t.Bridges, Bridge{Name: b.Name, Prefix: b.Prefix.Masked(), Prefix6: b.Prefix6.Masked(),
-			Others: b.Others, Internal: b.Internal})
+			Others: b.Others, Internal: b.Internal, MasqueradeExcept: b.MasqueradeExcept})
 		t.Links = append(t.Links, b.Name)
 		if b.Served != "" {
 			t.served = append(t.served, b.Served)

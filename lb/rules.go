@@ -96,8 +96,7 @@ func (t *Table) chains() []nft.Chain {
 		if v == nft.V6 {
 			post = append(post, nft.Rule{nft.MatchIPv6{}, nft.MatchDNAT{}, nft.Jump("translated6")})
 		}
-		post = append(post, nft.Rule{nft.In(v.Name("masq"), v.Saddr()), nft.NotIn(v.Name("cluster"), v.Daddr()),
-			nft.NotIn("links", nft.Oif), nft.Masquerade{}})
+		post = append(post, masquerade(v))
 	}
 	post = slices.Concat(post, t.gate.toGates(nft.Masquerade{}), t.maskedDevices())
 	var raw []nft.Chain

@@ -67,7 +67,7 @@ func (t *Table) addrSets(v nft.Version) []nft.Set {
 		{Name: v.Name("aff"), Key: append([]nft.Kind{addr}, targetKinds(v)...), Val: []nft.Kind{nft.KindClass},
 			Learned: maxLearned},
 		intervals(v, "masq", t.Masquerade), intervals(v, "cluster", t.Cluster), intervals(v, "local", t.Local),
-		intervals(v, "shared", t.Shared), intervals(v, "blind", t.blind), inside,
+		intervals(v, "shared", t.Shared), intervals(v, "blind", t.blind), inside, t.masqueradeExceptions(v),
 	}
 }
 

@@ -90,6 +90,8 @@ type BridgeInfo struct {
 	Own        []netip.Prefix   // the part of both that is on this node
 	Masquerade bool
 	Internal   bool
+	// MasqueradeExcept are the destinations to which Masquerade does not apply.
+	MasqueradeExcept []netip.Prefix
 	// Served is the port by which clients of other nodes' DHCP servers are on the bridge;
 	// empty: this node has none, or the others do not.
 	Served string
@@ -192,6 +194,8 @@ type Bridge struct {
 	Prefix, Prefix6 netip.Prefix
 	Others          []netip.Prefix // see BridgeInfo
 	Internal        bool
+
+	MasqueradeExcept []netip.Prefix
 }
 
 func (b *Bridge) prefix(v nft.Version) netip.Prefix {

@@ -89,6 +89,8 @@ type Network struct {
 	DNSAddress6 netip.Addr `json:"dnsAddress6,omitzero" cbor:"96,keyasint,omitempty"`
 	// Guest marks a LAN whose machines get DHCP and DNS, but no trust and no names of other networks.
 	Guest bool `json:"guest,omitempty" cbor:"97,keyasint,omitempty"`
+	// MasqueradeExcept are the destinations, of either IP version, that see the workloads' own addresses despite Masquerade.
+	MasqueradeExcept []netip.Prefix `json:"masqueradeExcept,omitempty" cbor:"120,keyasint,omitempty"`
 	// Reserved are the Nodefile's reservations, which are records of their own.
 	Reserved []Reservation `json:"reserved,omitempty" cbor:"-"`
 }
@@ -185,8 +187,7 @@ var NetworkSettings = []Setting[Network]{
 		func(n *Network) *[]netip.Addr { return &n.Remotes }, word.Addr),
 	One("mtu", "BYTES", "largest packet (default: what the underlay leaves)", func(n *Network) *int { return &n.MTU },
 		word.IntIn(576, 65535)),
-	Flag("masquerade", "give what leaves the cluster the node's address",
-		func(n *Network) *bool { return &n.Masquerade }),
+	masqueradeSetting,
 	Flag("internal", "no traffic with the outside", func(n *Network) *bool { return &n.Internal }),
 	Each("peer", "NETWORK...", "networks that it exchanges traffic with",
 		func(n *Network) *[]string { return &n.Peers }, peerName),
@@ -281,9 +282,7 @@ func (n *Network) Faults() []Fault {
 	n.checkVLANs(&f)
 	n.checkDHCP(&f)
 	f.punycode("dhcp", n.Domain)
-	if n.Internal && n.Masquerade {
-		f.add("masquerade", "masquerade contradicts internal, keep one of them")
-	}
+	n.checkMasquerade(&f)
 	if n.Internal && len(n.Peers) > 0 {
 		f.add("peer", "peer contradicts internal, keep one of them")
 	}

@@ -30,6 +30,9 @@ type Setting[T any] struct {
 	Typos func(args []string) error
 	// Block are the settings in the directive's own braces; nil: it has none.
 	Block []Setting[T]
+	// Clause describes the optional arguments of a switch, which begin with the clause's name; nil: none. The switch's
+	// flag takes no value, and the clause has a flag of its own: --masquerade-except.
+	Clause *Setting[T]
 	// Secret is the part that output hides; nil: none. WithSecret sets it.
 	Secret *Secret[T]
 }

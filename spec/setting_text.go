@@ -34,7 +34,10 @@ func Labels[T any](prefix string, settings []Setting[T]) iter.Seq2[string, *Sett
 // Nodefile does. A setting without arguments is "true" or "false".
 func (s *Setting[T]) SetText(t *T, text string) error {
 	least, most := s.Arity()
-	if most == 0 {
+	if s.Clause != nil && strings.HasPrefix(text, s.Clause.Name) {
+		return s.Set(t, strings.Fields(strings.ReplaceAll(text, ",", " ")))
+	}
+	if most == 0 || s.Clause != nil {
 		if on, err := strconv.ParseBool(text); err != nil || !on {
 			return err
 		}
@@ -109,7 +112,7 @@ func PrintLabels[T any](t *T, prefix string, settings []Setting[T]) map[string]s
 }
 
 func (s *Setting[T]) textOf(args []string) string {
-	if s.Args == "" {
+	if s.Args == "" || s.Clause != nil && len(args) == 0 {
 		return "true"
 	}
 	words := make([]string, len(args))

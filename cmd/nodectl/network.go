@@ -89,11 +89,8 @@ func networksTable(w io.Writer, list []spec.Network) {
 		n := &list[i]
 		var settings []string
 		for _, d := range spec.Print(n, spec.NetworkSettings) {
-			if slices.Contains([]string{"masquerade", "internal", "dhcp"}, d.Name) {
-				settings = append(settings, d.Name)
-			}
-			if slices.Contains([]string{"vlan", "trunk"}, d.Name) {
-				settings = append(settings, d.Name+" "+strings.Join(d.Args, " "))
+			if slices.Contains([]string{"masquerade", "internal", "dhcp", "vlan", "trunk"}, d.Name) {
+				settings = append(append(settings, d.Name), d.Args...)
 			}
 		}
 		bridge := n.BridgeName()

@@ -36,7 +36,10 @@ func settingFlags[T any](f *pflag.FlagSet, settings []spec.Setting[T], prefix st
 		name := prefix + s.Flag()
 		v := &settingFlag{args: s.Args, hide: s.HideText}
 		f.Var(v, name, s.Help)
-		if s.Args == "" {
+		if s.Clause != nil {
+			v.args, read = "", append(read, clauseFlag(f, s, name))
+		}
+		if v.args == "" {
 			f.Lookup(name).NoOptDefVal = "true"
 		}
 		inner := settingFlags(f, s.Block, name+"-")
@@ -65,6 +68,17 @@ func settingFlags[T any](f *pflag.FlagSet, settings []spec.Setting[T], prefix st
 			}
 		}
 		return nil
+	}
+}
+
+// clauseFlag makes the flag of a switch's clause, which also turns the switch on.
+func clauseFlag[T any](f *pflag.FlagSet, s *spec.Setting[T], name string) func(*T) error {
+	read := settingFlags(f, []spec.Setting[T]{*s.Clause}, name+"-")
+	return func(t *T) error {
+		if err := read(t); err != nil || !f.Changed(name+"-"+s.Clause.Flag()) {
+			return err
+		}
+		return s.Set(t, nil)
 	}
 }
 

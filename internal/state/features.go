@@ -76,6 +76,7 @@ func features() []Feature {
 		NewFeature("dhcp-options", "`option`, `class` or `boot` of DHCP", func(n *ClusterNetwork) bool {
 			return len(n.Options)+len(n.Classes)+len(n.Boot) > 0
 		}),
+		NewFeature("masquerade-except", "`masquerade except`", func(n *ClusterNetwork) bool { return len(n.MasqueradeExcept) > 0 }),
 		NewFeature("dhcp-relay", "`relay` of DHCP", func(n *ClusterNetwork) bool { return len(n.Relays) > 0 }),
 		NewFeature("dhcp-dns-address", "`dns_address` of DHCP", func(n *ClusterNetwork) bool { return n.DNSAddress.IsValid() }),
 		NewFeature("dhcp-dns-address6", "an IPv6 `dns_address` of DHCP", func(n *ClusterNetwork) bool {

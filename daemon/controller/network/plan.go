@@ -80,7 +80,7 @@ func adjusted(old, n spec.Network) spec.Network {
 		return old
 	}
 	n.Complete()
-	old.Masquerade, old.Internal, old.Peers = n.Masquerade, n.Internal, n.Peers
+	old.Masquerade, old.MasqueradeExcept, old.Internal, old.Peers = n.Masquerade, n.MasqueradeExcept, n.Internal, n.Peers
 	old.Exclude, old.Trusted, old.NoSearch = n.Exclude, n.Trusted, n.NoSearch
 	old.DHCP, old.LeaseTime, old.Namespace = n.DHCP, n.LeaseTime, n.Namespace
 	old.DNS, old.NTP, old.Domain, old.LocalDomain = n.DNS, n.NTP, n.Domain, n.LocalDomain

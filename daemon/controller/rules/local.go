@@ -87,7 +87,7 @@ func (r *Rules) Local(v *state.View, h Host) lb.Local {
 		}
 		name := nw.Device()
 		b := lb.BridgeInfo{Network: nw.Name, Name: name, MAC: macs[name], Prefix: nw.Prefix, Prefix6: nw.Prefix6,
-			Others: nw.Others, Masquerade: nw.Masquerade, Internal: nw.Internal}
+			Others: nw.Others, Masquerade: nw.Masquerade, MasqueradeExcept: nw.MasqueradeExcept, Internal: nw.Internal}
 		if b.Prefix.Addr().Is6() { // IPv6 alone
 			b.Prefix, b.Prefix6 = b.Prefix6, b.Prefix
 		}

@@ -15,6 +15,7 @@ import (
 	"nodenet/api"
 	"nodenet/daemon/controller/policy"
 	"nodenet/internal/state"
+	"nodenet/spec"
 	"nodenet/spec/word"
 )
 
@@ -302,6 +303,11 @@ func (in *inquiry) conclude(tried, target netip.AddrPort, stops []stop, seen tra
 		!in.v.Network(e.Network).OnLAN():
 		last.Detail += "; the packets leave with the client's own address"
 		last.Fix = "add masquerade to network " + e.Network + ", or give the target a route to it"
+	case e != nil && isSilence(seen.result) && in.v.Network(e.Network) != nil &&
+		spec.Within(target.Addr(), in.v.Network(e.Network).MasqueradeExcept):
+		last.Detail += "; the packets leave with the client's own address, by `masquerade except` of network " + e.Network
+		last.Fix = "give the target a route to the client's node; if the route leads to another node, also run " +
+			"`nodectl trust add " + target.Addr().String() + "`"
 	default:
 		last.Detail += "; the packets leave the cluster"
 		last.Fix = "see whether " + target.String() + " runs and listens, and at the firewalls before it"
