@@ -81,7 +81,10 @@ func (v *View) float(x *ExternalAddr, f *FloatingIP) {
 // route fills in the nodes of an address that routers send to the cluster. An address of a LAN may belong to a
 // machine there, so BGP never announces it.
 func (v *View) route(x *ExternalAddr) {
-	onLAN := slices.ContainsFunc(v.Nodes, func(n NodeView) bool { return n.LANOf(x.Addr).IsValid() })
+	onLAN := false
+	for i := range v.Nodes {
+		onLAN = onLAN || v.Nodes[i].LANOf(x.Addr).IsValid()
+	}
 	serves := func(n *NodeView) bool {
 		return n.Refused == "" && (x.Role == RoleService || n.Web.Address(x.Addr) != nil)
 	}
@@ -93,37 +96,10 @@ func (v *View) route(x *ExternalAddr) {
 		x.Method, x.Candidates = ByStatic, v.Ranked(x.Addr.String(), serves)
 		return
 	}
-	able := x.Candidates
-	if x.Role == RoleService {
-		local, all := localBackends(x.Services)
-		able = slices.DeleteFunc(slices.Clone(able), func(n *NodeView) bool { return all && local[n.ID] == 0 })
-		if !slices.ContainsFunc(x.Services, hasBackend) || cutOff(v, x.Services, nil) {
-			able = nil
-		}
+	e := v.electionFor(x)
+	if x.Nodes = e.winners(x.Candidates); len(x.Nodes) == 0 {
+		x.Why = cmp.Or(e.why, "no live node with `bgp` can serve it")
 	}
-	if x.Nodes = nextHops(able, x.Addr, x.Role); len(x.Nodes) == 0 {
-		x.Why = "no live node with `bgp` reaches a ready backend"
-	}
-}
-
-func hasBackend(s *ServiceView) bool {
-	return slices.ContainsFunc(s.Backends, func(b BackendOf) bool { return b.Ready || b.Draining })
-}
-
-// nextHops picks the nodes that announce an address. Those without a session, unfit and drained ones count only if
-// there is no better one.
-func nextHops(ranked []*NodeView, a netip.Addr, role Role) (ids []NodeID) {
-	able := slices.DeleteFunc(slices.Clone(ranked), func(n *NodeView) bool { return n.Left || !n.Responds() })
-	down := func(n *NodeView) bool { return !n.Speaker.Up(a) }
-	unfit := func(n *NodeView) bool { return n.Unfit&role != 0 || role == RoleIngress && n.Web.Down }
-	compare := func(a, b *NodeView) int { return cmp.Or(lastIf(down, a, b), lastIf(unfit, a, b), DrainedLast(a, b)) }
-	slices.SortStableFunc(able, compare)
-	for _, n := range able[:min(len(able), MaxNextHops)] {
-		if compare(able[0], n) == 0 {
-			ids = append(ids, n.ID)
-		}
-	}
-	return ids
 }
 
 // AttractionKind is what a prefix is for.
@@ -182,9 +158,10 @@ func (v *View) speakerPrefixes(n *NodeView) (out []Attraction) {
 		}
 	}
 	for _, p := range []netip.Prefix{n.ServiceRange, n.ServiceRange6} {
-		if n.Speaker.Services {
+		if n.Speaker.Services && p.IsValid() {
+			e := hopElection{addr: p.Addr(), role: RoleService}
 			out = append(out, Attraction{Prefix: p, Kind: AttractsServices, Method: ByBGP,
-				Nodes: nextHops(v.rangeSpeakers(p), p.Addr(), RoleService)})
+				Nodes: e.winners(v.rangeSpeakers(p))})
 		}
 	}
 	return out

@@ -41,17 +41,32 @@ func (v *View) Chosen(task string, may func(*NodeView) bool) NodeID {
 // Ranked returns the nodes that may do a task in the order in which they are
 // chosen: the second is the one that Chosen returns without the first.
 func (v *View) Ranked(task string, may func(*NodeView) bool) []*NodeView {
-	var list []*NodeView
+	type rank struct {
+		node       int
+		preference uint64
+	}
+	var ranks []rank
 	for i := range v.Nodes {
 		if n := &v.Nodes[i]; may(n) {
+			ranks = append(ranks, rank{i, preference(task, n.ID)})
+		}
+	}
+	slices.SortFunc(ranks, func(a, b rank) int {
+		if a.preference != b.preference {
+			return cmp.Compare(b.preference, a.preference)
+		}
+		return cmp.Compare(v.Nodes[a.node].ID, v.Nodes[b.node].ID)
+	})
+	var list, drained []*NodeView
+	for _, r := range ranks {
+		if n := &v.Nodes[r.node]; n.Drained() {
+			drained = append(drained, n)
+		} else {
 			list = append(list, n)
 		}
 	}
-	slices.SortFunc(list, func(a, b *NodeView) int {
-		return cmp.Or(DrainedLast(a, b), cmp.Compare(preference(task, b.ID), preference(task, a.ID)),
-			cmp.Compare(a.ID, b.ID))
-	})
-	return list
+	slices.SortStableFunc(drained, DrainedLast)
+	return append(list, drained...)
 }
 
 // preference is the hash of a node and a task (rendezvous hashing).

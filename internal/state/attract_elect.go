@@ -1,0 +1,171 @@
+package state
+
+import (
+	"net/netip"
+
+	"nodenet/spec"
+)
+
+// hopElection picks the nodes that announce a prefix by BGP. Versions mix, so a change here needs a Feature.
+type hopElection struct {
+	addr netip.Addr
+	role Role
+	// ready and usable count, by node, the services with `outside local` that have such a backend there. Usable ones
+	// include those that are stopping or draining.
+	ready, usable map[NodeID]int
+	onlyLocal     bool   // all services have `outside local`
+	why           string // why no node may announce it; empty: some may
+}
+
+// electionFor returns the election for an external address. Only backends of its IP version count.
+func (v *View) electionFor(x *ExternalAddr) *hopElection {
+	e := &hopElection{addr: x.Addr, role: x.Role}
+	if x.Role != RoleService {
+		if x.Role == RoleIngress && v.ingressCutOff() {
+			e.why = "this node reaches less than half of the cluster, and no backend of the ingress"
+		}
+		return e
+	}
+	e.ready, e.usable, e.onlyLocal = map[NodeID]int{}, map[NodeID]int{}, true
+	e.why = "no backend of its IP version is ready"
+	for _, s := range x.Services {
+		isReady := map[NodeID]bool{}
+		for i := range s.Backends {
+			if b := &s.Backends[i]; (b.Ready || b.Draining) && b.Addr.Is4() == x.Addr.Is4() {
+				id := v.nodeOfBackend(b)
+				e.why, isReady[id] = "", isReady[id] || b.Ready
+			}
+		}
+		if s.Outside != spec.PolicyLocal {
+			e.onlyLocal = false
+			continue
+		}
+		for id, ready := range isReady {
+			e.usable[id]++
+			if ready {
+				e.ready[id]++
+			}
+		}
+	}
+	if cutOff(v, x.Services, nil) {
+		e.why = "this node reaches no ready backend"
+	}
+	return e
+}
+
+// nodeOfBackend returns the node whose balancer takes a backend for a local one; empty: none does.
+func (v *View) nodeOfBackend(b *BackendOf) NodeID {
+	if b.Node == "" {
+		if e := v.WorkloadAt(b.Addr); e != nil {
+			return e.Owner
+		}
+	}
+	return b.Node
+}
+
+// ingressCutOff reports whether this node is in a minority, and could only respond with errors. Its BGP session may
+// well be up.
+func (v *View) ingressCutOff() bool {
+	if 2*v.liveNodes() >= len(v.Nodes) {
+		return false
+	}
+	var services []*ServiceView
+	for _, r := range v.Ingress {
+		if s := v.Service(spec.KeyOf(r.Service)); s != nil {
+			services = append(services, s)
+		}
+	}
+	return cutOff(v, services, []Candidate{{State: Dead}})
+}
+
+// barred returns why a node cannot announce the prefix at all; empty: it can.
+func (e *hopElection) barred(n *NodeView) string {
+	switch {
+	case n.Left || !n.Responds():
+		return "the node is down"
+	case e.why == "" && e.onlyLocal && e.usable[n.ID] == 0:
+		return noLocalBackend
+	}
+	return e.why
+}
+
+const (
+	noLocalBackend = "`outside local`, and the node has no ready backend"
+	nodeDrained    = "the node is drained"
+	nodeUnfit      = "a part of the node is failing: see `nodectl status`"
+)
+
+func unfitFor(n *NodeView, role Role) bool {
+	return n.Unfit&role != 0 || role == RoleIngress && n.Web != nil && n.Web.Down
+}
+
+// compare orders the better node first, and names the fault of the other.
+func (e *hopElection) compare(a, b *NodeView) (order int, fault string) {
+	for _, c := range [...]struct {
+		order int
+		fault string
+	}{
+		{lastIf(func(n *NodeView) bool { return !n.Speaker.Up(e.addr) }, a, b), "no BGP session for its IP version is up"},
+		{lastIf(func(n *NodeView) bool { return unfitFor(n, e.role) }, a, b), nodeUnfit},
+		{e.ready[b.ID] - e.ready[a.ID], noLocalBackend},
+		{e.usable[b.ID] - e.usable[a.ID], noLocalBackend},
+		{DrainedLast(a, b), nodeDrained},
+	} {
+		if c.order != 0 {
+			return c.order, c.fault
+		}
+	}
+	return 0, ""
+}
+
+// winners returns the first MaxNextHops of the best nodes. So a node with a fault wins only if all have one.
+func (e *hopElection) winners(ranked []*NodeView) (ids []NodeID) {
+	var best *NodeView
+	for _, n := range ranked {
+		if e.barred(n) != "" {
+			continue
+		}
+		order := -1
+		if best != nil {
+			order, _ = e.compare(n, best)
+		}
+		if order < 0 {
+			best, ids = n, nil
+		}
+		if order <= 0 && len(ids) < MaxNextHops {
+			ids = append(ids, n.ID)
+		}
+	}
+	return ids
+}
+
+// WhyWithdrawn returns why a node does not attract a prefix of its plan; empty: it does, or static routes decide.
+func (v *View) WhyWithdrawn(n *NodeView, a *Attraction) string {
+	switch {
+	case a.Active || a.Method == ByStatic:
+		return ""
+	case len(a.Nodes) == 0 && a.Address != nil:
+		return a.Address.Why
+	case len(a.Nodes) == 0:
+		return "no node can take it"
+	case n.Drained():
+		return nodeDrained
+	}
+	e := &hopElection{addr: a.Prefix.Addr(), role: RoleService}
+	if a.Address != nil {
+		e = v.electionFor(a.Address)
+	}
+	if a.Method != ByBGP {
+		e.why = "" // an address with one owner needs no backend
+	}
+	_, fault := e.compare(n, v.NodeByID(a.Nodes[0]))
+	switch {
+	case e.barred(n) != "":
+		return e.barred(n)
+	case a.Method == ByBGP && fault != "":
+		return fault
+	case unfitFor(n, e.role):
+		return nodeUnfit
+	}
+	return "on standby"
+}
