@@ -27,6 +27,8 @@ type NodeDrain struct {
 	Done    bool   `json:"done"`
 	Waiting []Duty `json:"waiting,omitempty"` // what ends or moves by itself
 	Kept    []Duty `json:"kept,omitempty"`    // what no other node can take, and fails when this one stops
+	// Manual is what nodenet can neither move nor verify, such as static routes. It does not affect Done.
+	Manual []Duty `json:"manual,omitempty"`
 }
 
 // Duty is something that a node does for others.

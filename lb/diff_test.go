@@ -373,8 +373,8 @@ func (c *tracked) Delete(proto uint8, to netip.AddrPort, stale func(dst, backend
 	return n - len(c.flows), nil
 }
 
-func (c *tracked) EndTCP(to netip.AddrPort, _ uint32, stale func(_, _ netip.AddrPort) bool) (int, func() error, error) {
-	n, err := c.Delete(nft.TCP, to, stale)
+func (c *tracked) EndTCP(to netip.AddrPort, _ uint32, stale FlowFilter) (int, func() error, error) {
+	n, err := c.Delete(nft.TCP, to, func(dst, backend netip.AddrPort) bool { return stale(netip.Addr{}, dst, backend) })
 	return n, func() error { return nil }, err
 }
 

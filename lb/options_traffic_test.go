@@ -30,7 +30,7 @@ func (c tableIn) DeleteUnanswered(proto uint8, to netip.AddrPort, stale func(_, 
 	return n, err
 }
 
-func (c tableIn) EndTCP(to netip.AddrPort, bits uint32, stale func(_, _ netip.AddrPort) bool) (n int, _ func() error, err error) {
+func (c tableIn) EndTCP(to netip.AddrPort, bits uint32, stale FlowFilter) (n int, _ func() error, err error) {
 	var prompt func() error
 	c.do(func() { n, prompt, err = conntrack.Table{}.EndTCP(to, bits, stale) })
 	return n, func() (err error) { c.do(func() { err = prompt() }); return err }, err

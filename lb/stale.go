@@ -25,10 +25,16 @@ type Conntrack interface {
 	DeleteUnanswered(proto uint8, to netip.AddrPort, stale func(dst, backend netip.AddrPort) bool) (int, error)
 	// EndTCP sets bits of the marks of such flows. It deletes those without a reply, so that their next SYN is
 	// balanced again, and all if bits is 0. prompt makes the clients send a packet.
-	EndTCP(to netip.AddrPort, bits uint32, stale func(dst, backend netip.AddrPort) bool) (n int, prompt func() error,
-		err error)
+	EndTCP(to netip.AddrPort, bits uint32, stale FlowFilter) (n int, prompt func() error, err error)
 	// DeleteMarked deletes the flows that have these bits in their marks and for which stale returns true.
 	DeleteMarked(bits uint32, stale func(dst, backend netip.AddrPort) bool) (int, error)
+}
+
+// FlowFilter selects translated flows. The client is valid for TCP only.
+type FlowFilter = func(client netip.Addr, dst, backend netip.AddrPort) bool
+
+func anyClient(stale func(dst, backend netip.AddrPort) bool) FlowFilter {
+	return func(_ netip.Addr, dst, backend netip.AddrPort) bool { return stale(dst, backend) }
 }
 
 // endedFor is how long ended TCP flows are remembered.
@@ -300,7 +306,7 @@ func (b *LB) forget(flows staleFlows, l *Local) {
 	}
 	later := followUp{due: time.Now().Add(replyGrace), moved: flows.moved}
 	for k := range flows.reads() {
-		if prompt := b.end(k, l.Marks, flows.stale(k.Proto, l.NodeAddrs)); prompt != nil {
+		if prompt := b.end(k, l.Marks, anyClient(flows.stale(k.Proto, l.NodeAddrs))); prompt != nil {
 			later.prompts = append(later.prompts, prompt)
 		}
 	}
@@ -310,7 +316,10 @@ func (b *LB) forget(flows staleFlows, l *Local) {
 }
 
 // End ends the translated TCP and SCTP connections for which gone returns true. Idle TCP clients are reset too.
-func (b *LB) End(gone func(dst, backend netip.AddrPort) bool) {
+func (b *LB) End(gone func(dst, backend netip.AddrPort) bool) { b.EndFrom(anyClient(gone)) }
+
+// EndFrom is End for some clients.
+func (b *LB) EndFrom(gone FlowFilter) {
 	b.mu.Lock()
 	want := b.desired
 	b.mu.Unlock()
@@ -319,8 +328,8 @@ func (b *LB) End(gone func(dst, backend netip.AddrPort) bool) {
 	}
 	for _, all := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
 		for _, proto := range []uint8{nft.TCP, nft.SCTP} {
-			prompt := b.end(Target{all, proto, 0}, want.l.Marks, func(dst, backend netip.AddrPort) bool {
-				return dst != backend && gone(dst, backend)
+			prompt := b.end(Target{all, proto, 0}, want.l.Marks, func(client netip.Addr, dst, backend netip.AddrPort) bool {
+				return dst != backend && gone(client, dst, backend)
 			})
 			if prompt != nil {
 				prompt()
@@ -331,10 +340,12 @@ func (b *LB) End(gone func(dst, backend netip.AddrPort) bool) {
 }
 
 // end ends the stale flows to a destination. prompt resets their idle clients; nil: there are none.
-func (b *LB) end(k Target, marks uint32, stale func(dst, backend netip.AddrPort) bool) (prompt func()) {
+func (b *LB) end(k Target, marks uint32, stale FlowFilter) (prompt func()) {
 	to := netip.AddrPortFrom(k.Addr, k.Port)
 	if k.Proto != nft.TCP {
-		n, err := b.opt.Conntrack.Delete(k.Proto, to, stale)
+		n, err := b.opt.Conntrack.Delete(k.Proto, to, func(dst, backend netip.AddrPort) bool {
+			return stale(netip.Addr{}, dst, backend)
+		})
 		b.noteEnded(k, n, err)
 		return nil
 	}

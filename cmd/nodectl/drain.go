@@ -26,7 +26,8 @@ func (c *cli) nodeDrainCmd() *cobra.Command {
 no new connections, and its external addresses, relays and shared tasks move to
 other nodes. The command waits until the open connections have ended. Workloads
 keep running. Connection pools and UDP sessions may never end: after --deadline,
-remaining connections are reset, and UDP clients get another backend.
+remaining connections are reset, and UDP clients get another backend. nodenet
+cannot withdraw static routes: remove the node from their next hops first.
 
 The exit status is 0 once the node can stop without harm. It is 1 after --timeout,
 and if the node has a duty that no other can take, such as the last backend of a
@@ -140,6 +141,9 @@ func nodeDrainText(w io.Writer, st api.NodeDrain) {
 	}
 	for _, duty := range st.Kept {
 		row(w, "keeps", duty.Kind+" "+duty.Name, duty.Detail)
+	}
+	for _, duty := range st.Manual {
+		row(w, "check", duty.Kind+" "+duty.Name, duty.Detail)
 	}
 }
 

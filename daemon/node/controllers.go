@@ -136,7 +136,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 			return inventory.Announcements(n.Store.Snapshot().View(), n.announce.Addresses())
 		},
 	})
-	n.drains = drain.New(drain.Options{Env: n.Env, Conns: n.services, Relies: n.mesh.Relies, End: n.lb.End,
+	n.drains = drain.New(drain.Options{Env: n.Env, Conns: n.services, Relies: n.mesh.Relies, End: n.lb.EndFrom,
 		Sockets:   sockets.OpenTCP,
 		Announced: n.heldAddresses})
 	env := n.Env
@@ -261,7 +261,7 @@ func (n *Node) translated() (iter.Seq[service.Flow], error) {
 	list = n.drains.Open(context.Background(), list) // callers share the result
 	return func(yield func(service.Flow) bool) {
 		for _, c := range list {
-			if !yield(service.Flow{Proto: c.Proto, Dest: c.Dest, Target: c.Target}) {
+			if !yield(service.Flow{Proto: c.Proto, Client: c.Src.Addr(), Dest: c.Dest, Target: c.Target}) {
 				return
 			}
 		}

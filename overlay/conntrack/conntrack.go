@@ -93,10 +93,10 @@ func byEnds(stale func(dst, backend netip.AddrPort) bool) selector {
 // EndTCP sets bits of the marks of the TCP flows that Delete would delete. It deletes those that have had no reply,
 // or are closed, and all if bits is 0. promptAll makes the clients of the open ones send a packet; it is never nil.
 func (Table) EndTCP(to netip.AddrPort, bits uint32,
-	stale func(dst, backend netip.AddrPort) bool) (n int, promptAll func() error, err error) {
+	stale func(client netip.Addr, dst, backend netip.AddrPort) bool) (n int, promptAll func() error, err error) {
 	var open []Connection
 	selected := func(msg []byte, c Connection) bool {
-		ends := stale(c.Dest, c.Target)
+		ends := stale(c.Src.Addr(), c.Dest, c.Target)
 		if ends && answered(msg) && !closed(msg) {
 			open = append(open, c)
 		}

@@ -38,6 +38,8 @@ type answer struct {
 	Taking  []netip.Addr   `cbor:"3,keyasint,omitempty"` // this node is chosen, and does not announce them yet
 	Relayed bool           `cbor:"4,keyasint,omitempty"` // this node needs it as a relay
 	NoSpare bool           `cbor:"5,keyasint,omitempty"` // and has no other
+	// Unawaited counts the connections through the drained node that only the operator can stop.
+	Unawaited map[string]int `cbor:"6,keyasint,omitempty"`
 }
 
 // calm is since when a node's drain, or its end, is in effect here.
@@ -58,15 +60,17 @@ func (d *Drains) answer(ctx context.Context, _ state.NodeID, q question) (a answ
 	if n == nil || n.DrainedSince() != q.Since || q.Ended != n.DrainEnded() || !d.Settled(ctx, v.Rev, applyWait) {
 		return answer{Behind: true}, nil
 	}
-	plan := announce.Elect(v)
-	a.Taking = d.taking(plan, n.ID)
-	a.Behind = !d.isCalm(q, len(a.Taking) > 0)
+	a.Taking = d.taking(announce.Elect(v), n.ID)
+	a.Behind = !d.isCalm(q, len(a.Taking) > 0 || n.Self && q.Ended && !d.wasReset(n))
 	if !n.Drained() || !n.State.Living() {
 		return a, nil
 	}
 	needs, spare := d.Relies(n.ID)
 	a.Relayed, a.NoSpare = needs, needs && !spare
-	a.Conns, err = d.conns(v, n, plan)
+	a.Conns, err = d.conns(v, n)
+	if err == nil && n.Self {
+		err = d.countInbound(inboundOf(v, n), &a)
+	}
 	return a, err
 }
 
@@ -100,9 +104,8 @@ func (d *Drains) taking(plan *announce.Plan, id state.NodeID) (list []netip.Addr
 	return list
 }
 
-// conns counts this host's connections that the end of a drained node would cut: those to its draining backends, and
-// on the node itself those that came in by an address that has moved.
-func (d *Drains) conns(v *state.View, n *state.NodeView, plan *announce.Plan) (map[string]int, error) {
+// conns counts this host's connections to the draining backends of a drained node.
+func (d *Drains) conns(v *state.View, n *state.NodeView) (map[string]int, error) {
 	out := map[string]int{}
 	note := func(name string, count int) {
 		if count > 0 && len(out) < mostNamed {
@@ -124,14 +127,22 @@ func (d *Drains) conns(v *state.View, n *state.NodeView, plan *announce.Plan) (m
 			}
 		}
 	}
-	if !n.Self || len(plan.Addrs) == 0 || n.DrainEnded() {
-		return out, nil
-	}
-	count, err := d.Conns.ConnsTo()
-	for _, a := range moved(plan, n.ID) {
-		note(a.String(), count[a])
-	}
-	return out, err
+	return out, nil
+}
+
+// countInbound adds the connections that entered the cluster through this node, which is drained.
+func (d *Drains) countInbound(in *inbound, a *answer) error {
+	a.Unawaited = map[string]int{}
+	return d.Conns.EachTCP(func(client netip.Addr, dst, backend netip.AddrPort) {
+		name, f := in.classify(client, dst, backend)
+		counts := a.Conns
+		if f == direct || in.node.DrainEnded() {
+			counts = a.Unawaited
+		}
+		if f != stays && (len(counts) < mostNamed || counts[name] > 0) {
+			counts[name]++
+		}
+	})
 }
 
 // duties words what the answers of all nodes have together.
@@ -156,7 +167,7 @@ func duties(answers map[string]answer) (waiting, kept []api.Duty) {
 	}
 	for name, count := range conns {
 		kind := "backend"
-		if _, err := netip.ParseAddr(name); err == nil {
+		if _, err := word.PrefixOrAddr(name); err == nil {
 			kind = "address"
 		}
 		waiting = append(waiting, api.Duty{Kind: kind, Name: name, Detail: word.Count(count, "connection") + " left"})

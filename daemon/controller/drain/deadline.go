@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"nodenet/internal/state"
-	"nodenet/lb/announce"
 	"nodenet/spec"
 )
 
@@ -33,23 +32,26 @@ func (d *Drains) overdue(sn *state.Snapshot) []state.Op {
 	return []state.Op{state.Put(state.Cluster, state.KindDrain, string(n.ID), over)}
 }
 
-// resetMoved resets the connections that came in by an address that has moved, if this node's deadline is over. Those
-// to its backends are reset by each node's balancer.
-func (d *Drains) resetMoved(v *state.View) {
-	if !v.NodeByID(d.Self).DrainEnded() {
+// resetInbound resets the connections that pass this node, if its deadline is over. Those to its backends are reset by
+// each node's balancer. A static route may go on bringing new ones, which are served.
+func (d *Drains) resetInbound(v *state.View) {
+	n := v.NodeByID(d.Self)
+	if !n.DrainEnded() {
 		return
 	}
-	if addrs := moved(announce.Elect(v), d.Self); len(addrs) > 0 {
-		d.End(func(dst, _ netip.AddrPort) bool { return slices.Contains(addrs, dst.Addr()) })
-	}
+	in, first := inboundOf(v, n), !d.wasReset(n)
+	d.End(func(client netip.Addr, dst, backend netip.AddrPort) bool {
+		_, f := in.classify(client, dst, backend)
+		return f == floats || f == withdrawn || f == static && first
+	})
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.reset = n.Drain.Until
 }
 
-// moved returns the addresses that other nodes than this one announce.
-func moved(plan *announce.Plan, self state.NodeID) (addrs []netip.Addr) {
-	for _, p := range plan.Addrs {
-		if p.Owner != self && p.Owner != "" {
-			addrs = append(addrs, p.Addr)
-		}
-	}
-	return addrs
+// wasReset reports whether this node has enforced its deadline.
+func (d *Drains) wasReset(self *state.NodeView) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.reset == self.Drain.Until
 }

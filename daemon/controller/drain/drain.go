@@ -31,15 +31,15 @@ type Options struct {
 	// Sockets lists the open TCP sockets of the calling thread's network namespace. A listener's peer has port 0.
 	Sockets func(yield func(local, peer netip.AddrPort)) error
 	// End resets the translated connections of this host for which gone returns true.
-	End func(gone func(dst, backend netip.AddrPort) bool)
+	End func(gone func(client netip.Addr, dst, backend netip.AddrPort) bool)
 }
 
 // Conns counts the open connections that this host has translated.
 type Conns interface {
 	// ConnsHere counts those through a service, and its web requests, by the key of the backend.
 	ConnsHere(v *state.View, service string) (map[string]int, error)
-	// ConnsTo counts those of TCP by the address that the client asked for.
-	ConnsTo() (map[netip.Addr]int, error)
+	// EachTCP lists those of TCP.
+	EachTCP(yield func(client netip.Addr, dst, backend netip.AddrPort)) error
 }
 
 // Drains are the drained nodes of the cluster. It is safe for concurrent use.
@@ -47,6 +47,7 @@ type Drains struct {
 	Options
 	mu    sync.Mutex
 	calms map[state.NodeID]calm
+	reset spec.Time // the deadline of this node's drain for which connections were reset last
 }
 
 // New returns the drained nodes of the cluster.
@@ -103,7 +104,7 @@ func (d *Drains) Run(ctx context.Context) error {
 			if v := d.Store.Snapshot().View(); awaitsDeadline(v.NodeByID(d.Self)) {
 				tick.Reset(deadlineTick)
 			} else {
-				d.resetMoved(v)
+				d.resetInbound(v)
 			}
 			return errors.Join(d.Ensure(ctx, d.overdue), d.Ensure(ctx, d.orphans))
 		},

@@ -20,7 +20,7 @@ import (
 type conns map[string]int
 
 func (c conns) ConnsHere(*state.View, string) (map[string]int, error) { return c, nil }
-func (conns) ConnsTo() (map[netip.Addr]int, error)                    { return nil, nil }
+func (conns) EachTCP(func(_ netip.Addr, _, _ netip.AddrPort)) error   { return nil }
 
 func newDrains(e *fake.Env, open conns) *Drains {
 	return New(Options{Env: e.Env, Conns: open, Announced: func() []announce.AddressStatus { return nil },

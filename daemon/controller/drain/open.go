@@ -79,7 +79,7 @@ func awaitedHosts(v *state.View, self *state.NodeView) map[netip.Addr]state.Node
 	for s := range v.Services() {
 		for i := range s.Backends {
 			b := &s.Backends[i]
-			if !b.Draining && (!self.Drained() || !s.Announce) {
+			if !b.Draining && !self.Drained() {
 				continue
 			}
 			if e := v.WorkloadAt(b.Addr); e != nil {

@@ -13,7 +13,6 @@ import (
 	"nodenet/api"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
-	"nodenet/lb/announce"
 	"nodenet/spec/word"
 )
 
@@ -37,11 +36,13 @@ func (d *Drains) Show(ctx context.Context, q url.Values) (*api.NodeDrain, error)
 	out.Waiting = append(out.Waiting, silent...)
 	if n.Drained() {
 		out.Until = n.Drain.Until
-		out.By, out.Kept = v.NodeName(n.Drain.By), append(out.Kept, kept(sn, n)...)
+		in := inboundOf(v, n)
+		out.By, out.Kept = v.NodeName(n.Drain.By), append(out.Kept, kept(sn, n, in)...)
+		in.advise(out, answers[v.NodeName(n.ID)].Unawaited)
 	} else {
 		out.Waiting = append(out.Waiting, notBack(sn, n)...)
 	}
-	out.Waiting, out.Kept = sorted(out.Waiting), sorted(out.Kept)
+	out.Waiting, out.Kept, out.Manual = sorted(out.Waiting), sorted(out.Kept), sorted(out.Manual)
 	out.Done = len(out.Waiting) == 0
 	return out, ctx.Err()
 }
@@ -83,7 +84,7 @@ func (d *Drains) askAll(ctx context.Context, v *state.View, q question) (answers
 
 // kept returns the duties of a drained node that no other can take. One that is down has none, unless only its daemon
 // is, or this node is the one that is cut off.
-func kept(sn *state.Snapshot, n *state.NodeView) (list []api.Duty) {
+func kept(sn *state.Snapshot, n *state.NodeView, in *inbound) (list []api.Duty) {
 	v := sn.View()
 	if !n.State.Living() && !sn.Live()[n.ID].LastResort {
 		if reached := len(v.Ranked("", (*state.NodeView).Responds)); 2*reached < len(v.Nodes) {
@@ -99,11 +100,7 @@ func kept(sn *state.Snapshot, n *state.NodeView) (list []api.Duty) {
 			}
 		}
 	}
-	for _, a := range announce.Elect(v).Addrs {
-		if a.Owner == n.ID {
-			list = append(list, api.Duty{Kind: "address", Name: a.Addr.String(), Detail: "no other node can take it"})
-		}
-	}
+	list = append(list, in.kept()...)
 	for _, x := range v.Devices {
 		if x.Node == n.ID && x.Problem == "" {
 			list = append(list, api.Duty{Kind: "device", Name: x.Name, Detail: "its configuration names this node"})

@@ -49,6 +49,7 @@ type flowTable struct {
 // Flow is a connection whose destination was translated.
 type Flow struct {
 	Proto  uint8
+	Client netip.Addr
 	Dest   netip.AddrPort // as the client has it
 	Target netip.AddrPort // where it leads
 }
@@ -91,19 +92,18 @@ func (ss *Services) ConnsHere(v *state.View, key string) (map[string]int, error)
 	return count, nil
 }
 
-// ConnsTo counts the TCP connections that this host has translated, by the address that the client asked for.
-func (ss *Services) ConnsTo() (map[netip.Addr]int, error) {
+// EachTCP lists the TCP connections that this host has translated.
+func (ss *Services) EachTCP(yield func(client netip.Addr, dst, backend netip.AddrPort)) error {
 	flows, err := ss.flows.list(ss.Flows)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	count := map[netip.Addr]int{}
 	for f := range flows {
 		if f.Proto == word.ProtocolNumber("tcp") {
-			count[f.Dest.Addr()]++
+			yield(f.Client, f.Dest, f.Target)
 		}
 	}
-	return count, nil
+	return nil
 }
 
 // countFlows counts the flows that a service had translated, by backend.
