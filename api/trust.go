@@ -52,6 +52,8 @@ const (
 type NodeExposure struct {
 	Asked
 	Sources []ExposureSource `json:"sources"`
+	// Announced are the prefixes that BGP or a provider routes to the node, now or after a failover.
+	Announced []AnnouncedPrefix `json:"announced,omitempty"`
 }
 
 // ExposureSource is a group of clients of one IP version that the rules treat alike.
@@ -61,7 +63,8 @@ type ExposureSource struct {
 	// Prefix has the clients, except those of the sources with a longer prefix.
 	Prefix  netip.Prefix `json:"prefix"`
 	Trusted bool         `json:"trusted"`
-	// Indirect means that the node has no public address, so the internet reaches only the ports that a router forwards.
+	// Indirect means that the node has no public address, so the internet reaches only the ports that a router forwards,
+	// and the targets with RoutedBy.
 	Indirect bool             `json:"indirect,omitempty"`
 	Reaches  []ExposureTarget `json:"reaches"`
 	Omitted  int              `json:"omitted,omitempty"` // targets beyond the limit of a response
@@ -76,4 +79,6 @@ type ExposureTarget struct {
 	To    netip.Prefix      `json:"to"`
 	Ports []spec.PolicyPort `json:"ports,omitempty"` // empty: all
 	Note  string            `json:"note,omitempty"`
+	// RoutedBy is bgp or provider if the target lies in NodeExposure.Announced. It needs no port forwarding then.
+	RoutedBy string `json:"routedBy,omitempty"`
 }

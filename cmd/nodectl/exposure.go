@@ -51,12 +51,21 @@ func exposureTable(w io.Writer, list []api.NodeExposure) {
 		if n.Error != "" {
 			heading(n.Node + ": unknown: " + whyNoAnswer(&n.Asked))
 		}
+		if len(n.Announced) > 0 && len(n.Sources) > 0 {
+			heading(n.Node + ", routed to it (each source reaches only the targets listed for it):")
+			for _, p := range n.Announced {
+				row(w, "  "+p.Kind, word.List(p.For, 3), spec.Text(p.Prefix), p.Method, p.State)
+			}
+		}
 		for _, s := range n.Sources {
 			heading(n.Node + ", from " + sourceText(&s) + ":")
 			for _, t := range s.Reaches {
 				var ports []string
 				for _, p := range t.Ports {
 					ports = append(ports, strings.TrimSuffix(p.String(), "/"+p.Protocol)+"/"+p.Protocol)
+				}
+				if t.RoutedBy != "" {
+					t.Note = strings.TrimSuffix("routed by "+t.RoutedBy+"; "+t.Note, "; ")
 				}
 				row(w, "  "+t.Kind, t.Name, spec.Text(t.To), cmp.Or(strings.Join(ports, " "), "all ports"), t.Note)
 			}
@@ -83,6 +92,9 @@ func sourceText(s *api.ExposureSource) string {
 	}
 	if s.Indirect {
 		text += ", if a router forwards the port"
+		if slices.ContainsFunc(s.Reaches, func(t api.ExposureTarget) bool { return t.RoutedBy != "" }) {
+			text += " or the target is routed"
+		}
 	}
 	if s.Trusted {
 		return text + " (trusted)"

@@ -121,6 +121,8 @@ func (n *Node) sections() []section {
 				control.Get(func(context.Context) ([]api.Link, error) {
 					return inventory.Links(n.Store.Snapshot().View(), n.overlay)
 				}), forwarded),
+			get(api.PathAnnouncements, "The prefixes and addresses that this node attracts",
+				look(n, n.announcements), forwarded),
 			get(api.PathFDB, "This node's forwarding entries",
 				control.Get(func(context.Context) ([]api.FDBEntry, error) {
 					return inventory.FDB(n.Store.Snapshot().View(), n.overlay)
@@ -257,6 +259,10 @@ func (n *Node) adopt(ctx context.Context, q api.AdoptRequest) ([]api.Adopted, er
 // look answers a question about the newest state.
 func look[T any](n *Node, list func(*state.Snapshot) T) http.HandlerFunc {
 	return control.Get(func(context.Context) (T, error) { return list(n.Store.Snapshot()), nil })
+}
+
+func (n *Node) announcements(sn *state.Snapshot) []api.AnnouncedPrefix {
+	return inventory.AnnouncedPrefixes(sn.View(), n.announce.Addresses())
 }
 
 func (n *Node) endpoints(context.Context) ([]api.Endpoint, error) {

@@ -55,8 +55,9 @@ func (n *Node) exposure(ctx context.Context, q url.Values) ([]api.NodeExposure, 
 	}
 	web := ingress.Planner{Trust: n.clientsNow}
 	node := exposure.Node{View: v, Host: n.host.now(), Rules: rules, Clients: n.clientsNow(v), Config: &n.Config.Node,
-		Sockets: sockets.Kernel{}, DNS: n.dns, Ingress: web.Plan(v), Forwards: overlay.Forwards}
+		Sockets: sockets.Kernel{}, DNS: n.dns, Ingress: web.Plan(v), Forwards: overlay.Forwards,
+		Announced: n.announcements(n.Store.Snapshot())}
 	sources, err := node.List(ctx, q.Get("from"))
-	return []api.NodeExposure{{Sources: sources, Asked: api.Asked{Node: n.Config.Node.Name, ID: string(n.Self),
-		State: state.Alive.String(), Address: node.Host.Advertise, Version: n.opts.Version}}}, err
+	return []api.NodeExposure{{Sources: sources, Announced: node.Routed(), Asked: api.Asked{Node: n.Config.Node.Name,
+		ID: string(n.Self), State: state.Alive.String(), Address: node.Host.Advertise, Version: n.opts.Version}}}, err
 }

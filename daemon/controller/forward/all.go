@@ -85,7 +85,8 @@ func (f *Forwarder) DoctorAll(ctx context.Context) ([]api.NodeChecks, error) {
 // ExposureAll asks every node what outside clients can reach there.
 func (f *Forwarder) ExposureAll(ctx context.Context, q url.Values) ([]api.NodeExposure, error) {
 	return askAll(ctx, f, api.PathExposure+"?"+q.Encode(), doctorTime, func(n api.Asked, own [1]api.NodeExposure) api.NodeExposure {
-		return api.NodeExposure{Asked: n, Sources: append([]api.ExposureSource{}, own[0].Sources...)}
+		return api.NodeExposure{Asked: n, Sources: append([]api.ExposureSource{}, own[0].Sources...),
+			Announced: own[0].Announced}
 	})
 }
 

@@ -188,6 +188,11 @@ func (in *inquiry) backends(ctx context.Context, d destination, port int, offset
 		return n == nil || by == nil || n.ID != by.ID && (choice != spec.PolicyPreferZone || n.Zone != by.Zone)
 	})
 	if choice == spec.PolicyLocal && len(near) == 0 {
+		if node := entersElsewhere(in.v, d.front.Addr()); node != "" && in.client.outside.IsValid() {
+			in.add(skip("backend", "the service uses only local backends, and %s attracts the address: run the command there",
+				node))
+			return nil
+		}
 		in.add(fail("backend", "start a backend on that node, or use prefer-node in place of local",
 			"the service uses only backends on the node that a client enters by, and that node has none"))
 		return nil

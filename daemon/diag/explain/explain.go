@@ -95,6 +95,10 @@ func (x *Explainer) follow(ctx context.Context, v *state.View, t *api.Trail, ser
 		}
 	}
 	t.Addr = cmp.Or(t.Addr, addr)
+	if steps := externals(v, nil, addr); service == "" && steps != nil {
+		t.Summary, t.Steps = addr.String()+" is an address of the ingress", append(t.Steps, steps...)
+		return nil
+	}
 	summary, steps, err := x.address(ctx, v, addr)
 	t.Summary, t.Steps = cmp.Or(t.Summary, summary), append(t.Steps, steps...)
 	return err

@@ -28,6 +28,9 @@ func (in *inquiry) reach(ctx context.Context, addrs []netip.Addr) (d destination
 			"%s does not lead beyond the client or its link, and is not tried", a))
 		return d, nil
 	}
+	if in.client.outside.IsValid() {
+		in.add(externals(in.v, nil, addrs[0])...)
+	}
 	if d = in.destinationOf(ctx, addrs); len(d.targets) == 0 {
 		return d, nil
 	}

@@ -39,9 +39,7 @@ func (x *Explainer) service(ctx context.Context, t *api.Trail, name string) (cho
 		c.Fix = strings.Replace(c.Fix, "explain service "+name+"` checks", "service show "+name+"` lists", 1)
 		t.Steps = append(t.Steps, c)
 	}
-	for _, a := range s.Announced {
-		t.Steps = append(t.Steps, announced(&a))
-	}
+	t.Steps = append(t.Steps, externals(x.Store.Snapshot().View(), s.Announced, s.Addresses...)...)
 	backends := map[netip.Addr]string{}
 	for _, b := range s.Backends {
 		backends[b.Addr] = b.Name

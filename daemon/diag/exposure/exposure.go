@@ -32,6 +32,8 @@ type Node struct {
 	DNS      DNS
 	Ingress  *ingress.Plan
 	Forwards func(v6 bool) bool
+
+	Announced []api.AnnouncedPrefix
 }
 
 // DNS is the node's server; see dns.Server.
@@ -68,6 +70,7 @@ func (n *Node) List(ctx context.Context, from string) ([]api.ExposureSource, err
 			w.beyond()
 		}
 		w.workloads()
+		w.markRouted()
 		shown := min(room, len(w.Reaches))
 		w.Reaches, w.Omitted, room = w.Reaches[:shown], len(w.Reaches)-shown, room-shown
 		out = append(out, w.ExposureSource)

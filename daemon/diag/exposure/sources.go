@@ -50,7 +50,7 @@ func (n *Node) sources() (list []source) {
 		for _, in := range public {
 			add(fromInternet, in, internet.all, in)
 		}
-		if public == nil && slices.ContainsFunc(n.Clients.Own, internet.all.Contains) {
+		if public == nil && (slices.ContainsFunc(n.Clients.Own, internet.all.Contains) || n.routesPublic(internet.all)) {
 			in := n.towards(internet.public.Addr())
 			add(fromInternet, in, internet.all, in)
 			list[len(list)-1].Indirect = true

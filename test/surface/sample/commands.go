@@ -44,7 +44,7 @@ func Commands(snapshot, policies string) map[string]string {
 		"node forget": "node2", "node evicted": "", "node readmit": "node2", "node drain": "node2 --detach",
 		"secret status": "", "secret rotate": "", "wait": "--converged", "snapshot save": snapshot,
 		"trust ls": "", "trust add": "192.0.2.0/24", "trust deny": "192.0.2.0/24", "trust rm": "192.0.2.0/24",
-		"trust close": "", "trust open": "", "exposure": "",
+		"trust close": "", "trust open": "", "exposure": "", "announcements": "",
 		"encryption on": "", "encryption off": "", "encryption status": "",
 	}
 }

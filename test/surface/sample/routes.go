@@ -30,6 +30,7 @@ func Routes() map[string]Route {
 		"GET /v1/trail/connection":        get[api.Trail](),
 		"GET /v1/trail":                   get[api.Trail](),
 		"GET /v1/links":                   get[[]api.Link](),
+		"GET /v1/announcements":           get[[]api.AnnouncedPrefix](),
 		"GET /v1/fdb":                     get[[]api.FDBEntry](),
 		"GET /v1/leases":                  get[[]api.Lease](),
 		"DELETE /v1/leases":               remove,
