@@ -262,7 +262,7 @@ func look[T any](n *Node, list func(*state.Snapshot) T) http.HandlerFunc {
 }
 
 func (n *Node) announcements(sn *state.Snapshot) []api.AnnouncedPrefix {
-	return inventory.AnnouncedPrefixes(sn.View(), n.announce.Addresses())
+	return inventory.AnnouncedPrefixes(sn.View(), n.drains.Announced())
 }
 
 func (n *Node) endpoints(context.Context) ([]api.Endpoint, error) {

@@ -60,7 +60,7 @@ func (d *Drains) answer(ctx context.Context, _ state.NodeID, q question) (a answ
 	if n == nil || n.DrainedSince() != q.Since || q.Ended != n.DrainEnded() || !d.Settled(ctx, v.Rev, applyWait) {
 		return answer{Behind: true}, nil
 	}
-	a.Taking = d.taking(announce.Elect(v), n.ID)
+	a.Taking = d.taking(v, n)
 	a.Behind = !d.isCalm(q, len(a.Taking) > 0 || n.Self && q.Ended && !d.wasReset(n))
 	if !n.Drained() || !n.State.Living() {
 		return a, nil
@@ -86,19 +86,18 @@ func (d *Drains) isCalm(q question, changes bool) bool {
 	return time.Since(c.since) >= calmTime
 }
 
-// taking returns the addresses on the LANs of a node that this one is about to announce. One that a host outside the
-// cluster has is not waited for.
-func (d *Drains) taking(plan *announce.Plan, id state.NodeID) (list []netip.Addr) {
+// taking returns the floating IPs and provider routes in a node's plan that this one is elected for, and does not hold
+// yet. A route is given by its first address. An address that a host outside the cluster has is not waited for.
+func (d *Drains) taking(v *state.View, n *state.NodeView) (list []netip.Addr) {
 	now := d.Announced()
-	for _, p := range plan.Addrs {
-		if p.Owner != d.Self || len(list) == mostNamed ||
-			!slices.ContainsFunc(p.Order, func(c state.Candidate) bool { return c.Node == id }) {
+	for _, a := range v.Attracted(n) {
+		if a.Method == state.ByBGP || !slices.Contains(a.Nodes, d.Self) || len(list) == mostNamed {
 			continue
 		}
 		if !slices.ContainsFunc(now, func(s announce.AddressStatus) bool {
-			return s.Addr == p.Addr && (s.Announced() || s.Conflict != announce.MAC{})
+			return s.Addr == a.Prefix.Addr() && (s.Announced() || s.Conflict != announce.MAC{})
 		}) {
-			list = append(list, p.Addr)
+			list = append(list, a.Prefix.Addr())
 		}
 	}
 	return list

@@ -42,8 +42,8 @@ func whyPending(self *state.NodeView, a *state.Attraction, held map[netip.Addr]a
 	switch h := held[a.Prefix.Addr()]; {
 	case a.Method == state.ByBGP && !self.Speaker.Up(a.Prefix.Addr()):
 		return "no BGP session for its IP version is up"
-	case a.Method != state.ByBGP && a.Address != nil && h.State != api.PrefixAnnounced:
-		return cmp.Or(h.Problem, h.State, "waiting")
+	case a.Method != state.ByBGP && h.State != api.PrefixAnnounced:
+		return cmp.Or(h.Problem, h.State, "the move is not complete: see `nodectl status`")
 	}
 	return ""
 }
