@@ -2,6 +2,7 @@ package state
 
 import (
 	"net/netip"
+	"slices"
 
 	"nodenet/spec"
 )
@@ -164,7 +165,10 @@ func (v *View) WhyWithdrawn(n *NodeView, a *Attraction) string {
 		return e.barred(n)
 	case a.Method == ByBGP && fault != "":
 		return fault
-	case unfitFor(n, e.role):
+	case unfitFor(n, e.role),
+		a.Method == ByProvider && slices.ContainsFunc(n.Provider, func(c ProviderClaim) bool {
+			return c.Failed && c.Prefix.Overlaps(a.Prefix)
+		}):
 		return nodeUnfit
 	}
 	return "on standby"
