@@ -140,6 +140,8 @@ type Status struct {
 	Drained spec.Time `json:"drainedSince,omitzero"`
 	// Problems is all that is wrong, failures first. It is nil in the response of an older node.
 	Problems []Problem `json:"problems"`
+	// BGP has a session for each peer of the bgp block.
+	BGP []BGPSession `json:"bgp,omitempty"`
 }
 
 // InvalidRecord is a record of the cluster's tables that does not validate. It

@@ -61,6 +61,7 @@ func init() { // the functions in the table refer to it, which a declaration mus
 		Ingress.inNodefile(func(c *Config) *[]spec.IngressRoute { return &c.Ingress }),
 		{providerWord, "", names(providerSettings), (*parser).provider, printProvider},
 		{traefikWord, "", traefikDirectives(), (*parser).traefik, func(c *Config, w *printer) { w.traefik(c.Traefik) }},
+		{"bgp", "", names(bgpSettings), (*parser).bgp, func(c *Config, w *printer) { w.bgp(c.BGP) }},
 	}
 	for _, k := range blockKinds {
 		reserved = append(reserved, k.word)

@@ -3,7 +3,7 @@
 // A Nodefile has the grammar of a Corefile (coredns/caddy's caddyfile): blocks
 // of directives, `import`, snippets and {$ENV}. The first key of a block
 // decides its kind: one of the reserved words node, cluster, link, network,
-// services, service, publish, policy, ingress, traefik_labels; anything else is a list of DNS zones.
+// services, service, publish, policy, ingress, traefik_labels, bgp; anything else is a list of DNS zones.
 //
 //	Nodefile ─► caddyfile tokens ─► blocks ─► settings of package spec ─► Config ─► checks ─► errors, all at once
 package config
@@ -49,6 +49,7 @@ type Config struct {
 	Ingress      []spec.IngressRoute `json:"ingress,omitempty"`
 	Traefik      *spec.TraefikLabels `json:"traefikLabels,omitempty"` // nil: Traefik's labels are not read
 	Provider     *Provider           `json:"cloudProvider,omitempty"`
+	BGP          *BGP                `json:"bgp,omitempty"`     // nil: the node announces no routes
 	Servers      []Server            `json:"servers,omitempty"` // DNS server blocks in file order; never empty
 
 	// Notices are mistakes that an earlier release started with, each as "file:line: block: mistake, remedy".

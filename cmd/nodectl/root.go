@@ -176,7 +176,8 @@ Try it in network namespaces on this machine:  nodectl lab up --nodes 3`,
 			show(c, "ls", "List the DHCP leases of all nodes", api.PathLeases, dated(leaseTable)), c.leaseImportCmd(),
 			remove(c, "end [NETWORK/]ADDRESS", "End a lease, as if its machine had released it", api.PathLeases,
 				func(args []string) (string, error) { return args[0], nil })))
-	root.AddCommand(c.versionCmd(), c.manCmd(), c.uplinkGuardCmd(), c.wireGuardCmd(), c.webEntryCmd(), c.stdioCmd())
+	root.AddCommand(c.versionCmd(), c.manCmd(), c.uplinkGuardCmd(), c.wireGuardCmd(), c.webEntryCmd(), c.stdioCmd(),
+		c.tableGuardCmd())
 	c.finish(group(root))
 	oldcli.Extend(root)
 	return root

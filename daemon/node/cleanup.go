@@ -46,6 +46,7 @@ func Cleanup(ctx context.Context, o Options) ([]string, error) {
 			return nil, fmt.Errorf("the daemon is running on %s: stop it first (systemctl stop nodenet)", dir)
 		}
 	}
+	routes, errRoutes := cleanupSpeaker(ctx, cfg, socket)
 	entry, errEntry := quitWebEntry(ctx, dir)
 	var left []string
 	host, err0 := containerHost(dir, dns)
@@ -60,6 +61,6 @@ func Cleanup(ctx context.Context, o Options) ([]string, error) {
 	links, err3 := overlay.Cleanup(ctx, dir, o.log())
 	networks, err4 := docker.Cleanup(ctx, socket)
 	resolver, err5 := format1.RemoveResolverAddr()
-	return slices.Concat(entry, rules, answers, links, networks, resolver, left),
-		errors.Join(errEntry, err0, err1, err2, err3, err4, err5)
+	return slices.Concat(routes, entry, rules, answers, links, networks, resolver, left),
+		errors.Join(errRoutes, errEntry, err0, err1, err2, err3, err4, err5)
 }

@@ -51,6 +51,7 @@ type components struct {
 	dns       *dns.Server
 	dhcp      *dhcp.Server
 	dhcp6     *dhcp6.Server
+	bgp       speaker
 	leases    *dhcp.LeaseTable
 	recovery  *leases.Recovery
 	gossip    *gossip.Gossip
@@ -140,6 +141,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 	}
 	n.ingress = n.newWebEntry(ingressOptions)
 	n.openPaths(reg)
+	n.openSpeaker(reg, announceOptions.Ready)
 	n.openMesh()
 	n.openLeases()
 	n.dhcp = dhcp.New(dhcp.Options{

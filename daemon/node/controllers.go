@@ -252,6 +252,7 @@ func (n *Node) record(cfg *config.Config) state.Node {
 		NoUpstream: n.floating.NoUpstream(), Resolvers: n.lans.Resolvers(), Router: n.lans.Router(),
 	}
 	n.host.place(&rec)
+	rec.Speaker = n.bgp.record()
 	return rec
 }
 

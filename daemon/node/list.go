@@ -82,6 +82,8 @@ func (n *Node) list() []part {
 		{name: "announce", run: n.announce.Run, once: true, status: n.announceStatus,
 			set: func(in *input) { n.announce.Set(in.view) }},
 		{name: "lans", run: n.lans.Run},
+		n.speakerPart(),
+		{name: "bgp record", run: n.keepSpeaker},
 		{name: "ingress", run: n.ingress.Run, once: true, wait: n.ingress.Wait, status: ifUsed(n.ingress.Status),
 			set: func(in *input) { n.ingress.Set(in.view.Rev, n.webPlans.Plan(in.view)) }},
 		{name: "ingress address", run: n.floating.Run, status: ofView(n.floating.Status)},

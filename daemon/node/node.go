@@ -269,6 +269,7 @@ func (n *Node) run(ctx context.Context) error {
 	g.Go(func() error {
 		select {
 		case <-n.leave:
+			n.bgp.withdrawAtEnd()
 			return ErrLeft
 		case <-ctx.Done():
 			return nil

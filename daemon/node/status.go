@@ -36,7 +36,7 @@ func (n *Node) status(context.Context) (*api.Status, error) {
 	if p := v.Encryption.Phase; p != state.PhaseOff {
 		s.Encryption = p.String()
 	}
-	s.Peers = n.peers(v)
+	s.Peers, s.BGP = n.peers(v), n.bgp.sessions()
 	for i := range v.Networks {
 		s.Networks = append(s.Networks, n.networkStatus(sn, v, &v.Networks[i]))
 	}

@@ -105,6 +105,9 @@ func (l *look) nodeDetail(name string, d *detail) {
 		d.add("Started", when(st.Started))
 		d.add("Zone", text(st.Zone))
 		d.Tables = append(d.Tables, l.partsTable(name, st).failed(err))
+		if len(st.BGP) > 0 {
+			d.Tables = append(d.Tables, sessionsTable(st.BGP))
+		}
 		if len(st.Peers) > 0 {
 			d.Tables = append(d.Tables, waysTable(st))
 		}

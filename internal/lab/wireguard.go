@@ -14,7 +14,10 @@ import (
 
 // WireGuard returns the WireGuard processes in the node's namespace. The daemon starts one where the
 // kernel has no WireGuard, and it outlives the daemon.
-func (n *Node) WireGuard() (procs []Proc) {
+func (n *Node) WireGuard() []Proc { return n.running("wireguard") }
+
+// running returns the processes of a nodectl command in the node's namespace.
+func (n *Node) running(command string) (procs []Proc) {
 	own, err := os.Stat(n.Netns)
 	if err != nil {
 		return nil
@@ -27,7 +30,7 @@ func (n *Node) WireGuard() (procs []Proc) {
 		pid, _ := strconv.Atoi(filepath.Base(dir))
 		start, err := startTime(pid)
 		cmdline, _ := os.ReadFile(dir + "/cmdline") // empty if it has ended
-		if argv := strings.Split(string(cmdline), "\x00"); err == nil && len(argv) > 1 && argv[1] == "wireguard" {
+		if argv := strings.Split(string(cmdline), "\x00"); err == nil && len(argv) > 1 && argv[1] == command {
 			procs = append(procs, Proc{PID: pid, Start: start})
 		}
 	}
@@ -40,6 +43,7 @@ func stopWireGuard(ctx context.Context, nodes []*Node) error {
 	var procs []Proc
 	for _, n := range nodes {
 		procs = append(procs, n.WireGuard()...)
+		procs = append(procs, n.running("table-guard")...) // it outlives the daemon too
 	}
 	errs := []error{stopAll(ctx, procs...)}
 	for _, n := range nodes {

@@ -60,6 +60,7 @@ var theirs = map[string][]string{
 	"github.com/vishvananda/netns":       {}, // internal/base/netns is the way into a namespace
 	"github.com/mdlayher/arp":            {"internal/base/arp"},
 	"github.com/hashicorp/memberlist":    {"gossip"},
+	"github.com/osrg/gobgp":              {"lb/bgp"},
 	"github.com/google/btree":            {"internal/state"},
 	"go.etcd.io/bbolt":                   {"internal/state/disk"},
 	"github.com/coredns/caddy":           {"config"},

@@ -40,6 +40,9 @@ func (d *Declarer) needRestart() (blocks []string) {
 	if was.ServiceRange != now.ServiceRange {
 		blocks = append(blocks, "services")
 	}
+	if !reflect.DeepEqual(was.BGP, now.BGP) {
+		blocks = append(blocks, "bgp")
+	}
 	return blocks
 }
 

@@ -21,6 +21,18 @@ func Do(ctx context.Context, verb, unit string) error {
 	return nil
 }
 
+// Transient starts a command in a unit that exists only while it runs. Properties are as in a unit file.
+func Transient(ctx context.Context, unit string, properties []string, argv ...string) error {
+	args := []string{"--collect", "--unit=" + unit}
+	for _, p := range properties {
+		args = append(args, "--property="+p)
+	}
+	if out, err := exec.CommandContext(ctx, "systemd-run", append(args, argv...)...).CombinedOutput(); err != nil {
+		return fmt.Errorf("systemd-run %s: %w: %s", unit, err, strings.Join(strings.Fields(string(out)), " "))
+	}
+	return nil
+}
+
 // MainPID returns the process of a unit; 0: it has none, or the host has no systemd.
 func MainPID(ctx context.Context, unit string) int {
 	pid, _ := strconv.Atoi(ask(ctx, "show", "--property=MainPID", "--value", unit))

@@ -97,6 +97,7 @@ func TestFigures(t *testing.T) {
 		fn   func(*testing.T, *figureTable)
 	}{
 		{"external", figExternal},
+		{"bgp", figBGP},
 		{"updates", figUpdates}, {"others", figOthers}, {"traffic", figTraffic},
 		{"kept", figKept}, {"guard", figGuard},
 	} {
