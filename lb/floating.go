@@ -15,6 +15,7 @@ type Floating struct {
 	Ingress  []netip.Addr   // of the whole cluster, sorted
 	Ports    []FloatingPort // that this node serves. It leaves the other addresses to their owners
 	Provider []netip.Prefix // external addresses that a cloud provider may route to this node
+	BGP      []netip.Prefix // those that this node may announce to routers
 }
 
 // FloatingPort forwards a port of a floating IP to a socket.

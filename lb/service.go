@@ -48,8 +48,9 @@ func (env *environment) service(v *state.View, s *state.ServiceView) *serviceSta
 	for _, a := range env.withArrivals(s.Addresses) {
 		if s.Serves(a) && env.external(d.serviceState, s, a) && !slices.Contains(d.externals, a) {
 			d.externals = append(d.externals, a)
+			announced := s.Announce || spec.Within(a, env.l.Floating.BGP)
 			// Another node may serve the entry's ports.
-			if s.Announce && slices.Contains(s.Addresses, a) && !slices.Contains(env.l.Floating.Ingress, a) {
+			if announced && slices.Contains(s.Addresses, a) && !slices.Contains(env.l.Floating.Ingress, a) {
 				d.reserved = append(d.reserved, a)
 			}
 		}

@@ -22,6 +22,7 @@ func floating(v *state.View, node *config.Node) lb.Floating {
 			out.Provider = append(out.Provider, c.Prefix)
 		}
 	}
+	out.BGP = bgpAddrs(v, self.Speaker)
 	add := func(role state.Role, a netip.Addr, port, to uint16) {
 		p := lb.FloatingPort{Role: role, At: netip.AddrPortFrom(a, port), To: netip.AddrPortFrom(self.Target(a), to)}
 		if p.To.IsValid() && p.To != p.At &&
