@@ -201,29 +201,3 @@ func (s *Speaker) Record() *state.Speaker {
 	}
 	return r
 }
-
-// Withdraw makes routers drop the routes that they keep for a stopped daemon, by a session without graceful restart
-// (RFC 4724 section 4.2). It returns the peers that it reached. The others drop them after the restart time.
-func Withdraw(ctx context.Context, c config.BGP, id netip.Addr) []netip.Addr {
-	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
-	defer cancel()
-	c.RestartTime = 0
-	reached := make([]netip.Addr, len(c.Peers))
-	var wg sync.WaitGroup
-	for i, p := range c.Peers {
-		wg.Go(func() {
-			for { // a router refuses connections for a moment after a session has ended
-				if s, err := connect(ctx, offer{BGP: &c, peer: p, id: id}); err == nil {
-					s.close(errShutdown)
-					reached[i] = p.Addr
-					return
-				}
-				if !backoff.Sleep(ctx, redial.First) {
-					return
-				}
-			}
-		})
-	}
-	wg.Wait()
-	return slices.DeleteFunc(reached, func(a netip.Addr) bool { return !a.IsValid() })
-}

@@ -45,7 +45,7 @@ done`)
 	s.Until("router", routes, `10.244.1.0/24 via 192.168.1.11`, `10.244.2.0/24 via 192.168.1.12`)
 	s.Run("router", routes)
 	s.Until("node1", "nodectl status", `^bgp +ok`)
-	s.Want(s.Shell("node1", "nodectl status | grep ^bgp"), "established, 1 route")
+	s.Want(s.Shell("node1", "nodectl status | grep -o '192.168.1.1 AS.*'"), "established, 1 route")
 
 	s.Say("## A pod without NAT\n\nThe host behind the router has a route now, and still needs to be [trusted](../trust.md):")
 	web := s.Workload(2, "web", "--label app=web")

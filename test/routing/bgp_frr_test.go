@@ -76,7 +76,7 @@ func TestBGPWithFRRAndMultihop(t *testing.T) {
 	s.Reject(monitor.Output(), "Deleted.*proto bgp")
 
 	bgpMust(t, s.Lab.Kill(t.Context(), "node1", syscall.SIGTERM))
-	s.Run("node1", "nodectl cleanup")
+	s.Want(s.Shell("node1", bgpCleanup), "BGP peer 192.168.1.1", "BGP peer fd00:1::1")
 	s.Gone("router", routes, "via")
 }
 
@@ -131,7 +131,7 @@ func TestBGPKernelTable(t *testing.T) {
 	s.Reject(s.Run("node1", entries), "table 179")
 
 	bgpMust(t, s.Lab.Kill(t.Context(), "node2", syscall.SIGTERM))
-	s.Want(s.Run("node2", "nodectl cleanup"), "delete route 198.51.100.1/32 table 179")
+	s.Want(s.Shell("node2", bgpCleanup), "ip route del 198.51.100.1/32 table 179")
 	s.Reject(s.Run("node2", entries), "table 179")
 	router.WaitHops("198.51.100.1/32")
 	bgpMust(t, s.Lab.Start(t.Context(), "node2"))

@@ -22,6 +22,7 @@ const (
 services 10.96.0.0/12 fd00:96::/108
 `
 	bgpCurl    = "curl -sSg -m 2 http://"
+	bgpCleanup = "d=$" + lab.EnvNodeDir + "; nodectl cleanup --config $d/Nodefile --state $d/state"
 	bgpService = "nodectl service add web --vip 10.96.0.80 --port 80:8080 --select app=web " +
 		"--address 198.51.100.1 --address 2001:db8:5::1"
 )
@@ -76,7 +77,7 @@ func TestBGPWithBIRD(t *testing.T) {
 	web.Serve(8080)
 	web6 := s.Match(web.Run("ip -6 address"), `(fd00:244:[0-9a-f:]+)/`)
 	s.Run("node1", bgpService+" --address 198.51.100.200")
-	s.Run("node1", "nodectl ingress add shop.example.com web")
+	s.Run("node1", "nodectl ingress add shop.example.com web --allow-http")
 	shared := func(nodes ...int) {
 		t.Helper()
 		for _, p := range []string{"198.51.100.1/32", "2001:db8:5::1/128", "10.96.0.0/12", "fd00:96::/108"} {
@@ -120,12 +121,12 @@ func TestBGPWithBIRD(t *testing.T) {
 		t.Errorf("restarts changed %q, after the drain withdrew %q", changed, router.Withdrawn())
 	}
 
-	s.Run("node3", "nodectl leave")
+	s.Run("node3", "nodectl leave --yes")
 	router.WaitHops("10.244.3.0/24")
 
 	bgpMust(t, s.Lab.Kill(t.Context(), "node2", syscall.SIGTERM))
 	router.WaitHops("10.244.2.0/24", 2)
-	s.Want(s.Run("node2", "nodectl cleanup"), "withdraw all routes from BGP peer 192.168.1.1")
+	s.Want(s.Shell("node2", bgpCleanup), "withdraw all routes from BGP peer 192.168.1.1")
 	router.WaitHops("10.244.2.0/24")
 	shared(1)
 

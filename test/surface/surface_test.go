@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
+	"nodenet/test/bird"
 	"nodenet/test/scenario"
 )
 
@@ -35,7 +36,9 @@ const nodefile = `network pods 10.244.0.0/16 {
 
 // TestSurface: everything in the interface of a release is still there, with the same type.
 func TestSurface(t *testing.T) {
-	s := scenario.Up(t, lab.Options{Nodes: 2, Nodefile: nodefile})
+	s := scenario.Up(t, lab.Options{Nodes: 2, Nodefile: nodefile + bird.Nodefile, Stopped: true})
+	bird.Router(t, s.Lab, "")
+	bird.StartNodes(t, s.Lab)
 	lists := map[string][]string{}
 	var listed []string
 	for _, line := range readLines(t, filepath.Join(root, "test/releases")) {

@@ -140,7 +140,7 @@ func flush() (done []string, _ error) {
 		if err := remove(&r); err != nil {
 			return done, err
 		}
-		done = append(done, fmt.Sprintf("delete route %s table %d", r.Dst, r.Table))
+		done = append(done, fmt.Sprintf("ip route del %s table %d", r.Dst, r.Table))
 	}
 	return done, err
 }
