@@ -27,6 +27,8 @@ import (
 const (
 	// readyEvery is how often a new prefix asks Ready.
 	readyEvery = 50 * time.Millisecond
+	// meetWithin bounds how long a starting node waits to learn which other nodes are alive.
+	meetWithin = 5 * time.Second
 	// completeWithin bounds how long routers keep the routes of the previous daemon for one that does not get ready.
 	completeWithin = time.Minute
 )
@@ -69,7 +71,11 @@ type Speaker struct {
 	table   *table.Table // nil: none
 	plan    atomic.Pointer[plan]
 	applied atomic.Uint64
-	wanted  map[netip.Prefix]uint64 // the revision since which the view asks for each; only pass uses it
+
+	// Only pass uses these.
+	wanted   map[netip.Prefix]uint64 // the revision since which the view asks for each
+	declared time.Time               // when it first had this daemon's records
+	met      bool                    // see meet
 
 	complete  chan struct{} // closed with the first complete plan
 	withdraws atomic.Bool
@@ -118,7 +124,7 @@ func (s *Speaker) withdrawsAtEnd() bool { return s.withdraws.Load() || s.opt.Con
 func (s *Speaker) pass(ctx context.Context, v *state.View, why reconcile.Why) (again time.Duration, err error) {
 	self, declared := v.NodeByID(v.Self), s.opt.Declared(v)
 	was, now := s.plan.Load(), &plan{prefixes: prefixSet{}, drained: self != nil && self.Drained()}
-	if why == reconcile.Changed && declared {
+	if declared && (s.meet(v) || why == reconcile.Changed) {
 		s.want(v, self)
 	}
 	// Only a new prefix waits. The rules of an announced one stay in the kernel while later revisions are pending.
@@ -128,7 +134,7 @@ func (s *Speaker) pass(ctx context.Context, v *state.View, why reconcile.Why) (a
 		}
 	}
 	waits := len(now.prefixes) < len(s.wanted)
-	now.complete = was.complete || declared && !waits || time.Since(s.started) >= completeWithin
+	now.complete = was.complete || s.met && !waits || time.Since(s.started) >= completeWithin
 	s.plan.Store(now)
 	if now.complete != was.complete {
 		close(s.complete)
@@ -138,7 +144,7 @@ func (s *Speaker) pass(ctx context.Context, v *state.View, why reconcile.Why) (a
 			reconcile.Wake(p.wake)
 		}
 	}
-	if s.table != nil {
+	if s.table != nil && declared { // a daemon that fails during each start must not keep old routes alive
 		again, err = reconcile.Until(table.Heartbeat), s.table.Apply(ctx, now.prefixes, now.complete)
 		if down := err != nil; s.tableDown.Swap(down) != down {
 			s.opt.Changed()
@@ -150,11 +156,23 @@ func (s *Speaker) pass(ctx context.Context, v *state.View, why reconcile.Why) (a
 	return again, err
 }
 
+// meet reports, once, that the liveness of the other nodes is known. Before that, this node seems cut off from their
+// backends, and seems the only one that could announce an address.
+func (s *Speaker) meet(v *state.View) bool {
+	if s.met {
+		return false
+	}
+	s.declared = cmp.Or(s.declared, time.Now())
+	s.met = time.Since(s.declared) >= meetWithin ||
+		!slices.ContainsFunc(v.Nodes, func(n state.NodeView) bool { return n.State == state.Unknown && n.Serving && !n.Self })
+	return s.met
+}
+
 func (s *Speaker) want(v *state.View, self *state.NodeView) {
 	wanted := map[netip.Prefix]uint64{}
 	if self != nil && !self.Left {
 		for _, a := range v.Attracted(self) {
-			if a.Method == state.ByBGP && a.Active {
+			if a.Method == state.ByBGP && a.Active && (s.met || a.Kind == state.AttractsPods) {
 				wanted[a.Prefix] = cmp.Or(s.wanted[a.Prefix], v.Rev)
 			}
 		}

@@ -47,6 +47,20 @@ func TestEndOfRIBFollowsTheRules(t *testing.T) {
 	r.expect("open, forwarding", "announce 10.0.0.0/16", "end of RIB")
 }
 
+func TestEndOfRIBWaitsForOtherNodes(t *testing.T) {
+	r := newRouter(t)
+	n := start(t, &state.Speaker{}, time.Hour, r)
+	n.rules.Store(2)
+	r.accept(greeting(t, 65000, 0))
+	n.attract(1, "", state.NodeView{ID: "other", State: state.Unknown, Serving: true})
+	must(t, n.Wait(t.Context(), 1))
+	if n.plan.Load().complete {
+		t.Error("the plan is complete while a node's liveness is unknown")
+	}
+	n.attract(2, prefix, state.NodeView{ID: "other", State: state.Alive, Serving: true})
+	r.expect("open, forwarding", "announce "+prefix, "end of RIB")
+}
+
 func TestPendingRulesWithdrawNothing(t *testing.T) {
 	r := newRouter(t)
 	n := announcing(t, time.Hour, r)

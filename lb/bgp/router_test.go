@@ -145,8 +145,8 @@ func start(t *testing.T, restarted *state.Speaker, restart time.Duration, router
 }
 
 // attract sets a view in which the node attracts one prefix, or for "" none.
-func (n *node) attract(rev uint64, prefix string) {
+func (n *node) attract(rev uint64, prefix string, others ...state.NodeView) {
 	p, _ := netip.ParsePrefix(prefix)
-	n.Set(state.NewView(state.View{Rev: rev, Self: "self", Nodes: []state.NodeView{{ID: "self", Self: true, State: state.Alive,
-		Node: state.Node{ServiceRange: p, Speaker: &state.Speaker{Services: true, Up4: true}}}}}, nil, nil))
+	n.Set(state.NewView(state.View{Rev: rev, Self: "self", Nodes: append(others, state.NodeView{ID: "self", Self: true, State: state.Alive,
+		Node: state.Node{ServiceRange: p, Speaker: &state.Speaker{Services: true, Up4: true}}})}, nil, nil))
 }

@@ -39,9 +39,6 @@ type Table struct {
 // Apply adds the wanted routes and, with prune, deletes the others. It keeps want, which must not change. Without a
 // call at each Heartbeat the routes expire.
 func (t *Table) Apply(ctx context.Context, want map[netip.Prefix]bool, prune bool) error {
-	if len(want) == 0 && !prune {
-		return nil // no heartbeat either: a daemon that fails during each start must not keep old routes alive
-	}
 	if life := t.Grace + 3*Heartbeat; t.Guard.send(life) != nil {
 		t.verifyAt = time.Time{} // the last guard may have flushed the table
 		if err := t.Guard.launch(ctx, life); err != nil {
