@@ -39,3 +39,11 @@ func TestBGP(t *testing.T) {
 		}
 	}
 }
+
+func TestZoneNamedBGP(t *testing.T) {
+	c, err := Parse("Nodefile", strings.NewReader("bgp {\nforward . 192.0.2.1\n}\n"), docsEnv())
+	if err != nil || c.BGP != nil {
+		t.Fatalf("got %+v, %v", c, err)
+	}
+	roundTrip(t, c)
+}

@@ -80,7 +80,10 @@ func (k *blockKind) usage() string {
 // block reads a block by its kind.
 func (p *parser) block(b block) {
 	i := slices.IndexFunc(blockKinds, func(k blockKind) bool { return k.word == b.keys[0] })
-	if i < 0 {
+	// Earlier releases take "bgp" for a DNS zone, and their Nodefiles keep that meaning.
+	zone := b.keys[0] == "bgp" && len(b.body) > 0 &&
+		!slices.ContainsFunc(b.body, func(d Directive) bool { return b.takes(d.Name) })
+	if i < 0 || zone {
 		p.server(b)
 		return
 	}

@@ -34,6 +34,7 @@ import (
 	"nodenet/lb"
 	"nodenet/lb/announce"
 	"nodenet/lb/nft"
+	"nodenet/lb/passon"
 	"nodenet/overlay"
 	"nodenet/overlay/host"
 	"nodenet/overlay/link"
@@ -266,6 +267,7 @@ func newFakedNode(t *testing.T) (*Node, *record) {
 	must(err)
 	n.announce, err = announce.New(announce.Options{Part: n.parts.of("announce")})
 	must(err)
+	n.passOn = passon.New(passon.Options{Part: n.parts.of("pass on")})
 	n.ingress = process.New(process.Options{Options: ingress.Options{Part: n.parts.of("ingress")}})
 	n.openLeases()
 	n.dhcp = dhcp.New(dhcp.Options{Leases: n.leases, Owns: n.overlay.Owns, Part: n.parts.of("dhcp")})

@@ -174,7 +174,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	n.moves = leases.NewMoves(leases.MoveOptions{Env: env, Ports: bridgeport.Kernel{}, Admitted: n.lb.Wait,
 		Record: func(e api.Event) { n.events.Record(e) }})
 	n.floating = n.newFloating()
-	n.provider = provider.New(provider.Options{Env: n.Env, Dir: n.dir, Ready: n.floating.Ready})
+	n.provider = provider.New(provider.Options{Env: n.Env, Dir: n.dir, Ready: n.mayAttract})
 	n.declarer = declare.New(declare.Options{
 		Env: n.Env, Load: func() (*config.Config, error) { return loadConfig(n.opts) }, Node: n.record,
 		Bootstrap: n.cluster.Bootstrap, HadPeers: len(n.cluster.Peers) > 0, Restored: restored, Heard: heard,

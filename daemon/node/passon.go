@@ -13,7 +13,9 @@ func (n *Node) setPassOn(in *input) {
 	web := n.Config.Node.Ingress
 	n.passOn.Set(&passon.Input{View: in.view, Devices: overlay.CarrierDevices, MTU: in.plan.CarrierMTU(in.view),
 		WebPorts: []uint16{web.HTTP, web.HTTPS},
-		Hop:      func(to *state.NodeView, a netip.Addr) passon.Hop { return passon.Hop(overlay.CarrierHop(in.view, to, a)) }})
+		Hop: func(to *state.NodeView, a netip.Addr) passon.Hop {
+			return passon.Hop(overlay.CarrierHop(in.view, to, a))
+		}})
 }
 
 // mayAttract reports whether the rules of a revision are in place for packets to external addresses.

@@ -141,6 +141,7 @@ func (l *look) drainTable(name string) table {
 	}
 	add(drain.Kept, failing, "cannot move")
 	add(drain.Waiting, warning, "waiting")
+	add(drain.Manual, warning, "check")
 	t := table{Title: "Drain", Columns: []string{"Duty", "Detail", "State"}, Command: l.command("node", "drain", name),
 		Empty: "Waiting…"}
 	if drain.Done {

@@ -48,7 +48,8 @@ func (v *View) electionFor(x *ExternalAddr) *hopElection {
 			}
 		}
 	}
-	if cutOff(v, x.Services, nil) {
+	// After the loss of a single peer, its backends stay ready only while it may be restarting.
+	if len(v.Nodes) > 2 && 2*v.liveNodes() <= len(v.Nodes) && cutOff(v, x.Services, nil) {
 		e.why = "this node reaches no ready backend"
 	}
 	return e

@@ -132,10 +132,9 @@ func portsOf(x *state.ExternalAddr, web []uint16) (out []ports) {
 	return slices.Compact(out)
 }
 
-// forwards reports whether a node's kernel may still translate its connections.
-func forwards(n *state.NodeView) bool {
-	return n.Self || n.State.Living() || n.State == state.Unknown && n.Serving || n.LastResort
-}
+// forwards reports whether a node's kernel may still translate its connections. A dead node serves for a short hold,
+// and as long as only its daemon is down.
+func forwards(n *state.NodeView) bool { return n.Self || n.State.Living() || n.Serving }
 
 // link fills in the hops of a target.
 func (p *plan) link(in *Input, t *target, carriers []*state.NodeView) {

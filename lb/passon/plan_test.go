@@ -18,7 +18,7 @@ var (
 )
 
 // input returns that of one node. Each letter is a node: c carries the address, n does not, d is a carrier that has
-// just died, r has just returned, and o runs an older version.
+// just died, s has a stopped daemon, r has just returned, and o runs an older version.
 func input(nodes string, self int, method state.Method) *Input {
 	var v state.View
 	for i, kind := range nodes {
@@ -32,7 +32,9 @@ func input(nodes string, self int, method state.Method) *Input {
 		}
 		switch kind {
 		case 'd':
-			n.State, n.Since = state.Dead, epoch.Add(-2*time.Second)
+			n.State, n.Since, n.Serving = state.Dead, epoch.Add(-2*time.Second), false
+		case 's':
+			n.State = state.Dead
 		case 'r':
 			n.Since = epoch.Add(-time.Second)
 		case 'o':
@@ -96,7 +98,7 @@ func TestGraceTime(t *testing.T) {
 }
 
 func TestSends(t *testing.T) {
-	for nodes, want := range map[string]int{"nc": 2, "cn": 0, "nd": 0, "nco": 0} {
+	for nodes, want := range map[string]int{"nc": 2, "cn": 0, "nd": 0, "ns": 2, "nco": 0} {
 		got := 0
 		for _, c := range derive(input(nodes, 0, state.ByStatic), epoch).table(nft.V4, deviceIndex).Chains {
 			for _, s := range slices.Concat(c.Rules...) {

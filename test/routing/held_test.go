@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"nodenet/internal/lab"
+	"nodenet/test/bird"
 	"nodenet/test/scenario"
 )
 
@@ -23,7 +24,7 @@ import (
 const (
 	routed4, routed6       = "198.51.100.1", "2001:db8:100::1"
 	routedWeb4, routedWeb6 = "198.51.100.2", "2001:db8:100::2"
-	onLAN4, onLAN6         = "192.168.1.200", "2001:db8:1::200"
+	onLAN4, onLAN6         = "192.168.1.200", "fd00:1::200"
 )
 
 var routedAddrs = []string{routed4, routed6, routedWeb4, routedWeb6}
@@ -50,14 +51,12 @@ func upMoving(s *scenario.Scenario, o lab.Options) *movingLab {
 		"ingress / web\n"
 	s.Up(o)
 	m := &movingLab{Scenario: s, outside: s.Existing(s.Lab.Name() + "-out")}
-	s.Shell("router", `sysctl -qw net.ipv6.conf.all.forwarding=1 net.ipv4.fib_multipath_hash_policy=3 \
-  net.ipv6.fib_multipath_hash_policy=3 net.ipv4.fib_multipath_hash_fields=0x37 net.ipv6.fib_multipath_hash_fields=0x37
-ip address add 2001:db8:1::1/64 dev eth0 nodad; ip address add 2001:db8:2::1/64 dev eth1 nodad`)
-	s.Shell("outside", "ip address add 2001:db8:2::10/64 dev eth0 nodad; ip route add default via 2001:db8:2::1")
+	s.Shell("router", `sysctl -qw net.ipv4.fib_multipath_hash_policy=3 \
+  net.ipv6.fib_multipath_hash_policy=3 net.ipv4.fib_multipath_hash_fields=0x37 net.ipv6.fib_multipath_hash_fields=0x37`)
+	bird.AddIPv6(s.T(), s.Lab)
 	for i := 1; i <= o.Nodes; i++ {
 		n := s.Lab.Node(i)
 		m.nodes = append(m.nodes, n.Name)
-		s.Shell(n.Name, fmt.Sprintf("ip address add 2001:db8:1::1%d/64 dev eth0 nodad; ip route add default via 2001:db8:1::1", i))
 		file := filepath.Join(n.Dir, "Nodefile")
 		text, err := os.ReadFile(file)
 		edited := strings.Replace(string(text), "node {\n", "node {\ningress_address "+routedWeb4+" "+routedWeb6+"\n", 1)
@@ -112,7 +111,7 @@ func (m *movingLab) route(nodes ...int) {
 		for _, i := range nodes {
 			lan := "192.168.1.1"
 			if netip.MustParseAddr(a).Is6() {
-				lan = "2001:db8:1::1"
+				lan = "fd00:1::1"
 			}
 			script += fmt.Sprint(" nexthop via ", lan, i)
 		}

@@ -2,12 +2,14 @@ package routing
 
 import (
 	"errors"
+	"net/netip"
 	"slices"
 	"syscall"
 	"testing"
 	"time"
 
 	"nodenet/internal/lab"
+	"nodenet/test/bird"
 	"nodenet/test/scenario"
 )
 
@@ -37,7 +39,7 @@ func TestNextHopsChange(t *testing.T) {
 	m.route(1)
 	conns = m.hold(4, routedAddrs...)
 	m.route(2)
-	m.Shell("router", "ip route add 203.0.113.10 dev eth1 mtu lock 1300; ip route add 2001:db8:2::10 dev eth1 mtu lock 1300")
+	m.Shell("router", "ip route add 203.0.113.10 dev eth1 mtu lock 1300; ip route add 2001:db8:ff::10 dev eth1 mtu lock 1300")
 	m.kept("the path to the client narrows", conns)
 
 	m.kept("the daemon that passes them on is restarted", conns, func() {
@@ -90,4 +92,43 @@ func TestOwnerReturns(t *testing.T) {
 		m.Run(second, "nodectl node drain --detach")
 		m.learned(onLAN6, first)
 	})
+}
+
+// TestMovesByBGP: a drain and its end change the next hops, and a slow restart changes nothing.
+func TestMovesByBGP(t *testing.T) {
+	m := upMoving(scenario.New(t), lab.Options{Nodes: 3, Nodefile: "bgp {\nas 65001\npeer 192.168.1.1 as 65000\n" +
+		"peer fd00:1::1 as 65000\nservice_range\ngraceful_restart 1h\n}\n"})
+	router := bird.Router(t, m.Lab, "")
+	hops := func(nodes ...int) {
+		router.WaitHops("10.96.0.0/12", nodes...)
+		for _, a := range routedAddrs {
+			addr := netip.MustParseAddr(a)
+			router.WaitHops(netip.PrefixFrom(addr, addr.BitLen()).String(), nodes...)
+		}
+	}
+	const vip, single = "10.96.0.80", "198.51.100.3"
+	m.Run("node1", "nodectl trust add 203.0.113.0/24")
+	m.Run("node1", "nodectl service add single --port 80:8080 --select at=node1 --vip "+vip+" --address "+single)
+	router.WaitHops(single+"/32", 1, 2, 3)
+	hops(1, 2, 3)
+	conns := m.hold(10, vip, routed4, routed6) // a drained ingress would close its idle ones
+	m.kept("a drain", conns, func() { m.Run("node1", "nodectl node drain --detach"); hops(2, 3) })
+	conns = append(conns, m.hold(6, routedAddrs...)...)
+	m.kept("its end", conns, func() { m.Run("node1", "nodectl node drain --undo --detach"); hops(1, 2, 3) })
+
+	router.WaitHops(single+"/32", 1, 2, 3)
+	m.Run("router", "ip route add "+routed4+" via 192.168.1.11 metric 0")
+	conns = m.hold(6, routed4)
+	m.Run("router", "ip route replace "+routed4+" via 192.168.1.12 metric 0")
+	before := len(router.Withdrawn())
+	m.kept("the daemon of their node is down", conns, func() {
+		router.Restart("node1", func() error {
+			err := m.Lab.Kill(t.Context(), "node1", syscall.SIGKILL)
+			m.Until("node2", "nodectl service ls", `^web\.default .* 2/3`)
+			return errors.Join(err, m.Lab.Start(t.Context(), "node1"))
+		})
+	})
+	if lost := router.Withdrawn()[before:]; len(lost) > 0 {
+		t.Errorf("the restart withdrew routes: %v", lost)
+	}
 }
