@@ -106,6 +106,8 @@ func (v *View) ProviderRoutes() []ProviderRoute {
 		switch ranked := v.Ranked(r.Claim.Target(), r.admits); {
 		case len(older) > 0:
 			r.Why = "`cloud_provider` needs a newer nodenet on " + word.List(older, maxNamed)
+		case slices.ContainsFunc(v.Nodes, func(n NodeView) bool { return r.Claim.Prefix.Contains(n.Advertise) }):
+			r.Why = "it contains the address of a node, which a move would cut off: remove it from `cloud_provider`"
 		case len(ranked) == 0:
 			r.Why = "no node that names it in `cloud_provider` has each `ingress_address` within it, and an address " +
 				"of that IP version"

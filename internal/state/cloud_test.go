@@ -25,6 +25,7 @@ func TestProviderElection(t *testing.T) {
 		"no ingress":       {change: func(a, _ *NodeView) { a.Web = nil }, owner: "b"},
 		"on its interface": {change: func(_, b *NodeView) { b.Addrs = []netip.Addr{web} }, owner: "a"},
 		"program fails":    {change: func(a, b *NodeView) { a.Drain, b.Provider[0].Failed = &Drain{}, true }, owner: "a"},
+		"the nodes' own":   {change: func(a, _ *NodeView) { a.Advertise = mail.Next() }, why: "address of a node"},
 		"older member":     {change: func(a, _ *NodeView) { a.Features = nil }, why: "newer nodenet on a"},
 	} {
 		node := func(id string, term uint64) NodeView {
@@ -44,5 +45,21 @@ func TestProviderElection(t *testing.T) {
 				t.Errorf("%s: %+v, want owner %q", name, f, c.owner)
 			}
 		}
+	}
+}
+
+func TestProviderFollowsLocalBackend(t *testing.T) {
+	prefix := netip.MustParsePrefix("198.51.100.7/32")
+	var nodes []NodeView
+	for term, id := range []NodeID{"a", "b"} {
+		nodes = append(nodes, NodeView{ID: id, State: Alive, Node: Node{Features: Features(),
+			Provider: []ProviderClaim{{Prefix: prefix, Kind: ClaimAddress, Term: uint64(term)}}}})
+	}
+	web := &ServiceView{Service: spec.Service{Name: "web", Addresses: []netip.Addr{prefix.Addr()}}}
+	mail := &ServiceView{Service: spec.Service{Name: "mail", Addresses: web.Addresses, Outside: spec.PolicyLocal},
+		Backends: []BackendOf{{Node: "a", Ready: true}}}
+	got := NewView(View{Nodes: nodes}, nil, []*ServiceView{mail, web}).FloatingIPs()
+	if got[0].Owner != "a" || mail.DropsAt("a") || !mail.DropsAt("b") || web.DropsAt("b") {
+		t.Errorf("got %+v, want the node with the backend of mail", got)
 	}
 }

@@ -77,11 +77,18 @@ func (v *View) elect(f *FloatingIP, services []*ServiceView, ranked []*NodeView,
 	}
 	flaps := func(n *NodeView) bool { return (n.Flapping || n.Unsteady) && !n.Self }
 	failed := func(n *NodeView) bool { return claim(n).Failed }
+	most := 0
+	for _, n := range able {
+		most = max(most, local[n.ID])
+	}
+	// A term must not keep an address where a service with `outside local` drops its clients.
+	drops := func(n *NodeView) bool { return f.Provider && local[n.ID] < most }
 	switch {
 	case len(able) > 0:
 		best := slices.MinFunc(able, func(a, b *NodeView) int { // the first of equals
 			return cmp.Or(lastIf(failed, a, b), lastIf(silent, a, b), lastIf(unfit, a, b), DrainedLast(a, b),
-				cmp.Compare(claim(b).Term, claim(a).Term), lastIf(flaps, a, b), cmp.Compare(local[b.ID], local[a.ID]))
+				lastIf(drops, a, b), cmp.Compare(claim(b).Term, claim(a).Term), lastIf(flaps, a, b),
+				cmp.Compare(local[b.ID], local[a.ID]))
 		})
 		f.Owner, f.Name = best.ID, best.Name
 	case f.Provider && (all || cut):
@@ -158,6 +165,12 @@ func localBackends(services []*ServiceView) (count map[NodeID]int, all bool) {
 		}
 	}
 	return count, all
+}
+
+// DropsAt reports whether a node drops the service's outside clients, although another one has a ready backend.
+func (s *ServiceView) DropsAt(node NodeID) bool {
+	count, _ := localBackends([]*ServiceView{s})
+	return len(count) > 0 && count[node] == 0
 }
 
 // liveNodes counts this node and the live ones.

@@ -8,6 +8,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/state"
+	"nodenet/spec"
 )
 
 // Plan holds which node answers for which address. It is immutable.
@@ -38,12 +39,7 @@ func Elect(v *state.View) *Plan {
 			p.dns[a] = n
 		}
 	}
-	p.Problems = unannounced(v, p.Addrs)
-	for _, r := range v.ProviderRoutes() { // a drain waits for them too
-		if !r.Claim.External() {
-			p.Addrs = append(p.Addrs, r.FloatingIP)
-		}
-	}
+	p.Problems = append(unannounced(v, p.Addrs), dropping(v, p.Addrs)...)
 	return p
 }
 
@@ -81,7 +77,8 @@ func unaffected(old, now *state.View) bool {
 	var none state.ServiceView
 	return !slices.ContainsFunc(c.Services, func(s state.Change[state.ServiceView]) bool {
 		was, is := cmp.Or(s.Old, &none), cmp.Or(s.New, &none)
-		return was.Announce || is.Announce || !slices.Equal(was.Addresses, is.Addresses)
+		return was.Announce || is.Announce || !slices.Equal(was.Addresses, is.Addresses) ||
+			len(is.Addresses) > 0 && (was.Outside == spec.PolicyLocal || is.Outside == spec.PolicyLocal)
 	})
 }
 

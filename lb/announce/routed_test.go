@@ -28,3 +28,14 @@ func TestRoutedNeedsNoARP(t *testing.T) {
 		}
 	}
 }
+
+func TestOwnerWithoutLocalBackend(t *testing.T) {
+	web := &state.ServiceView{Service: spec.Service{Name: "web", Outside: spec.PolicyLocal},
+		Backends: []state.BackendOf{{Node: "a", Ready: true}}}
+	v := state.NewView(state.View{}, nil, []*state.ServiceView{web})
+	for owner, want := range map[state.NodeID]int{"a": 0, "b": 1, "": 0} {
+		if got := dropping(v, []state.FloatingIP{{Owner: owner, Services: []string{web.Key()}}}); len(got) != want {
+			t.Errorf("owner %q: %v", owner, got)
+		}
+	}
+}

@@ -13,6 +13,22 @@ import (
 // It is a warning, because a router may have a host route for the address, which no node can see.
 var unreachable = health.Warning("address-unreachable")
 
+var noLocalBackend = health.Warning("address-without-local-backend")
+
+// dropping returns a problem for each service with `outside local` whose floating IP has to be on another node.
+func dropping(v *state.View, floating []state.FloatingIP) (out []api.Problem) {
+	for _, f := range floating {
+		for _, key := range f.Services {
+			if f.Owner != "" && v.Service(key).DropsAt(f.Owner) {
+				out = append(out, noLocalBackend.Problem(f.Addr.String(),
+					fmt.Sprintf("service %s has `outside local`, but %s is at %s, which has none of its backends", key, f.Addr, f.Name),
+					"run a backend there, remove `outside local`, or give the service an address that moves by itself"))
+			}
+		}
+	}
+	return out
+}
+
 // unannounced returns a problem for each external address on a LAN for which no node answers ARP or neighbour
 // discovery. Addresses outside all LANs are taken to be routed.
 func unannounced(v *state.View, floating []state.FloatingIP) (out []api.Problem) {

@@ -40,8 +40,13 @@ func (d *Drains) resetInbound(v *state.View) {
 		return
 	}
 	in, first := inboundOf(v, n), !d.wasReset(n)
+	// Until the provider has moved an address, the node may have to keep it.
+	held := func(a netip.Addr) bool { return len(n.Provider) > 0 && v.ProviderHolder(a) == n }
 	d.End(func(client netip.Addr, dst, backend netip.AddrPort) bool {
 		_, f := in.classify(client, dst, backend)
+		if f != stays && held(dst.Addr()) {
+			return false
+		}
 		return f == floats || f == withdrawn || f == static && first
 	})
 	d.mu.Lock()

@@ -102,10 +102,21 @@ func (in *inbound) isOutside(client netip.Addr) bool {
 func (in *inbound) kept() (list []api.Duty) {
 	for p, f := range in.fates {
 		if f == stays {
-			list = append(list, api.Duty{Kind: "address", Name: spec.Text(p), Detail: "no other node can take it"})
+			list = append(list, api.Duty{Kind: "address", Name: spec.Text(p), Detail: "no other node can take it" + in.cause(p)})
 		}
 	}
 	return list
+}
+
+// cause names a node that would take a prefix if its provider program worked.
+func (in *inbound) cause(p netip.Prefix) string {
+	for i := range in.v.Nodes {
+		n := &in.v.Nodes[i]
+		if slices.ContainsFunc(n.Provider, func(c state.ProviderClaim) bool { return c.Failed && c.Prefix.Overlaps(p) }) {
+			return ": the provider program fails on " + n.Name
+		}
+	}
+	return ""
 }
 
 // advise adds what only the operator can move. unawaited are the connections that the node counts, but does not wait for.

@@ -87,9 +87,9 @@ func TestOwner(t *testing.T) {
 		w.Ready = func(uint64) bool { return false }
 		w.expect(time.Minute, 1, 0, "rules are not applied")
 		w.restart()
-		w.expect(time.Hour, 60, 1, "at node1")
+		w.expect(time.Hour, 61, 1, "at node1")
 		w.holder = "server 9"
-		w.expect(time.Minute, 1, 1, "at node1")
+		w.expect(time.Minute, 2, 1, "at node1")
 		w.restart()
 		w.errs[verbHolder] = errors.New("HTTP 503")
 		w.expect(time.Minute, 6, 0, requestFailed.Name)
@@ -114,7 +114,7 @@ func TestTakeFails(t *testing.T) {
 			w.t.Errorf("record %v, held %v", w.Record(), w.Held())
 		}
 		clear(w.errs)
-		w.expect(time.Minute, 1, 1, "at node1")
+		w.expect(time.Minute, 2, 1, "at node1")
 		if w.Record()[0].Failed || len(w.Held()) == 0 {
 			w.t.Errorf("record %v, held %v", w.Record(), w.Held())
 		}
@@ -127,7 +127,7 @@ func TestRateLimit(t *testing.T) {
 		w.errs[verbHolder] = errRateLimit
 		w.expect(time.Hour, 63, 0, "rate limit")
 		clear(w.errs)
-		w.expect(time.Minute, 1, 1, "at node1")
+		w.expect(time.Minute, 2, 1, "at node1")
 	})
 }
 
@@ -137,10 +137,10 @@ func TestWithoutMajority(t *testing.T) {
 		w.response = synprobe.Open
 		w.expect(time.Minute, 1, 0, "still responds")
 		w.response = synprobe.Silent
-		w.expect(time.Minute, 1, 1, "at node1")
+		w.expect(time.Minute, 2, 1, "at node1")
 		w.holder = "server 2"
 		w.expect(holdDown, 10, 0, "recently taken")
-		w.expect(time.Minute, 1, 1, "at node1")
+		w.expect(time.Minute, 2, 1, "at node1")
 	})
 }
 
@@ -164,5 +164,33 @@ func TestProgram(t *testing.T) {
 		if !strings.Contains(got, want) || strings.Contains(got, "s3cret") || len(got) > 2*maxResponse {
 			t.Errorf("%s: got %q, want %q", script, got, want)
 		}
+	}
+}
+
+func TestTakeWithoutEffect(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.run = func(_ context.Context, do verb, _ state.ProviderClaim) (string, error) {
+			w.calls[do]++
+			return w.holder, nil
+		}
+		w.expect(5*time.Second, 6, 3, "but the holder is server 2")
+		if len(w.Held()) > 0 {
+			w.t.Errorf("holds %v", w.Held())
+		}
+	})
+}
+
+// TestOutageDuringFailover: the election passes on and returns, since all nodes fail. That must not add to the backoff.
+func TestOutageDuringFailover(t *testing.T) {
+	v := state.NewView(state.View{Self: "a"}, nil, nil)
+	p := progress{chosen: 1, refused: true}
+	for range maxFailures {
+		p.schedule(errors.New("HTTP 503"))
+	}
+	for _, owner := range []state.NodeID{"b", "a"} {
+		p.follow(v, &state.ProviderRoute{FloatingIP: state.FloatingIP{Owner: owner}})
+	}
+	if wait := time.Until(p.due); wait > p.pause {
+		t.Errorf("the owner retries in %s, with a backoff of %s", wait, p.pause)
 	}
 }

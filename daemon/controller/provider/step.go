@@ -36,6 +36,7 @@ type progress struct {
 	waiting  string    // why the owner does not take it
 	err      error
 	failures int
+	refused  bool // err is that of a take
 	pause    time.Duration
 }
 
@@ -63,7 +64,10 @@ func (p *progress) follow(v *state.View, r *state.ProviderRoute) {
 	if mine && (p.chosen == 0 || now != p.rivals) && p.err == nil {
 		p.due, p.askAt = time.Time{}, time.Time{}
 	}
-	if !mine && p.chosen != 0 && p.failures >= maxFailures { // a read-only token would pass the next check at once
+	if mine && p.chosen == 0 && time.Until(p.due) > p.pause { // the others have failed too
+		p.due = time.Now().Add(p.pause)
+	}
+	if !mine && p.chosen != 0 && p.failures >= maxFailures && p.refused { // a read-only token would pass the next check at once
 		p.due = time.Now().Add(retries.Most)
 	}
 	if !mine {
@@ -129,7 +133,7 @@ func (p *progress) schedule(err error) {
 
 func (f *Failover) converge(ctx context.Context, p *progress, own state.ProviderClaim,
 	r *state.ProviderRoute) (took bool, err error) {
-	p.waiting = ""
+	p.waiting, p.refused = "", false
 	if !time.Now().Before(p.askAt) {
 		holder, err := f.call(ctx, verbHolder, own)
 		if err != nil {
@@ -148,15 +152,28 @@ func (f *Failover) converge(ctx context.Context, p *progress, own state.Provider
 	if p.waiting != "" {
 		return false, nil
 	}
-	if _, err := f.call(ctx, verbTake, own); errors.Is(err, errNotOwner) {
+	if err := f.take(ctx, own); errors.Is(err, errNotOwner) {
 		p.waiting = err.Error()
 		return false, nil
 	} else if err != nil {
+		p.refused = true
 		return false, err
 	}
 	f.Log.Info("cloud provider: routed to this node", "target", own.Target(), "from", p.holder)
 	p.holder = holderSelf
 	return true, nil
+}
+
+// take does not rely on the exit status alone, because scripts easily lose an error. If the check itself fails, the
+// next one comes after verifyEvery.
+func (f *Failover) take(ctx context.Context, c state.ProviderClaim) error {
+	if _, err := f.call(ctx, verbTake, c); err != nil {
+		return err
+	}
+	if holder, err := f.call(ctx, verbHolder, c); err == nil && holder != holderSelf {
+		return fmt.Errorf("take succeeded, but the holder is %s", holder)
+	}
+	return nil
 }
 
 var errNotOwner = errors.New("another node is elected")
