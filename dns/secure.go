@@ -17,6 +17,7 @@ import (
 
 	"nodenet/config/usertext/pemfile"
 	"nodenet/dns/plugin"
+	"nodenet/internal/base/supervise"
 )
 
 // tlsFiles are the arguments of `tls`.
@@ -57,7 +58,7 @@ func (s *Server) openSecure(at site, files tlsFiles) (*server, error) {
 	return serveWeb(&http.Server{
 		Handler:     s.dohHandler(at),
 		ReadTimeout: tcpIdleTimeout, WriteTimeout: tcpWriteTimeout, IdleTimeout: tcpIdleTimeout,
-		MaxHeaderBytes: 16 << 10, ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
+		MaxHeaderBytes: 16 << 10, ErrorLog: slog.NewLogLogger(supervise.HTTPLog(s.log), slog.LevelError),
 	}, tls.NewListener(ln, cfg), kept), nil
 }
 

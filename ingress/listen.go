@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/pires/go-proxyproto"
+
+	"nodenet/internal/base/supervise"
 )
 
 // What a connection may cost while it does nothing useful.
@@ -49,7 +51,7 @@ func (s *Server) serve(ln net.Listener, secure bool) *portServer {
 		ReadTimeout: headerWait, WriteTimeout: headerWait, DisableGeneralOptionsHandler: true,
 		// A connection keeps a buffer of the largest frame's size. RFC 9113 section 6.5.2 recommends 100 streams.
 		HTTP2:    &http.HTTP2Config{MaxReadFrameSize: 16 << 10, MaxConcurrentStreams: 100, WriteByteTimeout: stallWait},
-		ErrorLog: slog.NewLogLogger(panicLog{s.log.Handler()}, slog.LevelError),
+		ErrorLog: slog.NewLogLogger(supervise.HTTPLog(s.log), slog.LevelError),
 	}}
 	config := s.tlsConfig()
 	open := func(from *client) net.Conn {
@@ -115,14 +117,3 @@ func (l *listener) end() {
 
 // discard is for what clients do wrong.
 var discard = slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug)
-
-// panicLog takes the messages of an http.Server and logs the panics among them. Clients cause the others.
-type panicLog struct{ slog.Handler }
-
-func (p panicLog) Handle(ctx context.Context, r slog.Record) error {
-	if _, text, _ := strings.Cut(r.Message, ": "); strings.HasPrefix(text, "panic serving ") {
-		slog.New(p.Handler).ErrorContext(ctx, "web request ended by a bug in nodenet", "err", text,
-			"fix", "report it with this line")
-	}
-	return nil
-}

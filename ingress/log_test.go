@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
+	"nodenet/internal/base/supervise"
 	"nodenet/spec"
 )
 
@@ -104,7 +105,7 @@ func TestPanicIsLogged(t *testing.T) {
 		}
 		srv := s.serve(ln, false)
 		defer srv.Close()
-		slog.NewLogLogger(panicLog{s.log.Handler()}, slog.LevelError).Print("http2: received GOAWAY, starting graceful shutdown")
+		slog.NewLogLogger(supervise.HTTPLog(s.log), slog.LevelError).Print("http2: received GOAWAY, starting graceful shutdown")
 		client := &http.Transport{Protocols: new(http.Protocols)}
 		client.Protocols.SetUnencryptedHTTP2(c.http2)
 		defer client.CloseIdleConnections()

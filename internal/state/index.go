@@ -3,6 +3,7 @@ package state
 import (
 	"cmp"
 	"iter"
+	"log/slog"
 	"net/netip"
 	"reflect"
 	"slices"
@@ -66,7 +67,11 @@ func terms(r *Record, self NodeID) (out []Term) {
 		return nil
 	}
 	// A record that causes a panic must not stop the committer. It keeps its terms so far; see also leaveOut.
-	defer func() { _ = recover() }()
+	defer func() {
+		if p := recover(); p != nil {
+			slog.Error("record not fully indexed: please report this", "kind", r.ID.Kind, "key", r.ID.Key, "panic", p)
+		}
+	}()
 	addrs := func(list ...netip.Addr) {
 		for _, a := range list {
 			if a.IsValid() {

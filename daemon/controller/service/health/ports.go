@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"nodenet/internal/base/reconcile"
+	"nodenet/internal/base/supervise"
 	"nodenet/internal/state"
 )
 
@@ -139,7 +140,7 @@ func (h *ports) listen(at netip.AddrPort) error {
 	srv := &http.Server{
 		Handler:     http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { answerHealth(w, h.view(), at.Port()) }),
 		ReadTimeout: readWait, WriteTimeout: readWait, IdleTimeout: idleWait, MaxHeaderBytes: 8 << 10,
-		ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelDebug),
+		ErrorLog: slog.NewLogLogger(supervise.HTTPLog(h.log), slog.LevelError),
 	}
 	h.open[at] = srv
 	go srv.Serve(l) // until Close
