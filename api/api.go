@@ -25,6 +25,7 @@ const (
 	PathLinks     = "/v1/links"     // []Link
 	PathFDB       = "/v1/fdb"       // []FDBEntry
 	PathLeases    = "/v1/leases"    // []Lease; DELETE ?key=[NETWORK/]ADDRESS
+	PathSelfCheck = "/v1/selfcheck" // POST Empty → Empty: fails if derived state differs from a full rebuild
 	PathConfirm   = "/v1/confirm"   // POST Empty → Changes: keep network cards as uplinks
 	PathNetworks  = "/v1/networks"  // []spec.Network; POST one → the same, complete; DELETE ?key=NAME
 

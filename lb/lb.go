@@ -101,6 +101,8 @@ type LB struct {
 	meter    meter
 	news     chan struct{} // records or ports have changed; see awaitStrangers
 
+	selfChecks chan chan<- error // see SelfCheck
+
 	mu        sync.Mutex
 	desired   *desired
 	sizes     [2]int     // services and backends of the newest table
@@ -135,7 +137,7 @@ const (
 // Run. With Options.Kernel nil it needs CAP_NET_ADMIN, and the network
 // namespace is the calling thread's.
 func New(o Options) (*LB, error) {
-	b := &LB{opt: o, log: o.Logger, news: make(chan struct{}, 1)}
+	b := &LB{opt: o, log: o.Logger, news: make(chan struct{}, 1), selfChecks: make(chan chan<- error, 1)}
 	if b.log == nil {
 		b.log = slog.New(slog.DiscardHandler)
 	}
@@ -219,7 +221,8 @@ func (b *LB) StopCache() { b.cache.Stop() }
 // pass makes the kernel hold what is wanted, if anything may have changed.
 func (b *LB) pass(_ context.Context, want *desired, why reconcile.Why) (again time.Duration, err error) {
 	first := b.compared.IsZero()
-	if why == reconcile.Changed || !b.verify(why) {
+	b.serveSelfCheck()
+	if why == reconcile.Changed || b.index == nil || !b.verify(why) {
 		if err := b.apply(want); err != nil {
 			b.index = nil // how much of it was done is unknown: list the tables again
 			return 0, err
@@ -268,21 +271,10 @@ func (b *LB) verify(why reconcile.Why) bool {
 	if time.Since(b.compared) < checkEvery {
 		return true
 	}
-	if b.compared = time.Now(); !b.agrees() || b.loopback.Retry() {
+	if b.compared = time.Now(); b.checkIndex() != nil || b.loopback.Retry() {
 		b.index = nil
 	}
 	return b.index != nil
-}
-
-// agrees reports whether the index equals one from scratch.
-func (b *LB) agrees() bool {
-	what := b.index.agrees()
-	if what == "" {
-		return true
-	}
-	b.m.disagreements.Inc()
-	b.log.Error("programmed services were wrong and are rebuilt", "what", what, "rev", b.index.view.Rev)
-	return false
 }
 
 // intact reports whether our tables, chains, rules and sets are still there,

@@ -46,6 +46,8 @@ func (n *Node) sections() []section {
 				control.Get(n.doctor.RunPassive)),
 			get(api.PathDoctorAll, "Run the checks of every node",
 				guard("ask all nodes", control.Get(n.forwarder.DoctorAll))),
+			post(api.PathSelfCheck, "Compare the view and the load balancer with a full rebuild; a difference is a bug",
+				control.Do(n.selfCheck), readOnly),
 			get(api.PathForward+"?node=NODE&path=PATH&[method]=METHOD&[body]=JSON",
 				"Forward a request to another node", guard("ask other nodes", n.forwarder.Serve)),
 			get(api.PathPeers, "List the peers and the paths to them", control.Get(n.listPeers), forwarded),

@@ -2,11 +2,13 @@ package node
 
 import (
 	"context"
+	"errors"
 	"net/netip"
 	"slices"
 	"sync"
 	"time"
 
+	"nodenet/api"
 	"nodenet/daemon/controller/leases"
 	"nodenet/daemon/controller/rules"
 	"nodenet/internal/base/hostaddr"
@@ -82,13 +84,25 @@ func (s *syncer) run(ctx context.Context) error {
 			s.apply(s.Store.Snapshot())
 		case <-check:
 			check = reconcile.Beat(checkTick)
-			if err := s.Store.CheckView(); err != nil {
-				s.Log.Error("derived state was wrong and is derived again", "err", err)
-			}
+			_ = s.checkView() // it is logged
 		case <-ctx.Done():
 			return nil
 		}
 	}
+}
+
+// checkView compares the view with a full rebuild.
+func (n *Node) checkView() error {
+	err := n.Store.CheckView()
+	if err != nil {
+		n.Log.Error("derived state was wrong and is derived again", "err", err)
+	}
+	return err
+}
+
+// selfCheck runs the comparisons that otherwise wait for checkTick.
+func (n *Node) selfCheck(ctx context.Context, _ api.Empty) error {
+	return errors.Join(n.checkView(), n.lb.SelfCheck(ctx))
 }
 
 // applyLocal looks at the host again and applies what follows from it.
