@@ -39,7 +39,7 @@ var (
 
 const (
 	simDefaultSeeds  = 30
-	simRaceSeeds     = 3 // with the race detector; `make test` runs many without
+	simRaceSeeds     = 3 // with the race detector and in `make test`; `make test-long` runs many
 	simDefaultRounds = 2
 	// simTLSPart: one seed of so many runs with real TLS, the others over plainConn.
 	simTLSPart = 8
@@ -51,7 +51,7 @@ func TestSim(t *testing.T) {
 	count := *simSeeds
 	if count == 0 {
 		count = simDefaultSeeds
-		if needs.Race {
+		if needs.Race || needs.Quick() {
 			count = simRaceSeeds
 		}
 		if testing.Short() {

@@ -67,30 +67,41 @@ import (
 func TestPasses(t *testing.T)  {}
 func TestFails(t *testing.T)   { t.Error("wrong") }
 func TestDiffers(t *testing.T) { t.Error("(-page +scenario):\n1\n2\n3\n4\n+ last"); t.Log("a: end of its log: \nb") }
+func TestHangs(t *testing.T)   { select {} }
 func TestProgram(t *testing.T) { needs.Program(t, "nosuch") }
 func TestDebian(t *testing.T)  { needs.System(t, "/nosuch") }
 func TestKernel(t *testing.T)  { t.Run("new", func(t *testing.T) { needs.Linux(t, 99, 0) }) }
 func TestFigures(t *testing.T) { needs.Target(t, "bench") }
 `)
+	p.write("bin/gotestsum", "#!/bin/sh\nexec '"+needs.Program(t, "gotestsum")+"' \"$@\"\n")
+	const withMain = "package m\nimport (\"os\"; \"testing\")\nfunc TestA(*testing.T) {}\nfunc TestMain(m *testing.M) "
+	p.write("exits/a_test.go", withMain+"{ os.Exit(0) }")
+	p.write("fails/a_test.go", withMain+"{ m.Run(); os.Exit(1) }")
+	p.write("broken/a_test.go", "package broken\nvar _ = nosuch\n")
 	p.write("b/b_test.go", "package b\n\nimport \"testing\"\n\nfunc TestOther(t *testing.T) {}\n")
 	for _, c := range []struct {
 		name, args string
 		ok         bool
 		want       string
 	}{
-		{"a test passes", "-run Passes ./a", green, "1 passed, 0 skipped"},
-		{"a test fails", "-run 'Passes|Fails' ./a", red, "--- FAIL: TestFails"},
-		{"a diff is repeated whole", "-run Differs ./a", red, "+ last\nFAIL\tnodenet/a"},
+		{"a test passes", "-run Passes ./a", green, "1 passed, 0 failed, 0 skipped"},
+		{"a test fails", "-run 'Passes|Fails' ./a", red, "FAIL nodenet/a TestFails\n    a_test.go:10: wrong\n1 passed, 1 failed"},
+		{"a diff is repeated whole", "-run Differs ./a", red, "4\n        + last\n"},
 		{"a program is missing", "-run 'Passes|Program' ./a", red, "needs nosuch"},
 		{"a system is missing", "-run 'Passes|Debian' ./a", red, "needs /nosuch"},
 		{"skips are named", "-run 'Passes|Kernel|Figures' ./a", green,
-			"  nodenet/a TestKernel/new: needs Linux 99.0\n  nodenet/a TestFigures: runs in `make bench`\n"},
+			"skipped, needs Linux 99.0: nodenet/a TestKernel/new\nskipped, runs in `make bench`: nodenet/a TestFigures\n"},
 		{"all are skipped", "-run Figures ./a", red, "no test ran in nodenet/a"},
 		{"one package runs nothing", "-run Passes ./a ./b", red, "no test ran in nodenet/b"},
 		{"no package has tests", "./test/needs", red, "no test ran"},
+		{"TestMain runs nothing", "./b ./exits", red, "no test ran in nodenet/exits"},       // gotestyourself/gotestsum#101
+		{"TestMain fails", "./b ./fails", red, "FAIL nodenet/fails"},                        // jstemmer/go-junit-report#71
+		{"a package does not compile", "./b ./broken", red, "FAIL nodenet/broken"},          // jstemmer/go-junit-report#50
+		{"a test times out", "-timeout 1s -run Hangs ./a", red, "FAIL nodenet/a TestHangs"}, // golang/go#21371
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if out, ok := p.run(".ci/gotest -vet=off " + c.args); ok != c.ok || !strings.Contains(out, c.want) {
+			out, ok := p.run("rm -rf bin/test-results; .ci/gotest -vet=off " + c.args + "; .ci/summary $?")
+			if ok != c.ok || !strings.Contains(out, c.want) {
 				t.Errorf("green is %t, want %t and %q:\n%s", ok, c.ok, c.want, out)
 			}
 		})
@@ -104,7 +115,7 @@ func TestFigures(t *testing.T) { needs.Target(t, "bench") }
 
 // TestFailedDownload: .ci/deps fails with each of the scripts that it calls.
 func TestFailedDownload(t *testing.T) {
-	scripts := []string{"rootfs", "hosts", "docker", "layer", "kernel", "nomad", "compose", "releases", "tools"}
+	scripts := []string{"rootfs", "hosts", "docker", "layer", "kernel", "nomad", "moto", "compose", "releases", "tools"}
 	for _, failing := range append([]string{"none"}, scripts...) {
 		t.Run(failing, func(t *testing.T) {
 			p := newProject(t)
@@ -132,10 +143,11 @@ func TestPackages(t *testing.T) {
 	p.write("test/vm/a_test.go", "func TestSystemA(\n")
 	p.write("test/vm/main_test.go", "func TestMain(m *testing.M) { scenario."+"MainVM(m) }\n")
 	p.write("test/bench/x/a_test.go", "func TestB(\n")
+	p.write("test/durations", "30 both.TestB\n100 plain.TestB\n")
 	for kind, want := range map[string]string{
 		"unit":    "./a\n./a/b\n",
 		"rapid":   "./a/b\n",
-		"e2e":     "./test/both\n./test/plain\n",
+		"e2e":     "./test/plain\n./test/both\n",
 		"systems": "./test/both\n./test/deep/system\n",
 		"vm":      "./test/vm\n",
 	} {
@@ -160,5 +172,24 @@ func TestSlowTestsRun(t *testing.T) {
 		if !slices.Contains(long, "./"+filepath.Dir(file)) {
 			t.Errorf("%s calls needs.Speed, but `make test-long` does not run its package", file)
 		}
+	}
+}
+
+// TestSmokeTestsExist: go test ignores a name that matches nothing, so a renamed test would leave `make test`.
+func TestSmokeTestsExist(t *testing.T) {
+	out, ok := project{t, "../.."}.run(`grep -v '^#' test/smoke | while read -r dir name _; do
+		grep -q "^func $name(" "$dir"/*_test.go || echo "$dir has no $name"; done`)
+	if !ok || out != "" {
+		t.Errorf("correct test/smoke:\n%s", out)
+	}
+}
+
+// TestRunGoesOn: a failed stage fails CI, but the later ones still run.
+func TestRunGoesOn(t *testing.T) {
+	p := newProject(t)
+	p.write("bin/make", "#!/bin/sh\nfor last; do :; done; echo made $last; [ $last != test ]\n")
+	out, ok := p.run(".ci/run")
+	if ok || !strings.HasPrefix(out, "made test\n") || !strings.Contains(out, "made test-crowd\n") {
+		t.Errorf("green is %t:\n%s", ok, out)
 	}
 }

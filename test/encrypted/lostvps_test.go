@@ -95,7 +95,7 @@ func TestSystemLostVPS(t *testing.T) {
 	s.restart("node1")
 	s.Shell("node1", "cp $NODENET_LAB_NODE_DIR/state/node.key vps.key")
 	phone := &stockDevice{Workload: s.Existing("lost-out"), s: s.Scenario, link: fmt.Sprint("pho", time.Now().UnixMilli()%1e9)}
-	s.Until("node1", "nodectl status", "reachable at 198.19.1.11:7947")
+	s.Until("node1", "nodectl status", `\breachable at 198\.19\.1\.11:7947`)
 	s.Shell("node1", "umask 077; nodectl device add phone --network pods >"+phone.link+".conf")
 	config := s.Run(scenario.Machine, "cat "+phone.link+".conf")
 	s.Want(config, "^Endpoint = "+vpsName+":7947$")

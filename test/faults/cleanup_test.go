@@ -113,6 +113,7 @@ func TestDown(t *testing.T) {
 	kill(t, s, "node1", unix.SIGKILL)
 	must(t, s.Lab.Cut("node2", "node3", true))
 	must(t, s.Lab.Cut("node3", "", false))
+	s.CheckLabs()
 	must(t, s.Lab.Down(t.Context()))
 	must(t, s.Lab.Down(t.Context())) // again
 	s.Lab = nil

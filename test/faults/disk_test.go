@@ -44,7 +44,7 @@ func TestDiskFull(t *testing.T) {
 		t.Fatal("300 attachments on a full disk, and none was refused")
 	}
 	t.Logf("refused: %s", strings.TrimSpace(out))
-	s.Want(out, `(?i)no space left|disk full`)
+	s.Want(out, `no space left on device`)
 	refused := done[0]
 	if links, _ := s.Exec(scenario.Machine, "ip -n "+refused+" -br link"); strings.Contains(links, "eth0") {
 		t.Errorf("the refused attachment has left an interface:\n%s", links)

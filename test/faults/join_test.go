@@ -44,7 +44,7 @@ func TestToken(t *testing.T) {
 		t.Errorf("mode of the secret: %v %v", st.Mode(), err)
 	}
 	out := s.Fail("node3", "nodectl join "+token+" --config Nodefile.new --state "+dirs[1])
-	s.Want(out, `(?i)used|once|redeemed|unknown`)
+	s.Want(out, `the token was used at `)
 	t.Logf("second use: %s", strings.TrimSpace(out))
 	if _, err := os.Stat(filepath.Join(dirs[1], "cluster.secret")); err == nil {
 		t.Error("a refused join has left a secret")

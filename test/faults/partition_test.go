@@ -38,7 +38,7 @@ func TestPartition(t *testing.T) {
 		}
 		return nil
 	})
-	s.Want(before[1].Run("nodectl lab get -n 20 http://10.96.1.1/"), `20 w1|w2`)
+	s.Want(before[1].Run("nodectl lab get -n 40 http://10.96.1.1/"), `\A *\d+ w1\n *\d+ w2\n\z`)
 	s.Want(before[3].Run("nodectl lab get -n 20 http://w/"), `20 w3`)
 	// Work on both sides, with more than one address each.
 	for i := 1; i <= 3; i++ {

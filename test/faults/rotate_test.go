@@ -142,7 +142,7 @@ func TestSecretRotateKilled(t *testing.T) {
 	kill(t, s, "node1", unix.SIGKILL)
 	kill(t, s, "node2", unix.SIGKILL)
 	<-p.Done()
-	s.Want(p.Output(), `run it again|continues`)
+	s.Want(p.Output(), `nothing is lost, run it again`)
 	start(t, s, "node1", "node2", "node3")
 	s.Want(s.Run("node3", "nodectl secret status"), `rotation to [0-9a-f]{8} in progress, step add`)
 	// It goes on from the node that knows nothing, and another dies in the

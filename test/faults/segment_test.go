@@ -42,7 +42,7 @@ ip -n vm link set eth0 address 52:54:00:00:00:01 up`)
 	s.Want(a.Run("ping -c 1 -W 2 "+vm), "ttl=64")
 
 	// A question for an address that is known reaches nobody else.
-	dump := s.Start(scenario.Machine, "ip netns exec vm tcpdump -n -l -c 1 -i eth0 arp[6:2] = 1 and ether src not 52:54:00:00:00:01")
+	dump := s.Start(scenario.Machine, "ip netns exec vm tcpdump -n -l -c 1 -i eth0 arp and broadcast and src "+a.Addr+" and not dst "+a.Addr)
 	s.Eventually("tcpdump listens", soon, func() error { return contains(dump.Output(), "listening on") })
 	s.Want(a.Run("ping -c 1 -W 2 "+b.Addr), "ttl=64")
 	a.Fail("ping -c 1 -W 1 10.50.255.9")

@@ -40,7 +40,7 @@ network plain 192.168.16.0/24 {
 	s.Want(blue.Run(curl+"http://192.168.1.3/"), `^nas saw 192\.168\.1\.11$`)
 	s.Say("The server behind the router also sees the node's address:")
 	s.Want(blue.Run(curl+"http://203.0.113.10/"), `^outside saw 192\.168\.1\.11$`)
-	dump := s.Start("outside", "tcpdump -n -l -c 2 -i eth0 icmp")
+	dump := s.Start("outside", "tcpdump -n -l -c 2 -i eth0 icmp[icmptype] = icmp-echo or icmp[icmptype] = icmp-echoreply")
 	s.Eventually("tcpdump listens", scenarioTimeout, func() error { return contains(dump.Output(), "listening on") })
 	s.Want(blue.Run("ping -q -c 1 -W 2 203.0.113.10"), "1 received")
 	s.Eventually("tcpdump has seen both packets", scenarioTimeout, func() error { return contains(dump.Output(), "2 packets captured") })

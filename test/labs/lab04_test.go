@@ -54,12 +54,12 @@ func TestLab04PortForwarding(t *testing.T) {
 	s.Run("node1", "nodectl publish add 192.168.1.11:8081 192.168.15.2:80")
 	s.Want(nas.Run(curl+"http://192.168.1.11:8081/"), `^web saw 192\.168\.1\.3$`)
 	s.Want(s.Run("node1", curl+"http://192.168.1.11:8081/"), `^web saw `)
-	s.Want(nas.Fail(curl+"http://192.168.1.50:8081/"), `(?i)refused|timed out|connect`)
-	s.Want(s.Fail("node1", curl+"http://127.0.0.1:8081/"), `(?i)refused|timed out|connect`)
+	s.Want(nas.Fail(curl+"http://192.168.1.50:8081/"), curlRefused)
+	s.Want(s.Fail("node1", curl+"http://127.0.0.1:8081/"), curlRefused)
 
 	s.Say("Undo. The ports are free again:")
 	s.Run("node1", "nodectl publish rm 192.168.1.11:8081")
 	web.Detach()
-	s.Want(nas.Fail(curl+"http://192.168.1.11:8080/"), `(?i)refused|connect`)
-	s.Want(nas.Fail(curl+"http://192.168.1.11:8081/"), `(?i)refused|connect`)
+	s.Want(nas.Fail(curl+"http://192.168.1.11:8080/"), curlRefused)
+	s.Want(nas.Fail(curl+"http://192.168.1.11:8081/"), curlRefused)
 }

@@ -29,8 +29,9 @@ ip -n other link add vxlan100 type vxlan id 100 local 192.168.1.3 remote 192.168
 ip -n other address add 10.50.255.3/16 dev vxlan100
 ip -n other link set vxlan100 mtu 1450 up`)
 
-	s.Say("On the LAN there are UDP packets to port 4789, and in them the frames of the segment (here without those of IPv6):")
-	dump := s.Start("node1", "tcpdump -n -l -c 4 -i eth0 udp port 4789 and udp[28:2] != 0x86dd")
+	s.Say("On the LAN there are UDP packets to port 4789, and in them the frames of the segment (the filter picks ICMP, and ARP unless it is gratuitous):")
+	dump := s.Start("node1", "tcpdump -n -l -c 4 -i eth0 'udp port 4789 and "+
+		"((udp[28:2] = 0x800 and udp[39] = 1) or (udp[28:2] = 0x806 and udp[44:4] != udp[54:4]))'")
 	s.Eventually("tcpdump listens", scenarioTimeout, func() error { return contains(dump.Output(), "listening on") })
 	s.Want(other.Run("ping -c 1 -W 5 "+web.Addr), "ttl=64")
 	s.Eventually("tcpdump has seen the packets", scenarioTimeout, func() error { return contains(dump.Output(), "4 packets captured") })

@@ -30,8 +30,8 @@ ip link set vm-tap netns lab10-node3
 ip -n lab10-node3 link set vm-tap master nn-segment up
 ip -n vm address add 10.50.255.3/16 dev eth0
 ip -n vm link set eth0 up`)
-	s.Say("The ARP request of web goes to the group, with a TTL of 5, and node2 gets it too (`udp[28:2]` is the type of the frame in the packet, 0x806 that of ARP):")
-	dump := s.Start("node2", "tcpdump -n -v -l -c 1 -i eth0 dst host 239.255.0.1 and udp[28:2] = 0x806")
+	s.Say("The ARP request of web goes to the group, with a TTL of 5, and node2 gets it too (`udp[28:2]` is the type of the frame in the packet, 0x806 that of ARP, and `udp[54:4]` the requested address):")
+	dump := s.Start("node2", "tcpdump -n -v -l -c 1 -i eth0 dst host 239.255.0.1 and udp[28:2] = 0x806 and udp[54:4] = 0x0a32ff03")
 	s.Eventually("tcpdump listens", scenarioTimeout, func() error { return contains(dump.Output(), "listening on") })
 	s.Want(web.Run("ping -c 2 -W 5 10.50.255.3"), "ttl=64")
 	s.Eventually("tcpdump has seen the question", scenarioTimeout, func() error { return contains(dump.Output(), "1 packet captured") })

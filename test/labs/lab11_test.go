@@ -47,7 +47,7 @@ done`)
 		s.Want(s.Run("node1", "bridge fdb show dev nv-segment"), `^`+mac+` dst 192\.168\.1\.12 self static`)
 	}
 	s.Say("No ARP request leaves the machine: web1's node answers it (ARP suppression). The second machine gets only the ping:")
-	dump := s.Start("node2", "tcpdump -n -l -c 2 -i nv-segment arp or icmp")
+	dump := s.Start("node2", "tcpdump -n -l -c 2 -i nv-segment 'icmp or (arp and broadcast and src "+webs[0].Addr+" and dst "+webs[2].Addr+")'")
 	s.Eventually("tcpdump listens", scenarioTimeout, func() error { return contains(dump.Output(), "listening on") })
 	webs[0].Run("ip neigh flush dev eth0")
 	webs[0].Run("ping -c 1 -W 2 " + webs[2].Addr)

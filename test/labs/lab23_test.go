@@ -50,7 +50,7 @@ func TestLab23ClusterIP(t *testing.T) {
 	s.Say("By name:")
 	s.Want(pods[2].Run(curl+"http://db-service:3306/"), `^db saw `+pods[2].Addr+`$`)
 	s.Say("Other ports of the address are refused at once:")
-	s.Want(pods[2].Fail(curl+"http://10.103.132.104:3307/"), `(?i)refused|connect to`)
+	s.Want(pods[2].Fail(curl+"http://10.103.132.104:3307/"), curlRefused)
 
 	s.Say("## Two backends\n\nA second database on another node:")
 	db2 := s.Workload(2, "db2", "--label app=db --port mysql=3306")

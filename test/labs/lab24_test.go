@@ -54,12 +54,12 @@ func TestLab24NodePort(t *testing.T) {
 `)
 	s.Want(s.Fail(scenario.Machine, "nodectl check out-of-range"), `^out-of-range:2: service other\.default: nodeport 80: outside of nodeports 30000-32767`)
 	s.Say("So is one that another service has:")
-	s.Want(s.Fail("node3", "nodectl service add other --port 80 --select app=web --node-port 30080"), `30080.*web-service|web-service.*30080`)
+	s.Want(s.Fail("node3", "nodectl service add other --port 80 --select app=web --node-port 30080"), `(30080.*web-service|web-service.*30080)`)
 
 	s.Say("Without the service there is no port:")
 	s.Run("node3", "nodectl service rm web-service")
 	s.Eventually("all nodes have dropped it", scenarioTimeout, func() error { return backends(s, 3, "web-service", -1) })
 	for i := 1; i <= 3; i++ {
-		s.Want(s.Fail("outside", fmt.Sprintf("%shttp://192.168.1.%d:30080/", curl, 10+i)), `(?i)refused|connect to`)
+		s.Want(s.Fail("outside", fmt.Sprintf("%shttp://192.168.1.%d:30080/", curl, 10+i)), curlRefused)
 	}
 }

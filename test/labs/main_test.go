@@ -10,3 +10,6 @@ import (
 )
 
 func TestMain(m *testing.M) { scenario.Main(m) }
+
+// curlRefused is curl's error for a refused connection. That for a timeout mentions "connect" too.
+const curlRefused = `^curl: \(7\) `

@@ -95,6 +95,7 @@ func bootFrom(s *scenario.Scenario, rootFS, shared string, options ...string) *c
 		}
 		return fmt.Errorf("%w: %s", err, out)
 	})
+	t.Cleanup(func() { s.CheckBooted(name, c.init, c.try) })
 	// What timers start, such as apt's downloads, writes files whenever it likes.
 	c.run("systemctl stop --all '*.timer'")
 	return c

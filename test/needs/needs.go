@@ -82,11 +82,33 @@ func Target(t testing.TB, target string) {
 	t.Skip("runs in `make " + target + "`")
 }
 
-// Speed skips t with the race detector, where it would take minutes. `make test` runs it without: .ci/properties
-// finds it by this call.
+// ScopeEnv says how much a run covers: "quick" in `make test`, "nightly" in `make test-nightly`, and else nothing.
+const ScopeEnv = "NODENET_SCOPE"
+
+// Quick reports whether this is `make test`, which must be short and installs no servers.
+func Quick() bool { return os.Getenv(ScopeEnv) == "quick" }
+
+// FullRun skips a unit test in `make test`, because it is slow or needs a server. CI runs it in `make test-unit`.
+func FullRun(t testing.TB) {
+	t.Helper()
+	if Quick() {
+		Target(t, "test-unit")
+	}
+}
+
+// Nightly skips a cell of a large table except in `make test-nightly`. CI must keep a cell of each row and column.
+func Nightly(t testing.TB) {
+	t.Helper()
+	if os.Getenv(ScopeEnv) != "nightly" {
+		Target(t, "test-nightly")
+	}
+}
+
+// Speed skips t in `make test`, and with the race detector, where it would take minutes. `make test-long` runs it:
+// .ci/properties finds it by this call.
 func Speed(t testing.TB) {
 	t.Helper()
-	if Race {
-		t.Skip("runs in `make test-long`, without the race detector")
+	if Race || Quick() {
+		Target(t, "test-long")
 	}
 }

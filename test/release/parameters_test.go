@@ -38,7 +38,7 @@ func TestSystemParameters(t *testing.T) {
 // TestSystemVersionOrder: dpkg and rpm sort the packages of successive commits in that order, across releases.
 func TestSystemVersionOrder(t *testing.T) {
 	sh := newShell(t)
-	sh.run(`cp -r Makefile packaging $T; mkdir -p $T/test $T/bin/root/usr; ln -s "$PWD/bin/nfpm" $T/bin
+	sh.run(`cp -r --parents Makefile packaging test/*.mk test/*/*.mk $T; mkdir -p $T/bin/root/usr; ln -s "$PWD/bin/nfpm" $T/bin
 		dpkg-deb --fsys-tarfile dist/*_amd64.deb | tar -C $T/bin/root -x ./etc`)
 	out := sh.run(`cd $T; : >test/releases; export SOURCE_DATE_EPOCH=1800000000
 		pack() {

@@ -121,7 +121,7 @@ func TestSystemDocker(t *testing.T) {
 	for _, order := range [][2]string{{"pods", "bridge"}, {"bridge", "pods"}} {
 		one.run(run + "first -p 32400:80 --network " + order[0] + " bb sleep 1000")
 		out, _ = one.try("docker run --rm -p 32400:80 --network " + order[1] + " bb true 2>&1")
-		s.Want(out, "32400.* in use|TCP socket: address already in use") // the latter is how Docker 28 says it
+		s.Want(out, "(32400.*|TCP socket: address already) in use") // the latter is how Docker 28 says it
 		one.run("docker rm -f first")
 	}
 
@@ -299,9 +299,9 @@ func TestSystemDockerNames(t *testing.T) {
 	s.Want(s.Run("node2", "nodectl publish ls"), `8080/tcp +\S+ +my_db `)
 	s.Run("node2", "nodectl publish add 8081 my_db:80")
 	s.Until("node1", "curl -sS -m 5 192.168.1.12:8081", "mine")
-	s.Want(s.Fail("node2", "nodectl leave --yes"), "my_db|dual")
+	s.Want(s.Fail("node2", "nodectl leave --yes"), `\b(my_db|dual)\b`)
 	s.Want(s.Run("node1", "nodectl service show site"), `site\.shop-default`)
-	s.Want(s.Run("node1", "nodectl policy test --from mixed --to my_db.shop_default:80"), "allowed")
+	s.Want(s.Run("node1", "nodectl policy test --from mixed --to my_db.shop_default:80"), "80/tcp +allowed$")
 
 	t.Log("the name of a container on the client's server leads to its service")
 	const api = " --network shop_default --network-alias api -l nodenet.io/service=api:80"

@@ -75,7 +75,7 @@ func TestSystemNewDocker(t *testing.T) {
 	if out, err := m.try("nodectl runtime adopt chosen 2>&1"); err != nil { // pods is dual-stack
 		s.Want(out, "Docker chose its published ports.* without IPv6$")
 	}
-	s.Want(m.run("nodectl runtime adopt --network storage chosen"), "connected")
+	s.Want(m.run("nodectl runtime adopt --network storage chosen"), `\d +connected$`)
 	s.Want(m.run("docker restart -t0 chosen; docker port chosen"), `80/tcp -> 0\.0\.0\.0:`)
 	m.run(run + "fixed -h fixed -p 8081:80" + hello + " && nodectl runtime adopt fixed && docker restart -t0 fixed")
 	s.Until("router", curl+node4+"8081", "fixed")

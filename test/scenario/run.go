@@ -98,6 +98,9 @@ func (s *Scenario) run(ctx context.Context, where string, argv []string) (string
 	if ctx.Err() != nil {
 		err = fmt.Errorf("%w (after %s)", ctx.Err(), commandLimit)
 	}
+	if cmdline := strings.Join(argv, " "); err != nil && strings.Contains(cmdline, "nodectl") {
+		s.checkLog(cmdline, out.String()) // a crash is not the failure that a test expects
+	}
 	return waitNotice.ReplaceAllString(out.String(), ""), err
 }
 

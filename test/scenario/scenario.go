@@ -21,9 +21,8 @@
 // it ends. Within the child each scenario is compared with what was there
 // before it: it must leave no process, namespace, link, mount, nft table or file.
 //
-// Test binaries may therefore run side by side, on two CPUs two of them (go test
-// -p 2), and each makes two such worlds, with half of the tests in each. Scenarios of
-// one world run one after the other, for the sake of that comparison: no t.Parallel.
+// Scenarios of one world run one after the other, for the sake of that comparison: no t.Parallel.
+// With `go test -count=1 -parallel N`, each test gets a world, and they overlap: see package queue.
 package scenario
 
 import (
@@ -62,6 +61,7 @@ type Scenario struct {
 	before   *world
 	started  []*Process
 	workload []*Workload
+	logs     []*os.File // see CheckLabs
 }
 
 // New begins a scenario without a lab, for those whose page has something to
@@ -204,7 +204,7 @@ func (s *Scenario) Until(where, cmdline string, patterns ...string) string {
 	s.t.Helper()
 	return s.repeat(where, cmdline, func(out string) error {
 		for _, p := range patterns {
-			if !regexp.MustCompile("(?m)" + p).MatchString(out) {
+			if !s.mustMatch(p).MatchString(out) {
 				return fmt.Errorf("nothing in the output matches %q:\n%s", p, out)
 			}
 		}
@@ -266,7 +266,7 @@ func (s *Scenario) Applied(node int) {
 func (s *Scenario) Want(out string, patterns ...string) {
 	s.t.Helper()
 	for _, p := range patterns {
-		if !regexp.MustCompile("(?m)" + p).MatchString(out) {
+		if !s.mustMatch(p).MatchString(out) {
 			s.t.Fatalf("nothing in the output matches %q:\n%s", p, out)
 		}
 	}
@@ -286,7 +286,7 @@ func (s *Scenario) Reject(out string, patterns ...string) {
 // Match returns what the first group of a pattern (see Want) matched.
 func (s *Scenario) Match(out, pattern string) string {
 	s.t.Helper()
-	m := regexp.MustCompile("(?m)" + pattern).FindStringSubmatch(out)
+	m := s.mustMatch(pattern).FindStringSubmatch(out)
 	if len(m) < 2 {
 		s.t.Fatalf("nothing in the output matches %q:\n%s", pattern, out)
 	}
@@ -295,13 +295,11 @@ func (s *Scenario) Match(out, pattern string) string {
 
 // end runs when the test does: report, take down, compare, check the page.
 func (s *Scenario) end() {
+	s.CheckLabs()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	if s.Lab != nil {
-		s.checkLogs()
-		if s.t.Failed() {
-			s.report(ctx)
-		}
+	if s.Lab != nil && s.t.Failed() {
+		s.report(ctx)
 	}
 	for _, p := range s.started {
 		p.Stop()
@@ -314,31 +312,13 @@ func (s *Scenario) end() {
 			s.t.Errorf("take the lab down: %v", err)
 		}
 	}
+	s.checkLogs()
 	if s.t.Failed() {
 		removeLeftNamespaces(s.before) // so that the next scenario does not stumble over them
 		return
 	}
 	s.before.compare(s.t, s.eventually)
 	s.page.finish(s.t)
-}
-
-// checkLogs fails the test for what no daemon may ever write.
-func (s *Scenario) checkLogs() {
-	nodes, err := s.Lab.Nodes()
-	if err != nil {
-		s.t.Error(err)
-		return
-	}
-	bad := regexp.MustCompile(`(?m)^(WARNING: DATA RACE|panic: |fatal error: ).*`)
-	for _, n := range nodes {
-		b, err := os.ReadFile(n.Log())
-		if err != nil {
-			continue // an idle lab has no daemons
-		}
-		if at := bad.FindIndex(b); at != nil {
-			s.t.Errorf("%s has written:\n%s", n.Name, b[at[0]:min(len(b), at[0]+6000)])
-		}
-	}
 }
 
 // report logs what a person would look at first.

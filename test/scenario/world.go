@@ -1,11 +1,11 @@
 package scenario
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -93,58 +93,33 @@ func outer() (code int, err error) {
 	}
 	// By default each process with the race detector waits a second at its end.
 	env := append(os.Environ(), insideEnv+"="+bin, "GORACE=atexit_sleep_ms=0 "+os.Getenv("GORACE"))
-	runtime.LockOSThread() // Pdeathsig is about the thread, not the process
-	var cmds []*exec.Cmd
-	for i, run := range shares(exe) {
-		cmd := exec.Command(exe, append(os.Args[1:], run...)...)
-		cmd.Env, cmd.Stdin, cmd.Stdout, cmd.Stderr = env, os.Stdin, os.Stdout, os.Stderr
-		if i > 0 {
-			cmd.Stdout = new(bytes.Buffer) // printed when the one before has ended
-			cmd.Stderr = cmd.Stdout
-		}
+	inWorld := func(out io.Writer, args ...string) (*os.ProcessState, error) {
+		runtime.LockOSThread() // Pdeathsig is about the thread, not the process
+		defer runtime.UnlockOSThread()
+		cmd := exec.Command(exe, slices.Concat(os.Args[1:], args)...)
+		cmd.Env = env
+		cmd.Stdout = out
+		cmd.Stderr = out
 		cmd.SysProcAttr = &syscall.SysProcAttr{
 			Cloneflags: unix.CLONE_NEWNS | unix.CLONE_NEWPID | unix.CLONE_NEWNET,
 			Pdeathsig:  unix.SIGKILL,
+			Setsid:     true, // Linux shares the CPU among sessions first, and compilers run in ours
 		}
-		if err := cmd.Start(); err != nil {
-			return 0, err
-		}
-		cmds = append(cmds, cmd)
+		err := cmd.Run()
+		return cmd.ProcessState, err
 	}
-	for _, cmd := range cmds {
-		err := cmd.Wait()
-		if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
-			code, err = max(exit.ExitCode(), 1), nil
-		}
-		if b, ok := cmd.Stdout.(*bytes.Buffer); ok {
-			os.Stdout.Write(b.Bytes())
-		}
+	if most := overlapLimit(); most > 0 {
+		names, err := selected(exe)
 		if err != nil {
 			return 0, err
 		}
+		return overlap(names, most, inWorld)
 	}
-	return code, nil
-}
-
-// shares returns the arguments with which two worlds run half of the tests each, since
-// scenarios mostly wait. It is one world where there is little to share, and where go test
-// keeps the result: it wants to know of one process which files that looked at.
-func shares(exe string) [][]string {
-	value := func(name string) string { return flag.Lookup("test." + name).Value.String() }
-	run := value("run")
-	if strings.Contains(run, "/") || value("testlogfile") != "" || value("bench") != "" || value("fuzz") != "" {
-		return [][]string{nil}
+	ended, err := inWorld(os.Stdout)
+	if ended != nil && ended.Exited() {
+		return ended.ExitCode(), nil
 	}
-	names, err := selected(exe)
-	if err != nil || len(names) < 4 {
-		return [][]string{nil}
-	}
-	var tests [2][]string
-	for i, name := range names {
-		tests[i%2] = append(tests[i%2], name)
-	}
-	args := func(names []string) []string { return []string{"-test.run", "^(" + strings.Join(names, "|") + ")$"} }
-	return [][]string{args(tests[0]), args(tests[1])}
+	return 0, err
 }
 
 // selected lists the tests that -run and -skip leave.

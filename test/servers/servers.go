@@ -243,6 +243,11 @@ func (srv *Server) PowerOff() {
 	if srv.nspawn == nil {
 		return
 	}
+	select {
+	case <-srv.ended:
+	default:
+		srv.checkDaemon()
+	}
 	l.s.Eventually(srv.Name+" is gone", Soon, func() error {
 		out, err := exec.Command("sh", "-c", groups+`
 			for f in $(find $groups -name freezer.state 2>/dev/null); do echo THAWED >$f; done # or a paused container cannot end
@@ -260,9 +265,16 @@ func (srv *Server) PowerOff() {
 	l.host("ip -n $1 link del p$2; ip netns del $0", srv.id(), l.name, fmt.Sprint(srv.index))
 }
 
+func (srv *Server) checkDaemon() {
+	if srv.init != "" {
+		srv.lan.s.CheckBooted(srv.Name, srv.init, srv.Try)
+	}
+}
+
 // Reboot shuts the server down in good order, and boots it again with a new network namespace.
 func (srv *Server) Reboot() {
 	srv.lan.t.Helper()
+	srv.checkDaemon()
 	_, _ = srv.Try("systemctl poweroff") // the shutdown may end this command too
 	select {
 	case <-srv.ended:

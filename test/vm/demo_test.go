@@ -11,5 +11,6 @@ import (
 func TestSystemDemo(t *testing.T) {
 	s := scenario.New(t)
 	s.Run(scenario.Machine, "nodectl lab demo --timeout 10m")
+	s.CheckLabs()
 	s.Run(scenario.Machine, "nodectl lab down")
 }

@@ -1,0 +1,97 @@
+# Benchmarks. docs/reference/benchmarks.md has their results and methods.
+
+FIG_NODES ?= 300
+
+.PHONY: bench bench-gossip bench-crowd bench-restart bench-ui bench-lb bench-dns bench-dhcp
+.PHONY: bench-cni bench-net bench-ingress bench-ingress-scale bench-compose bench-growth bench-boot
+
+# A benchmark that fails makes its target fail, also where grep picks the lines to show.
+bench-%: SHELL := bash
+bench-%: .SHELLFLAGS := -o pipefail -c
+
+bench: go ## benchmarks
+	go test -run '^$$' -bench . -benchmem ./...
+
+bench-gossip: go ## gossip benchmarks; FIG_NODES=1000 needs 8 GB and several minutes
+	@mkdir -p bin; go test -count=1 -timeout 30m ./gossip -run '^TestFigures$$' -figures -figures.nodes=$(FIG_NODES) -v >bin/figures.log 2>&1; status=$$?; \
+	  grep -v '^ *--- PASS\|^=== \|took' bin/figures.log; exit $$status
+
+bench-crowd: root build deps ## cold start and idle CPU of 64 real daemons against Serf; BENCHFLAGS='-nodes 128'; as root
+	@./.ci/deps-bench serf:serf
+	@$(E2E) NODENET_E2E=1 go test -count=1 -timeout 60m -v ./test/bench/crowd -figures $(BENCHFLAGS) | grep '_test.go\|^ok\|FAIL'
+
+bench-restart: go ## a simulated power cut of FIG_NODES nodes, with loss and CPU time
+	@$(PLAIN) go test -count=1 -timeout 2h -v ./gossip -run '^TestPowerCut$$' -restart.nodes=$(FIG_NODES)
+
+bench-ui: go ## the web page with 1000 nodes and 10 000 services, in Chromium
+	go test -count=1 -v ./daemon/ui -run '^TestFigures$$' -figures
+
+bench-lb: root build deps-servers ## load balancer benchmarks, about ten minutes; as root
+	@./.ci/releases
+	@$(E2E) NODENET_E2E=1 NODENET_FIGURES=1 go test -count=1 ./test/routing -run '^TestFigures$$' -v | grep -v '^ *--- PASS\|^=== '
+	@./.ci/deps-bench haproxy:haproxy nginx:nginx+libnginx-mod-stream || echo 'haproxy and nginx cannot be installed: left out' >&2
+	@mkdir -p bin; go test -count=1 -timeout 15m ./test/bench/lb -run '^TestFigures$$' -figures -v >bin/figures-lb.log 2>&1; status=$$?; \
+	  grep -v '^ *--- PASS\|^=== \|took' bin/figures-lb.log; exit $$status
+
+bench-dns: root build ## the DNS server against nsd, knot, unbound and dnsmasq: queries per CPU-second and more; as root
+	@./.ci/deps-bench
+	go build -o bin/bench-dns ./test/bench/dns
+	@./bin/bench-dns $(BENCHFLAGS)
+	@go test -run '^$$' -bench ZoneMemory -benchtime 1x ./dns/plugin/cluster | grep B/name
+
+bench-dhcp: root build deps ## 4000 DHCP clients a second against Kea, a killed server, a VM that moves; as root
+	@./.ci/deps-bench perfdhcp:kea-admin kea-dhcp4:kea-dhcp4-server
+	@PATH="$(CURDIR)/bin:$$PATH:/usr/sbin" NODENET_E2E=1 NODENET_BUILT="$(CURDIR)/bin/nodectl" $(PLAIN) go test -count=1 -timeout 30m -v \
+	  ./test/bench/dhcp -figures $(BENCHFLAGS) >bin/figures-dhcp.log 2>&1; status=$$?; \
+	  grep '_test.go:[0-9]*: \|^ok\|FAIL\|SKIPPED' bin/figures-dhcp.log; \
+	  [ $$status = 0 ] || echo 'all output is in bin/figures-dhcp.log' >&2; exit $$status
+
+bench-cni: root build ## the plugin for container runtimes against the reference plugins; as root
+	@./.ci/deps-bench /usr/lib/cni/bridge:containernetworking-plugins iptables:iptables
+	@./.ci/deps systems
+	@PATH="$(CURDIR)/bin:$$PATH" NODENET_E2E=1 go test -p 1 -count=1 -v ./test/bench/cni ./test/runtimes -run '^TestFigures$$' -figures | \
+	  grep '×\|^ok\|FAIL\|SKIP'
+
+bench-net: root build deps-servers ## tunnels against those built by hand, sites behind NAT, a thousand peers, a node that joins thirty; as root
+	@./.ci/deps-bench wg:wireguard-tools
+	@# The same version as in nodectl: Debian's is older, and slower.
+	@$(PLAIN) go build -o bin/bench/wireguard-go golang.zx2c4.com/wireguard
+	@# The large labs come last: the kernel is busy for seconds after their end.
+	@status=0; for which in -skip -run; do \
+	  PATH="$(CURDIR)/bin/bench:$(CURDIR)/bin:$$PATH" go test -count=1 -timeout 60m -v ./test/bench/net $$which 'TestJoin|TestSitesOfTwenty' -figures | \
+	    grep '|\|^ok\|FAIL' || status=1; done; \
+	echo '== tunnels on the kernel of Debian, which has flowtables, by instructions in a virtual machine'; \
+	./.ci/deps systems && PATH="$(CURDIR)/bin:$$PATH" NODENET_E2E=1 $(PLAIN) go test -count=1 -timeout 30m -v -run 'TestVXLAN|TestWireGuard' \
+	  ./test/bench/net -figures -debian | grep '|\|^ok\|FAIL\|SKIPPED' || status=1; exit $$status
+
+bench-ingress: root build deps ## CPU and latency of web requests against Traefik, Caddy and nginx; as root
+	@./.ci/deps-bench nginx:nginx h2load:nghttp2-client
+	@./.ci/tools traefik caddy || true
+	@PATH="$(CURDIR)/bin:$$PATH" NODENET_E2E=1 NODENET_BUILT="$(CURDIR)/bin/nodectl" $(PLAIN) go test -count=1 -v ./test/web \
+	  -run '^TestFiguresOfRequests$$' -figures >bin/figures-ingress.log 2>&1; status=$$?; \
+	  grep ': | \|left out\|^ok\|FAIL\|SKIPPED' bin/figures-ingress.log; \
+	  [ $$status = 0 ] || echo 'all output is in bin/figures-ingress.log' >&2; exit $$status
+
+bench-ingress-scale: root build deps ## idle WebSockets, changes of backends, a certificate on 30 nodes; as root
+	@./.ci/deps-bench nginx:nginx haproxy:haproxy
+	@./.ci/tools caddy || true
+	@PATH="$(CURDIR)/bin:$$PATH"; status=0; \
+	  go test -p 1 -count=1 -timeout 30m -v ./test/bench/ingress ./test/web -run '^TestFiguresOf(Sockets|Change)$$|^TestSystemThirtyNodes$$' -figures \
+	    >bin/figures-ingress.log 2>&1 || status=1; \
+	  (ulimit -n 32768) 2>/dev/null || { ./.ci/deps systems; \
+	    echo '== WebSockets again in a virtual machine: this one allows too few open files'; \
+	    NODENET_E2E=1 $(PLAIN) go test -count=1 -timeout 30m -v ./test/bench/ingress -run Sockets -figures -debian || status=1; \
+	  } >>bin/figures-ingress.log 2>&1; \
+	  grep '|\|want\|left out\|^== \|^ok\|FAIL\|SKIPPED' bin/figures-ingress.log; \
+	  [ $$status = 0 ] || echo 'all output is in bin/figures-ingress.log' >&2; exit $$status
+
+bench-compose: root packages deps-systems ## failed requests in the steps of docs/guides/compose.md, 1000 or more for each; as root
+	@$(E2E) NODENET_E2E=1 go test -count=1 -timeout 30m -v ./test/compose -requests 1000 | grep '|\|README\|^ok\|FAIL'
+
+bench-growth: root build ## a daemon's CPU and memory with ten times as many records; as root
+	@./.ci/deps-bench perfdhcp:kea-admin
+	@$(E2E) NODENET_E2E=1 go test -count=1 -timeout 30m -v ./test/bench/growth -figures $(BENCHFLAGS) | \
+	  grep '^|\|_test.go\|^ok\|FAIL'
+
+bench-boot: root deps ## how long a cold boot from saved state takes; as root
+	go test -count=1 -v -run '^TestColdBoot$$' ./test/faults | grep 'cold boot'

@@ -1,0 +1,41 @@
+package scenario
+
+import (
+	"bytes"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+
+	"nodenet/internal/base/supervise"
+)
+
+type panicsInString struct{}
+
+func (panicsInString) String() string { panic("planted") }
+
+func TestRecoveredPanicsAreBugs(t *testing.T) {
+	for name, cause := range map[string]func(*slog.Logger){
+		"component": func(log *slog.Logger) { supervise.New("lb", log).Do(func() { panic("planted") }) },
+		"String":    func(log *slog.Logger) { log.Info(fmt.Sprint(panicsInString{})) },
+		"request": func(log *slog.Logger) {
+			srv := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic("planted") }))
+			srv.Config.ErrorLog = slog.NewLogLogger(supervise.HTTPLog(log), slog.LevelError)
+			srv.Start()
+			defer srv.Close()
+			_, _ = srv.Client().Get(srv.URL) // the server closes the connection
+		},
+	} {
+		var text, json bytes.Buffer
+		cause(slog.New(slog.NewMultiHandler(slog.NewTextHandler(&text, nil), slog.NewJSONHandler(&json, nil))))
+		for _, log := range []string{text.String(), json.String()} {
+			if got := firstBug("level=INFO msg=started\n" + log); got == "" || got != log {
+				t.Errorf("%s: found %q in %q", name, got, log)
+			}
+		}
+	}
+	if got := firstBug("# HELP nodenet_dns_panics_total Queries whose handling panicked.\n"); got != "" {
+		t.Errorf("a metric counts as a bug: %s", got)
+	}
+}
