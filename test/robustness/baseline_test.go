@@ -135,9 +135,9 @@ func (c *cluster) allowed(what string, before, now int) bool {
 	case "forgotten records", "token records":
 		return now <= 2*len(c.former)
 	case "ring records": // compaction leaves each node up to four ranges in each of the three rings
-		return now <= before+4*3*c.size || c.lastRelease
-	case "removed networks' ring records": // the last release does not compact
-		return now == 0 || c.lastRelease
+		return now <= before+4*3*c.size || c.legacy
+	case "removed networks' ring records": // cfe2e613 does not compact
+		return now == 0 || c.legacy
 	}
 	return now <= before
 }

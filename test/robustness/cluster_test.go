@@ -1,6 +1,7 @@
 package robustness
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -24,13 +25,28 @@ var patience = time.Minute
 
 // setup is the kind of cluster that a seed stands for.
 type setup struct {
-	size                                           int
-	dualStack, brNetfilter, encrypted, lastRelease bool
+	size                              int
+	dualStack, brNetfilter, encrypted bool
+	release                           string // that the last node runs; "": this build
+	legacy                            bool   // it is cfe2e613, which lacks many commands and guarantees
 }
 
-func setupOf(seed uint64) setup {
-	return setup{size: 3 + int(seed%3), dualStack: seed&1 != 0, brNetfilter: seed&2 != 0, encrypted: seed&4 != 0,
-		lastRelease: seed%5 == 0}
+func setupOf(t *testing.T, seed uint64) setup {
+	s := setup{size: 3 + int(seed%3), dualStack: seed&1 != 0, brNetfilter: seed&2 != 0, encrypted: seed&4 != 0}
+	if seed%5 == 0 {
+		s.release = cmp.Or(*release, lastRelease(t))
+		s.legacy = s.release == "cfe2e613"
+	}
+	return s
+}
+
+func lastRelease(t *testing.T) string {
+	list, err := os.ReadFile("../releases")
+	if err != nil {
+		t.Fatal(err)
+	}
+	words := strings.Fields(string(list))
+	return words[len(words)-3]
 }
 
 const nodefile = `network pods 10.244.0.0/16 %s {
@@ -59,8 +75,10 @@ type cluster struct {
 	disks      map[int]string // the state directories
 	former     []string       // the IDs of replaced nodes
 	step       int
-	serial     int  // for the names of workloads
-	disturbed  bool // a round has begun
+	serial     int                  // for the names of workloads
+	rounds     int                  // see the flag
+	contested  map[object]bool      // see noteContests
+	expected   map[string]time.Time // until when a fault explains a warning, by code
 
 	mu        sync.Mutex // for writing the following, and for reading them beside the test's goroutine
 	workloads []*workload
@@ -71,18 +89,20 @@ type cluster struct {
 func nodeName(node int) string { return fmt.Sprintf("node%d", node) }
 
 func newCluster(t *testing.T, seed uint64) *cluster {
-	c := &cluster{Scenario: scenario.New(t), setup: setupOf(seed), t: t, seed: seed, disks: map[int]string{}}
+	c := &cluster{Scenario: scenario.New(t), setup: setupOf(t, seed), t: t, seed: seed, disks: map[int]string{},
+		contested: map[object]bool{}, expected: map[string]time.Time{}}
 	needs.Program(t, "udhcpc")
 	directives := "cluster_upstreams\n    blocklist"
-	if c.lastRelease { // it has neither
+	if c.legacy { // it has neither
 		directives = ""
 	}
 	o := lab.Options{Nodes: c.size, Encrypt: c.encrypted, Nodefile: fmt.Sprintf(nodefile, "", "", directives)}
 	if c.dualStack {
 		o.Nodefile = fmt.Sprintf(nodefile, "fd00:10:244::/112", "fd00:10:96::/108", directives)
 	}
-	if c.lastRelease {
-		c.mixed, o.Binary = true, c.mixedProgram()
+	c.mixed = c.legacy
+	if c.release != "" {
+		o.Binary = c.mixedProgram()
 	}
 	c.Up(o)
 	c.must(os.WriteFile(filepath.Join(c.Dir(), "lease"), []byte(scenario.LeaseScript), 0o755))
@@ -103,7 +123,7 @@ func (c *cluster) setBrNetfilter(node int) {
 		needs.Kernel(c.t, "br_netfilter")
 	}
 	on := 0
-	// With it, a policy on the last release drops neighbour discovery between local workloads.
+	// With it, a policy on cfe2e613 drops neighbour discovery between local workloads.
 	if c.brNetfilter && (!c.dualStack || !c.old(node)) {
 		on = 1
 	}
@@ -111,15 +131,12 @@ func (c *cluster) setBrNetfilter(node int) {
 		fmt.Sprintf("sysctl net.bridge.bridge-nf-call-iptables=%d net.bridge.bridge-nf-call-ip6tables=%[1]d", on))
 }
 
-// old reports whether a node runs the last release.
-func (c *cluster) old(node int) bool { return c.lastRelease && node == c.size }
+// old reports whether a node runs cfe2e613.
+func (c *cluster) old(node int) bool { return c.legacy && node == c.size }
 
-// mixedProgram returns a nodectl that is the last release on the last node.
+// mixedProgram returns a nodectl that is the release on the last node.
 func (c *cluster) mixedProgram() string {
-	list, err := os.ReadFile("../releases")
-	c.must(err)
-	words := strings.Fields(string(list))
-	release, err := filepath.Abs("../../bin/releases/" + words[len(words)-3])
+	release, err := filepath.Abs("../../bin/releases/" + c.release)
 	c.must(err)
 	needs.System(c.t, release)
 	path := filepath.Join(c.Dir(), "mixed")

@@ -39,7 +39,7 @@ func (d draw) dnsSetting(kind string) (w write, args string) {
 func (d draw) dns() operation {
 	w, args := d.dnsSetting(strings.Fields(d.command)[1])
 	switch {
-	case d.lastRelease:
+	case d.legacy:
 		return operation{}
 	case d.command == "dns pause", d.command == "dns resume":
 		return d.op("", remove(object{"dns-pause", "@"})) // export never has it
@@ -62,7 +62,7 @@ func (d draw) dnsBlocks() (blocks []block) {
 }
 
 func (c *cluster) removeDNSSettings() {
-	if c.lastRelease {
+	if c.legacy {
 		return
 	}
 	c.nodectl(1, "dns resume")

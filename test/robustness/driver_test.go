@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 )
 
 // operation is a command, and what it means for the model.
@@ -17,30 +16,20 @@ type operation struct {
 	cmdline string
 	stdin   string
 	writes  []write
-	refusal string // matches the errors with which it may be refused; it then changes nothing
-	invalid bool   // it must be refused
+	refusal string   // matches the errors with which it may be refused; it then changes nothing
+	invalid bool     // it must be refused
+	needs   []quorum // the other nodes without which it may wait or fail
 	// then is called unless it was refused, and returns further writes.
 	then func(out string, err error) []write
-}
-
-// conditions say what a fault means for operations. Under the zero value, each must succeed or be refused.
-type conditions struct {
-	down     int   // this node gets no commands
-	cutOff   []int // one side of a complete partition
-	degraded bool  // commands may fail, and are interrupted if they wait
 }
 
 // perform runs operations at the same time, and adds their writes to the model.
 func (c *cluster) perform(under conditions, ops ...operation) {
 	c.t.Helper()
-	limit := patience
-	if under.degraded {
-		limit = 2 * time.Second
-	}
 	outs, errs := make([]string, len(ops)), make([]error, len(ops))
 	var wg sync.WaitGroup
 	for i, op := range ops {
-		wg.Go(func() { outs[i], errs[i] = c.try(op.node, limit, op.cmdline, op.stdin) })
+		wg.Go(func() { outs[i], errs[i] = c.try(op.node, under.limit(op), op.cmdline, op.stdin) })
 	}
 	wg.Wait()
 	c.step++
@@ -52,7 +41,7 @@ func (c *cluster) perform(under conditions, ops ...operation) {
 		case err == nil:
 		case op.refusal != "" && regexp.MustCompile(op.refusal).MatchString(err.Error()):
 			continue
-		case !under.degraded:
+		case !under.excuses(op, err):
 			c.must(fmt.Errorf("`%s` failed on node%d: %w", op.cmdline, op.node, err))
 		}
 		if op.then != nil {
@@ -85,8 +74,9 @@ func (c *cluster) runRound(number int, f fault) {
 	r.victim, r.other = order[0]+1, order[1]+1
 	c.note("round %d: %s, node%d", number, f.name, r.victim)
 	first := len(c.history)
-	c.disturbed = true
+	c.expect(f.leaves) // some faults verify the cluster before their end
 	f.run(r)
+	c.expect(f.leaves)
 	for _, command := range f.commands {
 		ran := func(e entry) bool { return strings.HasPrefix(e.text, "nodectl "+command) }
 		if !slices.ContainsFunc(c.history[first:], ran) {

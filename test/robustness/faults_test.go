@@ -19,23 +19,27 @@ type fault struct {
 	name     string
 	run      func(round)
 	commands []string // that it runs and no generator has
+	leaves   []aftermath
 }
 
 var faults = []fault{
 	{name: "none", run: func(r round) { r.operate(2*pairs, conditions{}) }},
-	{name: "crash", run: round.crash},
-	{name: "down", run: round.down},
-	{name: "freeze", run: round.freeze},
-	{name: "starvation", run: round.starve},
-	{name: "short partition", run: round.shortPartition},
-	{name: "long partition", run: round.longPartition},
-	{name: "one-way loss", run: round.oneWay},
+	{name: "crash", leaves: []aftermath{flapping}, run: round.crash},
+	{name: "down", leaves: []aftermath{flapping}, run: round.down},
+	{name: "freeze", leaves: []aftermath{flapping}, run: round.freeze},
+	{name: "starvation", leaves: []aftermath{flapping}, run: round.starve},
+	{name: "short partition", leaves: []aftermath{flapping}, run: round.shortPartition},
+	{name: "long partition", leaves: []aftermath{flapping}, run: round.longPartition},
+	{name: "one-way loss", leaves: []aftermath{flapping}, run: round.oneWay},
 	{name: "firewall flush", run: round.flush},
-	{name: "full disk", run: round.fullDisk},
+	{name: "full disk", leaves: []aftermath{flapping}, run: round.fullDisk},
 	{name: "silent backend", run: round.silentBackend},
-	{name: "snapshot", run: round.restore, commands: []string{"snapshot save", "snapshot restore"}},
-	{name: "leave", run: round.leave, commands: []string{"leave", "cleanup", "token revoke", "join"}},
-	{name: "lost node", run: round.lose, commands: []string{"node forget"}},
+	{name: "snapshot", leaves: []aftermath{flapping}, run: round.restore,
+		commands: []string{"snapshot save", "snapshot restore"}},
+	{name: "leave", leaves: []aftermath{refusal}, run: round.leave,
+		commands: []string{"leave", "cleanup", "token revoke", "join"}},
+	{name: "lost node", leaves: []aftermath{refusal}, run: round.lose,
+		commands: []string{"node forget"}},
 	{name: "new secret", run: func(r round) { r.during("secret rotate") }, commands: []string{"secret rotate"}},
 	{name: "encryption", run: round.switchEncryption, commands: []string{"encryption on", "encryption off"}},
 }
@@ -75,7 +79,7 @@ func (r round) beside(under conditions, disturb func() error) {
 // crash kills a daemon in the middle of operations.
 func (r round) crash() {
 	delay := time.Duration(r.IntN(500)) * time.Millisecond
-	r.beside(conditions{degraded: true}, func() error {
+	r.beside(conditions{crashing: r.victim}, func() error {
 		time.Sleep(delay)
 		r.note("kill -9 and start node%d", r.victim)
 		ctx, name := r.t.Context(), nodeName(r.victim)
@@ -83,24 +87,24 @@ func (r round) crash() {
 	})
 }
 
-// down demands that all operations work without any one node. The last release needs the founder for networks.
+// down demands that all operations work without any one node. cfe2e613 needs the founder for networks.
 func (r round) down() {
 	r.kill()
 	r.awaitDeath()
-	r.operate(pairs, conditions{down: r.victim, degraded: r.lastRelease})
+	r.operate(pairs, conditions{down: r.victim, split: r.legacy})
 	r.start()
 }
 
 func (r round) freeze() {
 	pid := r.Lab.Node(r.victim).Proc.PID
 	r.must(unix.Kill(pid, unix.SIGSTOP))
-	r.operate(pairs, conditions{down: r.victim, degraded: true})
+	r.operate(pairs, conditions{down: r.victim, split: true})
 	r.must(unix.Kill(pid, unix.SIGCONT))
 }
 
 func (r round) starve() {
 	defer scenario.Throttle(r.Lab.Node(r.victim).Proc.PID)()
-	r.operate(pairs/2, conditions{degraded: true})
+	r.operate(pairs/2, conditions{split: true})
 }
 
 func (r round) cut(side []int, oneWay bool) {
@@ -123,7 +127,7 @@ func (r round) heal() {
 func (r round) shortPartition() {
 	side := []int{r.victim, r.other}
 	r.cut(side, false)
-	r.operate(pairs, conditions{cutOff: side, degraded: true})
+	r.operate(pairs, conditions{cutOff: side, split: true})
 	r.heal()
 }
 
@@ -132,8 +136,8 @@ func (r round) longPartition() {
 	r.cut(side, false)
 	r.awaitDeath()
 	r.reports(r.victim, "no-peers", "majority-lost")
-	r.operate(pairs, conditions{cutOff: side, degraded: true})
-	if !r.lastRelease {
+	r.operate(pairs, conditions{cutOff: side, split: true})
+	if !r.legacy {
 		r.perform(conditions{}, operation{node: r.victim, cmdline: "nodectl wait --for majority --timeout 500ms",
 			invalid: true, refusal: "exit status 1"})
 		r.nodectl(r.other, "wait --for majority")
@@ -143,12 +147,12 @@ func (r round) longPartition() {
 
 func (r round) oneWay() {
 	r.cut([]int{r.victim}, true)
-	r.operate(pairs, conditions{degraded: true})
+	r.operate(pairs, conditions{split: true})
 	r.heal()
 }
 
 func (r round) flush() {
-	r.beside(conditions{degraded: true}, func() error {
+	r.beside(conditions{}, func() error {
 		_, err := r.try(r.victim, patience, "nft flush ruleset", "")
 		return err
 	})
@@ -165,7 +169,7 @@ func (r round) fullDisk() {
 	}
 	r.File("ballast", text)
 	r.perform(conditions{}, ballast)
-	r.operate(pairs, conditions{degraded: true})
+	r.operate(pairs, conditions{diskFull: r.victim})
 	r.reports(r.victim, "disk-failed")
 	r.kill()
 	makeRoom()
@@ -250,7 +254,7 @@ func (r round) leave() {
 // lose replaces a node that fails for good, with its workloads. Its last write must outlive it.
 func (r round) lose() {
 	r.retire()
-	if last := put(object{"name", fmt.Sprintf("last%d.example.com", r.step)}, "A 192.0.2.1"); !r.lastRelease {
+	if last := put(object{"name", fmt.Sprintf("last%d.example.com", r.step)}, "A 192.0.2.1"); !r.legacy {
 		r.nodectl(r.victim, "name add --wait majority "+last.name+" 192.0.2.1", last)
 	}
 	r.kill()

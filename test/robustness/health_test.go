@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
+	"time"
 
 	"nodenet/api"
 )
@@ -43,11 +45,56 @@ func (c *cluster) explains(p api.Problem) bool {
 	case "vm-mtu": // the ports of the test's machines keep the MTU 1500
 		return len(c.responses(machine)) > 0
 	case "upgrade-pending", "cluster-open":
-		return c.lastRelease
-	case "conflict", "peer-flapping", "peer-refused": // they outlast the fault that caused them
-		return c.disturbed
+		return c.legacy
+	case "conflict":
+		return c.explainsConflict(p.Text)
 	}
-	return false
+	return time.Now().Before(c.expected[p.Code])
+}
+
+// aftermath is a warning that outlasts its fault, for as long as the manual says.
+type aftermath struct {
+	code  string
+	lasts time.Duration
+}
+
+var (
+	flapping = aftermath{"peer-flapping", 2 * time.Minute}
+	refusal  = aftermath{"peer-refused", 10 * time.Minute} // of the revoked token
+)
+
+func (c *cluster) expect(warnings []aftermath) {
+	for _, w := range warnings {
+		c.expected[w.code] = time.Now().Add(w.lasts)
+	}
+}
+
+// noteContests marks the objects that several nodes have written since the last agreement. The mark ends when a single
+// node replaces the object.
+func (c *cluster) noteContests() {
+	for _, w := range c.writes {
+		rival := func(z write) bool { return z.object == w.object && z.node != w.node }
+		if slices.ContainsFunc(c.writes, rival) {
+			c.contested[w.object] = true
+		} else if !w.unknown && w.line == "" && w.value != nil {
+			delete(c.contested, w.object)
+		}
+	}
+}
+
+func (c *cluster) explainsConflict(text string) bool {
+	for o := range c.contested {
+		if strings.Contains(text, strings.TrimSuffix(o.name, ".default")) {
+			return true
+		}
+	}
+	claims := 0
+	for _, v := range c.agreed {
+		if slices.Contains(v, fixedNodePort) {
+			claims++
+		}
+	}
+	return claims > 1 && strings.Contains(text, "31000")
 }
 
 // reports waits until a node's `status --check` fails with one of some codes.

@@ -69,5 +69,6 @@ func (c *cluster) must(err error) {
 		fmt.Fprintln(&text, e)
 	}
 	c.t.Fatalf("seed %d %+v: %v\nreplay: go test ./test/robustness -v -run Robustness -seeds %[1]d "+
-		"-faults %[4]q -ops %q -rounds %d -history\n%s", c.seed, c.setup, err, *onlyFaults, *onlyOps, *rounds, &text)
+		"-faults %[4]q -ops %q -rounds %d -release %q -history\n%s",
+		c.seed, c.setup, err, *onlyFaults, *onlyOps, c.rounds, c.release, &text)
 }

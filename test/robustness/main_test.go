@@ -22,6 +22,7 @@ var (
 	onlyFaults = flag.String("faults", "", "use only the faults that match this regular expression")
 	onlyOps    = flag.String("ops", "", "use only the operations that match this regular expression")
 	rounds     = flag.Int("rounds", 0, "rounds for each seed; 0: one for each fault")
+	release    = flag.String("release", "", "the commit of the release in mixed clusters; default: the last one")
 	verbose    = flag.Bool("history", false, "log each command")
 )
 
@@ -31,7 +32,9 @@ func TestMain(m *testing.M) {
 }
 
 func TestSystemRobustness(t *testing.T) {
-	one := func(seed uint64) { t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) { runSeed(t, seed) }) }
+	one := func(seed uint64) {
+		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) { runSeed(t, seed, *rounds) })
+	}
 	if *soak > 0 {
 		for end := time.Now().Add(*soak); time.Now().Before(end); {
 			one(rand.Uint64N(1e6))
@@ -47,15 +50,21 @@ func TestSystemRobustness(t *testing.T) {
 	}
 }
 
-func runSeed(t *testing.T, seed uint64) {
+// TestSystemFiveNodes has the defaults: IPv4, no encryption, one version.
+func TestSystemFiveNodes(t *testing.T) { runSeed(t, 8, 0) }
+
+func TestSystemBesideRelease(t *testing.T) { runSeed(t, 120, 7) }
+
+func runSeed(t *testing.T, seed uint64, rounds int) {
 	deck := matching(t, faults, *onlyFaults, func(f fault) string { return f.name })
 	c := newCluster(t, seed)
+	c.rounds = rounds
 	c.generators = matching(t, generators, *onlyOps, func(g generator) string { return g.command })
 	before := c.baseline()
 	c.furnish()
 	c.breakTraffic()
 	order := rand.New(rand.NewPCG(seed, 0)).Perm(len(deck))
-	for i := range cmp.Or(*rounds, len(deck)) {
+	for i := range cmp.Or(rounds, len(deck)) {
 		c.runRound(i+1, deck[order[i%len(deck)]])
 	}
 	c.removeEverything()

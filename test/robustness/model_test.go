@@ -60,7 +60,7 @@ func removeLine(o object, l string) write { return write{object: o, line: l} }
 type model struct {
 	agreed contents
 	writes []write
-	// mixed is set with a node of the last release, which merges concurrent writes line by line and skips repeated ones.
+	// mixed is set with a node of cfe2e613, which merges concurrent writes line by line and skips repeated ones.
 	mixed bool
 }
 

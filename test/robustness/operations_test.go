@@ -115,13 +115,15 @@ const (
 	reserved  = `is reserved`
 )
 
+const fixedNodePort = "port 7000/tcp nodeport 31000"
+
 // declare draws an object of a file, in the words of export.
 func (d draw) declare(kind string) write {
 	o := d.object(kind)
 	switch kind {
 	case "service":
 		ports := pick(d.Rand, []string{"port 7000/tcp"}, []string{"port 7000/tcp", "nodeport"},
-			[]string{"port 7000/tcp nodeport 31000"})
+			[]string{fixedNodePort})
 		return put(o, append(ports, pick(d.Rand, "backend "+d.server(), "select app="+app(d.IntN(slots))))...)
 	case "name":
 		return put(o, "A "+d.server())
@@ -130,7 +132,7 @@ func (d draw) declare(kind string) write {
 	case "ingress":
 		return put(o, "allow_http", "redirect https://"+pick(d.Rand, "a", "b", "c")+".example.com")
 	}
-	if d.lastRelease { // after a restore, it takes a reserved MAC for a machine with a lease
+	if d.legacy { // after a restore, it takes a reserved MAC for a machine with a lease
 		return put(o, fmt.Sprintf("host%d%d", d.slot, d.IntN(2)))
 	}
 	return put(o, fmt.Sprintf("52:54:00:00:0%d:0%d", d.slot, d.IntN(2)))
@@ -184,7 +186,7 @@ const filePort = 8100
 // furtherBlocks draws a weight, a published port, a device and DNS settings. Commands write other weights and ports,
 // because they keep them in other records, for which the later write need not win.
 func (d draw) furtherBlocks() []block {
-	if d.lastRelease {
+	if d.legacy {
 		return nil
 	}
 	port, target := fmt.Sprint(filePort+d.slot, "/tcp"), d.server()+":7000"
@@ -214,7 +216,11 @@ func (d draw) pruneWithoutImport() operation {
 
 func (d draw) remove() operation {
 	o := d.object(strings.Fields(d.command)[0])
-	return d.op(o.name, remove(o)).unless(missing + `|network \S+ (still )?has`)
+	op := d.op(o.name, remove(o)).unless(missing + `|network \S+ (still )?has`)
+	if o.kind == "device" {
+		return op.needing(deviceNode)
+	}
+	return op
 }
 
 func (d draw) addService() operation {
@@ -245,7 +251,7 @@ func (d draw) drainBackend() operation {
 }
 
 func (d draw) drainNode() operation {
-	if d.lastRelease {
+	if d.legacy {
 		return operation{}
 	}
 	name := nodeName(d.slot + 1)
@@ -287,7 +293,7 @@ func (d draw) importReservation() operation {
 
 func (d draw) addNetwork() operation {
 	o := d.object("network")
-	return d.op(o.name, put(o, exists)).unless("exists|removed")
+	return d.op(o.name, put(o, exists)).unless("exists|was removed on another node").needing(founderOrDeputy)
 }
 
 func (d draw) addDevice() operation {
@@ -296,7 +302,7 @@ func (d draw) addDevice() operation {
 	}
 	o := d.object("device")
 	grants := ""
-	if !d.lastRelease {
+	if !d.legacy {
 		grants = pick(d.Rand, "", " --ingress --host-port 22", " --exit")
 	}
 	return d.op(o.name+grants+" --network pods --node "+nodeName(d.node), put(o, nodeName(d.node))).unless("exists")
@@ -307,7 +313,7 @@ var trustMode = object{"trust", "open"}
 func (d draw) trust() operation {
 	o, verb := d.object("trust"), strings.TrimPrefix(d.command, "trust ")
 	switch {
-	case d.lastRelease:
+	case d.legacy:
 		return operation{}
 	case verb == "open":
 		return d.op("", put(trustMode, exists))
@@ -324,7 +330,7 @@ func (d draw) attachAny() operation {
 		op := d.attach(d.node, "isolated", "--network "+network.name)
 		// A network is put back if a workload starts on it while another node removes it.
 		op.writes = append(op.writes, write{object: network, value: lines(exists), unknown: true})
-		return op.unless("is not declared on this node")
+		return op.unless("is not declared on this node").needing(rangeOwner) // for its first block there
 	}
 	return d.attach(d.node, app(d.slot), serviceLabels(app(d.slot)))
 }
@@ -345,7 +351,7 @@ var ipv4Only = object{"publish-ipv6", "off"}
 
 func (d draw) publishIPv6() operation {
 	switch {
-	case d.lastRelease:
+	case d.legacy:
 		return operation{}
 	case d.command == "publish ipv6 off":
 		return d.op("", put(ipv4Only, exists))

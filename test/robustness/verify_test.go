@@ -20,6 +20,7 @@ func (c *cluster) verify() {
 	c.converge()
 	var got contents
 	c.eventually(patience, func() (err error) { got, err = c.checkRecords(); return err })
+	c.noteContests()
 	c.agreed, c.writes = got, nil
 	if c.sweep() {
 		c.verify()
@@ -112,7 +113,7 @@ func (c *cluster) observe(node int) (contents, error) {
 	}
 	export, err := c.run(node, patience, command, "")
 	err = errors.Join(err, c.query(node, "status", &status), c.query(node, "endpoints", &endpoints))
-	if !c.lastRelease {
+	if !c.legacy {
 		err = errors.Join(err, c.query(node, "trust ls", &trust), c.query(node, "publish ipv6 status", &ipv6))
 	}
 	if err != nil {
@@ -206,7 +207,7 @@ func (c *cluster) checkUnique(status api.Status, endpoints []api.Endpoint) (err 
 		if s.VIP != (netip.Addr{}) {
 			claim(s.Name, "address", s.VIP)
 		}
-		if p := s.Ports[0].NodePort; p != 0 && !c.lastRelease {
+		if p := s.Ports[0].NodePort; p != 0 && !c.legacy {
 			claim(s.Name, "node port", p)
 		}
 	}

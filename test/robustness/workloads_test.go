@@ -73,7 +73,7 @@ func (c *cluster) create(node int, app string) (*workload, operation) {
 	w := &workload{name: fmt.Sprintf("%s-%03d", app, c.serial), app: app, node: node}
 	c.Run(scenario.Machine, "ip netns add "+w.name)
 	w.sockets = append(w.sockets, c.serve(w.netns(), "", w.name))
-	if app == vault && !c.old(node) { // the last release is open after a firewall flush
+	if app == vault && !c.old(node) { // cfe2e613 is open after a firewall flush
 		c.guard(w)
 	}
 	c.mu.Lock()
