@@ -22,7 +22,7 @@ type peerFormat struct {
 	opened *root        // the reader's own: an exchange that the peer opened before that
 }
 
-var errFormat1 = errors.New("it runs release 91ffd3da of nodenet, which cannot exchange records with this version: " +
+var errFormat1 = errors.New("it runs the first release of nodenet, which cannot exchange records with this version: " +
 	"upgrade it")
 
 // syncs reports whether records travel on the link.
@@ -96,7 +96,7 @@ func (g *Gossip) IsFormat1(id state.NodeID) bool {
 
 // format1Status names the peers that run release 91ffd3da.
 func format1Status(names []string) (problem, fix string) {
-	return fmt.Sprintf("no sync with %s: release 91ffd3da of nodenet runs there, which cannot exchange records with "+
+	return fmt.Sprintf("no sync with %s: the first release of nodenet runs there, which cannot exchange records with "+
 			"this version", word.List(names, 10)),
 		"upgrade nodenet there; until then traffic flows, but changes do not pass between the versions"
 }

@@ -27,6 +27,14 @@ func releases(t *testing.T) (list []release) {
 	return list
 }
 
+// nightlyUnlessAtAnEnd leaves the releases between the first and the last to the nightly run. TestSystemRolling has all.
+func (r release) nightlyUnlessAtAnEnd(t *testing.T) {
+	t.Helper()
+	if all := releases(t); r != all[0] && r != all[len(all)-1] {
+		needs.Nightly(t)
+	}
+}
+
 // built returns a file that .ci/releases has built.
 func (r release) built(t *testing.T, name string) string {
 	t.Helper()

@@ -25,6 +25,7 @@ func TestSystemPackageUpgrade(t *testing.T) {
 }
 
 func packageUpgrade(t *testing.T, r release) {
+	r.nightlyUnlessAtAnEnd(t)
 	lan := servers.Boot(scenario.New(t), 3)
 	lan.Put("old.deb", r.built(t, "nodenet.deb"))
 	lan.Put("new.deb", servers.Package(t))

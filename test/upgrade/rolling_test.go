@@ -107,9 +107,14 @@ func (c *cluster) mixed(r release, node string) {
 		c.File("status", "nodectl status || true\n")
 		c.Until(node, "sh status", patterns...)
 	}
-	status(`^versions +warn .*` + regexp.QuoteMeta(r.version) + ` on .*node3.*WARNING: upgrade .*node3`)
+	listed := regexp.QuoteMeta(r.version) + ` on .*node3`
+	if strings.HasPrefix(r.version, "0.1.") {
+		status(`^versions +warn .*` + listed + `.*WARNING: upgrade .*node3`)
+	} else { // it has all features
+		status(`^versions +ok .*` + listed)
+	}
 	if r.format == "1" {
-		status(`no sync with .*node3: release 91ffd3da`, `upgrade nodenet there`, `^node3 +alive`)
+		status(`no sync with .*node3: the first release`, `upgrade nodenet there`, `^node3 +alive`)
 		return
 	}
 	c.Run(node, "nodectl name add new-"+node+".example.org 192.0.2.1")
@@ -122,6 +127,7 @@ func (c *cluster) mixed(r release, node string) {
 func TestSystemGoBack(t *testing.T) {
 	for _, r := range releases(t) {
 		t.Run(r.commit, func(t *testing.T) {
+			r.nightlyUnlessAtAnEnd(t)
 			c := fill(t, r)
 			restart := func(program, between string) {
 				must(t, c.Lab.Kill(t.Context(), "node1", syscall.SIGTERM))
@@ -141,10 +147,9 @@ func TestSystemGoBack(t *testing.T) {
 	}
 }
 
-// TestSystemFullDiskBesideRelease: nodes of the last release follow a node with a full disk, also after its restart.
+// TestSystemFullDiskBesideRelease: nodes before 0.2.0 follow a node with a full disk, also after its restart.
 func TestSystemFullDiskBesideRelease(t *testing.T) {
-	all := releases(t)
-	c := fill(t, all[len(all)-1])
+	c := fill(t, release{commit: "cfe2e613", format: "2"})
 	c.Shell(scenario.Machine, fmt.Sprintf(`cp "$(command -v nodectl)" %s.next; mv %[1]s.next %[1]s`, c.program))
 	state := c.OwnDisk(2)
 	must(t, c.Lab.WaitConverged(t.Context()))
