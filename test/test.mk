@@ -7,6 +7,8 @@ E2E := PATH="$(CURDIR)/bin:$$PATH" NODENET_BUILT="$(CURDIR)/bin/nodectl" $(PLAIN
 # At most this many of them run on the machine, and fewer while it is busy: see test/scenario/queue.
 JOBS ?= 10
 OVERLAP := -p 6 -parallel $(JOBS)
+# These packages take minutes, so they start first.
+SLOWEST := ./lb ./gossip
 # Prints each test as it ends, instead of each package.
 EACH := GOTESTSUM_FORMAT=testname
 # Property tests draw the same few cases each time, so that they fail because of a change. `make soak` draws many new ones.
@@ -26,7 +28,7 @@ test: root go ## unit tests, and real daemons for each main job; as root
 
 test-quick: root deps
 	@echo '== unit tests'
-	@$(PLAIN) NODENET_SCOPE=quick RAPID_SEED=1 RAPID_CHECKS=5 $(GOTEST) -p 4 $$(.ci/packages unit)
+	@$(PLAIN) NODENET_SCOPE=quick RAPID_SEED=1 RAPID_CHECKS=5 $(GOTEST) -p 4 $(SLOWEST) $$(.ci/packages unit)
 
 test-smoke: root build deps
 	@echo '== real daemons'
@@ -48,11 +50,11 @@ test-unit: test-properties test-others test-long ## unit tests, with the race de
 
 test-others: root build-race
 	@echo '== unit tests, -race'
-	@$(GOTEST) -race $$(.ci/packages unit | grep -vxF "$$(.ci/packages rapid)")
+	@$(GOTEST) -race -p 3 $$(.ci/packages unit | grep -vxF "$$(.ci/packages rapid)")
 
 test-properties: root build-race
 	@echo '== packages with properties, -race'
-	@$(GOTEST) -race $$(.ci/packages rapid) $(SEED) -rapid.checks=5
+	@$(GOTEST) -race -p 3 $(SLOWEST) $$(.ci/packages rapid) $(SEED) -rapid.checks=5
 
 test-long: root build deps
 	@echo '== without -race: properties with more cases, and what would take minutes with it'

@@ -10,7 +10,7 @@ const (
 	// window is long enough for the last test's daemons to show in the load.
 	window = 700 * time.Millisecond
 	// room is the share of the machine's CPU time that must be idle.
-	room = 0.2
+	room = 0.1
 )
 
 func cpuHasRoom() (bool, error) {
