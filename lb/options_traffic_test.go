@@ -336,11 +336,12 @@ func TestFlowsOfBackends(t *testing.T) {
 // restart, and gets another one when it goes.
 func TestAffinity(t *testing.T) {
 	const w1, w2, far = "10.244.0.2:8080", "10.244.0.3:8080", "10.244.1.2:8080@other"
-	tp := optionTopology(t, stickyService(60, w1, w2, far))
+	const hour = 3600 // no entry may expire during the test, however busy the machine is
+	tp := optionTopology(t, stickyService(hour, w1, w2, far))
 	rev := uint64(100)
 	set := func(backends ...string) {
 		rev++
-		v := optionView(stickyService(60, backends...))
+		v := optionView(stickyService(hour, backends...))
 		v.Rev = rev
 		tp.set(v)
 	}
@@ -353,6 +354,7 @@ func TestAffinity(t *testing.T) {
 			}
 		}
 	}
+	learned := map[string]string{}
 	for from, x := range map[string]struct {
 		s  *space
 		to string
@@ -375,7 +377,7 @@ func TestAffinity(t *testing.T) {
 		set(whole[first], others[0]) // the slots move
 		keeps(x.s, x.to, first)
 		tp.halt()
-		tp.start(optionView(stickyService(60, whole[first], others[0])))
+		tp.start(optionView(stickyService(hour, whole[first], others[0])))
 		keeps(x.s, x.to, first)
 		set(others...)
 		second, _, _ := strings.Cut(x.s.call("tcp", x.to, "any"), " ")
@@ -385,6 +387,7 @@ func TestAffinity(t *testing.T) {
 		keeps(x.s, x.to, second)
 		set(w1, w2, far)
 		keeps(x.s, x.to, second)
+		learned[from] = second
 	}
 	listed := tp.node.nft("", "list", "table", "inet", "nodenet")
 	t.Run("nft lists it", func(t *testing.T) {
@@ -393,8 +396,7 @@ func TestAffinity(t *testing.T) {
 		}
 	})
 	t.Run("trace finds it", func(t *testing.T) {
-		// The call comes first: on a busy machine, what the kernel learned above may have expired.
-		want, _, _ := strings.Cut(tp.outer.call("tcp", "10.96.1.12:80", "any"), " ")
+		want := learned["outside"] // it must have outlived the later changes and restarts
 		var rs nft.Ruleset
 		var err error
 		tp.node.do(func() { rs, err = tp.lb.Inspect() })
