@@ -1,4 +1,4 @@
-# nodenet. `make help` lists the targets.
+# nodenet. `make help` lists the targets that have a comment after two #.
 
 # Other builds sort before this release until test/releases lists it, and then after it: see docs/internals/releasing.md.
 RELEASE := 0.3.0
@@ -16,7 +16,7 @@ export PATH := $(PATH):/usr/local/go/bin:/usr/sbin:/sbin
 # -buildvcs=false: the version is VERSION. Go would ask git as well, and refuse to build where git refuses: root in
 # another user's checkout.
 ifeq ($(findstring -dwarf=false,$(GOFLAGS)),)
-export GOFLAGS := $(shell go env GOFLAGS 2>/dev/null) -buildvcs=false -trimpath -gcflags=all=-dwarf=false '-toolexec=env GOGC=400'
+export GOFLAGS := $(shell PATH="$(PATH)" go env GOFLAGS 2>/dev/null) -buildvcs=false -trimpath -gcflags=all=-dwarf=false '-toolexec=env GOGC=400'
 endif
 PLAIN := CGO_ENABLED=0
 
@@ -35,6 +35,7 @@ check: lint ## quick: lint and the tests that need no root
 root:
 	@[ "$$(id -u)" = 0 ] || { echo 'make $(MAKECMDGOALS) creates network namespaces and must run as root: sudo make $(MAKECMDGOALS). Without root there are: make build, make check' >&2; exit 1; }
 
+# From 1.21 on, Go downloads the version that go.mod names.
 go:
 	@command -v go >/dev/null || { echo 'Go is missing: unpack 1.26 or newer to /usr/local/go, see https://go.dev/doc/install' >&2; exit 1; }
 	@case "$$(go env GOVERSION)" in go1.[0-9]|go1.[0-9].*|go1.1[0-9]*|go1.20*) \

@@ -19,7 +19,7 @@ func conformant(t *testing.T) int {
 		t.Fatal(err)
 	}
 	port := freePort(t)
-	text := fmt.Sprintf(".:%d {\n cluster\n}\nexample:%[1]d {\n file %s\n transfer {\n to 127.0.0.1\n }\n}\n", port,
+	text := fmt.Sprintf(".:%d {\n cluster\n}\nexample:%[1]d {\n file %q\n transfer {\n to 127.0.0.1\n }\n}\n", port,
 		zone)
 	running(t, Options{Servers: servers(t, text)}, testView(), addr("127.0.0.1"))
 	return port

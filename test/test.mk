@@ -37,14 +37,15 @@ test-smoke: root build deps
 
 RUN ?= .
 COUNT ?= 1
-one: root build deps ## some tests: PKG=./test/faults RUN=TestDHCP COUNT=5; as root
+one: root $(if $(PKG),build deps) ## some tests: PKG=./test/faults RUN=TestDHCP COUNT=5; as root
 	@$(E2E) $(EACH) $(GOTEST) $(OVERLAP) -count=$(COUNT) -run '$(value RUN)' $(or $(PKG),$(error name a package: PKG=./test/faults))
 
 test-all: root go ## lint and all tests but the nightly ones, as CI runs them; as root
 	@./.ci/run
 
 test-systems: root go ## Debian under systemd, container runtimes, CNI suites, a virtual machine; as root
-	@$(MAKE) --no-print-directory -j1 -k test-vm test-servers test-robustness test-crowd
+	@rm -rf bin/test-results
+	@$(MAKE) --no-print-directory -j1 -k test-vm test-servers test-robustness test-crowd; .ci/summary $$?
 
 test-unit: test-properties test-others test-long ## unit tests, with the race detector and then with more cases; as root
 
@@ -56,7 +57,7 @@ test-properties: root build-race
 	@echo '== packages with properties, -race'
 	@$(GOTEST) -race -p 3 $(SLOWEST) $$(.ci/packages rapid) $(SEED) -rapid.checks=5
 
-test-long: root build deps
+test-long: root build deps ## the unit tests that are too slow for the race detector; as root
 	@echo '== without -race: properties with more cases, and what would take minutes with it'
 	@$(PLAIN) $(GOTEST) $$(.ci/packages rapid) $(SEED) -rapid.checks=$(CHECKS) -run "$$(.ci/properties)"
 	@$(PLAIN) $(GOTEST) $$(.ci/packages speed) -run "$$(.ci/properties)"
@@ -117,10 +118,10 @@ golden: go ## regenerate the golden files; then read the diff
 	go test $$(grep -rl --include='*_test.go' 'flag.Bool("update"' . | xargs -n1 dirname | sort -u) -update
 	@git --no-pager diff --stat -- '*testdata*' 2>/dev/null || true
 
-fixtures: root build deps-systems ## store state with each new release, for the upgrade tests; then read the diff
+fixtures: root build deps-systems ## store state with each new release, for the upgrade tests; then read the diff; as root
 	@$(E2E) $(GOTEST) ./test/upgrade -run '^(TestWriteFixtures|TestStateOpensWhole)$$' -args -fixtures
 
-docs: root build deps-systems ## regenerate the labs' pages with real output; then read the diff
+docs: root build deps-systems ## regenerate the labs' pages with real output; then read the diff; as root
 	@$(E2E) NODENET_UPDATE_DOCS=1 $(GOTEST) $(OVERLAP) -p 1 -run 'Lab[0-9]' ./test/labs ./test/vm
 	@git --no-pager diff --stat -- docs 2>/dev/null || true
 

@@ -2,7 +2,6 @@ name: test
 
 on:
   push:
-  pull_request:
   schedule:
     - cron: "17 2 * * *"
 

@@ -1,4 +1,6 @@
 # Benchmarks. docs/reference/benchmarks.md has their results and methods.
+# A new one is a test TestFigures… that calls needs.Target unless it gets -figures, and a target bench-NAME here.
+# .ci/deps-bench installs its peers.
 
 FIG_NODES ?= 300
 

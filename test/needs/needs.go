@@ -2,7 +2,7 @@
 //
 // Whatever `.ci/deps` can install, and root, must be there in a complete run: a test fails without it. In other runs the
 // test is skipped. Only a kernel without a feature, and a test that belongs to another run, are skips in a complete run.
-// .ci/gotest lists them by name.
+// .ci/summary lists them.
 package needs
 
 import (

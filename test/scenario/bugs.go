@@ -57,11 +57,15 @@ func (s *Scenario) selfCheck(socket string) {
 // CheckBooted fails the test for a bug in the nodenet units of a booted system. It takes the PID of its systemd,
 // and a function that runs a script there.
 func (s *Scenario) CheckBooted(name, pid string, run func(script string) (string, error)) {
-	s.selfCheck("/proc/" + pid + "/root/run/nodenet/nodectl.sock")
+	socket := "/proc/" + pid + "/root/run/nodenet/nodectl.sock"
+	s.selfCheck(socket)
 	// A pattern for --unit is an error if nothing matches it.
-	journal, err := run("journalctl --all --no-pager -o cat --identifier nodectl")
+	journal, err := run("journalctl --sync; journalctl --all --no-pager -o cat --identifier nodectl")
 	if err != nil {
 		s.t.Errorf("read the journal of %s: %v", name, err)
+	}
+	if _, err := os.Stat(socket); err == nil && !strings.Contains(journal, "msg") {
+		s.t.Errorf("a daemon runs on %s, but the journal lacks its log: %s", name, journal)
 	}
 	s.checkLog("the journal of "+name, journal)
 }
