@@ -180,6 +180,10 @@ func TestTLS(t *testing.T) {
 		return r.Question[0].Name + " " + answers(r)
 	}
 	waitFor(t, "the sockets", func() bool { return over() == "WWW.example. 192.0.2.7" })
+	waitFor(t, "the HTTPS socket, which may open second", func() bool {
+		c, err := net.Dial("tcp", fmt.Sprint("127.0.0.1:", webPort))
+		return err == nil && c.Close() == nil
+	})
 
 	web := &http.Client{Transport: &http.Transport{TLSClientConfig: trust(), DisableKeepAlives: true,
 		ForceAttemptHTTP2: true}}
