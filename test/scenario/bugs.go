@@ -3,6 +3,7 @@ package scenario
 import (
 	"context"
 	"io"
+	"net"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -43,15 +44,32 @@ func (s *Scenario) selfCheck(socket string) {
 	if s.t.Failed() {
 		return // the test may have left the daemon frozen
 	}
+	if err := requestSelfCheck(socket); err != nil {
+		s.t.Errorf("self-check of the daemon at %s: %v", socket, err)
+	}
+}
+
+// requestSelfCheck accepts a daemon that has stopped, or does so during the request, as after `nodectl leave`.
+// If that one has found a difference, its log shows it.
+func requestSelfCheck(socket string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), slowed(patience))
 	defer cancel()
 	client := api.NewClient(socket)
 	defer client.Close()
 	_, err := api.Post[api.Empty](ctx, client, api.PathSelfCheck, api.Empty{})
 	olderRelease := api.CodeOf(err) == api.CodeNotFound
-	if err != nil && !api.IsDown(err) && !olderRelease {
-		s.t.Errorf("self-check of the daemon at %s: %v", socket, err)
+	if err == nil || olderRelease || api.IsDown(err) || isClosed(socket) {
+		return nil
 	}
+	return err
+}
+
+func isClosed(socket string) bool {
+	conn, err := net.Dial("unix", socket)
+	if err == nil {
+		conn.Close()
+	}
+	return api.IsDown(err)
 }
 
 // CheckBooted fails the test for a bug in the nodenet units of a booted system. It takes the PID of its systemd,

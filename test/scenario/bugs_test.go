@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httptest"
+	"path/filepath"
 	"testing"
 
 	"nodenet/internal/base/supervise"
@@ -37,5 +39,27 @@ func TestRecoveredPanicsAreBugs(t *testing.T) {
 	}
 	if got := firstBug("# HELP nodenet_dns_panics_total Queries whose handling panicked.\n"); got != "" {
 		t.Errorf("a metric counts as a bug: %s", got)
+	}
+}
+
+func TestSelfCheckMayEndOnlyWithItsDaemon(t *testing.T) {
+	for _, stops := range []bool{true, false} {
+		socket := filepath.Join(t.TempDir(), "s")
+		l, err := net.Listen("unix", socket)
+		if err != nil {
+			t.Fatal(err)
+		}
+		server := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+			if stops {
+				l.Close()
+			}
+			panic(http.ErrAbortHandler)
+		})}
+		go func() { _ = server.Serve(l) }()
+		err = requestSelfCheck(socket)
+		server.Close()
+		if (err == nil) != stops {
+			t.Errorf("the daemon stops: %t; got %v", stops, err)
+		}
 	}
 }
