@@ -2,6 +2,7 @@ package overlay
 
 import (
 	"testing"
+	"time"
 
 	"github.com/vishvananda/netlink"
 
@@ -53,9 +54,11 @@ func TestUnplugged(t *testing.T) {
 		}
 		return netlink.LinkDel(l)
 	})
-	for name := range n.ov.Unplugged() {
-		if name == hostIf {
-			break
+	for name := ""; name != hostIf; {
+		select {
+		case name = <-n.ov.Unplugged():
+		case <-time.After(time.Minute):
+			t.Fatalf("the deletion of %s was not reported", hostIf)
 		}
 	}
 	if n.ov.Exists(hostIf) {

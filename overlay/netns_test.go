@@ -235,6 +235,20 @@ func (n *testNode) start(stateDir string) {
 		}
 	}
 	n.t.Cleanup(n.stop)
+	n.awaitSubscription()
+}
+
+// awaitSubscription returns once the overlay gets netlink events. Run does not wait for that before it applies a plan.
+// Watch sets disturbed when it has subscribed, and nothing clears it before the first plan.
+func (n *testNode) awaitSubscription() {
+	n.t.Helper()
+	deadline := time.Now().Add(time.Minute)
+	for !n.ov.disturbed.Load() {
+		if time.Now().After(deadline) {
+			n.t.Fatalf("%s does not subscribe to netlink events", n.name)
+		}
+		time.Sleep(time.Millisecond)
+	}
 }
 
 // set hands in a plan and waits until it is applied.

@@ -1,7 +1,11 @@
 # The tests of each change. .ci/run gives their order, and docs/internals/testing.md explains it.
 
 # -vet=off: lint does that.
-GOTEST := ./.ci/gotest -vet=off -count=1 -timeout 60m
+GOTEST = ./.ci/gotest -vet=off -count=1 -timeout $(TIMEOUT)
+# After this time a package ends, and prints its stacks. For end-to-end tests it includes their wait in the queue.
+TIMEOUT := 60m
+test-quick test-smoke: TIMEOUT := 10m
+test-others test-properties: TIMEOUT := 20m
 # End-to-end tests take the programs that are built already.
 E2E := PATH="$(CURDIR)/bin:$$PATH" NODENET_BUILT="$(CURDIR)/bin/nodectl" $(PLAIN)
 # At most this many of them run on the machine, and fewer while it is busy: see test/scenario/queue.
