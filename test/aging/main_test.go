@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// With the default setting, garbage collection takes a third of the time. Tests that measure the heap collect first.
+// Collecting garbage less often saves CPU time. Tests that measure the heap collect first.
 func TestMain(m *testing.M) {
 	debug.SetGCPercent(400)
 	m.Run()
