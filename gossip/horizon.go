@@ -214,6 +214,7 @@ func (r *replica) bucket(s *session, f *bucket, o *outcome) {
 		}
 		if err := r.tables.CatchUp(s.behind.horizon); err != nil {
 			s.behind.refused = err
+			r.learnFormerMembers(f.Records, o)
 			return
 		}
 		anew := s.behind.forgotten > r.tables.Snapshot().Horizon().Forgotten
@@ -222,6 +223,31 @@ func (r *replica) bucket(s *session, f *bucket, o *outcome) {
 		if err != nil {
 			o.errs = append(o.errs, err)
 		}
+	}
+}
+
+// learnFormerMembers lets a new node take the records that end a membership from a bucket that it refused. Without
+// them, it would count a former member's old extent against the horizon in every exchange. Other nodes take nothing,
+// because a peer that has forgotten their members could then make them drop records.
+func (r *replica) learnFormerMembers(recs []state.Record, o *outcome) {
+	sn := r.tables.Snapshot()
+	if !r.isFresh() || sn.Horizon() != (state.Horizon{}) {
+		return
+	}
+	var ended []state.Record
+	for _, rec := range recs {
+		endsMembership := rec.ID.Kind == state.KindForgotten || rec.ID.Kind == state.KindEvicted
+		if endsMembership && !rec.Deleted && rec.ID.Key != string(sn.Self()) {
+			ended = append(ended, rec)
+		}
+	}
+	if len(ended) == 0 {
+		return
+	}
+	n, err := r.tables.Merge(ended, true)
+	o.applied += n
+	if err != nil {
+		o.errs = append(o.errs, err)
 	}
 }
 

@@ -121,6 +121,7 @@ func (n *fleetNode) comeBack() {
 		n.s.RaiseEpoch(e + 1)
 		n.join()
 	}
+	write(n.f.t, n.s, n.s.Snapshot().Renew()...) // as members.RunReturn does
 }
 
 // meet runs one exchange between nodes that know each other's identity.

@@ -60,7 +60,7 @@ func (s *Store) CheckHorizon(to HLC) error {
 }
 
 // provenHorizon also compares a horizon with how far each member has signed that it
-// holds all records. A member that has signed nothing yet came after the horizon was raised.
+// holds all records. A member that has signed no extent yet came after the horizon was raised.
 func (s *Store) provenHorizon(sn *Snapshot, to HLC) error {
 	if err := s.CheckHorizon(to); err != nil {
 		return err
@@ -73,9 +73,9 @@ func (s *Store) provenHorizon(sn *Snapshot, to HLC) error {
 		return nil
 	}
 	for _, id := range members {
-		if held, ok := Lookup[Synced](sn, syncedID(id)); ok && id != s.self && held.Through < to {
+		if through, ok := sn.signedExtent(id); ok && id != s.self && through < to {
 			return fmt.Errorf("tombstones collected up to %s, but node %s holds all records only up to %s: %w",
-				to.Time().UTC().Format(time.RFC3339), id.Short(), held.Through.Time().UTC().Format(time.RFC3339),
+				to.Time().UTC().Format(time.RFC3339), id.Short(), through.Time().UTC().Format(time.RFC3339),
 				ErrHorizon)
 		}
 	}
@@ -86,10 +86,20 @@ func (s *Store) provenHorizon(sn *Snapshot, to HLC) error {
 // may be long gone. The proof is an extent beyond it, signed by this node before its disk was reset, or by two others.
 func (sn *Snapshot) outdated(members []NodeID, horizon HLC) bool {
 	beyond := slices.DeleteFunc(slices.Clone(members), func(id NodeID) bool {
-		held, ok := Lookup[Synced](sn, syncedID(id))
-		return !ok || held.Through < horizon
+		through, ok := sn.signedExtent(id)
+		return !ok || through < horizon
 	})
 	return len(beyond) >= 2 || slices.Contains(beyond, sn.self)
+}
+
+// signedExtent returns the extent that a node has published. A node that was declared dead before its first extent
+// writes the record with only Back, which says nothing about what it holds.
+func (sn *Snapshot) signedExtent(id NodeID) (HLC, bool) {
+	synced, ok := Lookup[Synced](sn, syncedID(id))
+	if !ok || synced.Through == 0 {
+		return 0, false
+	}
+	return synced.Through, true
 }
 
 func syncedID(id NodeID) ID { return ID{Class: Owner, Kind: KindSynced, Owner: id, Key: "self"} }

@@ -73,9 +73,12 @@ func (b *batch) dropExpired() {
 	}
 }
 
-// Renew returns the op by which this node counts again if it is expired.
+// Renew returns the op that signs a new extent if the horizon has passed this node's last one, or the node is expired.
+// Until then, joining nodes refuse the horizon, and peers refuse an expired node's records.
 func (sn *Snapshot) Renew() []Op {
-	if !sn.Expired(sn.self) {
+	through, signed := sn.signedExtent(sn.self)
+	passed := signed && through < min(sn.Horizon().Before, sn.Horizon().Extent)
+	if !passed && !sn.Expired(sn.self) {
 		return nil
 	}
 	return []Op{Put(Owner, KindSynced, "self", Synced{Through: sn.Horizon().Extent})}

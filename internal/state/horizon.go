@@ -45,7 +45,7 @@ type Horizon struct {
 // Synced is a reading up to which its owner holds everything that any node of
 // the cluster wrote.
 type Synced struct {
-	Through HLC `cbor:"1,keyasint"`
+	Through HLC `cbor:"1,keyasint"` // 0: not known yet
 	// Back is when the owner last returned to nodes that had given it up.
 	Back HLC `cbor:"2,keyasint,omitempty"`
 }

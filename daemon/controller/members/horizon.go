@@ -57,8 +57,8 @@ func (m *Members) Collect(ctx context.Context) error {
 	return err
 }
 
-// RunReturn signs a new extent when this node has caught up after so long that the others have dropped its records.
-// They accept them again with it.
+// RunReturn signs a new extent when this node has caught up with a horizon that was raised without it. If the others
+// have dropped its records, they accept them again with it.
 func (m *Members) RunReturn(ctx context.Context) error {
 	return m.Keep(ctx, controller.Task{
 		Name: "extent", Only: func(r *state.Record) bool { return r.ID.Kind == state.KindHorizon },
