@@ -22,6 +22,9 @@ const (
 // ErrNoPeer: the node is not connected and cannot be reached now.
 var ErrNoPeer = errors.New("node cannot be reached")
 
+// ErrConnectionLost means that the connection ended during a call, as when a newer one replaces it.
+var ErrConnectionLost = errors.New("connection lost")
+
 // RemoteError is an error that the other node's handler returned.
 type RemoteError struct {
 	Node    state.NodeID
@@ -155,11 +158,11 @@ func (l *link) call(ctx context.Context, method string, req []byte) (*response, 
 	select {
 	case r, ok := <-c:
 		if !ok {
-			return nil, fmt.Errorf("connection lost: %w", cmp.Or(l.err, ErrNoPeer))
+			return nil, fmt.Errorf("%w: %w", ErrConnectionLost, cmp.Or(l.err, ErrNoPeer))
 		}
 		return r, nil
 	case <-l.closed:
-		return nil, fmt.Errorf("connection lost: %w", cmp.Or(l.err, ErrNoPeer))
+		return nil, fmt.Errorf("%w: %w", ErrConnectionLost, cmp.Or(l.err, ErrNoPeer))
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}

@@ -15,6 +15,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/daemon/statedir"
+	"nodenet/gossip"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/controller"
 	"nodenet/internal/health"
@@ -78,7 +79,11 @@ func (a asker) Take(ctx context.Context, to state.NodeID, recs []state.Record) e
 		for ; n < min(len(recs), takeRecords) && size < takeBytes; n++ {
 			size += len(recs[n].ID.Key) + len(recs[n].Value)
 		}
-		_, err := controller.Ask[struct{}](ctx, a.Peers, to, methodTake, 10*time.Second, recs[:n])
+		_, err := controller.Ask[struct{}](ctx, a.Peers, to, methodTake, takeTimeout, recs[:n])
+		if errors.Is(err, gossip.ErrConnectionLost) {
+			// Nodes that have just met may replace their connection. Merging records twice changes nothing.
+			_, err = controller.Ask[struct{}](ctx, a.Peers, to, methodTake, takeTimeout, recs[:n])
+		}
 		if recs = recs[n:]; err != nil || len(recs) == 0 {
 			return err
 		}
@@ -89,6 +94,7 @@ func (a asker) Take(ctx context.Context, to state.NodeID, recs []state.Record) e
 const (
 	takeRecords = 2000
 	takeBytes   = 1 << 20
+	takeTimeout = 10 * time.Second
 )
 
 // Handlers are the questions of other nodes about address space.
