@@ -105,6 +105,8 @@ type Cluster struct {
 	// ACMEDNS are the domains whose names this node can prove by a DNS record.
 	ACMEDNS []ACMEDNS `json:"acmeDns,omitempty"`
 	ACMEEAB ACMEEAB   `json:"acmeEab,omitzero"`
+	// Chosen are the defaults of GossipPort, SyncPort and each network's port.
+	Chosen Ports `json:"chosenPorts,omitzero"`
 }
 
 // Server is a DNS server block: its zones with scheme and port as written,

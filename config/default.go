@@ -28,8 +28,11 @@ func (p *parser) defaults() {
 	c.Node.Socket = cmp.Or(c.Node.Socket, DefaultSocket)
 	c.Cluster.Name = cmp.Or(c.Cluster.Name, DefaultCluster)
 	c.Cluster.Secret = cmp.Or(c.Cluster.Secret, filepath.Join(c.Node.StateDir, "cluster.secret"))
-	c.Cluster.GossipPort = cmp.Or(c.Cluster.GossipPort, DefaultGossipPort)
-	c.Cluster.SyncPort = cmp.Or(c.Cluster.SyncPort, DefaultSyncPort)
+	if p.env.Ports != nil {
+		c.Cluster.Chosen = p.env.Ports(c.Node.StateDir)
+	}
+	c.Cluster.GossipPort = cmp.Or(c.Cluster.GossipPort, c.Cluster.Chosen.Gossip, DefaultGossipPort)
+	c.Cluster.SyncPort = cmp.Or(c.Cluster.SyncPort, c.Cluster.Chosen.Sync, DefaultSyncPort)
 	p.defaultNetworks()
 	p.defaultServices()
 	if len(c.Servers) == 0 {
@@ -41,7 +44,7 @@ func (p *parser) defaults() {
 }
 
 // defaultNetworks adds the default network where there is none, and gives a
-// number to tunnels without one.
+// number and a port to tunnels without one.
 func (p *parser) defaultNetworks() {
 	c := &p.cfg
 	if len(c.Networks) == 0 {
@@ -57,6 +60,11 @@ func (p *parser) defaultNetworks() {
 		}
 		if nth++; n.TunnelID == 0 {
 			n.TunnelID = nth
+		}
+		if len(p.lines["network "+n.Name+" port"]) == 0 {
+			n.Port = 0 // Complete has filled in the standard one
+			c.Cluster.Chosen.Apply(n)
+			n.Port = n.TunnelPort()
 		}
 	}
 }

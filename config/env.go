@@ -22,6 +22,8 @@ type Env struct {
 	ServerTypos func([]Server) []Error
 	// FS reads the files that import names. nil: the disk.
 	FS FS
+	// Ports returns those of the cluster in a state directory. nil: the default ones.
+	Ports func(stateDir string) Ports
 }
 
 // FS is the part of a file system that import needs. Names are paths as
@@ -37,7 +39,7 @@ func (diskFS) ReadFile(name string) ([]byte, error) { return usertext.Nodefile.R
 
 func (diskFS) Glob(pattern string) ([]string, error) { return filepath.Glob(pattern) }
 
-// filled returns e with every nil field but those for servers replaced by the process's own.
+// filled returns e with every nil field but those for servers and ports replaced by the process's own.
 func (e Env) filled() Env {
 	if e.LookupEnv == nil {
 		e.LookupEnv = os.LookupEnv

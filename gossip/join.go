@@ -74,6 +74,7 @@ func Join(ctx context.Context, token string, dir, secretPath string, listen neti
 	if old, err := identity.LoadCluster(dir); err == nil && old.ID == c.ID {
 		c = old // it was a member before and missed a rotation
 	}
+	c.Ports = cmp.Or(t.Ports, c.Ports)
 	c.Seeds, c.Addr, c.Dialed = g.Seeds, at, t.Dial != ""
 	if c.Dialed {
 		c.Endpoint = t.Dial

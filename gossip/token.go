@@ -20,7 +20,8 @@ const maxOwnSeeds = 8
 // does not lose it, retiring the secret that it was made with voids it. ttl 0 means one hour; more than 30
 // days is an error. Unless host is empty, this node connects to the new one there; see reversejoin.go.
 func (g *Gossip) IssueTokenFor(host string, ttl time.Duration, uses int) (token string, expires time.Time, err error) {
-	draft := jointoken.Token{ClusterID: g.Cluster().ID, CA: identity.CAHash(g.keeper.Held().CAs[0])}
+	draft := jointoken.Token{ClusterID: g.Cluster().ID, CA: identity.CAHash(g.keeper.Held().CAs[0]),
+		Ports: g.Cluster().Ports}
 	if host == "" {
 		draft.Seeds = g.ownSeeds()
 	} else {

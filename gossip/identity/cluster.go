@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"nodenet/config"
 	"nodenet/internal/base/atomicfile"
 	"nodenet/internal/state"
 )
@@ -46,6 +47,8 @@ type Cluster struct {
 	Encrypt bool `json:"encrypt,omitempty"`
 	// Closed: this node created the cluster closed to untrusted clients. The cluster state has the present mode.
 	Closed bool `json:"closed,omitempty"`
+	// Ports were chosen by the node that created the cluster. Tokens and snapshots pass them on.
+	Ports config.Ports `json:"ports,omitzero"`
 }
 
 // NewCluster makes a cluster with random IDs; the caller's node owns every

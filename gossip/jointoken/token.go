@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"strings"
 
+	"nodenet/config"
 	"nodenet/config/usertext"
 	"nodenet/gossip/internal/wire"
 	"nodenet/internal/state"
@@ -33,6 +34,8 @@ type Token struct {
 	// Dial is host:port of the new node if the issuer connects to it. The token has Issuer then, and no Seeds.
 	Dial   string       `cbor:"7,keyasint,omitempty"`
 	Issuer state.NodeID `cbor:"8,keyasint,omitempty"`
+	// Ports are the cluster's. The new node checks them before it redeems the token.
+	Ports config.Ports `cbor:"9,keyasint,omitzero"`
 }
 
 // String returns the printable form.

@@ -149,6 +149,7 @@ func (ns *Networks) found(ctx context.Context, q request) (a answer, err error) 
 		}
 		n := q.Network
 		n.Reserved = q.Reserved
+		ns.Config.Cluster.Chosen.Apply(&n)
 		if old, ok := state.Lookup[state.ClusterNetwork](sn, recordID(n.Name)); ok {
 			err = same(&n, (*spec.Network)(old))
 			if repeatCounts(sn, &n, old) {

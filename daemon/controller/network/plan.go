@@ -27,6 +27,7 @@ func (ns *Networks) Plan(d *state.Draft, list []spec.Network) error {
 	slices.SortStableFunc(list, func(a, b spec.Network) int { return leftOut(&a) - leftOut(&b) })
 	for i := range list {
 		list[i].Source = spec.FromCommand
+		ns.Config.Cluster.Chosen.Apply(&list[i])
 		n := list[i]
 		if _, exists := state.Lookup[state.ClusterNetwork](d.Snapshot(), recordID(n.Name)); exists {
 			continue
