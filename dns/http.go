@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/pprof"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -28,6 +29,15 @@ func httpPaths(blocks []*block) map[string][]string {
 		}
 	}
 	return want
+}
+
+// httpAddress parses ADDRESS:PORT or :PORT. For a host name it returns the zero value.
+func httpAddress(addr string) netip.AddrPort {
+	if strings.HasPrefix(addr, ":") {
+		addr = "[::]" + addr
+	}
+	at, _ := netip.ParseAddrPort(addr)
+	return at
 }
 
 func (s *Server) openHTTP(addr string, paths []string) (*server, error) {

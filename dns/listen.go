@@ -1,6 +1,7 @@
 package dns
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -94,10 +95,11 @@ func isResource(err error) bool {
 
 // wantedServer is a server that the server blocks ask for.
 type wantedServer struct {
-	name string // in problems, such as "listen tls 10.96.0.10:853"
-	at   site   // zero: HTTP for the host itself, such as metrics
-	as   any    // comparable: what was opened for another value is replaced
-	fix  string // what to do when it cannot be opened
+	name string         // in problems, such as "listen tls 10.96.0.10:853"
+	at   site           // zero: HTTP for the host itself, such as metrics
+	http netip.AddrPort // of HTTP; zero: it is bound by a host name
+	as   any            // comparable: what was opened for another value is replaced
+	fix  string         // what to do when it cannot be opened
 	open func() (*server, error)
 }
 
@@ -135,7 +137,7 @@ func (s *Server) wanted(now time.Time) (out []wantedServer) {
 	for addr, paths := range httpPaths(l.blocks) {
 		list := strings.Join(paths, " and ")
 		out = append(out, wantedServer{
-			name: "http " + addr, as: list, fix: "give " + list + " another address in the Nodefile",
+			name: "http " + addr, http: httpAddress(addr), as: list, fix: "give " + list + " another address in the Nodefile",
 			open: func() (*server, error) { return s.openHTTP(addr, paths) },
 		})
 	}
@@ -209,10 +211,11 @@ func (s *Server) listen(now time.Time, addrs []netip.Addr) (again time.Duration)
 
 // claim opens a server, unless its address is kept for another program.
 func (s *Server) claim(w wantedServer) (srv *server, err error) {
-	if s.opt.Claim == nil || w.at == (site{}) {
+	at := cmp.Or(w.at.addr, w.http)
+	if s.opt.Claim == nil || !at.IsValid() {
 		return w.open()
 	}
-	err = s.opt.Claim(w.at.addr, func() (err error) { srv, err = w.open(); return err })
+	err = s.opt.Claim(at, func() (err error) { srv, err = w.open(); return err })
 	return srv, err
 }
 

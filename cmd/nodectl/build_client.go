@@ -25,6 +25,8 @@ func offlineChecks() []api.Check          { return nil }
 func (*cli) daemonCmds() []*cobra.Command { return nil }
 func exitStatus(error) int                { return exitError }
 
+func handoverStopped(_ api.Handover, down error) ([]api.PortOwner, error) { return nil, down }
+
 func checkNodefile(context.Context, string) (*config.Config, []string, error) {
 	return nil, nil, needsNode("checking a Nodefile", "nodectl check")
 }

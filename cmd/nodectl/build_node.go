@@ -32,9 +32,14 @@ func runAsPlugin() (exit int, ok bool) { return plugin.Run(os.Args, versionStrin
 
 func offlineChecks() []api.Check { return node.DoctorOffline() }
 
-// daemonCmds are the hidden commands that the daemon and its units start.
+func handoverStopped(q api.Handover, _ error) ([]api.PortOwner, error) {
+	return node.HandoverStopped(inLab(node.Options{}), q)
+}
+
+// daemonCmds are the hidden commands that the daemon, its units, the package and `node add` start.
 func (c *cli) daemonCmds() []*cobra.Command {
-	return []*cobra.Command{c.uplinkGuardCmd(), c.wireGuardCmd(), c.webEntryCmd(), c.tableGuardCmd()}
+	return []*cobra.Command{c.uplinkGuardCmd(), c.wireGuardCmd(), c.webEntryCmd(), c.tableGuardCmd(),
+		c.firstStartCmd(), c.hostCheckCmd()}
 }
 
 func exitStatus(err error) int {
@@ -43,6 +48,9 @@ func exitStatus(err error) int {
 	}
 	if errors.Is(err, node.ErrClone) {
 		return exitClone
+	}
+	if errors.Is(err, node.ErrHeldBack) {
+		return exitHeldBack
 	}
 	return exitError
 }

@@ -14,6 +14,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/config/usertext"
+	"nodenet/daemon/hostchange"
 	"nodenet/daemon/node"
 	"nodenet/daemon/runtime/setup"
 	"nodenet/gossip/jointoken"
@@ -50,6 +51,10 @@ cluster verify each other before the node gets the cluster's secret and saves it
 daemon that runs under systemd is stopped for this, and started again. A cluster that
 the node has created by itself is replaced, unless it is in use.
 
+The host stays unchanged if it already uses the cluster's ports or address ranges, or if
+--setup would break its containers. If the restarted daemon breaks the host's addresses,
+routes or DNS, it is stopped, and the node stays a member.
+
 With a token from 'nodectl token --for HOST', the command waits up to two minutes
 until that token's issuer connects. With --key, this host takes the place of a lost
 node, and that node's devices keep their configuration.`,
@@ -59,6 +64,7 @@ node, and that node's devices keep their configuration.`,
 	})
 	configFlags(cmd, &o)
 	cmd.Flags().StringVar(&o.KeyFile, "key", "", "become the lost node whose node.key was saved in `FILE`")
+	cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "only check the host, and print the changes; the token stays valid")
 	withSetup := cmd.Flags().Bool("setup", false, "afterwards, do what 'nodectl runtime setup --restart' does")
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, args []string) (*node.Membership, error) {
 		token := args[0]
@@ -75,16 +81,36 @@ node, and that node's devices keep their configuration.`,
 		if t, err := jointoken.Parse(token); err == nil && t.Dial != "" {
 			o.Joining = func() { _, _ = fmt.Fprintf(c.err, "waiting for the token's issuer to connect to %s\n", t.Dial) }
 		}
-		m, err := node.Join(ctx, inLab(o), token)
-		if err != nil || !*withSetup {
-			return m, err
+		hostchange.SurviveHangup()
+		if !*withSetup {
+			return node.Join(ctx, inLab(o), token)
 		}
-		m.Runtimes, err = setupRuntimes(ctx, d, o.ConfigFile, setup.Options{Root: "/", Restart: true})
-		if _, printed := err.(statusError); err != nil && !printed {
-			err = fmt.Errorf("the node has joined, but its runtimes are not set up: %w", err)
-		}
-		return m, err
+		return joinAndSetUp(ctx, hostchange.NewRuntimes(ctx, d, c.socket), inLab(o), token)
 	}, c.membership)
+}
+
+// joinAndSetUp checks both steps before it takes the first.
+func joinAndSetUp(ctx context.Context, host *hostchange.Runtimes, o node.Options, token string) (*node.Membership, error) {
+	dry := o
+	dry.DryRun = true
+	m, err := node.Join(ctx, dry, token)
+	if err != nil {
+		return nil, err
+	}
+	host.Ahead = true
+	m.Runtimes, err = setupRuntimes(host, o.ConfigFile, setup.Options{Root: "/", Restart: true, DryRun: true})
+	if err != nil || o.DryRun {
+		return m, err
+	}
+	if m, err = node.Join(ctx, o, token); err != nil {
+		return nil, err
+	}
+	host.Ahead = false
+	m.Runtimes, err = setupRuntimes(host, o.ConfigFile, setup.Options{Root: "/", Restart: true})
+	if _, printed := err.(statusError); err != nil && !printed {
+		err = fmt.Errorf("the node has joined, but its runtimes are not set up: %w", err)
+	}
+	return m, err
 }
 
 // inLab leads a command on a lab's node to that node's files, unless flags name others. The default ones are those of the
@@ -98,7 +124,11 @@ func inLab(o node.Options) node.Options {
 
 func (c *cli) membership(w io.Writer, m *node.Membership) {
 	c.notices(m.Notices)
-	fmt.Fprintf(w, "cluster\t%s\n", m.Cluster)
+	if m.DryRun {
+		_, _ = fmt.Fprintln(w, "cluster\tnot joined: this is only the plan")
+	} else {
+		_, _ = fmt.Fprintf(w, "cluster\t%s\n", m.Cluster)
+	}
 	fmt.Fprintf(w, "cluster ID\t%s\n", m.ClusterID)
 	if m.NodeID != "" {
 		fmt.Fprintf(w, "node ID\t%s\n", m.NodeID)

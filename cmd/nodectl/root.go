@@ -27,6 +27,8 @@ const (
 	// exitClone is run's alone: another machine runs on a copy of this one's
 	// disk. It is a failure, but starting again changes nothing.
 	exitClone = 4
+	// exitHeldBack is run's alone: starting with these ranges would break the host.
+	exitHeldBack = 5
 )
 
 // envSocket names the control socket where --socket does not.

@@ -9,11 +9,13 @@ import (
 	"io"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
 	"nodenet/config"
+	"nodenet/daemon/hostchange"
 	"nodenet/daemon/node"
 	"nodenet/daemon/runtime/setup"
 )
@@ -28,14 +30,18 @@ func (c *cli) runtimeSetupCmd() *cobra.Command {
 		Long: `Find the container runtimes of this host, and set up each to use nodenet: Docker,
 Podman, containerd, CRI-O and Nomad. The command changes their files, and does what
 'nodectl firewall integrate docker' does. If a runtime has to be restarted, it prints
-the command; with --restart it restarts Docker itself, and so Docker's containers. The
-exit status is 1 when a runtime could not be set up.`,
+the command; with --restart it restarts Docker itself, and starts the containers again
+that this has stopped.
+
+Docker is left unchanged if its containers would lose DNS, or a restart would delete
+their volumes. If they resolve fewer names afterwards, the change is undone. The exit
+status is 1 when a runtime could not be set up.`,
 		Example: `  nodectl runtime setup --dry-run
   nodectl runtime setup --restart
   nodectl runtime setup --undo`,
 	})
 	f := cmd.Flags()
-	f.BoolVar(&o.DryRun, "dry-run", false, "only print the changes")
+	f.BoolVar(&o.DryRun, "dry-run", false, "only check the host, and print the changes")
 	f.BoolVar(&o.Restart, "restart", false, "restart Docker if necessary")
 	f.BoolVar(&undo, "undo", false, "undo the changes of earlier calls")
 	f.StringVar(&o.Root, "root", "/", "root directory of the host, to prepare a disk image")
@@ -43,30 +49,33 @@ exit status is 1 when a runtime could not be set up.`,
 	_ = cmd.MarkFlagDirname("root")
 	_ = cmd.MarkFlagFilename("config")
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, _ []string) ([]setup.Runtime, error) {
-		if !undo {
-			return setupRuntimes(ctx, d, file, o)
+		host := hostchange.NewRuntimes(ctx, d, c.socket)
+		if undo {
+			return changeRuntimes(host, o, setup.Undo)
 		}
-		return changeRuntimes(ctx, d, o, setup.Undo)
+		return setupRuntimes(host, file, o)
 	}, c.runtimeTable)
 }
 
 // setupRuntimes sets them up for a Nodefile; empty: the default one.
-func setupRuntimes(ctx context.Context, d *api.Client, file string, o setup.Options) ([]setup.Runtime, error) {
-	cfg, _, err := node.Check(cmp.Or(file, filepath.Join(o.Root, config.DefaultFile)))
-	if err != nil {
+func setupRuntimes(host *hostchange.Runtimes, file string, o setup.Options) (_ []setup.Runtime, err error) {
+	if host.Config, _, err = node.Check(cmp.Or(file, filepath.Join(o.Root, config.DefaultFile))); err != nil {
 		return nil, err
 	}
-	o.DNS = cfg.ServiceRange.DNS
-	return changeRuntimes(ctx, d, o, setup.Setup)
+	o.DNS = host.Config.ServiceRange.DNS
+	return changeRuntimes(host, o, setup.Setup)
 }
 
 // changeRuntimes returns a statusError if the change has failed for one of them.
-func changeRuntimes(ctx context.Context, d *api.Client, o setup.Options,
+func changeRuntimes(host *hostchange.Runtimes, o setup.Options,
 	change func(setup.Options) ([]setup.Runtime, error)) ([]setup.Runtime, error) {
 	if filepath.Join("/", o.Root) == "/" {
-		o.Host = setup.ThisHost(ctx, d)
+		o.Host = host
 	} else if o.Restart {
 		return nil, usagef("--restart is for the running host: leave out --root")
+	}
+	if o.Restart && !o.DryRun {
+		hostchange.SurviveHangup()
 	}
 	done, err := change(o)
 	if err == nil && slices.ContainsFunc(done, func(r setup.Runtime) bool { return r.Error != "" }) {
@@ -84,7 +93,9 @@ func (c *cli) runtimeTable(w io.Writer, list []setup.Runtime) {
 	for _, r := range list {
 		result := slices.Clone(r.Changes)
 		if r.Error != "" {
-			result = append(result, "error: "+r.Error)
+			for line := range strings.SplitSeq(r.Error, "\n") {
+				result = append(result, "error: "+line)
+			}
 		}
 		if len(result) == 0 {
 			result = []string{"nothing to do"}

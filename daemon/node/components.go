@@ -167,6 +167,9 @@ func (n *Node) openGossip(secret []byte, reg *prometheus.Registry) (err error) {
 	if n.host.fixed() {
 		bind = n.host.now().Advertise
 	}
+	if err := n.ports.CheckPeerPorts(bind); err != nil {
+		return err
+	}
 	n.gossip, err = gossip.New(gossip.Options{
 		Identity: n.identity, Cluster: n.cluster, Secret: secret, SecretFile: n.Config.Cluster.Secret, StateDir: n.dir,
 		Store: n.Store, Name: n.Config.Node.Name, Advertise: n.host.now().Advertise, Bind: bind,

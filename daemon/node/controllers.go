@@ -125,7 +125,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	}
 	n.ports = publish.New(publish.Options{
 		Env: n.Env, Sockets: sockets.Kernel{}, NoSCTP: func() bool { return !lb.TracksSCTP() },
-		Binds: true, Resolvers: resolvers, OwnersFile: filepath.Join(n.dir, "port-owners.json"), IngressHas: ingressHas,
+		Binds: true, Resolvers: resolvers, OwnersFile: filepath.Join(n.dir, portOwnersFile), IngressHas: ingressHas,
 		Containers: func(ctx context.Context, ports []uint16) (map[netip.AddrPort]string, error) {
 			return n.docker.Publishers(ctx, ports)
 		},

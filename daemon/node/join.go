@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 
+	"nodenet/daemon/hostchange"
 	"nodenet/daemon/statedir"
 	"nodenet/gossip"
 	"nodenet/gossip/identity"
@@ -18,7 +20,7 @@ const unit = "nodenet.service"
 
 // Join redeems a token at a member of the cluster and saves the answer, which the daemon reads when it
 // starts. If systemd runs the daemon of this state directory, Join stops it, and starts it again even if the
-// token is refused.
+// token is refused. It refuses a cluster whose ports or ranges the host uses already, and verifies that restart.
 func Join(ctx context.Context, o Options, token string) (*Membership, error) {
 	t, err := jointoken.Parse(token)
 	if err != nil {
@@ -27,6 +29,22 @@ func Join(ctx context.Context, o Options, token string) (*Membership, error) {
 	cfg, err := loadConfig(o)
 	if err != nil {
 		return nil, err
+	}
+	// A token of the same cluster brings back a node that missed a rotation.
+	old, err := identity.LoadCluster(cfg.Node.StateDir)
+	isNew := err != nil || old.ID != t.ClusterID
+	var notices []string
+	if isNew {
+		o.ports = &t.Ports
+		if cfg, err = loadConfig(o); err != nil {
+			return nil, err
+		}
+		if notices, err = hostchange.CheckJoin(ctx, cfg); err != nil {
+			return nil, fmt.Errorf("this host cannot join, and was not changed:\n%w", err)
+		}
+	}
+	if o.DryRun {
+		return &Membership{ClusterID: t.ClusterID, SecretFile: cfg.Cluster.Secret, Notices: notices, DryRun: true}, nil
 	}
 	var key *identity.Identity
 	if o.KeyFile != "" {
@@ -45,18 +63,27 @@ func Join(ctx context.Context, o Options, token string) (*Membership, error) {
 		if runs {
 			next = "restart the daemon now: it still has the old secret"
 		}
-		m.Notices = append(m.Notices, next)
+		m.Notices = slices.Concat(m.Notices, notices, []string{next})
 		return m, nil
+	}
+	start := func(ctx context.Context) error { return systemd.Do(ctx, "start", unit) }
+	guarded := start
+	if isNew {
+		guarded = guardedStart(ctx, o, cfg, start)
 	}
 	var m *Membership
 	if err = systemd.Do(ctx, "stop", unit); err == nil {
 		m, err = redeem(ctx, o, key, t.ClusterID, token)
 	}
-	startErr := systemd.Do(context.WithoutCancel(ctx), "start", unit) // also after Ctrl-C
-	if err == nil && startErr != nil {
-		return nil, fmt.Errorf("the node has joined cluster %s, but its daemon is not ready: %w", m.Cluster, startErr)
+	ctx = context.WithoutCancel(ctx) // the daemon starts after Ctrl-C too
+	if err != nil {
+		return nil, errors.Join(err, start(ctx))
 	}
-	return m, errors.Join(err, startErr)
+	if err := guarded(ctx); err != nil {
+		return nil, fmt.Errorf("the node has joined cluster %s, but its daemon is not ready: %w", m.Cluster, err)
+	}
+	m.Notices = append(m.Notices, notices...)
+	return m, nil
 }
 
 func redeem(ctx context.Context, o Options, key *identity.Identity, clusterID, token string) (*Membership, error) {
@@ -65,7 +92,6 @@ func redeem(ctx context.Context, o Options, key *identity.Identity, clusterID, t
 		return nil, err
 	}
 	dir := cfg.Node.StateDir
-	// A token of the same cluster brings back a node that missed a rotation.
 	if c, err := identity.LoadCluster(dir); err == nil && c.ID != clusterID {
 		if err := giveWay(dir, c, o.log()); err != nil {
 			return nil, err
@@ -91,7 +117,7 @@ func redeem(ctx context.Context, o Options, key *identity.Identity, clusterID, t
 	if len(cfg.Node.Endpoints)+len(cfg.Node.EndpointNames) == 0 {
 		m.Endpoint = c.Endpoint
 	}
-	return m, statedir.ForgetLeaving(dir)
+	return m, errors.Join(statedir.ForgetLeaving(dir), statedir.Release(dir))
 }
 
 // installKey gives a host the identity of a lost node. A member keeps its own: its records would lose their owner.

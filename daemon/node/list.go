@@ -57,6 +57,7 @@ func (n *Node) list() []part {
 		{name: "dhcp6", run: n.dhcp6.Run, once: true, set: n.setDHCP6, status: ifUsed(n.dhcp6.Status)},
 		{name: "gossip", once: true, status: ofView(n.gossipStatus),
 			run: n.afterSaved(func(ctx context.Context) error { return n.gossip.Run(ctx) })},
+		{name: "cluster ports", status: ifAny(n.portsStatus)},
 		{name: "encryption", run: n.mesh.Run, once: true, set: n.setMesh, status: ifUsed(n.mesh.Status)},
 		{name: "endpoints", run: n.keepWireGuard},
 		{name: "endpoint", status: ifAny(n.host.public.status)},

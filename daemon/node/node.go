@@ -30,6 +30,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"nodenet/api"
+	"nodenet/config"
 	"nodenet/daemon/controller/attach"
 	"nodenet/daemon/controller/publish/sockets"
 	"nodenet/daemon/statedir"
@@ -54,6 +55,9 @@ type Options struct {
 	Version    string
 	KeyFile    string // for Join: the saved key of the node that this host replaces
 	Joining    func() // for Join: called after all checks, before the token is used; may be nil
+	DryRun     bool   // for Join: only check the host
+
+	ports *config.Ports // of the cluster that the node is about to join; nil: the saved ones
 }
 
 func (o *Options) log() *slog.Logger { return cmp.Or(o.Logger, slog.New(slog.DiscardHandler)) }
@@ -118,9 +122,16 @@ func open(o Options) (*Node, error) {
 
 // noteStop leaves the reason for `nodectl status` and `doctor`, which find no daemon to ask.
 func (n *Node) noteStop(reason error) {
-	if err := os.WriteFile(api.StoppedFile(n.Config.Node.Socket), []byte(reason.Error()+"\n"), 0o644); err != nil {
+	if err := noteStop(n.Config.Node.Socket, reason); err != nil {
 		n.Log.Error("the reason is in this log alone", "err", err)
 	}
+}
+
+func noteStop(socket string, reason error) error {
+	if err := os.MkdirAll(filepath.Dir(socket), 0o755); err != nil {
+		return err
+	}
+	return os.WriteFile(api.StoppedFile(socket), []byte(reason.Error()+"\n"), 0o644)
 }
 
 func (n *Node) openAll() (err error) {
@@ -128,6 +139,9 @@ func (n *Node) openAll() (err error) {
 		return err
 	}
 	if err := statedir.Left(n.dir); err != nil {
+		return err
+	}
+	if err := checkHeldBack(n.Config); err != nil {
 		return err
 	}
 	if n.boot, err = attach.ThisBoot(); err != nil {
@@ -143,6 +157,9 @@ func (n *Node) openAll() (err error) {
 		return err
 	}
 	if n.cluster, err = openCluster(n.Config, n.Log); err != nil {
+		return err
+	}
+	if err := n.followPorts(); err != nil {
 		return err
 	}
 	secret, err := identity.ReadSecret(n.Config.Cluster.Secret)

@@ -17,6 +17,7 @@ import (
 	"nodenet/daemon/controller/hostdns"
 	"nodenet/daemon/controller/snapshot"
 	"nodenet/daemon/diag/doctor"
+	"nodenet/daemon/hostchange"
 	"nodenet/daemon/runtime/setup"
 	"nodenet/daemon/statedir"
 	"nodenet/dns"
@@ -33,7 +34,14 @@ func environment() config.Env {
 }
 
 func loadConfig(o Options) (*config.Config, error) {
-	cfg, err := config.Load(cmp.Or(o.ConfigFile, config.DefaultFile), environment())
+	env := environment()
+	env.Ports = func(dir string) config.Ports {
+		if o.ports != nil {
+			return *o.ports
+		}
+		return savedPorts(cmp.Or(o.StateDir, dir))
+	}
+	cfg, err := config.Load(cmp.Or(o.ConfigFile, config.DefaultFile), env)
 	if err != nil {
 		return nil, err
 	}
@@ -77,9 +85,12 @@ func openCluster(cfg *config.Config, log *slog.Logger) (*identity.Cluster, error
 		}
 		return &identity.Cluster{Name: cfg.Cluster.Name, Seeds: others}, nil
 	}
-	c, err = newCluster(cfg, func(c *identity.Cluster) { c.Provisional = true })
+	c, notices, err := newCluster(cfg, func(c *identity.Cluster) { c.Provisional = true })
 	if err == nil {
 		log.Info("created a new cluster", "cluster", c.Name, "id", c.ID)
+	}
+	for _, notice := range notices {
+		log.Info("default port is taken", "notice", notice)
 	}
 	return c, err
 }
@@ -97,19 +108,23 @@ func reachedBefore(dir string) []netip.Addr {
 	return nil
 }
 
-// newCluster makes a cluster of one, whose ring this node owns. It is saved after adjust.
-func newCluster(cfg *config.Config, adjust func(*identity.Cluster)) (*identity.Cluster, error) {
+// newCluster makes a cluster of one, whose ring this node owns. It is saved after adjust. The notices are about its ports.
+func newCluster(cfg *config.Config, adjust func(*identity.Cluster)) (_ *identity.Cluster, notices []string, _ error) {
+	ports, notices, err := hostchange.ChoosePorts(cfg)
+	if err != nil {
+		return nil, nil, err
+	}
 	if _, err := os.Stat(cfg.Cluster.Secret); errors.Is(err, os.ErrNotExist) {
 		if err := identity.WriteSecret(cfg.Cluster.Secret, identity.NewSecret()); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 	} else if err != nil {
-		return nil, fmt.Errorf("read cluster secret: %w", err)
+		return nil, nil, fmt.Errorf("read cluster secret: %w", err)
 	}
 	c := identity.NewCluster(cfg.Cluster.Name)
-	c.Closed = true
+	c.Closed, c.Ports = true, ports
 	adjust(c)
-	return c, c.Save(cfg.Node.StateDir)
+	return c, notices, c.Save(cfg.Node.StateDir)
 }
 
 // othersOf leaves this host's own addresses out of a join list, so that all
@@ -136,6 +151,7 @@ type Membership struct {
 	Endpoint   string   `json:"endpoint,omitempty"`  // at which the token's issuer reached this node
 	Encrypted  bool     `json:"encrypted,omitempty"` // by init
 	Notices    []string `json:"notices,omitempty"`   // problems of this host; see hostNotices
+	DryRun     bool     `json:"dryRun,omitempty"`    // the node has not joined
 
 	Runtimes []setup.Runtime `json:"runtimes,omitempty"` // that were set up afterwards
 }
@@ -143,6 +159,7 @@ type Membership struct {
 // Init makes a cluster of one in the state directory: secret, ID and ring. An
 // empty name is the Nodefile's. It refuses where a cluster exists.
 func Init(o Options, name string, encrypt bool) (*Membership, error) {
+	o.ports = &config.Ports{} // those of a cluster that gives way do not count
 	cfg, err := prepare(o)
 	if err != nil {
 		return nil, err
@@ -164,13 +181,14 @@ func Init(o Options, name string, encrypt bool) (*Membership, error) {
 	if err != nil {
 		return nil, err
 	}
-	c, err := newCluster(cfg, func(c *identity.Cluster) { c.Encrypt = encrypt })
+	c, notices, err := newCluster(cfg, func(c *identity.Cluster) { c.Encrypt = encrypt })
 	if err != nil {
 		return nil, err
 	}
 	m := membership(cfg, c)
 	m.NodeID, m.Encrypted = string(id.ID), encrypt
-	return m, statedir.ForgetLeaving(dir)
+	m.Notices = append(m.Notices, notices...)
+	return m, errors.Join(statedir.ForgetLeaving(dir), statedir.Release(dir))
 }
 
 // rangesOf returns the IPv4 ranges of a Nodefile.

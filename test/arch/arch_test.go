@@ -24,7 +24,7 @@ var floors = [][]string{
 	{"dns", "ipam", "dhcp", "lb", "overlay", "gossip", "ingress", "internal/control", "internal/controller", "internal/lab"},
 	{"daemon/statedir", "internal/compat"},
 	{"daemon/controller/*", "ingress/certs", "ingress/webroutes", "daemon/runtime"},
-	{"daemon/diag/describe"},
+	{"daemon/diag/describe", "daemon/hostchange"},
 	{"daemon/diag/findings"},
 	{"daemon/diag/*"},
 	{"daemon/node", "daemon/ui"},

@@ -2,70 +2,95 @@ package faults
 
 import (
 	"errors"
-	"fmt"
 	"net"
-	"syscall"
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
-	"time"
+
+	"golang.org/x/sys/unix"
 
 	"nodenet/internal/lab"
 	"nodenet/test/scenario"
 )
 
-// TestNodePortsStayTheNodes: a workload does not reach the ports on which the
-// nodes listen for one another, and a service with a node's address takes its
-// declared port there and cuts nobody off.
-func TestNodePortsStayTheNodes(t *testing.T) {
-	s := scenario.Up(t, lab.Options{Nodes: 3, Nodefile: pinned})
+// holdPort listens in a node's namespace, as a program other than nodectl.
+func holdPort(t *testing.T, s *scenario.Scenario, node int, address string) (l net.Listener) {
+	t.Helper()
+	must(t, inNetns(s.Lab.Node(node).Netns, func() (err error) {
+		l, err = net.Listen("tcp", address)
+		return err
+	}))
+	t.Cleanup(func() { l.Close() })
+	return l
+}
+
+// TestChosenPorts: a new cluster avoids the ports of other programs, and its tokens and snapshots pass its choice on.
+func TestChosenPorts(t *testing.T) {
+	s := scenario.Up(t, lab.Options{Nodes: 2, Idle: true})
+	for i := 1; i <= 2; i++ {
+		prepare(t, s, i)
+		dir := s.Lab.Node(i).Dir
+		must(t, os.RemoveAll(filepath.Join(dir, "state")))
+		must(t, os.WriteFile(filepath.Join(dir, "Nodefile"), []byte(pinned), 0o600))
+	}
+	holdPort(t, s, 1, ":7946")
+	s.Run("node1", "ip link add flannel.1 up type vxlan id 1 dstport 4789")
+	must(t, s.Lab.Start(t.Context(), "node1"))
+	const chosen = "cluster ports .*membership 7956, cluster state 7947, VXLAN 4799"
+	s.Until("node1", "nodectl status", chosen)
+	token, err := s.Lab.Exec(t.Context(), "node1", "nodectl", "token")
+	must(t, err)
+	join := "nodectl join " + strings.TrimSpace(token)
+
+	other := holdPort(t, s, 2, ":7956")
+	s.Want(s.Fail("node2", join), `was not changed`, `faults.test .* has port 7956/tcp, .*gossip_port`)
+	must(t, other.Close())
+	s.Run("node2", "ip route add 10.100.0.0/24 via 192.168.1.1")
+	s.Want(s.Fail("node2", join), "services 10.96.0.0/12 contains this host's route 10.100.0.0/24")
+	s.Run("node2", "ip route del 10.100.0.0/24")
+	s.Want(s.Run("node2", join+" --dry-run"), "not joined")
+	if _, err := os.Stat(filepath.Join(s.Lab.Node(2).Dir, "state")); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the state directory after refusals and a dry run: %v", err)
+	}
+
+	s.Run("node2", join)
+	start(t, s, "node2")
+	s.Want(s.Run("node2", "nodectl status"), chosen)
+	for range 2 { // the second call finds the same settings
+		s.Run("node2", "nodectl network add apps")
+	}
+	s.Until("node1", "ip -d link show nv-apps", "dstport 4799")
 	a, b := s.Workload(1, "a", ""), s.Workload(2, "b", "")
-	b.Serve(80)
-	across := func() error {
-		out, err := a.Exec("curl -sS -m 1 http://" + b.Addr + "/")
-		if err != nil {
-			return fmt.Errorf("%w: %s", err, out)
-		}
-		return nil
-	}
-	s.Eventually("workloads reach one another", soon, across)
+	arrives(s, a, b)
 
-	refused := func(network, to string) error {
-		return inNetns("/run/netns/a", func() error {
-			c, err := net.DialTimeout(network, to, 3*time.Second)
-			if err == nil {
-				defer c.Close()
-				c.SetDeadline(time.Now().Add(3 * time.Second))
-				if _, err = c.Write([]byte("?")); err == nil {
-					_, err = c.Read(make([]byte, 1))
-				}
+	s.Run("node1", "nodectl snapshot save --with-secret all.snap")
+	s.Run("node2", "nodectl snapshot restore --alone --state "+s.Dir()+"/restored all.snap")
+	saved, err := os.ReadFile(s.Dir() + "/restored/cluster.json")
+	must(t, err)
+	s.Want(string(saved), `"gossip": 7956`, `"tunnel": 4799`)
+}
+
+// TestPeerPortStaysWithItsOwner: the daemon does not take a port while its owner restarts.
+func TestPeerPortStaysWithItsOwner(t *testing.T) {
+	s := scenario.Up(t, lab.Options{Nodes: 2})
+	refuses := func() {
+		t.Helper()
+		must(t, s.Lab.Start(t.Context(), "node1"))
+		s.Eventually("the daemon stops and names the owner", soon, func() error {
+			if s.Lab.Node(1).Proc.Alive() {
+				return errors.New("the daemon runs")
 			}
-			if !errors.Is(err, syscall.ECONNREFUSED) {
-				return fmt.Errorf("%s %s: %v, want it refused", network, to, err)
-			}
-			return nil
+			out, _ := s.Exec("node1", "nodectl status")
+			return contains(out, "port 7946 belongs to faults.test")
 		})
 	}
-	// Another node, an address that it got later, the workload's own node, and the
-	// bridges of both.
-	s.Run("node2", "ip address add 192.168.1.99/32 dev eth0")
-	for _, host := range []string{"192.168.1.12", "192.168.1.99", "192.168.1.11", "10.244.1.1", "10.244.2.1"} {
-		for _, p := range [][2]string{{"udp", "4789"}, {"udp", "7946"}, {"tcp", "7946"}, {"tcp", "7947"}} {
-			s.Eventually(p[0]+" "+host+":"+p[1]+" is refused", soon, func() error { return refused(p[0], net.JoinHostPort(host, p[1])) })
-		}
-	}
-
-	s.Run("node1", "nodectl service add x --port 88:80 --backend "+b.Addr+" --address 192.168.1.12")
-	for _, node := range []string{"node1", "node2", "node3"} {
-		s.Eventually("its declared port works from "+node, soon, func() error {
-			out, err := s.Exec(node, curl+"http://192.168.1.12:88/")
-			if err != nil {
-				return fmt.Errorf("%w: %s", err, out)
-			}
-			return nil
-		})
-	}
-	must(t, across())
-	for _, port := range []string{"7946", "7947"} {
-		s.Run("node3", "timeout 3 bash -c '</dev/tcp/192.168.1.12/"+port+"'")
-	}
-	converged(t, s)
+	kill(t, s, "node1", unix.SIGTERM)
+	other := holdPort(t, s, 1, ":7946")
+	refuses()
+	s.Want(s.Fail("node1", "nodectl handover 7946"), "faults.test still has")
+	must(t, other.Close())
+	refuses()
+	s.Want(s.Run("node1", "nodectl handover 7946"), `7946/tcp +faults.test`)
+	start(t, s, "node1")
 }

@@ -97,7 +97,12 @@ func (ps *Ports) Handover(ctx context.Context, q api.Handover) ([]api.PortOwner,
 	live = slices.Concat(live, ps.workloads(), ps.programs(func(s sockets.Socket) bool {
 		return ps.atIngressPort(s) || slices.ContainsFunc(ps.owners.list, ownerOf(s, "").samePlace)
 	}))
-	named := func(o owner) bool { return slices.Contains(q.Ports, o.At.Port()) }
+	return ps.release(q.Ports, live)
+}
+
+// release forgets the owners of ports, unless one of them is live. The caller holds the mutex of owners.
+func (ps *Ports) release(ports []uint16, live []owner) ([]api.PortOwner, error) {
+	named := func(o owner) bool { return slices.Contains(ports, o.At.Port()) }
 	if i := slices.IndexFunc(live, named); i >= 0 {
 		return nil, api.Errorf(api.CodeExists, "%s still has %s/%s: stop it or move it to another port, then try again",
 			live[i].Name, live[i].At, live[i].Protocol)

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -19,18 +21,53 @@ type server struct {
 	restarts   int
 	integrated bool
 	ufw        bool
+	rules      []string // of ufw
+	dockerds   []Dockerd
 
-	restartErr, daemonErr error
+	refusal, failure, daemonErr error
 }
 
-func (h *server) Restart(string) error {
+func (h *server) Dockerds() []Dockerd { return h.dockerds }
+
+func (h *server) ChangeDocker(c DockerChange, r *Runtime) error {
+	if h.refusal != nil {
+		return h.refusal
+	}
+	if err := c.Write(); err != nil {
+		return err
+	}
+	switch {
+	case h.failure != nil:
+		return errors.Join(h.failure, c.Revert())
+	case !c.Restart:
+		return nil
+	case c.DryRun:
+		r.Changes = append(r.Changes, "would restart Docker")
+		return nil
+	}
 	h.restarts++
+	r.Changes = append(r.Changes, "restarted Docker")
 	write(h.t, h.root+dockerPIDFile, "1")
-	return errors.Join(h.restartErr, os.Chtimes(h.root+dockerPIDFile, time.Time{}, time.Now().Add(time.Minute)))
+	return os.Chtimes(h.root+dockerPIDFile, time.Time{}, time.Now().Add(time.Minute))
 }
 
-func (h *server) Firewalls() ([]api.Firewall, error) {
+func (h *server) ListFirewalls() ([]api.Firewall, error) {
 	return []api.Firewall{{Name: "docker", Found: true, On: h.integrated}, {Name: "ufw", Found: h.ufw}}, h.daemonErr
+}
+
+func (h *server) UFW(args ...string) (string, error) {
+	rule := "ufw " + strings.Join(args[1:], " ")
+	switch args[0] {
+	case "status":
+		if h.ufw {
+			return "Status: active\n", nil
+		}
+	case "prepend":
+		h.rules = append(h.rules, rule)
+	case "delete":
+		h.rules = slices.DeleteFunc(h.rules, func(r string) bool { return strings.HasPrefix(r, rule) })
+	}
+	return strings.Join(h.rules, "\n"), nil
 }
 
 func (h *server) ChangeFirewalls(q api.FirewallRequest) error {
@@ -41,7 +78,7 @@ func (h *server) ChangeFirewalls(q api.FirewallRequest) error {
 }
 
 func dockerServer(t *testing.T) (Options, *server, func(func(Options) ([]Runtime, error), Options, ...string)) {
-	o := machine(t, map[string]string{"/usr/bin/dockerd": "", dockerPIDFile: "1"})
+	o := machine(t, map[string]string{"/usr/bin/dockerd": "", "/usr/sbin/ufw": "", dockerPIDFile: "1"})
 	h := &server{t: t, root: o.Root}
 	o.Host = h
 	return o, h, func(call func(Options) ([]Runtime, error), o Options, want ...string) {
@@ -53,10 +90,14 @@ func dockerServer(t *testing.T) (Options, *server, func(func(Options) ([]Runtime
 }
 
 const (
-	created    = "created /etc/docker/daemon.json"
-	removed    = "removed /etc/docker/daemon.json"
-	integrated = "integrated Docker's firewall"
-	separated  = "removed nodenet's rules from Docker's firewall"
+	created     = "created /etc/docker/daemon.json"
+	removed     = "removed /etc/docker/daemon.json"
+	integrated  = "integrated Docker's firewall"
+	restored    = "restored /etc/docker/daemon.json"
+	ruleCreated = "created the rule of ufw for DNS queries to 10.96.0.10"
+	ruleRemoved = "removed the rule of ufw for DNS queries to 10.96.0.10"
+	ufwNote     = "note: if ufw drops forwarded packets, run: nodectl firewall integrate ufw"
+	separated   = "removed nodenet's rules from Docker's firewall"
 )
 
 func TestDockerIsRestartedOnceAndOnlyOnRequest(t *testing.T) {
@@ -77,9 +118,6 @@ func TestDockerIsRestartedOnceAndOnlyOnRequest(t *testing.T) {
 		t.Errorf("%d restarts, integrated: %t", h.restarts, h.integrated)
 	}
 	want(Undo, restart, removed, "restarted Docker", separated)
-
-	h.restartErr = errors.New("no such unit")
-	want(Setup, restart, created, integrated, "error: no such unit")
 }
 
 func TestUndoRemovesOnlyTheRulesOfSetup(t *testing.T) {
@@ -101,8 +139,83 @@ func TestFirewallsThatAreLeftGetANote(t *testing.T) {
 	want(Setup, o, created, "note: Docker's firewall may drop packets between nodes. Run this command again when "+
 		"this is solved: file does not exist")
 	h.daemonErr, h.ufw = nil, true
-	want(Setup, o, integrated, "note: if ufw drops forwarded packets, run: nodectl firewall integrate ufw",
-		"note: containers have no DNS unless ufw has this rule: ufw prepend allow in to 10.96.0.10 port 53")
+	want(Setup, o, ruleCreated, integrated, ufwNote)
+	want(Setup, o, ufwNote)
 	h.daemonErr = fs.ErrNotExist
-	want(Undo, o, removed, "note: if you start nodenet again, run: nodectl firewall remove docker")
+	want(Undo, o, removed, ruleRemoved, "note: if you start nodenet again, run: nodectl firewall remove docker")
+}
+
+func TestTheOperatorsRuleStays(t *testing.T) {
+	o, h, want := dockerServer(t)
+	h.ufw, h.rules = true, []string{"ufw allow to 10.96.0.10 port 53"}
+	want(Setup, o, created, integrated, ufwNote)
+	want(Undo, o, removed, separated)
+}
+
+func TestAFailureLeavesTheFilesAsTheyWere(t *testing.T) {
+	const mine = `{"debug": true}`
+	for name, tt := range map[string]struct {
+		refusal, failure error
+		file             string
+		earlier          bool // a call without a restart has written the file
+		want             []string
+	}{
+		"refusal":  {refusal: errors.New("no"), file: mine, want: []string{"error: no"}},
+		"new file": {failure: errors.New("broke"), want: []string{created, ruleCreated, ruleRemoved, removed, "error: broke"}},
+		"own file": {failure: errors.New("broke"), file: mine,
+			want: []string{"changed /etc/docker/daemon.json", ruleCreated, ruleRemoved, restored, "error: broke"}},
+		"unread file": {failure: errors.New("broke"), file: mine, earlier: true,
+			want: []string{ruleCreated, ruleRemoved, restored, "error: broke"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			o, h, want := dockerServer(t)
+			write(t, o.Root+"/etc/nodenet/Nodefile", "")
+			if tt.file != "" {
+				write(t, o.Root+daemonJSON, tt.file)
+			}
+			before := tree(t, o.Root)
+			if tt.earlier {
+				results(t, Setup, o)
+			}
+			h.refusal, h.failure = tt.refusal, tt.failure
+			h.ufw, o.Restart = true, true
+			want(Setup, o, tt.want...)
+			if diff := cmp.Diff(before, tree(t, o.Root)); diff != "" || len(h.rules) > 0 {
+				t.Errorf("rules %q, files (-before +after):\n%s", h.rules, diff)
+			}
+		})
+	}
+}
+
+func TestDockersRealPaths(t *testing.T) {
+	rootless := Dockerd{PID: 9, Rootless: true}
+	const note = "note: rootless Docker (pid 9) is left as it is: its containers cannot use nodenet's networks"
+	for name, tt := range map[string]struct {
+		files   map[string]string
+		running []Dockerd
+		want    []string
+	}{
+		"stopped snap": {files: map[string]string{"/snap/bin/docker": "-> /usr/bin/snap"},
+			want: []string{"error: " + errSnap.Error()}},
+		"snap beside the package": {files: map[string]string{"/usr/bin/dockerd": ""},
+			running: []Dockerd{{Program: "/snap/docker/3265/bin/dockerd"}}, want: []string{"error: " + errSnap.Error()}},
+		"program elsewhere": {running: []Dockerd{{Program: "/opt/docker/dockerd", Args: []string{"--config-file", daemonJSON}}},
+			want: []string{created, integrated}},
+		"file elsewhere": {running: []Dockerd{{PID: 7, Args: []string{"dockerd", "--config-file=/srv/docker.json"}}},
+			want: []string{"error: the command line of pid 7 gives dockerd the option --config-file, so " + daemonJSON +
+				" is not used: add --dns 10.96.0.10 there"}},
+		"file elsewhere, with the option": {
+			running: []Dockerd{{Args: []string{"--config-file=/srv/docker.json", "--dns", "10.96.0.10"}}},
+			want:    []string{integrated}},
+		"only rootless": {files: map[string]string{"/usr/bin/dockerd": ""}, running: []Dockerd{rootless}, want: []string{note}},
+		"also rootless": {running: []Dockerd{rootless, {}}, want: []string{created, integrated, note}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			o := machine(t, tt.files)
+			o.Host = &server{t: t, root: o.Root, dockerds: tt.running}
+			if diff := cmp.Diff(tt.want, results(t, Setup, o)["Docker"]); diff != "" {
+				t.Errorf("(-want +got):\n%s", diff)
+			}
+		})
+	}
 }

@@ -30,7 +30,8 @@ type plan struct {
 // plans looks for runtimes. Each row is one way to connect them.
 func (s *setup) plans() (out []plan) {
 	var byCNI []string
-	if s.program("dockerd") != "" {
+	hasDocker := s.program("dockerd") != "" || s.hasSnapDocker() || len(s.running) > 0
+	if hasDocker {
 		out = append(out, s.docker())
 	}
 	if path := s.program("podman"); path != "" {
@@ -41,7 +42,7 @@ func (s *setup) plans() (out []plan) {
 		}
 	}
 	// Docker brings a containerd of its own, which needs nothing.
-	if s.program("nerdctl") != "" || s.program("containerd") != "" && s.program("dockerd") == "" {
+	if s.program("nerdctl") != "" || s.program("containerd") != "" && !hasDocker {
 		byCNI = append(byCNI, "containerd")
 	}
 	if s.program("crio") != "" {
@@ -113,8 +114,15 @@ func DockerDNS(root string) (out []netip.Addr) {
 func (s *setup) docker() plan {
 	p := plan{name: nameDocker, then: "systemctl restart docker"}
 	server := s.DNS.String()
-	for _, o := range s.dockerOptions() {
-		if o.value != server {
+	if p.notes, p.err = s.inspectDocker(); p.err != nil || s.onlyRootless() {
+		return p
+	}
+	options := append(s.dockerOptions(), s.runningOptions()...)
+	if slices.ContainsFunc(options, func(o option) bool { return o.value == server }) {
+		return p // dockerd does not start with the setting in both places
+	}
+	for _, o := range options {
+		if o.value != daemonJSON {
 			p.err = fmt.Errorf("%s gives dockerd the option %s, so %s is not used: add --dns %s there",
 				o.file, o.name, daemonJSON, server)
 			return p

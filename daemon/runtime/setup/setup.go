@@ -3,7 +3,7 @@
 //	programs on the machine ──► files that each needs ──► record ──► files
 //	                                      undo ◄────────────┘
 //
-// Docker also gets rules in its firewall, and a restart on request. The operator restarts the others.
+// Docker also gets firewall rules, and a restart on request, both under the checks of Host. The operator restarts the others.
 package setup
 
 import (
@@ -43,6 +43,7 @@ type setup struct {
 	Options
 	changes []change        // of this call and of earlier ones
 	planned map[string]bool // paths, in a dry run
+	running []Dockerd
 }
 
 // did says what happened to a path, by a verb that ends with e.
@@ -68,25 +69,39 @@ func Setup(o Options) ([]Runtime, error) {
 	if err := s.load(); err != nil {
 		return nil, err
 	}
+	if s.Host != nil {
+		s.running = s.Host.Dockerds()
+	}
 	out := []Runtime{}
 	for _, p := range s.plans() {
 		r := Runtime{Name: p.name, Changes: []string{}, Notes: p.notes}
 		err := p.err
-		for i := 0; i < len(p.files) && err == nil; i++ {
-			var did string
-			if did, err = s.make(p, p.files[i]); did != "" && err == nil {
-				r.Changes, r.Then = append(r.Changes, did), p.then
-			}
+		switch {
+		case err != nil:
+		case p.name == nameDocker && s.Host != nil && !s.onlyRootless():
+			err = s.setUpDocker(p, &r)
+		default:
+			err = s.makeAll(p, &r)
 		}
 		if err != nil {
 			r.Error = err.Error()
-		} else if p.name == nameDocker && s.Host != nil {
-			s.restartDocker(&r)
-			s.integrateDocker(&r)
 		}
 		out = append(out, r)
 	}
 	return out, nil
+}
+
+func (s *setup) makeAll(p plan, r *Runtime) error {
+	for _, f := range p.files {
+		did, err := s.make(p, f)
+		if err != nil {
+			return err
+		}
+		if did != "" {
+			r.Changes, r.Then = append(r.Changes, did), p.then
+		}
+	}
+	return nil
 }
 
 // file is what a path shall hold.
@@ -120,7 +135,8 @@ func (s *setup) make(p plan, f file) (string, error) {
 		if same(now, old.After) { // ours, of another version or with another address
 			c.Before = old.Before
 		}
-		c.Made, c.Firewall = append(c.Made, old.Made...), old.Firewall
+		c.Made = append(c.Made, old.Made...)
+		c.Firewall, c.UFW = old.Firewall, old.UFW
 		*old = c
 	}
 	if err := s.save(); err != nil {
@@ -150,19 +166,13 @@ func Undo(o Options) ([]Runtime, error) {
 			out = append(out, Runtime{Name: c.Runtime, Changes: []string{}})
 		}
 		r := &out[i]
-		did, err := s.undo(c)
-		switch {
-		case err != nil:
+		undo := s.undoFile
+		if c.Runtime == nameDocker && s.Host != nil {
+			undo = s.undoDockerSetup
+		}
+		if err := undo(c, r); err != nil {
 			r.Error, failed = err.Error(), true
 			continue
-		case did != "":
-			r.Changes, r.Then = append(r.Changes, did), c.Then
-		}
-		if c.Runtime == nameDocker && s.Host != nil {
-			s.restartDocker(r)
-			if c.Firewall {
-				s.separateDocker(r)
-			}
 		}
 		if !s.DryRun {
 			s.changes = slices.DeleteFunc(s.changes, func(x change) bool { return x.Path == c.Path })
@@ -172,6 +182,14 @@ func Undo(o Options) ([]Runtime, error) {
 		}
 	}
 	return out, nil
+}
+
+func (s *setup) undoFile(c change, r *Runtime) error {
+	did, err := s.undo(c)
+	if err == nil && did != "" {
+		r.Changes, r.Then = append(r.Changes, did), c.Then
+	}
+	return err
 }
 
 func (s *setup) undo(c change) (string, error) {

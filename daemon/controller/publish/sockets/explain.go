@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"slices"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -37,4 +39,9 @@ func explain(h Host, err error) error {
 	inode := bound[i].Inode
 	who := cmp.Or(h.Owners(inode)[inode], "the kernel, or a process that cannot be seen from here")
 	return fmt.Errorf("%w by %s", err, who)
+}
+
+// IsNodenet reports whether a process, as Host.Owners names it, is one of nodenet's.
+func IsNodenet(owner string) bool {
+	return strings.HasPrefix(owner, "nodectl (pid ") || strings.HasSuffix(owner, fmt.Sprintf(" (pid %d)", os.Getpid()))
 }

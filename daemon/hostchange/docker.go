@@ -1,0 +1,162 @@
+package hostchange
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/miekg/dns"
+
+	"nodenet/api"
+	"nodenet/config"
+	"nodenet/daemon/runtime/docker"
+	"nodenet/daemon/runtime/setup"
+)
+
+// Runtimes is the setup.Host of this machine.
+type Runtimes struct {
+	setup.Firewalls
+	// Config is the daemon's. It is nil when the setup is undone.
+	Config *config.Config
+	// Ahead says that the daemon is yet to be started with Config, as before a join.
+	Ahead bool
+
+	ctx    context.Context
+	daemon *api.Client
+	engine *docker.Engine
+}
+
+// NewRuntimes returns this machine. Its checks end with ctx. control is the daemon's socket.
+func NewRuntimes(ctx context.Context, daemon *api.Client, control string) *Runtimes {
+	return &Runtimes{Firewalls: setup.HostFirewalls(ctx, daemon), ctx: ctx, daemon: daemon, engine: docker.NewEngine(control)}
+}
+
+// Dockerds implements setup.Host.
+func (h *Runtimes) Dockerds() []setup.Dockerd { return dockerds() }
+
+// ChangeDocker implements setup.Host.
+func (h *Runtimes) ChangeDocker(c setup.DockerChange, r *setup.Runtime) error {
+	ctx := h.ctx
+	restart := &restart{engine: h.engine, result: r}
+	if c.Running != nil {
+		if err := restart.inspect(ctx); err != nil {
+			return fmt.Errorf("nodenet needs Docker's API at %s: %w. If dockerd listens elsewhere, add that socket to its "+
+				"hosts", h.engine.Socket(), err)
+		}
+	}
+	seen := witnesses(ctx, restart.containers)
+	var preview []fact
+	if h.Config != nil {
+		var err error
+		if preview, err = h.checkResolver(c, seen); err != nil {
+			return err
+		}
+	}
+	if !c.Restart {
+		restart.warn()
+	} else if err := restart.check(ctx, c.Running); err != nil {
+		return err
+	}
+	if c.DryRun {
+		err := c.Write()
+		if err == nil && c.Restart {
+			restart.plan()
+		}
+		return err
+	}
+	steps := []step{{
+		apply: func(context.Context) error { return c.Write() },
+		facts: preview, patience: daemonTime,
+		undo: func(context.Context) error { return c.Revert() },
+	}}
+	if c.Restart {
+		facts := slices.Concat(hostFacts(ctx), nameFacts(h.engine, seen))
+		if h.Config == nil { // the operator wants the former settings back, whatever they resolve
+			facts = nil
+		}
+		steps = append(steps, step{apply: restart.run, facts: facts, patience: containerTime, undo: restart.run})
+	}
+	return run(ctx, steps...)
+}
+
+// checkResolver refuses to give containers a resolver that they cannot use. The facts that it returns hold if the resolver
+// responds to them as their present one does. They can be verified before Docker restarts.
+func (h *Runtimes) checkResolver(c setup.DockerChange, seen []witness) (preview []fact, _ error) {
+	ctx, resolver := h.ctx, h.Config.ServiceRange.DNS
+	if err := checkResolverPort(resolver); err != nil {
+		return nil, err
+	}
+	seen = slices.DeleteFunc(slices.Clone(seen), func(w witness) bool { return !w.inherits })
+	if !responds(ctx, 0, resolver) {
+		if err := h.checkSilentResolver(c.Restart && len(seen) > 0); err != nil {
+			return nil, err
+		}
+		seen = nil
+	}
+	if len(seen) == 0 {
+		return nil, checkResolverFirewall(resolver)
+	}
+	reached := each(seen, func(w witness) bool { return c.OpensFirewall || responds(ctx, w.PID, resolver) })
+	if i := slices.Index(reached, false); i >= 0 {
+		return nil, unreachable(seen[i], resolver)
+	}
+	for _, w := range seen {
+		for _, before := range w.answers {
+			preview = append(preview, func(ctx context.Context) error { return h.preview(ctx, w, before) })
+		}
+	}
+	return preview, nil
+}
+
+// checkSilentResolver decides about a resolver that does not respond. Hosts are also set up before the daemon's first
+// start, which is harmless until containers depend on it.
+func (h *Runtimes) checkSilentResolver(needed bool) error {
+	if h.Ahead {
+		return nil
+	}
+	_, down := h.daemon.Status(h.ctx)
+	switch {
+	case needed && down != nil:
+		return fmt.Errorf("the containers would have no DNS: %w", down)
+	case needed:
+		return fmt.Errorf("the containers would have no DNS, because nodenet does not respond at %s: see `nodectl status`",
+			h.Config.ServiceRange.DNS)
+	case down != nil:
+		return checkRanges(h.ctx, h.Config)
+	}
+	return nil
+}
+
+func (h *Runtimes) preview(ctx context.Context, w witness, before answer) error {
+	resolver := h.Config.ServiceRange.DNS
+	now, err := h.engine.Inspect(ctx, w.ID)
+	if err != nil || now.PID == 0 {
+		return nil // it has ended by itself
+	}
+	err = client{now.PID, []netip.Addr{resolver}}.stillGets(ctx, before)
+	switch {
+	case err == nil:
+		return nil
+	case !responds(ctx, now.PID, resolver):
+		return unreachable(w, resolver)
+	}
+	return fmt.Errorf("container %s would get %w: give nodenet a server for that name, with "+
+		"`nodectl dns upstream set`", w.Name, err)
+}
+
+// responds reports whether the host or a container gets any response. This query needs no upstream.
+func responds(ctx context.Context, pid int, resolver netip.Addr) bool {
+	q := dns.Question{Name: dns.Fqdn(config.DefaultZone), Qtype: dns.TypeSOA}
+	return client{pid: pid}.query(ctx, resolver, q) != noResponse
+}
+
+func unreachable(w witness, resolver netip.Addr) error {
+	fix := "allow its queries in the host's firewall, or give it another server with --dns, as macvlan and ipvlan need"
+	if drops := resolverDrops(); len(drops) > 0 && drops[0].Firewall == "" {
+		fix = allowResolver(drops[0], resolver)
+	}
+	return fmt.Errorf("container %s (network %s) would have no DNS, because it cannot reach nodenet at %s: %s", w.Name,
+		strings.Join(w.Networks, ", "), resolver, fix)
+}

@@ -1,0 +1,75 @@
+package node
+
+import (
+	"cmp"
+	"fmt"
+	"path/filepath"
+
+	"nodenet/api"
+	"nodenet/config"
+	"nodenet/daemon/controller/publish"
+	"nodenet/daemon/hostchange"
+	"nodenet/daemon/statedir"
+	"nodenet/gossip/identity"
+	"nodenet/internal/health"
+	"nodenet/spec"
+)
+
+// This file has the ports between the nodes: those that a cluster has chosen, and those that other programs had first.
+
+const portOwnersFile = "port-owners.json"
+
+// savedPorts returns those of the cluster in a state directory. Only root can read them.
+func savedPorts(dir string) config.Ports {
+	if c, err := identity.LoadCluster(dir); err == nil {
+		return c.Ports
+	}
+	return config.Ports{}
+}
+
+// followPorts gives the configuration the ports of the cluster that was just opened. A cluster that the daemon has created,
+// and that never had a peer, still gives way if its membership port is taken.
+func (n *Node) followPorts() error {
+	if c := n.cluster; c.Provisional && len(c.Peers) == 0 && c.Ports == (config.Ports{}) {
+		ports, notices, err := hostchange.ChoosePorts(n.Config)
+		if err == nil && ports.Gossip != 0 {
+			n.Log.Info("default ports are taken", "notices", notices)
+			c.Ports = ports
+			err = c.Save(n.dir)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if n.cluster.Ports == n.Config.Cluster.Chosen {
+		return nil
+	}
+	cfg, err := loadConfig(n.opts)
+	if err == nil {
+		*n.Config = *cfg
+	}
+	return err
+}
+
+// portsStatus shows the ports to open in firewalls, if they are not the default ones.
+func (n *Node) portsStatus() (r health.Report) {
+	if c := &n.Config.Cluster; c.Chosen != (config.Ports{}) {
+		r.Summary = fmt.Sprintf("membership %d, cluster state %d, VXLAN %d", c.GossipPort, c.SyncPort,
+			cmp.Or(c.Chosen.Tunnel, spec.DefaultTunnelPort))
+	}
+	return r
+}
+
+// HandoverStopped does what the daemon does for api.PathHandover, while it does not run.
+func HandoverStopped(o Options, q api.Handover) ([]api.PortOwner, error) {
+	cfg, err := loadConfig(o)
+	if err != nil {
+		return nil, err
+	}
+	lock, err := statedir.Open(cfg.Node.StateDir)
+	if err != nil {
+		return nil, err
+	}
+	defer lock.Close()
+	return publish.HandoverStopped(filepath.Join(cfg.Node.StateDir, portOwnersFile), q)
+}

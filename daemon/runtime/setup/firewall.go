@@ -1,0 +1,134 @@
+package setup
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"nodenet/api"
+)
+
+const dockerFirewall = "docker" // as `nodectl firewall` calls it
+
+// integrateDocker does what `nodectl firewall integrate docker` does. A failure is only a note, because
+// servers are also set up before Docker or the daemon runs. Other firewalls are the operator's to open.
+func (s *setup) integrateDocker(r *Runtime) {
+	list, err := s.Host.ListFirewalls()
+	on := false
+	for _, f := range list {
+		switch {
+		case f.Name == dockerFirewall:
+			on = f.On
+		case f.Found && !f.On:
+			r.Notes = append(r.Notes,
+				fmt.Sprintf("if %s drops forwarded packets, run: nodectl firewall integrate %[1]s", f.Name))
+		}
+	}
+	if err == nil && !on {
+		err = s.Host.ChangeFirewalls(api.FirewallRequest{Names: []string{dockerFirewall}, DryRun: s.DryRun})
+	}
+	if err != nil {
+		r.Notes = append(r.Notes, fmt.Sprintf("Docker's firewall may drop packets between nodes. "+
+			"Run this command again when this is solved: %v", err))
+	}
+	if err != nil || on {
+		return
+	}
+	r.Changes = append(r.Changes, s.did("integrate", "Docker's firewall"))
+	if err := s.recordIntegration(); err != nil {
+		r.Error = "note what was changed: " + err.Error()
+	}
+}
+
+// recordIntegration lets Undo remove the rules. Those that the operator has asked for stay.
+func (s *setup) recordIntegration() error {
+	if s.DryRun {
+		return nil
+	}
+	c, err := s.dockerRecord()
+	if err != nil {
+		return err
+	}
+	c.Firewall = true
+	return s.save()
+}
+
+// dockerRecord returns the change of daemon.json, which also records the firewall rules.
+func (s *setup) dockerRecord() (*change, error) {
+	if s.earlier(daemonJSON) == nil { // the file was right already
+		now, err := look(s.at(daemonJSON))
+		if err != nil {
+			return nil, err
+		}
+		s.changes = append(s.changes, change{Runtime: nameDocker, Path: daemonJSON, Before: now, After: now})
+	}
+	return s.earlier(daemonJSON), nil
+}
+
+// separateDocker takes integrateDocker back.
+func (s *setup) separateDocker(r *Runtime) {
+	q := api.FirewallRequest{Names: []string{dockerFirewall}, Remove: true, DryRun: s.DryRun}
+	switch err := s.Host.ChangeFirewalls(q); {
+	case err == nil:
+		r.Changes = append(r.Changes, s.did("remove", "nodenet's rules from Docker's firewall"))
+	case api.IsDown(err):
+		r.Notes = append(r.Notes, "if you start nodenet again, run: nodectl firewall remove docker")
+	default:
+		r.Error = fmt.Sprintf("%v: run `nodectl firewall remove docker`", err)
+	}
+}
+
+// dnsRule is the rule by which ufw lets the queries of containers in, as `ufw show added` prints it.
+func dnsRule(resolver string) []string { return []string{"allow", "to", resolver, "port", "53"} }
+
+// lacksDNSRule reports whether ufw is active, and has no such rule.
+func (s *setup) lacksDNSRule() bool {
+	if s.program("ufw") == "" {
+		return false
+	}
+	status, _ := s.Host.UFW("status") // the check of the resolver finds a ufw that fails here
+	if !strings.HasPrefix(status, "Status: active") {
+		return false
+	}
+	added, _ := s.Host.UFW("show", "added")
+	rule := "ufw " + strings.Join(dnsRule(s.DNS.String()), " ")
+	return !slices.ContainsFunc(strings.Split(added, "\n"), func(line string) bool {
+		return line == rule || strings.HasPrefix(line, rule+" comment ")
+	})
+}
+
+// addDNSRule adds it. The record is on disk first.
+func (s *setup) addDNSRule(r *Runtime) error {
+	resolver := s.DNS.String()
+	if !s.DryRun {
+		c, err := s.dockerRecord()
+		if err != nil {
+			return err
+		}
+		c.UFW = append(slices.DeleteFunc(slices.Clone(c.UFW), func(a string) bool { return a == resolver }), resolver)
+		if err := s.save(); err != nil {
+			return err
+		}
+		if _, err := s.Host.UFW(slices.Concat([]string{"prepend"}, dnsRule(resolver), []string{"comment", "nodenet"})...); err != nil {
+			return err
+		}
+	}
+	r.Changes = append(r.Changes, s.did("create", "the rule of ufw for DNS queries to "+resolver))
+	return nil
+}
+
+// removeDNSRules takes addDNSRule back. Without ufw, its rules are gone already.
+func (s *setup) removeDNSRules(r *Runtime, resolvers ...string) error {
+	for _, resolver := range resolvers {
+		if s.program("ufw") == "" {
+			break
+		}
+		if !s.DryRun {
+			if _, err := s.Host.UFW(append([]string{"delete"}, dnsRule(resolver)...)...); err != nil {
+				return err
+			}
+		}
+		r.Changes = append(r.Changes, s.did("remove", "the rule of ufw for DNS queries to "+resolver))
+	}
+	return nil
+}
