@@ -167,9 +167,6 @@ func (n *Node) openGossip(secret []byte, reg *prometheus.Registry) (err error) {
 	if n.host.fixed() {
 		bind = n.host.now().Advertise
 	}
-	if err := n.ports.CheckPeerPorts(bind); err != nil {
-		return err
-	}
 	n.gossip, err = gossip.New(gossip.Options{
 		Identity: n.identity, Cluster: n.cluster, Secret: secret, SecretFile: n.Config.Cluster.Secret, StateDir: n.dir,
 		Store: n.Store, Name: n.Config.Node.Name, Advertise: n.host.now().Advertise, Bind: bind,
@@ -184,10 +181,11 @@ func (n *Node) openGossip(secret []byte, reg *prometheus.Registry) (err error) {
 			reconcile.Wake(n.taken)
 		},
 	})
-	if err == nil {
-		n.host.reached = n.reached
+	if err != nil {
+		return err
 	}
-	return err
+	n.host.reached = n.reached
+	return n.ports.CheckPeerPorts(bind)
 }
 
 // openLeases makes the table of DHCP leases.

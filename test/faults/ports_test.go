@@ -28,8 +28,9 @@ func holdPort(t *testing.T, s *scenario.Scenario, node int, address string) (l n
 // TestChosenPorts: a new cluster avoids the ports of other programs, and its tokens and snapshots pass its choice on.
 func TestChosenPorts(t *testing.T) {
 	s := scenario.Up(t, lab.Options{Nodes: 2, Idle: true})
+	prepare(t, s, 1)
+	prepare(t, s, 2)
 	for i := 1; i <= 2; i++ {
-		prepare(t, s, i)
 		dir := s.Lab.Node(i).Dir
 		must(t, os.RemoveAll(filepath.Join(dir, "state")))
 		must(t, os.WriteFile(filepath.Join(dir, "Nodefile"), []byte(pinned), 0o600))

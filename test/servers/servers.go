@@ -49,8 +49,16 @@ func Boot(s *scenario.Scenario, n int, dockers ...Docker) *LAN {
 	return bootFrom(s, rootFS, n, dockers)
 }
 
+// BootWith is Boot with a layer of `.ci/deps`. Its units that are named stay off until a test unmasks them.
+func BootWith(s *scenario.Scenario, n int, layer string, masked []string, dockers ...Docker) *LAN {
+	s.T().Helper()
+	dir := filepath.Join(filepath.Dir(rootFS), layer)
+	needs.System(s.T(), dir)
+	return bootFrom(s, dir+":"+rootFS, n, dockers, masked...)
+}
+
 // bootFrom is Boot with the layers that go below Docker's.
-func bootFrom(s *scenario.Scenario, base string, n int, dockers []Docker) *LAN {
+func bootFrom(s *scenario.Scenario, base string, n int, dockers []Docker, masked ...string) *LAN {
 	t := s.T()
 	t.Helper()
 	needs.Program(t, "systemd-nspawn")
@@ -65,6 +73,9 @@ func bootFrom(s *scenario.Scenario, base string, n int, dockers []Docker) *LAN {
 			docker = dockers[i]
 		}
 		l.Servers = append(l.Servers, l.newServer(i+1, append(docker.Layers(t), base)))
+		for _, unit := range masked {
+			l.host(`ln -s /dev/null "$0/up/etc/systemd/system/$1"`, l.Servers[i].dir, unit)
+		}
 		l.Servers[i].start()
 	}
 	for _, srv := range l.Servers {
