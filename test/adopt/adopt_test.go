@@ -126,7 +126,7 @@ func (h *host) serveDNS(address string, records ...string) {
 }
 
 // settings prints what a refusal must leave alone.
-const settings = "cat /etc/docker/daemon.json /etc/nodenet/runtimes.json /run/docker.pid 2>&1; true"
+const settings = "cat /etc/docker/daemon.json /etc/nodenet/runtimes.json /run/docker.pid 2>&1 || true"
 
 // refuses requires that the setup and its dry run fail with the patterns, and change nothing.
 func (h *host) refuses(patterns ...string) (output string) {
