@@ -13,6 +13,8 @@ type DrainRequest struct {
 	Undo bool   `json:"undo,omitempty"`
 	// Deadline is the time after which remaining connections are reset; zero: an earlier deadline stays, if any.
 	Deadline spec.Duration `json:"deadline,omitempty"`
+	// Shutdown drains the node that is asked until its daemon starts again. It excludes the other fields.
+	Shutdown bool `json:"shutdown,omitempty"`
 }
 
 // NodeDrain tells what a node still does for the cluster.

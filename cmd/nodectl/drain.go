@@ -33,11 +33,14 @@ The exit status is 0 once the node can stop without harm. It is 1 after --timeou
 if the node has a role that no other node can take over, such as the last backend of a
 service. The node stays drained in all cases, also after ^C and after a reboot.
 
---undo ends the drain, and waits until the node is alive and its backends are ready.`,
+--undo ends the drain, and waits until the node is alive and its backends are ready.
+
+A plain reboot needs no command: nodenet-shutdown.service runs this one with --shutdown.`,
 		Example: `  nodectl node drain node3 --deadline 2m
   nodectl node drain node3 --undo`,
 	})
 	cmd.Flags().BoolVar(&q.Undo, "undo", false, "return the node to service")
+	cmd.Flags().BoolVar(&q.Shutdown, "shutdown", false, "drain this node only until its daemon starts again")
 	cmd.Flags().BoolVar(&detach, "detach", false, "do not wait")
 	cmd.Flags().BoolVar(&force, "force", false, "succeed even if the node keeps roles that no other node can take over")
 	duration(cmd, &timeout, "timeout", time.Millisecond, 24*time.Hour,
@@ -52,6 +55,9 @@ service. The node stays drained in all cases, also after ^C and after a reboot.
 		if q.Undo && q.Deadline != 0 {
 			return api.NodeDrain{}, usagef("--undo and --deadline are mutually exclusive")
 		}
+		if q.Shutdown && q != (api.DrainRequest{Shutdown: true}) {
+			return api.NodeDrain{}, usagef("--shutdown excludes NODE, --undo and --deadline")
+		}
 		if !cmd.Flags().Changed("timeout") {
 			timeout += q.Deadline
 		}
@@ -63,6 +69,10 @@ service. The node stays drained in all cases, also after ^C and after a reboot.
 			return st, err
 		}
 		switch {
+		case !st.Done && q.Shutdown:
+			fmt.Fprintf(c.err, "nodectl: not done within %s\n", timeout)
+		case q.Shutdown: // it cannot be stopped for the roles that the node keeps
+			return st, nil
 		case !st.Done:
 			fmt.Fprintf(c.err, "nodectl: not done within %s; %s\n", timeout, drainStays(&st))
 			if st.Drained != 0 && st.Until == 0 {

@@ -55,6 +55,7 @@ func features() []Feature {
 		}),
 		NewFeature("node-drain", "that a node is drained", func(*Drain) bool { return true }),
 		NewFeature("drain-deadline", "`--deadline` of a node's drain", func(d *Drain) bool { return d.Until != 0 }),
+		NewRule(FeatureShutdown, "the drain of a node that shuts down"),
 		NewFeature("odd-paths", "`odd_paths` of a route", func(r *spec.IngressRoute) bool { return r.OddPaths }),
 		NewFeature("rate-limit", "`rate_limit` of a route", func(r *spec.IngressRoute) bool { return r.RateLimit.Requests > 0 }),
 		NewFeature("redirect", "`redirect` or `add_slash` of a route", func(r *spec.IngressRoute) bool {

@@ -71,6 +71,9 @@ type Node struct {
 	// Router is the MAC of the host's default gateway, by which sites with the same addresses are told apart. It is set
 	// once the cluster spans sites.
 	Router []byte `cbor:"26,keyasint,omitempty"`
+	// Shutdown is since when the node is drained because its host shuts down. Each start of the daemon writes the
+	// record without it, which returns the node to service.
+	Shutdown spec.Time `cbor:"35,keyasint,omitempty"`
 }
 
 // LAN is an address of a node's interface with the prefix of its segment.

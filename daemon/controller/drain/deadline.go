@@ -23,8 +23,7 @@ func (d *Drains) overdue(sn *state.Snapshot) []state.Op {
 	if !awaitsDeadline(n) || n.Drain.Until > spec.TimeOf(d.Now()) {
 		return nil
 	}
-	isPeer := func(o state.NodeView) bool { return !o.Self && o.State.Living() }
-	if nodes := sn.View().Nodes; len(nodes) > 1 && (!d.IsSynced() || !slices.ContainsFunc(nodes, isPeer)) {
+	if nodes := sn.View().Nodes; len(nodes) > 1 && (!d.IsSynced() || !slices.ContainsFunc(nodes, isLivePeer)) {
 		return nil
 	}
 	over := *n.Drain

@@ -1,7 +1,8 @@
 // Package drain takes a node out of service for maintenance.
 //
 // A command only writes a record (state.Drain). Whatever chooses a node for a duty reads it from the view, and
-// passes the node over. This package then asks all nodes what still depends on the drained one.
+// passes the node over. A shutdown sets state.Node.Shutdown instead, to the same effect.
+// This package then asks all nodes what still depends on the drained one.
 package drain
 
 import (
@@ -11,6 +12,7 @@ import (
 	"net/url"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"nodenet/api"
@@ -48,6 +50,8 @@ type Drains struct {
 	mu    sync.Mutex
 	calms map[state.NodeID]calm
 	reset spec.Time // the deadline of this node's drain for which connections were reset last
+
+	shutdown atomic.Int64 // see Shutdown
 }
 
 // New returns the drained nodes of the cluster.
@@ -56,6 +60,9 @@ func New(o Options) *Drains { return &Drains{Options: o, calms: map[state.NodeID
 // Set drains a node, or undoes that. Done twice it changes nothing but a deadline that is not over yet,
 // and the version, which must win over earlier commands on other nodes.
 func (d *Drains) Set(ctx context.Context, q api.DrainRequest) (*api.NodeDrain, error) {
+	if q.Shutdown {
+		return d.shutDown(ctx, q)
+	}
 	if q.Deadline < 0 || q.Deadline > 0 && q.Undo {
 		return nil, api.Invalid("deadline %s: give a positive one, and none to undo a drain", q.Deadline)
 	}
@@ -65,7 +72,7 @@ func (d *Drains) Set(ctx context.Context, q api.DrainRequest) (*api.NodeDrain, e
 		case err != nil:
 			return nil, err
 		case q.Undo:
-			return []state.Op{undo(n.ID)}, nil
+			return append(d.undoShutdown(n), undo(n.ID)), nil
 		}
 		rec := state.Drain{By: d.Self, At: nextTime(sn.View(), d.Now())}
 		if n.Drained() {
@@ -78,6 +85,9 @@ func (d *Drains) Set(ctx context.Context, q api.DrainRequest) (*api.NodeDrain, e
 	})
 	if err != nil {
 		return nil, err
+	}
+	if n, err := find(d.Store.Snapshot().View(), q.Node); err == nil && q.Undo && n.Shutdown != 0 {
+		return nil, api.Errorf(api.CodeNotReady, "%s has shut down: it returns to service when its daemon starts", n.Name)
 	}
 	return d.Show(ctx, url.Values{"node": {q.Node}})
 }
