@@ -253,6 +253,7 @@ func (n *Node) record(cfg *config.Config) state.Node {
 	}
 	n.host.place(&rec)
 	rec.Speaker = n.bgp.record()
+	rec.Shutdown = n.drains.Shutdown()
 	return rec
 }
 
