@@ -33,6 +33,7 @@ func newAuthRoute(r Route) *route {
 	}
 	auth := newRoute(Route{IngressRoute: r.ForwardAuth.Route(), Target: r.Auth})
 	auth.key = "forward_auth of " + r.Key() // no route of a table has it
+	auth.ofAuth = true
 	return auth
 }
 

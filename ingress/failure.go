@@ -21,6 +21,9 @@ const statusClientGone = 499
 
 // fail answers for a backend that did not.
 func (x *exchange) fail(w http.ResponseWriter, r *http.Request, err error) {
+	if errors.Is(err, errRerouted) && x.replays() {
+		return
+	}
 	var big *http.MaxBytesError
 	switch {
 	case errors.As(err, &big):
@@ -32,7 +35,7 @@ func (x *exchange) fail(w http.ResponseWriter, r *http.Request, err error) {
 		x.status = statusClientGone
 	case errors.Is(err, errBody), errors.Is(err, http1.ErrRequest):
 		x.status = http.StatusBadRequest
-	case errors.Is(err, errNoBackend):
+	case errors.Is(err, errNoBackend), errors.Is(err, errRerouted):
 		x.status = http.StatusServiceUnavailable
 	default:
 		x.status = http.StatusBadGateway

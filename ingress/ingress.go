@@ -10,6 +10,7 @@
 package ingress
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
@@ -83,6 +84,8 @@ type Server struct {
 	work     work
 	conns    *conns
 	streams  *streams
+	holds    holds
+	stopping chan struct{} // closed when no further table is applied
 
 	rates       rates
 	compressors compressors
@@ -103,7 +106,7 @@ func New(o Options) *Server {
 		o.Explain = func(err error) error { return err }
 	}
 	s := &Server{opt: o, log: o.Logger, open: map[uint16]*listener{}, conns: newConns(o),
-		metrics: newMetrics(o.Registry)}
+		metrics: newMetrics(o.Registry), stopping: make(chan struct{})}
 	s.streams = newStreams(min(connLimit()/4, int(s.conns.memory/4/placeMemory)))
 	s.pool.Dial, s.grpc = dial, newTransport()
 	s.compressors = newCompressors(s.conns.memory)
@@ -132,8 +135,7 @@ func (s *Server) Wait(ctx context.Context, rev uint64) error { return s.loop.Wai
 
 // apply makes a table the one that requests see, and listens while it has routes.
 func (s *Server) apply(_ context.Context, t *table, _ reconcile.Why) (again time.Duration, _ error) {
-	t.inheritOutcomes(s.table.Load())
-	s.metrics.forget(s.table.Swap(t), t)
+	again = s.install(t)
 	problems := map[uint16]string{}
 	for _, port := range s.ports(t) {
 		if s.open[port] != nil {
@@ -142,7 +144,7 @@ func (s *Server) apply(_ context.Context, t *table, _ reconcile.Why) (again time
 		l, err := s.listen(port)
 		if err != nil {
 			problems[port] = fmt.Sprintf("port %d: %v", port, s.opt.Explain(err))
-			again = retryAfter
+			again = min(cmp.Or(again, retryAfter), retryAfter)
 			continue
 		}
 		s.open[port] = l
@@ -168,6 +170,20 @@ func (s *Server) apply(_ context.Context, t *table, _ reconcile.Why) (again time
 		again = left
 	}
 	return again, nil
+}
+
+// install makes requests see the routes of a table, and those that are gone. It returns when the first of the latter
+// expires; zero: there is none.
+func (s *Server) install(planned *table) (expires time.Duration) {
+	was := s.table.Load()
+	planned.inheritOutcomes(was)
+	t, expires := planned.succeeding(was, time.Now())
+	s.table.Store(t)
+	if was.outdated != nil {
+		close(was.outdated)
+	}
+	s.metrics.forget(was, t)
+	return expires
 }
 
 // retryAfter is when a port that another program has is tried again.
@@ -207,6 +223,7 @@ func (s *Server) ports(t *table) (ports []uint16) {
 // Run takes requests until ctx ends.
 func (s *Server) Run(ctx context.Context) error {
 	err := s.loop.Run(ctx)
+	close(s.stopping)
 	for _, l := range s.open {
 		s.closing.Go(l.end)
 	}
@@ -233,6 +250,7 @@ func (s *Server) Status() (st health.Report, ok bool) {
 		st.Summary = fmt.Sprintf("ports %s, %s", strings.Trim(fmt.Sprint(ports), "[]"), word.Count(t.size(), "route"))
 	}
 	s.conns.report(&st)
+	s.holds.report(&st)
 	t.plan.report(&st)
 	st.Problems = append(st.Problems, t.failing()...)
 	return st, t.plan.Listens() || st.Failed()

@@ -113,13 +113,10 @@ func (s *Server) tunnel(c *held, r *route, host string) {
 	defer s.running.begin().Add(-1)
 	defer c.Conn.Close()
 	x := &exchange{Server: s, route: r, host: host, path: r.Path, began: time.Now()}
+	x.caller.addr = clientOf(c.RemoteAddr().String())
 	defer x.end()
-	var to net.Conn
-	err := x.tryBackends(c.lasts, func(at netip.AddrPort) (again bool, err error) {
-		to, err = dial(c.lasts, "tcp", at.String())
-		return err != nil, err
-	})
-	if errors.Is(err, errNoBackend) {
+	to, err := x.connect(c.lasts)
+	if errors.Is(err, errNoBackend) || errors.Is(err, errRerouted) {
 		s.log.Debug("connection not passed through", "route", r.key, "why", r.why)
 	} else if err != nil && c.lasts.Err() == nil {
 		x.failed(err)
@@ -135,6 +132,25 @@ func (s *Server) tunnel(c *held, r *route, host string) {
 	defer context.AfterFunc(c.lasts, func() { to.Close() })()
 	if _, err := to.Write(c.first); err == nil {
 		join(c.Conn, to)
+	}
+}
+
+// connect returns a connection to a backend. If the route changes in the meantime, the new one must admit the client.
+func (x *exchange) connect(ctx context.Context) (to net.Conn, err error) {
+	defer x.release()
+	for {
+		err = x.tryBackends(ctx, func(at netip.AddrPort) (again bool, err error) {
+			to, err = dial(ctx, "tcp", at.String())
+			return err != nil, err
+		})
+		if !errors.Is(err, errRerouted) {
+			return to, err
+		}
+		next := x.wait.table.find(x.host, x.path)
+		if !next.PassThrough || !next.allows(x.caller.addr) {
+			return nil, err
+		}
+		x.route, x.tried = next, nil
 	}
 }
 

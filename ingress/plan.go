@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"time"
 
 	"nodenet/internal/state"
 	"nodenet/internal/trust"
@@ -19,7 +20,7 @@ type Plan struct {
 	Taken []TakenPorts
 	// Former are routes from labels, with only their names and certificates. Those count while the container is down.
 	Former []*spec.IngressRoute
-	Linger bool // the ports stay open for Former
+	Linger bool // the ports stay open for Former, or for held requests
 	// Drained makes each connection end after its next request, so that the client comes back to the node that has
 	// the shared address now.
 	Drained bool
@@ -42,6 +43,9 @@ type Target struct {
 	// Backends has the preferred group first. A later one is tried when all of an earlier one have failed.
 	Backends [][]Backend
 	Why      string // there are none
+	// Workloads is set if a backend is a container or another workload, which a deploy may replace.
+	Workloads bool
+	Draining  bool // the backends are stopping or drained, and there is no other
 }
 
 // Backend takes requests.
@@ -68,6 +72,8 @@ type Planner struct {
 	plan     *Plan
 	services map[string]bool // that the plan depends on, by key
 	files    caFiles         // that it depends on
+	labelled bool            // it has a route from labels
+	lingers  time.Time       // until then, requests may be held for the last such route
 }
 
 // Plan returns the plan for a view. It is the one of the last call if nothing concerns it.
@@ -84,20 +90,35 @@ func (p *Planner) Plan(v *state.View) *Plan {
 			p.plan.Trusted = p.clients.Prefixes()
 		}
 		p.plan.grantDevices(v)
+		p.noteLabels(v)
 		if len(v.Ingress) > 0 {
 			self := v.NodeByID(v.Self)
 			p.plan.Taken, p.plan.Drained = p.taken(v), self.Drained() && self.Web != nil
 		}
 	}
+	var former []*spec.IngressRoute
+	var linger bool
 	if p.Former != nil {
-		if former, linger := p.Former(); linger != p.plan.Linger || !slices.Equal(former, p.plan.Former) {
-			next := *p.plan
-			next.Former, next.Linger = former, linger
-			p.plan = &next
-		}
+		former, linger = p.Former()
+	}
+	linger = linger || time.Now().Before(p.lingers)
+	if linger != p.plan.Linger || !slices.Equal(former, p.plan.Former) {
+		next := *p.plan
+		next.Former, next.Linger = former, linger
+		p.plan = &next
 	}
 	p.last = v
 	return p.plan
+}
+
+// noteLabels keeps the ports open while the container of the last route from labels may be replaced. Former lacks
+// pass-through routes, and those without a host name.
+func (p *Planner) noteLabels(v *state.View) {
+	labelled := slices.ContainsFunc(v.Ingress, func(r *spec.IngressRoute) bool { return r.Source == spec.FromLabel })
+	if p.labelled && !labelled {
+		p.lingers = time.Now().Add(holdFor)
+	}
+	p.labelled = labelled
 }
 
 // touches reports whether the plan is another after a change.
@@ -154,6 +175,7 @@ func (p *Planner) resolve(v *state.View, r *spec.IngressRoute) (out Target) {
 			for i := range s.Backends {
 				b := &s.Backends[i]
 				if port := target(b); port != 0 && pass(b) && (ready && b.Ready || !ready && b.Draining) {
+					out.Workloads = out.Workloads || b.Endpoint != ""
 					for nth, a := range b.DialAddrs() {
 						if nth == len(groups) {
 							groups = append(groups, nil)
@@ -165,6 +187,7 @@ func (p *Planner) resolve(v *state.View, r *spec.IngressRoute) (out Target) {
 			out.Backends = append(out.Backends, groups...)
 		}
 		if len(out.Backends) > 0 {
+			out.Draining = !ready
 			return out
 		}
 	}

@@ -74,15 +74,28 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer func() { x.note(r) }()
-	if !x.caller.secure && s.redirects(x.route) {
+	if x.route.holds(x.began) {
+		x.serveReplayable(t, w, r)
+		return
+	}
+	x.serveRoute(t, w, r)
+}
+
+// serveRoute checks a request by the rules of its route, and forwards it. It changes the request's headers.
+func (x *exchange) serveRoute(t *table, w http.ResponseWriter, r *http.Request) {
+	if !x.caller.secure && x.redirects(x.route) {
 		x.status = http.StatusPermanentRedirect
-		http.Redirect(w, r, "https://"+s.secureHost(r.Host)+targetOf(r.URL, x.route.OddPaths), x.status)
+		http.Redirect(w, r, "https://"+x.secureHost(r.Host)+targetOf(r.URL, x.route.OddPaths), x.status)
 		return
 	}
-	if x.refused(t, w, r) || x.redirected(w, r) || x.denied(w, r) {
+	if x.refused(t, w, r) || x.redirected(w, r) {
 		return
 	}
-	if x.refusedWebDAV(t, w, r) {
+	if x.route.gone {
+		x.fail(w, r, x.awaitRoute(r.Context()))
+		return
+	}
+	if x.denied(w, r) || x.refusedWebDAV(t, w, r) {
 		return
 	}
 	if x.route.Sticky {
@@ -94,7 +107,7 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) {
 		delete(r.Header, "Upgrade") // further requests would pass unchecked
 	}
 	if x.route.Compress {
-		s.compressors.serve(w, r, func(w http.ResponseWriter) { x.forward(w, r) })
+		x.compressors.serve(w, r, func(w http.ResponseWriter) { x.forward(w, r) })
 		return
 	}
 	x.forward(w, r)
@@ -129,6 +142,7 @@ type exchange struct {
 	tried      []netip.AddrPort
 	first      [1]netip.AddrPort // memory for tried
 	job        job               // at the last of them
+	working    bool              // work counts the job
 	status     int
 	reason     error // why the backend has failed
 	unreached  error // why no backend accepted the connection, even if the client gave up later
@@ -140,6 +154,7 @@ type exchange struct {
 	body       *upload                 // of out
 	gate       *gate
 	call       http1.Call
+	wait       *waiting // nil: it has not been held, and cannot be replayed
 }
 
 // begin sends the request to one more backend.
@@ -148,17 +163,20 @@ func (x *exchange) begin(at netip.AddrPort) {
 	x.tried = append(x.tried, at)
 	x.job = job{x.route.Service, at}
 	x.work.add(x.job, 1)
+	x.working = true
 }
 
 // end tells that the backend has finished, or that it has not begun.
 func (x *exchange) end() {
-	if x.job.at.IsValid() {
+	if x.working {
 		x.work.add(x.job, -1)
+		x.working = false
 	}
 }
 
 // note counts a request that has ended, and logs it if its route says so.
 func (x *exchange) note(r *http.Request) {
+	x.release()
 	if x.end(); x.cancel != nil {
 		x.cancel(nil) // or the connection's context keeps it in memory
 	}

@@ -55,6 +55,9 @@ func (rs *rates) take(r *route, client netip.Addr) (wait time.Duration) {
 
 // tooFast reports whether a request is beyond its route's rate_limit, and then tells the client how long to wait.
 func (x *exchange) tooFast(w http.ResponseWriter) bool {
+	if x.wait != nil && x.wait.paid == x.route.RateLimit { // a replayed request counts once
+		return false
+	}
 	wait := x.rates.take(x.route, x.caller.addr)
 	if wait > 0 {
 		w.Header().Set("Retry-After", strconv.Itoa(int(math.Ceil(wait.Seconds()))))

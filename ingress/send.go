@@ -46,19 +46,24 @@ func (x *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 // tryBackends calls try with one backend after the other, for as long as it asks for another one. Those that were
-// too busy to accept a connection get further turns.
+// too busy to accept a connection get further turns. If none is left while a container is being replaced, it waits.
 func (x *exchange) tryBackends(ctx context.Context, try func(netip.AddrPort) (again bool, err error)) error {
 	failure := errNoBackend
 	var busy []netip.AddrPort
+	var moved error // why the route of the newest table is not followed
 	for {
 		at, ok := x.route.pick(x.sticky, x.tried, x.resting.has)
-		if !ok && len(busy) > 0 && time.Since(x.began) < busyWait {
+		if !ok && moved == nil && len(busy) > 0 && time.Since(x.began) < busyWait {
 			x.tried = slices.DeleteFunc(x.tried, func(a netip.AddrPort) bool { return slices.Contains(busy, a) })
 			busy = busy[:0]
 			continue
 		}
 		if !ok {
-			return failure
+			if err := x.hold(ctx, failure); err != nil {
+				return err
+			}
+			x.tried, busy, moved, failure = x.tried[:0], busy[:0], nil, errNoBackend
+			continue
 		}
 		x.begin(at)
 		again, err := try(at)
@@ -69,15 +74,15 @@ func (x *exchange) tryBackends(ctx context.Context, try func(netip.AddrPort) (ag
 			x.unreached = nil
 		}
 		if !again || ctx.Err() != nil {
+			x.release()
 			return err
 		}
 		if op, ok := errors.AsType[*net.OpError](err); ok && isDial(err) && op.Timeout() {
 			busy = append(busy, at)
 		}
 		failure = err
-		// The table may have changed: backends come and go.
-		if now := x.table.Load().find(x.host, x.path); now != nil && now.key == x.route.key {
-			x.route = now
+		if !x.route.ofAuth {
+			moved = x.follow(x.table.Load()) // backends come and go
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"time"
 
 	"go4.org/netipx"
 
@@ -21,6 +22,8 @@ type table struct {
 	hosts  map[string][]*route
 	former map[string]*spec.IngressRoute // by host name
 	plan   *Plan                         // that it was made from
+	// outdated is closed when requests see another table.
+	outdated chan struct{}
 }
 
 // route is a declared route with the backends that it leads to now.
@@ -37,6 +40,11 @@ type route struct {
 	auth     *route      // to the service of forward_auth; nil: none is asked
 	tls      *backendTLS // nil: the backends speak plain HTTP
 	outcome  *outcome
+	ofAuth   bool // it is the auth of another route, and in no table
+
+	workloads, draining bool      // see Target
+	holdUntil           time.Time // when the replacement of its container is no longer awaited; zero: there was none
+	gone                bool      // it has ended with its container, and only keeps its requests from other routes
 }
 
 // backend takes requests of a route.
@@ -49,6 +57,7 @@ type backend struct {
 func newRoute(p Route) *route {
 	out := &route{IngressRoute: p.IngressRoute, key: p.Key(), loose: loosely(p.Path), why: p.Why, outcome: new(outcome)}
 	out.auth, out.tls = newAuthRoute(p), newBackendTLS(p)
+	out.workloads, out.draining = p.Workloads, p.Draining
 	to := out
 	for i, group := range p.Backends {
 		if i > 0 {
@@ -80,23 +89,30 @@ func tableOf(p *Plan) *table {
 		}
 	}
 	for _, routes := range t.hosts {
-		slices.SortFunc(routes, func(a, b *route) int {
-			return cmp.Or(cmp.Compare(len(b.Path), len(a.Path)), cmp.Compare(b.Key(), a.Key())) // exact ones first
-		})
+		slices.SortFunc(routes, longestFirst)
 	}
 	return t
 }
 
-func (t *table) size() (n int) {
-	for _, routes := range t.hosts {
-		n += len(routes)
-	}
-	return n
+// longestFirst orders the routes of a host name. Of two with the same path, the exact one comes first.
+func longestFirst(a, b *route) int {
+	return cmp.Or(cmp.Compare(len(b.Path), len(a.Path)), cmp.Compare(b.Key(), a.Key()))
 }
 
+// size counts the declared routes.
+func (t *table) size() int { return len(t.plan.Routes) }
+
 // has reports whether there is a route with the host name and path of another one.
-func (t *table) has(r *route) bool {
-	return slices.ContainsFunc(t.hosts[r.Host], func(o *route) bool { return o.key == r.key })
+func (t *table) has(r *route) bool { return t.counterpart(r) != nil }
+
+// counterpart returns the route with the host name and path of another one, or nil.
+func (t *table) counterpart(r *route) *route {
+	for _, o := range t.hosts[r.Host] {
+		if o.key == r.key {
+			return o
+		}
+	}
+	return nil
 }
 
 // find returns the route for a host and a clean path, or nil: that of the most
@@ -140,6 +156,9 @@ func (t *table) declared(host string) (first *spec.IngressRoute) {
 	for _, routes := range t.routesOf(host) {
 		var labelled *spec.IngressRoute
 		for _, r := range routes {
+			if r.gone {
+				continue
+			}
 			if r.Host == "" && first != nil && first.Host != "" {
 				break
 			}

@@ -18,7 +18,8 @@ func TestCertificateStays(t *testing.T) {
 		"https://shop.example.com/"
 	s.Until("node1", get, "shop")
 	w.Detach()
-	s.Until("node1", get, "no route for shop.example.com")
+	s.Until("node1", "sh -c 'nodectl ingress trace shop.example.com; true'", "requests are held")
+	s.Run("node1", get+" -f -X OPTIONS --request-target '*'") // the ingress responds to that itself
 
 	s.Run("node1", "nodectl secret rotate")
 	s.Run(scenario.Machine, "nodectl lab kill -9 node1")
