@@ -26,15 +26,17 @@ const (
 )
 
 // images imports what a registry would have. The API takes a second to start, and names its version and container.
+// Its version 3 never listens on server2.
 const images = `docker tag bb busybox
 install -D /share/docker-compose /usr/local/lib/docker/cli-plugins/docker-compose
 docker import -c 'ENV PATH=/bin:/usr/sbin' -c 'STOPSIGNAL SIGQUIT' -c 'CMD ["nginx", "-g", "daemon off;"]' /share/nginx.tar nginx
 docker create --name image nginx
-for v in 1 2; do
+for v in 1 2 3; do
 	cat >/tmp/api <<-END
 		echo "server { listen 8080; return 200 'version $v on \$(hostname)'; }" >/etc/nginx/conf.d/api.conf
 		sleep 1; exec nginx -g 'daemon off;'
 	END
+	[ $v$(hostname) != 3server2 ] || echo 'trap exit QUIT; sleep 1d & wait' >/tmp/api
 	docker cp /tmp/api image:/api; docker commit -c 'CMD ["sh", "/api"]' image shop-api:$v
 done
 docker rm image
@@ -59,6 +61,7 @@ func TestSystemCompose(t *testing.T) {
 	lan.Each(images + "\necho force-unsafe-io >/etc/dpkg/dpkg.cfg.d/test")
 	lan.Servers[0].Run("cp /share/*.deb .")
 	followTutorial(s, lan)
+	shareAddresses(s, lan)
 
 	first, last := lan.Servers[0], lan.Servers[2]
 	last.Run(`echo hello >/srv/index.html
@@ -76,11 +79,12 @@ func TestSystemCompose(t *testing.T) {
 
 	page.act("Roll out a new version", lan.Servers)
 	page.wantAnswers("version 2 on", "version 1 on")
+	page.oneReplica()
 	page.act("Scale", lan.Servers)
 	page.act("Stop, pause or drain a container", lan.Servers)
 	page.drainedGetsNothing()
 	page.act("Restart Docker", lan.Servers)
-	page.act("Reboot a server", lan.Servers[:2])
+	page.rebootHolder()
 	page.wantBridgeAsWithoutNodenet(last)
 
 	habits(lan.Servers[1], first)
@@ -129,12 +133,12 @@ func TestSystemREADMEBeginsTheTutorial(t *testing.T) {
 	}
 }
 
-// act follows a section under load. No request may fail.
-func (p *shop) act(section string, asked []*servers.Server) {
+// act follows a section under load. No request may fail, to those servers or to the shared addresses.
+func (p *shop) act(section string, asked []*servers.Server, shared ...string) {
 	t := p.s.T()
 	t.Helper()
 	p.awaitAnswers(asked)
-	l := startLoad(t.Context(), p.lan, p.authority, asked)
+	l := p.startLoad(append(addresses(asked), shared...), host)
 	defer l.stop()
 	from := p.steps
 	p.follow(section)
@@ -150,6 +154,13 @@ func (p *shop) act(section string, asked []*servers.Server) {
 		p.steps = from
 		p.follow(section)
 	}
+	p.wantNoFailure(section, l)
+}
+
+// wantNoFailure ends a load after some more requests.
+func (p *shop) wantNoFailure(section string, l *load) {
+	t := p.s.T()
+	t.Helper()
 	p.await(l, 20)
 	l.stop()
 	t.Logf("| %s | %d of %d failed |", section, len(l.failures), l.count())
@@ -179,7 +190,7 @@ func (p *shop) awaitAnswers(asked []*servers.Server) {
 func (p *shop) wantAnswers(all, none string) {
 	t := p.s.T()
 	t.Helper()
-	l := startLoad(t.Context(), p.lan, p.authority, p.lan.Servers)
+	l := p.startLoad(addresses(p.lan.Servers), host)
 	p.await(l, 30)
 	l.stop()
 	wrong := func(a string) bool { return !strings.Contains(a, all) || strings.Contains(a, none) }

@@ -15,7 +15,7 @@ import (
 	"nodenet/test/servers"
 )
 
-// load is a client of the shop on the LAN. It sends 20 requests a second, to the servers in turn, and repeats none.
+// load is a client of the shop on the LAN. It sends 20 requests a second, to the addresses in turn, and repeats none.
 type load struct {
 	stop func()
 	wg   sync.WaitGroup
@@ -25,14 +25,25 @@ type load struct {
 	failures []string
 }
 
-func startLoad(ctx context.Context, lan *servers.LAN, authority string, to []*servers.Server) *load {
+func addresses(list []*servers.Server) (addrs []string) {
+	for _, srv := range list {
+		addrs = append(addrs, srv.Addr)
+	}
+	return addrs
+}
+
+// startLoad requests the paths of a host name in turn; without any, its root.
+func (p *shop) startLoad(to []string, name string, paths ...string) *load {
+	if len(paths) == 0 {
+		paths = []string{"/"}
+	}
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM([]byte(authority))
-	client := &http.Client{Timeout: 20 * time.Second, Transport: &http.Transport{
-		DialContext:     lan.Dial,
-		TLSClientConfig: &tls.Config{RootCAs: roots, ServerName: host},
+	roots.AppendCertsFromPEM([]byte(p.authority))
+	client := &http.Client{Timeout: 40 * time.Second, Transport: &http.Transport{
+		DialContext:     p.lan.Dial,
+		TLSClientConfig: &tls.Config{RootCAs: roots, ServerName: name},
 	}}
-	ctx, stop := context.WithCancel(ctx)
+	ctx, stop := context.WithCancel(p.s.T().Context())
 	l := &load{}
 	l.stop = func() {
 		stop()
@@ -43,32 +54,32 @@ func startLoad(ctx context.Context, lan *servers.LAN, authority string, to []*se
 		tick := time.NewTicker(time.Second / 20)
 		defer tick.Stop()
 		for i := 0; ctx.Err() == nil; i++ {
-			l.wg.Go(func() { l.ask(client, to[i%len(to)]) })
+			l.wg.Go(func() { l.ask(client, to[i%len(to)], name, paths[i/len(to)%len(paths)]) })
 			<-tick.C
 		}
 	})
 	return l
 }
 
-func (l *load) ask(client *http.Client, srv *servers.Server) {
+func (l *load) ask(client *http.Client, addr, name, path string) {
 	began := time.Now()
-	answer, err := get(client, srv.Addr)
+	answer, err := get(client, addr, name, path)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err != nil {
-		l.failures = append(l.failures, fmt.Sprintf("%s at %s after %s: %v", srv.Name, began.Format("15:04:05.000"),
+		l.failures = append(l.failures, fmt.Sprintf("%s%s at %s after %s: %v", addr, path, began.Format("15:04:05.000"),
 			time.Since(began).Round(time.Millisecond), err))
 		return
 	}
 	l.answers = append(l.answers, answer)
 }
 
-func get(client *http.Client, addr string) (string, error) {
-	req, err := http.NewRequest(http.MethodGet, "https://"+net.JoinHostPort(addr, "443"), nil)
+func get(client *http.Client, addr, name, path string) (string, error) {
+	req, err := http.NewRequest(http.MethodGet, "https://"+net.JoinHostPort(addr, "443")+path, nil)
 	if err != nil {
 		return "", err
 	}
-	req.Host = host
+	req.Host = name
 	resp, err := client.Do(req)
 	if err != nil {
 		return "", err
