@@ -52,13 +52,13 @@ func TestLab26Ingress(t *testing.T) {
 	for range 5 {
 		s.Want(s.Run("outside", curl+"--cacert ca.pem --resolve photos.example.com:443:192.168.1.13 https://photos.example.com/"), `^photos2 saw `)
 	}
-	s.Say("A route from labels ends with its last workload. That may be back soon, so the name keeps its certificate:")
+	s.Say("A route from labels ends with its last workload. That may be back soon, so requests are held for 30 seconds:")
 	for _, route := range []string{"/tomcat", "/httpd", "/"} {
 		s.Run("node2", "nodectl ingress rm "+route)
 	}
 	photos1.Detach()
 	photos2.Detach()
-	ask := curl + "--cacert ca.pem --resolve photos.example.com:443:192.168.1.13 https://photos.example.com/"
-	s.Until("outside", ask, `^no route for `)
-	s.Want(s.Run("outside", ask), `^no route for photos\.example\.com/$`)
+	const trace = "nodectl ingress trace https://photos.example.com/"
+	s.Until("node3", "sh -c '"+trace+"; true'", "requests are held")
+	s.Want(s.Fail("node3", trace), "requests are held")
 }
