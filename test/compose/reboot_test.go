@@ -55,7 +55,7 @@ func (p *shop) rebootHolder() {
 	last.Run("for n in server1 server2; do nodectl node drain $n --undo; done")
 	p.awaitRoute(last)
 
-	p.act("Reboot a server", others, floatingIP, routedIP, floatingIP, routedIP)
+	p.act("Reboot a server", others, floatingIP, routedIP)
 	p.awaitRoute(last)
 	p.s.Reject(others[0].Run("nodectl status"), "drained")
 	log := last.Run("journalctl --no-pager -o cat -b -1 -u 'nodenet*' -u docker")

@@ -23,6 +23,8 @@ services:
     labels:
       traefik.enable: "true"
       traefik.http.routers.blog.rule: Host("` + blogHost + `") && PathPrefix("/traefik")
+      traefik.http.routers.blog.middlewares: strip
+      traefik.http.middlewares.strip.stripprefix.prefixes: /traefik
       traefik.http.services.old.loadbalancer.server.port: "8080"
 networks:
   default: {name: shop, external: true}
