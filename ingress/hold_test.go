@@ -53,7 +53,7 @@ func withDeploy(t *testing.T, name, source, route string, play func(*deploy)) {
 			d.pool.Dial = d.dial
 			ctx, stop := context.WithCancel(t.Context())
 			d.stop = stop
-			go d.Run(ctx)
+			go func() { _ = d.Run(ctx) }() // it ends with ctx
 			t.Cleanup(func() {
 				for addr := range d.listening.Range {
 					d.close(addr.(string))
@@ -85,7 +85,7 @@ func (d *deploy) open(addr string) {
 		body, _ := io.ReadAll(r.Body)
 		fmt.Fprint(w, addr, r.URL.Path, r.Header.Get("X-Old"), string(body))
 	})}}
-	go c.srv.Serve(c.ln)
+	go func() { _ = c.srv.Serve(c.ln) }() // it ends with close
 	d.listening.Store(addr, c)
 }
 
@@ -311,7 +311,8 @@ func TestNotHeld(t *testing.T) {
 		d.close(oldApp)
 		first := d.request("/app", "")
 		time.Sleep(noticeWait)
-		d.want("502", first, d.request("/app", ""))
+		d.want("502", first)
+		d.want("502", d.request("/app", "")) // the route is now known to fail
 	})
 	withDeploy(t, "an external backend", spec.FromCommand, "x.test/app other", func(d *deploy) {
 		d.close(otherApp)
