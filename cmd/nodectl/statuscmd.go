@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"io"
 	"slices"
 	"time"
@@ -53,15 +54,16 @@ type statusForm[T any] struct {
 	piped  func(io.Writer, T, time.Time)
 	fitted func(*viewport, T, time.Time)
 	failed func(T) bool
+	local  func(T) []string // warnings about the daemon of this machine; may be nil
 }
 
 var (
 	oneNode = statusForm[api.Status]{api.PathStatus, statusText, statusScreen,
-		func(st api.Status) bool { return health.Failed(findings.Of(&st)) }}
+		func(st api.Status) bool { return health.Failed(findings.Of(&st)) }, otherVersion}
 	allNodes = statusForm[[]api.NodeSummary]{api.PathStatusAll, summaryTable, summaryScreen,
 		func(list []api.NodeSummary) bool {
 			return slices.ContainsFunc(list, func(n api.NodeSummary) bool { return summaryResult(&n) == wordFail })
-		}}
+		}, nil}
 )
 
 func (form statusForm[T]) run(ctx context.Context, c *cli, f statusFlags) error {
@@ -75,10 +77,24 @@ func (form statusForm[T]) run(ctx context.Context, c *cli, f statusFlags) error 
 	} else {
 		err = printAnswer(c, v, dated(form.piped))
 	}
+	if form.local != nil && c.remote.ssh == nil && c.remote.node == "" && c.socket == defaultSocket {
+		c.warnAll(form.local(v))
+	}
 	if err == nil && f.check && form.failed(v) {
 		return statusError(exitError)
 	}
 	return err
+}
+
+// otherVersion warns of a local daemon that was not restarted after an upgrade. Releases up to 0.2.0 do not notice that.
+func otherVersion(st api.Status) []string {
+	own := versionString()
+	reported := slices.ContainsFunc(st.Problems, func(p api.Problem) bool { return p.Code == "process-outdated" })
+	if reported || st.Version == own {
+		return nil
+	}
+	return []string{fmt.Sprintf("the daemon runs %s, but this nodectl is %s: after an upgrade, run "+
+		"`systemctl daemon-reload && systemctl restart nodenet`", st.Version, own)}
 }
 
 // The results in tables.

@@ -37,6 +37,12 @@ func TestSystemEncryptedServers(t *testing.T) {
 	second.Until("[ $(systemctl show -p MainPID --value nodenet-wireguard) != " + before + " ] && systemctl is-active nodenet-wireguard")
 	first.Until(ping)
 
+	// An upgrade leaves it running, and the status has the fix.
+	second.Run("dpkg --force-unsafe-io -i /share/nodenet.deb")
+	second.Run("nodectl status | grep '^processes .*WireGuard'; $(nodectl status --full | grep -om 1 'kill [0-9]*')")
+	second.Until("! nodectl status | grep ^processes && systemctl is-active nodenet-wireguard")
+	first.Until(ping)
+
 	second.Reboot()
 	first.Until(ping)
 	for _, srv := range lan.Servers {

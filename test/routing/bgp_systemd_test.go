@@ -37,6 +37,8 @@ func TestSystemBGP(t *testing.T) {
 		systemctl start nodenet`)
 	server.Until(announced)
 	server.Run("dpkg --force-unsafe-io -i /share/nodenet.deb") // as an upgrade does
+	server.Run(`kill $(nodectl status | sed -n 's/^processes .*the guard of the BGP table (PID \([0-9]*\)).*/\1/p')`)
+	server.Until("! nodectl status | grep ^processes && systemctl is-active nodenet-table-guard && " + announced)
 	s.Reject(s.Until(scenario.Machine, "cat log", "(?s)restart done.*restart done"), "> removed")
 
 	server.Run("sed -i 's/graceful_restart 1h/graceful_restart 1s/' /etc/nodenet/Nodefile")

@@ -1,5 +1,5 @@
 // Package versions shows where the nodes' versions differ, and releases what was held back for
-// older nodes once they are upgraded.
+// older nodes once they are upgraded. It also reports the processes that an upgrade has left on the previous binary.
 package versions
 
 import (
