@@ -9,6 +9,7 @@ import (
 	"nodenet/daemon/controller/leases"
 	"nodenet/daemon/controller/names"
 	"nodenet/daemon/controller/service"
+	"nodenet/daemon/controller/versions"
 	"nodenet/ingress/webroutes"
 	"nodenet/internal/controller"
 	"nodenet/internal/health"
@@ -103,6 +104,7 @@ func (n *Node) list() []part {
 		{name: "dns settings", run: n.dnsSettings.Run, status: ofView(n.dnsSettings.Status)},
 		{name: "names", status: ofView(names.Status)},
 		{name: "versions", run: n.versions.Run, status: ofView(n.versions.Status)},
+		{name: "processes", status: ifAny(versions.NewProcesses().Status)},
 		{name: "state", status: ifAny(n.storeStatus)},
 		{name: "sync", run: n.sync.run},
 		{name: "nodefile", status: ifAny(n.declarer.Status)},
