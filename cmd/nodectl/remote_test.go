@@ -43,7 +43,7 @@ func TestCommandsOfThisMachineRefuseAHost(t *testing.T) {
 	failingSSH(t)
 	t.Setenv(envHost, "ssh://admin@server:2222")
 	overSocket := sample.Commands("", "")
-	overSocket["ui"], overSocket["node add"] = "", ""
+	overSocket["ui"], overSocket["node add"], overSocket["node upgrade"] = "", "", ""
 	delete(overSocket, "attach")
 	delete(overSocket, "detach")
 	c := &cli{}

@@ -97,6 +97,7 @@ var settings = []setting{
 	{command: "runtime setup", shows: `daemon\.json`},
 	{command: "runtime adopt", refused: "no running container of Docker"},         // test/runtimes has containers
 	{command: "node add", refused: "no package of nodenet", before: "mkdir dist"}, // test/nodeadd has hosts with sshd
+	{command: "node upgrade", refused: "no package of nodenet", before: "mkdir -p dist"},
 	{command: "token", shows: "(?s)cluster ID.*5 times", after: "rm -r /var/lib/nodenet"},
 	{command: "join", where: machine, shows: "cluster ID", after: "rm -r /var/lib/nodenet",
 		each: `rm -rf /var/lib/nodenet; token=$(command nodectl lab exec node1 -- nodectl token)

@@ -2,6 +2,7 @@ package release
 
 import (
 	"path/filepath"
+	"runtime"
 	"testing"
 
 	"nodenet/test/needs"
@@ -17,6 +18,8 @@ const (
 
 	absent  = "[ ! -e /usr/bin/nodectl ]"
 	mainPID = "systemctl show -p MainPID --value nodenet"
+	upgrade = "set -o pipefail; nodectl node upgrade local"
+	current = " | grep '^local .* current '"
 	// flip changes a few bytes of $f, and keeps its size.
 	flip = "printf altered | dd of=$f bs=1 seek=1000000 conv=notrunc"
 )
@@ -95,6 +98,8 @@ func (l lab) withApt(srv *servers.Server) {
 	if l.installs(srv, "umask 077; "+oneLine) {
 		l.t.Error("the second run has restarted the daemon")
 	}
+	srv.Run(upgrade + current)
+	srv.Run(upgrade + " --from " + url + current)
 	srv.Run(": >/etc/apt/sources.list; grep -x 'URIs: " + url + "' /etc/apt/sources.list.d/nodenet.sources")
 }
 
@@ -130,6 +135,8 @@ func (l lab) withDnf(srv *servers.Server) {
 	if l.installs(srv, oneLine) {
 		l.t.Error("the second run has restarted the daemon")
 	}
+	srv.Run(upgrade + current)
+	srv.Run(upgrade + " --package /share/site" + current)
 	srv.Run("grep -x baseurl=" + url + " /etc/yum.repos.d/nodenet.repo; [ $(rpm -K /share/site/*.rpm | grep -c 'signatures OK') = 2 ]")
 
 	l.run("echo '{name: nodenet, version: 0.1.0, arch: all}' | bin/nfpm package -f - -t " + l.site + "/../old.rpm")
@@ -147,4 +154,10 @@ func (l lab) withTarball(srv *servers.Server) {
 	if !l.installs(srv, "cd /; wget -qO- "+url+"/install.sh | runuser -u admin sh") {
 		l.t.Error("the daemon still runs the replaced program")
 	}
+
+	refused(l.t, srv.Try, upgrade, "use --from URL")
+	srv.Run(upgrade + " --from " + url + current)
+	srv.Run("tar -C / --no-overwrite-dir --strip-components=1 -xzf /share/site/nodenet-*-linux-" + runtime.GOARCH + ".tar.gz")
+	srv.Run("nodectl status | grep '^processes .*the daemon .* still runs the previous'")
+	srv.Run(upgrade + " --from " + url + " | grep '^local .* upgraded '; ! nodectl status | grep ^processes")
 }

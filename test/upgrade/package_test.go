@@ -15,7 +15,7 @@ const load = `while usleep 50000; do
 done`
 
 // TestSystemPackageUpgrade: three servers with systemd and Docker get today's package one after the
-// other, from each release that has one.
+// other, from each release that has one: two by `nodectl node upgrade`, and the last by dpkg alone.
 func TestSystemPackageUpgrade(t *testing.T) {
 	for _, r := range releases(t) {
 		if r.format != "1" { // it had neither packages nor Docker: see TestSystemRolling
@@ -26,7 +26,8 @@ func TestSystemPackageUpgrade(t *testing.T) {
 
 func packageUpgrade(t *testing.T, r release) {
 	r.nightlyUnlessAtAnEnd(t)
-	lan := servers.Boot(scenario.New(t), 3)
+	s := scenario.New(t)
+	lan := servers.BootWithSSH(s, 3)
 	lan.Put("old.deb", r.built(t, "nodenet.deb"))
 	lan.Put("new.deb", servers.Package(t))
 	lan.Each("dpkg --force-unsafe-io -i /share/old.deb; echo '# mine' >>/etc/nodenet/Nodefile")
@@ -57,8 +58,11 @@ func packageUpgrade(t *testing.T, r release) {
 	first.Until("[ $(nodectl endpoints | grep -c '^load') = 3 ]")
 	before := first.Run(workloads)
 
-	for _, srv := range lan.Servers {
-		srv.Run("DEBIAN_FRONTEND=noninteractive dpkg --force-unsafe-io -i /share/new.deb; grep -q '# mine' /etc/nodenet/Nodefile")
+	u := newUpgrader(s, lan, r)
+	for i, upgrade := range []func(){u.stopAtAFailure, u.finishDpkg, u.installManually} {
+		srv := lan.Servers[i]
+		upgrade()
+		srv.Run("grep -q '# mine' /etc/nodenet/Nodefile")
 		srv.Until("nodectl status && nodectl wait --converged --timeout 5s")
 		srv.Until("systemctl is-active nodenet-web-entry && busybox wget -q -O /dev/null http://" + srv.Addr + "/")
 		if srv == last {
@@ -72,8 +76,9 @@ func packageUpgrade(t *testing.T, r release) {
 			pair[0].Run("docker rm -f " + name)
 		}
 	}
+	u.repeat()
 	for _, srv := range lan.Servers {
-		srv.Until("nodectl status && ! nodectl status | grep ^versions")
+		srv.Until("nodectl status && ! nodectl status | grep -E '^(versions|processes)'")
 		out := srv.Run("docker logs load 2>&1")
 		if ok := strings.Count(out, "ok"); ok == 0 || strings.Contains(out, "failed") {
 			t.Errorf("%s: %d requests succeeded, and:\n%s", srv.Name, ok, strings.ReplaceAll(out, "ok\n", ""))

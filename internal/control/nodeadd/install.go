@@ -29,17 +29,22 @@ const inTempDir = `exec >&2; dir=$(mktemp -d); trap 'rm -rf "$dir"' EXIT; umask 
 `
 
 // installPackage takes the format and the size of the package on its input. A new host often runs unattended-upgrades,
-// which holds dpkg's lock. Ubuntu's needrestart would restart other services unasked.
+// which holds dpkg's lock.
 const installPackage = inTempDir + `cat >nodenet.$1; [ $(wc -c <nodenet.$1) = $2 ]
-if [ $1 = rpm ]; then rpm -U --replacepkgs nodenet.rpm; exit; fi
-DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1 apt-get install -q -y --no-remove -o DPkg::Lock::Timeout=600 \
-	-o DPkg::Use-Pty=0 -o DPkg::Options::=--force-confold ./nodenet.deb`
+if [ $1 = deb ]; then ` + aptInstall + ` ./nodenet.deb
+elif ! command -v nodectl >/dev/null || [ "$(rpm -q nodenet)" != "$(rpm -qp nodenet.rpm)" ]; then
+	rpm -U --replacepkgs nodenet.rpm
+fi`
 
-// installFromSite takes the URL of install.sh. A pipe into sh would hide a failed download.
-const installFromSite = inTempDir + `if command -v curl >/dev/null; then curl -fsSL --connect-timeout 30 -o install.sh "$1"
+// aptInstall asks nothing, and keeps edited files. Ubuntu's needrestart would restart other services unasked.
+const aptInstall = `DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1 apt-get install -q -y --no-remove \
+	-o DPkg::Lock::Timeout=600 -o DPkg::Use-Pty=0 -o DPkg::Options::=--force-confold`
+
+// download takes the URL of install.sh. A pipe into sh would hide a failed download.
+const download = inTempDir + `if command -v curl >/dev/null; then curl -fsSL --connect-timeout 30 -o install.sh "$1"
 elif command -v wget >/dev/null; then wget -nv -T 30 -t 1 -O install.sh "$1"
 else echo "the host has neither curl nor wget: install one, or use --package"; exit 1; fi
-sh install.sh`
+`
 
 // install installs nodenet, unless the host has any version of it.
 func (r *run) install(h *host) error {
@@ -52,31 +57,42 @@ func (r *run) install(h *host) error {
 		h.report("nodenet " + detail + " is installed already")
 		return nil
 	}
-	var once sync.Once
-	script := overssh.Script{Stderr: func(line string) {
-		if strings.HasPrefix(line, "Waiting for ") { // apt and dnf, for a lock
-			once.Do(func() { h.report(line) })
-		}
-	}}
 	if len(r.Source.files) > 0 {
 		file, err := r.Source.fileFor(format, detail)
 		if err != nil {
 			return err
 		}
-		if script.Input, err = os.ReadFile(file); err != nil {
-			return err
-		}
-		h.report("installing " + filepath.Base(file))
-		script.Text = withArgs(installPackage, format, fmt.Sprint(len(script.Input)))
-	} else {
-		site, err := r.site()
-		if err != nil {
-			return err
-		}
-		h.report("installing from " + site)
-		script.Text = withArgs(installFromSite, site+"/install.sh")
+		return h.installFile(file, format)
 	}
-	_, err = h.shell.Run(script)
+	site, err := r.site()
+	if err != nil {
+		return err
+	}
+	return h.installFromSite(site)
+}
+
+func (h *host) installFile(file, format string) error {
+	content, err := os.ReadFile(file)
+	if err != nil {
+		return err
+	}
+	h.report("installing " + filepath.Base(file))
+	return h.runInstaller(withArgs(installPackage, format, fmt.Sprint(len(content))), content)
+}
+
+func (h *host) installFromSite(site string) error {
+	h.report("installing from " + site)
+	return h.runInstaller(withArgs(download+"sh install.sh", site+"/install.sh"), nil)
+}
+
+// runInstaller runs a script that calls a package manager, and reports when that waits for a lock.
+func (h *host) runInstaller(script string, input []byte) error {
+	var once sync.Once
+	_, err := h.shell.Run(overssh.Script{Text: script, Input: input, Stderr: func(line string) {
+		if strings.HasPrefix(line, "Waiting for ") { // apt and dnf
+			once.Do(func() { h.report(line) })
+		}
+	}})
 	return err
 }
 

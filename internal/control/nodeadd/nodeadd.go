@@ -4,6 +4,8 @@
 //	each host:  apt, rpm or install.sh ──► join ──► runtime setup ──► status
 //
 // It stores nothing. Each step inspects the host first, so a second run continues where the first one failed.
+//
+// Upgrade uses the same logins and installers for hosts that are nodes already.
 package nodeadd
 
 import (
@@ -49,7 +51,7 @@ type Result struct {
 	Error    string   `json:"error,omitempty"`
 }
 
-// run is one call of Add.
+// run is one call of Add or Upgrade.
 type run struct {
 	Options
 	member *host
@@ -60,11 +62,7 @@ type run struct {
 // After that, the failure of a host is in its Result, and the other hosts continue.
 func Add(ctx context.Context, addresses []overssh.Host, o Options) ([]Result, error) {
 	r := &run{Options: o}
-	defer func() {
-		for _, s := range r.shells {
-			s.Close()
-		}
-	}()
+	defer r.logOut()
 	hosts, err := r.connect(ctx, addresses)
 	if err != nil {
 		return nil, err
@@ -86,6 +84,12 @@ func Add(ctx context.Context, addresses []overssh.Host, o Options) ([]Result, er
 		results = append(results, h.result)
 	}
 	return results, nil
+}
+
+func (r *run) logOut() {
+	for _, s := range r.shells {
+		s.Close()
+	}
 }
 
 // connect logs in to the member and to the hosts.

@@ -10,7 +10,8 @@ import (
 	"strings"
 )
 
-// Source is where hosts get nodenet. The zero value is the release site that the member was installed from.
+// Source is where hosts get nodenet. The zero value is the release site that the member was installed from, or in an
+// upgrade each host's own repository.
 type Source struct {
 	files []string
 	site  string

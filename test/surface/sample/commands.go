@@ -57,6 +57,6 @@ func Printed() map[string]any {
 		"cleanup": Filled[api.Changes](), "cni install": Filled[api.Changes](),
 		"runtime setup": Filled[[]setup.Runtime](), "dns host-setup": Filled[hostdns.Plan](),
 		"snapshot restore": Filled[snapshot.Restored](), "lab workload add": Filled[lab.Workload](),
-		"node add": Filled[[]nodeadd.Result](),
+		"node add": Filled[[]nodeadd.Result](), "node upgrade": Filled[[]nodeadd.UpgradeResult](),
 	}
 }

@@ -1,0 +1,198 @@
+package nodeadd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"nodenet/api"
+	"nodenet/internal/control/overssh"
+)
+
+// UpgradeOptions are the options of Upgrade. All functions must be set; their first argument names a host.
+type UpgradeOptions struct {
+	Source Source
+	SSH    overssh.Options
+	// Timeout is how long a node may take to become healthy.
+	Timeout time.Duration
+	// Prepared confirms the actions that releases before 0.2.0 require.
+	Prepared bool
+
+	Progress     func(host, text string)
+	SudoPassword func(host string) (string, error)
+	// Problems returns the problems in a status, also in that of a release without problem codes.
+	Problems func(*api.Status) []api.Problem
+}
+
+// The outcomes of an upgrade, besides Failed.
+const (
+	Upgraded Outcome = "upgraded"
+	Current  Outcome = "current"  // it ran the source's version already
+	Skipped  Outcome = "skipped"  // an earlier host failed
+	Unlisted Outcome = "unlisted" // a node with another version, which the command did not name
+)
+
+// UpgradeResult is the state in which Upgrade left a node.
+type UpgradeResult struct {
+	Host     string   `json:"host,omitempty"` // empty: Unlisted
+	Node     string   `json:"node,omitempty"`
+	Outcome  Outcome  `json:"result"`
+	Before   string   `json:"versionBefore,omitempty"`
+	Version  string   `json:"version,omitempty"`  // that is installed
+	Snapshot string   `json:"snapshot,omitempty"` // a file on the host
+	Then     []string `json:"then,omitempty"`     // what the operator has to do there
+	Error    string   `json:"error,omitempty"`
+}
+
+// target is a host to upgrade.
+type target struct {
+	*host
+	installed installation
+	latest    *api.Status // nil: the daemon has not responded
+	before    baseline
+	resumed   bool // an earlier run began to upgrade it, and did not see it healthy
+	row       UpgradeResult
+}
+
+// upgrade is one call of Upgrade.
+type upgrade struct {
+	UpgradeOptions
+	targets []*target
+}
+
+// Upgrade upgrades nodes in the given order:
+//
+//	all hosts:  log in, inspect ──► snapshot
+//	each host:                          └──► install ──► restart ──► wait until healthy
+//
+// It has installed nothing if it returns an error. After that, it stops at the first host that fails. A Host without a
+// name is this machine. The hosts may run earlier releases, so it uses only commands that those have.
+func Upgrade(ctx context.Context, addresses []overssh.Host, o UpgradeOptions) ([]UpgradeResult, error) {
+	r := &run{Options: Options{SSH: o.SSH, Progress: o.Progress, SudoPassword: o.SudoPassword}}
+	defer r.logOut()
+	u := &upgrade{UpgradeOptions: o}
+	for _, a := range addresses {
+		h, err := r.login(ctx, a, needRoot)
+		if err != nil {
+			return nil, err
+		}
+		t := &target{host: h, row: UpgradeResult{Host: a.String(), Outcome: Skipped}}
+		if a.Name == "" {
+			t.row.Host = "local"
+		}
+		u.targets = append(u.targets, t)
+	}
+	for _, step := range []func(*target) error{u.inspect, u.checkCluster, u.checkSource, u.observe, (*target).saveSnapshot} {
+		for _, t := range u.targets {
+			if err := step(t); err != nil {
+				return nil, fmt.Errorf("%s: %w\nno host was upgraded", t.name, err)
+			}
+		}
+	}
+	for _, t := range u.targets {
+		if err := u.upgrade(ctx, t); err != nil {
+			if ctx.Err() != nil {
+				err = errors.New("interrupted")
+			}
+			t.row.Outcome = Failed
+			t.row.Error = err.Error()
+			t.report("error: " + err.Error())
+			return u.rows(), nil
+		}
+	}
+	return append(u.rows(), u.unlisted()...), nil
+}
+
+// checkCluster refuses nodes of several clusters: one would not show what an upgrade does to the other.
+func (u *upgrade) checkCluster(t *target) error {
+	if first := u.firstRunning(); t.latest != nil && t.latest.ClusterID != first.latest.ClusterID {
+		return fmt.Errorf("it is not in the cluster of %s: upgrade each cluster with a command of its own", first.name)
+	}
+	return nil
+}
+
+// firstRunning returns nil if no daemon responds.
+func (u *upgrade) firstRunning() *target {
+	for _, t := range u.targets {
+		if t.latest != nil {
+			return t
+		}
+	}
+	return nil
+}
+
+// restartIfOutdated starts the daemon unless it runs the installed file, and prints its PID. Packages leave the restart
+// out if policy-rc.d forbids it, or if the unit is stopped.
+const restartIfOutdated = `pid() { systemctl show -p MainPID --value nodenet; }
+if [ ! /proc/$(pid)/exe -ef ` + program + ` ]; then
+	systemctl daemon-reload
+	systemctl restart nodenet || { journalctl -q --no-pager -o cat -n 8 -u nodenet >&2; exit 1; }
+fi
+pid`
+
+// upgrade takes a host through all steps.
+func (u *upgrade) upgrade(ctx context.Context, t *target) error {
+	if err := t.saveBaseline(); err != nil {
+		return err
+	}
+	if err := u.replace(t); err != nil {
+		return fmt.Errorf("install nodenet: %w", err)
+	}
+	daemon, err := t.run(restartIfOutdated)
+	if err != nil {
+		return fmt.Errorf("start the daemon: %w", err)
+	}
+	t.row.Outcome = Current
+	w := watch{status: t.status, problems: u.Problems, before: t.before, timeout: u.Timeout}
+	if t.resumed || daemon != t.installed.daemon {
+		t.row.Outcome = Upgraded
+		w.steady = steadyTime
+		t.report("waiting for " + t.row.Version + " to be healthy")
+	}
+	st, err := w.untilHealthy(ctx)
+	if _, unhealthy := errors.AsType[unhealthyError](err); unhealthy {
+		return fmt.Errorf("%w\nto upgrade the other nodes regardless, leave this one out", err)
+	} else if err != nil {
+		return err
+	}
+	if t.before.Converged {
+		if err := t.converge(u.Timeout); err != nil {
+			return fmt.Errorf("wait for the other nodes to get its records: %w", err)
+		}
+	}
+	t.latest = &st
+	t.row.Node = st.Node
+	for _, p := range u.Problems(&st) {
+		if p.Code == outdatedProcess {
+			t.report("warning: " + p.Text)
+			t.row.Then = append(t.row.Then, p.Fix)
+		}
+	}
+	t.report("runs " + st.Version)
+	return t.removeBaseline()
+}
+
+func (u *upgrade) rows() (rows []UpgradeResult) {
+	for _, t := range u.targets {
+		rows = append(rows, t.row)
+	}
+	return rows
+}
+
+// unlisted returns the other nodes of the cluster that do not run the version of the last host.
+func (u *upgrade) unlisted() (rows []UpgradeResult) {
+	last := u.targets[len(u.targets)-1].latest
+	for _, p := range peers(last) {
+		listed := slices.ContainsFunc(u.targets, func(t *target) bool { return t.latest.NodeID == p.ID })
+		if !listed && p.Version != last.Version {
+			version := cmp.Or(p.Version, "unknown")
+			rows = append(rows, UpgradeResult{Node: p.Name, Outcome: Unlisted, Before: version, Version: version})
+		}
+	}
+	slices.SortFunc(rows, func(a, b UpgradeResult) int { return strings.Compare(a.Node, b.Node) })
+	return rows
+}

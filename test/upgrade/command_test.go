@@ -1,0 +1,94 @@
+package upgrade
+
+import (
+	"fmt"
+	"regexp"
+
+	"nodenet/test/scenario"
+	"nodenet/test/servers"
+)
+
+// upgrader has the steps of TestSystemPackageUpgrade that install today's package.
+type upgrader struct {
+	*scenario.Scenario
+	lan                  *servers.LAN
+	first, second, third *servers.Server
+	old                  string // the release's version, as a pattern
+	command              string // with today's nodectl, which is not installed yet
+}
+
+func newUpgrader(s *scenario.Scenario, lan *servers.LAN, r release) upgrader {
+	lan.Each(`echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/test; dpkg -x /share/new.deb new
+		useradd -m admin; cp -r .ssh ~admin; chown -R admin ~admin; echo 'admin ALL=NOPASSWD: ALL' >/etc/sudoers.d/admin`)
+	return upgrader{Scenario: s, lan: lan, first: lan.Servers[0], second: lan.Servers[1], third: lan.Servers[2],
+		old: regexp.QuoteMeta(r.version), command: "new/usr/bin/nodectl node upgrade --yes "}
+}
+
+// exits runs the command on the second server. It must end with a status, and print the patterns.
+func (u upgrader) exits(status int, args string, patterns ...string) string {
+	u.T().Helper()
+	out := u.second.Run("set +e; " + u.command + args + "; echo exit $?")
+	u.Want(out, append(patterns, fmt.Sprintf(`^exit %d$`, status))...)
+	return out
+}
+
+const (
+	newPackage = "--package /share/new.deb "
+	all        = "ssh://admin@server1 local ssh://server3"
+	daemonPID  = "systemctl show -p MainPID --value nodenet"
+)
+
+// stopAtAFailure upgrades the first server. The cluster has one failure before, and gets another with the restart.
+func (u upgrader) stopAtAFailure() {
+	u.exits(1, all, "server1: it has no repository", "no host was upgraded")
+	u.third.Run("cp /etc/nodenet/Nodefile .; echo 'network {' >>/etc/nodenet/Nodefile")
+	u.exits(1, newPackage+all, "server3: the daemon would not start again")
+	u.third.Run("cp Nodefile /etc/nodenet")
+
+	u.first.Run(`nodectl service add known --port 80 --select app=none; nodectl service add late --port 80 --select app=none
+		nodectl ingress add /known known; nodectl wait --converged; mkdir -p /run/systemd/system/nodenet.service.d
+		printf '[Service]\nExecStartPost=nodectl ingress add /late late\n' >/run/systemd/system/nodenet.service.d/fail.conf`)
+	for range 2 { // the second run must not take the new failure for an old one
+		u.exits(1, newPackage+"--timeout 1s "+all, `server1: error: the node is not healthy`, `^ +route \S*/late is not served`,
+			`server1 +failed`, `^local +server2 +skipped +`+u.old+" +"+u.old, `server3 +skipped`)
+	}
+	u.first.Run("rm -r /run/systemd/system/nodenet.service.d; systemctl daemon-reload; nodectl ingress rm /late")
+	u.exits(0, newPackage+"ssh://admin@server1", `server1 +upgraded`, `server2 +unlisted +`+u.old, `server3 +unlisted`)
+	u.Want(u.first.Run("nodectl ingress rm /known; cd /var/lib/nodenet/upgrade; stat -c '%a %U %n' . *"),
+		`^700 root \.$`, `^600 root `+u.old+`\.snapshot$`)
+}
+
+// finishDpkg upgrades the second server from a repository. dpkg was interrupted there, packages may not restart
+// services (k0sproject/k0sctl#392), and a page runs.
+func (u upgrader) finishDpkg() {
+	u.second.Run(`systemd-run -u page nodectl ui; mkdir /srv/apt; cp /share/new.deb /srv/apt; cd /srv/apt
+		{ dpkg-deb -f new.deb; echo "Filename: ./new.deb"; echo "Size: $(wc -c <new.deb)"
+			echo "SHA256: $(sha256sum <new.deb | cut -d' ' -f1)"; } >Packages
+		printf 'Types: deb\nURIs: file:/srv/apt\nSuites: ./\nTrusted: yes\n' >/etc/apt/sources.list.d/nodenet.sources
+		printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d; chmod +x /usr/sbin/policy-rc.d`)
+	u.second.Until("ss -Hlnt 'sport = :7950' | grep .")
+	u.second.Run("dpkg --unpack /share/new.deb; : >/var/lib/dpkg/updates/0000")
+	u.Want(u.second.Run("nodectl status"), "warning: the daemon runs "+u.old+", but .*systemctl restart nodenet")
+
+	out := u.exits(0, "local", "finishing an interrupted installation", "installing from its repository",
+		`^local +server2 +upgraded +`+u.old+" .* restart `nodectl ui`", `server3 +unlisted`)
+	u.Reject(out, "server1", "the ingress", "the daemon")
+	u.Want(u.second.Run("nodectl status"), "^processes +warn .*`nodectl ui` .* still runs the previous /usr/bin/nodectl")
+	u.second.Run("systemctl stop page; rm /usr/sbin/policy-rc.d")
+}
+
+func (u upgrader) installManually() {
+	u.third.Run("DEBIAN_FRONTEND=noninteractive dpkg -i /share/new.deb")
+}
+
+// repeat runs the command on a cluster that needs nothing, and with an older package.
+func (u upgrader) repeat() {
+	daemons := func() string {
+		return u.first.Run(daemonPID) + " " + u.second.Run(daemonPID) + " " + u.third.Run(daemonPID)
+	}
+	before := daemons()
+	u.Reject(u.exits(0, newPackage+all, "server1 +current", "server2 +current", "server3 +current"), "unlisted")
+	u.exits(1, "--package /share/old.deb "+all, "server1: error: .*older than the installed", "server2 +skipped")
+	u.first.Run("test ! -e /var/lib/nodenet/upgrade/baseline.json")
+	u.Want(daemons(), "^"+before+"$")
+}
