@@ -34,6 +34,7 @@ var exceptions = map[string]string{
 	"handover":           "it concerns the ports of other programs on one host: test/names",
 	"ingress ca":         "the model has no certificates",
 	"node add":           "it needs hosts with sshd and systemd: test/nodeadd",
+	"node upgrade":       "it needs hosts with sshd and systemd: test/upgrade",
 	"node readmit":       "the model has no evicted nodes, whose acknowledged writes are void by design",
 
 	"dns blocklist refresh": "it writes no record, and only replaces each node's copy: test/names",
