@@ -18,7 +18,7 @@ import (
 	"nodenet/internal/control/overssh"
 )
 
-// nodeAddFlags are those of `nodectl node add`.
+// nodeAddFlags are those of `nodectl node add`. `node upgrade` shares all but init.
 type nodeAddFlags struct {
 	packages, from string
 	init, yes      bool
@@ -57,10 +57,8 @@ consent or a terminal the host still joins, and THEN RUN shows what is left to d
 			return nil, err
 		}
 		o := nodeadd.Options{
-			SSH: overssh.Options{Stderr: sshMessages{c.err}},
-			Progress: func(host, text string) {
-				_, _ = fmt.Fprintf(c.err, "%s: %s\n", host, strings.ReplaceAll(text, "\n", "\n    "))
-			},
+			SSH:           overssh.Options{Stderr: sshMessages{c.err}},
+			Progress:      c.hostProgress,
 			SudoPassword:  func(host string) (string, error) { return c.askSudoPassword(ctx, host) },
 			RestartDocker: func(host string) bool { return f.yes || c.askRestart(ctx, host) },
 		}
