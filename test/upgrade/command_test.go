@@ -53,6 +53,7 @@ func (u upgrader) stopAtAFailure() {
 			`server1 +failed`, `^local +server2 +skipped +`+u.old+" +"+u.old, `server3 +skipped`)
 	}
 	u.first.Run("rm -r /run/systemd/system/nodenet.service.d; systemctl daemon-reload; nodectl ingress rm /late")
+	u.first.Run("sed -i '/^Package: nodenet$/,/^$/s/^Status:.*/Status: install reinstreq half-installed/' /var/lib/dpkg/status")
 	u.exits(0, newPackage+"ssh://admin@server1", `server1 +upgraded`, `server2 +unlisted +`+u.old, `server3 +unlisted`)
 	u.Want(u.first.Run("nodectl ingress rm /known; cd /var/lib/nodenet/upgrade; stat -c '%a %U %n' . *"),
 		`^700 root \.$`, `^600 root `+u.old+`\.snapshot$`)

@@ -28,10 +28,10 @@ const installedFrom = `cat /etc/apt/sources.list.d/nodenet.sources /etc/yum.repo
 const inTempDir = `exec >&2; dir=$(mktemp -d); trap 'rm -rf "$dir"' EXIT; umask 022; chmod 755 "$dir"; cd "$dir"
 `
 
-// installPackage takes the format and the size of the package on its input. A new host often runs unattended-upgrades,
-// which holds dpkg's lock.
+// installPackage takes the format, the size of the package on its input, and flags for apt. A new host often runs
+// unattended-upgrades, which holds dpkg's lock.
 const installPackage = inTempDir + `cat >nodenet.$1; [ $(wc -c <nodenet.$1) = $2 ]
-if [ $1 = deb ]; then ` + aptInstall + ` ./nodenet.deb
+if [ $1 = deb ]; then ` + aptInstall + ` $3 ./nodenet.deb
 elif ! command -v nodectl >/dev/null || [ "$(rpm -q nodenet)" != "$(rpm -qp nodenet.rpm)" ]; then
 	rpm -U --replacepkgs nodenet.rpm
 fi`
@@ -62,7 +62,7 @@ func (r *run) install(h *host) error {
 		if err != nil {
 			return err
 		}
-		return h.installFile(file, format)
+		return h.installFile(file, format, "")
 	}
 	site, err := r.site()
 	if err != nil {
@@ -71,13 +71,13 @@ func (r *run) install(h *host) error {
 	return h.installFromSite(site)
 }
 
-func (h *host) installFile(file, format string) error {
+func (h *host) installFile(file, format, aptFlags string) error {
 	content, err := os.ReadFile(file)
 	if err != nil {
 		return err
 	}
 	h.report("installing " + filepath.Base(file))
-	return h.runInstaller(withArgs(installPackage, format, fmt.Sprint(len(content))), content)
+	return h.runInstaller(withArgs(installPackage, format, fmt.Sprint(len(content)), aptFlags), content)
 }
 
 func (h *host) installFromSite(site string) error {

@@ -131,14 +131,14 @@ const seeGoBack = `to downgrade, see "Go back" in upgrade.md`
 // the package is only partly unpacked. apt handles both.
 const finishDpkg = `exec >&2; DEBIAN_FRONTEND=noninteractive dpkg --force-confold --configure nodenet || true`
 
-// installFromRepository takes the format. It runs no install.sh, so only the key that the host has is trusted. Errors of
-// other repositories do not stop it, if install.sh wrote the source.
+// installFromRepository takes the format, and flags for apt. It runs no install.sh, so only the key that the host has is
+// trusted. Errors of other repositories do not stop it, if install.sh wrote the source.
 const installFromRepository = `exec >&2
 if [ $1 = rpm ]; then dnf -y --refresh --setopt='nodenet*.skip_if_unavailable=0' upgrade nodenet; exit; fi
 only=; [ ! -e ` + aptSource + ` ] ||
 	only="-o Dir::Etc::SourceList=` + aptSource + ` -o Dir::Etc::SourceParts=/dev/null -o APT::Get::List-Cleanup=0"
 apt-get update -q -o APT::Update::Error-Mode=any $only
-` + aptInstall + ` nodenet`
+` + aptInstall + ` $2 nodenet`
 
 // replace installs the source's version. Package managers do nothing if the host has it.
 func (u *upgrade) replace(t *target) error {
@@ -148,6 +148,7 @@ func (u *upgrade) replace(t *target) error {
 			return err
 		}
 	}
+	t.row.Version = "" // unknown, if the connection is lost
 	failed := u.runSource(t)
 	now, err := t.installation()
 	if err != nil {
@@ -163,7 +164,7 @@ func (u *upgrade) replace(t *target) error {
 	case failed != nil:
 		return failed
 	case now.state != "installed":
-		return fmt.Errorf("dpkg left the package %s: run `dpkg --audit` there", now.state)
+		return fmt.Errorf("dpkg left the package %s: install it again there with `apt install --reinstall`", now.state)
 	case now.version != cmp.Or(t.installed.offered, now.version):
 		return fmt.Errorf("the site has %s, but the package manager kept %s: check for a pin or a hold",
 			t.installed.offered, now.version)
@@ -178,6 +179,10 @@ func refusedAsOlder(err error) bool {
 
 func (u *upgrade) runSource(t *target) error {
 	has := t.installed
+	aptFlags := ""
+	if has.state == "half-installed" { // apt would take the same version for complete
+		aptFlags = "--reinstall"
+	}
 	switch {
 	case has.format == "tarball" && has.offered == has.version && !t.resumed: // install.sh would restart the daemon
 		return nil
@@ -188,8 +193,8 @@ func (u *upgrade) runSource(t *target) error {
 		if err != nil {
 			return err
 		}
-		return t.installFile(file, has.format)
+		return t.installFile(file, has.format, aptFlags)
 	}
 	t.report("installing from its repository")
-	return t.runInstaller(withArgs(installFromRepository, has.format), nil)
+	return t.runInstaller(withArgs(installFromRepository, has.format, aptFlags), nil)
 }
