@@ -28,6 +28,7 @@ type block struct {
 	chain   plugin.Handler
 	guests  plugin.Handler // see guestChain
 	plan    *plan          // nil: every question goes through the chain
+	router  plugin.Router  // nil: all clients take the default route
 	typos   []config.Error
 	views   []expr.Condition // all must hold for a question; empty: every question
 
@@ -145,6 +146,11 @@ func (b *block) attach(s *Server) {
 	for f := range plugin.Select[*blocklist.Filter](b.plugins) {
 		f.Lists = s.lists
 	}
+	for r := range plugin.Select[plugin.Router](b.plugins) {
+		if r.ReadsHost() {
+			b.router = r
+		}
+	}
 	b.chain = plugin.Chain(b.plugins)
 	b.nearest, b.recurse = b.orders(), b.has("forward")
 	b.private = b.recurse || b.has("cluster")
@@ -156,6 +162,14 @@ func (b *block) attach(s *Server) {
 			b.plan.counters.register(s.metrics.requests, b.name)
 		}
 	}
+}
+
+// route returns the route of a query's client.
+func (b *block) route(q *plugin.Query) plugin.Route {
+	if b.router == nil {
+		return plugin.RouteDefault
+	}
+	return b.router.Route(q.Client.Addr().Unmap(), q.Local.Addr())
 }
 
 // sees reports whether all views of the block hold for a question.

@@ -66,6 +66,8 @@ type Options struct {
 	// ResolvConf is read wherever a directive names /etc/resolv.conf.
 	// Empty: that very file. Other paths are used as they are written.
 	ResolvConf string
+	// DockerDNS returns the servers that Docker's configuration gives to containers. Nil: there is no Docker.
+	DockerDNS func() []netip.AddrPort
 	// StateDir is the node's state directory. Empty: nothing is saved.
 	StateDir string
 	// Load reads the server blocks again, for `reload`. Nil: `reload` does
@@ -318,11 +320,15 @@ func (s *Server) plugins() (all []plugin.Named) {
 
 // env returns the surroundings for the plugins of a block.
 func (s *Server) env(b *block) plugin.Env {
+	var docker plugin.Docker
+	if s.opt.DockerDNS != nil {
+		docker = hostDocker{s}
+	}
 	return plugin.Env{
 		Logger: s.log, Registry: s.opt.Registry, Block: b.name, Zones: b.zones,
 		ResolvConf: s.opt.ResolvConf, Plugins: b.plugins, Files: &s.files, Running: s.plugins, StateDir: s.opt.StateDir,
 		Note:    b.note,
 		IsOwn:   func(addr netip.AddrPort, zone string) bool { return s.isOwn(b, addr, zone) },
-		Clients: s.clientsNow, Panicked: s.panicked,
+		Clients: s.clientsNow, Panicked: s.panicked, Docker: docker,
 	}.Filled()
 }

@@ -42,6 +42,9 @@ func (b *block) chainFor(q *plugin.Query) plugin.Handler {
 // serveClient runs the chain for the client of a query. To a guest it also denies the names that resolve into a
 // trusted private subnet: the upstream may be the home's router.
 func (s *Server) serveClient(ctx context.Context, q *query) (*wire.Msg, error) {
+	if q.Guest == "" {
+		q.Route = q.block.route(&q.Query)
+	}
 	if s.isDevice(q.Client.Addr().Unmap()) {
 		return s.serveDevice(ctx, q)
 	}

@@ -160,6 +160,9 @@ func (r *responder) follow() int {
 			return r.answered(n, v, byCluster)
 		}
 	}
+	if r.diverted() {
+		return 0
+	}
 	if r.plan.cache != nil {
 		if plugin.Holds(r.plan.behind, r.Name) {
 			return 0
@@ -176,12 +179,19 @@ func (r *responder) follow() int {
 	return r.count(n, bySearch)
 }
 
+// diverted reports whether the client has other upstreams than those of the cached and relayed answers.
+func (r *responder) diverted() bool {
+	return r.block.router != nil && r.block.router.Diverts(r.Client.Unmap(), r.table.addr.Addr())
+}
+
 // answered counts an answer of n bytes, or puts in its place what the search
 // path leads to.
 func (r *responder) answered(n int, v plugin.Verdict, by source) int {
 	if v == plugin.Denied {
 		if m, further := r.complete(); further && by == byBlocklist {
 			return 0 // m was found for a client without that rule
+		} else if further && r.diverted() {
+			return 0 // m was found by other upstreams
 		} else if further {
 			return r.count(m, bySearch)
 		}

@@ -97,6 +97,9 @@ func (t *table) lookup(ctx context.Context, q *plugin.Query, name string, qtype 
 		return nil, nil
 	}
 	sub.Block = b.name
+	if sub.Guest == "" {
+		sub.Route = b.route(sub)
+	}
 	r, err := b.chainFor(sub)(ctx, sub)
 	q.EDE = append(q.EDE, sub.EDE...)
 	return r, err

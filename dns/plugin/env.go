@@ -26,6 +26,8 @@ type Env struct {
 	Zones    Zones  // of the block
 	// ResolvConf is read wherever a directive names /etc/resolv.conf; empty: that file.
 	ResolvConf string
+	// Docker is that of this host; nil: its containers are clients like any other.
+	Docker Docker
 	// Plugins are those of the block, in order; complete before any Attach.
 	Plugins []Named
 	// Running returns the plugins of all blocks in service. During Attach, these are the ones from before the reload.

@@ -48,6 +48,8 @@ type Query struct {
 	Confined func(context.Context) bool
 	// Guest is the network of a client on a guest LAN.
 	Guest string
+	// Route selects the client's upstreams.
+	Route Route
 
 	// Options are EDNS options for upstreams, beside those that forward sends by
 	// itself. Answers to questions with such options are not cached.

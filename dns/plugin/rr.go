@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	wire "github.com/miekg/dns"
+	"golang.org/x/net/publicsuffix"
 )
 
 // Address makes an A or AAAA record.
@@ -58,6 +59,22 @@ const DenialTTL = 30
 // NoSuchName is the denial of a name that lies in no zone.
 func NoSuchName() *wire.Msg {
 	return &wire.Msg{MsgHdr: wire.MsgHdr{Rcode: wire.RcodeNameError}, Ns: []wire.RR{SOA(".", DenialTTL, 1)}}
+}
+
+// NoLocalName is the denial of a single label or a local-use name.
+func NoLocalName(name string) *wire.Msg {
+	m := NoSuchName()
+	if IsTLD(name) { // NXDOMAIN would deny all names below it (RFC 8020)
+		m.Rcode = wire.RcodeSuccess
+	}
+	return m
+}
+
+// IsTLD reports whether a name is a top-level domain of the internet.
+func IsTLD(name string) bool {
+	label, rest, _ := strings.Cut(name, ".")
+	_, listed := publicsuffix.PublicSuffix("-." + label)
+	return rest == "" && (listed || label == "za") // the list has only the second level of za
 }
 
 // Under joins a relative name and its zone.

@@ -157,6 +157,8 @@ func (c *Cache) Serve(ctx context.Context, q *plugin.Query, next plugin.Handler)
 	k, now := packed.Key(q.Name, q.Type, q.Class, q.DO, q.Msg.CheckingDisabled), c.now()
 	if q.Guest != "" { // its chain has other upstreams
 		k += "guest"
+	} else if q.Route != plugin.RouteDefault {
+		k += string(rune(q.Route))
 	}
 	if e := c.find(k, now); e != nil {
 		fresh := now.Before(e.Expires)

@@ -114,7 +114,7 @@ func (f *Forward) bootstrapFor(h *host) (servers []netip.AddrPort) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for _, t := range f.resolveTargets(slices.Concat(f.to, []target{{file: hostResolvConf}})) {
+	for _, t := range f.resolveTargets(slices.Concat(f.to, []target{{file: hostResolvConf}}), plugin.RouteDirect) {
 		loops := f.isOwn(t.addr) && plugin.InZone(f.from, h.name+".")
 		if t.host == "" && !t.secure && !loops && !slices.Contains(servers, t.addr) {
 			servers = append(servers, t.addr)

@@ -76,7 +76,9 @@ type Forward struct {
 	metrics   metrics
 	cache     plugin.Cache // that keeps relayed answers; nil: none
 	loop      prober       // nil: `loop` is not given
-	upstreams atomic.Pointer[[]*upstream]
+	host      hostFiles
+	upstreams atomic.Pointer[[]*upstream] // of the default route
+	routes    atomic.Pointer[routes]
 	hosts     map[string]*host // by name; immutable after Attach
 	starting  atomic.Int32     // hosts whose first lookup has not ended
 	inflight  atomic.Int64
@@ -92,6 +94,7 @@ type target struct {
 	addr   netip.AddrPort // of a host that is not resolved, only the port
 	host   string
 	file   string
+	stub   bool   // of systemd-resolved, as a file names it
 	secure bool   // DNS over TLS or HTTPS
 	name   string // of the server's certificate; empty: see serverName
 	path   string // of DNS over HTTPS; may be secret
@@ -130,6 +133,8 @@ func (f *Forward) Attach(e plugin.Env) {
 		}
 	}
 	f.attachHosts()
+	f.upstreams.Store(new([]*upstream))
+	f.routes.Store(new(routes))
 	f.refresh()
 }
 
@@ -142,14 +147,13 @@ func (f *Forward) Forwarded() plugin.Zones { return f.zones }
 // order returns the upstreams in the order to try: usable ones, those that fail
 // but may only be slow, and those that are down. When all are, one of them may be
 // back.
-func (f *Forward) order() []*upstream {
-	all := *f.upstreams.Load()
+func (f *Forward) order(all []*upstream) []*upstream {
 	first := f.start(len(all))
 	var ranks [3][]*upstream
 	for i := range all {
 		u := all[(first+i)%len(all)]
 		switch {
-		case u.looping.Load() || f.isOwn(u.addr):
+		case f.isOwn(u.addr):
 		case u.down.Load():
 			ranks[2] = append(ranks[2], u)
 		case f.failing(u):
@@ -219,7 +223,10 @@ func (f *Forward) Serve(ctx context.Context, q *plugin.Query, next plugin.Handle
 	limited, cancel := context.WithDeadline(ctx, begin.Add(f.timeout()))
 	defer cancel()
 	f.awaitHosts(limited, q.Name)
-	list := f.order()
+	list := f.orderFor(q)
+	if len(list) > 0 && list[0].stub && isMulticast(q.Name, q.Type) {
+		return f.besideStub(limited, q, list), nil
+	}
 	if t != nil { // it is where the receive loop began
 		list = slices.Insert(slices.DeleteFunc(list, func(u *upstream) bool { return u == t.up }), 0, t.up)
 	}

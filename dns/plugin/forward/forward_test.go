@@ -197,8 +197,7 @@ func TestMaxConcurrent(t *testing.T) {
 	}
 }
 
-// TestForwardResolvConf: the file is read again when it changes; the stub of
-// systemd-resolved and own addresses are left out.
+// TestForwardResolvConf: the file is read again when it changes.
 func TestForwardResolvConf(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "resolv.conf")
 	write := func(text string) {
@@ -206,22 +205,17 @@ func TestForwardResolvConf(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	write("search example\nnameserver 127.0.0.53\nnameserver 127.0.2.53 # far\nnameserver nonsense\nnameserver ::1\n")
+	write("search example\nnameserver 127.0.2.53 # far\nnameserver nonsense\nnameserver ::1\n")
 	s := runningIn(t, "forward . /etc/resolv.conf", plugin.Env{ResolvConf: file})
 	f := forwardOf(s)
 	list := func() string {
 		var out []string
 		for _, u := range *f.upstreams.Load() {
-			if u.addr != netip.AddrPortFrom(netip.MustParseAddr("127.0.0.53"), 53) {
-				out = append(out, u.addr.String())
-			} else {
-				t.Error("the stub is an upstream")
-			}
+			out = append(out, u.addr.String())
 		}
 		return strings.Join(out, " ")
 	}
-	// What is behind a stub on the test machine itself comes last.
-	if got := list(); !strings.HasPrefix(got, "127.0.2.53:53 [::1]:53") {
+	if got := list(); got != "127.0.2.53:53 [::1]:53" {
 		t.Errorf("upstreams %s", got)
 	}
 	write("nameserver 127.0.2.54\n")

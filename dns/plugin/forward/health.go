@@ -21,14 +21,14 @@ import (
 func (f *Forward) Run(ctx context.Context) {
 	defer func() {
 		f.probes.Wait()
-		for _, u := range *f.upstreams.Load() {
+		for _, u := range f.all() {
 			u.retire()
 		}
 	}()
 	for _, h := range f.hosts {
 		f.probes.Go(func() { f.watchHost(ctx, h) })
 	}
-	tested := make(map[*upstream]time.Time) // for loops
+	tested := make(map[*upstream]loopTest)
 	var refresh time.Time
 	for {
 		if !time.Now().Before(refresh) {
@@ -36,27 +36,31 @@ func (f *Forward) Run(ctx context.Context) {
 			refresh = reconcile.Next(refreshEvery)
 		}
 		pause := time.Until(refresh)
-		ups := *f.upstreams.Load()
+		ups, inUse := f.all(), f.inUse()
 		for _, u := range ups {
 			u.closeIdle()
+			test, known := tested[u]
 			doubtful := u.down.Load() || u.suspect.Load()
-			if doubtful || u.recursion.doubtful() || u.rtt.Load() == 0 && tested[u].IsZero() {
+			if doubtful || u.recursion.doubtful() || u.rtt.Load() == 0 && !known && slices.Contains(inUse, u) {
 				f.probe(ctx, u)
 			}
 			if doubtful {
 				pause = f.every
+				test.failed = true
 			}
-			if at := tested[u]; at.IsZero() || u.looping.Load() && time.Since(at) >= loopRetest {
-				tested[u] = time.Now()
+			if f.loopTestDue(u, test) {
+				test = loopTest{last: time.Now()}
 				f.testLoop(ctx, u)
 			}
+			tested[u] = test
 		}
 		for u := range tested {
 			if !slices.Contains(ups, u) {
 				delete(tested, u)
 			}
 		}
-		f.report(ups)
+		f.report(*f.upstreams.Load())
+		f.reportDocker()
 		t := time.NewTimer(pause)
 		select {
 		case <-ctx.Done():
@@ -211,17 +215,38 @@ func (f *Forward) refresh() {
 	defer f.mu.Unlock()
 	f.env.Note(f.problemKey()+" tls", f.dial.load(),
 		"correct the files in the directive `tls`; until then the last good ones are used")
-	var old, list []*upstream
-	if p := f.upstreams.Load(); p != nil {
-		old = *p
+	known := f.all()
+	r := &routes{listed: f.resolveTargets(f.to, plugin.RouteDefault)}
+	list := f.upstreamsOf(r.listed, &known)
+	if slices.ContainsFunc(r.listed, func(t target) bool { return t.stub }) {
+		r.behind = f.resolveTargets(f.to, plugin.RouteDirect)
+		r.direct = f.upstreamsOf(r.behind, &known)
 	}
-	same := func(t target) func(*upstream) bool { return func(u *upstream) bool { return u.target == t } }
-	for _, t := range f.resolveTargets(f.to) {
-		if f.isOwn(t.addr) || slices.ContainsFunc(list, same(t)) {
+	if slices.ContainsFunc(r.direct, (*upstream).loops) { // the stub cannot be told to avoid that server
+		list = r.direct
+	}
+	if len(f.readDocker()) > 0 {
+		r.docker = f.upstreamsOf(f.resolveTargets(f.to, plugin.RouteDocker), &known)
+	}
+	f.upstreams.Store(&list)
+	f.routes.Store(r)
+	now := f.all()
+	for _, u := range known {
+		if !slices.Contains(now, u) {
+			u.retire()
+		}
+	}
+}
+
+// upstreamsOf returns the upstreams of targets. It takes them from known, or adds them there.
+func (f *Forward) upstreamsOf(targets []target, known *[]*upstream) (list []*upstream) {
+	for _, t := range targets {
+		same := func(u *upstream) bool { return u.target == t }
+		if f.isOwn(t.addr) || slices.ContainsFunc(list, same) {
 			continue
 		}
-		if i := slices.IndexFunc(old, same(t)); i >= 0 {
-			list = append(list, old[i])
+		if i := slices.IndexFunc(*known, same); i >= 0 {
+			list = append(list, (*known)[i])
 			continue
 		}
 		count := f.metrics.queries.WithLabelValues
@@ -231,13 +256,9 @@ func (f *Forward) refresh() {
 			u.doh = newDoH(u)
 		}
 		list = append(list, u)
+		*known = append(*known, u)
 	}
-	f.upstreams.Store(&list)
-	for _, u := range old {
-		if !slices.Contains(list, u) {
-			u.retire()
-		}
-	}
+	return list
 }
 
 // isOwn reports whether an upstream is this block itself.
@@ -254,8 +275,8 @@ type Upstream struct {
 
 // Upstreams returns the state of the servers. A host appears once, with a healthy address if it has one.
 func (f *Forward) Upstreams() (out []Upstream) {
-	for _, u := range *f.upstreams.Load() {
-		loops := u.looping.Load()
+	for _, u := range f.inUse() {
+		loops := u.loops() && !slices.Contains(f.routes.Load().docker, u)
 		s := Upstream{Addr: u.addr, Healthy: !u.down.Load() && !loops, Looping: loops, RTT: time.Duration(u.rtt.Load())}
 		if u.host != "" || u.path != "" {
 			s.Name = u.String()

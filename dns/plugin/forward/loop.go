@@ -2,14 +2,35 @@ package forward
 
 import (
 	"context"
+	"net/netip"
+	"slices"
+	"time"
 
 	wire "github.com/miekg/dns"
 )
 
-// prober is the directive `loop`: it makes a unique question. back reports whether
-// the question has arrived here; end stops waiting for it.
+// prober is the directive `loop`: it makes a unique question. back returns the client
+// from which the question has arrived here, or nil; end stops waiting for it.
 type prober interface {
-	Probe(zone string) (m *wire.Msg, back func() bool, end func())
+	Probe(zone string) (m *wire.Msg, back func() *netip.Addr, end func())
+}
+
+// loopTest is the schedule of one upstream's tests for a loop.
+type loopTest struct {
+	last   time.Time // zero: never
+	failed bool      // the upstream has been in doubt since then
+}
+
+// loopTestDue reports whether to test an upstream now. One of Docker's servers may be a container. That starts after
+// the first test, and may get another address each time, so it is tested again when queries fail.
+func (f *Forward) loopTestDue(u *upstream, t loopTest) bool {
+	switch {
+	case u.stub: // it may query this server, see Route; the servers behind it are tested
+		return false
+	case t.last.IsZero(), u.loops() && time.Since(t.last) >= loopRetest:
+		return true
+	}
+	return t.failed && !u.down.Load() && time.Since(t.last) >= f.every && slices.Contains(f.routes.Load().docker, u)
 }
 
 // testLoop sends the probe of one upstream in the background. When the
@@ -25,11 +46,18 @@ func (f *Forward) testLoop(ctx context.Context, u *upstream) {
 		m, back, end := f.loop.Probe(f.from)
 		defer end()
 		_, err := u.exchange(ctx, m, f.forceTCP)
-		if err != nil && !back() && u.looping.Load() {
+		from := back()
+		if err != nil && from == nil {
 			return // no answer proves nothing
 		}
-		if loops := back(); u.looping.Swap(loops) != loops {
+		if from != nil {
+			u.echo.Store(from)
+		}
+		if loops := from != nil; u.looping.Swap(loops) != loops {
+			f.refresh()
 			f.wakeUp()
 		}
 	})
 }
+
+func (u *upstream) loops() bool { return u.looping.Load() }

@@ -20,6 +20,7 @@ func Parse(p *plugin.Setup, d config.Directive) plugin.Plugin {
 	f := &Forward{
 		expire: defaultExpire, maxFails: defaultMaxFails, every: defaultHealthCheck,
 		concurrent: defaultConcurrent, wake: make(chan struct{}, 1), probeName: ".",
+		host:     hostFiles{resolved: resolvedConf, port: plainPort},
 		named:    make(map[string][]netip.Addr),
 		dial:     dialOptions{idle: defaultIdle, dohExpire: dohExpire},
 		failover: []int{wire.RcodeServerFailure, wire.RcodeRefused},
@@ -37,6 +38,9 @@ func Parse(p *plugin.Setup, d config.Directive) plugin.Plugin {
 			f.from, f.zones = from[0], from
 			if f.to, err = plugin.Each(args[1:], parseTarget); len(f.to) > maxTargets {
 				return fmt.Errorf("%s: more than %d upstreams, remove some", f.to[maxTargets], maxTargets)
+			}
+			if len(f.to) == 1 && f.ReadsHost() { // as libc and Docker do: the first server may have more names
+				f.policy = policySequential
 			}
 			return err
 		}),

@@ -15,8 +15,11 @@ var (
 func (f *Forward) Private() bool {
 	list := f.upstreams.Load()
 	return list != nil && slices.ContainsFunc(*list, func(u *upstream) bool {
-		a := u.addr.Addr().Unmap()
-		private := a.IsPrivate() || a.IsLoopback() || a.IsLinkLocalUnicast() || sharedSpace.Contains(a)
-		return (private || a == azureResolver) && !u.looping.Load() && !f.isOwn(u.addr)
+		return u.private() && !u.looping.Load() && !f.isOwn(u.addr)
 	})
+}
+
+func (t target) private() bool {
+	a := t.addr.Addr().Unmap()
+	return a.IsPrivate() || a.IsLoopback() || a.IsLinkLocalUnicast() || sharedSpace.Contains(a) || a == azureResolver
 }

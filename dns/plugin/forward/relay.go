@@ -46,7 +46,7 @@ func (f *Forward) Relay(ctx context.Context, q *packed.Question, now time.Time, 
 		return false
 	}
 	up, more := f.pick()
-	if up == nil || f.starting.Load() > 0 {
+	if up == nil || f.starting.Load() > 0 || up.stub && isMulticast(q.Name, q.Type) {
 		return false
 	}
 	if f.inflight.Add(1) > f.concurrent {

@@ -10,12 +10,17 @@ import (
 	"nodenet/dns/plugin"
 )
 
-// systemd-resolved listens on these and puts the first into resolv.conf; it
-// may well forward to us. The servers behind it are in the other file.
 const (
-	resolvedConf   = "/run/systemd/resolve/resolv.conf"
 	hostResolvConf = "/etc/resolv.conf"
+	// resolvedConf has the default servers of systemd-resolved. Only its stub applies routing domains and DNS over TLS.
+	resolvedConf = "/run/systemd/resolve/resolv.conf"
 )
+
+// hostFiles are resolvedConf and the port of the servers in files, which tests replace.
+type hostFiles struct {
+	resolved string
+	port     uint16
+}
 
 // IsResolvedStub reports an address at which systemd-resolved listens for the
 // host's own programs.
@@ -23,33 +28,51 @@ func IsResolvedStub(a netip.Addr) bool {
 	return a == netip.AddrFrom4([4]byte{127, 0, 0, 53}) || a == netip.AddrFrom4([4]byte{127, 0, 0, 54})
 }
 
-// resolveTargets returns the addresses of targets. Files are read each time: they
+// resolveTargets returns the addresses of targets on a route. Files are read each time: they
 // are small and change with every network that the host joins.
-func (f *Forward) resolveTargets(to []target) []target {
+func (f *Forward) resolveTargets(to []target, route plugin.Route) []target {
 	var out []target
 	for _, t := range to {
-		if t.host != "" {
+		switch {
+		case t.host != "":
 			out = append(out, f.addressesOf(t)...)
-			continue
-		}
-		if t.file == "" {
+		case t.file == "":
 			out = append(out, t)
-			continue
+		case t.file == hostResolvConf && route == plugin.RouteDocker:
+			out = append(out, f.readDocker()...)
+		default:
+			out = append(out, f.serversIn(t.file, route)...)
 		}
-		file := t.file
-		if file == hostResolvConf {
-			file = cmp.Or(f.env.ResolvConf, file)
-		}
-		addrs, err := f.nameservers(file)
-		f.env.Note("file "+file, err, "correct the file or put it back; until then its last servers are queried")
-		if slices.ContainsFunc(addrs, IsResolvedStub) {
-			behind, _ := f.nameservers(resolvedConf)
-			addrs = slices.Concat(addrs, behind)
-		}
-		for _, a := range addrs {
-			if !IsResolvedStub(a) {
-				out = append(out, target{addr: netip.AddrPortFrom(a, plainPort)})
-			}
+	}
+	return out
+}
+
+// serversIn returns the servers of a resolv.conf on a route.
+func (f *Forward) serversIn(file string, route plugin.Route) (out []target) {
+	direct := route == plugin.RouteDirect || !f.ReadsHost() // without routes, the stub may loop
+	if file == hostResolvConf {
+		file = cmp.Or(f.env.ResolvConf, file)
+	}
+	addrs, err := f.nameservers(file)
+	f.env.Note("file "+file, err, "correct the file or put it back; until then its last servers are queried")
+	if direct && slices.ContainsFunc(addrs, IsResolvedStub) {
+		behind, _ := f.nameservers(f.host.resolved)
+		addrs = slices.DeleteFunc(slices.Concat(addrs, behind), IsResolvedStub)
+	}
+	for _, a := range addrs {
+		out = append(out, target{addr: netip.AddrPortFrom(a, f.host.port), stub: IsResolvedStub(a)})
+	}
+	return out
+}
+
+// readDocker returns the servers that Docker's containers would query without this one.
+func (f *Forward) readDocker() (out []target) {
+	if f.env.Docker == nil || !f.ReadsHost() {
+		return nil
+	}
+	for _, addr := range f.env.Docker.Servers() {
+		if !f.isOwn(addr) {
+			out = append(out, target{addr: addr})
 		}
 	}
 	return out
@@ -64,7 +87,7 @@ func (f *Forward) Check(e plugin.Env) {
 		return
 	}
 	// The host's own file may get its servers later, when the network is up.
-	if len(f.resolveTargets(f.to))+len(f.hosts) == 0 && f.targets() != hostResolvConf {
+	if len(f.resolveTargets(f.to, plugin.RouteDefault))+len(f.hosts) == 0 && f.targets() != hostResolvConf {
 		e.Note("forward", errors.New("no upstream in "+f.targets()+": the file is missing or names no server"), "")
 	}
 }

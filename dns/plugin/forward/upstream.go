@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"sync/atomic"
 	"time"
 
@@ -22,11 +23,12 @@ type upstream struct {
 	expire time.Duration // of idle TCP connections
 	dial   *dialOptions
 
-	fails     atomic.Uint32 // in a row
-	suspect   atomic.Bool   // a query has failed; probed until it answers
-	silent    atomic.Bool   // no answer since the last probe was sent
-	down      atomic.Bool   // more fails than allowed, the last of them a probe's
-	looping   atomic.Bool   // it sends our queries back to us
+	fails     atomic.Uint32              // in a row
+	suspect   atomic.Bool                // a query has failed; probed until it answers
+	silent    atomic.Bool                // no answer since the last probe was sent
+	down      atomic.Bool                // more fails than allowed, the last of them a probe's
+	looping   atomic.Bool                // it sends our queries back to us
+	echo      atomic.Pointer[netip.Addr] // the client as which it last did so; nil: never
 	probing   atomic.Bool
 	reason    atomic.Pointer[error] // why it is down
 	recursion recursion

@@ -24,6 +24,7 @@ const negativeTTL = 30
 // hosts is one directive.
 type hosts struct {
 	file      plugin.File[table]
+	ofHost    bool // the file is DefaultFile
 	zones     plugin.Zones
 	lines     []string // of the block
 	inline    *table   // of these lines; nil: none
@@ -58,7 +59,8 @@ func Parse(s *plugin.Setup, d config.Directive) plugin.Plugin {
 		plugin.Value("reload DURATION", &h.file.Every, plugin.Seconds(0)),
 		plugin.Fallthrough(&h.fall),
 	)
-	h.file.Optional = h.file.Path == DefaultFile // small systems have none
+	h.ofHost = h.file.Path == DefaultFile
+	h.file.Optional = h.ofHost // small systems have none
 	if len(h.lines) > 0 {
 		h.inline, _ = newTable([]byte(strings.Join(h.lines, "\n")))
 	}
@@ -163,6 +165,9 @@ func (h *hosts) Serve(ctx context.Context, q *plugin.Query, next plugin.Handler)
 	// Reverse names that are not in the file go on to the next directive.
 	zone := h.zones.Match(q.Name)
 	addrs := h.addrs(q.Name)
+	if q.Route == plugin.RouteDocker && h.ofHostOnly(q.Name) && h.fall.Passes(q.Name) {
+		addrs = nil
+	}
 	if zone == "" || len(addrs) == 0 && (plugin.IsReverse(q.Name) || h.fall.Passes(q.Name)) {
 		return next(ctx, q)
 	}
@@ -183,6 +188,13 @@ func (h *hosts) Serve(ctx context.Context, q *plugin.Query, next plugin.Handler)
 		m.Ns = []wire.RR{plugin.SOA(q.Name, negativeTTL, 1)}
 	}
 	return m, nil
+}
+
+// ofHostOnly reports whether the host's own file has only loopback addresses for a name, as Debian's has for the
+// host's public name. In a container they would lead to the container.
+func (h *hosts) ofHostOnly(name string) bool {
+	return h.ofHost && len(h.inline.lookup(h.entry(name))) == 0 &&
+		!slices.ContainsFunc(h.addrs(name), func(a netip.Addr) bool { return !a.IsLoopback() })
 }
 
 func (h *hosts) reply(q *plugin.Query) *wire.Msg {

@@ -180,3 +180,27 @@ func TestWildcards(t *testing.T) {
 		t.Errorf("the wildcard is not held, or the pattern is not reported: %q", b.Problems())
 	}
 }
+
+// Debian lists the host's public name with 127.0.1.1. Docker's containers get that name from DNS.
+func TestLoopbackNamesOfTheHost(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "hosts")
+	plugintest.Write(t, file, "127.0.1.1 mail.example\n192.0.2.1 nas.example\n")
+	h := plugintest.New(t, ".", "hosts "+file+" {\n127.0.0.1 ads.example\nfallthrough\n}", Parse).(*hosts)
+	h.ofHost = true
+	next := plugintest.Records(t, "mail.example. 60 IN A 192.0.2.25")
+	for _, tt := range []struct {
+		route      plugin.Route
+		name, want string
+	}{
+		{plugin.RouteDocker, "mail.example", "192.0.2.25"},
+		{plugin.RouteDefault, "mail.example", "127.0.1.1"},
+		{plugin.RouteDocker, "nas.example", "192.0.2.1"},
+		{plugin.RouteDocker, "ads.example", "127.0.0.1"},
+	} {
+		q := plugintest.Query(t, tt.name+" A")
+		q.Route = tt.route
+		if got := plugintest.Serve(t, h, q, next); !strings.Contains(got, tt.want) {
+			t.Errorf("%s on route %d: %q, want %s", tt.name, tt.route, got, tt.want)
+		}
+	}
+}

@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	wire "github.com/miekg/dns"
-	"golang.org/x/net/publicsuffix"
 
 	"nodenet/config"
 	"nodenet/dns/plugin"
@@ -125,17 +124,19 @@ func localUseZone(name string, qtype uint16) string {
 	case domain != "":
 		return root
 	case strings.Contains(plain, "."), qtype == wire.TypeDS, qtype == wire.TypeDNSKEY,
-		(qtype == wire.TypeNS || qtype == wire.TypeSOA) && isTLD(name):
+		(qtype == wire.TypeNS || qtype == wire.TypeSOA) && plugin.IsTLD(name):
 		return ""
 	}
 	return root
 }
 
-// isTLD reports whether a name is a top-level domain of the internet.
-func isTLD(name string) bool {
-	label, rest, _ := strings.Cut(name, ".")
-	_, listed := publicsuffix.PublicSuffix("-." + label)
-	return rest == "" && (listed || label == "za") // the list has only the second level of za
+// isPrivateZone reports whether a result of Local.zone has names that differ from one network to the next. Docker
+// forwards those to any upstream.
+func isPrivateZone(zone string) bool {
+	if slices.ContainsFunc(loopback, func(a netip.Addr) bool { return plugin.InZone(zone, plugin.ReverseName(a)) }) {
+		return zone == root
+	}
+	return zone == homeArpa || slices.Contains(reverse, zone)
 }
 
 // Skips implements plugin.Bystander.
@@ -144,16 +145,12 @@ func (l *Local) Skips(name string, qtype uint16) bool { return l.zone(name, qtyp
 // Serve implements plugin.Plugin.
 func (l *Local) Serve(ctx context.Context, q *plugin.Query, next plugin.Handler) (*wire.Msg, error) {
 	zone := l.zone(q.Name, q.Type, q.Guest != "")
-	if zone == "" || q.Class != wire.ClassINET {
+	if zone == "" || q.Class != wire.ClassINET || q.Route == plugin.RouteDocker && !l.strict && isPrivateZone(zone) {
 		return next(ctx, q)
 	}
 	q.Own, q.Source = true, "local"
 	if zone == root {
-		m := plugin.NoSuchName()
-		if isTLD(q.Name) { // NXDOMAIN would deny all names below it (RFC 8020)
-			m.Rcode = wire.RcodeSuccess
-		}
-		return m, nil
+		return plugin.NoLocalName(q.Name), nil
 	}
 	m := new(wire.Msg)
 	m.Authoritative = true

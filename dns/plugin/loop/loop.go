@@ -4,6 +4,7 @@ package loop
 import (
 	"context"
 	"crypto/rand"
+	"net/netip"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -16,7 +17,7 @@ import (
 
 // Loop is one directive. It recognizes questions that were sent as probes.
 type Loop struct {
-	probes sync.Map // name → *atomic.Bool: it came back
+	probes sync.Map // name → *atomic.Pointer[netip.Addr]: the client from which it came back
 }
 
 // Parse reads `loop`.
@@ -25,11 +26,11 @@ func Parse(s *plugin.Setup, d config.Directive) plugin.Plugin {
 	return new(Loop)
 }
 
-// Probe makes a unique question, for a random name below zone. back reports whether
-// the question has arrived here; end stops waiting for it.
-func (l *Loop) Probe(zone string) (m *wire.Msg, back func() bool, end func()) {
+// Probe makes a unique question, for a random name below zone. back returns the client from which
+// the question has arrived here, or nil; end stops waiting for it.
+func (l *Loop) Probe(zone string) (m *wire.Msg, back func() *netip.Addr, end func()) {
 	name := plugin.Under("loop-"+strings.ToLower(rand.Text()), zone)
-	hit := new(atomic.Bool)
+	hit := new(atomic.Pointer[netip.Addr])
 	l.probes.Store(name, hit)
 	m = new(wire.Msg)
 	m.SetQuestion(name, wire.TypeHINFO)
@@ -43,7 +44,7 @@ func (l *Loop) Skips(_ string, qtype uint16) bool { return qtype != wire.TypeHIN
 func (l *Loop) Serve(ctx context.Context, q *plugin.Query, next plugin.Handler) (*wire.Msg, error) {
 	if q.Type == wire.TypeHINFO {
 		if hit, ok := l.probes.Load(q.Name); ok {
-			hit.(*atomic.Bool).Store(true)
+			hit.(*atomic.Pointer[netip.Addr]).Store(new(q.Client.Addr().Unmap()))
 			q.Source = "loop"
 			return plugin.Refusal(wire.RcodeRefused), nil
 		}

@@ -20,15 +20,15 @@ func TestProbe(t *testing.T) {
 		t.Errorf("probes %s and %s", name, other.Question[0].Name)
 	}
 	for _, question := range []string{name + " A", "example.org HINFO"} {
-		if got := plugintest.Serve(t, l, plugintest.Query(t, question), nil); got != "none\n" || back() {
+		if got := plugintest.Serve(t, l, plugintest.Query(t, question), nil); got != "none\n" || back() != nil {
 			t.Errorf("%s: %q, came back: %v", question, got, back())
 		}
 	}
 	if got := plugintest.Serve(t, l, plugintest.Query(t, name+" "+wire.TypeToString[m.Question[0].Qtype]),
-		nil); got != "REFUSED\n" || !back() {
+		nil); got != "REFUSED\n" || back() == nil || *back() != plugintest.Client.Addr() {
 		t.Errorf("the probe: %q, came back: %v", got, back())
 	}
-	if otherBack() {
+	if otherBack() != nil {
 		t.Error("the other probe came back too")
 	}
 	end()

@@ -23,7 +23,7 @@ const longest = 5 * time.Second
 // them or are newer.
 func (p *Search) keep(q *plugin.Query, m, found *wire.Msg, clients packed.Clients) {
 	// Names from elsewhere, such as a hosts file, may change at any time.
-	if len(q.EDE) > 0 || q.Confined != nil || !packed.IsPlain(q.Name) ||
+	if len(q.EDE) > 0 || q.Confined != nil || q.Route != plugin.RouteDefault || !packed.IsPlain(q.Name) ||
 		found != nil && found.Authoritative && !p.inCluster(m.Answer[0].(*wire.CNAME).Target) {
 		return
 	}

@@ -1,0 +1,35 @@
+package plugin
+
+import "net/netip"
+
+// Route selects the upstreams that a resolv.conf stands for. They may have different names, so each route has its own
+// entries in a cache.
+type Route uint8
+
+const (
+	// RouteDefault has the servers of the file.
+	RouteDefault Route = iota
+	// RouteDocker is that of Docker's containers. They resolve what they would without this server.
+	RouteDocker
+	// RouteDirect has the servers behind systemd-resolved in place of its stub.
+	RouteDirect
+)
+
+// Router is a plugin that chooses the route of a client. local is the address that the client queries.
+type Router interface {
+	// ReadsHost reports whether it has routes at all.
+	ReadsHost() bool
+	Route(client, local netip.Addr) Route
+	// Diverts reports whether the client's route has other upstreams than the default one.
+	Diverts(client, local netip.Addr) bool
+}
+
+// Docker describes the Docker of this host.
+type Docker interface {
+	// Servers returns those that its configuration lists after this server.
+	Servers() []netip.AddrPort
+	// OnBridge reports whether a client is on one of Docker's own bridges.
+	OnBridge(client netip.Addr) bool
+	// OnNode reports whether a client may be its container on a network of the cluster, or on the host's network.
+	OnNode(client netip.Addr) bool
+}
