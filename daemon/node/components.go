@@ -93,9 +93,9 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 		Moved: func(hostIf string) { n.attachments.Follow(context.Background(), hostIf) }}
 	dnsOptions := dns.Options{
 		Servers: n.Config.Servers, Logger: log("dns"), Registry: oldmetrics.Extend(reg), Ready: n.ready,
-		Resolver: n.Config.ServiceRange.DNS,
-		Part:     n.parts.of("dns"),
-		Trust:    n.newTracker(), Explain: sockets.Explain, Neighbors: hostaddr.Neighbors,
+		Resolver: n.Config.ServiceRange.DNS, DockerDNS: dockerDNS,
+		Part:  n.parts.of("dns"),
+		Trust: n.newTracker(), Explain: sockets.Explain, Neighbors: hostaddr.Neighbors,
 		Load: func() ([]config.Server, error) {
 			cfg, err := loadConfig(n.opts)
 			if err != nil {
