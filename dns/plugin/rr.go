@@ -56,6 +56,9 @@ func SOA(origin string, ttl, serial uint32) *wire.SOA {
 // DenialTTL is for a name that the operator may add at any time, in seconds.
 const DenialTTL = 30
 
+// Tasks begins the name that has all members of a service, as in Docker Swarm.
+const Tasks = "tasks."
+
 // NoSuchName is the denial of a name that lies in no zone.
 func NoSuchName() *wire.Msg {
 	return &wire.Msg{MsgHdr: wire.MsgHdr{Rcode: wire.RcodeNameError}, Ns: []wire.RR{SOA(".", DenialTTL, 1)}}

@@ -15,7 +15,7 @@ import (
 // buildZone derives a zone from a view. It is a pure function.
 func buildZone(v *state.View, opt zoneOptions) *zone {
 	z := &zone{
-		rev: v.Rev, seq: 1, static: 1, opt: opt,
+		view: v, rev: v.Rev, seq: 1, static: 1, opt: opt,
 		origins: append(append(plugin.Zones{}, opt.forward...), opt.reverse...),
 		names:   newNameTable(), wildcards: wildcardsOf(v),
 	}
@@ -62,7 +62,7 @@ func (z *zone) change(old, v *state.View) *zone {
 		return nil
 	}
 	out := &zone{
-		rev: v.Rev, seq: z.seq + 1, static: z.static, opt: z.opt, origins: z.origins, names: z.names,
+		view: v, rev: v.Rev, seq: z.seq + 1, static: z.static, opt: z.opt, origins: z.origins, names: z.names,
 		lans: z.lans, wildcards: z.wildcards,
 	}
 	d := newChangeSet(out)

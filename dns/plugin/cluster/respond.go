@@ -79,6 +79,9 @@ func (c *Cluster) absent(z *zone, g *denial, name string) (*node, plugin.Verdict
 	if n := z.wildcard(name); n != nil {
 		return n, plugin.Answered
 	}
+	if n := z.tasks(g.origin, name); n != nil {
+		return n, plugin.Answered
+	}
 	switch l := z.lanAt(g.origin); {
 	case g.origin == "", l == nil && c.fall.Passes(name):
 		return nil, plugin.Next

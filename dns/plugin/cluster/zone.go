@@ -10,6 +10,7 @@ import (
 
 	"nodenet/dns/plugin"
 	"nodenet/dns/plugin/packed"
+	"nodenet/internal/state"
 )
 
 // zone holds the records of one cluster directive, derived from one
@@ -19,6 +20,7 @@ import (
 // Names are lower-case and fully qualified. Every parent of a name up to its
 // zone exists too (an empty non-terminal, RFC 8020).
 type zone struct {
+	view    *state.View // that it is derived from
 	rev     uint64
 	seq     uint64 // counts the zones of one directive
 	static  uint64 // seq of the zone in which static names changed last
@@ -146,6 +148,9 @@ func (z *zone) find(name string) (origin string, n *node, ok bool) {
 	}
 	if n == nil {
 		n = z.wildcard(name)
+	}
+	if n == nil {
+		n = z.tasks(origin, name)
 	}
 	if origin != "" {
 		return origin, n, true

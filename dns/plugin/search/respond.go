@@ -2,6 +2,7 @@ package search
 
 import (
 	"slices"
+	"strings"
 	"time"
 	"unsafe"
 
@@ -89,7 +90,7 @@ func (p *Search) Complete(w *packed.Writer, expect plugin.Expecter) (n int, furt
 				return 0, true
 			}
 		}
-		return 0, kind == askedBare && len(w.Clients.Others(w.Client)) > 0
+		return 0, (kind == askedBare || strings.HasPrefix(w.Name, plugin.Tasks)) && len(w.Clients.Others(w.Client)) > 0
 	}
 	return 0, false
 }

@@ -189,6 +189,9 @@ func (p *Search) complete(ctx context.Context, q *plugin.Query, next plugin.Hand
 				return w.answer(), nil
 			}
 		}
+		if strings.HasPrefix(q.Name, plugin.Tasks) {
+			path = append(path, w.others(clients)...)
+		}
 		return w.whole(ctx, path, next)
 	}
 	return next(ctx, q)
