@@ -148,6 +148,19 @@ func TestAddRefuses(t *testing.T) {
 	}
 }
 
+// Docker Swarm has 10.0.0.0/24 for its routing mesh, and the next subnets for its overlay networks.
+func TestRangesAvoidSwarm(t *testing.T) {
+	_, ns := open(t)
+	var taken []netip.Prefix
+	for range 70 {
+		p := ns.Free(taken...)
+		if !p.IsValid() || p.Overlaps(prefix("10.0.0.0/10")) {
+			t.Fatalf("network %d gets %s", len(taken)+1, p)
+		}
+		taken = append(taken, p)
+	}
+}
+
 // TestRemove: a network with workloads stays, and one without leaves nothing on the node.
 func TestRemove(t *testing.T) {
 	env, ns := open(t)

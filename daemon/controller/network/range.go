@@ -24,10 +24,12 @@ type pool struct {
 // deputyPools are those of the deputy. The founder uses them last, so the two choose different ranges in a partition.
 var deputyPools = []pool{{netip.MustParsePrefix("10.192.0.0/11"), 16}, {netip.MustParsePrefix("172.30.0.0/15"), 20}}
 
-// pools are those of the founder. The first continues after the range of the default network.
+// pools are those of the founder. The first continues after the range of the default network. Docker Swarm allocates
+// from 10.0.0.0 upwards, and no route of a host shows its subnets.
 var pools = []pool{
 	{netip.MustParsePrefix("10.244.0.0/14"), 16},
 	{netip.MustParsePrefix("10.248.0.0/13"), 16},
+	{netip.MustParsePrefix("10.128.0.0/9"), 16},
 	{netip.MustParsePrefix("10.0.0.0/8"), 16},
 	{netip.MustParsePrefix("172.16.0.0/12"), 20},
 	{netip.MustParsePrefix("192.168.0.0/16"), 24},
