@@ -78,6 +78,11 @@ var dockerOptionFiles = []string{
 
 var dockerOption = regexp.MustCompile(`(?m)^[^#;\n]*["'\s=](--dns|--config-file)[\s=]+["']?([^\s"']*)`)
 
+var (
+	dockerOptionLine = regexp.MustCompile(`(?m)^[^#;\n]+`) // without its comment
+	dnsOption        = regexp.MustCompile(`["'\s=]--dns[\s=]+["']?([^\s"']*)`)
+)
+
 // option is the first one of a file that takes the place of daemon.json's DNS servers.
 type option struct{ file, name, value string }
 
@@ -100,7 +105,12 @@ func DockerDNS(root string) (out []netip.Addr) {
 	b, _ := usertext.JSON.RawFile(s.at(daemonJSON))
 	at, _ := findDNS(string(b)) // dockerd does not start with a broken file
 	for _, o := range s.dockerOptions() {
-		at.servers = append(at.servers, o.value)
+		t, _ := usertext.Settings.ReadFile(s.at(o.file))
+		for _, line := range dockerOptionLine.FindAll(t.Bytes, -1) {
+			for _, m := range dnsOption.FindAllSubmatch(line, -1) {
+				at.servers = append(at.servers, string(m[1]))
+			}
+		}
 	}
 	for _, server := range at.servers {
 		if a, err := netip.ParseAddr(server); err == nil {
