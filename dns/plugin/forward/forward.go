@@ -181,12 +181,12 @@ func (f *Forward) start(n int) int {
 }
 
 // patience is how long an upstream has for its answer until the next one is asked as well. Servers in a fixed order
-// may know different names, so the first one keeps its turn however fast it usually is.
-func (f *Forward) patience(u *upstream) time.Duration {
+// may know different names, so the first one keeps its turn however fast it usually is, if there are others.
+func (f *Forward) patience(u *upstream, others bool) time.Duration {
 	switch {
 	case f.dial.readTimeout > 0:
 		return f.dial.readTimeout
-	case f.policy == policySequential:
+	case f.policy == policySequential && others:
 		return longestWait
 	}
 	return u.overdue()

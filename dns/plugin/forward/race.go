@@ -94,7 +94,7 @@ func (r *race) first(ctx context.Context, t *attempt) time.Duration {
 		r.runs[0].late = true
 		return r.next(ctx)
 	}
-	return r.f.patience(r.list[0])
+	return r.patience(r.list[0])
 }
 
 // next asks the next upstream. After one that is down it asks one more at once.
@@ -102,13 +102,15 @@ func (r *race) next(ctx context.Context) (timeout time.Duration) {
 	for len(r.runs) < len(r.list) {
 		u := r.list[len(r.runs)]
 		r.ask(ctx, false)
-		timeout = max(timeout, r.f.patience(u))
+		timeout = max(timeout, r.patience(u))
 		if !u.down.Load() {
 			break
 		}
 	}
-	return cmp.Or(timeout, r.f.patience(r.list[len(r.list)-1]))
+	return cmp.Or(timeout, r.patience(r.list[len(r.list)-1]))
 }
+
+func (r *race) patience(u *upstream) time.Duration { return r.f.patience(u, len(r.list) > 1) }
 
 func (r *race) ask(ctx context.Context, tcp bool) {
 	i, m := len(r.runs), upstreamQuery(r.q)

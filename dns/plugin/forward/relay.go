@@ -53,7 +53,7 @@ func (f *Forward) Relay(ctx context.Context, q *packed.Question, now time.Time, 
 		f.inflight.Add(-1)
 		return false // the chain refuses it
 	}
-	r := &relayed{f: f, ctx: ctx, q: q, client: c, up: up, start: now, late: now.Add(f.patience(up))}
+	r := &relayed{f: f, ctx: ctx, q: q, client: c, up: up, start: now, late: now.Add(f.patience(up, more))}
 	if r.until = r.late; !more {
 		r.until = now.Add(f.timeout())
 	}

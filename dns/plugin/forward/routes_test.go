@@ -242,3 +242,14 @@ func TestServerOfDockerThatQueriesTheNode(t *testing.T) {
 	h.want(onBridge, "www.example.org A", "192.0.2.1")
 	h.want(onBridge, "db.office.example A", "192.0.2.7")
 }
+
+// The order gives no reason to wait longer for the only server.
+func TestOnlyServerIsLateSoon(t *testing.T) {
+	h := newHost(t)
+	h.run("127.0.3.1", "")
+	f := forwardOf(h.Block)
+	r := race{f: f, list: *f.upstreams.Load()}
+	if got := r.patience(r.list[0]); got >= longestWait {
+		t.Errorf("late after %s", got)
+	}
+}
