@@ -46,14 +46,14 @@ func (f *Forward) Relay(ctx context.Context, q *packed.Question, now time.Time, 
 		return false
 	}
 	up, more := f.pick()
-	if up == nil || f.starting.Load() > 0 {
+	if up == nil || f.starting.Load() > 0 || up.stub && isMulticast(q.Name, q.Type) {
 		return false
 	}
 	if f.inflight.Add(1) > f.concurrent {
 		f.inflight.Add(-1)
 		return false // the chain refuses it
 	}
-	r := &relayed{f: f, ctx: ctx, q: q, client: c, up: up, start: now, late: now.Add(f.patience(up))}
+	r := &relayed{f: f, ctx: ctx, q: q, client: c, up: up, start: now, late: now.Add(f.patience(up, more))}
 	if r.until = r.late; !more {
 		r.until = now.Add(f.timeout())
 	}

@@ -2,6 +2,7 @@ package search
 
 import (
 	"slices"
+	"strings"
 	"time"
 	"unsafe"
 
@@ -23,7 +24,7 @@ const longest = 5 * time.Second
 // them or are newer.
 func (p *Search) keep(q *plugin.Query, m, found *wire.Msg, clients packed.Clients) {
 	// Names from elsewhere, such as a hosts file, may change at any time.
-	if len(q.EDE) > 0 || q.Confined != nil || !packed.IsPlain(q.Name) ||
+	if len(q.EDE) > 0 || q.Confined != nil || q.Route != plugin.RouteDefault || !packed.IsPlain(q.Name) ||
 		found != nil && found.Authoritative && !p.inCluster(m.Answer[0].(*wire.CNAME).Target) {
 		return
 	}
@@ -89,7 +90,7 @@ func (p *Search) Complete(w *packed.Writer, expect plugin.Expecter) (n int, furt
 				return 0, true
 			}
 		}
-		return 0, kind == askedBare && len(w.Clients.Others(w.Client)) > 0
+		return 0, (kind == askedBare || strings.HasPrefix(w.Name, plugin.Tasks)) && len(w.Clients.Others(w.Client)) > 0
 	}
 	return 0, false
 }
