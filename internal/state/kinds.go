@@ -76,6 +76,8 @@ func init() { // the functions of the table use the table
 		KindToken:          {cluster, func() value { return new(JoinToken) }, nil},
 		KindHorizon:        {cluster, func() value { return new(Horizon) }, nil},
 		KindShadow:         {owner, func() value { return new(Shadow) }, shadowChanged},
+		KindReleased:       {owner, func() value { return new(Released) }, nil},
+		KindFixedAddr:      {owner, func() value { return new(FixedAddr) }, nil},
 		KindEncryption:     {cluster, func() value { return new(Encryption) }, encryptionChanged},
 		KindWireGuard:      {owner, func() value { return new(WireGuard) }, encryptionChanged},
 		KindDevice:         {cluster, func() value { return new(Device) }, deviceChanged},
