@@ -130,7 +130,7 @@ func (s *pool) allocate() (Grant, []state.Op, error) {
 	if s.req.Container {
 		keptFor = math.MaxInt64
 	}
-	if a, ok := s.alloc.sticky(s.net.Name, s.req.ID, s.endpointName(), s.now, keptFor); ok {
+	if a, ok := s.alloc.sticky(s.net, s.req.ID, s.endpointName(), s.now, keptFor); ok {
 		if g, ops, err := s.take(a); err == nil {
 			return g, ops, nil
 		}
@@ -145,7 +145,7 @@ func (s *pool) allocate() (Grant, []state.Op, error) {
 		}
 		pinned = err
 	}
-	if a, b, ok := s.roundRobin(); ok {
+	if a, b, ok := s.nextFree(); ok {
 		return s.grant(a, b), nil, nil
 	}
 	if pinned != nil {
@@ -196,52 +196,6 @@ func (s *pool) take(a netip.Addr) (Grant, []state.Op, error) {
 		return Grant{}, nil, fmt.Errorf("%s: %w", why, ErrInUse)
 	}
 	return s.grant(a, b), []state.Op{s.openOp(b)}, nil
-}
-
-// roundRobin returns the first free address after the last one given. A container gets the lowest one
-// that nobody has had, while there is one.
-func (s *pool) roundRobin() (netip.Addr, netip.Prefix, bool) {
-	if len(s.blocks) == 0 {
-		return netip.Addr{}, netip.Prefix{}, false
-	}
-	cursor := s.alloc.cursor[cursorKey{s.net.Name, s.net.Prefix}]
-	if !cursor.IsValid() && s.t != nil {
-		cursor = s.t.newestAddr
-	}
-	set := make([]addrRange, len(s.blocks))
-	for i, b := range s.blocks {
-		set[i] = rangeOf(b)
-	}
-	start := set[0].from
-	if next := cursor.Next(); cursor.IsValid() && next.IsValid() {
-		start = next
-	}
-	b := s.blocks[0]
-	free := func(a netip.Addr) bool {
-		if !b.Contains(a) {
-			b, _ = s.block(a)
-		}
-		return s.why(a, b, false) == ""
-	}
-	if s.req.Container {
-		if a, ok := pick(set, set[0].from, func(a netip.Addr) bool {
-			_, had := s.alloc.rests[restKey{s.net.Name, a}]
-			return !had && !s.remembered(a) && free(a)
-		}); ok {
-			return a, b, true
-		}
-	}
-	a, ok := pick(set, start, func(a netip.Addr) bool { return !s.remembered(a) && free(a) })
-	if !ok {
-		a, ok = pick(set, start, free)
-	}
-	return a, b, ok
-}
-
-// remembered reports whether the address was leased to another machine, which may
-// come back for it.
-func (s *pool) remembered(a netip.Addr) bool {
-	return s.t != nil && s.t.leases[a] != nil && s.t.leases[a].MAC != s.req.MAC
 }
 
 // firstFree returns the first free address of a block.
@@ -362,12 +316,7 @@ func (s *pool) elsewhere(id state.ID) bool {
 	return s.net.Local() && id.Owner != "" && id.Owner != s.self
 }
 
-func (s *pool) endpointName() string {
-	if s.req.Name == "" {
-		return ""
-	}
-	return s.req.Namespace + "/" + s.req.Name
-}
+func (s *pool) endpointName() string { return holderName(s.req.Namespace, s.req.Name) }
 
 // resting reports whether an address was released a moment ago.
 func (s *pool) resting(a netip.Addr) bool {

@@ -3,7 +3,6 @@ package ipam
 import (
 	"maps"
 	"net/netip"
-	"slices"
 	"sync"
 	"time"
 
@@ -16,9 +15,8 @@ import (
 // with NewAllocator, an index of what is in use that follows the store, so
 // that an allocation costs the same with ten endpoints or 100 000.
 //
-// The memory is lost with the process. After a restart nothing rests, and
-// round robin goes on behind the address of the newest endpoint, so that a
-// released address is still among the last to be given again.
+// Releases outlast the process as records; see released.go. After a restart,
+// round robin goes on behind the address of the newest endpoint.
 //
 // The index holds committed state. On top of it each call reads from the
 // snapshot that it is given what this node wrote since (state.Snapshot.Delta
@@ -40,21 +38,11 @@ type Allocator struct {
 	mark  state.Mark
 }
 
-type (
-	// A network may have several ranges.
-	cursorKey struct {
-		network string
-		prefix  netip.Prefix
-	}
-	restKey struct {
-		network string
-		addr    netip.Addr
-	}
-	rest struct {
-		at       time.Time
-		id, name string
-	}
-)
+// cursorKey has a prefix, because a network may have several ranges.
+type cursorKey struct {
+	network string
+	prefix  netip.Prefix
+}
 
 // NewAllocator returns an Allocator with an index over a store. Close it
 // before the store.
@@ -72,106 +60,12 @@ func (a *Allocator) Close() {
 	}
 }
 
-// Release returns the op that deletes an endpoint of this node, and lets its
-// addresses rest from now on. Releasing what is not there is nothing. Should
-// the Write fail, the endpoint keeps its addresses: nothing is lost.
-func (a *Allocator) Release(sn *state.Snapshot, self state.NodeID, endpointID string, now time.Time) []state.Op {
-	ep, ok := state.Lookup[state.Endpoint](sn, endpointKey(self, endpointID))
-	if !ok {
-		return nil
-	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.restEndpoint(ep, now)
-	return []state.Op{state.Del(state.Owner, state.KindEndpoint, endpointID)}
-}
-
-// Rest lets an address rest from now on, for who gave it up (a DHCP client's
-// RELEASE): the same id or "namespace/name" may have it back at once.
-func (a *Allocator) Rest(network string, addr netip.Addr, id, name string, now time.Time) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.putRest(restKey{network, addr}, rest{now, id, name})
-}
-
-func (a *Allocator) restEndpoint(ep *state.Endpoint, now time.Time) {
-	name := ""
-	if ep.Name != "" {
-		name = ep.Namespace + "/" + ep.Name
-	}
-	for _, addr := range ep.Addrs {
-		a.putRest(restKey{ep.Network, addr}, rest{now, ep.ID, name})
-	}
-}
-
-// maxRests bounds the memory of released addresses; see sweep.
-const maxRests = 4096
-
-func (a *Allocator) putRest(k restKey, r rest) {
-	if a.rests == nil {
-		a.rests = map[restKey]rest{}
-	}
-	if len(a.rests) >= maxRests {
-		a.sweep(r.at)
-	}
-	a.rests[k] = r
-}
-
-// sweep forgets the older half of the resting addresses.
-func (a *Allocator) sweep(now time.Time) {
-	ages := make([]time.Duration, 0, len(a.rests))
-	for _, r := range a.rests {
-		ages = append(ages, now.Sub(r.at))
-	}
-	slices.Sort(ages)
-	median := ages[len(ages)/2]
-	for k, r := range a.rests {
-		if now.Sub(r.at) >= median {
-			delete(a.rests, k)
-		}
-	}
-}
-
-// Resting returns how much longer an address rests that was released on this node; zero:
-// it does not.
-func (a *Allocator) Resting(network string, addr netip.Addr, now time.Time) time.Duration {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.feed != nil {
-		a.follow()
-	}
-	if r, ok := a.rests[restKey{network, addr}]; ok {
-		return max(0, DefaultRest-now.Sub(r.at))
-	}
-	return 0
-}
-
-// sticky returns the address that the endpoint of that ID, or else of that
-// name, gave up last, if that was less than d ago.
-func (a *Allocator) sticky(network, id, name string, now time.Time, d time.Duration) (addr netip.Addr, ok bool) {
-	var best rest
-	for k, r := range a.rests {
-		same := id != "" && r.id == id
-		if k.network != network || now.Sub(r.at) >= d || !same && (name == "" || r.name != name) {
-			continue
-		}
-		if was := id != "" && best.id == id; !ok || same && !was || same == was && r.at.After(best.at) {
-			addr, best, ok = k.addr, r, true
-		}
-	}
-	return addr, ok
-}
-
 // dropRemoved releases the memory for networks that self no longer has. Callers hold mu.
-func (a *Allocator) dropRemoved(sn *state.Snapshot, self state.NodeID, now time.Time) {
+func (a *Allocator) dropRemoved(sn *state.Snapshot, self state.NodeID) {
 	removed := func(name string) bool {
 		return !sn.Has(state.ID{Class: state.Owner, Kind: state.KindNetwork, Owner: self, Key: name})
 	}
 	maps.DeleteFunc(a.cursor, func(k cursorKey, _ netip.Addr) bool { return removed(k.network) })
-	maps.DeleteFunc(a.rests, func(_ restKey, r rest) bool { return now.Sub(r.at) > machineOff })
-	if len(a.rests) == 0 {
-		a.rests = nil
-	}
 	if a.index != nil {
 		maps.DeleteFunc(a.index.nets, func(name string, n *netTable) bool { return n.empty() && removed(name) })
 	}
@@ -186,7 +80,7 @@ func (a *Allocator) given(n *spec.Network, addr netip.Addr) {
 }
 
 // follow brings the index up to the newest committed state.
-func (a *Allocator) follow() {
+func (a *Allocator) follow(now time.Time) {
 	changed, all, sn := a.feed.Take()
 	self := a.store.Self()
 	for i := range changed {
@@ -197,6 +91,9 @@ func (a *Allocator) follow() {
 		a.index = newTable(self)
 		a.index.load(sn, "")
 		a.mark = sn.Head(self).Mark
+		for r := range state.Of[state.Released](sn, self) {
+			a.recall(r, now)
+		}
 		return
 	}
 	for i := range changed {
@@ -204,20 +101,12 @@ func (a *Allocator) follow() {
 		if gone := a.index.apply(rec); gone != nil {
 			a.restGone(gone, time.Unix(rec.Time, 0))
 		}
+		if r, ok := rec.Val().(*state.Released); ok && rec.ID.Owner == self {
+			a.recall(r, now) // after the loss of the disk, the peers send it
+		}
 		if m := (state.Mark{Epoch: rec.Version.Epoch, Seq: rec.Version.Seq}); rec.ID.Class == state.Owner &&
 			rec.ID.Owner == self && m.Compare(a.mark) > 0 {
 			a.mark = m
 		}
 	}
-}
-
-// restGone lets the addresses of an endpoint rest that was deleted by
-// somebody other than Release.
-func (a *Allocator) restGone(ep *state.Endpoint, at time.Time) {
-	for _, addr := range ep.Addrs {
-		if r, ok := a.rests[restKey{ep.Network, addr}]; ok && !r.at.Before(at.Add(-2*time.Second)) {
-			return
-		}
-	}
-	a.restEndpoint(ep, at)
 }

@@ -23,10 +23,10 @@ const machineOff = 24 * time.Hour
 func (a *Allocator) CloseBlocks(sn *state.Snapshot, self state.NodeID, now time.Time) (ops []state.Op) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if now.Sub(a.born) < DefaultRest { // what rested before a restart is not known
+	if now.Sub(a.born) < DefaultRest { // earlier versions stored no releases, and the clock may have jumped
 		return nil
 	}
-	a.dropRemoved(sn, self, now)
+	a.dropRemoved(sn, self)
 	for _, b := range a.unused(sn, self, now, machineOff) {
 		ops = append(ops, closeOp(b))
 	}
@@ -43,7 +43,7 @@ func (a *Allocator) unused(sn *state.Snapshot, self state.NodeID, now time.Time,
 	list []*state.Block,
 ) {
 	if a.feed != nil {
-		a.follow()
+		a.follow(now)
 	}
 	blocks := slices.Collect(state.Of[state.Block](sn, self))
 	used := make(map[*state.Block]uint64, len(blocks))

@@ -40,7 +40,7 @@ func (a *Allocator) pool(sn *state.Snapshot, self state.NodeID, r Request) (*poo
 	}
 	var t *table
 	if a.feed != nil && self == a.store.Self() {
-		a.follow()
+		a.follow(s.now)
 		t, s.lookup = a.index, true
 	} else {
 		t = newTable(self)

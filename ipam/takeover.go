@@ -60,6 +60,12 @@ func Claim(sn *state.Snapshot, self state.NodeID, ringID string, node state.Node
 	return []state.Op{op}
 }
 
+// Claimed reports whether a takeover of a node's space has begun, and was neither confirmed nor voided.
+func Claimed(sn *state.Snapshot, ringID string, node state.NodeID) bool {
+	k := roundsOf(sn, node, ringID)
+	return k.against > 0 && k.against >= k.ranges
+}
+
 // rounds are the highest generations that are known.
 type rounds struct {
 	mine    uint64       // of self's claims

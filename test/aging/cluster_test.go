@@ -225,6 +225,7 @@ func (c *cluster) pass(d time.Duration) {
 		_, err := n.Store.Collect(time.Now().Add(-day))
 		c.check(errors.Join(err, n.members.Collect(c.t.Context())))
 		n.write(func(sn *state.Snapshot) ([]state.Op, error) { return n.alloc.CloseBlocks(sn, n.Self, time.Now()), nil })
+		n.write(func(sn *state.Snapshot) ([]state.Op, error) { return n.alloc.Expire(sn, n.Self, time.Now()), nil })
 	}
 	c.settle()
 }

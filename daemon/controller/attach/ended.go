@@ -13,7 +13,6 @@ import (
 	"nodenet/api"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/state"
-	"nodenet/ipam"
 	"nodenet/spec"
 )
 
@@ -290,8 +289,7 @@ func (c *Attachments) releaseLeases(sn *state.Snapshot, ids []string) (ops []sta
 	for at := range macs {
 		for _, l := range sn.LeasesOf(at[0], at[1]) {
 			if l.Server == c.Self {
-				c.Alloc.Rest(l.Network, l.Addr, ipam.LeaseClient(l.MAC), "", c.Now())
-				ops = append(ops, l.End(c.Now().Unix()))
+				ops = append(ops, l.End(c.Now().Unix()), c.Alloc.ReleaseLease(l, c.Now()))
 			}
 		}
 	}

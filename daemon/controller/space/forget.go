@@ -64,6 +64,15 @@ func (sp *Space) agree(_ context.Context, from state.NodeID, q forgetAsk) (a for
 	return a, nil
 }
 
+// hasPromised reports whether this node agreed less than promiseTime ago that another may be forgotten. A voter has
+// the claim on disk, so after a restart the promise begins again for each takeover that is still open.
+func (sp *Space) hasPromised(id state.NodeID) bool {
+	if at, ok := sp.promised.Load(id); ok && time.Since(at.(time.Time)) < promiseTime {
+		return true
+	}
+	return time.Since(sp.started) < promiseTime && ipam.Claimed(sp.Store.Snapshot(), sp.RingID(), id)
+}
+
 // victim finds the node with a name or the start of an ID. If several have the name, it
 // is the one that is not alive: a replaced disk makes a new node of the same name.
 func (sp *Space) victim(sn *state.Snapshot, text string) (state.NodeID, string, error) {

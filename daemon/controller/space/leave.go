@@ -54,7 +54,7 @@ func (sp *Space) Leave(ctx context.Context) (err error) {
 			}
 		}
 		ops := slices.Concat(deletions[state.Block](sn, sp.Self), deletions[spec.Service](sn, sp.Self),
-			deletions[spec.Network](sn, sp.Self))
+			deletions[spec.Network](sn, sp.Self), deletions[state.Released](sn, sp.Self))
 		self, ok := state.Lookup[state.Node](sn, state.SelfID(sp.Self))
 		if !ok {
 			return nil, fmt.Errorf("leave: own node record is missing")

@@ -39,6 +39,7 @@ type Options struct {
 // Space is a node's part in the address space. It is safe for concurrent use.
 type Space struct {
 	Options
+	started    time.Time
 	leaving    atomic.Bool // the address space is being handed over: nothing is allocated
 	restored   atomic.Bool // the tables are those of an earlier day
 	promised   sync.Map    // NodeID → when this node agreed that it may be forgotten
@@ -48,7 +49,7 @@ type Space struct {
 
 // New returns a node's part in the address space.
 func New(o Options) *Space {
-	sp := &Space{Options: o}
+	sp := &Space{Options: o, started: time.Now()}
 	sp.restored.Store(o.Restored)
 	return sp
 }
@@ -66,7 +67,7 @@ type asker struct{ *Space }
 // Ask implements ipam.Asker.
 func (a asker) Ask(ctx context.Context, to state.NodeID, q ipam.Ask) ([]state.Record, error) {
 	recs, err := controller.Ask[[]state.Record](ctx, a.Peers, to, methodAsk, ipam.AskTimeout(a.Store.Snapshot()), q)
-	if at, ok := a.promised.Load(to); err == nil && ok && time.Since(at.(time.Time)) < promiseTime {
+	if err == nil && a.hasPromised(to) {
 		return nil, errors.New("it is being forgotten")
 	}
 	return recs, err
@@ -213,6 +214,9 @@ func (sp *Space) Run(ctx context.Context) error {
 				if err := sp.closeBlocks(ctx); err != nil {
 					return err
 				}
+				if err := sp.expireReleases(ctx); err != nil {
+					return err
+				}
 				sp.confirmLate(ctx)
 				sp.shareLANs(ctx)
 				share = reconcile.Next(shareEvery)
@@ -274,6 +278,15 @@ func (sp *Space) closeBlocks(ctx context.Context) error {
 	}
 	for _, op := range ops {
 		sp.Log.Info("closed an unused block", "block", op.Key)
+	}
+	return nil
+}
+
+// expireReleases deletes the records of addresses that were released long ago.
+func (sp *Space) expireReleases(ctx context.Context) error {
+	err := sp.Ensure(ctx, func(sn *state.Snapshot) []state.Op { return sp.Alloc.Expire(sn, sp.Self, sp.Now()) })
+	if err != nil {
+		return fmt.Errorf("delete old records of released addresses: %w", err)
 	}
 	return nil
 }
