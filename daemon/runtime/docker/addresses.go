@@ -23,6 +23,8 @@ import (
 //
 // A guess is never an address that was asked for with --ip, nor one that leads to a service (state.Shadow): after a
 // wrong guess, the clients of that service would reach another program.
+//
+// What happened before this process started comes from records: state.Released and state.FixedAddr.
 
 const (
 	stopTogether = 15 * time.Second // containers of one command end within it: Docker waits 10 s for each
@@ -61,8 +63,48 @@ func (as *addresses) given(a netip.Addr, name string, fixed bool) {
 	as.change(a, func(h *holder) { h.name, h.fixed, h.left = cmp.Or(word.AsLabel(name), h.name), fixed, time.Time{} })
 }
 
-// fix notes an address that a container was made with.
-func (as *addresses) fix(a netip.Addr) { as.change(a, func(h *holder) { h.fixed = true }) }
+// recall adds the fixed addresses, and the containers whose end this process has not seen.
+func (as *addresses) recall(sn *state.Snapshot, now time.Time) {
+	for f := range state.Of[state.FixedAddr](sn, sn.Self()) {
+		as.change(f.Addr, func(h *holder) { h.fixed = true })
+	}
+	for r := range state.Of[state.Released](sn, sn.Self()) {
+		if r.Kind != state.EndpointDocker || as.hasEnded(r.Addr) ||
+			len(state.FindOwn[state.Endpoint](sn, state.ByAddr(r.Addr))) > 0 {
+			continue
+		}
+		as.change(r.Addr, func(h *holder) {
+			h.network = r.Network
+			h.name = cmp.Or(h.name, word.AsLabel(r.Name))
+			if h.left.IsZero() {
+				h.left = r.Time(now)
+			}
+		})
+	}
+}
+
+// hasEnded reports whether the end of a container with an address is known.
+func (as *addresses) hasEnded(a netip.Addr) bool {
+	as.mu.Lock()
+	defer as.mu.Unlock()
+	return as.known[a].network != ""
+}
+
+// fixedOps returns the ops that make the records of fixed addresses equal to a set.
+func fixedOps(sn *state.Snapshot, fixed map[netip.Addr]bool) (ops []state.Op) {
+	missing := maps.Clone(fixed)
+	for f := range state.Of[state.FixedAddr](sn, sn.Self()) {
+		delete(missing, f.Addr)
+		if !fixed[f.Addr] {
+			ops = append(ops, state.Del(state.Owner, state.KindFixedAddr, f.Key()))
+		}
+	}
+	for a := range missing {
+		f := state.FixedAddr{Addr: a}
+		ops = append(ops, state.Put(state.Owner, state.KindFixedAddr, f.Key(), f))
+	}
+	return ops
+}
 
 // released notes that Docker has given an address back.
 func (as *addresses) released(a netip.Addr, now time.Time) {
@@ -145,7 +187,12 @@ func (as *addresses) take(name string, blocks []netip.Prefix, shadows map[netip.
 		}
 		return 1
 	}
-	best := slices.MinFunc(free, func(a, b netip.Addr) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), a.Compare(b)) })
+	best := slices.MinFunc(free, func(a, b netip.Addr) int {
+		if rank(a) == 0 && rank(b) == 0 { // records also name the earlier addresses of a container
+			return cmp.Or(as.known[b].left.Compare(as.known[a].left), a.Compare(b))
+		}
+		return cmp.Or(cmp.Compare(rank(a), rank(b)), a.Compare(b))
+	})
 	h := as.known[best]
 	h.left = time.Time{}
 	as.known[best] = h

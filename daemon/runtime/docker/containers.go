@@ -99,6 +99,12 @@ func (cs *containers) isAttached(c *container) bool {
 		func(e *state.Endpoint) bool { return e.Kind == cs.kind && !isReservation(e) })
 }
 
+// wasStopping reports whether the records of a container say that it has got its stop signal.
+func (cs *containers) wasStopping(c *container) bool {
+	return slices.ContainsFunc(state.FindOwn[state.Endpoint](cs.Store.Snapshot(), state.ByWorkload(cs.attachment(c))),
+		func(e *state.Endpoint) bool { return e.Container != nil && e.Container.Stopping })
+}
+
 // run reads all containers at an interval, after each error, and when labels are overdue.
 func (cs *containers) run(ctx context.Context) error {
 	overdue := time.AfterFunc(pendingFor, func() {
@@ -227,6 +233,12 @@ func (cs *containers) read(ctx context.Context, id string) (attachment string, _
 	cs.mu.Lock()
 	if t.last != nil && t.last.State.Pid != c.State.Pid {
 		clear(t.signals) // they were for its last run
+	}
+	if t.last == nil && c.State.Status != "stopping" && cs.wasStopping(&c) {
+		// The signal came before this process started. Its time is unknown, so the stop time begins again.
+		t.signals[c.stopSignal()] = time.Now()
+		t.stopped = cs.Now() // its end is no crash
+		time.AfterFunc(c.stopTime(), func() { reconcile.Wake(cs.wake) })
 	}
 	t.last, t.unattached = &c, len(ownLabels(c.Config.Labels)) > 0 && !cs.isAttached(&c)
 	cs.mu.Unlock()

@@ -60,8 +60,10 @@ func isNoise(label string) bool {
 
 // stopsAt reports whether a signal is meant to end the container.
 func (c *container) stopsAt(signal unix.Signal) bool {
-	return signal == unix.SIGKILL || signal == parseSignal(cmp.Or(c.Config.StopSignal, "TERM"))
+	return signal == unix.SIGKILL || signal == c.stopSignal()
 }
+
+func (c *container) stopSignal() unix.Signal { return parseSignal(cmp.Or(c.Config.StopSignal, "TERM")) }
 
 // stopTime is how long after its stop signal a container is taken to run on. `docker stop` has killed it by then.
 func (c *container) stopTime() time.Duration {

@@ -30,6 +30,9 @@ func (d *Docker) follow(ctx context.Context) error {
 			d.started()
 		}
 		d.containers.event(ctx, e)
+		if e.Action == "destroy" { // it may have stopped before this process started
+			d.addresses.recall(d.Store.Snapshot(), d.Now())
+		}
 		d.addresses.event(e, d.Now())
 		if e.Type == "network" && e.Actor.Attributes["type"] == Driver {
 			d.networks.Wake()

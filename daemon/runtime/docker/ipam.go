@@ -197,6 +197,7 @@ func (d *Docker) reserveAny(ctx context.Context, i spec.Interface, container str
 	if container == "" {
 		container = d.onlyStopped(ctx, i.Network)
 	}
+	d.addresses.recall(sn, d.Now())
 	for {
 		former := d.addresses.take(container, blocks, shadows, d.Now())
 		got, err := d.reserve(ctx, i, former)

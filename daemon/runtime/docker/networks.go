@@ -251,15 +251,15 @@ func (p *pass) readContainers(ctx context.Context) (err error) {
 	if p.all, err = p.client.allContainers(ctx); err != nil {
 		return err
 	}
-	used := map[string]bool{}
+	used, fixed := map[string]bool{}, map[netip.Addr]bool{}
 	for _, c := range p.all {
 		for name, n := range c.NetworkSettings.Networks {
 			if p.have[name].Driver != Driver {
 				continue
 			}
 			used[name] = true
-			if a, err := netip.ParseAddr(n.IPAMConfig.IPv4Address); err == nil {
-				p.addresses.fix(a)
+			if a, err := netip.ParseAddr(n.IPAMConfig.IPv4Address); err == nil && a.Is4() {
+				fixed[a] = true
 			}
 		}
 	}
@@ -267,7 +267,7 @@ func (p *pass) readContainers(ctx context.Context) (err error) {
 		for name := range used {
 			ops = append(ops, p.noted(sn, state.EndpointDocker, name, func(n *state.RuntimeNetwork) { n.Used = true })...)
 		}
-		return ops
+		return append(ops, fixedOps(sn, fixed)...)
 	})
 }
 

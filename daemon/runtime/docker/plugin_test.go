@@ -34,6 +34,7 @@ type node struct {
 	driver *client // speaks to the driver as dockerd does
 	links  *links
 	ports  *publish.Ports
+	end    func() // stops the daemon
 }
 
 // links is a host on which every link can be made.
@@ -80,6 +81,18 @@ func newNode(t *testing.T, changes ...func(*node)) *node {
 	env.Config.Networks = append(env.Config.Networks, spec.Network{Name: "cut", Prefix: prefix("10.246.0.0/16"),
 		Overlay: spec.OverlayVXLAN, Block: 24, TunnelID: 2, Port: 4789, Internal: true})
 	env.Declare(env.Config)
+	return runNode(t, env, changes...)
+}
+
+// restart ends the daemon, and starts one that has only the records.
+func (n *node) restart(changes ...func(*node)) *node {
+	n.t.Helper()
+	n.end()
+	return runNode(n.t, n.env, changes...)
+}
+
+func runNode(t *testing.T, env *fake.Env, changes ...func(*node)) *node {
+	t.Helper()
 	alloc := ipam.NewAllocator(env.Store)
 	t.Cleanup(alloc.Close)
 	n := &node{t: t, env: env, links: &links{}, driver: newClient(pluginSocket(env.Config.Node.Socket))}
@@ -102,7 +115,8 @@ func newNode(t *testing.T, changes ...func(*node)) *node {
 			t.Error(err)
 		}
 	}()
-	t.Cleanup(func() { stop(); <-done })
+	n.end = func() { stop(); <-done }
+	t.Cleanup(n.end)
 	return n
 }
 
