@@ -162,6 +162,21 @@ func TestAddressOfARemovedServiceComesBack(t *testing.T) {
 	}
 }
 
+// The time since a service went is not stored. After a restart, its VIP is kept for the whole time again.
+func TestRestartKeepsAVIPLonger(t *testing.T) {
+	env := fake.New(t)
+	env.Put(state.Put(state.Cluster, state.KindVIP, "default/db", state.VIP{Addr: netip.MustParseAddr("10.96.0.11")}))
+	sn, start := env.Store.Snapshot(), time.Now()
+	New(Options{Env: env.Env}).orphanOps(sn, start, true)
+	restarted, at := New(Options{Env: env.Env}), start.Add(time.Hour)
+	if ops := restarted.orphanOps(sn, at, true); len(ops) != 0 {
+		t.Errorf("right after the restart: %+v", ops)
+	}
+	if ops := restarted.orphanOps(sn, at.Add(3*serviceRest), true); len(ops) != 1 {
+		t.Errorf("later: %+v, want the VIP deleted", ops)
+	}
+}
+
 func TestAnnouncementsOf(t *testing.T) {
 	a, b := netip.MustParseAddr("192.0.2.200"), netip.MustParseAddr("192.0.2.201")
 	all := map[netip.Addr]api.Announcement{a: {Addr: a, Node: "node1"}, b: {Addr: b, Node: "node2"}}
