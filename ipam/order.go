@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"net/netip"
 	"time"
-
-	"nodenet/internal/state"
 )
 
 // nextFree returns a free address of the open blocks, with its block. It prefers those that no client can know:
@@ -30,8 +28,7 @@ func (s *pool) nextFree() (netip.Addr, netip.Prefix, bool) {
 		}
 		return s.why(a, b, false) == ""
 	}
-	shadows := s.shadows()
-	unclaimed := func(a netip.Addr) bool { return !shadows[a] && !s.remembered(a) && free(a) }
+	unclaimed := func(a netip.Addr) bool { return !s.shadowed(a) && !s.remembered(a) && free(a) }
 	unused := func(a netip.Addr) bool {
 		_, had := s.alloc.rests[restKey{s.net.Name, a}]
 		return !had && unclaimed(a)
@@ -81,16 +78,5 @@ func (s *pool) remembered(a netip.Addr) bool {
 	return s.t != nil && s.t.leases[a] != nil && s.t.leases[a].MAC != s.req.MAC
 }
 
-// shadows returns the addresses that clients on this node may know by a service's name; nil: none.
-func (s *pool) shadows() (addrs map[netip.Addr]bool) {
-	for _, shadow := range state.ClaimsOf[state.Shadow](s.sn, s.self) {
-		if shadow.Network != s.net.Name {
-			continue
-		}
-		if addrs == nil {
-			addrs = map[netip.Addr]bool{}
-		}
-		addrs[shadow.Addr] = true
-	}
-	return addrs
-}
+// shadowed reports whether clients on this node may know the address by a service's name.
+func (s *pool) shadowed(a netip.Addr) bool { return s.t != nil && s.t.shadowed[a] > 0 }

@@ -110,6 +110,27 @@ func TestOrderOfReuseOutlastsARestart(t *testing.T) {
 	}
 }
 
+// A shadow keeps its address after the release has expired, until the last service has let go of it.
+func TestShadowedAddressComesLast(t *testing.T) {
+	_, n := one(t, NetworkSpec(pods))
+	container := func(id, want string) {
+		t.Helper()
+		r := req(pods, id)
+		r.Container = true
+		n.gets(t, r, noon, want)
+	}
+	container("client", "10.244.0.2")
+	keys := []string{"default/api/10.244.0.3", "default/app/10.244.0.3"}
+	for _, key := range keys {
+		put(t, n.store, state.Put(state.Owner, state.KindShadow, key, state.Shadow{Network: "pods", Addr: ip("10.244.0.3")}))
+	}
+	container("first", "10.244.0.4")
+	put(t, n.store, state.Del(state.Owner, state.KindShadow, keys[0]))
+	container("second", "10.244.0.5")
+	put(t, n.store, state.Del(state.Owner, state.KindShadow, keys[1]))
+	container("third", "10.244.0.3")
+}
+
 func TestReleasesComeBackFromPeers(t *testing.T) {
 	c := newCluster(t, 2)
 	t.Cleanup(c.close)

@@ -16,6 +16,8 @@ type table struct {
 	// eps remembers what an endpoint held: a tombstone does not say.
 	eps  map[state.ID]*state.Endpoint
 	gone state.Gone // what counts no longer
+	// shadows are this node's, by record key. Several services may have one address.
+	shadows map[string]*state.Shadow
 
 	announced announced
 }
@@ -26,12 +28,13 @@ type netTable struct {
 	leases       map[netip.Addr]*state.LeaseValue
 	reservations map[netip.Addr]map[state.ID]*spec.Reservation
 	blocks       map[string]*state.Block // opened by this node, by record key
+	shadowed     map[netip.Addr]int      // by how many of table.shadows
 	newest       int64                   // when the newest of own was created, in Unix seconds
 	newestAddr   netip.Addr              // its address, the highest where several are as new
 }
 
 func (n *netTable) empty() bool {
-	return len(n.own)+len(n.others)+len(n.leases)+len(n.reservations)+len(n.blocks) == 0
+	return len(n.own)+len(n.others)+len(n.leases)+len(n.reservations)+len(n.blocks)+len(n.shadowed) == 0
 }
 
 // holder is the endpoint with an address. Two may have one after a forced takeover, so
@@ -42,7 +45,8 @@ type holder struct {
 }
 
 func newTable(self state.NodeID) *table {
-	return &table{self: self, nets: map[string]*netTable{}, eps: map[state.ID]*state.Endpoint{}}
+	return &table{self: self, nets: map[string]*netTable{}, eps: map[state.ID]*state.Endpoint{},
+		shadows: map[string]*state.Shadow{}}
 }
 
 // load fills an empty table with one network, or with all when only is "".
@@ -72,6 +76,9 @@ func (t *table) load(sn *state.Snapshot, only string) {
 			t.net(b.Network).blocks[rec.ID.Key] = b
 		}
 	}
+	for rec := range state.ClaimsOf[state.Shadow](sn, t.self) {
+		t.applyShadow(&rec)
+	}
 }
 
 func (t *table) net(name string) *netTable {
@@ -80,7 +87,7 @@ func (t *table) net(name string) *netTable {
 		n = &netTable{
 			own: map[netip.Addr]holder{}, others: map[netip.Addr]holder{},
 			leases: map[netip.Addr]*state.LeaseValue{}, blocks: map[string]*state.Block{},
-			reservations: map[netip.Addr]map[state.ID]*spec.Reservation{},
+			reservations: map[netip.Addr]map[state.ID]*spec.Reservation{}, shadowed: map[netip.Addr]int{},
 		}
 		t.nets[name] = n
 	}
@@ -119,6 +126,10 @@ func (t *table) apply(rec *state.Record) (gone *state.Endpoint) {
 		}
 	case state.KindService, state.KindNode:
 		t.announced.apply(rec, t.gone)
+	case state.KindShadow:
+		if rec.ID.Owner == t.self {
+			t.applyShadow(rec)
+		}
 	case state.KindBlock:
 		if rec.ID.Owner != t.self {
 			return nil
@@ -130,6 +141,21 @@ func (t *table) apply(rec *state.Record) (gone *state.Endpoint) {
 		}
 	}
 	return nil
+}
+
+func (t *table) applyShadow(rec *state.Record) {
+	if old := t.shadows[rec.ID.Key]; old != nil {
+		delete(t.shadows, rec.ID.Key)
+		shadowed := t.net(old.Network).shadowed
+		shadowed[old.Addr]--
+		if shadowed[old.Addr] == 0 {
+			delete(shadowed, old.Addr)
+		}
+	}
+	if s, ok := state.Claim[state.Shadow](rec); ok {
+		t.shadows[rec.ID.Key] = s
+		t.net(s.Network).shadowed[s.Addr]++
+	}
 }
 
 // splitAddrKey takes a key "<network>/<addr>" apart.
