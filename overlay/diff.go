@@ -412,10 +412,22 @@ func (d *differ) remove() {
 	}
 	for _, name := range slices.Sorted(maps.Keys(d.obs.Links)) {
 		l := d.obs.Links[name]
-		if l.Ours && !planned[name] && !d.gone[name] && l.Role() != link.Port {
+		switch {
+		case !l.Ours || planned[name] || d.gone[name] || l.Role() == link.Port:
+		case d.awaitsBlock(l):
+			drop(name, l.Addrs, nil)
+		default:
 			d.minus("link", "ip link del "+name, func(k Kernel) error { return k.DelLink(name) })
 		}
 	}
+}
+
+// awaitsBlock reports whether a link is the bridge of a network in which this node has no block, and has ports of other
+// programs. A node that starts without its state opens a block a moment later, and could not plug them in again.
+func (d *differ) awaitsBlock(l link.Link) bool {
+	isGuest := func(g Guest) bool { return g.Network == l.Network }
+	return slices.ContainsFunc(d.p.Networks, func(n Network) bool { return n.Bridge == l.Name && !n.Foreign }) &&
+		(d.obs.Unguarded[l.Name] || slices.ContainsFunc(d.obs.Guests, isGuest))
 }
 
 func setOf[T comparable](list []T) map[T]bool {
