@@ -7,6 +7,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash"
+	"hash/crc32"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -24,7 +27,11 @@ const failureSuffix = "-failed"
 type header struct {
 	version
 	Source string `json:"source"` // the hash of where the text is from
+	// Sum is the CRC-32 of the text, in eight digits. Earlier releases wrote none.
+	Sum string `json:"sum,omitempty"`
 }
+
+func sumText(sum hash.Hash32) string { return fmt.Sprintf("%08x", sum.Sum32()) }
 
 // version has the validators of a conditional request (RFC 9110 section 8.8).
 type version struct {
@@ -95,11 +102,16 @@ func (s *subscription) restore() error {
 	if err = cmp.Or(err, json.Unmarshal(head, &h)); err != nil {
 		return err
 	}
-	t, err := namelist.Read(in)
+	sum := crc32.NewIEEE()
+	t, err := namelist.Read(io.TeeReader(in, sum))
 	if err != nil {
 		return err
 	}
-	if s.own = h.Source == s.sourceHash(); s.own {
+	if h.Sum != "" && h.Sum != sumText(sum) {
+		return errors.New("it does not match its checksum")
+	}
+	// Without a version, a copy that cannot be verified is replaced at its next check.
+	if s.own = h.Source == s.sourceHash(); s.own && h.Sum != "" {
 		s.version = h.version
 	}
 	if text, err := os.ReadFile(s.path + failureSuffix); err == nil {
@@ -111,25 +123,39 @@ func (s *subscription) restore() error {
 
 // draft is the next saved copy. It keeps its error until commit, so that a list can be used on a full disk.
 type draft struct {
-	path string
-	file *os.File // nil: nothing is saved
-	err  error
+	path   string
+	file   *os.File // nil: nothing is saved
+	err    error
+	header header
+	sum    hash.Hash32
 }
 
 func newDraft(path string, h header) *draft {
-	d := &draft{path: path}
+	d := &draft{path: path, header: h, sum: crc32.NewIEEE()}
 	if path != "" {
 		dir, name := filepath.Split(path)
 		if d.err = os.MkdirAll(dir, 0o700); d.err == nil {
 			d.file, d.err = os.CreateTemp(dir, name+".*")
 		}
-		_ = json.NewEncoder(d).Encode(h) // Write does not fail
+		if d.err == nil {
+			d.err = d.writeHeader()
+		}
 	}
 	return d
 }
 
+// writeHeader writes the first line, whose length does not depend on the sum.
+func (d *draft) writeHeader() error {
+	d.header.Sum = sumText(d.sum)
+	if _, err := d.file.Seek(0, io.SeekStart); err != nil {
+		return err
+	}
+	return json.NewEncoder(d.file).Encode(d.header)
+}
+
 func (d *draft) Write(b []byte) (int, error) {
 	if d.file != nil && d.err == nil {
+		d.sum.Write(b)
 		_, d.err = d.file.Write(b)
 	}
 	return len(b), nil
@@ -139,7 +165,7 @@ func (d *draft) commit() error {
 	if d.file == nil || d.err != nil {
 		return d.err
 	}
-	if err := d.file.Sync(); err != nil {
+	if err := cmp.Or(d.writeHeader(), d.file.Sync()); err != nil {
 		return err
 	}
 	return cmp.Or(os.Rename(d.file.Name(), d.path), atomicfile.SyncDir(filepath.Dir(d.path)))

@@ -163,7 +163,7 @@ func (s *subscription) update(have version) error {
 		return err
 	}
 	defer func() { _ = in.close() }()
-	saved := newDraft(s.path, header{in.version, s.sourceHash()})
+	saved := newDraft(s.path, header{version: in.version, Source: s.sourceHash()})
 	defer saved.discard()
 	t, err := namelist.Read(io.TeeReader(in, saved))
 	if err == nil {
