@@ -3,8 +3,10 @@ package file
 import (
 	"bytes"
 	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io/fs"
 	"net/url"
 	"os"
@@ -18,7 +20,8 @@ import (
 )
 
 // savedDir, in the state directory, has a file for each secondary zone: a line with version.source, then the records of
-// a transfer in wire format. The modification time is version.confirmed.
+// a transfer in wire format, then a CRC-32, which earlier releases neither write nor read.
+// The modification time is version.confirmed.
 const savedDir = "zones"
 
 // savedName names the file of a zone. Server blocks may serve different versions of it, by port, address or view.
@@ -48,6 +51,7 @@ func (r *replica) save() error {
 		}
 		data = append(data, buf[:n]...)
 	}
+	data = binary.BigEndian.AppendUint32(data, crc32.ChecksumIEEE(data))
 	if err := os.MkdirAll(filepath.Dir(r.path()), 0o700); err != nil {
 		return err
 	}
@@ -69,16 +73,23 @@ func (r *replica) restore() error {
 	} else if err != nil {
 		return err
 	}
-	data, err := os.ReadFile(r.path())
-	source, data, _ := bytes.Cut(data, []byte("\n"))
+	whole, err := os.ReadFile(r.path())
+	source, data, _ := bytes.Cut(whole, []byte("\n"))
 	in := newIncoming(r.origin, maxRecords)
-	for off := 0; err == nil && !in.ended; {
+	off := 0
+	for err == nil && !in.ended {
 		if off == len(data) {
 			return fmt.Errorf("%s is cut off", r.path())
 		}
 		var rr wire.RR
 		if rr, off, err = wire.UnpackRR(data, off); err == nil {
 			err = in.add(rr)
+		}
+	}
+	if err == nil && off < len(data) {
+		sum := data[off:]
+		if len(sum) != crc32.Size || binary.BigEndian.Uint32(sum) != crc32.ChecksumIEEE(whole[:len(whole)-crc32.Size]) {
+			return fmt.Errorf("%s does not match its checksum", r.path())
 		}
 	}
 	if err == nil {

@@ -186,8 +186,15 @@ func TestSavedZone(t *testing.T) {
 	must(err)
 	for n := range data {
 		must(os.WriteFile(r.path(), data[:n], 0o600))
+		ofEarlierRelease := n == len(data)-4 // which wrote no checksum
+		if err := newReplica(t, dir, p.addr).restore(); (err == nil) != ofEarlierRelease {
+			t.Errorf("%d of %d bytes: %v", n, len(data), err)
+		}
+		data[n] ^= 1
+		must(os.WriteFile(r.path(), data, 0o600))
+		data[n] ^= 1
 		if newReplica(t, dir, p.addr).restore() == nil {
-			t.Errorf("%d of %d bytes are taken for the zone", n, len(data))
+			t.Errorf("byte %d is flipped, and the zone is used", n)
 		}
 	}
 }
