@@ -167,7 +167,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	env.Log, env.Part = n.Log.With("part", "nomad"), n.parts.of("nomad")
 	n.nomad = nomad.New(nomad.Options{Env: env, Attachments: n.attachments, Getenv: os.Getenv, IsRoots: sockets.IsRoots})
 	n.names = names.New(names.Options{Env: n.Env, DNS: n.dns, Advertise: advertise})
-	n.openRecovery(restored)
+	n.openRecovery(restored || n.rebuilt)
 	n.lans = lans.New(n.Env, n.host.place)
 	n.networks.InterfacesIn = n.lans.InterfacesIn
 	env.Log, env.Part = n.Log.With("part", "moves"), n.parts.of("moves")

@@ -104,6 +104,7 @@ func (n *Node) list() []part {
 		{name: "names", status: ofView(names.Status)},
 		{name: "versions", run: n.versions.Run, status: ofView(n.versions.Status)},
 		{name: "state", status: ifAny(n.storeStatus)},
+		{name: "state files", run: n.files.Run, status: ifAny(n.damageStatus)},
 		{name: "sync", run: n.sync.run},
 		{name: "nodefile", status: ifAny(n.declarer.Status)},
 		{name: "objects", status: ifAny(n.applier.Status)},

@@ -19,7 +19,6 @@ import (
 	"log/slog"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -68,21 +67,25 @@ type Node struct {
 	components
 	controllers
 
-	opts     Options
-	identity *identity.Identity
-	boot     string // of the machine, see attach.ThisBoot
-	bootID   string // of this run of the daemon
-	started  time.Time
-	dir      string
-	lock     *os.File
-	cluster  *identity.Cluster
-	db       *disk.DB
-	alloc    *ipam.Allocator
-	clock    controller.Clock
-	host     ownAddrs
-	sync     syncer
-	leave    chan struct{} // closed when the node has left the cluster
-	ends     atomic.Bool   // the daemon waits for the last web requests
+	opts      Options
+	identity  *identity.Identity
+	boot      string // of the machine, see attach.ThisBoot
+	bootID    string // of this run of the daemon
+	started   time.Time
+	dir       string
+	lock      *os.File
+	cluster   *identity.Cluster
+	db        *disk.DB
+	incidents *statedir.Incidents
+	files     statedir.FileCopier
+	rebuilt   bool // this start fell back on the copy of the tables
+	restored  bool // see statedir.WasRestored
+	alloc     *ipam.Allocator
+	clock     controller.Clock
+	host      ownAddrs
+	sync      syncer
+	leave     chan struct{} // closed when the node has left the cluster
+	ends      atomic.Bool   // the daemon waits for the last web requests
 }
 
 // Run runs the daemon until ctx ends or the node leaves its cluster. The
@@ -130,6 +133,9 @@ func (n *Node) openAll() (err error) {
 	if err := statedir.Left(n.dir); err != nil {
 		return err
 	}
+	if err := errors.Join(statedir.ForgetFormerCluster(n.dir), statedir.RepairFiles(n.dir, n.Log)); err != nil {
+		return err
+	}
 	if n.boot, err = attach.ThisBoot(); err != nil {
 		return err
 	}
@@ -155,18 +161,21 @@ func (n *Node) openAll() (err error) {
 	reg := prometheus.NewRegistry()
 	reg.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	n.openEnv()
-	restored := statedir.WasRestored(n.dir, n.Store, n.cluster, n.Log)
+	n.rebuilt = statedir.Rebuilt(n.dir)
+	n.restored = statedir.WasRestored(n.dir, n.Store, n.cluster, n.Log)
+	n.incidents = statedir.LoadIncidents(n.dir)
+	n.files = statedir.FileCopier{Dir: n.dir, Log: n.Log}
 	if err := n.openComponents(reg); err != nil {
 		return err
 	}
-	if err := n.openControllers(reg, restored); err != nil {
+	if err := n.openControllers(reg, n.restored); err != nil {
 		return err
 	}
 	return n.openGossip(secret, reg)
 }
 
 func (n *Node) openState() (err error) {
-	if n.db, err = disk.Open(filepath.Join(n.dir, "state.db"), n.Log); err != nil {
+	if n.db, err = statedir.OpenTables(n.dir, n.cluster.ID, n.Self, n.Log); err != nil {
 		return err
 	}
 	recs, heads, err := n.db.Load()
@@ -212,7 +221,14 @@ type latePeers struct{ n *Node }
 func (p latePeers) Call(ctx context.Context, to state.NodeID, method string, req []byte) ([]byte, error) {
 	return p.n.gossip.Call(ctx, to, method, req)
 }
-func (p latePeers) Synced() <-chan struct{} { return p.n.gossip.Synced() }
+
+// Synced has no timeout for restored tables, even on the founder.
+func (p latePeers) Synced() <-chan struct{} {
+	if p.n.restored {
+		return p.n.gossip.Current()
+	}
+	return p.n.gossip.Synced()
+}
 
 func (n *Node) shut() {
 	if n.overlay != nil {

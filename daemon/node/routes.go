@@ -68,6 +68,7 @@ func (n *Node) sections() []section {
 			del(api.PathEvicted+"?key=NODE", "Readmit an evicted node", control.Delete(n.space.Readmit)),
 			post(api.PathLeave, "Leave the cluster, and stop the daemon", n.serveLeave()),
 			post(api.PathConfirm, "Confirm a change of uplink interfaces", control.Post(n.confirm)),
+			post(api.PathAcknowledge, "Acknowledge damaged files in the state directory", control.Post(n.acknowledge)),
 		}},
 		{"Apply, export and snapshots", []control.Route{
 			post(api.PathApply, "Apply a set of objects in one transaction",

@@ -204,7 +204,7 @@ func prepare(o Options) (*config.Config, error) {
 	if err := os.MkdirAll(cfg.Node.StateDir, 0o700); err != nil {
 		return nil, fmt.Errorf("create state directory: %w", err)
 	}
-	return cfg, statedir.PutAway(cfg.Node.StateDir)
+	return cfg, errors.Join(statedir.PutAway(cfg.Node.StateDir), statedir.ForgetFormerCluster(cfg.Node.StateDir))
 }
 
 func membership(cfg *config.Config, c *identity.Cluster) *Membership {

@@ -38,8 +38,15 @@ func CheckFormat(dir string) error {
 
 // NoteFormat marks the directory as one of this version's format.
 func NoteFormat(dir string) error {
-	if format := strconv.Itoa(state.Format); readMark(dir, formatFile) != format {
-		return writeMark(dir, formatFile, format)
+	if readMark(dir, formatFile) != formatText {
+		return writeMark(dir, formatFile, formatText)
 	}
 	return nil
 }
+
+// formatText has a leading zero. Releases that keep no copy of the tables read it as the same number, and write it
+// back without the zero when their daemon starts.
+var formatText = "0" + strconv.Itoa(state.Format)
+
+// olderReleaseRan reports whether the last daemon was of such a release. It must be called before NoteFormat.
+func olderReleaseRan(dir string) bool { return readMark(dir, formatFile) == "2" }

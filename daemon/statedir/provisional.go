@@ -10,7 +10,6 @@ import (
 
 	"nodenet/gossip/identity"
 	"nodenet/internal/state"
-	"nodenet/internal/state/disk"
 )
 
 // GiveWay makes room for another cluster on a node whose daemon has created one because
@@ -26,7 +25,7 @@ func GiveWay(dir string, c *identity.Cluster, log *slog.Logger) error {
 	if err != nil {
 		return err
 	}
-	db, err := disk.Open(filepath.Join(dir, "state.db"), log)
+	db, err := OpenTables(dir, c.ID, id.ID, log)
 	if err != nil {
 		return err
 	}

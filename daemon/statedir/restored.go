@@ -16,6 +16,14 @@ import (
 // directory is a copy. Such a node gives out no addresses until a peer has sent the
 // changes since.
 func WasRestored(dir string, store *state.Store, cluster *identity.Cluster, log *slog.Logger) bool {
+	if Rebuilt(dir) {
+		if copied(dir, store, log) { // the founder stays the founder: its copy has all ranges
+			log.Warn("the cluster state is that of its copy: no addresses are allocated before a peer is in sync; "+
+				"if no other node is left, stop the daemon, remove the file restored there and start again", "dir", dir)
+			return true
+		}
+		return exists(dir, restoredFile)
+	}
 	if copied(dir, store, log) {
 		log.Warn("the state directory was restored from a copy: its cluster state may be old; "+
 			"if no other node is left, stop the daemon, remove the file restored there and start again", "dir", dir)
@@ -24,12 +32,18 @@ func WasRestored(dir string, store *state.Store, cluster *identity.Cluster, log 
 		if err := cluster.Save(dir); err != nil {
 			log.Error("cluster not saved", "err", err)
 		}
-	} else if readMark(dir, restoredFile) == "" {
+	} else if !exists(dir, restoredFile) {
 		return false
 	}
 	log.Warn("the state was restored: no addresses are allocated before a peer is in sync")
 	return true
 }
+
+// rebuilt is in placeFile from the moment that the copy replaces the tables until WasRestored has seen them.
+const rebuilt = "rebuilt from the copy"
+
+// Rebuilt reports whether OpenTables has fallen back on the copy. It must be called before WasRestored.
+func Rebuilt(dir string) bool { return readMark(dir, placeFile) == rebuilt }
 
 // UpToDate removes the mark of a restore, once a peer has sent the changes since.
 func UpToDate(dir string) error { return removeMark(dir, restoredFile) }
@@ -49,6 +63,8 @@ func NoteRestore(dir string, epoch uint64, alone bool) error {
 	return writeMark(dir, restoredFile, "by a snapshot")
 }
 
+const born = " born "
+
 // placeOf names a file by its inode and its time of birth.
 func placeOf(path string) (string, error) {
 	var st unix.Statx_t
@@ -57,7 +73,7 @@ func placeOf(path string) (string, error) {
 	}
 	s := fmt.Sprintf("inode %d", st.Ino)
 	if st.Mask&unix.STATX_BTIME != 0 {
-		s += fmt.Sprintf(" born %d.%09d", st.Btime.Sec, st.Btime.Nsec)
+		s += fmt.Sprintf(born+"%d.%09d", st.Btime.Sec, st.Btime.Nsec)
 	}
 	return s, nil
 }
@@ -67,7 +83,7 @@ func placeOf(path string) (string, error) {
 // for the next time. A whole file system or machine that was reset to an earlier state
 // is not recognized: see docs/operations/maintenance.md.
 func copied(dir string, store *state.Store, log *slog.Logger) bool {
-	now, err := placeOf(filepath.Join(dir, "state.db"))
+	now, err := placeOf(filepath.Join(dir, tablesFile))
 	if err != nil {
 		log.Warn("location of the cluster state not known", "err", err)
 		return false

@@ -1,5 +1,5 @@
-// Package statedir manages the files in a node's state directory that are not its
-// tables: the lock, and marks that outlive the daemon.
+// Package statedir manages a node's state directory: the lock, marks that outlive the daemon, and the recovery of
+// damaged files.
 package statedir
 
 import (
@@ -40,6 +40,20 @@ func writeMark(dir, mark, text string) error {
 func readMark(dir, mark string) string {
 	b, _ := os.ReadFile(filepath.Join(dir, mark))
 	return strings.TrimSpace(string(b))
+}
+
+// exists counts a file that cannot be looked at. A mark counts by its presence, since its text may be damaged.
+func exists(dir, file string) bool {
+	_, err := os.Lstat(filepath.Join(dir, file))
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// rename renames a file, if it exists.
+func rename(dir, from, to string) error {
+	if err := os.Rename(filepath.Join(dir, from), filepath.Join(dir, to)); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
 }
 
 func removeMark(dir, mark string) error {
@@ -104,9 +118,12 @@ func UsedBy(dir string, pid int) bool {
 
 // Left returns ErrLeft with the time, if the node of a directory left its cluster.
 func Left(dir string) error {
-	when := readMark(dir, leftFile)
-	if when == "" {
+	if !exists(dir, leftFile) {
 		return nil
+	}
+	when := readMark(dir, leftFile)
+	if _, err := time.Parse(time.RFC3339, when); err != nil {
+		when = "an unknown date"
 	}
 	return fmt.Errorf("%w on %s: run `nodectl join TOKEN` to join one, or `nodectl init` to create a new one",
 		ErrLeft, when)
@@ -118,11 +135,15 @@ func NoteLeaving(dir string) error { return writeMark(dir, leftFile, time.Now().
 // ForgetLeaving removes the mark, for a node that joins again.
 func ForgetLeaving(dir string) error { return removeMark(dir, leftFile) }
 
-const secretFile = "cluster.secret"
+const (
+	clusterFile = "cluster.json"
+	secretFile  = "cluster.secret"
+)
 
 // clusterFiles belong to a membership. A secret in another directory was put there by
-// the operator.
-var clusterFiles = []string{"cluster.json", secretFile, "keyring.json", "tokens.json", "state.db", EventsFile}
+// the operator. The copies come first, so that an interrupted putAway leaves none without its original.
+var clusterFiles = []string{copyFile, filesCopy, incidentsFile, clusterFile, secretFile, "keyring.json", "tokens.json",
+	tablesFile, EventsFile}
 
 // EventsFile has the recent history of the cluster.
 const EventsFile = "events.jsonl"
@@ -144,9 +165,8 @@ func PutAway(dir string) error {
 func putAway(dir string, files []string) error {
 	suffix := ".left-" + strconv.FormatInt(time.Now().Unix(), 10)
 	for _, f := range files {
-		old := filepath.Join(dir, f)
-		if err := os.Rename(old, old+suffix); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("put away %s: %w", old, err)
+		if err := rename(dir, f, f+suffix); err != nil {
+			return fmt.Errorf("put away %s: %w", f, err)
 		}
 	}
 	return nil

@@ -148,7 +148,7 @@ func TestSickNodeTellsTheTruth(t *testing.T) {
 }
 
 // TestCorruptState: a state file that is garbage is kept for inspection, and
-// what it held comes from the peers.
+// what it held comes from its copy and the peers.
 func TestCorruptState(t *testing.T) {
 	s := scenario.Up(t, lab.Options{Nodes: 3, Nodefile: pinned})
 	for i := 1; i <= 3; i++ {
@@ -166,12 +166,12 @@ func TestCorruptState(t *testing.T) {
 	for _, c := range []struct {
 		what   string
 		damage func([]byte) []byte
-		aside  bool
+		noCopy bool
 	}{
-		{"garbage", func(b []byte) []byte { return bytes.Repeat([]byte("garbage."), len(b)/8) }, true},
+		{"garbage", func(b []byte) []byte { return bytes.Repeat([]byte("garbage."), len(b)/8) }, false},
 		// The file's two heads are whole, what they point to is gone.
-		{"cut off", func(b []byte) []byte { return b[:2*os.Getpagesize()+100] }, true},
-		{"empty", func([]byte) []byte { return nil }, false},
+		{"cut off", func(b []byte) []byte { return b[:2*os.Getpagesize()+100] }, false},
+		{"empty", func([]byte) []byte { return nil }, true},
 	} {
 		t.Logf("a state file that is %s", c.what)
 		db := filepath.Join(s.Lab.Node(2).Dir, "state", "state.db")
@@ -179,19 +179,24 @@ func TestCorruptState(t *testing.T) {
 		b, err := os.ReadFile(db)
 		must(t, err)
 		must(t, os.WriteFile(db, c.damage(b), 0o600))
+		if c.noCopy {
+			must(t, os.Remove(filepath.Join(filepath.Dir(db), "state.copy")))
+		}
+		s.Run("node1", "nodectl name add meanwhile.example.com 192.0.2.1")
 		said := logSize(s.Lab.Node(2))
 		start(t, s, "node2")
-		if c.aside {
-			log := daemonLog(s.Lab.Node(2), said)
-			s.Want(log, `level=ERROR.*unreadable, set aside`)
-			kept := s.Match(log, ` kept=(\S+)`)
-			now, err := os.ReadFile(kept)
-			must(t, err)
-			if !bytes.Equal(now, c.damage(b)) {
-				t.Errorf("%s is not the damaged file", kept)
-			}
-			must(t, os.Remove(kept))
+		s.Until("node2", "nodectl name ls", `meanwhile\.example\.com`)
+		s.Run("node2", "nodectl name rm meanwhile.example.com")
+		s.Want(s.Run("node2", "nodectl node acknowledge"), `state\.db was damaged`)
+		log := daemonLog(s.Lab.Node(2), said)
+		s.Want(log, `level=ERROR.*unreadable, set aside`)
+		kept := s.Match(log, ` kept=(\S+)`)
+		now, err := os.ReadFile(kept)
+		must(t, err)
+		if !bytes.Equal(now, c.damage(b)) {
+			t.Errorf("%s is not the damaged file", kept)
 		}
+		must(t, os.Remove(kept))
 		s.Eventually("the service is there", soon, func() error { return backends(t, s, 2, "w", 3) })
 		if now := s.Run("node2", links); now != indexes {
 			t.Errorf("%s: bridge and VXLAN device were made anew: indexes %q, were %q", c.what, now, indexes)

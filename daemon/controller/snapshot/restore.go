@@ -110,17 +110,21 @@ func (r *restorer) run() error {
 	}
 	floor := max(r.h.Epoch, r.maxEpoch(r.recs))
 	old := filepath.Join(r.Dir, "state.db")
+	suffix := fmt.Sprintf(".before-restore-%d", time.Now().Unix())
 	if _, err := os.Stat(old); err == nil {
 		was, err := r.formerEpoch(old)
 		if err != nil {
 			return err
 		}
 		floor = max(floor, was)
-		r.Aside = fmt.Sprintf("%s.before-restore-%d", old, time.Now().Unix())
+		r.Aside = old + suffix
 	}
 	// The marks come first: without the rest they do no harm.
 	if err := statedir.NoteRestore(r.Dir, floor, r.Alone); err != nil {
 		return err
+	}
+	if err := statedir.RetireCopy(r.Dir, suffix); err != nil {
+		return fmt.Errorf("keep the copy of the former cluster state: %w", err)
 	}
 	if err := r.tables(old, t); err != nil {
 		return err
@@ -229,6 +233,9 @@ func (r *restorer) maxEpoch(recs []state.Record) uint64 {
 // formerEpoch is the highest epoch of the tables that are replaced.
 func (r *restorer) formerEpoch(path string) (uint64, error) {
 	db, err := disk.Open(path, r.Logger)
+	if _, damaged := errors.AsType[*disk.Damaged](err); damaged {
+		return 0, nil // the clock and the peers raise the epoch too
+	}
 	if err != nil {
 		return 0, err
 	}

@@ -4,18 +4,23 @@
 //	records   key: kind NUL class owner NUL key    value: CBOR of state.Record
 //	heads     key: owner                            value: CBOR of state.Head
 //	meta      key: "format"                         value: state.Format in decimal
+//	          key: "seal"                           value: see seal
 //
-// A batch is one bbolt transaction, synced before Commit returns.
+// A batch is one bbolt transaction, synced before Commit returns. A second file can follow it: see DB.KeepCopy.
 package disk
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
+	"io"
+	"io/fs"
 	"log/slog"
 	"os"
 	"runtime/debug"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -32,91 +37,147 @@ var (
 	bucketHeads   = []byte("heads")
 	bucketMeta    = []byte("meta")
 	keyFormat     = []byte("format")
+	keySeal       = []byte("seal")
 )
 
 // DB is an open state file. It implements state.Log.
 type DB struct {
-	bolt   *bolt.DB
-	path   string
-	format atomic.Int64
+	bolt    *bolt.DB
+	path    string
+	log     *slog.Logger
+	format  atomic.Int64
+	copyErr atomic.Pointer[error]
+
+	mu   sync.Mutex
+	sum  uint64  // see seal
+	copy *copier // nil: none is kept
 }
 
 // ErrLocked means that another process has the file open.
 var ErrLocked = errors.New("state file is in use by another process")
 
-// Open opens or creates the file. One that is damaged, so that it cannot be
-// read as a state file, is set aside under a name that says when, and an empty
-// one takes its place: the node's own records come back from its peers. A file
-// that the system refuses to open (locked, not permitted, no space, an I/O
-// error) is an error and is left alone. So is one of a newer format.
-func Open(path string, logger *slog.Logger) (*DB, error) {
-	db, err := open(path)
-	var errno syscall.Errno
-	var newer *state.NewerFormat
-	if err == nil || errors.Is(err, ErrLocked) || errors.As(err, &errno) || errors.As(err, &newer) {
-		return db, err
-	}
-	if _, serr := os.Stat(path); serr != nil {
-		return nil, err
-	}
-	aside := fmt.Sprintf("%s.corrupt-%d", path, time.Now().Unix())
-	if rerr := os.Rename(path, aside); rerr != nil {
-		return nil, errors.Join(err, fmt.Errorf("set aside %s: %w", path, rerr))
-	}
-	logger.Error("state file unreadable, set aside; starting empty and syncing from the peers", "file", path,
-		"kept", aside, "err", err)
-	return open(path)
+// Damaged is the error for a file whose content is not what was written.
+type Damaged struct {
+	Path   string
+	Reason string
 }
 
-func open(path string) (d *DB, err error) {
-	// bbolt maps the file: a damaged one makes it panic, a truncated one fault.
-	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
-	defer func() {
-		if r := recover(); r != nil {
-			d, err = nil, fmt.Errorf("open %s: damaged: %v", path, r)
-		}
-	}()
-	b, err := bolt.Open(path, 0o600, &bolt.Options{Timeout: 2 * time.Second})
+func (e *Damaged) Error() string { return e.Path + " is damaged: " + e.Reason }
+
+// lockWait is how long Open waits for another process to close the file.
+const lockWait = 2 * time.Second
+
+// Open opens or creates the file. It changes none that is Damaged, has a newer format, or that the system refuses to
+// open. An intact one is not written to either, so it opens on a full disk. The logger may be nil.
+func Open(path string, logger *slog.Logger) (*DB, error) {
+	d := &DB{path: path, log: cmp.Or(logger, slog.New(slog.DiscardHandler))}
+	complete, err := d.verify()
+	if err == nil {
+		d.bolt, err = bolt.Open(path, 0o600, &bolt.Options{Timeout: lockWait})
+	}
 	if errors.Is(err, berrors.ErrTimeout) {
-		return nil, fmt.Errorf("open %s: %w", path, ErrLocked)
+		err = ErrLocked
+	}
+	if _, damaged := errors.AsType[*Damaged](err); damaged {
+		return nil, err
+	}
+	if _, newer := errors.AsType[*state.NewerFormat](err); newer {
+		return nil, err
+	}
+	if err == nil && !complete {
+		if err = d.bolt.Update(createBuckets); err != nil {
+			err = errors.Join(err, d.bolt.Close())
+		}
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", path, err)
 	}
-	format, err := formatOf(b)
-	if format > state.Format {
-		return nil, errors.Join(&state.NewerFormat{What: path, Format: format}, b.Close())
-	}
-	complete := false
-	if err == nil {
-		complete, err = touch(b)
-	}
-	if err == nil && !complete {
-		err = b.Update(func(tx *bolt.Tx) error {
-			for _, name := range [][]byte{bucketRecords, bucketHeads} {
-				if _, err := tx.CreateBucketIfNotExists(name); err != nil {
-					return err
-				}
-			}
-			return nil
-		})
-	}
-	if err != nil {
-		return nil, errors.Join(fmt.Errorf("open %s: %w", path, err), b.Close())
-	}
-	d = &DB{bolt: b, path: path}
-	d.format.Store(int64(format))
 	return d, nil
 }
 
-func formatOf(b *bolt.DB) (format int, err error) {
-	err = b.View(func(tx *bolt.Tx) (err error) {
-		if meta := tx.Bucket(bucketMeta); meta != nil {
-			format, err = strconv.Atoi(string(meta.Get(keyFormat)))
+func createBuckets(tx *bolt.Tx) error {
+	_, err1 := tx.CreateBucketIfNotExists(bucketRecords)
+	_, err2 := tx.CreateBucketIfNotExists(bucketHeads)
+	return errors.Join(err1, err2)
+}
+
+// verify checks the whole file, takes its format and sum, and reports whether both buckets are there.
+func (d *DB) verify() (complete bool, err error) {
+	f, err := os.Open(d.path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	defer f.Close()
+	switch _, err := f.ReadAt(make([]byte, 1), 0); {
+	case errors.Is(err, io.EOF):
+		return false, &Damaged{d.path, "it is empty"}
+	case errors.Is(err, syscall.EIO):
+		return false, &Damaged{d.path, err.Error()}
+	case err != nil:
+		return false, err
+	}
+	// bbolt maps the file: a damaged one makes it panic, a truncated one fault.
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	defer func() {
+		if r := recover(); r != nil {
+			err = &Damaged{d.path, fmt.Sprint(r)}
 		}
+	}()
+	b, err := bolt.Open(d.path, 0, &bolt.Options{Timeout: lockWait, ReadOnly: true}) // it reads only the meta pages
+	if _, refused := errors.AsType[syscall.Errno](err); refused || errors.Is(err, berrors.ErrTimeout) {
+		return false, err
+	}
+	if err != nil {
+		return false, &Damaged{d.path, err.Error()}
+	}
+	defer b.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return false, err
+	}
+	if err = checkPages(f, info.Size(), b.Info().PageSize); err == nil {
+		err = b.View(func(tx *bolt.Tx) error {
+			complete = tx.Bucket(bucketRecords) != nil && tx.Bucket(bucketHeads) != nil
+			return d.verifyContent(tx)
+		})
+	}
+	switch {
+	case err != nil:
+		return false, &Damaged{d.path, err.Error()}
+	case d.Format() > state.Format:
+		return false, &state.NewerFormat{What: d.path, Format: d.Format()}
+	}
+	return complete, nil
+}
+
+func (d *DB) verifyContent(tx *bolt.Tx) error {
+	if meta := tx.Bucket(bucketMeta); meta != nil {
+		format, err := strconv.Atoi(string(meta.Get(keyFormat)))
+		if err != nil {
+			return errors.New("its format is unreadable")
+		}
+		d.format.Store(int64(format))
+	}
+	s, err := sealOf(tx)
+	sealed := s != seal{} && s.txid == uint64(tx.ID())
+	switch {
+	case sealed && s.format != uint64(d.Format()):
+		return errors.New("its format does not match its checksum")
+	case d.Format() > state.Format:
+		return nil
+	case err != nil:
 		return err
-	})
-	return format, err
+	case tx.ID() > 1 && tx.Bucket(bucketRecords) == nil: // the first write creates it
+		return errors.New("its records are missing")
+	}
+	d.sum = eachEntry(tx, func(entry) {})
+	if sealed && s.sum != d.sum {
+		return errors.New("its content does not match its checksum")
+	}
+	return nil
 }
 
 // Format returns the format that the file names. It is 0 in files of releases 91ffd3da and 36ac6160,
@@ -135,42 +196,20 @@ func (d *DB) CopyTo(path string) error {
 	return atomicfile.Write(path, b.Bytes(), 0o600)
 }
 
-// markFormat writes the format, unless the file has it.
-func (d *DB) markFormat(tx *bolt.Tx) error {
-	if d.Format() == state.Format {
-		return nil
-	}
-	tx.OnCommit(func() { d.format.Store(state.Format) })
-	meta, err := tx.CreateBucketIfNotExists(bucketMeta)
-	if err != nil {
-		return err
-	}
-	return meta.Put(keyFormat, []byte(strconv.Itoa(state.Format)))
-}
-
-// touch reads every page that a Load would, so that damage shows here, where
-// it is survived, and reports whether both buckets are there. A file that is
-// whole is not written to: it opens on a full disk too.
-func touch(b *bolt.DB) (complete bool, err error) {
-	err = b.View(func(tx *bolt.Tx) error {
-		complete = true
-		for _, name := range [][]byte{bucketRecords, bucketHeads} {
-			bucket := tx.Bucket(name)
-			if bucket == nil {
-				complete = false
-				continue
-			}
-			if err := bucket.ForEach(func(k, v []byte) error { _ = len(k) + len(v); return nil }); err != nil {
-				return err
-			}
+// Close brings the copy up to date, and releases the file.
+func (d *DB) Close() error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if c := d.copy; c != nil {
+		if c.file != nil {
+			d.noteCopy(d.writeCopy(synced))
 		}
-		return nil
-	})
-	return complete, err
+		c.stopTimer()
+		c.close()
+		d.copy = nil
+	}
+	return d.bolt.Close()
 }
-
-// Close releases the file.
-func (d *DB) Close() error { return d.bolt.Close() }
 
 // Load returns all records and the heads kept beside them, signatures included. A record that
 // cannot be decoded is reported in the error; the others are returned.
@@ -201,25 +240,22 @@ func load[T any](b *bolt.Bucket, to *[]T) (bad []error) {
 
 // Commit implements state.Log.
 func (d *DB) Commit(records []state.Record, heads []state.Head, remove []state.ID) error {
-	err := d.bolt.Update(func(tx *bolt.Tx) error {
-		rb, hb := tx.Bucket(bucketRecords), tx.Bucket(bucketHeads)
+	changes, err := entriesOf(records, heads, remove)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if err == nil {
+		err = d.write(changes, state.Format)
+	}
+	if err == nil && d.copy != nil {
+		u := delayed
 		for i := range records {
-			if err := put(rb, records[i].ID.Bytes(), &records[i]); err != nil {
-				return err
-			}
+			u = max(u, urgencyOf(records[i].ID, d.copy.Self))
 		}
-		for i := range heads {
-			if err := putHead(hb, &heads[i]); err != nil {
-				return err
-			}
+		for _, id := range remove { // a whole set replaces another without tombstones
+			u = max(u, urgencyOf(id, d.copy.Self))
 		}
-		for _, id := range remove {
-			if err := rb.Delete(id.Bytes()); err != nil {
-				return err
-			}
-		}
-		return d.markFormat(tx)
-	})
+		err = d.copyChanges(changes, u)
+	}
 	// Errors of the operating system name the file already.
 	var p *os.PathError
 	if err == nil || errors.As(err, &p) && p.Path == d.path {
@@ -228,17 +264,66 @@ func (d *DB) Commit(records []state.Record, heads []state.Head, remove []state.I
 	return fmt.Errorf("write %s: %w", d.path, err)
 }
 
-func putHead(b *bolt.Bucket, h *state.Head) error {
-	if h.Empty() {
-		return b.Delete([]byte(h.Owner))
+func entriesOf(records []state.Record, heads []state.Head, remove []state.ID) ([]entry, error) {
+	list := make([]entry, 0, len(records)+len(heads)+len(remove))
+	for i := range records {
+		value, err := state.Encode(&records[i])
+		if err != nil {
+			return nil, err
+		}
+		list = append(list, entry{Key: records[i].ID.Bytes(), Value: value})
 	}
-	return put(b, []byte(h.Owner), h)
+	for i := range heads {
+		e := entry{Head: true, Key: []byte(heads[i].Owner)}
+		if !heads[i].Empty() {
+			var err error
+			if e.Value, err = state.Encode(&heads[i]); err != nil {
+				return nil, err
+			}
+		}
+		list = append(list, e)
+	}
+	for _, id := range remove {
+		list = append(list, entry{Key: id.Bytes()})
+	}
+	return list, nil
 }
 
-func put(b *bolt.Bucket, key []byte, v any) error {
-	value, err := state.Encode(v)
-	if err != nil {
-		return err
+// write applies changes in one transaction, and seals the file.
+func (d *DB) write(changes []entry, format int) error {
+	sum := d.sum
+	err := d.bolt.Update(func(tx *bolt.Tx) error {
+		// A commit whose last sync failed may be in the file all the same.
+		if s, err := sealOf(tx); err == nil && s.txid == uint64(tx.ID()-1) {
+			sum = s.sum
+		}
+		records, heads := tx.Bucket(bucketRecords), tx.Bucket(bucketHeads)
+		for _, e := range changes {
+			bucket := records
+			if e.Head {
+				bucket = heads
+			}
+			sum += e.checksum() - entry{Key: e.Key, Value: bucket.Get(e.Key)}.checksum()
+			var err error
+			if e.Value == nil {
+				err = bucket.Delete(e.Key)
+			} else {
+				err = bucket.Put(e.Key, e.Value)
+			}
+			if err != nil {
+				return err
+			}
+		}
+		meta, err := tx.CreateBucketIfNotExists(bucketMeta)
+		if err != nil {
+			return err
+		}
+		return errors.Join(meta.Put(keyFormat, []byte(strconv.Itoa(format))),
+			meta.Put(keySeal, seal{txid: uint64(tx.ID()), format: uint64(format), sum: sum}.encode()))
+	})
+	if err == nil {
+		d.sum = sum
+		d.format.Store(int64(format))
 	}
-	return b.Put(key, value)
+	return err
 }

@@ -1,0 +1,195 @@
+package statedir
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"nodenet/gossip/identity"
+	"nodenet/internal/base/atomicfile"
+	"nodenet/internal/base/reconcile"
+)
+
+// All releases replace the small files by a rename, and never write into them. So a file with its former inode and
+// time of birth must have its former content. Otherwise it is damaged, and that content is an exact copy, however old.
+
+// filesCopy has a SHA-256, and then the JSON of savedFiles.
+const filesCopy = "files.copy"
+
+// smallFile is a row of the table of files that have a copy.
+type smallFile struct {
+	name string
+	// lost is the consequence of damage, for JSON whose reader would go on without it. Other readers report an error.
+	lost string
+	// edited reports whether the operator may have written a changed content. Nil: never.
+	edited func(path string) bool
+}
+
+var smallFiles = []smallFile{
+	{name: "node.key"},
+	{name: clusterFile},
+	{name: secretFile, edited: func(path string) bool { _, err := identity.ReadSecret(path); return err == nil }},
+	{name: "keyring.json", lost: "only the secret in the secret file is accepted"},
+	{name: "tokens.json", lost: "the join tokens that this node has issued are void"},
+	{name: "port-owners.json", lost: "ports of stopped programs are no longer kept free for them"},
+	{name: "firewall.json"},
+	{name: "sysctl.json"},
+	{name: "ports.json"},
+	{name: "uplinks.json"},
+	{name: epochFile},
+}
+
+type savedFile struct {
+	Place   string `json:"place"` // see placeOf
+	Content []byte `json:"content"`
+}
+
+// savedFiles are by name.
+type savedFiles map[string]savedFile
+
+func readSavedFiles(dir string) (savedFiles, error) {
+	b, err := os.ReadFile(filepath.Join(dir, filesCopy))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	sum, body := b[:min(len(b), sha256.Size)], b[min(len(b), sha256.Size):]
+	if want := sha256.Sum256(body); !bytes.Equal(sum, want[:]) {
+		return nil, fmt.Errorf("%s does not match its checksum", filepath.Join(dir, filesCopy))
+	}
+	var saved savedFiles
+	err = json.Unmarshal(body, &saved)
+	return saved, err
+}
+
+// RepairFiles sets damaged small files aside, restores those that have a copy, and notes each as an Incident. The
+// caller holds the lock.
+func RepairFiles(dir string, log *slog.Logger) error {
+	saved, err := readSavedFiles(dir)
+	if err != nil {
+		log.Warn("copy of the small files is damaged, and is written again", "err", err)
+	}
+	for _, f := range smallFiles {
+		if err := f.repair(dir, saved[f.name], log); err != nil {
+			return fmt.Errorf("%s is damaged, and cannot be replaced: %w: make room on its disk or repair it, and start "+
+				"again", filepath.Join(dir, f.name), err)
+		}
+	}
+	return nil
+}
+
+func (f smallFile) repair(dir string, saved savedFile, log *slog.Logger) error {
+	path := filepath.Join(dir, f.name)
+	content, err := os.ReadFile(path)
+	if err != nil {
+		return nil // it is absent, or its reader reports the error
+	}
+	in := Incident{File: f.name, At: time.Now(), Kept: asideName(dir, f.name)}
+	switch place := lastingPlace(path); {
+	case place != "" && place == saved.Place:
+		if bytes.Equal(content, saved.Content) || f.edited != nil && f.edited(path) {
+			return nil
+		}
+		in.Reason, in.Repaired = "its content has changed", true
+	case f.lost != "" && !json.Valid(content):
+		in.Reason, in.Lost = "it is not JSON", f.lost
+	default:
+		return nil
+	}
+	if err := noteIncident(dir, in); err != nil {
+		return err
+	}
+	log.Error("damaged file set aside", "file", path, "result", in.text(dir))
+	if !in.Repaired {
+		return rename(dir, f.name, in.Kept)
+	}
+	// Not by a rename: after a crash, a node without its key or cluster would create new ones.
+	if err := atomicfile.Write(filepath.Join(dir, in.Kept), content, 0o600); err != nil {
+		return err
+	}
+	return atomicfile.Write(path, saved.Content, 0o600)
+}
+
+// lastingPlace is placeOf for a regular file. It is empty if a later file could have the same one, because the file
+// system has no times of birth.
+func lastingPlace(path string) string {
+	if info, err := os.Lstat(path); err != nil || !info.Mode().IsRegular() {
+		return ""
+	}
+	if place, err := placeOf(path); err == nil && strings.Contains(place, born) {
+		return place
+	}
+	return ""
+}
+
+// FileCopier keeps the copy of the small files. It is not safe for concurrent use.
+type FileCopier struct {
+	Dir string
+	Log *slog.Logger
+
+	saved  savedFiles // nil: not read yet
+	failed bool
+}
+
+// Run saves the files that were replaced, until ctx ends.
+func (c *FileCopier) Run(ctx context.Context) error {
+	for c.Save(); reconcile.Sleep(ctx, reconcile.Resync); {
+		c.Save()
+	}
+	c.Save()
+	return nil
+}
+
+// Save writes the copy if a file was replaced. Until that succeeds, such a file has none.
+func (c *FileCopier) Save() {
+	if c.saved == nil {
+		c.saved, _ = readSavedFiles(c.Dir) // RepairFiles has logged it
+	}
+	now := savedFiles{}
+	for _, f := range smallFiles {
+		if s, ok := f.current(c.Dir, c.saved[f.name]); ok {
+			now[f.name] = s
+		}
+	}
+	same := func(a, b savedFile) bool { return a.Place == b.Place && bytes.Equal(a.Content, b.Content) }
+	if maps.EqualFunc(now, c.saved, same) {
+		return
+	}
+	body, err := json.Marshal(now)
+	if err == nil {
+		sum := sha256.Sum256(body)
+		err = atomicfile.Write(filepath.Join(c.Dir, filesCopy), append(sum[:], body...), 0o600)
+	}
+	if err == nil {
+		c.saved = now
+	} else if !c.failed {
+		c.Log.Warn("copy of the small files not written", "err", err)
+	}
+	c.failed = err != nil
+}
+
+// current returns what the copy must have of a file. Damage does not replace the saved content.
+func (f smallFile) current(dir string, saved savedFile) (savedFile, bool) {
+	path := filepath.Join(dir, f.name)
+	place := lastingPlace(path)
+	if place == "" {
+		return savedFile{}, false
+	}
+	if place == saved.Place && (f.edited == nil || !f.edited(path)) {
+		return saved, true
+	}
+	content, err := os.ReadFile(path)
+	return savedFile{Place: place, Content: content}, err == nil && lastingPlace(path) == place
+}
