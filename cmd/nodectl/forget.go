@@ -37,7 +37,7 @@ run 'nodectl secret rotate' afterwards.`,
 	duration(cmd, &q.Quarantine, "quarantine", time.Second, 365*24*time.Hour,
 		"how long its ranges stay unused (default 10m, or its DHCP lease time if longer)")
 	return group(&cobra.Command{Use: "node", Short: "Manage the nodes of the cluster"},
-		c.nodeListCmd(), c.nodeAddCmd(), c.nodeDrainCmd(),
+		c.nodeListCmd(), c.nodeAddCmd(), c.nodeDrainCmd(), c.nodeAcknowledgeCmd(),
 		show(c, "evicted", "List the evicted nodes", api.PathEvicted, func(w io.Writer, list []api.Evicted) {
 			row(w, "NODE", "ID", "EVICTED BY", "AT")
 			for _, e := range list {

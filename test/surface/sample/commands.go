@@ -43,6 +43,8 @@ func Commands(snapshot, policies string) map[string]string {
 		"apply": "-f " + policies, "diff": "-f " + policies, "export": "",
 		"device add": "laptop", "device rm": "laptop", "device ls": "",
 		"node forget": "node2", "node evicted": "", "node readmit": "node2", "node drain": "node2 --detach",
+		"node acknowledge": "",
+
 		"secret status": "", "secret rotate": "", "wait": "--converged", "snapshot save": snapshot,
 		"trust ls": "", "trust add": "192.0.2.0/24", "trust deny": "192.0.2.0/24", "trust rm": "192.0.2.0/24",
 		"trust close": "", "trust open": "", "exposure": "", "announcements": "",

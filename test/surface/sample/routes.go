@@ -40,6 +40,7 @@ func Routes() map[string]Route {
 		"POST /v1/reserved":               post[spec.Reservation, spec.Reservation](),
 		"DELETE /v1/reserved":             remove,
 		"POST /v1/confirm":                post[api.Empty, api.Changes](),
+		"POST /v1/acknowledge":            post[api.Empty, api.Changes](),
 		"POST /v1/selfcheck":              post[api.Empty, api.Empty](),
 		"GET /v1/networks":                get[[]spec.Network](),
 		"POST /v1/networks":               post[spec.Network, spec.Network](),
