@@ -184,10 +184,11 @@ func TestCorruptState(t *testing.T) {
 		}
 		s.Run("node1", "nodectl name add meanwhile.example.com 192.0.2.1")
 		said := logSize(s.Lab.Node(2))
-		start(t, s, "node2")
+		must(t, s.Lab.Start(t.Context(), "node2"))
 		s.Until("node2", "nodectl name ls", `meanwhile\.example\.com`)
 		s.Run("node2", "nodectl name rm meanwhile.example.com")
 		s.Want(s.Run("node2", "nodectl node acknowledge"), `state\.db was damaged`)
+		converged(t, s)
 		log := daemonLog(s.Lab.Node(2), said)
 		s.Want(log, `level=ERROR.*unreadable, set aside`)
 		kept := s.Match(log, ` kept=(\S+)`)
