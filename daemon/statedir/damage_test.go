@@ -220,6 +220,42 @@ func TestReplacedFilesAreNotRolledBack(t *testing.T) {
 	d.want(1, "join tokens that this node has issued are void")
 }
 
+func TestIdentityIsRepairedInAMovedDirectory(t *testing.T) {
+	d := &directory{T: t, dir: t.TempDir(), cluster: "home"}
+	_, err := identity.Load(d.dir)
+	cluster := identity.NewCluster("home")
+	d.must(errors.Join(err, cluster.Save(d.dir), identity.WriteSecret(d.path(secretFile), identity.NewSecret())))
+	d.want(0, "")
+	for file, at := range map[string]int{"node.key": 70, secretFile: 20, clusterFile: 14} {
+		whole := d.read(file)
+		flipped := slices.Clone(whole)
+		flipped[at] ^= 1
+		d.must(atomicfile.Write(d.path(file), flipped, 0o600))
+		d.want(0, d.path(file)+" was damaged")
+		if !bytes.Equal(d.read(file), whole) {
+			t.Errorf("%s is not repaired", file)
+		}
+	}
+	_, err = LoadIncidents(d.dir).Acknowledge()
+	d.must(err)
+	other, err := identity.New()
+	d.must(err)
+	cluster.Name = "hame"
+	d.must(errors.Join(other.Install(d.dir), cluster.Save(d.dir),
+		identity.WriteSecret(d.path(secretFile), identity.NewSecret())))
+	d.want(0, "")
+}
+
+func TestClusterInUseDoesNotGiveWayAfterDamage(t *testing.T) {
+	d := newDirectory(t)
+	d.must(os.Remove(d.path("node.key")))
+	d.damage(tablesFile, damages["truncated"])
+	err := GiveWay(d.dir, &identity.Cluster{ID: d.cluster, Provisional: true}, quiet)
+	if err == nil || !strings.Contains(err.Error(), "already belongs") {
+		t.Errorf("got %v", err)
+	}
+}
+
 func TestDamagedMarksCount(t *testing.T) {
 	for name, how := range damages {
 		t.Run(name, func(t *testing.T) {

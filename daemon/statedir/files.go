@@ -33,12 +33,15 @@ type smallFile struct {
 	lost string
 	// edited reports whether the operator may have written a changed content. Nil: never.
 	edited func(path string) bool
+	// mangled recognizes damage by the content alone, for a directory that was moved, or has no times of birth. It is
+	// for files whose damage would give the node another identity. Nil: it cannot.
+	mangled func(was, is []byte) bool
 }
 
 var smallFiles = []smallFile{
-	{name: "node.key"},
-	{name: clusterFile},
-	{name: secretFile, edited: func(path string) bool { _, err := identity.ReadSecret(path); return err == nil }},
+	{name: "node.key", mangled: mangledKey},
+	{name: clusterFile, mangled: mangledCluster},
+	{name: secretFile, mangled: mangledKey, edited: isSecret},
 	{name: "keyring.json", lost: "only the secret in the secret file is accepted"},
 	{name: "tokens.json", lost: "the join tokens that this node has issued are void"},
 	{name: "port-owners.json", lost: "ports of stopped programs are no longer kept free for them"},
@@ -49,8 +52,52 @@ var smallFiles = []smallFile{
 	{name: epochFile},
 }
 
+func isSecret(path string) bool {
+	_, err := identity.ReadSecret(path)
+	return err == nil
+}
+
+// fewBytesDiffer is false for two random keys or cluster IDs, which differ in more than twice as many bytes.
+func fewBytesDiffer(was, is []byte) bool {
+	if len(was) != len(is) {
+		return false
+	}
+	differing := 0
+	for i := range was {
+		if was[i] != is[i] {
+			differing++
+		}
+	}
+	return differing > 0 && differing <= 12
+}
+
+func mangledKey(was, is []byte) bool {
+	truncated := len(is) < len(bytes.TrimSpace(was)) && bytes.HasPrefix(was, is)
+	return truncated || fewBytesDiffer(was, is)
+}
+
+// mangledCluster ignores the fields that change while a node runs.
+func mangledCluster(was, is []byte) bool {
+	var a, b identity.Cluster
+	if !fewBytesDiffer(was, is) || json.Unmarshal(was, &a) != nil {
+		return false
+	}
+	return json.Unmarshal(is, &b) != nil || a.ID != b.ID || a.RingID != b.RingID || a.Bootstrap != b.Bootstrap
+}
+
+// damaged reports whether the saved content must replace that of the file.
+func (f smallFile) damaged(path string, saved, now savedFile) bool {
+	if saved.Content == nil || bytes.Equal(saved.Content, now.Content) {
+		return false
+	}
+	if f.mangled != nil && f.mangled(saved.Content, now.Content) {
+		return true
+	}
+	return now.Place != "" && now.Place == saved.Place && (f.edited == nil || !f.edited(path))
+}
+
 type savedFile struct {
-	Place   string `json:"place"` // see placeOf
+	Place   string `json:"place"` // see lastingPlace
 	Content []byte `json:"content"`
 }
 
@@ -92,18 +139,15 @@ func RepairFiles(dir string, log *slog.Logger) error {
 
 func (f smallFile) repair(dir string, saved savedFile, log *slog.Logger) error {
 	path := filepath.Join(dir, f.name)
-	content, err := os.ReadFile(path)
-	if err != nil {
+	now, ok := readSmallFile(path)
+	if !ok {
 		return nil // it is absent, or its reader reports the error
 	}
 	in := Incident{File: f.name, At: time.Now(), Kept: asideName(dir, f.name)}
-	switch place := lastingPlace(path); {
-	case place != "" && place == saved.Place:
-		if bytes.Equal(content, saved.Content) || f.edited != nil && f.edited(path) {
-			return nil
-		}
+	switch {
+	case f.damaged(path, saved, now):
 		in.Reason, in.Repaired = "its content has changed", true
-	case f.lost != "" && !json.Valid(content):
+	case f.lost != "" && !json.Valid(now.Content):
 		in.Reason, in.Lost = "it is not JSON", f.lost
 	default:
 		return nil
@@ -116,18 +160,25 @@ func (f smallFile) repair(dir string, saved savedFile, log *slog.Logger) error {
 		return rename(dir, f.name, in.Kept)
 	}
 	// Not by a rename: after a crash, a node without its key or cluster would create new ones.
-	if err := atomicfile.Write(filepath.Join(dir, in.Kept), content, 0o600); err != nil {
+	if err := atomicfile.Write(filepath.Join(dir, in.Kept), now.Content, 0o600); err != nil {
 		return err
 	}
 	return atomicfile.Write(path, saved.Content, 0o600)
 }
 
-// lastingPlace is placeOf for a regular file. It is empty if a later file could have the same one, because the file
-// system has no times of birth.
-func lastingPlace(path string) string {
+// readSmallFile reports false unless it has read a regular file that was not replaced meanwhile.
+func readSmallFile(path string) (savedFile, bool) {
 	if info, err := os.Lstat(path); err != nil || !info.Mode().IsRegular() {
-		return ""
+		return savedFile{}, false
 	}
+	place := lastingPlace(path)
+	content, err := os.ReadFile(path)
+	return savedFile{Place: place, Content: content}, err == nil && lastingPlace(path) == place
+}
+
+// lastingPlace is placeOf. It is empty if a later file could have the same one, because the file system has no times
+// of birth.
+func lastingPlace(path string) string {
 	if place, err := placeOf(path); err == nil && strings.Contains(place, born) {
 		return place
 	}
@@ -159,9 +210,15 @@ func (c *FileCopier) Save() {
 	}
 	now := savedFiles{}
 	for _, f := range smallFiles {
-		if s, ok := f.current(c.Dir, c.saved[f.name]); ok {
-			now[f.name] = s
+		path := filepath.Join(c.Dir, f.name)
+		file, ok := readSmallFile(path)
+		if !ok {
+			continue
 		}
+		if f.damaged(path, c.saved[f.name], file) {
+			file = c.saved[f.name] // for the next start
+		}
+		now[f.name] = file
 	}
 	same := func(a, b savedFile) bool { return a.Place == b.Place && bytes.Equal(a.Content, b.Content) }
 	if maps.EqualFunc(now, c.saved, same) {
@@ -178,18 +235,4 @@ func (c *FileCopier) Save() {
 		c.Log.Warn("copy of the small files not written", "err", err)
 	}
 	c.failed = err != nil
-}
-
-// current returns what the copy must have of a file. Damage does not replace the saved content.
-func (f smallFile) current(dir string, saved savedFile) (savedFile, bool) {
-	path := filepath.Join(dir, f.name)
-	place := lastingPlace(path)
-	if place == "" {
-		return savedFile{}, false
-	}
-	if place == saved.Place && (f.edited == nil || !f.edited(path)) {
-		return saved, true
-	}
-	content, err := os.ReadFile(path)
-	return savedFile{Place: place, Content: content}, err == nil && lastingPlace(path) == place
 }

@@ -28,7 +28,7 @@ type Incident struct {
 	At     time.Time `json:"at"`
 	Kept   string    `json:"kept,omitempty"` // the name of the damaged file now
 
-	Repaired bool      `json:"repaired,omitempty"` // from an exact copy
+	Repaired bool      `json:"repaired,omitempty"` // from filesCopy
 	CopyAt   time.Time `json:"copyAt,omitzero"`    // of the copy that replaced the tables
 	CopyFlaw string    `json:"copyFlaw,omitempty"` // why that copy is incomplete, or none was used
 	Lost     string    `json:"lost,omitempty"`     // the consequence, for other files
@@ -39,7 +39,7 @@ func (in Incident) text(dir string) string {
 		in.At.UTC().Format(time.RFC3339), in.Reason)
 	switch {
 	case in.Repaired:
-		text += "it was restored from an exact copy"
+		text += "it was restored from its copy"
 	case !in.CopyAt.IsZero():
 		text += fmt.Sprintf("the node fell back on a copy that was %s old, and later changes are lost unless a peer has them",
 			max(0, in.At.Sub(in.CopyAt)).Truncate(time.Second))

@@ -39,9 +39,14 @@ func TestSystemDamagedFiles(t *testing.T) {
 	s.plug("node1", "nn-open", "trusted", "02:00:00:00:00:02")
 	s.plug("node1", "nn-open", "next", "02:00:00:00:00:03")
 	vm, trusted := s.boot("vm", ""), s.boot("trusted", "")
-	s.restart(func(string) { must(os.Truncate(filepath.Join(dir, "state.db"), 8192)) })
+	s.Workload(1, "ended", "--network pods")
+	s.restart(func(string) {
+		must(os.Truncate(filepath.Join(dir, "state.db"), 8192))
+		s.Run(scenario.Machine, "ip -n ended link del eth0")
+	})
 	s.Until("node1", status, `^state files +FAIL`, `fell back on a copy that was \d+s old`, `state\.db\.corrupt-`)
 	s.Until("node1", "nodectl lease ls", regexp.QuoteMeta(vm)+" ")
+	s.Gone("node1", "nodectl endpoints", "ended")
 	if next := s.boot("next", ""); next == trusted {
 		t.Errorf("%s is leased twice", next)
 	}

@@ -118,9 +118,18 @@ func testRestore(t *testing.T, dir string) {
 		t.Error("nothing keeps the node from giving out addresses")
 	}
 
+	if db, err = statedir.OpenTables(dir, c.ID, id.ID, o.Logger); err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(db.Close(), os.Truncate(db.Path(), 100)); err != nil {
+		t.Fatal(err)
+	}
 	o.Alone = true
 	if r, err = Restore(o); err != nil || r.Aside == "" {
-		t.Errorf("restored again: %+v, %v", r, err)
+		t.Errorf("restored over a damaged file: %+v, %v", r, err)
+	}
+	if _, err := os.Stat(filepath.Join(dir, "state.copy")); err == nil {
+		t.Error("the copy of the former state could come back")
 	}
 	if _, err := os.Stat(filepath.Join(dir, "restored")); err == nil {
 		t.Error("a node that is alone waits for others")
