@@ -33,6 +33,7 @@ var exceptions = map[string]string{
 	"confirm":            "it concerns the uplink of one host, and these labs have no network on a LAN",
 	"handover":           "it concerns the ports of other programs on one host: test/names",
 	"ingress ca":         "the model has no certificates",
+	"node acknowledge":   "it writes no record, and concerns damaged files of one host: test/lan",
 	"node add":           "it needs hosts with sshd and systemd: test/nodeadd",
 	"node readmit":       "the model has no evicted nodes, whose acknowledged writes are void by design",
 
