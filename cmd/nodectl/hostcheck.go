@@ -4,12 +4,14 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"io"
 	"os/exec"
 
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
+	"nodenet/config"
 	"nodenet/daemon/hostchange"
 	"nodenet/daemon/node"
 	"nodenet/daemon/runtime/setup"
@@ -45,12 +47,16 @@ func (c *cli) hostCheckCmd() *cobra.Command {
 	var o node.Options
 	cmd := localOnly(&cobra.Command{Use: "host-check", Short: "Check this host for `node add`", Hidden: true})
 	configFlags(cmd, &o)
-	joining := cmd.Flags().Bool("joining", false, "the host is to join a cluster, whose ports the Nodefile names")
+	joining := cmd.Flags().String("joining", "", "the host is to join a cluster that has chosen these `PORTS`, as JSON")
 	restart := cmd.Flags().Bool("restart", false, "Docker is to be restarted")
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, _ []string) (p hostPlan, err error) {
+		var ports *config.Ports
+		if *joining != "" && json.Unmarshal([]byte(*joining), &ports) != nil {
+			return p, usagef("--joining: want chosenPorts from `nodectl check -o json`")
+		}
 		host := hostchange.NewRuntimes(ctx, d, c.socket)
 		host.Ahead = true
-		if host.Config, p.Notices, err = node.CheckHost(ctx, o, *joining); err != nil {
+		if host.Config, p.Notices, err = node.CheckHost(ctx, o, ports); err != nil {
 			return p, err
 		}
 		p.Runtimes, err = setup.Setup(setup.Options{DNS: host.Config.ServiceRange.DNS, Host: host, Restart: *restart, DryRun: true})

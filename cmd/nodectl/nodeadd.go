@@ -18,10 +18,11 @@ import (
 	"nodenet/internal/control/overssh"
 )
 
-// nodeAddFlags are those of `nodectl node add`. `node upgrade` shares all but init.
+// nodeAddFlags are those of `nodectl node add`. `node upgrade` shares all but init and dryRun.
 type nodeAddFlags struct {
 	packages, from string
 	init, yes      bool
+	dryRun         bool
 }
 
 func (c *cli) nodeAddCmd() *cobra.Command {
@@ -32,7 +33,8 @@ func (c *cli) nodeAddCmd() *cobra.Command {
 		Long: `Install nodenet on each host, join it to the cluster, set up its container runtimes,
 and check that it reaches the other nodes. The hosts need systemd, and a login as root
 or with sudo; a password for sudo needs a terminal. No host is changed unless all logins
-succeed. After a failure (exit status 1), run the same command again.
+succeed. A host on which a step would break something does not join, and the error has
+the fix. After a failure (exit status 1), run the same command again.
 
 The cluster is that of the local daemon, or of the node that --host names. With --init
 it is that of the first host, which creates one if it has none.
@@ -41,7 +43,7 @@ The package comes from --package, from --from, or else from the release site tha
 node was installed from. An installed nodenet is kept. A host with the default Nodefile
 gets this node's ports, service range and networks, except local ones and those on a LAN.
 
-If Docker needs a restart, which stops its containers, the command asks first. Without
+If Docker needs a restart, which restarts its containers, the command asks first. Without
 consent or a terminal the host still joins, and THEN RUN shows what is left to do there.`,
 		Example: `  nodectl node add --package dist ssh://root@server2 ssh://root@server3
   nodectl node add --package dist --init ssh://root@server1 ssh://root@server2
@@ -51,6 +53,7 @@ consent or a terminal the host still joins, and THEN RUN shows what is left to d
 	cmd.Flags().StringVar(&f.from, "from", "", "install with the install.sh of the release site at this `URL`")
 	cmd.Flags().BoolVar(&f.init, "init", false, "create the cluster on the first host")
 	cmd.Flags().BoolVarP(&f.yes, "yes", "y", false, "restart Docker without asking")
+	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "only check the hosts, and print the changes")
 	return verb(c, cmd, func(ctx context.Context, _ *api.Client, args []string) ([]nodeadd.Result, error) {
 		hosts, err := parseHosts(args)
 		if err != nil {
@@ -58,6 +61,8 @@ consent or a terminal the host still joins, and THEN RUN shows what is left to d
 		}
 		o := nodeadd.Options{
 			SSH:           overssh.Options{Stderr: sshMessages{c.err}},
+			DryRun:        f.dryRun,
+			MustRestart:   f.yes,
 			Progress:      c.hostProgress,
 			SudoPassword:  func(host string) (string, error) { return c.askSudoPassword(ctx, host) },
 			RestartDocker: func(host string) bool { return f.yes || c.askRestart(ctx, host) },
@@ -131,7 +136,7 @@ func (c *cli) clusterMember(init bool) (*overssh.Host, error) {
 }
 
 func (c *cli) askRestart(ctx context.Context, host string) bool {
-	reply, err := c.prompt(ctx, host+": restart Docker now? This stops its containers. [y/N] ",
+	reply, err := c.prompt(ctx, host+": restart Docker now? This restarts its containers. [y/N] ",
 		func(tty *os.File) ([]byte, error) { return bufio.NewReader(tty).ReadBytes('\n') })
 	return err == nil && slices.Contains([]string{"y", "yes"}, strings.ToLower(strings.TrimSpace(reply)))
 }

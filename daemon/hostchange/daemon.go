@@ -14,10 +14,7 @@ import (
 
 // CheckNew looks at a host on which the daemon is about to create a cluster. An error says what would break, and the fix.
 func CheckNew(ctx context.Context, cfg *config.Config) (notices []string, _ error) {
-	_, notices, err := ChoosePorts(cfg)
-	if err != nil {
-		return nil, err
-	}
+	_, notices = ChoosePorts(cfg)
 	if err := checkResolverPort(cfg.ServiceRange.DNS); err != nil {
 		notices = append(notices, err.Error())
 	}

@@ -27,15 +27,10 @@ func udp(number uint16) hostfw.Port { return hostfw.Port{Proto: "udp", Number: n
 var swarmPorts = []hostfw.Port{tcp(7946), udp(7946), udp(4789)}
 
 // findHolders looks for the programs that have some ports. Those of Swarm count while Docker is stopped too.
-func findHolders(wanted func(number uint16) bool) (holders, error) {
-	bound, err := sockets.Kernel{}.Bound()
-	if err != nil {
-		return nil, err
-	}
-	tunnels, err := host.TunnelPorts()
-	if err != nil {
-		return nil, err
-	}
+// If the kernel lists no sockets, a clash shows when the daemon binds the port.
+func findHolders(wanted func(number uint16) bool) holders {
+	bound, _ := sockets.Kernel{}.Bound()
+	tunnels, _ := host.TunnelPorts()
 	bound = slices.DeleteFunc(bound, func(s sockets.Socket) bool { return !wanted(s.At.Port()) })
 	owners := ownersOf(bound)
 	found := holders{}
@@ -57,7 +52,7 @@ func findHolders(wanted func(number uint16) bool) (holders, error) {
 			found[port] = "Docker Swarm"
 		}
 	}
-	return found, nil
+	return found
 }
 
 // isOwnWireGuard reports whether a socket of the kernel may be that of nodenet's WireGuard interface, which outlasts the
@@ -94,13 +89,8 @@ func isCandidate(number uint16) bool {
 }
 
 // ChoosePorts returns the ports for a new cluster, and a notice for each default one that another program has.
-func ChoosePorts(cfg *config.Config) (config.Ports, []string, error) {
-	taken, err := findHolders(isCandidate)
-	if err != nil {
-		return config.Ports{}, nil, err
-	}
-	ports, notices := taken.choose(cfg)
-	return ports, notices, nil
+func ChoosePorts(cfg *config.Config) (config.Ports, []string) {
+	return findHolders(isCandidate).choose(cfg)
 }
 
 func (taken holders) choose(cfg *config.Config) (p config.Ports, notices []string) {
@@ -154,12 +144,9 @@ func needs(cfg *config.Config) []need {
 // checkPorts refuses a configuration whose ports another program has.
 func checkPorts(cfg *config.Config) error {
 	list := needs(cfg)
-	taken, err := findHolders(func(number uint16) bool {
+	taken := findHolders(func(number uint16) bool {
 		return slices.ContainsFunc(list, func(n need) bool { return n.port.Number == number })
 	})
-	if err != nil {
-		return err
-	}
 	return taken.check(list)
 }
 
@@ -196,10 +183,7 @@ func closedPorts(cfg *config.Config) (notices []string) {
 
 // checkResolverPort refuses a host on which another DNS server would get the queries for the resolver's address.
 func checkResolverPort(resolver netip.Addr) error {
-	bound, err := sockets.Kernel{}.Bound()
-	if err != nil {
-		return err
-	}
+	bound, _ := sockets.Kernel{}.Bound() // without them, the queries of the next check show it
 	at := netip.AddrPortFrom(resolver, dnsPort)
 	bound = slices.DeleteFunc(bound, func(s sockets.Socket) bool { return s.Proto != "udp" || !s.Collides(at) || s.Link != 0 })
 	for _, owner := range ownersOf(bound) {

@@ -32,15 +32,13 @@ func FirstStart(ctx context.Context, o Options, start func(context.Context) erro
 	return notices, guardedStart(ctx, o, cfg, start)(ctx)
 }
 
-// CheckHost runs the checks of Join, or else those of FirstStart, and changes nothing.
-func CheckHost(ctx context.Context, o Options, joining bool) (cfg *config.Config, notices []string, err error) {
-	if joining {
-		o.ports = &config.Ports{} // the Nodefile names the cluster's
-	}
+// CheckHost runs the checks of Join for a cluster with some ports, or without them those of FirstStart. It changes nothing.
+func CheckHost(ctx context.Context, o Options, joining *config.Ports) (cfg *config.Config, notices []string, err error) {
+	o.ports = joining
 	cfg, err = loadConfig(o)
 	switch {
 	case err != nil:
-	case joining:
+	case joining != nil:
 		notices, err = hostchange.CheckJoin(ctx, cfg)
 	case !hasCluster(cfg):
 		notices, err = hostchange.CheckNew(ctx, cfg)

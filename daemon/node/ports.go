@@ -31,14 +31,12 @@ func savedPorts(dir string) config.Ports {
 // and that never had a peer, still gives way if its membership port is taken.
 func (n *Node) followPorts() error {
 	if c := n.cluster; c.Provisional && len(c.Peers) == 0 && c.Ports == (config.Ports{}) {
-		ports, notices, err := hostchange.ChoosePorts(n.Config)
-		if err == nil && ports.Gossip != 0 {
+		if ports, notices := hostchange.ChoosePorts(n.Config); ports.Gossip != 0 {
 			n.Log.Info("default ports are taken", "notices", notices)
 			c.Ports = ports
-			err = c.Save(n.dir)
-		}
-		if err != nil {
-			return err
+			if err := c.Save(n.dir); err != nil {
+				return err
+			}
 		}
 	}
 	if n.cluster.Ports == n.Config.Cluster.Chosen {

@@ -110,10 +110,7 @@ func reachedBefore(dir string) []netip.Addr {
 
 // newCluster makes a cluster of one, whose ring this node owns. It is saved after adjust. The notices are about its ports.
 func newCluster(cfg *config.Config, adjust func(*identity.Cluster)) (_ *identity.Cluster, notices []string, _ error) {
-	ports, notices, err := hostchange.ChoosePorts(cfg)
-	if err != nil {
-		return nil, nil, err
-	}
+	ports, notices := hostchange.ChoosePorts(cfg)
 	if _, err := os.Stat(cfg.Cluster.Secret); errors.Is(err, os.ErrNotExist) {
 		if err := identity.WriteSecret(cfg.Cluster.Secret, identity.NewSecret()); err != nil {
 			return nil, nil, err

@@ -101,6 +101,12 @@ func (s site) chooseOtherRanges() {
 const addSecond = "./nodectl --host ssh://server1 node add --package /share ssh://server2"
 
 func (s site) refuseToJoin() {
+	s.second.Run("docker run -d --init --name mine bb sleep 1d; ip route add 10.60.9.0/24 via 192.168.1.1")
+	s.exits(1, s.laptop, addSecond+" --dry-run", "would install nodenet_", "services 10.60.0.0/16 contains")
+	s.second.Run("ip route del 10.60.9.0/24")
+	s.exits(0, s.laptop, addSecond+" --dry-run --yes", "would join", "would start these containers again: mine", "server2 +planned")
+	s.second.Run("test ! -e /usr/bin/nodectl -a ! -e /etc/nodenet -a ! -e /etc/docker/daemon.json -a ! -e /tmp/tmp.*")
+
 	s.second.Run("hostname server1")
 	s.exits(1, s.laptop, addSecond, "installing nodenet_", "has a node named server1 already")
 
@@ -125,14 +131,18 @@ func closeSyncPort(from string) string {
 
 func (s site) finishStepByStep() {
 	docker := s.second.Run("mkdir -p /etc/docker; echo '{' >/etc/docker/daemon.json; " + dockerPID)
-	s.exits(1, s.laptop, addSecond+" --yes", "wrote the cluster's address ranges", "error: .*daemon.json", "server2 +failed")
-	s.second.Run("rm /etc/docker/daemon.json; cmp Nodefile /etc/nodenet/Nodefile.orig")
+	s.exits(1, s.laptop, addSecond+" --yes", "error: .*daemon.json", "server2 +failed")
+	s.second.Run("rm /etc/docker/daemon.json; docker run -d --init --rm --name scratch -v /data bb sleep 1d")
+	s.exits(1, s.laptop, addSecond+" --yes", "would delete the volume at /data", "server2 +failed")
+	s.second.Run("docker rm -f scratch; cmp Nodefile /etc/nodenet/Nodefile; nodectl status | grep '1 node'")
 
-	s.exits(0, s.laptop, servers.AtTerminal(addSecond, "n"), "restart Docker now", "member .* systemctl restart docker")
+	s.exits(0, s.laptop, servers.AtTerminal(addSecond, "n"), "wrote the cluster's address ranges",
+		"would start these containers again: mine", "restart Docker now", "joined .* systemctl restart docker")
+	s.second.Run("cmp Nodefile /etc/nodenet/Nodefile.orig")
 	s.exits(0, s.laptop, addSecond+" -o json 2>/dev/null", `\A\[`, `"result": "member"`, `"then": \[\s+"systemctl restart docker"`)
 	s.Want(s.second.Run(dockerPID), "^"+docker+"$")
 
-	s.exits(0, s.laptop, addSecond+" --yes", "restarted Docker")
+	s.exits(0, s.laptop, addSecond+" --yes", "restarted Docker", "started these containers again: mine")
 	s.second.Run("systemctl stop nodenet")
 	s.Reject(s.exits(0, s.laptop, "./nodectl node add --init --yes ssh://server1 ssh://server2", "server2 +member"), "restart")
 

@@ -20,6 +20,8 @@ type host struct {
 	shell   *overssh.Shell
 	report  func(progress string)
 	result  Result
+	// programs is a directory with a nodectl that is not installed; empty: none.
+	programs string
 }
 
 // privilege is what a login must be allowed to do.
@@ -54,7 +56,12 @@ func (r *run) login(ctx context.Context, a overssh.Host, need privilege) (_ *hos
 
 func (h *host) socket() string { return cmp.Or(h.address.Socket, config.DefaultSocket) }
 
-func (h *host) run(script string) (string, error) { return h.shell.Run(overssh.Script{Text: script}) }
+func (h *host) run(script string) (string, error) {
+	if h.programs != "" {
+		script = "PATH=" + word.ShellLine(h.programs) + `:"$PATH"; ` + script
+	}
+	return h.shell.Run(overssh.Script{Text: script})
+}
 
 // succeeds runs a command as a test. If the connection is lost, the next step reports that.
 func (h *host) succeeds(command ...string) bool {

@@ -50,9 +50,23 @@ func (r *run) join(ctx context.Context, h *host) (Outcome, error) {
 		return Failed, fmt.Errorf("the cluster has a node named %s already: rename this host with `hostnamectl "+
 			"set-hostname NAME`, or run `nodectl node forget %[1]s` if it replaces that node", name)
 	}
-	text, err := r.nodefileFor(h, own, &cluster)
+	members, err := nodectl[nodefile](r.member, "check")
+	if err != nil {
+		return Failed, fmt.Errorf("%s: %w", cluster.Node, err)
+	}
+	text, err := h.nodefileFor(own, members, &cluster)
+	if err == nil {
+		err = r.check(h, text, &members.Cluster.ChosenPorts)
+	}
 	if err != nil {
 		return Failed, err
+	}
+	if r.DryRun {
+		if text != "" {
+			h.report("would write the cluster's address ranges to " + config.DefaultFile)
+		}
+		h.report("would join the cluster of " + cluster.Node)
+		return Planned, nil
 	}
 	script := "nodectl join -"
 	if text != "" {

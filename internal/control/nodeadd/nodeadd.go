@@ -1,7 +1,7 @@
 // Package nodeadd turns hosts into nodes over SSH. It runs the commands that an operator would type:
 //
 //	member:                       token ─┐
-//	each host:  apt, rpm or install.sh ──► join ──► runtime setup ──► status
+//	each host:  apt, rpm or install.sh ──► check ──► join ──► runtime setup ──► status
 //
 // It stores nothing. Each step inspects the host first, so a second run continues where the first one failed.
 //
@@ -24,6 +24,10 @@ type Options struct {
 	Member *overssh.Host
 	Source Source
 	SSH    overssh.Options
+	// DryRun only checks the hosts, and reports the plan.
+	DryRun bool
+	// MustRestart says that a host fails if its Docker cannot be restarted safely. Otherwise it joins without that.
+	MustRestart bool
 
 	Progress      func(host, text string)
 	SudoPassword  func(host string) (string, error)
@@ -35,10 +39,11 @@ type Outcome string
 
 // The outcomes.
 const (
-	First  Outcome = "first"  // the others join its cluster
-	Joined Outcome = "joined" // in this run
-	Member Outcome = "member" // before this run
-	Failed Outcome = "failed"
+	First   Outcome = "first"  // the others join its cluster
+	Joined  Outcome = "joined" // in this run
+	Member  Outcome = "member" // before this run
+	Failed  Outcome = "failed"
+	Planned Outcome = "planned" // by a dry run
 )
 
 // Result is the state in which Add left a host.
@@ -69,9 +74,12 @@ func Add(ctx context.Context, addresses []overssh.Host, o Options) ([]Result, er
 	}
 	var results []Result
 	for _, h := range hosts {
-		if r.member.result.Outcome == Failed && r.member.result.Node == "" {
+		switch {
+		case r.DryRun:
+			err = r.preview(ctx, h)
+		case r.member.result.Outcome == Failed && r.member.result.Node == "":
 			err = fmt.Errorf("skipped, because %s has no cluster yet", r.member.name)
-		} else {
+		default:
 			err = r.add(ctx, h)
 		}
 		if err != nil && ctx.Err() != nil {
@@ -136,7 +144,8 @@ func (r *run) add(ctx context.Context, h *host) error {
 		}
 	}
 	if _, err := h.run("systemctl enable --quiet --now nodenet"); err != nil {
-		return fmt.Errorf("start the daemon: %w", err)
+		_, reason := h.status() // such as that of a daemon that is held back
+		return fmt.Errorf("start the daemon: %w", errors.Join(err, reason))
 	}
 	st, err := h.status()
 	if err != nil {
@@ -144,7 +153,7 @@ func (r *run) add(ctx context.Context, h *host) error {
 	}
 	h.result.Node = st.Node
 	h.report(fmt.Sprintf("is node %s of cluster %s", st.Node, st.Cluster))
-	if err := h.setUpRuntimes(r.RestartDocker); err != nil {
+	if err := r.setUpRuntimes(h); err != nil {
 		return fmt.Errorf("set up the container runtimes: %w", err)
 	}
 	if h == r.member {

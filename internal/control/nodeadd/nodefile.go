@@ -1,6 +1,7 @@
 package nodeadd
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -12,8 +13,11 @@ import (
 
 // nodefile is the part of the output of `nodectl check` that matters for a join.
 type nodefile struct {
-	Node         struct{ Name, StateDir string }
-	Cluster      struct{ GossipPort, SyncPort uint16 }
+	Node    struct{ Name, StateDir string }
+	Cluster struct {
+		GossipPort, SyncPort uint16
+		ChosenPorts          config.Ports
+	}
 	Networks     []spec.Network
 	ServiceRange spec.ServiceRange
 }
@@ -23,11 +27,7 @@ const hasDefaults = `empty=$(mktemp); trap 'rm "$empty"' EXIT
 own=$(nodectl check --print); [ "$own" = "$(nodectl check --print "$empty")" ]`
 
 // nodefileFor returns the Nodefile that a host needs in the cluster; empty: it keeps its own.
-func (r *run) nodefileFor(h *host, own nodefile, cluster *api.Status) (string, error) {
-	members, err := nodectl[nodefile](r.member, "check")
-	if err != nil {
-		return "", fmt.Errorf("%s: %w", cluster.Node, err)
-	}
+func (h *host) nodefileFor(own, members nodefile, cluster *api.Status) (string, error) {
 	want := members.shared()
 	for _, n := range want.Networks {
 		inUse := func(s api.NetworkStatus) bool { return s.Name == n.Name && s.Prefix == n.Prefix }
@@ -48,16 +48,29 @@ func (r *run) nodefileFor(h *host, own nodefile, cluster *api.Status) (string, e
 }
 
 // shared returns the settings that are the same on all nodes. Local networks and those on a LAN belong to their host.
+// The default ports of a cluster are left out, because its token has them.
 func (f nodefile) shared() *config.Config {
+	chosen := f.Cluster.ChosenPorts
 	c := &config.Config{ServiceRange: f.ServiceRange, Cluster: config.Cluster{Name: config.DefaultCluster,
-		GossipPort: f.Cluster.GossipPort, SyncPort: f.Cluster.SyncPort}}
+		GossipPort: unlessDefault(f.Cluster.GossipPort, cmp.Or(chosen.Gossip, config.DefaultGossipPort)),
+		SyncPort:   unlessDefault(f.Cluster.SyncPort, cmp.Or(chosen.Sync, config.DefaultSyncPort))}}
 	for _, n := range f.Networks {
 		if !n.Local() && !n.OnLAN() {
 			n.Pin, n.Reserved = netip.Prefix{}, nil
+			if !config.HasOutsidePeers(&n) {
+				n.Port = unlessDefault(n.Port, cmp.Or(chosen.Tunnel, spec.DefaultTunnelPort))
+			}
 			c.Networks = append(c.Networks, n)
 		}
 	}
 	return c
+}
+
+func unlessDefault(port, standard uint16) uint16 {
+	if port == standard {
+		return 0
+	}
+	return port
 }
 
 func rangesDiffer(a, b *config.Config) bool {

@@ -14,8 +14,14 @@ type runtime struct {
 
 func (rt runtime) needsRestart() bool { return slices.Contains(rt.Changes, "would restart Docker") }
 
+func (h *host) reportRuntime(rt runtime) {
+	for _, line := range slices.Concat(rt.Changes, rt.Notes) {
+		h.report(rt.Name + ": " + line)
+	}
+}
+
 // setUpRuntimes changes the files of the host's runtimes in any case, and restarts Docker with consent.
-func (h *host) setUpRuntimes(consent func(host string) bool) error {
+func (r *run) setUpRuntimes(h *host) error {
 	plan, err := nodectl[[]runtime](h, "runtime", "setup", "--restart", "--dry-run")
 	if len(plan) == 0 {
 		if err == nil {
@@ -24,9 +30,19 @@ func (h *host) setUpRuntimes(consent func(host string) bool) error {
 		return err
 	}
 	args := []string{"runtime", "setup"}
+	refusal := hostPlan{Runtimes: plan}.refusal()
+	docker := slices.IndexFunc(plan, runtime.needsRestart)
+	refused := slices.ContainsFunc(plan, func(rt runtime) bool { return rt.Name == "Docker" && rt.Error != "" })
+	if docker >= 0 && !r.MustRestart {
+		h.reportRuntime(plan[docker]) // before the question
+	}
 	switch {
-	case !slices.ContainsFunc(plan, runtime.needsRestart):
-	case consent(h.name):
+	case refused && r.MustRestart:
+		return refusal
+	case refused: // perhaps only the restart
+		h.report(refusal.Error())
+	case docker < 0:
+	case r.RestartDocker(h.name):
 		h.report("restarting Docker")
 		args = append(args, "--restart")
 	default:
@@ -36,9 +52,7 @@ func (h *host) setUpRuntimes(consent func(host string) bool) error {
 	done, err := nodectl[[]runtime](h, args...)
 	var failures []error
 	for _, rt := range done {
-		for _, line := range slices.Concat(rt.Changes, rt.Notes) {
-			h.report(rt.Name + ": " + line)
-		}
+		h.reportRuntime(rt)
 		if rt.Error != "" {
 			failures = append(failures, fmt.Errorf("%s: %s", rt.Name, rt.Error))
 			continue

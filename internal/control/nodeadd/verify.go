@@ -61,5 +61,8 @@ func openPorts(st *api.Status) string {
 	if st.Encryption == "on" {
 		ports = "7947/tcp and 7947/udp"
 	}
+	if i := slices.IndexFunc(st.Subsystems, func(s api.SubsystemStatus) bool { return s.Name == "cluster ports" }); i >= 0 {
+		return "check that the ports between the nodes are open: " + st.Subsystems[i].Detail
+	}
 	return "check that the ports between the nodes are open, by default " + ports
 }
