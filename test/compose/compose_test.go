@@ -45,7 +45,9 @@ docker rm image
 
 // shop is the page's application, with a reader of the page.
 type shop struct {
-	reader
+	*servers.Reader
+	s   *scenario.Scenario
+	lan *servers.LAN
 	authority string
 }
 
@@ -60,7 +62,7 @@ func TestSystemCompose(t *testing.T) {
 	lan.Put(filepath.Base(deb), deb)
 	lan.Each(images + "\necho force-unsafe-io >/etc/dpkg/dpkg.cfg.d/test")
 	lan.Servers[0].Run("cp /share/*.deb .")
-	followTutorial(s, lan)
+	followTutorial(lan)
 	shareAddresses(s, lan)
 
 	first, last := lan.Servers[0], lan.Servers[2]
@@ -68,11 +70,11 @@ func TestSystemCompose(t *testing.T) {
 		docker run -d --init --restart always -v /srv/index.html:/index.html --name public -p 8080:80 bb httpd -f
 		docker run -d --init --restart always -v /srv/index.html:/index.html --name private bb httpd -f`)
 
-	page := &shop{reader: reader{s: s, lan: lan, steps: scenario.Transcript(t, "docs/guides/compose.md")}}
-	page.follow("Start it")
-	page.follow("HTTPS")
+	page := &shop{Reader: lan.Read("docs/guides/compose.md"), s: s, lan: lan}
+	page.Follow("Start it")
+	page.Follow("HTTPS")
 	page.authority = first.Run("nodectl ingress ca")
-	page.follow("Protect the database")
+	page.Follow("Protect the database")
 	first.Run("docker compose exec db psql -U postgres -c \"create table orders as select 'kept' as what\"")
 
 	first.Until("nodectl explain shop-api-1")
@@ -89,7 +91,7 @@ func TestSystemCompose(t *testing.T) {
 
 	habits(lan.Servers[1], first)
 
-	page.follow("Prune")
+	page.Follow("Prune")
 	s.Want(first.Run("docker compose exec db psql -U postgres -Atc 'select * from orders'"), `^kept$`)
 	first.Run("docker network ls | grep -E '[0-9a-f]{64}'; docker compose --profile db up -d --force-recreate")
 	first.Run("docker network create -d nodenet --ipam-driver nodenet --internal back")
@@ -103,18 +105,17 @@ func TestSystemCompose(t *testing.T) {
 
 	page.act("Remove nodenet from a server", lan.Servers[:2])
 	page.wantBridgeAsWithoutNodenet(last)
-	if len(page.steps) > 0 {
-		t.Errorf("the section %q was not run", page.steps[0].Section)
+	if len(page.Steps) > 0 {
+		t.Errorf("the section %q was not run", page.Steps[0].Section)
 	}
 }
 
 const tutorial = "docs/getting-started/docker.md"
 
 // followTutorial goes from three bare servers with Docker to a cluster.
-func followTutorial(s *scenario.Scenario, lan *servers.LAN) {
-	r := reader{s: s, lan: lan}
-	for _, step := range scenario.Transcript(s.T(), tutorial) {
-		r.do(step)
+func followTutorial(lan *servers.LAN) {
+	for page := lan.Read(tutorial); len(page.Steps) > 0; {
+		page.Follow(page.Steps[0].Section)
 	}
 	lan.Servers[0].Until("nodectl status | grep '3 nodes, 3 alive'")
 }
@@ -140,8 +141,8 @@ func (p *shop) act(section string, asked []*servers.Server, shared ...string) {
 	p.awaitAnswers(asked)
 	l := p.startLoad(append(addresses(asked), shared...), host)
 	defer l.stop()
-	from := p.steps
-	p.follow(section)
+	from := p.Steps
+	p.Follow(section)
 	for l.count() < *requests && !strings.HasPrefix(section, "Remove") {
 		p.lan.Servers[0].Until("nodectl service ls | grep '^api.* 3/3'")
 		if strings.HasPrefix(section, "Roll out") {
@@ -151,8 +152,8 @@ func (p *shop) act(section string, asked []*servers.Server, shared ...string) {
 			}
 		}
 		p.lan.Each("systemctl reset-failed docker") // its unit allows three starts a minute
-		p.steps = from
-		p.follow(section)
+		p.Steps = from
+		p.Follow(section)
 	}
 	p.wantNoFailure(section, l)
 }

@@ -49,12 +49,6 @@ END
 docker run --rm -v shop_db:/data bb sh -c 'echo 3 orders >/data/orders'
 docker stack deploy --detach --resolve-image never -c stack.yaml shop`
 
-// avoidSwarmPorts gives nodenet other ports than Swarm's.
-func avoidSwarmPorts(lan *servers.LAN) {
-	lan.Each(`echo force-confold >>/etc/dpkg/dpkg.cfg.d/test; mkdir -p /etc/nodenet
-		printf 'cluster {\n gossip_port 7956\n}\nnetwork pods 10.244.0.0/16 {\n port 4790\n masquerade\n}\n' >/etc/nodenet/Nodefile`)
-}
-
 func TestSystemSwarm(t *testing.T) {
 	needs.System(t, filepath.Dir(compose))
 	s := scenario.New(t)
@@ -67,7 +61,6 @@ func TestSystemSwarm(t *testing.T) {
 	manager.Run("cp /share/*.deb .; docker swarm init --advertise-addr " + manager.Addr)
 	worker.Run("docker swarm join --token " + manager.Run("docker swarm join-token -q worker") + " " + manager.Addr + ":2377")
 	manager.Run(stack)
-	avoidSwarmPorts(lan)
 
 	// The page goes through web, api and db, wherever each of them runs.
 	works := func(port string) {
