@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/miekg/dns"
 
@@ -13,7 +14,12 @@ import (
 	"nodenet/config"
 	"nodenet/daemon/runtime/docker"
 	"nodenet/daemon/runtime/setup"
+	"nodenet/internal/base/backoff"
 )
+
+// noticeTime is how long the daemon may take to read Docker's other name servers, which it does every five seconds.
+// A container that started earlier could be told that their names do not exist.
+const noticeTime = 6 * time.Second
 
 // Runtimes is the setup.Host of this machine.
 type Runtimes struct {
@@ -35,6 +41,24 @@ func NewRuntimes(ctx context.Context, daemon *api.Client, control string) *Runti
 
 // Dockerds implements setup.Host.
 func (h *Runtimes) Dockerds() []setup.Dockerd { return dockerds() }
+
+// ListFirewalls implements setup.Host. A plan does not need the daemon that it will start.
+func (h *Runtimes) ListFirewalls() ([]api.Firewall, error) {
+	list, err := h.Firewalls.ListFirewalls()
+	return list, h.unlessAhead(err)
+}
+
+// ChangeFirewalls implements setup.Host.
+func (h *Runtimes) ChangeFirewalls(q api.FirewallRequest) error {
+	return h.unlessAhead(h.Firewalls.ChangeFirewalls(q))
+}
+
+func (h *Runtimes) unlessAhead(err error) error {
+	if h.Ahead && api.IsDown(err) {
+		return nil
+	}
+	return err
+}
 
 // ChangeDocker implements setup.Host.
 func (h *Runtimes) ChangeDocker(c setup.DockerChange, r *setup.Runtime) error {
@@ -67,7 +91,13 @@ func (h *Runtimes) ChangeDocker(c setup.DockerChange, r *setup.Runtime) error {
 		return err
 	}
 	steps := []step{{
-		apply: func(context.Context) error { return c.Write() },
+		apply: func(ctx context.Context) error {
+			err := c.Write()
+			if err == nil && len(preview) > 0 && len(setup.DockerDNS("/")) > 1 {
+				backoff.Sleep(ctx, noticeTime)
+			}
+			return err
+		},
 		facts: preview, patience: daemonTime,
 		undo: func(context.Context) error { return c.Revert() },
 	}}

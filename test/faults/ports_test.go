@@ -2,7 +2,6 @@ package faults
 
 import (
 	"errors"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -14,15 +13,12 @@ import (
 	"nodenet/test/scenario"
 )
 
-// holdPort listens in a node's namespace, as a program other than nodectl.
-func holdPort(t *testing.T, s *scenario.Scenario, node int, address string) (l net.Listener) {
-	t.Helper()
-	must(t, inNetns(s.Lab.Node(node).Netns, func() (err error) {
-		l, err = net.Listen("tcp", address)
-		return err
-	}))
-	t.Cleanup(func() { l.Close() })
-	return l
+// holdPort listens on a node, as a program other than nodectl.
+func holdPort(s *scenario.Scenario, node, port string) *scenario.Process {
+	s.T().Helper()
+	p := s.Background(node, "python3 -c \"import socket, signal; s = socket.create_server(('', "+port+")); signal.pause()\"")
+	s.Until(node, "ss -ltn", ":"+port+" ")
+	return p
 }
 
 // TestChosenPorts: a new cluster avoids the ports of other programs, and its tokens and snapshots pass its choice on.
@@ -35,7 +31,7 @@ func TestChosenPorts(t *testing.T) {
 		must(t, os.RemoveAll(filepath.Join(dir, "state")))
 		must(t, os.WriteFile(filepath.Join(dir, "Nodefile"), []byte(pinned), 0o600))
 	}
-	holdPort(t, s, 1, ":7946")
+	holdPort(s, "node1", "7946")
 	s.Run("node1", "ip link add flannel.1 up type vxlan id 1 dstport 4789")
 	must(t, s.Lab.Start(t.Context(), "node1"))
 	const chosen = "cluster ports .*membership 7956, cluster state 7947, VXLAN 4799"
@@ -44,9 +40,9 @@ func TestChosenPorts(t *testing.T) {
 	must(t, err)
 	join := "nodectl join " + strings.TrimSpace(token)
 
-	other := holdPort(t, s, 2, ":7956")
-	s.Want(s.Fail("node2", join), `was not changed`, `faults.test .* has port 7956/tcp, .*gossip_port`)
-	must(t, other.Close())
+	other := holdPort(s, "node2", "7956")
+	s.Want(s.Fail("node2", join), `was not changed`, `python3 .* has port 7956/tcp, .*gossip_port`)
+	other.Stop()
 	s.Run("node2", "ip route add 10.100.0.0/24 via 192.168.1.1")
 	s.Want(s.Fail("node2", join), "services 10.96.0.0/12 contains this host's route 10.100.0.0/24")
 	s.Run("node2", "ip route del 10.100.0.0/24")
@@ -65,7 +61,8 @@ func TestChosenPorts(t *testing.T) {
 	a, b := s.Workload(1, "a", ""), s.Workload(2, "b", "")
 	arrives(s, a, b)
 
-	s.Run("node1", "nodectl snapshot save --with-secret all.snap")
+	s.Run("node1", "nodectl snapshot save all.snap")
+	s.Run("node2", "install -D -t restored "+s.Lab.Node(2).Dir+"/state/cluster.secret")
 	s.Run("node2", "nodectl snapshot restore --alone --state "+s.Dir()+"/restored all.snap")
 	saved, err := os.ReadFile(s.Dir() + "/restored/cluster.json")
 	must(t, err)
@@ -83,15 +80,15 @@ func TestPeerPortStaysWithItsOwner(t *testing.T) {
 				return errors.New("the daemon runs")
 			}
 			out, _ := s.Exec("node1", "nodectl status")
-			return contains(out, "port 7946 belongs to faults.test")
+			return contains(out, "port 7946 belongs to python3")
 		})
 	}
 	kill(t, s, "node1", unix.SIGTERM)
-	other := holdPort(t, s, 1, ":7946")
+	other := holdPort(s, "node1", "7946")
 	refuses()
-	s.Want(s.Fail("node1", "nodectl handover 7946"), "faults.test still has")
-	must(t, other.Close())
+	s.Want(s.Fail("node1", "nodectl handover 7946"), "python3 still has")
+	other.Stop()
 	refuses()
-	s.Want(s.Run("node1", "nodectl handover 7946"), `7946/tcp +faults.test`)
+	s.Want(s.Run("node1", "nodectl handover 7946"), `7946/tcp +python3`)
 	start(t, s, "node1")
 }

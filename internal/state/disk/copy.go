@@ -38,7 +38,7 @@ func urgencyOf(id state.ID, self state.NodeID) urgency {
 	switch id.Kind {
 	case state.KindLease, state.KindHealth, state.KindShadow, state.KindSynced, state.KindHorizon:
 		return delayed
-	case state.KindEndpoint:
+	case state.KindEndpoint, state.KindReleased, state.KindFixedAddr:
 		if id.Owner == self { // a power cut ends the workload too
 			return written
 		}

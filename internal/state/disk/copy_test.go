@@ -76,6 +76,7 @@ func wantCopied(t testing.TB, db *DB, path string) {
 
 func TestWhenChangesReachTheCopy(t *testing.T) {
 	mayWait := []state.Kind{state.KindLease, state.KindHealth, state.KindShadow, state.KindSynced, state.KindHorizon}
+	ofWorkloads := []state.Kind{state.KindEndpoint, state.KindReleased, state.KindFixedAddr}
 	synctest.Test(t, func(t *testing.T) {
 		db, path := withCopy(t, t.TempDir())
 		for _, kind := range append(state.Kinds(), "of-a-later-release") {
@@ -84,7 +85,7 @@ func TestWhenChangesReachTheCopy(t *testing.T) {
 			if copied == slices.Contains(mayWait, kind) {
 				t.Errorf("%s is in the copy when Commit returns: %v", kind, copied)
 			}
-			if db.copy.unsynced != (kind == state.KindEndpoint) {
+			if db.copy.unsynced != slices.Contains(ofWorkloads, kind) {
 				t.Errorf("%s waits for a sync: %v", kind, db.copy.unsynced)
 			}
 			time.Sleep(copyDelay)
