@@ -170,8 +170,15 @@ func witnesses(ctx context.Context, containers []docker.Running) []witness {
 	return slices.DeleteFunc(all, func(w witness) bool { return len(w.answers) == 0 })
 }
 
-// editedResolvConf reports whether a container has written its own, as VPN clients do. Docker knows that by the same hash.
+// embeddedDNS is Docker's resolver in a user-defined network. It forwards to the servers of Docker's settings.
+var embeddedDNS = netip.MustParseAddr("127.0.0.11")
+
+// editedResolvConf reports whether a container has chosen its own servers, as VPN clients do. Docker knows that by the
+// same hash, but does not update it when it writes embeddedDNS there.
 func editedResolvConf(c docker.Running) bool {
+	if slices.Contains(clientOf(c.PID, c.ResolvConf).servers, embeddedDNS) {
+		return false
+	}
 	text, _ := os.ReadFile(c.ResolvConf)
 	hash, err := os.ReadFile(c.ResolvConf + ".hash")
 	return err == nil && string(hash) != fmt.Sprintf("sha256:%x", sha256.Sum256(text))

@@ -135,11 +135,12 @@ func TestSystemLibvirt(t *testing.T) {
 // pi-hole/docker-pi-hole#1221: a DNS server in a container needs port 53 on all addresses. It blocks ads for the host too.
 func TestSystemPiHoleContainer(t *testing.T) {
 	needs.Nightly(t)
-	const run = `docker run -d --name pihole --restart always --dns 192.168.1.1 -v /usr:/usr:ro -v /lib:/lib:ro -v /lib64:/lib64:ro \
-		-p $0:53:53/udp bb /usr/sbin/dnsmasq -d -u root --address=/ads.example.com/0.0.0.0`
+	const run = `docker run -d --name pihole --restart always --network dns --dns 192.168.1.1 -v /usr:/usr:ro -v /lib:/lib:ro -v /lib64:/lib64:ro \
+		-v /etc/passwd:/etc/passwd:ro -p $0:53:53/udp bb /usr/sbin/dnsmasq -d -u root --address=/ads.example.com/0.0.0.0`
 	try(t, past{
 		layer: resolvers,
 		prepare: func(h *host) {
+			h.Run("docker network create dns")
 			h.Run("bash -c '" + run + "' 0.0.0.0; echo nameserver " + h.Addr + " >/etc/resolv.conf; systemctl restart docker")
 		},
 		expect: []string{"name host ads.example.com 0.0.0.0", "name app ads.example.com 0.0.0.0"},
