@@ -53,6 +53,7 @@ that still run the previous version.`,
 			Progress:     c.hostProgress,
 			SudoPassword: func(host string) (string, error) { return c.askSudoPassword(ctx, host) },
 			Problems:     findings.Of,
+			Routes:       findings.Routes,
 		}
 		if o.Source, err = f.source(cmd); err != nil {
 			return nil, usageError{err}

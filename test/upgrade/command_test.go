@@ -62,7 +62,8 @@ func (u upgrader) stopAtAFailure() {
 // finishDpkg upgrades the second server from a repository. dpkg was interrupted there, packages may not restart
 // services (k0sproject/k0sctl#392), and a page runs.
 func (u upgrader) finishDpkg() {
-	u.second.Run(`systemd-run -u page nodectl ui; mkdir /srv/apt; cp /share/new.deb /srv/apt; cd /srv/apt
+	// Not all releases have a page, so it starts from a file that the second unpacking replaces.
+	u.second.Run(`dpkg --unpack /share/new.deb; systemd-run -u page nodectl ui; mkdir /srv/apt; cp /share/new.deb /srv/apt; cd /srv/apt
 		{ dpkg-deb -f new.deb; echo "Filename: ./new.deb"; echo "Size: $(wc -c <new.deb)"
 			echo "SHA256: $(sha256sum <new.deb | cut -d' ' -f1)"; } >Packages
 		printf 'Types: deb\nURIs: file:/srv/apt\nSuites: ./\nTrusted: yes\n' >/etc/apt/sources.list.d/nodenet.sources

@@ -67,11 +67,16 @@ func (u *upgrade) observe(t *target) error {
 	if t.latest == nil { // it will see the same dead peers and services as the others
 		t.before.Synced = true
 		if other := u.firstRunning(); other != nil {
-			t.before.Failures = baselineOf(other.latest, u.Problems(other.latest)).Failures
+			problems, err := u.problemsOf(other)
+			t.before.Failures = baselineOf(other.latest, problems).Failures
+			return err
 		}
 		return nil
 	}
-	problems := u.Problems(t.latest)
+	problems, err := u.problemsOf(t)
+	if err != nil {
+		return err
+	}
 	t.before = baselineOf(t.latest, problems)
 	t.before.Converged = t.converge(convergeTime) == nil
 	for _, p := range health.Roots(problems) {
@@ -80,6 +85,24 @@ func (u *upgrade) observe(t *target) error {
 		}
 	}
 	return nil
+}
+
+// problemsOf returns the problems of a running node, as far as possible as today's release would report them.
+func (u *upgrade) problemsOf(t *target) ([]api.Problem, error) {
+	problems := u.Problems(t.latest)
+	if t.latest.Problems != nil {
+		return problems, nil
+	}
+	routes, err := nodectl[[]api.IngressRoute](t.host, "ingress", "ls")
+	if err != nil {
+		return nil, fmt.Errorf("list the ingress routes of %s: %w", t.name, err)
+	}
+	report := u.Routes(routes)
+	for _, p := range report.Problems {
+		p.Part = report.Name
+		problems = append(problems, p)
+	}
+	return problems, nil
 }
 
 // converge waits until all live nodes have the host's records.

@@ -11,6 +11,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/control/overssh"
+	"nodenet/internal/health"
 )
 
 // UpgradeOptions are the options of Upgrade. All functions must be set; their first argument names a host.
@@ -26,6 +27,8 @@ type UpgradeOptions struct {
 	SudoPassword func(host string) (string, error)
 	// Problems returns the problems in a status, also in that of a release without problem codes.
 	Problems func(*api.Status) []api.Problem
+	// Routes finds the problems of ingress routes, which the status of such a release lacks.
+	Routes func([]api.IngressRoute) health.Report
 }
 
 // The outcomes of an upgrade, besides Failed.
