@@ -135,23 +135,22 @@ func TestSystemLibvirt(t *testing.T) {
 // pi-hole/docker-pi-hole#1221: a DNS server in a container needs port 53 on all addresses. It blocks ads for the host too.
 func TestSystemPiHoleContainer(t *testing.T) {
 	needs.Nightly(t)
-	const run = `docker run -d --name pihole --restart always --network dns --dns 192.168.1.1 -v /usr:/usr:ro -v /lib:/lib:ro -v /lib64:/lib64:ro \
-		-v /etc/passwd:/etc/passwd:ro -p $0:53:53/udp bb /usr/sbin/dnsmasq -d -u root --address=/ads.example.com/0.0.0.0`
+	const run = `docker run -d --name pihole --restart always --network host --dns 192.168.1.1 -v /usr:/usr:ro -v /lib:/lib:ro \
+		-v /lib64:/lib64:ro -v /etc/passwd:/etc/passwd:ro bb /usr/sbin/dnsmasq -d -u root --address=/ads.example.com/0.0.0.0 `
 	try(t, past{
 		layer: resolvers,
 		prepare: func(h *host) {
-			h.Run("docker network create dns")
-			h.Run("bash -c '" + run + "' 0.0.0.0; echo nameserver " + h.Addr + " >/etc/resolv.conf; systemctl restart docker")
+			h.Run(run + "; echo nameserver " + h.Addr + " >/etc/resolv.conf; systemctl restart docker")
 		},
 		expect: []string{"name host ads.example.com 0.0.0.0", "name app ads.example.com 0.0.0.0"},
 		setUp: func(h *host) {
-			h.refuses("has port 53 on all addresses", "-p ADDRESS:53:53/udp", "nodectl handover 53")
+			h.refuses("has port 53 on all addresses", "bind-interfaces", "nodectl handover 53")
 			h.Reboot() // nodenet starts first
 			h.Run("docker start app")
 			h.stillWorks("a reboot before the fix")
 
-			h.Run("docker rm -f pihole; bash -c '" + run + "' " + h.Addr + "; nodectl handover 53")
-			h.before = slices.DeleteFunc(h.before, func(line string) bool { return strings.Contains(line, "0.0.0.0:53") })
+			h.Run("docker rm -f pihole; " + run + "--bind-interfaces --listen-address=" + h.Addr + "; nodectl handover 53")
+			h.before = slices.DeleteFunc(h.before, func(line string) bool { return strings.HasSuffix(line, ":53 dnsmasq") })
 			h.Until("busybox nslookup -timeout=1 -type=a www.example.com 10.96.0.10")
 			h.setUp()
 		},

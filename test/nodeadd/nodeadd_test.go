@@ -131,9 +131,9 @@ func closeSyncPort(from string) string {
 
 func (s site) finishStepByStep() {
 	docker := s.second.Run("mkdir -p /etc/docker; echo '{' >/etc/docker/daemon.json; " + dockerPID)
-	s.exits(1, s.laptop, addSecond+" --yes", "error: .*daemon.json", "server2 +failed")
+	s.exits(1, s.laptop, addSecond+" --yes", "error: .*daemon.json", "server2 +- +failed")
 	s.second.Run("rm /etc/docker/daemon.json; docker run -d --init --rm --name scratch -v /data bb sleep 1d")
-	s.exits(1, s.laptop, addSecond+" --yes", "would delete the volume at /data", "server2 +failed")
+	s.exits(1, s.laptop, addSecond+" --yes", "would delete the volume at /data", "server2 +- +failed")
 	s.second.Run("docker rm -f scratch; cmp Nodefile /etc/nodenet/Nodefile; nodectl status | grep '1 node'")
 
 	s.exits(0, s.laptop, servers.AtTerminal(addSecond, "n"), "wrote the cluster's address ranges",
