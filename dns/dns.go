@@ -129,9 +129,10 @@ type Server struct {
 	rate      float64
 
 	// Below belongs to the loop alone.
-	served     map[string]opened // by wantedServer.name
-	refused    map[string]bool   // servers that could not be opened, by name
-	retry      time.Duration     // until the next try to open them
+	served     map[string]opened                       // by wantedServer.name
+	refused    map[string]bool                         // servers that could not be opened, by name
+	foreign    atomic.Pointer[map[netip.AddrPort]bool] // their addresses, at which another DNS server may be an upstream
+	retry      time.Duration                           // until the next try to open them
 	lastLoad   time.Time
 	sampled    time.Time
 	sampledN   uint64

@@ -17,6 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/dns/batch"
+	"nodenet/dns/plugin"
+	"nodenet/dns/plugin/forward"
 	"nodenet/internal/base/backoff"
 )
 
@@ -176,7 +178,7 @@ func (s *Server) listen(now time.Time, addrs []netip.Addr) (again time.Duration)
 			s.log.Info("dns socket closed", o.at.attrs()...)
 		}
 	}
-	refused := make(map[string]bool)
+	refused, foreign := make(map[string]bool), make(map[netip.AddrPort]bool)
 	for name, e := range want {
 		if _, ok := s.served[name]; ok {
 			continue
@@ -184,6 +186,7 @@ func (s *Server) listen(now time.Time, addrs []netip.Addr) (again time.Duration)
 		srv, err := s.claim(e)
 		if err != nil {
 			refused[name] = true
+			foreign[e.at.addr] = true
 			s.note(name, s.opt.Explain(err), e.fix)
 			continue
 		}
@@ -198,6 +201,7 @@ func (s *Server) listen(now time.Time, addrs []netip.Addr) (again time.Duration)
 		}
 	}
 	s.refused = refused
+	s.noteForeign(foreign)
 	s.mu.Lock()
 	s.listening = s.addresses(addrs)
 	s.mu.Unlock()
@@ -207,6 +211,20 @@ func (s *Server) listen(now time.Time, addrs []netip.Addr) (again time.Duration)
 	}
 	s.retry = retries.Next(s.retry)
 	return s.retry
+}
+
+// noteForeign tells the forwarders which addresses of this server belong to others. A host's resolv.conf may name its
+// own address, for a Pi-hole that runs there.
+func (s *Server) noteForeign(now map[netip.AddrPort]bool) {
+	was := s.foreign.Swap(&now)
+	if was == nil && len(now) == 0 || was != nil && maps.Equal(*was, now) {
+		return
+	}
+	for _, b := range s.live.Load().blocks {
+		for f := range plugin.Select[*forward.Forward](b.plugins) {
+			f.Refresh()
+		}
+	}
 }
 
 // claim opens a server, unless its address is kept for another program.

@@ -147,8 +147,8 @@ func buildLive(blocks []*block, addrs []netip.Addr, standard *limit.Limiter) *li
 // isOwn reports whether an address is a socket of this server whose queries
 // for a zone would come to the block again.
 func (s *Server) isOwn(b *block, addr netip.AddrPort, from string) bool {
-	l := s.live.Load()
-	if l == nil {
+	l, foreign := s.live.Load(), s.foreign.Load()
+	if l == nil || foreign != nil && (*foreign)[addr] {
 		return false
 	}
 	t := l.tables[site{addr: addr}]

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -41,6 +43,21 @@ func NewRuntimes(ctx context.Context, daemon *api.Client, control string) *Runti
 
 // Dockerds implements setup.Host.
 func (h *Runtimes) Dockerds() []setup.Dockerd { return dockerds() }
+
+// ResolverUsers implements setup.Host. Docker names the servers behind its embedded resolver in a comment of the file.
+func (h *Runtimes) ResolverUsers(resolver string) (names []string) {
+	if systemDockerd() == nil {
+		return nil
+	}
+	containers, _ := h.engine.Running(context.WithoutCancel(h.ctx)) // a Docker that does not respond is restarted anyway
+	mentions := regexp.MustCompile(`\b` + regexp.QuoteMeta(resolver) + `\b`)
+	for _, c := range containers {
+		if text, _ := os.ReadFile(c.ResolvConf); mentions.Match(text) {
+			names = append(names, c.Name)
+		}
+	}
+	return names
+}
 
 // ListFirewalls implements setup.Host. A plan does not need the daemon that it will start.
 func (h *Runtimes) ListFirewalls() ([]api.Firewall, error) {

@@ -6,7 +6,8 @@
 //	ports.go, ranges.go   checks of a configuration against the host
 //	facts.go, names.go    what is recorded and verified
 //	daemon.go             the change that starts the daemon
-//	docker.go             the change of Docker's settings; dockerd.go finds its processes, restart.go its containers
+//	docker.go             the change of Docker's settings; dockerd.go finds its processes, restart.go and resume.go
+//	                      keep its containers running
 package hostchange
 
 import (
@@ -44,7 +45,7 @@ type UndoneError struct {
 
 func (e *UndoneError) Error() string {
 	if e.Undo != nil {
-		return fmt.Sprintf("%v; restoring the previous configuration failed too: %v", e.Cause, e.Undo)
+		return fmt.Sprintf("%v; the change was undone, with this error: %v", e.Cause, e.Undo)
 	}
 	return fmt.Sprintf("%v; the previous configuration was restored", e.Cause)
 }

@@ -29,7 +29,7 @@ func TestRun(t *testing.T) {
 			err: "broken; the previous configuration was restored"},
 		"first step fails": {fails: "write", calls: "write unwrite", err: "broken; the previous configuration was restored"},
 		"undo fails": {fails: "unwrite", heals: time.Hour, calls: "write restart unwrite unrestart",
-			err: "broken; restoring the previous configuration failed too: broken"},
+			err: "broken; the change was undone, with this error: broken"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -94,7 +94,9 @@ func (r *restart) run(ctx context.Context) error {
 		return err
 	}
 	r.result.Changes = append(r.result.Changes, "restarted Docker")
-	started, err := r.resume(ctx)
+	started, err := resume(ctx, r.engine, slices.DeleteFunc(slices.Clone(r.stopped), func(c docker.Running) bool {
+		return !isResumed(c)
+	}))
 	r.list(&r.result.Changes, "started these containers again", func(c docker.Running) bool { return started[c.ID] })
 	var notes []string
 	r.list(&notes, "these containers stay stopped, because --rm has deleted them", isLost)
@@ -105,26 +107,4 @@ func (r *restart) run(ctx context.Context) error {
 		}
 	}
 	return err
-}
-
-// resume tries again while it makes progress, because a container may need the network namespace of another one.
-func (r *restart) resume(ctx context.Context) (started map[string]bool, _ error) {
-	started = map[string]bool{}
-	left := slices.DeleteFunc(slices.Clone(r.stopped), func(c docker.Running) bool { return !isResumed(c) })
-	for {
-		var errs []error
-		tried := len(left)
-		left = slices.DeleteFunc(left, func(c docker.Running) bool {
-			did, err := r.engine.Resume(ctx, c)
-			started[c.ID] = started[c.ID] || did
-			if err == nil || docker.IsGone(err) {
-				return true
-			}
-			errs = append(errs, fmt.Errorf("container %s does not start: %w", c.Name, err))
-			return false
-		})
-		if len(left) == 0 || len(left) == tried {
-			return started, errors.Join(errs...)
-		}
-	}
 }

@@ -49,6 +49,9 @@ func TestSystemUFW(t *testing.T) {
 			h.s.Reject(h.Run("ufw show added"), "53")
 			h.setUp()
 			h.s.Want(h.Run("nodectl runtime setup --restart"), "Docker +nothing to do")
+			h.s.Want(h.Run("nodectl runtime setup --undo"), "until they are restarted: web, app$", "rule of ufw .* stays")
+			h.stillWorks("an undo without a restart")
+			h.Run("nodectl runtime setup")
 		},
 		purged: func(h *host) { h.s.Reject(h.Run("ufw show added"), "53") },
 	})
@@ -142,7 +145,8 @@ func TestSystemPiHoleContainer(t *testing.T) {
 		prepare: func(h *host) {
 			h.Run(run + "; echo nameserver " + h.Addr + " >/etc/resolv.conf; systemctl restart docker")
 		},
-		expect: []string{"name host ads.example.com 0.0.0.0", "name app ads.example.com 0.0.0.0"},
+		problem: "'192.168.1.11:53: kept for dnsmasq'",
+		expect:  []string{"name host ads.example.com 0.0.0.0", "name app ads.example.com 0.0.0.0"},
 		setUp: func(h *host) {
 			h.refuses("has port 53 on all addresses", "bind-interfaces", "nodectl handover 53")
 			h.Reboot() // nodenet starts first
@@ -251,15 +255,24 @@ func TestSystemRefusalsAndUndo(t *testing.T) {
 			undoesBrokenDNS(h)
 
 			h.Run(`docker run -d --init --rm --name job bb sleep 1d; docker run -d --init --name nap bb sleep 1d; docker pause nap
-				docker run -d --init --name sidecar --network container:app bb sleep 1d; docker create --name idle bb true`)
+				docker create --name idle bb true; ` + shop)
 			h.s.Want(h.Run("nodectl runtime setup --restart --dry-run"), "would stay stopped, because --rm deletes them: job$")
 			h.s.Want(h.setUp(), "stay stopped, because --rm has deleted them: job$")
-			h.s.Want(h.Run("docker ps -a --format '{{.Names}} {{.State}}'"), "^nap paused$", "^sidecar running$", "^idle created$")
-			h.Run("docker rm -f nap sidecar idle")
+			h.s.Want(h.Run("docker ps -a --format '{{.Names}} {{.State}}'"), "^nap paused$", "^idle created$")
+			h.Run("docker exec sidecar wget -qO- 127.0.0.1/hostname; docker rm -f nap idle sidecar api store")
 		},
 		problem: "127.0.0.1:9153",
 	})
 }
+
+// shop has Compose's labels, and no restart policies. api exits unless the slow store is ready.
+const shop = `compose="--init -l com.docker.compose.project=shop -l com.docker.compose.service"
+	docker run -d $compose=store --name store --network own --health-cmd 'wget -qO- 127.0.0.1/hostname' --health-interval 1s \
+		--health-start-period 1m bb sh -c 'sleep $(cat /tmp/delay || echo 0); echo 12 >/tmp/delay; exec httpd -f -h /etc'
+	until docker exec store wget -qO- 127.0.0.1/hostname; do sleep 0.1; done
+	docker run -d $compose=api --name api --network own -l com.docker.compose.depends_on=store:service_healthy:false \
+		bb sh -c 'wget -qO- store/hostname && exec httpd -f -h /etc'
+	docker run -d --init --name sidecar --network container:api bb sleep 1d`
 
 // undoesBrokenDNS breaks the resolver while Docker restarts, which no check can foresee.
 func undoesBrokenDNS(h *host) {

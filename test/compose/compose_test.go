@@ -46,8 +46,8 @@ docker rm image
 // shop is the page's application, with a reader of the page.
 type shop struct {
 	*servers.Reader
-	s   *scenario.Scenario
-	lan *servers.LAN
+	s         *scenario.Scenario
+	lan       *servers.LAN
 	authority string
 }
 

@@ -327,9 +327,11 @@ func (sp *Space) shareLANs(ctx context.Context) {
 	}
 }
 
-var errRestored = api.Errorf(api.CodeNotReady, "the state of this node was restored from a snapshot, "+
-	"and no other node has sent the changes since: it allocates no addresses until then; start another node, "+
-	"or if none is left, restore again with --alone")
+var errRestored = api.Errorf(api.CodeNotReady, "the state of this node was restored from a snapshot or a copy, "+
+	"and no other node has sent the changes since: it allocates no addresses until then; "+fixRestored)
+
+const fixRestored = "start another node; if none is left, stop the daemon, and either restore the snapshot again with " +
+	"--alone, or remove the file `restored` in the state directory"
 
 // MayAllocate returns the reason why this node must not give out addresses now, or nil.
 func (sp *Space) MayAllocate() error {
@@ -348,8 +350,8 @@ var stateRestored = health.Failure("state-restored")
 func (sp *Space) RestoredStatus() (r health.Report) {
 	if sp.restored.Load() {
 		r.Summary = "allocates no addresses"
-		r.Add(stateRestored, "", "the state was restored from a snapshot, and no other node has sent the changes since",
-			"start another node, or if none is left, restore again with --alone")
+		r.Add(stateRestored, "", "the state was restored from a snapshot or a copy, and no other node has sent the changes since",
+			fixRestored)
 	}
 	return r
 }

@@ -25,6 +25,14 @@ type Running struct {
 	ID, Name string
 	PID      int
 	Paused   bool
+	Starting bool // it has a health check that has not passed
+	ExitCode int  // of a stopped one
+
+	// Service is PROJECT/SERVICE of Compose. Needs has the services that it depends on; true: they must be healthy.
+	Service string
+	Needs   map[string]bool
+	// Shares is the ID or name of the container whose network namespace it uses.
+	Shares string
 
 	Restarts   bool     // Docker's restart policy covers a restart of Docker
 	Scheduled  bool     // Swarm, Nomad or a kubelet replaces it
@@ -41,12 +49,14 @@ type Running struct {
 type inspected struct {
 	ID, Name, ResolvConfPath string
 	State                    struct {
-		Pid    int
-		Paused bool
+		Pid, ExitCode int
+		Paused        bool
+		Health        *struct{ Status string }
 	}
 	Config     struct{ Labels map[string]string }
 	HostConfig struct {
 		AutoRemove, PublishAllPorts bool
+		NetworkMode                 string
 		DNS, Binds                  []string
 		Mounts                      []struct{ Source string }
 		PortBindings                map[string][]struct{ HostPort string }
@@ -70,6 +80,12 @@ func (c *inspected) running() Running {
 		AutoRemove: h.AutoRemove, Ephemeral: h.PublishAllPorts,
 		Networks: slices.Sorted(maps.Keys(c.NetworkSettings.Networks)), OwnDNS: len(h.DNS) > 0, ResolvConf: c.ResolvConfPath,
 	}
+	r.ExitCode = c.State.ExitCode
+	r.Starting = c.State.Health != nil && c.State.Health.Status != "healthy"
+	r.Service, r.Needs = composeService(c.Config.Labels)
+	if other, ok := strings.CutPrefix(h.NetworkMode, "container:"); ok {
+		r.Shares = other
+	}
 	named := map[string]bool{}
 	for _, bind := range h.Binds {
 		source, _, _ := strings.Cut(bind, ":")
@@ -89,6 +105,21 @@ func (c *inspected) running() Running {
 		}
 	}
 	return r
+}
+
+// composeService reads Compose's labels. That for dependencies is a list of SERVICE:CONDITION:RESTART.
+func composeService(labels map[string]string) (service string, needs map[string]bool) {
+	project := labels["com.docker.compose.project"]
+	if project == "" {
+		return "", nil
+	}
+	needs = map[string]bool{}
+	for item := range strings.SplitSeq(labels["com.docker.compose.depends_on"], ",") {
+		if name, condition, _ := strings.Cut(item, ":"); name != "" {
+			needs[project+"/"+name] = strings.HasPrefix(condition, "service_healthy")
+		}
+	}
+	return project + "/" + labels["com.docker.compose.service"], needs
 }
 
 // Inspect returns a container, with the PID 0 if it is stopped.
@@ -122,20 +153,18 @@ func (e *Engine) Running(ctx context.Context) (out []Running, _ error) {
 // IsGone reports whether a call failed because its container has been removed.
 func IsGone(err error) bool { return statusOf(err) == http.StatusNotFound }
 
-// Resume brings a container back to the state that c describes. It reports whether it had to start it.
-func (e *Engine) Resume(ctx context.Context, c Running) (started bool, _ error) {
-	now, err := e.Inspect(ctx, c.ID)
-	if err == nil && now.PID == 0 {
-		err = e.client.call(ctx, http.MethodPost, "/containers/"+c.ID+"/start", nil, nil, nil)
-		started = err == nil
-		if statusOf(err) == http.StatusNotModified {
-			err = nil
-		}
+// Start starts a container, unless it runs.
+func (e *Engine) Start(ctx context.Context, id string) error {
+	err := e.client.call(ctx, http.MethodPost, "/containers/"+id+"/start", nil, nil, nil)
+	if statusOf(err) == http.StatusNotModified {
+		return nil
 	}
-	if err == nil && c.Paused && !now.Paused {
-		err = e.client.call(ctx, http.MethodPost, "/containers/"+c.ID+"/pause", nil, nil, nil)
-	}
-	return started, err
+	return err
+}
+
+// Pause pauses a container that runs.
+func (e *Engine) Pause(ctx context.Context, id string) error {
+	return e.client.call(ctx, http.MethodPost, "/containers/"+id+"/pause", nil, nil, nil)
 }
 
 // LiveRestore reports whether containers outlast a restart of Docker.

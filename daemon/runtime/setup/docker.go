@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"slices"
+	"strings"
 )
 
 const (
@@ -31,7 +32,7 @@ func (s *setup) setUpDocker(p plan, r *Runtime) error {
 	c.Revert = func() error {
 		var err error
 		if c.OpensFirewall {
-			err = s.removeDNSRules(r, s.DNS.String())
+			err = s.removeDNSRule(s.DNS.String(), r)
 		}
 		written := s.earlier(daemonJSON)
 		switch {
@@ -71,7 +72,14 @@ func (s *setup) undoDockerSetup(done change, r *Runtime) error {
 	if done.Firewall {
 		s.separateDocker(r)
 	}
-	return s.removeDNSRules(r, done.UFW...)
+	written, _ := findDNS(done.After.Text) // it has no servers if dockerd has the option
+	if len(written.servers) == 0 || s.DryRun {
+		return nil
+	}
+	if users := s.Host.ResolverUsers(written.servers[0]); len(users) > 0 {
+		r.Notes = append(r.Notes, "these containers use nodenet's DNS until they are restarted: "+strings.Join(users, ", "))
+	}
+	return nil
 }
 
 func (s *setup) undoAndRestart(done change, r *Runtime) error {

@@ -58,8 +58,8 @@ type change struct {
 	Made    []string `json:"made,omitempty"` // directories, the innermost first
 
 	Firewall bool `json:"firewall,omitempty"` // Setup has also integrated the runtime's firewall
-	// UFW has the resolver addresses for which Setup has added a rule.
-	UFW []string `json:"ufw,omitempty"`
+	// UFW is the resolver address for which Setup has added a rule. Such a change is about no file.
+	UFW string `json:"ufw,omitempty"`
 }
 
 // recordFile keeps the changes until they are undone. It is next to the Nodefile, because

@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -45,24 +46,16 @@ func (s *setup) recordIntegration() error {
 	if s.DryRun {
 		return nil
 	}
-	c, err := s.dockerRecord()
-	if err != nil {
-		return err
-	}
-	c.Firewall = true
-	return s.save()
-}
-
-// dockerRecord returns the change of daemon.json, which also records the firewall rules.
-func (s *setup) dockerRecord() (*change, error) {
-	if s.earlier(daemonJSON) == nil { // the file was right already
+	if s.earlier(daemonJSON) == nil { // the file was right already, or dockerd has the option
 		now, err := look(s.at(daemonJSON))
 		if err != nil {
-			return nil, err
+			return err
 		}
+		now = cmp.Or(now, &content{})
 		s.changes = append(s.changes, change{Runtime: nameDocker, Path: daemonJSON, Before: now, After: now})
 	}
-	return s.earlier(daemonJSON), nil
+	s.earlier(daemonJSON).Firewall = true
+	return s.save()
 }
 
 // separateDocker takes integrateDocker back.
@@ -97,15 +90,16 @@ func (s *setup) lacksDNSRule() bool {
 	})
 }
 
-// addDNSRule adds it. The record is on disk first.
+const dnsRuleText = "the rule of ufw for DNS queries to "
+
+// addDNSRule adds it. The record is on disk first, at the front, so that Undo comes to it last.
 func (s *setup) addDNSRule(r *Runtime) error {
 	resolver := s.DNS.String()
 	if !s.DryRun {
-		c, err := s.dockerRecord()
-		if err != nil {
-			return err
+		c := change{Runtime: nameDocker, Path: "ufw " + resolver, UFW: resolver, Before: &content{}, After: &content{}}
+		if s.earlier(c.Path) == nil {
+			s.changes = slices.Insert(s.changes, 0, c)
 		}
-		c.UFW = append(slices.DeleteFunc(slices.Clone(c.UFW), func(a string) bool { return a == resolver }), resolver)
 		if err := s.save(); err != nil {
 			return err
 		}
@@ -113,22 +107,33 @@ func (s *setup) addDNSRule(r *Runtime) error {
 			return err
 		}
 	}
-	r.Changes = append(r.Changes, s.did("create", "the rule of ufw for DNS queries to "+resolver))
+	r.Changes = append(r.Changes, s.did("create", dnsRuleText+resolver))
 	return nil
 }
 
-// removeDNSRules takes addDNSRule back. Without ufw, its rules are gone already.
-func (s *setup) removeDNSRules(r *Runtime, resolvers ...string) error {
-	for _, resolver := range resolvers {
-		if s.program("ufw") == "" {
-			break
-		}
-		if !s.DryRun {
-			if _, err := s.Host.UFW(append([]string{"delete"}, dnsRule(resolver)...)...); err != nil {
-				return err
-			}
-		}
-		r.Changes = append(r.Changes, s.did("remove", "the rule of ufw for DNS queries to "+resolver))
+// needsDNSRule reports whether Undo must leave the rule for a later call. Containers keep the resolver until they restart.
+// Once the daemon has stopped, their queries are forwarded, and the rule does not apply.
+func (s *setup) needsDNSRule(resolver string, r *Runtime) bool {
+	if s.Host == nil {
+		return true
 	}
+	if _, err := s.Host.ListFirewalls(); api.IsDown(err) || s.DryRun && s.Restart || len(s.Host.ResolverUsers(resolver)) == 0 {
+		return false
+	}
+	r.Notes = append(r.Notes, dnsRuleText+resolver+" stays while containers use it: run this command again afterwards")
+	return true
+}
+
+// removeDNSRule takes addDNSRule back. Without ufw, its rules are gone already.
+func (s *setup) removeDNSRule(resolver string, r *Runtime) error {
+	if s.program("ufw") == "" {
+		return nil
+	}
+	if !s.DryRun {
+		if _, err := s.Host.UFW(append([]string{"delete"}, dnsRule(resolver)...)...); err != nil {
+			return err
+		}
+	}
+	r.Changes = append(r.Changes, s.did("remove", dnsRuleText+resolver))
 	return nil
 }

@@ -23,11 +23,14 @@ type server struct {
 	ufw        bool
 	rules      []string // of ufw
 	dockerds   []Dockerd
+	users      []string // of the resolver
 
 	refusal, failure, daemonErr error
 }
 
 func (h *server) Dockerds() []Dockerd { return h.dockerds }
+
+func (h *server) ResolverUsers(string) []string { return h.users }
 
 func (h *server) ChangeDocker(c DockerChange, r *Runtime) error {
 	if h.refusal != nil {
@@ -143,6 +146,19 @@ func TestFirewallsThatAreLeftGetANote(t *testing.T) {
 	want(Setup, o, ufwNote)
 	h.daemonErr = fs.ErrNotExist
 	want(Undo, o, removed, ruleRemoved, "note: if you start nodenet again, run: nodectl firewall remove docker")
+}
+
+func TestTheRuleStaysWhileContainersNeedIt(t *testing.T) {
+	o, h, want := dockerServer(t)
+	h.ufw, h.users = true, []string{"app"}
+	want(Setup, o, created, ruleCreated, integrated, ufwNote)
+	want(Undo, o, removed, separated, "note: these containers use nodenet's DNS until they are restarted: app",
+		"note: the rule of ufw for DNS queries to 10.96.0.10 stays while containers use it: run this command again afterwards")
+	h.users = nil
+	want(Undo, o, ruleRemoved)
+	if len(h.rules) > 0 {
+		t.Errorf("rules: %q", h.rules)
+	}
 }
 
 func TestTheOperatorsRuleStays(t *testing.T) {

@@ -160,7 +160,7 @@ func (s *setup) dockerText(now *content, server string) (string, error) {
 	}
 	text, err := withDNS(now.Text, server)
 	old := s.earlier(daemonJSON)
-	if err != nil || old == nil || text == now.Text {
+	if err != nil || old == nil || old.After.Text == "" || text == now.Text {
 		return text, err
 	}
 	if text, err = undoDocker(now.Text, old.After.Text); err != nil { // it may have another address

@@ -135,8 +135,7 @@ func (s *setup) make(p plan, f file) (string, error) {
 		if same(now, old.After) { // ours, of another version or with another address
 			c.Before = old.Before
 		}
-		c.Made = append(c.Made, old.Made...)
-		c.Firewall, c.UFW = old.Firewall, old.UFW
+		c.Made, c.Firewall = append(c.Made, old.Made...), old.Firewall
 		*old = c
 	}
 	if err := s.save(); err != nil {
@@ -167,7 +166,12 @@ func Undo(o Options) ([]Runtime, error) {
 		}
 		r := &out[i]
 		undo := s.undoFile
-		if c.Runtime == nameDocker && s.Host != nil {
+		switch {
+		case c.UFW != "" && s.needsDNSRule(c.UFW, r):
+			continue
+		case c.UFW != "":
+			undo = func(c change, r *Runtime) error { return s.removeDNSRule(c.UFW, r) }
+		case c.Runtime == nameDocker && s.Host != nil:
 			undo = s.undoDockerSetup
 		}
 		if err := undo(c, r); err != nil {

@@ -208,6 +208,9 @@ func (f *Forward) wakeUp() {
 	}
 }
 
+// Refresh finds the upstreams again at once, because Env.IsOwn has other results.
+func (f *Forward) Refresh() { f.refresh() }
+
 // refresh reads the certificates and makes the list of upstreams from the targets,
 // keeping those that it has.
 func (f *Forward) refresh() {
