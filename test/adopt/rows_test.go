@@ -226,6 +226,31 @@ func TestSystemRangeInUse(t *testing.T) {
 	})
 }
 
+// A local dnsmasq forwards to a server inside the service range, which no check can see. Only the verification finds it.
+func TestSystemHiddenUpstream(t *testing.T) {
+	needs.Nightly(t)
+	try(t, past{
+		layer: resolvers,
+		prepare: func(h *host) {
+			h.serveDNS("10.100.0.53")
+			h.Run(`printf '[Service]\nExecStart=%s\n[Install]\nWantedBy=multi-user.target\n' \
+					'dnsmasq -k -R -S 10.100.0.53 -c 0 -z -a 127.0.0.1' >/etc/systemd/system/cache.service
+				systemctl enable --now cache; echo nameserver 127.0.0.1 >/etc/resolv.conf
+				mkdir -p /etc/docker; echo '{"dns": ["192.168.1.1"]}' >/etc/docker/daemon.json; systemctl restart docker`)
+		},
+		installed: func(h *host, output string) {
+			h.s.Want(output, "held back .* the host gets .* for example.com instead of NOERROR", "does not run")
+			h.Run("test -s /var/lib/nodenet/state.db; test ! -e /sys/class/net/nn-pods")
+		},
+		setUp: func(h *host) {
+			h.refuses("held back")
+			h.Run("sed -i 's|10.96.0.0/12|10.60.0.0/16|; s/10.96.0.10/10.60.0.10/' /etc/nodenet/Nodefile")
+			h.Run("nodectl init; systemctl start nodenet")
+			h.setUp()
+		},
+	})
+}
+
 // TestSystemRefusalsAndUndo meets one obstacle after the other, and follows each error's advice.
 func TestSystemRefusalsAndUndo(t *testing.T) {
 	try(t, past{
