@@ -44,7 +44,9 @@ func (c *cluster) explains(p api.Problem) bool {
 			slices.ContainsFunc(c.agreed.sorted(), func(o object) bool { return o.kind == "draining" })
 	case "vm-mtu": // the ports of the test's machines keep the MTU 1500
 		return len(c.responses(machine)) > 0
-	case "upgrade-pending", "cluster-open":
+	case "upgrade-pending":
+		return c.release != ""
+	case "cluster-open":
 		return c.legacy
 	case "conflict":
 		return c.explainsConflict(p.Text)

@@ -108,11 +108,7 @@ func (c *cluster) mixed(r release, node string) {
 		c.Until(node, "sh status", patterns...)
 	}
 	listed := regexp.QuoteMeta(r.version) + ` on .*node3`
-	if strings.HasPrefix(r.version, "0.1.") {
-		status(`^versions +warn .*` + listed + `.*WARNING: upgrade .*node3`)
-	} else { // it has all features
-		status(`^versions +ok .*` + listed)
-	}
+	status(`^versions +warn .*` + listed + `.*WARNING: upgrade .*node3`) // each release lacks a feature
 	if r.format == "1" {
 		status(`no sync with .*node3: the first release`, `upgrade nodenet there`, `^node3 +alive`)
 		return

@@ -25,6 +25,13 @@ func must(t testing.TB, err error) {
 	}
 }
 
+// copierOf returns the state of the copy, which a timer changes too.
+func copierOf(db *DB) copier {
+	db.mu.Lock()
+	defer db.mu.Unlock()
+	return *db.copy
+}
+
 // withCopy opens dir/state.db with the copy dir/state.copy.
 func withCopy(t testing.TB, dir string) (db *DB, copyPath string) {
 	t.Helper()
@@ -85,8 +92,8 @@ func TestWhenChangesReachTheCopy(t *testing.T) {
 			if copied == slices.Contains(mayWait, kind) {
 				t.Errorf("%s is in the copy when Commit returns: %v", kind, copied)
 			}
-			if db.copy.unsynced != slices.Contains(ofWorkloads, kind) {
-				t.Errorf("%s waits for a sync: %v", kind, db.copy.unsynced)
+			if unsynced := copierOf(db).unsynced; unsynced != slices.Contains(ofWorkloads, kind) {
+				t.Errorf("%s waits for a sync: %v", kind, unsynced)
 			}
 			time.Sleep(copyDelay)
 			synctest.Wait()
@@ -189,7 +196,7 @@ func TestWritesOfAHome(t *testing.T) {
 		const block = 4096
 		var written, size int64
 		count := func() { // in whole blocks, of which an append also rewrites the last one
-			now := db.copy.size
+			now := copierOf(db).size
 			if now < size {
 				size = 0
 			}
