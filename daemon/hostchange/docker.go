@@ -136,7 +136,7 @@ func (h *Runtimes) checkResolver(c setup.DockerChange, seen []witness) (preview 
 		return nil, err
 	}
 	seen = slices.DeleteFunc(slices.Clone(seen), func(w witness) bool { return !w.inherits })
-	if !responds(ctx, 0, resolver) {
+	if !h.awaitResolver() {
 		if err := h.checkSilentResolver(c.Restart && len(seen) > 0); err != nil {
 			return nil, err
 		}
@@ -155,6 +155,20 @@ func (h *Runtimes) checkResolver(c setup.DockerChange, seen []witness) (preview 
 		}
 	}
 	return preview, nil
+}
+
+// awaitResolver reports whether the resolver responds to the host. A daemon that has just started opens its sockets a
+// moment after systemd calls it ready.
+func (h *Runtimes) awaitResolver() bool {
+	for deadline := time.Now().Add(daemonTime); !responds(h.ctx, 0, h.Config.ServiceRange.DNS); {
+		if h.Ahead { // the running daemon may have another address
+			return false
+		}
+		if _, down := h.daemon.Status(h.ctx); down != nil || time.Now().After(deadline) || !backoff.Sleep(h.ctx, poll) {
+			return false
+		}
+	}
+	return true
 }
 
 // checkSilentResolver decides about a resolver that does not respond. Hosts are also set up before the daemon's first
