@@ -131,7 +131,8 @@ func (h *Runtimes) ChangeDocker(c setup.DockerChange, r *setup.Runtime) error {
 // checkResolver refuses to give containers a resolver that they cannot use. The facts that it returns hold if the resolver
 // responds to them as their present one does. They can be verified before Docker restarts.
 func (h *Runtimes) checkResolver(c setup.DockerChange, seen []witness) (preview []fact, _ error) {
-	ctx, resolver := h.ctx, h.Config.ServiceRange.DNS
+	ctx := h.ctx
+	resolver := h.Config.ServiceRange.DNS
 	if err := checkResolverPort(resolver); err != nil {
 		return nil, err
 	}

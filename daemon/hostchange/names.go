@@ -24,8 +24,10 @@ const (
 	queryTime  = 2 * time.Second
 	resolvConf = "/etc/resolv.conf"
 	// These bound the queries on a large host.
-	maxDomains, maxClients = 8, 16
-	noResponse             = -1
+	maxDomains = 8
+	maxClients = 16
+
+	noResponse = -1
 )
 
 // client is the host or a container, with the name servers that it queries in turn.

@@ -37,7 +37,7 @@ func (r *restart) inspect(ctx context.Context) error {
 	return nil
 }
 
-// What a restart means for a container that it stops.
+// These classify the containers that a restart stops.
 func isLost(c docker.Running) bool      { return c.AutoRemove && !c.Scheduled }
 func losesData(c docker.Running) bool   { return isLost(c) && len(c.Anonymous) > 0 }
 func isResumed(c docker.Running) bool   { return !c.AutoRemove && !c.Scheduled }

@@ -29,7 +29,7 @@ type containers interface {
 	Pause(ctx context.Context, id string) error
 }
 
-// resuming is a container on its way back to the state in was.
+// resuming is a container that resume is starting. was is its state before the restart.
 type resuming struct {
 	was, now docker.Running
 	attempts int
@@ -79,21 +79,28 @@ func (c *resuming) observe(ctx context.Context, engine containers) {
 	switch {
 	case c.done:
 	case docker.IsGone(err):
-		c.done, c.err = true, nil
+		c.finish(nil)
 	case err != nil:
-		c.done, c.err = true, err
+		c.finish(err)
 	case c.now.PID != 0 && c.was.Paused && !c.now.Paused:
-		c.done, c.err = true, engine.Pause(ctx, c.was.ID)
+		c.finish(engine.Pause(ctx, c.was.ID))
 	case c.now.PID != 0:
-		c.done, c.err = time.Since(c.tried) >= stableTime, nil
+		c.done = time.Since(c.tried) >= stableTime
+		c.err = nil
 	case c.attempts == 0:
 	case c.err != nil:
 		c.done = c.attempts == attempts
 	case c.now.ExitCode == 0 || c.was.Restarts: // a job that has finished, or Docker tries again by itself
 		c.done = true
 	default:
-		c.done, c.err = c.attempts == attempts, fmt.Errorf("it exits with status %d", c.now.ExitCode)
+		c.done = c.attempts == attempts
+		c.err = fmt.Errorf("it exits with status %d", c.now.ExitCode)
 	}
+}
+
+func (c *resuming) finish(err error) {
+	c.done = true
+	c.err = err
 }
 
 // waitsFor reports whether c must not start yet because of another container.
