@@ -45,18 +45,21 @@ func NewRuntimes(ctx context.Context, daemon *api.Client, control string) *Runti
 func (h *Runtimes) Dockerds() []setup.Dockerd { return dockerds() }
 
 // ResolverUsers implements setup.Host. Docker names the servers behind its embedded resolver in a comment of the file.
-func (h *Runtimes) ResolverUsers(resolver string) (names []string) {
+func (h *Runtimes) ResolverUsers(resolver string) (names []string, _ error) {
 	if systemDockerd() == nil {
-		return nil
+		return nil, nil
 	}
-	containers, _ := h.engine.Running(context.WithoutCancel(h.ctx)) // a Docker that does not respond is restarted anyway
+	containers, err := h.engine.Running(context.WithoutCancel(h.ctx))
+	if err != nil {
+		return nil, err
+	}
 	mentions := regexp.MustCompile(`\b` + regexp.QuoteMeta(resolver) + `\b`)
 	for _, c := range containers {
 		if text, _ := os.ReadFile(c.ResolvConf); mentions.Match(text) {
 			names = append(names, c.Name)
 		}
 	}
-	return names
+	return names, nil
 }
 
 // ListFirewalls implements setup.Host. A plan does not need the daemon that it will start.

@@ -76,7 +76,10 @@ func (s *setup) undoDockerSetup(done change, r *Runtime) error {
 	if len(written.servers) == 0 || s.DryRun {
 		return nil
 	}
-	if users := s.Host.ResolverUsers(written.servers[0]); len(users) > 0 {
+	switch users, err := s.Host.ResolverUsers(written.servers[0]); {
+	case err != nil:
+		r.Notes = append(r.Notes, "containers may use nodenet's DNS until they are restarted: "+err.Error())
+	case len(users) > 0:
 		r.Notes = append(r.Notes, "these containers use nodenet's DNS until they are restarted: "+strings.Join(users, ", "))
 	}
 	return nil

@@ -117,7 +117,10 @@ func (s *setup) needsDNSRule(resolver string, r *Runtime) bool {
 	if s.Host == nil {
 		return true
 	}
-	if _, err := s.Host.ListFirewalls(); api.IsDown(err) || s.DryRun && s.Restart || len(s.Host.ResolverUsers(resolver)) == 0 {
+	if _, err := s.Host.ListFirewalls(); api.IsDown(err) || s.DryRun && s.Restart {
+		return false
+	}
+	if users, err := s.Host.ResolverUsers(resolver); err == nil && len(users) == 0 {
 		return false
 	}
 	r.Notes = append(r.Notes, dnsRuleText+resolver+" stays while containers use it: run this command again afterwards")

@@ -15,7 +15,7 @@ type Host interface {
 	Firewalls
 	Dockerds() []Dockerd
 	// ResolverUsers names the running containers that were given a name server.
-	ResolverUsers(resolver string) []string
+	ResolverUsers(resolver string) ([]string, error)
 	// ChangeDocker makes a change unless it would break something, and reverts it if it has. It adds what it does to r.
 	ChangeDocker(c DockerChange, r *Runtime) error
 }

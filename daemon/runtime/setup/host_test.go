@@ -25,12 +25,12 @@ type server struct {
 	dockerds   []Dockerd
 	users      []string // of the resolver
 
-	refusal, failure, daemonErr error
+	refusal, failure, daemonErr, listErr error
 }
 
 func (h *server) Dockerds() []Dockerd { return h.dockerds }
 
-func (h *server) ResolverUsers(string) []string { return h.users }
+func (h *server) ResolverUsers(string) ([]string, error) { return h.users, h.listErr }
 
 func (h *server) ChangeDocker(c DockerChange, r *Runtime) error {
 	if h.refusal != nil {
@@ -154,7 +154,9 @@ func TestTheRuleStaysWhileContainersNeedIt(t *testing.T) {
 	want(Setup, o, created, ruleCreated, integrated, ufwNote)
 	want(Undo, o, removed, separated, "note: these containers use nodenet's DNS until they are restarted: app",
 		"note: the rule of ufw for DNS queries to 10.96.0.10 stays while containers use it: run this command again afterwards")
-	h.users = nil
+	h.users, h.listErr = nil, errors.New("no response")
+	want(Undo, o, "note: the rule of ufw for DNS queries to 10.96.0.10 stays while containers use it: run this command again afterwards")
+	h.listErr = nil
 	want(Undo, o, ruleRemoved)
 	if len(h.rules) > 0 {
 		t.Errorf("rules: %q", h.rules)
