@@ -130,8 +130,8 @@ func (c *cluster) allowed(what string, before, now int) bool {
 	case "sealed records", "encryption records", "device-range records", "trust-mode records", "horizon records",
 		"publish-mode records":
 		return now <= 1 // one for the cluster, from its first use
-	case "released records": // one for each address that a workload had in the last day
-		return true
+	case "released records": // one for each address that a workload had in the last day, up to ipam's limit for a node
+		return now <= 4096*c.size
 	case "synced records", "wireguard records":
 		return now <= c.size
 	case "forgotten records", "token records":
