@@ -19,7 +19,12 @@ type TraefikLabels struct {
 	// DefaultHost is the host name of a router without a rule, with the placeholders of TraefikHost; empty: it is refused.
 	DefaultHost string           `json:"defaultHost,omitempty"`
 	Mappings    []TraefikMapping `json:"mappings,omitempty"`
+	// Level says which labels are served, so that an upgrade opens no router by itself; 0 is 1.
+	Level int `json:"level,omitempty"`
 }
+
+// TraefikLevel is the highest Level. Level 1 serves what release 0.2.0 did.
+const TraefikLevel = 2
 
 // TraefikMapping gives the settings of a route to the routers that use a name.
 type TraefikMapping struct {
@@ -45,6 +50,8 @@ var TraefikKinds = []string{TraefikEntrypoint, TraefikMiddleware, TraefikCertRes
 
 // TraefikSettings are the other directives of a traefik_labels block.
 var TraefikSettings = []Setting[TraefikLabels]{
+	One("level", "NUMBER", "2 also serves the routers that nodenet 0.2.0 refused (default: 1)",
+		func(t *TraefikLabels) *int { return &t.Level }, word.IntIn(1, TraefikLevel)),
 	Flag("exposed_by_default", "also read containers without traefik.enable",
 		func(t *TraefikLabels) *bool { return &t.ExposedByDefault }),
 	Each("default_entrypoints", "NAME...", "entrypoints of a router that names none (default: all that are mapped)",
@@ -92,6 +99,9 @@ func (t *TraefikLabels) Validate() error {
 	}
 	if _, err := parseDefaultHost(t.DefaultHost); t.DefaultHost != "" && err != nil {
 		return fmt.Errorf("default_host %w", err)
+	}
+	if t.Level < 0 || t.Level > TraefikLevel {
+		return fmt.Errorf("level %d: write a number from 1 to %d", t.Level, TraefikLevel)
 	}
 	for _, name := range t.DefaultEntrypoints {
 		if t.Find(TraefikEntrypoint, name) == nil {
