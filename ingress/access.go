@@ -62,24 +62,37 @@ func (x *exchange) relaysOutsider(r *http.Request) bool {
 // evaded returns a protected route that a request has missed only by the spelling of its path, or nil.
 func (t *table) evaded(found *route, host, path string) *route {
 	var loose string
+	passed := false // found has conditions that the path meets only by its spelling
 	for _, routes := range t.routesOf(host) {
 		for _, r := range routes {
-			if r == found {
+			if r == found && len(r.MatchPath) == 0 {
 				return nil
 			}
-			if !r.guardedFrom(found) {
+			passed = passed || r == found
+			guarded := r != found && r.guardedFrom(found)
+			if !guarded && !passed {
 				continue
 			}
 			if loose == "" {
 				loose = loosely(path)
 			}
-			rest, ok := strings.CutPrefix(loose, r.loose)
-			if ok && (rest == "" || !r.Exact) || r.StringPrefix && strings.HasPrefix(loose, strings.TrimSuffix(r.loose, "/")) {
+			switch {
+			case !r.coversLoosely(host, loose):
+			case guarded:
 				return r
+			default:
+				return nil
 			}
 		}
 	}
 	return nil
+}
+
+// coversLoosely reports whether the route would get a request with some spelling of a path. See loosely.
+func (r *route) coversLoosely(host, loose string) bool {
+	rest, ok := strings.CutPrefix(loose, r.loose)
+	covers := ok && (rest == "" || !r.Exact) || r.StringPrefix && strings.HasPrefix(loose, strings.TrimSuffix(r.loose, "/"))
+	return covers && (r.regexps == nil || r.regexps.matchLoosely(host, loose))
 }
 
 // loosely returns a path without the differences that some backends ignore: capitals, backslashes, parameters

@@ -15,7 +15,7 @@ func (p *Planner) route(v *state.View, r *spec.IngressRoute, known caFiles) Rout
 		out.IngressRoute = new(*r)
 		out.Private, out.Public = private, false
 	}
-	if r.Redirect != "" {
+	if r.OnlyRedirects() {
 		return out
 	}
 	out.Target = p.resolve(v, r)
@@ -81,7 +81,7 @@ func mayAsk(v *state.View, r *spec.IngressRoute) bool {
 
 // isOpen reports whether anybody can ask a route's service for the route's paths.
 func isOpen(r *spec.IngressRoute) bool {
-	return !r.Protected() && !r.PassThrough && r.ReplacePrefix == "" && (!r.StripPrefix || r.Path == "/")
+	return !r.Protected() && !r.PassThrough && r.Regexps() == 0 && r.ReplacePrefix == "" && (!r.StripPrefix || r.Path == "/")
 }
 
 // samePort reports whether two routes lead to the same port of the same service, however they name it.

@@ -95,7 +95,7 @@ func (x *exchange) serveRoute(t *table, w http.ResponseWriter, r *http.Request) 
 		x.fail(w, r, x.awaitRoute(r.Context()))
 		return
 	}
-	if x.denied(w, r) || x.refusedWebDAV(t, w, r) {
+	if x.refusedRewrite(w, r) || x.denied(w, r) || x.refusedWebDAV(t, w, r) {
 		return
 	}
 	if x.route.Sticky {
@@ -116,7 +116,8 @@ func (x *exchange) serveRoute(t *table, w http.ResponseWriter, r *http.Request) 
 // redirects reports whether clients without TLS are sent to HTTPS. An address has a
 // certificate that few trust, so that is done for routes without a host name only to protect passwords.
 func (s *Server) redirects(r *route) bool {
-	return s.opt.HTTPS != 0 && (r.Host != "" || len(r.Users) > 0 || r.Authenticated()) && !r.AllowHTTP
+	named := r.Host != "" || len(r.MatchHost) > 0 || len(r.RedirectRules) > 0
+	return s.opt.HTTPS != 0 && (named || len(r.Users) > 0 || r.Authenticated()) && !r.AllowHTTP
 }
 
 // secureHost is where a client finds HTTPS that has asked for a host, perhaps with a port, without TLS.
@@ -137,6 +138,7 @@ type exchange struct {
 	in         *http.Request
 	asked      string // host and port, as the client wrote them
 	host, path string // by which it is routed
+	stripped   string // the prefix that the route's rewrites remove
 	route      *route
 	sticky     string // the backend that the client had before
 	tried      []netip.AddrPort
@@ -207,6 +209,9 @@ func (x *exchange) rewrite(in, out *http.Request) {
 	x.grant.apply(out, x.route.AuthHeaders)
 	if x.route.StripPrefix && x.route.Path != "/" {
 		out.Header.Set("X-Forwarded-Prefix", x.route.Path)
+	}
+	if x.stripped != "" {
+		out.Header.Add("X-Forwarded-Prefix", x.stripped)
 	}
 	out.RequestURI = x.route.toService(out.URL, x.path)
 	for _, h := range x.route.RequestHeaders {

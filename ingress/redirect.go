@@ -9,9 +9,17 @@ import (
 
 // redirectOf returns where the route sends a client that has asked for a URL, and with which status; 0: nowhere.
 // asked is the client's Host header, and clean the path by which the request was routed.
-func (r *route) redirectOf(asked string, u *url.URL, clean string) (location string, status int) {
+func (r *route) redirectOf(scheme, asked string, u *url.URL, clean string) (location string, status int) {
+	if len(r.RedirectRules) > 0 {
+		if location, status = r.redirectByRules(scheme, asked, u); status != 0 {
+			return location, status
+		}
+	}
 	if r.AddSlash && clean == r.Path {
 		return (&url.URL{Path: r.Path + "/", RawQuery: u.RawQuery}).String(), http.StatusPermanentRedirect
+	}
+	if r.Redirect == "" && r.OnlyRedirects() {
+		return "", http.StatusNotFound
 	}
 	if r.Redirect == "" {
 		return "", 0
@@ -35,24 +43,28 @@ func (r *route) redirectOf(asked string, u *url.URL, clean string) (location str
 	to.RawPath = "/" + strings.TrimLeft(path, "/") // a browser takes //x for the host x
 	to.Path, _ = url.PathUnescape(to.RawPath)      // it consists of escaped paths
 	to.RawQuery = strings.Trim(to.RawQuery+"&"+u.RawQuery, "&")
-	if strings.EqualFold(to.Host, asked) && r.Covers(target) {
+	if strings.EqualFold(to.Host, asked) && r.Covers(target) && r.meets(asked, target) {
 		return to.String(), http.StatusLoopDetected // a wildcard covers the name that it redirects to
 	}
 	return to.String(), cmp.Or(r.RedirectStatus, http.StatusPermanentRedirect)
 }
 
-// whyLoop explains http.StatusLoopDetected.
-const whyLoop = "the route redirects to itself: add a route for the name that it redirects to"
+// whyNoRedirect explains the results of redirectOf that are errors.
+var whyNoRedirect = map[int]string{
+	http.StatusBadRequest:   "redirect_regexp gives no valid URL for this request",
+	http.StatusNotFound:     "no redirect_regexp matches, and the route has no service",
+	http.StatusLoopDetected: "the route redirects to itself: add a route for the name that it redirects to",
+}
 
 // redirected answers a request that its route sends elsewhere, and reports whether it did.
 func (x *exchange) redirected(w http.ResponseWriter, r *http.Request) bool {
-	location, status := x.route.redirectOf(r.Host, r.URL, x.path)
+	location, status := x.route.redirectOf(x.caller.scheme(), r.Host, r.URL, x.path)
 	if status == 0 {
 		return false
 	}
 	x.status = status
-	if status == http.StatusLoopDetected {
-		http.Error(w, whyLoop, status)
+	if why := whyNoRedirect[status]; why != "" {
+		http.Error(w, why, status)
 		return true
 	}
 	w.Header().Set("Location", location)

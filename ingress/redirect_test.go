@@ -51,7 +51,7 @@ func TestRedirectSetting(t *testing.T) {
 	if got := traced(t, s, "www.a.test/x"); got.Redirect != "https://a.test/x" || strings.Contains(got.Problem, "service") {
 		t.Errorf("trace: %+v", got)
 	}
-	if got := traced(t, s, "www.c.test"); got.Problem != whyLoop {
+	if got := traced(t, s, "www.c.test"); got.Problem != whyNoRedirect[http.StatusLoopDetected] {
 		t.Errorf("trace of a loop: %+v", got)
 	}
 }

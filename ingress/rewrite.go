@@ -22,13 +22,43 @@ func (r *route) rewritten() (to string, ok bool) {
 
 // toService changes the path of a request, and returns its target. clean is the path by which it was routed.
 func (r *route) toService(u *url.URL, clean string) string {
+	r.changePath(u, clean)
+	return targetOf(u, r.OddPaths)
+}
+
+// changePath returns the prefix that the route's rewrites strip. It is false if they give no valid path.
+func (r *route) changePath(u *url.URL, clean string) (stripped string, valid bool) {
 	if to, ok := r.rewritten(); ok {
 		r.replacePath(u, clean, to)
 	}
 	if !r.OddPaths {
 		oneSlash(u)
 	}
-	return targetOf(u, r.OddPaths)
+	if len(r.Rewrites) == 0 {
+		return "", true
+	}
+	return r.regexps.rewrite(u)
+}
+
+// rewrites is changePath for a copy of a URL.
+func (r *route) rewrites(u url.URL, clean string) (stripped string, valid bool) {
+	return r.changePath(&u, clean)
+}
+
+const whyRewrite = "the rewritten path is not valid, or has . or .. in it"
+
+// refusedRewrite answers a request whose rewritten path a backend could resolve to another one, and reports whether it did.
+func (x *exchange) refusedRewrite(w http.ResponseWriter, r *http.Request) bool {
+	if len(x.route.Rewrites) == 0 {
+		return false
+	}
+	stripped, valid := x.route.rewrites(*r.URL, x.path)
+	x.stripped = stripped
+	if !valid {
+		x.status = http.StatusBadRequest
+		http.Error(w, whyRewrite, x.status)
+	}
+	return !valid
 }
 
 func (r *route) replacePath(u *url.URL, clean, to string) {

@@ -40,7 +40,8 @@ type route struct {
 	auth     *route      // to the service of forward_auth; nil: none is asked
 	tls      *backendTLS // nil: the backends speak plain HTTP
 	outcome  *outcome
-	ofAuth   bool // it is the auth of another route, and in no table
+	regexps  *regexps // nil: it has none
+	ofAuth   bool     // it is the auth of another route, and in no table
 
 	workloads, draining bool      // see Target
 	holdUntil           time.Time // when the replacement of its container is no longer awaited; zero: there was none
@@ -58,6 +59,7 @@ func newRoute(p Route) *route {
 	out := &route{IngressRoute: p.IngressRoute, key: p.Key(), loose: loosely(p.Path), why: p.Why, outcome: new(outcome)}
 	out.auth, out.tls = newAuthRoute(p), newBackendTLS(p)
 	out.workloads, out.draining = p.Workloads, p.Draining
+	out.regexps = compileRegexps(p.IngressRoute)
 	to := out
 	for i, group := range p.Backends {
 		if i > 0 {
@@ -94,9 +96,23 @@ func tableOf(p *Plan) *table {
 	return t
 }
 
-// longestFirst orders the routes of a host name. Of two with the same path, the exact one comes first.
+// longestFirst orders the routes of a host name. Of those with the same path, exact ones come first. Then come those
+// with conditions by their names, but those of labels after the others, and then the one without.
 func longestFirst(a, b *route) int {
-	return cmp.Or(cmp.Compare(len(b.Path), len(a.Path)), cmp.Compare(b.Key(), a.Key()))
+	return cmp.Or(cmp.Compare(len(b.Path), len(a.Path)), cmp.Compare(a.rank(), b.rank()), cmp.Compare(a.key, b.key))
+}
+
+func (r *route) rank() (n int) {
+	switch {
+	case !r.Conditional():
+		n = 2
+	case r.Source == spec.FromLabel:
+		n = 1
+	}
+	if !r.Exact {
+		n += 3
+	}
+	return n
 }
 
 // size counts the declared routes.
@@ -121,7 +137,7 @@ func (t *table) counterpart(r *route) *route {
 func (t *table) find(host, path string) *route {
 	for _, routes := range t.routesOf(host) {
 		for _, r := range routes {
-			if r.Covers(path) {
+			if r.Covers(path) && (r.regexps == nil || r.regexps.match(host, path)) {
 				return r
 			}
 		}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/http"
 	"net/netip"
 	"net/url"
 	"path"
@@ -67,6 +66,9 @@ func (s *Server) Trace(_ context.Context, q url.Values) (*api.IngressTrace, erro
 	case r.Path != "/":
 		out.Why += ", and no other route has a longer part of the path"
 	}
+	if r.Conditional() {
+		out.Why += ", and the request meets its conditions"
+	}
 	if e := t.evaded(r, host, path); e != nil && !r.PassThrough {
 		out.Problem = "refused: a backend may take the path for that of the protected route " + e.key
 	}
@@ -77,8 +79,8 @@ func (s *Server) Trace(_ context.Context, q url.Values) (*api.IngressTrace, erro
 		}
 		out.Problem = cmp.Or(out.Problem, t.loginProblem(r, host))
 	}
-	if to, status := r.redirectOf(u.Host, u, path); status == http.StatusLoopDetected {
-		out.Problem = whyLoop
+	if to, status := r.redirectOf(u.Scheme, u.Host, u, path); whyNoRedirect[status] != "" {
+		out.Problem = whyNoRedirect[status]
 	} else {
 		out.Redirect = to
 	}
@@ -98,7 +100,9 @@ func (s *Server) Trace(_ context.Context, q url.Values) (*api.IngressTrace, erro
 		}
 	}
 	seen := *u
-	if r.toService(&seen, path); seen.Path != u.Path {
+	if _, valid := r.changePath(&seen, path); !valid {
+		out.Problem = cmp.Or(out.Problem, "refused: "+whyRewrite)
+	} else if seen.Path != u.Path {
 		out.Path = seen.EscapedPath()
 	}
 	for _, b := range r.backends {

@@ -74,7 +74,9 @@ func (x *exchange) resourceToService(t *table, resource string) (to string, targ
 		target = x.routeOfService(t, path)
 	}
 	if target != nil {
-		_ = target.toService(u, path) // it changes u
+		if _, valid := target.changePath(u, path); !valid {
+			return "", nil, false
+		}
 	} else if path, ok := x.route.pathOfClient(path); ok {
 		// Many services take the path for one of their own, whatever the host. Clients have it from their listings.
 		target = x.routeOfService(t, path)
@@ -116,6 +118,9 @@ func (x *exchange) serviceHost() string {
 // pathOfClient returns the path by which clients reach one of the service's. It is false if the route hides that.
 func (r *route) pathOfClient(path string) (string, bool) {
 	to, ok := r.rewritten()
+	if len(r.Rewrites) > 0 { // they cannot be reversed
+		return "", false
+	}
 	if !ok {
 		return path, true
 	}

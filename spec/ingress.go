@@ -73,6 +73,16 @@ type IngressRoute struct {
 	// StringPrefix makes Path match every path that begins with its characters: /app matches /apple too.
 	StringPrefix bool `json:"stringPrefix,omitempty" cbor:"37,keyasint,omitempty"`
 
+	// Name tells apart the routes of one host and path. Such a route takes the requests that meet all its conditions.
+	Name      string  `json:"name,omitempty" cbor:"40,keyasint,omitempty"`
+	MatchHost []Match `json:"matchHost,omitempty" cbor:"41,keyasint,omitempty"` // in lower case, without a port
+	MatchPath []Match `json:"matchPath,omitempty" cbor:"42,keyasint,omitempty"` // decoded, without the query
+
+	RedirectRules []RedirectRule `json:"redirectRules,omitempty" cbor:"43,keyasint,omitempty"` // the first that changes the URL counts
+	// RedirectAsHTTP makes RedirectRules see every URL with the scheme http.
+	RedirectAsHTTP bool          `json:"redirectAsHttp,omitempty" cbor:"44,keyasint,omitempty"`
+	Rewrites       []RewriteRule `json:"rewrites,omitempty" cbor:"45,keyasint,omitempty"` // in turn, after StripPrefix and ReplacePrefix
+
 	// Named is set on a route from labels that end in a name, such as nodenet.io/ingress.admin.
 	Named bool `json:"-" cbor:"38,keyasint,omitempty"`
 	// AuthApproved is set on a route from labels if the Nodefile of its node has the same ForwardAuth.
@@ -166,6 +176,14 @@ var IngressSettings = []Setting[IngressRoute]{
 		func(r *IngressRoute) *[]string { return &r.AuthHeaders }, parseAuthHeader),
 	One("auth_login", "URL", "where browsers are sent if forward_auth responds 401",
 		func(r *IngressRoute) *string { return &r.AuthLogin }, parseLocation),
+	matchSetting("match_host", "regular expression that the host name must match; the route needs a name: HOST@NAME/PATH",
+		func(r *IngressRoute) *[]Match { return &r.MatchHost }),
+	matchSetting("match_path", "regular expression that the path must match; the route needs a name: HOST@NAME/PATH",
+		func(r *IngressRoute) *[]Match { return &r.MatchPath }),
+	redirectRuleSetting,
+	Flag("redirect_as_http", "redirect_regexp sees the scheme http in requests over HTTPS too",
+		func(r *IngressRoute) *bool { return &r.RedirectAsHTTP }),
+	rewriteSetting,
 }
 
 // framing are the headers by which both ends find the end of a message and of a connection.
@@ -226,7 +244,7 @@ func ParseIngress(route, service string) (r IngressRoute, err error) {
 	if err = r.setService(service); err != nil {
 		return r, err
 	}
-	return r, r.Validate()
+	return r, r.validateService()
 }
 
 func (r *IngressRoute) setService(service string) (err error) {
@@ -244,12 +262,17 @@ func (r *IngressRoute) setService(service string) (err error) {
 	return nil
 }
 
-// ParseIngressRoute parses [HOST][/PATH], by which a route is known.
+// ParseIngressRoute parses [HOST][@NAME][/PATH], by which a route is known.
 func ParseIngressRoute(s string) (r IngressRoute, err error) {
 	host, below, _ := strings.Cut(s, "/")
 	if rest, ok := strings.CutPrefix(below, "/"); ok && strings.HasSuffix(host, ":") {
 		return r, fmt.Errorf("%s: leave the scheme out, write %s", word.Shown(s), word.Shown(cmp.Or(rest, "HOST/PATH")))
 	}
+	host, name, named := strings.Cut(host, "@")
+	if named && name == "" {
+		return r, fmt.Errorf("%s: no name after @, write e.g. example.com@images", word.Shown(s))
+	}
+	r.Name = name
 	if host, err = word.Punycode(host); err != nil {
 		return r, err
 	}
@@ -269,13 +292,17 @@ func ParseIngressRoute(s string) (r IngressRoute, err error) {
 // Key is the route as people write it, and the key of its records:
 // photos.example.com/album, with a final $ if the path stands for itself alone.
 func (r *IngressRoute) Key() string {
+	host := r.Host
+	if r.Name != "" {
+		host += "@" + r.Name
+	}
 	switch {
 	case r.Exact:
-		return r.Host + r.Path + "$"
+		return host + r.Path + "$"
 	case r.Path == "/":
-		return cmp.Or(r.Host, "/")
+		return cmp.Or(host, "/")
 	}
-	return r.Host + r.Path
+	return host + r.Path
 }
 
 // Protected reports whether a route is for some clients or users only.
@@ -301,7 +328,7 @@ func (r *IngressRoute) ProtectionsLost(next *IngressRoute) (names []string) {
 // Authenticated reports whether a route has forward_auth.
 func (r *IngressRoute) Authenticated() bool { return r.ForwardAuth != AuthService{} }
 
-// Covers reports whether a path is the route's or, unless it is exact, below it.
+// Covers reports whether a path is the route's or, unless it is exact, below it. It ignores the route's conditions.
 func (r *IngressRoute) Covers(path string) bool {
 	rest, ok := strings.CutPrefix(path, r.Path)
 	return ok && (rest == "" || !r.Exact && (r.Path == "/" || rest[0] == '/' || r.StringPrefix))
@@ -342,7 +369,7 @@ func (r *IngressRoute) Validate() error {
 			}
 		}
 	}
-	if err := r.validateCombination(); err != nil {
+	if err := cmp.Or(r.validateRegexps(), r.validateCombination()); err != nil {
 		return err
 	}
 	var f faults
@@ -352,7 +379,7 @@ func (r *IngressRoute) Validate() error {
 
 func (r *IngressRoute) validateService() error {
 	if r.To() == "" {
-		if r.Redirect != "" {
+		if r.OnlyRedirects() {
 			return nil
 		}
 		return errors.New("no service, write SERVICE[.NAMESPACE][:PORT] after the route, or give it a redirect")
@@ -373,6 +400,9 @@ func (r *IngressRoute) validateRoute() error {
 		if err != nil || name != strings.TrimPrefix(r.Host, "*.") {
 			return fmt.Errorf("%s: not a host name, write e.g. photos.example.com or *.example.com", r.Host)
 		}
+	}
+	if r.Name != "" && !word.IsLabel(r.Name) {
+		return fmt.Errorf("@%s: not a route's name, write lower-case letters, digits and hyphens", word.Shown(r.Name))
 	}
 	if _, err := parsePath(r.Path); err != nil {
 		return err

@@ -92,9 +92,7 @@ var redirectSetting = Setting[IngressRoute]{
 		if r.Redirect, err = parseLocation(args[0]); err != nil || len(args) == 1 {
 			return err
 		}
-		if _, err = word.OneOf("301", "302", "307", "308")(args[1]); err == nil {
-			r.RedirectStatus, err = strconv.Atoi(args[1])
-		}
+		r.RedirectStatus, err = parseRedirectStatus(args[1])
 		return err
 	},
 	Lines: func(r *IngressRoute) []Directive {
@@ -106,10 +104,10 @@ var redirectSetting = Setting[IngressRoute]{
 }
 
 // RedirectsToItself reports whether the route would get the requests that its redirect causes, whatever they are
-// for. A more specific route is not considered.
+// for. A more specific route is not considered, and a route with conditions may not get them.
 func (r *IngressRoute) RedirectsToItself() bool {
 	to, err := url.Parse(r.Redirect)
-	if err != nil || r.Redirect == "" || to.Host != "" && !strings.EqualFold(to.Host, r.Host) {
+	if err != nil || r.Redirect == "" || r.Conditional() || to.Host != "" && !strings.EqualFold(to.Host, r.Host) {
 		return false
 	}
 	return r.Covers("/" + strings.TrimPrefix(to.Path, "/"))
@@ -122,6 +120,8 @@ func (r IngressRoute) ForRedirect() IngressRoute {
 		Certificate: r.Certificate, CertificateKey: r.CertificateKey, AllowHTTP: r.AllowHTTP, Log: r.Log,
 		ResponseHeaders: r.ResponseHeaders, Clients: r.Clients, Users: r.Users, RateLimit: r.RateLimit,
 		Private: r.Private, Public: r.Public, StringPrefix: r.StringPrefix, Named: r.Named,
+		Name: r.Name, MatchHost: r.MatchHost, MatchPath: r.MatchPath,
+		RedirectRules: r.RedirectRules, RedirectAsHTTP: r.RedirectAsHTTP,
 	}
 }
 
@@ -150,7 +150,7 @@ func (r *IngressRoute) validateCombination() error {
 		return errors.New("add_slash: needs a route with a path and without $, such as example.com/app")
 	case r.StringPrefix && (r.Exact || r.Path == "/"):
 		return errors.New("string_prefix: needs a route with a path and without $, such as example.com/app")
-	case r.Redirect == "":
+	case !r.OnlyRedirects():
 		return nil
 	case r.Service != "":
 		return errors.New("redirect and a service exclude each other: leave the service out")
@@ -158,7 +158,7 @@ func (r *IngressRoute) validateCombination() error {
 		return fmt.Errorf("redirect %s: loops back to this route; for its path alone, end the route with $", r.Redirect)
 	}
 	allowed := []string{"redirect", "certificate", "allow_http", "response_header", "client", "user", "rate_limit", "log",
-		"private", "public", "string_prefix"}
+		"private", "public", "string_prefix", "match_host", "match_path", "redirect_regexp", "redirect_as_http"}
 	for _, d := range Print(r, IngressSettings) {
 		if !slices.Contains(allowed, d.Name) {
 			return fmt.Errorf("redirect and %s exclude each other: no service gets the requests", d.Name)

@@ -10,7 +10,7 @@ var localDomains = []string{"home.arpa", "localhost", "local", "intranet", "inte
 // LocalUse reports whether the route's host name is a single label, or lies in a local-use domain such as home.arpa.
 // In a closed cluster such a route is private, unless it is Public.
 func (r *IngressRoute) LocalUse() bool {
-	return r.Host != "" && !strings.Contains(r.Host, ".") || LocalUseDomain(r.Host) != ""
+	return r.Host != "" && !strings.Contains(r.Host, ".") || LocalUseDomain(r.Host) != "" || r.matchesLocalUse()
 }
 
 // LocalUseDomain returns the local-use domain that a name lies in, or "". Both are in the form of Name.Name.

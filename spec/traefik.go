@@ -21,6 +21,8 @@ type TraefikLabels struct {
 	Mappings    []TraefikMapping `json:"mappings,omitempty"`
 	// Level says which labels are served, so that an upgrade opens no router by itself; 0 is 1.
 	Level int `json:"level,omitempty"`
+	// RuleSyntax is that of the routers that name none, v2 or v3; empty: v3.
+	RuleSyntax string `json:"ruleSyntax,omitempty"`
 }
 
 // TraefikLevel is the highest Level. Level 1 serves what release 0.2.0 did.
@@ -52,6 +54,8 @@ var TraefikKinds = []string{TraefikEntrypoint, TraefikMiddleware, TraefikCertRes
 var TraefikSettings = []Setting[TraefikLabels]{
 	One("level", "NUMBER", "2 also serves the routers that nodenet 0.2.0 refused (default: 1)",
 		func(t *TraefikLabels) *int { return &t.Level }, word.IntIn(1, TraefikLevel)),
+	One("rule_syntax", "v2|v3", "v2 reads patterns such as {id:[0-9]+} in rules, as Traefik 2 does (default: v3)",
+		func(t *TraefikLabels) *string { return &t.RuleSyntax }, word.OneOf("v2", "v3")),
 	Flag("exposed_by_default", "also read containers without traefik.enable",
 		func(t *TraefikLabels) *bool { return &t.ExposedByDefault }),
 	Each("default_entrypoints", "NAME...", "entrypoints of a router that names none (default: all that are mapped)",
@@ -125,8 +129,8 @@ func (m *TraefikMapping) Validate() error {
 		return errors.New("write public, private or redirect after its name")
 	case !entrypoint && (r.Public || r.AllowHTTP):
 		return errors.New("public and allow_http belong to an entrypoint, remove them")
-	case r.PassThrough || r.StringPrefix:
-		return errors.New("pass_through and string_prefix follow from a router's labels, remove them")
+	case r.PassThrough || r.StringPrefix || len(r.MatchHost)+len(r.MatchPath) > 0:
+		return errors.New("pass_through, string_prefix, match_host and match_path follow from a router's labels, remove them")
 	}
 	r.Host, r.Path, r.Exact, r.Service = "router.invalid", "/router", false, ""
 	if r.Redirect == "" {

@@ -55,10 +55,13 @@ for all paths below it, to SERVICE. A path that ends in $ matches exactly.
 *.example.com matches every name with one more label; without HOST the route matches
 all names. The most specific name wins, then the longest path. PORT is a number or a
 name; the default is the first TCP port. A route with --redirect has no SERVICE. A
-route that is replaced keeps none of its settings: repeat those that it still needs.`,
+route that is replaced keeps none of its settings: repeat those that it still needs.
+HOST@NAME/PATH names a route with --match-host or --match-path. Such routes come before
+the one without a name, in the order of their names.`,
 		Example: `  nodectl ingress add photos.example.com photos.apps
   nodectl ingress add photos.example.com/admin admin.apps:8080 --strip-prefix
   nodectl ingress add www.example.com --redirect https://example.com
+  nodectl ingress add photos.example.com@images cache.apps --match-path '\.(jpg|png)$'
   nodectl ingress add / fallback`,
 	})
 	read := settingFlags(cmd.Flags(), spec.IngressSettings, "")
@@ -66,7 +69,7 @@ route that is replaced keeps none of its settings: repeat those that it still ne
 		r, err := spec.ParseIngressRoute(args[0])
 		if len(args) > 1 {
 			r, err = spec.ParseIngress(args[0], args[1])
-		} else if !cmd.Flags().Changed("redirect") {
+		} else if !cmd.Flags().Changed("redirect") && !cmd.Flags().Changed("redirect-regexp") {
 			return out, usagef("missing argument: write SERVICE[:PORT] after %s, or --redirect URL", args[0])
 		}
 		if err != nil {
@@ -159,8 +162,8 @@ func ingressTable(w io.Writer, list []api.IngressRoute) {
 	row(w, "ROUTE", "SERVICE", "READY", "SOURCE", "ACCESS")
 	for i := range list {
 		r := &list[i]
-		if r.Redirect != "" {
-			row(w, r.Key(), r.Redirect, "redirect", r.Source, r.Access)
+		if r.OnlyRedirects() {
+			row(w, r.Key(), r.Destination(), "redirect", r.Source, r.Access)
 			continue
 		}
 		if r.Service == state.ClosedService {

@@ -57,7 +57,7 @@ func traefikTable(w io.Writer, list []api.TraefikRouter) {
 				words = append(words, "to "+route.To())
 			}
 			for _, d := range spec.Print(&route, spec.IngressSettings) {
-				if d.Name == "redirect" || d.Name == "certificate" || d.Name == "client" {
+				if d.Name == "redirect" || d.Name == "certificate" || d.Name == "client" || strings.HasPrefix(d.Name, "match_") {
 					d.Name += " " + strings.Join(d.Args, " ")
 				}
 				words = append(words, d.Name)

@@ -29,8 +29,8 @@ func (l *look) routeRows() ([]row, error) {
 
 func routeRow(r *api.IngressRoute, problems []api.Problem, hour *history) row {
 	to, ready, lv := cell{Text: r.To(), Ref: refTo("services", r.Service)}, cell{}, severity(problems)
-	if r.Redirect != "" {
-		to = text("redirect to " + r.Redirect)
+	if r.OnlyRedirects() {
+		to = text("redirect to " + r.Destination())
 	}
 	if r.Total > 0 {
 		ready = readiness(r.Ready, r.Total, lv)

@@ -95,7 +95,15 @@ func closedRoutes(labels map[string]string) (routes []labelRoute, _ error) {
 		if err != nil {
 			return nil, fmt.Errorf("label %s: %w", state.LabelIngressClosed, err)
 		}
+		if r.Conditional() { // its conditions are in the labels that end in its name
+			if err := (labelGroup{labels, "." + r.Name}).readSettings(&r); err != nil {
+				return nil, err
+			}
+		}
 		r = *state.ClosedRoute(&r)
+		if err := r.Validate(); err != nil {
+			return nil, fmt.Errorf("label %s: %w", state.LabelIngressClosed, err)
+		}
 		r.Source, r.StringPrefix = spec.FromLabel, partial && !r.Exact && !strings.HasSuffix(at, "/") && r.Path != "/"
 		routes = append(routes, labelRoute{IngressRoute: r})
 	}
@@ -110,8 +118,30 @@ type labelGroup struct {
 
 func (g labelGroup) get(label string) string { return g.labels[label+g.suffix] }
 
+func (g labelGroup) readSettings(r *spec.IngressRoute) error {
+	for label, setting := range spec.Labels(state.LabelIngress, spec.IngressSettings) {
+		if value, ok := g.labels[label+g.suffix]; ok {
+			if err := setting.SetText(r, value); err != nil {
+				return fmt.Errorf("label %s: %w", label+g.suffix, err)
+			}
+		}
+	}
+	return nil
+}
+
+// isClosed reports whether the labels are the conditions of a closed route.
+func (g labelGroup) isClosed() bool {
+	return slices.ContainsFunc(ingress.LabelItems(g.labels[state.LabelIngressClosed]), func(at string) bool {
+		r, err := spec.ParseIngressRoute(strings.TrimSuffix(strings.TrimSpace(at), "*"))
+		return err == nil && "."+r.Name == g.suffix
+	})
+}
+
 func (g labelGroup) routes(namespace string) (routes []labelRoute, _ error) {
 	by, text := state.LabelIngress+g.suffix, g.get(state.LabelIngress)
+	if text == "" && g.isClosed() {
+		return nil, nil
+	}
 	if text == "" {
 		for _, label := range slices.Sorted(maps.Keys(g.labels)) {
 			if base, suffix := state.CutLabel(label); suffix == g.suffix && strings.HasPrefix(base, state.LabelIngress+"-") &&
@@ -122,12 +152,8 @@ func (g labelGroup) routes(namespace string) (routes []labelRoute, _ error) {
 		return nil, nil
 	}
 	with := spec.IngressRoute{Source: spec.FromLabel, Named: g.suffix != ""}
-	for label, setting := range spec.Labels(state.LabelIngress, spec.IngressSettings) {
-		if value, ok := g.labels[label+g.suffix]; ok {
-			if err := setting.SetText(&with, value); err != nil {
-				return nil, fmt.Errorf("label %s: %w", label+g.suffix, err)
-			}
-		}
+	if err := g.readSettings(&with); err != nil {
+		return nil, err
 	}
 	network, noService := g.setTarget(&with, namespace)
 	for _, at := range ingress.LabelItems(text) {
@@ -136,7 +162,8 @@ func (g labelGroup) routes(namespace string) (routes []labelRoute, _ error) {
 			return nil, fmt.Errorf("label %s: %w", by, err)
 		}
 		with.Host, with.Path, with.Exact = r.Host, r.Path, r.Exact
-		if r = servedOrRedirected(with); r.Redirect == "" && noService != nil {
+		with.Name = r.Name
+		if r = servedOrRedirected(with); !r.OnlyRedirects() && noService != nil {
 			return nil, noService
 		}
 		if err := r.Validate(); err != nil {
@@ -203,6 +230,9 @@ func CheckLabels(namespace string, labels map[string]string) error {
 func (c *Routes) RunLabels(ctx context.Context) error {
 	return c.Keep(ctx, controller.Task{Name: "ingress routes that labels declare", Do: c.declareLabels, Wake: c.wake,
 		Only: func(r *state.Record) bool {
+			if r.ID.Kind == state.KindNode || r.ID.Kind == state.KindForgotten {
+				return c.conditional.Load()
+			}
 			return r.ID.Owner == c.Self && (r.ID.Kind == state.KindEndpoint || r.ID.Kind == state.KindIngress)
 		}})
 }
@@ -214,7 +244,9 @@ func (c *Routes) declareLabels(ctx context.Context) error {
 	return c.Ensure(ctx, func(sn *state.Snapshot) []state.Op {
 		want := map[string]spec.IngressRoute{}
 		var conflicts []string
-		for _, r := range declaredRoutes(sn) {
+		routes := declaredRoutes(sn)
+		c.conditional.Store(slices.ContainsFunc(routes, func(r spec.IngressRoute) bool { return r.Conditional() }))
+		for _, r := range routes {
 			r.AuthApproved = r.Authenticated() && c.Approved != nil && c.Approved(r.ForwardAuth)
 			first, taken := want[r.Key()]
 			if own, ok := state.Lookup[spec.IngressRoute](sn, state.ID{Class: state.Owner, Owner: c.Self,
@@ -227,6 +259,17 @@ func (c *Routes) declareLabels(ctx context.Context) error {
 			}
 			if !taken || state.Openness(&r) < state.Openness(&first) {
 				want[r.Key()] = r
+			}
+		}
+		for i := range routes {
+			closed := sn.ClosedForOlder(&routes[i])
+			if closed == nil {
+				continue
+			}
+			own, ok := state.Lookup[spec.IngressRoute](sn, state.ID{Class: state.Owner, Owner: c.Self,
+				Kind: state.KindIngress, Key: closed.Key()})
+			if !ok || own.Source == spec.FromLabel {
+				want[closed.Key()] = *closed
 			}
 		}
 		slices.Sort(conflicts)

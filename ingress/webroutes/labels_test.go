@@ -50,6 +50,14 @@ func TestLabelsMeanWhatANodefileMeans(t *testing.T) {
 			auth_login /login?a,b`},
 		{"a.test/app$ web:admin", "certificate acme\nreplace_prefix /v2\npublic\nbackend_tls\nbackend_insecure"},
 		{"a.test web", "pass_through"},
+		{"*.a.test@x/app web", `match_host ^[a-z]{1,3}\.
+			match_path \.png$
+			match_path not ^/app/(a,b|c)
+			redirect_regexp ^http://(.{1,9})/old https://${1}/a,b 302
+			redirect_regexp /older /new
+			redirect_as_http
+			rewrite ^/app/v\d{1,2}
+			rewrite /(a),(b) /${2},${1}`},
 		{"a.test", "redirect https://b.test/x,y 302"},
 		{"a.test", `redirect "https://b.test/x,y"`},
 	} {
@@ -103,6 +111,10 @@ func TestNamedRoutes(t *testing.T) {
 		{[]string{"ingress.api=a.test/api"}, "a.test web.default compress; a.test/api api.default; "},
 		{[]string{"ingress.x=a.test/x", "ingress-service.x=api"}, "a.test web.default compress; a.test/x api.default; "},
 		{[]string{"ingress-closed=a.test/x*"}, "a.test/x held-back.default string_prefix client; a.test web.default compress; "},
+		{[]string{"ingress-closed=a.test@x", "ingress-match-path.x=^/y"},
+			"a.test@x held-back.default client match_path; a.test web.default compress; "},
+		{[]string{"ingress-closed=a.test@x"}, "needs match_host or match_path"},
+		{[]string{"ingress-match-path=^/y"}, "need a route with a name: write a.test@NAME"},
 		{[]string{"ingress-closed=a.test/x", "ingress-private.y=true"}, "a.test/x held-back.default client; "},
 		{[]string{"ingress.x=a.test/x", "ingress-service.x=db"}, "the workload has no such service"},
 		{[]string{"ingress.x=a.test/x", "ingress-port.x=80/tcp"}, "write the number or the name of a port"},
@@ -180,6 +192,7 @@ func TestNamedRouteOfOneProject(t *testing.T) {
 
 func TestSecretsInNamedAndSeveralLines(t *testing.T) {
 	for label, value := range pairs("ingress-response-header=X-A b\nSet-Cookie s3cret", "ingress-user.x=anna:s3cret",
+		"ingress-rewrite=^/a\n^/b /s3cret",
 		"ingress-request-header.x=X-A b\nX-B s3cret", "service-check-command.x=psql s3cret", "service-check-path=/?s3cret") {
 		if got := redact.Label(label, value, spec.Hide); strings.Contains(got, "s3cret") {
 			t.Errorf("%s=%s", label, got)

@@ -24,6 +24,8 @@ type Routes struct {
 
 	wake      chan struct{}
 	conflicts atomic.Pointer[[]string] // see Conflicts
+	// conditional is set while labels declare a route with conditions, which depends on the members' versions.
+	conditional atomic.Bool
 }
 
 // New returns the ingress routes of the cluster.
@@ -44,7 +46,7 @@ func apiRoute(v *state.View, r *spec.IngressRoute) api.IngressRoute {
 	if v.Trust.Private(r) {
 		out.Access = api.AccessPrivate
 	}
-	if r.Redirect != "" {
+	if r.OnlyRedirects() {
 		return out
 	}
 	if r.Service == state.ClosedService {

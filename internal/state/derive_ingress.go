@@ -70,6 +70,9 @@ func Openness(r *spec.IngressRoute) (n int) {
 // takesFrom reports whether a route gets requests that another one would get without it. Routes without a host
 // name are only the fallback for those with one, and lose nothing to them.
 func takesFrom(r, other *spec.IngressRoute) bool {
+	if r.Host == other.Host && r.Path == other.Path && r.Exact == other.Exact && !r.PassThrough {
+		return !other.Conditional() // among routes with conditions, those of labels come last
+	}
 	if r.Host == other.Host {
 		return r.PassThrough || !other.Exact && other.Covers(r.Path)
 	}

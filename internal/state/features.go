@@ -67,6 +67,9 @@ func features() []Feature {
 			return slices.ContainsFunc(r.Users, func(u string) bool { return strings.Contains(u, ":$apr1$") })
 		}),
 		NewFeature("string-prefix", "`string_prefix` of a route", func(r *spec.IngressRoute) bool { return r.StringPrefix }),
+		NewFeature(FeatureRegexps, "the regular expressions of a route", func(r *spec.IngressRoute) bool {
+			return r.Regexps() > 0 && r.Service != ClosedService
+		}),
 		// An older node cannot tell which containers declare such a route, and would forward to those of other projects.
 		NewFeature("named-routes", "which containers a route from named or Traefik labels may reach",
 			func(r *spec.IngressRoute) bool { return r.Named }),

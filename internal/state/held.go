@@ -60,8 +60,24 @@ const ClosedService = "held-back.default"
 // route would get the requests.
 func ClosedRoute(r *spec.IngressRoute) *spec.IngressRoute {
 	nobody := netip.PrefixFrom(netip.AddrFrom4([4]byte{255, 255, 255, 255}), 32)
-	return &spec.IngressRoute{Host: r.Host, Path: r.Path, Exact: r.Exact, Source: r.Source,
-		Service: ClosedService, Clients: []netip.Prefix{nobody}, Public: r.LocalUse()} // or it would need a feature
+	closed := r.Bare()
+	closed.Source = r.Source
+	closed.Service = ClosedService
+	closed.Clients = []netip.Prefix{nobody}
+	closed.Public = r.LocalUse() // or it would need a feature
+	return &closed
+}
+
+// FeatureRegexps is that of routes with regular expressions.
+const FeatureRegexps = "route-regexps"
+
+// ClosedForOlder returns the closed route that a Nodefile or label must declare beside a route, or nil. Older members
+// cannot read the key of a route with conditions, so its closed form keeps no request from their broader routes.
+func (sn *Snapshot) ClosedForOlder(r *spec.IngressRoute) *spec.IngressRoute {
+	if !r.Conditional() || !r.Protected() && !sn.trustMode().Private(r) || len(sn.Lacking(FeatureRegexps)) == 0 {
+		return nil
+	}
+	return ClosedRoute(&spec.IngressRoute{Host: r.Host, Path: r.Path, Exact: r.Exact, Source: r.Source})
 }
 
 // supported returns the records to write for one op: its own, or its closed form and the value that

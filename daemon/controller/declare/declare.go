@@ -5,6 +5,7 @@ import (
 	"context"
 	"os"
 	"os/signal"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 	"nodenet/ipam"
+	"nodenet/spec"
 )
 
 // syncWait bounds how long a start waits for a peer before it writes its
@@ -96,6 +98,7 @@ func (d *Declarer) Run(ctx context.Context) error {
 		case now := <-resync:
 			resync = reconcile.Beat(reconcile.Resync)
 			d.look(&last, now)
+			d.followVersions(ctx)
 		case done := <-d.looks:
 			d.look(&last, time.Now())
 			close(done)
@@ -106,6 +109,17 @@ func (d *Declarer) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
+	}
+}
+
+// followVersions declares the Nodefile again if its routes depend on the members' versions. See Snapshot.ClosedForOlder.
+func (d *Declarer) followVersions(ctx context.Context) {
+	cfg := d.newest.Load()
+	if !slices.ContainsFunc(cfg.Ingress, func(r spec.IngressRoute) bool { return r.Conditional() }) {
+		return
+	}
+	if err := d.Declare(ctx, cfg); err != nil && ctx.Err() == nil {
+		d.Log.Error("routes of the Nodefile not declared", "err", err)
 	}
 }
 

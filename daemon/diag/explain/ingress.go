@@ -138,7 +138,7 @@ func (in *inquiry) behindIngress(ctx context.Context, at netip.Addr, got respons
 		node = n.ID
 	}
 	show := "`nodectl ingress show " + r.Key() + "` shows the route"
-	steps := []api.Check{ok(stepIngress, "route %s forwards to %s", r.Key(), cmp.Or(r.Redirect, r.To()))}
+	steps := []api.Check{ok(stepIngress, "route %s forwards to %s", r.Key(), r.Destination())}
 	switch s := in.v.Service(spec.KeyOf(r.Service)); {
 	case got.status == http.StatusForbidden && (tr.Private || len(tr.Clients) > 0):
 		return append(steps, warn(stepIngress, show, "the route admits only some clients, and this one has %s",

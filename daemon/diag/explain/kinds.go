@@ -157,7 +157,11 @@ func (x *Explainer) route(ctx context.Context, v *state.View, t *api.Trail) erro
 		if r.Key() != key {
 			continue
 		}
-		t.Summary = fmt.Sprintf("route %s forwards to %s", key, cmp.Or(r.Redirect, "service "+r.Service))
+		to := "service " + r.Service
+		if r.OnlyRedirects() {
+			to = r.Destination()
+		}
+		t.Summary = fmt.Sprintf("route %s forwards to %s", key, to)
 		t.Steps = append(t.Steps, x.problems().or(ok("web route", "%s", t.Summary), key, findings.PartRoutes, partIngress)...)
 		t.Steps = append(t.Steps, x.entry(ctx, &r.IngressRoute)...)
 		t.Steps = append(t.Steps, x.checkUpstreams(ctx, v, &r.IngressRoute)...)
@@ -170,6 +174,9 @@ func (x *Explainer) route(ctx context.Context, v *state.View, t *api.Trail) erro
 
 // entry is what this node's web entry knows of a route.
 func (x *Explainer) entry(ctx context.Context, r *spec.IngressRoute) (steps []api.Check) {
+	if r.Conditional() {
+		return []api.Check{skip("web entry", "the route has conditions: try a URL with `nodectl ingress trace`")}
+	}
 	u := url.URL{Scheme: "https", Host: strings.Replace(cmp.Or(r.Host, "*.invalid"), "*", "any", 1), Path: r.Path}
 	tr, err := x.WebTrace(ctx, url.Values{"url": {u.String()}})
 	if err != nil {

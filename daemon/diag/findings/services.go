@@ -52,7 +52,7 @@ func Routes(routes []api.IngressRoute) health.Report {
 	for i := range routes {
 		route := &routes[i]
 		cause := route.Problem
-		if cause == "" && route.Redirect == "" && route.Total == 0 {
+		if cause == "" && !route.OnlyRedirects() && route.Total == 0 {
 			cause = "service " + route.Service + " has no backend"
 		}
 		fix := "start the service's workloads, or correct or remove the route: see `nodectl ingress ls`"

@@ -43,7 +43,8 @@ func middlewareTypes() map[string]middlewareType {
 		"replacepathregex": {[]string{"regex", "replacement"}, (*request).replacePathRegex},
 		"retry": {[]string{"attempts", "initialinterval"},
 			func(*request, options) error { return nil }}, // always on
-		"stripprefix": {[]string{"prefixes", "forceslash"}, (*request).stripPrefix},
+		"stripprefix":      {[]string{"prefixes", "forceslash"}, (*request).stripPrefix},
+		"stripprefixregex": {[]string{"regex"}, (*request).stripPrefixRegex},
 	}
 }
 
@@ -193,7 +194,7 @@ func (q *request) forwardAuth(o options) error {
 	if err != nil || u.Scheme != "http" || u.User != nil {
 		return errors.New("forwardauth needs an address such as http://CONTAINER:PORT/PATH")
 	}
-	if q.path != q.asked {
+	if q.rewritten() {
 		return errors.New("forwardauth is not supported after a middleware that changes the path")
 	}
 	var auth *service
@@ -230,11 +231,11 @@ func (q *request) opens(r *router, path string) bool {
 	defer func() { q.probing = false }()
 	for _, host := range append([]string{""}, r.rule.hosts...) {
 		for _, l := range r.listeners {
-			if r.rule.match(host, path) != yes {
+			if len(r.rule.patterns) > 0 || r.rule.match(host, path) != yes {
 				continue
 			}
 			o, _ := q.outcome(r, l, host, path)
-			if o != nil && !o.answered() && o.path == path && !o.route.Protected() && (!o.route.Private || q.route.Private) {
+			if o != nil && !o.answered() && o.path == path && o.route.Regexps() == 0 && !o.route.Protected() && (!o.route.Private || q.route.Private) {
 				return true
 			}
 		}

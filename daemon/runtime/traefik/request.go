@@ -36,6 +36,11 @@ type request struct {
 
 func (q *request) answered() bool { return q.upgraded || q.location != "" }
 
+// onlyRedirects reports whether the route needs no service.
+func (q *request) onlyRedirects() bool {
+	return q.location != "" || len(q.route.RedirectRules) > 0 && q.router.options["service"] == "noop@internal"
+}
+
 // target is where the request ends: a path of the service, or a redirect's location.
 func (q *request) target() string { return cmp.Or(q.location, q.path) }
 
@@ -62,6 +67,8 @@ func (q *request) mapped(m *spec.TraefikMapping) error {
 		}
 	}
 	switch s, rest := &m.Settings, q.path[len(from):]; {
+	case len(q.route.Rewrites) > len(s.Rewrites) && (s.Redirect != "" || s.StripPrefix || s.ReplacePrefix != ""):
+		return errors.New("it is not supported after a rewrite with a regular expression")
 	case s.Redirect != "":
 		q.location, q.route.RedirectStatus = join(s.Redirect, rest), s.RedirectStatus
 	case s.StripPrefix:
@@ -184,5 +191,6 @@ func (q *request) alike(o *request) bool {
 	a, b := q.route, o.route
 	b.Public, b.Private, b.AllowHTTP = a.Public, a.Private, a.AllowHTTP
 	b.Certificate, b.CertificateKey = a.Certificate, a.CertificateKey
+	b.RedirectAsHTTP = a.RedirectAsHTTP
 	return q.prefix == o.prefix && (q.location == "") == (o.location == "") && reflect.DeepEqual(a, b)
 }

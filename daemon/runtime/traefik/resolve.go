@@ -105,13 +105,18 @@ func first(a, b bool) int {
 // claims returns the winner of each listener. routers are in the order of byPriority.
 func (t *translation) claims(routers []*router, host, path string) (claims []claim) {
 	for i, r := range routers {
+		unclaimed := func(l listener) bool {
+			return !slices.ContainsFunc(claims, func(c claim) bool { return c.listener == l })
+		}
+		if !slices.ContainsFunc(r.listeners, unclaimed) { // its patterns would add scenarios
+			continue
+		}
 		v := r.rule.match(host, path)
 		if v == no {
 			continue
 		}
 		for _, l := range r.listeners {
-			if slices.ContainsFunc(claims, func(c claim) bool { return c.listener == l }) ||
-				v == maybe && protectsNothing(r, routers[i+1:], l, host, path) {
+			if !unclaimed(l) || v == maybe && protectsNothing(r, routers[i+1:], l, host, path) {
 				continue
 			}
 			c := claim{router: r, listener: l}
@@ -143,13 +148,21 @@ type entry struct {
 	route spec.IngressRoute
 	claim        // its request is nil if the route is closed; so is its router if no router matches
 	above *entry // that would get the requests otherwise
+
+	conditions []assumption // of the route
+}
+
+// hostsFor returns the hosts of the routes that the ingress tries for a name.
+func hostsFor(host string) []string {
+	_, parent, _ := strings.Cut(host, ".")
+	return []string{host, "*." + parent, ""}
 }
 
 // covering returns the entry that gets a request, or nil.
 func (t *translation) covering(host, path string) *entry {
-	for _, h := range []string{host, ""} {
+	for _, h := range hostsFor(host) {
 		for _, e := range slices.Backward(t.table[h]) {
-			if e.route.Covers(path) {
+			if e.route.Covers(path) && t.scenario.meets(e, host) {
 				return e
 			}
 		}
@@ -197,6 +210,8 @@ func (e *entry) serves(c claim, path string) bool {
 		return c.router == nil
 	case e.request == nil || c.request == nil:
 		return e.request == c.request
+	case e.route.Host != c.request.host && slices.Contains(c.rule.likely, c.request.host):
+		return false // the name needs a certificate
 	}
 	a, b := &e.request.route, &c.request.route
 	return e.router == c.router && e.request.alike(c.request) && a.AllowHTTP == b.AllowHTTP && a.Private == b.Private &&
@@ -206,13 +221,14 @@ func (e *entry) serves(c claim, path string) bool {
 var errSamePrefix = errors.New("a path with and without its final slash cannot have different routers")
 
 // resolve adds the routes of a host. The ingress picks the most specific route, and Traefik the router with the highest
-// priority. So each place gets a route if Traefik's choice there differs from what the broader routes do.
-func (t *translation) resolve(host string) {
+// priority. So each place gets a route if Traefik's choice there differs from what the broader routes do. plain
+// are the host's routes without conditions, if they are known.
+func (t *translation) resolve(host string, plain []*entry) {
 	routers := slices.DeleteFunc(slices.Clone(t.routers), func(r *router) bool {
 		return r.rule.match(host, "") == no || r.protocol != "http" && (r.err != nil || host == "")
 	})
 	var done []place
-	for _, p := range placesOf(host, routers) {
+	for _, p := range placesOf(host, slices.Concat(routers, t.broaderRouters(host))) {
 		broader := ""
 		for _, o := range done {
 			if !o.exact && strings.HasPrefix(p.path, o.path) {
@@ -222,8 +238,25 @@ func (t *translation) resolve(host string) {
 			}
 		}
 		done = append(done, p)
+		for _, e := range plain {
+			if e.route.Path == p.path && e.route.Exact == p.exact {
+				t.table[host] = append(t.table[host], e)
+			}
+		}
 		t.resolvePlace(routers, p, broader)
 	}
+}
+
+// broaderRouters returns those with routes for a host's wildcard or for all names. They may exclude the host.
+func (t *translation) broaderRouters(host string) (routers []*router) {
+	for _, h := range hostsFor(host)[1:] {
+		for _, e := range t.table[h] {
+			if e.router != nil && !slices.Contains(routers, e.router) {
+				routers = append(routers, e.router)
+			}
+		}
+	}
+	return routers
 }
 
 func (t *translation) resolvePlace(routers []*router, p place, broader string) {

@@ -33,6 +33,12 @@ func (q *request) named(path string) error {
 
 func (q *request) stripPrefix(o options) error {
 	prefixes := list(o["prefixes"])
+	if q.dynamic() && q.rewritten() {
+		for i, prefix := range prefixes {
+			prefixes[i] = regexp.QuoteMeta(prefix)
+		}
+		return q.stripFirst(prefixes)
+	}
 	for _, prefix := range prefixes {
 		if err := q.named(prefix); err != nil {
 			return err
@@ -48,16 +54,25 @@ func (q *request) stripPrefix(o options) error {
 }
 
 func (q *request) addPrefix(o options) error {
+	if len(q.route.Rewrites) > 0 {
+		return q.set("rewrite", "^", literally(o["prefix"]))
+	}
 	q.path = join("/", o["prefix"]+q.path)
 	return nil
 }
 
 func (q *request) replacePath(o options) error {
+	if q.dynamic() && (len(q.route.Rewrites) > 0 || strings.Contains(q.path, marker)) {
+		return q.set("rewrite", "^.+$", literally(o["path"]))
+	}
 	q.path = join("/", o["path"])
 	return nil
 }
 
 func (q *request) replacePathRegex(o options) error {
+	if q.dynamic() {
+		return q.set("rewrite", withoutBlanks(o["regex"]), replacement(o["replacement"]))
+	}
 	re, err := q.pattern(o["regex"], "")
 	if err == nil {
 		q.path = join("/", re.ReplaceAllString(q.path, o["replacement"]))
@@ -77,6 +92,12 @@ func (q *request) redirectScheme(o options) error {
 const otherHost = "other.invalid"
 
 func (q *request) redirectRegex(o options) error {
+	if q.dynamic() {
+		return q.redirectByRule(o)
+	}
+	if isWildcard(q.host) {
+		return errPattern
+	}
 	re, err := q.pattern(o["regex"], "://")
 	permanent, bad := o.flag("permanent")
 	if err = cmp.Or(err, bad); err != nil {
@@ -89,9 +110,8 @@ func (q *request) redirectRegex(o options) error {
 	case "https://" + host + q.asked:
 		q.upgraded = true
 	default:
-		if q.location, q.route.RedirectStatus = to, http.StatusFound; permanent {
-			q.route.RedirectStatus = http.StatusMovedPermanently
-		}
+		q.location = to
+		q.route.RedirectStatus = redirectStatus(permanent)
 		if q.host == "" {
 			q.location = strings.TrimPrefix(strings.TrimPrefix(to, "http://"+host), "https://"+host)
 		}
@@ -102,6 +122,15 @@ func (q *request) redirectRegex(o options) error {
 	return nil
 }
 
+func redirectStatus(permanent bool) int {
+	if permanent {
+		return http.StatusMovedPermanently
+	}
+	return http.StatusFound
+}
+
+var errRegexSyntax = errors.New("its regex has a syntax error")
+
 var errPattern = errors.New("its regex is not supported: it needs literal paths, with .* or .+ only for the host and the rest")
 
 // pattern compiles a regular expression for paths, or for URLs if beforeHost is "://". It accepts only those that
@@ -109,7 +138,7 @@ var errPattern = errors.New("its regex is not supported: it needs literal paths,
 func (q *request) pattern(expr, beforeHost string) (*regexp.Regexp, error) {
 	re, err := regexp.Compile(expr)
 	if err != nil {
-		return nil, errors.New("its regex has a syntax error")
+		return nil, errRegexSyntax
 	}
 	tree, _ := syntax.Parse(expr, syntax.Perl) // as in Compile
 	texts := expand(tree)

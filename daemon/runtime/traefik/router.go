@@ -19,6 +19,8 @@ type router struct {
 	object
 	rule      *rule
 	paths     []string // that its middlewares test for
+	literal   bool     // its redirects and rewrites are reduced to those paths
+	rewrites  bool     // it has such a middleware
 	priority  int
 	tls       bool
 	listeners []listener
@@ -61,7 +63,7 @@ func (t *translation) prepare(r *router) {
 	if r.protocol != "http" {
 		hostMatcher = "HostSNI"
 	}
-	r.rule, r.priority = parseRule(r.options["rule"], hostMatcher), len(r.options["rule"])
+	r.rule, r.priority = t.parseRule(r.options, hostMatcher), len(r.options["rule"])
 	if r.options["rule"] == "" {
 		r.rule.err = errNoRule
 	}
@@ -69,7 +71,7 @@ func (t *translation) prepare(r *router) {
 	r.err = cmp.Or(r.err, r.protocolError(), r.rule.err, optionErr, t.listen(r))
 	r.service = t.service(r.protocol, r.options["service"])
 	if r.service != nil {
-		r.service.rules = append(r.service.rules, slices.Concat(r.rule.hosts, r.rule.paths)...)
+		r.service.rules = append(r.service.rules, slices.Concat(r.rule.hosts, r.rule.paths, r.rule.patterns)...)
 	}
 }
 
@@ -172,9 +174,9 @@ func (t *translation) outcome(r *router, l listener, host, path string) (*reques
 	switch name := r.options["service"]; {
 	case q.upgraded:
 		return q, nil
-	case q.location != "" && q.route.Authenticated():
+	case q.onlyRedirects() && q.route.Authenticated():
 		return nil, errors.New("a redirect after forwardauth is not supported")
-	case q.location != "":
+	case q.onlyRedirects():
 		q.route = q.route.ForRedirect()
 		q.homes = attached(r.containers)
 	case name == "":
@@ -228,7 +230,7 @@ func (q *request) terminateTLS() error {
 	} else if name != "" && isPublicName(q.host) {
 		q.route.Certificate, q.route.CertificateKey = spec.CertificateACME, ""
 	}
-	if q.host == "" && q.route.Certificate == spec.CertificateACME {
+	if !isOneName(q.host) && q.route.Certificate == spec.CertificateACME {
 		q.route.Certificate = ""
 	}
 	return nil

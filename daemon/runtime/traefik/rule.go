@@ -41,6 +41,12 @@ type rule struct {
 	match        matcher
 	hosts, paths []string // that it names
 	err          error    // its first part that nodenet cannot honour; match then errs towards maybe
+
+	patterns   []string  // its regular expressions
+	likely     []string  // see pattern.hosts
+	scenario   *scenario // decides the patterns
+	v2         bool      // its patterns have the syntax of Traefik 2
+	notOptedIn error     // refuses patterns
 }
 
 // These bound the work and the routes that the labels of an image can cause.
@@ -51,8 +57,10 @@ const (
 
 // parseRule reads the rule of an HTTP router, or of a TCP router with hostMatcher HostSNI. Like Traefik, it reads a
 // Go expression. Errors quote no argument of unknown matchers, which may be the value of a header.
-func parseRule(text, hostMatcher string) *rule {
-	r := new(rule)
+func (t *translation) parseRule(o options, hostMatcher string) *rule {
+	text := o["rule"]
+	r := &rule{scenario: &t.scenario, v2: cmp.Or(o["rulesyntax"], t.mapping.RuleSyntax) == "v2",
+		notOptedIn: t.needsLevel2("a regular expression")}
 	if len(text) > maxRule {
 		r.match = r.refuse(fmt.Errorf("its rule is longer than %d bytes", maxRule))
 		return r
@@ -63,6 +71,9 @@ func parseRule(text, hostMatcher string) *rule {
 	}
 	r.match = r.compile(expr, hostMatcher)
 	r.hosts, r.paths = unique(r.hosts), unique(r.paths)
+	if len(r.patterns) > 0 {
+		r.match = t.scenario.lazily(r.match)
+	}
 	if match := r.match; max(len(r.hosts), 1)*len(r.paths) > maxPlaces {
 		r.refuse(fmt.Errorf("its rule has more than %d combinations of hosts and paths", maxPlaces))
 		r.paths, r.match = nil, func(host, _ string) verdict { return match(host, "") }
@@ -102,9 +113,14 @@ func (r *rule) compile(expr ast.Expr, hostMatcher string) matcher {
 		x, y := r.compile(e.X, hostMatcher), r.compile(e.Y, hostMatcher)
 		switch e.Op {
 		case token.LAND:
-			return func(host, path string) verdict { return min(x(host, path), y(host, path)) }
+			return func(host, path string) verdict {
+				if v := x(host, path); v != no {
+					return min(v, y(host, path))
+				}
+				return no
+			}
 		case token.LOR:
-			return func(host, path string) verdict { return max(x(host, path), y(host, path)) }
+			return anyOf(x, y)
 		}
 	case *ast.CallExpr:
 		if name, ok := e.Fun.(*ast.Ident); ok && len(e.Args) > 0 {
@@ -127,16 +143,30 @@ func (r *rule) call(name string, args []ast.Expr, hostMatcher string) matcher {
 		case strings.EqualFold(name, hostMatcher), http && lower == "hostheader":
 			each = append(each, r.host(name, text))
 		case http && lower == "hostregexp":
-			each = append(each, r.hostPattern(text))
+			each = append(each, r.hostPattern(name, text))
+		case http && (lower == "pathregexp" || isTemplate(lower, text)):
+			m := r.regexpMatcher(name, text)
+			if m == nil {
+				return undecided
+			}
+			each = append(each, m)
 		case http && (lower == "path" || lower == "pathprefix"):
 			each = append(each, r.path(name, text, lower == "path"))
 		default:
 			return r.refuse(fmt.Errorf("matcher %s is not supported", name))
 		}
 	}
+	return anyOf(each...)
+}
+
+func isTemplate(matcherName, path string) bool {
+	return (matcherName == "path" || matcherName == "pathprefix") && variable.MatchString(path)
+}
+
+func anyOf(each ...matcher) matcher {
 	return func(host, path string) (v verdict) {
-		for _, m := range each {
-			v = max(v, m(host, path))
+		for i := 0; i < len(each) && v != yes; i++ {
+			v = max(v, each[i](host, path))
 		}
 		return v
 	}
@@ -161,18 +191,20 @@ var (
 	hostVariable = regexp.MustCompile(`\{[a-zA-Z_].*\}`)
 )
 
-// hostPattern compiles HostRegexp. Only a pattern for all names is honoured. Others are still evaluated, so that they
-// close no route of an unrelated name.
-func (r *rule) hostPattern(pattern string) matcher {
+// hostPattern compiles HostRegexp. A pattern that is refused is still evaluated, so that it closes no route of an
+// unrelated name.
+func (r *rule) hostPattern(matcherName, pattern string) matcher {
 	if everyHost.MatchString(pattern) {
 		return func(string, string) verdict { return yes }
 	}
-	r.refuse(errors.New("matcher HostRegexp is not supported"))
+	if m := r.regexpMatcher(matcherName, pattern); m != nil {
+		return m
+	}
 	re, err := regexp.Compile("(?i)" + hostVariable.ReplaceAllString(pattern, ".*"))
 	if err != nil {
 		return undecided
 	}
-	return func(host, _ string) verdict { return min(maybe, verdictOf(host == "" || re.MatchString(host))) }
+	return func(host, _ string) verdict { return min(maybe, verdictOf(!isOneName(host) || re.MatchString(host))) }
 }
 
 func (r *rule) path(matcherName, literal string, exact bool) matcher {

@@ -39,6 +39,7 @@ type translation struct {
 	unrouted []unrouted
 	probing  bool                // see request.opens
 	table    map[string][]*entry // by host, broad ones first
+	scenario scenario
 	result   Result
 }
 
@@ -55,19 +56,14 @@ func Translate(mapping *spec.TraefikLabels, containers []Container) Result {
 	hosts := []string{""}
 	for _, r := range t.routers {
 		t.prepare(r)
-		hosts = append(hosts, r.rule.hosts...)
+		hosts = slices.Concat(hosts, r.rule.hosts, r.rule.likely)
 	}
 	t.resolveTCP()
 	for _, r := range t.routers {
-		t.check(r)
+		t.checkRouter(r)
 	}
 	slices.SortStableFunc(t.routers, byPriority)
-	var entries []*entry
-	for _, host := range unique(hosts) {
-		t.resolve(host)
-		entries = append(entries, t.table[host]...)
-	}
-	t.declare(entries)
+	t.declare(t.resolveAll(unique(hosts)))
 	t.report()
 	return t.result
 }
@@ -82,11 +78,11 @@ func (t *translation) declare(entries []*entry) {
 		}
 		e.honoured = true
 		settings := spec.PrintLabels(&e.route, state.LabelIngress, spec.IngressSettings)
-		if e.route.Redirect == "" {
+		if !e.route.OnlyRedirects() {
 			settings[state.LabelIngressService] = e.service.ownName()
 		}
 		for _, c := range e.request.homes {
-			if e.route.Redirect == "" {
+			if !e.route.OnlyRedirects() {
 				t.declareService(c, e.service)
 			}
 			if declaresItself(c, e.route.Key()) {
@@ -127,6 +123,9 @@ func (t *translation) declareClosed(e *entry) {
 	}
 	for _, c := range homes {
 		t.addItem(c, state.LabelIngressClosed, key)
+		if bare := e.route.Bare(); bare.Conditional() {
+			t.addLabels(c, spec.PrintLabels(&bare, state.LabelIngress, spec.IngressSettings), "."+bare.Name)
+		}
 	}
 }
 

@@ -229,7 +229,7 @@ var translations = []struct{ name, containers, want string }{
 		R.sub.middlewares=office@file`, `
 		! post: matcher Method is not supported
 		! socket: matcher Header is not supported
-		! sub: matcher HostRegexp is not supported
+		! sub: matcher HostRegexp: a regular expression needs…
 		b.test a
 		c.test a
 		closed by a: a.test`},
@@ -316,7 +316,7 @@ var translations = []struct{ name, containers, want string }{
 		R.e.middlewares=re
 		R.f.rule=Host('f.test') && PathPrefix('/f')
 		R.f.middlewares=strip@file`, `
-		! d: it replaces all of a path below a prefix…
+		! d: its redirect or rewrite needs…
 		a.test a
 		a.test/api a, string_prefix, strip_prefix
 		b.test/api/x a, replace_prefix /v2/x, request_header X-Forwarded-Prefix /api
@@ -338,7 +338,7 @@ var translations = []struct{ name, containers, want string }{
 		R.b.middlewares=ids
 		M.ids.redirectregex.regex=/[0-9]+$
 		M.ids.redirectregex.replacement=/`, `
-		! b: middleware ids: its regex is not supported…
+		! b: its redirect or rewrite needs…
 		a.test a
 		a.test/.well-known/caldav$, redirect https://a.test/dav/ 302
 		a.test/.well-known/carddav$, redirect https://a.test/dav/ 302
