@@ -77,11 +77,14 @@ type IngressRoute struct {
 	Named bool `json:"-" cbor:"38,keyasint,omitempty"`
 	// AuthApproved is set on a route from labels if the Nodefile of its node has the same ForwardAuth.
 	AuthApproved bool `json:"-" cbor:"39,keyasint,omitempty"`
+	// AuthPending is set on a route from labels while no service has the short name that they give to ForwardAuth.
+	AuthPending bool `json:"-" cbor:"52,keyasint,omitempty"`
 }
 
 // WithoutOrigin returns the route without the fields that describe where it was declared.
 func (r IngressRoute) WithoutOrigin() IngressRoute {
 	r.Source, r.Named, r.AuthApproved = "", false, false
+	r.AuthPending = false
 	return r
 }
 

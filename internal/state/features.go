@@ -63,6 +63,7 @@ func features() []Feature {
 		}),
 		NewFeature("backend-tls", "`backend_tls` of a route", func(r *spec.IngressRoute) bool { return r.BackendTLS }),
 		NewFeature("forward-auth", "`forward_auth` of a route", (*spec.IngressRoute).Authenticated),
+		NewRule(FeatureAuthNamespace, "forward-auth labels that find a service of the container's namespace"),
 		NewFeature("apr1", "a `user` with an $apr1$ hash", func(r *spec.IngressRoute) bool {
 			return slices.ContainsFunc(r.Users, func(u string) bool { return strings.Contains(u, ":$apr1$") })
 		}),
@@ -113,6 +114,10 @@ func features() []Feature {
 		}),
 	}
 }
+
+// FeatureAuthNamespace is the rule by which a short name in the forward-auth label may mean a service outside the
+// default namespace.
+const FeatureAuthNamespace = "auth-namespace"
 
 func hasLANPeers(n *spec.Network) bool { return n.OnLAN() && len(n.Peers) > 0 }
 
