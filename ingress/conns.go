@@ -5,7 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"maps"
+	"math"
 	"net"
 	"net/netip"
 	"runtime"
@@ -14,7 +14,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"nodenet/ingress/http1"
 	"nodenet/internal/health"
 )
 
@@ -22,13 +21,14 @@ import (
 //
 // A client decides how much memory its connection takes. If the daemon ran out of memory, DNS and routes would end
 // with it. So the server watches its memory and closes connections in time, like the overload manager of Envoy.
-// It begins with the newest connections of the client that has the most.
+// It begins with the client that has the most, and with the connections that have stalled longest, or else the newest.
 type conns struct {
 	slots     chan struct{}  // one for each connection
 	balancers []netip.Prefix // each stands for many clients
 	proxies   []netip.Prefix // so do these
 	memory    uint64         // that the process may have, in bytes
 	used      func() uint64  // of it, with garbage
+	congested func() bool    // the kernel is short of memory for sockets
 	log       *slog.Logger
 	pause     atomic.Pointer[chan struct{}] // while memory is freed; see await
 
@@ -40,6 +40,8 @@ type conns struct {
 	share    int       // the most connections that a client may have
 	shareEnd time.Time // until when share applies
 	watching bool      // a timer will call watch
+	sweeping bool      // a timer will call sweep
+	searched time.Time // when no stalled connection was found for a slot
 	lack     string    // why connections were closed last
 	lackAt   time.Time // when that was logged
 }
@@ -53,23 +55,16 @@ const (
 	shareFor = 10 * time.Second
 	// watchEvery is the time between two looks at the memory. A core fills some ten megabytes in it.
 	watchEvery = 50 * time.Millisecond
+	// searchEvery is the time between two searches for stalled connections while a shortage lasts.
+	searchEvery = time.Second
 )
 
 func newConns(o Options) *conns {
-	return &conns{slots: make(chan struct{}, connLimit()), balancers: o.Balancers, proxies: o.TrustedProxies,
+	cs := &conns{slots: make(chan struct{}, connLimit()), balancers: o.Balancers, proxies: o.TrustedProxies,
 		memory: memoryLimit("/"), used: memoryUsed, log: o.Logger, open: map[*client]bool{},
 		count: map[netip.Prefix]int{}}
-}
-
-// client is a connection that has a slot.
-type client struct {
-	net.Conn
-	conns    *conns
-	balancer bool
-	site     netip.Prefix    // invalid for a balancer or trusted proxy
-	number   uint64          // in the order of arrival
-	lasts    context.Context // ends at Close, and cancels requests that wait for their backend
-	end      context.CancelFunc
+	cs.congested = func() bool { return socketsCongested("/", cs.memory) }
+	return cs
 }
 
 // add counts a connection whose slot is taken. It returns nil if the client has its share already.
@@ -88,22 +83,12 @@ func (cs *conns) add(conn net.Conn) *client {
 	cs.accepted++
 	c.number, cs.open[c] = cs.accepted, true
 	cs.watchLater()
+	cs.sweepLater()
 	return c
 }
 
-// Read implements net.Conn.
-func (c *client) Read(b []byte) (int, error) {
-	c.conns.await(c.lasts.Done())
-	return c.Conn.Read(b)
-}
-
-// CloseWrite ends the stream to the client.
-func (c *client) CloseWrite() error { return http1.CloseWrite(c.Conn) }
-
-// Close implements net.Conn.
-func (c *client) Close() error {
-	err, cs := c.Conn.Close(), c.conns
-	c.end()
+// release frees the slot of a connection, if it still has one.
+func (cs *conns) release(c *client) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	if cs.open[c] {
@@ -111,7 +96,13 @@ func (c *client) Close() error {
 		cs.tally(c.site, -1)
 		<-cs.slots
 	}
-	return err
+}
+
+// has reports whether a connection still has its slot.
+func (cs *conns) has(c *client) bool {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	return cs.open[c]
 }
 
 // tally counts one connection more or less. It is called with mu held.
@@ -176,44 +167,94 @@ func (cs *conns) free() {
 	}
 }
 
+// sweepLater is called with mu held.
+func (cs *conns) sweepLater() {
+	if !cs.sweeping && len(cs.open) > usual {
+		cs.sweeping = true
+		time.AfterFunc(searchEvery, cs.sweep)
+	}
+}
+
+// sweep closes a tenth of the stalled connections if the kernel is short of memory for sockets. Each of them may hold
+// megabytes there, in its own socket and in that of its backend.
+func (cs *conns) sweep() {
+	if cs.congested() {
+		list := cs.stalled()
+		cs.drop(list[:(len(list)+9)/10], "socket buffers were short of memory")
+	}
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	cs.sweeping = false
+	cs.sweepLater()
+}
+
 // shed closes at most a percentage of the connections, and reports whether it closed any. It leaves spare connections
-// to each client, and a few to all together.
+// to each client unless they have stalled, and a few to all together.
 func (cs *conns) shed(percent, spare int, why string) bool {
 	cs.mu.Lock()
 	list := cs.ranked(spare)
 	list = list[:max(0, min(len(list), len(cs.open)*percent/100, len(cs.open)-few))]
 	if len(list) > 0 {
-		cs.note(list[0].client, why)
-		cs.share, cs.shareEnd = list[len(list)-1].older, time.Now().Add(shareFor)
+		cs.share = max(list[len(list)-1].older, spare)
+		cs.shareEnd = time.Now().Add(shareFor)
 	}
 	cs.mu.Unlock()
-	for _, c := range list {
-		c.Close()
-	}
+	cs.drop(list, why)
 	return len(list) > 0
+}
+
+// drop closes connections, and notes the reason.
+func (cs *conns) drop(list []candidate, why string) {
+	if len(list) == 0 {
+		return
+	}
+	cs.mu.Lock()
+	cs.note(list[0].client, why)
+	cs.mu.Unlock()
+	for _, c := range list {
+		c.abort()
+	}
 }
 
 // candidate is a connection that may be closed.
 type candidate struct {
 	*client
-	older int // connections of its client, but at least the usual number
+	older int           // connections of its client that are closed after it, but at least the usual number
+	pause time.Duration // for which it has stalled; 0: it has not
 }
 
 // ranked lists connections in the order in which they are closed: the 900th of a client comes before the 800th of
-// any client. The first spare of each client are left out. It is called with mu held.
+// any client. Otherwise the longest pause comes first, and then the newest connection. The first spare of each client
+// are left out, unless they have stalled. It is called with mu held.
 func (cs *conns) ranked(spare int) (list []candidate) {
+	now := time.Now()
+	all := make([]candidate, 0, len(cs.open))
+	for c := range cs.open {
+		all = append(all, candidate{client: c, pause: c.stalled(now)})
+	}
+	keptLonger := func(a, b candidate) int {
+		return cmp.Or(cmp.Compare(a.pause, b.pause), cmp.Compare(a.number, b.number))
+	}
+	slices.SortFunc(all, keptLonger)
 	seen := map[netip.Prefix]int{}
-	byAge := func(a, b *client) int { return cmp.Compare(a.number, b.number) }
-	for _, c := range slices.SortedFunc(maps.Keys(cs.open), byAge) {
-		if seen[c.site] >= spare {
-			list = append(list, candidate{c, max(seen[c.site], usual)})
+	for _, c := range all {
+		if seen[c.site] >= spare || c.pause > 0 {
+			c.older = max(seen[c.site], usual)
+			list = append(list, c)
 		}
 		if c.site.IsValid() {
 			seen[c.site]++
 		}
 	}
-	slices.SortFunc(list, func(a, b candidate) int { return cmp.Or(b.older-a.older, byAge(b.client, a.client)) })
+	slices.SortFunc(list, func(a, b candidate) int { return cmp.Or(b.older-a.older, keptLonger(b, a)) })
 	return list
+}
+
+// stalled lists the stalled connections in the order in which they are closed.
+func (cs *conns) stalled() []candidate {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	return cs.ranked(math.MaxInt)
 }
 
 // note tells why connections are closed, the first of which is c. It is called with mu held.
@@ -258,15 +299,11 @@ func (cs *conns) limit(ln net.Listener) net.Listener {
 	return l
 }
 
-// Accept implements net.Listener. While all slots are taken and no client has more than a few, new connections wait.
+// Accept implements net.Listener. While all slots are taken, no client has more than a few and none has stalled, new
+// connections wait.
 func (l *limited) Accept() (net.Conn, error) {
 	for cs := l.conns; ; {
-		if cs.crowded() {
-			cs.shed(1, few, "the ingress ran out of file descriptors")
-		}
-		select {
-		case cs.slots <- struct{}{}:
-		case <-l.done:
+		if !cs.takeSlot(l.done) {
 			return nil, net.ErrClosed
 		}
 		conn, err := l.Listener.Accept()
@@ -286,9 +323,33 @@ func (l *limited) Accept() (net.Conn, error) {
 // Close implements net.Listener.
 func (l *limited) Close() error { return l.close() }
 
-// crowded reports whether all slots are taken, and more than a few of them by one client.
-func (cs *conns) crowded() bool {
+// takeSlot waits for a slot, and closes connections to get one. It reports false if done is closed first.
+func (cs *conns) takeSlot(done <-chan struct{}) bool {
+	for {
+		select {
+		case cs.slots <- struct{}{}:
+			return true
+		default:
+		}
+		cs.makeRoom()
+		select {
+		case cs.slots <- struct{}{}:
+			return true
+		case <-time.After(searchEvery):
+		case <-done:
+			return false
+		}
+	}
+}
+
+// makeRoom closes connections if all slots are taken: those of a client with more than a few, and stalled ones.
+func (cs *conns) makeRoom() {
 	cs.mu.Lock()
-	defer cs.mu.Unlock()
-	return len(cs.slots) == cap(cs.slots) && cs.crowds > 0
+	due := len(cs.slots) == cap(cs.slots) && (cs.crowds > 0 || time.Since(cs.searched) >= searchEvery)
+	cs.mu.Unlock()
+	if due && !cs.shed(1, few, "the ingress ran out of file descriptors") {
+		cs.mu.Lock()
+		defer cs.mu.Unlock()
+		cs.searched = time.Now()
+	}
 }

@@ -245,7 +245,7 @@ func TestClosedRequestsEnd(t *testing.T) {
 		s.conns.mu.Lock()
 		open := s.conns.ranked(0)
 		s.conns.mu.Unlock()
-		open[0].Close()
+		open[0].abort()
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 		if s.Drain(ctx); ctx.Err() != nil {
 			t.Errorf("%q still runs", request)

@@ -8,8 +8,6 @@ import (
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"nodenet/ingress/http1"
 )
 
@@ -78,11 +76,8 @@ func (w *watched) arm() {
 // look runs while there is data that has not been acknowledged.
 func (w *watched) look() {
 	w.armed.Store(false)
-	var info *unix.TCPInfo
-	raw, err := w.SyscallConn()
-	if err != nil || raw.Control(func(fd uintptr) {
-		info, err = unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
-	}) != nil || err != nil {
+	info, ok := socketState(w)
+	if !ok {
 		return // it is closed
 	}
 	switch {

@@ -27,16 +27,12 @@ func connLimit() int {
 // groups (version 2), and GOMEMLIMIT. root is the root directory.
 func memoryLimit(root string) uint64 {
 	least := uint64(debug.SetMemoryLimit(-1))
-	read := func(path ...string) string {
-		b, _ := os.ReadFile(filepath.Join(root, filepath.Join(path...))) // what is missing sets no limit
-		return string(b)
-	}
+	read := func(path ...string) string { return readBelow(root, path...) }
 	var n uint64
 	if _, err := fmt.Sscanf(read("proc/meminfo"), "MemTotal: %d kB", &n); err == nil { // in LXC, that of the container
 		least = min(least, n<<10)
 	}
-	_, group, _ := strings.Cut(read("proc/self/cgroup"), "0::")
-	for group = filepath.Clean("/" + strings.TrimSpace(group)); ; group = filepath.Dir(group) {
+	for group := ownGroup(root); ; group = filepath.Dir(group) {
 		if _, err := fmt.Sscan(read("sys/fs/cgroup", group, "memory.max"), &n); err == nil {
 			least = min(least, n)
 		}
@@ -44,6 +40,35 @@ func memoryLimit(root string) uint64 {
 			return least
 		}
 	}
+}
+
+// readBelow returns the text of a file of the kernel. What is missing sets no limit, and is empty.
+func readBelow(root string, path ...string) string {
+	b, _ := os.ReadFile(filepath.Join(root, filepath.Join(path...)))
+	return string(b)
+}
+
+// ownGroup returns the path of the process's control group (version 2).
+func ownGroup(root string) string {
+	_, group, _ := strings.Cut(readBelow(root, "proc/self/cgroup"), "0::")
+	return filepath.Clean("/" + strings.TrimSpace(group))
+}
+
+// socketsCongested reports whether the buffers of sockets take a quarter of the memory that the process may have, or
+// so much of the host's that TCP is under pressure (tcp_mem in tcp(7)).
+func socketsCongested(root string, memory uint64) bool {
+	var size uint64
+	_, stat, _ := strings.Cut(readBelow(root, "sys/fs/cgroup", ownGroup(root), "memory.stat"), "\nsock ")
+	if _, err := fmt.Sscan(stat, &size); err == nil && size > memory/4 {
+		return true
+	}
+	var pages, low, pressure uint64
+	_, stat, _ = strings.Cut(readBelow(root, "proc/net/sockstat"), " mem ") // TCP is the first protocol
+	if _, err := fmt.Sscan(stat, &pages); err != nil {
+		return false
+	}
+	_, err := fmt.Sscan(readBelow(root, "proc/sys/net/ipv4/tcp_mem"), &low, &pressure)
+	return err == nil && pages > pressure
 }
 
 // memoryUsed is the size of the heap's objects, with garbage, and of all stacks, in bytes.

@@ -47,9 +47,9 @@ func TestIdleConnections(t *testing.T) {
 		}{
 			{"silent", "", "", headerWait},
 			{"slow", "GET / HTTP/1.1\r\nHost: x\r\n", "A: b\r\n", headerWait},
-			{"without its body", "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n", "", stallWait},
+			{"without its body", "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n", "", unwantedWait},
 			{"refused by net/http", "POST / HTTP/1.1\r\nHost: x\r\nExpect: x\r\nContent-Length: 9\r\n\r\n", "", headerWait},
-			{"about the server", "OPTIONS * HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n", "", stallWait},
+			{"about the server", "OPTIONS * HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n", "", unwantedWait},
 			{"half a preface", "PRI * HTTP/2.0\r\n\r\nGET / HTTP/1.1\r\n", "", 0},
 			{"idle", "GET / HTTP/1.1\r\nHost: x\r\n\r\n", "", idleWait},
 		} {

@@ -50,7 +50,7 @@ func (s *Server) serve(ln net.Listener, secure bool) *portServer {
 		// net/http answers some requests by itself. guardStalls lifts these limits for the others.
 		ReadTimeout: headerWait, WriteTimeout: headerWait, DisableGeneralOptionsHandler: true,
 		// A connection keeps a buffer of the largest frame's size. RFC 9113 section 6.5.2 recommends 100 streams.
-		HTTP2:    &http.HTTP2Config{MaxReadFrameSize: 16 << 10, MaxConcurrentStreams: 100, WriteByteTimeout: stallWait},
+		HTTP2:    &http.HTTP2Config{MaxReadFrameSize: 16 << 10, MaxConcurrentStreams: 100},
 		ErrorLog: slog.NewLogLogger(supervise.HTTPLog(s.log), slog.LevelError),
 	}}
 	config := s.tlsConfig()

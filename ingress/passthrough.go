@@ -62,6 +62,24 @@ func (h *held) Close() error {
 	return h.Conn.Close()
 }
 
+func (h *held) SetDeadline(t time.Time) error {
+	return errors.Join(h.SetReadDeadline(t), h.SetWriteDeadline(t))
+}
+
+func (h *held) SetReadDeadline(t time.Time) error {
+	if h.taken.Load() {
+		return nil
+	}
+	return h.Conn.SetReadDeadline(t)
+}
+
+func (h *held) SetWriteDeadline(t time.Time) error {
+	if h.taken.Load() {
+		return nil
+	}
+	return h.Conn.SetWriteDeadline(t)
+}
+
 var (
 	errPassed = errors.New("passed to the service")
 	errHello  = errors.New("the TLS ClientHello is too long")
@@ -102,6 +120,9 @@ func (s *Server) passThrough(h *tls.ClientHelloInfo) (*tls.Config, error) {
 	}
 	if !allowed {
 		return nil, errClient
+	}
+	if err := c.SetDeadline(time.Time{}); err != nil { // those of net/http are for the headers of a request
+		return nil, err
 	}
 	c.taken.Store(true)
 	go s.tunnel(c, r, strings.ToLower(h.ServerName))

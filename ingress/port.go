@@ -50,7 +50,7 @@ func (a accepting) Accept() (net.Conn, error) {
 		case err == nil:
 			a.port.fresh.Add(1)
 			from := c.(*client)
-			d := &decrypted{Conn: a.open(from), lasts: from.lasts, number: from.number}
+			d := &decrypted{Conn: a.open(from), client: from, lasts: from.lasts, number: from.number}
 			spare := context.AfterFunc(a.port.late, func() { from.Close() })
 			d.begun = sync.OnceFunc(func() { spare(); a.port.fresh.Done() })
 			d.fields = fields.NewReader(d.Conn, headerBytes)
@@ -115,6 +115,7 @@ func (p *portServer) stopListening(ctx context.Context) {
 // decrypted is a client's connection as net/http sees it.
 type decrypted struct {
 	net.Conn
+	client      *client         // below TLS and the PROXY protocol
 	lasts       context.Context // until it is closed
 	begun       func()          // is called at its first request and at its end, and perhaps more often
 	fields      *fields.Reader
@@ -142,6 +143,17 @@ type connKey struct{}
 func connOf(r *http.Request) *decrypted {
 	c, _ := r.Context().Value(connKey{}).(*decrypted)
 	return c
+}
+
+// waitsOf returns where a request notes that it waits for its client. The connection may be nil.
+func (d *decrypted) waitsOf(r *http.Request) *waits {
+	switch {
+	case d == nil:
+		return new(waits)
+	case r.ProtoMajor == 1:
+		return &d.client.waits
+	}
+	return d.client.streamWaits(r)
 }
 
 // halfCloseWait is how long a request goes on after its client has closed its direction, as nc does. net/http takes
