@@ -46,7 +46,15 @@ func BenchmarkAnswer(b *testing.B) {
 }
 
 // BenchmarkPacked is what the packed path adds to reading and writing.
-func BenchmarkPacked(b *testing.B) {
+func BenchmarkPacked(b *testing.B) { benchmarkPacked(b, nil) }
+
+// BenchmarkPackedBesideRoutes is the same on a node with private routes, none of which is asked for.
+func BenchmarkPackedBesideRoutes(b *testing.B) {
+	benchmarkPacked(b, routesOf(routesView(func(*state.View) {}), "cluster.local"))
+}
+
+func benchmarkPacked(b *testing.B, routes *routeIndex) {
+	b.Helper()
 	s := running(b, Options{Servers: servers(b,
 		". {\n errors\n cache 30\n hosts {\n fallthrough\n}\n cluster\n loadbalance\n}\n")}, manyServices(10000))
 	var queries [][]byte
@@ -61,7 +69,7 @@ func BenchmarkPacked(b *testing.B) {
 		}
 		queries = append(queries, q)
 	}
-	t, r := s.live.Load().main, &responder{Writer: packed.Writer{Turn: 1}}
+	t, r := s.live.Load().main, &responder{Writer: packed.Writer{Turn: 1}, routes: routes}
 	var out [defaultBufsize]byte
 	b.ReportAllocs()
 	i := 0

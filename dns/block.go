@@ -151,7 +151,7 @@ func (b *block) attach(s *Server) {
 			b.router = r
 		}
 	}
-	b.chain = plugin.Chain(b.plugins)
+	b.chain = b.chainWithRoutes(s)
 	b.nearest, b.recurse = b.orders(), b.has("forward")
 	b.private = b.recurse || b.has("cluster")
 	b.replica = !b.private && b.has("secondary")

@@ -113,6 +113,9 @@ func (s *Server) derive(blocks []*block, d desired) {
 			c.Derive(d.view, ns, old == nil)
 		}
 	}
+	if old == nil || old.Trust.Closed != d.view.Trust.Closed || !slices.Equal(old.Ingress, d.view.Ingress) {
+		s.routes.Store(routesOf(d.view, s.searched))
+	}
 	if clients := s.clients.Load(); old != d.view || !slices.Equal(clients.resolver, ns) {
 		s.clients.Store(clientsOf(clients, d.view, ns))
 		s.noteSaved(d.view)

@@ -18,8 +18,8 @@ import (
 //	the host of an ingress route   the resolver's address, where the ingress of its node listens too
 //	NODE.node.ZONE                 the node's address on the device's network
 
-// deviceTTL is short, because the responses are wrong once the device leaves its tunnel.
-const deviceTTL = 5
+// routeTTL is short, because the responses are wrong once the client leaves its tunnel or LAN.
+const routeTTL = 5
 
 func (s *Server) isDevice(a netip.Addr) bool {
 	v := s.applied.Load()
@@ -36,7 +36,7 @@ func (s *Server) serveDevice(ctx context.Context, q *query) (*wire.Msg, error) {
 	if d != nil && resolver >= 0 && locates && servedInTunnel(c.view, d, strings.TrimSuffix(q.Name, ".")) {
 		m := &wire.Msg{MsgHdr: wire.MsgHdr{Authoritative: true}}
 		if q.Type == wire.TypeA {
-			m.Answer = []wire.RR{plugin.Address(q.Name, c.resolver[resolver], deviceTTL)}
+			m.Answer = []wire.RR{plugin.Address(q.Name, c.resolver[resolver], routeTTL)}
 		}
 		q.Own, q.Source = true, "cluster"
 		q.Record(plugin.Step{Plugin: q.Source, Decision: "an ingress route of device " + d.Name})

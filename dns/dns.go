@@ -78,6 +78,8 @@ type Options struct {
 	Ready func() bool
 	// Trust has the clients that are answered; see nearby. The server is its only user. Nil: everybody is.
 	Trust *trust.Tracker
+	// Ingress reports whether this node's ingress has its ports, for the names of private routes. Nil: it has not.
+	Ingress func() bool
 	// ListenPacket and Listen open sockets; network is "udp" or "tcp" and the
 	// address is never a wildcard unless `bind` says so. Nil: sockets with
 	// IP_FREEBIND, so that an address need not exist yet, and for UDP one a
@@ -106,6 +108,7 @@ type Server struct {
 	applied  atomic.Pointer[state.View]  // of which the zones are
 	live     atomic.Pointer[live]        // what queries see
 	clients  atomic.Pointer[clientIndex] // workloads by address, and their distance
+	routes   atomic.Pointer[routeIndex]  // nil: there is no private route
 	saved    atomic.Bool                 // answers come from saved state, see noteSaved
 	running  atomic.Bool
 	draining atomic.Bool // shutting down, in the lameduck period
@@ -115,6 +118,8 @@ type Server struct {
 	files    plugin.Files   // that server blocks read
 
 	lists *blocklist.Lists
+
+	routePatience time.Duration // see the constant
 
 	searched string                          // the zone that workloads search, until the next start
 	reloaded atomic.Pointer[[]config.Server] // from Reload, until the loop takes them
@@ -191,6 +196,7 @@ func New(o Options) (*Server, error) {
 		pool:     newWorkers(maxWorkers),
 		limiter:  limit.New(limit.DefaultRate, limit.DefaultBurst),
 	}
+	s.routePatience = routePatience
 	blocks, _, err := parseServers(o.Servers)
 	if err != nil {
 		return nil, err

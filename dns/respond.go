@@ -96,10 +96,11 @@ func (pl *plan) passes(w *packed.Writer, n int) bool {
 // responder answers plain questions in a receive loop.
 type responder struct {
 	packed.Writer
-	tally tally
-	batch packed.Batch
-	saved bool            // see noteSaved
-	near  *[]netip.Prefix // see nearby
+	tally  tally
+	batch  packed.Batch
+	saved  bool            // see noteSaved
+	near   *[]netip.Prefix // see nearby
+	routes *routeIndex     // their names need the chain
 
 	// Of the question in hand.
 	table *table
@@ -122,7 +123,7 @@ func (r *responder) respond(t *table, msg, out []byte) int {
 	if b == nil || b.plan == nil {
 		return 0
 	}
-	if b.private && !isNear(r.near, r.Client) {
+	if b.private && !isNear(r.near, r.Client) || r.routes != nil && r.routes.has(r.Name) {
 		return 0
 	}
 	r.Out, r.table, r.block, r.plan = out, t, b, b.plan

@@ -211,6 +211,7 @@ func (u *udpServer) batch(l *udpLoop, n int) {
 	t := u.srv.table(u.at)
 	r.Now, r.Clients, r.saved = time.Now(), u.srv.clientsNow(), u.srv.saved.Load()
 	r.near = u.srv.nearby.prefixes.Load()
+	r.routes = u.srv.routes.Load()
 	ahead := r.lookAhead(t, n, in.Data)
 	for i := range n {
 		from := in.Addr(i)

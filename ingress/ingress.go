@@ -26,6 +26,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"nodenet/api"
 	"nodenet/ingress/http1"
 	"nodenet/internal/base/fdstore"
 	"nodenet/internal/base/reconcile"
@@ -232,6 +233,9 @@ func (s *Server) Run(ctx context.Context) error {
 }
 
 var portClosed = health.Failure("ingress-port")
+
+// IsPortClosed reports whether a problem is that requests do not arrive at a port.
+func IsPortClosed(p api.Problem) bool { return p.Code == portClosed.Name }
 
 // Status reports whether the ports are open. It is false before there is anything
 // to report.

@@ -95,7 +95,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 		Servers: n.Config.Servers, Logger: log("dns"), Registry: oldmetrics.Extend(reg), Ready: n.ready,
 		Resolver: n.Config.ServiceRange.DNS, DockerDNS: dockerDNS,
 		Part:  n.parts.of("dns"),
-		Trust: n.newTracker(), Explain: sockets.Explain, Neighbors: hostaddr.Neighbors,
+		Trust: n.newTracker(), Explain: sockets.Explain, Neighbors: hostaddr.Neighbors, Ingress: n.hasIngress,
 		Load: func() ([]config.Server, error) {
 			cfg, err := loadConfig(n.opts)
 			if err != nil {

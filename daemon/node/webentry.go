@@ -78,6 +78,12 @@ func (n *Node) closeFormerPorts(s ingress.Settings) {
 // ingressHas reports whether the ingress's own process holds a socket.
 func ingressHas(inode uint32) bool { return sockets.CommandHas("web-entry", inode) }
 
+// hasIngress reports whether this node's ingress is on, and no other program or service has its ports.
+func (n *Node) hasIngress() bool {
+	st, _ := n.ingress.Status()
+	return !n.Config.Node.Ingress.Off && !slices.ContainsFunc(st.Problems, ingress.IsPortClosed)
+}
+
 // checkIngress is the health check of the shared address. It sends nothing to another program's port.
 func (n *Node) checkIngress(ctx context.Context) error {
 	ports := n.Config.Node.Ingress

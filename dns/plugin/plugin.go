@@ -215,7 +215,11 @@ func Select[T any](plugins []Named) iter.Seq[T] {
 
 // Chain makes one handler of plugins in their order.
 func Chain(plugins []Named) Handler {
-	h := func(context.Context, *Query) (*wire.Msg, error) { return nil, nil }
+	return ChainTo(plugins, func(context.Context, *Query) (*wire.Msg, error) { return nil, nil })
+}
+
+// ChainTo is Chain with a handler for the queries that all plugins pass on.
+func ChainTo(plugins []Named, h Handler) Handler {
 	for _, p := range slices.Backward(plugins) {
 		next := h
 		h = func(ctx context.Context, q *Query) (*wire.Msg, error) {
