@@ -48,6 +48,7 @@ import (
 	"nodenet/daemon/runtime/crash"
 	"nodenet/daemon/runtime/docker"
 	"nodenet/daemon/runtime/nomad"
+	"nodenet/daemon/statedir"
 	"nodenet/dns"
 	"nodenet/gossip"
 	"nodenet/ingress/webroutes"
@@ -195,6 +196,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		return err
 	}
 	n.webRoutes = webroutes.New(n.Env)
+	n.webRoutes.LoginsFile = filepath.Join(n.dir, statedir.LoginsFile)
 	n.webRoutes.Approved = n.docker.TraefikApproves
 	n.webRoutes.Retry = func(ctx context.Context, host string) error { return n.certs.Retry(ctx, host) }
 	n.policies = policy.New(policy.Options{Env: n.Env, Rules: n.rules})

@@ -45,6 +45,7 @@ var smallFiles = []smallFile{
 	{name: "keyring.json", lost: "only the secret in the secret file is accepted"},
 	{name: "tokens.json", lost: "the join tokens that this node has issued are void"},
 	{name: "port-owners.json", lost: "ports of stopped programs are no longer kept free for them"},
+	{name: LoginsFile},
 	{name: "firewall.json"},
 	{name: "sysctl.json"},
 	{name: "ports.json"},

@@ -143,7 +143,10 @@ const (
 // clusterFiles belong to a membership. A secret in another directory was put there by
 // the operator. The copies come first, so that an interrupted putAway leaves none without its original.
 var clusterFiles = []string{copyFile, filesCopy, incidentsFile, clusterFile, secretFile, "keyring.json", "tokens.json",
-	tablesFile, EventsFile}
+	tablesFile, EventsFile, LoginsFile}
+
+// LoginsFile has the authentication services that routes from labels have chosen.
+const LoginsFile = "logins.json"
 
 // EventsFile has the recent history of the cluster.
 const EventsFile = "events.jsonl"

@@ -35,6 +35,9 @@ import (
 type labelRoute struct {
 	spec.IngressRoute
 	network string // over which it reaches the workload; empty: any
+	// shortLogin is set if ForwardAuth was named without a namespace. It may then be in one of namespaces.
+	shortLogin bool
+	namespaces []string // of the workload, that of the route first
 }
 
 // labelled returns the routes that an endpoint's labels declare. After an error in any of them it returns only the
@@ -142,7 +145,8 @@ func (g labelGroup) routes(namespace string) (routes []labelRoute, _ error) {
 		if err := r.Validate(); err != nil {
 			return nil, fmt.Errorf("labels of ingress %s: %w", r.Key(), err)
 		}
-		routes = append(routes, labelRoute{r, network})
+		short := r.Authenticated() && hasShortLogin(g.get(state.LabelIngress+"-forward-auth"))
+		routes = append(routes, labelRoute{IngressRoute: r, network: network, shortLogin: short})
 	}
 	if with.Redirect != "" && !slices.ContainsFunc(routes, func(r labelRoute) bool { return r.Redirect != "" }) {
 		return nil, fmt.Errorf("label %s-redirect%s=%s: redirects to the route itself: "+
@@ -203,7 +207,8 @@ func CheckLabels(namespace string, labels map[string]string) error {
 func (c *Routes) RunLabels(ctx context.Context) error {
 	return c.Keep(ctx, controller.Task{Name: "ingress routes that labels declare", Do: c.declareLabels, Wake: c.wake,
 		Only: func(r *state.Record) bool {
-			return r.ID.Owner == c.Self && (r.ID.Kind == state.KindEndpoint || r.ID.Kind == state.KindIngress)
+			return r.ID.Kind == state.KindIngress || r.ID.Owner == c.Self && r.ID.Kind == state.KindEndpoint ||
+				c.pending.Load() && (r.ID.Kind == state.KindService || r.ID.Kind == state.KindNode)
 		}})
 }
 
@@ -211,34 +216,59 @@ func (c *Routes) RunLabels(ctx context.Context) error {
 func (c *Routes) Reloaded() { reconcile.Wake(c.wake) }
 
 func (c *Routes) declareLabels(ctx context.Context) error {
-	return c.Ensure(ctx, func(sn *state.Snapshot) []state.Op {
-		want := map[string]spec.IngressRoute{}
-		var conflicts []string
-		for _, r := range declaredRoutes(sn) {
-			r.AuthApproved = r.Authenticated() && c.Approved != nil && c.Approved(r.ForwardAuth)
-			first, taken := want[r.Key()]
-			if own, ok := state.Lookup[spec.IngressRoute](sn, state.ID{Class: state.Owner, Owner: c.Self,
-				Kind: state.KindIngress, Key: r.Key()}); ok && own.Source != spec.FromLabel {
-				first, taken = *own, true
-			}
-			if taken && !reflect.DeepEqual(first.WithoutOrigin(), r.WithoutOrigin()) {
-				conflicts = append(conflicts, "ingress "+r.Key()+": declared differently by labels on this node, "+
-					"or by them and its Nodefile: make the declarations agree")
-			}
-			if !taken || state.Openness(&r) < state.Openness(&first) {
-				want[r.Key()] = r
-			}
+	errFile := c.logins.load(c.LoginsFile)
+	c.logins.observe(c.Store.Snapshot(), c.Self, c.Now()) // before a record ends
+	errFile = cmp.Or(errFile, c.logins.save(c.LoginsFile))
+	c.loginsErr.Store(&errFile)
+	return cmp.Or(c.Ensure(ctx, c.labelOps), errFile)
+}
+
+// labelOps returns the changes that make this node's records those that its labels declare.
+func (c *Routes) labelOps(sn *state.Snapshot) []state.Op {
+	want := map[string]spec.IngressRoute{}
+	var conflicts []string
+	var pending bool
+	for _, declared := range declaredRoutes(sn) {
+		own, _ := state.Lookup[spec.IngressRoute](sn, state.ID{Class: state.Owner, Owner: c.Self,
+			Kind: state.KindIngress, Key: declared.Key()})
+		if declared.shortLogin && !c.logins.resolve(sn, &declared, own) {
+			declared = declared.closed()
 		}
-		slices.Sort(conflicts)
-		c.conflicts.Store(new(slices.Compact(conflicts)))
-		return controller.LabelOps(sn, c.Self, state.KindIngress, want, func(r *spec.IngressRoute) string { return r.Source })
-	})
+		r := declared.IngressRoute
+		r.AuthApproved = r.Authenticated() && c.Approved != nil && c.Approved(r.ForwardAuth)
+		pending = pending || r.AuthPending
+		first, taken := want[r.Key()]
+		if own != nil && own.Source != spec.FromLabel {
+			first = *own
+			taken = true
+		}
+		if taken && !reflect.DeepEqual(first.WithoutOrigin(), r.WithoutOrigin()) {
+			conflicts = append(conflicts, "ingress "+r.Key()+": declared differently by labels on this node, "+
+				"or by them and its Nodefile: make the declarations agree")
+		}
+		if !taken || state.Openness(&r) < state.Openness(&first) {
+			want[r.Key()] = r
+		}
+	}
+	if waited := c.pending.Swap(pending); pending && !waited {
+		reconcile.Wake(c.wake) // the service may have appeared since the snapshot
+	}
+	slices.Sort(conflicts)
+	c.conflicts.Store(new(slices.Compact(conflicts)))
+	return controller.LabelOps(sn, c.Self, state.KindIngress, want, func(r *spec.IngressRoute) string { return r.Source })
+}
+
+// closed returns the route as one that refuses all its requests.
+func (r *labelRoute) closed() labelRoute {
+	closed := state.ClosedRoute(&r.IngressRoute)
+	closed.StringPrefix = r.StringPrefix
+	return labelRoute{IngressRoute: *closed}
 }
 
 // declaredRoutes returns the routes of this node's workloads. A container on several networks has its service in the
 // namespace of each, but a route has one service. Unless a label names the network, the choice does not depend on the
 // order of the interfaces, so replicas agree: internal networks come last, and the default namespace first.
-func declaredRoutes(sn *state.Snapshot) (routes []spec.IngressRoute) {
+func declaredRoutes(sn *state.Snapshot) (routes []labelRoute) {
 	rank := func(e *state.EndpointView) int {
 		switch nw := sn.View().Network(e.Network); {
 		case nw != nil && nw.Internal:
@@ -262,15 +292,24 @@ func declaredRoutes(sn *state.Snapshot) (routes []spec.IngressRoute) {
 			on := func(o *state.EndpointView) bool { return o.Network == r.network }
 			switch {
 			case on(e), r.network == "" && preferred:
-				routes = append(routes, r.IngressRoute)
+				r.namespaces = namespacesOf(e, interfaces)
+				routes = append(routes, r)
 			case preferred && !slices.ContainsFunc(interfaces, on):
-				closed := state.ClosedRoute(&r.IngressRoute)
-				closed.StringPrefix = r.StringPrefix
-				routes = append(routes, *closed)
+				routes = append(routes, r.closed())
 			}
 		}
 	}
 	return routes
+}
+
+// namespacesOf returns the namespace of an endpoint, and then those of all its workload's interfaces by name.
+func namespacesOf(e *state.EndpointView, interfaces []*state.EndpointView) []string {
+	namespaces := []string{cmp.Or(e.Namespace, spec.DefaultNamespace)}
+	for _, i := range interfaces {
+		namespaces = append(namespaces, cmp.Or(i.Namespace, spec.DefaultNamespace))
+	}
+	slices.Sort(namespaces[1:])
+	return namespaces
 }
 
 // Conflicts returns the routes about which this node's own declarations disagree. It has one record for each route,

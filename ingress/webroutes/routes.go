@@ -21,7 +21,12 @@ type Routes struct {
 	Retry func(ctx context.Context, host string) error
 	// Approved reports whether this node's Nodefile lets labels name an authentication service. It may be nil.
 	Approved func(spec.AuthService) bool
+	// LoginsFile keeps the authentication services of routes from labels. Empty: only memory does.
+	LoginsFile string
 
+	logins    logins
+	loginsErr atomic.Pointer[error] // of that file
+	pending   atomic.Bool           // a route of this node waits for its authentication service
 	wake      chan struct{}
 	conflicts atomic.Pointer[[]string] // see Conflicts
 }
