@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/netip"
@@ -24,7 +25,39 @@ func (c *cli) ingressCmd() *cobra.Command {
 		remove(c, "rm ROUTE", "Remove a route that was added with a command", api.PathIngress,
 			func(args []string) (string, error) { return args[0], nil }),
 		show(c, "ls", "List the ingress routes of the cluster", api.PathIngress, ingressTable),
-		c.ingressShowCmd(), c.ingressTraceCmd(), c.ingressTraefikCmd(), c.ingressAuthorityCmd())
+		c.ingressShowCmd(), c.ingressTraceCmd(), c.ingressTraefikCmd(), c.ingressAuthorityCmd(), c.ingressProxiesCmd())
+}
+
+func (c *cli) ingressProxiesCmd() *cobra.Command {
+	return document(c, reader(&cobra.Command{
+		Use:   "proxies [SERVICE]",
+		Short: "Print the addresses for an application's trusted_proxies",
+		Long: `Print the addresses from which any node's ingress connects to the backends of SERVICE,
+or else of all routes. An application that trusts them as proxies takes each client's
+address from X-Forwarded-For. The list changes when a node joins, changes its address
+or gets another pod CIDR, and when a backend moves to another network.`,
+		Example: `  nodectl ingress proxies
+  nodectl ingress proxies photos.apps`,
+	}), func(ctx context.Context, d *api.Client, args []string) (api.IngressProxies, error) {
+		p, err := api.Get[api.IngressProxies](ctx, d, api.PathProxies+"?"+url.Values{"service": args}.Encode())
+		if err != nil {
+			return p, err
+		}
+		if len(p.Addresses) == 0 {
+			return p, errors.New("no backends, so their networks are unknown: start the application, and name its service")
+		}
+		if c.output != "json" {
+			row(c.err, "run this again after a node joins, changes its address or gets another pod CIDR, "+
+				"or a backend moves to another network")
+		}
+		return p, nil
+	}, func(p api.IngressProxies) string {
+		var addrs []string
+		for _, a := range p.Addresses {
+			addrs = append(addrs, a.String())
+		}
+		return strings.Join(addrs, ",") + "\n"
+	})
 }
 
 func (c *cli) ingressAuthorityCmd() *cobra.Command {

@@ -187,6 +187,8 @@ func (n *Node) sections() []section {
 			post(api.PathIngress, "Add or replace an ingress route", control.Post(n.webRoutes.Add)),
 			del(api.PathIngress+"?key=ROUTE", "Remove an ingress route", control.Delete(n.webRoutes.Remove)),
 			get(api.PathWebTrace+"?url=URL", "Trace a request through the ingress", control.Query(n.webTrace), forwarded),
+			get(api.PathProxies+"?[service]=SERVICE", "List the addresses from which the ingress connects to backends",
+				control.Query(n.webRoutes.Proxies), forwarded),
 			post(api.PathTraefik, "Preview the ingress routes from this node's Traefik labels",
 				guard("read the containers' labels", control.Post(n.docker.TraefikDryRun)), readOnly),
 			get(api.PathCertificates, "List the certificates", control.Get(n.certs.List), forwarded),

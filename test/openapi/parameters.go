@@ -52,6 +52,7 @@ var placeholders = map[string]struct {
 	"ROWS":        {unsigned().WithMax(api.MaxDNSStatsRows), "The number of top names and clients. Default: 10."},
 	"SLOT":        {unsigned(), "Selects the backend, modulo the number of backends."},
 	"SOURCE":      {text(), "Only this source: internet, lan, device, a device or interface name, or an address."},
+	"SERVICE":     {text(), "A service, as NAME or NAME.NAMESPACE. Default: all that routes use."},
 	"TARGET":      {text(), "An IP address, a DNS name or the name of an object."},
 	"TARGET:PORT": {text(), "A URL or TARGET:PORT[/PROTOCOL], such as web:80 or dns:53/udp."},
 	"TEXT":        {text(), "Only events with this in their subject, text, node, user or command, ignoring case."},

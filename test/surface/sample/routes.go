@@ -70,6 +70,7 @@ func Routes() map[string]Route {
 		"GET /v1/ingress":                 get[[]api.IngressRoute](),
 		"POST /v1/ingress":                post[spec.IngressRoute, api.IngressRoute](),
 		"DELETE /v1/ingress":              remove,
+		"GET /v1/ingress/proxies":         get[api.IngressProxies](),
 		"GET /v1/ingress/trace":           get[api.IngressTrace](),
 		"POST /v1/ingress/traefik":        post[api.TraefikRequest, []api.TraefikRouter](),
 		"GET /v1/ingress/ca":              get[api.Authority](),
