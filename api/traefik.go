@@ -6,6 +6,24 @@ import "nodenet/spec"
 type TraefikRequest struct {
 	// Mapping replaces that of the node's Nodefile; nil: it does not.
 	Mapping *spec.TraefikLabels `json:"mapping,omitempty"`
+	// Generate uses the mapping that follows from Traefik's own configuration, as happens if there is no other one.
+	Generate bool `json:"generate,omitempty"`
+	// Container is the one that runs Traefik; empty: the only such container.
+	Container string `json:"container,omitempty"`
+	// Secrets keeps the password hashes and header values in TraefikConfig.Mapping.
+	Secrets bool `json:"secrets,omitempty"`
+}
+
+// TraefikConfig is what follows from Traefik's own configuration.
+type TraefikConfig struct {
+	// Mapping is the generated one; nil: the dry run has used another.
+	Mapping *spec.TraefikLabels `json:"mapping,omitempty"`
+	// Sources are the files that were read, "arguments" and "environment".
+	Sources []string `json:"sources,omitempty"`
+	// Notes say what the generated mapping closes or leaves out, and what to do.
+	Notes []string `json:"notes,omitempty"`
+	// Warnings say what Traefik protects, and the mapping of the dry run does not.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // TraefikRouter is what becomes of one router.
@@ -23,4 +41,9 @@ type TraefikRouter struct {
 	Unattached bool `json:"unattached,omitempty"`
 	// Needs are the other containers whose labels define its middlewares.
 	Needs []string `json:"needs,omitempty"`
+	// Warning is about routes that are served, and may be more open than intended.
+	Warning string `json:"warning,omitempty"`
+	Fix     string `json:"fix,omitempty"` // for the Warning
+	// Config is set in one further element, which has no name and is about Traefik's own container.
+	Config *TraefikConfig `json:"config,omitempty"`
 }

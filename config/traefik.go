@@ -58,12 +58,28 @@ func (p *parser) traefikMapping(d Directive) *spec.TraefikMapping {
 	if !p.once(d.Pos, title, title, "already at %s, keep one") {
 		return nil
 	}
-	settings(p, title, &m.Settings, d.Block, spec.IngressSettings)
+	var own, ofRoute []Directive
+	for _, line := range d.Block {
+		if slices.Contains(names(spec.TraefikMappingSettings), line.Name) {
+			own = append(own, line)
+		} else {
+			ofRoute = append(ofRoute, line)
+		}
+	}
+	settings(p, title, m, own, spec.TraefikMappingSettings)
+	settings(p, title, &m.Settings, ofRoute, spec.IngressSettings)
 	if err := m.Validate(); err != nil {
 		p.faults.add(d.Pos, title, "%v", err)
 		return nil
 	}
 	return m
+}
+
+// PrintTraefik returns a block traefik_labels as the text of a Nodefile.
+func PrintTraefik(t *spec.TraefikLabels) string {
+	var w printer
+	w.traefik(t)
+	return w.b.String()
 }
 
 func (w *printer) traefik(t *spec.TraefikLabels) {
@@ -85,7 +101,8 @@ func (w *printer) traefik(t *spec.TraefikLabels) {
 		if r.AllowHTTP {
 			args, r.AllowHTTP = append(args, "http"), false
 		}
-		body = append(body, Directive{Name: m.Kind, Args: args, Block: spec.Print(&r, spec.IngressSettings)})
+		block := append(spec.Print(&r, spec.IngressSettings), spec.Print(&m, spec.TraefikMappingSettings)...)
+		body = append(body, Directive{Name: m.Kind, Args: args, Block: block})
 	}
 	w.block(body, traefikWord)
 }

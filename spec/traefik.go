@@ -21,7 +21,22 @@ type TraefikLabels struct {
 	Mappings    []TraefikMapping `json:"mappings,omitempty"`
 	// Level says which labels are served, so that an upgrade opens no router by itself; 0 is 1.
 	Level int `json:"level,omitempty"`
+	// LocalNames is the access to routes without a public host name on a public entrypoint: TraefikPrivate or
+	// TraefikPublic. Empty: public, with a warning.
+	LocalNames string `json:"localNames,omitempty"`
+	// Constraints is Traefik's expression for the containers whose labels are read; empty: all.
+	Constraints string `json:"constraints,omitempty"`
+	// Network is for containers without the label traefik.docker.network.
+	Network string `json:"network,omitempty"`
+	// Closed is why no router is served; empty: they are.
+	Closed string `json:"closed,omitempty"`
 }
+
+// The values of TraefikLabels.LocalNames.
+const (
+	TraefikPrivate = "private"
+	TraefikPublic  = "public"
+)
 
 // TraefikLevel is the highest Level. Level 1 serves what release 0.2.0 did.
 const TraefikLevel = 2
@@ -34,6 +49,10 @@ type TraefikMapping struct {
 	Redirect bool `json:"redirect,omitempty"`
 	// Settings of an entrypoint have Public or Private, and AllowHTTP if it has no TLS. They have no host, path or service.
 	Settings IngressRoute `json:"settings"`
+	// Options are translated like labels, after the Settings.
+	Options []TraefikOption `json:"options,omitempty"`
+	// Closed is why the routers that use the name are not served; empty: they are.
+	Closed string `json:"closed,omitempty"`
 }
 
 // What a TraefikMapping names.
@@ -43,15 +62,24 @@ const (
 	TraefikCertResolver = "certresolver"
 	TraefikTransport    = "transport"
 	TraefikTLSOptions   = "tls_options"
+	TraefikRouter       = "router" // one that no label defines
 )
 
 // TraefikKinds are the directives that begin a TraefikMapping.
-var TraefikKinds = []string{TraefikEntrypoint, TraefikMiddleware, TraefikCertResolver, TraefikTransport, TraefikTLSOptions}
+var TraefikKinds = []string{TraefikEntrypoint, TraefikMiddleware, TraefikCertResolver, TraefikTransport, TraefikTLSOptions,
+	TraefikRouter}
 
 // TraefikSettings are the other directives of a traefik_labels block.
 var TraefikSettings = []Setting[TraefikLabels]{
 	One("level", "NUMBER", "2 also serves the routers that nodenet 0.2.0 refused (default: 1)",
 		func(t *TraefikLabels) *int { return &t.Level }, word.IntIn(1, TraefikLevel)),
+	closedSetting("no router is served", func(t *TraefikLabels) *string { return &t.Closed }),
+	One("local_names", "ACCESS", "private or public, for routes with a local-use name or none (default: public, with a warning)",
+		func(t *TraefikLabels) *string { return &t.LocalNames }, parseLocalNames),
+	One("constraints", "EXPRESSION", "read only containers whose labels match, as with providers.docker.constraints",
+		func(t *TraefikLabels) *string { return &t.Constraints }, parseText).WithTypos(func(string) error { return nil }),
+	One("network", "NAME", "network of containers without the label traefik.docker.network",
+		func(t *TraefikLabels) *string { return &t.Network }, parseText),
 	Flag("exposed_by_default", "also read containers without traefik.enable",
 		func(t *TraefikLabels) *bool { return &t.ExposedByDefault }),
 	Each("default_entrypoints", "NAME...", "entrypoints of a router that names none (default: all that are mapped)",
@@ -59,6 +87,8 @@ var TraefikSettings = []Setting[TraefikLabels]{
 	One("default_host", "PATTERN", "host name of a router without a rule, such as {service}.example.com",
 		func(t *TraefikLabels) *string { return &t.DefaultHost }, parseDefaultHost).WithTypos(func(string) error { return nil }),
 }
+
+func parseLocalNames(s string) (string, error) { return word.OneOf(TraefikPrivate, TraefikPublic)(s) }
 
 // TraefikHost fills in the placeholders of a DefaultHost. name is Traefik's own name for the container.
 func TraefikHost(pattern, name, service, container string) string {
@@ -103,6 +133,9 @@ func (t *TraefikLabels) Validate() error {
 	if t.Level < 0 || t.Level > TraefikLevel {
 		return fmt.Errorf("level %d: write a number from 1 to %d", t.Level, TraefikLevel)
 	}
+	if _, err := parseLocalNames(t.LocalNames); t.LocalNames != "" && err != nil {
+		return fmt.Errorf("local_names %w", err)
+	}
 	for _, name := range t.DefaultEntrypoints {
 		if t.Find(TraefikEntrypoint, name) == nil {
 			return fmt.Errorf("default_entrypoints %s: not mapped, add `entrypoint %[1]s public` or `private`", name)
@@ -119,6 +152,8 @@ func (m *TraefikMapping) Validate() error {
 		return errors.New("no kind and name, write e.g. `middleware auth@file`")
 	case m.Redirect && !entrypoint && m.Kind != TraefikMiddleware:
 		return errors.New("only an entrypoint or a middleware can redirect")
+	case m.Redirect && m.Closed != "":
+		return errors.New("redirect and closed exclude each other")
 	case entrypoint && m.Redirect && len(Print(&r, IngressSettings)) > 0:
 		return errors.New("an entrypoint that redirects has no settings")
 	case entrypoint && !m.Redirect && !r.Public && !r.Private:
@@ -127,6 +162,9 @@ func (m *TraefikMapping) Validate() error {
 		return errors.New("public and allow_http belong to an entrypoint, remove them")
 	case r.PassThrough || r.StringPrefix:
 		return errors.New("pass_through and string_prefix follow from a router's labels, remove them")
+	}
+	if err := m.validateOptions(); err != nil {
+		return err
 	}
 	r.Host, r.Path, r.Exact, r.Service = "router.invalid", "/router", false, ""
 	if r.Redirect == "" {
