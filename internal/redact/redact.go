@@ -56,6 +56,8 @@ var objects = map[reflect.Type]func(reflect.Value, spec.Mask){
 	reflect.TypeFor[spec.Link]():         bySettings(spec.LinkSettings),
 	reflect.TypeFor[spec.DNSUpstream]():  bySettings(spec.DNSUpstreamSettings),
 	reflect.TypeFor[spec.Blocklist]():    bySettings(spec.BlocklistSettings),
+
+	reflect.TypeFor[spec.TraefikMapping](): bySettings(spec.TraefikMappingSettings),
 }
 
 func bySettings[T any](settings []spec.Setting[T]) func(reflect.Value, spec.Mask) {
