@@ -69,7 +69,7 @@ func (q *request) mapped(m *spec.TraefikMapping) error {
 	case s.ReplacePrefix != "":
 		q.path = join(s.ReplacePrefix, rest)
 	}
-	return nil
+	return q.carried(m)
 }
 
 // join appends the rest of a path, as the ingress does.

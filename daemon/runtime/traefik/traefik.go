@@ -48,9 +48,11 @@ func Translate(mapping *spec.TraefikLabels, containers []Container) Result {
 		services: map[*object]*service{}, table: map[string][]*entry{}, result: Result{Labels: map[string]map[string]string{}}}
 	containers = slices.SortedFunc(slices.Values(containers),
 		func(a, b Container) int { return strings.Compare(a.Name, b.Name) })
+	containers = t.admit(containers)
 	for i := range containers {
 		t.read(&containers[i])
 	}
+	t.addMappedRouters()
 	slices.SortStableFunc(t.routers, func(a, b *router) int { return strings.Compare(a.protocol+a.name, b.protocol+b.name) })
 	hosts := []string{""}
 	for _, r := range t.routers {
