@@ -88,6 +88,7 @@ func (cs *containers) translate(ctx context.Context) (*traefik.Result, error) {
 			return nil, err
 		}
 		now = traefik.Translate(mapping, list)
+		traefik.WarnOfLocalNames(mapping, now.Routers)
 	}
 	t.result.Store(&now)
 	return &now, nil
@@ -185,14 +186,15 @@ func (cs *containers) dryRun(ctx context.Context, mapping *spec.TraefikLabels) (
 	if err != nil {
 		return nil, err
 	}
-	attached := map[string]bool{}
+	attached := map[string]bool{traefik.InMapping: true}
 	for i := range list {
 		c := &list[i]
 		if attached[c.Name] = len(c.Networks) > 0; !attached[c.Name] {
 			c.Networks = []traefik.Network{{Namespace: spec.DefaultNamespace}}
 		}
 	}
-	routers := traefik.Translate(cmp.Or(mapping, cs.traefik.mapping.Load(), new(spec.TraefikLabels)), list).Routers
+	routers := traefik.Translate(mapping, list).Routers
+	traefik.WarnOfLocalNames(mapping, routers)
 	for i := range routers {
 		routers[i].Unattached = !slices.ContainsFunc(routers[i].Containers, func(name string) bool { return attached[name] })
 	}
@@ -210,45 +212,94 @@ func (d *Docker) TraefikApproves(a spec.AuthService) bool {
 	return d.containers.traefik.mapping.Load().Approves(a)
 }
 
-// TraefikDryRun returns what Traefik's labels of the containers of Docker and Podman would declare.
+// TraefikDryRun returns what Traefik's labels of the containers of Docker and Podman would declare, and what follows
+// from Traefik's own configuration. It reads files of a container, so only admins may call it, and no other node.
 func (d *Docker) TraefikDryRun(ctx context.Context, q api.TraefikRequest) ([]api.TraefikRouter, error) {
 	if q.Mapping != nil {
+		if q.Generate {
+			return nil, api.Invalid("mapping and generate exclude each other")
+		}
 		if err := q.Mapping.Validate(); err != nil {
 			return nil, api.Invalid("traefik_labels: %v", err)
 		}
 	}
-	ofDocker, err1 := d.containers.dryRun(ctx, q.Mapping)
-	ofPodman, err2 := d.Podman.containers.dryRun(ctx, q.Mapping)
+	own, err := d.traefikConfig(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	mapping := cmp.Or(q.Mapping, d.containers.traefik.mapping.Load(), new(spec.TraefikLabels))
+	if own != nil {
+		mapping = cmp.Or(own.Config.Mapping, mapping)
+	}
+	ofDocker, err1 := d.containers.dryRun(ctx, mapping)
+	ofPodman, err2 := d.Podman.containers.dryRun(ctx, mapping)
 	if api.IsDown(err1) && api.IsDown(err2) {
 		return nil, api.Errorf(api.CodeNotFound, "neither Docker nor Podman listens on this node: start it, or run the "+
 			"command where the containers are")
 	}
-	return append(append([]api.TraefikRouter{}, ofDocker...), ofPodman...),
-		errors.Join(slices.DeleteFunc([]error{err1, err2}, api.IsDown)...)
+	list := append([]api.TraefikRouter{}, joinRuntimes(ofDocker, ofPodman)...)
+	if own != nil {
+		shown := redact.Value(*own)
+		if q.Secrets {
+			shown.Config.Mapping = own.Config.Mapping
+		}
+		list = append(list, shown)
+	}
+	return list, errors.Join(slices.DeleteFunc([]error{err1, err2}, api.IsDown)...)
+}
+
+// joinRuntimes lists the routers of Docker and Podman. Both have those of the mapping, but at most one has the service:
+// the other's is left out, unless it closes routes.
+func joinRuntimes(ofDocker, ofPodman []api.TraefikRouter) []api.TraefikRouter {
+	list := slices.Clone(ofDocker)
+	for _, r := range ofPodman {
+		i := slices.IndexFunc(list, func(o api.TraefikRouter) bool {
+			return o.Name == r.Name && slices.Contains(o.Containers, traefik.InMapping)
+		})
+		switch {
+		case i < 0 || !slices.Contains(r.Containers, traefik.InMapping):
+			list = append(list, r)
+		case len(r.Routes)+len(r.Closed) == 0:
+		case len(list[i].Routes)+len(list[i].Closed) == 0:
+			list[i] = r
+		default:
+			list = append(list, r)
+		}
+	}
+	return list
 }
 
 var (
 	traefikRefused = health.Failure("traefik-refused")
 	traefikUnused  = health.Warning("traefik-unused")
+	traefikLocal   = health.Warning("traefik-local-name")
 )
 
-// TraefikStatus reports the routers that are not served.
+// TraefikStatus reports the routers that are not served, or may be too open.
 func (d *Docker) TraefikStatus() (r health.Report) {
-	for _, cs := range []*containers{d.containers, d.Podman.containers} {
-		for _, router := range cmp.Or(cs.traefik.result.Load(), new(traefik.Result)).Routers {
-			if router.Problem == "" {
-				continue
-			}
-			what, code := "container "+word.List(router.Containers, 3), traefikRefused
-			if router.Name != "" {
-				what = "router " + word.Shown(router.Name) + " of " + what
-			}
-			if router.Unused || router.Unattached {
-				code = traefikUnused
-			}
-			r.Add(code, cmp.Or(router.Name, router.Containers[0]), fmt.Sprintf("%s is not served: %s", what, router.Problem),
-				"`nodectl ingress traefik` lists all routers")
+	routersOf := func(cs *containers) []api.TraefikRouter {
+		return cmp.Or(cs.traefik.result.Load(), new(traefik.Result)).Routers
+	}
+	for _, router := range joinRuntimes(routersOf(d.containers), routersOf(d.Podman.containers)) {
+		what := "container " + word.List(router.Containers, 3)
+		if slices.Contains(router.Containers, traefik.InMapping) {
+			what = "traefik_labels"
 		}
+		if router.Name != "" {
+			what = "router " + word.Shown(router.Name) + " of " + what
+		}
+		if router.Warning != "" {
+			r.Add(traefikLocal, router.Name, what+" is "+router.Warning, router.Fix)
+		}
+		if router.Problem == "" {
+			continue
+		}
+		code := traefikRefused
+		if router.Unused || router.Unattached {
+			code = traefikUnused
+		}
+		r.Add(code, cmp.Or(router.Name, router.Containers[0]), fmt.Sprintf("%s is not served: %s", what, router.Problem),
+			"`nodectl ingress traefik` lists all routers")
 	}
 	return r
 }
