@@ -50,6 +50,11 @@ func TestSystemTraefikLabels(t *testing.T) {
 		`app +admin +app.test/admin +to app-\w+.proxy, string_prefix, public, user`, "needs the middlewares of container shared")
 	s.Reject(s.Run("node1", "nodectl ingress ls"), "app.test")
 
+	t.Log("the mapping that follows from Traefik's container outlasts it")
+	reload(generateMapping(t, m))
+	gets("/", "401")
+	gets("/ -u bert:test", "app\n200")
+
 	t.Log("the operator turns it on")
 	reload(mapping)
 	gets("/", "app\n200")
