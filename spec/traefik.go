@@ -23,7 +23,22 @@ type TraefikLabels struct {
 	Level int `json:"level,omitempty"`
 	// RuleSyntax is that of the routers that name none, v2 or v3; empty: v3.
 	RuleSyntax string `json:"ruleSyntax,omitempty"`
+	// LocalNames is the access to routes without a public host name on a public entrypoint: TraefikPrivate or
+	// TraefikPublic. Empty: public, with a warning.
+	LocalNames string `json:"localNames,omitempty"`
+	// Constraints is Traefik's expression for the containers whose labels are read; empty: all.
+	Constraints string `json:"constraints,omitempty"`
+	// Network is for containers without the label traefik.docker.network.
+	Network string `json:"network,omitempty"`
+	// Closed is why no router is served; empty: they are.
+	Closed string `json:"closed,omitempty"`
 }
+
+// The values of TraefikLabels.LocalNames.
+const (
+	TraefikPrivate = "private"
+	TraefikPublic  = "public"
+)
 
 // TraefikLevel is the highest Level. Level 1 serves what release 0.2.0 did.
 const TraefikLevel = 2
@@ -36,6 +51,10 @@ type TraefikMapping struct {
 	Redirect bool `json:"redirect,omitempty"`
 	// Settings of an entrypoint have Public or Private, and AllowHTTP if it has no TLS. They have no host, path or service.
 	Settings IngressRoute `json:"settings"`
+	// Options are translated like labels, after the Settings.
+	Options []TraefikOption `json:"options,omitempty"`
+	// Closed is why the routers that use the name are not served; empty: they are.
+	Closed string `json:"closed,omitempty"`
 }
 
 // What a TraefikMapping names.
@@ -45,10 +64,12 @@ const (
 	TraefikCertResolver = "certresolver"
 	TraefikTransport    = "transport"
 	TraefikTLSOptions   = "tls_options"
+	TraefikRouter       = "router" // one that no label defines
 )
 
 // TraefikKinds are the directives that begin a TraefikMapping.
-var TraefikKinds = []string{TraefikEntrypoint, TraefikMiddleware, TraefikCertResolver, TraefikTransport, TraefikTLSOptions}
+var TraefikKinds = []string{TraefikEntrypoint, TraefikMiddleware, TraefikCertResolver, TraefikTransport, TraefikTLSOptions,
+	TraefikRouter}
 
 // TraefikSettings are the other directives of a traefik_labels block.
 var TraefikSettings = []Setting[TraefikLabels]{
@@ -56,6 +77,13 @@ var TraefikSettings = []Setting[TraefikLabels]{
 		func(t *TraefikLabels) *int { return &t.Level }, word.IntIn(1, TraefikLevel)),
 	One("rule_syntax", "v2|v3", "v2 reads patterns such as {id:[0-9]+} in rules, as Traefik 2 does (default: v3)",
 		func(t *TraefikLabels) *string { return &t.RuleSyntax }, word.OneOf("v2", "v3")),
+	closedSetting("no router is served", func(t *TraefikLabels) *string { return &t.Closed }),
+	One("local_names", "ACCESS", "private or public, for routes with a local-use name or none (default: public, with a warning)",
+		func(t *TraefikLabels) *string { return &t.LocalNames }, parseLocalNames),
+	One("constraints", "EXPRESSION", "read only containers whose labels match, as with providers.docker.constraints",
+		func(t *TraefikLabels) *string { return &t.Constraints }, parseText).WithTypos(func(string) error { return nil }),
+	One("network", "NAME", "network of containers without the label traefik.docker.network",
+		func(t *TraefikLabels) *string { return &t.Network }, parseText),
 	Flag("exposed_by_default", "also read containers without traefik.enable",
 		func(t *TraefikLabels) *bool { return &t.ExposedByDefault }),
 	Each("default_entrypoints", "NAME...", "entrypoints of a router that names none (default: all that are mapped)",
@@ -63,6 +91,8 @@ var TraefikSettings = []Setting[TraefikLabels]{
 	One("default_host", "PATTERN", "host name of a router without a rule, such as {service}.example.com",
 		func(t *TraefikLabels) *string { return &t.DefaultHost }, parseDefaultHost).WithTypos(func(string) error { return nil }),
 }
+
+func parseLocalNames(s string) (string, error) { return word.OneOf(TraefikPrivate, TraefikPublic)(s) }
 
 // TraefikHost fills in the placeholders of a DefaultHost. name is Traefik's own name for the container.
 func TraefikHost(pattern, name, service, container string) string {
@@ -107,6 +137,9 @@ func (t *TraefikLabels) Validate() error {
 	if t.Level < 0 || t.Level > TraefikLevel {
 		return fmt.Errorf("level %d: write a number from 1 to %d", t.Level, TraefikLevel)
 	}
+	if _, err := parseLocalNames(t.LocalNames); t.LocalNames != "" && err != nil {
+		return fmt.Errorf("local_names %w", err)
+	}
 	for _, name := range t.DefaultEntrypoints {
 		if t.Find(TraefikEntrypoint, name) == nil {
 			return fmt.Errorf("default_entrypoints %s: not mapped, add `entrypoint %[1]s public` or `private`", name)
@@ -123,6 +156,8 @@ func (m *TraefikMapping) Validate() error {
 		return errors.New("no kind and name, write e.g. `middleware auth@file`")
 	case m.Redirect && !entrypoint && m.Kind != TraefikMiddleware:
 		return errors.New("only an entrypoint or a middleware can redirect")
+	case m.Redirect && m.Closed != "":
+		return errors.New("redirect and closed exclude each other")
 	case entrypoint && m.Redirect && len(Print(&r, IngressSettings)) > 0:
 		return errors.New("an entrypoint that redirects has no settings")
 	case entrypoint && !m.Redirect && !r.Public && !r.Private:
@@ -131,6 +166,9 @@ func (m *TraefikMapping) Validate() error {
 		return errors.New("public and allow_http belong to an entrypoint, remove them")
 	case r.PassThrough || r.StringPrefix || len(r.MatchHost)+len(r.MatchPath) > 0:
 		return errors.New("pass_through, string_prefix, match_host and match_path follow from a router's labels, remove them")
+	}
+	if err := m.validateOptions(); err != nil {
+		return err
 	}
 	r.Host, r.Path, r.Exact, r.Service = "router.invalid", "/router", false, ""
 	if r.Redirect == "" {

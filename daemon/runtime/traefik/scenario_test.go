@@ -219,3 +219,16 @@ func TestRegexpsFollowPriorities(t *testing.T) {
 		}
 	}
 }
+
+func TestPatternsForLocalNames(t *testing.T) {
+	mapping := atLevel2(t)
+	mapping.LocalNames = spec.TraefikPrivate
+	res := Translate(mapping, parseContainers(`[a]
+		R.a.rule=HostRegexp('^.+\.lan$') || HostRegexp('^.+\.example\.com$') || HostRegexp('^nas')`))
+	for host, private := range map[string]bool{"a.lan": true, "a.b.lan": true, "nas": true, "a.example.com": false,
+		"a.b.example.com": false} {
+		if r := routeAmong(t, res, host, "/"); r == nil || r.Private != private {
+			t.Errorf("%s: %+v", host, r)
+		}
+	}
+}
