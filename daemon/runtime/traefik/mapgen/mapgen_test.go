@@ -69,6 +69,7 @@ func TestGenerate(t *testing.T) {
 	}{
 		"defaults": {want: `^traefik_labels { level 2 local_names private exposed_by_default default_host {name} ` +
 			`entrypoint s public }\n`},
+		"rule syntax":      {args: "--core.defaultRuleSyntax=v2", want: `level 2 rule_syntax v2 `},
 		"plain":            {args: "--entrypoints.a.address=:80", want: `entrypoint a public http`},
 		"published as 443": {args: "--entrypoints.a.address=:8443", want: `entrypoint a public }`},
 		"loopback":         {args: "--entrypoints.a.address=127.0.0.1:443", want: `(?s)entrypoint a private }.*listens on 127.0.0.1`},

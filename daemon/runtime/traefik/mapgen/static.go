@@ -16,6 +16,10 @@ func (g *generator) static(root *node) {
 			g.closeAll("%s", unknownOption(section.name))
 		}
 	}
+	version := strings.TrimPrefix(g.Labels["org.opencontainers.image.version"], "v") // of the official image
+	if strings.HasPrefix(version, "2.") || root.text("core", "defaultrulesyntax") == "v2" {
+		g.Mapping.RuleSyntax = "v2"
+	}
 	g.entrypoints(root)
 	g.resolvers(root)
 	for _, e := range root.each("entrypoints") {
