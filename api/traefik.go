@@ -23,4 +23,6 @@ type TraefikRouter struct {
 	Unattached bool `json:"unattached,omitempty"`
 	// Needs are the other containers whose labels define its middlewares.
 	Needs []string `json:"needs,omitempty"`
+	// Certificates are about the names of its tls.domains, and about its public host names without a resolver.
+	Certificates []TraefikCertificate `json:"certificates,omitempty"`
 }

@@ -73,6 +73,8 @@ type IngressRoute struct {
 	// StringPrefix makes Path match every path that begins with its characters: /app matches /apple too.
 	StringPrefix bool `json:"stringPrefix,omitempty" cbor:"37,keyasint,omitempty"`
 
+	CORS CORS `json:"cors,omitzero" cbor:"47,keyasint,omitzero"` // zero: preflight requests go to the service
+
 	// Named is set on a route from labels that end in a name, such as nodenet.io/ingress.admin.
 	Named bool `json:"-" cbor:"38,keyasint,omitempty"`
 	// AuthApproved is set on a route from labels if the Nodefile of its node has the same ForwardAuth.
@@ -95,7 +97,7 @@ type Header struct {
 }
 
 // IngressSettings are the directives of an `ingress` block.
-var IngressSettings = []Setting[IngressRoute]{
+var IngressSettings = append([]Setting[IngressRoute]{
 	{Name: "certificate", Args: "acme | FILE KEYFILE", Help: "acme: from Let's Encrypt; or PEM files on every node " +
 		"(default: the cluster's CA issues one)",
 		Set: func(r *IngressRoute, args []string) (err error) {
@@ -146,8 +148,7 @@ var IngressSettings = []Setting[IngressRoute]{
 	Flag("odd_paths", "paths with //, . or .. reach the service as they are, as the keys of S3 need",
 		func(r *IngressRoute) *bool { return &r.OddPaths }),
 	Flag("compress", "compress text responses with zstd or gzip", func(r *IngressRoute) *bool { return &r.Compress }),
-	One("rate_limit", "REQUESTS/PERIOD", "limit for each client's requests at each node, such as 100/m (PERIOD: s, m or h)",
-		func(r *IngressRoute) *RateLimit { return &r.RateLimit }, parseRateLimit),
+	rateLimitSetting,
 	redirectSetting,
 	Flag("add_slash", "redirect the route's path to the same with a final slash",
 		func(r *IngressRoute) *bool { return &r.AddSlash }),
@@ -166,7 +167,7 @@ var IngressSettings = []Setting[IngressRoute]{
 		func(r *IngressRoute) *[]string { return &r.AuthHeaders }, parseAuthHeader),
 	One("auth_login", "URL", "where browsers are sent if forward_auth responds 401",
 		func(r *IngressRoute) *string { return &r.AuthLogin }, parseLocation),
-}
+}, corsSettings...)
 
 // framing are the headers by which both ends find the end of a message and of a connection.
 var framing = []string{"connection", "content-length", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade"}

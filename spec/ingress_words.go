@@ -12,15 +12,17 @@ import (
 	"nodenet/spec/word"
 )
 
-// RateLimit is how many requests one client may send in a period. They may all come at once.
+// RateLimit is how many requests one client may send in a period.
 type RateLimit struct {
 	Requests int      `json:"requests" cbor:"1,keyasint"`
 	Per      Duration `json:"per" cbor:"2,keyasint"` // a second, a minute or an hour
+	// Burst is how many may come at once; 0: all of Requests.
+	Burst int `json:"burst,omitempty" cbor:"3,keyasint,omitempty"`
 }
 
 var ratePeriods = map[string]time.Duration{"s": time.Second, "m": time.Minute, "h": time.Hour}
 
-// String returns the limit as people write it: 100/m.
+// String returns the rate as people write it: 100/m.
 func (l RateLimit) String() string {
 	return fmt.Sprintf("%d/%s", l.Requests, strings.TrimPrefix(word.Short(time.Duration(l.Per)), "1"))
 }
@@ -31,7 +33,7 @@ func parseRateLimit(s string) (RateLimit, error) {
 	if err != nil || ratePeriods[unit] == 0 {
 		return RateLimit{}, fmt.Errorf("%s: not a rate, write 1 to 1000000 requests and /s, /m or /h, e.g. 100/m", s)
 	}
-	return RateLimit{n, Duration(ratePeriods[unit])}, nil
+	return RateLimit{Requests: n, Per: Duration(ratePeriods[unit])}, nil
 }
 
 // AuthService is the service that decides whether a request may pass.
@@ -122,6 +124,7 @@ func (r IngressRoute) ForRedirect() IngressRoute {
 		Certificate: r.Certificate, CertificateKey: r.CertificateKey, AllowHTTP: r.AllowHTTP, Log: r.Log,
 		ResponseHeaders: r.ResponseHeaders, Clients: r.Clients, Users: r.Users, RateLimit: r.RateLimit,
 		Private: r.Private, Public: r.Public, StringPrefix: r.StringPrefix, Named: r.Named,
+		CORS: r.CORS,
 	}
 }
 
@@ -160,7 +163,7 @@ func (r *IngressRoute) validateCombination() error {
 	allowed := []string{"redirect", "certificate", "allow_http", "response_header", "client", "user", "rate_limit", "log",
 		"private", "public", "string_prefix"}
 	for _, d := range Print(r, IngressSettings) {
-		if !slices.Contains(allowed, d.Name) {
+		if !slices.Contains(allowed, d.Name) && !strings.HasPrefix(d.Name, "cors_") {
 			return fmt.Errorf("redirect and %s exclude each other: no service gets the requests", d.Name)
 		}
 	}

@@ -19,6 +19,8 @@ type TraefikLabels struct {
 	// DefaultHost is the host name of a router without a rule, with the placeholders of TraefikHost; empty: it is refused.
 	DefaultHost string           `json:"defaultHost,omitempty"`
 	Mappings    []TraefikMapping `json:"mappings,omitempty"`
+	// TLSDomains get ACME certificates for all routes that they cover, as in an entrypoint's http.tls.domains.
+	TLSDomains []string `json:"tlsDomains,omitempty"`
 	// Level says which labels are served, so that an upgrade opens no router by itself; 0 is 1.
 	Level int `json:"level,omitempty"`
 }
@@ -58,6 +60,8 @@ var TraefikSettings = []Setting[TraefikLabels]{
 		func(t *TraefikLabels) *[]string { return &t.DefaultEntrypoints }, func(s string) (string, error) { return s, nil }),
 	One("default_host", "PATTERN", "host name of a router without a rule, such as {service}.example.com",
 		func(t *TraefikLabels) *string { return &t.DefaultHost }, parseDefaultHost).WithTypos(func(string) error { return nil }),
+	Each("tls_domains", "NAME...", "names and wildcards whose ACME certificates serve all routes that they cover",
+		func(t *TraefikLabels) *[]string { return &t.TLSDomains }, parseCertificateName),
 }
 
 // TraefikHost fills in the placeholders of a DefaultHost. name is Traefik's own name for the container.
@@ -99,6 +103,11 @@ func (t *TraefikLabels) Validate() error {
 	}
 	if _, err := parseDefaultHost(t.DefaultHost); t.DefaultHost != "" && err != nil {
 		return fmt.Errorf("default_host %w", err)
+	}
+	for _, name := range t.TLSDomains {
+		if _, err := parseCertificateName(name); err != nil {
+			return fmt.Errorf("tls_domains %w", err)
+		}
 	}
 	if t.Level < 0 || t.Level > TraefikLevel {
 		return fmt.Errorf("level %d: write a number from 1 to %d", t.Level, TraefikLevel)

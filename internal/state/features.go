@@ -58,6 +58,9 @@ func features() []Feature {
 		NewRule(FeatureShutdown, "the drain of a node that shuts down"),
 		NewFeature("odd-paths", "`odd_paths` of a route", func(r *spec.IngressRoute) bool { return r.OddPaths }),
 		NewFeature("rate-limit", "`rate_limit` of a route", func(r *spec.IngressRoute) bool { return r.RateLimit.Requests > 0 }),
+		NewFeature("rate-burst", "`burst` of a route", func(r *spec.IngressRoute) bool { return r.RateLimit.Burst > 0 }),
+		NewFeature("cors", "the CORS settings of a route", func(r *spec.IngressRoute) bool { return r.CORS.Enabled() }),
+		NewRule(FeatureCertificateNames, "certificates for Traefik's `tls.domains`"),
 		NewFeature("redirect", "`redirect` or `add_slash` of a route", func(r *spec.IngressRoute) bool {
 			return r.Redirect != "" || r.AddSlash
 		}),

@@ -20,6 +20,8 @@ func TestFeaturesOfRoutes(t *testing.T) {
 		{spec.IngressRoute{Users: []string{"ann:$2y$05$x", "bob:$apr1$x$y"}}, []string{"apr1"}},
 		{spec.IngressRoute{OddPaths: true}, []string{"odd-paths"}},
 		{spec.IngressRoute{RateLimit: spec.RateLimit{Requests: 1, Per: spec.Duration(time.Hour)}}, []string{"rate-limit"}},
+		{spec.IngressRoute{RateLimit: spec.RateLimit{Requests: 1, Burst: 1}}, []string{"rate-limit", "rate-burst"}},
+		{spec.IngressRoute{CORS: spec.CORS{Vary: true}}, []string{"cors"}},
 		{spec.IngressRoute{Redirect: "/x"}, []string{"redirect"}},
 		{spec.IngressRoute{AddSlash: true}, []string{"redirect"}},
 		{spec.IngressRoute{BackendTLS: true}, []string{"backend-tls"}},
