@@ -1,6 +1,7 @@
 package ingress
 
 import (
+	"cmp"
 	"maps"
 	"math"
 	"net/http"
@@ -44,13 +45,20 @@ func (rs *rates) take(r *route, client netip.Addr) (wait time.Duration) {
 		if len(rs.buckets) >= rs.sweepAt {
 			rs.sweep(now)
 		}
-		b = rate.NewLimiter(rate.Every(each), r.RateLimit.Requests)
+		b = rate.NewLimiter(rate.Every(each), cmp.Or(r.RateLimit.Burst, r.RateLimit.Requests))
 		rs.buckets[key] = b
 	}
 	if b.AllowN(now, 1) {
 		return 0
 	}
-	return max(1, time.Duration((1-b.TokensAt(now))*float64(each)))
+	wait = max(1, time.Duration((1-b.TokensAt(now))*float64(each)))
+	// With a small burst, jitter alone would refuse a client that keeps to the rate. So a request may borrow a token
+	// that is nearly there. Traefik accepts the same requests, after a delay.
+	if r.RateLimit.Burst > 0 && wait <= min(each, time.Second)/2 {
+		b.ReserveN(now, 1)
+		return 0
+	}
+	return wait
 }
 
 // tooFast reports whether a request is beyond its route's rate_limit, and then tells the client how long to wait.

@@ -56,3 +56,22 @@ func TestRateLimitOutlastsChanges(t *testing.T) {
 		t.Errorf("%d, then %d with Retry-After %d", first, second, wait)
 	}
 }
+
+func TestBurst(t *testing.T) {
+	r := newTable(declared(t, []string{"a.test web; rate_limit 10/s burst 2"})).find("a.test", "/")
+	synctest.Test(t, func(t *testing.T) {
+		const ms = time.Millisecond
+		var rs rates
+		for i, step := range []struct{ after, wait time.Duration }{
+			{0, 0}, {0, 0}, {0, 100 * ms},
+			{60 * ms, 0},       // a little early
+			{60 * ms, 80 * ms}, // the rate holds all the same
+			{time.Hour, 0}, {0, 0}, {0, 100 * ms},
+		} {
+			time.Sleep(step.after)
+			if got := rs.take(r, netip.MustParseAddr("192.0.2.1")).Round(ms); got != step.wait {
+				t.Errorf("step %d: wait %s, want %s", i, got, step.wait)
+			}
+		}
+	})
+}
