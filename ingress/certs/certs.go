@@ -34,6 +34,9 @@ type Options struct {
 	// SettlePeers waits for the peers to apply this node's records.
 	SettlePeers func(ctx context.Context, limit time.Duration)
 
+	// Wanted returns the names that this node wants apart from routes. It may be nil.
+	Wanted func() state.CertificateNames
+
 	Directory string         // URL of the public authority; empty: that of Let's Encrypt
 	Roots     *x509.CertPool // for the directory's own certificate; nil: the host's
 	EAB       config.ACMEEAB // for creating the account; zero: none
@@ -53,6 +56,7 @@ type Certs struct {
 
 	orders orderState // RunOrders' own
 	former formerCache
+	named  nameRoutes
 
 	mu        sync.Mutex
 	authority *authority
@@ -101,6 +105,9 @@ func (c *Certs) update(ctx context.Context) error {
 	}
 	c.report(faults)
 	if err := c.use(values[rootName]); err != nil {
+		return err
+	}
+	if err := c.offerNames(ctx, v, values); err != nil {
 		return err
 	}
 	if !c.chosen() {
@@ -200,7 +207,7 @@ func (c *Certs) Get(ctx context.Context, r *spec.IngressRoute, at netip.Addr) (*
 		}
 	}
 	if r != nil && r.Certificate == spec.CertificateACME {
-		if cert, _ := c.publicOf(r.Host); cert != nil {
+		if cert, _ := c.publicOf(c.servingName(r.Host)); cert != nil {
 			return cert, nil
 		}
 	}

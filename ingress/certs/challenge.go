@@ -60,7 +60,7 @@ func (c *Certs) challenge(ctx context.Context, host, path string) *acme.Challeng
 // ordered reports whether a host name's certificate comes from a public authority. Nobody
 // else needs to wait.
 func (c *Certs) ordered(host string) bool {
-	return slices.Contains(publicHosts(c.Store.Snapshot().View()), host)
+	return slices.Contains(c.publicHosts(c.Store.Snapshot().View()), host)
 }
 
 // HTTPChallenge answers an authority that asks for a path over HTTP.

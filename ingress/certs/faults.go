@@ -65,7 +65,7 @@ func (c *Certs) authorityFaults() []api.Problem {
 
 // publicFaults returns why certificates of a public authority are missing, or not renewed.
 func (c *Certs) publicFaults(v *state.View, values map[string][]byte) (faults []api.Problem) {
-	hosts, was := publicHosts(v), c.dueSince
+	hosts, was := c.publicHosts(v), c.dueSince
 	if c.dueSince = map[string]time.Time{}; len(hosts) == 0 {
 		return nil
 	}
@@ -136,7 +136,7 @@ func (c *Certs) FaultOf(route string) string {
 			return c.faultOf(r)
 		}
 	}
-	return ""
+	return c.faultOf(&spec.IngressRoute{Host: route, Certificate: spec.CertificateACME}) // see nameRoutes
 }
 
 func (c *Certs) faultOf(r *spec.IngressRoute) string {
@@ -144,7 +144,7 @@ func (c *Certs) faultOf(r *spec.IngressRoute) string {
 		return err.Error()
 	}
 	for _, fault := range c.Status().Problems {
-		if r.Certificate == spec.CertificateACME && fault.Subject == r.Host {
+		if r.Certificate == spec.CertificateACME && (fault.Subject == r.Host || fault.Subject == c.servingName(r.Host)) {
 			return fault.Text
 		}
 	}

@@ -40,7 +40,9 @@ type formerCache struct {
 
 // FormerRoutes returns the routes whose host names keep their certificates while their containers are down, and
 // whether the ports stay open for them. As long as none changes, they are the same pointers in the same order.
+// The names that nodes want apart from routes come first, without a path.
 func (c *Certs) FormerRoutes() (routes []*spec.IngressRoute, listen bool) {
+	routes = c.named.of(c.sharedNames(c.Store.Snapshot().View()))
 	for _, f := range c.formerList() {
 		routes, listen = append(routes, f.Route), listen || !f.Idle
 	}

@@ -19,16 +19,20 @@ func (c *Certs) List(ctx context.Context) ([]api.Certificate, error) {
 			deciding[r.Host] = r
 		}
 	}
-	out := []api.Certificate{}
+	out, shared := []api.Certificate{}, c.sharedNames(c.Store.Snapshot().View())
 	for _, host := range slices.Sorted(maps.Keys(deciding)) {
 		r := deciding[host]
+		if r.Certificate == "" && sharedFor(shared, host) != "" && !c.HasCertificate(host) {
+			r = new(*r)
+			r.Certificate = spec.CertificateACME
+		}
 		x := api.Certificate{Host: host, Route: r.Key(), Source: cmp.Or(r.Certificate, "cluster"), Problem: c.faultOf(r)}
 		var cert *tls.Certificate
 		switch {
 		case r.CertificateKey != "":
 			cert = c.file(r)
 		case r.Certificate == spec.CertificateACME:
-			cert, _ = c.publicOf(host)
+			cert, _ = c.publicOf(c.servingName(host))
 		default:
 			if ca, err := c.Authority(ctx); err == nil { // the first route has just been added otherwise
 				x.Issuer, x.Until = ca.Name, ca.Until

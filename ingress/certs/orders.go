@@ -44,8 +44,11 @@ func (c *Certs) order(ctx context.Context) error {
 		return err
 	}
 	v := c.Store.Snapshot().View()
+	if err := c.offerNames(ctx, v, c.vault.read()); err != nil { // or a host name could be ordered before its wildcard
+		return err
+	}
 	all := orderersOf(v, c.vault.read())
-	hosts := slices.DeleteFunc(publicHosts(v), func(host string) bool { return all.of(host) != c.Self })
+	hosts := slices.DeleteFunc(c.publicHosts(v), func(host string) bool { return all.of(host) != c.Self })
 	if len(hosts) == 0 {
 		return nil
 	}
@@ -230,7 +233,7 @@ func (c *Certs) dropHistories(ctx context.Context) error {
 	if !c.chosen() {
 		return nil
 	}
-	hosts, values, drop := publicHosts(c.Store.Snapshot().View()), c.vault.read(), map[string][]byte{}
+	hosts, values, drop := c.publicHosts(c.Store.Snapshot().View()), c.vault.read(), map[string][]byte{}
 	for name := range values {
 		kind, host, _ := strings.Cut(name, "/")
 		if kind += "/"; kind != historyPrefix && kind != failedPrefix || slices.Contains(hosts, host) {

@@ -63,14 +63,41 @@ func (c *Certs) challengeName(host string) string {
 }
 
 // publicHosts are the host names whose certificate comes from a public authority.
-func publicHosts(v *state.View) (hosts []string) {
+func (c *Certs) publicHosts(v *state.View) []string {
+	shared := c.sharedNames(v)
+	hosts := slices.Clone(shared)
 	for _, r := range v.Ingress {
-		if r.Certificate == spec.CertificateACME {
+		switch {
+		case r.Certificate != spec.CertificateACME:
+		case r.Source == spec.FromLabel:
+			hosts = append(hosts, c.servingAmong(shared, r.Host))
+		default:
 			hosts = append(hosts, r.Host)
 		}
 	}
 	slices.Sort(hosts)
 	return slices.Compact(hosts)
+}
+
+// servingName returns the name whose certificate serves a host name with `certificate acme`.
+func (c *Certs) servingName(host string) string {
+	if cert, _ := c.publicOf(host); valid(cert, c.Now()) {
+		return host
+	}
+	return c.servingAmong(c.sharedNames(c.Store.Snapshot().View()), host)
+}
+
+// servingAmong prefers a shared wildcard, as Traefik does: an order would publish the host name in Certificate
+// Transparency logs. A host name that has a valid certificate keeps it.
+func (c *Certs) servingAmong(shared []string, host string) string {
+	name := sharedFor(shared, host)
+	if name == "" {
+		return host
+	}
+	if cert, _ := c.publicOf(host); valid(cert, c.Now()) {
+		return host
+	}
+	return name
 }
 
 // public is a certificate of a public authority, with the texts that it was read from.
