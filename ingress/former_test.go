@@ -23,6 +23,9 @@ func TestFormerCertificate(t *testing.T) {
 		{"below a wildcard", r("*.test", "/", ""), r("a.test", "/", "acme"), "a.test acme"},
 		{"a wildcard's", r("*.test", "/", "acme"), r("a.test", "/", ""), "*.test acme"},
 		{"replaced", r("a.test", "/", ""), r("a.test", "/", "acme"), "a.test "},
+		{"a name without a route", r("a.test", "/", ""), r("a.test", "", "acme"), "a.test acme"},
+		{"a wildcard without a route", r("a.test", "/", ""), r("*.test", "", "acme"), "*.test acme"},
+		{"its own before that", r("a.test", "/", "/a.pem"), r("*.test", "", "acme"), "a.test /a.pem"},
 		{"another one is named", r("a.test", "/x", "/a.pem"), r("a.test", "/", "acme"), "a.test /a.pem"},
 	} {
 		got := tableOf(&Plan{Routes: []Route{{IngressRoute: tc.present}}, Former: []*spec.IngressRoute{tc.former}}).named("a.test")

@@ -19,6 +19,7 @@ type Plan struct {
 	// Taken are the TCP ports at which services take the connections for this node's address.
 	Taken []TakenPorts
 	// Former are routes from labels, with only their names and certificates. Those count while the container is down.
+	// Those without a path are certificates that never had a route.
 	Former []*spec.IngressRoute
 	Linger bool // the ports stay open for Former, or for held requests
 	// Drained makes each connection end after its next request, so that the client comes back to the node that has

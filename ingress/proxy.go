@@ -88,6 +88,10 @@ func (x *exchange) serveRoute(t *table, w http.ResponseWriter, r *http.Request) 
 		http.Redirect(w, r, "https://"+x.secureHost(r.Host)+targetOf(r.URL, x.route.OddPaths), x.status)
 		return
 	}
+	if x.preflighted(t, w, r) {
+		return
+	}
+	w = x.withCORS(w, r)
 	if x.refused(t, w, r) || x.redirected(w, r) {
 		return
 	}

@@ -39,6 +39,7 @@ type route struct {
 	spare    *route      // has the backends further away too; nil: none are preferred
 	auth     *route      // to the service of forward_auth; nil: none is asked
 	tls      *backendTLS // nil: the backends speak plain HTTP
+	cors     *cors       // nil: it has no such settings
 	outcome  *outcome
 	ofAuth   bool // it is the auth of another route, and in no table
 
@@ -57,6 +58,7 @@ type backend struct {
 func newRoute(p Route) *route {
 	out := &route{IngressRoute: p.IngressRoute, key: p.Key(), loose: loosely(p.Path), why: p.Why, outcome: new(outcome)}
 	out.auth, out.tls = newAuthRoute(p), newBackendTLS(p)
+	out.cors = newCORS(&p.CORS)
 	out.workloads, out.draining = p.Workloads, p.Draining
 	to := out
 	for i, group := range p.Backends {
@@ -84,7 +86,8 @@ func tableOf(p *Plan) *table {
 	t.former = map[string]*spec.IngressRoute{}
 	for _, r := range p.Former {
 		present := slices.ContainsFunc(t.hosts[r.Host], func(o *route) bool { return o.key == r.Key() })
-		if !present && (t.former[r.Host] == nil || r.Certificate != "") {
+		nameOnly := r.Path == "" // a certificate without a route, which no present one replaces
+		if (nameOnly || !present) && (t.former[r.Host] == nil || r.Certificate != "") {
 			t.former[r.Host] = r
 		}
 	}
