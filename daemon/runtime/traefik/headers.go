@@ -32,8 +32,11 @@ var flagHeaders = map[string][]string{
 var otherHeaderOptions = []string{"stsseconds", "stsincludesubdomains", "stspreload", "forcestsheader", "sslredirect",
 	"ssltemporaryredirect", "sslhost", "sslforcehost", "hostsproxyheaders"}
 
-// headers applies the middleware of that name. It refuses CORS, because Traefik responds to preflight requests itself.
+// headers applies the middleware of that name.
 func (q *request) headers(o options) error {
+	if err := q.cors(o); err != nil {
+		return err
+	}
 	// The first value of a response header counts. In Traefik a custom header replaces that of another option.
 	var values, flags, custom [][]string
 	for _, option := range o.sorted() {
@@ -56,6 +59,7 @@ func (q *request) headers(o options) error {
 		case flagHeaders[option] != nil && on:
 			flags = append(flags, flagHeaders[option])
 		case o[option] == "false", group == "sslproxyheaders", slices.Contains(otherHeaderOptions, option):
+		case slices.Contains(corsOptions, option):
 		default:
 			return unsupported("headers." + option)
 		}

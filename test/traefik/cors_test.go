@@ -1,0 +1,73 @@
+package traefik
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+
+	"nodenet/test/scenario"
+)
+
+// crossOrigin returns the status of a response, whether a container sent it, and its headers for CORS.
+func crossOrigin(t *testing.T, addr, method, request string, header http.Header) string {
+	url, login, _ := strings.Cut(request, " ")
+	r, err := http.NewRequest(method, url, nil)
+	must(t, err)
+	r.Header = header.Clone()
+	if user, password, ok := strings.Cut(login, ":"); ok {
+		r.SetBasicAuth(user, password)
+	}
+	resp, err := client(addr, 443).Do(r)
+	must(t, err)
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	must(t, err)
+	text := fmt.Sprint(resp.StatusCode)
+	if resp.StatusCode/100 == 3 {
+		text = "redirect"
+	}
+	text += fmt.Sprint(" container:", strings.HasPrefix(string(body), "api:"))
+	for _, name := range slices.Sorted(maps.Keys(resp.Header)) {
+		if name == "Vary" || strings.HasPrefix(name, "Access-Control-") {
+			text += fmt.Sprintf(" [%s: %s]", name, strings.Join(resp.Header[name], ","))
+		}
+	}
+	return text
+}
+
+func TestSystemCORSAndBurstAsTraefik(t *testing.T) {
+	scenario.New(t)
+	s := readSite(t, "testdata/cors.txtar")
+	s.startContainers(t)
+	s.startTraefik(t)
+	s.startNodenet(t)
+	var headers []http.Header
+	for _, origin := range []string{"", "https://app.test", "https://a.preview.test", "https://app.test.example", "null"} {
+		headers = append(headers, http.Header{"Origin": {origin}},
+			http.Header{"Origin": {origin}, "Access-Control-Request-Method": {"PUT"}, "Access-Control-Request-Headers": {"x-a"}})
+	}
+	for request := range strings.SplitSeq(strings.TrimSpace(s.files["cross-origin"]), "\n") {
+		for _, method := range []string{http.MethodGet, http.MethodOptions} {
+			for _, h := range headers {
+				theirs, ours := crossOrigin(t, traefikAddr, method, request, h), crossOrigin(t, nodenetAddr, method, request, h)
+				if theirs != ours {
+					t.Errorf("%s %s %v\nTraefik: %s\nnodenet: %s", method, request, h, theirs, ours)
+				}
+			}
+		}
+	}
+	for line := range strings.Lines(s.files["bursts"]) {
+		words := strings.Fields(line)
+		for _, addr := range []string{traefikAddr, nodenetAddr} {
+			for i, want := range words[1:] {
+				if got := crossOrigin(t, addr, http.MethodGet, words[0], http.Header{}); !strings.HasPrefix(got, want) {
+					t.Errorf("request %d for %s at %s: %s, want %s", i+1, words[0], addr, got, want)
+				}
+			}
+		}
+	}
+}
