@@ -72,6 +72,9 @@ func traefikTable(w io.Writer, list []api.TraefikRouter) {
 		case r.Unattached:
 			add("-", "once the container is on a network of nodenet")
 		}
+		for _, c := range r.Certificates {
+			add(c.Name, c.Text)
+		}
 		if len(r.Needs) > 0 {
 			add("-", "needs the middlewares of container "+strings.Join(r.Needs, ", "))
 		}

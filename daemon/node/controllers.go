@@ -164,6 +164,8 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		HasLink: n.overlay.HasLink, Gateways: n.overlay.DefaultGateways, HoldPorts: n.ports.Hold, Sysctls: n.overlay,
 		Started: n.ports.ContainerStarted, Crashes: n.crashes,
 		CheckRoutes: func(labels map[string]string) error { return webroutes.CheckLabels("", attach.CompleteLabels(labels)) }})
+	n.docker.SetCertificates(n.certs)
+	n.certs.Wanted = n.docker.TraefikNames
 	env.Log, env.Part = n.Log.With("part", "nomad"), n.parts.of("nomad")
 	n.nomad = nomad.New(nomad.Options{Env: env, Attachments: n.attachments, Getenv: os.Getenv, IsRoots: sockets.IsRoots})
 	n.names = names.New(names.Options{Env: n.Env, DNS: n.dns, Advertise: advertise})

@@ -35,6 +35,8 @@ type traefikLabels struct {
 	wake    chan struct{}
 	check   func(labels map[string]string) error // see Options.CheckRoutes
 
+	certificates traefik.Certificates // see Docker.SetCertificates
+
 	mu        sync.Mutex            // held during a translation
 	inspected map[string]*container // by ID, for what the list of containers lacks and what never changes
 }
@@ -192,7 +194,8 @@ func (cs *containers) dryRun(ctx context.Context, mapping *spec.TraefikLabels) (
 			c.Networks = []traefik.Network{{Namespace: spec.DefaultNamespace}}
 		}
 	}
-	routers := traefik.Translate(cmp.Or(mapping, cs.traefik.mapping.Load(), new(spec.TraefikLabels)), list).Routers
+	result := traefik.Translate(cmp.Or(mapping, cs.traefik.mapping.Load(), new(spec.TraefikLabels)), list)
+	routers := cs.withCertificates(&result)
 	for i := range routers {
 		routers[i].Unattached = !slices.ContainsFunc(routers[i].Containers, func(name string) bool { return attached[name] })
 	}
@@ -235,6 +238,7 @@ var (
 // TraefikStatus reports the routers that are not served.
 func (d *Docker) TraefikStatus() (r health.Report) {
 	for _, cs := range []*containers{d.containers, d.Podman.containers} {
+		cs.reportCertificates(&r)
 		for _, router := range cmp.Or(cs.traefik.result.Load(), new(traefik.Result)).Routers {
 			if router.Problem == "" {
 				continue

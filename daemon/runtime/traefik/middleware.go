@@ -180,7 +180,7 @@ func (q *request) rateLimit(o options) error {
 	for _, unit := range []string{"s", "m", "h"} {
 		length, _ := time.ParseDuration("1" + unit)
 		if n := float64(average) * float64(length) / float64(per); n == math.Trunc(n) || unit == "h" {
-			return q.set("rate_limit", fmt.Sprintf("%d/%s", int64(n), unit))
+			return q.limitRate(fmt.Sprintf("%d/%s", int64(n), unit), o)
 		}
 	}
 	return nil

@@ -49,6 +49,10 @@ func (q *request) mapped(m *spec.TraefikMapping) error {
 	}
 	s := m.Settings
 	s.Redirect, s.RedirectStatus, s.StripPrefix, s.ReplacePrefix = "", 0, false, ""
+	if err := q.addCORS(s.CORS); err != nil {
+		return err
+	}
+	s.CORS = spec.CORS{}
 	for _, d := range spec.Print(&s, spec.IngressSettings) {
 		if err := q.set(d.Name, d.Args...); err != nil {
 			return err

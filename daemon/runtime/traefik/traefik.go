@@ -28,6 +28,7 @@ type Result struct {
 	// Labels are nodenet's labels for the same, by the ID of the container that gets them.
 	Labels  map[string]map[string]string
 	Routers []api.TraefikRouter
+	domains domains
 }
 
 type translation struct {
@@ -68,6 +69,7 @@ func Translate(mapping *spec.TraefikLabels, containers []Container) Result {
 		entries = append(entries, t.table[host]...)
 	}
 	t.declare(entries)
+	t.readDomains()
 	t.report()
 	return t.result
 }
