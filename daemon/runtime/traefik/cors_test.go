@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestCORSAndBurstByLevel: each row has a router's middlewares, and a part of the result at each level.
-func TestCORSAndBurstByLevel(t *testing.T) {
+// TestMiddlewaresByLevel: each row has a router's middlewares, and a part of the result at each level.
+func TestMiddlewaresByLevel(t *testing.T) {
 	const defined = `[a]
 		R.a.rule=Host('a.test')
 		M.cors.headers.accessControlAllowOriginList=https://b.test
@@ -20,6 +20,8 @@ func TestCORSAndBurstByLevel(t *testing.T) {
 		M.rate.ratelimit.average=10
 		M.burst.ratelimit.average=10
 		M.burst.ratelimit.burst=50
+		M.nothing.contenttype.autodetect=false
+		M.detect.contenttype.autodetect=true
 		R.a.middlewares=`
 	const closed = "needs `level 2`"
 	for _, tc := range []struct{ middlewares, level1, level2 string }{
@@ -30,6 +32,8 @@ func TestCORSAndBurstByLevel(t *testing.T) {
 		{"cors,other", closed, "put them into one middleware"},
 		{"custom,cors", closed, "replaces its CORS headers"},
 		{"off", "X-Frame-Options DENY\n", "X-Frame-Options DENY\n"},
+		{"nothing", closed, "a.test a\n"},
+		{"detect", "not supported", "not supported"},
 		{"rate", "rate_limit 10/s\n", "rate_limit 10/s burst 1\n"},
 		{"burst", "rate_limit 10/s\n", "rate_limit 10/s burst 50\n"},
 	} {
