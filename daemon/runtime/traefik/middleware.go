@@ -33,6 +33,7 @@ func middlewareTypes() map[string]middlewareType {
 		"compress": {[]string{"", "excludedcontenttypes", "minresponsebodybytes"}, (*request).compress},
 		"forwardauth": {[]string{"address", "authresponseheaders", "trustforwardheader", "maxresponsebodysize"},
 			(*request).forwardAuth},
+		"contenttype":      {[]string{"autodetect"}, (*request).contentType},
 		"headers":          {nil, (*request).headers},
 		"ipallowlist":      allowlist,
 		"ipwhitelist":      allowlist,
@@ -162,8 +163,8 @@ func (q *request) limitBody(o options) error {
 	return q.set("max_upload", fmt.Sprint((bytes+1<<20-1)>>20))
 }
 
-// rateLimit keeps the average rate. A route's burst is the requests of one period, so it takes the shortest one that
-// gives a whole number.
+// rateLimit keeps the average rate. At level 1 the burst is the requests of one period, so it takes the shortest one
+// that gives a whole number.
 func (q *request) rateLimit(o options) error {
 	period := cmp.Or(o["period"], "1s")
 	if _, err := strconv.Atoi(period); err == nil {
