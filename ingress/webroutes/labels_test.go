@@ -40,7 +40,17 @@ func TestLabelsMeanWhatANodefileMeans(t *testing.T) {
 			log
 			odd_paths
 			compress
-			rate_limit 100/m
+			rate_limit 100/m burst 20
+			cors_origin https://b.test http://localhost:3000
+			cors_origin_regexp ^https://\w{1,9}\.c\.test$
+			cors_origin_regexp ^https://d\.test$
+			cors_method PUT DELETE
+			cors_header X-A X-B
+			cors_expose ETag
+			cors_credentials
+			cors_max_age 10m
+			cors_vary
+			cors_after_login
 			add_slash
 			backend_tls
 			backend_name b.test

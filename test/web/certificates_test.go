@@ -49,7 +49,8 @@ func TestSystemThirtyNodes(t *testing.T) { certificates(t, 30, 20) }
 func certificates(t *testing.T, nodes, names int) {
 	dir := t.TempDir()
 	trustPebble(t, dir)
-	s := scenario.Up(t, lab.Options{Nodes: nodes, Cluster: "acme https://example.com:14000/dir"})
+	s := scenario.Up(t, lab.Options{Nodes: nodes, Cluster: "acme https://example.com:14000/dir",
+		Nodefile: "network pods 10.244.0.0/16\ntraefik_labels {\ntls_domains host0.example.org\n}\n"})
 	p := plan{Nodes: map[netip.Addr]int{}, Kills: "host3.example.org"}
 	list, err := s.Lab.Nodes()
 	if err != nil {
@@ -64,7 +65,8 @@ func certificates(t *testing.T, nodes, names int) {
 	}
 	authority := s.Start("outside", fmt.Sprintf("env '%s=%s' %s", outsideEnv, text, os.Args[0]))
 	s.Until("outside", "ss -Hltn sport = :14000", "LISTEN")
-	for i := range names {
+	s.Run("node1", "nodectl ingress add host0.example.org web") // tls_domains gives it a certificate
+	for i := 1; i < names; i++ {
 		s.Run("node1", fmt.Sprintf("nodectl ingress add host%d.example.org web --certificate acme", i))
 	}
 	s.Eventually("all nodes serve all certificates", 5*time.Minute, func() error {
