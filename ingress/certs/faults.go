@@ -133,10 +133,18 @@ func (o orderers) whyNone(host string) string {
 func (c *Certs) FaultOf(route string) string {
 	for _, r := range c.Store.Snapshot().View().Ingress {
 		if r.Key() == route {
-			return c.faultOf(r)
+			return c.faultOfServing(r)
 		}
 	}
 	return c.faultOf(&spec.IngressRoute{Host: route, Certificate: spec.CertificateACME}) // see nameRoutes
+}
+
+// faultOfServing includes the fault of a shared wildcard that serves the route.
+func (c *Certs) faultOfServing(r *spec.IngressRoute) string {
+	if fault := c.faultOf(r); fault != "" || r.Certificate != spec.CertificateACME {
+		return fault
+	}
+	return c.faultOf(&spec.IngressRoute{Host: c.servingName(r.Host), Certificate: spec.CertificateACME})
 }
 
 func (c *Certs) faultOf(r *spec.IngressRoute) string {
@@ -144,7 +152,7 @@ func (c *Certs) faultOf(r *spec.IngressRoute) string {
 		return err.Error()
 	}
 	for _, fault := range c.Status().Problems {
-		if r.Certificate == spec.CertificateACME && (fault.Subject == r.Host || fault.Subject == c.servingName(r.Host)) {
+		if r.Certificate == spec.CertificateACME && fault.Subject == r.Host {
 			return fault.Text
 		}
 	}

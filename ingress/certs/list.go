@@ -26,7 +26,8 @@ func (c *Certs) List(ctx context.Context) ([]api.Certificate, error) {
 			r = new(*r)
 			r.Certificate = spec.CertificateACME
 		}
-		x := api.Certificate{Host: host, Route: r.Key(), Source: cmp.Or(r.Certificate, "cluster"), Problem: c.faultOf(r)}
+		x := api.Certificate{Host: host, Route: r.Key(), Source: cmp.Or(r.Certificate, "cluster"),
+			Problem: c.faultOfServing(r)}
 		var cert *tls.Certificate
 		switch {
 		case r.CertificateKey != "":
