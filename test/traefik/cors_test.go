@@ -13,7 +13,7 @@ import (
 )
 
 // crossOrigin returns the status of a response, whether a container sent it, and its headers for CORS.
-func crossOrigin(t *testing.T, addr, method, request string, header http.Header) string {
+func crossOrigin(t *testing.T, proxy *http.Client, method, request string, header http.Header) string {
 	url, login, _ := strings.Cut(request, " ")
 	r, err := http.NewRequest(method, url, nil)
 	must(t, err)
@@ -21,7 +21,7 @@ func crossOrigin(t *testing.T, addr, method, request string, header http.Header)
 	if user, password, ok := strings.Cut(login, ":"); ok {
 		r.SetBasicAuth(user, password)
 	}
-	resp, err := client(addr, 443).Do(r)
+	resp, err := proxy.Do(r)
 	must(t, err)
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
@@ -39,12 +39,21 @@ func crossOrigin(t *testing.T, addr, method, request string, header http.Header)
 	return text
 }
 
+// keptAlive spares the test several hundred handshakes.
+func keptAlive(t *testing.T, addr string) *http.Client {
+	c := client(addr, 443)
+	c.Transport.(*http.Transport).DisableKeepAlives = false
+	t.Cleanup(c.CloseIdleConnections)
+	return c
+}
+
 func TestSystemCORSAndBurstAsTraefik(t *testing.T) {
 	scenario.New(t)
 	s := readSite(t, "testdata/cors.txtar")
 	s.startContainers(t)
 	s.startTraefik(t)
 	s.startNodenet(t)
+	traefik, nodenet := keptAlive(t, traefikAddr), keptAlive(t, nodenetAddr)
 	var headers []http.Header
 	for _, origin := range []string{"", "https://app.test", "https://a.preview.test", "https://app.test.example", "null"} {
 		headers = append(headers, http.Header{"Origin": {origin}},
@@ -53,7 +62,7 @@ func TestSystemCORSAndBurstAsTraefik(t *testing.T) {
 	for request := range strings.SplitSeq(strings.TrimSpace(s.files["cross-origin"]), "\n") {
 		for _, method := range []string{http.MethodGet, http.MethodOptions} {
 			for _, h := range headers {
-				theirs, ours := crossOrigin(t, traefikAddr, method, request, h), crossOrigin(t, nodenetAddr, method, request, h)
+				theirs, ours := crossOrigin(t, traefik, method, request, h), crossOrigin(t, nodenet, method, request, h)
 				if theirs != ours {
 					t.Errorf("%s %s %v\nTraefik: %s\nnodenet: %s", method, request, h, theirs, ours)
 				}
@@ -62,10 +71,10 @@ func TestSystemCORSAndBurstAsTraefik(t *testing.T) {
 	}
 	for line := range strings.Lines(s.files["bursts"]) {
 		words := strings.Fields(line)
-		for _, addr := range []string{traefikAddr, nodenetAddr} {
+		for name, proxy := range map[string]*http.Client{"Traefik": traefik, "nodenet": nodenet} {
 			for i, want := range words[1:] {
-				if got := crossOrigin(t, addr, http.MethodGet, words[0], http.Header{}); !strings.HasPrefix(got, want) {
-					t.Errorf("request %d for %s at %s: %s, want %s", i+1, words[0], addr, got, want)
+				if got := crossOrigin(t, proxy, http.MethodGet, words[0], http.Header{}); !strings.HasPrefix(got, want) {
+					t.Errorf("request %d for %s at %s: %s, want %s", i+1, words[0], name, got, want)
 				}
 			}
 		}

@@ -68,7 +68,8 @@ func (t *translation) readDomains() {
 }
 
 func (t *translation) hasCertificate(host string) bool {
-	return slices.ContainsFunc(t.table[host], func(e *entry) bool { return e.route.Certificate != "" })
+	names := func(route spec.IngressRoute) bool { return route.Host == host && route.Certificate != "" }
+	return slices.ContainsFunc(t.routers, func(r *router) bool { return slices.ContainsFunc(r.report.Routes, names) })
 }
 
 func (t *translation) domain(r *router, name string) domain {
