@@ -46,4 +46,6 @@ type TraefikRouter struct {
 	Fix     string `json:"fix,omitempty"` // for the Warning
 	// Config is set in one further element, which has no name and is about Traefik's own container.
 	Config *TraefikConfig `json:"config,omitempty"`
+	// Certificates are about the names of its tls.domains, and about its public host names without a resolver.
+	Certificates []TraefikCertificate `json:"certificates,omitempty"`
 }

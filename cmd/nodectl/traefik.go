@@ -166,6 +166,9 @@ func traefikTable(w io.Writer, list []api.TraefikRouter) {
 		if r.Warning != "" {
 			add("-", "warning: "+r.Warning+": "+r.Fix)
 		}
+		for _, c := range r.Certificates {
+			add(c.Name, c.Text)
+		}
 		if len(r.Needs) > 0 {
 			add("-", "needs the middlewares of container "+strings.Join(r.Needs, ", "))
 		}

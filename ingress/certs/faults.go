@@ -65,7 +65,7 @@ func (c *Certs) authorityFaults() []api.Problem {
 
 // publicFaults returns why certificates of a public authority are missing, or not renewed.
 func (c *Certs) publicFaults(v *state.View, values map[string][]byte) (faults []api.Problem) {
-	hosts, was := publicHosts(v), c.dueSince
+	hosts, was := c.publicHosts(v), c.dueSince
 	if c.dueSince = map[string]time.Time{}; len(hosts) == 0 {
 		return nil
 	}
@@ -133,10 +133,18 @@ func (o orderers) whyNone(host string) string {
 func (c *Certs) FaultOf(route string) string {
 	for _, r := range c.Store.Snapshot().View().Ingress {
 		if r.Key() == route {
-			return c.faultOf(r)
+			return c.faultOfServing(r)
 		}
 	}
-	return ""
+	return c.faultOf(&spec.IngressRoute{Host: route, Certificate: spec.CertificateACME}) // see nameRoutes
+}
+
+// faultOfServing includes the fault of a shared wildcard that serves the route.
+func (c *Certs) faultOfServing(r *spec.IngressRoute) string {
+	if fault := c.faultOf(r); fault != "" || r.Certificate != spec.CertificateACME {
+		return fault
+	}
+	return c.faultOf(&spec.IngressRoute{Host: c.servingName(r.Host), Certificate: spec.CertificateACME})
 }
 
 func (c *Certs) faultOf(r *spec.IngressRoute) string {

@@ -35,6 +35,8 @@ type traefikLabels struct {
 	wake    chan struct{}
 	check   func(labels map[string]string) error // see Options.CheckRoutes
 
+	certificates traefik.Certificates // see Docker.SetCertificates
+
 	mu        sync.Mutex            // held during a translation
 	inspected map[string]*container // by ID, for what the list of containers lacks and what never changes
 }
@@ -193,7 +195,8 @@ func (cs *containers) dryRun(ctx context.Context, mapping *spec.TraefikLabels) (
 			c.Networks = []traefik.Network{{Namespace: spec.DefaultNamespace}}
 		}
 	}
-	routers := traefik.Translate(mapping, list).Routers
+	result := traefik.Translate(mapping, list)
+	routers := cs.withCertificates(&result)
 	traefik.WarnOfLocalNames(mapping, routers)
 	for i := range routers {
 		routers[i].Unattached = !slices.ContainsFunc(routers[i].Containers, func(name string) bool { return attached[name] })
@@ -277,6 +280,8 @@ var (
 
 // TraefikStatus reports the routers that are not served, or may be too open.
 func (d *Docker) TraefikStatus() (r health.Report) {
+	d.containers.reportCertificates(&r)
+	d.Podman.containers.reportCertificates(&r)
 	routersOf := func(cs *containers) []api.TraefikRouter {
 		return cmp.Or(cs.traefik.result.Load(), new(traefik.Result)).Routers
 	}

@@ -28,6 +28,7 @@ type Result struct {
 	// Labels are nodenet's labels for the same, by the ID of the container that gets them.
 	Labels  map[string]map[string]string
 	Routers []api.TraefikRouter
+	domains domains
 }
 
 type translation struct {
@@ -66,6 +67,7 @@ func Translate(mapping *spec.TraefikLabels, containers []Container) Result {
 	}
 	slices.SortStableFunc(t.routers, byPriority)
 	t.declare(t.resolveAll(unique(hosts)))
+	t.readDomains()
 	t.report()
 	return t.result
 }

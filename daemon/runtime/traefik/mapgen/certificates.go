@@ -2,9 +2,11 @@ package mapgen
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 
 	"nodenet/spec"
+	"nodenet/spec/word"
 )
 
 // resolvers leaves those for Let's Encrypt unmapped. Names that another CA has signed must not get into its public log.
@@ -55,5 +57,11 @@ func (g *generator) sharedNames(resolver string, section *node) {
 }
 
 func (g *generator) sharedName(name string) {
-	g.note("the certificate for %s is not ordered: give its routers tls.certresolver, or the cluster's CA signs", name)
+	switch {
+	case slices.Contains(g.Mapping.TLSDomains, name):
+	case keeps(&spec.TraefikLabels{TLSDomains: []string{name}}):
+		g.Mapping.TLSDomains = append(g.Mapping.TLSDomains, name)
+	default:
+		g.note("the certificate for %s is not ordered, since it is no public name", word.Shown(name))
+	}
 }
