@@ -82,7 +82,7 @@ func TestGenerate(t *testing.T) {
 		"repeated list": {args: "--entrypoints.s.http.middlewares=a --entryPoints.s.http.Middlewares=b@file",
 			want: `option middlewares a,b@file`},
 		"resolver of an entrypoint": {args: "--entrypoints.s.http.tls.certResolver=le --entrypoints.s.http.tls.domains[0].main=a.test",
-			want: `(?s)s public { option tls.certresolver le }.*certificate for a.test`},
+			want: `tls_domains a.test .*s public { option tls.certresolver le }`},
 		"proxies": {args: "--entrypoints.s.forwardedHeaders.trustedIPs=10.0.0.1 --entrypoints.s.proxyProtocol.insecure",
 			want: `(?s)forwardedHeaders for 10.0.0.1.*proxyProtocol for all clients`},
 		"network": {args: "--providers.docker.network=proxy", want: `network proxy`},
