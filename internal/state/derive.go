@@ -59,7 +59,7 @@ type dirty struct {
 	names, hosts, policies, ingress, publishes []string // keys, in any order and repeated
 
 	forgotten                                bool // a node was forgotten, or a forgotten one wrote
-	devices, trust, dns                      bool
+	devices, trust, pins, dns                bool
 	ownership, networks, refusals, conflicts bool
 }
 
@@ -92,6 +92,7 @@ func (v *View) next(sn *Snapshot, edits []edit) *View {
 	d.ownershipStep()
 	d.nodesStep()
 	d.networksStep()
+	d.pinsStep()
 	d.devicesStep()
 	d.endpointsStep()
 	d.rankingStep()

@@ -1,7 +1,6 @@
 package state
 
 import (
-	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -71,7 +70,11 @@ func (v *View) deviceRoutes(d *Device) (out []DeviceRoute) {
 		out, holes = append(out, r), append(holes, p)
 	}
 	for _, lan := range d.Grants.LANs {
-		add(DeviceRoute{Name: "lan " + lan.String()}, lan.Prefix, v.SiteOf(lan.Prefix, cmp.Or(lan.Via, string(d.Node))))
+		site := v.SiteOf(lan.Prefix, string(d.Node))
+		if lan.Via != "" {
+			site = v.SiteFor(lan.Prefix, LANRef(d.Name, lan))
+		}
+		add(DeviceRoute{Name: "lan " + lan.String()}, lan.Prefix, site)
 	}
 	if d.Grants.Exits() {
 		holes = append(holes, notPublic...)
@@ -79,10 +82,10 @@ func (v *View) deviceRoutes(d *Device) (out []DeviceRoute) {
 			holes = append(holes, v.Networks[i].Ranges()...)
 		}
 		site := Site{Members: []*NodeView{node}}
-		if name := d.Grants.ExitNode; name != "" {
-			site = Site{Problem: fmt.Sprintf("its node %s is no member of the cluster", name)}
-			if i := slices.IndexFunc(v.Nodes, func(n NodeView) bool { return n.Name == name && n.Refused == "" }); i >= 0 {
-				site = Site{Members: []*NodeView{&v.Nodes[i]}}
+		if ref := ExitRef(d.Name, d.Grants.ExitNode); ref.Name != "" {
+			site = Site{Problem: v.NoNode(ref)}
+			if n := v.NodeOf(ref); n != nil && n.Refused == "" {
+				site = Site{Members: []*NodeView{n}}
 			}
 		}
 		add(DeviceRoute{Exit: true, Name: "exit"}, netip.PrefixFrom(netip.IPv4Unspecified(), 0), site)

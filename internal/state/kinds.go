@@ -85,6 +85,7 @@ func init() { // the functions of the table use the table
 		KindPublishMode:    {cluster, func() value { return new(PublishMode) }, publishModeChanged},
 		KindTrustMode:      {cluster, func() value { return new(TrustMode) }, trustChanged},
 		KindTrustRule:      {cluster, func() value { return new(TrustRule) }, trustChanged},
+		KindPin:            {cluster, func() value { return new(Pin) }, pinChanged},
 		KindDNSUpstream:    {cluster, func() value { return new(spec.DNSUpstream) }, dnsChanged},
 		KindClientGroup:    {cluster, func() value { return new(spec.ClientGroup) }, dnsChanged},
 		KindBlocklist:      {cluster, func() value { return new(spec.Blocklist) }, dnsChanged},

@@ -92,6 +92,19 @@ func (v *View) SiteOf(p netip.Prefix, via string) (s Site) {
 	return s
 }
 
+// SiteFor is SiteOf for a stored setting.
+func (v *View) SiteFor(p netip.Prefix, ref NodeRef) Site {
+	if n := v.NodeOf(ref); n != nil && n.Refused == "" {
+		return v.SiteOf(p, string(n.ID))
+	}
+	s := v.SiteOf(p, "")
+	if s.Problem != "" { // at all but one of the sites, another machine has the address
+		s.Members = nil
+	}
+	s.Problem = v.NoNode(ref)
+	return s
+}
+
 // Has reports whether a node is a member.
 func (s Site) Has(id NodeID) bool {
 	return slices.ContainsFunc(s.Members, func(n *NodeView) bool { return n.ID == id })

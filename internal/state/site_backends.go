@@ -162,7 +162,12 @@ func (d *derivation) locate(sv *ServiceView, b *BackendOf, via string, owner Nod
 	case via == "" && d.sites != sitesInferred, spec.Within(b.Addr, d.ownRanges()):
 		return
 	}
-	site := d.SiteOf(netip.PrefixFrom(b.Addr, b.Addr.BitLen()), cmp.Or(via, string(owner)))
+	var site Site
+	if at := netip.PrefixFrom(b.Addr, b.Addr.BitLen()); via != "" {
+		site = d.SiteFor(at, BackendRef(sv.Key(), b.Addr, via))
+	} else {
+		site = d.SiteOf(at, string(owner))
+	}
 	switch {
 	case via != "":
 	case !OfSite(b.Addr) && !slices.ContainsFunc(site.Members, (*NodeView).behindNAT):

@@ -3,6 +3,7 @@ package state
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 
@@ -41,7 +42,7 @@ func (*TrustMode) Validate() error { return nil }
 type TrustRule struct {
 	Prefix netip.Prefix `json:"prefix" cbor:"1,keyasint"`
 	Deny   bool         `json:"deny,omitempty" cbor:"2,keyasint,omitempty"`
-	Node   string       `json:"node,omitempty" cbor:"3,keyasint,omitempty"` // by name; empty: all nodes
+	Node   string       `json:"node,omitempty" cbor:"3,keyasint,omitempty"` // by name, see Pin; empty: all nodes
 }
 
 // Key returns the record key: PREFIX or PREFIX@NODE.
@@ -51,6 +52,9 @@ func (r *TrustRule) Key() string {
 	}
 	return r.Prefix.String() + "@" + r.Node
 }
+
+// ID returns that of the rule's record.
+func (r *TrustRule) ID() ID { return ID{Class: Cluster, Kind: KindTrustRule, Key: r.Key()} }
 
 // Validate implements value.
 func (r *TrustRule) Validate() error {
@@ -71,11 +75,20 @@ type Trust struct {
 	Closed bool
 	Chosen bool        // there is a TrustMode
 	Rules  []TrustRule // sorted by key
+	// Pins are the nodes of the rules that have a pin, by TrustRule.Key.
+	Pins map[string]NodeID
 }
 
 // Equal reports whether both are the same.
 func (t *Trust) Equal(o *Trust) bool {
-	return t.Closed == o.Closed && t.Chosen == o.Chosen && slices.Equal(t.Rules, o.Rules)
+	return t.Closed == o.Closed && t.Chosen == o.Chosen && slices.Equal(t.Rules, o.Rules) && maps.Equal(t.Pins, o.Pins)
+}
+
+// Applies reports whether a rule is for the node with an ID and one of some names. A rule that denies also applies to
+// any other node that takes its name, since that is usually the replacement of the first.
+func (t *Trust) Applies(r *TrustRule, id NodeID, names ...string) bool {
+	node, pinned := t.Pins[r.Key()]
+	return r.Node == "" || pinned && node == id || (!pinned || r.Deny) && slices.Contains(names, r.Node)
 }
 
 // Private reports whether a route serves only trusted clients.
@@ -100,6 +113,12 @@ func (d *derivation) trustStep() {
 	d.Trust = d.sn.trustMode()
 	for _, r := range allOf[TrustRule](d.sn) {
 		d.Trust.Rules = append(d.Trust.Rules, *r)
+		if id, pinned := d.Pins[r.Ref().Key()]; pinned {
+			if d.Trust.Pins == nil {
+				d.Trust.Pins = map[string]NodeID{}
+			}
+			d.Trust.Pins[r.Key()] = id
+		}
 	}
 }
 

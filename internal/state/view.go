@@ -47,6 +47,8 @@ type View struct {
 	// Encryption is the cluster's record. Its change counts as one of Nodes and Networks.
 	Encryption Encryption
 	Trust      Trust
+	// Pins are the nodes that settings mean, by NodeRef.Key; see NodeOf.
+	Pins map[string]NodeID
 	// PublishIPv6 is PublishMode.IPv6. It changes with Changes.Publishes.
 	PublishIPv6 bool
 	// DNS is the same pointer while no setting changes. It is nil only in a View literal.
