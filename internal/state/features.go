@@ -89,6 +89,7 @@ func features() []Feature {
 		NewFeature("dhcp-ipv6", "`ipv6` of DHCP", func(n *ClusterNetwork) bool { return n.DHCPv6 }),
 		NewFeature(FeatureClosed, "that the cluster is closed", func(m *TrustMode) bool { return m.Closed && !m.Initial }),
 		NewFeature("trust-rules", "a rule of `nodectl trust`", func(*TrustRule) bool { return true }),
+		NewRule(FeaturePins, "settings that follow a renamed node"),
 		privateRoutes,
 		NewFeature("name-types", "a static name with a wildcard, TXT, MX or SRV", func(n *spec.Name) bool {
 			return n.Wildcard() || n.Type == "TXT" || n.Type == "MX" || n.Type == "SRV"
