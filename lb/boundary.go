@@ -12,8 +12,10 @@ import (
 // A node forwards packets, so any neighbour can use it as a router. The boundary drops those of untrusted clients (see
 // package trust) to workloads and service addresses, and keeps the node from joining its LANs. Node ports, published
 // ports and external addresses are meant for outsiders, and pass: the check comes before their translation.
-//
 // Every packet of a client is checked, so its connections end when its trust does.
+//
+// An address of a LAN is no path into that LAN from elsewhere, although every node translates it. That is checked for
+// the first packet, and only for translated ports: the others belong to whichever machine has the address.
 
 // Boundary describes the clients and LANs of this host. The zero value drops nothing.
 type Boundary struct {
@@ -22,6 +24,10 @@ type Boundary struct {
 	Edges   []string
 	AtEdges []netip.Prefix
 	Inner   []netip.Prefix // the subnets of the other interfaces
+	// Remote are the LANs of other nodes. Only trusted clients reach external addresses there through this node.
+	Remote []netip.Prefix
+	// OffEdges is the same for the clients on Edges. It includes Inner.
+	OffEdges []netip.Prefix
 	// Underlay is the interface by which other nodes send to the ranges in Plain without a tunnel.
 	Underlay string
 	Plain    []netip.Prefix
@@ -56,6 +62,9 @@ func (t *Table) guarded() (out []netip.Prefix) {
 	for _, n := range t.Networks {
 		ranges = append(ranges, n.Prefix[:]...)
 	}
+	if t.gate.link != "" {
+		ranges = append(ranges, state.AliasRange, state.AliasRange6)
+	}
 	for _, p := range maximal(ranges) {
 		holes := slices.DeleteFunc(slices.Clone(t.boundary.Host), func(h netip.Prefix) bool { return word.Inside(p, h) })
 		out = append(out, without(p, holes)...)
@@ -75,6 +84,7 @@ func (t *Table) boundarySets() []nft.Set {
 		out = append(out, intervals(v, "guarded", guarded), intervals(v, "trusted", maximal(b.Trusted)),
 			intervals(v, "atedges", maximal(b.AtEdges)), intervals(v, "innersubnets", maximal(b.Inner)),
 			intervals(v, "plain", maximal(b.Plain)), intervals(v, "lanranges", maximal(b.LANs)),
+			intervals(v, "remotelans", maximal(b.Remote)), intervals(v, "offedges", maximal(b.OffEdges)),
 			crossings(v.Name("notransit"), b.NoTransit[v]))
 	}
 	return append(out, b.Guests.sets()...)
@@ -94,7 +104,7 @@ func boundaryChains() []nft.Chain {
 		{nft.In("nodemacs", nft.EtherSaddr), nft.Return}, // with plain routes, it passes on the clients of its node ports
 		{nft.In("edges", nft.Iif), nft.GoTo("admit_edge")},
 	}
-	var edge, transit []nft.Rule
+	var edge, transit, inner []nft.Rule
 	for _, v := range nft.Versions {
 		from := func(set string) nft.Stmt { return nft.In(v.Name(set), v.Saddr()) }
 		to := func(set string) nft.Stmt { return nft.In(v.Name(set), v.Daddr()) }
@@ -104,9 +114,13 @@ func boundaryChains() []nft.Chain {
 		edge = append(edge, nft.Rule{from("atedges"), nft.Return},
 			nft.Rule{underlay, to("plain"), from("cluster"), nft.Return},
 			nft.Rule{underlay, to("plain"), from("nodes"), nft.Return})
+		// The translations of other programs lead to neither of these.
+		inner = append(inner, nft.Rule{to("networks"), nft.GoTo("admit")},
+			nft.Rule{inL4, nft.In(v.Name("remote"), v.Daddr(), nft.Proto, nft.Dport), nft.GoTo("admit")})
 		transit = append(transit,
 			// A port that is published on the address of one LAN is not for the neighbours on another.
-			nft.Rule{nft.In("edges", nft.Iif), to("networks"), nft.In(v.Name("innersubnets"), v.OrigDaddr()), nft.Jump("admit")},
+			nft.Rule{nft.In("edges", nft.Iif), nft.MatchDNAT{}, nft.In(v.Name("innersubnets"), v.OrigDaddr()),
+				nft.Jump("admit_inner")},
 			nft.Rule{to("networks"), nft.Return}, nft.Rule{nft.MatchDNAT{}, to("nodes"), nft.Return},
 			nft.Rule{nft.In("apart", nft.Iif, nft.Oif), to("lanranges"), nft.GoTo("isolated")})
 	}
@@ -119,8 +133,34 @@ func boundaryChains() []nft.Chain {
 	return []nft.Chain{
 		{Name: BoundaryChain, Type: "filter", Hook: "prerouting", Priority: -110, Rules: pre},
 		{Name: "admit", Rules: append(admit, refuse)}, {Name: "admit_edge", Rules: append(edge, refuse)},
-		{Name: "transit", Rules: transit},
+		{Name: "admit_inner", Rules: inner}, {Name: "transit", Rules: transit},
 	}
+}
+
+// toLANAddrs returns the rules of chain external that find the addresses of other LANs than the client's.
+func (b *Boundary) toLANAddrs(v nft.Version) (rules []nft.Rule) {
+	if b.Trusted == nil {
+		return nil
+	}
+	check := nft.Jump(v.Name("admit_external"))
+	if len(ofVersion(b.Remote, v)) > 0 {
+		rules = append(rules, nft.Rule{nft.In(v.Name("remotelans"), v.Daddr()), check})
+	}
+	if len(b.Edges) > 0 && len(ofVersion(b.OffEdges, v)) > 0 {
+		rules = append(rules, nft.Rule{nft.In("edges", nft.Iif), nft.In(v.Name("offedges"), v.Daddr()), check})
+	}
+	return rules
+}
+
+// admitExternal returns the chain that checks the client if this node would translate or answer its packet.
+func admitExternal(v nft.Version) nft.Chain {
+	target, admit := []nft.Field{v.Daddr(), nft.Proto, nft.Dport}, nft.GoTo("admit")
+	return nft.Chain{Name: v.Name("admit_external"), Rules: []nft.Rule{
+		{nft.In("links", nft.Iif), nft.Return},
+		{inL4, nft.SetPriority{Fields: target, Map: v.Name("svc")}, admit},
+		{inL4, nft.SetPriority{Fields: target, Map: v.Name("rangesvc")}, admit},
+		{nft.In(v.Name("reserved"), v.Daddr()), nft.NotIn(v.Name("nodes"), v.Daddr()), admit},
+	}}
 }
 
 // countNodeMACs adds d to the MACs from which a node sends by plain routes.

@@ -47,7 +47,8 @@ func (t *Table) deviceChains() []nft.Chain {
 		return nil
 	}
 	saddr, daddr := nft.V4.Saddr(), nft.V4.Daddr()
-	denied := nft.Rule{nft.Count{}, nft.Drop}
+	// Only a connection that has lost its grant sends other segments than a SYN here. A reset ends it.
+	denied := []nft.Rule{{nft.Count{}}, {fullTCP, nft.MatchSyn{Not: true}, reset}, {nft.Drop}}
 	// The first rule also finds a device that has just been removed. The second one finds those of other nodes.
 	senders := func(chain string) []nft.Rule {
 		return []nft.Rule{
@@ -71,12 +72,12 @@ func (t *Table) deviceChains() []nft.Chain {
 		{Name: "devices_forward", Type: "filter", Hook: "forward", Priority: -5,
 			Rules: append(senders("from_device"), nft.Rule{nft.In("deviceaddrs", daddr), nft.GoTo("to_device")})},
 		{Name: "device_to_host", Rules: slices.Concat(genuine, resolver,
-			[]nft.Rule{{established, reply, nft.Accept}}, grantsToHost(), []nft.Rule{denied})},
+			[]nft.Rule{{established, reply, nft.Accept}}, grantsToHost(), denied)},
 		{Name: "from_device", Rules: slices.Concat(genuine, standIn, []nft.Rule{
 			{nft.In("devicereach", saddr, daddr), nft.NotIn("gateways", daddr), nft.Accept},
-			{nft.In("devicereach", saddr, daddr), established, reply, nft.Accept}}, grantsFromDevice(), []nft.Rule{denied})},
+			{nft.In("devicereach", saddr, daddr), established, reply, nft.Accept}}, grantsFromDevice(), denied)},
 		{Name: "to_device", Rules: slices.Concat(standIn, []nft.Rule{
-			{nft.In("devicereach", daddr, saddr), nft.In("devicelinks", nft.Iif), nft.Accept}}, grantsToDevice(), []nft.Rule{denied})},
+			{nft.In("devicereach", daddr, saddr), nft.In("devicelinks", nft.Iif), nft.Accept}}, grantsToDevice(), denied)},
 	}
 }
 

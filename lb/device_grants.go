@@ -28,6 +28,18 @@ func grantsToHost() []nft.Rule {
 	}
 }
 
+// repliesFromHost returns the rule for packets on their way to a device, and the chain that it leads to. A program on
+// this host could go on sending datagrams from a port that is no longer granted. TCP stops without acknowledgements.
+func repliesFromHost() (nft.Rule, nft.Chain) {
+	udp := nft.MatchProto{Proto: nft.UDP}
+	check := nft.Chain{Name: "gate_replies", Rules: []nft.Rule{
+		{nft.MatchDNAT{}, nft.Return}, {udp, nft.MatchPort{F: nft.Sport, Port: 53}, nft.Return},
+		{inL4, nft.In("deviceports", deviceDaddr, nft.Proto, nft.Sport), nft.Return},
+		{nft.Count{}, nft.Drop},
+	}}
+	return nft.Rule{udp, nft.MatchReply{}, nft.MatchLocal{F: deviceSaddr}, nft.Jump(check.Name)}, check
+}
+
 // publishedOnHost returns the rules for a granted port that a runtime or a service translates. device is the field that
 // has the device's address.
 func publishedOnHost(device nft.Field) (rules []nft.Rule) {

@@ -70,3 +70,22 @@ func TestAliasIsForTheCluster(t *testing.T) {
 		}
 	}
 }
+
+// TestWithdrawnGrant: the rules reset a connection that no grant covers, and stop the datagrams of a program on the node.
+func TestWithdrawnGrant(t *testing.T) {
+	rs := deviceTable().Ruleset()
+	for name, c := range map[string]struct{ in, src, dst, want string }{
+		"to a workload of its network":   {"nw-cluster", laptop, "10.244.0.2:80/tcp", "accept"},
+		"to a workload of another one":   {"nw-cluster", laptop, "172.30.0.2:80/tcp", "reset"},
+		"from a workload of another one": {"nn-t1", "172.30.0.2", laptop + ":40001/tcp", "reset"},
+		"from a machine on the LAN":      {"eth0", "192.0.2.50", laptop + ":40001/tcp", "reset"},
+		"datagrams of a workload":        {"nn-t0", "10.244.0.2", laptop + ":40001/udp", "accept"},
+		"datagrams of its node":          {"", "192.0.2.11", laptop + ":40001/udp", "drop"},
+	} {
+		p := packet(c.in, c.src, c.dst)
+		p.State = nft.Established
+		if v := nft.Trace(rs, p); v.Action != c.want {
+			t.Errorf("%s: %s by %v, want %s", name, v.Action, v.Path, c.want)
+		}
+	}
+}

@@ -84,7 +84,7 @@ func gateOf(v *state.View, l *Local) (g gate) {
 	return g
 }
 
-// gateSets returns the gate's sets. It uses no others, so that it can be copied.
+// gateSets returns the gate's sets. It uses no others but those of devices, so that it can be copied.
 func (t *Table) gateSets() []nft.Set {
 	var inside []string
 	if t.gate.link != "" {
@@ -106,7 +106,8 @@ const deviceMSS = 1280 - 80 - 60
 // leave. Only conditional rules end a base chain, or it would look like a firewall.
 func (t *Table) gateChains(more ...nft.Rule) []nft.Chain {
 	g := &t.gate
-	var pre, in, out, vxlans, plainIn, plainOut []nft.Rule
+	var pre, in, out, vxlans, plainIn, plainOut, toDevice []nft.Rule
+	replies, checkReplies := repliesFromHost()
 	denied := func(matches ...nft.Stmt) nft.Rule { return append(matches, nft.Count{}, nft.Drop) }
 	if g.link != "" {
 		saddr, daddr := nft.V4.Saddr(), nft.V4.Daddr()
@@ -123,7 +124,8 @@ func (t *Table) gateChains(more ...nft.Rule) []nft.Chain {
 			clamp := func(f nft.Field) nft.Rule {
 				return nft.Rule{fullTCP, nft.MatchSyn{}, by(f), nft.ClampMSS{Size: deviceMSS}}
 			}
-			pre, out = append(pre, clamp(nft.Iif)), append(out, clamp(nft.Oif))
+			pre = append(pre, clamp(nft.Iif))
+			toDevice = []nft.Rule{clamp(nft.Oif), replies}
 		}
 	}
 	var ports []uint16
@@ -135,6 +137,11 @@ func (t *Table) gateChains(more ...nft.Rule) []nft.Chain {
 			in = append(in, nft.Rule{udp, port, nft.Jump("gate_vxlan")})
 			out = append(out, nft.Rule{udp, port, nft.MatchLocal{F: nft.V4.Saddr()}, nft.Jump("gate_vxlan")})
 		}
+	}
+	if toDevice != nil { // the remaining rules are for other interfaces
+		out = append(out, nft.Rule{nft.MatchDevice{F: nft.Oif, Pattern: g.link}, nft.GoTo("gate_device")})
+	} else {
+		checkReplies.Rules = nil
 	}
 	if len(g.ranges) > 0 {
 		for _, v := range nft.Versions {
@@ -150,6 +157,7 @@ func (t *Table) gateChains(more ...nft.Rule) []nft.Chain {
 		{Name: "gate_in", Type: "filter", Hook: "input", Priority: -10, Rules: in},
 		{Name: "gate_out", Type: "filter", Hook: "postrouting", Priority: 110, Rules: out}, // as packets leave
 		{Name: "gate_vxlan", Rules: vxlans}, {Name: "gate_plain_in", Rules: plainIn}, {Name: "gate_plain_out", Rules: plainOut},
+		{Name: "gate_device", Rules: toDevice}, checkReplies,
 	}
 }
 

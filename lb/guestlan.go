@@ -27,14 +27,27 @@ func (g *GuestLANs) sets() []nft.Set {
 	return out
 }
 
-var (
-	fromGuestLAN = nft.In("guestlans", nft.Iif)
-	// guestForward leaves alone what br_netfilter shows of the LAN's own traffic.
-	guestForward = nft.Rule{fromGuestLAN, nft.NotIn("guestswitched", nft.Iif, nft.Oif), nft.Jump("guest")}
+var fromGuestLAN = nft.In("guestlans", nft.Iif)
+
+// forward returns the rules for forwarded packets. They leave alone what br_netfilter shows of the LAN's own traffic.
+func (g *GuestLANs) forward() []nft.Rule {
+	if len(g.Bridges) == 0 {
+		return nil
+	}
+	return []nft.Rule{{fromGuestLAN, nft.NotIn("guestswitched", nft.Iif, nft.Oif), nft.Jump("guest")}}
+}
+
+// input returns the rules for packets to the host.
+func (g *GuestLANs) input() (rules []nft.Rule) {
+	if len(g.Bridges) > 0 {
+		rules = append(rules, nft.Rule{fromGuestLAN, nft.Jump("guest")})
+	}
 	// An IPv6 `dns_address` is local, so every program that listens on all addresses would be reachable there.
-	guestInput = []nft.Rule{{fromGuestLAN, nft.Jump("guest")},
-		{nft.In("landns6", nft.V6.Daddr()), inL4, nft.Jump("dns_only")}}
-)
+	if len(ofVersion(g.DNS, nft.V6)) > 0 {
+		rules = append(rules, nft.Rule{nft.In("landns6", nft.V6.Daddr()), inL4, nft.Jump("dns_only")})
+	}
+	return rules
+}
 
 // guestLANChains drop the new connections of guests, except for DNS.
 func guestLANChains() []nft.Chain {

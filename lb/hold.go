@@ -3,6 +3,7 @@ package lb
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"sync"
 
@@ -71,6 +72,7 @@ func openHold() (*hold, error) {
 // among them: connections survive without these until the repair.
 var heldSets = sync.OnceValue(func() map[string]bool {
 	t := Table{Bridges: []Bridge{{Internal: true}}, devices: deviceLimits{link: "any"}}
+	t.boundary.Guests = GuestLANs{Bridges: []string{"any"}, DNS: []netip.Prefix{linkLocal}}
 	names := map[string]bool{"gate_own": true}
 	for _, c := range slices.Concat(t.filterChains(), t.deviceChains(), []nft.Chain{heldLift()}) {
 		for _, s := range slices.Concat(c.Rules...) {

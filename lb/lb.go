@@ -377,6 +377,7 @@ func (b *LB) apply(want *desired) error {
 		return err
 	}
 	b.recheck(b.applied, now, b.missedPolicies(want) || b.lapsed)
+	b.recheckDevices(b.applied, want.v)
 	b.lapsed = false
 	// First, so that clients see the end of a connection: it returns through a flow
 	// that is forgotten.

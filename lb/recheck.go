@@ -22,6 +22,8 @@ type Flows interface {
 	Cut(ends []netip.Addr, denied func(proto uint8, src, dst, target netip.AddrPort) bool) (int, error)
 	// DropQueued drops the packets that have passed the rules and wait for neighbour resolution.
 	DropQueued(to netip.Addr) error
+	// Prompt makes some clients send a packet on each of their TCP connections.
+	Prompt(clients []netip.Addr) error
 }
 
 // recheck follows a transaction. was is the view before it, or nil. With all, no earlier verdict counts.
@@ -74,6 +76,37 @@ func (b *LB) recheck(was *state.View, now *index, all bool) {
 	}
 	if b.flows != nil && (n > 0 || err != nil) {
 		b.flows.devices = nil // the flowtable may have them too, and is created again
+	}
+}
+
+// recheckDevices follows a transaction that may have withdrawn grants. The rules judge each packet of a device, but
+// the flowtable skips them, and an idle connection gets no reset.
+func (b *LB) recheckDevices(was, now *state.View) {
+	if was == nil || len(was.Devices) == 0 {
+		return
+	}
+	if c := now.Since(was); !c.All && !c.Devices {
+		return
+	}
+	var own []netip.Addr
+	for i := range was.Devices {
+		old := &was.Devices[i]
+		d := now.DeviceAt(old.Addr)
+		if old.Problem != "" || d != nil && reflect.DeepEqual(old.Device, d.Device) {
+			continue
+		}
+		if b.flows != nil {
+			b.flows.devices = nil // the flowtable is created again
+		}
+		if d != nil && d.Node == now.Self {
+			own = append(own, d.Addr)
+		}
+	}
+	if own == nil || b.opt.Flows == nil {
+		return
+	}
+	if err := b.opt.Flows.Prompt(own); err != nil {
+		b.log.Warn("idle connections of devices not checked", "err", err)
 	}
 }
 

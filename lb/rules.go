@@ -120,11 +120,11 @@ func (t *Table) filterChains() []nft.Chain {
 	if t.hasInternal() {
 		forward = append(forward, nft.Rule{nft.Jump("internals")})
 	}
-	forward = append(forward, nft.Rule{nft.MatchState{States: nft.Established | nft.Related}, nft.Accept},
-		guestForward, nft.Rule{nft.GoTo("permit")})
+	forward = append(forward, nft.Rule{nft.MatchState{States: nft.Established | nft.Related}, nft.Accept})
+	forward = append(append(forward, t.boundary.Guests.forward()...), nft.Rule{nft.GoTo("permit")})
 	return slices.Concat(boundaryChains(), guestLANChains(),
 		[]nft.Chain{{Name: "forward", Type: "filter", Hook: "forward", Priority: 0, Rules: forward}, t.internals()},
-		policyChains(t.toStandIn(nft.Accept)), fence())
+		policyChains(t.toStandIn(nft.Accept)), fence(t.boundary.Guests.input()))
 }
 
 // toListeners leads the host's own packets to a port published on loopback to the
@@ -283,7 +283,8 @@ func (t *Table) versionChains(v nft.Version) (guard []nft.Rule, chains []nft.Cha
 	return guard, []nft.Chain{
 		{Name: v.Name("dispatch"), Rules: dispatch},
 		{Name: v.Name("vip"), Rules: vip},
-		{Name: v.Name("external"), Rules: externalRules(v, served)},
+		{Name: v.Name("external"), Rules: externalRules(v, slices.Concat(t.boundary.toLANAddrs(v), served))},
+		admitExternal(v),
 		{Name: v.Name("unserved"), Rules: unserved},
 		{Name: v.Name("host"), Rules: ports},
 		{Name: v.Name("guard"), Rules: guard},

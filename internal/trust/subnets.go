@@ -52,6 +52,13 @@ func ofCluster(v *state.View, a Address) bool {
 	return v.Encryption.Phase != state.PhaseOff && v.Encryption.Range.Contains(ip)
 }
 
+// isUplink reports whether a subnet is a provider's single address with an on-link gateway. It contains only the node,
+// but the link has neighbours. The single address of a VPN is neither public nor the advertised one.
+func isUplink(v *state.View, s api.Subnet) bool {
+	self, a := v.NodeByID(v.Self), s.Prefix.Addr()
+	return s.Prefix.IsSingleIP() && (!state.OfSite(a) || self != nil && self.Advertise == a)
+}
+
 // judge decides on each subnet. It returns the IPv6 subnets that lose their trust with the IPv4 subnet of their link,
 // since a home's IPv6 prefix changes too often for a rule.
 func judge(subnets []api.Subnet, rules ruleList) (denied []netip.Prefix) {

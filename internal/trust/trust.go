@@ -40,6 +40,7 @@ type Clients struct {
 	trusted  *netipx.IPSet
 	answered *netipx.IPSet
 	nodes    func() *netipx.IPSet
+	remote   func() []netip.Prefix
 }
 
 // Contains reports whether a client is trusted.
@@ -107,22 +108,27 @@ func Derive(v *state.View, node string, addrs []Address) *Clients {
 		}
 	}
 	cluster = append(cluster, own...)
-	var attached []netip.Prefix
+	var attached, uplinks []netip.Prefix
 	for _, s := range c.Subnets {
 		attached = append(attached, s.Prefix)
 		if s.Trusted {
 			lans = append(lans, s.Prefix)
 		}
+		if isUplink(v, s) {
+			uplinks = append(uplinks, s.Prefix)
+		}
 	}
 	with := func(base []netip.Prefix) *netipx.IPSet {
-		all := append(rules.apply(Set(base, denied...)), cluster...)
+		outside := rules.apply(Set(base, denied...))
+		all := slices.Concat(outside, cluster)
 		// A link-local address does not show its link.
-		if set := Set(all); slices.ContainsFunc(attached, func(p netip.Prefix) bool { return !set.ContainsPrefix(p) }) {
+		if set := Set(all); !containsAll(set, attached) || !containsAll(Set(outside), uplinks) {
 			return set
 		}
 		return Set(append(all, linkLocal...))
 	}
 	c.trusted, c.nodes = with(lans), nodesOf(v, attached)
+	c.remote = remoteLANs(v, c.Subnets)
 	c.answered = c.trusted
 	forwarded := c.trusted
 	if !v.Trust.Closed {
@@ -136,6 +142,10 @@ func Derive(v *state.View, node string, addrs []Address) *Clients {
 		c.findEdges(v.Trust.Closed, Set(rules.apply(Set(lans, denied...))), rules, denied)
 	}
 	return c
+}
+
+func containsAll(set *netipx.IPSet, list []netip.Prefix) bool {
+	return !slices.ContainsFunc(list, func(p netip.Prefix) bool { return !set.ContainsPrefix(p) })
 }
 
 // formerlyAnswered returns the DNS clients of releases without this package.
@@ -209,7 +219,7 @@ func nodesOf(v *state.View, attached []netip.Prefix) func() *netipx.IPSet {
 		var all []netip.Prefix
 		for i := range nodes {
 			for _, a := range nodes[i].HostAddrs() {
-				if !vps || !a.IsPrivate() || spec.Within(a, attached) {
+				if !vps || !a.IsPrivate() || spec.Within(a, attached) && !v.Apart(&nodes[i], a) {
 					all = append(all, Single(a))
 				}
 			}
@@ -222,11 +232,21 @@ func nodesOf(v *state.View, attached []netip.Prefix) func() *netipx.IPSet {
 type ruleList []state.TrustRule
 
 func rulesOf(v *state.View, node string) ruleList {
+	recorded := v.NodeName(v.Self) // after a rename, the old name until the node has written its record
 	rules := slices.DeleteFunc(slices.Clone(v.Trust.Rules), func(r state.TrustRule) bool {
-		return r.Node != "" && r.Node != node
+		return !v.Trust.Applies(&r, v.Self, node, recorded)
 	})
+	rank := func(r state.TrustRule) int {
+		switch {
+		case r.Node == "":
+			return 0
+		case !r.Deny:
+			return 1
+		}
+		return 2
+	}
 	slices.SortFunc(rules, func(a, b state.TrustRule) int {
-		return cmp.Or(a.Prefix.Bits()-b.Prefix.Bits(), cmp.Compare(a.Node, b.Node))
+		return cmp.Or(a.Prefix.Bits()-b.Prefix.Bits(), rank(a)-rank(b))
 	})
 	return rules
 }

@@ -1,6 +1,7 @@
 package conntrack
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"net/netip"
@@ -8,6 +9,23 @@ import (
 
 	"golang.org/x/sys/unix"
 )
+
+// Prompt makes some IPv4 clients send a packet on each of their open TCP connections. That does no harm to one that
+// the rules allow.
+func (Table) Prompt(clients []netip.Addr) (first error) {
+	var open []Connection
+	for _, filter := range endFilters(unix.AF_INET, clients) {
+		first = cmp.Or(first, eachFlow(unix.AF_INET, unix.IPPROTO_TCP, filter, func(msg []byte, c Connection) {
+			if slices.Contains(clients, c.Src.Addr()) && answered(msg) && !closed(msg) {
+				open = append(open, c)
+			}
+		}))
+	}
+	for _, c := range open {
+		first = cmp.Or(first, prompt(c))
+	}
+	return first
+}
 
 // prompt makes the client of a connection send a packet, which the kernel can then answer with a reset. A client that
 // waits for a reply sends none by itself, and accepts no reset without the right sequence number.

@@ -19,6 +19,8 @@ type Device struct {
 	Addrs []netip.Prefix
 	// Bridge says that it is one, and Filters that it separates VLANs.
 	Bridge, Filters bool
+	// Physical is set for the NICs of the machine, and for bonds and VLANs of them.
+	Physical bool
 	// Silent names a port of a bridge that leads to no workload of ours, if all of these have lost
 	// their carrier, or a bridge that is down.
 	Silent string
@@ -30,7 +32,8 @@ func (h *listing) devices() map[string]Device {
 	for _, l := range h.links {
 		a := l.Attrs()
 		br, isBridge := link.KindOf(l).(link.Bridge)
-		out[a.Name] = Device{MAC: a.HardwareAddr.String(), MTU: a.MTU, Bridge: isBridge, Filters: br.Filters}
+		out[a.Name] = Device{MAC: a.HardwareAddr.String(), MTU: a.MTU, Bridge: isBridge, Filters: br.Filters,
+			Physical: slices.Contains([]string{"device", "bond", "team", "vlan"}, l.Type())}
 		if link.IsOurs(l) && link.RoleOf(l.Type()) == link.Port || l.Type() == "tuntap" {
 			continue
 		}

@@ -45,6 +45,7 @@ func boundary(v *state.View, h *Host) lb.Boundary {
 			b.Edges = append(b.Edges, s.Interface) // a VPN vouches for its source addresses
 		}
 	}
+	b.Remote, b.OffEdges = lanAddrs(v, c, &b)
 	for _, all := range []netip.Addr{netip.IPv4Unspecified(), netip.IPv6Unspecified()} {
 		b.Routes = append(b.Routes, nft.Route{Device: b.Underlay, Prefix: netip.PrefixFrom(all, 0)})
 	}
@@ -65,6 +66,37 @@ func boundary(v *state.View, h *Host) lb.Boundary {
 		}
 	}
 	return b
+}
+
+// lanAddrs returns lb.Boundary.Remote and OffEdges. b has its edges and inner subnets.
+func lanAddrs(v *state.View, c *trust.Clients, b *lb.Boundary) (remote, offEdges []netip.Prefix) {
+	self, spans := v.NodeByID(v.Self), v.SpansSites()
+	if self == nil || c.Forwarded == nil || !spans && len(c.Edges) == 0 {
+		return nil, b.Inner // untrusted clients arrive only by the routes of the site's own routers
+	}
+	var attracted []netip.Prefix
+	for _, claim := range self.Provider {
+		if claim.External() {
+			attracted = append(attracted, claim.Prefix)
+		}
+	}
+	remote = c.RemoteLANs()
+	if attracted != nil {
+		remote = trust.Set(remote, attracted...).Prefixes()
+	}
+	// A private address on no LAN is one that a site's router sends to its nodes. A provider's router does not.
+	exposed := false
+	here := slices.Concat(attracted, bgpAddrs(v, self.Speaker))
+	for _, s := range c.Subnets {
+		if slices.Contains(b.Edges, s.Interface) {
+			here = append(here, s.Prefix)
+			exposed = exposed || !s.Trusted && (s.Prefix.Addr().Is4() || s.Prefix.Contains(self.Advertise))
+		}
+	}
+	if !spans || !exposed {
+		return remote, b.Inner
+	}
+	return remote, slices.Concat(b.Inner, trust.Set(trust.OfSites, here...).Prefixes())
 }
 
 func guestLANs(v *state.View, h *Host) (out lb.GuestLANs) {
@@ -112,7 +144,12 @@ func nicsOf(v *state.View, h *Host) (nics []nic) {
 				n.routed = n.routed || h.Router[nft.V4] && slices.Contains(h.Clients.Own, nw.Gateway)
 			}
 		}
-		reached := func(p netip.Prefix) bool { return slices.Contains(h.Local.Reachable, p.Addr()) }
+		reached := func(p netip.Prefix) bool {
+			// Providers assign single addresses with an on-link gateway. So do CNI plugins, on the host's end of a veth.
+			a := p.Addr()
+			provided := p.IsSingleIP() && a.IsGlobalUnicast() && (device.Physical || !device.Bridge && a.Is4() && !state.OfSite(a))
+			return provided || slices.Contains(h.Local.Reachable, a)
+		}
 		if n.networks != nil || device.MAC != "" && slices.ContainsFunc(device.Addrs, reached) {
 			nics = append(nics, n)
 		}
