@@ -59,7 +59,8 @@ func (ss *Services) ChangeBackend(ctx context.Context, q api.BackendChange) (*ap
 			if err := anchor(sn, s.Key(), &b.Backend); err != nil {
 				return nil, err
 			}
-			return []state.Op{state.Put(state.Cluster, state.KindBackend, backendKey(b), b)}, nil
+			pins := sn.View().Repin(state.BackendRef(s.Key(), b.Addr, b.Via))
+			return append(pins, state.Put(state.Cluster, state.KindBackend, backendKey(b), b)), nil
 		}
 		id := state.ID{Class: state.Cluster, Kind: state.KindBackend, Key: backendKey(b)}
 		if sn.Has(id) {

@@ -62,17 +62,20 @@ func (ss *Services) Add(ctx context.Context, s spec.Service) (*api.Service, erro
 	err := ss.Change(ctx, ss.Space, func(sn *state.Snapshot) ([]state.Op, error) {
 		s := s
 		s.Explicit = slices.Clone(s.Explicit)
+		var pins []state.Op
 		for i := range s.Explicit {
-			if err := anchor(sn, s.Key(), &s.Explicit[i]); err != nil {
+			b := &s.Explicit[i]
+			if err := anchor(sn, s.Key(), b); err != nil {
 				return nil, err
 			}
+			pins = append(pins, sn.View().Repin(state.BackendRef(s.Key(), b.Addr, b.Via))...)
 		}
 		ops, err := ss.addOps(sn, s)
 		if err != nil {
 			return nil, err
 		}
 		allocated, err := ss.vipOps(sn, ss.picker(sn), s)
-		return append(allocated, ops...), err
+		return slices.Concat(allocated, ops, pins), err
 	})
 	if err != nil {
 		return nil, err

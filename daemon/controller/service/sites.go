@@ -29,9 +29,11 @@ func anchor(sn *state.Snapshot, service string, b *spec.Backend) error {
 		return nil
 	}
 	id := state.ID{Class: state.Cluster, Kind: state.KindBackend, Key: service + "/" + netip.AddrPortFrom(b.Addr, b.Port).String()}
-	if old, ok := state.Lookup[state.Backend](sn, id); ok && old.Via != "" && v.RoutesSites() && v.SiteOf(at, old.Via).Problem == "" {
-		b.Via = old.Via
-		return nil
+	if old, ok := state.Lookup[state.Backend](sn, id); ok && old.Via != "" && v.RoutesSites() {
+		if ref := state.BackendRef(service, b.Addr, old.Via); v.SiteFor(at, ref).Problem == "" {
+			b.Via = v.NodeOf(ref).Name
+			return nil
+		}
 	}
 	via, site := v.AnchorFor(b.Addr)
 	if b.Via = via; via == "" && site.Problem != "" {
@@ -47,7 +49,7 @@ func SiteStatus(v *state.View) (r health.Report) {
 		what := fmt.Sprintf("backend %s of service %s", b.Addr, s.FullName())
 		if b.Site.Problem != "" {
 			r.Add(siteUnknown, s.FullName()+" "+b.Key, what+" has no site: "+b.Site.Problem,
-				fmt.Sprintf("declare it as %s@NODE, with a node at its site, and see that encryption is on", b.Key))
+				fmt.Sprintf("remove it and declare it as %s@NODE, with a node at its site, and see that encryption is on", b.Key))
 		}
 		for _, alias := range append(b.DialAddrs(), b.Site.Inbound) {
 			if !alias.IsValid() || alias == b.Addr {
