@@ -83,6 +83,9 @@ func (p *plan) ops(current bool) []state.Op {
 	for _, c := range p.changes {
 		ops = append(ops, state.Whole(ref{c.Kind, c.Name}.object()))
 	}
+	if len(p.changes) > 0 {
+		ops = append(ops, p.draft.Snapshot().PinOps()...)
+	}
 	if !current {
 		for r := range p.wanted {
 			ops = append(ops, state.Whole(r.object()))

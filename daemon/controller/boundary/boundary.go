@@ -1,4 +1,5 @@
-// Package boundary changes which clients the cluster trusts. Package trust has the definition.
+// Package boundary changes which clients the cluster trusts, and keeps settings with the nodes that they name. Package
+// trust has the definition.
 package boundary
 
 import (
@@ -37,9 +38,17 @@ func (c *Boundary) Show(context.Context) (*api.Trust, error) {
 	out := &api.Trust{TrustMode: api.TrustMode{Open: !v.Trust.Closed}, Node: c.Config.Node.Name, Rules: []api.TrustRule{},
 		Subnets: append([]api.Subnet{}, c.Clients(v).Subnets...)}
 	for _, r := range v.Trust.Rules {
-		out.Rules = append(out.Rules, api.TrustRule(r))
+		out.Rules = append(out.Rules, api.TrustRule(renamed(v, r)))
 	}
 	return out, nil
+}
+
+// renamed returns a rule with the name that its node has now.
+func renamed(v *state.View, r state.TrustRule) state.TrustRule {
+	if n := v.NodeOf(r.Ref()); r.Node != "" && n != nil {
+		r.Node = n.Name
+	}
+	return r
 }
 
 // SetMode closes or opens the cluster.
@@ -55,20 +64,44 @@ func (c *Boundary) Add(ctx context.Context, q api.TrustRule) (*api.Trust, error)
 	}
 	return c.change(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
 		v := sn.View()
-		if r.Node != "" && !slices.ContainsFunc(v.Nodes, func(n state.NodeView) bool { return n.Name == r.Node }) {
+		if r.Node != "" && v.NodeCalled(r.Node) == nil {
 			return nil, api.Errorf(api.CodeNotFound, "no node %s: `nodectl status --all` lists them", r.Node)
 		}
 		if r.Deny && trust.OfCluster(v, r.Prefix) {
 			return nil, api.Invalid("%s belongs to the cluster, which is always trusted: limit workloads and devices "+
 				"with `nodectl policy add`", r.Prefix)
 		}
-		return []state.Op{state.Put(state.Cluster, state.KindTrustRule, r.Key(), r)}, nil
+		ops := removeOps(v, r.Key())
+		if old, ok := state.Lookup[state.TrustRule](sn, r.ID()); ok {
+			// The rule of a node that had this name before keeps its effect.
+			if moved := renamed(v, *old); !sn.Has(moved.ID()) {
+				ops = append(ops, putRule(moved), moved.Ref().PinTo(v.NodeOf(old.Ref()).ID))
+			}
+		}
+		return slices.Concat(ops, []state.Op{putRule(r)}, v.Repin(r.Ref())), nil
 	})
 }
 
-// Remove deletes the rule with a key.
+func putRule(r state.TrustRule) state.Op {
+	return state.Put(state.Cluster, state.KindTrustRule, r.Key(), r)
+}
+
+// removeOps deletes the rules that Show lists under a key.
+func removeOps(v *state.View, key string) (ops []state.Op) {
+	for _, r := range v.Trust.Rules {
+		if shown := renamed(v, r); shown.Key() == key {
+			ops = append(ops, state.Del(state.Cluster, state.KindTrustRule, r.Key()))
+		}
+	}
+	return ops
+}
+
+// Remove deletes the rule with a key, which may have the present or the former name of its node.
 func (c *Boundary) Remove(ctx context.Context, key string) error {
 	return c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) {
+		if ops := removeOps(sn.View(), key); ops != nil {
+			return ops, nil
+		}
 		if !sn.Has(state.ID{Class: state.Cluster, Kind: state.KindTrustRule, Key: key}) {
 			return nil, api.Errorf(api.CodeNotFound, "no rule %s: `nodectl trust ls` lists the rules, and "+
 				"`nodectl trust deny` withdraws the trust of a subnet", word.Shown(key))

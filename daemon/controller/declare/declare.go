@@ -201,6 +201,7 @@ func (d *Declarer) Declare(ctx context.Context, cfg *config.Config) error {
 		want := RecordsOf(cfg, d.Node(cfg))
 		note = d.Ports.Withhold(sn, want[state.KindPublish])
 		ops := append(want.Ops(sn, d.Self), d.Networks(sn, want[state.KindNetwork])...)
+		ops = append(ops, sn.PinsBeforeRename(d.Node(cfg).Name)...)
 		if d.Bootstrap {
 			ops = append(ops, ipam.Bootstrap(sn, d.Self, d.RingID(), ipam.Specs(cfg.ServiceRange, cfg.Networks...))...)
 		}

@@ -32,6 +32,7 @@ func (ds *Devices) Add(ctx context.Context, q api.DeviceRequest) (*api.DeviceAcc
 	err := ds.Change(ctx, ds.Store, func(sn *state.Snapshot) (ops []state.Op, err error) {
 		if d, ops, err = ds.addOps(sn, q, nil); err == nil {
 			out = ds.access(sn, d)
+			ops = append(ops, pinOps(sn.View(), d, q.DeviceGrants)...)
 		}
 		return ops, err
 	})

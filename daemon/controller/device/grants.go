@@ -18,10 +18,10 @@ func grantsFor(v *state.View, device string, g spec.DeviceGrants) (spec.DeviceGr
 	if g.Any() && v.NetworkOf(&state.Device{Grants: g}) == nil {
 		return g, fmt.Errorf("its packets need a routed network between the nodes: add one with `nodectl network add`")
 	}
-	if g.ExitNode != "" && !slices.ContainsFunc(v.Nodes, func(n state.NodeView) bool { return n.Name == g.ExitNode }) {
+	if g.ExitNode != "" && v.NodeCalled(g.ExitNode) == nil {
 		return g, fmt.Errorf("exit node %q is no member of the cluster: `nodectl node ls` lists them", g.ExitNode)
 	}
-	g.LANs = keepSites(v.Device(device), g.LANs)
+	g.LANs = keepSites(v, v.Device(device), g.LANs)
 	for i := range g.LANs {
 		lan := &g.LANs[i]
 		site := v.SiteOf(lan.Prefix, lan.Via)
@@ -38,6 +38,16 @@ func grantsFor(v *state.View, device string, g spec.DeviceGrants) (spec.DeviceGr
 		}
 	}
 	return g, nil
+}
+
+// pinOps ties the grants of a command to their nodes. A grant that only keeps the site that it had keeps its pin.
+func pinOps(v *state.View, d *state.Device, typed spec.DeviceGrants) (ops []state.Op) {
+	for _, ref := range state.GrantRefs(d.Name, d.Grants) {
+		if _, pinned := v.Pins[ref.Key()]; !pinned || slices.Contains(state.GrantRefs(d.Name, typed), ref) {
+			ops = append(ops, v.Repin(ref)...)
+		}
+	}
+	return ops
 }
 
 // transitFor returns state.Device.Transit. A device keeps the one that it has. Networks of Nodefiles come first, because
@@ -84,12 +94,15 @@ func grantWarnings(v *state.View, d *state.Device) (warnings []string) {
 }
 
 // keepSites returns LANs with the nodes that a stored device has for them, where they name none. old may be nil.
-func keepSites(old *state.DeviceView, lans []spec.SitePrefix) []spec.SitePrefix {
+func keepSites(v *state.View, old *state.DeviceView, lans []spec.SitePrefix) []spec.SitePrefix {
 	lans = slices.Clone(lans)
 	for i := 0; old != nil && i < len(lans); i++ {
 		for _, had := range old.Grants.LANs {
 			if lans[i].Via == "" && had.Prefix == lans[i].Prefix {
 				lans[i].Via = had.Via
+				if n := v.NodeOf(state.LANRef(old.Name, had)); had.Via != "" && n != nil {
+					lans[i].Via = n.Name
+				}
 			}
 		}
 	}

@@ -106,7 +106,7 @@ func withDefaults(sn *state.Snapshot, d *spec.Device) error {
 	if old := v.Device(d.Name); old != nil && (len(d.Networks) == 0 || v.Network(d.Networks[0]) != nil) {
 		d.Node = cmp.Or(d.Node, v.NodeName(old.Node))
 		d.Namespace = cmp.Or(d.Namespace, namespaceOf(v, d.Networks))
-		d.LANs = keepSites(old, d.LANs)
+		d.LANs = keepSites(v, old, d.LANs)
 		d.Networks = slices.Compact(slices.Sorted(slices.Values(d.Networks)))
 	}
 	return nil

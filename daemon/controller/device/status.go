@@ -20,7 +20,8 @@ func Status(v *state.View) (r health.Report) {
 	for i := range v.Devices {
 		if d := &v.Devices[i]; grantProblem(v, d) != "" {
 			r.Add(grantFailed, d.Name, "device "+d.Name+": "+grantProblem(v, d),
-				"restore that node or network, or add the device again with its --public-key and update its configuration")
+				"restore that node or network, or run `nodectl device add` again with the device's --public-key and grants, "+
+					"and update its configuration")
 		}
 	}
 	cut := slices.DeleteFunc(slices.Clone(v.Devices), func(d state.DeviceView) bool { return d.Problem == "" })

@@ -3,7 +3,9 @@ package publish
 import (
 	"context"
 	"fmt"
+	"iter"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -28,8 +30,28 @@ func (f *files) errors() map[spec.NodePublish]string {
 	return nil
 }
 
-// fileID names the record by which a file publishes a port of this node.
-func (ps *Ports) fileID(key string) state.ID { return recordID(ps.Config.Node.Name + ":" + key) }
+// ofFiles returns the ports that files publish on this node, under its present name or a former one.
+func (ps *Ports) ofFiles(sn *state.Snapshot) iter.Seq2[state.Record, *spec.NodePublish] {
+	return func(yield func(state.Record, *spec.NodePublish) bool) {
+		for rec, p := range state.ClaimsUnder[spec.NodePublish](sn, "") {
+			node, pinned := sn.View().Pins[state.PublishRef(p).Key()]
+			own := node == ps.Self || !pinned && strings.HasPrefix(rec.ID.Key, ps.Config.Node.Name+":")
+			if own && !yield(rec, p) {
+				return
+			}
+		}
+	}
+}
+
+// fileID names the record by which a file publishes a port of this node, and reports whether there is one.
+func (ps *Ports) fileID(sn *state.Snapshot, key string) (state.ID, bool) {
+	for rec := range ps.ofFiles(sn) {
+		if _, port, _ := strings.Cut(rec.ID.Key, ":"); port == key {
+			return rec.ID, true
+		}
+	}
+	return state.ID{}, false
+}
 
 // replaceable reports whether a file may replace a published port that has the same key.
 func replaceable(p *spec.Publish) bool {
@@ -46,11 +68,11 @@ func (ps *Ports) RunFiles(ctx context.Context) error {
 		Name: "published ports of files", Every: time.Minute, Wake: ps.files.retry, Do: ps.openFiles,
 		Only: func(r *state.Record) bool {
 			if k := r.ID.Kind; k == state.KindEndpoint || k == state.KindLease || k == state.KindPublish {
-				for range state.ClaimsUnder[spec.NodePublish](ps.Store.Snapshot(), ps.fileID("").Key) {
+				for range ps.ofFiles(ps.Store.Snapshot()) {
 					return true
 				}
 			}
-			return r.ID.Kind == state.KindNodePublish
+			return r.ID.Kind == state.KindNodePublish || r.ID.Kind == state.KindPin
 		},
 	})
 }
@@ -66,12 +88,16 @@ func (ps *Ports) openFiles(ctx context.Context) error {
 
 // closeOps closes the ports that no file has any more. Before the first sync, a record may be still to come.
 func (ps *Ports) closeOps(sn *state.Snapshot) (ops []state.Op) {
+	wanted := map[string]bool{}
+	for rec := range ps.ofFiles(sn) {
+		_, key, _ := strings.Cut(rec.ID.Key, ":")
+		wanted[key] = true
+	}
 	for p := range state.Of[spec.Publish](sn, ps.Self) {
 		if p.Source != spec.FromFile {
 			continue
 		}
-		id := ps.fileID(p.Key())
-		if _, known := sn.Get(id); !sn.Has(id) && (known || ps.IsSynced()) {
+		if _, known := sn.Get(recordID(ps.Config.Node.Name + ":" + p.Key())); !wanted[p.Key()] && (known || ps.IsSynced()) {
 			ops = append(ops, state.Del(state.Owner, state.KindPublish, p.Key()))
 		}
 	}
@@ -82,7 +108,7 @@ func (ps *Ports) closeOps(sn *state.Snapshot) (ops []state.Op) {
 func (ps *Ports) openOps(sn *state.Snapshot) (ops []state.Op) {
 	blocked, wanted := map[spec.NodePublish]string{}, map[hostPort]spec.NodePublish{}
 	var added []hostPort
-	for rec, x := range state.ClaimsUnder[spec.NodePublish](sn, ps.fileID("").Key) {
+	for rec, x := range ps.ofFiles(sn) {
 		if rec.Invalid() != nil {
 			continue
 		}

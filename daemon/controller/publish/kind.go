@@ -53,7 +53,7 @@ func ofCommands(sn *state.Snapshot, omit func(what, name string)) (list []spec.N
 		}
 		x := spec.NodePublish{Node: v.NodeName(rec.ID.Owner), Publish: *p}
 		x.Publish.Workload, x.Publish.Source = spec.Workload{}, ""
-		if nodeCalled(v, x.Node) != rec.ID.Owner || sn.Has(recordID(x.Key())) {
+		if n := v.NodeCalled(x.Node); n == nil || n.ID != rec.ID.Owner || sn.Has(recordID(x.Key())) {
 			continue
 		}
 		if e := v.Workload(p.Workload); e != nil {
@@ -71,16 +71,6 @@ func ofCommands(sn *state.Snapshot, omit func(what, name string)) (list []spec.N
 
 func recordID(key string) state.ID {
 	return state.ID{Class: state.Cluster, Kind: state.KindNodePublish, Key: key}
-}
-
-// nodeCalled returns the member with a name, or "". A reinstalled machine has the name of its dead predecessor.
-func nodeCalled(v *state.View, name string) (id state.NodeID) {
-	for i := range v.Nodes {
-		if n := &v.Nodes[i]; n.Name == name && (id == "" || n.State.Living()) {
-			id = n.ID
-		}
-	}
-	return id
 }
 
 // plan stores ports, and then checks each against the result.
@@ -101,8 +91,8 @@ func (ps *Ports) plan(d *state.Draft, list []spec.NodePublish) error {
 
 // obstacle returns what the cluster state has against a port, or "".
 func (ps *Ports) obstacle(sn *state.Snapshot, p *spec.NodePublish) string {
-	node := nodeCalled(sn.View(), p.Node)
-	if node == "" {
+	node := sn.View().NodeCalled(p.Node)
+	if node == nil {
 		return "no node " + p.Node + ": `nodectl peers` lists them"
 	}
 	for rec, o := range state.ClaimsUnder[spec.NodePublish](sn, p.Node+":") {
@@ -116,7 +106,7 @@ func (ps *Ports) obstacle(sn *state.Snapshot, p *spec.NodePublish) string {
 	if np, ok := ps.serviceAt(sn, &p.Publish); ok {
 		return fmt.Sprintf("it is taken by the %s: publish another", np)
 	}
-	if why := rival(sn, node, &p.Publish); why != "" {
+	if why := rival(sn, node.ID, &p.Publish); why != "" {
 		return why + ": publish another"
 	}
 	return ""
@@ -137,15 +127,16 @@ func rival(sn *state.Snapshot, node state.NodeID, p *spec.Publish) string {
 func (ps *Ports) closed(sn *state.Snapshot) (all []api.Problem) {
 	const prune = ", or remove the line and run `nodectl apply --prune`"
 	for _, p := range state.All[spec.NodePublish](sn) {
-		title, node := config.Publishes.Title(p), nodeCalled(sn.View(), p.Node)
+		title, node := config.Publishes.Title(p), sn.View().NodeOf(state.PublishRef(p))
 		add := func(c *health.Code, why, fix string) {
 			all = append(all, c.Problem(title, title+" is not open: "+why, fix+prune))
 		}
-		if node == "" {
-			add(controller.TargetMissing, "there is no node "+p.Node, "let the node join")
-		} else if _, err := workloadFor(sn, node, p); err != nil {
+		if node == nil {
+			all = append(all, controller.TargetMissing.Problem(title, title+" is not open: "+sn.View().NoNode(state.PublishRef(p)),
+				"remove the line and run `nodectl apply --prune`; then add it again if a new node is to open the port"))
+		} else if _, err := workloadFor(sn, node.ID, p); err != nil {
 			add(controller.TargetMissing, err.Error(), "start the workload")
-		} else if why := cmp.Or(rival(sn, node, &p.Publish), ps.files.errors()[*p]); why != "" {
+		} else if why := cmp.Or(rival(sn, node.ID, &p.Publish), ps.files.errors()[*p]); why != "" {
 			add(portBlocked, why, "free the port")
 		}
 	}

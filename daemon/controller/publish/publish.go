@@ -95,7 +95,7 @@ func (ps *Ports) Add(ctx context.Context, p spec.Publish) (*spec.Publish, error)
 		if err := ps.checkPublish(sn, p); err != nil {
 			return nil, err
 		}
-		if sn.Has(ps.fileID(p.Key())) {
+		if _, ofFile := ps.fileID(sn, p.Key()); ofFile {
 			return nil, api.Errorf(api.CodeExists, "port %s is published already, by a file: change it there", p.Key())
 		}
 		return []state.Op{state.Put(state.Owner, state.KindPublish, p.Key(), p)}, nil
@@ -241,10 +241,10 @@ func (ps *Ports) Remove(ctx context.Context, key string) error {
 	return ps.Change(ctx, ps.Store, func(sn *state.Snapshot) ([]state.Op, error) {
 		p, ok := state.Lookup[spec.Publish](sn,
 			state.ID{Class: state.Owner, Kind: state.KindPublish, Owner: ps.Self, Key: key})
-		switch id := ps.fileID(key); {
-		case sn.Has(id) && !ok:
+		switch id, ofFile := ps.fileID(sn, key); {
+		case ofFile && !ok:
 			return []state.Op{state.Del(id.Class, id.Kind, id.Key)}, nil
-		case sn.Has(id) && replaceable(p):
+		case ofFile && replaceable(p):
 			return []state.Op{state.Del(id.Class, id.Kind, id.Key), state.Del(state.Owner, state.KindPublish, key)}, nil
 		case !ok:
 			return nil, api.Errorf(api.CodeNotFound, "no published port %s on this node", key)

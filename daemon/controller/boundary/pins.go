@@ -1,0 +1,78 @@
+package boundary
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"nodenet/internal/controller"
+	"nodenet/internal/health"
+	"nodenet/internal/state"
+)
+
+// RunPins keeps each setting that names a node with that node: see state.Pin. One node does it for all.
+func (c *Boundary) RunPins(ctx context.Context) error {
+	select {
+	case <-c.Peers.Synced(): // until then, a setting or its node may be still to come
+	case <-ctx.Done():
+		return nil
+	}
+	kinds := []state.Kind{state.KindPin, state.KindNode, state.KindForgotten, state.KindEvicted, state.KindTrustRule,
+		state.KindDevice, state.KindNodePublish}
+	return c.Keep(ctx, controller.Task{
+		Name: "pins of settings", Every: time.Minute,
+		Do: func(ctx context.Context) error { return c.Ensure(ctx, c.pinOps) },
+		Only: func(r *state.Record) bool {
+			if r.ID.Kind != state.KindService && r.ID.Kind != state.KindBackend {
+				return slices.Contains(kinds, r.ID.Kind)
+			}
+			v := c.Store.Snapshot().View()
+			for range v.SiteBackends() {
+				return true
+			}
+			return len(v.Pins) > 0
+		},
+	})
+}
+
+func (c *Boundary) pinOps(sn *state.Snapshot) []state.Op {
+	able := func(n *state.NodeView) bool {
+		return n.Self || n.Available() && slices.Contains(n.Features, state.FeaturePins)
+	}
+	if sn.View().Chosen("pins", able) != c.Self {
+		return nil
+	}
+	return sn.PinOps()
+}
+
+var (
+	ruleUnmatched = health.Warning("trust-rule-unmatched")
+	nodeRenamed   = health.Warning("node-renamed")
+)
+
+// PinStatus reports the trust rules that match no node, and the settings that have a node's former name. Devices,
+// backends and published ports report by themselves when they match no node.
+func (c *Boundary) PinStatus() (r health.Report) {
+	sn := c.Store.Snapshot()
+	v := sn.View()
+	for _, s := range sn.NamedSettings() {
+		node := v.NodeOf(s.NodeRef)
+		switch {
+		case s.Rule == nil && node != nil && node.Name != s.Name:
+			r.Add(nodeRenamed, s.Key(), fmt.Sprintf("%s names %s, and stays with that node, which is now called %s", s.Setting,
+				s.Name, node.Name), "write "+node.Name+" in its command or file")
+		case s.Rule == nil || node != nil || s.Rule.Deny && v.NodeCalled(s.Name) != nil:
+		default:
+			verb := "add"
+			if s.Rule.Deny {
+				verb = "deny"
+			}
+			rule := fmt.Sprintf("trust %s %s --on", verb, s.Rule.Prefix)
+			r.Add(ruleUnmatched, s.Rule.Key(), fmt.Sprintf("the rule `%s %s` matches no node: %s", rule, s.Name, v.NoNode(s.NodeRef)),
+				fmt.Sprintf("run `nodectl trust rm %s --on %s`, and then `nodectl %s NODE` if a node has taken its place",
+					s.Rule.Prefix, s.Name, rule))
+		}
+	}
+	return r
+}
