@@ -14,6 +14,9 @@ func (p *Plan) grantDevices(v *state.View) {
 	}
 	p.Trusted = trust.Set(p.Trusted, p.Devices).Prefixes()
 	for _, d := range v.Devices {
+		if d.Problem == "" && (len(d.Grants.HostPorts) > 0 || v.ReachesIngress(d.Device)) {
+			p.Granted = append(p.Granted, d.Addr)
+		}
 		if d.Problem == "" && d.Grants.Ingress {
 			p.Trusted = append(p.Trusted, trust.Single(d.Addr))
 		}

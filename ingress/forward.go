@@ -16,6 +16,9 @@ import (
 
 // forward takes a request to a backend, and the answer to the client. Each part goes on as soon as it has arrived.
 func (x *exchange) forward(w http.ResponseWriter, r *http.Request) {
+	if x.ofDevice() && connOf(r) != nil {
+		defer x.whileGranted(connOf(r).Conn)()
+	}
 	x.client, x.in = w, r
 	out := x.outgoing(r)
 	answer, err := x.RoundTrip(out)

@@ -85,6 +85,7 @@ type Server struct {
 	conns    *conns
 	streams  *streams
 	holds    holds
+	granted  granted
 	stopping chan struct{} // closed when no further table is applied
 
 	rates       rates
@@ -179,6 +180,7 @@ func (s *Server) install(planned *table) (expires time.Duration) {
 	planned.inheritOutcomes(was)
 	t, expires := planned.succeeding(was, time.Now())
 	s.table.Store(t)
+	s.granted.recheck(t)
 	if was.outdated != nil {
 		close(was.outdated)
 	}

@@ -115,6 +115,9 @@ func (s *Server) tunnel(c *held, r *route, host string) {
 	x := &exchange{Server: s, route: r, host: host, path: r.Path, began: time.Now()}
 	x.caller.addr = clientOf(c.RemoteAddr().String())
 	defer x.end()
+	if x.ofDevice() {
+		defer x.whileGranted(c.Conn)()
+	}
 	to, err := x.connect(c.lasts)
 	if errors.Is(err, errNoBackend) || errors.Is(err, errRerouted) {
 		s.log.Debug("connection not passed through", "route", r.key, "why", r.why)

@@ -16,6 +16,7 @@ type Plan struct {
 	Routes  []Route
 	Trusted []netip.Prefix // the clients of private routes, or only the devices among them if there is no such route
 	Devices netip.Prefix   // the range of all devices
+	Granted []netip.Addr   // the devices that may connect to the ingress
 	// Taken are the TCP ports at which services take the connections for this node's address.
 	Taken []TakenPorts
 	// Former are routes from labels, with only their names and certificates. Those count while the container is down.
