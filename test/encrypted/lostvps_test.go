@@ -108,6 +108,7 @@ func TestSystemLostVPS(t *testing.T) {
 	}
 	defer phone.must("! ip link show $link || wg-quick down ./$link.conf")
 	toggle()
+	s.Run("node2", "nodectl trust deny 10.19.0.0/16 --on node1")
 	s.Want(s.Run("node2", "nodectl token"), "behind NAT.*--for HOST.*A token from node1")
 
 	t.Log("the VPS is lost, and the home server restarts without a peer")
@@ -139,6 +140,8 @@ func TestSystemLostVPS(t *testing.T) {
 	s.Reject(s.joinFromHome("node1", "198.19.1.11", ""), "^endpoint")
 	s.Until("node2", "nodectl peers", `^vps2 +alive`, `^node1 +dead`)
 	s.Until("node2", "nodectl node forget node1")
+	s.Until("node2", "sh -c 'nodectl status || true'", "the rule `trust deny 10.19.0.0/16 --on node1` matches no node")
+	s.Run("node2", "nodectl trust rm 10.19.0.0/16 --on node1")
 	s.Run("node2", "nodectl device rm phone")
 	s.green("node2", "vps2", `198\.19\.1\.11:7947`)
 }

@@ -40,6 +40,7 @@ func TestSystemRemoteAccess(t *testing.T) {
 	}
 	s.backends()
 	phone := s.grants()
+	s.withdraw(phone)
 	s.failover(phone)
 }
 

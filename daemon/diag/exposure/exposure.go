@@ -6,6 +6,7 @@ package exposure
 import (
 	"context"
 	"fmt"
+	"net"
 	"net/netip"
 	"slices"
 
@@ -58,6 +59,9 @@ func (n *Node) List(ctx context.Context, from string) ([]api.ExposureSource, err
 		}
 		s.Reaches = []api.ExposureTarget{}
 		w := walk{Node: n, source: s, forwards: n.Forwards(s.client.Is6()), index: map[targetKey]int{}}
+		if s.client.Is6() && s.client.IsLinkLocalUnicast() {
+			w.withinLink()
+		}
 		if d := n.View.DeviceAt(s.client); d != nil {
 			w.granted(d)
 		}
@@ -83,13 +87,33 @@ type walk struct {
 	*Node
 	source
 	forwards bool
-	nodeAddr netip.Addr        // at which a device reaches the granted ports of this node
+	nodeAddr netip.Addr        // at which a device or a link-local client reaches this node
 	index    map[targetKey]int // in Reaches
 }
 
 type targetKey struct {
 	kind, name string
 	to         netip.Prefix
+}
+
+// withinLink prepares the walk of an IPv6 link-local client. No router forwards its packets (RFC 4291 section 2.5.6),
+// but it reaches the host also where that has no other IPv6 address.
+func (w *walk) withinLink() {
+	w.forwards = false
+	link, err := net.InterfaceByName(w.in)
+	if err != nil {
+		return // it has just been removed
+	}
+	addrs, _ := link.Addrs() // without them, the global addresses are listed
+	for _, a := range addrs {
+		if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr().Is6() && p.Addr().IsLinkLocalUnicast() {
+			node := *w.Node
+			node.Rules.Addrs = append(slices.Clip(node.Rules.Addrs), p.Addr())
+			w.Node = &node
+			w.nodeAddr = p.Addr()
+			return
+		}
+	}
 }
 
 // add records a target, or further ports of one.

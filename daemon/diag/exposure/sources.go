@@ -190,6 +190,12 @@ func (n *Node) selected(list []source, text string) []source {
 			return text != "" && text != s.Kind && text != s.Name && text != spec.Text(s.Prefix)
 		})
 	}
+	if a.IsLinkLocalUnicast() && a.Is4() {
+		return []source{n.single(fromLAN, a, n.towards(a))}
+	}
+	if a.IsLinkLocalUnicast() { // it may be on any link
+		return slices.DeleteFunc(n.onEachLink(a.WithZone("")), func(s source) bool { return a.Zone() != "" && s.in != a.Zone() })
+	}
 	member := n.Clients.IsNode(a) || trust.OfCluster(n.View, trust.Single(a))
 	list = slices.DeleteFunc(list, func(s source) bool { return !s.Prefix.Contains(a.Unmap()) || member && s.Kind != fromDevice })
 	bits := 0
@@ -199,6 +205,26 @@ func (n *Node) selected(list []source, text string) []source {
 	list = slices.DeleteFunc(list, func(s source) bool { return s.Prefix.Bits() < bits })
 	if i := slices.IndexFunc(list, func(s source) bool { return s.in == n.towards(a) }); i >= 0 {
 		return list[i : i+1]
+	}
+	if len(list) > 0 && list[0].Kind == fromInternet { // it is behind another router than the internet
+		return []source{n.single(fromPrefix, a.Unmap(), n.towards(a))}
+	}
+	return list
+}
+
+// single returns the source for one client.
+func (n *Node) single(kind string, a netip.Addr, in string) source {
+	return source{client: a, in: in,
+		ExposureSource: api.ExposureSource{Kind: kind, Name: in, Prefix: trust.Single(a), Trusted: n.Clients.Contains(a)}}
+}
+
+// onEachLink returns a source for a client on each interface that leads to other machines.
+func (n *Node) onEachLink(a netip.Addr) (list []source) {
+	for _, s := range n.Clients.Subnets {
+		known := slices.ContainsFunc(list, func(o source) bool { return o.in == s.Interface })
+		if !known && n.attached(s) && !n.ofContainers(s) {
+			list = append(list, n.single(fromLAN, a, s.Interface))
+		}
 	}
 	return list
 }
