@@ -38,7 +38,8 @@ func siteNode(name string, nat bool, addrs string) state.NodeView {
 func siteRules(nodes []state.NodeView, deny, external string) (nft.Ruleset, *trust.Clients) {
 	self := &nodes[0]
 	self.Self = true
-	web := &state.ServiceView{Service: spec.Service{Name: "web", Namespace: "default", Ports: []spec.ServicePort{{Protocol: "tcp", Port: 80}}}}
+	web := &state.ServiceView{Service: spec.Service{Name: "web", Namespace: "default",
+		Ports: []spec.ServicePort{{Protocol: "tcp", Port: 80}}}}
 	for text := range strings.FieldsSeq(external) {
 		web.Addresses = append(web.Addresses, netip.MustParseAddr(text))
 	}
