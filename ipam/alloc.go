@@ -39,16 +39,16 @@ type Request struct {
 // picked it, with the caller's record of it, has returned.
 type Grant struct {
 	Addr    netip.Addr
-	Prefix  netip.Prefix // the subnet on its link: the block that it lies in, or all of a segment
+	Prefix  netip.Prefix // the subnet on its link: the block that it lies in, all of a segment, or the address alone
 	Gateway netip.Addr   // zero: the network has none
 }
 
 // Allocate picks an address and returns the ops that must go into the same
 // Write as the caller's endpoint or lease: none, or a block that it opens.
 //
-// Errors: ErrNeedSpace (a NeedSpaceError says which range to Grow), ErrInUse
-// and ErrNotOurs for a wanted address, ErrExhausted on a Local network,
-// ErrNoRing.
+// Errors: ErrNeedSpace (a NeedSpaceError says which range to Grow), ErrInUse,
+// ErrNotOurs and NeedStaticError for a wanted address, ErrExhausted on a Local
+// network, ErrNoRing.
 func (a *Allocator) Allocate(sn *state.Snapshot, self state.NodeID, r Request) (Grant, []state.Op, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -119,7 +119,7 @@ func (s *pool) allocate() (Grant, []state.Op, error) {
 		}
 	}
 	if s.req.Want.IsValid() {
-		return s.take(s.req.Want)
+		return s.takeWanted()
 	}
 	for _, a := range s.reserved() {
 		if g, ops, err := s.take(a); err == nil {
@@ -229,6 +229,10 @@ func (s *pool) openable(b netip.Prefix) error {
 	if until, ok := ring.resting(rangeOf(b), s.now); ok {
 		return fmt.Errorf("block %s: %w", b, restError(until))
 	}
+	if node := s.statics[gateway(s.net, b)]; node != "" {
+		return fmt.Errorf("the gateway of block %s is the static address of a container on %s: %w", b, nodeName(s.sn, node),
+			ErrInUse)
+	}
 	return nil
 }
 
@@ -335,6 +339,12 @@ func (s *pool) grant(a netip.Addr, b netip.Prefix) Grant {
 	g := Grant{Addr: a, Prefix: s.net.OnLink(b), Gateway: gateway(s.net, b)}
 	if s.net.Segment() {
 		g.Gateway = s.net.Router(b) // may be in any block
+	}
+	if s.withoutSubnet(a, b) {
+		g.Prefix = netip.PrefixFrom(a, a.BitLen())
+		if first, ok := s.firstWithGateway(); ok {
+			g.Gateway = gateway(s.net, first) // so that its own block can be closed
+		}
 	}
 	return g
 }

@@ -1,6 +1,7 @@
 package ipam
 
 import (
+	"cmp"
 	"net/netip"
 	"reflect"
 	"slices"
@@ -47,6 +48,7 @@ func (a *Allocator) unused(sn *state.Snapshot, self state.NodeID, now time.Time,
 	}
 	blocks := slices.Collect(state.Of[state.Block](sn, self))
 	used := make(map[*state.Block]uint64, len(blocks))
+	gateways := map[netip.Addr]bool{} // of endpoints that may lie outside the gateway's block
 	note := func(network string, addr netip.Addr) {
 		for _, b := range blocks {
 			if b.Network == network && b.Prefix.Contains(addr) {
@@ -58,10 +60,18 @@ func (a *Allocator) unused(sn *state.Snapshot, self state.NodeID, now time.Time,
 		for _, addr := range e.Addrs {
 			note(e.Network, addr)
 		}
+		if isRouted(e) {
+			gateways[e.Gateway] = true
+		}
 	}
 	nets, free := map[string]*spec.Network{}, map[string]uint64{}
 	for n := range state.Of[spec.Network](sn, self) {
 		nets[n.Name] = n
+	}
+	for _, b := range blocks {
+		if n := nets[b.Network]; n != nil {
+			used[b] += keptIn(sn, n, b, gateways)
+		}
 	}
 	for _, l := range state.Claims[state.LeaseValue](sn) {
 		n := nets[l.Network]
@@ -99,6 +109,26 @@ func (a *Allocator) unused(sn *state.Snapshot, self state.NodeID, now time.Time,
 		list = append(list, b)
 	}
 	return list
+}
+
+// keptIn returns how many addresses of a block count as used because of static addresses.
+func keptIn(sn *state.Snapshot, n *spec.Network, b *state.Block, gateways map[netip.Addr]bool) (count uint64) {
+	gw := cmp.Or(b.Gateway, gateway(n, b.Prefix))
+	if gateways[gw] {
+		count++
+	}
+	if !gives(n, b) {
+		return count
+	}
+	for _, a := range keptAddrs(sn, n) {
+		if a == gw {
+			return usable(n, b.Prefix)
+		}
+		if b.Prefix.Contains(a) && never(n, a, b.Prefix) == "" {
+			count++
+		}
+	}
+	return count
 }
 
 // CloseNetwork returns the ops that close all blocks of self in a network that it has no more.

@@ -188,6 +188,11 @@ func busy(sn *state.Snapshot, r *Ring, to state.NodeID) []addrRange {
 		for _, a := range addrsInUse(sn, r.Name, "", time.Time{}) {
 			out = append(out, addrRange{a, a})
 		}
+		for _, s := range state.Claims[state.StaticAddr](sn) {
+			if s.Network == r.Name {
+				out = append(out, addrRange{s.Addr, s.Addr})
+			}
+		}
 	}
 	return out
 }
@@ -223,6 +228,9 @@ func closed(sn *state.Snapshot, r *Ring, node state.NodeID) []addrRange {
 		}
 		if n.Pin.IsValid() && rec.ID.Owner != node {
 			out = append(out, rangeOf(n.Pin))
+		}
+		if rec.ID.Owner == node && node == sn.Self() { // a donor leaves them to the node that asks for one
+			out = append(out, keptBlocks(sn, n)...)
 		}
 		for _, x := range slices.Concat(n.Exclude, n.Withheld()) {
 			// Smaller ones are left to the blocks that they lie in.

@@ -188,7 +188,7 @@ func (w *yield) endpoints() {
 				continue
 			}
 			owner, ok := ring.Part(a)
-			if !ok {
+			if !ok || isStaticOf(w.sn, ep.Network, a, w.self) {
 				continue
 			}
 			next.Ready = false
@@ -249,7 +249,8 @@ func Orphans(sn *state.Snapshot, ringID string) []state.Conflict {
 		}
 		for _, a := range ep.Addrs {
 			owner := ring.Owner(a)
-			if owner == "" || owner == node || !ring.unwilling(node, netip.PrefixFrom(a, a.BitLen())) {
+			if owner == "" || owner == node || !ring.unwilling(node, netip.PrefixFrom(a, a.BitLen())) ||
+				isStaticOf(sn, ep.Network, a, node) {
 				continue
 			}
 			c := state.Conflict{What: fmt.Sprintf("endpoint %s (%s)", ep.FullName(), a), Winner: nodeName(sn, owner),

@@ -26,6 +26,9 @@ type pool struct {
 	servers []coServer // see coServers; nil: not listed yet
 	lookup  bool       // the table may lack leases that the snapshot has
 
+	statics map[netip.Addr]state.NodeID // see state.StaticAddr
+	kept    map[netip.Addr]bool         // see keptAddrs
+
 	announced announced // empty unless the network is on a LAN
 }
 
@@ -47,6 +50,7 @@ func (a *Allocator) pool(sn *state.Snapshot, self state.NodeID, r Request) (*poo
 		t.load(sn, r.Network.Name)
 	}
 	s.t = t.nets[r.Network.Name]
+	s.loadStatics()
 	if r.Network.OnLAN() {
 		s.announced = t.announced
 	}
@@ -177,6 +181,9 @@ func (s *pool) why(a netip.Addr, b netip.Prefix, wanted bool) string {
 	if w := s.announcedFor(a); w != "" {
 		return w
 	}
+	if w := s.keptFrom(a, b, wanted); w != "" {
+		return w
+	}
 	if ep := s.fresh[a]; ep != nil && ep.ID != s.req.ID {
 		return "held by endpoint " + who(ep)
 	}
@@ -184,7 +191,8 @@ func (s *pool) why(a netip.Addr, b netip.Prefix, wanted bool) string {
 		if h, ok := s.t.own[a]; ok && (h.n > 1 || s.req.ID == "" || h.ep.ID != s.req.ID) {
 			return "held by endpoint " + who(h.ep)
 		}
-		if h, ok := s.t.others[a]; ok && !s.net.Local() {
+		// The record of a static address may be ahead of the deletion of its former endpoint.
+		if h, ok := s.t.others[a]; ok && !s.net.Local() && s.statics[a] != s.self {
 			return "held by endpoint " + who(h.ep) + " of another node"
 		}
 		if w := s.leased(s.t.leases[a]); w != "" {
@@ -281,6 +289,9 @@ func (s *pool) free(b netip.Prefix, enough uint64) uint64 {
 		}
 	}
 	for a := range s.fresh {
+		note(a)
+	}
+	for a := range s.statics {
 		note(a)
 	}
 	for a := range s.announced.byAddr {

@@ -60,6 +60,7 @@ func (d *derivation) networksStep() {
 	d.networkConflicts = append(d.networkConflicts, clashes(d.sn, own)...)
 	d.dirty.conflicts = d.dirty.conflicts || !slices.Equal(d.networkConflicts, d.old.networkConflicts)
 
+	d.addStatics(own)
 	var list []NetworkView
 	self := d.NodeByID(d.Self)
 	for _, name := range slices.Sorted(maps.Keys(own)) {

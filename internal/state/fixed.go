@@ -2,7 +2,7 @@ package state
 
 import "net/netip"
 
-// KindFixedAddr: class Owner, key the address, value FixedAddr. Only its owner uses it.
+// KindFixedAddr: class Owner, key the address, value FixedAddr. Dynamic allocation avoids the address.
 const KindFixedAddr Kind = "fixed-address"
 
 // FixedAddr is an address that one of the node's Docker containers, running or not, was created with (--ip).

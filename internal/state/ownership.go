@@ -95,6 +95,7 @@ func newOwnership(sn *Snapshot, gone Gone) *ownership {
 	o.checkNodes()
 	o.resolveRings()
 	o.checkBlocks(allOf[Block](sn))
+	o.addStatics()
 	o.sn, o.gone = nil, Gone{}
 	slices.SortFunc(o.found, inOrder)
 	return o
@@ -285,10 +286,7 @@ func (o *ownership) checkBlocks(blocks iter.Seq2[*Record, *Block]) {
 			return cmp.Or(x.Prefix.Addr().Compare(y.Prefix.Addr()), cmp.Compare(x.Prefix.Bits(), y.Prefix.Bits()),
 				cmp.Compare(x.rec.ID.Owner, y.rec.ID.Owner))
 		})
-		if o.open[network] == nil {
-			o.open[network] = &openBlocks{blocks: newTree(func(a, b openBlock) int { return a.prefix.Compare(b.prefix) })}
-		}
-		open := o.open[network]
+		open := o.blocksOf(network)
 		for len(list) > 0 {
 			// Aligned prefixes nest: those that overlap follow the widest of them.
 			n := 1
@@ -321,6 +319,14 @@ func (o *ownership) checkBlocks(blocks iter.Seq2[*Record, *Block]) {
 			}
 		}
 	}
+}
+
+// blocksOf returns the accepted blocks of a network, for adding to them.
+func (o *ownership) blocksOf(network string) *openBlocks {
+	if o.open[network] == nil {
+		o.open[network] = &openBlocks{blocks: newTree(func(a, b openBlock) int { return a.prefix.Compare(b.prefix) })}
+	}
+	return o.open[network]
 }
 
 func blockText(b *Block) string { return fmt.Sprintf("block %s of %s", b.Prefix, b.Network) }

@@ -273,6 +273,8 @@ type NetworkView struct {
 	// Others are ranges of the network besides Prefix and Prefix6: earlier ones in
 	// which workloads are left, and those that other Nodefiles name. They are sorted.
 	Others []netip.Prefix
+	// Statics are the addresses that are assigned to single nodes, whichever block they lie in.
+	Statics []StaticAddr
 	// Phase is the cluster's, or off for a network that cannot be encrypted. With encryption, Overlay and TunnelID
 	// are those in use, and may differ from the declared ones.
 	Phase Phase

@@ -93,6 +93,7 @@ func TestSystemDocker(t *testing.T) {
 	two.sees(once+"ping -6 -c1 -W3 db", "1 packets received")
 	out, err := one.try("docker run --rm --network pods --ip 10.244.0.77 bb true 2>&1")
 	s.Want(fmt.Sprint(out, err), `10\.244\.0\.77 .*held by endpoint default/db`)
+	staticAddresses(s, one, two)
 
 	t.Log("workloads with disable_ipv6 have no IPv6 address")
 	one.run(run + "four --network pods --sysctl net.ipv6.conf.all.disable_ipv6=1 bb sleep 1000")

@@ -20,7 +20,7 @@ import (
 
 // Networks are separate, so a container must send to a service by an interface on the network of its backends.
 // Its default route may be on another one, or on the runtime's own bridge. It therefore gets routes to the
-// service range, and to single services.
+// service range, and to single services. The same mechanism routes the static addresses that its subnet would hide.
 
 // routed remembers the routes that containers were given.
 type routed struct {
@@ -45,7 +45,8 @@ func (c *Attachments) RunRoutes(ctx context.Context) error {
 	return c.Keep(ctx, controller.Task{
 		Name: "routes of containers to services", Wake: c.routed.wake,
 		Only: func(r *state.Record) bool {
-			return r.ID.Kind == state.KindService || r.ID.Kind == state.KindVIP || r.ID.Kind == state.KindEndpoint
+			return r.ID.Kind == state.KindService || r.ID.Kind == state.KindVIP || r.ID.Kind == state.KindEndpoint ||
+				r.ID.Kind == state.KindStaticAddr
 		},
 		Do: func(context.Context) error {
 			c.routed.mu.Lock()
@@ -107,6 +108,9 @@ func (c *Attachments) serviceRoutes(sn *state.Snapshot) (list []*spec.Attachment
 				add(services.Prefix6)
 			}
 			add(netip.PrefixFrom(services.DNS, services.DNS.BitLen()))
+			for _, edge := range staticEdges(sn.View().Network(i.Network), i.Addr(false).Prefix) {
+				add(edge)
+			}
 			if len(eps) == 1 && !internal {
 				continue
 			}
@@ -120,4 +124,18 @@ func (c *Attachments) serviceRoutes(sn *state.Snapshot) (list []*spec.Attachment
 		list = append(list, a)
 	}
 	return list
+}
+
+// staticEdges returns the static addresses that a container takes for the network or broadcast address of its subnet.
+// nw may be nil.
+func staticEdges(nw *state.NetworkView, own netip.Prefix) (edges []netip.Prefix) {
+	if nw == nil || !own.IsValid() || own.IsSingleIP() {
+		return nil
+	}
+	for i := range nw.Statics {
+		if s := &nw.Statics[i]; s.Addr == own.Masked().Addr() || s.Addr == spec.Last(own.Masked()) {
+			edges = append(edges, s.Prefix())
+		}
+	}
+	return edges
 }

@@ -103,6 +103,7 @@ func (sp *Space) Handlers() map[string]controller.Handler {
 	return map[string]controller.Handler{
 		methodAsk: controller.Handle(sp.give), methodTake: controller.Handle(sp.take),
 		methodForget: controller.Handle(sp.agree), methodSurrender: controller.Handle(sp.surrender),
+		methodStatic: controller.Handle(sp.assignStatic),
 	}
 }
 
@@ -163,13 +164,19 @@ func (sp *Space) specs(sn *state.Snapshot) []ipam.Spec {
 }
 
 // Write runs a write that may allocate addresses. When this node's part of a ring is
-// used up, it asks the others for more and tries again.
+// used up, or lacks a container's static address, it asks the others and tries again.
 func (sp *Space) Write(ctx context.Context, fn func(*state.Snapshot) ([]state.Op, error)) (uint64, error) {
 	for try := 0; ; try++ {
 		if err := sp.MayAllocate(); err != nil {
 			return 0, err
 		}
 		rev, err := sp.Store.Write(ctx, fn)
+		if static, ok := errors.AsType[*ipam.NeedStaticError](err); ok && try < 3 {
+			if err := sp.obtainStatic(ctx, static.StaticAsk); err != nil {
+				return 0, apiError(err)
+			}
+			continue
+		}
 		var need *ipam.NeedSpaceError
 		if !errors.As(err, &need) || try == 3 {
 			return rev, apiError(err)
@@ -215,6 +222,9 @@ func (sp *Space) Run(ctx context.Context) error {
 					return err
 				}
 				if err := sp.expireReleases(ctx); err != nil {
+					return err
+				}
+				if err := sp.releaseStatics(ctx); err != nil {
 					return err
 				}
 				sp.confirmLate(ctx)

@@ -127,12 +127,14 @@ type joinAnswer struct {
 	DisableGatewayService bool // otherwise a container without a default route gets one by docker_gwbridge
 }
 
-// staticRoute is a route inside the container. RouteType 0: via NextHop.
+// staticRoute is a route inside the container. RouteType 0: via NextHop; routeOnLink: without one.
 type staticRoute struct {
 	Destination string
 	RouteType   int
 	NextHop     string
 }
+
+const routeOnLink = 1
 
 // join makes the interface. dockerd moves it into the container and configures it.
 func (d *Docker) join(ctx context.Context, q joinRequest) (*joinAnswer, error) {
@@ -180,6 +182,12 @@ func (d *Docker) join(ctx context.Context, q joinRequest) (*joinAnswer, error) {
 func (d *Docker) joined(a *api.Attachment) *joinAnswer {
 	i, out := &a.Interfaces[0], &joinAnswer{}
 	out.InterfaceName.SrcName, out.InterfaceName.DstPrefix = i.Peer, "eth"
+	for _, addr := range i.Addrs {
+		if gw := addr.Gateway; gw.IsValid() && addr.Prefix.IsSingleIP() {
+			out.StaticRoutes = append(out.StaticRoutes,
+				staticRoute{Destination: netip.PrefixFrom(gw, gw.BitLen()).String(), RouteType: routeOnLink})
+		}
+	}
 	for _, r := range i.Routes {
 		out.StaticRoutes = append(out.StaticRoutes, staticRoute{Destination: r.Prefix.String(), NextHop: r.Via.String()})
 	}

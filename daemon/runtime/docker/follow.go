@@ -34,8 +34,8 @@ func (d *Docker) follow(ctx context.Context) error {
 			d.addresses.recall(d.Store.Snapshot(), d.Now())
 		}
 		d.addresses.event(e, d.Now())
-		if e.Type == "network" && e.Actor.Attributes["type"] == Driver {
-			d.networks.Wake()
+		if e.Type == "network" && e.Actor.Attributes["type"] == Driver || e.Type == "container" && e.Action == "create" {
+			d.networks.Wake() // a new container may have a static address
 		}
 	}, func(err error) {
 		d.following.Store(false)

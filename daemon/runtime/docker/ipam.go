@@ -195,11 +195,19 @@ func (d *Docker) reserveAny(ctx context.Context, i spec.Interface, container str
 		shadows[s.Addr] = true
 	}
 	if container == "" {
-		container = d.onlyStopped(ctx, i.Network)
+		list := d.listSoon(ctx)
+		container = onlyStopped(list, i.Network)
+		if err := d.noteFixed(ctx, list, i.Network); err != nil {
+			return netip.Prefix{}, err
+		}
 	}
+	sn = d.Store.Snapshot()
 	d.addresses.recall(sn, d.Now())
 	for {
 		former := d.addresses.take(container, blocks, shadows, d.Now())
+		if isStatic(sn, i.Network, former) {
+			continue
+		}
 		got, err := d.reserve(ctx, i, former)
 		if !former.IsValid() || api.CodeOf(err) != api.CodeExists { // another workload may have it by now
 			return got, err
@@ -210,17 +218,25 @@ func (d *Docker) reserveAny(ctx context.Context, i spec.Interface, container str
 // listTime is how long a container's start may wait for Docker's list of containers.
 const listTime = 2 * time.Second
 
-// onlyStopped returns the name of the one container of a network that is not running; empty: there are none or several,
-// or Docker does not say. A Docker that is starting answers no requests.
-func (d *Docker) onlyStopped(ctx context.Context, network string) string {
+// listSoon returns all containers, or none if Docker does not respond. A Docker that is starting answers no requests.
+func (d *Docker) listSoon(ctx context.Context) []summary {
 	if !d.following.Load() {
-		return ""
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, listTime)
 	defer cancel()
 	list, err := d.client.allContainers(ctx)
-	list = slices.DeleteFunc(list, func(c summary) bool { return !c.has(network) || !c.isStopped() && c.State != "restarting" })
-	if err != nil || len(list) != 1 {
+	if err != nil {
+		return nil
+	}
+	return list
+}
+
+// onlyStopped returns the name of the one container of a network that is not running; empty: there are none or several.
+func onlyStopped(all []summary, network string) string {
+	list := slices.DeleteFunc(slices.Clone(all),
+		func(c summary) bool { return !c.has(network) || !c.isStopped() && c.State != "restarting" })
+	if len(list) != 1 {
 		return ""
 	}
 	return list[0].name()

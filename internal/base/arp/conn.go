@@ -68,3 +68,9 @@ func (c *Conn) Owner(ctx context.Context, addr netip.Addr) (net.HardwareAddr, er
 	}
 	return nil, nil
 }
+
+// Announce broadcasts that an address is at the MAC (gratuitous ARP).
+func (c *Conn) Announce(addr netip.Addr) error {
+	_, err := c.c.WriteTo(Announcement(c.mac, addr), &packet.Addr{HardwareAddr: Broadcast[:]})
+	return err
+}
