@@ -90,6 +90,7 @@ func features() []Feature {
 		NewFeature(FeatureClosed, "that the cluster is closed", func(m *TrustMode) bool { return m.Closed && !m.Initial }),
 		NewFeature("trust-rules", "a rule of `nodectl trust`", func(*TrustRule) bool { return true }),
 		privateRoutes,
+		staticAddrs,
 		NewFeature("name-types", "a static name with a wildcard, TXT, MX or SRV", func(n *spec.Name) bool {
 			return n.Wildcard() || n.Type == "TXT" || n.Type == "MX" || n.Type == "SRV"
 		}),
