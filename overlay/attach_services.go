@@ -113,6 +113,12 @@ func (c *containerRoutes) addMissing() error {
 				continue
 			}
 			via := gateways[0]
+			if err == nil && len(now) > 0 && now[0].Type == unix.RTN_BROADCAST { // it is a container's static address
+				if err := netlink.RouteDel(&netlink.Route{LinkIndex: c.links[via], Dst: rtnl.IPNet(dst),
+					Table: unix.RT_TABLE_LOCAL, Type: unix.RTN_BROADCAST, Scope: netlink.SCOPE_LINK}); err != nil {
+					return fmt.Errorf("remove broadcast route %s: %w", dst, err)
+				}
+			}
 			if err := netlink.RouteReplace(&netlink.Route{LinkIndex: c.links[via], Dst: rtnl.IPNet(dst), Gw: via.AsSlice(),
 				Priority: serviceMetric, Flags: unix.RTNH_F_ONLINK, Protocol: link.RouteProtocol}); err != nil {
 				return fmt.Errorf("add route %s via %s: %w", dst, via, err)

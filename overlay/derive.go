@@ -168,7 +168,7 @@ func (d *deriver) network(n *state.NetworkView) {
 		if !n.NoGateway && len(own) > 0 {
 			for _, s := range own {
 				bits := n.OnLink(s.Prefix).Bits()
-				if n.PTP() {
+				if n.PTP() || n.HasStaticEdge(s.Prefix) {
 					bits = s.Gateway.BitLen()
 				}
 				b.Addrs = append(b.Addrs, netip.PrefixFrom(s.Gateway, bits))
@@ -187,6 +187,9 @@ func (d *deriver) network(n *state.NetworkView) {
 		}
 		if n.PTP() {
 			d.hostRoutes(n)
+		}
+		if len(n.Statics) > 0 && len(b.Addrs) > 0 {
+			d.statics(n, src, src6)
 		}
 	}
 	if n.Local() {
@@ -228,7 +231,7 @@ func (d *deriver) peers(n *state.NetworkView, ends map[state.NodeID]netip.Addr, 
 		by4, by6 := d.toSite(n, node, remote, src, src6)
 		carries, carries6 := d.toCarrier(n, node)
 		used, used6 = used || by4 || by6 || carries, used6 || by6 || carries6
-		for _, b := range node.Blocks {
+		for _, b := range n.RoutedTo(node) {
 			if b.Network != n.Name {
 				continue
 			}

@@ -167,6 +167,9 @@ func (k *netlinkKernel) SetNeighbor(n Neighbor) error {
 	if n.floods() {
 		set = k.h.NeighAppend
 	}
+	if err := k.announceProxy(n); err != nil {
+		return err
+	}
 	return k.echoes.during(neighborEcho(unix.RTM_NEWNEIGH, e), func() error { return set(e) })
 }
 

@@ -263,6 +263,9 @@ func routeOf(n netlink.Route, byIndex map[int]string) (Route, bool) {
 }
 
 func (k *netlinkKernel) observeNeighbors(obs *Observed) error {
+	if err := k.observeBridgeProxies(obs); err != nil {
+		return err
+	}
 	dumps := map[int]map[int][]netlink.Neigh{} // by family and link: the kernel sends those of all links anyway
 	for _, name := range slices.Sorted(maps.Keys(obs.Links)) {
 		l := obs.Links[name]

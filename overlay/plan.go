@@ -105,7 +105,8 @@ type Neighbor struct {
 	FDB  bool
 	// Bridged entries are also in the forwarding database of the tunnel's bridge.
 	Bridged bool
-	// Proxy makes the host answer on Dev for an address that one of its ipvlan links has. Such an entry has no MAC.
+	// Proxy makes the host answer on Dev for an address that one of its ipvlan links has, or for a static address
+	// on another node. Such an entry has no MAC.
 	Proxy bool
 }
 

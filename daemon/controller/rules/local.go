@@ -94,6 +94,7 @@ func (r *Rules) Local(v *state.View, h Host) lb.Local {
 		for _, s := range nw.Subnets() {
 			b.Own = append(b.Own, s.Prefix)
 		}
+		b.Arrived, b.Left = nw.MovedStatics(v.Self)
 		if nw.Ethernet() && nw.DHCP {
 			b.Served = h.Plan.Tunnel(nw.Name)
 			addMoved(&b, v)
