@@ -91,4 +91,5 @@ func TestSystemTraefikLabels(t *testing.T) {
 	gets("/ -i", `(?s)x-a: a\s+x-b: b\s.*main\n200`)
 	gets("/m/", "metrics\n200")
 	m.run("docker rm -f app shared own")
+	sharedNetworks(s, m, reload)
 }

@@ -53,6 +53,7 @@ type containers struct {
 	work   sync.WaitGroup
 
 	traefik traefikLabels
+	hosts   hostEndpoints
 
 	mu       sync.Mutex
 	known    map[string]*tracked // by the runtime's ID
@@ -76,6 +77,7 @@ type tracked struct {
 func newContainers(env controller.Env, c *client, r runtime) *containers {
 	cs := &containers{Env: env, runtime: r, client: c, wake: make(chan struct{}, 1), known: map[string]*tracked{}}
 	cs.traefik.wake = make(chan struct{}, 1)
+	cs.hosts.wake = make(chan struct{}, 1)
 	cs.traefik.mapping.Store(env.Config.Traefik)
 	return cs
 }

@@ -69,6 +69,8 @@ type Options struct {
 	Gateways  func(netns string) ([]netip.Addr, error) // of the default routes there
 	HoldPorts func()                                   // see publish.Ports.Hold
 
+	Sockets Sockets // also for Podman; nil: containers on the host's network are not served
+	Boot    string  // see attach.ThisBoot
 	Sysctls Sysctls // nil: no container has disable_ipv6
 	Started func()  // is called when any container may have started, and must not block; may be nil
 	// CheckRoutes validates the routes in a container's own labels of nodenet, also for Podman; may be nil.
@@ -135,9 +137,15 @@ func New(o Options) *Docker {
 		attachment: func(c *container) string { return short(c.NetworkSettings.SandboxID) },
 		fix:        "let dockerd listen on " + d.client.socket,
 	})
-	d.containers.traefik.check = o.CheckRoutes
+	runtimes := []*containers{d.containers}
 	if o.Podman != nil {
-		o.Podman.containers.traefik.check = o.CheckRoutes
+		runtimes = append(runtimes, o.Podman.containers)
+	}
+	for _, cs := range runtimes {
+		cs.traefik.check = o.CheckRoutes
+		cs.hosts.sockets = o.Sockets
+		cs.hosts.boot = o.Boot
+		cs.hosts.detach = func(ctx context.Context, r api.DetachRequest) error { return d.Attachments.Detach(ctx, r) }
 	}
 	return d
 }
@@ -162,7 +170,7 @@ func (d *Docker) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return d.networks.Run(ctx) })
 	for _, run := range []func(context.Context) error{d.serve, d.follow, d.containers.run, d.sweep, d.noteUses,
-		d.containers.runTraefik, restarter{Env: d.Env, client: d.client}.run} {
+		d.containers.runTraefik, d.containers.runHosts, restarter{Env: d.Env, client: d.client}.run} {
 		g.Go(func() error { return d.Part.Loop(ctx, run) })
 	}
 	return g.Wait()

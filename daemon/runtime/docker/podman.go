@@ -58,7 +58,7 @@ func (p *Podman) Run(ctx context.Context) error {
 	defer p.containers.work.Wait()
 	g, ctx := errgroup.WithContext(ctx)
 	for _, run := range []func(context.Context) error{p.follow, p.containers.run, p.containers.runTraefik, p.watch,
-		restarter{Env: p.Env, client: p.client, podman: true}.run} {
+		p.containers.runHosts, restarter{Env: p.Env, client: p.client, podman: true}.run} {
 		g.Go(func() error { return p.Part.Loop(ctx, run) })
 	}
 	return g.Wait()
