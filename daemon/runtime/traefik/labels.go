@@ -21,6 +21,7 @@ type Container struct {
 	Labels   map[string]string
 	Ports    []uint16  // the exposed ones of TCP
 	Networks []Network // those of nodenet, the preferred one first
+	Shared   Shared    // nil: its networks are its own
 	// Fault is what is wrong with its routes in nodenet's own labels. An endpoint then has only closed routes.
 	Fault error
 }

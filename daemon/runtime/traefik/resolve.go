@@ -85,7 +85,7 @@ type claim struct {
 
 // byPriority orders routers as Traefik tries them. It leaves ties to chance, and here they go to the safer router.
 func byPriority(a, b *router) int {
-	refused := func(r *router) bool { return r.err != nil && r.err != errUnattached }
+	refused := func(r *router) bool { return r.err != nil && !errors.Is(r.err, errUnattached) }
 	return cmp.Or(first(a.protocol == "tcp", b.protocol == "tcp"), cmp.Compare(b.priority, a.priority),
 		first(refused(a), refused(b)), first(a.err == nil, b.err == nil),
 		len(list(b.options["middlewares"]))-len(list(a.options["middlewares"])), strings.Compare(a.name, b.name))

@@ -169,6 +169,7 @@ func (t *translation) outcome(r *router, l listener, host, path string) (*reques
 	if err := q.chain(list(r.options["middlewares"])); err != nil {
 		return nil, err
 	}
+	var err error
 	switch name := r.options["service"]; {
 	case q.upgraded:
 		return q, nil
@@ -176,7 +177,7 @@ func (t *translation) outcome(r *router, l listener, host, path string) (*reques
 		return nil, errors.New("a redirect after forwardauth is not supported")
 	case q.location != "":
 		q.route = q.route.ForRedirect()
-		q.homes = attached(r.containers)
+		q.homes, err = t.reachable(r.containers, nil)
 	case name == "":
 		return nil, errors.New("it names no service, and its container has several")
 	case strings.HasSuffix(name, "@internal"):
@@ -187,10 +188,10 @@ func (t *translation) outcome(r *router, l listener, host, path string) (*reques
 		if err := r.service.configure(q); err != nil {
 			return nil, fmt.Errorf("service %s: %w", word.Shown(name), err)
 		}
-		q.homes = attached(r.service.containers)
+		q.homes, err = t.reachable(r.service.containers, r.service)
 	}
-	if len(q.homes) == 0 {
-		return nil, errUnattached
+	if err != nil {
+		return nil, err
 	}
 	return q, nil
 }

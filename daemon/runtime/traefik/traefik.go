@@ -49,6 +49,7 @@ func Translate(mapping *spec.TraefikLabels, containers []Container) Result {
 	containers = slices.SortedFunc(slices.Values(containers),
 		func(a, b Container) int { return strings.Compare(a.Name, b.Name) })
 	for i := range containers {
+		t.admit(&containers[i])
 		t.read(&containers[i])
 	}
 	slices.SortStableFunc(t.routers, func(a, b *router) int { return strings.Compare(a.protocol+a.name, b.protocol+b.name) })
@@ -169,7 +170,7 @@ func (t *translation) report() {
 	for _, r := range t.routers {
 		out := r.report
 		out.Name, out.Containers, out.Needs = r.name, r.containerNames(), unique(out.Needs)
-		out.Unattached = r.err == errUnattached || r.err != nil && len(attached(r.containers)) == 0
+		out.Unattached = errors.Is(r.err, errUnattached) || r.err != nil && len(attached(r.containers)) == 0
 		switch {
 		case r.err != nil:
 			out.Problem, out.Unused = r.err.Error(), false
