@@ -162,7 +162,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	env.Log, env.Part = n.Log.With("part", "docker"), n.parts.of("docker")
 	n.docker = docker.New(docker.Options{Env: env, Attachments: n.attachments, Networks: n.networks, Podman: n.podman,
 		HasLink: n.overlay.HasLink, Gateways: n.overlay.DefaultGateways, HoldPorts: n.ports.Hold, Sysctls: n.overlay,
-		Started: n.ports.ContainerStarted, Crashes: n.crashes,
+		Started: n.ports.ContainerStarted, Crashes: n.crashes, Sockets: sockets.Kernel{}, Boot: n.boot,
 		CheckRoutes: func(labels map[string]string) error { return webroutes.CheckLabels("", attach.CompleteLabels(labels)) }})
 	env.Log, env.Part = n.Log.With("part", "nomad"), n.parts.of("nomad")
 	n.nomad = nomad.New(nomad.Options{Env: env, Attachments: n.attachments, Getenv: os.Getenv, IsRoots: sockets.IsRoots})

@@ -82,13 +82,15 @@ func (cs *containers) translate(ctx context.Context) (*traefik.Result, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var now traefik.Result
+	var list []traefik.Container
 	if mapping := t.mapping.Load(); mapping != nil {
-		list, err := cs.traefikContainers(ctx)
-		if err != nil {
+		var err error
+		if list, err = cs.traefikContainers(ctx); err != nil {
 			return nil, err
 		}
 		now = traefik.Translate(mapping, list)
 	}
+	cs.placeShared(list, &now)
 	t.result.Store(&now)
 	return &now, nil
 }
@@ -96,7 +98,8 @@ func (cs *containers) translate(ctx context.Context) (*traefik.Result, error) {
 // addTranslated adds nodenet's labels for a container's labels of Traefik. After a start of the daemon it waits for
 // them, or the endpoint would lose its routes for a moment.
 func (cs *containers) addTranslated(ctx context.Context, c *container, labels map[string]string) error {
-	if !traefik.HasLabels(c.Config.Labels) || cs.traefik.mapping.Load() == nil {
+	mapping := cs.traefik.mapping.Load()
+	if mapping == nil || mapping.Level < 2 && !traefik.HasLabels(c.Config.Labels) { // otherwise it may be a sidecar
 		return nil
 	}
 	if cs.traefik.result.Load() == nil {
@@ -136,7 +139,7 @@ func (cs *containers) traefikContainers(ctx context.Context) (out []traefik.Cont
 		cs.traefik.inspected[c.ID] = inspected[i]
 		out = append(out, cs.traefikContainer(&c, cmp.Or(inspected[i], new(container))))
 	}
-	return out, ctx.Err()
+	return out, cs.addShared(ctx, out)
 }
 
 func (cs *containers) traefikContainer(c *summary, details *container) traefik.Container {
