@@ -3,6 +3,7 @@ package ipam
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
@@ -251,11 +252,9 @@ func (s *pool) withoutSubnet(a netip.Addr, b netip.Prefix) bool {
 // takeWanted allocates the address that the request names.
 func (s *pool) takeWanted() (Grant, []state.Op, error) {
 	a := s.req.Want
-	b, open := s.block(a)
 	node, isStatic := s.statics[a]
 	switch {
-	case !s.hasStatics(), !s.net.Prefix.Contains(a), never(s.net, a, s.net.Prefix) != "",
-		!isStatic && open && never(s.net, a, b) == "":
+	case !s.hasStatics(), !s.net.Prefix.Contains(a), never(s.net, a, s.net.Prefix) != "", !isStatic && s.inOwnBlock(a):
 		return s.take(a)
 	case node == s.self:
 		return s.takeStatic(a)
@@ -266,10 +265,24 @@ func (s *pool) takeWanted() (Grant, []state.Op, error) {
 			Namespace: s.req.Namespace, Name: s.req.Name}}
 	}
 	g, ops, err := s.take(a)
-	if errors.Is(err, ErrNotOurs) || errors.Is(err, ErrInUse) && (!open || never(s.net, a, b) != "") {
+	if errors.Is(err, ErrNotOurs) || errors.Is(err, ErrInUse) && !s.inOwnBlock(a) {
 		err = fmt.Errorf("%w: to use any free address on any node, upgrade nodenet on %s", err, word.List(older, maxHolders))
 	}
 	return g, ops, err
+}
+
+// inOwnBlock reports whether an address is a workload's in a block that this node has, or can get. A small block is
+// not opened for it, since another container would soon ask for that block's gateway.
+func (s *pool) inOwnBlock(a netip.Addr) bool {
+	b, open := s.block(a)
+	if !open {
+		b = netip.PrefixFrom(a, BlockBits(*s.net)).Masked()
+		hasStatics := slices.ContainsFunc(slices.Collect(maps.Keys(s.statics)), b.Contains)
+		if b.Bits() > DefaultBlock(s.net.Prefix) || hasStatics || s.kept[gateway(s.net, b)] || s.blockTaken(b) != "" {
+			return false
+		}
+	}
+	return never(s.net, a, b) == ""
 }
 
 // takeStatic allocates an address that is assigned to this node.
