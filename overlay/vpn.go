@@ -205,7 +205,7 @@ func (d *deriver) keepLAN(r host.Rule) {
 			continue
 		}
 		for j := range d.v.Nodes {
-			for _, b := range d.v.Nodes[j].Blocks {
+			for _, b := range n.RoutedTo(&d.v.Nodes[j]) {
 				if b.Network == n.Name {
 					keep.To = b.Prefix.Masked()
 					d.p.Rules = append(d.p.Rules, keep)
