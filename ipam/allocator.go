@@ -31,6 +31,8 @@ type Allocator struct {
 	cursor map[cursorKey]netip.Addr
 	rests  map[restKey]rest
 	born   time.Time
+	// assigned is set by Assign, whose record the index lacks until it is committed.
+	assigned bool
 
 	store *state.Store
 	feed  *state.Feed

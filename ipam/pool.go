@@ -50,7 +50,9 @@ func (a *Allocator) pool(sn *state.Snapshot, self state.NodeID, r Request) (*poo
 		t.load(sn, r.Network.Name)
 	}
 	s.t = t.nets[r.Network.Name]
-	s.loadStatics()
+	if t.sawStatics || a.assigned || r.Want.IsValid() {
+		s.loadStatics()
+	}
 	if r.Network.OnLAN() {
 		s.announced = t.announced
 	}

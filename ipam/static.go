@@ -77,6 +77,7 @@ func (a *Allocator) Assign(sn *state.Snapshot, self state.NodeID, ringID string,
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	a.assigned = true
 	s, err := a.pool(sn, self, Request{Network: n, RingID: ringID, Namespace: q.Namespace, Name: q.Name, MAC: q.MAC,
 		Want: q.Addr, Now: now, Container: true})
 	if err != nil {

@@ -20,6 +20,8 @@ type table struct {
 	shadows map[string]*state.Shadow
 
 	announced announced
+	// sawStatics is set once there was a static or fixed address. Until then, allocation does not search for them.
+	sawStatics bool
 }
 
 // netTable is the table of one network.
@@ -53,6 +55,12 @@ func newTable(self state.NodeID) *table {
 func (t *table) load(sn *state.Snapshot, only string) {
 	t.gone = sn.Gone()
 	t.announced.load(sn, t.gone)
+	for range state.Claims[state.StaticAddr](sn) {
+		t.sawStatics = true
+	}
+	for range state.Claims[state.FixedAddr](sn) {
+		t.sawStatics = true
+	}
 	for rec, ep := range state.Claims[state.Endpoint](sn) {
 		if t.gone.Record(&rec) {
 			continue
@@ -126,6 +134,8 @@ func (t *table) apply(rec *state.Record) (gone *state.Endpoint) {
 		}
 	case state.KindService, state.KindNode:
 		t.announced.apply(rec, t.gone)
+	case state.KindStaticAddr, state.KindFixedAddr:
+		t.sawStatics = true
 	case state.KindShadow:
 		if rec.ID.Owner == t.self {
 			t.applyShadow(rec)
