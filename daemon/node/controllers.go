@@ -163,7 +163,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	env.Log, env.Part = n.Log.With("part", "docker"), n.parts.of("docker")
 	n.docker = docker.New(docker.Options{Env: env, Attachments: n.attachments, Networks: n.networks, Podman: n.podman,
 		HasLink: n.overlay.HasLink, Gateways: n.overlay.DefaultGateways, HoldPorts: n.ports.Hold, Sysctls: n.overlay,
-		Started: n.ports.ContainerStarted, Crashes: n.crashes,
+		Started: n.ports.ContainerStarted, Crashes: n.crashes, Sockets: sockets.Kernel{}, Boot: n.boot,
 		CheckRoutes: func(labels map[string]string) error { return webroutes.CheckLabels("", attach.CompleteLabels(labels)) }})
 	n.docker.SetCertificates(n.certs)
 	n.certs.Wanted = n.docker.TraefikNames

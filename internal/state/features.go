@@ -98,6 +98,7 @@ func features() []Feature {
 		NewFeature("trust-rules", "a rule of `nodectl trust`", func(*TrustRule) bool { return true }),
 		NewRule(FeaturePins, "settings that follow a renamed node"),
 		privateRoutes,
+		staticAddrs,
 		NewFeature("name-types", "a static name with a wildcard, TXT, MX or SRV", func(n *spec.Name) bool {
 			return n.Wildcard() || n.Type == "TXT" || n.Type == "MX" || n.Type == "SRV"
 		}),
