@@ -148,7 +148,7 @@ func (r *rule) host(matcherName, name string) matcher {
 		r.refuse(fmt.Errorf("%s(%q) is not supported: it needs one host name", matcherName, name))
 		suffix, wildcard := strings.CutPrefix(strings.ToLower(name), "*")
 		return func(host, _ string) verdict {
-			return min(maybe, verdictOf(wildcard && strings.HasSuffix(host, suffix)))
+			return min(maybe, verdictOf(wildcard && (host == "" || strings.HasSuffix(host, suffix))))
 		}
 	}
 	r.hosts = append(r.hosts, route.Host)
