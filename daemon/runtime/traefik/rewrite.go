@@ -125,6 +125,10 @@ func (q *request) pattern(expr, beforeHost string) (*regexp.Regexp, error) {
 		if beforeHost == "" && strings.Trim(host, anyText) != "" || strings.ContainsAny(path, anyText+anySegment) {
 			return nil, errPattern
 		}
+		if q.host == "" && strings.Trim(host, anyText+anySegment) != "" {
+			q.router.report.Problem = "its redirectregex tests the host name, and applies only to names in a rule with Host"
+			q.router.report.Unused = true
+		}
 		if err := q.named("/" + path); err != nil {
 			return nil, err
 		}
