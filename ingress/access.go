@@ -18,7 +18,8 @@ import (
 func (x *exchange) refused(t *table, w http.ResponseWriter, r *http.Request) bool {
 	limit := int64(x.route.MaxUploadMB) << 20
 	switch {
-	case !x.admitted() || x.relaysOutsider(r) || t.evaded(x.route, x.host, x.path) != nil:
+	case !x.admitted() || x.relaysOutsider(r) || t.evaded(x.route, x.host, x.path) != nil ||
+		t.evadedByEscape(x.route, x.host, r.URL) != nil:
 		x.status = http.StatusForbidden
 	case x.route.PassThrough: // on a connection for another name: the client opens a new one (RFC 9110 section 15.5.20)
 		x.status = http.StatusMisdirectedRequest

@@ -67,7 +67,7 @@ func (s *Server) Trace(_ context.Context, q url.Values) (*api.IngressTrace, erro
 	case r.Path != "/":
 		out.Why += ", and no other route has a longer part of the path"
 	}
-	if e := t.evaded(r, host, path); e != nil && !r.PassThrough {
+	if e := cmp.Or(t.evaded(r, host, path), t.evadedByEscape(r, host, u)); e != nil && !r.PassThrough {
 		out.Problem = "refused: a backend may take the path for that of the protected route " + e.key
 	}
 	if r.auth != nil {
