@@ -38,11 +38,11 @@ func HasLabels(labels map[string]string) bool {
 	return false
 }
 
-// label returns the value of a label. Traefik ignores the case of their names.
+// label returns the value of a label. Traefik ignores the case of their names, and takes the last in byte order.
 func (c *Container) label(name string) (value string, ok bool) {
-	for label, value := range c.Labels {
+	for _, label := range slices.Backward(slices.Sorted(maps.Keys(c.Labels))) {
 		if strings.EqualFold(label, name) {
-			return strings.TrimSpace(value), true
+			return strings.TrimSpace(c.Labels[label]), true
 		}
 	}
 	return "", false
@@ -150,8 +150,10 @@ func enabled(c *Container, mapping *spec.TraefikLabels) (bool, error) {
 }
 
 // objectsOf returns what a container's labels define. After an error the objects may lack an option that protects them.
+// As in Traefik, names that differ only in case are one object, which has the first spelling in byte order.
 func objectsOf(c *Container) (objects map[objectID]options, err error) {
 	objects = map[objectID]options{}
+	spelt := map[objectID]objectID{} // by the folded one
 	for _, label := range slices.Sorted(maps.Keys(c.Labels)) {
 		parts := append(strings.SplitN(label, ".", 5), "", "", "", "")
 		id := objectID{strings.ToLower(parts[1]), strings.ToLower(parts[2]), parts[3]}
@@ -164,13 +166,45 @@ func objectsOf(c *Container) (objects map[objectID]options, err error) {
 		case !known || id.name == "" || parts[4] == "":
 			err = unknownLabel(label)
 		default:
+			spelt[id.folded()] = cmp.Or(spelt[id.folded()], id)
+			id = spelt[id.folded()]
 			if objects[id] == nil {
 				objects[id] = options{}
 			}
-			objects[id][strings.ToLower(parts[4])] = strings.TrimSpace(c.Labels[label])
+			option := strings.ToLower(parts[4])
+			value := c.Labels[label]
+			if option != "rule" { // its spaces count for the priority
+				value = strings.TrimSpace(value)
+			}
+			objects[id][option] = value
 		}
 	}
 	return objects, err
+}
+
+func (id objectID) folded() objectID {
+	return objectID{id.protocol, id.section, strings.ToLower(id.name)}
+}
+
+// checkSpelling refuses an object whose name has several spellings, below level 2. Each spelling alone may be refused
+// or private. A router's middlewares and TLS open nothing.
+func (t *translation) checkSpelling(c *Container, id objectID) error {
+	var names []string
+	prefix := strings.Join([]string{"traefik", id.protocol, id.section, id.name}, ".")
+	for label := range c.Labels {
+		parts := strings.SplitN(label, ".", 5)
+		if len(parts) < 5 || !strings.EqualFold(strings.Join(parts[:4], "."), prefix) {
+			continue
+		}
+		option := strings.ToLower(parts[4])
+		if id.section != routers || id.protocol != "http" || option != "middlewares" && !strings.HasPrefix(option, "tls") {
+			names = append(names, parts[3])
+		}
+	}
+	if len(unique(names)) > 1 {
+		return t.needsLevel2("a name with several spellings")
+	}
+	return nil
 }
 
 func (c *Container) hasRouters() bool {
@@ -214,6 +248,7 @@ func (t *translation) read(c *Container) {
 		}
 		return
 	}
+	t.validity[c.Name] = t.validityOf(c)
 	objects, err := objectsOf(c)
 	own := map[string][]string{} // the names of its services, by protocol
 	for id, o := range objects {
@@ -221,7 +256,7 @@ func (t *translation) read(c *Container) {
 			own[id.protocol] = append(own[id.protocol], id.name)
 		}
 		if id.section != routers {
-			t.define(id, o, c, err)
+			t.define(id, o, c, cmp.Or(err, t.checkSpelling(c, id)))
 		}
 	}
 	routed := c.hasRouters()
@@ -242,7 +277,7 @@ func (t *translation) read(c *Container) {
 		if o["service"] == "" && len(own[id.protocol]) == 1 {
 			o["service"] = own[id.protocol][0]
 		}
-		t.addRouter(id, o, c, cmp.Or(err, c.Fault))
+		t.addRouter(id, o, c, cmp.Or(err, c.Fault, t.checkSpelling(c, id)))
 	}
 	if !routed && (err != nil || len(objects) == len(own["http"])) {
 		t.unrouted = append(t.unrouted, unrouted{c, own["http"], err})

@@ -99,23 +99,32 @@ func (q *request) middleware(obj *object) error {
 	if !slices.ContainsFunc(obj.containers, func(c *Container) bool { return slices.Contains(q.router.containers, c) }) {
 		q.router.report.Needs = append(q.router.report.Needs, obj.containerNames()...)
 	}
-	kind, o, err := typed(obj)
+	row, o, err := q.typeOf(obj)
 	if err != nil {
 		return err
 	}
-	t, known := q.types[kind]
+	return row.apply(q, o)
+}
+
+// typeOf returns the row of a middleware, and its options, which the row has.
+func (t *translation) typeOf(obj *object) (*middlewareType, options, error) {
+	kind, o, err := typed(obj)
+	if err != nil {
+		return nil, nil, err
+	}
+	row, known := t.types[kind]
 	if kind == "chain" {
-		t = middlewareType{[]string{"middlewares"},
+		row = middlewareType{[]string{"middlewares"},
 			func(q *request, o options) error { return q.chain(list(o["middlewares"])) }}
 	} else if !known {
-		return unsupported(obj.options.sorted()[0])
+		return nil, nil, unsupported(obj.options.sorted()[0])
 	}
 	for _, option := range o.sorted() {
-		if t.options != nil && !slices.Contains(t.options, option) {
-			return unsupported(strings.TrimSuffix(kind+"."+option, "."))
+		if row.options != nil && !slices.Contains(row.options, option) {
+			return nil, nil, unsupported(strings.TrimSuffix(kind+"."+option, "."))
 		}
 	}
-	return t.apply(q, o)
+	return &row, o, nil
 }
 
 // flag returns a boolean option, which is false by default.
@@ -123,10 +132,26 @@ func (o options) flag(name string) (bool, error) { return parseBool(name, cmp.Or
 
 func (q *request) basicAuth(o options) error {
 	remove, err := o.flag("removeheader")
-	if remove {
-		err = q.set("request_header", "Authorization")
+	users, errUsers := q.lastPasswords(list(o["users"]))
+	if err = cmp.Or(err, errUsers, q.set("user", users...)); err != nil || !remove {
+		return err
 	}
-	return cmp.Or(err, q.set("user", list(o["users"])...))
+	return q.set("request_header", "Authorization")
+}
+
+// lastPasswords keeps the last entry of each user, as Traefik does. The ingress would take the first.
+func (t *translation) lastPasswords(entries []string) (users []string, err error) {
+	for _, entry := range entries {
+		name, _, _ := strings.Cut(entry, ":")
+		i := slices.IndexFunc(users, func(u string) bool { return strings.HasPrefix(u, name+":") })
+		if i < 0 {
+			users = append(users, entry)
+		} else if users[i] != entry {
+			users[i] = entry
+			err = t.needsLevel2("a user with two passwords")
+		}
+	}
+	return users, err
 }
 
 func (q *request) allowlist(o options) error {

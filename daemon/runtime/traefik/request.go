@@ -109,6 +109,10 @@ func (q *request) set(name string, args ...string) error {
 			return errors.New("no client is in all of the router's allowlists")
 		}
 	case "user", "forward_auth", "rate_limit":
+		changed := func(h spec.Header) bool { return strings.EqualFold(h.Name, "Authorization") }
+		if name != "rate_limit" && slices.ContainsFunc(was.RequestHeaders, changed) {
+			return errLoginHeader
+		}
 		if before := s.Lines(&was); before != nil && !reflect.DeepEqual(before, s.Lines(r)) {
 			return fmt.Errorf("the router has %s already, and a route has it once", name)
 		}
@@ -121,6 +125,9 @@ func (q *request) set(name string, args ...string) error {
 	}
 	return nil
 }
+
+var errLoginHeader = errors.New("a login is not supported after a middleware that changes or removes the header " +
+	"Authorization")
 
 func intersect(a, b []netip.Prefix) []netip.Prefix {
 	var x, y netipx.IPSetBuilder

@@ -87,7 +87,7 @@ type claim struct {
 func byPriority(a, b *router) int {
 	refused := func(r *router) bool { return r.err != nil && r.err != errUnattached }
 	return cmp.Or(first(a.protocol == "tcp", b.protocol == "tcp"), cmp.Compare(b.priority, a.priority),
-		first(refused(a), refused(b)), first(a.err == nil, b.err == nil),
+		first(refused(a), refused(b)), first(a.err == nil, b.err == nil), first(a.tls, b.tls),
 		len(list(b.options["middlewares"]))-len(list(a.options["middlewares"])), strings.Compare(a.name, b.name))
 }
 
@@ -175,14 +175,16 @@ func (t *translation) choose(routers []*router, host, path, broader string) clai
 	if len(claims) == 0 {
 		return claim{}
 	}
-	chosen := claims[0]
+	s := sample{routers, host, path}
+	chosen := t.guard(claims[0], s)
 	for _, c := range all {
 		switch q := c.request; {
 		case q == nil, q.upgraded:
 		case chosen.request != nil && q.alike(chosen.request) && q.target() == chosen.request.target():
 			c.honoured = true
-			chosen.request.route.AllowHTTP = chosen.request.route.AllowHTTP || !q.tls && (public(c) || !public(chosen))
-		case begins(c) && named(c) == named(chosen) && c.report.Problem == "":
+			chosen.request.route.AllowHTTP = chosen.request.route.AllowHTTP ||
+				!q.tls && (public(c) || !public(chosen)) && t.stricter(c, s, "http") == nil
+		case begins(c) && named(c) == named(chosen) && c.report.Problem == "" && !t.isPlainTwin(c.router):
 			c.report.Unused, c.report.Problem = true, fmt.Sprintf("on entrypoint %s it differs from router %s on %s, "+
 				"and a route is the same on all entrypoints", c.entrypoint, chosen.name, chosen.entrypoint)
 		}
@@ -254,6 +256,7 @@ func (t *translation) resolvePlace(routers []*router, p place, broader string) {
 		// PathPrefix(`/app/`) gets /app too.
 	case p.host == "" && e.above == nil && e.router != nil && e.rule.match("", p.sample()) == maybe:
 		// The rule may match anything, and there is no route to keep its requests from.
+		e.noteShadowed(routers, p)
 	case needed:
 		t.table[p.host] = append(t.table[p.host], e)
 	}

@@ -23,6 +23,8 @@ type router struct {
 	tls       bool
 	listeners []listener
 	service   *service // nil: there is none of its name
+	invalid   []string // the containers that it needs, and that Traefik may ignore
+	fragile   bool     // Traefik may ignore it alone
 
 	report   api.TraefikRouter
 	responds bool // with more than a redirect to HTTPS, which the ingress sends by itself
@@ -66,6 +68,7 @@ func (t *translation) prepare(r *router) {
 		r.rule.err = errNoRule
 	}
 	optionErr := r.readOptions()
+	optionErr = cmp.Or(optionErr, t.turnOffTLS(r))
 	r.err = cmp.Or(r.err, r.protocolError(), r.rule.err, optionErr, t.listen(r))
 	r.service = t.service(r.protocol, r.options["service"])
 	if r.service != nil {
@@ -98,6 +101,26 @@ func (r *router) readOptions() (first error) {
 	return first
 }
 
+// turnOffTLS applies the label tls as Traefik does: any value but "true" turns it off, even 1, and with it the options
+// below it.
+func (t *translation) turnOffTLS(r *router) error {
+	if value := r.options["tls"]; !r.tls || value == "" || strings.EqualFold(value, "true") {
+		return nil
+	}
+	r.tls = false
+	isPlain := func(name string) bool {
+		m := t.mapping.Find(spec.TraefikEntrypoint, name)
+		return m != nil && m.Settings.AllowHTTP
+	}
+	switch {
+	case r.protocol != "http":
+		return errors.New("option tls: write true, or remove it")
+	case slices.ContainsFunc(t.entrypointsOf(r), isPlain):
+		return t.needsLevel2("plain HTTP by a label tls that is not true")
+	}
+	return nil
+}
+
 func (r *router) protocolError() error {
 	passes, _ := strconv.ParseBool(r.options["tls.passthrough"])
 	if r.protocol == "http" || r.protocol == "tcp" && passes && len(r.rule.hosts) > 0 && r.rule.match("", "") == no {
@@ -109,10 +132,7 @@ func (r *router) protocolError() error {
 
 // listen finds the listeners of a router.
 func (t *translation) listen(r *router) (err error) {
-	names := list(r.options["entrypoints"])
-	if len(names) == 0 {
-		names = t.defaultEntrypoints()
-	}
+	names := t.entrypointsOf(r)
 	if len(names) == 0 {
 		names = []string{""}
 		err = errors.New("no entrypoint is mapped: add e.g. `entrypoint websecure public` to traefik_labels")
@@ -136,6 +156,13 @@ func (t *translation) listen(r *router) (err error) {
 		r.listeners = append(r.listeners, onPlain...)
 	}
 	return err
+}
+
+func (t *translation) entrypointsOf(r *router) []string {
+	if names := list(r.options["entrypoints"]); len(names) > 0 {
+		return names
+	}
+	return t.defaultEntrypoints()
 }
 
 func (t *translation) defaultEntrypoints() (names []string) {
@@ -209,15 +236,12 @@ func (q *request) terminateTLS() error {
 	if !q.tls {
 		return nil
 	}
-	if name := o["tls.options"]; name != "" {
-		m := q.mapping.Find(spec.TraefikTLSOptions, name)
-		if m == nil && name != "default" {
-			return fmt.Errorf("tls.options %s may require client certificates, which nodenet cannot check: if it does not, "+
-				"add `tls_options %[1]s` to traefik_labels", word.Shown(name))
-		}
-		if err := q.mapped(m); err != nil {
-			return fmt.Errorf("tls.options %s: %w", name, err)
-		}
+	tlsOptions, err := q.findTLSOptions(q.router.tlsOptions())
+	if err != nil {
+		return err
+	}
+	if err := q.mapped(tlsOptions); err != nil {
+		return fmt.Errorf("tls.options %s: %w", q.router.tlsOptions(), err)
 	}
 	name := o["tls.certresolver"]
 	if m := q.mapping.Find(spec.TraefikCertResolver, name); m != nil {
@@ -232,6 +256,21 @@ func (q *request) terminateTLS() error {
 		q.route.Certificate = ""
 	}
 	return nil
+}
+
+// defaultOptions are the TLS options of a router that names none.
+const defaultOptions = "default"
+
+func (r *router) tlsOptions() string { return cmp.Or(r.options["tls.options"], defaultOptions) }
+
+// findTLSOptions returns their mapping. Only the default ones need none.
+func (t *translation) findTLSOptions(name string) (*spec.TraefikMapping, error) {
+	m := t.mapping.Find(spec.TraefikTLSOptions, name)
+	if m == nil && name != defaultOptions {
+		return nil, fmt.Errorf("tls.options %s may require client certificates, which nodenet cannot check: if it does not, "+
+			"add `tls_options %[1]s` to traefik_labels", word.Shown(name))
+	}
+	return m, nil
 }
 
 // isPublicName reports whether a public CA may issue a certificate for a host. The last label of an address is a number.

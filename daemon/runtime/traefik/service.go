@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"nodenet/internal/state"
 	"nodenet/spec"
@@ -23,6 +24,7 @@ type service struct {
 	sticky    bool
 	transport string
 	check     options // by the labels of nodenet's check, without their prefix
+	level2    string  // what it has that needs that level
 }
 
 // service returns the one that a router refers to, or nil.
@@ -33,7 +35,12 @@ func (t *translation) service(protocol, name string) *service {
 	}
 	if t.services[obj] == nil {
 		s := &service{object: obj, check: options{}}
-		s.err = cmp.Or(s.err, s.readOptions(), s.findPort(), s.validate())
+		s.err = cmp.Or(s.err, s.readOptions(), s.findPort())
+		s.fitTimeout()
+		s.err = cmp.Or(s.err, s.validate())
+		if s.err == nil && s.level2 != "" {
+			s.err = t.needsLevel2(s.level2)
+		}
 		t.services[obj] = s
 	}
 	return t.services[obj]
@@ -43,6 +50,14 @@ func (t *translation) service(protocol, name string) *service {
 var checkOptions = map[string]string{"path": "path", "port": "port", "hostname": "host", "interval": "interval",
 	"timeout": "timeout"}
 
+// defaultValues are those of options that mean the same as no label. nodenet's check takes a redirect for a success.
+var defaultValues = map[string][]string{
+	"server.scheme": {""}, "server.weight": {"1"}, "strategy": {"", "wrr"}, "passhostheader": {"1", "t", "T"},
+	"healthcheck.interval": {"0", "0s"}, "healthcheck.timeout": {"0", "0s"}, "healthcheck.port": {"0"},
+	"healthcheck.scheme": {""}, "healthcheck.method": {"", "GET"}, "healthcheck.mode": {"", "http"},
+	"healthcheck.status": {"0"}, "healthcheck.hostname": {""}, "healthcheck.followredirects": {"true", "false"},
+}
+
 func (s *service) readOptions() (err error) {
 	for _, option := range s.options.sorted() {
 		value := s.options[option]
@@ -51,6 +66,8 @@ func (s *service) readOptions() (err error) {
 		switch {
 		case rest == option:
 			err = unsupported(option)
+		case slices.Contains(defaultValues[rest], value):
+			s.level2 = "option " + option
 		case rest == "server.port":
 			s.port, err = word.Port(value)
 		case rest == "server.scheme":
@@ -78,6 +95,22 @@ func (s *service) readOptions() (err error) {
 		}
 	}
 	return nil
+}
+
+// Traefik's defaults for a health check.
+const (
+	checkInterval = "30s"
+	checkTimeout  = "5s"
+)
+
+// fitTimeout shortens the timeout of the health check to its interval. Only Traefik allows a longer one.
+func (s *service) fitTimeout() {
+	interval, err1 := time.ParseDuration(cmp.Or(s.check["interval"], checkInterval))
+	timeout, err2 := time.ParseDuration(cmp.Or(s.check["timeout"], checkTimeout))
+	if s.check["path"] != "" && err1 == nil && err2 == nil && timeout > interval { // validate reports the errors
+		s.check["timeout"] = interval.String()
+		s.level2 = "a health check whose timeout is longer than its interval"
+	}
 }
 
 // findPort takes the lowest exposed port if no label has one, as Traefik does.
@@ -119,8 +152,8 @@ func (s *service) settings() map[string]string {
 		return labels
 	}
 	labels[state.LabelService+"-check"] = map[bool]string{false: "http", true: "https"}[s.https]
-	labels[state.LabelService+"-check-timeout"] = "5s" // Traefik's defaults
-	labels[state.LabelService+"-check-interval"] = "30s"
+	labels[state.LabelService+"-check-timeout"] = checkTimeout
+	labels[state.LabelService+"-check-interval"] = checkInterval
 	for directive, value := range s.check {
 		labels[state.LabelService+"-check-"+directive] = value
 	}

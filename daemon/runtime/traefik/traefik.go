@@ -21,6 +21,7 @@ import (
 	"nodenet/ingress"
 	"nodenet/internal/state"
 	"nodenet/spec"
+	"nodenet/spec/word"
 )
 
 // Result is what Traefik's labels declare.
@@ -35,6 +36,7 @@ type translation struct {
 	types    map[string]middlewareType
 	objects  map[objectID]*object // services and middlewares
 	services map[*object]*service
+	validity map[string]validity // by the name of a container
 	routers  []*router
 	unrouted []unrouted
 	probing  bool                // see request.opens
@@ -45,6 +47,7 @@ type translation struct {
 // Translate reads the labels of all running containers of one runtime, since they may refer to each other.
 func Translate(mapping *spec.TraefikLabels, containers []Container) Result {
 	t := &translation{mapping: mapping, types: middlewareTypes(), objects: map[objectID]*object{},
+		validity: map[string]validity{},
 		services: map[*object]*service{}, table: map[string][]*entry{}, result: Result{Labels: map[string]map[string]string{}}}
 	containers = slices.SortedFunc(slices.Values(containers),
 		func(a, b Container) int { return strings.Compare(a.Name, b.Name) })
@@ -60,6 +63,7 @@ func Translate(mapping *spec.TraefikLabels, containers []Container) Result {
 	t.resolveTCP()
 	for _, r := range t.routers {
 		t.check(r)
+		t.noteInvalid(r)
 	}
 	slices.SortStableFunc(t.routers, byPriority)
 	var entries []*entry
@@ -68,6 +72,7 @@ func Translate(mapping *spec.TraefikLabels, containers []Container) Result {
 		entries = append(entries, t.table[host]...)
 	}
 	t.declare(entries)
+	t.checkLogins(entries)
 	t.report()
 	return t.result
 }
@@ -130,6 +135,26 @@ func (t *translation) declareClosed(e *entry) {
 	}
 }
 
+// checkLogins reports the routes whose authentication service has an open router, but no open route. The ingress does
+// not ask such a service, see forwardAuth.
+func (t *translation) checkLogins(entries []*entry) {
+	for _, e := range entries {
+		if e.request == nil || !e.route.Authenticated() || t.mapping.Approves(e.route.ForwardAuth) {
+			continue
+		}
+		want := e.route.ForwardAuth.Route()
+		opens := func(o *entry) bool {
+			return o.route.Service == want.Service && o.route.Covers(want.Path) && !o.route.Protected() &&
+				(!o.route.Private || e.route.Private)
+		}
+		if !slices.ContainsFunc(entries, opens) {
+			e.report.Problem = fmt.Sprintf("forwardauth: other routers take the requests for %s of its service: raise the "+
+				"priority of that service's router, or map the middleware in traefik_labels", word.Shown(want.Path))
+			e.report.Unused = false
+		}
+	}
+}
+
 func (t *translation) declareService(c *Container, s *service) {
 	name, labels := s.ownName(), s.settings()
 	network, _ := c.network()
@@ -174,7 +199,7 @@ func (t *translation) report() {
 		case r.err != nil:
 			out.Problem, out.Unused = r.err.Error(), false
 		case out.Problem != "":
-		case r.responds && !r.honoured:
+		case r.responds && !r.honoured && !t.isPlainTwin(r):
 			out.Problem, out.Unused = "it gets no requests: routers with a higher priority take them", true
 		case !r.responds && slices.ContainsFunc(r.rule.hosts, func(host string) bool { return t.table[host] == nil }):
 			out.Problem, out.Unused = "it only redirects to HTTPS, where no router has its host name", true

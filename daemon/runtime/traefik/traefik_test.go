@@ -97,7 +97,9 @@ func describe(res Result) (lines []string) {
 }
 
 // A line of want that ends in … is the beginning of one.
-var translations = []struct{ name, containers, want string }{
+type translationCase struct{ name, containers, want string }
+
+var translations = []translationCase{
 	{"rules of both versions", `[a]
 		R.a.rule=Host('a.test', 'B.test') && (Path('/x') || PathPrefix('/y/'))
 		R.b.Rule=host("c.test") && PathPrefix('/p','/q')`, `
@@ -199,6 +201,7 @@ var translations = []struct{ name, containers, want string }{
 		closed by a: a.test/admin*`},
 	{"refused below a broader route", `[a]
 		R.a.rule=Host('a.test')
+		R.a.tls=true
 		[b]
 		R.plugin.rule=Host('a.test') && PathPrefix('/p')
 		R.plugin.middlewares=p
@@ -397,21 +400,24 @@ var translations = []struct{ name, containers, want string }{
 
 func TestTranslate(t *testing.T) {
 	for _, tc := range translations {
-		t.Run(tc.name, func(t *testing.T) {
-			res := Translate(parseMapping(t), parseContainers(tc.containers))
-			got, want := describe(res), strings.Split(strings.TrimSpace(tc.want), "\n\t\t")
-			for i, line := range want {
-				if begin, ok := strings.CutSuffix(line, "…"); ok && i < len(got) && strings.HasPrefix(got[i], begin) {
-					got[i] = line
-				}
-			}
-			if diff := cmp.Diff(want, got); diff != "" {
-				t.Errorf("(-want +got)\n%s", diff)
-			}
-			if text := fmt.Sprint(res); strings.Contains(text, "s3cret") {
-				t.Errorf("a secret in %s", text)
-			}
-		})
+		t.Run(tc.name, func(t *testing.T) { tc.check(t, parseMapping(t)) })
+	}
+}
+
+func (tc translationCase) check(t *testing.T, mapping *spec.TraefikLabels) {
+	t.Helper()
+	res := Translate(mapping, parseContainers(tc.containers))
+	got, want := describe(res), strings.Split(strings.TrimSpace(tc.want), "\n\t\t")
+	for i, line := range want {
+		if begin, ok := strings.CutSuffix(line, "…"); ok && i < len(got) && strings.HasPrefix(got[i], begin) {
+			got[i] = line
+		}
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("(-want +got)\n%s", diff)
+	}
+	if text := fmt.Sprint(res); strings.Contains(text, "s3cret") {
+		t.Errorf("a secret in %s", text)
 	}
 }
 
@@ -473,7 +479,7 @@ func TestServiceNames(t *testing.T) {
 
 // Whatever the labels are, those that they become are valid, and the same each time.
 func FuzzTranslate(f *testing.F) {
-	for _, tc := range translations {
+	for _, tc := range slices.Concat(translations, rivalries) {
 		f.Add(tc.containers)
 	}
 	mapping := parseMapping(f)
