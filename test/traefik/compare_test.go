@@ -2,21 +2,25 @@
 //
 // A site is a txtar file with these parts:
 //
-//	containers    a line "[NAME] PORT..." with the exposed ports of each container, then its labels
-//	arguments     of Traefik, which must listen on ports 80 and 443 of 127.0.0.3
+//	containers    a line "[NAME] PORT..." with the exposed ports of each container, then its labels; a value may
+//	              be a quoted string of Go
+//	arguments     of Traefik, which listens on 127.0.0.3: see entrypoints for the ports
 //	traefik.yml   for its file provider
 //	Nodefile      with the block traefik_labels
-//	requests      a line "URL [USER:PASSWORD]" for each
+//	requests      a line "URL [USER:PASSWORD] [from=ADDRESS] [sni=NAME]" for each
 //	differences   the problems that nodenet reports, then the requests with different responses
+//
+// The sites in testdata list their differences. Generated ones, and those in testdata/judged, must have the two
+// properties in judge_test.go instead.
 package traefik
 
 import (
 	"flag"
 	"fmt"
-	"io"
 	"maps"
 	"net/http"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -36,19 +40,27 @@ func TestMain(m *testing.M) { scenario.Main(m) }
 var sites = flag.String("sites", "testdata", "directory with the sites to compare")
 
 type site struct {
+	text       string
 	files      map[string]string
 	containers []traefik.Container
 }
 
 func readSite(t *testing.T, path string) *site {
-	archive, err := txtar.ParseFile(path)
+	text, err := os.ReadFile(path)
 	must(t, err)
-	s := &site{files: map[string]string{}}
-	for _, f := range archive.Files {
+	return parseSite(t, string(text))
+}
+
+func parseSite(t *testing.T, text string) *site {
+	s := &site{text: text, files: map[string]string{}}
+	for _, f := range txtar.Parse([]byte(text)).Files {
 		s.files[f.Name] = string(f.Data)
 	}
 	for line := range strings.Lines(s.files["containers"]) {
 		if label, value, ok := strings.Cut(strings.TrimSpace(line), "="); ok {
+			if unquoted, err := strconv.Unquote(value); err == nil {
+				value = unquoted
+			}
 			s.containers[len(s.containers)-1].Labels[label] = value
 		} else if words := strings.Fields(line); len(words) > 0 {
 			name := strings.Trim(words[0], "[]")
@@ -66,24 +78,35 @@ func readSite(t *testing.T, path string) *site {
 	return s
 }
 
+// loginPage is where the authentication service sends a client without a password.
+const loginPage = "https://login.test/"
+
 // startContainers serves each exposed port; 8443 has TLS. The response describes the request. The path /verify is an
-// authentication service that wants any password.
+// authentication service that wants any password, and /down fails.
 func (s *site) startContainers(t *testing.T) {
 	for i, c := range s.containers {
-		for _, port := range c.Ports {
-			serve(t, "tcp", netip.AddrPortFrom(containerAddr(i), port).String(), func(w http.ResponseWriter, r *http.Request) {
+		respond := func(port uint16) http.HandlerFunc {
+			return func(w http.ResponseWriter, r *http.Request) {
 				w.Header().Set("Server", "backend")
 				w.Header().Set("X-Frame-Options", "backend")
-				if user, _, ok := r.BasicAuth(); r.URL.Path == "/verify" {
-					if w.Header().Set("Remote-User", user); !ok {
-						http.Redirect(w, r, "https://login.test/?from="+r.Header.Get("X-Forwarded-Uri"), http.StatusSeeOther)
-					}
-					return
+				switch user, _, ok := r.BasicAuth(); {
+				case r.URL.Path == "/down":
+					w.WriteHeader(http.StatusInternalServerError)
+				case r.URL.Path == "/verify" && ok:
+					w.Header().Set("Remote-User", user)
+				case r.URL.Path == "/verify":
+					http.Redirect(w, r, loginPage+"?from="+r.Header.Get("X-Forwarded-Uri"), http.StatusSeeOther)
+				default:
+					_, _ = fmt.Fprintf(w, "%s:%d %s%s %s", c.Name, port, r.Host, r.RequestURI, headers(r.Header,
+						"Accept-Encoding", "Connection", "Forwarded", "User-Agent", "X-Forwarded-Port", "X-Forwarded-Server",
+						"X-Replaced-Path", "X-Traefik-Router", serialHeader))
 				}
-				_, _ = fmt.Fprintf(w, "%s:%d %s%s %s", c.Name, port, r.Host, r.RequestURI, headers(r.Header,
-					"Accept-Encoding", "Connection", "Forwarded", "User-Agent", "X-Forwarded-Port", "X-Forwarded-Server",
-					"X-Replaced-Path", "X-Traefik-Router"))
-			}, port == 8443)
+			}
+		}
+		for _, port := range c.Ports {
+			for _, addr := range []netip.Addr{containerAddr(i), endpointAddr(i)} {
+				serve(t, "tcp", netip.AddrPortFrom(addr, port).String(), respond(port), port == 8443)
+			}
 		}
 	}
 }
@@ -97,32 +120,8 @@ func headers(h http.Header, skipped ...string) (text string) {
 	return text
 }
 
-// ask returns the response of a proxy, without what may differ: the texts of its own pages, and a redirect's status.
-func ask(t *testing.T, addr, request string) string {
-	url, login, _ := strings.Cut(request, " ")
-	r, err := http.NewRequest(http.MethodGet, url, nil)
-	must(t, err)
-	if user, password, ok := strings.Cut(login, ":"); ok {
-		r.SetBasicAuth(user, password)
-	}
-	resp, err := client(addr, map[string]int{"http": 80, "https": 443}[r.URL.Scheme]).Do(r)
-	if err != nil {
-		return "no response"
-	}
-	defer func() { _ = resp.Body.Close() }()
-	body, err := io.ReadAll(resp.Body)
-	must(t, err)
-	switch resp.StatusCode / 100 {
-	case 2:
-		return fmt.Sprintf("%s -> %s", body, headers(resp.Header, "Connection", "Content-Length", "Date", "Vary"))
-	case 3:
-		return "redirect to " + resp.Header.Get("Location")
-	}
-	return strconv.Itoa(resp.StatusCode)
-}
-
 func TestSystemSameResponsesAsTraefik(t *testing.T) {
-	scenario.New(t) // only in the namespaces of the end-to-end tests
+	enterNetwork(t)
 	paths, _ := filepath.Glob(filepath.Join(*sites, "*.txtar"))
 	if len(paths) == 0 {
 		t.Fatal("no sites in " + *sites)
@@ -131,10 +130,16 @@ func TestSystemSameResponsesAsTraefik(t *testing.T) {
 		t.Run(filepath.Base(path), func(t *testing.T) {
 			s := readSite(t, path)
 			s.startContainers(t)
-			s.startTraefik(t)
-			got, served := s.startNodenet(t), 0
+			reference := s.startTraefik(t, 0)
+			reference.load(t, s)
+			node := s.startNodenet(t, 0)
+			c := newClient(t)
+			got := node.problems()
+			served := 0
 			for request := range strings.SplitSeq(strings.TrimSpace(s.files["requests"]), "\n") {
-				theirs, ours := ask(t, traefikAddr, request), ask(t, nodenetAddr, request)
+				q := parseRequest(t, request)
+				theirs := c.ask(reference.addr, q.port(), q).text
+				ours := c.ask(node.addr, q.port(), q).text
 				if theirs != ours {
 					t.Logf("%s\nTraefik: %s\nnodenet: %s", request, theirs, ours)
 					first := func(response string) string { return strings.Fields(response)[0] }
