@@ -69,7 +69,7 @@ func (s *Server) Trace(_ context.Context, q url.Values) (*api.IngressTrace, erro
 	if r.Conditional() {
 		out.Why += ", and the request meets its conditions"
 	}
-	if e := t.evaded(r, host, path); e != nil && !r.PassThrough {
+	if e := cmp.Or(t.evaded(r, host, path), t.evadedByEscape(r, host, u)); e != nil && !r.PassThrough {
 		out.Problem = "refused: a backend may take the path for that of the protected route " + e.key
 	}
 	if r.auth != nil {

@@ -21,8 +21,8 @@ type unreachableError struct{ error }
 
 func (unreachableError) Is(target error) bool { return target == errUnattached }
 
-// admit takes its networks from a container that shares them, unless the mapping has opted in.
-func (t *translation) admit(c *Container) {
+// admitShared takes its networks from a container that shares them, unless the mapping has opted in.
+func (t *translation) admitShared(c *Container) {
 	if t.sharingError(c) != nil {
 		c.Networks = nil
 	}
