@@ -23,7 +23,7 @@ type TraefikLabels struct {
 	TLSDomains []string `json:"tlsDomains,omitempty"`
 	// Level says which labels are served, so that an upgrade opens no router by itself; 0 is 1.
 	Level int `json:"level,omitempty"`
-	// RuleSyntax is that of the routers that name none, v2 or v3; empty: v3.
+	// RuleSyntax is that of the routers that name none, v2 or v3; empty: rules of both are served, with the patterns of v3.
 	RuleSyntax string `json:"ruleSyntax,omitempty"`
 	// LocalNames is the access to routes without a public host name on a public entrypoint: TraefikPrivate or
 	// TraefikPublic. Empty: public, with a warning.
@@ -77,7 +77,7 @@ var TraefikKinds = []string{TraefikEntrypoint, TraefikMiddleware, TraefikCertRes
 var TraefikSettings = []Setting[TraefikLabels]{
 	One("level", "NUMBER", "2 also serves the routers that nodenet 0.2.0 refused (default: 1)",
 		func(t *TraefikLabels) *int { return &t.Level }, word.IntIn(1, TraefikLevel)),
-	One("rule_syntax", "v2|v3", "v2 reads patterns such as {id:[0-9]+} in rules, as Traefik 2 does (default: v3)",
+	One("rule_syntax", "v2|v3", "that of Traefik; v2 reads patterns such as {id:[0-9]+} (default: both, with the patterns of v3)",
 		func(t *TraefikLabels) *string { return &t.RuleSyntax }, word.OneOf("v2", "v3")),
 	closedSetting("no router is served", func(t *TraefikLabels) *string { return &t.Closed }),
 	One("local_names", "ACCESS", "private or public, for routes with a local-use name or none (default: public, with a warning)",

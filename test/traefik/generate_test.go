@@ -140,9 +140,7 @@ func (s *static) mapping(level int) string {
 	if s.clientCertificates {
 		block("tls_options default", "client "+nobody)
 	}
-	if s.version2 {
-		lines = append(lines, "rule_syntax v2")
-	}
+	lines = append(lines, "rule_syntax "+map[bool]string{false: "v3", true: "v2"}[s.version2])
 	if s.exposedByDefault {
 		lines = append(lines, "exposed_by_default")
 	}

@@ -137,7 +137,7 @@ func (l *labelSet) router(c, name string, services []string) {
 			version2 = l.percent(50)
 			set("ruleSyntax", map[bool]string{false: "v3", true: "v2"}[version2])
 		}
-		set("rule", l.rule(version2))
+		set("rule", l.rule(version2 != l.percent(l.odd/5))) // some are left over from the other version
 	}
 	if service := l.pick(services...); service != "" {
 		set("service", l.reference(service))
@@ -214,7 +214,7 @@ func (l *labelSet) middleware(c, name string) string {
 	return l.reference(name)
 }
 
-// rule returns one that is valid in the syntax of Traefik 2 or 3.
+// rule returns one in the syntax of Traefik 2 or 3.
 func (l *labelSet) rule(version2 bool) string {
 	host := l.hostMatcher(version2)
 	path := l.pathMatcher(version2)

@@ -92,8 +92,9 @@ func (t *translation) noteInvalid(r *router) {
 	if r.service != nil {
 		names = append(names, r.service.containerNames()...)
 	}
+	r.fragile = r.rule.rejected
 	for _, name := range unique(names) {
-		if t.validity[name] != valid {
+		if t.validity[name] != valid || r.rule.rejected && slices.Contains(r.containerNames(), name) {
 			r.invalid = append(r.invalid, name)
 		}
 		r.fragile = r.fragile || t.validity[name] == unusable

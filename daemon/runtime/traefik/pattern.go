@@ -177,7 +177,7 @@ func (r *rule) regexpMatcher(name, text string) matcher {
 		return nil
 	}
 	r.patterns = append(r.patterns, p.expr)
-	if p.ofHost && !r.v2 && p.re.MatchString("") { // Traefik also tries the flattened CNAME, which is empty
+	if p.ofHost && r.syntax != "v2" && p.re.MatchString("") { // Traefik also tries the flattened CNAME, which is empty
 		return func(string, string) verdict { return yes }
 	}
 	if p.ofHost {
@@ -190,11 +190,11 @@ func (r *rule) readPattern(name, text string) (*pattern, error) {
 	ofHost := name == "hostregexp"
 	var err error
 	switch {
-	case r.v2 && name == "pathregexp":
+	case r.syntax == "v2" && name == "pathregexp":
 		return nil, errors.New("the syntax of Traefik 2 lacks it")
-	case r.v2 && !ofHost && !strings.HasPrefix(text, "/"):
+	case r.syntax == "v2" && !ofHost && !strings.HasPrefix(text, "/"):
 		return nil, errors.New("its path needs a leading slash")
-	case r.v2:
+	case r.syntax == "v2":
 		text, err = fromTemplate(text, ofHost, name != "pathprefix")
 	case name != "pathregexp" && variable.MatchString(text):
 		return nil, errors.New("it has a variable of Traefik 2: if that is your version, add `rule_syntax v2` and `level 2` " +

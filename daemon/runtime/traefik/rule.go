@@ -45,7 +45,8 @@ type rule struct {
 	patterns   []string  // its regular expressions
 	likely     []string  // see pattern.hosts
 	scenario   *scenario // decides the patterns
-	v2         bool      // its patterns have the syntax of Traefik 2
+	syntax     string    // v2 or v3; empty: unknown, and patterns have that of v3
+	rejected   bool      // Traefik rejects it in that syntax
 	notOptedIn error     // refuses patterns
 }
 
@@ -59,7 +60,7 @@ const (
 // Go expression. Errors quote no argument of unknown matchers, which may be the value of a header.
 func (t *translation) parseRule(o options, hostMatcher string) *rule {
 	text := o["rule"]
-	r := &rule{scenario: &t.scenario, v2: cmp.Or(o["rulesyntax"], t.mapping.RuleSyntax) == "v2",
+	r := &rule{scenario: &t.scenario, syntax: cmp.Or(o["rulesyntax"], t.mapping.RuleSyntax),
 		notOptedIn: t.needsLevel2("a regular expression")}
 	if len(text) > maxRule {
 		r.match = r.refuse(fmt.Errorf("its rule is longer than %d bytes", maxRule))
@@ -132,6 +133,7 @@ func (r *rule) compile(expr ast.Expr, hostMatcher string) matcher {
 
 // call compiles a matcher. In Traefik 2 it may have several arguments, which are alternatives.
 func (r *rule) call(name string, args []ast.Expr, hostMatcher string) matcher {
+	r.rejected = r.rejected || r.syntax == "v3" && (len(args) > 1 || strings.EqualFold(name, "HostHeader"))
 	var each []matcher
 	for _, arg := range args {
 		literal, ok := arg.(*ast.BasicLit)
@@ -195,7 +197,8 @@ var (
 // unrelated name.
 func (r *rule) hostPattern(matcherName, pattern string) matcher {
 	if everyHost.MatchString(pattern) {
-		return func(string, string) verdict { return yes }
+		literal := r.syntax != "" && strings.HasPrefix(pattern, "{") != (r.syntax == "v2") // in the other syntax
+		return func(string, string) verdict { return verdictOf(!literal) }
 	}
 	if m := r.regexpMatcher(matcherName, pattern); m != nil {
 		return m

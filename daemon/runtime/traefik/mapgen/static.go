@@ -17,8 +17,11 @@ func (g *generator) static(root *node) {
 		}
 	}
 	version := strings.TrimPrefix(g.Labels["org.opencontainers.image.version"], "v") // of the official image
-	if strings.HasPrefix(version, "2.") || root.text("core", "defaultrulesyntax") == "v2" {
+	switch {
+	case strings.HasPrefix(version, "2.") || root.text("core", "defaultrulesyntax") == "v2":
 		g.Mapping.RuleSyntax = "v2"
+	case strings.HasPrefix(version, "3."):
+		g.Mapping.RuleSyntax = "v3"
 	}
 	g.entrypoints(root)
 	g.resolvers(root)
