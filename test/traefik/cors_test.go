@@ -1,15 +1,17 @@
 package traefik
 
 import (
+	"context"
+	"crypto/tls"
 	"fmt"
 	"io"
 	"maps"
+	"net"
 	"net/http"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
-
-	"nodenet/test/scenario"
 )
 
 // crossOrigin returns the status of a response, whether a container sent it, and its headers for CORS.
@@ -40,20 +42,24 @@ func crossOrigin(t *testing.T, proxy *http.Client, method, request string, heade
 }
 
 // keptAlive spares the test several hundred handshakes.
-func keptAlive(t *testing.T, addr string) *http.Client {
-	c := client(addr, 443)
-	c.Transport.(*http.Transport).DisableKeepAlives = false
+func keptAlive(t *testing.T, addr netip.Addr) *http.Client {
+	c := &http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+		Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
+			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+				return new(net.Dialer).DialContext(ctx, "tcp", netip.AddrPortFrom(addr, 443).String())
+			}}}
 	t.Cleanup(c.CloseIdleConnections)
 	return c
 }
 
 func TestSystemCORSAndBurstAsTraefik(t *testing.T) {
-	scenario.New(t)
+	enterNetwork(t)
 	s := readSite(t, "testdata/cors.txtar")
 	s.startContainers(t)
-	s.startTraefik(t)
-	s.startNodenet(t)
-	traefik, nodenet := keptAlive(t, traefikAddr), keptAlive(t, nodenetAddr)
+	reference := s.startTraefik(t, 0)
+	reference.load(t, s)
+	traefik := keptAlive(t, reference.addr)
+	nodenet := keptAlive(t, s.startNodenet(t, 0).addr)
 	var headers []http.Header
 	for _, origin := range []string{"", "https://app.test", "https://a.preview.test", "https://app.test.example", "null"} {
 		headers = append(headers, http.Header{"Origin": {origin}},

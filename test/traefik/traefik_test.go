@@ -15,6 +15,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -176,7 +177,7 @@ func (r *reference) load(t *testing.T, s *site) {
 		Labels: map[string]string{
 			"traefik.enable":                             "true",
 			"traefik.tcp.routers.marker.rule":            "HostSNI(`" + name + "`)",
-			"traefik.tcp.routers.marker.entrypoints":     "web,websecure" + strings.Repeat(",lan", len(r.entrypoints)-2),
+			"traefik.tcp.routers.marker.entrypoints":     strings.Join(s.entrypointNames(), ","),
 			"traefik.tcp.routers.marker.service":         "marker@file",
 			"traefik.tcp.routers.marker.tls.passthrough": "true",
 		}})
@@ -206,6 +207,15 @@ func (r *reference) load(t *testing.T, s *site) {
 			return fmt.Errorf("port %d of Traefik lacks the new labels: %w\n%s", e.port, err, r.errors())
 		})
 	}
+}
+
+var entrypointAddress = regexp.MustCompile(`(?i)--entrypoints\.([^.]+)\.address=`)
+
+func (s *site) entrypointNames() (names []string) {
+	for _, found := range entrypointAddress.FindAllStringSubmatch(s.files["arguments"], -1) {
+		names = append(names, found[1])
+	}
+	return names
 }
 
 func (r *reference) dockerAPI(w http.ResponseWriter, req *http.Request) {
