@@ -130,9 +130,17 @@ func (x *trial) wantsCertificate() bool {
 	return x.ours.is(http.StatusForbidden) && slices.Contains(x.trace().Clients, netip.MustParsePrefix(nobody+"/32"))
 }
 
-// One router has several checks, and the request fails more than one.
+// One router has several checks, and the request fails more than one, or fails one and matches a redirect_regexp.
 func (x *trial) checksInOtherOrder() bool {
-	return x.ours.rejected() && x.wants(func(r response) bool { return r.rejected() && x.usesOurRouter(r) })
+	ends := func(r response) bool { return r.rejected() || r.location != "" && x.hasRedirectRules() }
+	return ends(x.ours) && x.wants(func(r response) bool {
+		return ends(r) && (r.rejected() || x.ours.rejected()) && x.usesOurRouter(r)
+	})
+}
+
+func (x *trial) hasRedirectRules() bool {
+	route := x.route()
+	return route != nil && len(route.RedirectRules) > 0
 }
 
 func (x *trial) usesOurRouter(r response) bool {
@@ -210,7 +218,8 @@ func (x *trial) hasOddHost() bool {
 func (x *trial) treatedLike(usual request) bool {
 	y := x.try(usual)
 	verdict := y.verdict()
-	return y.trace().Route == x.trace().Route && y.ours.status == x.ours.status && verdict != opened && verdict != unexplained
+	alike := y.ours.status == x.ours.status || x.hasRedirectRules() // those see the URL as it is written
+	return y.trace().Route == x.trace().Route && alike && verdict != opened && verdict != unexplained
 }
 
 // followsRouter reports whether nodenet responds as Traefik does on an entrypoint.

@@ -251,7 +251,7 @@ func (x *trial) verdict() string {
 }
 
 // admitted reports whether Traefik serves the request by a choice of the client that nodenet does not have: another
-// entrypoint, or the name in the TLS handshake.
+// entrypoint, the name in the TLS handshake, or the final dot of the host.
 func (x *trial) admitted() bool {
 	for e, r := range x.theirs {
 		plain := x.request
@@ -260,12 +260,12 @@ func (x *trial) admitted() bool {
 			return true
 		}
 	}
-	if x.sni == "" {
-		return false
-	}
 	honest := x.request
 	honest.sni = ""
-	return x.try(honest).verdict() != opened
+	if name, _, _ := strings.Cut(x.host, ":"); strings.HasSuffix(name, ".") { // HostRegexp does not match it
+		honest.host = x.name()
+	}
+	return honest != x.request && x.try(honest).verdict() != opened
 }
 
 // isPrinted reports whether the dry run has a problem with the router that Traefik uses for the request, or with the one
@@ -285,10 +285,11 @@ func (x *trial) isPrinted() bool {
 		if x.wants(func(theirs response) bool { return x.concerns(r, x.reference.router(x.t, theirs)) }) {
 			return true
 		}
-		if x.scheme == "http" && strings.HasPrefix(r.Problem, "router "+x.ourRouter().Name+" ") {
-			secure := x.request // the route is that for HTTPS, where it has replaced this router
-			secure.scheme = "https"
-			if x.concerns(r, x.reference.router(x.t, x.askTraefik(entrypoints[1], secure))) {
+		// The route's router has replaced this one, which Traefik uses on the entrypoint for TLS with the other scheme.
+		if strings.HasPrefix(r.Problem, "router "+x.ourRouter().Name+" ") {
+			other := x.request
+			other.scheme = map[string]string{"http": "https", "https": "http"}[x.scheme]
+			if x.concerns(r, x.reference.router(x.t, x.askTraefik(entrypoints[1], other))) {
 				return true
 			}
 		}
