@@ -131,7 +131,11 @@ func (c *cluster) observe(node int) (contents, error) {
 		}
 	}
 	for _, rule := range trust.Rules {
-		got.add(object{"trust", rule.Prefix.String()}, map[bool]string{false: "add", true: "deny"}[rule.Deny])
+		name := rule.Prefix.String()
+		if rule.Node != "" {
+			name += " --on " + rule.Node
+		}
+		got.add(object{"trust", name}, map[bool]string{false: "add", true: "deny"}[rule.Deny])
 	}
 	if !ipv6.On {
 		got.add(ipv4Only, exists)

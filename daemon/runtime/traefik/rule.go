@@ -215,9 +215,12 @@ func (r *rule) path(matcherName, literal string, exact bool) matcher {
 		return r.refuse(fmt.Errorf("%s(%q) is not supported: it needs a path without patterns", matcherName, literal))
 	}
 	r.paths = append(r.paths, literal)
-	return func(_, path string) verdict {
+	return func(host, path string) verdict {
 		if path == "" {
 			return maybe
+		}
+		if p := r.scenario.siblings[literal]; p != nil && !exact && (path == literal+marker || !strings.HasPrefix(path, literal)) {
+			return r.scenario.verdict(p, host)
 		}
 		return verdictOf(path == literal || !exact && strings.HasPrefix(path, literal))
 	}

@@ -3,7 +3,9 @@ package traefik
 import (
 	"cmp"
 	"crypto/sha256"
+	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -25,6 +27,8 @@ type assumption struct {
 type scenario struct {
 	assumed []assumption
 	active  bool // otherwise a pattern gives maybe, unless the host decides it
+	// siblings has, by a prefix such as /app, the pattern for /apple, if those paths need other routes than /app/.
+	siblings map[string]*pattern
 }
 
 // maxScenarios bounds those of one host.
@@ -82,12 +86,35 @@ func (t *translation) resolveAll(hosts []string) (entries []*entry) {
 			clear(t.table)
 			return t.resolveAll(hosts)
 		}
+		t.separateSiblings(host)
 		entries = append(entries, t.table[host]...)
 	}
 	return entries
 }
 
 var errCrowded = fmt.Errorf("the regular expressions of its host have more than %d combinations", maxScenarios)
+
+// separateSiblings resolves a host again if a prefix has closed a route, which a pattern for its siblings avoids.
+func (t *translation) separateSiblings(host string) {
+	before := t.table[host]
+	siblings := map[string]*pattern{}
+	for _, e := range before {
+		if !errors.Is(e.err, errSamePrefix) || t.mapping.Level < 2 {
+			continue
+		}
+		if p, err := newPattern("^"+regexp.QuoteMeta(e.route.Path)+"[^/]", false); err == nil {
+			siblings[e.route.Path] = p
+		}
+	}
+	if len(siblings) == 0 {
+		return
+	}
+	t.scenario.siblings = siblings
+	if crowded := t.resolveScenarios(host); crowded != nil {
+		t.table[host] = before
+	}
+	t.scenario.siblings = nil
+}
 
 // refusePatterns refuses the routers with some patterns. Their rules then give maybe.
 func (t *translation) refusePatterns(crowded []assumption) {

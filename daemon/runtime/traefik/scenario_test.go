@@ -101,6 +101,22 @@ func TestRegexpsAtLevel2(t *testing.T) {
 	}
 }
 
+func TestPrefixBesideItsSlash(t *testing.T) {
+	res := Translate(atLevel2(t), parseContainers(`[a]
+		R.a.rule=Host('a.test') && !PathPrefix('/api')
+		[b]
+		R.b.rule=Host('a.test') && PathPrefix('/api/')`))
+	for path, want := range map[string]string{"/": "a", "/ap": "a", "/api/": "b", "/api/x": "b", "/apix": "", "/apix/y": ""} {
+		got := ""
+		if r := routeAmong(t, res, "a.test", path); r != nil {
+			got = r.Service[:1]
+		}
+		if got != want {
+			t.Errorf("%s goes to %q, want %q: %s", path, got, want, describe(res))
+		}
+	}
+}
+
 func TestTooManyScenarios(t *testing.T) {
 	labels := "[a]\nR.a.rule=Host('a.test')\nR.b.rule=Host('b.test') && PathRegexp('b')\n"
 	for i := range 8 {
