@@ -170,7 +170,7 @@ func TestTooLarge(t *testing.T) {
 	defer c.Close()
 	const n = 1<<20 + 1
 	fmt.Fprintf(c, "POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n%x\r\n%s\r\n", n, make([]byte, n))
-	c.SetDeadline(time.Now().Add(unwantedWait / 2))
+	_ = c.SetDeadline(time.Now().Add(unwantedWait / 2))
 	if answer, err := http.ReadResponse(bufio.NewReader(c), nil); err != nil || answer.StatusCode != 413 || !answer.Close {
 		t.Errorf("%v, %v", answer, err)
 	}

@@ -40,19 +40,19 @@ func (f fromPort) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(f.addr)
 func newCinema(t *testing.T, edit func(*Server)) *cinema {
 	c, back := &cinema{Server: New(Options{}), front: make(pipes)}, make(pipes)
 	backend := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		io.Copy(io.Discard, r.Body)
+		_, _ = io.Copy(io.Discard, r.Body)
 		if r.URL.Path == "/film" || r.Method == http.MethodGet {
 			w.Header().Set("Content-Length", fmt.Sprint(filmBytes))
-			io.CopyN(w, zeros{}, filmBytes)
+			_, _ = io.CopyN(w, zeros{}, filmBytes)
 		}
 		if r.Header.Get("Upgrade") != "" {
 			socket, _, _ := http.NewResponseController(w).Hijack()
 			defer socket.Close()
-			io.WriteString(socket, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
-			io.CopyN(socket, zeros{}, filmBytes)
+			_, _ = io.WriteString(socket, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+			_, _ = io.CopyN(socket, zeros{}, filmBytes)
 		}
 	})}
-	go backend.Serve(back)
+	go func() { _ = backend.Serve(back) }()
 	web := service("web", 80, netip.MustParseAddrPort("10.0.0.1:80"))
 	c.table.Store(newTable(view(t, [][2]string{{"/", "web"}}, web)))
 	c.pool.Dial = func(context.Context, string, string) (net.Conn, error) { return back.dial(), nil }
@@ -89,7 +89,7 @@ const (
 // stall sends a request, and then neither reads nor writes.
 func (c *cinema) stall(addr, request string) net.Conn {
 	conn := c.dial(addr)
-	io.WriteString(conn, request)
+	_, _ = io.WriteString(conn, request)
 	return conn
 }
 
@@ -238,7 +238,7 @@ func TestStalledStreamsGiveWay(t *testing.T) {
 		time.Sleep(time.Hour)
 		for i := range 5 {
 			conn := c.dial(fmt.Sprint("198.51.100.", i))
-			go io.Copy(io.Discard, conn)
+			go func() { _, _ = io.Copy(io.Discard, conn) }()
 			flood(conn, "GET", 40)
 			synctest.Wait()
 		}
@@ -317,10 +317,10 @@ func TestUnsentEnd(t *testing.T) {
 			t.Fatal(err)
 		}
 		c := conn.(*client)
-		c.SetWriteDeadline(time.Now().Add(300 * time.Millisecond))
+		_ = c.SetWriteDeadline(time.Now().Add(300 * time.Millisecond))
 		sent, _ := io.Copy(c, zeros{}) // fills the buffers on the way
 		c.Close()
-		io.WriteString(player, "a window update") // a closed socket would respond with a reset
+		_, _ = io.WriteString(player, "a window update") // a closed socket would respond with a reset
 		if !cs.has(c) {
 			t.Fatal("the socket is left to the kernel")
 		}
@@ -359,7 +359,7 @@ func (d *deadlines) Accept() (net.Conn, error) {
 func (n noting) SetReadDeadline(t time.Time) error  { n.to.read.Store(!t.IsZero()); return nil }
 func (n noting) SetWriteDeadline(t time.Time) error { n.to.write.Store(!t.IsZero()); return nil }
 func (n noting) SetDeadline(t time.Time) error {
-	n.SetReadDeadline(t)
+	_ = n.SetReadDeadline(t)
 	return n.SetWriteDeadline(t)
 }
 
@@ -385,7 +385,7 @@ func TestPassedHasNoDeadline(t *testing.T) {
 	}
 	defer c.Close()
 	srv.stopListening(t.Context()) // returns when net/http has given the connection up
-	io.WriteString(c, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
+	_, _ = io.WriteString(c, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
 	if got := status(bufio.NewReader(c)); got != http.StatusNotFound || ln.read.Load() || ln.write.Load() {
 		t.Errorf("status %d; deadline for reads: %t, for writes: %t", got, ln.read.Load(), ln.write.Load())
 	}

@@ -163,6 +163,9 @@ func (p *Planner) taken(v *state.View) (taken []TakenPorts) {
 func (p *Planner) resolve(v *state.View, r *spec.IngressRoute) (out Target) {
 	p.services[spec.KeyOf(r.Service)] = true
 	s, _ := Backends(v, r)
+	if s == nil && r.Service == state.ClosedService {
+		return Target{Why: "the route is closed: `nodectl status` on the node of its container names the cause"}
+	}
 	if s == nil {
 		return Target{Why: "there is no service " + r.Service}
 	}

@@ -56,11 +56,20 @@ var whyNoRedirect = map[int]string{
 	http.StatusLoopDetected: "the route redirects to itself: add a route for the name that it redirects to",
 }
 
+// keepingMethod has the statuses after which a client repeats its method and body (RFC 9110 section 15.4).
+var keepingMethod = map[int]int{
+	http.StatusMovedPermanently: http.StatusPermanentRedirect,
+	http.StatusFound:            http.StatusTemporaryRedirect,
+}
+
 // redirected answers a request that its route sends elsewhere, and reports whether it did.
 func (x *exchange) redirected(w http.ResponseWriter, r *http.Request) bool {
 	location, status := x.route.redirectOf(x.caller.scheme(), r.Host, r.URL, x.path)
 	if status == 0 {
 		return false
+	}
+	if x.route.Redirect == "" && r.Method != http.MethodGet {
+		status = cmp.Or(keepingMethod[status], status)
 	}
 	x.status = status
 	if why := whyNoRedirect[status]; why != "" {

@@ -72,6 +72,9 @@ func TestRoutesWithRegexps(t *testing.T) {
 			t.Errorf("%s: %s, want %s", request, got, want)
 		}
 	}
+	if status, _, _ := ask(t, srv, "POST", "www.d.test", "/", nil); status != http.StatusPermanentRedirect {
+		t.Errorf("a POST gets %d, and loses its body", status)
+	}
 	if got := traced(t, s, "a.test/x.jpg"); got.Route != "a.test@c" {
 		t.Errorf("trace: %+v", got)
 	}

@@ -55,7 +55,7 @@ func guardStalls(w http.ResponseWriter, r *http.Request) *stallGuard {
 	switch {
 	case r.ContentLength == 0:
 	case r.ProtoMajor == 1: // net/http reads the body even before it sends a refusal
-		http.NewResponseController(w).SetReadDeadline(time.Now().Add(unwantedWait))
+		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(unwantedWait))
 	default:
 		http.NewResponseController(w).SetReadDeadline(time.Time{})
 	}
@@ -102,7 +102,7 @@ func (g *stallGuard) end() {
 	if !unread {
 		return
 	}
-	http.NewResponseController(g.ResponseWriter).SetReadDeadline(time.Now().Add(unwantedWait))
+	_ = http.NewResponseController(g.ResponseWriter).SetReadDeadline(time.Now().Add(unwantedWait))
 	if g.last && g.conn.uploads {
 		g.conn.abandoned.Store(true) // net/http would lift the deadline of a read that it interrupts
 	}
@@ -113,7 +113,7 @@ func (g *stallGuard) wantBody() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if !g.ended && g.conn != nil {
-		http.NewResponseController(g.ResponseWriter).SetReadDeadline(time.Time{})
+		_ = http.NewResponseController(g.ResponseWriter).SetReadDeadline(time.Time{})
 	}
 }
 

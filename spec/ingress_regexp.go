@@ -125,7 +125,7 @@ func quotedTypo(expr string) error {
 }
 
 var redirectRuleSetting = Setting[IngressRoute]{
-	Name: "redirect_regexp", Args: "REGEXP URL [STATUS]", Repeat: true, Commas: true, Typos: replacementTypo,
+	Name: "redirect_regexp", Args: "REGEXP URL [STATUS]", Repeat: true, Commas: true, Typos: redirectTypo,
 	Help: "redirect requests whose whole URL, with scheme and query, has a match; URL replaces it, and ${1} is its first group",
 	Set: func(r *IngressRoute, args []string) error {
 		rule := RedirectRule{Regexp: args[0], To: args[1]}
@@ -149,6 +149,14 @@ var redirectRuleSetting = Setting[IngressRoute]{
 			return []string{rule.Regexp, rule.To, strconv.Itoa(rule.Status)}
 		})
 	},
+}
+
+func redirectTypo(args []string) error {
+	if rest, ok := strings.CutPrefix(args[0], "^/"); ok {
+		return fmt.Errorf("%s: never matches, since it sees the whole URL: write %s", word.Shown(args[0]),
+			word.Shown("^https?://[^/]+/"+rest))
+	}
+	return replacementTypo(args)
 }
 
 func parseRedirectStatus(s string) (int, error) {

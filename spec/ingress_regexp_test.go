@@ -23,6 +23,7 @@ func TestRegexpSettings(t *testing.T) {
 		{"a.test", "rewrite", "^/(a) /$1x", "write ${1}"},
 		{"a.test", "rewrite", "^/(?P<x>a) /${x}$$$1", "<nil>"},
 		{"a.test", "redirect_regexp", "a b 200", "301"},
+		{"a.test", "redirect_regexp", "^/a /b", "write ^https?://[^/]+/a"},
 		{"a.test", "redirect_as_http", "true", "needs redirect_regexp"},
 	} {
 		r, err := ParseIngress(tc.key, "web")

@@ -44,7 +44,7 @@ func init() { // some entries judge a related request, which refers to the list
 }
 
 // outsideGenerator are the entries about what the generated backends, clients and clusters do not have.
-var outsideGenerator = []string{"Stripped prefixes", "Proxies in front", "Services on several nodes"}
+var outsideGenerator = []string{"Own responses", "Stripped prefixes", "Proxies in front", "Services on several nodes"}
 
 func TestDifferencesAreDocumented(t *testing.T) {
 	guide, err := os.ReadFile("../../docs/guides/traefik.md")

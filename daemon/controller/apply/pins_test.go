@@ -18,12 +18,12 @@ func (c *cluster) rename(name string) {
 	sn := c.Store.Snapshot()
 	node := sn.View().NodeByID(c.Self).Node
 	node.Name = name
-	c.Env.Config.Node.Name = name
+	c.Config.Node.Name = name
 	c.Put(append(sn.PinsBeforeRename(name), state.Put(state.Owner, state.KindNode, "self", node))...)
 }
 
 func (c *cluster) join(name, addr string) state.NodeID {
-	return c.Peer(state.Node{Name: name, Advertise: netip.MustParseAddr(addr), Features: state.Features()}, c.Env.Config)
+	return c.Peer(state.Node{Name: name, Advertise: netip.MustParseAddr(addr), Features: state.Features()}, c.Config)
 }
 
 func (c *cluster) forget(id state.NodeID) {
@@ -44,7 +44,7 @@ func (c *cluster) keepPins() {
 
 func (c *cluster) boundary() *boundary.Boundary {
 	return &boundary.Boundary{Env: c.Env.Env, Clients: func(v *state.View) *trust.Clients {
-		return trust.Derive(v, c.Env.Config.Node.Name, []trust.Address{{Interface: "eth0", Prefix: netip.MustParsePrefix("10.19.0.5/16")}})
+		return trust.Derive(v, c.Config.Node.Name, []trust.Address{{Interface: "eth0", Prefix: netip.MustParsePrefix("10.19.0.5/16")}})
 	}}
 }
 
@@ -103,7 +103,7 @@ func TestTrustRulesFollowARename(t *testing.T) {
 			c := open(t)
 			store(c)
 			denied, added := netip.MustParseAddr("10.19.0.9"), netip.MustParseAddr("10.20.0.9")
-			for _, step := range []func(){func() { c.Env.Config.Node.Name = "fresh" }, func() { c.rename("fresh") }, c.keepPins} {
+			for _, step := range []func(){func() { c.Config.Node.Name = "fresh" }, func() { c.rename("fresh") }, c.keepPins} {
 				step()
 				if clients := c.boundary().Clients(c.View()); clients.Contains(denied) || !clients.Contains(added) {
 					t.Errorf("trusted: %v", clients.Prefixes())

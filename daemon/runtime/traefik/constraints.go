@@ -14,7 +14,7 @@ import (
 	"nodenet/api"
 )
 
-var errConstraints = errors.New("write Label(`NAME`, `VALUE`) or LabelRegex(`NAME`, `PATTERN`), with &&, || and !")
+var errConstraints = errors.New("write Label(`NAME`, `VALUE`) or LabelRegex(`NAME`, `PATTERN`), with &&, || and ! as operators")
 
 // Matches reports whether labels meet an expression of providers.docker.constraints. All meet the empty one, and none
 // meets one with an error. Unlike elsewhere in Traefik, the case of a label's name counts.

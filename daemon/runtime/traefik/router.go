@@ -211,6 +211,8 @@ func (t *translation) outcome(r *router, l listener, host, path string) (*reques
 		return nil, errors.New("it names no service, and its container has several")
 	case strings.HasSuffix(name, "@internal"):
 		return nil, fmt.Errorf("service %s is a part of Traefik", word.Shown(name))
+	case r.service == nil && strings.HasSuffix(name, "@file"):
+		return nil, fmt.Errorf("service %s is in Traefik's files: declare a service and an ingress route instead", word.Shown(name))
 	case r.service == nil:
 		return nil, fmt.Errorf("no running container defines service %s", word.Shown(name))
 	default:

@@ -158,6 +158,7 @@ func Answers() map[string]any {
 	test, trace, route := Filled[api.PolicyTest](), Filled[api.IngressTrace](), Filled[api.IngressRoute]()
 	test.Results[0].Differs, trace.Problem = false, ""
 	route.Host, route.Path, route.Exact = "a.example", "/", false
+	route.Name = ""
 	answers["GET /v1/policies/test"], answers["GET /v1/ingress/trace"] = test, trace
 	answers["GET /v1/ingress"] = []api.IngressRoute{route, Filled[api.IngressRoute]()}
 	return answers

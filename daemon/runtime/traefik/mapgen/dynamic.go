@@ -206,8 +206,8 @@ func (g *generator) fileRouter(d definition) {
 	}
 	g.router(name, options)
 	if service := d.text("service"); !strings.HasSuffix(service, "@docker") && service != "noop@internal" {
-		g.note("the service of router %s ends with Traefik: declare an ingress route for it if you need one, then remove "+
-			"the router from the mapping", name)
+		g.note("the service of router %s ends with Traefik: if you need it, declare an ingress route with the same "+
+			"login and allowlist, then remove the router from the mapping", name)
 	}
 }
 

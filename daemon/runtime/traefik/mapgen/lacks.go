@@ -69,7 +69,11 @@ func lackOf(own, generated *spec.TraefikLabels, theirs *spec.TraefikMapping) str
 	if len(missing) == 0 {
 		return ""
 	}
-	return "protects less than in Traefik: " + strings.Join(missing, "; ")
+	lack := "protects less than in Traefik: " + strings.Join(missing, "; ")
+	if theirs.Kind == spec.TraefikRouter && own.Find(theirs.Kind, theirs.Name) == nil {
+		lack += " (an ingress route that replaces it is not compared)"
+	}
+	return lack
 }
 
 // The protections that a route can have.

@@ -217,7 +217,7 @@ http:
 		"entrypoint lan protects less than in Traefik: private access",
 		"middleware geo@file protects less than in Traefik: its type plugin is not supported",
 		"tls_options default protects less than in Traefik: it checks client certificates, which nodenet cannot",
-		"router admin@file protects less than in Traefik: a password",
+		"router admin@file protects less than in Traefik: a password (an ingress route that replaces it is not compared)",
 	}
 	if diff := cmp.Diff(want, Lacks(cfg.Traefik, generated)); diff != "" {
 		t.Errorf("(-want +got)\n%s", diff)
