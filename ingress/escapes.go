@@ -18,7 +18,11 @@ func (t *table) evadedByEscape(found *route, host string, u *url.URL) *route {
 	if !ok { // routedPath has judged it
 		return nil
 	}
-	if r := t.find(host, literal); r != nil && r != found && r.guardedFrom(found) {
+	switch r := t.find(host, literal); {
+	case r == found:
+	case r == nil && found.Named: // a router of Traefik that has no route may protect the path
+		return found
+	case r != nil && (r.guardedFrom(found) || found.Named && found.AllowHTTP && !r.AllowHTTP):
 		return r
 	}
 	return nil

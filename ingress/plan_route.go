@@ -74,7 +74,7 @@ func mayAsk(v *state.View, r *spec.IngressRoute) bool {
 		}
 		return isOpen(o) && !hidden(o) && o.Covers(want.Path) && samePort(v, o, want) && !slices.ContainsFunc(v.Ingress,
 			func(g *spec.IngressRoute) bool {
-				return g.Service == want.Service && (g.Protected() || hidden(g) && g.Host == o.Host) && g.Covers(want.Path)
+				return g.Service == want.Service && (g.Protected() || hidden(g) && g.Host == o.Host) && takesPath(g, want.Path)
 			})
 	})
 }

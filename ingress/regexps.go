@@ -79,6 +79,11 @@ func (x *regexps) matchLoosely(host, loose string) bool {
 	return allHold(x.hosts, host)
 }
 
+// takesPath reports whether a route may get a path, for some host.
+func takesPath(r *spec.IngressRoute, path string) bool {
+	return r.Covers(path) && (len(r.MatchPath) == 0 || allHold(compileRegexps(r).paths, path))
+}
+
 // meets reports whether a Host header and a path meet the route's conditions, if it has any.
 func (r *route) meets(asked, path string) bool {
 	host, _ := hostOf(asked)

@@ -107,7 +107,8 @@ func (x *trial) redirectsToHTTPS() bool {
 	}
 	for e, r := range x.theirs {
 		upgraded := func(q request) bool { return x.upgrades(x.askTraefik(e, q)) }
-		if x.upgrades(r) || r.rejected() && (slices.ContainsFunc(x.privileged(), upgraded) || x.hasUpgrade(r)) {
+		if x.upgrades(r) || r.rejected() && (slices.ContainsFunc(x.privileged(), upgraded) || x.hasUpgrade(r)) ||
+			x.upgrades(x.ours) && r.location != "" && x.hasUpgrade(r) {
 			return true
 		}
 	}

@@ -210,6 +210,9 @@ func (s *site) replicas() map[string]string {
 
 func (x *trial) String() string {
 	text := fmt.Sprintf("nodenet, route %q of %q: %s", x.trace().Route, x.ourRouter().Name, x.ours.text)
+	if problem := x.trace().Problem; problem != "" {
+		text += " (" + problem + ")"
+	}
 	for e, r := range x.theirs {
 		text += fmt.Sprintf("\nTraefik on %d, router %q: %s", e.port, x.reference.router(x.t, r), r.text)
 	}
@@ -285,8 +288,9 @@ func (x *trial) isPrinted() bool {
 		if x.wants(func(theirs response) bool { return x.concerns(r, x.reference.router(x.t, theirs)) }) {
 			return true
 		}
-		// The route's router has replaced this one, which Traefik uses on the entrypoint for TLS with the other scheme.
-		if strings.HasPrefix(r.Problem, "router "+x.ourRouter().Name+" ") {
+		// Traefik uses this router on the entrypoint for TLS with the other scheme. The route's router has replaced it, or
+		// both lack a label for TLS.
+		if strings.HasPrefix(r.Problem, "router "+x.ourRouter().Name+" ") || x.scheme == "https" && x.wants(notFound) {
 			other := x.request
 			other.scheme = map[string]string{"http": "https", "https": "http"}[x.scheme]
 			if x.concerns(r, x.reference.router(x.t, x.askTraefik(entrypoints[1], other))) {

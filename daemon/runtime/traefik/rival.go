@@ -67,8 +67,8 @@ func (t *translation) bypassed(c claim, s sample) (rivals []claim, err error) {
 	switch {
 	case c.isIgnorable():
 		why = "Traefik may ignore this one for an invalid label in container " + word.List(c.invalid, 3) + ": correct it"
-	case c.listener != rival.listener:
-	case c.priority == rival.priority:
+	case c.listener.tls != rival.listener.tls:
+	case c.listener == rival.listener && c.priority == rival.priority:
 		why = "has the same priority: change one"
 	default:
 		why = "this one may not be meant for HTTPS: add its label tls=true, or name its entrypoints"
@@ -80,7 +80,7 @@ func (t *translation) bypassed(c claim, s sample) (rivals []claim, err error) {
 // choose its entrypoint, so a claim that is sure to be on one for the scheme has rivals only there.
 func (t *translation) stricter(c claim, s sample, scheme string) (rivals []claim) {
 	listeners := t.listenersOf(s.routers, scheme)
-	if slices.Contains(listeners, c.listener) && !c.isIgnorable() {
+	if slices.Contains(listeners, c.listener) && !c.isIgnorable() && (!c.listener.tls || !t.looksPlain(c.router)) {
 		listeners = []listener{c.listener}
 	}
 	for _, l := range listeners {
@@ -254,7 +254,13 @@ func (t *translation) checkHostOptions(c claim, host string) error {
 // isPlainTwin reports whether a router only redirects to HTTPS, where another one has its rule.
 func (t *translation) isPlainTwin(r *router) bool {
 	twin := func(o *router) bool { return o.tls && o.options["rule"] == r.options["rule"] }
-	if r.tls || !slices.ContainsFunc(t.routers, twin) {
+	return slices.ContainsFunc(t.routers, twin) && t.looksPlain(r)
+}
+
+// looksPlain reports whether a router has no label for TLS, and redirects to HTTPS. Without the entrypoint's http.tls,
+// Traefik lets none of its requests reach a backend.
+func (t *translation) looksPlain(r *router) bool {
+	if r.tls {
 		return false
 	}
 	q := &request{translation: t, router: r, host: cmp.Or(r.rule.hosts...), path: "/", asked: "/"}
