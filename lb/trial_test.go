@@ -45,3 +45,20 @@ func TestRuleForTheRange(t *testing.T) {
 		return tp.w1.call("tcp", "10.244.1.2:8080") == "far 10.244.0.2" && tp.lb.Status().Line().OK
 	})
 }
+
+// TestRemovedFirewallIsNotTried: a trial would blame it for the packets that policies drop.
+func TestRemovedFirewallIsNotTried(t *testing.T) {
+	tp := newTopology(t, testView())
+	tp.node.nft("table inet fw {\nchain forward {\ntype filter hook forward priority 0; policy drop;\n}\n}\n", "-f", "-")
+	eventually(t, "the firewall is noticed", func() bool {
+		return strings.Contains(tp.lb.Status().Line().Error, "drops unmatched packets")
+	})
+	tp.node.nft("", "delete", "table", "inet", "fw")
+	eventually(t, "status is ok", func() bool {
+		s := tp.lb.Status().Line()
+		if strings.Contains(s.Error, "will show whether packets pass") {
+			t.Fatalf("a trial without a firewall: %s", s.Error)
+		}
+		return s.OK
+	})
+}

@@ -67,6 +67,11 @@ type trial struct {
 // passes reports whether packets pass, once other firewalls have rules for all our devices.
 // Without packets the rules are believed.
 func (b *Keeper) passes(k *kernel, d Devices) bool {
+	// Without a chain that can drop, a trial would only count the packets that nodenet's policies deny.
+	chains, err := k.filters("forward")
+	if err == nil && len(chains) == 0 && !slices.Contains(b.drops, legacyForward) {
+		return true
+	}
 	t, now := b.trial, time.Now()
 	switch {
 	case t.began.IsZero():
@@ -74,7 +79,6 @@ func (b *Keeper) passes(k *kernel, d Devices) bool {
 	case now.Sub(t.looked) < trialEvery:
 		return false
 	default:
-		var err error
 		if t.lost, err = k.lost(); err != nil || len(t.lost) == 0 || now.Sub(t.began) > trialMost {
 			return true
 		}
