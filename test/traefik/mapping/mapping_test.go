@@ -23,6 +23,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -187,6 +188,7 @@ func askRoutes(routers []traefikRoute, u *url.URL) string {
 			best = &routers[i]
 		}
 	}
+	redirects := func(rule spec.RedirectRule) bool { return regexp.MustCompile(rule.Regexp).MatchString(u.String()) }
 	switch {
 	case best == nil:
 		return "404"
@@ -200,7 +202,7 @@ func askRoutes(routers []traefikRoute, u *url.URL) string {
 		return "403"
 	case best.Users != nil:
 		return "401"
-	case best.Redirect != "":
+	case best.Redirect != "" || slices.ContainsFunc(best.RedirectRules, redirects):
 		return "redirect"
 	case best.StripPrefix:
 		return strings.TrimPrefix(u.Path, best.Path)
