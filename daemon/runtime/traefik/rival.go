@@ -217,7 +217,7 @@ var errOtherOptions = errors.New("the router lacks their protection: give all ro
 func (t *translation) checkHostOptions(c claim, host string) error {
 	listeners := t.listenersOf(t.routers, "https")
 	isOwn := slices.Contains(listeners, c.listener)
-	if isOwn && !c.isIgnorable() {
+	if isOwn && !c.isIgnorable() && !t.looksPlain(c.router) {
 		listeners = nil
 	}
 	if c.listener.tls {
