@@ -103,13 +103,7 @@ var nameFormats = map[string]string{
 	"trust": "10.2%d.0.0/16",
 }
 
-func inSlot(kind string, slot int) object {
-	o := object{kind, fmt.Sprintf(nameFormats[kind], slot)}
-	if kind == "trust" && slot == 0 { // a setting that names a node has a pin
-		o.name += " --on " + nodeName(1)
-	}
-	return o
-}
+func inSlot(kind string, slot int) object { return object{kind, fmt.Sprintf(nameFormats[kind], slot)} }
 
 func (d draw) object(kind string) object { return inSlot(kind, d.slot) }
 func (d draw) server() string            { return pick(d.Rand, servers...) }

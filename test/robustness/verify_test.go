@@ -131,11 +131,7 @@ func (c *cluster) observe(node int) (contents, error) {
 		}
 	}
 	for _, rule := range trust.Rules {
-		name := rule.Prefix.String()
-		if rule.Node != "" {
-			name += " --on " + rule.Node
-		}
-		got.add(object{"trust", name}, map[bool]string{false: "add", true: "deny"}[rule.Deny])
+		got.add(object{"trust", rule.Prefix.String()}, map[bool]string{false: "add", true: "deny"}[rule.Deny])
 	}
 	if !ipv6.On {
 		got.add(ipv4Only, exists)

@@ -9,6 +9,7 @@ import (
 	"nodenet/internal/controller"
 	"nodenet/internal/health"
 	"nodenet/internal/state"
+	"nodenet/spec"
 )
 
 // RunPins keeps each setting that names a node with that node: see state.Pin. One node does it for all.
@@ -43,7 +44,23 @@ func (c *Boundary) pinOps(sn *state.Snapshot) []state.Op {
 	if sn.View().Chosen("pins", able) != c.Self {
 		return nil
 	}
-	return sn.PinOps()
+	return append(sn.PinOps(), passPortsOn(sn)...)
+}
+
+// passPortsOn gives the ports of files to the successor of a node that is gone. The same file must set up a
+// reinstalled machine, as it does in earlier releases.
+func passPortsOn(sn *state.Snapshot) (ops []state.Op) {
+	v := sn.View()
+	for _, p := range state.ClaimsUnder[spec.NodePublish](sn, "") {
+		ref := state.PublishRef(p)
+		node := v.NodeOf(ref)
+		successor := v.NodeCalled(ref.Name)
+		gone := node == nil || node.Name == ref.Name && !node.State.Living()
+		if gone && successor != nil && successor != node && successor.State.Living() {
+			ops = append(ops, ref.PinTo(successor.ID))
+		}
+	}
+	return ops
 }
 
 var (
