@@ -31,7 +31,8 @@ func (x *exchange) ofDevice() bool {
 
 // whileGranted closes a device's connection when the device loses the route, until release is called.
 func (x *exchange) whileGranted(conn io.Closer) (release func()) {
-	g, use := &x.granted, &deviceUse{x.caller.addr, x.route, conn}
+	g := &x.granted
+	use := &deviceUse{x.caller.addr, x.route, conn}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.uses == nil {

@@ -34,7 +34,9 @@ func newPattern(expr string, ofHost bool) (*pattern, error) {
 	}
 	p := &pattern{patternID: patternID{expr, ofHost}, re: regexp.MustCompile(expr)}
 	if tree := treeOf(expr); tree.Op == syntax.OpConcat {
-		anchor, next, want := tree.Sub[0], tree.Sub[1], syntax.OpBeginText
+		anchor := tree.Sub[0]
+		next := tree.Sub[1]
+		want := syntax.OpBeginText
 		if last := len(tree.Sub) - 1; ofHost {
 			anchor = tree.Sub[last]
 			next = tree.Sub[last-1]
