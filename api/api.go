@@ -456,6 +456,8 @@ type Check struct {
 	Commands []string `json:"commands,omitempty"`
 	Node     string   `json:"node,omitempty"` // that found it; empty: the one that was asked
 	Code     string   `json:"code,omitempty"` // of the Problem that was found
+	// Guess is a possible cause that was not observed, in contrast to Detail. Only `nodectl explain` has it.
+	Guess string `json:"guess,omitempty"`
 }
 
 // PathDoctorPassive is PathDoctor without the connections to services, for programs that poll.

@@ -19,4 +19,18 @@ type Trail struct {
 	// Steps are in the order in which they depend on each other: the first that
 	// failed is the reason for those after it.
 	Steps []Check `json:"steps"`
+	// Attempts count the connections that were tried, for each address of the target and each of its backends.
+	Attempts []Attempts `json:"attempts,omitempty"`
+}
+
+// Attempts are the connections from a client to one address, each from another source port.
+type Attempts struct {
+	To        netip.AddrPort `json:"to"`
+	Backend   string         `json:"backend,omitempty"` // the workload with that address
+	Behind    netip.AddrPort `json:"behind,omitzero"`   // the service's address, if To is one of its backends
+	Tried     int            `json:"tried"`
+	Succeeded int            `json:"succeeded"`
+	// Retransmitted is how many of the successful ones had to repeat their SYN.
+	Retransmitted int    `json:"retransmitted,omitempty"`
+	Error         string `json:"error,omitempty"` // of one that failed
 }
