@@ -16,6 +16,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/base/reconcile"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )
 
@@ -117,7 +118,7 @@ func prober(v *state.View, network string) *state.NodeView {
 	if v == nil {
 		return nil
 	}
-	return v.NodeByID(v.Chosen("dhcp/"+network, serves(network)))
+	return v.NodeByID(placement.Chosen(v, "dhcp/"+network, serves(network)))
 }
 
 // overhear looks at a message to a client.

@@ -23,6 +23,7 @@ import (
 	"nodenet/ingress/certs/dns01"
 	"nodenet/internal/controller"
 	"nodenet/internal/health"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -122,7 +123,9 @@ func (c *Certs) update(ctx context.Context) error {
 // task is the name under which a node is chosen for the work that only one does.
 const task = "certificates"
 
-func (c *Certs) chosen() bool { return c.Store.Snapshot().View().Chosen(task, nil) == c.Self }
+func (c *Certs) chosen() bool {
+	return placement.Chosen(c.Store.Snapshot().View(), task, nil) == c.Self
+}
 
 // renew makes a new authority.
 func (c *Certs) renew(ctx context.Context) error {

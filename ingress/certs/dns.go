@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"nodenet/ingress/certs/dns01"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )
 
@@ -44,7 +45,7 @@ type orderers struct {
 }
 
 func orderersOf(v *state.View, values map[string][]byte) orderers {
-	o := orderers{v: v, chosen: v.Chosen(task, nil), domains: map[state.NodeID][]string{}}
+	o := orderers{v: v, chosen: placement.Chosen(v, task, nil), domains: map[state.NodeID][]string{}}
 	for i := range v.Nodes {
 		if n := &v.Nodes[i]; !n.Left && values[domainsPrefix+string(n.ID)] != nil {
 			o.domains[n.ID] = decode[[]string](values[domainsPrefix+string(n.ID)])
@@ -67,7 +68,7 @@ func (o orderers) able(host string) (ids []state.NodeID) {
 // of returns the node that orders for a host name; empty: none can.
 func (o orderers) of(host string) state.NodeID {
 	if able := o.able(host); len(able) > 0 {
-		return o.v.Chosen(task, func(n *state.NodeView) bool { return n.Available() && slices.Contains(able, n.ID) })
+		return placement.Chosen(o.v, task, func(n *state.NodeView) bool { return n.Available() && slices.Contains(able, n.ID) })
 	}
 	if strings.HasPrefix(host, "*.") {
 		return ""

@@ -38,20 +38,6 @@ func TestBackendsOfDrainedNodes(t *testing.T) {
 	}
 }
 
-func TestDrainedNodeIsChosenLast(t *testing.T) {
-	v := &View{Nodes: []NodeView{{ID: "a", State: Alive, Drain: &Drain{}}, {ID: "b", State: Alive}, {ID: "c", State: Alive}}}
-	for i := range 50 {
-		task := fmt.Sprint("task ", i)
-		ranked := v.Ranked(task, (*NodeView).Available)
-		if id := v.Chosen(task, nil); id == "a" || ranked[0].ID != id || ranked[2].ID != "a" {
-			t.Fatalf("%s: %s is chosen, and %s ranked last", task, id, ranked[2].ID)
-		}
-	}
-	if id := (&View{Nodes: slices.Clone(v.Nodes[:1])}).Chosen("task", nil); id != "a" {
-		t.Errorf("the last node is drained, and %q is chosen", id)
-	}
-}
-
 func TestNodeDrainedLastKeepsTheDuties(t *testing.T) {
 	v := &View{nodeAt: map[NodeID]int{}, Nodes: []NodeView{{ID: "a", State: Alive, Drain: &Drain{At: 1}},
 		{ID: "b", State: Alive, Drain: &Drain{At: 3}}, {ID: "c", State: Alive, Drain: &Drain{At: 2}}}}
@@ -59,7 +45,7 @@ func TestNodeDrainedLastKeepsTheDuties(t *testing.T) {
 		v.nodeAt[v.Nodes[i].ID], v.drained = i, append(v.drained, &v.Nodes[i])
 	}
 	for i := range 50 {
-		if id := v.Chosen(fmt.Sprint("task ", i), nil); id != "b" {
+		if id := v.Ranked(fmt.Sprint("task ", i), (*NodeView).Available)[0].ID; id != "b" {
 			t.Fatalf("task %d: %s is chosen, want b", i, id)
 		}
 	}

@@ -123,6 +123,12 @@ func features() []Feature {
 	}
 }
 
+// FeaturePassOn makes nodes pass on the segments of unknown connections. An older node would reset them.
+const FeaturePassOn = "pass-on"
+
+// FeatureFitness makes elections respect Node.Unfit. An older node would elect another owner.
+const FeatureFitness = "floating-fitness"
+
 // FeatureAuthNamespace is the rule by which a short name in the forward-auth label may mean a service outside the
 // default namespace.
 const FeatureAuthNamespace = "auth-namespace"
@@ -155,7 +161,7 @@ func (u *Unsupported) Error() string { return u.Cause() + ": " + u.Fix() }
 // Cause names the setting and the nodes.
 func (u *Unsupported) Cause() string {
 	return fmt.Sprintf("%s %s: the older nodenet on %s would ignore %s", u.Record.Kind, u.Record.Key,
-		word.List(u.Nodes, maxNamed), u.Setting)
+		word.List(u.Nodes, MaxNamed), u.Setting)
 }
 
 // Fix says how the setting becomes possible.
@@ -163,8 +169,8 @@ func (u *Unsupported) Fix() string {
 	return "upgrade nodenet there, or run `nodectl node forget " + u.Nodes[0] + "` for a node that is gone for good"
 }
 
-// maxNamed bounds the nodes in a message.
-const maxNamed = 10
+// MaxNamed bounds the nodes in a message.
+const MaxNamed = 10
 
 // Lacking returns the names of the other members that lack a feature. Dead members count: they
 // come back with their old version.

@@ -50,7 +50,7 @@ func (v *View) assignMarks(mask uint32) map[NodeID]NodeMark {
 	}
 	nodes := make([]ranked, len(v.Nodes))
 	for i := range v.Nodes {
-		nodes[i] = ranked{preference("mark", v.Nodes[i].ID), v.Nodes[i].ID}
+		nodes[i] = ranked{Preference("mark", v.Nodes[i].ID), v.Nodes[i].ID}
 	}
 	slices.SortFunc(nodes, func(a, b ranked) int { return cmp.Or(cmp.Compare(a.by, b.by), cmp.Compare(a.id, b.id)) })
 	marks, taken := make(map[NodeID]NodeMark, len(nodes)), make(map[uint64]bool, len(nodes))

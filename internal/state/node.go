@@ -76,6 +76,9 @@ type Node struct {
 	Shutdown spec.Time `cbor:"35,keyasint,omitempty"`
 }
 
+// MaxCarried bounds Node.Carries.
+const MaxCarried = 1024
+
 // LAN is an address of a node's interface with the prefix of its segment.
 type LAN struct {
 	Addr netip.Prefix `cbor:"1,keyasint"` // e.g. 192.168.1.11/24

@@ -21,3 +21,6 @@ func (s *Speaker) Covers(a netip.Addr) bool { return s != nil && spec.Within(a, 
 
 // Up reports whether a router takes the node's routes of an address's IP version. s may be nil.
 func (s *Speaker) Up(a netip.Addr) bool { return s != nil && (a.Is4() && s.Up4 || a.Is6() && s.Up6) }
+
+// Routable reports whether routers may learn the network's prefixes. n may be nil.
+func (n *NetworkView) Routable() bool { return n != nil && !n.Internal && !n.Local() && !n.OnLAN() }

@@ -28,6 +28,7 @@ import (
 	"nodenet/internal/base/fdstore"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/supervise"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )
 
@@ -225,7 +226,7 @@ func (s *Speaker) pass(_ context.Context, v *state.View, why reconcile.Why) (aga
 		p.addrs = nil
 	}
 	maps.DeleteFunc(s.announcers, func(addr netip.Addr, a *announcer) bool {
-		gone := !slices.ContainsFunc(s.plan.Addrs, func(p state.FloatingIP) bool { return p.Addr == addr })
+		gone := !slices.ContainsFunc(s.plan.Addrs, func(p placement.FloatingIP) bool { return p.Addr == addr })
 		if gone {
 			a.withdrawDNS()
 			a.update(nil, false, false, now)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )
 
@@ -58,8 +59,8 @@ var burst = []time.Duration{0, 100 * time.Millisecond, 500 * time.Millisecond, t
 type announcer struct {
 	s      *Speaker
 	addr   netip.Addr
-	plan   *state.FloatingIP // nil: not announced any more
-	port   *port             // nil: there is none, see why
+	plan   *placement.FloatingIP // nil: not announced any more
+	port   *port                 // nil: there is none, see why
 	why    string
 	chosen uint64       // revision of the view that chose this node
 	former state.NodeID // that still has connections to the address, see Handover; empty: none
@@ -126,7 +127,7 @@ func (a *announcer) log(why string) {
 // more. able: the node can answer, since it serves and its link is up.
 // inherited: the kernel went on answering while no daemon ran, so the address is
 // taken without a probe.
-func (a *announcer) update(plan *state.FloatingIP, able, inherited bool, now time.Time) {
+func (a *announcer) update(plan *placement.FloatingIP, able, inherited bool, now time.Time) {
 	was := a.plan
 	a.plan = plan
 	a.noteFormer(was)
@@ -140,11 +141,11 @@ func (a *announcer) update(plan *state.FloatingIP, able, inherited bool, now tim
 		a.take(now, "it was answered for during a restart")
 	case a.phase <= waiting:
 		a.probeAt, a.freeAt = now, now.Add(probeTime)
-		if slices.ContainsFunc(plan.Before(a.s.plan.Self), func(c state.Candidate) bool { return c.State == state.Unknown }) {
+		if slices.ContainsFunc(plan.Before(a.s.plan.Self), func(c placement.Candidate) bool { return c.State == state.Unknown }) {
 			a.freeAt = now.Add(probeUnknown)
 		}
 		a.enter(probing, now, "this node is chosen")
-	case a.phase == announced && was != nil && slices.ContainsFunc(plan.Order, func(c state.Candidate) bool {
+	case a.phase == announced && was != nil && slices.ContainsFunc(plan.Order, func(c placement.Candidate) bool {
 		// It may have had the address while the two nodes were cut off from each other.
 		return c.State == state.Alive && was.Rank(c.Node) >= 0 && !was.Living(c.Node)
 	}):
@@ -194,7 +195,7 @@ func (a *announcer) step(now time.Time) time.Time {
 				a.next = now.Add(repeatEvery)
 			}
 		}
-		if !slices.ContainsFunc(a.plan.Before(a.s.plan.Self), func(c state.Candidate) bool { return !c.State.Living() }) {
+		if !slices.ContainsFunc(a.plan.Before(a.s.plan.Self), func(c placement.Candidate) bool { return !c.State.Living() }) {
 			return a.next
 		}
 		every, due = checkEvery, a.next

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"nodenet/internal/state"
+	"nodenet/internal/placement"
 	"nodenet/lb/nft"
 )
 
@@ -22,7 +22,7 @@ type Handover struct {
 
 // noteFormer remembers from which node a drain moves the address to this one. It is forgotten when that node dies,
 // so that connections to services go on here.
-func (a *announcer) noteFormer(was *state.FloatingIP) {
+func (a *announcer) noteFormer(was *placement.FloatingIP) {
 	self, now := a.s.plan.Self, a.plan
 	switch {
 	case now == nil || now.Owner != self:
@@ -41,7 +41,7 @@ func (k *kernel) handOver() {
 	var want []Handover
 	for i := range k.s.plan.Addrs {
 		p := &k.s.plan.Addrs[i]
-		if a := k.s.announcers[p.Addr]; a.former != "" && a.port != nil && !k.s.loop.Desired().PassesOn() {
+		if a := k.s.announcers[p.Addr]; a.former != "" && a.port != nil && !placement.PassesOn(k.s.loop.Desired()) {
 			want = append(want, Handover{p.Addr, p.Order[p.Rank(a.former)].Addr, a.port.link.Name, a.port.link.Index})
 		}
 	}

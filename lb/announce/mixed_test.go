@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -58,7 +59,7 @@ func TestElectsAsReleased(t *testing.T) {
 			services = append(services, s)
 		}
 		var got, want string
-		ours := viewOf(self, list, services...).FloatingIPs()
+		ours := placement.FloatingIPs(viewOf(self, list, services...))
 		for _, a := range ours {
 			if got += fmt.Sprintln(a.Addr, a.Owner, a.Order, a.Services); a.Owner != "" {
 				owned[a.Role]++

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"nodenet/api"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -14,9 +15,9 @@ import (
 // Plan holds which node answers for which address. It is immutable.
 type Plan struct {
 	Self     state.NodeID
-	Addrs    []state.FloatingIP   // sorted by Addr, then the ranges that a provider routes
-	Nodes    map[MAC]state.NodeID // by the Ethernet addresses on their LANs
-	Problems []api.Problem        // of external addresses that are not among Addrs
+	Addrs    []placement.FloatingIP // sorted by Addr, then the ranges that a provider routes
+	Nodes    map[MAC]state.NodeID   // by the Ethernet addresses on their LANs
+	Problems []api.Problem          // of external addresses that are not among Addrs
 
 	bridges []string                          // of LANs with DHCP; they need no address
 	dns     map[netip.Addr]*state.NetworkView // by this node's `dns_address`
@@ -24,7 +25,7 @@ type Plan struct {
 
 // Elect returns the plan of a view.
 func Elect(v *state.View) *Plan {
-	p := &Plan{Self: v.Self, Addrs: v.FloatingIPs(), Nodes: map[MAC]state.NodeID{}}
+	p := &Plan{Self: v.Self, Addrs: placement.FloatingIPs(v), Nodes: map[MAC]state.NodeID{}}
 	for i := 0; len(p.Addrs) > 0 && i < len(v.Nodes); i++ {
 		for _, mac := range v.Nodes[i].MACs() {
 			if v.Nodes[i].Refused == "" {
@@ -45,15 +46,15 @@ func Elect(v *state.View) *Plan {
 
 // withoutRouted removes the addresses that need no ARP. A service's address that only a static route could deliver
 // stays, and is reported: its `announce` has no effect.
-func withoutRouted(v *state.View, all []state.FloatingIP) []state.FloatingIP {
-	external := sync.OnceValue(v.ExternalAddrs)
-	return slices.DeleteFunc(all, func(f state.FloatingIP) bool {
+func withoutRouted(v *state.View, all []placement.FloatingIP) []placement.FloatingIP {
+	external := sync.OnceValue(func() []placement.ExternalAddr { return placement.ExternalAddrs(v) })
+	return slices.DeleteFunc(all, func(f placement.FloatingIP) bool {
 		if f.Provider || len(f.Order) > 0 ||
 			slices.ContainsFunc(v.Nodes, func(n state.NodeView) bool { return n.LANOf(f.Addr).IsValid() }) {
 			return f.Provider
 		}
-		return slices.ContainsFunc(external(), func(x state.ExternalAddr) bool {
-			return x.Addr == f.Addr && (x.Method == state.ByBGP || x.Role == state.RoleIngress)
+		return slices.ContainsFunc(external(), func(x placement.ExternalAddr) bool {
+			return x.Addr == f.Addr && (x.Method == placement.ByBGP || x.Role == state.RoleIngress)
 		})
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"testing"
 
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -23,7 +24,7 @@ func TestRoutedNeedsNoARP(t *testing.T) {
 	} {
 		v := state.NewView(state.View{Nodes: []state.NodeView{{ID: "a", Node: c.node}}}, nil,
 			[]*state.ServiceView{{Service: spec.Service{Name: "web", Announce: true, Addresses: []netip.Addr{p.Addr()}}}})
-		if got := withoutRouted(v, v.FloatingIPs()); len(got) != c.left {
+		if got := withoutRouted(v, placement.FloatingIPs(v)); len(got) != c.left {
 			t.Errorf("%s: %+v, want %d addresses", name, got, c.left)
 		}
 	}
@@ -34,7 +35,7 @@ func TestOwnerWithoutLocalBackend(t *testing.T) {
 		Backends: []state.BackendOf{{Node: "a", Ready: true}}}
 	v := state.NewView(state.View{}, nil, []*state.ServiceView{web})
 	for owner, want := range map[state.NodeID]int{"a": 0, "b": 1, "": 0} {
-		if got := dropping(v, []state.FloatingIP{{Owner: owner, Services: []string{web.Key()}}}); len(got) != want {
+		if got := dropping(v, []placement.FloatingIP{{Owner: owner, Services: []string{web.Key()}}}); len(got) != want {
 			t.Errorf("owner %q: %v", owner, got)
 		}
 	}

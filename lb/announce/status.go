@@ -7,13 +7,14 @@ import (
 	"time"
 
 	"nodenet/internal/health"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )
 
 // AddressStatus is one external address as this node sees it. State and the
 // fields after it are set for addresses of this node only.
 type AddressStatus struct {
-	state.FloatingIP
+	placement.FloatingIP
 	Mine     bool
 	State    string // "announced", "probing", "waiting", "yielded", "in use by another host"
 	Link     string
@@ -27,7 +28,7 @@ func (a *AddressStatus) Announced() bool { return a.State == announced.String() 
 
 // Taken returns the status of an address that a cloud provider routes to this node.
 func Taken(a netip.Addr) AddressStatus {
-	return AddressStatus{FloatingIP: state.FloatingIP{Addr: a, Provider: true}, Mine: true, State: announced.String()}
+	return AddressStatus{FloatingIP: placement.FloatingIP{Addr: a, Provider: true}, Mine: true, State: announced.String()}
 }
 
 // Trouble returns what is wrong with an address in one sentence; "": nothing.

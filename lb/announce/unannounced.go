@@ -7,6 +7,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/health"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )
 
@@ -16,10 +17,10 @@ var unreachable = health.Warning("address-unreachable")
 var noLocalBackend = health.Warning("address-without-local-backend")
 
 // dropping returns a problem for each service with `outside local` whose floating IP has to be on another node.
-func dropping(v *state.View, floating []state.FloatingIP) (out []api.Problem) {
+func dropping(v *state.View, floating []placement.FloatingIP) (out []api.Problem) {
 	for _, f := range floating {
 		for _, key := range f.Services {
-			if f.Owner != "" && v.Service(key).DropsAt(f.Owner) {
+			if f.Owner != "" && placement.DropsAt(v.Service(key), f.Owner) {
 				out = append(out, noLocalBackend.Problem(f.Addr.String(),
 					fmt.Sprintf("service %s has `outside local`, but %s is at %s, which has none of its backends", key, f.Addr, f.Name),
 					"run a backend there, remove `outside local`, or give the service an address that moves by itself"))
@@ -31,15 +32,15 @@ func dropping(v *state.View, floating []state.FloatingIP) (out []api.Problem) {
 
 // unannounced returns a problem for each external address on a LAN for which no node answers ARP or neighbour
 // discovery. Addresses outside all LANs are taken to be routed.
-func unannounced(v *state.View, floating []state.FloatingIP) (out []api.Problem) {
+func unannounced(v *state.View, floating []placement.FloatingIP) (out []api.Problem) {
 	hosts := sync.OnceValue(v.Hosts)
 	for s := range v.Services() {
 		for _, a := range s.Addresses {
 			if s.Announce || hosts()[a] != nil ||
-				slices.ContainsFunc(floating, func(f state.FloatingIP) bool { return f.Addr == a }) {
+				slices.ContainsFunc(floating, func(f placement.FloatingIP) bool { return f.Addr == a }) {
 				continue
 			}
-			on := v.Ranked("", func(n *state.NodeView) bool { return n.MayHold(state.RoleService, a) })
+			on := v.Ranked("", func(n *state.NodeView) bool { return placement.MayHold(n, state.RoleService, a) })
 			// Hosting providers route a public /64 to the one server that has it on its interface.
 			if len(on) == 0 || len(on) == 1 && a.Is6() && !a.IsPrivate() {
 				continue

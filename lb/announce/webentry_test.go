@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )
 
@@ -68,7 +69,7 @@ func TestWebTerm(t *testing.T) {
 		"one of two":              {dead(webNodes(1, 4), 2)[:2], 5},
 		"cut off from the others": {dead(webNodes(1, 4, 0), 2, 3), 1},
 	} {
-		if got := viewOf(1, tt.nodes).Term(addrN(202)); got != tt.want {
+		if got := placement.Term(viewOf(1, tt.nodes), addrN(202)); got != tt.want {
 			t.Errorf("%s: term %d, want %d", name, got, tt.want)
 		}
 	}

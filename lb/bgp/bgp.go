@@ -1,6 +1,6 @@
 // Package bgp announces to routers what a node attracts. It dials its peers, never listens, and learns no routes.
 //
-//	state.View.Attracted ─► Speaker ─┬─► peer ─► session ─► router
+//	placement.Attracted ─► Speaker ─┬─► peer ─► session ─► router
 //	                           ▲     └─► table.Table ─► the host's BIRD or FRR
 //	                         Ready
 package bgp
@@ -20,6 +20,7 @@ import (
 	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/supervise"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/lb/bgp/table"
 )
@@ -171,8 +172,8 @@ func (s *Speaker) meet(v *state.View) bool {
 func (s *Speaker) want(v *state.View, self *state.NodeView) {
 	wanted := map[netip.Prefix]uint64{}
 	if self != nil && !self.Left {
-		for _, a := range v.Attracted(self) {
-			if a.Method == state.ByBGP && a.Active && (s.met || a.Kind == state.AttractsPods) {
+		for _, a := range placement.Attracted(v, self) {
+			if a.Method == placement.ByBGP && a.Active && (s.met || a.Kind == placement.AttractsPods) {
 				wanted[a.Prefix] = cmp.Or(s.wanted[a.Prefix], v.Rev)
 			}
 		}

@@ -14,7 +14,7 @@ import (
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/supervise"
 	"nodenet/internal/health"
-	"nodenet/internal/state"
+	"nodenet/internal/placement"
 	"nodenet/lb/nft"
 )
 
@@ -80,7 +80,7 @@ func (r *Rules) pass(_ context.Context, in *Input, why reconcile.Why) (again tim
 	seen, uses, every := r.kernel.seen(), []Use{}, reconcile.Poll
 	for i := range r.plan.targets {
 		t := &r.plan.targets[i]
-		u := Use{Prefix: t.prefix, Static: t.method == state.ByStatic, Active: t.active, Seen: seen[t.prefix.Addr()]}
+		u := Use{Prefix: t.prefix, Static: t.method == placement.ByStatic, Active: t.active, Seen: seen[t.prefix.Addr()]}
 		uses = append(uses, u)
 		if !complete || u.Static && !slices.Contains(in.View.NodeByID(in.View.Self).Carries, u.Prefix) {
 			every = time.Second

@@ -10,6 +10,7 @@ import (
 	"nodenet/api"
 	"nodenet/config"
 	"nodenet/internal/health"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )
 
@@ -46,7 +47,7 @@ type ports struct{ first, last uint16 }
 type target struct {
 	prefix netip.Prefix
 	ports  []ports
-	method state.Method
+	method placement.Method
 	active bool // this node attracts it
 	// Segments from outside go to first, the carrier with the lowest ID. Those from other nodes go to next, the one
 	// after this node. So they cannot loop, and miss no carrier that all nodes know.
@@ -76,15 +77,15 @@ func derive(in *Input, now time.Time) *plan {
 	if self == nil || len(v.Nodes) < 2 {
 		return p
 	}
-	carriers := v.Carriers()
-	for _, a := range v.Attracted(self) {
-		if a.Kind != state.AttractsAddress && a.Kind != state.AttractsServices {
+	carriers := placement.Carriers(v)
+	for _, a := range placement.Attracted(v, self) {
+		if a.Kind != placement.AttractsAddress && a.Kind != placement.AttractsServices {
 			continue
 		}
 		t := target{prefix: a.Prefix, ports: portsOf(a.Address, in.WebPorts), method: a.Method, active: a.Active}
 		p.link(in, &t, carriers[a.Prefix])
-		if a.Method == state.ByProvider {
-			if n := v.ProviderHolder(a.Prefix.Addr()); n != nil && !n.Self && forwards(n) {
+		if a.Method == placement.ByProvider {
+			if n := placement.ProviderHolder(v, a.Prefix.Addr()); n != nil && !n.Self && forwards(n) {
 				t.holder = in.Hop(n, a.Prefix.Addr())
 			}
 		}
@@ -92,7 +93,7 @@ func derive(in *Input, now time.Time) *plan {
 		p.targets = append(p.targets, t)
 	}
 	if len(p.targets) > 0 {
-		p.passes, p.devices, p.inside = v.PassesOn(), in.Devices(v), Inside(v)
+		p.passes, p.devices, p.inside = placement.PassesOn(v), in.Devices(v), Inside(v)
 	}
 	return p
 }
@@ -112,8 +113,8 @@ func Inside(v *state.View) (out []netip.Prefix) {
 
 // portsOf returns the TCP ports that the cluster serves at an address, or with nil in the service range. The others
 // may belong to a machine that has the address.
-func portsOf(x *state.ExternalAddr, web []uint16) (out []ports) {
-	if x == nil || x.Method == state.ByARP { // no machine has these
+func portsOf(x *placement.ExternalAddr, web []uint16) (out []ports) {
+	if x == nil || x.Method == placement.ByARP { // no machine has these
 		return []ports{{0, 1<<16 - 1}}
 	}
 	if x.Role == state.RoleIngress {
@@ -167,7 +168,7 @@ func (p *plan) link(in *Input, t *target, carriers []*state.NodeView) {
 
 // unsure reports whether a node may have connections to a prefix without being among its live carriers: it has just
 // begun to receive them, or this node is cut off or has just returned.
-func (p *plan) unsure(v *state.View, a *state.Attraction, carriers []*state.NodeView, now time.Time) bool {
+func (p *plan) unsure(v *state.View, a *placement.Attraction, carriers []*state.NodeView, now time.Time) bool {
 	within := func(t time.Time, d time.Duration) bool {
 		end := t.Add(d)
 		if end.After(now) && (p.until.IsZero() || end.Before(p.until)) {
@@ -198,13 +199,13 @@ func (p *plan) unsure(v *state.View, a *state.Attraction, carriers []*state.Node
 	unlisted := func(id state.NodeID) bool {
 		return id != v.Self && !slices.ContainsFunc(carriers, func(n *state.NodeView) bool { return n.ID == id })
 	}
-	return a.Method == state.ByStatic || !majority || slices.ContainsFunc(a.Nodes, unlisted) || within(returned, grace)
+	return a.Method == placement.ByStatic || !majority || slices.ContainsFunc(a.Nodes, unlisted) || within(returned, grace)
 }
 
 // succeeds reports whether this node has a floating IP only because another one is dead.
-func succeeds(a *state.Attraction, dead *state.NodeView) bool {
-	if a.Method != state.ByARP {
-		return a.Method == state.ByProvider
+func succeeds(a *placement.Attraction, dead *state.NodeView) bool {
+	if a.Method != placement.ByARP {
+		return a.Method == placement.ByProvider
 	}
 	order := a.Address.Candidates
 	return a.Address.Role == state.RoleIngress || // it does not move back

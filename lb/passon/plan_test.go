@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/lb/nft"
 	"nodenet/spec"
@@ -19,12 +20,12 @@ var (
 
 // input returns that of one node. Each letter is a node: c carries the address, n does not, d is a carrier that has
 // just died, s has a stopped daemon, r has just returned, and o runs an older version.
-func input(nodes string, self int, method state.Method) *Input {
+func input(nodes string, self int, method placement.Method) *Input {
 	var v state.View
 	for i, kind := range nodes {
 		n := state.NodeView{ID: state.NodeID(fmt.Sprintf("%02d", i)), Self: i == self, State: state.Alive, Serving: true}
 		n.Advertise, n.Features = netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}), state.Features()
-		if method == state.ByARP {
+		if method == placement.ByARP {
 			n.LANs = []state.LAN{{Addr: netip.PrefixFrom(netip.AddrFrom4([4]byte{192, 0, 2, byte(i + 1)}), 24)}}
 		}
 		if kind != 'n' {
@@ -43,7 +44,7 @@ func input(nodes string, self int, method state.Method) *Input {
 		v.Nodes = append(v.Nodes, n)
 	}
 	v.Self = v.Nodes[self].ID
-	web := &state.ServiceView{Service: spec.Service{Name: "web", Announce: method == state.ByARP,
+	web := &state.ServiceView{Service: spec.Service{Name: "web", Announce: method == placement.ByARP,
 		Addresses: []netip.Addr{address.Addr()}}}
 	return &Input{View: state.NewView(v, nil, []*state.ServiceView{web}), Devices: func(*state.View) string { return "" },
 		Hop: func(n *state.NodeView, _ netip.Addr) Hop { return Hop{Via: n.Advertise} }}
@@ -61,7 +62,7 @@ func TestDifferentViews(t *testing.T) {
 					letters[i] = "nc"[beliefs>>(self*nodes+i)&1]
 				}
 				letters[owner] = 'c'
-				return derive(input(string(letters), self, state.ByStatic), epoch).targets[0]
+				return derive(input(string(letters), self, placement.ByStatic), epoch).targets[0]
 			}
 			path := []int{entry}
 			for hop := at(entry).first; hop.Via.IsValid() && len(path) < maxHops; hop = at(path[len(path)-1]).next {
@@ -78,18 +79,18 @@ func TestGraceTime(t *testing.T) {
 	const waits, resets = "waits", "resets"
 	for _, c := range []struct {
 		name, nodes string
-		method      state.Method
+		method      placement.Method
 		after       time.Duration
 		want        string
 	}{
-		{"all is known", "ccc", state.ByARP, 0, resets},
-		{"a node has returned", "ccr", state.ByARP, 0, waits},
-		{"some time later", "ccr", state.ByARP, grace, resets},
-		{"static routes", "ccc", state.ByStatic, 0, waits},
-		{"a carrier has died", "ccd", state.ByStatic, 0, resets},
-		{"long ago", "ccd", state.ByStatic, failoverTime, waits},
-		{"cut off", "cdd", state.ByStatic, 0, waits},
-		{"half connected again", "crd", state.ByStatic, 0, waits},
+		{"all is known", "ccc", placement.ByARP, 0, resets},
+		{"a node has returned", "ccr", placement.ByARP, 0, waits},
+		{"some time later", "ccr", placement.ByARP, grace, resets},
+		{"static routes", "ccc", placement.ByStatic, 0, waits},
+		{"a carrier has died", "ccd", placement.ByStatic, 0, resets},
+		{"long ago", "ccd", placement.ByStatic, failoverTime, waits},
+		{"cut off", "cdd", placement.ByStatic, 0, waits},
+		{"half connected again", "crd", placement.ByStatic, 0, waits},
 	} {
 		if got := derive(input(c.nodes, 0, c.method), epoch.Add(c.after)).targets[0].unsure; got != (c.want == waits) {
 			t.Errorf("%s: unsure is %v, but the node %s", c.name, got, c.want)
@@ -100,7 +101,7 @@ func TestGraceTime(t *testing.T) {
 func TestSends(t *testing.T) {
 	for nodes, want := range map[string]int{"nc": 2, "cn": 0, "nd": 0, "ns": 2, "nco": 0} {
 		got := 0
-		for _, c := range derive(input(nodes, 0, state.ByStatic), epoch).table(nft.V4, deviceIndex).Chains {
+		for _, c := range derive(input(nodes, 0, placement.ByStatic), epoch).table(nft.V4, deviceIndex).Chains {
 			for _, s := range slices.Concat(c.Rules...) {
 				if _, ok := s.(nft.Duplicate); ok {
 					got++
@@ -114,9 +115,9 @@ func TestSends(t *testing.T) {
 }
 
 func TestProblems(t *testing.T) {
-	apart := input("cc", 0, state.ByStatic)
+	apart := input("cc", 0, placement.ByStatic)
 	apart.Hop = func(*state.NodeView, netip.Addr) Hop { return Hop{} }
-	crowd := input(string(slices.Repeat([]byte("c"), maxHops+1)), 0, state.ByStatic)
+	crowd := input(string(slices.Repeat([]byte("c"), maxHops+1)), 0, placement.ByStatic)
 	for fix, in := range map[string]*Input{"add a network with `overlay vxlan`": apart,
 		"route the address to at most 16 nodes": crowd} {
 		if got := derive(in, epoch).problems; len(got) != 1 || got[0].Fix != fix {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/lb/hostfw"
 	"nodenet/lb/nft"
@@ -166,7 +167,7 @@ func (r *ruleset) target(t *target, devices string) {
 		r.add("from_client", to, tcp, nft.Jump("wait"))
 		r.add("unclaimed", to, tcp, nft.Jump("wait"))
 	}
-	if t.method == state.ByProvider {
+	if t.method == placement.ByProvider {
 		r.relay(t, devices)
 	}
 }

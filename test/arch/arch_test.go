@@ -19,7 +19,7 @@ const module = "nodenet"
 var floors = [][]string{
 	{"spec", "internal/base", "config/usertext"},
 	{"api", "config", "internal/state"},
-	{"internal/health"},
+	{"internal/health", "internal/placement"},
 	{"internal/base/reconcile", "internal/redact", "internal/trust"}, // they know types of api
 	{"dns", "ipam", "dhcp", "lb", "overlay", "gossip", "ingress", "internal/control", "internal/controller", "internal/lab"},
 	{"daemon/statedir", "internal/compat"},

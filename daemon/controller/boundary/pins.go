@@ -8,6 +8,7 @@ import (
 
 	"nodenet/internal/controller"
 	"nodenet/internal/health"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -41,7 +42,7 @@ func (c *Boundary) pinOps(sn *state.Snapshot) []state.Op {
 	able := func(n *state.NodeView) bool {
 		return n.Self || n.Available() && slices.Contains(n.Features, state.FeaturePins)
 	}
-	if sn.View().Chosen("pins", able) != c.Self {
+	if placement.Chosen(sn.View(), "pins", able) != c.Self {
 		return nil
 	}
 	return append(sn.PinOps(), passPortsOn(sn)...)

@@ -8,6 +8,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/controller"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/lb/announce"
 	"nodenet/spec"
@@ -90,8 +91,8 @@ func (d *Drains) isCalm(q question, changes bool) bool {
 // yet. A route is given by its first address. An address that a host outside the cluster has is not waited for.
 func (d *Drains) taking(v *state.View, n *state.NodeView) (list []netip.Addr) {
 	now := d.Announced()
-	for _, a := range v.Attracted(n) {
-		if a.Method == state.ByBGP || !slices.Contains(a.Nodes, d.Self) || len(list) == mostNamed {
+	for _, a := range placement.Attracted(v, n) {
+		if a.Method == placement.ByBGP || !slices.Contains(a.Nodes, d.Self) || len(list) == mostNamed {
 			continue
 		}
 		if !slices.ContainsFunc(now, func(s announce.AddressStatus) bool {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -40,7 +41,7 @@ func (d *Drains) resetInbound(v *state.View) {
 	}
 	in, first := inboundOf(v, n), !d.wasReset(n)
 	// Until the provider has moved an address, the node may have to keep it.
-	held := func(a netip.Addr) bool { return len(n.Provider) > 0 && v.ProviderHolder(a) == n }
+	held := func(a netip.Addr) bool { return len(n.Provider) > 0 && placement.ProviderHolder(v, a) == n }
 	d.End(func(client netip.Addr, dst, backend netip.AddrPort) bool {
 		_, f := in.classify(client, dst, backend)
 		if f != stays && held(dst.Addr()) {

@@ -18,6 +18,7 @@ import (
 	"nodenet/api"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/controller"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/lb/announce"
 	"nodenet/spec"
@@ -127,7 +128,7 @@ func (d *Drains) orphans(sn *state.Snapshot) (ops []state.Op) {
 	for r := range state.All[state.Drain](sn) {
 		id := state.NodeID(r.ID.Key)
 		n, known := state.Lookup[state.Node](sn, state.SelfID(id))
-		if (known && n.Left || sn.Gone().Node(id)) && sn.View().Chosen(r.ID.Key, nil) == d.Self {
+		if (known && n.Left || sn.Gone().Node(id)) && placement.Chosen(sn.View(), r.ID.Key, nil) == d.Self {
 			ops = append(ops, undo(id))
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"nodenet/api"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
@@ -48,14 +49,14 @@ func inboundOf(v *state.View, n *state.NodeView) *inbound {
 			in.fates[p] = static
 		}
 	}
-	for _, a := range v.Attracted(n) {
+	for _, a := range placement.Attracted(v, n) {
 		switch {
-		case a.Kind == state.AttractsPods: // only the node's own workloads need these
-		case a.Active, a.Method == state.ByStatic && !slices.ContainsFunc(a.Address.Candidates, replaces):
+		case a.Kind == placement.AttractsPods: // only the node's own workloads need these
+		case a.Active, a.Method == placement.ByStatic && !slices.ContainsFunc(a.Address.Candidates, replaces):
 			in.fates[a.Prefix] = stays
-		case a.Method == state.ByStatic:
+		case a.Method == placement.ByStatic:
 			in.fates[a.Prefix] = static
-		case a.Method == state.ByBGP || a.Address == nil:
+		case a.Method == placement.ByBGP || a.Address == nil:
 			in.fates[a.Prefix] = withdrawn
 		case len(a.Nodes) > 0:
 			in.fates[a.Prefix] = floats

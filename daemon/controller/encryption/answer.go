@@ -8,6 +8,7 @@ import (
 	"nodenet/api"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/controller"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )
 
@@ -86,7 +87,7 @@ func (s *Switch) ask(ctx context.Context, id state.NodeID, q question) answer {
 
 // askChosen returns what the next step waits for.
 func (s *Switch) askChosen(ctx context.Context, v *state.View) []string {
-	id := v.Chosen(task, nil)
+	id := placement.Chosen(v, task, nil)
 	if id == s.Self {
 		_, waiting := s.progress(version(s.Store.Snapshot()))
 		return waiting

@@ -1,6 +1,6 @@
 // Package encryption switches the encryption of a running cluster on and off, and shows its state.
 //
-// A command only writes what is wanted into the cluster's record. One node (state.View.Chosen) then moves the
+// A command only writes what is wanted into the cluster's record. One node (placement.Chosen) then moves the
 // record's phase, a step at a time, when all nodes have applied the present one. So a switch outlives its command
 // and any single node.
 package encryption

@@ -11,6 +11,7 @@ import (
 
 	"nodenet/internal/base/backoff"
 	"nodenet/internal/controller"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/spec/word"
 )
@@ -25,7 +26,7 @@ const (
 	stuckAfter = time.Minute
 )
 
-// task is the name for state.View.Chosen.
+// task is the name for placement.Chosen.
 const task = "encryption"
 
 // step is what this node knows about the time between two versions of the record.
@@ -79,7 +80,7 @@ func (s *Switch) follow(ctx context.Context) error {
 		if took >= stuckAfter {
 			pause = slowPoll
 		}
-		if v.Chosen(task, nil) == s.Self {
+		if placement.Chosen(v, task, nil) == s.Self {
 			next, waiting := s.decide(ctx, v, sv)
 			if s.note(sv, waiting); next != v.Encryption && ctx.Err() == nil {
 				if err := s.advance(ctx, sv.version, next); err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/base/reconcile"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )
 
@@ -83,7 +84,7 @@ func (w *watcher) compare(old, v *state.View) {
 	}
 	members := all || c.InNodes(state.NodeLiveness|state.NodeRest)
 	if w.keeper == "" || members {
-		w.keeper = v.Chosen(Feature, keeps)
+		w.keeper = placement.Chosen(v, Feature, keeps)
 	}
 	first := w.keeper == v.Self
 	if first && members {

@@ -1,5 +1,5 @@
 // Package floating keeps in a node's record what all nodes need to elect the owners of floating IPs: the roles that
-// the node can perform, its ingress addresses, and which of them it took last. See state.View.FloatingIPs.
+// the node can perform, its ingress addresses, and which of them it took last. See placement.FloatingIPs.
 package floating
 
 import (
@@ -16,6 +16,7 @@ import (
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/controller"
 	"nodenet/internal/health"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/lb/announce"
 )
@@ -113,8 +114,8 @@ func (c *Addresses) pass(ctx context.Context) error {
 
 // term returns the term of an address that this node has announced until a moment ago.
 func (c *Addresses) term(v *state.View, w *state.WebAddress) uint64 {
-	term := v.Term(w.Addr)
-	if term != w.Term && slices.ContainsFunc(v.FloatingIPs(), func(a state.FloatingIP) bool {
+	term := placement.Term(v, w.Addr)
+	if term != w.Term && slices.ContainsFunc(placement.FloatingIPs(v), func(a placement.FloatingIP) bool {
 		return a.Addr == w.Addr && a.Owner == c.Self
 	}) {
 		return term
@@ -155,8 +156,8 @@ func (c *Addresses) Status(v *state.View) (r health.Report) {
 		}
 	}
 	if len(places) < len(v.FloatingAddrs(state.RoleIngress)) {
-		for _, x := range v.ExternalAddrs() {
-			if x.Role == state.RoleIngress && x.Method != state.ByARP &&
+		for _, x := range placement.ExternalAddrs(v) {
+			if x.Role == state.RoleIngress && x.Method != placement.ByARP &&
 				!slices.ContainsFunc(onLANs, func(a announce.AddressStatus) bool { return a.Addr == x.Addr }) {
 				places = append(places, routed(v, &x))
 			}
@@ -174,15 +175,15 @@ func (c *Addresses) Status(v *state.View) (r health.Report) {
 }
 
 // routed says how an address outside the LANs reaches the cluster.
-func routed(v *state.View, x *state.ExternalAddr) string {
-	if x.Method == state.ByStatic {
+func routed(v *state.View, x *placement.ExternalAddr) string {
+	if x.Method == placement.ByStatic {
 		return x.Addr.String() + " by static routes (on no node's LAN)"
 	}
 	var names []string
 	for _, id := range x.Nodes {
 		names = append(names, v.NodeName(id))
 	}
-	by := map[state.Method]string{state.ByBGP: "BGP", state.ByProvider: "the cloud provider"}[x.Method]
+	by := map[placement.Method]string{placement.ByBGP: "BGP", placement.ByProvider: "the cloud provider"}[x.Method]
 	return fmt.Sprintf("%s routed by %s to %s", x.Addr, by, cmp.Or(strings.Join(names, " and "), "no node"))
 }
 

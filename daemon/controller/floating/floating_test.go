@@ -12,6 +12,7 @@ import (
 
 	"nodenet/config"
 	"nodenet/internal/health"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/lb/announce"
 	"nodenet/spec"
@@ -27,7 +28,7 @@ func TestRecord(t *testing.T) {
 	var failure error
 	o := Options{Env: env, Check: func(context.Context) error { return failure },
 		Announced: func() []announce.AddressStatus {
-			return []announce.AddressStatus{{FloatingIP: state.FloatingIP{Addr: shared, Role: state.RoleIngress}, State: "announced"}}
+			return []announce.AddressStatus{{FloatingIP: placement.FloatingIP{Addr: shared, Role: state.RoleIngress}, State: "announced"}}
 		}}
 	c := New(o)
 	if err := env.Ensure(t.Context(), func(sn *state.Snapshot) []state.Op {
@@ -87,7 +88,7 @@ func TestBalancerFails(t *testing.T) {
 	var balancer health.Report
 	c := New(Options{Env: env, Balancer: func() health.Report { return balancer },
 		Announced: func() []announce.AddressStatus {
-			return []announce.AddressStatus{{FloatingIP: state.FloatingIP{Order: []state.Candidate{{Node: env.Self}}}}}
+			return []announce.AddressStatus{{FloatingIP: placement.FloatingIP{Order: []placement.Candidate{{Node: env.Self}}}}}
 		}})
 	const checks, want = "sss--+---sss+++", "000000007777770"
 	for i, check := range checks {

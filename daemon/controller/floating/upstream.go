@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"nodenet/internal/health"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )
 
@@ -65,7 +66,7 @@ func (c *Addresses) checkUpstream() bool {
 	}
 	peers := v.Ranked("", func(n *state.NodeView) bool {
 		return !n.Self && n.Responds() && n.Unfit&state.RoleDNS == 0 &&
-			slices.ContainsFunc(addrs, func(a netip.Addr) bool { return n.MayHold(state.RoleDNS, a) })
+			slices.ContainsFunc(addrs, func(a netip.Addr) bool { return placement.MayHold(n, state.RoleDNS, a) })
 	})
 	probe := u.failed || slices.ContainsFunc(peers, func(n *state.NodeView) bool { return n.NoUpstream })
 	resolves := c.Resolves(probe)

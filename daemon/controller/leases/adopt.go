@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"nodenet/internal/controller"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )
 
@@ -27,7 +28,7 @@ func adopt(sn *state.Snapshot) (ops []state.Op) {
 	var mine []string
 	for i := range v.Networks {
 		name := v.Networks[i].Name
-		if v.Chosen("dhcp/"+name, func(n *state.NodeView) bool { return n.Available() && n.ServesDHCP(name) }) == v.Self {
+		if placement.Chosen(v, "dhcp/"+name, func(n *state.NodeView) bool { return n.Available() && n.ServesDHCP(name) }) == v.Self {
 			mine = append(mine, name)
 		}
 	}

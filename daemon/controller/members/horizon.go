@@ -6,6 +6,7 @@ import (
 
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/controller"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )
 
@@ -40,7 +41,7 @@ func (m *Members) Collect(ctx context.Context) error {
 		}
 	}
 	sn = m.Store.Snapshot()
-	if sn.View().Chosen("horizon", nil) != m.Self {
+	if placement.Chosen(sn.View(), "horizon", nil) != m.Self {
 		return nil
 	}
 	if err := m.Ensure(ctx, (*state.Snapshot).ExpireForgotten); err != nil {

@@ -10,6 +10,7 @@ import (
 	"nodenet/config"
 	"nodenet/internal/base/synprobe"
 	"nodenet/internal/controller"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )
 
@@ -32,7 +33,7 @@ func (f *Failover) Handlers() map[string]controller.Handler {
 
 // obstacle returns why the owner must not take a prefix now; empty: it may. Both sides of a partition elect an owner,
 // and both may reach the provider.
-func (f *Failover) obstacle(ctx context.Context, p *progress, r *state.ProviderRoute) string {
+func (f *Failover) obstacle(ctx context.Context, p *progress, r *placement.ProviderRoute) string {
 	if !f.Ready(p.chosen) {
 		return "this node's rules are not applied yet"
 	}
@@ -78,7 +79,7 @@ func (f *Failover) hasMajority(ctx context.Context, v *state.View, p netip.Prefi
 
 // probeTargets returns the TCP ports that are served within a prefix. Without any, the sync port of its holder takes
 // their place, or that of each candidate if the records name no other holder.
-func probeTargets(v *state.View, r *state.ProviderRoute) (out []synprobe.Target) {
+func probeTargets(v *state.View, r *placement.ProviderRoute) (out []synprobe.Target) {
 	self := v.NodeByID(v.Self)
 	add := func(a netip.Addr, port uint16) {
 		// A probe to an address of this host would not leave it.

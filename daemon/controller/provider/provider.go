@@ -1,5 +1,5 @@
 // Package provider makes a cloud provider route addresses and ranges to their owners, by running the program that the
-// Nodefile names. state.View.ProviderRoutes elects the owners. See docs/guides/cloud.md.
+// Nodefile names. placement.ProviderRoutes elects the owners. See docs/guides/cloud.md.
 package provider
 
 import (
@@ -12,6 +12,7 @@ import (
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/synprobe"
 	"nodenet/internal/controller"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )
 
@@ -40,8 +41,8 @@ type Failover struct {
 	mu       sync.Mutex
 	progress map[netip.Prefix]progress
 
-	view   *state.View           // Run's own
-	routes []state.ProviderRoute // of view
+	view   *state.View               // Run's own
+	routes []placement.ProviderRoute // of view
 }
 
 // New returns a Failover that does nothing until Run.
@@ -126,7 +127,7 @@ func (f *Failover) Run(ctx context.Context) error {
 func (f *Failover) start(ctx context.Context, steps *sync.WaitGroup) {
 	v := f.Store.Snapshot().View()
 	if v != f.view {
-		f.view, f.routes = v, v.ProviderRoutes()
+		f.view, f.routes = v, placement.ProviderRoutes(v)
 	}
 	self, routes := v.NodeByID(f.Self), f.routes
 	f.mu.Lock()
@@ -155,7 +156,7 @@ func (f *Failover) start(ctx context.Context, steps *sync.WaitGroup) {
 
 // owner returns the owner of a prefix in the newest view; empty: none.
 func (f *Failover) owner(p netip.Prefix) state.NodeID {
-	for _, r := range f.Store.Snapshot().View().ProviderRoutes() {
+	for _, r := range placement.ProviderRoutes(f.Store.Snapshot().View()) {
 		if r.Claim.Prefix == p {
 			return r.Owner
 		}
@@ -165,7 +166,7 @@ func (f *Failover) owner(p netip.Prefix) state.NodeID {
 
 // Held returns the floating IPs that the provider routes to this node, and the first address of each such prefix.
 func (f *Failover) Held() (addrs []netip.Addr) {
-	for _, r := range f.Store.Snapshot().View().ProviderRoutes() {
+	for _, r := range placement.ProviderRoutes(f.Store.Snapshot().View()) {
 		if p := f.progressOf(&r); r.Holder == f.Self && p.holds(&r, f.Self) {
 			addrs = append(append(addrs, r.Addr), r.Ingress...)
 			for _, s := range r.Users {
@@ -176,7 +177,7 @@ func (f *Failover) Held() (addrs []netip.Addr) {
 	return addrs
 }
 
-func (f *Failover) progressOf(r *state.ProviderRoute) progress {
+func (f *Failover) progressOf(r *placement.ProviderRoute) progress {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.progress[r.Claim.Prefix]

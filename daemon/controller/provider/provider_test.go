@@ -15,6 +15,7 @@ import (
 
 	"nodenet/config"
 	"nodenet/internal/base/synprobe"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/test/fake"
 )
@@ -188,7 +189,7 @@ func TestOutageDuringFailover(t *testing.T) {
 		p.schedule(errors.New("HTTP 503"))
 	}
 	for _, owner := range []state.NodeID{"b", "a"} {
-		p.follow(v, &state.ProviderRoute{FloatingIP: state.FloatingIP{Owner: owner}})
+		p.follow(v, &placement.ProviderRoute{FloatingIP: placement.FloatingIP{Owner: owner}})
 	}
 	if wait := time.Until(p.due); wait > p.pause {
 		t.Errorf("the owner retries in %s, with a backoff of %s", wait, p.pause)

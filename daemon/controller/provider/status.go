@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"nodenet/internal/health"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )
 
@@ -18,7 +19,7 @@ var (
 // Status reports the provider's last responses. It sends no request.
 func (f *Failover) Status(v *state.View) (report health.Report) {
 	var places []string
-	for _, r := range v.ProviderRoutes() {
+	for _, r := range placement.ProviderRoutes(v) {
 		p := f.progressOf(&r)
 		places = append(places, r.Claim.Target()+" "+place(v, &r, &p))
 		f.addProblems(&report, v, &r, &p)
@@ -36,7 +37,7 @@ func (f *Failover) Status(v *state.View) (report health.Report) {
 	return report
 }
 
-func place(v *state.View, r *state.ProviderRoute, p *progress) string {
+func place(v *state.View, r *placement.ProviderRoute, p *progress) string {
 	switch {
 	case r.Owner == "":
 		return "without an owner"
@@ -48,7 +49,7 @@ func place(v *state.View, r *state.ProviderRoute, p *progress) string {
 	return "at " + r.Name
 }
 
-func (f *Failover) addProblems(report *health.Report, v *state.View, r *state.ProviderRoute, p *progress) {
+func (f *Failover) addProblems(report *health.Report, v *state.View, r *placement.ProviderRoute, p *progress) {
 	target := r.Claim.Target()
 	add := func(code *health.Code, text, fix string) { report.Add(code, target, target+": "+text, fix) }
 	mine := r.Owner == f.Self

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"nodenet/internal/base/backoff"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )
 
@@ -47,7 +48,7 @@ type rivals struct {
 }
 
 // follow makes a step due if a view suggests that the provider's last response is outdated.
-func (p *progress) follow(v *state.View, r *state.ProviderRoute) {
+func (p *progress) follow(v *state.View, r *placement.ProviderRoute) {
 	var now rivals
 	for i := range v.Nodes {
 		if c := v.Nodes[i].Claim(r.Claim.Prefix); c.Prefix.IsValid() && !v.Nodes[i].Self {
@@ -79,12 +80,12 @@ func (p *progress) follow(v *state.View, r *state.ProviderRoute) {
 }
 
 // holds reports whether the prefix was last seen on this node, perhaps before a restart.
-func (p *progress) holds(r *state.ProviderRoute, self state.NodeID) bool {
+func (p *progress) holds(r *placement.ProviderRoute, self state.NodeID) bool {
 	return p.holder == holderSelf || p.holder == "" && r.Holder == self
 }
 
 // step asks for the holder, takes the prefix if this node should, and records the outcome.
-func (f *Failover) step(ctx context.Context, p *progress, own state.ProviderClaim, r *state.ProviderRoute) {
+func (f *Failover) step(ctx context.Context, p *progress, own state.ProviderClaim, r *placement.ProviderRoute) {
 	took, err := f.converge(ctx, p, own, r)
 	if ctx.Err() != nil {
 		return
@@ -132,7 +133,7 @@ func (p *progress) schedule(err error) {
 }
 
 func (f *Failover) converge(ctx context.Context, p *progress, own state.ProviderClaim,
-	r *state.ProviderRoute) (took bool, err error) {
+	r *placement.ProviderRoute) (took bool, err error) {
 	p.waiting, p.refused = "", false
 	if !time.Now().Before(p.askAt) {
 		holder, err := f.call(ctx, verbHolder, own)

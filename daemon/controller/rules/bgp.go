@@ -8,7 +8,7 @@ import (
 	"nodenet/internal/state"
 )
 
-// bgpAddrs returns the prefixes whose external addresses a speaker may announce. As in View.ExternalAddrs, those of
+// bgpAddrs returns the prefixes whose external addresses a speaker may announce. As in placement.ExternalAddrs, those of
 // LANs and of nodes are left out.
 func bgpAddrs(v *state.View, s *state.Speaker) []netip.Prefix {
 	if s == nil || len(s.Addrs) == 0 {

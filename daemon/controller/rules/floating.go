@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"nodenet/config"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/lb"
 )
@@ -35,7 +36,7 @@ func floating(v *state.View, node *config.Node) lb.Floating {
 	}
 	for _, a := range node.IngressAddresses {
 		if self.Web != nil && self.Web.Down && slices.ContainsFunc(v.Nodes, func(n state.NodeView) bool {
-			return n.MayHold(state.RoleIngress, a) && n.Responds() && !n.Web.Down
+			return placement.MayHold(&n, state.RoleIngress, a) && n.Responds() && !n.Web.Down
 		}) {
 			continue
 		}

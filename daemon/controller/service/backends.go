@@ -10,6 +10,7 @@ import (
 	"nodenet/api"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/controller"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
@@ -247,7 +248,7 @@ func (ss *Services) endDrains(sn *state.Snapshot, now time.Time) (ops []state.Op
 			continue
 		}
 		late := spec.TimeOf(now.Add(-drainGrace)) >= a.Until
-		if late || v.Chosen(rec.ID.Key, nil) == ss.Self {
+		if late || placement.Chosen(v, rec.ID.Key, nil) == ss.Self {
 			over := *a
 			over.Ended = true
 			ops = append(ops, state.Put(state.Cluster, state.KindAdmin, rec.ID.Key, over))

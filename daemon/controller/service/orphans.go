@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -25,7 +26,7 @@ func (ss *Services) orphanOps(sn *state.Snapshot, now time.Time, synced bool) (o
 	since := map[state.ID]time.Time{}
 	orphan := func(id state.ID, rest time.Duration) {
 		since[id] = cmp.Or(ss.orphans[id], now)
-		if v.Chosen(id.Key, nil) != ss.Self {
+		if placement.Chosen(v, id.Key, nil) != ss.Self {
 			rest *= 3
 		}
 		if now.Sub(since[id]) >= rest {

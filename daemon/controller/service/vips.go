@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"nodenet/internal/controller"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/spec"
@@ -47,7 +48,7 @@ func (ss *Services) assignVIPs(ctx context.Context) error {
 				continue
 			}
 		}
-		if v.Chosen(s.Key(), mayAssign(sn, s)) == ss.Self {
+		if placement.Chosen(v, s.Key(), mayAssign(sn, s)) == ss.Self {
 			waiting = append(waiting, s)
 		}
 	}

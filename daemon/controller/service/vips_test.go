@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -52,7 +53,7 @@ func TestAllocatedTwice(t *testing.T) {
 	}
 	// It is the turn of an older node, which would keep the duplicate.
 	living := func(n *state.NodeView) bool { return n.Self || n.State.Living() }
-	for i := 0; i < 100 && env.View().Chosen("default/b", living) == ss.Self; i++ {
+	for i := 0; i < 100 && placement.Chosen(env.View(), "default/b", living) == ss.Self; i++ {
 		env.Peer(state.Node{Name: fmt.Sprint("old", i)}, env.Config)
 	}
 	if err := ss.assignVIPs(t.Context()); err != nil || len(env.View().Conflicts) != 2 {

@@ -5,13 +5,13 @@ import (
 	"slices"
 
 	"nodenet/api"
-	"nodenet/internal/state"
+	"nodenet/internal/placement"
 )
 
 // Routed returns the prefixes that routers or a provider send to this node, or will after a failover.
 func (n *Node) Routed() []api.AnnouncedPrefix {
 	return slices.DeleteFunc(slices.Clone(n.Announced), func(p api.AnnouncedPrefix) bool {
-		return p.Method != string(state.ByBGP) && p.Method != string(state.ByProvider)
+		return p.Method != string(placement.ByBGP) && p.Method != string(placement.ByProvider)
 	})
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"nodenet/api"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/lb/announce"
 )
@@ -17,7 +18,7 @@ func AnnouncedPrefixes(v *state.View, floating []announce.AddressStatus) []api.A
 		return out
 	}
 	held := Announcements(v, floating)
-	for _, a := range v.Attracted(self) {
+	for _, a := range placement.Attracted(v, self) {
 		p := api.AnnouncedPrefix{Prefix: a.Prefix, Kind: string(a.Kind), For: purposes(&a), Method: string(a.Method),
 			State: api.PrefixAnnounced}
 		for _, id := range a.Nodes {
@@ -25,10 +26,10 @@ func AnnouncedPrefixes(v *state.View, floating []announce.AddressStatus) []api.A
 		}
 		slices.Sort(p.Nodes)
 		switch pending := whyPending(self, &a, held); {
-		case a.Method == state.ByStatic:
+		case a.Method == placement.ByStatic:
 			p.State = api.PrefixUnmanaged
 		case !a.Active:
-			p.State, p.Why = api.PrefixWithdrawn, v.WhyWithdrawn(self, &a)
+			p.State, p.Why = api.PrefixWithdrawn, placement.WhyWithdrawn(v, self, &a)
 		case pending != "":
 			p.State, p.Why = api.PrefixPending, pending
 		}
@@ -38,17 +39,17 @@ func AnnouncedPrefixes(v *state.View, floating []announce.AddressStatus) []api.A
 }
 
 // whyPending returns why the packets for a prefix do not come to an elected node yet; empty: they do.
-func whyPending(self *state.NodeView, a *state.Attraction, held map[netip.Addr]api.Announcement) string {
+func whyPending(self *state.NodeView, a *placement.Attraction, held map[netip.Addr]api.Announcement) string {
 	switch h := held[a.Prefix.Addr()]; {
-	case a.Method == state.ByBGP && !self.Speaker.Up(a.Prefix.Addr()):
+	case a.Method == placement.ByBGP && !self.Speaker.Up(a.Prefix.Addr()):
 		return "no BGP session for its IP version is up"
-	case a.Method != state.ByBGP && h.State != api.PrefixAnnounced:
+	case a.Method != placement.ByBGP && h.State != api.PrefixAnnounced:
 		return cmp.Or(h.Problem, h.State, "the move is not complete: see `nodectl status`")
 	}
 	return ""
 }
 
-func purposes(a *state.Attraction) (names []string) {
+func purposes(a *placement.Attraction) (names []string) {
 	switch {
 	case a.Network != "":
 		return []string{a.Network}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/lb/announce"
 	"nodenet/spec"
@@ -20,7 +21,7 @@ func TestPendingAnnouncements(t *testing.T) {
 		Addresses: []netip.Addr{addr("192.168.1.200"), addr("192.168.1.201"), addr("198.51.100.1"), addr("2001:db8::1")}},
 		Backends: []state.BackendOf{{Addr: addr("10.244.0.2"), Ready: true}, {Addr: addr("fd00::2"), Ready: true}}}
 	v := state.NewView(state.View{Self: "a", Nodes: []state.NodeView{self}}, nil, []*state.ServiceView{web})
-	floating := v.FloatingIPs()
+	floating := placement.FloatingIPs(v)
 	var got []string
 	for _, p := range AnnouncedPrefixes(v, []announce.AddressStatus{{FloatingIP: floating[0], Mine: true, State: "announced"},
 		{FloatingIP: floating[1], Mine: true, State: "probing"}}) {

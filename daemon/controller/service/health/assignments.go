@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"nodenet/daemon/controller/service/check"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -29,7 +30,7 @@ func (hc *Health) healthID(key string) state.ID {
 // assignments is what this node has to check. An endpoint is checked by its own
 // node. While that is suspect, or dead and its backends are still in use, one
 // other node checks in its stead, and one node checks an explicit backend: see
-// state.View.Chosen. Nodes that see different ones alive may both check for a
+// placement.Chosen. Nodes that see different ones alive may both check for a
 // moment: their results are one record, and the last one stays.
 type assignments struct {
 	self state.NodeID
@@ -174,7 +175,7 @@ func standIn(v *state.View, b *state.BackendOf, key string) state.NodeID {
 func checker(v *state.View, b *state.BackendOf, key string) state.NodeID {
 	may := func(o *state.NodeView) bool { return o != nil && o.ID != b.Node && o.Available() }
 	if b.Site == nil || b.Site.Here && len(b.Site.Gateways) == 0 { // its site is unknown
-		return v.Chosen(key, may)
+		return placement.Chosen(v, key, may)
 	}
 	for _, id := range b.Site.Gateways {
 		if may(v.NodeByID(id)) {

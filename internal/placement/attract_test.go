@@ -1,4 +1,4 @@
-package state
+package placement
 
 import (
 	"fmt"
@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
 )
 
@@ -16,25 +17,25 @@ var routedAddr = netip.MustParseAddr("198.51.100.1")
 
 // routedSite is a cluster as n0 sees it. Each node has a BGP session, and a ready backend of one service.
 type routedSite struct {
-	View
-	web  ServiceView
-	more []*ServiceView
+	state.View
+	web  state.ServiceView
+	more []*state.ServiceView
 }
 
 func newRoutedSite(nodes int) *routedSite {
-	s := &routedSite{View: View{Self: "n0"}}
+	s := &routedSite{View: state.View{Self: "n0"}}
 	s.web.Service = spec.Service{Namespace: "default", Name: "web", Addresses: []netip.Addr{routedAddr}}
 	for i := range nodes {
 		name := fmt.Sprint("n", i)
-		s.Nodes = append(s.Nodes, NodeView{ID: NodeID(name), Self: i == 0, State: Alive, Serving: true, Node: Node{Name: name,
-			Speaker: &Speaker{Addrs: []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24")}, Up4: true}}})
+		s.Nodes = append(s.Nodes, state.NodeView{ID: state.NodeID(name), Self: i == 0, State: state.Alive, Serving: true, Node: state.Node{Name: name,
+			Speaker: &state.Speaker{Addrs: []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24")}, Up4: true}}})
 		s.web.Backends = append(s.web.Backends,
-			BackendOf{Node: NodeID(name), Addr: netip.AddrFrom4([4]byte{10, byte(i >> 8), byte(i), 2}), Ready: true})
+			state.BackendOf{Node: state.NodeID(name), Addr: netip.AddrFrom4([4]byte{10, byte(i >> 8), byte(i), 2}), Ready: true})
 	}
 	return s
 }
 
-func (s *routedSite) view() *View { return NewView(s.View, nil, append(s.more, &s.web)) }
+func (s *routedSite) view() *state.View { return state.NewView(s.View, nil, append(s.more, &s.web)) }
 
 // change applies words such as "local" or "drained:02", where the digits are nodes.
 func (s *routedSite) change(text string) {
@@ -43,18 +44,18 @@ func (s *routedSite) change(text string) {
 		for at, digit := range nodes {
 			n, b := &s.Nodes[digit-'0'], &s.web.Backends[digit-'0']
 			map[string]func(){
-				"dead":       func() { n.State = Dead },
+				"dead":       func() { n.State = state.Dead },
 				"stalled":    func() { n.Stalled = true },
-				"drained":    func() { n.Drain, b.OnDrained = &Drain{At: spec.Time(at + 1)}, n.ID },
-				"unfit":      func() { n.Unfit = RoleService },
+				"drained":    func() { n.Drain, b.OnDrained = &state.Drain{At: spec.Time(at + 1)}, n.ID },
+				"unfit":      func() { n.Unfit = state.RoleService },
 				"no-session": func() { n.Speaker.Up4 = false },
 				"no-bgp":     func() { n.Speaker = nil },
 				"stopping":   func() { b.Ready, b.Draining = false, true },
 				"failed":     func() { b.Ready = false },
 				"ipv6":       func() { b.Addr = netip.MustParseAddr("fd00::2") },
-				"lan":        func() { n.LANs = []LAN{{Addr: netip.MustParsePrefix("198.51.100.9/24")}} },
+				"lan":        func() { n.LANs = []state.LAN{{Addr: netip.MustParsePrefix("198.51.100.9/24")}} },
 				"owns":       func() { n.Advertise = routedAddr },
-				"ingress":    func() { n.Web = &WebEntry{Addrs: []WebAddress{{Addr: routedAddr}}} },
+				"ingress":    func() { n.Web = &state.WebEntry{Addrs: []state.WebAddress{{Addr: routedAddr}}} },
 				"silent":     func() { n.Web.Down = true },
 			}[what]()
 		}
@@ -66,7 +67,7 @@ func (s *routedSite) change(text string) {
 		case "ingress":
 			s.web.Addresses, s.Ingress = nil, []*spec.IngressRoute{{Service: "web.default"}}
 		case "shared":
-			s.more = []*ServiceView{&newRoutedSite(len(s.Nodes)).web}
+			s.more = []*state.ServiceView{&newRoutedSite(len(s.Nodes)).web}
 			s.more[0].Name = "mail"
 		}
 	}
@@ -106,8 +107,8 @@ func TestNodesThatAttractAnAddress(t *testing.T) {
 		s.change(c.change)
 		v := s.view()
 		var got, why string
-		for _, a := range v.Attracted(&v.Nodes[0]) {
-			got, why = fmt.Sprintf("%s %s", a.Method, slices.Sorted(slices.Values(a.Nodes))), v.WhyWithdrawn(&v.Nodes[0], &a)
+		for _, a := range Attracted(v, &v.Nodes[0]) {
+			got, why = fmt.Sprintf("%s %s", a.Method, slices.Sorted(slices.Values(a.Nodes))), WhyWithdrawn(v, &v.Nodes[0], &a)
 		}
 		if got != c.want || !strings.Contains(why, c.why) || c.why == "" && why != "" {
 			t.Errorf("%s: %q because %q, want %q because %q", name, got, why, c.want, c.why)
@@ -117,9 +118,9 @@ func TestNodesThatAttractAnAddress(t *testing.T) {
 
 func TestDrainReplacesOneOfFourNextHops(t *testing.T) {
 	s := newRoutedSite(9)
-	before := s.view().ExternalAddrs()[0].Nodes
+	before := ExternalAddrs(s.view())[0].Nodes
 	s.change("drained:" + string(before[0][1:]))
-	after := s.view().ExternalAddrs()[0].Nodes
+	after := ExternalAddrs(s.view())[0].Nodes
 	if len(before) != MaxNextHops || len(after) != MaxNextHops || !slices.Equal(before[1:], after[:MaxNextHops-1]) {
 		t.Errorf("%v, then %v", before, after)
 	}
@@ -134,15 +135,15 @@ func TestPrefixesOfADrainedNode(t *testing.T) {
 		{Name: "local", Overlay: spec.OverlayNone}, {Name: "pods", Prefix6: netip.MustParsePrefix("fd00::/112")},
 		{Name: "unnamed"}} {
 		nw.Prefix = netip.MustParsePrefix(fmt.Sprintf("10.%d.0.0/16", i))
-		s.Networks = append(s.Networks, NetworkView{Network: nw})
-		self.Blocks = append(self.Blocks, Block{Network: nw.Name, Prefix: netip.PrefixFrom(nw.Prefix.Addr(), 24)})
+		s.Networks = append(s.Networks, state.NetworkView{Network: nw})
+		self.Blocks = append(self.Blocks, state.Block{Network: nw.Name, Prefix: netip.PrefixFrom(nw.Prefix.Addr(), 24)})
 	}
 	self.Speaker.Networks = []string{"db", "lan", "local", "pods"}
 	for i := range s.Nodes {
 		s.Nodes[i].Speaker.Services, s.Nodes[i].ServiceRange = true, netip.MustParsePrefix("10.96.0.0/12")
 	}
 	var got []string
-	for _, a := range s.view().Attracted(self) {
+	for _, a := range Attracted(s.view(), self) {
 		got = append(got, fmt.Sprintf("%s %s %s", a.Kind, a.Prefix, a.Nodes))
 	}
 	want := []string{"pod-cidr 10.3.0.0/24 [n0]", "service-range 10.96.0.0/12 [n1]", "pod-cidr fd00::/120 [n0]"}
@@ -160,6 +161,6 @@ func BenchmarkAttracted(b *testing.B) {
 	}
 	v := s.view()
 	for b.Loop() {
-		v.Attracted(&v.Nodes[0])
+		Attracted(v, &v.Nodes[0])
 	}
 }

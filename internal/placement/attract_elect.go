@@ -1,39 +1,40 @@
-package state
+package placement
 
 import (
 	"net/netip"
 	"slices"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
 )
 
 // hopElection picks the nodes that announce a prefix by BGP. Versions mix, so a change here needs a Feature.
 type hopElection struct {
 	addr netip.Addr
-	role Role
+	role state.Role
 	// ready and usable count, by node, the services with `outside local` that have such a backend there. Usable ones
 	// include those that are stopping or draining.
-	ready, usable map[NodeID]int
+	ready, usable map[state.NodeID]int
 	onlyLocal     bool   // all services have `outside local`
 	why           string // why no node may announce it; empty: some may
 }
 
 // electionFor returns the election for an external address. Only backends of its IP version count.
-func (v *View) electionFor(x *ExternalAddr) *hopElection {
+func electionFor(v *state.View, x *ExternalAddr) *hopElection {
 	e := &hopElection{addr: x.Addr, role: x.Role}
-	if x.Role != RoleService {
-		if x.Role == RoleIngress && v.ingressCutOff() {
+	if x.Role != state.RoleService {
+		if x.Role == state.RoleIngress && ingressCutOff(v) {
 			e.why = "this node reaches less than half of the cluster, and no backend of the ingress"
 		}
 		return e
 	}
-	e.ready, e.usable, e.onlyLocal = map[NodeID]int{}, map[NodeID]int{}, true
+	e.ready, e.usable, e.onlyLocal = map[state.NodeID]int{}, map[state.NodeID]int{}, true
 	e.why = "no backend of its IP version is ready"
 	for _, s := range x.Services {
-		isReady := map[NodeID]bool{}
+		isReady := map[state.NodeID]bool{}
 		for i := range s.Backends {
 			if b := &s.Backends[i]; (b.Ready || b.Draining) && b.Addr.Is4() == x.Addr.Is4() {
-				id := v.nodeOfBackend(b)
+				id := nodeOfBackend(v, b)
 				e.why, isReady[id] = "", isReady[id] || b.Ready
 			}
 		}
@@ -49,14 +50,14 @@ func (v *View) electionFor(x *ExternalAddr) *hopElection {
 		}
 	}
 	// After the loss of a single peer, its backends stay ready only while it may be restarting.
-	if len(v.Nodes) > 2 && 2*v.liveNodes() <= len(v.Nodes) && cutOff(v, x.Services, nil) {
+	if len(v.Nodes) > 2 && 2*liveNodes(v) <= len(v.Nodes) && cutOff(v, x.Services, nil) {
 		e.why = "this node reaches no ready backend"
 	}
 	return e
 }
 
 // nodeOfBackend returns the node whose balancer takes a backend for a local one; empty: none does.
-func (v *View) nodeOfBackend(b *BackendOf) NodeID {
+func nodeOfBackend(v *state.View, b *state.BackendOf) state.NodeID {
 	if b.Node == "" {
 		if e := v.WorkloadAt(b.Addr); e != nil {
 			return e.Owner
@@ -67,21 +68,21 @@ func (v *View) nodeOfBackend(b *BackendOf) NodeID {
 
 // ingressCutOff reports whether this node is in a minority, and could only respond with errors. Its BGP session may
 // well be up.
-func (v *View) ingressCutOff() bool {
-	if 2*v.liveNodes() >= len(v.Nodes) {
+func ingressCutOff(v *state.View) bool {
+	if 2*liveNodes(v) >= len(v.Nodes) {
 		return false
 	}
-	var services []*ServiceView
+	var services []*state.ServiceView
 	for _, r := range v.Ingress {
 		if s := v.Service(spec.KeyOf(r.Service)); s != nil {
 			services = append(services, s)
 		}
 	}
-	return cutOff(v, services, []Candidate{{State: Dead}})
+	return cutOff(v, services, []Candidate{{State: state.Dead}})
 }
 
 // barred returns why a node cannot announce the prefix at all; empty: it can.
-func (e *hopElection) barred(n *NodeView) string {
+func (e *hopElection) barred(n *state.NodeView) string {
 	switch {
 	case n.Left || !n.Responds():
 		return "the node is down"
@@ -97,21 +98,21 @@ const (
 	nodeUnfit      = "a part of the node is failing: see `nodectl status`"
 )
 
-func unfitFor(n *NodeView, role Role) bool {
-	return n.Unfit&role != 0 || role == RoleIngress && n.Web != nil && n.Web.Down
+func unfitFor(n *state.NodeView, role state.Role) bool {
+	return n.Unfit&role != 0 || role == state.RoleIngress && n.Web != nil && n.Web.Down
 }
 
 // compare orders the better node first, and names the fault of the other.
-func (e *hopElection) compare(a, b *NodeView) (order int, fault string) {
+func (e *hopElection) compare(a, b *state.NodeView) (order int, fault string) {
 	for _, c := range [...]struct {
 		order int
 		fault string
 	}{
-		{lastIf(func(n *NodeView) bool { return !n.Speaker.Up(e.addr) }, a, b), "no BGP session for its IP version is up"},
-		{lastIf(func(n *NodeView) bool { return unfitFor(n, e.role) }, a, b), nodeUnfit},
+		{lastIf(func(n *state.NodeView) bool { return !n.Speaker.Up(e.addr) }, a, b), "no BGP session for its IP version is up"},
+		{lastIf(func(n *state.NodeView) bool { return unfitFor(n, e.role) }, a, b), nodeUnfit},
 		{e.ready[b.ID] - e.ready[a.ID], noLocalBackend},
 		{e.usable[b.ID] - e.usable[a.ID], noLocalBackend},
-		{DrainedLast(a, b), nodeDrained},
+		{state.DrainedLast(a, b), nodeDrained},
 	} {
 		if c.order != 0 {
 			return c.order, c.fault
@@ -121,8 +122,8 @@ func (e *hopElection) compare(a, b *NodeView) (order int, fault string) {
 }
 
 // winners returns the first MaxNextHops of the best nodes. So a node with a fault wins only if all have one.
-func (e *hopElection) winners(ranked []*NodeView) (ids []NodeID) {
-	var best *NodeView
+func (e *hopElection) winners(ranked []*state.NodeView) (ids []state.NodeID) {
+	var best *state.NodeView
 	for _, n := range ranked {
 		if e.barred(n) != "" {
 			continue
@@ -142,7 +143,7 @@ func (e *hopElection) winners(ranked []*NodeView) (ids []NodeID) {
 }
 
 // WhyWithdrawn returns why a node does not attract a prefix of its plan; empty: it does, or static routes decide.
-func (v *View) WhyWithdrawn(n *NodeView, a *Attraction) string {
+func WhyWithdrawn(v *state.View, n *state.NodeView, a *Attraction) string {
 	switch {
 	case a.Active || a.Method == ByStatic:
 		return ""
@@ -153,9 +154,9 @@ func (v *View) WhyWithdrawn(n *NodeView, a *Attraction) string {
 	case n.Drained():
 		return nodeDrained
 	}
-	e := &hopElection{addr: a.Prefix.Addr(), role: RoleService}
+	e := &hopElection{addr: a.Prefix.Addr(), role: state.RoleService}
 	if a.Address != nil {
-		e = v.electionFor(a.Address)
+		e = electionFor(v, a.Address)
 	}
 	if a.Method != ByBGP {
 		e.why = "" // an address with one owner needs no backend
@@ -167,7 +168,7 @@ func (v *View) WhyWithdrawn(n *NodeView, a *Attraction) string {
 	case a.Method == ByBGP && fault != "":
 		return fault
 	case unfitFor(n, e.role),
-		a.Method == ByProvider && slices.ContainsFunc(n.Provider, func(c ProviderClaim) bool {
+		a.Method == ByProvider && slices.ContainsFunc(n.Provider, func(c state.ProviderClaim) bool {
 			return c.Failed && c.Prefix.Overlaps(a.Prefix)
 		}):
 		return nodeUnfit

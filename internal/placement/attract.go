@@ -1,10 +1,12 @@
-package state
+package placement
 
 import (
 	"cmp"
 	"maps"
 	"net/netip"
 	"slices"
+
+	"nodenet/internal/state"
 )
 
 // Method is how packets from outside find a node.
@@ -24,25 +26,25 @@ const MaxNextHops = 4
 // ExternalAddr is an address of services, the ingress or DNS that no node has as its own.
 type ExternalAddr struct {
 	Addr     netip.Addr
-	Role     Role // as in FloatingIP
-	Services []*ServiceView
+	Role     state.Role // as in FloatingIP
+	Services []*state.ServiceView
 	Method   Method
 	// Candidates are the nodes that could attract it, as View.Ranked returns them, whether they are alive or not.
-	Candidates []*NodeView
-	Nodes      []NodeID // that attract it now; ByStatic: none is known
-	Why        string   // why no node does
+	Candidates []*state.NodeView
+	Nodes      []state.NodeID // that attract it now; ByStatic: none is known
+	Why        string         // why no node does
 }
 
 // ExternalAddrs returns all of them, sorted. Nodes with equal views get equal results. It reads all services.
-func (v *View) ExternalAddrs() (out []ExternalAddr) {
+func ExternalAddrs(v *state.View) (out []ExternalAddr) {
 	all := map[netip.Addr]ExternalAddr{}
 	for s := range v.Services() {
 		for _, a := range s.Addresses {
-			all[a] = ExternalAddr{Addr: a, Role: RoleService, Services: append(all[a].Services, s)}
+			all[a] = ExternalAddr{Addr: a, Role: state.RoleService, Services: append(all[a].Services, s)}
 		}
 	}
 	floating := map[netip.Addr]FloatingIP{}
-	for _, f := range v.FloatingIPs() {
+	for _, f := range FloatingIPs(v) {
 		floating[f.Addr], all[f.Addr] = f, ExternalAddr{Addr: f.Addr, Role: f.Role, Services: all[f.Addr].Services}
 	}
 	for i := 0; len(all) > 0 && i < len(v.Nodes); i++ {
@@ -54,10 +56,10 @@ func (v *View) ExternalAddrs() (out []ExternalAddr) {
 	}
 	for _, a := range slices.SortedFunc(maps.Keys(all), netip.Addr.Compare) {
 		x := all[a]
-		if f := floating[a]; len(f.Order) > 0 || f.Provider || f.Role == RoleDNS {
-			v.float(&x, &f)
+		if f := floating[a]; len(f.Order) > 0 || f.Provider || f.Role == state.RoleDNS {
+			float(v, &x, &f)
 		} else {
-			v.route(&x)
+			route(v, &x)
 		}
 		out = append(out, x)
 	}
@@ -65,7 +67,7 @@ func (v *View) ExternalAddrs() (out []ExternalAddr) {
 }
 
 // float fills in the nodes of an address that has one owner.
-func (v *View) float(x *ExternalAddr, f *FloatingIP) {
+func float(v *state.View, x *ExternalAddr, f *FloatingIP) {
 	x.Method, x.Why = ByARP, f.Why
 	if f.Provider {
 		x.Method = ByProvider
@@ -74,29 +76,29 @@ func (v *View) float(x *ExternalAddr, f *FloatingIP) {
 		x.Candidates = append(x.Candidates, v.NodeByID(c.Node))
 	}
 	if f.Owner != "" {
-		x.Nodes = []NodeID{f.Owner}
+		x.Nodes = []state.NodeID{f.Owner}
 	}
 }
 
 // route fills in the nodes of an address that routers send to the cluster. An address of a LAN may belong to a
 // machine there, so BGP never announces it.
-func (v *View) route(x *ExternalAddr) {
+func route(v *state.View, x *ExternalAddr) {
 	onLAN := false
 	for i := range v.Nodes {
 		onLAN = onLAN || v.Nodes[i].LANOf(x.Addr).IsValid()
 	}
-	serves := func(n *NodeView) bool {
-		return n.Refused == "" && (x.Role == RoleService || n.Web.Address(x.Addr) != nil)
+	serves := func(n *state.NodeView) bool {
+		return n.Refused == "" && (x.Role == state.RoleService || n.Web.Address(x.Addr) != nil)
 	}
 	x.Method = ByBGP
-	x.Candidates = v.Ranked(x.Addr.String(), func(n *NodeView) bool {
+	x.Candidates = v.Ranked(x.Addr.String(), func(n *state.NodeView) bool {
 		return !onLAN && serves(n) && n.Speaker.Covers(x.Addr)
 	})
 	if len(x.Candidates) == 0 {
 		x.Method, x.Candidates = ByStatic, v.Ranked(x.Addr.String(), serves)
 		return
 	}
-	e := v.electionFor(x)
+	e := electionFor(v, x)
 	if x.Nodes = e.winners(x.Candidates); len(x.Nodes) == 0 {
 		x.Why = cmp.Or(e.why, "no live node with `bgp` can serve it")
 	}
@@ -118,17 +120,17 @@ type Attraction struct {
 	Prefix  netip.Prefix
 	Kind    AttractionKind
 	Method  Method
-	Network string        // of AttractsPods and AttractsNetwork
-	Address *ExternalAddr // of AttractsAddress
-	Nodes   []NodeID      // that attract it now
-	Active  bool          // the node is one of them
+	Network string         // of AttractsPods and AttractsNetwork
+	Address *ExternalAddr  // of AttractsAddress
+	Nodes   []state.NodeID // that attract it now
+	Active  bool           // the node is one of them
 }
 
 // Attracted returns the plan of a node, sorted by prefix. ARP, BGP and providers carry it out.
-func (v *View) Attracted(n *NodeView) []Attraction {
-	out := append(v.providerPrefixes(n), v.speakerPrefixes(n)...)
-	for _, x := range v.ExternalAddrs() {
-		if slices.ContainsFunc(x.Candidates, func(c *NodeView) bool { return c.ID == n.ID }) {
+func Attracted(v *state.View, n *state.NodeView) []Attraction {
+	out := append(providerPrefixes(v, n), speakerPrefixes(v, n)...)
+	for _, x := range ExternalAddrs(v) {
+		if slices.ContainsFunc(x.Candidates, func(c *state.NodeView) bool { return c.ID == n.ID }) {
 			out = append(out, Attraction{Prefix: netip.PrefixFrom(x.Addr, x.Addr.BitLen()), Kind: AttractsAddress,
 				Method: x.Method, Address: &x, Nodes: x.Nodes})
 		}
@@ -141,11 +143,8 @@ func (v *View) Attracted(n *NodeView) []Attraction {
 	return out
 }
 
-// Routable reports whether routers may learn the network's prefixes. n may be nil.
-func (n *NetworkView) Routable() bool { return n != nil && !n.Internal && !n.Local() && !n.OnLAN() }
-
 // speakerPrefixes returns the blocks and service ranges that a node's Speaker asks for.
-func (v *View) speakerPrefixes(n *NodeView) (out []Attraction) {
+func speakerPrefixes(v *state.View, n *state.NodeView) (out []Attraction) {
 	if n.Speaker == nil || n.Refused != "" {
 		return nil
 	}
@@ -153,23 +152,23 @@ func (v *View) speakerPrefixes(n *NodeView) (out []Attraction) {
 		if nw := v.Network(b.Network); nw.Routable() && slices.Contains(n.Speaker.Networks, b.Network) {
 			for _, p := range []netip.Prefix{b.Prefix, b.Twin(&nw.Network)} {
 				out = append(out, Attraction{Prefix: p, Kind: AttractsPods, Method: ByBGP, Network: b.Network,
-					Nodes: []NodeID{n.ID}})
+					Nodes: []state.NodeID{n.ID}})
 			}
 		}
 	}
 	for _, p := range []netip.Prefix{n.ServiceRange, n.ServiceRange6} {
 		if n.Speaker.Services && p.IsValid() {
-			e := hopElection{addr: p.Addr(), role: RoleService}
+			e := hopElection{addr: p.Addr(), role: state.RoleService}
 			out = append(out, Attraction{Prefix: p, Kind: AttractsServices, Method: ByBGP,
-				Nodes: e.winners(v.rangeSpeakers(p))})
+				Nodes: e.winners(rangeSpeakers(v, p))})
 		}
 	}
 	return out
 }
 
 // rangeSpeakers ranks the nodes that may announce a service range.
-func (v *View) rangeSpeakers(p netip.Prefix) []*NodeView {
-	return v.Ranked("service range", func(n *NodeView) bool {
+func rangeSpeakers(v *state.View, p netip.Prefix) []*state.NodeView {
+	return v.Ranked("service range", func(n *state.NodeView) bool {
 		return n.Refused == "" && n.Speaker != nil && n.Speaker.Services && (n.ServiceRange == p || n.ServiceRange6 == p)
 	})
 }

@@ -1,4 +1,4 @@
-package state
+package placement
 
 import (
 	"cmp"
@@ -6,27 +6,25 @@ import (
 	"net/netip"
 	"slices"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
 )
 
-// FeatureFitness makes elections respect Node.Unfit. An older node would elect another owner.
-const FeatureFitness = "floating-fitness"
-
 // setting is the word of the Nodefile for the role.
-func (r Role) setting() string {
-	return map[Role]string{RoleService: "`announce`", RoleIngress: "`ingress_address`", RoleDNS: "`dns_address`"}[r]
+func setting(r state.Role) string {
+	return map[state.Role]string{state.RoleService: "`announce`", state.RoleIngress: "`ingress_address`", state.RoleDNS: "`dns_address`"}[r]
 }
 
 // inUse says which node, machine or workload has a floating IP as its own, and how it becomes free; empty: none.
-func (v *View) inUse(f *FloatingIP, host *NodeView) string {
+func inUse(v *state.View, f *FloatingIP, host *state.NodeView) string {
 	switch e := v.WorkloadAt(f.Addr); { // it may be asleep, and then no probe finds it
-	case host != nil && f.Role == RoleService:
+	case host != nil && f.Role == state.RoleService:
 		return fmt.Sprintf("node %s has it on an interface and answers for it: remove `announce`", host.Name)
 	case host != nil:
-		return fmt.Sprintf("node %s has it on an interface: write a free address after %s", host.Name, f.Role.setting())
-	case e == nil || f.Role != RoleDNS:
+		return fmt.Sprintf("node %s has it on an interface: write a free address after %s", host.Name, setting(f.Role))
+	case e == nil || f.Role != state.RoleDNS:
 		return ""
-	case !e.Lease && e.Kind != EndpointDHCP:
+	case !e.Lease && e.Kind != state.EndpointDHCP:
 		return fmt.Sprintf("workload %s has it: attach that again, or write a free address after `dns_address`",
 			cmp.Or(e.Name, e.MAC, e.ID))
 	default:
@@ -36,13 +34,13 @@ func (v *View) inUse(f *FloatingIP, host *NodeView) string {
 }
 
 // electOnLAN chooses the node that answers ARP.
-func (v *View) electOnLAN(f *FloatingIP, services []*ServiceView) {
-	ranked := v.Ranked(f.Addr.String(), func(n *NodeView) bool { return n.MayHold(f.Role, f.Addr) })
-	if slices.ContainsFunc(ranked, func(n *NodeView) bool { return !slices.Contains(n.Features, FeatureLANResolvers) }) {
-		ranked = slices.DeleteFunc(ranked, func(n *NodeView) bool { return !n.LANOf(f.Addr).IsValid() })
+func electOnLAN(v *state.View, f *FloatingIP, services []*state.ServiceView) {
+	ranked := v.Ranked(f.Addr.String(), func(n *state.NodeView) bool { return MayHold(n, f.Role, f.Addr) })
+	if slices.ContainsFunc(ranked, func(n *state.NodeView) bool { return !slices.Contains(n.Features, state.FeatureLANResolvers) }) {
+		ranked = slices.DeleteFunc(ranked, func(n *state.NodeView) bool { return !n.LANOf(f.Addr).IsValid() })
 	}
-	v.elect(f, services, ranked, func(n *NodeView) ProviderClaim {
-		return ProviderClaim{Term: cmp.Or(n.Web.Address(f.Addr), &WebAddress{}).Term}
+	elect(v, f, services, ranked, func(n *state.NodeView) state.ProviderClaim {
+		return state.ProviderClaim{Term: cmp.Or(n.Web.Address(f.Addr), &state.WebAddress{}).Term}
 	})
 }
 
@@ -52,41 +50,41 @@ func (v *View) electOnLAN(f *FloatingIP, services []*ServiceView) {
 // Where all services want local backends, only nodes with a ready one count. Nodes that reach no ready backend leave
 // the address to others, which may be alive beyond their sight. Connections to the ingress end on the owner, and a move
 // cuts them, so the node that took its address last keeps it. So does the node that took a provider's address.
-func (v *View) elect(f *FloatingIP, services []*ServiceView, ranked []*NodeView, claim func(*NodeView) ProviderClaim) {
+func elect(v *state.View, f *FloatingIP, services []*state.ServiceView, ranked []*state.NodeView, claim func(*state.NodeView) state.ProviderClaim) {
 	for _, n := range ranked {
 		c := Candidate{n.ID, n.State, n.Drained(), n.LANOf(f.Addr).Addr()}
 		if n.Stalled { // its kernel soon stops answering ARP
-			c.State = Dead
+			c.State = state.Dead
 		}
 		f.Order = append(f.Order, c)
 	}
-	if f.Role != RoleService {
+	if f.Role != state.RoleService {
 		services = nil
 	}
 	local, all := localBackends(services)
 	cut := cutOff(v, services, f.Order)
-	living := slices.ContainsFunc(ranked, func(n *NodeView) bool { return !n.Self && n.State.Living() })
-	able := slices.DeleteFunc(ranked, func(n *NodeView) bool {
+	living := slices.ContainsFunc(ranked, func(n *state.NodeView) bool { return !n.Self && n.State.Living() })
+	able := slices.DeleteFunc(ranked, func(n *state.NodeView) bool {
 		return n.Left || cut || !n.Responds() || all && local[n.ID] == 0
 	})
-	silent := func(n *NodeView) bool { return f.Role == RoleIngress && n.Web.Down }
-	unfit := func(n *NodeView) bool { return n.Unfit&f.Role != 0 }
+	silent := func(n *state.NodeView) bool { return f.Role == state.RoleIngress && n.Web.Down }
+	unfit := func(n *state.NodeView) bool { return n.Unfit&f.Role != 0 }
 	if slices.ContainsFunc(able, unfit) &&
-		slices.ContainsFunc(v.Nodes, func(n NodeView) bool { return !slices.Contains(n.Features, FeatureFitness) }) {
+		slices.ContainsFunc(v.Nodes, func(n state.NodeView) bool { return !slices.Contains(n.Features, state.FeatureFitness) }) {
 		unfit = silent
 	}
-	flaps := func(n *NodeView) bool { return (n.Flapping || n.Unsteady) && !n.Self }
-	failed := func(n *NodeView) bool { return claim(n).Failed }
+	flaps := func(n *state.NodeView) bool { return (n.Flapping || n.Unsteady) && !n.Self }
+	failed := func(n *state.NodeView) bool { return claim(n).Failed }
 	most := 0
 	for _, n := range able {
 		most = max(most, local[n.ID])
 	}
 	// A term must not keep an address where a service with `outside local` drops its clients.
-	drops := func(n *NodeView) bool { return f.Provider && local[n.ID] < most }
+	drops := func(n *state.NodeView) bool { return f.Provider && local[n.ID] < most }
 	switch {
 	case len(able) > 0:
-		best := slices.MinFunc(able, func(a, b *NodeView) int { // the first of equals
-			return cmp.Or(lastIf(failed, a, b), lastIf(silent, a, b), lastIf(unfit, a, b), DrainedLast(a, b),
+		best := slices.MinFunc(able, func(a, b *state.NodeView) int { // the first of equals
+			return cmp.Or(lastIf(failed, a, b), lastIf(silent, a, b), lastIf(unfit, a, b), state.DrainedLast(a, b),
 				lastIf(drops, a, b), cmp.Compare(claim(b).Term, claim(a).Term), lastIf(flaps, a, b),
 				cmp.Compare(local[b.ID], local[a.ID]))
 		})
@@ -95,10 +93,10 @@ func (v *View) elect(f *FloatingIP, services []*ServiceView, ranked []*NodeView,
 		f.Why = "no live node that names it in `cloud_provider` can use a ready backend"
 	case f.Provider:
 		f.Why = "no node that names it in `cloud_provider` is alive"
-	case f.Role != RoleService && len(f.Order) == 0:
-		f.Why = "no node with this " + f.Role.setting() + " has an interface on its LAN"
-	case f.Role != RoleService:
-		f.Why = "no node with this " + f.Role.setting() + " is alive"
+	case f.Role != state.RoleService && len(f.Order) == 0:
+		f.Why = "no node with this " + setting(f.Role) + " has an interface on its LAN"
+	case f.Role != state.RoleService:
+		f.Why = "no node with this " + setting(f.Role) + " is alive"
 	case len(f.Order) == 0:
 		f.Why = "no node has an interface on its LAN: remove `announce` if it is routed, or connect a node to that LAN"
 	case all:
@@ -113,7 +111,7 @@ func (v *View) elect(f *FloatingIP, services []*ServiceView, ranked []*NodeView,
 }
 
 // lastIf orders the nodes with a property after the others.
-func lastIf(is func(*NodeView) bool, a, b *NodeView) int {
+func lastIf(is func(*state.NodeView) bool, a, b *state.NodeView) int {
 	switch {
 	case is(a) == is(b):
 		return 0
@@ -126,7 +124,7 @@ func lastIf(is func(*NodeView) bool, a, b *NodeView) int {
 // cutOff reports whether this node would refuse clients that another node may serve: it reaches no backend, and there
 // may be some beyond its sight. A node that has lost most peers at once keeps their backends ready in its tables.
 // Otherwise they are withdrawn, and a minority may not even know the workloads that a selector matches.
-func cutOff(v *View, services []*ServiceView, order []Candidate) bool {
+func cutOff(v *state.View, services []*state.ServiceView, order []Candidate) bool {
 	kept, withdrawn, selects := false, false, false
 	for _, s := range services {
 		selects = selects || len(s.Selector) > 0
@@ -142,19 +140,19 @@ func cutOff(v *View, services []*ServiceView, order []Candidate) bool {
 		}
 	}
 	unseen := slices.ContainsFunc(order, func(c Candidate) bool { return c.Node != v.Self && !c.State.Living() })
-	return kept || unseen && (withdrawn || selects && 2*v.liveNodes() <= len(v.Nodes))
+	return kept || unseen && (withdrawn || selects && 2*liveNodes(v) <= len(v.Nodes))
 }
 
 // localBackends counts for each node the services with a policy of local
 // backends that have a ready one there; all: every service has that policy.
-func localBackends(services []*ServiceView) (count map[NodeID]int, all bool) {
-	count, all = map[NodeID]int{}, len(services) > 0
+func localBackends(services []*state.ServiceView) (count map[state.NodeID]int, all bool) {
+	count, all = map[state.NodeID]int{}, len(services) > 0
 	for _, s := range services {
 		if s.Outside != spec.PolicyLocal {
 			all = false
 			continue
 		}
-		nodes := map[NodeID]bool{}
+		nodes := map[state.NodeID]bool{}
 		for _, b := range s.Backends {
 			if (b.Ready || b.Draining && b.OnDrained != "") && b.Node != "" { // the others may be on no node of the LAN
 				nodes[b.Node] = true
@@ -168,13 +166,13 @@ func localBackends(services []*ServiceView) (count map[NodeID]int, all bool) {
 }
 
 // DropsAt reports whether a node drops the service's outside clients, although another one has a ready backend.
-func (s *ServiceView) DropsAt(node NodeID) bool {
-	count, _ := localBackends([]*ServiceView{s})
+func DropsAt(s *state.ServiceView, node state.NodeID) bool {
+	count, _ := localBackends([]*state.ServiceView{s})
 	return len(count) > 0 && count[node] == 0
 }
 
 // liveNodes counts this node and the live ones.
-func (v *View) liveNodes() (count int) {
+func liveNodes(v *state.View) (count int) {
 	for i := range v.Nodes {
 		if n := &v.Nodes[i]; n.Self || n.State.Living() {
 			count++
@@ -186,7 +184,7 @@ func (v *View) liveNodes() (count int) {
 // Term returns the term that this node has to write once it announces an address of the web entry: its own, or a
 // higher one than all others. A node that is cut off from most others keeps its own, or it would take the address
 // from them when it returns.
-func (v *View) Term(addr netip.Addr) uint64 {
+func Term(v *state.View, addr netip.Addr) uint64 {
 	var own, others uint64
 	for i := range v.Nodes {
 		n := &v.Nodes[i]
@@ -198,7 +196,7 @@ func (v *View) Term(addr netip.Addr) uint64 {
 			others = max(others, w.Term)
 		}
 	}
-	if 2*v.liveNodes() < len(v.Nodes) {
+	if 2*liveNodes(v) < len(v.Nodes) {
 		return own
 	}
 	return max(own, others+1)

@@ -6,40 +6,8 @@ import (
 	"slices"
 )
 
-// Chosen returns the node that does a task for all of them; empty: no node may.
-// It is the one whose ID and the task together hash highest among the nodes
-// that may do it: all nodes with the same view choose the same one, several
-// tasks are spread over the nodes, and a node that comes or goes moves only its
-// own. may selects the nodes that count; nil: those that are Available. A
-// drained node is chosen only if all that count are drained, and then the one
-// that was drained last.
-//
-// Nodes with different views may both do a task for a moment. It must be one
-// that may be done twice.
-func (v *View) Chosen(task string, may func(*NodeView) bool) NodeID {
-	if may == nil {
-		may = (*NodeView).Available
-	}
-	var best *NodeView
-	var highest uint64
-	for i := range v.Nodes {
-		o := &v.Nodes[i]
-		if !may(o) {
-			continue
-		}
-		h := preference(task, o.ID)
-		if best == nil || cmp.Or(DrainedLast(o, best), cmp.Compare(highest, h), cmp.Compare(o.ID, best.ID)) < 0 {
-			best, highest = o, h
-		}
-	}
-	if best == nil {
-		return ""
-	}
-	return best.ID
-}
-
 // Ranked returns the nodes that may do a task in the order in which they are
-// chosen: the second is the one that Chosen returns without the first.
+// chosen: the second is the one that placement.Chosen returns without the first.
 func (v *View) Ranked(task string, may func(*NodeView) bool) []*NodeView {
 	type rank struct {
 		node       int
@@ -48,7 +16,7 @@ func (v *View) Ranked(task string, may func(*NodeView) bool) []*NodeView {
 	var ranks []rank
 	for i := range v.Nodes {
 		if n := &v.Nodes[i]; may(n) {
-			ranks = append(ranks, rank{i, preference(task, n.ID)})
+			ranks = append(ranks, rank{i, Preference(task, n.ID)})
 		}
 	}
 	slices.SortFunc(ranks, func(a, b rank) int {
@@ -69,8 +37,8 @@ func (v *View) Ranked(task string, may func(*NodeView) bool) []*NodeView {
 	return append(list, drained...)
 }
 
-// preference is the hash of a node and a task (rendezvous hashing).
-func preference(task string, id NodeID) uint64 {
+// Preference is the hash of a node and a task (rendezvous hashing).
+func Preference(task string, id NodeID) uint64 {
 	h := fnv.New64a()
 	h.Write([]byte(id))
 	h.Write([]byte(task))
