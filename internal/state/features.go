@@ -116,6 +116,7 @@ func features() []Feature {
 		NewRule(FeatureWholeObjects, "concurrent changes that replace whole services and names"),
 		NewRule(FeatureCompaction, "compaction of the cluster state and failover of `network add`"),
 		NewRule(FeatureFitness, "failover of floating IPs from a failed load balancer or DNS server"),
+		NewRule(FeaturePlacement, "fast failover of floating IPs, and failover from half-broken nodes"),
 		NewFeature("lan-peers", "`peer` of a network on a LAN", hasLANPeers),
 		NewFeature("cluster-lan-peers", "`--peer` of a network on a LAN", func(n *ClusterNetwork) bool {
 			return hasLANPeers((*spec.Network)(n))
@@ -128,6 +129,10 @@ const FeaturePassOn = "pass-on"
 
 // FeatureFitness makes elections respect Node.Unfit. An older node would elect another owner.
 const FeatureFitness = "floating-fitness"
+
+// FeaturePlacement makes all elections count backends alike, respect the faults in node records, and take over from a
+// silent kernel. An older node would elect another owner.
+const FeaturePlacement = "placement"
 
 // FeatureAuthNamespace is the rule by which a short name in the forward-auth label may mean a service outside the
 // default namespace.

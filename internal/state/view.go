@@ -324,6 +324,7 @@ type BackendOf struct {
 	Endpoint  string   // endpoint ID; empty: explicit backend
 	Node      NodeID   // empty: outside the cluster or unknown
 	Why       string   // why it is not ready
+	PathFault string   // why this node's path to it is broken or very lossy; it is the last resort then
 	By        NodeID   // whose check counts, if not that of its own node
 	OnDrained NodeID   // the drained node that runs it, also of an explicit backend; empty: none
 	Weight    uint16   // its share of new connections, 1 to 256; 0: 1
