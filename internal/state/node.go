@@ -60,6 +60,8 @@ type Node struct {
 	Provider []ProviderClaim `cbor:"31,keyasint,omitempty"`
 	// Unfit are the roles that the node cannot perform now. It is the last choice for their floating IPs.
 	Unfit Role `cbor:"22,keyasint,omitempty"`
+	// Fitness has the node's own faults, by which elections order the candidates for an external address.
+	Fitness Fitness `cbor:"36,keyasint,omitempty"`
 	// Resolvers has an entry for each network with a NetworkView.DNSBridge.
 	Resolvers []LANResolver `cbor:"25,keyasint,omitempty"`
 	// NoUpstream is set while the node cannot resolve outside names, so that no other leaves a `dns_address` to it.
@@ -108,6 +110,9 @@ func (n *Node) Validate() error {
 		return fmt.Errorf("connections to more than %d external addresses", MaxCarried)
 	}
 	if err := validateClaims(n.Provider); err != nil {
+		return err
+	}
+	if err := n.Fitness.validate(); err != nil {
 		return err
 	}
 	for _, l := range n.LANs {
