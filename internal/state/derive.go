@@ -87,6 +87,7 @@ func (v *View) next(sn *Snapshot, edits []edit) *View {
 		}
 	}
 	d.livenessStep()
+	d.pathFaultsStep()
 	d.forgottenStep()
 	d.invalidStep(edits)
 	d.ownershipStep()
@@ -97,6 +98,7 @@ func (v *View) next(sn *Snapshot, edits []edit) *View {
 	d.endpointsStep()
 	d.rankingStep()
 	d.sitesStep()
+	d.faultyBackendsStep()
 	d.servicesStep()
 	d.policiesStep()
 	d.trustStep()

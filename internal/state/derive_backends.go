@@ -198,6 +198,7 @@ func (d *derivation) backends(sv *ServiceView) {
 	d.passOver(sv, containers)
 	d.drainNodes(sv)
 	d.damp(sv)
+	d.markPathFaults(sv)
 	slowStart(sv)
 	slices.SortFunc(sv.Backends, compareBackends)
 	sv.Backends = slices.Clone(sv.Backends) // append left room for up to as many again

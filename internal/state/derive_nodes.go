@@ -19,6 +19,7 @@ func (d *derivation) node(id NodeID) (NodeView, bool) {
 	nv := NodeView{ID: id, Node: *n, State: live.State, Since: live.Since, Serving: live.Serving,
 		Flapping: live.Flapping, Refused: d.ownership.nodes[id].Why, WireGuard: d.ownership.wireGuards[id]}
 	nv.Stalled, nv.Unsteady, nv.LastResort = live.Stalled, live.Unsteady, live.LastResort
+	nv.PathFault = d.sn.pathFaults[id]
 	nv.Drain = d.drainOf(id, n)
 	switch {
 	case id == d.Self:

@@ -107,7 +107,7 @@ func (sn *Snapshot) without(out map[ID]bool, why *invalid) *Snapshot {
 	}
 	return &Snapshot{
 		rev: sn.rev, asOf: sn.asOf, self: sn.self, live: sn.live, liveRev: sn.liveRev, conflicts: sn.conflicts,
-		losses: sn.losses,
+		losses: sn.losses, pathFaults: sn.pathFaults,
 		tables: tables, heads: sn.heads, deriver: sn.deriver,
 	}
 }

@@ -75,6 +75,8 @@ type Snapshot struct {
 	conflicts map[ID]Conflict
 	losses    []Loss
 
+	pathFaults map[NodeID]string // see Store.SetPathFaults
+
 	deriver *deriver
 	// Of a snapshot inside a Write: what was published before it, and what
 	// was changed since.
@@ -89,7 +91,7 @@ type Snapshot struct {
 func (sn *Snapshot) successor() *Snapshot {
 	return &Snapshot{
 		rev: sn.rev, asOf: sn.asOf, self: sn.self, boot: sn.boot, live: sn.live, liveRev: sn.liveRev,
-		buckets: sn.buckets, conflicts: sn.conflicts, losses: sn.losses,
+		buckets: sn.buckets, conflicts: sn.conflicts, losses: sn.losses, pathFaults: sn.pathFaults,
 		tables: sn.tables.clone(), heads: sn.heads.clone(), deriver: sn.deriver,
 	}
 }

@@ -98,6 +98,9 @@ type View struct {
 	live      map[NodeID]Live
 	liveRev   uint64
 
+	pathFaults map[NodeID]string // see Store.SetPathFaults
+	faulty     []NodeID          // the nodes whose backends have a PathFault, sorted
+
 	contested                                         map[ID]Conflict // found while merging
 	nodeConflicts, networkConflicts, ingressConflicts []Conflict
 	policies                                          declarations[spec.Policy]
@@ -254,6 +257,9 @@ type NodeView struct {
 	Blocks   []Block // sorted by network, prefix; those that are another's left out; all with a Range but for self
 	// See Live.
 	Stalled, Unsteady, LastResort bool
+	// PathFault says why this node's path to it is broken or very lossy; empty: no fault is known. It stays until the
+	// path has been good for a quiet period. Only this node observes it, so elections must not read it.
+	PathFault string
 	// TunnelPorts are the UDP ports of the node's tunnels, sorted.
 	TunnelPorts []uint16
 	Drain       *Drain    // nil: it is not drained
