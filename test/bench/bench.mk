@@ -5,7 +5,7 @@
 FIG_NODES ?= 300
 
 .PHONY: bench bench-gossip bench-crowd bench-restart bench-ui bench-lb bench-dns bench-dhcp
-.PHONY: bench-cni bench-net bench-ingress bench-ingress-scale bench-compose bench-growth bench-boot
+.PHONY: bench-cni bench-net bench-ingress bench-ingress-scale bench-compose bench-growth bench-boot bench-gray
 
 # A benchmark that fails makes its target fail, also where grep picks the lines to show.
 bench-%: SHELL := bash
@@ -97,3 +97,10 @@ bench-growth: root build ## a daemon's CPU and memory with ten times as many rec
 
 bench-boot: root deps ## how long a cold boot from saved state takes; as root
 	go test -count=1 -v -run '^TestColdBoot$$' ./test/faults | grep 'cold boot'
+
+bench-gray: root build deps ## how long clients lose requests to a half-broken node; RUN=Loss/plain WATCH=60s; as root
+	@echo '| fault | below 1 % after | loss from 15 s on | clients that miss the goal |'
+	@$(E2E) NODENET_E2E=1 NODENET_SCOPE=nightly go test -vet=off -count=1 -timeout 60m -v -parallel 4 ./test/gray \
+	  -run '$(value RUN)' -skip 'Shared|BGP' -figures $(or $(WATCH),60s) >bin/figures-gray.log 2>&1; status=$$?; \
+	  grep -o '| .* |$$' bin/figures-gray.log | sort; \
+	  [ $$status = 0 ] || echo 'a row failed: all output is in bin/figures-gray.log' >&2; exit $$status

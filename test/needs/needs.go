@@ -96,10 +96,13 @@ func FullRun(t testing.TB) {
 	}
 }
 
+// IsNightly reports whether this is `make test-nightly`, in which a test may add slow steps.
+func IsNightly() bool { return os.Getenv(ScopeEnv) == "nightly" }
+
 // Nightly skips a cell of a large table except in `make test-nightly`. CI must keep a cell of each row and column.
 func Nightly(t testing.TB) {
 	t.Helper()
-	if os.Getenv(ScopeEnv) != "nightly" {
+	if !IsNightly() {
 		Target(t, "test-nightly")
 	}
 }
