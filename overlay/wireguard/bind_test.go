@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/vishvananda/netlink"
-	"golang.zx2c4.com/wireguard/conn"
 
 	"nodenet/internal/base/netns"
 	"nodenet/test/needs"
@@ -26,7 +25,7 @@ func must(t *testing.T, err error) {
 // All packets of a batch arrive, whether or not they fit into the path MTU (denoland/clawpatrol#790).
 func TestBatchOverPathMTU(t *testing.T) {
 	needs.Root(t, "makes a network namespace")
-	bind := resending{conn.NewDefaultBind()}
+	bind := resending{newDualStack()}
 	var peer *net.UDPConn
 	must(t, netns.Alone(func() error {
 		lo, err := netlink.LinkByName("lo")

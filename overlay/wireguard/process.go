@@ -10,7 +10,6 @@ import (
 
 	"golang.org/x/sys/unix"
 	"golang.org/x/time/rate"
-	"golang.zx2c4.com/wireguard/conn"
 	"golang.zx2c4.com/wireguard/device"
 	"golang.zx2c4.com/wireguard/ipc"
 
@@ -56,7 +55,7 @@ func Serve(ctx context.Context, log *slog.Logger) error {
 	if err != nil {
 		return fmt.Errorf("open %s: %w", i.Name, err)
 	}
-	dev := device.NewDevice(packets, resending{conn.NewDefaultBind()},
+	dev := device.NewDevice(packets, resending{newDualStack()},
 		&device.Logger{Verbosef: device.DiscardLogf, Errorf: errorLog(log)})
 	defer dev.Close()
 	if err := dev.Up(); err != nil { // or a port in use would be no error of the request that sets it
