@@ -52,8 +52,18 @@ func (a *activity) count(bytes int64, now time.Time) {
 func (a *activity) fault(now time.Time) { a.faultAt, a.activeUntil = now, now.Add(busyTime) }
 
 // remote reports whether the path to a peer of a small cluster leads through NAT, and not over a common LAN.
-func (m *Mesh) remote(p *peer) bool {
-	if m.large() || !m.place.nat && !p.rec.NAT {
+func (m *Mesh) remote(p *peer) bool { return !m.large() && m.throughNAT(p) }
+
+// Metered reports whether the path to a node may cross a metered line: it leads through NAT, or is not known yet.
+func (m *Mesh) Metered(id state.NodeID) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	p := m.peers[id]
+	return p == nil || m.throughNAT(p)
+}
+
+func (m *Mesh) throughNAT(p *peer) bool {
+	if !m.place.nat && !p.rec.NAT {
 		return false
 	}
 	if !p.isLocal(p.direct) {

@@ -143,7 +143,7 @@ func DataPath(v *state.View, id state.NodeID) (out []synprobe.Target) {
 			out = append(out, synprobe.Target{To: netip.AddrPortFrom(e.Addrs[0], discardPort)})
 		}
 	}
-	gates := gateways(v, n)
+	gates := Gateways(v, n)
 	for _, g := range gates[:min(len(gates), each)] {
 		out = append(out, synprobe.Target{To: g})
 	}
@@ -183,12 +183,12 @@ func (r *Resetter) silent(ctx context.Context, v *state.View) map[netip.AddrPort
 	var gates, targets []netip.AddrPort
 	for id, open := range r.open {
 		if len(open) > 0 {
-			gates = append(gates, gateways(v, v.NodeByID(id))...)
+			gates = append(gates, Gateways(v, v.NodeByID(id))...)
 		}
 	}
 	quiet := r.probe(ctx, gates)
 	for id, open := range r.open {
-		if len(open) == 0 || slices.ContainsFunc(gateways(v, v.NodeByID(id)), func(g netip.AddrPort) bool {
+		if len(open) == 0 || slices.ContainsFunc(Gateways(v, v.NodeByID(id)), func(g netip.AddrPort) bool {
 			return !quiet[g]
 		}) {
 			continue
@@ -201,9 +201,9 @@ func (r *Resetter) silent(ctx context.Context, v *state.View) map[netip.AddrPort
 	return r.probe(ctx, slices.Compact(targets))
 }
 
-// gateways returns a port on each address that a node has in a routed network. Packets get there as they get to its
+// Gateways returns a port on each address that a node has in a routed network. Packets get there as they get to its
 // workloads. Port 53 is the one that firewalls leave open there.
-func gateways(v *state.View, n *state.NodeView) (out []netip.AddrPort) {
+func Gateways(v *state.View, n *state.NodeView) (out []netip.AddrPort) {
 	for _, b := range n.Blocks {
 		if nw := v.Network(b.Network); nw != nil && !nw.NoGateway && !nw.Ethernet() && !nw.Local() && !b.Gateway.IsValid() {
 			out = append(out, netip.AddrPortFrom(nw.GatewayIn(b.Prefix), 53))

@@ -115,13 +115,14 @@ func connect(t Target) (_ int32, sent bool, _ error) {
 		}
 	}
 	if t.From.IsValid() {
-		_ = unix.Bind(fd, sockaddr(netip.AddrPortFrom(t.From, 0))) // otherwise the route decides
+		_ = unix.Bind(fd, Sockaddr(netip.AddrPortFrom(t.From, 0))) // otherwise the route decides
 	}
-	err = unix.Connect(fd, sockaddr(t.To))
+	err = unix.Connect(fd, Sockaddr(t.To))
 	return int32(fd), err == nil || errors.Is(err, unix.EINPROGRESS), nil
 }
 
-func sockaddr(a netip.AddrPort) unix.Sockaddr {
+// Sockaddr converts an address for the system calls of sockets.
+func Sockaddr(a netip.AddrPort) unix.Sockaddr {
 	if a.Addr().Is6() {
 		return &unix.SockaddrInet6{Addr: a.Addr().As16(), Port: int(a.Port())}
 	}

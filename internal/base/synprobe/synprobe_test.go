@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"os/exec"
 	"runtime"
+	"slices"
 	"testing"
 	"time"
 
@@ -44,6 +45,13 @@ func TestProbe(t *testing.T) {
 		}
 		if got, err := Probe(t.Context(), time.Second, Open, targets...); got != c.want || err != nil {
 			t.Errorf("%s: %d, %v; want %d", name, got, err, c.want)
+		}
+	}
+	for to, want := range map[string]bool{"127.0.0.1:80": true, "127.0.0.1:81": true, "[::1]:80": true, "192.0.2.1:80": false} {
+		const count = 5
+		got, err := Series(t.Context(), Target{To: netip.MustParseAddrPort(to)}, count, time.Millisecond, time.Second)
+		if !slices.Equal(got, slices.Repeat([]bool{want}, count)) || err != nil {
+			t.Errorf("a series to %s: %v, %v; want all %t", to, got, err, want)
 		}
 	}
 }
