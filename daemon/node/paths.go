@@ -10,9 +10,12 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"nodenet/daemon/controller/deadnode"
 	"nodenet/daemon/diag/probe"
 	"nodenet/gossip"
 	"nodenet/internal/base/reconcile"
+	"nodenet/internal/base/synprobe"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )
 
@@ -44,7 +47,10 @@ func (n *Node) openPaths(reg *prometheus.Registry) {
 			}
 			return netip.AddrPort{}
 		},
-		Cause: probe.LocalCause(n.host.now),
+		Metered:   func(id state.NodeID) bool { return n.mesh.Metered(id) },
+		Witnesses: func(w *probe.Way) probe.Witnesses { return witnesses(n.Store.Snapshot().View(), w) },
+		Faults:    n.Store.SetPathFaults,
+		Cause:     probe.LocalCause(n.host.now),
 		Odd: func(id state.NodeID) netip.Addr {
 			sn := n.Store.Snapshot()
 			a, nv := sn.Live()[id].Addr, sn.View().NodeByID(id)
@@ -54,6 +60,57 @@ func (n *Node) openPaths(reg *prometheus.Registry) {
 			return a
 		},
 	})
+}
+
+// witnesses returns the ports at which the kernel of a way's node responds.
+func witnesses(v *state.View, w *probe.Way) probe.Witnesses {
+	nv := v.NodeByID(w.Node)
+	if nv == nil {
+		return probe.Witnesses{}
+	}
+	out := probe.Witnesses{DataPath: deadnode.DataPath(v, w.Node)}
+	out.Workloads = len(out.DataPath) > 0
+	if gateways := deadnode.Gateways(v, nv); !out.Workloads && len(gateways) > 0 {
+		out.DataPath = []synprobe.Target{{To: gateways[0]}}
+	}
+	out.Sync = []synprobe.Target{{From: w.Local, To: netip.AddrPortFrom(w.Remote, nv.SyncPort)}}
+	// The address of a node behind NAT may belong to another host here.
+	if nv.Advertise != w.Remote && (nv.WireGuard == nil || !nv.WireGuard.NAT) {
+		out.Sync = append(out.Sync, synprobe.Target{To: netip.AddrPortFrom(nv.Advertise, nv.SyncPort)})
+	}
+	return out
+}
+
+// pathUse returns what the paths of a view are needed for.
+func pathUse(v *state.View) probe.Use {
+	use := probe.Use{Services: v.NumServices() > 0, Candidates: map[state.NodeID]bool{}}
+	for _, f := range placement.FloatingIPs(v) {
+		for _, c := range f.Order {
+			use.Candidates[c.Node] = true
+		}
+	}
+	for i := range v.Nodes {
+		if nv := &v.Nodes[i]; nv.Speaker != nil || len(nv.Provider) > 0 {
+			use.Candidates[nv.ID] = true
+		}
+	}
+	return use
+}
+
+// samePathUse reports whether pathUse is the same for two views.
+func samePathUse(was, is *state.View) bool {
+	addresses := func(s *state.ServiceView) []netip.Addr {
+		if s == nil {
+			return nil
+		}
+		return s.Addresses
+	}
+	differs := func(s state.Change[state.ServiceView]) bool {
+		return !slices.Equal(addresses(s.Old), addresses(s.New)) || s.Old != nil && s.New != nil && s.Old.Announce != s.New.Announce
+	}
+	c := is.Since(was)
+	return (was.NumServices() > 0) == (is.NumServices() > 0) && !c.InNodes(state.NodeRest) &&
+		!slices.ContainsFunc(c.Services, differs)
 }
 
 // refusedByPeer reports whether a call reached the other node, and failed there.
@@ -66,6 +123,9 @@ func refusedByPeer(err error) bool {
 func (n *Node) setPaths(in *input) {
 	last := n.probed
 	n.probed = in
+	if last == nil || !samePathUse(last.view, in.view) {
+		n.paths.SetUse(pathUse(in.view))
+	}
 	if last != nil && last.view != in.view && sameWays(last, in) { // the tick brings the same view, and asks gossip again
 		return
 	}

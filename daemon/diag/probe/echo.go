@@ -50,6 +50,9 @@ func echo(ctx context.Context, w *Way, sizes []int) (got answers) {
 		if !got.any {
 			got.any, got.rtt = true, max(time.Since(began), 1)
 		}
+		if sizes[e.Seq] == 0 {
+			got.small++
+		}
 		got.largest = max(got.largest, sizes[e.Seq])
 	}
 	return got

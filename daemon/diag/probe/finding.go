@@ -47,9 +47,8 @@ func (f *finding) problem() Problem {
 	return f.why
 }
 
-func (f *finding) path(full int) *api.Path {
+func (f *finding) path(full int, x Problem) *api.Path {
 	to, from := f.loss.shares()
-	x := f.problem()
 	return &api.Path{Reached: f.rtt > 0, RTT: spec.Duration(f.rtt.Round(time.Microsecond)), MTU: min(f.mtu, full),
 		LossTo: to, LossFrom: from, Problem: x.What, Fix: x.Fix, Tried: spec.TimeOf(f.tried)}
 }

@@ -6,6 +6,9 @@
 //	                       │ no answer
 //	                       └► ask the node over the sync stream what it received ─► problem and fix
 //
+//	every second while a way is in use, and after a lost probe (watch.go)
+//	   bursts from many source ports ─► gaps, or silence that the node's kernel confirms ─► verdict: avoid the node
+//
 // A tunnel is tried with tunnel packets that carry a frame of an Ethernet type of our
 // own: firewalls treat them like all others to that port, and no firewall needs another
 // open port. Plain routes are tried with ICMP echoes between the bridges.
@@ -58,6 +61,7 @@ type Way struct {
 	Node     state.NodeID
 	Name     string // of the node
 	Alive    bool
+	Suspect  bool       // in the membership, as a node behind a cut is now and then
 	Local    netip.Addr // this node's underlay address
 	Remote   netip.Addr // the other node's
 	Port     uint16     // UDP, of the tunnel; 0: plain routes
@@ -80,6 +84,12 @@ type key struct {
 
 func (w *Way) key() key { return key{w.Node, w.Port} }
 
+// probed reports whether there is anything to send probes to.
+func (w *Way) probed() bool { return w.Port != 0 || w.From.IsValid() }
+
+// watchable reports whether the way can get a verdict.
+func (w *Way) watchable() bool { return (w.Alive || w.Suspect) && w.probed() }
+
 // Options of a Prober.
 type Options struct {
 	Self     state.NodeID
@@ -98,6 +108,12 @@ type Options struct {
 	Busy func() map[state.NodeID]bool
 	// Endpoint returns where WireGuard sends the packets for a node; invalid: to a relay. It may be nil.
 	Endpoint func(state.NodeID) netip.AddrPort
+	// Metered reports whether the encrypted path to a node may cross a metered line.
+	Metered func(state.NodeID) bool
+	// Witnesses returns the ports of a way's node that tell a broken path from a late daemon.
+	Witnesses func(*Way) Witnesses
+	// Faults is called with the nodes that traffic should avoid and why, whenever they change.
+	Faults func(map[state.NodeID]string)
 	// Cause finds out why this host drops what an address sends to a UDP port, and the
 	// command that lets it in; empty: no cause is known.
 	Cause func(port uint16, from netip.Addr) (cause, fix string)
@@ -119,6 +135,8 @@ type Prober struct {
 	o    Options
 	wire wire
 	wake chan struct{}
+	// rewatch wakes the watch.
+	rewatch chan struct{}
 
 	mu    sync.Mutex
 	full  int // MTU of the underlay's device
@@ -126,11 +144,16 @@ type Prober struct {
 	found map[key]*finding
 	mtus  map[state.NodeID]int
 	err   error // why there are no probes
+
+	use           Use
+	watched       map[key]*watched
+	lastForwarded uint64 // see wire.forwarded
 }
 
 // New returns a Prober that does nothing before Set and Run.
 func New(o Options) *Prober {
-	p := &Prober{o: o, wake: make(chan struct{}, 1), found: map[key]*finding{}}
+	p := &Prober{o: o, wake: make(chan struct{}, 1), found: map[key]*finding{},
+		rewatch: make(chan struct{}, 1), watched: map[key]*watched{}}
 	p.wire = o.wire
 	if p.wire == nil {
 		p.wire = newSockets(o.Self, o.Part)
@@ -149,7 +172,12 @@ func (p *Prober) Set(full int, ways []Way) {
 	defer p.mu.Unlock()
 	fresh := false
 	for k, w := range now {
-		if old := p.ways[k]; old.Remote != w.Remote || old.Local != w.Local || full != p.full {
+		old := p.ways[k]
+		moved := old.Remote != w.Remote || old.Local != w.Local
+		if moved {
+			delete(p.watched, k)
+		}
+		if moved || full != p.full {
 			delete(p.found, k)
 			fresh = true
 		}
@@ -157,6 +185,7 @@ func (p *Prober) Set(full int, ways []Way) {
 	maps.DeleteFunc(p.found, func(k key, _ *finding) bool { return now[k].Node == "" })
 	p.ways, p.full = now, full
 	p.wire.set(now)
+	p.followWays()
 	if fresh && len(now) <= 2*maxBusy { // a large cluster's new paths wait for their turn
 		reconcile.Wake(p.wake)
 	}
@@ -181,6 +210,11 @@ func (p *Prober) Run(ctx context.Context) error {
 		return nil
 	}
 	defer close()
+	ctx, cancel := context.WithCancel(ctx)
+	var watch sync.WaitGroup
+	defer watch.Wait()
+	defer cancel()
+	watch.Go(func() { p.watch(ctx) })
 	timer := time.NewTimer(time.Second)
 	defer timer.Stop()
 	for {
@@ -243,6 +277,7 @@ func (p *Prober) due(streams map[state.NodeID]string) (out []Way) {
 	now := time.Now()
 	var bad, rest []Way
 	busy := sync.OnceValue(p.o.Busy)
+	p.noteTraffic(busy)
 	for k, w := range p.ways {
 		f := p.found[k]
 		if w.Encrypted && w.Alive {
@@ -273,16 +308,9 @@ func (p *Prober) due(streams map[state.NodeID]string) (out []Way) {
 		}
 		return t
 	}
-	// Each node begins after its own ID, or all would probe the same peer at once.
-	turn := func(w Way) state.NodeID {
-		if w.Node < p.o.Self {
-			return "~" + w.Node
-		}
-		return w.Node
-	}
 	for _, list := range [][]Way{bad, rest} {
 		slices.SortFunc(list, func(a, b Way) int {
-			return cmp.Or(tried(a).Compare(tried(b)), cmp.Compare(turn(a), turn(b)), cmp.Compare(a.Port, b.Port))
+			return cmp.Or(tried(a).Compare(tried(b)), p.inTurn(a, b))
 		})
 	}
 	out = bad[:min(len(bad), maxBad)]
@@ -302,6 +330,17 @@ func (p *Prober) due(streams map[state.NodeID]string) (out []Way) {
 		out = append(out, w)
 	}
 	return out
+}
+
+// inTurn orders ways. Each node begins after its own ID, or all would probe the same peer at once.
+func (p *Prober) inTurn(a, b Way) int {
+	turn := func(w Way) state.NodeID {
+		if w.Node < p.o.Self {
+			return "~" + w.Node
+		}
+		return w.Node
+	}
+	return cmp.Or(cmp.Compare(turn(a), turn(b)), cmp.Compare(a.Port, b.Port))
 }
 
 // note keeps the result of a try, unless the way changed in the meantime.
@@ -354,7 +393,7 @@ func (p *Prober) Path(node state.NodeID) *api.Path {
 		if k.node != node || f == nil || !w.Alive || out != nil && out.Problem != "" {
 			continue
 		}
-		out = f.path(p.full)
+		out = f.path(p.full, p.problem(k))
 	}
 	return out
 }
@@ -381,7 +420,7 @@ func (p *Prober) Status() (r health.Report) {
 		if f == nil || !w.Alive {
 			continue
 		}
-		if x := f.problem(); x.What != "" {
+		if x := p.problem(k); x.What != "" {
 			bad[x.What] = append(bad[x.What], w.Name)
 			fixes[w.Name+x.What] = x.Fix
 		}

@@ -36,6 +36,7 @@ var traffic sync.Mutex
 
 // fakeHost is one end of the network, with the Prober that runs there.
 type fakeHost struct {
+	wire // the watch's part of it is not called: see grayNet
 	*Prober
 	id     state.NodeID
 	peer   *fakeHost
@@ -96,6 +97,7 @@ func (h *fakeHost) volley(_ context.Context, w *Way, sizes ...int) (a answers) {
 		h.got++
 		if size == 0 {
 			h.sent.back++
+			a.small++
 		}
 		a.any, a.rtt, a.largest = true, time.Millisecond, max(a.largest, size)
 	}
@@ -129,8 +131,10 @@ func newHost(id state.NodeID, changed func()) *fakeHost {
 			}
 			return map[state.NodeID]string{h.peer.id: h.stream}
 		},
-		Busy: func() map[state.NodeID]bool { return nil },
-		Odd:  func(state.NodeID) netip.Addr { return h.peer.odd },
+		Busy:      func() map[state.NodeID]bool { return nil },
+		Odd:       func(state.NodeID) netip.Addr { return h.peer.odd },
+		Metered:   func(state.NodeID) bool { return false },
+		Witnesses: func(*Way) Witnesses { return Witnesses{} },
 		Cause: func(uint16, netip.Addr) (string, string) {
 			if h.chain == "" {
 				return "", ""

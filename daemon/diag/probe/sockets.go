@@ -171,6 +171,9 @@ func (s *sockets) landed(number uint64) (small bool) {
 	if !f.got.any {
 		f.got.any, f.got.rtt = true, max(time.Since(f.began), 1)
 	}
+	if size == 0 {
+		f.got.small++
+	}
 	f.got.largest = max(f.got.largest, size)
 	if len(f.sizes) == 0 {
 		close(f.done)
@@ -201,7 +204,8 @@ func (s *sockets) knock(w *Way) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for range 3 {
-		s.send(w, message{kind: kindKnock}, 0)
+		s.next++
+		s.send(w, message{kind: kindKnock, number: s.next}, 0)
 	}
 }
 
@@ -250,16 +254,23 @@ func (s *sockets) send(w *Way, m message, size int) {
 		s.udp, s.local = c.(*net.UDPConn), w.Local
 	}
 	m.from, m.run, m.port = s.self, s.run, w.Port
-	_, _ = s.udp.WriteToUDPAddrPort(tunnelPacket(w, m, size), netip.AddrPortFrom(w.Remote, w.Port))
+	packet, to := tunnelPacket(w, m, size), netip.AddrPortFrom(w.Remote, w.Port)
+	// WireGuard has one outer flow, whatever the ports inside are. Another program may hold the port.
+	if w.Encrypted || s.sendFrom(m.number, packet, to) != nil {
+		_, _ = s.udp.WriteToUDPAddrPort(packet, to)
+	}
 }
 
 // unfragmented makes sockets whose packets are never fragmented, and may be larger than
 // the path MTU that the kernel has heard of.
 var unfragmented = net.ListenConfig{Control: func(network, _ string, c syscall.RawConn) (err error) {
-	level, option, value := unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_PROBE
-	if network == "udp6" {
-		level, option, value = unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_PROBE
-	}
-	cerr := c.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), level, option, value) })
+	cerr := c.Control(func(fd uintptr) { err = dontFragment(int(fd), network == "udp6") })
 	return errors.Join(cerr, err)
 }}
+
+func dontFragment(fd int, ipv6 bool) error {
+	if ipv6 {
+		return unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_PROBE)
+	}
+	return unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_PROBE)
+}

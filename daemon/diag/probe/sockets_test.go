@@ -31,3 +31,30 @@ func TestSend(t *testing.T) {
 		s.udp.Close()
 	}
 }
+
+// A bond chooses the link by the source port.
+func TestProbesVaryTheirSourcePort(t *testing.T) {
+	lo := netip.MustParseAddr("127.0.0.1")
+	c, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(lo, 0)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = c.Close() })
+	s := newSockets(idA, nil)
+	w := &Way{Node: idB, Local: lo, Remote: lo, Port: c.LocalAddr().(*net.UDPAddr).AddrPort().Port(), TunnelID: 1}
+	ports := map[uint16]bool{}
+	for number := range uint64(2 * sourcePorts) {
+		s.send(w, message{kind: kindSmall, number: number}, 0)
+		_, from, err := c.ReadFromUDPAddrPort(make([]byte, 200))
+		if err != nil {
+			t.Fatal(err)
+		}
+		ports[from.Port()] = true
+	}
+	if err := s.udp.Close(); err != nil {
+		t.Error(err)
+	}
+	if len(ports) < sourcePorts/2 || len(ports) > sourcePorts { // other programs may hold some
+		t.Errorf("%d source ports, want about %d", len(ports), sourcePorts)
+	}
+}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"nodenet/internal/base/synprobe"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 	"nodenet/overlay/link"
@@ -20,6 +21,8 @@ const (
 	ladder     = 32              // sizes that one volley of a search tries
 	badLoss    = 0.1             // share of lost packets that people should know of
 )
+
+const fixLoss = "look for interface errors (`ip -s link`), overload and bad cables between the nodes"
 
 // wire carries probes. Sizes are those of whole IP packets between the nodes, in bytes.
 type wire interface {
@@ -38,11 +41,18 @@ type wire interface {
 	received(node state.NodeID) uint32
 	// counts returns the totals of small probes to a node.
 	counts(node state.NodeID) counts
+	// burst sends probes that counts leaves out. An error is one of this host, and says nothing about the way.
+	burst(ctx context.Context, w *Way, b burst) (sample, error)
+	// responds returns the best response of some TCP ports within answerTime, as soon as one is good enough.
+	responds(ctx context.Context, enough synprobe.Result, targets []synprobe.Target) synprobe.Result
+	// forwarded counts the packets that this host has forwarded.
+	forwarded() uint64
 }
 
 // answers are what came back of a volley.
 type answers struct {
 	any     bool
+	small   int // probes of the least size that were answered
 	largest int // size of the largest probe that was answered
 	rtt     time.Duration
 }
@@ -54,6 +64,9 @@ func (p *Prober) try(ctx context.Context, w *Way, old *finding, full int, stream
 	if old != nil {
 		*f = *old
 	}
+	if p.recoveredSince(w.key(), f.tried) { // the losses of the last minutes are history
+		f.loss = nil
+	}
 	f.tried, f.why = time.Now(), Problem{}
 	if old == nil || f.endpoint != w.endpoint {
 		f.endpoint, f.disturbed, f.sized = w.endpoint, f.tried, time.Time{}
@@ -61,7 +74,7 @@ func (p *Prober) try(ctx context.Context, w *Way, old *finding, full int, stream
 	if stream != "" {
 		f.why = p.checkStream(ctx, w, stream)
 	}
-	if w.Port != 0 || w.From.IsValid() {
+	if w.probed() {
 		f.why = join(f.why, p.measure(ctx, w, f, full))
 	}
 	if f.why.What == "" {
@@ -85,14 +98,21 @@ func (p *Prober) measure(ctx context.Context, w *Way, f *finding, full int) Prob
 		f.limit = p.unfragmentedSize(ctx, w, full)
 	}
 	full = cmp.Or(f.limit, full)
-	sizes, want := []int{0, 0, 0}, 0
+	const small = 3
+	sizes, want := make([]int, small), 0
 	if withLarge {
 		want = min(cmp.Or(f.mtu, full), full)
 		sizes = append(sizes, slices.Compact([]int{want, full})...)
 	}
+	// A firewall may drop all echoes on a plain route that works.
+	expected := w.Port != 0 || f.rtt > 0 || f.suspect()
 	var a answers
 	for range 2 {
-		if a = p.wire.volley(ctx, w, sizes...); a.any && a.largest >= want || ctx.Err() != nil {
+		a = p.wire.volley(ctx, w, sizes...)
+		if a.small < small && expected {
+			p.alert(w.key())
+		}
+		if a.any && a.largest >= want || ctx.Err() != nil {
 			break
 		}
 	}
@@ -114,14 +134,13 @@ func (p *Prober) measure(ctx context.Context, w *Way, f *finding, full int) Prob
 	if f.loss.lostIn(len(f.loss) - 1) {
 		f.disturbed = time.Now()
 	}
-	const fix = "look for interface errors (`ip -s link`), overload and bad cables between the nodes"
 	to, from := f.loss.shares()
 	switch {
 	case !f.loss.lasting():
 	case to >= badLoss:
-		return Problem{fmt.Sprintf("%.0f %% of the packets to it are lost", 100*to), fix}
+		return Problem{fmt.Sprintf("%.0f %% of the packets to it are lost", 100*to), fixLoss}
 	case from >= badLoss:
-		return Problem{fmt.Sprintf("%.0f %% of the packets from it are lost", 100*from), fix}
+		return Problem{fmt.Sprintf("%.0f %% of the packets from it are lost", 100*from), fixLoss}
 	}
 	return Problem{}
 }
@@ -238,12 +257,14 @@ func (p *Prober) Handlers() map[string]controller.Handler {
 	return map[string]controller.Handler{methodKnock: controller.Handle(p.answer)}
 }
 
-// answer tells a node what arrived here, and sends it probes to count for itself.
+// answer tells a node what arrived here, and sends it probes to count for itself. A node asks because it has lost
+// probes, so this one checks its end too.
 func (p *Prober) answer(_ context.Context, from state.NodeID, q knock) (a knocked, err error) {
 	a.Heard, a.Seen = p.wire.received(from), p.o.Odd(from)
 	p.mu.Lock()
 	w, ok := p.ways[key{from, q.Port}]
 	p.mu.Unlock()
+	p.alert(key{from, q.Port})
 	if ok && q.Port != 0 {
 		p.wire.knock(&w)
 		a.Cause, a.Fix = p.o.Cause(q.Port, w.Remote)
@@ -318,15 +339,21 @@ func (p *Prober) explain(ctx context.Context, w *Way) Problem {
 // explainRoute looks whether only packets with addresses of workloads are lost. Where
 // the nodes' own echoes get no answer either, a firewall may drop echoes alone.
 func (p *Prober) explainRoute(ctx context.Context, w *Way) Problem {
-	own := *w
-	own.From, own.To = w.Local, w.Remote
-	if !p.wire.volley(ctx, &own, 0, 0, 0).any {
+	if !p.hostEchoes(ctx, w) {
 		return Problem{}
 	}
 	return Problem{fmt.Sprintf("%s does not answer %s, though %s answers: the network between drops packets with "+
 		"addresses of workloads", w.To, w.From, w.Remote),
 		"switch off the source check of the cloud, hypervisor or switch, or set `overlay vxlan` for the network on " +
 			"all nodes"}
+}
+
+// hostEchoes reports whether the node of a plain route answers echoes between the hosts' own addresses.
+func (p *Prober) hostEchoes(ctx context.Context, w *Way) bool {
+	own := *w
+	own.From = w.Local
+	own.To = w.Remote
+	return p.wire.volley(ctx, &own, 0, 0, 0).any
 }
 
 // join makes one problem of two.

@@ -33,8 +33,8 @@ func Ways(v *state.View, l overlay.Local, p *overlay.Plan) []Way {
 		}
 	}
 	way := func(n *state.NodeView) Way {
-		return Way{Node: n.ID, Name: n.Name, Alive: n.State == state.Alive, Local: l.Underlay,
-			Remote: cmp.Or(n.Underlay, n.Advertise)}
+		return Way{Node: n.ID, Name: n.Name, Alive: n.State == state.Alive, Suspect: n.State == state.Suspect,
+			Local: l.Underlay, Remote: cmp.Or(n.Underlay, n.Advertise)}
 	}
 	for _, r := range p.Routes {
 		n, nw := v.NodeByID(r.Node), v.Network(r.Network)
