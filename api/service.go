@@ -39,6 +39,8 @@ type ServiceBackend struct {
 	Health string    `json:"health,omitempty"`
 	Since  spec.Time `json:"since,omitzero"` // of Health
 	By     string    `json:"by,omitempty"`   // the node that checked it, if it is not Node
+	// PathFault says why the responding node uses it only as a last resort, although it may be ready.
+	PathFault string `json:"pathFault,omitempty"`
 	// Via are the nodes that forward to it from other sites, the preferred one first.
 	Via   []string `json:"via,omitempty"`
 	Share int      `json:"share,omitempty"` // percent of its weight, in a slow start; 0: all of it

@@ -153,6 +153,9 @@ func backendNote(b *api.ServiceBackend, now time.Time) string {
 	if len(notes) > 0 && b.Since != 0 {
 		notes[len(notes)-1] += " for " + age(now, b.Since)
 	}
+	if b.Ready && b.PathFault != "" {
+		notes = append(notes, "last resort: "+b.PathFault)
+	}
 	if len(b.Via) > 0 {
 		notes = append(notes, "through "+strings.Join(b.Via, " or "))
 	}

@@ -201,7 +201,7 @@ func serviceTable(w io.Writer, services []api.Service) {
 	line("SERVICE", "VIP", "IPV6", "PORTS", "READY", "")
 	for _, s := range services {
 		line(s.FullName(), describe.VIP(&s), s.VIP6, describe.Ports(s.Ports),
-			fmt.Sprintf("%d/%d", s.Ready, s.Total), describe.WhyNotReady(&s))
+			fmt.Sprintf("%d/%d", s.Ready, s.Total), describe.BackendNotes(&s))
 	}
 }
 

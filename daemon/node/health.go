@@ -41,8 +41,11 @@ func (n *Node) clusterReports(sn *state.Snapshot) []health.Report {
 	for _, c := range n.space.Conflicts(sn, v) {
 		conflicts = append(conflicts, space.ConflictText(&c))
 	}
+	lacking := n.services.Lacking(sn)
+	services := findings.Services(lacking, nodes)
+	findings.AddPathFaults(&services, lacking, v.Encryption.Phase >= state.PhaseCarry)
 	return []health.Report{
-		findings.Nodes(nodes, ports, time.Now()), findings.Services(n.services.Lacking(sn), nodes),
+		findings.Nodes(nodes, ports, time.Now()), services,
 		findings.Routes(n.webRoutes.List()), findings.Conflicts(conflicts), findings.Records(declare.InvalidRecords(v)),
 	}
 }

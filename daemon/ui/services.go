@@ -94,6 +94,9 @@ func (l *look) backendTable(s *api.Service) table {
 			state, lv = cmp.Or(b.Why, "draining"), warning
 		case !b.Ready:
 			state, lv = cmp.Or(b.Why, "not ready"), failing
+		case b.PathFault != "":
+			state = "last resort: " + b.PathFault
+			lv = warning
 		}
 		if b.Conns != nil {
 			connections = count(*b.Conns)

@@ -55,6 +55,7 @@ func backendOf(sn *state.Snapshot, v *state.View, s *state.ServiceView, b *state
 	out := api.ServiceBackend{
 		Addr: b.Addr, Name: backendName(v, b), Endpoint: b.Endpoint, Ready: b.Ready, Why: b.Why,
 		Weight: int(cmp.Or(b.Declared, b.Weight, 1)), Failed: b.Failed, Share: int(b.Step) * 100 / state.Steps,
+		PathFault: b.PathFault,
 	}
 	for i, target := range b.Targets {
 		out.Ports = append(out.Ports, spec.Port{Name: s.Ports[i].Name, Protocol: s.Ports[i].Protocol, Port: target})
@@ -121,11 +122,12 @@ func (ss *Services) announced() map[netip.Addr]api.Announcement {
 	return ss.Announced()
 }
 
-// Lacking lists the services that have no backend, or one that is not ready.
+// Lacking lists the services that have no backend, or one that is not ready or behind a faulty path.
 func (ss *Services) Lacking(sn *state.Snapshot) (out []api.Service) {
 	v := sn.View()
+	impaired := func(b state.BackendOf) bool { return !b.Ready || b.PathFault != "" }
 	for s := range v.Services() {
-		if len(s.Backends) == 0 || slices.ContainsFunc(s.Backends, func(b state.BackendOf) bool { return !b.Ready }) {
+		if len(s.Backends) == 0 || slices.ContainsFunc(s.Backends, impaired) {
 			out = append(out, serviceOf(sn, v, s))
 		}
 	}
