@@ -34,6 +34,9 @@ func newAuthRoute(r Route) *route {
 	auth := newRoute(Route{IngressRoute: r.ForwardAuth.Route(), Target: r.Auth})
 	auth.key = "forward_auth of " + r.Key() // no route of a table has it
 	auth.ofAuth = true
+	if auth.outliers != nil {
+		auth.outliers.subject = r.Key()
+	}
 	return auth
 }
 
@@ -47,7 +50,7 @@ func (x *exchange) denied(w http.ResponseWriter, r *http.Request) bool {
 	}
 	ctx, cancel := context.WithTimeoutCause(r.Context(), authWait, errAuthSlow)
 	defer cancel()
-	ask := &exchange{Server: x.Server, route: x.route.auth, began: time.Now()}
+	ask := &exchange{Server: x.Server, route: x.route.auth, host: x.host, began: time.Now()}
 	defer ask.end()
 	var answer *http.Response
 	question, owner := x.authRequest(r).WithContext(ctx), x.owner(r)
@@ -66,6 +69,7 @@ func (x *exchange) denied(w http.ResponseWriter, r *http.Request) bool {
 	}
 	defer answer.Body.Close()
 	ask.route.outcome.succeeded()
+	ask.attemptAnswered(answer.StatusCode)
 	if answer.StatusCode/100 != 2 {
 		x.passDenial(w, r, answer)
 		return true

@@ -3,23 +3,24 @@ package ingress
 import (
 	"bytes"
 	"net"
+	"net/netip"
 	"runtime"
 	"strings"
 	"testing"
 	"time"
 
+	"nodenet/internal/state"
 	"nodenet/spec"
 )
 
-// frugalClient returns a function that sends a request over the same connection each time, with another URL.
-// Neither it nor the backend allocates memory.
-func frugalClient(t *testing.T, change func(*spec.IngressRoute)) func() {
+// frugalBackend serves one connection, and allocates no memory for its requests.
+func frugalBackend(t testing.TB) netip.AddrPort {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { ln.Close() })
-	go func() { // a backend that makes none either
+	go func() {
 		c, err := ln.Accept()
 		for b, answer := make([]byte, 4096), []byte(strings.Replace(okay, "\r\n", "\r\nEtag: \"0\"\r\n", 1)); err == nil; {
 			if _, err = c.Read(b); err == nil {
@@ -28,9 +29,12 @@ func frugalClient(t *testing.T, change func(*spec.IngressRoute)) func() {
 			}
 		}
 	}()
-	at := ln.Addr().(*net.TCPAddr).AddrPort()
-	v := view(t, [][2]string{{"*.example.com/album", "web"}}, service("web", 80, at))
-	change(v.Ingress[0])
+	return ln.Addr().(*net.TCPAddr).AddrPort()
+}
+
+// frugalClient returns a function that sends a request over the same connection each time, with another URL.
+// It allocates no memory.
+func frugalClient(t testing.TB, v *state.View) func() {
 	_, srv := front(t, v)
 	c, err := net.Dial("tcp", srv.Listener.Addr().String())
 	if err != nil {
@@ -50,9 +54,10 @@ func frugalClient(t *testing.T, change func(*spec.IngressRoute)) func() {
 
 // TestNothingPilesUp: a connection keeps nothing of its past requests, whatever the route's settings.
 func TestNothingPilesUp(t *testing.T) {
-	ask := frugalClient(t, func(r *spec.IngressRoute) {
-		r.Timeout, r.MaxUploadMB, r.Sticky, r.Log, r.StripPrefix = spec.Duration(time.Hour), 1, true, true, true
-	})
+	v := view(t, [][2]string{{"*.example.com/album", "web"}}, service("web", 80, frugalBackend(t)))
+	r := v.Ingress[0]
+	r.Timeout, r.MaxUploadMB, r.Sticky, r.Log, r.StripPrefix = spec.Duration(time.Hour), 1, true, true, true
+	ask := frugalClient(t, v)
 	objects := func() int64 {
 		var m runtime.MemStats
 		runtime.GC()

@@ -179,6 +179,7 @@ func (s *Server) apply(_ context.Context, t *table, _ reconcile.Why) (again time
 func (s *Server) install(planned *table) (expires time.Duration) {
 	was := s.table.Load()
 	planned.inheritOutcomes(was)
+	planned.inheritOutliers(was)
 	t, expires := planned.succeeding(was, time.Now())
 	s.table.Store(t)
 	s.granted.recheck(t)
@@ -227,6 +228,7 @@ func (s *Server) ports(t *table) (ports []uint16) {
 func (s *Server) Run(ctx context.Context) error {
 	err := s.loop.Run(ctx)
 	close(s.stopping)
+	s.table.Load().stopProbes()
 	for _, l := range s.open {
 		s.closing.Go(l.end)
 	}
@@ -259,5 +261,6 @@ func (s *Server) Status() (st health.Report, ok bool) {
 	s.holds.report(&st)
 	t.plan.report(&st)
 	st.Problems = append(st.Problems, t.failing()...)
+	st.Problems = append(st.Problems, t.ejections()...)
 	return st, t.plan.Listens() || st.Failed()
 }

@@ -8,8 +8,9 @@ import (
 
 // metrics are about requests, by the route that took them; empty: none did.
 type metrics struct {
-	requests *prometheus.CounterVec
-	seconds  *prometheus.HistogramVec
+	requests  *prometheus.CounterVec
+	seconds   *prometheus.HistogramVec
+	ejections *prometheus.CounterVec
 }
 
 func newMetrics(reg prometheus.Registerer) *metrics {
@@ -18,9 +19,11 @@ func newMetrics(reg prometheus.Registerer) *metrics {
 	}, []string{"route", "status"}), prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "nodenet_ingress_answer_seconds", Help: "Time until a service began its response, by route.",
 		Buckets: prometheus.ExponentialBuckets(0.001, 4, 8),
+	}, []string{"route"}), prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "nodenet_ingress_ejections_total", Help: "Backends that the ingress has ejected, by route.",
 	}, []string{"route"})}
 	if reg != nil {
-		reg.MustRegister(m.requests, m.seconds)
+		reg.MustRegister(m.requests, m.seconds, m.ejections)
 	}
 	return m
 }
@@ -44,6 +47,7 @@ func (m *metrics) forget(was, now *table) {
 				labels := prometheus.Labels{"route": r.key}
 				m.requests.DeletePartialMatch(labels)
 				m.seconds.Delete(labels)
+				m.ejections.Delete(labels)
 			}
 		}
 	}

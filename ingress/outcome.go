@@ -63,7 +63,7 @@ func (x *exchange) countFailure(err error) {
 
 // countResponse counts a backend's response. A proxy in front of a dead application sends 502 or 504 itself.
 func (x *exchange) countResponse(status int) {
-	if status != http.StatusBadGateway && status != http.StatusGatewayTimeout {
+	if !isGatewayError(status) {
 		x.route.outcome.succeeded()
 	} else if x.shouldSucceed() {
 		x.countFailure(fmt.Errorf("it responds with %d %s", status, http.StatusText(status)))
@@ -114,18 +114,13 @@ const maxFailing = 100
 
 // failing returns a problem for each route whose latest requests have all failed.
 func (t *table) failing() (problems []api.Problem) {
-	for _, routes := range t.hosts {
-		for _, r := range routes {
-			for _, to := range [...]*route{r.auth, r} {
-				if to == nil {
-					continue
-				}
-				if s := to.outcome.streak.Load(); s.lasts() && s.count >= failingAfter {
-					problems = append(problems, routeFailing.Problem(r.key,
-						fmt.Sprintf("the last %d requests to %s failed: %s", s.count, to.key, s.cause),
-						"check the application's log, port and protocol: `nodectl service show "+to.Service+"`"))
-					break
-				}
+	for r := range t.routes() {
+		for _, to := range r.targets() {
+			if s := to.outcome.streak.Load(); s.lasts() && s.count >= failingAfter {
+				problems = append(problems, routeFailing.Problem(r.key,
+					fmt.Sprintf("the last %d requests to %s failed: %s", s.count, to.key, s.cause),
+					"check the application's log, port and protocol: `nodectl service show "+to.Service+"`"))
+				break
 			}
 		}
 	}

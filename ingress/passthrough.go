@@ -155,7 +155,7 @@ func (s *Server) tunnel(c *held, r *route, host string) {
 	defer to.Close()
 	defer context.AfterFunc(c.lasts, func() { to.Close() })()
 	if _, err := to.Write(c.first); err == nil {
-		join(c.Conn, to)
+		join(c.Conn, &awaited{Conn: to, arrived: x.attemptSucceeded, ended: func() { x.attemptFailed(false) }})
 	}
 }
 
@@ -164,7 +164,7 @@ func (x *exchange) connect(ctx context.Context) (to net.Conn, err error) {
 	defer x.release()
 	for {
 		err = x.tryBackends(ctx, func(at netip.AddrPort) (again bool, err error) {
-			to, err = dial(ctx, "tcp", at.String())
+			to, err = x.pool.Dial(ctx, "tcp", at.String())
 			return err != nil, err
 		})
 		if !errors.Is(err, errRerouted) {

@@ -148,6 +148,7 @@ type exchange struct {
 	tried      []netip.AddrPort
 	first      [1]netip.AddrPort // memory for tried
 	job        job               // at the last of them
+	attempt    attempt           // the same, for the route's outliers
 	working    bool              // work counts the job
 	status     int
 	reason     error // why the backend has failed
@@ -166,6 +167,7 @@ type exchange struct {
 // begin sends the request to one more backend.
 func (x *exchange) begin(at netip.AddrPort) {
 	x.end()
+	x.attempt = x.route.outliers.begin(at, len(x.tried) == 0 && x.sticky == "")
 	x.tried = append(x.tried, at)
 	x.job = job{x.route.Service, at}
 	x.work.add(x.job, 1)

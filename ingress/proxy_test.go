@@ -29,7 +29,7 @@ func gone(t *testing.T) netip.AddrPort {
 }
 
 // front is an ingress with the routes of a view.
-func front(t *testing.T, v *state.View) (*Server, *site) {
+func front(t testing.TB, v *state.View) (*Server, *site) {
 	s := New(Options{})
 	s.table.Store(newTable(v))
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -37,7 +37,10 @@ func front(t *testing.T, v *state.View) (*Server, *site) {
 		t.Fatal(err)
 	}
 	srv := &site{URL: "http://" + ln.Addr().String(), Listener: ln, server: s.serve(ln, false)}
-	t.Cleanup(func() { srv.server.Close() })
+	t.Cleanup(func() {
+		srv.server.Close()
+		s.table.Load().stopProbes()
+	})
 	return s, srv
 }
 

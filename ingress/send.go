@@ -33,11 +33,12 @@ func (x *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
 	owner := x.owner(r)
 	var answer *http.Response
 	err := x.tryBackends(r.Context(), func(at netip.AddrPort) (again bool, err error) {
-		answer, err = x.send(http1.Target{Addr: at, Owner: owner}, r)
+		answer, err = x.send(http1.Target{Addr: at, Owner: owner}, r, x)
 		return err != nil && (isDial(err) || http1.Repeatable(r) && !errors.Is(err, http1.ErrRequest)), err
 	})
 	switch {
 	case err == nil:
+		x.attemptAnswered(answer.StatusCode)
 		return answer, nil
 	case context.Cause(r.Context()) == errSlow:
 		return nil, errSlow
@@ -52,7 +53,7 @@ func (x *exchange) tryBackends(ctx context.Context, try func(netip.AddrPort) (ag
 	var busy []netip.AddrPort
 	var moved error // why the route of the newest table is not followed
 	for {
-		at, ok := x.route.pick(x.sticky, x.tried, x.resting.has)
+		at, ok := x.route.pick(x.sticky, x.tried, x.rank)
 		if !ok && moved == nil && len(busy) > 0 && time.Since(x.began) < busyWait {
 			x.tried = slices.DeleteFunc(x.tried, func(a netip.AddrPort) bool { return slices.Contains(busy, a) })
 			busy = busy[:0]
@@ -67,7 +68,11 @@ func (x *exchange) tryBackends(ctx context.Context, try func(netip.AddrPort) (ag
 		}
 		x.begin(at)
 		again, err := try(at)
-		if isDial(err) && (ctx.Err() == nil || context.Cause(ctx) == errSlow) {
+		abandoned := ctx.Err() != nil && context.Cause(ctx) != errSlow
+		if err != nil {
+			x.attemptFailed(abandoned)
+		}
+		if isDial(err) && !abandoned {
 			x.resting.add(at, time.Now())
 			x.unreached = err
 		} else if !isDial(err) {
@@ -87,8 +92,8 @@ func (x *exchange) tryBackends(ctx context.Context, try func(netip.AddrPort) (ag
 	}
 }
 
-// send tries a request at one backend.
-func (x *exchange) send(to http1.Target, r *http.Request) (*http.Response, error) {
+// send tries a request at one backend. The client is nil for a probe.
+func (x *exchange) send(to http1.Target, r *http.Request, client http1.Client) (*http.Response, error) {
 	grpc, scheme := x.grpc, "http"
 	var config func() *tls.Config
 	if secure := x.route.tls; secure != nil {
@@ -106,7 +111,7 @@ func (x *exchange) send(to http1.Target, r *http.Request) (*http.Response, error
 	if r.Host == "" {
 		r.URL.Host = to.Addr.String()
 	}
-	x.call = http1.Call{To: to, TLS: config, Request: r, Client: x,
+	x.call = http1.Call{To: to, TLS: config, Request: r, Client: client,
 		Hurry: http1.Repeatable(r) && (len(x.route.backends) > len(x.tried) || x.route.spare != nil)}
 	if c := connOf(r); c != nil {
 		if x.call.Spelling = c.spelling; to.Owner != (http1.Owner{}) {

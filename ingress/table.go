@@ -2,7 +2,7 @@ package ingress
 
 import (
 	"cmp"
-	"math/rand/v2"
+	"iter"
 	"net/netip"
 	"path"
 	"slices"
@@ -41,6 +41,7 @@ type route struct {
 	tls      *backendTLS // nil: the backends speak plain HTTP
 	cors     *cors       // nil: it has no such settings
 	outcome  *outcome
+	outliers *outliers
 	regexps  *regexps // nil: it has none
 	ofAuth   bool     // it is the auth of another route, and in no table
 
@@ -73,7 +74,16 @@ func newRoute(p Route) *route {
 			to.total += b.Weight
 		}
 	}
+	out.outliers = newOutliers(out)
 	return out
+}
+
+// targets returns the route, after that of its forward_auth if it has one.
+func (r *route) targets() []*route {
+	if r.auth == nil {
+		return []*route{r}
+	}
+	return []*route{r.auth, r}
 }
 
 // tableOf orders the routes of a plan.
@@ -120,6 +130,19 @@ func (r *route) rank() (n int) {
 
 // size counts the declared routes.
 func (t *table) size() int { return len(t.plan.Routes) }
+
+// routes returns all routes, in no order.
+func (t *table) routes() iter.Seq[*route] {
+	return func(yield func(*route) bool) {
+		for _, routes := range t.hosts {
+			for _, r := range routes {
+				if !yield(r) {
+					return
+				}
+			}
+		}
+	}
+}
 
 // has reports whether there is a route with the host name and path of another one.
 func (t *table) has(r *route) bool { return t.counterpart(r) != nil }
@@ -200,41 +223,6 @@ func (t *table) declared(host string) (first *spec.IngressRoute) {
 func (t *table) routesOf(host string) [3][]*route {
 	_, parent, _ := strings.Cut(host, ".")
 	return [...][]*route{t.hosts[host], t.hosts["*."+parent], t.hosts[""]}
-}
-
-// pick chooses a backend that is not among those that were tried: the one that a
-// client had before, or one by weight. Resting ones come last.
-func (r *route) pick(sticky string, tried []netip.AddrPort, rests func(netip.AddrPort) bool) (netip.AddrPort, bool) {
-	if len(r.backends) == 0 {
-		return netip.AddrPort{}, false
-	}
-	if sticky != "" {
-		for _, b := range r.backends {
-			if stickyValue(b.addr) == sticky && !slices.Contains(tried, b.addr) && !rests(b.addr) {
-				return b.addr, true
-			}
-		}
-	}
-	n := rand.IntN(r.total)
-	first := 0
-	for ; n >= r.backends[first].weight; first++ {
-		n -= r.backends[first].weight
-	}
-	var last netip.AddrPort // that rests
-	for i := range r.backends {
-		a := r.backends[(first+i)%len(r.backends)].addr
-		switch {
-		case slices.Contains(tried, a):
-		case !rests(a):
-			return a, true
-		case !last.IsValid():
-			last = a
-		}
-	}
-	if r.spare != nil {
-		return r.spare.pick(sticky, tried, rests)
-	}
-	return last, last.IsValid()
 }
 
 // cleanPath is the path by which a request is routed, with single slashes. It is

@@ -9,7 +9,7 @@ import (
 )
 
 // view has routes, written as in a Nodefile, and services.
-func view(t *testing.T, routes [][2]string, services ...*state.ServiceView) *state.View {
+func view(t testing.TB, routes [][2]string, services ...*state.ServiceView) *state.View {
 	t.Helper()
 	v := state.View{Self: "self"}
 	for _, r := range routes {
@@ -123,14 +123,15 @@ func TestBackendsOfRoute(t *testing.T) {
 	}
 }
 
+func allFit(netip.AddrPort) rank { return rank{} }
+
 // TestPick: weights are kept, each backend is tried once, and those without a connection come last.
 func TestPick(t *testing.T) {
 	at := func(i byte) netip.AddrPort { return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, i}), 80) }
 	r := &route{backends: []backend{{at(1), 1}, {at(2), 3}, {at(3), 4}}, total: 8}
-	none := func(netip.AddrPort) bool { return false }
 	count := map[netip.AddrPort]int{}
 	for range 8000 {
-		a, _ := r.pick("", nil, none)
+		a, _ := r.pick("", nil, allFit)
 		count[a]++
 	}
 	for i, b := range r.backends {
@@ -140,13 +141,18 @@ func TestPick(t *testing.T) {
 	}
 	var tried []netip.AddrPort
 	for range 3 {
-		a, ok := r.pick("", tried, func(a netip.AddrPort) bool { return a == at(3) })
+		a, ok := r.pick("", tried, func(a netip.AddrPort) rank {
+			if a == at(3) {
+				return rank{standing: standingResting}
+			}
+			return rank{}
+		})
 		if !ok {
 			t.Fatal("no backend")
 		}
 		tried = append(tried, a)
 	}
-	if _, ok := r.pick("", tried, none); ok || tried[2] != at(3) {
+	if _, ok := r.pick("", tried, allFit); ok || tried[2] != at(3) {
 		t.Errorf("tried %v, want each once and the resting one last", tried)
 	}
 }
@@ -159,7 +165,7 @@ func TestFurtherAway(t *testing.T) {
 	for outside, want := range map[string]netip.AddrPort{spec.PolicyPreferNode: far, spec.PolicyLocal: {}} {
 		s.Outside = outside
 		r := newTable(view(t, [][2]string{{"/", "web"}}, s)).find("", "/")
-		if got, _ := r.pick("", []netip.AddrPort{near}, new(resting).has); got != want {
+		if got, _ := r.pick("", []netip.AddrPort{near}, allFit); got != want {
 			t.Errorf("outside %s: the second try goes to %s, want %s", outside, got, want)
 		}
 	}

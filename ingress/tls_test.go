@@ -41,7 +41,11 @@ func secureFront(t *testing.T, v *state.View) (string, *http.Client) {
 	}
 	srv := s.serve(ln, true)
 	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, ServerName: "example.com"}, ForceAttemptHTTP2: true}
-	t.Cleanup(func() { transport.CloseIdleConnections(); srv.Close() })
+	t.Cleanup(func() {
+		transport.CloseIdleConnections()
+		srv.Close()
+		s.table.Load().stopProbes()
+	})
 	return ln.Addr().String(), &http.Client{Transport: transport}
 }
 

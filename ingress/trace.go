@@ -99,6 +99,11 @@ func (s *Server) Trace(_ context.Context, q url.Values) (*api.IngressTrace, erro
 			out.Failure = strings.TrimPrefix(out.Failure+"; forward_auth "+last, "; ")
 		}
 	}
+	for _, to := range r.targets() {
+		for _, text := range to.outliers.describe() {
+			out.Failure = strings.TrimPrefix(out.Failure+"; "+text, "; ")
+		}
+	}
 	seen := *u
 	if _, valid := r.changePath(&seen, path); !valid {
 		out.Problem = cmp.Or(out.Problem, "refused: "+whyRewrite)

@@ -1,0 +1,221 @@
+package ingress
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"nodenet/api"
+	"nodenet/internal/base/backoff"
+	"nodenet/internal/health"
+)
+
+const (
+	// roundEvery is the least time between two probes of a backend.
+	roundEvery = 2 * time.Second
+	// mostStrikes rounds in a row that speak against a backend eject it.
+	mostStrikes = 3
+
+	// An ejection lasts firstBackoff, and twice as long after each failed probe or relapse, up to mostBackoff.
+	firstBackoff = 5 * time.Second
+	mostBackoff  = time.Minute
+	relapseFor   = 5 * time.Minute // after a return
+
+	// A probation risks a client's request. So it waits for probationPrice responses of the other backends, which
+	// keeps the loss below 0.5 %. A route with little traffic gets one after probationWait.
+	probationPrice = 200
+	probationWait  = time.Hour
+)
+
+var backendEjected = health.Warning("backend-ejected")
+
+// suspicion is the state of a backend that is being probed, and is not ejected.
+type suspicion struct {
+	strikes int
+	dialect dialect // of the request that raised it
+}
+
+// ejection is the state of a backend that is used only as a last resort.
+type ejection struct {
+	since        time.Time
+	why          string
+	passesProbes bool // so only a client's request can show that it has recovered
+	responses    int  // outliers.responses at its start
+}
+
+// mostEjected is half of the backends. The caller holds o.mu, as for all methods up to watch.
+func (o *outliers) mostEjected() int { return len(o.members) / 2 }
+
+// suspectIfOverdue begins to watch a backend, unless it was cleared a moment ago.
+func (o *outliers) suspectIfOverdue(x *exchange, m *member) {
+	if m.stopWatch != nil || !m.overdue() || time.Since(m.clearedAt) < roundEvery {
+		return
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	m.stopWatch = cancel
+	o.suspects[m] = &suspicion{dialect: x.dialect()}
+	go o.watch(ctx, x.Server, m)
+}
+
+// endWatch ends a backend's suspicion or ejection.
+func (o *outliers) endWatch(m *member) {
+	if m.stopWatch != nil {
+		m.stopWatch()
+		m.stopWatch = nil
+	}
+	delete(o.suspects, m)
+	delete(o.ejected, m)
+}
+
+// acquit gives a backend its share of the requests again.
+func (o *outliers) acquit(m *member) {
+	o.endWatch(m)
+	m.silence = silence{}
+	m.clearedAt = time.Now()
+}
+
+// control returns the backend that is most likely to respond to a probe; nil: all others are suspect.
+func (o *outliers) control() (best *member) {
+	for _, m := range o.members {
+		if m.stopWatch == nil && (best == nil || m.respondedAt.After(best.respondedAt)) {
+			best = m
+		}
+	}
+	return best
+}
+
+// judgeSuspect takes the result of a suspect's probe.
+func (o *outliers) judgeSuspect(s *Server, m *member, got finding) {
+	suspect, t := o.suspects[m], o.tallies[m]
+	var why string
+	switch {
+	case got.outlier():
+		delete(o.tallies, m)
+		why = fmt.Sprintf("it failed probes to which another backend responded: %.200s", got.err)
+	case got.err != nil && suspect.strikes > 1 && t == nil: // one failure of the control does not outweigh that
+		suspect.strikes--
+		return
+	case t == nil:
+		o.tallies[m] = &tally{since: time.Now()}
+		o.acquit(m)
+		return
+	case !t.convicts(o.share(m)):
+		o.acquit(m)
+		return
+	case t.probation:
+		why = "it did not respond to the first request after its last ejection"
+	default:
+		why = fmt.Sprintf("it responded to none of %d requests, while other backends responded to %d", t.missed, t.responses)
+	}
+	suspect.strikes = min(suspect.strikes+1, mostStrikes)
+	switch {
+	case suspect.strikes < mostStrikes:
+	case len(o.ejected) < o.mostEjected():
+		o.eject(s, m, &ejection{since: time.Now(), why: why, passesProbes: !got.outlier(), responses: o.responses})
+	case !got.outlier(): // only further requests can clear it
+		delete(o.tallies, m)
+		o.acquit(m)
+	}
+}
+
+func (o *outliers) eject(s *Server, m *member, e *ejection) {
+	if o.dialect == (dialect{}) {
+		o.dialect = o.suspects[m].dialect
+	}
+	delete(o.suspects, m)
+	delete(o.tallies, m)
+	o.ejected[m] = e
+	if time.Since(m.returnedAt) < relapseFor {
+		m.backoff = min(2*m.backoff, mostBackoff)
+	} else {
+		m.backoff = firstBackoff
+	}
+	s.metrics.ejections.WithLabelValues(o.subject).Inc()
+	s.log.Warn("backend ejected", "route", o.route.key, "backend", m.addr, "why", e.why, "backoff", m.backoff)
+}
+
+// judgeEjected takes the result of an ejected backend's probe.
+func (o *outliers) judgeEjected(s *Server, m *member, got finding) {
+	e := o.ejected[m]
+	recovered := got.err == nil && !e.passesProbes
+	affordable := o.responses-e.responses >= probationPrice*len(o.ejected) || time.Since(e.since) >= probationWait
+	if !recovered && (got.outlier() || !affordable) {
+		m.backoff = min(2*m.backoff, mostBackoff)
+		return
+	}
+	if !recovered {
+		o.tallies[m] = &tally{since: time.Now(), probation: true}
+	}
+	o.acquit(m)
+	m.returnedAt = time.Now()
+	s.log.Info("backend returns from ejection", "route", o.route.key, "backend", m.addr, "probation", !recovered)
+}
+
+// watch probes a backend until it is acquitted or leaves the route, both of which end ctx.
+func (o *outliers) watch(ctx context.Context, s *Server, m *member) {
+	for {
+		began := time.Now()
+		got := o.examine(ctx, s, m)
+		if !backoff.Sleep(ctx, o.judge(ctx, s, m, got, began)) {
+			return
+		}
+	}
+}
+
+// judge takes the result of a round, and returns the pause before the next one.
+func (o *outliers) judge(ctx context.Context, s *Server, m *member, got finding, began time.Time) time.Duration {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	switch {
+	case ctx.Err() != nil:
+	case o.ejected[m] != nil:
+		o.judgeEjected(s, m, got)
+	default:
+		o.judgeSuspect(s, m, got)
+	}
+	if suspect := o.suspects[m]; suspect != nil && suspect.strikes < mostStrikes {
+		return roundEvery - time.Since(began)
+	}
+	return max(m.backoff, firstBackoff)
+}
+
+// describe returns a sentence for each ejected backend.
+func (o *outliers) describe() (texts []string) {
+	if o == nil {
+		return nil
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	spared := 0
+	for _, suspect := range o.suspects {
+		if suspect.strikes == mostStrikes {
+			spared++
+		}
+	}
+	for m, e := range o.ejected {
+		text := fmt.Sprintf("backend %s of %s is ejected, because %s", m.addr, o.route.key, e.why)
+		if spared > 0 {
+			text += fmt.Sprintf("; %d more failed, but at most half are ejected", spared)
+		}
+		texts = append(texts, text)
+	}
+	slices.Sort(texts)
+	return texts
+}
+
+// ejections returns a problem for each ejected backend.
+func (t *table) ejections() (problems []api.Problem) {
+	for r := range t.routes() {
+		for _, to := range r.targets() {
+			for _, text := range to.outliers.describe() {
+				problems = append(problems, backendEjected.Problem(r.key, text,
+					"read its log or restart it: `nodectl service show "+to.Service+"` names it; "+
+						"with an HTTP check, the service's other clients avoid it too"))
+			}
+		}
+	}
+	slices.SortStableFunc(problems, func(a, b api.Problem) int { return cmp.Compare(a.Subject, b.Subject) })
+	return problems[:min(len(problems), maxFailing)]
+}

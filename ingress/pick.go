@@ -1,0 +1,116 @@
+package ingress
+
+import (
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+)
+
+// standing is what the ingress has seen of a backend lately. Lower ones are preferred.
+type standing int
+
+const (
+	standingFit     standing = iota
+	standingStalled          // its responses are overdue
+	standingResting          // it accepted no connection a moment ago
+	standingSilent           // it has missed a probe to which another backend responded
+	standingEjected
+)
+
+// rank orders the backends of a route for one request.
+type rank struct {
+	standing   standing
+	unanswered int // requests since its last response
+}
+
+// rank returns that of a backend. It begins to probe one whose responses are overdue.
+func (x *exchange) rank(at netip.AddrPort) rank {
+	r := x.route.outliers.rank(x, at)
+	if r.standing < standingEjected && x.resting.has(at) {
+		r.standing = standingResting
+	}
+	return r
+}
+
+// pick chooses a backend that is not among those that were tried: the one that a client had before, or a fit one by
+// weight. A stall may be a single slow request, so it moves no sticky client, and no request to a spare group.
+func (r *route) pick(sticky string, tried []netip.AddrPort, rankOf func(netip.AddrPort) rank) (netip.AddrPort, bool) {
+	var best ranked
+	for group := r; group != nil && len(group.backends) > 0; group = group.spare {
+		if at, ok := group.stickyBackend(sticky, tried, rankOf); ok {
+			return at, true
+		}
+		if at := group.draw(); !slices.Contains(tried, at) && rankOf(at).standing == standingFit {
+			return at, true
+		}
+		next := group.redraw(tried, rankOf)
+		if next.before(best) {
+			best = next
+		}
+		if best.addr.IsValid() && best.standing <= standingStalled {
+			break
+		}
+	}
+	return best.addr, best.addr.IsValid()
+}
+
+// stickyBackend returns the backend that a cookie names, if the client can keep it.
+func (r *route) stickyBackend(sticky string, tried []netip.AddrPort, rankOf func(netip.AddrPort) rank) (netip.AddrPort, bool) {
+	if sticky == "" {
+		return netip.AddrPort{}, false
+	}
+	for _, b := range r.backends {
+		if stickyValue(b.addr) == sticky && !slices.Contains(tried, b.addr) {
+			is := rankOf(b.addr).standing
+			return b.addr, is != standingResting && is != standingEjected
+		}
+	}
+	return netip.AddrPort{}, false
+}
+
+// draw chooses among all backends by weight.
+func (r *route) draw() netip.AddrPort {
+	n := rand.IntN(r.total)
+	i := 0
+	for ; n >= r.backends[i].weight; i++ {
+		n -= r.backends[i].weight
+	}
+	return r.backends[i].addr
+}
+
+// redraw chooses among the fit backends by weight. If there is none, it returns the best of the others.
+func (r *route) redraw(tried []netip.AddrPort, rankOf func(netip.AddrPort) rank) (best ranked) {
+	fitWeight := 0
+	for _, b := range r.backends {
+		if slices.Contains(tried, b.addr) {
+			continue
+		}
+		next := ranked{b, rankOf(b.addr)}
+		if next.standing == standingFit {
+			fitWeight += b.weight
+			if rand.IntN(fitWeight) < b.weight {
+				best = next
+			}
+		} else if next.before(best) {
+			best = next
+		}
+	}
+	return best
+}
+
+// ranked is a backend with its rank. The zero value is none.
+type ranked struct {
+	backend
+	rank
+}
+
+// before prefers the lower standing, and then fewer unanswered requests in proportion to the weight.
+func (a ranked) before(b ranked) bool {
+	switch {
+	case !a.addr.IsValid() || !b.addr.IsValid():
+		return a.addr.IsValid()
+	case a.standing != b.standing:
+		return a.standing < b.standing
+	}
+	return (a.unanswered+1)*b.weight < (b.unanswered+1)*a.weight
+}
