@@ -99,6 +99,7 @@ type LB struct {
 	flows    *flows     // nil: no connection skips the IP stack
 	cache    *flowcache.Cache
 	meter    meter
+	refusals refusalReport
 	news     chan struct{} // records or ports have changed; see awaitStrangers
 
 	selfChecks chan chan<- error // see SelfCheck
@@ -153,6 +154,7 @@ func New(o Options) (*LB, error) {
 			return nil, err
 		}
 		b.opt.Kernel, denied, b.meter.read = k, readDenied, readUsage
+		b.refusals.read = readRefused
 		if b.watch, err = nft.OpenWatch(b.loop.Wake); err != nil {
 			_ = k.Close()
 			return nil, err

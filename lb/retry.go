@@ -29,7 +29,7 @@ func refusals() nft.Chain {
 	c := nft.Chain{Name: "refusals"}
 	for _, v := range nft.Versions {
 		asked := nft.In(v.Name("retry"), v.OrigDaddr(), nft.Proto, nft.OrigDport)
-		c.Rules = append(c.Rules,
+		c.Rules = append(c.Rules, noteRefusal(v),
 			nft.Rule{nft.MatchDNAT{}, fullTCP, asked, nft.Drop},
 			// A container that shadows its service is not translated while it is ready.
 			nft.Rule{nft.In(v.Name("local"), v.Daddr()), nft.NotIn(v.Name("nodes"), v.Daddr()), fullTCP, asked, nft.Drop},

@@ -68,6 +68,7 @@ func (t *Table) addrSets(v nft.Version) []nft.Set {
 			Learned: maxLearned},
 		intervals(v, "masq", t.Masquerade), intervals(v, "cluster", t.Cluster), intervals(v, "local", t.Local),
 		intervals(v, "shared", t.Shared), intervals(v, "blind", t.blind), inside, t.masqueradeExceptions(v),
+		refusedSet(v),
 	}
 }
 

@@ -39,6 +39,7 @@ func (b *LB) Status() health.Report {
 		s.Summary += ", flow cache on " + word.Count(n, "link")
 	}
 	s.AddEach(lbNotice, warnings, "")
+	s.Problems = append(s.Problems, b.refusals.current()...)
 	b.AddStatus(&s)
 	return s
 }

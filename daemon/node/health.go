@@ -17,6 +17,12 @@ import (
 
 // verdict returns the lines of this node's parts, and all problems. Whatever shows the node's health gets it here.
 func (n *Node) verdict(sn *state.Snapshot) (lines []api.SubsystemStatus, problems []api.Problem) {
+	n.lb.ReadRefusals(sn.View())
+	return n.knownVerdict(sn)
+}
+
+// knownVerdict is verdict without the readings that only yield warnings. An idle node needs no more for its events.
+func (n *Node) knownVerdict(sn *state.Snapshot) (lines []api.SubsystemStatus, problems []api.Problem) {
 	reports := n.parts.reports(sn.View())
 	for _, r := range reports {
 		lines = append(lines, r.Line())

@@ -23,7 +23,8 @@ func (n *Node) openMonitoring(reg *prometheus.Registry) {
 	n.events = events.New(events.Options{Env: env, File: filepath.Join(n.dir, statedir.EventsFile), Version: n.opts.Version,
 		Busy: func() bool { return n.gossip.Busy() },
 		Problems: func() []api.Problem { // nodes, services and paths have events of their own
-			return slices.DeleteFunc(n.problems(), func(p api.Problem) bool {
+			_, problems := n.knownVerdict(n.Store.Snapshot())
+			return slices.DeleteFunc(problems, func(p api.Problem) bool {
 				return findings.OfCluster(p.Part) || p.Part == "paths" || p.Part == events.CutLine
 			})
 		}})
