@@ -246,4 +246,3 @@ func (f *farm) ejections() int {
 	}
 	return int(m.GetCounter().GetValue())
 }
-

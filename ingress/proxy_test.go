@@ -10,6 +10,7 @@ import (
 	"net/http/httptest"
 	"net/netip"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"nodenet/internal/state"
@@ -110,11 +111,16 @@ func TestAnotherBackend(t *testing.T) {
 		b, _ := io.ReadAll(r.Body)
 		fmt.Fprintf(w, "%s %s", r.Method, b)
 	})
-	_, dies := backendServer(t, func(w http.ResponseWriter, _ *http.Request) {
+	var posts atomic.Int32
+	_, dies := backendServer(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPost {
+			posts.Add(1)
+		}
 		c, _, _ := http.NewResponseController(w).Hijack()
 		c.Close()
 	})
-	s, srv := front(t, view(t, [][2]string{{"/refuses", "refuses"}, {"/dies", "dies"}, {"/gone", "gone"}, {"/none", "none"}},
+	s, srv := front(t, view(t, [][2]string{{"/refuses", "refuses"}, {"/dies", "dies"}, {"/form", "dies"}, {"/gone", "gone"},
+		{"/none", "none"}},
 		service("refuses", 80, gone(t), gone(t), ok), service("dies", 80, dies, ok), service("gone", 80, gone(t)), service("none", 80)))
 	for range 10 {
 		if status, body, _ := ask(t, srv, "POST", "", "/refuses", strings.NewReader("hello")); status != 200 || body != "POST hello" {
@@ -125,12 +131,12 @@ func TestAnotherBackend(t *testing.T) {
 		}
 	}
 	failed := 0
-	for range 40 {
-		if status, _, _ := ask(t, srv, "POST", "", "/dies", strings.NewReader("hello")); status == http.StatusBadGateway {
+	for range 40 { // on a route that does not avoid the backend yet
+		if status, _, _ := ask(t, srv, "POST", "", "/form", strings.NewReader("hello")); status == http.StatusBadGateway {
 			failed++
 		}
 	}
-	if failed == 0 {
+	if failed == 0 || failed != int(posts.Load()) {
 		t.Error("a POST that a backend had begun to read was sent again")
 	}
 	for path, want := range map[string]int{"/gone": 502, "/none": 503, "/nobody": 404, "/a/%2e%2e/none": 400} {
