@@ -43,6 +43,9 @@ func (g *Gossip) newMonitor() *liveness.Monitor {
 	})
 }
 
+// Unreachable reports that a node's kernel has not responded since some time: see liveness.Monitor.Unreachable.
+func (g *Gossip) Unreachable(id state.NodeID, since time.Time) { g.monitor.Unreachable(id, since) }
+
 // linkAddrs returns the address from which each connected node speaks.
 func (g *Gossip) linkAddrs() map[state.NodeID]netip.Addr {
 	g.mu.Lock()

@@ -70,7 +70,9 @@ func (g *Gossip) Peers() []Peer {
 	}
 	g.mu.Unlock()
 	for id, l := range g.monitor.Table() {
-		if p := at(id); l.Stalled && l.Serving {
+		if p := at(id); l.Stalled && l.LastResort {
+			p.LastError = "its host does not respond on the LAN; its workloads stay in use where a service has no others"
+		} else if l.Stalled && l.Serving {
 			p.LastError = "its daemon does not respond; its workloads stay in use while packets reach them"
 		} else if l.LastResort {
 			p.LastError = "its daemon is down; its workloads stay in use where a service has no others"
@@ -159,7 +161,7 @@ func (g *Gossip) Status() Status {
 		if g.IsFormat1(p.ID) {
 			format1 = append(format1, p.Name)
 		}
-		if l := live[p.ID]; l.Stalled && l.Serving {
+		if l := live[p.ID]; l.Stalled && l.Serving && !l.LastResort {
 			stalled = append(stalled, p.Name)
 		}
 		if p.Connected {

@@ -33,6 +33,7 @@ type tracker struct {
 
 	stalls   map[state.NodeID]*flap // like flaps, for a daemon that stalls
 	silences map[state.NodeID]*silence
+	outages  map[state.NodeID]outage
 	probing  int           // probes of silences that run
 	slack    time.Duration // added to timeouts, because this node is late itself
 
@@ -57,7 +58,8 @@ type freeze struct {
 func newTracker(self state.NodeID, t Timings, now time.Time) *tracker {
 	return &tracker{self: self, started: now, t: t, members: map[state.NodeID]*Member{},
 		live: map[state.NodeID]state.Live{}, told: map[state.NodeID]time.Time{}, flaps: map[state.NodeID]*flap{},
-		doubts: map[state.NodeID]doubt{}, stalls: map[state.NodeID]*flap{}, silences: map[state.NodeID]*silence{}}
+		doubts: map[state.NodeID]doubt{}, stalls: map[state.NodeID]*flap{}, silences: map[state.NodeID]*silence{},
+		outages: map[state.NodeID]outage{}}
 }
 
 // join notes that memberlist has seen a node, and reports whether that counts:
@@ -158,7 +160,8 @@ func (k *tracker) compute(now time.Time, known []state.NodeID, left map[state.No
 	// neither on the stream nor to probes for this long is one. Without a link
 	// to each member, two lost probes would look the same.
 	overdue, meshed := max(k.t.Life, 3*time.Duration(up)*k.t.Probe)+k.slack, k.size-1 <= FullMesh
-	timed := meshed // time alone may change the result
+	k.reviewOutages(now, heard)
+	timed := meshed || len(k.outages) > 0 // time alone may change the result
 	out := make(map[state.NodeID]state.Live, len(ids))
 	for id := range ids {
 		was, seen := k.live[id]
@@ -188,6 +191,9 @@ func (k *tracker) compute(now time.Time, known []state.NodeID, left map[state.No
 			st = state.Dead
 		}
 		st, stalled := k.weigh(id, was.State, st, now)
+		if st == state.Alive && k.unreachable(id) {
+			st = state.Suspect
+		}
 		timed = timed || joining || talking && !shown || k.late(id, now) || k.forwards(id, now) ||
 			st == state.Dead && now.Sub(was.Since) < k.t.Keep // its link may speak again
 		l := state.Live{State: st, Since: was.Since, Stalled: stalled}
@@ -218,7 +224,7 @@ func (k *tracker) compute(now time.Time, known []state.NodeID, left map[state.No
 	k.countDeaths(now, out)
 	k.countStalls(now, out)
 	for id, l := range out {
-		out[id] = k.serve(id, l, now)
+		out[id] = k.withOutage(id, k.serve(id, l, now))
 	}
 	k.live = out
 	return maps.Clone(out), k.next(now, out, timed)
