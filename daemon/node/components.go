@@ -110,6 +110,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 		Logger: log("announce"), Registry: reg, Part: n.parts.of("announce"),
 		Changed: func(links []announce.Link) { n.lans.SetLinks(links); reconcile.Wake(n.taken) },
 		Ready:   n.mayAttract,
+		Cluster: latePeers{n},
 	}
 	n.certs = n.newCerts()
 	n.webPlans.Former = n.certs.FormerRoutes

@@ -240,6 +240,8 @@ func (p latePeers) Call(ctx context.Context, to state.NodeID, method string, req
 	return p.n.gossip.Call(ctx, to, method, req)
 }
 
+func (p latePeers) Unreachable(id state.NodeID, since time.Time) { p.n.gossip.Unreachable(id, since) }
+
 // Synced has no timeout for restored tables, even on the founder.
 func (p latePeers) Synced() <-chan struct{} {
 	if p.n.restored {

@@ -13,6 +13,7 @@
 package announce
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -41,6 +42,8 @@ type System interface {
 	// Open calls receive with each frame of another host on a link, or with the
 	// error after which there are no more.
 	Open(l Link, receive func(Frame, error)) (Conn, error)
+	// Gateways lists the next hops of the default routes on a link, the preferred ones first.
+	Gateways(l Link) ([]netip.Addr, error)
 	// Responder makes the kernel answer.
 	Responder() (Responder, error)
 }
@@ -92,6 +95,7 @@ func (l Link) equal(o Link) bool {
 type Options struct {
 	System  System           // nil: Host
 	Sockets *fdstore.Sockets // for Host; nil: memberships of groups end with the process
+	Cluster Cluster          // nil: no holder is probed, and failover waits for gossip
 	// Ready reports whether this node's rules are those of a revision or a later one; nil: always. It takes no address
 	// before they are those of the view that chose it: older ones may refuse the clients. It must not block.
 	Ready func(rev uint64) bool
@@ -110,7 +114,8 @@ type Speaker struct {
 	log      *slog.Logger
 	m        *metrics
 	loop     *reconcile.Loop[*state.View]
-	relinked atomic.Bool // links or their addresses may have changed
+	relinked atomic.Bool    // links or their addresses may have changed
+	running  sync.WaitGroup // standbys and their calls
 
 	mu         sync.Mutex
 	plan       *Plan
@@ -118,6 +123,9 @@ type Speaker struct {
 	linksErr   error         // why links are not known
 	ports      map[int]*port // by interface index
 	announcers map[netip.Addr]*announcer
+	standbys   map[state.NodeID]*standby  // by holder
+	witnessed  map[state.NodeID]time.Time // since when this node, as a witness, found a holder silent
+	upAt       map[int]time.Time          // by interface index: when a link that is up got its carrier, or the daemon started
 	kernel     kernel
 	status     []AddressStatus
 }
@@ -146,7 +154,7 @@ func New(o Options) (*Speaker, error) {
 		o.Ready = func(uint64) bool { return true }
 	}
 	s := &Speaker{opt: o, log: o.Logger, m: newMetrics(o.Registry), ports: map[int]*port{},
-		announcers: map[netip.Addr]*announcer{}}
+		announcers: map[netip.Addr]*announcer{}, witnessed: map[state.NodeID]time.Time{}}
 	s.relinked.Store(true)
 	s.loop = reconcile.New(reconcile.Options[*state.View]{
 		Name: "external addresses", Logger: s.log, Part: o.Part, Apply: s.pass, Reset: s.reset, Same: unaffected,
@@ -164,6 +172,7 @@ const readyEvery = 50 * time.Millisecond
 // move an address, and other nodes replace one that does not return. Run may be
 // called once.
 func (s *Speaker) Run(ctx context.Context) error {
+	defer s.running.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer s.reset()
@@ -194,6 +203,7 @@ func (s *Speaker) reset() {
 	for _, p := range s.ports {
 		p.conn.Close()
 	}
+	s.stopStandbys()
 	clear(s.ports)
 	clear(s.announcers)
 	s.links, s.plan = nil, nil
@@ -201,13 +211,14 @@ func (s *Speaker) reset() {
 }
 
 // pass does what is due, and returns when it is to be called again.
-func (s *Speaker) pass(_ context.Context, v *state.View, why reconcile.Why) (again time.Duration, err error) {
+func (s *Speaker) pass(ctx context.Context, v *state.View, why reconcile.Why) (again time.Duration, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if why == reconcile.Changed || s.plan == nil {
 		was := s.plan
 		s.plan = Elect(v)
 		s.plan.Addrs = withoutRouted(v, s.plan.Addrs)
+		s.plan.watches = placement.Watches(v, s.plan.Addrs)
 		if was != nil && !slices.Equal(was.bridges, s.plan.bridges) {
 			s.relinked.Store(true)
 		}
@@ -274,6 +285,7 @@ func (s *Speaker) pass(_ context.Context, v *state.View, why reconcile.Why) (aga
 			s.log.Warn("solicitations for an address may not be received", "link", p.link.Name, "err", err)
 		}
 	}
+	s.standBy(ctx)
 	s.kernel.handOver()
 	sooner(s.kernel.refresh(ready, now))
 	if _, wait := s.opt.Sockets.Expire(now); wait > 0 {
@@ -350,6 +362,13 @@ func (s *Speaker) relink() {
 			p.link = links[i]
 		}
 	}
+	upAt := map[int]time.Time{}
+	for _, l := range links {
+		if l.Up {
+			upAt[l.Index] = cmp.Or(s.upAt[l.Index], time.Now())
+		}
+	}
+	s.upAt = upAt
 	s.links = links
 	if s.opt.Changed != nil {
 		s.opt.Changed(links)

@@ -28,6 +28,8 @@ const (
 	probeTime    = 3 * probeEvery         // without an answer for this long, the address is free
 	probeUnknown = 3 * time.Second        // the same while the state of a preferred node is unknown
 	watchEvery   = time.Second            // probes while another node has the address
+	watchReturn  = 300 * time.Millisecond // the same while this node is returning
+	returnTime   = 20 * time.Second       // after its link came up, for which a node distrusts its view
 	watchHost    = 10 * time.Second       // the same while a host outside the cluster has it
 	checkEvery   = 5 * time.Second        // probes while a preferred node is dead: the LAN may heal before gossip
 	repeatEvery  = time.Minute            // announcements after the first ones
@@ -164,16 +166,26 @@ func (a *announcer) take(now time.Time, why string) {
 // yield leaves the address to the rival until it is silent.
 func (a *announcer) yield(now time.Time, why string) {
 	a.defended = 0
-	a.probeAt, a.freeAt = now.Add(a.watch()), now.Add(silence(a.watch()))
+	a.probeAt = now.Add(a.watch(now))
+	a.freeAt = now.Add(silence(a.watch(now)))
 	a.enter(yielded, now, why)
 }
 
 // watch is how often the rival is asked whether it still has the address.
-func (a *announcer) watch() time.Duration {
-	if a.node == "" {
+func (a *announcer) watch(now time.Time) time.Duration {
+	switch {
+	case a.node == "":
 		return watchHost
+	case a.returning(now):
+		return watchReturn
 	}
 	return watchEvery
+}
+
+// returning reports whether this node was off the LAN until lately. Its view may be stale, and the others may know
+// that its link flaps, so it leaves the address to its holder until that one releases it.
+func (a *announcer) returning(now time.Time) bool {
+	return a.s.plan.current && a.port != nil && now.Sub(a.s.upAt[a.port.link.Index]) < returnTime
 }
 
 // restart begins the burst of announcements again.
@@ -200,7 +212,7 @@ func (a *announcer) step(now time.Time) time.Time {
 		}
 		every, due = checkEvery, a.next
 	case yielded:
-		every = a.watch()
+		every = a.watch(now)
 	}
 	if a.phase != announced && !now.Before(a.freeAt) {
 		a.take(now, "no other host has it")
@@ -251,8 +263,8 @@ func (a *announcer) conflict(mac MAC, node state.NodeID, now time.Time) {
 	}
 	switch {
 	case a.phase == yielded && node != "" && node == a.node:
-		a.freeAt = now.Add(silence(watchEvery))
-	case a.plan.Role == state.RoleIngress && a.phase == probing && node != a.former:
+		a.freeAt = now.Add(silence(a.watch(now)))
+	case (a.plan.Role == state.RoleIngress || a.returning(now)) && a.phase == probing && node != a.former:
 		// Taking it would cut that node's connections, and this node may have started with old tables.
 		a.rival, a.node = mac, node
 		a.yield(now, "another node still has it")
@@ -261,6 +273,11 @@ func (a *announcer) conflict(mac MAC, node state.NodeID, now time.Time) {
 		// not receive our announcements either.
 		a.rival, a.node = mac, node
 		a.yield(now, "a preferred node has it, which gossip does not reach")
+	case a.s.plan.current && a.phase == announced && a.sent >= len(burst) && !preferred && a.plan.Living(node):
+		// This node has held the address undisputed, so the other one has taken it during an outage that this one
+		// did not notice, such as a pause of its VM.
+		a.rival, a.node = mac, node
+		a.yield(now, "a live node has taken it over")
 	case a.phase != announced || now.Sub(a.defendedAt) < pause:
 	case node != "" && !preferred && a.defended >= defendTimes && a.plan.Living(node):
 		// It receives our announcements and insists: it does not choose us, most

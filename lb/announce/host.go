@@ -72,6 +72,24 @@ func (Host) Links(bridges ...string) ([]Link, error) {
 	return out, nil
 }
 
+// Gateways lists the next hops of the main table's default routes on a link, by their metrics.
+func (Host) Gateways(l Link) ([]netip.Addr, error) {
+	routes, err := rtnl.Dump(func() ([]netlink.Route, error) {
+		return netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{LinkIndex: l.Index}, netlink.RT_FILTER_OIF)
+	})
+	if err != nil {
+		return nil, fmt.Errorf("list routes of %s: %w", l.Name, err)
+	}
+	slices.SortStableFunc(routes, func(a, b netlink.Route) int { return cmp.Compare(a.Priority, b.Priority) })
+	var out []netip.Addr
+	for _, r := range routes {
+		if gateway, ok := netip.AddrFromSlice(r.Gw); ok && (r.Dst == nil || r.Dst.IP.IsUnspecified()) {
+			out = append(out, gateway.Unmap())
+		}
+	}
+	return out, nil
+}
+
 // Watch follows the kernel's notices about links and addresses, which are a reason to list them
 // again. Links without an address are left out: containers cause many notices about theirs.
 func (Host) Watch(ctx context.Context) (<-chan struct{}, error) {

@@ -20,8 +20,9 @@ type lan struct {
 	start time.Time
 	mu    sync.Mutex
 	conns []*lanConn
-	side  map[MAC]int // of a cut
-	log   []string    // "+0.1s MAC what addr"
+	side  map[MAC]int             // of a cut
+	drops func(from, to MAC) bool // nil: no frame is lost
+	log   []string                // "+0.1s MAC what addr"
 }
 
 func newLAN(t *testing.T) *lan { return &lan{t: t, start: time.Now(), side: map[MAC]int{}} }
@@ -66,7 +67,7 @@ func (w *lanConn) Send(f Frame) error {
 	}
 	f.From = w.mac
 	for _, to := range w.l.conns {
-		if to != w && w.l.side[to.mac] == w.l.side[w.mac] && (f.To[0]&1 != 0 || f.To == to.mac) {
+		if to != w && (w.l.drops == nil || !w.l.drops(w.mac, to.mac)) && w.l.side[to.mac] == w.l.side[w.mac] && (f.To[0]&1 != 0 || f.To == to.mac) {
 			select {
 			case to.frames <- f:
 			default:
@@ -150,12 +151,14 @@ type lanHost struct {
 	i      int
 	kernel *lanKernel
 
-	mu    sync.Mutex
-	up    bool
-	ready bool
-	stuck uint64 // the revision of its rules; 0: the newest
-	look  chan struct{}
+	mu          sync.Mutex
+	up          bool
+	ready       bool
+	stuck       uint64 // the revision of its rules; 0: the newest
+	look        chan struct{}
+	frozenUntil time.Time // the daemon reads no frame before
 
+	cluster Cluster
 	speaker *Speaker
 	stop    func()
 }
@@ -179,9 +182,17 @@ func (h *lanHost) Links(...string) ([]Link, error) {
 func (h *lanHost) Watch(context.Context) (<-chan struct{}, error) { return h.look, nil }
 func (h *lanHost) Responder() (Responder, error)                  { return h.kernel, nil }
 
+func (h *lanHost) Gateways(Link) ([]netip.Addr, error) { return []netip.Addr{gatewayAddr}, nil }
+
 func (h *lanHost) Open(l Link, receive func(Frame, error)) (Conn, error) {
 	c := h.l.plug(l.MAC)
-	go c.receive(receive)
+	go c.receive(func(f Frame, err error) {
+		h.mu.Lock()
+		wait := time.Until(h.frozenUntil)
+		h.mu.Unlock()
+		time.Sleep(wait)
+		receive(f, err)
+	})
 	return c, nil
 }
 
@@ -197,7 +208,7 @@ func (h *lanHost) set(change func()) {
 
 // run starts the daemon with a view.
 func (h *lanHost) run(v *state.View) {
-	s, err := New(Options{System: h, Ready: func(rev uint64) bool {
+	s, err := New(Options{System: h, Cluster: h.cluster, Ready: func(rev uint64) bool {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		return h.ready && (h.stuck == 0 || rev <= h.stuck)

@@ -19,6 +19,8 @@ type Plan struct {
 	Nodes    map[MAC]state.NodeID   // by the Ethernet addresses on their LANs
 	Problems []api.Problem          // of external addresses that are not among Addrs
 
+	current bool // see placement.Current
+	watches []placement.Watch
 	bridges []string                          // of LANs with DHCP; they need no address
 	dns     map[netip.Addr]*state.NetworkView // by this node's `dns_address`
 }
@@ -33,6 +35,7 @@ func Elect(v *state.View) *Plan {
 			}
 		}
 	}
+	p.current = len(p.Addrs) > 0 && placement.Current(v)
 	p.bridges, p.dns = DNSBridges(v), map[netip.Addr]*state.NetworkView{}
 	for i := range v.Networks {
 		n := &v.Networks[i]

@@ -56,24 +56,24 @@ func TestLab25ExternalAddress(t *testing.T) {
 	s.Say("With `maglev` every node sends one client to the same pod:")
 	s.Want(pc.Run("nodectl lab get -n 20 "+url), `^\s*20 `+first+`$`)
 
-	s.Say("## A machine dies\n\nThe pc sends requests in a loop, and reports each gap in the responses:")
+	s.Say("## A machine dies\n\nThe pc sends requests in a loop, and reports each long gap in the responses:")
 	s.File("watch.sh", `ok=$(date +%s%3N)
 while sleep 0.02; do
     if who=$(curl -s -m 1 $1); then
         now=$(date +%s%3N)
-        [ $((now - ok)) -lt 3000 ] || echo "no answer for $((now - ok)) ms, then: $who"
+        [ $((now - ok)) -lt ${2:-3000} ] || echo "no answer for $((now - ok)) ms, then: $who"
         ok=$now
     fi
 done
 `)
-	watch := pc.Start("sh watch.sh " + url)
+	watch := pc.Start("sh watch.sh " + url + " 800")
 	s.Run(scenario.Machine, "nodectl lab cut node1")
 	s.Run(scenario.Machine, "nodectl lab kill node1")
 	gap := failover(s, "node2", "node1", pc, url)
 	t.Logf("%s answered again %s after node2 knew that node1 is dead", addr, gap)
 	announcer(s, "node3", addr, "node2")
 	s.Eventually("the watch has said so", scenarioTimeout, func() error { return contains(watch.Output(), "no answer for") })
-	s.Say("Most of that time is failure detection. Connections through node1 may be reset. " +
+	s.Say("node2 has probed node1's kernel, and took over after a second of silence. Connections through node1 may be reset. " +
 		"New ones reach the same pod:")
 	s.Want(s.Show(watch), `^no answer for \d+ ms, then: `+first+` saw `)
 	watch.Stop()

@@ -1,0 +1,194 @@
+package announce
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"nodenet/internal/base/reconcile"
+	"nodenet/internal/placement"
+	"nodenet/internal/state"
+)
+
+// A holder counts as unreachable after suspectRounds + silentRounds probes in a row, which take 0.84 s. With 20 % loss
+// in each direction, that many fail once in 2·10⁹ attempts.
+const (
+	standbyEvery  = 250 * time.Millisecond // between probes of a holder that responds
+	searchEvery   = time.Second            // the same until it does
+	trustAfter    = 3                      // responses before a silence means anything: a filter may drop all probes
+	suspectRounds = 8                      // without a response, before the witnesses are asked
+	silentRounds  = 13                     // in which only references respond
+	confirmTime   = 3 * time.Second        // after which the decision is left to gossip
+)
+
+var errResponds = errors.New("it responds")
+
+// standby watches the kernel of a node whose addresses this node would take next.
+type standby struct {
+	s    *Speaker
+	link Link
+	stop context.CancelFunc
+	// watch is guarded by the Speaker's mutex. Only its witnesses change.
+	watch placement.Watch
+}
+
+// standBy starts and stops standbys, so that there is one for each watch of the plan.
+func (s *Speaker) standBy(ctx context.Context) {
+	kept := map[state.NodeID]*standby{}
+	for _, w := range s.plan.watches {
+		link := linkFor(s.links, w.Holder.Addr)
+		if link == nil || !link.Up || s.opt.Cluster == nil {
+			continue
+		}
+		b := s.standbys[w.Holder.Node]
+		if b != nil && b.watch.Holder == w.Holder && b.link.equal(*link) {
+			b.watch = w
+			delete(s.standbys, w.Holder.Node)
+		} else {
+			b = s.startStandby(ctx, *link, w)
+		}
+		kept[w.Holder.Node] = b
+	}
+	s.stopStandbys()
+	s.standbys = kept
+}
+
+func (s *Speaker) startStandby(ctx context.Context, link Link, w placement.Watch) *standby {
+	ctx, stop := context.WithCancel(ctx)
+	b := &standby{s: s, link: link, watch: w, stop: stop}
+	s.running.Go(func() {
+		for ctx.Err() == nil {
+			s.opt.Part.Do(func() { b.run(ctx, w.Holder) })
+			reconcile.Sleep(ctx, reconcile.Resync)
+		}
+	})
+	return b
+}
+
+func (s *Speaker) stopStandbys() {
+	for _, b := range s.standbys {
+		b.stop()
+	}
+	s.standbys = nil
+}
+
+// run probes the holder until ctx ends, unless the link cannot be opened.
+func (b *standby) run(ctx context.Context, holder placement.Station) {
+	p, err := openProber(b.s.opt.System, b.link, holder)
+	if err != nil {
+		b.s.log.Warn("holder of a floating IP is not probed: failover waits for gossip", "link", b.link.Name, "err", err)
+		return
+	}
+	defer p.close()
+	responses := 0
+	for ctx.Err() == nil {
+		interval := standbyEvery
+		switch {
+		case responses >= trustAfter:
+			if !respondsWithin(ctx, p, suspectRounds) && !errors.Is(b.suspect(ctx, p), errResponds) {
+				responses = 0
+			}
+		case respondsWithin(ctx, p, 1):
+			responses++
+		default:
+			interval = searchEvery
+		}
+		reconcile.Sleep(ctx, interval)
+	}
+}
+
+func respondsWithin(ctx context.Context, p *prober, rounds int) bool {
+	received(p.responded) // a leftover would delay each later verdict by one interval
+	for i := 0; i < rounds && ctx.Err() == nil; i++ {
+		if p.round(ctx) == targetResponds {
+			return true
+		}
+	}
+	return false
+}
+
+// suspect reports the holder as unreachable if that can be confirmed. The error says why it did not.
+func (b *standby) suspect(ctx context.Context, p *prober) error {
+	b.s.mu.Lock()
+	w := b.watch
+	b.s.mu.Unlock()
+	since := time.Now()
+	if err := b.confirm(ctx, p, w); err != nil {
+		if !errors.Is(err, errResponds) && ctx.Err() == nil {
+			b.s.log.Info("holder of a floating IP misses this node's probes, and keeps it", "peer", w.Name, "why", err)
+		}
+		return err
+	}
+	b.s.log.Warn("holder of a floating IP does not respond on the LAN", "peer", w.Name, "addr", w.Holder.Addr,
+		"witnesses", len(w.Witnesses))
+	b.s.opt.Cluster.Unreachable(w.Holder.Node, since)
+	for _, witness := range w.Witnesses {
+		// The report ends this standby, and with it ctx.
+		b.s.running.Go(func() { b.s.tellWitness(context.WithoutCancel(ctx), witness.Node, w.Holder) })
+	}
+	return nil
+}
+
+// confirm returns nil if neither this node nor a witness gets a response from the holder. One witness is enough,
+// because another may be late, but any can object. Without witnesses, the gateway shows that this node is on the LAN.
+func (b *standby) confirm(ctx context.Context, p *prober, w placement.Watch) error {
+	ctx, cancel := context.WithTimeout(ctx, confirmTime)
+	defer cancel()
+	references := w.Witnesses
+	if len(references) == 0 {
+		gateway, err := b.gateway(w.Holder)
+		if err != nil {
+			return err
+		}
+		references = []placement.Station{gateway}
+	}
+	type testimony struct {
+		silent bool
+		err    error
+	}
+	testimonies := make(chan testimony, len(w.Witnesses))
+	for _, witness := range w.Witnesses {
+		b.s.running.Go(func() {
+			silent, err := b.s.askWitness(ctx, witness.Node, w.Holder)
+			testimonies <- testimony{silent, err}
+		})
+	}
+	confirmed, silences := len(w.Witnesses) == 0, 0
+	var failures error
+	for !confirmed || silences < silentRounds {
+		switch p.round(ctx, references...) {
+		case targetResponds:
+			return errResponds
+		case targetSilent:
+			silences++
+		}
+		for len(testimonies) > 0 {
+			t := <-testimonies
+			if t.err == nil && !t.silent {
+				return errors.New("it responds to a witness")
+			}
+			confirmed = confirmed || t.err == nil
+			failures = errors.Join(failures, t.err)
+		}
+		if ctx.Err() != nil {
+			return fmt.Errorf("its silence is not confirmed: %w", errors.Join(ctx.Err(), failures))
+		}
+	}
+	return nil
+}
+
+// gateway returns the link's default gateway, in the IP version by which the holder is probed.
+func (b *standby) gateway(holder placement.Station) (placement.Station, error) {
+	list, err := b.s.opt.System.Gateways(b.link)
+	if err != nil {
+		return placement.Station{}, err
+	}
+	i := slices.IndexFunc(list, func(a netip.Addr) bool { return a.Is4() == holder.Addr.Is4() })
+	if i < 0 {
+		return placement.Station{}, fmt.Errorf("%s has neither a third node nor a gateway", b.link.Name)
+	}
+	return placement.Station{Addr: list[i]}, nil
+}
