@@ -5,7 +5,7 @@
 FIG_NODES ?= 300
 
 .PHONY: bench bench-gossip bench-crowd bench-restart bench-ui bench-lb bench-dns bench-dhcp
-.PHONY: bench-cni bench-net bench-ingress bench-ingress-scale bench-compose bench-growth bench-boot bench-gray
+.PHONY: bench-cni bench-net bench-ingress bench-ingress-scale bench-compose bench-growth bench-boot bench-gray bench-failover
 
 # A benchmark that fails makes its target fail, also where grep picks the lines to show.
 bench-%: SHELL := bash
@@ -34,6 +34,13 @@ bench-lb: root build deps-servers ## load balancer benchmarks, about ten minutes
 	@./.ci/deps-bench haproxy:haproxy nginx:nginx+libnginx-mod-stream || echo 'haproxy and nginx cannot be installed: left out' >&2
 	@mkdir -p bin; go test -count=1 -timeout 15m ./test/bench/lb -run '^TestFigures$$' -figures -v >bin/figures-lb.log 2>&1; status=$$?; \
 	  grep -v '^ *--- PASS\|^=== \|took' bin/figures-lb.log; exit $$status
+
+bench-failover: root build deps ## floating IPs after a power cut, against keepalived; BENCHFLAGS='-rounds 6'; as root
+	@./.ci/deps-bench keepalived:keepalived
+	@PATH="$(CURDIR)/bin:$$PATH:/usr/sbin" NODENET_E2E=1 NODENET_BUILT="$(CURDIR)/bin/nodectl" $(PLAIN) go test -count=1 -timeout 30m -v \
+	  ./test/bench/failover -figures $(BENCHFLAGS) >bin/figures-failover.log 2>&1; status=$$?; \
+	  grep '^|\|^ok\|FAIL\|SKIPPED' bin/figures-failover.log; \
+	  [ $$status = 0 ] || echo 'all output is in bin/figures-failover.log' >&2; exit $$status
 
 bench-dns: root build ## the DNS server against nsd, knot, unbound and dnsmasq: queries per CPU-second and more; as root
 	@./.ci/deps-bench
