@@ -10,6 +10,9 @@ import (
 // Parts of the daemon whose problems have a node, a route or a host name as their subject.
 const partPaths, partIngress, partCertificates = "paths", "ingress", "certificates"
 
+// partBalancer has problems whose subject is a service.
+const partBalancer = "lb"
+
 // problems are those that `nodectl status` shows. Steps take their verdict on an object from here.
 type problems []api.Problem
 

@@ -35,7 +35,7 @@ func (x *Explainer) service(ctx context.Context, t *api.Trail, name string) (cho
 	if s.External != "" {
 		record.Detail = "an alias of " + s.External
 	}
-	for _, c := range x.problems().or(record, name, findings.PartServices) {
+	for _, c := range x.problems().or(record, name, findings.PartServices, partBalancer) {
 		c.Fix = strings.Replace(c.Fix, "explain service "+name+"` checks", "service show "+name+"` lists", 1)
 		t.Steps = append(t.Steps, c)
 	}
