@@ -22,3 +22,17 @@ func BenchmarkRequest(b *testing.B) {
 		})
 	}
 }
+
+// BenchmarkChoice is the part of a request that chooses among three backends, and counts the response.
+func BenchmarkChoice(b *testing.B) {
+	addrs := []netip.AddrPort{netip.MustParseAddrPort("10.0.0.1:80"), netip.MustParseAddrPort("10.0.0.2:80"),
+		netip.MustParseAddrPort("10.0.0.3:80")}
+	r := newTable(view(b, [][2]string{{"/", "web"}}, service("web", 80, addrs...))).find("", "/")
+	x := &exchange{Server: New(Options{}), route: r}
+	b.ReportAllocs()
+	for b.Loop() {
+		at, _ := r.pick("", nil, x.rank)
+		x.attempt = r.outliers.begin(at, true)
+		x.attemptSucceeded()
+	}
+}

@@ -20,7 +20,7 @@ const (
 
 	// An ejection lasts firstBackoff, and twice as long after each failed probe or relapse, up to mostBackoff.
 	firstBackoff = 5 * time.Second
-	mostBackoff  = time.Minute
+	mostBackoff  = 30 * time.Second
 	relapseFor   = 5 * time.Minute // after a return
 
 	// A probation risks a client's request. So it waits for probationPrice responses of the other backends, which

@@ -69,7 +69,7 @@ func TestEjectionOfQuietRoute(t *testing.T) {
 		if lost, _ := f.run(load{postForm, 1, time.Minute}, time.Hour); lost != 1 {
 			f.t.Errorf("%d requests were lost, want 1", lost)
 		}
-		if n := broken.probes.Load(); n > 70 {
+		if n := broken.probes.Load(); n > 130 {
 			f.t.Errorf("%d probes in an hour", n)
 		}
 	})
@@ -108,6 +108,7 @@ func TestEjectionDespiteProbes(t *testing.T) {
 	})
 }
 
+// See https://github.com/dotnet/yarp/issues/2062 for cancelled requests.
 func TestBadClientEjectsNothing(t *testing.T) {
 	first := netip.MustParseAddrPort("10.0.0.1:80")
 	socket := http.Header{"Connection": {"Upgrade"}, "Upgrade": {"websocket"}}
@@ -137,6 +138,7 @@ func TestBadClientEjectsNothing(t *testing.T) {
 	}
 }
 
+// See https://github.com/envoyproxy/envoy/issues/26877 for two of three.
 func TestAtMostHalfAreEjected(t *testing.T) {
 	traffic := load{postForm, 0, 100 * time.Millisecond}
 	for _, row := range []struct{ size, broken, ejected int }{{1, 1, 0}, {2, 2, 0}, {3, 2, 1}, {4, 2, 2}, {4, 3, 2}} {
@@ -172,12 +174,16 @@ func TestAtMostHalfAreEjected(t *testing.T) {
 	})
 }
 
+// A quiet period resets it, see https://github.com/envoyproxy/envoy/issues/6016.
 func TestRelapseDoublesBackoff(t *testing.T) {
-	withFarm(t, "three times", 2, func(f *farm) {
+	withFarm(t, "three times, and once later", 2, func(f *farm) {
 		flapping := f.backends[0]
-		for i, backoff := range []time.Duration{firstBackoff, 2 * firstBackoff, 4 * firstBackoff} {
+		for i, backoff := range []time.Duration{firstBackoff, 2 * firstBackoff, 4 * firstBackoff, firstBackoff} {
+			if i == 3 {
+				time.Sleep(relapseFor)
+			}
 			flapping.breaks(hangs)
-			for f.ejections() == i {
+			for end := time.Now().Add(time.Minute); f.ejections() == i && time.Now().Before(end); {
 				f.run(load{getPage, 1, 100 * time.Millisecond}, 100*time.Millisecond)
 			}
 			flapping.recovers()
@@ -306,4 +312,17 @@ func TestEjectionOfAuthService(t *testing.T) {
 		f.plan()
 		f.wantEjected("after 15 seconds", f.backends[0])
 	})
+}
+
+// A proxy in front of a hung application responds itself. The application's own errors are responses.
+func TestGatewayErrorsEject(t *testing.T) {
+	for status, ejections := range map[int]int{http.StatusGatewayTimeout: 1, http.StatusInternalServerError: 0} {
+		withFarm(t, http.StatusText(status), 2, func(f *farm) {
+			f.backends[0].status.Store(int64(status))
+			f.run(load{getPage, 1, 200 * time.Millisecond}, 15*time.Second)
+			if f.ejections() != ejections {
+				f.t.Errorf("%d ejections, want %d", f.ejections(), ejections)
+			}
+		})
+	}
 }

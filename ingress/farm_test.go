@@ -59,6 +59,7 @@ type farmBackend struct {
 	fault         atomic.Pointer[fault]
 	got, probes   atomic.Int64
 	repeatedPosts atomic.Int64
+	status        atomic.Int64 // of its responses; 0: 200
 }
 
 func (b *farmBackend) breaks(f fault) { b.fault.Store(&f) }
@@ -116,6 +117,7 @@ func (f *farm) addBackend(addr netip.AddrPort, posts *sync.Map) {
 			time.Sleep(30 * time.Second)
 		}
 		time.Sleep(2 * time.Millisecond)
+		w.WriteHeader(cmp.Or(int(b.status.Load()), http.StatusOK))
 	})}
 	srv.Protocols.SetHTTP1(true)
 	srv.Protocols.SetUnencryptedHTTP2(true)

@@ -187,6 +187,7 @@ func (s *Server) install(planned *table) (expires time.Duration) {
 		close(was.outdated)
 	}
 	s.metrics.forget(was, t)
+	s.metrics.announce(t)
 	return expires
 }
 

@@ -39,6 +39,15 @@ func (m *metrics) answered(route string, after time.Duration) {
 	m.seconds.WithLabelValues(route).Observe(after.Seconds())
 }
 
+// announce exports a zero for each route that can eject a backend. Prometheus would miss the first increase otherwise.
+func (m *metrics) announce(t *table) {
+	for r := range t.routes() {
+		if r.outliers != nil || r.auth != nil && r.auth.outliers != nil {
+			m.ejections.WithLabelValues(r.key)
+		}
+	}
+}
+
 // forget drops what was counted for routes that are gone.
 func (m *metrics) forget(was, now *table) {
 	for _, routes := range was.hosts {

@@ -43,6 +43,8 @@ func metrics(s *scenario.Scenario, listed []string) (lines []string) {
 	s.Run("node1", "nodectl service add counted --port 80 --vip 10.96.0.80 --select app=web")
 	s.Run("node1", "nodectl service add unavailable --port 80 --select app=none")
 	s.Run("node1", "nodectl ingress add web.example web --allow-http")
+	s.Run("node1", "nodectl service add pair --port 80 --backend "+web.Addr+" --backend "+web.Addr+":81")
+	s.Run("node1", "nodectl ingress add pair.example pair")
 	// A metric with labels appears with its first event.
 	s.Eventually("an event for each metric", time.Minute, func() error {
 		causeEvents(s, web)
