@@ -10,7 +10,8 @@ import (
 )
 
 // Series sends count SYNs to a target, gap apart and each from another port, and reports for each whether it got a
-// response. It waits up to timeout after the last one. Errors are as those of Probe.
+// response. It waits up to timeout after the last one. With Target.From, the ports are even and odd
+// in turn. Errors are as those of Probe.
 func Series(ctx context.Context, t Target, count int, gap, timeout time.Duration) ([]bool, error) {
 	s := series{index: map[int32]int{}, answered: make([]bool, count)}
 	defer func() {
@@ -19,6 +20,7 @@ func Series(ctx context.Context, t Target, count int, gap, timeout time.Duration
 		}
 	}()
 	for i := range count {
+		t.portAtConnect = i%2 == 0 // a bond may choose its link by the port's lowest bit
 		fd, sent, err := connect(t)
 		if err != nil {
 			return nil, err

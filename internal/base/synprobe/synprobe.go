@@ -34,6 +34,9 @@ type Target struct {
 	To   netip.AddrPort
 	// Remote sends the probe to the network even if this node's load balancer serves the address.
 	Remote bool
+
+	// portAtConnect leaves the source port to connect, which prefers even ports as bind prefers odd ones.
+	portAtConnect bool
 }
 
 // RemotePriority is the SO_PRIORITY by which the load balancer's rules recognize a Remote probe.
@@ -113,6 +116,9 @@ func connect(t Target) (_ int32, sent bool, _ error) {
 		if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PRIORITY, RemotePriority); err != nil {
 			return -1, false, errors.Join(err, unix.Close(fd))
 		}
+	}
+	if t.portAtConnect {
+		_ = unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_BIND_ADDRESS_NO_PORT, 1)
 	}
 	if t.From.IsValid() {
 		_ = unix.Bind(fd, Sockaddr(netip.AddrPortFrom(t.From, 0))) // otherwise the route decides

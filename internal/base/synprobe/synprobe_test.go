@@ -54,4 +54,14 @@ func TestProbe(t *testing.T) {
 			t.Errorf("a series to %s: %v, %v; want all %t", to, got, err, want)
 		}
 	}
+	for _, parity := range []string{"0", "1"} { // the link of a bond that drops its flows
+		rules := "add table ip bond; flush table ip bond; table ip bond { chain in { type filter hook input priority 0; " +
+			"tcp dport 80 tcp sport & 1 == " + parity + " drop; }; }"
+		must(exec.Command(needs.Program(t, "nft"), rules).Run())
+		to := Target{From: netip.MustParseAddr("127.0.0.1"), To: netip.MustParseAddrPort("127.0.0.1:80")}
+		got, err := Series(t.Context(), to, 8, 0, 100*time.Millisecond)
+		if !slices.Contains(got, true) || !slices.Contains(got, false) || err != nil {
+			t.Errorf("without the ports of parity %s: %v, %v; want some responses", parity, got, err)
+		}
+	}
 }
