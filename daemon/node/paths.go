@@ -35,7 +35,7 @@ func (n *Node) openPaths(reg *prometheus.Registry) {
 		},
 		Refused: refusedByPeer,
 		Busy: func() map[state.NodeID]bool {
-			ends, out := n.overlay.Busy(time.Minute), map[state.NodeID]bool{}
+			ends, out := n.overlay.Busy(probe.BusyTime), map[state.NodeID]bool{}
 			for _, nv := range n.Store.Snapshot().View().Nodes {
 				out[nv.ID] = ends[cmp.Or(nv.Underlay, nv.Advertise)] || nv.WireGuard != nil && ends[nv.WireGuard.Addr]
 			}

@@ -5,7 +5,14 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
+
+// forwarding is the count of the packets that this host has forwarded, and when it was seen to grow.
+type forwarding struct {
+	packets uint64
+	grown   time.Time
+}
 
 // forwarded takes a file that cannot be read for no packets: a host without IPv6 lacks the second one.
 func (*sockets) forwarded() uint64 {

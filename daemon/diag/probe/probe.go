@@ -145,9 +145,9 @@ type Prober struct {
 	mtus  map[state.NodeID]int
 	err   error // why there are no probes
 
-	use           Use
-	watched       map[key]*watched
-	lastForwarded uint64 // see wire.forwarded
+	use        Use
+	watched    map[key]*watched
+	forwarding forwarding
 }
 
 // New returns a Prober that does nothing before Set and Run.
@@ -236,12 +236,16 @@ func (p *Prober) Run(ctx context.Context) error {
 
 // round tries the ways that are due, and returns when to do so again.
 func (p *Prober) round(ctx context.Context) time.Duration {
+	busy := sync.OnceValue(p.o.Busy)
+	if !p.tooLate() {
+		p.noteTraffic(busy)
+	}
 	if p.late() {
 		return hurry
 	}
 	streams := p.o.Streams()
 	var g errgroup.Group
-	for _, w := range p.due(streams) {
+	for _, w := range p.due(streams, busy) {
 		g.Go(func() error {
 			p.o.Part.Do(func() {
 				p.mu.Lock()
@@ -271,13 +275,11 @@ func (p *Prober) late() bool { return p.o.Slack != nil && p.o.Slack() > answerTi
 
 // due chooses the ways to try now: those in trouble, new ones, those in use, and a few
 // of the others, longest untried first.
-func (p *Prober) due(streams map[state.NodeID]string) (out []Way) {
+func (p *Prober) due(streams map[state.NodeID]string, busy func() map[state.NodeID]bool) (out []Way) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
 	var bad, rest []Way
-	busy := sync.OnceValue(p.o.Busy)
-	p.noteTraffic(busy)
 	for k, w := range p.ways {
 		f := p.found[k]
 		if w.Encrypted && w.Alive {

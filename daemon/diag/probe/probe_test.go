@@ -304,7 +304,7 @@ func TestLargeCluster(t *testing.T) {
 		a.Set(1500, ways)
 		tried := map[state.NodeID]int{}
 		for range 200 {
-			list := a.due(nil)
+			list := a.due(nil, a.o.Busy)
 			if len(list) > maxBusy+maxIdle {
 				t.Fatalf("%d ways in a round", len(list))
 			}

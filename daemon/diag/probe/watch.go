@@ -30,6 +30,9 @@ const (
 	lateSlack = 4 * answerTime
 )
 
+// BusyTime is for how long after its last packet a path counts as in use.
+const BusyTime = time.Minute
+
 // Use says what the paths are needed for.
 type Use struct {
 	// Services is set if the cluster has any. Paths with traffic are watched then.
@@ -105,13 +108,16 @@ func (p *Prober) followWays() {
 
 func (p *Prober) metered(w *Way) bool { return w.Encrypted && p.o.Metered(w.Node) }
 
-// noteTraffic finds out which paths are in use, as part of a round. p.mu is held.
+// noteTraffic finds out which paths are in use, as part of a round.
 func (p *Prober) noteTraffic(tunnels func() map[state.NodeID]bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	// The kernel counts nothing for a plain route. So all are in use while this node forwards any packets.
 	forwards := sync.OnceValue(func() bool {
-		before := p.lastForwarded
-		p.lastForwarded = p.wire.forwarded()
-		return p.lastForwarded != before
+		if packets := p.wire.forwarded(); packets != p.forwarding.packets {
+			p.forwarding = forwarding{packets: packets, grown: time.Now()}
+		}
+		return time.Since(p.forwarding.grown) < BusyTime
 	})
 	changed := false
 	for k, x := range p.watched {
@@ -199,9 +205,9 @@ func (p *Prober) dueChecks() (due map[*Way]*watched, more bool) {
 // investigate checks a path until it is found good or faulty.
 func (p *Prober) investigate(ctx context.Context, w *Way, x *watched) {
 	p.o.Part.Do(func() {
-		for probes := shortBurst; !p.tooLate(w); {
+		for probes := shortBurst; !p.tooLate(); {
 			o := p.observe(ctx, w, x, probes)
-			if ctx.Err() != nil || p.tooLate(w) {
+			if ctx.Err() != nil || p.tooLate() {
 				return
 			}
 			again, stretch := p.judge(ctx, w, x, o)
@@ -222,10 +228,8 @@ func (p *Prober) investigate(ctx context.Context, w *Way, x *watched) {
 }
 
 // tooLate reports whether this node is too short of CPU to judge a path. Gaps in a burst and the responses of a kernel
-// do not depend on its own timing, but WireGuard in user space and relays do.
-func (p *Prober) tooLate(w *Way) bool {
-	return w.Encrypted && p.late() || p.o.Slack != nil && p.o.Slack() > lateSlack
-}
+// do not depend on its own timing, so a check bears more than a try.
+func (p *Prober) tooLate() bool { return p.o.Slack != nil && p.o.Slack() > lateSlack }
 
 // observe runs one check of a path.
 func (p *Prober) observe(ctx context.Context, w *Way, x *watched, probes int) observation {
@@ -282,6 +286,18 @@ func (p *Prober) faults() map[state.NodeID]string {
 		}
 	}
 	return out
+}
+
+// AnyBroken reports whether a path is avoided because nothing passes.
+func (p *Prober) AnyBroken() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, x := range p.watched {
+		if x.fault == broken {
+			return true
+		}
+	}
+	return false
 }
 
 // problem is what people are told of a path: the diagnosis of its tries, or else the verdict. p.mu is held.
