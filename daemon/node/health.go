@@ -49,7 +49,7 @@ func (n *Node) clusterReports(sn *state.Snapshot) []health.Report {
 	}
 	lacking := n.services.Lacking(sn)
 	services := findings.Services(lacking, nodes)
-	findings.AddPathFaults(&services, lacking, v.Encryption.Phase >= state.PhaseCarry)
+	findings.AddPathFaults(&services, lacking, v.Encryption.Phase < state.PhaseCarry && n.paths.AnyBroken())
 	return []health.Report{
 		findings.Nodes(nodes, ports, time.Now()), services,
 		findings.Routes(n.webRoutes.List()), findings.Conflicts(conflicts), findings.Records(declare.InvalidRecords(v)),
