@@ -190,7 +190,7 @@ func (p *plan) unsure(v *state.View, a *placement.Attraction, carriers []*state.
 			returned = n.Since
 		}
 	}
-	majority := 2*live > len(nodes)
+	majority := placement.SideOf(live, len(nodes)) == placement.Majority
 	for _, n := range carriers {
 		if !forwards(n) && n.Since.After(returned) && (majority || succeeds(a, n)) && within(n.Since, failoverTime) {
 			return false

@@ -12,6 +12,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/controller"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/spec/word"
 )
@@ -87,7 +88,8 @@ func (d *Drains) askAll(ctx context.Context, v *state.View, q question) (answers
 func kept(sn *state.Snapshot, n *state.NodeView, in *inbound) (list []api.Duty) {
 	v := sn.View()
 	if !n.State.Living() && !sn.Live()[n.ID].LastResort {
-		if reached := len(v.Ranked("", (*state.NodeView).Responds)); 2*reached < len(v.Nodes) {
+		reached := len(v.Ranked("", (*state.NodeView).Responds))
+		if placement.SideOf(reached, len(v.Nodes)) == placement.Minority {
 			return []api.Duty{{Kind: "node", Name: n.Name,
 				Detail: fmt.Sprintf("it may be in use, since this node reaches only %d of %d nodes", reached, len(v.Nodes))}}
 		}

@@ -16,6 +16,7 @@ import (
 	"nodenet/internal/base/backoff"
 	"nodenet/internal/control"
 	"nodenet/internal/controller"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
@@ -125,7 +126,7 @@ func checkPublished(sn *state.Snapshot) error {
 
 // checkOff refuses to end encryption where nodes reach each other only through it.
 func (s *Switch) checkOff(ctx context.Context, v *state.View) error {
-	if minority(v) {
+	if placement.OwnSide(v) == placement.Minority {
 		return api.Errorf(api.CodeNotReady, "encryption off: most nodes cannot be reached from here (%s): "+
 			"run it on one of them, or add --force", word.List(absent(v), maxNamed))
 	}

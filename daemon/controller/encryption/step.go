@@ -167,16 +167,13 @@ func absent(v *state.View) (names []string) {
 	return names
 }
 
-// minority reports whether this node reaches less than half of the members, itself included.
-func minority(v *state.View) bool { return 2*len(absent(v)) > len(v.Nodes) }
-
 // cutOff returns the absent nodes if this node's record may be outdated. A step from there would replace what the
 // rest of the cluster has decided since.
 func (s *Switch) cutOff(v *state.View) (waiting []string) {
 	s.mu.Lock()
 	commanded := s.commanded
 	s.mu.Unlock()
-	if (commanded || s.Heard()) && (v.Encryption.Force || !minority(v)) {
+	if (commanded || s.Heard()) && (v.Encryption.Force || placement.OwnSide(v) != placement.Minority) {
 		return nil
 	}
 	for _, name := range absent(v) {

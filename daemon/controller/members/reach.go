@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"nodenet/internal/controller"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/spec/word"
 )
@@ -63,7 +64,7 @@ func others(v *state.View) (live []state.NodeID, dead []string) {
 }
 
 func minorityWarning(members int, silent []string) string {
-	if len(silent) == 0 || 2*len(silent) < members {
+	if len(silent) == 0 || placement.SideOf(members-len(silent), members) == placement.Majority {
 		return ""
 	}
 	slices.Sort(silent)

@@ -64,7 +64,7 @@ func (f *Failover) hasMajority(ctx context.Context, v *state.View, p netip.Prefi
 		}
 	}
 	var votes atomic.Int64
-	enough := func() bool { return 2*(int(votes.Load())+1) > len(v.Nodes) }
+	enough := func() bool { return placement.SideOf(int(votes.Load())+1, len(v.Nodes)) == placement.Majority }
 	f.Each(ctx, peers, func(ctx context.Context, id state.NodeID) {
 		if enough() {
 			return

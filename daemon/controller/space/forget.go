@@ -13,6 +13,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/controller"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/spec"
@@ -219,7 +220,7 @@ type votes struct {
 	sum     []byte   // of the rings, agreed on
 }
 
-func (v *votes) majority() bool { return 2*len(v.agree) > v.known }
+func (v *votes) majority() bool { return placement.SideOf(len(v.agree), v.known) == placement.Majority }
 
 // current reports whether the rings are still those that the others agreed on.
 func (v *votes) current(sn *state.Snapshot, ringID string) bool {
