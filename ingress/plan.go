@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/internal/trust"
 	"nodenet/spec"
@@ -126,7 +127,7 @@ func (p *Planner) noteLabels(v *state.View) {
 // touches reports whether the plan is another after a change.
 func (p *Planner) touches(v *state.View, c *state.Changes) bool {
 	concerns := func(s *state.ServiceView) bool { return s != nil && (p.services[s.Key()] || atOwnAddress(v, s)) }
-	return c.All || c.Ingress || len(p.plan.Routes) > 0 && (c.InNodes(state.NodeRest) || c.Trust || c.Devices ||
+	return c.All || c.Ingress || len(p.plan.Routes) > 0 && (c.InNodes(state.NodeRest) || c.Trust || c.Devices || c.Networks ||
 		p.plan.Devices != v.DeviceRange ||
 		slices.ContainsFunc(c.Endpoints, relabelled) ||
 		slices.ContainsFunc(c.Services, func(s state.Change[state.ServiceView]) bool {
@@ -157,9 +158,7 @@ func (p *Planner) taken(v *state.View) (taken []TakenPorts) {
 	return taken
 }
 
-// resolve finds the backends of a route: the ready ones of its service, and as
-// long as there is none, those that drain. Clients come from outside, so the
-// service's `outside` chooses among them.
+// resolve finds the backends of a route. Clients come from outside, so the service's `outside` chooses among them.
 func (p *Planner) resolve(v *state.View, r *spec.IngressRoute) (out Target) {
 	p.services[spec.KeyOf(r.Service)] = true
 	s, _ := Backends(v, r)
@@ -173,47 +172,28 @@ func (p *Planner) resolve(v *state.View, r *spec.IngressRoute) (out Target) {
 	if !ok {
 		return Target{Why: "service " + r.Service + " has no TCP port for " + r.To()}
 	}
-	near := nearness(v, s.Outside)
-	for _, ready := range []bool{true, false} {
-		for _, pass := range near {
-			var groups [][]Backend // a backend at another site is in one for each of its paths
-			for i := range s.Backends {
-				b := &s.Backends[i]
-				if port := target(b); port != 0 && pass(b) && (ready && b.Ready || !ready && b.Draining) {
-					out.Workloads = out.Workloads || b.Endpoint != ""
-					for nth, a := range b.DialAddrs() {
-						if nth == len(groups) {
-							groups = append(groups, nil)
-						}
-						groups[nth] = append(groups[nth], Backend{netip.AddrPortFrom(a, port), max(int(b.Weight), 1)})
-					}
+	serves := func(b *state.BackendOf) bool { return target(b) != 0 }
+	tiers := placement.ChoiceAt(v, v.Self, s.Outside).Tiers(s, serves)
+	if len(tiers) == 0 && s.Outside == spec.PolicyLocal && s.Ready() > 0 {
+		return Target{Why: "service " + r.Service + " has `outside local`, and no ready backend on this node"}
+	}
+	out.Draining = true
+	for _, tier := range tiers {
+		var groups [][]Backend // a backend at another site is in one for each of its paths
+		for _, b := range tier {
+			out.Workloads = out.Workloads || b.Endpoint != ""
+			out.Draining = out.Draining && !b.Ready
+			for nth, a := range b.DialAddrs() {
+				if nth == len(groups) {
+					groups = append(groups, nil)
 				}
+				groups[nth] = append(groups[nth], Backend{netip.AddrPortFrom(a, target(b)), max(int(b.Weight), 1)})
 			}
-			out.Backends = append(out.Backends, groups...)
 		}
-		if len(out.Backends) > 0 {
-			out.Draining = !ready
-			return out
-		}
+		out.Backends = append(out.Backends, groups...)
 	}
-	return Target{Why: "service " + r.Service + " has no ready backend"}
-}
-
-// nearness are the choices that a policy makes, one after the other.
-func nearness(v *state.View, policy string) []func(*state.BackendOf) bool {
-	all := func(*state.BackendOf) bool { return true }
-	here := func(b *state.BackendOf) bool { return b.Node == v.Self }
-	switch policy {
-	case spec.PolicyLocal:
-		return []func(*state.BackendOf) bool{here}
-	case spec.PolicyPreferNode:
-		return []func(*state.BackendOf) bool{here, all}
-	case spec.PolicyPreferZone:
-		self := v.NodeByID(v.Self)
-		return []func(*state.BackendOf) bool{func(b *state.BackendOf) bool {
-			n := v.NodeByID(b.Node)
-			return n != nil && self != nil && self.Zone != "" && n.Zone == self.Zone
-		}, all}
+	if len(out.Backends) == 0 {
+		return Target{Why: "service " + r.Service + " has no ready backend"}
 	}
-	return []func(*state.BackendOf) bool{all}
+	return out
 }

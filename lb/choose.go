@@ -1,66 +1,31 @@
 package lb
 
 import (
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
-	"nodenet/spec"
-)
-
-// nearness is where a backend is, seen from this node.
-type nearness uint8
-
-const (
-	elsewhere nearness = iota
-	sameZone
-	sameNode
 )
 
 // candidate is a backend of one port that may get connections.
 type candidate struct {
 	weighted
-	near     nearness
-	draining bool // only when there is no other
+	backend *state.BackendOf
 }
 
-// choose returns the backends that a policy gives connections to; none: the
-// policy lets none have them. Draining ones are the last resort: a service that
-// stops everywhere at once still answers while its processes last.
-func choose(policy string, list []candidate) []weighted {
-	floor := elsewhere
-	switch policy {
-	case spec.PolicyLocal, spec.PolicyPreferNode:
-		floor = sameNode
-	case spec.PolicyPreferZone:
-		floor = sameZone
-	}
-	for _, draining := range []bool{false, true} {
-		for _, floor := range []nearness{floor, elsewhere} {
-			var out []weighted
-			for _, c := range list {
-				if c.draining == draining && c.near >= floor {
-					out = append(out, c.weighted)
-				}
-			}
-			if len(out) > 0 {
-				return out
-			}
-			if policy == spec.PolicyLocal {
-				break
-			}
+// choose returns the backends that a policy gives connections to; none: the policy lets none have them.
+func (d *derivation) choose(policy string, list []candidate) (out []weighted) {
+	choice := placement.ChoiceAt(d.view, d.env.l.Self, policy)
+	best := placement.Unused
+	for _, c := range list {
+		rank := choice.Rank(c.backend)
+		if rank < best {
+			best = rank
+			out = out[:0]
+		}
+		if rank == best && rank != placement.Unused {
+			out = append(out, c.weighted)
 		}
 	}
-	return nil
-}
-
-// near returns where a backend is. One without a node, given by its address, is
-// on this node if its address is.
-func (env *environment) near(b *state.BackendOf) nearness {
-	switch {
-	case b.Node == env.l.Self, b.Node == "" && env.isLocal(b.Addr):
-		return sameNode
-	case env.zone != "" && env.zones[b.Node] == env.zone:
-		return sameZone
-	}
-	return elsewhere
+	return out
 }
 
 // zonesOf returns the zones of nodes that are in one.

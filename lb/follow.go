@@ -140,7 +140,7 @@ func (s *shift) has(a netip.Addr) bool { return spec.Within(a, s.addrs) }
 func (s *shift) affects(sv *state.ServiceView) bool {
 	at := func(p state.Place) bool { return s.has(p.Addr) }
 	for i := range sv.Backends {
-		if b := &sv.Backends[i]; s.nodes[b.Node] || s.has(b.Addr) || slices.ContainsFunc(b.Others, at) {
+		if b := &sv.Backends[i]; s.nodes[b.RunsOn()] || s.has(b.Addr) || slices.ContainsFunc(b.Others, at) {
 			return true
 		}
 	}

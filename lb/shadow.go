@@ -27,7 +27,7 @@ func (d *derivation) shadows(i int, offset uint16, base Frontend) {
 		f := base
 		f.VIP, f.Lasting, f.Vacant = at.Addr, m.lasting, d.vacant(at)
 		if own := slices.IndexFunc(m.candidates, func(c candidate) bool {
-			return c.to.Addr() == at.Addr && !c.draining
+			return c.to.Addr() == at.Addr && c.backend.Ready
 		}); own >= 0 {
 			m.candidates, m.known = m.candidates[own:own+1], []weighted{m.candidates[own].weighted}
 		}

@@ -36,7 +36,9 @@ type ExternalAddr struct {
 }
 
 // ExternalAddrs returns all of them, sorted. Nodes with equal views get equal results. It reads all services.
-func ExternalAddrs(v *state.View) (out []ExternalAddr) {
+func ExternalAddrs(v *state.View) []ExternalAddr { return externalAddrs(v, FloatingIPs(v)) }
+
+func externalAddrs(v *state.View, elected []FloatingIP) (out []ExternalAddr) {
 	all := map[netip.Addr]ExternalAddr{}
 	for s := range v.Services() {
 		for _, a := range s.Addresses {
@@ -44,7 +46,7 @@ func ExternalAddrs(v *state.View) (out []ExternalAddr) {
 		}
 	}
 	floating := map[netip.Addr]FloatingIP{}
-	for _, f := range FloatingIPs(v) {
+	for _, f := range elected {
 		floating[f.Addr], all[f.Addr] = f, ExternalAddr{Addr: f.Addr, Role: f.Role, Services: all[f.Addr].Services}
 	}
 	for i := 0; len(all) > 0 && i < len(v.Nodes); i++ {

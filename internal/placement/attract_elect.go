@@ -12,66 +12,36 @@ import (
 type hopElection struct {
 	addr netip.Addr
 	role state.Role
-	// ready and usable count, by node, the services with `outside local` that have such a backend there. Usable ones
-	// include those that are stopping or draining.
-	ready, usable map[state.NodeID]int
-	onlyLocal     bool   // all services have `outside local`
-	why           string // why no node may announce it; empty: some may
+	census
+	why string // why no node may announce it; empty: some may
 }
 
 // electionFor returns the election for an external address. Only backends of its IP version count.
 func electionFor(v *state.View, x *ExternalAddr) *hopElection {
 	e := &hopElection{addr: x.Addr, role: x.Role}
-	if x.Role != state.RoleService {
-		if x.Role == state.RoleIngress && ingressCutOff(v) {
-			e.why = "this node reaches less than half of the cluster, and no backend of the ingress"
-		}
-		return e
-	}
-	e.ready, e.usable, e.onlyLocal = map[state.NodeID]int{}, map[state.NodeID]int{}, true
-	e.why = "no backend of its IP version is ready"
-	for _, s := range x.Services {
-		isReady := map[state.NodeID]bool{}
-		for i := range s.Backends {
-			if b := &s.Backends[i]; (b.Ready || b.Draining) && b.Addr.Is4() == x.Addr.Is4() {
-				id := nodeOfBackend(v, b)
-				e.why, isReady[id] = "", isReady[id] || b.Ready
-			}
-		}
-		if s.Outside != spec.PolicyLocal {
-			e.onlyLocal = false
-			continue
-		}
-		for id, ready := range isReady {
-			e.usable[id]++
-			if ready {
-				e.ready[id]++
-			}
-		}
+	current := Current(v)
+	if current {
+		e.census = takeCensus(v, x.Addr, x.Role, x.Services)
+	} else {
+		e.census = releasedHopCensus(v, x)
 	}
 	// After the loss of a single peer, its backends stay ready only while it may be restarting.
-	if len(v.Nodes) > 2 && 2*liveNodes(v) <= len(v.Nodes) && cutOff(v, x.Services, nil) {
+	side := OwnSide(v)
+	outnumbered := len(v.Nodes) > 2 && side != Majority
+	switch {
+	case x.Role == state.RoleIngress && (side == Minority || outnumbered && current) && ingressCutOff(v):
+		e.why = "this node reaches no more than half of the cluster, and no backend of the ingress"
+	case x.Role != state.RoleService:
+	case outnumbered && cutOff(v, x.Services, nil):
 		e.why = "this node reaches no ready backend"
+	case !e.served:
+		e.why = "no backend of its IP version is ready"
 	}
 	return e
 }
 
-// nodeOfBackend returns the node whose balancer takes a backend for a local one; empty: none does.
-func nodeOfBackend(v *state.View, b *state.BackendOf) state.NodeID {
-	if b.Node == "" {
-		if e := v.WorkloadAt(b.Addr); e != nil {
-			return e.Owner
-		}
-	}
-	return b.Node
-}
-
-// ingressCutOff reports whether this node is in a minority, and could only respond with errors. Its BGP session may
-// well be up.
+// ingressCutOff reports whether this node could only respond with errors. Its BGP session may well be up.
 func ingressCutOff(v *state.View) bool {
-	if 2*liveNodes(v) >= len(v.Nodes) {
-		return false
-	}
 	var services []*state.ServiceView
 	for _, r := range v.Ingress {
 		if s := v.Service(spec.KeyOf(r.Service)); s != nil {
@@ -86,7 +56,7 @@ func (e *hopElection) barred(n *state.NodeView) string {
 	switch {
 	case n.Left || !n.Responds():
 		return "the node is down"
-	case e.why == "" && e.onlyLocal && e.usable[n.ID] == 0:
+	case e.why == "" && e.excludes(n):
 		return noLocalBackend
 	}
 	return e.why
@@ -110,8 +80,7 @@ func (e *hopElection) compare(a, b *state.NodeView) (order int, fault string) {
 	}{
 		{lastIf(func(n *state.NodeView) bool { return !n.Speaker.Up(e.addr) }, a, b), "no BGP session for its IP version is up"},
 		{lastIf(func(n *state.NodeView) bool { return unfitFor(n, e.role) }, a, b), nodeUnfit},
-		{e.ready[b.ID] - e.ready[a.ID], noLocalBackend},
-		{e.usable[b.ID] - e.usable[a.ID], noLocalBackend},
+		{e.census.compare(a, b), noLocalBackend},
 		{state.DrainedLast(a, b), nodeDrained},
 	} {
 		if c.order != 0 {
@@ -165,7 +134,7 @@ func WhyWithdrawn(v *state.View, n *state.NodeView, a *Attraction) string {
 	switch {
 	case e.barred(n) != "":
 		return e.barred(n)
-	case a.Method == ByBGP && fault != "":
+	case a.Method == ByBGP && fault != "", fault == noLocalBackend:
 		return fault
 	case unfitFor(n, e.role),
 		a.Method == ByProvider && slices.ContainsFunc(n.Provider, func(c state.ProviderClaim) bool {

@@ -97,7 +97,7 @@ func TestNodesThatAttractAnAddress(t *testing.T) {
 		"ingress":                                 {"ingress:01 failed:012", "bgp [n0 n1]", ""},
 		"silent ingress":                          {"ingress:01 silent:0", "bgp [n1]", "failing"},
 		"ingress cut off with a backend":          {"ingress:012 dead:12", "bgp [n0]", ""},
-		"ingress cut off without a backend":       {"ingress:012 dead:12 failed:0", "bgp []", "less than half"},
+		"ingress cut off without a backend":       {"ingress:012 dead:12 failed:0", "bgp []", "no more than half"},
 		"no BGP":                                  {"no-bgp:012", "static []", ""},
 		"may be a machine of a LAN":               {"lan:1", "static []", ""},
 		"ARP":                                     {"lan:01 announce local failed:0", "arp [n1]", "outside local"},

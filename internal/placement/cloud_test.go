@@ -58,9 +58,9 @@ func TestProviderFollowsLocalBackend(t *testing.T) {
 	}
 	web := &state.ServiceView{Service: spec.Service{Name: "web", Addresses: []netip.Addr{prefix.Addr()}}}
 	mail := &state.ServiceView{Service: spec.Service{Name: "mail", Addresses: web.Addresses, Outside: spec.PolicyLocal},
-		Backends: []state.BackendOf{{Node: "a", Ready: true}}}
-	got := FloatingIPs(state.NewView(state.View{Nodes: nodes}, nil, []*state.ServiceView{mail, web}))
-	if got[0].Owner != "a" || DropsAt(mail, "a") || !DropsAt(mail, "b") || DropsAt(web, "b") {
+		Backends: []state.BackendOf{{Node: "a", Addr: netip.MustParseAddr("10.244.0.2"), Ready: true}}}
+	v := state.NewView(state.View{Nodes: nodes}, nil, []*state.ServiceView{mail, web})
+	if got := FloatingIPs(v); got[0].Owner != "a" || len(Gaps(v, got)) > 0 {
 		t.Errorf("got %+v, want the node with the backend of mail", got)
 	}
 }

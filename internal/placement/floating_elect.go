@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"nodenet/internal/state"
-	"nodenet/spec"
 )
 
 // setting is the word of the Nodefile for the role.
@@ -47,7 +46,7 @@ func electOnLAN(v *state.View, f *FloatingIP, services []*state.ServiceView) {
 // elect chooses the owner among the live candidates. A suspect node still counts: moving an address twice costs more
 // than waiting for certainty. Versions mix, so a change here needs a Feature.
 //
-// Where all services want local backends, only nodes with a ready one count. Nodes that reach no ready backend leave
+// Where all services want local backends, only nodes with one count. Nodes that reach no ready backend leave
 // the address to others, which may be alive beyond their sight. Connections to the ingress end on the owner, and a move
 // cuts them, so the node that took its address last keeps it. So does the node that took a provider's address.
 func elect(v *state.View, f *FloatingIP, services []*state.ServiceView, ranked []*state.NodeView, claim func(*state.NodeView) state.ProviderClaim) {
@@ -58,35 +57,45 @@ func elect(v *state.View, f *FloatingIP, services []*state.ServiceView, ranked [
 		}
 		f.Order = append(f.Order, c)
 	}
+	current := Current(v)
+	backends := releasedCensus(f.Role, services)
+	if current {
+		backends = takeCensus(v, f.Addr, f.Role, services)
+	}
 	if f.Role != state.RoleService {
 		services = nil
 	}
-	local, all := localBackends(services)
+	all := backends.onlyLocal
 	cut := cutOff(v, services, f.Order)
 	living := slices.ContainsFunc(ranked, func(n *state.NodeView) bool { return !n.Self && n.State.Living() })
 	able := slices.DeleteFunc(ranked, func(n *state.NodeView) bool {
-		return n.Left || cut || !n.Responds() || all && local[n.ID] == 0
+		return n.Left || cut || !n.Responds() || backends.excludes(n)
 	})
 	silent := func(n *state.NodeView) bool { return f.Role == state.RoleIngress && n.Web.Down }
 	unfit := func(n *state.NodeView) bool { return n.Unfit&f.Role != 0 }
-	if slices.ContainsFunc(able, unfit) &&
-		slices.ContainsFunc(v.Nodes, func(n state.NodeView) bool { return !slices.Contains(n.Features, state.FeatureFitness) }) {
+	if slices.ContainsFunc(able, unfit) && !allHave(v, state.FeatureFitness) {
 		unfit = silent
 	}
 	flaps := func(n *state.NodeView) bool { return (n.Flapping || n.Unsteady) && !n.Self }
 	failed := func(n *state.NodeView) bool { return claim(n).Failed }
 	most := 0
 	for _, n := range able {
-		most = max(most, local[n.ID])
+		most = max(most, backends.ready[n.ID])
 	}
 	// A term must not keep an address where a service with `outside local` drops its clients.
-	drops := func(n *state.NodeView) bool { return f.Provider && local[n.ID] < most }
+	drops := func(n *state.NodeView) bool { return f.Provider && backends.ready[n.ID] < most }
+	serves := func(a, b *state.NodeView) int {
+		if !current {
+			return 0
+		}
+		return backends.compare(a, b)
+	}
 	switch {
 	case len(able) > 0:
 		best := slices.MinFunc(able, func(a, b *state.NodeView) int { // the first of equals
-			return cmp.Or(lastIf(failed, a, b), lastIf(silent, a, b), lastIf(unfit, a, b), state.DrainedLast(a, b),
-				lastIf(drops, a, b), cmp.Compare(claim(b).Term, claim(a).Term), lastIf(flaps, a, b),
-				cmp.Compare(local[b.ID], local[a.ID]))
+			return cmp.Or(lastIf(failed, a, b), lastIf(silent, a, b), lastIf(unfit, a, b), serves(a, b),
+				state.DrainedLast(a, b), lastIf(drops, a, b), cmp.Compare(claim(b).Term, claim(a).Term),
+				lastIf(flaps, a, b), backends.compare(a, b))
 		})
 		f.Owner, f.Name = best.ID, best.Name
 	case f.Provider && (all || cut):
@@ -140,45 +149,7 @@ func cutOff(v *state.View, services []*state.ServiceView, order []Candidate) boo
 		}
 	}
 	unseen := slices.ContainsFunc(order, func(c Candidate) bool { return c.Node != v.Self && !c.State.Living() })
-	return kept || unseen && (withdrawn || selects && 2*liveNodes(v) <= len(v.Nodes))
-}
-
-// localBackends counts for each node the services with a policy of local
-// backends that have a ready one there; all: every service has that policy.
-func localBackends(services []*state.ServiceView) (count map[state.NodeID]int, all bool) {
-	count, all = map[state.NodeID]int{}, len(services) > 0
-	for _, s := range services {
-		if s.Outside != spec.PolicyLocal {
-			all = false
-			continue
-		}
-		nodes := map[state.NodeID]bool{}
-		for _, b := range s.Backends {
-			if (b.Ready || b.Draining && b.OnDrained != "") && b.Node != "" { // the others may be on no node of the LAN
-				nodes[b.Node] = true
-			}
-		}
-		for id := range nodes {
-			count[id]++
-		}
-	}
-	return count, all
-}
-
-// DropsAt reports whether a node drops the service's outside clients, although another one has a ready backend.
-func DropsAt(s *state.ServiceView, node state.NodeID) bool {
-	count, _ := localBackends([]*state.ServiceView{s})
-	return len(count) > 0 && count[node] == 0
-}
-
-// liveNodes counts this node and the live ones.
-func liveNodes(v *state.View) (count int) {
-	for i := range v.Nodes {
-		if n := &v.Nodes[i]; n.Self || n.State.Living() {
-			count++
-		}
-	}
-	return count
+	return kept || unseen && (withdrawn || selects && OwnSide(v) != Majority)
 }
 
 // Term returns the term that this node has to write once it announces an address of the web entry: its own, or a
@@ -196,7 +167,7 @@ func Term(v *state.View, addr netip.Addr) uint64 {
 			others = max(others, w.Term)
 		}
 	}
-	if 2*liveNodes(v) < len(v.Nodes) {
+	if OwnSide(v) == Minority {
 		return own
 	}
 	return max(own, others+1)

@@ -9,14 +9,7 @@ import (
 )
 
 // PassesOn reports whether all members have FeaturePassOn.
-func PassesOn(v *state.View) bool {
-	for i := range v.Nodes {
-		if !slices.Contains(v.Nodes[i].Features, state.FeaturePassOn) {
-			return false
-		}
-	}
-	return true
-}
+func PassesOn(v *state.View) bool { return allHave(v, state.FeaturePassOn) }
 
 // Carriers returns for each prefix the nodes that may have connections to it, dead ones too, in the order of their IDs.
 func Carriers(v *state.View) map[netip.Prefix][]*state.NodeView {

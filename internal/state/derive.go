@@ -28,6 +28,7 @@ func emptyView(self NodeID) *View {
 	v.labels, v.selectors, v.vips = newTree(byLabel), newTree(compareSelectors), newTree(compareVIPs)
 	v.selecting, v.nodePorts = newTree(compareSelecting), newTree(compareWantedPorts)
 	v.clients, v.workloads = newTree(compareClients), newTree(compareWorkloads)
+	v.explicit = newTree(compareExplicit)
 	v.refused, v.invalid, v.ownership = newTree(compareRefusals), newTree(compareIDs), &ownership{}
 	return v
 }
@@ -122,6 +123,7 @@ func (v *View) clone() *View {
 	c.labels, c.selectors, c.vips = v.labels.clone(), v.selectors.clone(), v.vips.clone()
 	c.further, c.selecting, c.nodePorts = v.further.clone(), v.selecting.clone(), v.nodePorts.clone()
 	c.clients, c.workloads = v.clients.clone(), v.workloads.clone()
+	c.explicit = v.explicit.clone()
 	c.refused, c.invalid, c.sited = v.refused.clone(), v.invalid.clone(), v.sited.clone()
 	return &c
 }

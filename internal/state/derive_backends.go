@@ -178,7 +178,7 @@ func (d *derivation) backends(sv *ServiceView) {
 		if e := d.View.Workload(x.Workload); x.Workload.ID != "" && (e == nil || !slices.Contains(e.Addrs, x.Addr)) {
 			b.Ready, b.Failed, b.Why = false, true, "its workload "+x.Workload.ID+" is gone"
 		}
-		b.OnDrained = d.drainedHost(x)
+		b.Host = d.hostOf(sv.Key(), x)
 		d.checked(sv, &b)
 		d.locate(sv, &b, x.Via, "")
 		add(b, x.Port)

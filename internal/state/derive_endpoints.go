@@ -218,7 +218,7 @@ func (v *View) ServicesOf(e *EndpointView) iter.Seq[*ServiceView] {
 }
 
 // markServicesOf marks the services that have an endpoint as a backend, by its
-// labels or because a command named it.
+// labels, by its address or because a command named it.
 func (d *derivation) markServicesOf(e *EndpointView) {
 	for sv := range d.old.ServicesOf(e) {
 		d.dirty.services[sv.Key()] = true
@@ -226,4 +226,5 @@ func (d *derivation) markServicesOf(e *EndpointView) {
 	for w := range ascend(d.workloads, workloadOf{workload: e.ID}, func(w workloadOf) bool { return w.workload == e.ID }) {
 		d.dirty.services[w.service] = true
 	}
+	d.markExplicit(e.Addrs)
 }

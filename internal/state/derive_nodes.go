@@ -70,6 +70,8 @@ func (d *derivation) nodesStep() {
 			continue
 		}
 		changed[id], d.changed.nodes = is, append(d.changed.nodes, id)
+		d.markExplicitOn(was)
+		d.markExplicitOn(is)
 		if !drainedAlike(was, is) {
 			d.allServices() // any may have an explicit backend there
 		}

@@ -245,6 +245,7 @@ func target(p spec.ServicePort, ports []spec.Port) uint16 {
 // index brings a service's entries in the indexes up to date, and marks the
 // addresses that it wants or wanted.
 func (d *derivation) index(was, is *ServiceView) {
+	d.indexExplicit(was, is)
 	if is != nil && is.sited {
 		d.sited.put(is.Key())
 	} else if was != nil && was.sited {
@@ -285,7 +286,7 @@ func (s *ServiceView) equal(o *ServiceView) bool {
 func (s *ServiceView) shows(o *ServiceView) bool {
 	return s.VIP == o.VIP && s.VIP6 == o.VIP6 && slices.EqualFunc(s.Backends, o.Backends, func(a, b BackendOf) bool {
 		return a.Addr == b.Addr && a.Hostname == b.Hostname && a.Endpoint == b.Endpoint && a.Node == b.Node &&
-			a.PathFault == b.PathFault &&
+			a.Host == b.Host && a.PathFault == b.PathFault &&
 			a.Ready == b.Ready && a.Why == b.Why && a.Weight == b.Weight && a.Draining == b.Draining &&
 			a.Failed == b.Failed && a.OnDrained == b.OnDrained && slices.Equal(a.Targets, b.Targets) &&
 			a.Key == b.Key && a.Declared == b.Declared && a.Step == b.Step && a.By == b.By &&

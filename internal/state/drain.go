@@ -74,19 +74,6 @@ func drainedAlike(was, is *NodeView) bool {
 		(!is.Drained() || was.Name == is.Name && slices.Equal(was.HostAddrs(), is.HostAddrs()))
 }
 
-// drainedHost returns the drained node that runs an explicit backend, as a workload or on the host; empty: none does.
-func (v *View) drainedHost(x *spec.Backend) NodeID {
-	for _, n := range v.drained {
-		if slices.Contains(n.HostAddrs(), x.Addr) {
-			return n.ID
-		}
-		if e := v.Workload(x.Workload); x.Workload.ID != "" && e != nil && e.Owner == n.ID {
-			return n.ID
-		}
-	}
-	return ""
-}
-
 // drainNodes drains the backends on drained nodes. One stays ready if it has a port that no ready backend of its IP
 // version serves elsewhere: on a node that is not drained, or was drained later.
 func (v *View) drainNodes(sv *ServiceView) {
@@ -109,8 +96,8 @@ func (v *View) drainNodes(sv *ServiceView) {
 	var ready []*BackendOf
 	for i := range sv.Backends {
 		b := &sv.Backends[i]
-		if v.NodeByID(b.Node).Drained() {
-			b.OnDrained = b.Node
+		if v.NodeByID(b.RunsOn()).Drained() {
+			b.OnDrained = b.RunsOn()
 		}
 		if b.Ready {
 			ready = append(ready, b)

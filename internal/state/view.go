@@ -90,6 +90,7 @@ type View struct {
 	further   tree[further] // endpoints by their second address, third, …
 	clients   tree[client]  // attachments that use DHCP, and leases
 	workloads tree[workloadOf]
+	explicit  tree[explicitAt]
 	invalid   tree[*Record]  // by ID
 	refused   tree[*Refusal] // endpoints, leases and services
 	ownership *ownership
@@ -328,7 +329,8 @@ type BackendOf struct {
 	Closed    []int    // see PassedOver
 	Hostname  string   // for endpoint names in DNS; empty: the dashed address
 	Endpoint  string   // endpoint ID; empty: explicit backend
-	Node      NodeID   // empty: outside the cluster or unknown
+	Node      NodeID   // of its endpoint; empty: explicit backend. See RunsOn.
+	Host      NodeID   // that has the address of an explicit backend; empty: none
 	Why       string   // why it is not ready
 	PathFault string   // why this node's path to it is broken or very lossy; it is the last resort then
 	By        NodeID   // whose check counts, if not that of its own node

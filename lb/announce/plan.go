@@ -78,11 +78,14 @@ func unaffected(old, now *state.View) bool {
 	if c.Networks || c.InNodes(state.NodeLiveness|state.NodeRest) || dnsUserChanged(now, c.Endpoints) {
 		return false
 	}
+	if c.Ingress && len(now.FloatingAddrs(state.RoleIngress)) > 0 {
+		return false // a route may lead to a service with `outside local`
+	}
 	var none state.ServiceView
 	return !slices.ContainsFunc(c.Services, func(s state.Change[state.ServiceView]) bool {
 		was, is := cmp.Or(s.Old, &none), cmp.Or(s.New, &none)
-		return was.Announce || is.Announce || !slices.Equal(was.Addresses, is.Addresses) ||
-			len(is.Addresses) > 0 && (was.Outside == spec.PolicyLocal || is.Outside == spec.PolicyLocal)
+		return was.Announce || is.Announce || len(was.Addresses)+len(is.Addresses) > 0 ||
+			len(now.Ingress) > 0 && (was.Outside == spec.PolicyLocal || is.Outside == spec.PolicyLocal)
 	})
 }
 

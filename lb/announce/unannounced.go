@@ -14,18 +14,25 @@ import (
 // It is a warning, because a router may have a host route for the address, which no node can see.
 var unreachable = health.Warning("address-unreachable")
 
-var noLocalBackend = health.Warning("address-without-local-backend")
+var (
+	noLocalBackend = health.Failure("address-without-local-backend")
+	otherVersion   = health.Failure("address-of-other-version")
+)
 
-// dropping returns a problem for each service with `outside local` whose floating IP has to be on another node.
+// dropping returns a problem for each service that is announced where it cannot be served.
 func dropping(v *state.View, floating []placement.FloatingIP) (out []api.Problem) {
-	for _, f := range floating {
-		for _, key := range f.Services {
-			if f.Owner != "" && placement.DropsAt(v.Service(key), f.Owner) {
-				out = append(out, noLocalBackend.Problem(f.Addr.String(),
-					fmt.Sprintf("service %s has `outside local`, but %s is at %s, which has none of its backends", key, f.Addr, f.Name),
-					"run a backend there, remove `outside local`, or give the service an address that moves by itself"))
-			}
+	for _, gap := range placement.Gaps(v, floating) {
+		key := gap.Service.Key()
+		if gap.Node == "" {
+			out = append(out, otherVersion.Problem(gap.Addr.String(),
+				fmt.Sprintf("service %s has no ready backend in the IP version of %s", key, gap.Addr),
+				"give a backend an address of that version, or remove the address from the service"))
+			continue
 		}
+		out = append(out, noLocalBackend.Problem(gap.Addr.String(),
+			fmt.Sprintf("service %s has `outside local`, but %s is at %s, which has none of its backends", key, gap.Addr,
+				v.NodeName(gap.Node)),
+			"run a backend there, remove `outside local`, or give the service an address that moves by itself"))
 	}
 	return out
 }

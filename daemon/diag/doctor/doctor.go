@@ -17,6 +17,7 @@ import (
 	"nodenet/daemon/controller/publish/sockets"
 	"nodenet/daemon/controller/service/check"
 	"nodenet/internal/controller"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/lb"
 	"nodenet/lb/announce"
@@ -179,8 +180,7 @@ func (x *exam) closedToNode(s *state.ServiceView, port int, vip netip.Addr) stri
 	if slices.ContainsFunc(s.Backends, x.isInternal) {
 		return "this node cannot connect to an internal network"
 	}
-	if s.Inside == spec.PolicyLocal &&
-		!slices.ContainsFunc(s.Backends, func(b state.BackendOf) bool { return b.Ready && b.Node == x.Self }) {
+	if s.Inside == spec.PolicyLocal && placement.ReadyOn(x.view, x.Self, s) == 0 {
 		return "it uses only local backends, and this node has none"
 	}
 	self := x.view.NodeByID(x.Self)

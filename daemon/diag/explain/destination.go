@@ -10,6 +10,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/daemon/diag/findings"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -171,23 +172,24 @@ func (in *inquiry) backends(ctx context.Context, d destination, port int, offset
 	if s.Ready() == 0 {
 		return nil
 	}
-	usable := slices.DeleteFunc(slices.Clone(s.Backends), func(b state.BackendOf) bool {
-		return !b.Ready || b.Addr.Is4() != d.front.Addr().Is4() || port >= len(b.Targets) || b.Targets[port] == 0
-	})
-	if len(usable) == 0 {
+	serves := func(b *state.BackendOf) bool {
+		return b.Addr.Is4() == d.front.Addr().Is4() && port < len(b.Targets) && b.Targets[port] != 0
+	}
+	if !slices.ContainsFunc(s.Backends, func(b state.BackendOf) bool { return b.Ready && serves(&b) }) {
 		in.add(fail("backend", "`nodectl service show "+s.FullName()+"` shows their ports",
 			"no ready backend has a target for port %d/%s in this IP version", in.Port, in.Protocol))
 		return nil
 	}
-	choice, by := s.Inside, cmp.Or(d.entry, in.v.NodeByID(in.Self))
-	if d.entry != nil || in.client.outside.IsValid() {
-		choice = s.Outside
+	policy, by := s.Inside, in.Self
+	if d.entry != nil {
+		by = d.entry.ID
 	}
-	near := slices.DeleteFunc(slices.Clone(usable), func(b state.BackendOf) bool {
-		n := in.v.NodeByID(b.Node)
-		return n == nil || by == nil || n.ID != by.ID && (choice != spec.PolicyPreferZone || n.Zone != by.Zone)
-	})
-	if choice == spec.PolicyLocal && len(near) == 0 {
+	if d.entry != nil || in.client.outside.IsValid() {
+		policy = s.Outside
+	}
+	choice := placement.ChoiceAt(in.v, by, policy)
+	usable := choice.Backends(s, serves)
+	if len(usable) == 0 {
 		if node := entersElsewhere(in.v, d.front.Addr()); node != "" && in.client.outside.IsValid() {
 			in.add(skip("backend", "the service uses only local backends, and %s attracts the address: run the command there",
 				node))
@@ -197,8 +199,11 @@ func (in *inquiry) backends(ctx context.Context, d destination, port int, offset
 			"the service uses only backends on the node that a client enters by, and that node has none"))
 		return nil
 	}
-	if choice != spec.PolicyAll && len(near) > 0 {
-		usable = near
+	for i := range s.Backends {
+		b := &s.Backends[i]
+		if why := choice.WhyNot(b, choice.Rank(usable[0])); why != "" && why == b.PathFault && serves(b) {
+			in.add(warn("backend", "", "%s is avoided: %s", b.Addr, why))
+		}
 	}
 	if d.entry != nil && len(usable) > 1 {
 		in.qualify(skip("backends", "a node port chooses the backend, so not all %d were tried", len(usable)))

@@ -1,9 +1,12 @@
 package cluster
 
 import (
+	"net/netip"
 	"slices"
 
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
+	"nodenet/spec"
 )
 
 // ignored reports whether `ignore empty_service` hides a service. Headless and external ones have no VIP to hide.
@@ -11,21 +14,22 @@ func (b *sources) ignored(s *state.ServiceView) bool {
 	return b.opt.ignoreEmpty && !s.Headless && s.External == "" && s.Ready() == 0
 }
 
-// choice is which backends of a service are in the answers, as the balancer
-// chooses them: those that are ready, and while there are none, those that
-// drain.
+// choice is which backends of a service are in the responses.
 type choice struct {
-	last     bool // those that drain
-	weighted bool // by weight; where all have the same, it is left to the set
+	placement.Choice
+	best4, best6 placement.Rank
+	weighted     bool // by weight; where all have the same, it is left to the set
 }
 
-func choose(s *state.ServiceView) choice {
-	c := choice{last: s.Ready() == 0}
+func choose(v *state.View, s *state.ServiceView) choice {
+	c := choice{Choice: placement.ChoiceAt(v, v.Self, spec.PolicyAll)}
+	c.best4 = c.Best(s, placement.OfVersion(netip.IPv4Unspecified()))
+	c.best6 = c.Best(s, placement.OfVersion(netip.IPv6Unspecified()))
 	var first *state.BackendOf
 	for i := range s.Backends {
 		be := &s.Backends[i]
 		switch {
-		case !s.Headless || !c.uses(be):
+		case !s.Headless || !c.shares(be):
 		case first == nil:
 			first = be
 		case be.Weight != first.Weight:
@@ -35,7 +39,17 @@ func choose(s *state.ServiceView) choice {
 	return c
 }
 
-func (c choice) uses(be *state.BackendOf) bool { return be.Ready || c.last && be.Draining }
+// shares reports whether a backend is behind the name of its headless service.
+func (c choice) shares(be *state.BackendOf) bool {
+	best := c.best6
+	if be.Addr.Is4() {
+		best = c.best4
+	}
+	return best != placement.Unused && c.Rank(be) == best
+}
+
+// uses reports whether a backend has a name of its own. One behind a broken path keeps it, since no other can serve it.
+func (c choice) uses(be *state.BackendOf) bool { return be.Ready || c.shares(be) }
 
 // weight is that of the SRV record of a backend among the others; 0: follows
 // from the set.
@@ -49,14 +63,15 @@ func (c choice) weight(be *state.BackendOf) uint16 {
 // changed returns the backends of a service that are in the answers, at
 // addresses where another version of it has not the very same ones. Both are
 // sorted by address.
-func changed(s, other *state.ServiceView, c choice) (out []*state.BackendOf) {
+func changed(v *state.View, s, other *state.ServiceView, c choice) (out []*state.BackendOf) {
 	var theirs []state.BackendOf
 	var was choice
 	if other != nil {
-		theirs, was = other.Backends, choose(other)
+		theirs, was = other.Backends, choose(v, other)
 	}
 	same := func(a, b state.BackendOf) bool {
-		return sameNames(a, b) && c.uses(&a) == was.uses(&b) && c.weight(&a) == was.weight(&b)
+		return sameNames(a, b) && c.uses(&a) == was.uses(&b) && c.shares(&a) == was.shares(&b) &&
+			c.weight(&a) == was.weight(&b)
 	}
 	for ours := s.Backends; len(ours) > 0; {
 		a := ours[0].Addr

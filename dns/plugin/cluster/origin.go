@@ -54,7 +54,7 @@ func (z *zone) sourcesOf(v *state.View, name string) (out []plugin.Source) {
 			continue
 		}
 		add(state.KindService, s.Namespace+"/"+s.Name, "")
-		c := choose(s)
+		c := choose(v, s)
 		for i := range s.Backends {
 			be := &s.Backends[i]
 			if be.Endpoint == "" || !c.uses(be) {

@@ -161,15 +161,15 @@ func (b *sources) service(s, other *state.ServiceView) {
 		other = nil
 	}
 	var backends []*state.BackendOf
-	c := choose(s)
+	c := choose(b.view, s)
 	if !b.opt.noEndpoints && s.External == "" {
-		backends = changed(s, other, c)
+		backends = changed(b.view, s, other, c)
 	}
 	for i, z := range b.opt.forward {
 		svc := plugin.Under(name+"."+namespace+".svc", z)
 		b.serviceName(s, svc, i == 0)
 		for _, be := range backends {
-			b.backend(s, be, svc, i == 0, c.weight(be))
+			b.backend(s, be, svc, i == 0, c)
 		}
 	}
 }
@@ -199,7 +199,9 @@ func (b *sources) serviceName(s *state.ServiceView, name string, first bool) {
 }
 
 // backend makes the names of one backend of the service of that name.
-func (b *sources) backend(s *state.ServiceView, be *state.BackendOf, name string, first bool, weight uint16) {
+func (b *sources) backend(s *state.ServiceView, be *state.BackendOf, name string, first bool, c choice) {
+	shared := s.Headless && c.shares(be)
+	weight := c.weight(be)
 	host := plugin.Label(be.Hostname)
 	if host == "" {
 		host = dashed(be.Addr.Unmap())
@@ -209,7 +211,7 @@ func (b *sources) backend(s *state.ServiceView, be *state.BackendOf, name string
 	if first {
 		b.pointer(be.Addr, layerDerived, target)
 	}
-	if s.Headless {
+	if shared {
 		b.address(name, be.Addr)
 		b.zonal(be, name, target, weight)
 	}
@@ -217,7 +219,7 @@ func (b *sources) backend(s *state.ServiceView, be *state.BackendOf, name string
 		if j >= len(be.Targets) || be.Targets[j] == 0 {
 			continue
 		}
-		if s.Headless {
+		if shared {
 			b.srv(p, name, target, be.Targets[j], weight)
 		}
 		b.srv(p, target, target, be.Targets[j], 0)

@@ -15,6 +15,7 @@ import (
 
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/supervise"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )
 
@@ -155,11 +156,7 @@ func answerHealth(w http.ResponseWriter, v *state.View, port uint16) {
 	if keys := wantedPorts(v)[port]; len(keys) > 0 {
 		s := v.Service(keys[0])
 		namespace, name = s.Namespace, s.Name
-		for i := range s.Backends {
-			if b := &s.Backends[i]; b.Node == v.Self && b.Ready {
-				local++
-			}
-		}
+		local = placement.ReadyOn(v, v.Self, s)
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
