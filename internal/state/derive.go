@@ -99,7 +99,6 @@ func (v *View) next(sn *Snapshot, edits []edit) *View {
 	d.endpointsStep()
 	d.rankingStep()
 	d.sitesStep()
-	d.faultyBackendsStep()
 	d.servicesStep()
 	d.policiesStep()
 	d.trustStep()

@@ -82,7 +82,7 @@ func (d *derivation) nodesStep() {
 			continue
 		}
 		if was.State != is.State || was.Serving != is.Serving || was.Flapping != is.Flapping || was.Refused != is.Refused ||
-			was.LastResort != is.LastResort {
+			was.LastResort != is.LastResort || was.BackendFault() != is.BackendFault() {
 			d.dirty.owners[id] = true
 		}
 		if is.Self || was.Advertise != is.Advertise || was.Underlay != is.Underlay ||

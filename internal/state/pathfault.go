@@ -4,6 +4,8 @@ import (
 	"context"
 	"maps"
 	"slices"
+
+	"nodenet/spec"
 )
 
 // SetPathFaults replaces this node's observations of its paths to other nodes; see NodeView.PathFault. Like liveness,
@@ -40,42 +42,9 @@ func (n *NodeView) BackendFault() string {
 	return n.PathFault
 }
 
-// faultyBackendsStep marks the services in which a backend has another PathFault now. It reads the services only after
-// a change of a faulty node, or of its endpoints.
-func (d *derivation) faultyBackendsStep() {
-	affected := false
-	for _, id := range d.changed.nodes {
-		at, was := slices.BinarySearch(d.faulty, id)
-		is := d.NodeByID(id).BackendFault() != ""
-		affected = affected || was || is
-		switch {
-		case is && !was:
-			d.faulty = slices.Insert(slices.Clone(d.faulty), at, id)
-		case was && !is:
-			d.faulty = slices.Delete(slices.Clone(d.faulty), at, at+1)
-		}
-	}
-	if !affected && len(d.faulty) == 0 {
-		return
-	}
-	moved := func(ref endpointRef) bool { return slices.Contains(d.faulty, ref.owner) }
-	if !affected && !d.changed.Networks && !slices.ContainsFunc(d.changed.endpoints, moved) {
-		return
-	}
-	outdated := func(b BackendOf) bool { return b.PathFault != d.pathFaultOf(&b) }
-	for s := range d.old.Services() {
-		if slices.ContainsFunc(s.Backends, outdated) {
-			d.dirty.services[s.Key()] = true
-		}
-	}
-}
-
 // markPathFaults sets the PathFault of a service's backends. A backend at another site first gets a gateway with a
 // good path, if it has one.
 func (v *View) markPathFaults(sv *ServiceView) {
-	if len(v.faulty) == 0 {
-		return
-	}
 	bad := func(p SitePath) bool { return v.NodeByID(p.Gateway).BackendFault() != "" }
 	for i := range sv.Backends {
 		b := &sv.Backends[i]
@@ -91,33 +60,26 @@ func (v *View) pathFaultOf(b *BackendOf) string {
 	if b.Site != nil && len(b.Site.Paths) > 0 {
 		return v.NodeByID(b.Site.Paths[0].Gateway).BackendFault()
 	}
-	if b.Endpoint != "" {
-		fault := v.NodeByID(b.Node).BackendFault()
-		if fault == "" || v.bypassesOwner(v.Endpoint(b.Node, b.Endpoint)) {
-			return ""
-		}
-		return fault
+	fault := v.NodeByID(b.RunsOn()).BackendFault()
+	if fault == "" {
+		return ""
 	}
-	for _, id := range v.faulty {
-		if n := v.NodeByID(id); slices.Contains(n.HostAddrs(), b.Addr) {
-			return n.BackendFault()
-		}
-	}
-	for _, e := range v.EndpointsAt(b.Addr) {
-		fault := v.NodeByID(e.Owner).BackendFault()
-		if nw := v.Network(e.Network); fault != "" && e.Refused == "" && (nw == nil || !nw.Local()) && !v.bypassesOwner(e) {
-			return fault
+	e := v.Endpoint(b.Node, b.Endpoint)
+	if b.Endpoint == "" {
+		endpoints := v.EndpointsAt(b.Addr)
+		if i := slices.IndexFunc(endpoints, func(e *EndpointView) bool { return e.Owner == b.Host }); i >= 0 {
+			e = endpoints[i]
 		}
 	}
-	return ""
+	if e != nil && v.bypassesOwner(e) {
+		return ""
+	}
+	return fault
 }
 
-// bypassesOwner reports whether an endpoint, which may be nil, is a DHCP client on a LAN: any machine there, whose
-// packets do not pass the node that gave it the lease.
+// bypassesOwner reports whether packets to an endpoint's address avoid its node. A DHCP client on a LAN may be any
+// machine there, and an address of a network that each node has for itself is routed to this node's bridge.
 func (v *View) bypassesOwner(e *EndpointView) bool {
-	if e == nil || !e.Lease {
-		return false
-	}
 	nw := v.Network(e.Network)
-	return nw != nil && nw.OnLAN()
+	return nw != nil && (e.Lease && nw.OnLAN() || nw.Local() && e.Mode != spec.ModeHost)
 }

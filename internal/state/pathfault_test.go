@@ -95,8 +95,7 @@ func TestSiteBackendAvoidsFaultyGateway(t *testing.T) {
 		"another gateway has a good path": {gateway: "b"},
 		"none has":                        {faultOfB: "lossy", gateway: "a", fault: "cut"},
 	} {
-		v := NewView(View{Nodes: []NodeView{{ID: "a", PathFault: "cut"}, {ID: "b", PathFault: c.faultOfB}},
-			faulty: []NodeID{"a"}}, nil, nil)
+		v := NewView(View{Nodes: []NodeView{{ID: "a", PathFault: "cut"}, {ID: "b", PathFault: c.faultOfB}}}, nil, nil)
 		site := &BackendSite{Gateways: []NodeID{"a", "b"}, Paths: []SitePath{{Gateway: "a"}, {Gateway: "b"}}}
 		sv := &ServiceView{Backends: []BackendOf{{Site: site}}}
 		v.markPathFaults(sv)

@@ -100,7 +100,6 @@ type View struct {
 	liveRev   uint64
 
 	pathFaults map[NodeID]string // see Store.SetPathFaults
-	faulty     []NodeID          // the nodes whose backends have a PathFault, sorted
 
 	contested                                         map[ID]Conflict // found while merging
 	nodeConflicts, networkConflicts, ingressConflicts []Conflict
