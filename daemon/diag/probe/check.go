@@ -14,7 +14,7 @@ const (
 	faultBurst = 32 // finds out whether a fault lasts
 	longBurst  = 64 // measures the loss
 
-	// burstGap spreads all but short bursts, or one full queue would drop many probes.
+	// burstGap spreads the longer bursts, or one full queue would drop many probes.
 	burstGap = 5 * time.Millisecond
 	// burstWait and four round trips are how long a burst waits for responses, up to answerTime.
 	burstWait = 250 * time.Millisecond
@@ -27,9 +27,10 @@ type burst struct {
 	wait   time.Duration // after the last probe
 }
 
-func newBurst(probes int, rtt time.Duration) burst {
+func newBurst(w *Way, probes int, rtt time.Duration) burst {
 	b := burst{probes: probes, wait: min(burstWait+4*rtt, answerTime)}
-	if probes > shortBurst {
+	// WireGuard in user space sends packets that wait together as one unit (UDP GSO), which a virtual switch drops whole.
+	if probes > shortBurst || w.Encrypted {
 		b.gap = burstGap
 	}
 	return b
@@ -74,7 +75,7 @@ func (p *Prober) check(ctx context.Context, w *Way, b burst, answered bool) obse
 	s, err = p.wire.burst(ctx, w, burst{probes: shortBurst, wait: answerTime})
 	wg.Wait()
 	if err != nil || !s.silent() || echoes || dataPath != synprobe.Silent {
-		return observation{sample: s}
+		return observation{sample: s, retried: true}
 	}
 	cut := syncPort == synprobe.Silent || syncPort == synprobe.Refused && witnesses.Workloads
 	return observation{sample: s, outage: cut || expected}

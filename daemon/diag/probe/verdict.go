@@ -68,7 +68,8 @@ func (s sample) evidence() int { return lossWeight*(s.counted-s.answered) - s.co
 // observation is what one check of a path found. A silent sample without an outage says nothing about the path.
 type observation struct {
 	sample
-	outage bool // nothing arrives, and the other node's daemon is not the cause
+	outage  bool // nothing arrives, and the other node's daemon is not the cause
+	retried bool // a silent burst came before the sample
 }
 
 // verdict is what the checks of one path add up to.
@@ -125,7 +126,8 @@ func (v *verdict) observe(w *Way, o observation, stretch time.Duration, now time
 		return false
 	}
 	// A short burst cannot tell a rare loss from a frequent one.
-	return v.evidence > 0 || o.answered < o.sent && o.sent < longBurst
+	missed := o.retried || o.answered < o.sent
+	return v.evidence > 0 || missed && o.sent < longBurst
 }
 
 func (v *verdict) convict(f fault, now time.Time) {

@@ -243,9 +243,9 @@ func (p *Prober) observe(ctx context.Context, w *Way, x *watched, probes int) ob
 	rtt := cmp.Or(x.rtt, answerTime)
 	p.mu.Unlock()
 	if faulty {
-		return p.recheck(ctx, w, newBurst(faultBurst, rtt))
+		return p.recheck(ctx, w, newBurst(w, faultBurst, rtt))
 	}
-	return p.check(ctx, w, newBurst(probes, rtt), answered)
+	return p.check(ctx, w, newBurst(w, probes, rtt), answered)
 }
 
 // judge adds an observation to the verdict, and reports whether another check should follow.

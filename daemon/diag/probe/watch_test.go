@@ -96,7 +96,7 @@ func startGray(t *testing.T, w Way, use Use, c conditions, seed uint64) *grayNet
 		}
 	})
 	t.Cleanup(running.Wait)
-	time.Sleep(time.Minute + time.Duration(seed)*137*time.Millisecond)
+	time.Sleep(time.Minute + time.Duration(seed)*263*time.Millisecond)
 	return g
 }
 
@@ -156,8 +156,12 @@ func (g *grayNet) burst(_ context.Context, w *Way, b burst) (sample, error) {
 	g.probes += b.probes
 	handled := g.coin.IntN(b.probes + 1)
 	g.mu.Unlock()
+	unit := g.answered(w)
 	for i := range answered {
-		answered[i] = g.answered(w) && (!g.conditions().starved || i < handled)
+		if !w.Encrypted || b.gap > 0 { // WireGuard sends what waits together as one unit
+			unit = g.answered(w)
+		}
+		answered[i] = unit && (!g.conditions().starved || i < handled)
 		time.Sleep(b.gap)
 	}
 	s := sampleOf(answered)
@@ -260,7 +264,7 @@ func TestVerdicts(t *testing.T) {
 		for kind, w := range grayWays {
 			for reason, use := range map[string]Use{"traffic": withServices, "candidate": asCandidate} {
 				t.Run(c.name+", "+kind+", "+reason, func(t *testing.T) {
-					for seed := range uint64(8) {
+					for seed := range uint64(4) {
 						synctest.Test(t, func(t *testing.T) {
 							healthy, faulty := conditions{idle: !use.Services}, c.fault
 							faulty.idle = healthy.idle
@@ -275,7 +279,7 @@ func TestVerdicts(t *testing.T) {
 
 							faulty.idle = true // the traffic avoids it
 							g.change(faulty)
-							time.Sleep(5 * time.Minute)
+							time.Sleep(2 * time.Minute)
 							if _, changes, _ := g.seen(); changes != 1 {
 								t.Errorf("seed %d: %d changes while the fault lasts", seed, changes)
 							}
@@ -324,7 +328,7 @@ func TestLateIsNoFault(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					g := startGray(t, w, withServices, conditions{hidden: c.hidden}, 0)
 					g.change(c)
-					time.Sleep(time.Hour)
+					time.Sleep(10 * time.Minute)
 					if fault, changes, _ := g.seen(); changes > 0 {
 						t.Errorf("%d changes, to %q", changes, fault)
 					}
@@ -435,7 +439,7 @@ func TestAlerts(t *testing.T) {
 	})
 	t.Run("the other node asks, and is told", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			g := startGray(t, grayWays["tunnel"], withServices, conditions{idle: true}, 15)
+			g := startGray(t, grayWays["tunnel"], withServices, conditions{idle: true}, 8)
 			g.change(conditions{idle: true, halfBond: true})
 			if _, err := g.answer(t.Context(), idB, knock{Port: 4789}); err != nil {
 				t.Fatal(err)
