@@ -174,11 +174,51 @@ func TestTakeWithoutEffect(t *testing.T) {
 			w.calls[do]++
 			return w.holder, nil
 		}
-		w.expect(5*time.Second, 6, 3, "but the holder is server 2")
-		if len(w.Held()) > 0 {
-			w.t.Errorf("holds %v", w.Held())
+		w.expect(staleFor, 13, 1, "the provider still reports server 2")
+		w.expect(time.Second, 1, 0, "but the holder is server 2")
+		if !w.Record()[0].Failed || len(w.Held()) > 0 {
+			w.t.Errorf("record %v, held %v", w.Record(), w.Held())
+		}
+		w.expect(5*time.Second, 4, 2, "but the holder is server 2")
+		if !w.Record()[0].Failed {
+			w.t.Error("the node is a candidate again")
 		}
 	})
+}
+
+// TestStaleRead: reads show a take late, and then not all of them do.
+func TestStaleRead(t *testing.T) {
+	inWorld(t, func(w *world) {
+		shown := "server 2"
+		w.run = func(_ context.Context, do verb, _ state.ProviderClaim) (string, error) {
+			w.calls[do]++
+			return shown, nil
+		}
+		w.expect(20*time.Second, 5, 1, "at node1 (unconfirmed")
+		if w.Record()[0].Failed || len(w.Held()) == 0 {
+			w.t.Errorf("record %v, held %v", w.Record(), w.Held())
+		}
+		shown = holderSelf
+		w.expect(10*time.Second, 1, 0, "at node1")
+
+		shown = "server 9" // it was taken away
+		w.expect(51*time.Second, 2, 1, "still reports server 9")
+	})
+}
+
+// TestStaleSelf: another node has just taken the address, and the provider still names this one.
+func TestStaleSelf(t *testing.T) {
+	for is, want := range map[state.Liveness]struct {
+		holders, takes int
+		status         string
+	}{state.Alive: {1, 0, "at node2"}, state.Dead: {2, 1, "at node1"}} {
+		inWorld(t, func(w *world) {
+			w.holder = holderSelf
+			w.response = synprobe.Silent
+			w.peer(is)
+			w.expect(10*time.Second, want.holders, want.takes, want.status)
+		})
+	}
 }
 
 // TestOutageDuringFailover: the election passes on and returns, since all nodes fail. That must not add to the backoff.

@@ -45,6 +45,8 @@ func place(v *state.View, r *placement.ProviderRoute, p *progress) string {
 		return fmt.Sprintf("waiting for %s (holder: %s)", r.Name, p.holder)
 	case r.Owner != r.Holder:
 		return "waiting for " + r.Name
+	case r.Owner == v.Self && p.take.contrary != "":
+		return fmt.Sprintf("at %s (unconfirmed: the provider still reports %s)", r.Name, p.take.contrary)
 	}
 	return "at " + r.Name
 }

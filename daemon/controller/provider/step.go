@@ -30,8 +30,9 @@ type progress struct {
 
 	chosen uint64 // the revision that elected this node; 0: it is not the owner
 	rivals rivals
+	take   lastTake
 
-	holder   string    // the provider's last response; empty: unknown
+	holder   string    // the provider's last response, unless that is stale; empty: unknown
 	askAt    time.Time // when that is too old
 	lostAt   time.Time // when another machine took the prefix from this owner; see holdDown
 	waiting  string    // why the owner does not take it
@@ -60,6 +61,7 @@ func (p *progress) follow(v *state.View, r *placement.ProviderRoute) {
 	}
 	if now.term > p.rivals.term {
 		p.holder = ""
+		p.take = lastTake{at: time.Now()}
 	}
 	mine := r.Owner == v.Self
 	if mine && (p.chosen == 0 || now != p.rivals) && p.err == nil {
@@ -140,11 +142,14 @@ func (f *Failover) converge(ctx context.Context, p *progress, own state.Provider
 		if err != nil {
 			return false, err
 		}
-		if p.chosen != 0 && p.holder == holderSelf && holder != holderSelf {
+		held := p.holder == holderSelf
+		if err := p.read(holder, r, f.Store.Snapshot().View()); err != nil {
+			return false, err
+		}
+		if p.chosen != 0 && held && p.holder != holderSelf {
 			f.Log.Warn("cloud provider: routed away from this node", "target", own.Target(), "holder", holder)
 			p.lostAt = time.Now()
 		}
-		p.holder, p.askAt = holder, time.Now().Add(verifyEvery)
 	}
 	if p.chosen == 0 || p.holder == holderSelf {
 		return false, nil
@@ -153,26 +158,28 @@ func (f *Failover) converge(ctx context.Context, p *progress, own state.Provider
 	if p.waiting != "" {
 		return false, nil
 	}
-	if err := f.take(ctx, own); errors.Is(err, errNotOwner) {
+	if _, err := f.call(ctx, verbTake, own); errors.Is(err, errNotOwner) {
 		p.waiting = err.Error()
 		return false, nil
 	} else if err != nil {
 		p.refused = true
 		return false, err
 	}
-	f.Log.Info("cloud provider: routed to this node", "target", own.Target(), "from", p.holder)
-	p.holder = holderSelf
+	from := p.holder
+	if err := f.confirm(ctx, p, own, r); err != nil {
+		return false, err
+	}
+	f.Log.Info("cloud provider: routed to this node", "target", own.Target(), "from", from)
 	return true, nil
 }
 
-// take does not rely on the exit status alone, because scripts easily lose an error. If the check itself fails, the
-// next one comes after verifyEvery.
-func (f *Failover) take(ctx context.Context, c state.ProviderClaim) error {
-	if _, err := f.call(ctx, verbTake, c); err != nil {
-		return err
-	}
-	if holder, err := f.call(ctx, verbHolder, c); err == nil && holder != holderSelf {
-		return fmt.Errorf("take succeeded, but the holder is %s", holder)
+// confirm checks a take, because scripts easily lose an error. If the check itself fails, the next one comes after
+// verifyEvery.
+func (f *Failover) confirm(ctx context.Context, p *progress, own state.ProviderClaim, r *placement.ProviderRoute) error {
+	p.take = lastTake{at: time.Now(), own: true, ineffective: p.take.ineffective}
+	p.holder = holderSelf
+	if holder, err := f.call(ctx, verbHolder, own); err == nil {
+		return p.read(holder, r, f.Store.Snapshot().View())
 	}
 	return nil
 }
