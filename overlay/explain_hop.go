@@ -2,6 +2,7 @@ package overlay
 
 import (
 	"cmp"
+	"fmt"
 	"net/netip"
 
 	"github.com/vishvananda/netlink"
@@ -38,4 +39,17 @@ func HopTo(to netip.Addr) (Hop, error) {
 		}
 	}
 	return h, err
+}
+
+// RouteArrival repeats the kernel's routing decision for a packet that arrived by an interface, in the calling thread's
+// network namespace. It returns the interface's name, and the kernel's error if it refuses the packet.
+func RouteArrival(from, to netip.Addr, index int, mark uint32) (dev string, refusal, err error) {
+	l, err := netlink.LinkByIndex(index)
+	if err != nil {
+		return "", nil, fmt.Errorf("find interface %d: %w", index, err)
+	}
+	dev = l.Attrs().Name
+	_, refusal = netlink.RouteGetWithOptions(to.AsSlice(),
+		&netlink.RouteGetOptions{Iif: dev, SrcAddr: from.AsSlice(), Mark: mark})
+	return dev, refusal, nil
 }

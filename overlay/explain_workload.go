@@ -3,6 +3,7 @@ package overlay
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"path/filepath"
@@ -124,7 +125,11 @@ func (k *netlinkKernel) explainInside(i *spec.Interface) (api.Check, error) {
 	for _, r := range i.Routes {
 		n := Route{Prefix: r.Prefix, Via: r.Via, Dev: i.Name, OnLink: !i.Addr(r.Via.Is6()).Prefix.Masked().Contains(r.Via)}
 		if r.Prefix.Bits() == 0 {
-			n.Metric = uint32(i.Metric)
+			metric, err := k.metricOf(n)
+			if err != nil {
+				return c, err
+			}
+			n.Metric = cmp.Or(metric, uint32(i.Metric))
 		}
 		if r.Prefix.Addr().Is6() {
 			n.Metric = cmp.Or(n.Metric, metric6)
@@ -159,6 +164,28 @@ func (k *netlinkKernel) explainInside(i *spec.Interface) (api.Check, error) {
 	return c, nil
 }
 
+// metricOf returns the metric of the kernel's route with the prefix, gateway and device of another; 0: there is none.
+// Podman's default routes have one, which the endpoint's record does not keep.
+func (k *netlinkKernel) metricOf(want Route) (uint32, error) {
+	dev, err := k.h.LinkByName(want.Dev)
+	if errors.As(err, new(netlink.LinkNotFoundError)) {
+		return 0, nil
+	} else if err != nil {
+		return 0, fmt.Errorf("find link %s: %w", want.Dev, err)
+	}
+	routes, err := allRoutes(k.h, rtnl.FamilyOf(want.Prefix.Addr()))
+	if err != nil {
+		return 0, err
+	}
+	names := map[int]string{dev.Attrs().Index: want.Dev}
+	for _, n := range routes {
+		if r, ok := routeOf(n, names); ok && r.Prefix == want.Prefix && r.Via == want.Via && r.Dev == want.Dev {
+			return r.Metric, nil
+		}
+	}
+	return 0, nil
+}
+
 // ExplainNeighbor asks for the MAC of a workload's address on the bridge of its network, as a packet
 // would, and finds the port behind which it is.
 func (o *Overlay) ExplainNeighbor(ctx context.Context, network string, addr netip.Addr, mac string) ([]api.Check,
@@ -186,6 +213,10 @@ func (o *Overlay) ExplainNeighbor(ctx context.Context, network string, addr neti
 	case n == nil:
 		c.Status, c.Detail = api.CheckFail, "no neighbour responds for "+addr.String()
 		c.Fix = "see whether the workload runs and has its address"
+	case mac != "" && n.HardwareAddr.String() != mac && n.State&netlink.NUD_PERMANENT != 0:
+		c.Status = api.CheckFail
+		c.Detail = fmt.Sprintf("%s is a static entry, and the workload has %s", n.HardwareAddr, mac)
+		c.Fix = fmt.Sprintf("ip neigh del %s dev %s", addr, dev)
 	case mac != "" && n.HardwareAddr.String() != mac:
 		c.Status, c.Detail = api.CheckFail, fmt.Sprintf("%s answers, not %s", n.HardwareAddr, mac)
 		c.Fix = fmt.Sprintf("find out who else uses %s; then ip neigh del %s dev %s", addr, addr, dev)

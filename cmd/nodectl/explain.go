@@ -35,17 +35,19 @@ owner, the other node, link, neighbour, forwarding entry and route, and the last
 probe. Each line is compared with the kernel. The commands shown would create the same
 state by hand.
 
-The first line that fails is the reason for those after it, and is shown with a
-fix. The exit status is 1 then.
+The first line that fails is the reason for those after it. The exit status is 1
+then. Lines state what was observed. "fix:" follows from that, and "guess:" is a
+possible cause that was not observed.
 
 With a port (--from client web:80, or dns:53/udp) it explains a connection from that
 client: name, service, backend, policy and the path on both nodes, and the listening
-socket. It then connects as the client, and sends no data. If that fails, it traces
-the packets to the firewall or link that drops them.
+socket. It then connects as the client, 12 times to each address and backend, and
+sends no data. If any connection fails, it traces the packets to the nftables rule,
+route or link that drops them.
 
 With --from and a URL it also sends a GET request, with the client's proxy and
 CAs. If the ingress fails the request, it continues with the route's backends.
-"It works" is followed by what was tried.
+"It works" means that all attempts succeeded, and is followed by their number.
 
 It also explains a node, a network, a policy, an ingress route, a lease or a DNS name.
 If several objects have the same name, put the kind before it:
@@ -122,8 +124,14 @@ func trailTable(w io.Writer, t api.Trail) {
 		for _, line := range k.Commands {
 			io.WriteString(w, "\t\t"+line+"\n")
 		}
-		if i == first && k.Fix != "" || k.Status == api.CheckWarn && k.Fix != "" {
+		if i != first && k.Status != api.CheckWarn {
+			continue
+		}
+		if k.Fix != "" {
 			io.WriteString(w, "\t\tfix: "+k.Fix+"\n")
+		}
+		if k.Guess != "" {
+			io.WriteString(w, "\t\tguess: "+k.Guess+"\n")
 		}
 	}
 }

@@ -28,6 +28,7 @@ type Passage struct {
 	Hook   string
 	Chains []ForeignChain
 	Legacy bool // iptables-legacy has tables here, whose chains are not among Chains
+	Traced
 }
 
 // Follower counts the packets of one connection. It is not safe for concurrent use.
@@ -36,31 +37,43 @@ type Follower struct {
 	table  string
 	stages []stage
 	legacy bool
+
+	port       uint16
+	monitor    *nft.Monitor // nil: see monitorErr
+	monitorErr error
 }
 
-// Follow starts to count the packets from and to a client's port, in the calling thread's network namespace.
+// Follow starts to count and trace the packets from and to a client's port, in the calling thread's network namespace.
 func Follow(v nft.Version, proto uint8, port uint16) (_ *Follower, err error) {
-	f := &Follower{table: fmt.Sprintf("%s-follow-%d", nft.TableName, port), legacy: LegacyTables()}
+	f := &Follower{table: fmt.Sprintf("%s-follow-%d", nft.TableName, port), legacy: LegacyTables(), port: port}
 	if f.k, err = openKernel(); err != nil {
 		return nil, err
 	}
+	f.monitor, f.monitorErr = nft.OpenMonitor()
 	count := func(field nft.Field) nft.Rule {
-		return nft.Rule{nft.MatchProto{Proto: proto}, nft.MatchPort{F: field, Port: port}, nft.Count{}}
+		return nft.Rule{nft.MatchProto{Proto: proto}, nft.MatchPort{F: field, Port: port}, nft.Count{}, nft.SetTrace{}}
 	}
+	rules := []nft.Rule{count(nft.Sport), count(nft.Dport)}
 	s, err := f.k.ruleset()
 	if err == nil {
-		f.stages = s.stages(v, count(nft.Sport), count(nft.Dport))
+		f.stages = s.stages(v, rules...)
 		err = f.k.Apply(nft.Ops{Replace: []nft.TableSpec{observer(f.table, f.stages)}})
 	}
 	if err != nil {
 		f.Close()
 		return nil, fmt.Errorf("add table %s: %w", f.table, err)
 	}
+	f.traceBridges(rules)
 	return f, nil
 }
 
-// Close removes the table.
-func (f *Follower) Close() { _ = f.k.Close() }
+// Close removes the tables. It may be called once.
+func (f *Follower) Close() {
+	_ = f.k.Close()
+	if f.monitor != nil {
+		f.monitor.Close()
+	}
+}
 
 // stages returns the stages of all hooks, in order.
 func (s *ruleset) stages(v nft.Version, rules ...nft.Rule) (out []stage) {
@@ -98,12 +111,13 @@ func (f *Follower) Passages() (request, reply Passage, _ error) {
 			}))
 		}
 	}
-	return f.passage(seen[0]), f.passage(seen[1]), nil
+	requestTrace, replyTrace := f.traces()
+	return f.passage(seen[0], requestTrace), f.passage(seen[1], replyTrace), nil
 }
 
 // passage reads which stages saw packets.
-func (f *Follower) passage(seen []bool) Passage {
-	p, entered, passed := Passage{Legacy: f.legacy}, map[string]bool{}, map[string]bool{}
+func (f *Follower) passage(seen []bool, t Traced) Passage {
+	p, entered, passed := Passage{Legacy: f.legacy, Traced: t}, map[string]bool{}, map[string]bool{}
 	for i, s := range f.stages {
 		switch {
 		case !seen[i]:
@@ -111,7 +125,8 @@ func (f *Follower) passage(seen []bool) Passage {
 		case s.priority == lastStage:
 			passed[s.hook] = true
 		case !seen[i+1] && (s.hook != "postrouting" || len(s.next) > 0): // masquerade may change the port
-			p.Hook, p.Chains = s.hook, s.next
+			p.Hook = s.hook
+			p.Chains = t.Drop.narrow(s.next)
 		}
 		p.Seen, entered[s.hook] = true, true
 	}

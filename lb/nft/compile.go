@@ -392,6 +392,9 @@ func (c *compiler) stmt(s Stmt) {
 		c.answer(s)
 	case CountIn:
 		c.countIn(s)
+	case SetTrace: // [ immediate reg 1 0x00000001 ] [ meta set nftrace with reg 1 ]
+		c.add(&expr.Immediate{Register: 1, Data: []byte{1}},
+			&expr.Meta{Key: expr.MetaKeyNFTRACE, SourceRegister: true, Register: 1})
 	case Count:
 		c.add(&expr.Counter{})
 	case ClampMSS:

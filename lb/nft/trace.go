@@ -199,7 +199,7 @@ func (t *tracer) rule(r Rule) (verb, chain string) {
 			return "", ""
 		case PutPriority:
 			t.prio = s.Class
-		case Learn, Unlearn, Note, Count, CountIn, SetMark, Offload: // of no use to this packet
+		case Learn, Unlearn, Note, Count, CountIn, SetMark, SetTrace, Offload: // of no use to this packet
 		case ClampMSS:
 			t.v.Clamp = t.v.Clamp || s.Size == 0 // a fixed size says nothing about the path
 		case Notrack:

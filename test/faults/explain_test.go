@@ -20,6 +20,7 @@ type explained struct {
 	inject, undo    string // scripts
 	from, to, first string // from is the workload client if empty; first is a pattern
 	fix             string // a pattern
+	guess           string // a pattern; if it is set, there must be no fix
 }
 
 // apply runs inject or undo, and waits until both nodes have applied the records that it wrote.
@@ -38,9 +39,15 @@ func (f explained) apply(s *scenario.Scenario, script string) {
 // judge asks once, as an operator does.
 func (f explained) judge(s *scenario.Scenario) {
 	s.T().Helper()
-	want := regexp.MustCompile(`^[^\n]*?: broken at ` + f.first + `(?s:.*)fix: .*` + f.fix)
+	advice := `(fix|guess): `
+	if f.guess != "" {
+		advice = `guess: .*` + f.guess
+	} else if f.fix != "" {
+		advice = `fix: .*` + f.fix
+	}
+	want := regexp.MustCompile(`(?m)^\S+ to \S+: broken at ` + f.first + `(?s:.*)` + advice)
 	out, err := s.Exec("node1", fmt.Sprintf("nodectl explain --from %s %s", cmp.Or(f.from, "client"), f.to))
-	if err == nil || !want.MatchString(out) {
+	if err == nil || !want.MatchString(out) || f.guess != "" && strings.Contains(out, "fix: ") {
 		s.T().Errorf("%s: want exit status 1 and %s, got %v:\n%s", f.fault, want, err, out)
 	}
 }
@@ -81,7 +88,7 @@ var explainedFaults = []explained{
 	{fault: "a firewall in the target", inject: chain(inWeb, "input", "tcp dport 80 drop"), undo: inWeb + noChain,
 		to: "web:80", first: `firewall on node2: chain inet other in_input inside web1`, fix: `tcp dport 80 accept`},
 	{fault: "a firewall on the target's node", where: "node2", inject: chain("", "forward", "tcp dport 80 drop"), undo: noChain,
-		to: "web:80", first: `firewall on node2: chain inet other in_forward on node2`},
+		to: "web:80", first: `firewall on node2: chain inet other in_forward on node2 .* names handle 2 in`},
 	{fault: "a firewall on the client's node", where: "node1", inject: chain("", "forward", "tcp dport 80 reject"), undo: noChain,
 		to: "web:80", first: `firewall: chain inet other in_forward on node1`},
 	{fault: "a firewall in the client", inject: chain(inClient, "output", "tcp dport 80 reject"), undo: inClient + noChain,

@@ -93,8 +93,12 @@ func listener(name string, bound []sockets.Socket, q arrival) api.Check {
 		case at != to && !anyAddr:
 			elsewhere = append(elsewhere, s.At)
 		case s.Waiting > 1 && s.Proto == "tcp": // one may be our own
-			return warn(stepListener, "see whether the program hangs", "%s listens on %s, and %d connections wait for it",
-				name, s.At, s.Waiting)
+			step := warn(stepListener, "", "%s listens on %s, and %d connections wait for it", name, s.At, s.Waiting)
+			if s.Waiting > s.Backlog {
+				step.Status = api.CheckFail
+				step.Detail += ": its accept queue is full"
+			}
+			return guessing(step, "the program hangs or is overloaded")
 		default:
 			return ok(stepListener, "%s listens on %s", name, s.At)
 		}

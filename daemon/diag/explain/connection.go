@@ -168,12 +168,31 @@ func (x *Explainer) Connection(ctx context.Context, query url.Values) (*api.Trai
 				"or upgrade that node if it is older", name, from.name, err)
 		}
 		foundBy(name, t.Steps)
+		if proven, ok := strings.CutPrefix(t.Summary, itWorks); ok && len(t.Attempts) == 0 {
+			t.Summary = fmt.Sprintf("%s%s is older, and tried one address once: %s", itConnects, name, proven)
+		}
 	}
 	t.Target = query.Get("to")
 	if i := slices.IndexFunc(t.Steps, failed); i >= 0 {
-		t.Summary = brokenAt(t.Steps[i])
+		t.Summary = brokenAt(t.Steps[i]) + extent(t.Attempts)
 	}
 	return t, nil
+}
+
+// The starts of verdicts.
+const itWorks, itConnects = "it works: ", "it connects, but "
+
+// extent returns the end of a verdict for a fault that spares some connections.
+func extent(all []api.Attempts) string {
+	sum, worst := totals(all)
+	switch {
+	case sum.Succeeded == 0 || sum.Succeeded == sum.Tried:
+		return ""
+	case len(all) == 1:
+		return fmt.Sprintf(" (%d of %d attempts succeed)", sum.Succeeded, sum.Tried)
+	}
+	return fmt.Sprintf(" (%d of %d attempts succeed, %d of %d to %s)", sum.Succeeded, sum.Tried, worst.Succeeded,
+		worst.Tried, worst.To)
 }
 
 func brokenAt(c api.Check) string {
@@ -195,6 +214,8 @@ type inquiry struct {
 	url, proxy *url.URL // nil: none. With a proxy, Host and Port are its own
 	proven     string   // what was tried with success; empty: nothing
 	caveat     string   // why the client may fail all the same; empty: no reason is known
+	tallies    []tally
+	untraced   bool // another address has failed already, so lost packets are not followed
 }
 
 // qualify adds a step that rules out the verdict "it works".
@@ -212,16 +233,25 @@ func (in *inquiry) blame(name string) {
 }
 
 // verdict claims no more than was tried.
-func (in *inquiry) verdict() string {
+func (in *inquiry) verdict(attempts []api.Attempts) string {
+	sum, _ := totals(attempts)
+	counted := fmt.Sprintf("%d of %d attempts succeed", sum.Succeeded, sum.Tried)
+	if len(attempts) > 1 {
+		counted += fmt.Sprintf(", to %d addresses", len(attempts))
+	}
 	switch i := slices.IndexFunc(in.steps, failed); {
 	case i >= 0:
 		return brokenAt(in.steps[i])
 	case in.proven == "":
 		return "nothing is broken as far as can be seen"
 	case in.caveat != "":
-		return "it connects, but " + in.caveat
+		return itConnects + in.caveat
+	case sum.Succeeded < sum.Tried:
+		return itConnects + "only " + counted
+	case in.url != nil:
+		return itWorks + counted + "; " + in.proven
 	}
-	return "it works: " + in.proven
+	return itWorks + counted + "; no request was sent"
 }
 
 func (in *inquiry) add(steps ...api.Check) { in.steps = append(in.steps, steps...) }
@@ -257,18 +287,18 @@ func (x *Explainer) connection(ctx context.Context, q question) (*api.Trail, err
 	t := &api.Trail{From: in.client.name}
 	if len(addrs) > 0 {
 		t.Addr = addrs[0]
-		d, err := in.reach(ctx, addrs)
-		if err != nil {
+		if err := in.reachAll(ctx, addrs); err != nil {
 			return nil, err
-		}
-		if in.blame(stepOverride); in.url != nil && in.proven != "" && !in.broken() {
-			in.request(ctx, d)
 		}
 	}
 	if in.proxy != nil && (in.proven == "" || in.isInternal(in.url.Hostname())) {
 		in.blame("proxy")
 	}
-	t.Summary, t.Steps = in.verdict(), in.steps
+	for _, tried := range in.tallies {
+		t.Attempts = append(t.Attempts, tried.Attempts)
+	}
+	t.Summary = in.verdict(t.Attempts)
+	t.Steps = in.steps
 	return t, nil
 }
 
@@ -309,5 +339,5 @@ func fold(name, summary string, steps []api.Check) api.Check {
 	if i < 0 {
 		return ok(name, "%s", summary)
 	}
-	return fail(name, steps[i].Fix, "%s: %s", steps[i].Name, steps[i].Detail)
+	return guessing(fail(name, steps[i].Fix, "%s: %s", steps[i].Name, steps[i].Detail), steps[i].Guess)
 }

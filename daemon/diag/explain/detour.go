@@ -1,7 +1,9 @@
 package explain
 
 import (
+	"net"
 	"net/netip"
+	"slices"
 
 	"nodenet/api"
 	"nodenet/internal/state"
@@ -29,6 +31,18 @@ func detour(v *state.View, e *state.EndpointView, to netip.Addr) []api.Check {
 	case peer != nil && peer.Owner == e.Owner && peer.MAC != "" && h.MAC != "" && peer.MAC != h.MAC:
 		return []api.Check{fail("neighbour", "inside "+name+": ip neigh del "+h.Addr.String()+" dev "+h.Dev,
 			"%s has the MAC %s for %s, not %s", name, h.MAC, h.Addr, peer.MAC)}
+	case h.MAC != "" && isForeignMAC(v, h):
+		return []api.Check{fail("neighbour", "inside "+name+": ip neigh del "+h.Addr.String()+" dev "+h.Dev,
+			"%s has the MAC %s for %s, which no interface of its node has", name, h.MAC, h.Addr)}
 	}
 	return nil
+}
+
+// isForeignMAC reports whether a next hop is this node, but its MAC is known not to be one of the node's.
+func isForeignMAC(v *state.View, h overlay.Hop) bool {
+	if n := nodeAt(v, h.Addr); n == nil || !n.Self {
+		return false
+	}
+	own, err := net.Interfaces()
+	return err == nil && !slices.ContainsFunc(own, func(i net.Interface) bool { return i.HardwareAddr.String() == h.MAC })
 }

@@ -27,15 +27,16 @@ func (in *inquiry) checkEstablished(ctx context.Context, front netip.AddrPort, t
 	defer cancel()
 	c, err := in.place.dial(dialing, "tcp", 0, front)
 	if err != nil {
-		in.add(intermittent(front, err))
+		in.add(guessing(fail(stepConnection, "", "one more connection to %s fails: %s", front, reason(err)),
+			"a rate limit, or a server that restarts"))
 		return
 	}
 	size := segmentSize(c.(*net.TCPConn))
 	_ = c.SetReadDeadline(time.Now().Add(roundTime)) // it fails on a closed socket only
 	_, err = c.Read(make([]byte, 1))
 	if c.Close(); err != nil && !isSilence(err) {
-		in.add(fail("server", "read the server's log: it may refuse this client, or be a proxy without a backend",
-			"%s accepts the connection and closes it at once", front))
+		step := fail("server", "read the server's log", "%s accepts the connection and closes it at once", front)
+		in.add(guessing(step, "it refuses this client, or is a proxy without a backend"))
 		return
 	}
 	for _, to := range targets {
@@ -49,23 +50,32 @@ func (in *inquiry) checkEstablished(ctx context.Context, front netip.AddrPort, t
 			return
 		default:
 			in.add(fail("mtu", "lower the network's mtu, or let large packets and ICMP pass between the nodes",
-				"small packets reach %s and full-size ones are lost, so large transfers hang", to.Addr()))
+				"small packets reach %s, and pings of the size of a full TCP segment are lost", to.Addr()))
 			return
 		}
 	}
 }
 
 // segmentSize returns the bytes of a connection's largest segment, with its TCP header; 0: not known.
-func segmentSize(c *net.TCPConn) (size int) {
+func segmentSize(c *net.TCPConn) int {
 	const header, timestamps, hasTimestamps = 20, 12, 1 // TCPI_OPT_TIMESTAMPS
+	info := tcpInfo(c)
+	if info.Snd_mss == 0 {
+		return 0
+	}
+	return int(info.Snd_mss) + header + timestamps*int(info.Options&hasTimestamps)
+}
+
+// tcpInfo returns the kernel's data of a connection; zero: not known.
+func tcpInfo(c *net.TCPConn) (info unix.TCPInfo) {
 	if raw, err := c.SyscallConn(); err == nil {
 		_ = raw.Control(func(fd uintptr) { // it fails on a closed socket only
-			if info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
-				size = int(info.Snd_mss) + header + timestamps*int(info.Options&hasTimestamps)
+			if got, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
+				info = *got
 			}
 		})
 	}
-	return size
+	return info
 }
 
 // echo sends pairs of a large and a small ping. It returns how many small ones were answered, and whether a large one

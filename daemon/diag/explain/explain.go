@@ -268,7 +268,7 @@ func (x *Explainer) encryption(v *state.View, id state.NodeID, network string) [
 		c.Status, c.Detail, c.Fix = api.CheckFail, p.Name+" has no WireGuard key", "see `nodectl status` there"
 	case way.Kind == api.WayNone:
 		c.Status, c.Detail = api.CheckFail, "no path to "+p.Name+", neither direct nor by a relay"
-		c.Fix = fmt.Sprintf("open port %d for TCP and UDP on a node that both can reach", x.Config.Cluster.SyncPort)
+		c.Guess = fmt.Sprintf("no node that both can reach has port %d open for TCP and UDP", x.Config.Cluster.SyncPort)
 	case way.Kind == api.WayIdle:
 		c.Status, c.Detail = api.CheckSkip, "not probed recently: a large cluster probes the paths that are in use"
 	default:

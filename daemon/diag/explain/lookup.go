@@ -57,6 +57,9 @@ func (in *inquiry) lookUp(ctx context.Context) ([]netip.Addr, error) {
 		return got.addrs, nil
 	case len(got.addrs) > 0:
 		in.add(ok(stepName, "%s", strings.TrimSuffix(got.name+" is "+some(got.addrs)+", by "+got.by, ", by ")))
+		if got.noIPv6 != "" {
+			in.qualify(warn(stepName, "", "the query for the IPv6 addresses of %s fails: %s", got.name, got.noIPv6))
+		}
 		return got.addrs, nil
 	case len(want.addrs) > 0:
 		in.add(ok(stepName, "%s is %s", want.name, some(want.addrs)), resolver)
@@ -108,7 +111,9 @@ func (in *inquiry) called() (addrs []netip.Addr) {
 	if n := nodeCalled(in.v, in.Host); err != nil && n != nil {
 		return []netip.Addr{n.Advertise}
 	}
-	if service == "" {
+	if e := in.v.WorkloadAt(a); service == "" && e != nil {
+		addrs = slices.Clone(e.Addrs)
+	} else if service == "" {
 		addrs = []netip.Addr{a}
 	} else if s := in.v.Service(spec.KeyOf(service)); s.Headless {
 		for _, b := range s.Backends {
@@ -155,7 +160,7 @@ func (in *inquiry) askResolver(ctx context.Context, exists bool) (r resolved, _ 
 			if found := detour(in.v, in.client.endpoint, server); len(found) > 0 {
 				return r, fail(stepResolver, found[0].Fix, "%s", found[0].Detail)
 			}
-			seen = in.trace(ctx, "udp", netip.AddrPortFrom(server, 53), nil)
+			seen = in.trace(ctx, "udp", netip.AddrPortFrom(server, 53), nil, tracedLimit)
 		}
 		if i == 0 && exists && isSilence(err) && !seen.dropped && !in.broken() {
 			err = ask(slowResolverLimit)
@@ -167,7 +172,7 @@ func (in *inquiry) askResolver(ctx context.Context, exists bool) (r resolved, _ 
 			r.by = byNameserver + text + " in resolv.conf"
 		}
 		switch {
-		case err == nil && (r.rcode == "SERVFAIL" || r.rcode == "REFUSED"): // resolvers go on to the next server
+		case err == nil && isServerFailure(r.rcode): // resolvers go on to the next server
 			step = fail(stepResolver, fix, "the client queries %s, which responds %s", server, r.rcode)
 		case err == nil && slices.Contains(ours.Nameservers, text):
 			return r, fail(stepResolver, fix, "the search domains of the client (%s) do not expand to this name",
@@ -181,7 +186,9 @@ func (in *inquiry) askResolver(ctx context.Context, exists bool) (r resolved, _ 
 			step = fail(stepResolver, "see the lines dns and host of `nodectl status`",
 				"the client gets no response from %s: %s", server, reason(err))
 			if seen.fault != nil {
-				step.Detail, step.Fix = fmt.Sprintf("no response from %s: %s", server, seen.fault.Detail), seen.fault.Fix
+				step.Detail = fmt.Sprintf("no response from %s: %s", server, seen.fault.Detail)
+				step.Fix = seen.fault.Fix
+				step.Guess = seen.fault.Guess
 			}
 		}
 	}
@@ -193,22 +200,26 @@ func exchange(ctx context.Context, server netip.Addr, names []string, limit time
 	_ string, _ error) {
 	c := mdns.Client{Timeout: limit}
 	for _, name := range names {
+		r = resolved{}
 		for _, typ := range []uint16{mdns.TypeA, mdns.TypeAAAA} {
 			q := new(mdns.Msg).SetQuestion(name, typ).SetEdns0(mdns.DefaultMsgSize, false)
 			answer, _, err := c.ExchangeContext(ctx, q, net.JoinHostPort(server.String(), "53"))
-			if err != nil {
+			if err != nil && len(r.addrs) > 0 {
+				r.noIPv6 = reason(err)
+				break
+			} else if err != nil {
 				return r, "", err
 			}
-			r = resolved{rcode: mdns.RcodeToString[answer.Rcode]}
+			r.setRcode(mdns.RcodeToString[answer.Rcode])
 			for _, rr := range answer.Answer {
 				r.add(rr)
-			}
-			if len(r.addrs) > 0 {
-				return r, name, nil
 			}
 			if answer.Rcode != mdns.RcodeSuccess {
 				break
 			}
+		}
+		if len(r.addrs) > 0 {
+			return r, name, nil
 		}
 	}
 	return r, "", nil

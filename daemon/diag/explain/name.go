@@ -3,6 +3,7 @@ package explain
 import (
 	"context"
 	"net/netip"
+	"slices"
 	"strings"
 
 	mdns "github.com/miekg/dns"
@@ -18,6 +19,8 @@ type resolved struct {
 	addrs []netip.Addr
 	rcode string
 	by    string // the client's setting that gave the addresses; empty: the cluster's DNS did
+	// noIPv6 is why the IPv6 addresses of a name with IPv4 ones are not known; empty: they are.
+	noIPv6 string
 }
 
 func (r *resolved) add(rr mdns.RR) {
@@ -31,26 +34,34 @@ func (r *resolved) add(rr mdns.RR) {
 	case *mdns.AAAA:
 		a, _ = netip.AddrFromSlice(rr.AAAA)
 	}
-	if a.IsValid() {
+	if a.IsValid() && !slices.Contains(r.addrs, a.Unmap()) {
 		r.addrs = append(r.addrs, a.Unmap())
 	}
 }
 
-// resolve asks this node's DNS server as a client would, for IPv4 first. No packet has to reach the server.
+// setRcode notes the response code of the A query, and then that of the AAAA query.
+func (r *resolved) setRcode(rcode string) {
+	if len(r.addrs) == 0 {
+		r.rcode = rcode
+	} else if isServerFailure(rcode) {
+		r.noIPv6 = rcode
+	}
+}
+
+func isServerFailure(rcode string) bool { return rcode == "SERVFAIL" || rcode == "REFUSED" }
+
+// resolve asks this node's DNS server as a client would, for both IP versions. No packet has to reach the server.
 func (x *Explainer) resolve(ctx context.Context, name string, from netip.Addr) (r resolved, _ error) {
 	for _, typ := range []string{"A", "AAAA"} {
 		answer, err := x.Query(ctx, api.DNSQuery{Name: name, Type: typ, From: from})
 		if err != nil {
 			return r, err
 		}
-		r.rcode = answer.Rcode
+		r.setRcode(answer.Rcode)
 		for _, text := range answer.Answer {
 			if rr, err := mdns.NewRR(text); err == nil && rr != nil {
 				r.add(rr)
 			}
-		}
-		if len(r.addrs) > 0 {
-			break
 		}
 	}
 	return r, nil

@@ -19,6 +19,9 @@ import (
 // Silence that nothing else explains is believed only after lastLimit.
 const firstLimit, tracedLimit, lastLimit = 1200 * time.Millisecond, 2 * time.Second, 5 * time.Second
 
+// singleLimit ends an attempt before the kernel repeats its SYN.
+const singleLimit = 700 * time.Millisecond
+
 // patiently returns a context that ends after a limit. The time is counted in short steps, so that which passes while
 // a busy machine does not run the daemon is not taken for the silence of others.
 func patiently(ctx context.Context, limit time.Duration) (context.Context, context.CancelFunc) {
@@ -82,17 +85,22 @@ func (p place) source(to netip.Addr) (a netip.Addr, _ error) {
 }
 
 // dial opens a socket in the place. from is the client's port; 0: any.
-func (p place) dial(ctx context.Context, protocol string, from uint16, to netip.AddrPort) (c net.Conn, _ error) {
+func (p place) dial(ctx context.Context, protocol string, from uint16, to netip.AddrPort) (net.Conn, error) {
 	var d net.Dialer
 	switch {
-	case !mayProbe(to.Addr()):
-		return nil, errors.New("not tried, because the address is local to a host or a link")
 	case protocol == "udp":
 		d.LocalAddr = &net.UDPAddr{Port: int(from)}
 	case protocol != "tcp":
 		return nil, errors.ErrUnsupported
 	case from != 0:
 		d.LocalAddr = &net.TCPAddr{Port: int(from)}
+	}
+	return p.dialWith(ctx, &d, protocol, to)
+}
+
+func (p place) dialWith(ctx context.Context, d *net.Dialer, protocol string, to netip.AddrPort) (c net.Conn, _ error) {
+	if !mayProbe(to.Addr()) {
+		return nil, errors.New("not tried, because the address is local to a host or a link")
 	}
 	err := p.do(func() (err error) { c, err = d.DialContext(ctx, protocol, to.String()); return err })
 	if errors.Is(err, context.Canceled) {

@@ -3,28 +3,24 @@ package explain
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/netip"
 	"net/url"
 	"slices"
 	"strconv"
-	"sync"
-	"syscall"
 
 	"nodenet/api"
 	"nodenet/daemon/controller/policy"
 	"nodenet/internal/state"
-	"nodenet/spec"
 	"nodenet/spec/word"
 )
 
 const stepConnection = "connection"
 
-// reach explains the way to the target's addresses. Of several backends it follows one that fails, if there is one.
+// reach explains the path to the first of some addresses of one IP version. Of several backends it follows the worst.
 func (in *inquiry) reach(ctx context.Context, addrs []netip.Addr) (d destination, _ error) {
 	if a := addrs[0]; !mayProbe(a) {
-		in.add(fail("address", "use the name of a workload or a service, or the address of a node",
+		in.add(fail(stepAddress, "use the name of a workload or a service, or the address of a node",
 			"%s is local to the client or its link, and is not tried", a))
 		return d, nil
 	}
@@ -35,73 +31,62 @@ func (in *inquiry) reach(ctx context.Context, addrs []netip.Addr) (d destination
 		return d, nil
 	}
 	if !in.source(d.front.Addr()).IsValid() {
-		in.add(fail("address", "use an address of the other IP version", "the client has no address or route for %s",
+		in.add(fail(stepAddress, "use an address of the other IP version", "the client has no address or route for %s",
 			d.front.Addr()))
 		return d, nil
 	}
-	target, tried, result := in.try(ctx, d)
-	if result != nil && (d.service != nil || in.v.WorkloadAt(tried.Addr()) != nil) {
-		in.add(detour(in.v, in.client.endpoint, tried.Addr())...)
+	target, tried := in.try(ctx, d)
+	if tried.err != nil && (d.service != nil || in.v.WorkloadAt(tried.To.Addr()) != nil) {
+		in.add(detour(in.v, in.client.endpoint, tried.To.Addr())...)
 	}
-	nodes, err := in.checkWay(ctx, d, target)
+	stops, err := in.checkWay(ctx, d, target)
 	if err != nil {
 		return d, err
 	}
-	switch {
-	case in.place.closed != "" || in.Protocol == "sctp":
-		in.add(skip(stepConnection, "not tried: %s", cmp.Or(in.place.closed, "only TCP and UDP are")))
-	case result == nil:
-		in.add(in.connected(tried))
-	case in.broken():
-		in.add(in.unanswered(tried, result))
-	default:
-		if tried != target && len(d.targets) > 1 {
-			nodes = nil // another backend may get it
-		}
-		if d.entry != nil {
-			nodes = slices.Insert(nodes, 0, stop{node: d.entry.ID})
-		}
-		seen := in.trace(ctx, in.Protocol, tried, nodes)
-		if !seen.dropped {
-			seen.result = in.confirm(ctx, tried, seen.result)
-		}
-		if seen.result == nil && !isSilence(result) {
-			in.add(intermittent(tried, result))
-		} else {
-			in.conclude(tried, target, nodes, seen)
-		}
+	if tried.To != target && len(d.targets) > 1 {
+		stops = nil // another backend may get it
 	}
-	if last := in.steps[len(in.steps)-1]; last.Status == api.CheckOK {
+	if d.entry != nil {
+		stops = slices.Insert(stops, 0, stop{node: d.entry.ID})
+	}
+	switch flaw := in.flawOf(*tried); {
+	case !in.mayTry():
+		in.add(skip(stepConnection, "not tried: %s", cmp.Or(in.place.closed, "only TCP and UDP are")))
+	case flaw == flawless && tried.Succeeded > 0, flaw != lossy && in.broken(), flaw == total && in.untraced:
+		in.add(in.outcome(stepConnection, *tried))
+	case tried.Succeeded > 0:
+		in.concludeSome(ctx, *tried, stops)
+	default:
+		in.concludeNone(ctx, tried, target, stops)
+	}
+	if last := in.steps[len(in.steps)-1]; last.Status == api.CheckOK || last.Status == api.CheckWarn {
 		in.succeeded(ctx, d, last)
 	}
 	return d, nil
 }
 
-// succeeded notes what a successful attempt proves.
-func (in *inquiry) succeeded(ctx context.Context, d destination, attempt api.Check) {
+func (in *inquiry) mayTry() bool { return in.place.closed == "" && in.Protocol != "sctp" }
+
+// succeeded notes what successful attempts prove.
+func (in *inquiry) succeeded(ctx context.Context, d destination, attempts api.Check) {
 	if d.entry == nil || len(d.targets) == 1 { // or another backend may have answered
 		for i, c := range in.steps {
-			if c.Name == stepListener && c.Status == api.CheckWarn && in.url == nil {
+			if c.Name == stepListener && (c.Status == api.CheckWarn || c.Guess != "") && in.url == nil {
 				in.caveat = cmp.Or(in.caveat, c.Detail) // the kernel accepts connections for a program that hangs
 			}
 			if failed(c) && c.Name != stepName && c.Name != stepResolver { // packets have proved it harmless
 				in.steps[i].Status = api.CheckWarn
+				in.steps[i].Fix = ""
 			}
 		}
 	}
-	in.proven = attempt.Detail
+	in.proven = attempts.Detail
 	if in.Protocol == "tcp" {
-		in.proven = "a TCP connection opens; no request was sent"
 		in.checkEstablished(ctx, d.front, d.targets)
 	}
 	if in.url == nil && in.Protocol == "tcp" && in.isIngress(d) {
 		in.qualify(skip(stepRequest, "only to the ingress: give --from and a URL to try a route"))
 	}
-}
-
-func intermittent(to netip.AddrPort, err error) api.Check {
-	return fail(stepConnection, "look for rate limits, a server that restarts, and a client without free ports",
-		"only some connections to %s succeed: %s", to, reason(err))
 }
 
 // confirm returns the result of an attempt. If TCP got no answer it tries for longer, since slow is not broken.
@@ -127,32 +112,52 @@ func (in *inquiry) source(to netip.Addr) netip.Addr {
 	return netip.Addr{}
 }
 
-// try connects to the front and to each target. It returns the target to look at, and the attempt that stands for it.
-func (in *inquiry) try(ctx context.Context, d destination) (target, tried netip.AddrPort, result error) {
-	all := d.direct()
-	results := make([]error, len(all))
-	var wg sync.WaitGroup
-	for i, to := range all {
-		wg.Go(func() {
-			if results[i] = in.place.connect(ctx, in.Protocol, 0, to, firstLimit); i > 0 {
-				results[i] = in.confirm(ctx, to, results[i]) // or a slow backend would hide a broken one
-			}
-		})
-	}
-	wg.Wait()
-	var bad []int
-	for i := 1; i < len(all); i++ {
-		if in.isFailure(results[i]) ||
-			!policy.Evaluate(in.v, in.source(all[i].Addr()), all[i], word.ProtocolNumber(in.Protocol)).Allowed {
-			bad = append(bad, i)
+// try connects to the front and to each target. It returns the target to look at, and the attempts that stand for it:
+// the worst ones. All others get a step.
+func (in *inquiry) try(ctx context.Context, d destination) (target netip.AddrPort, tried *tally) {
+	all := in.tryAll(ctx, d)
+	flaws := make([]flaw, len(all))
+	for i, t := range all {
+		flaws[i] = in.flawOf(t)
+		isTarget := len(all) > 1 && slices.Contains(d.targets, t.To)
+		if isTarget && !policy.Evaluate(in.v, in.source(t.To.Addr()), t.To, word.ProtocolNumber(in.Protocol)).Allowed {
+			flaws[i] = total
 		}
 	}
-	if len(bad) == 0 || len(bad) == len(d.targets) && results[0] == nil {
-		return d.targets[0], d.front, results[0]
+	if d.service != nil && len(all) > 1 && all[0].err == nil && slices.Min(flaws[1:]) == total {
+		in.qualify(skip("backends", "the client reaches the backends only by the service, so they were not tried one by one"))
+		all = all[:1]
+		flaws = flaws[:1]
 	}
-	in.add(warn("backends", "", "the client reaches %d of %d; the next lines are for %s", len(d.targets)-len(bad),
-		len(d.targets), all[bad[0]]))
-	return all[bad[0]], all[bad[0]], results[bad[0]]
+
+	worst := 0
+	if flaw := slices.Max(flaws); flaw != flawless {
+		worst = slices.Index(flaws[1:], flaw) + 1 // a backend says more than its service
+	}
+	if in.mayTry() {
+		in.tallies = all
+	}
+	for i, t := range in.tallies {
+		if i == worst {
+			continue
+		}
+		step := in.outcome(stepConnection, t)
+		if failed(step) {
+			step.Status = api.CheckWarn // the cause comes later
+		} else if step.Status == api.CheckSkip && all[worst].Succeeded > 0 {
+			in.caveat = cmp.Or(in.caveat, step.Detail)
+		}
+		in.add(step)
+	}
+
+	tried = &all[worst]
+	if !slices.Contains(d.targets, tried.To) {
+		return d.targets[0], tried
+	}
+	if len(all) > 1 && flaws[worst] != flawless {
+		in.add(warn("backends", "", "the next lines are for %s", tried.To))
+	}
+	return tried.To, tried
 }
 
 // checkWay compares records and kernels on the way to one target. It returns the places behind this node.
@@ -263,57 +268,4 @@ func (in *inquiry) checkPolicy(ctx context.Context, d destination, src netip.Add
 // isFailure reports whether the result of an attempt shows a fault. UDP servers need not answer.
 func (in *inquiry) isFailure(result error) bool {
 	return result != nil && in.place.closed == "" && (in.Protocol == "tcp" || in.Protocol == "udp" && !isSilence(result))
-}
-
-func (in *inquiry) connected(to netip.AddrPort) api.Check {
-	return ok(stepConnection, "%s/%s answers the client", to, in.Protocol)
-}
-
-func (in *inquiry) unanswered(to netip.AddrPort, result error) api.Check {
-	if !in.isFailure(result) {
-		return skip(stepConnection, "%s/udp does not answer an empty datagram, as most servers do not", to)
-	}
-	return fail(stepConnection, "", "%s/%s: %s", to, in.Protocol, reason(result))
-}
-
-// conclude says why a connection failed although records and kernels are in order.
-func (in *inquiry) conclude(tried, target netip.AddrPort, stops []stop, seen traced) {
-	last := in.unanswered(tried, seen.result)
-	switch e := in.client.endpoint; {
-	case seen.result == nil:
-		last = in.connected(tried)
-	case seen.fault != nil:
-		in.add(*seen.fault)
-	case seen.delivered && e != nil && seen.end.workload == e.Addrs[0] && !slices.Contains(e.Addrs, target.Addr()),
-		seen.end.workload == target.Addr() && errors.Is(seen.result, syscall.ECONNREFUSED) &&
-			slices.ContainsFunc(in.steps, func(c api.Check) bool { return c.Name == stepListener && c.Status == api.CheckOK }):
-		name := in.stopName(seen.end)
-		in.add(fail("redirect", "start the sidecar proxy, or remove its NAT rule: see `nft list ruleset` and "+
-			"`iptables-save -t nat` inside "+name, "the packets are delivered inside %s, but not to the server's socket: "+
-			"probably a NAT rule there redirects them", name))
-	case !failed(last) && seen.delivered:
-		last = ok(stepConnection, "a datagram to %s arrives", tried)
-		in.caveat = cmp.Or(in.caveat, "the server does not answer an empty datagram, so replies were not tried")
-	case !failed(last):
-	case seen.unseen != nil:
-		last.Fix = fmt.Sprintf("its packets could not be followed (%v): use `nodectl capture` at both ends", seen.unseen)
-	case seen.delivered && isSilence(seen.result):
-		last.Detail += "; the packets arrive, and the target sends no reply"
-		last.Fix = "see whether its program accepts connections, and whether it has a route to the client"
-	case len(stops) > 0 || in.v.WorkloadAt(target.Addr()) != nil:
-		last.Fix = "use `nodectl capture` at both ends"
-	case e != nil && isSilence(seen.result) && in.v.Network(e.Network) != nil && !in.v.Network(e.Network).Masquerade &&
-		!in.v.Network(e.Network).OnLAN():
-		last.Detail += "; the packets leave with the client's own address"
-		last.Fix = "add masquerade to network " + e.Network + ", or give the target a route to it"
-	case e != nil && isSilence(seen.result) && in.v.Network(e.Network) != nil &&
-		spec.Within(target.Addr(), in.v.Network(e.Network).MasqueradeExcept):
-		last.Detail += "; the packets leave with the client's own address, by `masquerade except` of network " + e.Network
-		last.Fix = "give the target a route to the client's node; if the route points to another node, " +
-			"also run `nodectl trust add " + target.Addr().String() + "`"
-	default:
-		last.Detail += "; the packets leave the cluster"
-		last.Fix = "see whether " + target.String() + " runs and listens, and at the firewalls before it"
-	}
-	in.add(last)
 }

@@ -122,8 +122,8 @@ func (r response) step(server string) api.Check {
 	case errors.Is(r.err, http.ErrSchemeMismatch) || errors.As(r.err, new(tls.RecordHeaderError)):
 		return fail("tls", "use http://, or the server's port for HTTPS", "%s does not speak TLS", server)
 	case errors.Is(r.err, errRedirectLoop):
-		return fail(stepRequest, "let the application trust X-Forwarded-Proto, and check its base URL",
-			"redirect loop: %s redirects more than %d times", server, maxRedirects)
+		return guessing(fail(stepRequest, "", "redirect loop: %s redirects more than %d times", server, maxRedirects),
+			"the application does not trust X-Forwarded-Proto, or has a wrong base URL")
 	case errors.Is(r.err, errStream):
 		return warn(stepRequest, "", "%s, and %v", got, r.err)
 	case r.err != nil && r.status != 0:
@@ -147,8 +147,9 @@ func (r response) step(server string) api.Check {
 func (in *inquiry) request(ctx context.Context, d destination) {
 	var step api.Check
 	for _, to := range slices.Backward(d.direct()) { // backends first, so that the failing one is named
-		r := in.get(ctx, d.front.Addr(), to)
-		if step = r.step(to.String()); step.Status == api.CheckOK {
+		var r response
+		r, step = in.getOften(ctx, d, to)
+		if step.Status == api.CheckOK {
 			continue
 		}
 		if failed(step) && step.Name == stepRequest && in.proxy == nil {
@@ -166,6 +167,43 @@ func (in *inquiry) request(ctx context.Context, d destination) {
 	}
 	in.add(step)
 	in.proven = step.Detail
+}
+
+// getOften repeats the request if a node port or the ingress chooses among backends. It returns the first response
+// that is not in order, or else the last one.
+func (in *inquiry) getOften(ctx context.Context, d destination, to netip.AddrPort) (r response, step api.Check) {
+	times := 1
+	if in.hidesBackends(ctx, d) {
+		times = connections
+	}
+	tried, succeeded := 0, 0
+	for began := time.Now(); tried < times && time.Since(began) < requestLimit; tried++ {
+		next := in.get(ctx, d.front.Addr(), to)
+		if succeeded > 0 && next.status == http.StatusTooManyRequests { // caused by the repetition
+			break
+		}
+		judged := next.step(to.String())
+		if tried == succeeded {
+			r = next
+			step = judged
+		}
+		if judged.Status == api.CheckOK {
+			succeeded++
+		}
+	}
+	if tried > 1 && succeeded > 0 {
+		step.Detail += fmt.Sprintf(" (%d of %d requests succeed)", succeeded, tried)
+	}
+	return r, step
+}
+
+// hidesBackends reports whether requests to a destination go to several backends that the client cannot address.
+func (in *inquiry) hidesBackends(ctx context.Context, d destination) bool {
+	if in.proxy != nil || !in.isIngress(d) {
+		return d.entry != nil && len(d.targets) > 1
+	}
+	tr, err := in.WebTrace(ctx, url.Values{"url": {in.url.String()}})
+	return err != nil || len(tr.Backends) > 1
 }
 
 // speaksTLS reports whether a server presents a certificate. The handshake ends there.

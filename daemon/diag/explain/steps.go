@@ -23,6 +23,12 @@ func fail(name, fix, format string, a ...any) api.Check {
 	return api.Check{Name: name, Status: api.CheckFail, Detail: fmt.Sprintf(format, a...), Fix: fix}
 }
 
+// guessing adds a possible cause that was not observed.
+func guessing(c api.Check, guess string) api.Check {
+	c.Guess = guess
+	return c
+}
+
 func failed(c api.Check) bool { return c.Status == api.CheckFail }
 
 // foundBy names the node in the steps that have none.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"net/netip"
 	"slices"
@@ -47,14 +46,6 @@ type watch struct {
 	To       netip.AddrPort `cbor:"3,keyasint"`
 	Protocol string         `cbor:"4,keyasint"`
 	Front    netip.AddrPort `cbor:"5,keyasint"` // what the client connects to, before translation
-}
-
-// sighting is what a place saw of one direction of a connection.
-type sighting struct {
-	Seen      bool       `cbor:"1,keyasint"`
-	Delivered bool       `cbor:"2,keyasint"`
-	Fault     *api.Check `cbor:"3,keyasint,omitempty"` // nil: it dropped nothing
-	NewPort   bool       `cbor:"4,keyasint,omitempty"` // see hostfw.Passage
 }
 
 // following is the count at one place.
@@ -124,42 +115,10 @@ func (x *Explainer) endFollower(_ context.Context, w watch) (out [2]sighting, _ 
 	}
 	defer follower.Close()
 	request, reply, err := follower.Passages()
-	_, name := x.placeAt(w.Workload)
-	out = [2]sighting{w.sighting(name, request, "the client's packets"), w.sighting(name, reply, replies)}
+	at, name := x.placeAt(w.Workload)
+	out = [2]sighting{w.sighting(at, name, request, requests), w.sighting(at, name, reply, replies)}
 	out[0].Fault = cmp.Or(w.foreignNAT(name, follower.earlier), out[0].Fault)
 	return out, err
-}
-
-const replies = "the replies"
-
-func (w watch) sighting(name string, p hostfw.Passage, packets string) sighting {
-	var c api.Check
-	where := "on " + name
-	if w.Workload.IsValid() {
-		where = "inside " + name
-	}
-	switch {
-	case len(p.Chains) > 0:
-		fix := p.Chains[0].Allow(p.Hook, w.From.Addr(), hostfw.Port{Proto: w.Protocol, Number: w.To.Port()})
-		if packets == replies {
-			fix = fmt.Sprintf("let that chain accept packets from %s/%s: %s", w.To, w.Protocol, p.Chains[0].AllowReplies())
-		}
-		c = fail("firewall", where+": "+fix, "chain %s %s stops %s", some(p.Chains), where, packets)
-	case p.Hook != "" && p.Legacy:
-		c = fail("firewall", "see `iptables-legacy-save` "+where, "a rule in the hook %s %s stops %s, probably one of "+
-			"iptables-legacy", p.Hook, where, packets)
-	case p.Hook != "":
-		c = fail("rules", fmt.Sprintf("`nodectl lb trace --from %s %s/%s` shows nodenet's rules, `nodectl doctor` the "+
-			"connection table", w.From.Addr(), w.To, w.Protocol), "%s end in the hook %s %s", packets, p.Hook, where)
-	case p.Unrouted && !w.Workload.IsValid() && w.To.Addr().Is4() && readIn("/proc/sys/net/ipv4", "ip_forward") == "0\n":
-		c = fail("routing", where+": sysctl -w net.ipv4.ip_forward=1, and see /etc/sysctl.d", "IP forwarding is off %s", where)
-	case p.Unrouted:
-		c = fail("routing", "see ip_forward, rp_filter and `ip rule` "+where,
-			"%s arrive %s, and the kernel does not route them", packets, where)
-	default:
-		return sighting{Seen: p.Seen, Delivered: p.Delivered, NewPort: p.NewPort}
-	}
-	return sighting{Seen: true, Fault: &c}
 }
 
 // traced is the outcome of an attempt whose packets were counted.
@@ -170,6 +129,9 @@ type traced struct {
 	delivered bool       // the packets got to the target's kernel
 	end       stop       // where they were delivered
 	unseen    error      // why a place could not count; nil: all did
+
+	deliveredTo netip.AddrPort // their destination at end; invalid: not known
+	leftNode    bool           // the client's node saw them, and did not keep them
 }
 
 // on calls a method on this node or another.
@@ -182,7 +144,8 @@ func on[A any](ctx context.Context, x *Explainer, node state.NodeID, method stri
 }
 
 // trace connects to an address, and follows the packets through the client, this node and the stops behind it.
-func (in *inquiry) trace(ctx context.Context, protocol string, to netip.AddrPort, behind []stop) (t traced) {
+func (in *inquiry) trace(ctx context.Context, protocol string, to netip.AddrPort, behind []stop,
+	limit time.Duration) (t traced) {
 	stops := []stop{{node: in.Self}}
 	if e := in.client.endpoint; e != nil {
 		stops = slices.Insert(stops, 0, stop{node: in.Self, workload: e.Addrs[0]})
@@ -202,8 +165,8 @@ func (in *inquiry) trace(ctx context.Context, protocol string, to netip.AddrPort
 	for i, s := range stops {
 		_, errs[i] = on(ctx, in.Explainer, s.node, methodFollow, in.startFollower, watchAt(s))
 	}
-	t.result = in.place.connect(ctx, protocol, from.Port(), to, tracedLimit)
-	var requests, answers []sighting
+	t.result = in.place.connect(ctx, protocol, from.Port(), to, limit)
+	var forth, back []sighting
 	for i, s := range stops {
 		if errs[i] == nil {
 			seen[i], errs[i] = on(ctx, in.Explainer, s.node, methodSeen, in.endFollower, watchAt(s))
@@ -211,16 +174,22 @@ func (in *inquiry) trace(ctx context.Context, protocol string, to netip.AddrPort
 		if errs[i] != nil {
 			t.unseen, stops[i].blind, seen[i] = errs[i], true, [2]sighting{}
 		}
-		requests, answers = append(requests, seen[i][0]), append(answers, seen[i][1])
+		forth = append(forth, seen[i][0])
+		back = append(back, seen[i][1])
 		t.dropped = t.dropped || seen[i][0].Fault != nil || seen[i][1].Fault != nil
 		if seen[i][0].Delivered {
-			t.delivered, t.end = true, s
+			t.delivered = true
+			t.end = s
+			t.deliveredTo = seen[i][0].DeliveredTo
+		} else if s.node == in.Self && !s.workload.IsValid() {
+			t.leftNode = seen[i][0].Seen
 		}
 	}
-	if t.fault = in.loss(stops, requests, t.result, "the client's packets"); t.fault == nil && isSilence(t.result) {
+	t.fault = in.loss(stops, forth, t.result, requests)
+	if t.fault == nil && isSilence(t.result) {
 		slices.Reverse(stops)
-		slices.Reverse(answers)
-		t.fault = in.loss(stops, answers, t.result, replies)
+		slices.Reverse(back)
+		t.fault = in.loss(stops, back, t.result, replies)
 	}
 	return t
 }
@@ -248,17 +217,21 @@ func (in *inquiry) loss(way []stop, seen []sighting, result error, packets strin
 	case last < 0 || last == len(way)-1 || seen[last].Delivered:
 		return nil
 	case way[last].node != way[last+1].node && !way[last].workload.IsValid():
-		c = fail("way", "let the tunnel's port pass the firewalls of both nodes and between them; "+
-			"`nodectl doctor` on both tests it", "%s leave %s and do not arrive at %s", packets,
+		c = fail("way", "", "%s leave %s and do not arrive at %s", packets,
 			in.v.NodeName(way[last].node), in.v.NodeName(way[last+1].node))
+		c.Guess = "a firewall drops the tunnel's port, or a link between the nodes loses packets: " +
+			"run `nodectl doctor` on both"
 		for _, s := range way[last : last+2] {
 			if p := in.peerOf(in.v, s.node).Path; p != nil && p.Fix != "" {
-				c.Detail, c.Fix = c.Detail+": "+p.Problem, p.Fix
+				c.Detail += ": " + p.Problem
+				c.Fix = p.Fix
+				c.Guess = ""
 			}
 		}
 	default:
-		c = fail("link", "see the neighbour entries, tc filters and bridge rules there, and use `nodectl capture`",
-			"%s leave %s and do not arrive at %s", packets, in.stopName(way[last]), in.stopName(way[last+1]))
+		c = fail("link", "", "%s leave %s and do not arrive at %s", packets, in.stopName(way[last]),
+			in.stopName(way[last+1]))
+		c.Guess = "a wrong neighbour entry, a tc filter or qdisc, or a netdev rule there: use `nodectl capture`"
 	}
 	return &c
 }

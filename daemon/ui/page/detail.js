@@ -63,5 +63,5 @@ function explanation(d) {
       h('div', {},
         h('strong', {}, s.name, s.node && ` on ${s.node}`), ' ', s.detail,
         s.commands && h('pre', {}, s.commands.join('\n')),
-        (s === first || s.status === 'warn') && advice(s.fix))))));
+        (s === first || s.status === 'warn') && advice(s.fix || s.guess && `Guess: ${s.guess}`))))));
 }

@@ -27,6 +27,7 @@ type Socket struct {
 	// Waiting is more than 0 while something has arrived that nobody has taken:
 	// connections, or bytes of datagrams. Of SCTP it is not known.
 	Waiting uint32
+	Backlog uint32 // of a TCP listener: it drops new connections while more than this wait
 	Link    uint32 // index of the interface that it is bound to; 0: none
 	User    uint32 // whose socket it is; of SCTP not known
 }
@@ -144,6 +145,9 @@ func parseDiag(b []byte, proto string) (Socket, bool) {
 	}
 	s := Socket{Proto: proto, Inode: binary.NativeEndian.Uint32(b[68:]), Waiting: binary.NativeEndian.Uint32(b[56:]),
 		User: binary.NativeEndian.Uint32(b[64:]), Link: binary.NativeEndian.Uint32(b[40:])}
+	if proto == "tcp" {
+		s.Backlog = binary.NativeEndian.Uint32(b[60:])
+	}
 	port := binary.BigEndian.Uint16(b[4:])
 	addr := netip.AddrFrom4([4]byte(b[8:12]))
 	if b[0] == unix.AF_INET6 {

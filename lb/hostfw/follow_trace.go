@@ -1,0 +1,78 @@
+package hostfw
+
+import (
+	"net/netip"
+	"slices"
+
+	"nodenet/lb/nft"
+)
+
+// Traced is what the kernel's nftables trace reported of one direction of a connection.
+type Traced struct {
+	Drop        *Drop            // nil: no rule or policy dropped a packet
+	Routed      nft.TracedPacket // as it came to the routing decision; zero: it did not arrive by an interface
+	DeliveredTo netip.AddrPort   // the destination after NAT, if it passed the hook input
+	TraceErr    error            // why there is no trace
+}
+
+// Drop is the rule or the chain's policy that dropped or rejected a packet.
+type Drop struct {
+	ForeignChain        // may be one of nodenet's, too
+	Handle       uint64 // of the rule; 0: the policy
+}
+
+// traceBridges extends the trace to the rules of bridges, which come before the IP hooks or in their place.
+func (f *Follower) traceBridges(rules []nft.Rule) {
+	table := observer(f.table, []stage{{hook: "prerouting", priority: firstStage, rules: rules}})
+	table.Family = "bridge"
+	_ = f.k.Apply(nft.Ops{Replace: []nft.TableSpec{table}}) // a kernel without that family has no such rules
+}
+
+// traces returns the traces of the client's packets and of the replies.
+func (f *Follower) traces() (request, reply Traced) {
+	var events []nft.TraceEvent
+	err := f.monitorErr
+	if err == nil {
+		events, err = f.monitor.Events()
+	}
+	request.TraceErr = err
+	reply.TraceErr = err
+
+	for _, e := range events {
+		switch f.port {
+		case e.From.Port():
+			request.note(e, f.table)
+		case e.To.Port():
+			reply.note(e, f.table)
+		}
+	}
+	return request, reply
+}
+
+func (t *Traced) note(e nft.TraceEvent, table string) {
+	endOf := func(hook string) bool {
+		return e.Table == table && e.Chain == stage{hook: hook, priority: lastStage}.name()
+	}
+	switch {
+	case e.Drops:
+		t.Drop = &Drop{ForeignChain{Family: e.Family, Table: e.Table, Chain: e.Chain}, e.Handle}
+	case endOf("prerouting"):
+		t.Routed = e.TracedPacket
+	case endOf("input"):
+		t.DeliveredTo = e.To
+	}
+}
+
+// narrow returns those of some base chains that can have led to the drop. Without a drop, it returns all.
+func (d *Drop) narrow(chains []ForeignChain) []ForeignChain {
+	if d == nil {
+		return chains
+	}
+	same := slices.DeleteFunc(slices.Clone(chains), func(c ForeignChain) bool {
+		return c.Family != d.Family || c.Table != d.Table
+	})
+	if i := slices.IndexFunc(same, func(c ForeignChain) bool { return c.Chain == d.Chain }); i >= 0 {
+		return same[i : i+1]
+	}
+	return same
+}
