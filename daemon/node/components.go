@@ -108,7 +108,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 	}
 	announceOptions := announce.Options{
 		Logger: log("announce"), Registry: reg, Part: n.parts.of("announce"),
-		Changed: func(links []announce.Link) { n.lans.SetLinks(links); reconcile.Wake(n.taken) },
+		Changed: n.linksChanged,
 		Ready:   n.mayAttract,
 		Cluster: latePeers{n},
 	}

@@ -85,6 +85,7 @@ type controllers struct {
 	lans        *lans.LANs
 	moves       *leases.Moves
 	floating    *floating.Addresses
+	faults      *floating.Faults
 	provider    *provider.Failover
 	declarer    *declare.Declarer
 	rules       *rules.Rules
@@ -176,6 +177,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	env.Log, env.Part = n.Log.With("part", "moves"), n.parts.of("moves")
 	n.moves = leases.NewMoves(leases.MoveOptions{Env: env, Ports: bridgeport.Kernel{}, Admitted: n.lb.Wait,
 		Record: func(e api.Event) { n.events.Record(e) }})
+	n.faults = floating.NewFaults(n.Env)
 	n.floating = n.newFloating()
 	n.provider = provider.New(provider.Options{Env: n.Env, Dir: n.dir, Ready: n.mayAttract})
 	n.declarer = declare.New(declare.Options{
@@ -227,6 +229,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		Others:     []func() []api.Check{n.ports.Checks},
 		Probe:      n.ports.Probe,
 		Resolvers:  resolvers,
+		Conntrack:  n.faults.SetConntrackFull,
 		Programmed: func() bool { s := n.overlay.Status().Line(); return s.OK && s.Applied > 0 && n.IsDeclared() },
 	})
 	n.deadNodes = deadnode.New(deadnode.Options{View: func() *state.View { return n.Store.Snapshot().View() },
@@ -257,6 +260,7 @@ func (n *Node) record(cfg *config.Config) state.Node {
 	}
 	n.host.place(&rec)
 	rec.Speaker = n.bgp.record()
+	rec.Fitness = n.faults.Record()
 	rec.Shutdown = n.drains.Shutdown()
 	return rec
 }

@@ -4,6 +4,7 @@ import (
 	"net/netip"
 
 	"nodenet/daemon/controller/floating"
+	"nodenet/internal/base/reconcile"
 	"nodenet/internal/health"
 	"nodenet/lb/announce"
 )
@@ -13,9 +14,17 @@ func (n *Node) newFloating() *floating.Addresses {
 	return floating.New(floating.Options{Env: n.Env,
 		Announced: func() []announce.AddressStatus { return n.announce.Addresses() },
 		Check:     n.checkIngress,
+		Candidate: n.faults.Wake,
 		Balancer:  func() health.Report { return n.lb.Status() },
 		Resolves:  func(probe bool) bool { return n.dns.Resolves(probe) },
 		DNS:       func() ([]netip.AddrPort, bool) { s := n.dns.Status(); return s.Listening, s.Starting }})
+}
+
+// linksChanged passes the host's links to the parts that depend on them.
+func (n *Node) linksChanged(links []announce.Link) {
+	n.lans.SetLinks(links)
+	n.faults.SetLinks(links)
+	reconcile.Wake(n.taken)
 }
 
 // heldAddresses adds what the cloud provider routes to this node to the addresses on LANs.

@@ -101,7 +101,7 @@ func route(v *state.View, x *ExternalAddr) {
 		return
 	}
 	e := electionFor(v, x)
-	if x.Nodes = e.winners(x.Candidates); len(x.Nodes) == 0 {
+	if x.Nodes = e.winners(v, x.Candidates); len(x.Nodes) == 0 {
 		x.Why = cmp.Or(e.why, "no live node with `bgp` can serve it")
 	}
 }
@@ -162,7 +162,7 @@ func speakerPrefixes(v *state.View, n *state.NodeView) (out []Attraction) {
 		if n.Speaker.Services && p.IsValid() {
 			e := hopElection{addr: p.Addr(), role: state.RoleService}
 			out = append(out, Attraction{Prefix: p, Kind: AttractsServices, Method: ByBGP,
-				Nodes: e.winners(rangeSpeakers(v, p))})
+				Nodes: e.winners(v, rangeSpeakers(v, p))})
 		}
 	}
 	return out

@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 
@@ -13,7 +14,8 @@ type hopElection struct {
 	addr netip.Addr
 	role state.Role
 	census
-	why string // why no node may announce it; empty: some may
+	why    string // why no node may announce it; empty: some may
+	faults faultOrder
 }
 
 // electionFor returns the election for an external address. Only backends of its IP version count.
@@ -80,8 +82,10 @@ func (e *hopElection) compare(a, b *state.NodeView) (order int, fault string) {
 	}{
 		{lastIf(func(n *state.NodeView) bool { return !n.Speaker.Up(e.addr) }, a, b), "no BGP session for its IP version is up"},
 		{lastIf(func(n *state.NodeView) bool { return unfitFor(n, e.role) }, a, b), nodeUnfit},
+		{e.faults.fatalLast(a, b), e.faults.reason(a, b)},
 		{e.census.compare(a, b), noLocalBackend},
 		{state.DrainedLast(a, b), nodeDrained},
+		{e.faults.degradedLast(a, b), e.faults.reason(a, b)},
 	} {
 		if c.order != 0 {
 			return c.order, c.fault
@@ -91,12 +95,11 @@ func (e *hopElection) compare(a, b *state.NodeView) (order int, fault string) {
 }
 
 // winners returns the first MaxNextHops of the best nodes. So a node with a fault wins only if all have one.
-func (e *hopElection) winners(ranked []*state.NodeView) (ids []state.NodeID) {
+func (e *hopElection) winners(v *state.View, ranked []*state.NodeView) (ids []state.NodeID) {
+	able := slices.DeleteFunc(slices.Clone(ranked), func(n *state.NodeView) bool { return e.barred(n) != "" })
+	e.faults = orderByFaults(v, Subject{Addr: e.addr, Role: e.role, Routed: true}, able)
 	var best *state.NodeView
-	for _, n := range ranked {
-		if e.barred(n) != "" {
-			continue
-		}
+	for _, n := range able {
 		order := -1
 		if best != nil {
 			order, _ = e.compare(n, best)
@@ -130,7 +133,10 @@ func WhyWithdrawn(v *state.View, n *state.NodeView, a *Attraction) string {
 	if a.Method != ByBGP {
 		e.why = "" // an address with one owner needs no backend
 	}
-	_, fault := e.compare(n, v.NodeByID(a.Nodes[0]))
+	holder := v.NodeByID(a.Nodes[0])
+	subject := Subject{Addr: e.addr, Role: e.role, Routed: a.Method != ByARP}
+	e.faults = orderByFaults(v, subject, []*state.NodeView{n, holder})
+	_, fault := e.compare(n, holder)
 	switch {
 	case e.barred(n) != "":
 		return e.barred(n)
@@ -142,5 +148,5 @@ func WhyWithdrawn(v *state.View, n *state.NodeView, a *Attraction) string {
 		}):
 		return nodeUnfit
 	}
-	return "on standby"
+	return cmp.Or(e.faults.reason(n, holder), "on standby")
 }

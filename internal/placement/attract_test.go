@@ -37,6 +37,14 @@ func newRoutedSite(nodes int) *routedSite {
 
 func (s *routedSite) view() *state.View { return state.NewView(s.View, nil, append(s.more, &s.web)) }
 
+// penalize gives a node a confirmed fault, in a cluster whose elections know it.
+func (s *routedSite) penalize(n *state.NodeView, kind state.FaultKind) {
+	n.Fitness.Checks = append(n.Fitness.Checks, state.FitnessCheck{Kind: kind, Penalty: state.PenaltyConfirmed})
+	for i := range s.Nodes {
+		s.Nodes[i].Features = state.Features()
+	}
+}
+
 // change applies words such as "local" or "drained:02", where the digits are nodes.
 func (s *routedSite) change(text string) {
 	for word := range strings.FieldsSeq(text) {
@@ -48,6 +56,8 @@ func (s *routedSite) change(text string) {
 				"stalled":    func() { n.Stalled = true },
 				"drained":    func() { n.Drain, b.OnDrained = &state.Drain{At: spec.Time(at + 1)}, n.ID },
 				"unfit":      func() { n.Unfit = state.RoleService },
+				"no-gateway": func() { s.penalize(n, state.FaultGateway) },
+				"lossy":      func() { s.penalize(n, state.FaultLoss) },
 				"no-session": func() { n.Speaker.Up4 = false },
 				"no-bgp":     func() { n.Speaker = nil },
 				"stopping":   func() { b.Ready, b.Draining = false, true },
@@ -91,6 +101,12 @@ func TestNodesThatAttractAnAddress(t *testing.T) {
 		"drained with the last session":           {"drained:0 no-session:12", "bgp [n0]", ""},
 		"no session":                              {"no-session:0", "bgp [n1 n2]", "no BGP session"},
 		"unfit":                                   {"unfit:0", "bgp [n1 n2]", "failing"},
+		"no gateway":                              {"no-gateway:0", "bgp [n1 n2]", "cannot reach its gateway"},
+		"no node has a gateway":                   {"no-gateway:012", "bgp [n0 n1 n2]", ""},
+		"only a drained node has a gateway":       {"no-gateway:01 drained:2", "bgp [n2]", "gateway"},
+		"lossy":                                   {"lossy:0", "bgp [n1 n2]", "loses packets"},
+		"lossy with the only local backend":       {"local shared lossy:0 failed:12", "bgp [n0]", ""},
+		"ARP without a gateway":                   {"lan:01 announce no-gateway:0", "arp [n1]", "gateway"},
 		"all unfit":                               {"unfit:012", "bgp [n0 n1 n2]", ""},
 		"cut off with a backend":                  {"dead:12", "bgp [n0]", ""},
 		"cut off without a backend":               {"dead:12 failed:0", "bgp []", "reaches no"},

@@ -18,11 +18,15 @@ func TestProviderElection(t *testing.T) {
 		owner  state.NodeID
 		why    string
 	}{
-		"stays":            {change: func(_, _ *state.NodeView) {}, owner: "a"},
-		"higher term":      {change: func(_, b *state.NodeView) { b.Provider[0].Term = 3 }, owner: "b"},
-		"dead":             {change: func(a, _ *state.NodeView) { a.State = state.Dead }, owner: "b"},
-		"drained":          {change: func(a, _ *state.NodeView) { a.Drain = &state.Drain{} }, owner: "b"},
-		"unfit":            {change: func(a, _ *state.NodeView) { a.Unfit = state.RoleIngress }, owner: "b"},
+		"stays":       {change: func(_, _ *state.NodeView) {}, owner: "a"},
+		"higher term": {change: func(_, b *state.NodeView) { b.Provider[0].Term = 3 }, owner: "b"},
+		"dead":        {change: func(a, _ *state.NodeView) { a.State = state.Dead }, owner: "b"},
+		"drained":     {change: func(a, _ *state.NodeView) { a.Drain = &state.Drain{} }, owner: "b"},
+		"unfit":       {change: func(a, _ *state.NodeView) { a.Unfit = state.RoleIngress }, owner: "b"},
+		"no gateway": {owner: "b", change: func(a, _ *state.NodeView) {
+			a.Fitness.Checks = []state.FitnessCheck{{Kind: state.FaultGateway, Uplink: true,
+				Scope: netip.MustParsePrefix("2001:db8::/64"), Penalty: state.PenaltyConfirmed}}
+		}},
 		"no ingress":       {change: func(a, _ *state.NodeView) { a.Web = nil }, owner: "b"},
 		"on its interface": {change: func(_, b *state.NodeView) { b.Addrs = []netip.Addr{web} }, owner: "a"},
 		"program fails":    {change: func(a, b *state.NodeView) { a.Drain, b.Provider[0].Failed = &state.Drain{}, true }, owner: "a"},

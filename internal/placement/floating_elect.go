@@ -90,12 +90,13 @@ func elect(v *state.View, f *FloatingIP, services []*state.ServiceView, ranked [
 		}
 		return backends.compare(a, b)
 	}
+	faults := orderByFaults(v, Subject{Addr: f.Addr, Role: f.Role, Routed: f.Provider}, able)
 	switch {
 	case len(able) > 0:
 		best := slices.MinFunc(able, func(a, b *state.NodeView) int { // the first of equals
-			return cmp.Or(lastIf(failed, a, b), lastIf(silent, a, b), lastIf(unfit, a, b), serves(a, b),
-				state.DrainedLast(a, b), lastIf(drops, a, b), cmp.Compare(claim(b).Term, claim(a).Term),
-				lastIf(flaps, a, b), backends.compare(a, b))
+			return cmp.Or(lastIf(failed, a, b), lastIf(silent, a, b), lastIf(unfit, a, b), faults.fatalLast(a, b),
+				serves(a, b), state.DrainedLast(a, b), lastIf(drops, a, b), faults.degradedLast(a, b),
+				cmp.Compare(claim(b).Term, claim(a).Term), lastIf(flaps, a, b), backends.compare(a, b))
 		})
 		f.Owner, f.Name = best.ID, best.Name
 	case f.Provider && (all || cut):

@@ -1,5 +1,5 @@
-// Package floating keeps in a node's record what all nodes need to elect the owners of floating IPs: the roles that
-// the node can perform, its ingress addresses, and which of them it took last. See placement.FloatingIPs.
+// Package floating keeps in a node's record what all nodes need to elect the owners of floating IPs: its faults, the
+// roles that it can perform, its ingress addresses, and which of them it took last. See placement.FloatingIPs.
 package floating
 
 import (
@@ -35,6 +35,7 @@ type Options struct {
 	Balancer  func() health.Report
 	DNS       func() (listening []netip.AddrPort, starting bool)
 	Resolves  func(probe bool) bool // see dns.Server.Resolves
+	Candidate func()                // is called regularly while this node may attract an address; it may be nil
 }
 
 // Addresses are this node's shared addresses. They are safe for concurrent use.
@@ -84,6 +85,9 @@ func (c *Addresses) Run(ctx context.Context) error {
 }
 
 func (c *Addresses) pass(ctx context.Context) error {
+	if c.Candidate != nil && c.mayAttract() {
+		c.Candidate()
+	}
 	noUpstream := c.checkUpstream()
 	down, unfit := c.Record() != nil && c.isDown(ctx), c.checkRoles()
 	if ctx.Err() != nil {

@@ -43,7 +43,12 @@ func (d *Doctor) Watch(ctx context.Context) error {
 	var r rounds
 	for {
 		v, now := d.Store.Snapshot().View(), time.Now()
-		checks := []api.Check{r.conntrack(thisHost{}, now)}
+		first := !r.counted // one look may miss a table under pressure
+		conntrack := r.conntrack(thisHost{}, now)
+		if full := conntrack.Status == api.CheckFail; d.Conntrack != nil && (full || !first || !r.nearlyFull) {
+			d.Conntrack(full)
+		}
+		checks := []api.Check{conntrack}
 		if d.Programmed() { // otherwise the line of the overlay has the cause
 			if len(v.Networks) > 0 {
 				checks = append(checks, checkForwarding(thisHost{}))

@@ -34,6 +34,7 @@ type Target struct {
 	To   netip.AddrPort
 	// Remote sends the probe to the network even if this node's load balancer serves the address.
 	Remote bool
+	Link   int // index of the interface, if To is a link-local IPv6 address
 
 	// portAtConnect leaves the source port to connect, which prefers even ports as bind prefers odd ones.
 	portAtConnect bool
@@ -123,7 +124,11 @@ func connect(t Target) (_ int32, sent bool, _ error) {
 	if t.From.IsValid() {
 		_ = unix.Bind(fd, Sockaddr(netip.AddrPortFrom(t.From, 0))) // otherwise the route decides
 	}
-	err = unix.Connect(fd, Sockaddr(t.To))
+	to := Sockaddr(t.To)
+	if to6, ok := to.(*unix.SockaddrInet6); ok {
+		to6.ZoneId = uint32(t.Link)
+	}
+	err = unix.Connect(fd, to)
 	return int32(fd), err == nil || errors.Is(err, unix.EINPROGRESS), nil
 }
 
