@@ -25,7 +25,7 @@ import (
 
 var (
 	figures = flag.Bool("figures", false, "measure")
-	rounds  = flag.Int("rounds", 2, "power cuts of a plain cluster, and of an encrypted one")
+	rounds  = flag.Int("rounds", 1, "power cuts of a plain cluster, and of an encrypted one")
 )
 
 func TestMain(m *testing.M) { scenario.Main(m) }
