@@ -8,8 +8,8 @@ import (
 )
 
 // The standby of a floating IP probes the holder's kernel on their LAN, and so notices a power cut seconds before the
-// membership does. Its report makes the node stalled and a last resort at once: other nodes take its roles, and services
-// prefer other backends. The membership still decides about its death and the withdrawal of its records.
+// membership does. Its report makes the node stalled and a last resort at once: other nodes take its roles, and
+// services prefer other backends. The membership still decides about its death and the withdrawal of its records.
 
 // outage is a report that a node's kernel does not respond.
 type outage struct {

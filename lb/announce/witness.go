@@ -53,11 +53,13 @@ func (s *Speaker) call(ctx context.Context, to state.NodeID, method string, hold
 	return s.opt.Cluster.Call(ctx, to, method, req)
 }
 
-func (s *Speaker) askWitness(ctx context.Context, witness state.NodeID, holder placement.Station) (silent bool, _ error) {
+// askWitness reports whether the holder is silent for a witness too.
+func (s *Speaker) askWitness(ctx context.Context, witness state.NodeID, holder placement.Station) (bool, error) {
 	resp, err := s.call(ctx, witness, methodProbe, holder)
 	if err != nil {
 		return false, err
 	}
+	var silent bool
 	if err := state.DecodeMessage(resp, &silent); err != nil {
 		return false, fmt.Errorf("decode response of %s: %w", witness.Short(), err)
 	}
