@@ -106,7 +106,8 @@ func samePathUse(was, is *state.View) bool {
 		return s.Addresses
 	}
 	differs := func(s state.Change[state.ServiceView]) bool {
-		return !slices.Equal(addresses(s.Old), addresses(s.New)) || s.Old != nil && s.New != nil && s.Old.Announce != s.New.Announce
+		toggled := s.Old != nil && s.New != nil && s.Old.Announce != s.New.Announce
+		return toggled || !slices.Equal(addresses(s.Old), addresses(s.New))
 	}
 	c := is.Since(was)
 	return (was.NumServices() > 0) == (is.NumServices() > 0) && !c.InNodes(state.NodeRest) &&

@@ -137,6 +137,8 @@ type Prober struct {
 	wake chan struct{}
 	// rewatch wakes the watch.
 	rewatch chan struct{}
+	// published is what Options.Faults got last. Only the watch uses it, also after a restart.
+	published map[state.NodeID]string
 
 	mu    sync.Mutex
 	full  int // MTU of the underlay's device

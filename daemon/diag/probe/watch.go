@@ -145,10 +145,7 @@ func (p *Prober) alert(k key) {
 
 // watch checks the paths that need it and publishes their faults, until ctx ends.
 func (p *Prober) watch(ctx context.Context) {
-	var (
-		checks    sync.WaitGroup
-		published map[state.NodeID]string
-	)
+	var checks sync.WaitGroup
 	defer checks.Wait()
 	for {
 		var beat <-chan time.Time
@@ -160,8 +157,8 @@ func (p *Prober) watch(ctx context.Context) {
 			if more {
 				beat = reconcile.Beat(watchEvery)
 			}
-			if faults := p.faults(); !maps.Equal(faults, published) {
-				published = faults
+			if faults := p.faults(); !maps.Equal(faults, p.published) {
+				p.published = faults
 				p.o.Faults(faults)
 			}
 		})
