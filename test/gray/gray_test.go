@@ -77,7 +77,7 @@ func TestSystemBondDropsOthers(t *testing.T) {
 }
 
 func TestSystemBondDropsGossip(t *testing.T) {
-	run(t, row{fault: breakBondLink(2), inCI: neither, moves: true})
+	run(t, row{fault: breakBondLink(1), inCI: neither, moves: true})
 }
 
 func TestSystemLoss(t *testing.T) {

@@ -56,20 +56,34 @@ func TestSystemFiveNodes(t *testing.T) { runSeed(t, 8, 0) }
 func TestSystemBesideRelease(t *testing.T) { runSeed(t, 120, 7) }
 
 func runSeed(t *testing.T, seed uint64, rounds int) {
-	deck := matching(t, faults, *onlyFaults, func(f fault) string { return f.name })
+	deck := deckOf(t, seed)
 	c := newCluster(t, seed)
 	c.rounds = rounds
 	c.generators = matching(t, generators, *onlyOps, func(g generator) string { return g.command })
 	before := c.baseline()
 	c.furnish()
 	c.breakTraffic()
-	order := rand.New(rand.NewPCG(seed, 0)).Perm(len(deck))
 	for i := range cmp.Or(rounds, len(deck)) {
-		c.runRound(i+1, deck[order[i%len(deck)]])
+		c.runRound(i+1, deck[i%len(deck)])
 	}
 	c.removeEverything()
 	c.returnsTo(before)
 	t.Logf("%+v: %d entries in the history", c.setup, len(c.history))
+}
+
+// deckOf returns the faults of a seed in their order. Without -faults, a gray one follows all others.
+func deckOf(t *testing.T, seed uint64) (deck []fault) {
+	chosen := faults
+	if *onlyFaults != "" {
+		chosen = matching(t, slices.Concat(faults, grayFaults), *onlyFaults, func(f fault) string { return f.name })
+	}
+	for _, i := range rand.New(rand.NewPCG(seed, 0)).Perm(len(chosen)) {
+		deck = append(deck, chosen[i])
+	}
+	if *onlyFaults == "" {
+		deck = append(deck, grayFaults[seed/6%uint64(len(grayFaults))]) // seed%6 chooses size and dual-stack
+	}
+	return deck
 }
 
 func matching[T any](t *testing.T, all []T, pattern string, name func(T) string) []T {
