@@ -47,7 +47,7 @@ type gray struct {
 }
 
 func grayFault(name string, g gray) fault {
-	return fault{name: "gray: " + name, leaves: []aftermath{flapping}, run: g.run}
+	return fault{name: "gray: " + name, leaves: brokenPath, run: g.run}
 }
 
 // run demands responses for all clients that have a working path to a backend. Then it runs operations.

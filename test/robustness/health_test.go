@@ -63,6 +63,10 @@ type aftermath struct {
 var (
 	flapping = aftermath{"peer-flapping", 2 * time.Minute}
 	refusal  = aftermath{"peer-refused", 10 * time.Minute} // of the revoked token
+
+	// avoided lasts for the longest quiet period of a broken path. A daemon that is late or down is no reason for it.
+	avoided    = []aftermath{{"backend-avoided", 4 * time.Minute}, {"service-cut-off", 4 * time.Minute}}
+	brokenPath = append([]aftermath{flapping}, avoided...)
 )
 
 func (c *cluster) expect(warnings []aftermath) {
@@ -141,6 +145,9 @@ func (c *cluster) breakTraffic() {
 			return c.checkReported(1, o.code)
 		})
 		c.Run("node1", "nft delete table inet outage")
+		if o.code == "path-broken" {
+			c.expect(avoided)
+		}
 		c.verify()
 	}
 }
