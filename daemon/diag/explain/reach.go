@@ -203,6 +203,15 @@ func (in *inquiry) checkWay(ctx context.Context, d destination, target netip.Add
 		return nil, err
 	}
 	in.add(fold("way", "to "+a.String()+" "+lastDetail(steps), steps))
+	if own := in.client.endpoint; own != nil && own.Kind != state.EndpointDevice && node != in.Self {
+		back, err := in.Links.Explain(src, own.MAC) // for a target of this node, arrive does that
+		if err != nil {
+			return nil, err
+		}
+		if step := fold("way back", "", back); failed(step) {
+			in.add(step)
+		}
+	}
 	if node == "" {
 		return nil, nil
 	}
