@@ -22,7 +22,7 @@ const startRounds = 15
 // another for an external address, and has no timer otherwise. Times are counted in rounds, so they stretch when the
 // daemon is late. It is safe for concurrent use.
 //
-//	sensors ─► observation: does it fail, and is another candidate better? ─► verdict: penalty ─► record ─► elections
+//	sensors ─► observation (does it fail, is another candidate better?) ─► penalty ─► record ─► elections
 type Faults struct {
 	controller.Env
 	wake chan struct{}

@@ -2,7 +2,6 @@ package floating
 
 import (
 	"context"
-	"maps"
 	"net/netip"
 
 	"golang.org/x/sync/errgroup"
@@ -141,7 +140,7 @@ func (l *lanSensor) findGateway(at attachment) error {
 // probe asks all targets at once, so that an outage affects the same round of each.
 func (l *lanSensor) probe(ctx context.Context, at attachment) error {
 	suspect, allSuspect := false, len(l.peers) > 0
-	for h := range maps.Values(l.peers) {
+	for _, h := range l.peers {
 		suspect = suspect || h.suspect()
 		allSuspect = allSuspect && (h.suspect() || h.silentFor(window))
 	}

@@ -1,7 +1,6 @@
 package floating
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"log/slog"
@@ -181,14 +180,12 @@ func (s *lanSensors) uplinks(self *state.NodeView, attached map[netip.Prefix]att
 }
 
 // peersOn returns the sync ports of the nodes next in line on a LAN that follow this node by ID, so that two probe each.
-// Another site may use the same prefix, but has another router.
 func peersOn(lan netip.Prefix, c *comparison) (ports []netip.AddrPort) {
-	self := c.v.NodeByID(c.v.Self)
 	addrs := map[*state.NodeView]netip.Addr{}
 	for i := range c.contests {
 		for _, n := range nextInLine(&c.contests[i]) {
 			at := slices.IndexFunc(n.LANs, func(l state.LAN) bool { return l.Addr.Masked() == lan })
-			if at >= 0 && !n.Self && bytes.Equal(n.Router, self.Router) {
+			if at >= 0 && !n.Self && !c.v.Apart(n, n.LANs[at].Addr.Addr()) {
 				addrs[n] = n.LANs[at].Addr.Addr()
 			}
 		}

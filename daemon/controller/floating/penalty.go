@@ -57,7 +57,7 @@ func (v *verdict) step(o observation, starting bool) {
 	case fails && v.Penalty >= state.PenaltyQuiet, starting:
 		// A fault that all share by now must not bring the address back.
 	case v.penalized:
-		v.recover()
+		v.decay()
 	}
 }
 
@@ -70,7 +70,7 @@ func (v *verdict) confirm() {
 	v.quiet = 0
 }
 
-func (v *verdict) recover() {
+func (v *verdict) decay() {
 	v.quiet++
 	switch {
 	case v.quiet <= fadingRounds:
