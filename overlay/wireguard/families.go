@@ -27,7 +27,7 @@ func newDualStack() *dualStack {
 	return d
 }
 
-// Open implements conn.Bind. It starts with a new bind, because only one whose locks and pools are unused may be copied.
+// Open implements conn.Bind. It starts with a new bind: only one with unused locks and pools may be copied.
 func (d *dualStack) Open(port uint16) ([]conn.ReceiveFunc, uint16, error) {
 	open := conn.NewStdNetBind()
 	receivers, port, err := open.Open(port)

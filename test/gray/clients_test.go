@@ -63,6 +63,7 @@ func (c *client) since(begin time.Time) (results []result) {
 	return results
 }
 
+// send makes one request, and notes its result.
 func (c *client) send() {
 	r := &result{}
 	c.mu.Lock()

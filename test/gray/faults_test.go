@@ -10,7 +10,10 @@ import (
 type fault func(*cluster) (repair func())
 
 // Frames between the holder and its successor.
-var fromHolder, toHolder = scenario.Between(1, 2), scenario.Between(2, 1)
+var (
+	fromHolder = scenario.Between(1, 2)
+	toHolder   = scenario.Between(2, 1)
+)
 
 // inSwitch drops the frames that match one of some nft expressions.
 func inSwitch(matches ...string) fault {

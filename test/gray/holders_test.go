@@ -97,7 +97,8 @@ func (o *observer) observe() error {
 		if frame.UnmarshalBinary(buf[:n]) != nil || !bytes.Equal(frame.Destination, o.mac) {
 			continue
 		}
-		addr, node := claimed(frame), o.nodes[frame.Source.String()]
+		addr := claimed(frame)
+		node := o.nodes[frame.Source.String()]
 		if slices.Contains(o.floating(), addr) && !slices.Contains(r.holders[addr], node) {
 			r.holders[addr] = append(r.holders[addr], node)
 		}
@@ -209,7 +210,9 @@ func (o *observer) heldElsewhere(since time.Time) string {
 	var list strings.Builder
 	rounds := o.history()
 	for _, addr := range o.floating() {
-		moved := func(r round) bool { return r.at.After(since) && r.holders[addr] != nil && !onlyNode1(r.holders[addr]) }
+		moved := func(r round) bool {
+			return r.at.After(since) && r.holders[addr] != nil && !onlyNode1(r.holders[addr])
+		}
 		if i := slices.IndexFunc(rounds, moved); i >= 0 {
 			list.WriteString(rounds[i].line(addr))
 		}

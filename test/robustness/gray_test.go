@@ -30,7 +30,9 @@ var grayFaults = []fault{
 	grayFault("half of a bond", gray{start: func(r round) func() {
 		return r.DropInSwitch(scenario.BondLink(nodeName(r.victim), r.IntN(2)))
 	}}),
-	grayFault("flapping link", gray{period: 6 * time.Second, start: func(r round) func() { return r.FlapLink(r.victim) }}),
+	grayFault("flapping link", gray{period: 6 * time.Second, start: func(r round) func() {
+		return r.FlapLink(r.victim)
+	}}),
 	grayFault("packet loss", gray{start: func(r round) func() {
 		return r.DropInSwitch(scenario.Loss(nodeName(r.victim))...)
 	}}),
@@ -101,7 +103,8 @@ func (g gray) toVIPs(r round) (requests []request) {
 		}
 		for _, vip := range []netip.Addr{service.VIP, service.VIP6} {
 			if vip.IsValid() {
-				requests = append(requests, request{netns: r.find(node, probe).netns(), addr: at(vip, port), want: probe})
+				client := r.find(node, probe).netns()
+				requests = append(requests, request{netns: client, addr: at(vip, port), want: probe})
 			}
 		}
 	}
@@ -169,11 +172,13 @@ func allRespond(requests []request, lasting time.Duration) error {
 		for _, q := range requests {
 			s.wg.Go(func() {
 				if got, err := fetch(q.netns, q.addr, q.text, 900*time.Millisecond); !strings.Contains(got, q.want) {
-					s.fail(q.want, "%s has a working path to a backend, but %s responds %q (%v)", q.netns, q.addr, got, err)
+					s.fail(q.want, "%s has a working path to a backend, but %s responds %q (%v)",
+						q.netns, q.addr, got, err)
 				}
 			})
 		}
-		if s.wg.Wait(); s.first != nil {
+		s.wg.Wait()
+		if s.first != nil {
 			return s.first
 		}
 		time.Sleep(pause)

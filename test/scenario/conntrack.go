@@ -83,7 +83,11 @@ func (f *filler) refusal() (last error) {
 
 // assuredFlow returns the request for an entry that lasts ten minutes.
 func assuredFlow(to netip.Addr) []byte {
-	const seenReply, assured, confirmed = 1 << 1, 1 << 2, 1 << 3 // enum ip_conntrack_status
+	const ( // enum ip_conntrack_status
+		seenReply = 1 << 1
+		assured   = 1 << 2
+		confirmed = 1 << 3
+	)
 	from := netip.MustParseAddr("127.0.0.1")
 	request := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_CTNETLINK<<8|nl.IPCTNL_MSG_CT_NEW, unix.NLM_F_CREATE)
 	request.AddData(&nl.Nfgenmsg{NfgenFamily: unix.AF_INET})
