@@ -52,8 +52,10 @@ func TestCloudHetznerDrain(t *testing.T) {
 
 	t.Log("all goes to node1, and does not move back")
 	const first = 1
-	c.Shell("node1", "for f in '' --undo; do nodectl node drain $f node2 & nodectl node drain $f node3; wait $!; done")
-	c.Until("node1", cloudStatus, `cloud provider +ok +(\S+ at node1,? ?){4}$`)
+	for _, flag := range []string{"", "--undo"} { // a drain does not wait for the unused address
+		c.Shell("node1", "nodectl node drain "+flag+" node2 & nodectl node drain "+flag+" node3; wait $!")
+		c.Until("node1", cloudStatus, `cloud provider +ok +(\S+ at node1,? ?){4}$`)
+	}
 	m := &movingLab{Scenario: c.Scenario, nodes: []string{"node1", "node2", "node3"},
 		outside: c.Existing(c.Lab.Name() + "-out")}
 	for i := 2; i <= 3; i++ {
