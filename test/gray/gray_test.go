@@ -1,7 +1,7 @@
 // Package gray tests gray failures: node1 half works, and holds all floating IPs. Clients of the VIP, the floating IP,
 // the ingress address and dns_address must stop losing requests, in both IP versions.
 //
-// Each test is a row of the table, with the subtests plain and encrypted. CI runs one of the two, and
+// Each test is a row of the table, with the subtests plain and encrypted. CI runs at most one of them, and
 // `make test-nightly` both. As root:
 //
 //	NODENET_SCOPE=nightly make one PKG=./test/gray RUN=PairCut/plain
@@ -61,8 +61,9 @@ func TestSystemOneWayToHolder(t *testing.T) {
 
 func TestSystemTunnelBlocked(t *testing.T) { run(t, row{fault: blockTunnel("node1"), inCI: plain}) }
 
+// Filling the table takes more CPU time than two other rows.
 func TestSystemConntrackFull(t *testing.T) {
-	run(t, row{fault: fillConntrack, inCI: plain, moves: true, localLoss: true})
+	run(t, row{fault: fillConntrack, inCI: neither, moves: true, localLoss: true})
 }
 
 func TestSystemNoGateway(t *testing.T) {
