@@ -12,8 +12,8 @@ type candidate struct {
 }
 
 // choose returns the backends that a policy gives connections to; none: the policy lets none have them.
-func (d *derivation) choose(policy string, list []candidate) (out []weighted) {
-	choice := placement.ChoiceAt(d.view, d.env.l.Self, policy)
+func (env *environment) choose(policy string, list []candidate) (out []weighted) {
+	choice := placement.OwnChoice(env, env.l.Self, policy)
 	best := placement.Unused
 	for _, c := range list {
 		rank := choice.Rank(c.backend)
@@ -27,6 +27,12 @@ func (d *derivation) choose(policy string, list []candidate) (out []weighted) {
 	}
 	return out
 }
+
+// Zone implements placement.Surroundings.
+func (env *environment) Zone(id state.NodeID) string { return env.zones[id] }
+
+// Bridged implements placement.Surroundings.
+func (env *environment) Bridged(b *state.BackendOf) bool { return env.isLocal(b.Addr) }
 
 // zonesOf returns the zones of nodes that are in one.
 func zonesOf(v *state.View) map[state.NodeID]string {

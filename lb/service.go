@@ -27,7 +27,6 @@ const untracked = "this kernel does not track SCTP: load nf_conntrack with CONFI
 type derivation struct {
 	*serviceState
 	env     *environment
-	view    *state.View
 	s       *state.ServiceView
 	key     string
 	usable  []bool // parallel to Backends: reachable from here
@@ -36,7 +35,7 @@ type derivation struct {
 
 // service derives the state of one service. Its cost is that of its backends.
 func (env *environment) service(v *state.View, s *state.ServiceView) *serviceState {
-	d := derivation{serviceState: new(serviceState), env: env, view: v, s: s, key: s.Key(),
+	d := derivation{serviceState: new(serviceState), env: env, s: s, key: s.Key(),
 		usable: make([]bool, len(s.Backends))}
 	for v := range d.counted {
 		d.counted[v] = make(map[netip.Addr]bool, len(s.Backends))
@@ -305,7 +304,7 @@ func (d *derivation) keepLifting(s *Frontend) {
 
 // balance fills the slots of a port.
 func (d *derivation) balance(s *Frontend, policy string, m *members) {
-	chosen := d.choose(policy, m.candidates)
+	chosen := d.env.choose(policy, m.candidates)
 	if len(chosen) == 0 {
 		return
 	}

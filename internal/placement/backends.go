@@ -23,16 +23,31 @@ const (
 	Unused
 )
 
+// Surroundings is what a choice needs to know besides the backends.
+type Surroundings interface {
+	// Zone returns a node's zone; empty: it has none.
+	Zone(state.NodeID) string
+	// Bridged reports whether the choosing node routes an explicit backend's address to a bridge of its own. On a
+	// network that each node has for itself, several nodes may have that address.
+	Bridged(*state.BackendOf) bool
+}
+
 // Choice is how one node chooses among backends, under a service's `inside` or `outside`.
 type Choice struct {
-	v      *state.View
-	node   state.NodeID
-	policy string
+	around   Surroundings
+	node     state.NodeID
+	policy   string
+	observer bool // the path faults of the backends are the node's own
+}
+
+// OwnChoice returns this node's choice, for a caller that follows the changes of its surroundings itself.
+func OwnChoice(around Surroundings, self state.NodeID, policy string) Choice {
+	return Choice{around: around, node: self, policy: policy, observer: true}
 }
 
 // ChoiceAt returns a node's choice. Path faults count only for the view's own node, which has observed them.
 func ChoiceAt(v *state.View, node state.NodeID, policy string) Choice {
-	return Choice{v: v, node: node, policy: policy}
+	return Choice{around: viewed{v}, node: node, policy: policy, observer: node == v.Self}
 }
 
 // Rank returns a backend's rank.
@@ -44,7 +59,7 @@ func (c Choice) Rank(b *state.BackendOf) (r Rank) {
 	default:
 		return Unused
 	}
-	if b.PathFault != "" && c.node == c.v.Self {
+	if b.PathFault != "" && c.observer {
 		r |= Impaired
 	}
 	switch {
@@ -59,10 +74,10 @@ func (c Choice) Rank(b *state.BackendOf) (r Rank) {
 func (c Choice) prefers(b *state.BackendOf) bool {
 	switch c.policy {
 	case spec.PolicyLocal, spec.PolicyPreferNode:
-		return IsLocal(c.v, c.node, b)
+		return c.IsLocal(b)
 	case spec.PolicyPreferZone:
-		here, there := c.v.NodeByID(c.node), c.v.NodeByID(b.RunsOn())
-		return here != nil && there != nil && here.Zone != "" && here.Zone == there.Zone || IsLocal(c.v, c.node, b)
+		zone := c.around.Zone(c.node)
+		return zone != "" && c.around.Zone(b.RunsOn()) == zone || c.IsLocal(b)
 	}
 	return true
 }
@@ -135,17 +150,24 @@ func (c Choice) WhyNot(b *state.BackendOf, best Rank) string {
 	return "the service has `" + c.policy + "`, and a nearer backend"
 }
 
-// IsLocal reports whether a backend runs on a node. The view's own node also counts an explicit backend whose address
-// it routes to a bridge of its own: on a network that each node has for itself, several may have that address.
-func IsLocal(v *state.View, node state.NodeID, b *state.BackendOf) bool {
-	if b.RunsOn() == node {
-		return true
+// IsLocal reports whether a backend runs on the node.
+func (c Choice) IsLocal(b *state.BackendOf) bool {
+	return b.RunsOn() == c.node || b.Node == "" && c.observer && c.around.Bridged(b)
+}
+
+// viewed are the surroundings of a view's own node.
+type viewed struct{ v *state.View }
+
+func (s viewed) Zone(id state.NodeID) string {
+	if n := s.v.NodeByID(id); n != nil {
+		return n.Zone
 	}
-	if b.Node != "" || node != v.Self {
-		return false
-	}
-	for i := range v.Networks {
-		if n := &v.Networks[i]; (b.Host == "" || n.Local()) && behindBridge(n, b.Addr) {
+	return ""
+}
+
+func (s viewed) Bridged(b *state.BackendOf) bool {
+	for i := range s.v.Networks {
+		if n := &s.v.Networks[i]; (b.Host == "" || n.Local()) && behindBridge(n, b.Addr) {
 			return true
 		}
 	}
@@ -168,8 +190,9 @@ func behindBridge(n *state.NetworkView, a netip.Addr) bool {
 
 // ReadyOn counts a service's ready backends on a node, as `health_port` reports them.
 func ReadyOn(v *state.View, node state.NodeID, s *state.ServiceView) (count int) {
+	choice := ChoiceAt(v, node, spec.PolicyLocal)
 	for i := range s.Backends {
-		if b := &s.Backends[i]; b.Ready && IsLocal(v, node, b) {
+		if b := &s.Backends[i]; b.Ready && choice.IsLocal(b) {
 			count++
 		}
 	}

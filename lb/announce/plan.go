@@ -84,9 +84,24 @@ func unaffected(old, now *state.View) bool {
 	var none state.ServiceView
 	return !slices.ContainsFunc(c.Services, func(s state.Change[state.ServiceView]) bool {
 		was, is := cmp.Or(s.Old, &none), cmp.Or(s.New, &none)
-		return was.Announce || is.Announce || len(was.Addresses)+len(is.Addresses) > 0 ||
-			len(now.Ingress) > 0 && (was.Outside == spec.PolicyLocal || is.Outside == spec.PolicyLocal)
+		local := was.Outside == spec.PolicyLocal || is.Outside == spec.PolicyLocal
+		return was.Announce || is.Announce || !slices.Equal(was.Addresses, is.Addresses) ||
+			local && len(is.Addresses)+len(now.Ingress) > 0 || len(is.Addresses) > 0 && coverageOf(was) != coverageOf(is)
 	})
+}
+
+// coverage is what decides whether a service without `outside local` has a placement.Gap.
+type coverage struct{ ready, usable4, usable6 bool }
+
+func coverageOf(s *state.ServiceView) (c coverage) {
+	for i := range s.Backends {
+		b := &s.Backends[i]
+		usable := b.Ready || b.Draining
+		c.ready = c.ready || b.Ready
+		c.usable4 = c.usable4 || usable && b.Addr.Is4()
+		c.usable6 = c.usable6 || usable && b.Addr.Is6()
+	}
+	return c
 }
 
 // dnsUserChanged reports whether an endpoint has got or lost a `dns_address`.
