@@ -2,6 +2,7 @@ package announce
 
 import (
 	"net/netip"
+	"slices"
 	"testing"
 
 	"nodenet/internal/placement"
@@ -30,13 +31,29 @@ func TestRoutedNeedsNoARP(t *testing.T) {
 	}
 }
 
-func TestOwnerWithoutLocalBackend(t *testing.T) {
-	web := &state.ServiceView{Service: spec.Service{Name: "web", Outside: spec.PolicyLocal},
-		Backends: []state.BackendOf{{Node: "a", Ready: true}}}
-	v := state.NewView(state.View{}, nil, []*state.ServiceView{web})
-	for owner, want := range map[state.NodeID]int{"a": 0, "b": 1, "": 0} {
-		if got := dropping(v, []placement.FloatingIP{{Owner: owner, Services: []string{web.Key()}}}); len(got) != want {
-			t.Errorf("owner %q: %v", owner, got)
+func TestAddressThatCannotBeServed(t *testing.T) {
+	at := addrN(200)
+	for name, c := range map[string]struct {
+		owner   state.NodeID
+		backend string
+		want    []string
+	}{
+		"at its backend":   {owner: "a", backend: "10.244.0.2"},
+		"at no node":       {backend: "10.244.0.2"},
+		"at another node":  {owner: "b", backend: "10.244.0.2", want: []string{noLocalBackend.Name}},
+		"other IP version": {owner: "a", backend: "fd00::2", want: []string{otherVersion.Name}},
+	} {
+		web := &state.ServiceView{Service: spec.Service{Name: "web", Outside: spec.PolicyLocal, Addresses: []netip.Addr{at}},
+			Backends: []state.BackendOf{{Node: "a", Addr: netip.MustParseAddr(c.backend), Ready: true}}}
+		v := state.NewView(state.View{}, nil, []*state.ServiceView{web})
+		floating := placement.FloatingIP{Addr: at, Role: state.RoleService, Owner: c.owner,
+			Order: []placement.Candidate{{Node: "a"}, {Node: "b"}}}
+		var got []string
+		for _, p := range dropping(v, []placement.FloatingIP{floating}) {
+			got = append(got, p.Code)
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%s: problems %v, want %v", name, got, c.want)
 		}
 	}
 }

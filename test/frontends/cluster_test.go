@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"nodenet/config"
+	"nodenet/daemon/controller/declare"
 	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/lb"
@@ -45,15 +46,16 @@ type version struct {
 }
 
 var (
-	ipv4 = version{name: "IPv4", host: "192.168.1.1%d", workload: "10.244.%d.2", other: "203.0.113.%d", lanBits: 24,
+	ipv4 = version{name: "IPv4", host: "192.168.1.1%d", workload: "10.77.%d.2", other: "203.0.113.%d", lanBits: 24,
 		vip: netip.MustParseAddr("10.96.0.80"), onLAN: netip.MustParseAddr("192.168.1.200"),
 		routed: netip.MustParseAddr("198.51.100.1")}
-	ipv6 = version{name: "IPv6", host: "2001:db8:1::1%d", workload: "fd00:244::%d02", other: "2001:db8:9::%d", lanBits: 64,
+	ipv6 = version{name: "IPv6", host: "2001:db8:1::1%d", workload: "fd00:77::%d02", other: "2001:db8:9::%d", lanBits: 64,
 		vip: netip.MustParseAddr("fd00:96::50"), anyHost: netip.IPv6Unspecified(),
 		onLAN: netip.MustParseAddr("2001:db8:1::200"), routed: netip.MustParseAddr("2001:db8:7::1")}
 )
 
-const nodefile = "network pods 10.244.0.0/16 fd00:244::/112\nservices 10.96.0.0/16 fd00:96::/112\n"
+// The network has no ring, so that each node may open its block.
+const nodefile = "network apps 10.77.0.0/16 fd00:77::/112\nservices 10.96.0.0/16 fd00:96::/112\n"
 
 func addr(format string, node int) netip.Addr { return netip.MustParseAddr(fmt.Sprintf(format, node)) }
 
@@ -85,9 +87,11 @@ func newCluster(t *testing.T, r row) *cluster {
 	default:
 		c.tested = addr(r.version.workload, r.node)
 	}
-	c.Declare(cfg)
-	c.Put(append(c.workloads(1), state.Put(state.Owner, state.KindNode, "self", c.node(1)))...)
+	c.Put(declare.RecordsOf(cfg, c.node(1)).Ops(c.Store.Snapshot(), c.Self)...)
+	c.Put(c.workloads(1)...)
 	c.nodes = []state.NodeID{c.Self, c.Peer(c.node(2), cfg, c.workloads(2)...), c.Peer(c.node(3), cfg, c.workloads(3)...)}
+	alive := state.Live{State: state.Alive, Serving: true}
+	c.Store.SetLiveness(map[state.NodeID]state.Live{c.nodes[1]: alive, c.nodes[2]: alive})
 	c.Put(c.services()...)
 	if v := c.View(); len(v.Invalid)+len(v.Refusals) > 0 {
 		t.Fatalf("invalid records %+v, refused ones %+v", v.Invalid, v.Refusals)
@@ -124,7 +128,7 @@ func (c *cluster) node(i int) state.Node {
 
 // workloads returns the records of a node's workload.
 func (c *cluster) workloads(i int) []state.Op {
-	e := state.Endpoint{ID: "w", Name: fmt.Sprint("w", i), Namespace: "default", Network: "pods", Ready: true,
+	e := state.Endpoint{ID: "w", Name: fmt.Sprint("w", i), Namespace: "default", Network: "apps", Ready: true,
 		Addrs: []netip.Addr{addr(c.row.version.workload, i)}, Labels: map[string]string{"app": "web"}}
 	switch {
 	case i == 3:
@@ -136,9 +140,9 @@ func (c *cluster) workloads(i int) []state.Op {
 	case c.row.kind != selected:
 		e.Labels = nil
 	}
-	block := state.Block{Network: "pods", Prefix: netip.PrefixFrom(addr(ipv4.workload, i), 24).Masked()}
+	block := state.Block{Network: "apps", Prefix: netip.PrefixFrom(addr(ipv4.workload, i), 24).Masked()}
 	return []state.Op{state.Put(state.Owner, state.KindEndpoint, e.ID, e),
-		state.Put(state.Owner, state.KindBlock, "pods/"+block.Prefix.String(), block)}
+		state.Put(state.Owner, state.KindBlock, "apps/"+block.Prefix.String(), block)}
 }
 
 func (c *cluster) services() []state.Op {
@@ -170,7 +174,7 @@ func (c *cluster) services() []state.Op {
 
 // local returns what the load balancer of node1 knows besides the view.
 func (c *cluster) local() lb.Local {
-	pods := c.Config.Networks[0]
+	apps := c.Config.Networks[0]
 	return lb.Local{Self: c.Self, Range: c.Config.ServiceRange.Prefix, Range6: c.Config.ServiceRange.Prefix6,
-		NodeAddrs: []netip.Addr{addr(c.row.version.host, 1)}, ClusterPrefixes: []netip.Prefix{pods.Prefix, pods.Prefix6}}
+		NodeAddrs: []netip.Addr{addr(c.row.version.host, 1)}, ClusterPrefixes: []netip.Prefix{apps.Prefix, apps.Prefix6}}
 }

@@ -3,6 +3,7 @@
 package frontends
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -28,7 +29,7 @@ type row struct {
 }
 
 func (r row) String() string {
-	return fmt.Sprintf("%s on node%d,%s,%s,%s,%s", r.kind, r.node, r.policy, r.version.name, r.method, r.sharing)
+	return fmt.Sprintf("%s on node%d,%s,%s,%s,%s", r.kind, r.node, cmp.Or(r.policy, "all"), r.version.name, r.method, r.sharing)
 }
 
 func rows() (out []row) {
