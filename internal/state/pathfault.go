@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -36,10 +37,24 @@ func (n *NodeView) BackendFault() string {
 	switch {
 	case n == nil || n.Self:
 		return ""
-	case n.PathFault == "" && n.DropsNewConnections():
+	case n.PathFault != "":
+		return n.PathFault
+	case n.DropsNewConnections():
 		return "the conntrack table of " + n.Name + " is full"
+	case n.underlayHas(FaultFlapping):
+		return "the link of " + n.Name + " is flapping"
+	case n.underlayHas(FaultLoss):
+		return "the link of " + n.Name + " loses packets"
 	}
-	return n.PathFault
+	return ""
+}
+
+// underlayHas reports whether the node has confirmed a fault of the link that carries its tunnels, and the quiet period
+// has not ended. The node often knows that before its peers' probes do.
+func (n *Node) underlayHas(kind FaultKind) bool {
+	return slices.ContainsFunc(n.Fitness.Checks, func(c FitnessCheck) bool {
+		return c.Kind == kind && c.Penalty >= PenaltyQuiet && c.Scope.Contains(cmp.Or(n.Underlay, n.Advertise))
+	})
 }
 
 // markPathFaults sets the PathFault of a service's backends. A backend at another site first gets a gateway with a

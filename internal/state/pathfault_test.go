@@ -119,3 +119,21 @@ func TestFullConntrackTableIsBackendFault(t *testing.T) {
 		t.Errorf("of this node: %q", got)
 	}
 }
+
+func TestFaultOfUnderlayIsBackendFault(t *testing.T) {
+	underlay := netip.MustParsePrefix("192.168.1.0/24")
+	for want, check := range map[string]FitnessCheck{
+		"the link of node2 is flapping":   {Kind: FaultFlapping, Scope: underlay, Penalty: PenaltyConfirmed},
+		"the link of node2 loses packets": {Kind: FaultLoss, Scope: underlay, Penalty: PenaltyQuiet},
+	} {
+		n := NodeView{Node: Node{Name: "node2", Advertise: netip.MustParseAddr("192.168.1.12")}}
+		n.Fitness.Checks = []FitnessCheck{check}
+		if got := n.BackendFault(); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+		n.Underlay = netip.MustParseAddr("10.0.0.12")
+		if got := n.BackendFault(); got != "" {
+			t.Errorf("with tunnels on another LAN: %q", got)
+		}
+	}
+}
