@@ -72,6 +72,9 @@ func (d *derivation) nodesStep() {
 		changed[id], d.changed.nodes = is, append(d.changed.nodes, id)
 		d.markExplicitOn(was)
 		d.markExplicitOn(is)
+		if was.faultOfAllPaths() != is.faultOfAllPaths() {
+			d.allServices()
+		}
 		if !drainedAlike(was, is) {
 			d.allServices() // any may have an explicit backend there
 		}

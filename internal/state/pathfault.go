@@ -49,6 +49,14 @@ func (n *NodeView) BackendFault() string {
 	return ""
 }
 
+// faultOfAllPaths returns the PathFault that this node's own link gives the backends of all others. n may be nil.
+func (n *NodeView) faultOfAllPaths() string {
+	if n != nil && n.Self && n.underlayHas(FaultFlapping) {
+		return "the link of this node is flapping"
+	}
+	return ""
+}
+
 // underlayHas reports whether the node has confirmed a fault of the link that carries its tunnels, and the quiet period
 // has not ended. The node often knows that before its peers' probes do.
 func (n *Node) underlayHas(kind FaultKind) bool {
@@ -75,7 +83,11 @@ func (v *View) pathFaultOf(b *BackendOf) string {
 	if b.Site != nil && len(b.Site.Paths) > 0 {
 		return v.NodeByID(b.Site.Paths[0].Gateway).BackendFault()
 	}
-	fault := v.NodeByID(b.RunsOn()).BackendFault()
+	host := v.NodeByID(b.RunsOn())
+	if host == nil || host.Self {
+		return ""
+	}
+	fault := cmp.Or(host.BackendFault(), v.NodeByID(v.Self).faultOfAllPaths())
 	if fault == "" {
 		return ""
 	}

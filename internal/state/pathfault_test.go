@@ -137,3 +137,16 @@ func TestFaultOfUnderlayIsBackendFault(t *testing.T) {
 		}
 	}
 }
+
+func TestFlappingNodePrefersItsOwnBackends(t *testing.T) {
+	self := NodeView{ID: "a", Self: true, Node: Node{Advertise: netip.MustParseAddr("192.168.1.11")}}
+	self.Fitness.Checks = []FitnessCheck{
+		{Kind: FaultFlapping, Scope: netip.MustParsePrefix("192.168.1.0/24"), Penalty: PenaltyConfirmed},
+	}
+	v := NewView(View{Self: "a", Nodes: []NodeView{self, {ID: "b"}}}, nil, nil)
+	sv := &ServiceView{Backends: []BackendOf{{Node: "a", Endpoint: "w"}, {Node: "b", Endpoint: "w"}}}
+	v.markPathFaults(sv)
+	if own, other := sv.Backends[0].PathFault, sv.Backends[1].PathFault; own != "" || other == "" {
+		t.Errorf("its own backend has the fault %q, the other one %q", own, other)
+	}
+}
