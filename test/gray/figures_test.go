@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 )
@@ -14,6 +15,19 @@ const (
 	// window is the number of a client's requests over which its loss is calculated.
 	window = 200
 )
+
+// measuring keeps a row that stalls the machine out of the figures of the others.
+var measuring sync.RWMutex
+
+// awaitTurn returns when the row may be measured. Its turn ends after its fault is cleaned up.
+func (c *cluster) awaitTurn(r row) {
+	turn := measuring.RLocker()
+	if r.stalls {
+		turn = &measuring
+	}
+	turn.Lock()
+	c.T().Cleanup(turn.Unlock)
+}
 
 // recovery returns the time of the last lost request that ends a window with a loss of 1 % or more.
 func recovery(results []result, began time.Time) (after time.Duration) {

@@ -44,6 +44,7 @@ type row struct {
 	moves       bool // the floating IPs must leave node1, and return after the fault
 	localLoss   bool // node1's own workloads have no working path
 	unchecked   bool // the ingress routes to a service without a health check
+	stalls      bool // beginning or ending the fault stalls the machine
 	returnsInCI bool // CI too waits for the quiet period
 }
 
@@ -63,7 +64,7 @@ func TestSystemTunnelBlocked(t *testing.T) { run(t, row{fault: blockTunnel("node
 
 // Filling the table takes more CPU time than two other rows.
 func TestSystemConntrackFull(t *testing.T) {
-	run(t, row{fault: fillConntrack, inCI: neither, moves: true, localLoss: true})
+	run(t, row{fault: fillConntrack, inCI: neither, moves: true, localLoss: true, stalls: true})
 }
 
 func TestSystemNoGateway(t *testing.T) {
@@ -103,6 +104,9 @@ func eachMode(t *testing.T, inCI mode, test func(*cluster)) {
 
 func run(t *testing.T, r row) {
 	eachMode(t, r.inCI, func(c *cluster) {
+		if *figures > 0 {
+			c.awaitTurn(r)
+		}
 		load := c.startClients(r)
 		load.awaitCleanRun("before the fault", time.Now(), shortRun)
 		lan := c.watchLAN()
