@@ -193,6 +193,10 @@ func (r *Runner) serve(ctx context.Context, c *checker, d Assignment) {
 				r.opt.Logger.Warn("backend fails its check", "check", c.key, "err", h.why)
 			}
 		}
+		// Another node may have checked the backend during a partition, and its result may have won the merge.
+		if stored := r.opt.Load(c.key); stored != nil && (err == nil) == h.ok {
+			h.kept = stored
+		}
 		// Other nodes use this node's result again as soon as it responds, so the missed checks follow at once.
 		if outdated = outdated && err != nil && h.ok; outdated {
 			next = time.Now()

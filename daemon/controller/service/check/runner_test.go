@@ -319,3 +319,24 @@ func TestMetricNames(t *testing.T) {
 	same(t, "metrics", []string{"nodenet_service_check_backends", "nodenet_service_check_changes_total", "nodenet_service_check_failing",
 		"nodenet_service_check_runs_total", "nodenet_service_check_seconds"}, names)
 }
+
+// The result of a node that checked the same backend during a partition must not outlast it.
+func TestOtherCheckersResultIsCorrected(t *testing.T) {
+	for _, answer := range []error{nil, errors.New("refused")} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld()
+			w.says(answer)
+			w.run(t, map[string]Assignment{"a": tcp("a")})
+			time.Sleep(time.Minute)
+			healthy := answer == nil
+			if err := w.store(t.Context(), "a", state.Health{OK: !healthy}); err != nil {
+				t.Fatal(err)
+			}
+			w.took()
+			time.Sleep(time.Minute)
+			if got, writes := w.load("a"), w.took(); got.OK != healthy || len(writes) != 1 {
+				t.Errorf("the result is %+v after the writes %q, want OK = %v after one", got, writes, healthy)
+			}
+		})
+	}
+}

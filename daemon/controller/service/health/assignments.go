@@ -31,7 +31,7 @@ func (hc *Health) healthID(key string) state.ID {
 // node. While that is suspect, or dead and its backends are still in use, one
 // other node checks in its stead, and one node checks an explicit backend: see
 // placement.Chosen. Nodes that see different ones alive may both check for a
-// moment: their results are one record, and the last one stays.
+// moment: their results are one record, which the remaining checker corrects.
 type assignments struct {
 	self state.NodeID
 	view *state.View                            // of of
