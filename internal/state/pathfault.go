@@ -88,6 +88,9 @@ func (v *View) pathFaultOf(b *BackendOf) string {
 		return ""
 	}
 	fault := cmp.Or(host.BackendFault(), v.NodeByID(v.Self).faultOfAllPaths())
+	if b.Endpoint == "" && (!host.Serving || host.LastResort) { // an endpoint's own state says that
+		fault = host.Name + " is down"
+	}
 	if fault == "" {
 		return ""
 	}

@@ -150,3 +150,12 @@ func TestFlappingNodePrefersItsOwnBackends(t *testing.T) {
 		t.Errorf("its own backend has the fault %q, the other one %q", own, other)
 	}
 }
+
+func TestExplicitBackendOfDeadNodeIsLastResort(t *testing.T) {
+	v := NewView(View{Self: "a", Nodes: []NodeView{{ID: "b", Node: Node{Name: "node2"}, State: Dead}}}, nil, nil)
+	sv := &ServiceView{Backends: []BackendOf{{Host: "b", Addr: netip.MustParseAddr("192.168.1.12"), Ready: true}}}
+	v.markPathFaults(sv)
+	if b := sv.Backends[0]; b.PathFault != "node2 is down" || !b.Ready {
+		t.Errorf("got %+v", b)
+	}
+}
