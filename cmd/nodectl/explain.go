@@ -131,7 +131,7 @@ func trailTable(w io.Writer, t api.Trail) {
 			io.WriteString(w, "\t\tfix: "+k.Fix+"\n")
 		}
 		if k.Guess != "" {
-			io.WriteString(w, "\t\tguess: "+k.Guess+"\n")
+			fmt.Fprintf(w, "\t\tguess: %s\n", k.Guess)
 		}
 	}
 }
