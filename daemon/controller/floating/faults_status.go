@@ -10,7 +10,7 @@ import (
 	"nodenet/spec/word"
 )
 
-var addressYielded = health.Warning("address-yielded", "conntrack-full", "path-broken")
+var addressYielded = health.Warning("address-yielded", "conntrack-full")
 
 // faultTexts describe the kinds. A text has %s for the check's scope, unless the kind has none.
 var faultTexts = map[state.FaultKind]struct {
