@@ -522,6 +522,7 @@ func (v *reference) backends(sn *Snapshot, sv *ServiceView, candidates []*Endpoi
 				b.Ready, b.Failed, b.Why = false, true, "its workload "+w.ID+" is gone"
 			}
 		}
+		v.host(&b, x.Workload)
 		v.health(sn, sv, &b)
 		add(b, x.Port)
 	}
@@ -530,6 +531,33 @@ func (v *reference) backends(sn *Snapshot, sv *ServiceView, candidates []*Endpoi
 	}
 	v.steps(sv)
 	slices.SortFunc(sv.Backends, compareBackends)
+}
+
+// host finds the node of an explicit backend among all endpoints and nodes, and whether that node is down.
+func (v *reference) host(b *BackendOf, w spec.Workload) {
+	at := slices.DeleteFunc(slices.Clone(v.Endpoints), func(e *EndpointView) bool { return !slices.Contains(e.Addrs, b.Addr) })
+	usable := slices.DeleteFunc(slices.Clone(at), func(e *EndpointView) bool { return e.Refused != "" || e.Mode == spec.ModeHost })
+	onHost := slices.IndexFunc(v.Nodes, func(n NodeView) bool { return n.Refused == "" && slices.Contains(n.HostAddrs(), b.Addr) })
+	switch {
+	case w.ID != "":
+		b.Host = cmp.Or(v.workload(w), new(EndpointView)).Owner
+	case len(usable) > 0:
+		b.Host = slices.MinFunc(usable, byOwner).Owner
+	case onHost >= 0:
+		b.Host = v.Nodes[onHost].ID
+	}
+	n := v.nodeByID[b.Host]
+	if n == nil || n.Self || n.Serving && !n.LastResort {
+		return
+	}
+	if i := slices.IndexFunc(at, func(e *EndpointView) bool { return e.Owner == b.Host }); i >= 0 {
+		for _, nw := range v.Networks {
+			if e := at[i]; nw.Name == e.Network && (e.Lease && nw.OnLAN() || nw.Local() && e.Mode != spec.ModeHost) {
+				return
+			}
+		}
+	}
+	b.PathFault = n.Name + " is down"
 }
 
 // health finds the results of a backend's check among all records.
