@@ -48,7 +48,7 @@ func newSite(t *testing.T, list []state.NodeView, addrs ...netip.Addr) *site {
 		s.respond(macN(i), lansN(i)[0].Addr.Addr(), lansN(i)[1].Addr.Addr())
 		h := s.host(i)
 		h.cluster = member{s, i}
-		h.run(viewOf(i, list, s.service))
+		h.run(viewOf(i, list, s.ownService()))
 		s.hosts = append(s.hosts, h)
 		if list[i-1].State == state.Dead {
 			h.stop()
@@ -110,7 +110,7 @@ func (m member) Unreachable(id state.NodeID, _ time.Time) {
 	m.s.reportsMu.Lock()
 	m.s.reports = append(m.s.reports, fmt.Sprintf("node%d: %s", m.i, n.Name))
 	m.s.reportsMu.Unlock()
-	m.s.hosts[m.i-1].sees(viewOf(m.i, list, m.s.service))
+	m.s.hosts[m.i-1].sees(viewOf(m.i, list, m.s.ownService()))
 }
 
 func onlyIPv6(list []state.NodeView) []state.NodeView {
@@ -188,7 +188,7 @@ func TestStandbyMovesNothing(t *testing.T) {
 		"the holder's daemon is gone": {3, func(s *site) {
 			s.hosts[1].stop()
 			time.Sleep(time.Minute)
-			s.hosts[1].run(viewOf(2, s.nodes, s.service))
+			s.hosts[1].run(viewOf(2, s.nodes, s.ownService()))
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -307,13 +307,13 @@ func TestFlappingLink(t *testing.T) {
 			time.Sleep(3 * time.Second)
 			s.cut()
 			flapping.set(func() { flapping.up = true })
-			s.hosts[2].sees(viewOf(3, unsteady, s.service))
+			s.hosts[2].sees(viewOf(3, unsteady, s.ownService()))
 			for range 30 {
 				time.Sleep(90 * time.Millisecond)
 				wantWho(t, s.lan, addrN(202), 3)
 			}
 		}
-		s.hosts[2].sees(viewOf(3, s.nodes, s.service))
+		s.hosts[2].sees(viewOf(3, s.nodes, s.ownService()))
 		time.Sleep(time.Second)
 		wantWho(t, s.lan, addrN(202), 2)
 	})
@@ -330,7 +330,7 @@ func TestUnnoticedOutage(t *testing.T) {
 		s.said()
 		unsteady := slices.Clone(s.nodes)
 		unsteady[1].Unsteady = true
-		s.hosts[2].sees(viewOf(3, unsteady, s.service))
+		s.hosts[2].sees(viewOf(3, unsteady, s.ownService()))
 		announces := func(line string) bool { return strings.Contains(line, macN(2).String()+" announces") }
 		for range 100 {
 			time.Sleep(100 * time.Millisecond)
@@ -339,11 +339,17 @@ func TestUnnoticedOutage(t *testing.T) {
 		if said := s.said(); slices.ContainsFunc(said, announces) {
 			t.Errorf("node2 has defended the address: %q", said)
 		}
-		s.hosts[2].sees(viewOf(3, s.nodes, s.service))
+		s.hosts[2].sees(viewOf(3, s.nodes, s.ownService()))
 		time.Sleep(silence(watchEvery) + time.Second)
 		wantWho(t, s.lan, addrN(202), 2)
 		if !slices.ContainsFunc(s.said(), announces) {
 			t.Error("node2 has taken the address back without an announcement")
 		}
 	})
+}
+
+// ownService returns a copy of the service for one view, since state.NewView writes to it.
+func (s *site) ownService() *state.ServiceView {
+	service := *s.service
+	return &service
 }
