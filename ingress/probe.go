@@ -62,7 +62,7 @@ func (o *outliers) examine(ctx context.Context, s *Server, m *member) finding {
 	return finding{err: err, controlResponds: control != nil && s.probe(ctx, r, control.addr, spoken, controlWait) == nil}
 }
 
-// probe returns nil if a backend responds in time. What it says does not matter, unless it is a gateway's error.
+// probe returns nil if a backend responds in time. Any status but 502 and 504 counts as a response.
 func (s *Server) probe(ctx context.Context, r *route, at netip.AddrPort, spoken dialect, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()

@@ -11,8 +11,10 @@ import (
 
 // Probes in a round. Switches with ARP inspection shut down a port that sends more than 15 requests a second.
 const (
-	calmRequests, suspectRequests = 1, 4
-	calmFlows, suspectFlows       = 4, 12
+	calmRequests    = 1
+	suspectRequests = 4
+	calmFlows       = 4
+	suspectFlows    = 12
 )
 
 const (
@@ -79,7 +81,8 @@ func (l *lanSensor) observe(ctx context.Context, at attachment, carrierLosses in
 		return err
 	}
 	// The NIC of a virtual machine keeps its carrier when the link behind it fails, and so does a bridge with other ports.
-	responds, wentSilent := false, 0
+	responds := false
+	wentSilent := 0
 	for _, h := range l.targets() {
 		responds = responds || len(h) > 0 && !h.silentFor(1)
 		if h.wentSilent() {
@@ -139,12 +142,14 @@ func (l *lanSensor) findGateway(at attachment) error {
 
 // probe asks all targets at once, so that an outage affects the same round of each.
 func (l *lanSensor) probe(ctx context.Context, at attachment) error {
-	suspect, allSuspect := false, len(l.peers) > 0
+	suspect := false
+	allSuspect := len(l.peers) > 0
 	for _, h := range l.peers {
 		suspect = suspect || h.suspect()
 		allSuspect = allSuspect && (h.suspect() || h.silentFor(window))
 	}
-	requests, flows := calmRequests, calmFlows
+	requests := calmRequests
+	flows := calmFlows
 	if suspect {
 		requests = suspectRequests
 		flows = suspectFlows
