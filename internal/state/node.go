@@ -61,7 +61,7 @@ type Node struct {
 	// Unfit are the roles that the node cannot perform now. It is the last choice for their floating IPs.
 	Unfit Role `cbor:"22,keyasint,omitempty"`
 	// Fitness has the node's own faults, by which elections order the candidates for an external address.
-	Fitness Fitness `cbor:"36,keyasint,omitempty"`
+	Fitness Fitness `cbor:"36,keyasint,omitempty" json:",omitzero"`
 	// Resolvers has an entry for each network with a NetworkView.DNSBridge.
 	Resolvers []LANResolver `cbor:"25,keyasint,omitempty"`
 	// NoUpstream is set while the node cannot resolve outside names, so that no other leaves a `dns_address` to it.
