@@ -88,7 +88,8 @@ func (o *outliers) control() (best *member) {
 
 // judgeSuspect takes the result of a suspect's probe.
 func (o *outliers) judgeSuspect(s *Server, m *member, got finding) {
-	suspect, t := o.suspects[m], o.tallies[m]
+	suspect := o.suspects[m]
+	t := o.tallies[m]
 	var why string
 	switch {
 	case got.outlier():

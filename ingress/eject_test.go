@@ -18,7 +18,8 @@ import (
 
 // A backend that hangs or resets costs no request after 15 seconds, and returns when it has recovered.
 func TestBrokenBackendIsEjected(t *testing.T) {
-	patient, grpc := postForm, postForm
+	patient := postForm
+	grpc := postForm
 	patient.patience = 5 * time.Second
 	grpc.grpc = true
 	for name, row := range map[string]struct {
@@ -90,7 +91,8 @@ func TestFewerUnansweredIsPreferred(t *testing.T) {
 // An application may hang on its database, and still respond to probes. Trying it again risks clients' requests.
 func TestEjectionDespiteProbes(t *testing.T) {
 	withFarm(t, "only real requests hang", 3, func(f *farm) {
-		broken, traffic := f.backends[2], load{postForm, 0, 50 * time.Millisecond}
+		broken := f.backends[2]
+		traffic := load{postForm, 0, 50 * time.Millisecond}
 		broken.breaks(exceptRoot(hangs))
 		f.run(traffic, 15*time.Second)
 		if f.ejections() != 1 {
@@ -197,7 +199,8 @@ func TestRelapseDoublesBackoff(t *testing.T) {
 
 func TestHealthyBackendsKeepTheirRequests(t *testing.T) {
 	withFarm(t, "weights beside long polls", 2, func(f *farm) {
-		light, heavy := f.backends[0], f.backends[1]
+		light := f.backends[0]
+		heavy := f.backends[1]
 		heavy.weight = 3
 		f.plan()
 		if f.run(load{getPage, 8, 0}, 100*time.Millisecond); light.probes.Load()+heavy.probes.Load() > 0 {
@@ -216,7 +219,8 @@ func TestHealthyBackendsKeepTheirRequests(t *testing.T) {
 	withFarm(t, "a cookie counts until the ejection", 2, func(f *farm) {
 		f.route = func(r *spec.IngressRoute) { r.Sticky = true }
 		f.plan()
-		own, other := f.backends[0], f.backends[1]
+		own := f.backends[0]
+		other := f.backends[1]
 		f.run(load{visit{method: http.MethodGet, path: "/hang", cookie: own.addr}, 4, 0}, 10*time.Second)
 		if other.got.Load() > 0 {
 			f.t.Errorf("%d requests went to another backend", other.got.Load())
@@ -229,7 +233,8 @@ func TestHealthyBackendsKeepTheirRequests(t *testing.T) {
 		}
 	})
 	withFarm(t, "the local backend is preferred until it hangs", 2, func(f *farm) {
-		local, remote := f.backends[0], f.backends[1]
+		local := f.backends[0]
+		remote := f.backends[1]
 		local.node = "self"
 		f.plan()
 		f.run(load{visit{method: http.MethodGet, path: "/hang"}, 4, 0}, 10*time.Second)

@@ -230,7 +230,8 @@ func isGatewayError(status int) bool {
 
 // attemptSucceeded clears the backend of any suspicion.
 func (x *exchange) attemptSucceeded() {
-	o, m := x.attempt.outliers, x.attempt.member
+	o := x.attempt.outliers
+	m := x.attempt.member
 	if o == nil {
 		return
 	}
@@ -255,7 +256,8 @@ func (x *exchange) attemptSucceeded() {
 
 // attemptFailed notes that the backend has not responded. abandoned means that the client stopped waiting.
 func (x *exchange) attemptFailed(abandoned bool) {
-	o, m := x.attempt.outliers, x.attempt.member
+	o := x.attempt.outliers
+	m := x.attempt.member
 	if o == nil || abandoned && time.Since(x.attempt.began) < impatience {
 		return
 	}

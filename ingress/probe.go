@@ -47,7 +47,8 @@ func (f finding) outlier() bool { return f.err != nil && f.controlResponds }
 // examine probes a backend. If that fails, it probes another one for comparison.
 func (o *outliers) examine(ctx context.Context, s *Server, m *member) finding {
 	o.mu.Lock()
-	r, spoken := o.route, o.dialect
+	r := o.route
+	spoken := o.dialect
 	if suspect := o.suspects[m]; suspect != nil {
 		spoken = cmp.Or(spoken, suspect.dialect)
 	}

@@ -105,7 +105,8 @@ func (e *hopElection) winners(v *state.View, ranked []*state.NodeView) (ids []st
 			order, _ = e.compare(n, best)
 		}
 		if order < 0 {
-			best, ids = n, nil
+			best = n
+			ids = nil
 		}
 		if order <= 0 && len(ids) < MaxNextHops {
 			ids = append(ids, n.ID)

@@ -29,7 +29,8 @@ func Chosen(v *state.View, task string, may func(*state.NodeView) bool) state.No
 		}
 		h := state.Preference(task, o.ID)
 		if best == nil || cmp.Or(state.DrainedLast(o, best), cmp.Compare(highest, h), cmp.Compare(o.ID, best.ID)) < 0 {
-			best, highest = o, h
+			best = o
+			highest = h
 		}
 	}
 	if best == nil {

@@ -32,7 +32,8 @@ func ProviderRoutes(v *state.View) []ProviderRoute {
 	}
 	for _, a := range v.FloatingAddrs(state.RoleIngress) {
 		if r := routeOf(routes, a); r != nil {
-			r.Role, r.Ingress = state.RoleIngress, append(r.Ingress, a)
+			r.Role = state.RoleIngress
+			r.Ingress = append(r.Ingress, a)
 		}
 	}
 	var older []string
@@ -74,9 +75,11 @@ func claimedRoutes(v *state.View) (routes []ProviderRoute) {
 					FloatingIP: FloatingIP{Addr: c.Prefix.Addr(), Role: state.RoleService, Provider: true}})
 			}
 			if r := &routes[at]; c.Term > r.Claim.Term {
-				r.Claim, r.Holder = c, n.ID
+				r.Claim = c
+				r.Holder = n.ID
 			} else if c.Term == r.Claim.Term {
-				r.Claim, r.Holder = c, ""
+				r.Claim = c
+				r.Holder = ""
 			}
 		}
 	}

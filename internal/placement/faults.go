@@ -76,7 +76,8 @@ func orderByFaults(v *state.View, s Subject, candidates []*state.NodeView) fault
 	}
 	order := faultOrder{}
 	for i, k := range faultKinds {
-		least, most := state.PenaltyConfirmed, state.PenaltyNone
+		least := state.PenaltyConfirmed
+		most := state.PenaltyNone
 		for _, n := range candidates {
 			if k.kind == state.FaultFlapping && !s.watchedBy(n) { // its link may flap too
 				continue
@@ -124,7 +125,8 @@ func (o faultOrder) fatalLast(a, b *state.NodeView) int {
 
 // degradedLast orders the nodes that serve badly after the others, and before them those in a quiet period.
 func (o faultOrder) degradedLast(a, b *state.NodeView) int {
-	x, y := o[a.ID], o[b.ID]
+	x := o[a.ID]
+	y := o[b.ID]
 	return cmp.Or(cmp.Compare(x.degraded, y.degraded), cmp.Compare(x.recent, y.recent))
 }
 
@@ -133,7 +135,8 @@ func (o faultOrder) reason(n, other *state.NodeView) string {
 	if cmp.Or(o.fatalLast(n, other), o.degradedLast(n, other)) <= 0 {
 		return ""
 	}
-	own, theirs := o[n.ID], o[other.ID]
+	own := o[n.ID]
+	theirs := o[other.ID]
 	if now := (own.fatal | own.degraded) &^ (theirs.fatal | theirs.degraded); now != 0 {
 		return worstReason(now)
 	}

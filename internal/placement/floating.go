@@ -52,7 +52,8 @@ func (a *FloatingIP) Before(id state.NodeID) []Candidate { return a.Order[:max(0
 // FloatingIPs returns all of them with their owners, sorted. It needs no messages: nodes with equal views elect alike.
 // It reads all services.
 func FloatingIPs(v *state.View) (out []FloatingIP) {
-	roles, services := map[netip.Addr]state.Role{}, map[netip.Addr][]*state.ServiceView{}
+	roles := map[netip.Addr]state.Role{}
+	services := map[netip.Addr][]*state.ServiceView{}
 	routes := ProviderRoutes(v)
 	for s := range v.Services() {
 		for _, a := range s.Addresses {

@@ -266,7 +266,8 @@ func (a *announcer) conflict(mac MAC, node state.NodeID, now time.Time) {
 		a.freeAt = now.Add(silence(a.watch(now)))
 	case (a.plan.Role == state.RoleIngress || a.returning(now)) && a.phase == probing && node != a.former:
 		// Taking it would cut that node's connections, and this node may have started with old tables.
-		a.rival, a.node = mac, node
+		a.rival = mac
+		a.node = node
 		a.yield(now, "another node still has it")
 	case preferred && !a.plan.Living(node):
 		// Gossip does not reach it, but for all others it is the owner. It may

@@ -39,7 +39,8 @@ func (h history) wentSilent() bool {
 
 // lostPercent leaves out silent rounds, which are outages.
 func (h history) lostPercent() int {
-	sent, responses := 0, 0
+	sent := 0
+	responses := 0
 	for _, s := range h {
 		if !s.silent() {
 			sent += s.sent

@@ -127,7 +127,8 @@ func (f *Failover) Run(ctx context.Context) error {
 func (f *Failover) start(ctx context.Context, steps *sync.WaitGroup) {
 	v := f.Store.Snapshot().View()
 	if v != f.view {
-		f.view, f.routes = v, placement.ProviderRoutes(v)
+		f.view = v
+		f.routes = placement.ProviderRoutes(v)
 	}
 	self, routes := v.NodeByID(f.Self), f.routes
 	f.mu.Lock()

@@ -180,7 +180,8 @@ func (in *inquiry) backends(ctx context.Context, d destination, port int, offset
 			"no ready backend has a target for port %d/%s in this IP version", in.Port, in.Protocol))
 		return nil
 	}
-	policy, by := s.Inside, in.Self
+	policy := s.Inside
+	by := in.Self
 	if d.entry != nil {
 		by = d.entry.ID
 	}

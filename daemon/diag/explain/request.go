@@ -176,7 +176,8 @@ func (in *inquiry) getOften(ctx context.Context, d destination, to netip.AddrPor
 	if in.hidesBackends(ctx, d) {
 		times = connections
 	}
-	tried, succeeded := 0, 0
+	tried := 0
+	succeeded := 0
 	for began := time.Now(); tried < times && time.Since(began) < requestLimit; tried++ {
 		next := in.get(ctx, d.front.Addr(), to)
 		if succeeded > 0 && next.status == http.StatusTooManyRequests { // caused by the repetition

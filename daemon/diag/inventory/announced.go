@@ -29,7 +29,8 @@ func AnnouncedPrefixes(v *state.View, floating []announce.AddressStatus) []api.A
 		case a.Method == placement.ByStatic:
 			p.State = api.PrefixUnmanaged
 		case !a.Active:
-			p.State, p.Why = api.PrefixWithdrawn, placement.WhyWithdrawn(v, self, &a)
+			p.State = api.PrefixWithdrawn
+			p.Why = placement.WhyWithdrawn(v, self, &a)
 		case pending != "":
 			p.State, p.Why = api.PrefixPending, pending
 		}

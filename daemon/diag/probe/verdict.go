@@ -26,8 +26,9 @@ const (
 	startTime = 15 * time.Second
 
 	// The quiet period doubles each time that a fault returns within relapseTime.
-	minQuiet, maxQuiet = 15 * time.Second, 4 * time.Minute
-	relapseTime        = 5 * time.Minute
+	minQuiet    = 15 * time.Second
+	maxQuiet    = 4 * time.Minute
+	relapseTime = 5 * time.Minute
 	// goodToRecover is after how many good bursts in a row a faulty path no longer counts as failing.
 	goodToRecover = 2
 )

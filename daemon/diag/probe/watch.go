@@ -192,7 +192,8 @@ func (p *Prober) dueChecks() (due map[*Way]*watched, more bool) {
 	})
 	due = map[*Way]*watched{}
 	for _, k := range keys[:max(0, min(len(keys), maxBusy, free))] {
-		w, x := p.ways[k], p.watched[k]
+		w := p.ways[k]
+		x := p.watched[k]
 		x.running = true
 		due[&w] = x
 	}
@@ -233,7 +234,8 @@ func (p *Prober) observe(ctx context.Context, w *Way, x *watched, probes int) ob
 	p.mu.Lock()
 	x.checked = time.Now()
 	x.alerted = false
-	faulty, answered := x.fault != "", x.answered
+	faulty := x.fault != ""
+	answered := x.answered
 	if f := p.found[w.key()]; f != nil && f.rtt > 0 {
 		x.rtt = f.rtt
 	}

@@ -266,7 +266,8 @@ func TestVerdicts(t *testing.T) {
 				t.Run(c.name+", "+kind+", "+reason, func(t *testing.T) {
 					for seed := range uint64(4) {
 						synctest.Test(t, func(t *testing.T) {
-							healthy, faulty := conditions{idle: !use.Services}, c.fault
+							healthy := conditions{idle: !use.Services}
+							faulty := c.fault
 							faulty.idle = healthy.idle
 							g := startGray(t, w, use, healthy, seed)
 							g.change(faulty)

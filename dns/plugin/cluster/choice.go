@@ -67,7 +67,8 @@ func changed(v *state.View, s, other *state.ServiceView, c choice) (out []*state
 	var theirs []state.BackendOf
 	var was choice
 	if other != nil {
-		theirs, was = other.Backends, choose(v, other)
+		theirs = other.Backends
+		was = choose(v, other)
 	}
 	same := func(a, b state.BackendOf) bool {
 		return sameNames(a, b) && c.uses(&a) == was.uses(&b) && c.shares(&a) == was.shares(&b) &&

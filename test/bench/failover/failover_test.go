@@ -33,7 +33,8 @@ func TestMain(m *testing.M) { scenario.Main(m) }
 const (
 	ingress4, ingress6 = "192.168.1.80", "2001:db8:1::80"
 	dns4, dns6         = "192.168.1.53", "2001:db8:1::53"
-	vrrpAddr, vrrpPort = "192.168.1.5", 8000
+	vrrpAddr           = "192.168.1.5"
+	vrrpPort           = 8000
 	// serviceAddrs of each IP version are so many that each node is likely to hold one.
 	serviceAddrs = 10
 	peer         = "keepalived"
