@@ -90,7 +90,7 @@ func (n *Node) checkIngress(ctx context.Context) error {
 	if err := n.ports.CheckIngress(ports.HTTP, ports.HTTPS); err != nil {
 		return fmt.Errorf("its port is %w", err)
 	}
-	return floating.Ask(ctx, ports)
+	return floating.Ask(ctx, ports, n.gossip.Slack())
 }
 
 // quitWebEntry ends the entry that the daemon of a state directory has left, and returns a line if there was one.

@@ -17,29 +17,31 @@ const askWait = 2 * time.Second
 
 // Ask returns an error unless this host's web entry answers on both ports. It asks as a client does, on a new
 // connection: a socket that systemd holds accepts connections for a process that is dead or hangs.
-func Ask(ctx context.Context, ports config.IngressPorts) error {
-	ctx, cancel := context.WithTimeout(ctx, askWait)
+// slack lengthens the timeout, so that a node that is short of CPU keeps its address.
+func Ask(ctx context.Context, ports config.IngressPorts, slack time.Duration) error {
+	wait := askWait + slack.Round(100*time.Millisecond)
+	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	if err := ask(ctx, "http", ports.HTTP); err != nil {
+	if err := ask(ctx, "http", ports.HTTP, wait); err != nil {
 		return fmt.Errorf("port %d: %w", ports.HTTP, err)
 	}
-	if err := ask(ctx, "https", ports.HTTPS); err != nil {
+	if err := ask(ctx, "https", ports.HTTPS, wait); err != nil {
 		return fmt.Errorf("port %d: %w", ports.HTTPS, err)
 	}
 	return nil
 }
 
 // Nothing secret is sent, and the peer is this host: any certificate will do.
-var transport = &http.Transport{DisableKeepAlives: true, TLSHandshakeTimeout: askWait,
-	TLSClientConfig: &tls.Config{InsecureSkipVerify: true, CurvePreferences: []tls.CurveID{tls.X25519, tls.CurveP256}}}
+var anyCertificate = &tls.Config{InsecureSkipVerify: true, CurvePreferences: []tls.CurveID{tls.X25519, tls.CurveP256}}
 
 // ask sends OPTIONS *, which concerns the server itself and reaches no backend (RFC 9110 section 9.3.7).
-func ask(ctx context.Context, scheme string, port uint16) error {
+func ask(ctx context.Context, scheme string, port uint16, wait time.Duration) error {
+	transport := &http.Transport{DisableKeepAlives: true, TLSHandshakeTimeout: wait, TLSClientConfig: anyCertificate}
 	r := &http.Request{Method: http.MethodOptions, Header: http.Header{},
 		URL: &url.URL{Scheme: scheme, Host: fmt.Sprintf("127.0.0.1:%d", port), Opaque: "*"}}
 	answer, err := transport.RoundTrip(r.WithContext(ctx))
 	if errors.Is(err, context.DeadlineExceeded) {
-		return fmt.Errorf("no response within %s", askWait)
+		return fmt.Errorf("no response within %s", wait)
 	} else if err != nil {
 		return err
 	}

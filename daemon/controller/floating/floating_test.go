@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+	"time"
 
 	"nodenet/config"
 	"nodenet/internal/health"
@@ -76,9 +77,30 @@ func TestAsk(t *testing.T) {
 		"another program":    {HTTP: plain, HTTPS: serve((*httptest.Server).StartTLS, "nginx")},
 		"no response within": {HTTP: uint16(held.Addr().(*net.TCPAddr).Port), HTTPS: secure},
 	} {
-		if err := Ask(t.Context(), ports); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		if err := Ask(t.Context(), ports, 0); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
+	}
+}
+
+// TestAskOnBusyNode: a late response counts while the node is short of CPU.
+func TestAskOnBusyNode(t *testing.T) {
+	serve := func(start func(*httptest.Server), delay time.Duration) uint16 {
+		s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			time.Sleep(delay)
+			w.Header().Set("Server", "nodenet")
+		}))
+		s.Config.DisableGeneralOptionsHandler = true
+		start(s)
+		t.Cleanup(s.Close)
+		return netip.MustParseAddrPort(s.Listener.Addr().String()).Port()
+	}
+	ports := config.IngressPorts{
+		HTTP:  serve((*httptest.Server).Start, askWait+askWait/10),
+		HTTPS: serve((*httptest.Server).StartTLS, 0),
+	}
+	if err := Ask(t.Context(), ports, time.Minute); err != nil {
+		t.Error(err)
 	}
 }
 
