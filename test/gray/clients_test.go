@@ -123,6 +123,11 @@ func (c *cluster) startClients(r row) *load {
 		add("ingress", outside, get(c.ingress[i], host))
 		add("dns_address", pc, resolve(c.dns[i]))
 	}
+	if *figures > 0 { // it passes only one bridge, so its losses show a stall of the machine
+		control := &client{name: "control", netns: c.netns("client2"), request: get(c.backends[1].Addr, host),
+			due: make(chan struct{})}
+		l.clients = append(l.clients, control)
+	}
 	var running errgroup.Group
 	c.T().Cleanup(func() { c.must(running.Wait()) })
 	for _, client := range l.clients {

@@ -34,6 +34,21 @@ func flapLink(c *cluster) func() { return c.FlapLink(1) }
 
 func fillConntrack(c *cluster) func() { return c.FillConntrack(1) }
 
+// starveDaemons gives each daemon a twentieth of the time, as on a busy machine.
+func starveDaemons(c *cluster) func() {
+	var resumers []func()
+	for i := 1; i <= size; i++ {
+		resumers = append(resumers, scenario.Throttle(c.Lab.Node(i).Proc.PID))
+	}
+	resumeAll := func() {
+		for _, resume := range resumers {
+			resume()
+		}
+	}
+	c.T().Cleanup(resumeAll)
+	return resumeAll
+}
+
 // hangBackend stops the server on node1. Its kernel still accepts connections.
 func hangBackend(c *cluster) func() {
 	pid := c.backends[0].Procs[0].PID

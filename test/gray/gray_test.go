@@ -6,6 +6,7 @@
 //
 //	NODENET_SCOPE=nightly make one PKG=./test/gray RUN=PairCut/plain
 //	make bench-gray RUN='Loss|Gateway' # watches each fault for a minute, and prints the loss of each client
+//	NODENET_SCOPE=nightly go test ./test/gray -timeout 90m -run Starved/plain -shared 1h # no address moves
 //
 // The tests wait for a long run of requests without a loss, and assert no duration.
 package gray
@@ -22,6 +23,8 @@ import (
 var (
 	figures  = flag.Duration("figures", 0, "watch each fault for this long, and print the loss instead of judging it")
 	patience = flag.Duration("patience", 90*time.Second, "how long to wait for each result")
+	// The default is longer than a move takes after a fault of node1 alone.
+	shared = flag.Duration("shared", 25*time.Second, "how long a fault of all nodes lasts")
 )
 
 func TestMain(m *testing.M) { scenario.Main(m) }

@@ -11,6 +11,7 @@ const allNodes = "{ node1, node2, node3 }"
 func TestSystemSharedNoGateway(t *testing.T)     { movesNothing(t, loseGateway(allNodes), plain) }
 func TestSystemSharedTunnelBlocked(t *testing.T) { movesNothing(t, blockTunnel(allNodes), neither) }
 func TestSystemSharedLoss(t *testing.T)          { movesNothing(t, losePackets(allNodes), neither) }
+func TestSystemSharedStarved(t *testing.T)       { movesNothing(t, starveDaemons, neither) }
 
 // movesNothing: no node is better than node1 while all have the same fault, nor when it ends for all.
 func movesNothing(t *testing.T, f fault, inCI mode) {
@@ -19,7 +20,7 @@ func movesNothing(t *testing.T, f fault, inCI mode) {
 		lan.await("node1 holds all addresses", c.floating(), onlyNode1)
 		began := time.Now()
 		repair := f(c)
-		lan.awaitRounds(100) // longer than a move takes after a fault of node1 alone
+		lan.awaitRounds(int(*shared / roundTime))
 		repair()
 		lan.awaitRounds(40)
 		if moved := lan.heldElsewhere(began); moved != "" {
