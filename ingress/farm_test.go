@@ -97,7 +97,7 @@ func withFarm(t *testing.T, name string, size int, play func(*farm)) {
 func (f *farm) addBackend(addr netip.AddrPort, posts *sync.Map) {
 	b := &farmBackend{addr: addr, weight: 1, ln: make(pipes)}
 	srv := &http.Server{Protocols: new(http.Protocols), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.UserAgent() == "nodenet-probe" {
+		if r.UserAgent() == probeAgent {
 			b.probes.Add(1)
 		} else if b.got.Add(1); r.Method == http.MethodPost {
 			if _, again := posts.LoadOrStore(r.RequestURI, true); again {

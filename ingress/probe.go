@@ -17,7 +17,8 @@ import (
 )
 
 const (
-	probeWait = 2 * time.Second
+	probeAgent = "nodenet-probe"
+	probeWait  = 2 * time.Second
 	// controlWait is shorter, so that two equally slow backends do not differ.
 	controlWait = probeWait / 2
 )
@@ -83,7 +84,7 @@ func (s *Server) probe(ctx context.Context, r *route, at netip.AddrPort, spoken 
 // request, since even a GET may have effects.
 func (s *Server) probeHTTP(ctx context.Context, r *route, at netip.AddrPort, spoken dialect) error {
 	request := &http.Request{Method: http.MethodGet, URL: &url.URL{Path: "/"}, Host: spoken.host,
-		Header: http.Header{"User-Agent": {"nodenet-probe"}}}
+		Header: http.Header{"User-Agent": {probeAgent}}}
 	if spoken.grpc {
 		const emptyMessage = "\x00\x00\x00\x00\x00"
 		request.Method = http.MethodPost

@@ -17,9 +17,14 @@ import (
 	"nodenet/test/needs"
 )
 
-// backendServer answers with a function, and is gone at the end of the test.
+// backendServer answers with a function, and is gone at the end of the test. The function gets no probes, which may
+// come at any time once a sibling has failed.
 func backendServer(t *testing.T, f http.HandlerFunc) (*httptest.Server, netip.AddrPort) {
-	srv := httptest.NewServer(f)
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.UserAgent() != probeAgent {
+			f(w, r)
+		}
+	}))
 	t.Cleanup(srv.Close)
 	return srv, netip.MustParseAddrPort(srv.Listener.Addr().String())
 }
