@@ -307,6 +307,12 @@ func TestProcesses(t *testing.T) {
 			t.Error("detached, but still there")
 		}
 	})
+	t.Run("web server ends", func(t *testing.T) {
+		_, err := l.Attach(ctx, 1, WorkloadOptions{Name: "crashing", Serve: 8000})
+		if err == nil || !strings.Contains(err.Error(), "it has ended") || !strings.Contains(err.Error(), "no memory") {
+			t.Errorf("error %v", err)
+		}
+	})
 	t.Run("workload refused", func(t *testing.T) {
 		for _, o := range []WorkloadOptions{{Name: "bad"}, {Name: "node1"}, {Name: "../x"}, {}} {
 			if _, err := l.Attach(ctx, 1, o); err == nil {

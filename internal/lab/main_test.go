@@ -3,6 +3,7 @@ package lab
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"net"
@@ -73,6 +74,9 @@ func standIn(args []string) error {
 		case "serve":
 			if err := fs.Parse(args[2:]); err != nil {
 				return err
+			}
+			if *name == "crashing" {
+				return errors.New("no memory")
 			}
 			l, err := net.Listen("tcp", fmt.Sprintf(":%d", *port))
 			if err != nil {

@@ -164,7 +164,10 @@ func (l *Lab) save(w *Workload) error {
 	})
 }
 
-// serve starts the small web server in a workload and waits until it listens.
+// serveWait is as long as a lab may take to start. A process can need over ten seconds on an emulated machine.
+const serveWait = 3 * time.Minute
+
+// serve starts the small web server in a workload and waits until it listens or ends.
 func (l *Lab) serve(ctx context.Context, w *Workload, port uint16) error {
 	rec, err := l.read()
 	if err != nil {
@@ -183,7 +186,12 @@ func (l *Lab) serve(ctx context.Context, w *Workload, port uint16) error {
 	if err := l.save(w); err != nil {
 		return errors.Join(err, stopAll(ctx, p))
 	}
-	err = poll(ctx, 10*time.Second, func() error {
+	ended := false
+	err = poll(ctx, serveWait, func() error {
+		ended = !p.Alive()
+		if ended {
+			return nil
+		}
 		return netns.In(w.Netns, func() error {
 			c, err := net.DialTCP("tcp4", nil, &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: int(port)})
 			if err == nil {
@@ -192,6 +200,9 @@ func (l *Lab) serve(ctx context.Context, w *Workload, port uint16) error {
 			return err
 		})
 	})
+	if ended {
+		err = errors.New("it has ended")
+	}
 	if err != nil {
 		return fmt.Errorf("start the web server of %s: %w: %s", w.Ref(), err, tail(filepath.Join(w.Dir, "log"), 3))
 	}
