@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"nodenet/internal/state"
@@ -37,7 +38,10 @@ func (n *simNode) closeAt(t *testing.T, now time.Time) {
 
 // TestEmptyBlocksAreReturned: a node that has had workloads in all blocks of a network
 // does not keep them from the others.
-func TestEmptyBlocksAreReturned(t *testing.T) {
+// It runs in virtual time, because a release that is written seconds after its time rests from the write on.
+func TestEmptyBlocksAreReturned(t *testing.T) { synctest.Test(t, emptyBlocksAreReturned) }
+
+func emptyBlocksAreReturned(t *testing.T) {
 	c := newCluster(t, 2)
 	t.Cleanup(c.close)
 	a, b := c.nodes[0], c.nodes[1]
