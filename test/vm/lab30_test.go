@@ -89,6 +89,7 @@ nft add rule ip kube postrouting ip saddr 10.99.0.1 masquerade`)
 	s.Want(s.Run("node1", "curl -sS -m 5 http://10.99.0.2/"), `^web saw `)
 	s.Say("With nodenet a service is one command, on any node:")
 	s.Run("node1", "nodectl service add web --port 80 --select app=web --vip 10.96.0.80")
+	s.Applied(1)
 	s.Want(s.Run("node1", "curl -sS -m 5 http://10.96.0.80/"), `^web saw `)
 
 	s.Say(`
