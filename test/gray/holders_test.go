@@ -181,7 +181,7 @@ func (o *observer) await(what string, addrs []netip.Addr, wanted func(holders []
 func (o *observer) awaitRounds(count int) {
 	o.T().Helper()
 	end := len(o.history()) + count
-	o.Eventually("the observer goes on", 2*time.Duration(count)*roundTime+*patience, func() error {
+	o.Eventually("the observer goes on", max(*patience, 2*time.Duration(count)*roundTime), func() error {
 		if missing := end - len(o.history()); missing > 0 {
 			return fmt.Errorf("%d rounds are missing", missing)
 		}

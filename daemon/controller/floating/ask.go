@@ -12,7 +12,7 @@ import (
 	"nodenet/config"
 )
 
-// askWait is how long the entry may take for both answers.
+// askWait is how long the entry may take for both answers, on a node that is on time.
 const askWait = 2 * time.Second
 
 // Ask returns an error unless this host's web entry answers on both ports. It asks as a client does, on a new
