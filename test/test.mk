@@ -68,10 +68,10 @@ test-long: root build deps ## the unit tests that are too slow for the race dete
 	@echo '== simulated clusters, $(SIM_SEEDS) seeds'
 	@$(PLAIN) $(GOTEST) ./gossip -run '^TestSim$$' -sim.seeds=$(SIM_SEEDS)
 
-# The race detector is in the daemons and commands, not in the tests that start them.
+# The race detector is in the labs' daemons, not in the tests and commands.
 test-e2e: root build build-race build-tests ## end to end, in network namespaces, with the race detector; as root
 	@echo '== end to end, -race'
-	@$(E2E) NODENET_BUILT="$(CURDIR)/bin/race/nodectl" $(GOTEST) $(OVERLAP) -skip '^TestSystem' \
+	@$(E2E) NODENET_DAEMON="$(CURDIR)/bin/race/nodectl" $(GOTEST) $(OVERLAP) -skip '^TestSystem' \
 	  $$(.ci/packages e2e | grep -vxF $(PAGES:%=-e %))
 
 # These compare thousands of commands with the manual and with earlier releases, and the race detector slows each start.
@@ -104,7 +104,7 @@ test-vm: root build deps-systems
 
 # Targets that run together wait for these two, or each would compile the same packages.
 build-race: deps-servers
-	@go build -race -ldflags '-s -w' -o bin/race/nodectl ./cmd/nodectl
+	@go build -race -ldflags '$(LDFLAGS)' -o bin/race/nodectl ./cmd/nodectl
 
 build-tests: build
 	@$(PLAIN) go list -export -test $$(.ci/packages e2e; .ci/packages systems) >/dev/null

@@ -109,8 +109,9 @@ func (s *Scenario) Up(o lab.Options) {
 	if o.Timeout == 0 {
 		o.Timeout = slowed(3 * time.Minute)
 	}
-	if o.Binary == "" {
-		o.Binary = nodectl()
+	ownBuild := o.Binary == ""
+	if ownBuild {
+		o.Binary = daemonBeside(nodectl())
 	}
 	argv := "nodectl lab up --name " + o.Name + " --nodes " + strconv.Itoa(o.Nodes)
 	if len(o.Sites) > 0 {
@@ -147,6 +148,9 @@ func (s *Scenario) Up(o lab.Options) {
 		s.t.Fatalf("%s: %v", argv, err)
 	}
 	s.Lab = l
+	if ownBuild {
+		s.linkCommands()
+	}
 	s.t.Logf("lab %s is up after %s", o.Name, time.Since(start).Round(time.Millisecond))
 }
 

@@ -80,6 +80,9 @@ func outer() (code int, err error) {
 	if err := build(bin); err != nil {
 		return 0, err
 	}
+	if err := copyDaemon(bin); err != nil {
+		return 0, err
+	}
 	for _, dir := range ownDirs {
 		release, err := hold(dir)
 		if err != nil {
