@@ -407,6 +407,7 @@ func TestJoinWithAHorizon(t *testing.T) {
 // collected anywhere never shows again unless somebody wrote it anew, and
 // all who are left hold the same.
 func TestHorizonProperty(t *testing.T) {
+	needs.Sequential(t)
 	rapid.Check(t, func(t *rapid.T) {
 		f := newFleet(t, 4)
 		defer f.close()

@@ -19,6 +19,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/lb/nft"
 	"nodenet/spec/word"
+	"nodenet/test/needs"
 )
 
 // opsText prints the transaction like a shell transcript.
@@ -203,6 +204,7 @@ func overlap(s *nft.Set, a, b nft.Elem) bool {
 // after a restart, the kernel holds the ruleset of the last one, and applying
 // it again does nothing.
 func TestDiffAgrees(t *testing.T) {
+	needs.Sequential(t)
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
 		k := newFake()
@@ -228,6 +230,7 @@ func TestDiffAgrees(t *testing.T) {
 
 // TestKernelSequences is the same against nf_tables.
 func TestKernelSequences(t *testing.T) {
+	needs.Sequential(t)
 	s := newSpace(t)
 	k := s.kernel()
 	var cur *Table

@@ -16,6 +16,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"nodenet/api"
+	"nodenet/test/needs"
 	"nodenet/test/surface/sample"
 )
 
@@ -66,6 +67,7 @@ func FuzzTextWriter(f *testing.F) {
 
 // Every string of every answer is hostile here. No command prints a control character, and no table gains a row.
 func TestHostileAnswers(t *testing.T) {
+	needs.Sequential(t)
 	quoted, _ := json.Marshal(hostile)
 	answers := map[string]any{}
 	for route, v := range sample.Answers() {

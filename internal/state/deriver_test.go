@@ -23,6 +23,7 @@ func block(i int) Op {
 // A snapshot older than all that is kept, and one after more changes than are
 // remembered, have the right view all the same.
 func TestViewWithoutWhatWentBefore(t *testing.T) {
+	needs.Sequential(t)
 	s := newStore(t, 1, nil)
 	put(t, s, Put(Owner, KindNode, "self", Node{Name: "node1"}))
 	first := s.Snapshot()

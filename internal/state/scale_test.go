@@ -246,6 +246,7 @@ func TestHeapOfALargeCluster(t *testing.T) {
 
 // A new block, and a node that dies, make the view read that node's records only.
 func TestNodeChangesReadFewRecords(t *testing.T) {
+	needs.Sequential(t)
 	s, err := NewStore(Options{Self: scaleID(0), Epoch: 1, Records: scaleRecords(t, scaleNodes)})
 	if err != nil {
 		t.Fatal(err)

@@ -13,6 +13,7 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/spec"
+	"nodenet/test/needs"
 )
 
 // nodeN is node i of a LAN 192.0.2.0/24 (and 2001:db8::/64): 192.0.2.i,
@@ -219,6 +220,7 @@ func manyAddrs(n int) []netip.Addr {
 
 // TestBalance: no node has far more than its share.
 func TestBalance(t *testing.T) {
+	needs.Sequential(t)
 	for _, n := range []int{2, 3, 10, 50} {
 		const each = 200
 		count := map[state.NodeID]int{}

@@ -115,3 +115,12 @@ func Speed(t testing.TB) {
 		Target(t, "test-long")
 	}
 }
+
+// Sequential skips t with the race detector, which makes it several times slower and has nothing to find: one goroutine
+// does its work. `make test` runs it.
+func Sequential(t testing.TB) {
+	t.Helper()
+	if Race {
+		Target(t, "test")
+	}
+}
