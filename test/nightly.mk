@@ -7,6 +7,7 @@ SOAK ?= 30m
 
 test-nightly: root packages deps-systems ## the cells of large tables that CI leaves out; as root
 	@$(E2E) NODENET_SCOPE=nightly $(GOTEST) $(OVERLAP) $$(.ci/packages nightly)
+	@$(E2E) NODENET_SCOPE=nightly $(GOTEST) ./test/robustness -run FiveNodes
 	@$(E2E) $(GOTEST) ./test/robustness -run BesideRelease -release cfe2e613
 
 # test-servers runs a seeded part of this table.
@@ -21,7 +22,7 @@ test-docker: root packages deps-systems ## the tests with Docker, once with vers
 	  -run '^TestSystem.*(Docker|Compose|Adopt|Labelled)' ./test/runtimes ./test/compose ./test/hosts || exit 1; done
 
 test-cni: root build deps-systems ## the reference CNI plugins' own test suites, with nodectl in their place; as root
-	@$(E2E) NODENET_E2E=1 go test -v -vet=off -count=1 -timeout 60m ./test/cnisuites
+	@$(E2E) NODENET_E2E=1 go test -v -vet=off -count=1 -timeout 60m ./test/cnisuites -all-versions
 	@$(E2E) NODENET_E2E=1 go test -v -vet=off -count=1 -timeout 60m ./test/cnisuites/vlans -all-versions
 
 test-kernels: root build ## all tests of the virtual machine, with Linux 5.10 and 6.1; as root

@@ -61,18 +61,21 @@ test-properties: root build-race
 	@echo '== packages with properties, -race'
 	@$(GOTEST) -race -p 3 $(SLOWEST) $$(.ci/packages rapid) $(SEED) -rapid.checks=5
 
+# This keeps a core busy for minutes, outside the queue. Beside it, real daemons would miss their deadlines.
+SIMULATED := ./test/aging
 test-long: root build deps ## the unit tests that are too slow for the race detector; as root
 	@echo '== without -race: properties with more cases, and what would take minutes with it'
 	@$(PLAIN) $(GOTEST) $$(.ci/packages rapid) $(SEED) -rapid.checks=$(CHECKS) -run "$$(.ci/properties)"
 	@$(PLAIN) $(GOTEST) $$(.ci/packages speed) -run "$$(.ci/properties)"
 	@echo '== simulated clusters, $(SIM_SEEDS) seeds'
+	@$(PLAIN) $(GOTEST) $(SIMULATED)
 	@$(PLAIN) $(GOTEST) ./gossip -run '^TestSim$$' -sim.seeds=$(SIM_SEEDS)
 
 # The race detector is in the labs' daemons, not in the tests and commands.
 test-e2e: root build build-race build-tests ## end to end, in network namespaces, with the race detector; as root
 	@echo '== end to end, -race'
 	@$(E2E) NODENET_DAEMON="$(CURDIR)/bin/race/nodectl" $(GOTEST) $(OVERLAP) -skip '^TestSystem' \
-	  $$(.ci/packages e2e | grep -vxF $(PAGES:%=-e %))
+	  $$(.ci/packages e2e | grep -vxF $(PAGES:%=-e %) -e $(SIMULATED))
 
 # These compare thousands of commands with the manual and with earlier releases, and the race detector slows each start.
 PAGES := ./test/labs ./test/examples ./test/surface

@@ -3,6 +3,7 @@
 package cnisuites
 
 import (
+	"flag"
 	"os/exec"
 	"testing"
 
@@ -10,7 +11,10 @@ import (
 	"nodenet/test/needs"
 )
 
-// suites have the number of cases that pass. Raise it when more do. Those that fail
+var allVersions = flag.Bool("all-versions", false, "run the cases of each CNI version, not only those of 1.0.0")
+
+// suites have the number of cases that pass, of all versions and of 1.0.0. Raise it when more do.
+// Those that fail
 //   - read host-local's files of addresses, or write them: the daemon has records instead
 //   - look for the reference plugins' own firewall rules, by their comments
 //   - make the plugin fail by a variable in its code
@@ -18,8 +22,8 @@ import (
 //   - want an error from DEL in versions before 0.3.0, where ADD has failed
 var suites = []struct {
 	suite.Suite
-	passed int
-}{{suite.HostLocal, 66}, {suite.Bridge, 181}}
+	passedAll, passedOne int
+}{{suite.HostLocal, 66, 12}, {suite.Bridge, 181, 37}}
 
 // TestSystemSuites fails when fewer cases pass than before.
 func TestSystemSuites(t *testing.T) {
@@ -36,12 +40,18 @@ func TestSystemSuites(t *testing.T) {
 			if err := s.Build(tmp, dir, nodectl); err != nil {
 				t.Fatal(err)
 			}
-			r, err := s.Run(dir, tmp, "-ginkgo.skip", "(?i)vlan") // see package vlans
+			skip := "(?i)vlan" // see package vlans
+			want := s.passedAll
+			if !*allVersions {
+				skip += `|\[(0\.\d\.\d|1\.1\.0)\]`
+				want = s.passedOne
+			}
+			r, err := s.Run(dir, tmp, "-ginkgo.skip", skip)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if r.Passed < s.passed {
-				t.Errorf("%d cases pass, %d did before:\n%s", r.Passed, s.passed, r.Failures())
+			if r.Passed < want {
+				t.Errorf("%d cases pass, %d did before:\n%s", r.Passed, want, r.Failures())
 			}
 		})
 	}

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )
 
@@ -50,8 +51,15 @@ func TestSystemRobustness(t *testing.T) {
 	}
 }
 
-// TestSystemFiveNodes has the defaults: IPv4, no encryption, one version.
-func TestSystemFiveNodes(t *testing.T) { runSeed(t, 8, 0) }
+// TestSystemFiveNodes has the defaults: IPv4, no encryption, one version. CI meets each fault in TestSystemRobustness,
+// so here it runs only the first ones.
+func TestSystemFiveNodes(t *testing.T) {
+	if needs.IsNightly() {
+		runSeed(t, 8, 0)
+		return
+	}
+	runSeed(t, 8, 6)
+}
 
 func TestSystemBesideRelease(t *testing.T) { runSeed(t, 120, 7) }
 
