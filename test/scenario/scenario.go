@@ -148,7 +148,7 @@ func (s *Scenario) Up(o lab.Options) {
 		s.t.Fatalf("%s: %v", argv, err)
 	}
 	s.Lab = l
-	if ownBuild {
+	if ownBuild && !o.Idle {
 		s.linkCommands()
 	}
 	s.t.Logf("lab %s is up after %s", o.Name, time.Since(start).Round(time.Millisecond))
