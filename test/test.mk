@@ -61,7 +61,7 @@ test-properties: root build-race
 	@echo '== packages with properties, -race'
 	@$(GOTEST) -race -p 3 $(SLOWEST) $$(.ci/packages rapid) $(SEED) -rapid.checks=5
 
-# This keeps a core busy for minutes, outside the queue. Beside it, real daemons would miss their deadlines.
+# This keeps a core busy, outside the queue. Beside it, real daemons would miss their deadlines.
 SIMULATED := ./test/aging
 test-long: root build deps ## the unit tests that are too slow for the race detector; as root
 	@echo '== without -race: properties with more cases, and what would take minutes with it'

@@ -14,21 +14,12 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/ipam"
-	"nodenet/test/needs"
 )
 
 var (
-	rounds      = flag.Int("rounds", defaultRounds(), "how many nodes are replaced, and how many networks are added and removed")
+	rounds      = flag.Int("rounds", 200, "how many nodes are replaced, and how many networks are added and removed")
 	attachments = flag.Int("attachments", 50, "how many workloads start and end in each round")
 )
-
-// defaultRounds outlast the longest retention time of 30 days, which is 60 rounds.
-func defaultRounds() int {
-	if needs.IsNightly() {
-		return 200
-	}
-	return 80
-}
 
 // fill gives a node its content: ten workloads and two services.
 func (n *node) fill() {

@@ -13,8 +13,8 @@ import (
 
 var allVersions = flag.Bool("all-versions", false, "run the cases of each CNI version, not only those of 1.0.0")
 
-// suites have the number of cases that pass, of all versions and of 1.0.0. Raise it when more do.
-// Those that fail
+// suites have the number of cases that pass, of all versions and of 1.0.0. Raise them when more do.
+// The cases that fail
 //   - read host-local's files of addresses, or write them: the daemon has records instead
 //   - look for the reference plugins' own firewall rules, by their comments
 //   - make the plugin fail by a variable in its code
