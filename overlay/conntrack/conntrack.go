@@ -107,12 +107,7 @@ func (Table) EndTCP(to netip.AddrPort, bits uint32,
 		if bits == 0 || !answered(msg) || closed(msg) {
 			return deletion(msg)
 		}
-		req := conntrackRequest(family, nl.IPCTNL_MSG_CT_NEW, unix.NLM_F_ACK) // changes it, without NLM_F_CREATE
-		for typ, v := range rtnl.Attributes(msg[nfgenLen:]) {
-			if typ == nl.CTA_TUPLE_ORIG {
-				req.AddData(nl.NewRtAttr(unix.NLA_F_NESTED|nl.CTA_TUPLE_ORIG, v))
-			}
-		}
+		req := flowRequest(msg, nl.IPCTNL_MSG_CT_NEW) // changes it, without NLM_F_CREATE
 		for _, attr := range markAttrs(bits) {
 			req.AddData(attr)
 		}
@@ -144,9 +139,21 @@ func markAttrs(bits uint32) []*nl.RtAttr {
 }
 
 // deletion returns the request to delete a flow.
-func deletion(msg []byte) *nl.NetlinkRequest {
-	req := conntrackRequest(msg[0], nl.IPCTNL_MSG_CT_DELETE, unix.NLM_F_ACK)
-	req.AddRawData(msg[nfgenLen:]) // names the flow by its tuples and its ID
+func deletion(msg []byte) *nl.NetlinkRequest { return flowRequest(msg, nl.IPCTNL_MSG_CT_DELETE) }
+
+// flowRequest returns a request about a dumped flow, which it names by the reply tuple. Since the dump, the client may
+// have used its port for a connection to another backend. That one has the same original tuple, and often the same ID,
+// which is a hash of that tuple and the entry's memory address (nf_ct_get_id).
+func flowRequest(msg []byte, operation int) *nl.NetlinkRequest {
+	req := conntrackRequest(msg[0], operation, unix.NLM_F_ACK)
+	for typ, v := range rtnl.Attributes(msg[nfgenLen:]) {
+		switch typ {
+		case nl.CTA_TUPLE_REPLY:
+			req.AddData(nl.NewRtAttr(unix.NLA_F_NESTED|nl.CTA_TUPLE_REPLY, v))
+		case nl.CTA_ID, nl.CTA_ZONE:
+			req.AddData(nl.NewRtAttr(int(typ), v))
+		}
+	}
 	return req
 }
 
