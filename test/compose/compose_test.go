@@ -26,7 +26,8 @@ const (
 )
 
 // images imports what a registry would have. The API takes a second to start, and names its version and container.
-// Its version 3 never listens on server2.
+// As the page asks, it accepts connections for a second after its stop signal: nginx alone would reset the queued ones
+// before nodenet can know of the signal. Its version 3 never listens on server2.
 const images = `docker tag bb busybox
 install -D /share/docker-compose /usr/local/lib/docker/cli-plugins/docker-compose
 docker import -c 'ENV PATH=/bin:/usr/sbin' -c 'STOPSIGNAL SIGQUIT' -c 'CMD ["nginx", "-g", "daemon off;"]' /share/nginx.tar nginx
@@ -34,7 +35,9 @@ docker create --name image nginx
 for v in 1 2 3; do
 	cat >/tmp/api <<-END
 		echo "server { listen 8080; return 200 'version $v on \$(hostname)'; }" >/etc/nginx/conf.d/api.conf
-		sleep 1; exec nginx -g 'daemon off;'
+		sleep 1; nginx -g 'daemon off;' &
+		trap 'sleep 1; kill -QUIT \$!; wait' QUIT
+		wait
 	END
 	[ $v$(hostname) != 3server2 ] || echo 'trap exit QUIT; sleep 1d & wait' >/tmp/api
 	docker cp /tmp/api image:/api; docker commit -c 'CMD ["sh", "/api"]' image shop-api:$v
