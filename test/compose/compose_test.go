@@ -168,8 +168,13 @@ func (p *shop) wantNoFailure(section string, l *load) {
 	p.await(l, 20)
 	l.stop()
 	t.Logf("| %s | %d of %d failed |", section, len(l.failures), l.count())
-	if len(l.failures) > 0 {
-		t.Errorf("%s: these requests failed:\n%s", section, strings.Join(l.failures, "\n"))
+	if len(l.failures) == 0 {
+		return
+	}
+	t.Errorf("%s: these requests failed:\n%s", section, strings.Join(l.failures, "\n"))
+	for _, srv := range p.lan.Servers {
+		out, _ := srv.Try("docker logs --tail 5 shop-web-1 2>&1") // an error is in the output too
+		t.Logf("nginx on %s:\n%s", srv.Name, out)
 	}
 }
 
