@@ -82,3 +82,40 @@ func TestNoClientHangs(t *testing.T) {
 		})
 	}
 }
+
+// A SYN that passes while the rules are flushed leaves an untranslated flow, which its retransmissions keep alive.
+func TestSYNDuringFlushIsTranslatedLater(t *testing.T) {
+	for _, to := range []netip.AddrPort{ap("198.51.100.1:80"), ap("[2001:db8:100::1]:80")} {
+		t.Run(to.String(), func(t *testing.T) {
+			s := shadowed(80, "", "10.244.0.3:8080")
+			s.Addresses = []netip.Addr{to.Addr()}
+			v := state.NewView(state.View{Rev: 1, Self: selfID, Networks: testView().Networks}, nil, []*state.ServiceView{s})
+			tp := newTopology(t, v)
+			tp.node.route("198.51.100.0/24", "192.0.2.1", "", "")
+			tp.node.route("2001:db8:100::/64", "2001:db8::1", "", "")
+			tp.outer.route("2001:db8:100::/64", "2001:db8::11", "", "") // or it would return an error
+			tp.halt()
+			const tracking = "table inet other { chain c { ct state new; }; chain n { type nat hook prerouting priority 0; }; }"
+			tp.node.nft("flush ruleset\n"+tracking, "-f", "-")
+
+			connected := make(chan error, 1)
+			go tp.w1.do(func() {
+				conn, err := net.DialTimeout("tcp", to.String(), replyGrace+patience)
+				if err == nil {
+					err = conn.Close()
+				}
+				connected <- err
+			})
+			eventually(t, "the SYN is tracked", func() bool {
+				var flows []conntrack.Connection
+				var err error
+				tp.node.do(func() { flows, err = conntrack.Table{}.Flows(to) })
+				return err == nil && len(flows) == 1
+			})
+			tp.start(v)
+			if err := <-connected; err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}

@@ -110,7 +110,7 @@ type staleFlows struct {
 	// all is set when ports is complete, as after a start. Flows to other
 	// addresses of the service ranges are stale then too.
 	all *Table
-	// moved are the ports that took a backend out of their slots, or got their first one.
+	// moved are the ports that took a backend out of their slots, or got their first one, as after a flush.
 	moved []Target
 }
 
@@ -178,7 +178,12 @@ func (p *Publish) at() Target { return Target{p.HostAddr, p.Proto, p.HostPort} }
 func everything(t *Table, had slots) staleFlows {
 	flows := staleFlows{all: t}
 	for i := range t.Frontends {
-		flows.add(&t.Frontends[i])
+		f := &t.Frontends[i]
+		flows.add(f)
+		if f.Proto == nft.TCP && len(f.Backends) > 0 {
+			// A packet that passed while the rules were missing has left a flow that is never translated.
+			flows.moved = append(flows.moved, f.target())
+		}
 	}
 	flows.published(nil, t.Publishes)
 	for _, s := range had.ports {
