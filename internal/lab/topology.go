@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"net"
@@ -12,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/netns"
+	"nodenet/spec"
 )
 
 const lanBridge = "lan0"
@@ -113,9 +115,16 @@ func plug(lan, port, netns, ifName string, addr netip.Prefix, gateway netip.Addr
 	return setUp(netns, ifName, addr, gateway)
 }
 
+// addBridge gives the bridge a MAC of its own. Otherwise it would take the lowest one of its ports, and a site's gateway
+// would change when a machine is plugged in.
 func addBridge(name string) error {
+	mac, err := net.ParseMAC(spec.DeriveMAC("lab", rand.Text()))
+	if err != nil {
+		return err
+	}
 	la := netlink.NewLinkAttrs()
 	la.Name = name
+	la.HardwareAddr = mac
 	br := &netlink.Bridge{LinkAttrs: la}
 	if err := netlink.LinkAdd(br); err != nil {
 		return fmt.Errorf("add bridge %s: %w", name, err)

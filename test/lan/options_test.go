@@ -59,7 +59,7 @@ func (f *floors) build() {
 	f.Host("files", "192.168.1.5")
 	f.Host("relay", "192.168.1.2")
 	f.Shell(scenario.Machine, `
-ip -n relay link add floor type bridge
+ip -n relay link add floor address 02:00:00:00:20:01 type bridge
 ip -n relay address add 10.20.0.1/24 dev floor
 ip -n relay link set floor up
 ip netns exec relay sysctl -qw net.ipv4.ip_forward=1

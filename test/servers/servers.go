@@ -64,7 +64,7 @@ func bootFrom(s *scenario.Scenario, base string, n int, dockers []Docker, masked
 	needs.Program(t, "systemd-nspawn")
 	needs.System(t, rootFS)
 	l := &LAN{s: s, t: t, Share: t.TempDir(), name: fmt.Sprintf("nns%06x", rand.N(1<<24))}
-	l.host(`chmod 755 "$1"; ip netns add $0; ip -n $0 link set lo up; ip -n $0 link add br0 type bridge
+	l.host(`chmod 755 "$1"; ip netns add $0; ip -n $0 link set lo up; ip -n $0 link add br0 address 02:00:00:00:01:00 type bridge
 		ip -n $0 addr add 192.168.1.1/24 dev br0; ip -n $0 link set br0 up`, l.name, l.Share)
 	t.Cleanup(func() { l.host("ip netns del $0", l.name) })
 	for i := range n {
