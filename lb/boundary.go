@@ -96,8 +96,35 @@ const (
 	UntrustedChain = "untrusted"
 )
 
-func boundaryChains() []nft.Chain {
-	pre := []nft.Rule{{nft.MatchReply{}, nft.Accept}, {nft.In("links", nft.Iif), nft.Accept}}
+// boundaryChain returns that base chain. It also finds the return paths, unless those need an earlier chain.
+func (t *Table) boundaryChain() nft.Chain {
+	var rules []nft.Rule
+	if t.marks != 0 && !t.foreignMarks {
+		rules = t.toReturnPath()
+	}
+	rules = append(rules, nft.Rule{nft.MatchReply{}, nft.Accept}, nft.Rule{nft.In("links", nft.Iif), nft.Accept})
+	for _, v := range nft.Versions {
+		rules = append(rules, nft.Rule{nft.In(v.Name("guarded"), v.Daddr()), nft.GoTo("admit")})
+	}
+	return nft.Chain{Name: BoundaryChain, Type: "filter", Hook: "prerouting", Priority: -110, Rules: rules}
+}
+
+// lateBoundary returns the same check for packets that are translated and routed already, so that table nodenet-hold
+// needs no base chain for it. It passes all that boundaryChain has passed.
+func lateBoundary() nft.Chain {
+	rules := []nft.Rule{{nft.MatchReply{}, nft.Return}, {nft.In("links", nft.Iif), nft.Return}}
+	for _, v := range nft.Versions {
+		rules = append(rules, nft.Rule{nft.MatchDNAT{}, nft.In(v.Name("guarded"), v.OrigDaddr()), nft.GoTo("admit")})
+	}
+	rules = append(rules, nft.Rule{nft.MatchDNAT{}, nft.Return})
+	for _, v := range nft.Versions {
+		rules = append(rules, nft.Rule{nft.In(v.Name("guarded"), v.Daddr()), nft.GoTo("admit")})
+	}
+	return nft.Chain{Name: BoundaryChain, Rules: rules}
+}
+
+// admitChains decide whether a client is trusted.
+func admitChains() []nft.Chain {
 	admit := []nft.Rule{
 		{nft.MatchState{States: nft.Related}, nft.Return}, {neighbours, nft.Return},
 		{nft.In("vouched", nft.Iif), nft.Return},
@@ -109,7 +136,6 @@ func boundaryChains() []nft.Chain {
 		from := func(set string) nft.Stmt { return nft.In(v.Name(set), v.Saddr()) }
 		to := func(set string) nft.Stmt { return nft.In(v.Name(set), v.Daddr()) }
 		underlay := nft.In("underlay", nft.Iif)
-		pre = append(pre, nft.Rule{to("guarded"), nft.GoTo("admit")})
 		admit = append(admit, nft.Rule{from("trusted"), nft.Return}, nft.Rule{from("nodes"), nft.Return})
 		edge = append(edge, nft.Rule{from("atedges"), nft.Return},
 			nft.Rule{underlay, to("plain"), from("cluster"), nft.Return},
@@ -131,7 +157,6 @@ func boundaryChains() []nft.Chain {
 	}
 	refuse := nft.Rule{nft.GoTo(UntrustedChain)}
 	return []nft.Chain{
-		{Name: BoundaryChain, Type: "filter", Hook: "prerouting", Priority: -110, Rules: pre},
 		{Name: "admit", Rules: append(admit, refuse)}, {Name: "admit_edge", Rules: append(edge, refuse)},
 		{Name: "admit_inner", Rules: inner}, {Name: "transit", Rules: transit},
 	}

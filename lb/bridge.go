@@ -20,6 +20,7 @@ import (
 // Frames for this host, such as all that leaves a routed network, are there already.
 func (t *Table) bridgeTable() nft.TableSpec {
 	lift := [...][]nft.Rule{nft.V4: {
+		fromWorkloadToHost,
 		{nft.MatchGroup{Not: true, Group: spec.TrustedGroup}, nft.Jump("origin")},
 		{nft.MatchReceiver{Host: true}, nft.Accept},
 		{nft.MatchIPv6{Bridged: true}, nft.GoTo("lift6")},
@@ -34,7 +35,7 @@ func (t *Table) bridgeTable() nft.TableSpec {
 			rules = append(rules, nft.Rule{nft.In("here", nft.V4.Daddr()), nft.MatchReceiver{},
 				nft.Lift{Fields: []nft.Field{nft.V4.Saddr()}, Map: "lans"}})
 		}
-		rules = append(rules, nft.Rule{fullTCP, nft.Accept})
+		rules = append(rules, nft.Rule{fullTCP, nft.Return})
 		for _, e := range errorTypes[v] {
 			rules = append(rules, nft.Rule{nft.MatchICMP{V: v, First: e[0], Last: e[1]}, nft.MatchReceiver{}, toBridge})
 		}

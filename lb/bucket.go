@@ -66,7 +66,8 @@ func addChains(o *nft.Ops, old, now chainset) {
 			o.Chains = append(o.Chains, nft.ChainOp{Family: "inet", Chain: c})
 		}
 	}
-	o.Sets = append(o.Sets, diffSets("inet", old.bucketSets(), now.bucketSets())...)
+	o.Sets = append(o.Sets, diffSets(&nft.TableSpec{Sets: old.bucketSets()},
+		&nft.TableSpec{Family: "inet", Sets: now.bucketSets()})...)
 }
 
 // chain is that of a class. It serves both versions: a service may have as many

@@ -148,11 +148,14 @@ func place(have, want []netip.AddrPort) []netip.AddrPort {
 	}
 }
 
-// diffSets compares sets of the same declaration, in the same order.
-func diffSets(family string, old, now []nft.Set) []nft.SetOp {
-	var out []nft.SetOp
-	for i := range now {
-		if op, ok := diffSet(family, old[i].Elems, now[i]); ok {
+// diffSets compares the elements of the sets that two tables share.
+func diffSets(was, is *nft.TableSpec) (out []nft.SetOp) {
+	for _, s := range is.Sets {
+		old := was.Set(s.Name)
+		if old == nil {
+			continue
+		}
+		if op, ok := diffSet(is.Family, old.Elems, s); ok {
 			out = append(out, op)
 		}
 	}
@@ -176,79 +179,68 @@ func diffSet(family string, have []nft.Elem, want nft.Set) (nft.SetOp, bool) {
 	return op, true
 }
 
-// observed describes a ruleset as the kernel has it.
-func observed(k nft.Kernel, rs nft.Ruleset) (out []nft.Observed) {
-	for _, t := range rs.Tables {
-		o := nft.Observed{Family: t.Family, Shape: k.Describe(t), Elems: make(map[string][]nft.Elem, len(t.Sets))}
-		for i := range t.Sets {
-			o.Elems[t.Sets[i].Name] = t.Sets[i].Elems
-		}
-		out = append(out, o)
-	}
-	return out
-}
-
-// diffRuleset returns the transaction that makes the kernel's tables those of want. A
-// table that is missing or has other sets or hooks, such as one of another
-// version, is replaced; else only the chains and elements that differ are.
-func diffRuleset(k nft.Kernel, have []nft.Observed, want nft.Ruleset) nft.Ops {
-	var o nft.Ops
-	for _, t := range want.Tables {
-		i := slices.IndexFunc(have, func(h nft.Observed) bool { return h.Family == t.Family })
+// diffRuleset returns the transaction that leads from the kernel's tables to those that it needs of full. A table
+// that is missing, or has an object that full lacks or declares otherwise, is replaced. Else only the chains, sets
+// and elements that differ are, so that clients keep their backends.
+func diffRuleset(k nft.Kernel, have []nft.Observed, full nft.Ruleset) (o nft.Ops) {
+	for n, want := range pruned(full).Tables {
+		i := slices.IndexFunc(have, func(h nft.Observed) bool { return h.Family == want.Family })
 		if i < 0 {
-			o.Replace = append(o.Replace, t)
+			o.Replace = append(o.Replace, want)
 			continue
 		}
-		is, should := have[i].Shape, k.Describe(t)
-		foreign := func(name string) bool { _, ours := should.Chains[name]; return !ours }
-		if !maps.Equal(is.Fixed, should.Fixed) || slices.ContainsFunc(slices.Collect(maps.Keys(is.Chains)), foreign) {
-			o.Replace = append(o.Replace, t)
+		was, ours := partOf(k, &full.Tables[n], &have[i])
+		if !ours {
+			o.Replace = append(o.Replace, want)
 			continue
 		}
-		for _, c := range t.Chains {
-			if rules, there := is.Chains[c.Name]; !there || rules != should.Chains[c.Name] {
-				o.Chains = append(o.Chains, nft.ChainOp{Family: t.Family, Chain: c, Flush: there})
-			}
-		}
-		for _, s := range t.Sets {
-			if op, ok := diffSet(t.Family, have[i].Elems[s.Name], s); ok {
-				o.Sets = append(o.Sets, op)
-			}
-		}
+		rules := k.Describe(want).Chains
+		reshapeBy(&o, &was, &want, func(c *nft.Chain) bool { return have[i].Shape.Chains[c.Name] == rules[c.Name] })
+		o.Sets = append(o.Sets, diffSets(&was, &want)...)
 	}
 	return o
 }
 
-// changeRuleset is diffRuleset for a kernel that is known to hold a ruleset. Describing rules costs far more than
-// comparing them, so it is left out if only elements differ.
-func changeRuleset(k nft.Kernel, have, want nft.Ruleset) (o nft.Ops) {
-	if !slices.EqualFunc(have.Tables, want.Tables, sameButElements) {
-		return diffRuleset(k, observed(k, have), want)
+// partOf returns the chains and sets of a complete table that the kernel has, with the kernel's elements and without
+// rules. It reports false if the kernel has anything else.
+func partOf(k nft.Kernel, full *nft.TableSpec, have *nft.Observed) (part nft.TableSpec, ok bool) {
+	part = nft.TableSpec{Family: full.Family, Name: full.Name}
+	for _, s := range full.Sets {
+		if have.Shape.HasSet(s.Name) {
+			s.Elems = have.Elems[s.Name]
+			part.Sets = append(part.Sets, s)
+		}
 	}
-	for i, t := range want.Tables {
-		o.Sets = append(o.Sets, diffSets(t.Family, have.Tables[i].Sets, t.Sets)...)
+	for _, c := range full.Chains {
+		if _, there := have.Shape.Chains[c.Name]; there {
+			c.Rules = nil
+			part.Chains = append(part.Chains, c)
+		}
+	}
+	return part, len(part.Chains) == len(have.Shape.Chains) && maps.Equal(k.Describe(part).Fixed, have.Shape.Fixed)
+}
+
+// changeTables returns the transaction between tables of which the kernel is known to hold the first.
+func changeTables(was, is []nft.TableSpec) (o nft.Ops) {
+	for i := range is {
+		reshape(&o, &was[i], &is[i])
+		o.Sets = append(o.Sets, diffSets(&was[i], &is[i])...)
 	}
 	return o
 }
 
 func sameButElements(a, b nft.TableSpec) bool {
-	for _, t := range []*nft.TableSpec{&a, &b} {
-		t.Sets = slices.Clone(t.Sets)
-		for i := range t.Sets {
-			t.Sets[i].Elems = nil
-		}
-	}
-	return reflect.DeepEqual(a, b)
+	return reflect.DeepEqual(withoutElements(a), withoutElements(b))
 }
 
-// sameShape reports whether the kernel still has all tables of a ruleset with
+// sameShape reports whether the kernel still has all of some tables with
 // their sets, chains and rules. Elements are not looked at.
-func sameShape(k nft.Kernel, rs nft.Ruleset) (bool, error) {
+func sameShape(k nft.Kernel, tables []nft.TableSpec) (bool, error) {
 	have, err := k.Observe(false)
 	if err != nil {
 		return false, err
 	}
-	for _, t := range rs.Tables {
+	for _, t := range tables {
 		i := slices.IndexFunc(have, func(h nft.Observed) bool { return h.Family == t.Family })
 		if i < 0 || !k.Describe(t).Equal(have[i].Shape) {
 			return false, nil

@@ -32,10 +32,18 @@ func opsText(o nft.Ops) string {
 		what := "add"
 		if c.Flush {
 			what = "flush"
+		} else if c.Delete {
+			what = "delete"
 		}
 		fmt.Fprintf(&b, "%s chain %s %s %s\n", what, c.Family, nft.TableName, c.Chain.Name)
 	}
 	for _, s := range o.Sets {
+		if s.Create {
+			fmt.Fprintf(&b, "add set %s %s %s\n", s.Family, nft.TableName, s.Set.Name)
+		}
+		if s.Delete {
+			fmt.Fprintf(&b, "delete set %s %s %s\n", s.Family, nft.TableName, s.Set.Name)
+		}
 		if s.Flush {
 			fmt.Fprintf(&b, "flush set %s %s %s\n", s.Family, nft.TableName, s.Set.Name)
 		}
@@ -151,9 +159,22 @@ func (f *fakeKernel) Apply(o nft.Ops) error {
 		f.tables[t.Family] = obs
 	}
 	for _, c := range o.Chains {
-		f.tables[c.Family].Shape.Chains[c.Chain.Name] = f.Describe(nft.TableSpec{Chains: []nft.Chain{c.Chain}}).Chains[c.Chain.Name]
+		table := &f.tables[c.Family].Shape
+		if _, there := table.Chains[c.Chain.Name]; there != (c.Flush || c.Delete) {
+			return fmt.Errorf("chain %s exists: %t", c.Chain.Name, there)
+		}
+		f.change(table, nft.TableSpec{Chains: []nft.Chain{c.Chain}}, c.Delete)
 	}
 	for _, s := range o.Sets {
+		table := f.tables[s.Family]
+		if there := table.Shape.HasSet(s.Set.Name); there == s.Create {
+			return fmt.Errorf("set %s exists: %t", s.Set.Name, there)
+		}
+		f.change(&table.Shape, nft.TableSpec{Sets: []nft.Set{s.Set}}, s.Delete)
+		if s.Delete {
+			delete(table.Elems, s.Set.Name)
+			continue
+		}
 		els := make(map[string]nft.Elem)
 		if !s.Flush {
 			for _, e := range f.tables[s.Family].Elems[s.Set.Name] {
@@ -182,6 +203,17 @@ func (f *fakeKernel) Apply(o nft.Ops) error {
 		f.tables[s.Family].Elems[s.Set.Name] = slices.SortedFunc(maps.Values(els), func(a, b nft.Elem) int { return strings.Compare(a.Key, b.Key) })
 	}
 	return f.fail
+}
+
+// change adds objects to a table, or deletes them.
+func (f *fakeKernel) change(table *nft.Shape, objects nft.TableSpec, deleted bool) {
+	shape := f.Describe(objects)
+	maps.Copy(table.Fixed, shape.Fixed)
+	maps.Copy(table.Chains, shape.Chains)
+	if deleted {
+		maps.DeleteFunc(table.Fixed, func(name, _ string) bool { return shape.Fixed[name] != "" })
+		maps.DeleteFunc(table.Chains, func(name, _ string) bool { return shape.Chains[name] != "" })
+	}
 }
 
 // overlap reports whether some packet meets two elements of an interval set.
@@ -287,8 +319,8 @@ add element inet nodenet eps { 10.96.0.24 . tcp . 80 . 1 : 10.244.1.3 . 80 }
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			k, next := newFake(), arrange(tt.now, slotsOf(&old))
-			if diff := cmp.Diff(tt.want, "\n"+opsText(diffRuleset(k, observed(k, old.Ruleset()), next.Ruleset()))); diff != "" {
+			next := arrange(tt.now, slotsOf(&old))
+			if diff := cmp.Diff(tt.want, "\n"+opsText(changeTables(old.Ruleset().Tables, next.Ruleset().Tables))); diff != "" {
 				t.Errorf("(-want +got):\n%s", diff)
 			}
 		})
@@ -302,25 +334,27 @@ func TestRulesAreReplacedByChain(t *testing.T) {
 	l.Resolver6 = addr("fd00:10:96::b")
 	now := arrange(Derive(optionView(stickyService(10800, "10.244.0.2:8080", "10.244.1.2:8080@other")), l), slotsOf(&old))
 	k := newFake()
-	have := observed(k, old.Ruleset())
+	syncKernel(t, k, nil, old)
+	have, err := k.Observe(true)
+	if err != nil {
+		t.Fatal(err)
+	}
 	delete(have[0].Shape.Chains, "later")
 	const want = `
 flush chain inet nodenet raw6
 flush chain inet nodenet dispatch6
 flush chain inet nodenet vip6
-flush chain inet nodenet unserved6
 flush chain inet nodenet guard6
 flush chain inet nodenet resolver6
 flush chain inet nodenet translated6
 add chain inet nodenet later
 flush chain inet nodenet internals
-flush chain inet nodenet permit
 `
-	if diff := cmp.Diff(want, "\n"+opsText(diffRuleset(k, have, now.Ruleset()))); diff != "" {
+	if diff := cmp.Diff(want, "\n"+opsText(diffRuleset(k, have, now.full()))); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 	have[0].Shape.Fixed["hook of chain pre"] = "another"
-	if ops := diffRuleset(k, have, now.Ruleset()); len(ops.Replace) != 1 || ops.Replace[0].Family != "inet" {
+	if ops := diffRuleset(k, have, now.full()); len(ops.Replace) != 1 || ops.Replace[0].Family != "inet" {
 		t.Errorf("with another hook:\n%s", opsText(ops))
 	}
 }

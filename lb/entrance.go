@@ -23,7 +23,7 @@ type Entrance struct {
 	Mark uint32
 }
 
-// byEntrance returns the chains that mark these connections. Chain way_back marks their replies.
+// byEntrance returns the chains that mark these connections. Chain return_path marks their replies.
 func (t *Table) byEntrance() []nft.Chain {
 	e := &t.entrances
 	if t.marks == 0 || len(e.Cards) == 0 {

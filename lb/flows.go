@@ -1,18 +1,16 @@
 package lb
 
 import (
-	"context"
 	"fmt"
 	"net/netip"
 	"os"
 	"slices"
-	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/reconcile"
+	"nodenet/internal/state"
 	"nodenet/lb/flowcache"
-	"nodenet/lb/hostfw"
 	"nodenet/lb/nft"
 )
 
@@ -42,17 +40,14 @@ const FlowsName = "nodenet-flows"
 
 // flows is that table. It is not safe for concurrent use.
 type flows struct {
-	legacyChanged atomic.Bool // set by watchLegacy
-
 	conn     *nft.Conn
-	offloads bool         // the kernel has flowtables
-	links    []string     // that it was made for
-	devices  []string     // those of them that were there
-	ends     []netip.Addr // of this node's tunnels
-	legacy   bool         // with tables of iptables-legacy, whose changes nobody reports
-	policed  bool         // with policies for workloads of this node
-	since    uint32       // generation of the ruleset before
-	err      error        // why it could not be made
+	offloads bool     // the kernel has flowtables
+	made     bool     // the kernel has the table
+	links    []string // that it was made for
+	devices  []string // those of them that were there
+	policed  bool     // with policies for workloads of this node
+	others   int      // otherRules.changes at that time
+	err      error    // why it could not be made
 }
 
 // openFlows returns nil if nftables cannot be opened.
@@ -78,53 +73,37 @@ func (f *flows) close() {
 // kernels lack a module.
 func (b *LB) keepFlows(why reconcile.Why) {
 	f := b.flows
-	if f == nil || b.index == nil || len(b.index.base.Tunnels) == 0 {
+	if f == nil || b.index == nil {
 		return
 	}
-	t := &b.index.base
+	b.untrackTunnels()
+	t, seen := &b.index.base, &b.others
+	if len(t.Tunnels) == 0 {
+		return
+	}
 	_, classes := b.index.pol.counts()
-	stale := b.watch.Interfered(f.since) || f.policed != (classes > 0) || !slices.Equal(f.ends, b.tunnelEnds())
-	look := f.legacyChanged.Swap(false) || why == reconcile.Tick
-	if !look && !stale && len(f.devices) == len(f.links) && slices.Equal(f.links, t.Links) {
+	stale := f.others != seen.changes || f.policed != (classes > 0)
+	if why != reconcile.Tick && !stale && len(f.devices) == len(f.links) && slices.Equal(f.links, t.Links) {
 		return
 	}
 	devices, names := present(t.Links)
-	legacy := hostfw.LegacyTables()
 	same := slices.Equal(devices, f.devices) && slices.Equal(f.links, t.Links) // a device may go before its name does
-	if len(devices) == 0 || !stale && f.err == nil && legacy == f.legacy && same {
+	if len(devices) == 0 || !stale && f.err == nil && same {
 		return
 	}
-	f.links, f.devices, f.legacy, f.policed = t.Links, devices, legacy, classes > 0
-	f.ends = b.tunnelEnds()
+	f.links, f.devices = t.Links, devices
+	f.others = seen.changes
+	f.policed = classes > 0
+	stateful := seen.Forwarded || seen.legacy || f.policed
+	offload := f.offloads && !seen.Volatile && !seen.legacy
+	useful := !seen.Frames && (offload || !stateful) // without a flowtable, all routed packets are tracked
 	var cached flowcache.Devices
-	if f.since, f.err = b.opt.Kernel.Generation(); f.err == nil {
-		seen := hostfw.SeenByOthers(f.conn)
-		var chains []nft.Chain
-		if !seen.Local && !legacy {
-			chains = b.untrackedTunnels()
-		}
-		stateful := seen.Forwarded || legacy || f.policed
-		offload := f.offloads && !seen.Volatile && !legacy
-		useful := !seen.Frames && (offload || !stateful) // without a flowtable, all routed packets are tracked
-		if f.err = f.make(names, t.Tunnels, chains, offload, useful && stateful); f.err == nil && useful {
-			cached = flowcache.Devices{Bridges: t.Links, Tunnels: t.Tunnels}
-		}
+	if f.err = f.make(names, t.Tunnels, offload, useful && stateful); f.err != nil {
+		b.log.Debug("established connections take the slow path", "table", FlowsName, "err", f.err)
+	} else if useful {
+		cached = flowcache.Devices{Bridges: t.Links, Tunnels: t.Tunnels}
 	}
 	b.cache.Set(b.index.view.Rev, cached)
-	if f.err != nil {
-		b.log.Debug("established connections take the slow path", "table", FlowsName, "err", f.err)
-	}
-}
-
-// watchLegacy asks for a pass when the first table of iptables-legacy appears or the last one goes, until ctx ends.
-func (b *LB) watchLegacy(ctx context.Context) {
-	for was := false; b.flows != nil && reconcile.Sleep(ctx, 2*reconcile.Poll); {
-		if now := hostfw.LegacyTables(); now != was {
-			was = now
-			b.flows.legacyChanged.Store(true)
-			b.loop.Wake()
-		}
-	}
 }
 
 // present returns those of some devices that are there, with their numbers and without.
@@ -142,37 +121,52 @@ func present(links []string) (devices, names []string) {
 	return devices, names
 }
 
-// tunnelEnds returns this node's addresses in the packets of its tunnels.
-func (b *LB) tunnelEnds() (ends []netip.Addr) {
-	self := b.index.view.NodeByID(b.index.env.l.Self)
-	if self != nil && self.WireGuard != nil {
-		ends = append(ends, self.WireGuard.Addr)
+// untrackTunnels keeps the packets of tunnels out of conntrack, unless another program may ask for their state.
+func (b *LB) untrackTunnels() {
+	var ends []netip.AddrPort
+	if len(b.index.base.Tunnels) > 0 && !b.others.Local && !b.others.legacy {
+		ends = tunnelEnds(b.index.view.NodeByID(b.index.env.l.Self))
 	}
-	if self != nil && self.Underlay.IsValid() {
-		ends = append(ends, self.Underlay)
+	was := b.hold.tunnels
+	if slices.Equal(ends, was) {
+		return
+	}
+	b.hold.tunnels = ends
+	if err := b.hold.setUntracked(&b.index.base); err != nil {
+		b.hold.tunnels = was
+		b.log.Warn("tracking of tunnel packets not changed", "table", HoldName, "err", err)
+	}
+}
+
+// tunnelEnds returns a node's addresses and ports in the packets of its tunnels. The node may be nil.
+func tunnelEnds(n *state.NodeView) (ends []netip.AddrPort) {
+	if n == nil {
+		return nil
+	}
+	for _, port := range n.TunnelPorts {
+		if n.WireGuard != nil {
+			ends = append(ends, netip.AddrPortFrom(n.WireGuard.Addr, port))
+		}
+		if n.Underlay.IsValid() {
+			ends = append(ends, netip.AddrPortFrom(n.Underlay, port))
+		}
 	}
 	return ends
 }
 
-// untrackedTunnels returns the chains that keep tunnels out of connection tracking.
-func (b *LB) untrackedTunnels() []nft.Chain {
-	var in, out []nft.Rule
-	for _, end := range b.tunnelEnds() {
-		for _, p := range b.index.view.NodeByID(b.index.env.l.Self).TunnelPorts {
-			rule := func(f nft.Field) nft.Rule {
-				return nft.Rule{nft.MatchProto{Proto: nft.UDP}, nft.MatchPort{F: nft.Dport, Port: p},
-					nft.MatchAddr{F: f, Prefix: host(end)}, nft.Notrack{}}
-			}
-			v := nft.VersionOf(end)
-			in, out = append(in, rule(v.Daddr())), append(out, rule(v.Saddr()))
-		}
+// untrackedTunnels returns the rules for the packets of some ends. own is the field that has this node's address.
+// The port comes first, because the kernel reads it without a call.
+func untrackedTunnels(ends []netip.AddrPort, own func(nft.Version) nft.Field) (rules []nft.Rule) {
+	for _, end := range ends {
+		rules = append(rules, nft.Rule{nft.MatchPort{F: nft.Dport, Port: end.Port()}, nft.MatchProto{Proto: nft.UDP},
+			nft.MatchAddr{F: own(nft.VersionOf(end.Addr())), Prefix: host(end.Addr())}, nft.Notrack{}})
 	}
-	return []nft.Chain{{Name: "tunnels_in", Type: "filter", Hook: "prerouting", Priority: -300, Rules: in},
-		{Name: "tunnels_out", Type: "filter", Hook: "output", Priority: -300, Rules: out}}
+	return rules
 }
 
 // make replaces the table, and with it forgets all connections. With veto, the flow cache gets no tracked packets.
-func (f *flows) make(devices, tunnels []string, untracked []nft.Chain, offload, veto bool) error {
+// Without veto and offload, there is no table.
+func (f *flows) make(devices, tunnels []string, offload, veto bool) error {
 	chain := nft.Chain{Name: "forward", Type: "filter", Hook: "forward", Priority: 1000}
 	if veto { // packets of services are never cached, and pay for one comparison
 		chain.Rules = []nft.Rule{{nft.MatchDNAT{}, nft.Accept},
@@ -188,6 +182,16 @@ func (f *flows) make(devices, tunnels []string, untracked []nft.Chain, offload, 
 		chain.Rules = append(chain.Rules, nft.Rule{nft.In("tunnels", nft.Oif), nft.In("links", nft.Iif),
 			nft.MatchMark{Not: true, Bits: nft.AllBits}, nft.Offload{Flowtable: "established"}})
 	}
-	t.Chains = append(untracked, chain)
-	return f.conn.Apply(nft.Ops{Replace: []nft.TableSpec{t}})
+	t.Chains = []nft.Chain{chain}
+	needed := offload || veto
+	var err error
+	if needed {
+		err = f.conn.Apply(nft.Ops{Replace: []nft.TableSpec{t}})
+	} else if f.made {
+		err = f.conn.Apply(nft.Ops{Delete: []nft.TableSpec{t}})
+	}
+	if err == nil {
+		f.made = needed
+	}
+	return err
 }

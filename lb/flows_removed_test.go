@@ -1,7 +1,7 @@
 package lb
 
 import (
-	"strings"
+	"slices"
 	"testing"
 )
 
@@ -11,13 +11,17 @@ func TestFlowsForgetRemovedTunnel(t *testing.T) {
 	v, l := testView(), testLocal()
 	tp := newTopology(t, v)
 	tp.lb.StopCache() // it would attach to that lo when it is busy
-	listed := func() bool {
-		return strings.Contains(tp.node.nft("", "list", "set", "inet", FlowsName, "tunnels"), "nv-gone")
+	for _, l.Links = range [][]string{{"lo", "nv-gone"}, {"lo"}} {
+		next := *v
+		next.Rev++
+		v = &next
+		tp.lb.Set(v, l)
+		if err := tp.lb.Wait(t.Context(), v.Rev); err != nil {
+			t.Fatal(err)
+		}
 	}
-	l.Links = []string{"lo", "nv-gone"}
-	tp.lb.Set(v, l)
-	eventually(t, "the tunnel is listed", func() bool { return strings.Contains(tables(tp.node), FlowsName) && listed() })
-	l.Links = []string{"lo"}
-	tp.lb.Set(v, l)
-	eventually(t, "the removed tunnel is not listed", func() bool { return !listed() })
+	tp.halt()
+	if links := tp.lb.flows.links; !slices.Contains(links, "lo") || slices.Contains(links, "nv-gone") {
+		t.Errorf("the table is for %v, want lo without the removed tunnel", links)
+	}
 }

@@ -38,12 +38,12 @@ func (ix *index) follow(v *state.View, l Local) (ops nft.Ops, stale staleFlows, 
 	}
 	var small []nft.SetOp
 	if base := next.base(ix.base.Rev); !reflect.DeepEqual(base, ix.base) {
-		was, is := ix.base.Ruleset().Tables, base.Ruleset().Tables // without services
+		was, is := ix.base.full().Tables, base.full().Tables // without services
 		if !slices.EqualFunc(was, is, sameButElements) {
 			return ops, stale, false
 		}
 		for i := range is {
-			small = append(small, diffSets(is[i].Family, was[i].Sets, is[i].Sets)...)
+			small = append(small, diffSets(&was[i], &is[i])...)
 		}
 		ix.base = base
 	}
@@ -51,8 +51,9 @@ func (ix *index) follow(v *state.View, l Local) (ops nft.Ops, stale staleFlows, 
 	ix.setEnvironment(&next, v, c, &cs)
 	ix.from.plug(l.Guests)
 	ops, stale = ix.change(v, c, &cs)
-	ops.Sets = append(ops.Sets, small...)
-	return ops, stale, true
+	ix.setOps = append(ops.Sets, small...)
+	ops.Sets = ix.setOps
+	return ix.layout.follow(ops, func() []nft.TableSpec { return ix.outline().full().Tables }), stale, true
 }
 
 // settings returns l without what changes with blocks, nodes and machines.

@@ -186,14 +186,3 @@ func (g *gate) toGates(do ...nft.Stmt) (rules []nft.Rule) {
 	}
 	return rules
 }
-
-// gateOps returns the operations that make the copy in table nodenet-hold equal to a table's gate.
-func (t *Table) gateOps() (o nft.Ops) {
-	for _, c := range t.gateChains() {
-		o.Chains = append(o.Chains, nft.ChainOp{Family: "inet", Table: HoldName, Chain: c, Flush: true})
-	}
-	for _, s := range t.gateSets() {
-		o.Sets = append(o.Sets, nft.SetOp{Family: "inet", Table: HoldName, Set: s, Flush: true, Add: s.Elems})
-	}
-	return o
-}

@@ -148,7 +148,7 @@ func TestGateInKernel(t *testing.T) {
 	tp.halt()
 	h := tp.node.hold()
 	defer h.close()
-	if err := h.conn.Apply(table.gateOps()); err != nil {
+	if err := h.fill(&table, table.full()); err != nil {
 		t.Fatal(err)
 	}
 	tp.node.nft("", "flush", "ruleset")

@@ -20,8 +20,7 @@ const HoldName = "nodenet-hold"
 // network namespace the kernel stops translating the packets of existing flows,
 // and without any rule that uses conntrack it stops tracking them. After `nft
 // flush ruleset` a server would then answer the next packet of a translated TCP
-// flow with a reset. So the first table has an empty NAT chain on each hook, and
-// one rule that uses conntrack but that no packet reaches.
+// flow with a reset. So the first table always has a NAT chain with such a rule.
 //
 // The second table has copies of the maps of table bridge nodenet that lead the
 // replies of backends to the IP stack. Without them a reply is switched to a
@@ -38,8 +37,15 @@ const HoldName = "nodenet-hold"
 // that made them closes, however the daemon ends. It is not safe for concurrent
 // use.
 type hold struct {
-	conn  *nft.Conn
-	gated bool // it has the chains of the gate, which stay when they are empty again
+	conn    owner
+	layout  *layout
+	tunnels []netip.AddrPort // this node's ends of those that are not tracked
+}
+
+// owner is the socket that owns the tables.
+type owner interface {
+	Apply(nft.Ops) error
+	Close() error
 }
 
 // openHold makes the tables in the calling thread's network namespace. If the
@@ -49,13 +55,16 @@ func openHold() (*hold, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = c.Apply(nft.Ops{Replace: holdTables()})
+	h := &hold{conn: c}
+	var create nft.Ops
+	h.layout, create.Replace = layOut(h.tables(new(Table), Table{}.full()))
+	err = c.Apply(create)
 	if errors.Is(err, unix.EOPNOTSUPP) {
 		// The kernel sets an owner only when a table is made. A table without
 		// one came from a saved listing of the rules, so it can be deleted.
 		saved := []nft.TableSpec{{Family: "inet", Name: HoldName}, {Family: "bridge", Name: HoldName}}
 		if err = c.Apply(nft.Ops{Delete: saved}); err == nil {
-			err = c.Apply(nft.Ops{Replace: holdTables()})
+			err = c.Apply(create)
 		}
 	}
 	if err != nil {
@@ -65,7 +74,7 @@ func openHold() (*hold, error) {
 		}
 		return nil, fmt.Errorf("add tables %s: %w", HoldName, err)
 	}
-	return &hold{conn: c}, nil
+	return h, nil
 }
 
 // heldSets are the sets of the copied chains, by their names for IPv4. The sets for ICMP errors and fragments are not
@@ -73,17 +82,13 @@ func openHold() (*hold, error) {
 var heldSets = sync.OnceValue(func() map[string]bool {
 	t := Table{Bridges: []Bridge{{Internal: true}}, devices: deviceLimits{link: "any"}}
 	t.boundary.Guests = GuestLANs{Bridges: []string{"any"}, DNS: []netip.Prefix{linkLocal}}
-	names := map[string]bool{"gate_own": true}
-	for _, c := range slices.Concat(t.filterChains(), t.deviceChains(), []nft.Chain{heldLift()}) {
+	names := map[string]bool{}
+	for _, s := range t.gateSets() {
+		names[baseName(s.Name)] = true
+	}
+	for _, c := range append(t.heldChains(nil), heldLift()) {
 		for _, s := range slices.Concat(c.Rules...) {
-			switch s := s.(type) {
-			case nft.MatchSet:
-				names[baseName(s.Set)] = true
-			case nft.SetPriority:
-				names[baseName(s.Map)] = true
-			case nft.Lift:
-				names[baseName(s.Map)] = true
-			}
+			names[baseName(nft.SetNamed(s))] = true
 		}
 	}
 	return names
@@ -92,79 +97,101 @@ var heldSets = sync.OnceValue(func() map[string]bool {
 // held reports whether a set is copied.
 func held(s *nft.Set) bool { return heldSets()[baseName(s.Name)] }
 
-// heldOf returns the copied sets of a table, without those of the gate.
-func heldOf(t *nft.TableSpec) []nft.Set {
-	return slices.DeleteFunc(slices.Clone(t.Sets), func(s nft.Set) bool { return !held(&s) || baseName(s.Name) == "gate_own" })
-}
-
 func heldLift() nft.Chain {
 	return nft.Chain{Name: "lift", Type: "filter", Hook: "prerouting", Priority: 1, // after ours
 		Rules: slices.Concat([]nft.Rule{{nft.MatchReceiver{Host: true}, nft.Accept}, answerRule(nft.V4), answerRule(nft.V6)},
 			policeRules(nft.V4), policeRules(nft.V6))}
 }
 
-// heldFilters returns the copies of filterChains. They come after the originals, which count the drops, and cost an
-// established flow one comparison each.
-func (t *Table) heldFilters() []nft.Chain {
-	chains := t.filterChains()
+// heldChains returns the chains of table inet nodenet-hold. The copies of filterChains come after the originals, which
+// count the drops. An established flow pays one comparison for them if it is forwarded, and none otherwise.
+func (t *Table) heldChains(tunnels []netip.AddrPort) []nft.Chain {
+	chains := append(t.filterChains(), lateBoundary())
 	for i := range chains {
-		c, known := &chains[i], nft.MatchState{States: nft.Established | nft.Untracked}
-		if c.Hook == "forward" {
-			known.States = nft.Established // another program may exempt workloads from tracking
+		c := &chains[i]
+		if c.Hook == "" {
+			continue
 		}
-		if c.Hook != "" {
-			c.Name, c.Priority, c.Rules = "held_"+c.Name, c.Priority+1, append([]nft.Rule{{known, nft.Accept}}, c.Rules...)
+		c.Name = "held_" + c.Name
+		c.Priority++
+		c.Rules = append([]nft.Rule{{nft.MatchState{States: nft.Established}, nft.Accept}, {nft.Jump(BoundaryChain)}},
+			c.Rules...)
+		if c.Hook == "input" {
+			// Only first packets reach a NAT chain. It also keeps all NAT hooks registered, and its first rule conntrack.
+			c.Type = "nat"
+			c.Always = true
 		}
 	}
-	return chains
+	if t.gate.link != "" {
+		chains = append(chains, t.gateChains()...)
+	}
+	return slices.Concat(t.untracked(tunnels), t.deviceChains(), chains)
 }
 
-// holdTables are the tables without elements. The chains have the usual
-// priorities; an empty one changes no decision of other chains.
-func holdTables() []nft.TableSpec {
-	empty := Table{}.Ruleset()
-	return []nft.TableSpec{
-		{Family: "inet", Name: HoldName, Owned: true, Sets: append(heldOf(empty.Table("inet")), new(Table).gateSets()...),
-			Chains: append(new(Table).untracked(), []nft.Chain{
-				{Name: "prerouting", Type: "nat", Hook: "prerouting", Priority: -100},
-				{Name: "input", Type: "nat", Hook: "input", Priority: 100},
-				{Name: "output", Type: "nat", Hook: "output", Priority: -100},
-				{Name: "postrouting", Type: "nat", Hook: "postrouting", Priority: 100},
-				// No hook and no rule leads here, so no packet reaches it.
-				{Name: "tracked", Rules: []nft.Rule{{nft.MatchDNAT{}, nft.Accept}}},
-			}...)},
-		{Family: "bridge", Name: HoldName, Owned: true, Sets: heldOf(empty.Table("bridge")), Chains: []nft.Chain{heldLift()}},
-	}
-}
-
-// fill makes the copies equal to the sets of our tables, and leads the questions to
-// a table's resolvers to the daemon.
-func (h *hold) fill(t *Table, rs nft.Ruleset) error {
-	var o nft.Ops
-	h.gated = h.gated || t.gate.link != ""
-	if h.gated {
-		o = t.gateOps()
-	}
-	for _, c := range slices.Concat(t.untracked(), t.deviceChains(), t.heldFilters()) {
-		o.Chains = append(o.Chains, nft.ChainOp{Family: "inet", Table: HoldName, Chain: c, Flush: true})
-	}
-	for i, table := range rs.Tables {
-		for _, s := range heldOf(&rs.Tables[i]) {
-			o.Sets = append(o.Sets, nft.SetOp{Family: table.Family, Table: HoldName, Set: s, Flush: true, Add: s.Elems})
-		}
-	}
-	return h.conn.Apply(o)
-}
-
-// ofHeld returns the operations that do the same to the copies.
-func ofHeld(ops []nft.SetOp) (out []nft.SetOp) {
-	for _, o := range ops {
-		if held(&o.Set) {
-			o.Table = HoldName
-			out = append(out, o)
-		}
+// tables returns the complete tables, with the sets of a complete ruleset.
+func (h *hold) tables(t *Table, full nft.Ruleset) (out []nft.TableSpec) {
+	chains := map[string][]nft.Chain{"inet": t.heldChains(h.tunnels), "bridge": {heldLift()}}
+	for _, of := range full.Tables {
+		sets := slices.DeleteFunc(slices.Clone(of.Sets), func(s nft.Set) bool { return !held(&s) })
+		out = append(out, nft.TableSpec{Family: of.Family, Name: HoldName, Owned: true, Sets: sets, Chains: chains[of.Family]})
 	}
 	return out
+}
+
+// fill makes the tables those for a table and its complete ruleset.
+func (h *hold) fill(t *Table, full nft.Ruleset) error {
+	next, needed := layOut(h.tables(t, full))
+	var o nft.Ops
+	for i, is := range needed {
+		was := &h.layout.tables[i]
+		reshape(&o, was, &is)
+		for _, s := range is.Sets {
+			if was.Set(s.Name) != nil {
+				o.Sets = append(o.Sets, nft.SetOp{Family: is.Family, Table: HoldName, Set: s, Flush: true, Add: s.Elems})
+			}
+		}
+	}
+	if err := h.conn.Apply(o); err != nil {
+		return err
+	}
+	h.layout = next
+	return nil
+}
+
+// follow does to the copies what the newest change of an index has done to the originals. After an error, they must
+// be filled.
+func (h *hold) follow(ix *index) error {
+	var change nft.Ops
+	for _, op := range ix.setOps {
+		if held(&op.Set) {
+			op.Table = HoldName
+			change.Sets = append(change.Sets, op)
+		}
+	}
+	was := h.layout.tables
+	o := h.layout.follow(change, func() []nft.TableSpec { return h.tables(&ix.base, ix.base.full()) })
+	if o.Empty() {
+		return nil
+	}
+	err := h.conn.Apply(o)
+	if err != nil {
+		h.layout.tables = was
+	}
+	return err
+}
+
+// setUntracked replaces the chains that keep packets out of conntrack.
+func (h *hold) setUntracked(t *Table) error {
+	was := h.layout.tables
+	var o nft.Ops
+	for i, is := range h.layout.prune(h.tables(t, t.full())) {
+		reshape(&o, &was[i], &is)
+	}
+	err := h.conn.Apply(o)
+	if err != nil {
+		h.layout.tables = was
+	}
+	return err
 }
 
 // close removes the tables, which disturbs no flow while table inet nodenet is
@@ -181,12 +208,11 @@ func (h *hold) close() {
 // The generation that this makes is not counted as our own, since filling empty
 // copies with nothing makes none. The watch reports that it changed none of our
 // tables.
-func (b *LB) keepHold(now *index, ops nft.Ops) error {
+func (b *LB) keepHold(now *index) error {
 	if b.hold == nil {
 		return nil
 	}
-	changes := ofHeld(ops.Sets)
-	if now == b.index && (len(changes) == 0 || b.hold.conn.Apply(nft.Ops{Sets: changes}) == nil) {
+	if now == b.index && b.hold.follow(now) == nil {
 		return nil
 	}
 	if err := b.hold.fill(&now.base, b.filters(now)); err != nil {
@@ -195,9 +221,9 @@ func (b *LB) keepHold(now *index, ops nft.Ops) error {
 	return nil
 }
 
-// filters returns the ruleset of an index without its services.
+// filters returns the complete ruleset of an index without its services.
 func (b *LB) filters(ix *index) nft.Ruleset {
 	t := ix.base
 	t.elems = *ix.live.elements()
-	return b.inherited.keep(t.Ruleset())
+	return b.inherited.keep(t.full())
 }

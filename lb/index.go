@@ -36,7 +36,9 @@ type index struct {
 	ports     map[Target]*Frontend   // as the kernel has them: the owners, with slots in its order
 	made      chainset
 	live      *liveSets // what services share, and policies
+	layout    *layout   // of the kernel; set by LB.plan
 
+	setOps  []nft.SetOp         // of the newest change, also for sets that the kernel lacks
 	changed bool                // since newIndex
 	touched map[Target]struct{} // ports of the newest change
 
@@ -288,7 +290,7 @@ func (ix *index) table() Table {
 	return t
 }
 
-// outline is the table without what services change: enough to compare shapes.
+// outline is the table without what services change: enough to find its chains.
 func (ix *index) outline() Table {
 	t := ix.base
 	t.made = ix.made

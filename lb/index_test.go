@@ -231,6 +231,7 @@ func TestIndexAgrees(t *testing.T) {
 		if err != nil {
 			rt.Fatal(err)
 		}
+		b.hold = fakeHold(rt)
 		w := newWorld()
 		check(rt, t, b, k, w)
 		for range rapid.IntRange(1, 25).Draw(rt, "steps") {
@@ -269,6 +270,10 @@ func check(rt *rapid.T, t *testing.T, b *LB, k *fakeKernel, w *world) {
 	}
 	tab := indexTable(b)
 	wantKernel(t, k, &tab)
+	if b.hold != nil {
+		_, copies := layOut(b.hold.tables(&tab, tab.full()))
+		wantTables(t, b.hold.conn.(*fakeKernel), copies)
+	}
 	if t.Failed() {
 		rt.FailNow()
 	}
@@ -288,6 +293,17 @@ func check(rt *rapid.T, t *testing.T, b *LB, k *fakeKernel, w *world) {
 	if n := k.applies() - calls; n != 0 {
 		rt.Fatalf("%d transactions for the same view", n)
 	}
+}
+
+// fakeHold returns the tables nodenet-hold in a kernel of their own.
+func fakeHold(rt *rapid.T) *hold {
+	h := &hold{conn: newFake()}
+	var create nft.Ops
+	h.layout, create.Replace = layOut(h.tables(new(Table), Table{}.full()))
+	if err := h.conn.Apply(create); err != nil {
+		rt.Fatal(err)
+	}
+	return h
 }
 
 // deaf opens no sockets: nothing of the machine's is touched.
@@ -312,7 +328,7 @@ type recorder struct {
 func (r *recorder) Apply(o nft.Ops) error { r.last = o; return r.fakeKernel.Apply(o) }
 
 // TestChangesAreSmall: what a change of one of many services takes. The
-// backends of the other services keep all sizes of buckets in use.
+// backends of the other services keep all sizes of buckets, and all sets, in use.
 func TestChangesAreSmall(t *testing.T) {
 	k := &recorder{fakeKernel: newFake()}
 	b, err := New(Options{Kernel: k, Loopback: deaf{}})
@@ -324,6 +340,7 @@ func TestChangesAreSmall(t *testing.T) {
 		w.services[fmt.Sprint(i)] = svc(fmt.Sprint(i), fmt.Sprintf("10.96.9.%d", i+1), "tcp", 80, 30090+uint16(i),
 			[]string{"10.244.1.1:1", "10.244.1.2:1", "10.244.1.3:1", "10.244.1.4:1"}[:i]...)
 	}
+	w.services["near"] = svc("near", "10.96.9.9", "tcp", 80, 0, "10.244.0.9:1")
 	w.services["web"] = svc("web", "10.96.0.24", "tcp", 80, 0, "10.244.1.1:80", "10.244.1.2:80", "10.244.1.4:80")
 	steps := []struct {
 		name string

@@ -31,14 +31,18 @@ var (
 // baseName returns the name that a set has for IPv4.
 func baseName(set string) string { return strings.TrimSuffix(set, "6") }
 
-// inherit compares the kernel with the first ruleset of a daemon.
+// inherit compares the kernel with the first complete ruleset of a daemon.
 func inherit(have []nft.Observed, saved nft.Ruleset) (in inherited) {
+	needed := pruned(saved)
 	for _, o := range have {
 		for _, s := range saved.Table(o.Family).Sets {
-			kernel, exists := o.Elems[s.Name]
+			kernel := o.Elems[s.Name] // a set without elements may be missing
 			name := baseName(s.Name)
-			if !exists || !slices.Contains(inheritedByElement, name) && !slices.Contains(inheritedWhole, name) ||
-				slices.Equal(kernel, s.Elems) {
+			inheritable := slices.Contains(inheritedByElement, name) || slices.Contains(inheritedWhole, name)
+			// So may one that no rule names, unless it is among changingSets.
+			unneeded := !o.Shape.HasSet(s.Name) && !changingSets()[setName{o.Family, s.Name}] &&
+				needed.Table(o.Family).Set(s.Name) == nil
+			if !inheritable || unneeded || slices.Equal(kernel, s.Elems) {
 				continue
 			}
 			set := inheritedSet{kernel: kernel, saved: s.Elems}

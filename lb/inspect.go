@@ -27,7 +27,22 @@ func (b *LB) Inspect() (nft.Ruleset, error) {
 	return inspect(k, want)
 }
 
-func inspect(k nft.Kernel, want *desired) (nft.Ruleset, error) {
+// inspect repeats a failed listing if a transaction came between, since chains and sets are listed one by one.
+func inspect(k nft.Kernel, want *desired) (rs nft.Ruleset, err error) {
+	const tries = 5
+	for range tries {
+		before, beforeErr := k.Generation()
+		if rs, err = list(k, want); err == nil {
+			break
+		}
+		if after, afterErr := k.Generation(); beforeErr != nil || afterErr != nil || after == before {
+			break
+		}
+	}
+	return rs, err
+}
+
+func list(k nft.Kernel, want *desired) (nft.Ruleset, error) {
 	have, err := k.Observe(true)
 	if err != nil {
 		return nft.Ruleset{}, fmt.Errorf("list tables nodenet: %w", err)
@@ -35,25 +50,38 @@ func inspect(k nft.Kernel, want *desired) (nft.Ruleset, error) {
 	// The rules are ours if their shape is; what is in the sets is the kernel's.
 	t := newEnvironment(want.v, want.l).base(want.v.Rev)
 	t.made = slotsObserved(have).made
-	rs := t.Ruleset()
+	t.foreignMarks = slices.ContainsFunc(have, func(o nft.Observed) bool { return o.Shape.Chains[firstMarksChain] != "" })
+	rs := t.full()
 	rs.Routes = append(siteRoutes(want.v, &want.l), rs.Routes...)
-	for i := range rs.Tables {
-		spec := &rs.Tables[i]
-		at := slices.IndexFunc(have, func(o nft.Observed) bool { return o.Family == spec.Family })
-		if at < 0 {
+	shapes := map[string]nft.Shape{}
+	for _, o := range have {
+		shapes[o.Family] = o.Shape
+		sets := rs.Table(o.Family).Sets
+		for i := range sets {
+			if o.Shape.HasSet(sets[i].Name) {
+				sets[i].Elems = o.Elems[sets[i].Name]
+			}
+		}
+	}
+	rs = pruned(rs)
+	for _, spec := range rs.Tables {
+		shape, there := shapes[spec.Family]
+		if !there {
 			return nft.Ruleset{}, fmt.Errorf("table %s %s is missing: it comes back within a second",
 				spec.Family, spec.Name)
 		}
-		if d := k.Describe(*spec).Diff(have[at].Shape); d != "" {
+		if d := k.Describe(spec).Diff(shape); d != "" {
 			return nft.Ruleset{}, fmt.Errorf("table %s %s was changed from outside: %s: it is restored within a second",
 				spec.Family, spec.Name, d)
 		}
-		for j := range spec.Sets {
-			spec.Sets[j].Elems = have[at].Elems[spec.Sets[j].Name]
-		}
 	}
 	if inet := rs.Table("inet"); t.held { // packets pass them first, in whichever table they are
-		inet.Chains = append(t.untracked(), inet.Chains...)
+		raw := nft.TableSpec{Family: "inet", Sets: []nft.Set{l4}, Chains: t.untracked(nil)}
+		_, needed := layOut([]nft.TableSpec{raw})
+		inet.Chains = append(needed[0].Chains, inet.Chains...)
+		if inet.Set(l4.Name) == nil {
+			inet.Sets = append(inet.Sets, needed[0].Sets...)
+		}
 	}
 	return rs, nil
 }

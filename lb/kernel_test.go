@@ -111,10 +111,10 @@ func syncKernel(t testing.TB, k nft.Kernel, old *Table, tab Table) (*Table, nft.
 			t.Fatal(err)
 		}
 		next = arrange(tab, slotsObserved(have))
-		ops = diffRuleset(k, have, next.Ruleset())
+		ops = diffRuleset(k, have, next.full())
 	} else {
 		next = arrange(tab, slotsOf(old))
-		ops = diffRuleset(k, observed(k, old.Ruleset()), next.Ruleset())
+		ops = changeTables(old.Ruleset().Tables, next.Ruleset().Tables)
 	}
 	if !ops.Empty() {
 		if err := k.Apply(ops); err != nil {
@@ -148,15 +148,19 @@ func arrange(t Table, had slots) Table {
 // wantKernel checks that the kernel holds exactly a table's ruleset.
 func wantKernel(t testing.TB, k nft.Kernel, tab *Table) {
 	t.Helper()
+	wantTables(t, k, tab.Ruleset().Tables)
+}
+
+func wantTables(t testing.TB, k nft.Kernel, tables []nft.TableSpec) {
+	t.Helper()
 	have, err := k.Observe(true)
 	if err != nil {
 		t.Fatal(err)
 	}
-	rs := tab.Ruleset()
-	if len(have) != len(rs.Tables) {
-		t.Fatalf("%d tables, want %d", len(have), len(rs.Tables))
+	if len(have) != len(tables) {
+		t.Fatalf("%d tables, want %d", len(have), len(tables))
 	}
-	for i, ts := range rs.Tables {
+	for i, ts := range tables {
 		if d := k.Describe(ts).Diff(have[i].Shape); d != "" {
 			t.Errorf("table %s: %s", ts.Family, d)
 		}

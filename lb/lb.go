@@ -32,6 +32,7 @@ package lb
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/netip"
@@ -73,7 +74,7 @@ type Options struct {
 	Admits loopback.Admits
 	// Replacing is called before and after whole tables are programmed, as after a flush. Nil: it is not called.
 	Replacing func()
-	// SlowPath makes every packet pass all chains: there is no table nodenet-flows and no flow cache.
+	// SlowPath makes every packet pass all chains: there is no flowtable and no flow cache, and tunnels are tracked.
 	SlowPath bool
 }
 
@@ -99,6 +100,7 @@ type LB struct {
 	flows    *flows     // nil: no connection skips the IP stack
 	cache    *flowcache.Cache
 	meter    meter
+	denials  denials
 	refusals refusalReport
 	news     chan struct{} // records or ports have changed; see awaitStrangers
 
@@ -123,6 +125,7 @@ type LB struct {
 	told     bool           // a transaction of ours set expected, and the watch reports it like any other
 	compared time.Time      // when the index was compared with one from scratch
 
+	others    otherRules
 	followUps []followUp // oldest first
 	inherited inherited
 	saved     *[]*spec.Policy // at the start, until the first sync
@@ -153,7 +156,7 @@ func New(o Options) (*LB, error) {
 		if err != nil {
 			return nil, err
 		}
-		b.opt.Kernel, denied, b.meter.read = k, readDenied, readUsage
+		b.opt.Kernel, denied, b.meter.read = k, b.denials.sums, readUsage
 		b.refusals.read = readRefused
 		if b.watch, err = nft.OpenWatch(b.loop.Wake); err != nil {
 			_ = k.Close()
@@ -163,6 +166,10 @@ func New(o Options) (*LB, error) {
 			b.watch.Close()
 			_ = k.Close()
 			return nil, err
+		}
+		if err := b.denials.open(); err != nil {
+			b.watch.Close()
+			return nil, errors.Join(err, b.guard.Close(), k.Close())
 		}
 		if b.hold, err = openHold(); err != nil {
 			b.log.Debug("translated TCP flows may be reset when another program flushes all rules", "err", err)
@@ -204,6 +211,7 @@ func (b *LB) Run(ctx context.Context) error {
 	defer b.loopback.Close()
 	if b.watch != nil {
 		defer b.opt.Kernel.Close()
+		defer b.denials.close()
 		defer b.hold.close()
 		defer b.flows.close()
 		var reading sync.WaitGroup
@@ -224,7 +232,10 @@ func (b *LB) StopCache() { b.cache.Stop() }
 func (b *LB) pass(_ context.Context, want *desired, why reconcile.Why) (again time.Duration, err error) {
 	first := b.compared.IsZero()
 	b.serveSelfCheck()
-	if why == reconcile.Changed || b.index == nil || !b.verify(why) {
+	b.lookAtOthers(why)
+	want = &desired{want.v, want.l}
+	want.l.foreignMarks = b.others.Marks || b.others.legacy
+	if why == reconcile.Changed || b.index == nil || b.index.base.foreignMarks != want.l.foreignMarks || !b.verify(why) {
 		if err := b.apply(want); err != nil {
 			b.index = nil // how much of it was done is unknown: list the tables again
 			return 0, err
@@ -315,7 +326,7 @@ func (b *LB) unchanged(g uint32) bool {
 	case b.watch != nil && g == b.listed:
 		// Each transaction raises the generation.
 	default:
-		ok, err = sameShape(b.opt.Kernel, b.index.outline().Ruleset())
+		ok, err = sameShape(b.opt.Kernel, b.index.layout.tables)
 		if ok && err == nil {
 			b.listed = g
 		}
@@ -375,7 +386,7 @@ func (b *LB) apply(want *desired) error {
 		b.watch.Forget(before)
 	}
 	took := time.Since(start)
-	if err := b.keepHold(now, ops); err != nil {
+	if err := b.keepHold(now); err != nil {
 		return err
 	}
 	b.recheck(b.applied, now, b.missedPolicies(want) || b.lapsed)
@@ -385,8 +396,8 @@ func (b *LB) apply(want *desired) error {
 	// that is forgotten.
 	b.loopback.Set(now.pub.proxied())
 	b.forgetReturned(want)
-	b.forget(stale, &want.l)
 	b.index = now
+	b.forget(stale, &want.l)
 	b.meter.follow(now)
 
 	b.m.applied.Inc()
@@ -416,9 +427,9 @@ func (b *LB) transact(before uint32, ops nft.Ops) error {
 		defer b.opt.Replacing()
 	}
 	if b.told = ops.Count() < manyOps || !b.watch.Leave(); b.told {
-		return b.opt.Kernel.Apply(ops)
+		return b.denials.around(ops, b.opt.Kernel.Apply)
 	}
-	err := b.opt.Kernel.Apply(ops)
+	err := b.denials.around(ops, b.opt.Kernel.Apply)
 	if err := b.watch.Join(); err != nil {
 		b.log.Warn("changes of nftables from outside are noticed late", "err", err)
 	}
@@ -443,9 +454,9 @@ func (b *LB) plan(want *desired) (*index, nft.Ops, staleFlows, error) {
 	}
 	if was := b.index; was != nil {
 		now := newIndex(want.v, want.l, was.slots())
-		next := now.table()
-		ops := changeRuleset(b.opt.Kernel, was.table().Ruleset(), next.Ruleset())
-		return now, ops, staleBetween(was, now), nil
+		var needed []nft.TableSpec
+		now.layout, needed = layOut(now.table().full().Tables)
+		return now, changeTables(was.table().Ruleset().Tables, needed), staleBetween(was, now), nil
 	}
 	have, err := b.opt.Kernel.Observe(true)
 	if err != nil {
@@ -454,13 +465,15 @@ func (b *LB) plan(want *desired) (*index, nft.Ops, staleFlows, error) {
 	had := slotsObserved(have)
 	now := newIndex(want.v, want.l, had)
 	next := now.table()
-	rs := next.Ruleset()
+	rs := next.full()
 	if b.applied == nil && b.inherited == nil && want.l.Stale {
 		b.inherited = inherit(have, rs)
 	} else if !want.l.Stale && want.l.Unrecorded {
 		b.inherited = inheritUnrecorded(have, rs, now.pol)
 	}
-	ops := diffRuleset(b.opt.Kernel, have, b.inherited.keep(rs))
+	rs = b.inherited.keep(rs)
+	now.layout, _ = layOut(rs.Tables)
+	ops := diffRuleset(b.opt.Kernel, have, rs)
 	b.lapsed = b.lapsed || len(have) < len(rs.Tables) && (b.applied == nil || b.hold == nil)
 	return now, ops, everything(&next, had), nil
 }

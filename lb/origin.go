@@ -23,6 +23,11 @@ import (
 //
 // The bridge of a frame is unknown, since not every kernel has `meta ibrname`.
 
+// fromWorkloadToHost passes what a workload sends through its gateway, with half the steps of chain origin. Its port
+// leaves the responses of DHCP servers to that chain.
+var fromWorkloadToHost = nft.Rule{nft.MatchReceiver{Host: true}, nft.In("sources", nft.Iif, nft.EtherSaddr, nft.V4.Saddr()),
+	nft.MatchPortBelow{F: nft.Dport, Not: true, Port: 69}, nft.Accept}
+
 // originChains are the rules for what comes in by a port.
 func originChains() []nft.Chain {
 	forge := nft.GoTo("forged")
@@ -30,7 +35,7 @@ func originChains() []nft.Chain {
 	none, none6 := host(netip.IPv4Unspecified()), host(netip.IPv6Unspecified())
 	return append([]nft.Chain{
 		{Name: "origin", Rules: []nft.Rule{
-			{nft.In("sources", nft.Iif, nft.EtherSaddr, nft.V4.Saddr()), nft.GoTo("known")}, // nearly all frames cost one lookup
+			{nft.In("sources", nft.Iif, nft.EtherSaddr, nft.V4.Saddr()), nft.GoTo("known")}, // one lookup for a known sender
 			{nft.NotIn("kinds", nft.IifKind), nft.Return},                                   // a tunnel
 			{nft.NotIn("ports", nft.EtherSaddr, nft.Iif), nft.Jump("moved")},
 			{nft.In("guests", nft.Iif), nft.GoTo("guest")},

@@ -273,15 +273,18 @@ delete element inet nodenet polin { 10.244.0.3 : CLASS }
 delete element bridge nodenet policed { 10.244.0.3 : 02:00:00:00:00:01 }
 `},
 		{"the last that the policy selects", func() { delete(w.endpoints, "web1.a") }, `
-delete element inet nodenet polin { 10.244.0.2 : CLASS }
-delete element inet nodenet inpeers { CLASS . 10.244.1.2 : BOTH }
-delete element inet nodenet inpeers { CLASS . 10.244.1.9 : PORTS }
-delete element inet nodenet inpeers { CLASS . 10.244.1.10 : PORTS }
-delete element inet nodenet innets { CLASS . 10.244.1.0-10.244.1.3 : NETS }
-delete element inet nodenet polports { PORTS . tcp . 80 }
-delete element inet nodenet polports { NETS . tcp . 81-90 }
-delete element inet nodenet polports { BOTH . tcp . 80-90 }
-delete element bridge nodenet policed { 10.244.0.2 : 02:00:00:00:00:01 }
+flush chain inet nodenet permit
+flush chain bridge nodenet lift
+delete chain inet nodenet ingress
+delete chain inet nodenet ingress-ports
+delete chain inet nodenet ingress-reply
+delete chain inet nodenet ingress-reply-ports
+delete chain inet nodenet resumed
+delete set inet nodenet polin
+delete set inet nodenet inpeers
+delete set inet nodenet innets
+delete set inet nodenet polports
+delete set bridge nodenet policed
 `},
 	}
 	for _, s := range steps {

@@ -68,8 +68,8 @@ func networksOf(v *state.View, l Local) []NetworkInfo {
 // packet's priority, as in the rules of services. Packets that free matches pass.
 func policyChains(free []nft.Rule) []nft.Chain {
 	denied := []nft.Rule{{nft.Count{}, nft.Drop}}
-	permit := slices.Concat(free, fencedTargets(), []nft.Rule{
-		{neighbours, nft.In("switched", nft.Iif, nft.Oif), nft.Accept}, // br_netfilter brings them here
+	permit := slices.Concat(fencedTargets(), free, []nft.Rule{
+		{neighbours, nft.In("switched", nft.Iif, nft.Oif), nft.Return}, // br_netfilter brings them here
 		{nft.NotIn("links", nft.Iif), nft.Jump("transit")},
 	})
 	var ways []nft.Chain
@@ -86,8 +86,9 @@ func policyChains(free []nft.Rule) []nft.Chain {
 	for _, v := range nft.Versions {
 		saddr, daddr := v.Saddr(), v.Daddr()
 		permit = append(permit,
-			nft.Rule{nft.In(v.Name("hairpin"), saddr, daddr), nft.Accept},
-			nft.Rule{nft.In(v.Name("networks"), saddr), nft.In(v.Name("networks"), daddr),
+			nft.Rule{nft.In(v.Name("hairpin"), saddr, daddr), nft.Return},
+			nft.Rule{nft.While{Sets: []string{v.Name("reach")}, Over: 1}, // a single range reaches itself
+				nft.In(v.Name("networks"), saddr), nft.In(v.Name("networks"), daddr),
 				nft.NotIn(v.Name("reach"), saddr, daddr),
 				nft.NotIn(v.Name("nodes"), saddr), nft.GoTo("isolated")},
 			judge(v, "egress", "out", saddr, daddr), judge(v, "ingress", "in", daddr, saddr))
@@ -120,7 +121,7 @@ func policyChains(free []nft.Rule) []nft.Chain {
 // routed, and would pass every policy.
 func policeRules(v nft.Version) (out []nft.Rule) {
 	if v == nft.V6 {
-		out = []nft.Rule{{neighbours, nft.Accept}}
+		out = []nft.Rule{{neighbours, nft.Return}}
 		for _, mac := range []nft.Field{nft.EtherSaddr, nft.EtherDaddr} {
 			out = append(out, nft.Rule{nft.MatchAddr{F: v.Daddr(), Prefix: linkLocal}, nft.MatchReceiver{},
 				nft.In("policedmacs", mac), nft.Drop})

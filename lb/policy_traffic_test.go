@@ -94,6 +94,7 @@ func policyTraffic(t *testing.T, tp *topology) {
 	w.rev = 100
 	w.endpoint("w1.a", selfID, "10.244.0.2", "app=w1")
 	w.endpoint("w2.b", selfID, "10.244.0.3", "app=w2")
+	var counted map[string]uint64
 	for _, step := range steps {
 		clear(w.policies)
 		for _, p := range step.policies {
@@ -117,12 +118,16 @@ func policyTraffic(t *testing.T, tp *topology) {
 			}
 			wg.Wait()
 		})
-		var denied map[string]uint64
-		var err error
-		tp.node.do(func() { denied, err = readDenied() })
+		denied, err := tp.lb.denials.sums()
 		if err != nil {
 			t.Fatal(err)
 		}
+		for chain, n := range counted {
+			if denied[chain] < n {
+				t.Errorf("%s: the drops of chain %s fell from %d to %d", step.name, chain, n, denied[chain])
+			}
+		}
+		counted = denied
 		if step.name == "default deny" && denied["ingress"] == 0 || step.name == "egress" && denied["egress"] == 0 {
 			t.Errorf("%s: nothing was counted: %v", step.name, denied)
 		}

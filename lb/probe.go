@@ -71,6 +71,7 @@ func probe() error {
 	}
 	t.Bridges, t.Tunnels = []Bridge{bridge}, []string{"nv-probe"}
 	t.marks = 1
+	t.foreignMarks = true
 	t.elems = *live.elements()
-	return k.Apply(diffRuleset(k, nil, t.Ruleset()))
+	return k.Apply(nft.Ops{Replace: t.full().Tables})
 }

@@ -53,7 +53,7 @@ func (b *LB) recheck(was *state.View, now *index, all bool) {
 	} else if ends == nil {
 		return
 	}
-	rules := sync.OnceValue(func() nft.Ruleset { return forwardFilter(b.filters(now)) })
+	rules := sync.OnceValue(func() nft.Ruleset { return forwardFilter(pruned(b.filters(now))) })
 	n, err := b.opt.Flows.Cut(ends, func(proto uint8, src, dst, target netip.AddrPort) bool {
 		if fresh[src.Addr()] || fresh[target.Addr()] {
 			return true

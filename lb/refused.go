@@ -1,11 +1,14 @@
 package lb
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
 	"sync"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"nodenet/api"
 	"nodenet/internal/health"
@@ -48,7 +51,7 @@ func readRefused() (map[netip.AddrPort]bool, error) {
 	for _, v := range nft.Versions {
 		set := refusedSet(v)
 		elems, err := k.Elements("inet", nft.TableName, &set)
-		if err != nil {
+		if err != nil && !errors.Is(err, unix.ENOENT) { // it exists while a rule needs it
 			return nil, fmt.Errorf("list set %s: %w", set.Name, err)
 		}
 		for _, e := range elems {

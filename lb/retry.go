@@ -22,7 +22,7 @@ func (d *derivation) retry(frontends []Frontend) {
 
 // toRefusals leads to the chain of refusals.
 func toRefusals() nft.Rule {
-	return nft.Rule{fullTCP, nft.MatchRefusal{}, nft.MatchReply{}, nft.Jump("refusals")}
+	return nft.Rule{whileServing, fullTCP, nft.MatchRefusal{}, nft.MatchReply{}, nft.Jump("refusals")}
 }
 
 func refusals() nft.Chain {

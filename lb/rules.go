@@ -7,11 +7,13 @@ import (
 	"nodenet/lb/nft"
 )
 
-// Ruleset returns the nftables objects of a table. It is pure.
+// Ruleset returns the nftables objects that the kernel needs for a table. It is pure.
+func (t Table) Ruleset() nft.Ruleset { return pruned(t.full()) }
+
+// full returns the rules of all features, also of those that are not in use: see layout.go.
 //
-// The ranges and the resolvers are constants of the rules; everything else is
-// data in sets, so that only a change of those replaces the rules.
-func (t Table) Ruleset() nft.Ruleset {
+// The ranges and the resolvers are constants of the rules; everything else is data in sets.
+func (t Table) full() nft.Ruleset {
 	inet := nft.TableSpec{Family: "inet", Name: nft.TableName}
 	elems, made := t.elems, newChainset().with(t.made)
 	for i := range t.Frontends {
@@ -36,7 +38,8 @@ func (t Table) Ruleset() nft.Ruleset {
 			addrs = append(addrs, p.Addr())
 		}
 	}
-	return nft.Ruleset{Tables: []nft.TableSpec{inet, t.bridgeTable()}, Addrs: addrs, Routes: t.routes}
+	return nft.Ruleset{Tables: []nft.TableSpec{inet, t.bridgeTable()}, Addrs: addrs, Routes: t.routes,
+		Looped: []netip.Prefix{t.Range, host(t.Resolver)}}
 }
 
 var (
@@ -44,6 +47,28 @@ var (
 	reset   = nft.Reject{Reset: true}
 	fullTCP = nft.MatchProto{Proto: nft.TCP}
 )
+
+// whileServing keeps a rule while there is a service, an external address or a published port.
+var whileServing = whileAny(setVIPs, setExternal, setPublish, setPublishAny,
+	setPackets+setID(ofService), setPackets+setID(ofRange), setPackets+setID(ofNode))
+
+// whileAny keeps a rule while one of some sets has elements, of either IP version.
+func whileAny(ids ...setID) (w nft.While) {
+	for _, id := range ids {
+		for _, v := range nft.Versions {
+			w.Sets = append(w.Sets, declared[v][id].Name)
+		}
+	}
+	return w
+}
+
+// only returns the rules with a condition before each.
+func only(w nft.While, rules ...nft.Rule) (out []nft.Rule) {
+	for _, r := range rules {
+		out = append(out, append(nft.Rule{w}, r...))
+	}
+	return out
+}
 
 // refuseSCTP ends an attempt to associate at once. After a port unreachable
 // error SCTP goes on trying (RFC 9260 §10, ICMP8 and ICMP9). For IPv6 the right
@@ -75,16 +100,19 @@ func (t *Table) chains() []nft.Chain {
 	guard := []nft.Rule{{nft.CountIn{Chain: "packets"}},
 		{nft.MatchState{States: nft.Established | nft.Untracked}, nft.Accept},
 		{nft.CountIn{Chain: "conns", First: true}},
-		{nft.MatchPriority{Mask: uint32(afterMask), Value: uint32(after)}, nft.Jump("marked")},
+		{whileServing, nft.MatchPriority{Mask: uint32(afterMask), Value: uint32(after)}, nft.Jump("marked")},
 		{nft.Jump("guard")}}
 	if len(guard6) > 0 {
 		guard = append(guard, nft.Rule{nft.MatchIPv6{}, nft.Jump("guard6")})
 	}
 	guardOut := guard
-	if t.marks != 0 { // way_back has it for the packets of others
+	if t.marks != 0 { // chain return_path has it for the packets of others
 		guardOut = append([]nft.Rule{t.ended()}, guard...)
 	} else {
 		guard = append([]nft.Rule{toRefusals()}, guard...)
+	}
+	if len(guard6) == 0 { // the host's own IPv4 packets to the service range meet guard_pre too, by way of lo
+		guardOut = only(whileServing, guardOut...)
 	}
 	dispatch := []nft.Rule{{nft.Jump("dispatch")}, {nft.MatchIPv6{}, nft.Jump("dispatch6")}}
 	pre := slices.Concat(dispatch, t.toShadows())
@@ -101,9 +129,9 @@ func (t *Table) chains() []nft.Chain {
 	post = slices.Concat(post, t.gate.toGates(nft.Masquerade{}), t.maskedDevices())
 	var raw []nft.Chain
 	if !t.held {
-		raw = t.untracked()
+		raw = t.untracked(nil)
 	}
-	return slices.Concat(raw, t.wayBack(), t.byEntrance(), t.fromCard(), []nft.Chain{
+	return slices.Concat(raw, []nft.Chain{t.boundaryChain()}, t.wayBack(), t.byEntrance(), t.fromCard(), []nft.Chain{
 		{Name: "pre", Type: "nat", Hook: "prerouting", Priority: -100, Rules: pre},
 		{Name: "out", Type: "nat", Hook: "output", Priority: -100,
 			Rules: slices.Concat(t.remoteProbes(), toListeners(), dispatch)},
@@ -122,9 +150,9 @@ func (t *Table) filterChains() []nft.Chain {
 	}
 	forward = append(forward, nft.Rule{nft.MatchState{States: nft.Established | nft.Related}, nft.Accept})
 	forward = append(append(forward, t.boundary.Guests.forward()...), nft.Rule{nft.GoTo("permit")})
-	return slices.Concat(boundaryChains(), guestLANChains(),
+	return slices.Concat(admitChains(), guestLANChains(),
 		[]nft.Chain{{Name: "forward", Type: "filter", Hook: "forward", Priority: 0, Rules: forward}, t.internals()},
-		policyChains(t.toStandIn(nft.Accept)), fence(t.boundary.Guests.input()))
+		policyChains(t.toStandIn(nft.Return)), fence(t.boundary.Guests.input()))
 }
 
 // toListeners leads the host's own packets to a port published on loopback to the
@@ -184,7 +212,7 @@ func marked() []nft.Chain {
 		rules = append(rules, nft.Rule{refused, nft.Reject{V: v}})
 	}
 	return []nft.Chain{
-		{Name: "marked", Rules: append(rules, nft.Rule{nft.Vmap{F: nft.Proto, Map: "learners"}},
+		{Name: "marked", Rules: append(rules, nft.Rule{whileAny(setKeep, setKeep+setID(ofNode)), nft.Vmap{F: nft.Proto, Map: "learners"}},
 			nft.Rule{nft.PutPriority{}})},
 		{Name: "later", Rules: []nft.Rule{{nft.Accept}}},
 	}

@@ -66,19 +66,19 @@ func TestHooks(t *testing.T) {
 	const want = `
 inet raw_pre: filter prerouting -300
 inet raw_out: filter output -300
+inet boundary: filter prerouting -110
 inet pre: nat prerouting -100
 inet out: nat output -100
 inet guard_pre: filter prerouting -90
 inet guard_out: filter output -90
 inet post: nat postrouting 100
-inet boundary: filter prerouting -110
 inet forward: filter forward 0
 inet input: filter input 0
 bridge lift: filter prerouting 0
 `
 	for name, tab := range testTables() {
 		got := "\n"
-		for _, table := range tab.Ruleset().Tables {
+		for _, table := range tab.full().Tables {
 			for _, c := range table.Chains {
 				if c.Type != "" {
 					got += fmt.Sprintf("%s %s: %s %s %d\n", table.Family, c.Name, c.Type, c.Hook, c.Priority)

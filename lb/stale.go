@@ -43,7 +43,7 @@ const endedFor = 30 * time.Second
 // ended returns the rule that resets the clients of ended flows. No node has all bits for
 // its own mark, see state.View.Marks.
 func (t *Table) ended() nft.Rule {
-	var r nft.Rule
+	r := nft.Rule{whileServing}
 	for rest := t.marks; rest != 0; rest &= rest - 1 {
 		r = append(r, nft.MatchMark{Bits: rest & -rest})
 	}
@@ -309,9 +309,13 @@ func (b *LB) forget(flows staleFlows, l *Local) {
 	if b.opt.Conntrack == nil {
 		return
 	}
+	marks := l.Marks
+	if !b.index.layout.keeps(whileServing) { // no rule would reset them, see ended
+		marks = 0
+	}
 	later := followUp{due: time.Now().Add(replyGrace), moved: flows.moved}
 	for k := range flows.reads() {
-		if prompt := b.end(k, l.Marks, anyClient(flows.stale(k.Proto, l.NodeAddrs))); prompt != nil {
+		if prompt := b.end(k, marks, anyClient(flows.stale(k.Proto, l.NodeAddrs))); prompt != nil {
 			later.prompts = append(later.prompts, prompt)
 		}
 	}

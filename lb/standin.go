@@ -14,8 +14,8 @@ import (
 //
 // See docs/internals/decisions/0008-fallback-resolvers.md.
 
-// untracked returns the chains that keep questions and answers out of conntrack.
-func (t *Table) untracked() []nft.Chain {
+// untracked returns the chains that keep DNS queries and responses out of conntrack, and the packets of some tunnels.
+func (t *Table) untracked(tunnels []netip.AddrPort) []nft.Chain {
 	var rules [len(nft.Versions)][]nft.Rule
 	for _, v := range nft.Versions {
 		if a := t.resolver(v); a.IsValid() {
@@ -30,8 +30,10 @@ func (t *Table) untracked() []nft.Chain {
 		raw = append(raw, nft.Rule{nft.MatchIPv6{}, nft.Jump("raw6")})
 	}
 	return []nft.Chain{
-		{Name: "raw_pre", Type: "filter", Hook: "prerouting", Priority: -300, Rules: raw},
-		{Name: "raw_out", Type: "filter", Hook: "output", Priority: -300, Rules: raw},
+		{Name: "raw_pre", Type: "filter", Hook: "prerouting", Priority: -300,
+			Rules: append(untrackedTunnels(tunnels, nft.Version.Daddr), raw...)},
+		{Name: "raw_out", Type: "filter", Hook: "output", Priority: -300,
+			Rules: append(untrackedTunnels(tunnels, nft.Version.Saddr), raw...)},
 		{Name: "raw6", Rules: rules[nft.V6]},
 	}
 }

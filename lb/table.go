@@ -35,10 +35,13 @@ type Local struct {
 	Gateways []netip.Addr
 	// Marks are the bits of marks by which replies find the node that a client
 	// outside asked, with the values of state.View.Marks; 0: they do not.
-	Marks     uint32
-	Entrances Entrances
-	Floating  Floating
-	held      bool // there are tables nodenet-hold, see standin.go
+	Marks uint32
+	// DirectReplies is set while no client needs such a return path.
+	DirectReplies bool
+	foreignMarks  bool // rules of other programs set marks
+	Entrances     Entrances
+	Floating      Floating
+	held          bool // there are tables nodenet-hold, see standin.go
 	// loopback opens the listeners of ports published on loopback; nil: none.
 	loopback *loopback.Proxy
 	// Shared are the parts of Range and Range6 that this host has routes or
@@ -136,6 +139,7 @@ type Table struct {
 	services, backends int      // for people
 	made               chainset // chains that exist already; never changed in place
 	marks              uint32
+	foreignMarks       bool
 	entrances          Entrances
 	gate               gate
 	boundary           Boundary

@@ -22,13 +22,20 @@ import (
 // node during a connection.
 //
 // Other programs copy whole marks between packets and connections, usually at priority -150
-// (wg-quick, Tailscale, CONNMARK of iptables). So our chains come before and after theirs:
+// (wg-quick, Tailscale, CONNMARK of iptables). While one has a rule that sets marks, our chains come before and after:
 //
 //	prerouting, first    mark the connection, and its replies
 //	prerouting, last     routing sees our bits on replies, and never on the client's packets
 //	postrouting          a connection that has lost our bits gets them back
 //
+// Otherwise the first step is enough, and the boundary's chain takes it.
 // The client's packets never carry our bits on purpose: firewalls compare whole marks.
+
+// The chain of the first step, and the base chain that takes it beside other programs' marks.
+const (
+	returnPathChain = "return_path"
+	firstMarksChain = "way_back"
+)
 
 // Priorities of those chains.
 const (
@@ -37,22 +44,35 @@ const (
 	afterOthers  = 10000
 )
 
+// toReturnPath returns the rules that lead to that chain. A connection that works without a mark needs none, so nearly
+// all packets pass them by. One that gets there twice is treated the same.
+func (t *Table) toReturnPath() []nft.Rule {
+	return []nft.Rule{
+		{nft.MatchMark{Bits: t.marks}, nft.Jump(returnPathChain)},
+		{nft.MatchAssured{Not: true}, nft.Jump(returnPathChain)},
+	}
+}
+
 // wayBack returns the chains that mark connections and replies.
 func (t *Table) wayBack() []nft.Chain {
 	if t.marks == 0 {
 		return nil
 	}
+	// Another node or an inbound interface may get a mark.
+	marking := whileAny(setEntries)
+	if len(t.entrances.Cards) > 0 {
+		marking.Sets = []string{l4.Name} // always
+	} else if t.foreignMarks { // they may also overwrite the mark of an ended flow
+		marking.Sets = append(marking.Sets, whileServing.Sets...)
+	}
 	pre := []nft.Rule{
-		// A connection that works without a mark needs none: nearly all packets end here.
-		{nft.MatchAssured{}, nft.MatchMark{Not: true, Bits: t.marks}, nft.Accept},
-		{nft.MatchState{States: nft.Untracked}, nft.Accept},
 		t.ended(),
 		toRefusals(),
-		{nft.MatchMark{Bits: t.marks}, nft.MatchReply{}, nft.Jump("replies")},
+		{marking, nft.MatchMark{Bits: t.marks}, nft.MatchReply{}, nft.Jump("replies")},
 	}
 	for _, v := range nft.Versions {
-		pre = append(pre, nft.Rule{nft.In(v.Name("local"), v.Daddr()), nft.NotIn(v.Name("cluster"), v.Saddr()),
-			nft.MatchReply{Not: true}, nft.Jump("entered")})
+		pre = append(pre, nft.Rule{marking, nft.MatchReply{Not: true}, nft.NotIn(v.Name("cluster"), v.Saddr()),
+			nft.In(v.Name("local"), v.Daddr()), nft.Jump("entered")})
 	}
 	// A value of a map cannot be put into some bits of a mark before Linux 6.13: bit by bit.
 	var replies []nft.Rule
@@ -65,14 +85,19 @@ func (t *Table) wayBack() []nft.Chain {
 			nft.Rule{nft.MatchPriority{Mask: bit}, nft.SetMark{Bits: bit, Conn: true, Clear: true}})
 	}
 	return append([]nft.Chain{
-		{Name: "way_back", Type: "filter", Hook: "prerouting", Priority: beforeMangle, Rules: pre},
+		{Name: returnPathChain, Rules: pre},
 		{Name: "replies", Rules: replies},
 		{Name: "entered", Rules: append(entered, nft.Rule{nft.PutPriority{}})},
-	}, t.repairMarks()...)
+	}, t.repairMarks(marking)...)
 }
 
-// repairMarks returns the chains that undo what rules of other programs did to our bits.
-func (t *Table) repairMarks() []nft.Chain {
+// repairMarks returns the chains that undo what rules of other programs did to our bits. They are empty
+// without such rules.
+func (t *Table) repairMarks(marking nft.While) []nft.Chain {
+	first := t.toReturnPath()
+	if !t.foreignMarks {
+		first, marking = nil, nft.While{}
+	}
 	marked, unmarked := nft.MatchMark{Bits: t.marks}, nft.MatchMark{Not: true, Bits: t.marks}
 	request := nft.MatchReply{Not: true}
 	// A reply still has the bits that its connection has lost.
@@ -90,10 +115,11 @@ func (t *Table) repairMarks() []nft.Chain {
 			nft.SetPriority{Fields: []nft.Field{nft.EtherSaddr}, Map: "entries"}, nft.GoTo("marks_again")})
 	}
 	return []nft.Chain{
-		{Name: "marks_pre", Type: "filter", Hook: "prerouting", Priority: afterOthers, Rules: []nft.Rule{
-			save, strip, {marked, nft.MatchReply{}, nft.Jump("replies")}}},
-		{Name: "marks_post", Type: "filter", Hook: "postrouting", Priority: beforeSNAT, Rules: []nft.Rule{
-			save, strip, {unmarked, request, nft.Jump("marks_lost")}}},
+		{Name: firstMarksChain, Type: "filter", Hook: "prerouting", Priority: beforeMangle, Rules: first},
+		{Name: "marks_pre", Type: "filter", Hook: "prerouting", Priority: afterOthers,
+			Rules: only(marking, save, strip, nft.Rule{marked, nft.MatchReply{}, nft.Jump("replies")})},
+		{Name: "marks_post", Type: "filter", Hook: "postrouting", Priority: beforeSNAT,
+			Rules: only(marking, save, strip, nft.Rule{unmarked, request, nft.Jump("marks_lost")})},
 		{Name: "marks_save", Rules: saved},
 		{Name: "marks_lost", Rules: lost},
 		// Chain entered overwrites the priority, which may have kept this packet out of the flow cache.
@@ -104,7 +130,7 @@ func (t *Table) repairMarks() []nft.Chain {
 // unchanged lets a client outside keep its address on the way to a workload of another node.
 // Nodes are no such clients: a packet from the backend's own node would be a martian there.
 func unchanged(v nft.Version) nft.Rule {
-	return nft.Rule{nft.In(v.Name("networks"), v.Daddr()), nft.NotIn(v.Name("blind"), v.Daddr()),
+	return nft.Rule{whileServing, nft.In(v.Name("networks"), v.Daddr()), nft.NotIn(v.Name("blind"), v.Daddr()),
 		nft.NotIn(v.Name("cluster"), v.Saddr()), nft.NotIn(v.Name("nodes"), v.Saddr()), nft.Return}
 }
 
@@ -156,6 +182,9 @@ func sameMarks(v *state.View, mask uint32) bool {
 func (ix *policyIndex) setEntries(v *state.View) {
 	entries := &ix.live[setEntries][nft.V4]
 	entries.empty()
+	if ix.env.l.DirectReplies {
+		return
+	}
 	marks := v.Marks(ix.env.l.Marks)
 	for i := range v.Nodes {
 		n := &v.Nodes[i]

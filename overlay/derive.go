@@ -32,6 +32,8 @@ type Local struct {
 	Resolver6     netip.Addr
 	Marks         uint32     // bits of marks for the way back to clients outside; 0: none
 	Advertise     netip.Addr // source towards ServiceRange on a node without a gateway address; zero: Underlay
+	// DirectReplies is set while no client needs those return paths.
+	DirectReplies bool
 	// KernelWireGuard says that the kernel encrypts; else a process does.
 	KernelWireGuard bool
 	// Declared are the links of the Nodefile.

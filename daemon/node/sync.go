@@ -142,6 +142,7 @@ func (s *syncer) apply(sn *state.Snapshot) {
 		v.Trust.Closed = true
 	}
 	l.PathMTU, l.Guests = s.paths.MTUs(), s.overlay.Guests()
+	l.DirectReplies = rules.DirectReplies(sn, v, l.OnLink, s.hostAddrs)
 	l.KernelWireGuard = v.Encryption.Phase != state.PhaseOff && !s.Config.Node.UserspaceWireGuard && kernelHasWireGuard()
 	// The overlay comes first, because the others need its plan. Its encrypted tunnels wait for the balancer's gate.
 	s.parts.of("overlay").Do(func() { s.plan = s.planner.Plan(v, l); s.overlay.Set(s.plan) })

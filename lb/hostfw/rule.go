@@ -22,6 +22,7 @@ type rule struct {
 	verdict    expr.VerdictKind // a reject is a drop, and a queue an accept
 	target     *chain           // of a jump or a goto
 	marks      bool             // it sets a mark, by which a later rule may accept
+	copies     bool             // it sets the mark of a connection, or copies it to the packet
 	volatile   bool             // it asks an ipset, a list of recent clients, or the time
 	sets       []string         // that it asks
 }
@@ -67,6 +68,7 @@ func (s *ruleset) parse(t *nftables.Table, raw *nftables.Rule) []*rule {
 			r.volatile = r.volatile || metaTime <= e.Key && e.Key <= metaHour
 			next.field, r.marks = metaFields[e.Key], r.marks || e.SourceRegister && e.Key == expr.MetaKeyMARK
 		case *expr.Ct:
+			r.copies = r.copies || e.Key == expr.CtKeyMARK && e.SourceRegister
 			next.field = map[expr.CtKey]field{expr.CtKeySTATE: ctState, expr.CtKeySTATUS: ctStatus}[e.Key]
 		case *expr.Payload:
 			next.field = payloadField(e)
@@ -171,6 +173,8 @@ func (r *rule) parseTarget(name string) {
 		r.verdict = expr.VerdictAccept
 	case "MARK":
 		r.marks = true
+	case "CONNMARK", "HMARK", "TPROXY":
+		r.copies = true
 	}
 }
 

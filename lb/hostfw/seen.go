@@ -13,6 +13,7 @@ type Seen struct {
 	Local     bool // packets to or from this host itself
 	Forwarded bool
 	Frames    bool // on bridges and devices
+	Marks     bool // a rule sets the mark of packets or connections
 	// Volatile: the verdict on forwarded packets may change without a notice of nftables, as by `ipset add`.
 	Volatile bool
 }
@@ -21,9 +22,10 @@ type Seen struct {
 func SeenByOthers(conn *nft.Conn) (s Seen) {
 	rules, err := kernelOf(conn).ruleset()
 	if err != nil {
-		return Seen{Local: true, Forwarded: true, Frames: true, Volatile: true}
+		return Seen{Local: true, Forwarded: true, Frames: true, Marks: true, Volatile: true}
 	}
 	for _, c := range rules.where((*chain).foreign) {
+		s.Marks = s.Marks || c.err != nil || slices.ContainsFunc(c.rules, func(r *rule) bool { return r.marks || r.copies })
 		switch nat := c.raw.Type == nftables.ChainTypeNAT; { // NAT is for first packets
 		case c.raw.Hooknum == nil, c.raw.Table.Family == nftables.TableFamilyARP, c.err == nil && len(c.rules) == 0:
 		case c.hook == "":

@@ -89,7 +89,7 @@ func (b *batch) takes(o *Ops) bool {
 	n := 0
 	for i := range o.Sets {
 		s := &o.Sets[i]
-		if s.Flush || s.Table != "" || s.Set.Timeout > 0 {
+		if s.Create || s.Delete || s.Flush || s.Table != "" || s.Set.Timeout > 0 {
 			return false
 		}
 		if s.Set.Interval && len(s.Set.Key) == 1 || len(s.Set.Val) > 0 && s.Set.Val[0] == KindVerdict {

@@ -165,10 +165,10 @@ func (c *compiler) mask(m []byte) {
 }
 
 // status asks for a bit of enum ip_conntrack_status. [ ct load status => reg 1 ]
-func (c *compiler) status(bit uint32) {
+func (c *compiler) status(bit uint32, not bool) {
 	c.add(&expr.Ct{Key: expr.CtKeySTATUS, Register: 1})
 	c.mask(binaryutil.NativeEndian.PutUint32(bit))
-	c.equal(true, 0, 0, 0, 0)
+	c.equal(!not, 0, 0, 0, 0)
 }
 
 // lookup reads a map into the first register. [ lookup reg 1 set svc dreg 1 ]
@@ -247,9 +247,9 @@ func (c *compiler) stmt(s Stmt) {
 		c.add(&expr.Fib{Register: 1, ResultOIF: true, FlagDADDR: true, FlagMARK: s.Marked, FlagIIF: true, FlagPRESENT: true})
 		c.equal(false, 1)
 	case MatchDNAT:
-		c.status(1 << 5) // IPS_DST_NAT
+		c.status(1<<5, false) // IPS_DST_NAT
 	case MatchAssured:
-		c.status(1 << 2) // IPS_ASSURED
+		c.status(1<<2, s.Not) // IPS_ASSURED
 	case MatchState: // [ ct load state => reg 1 ]
 		var bits uint32
 		for i, bit := range []uint32{expr.CtStateBitINVALID, expr.CtStateBitESTABLISHED, expr.CtStateBitRELATED,
@@ -380,6 +380,7 @@ func (c *compiler) stmt(s Stmt) {
 			code = 2
 		}
 		c.add(&expr.Reject{Type: unix.NFT_REJECT_ICMP_UNREACH, Code: code})
+	case While:
 	case Notrack:
 		c.add(&expr.Notrack{})
 	case Lift: // [ payload write reg 1 => 6b @ link header + 0 ] [ meta set pkttype with reg 1 ]

@@ -82,19 +82,60 @@ func (k *Conn) Apply(o Ops) error {
 			return err
 		}
 	}
-	for _, op := range o.Chains { // all of them, before a rule leads from one to another
-		nc := c.AddChain(KernelChain(kernelTable(op.Family, op.Table, false), &op.Chain))
-		if op.Flush {
-			c.FlushChain(nc)
-		}
+	if err := changeTables(c, &o); err != nil {
+		return err
+	}
+	return Explain(c.Flush())
+}
+
+// changeTables queues the operations on chains and sets. An object is created before its first use, and deleted after
+// its last.
+func changeTables(c *nftables.Conn, o *Ops) error {
+	chainOf := func(op *ChainOp) *nftables.Chain {
+		return KernelChain(kernelTable(op.Family, op.Table, false), &op.Chain)
 	}
 	for _, op := range o.Chains {
-		addRules(c, kernelTable(op.Family, op.Table, false), &op.Chain)
+		if !op.Delete {
+			c.AddChain(chainOf(&op))
+		}
+		if op.Flush || op.Delete {
+			c.FlushChain(chainOf(&op))
+		}
+	}
+	for _, op := range o.Sets {
+		if !op.Create {
+			continue
+		}
+		if err := c.AddSet(op.kernelSet(), nil); err != nil {
+			return fmt.Errorf("add set %s: %w", op.Set.Name, err)
+		}
 	}
 	if err := changeSets(c, o.Sets); err != nil {
 		return err
 	}
-	return Explain(c.Flush())
+	for _, op := range o.Chains {
+		if !op.Delete {
+			addRules(c, kernelTable(op.Family, op.Table, false), &op.Chain)
+		}
+	}
+	for _, op := range o.Sets {
+		if op.Delete && slices.Contains(op.Set.Val, KindVerdict) {
+			c.FlushSet(op.kernelSet()) // before Linux 6.4, a deleted map holds its chains until the transaction ends
+		}
+		if op.Delete {
+			c.DelSet(op.kernelSet())
+		}
+	}
+	for _, op := range o.Chains {
+		if op.Delete {
+			c.DelChain(chainOf(&op))
+		}
+	}
+	return nil
+}
+
+func (op *SetOp) kernelSet() *nftables.Set {
+	return kernelSet(kernelTable(op.Family, op.Table, false), &op.Set)
 }
 
 // changeSets queues changes of elements. Deletions come first, since a key can
@@ -102,19 +143,25 @@ func (k *Conn) Apply(o Ops) error {
 func changeSets(c *nftables.Conn, ops []SetOp) error {
 	for i := range ops {
 		s := &ops[i]
-		ns := kernelSet(kernelTable(s.Family, s.Table, false), &s.Set)
+		ns := s.kernelSet()
 		if s.Flush {
 			c.FlushSet(ns)
 		}
 		untimed := s.Set
 		untimed.Timeout = 0
+		if len(s.Del) == 0 {
+			continue
+		}
 		if err := c.SetDeleteElements(ns, toKernel(&untimed, s.Del)); err != nil {
 			return fmt.Errorf("delete elements of set %s: %w", s.Set.Name, err)
 		}
 	}
 	for i := range ops {
 		s := &ops[i]
-		if err := c.SetAddElements(kernelSet(kernelTable(s.Family, s.Table, false), &s.Set), toKernel(&s.Set, s.Add)); err != nil {
+		if len(s.Add) == 0 {
+			continue
+		}
+		if err := c.SetAddElements(s.kernelSet(), toKernel(&s.Set, s.Add)); err != nil {
 			return fmt.Errorf("add elements to set %s: %w", s.Set.Name, err)
 		}
 	}
@@ -224,7 +271,7 @@ func twice(els []Elem) bool {
 	return false
 }
 
-// Elements lists a set of a table.
+// Elements lists a set of a table. The error of a missing set wraps unix.ENOENT.
 func (k *Conn) Elements(family, table string, s *Set) ([]Elem, error) {
 	return k.elements(kernelSet(kernelTable(family, table, false), s))
 }

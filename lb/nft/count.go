@@ -1,10 +1,12 @@
 package nft
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
 )
 
 // CountIn sends the packets of flows with a translated destination through a chain that only counts. Trace leaves
@@ -37,10 +39,10 @@ func (c *compiler) countIn(s CountIn) {
 type Counter struct{ Packets, Bytes uint64 }
 
 // ElemCounters returns the counters of a set that is Counted, by the keys of its elements. An element may be missing
-// while the kernel resizes the set: see elements.
+// while the kernel resizes the set: see elements. A set that is missing has none.
 func (k *Conn) ElemCounters(family string, s *Set) (map[string]Counter, error) {
 	elems, err := k.conn.GetSetElements(kernelSet(kernelTable(family, TableName, false), s))
-	if err != nil {
+	if err != nil && !errors.Is(err, unix.ENOENT) {
 		return nil, fmt.Errorf("read counters of set %s: %w", s.Name, Explain(err))
 	}
 	out := make(map[string]Counter, len(elems))

@@ -33,6 +33,9 @@ type Shape struct {
 	Chains map[string]string // name → rules
 }
 
+// HasSet reports whether the table has a set.
+func (s Shape) HasSet(name string) bool { return s.Fixed["set "+name] != "" }
+
 // Equal reports whether two shapes are the same.
 func (s Shape) Equal(o Shape) bool { return s.Diff(o) == "" }
 
@@ -72,12 +75,13 @@ type Ops struct {
 	Sets    []SetOp
 }
 
-// ChainOp makes a chain or replaces its rules.
+// ChainOp makes a chain, replaces its rules, or deletes it.
 type ChainOp struct {
 	Family string
 	Table  string // empty: TableName
 	Chain  Chain
 	Flush  bool // it is there, with other rules
+	Delete bool // after all other operations
 }
 
 // SetOp changes the elements of a set: first Flush, then Del, then Add.
@@ -85,6 +89,8 @@ type SetOp struct {
 	Family   string
 	Table    string // empty: TableName
 	Set      Set    // without elements
+	Create   bool   // before any rule is added
+	Delete   bool   // after the rules that name it
 	Flush    bool
 	Del, Add []Elem
 }
@@ -103,7 +109,7 @@ func (o Ops) Count() int {
 	}
 	for _, s := range o.Sets {
 		n += len(s.Del) + len(s.Add)
-		if s.Flush {
+		if s.Create || s.Delete || s.Flush {
 			n++
 		}
 	}

@@ -15,6 +15,8 @@ type Ruleset struct {
 	// Addrs are the node's own addresses, for Trace; they are not programmed.
 	Addrs  []netip.Addr
 	Routes []Route // likewise
+	// Looped are further destinations to which the node's own packets take lo, and so pass prerouting.
+	Looped []netip.Prefix
 }
 
 // Route is a prefix behind a device.
@@ -65,6 +67,7 @@ type Chain struct {
 	Hook     string
 	Device   string // of the hook "ingress"
 	Priority int
+	Always   bool // Prune keeps it, even if it does nothing
 	Rules    []Rule
 }
 
@@ -171,16 +174,20 @@ func (r *Ruleset) Table(family string) *TableSpec {
 
 // Set returns a set by name, or nil.
 func (t *TableSpec) Set(name string) *Set {
-	if i := slices.IndexFunc(t.Sets, func(s Set) bool { return s.Name == name }); i >= 0 {
-		return &t.Sets[i]
+	for i := range t.Sets {
+		if t.Sets[i].Name == name {
+			return &t.Sets[i]
+		}
 	}
 	return nil
 }
 
-// chain returns a chain by name, or nil.
-func (t *TableSpec) chain(name string) *Chain {
-	if i := slices.IndexFunc(t.Chains, func(c Chain) bool { return c.Name == name }); i >= 0 {
-		return &t.Chains[i]
+// Chain returns a chain by name, or nil.
+func (t *TableSpec) Chain(name string) *Chain {
+	for i := range t.Chains {
+		if t.Chains[i].Name == name {
+			return &t.Chains[i]
+		}
 	}
 	return nil
 }

@@ -75,8 +75,9 @@ type (
 	}
 	// MatchDNAT matches packets of flows with a translated destination.
 	MatchDNAT struct{}
-	// MatchAssured matches packets of connections in which both ends have answered.
-	MatchAssured struct{}
+	// MatchAssured matches packets of connections in which both ends have answered, or with Not those of other
+	// tracked ones.
+	MatchAssured struct{ Not bool }
 	// MatchState matches packets that are in one of the given states.
 	MatchState struct{ States State }
 	// MatchReply matches packets to where a flow began, or with Not those from there.

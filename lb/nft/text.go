@@ -58,8 +58,13 @@ func (s MatchReturn) String() string {
 	}
 	return "fib daddr . iif oif exists"
 }
-func (MatchDNAT) String() string    { return "ct status dnat" }
-func (MatchAssured) String() string { return "ct status assured" }
+func (MatchDNAT) String() string { return "ct status dnat" }
+func (s MatchAssured) String() string {
+	if s.Not {
+		return "ct status & assured == 0"
+	}
+	return "ct status assured"
+}
 func (s MatchState) String() string { return "ct state " + s.States.String() }
 func (s MatchReply) String() string {
 	return "ct direction " + map[bool]string{false: "reply", true: "original"}[s.Not]
@@ -153,9 +158,11 @@ func (s Do) String() string {
 }
 
 func (r Rule) String() string {
-	s := make([]string, len(r))
-	for i, st := range r {
-		s[i] = st.String()
+	s := make([]string, 0, len(r))
+	for _, st := range r {
+		if text := st.String(); text != "" {
+			s = append(s, text)
+		}
 	}
 	return strings.Join(s, " ")
 }

@@ -17,6 +17,7 @@ type Packet struct {
 	Type         uint8  // of an ICMP or ICMPv6 message
 	VNI          uint32 // of VXLAN
 	State        State  // zero: the first packet of a flow
+	Original     bool   // with a State: it goes the way of the flow's first packet, and is no reply
 	Fragment     bool   // it is one of several that make a datagram
 	Rand         uint32 // what the random slot is taken from
 	Uplink       string // device towards anything that is on no bridge; empty: "eth0"
@@ -36,6 +37,8 @@ type Verdict struct {
 	Lift string
 	// Lookups are the sets and maps that were read, in order.
 	Lookups []Lookup
+	// Hooks is the number of base chains that the packet passed, and Rules that of all rules.
+	Hooks, Rules int
 }
 
 // Lookup is one reading of a set or a map.
@@ -66,6 +69,8 @@ type tracer struct {
 	out   string // device; known after routing
 	in    string // chain whose rules are looked at
 	v     Verdict
+
+	looped bool // see loop
 }
 
 // Trace sends a virtual packet through a ruleset, without a kernel. Routing is
@@ -84,6 +89,7 @@ func Trace(rs Ruleset, p Packet) Verdict {
 		t.hook("prerouting")
 	} else {
 		t.hook("output")
+		t.loop()
 	}
 	switch local := t.local(t.p.Dst); {
 	case local && p.In != "":
@@ -99,6 +105,18 @@ func Trace(rs Ruleset, p Packet) Verdict {
 	return t.v
 }
 
+// loop passes a packet of the node through prerouting if it takes lo. NAT chains see a flow only once.
+func (t *tracer) loop() {
+	if t.v.DNAT || !slices.ContainsFunc(t.rs.Looped, func(p netip.Prefix) bool { return p.Contains(t.p.Dst) }) {
+		return
+	}
+	t.p.In = "lo"
+	t.looped = true
+	t.hook("prerouting")
+	t.p.In = ""
+	t.looped = false
+}
+
 // hook runs the base chains of a hook until one of them stops the packet. Only
 // the first packet of a tracked flow gets to those that translate.
 func (t *tracer) hook(name string) {
@@ -110,7 +128,8 @@ func (t *tracer) hook(name string) {
 	}
 	slices.SortStableFunc(bases, func(a, b Chain) int { return a.Priority - b.Priority })
 	for _, c := range bases {
-		if t.v.Action == "accept" && (c.Type != "nat" || t.p.State == 0 && !t.v.Notrack) {
+		if t.v.Action == "accept" && (c.Type != "nat" || t.p.State == 0 && !t.v.Notrack && !t.looped) {
+			t.v.Hooks++
 			t.run(c.Name)
 		}
 	}
@@ -132,7 +151,7 @@ func (t *tracer) device(a netip.Addr) string {
 
 // run executes a chain; true: a verdict ended the base chain.
 func (t *tracer) run(name string) bool {
-	c := t.table.chain(name)
+	c := t.table.Chain(name)
 	if c == nil {
 		t.v.Action = "no chain " + name
 		return true
@@ -142,6 +161,7 @@ func (t *tracer) run(name string) bool {
 	t.in = name
 	defer func() { t.in = caller }()
 	for _, r := range c.Rules {
+		t.v.Rules++
 		switch end, next := t.rule(r); {
 		case end == "jump":
 			if t.run(next) {
@@ -199,7 +219,7 @@ func (t *tracer) rule(r Rule) (verb, chain string) {
 			return "", ""
 		case PutPriority:
 			t.prio = s.Class
-		case Learn, Unlearn, Note, Count, CountIn, SetMark, SetTrace, Offload: // of no use to this packet
+		case Learn, Unlearn, Note, Count, CountIn, SetMark, SetTrace, Offload, While: // of no use to this packet
 		case ClampMSS:
 			t.v.Clamp = t.v.Clamp || s.Size == 0 // a fixed size says nothing about the path
 		case Notrack:
@@ -276,11 +296,11 @@ func (t *tracer) matches(s Stmt) bool {
 	case MatchReceiver: // as if the receiver were on the same bridge
 		return !s.Host
 	case MatchReply:
-		return s.Not == (p.State == 0)
+		return s.Not == (p.State == 0 || p.Original)
 	case MatchMark:
 		return s.Not
 	case MatchAssured:
-		return p.State&Established != 0
+		return p.State&Untracked == 0 && !t.v.Notrack && (p.State&Established != 0) != s.Not
 	case MatchLocal:
 		return t.local(t.addr(s.F))
 	case MatchReturn:

@@ -5,11 +5,26 @@
 FIG_NODES ?= 300
 
 .PHONY: bench bench-gossip bench-crowd bench-restart bench-ui bench-lb bench-dns bench-dhcp
-.PHONY: bench-cni bench-net bench-ingress bench-ingress-scale bench-compose bench-growth bench-boot bench-gray bench-failover
+.PHONY: earlier bench-packet bench-cni bench-net bench-ingress bench-ingress-scale bench-compose bench-growth bench-boot bench-gray bench-failover
 
 # A benchmark that fails makes its target fail, also where grep picks the lines to show.
 bench-%: SHELL := bash
 bench-%: .SHELLFLAGS := -o pipefail -c
+
+# EARLIER=COMMIT adds that build as a peer. It takes turns with this one in the benchmarks of PAIRED. The others run in
+# its source tree first.
+PAIRED := bench-packet bench-net bench-dns bench-dhcp bench-crowd bench-growth
+UNPAIRED := bench bench-gossip bench-restart bench-ui bench-lb bench-cni bench-ingress bench-ingress-scale bench-compose \
+  bench-boot bench-gray bench-failover
+ifdef EARLIER
+PEER := -earlier $(CURDIR)/bin/earlier
+$(PAIRED): earlier
+$(UNPAIRED): %: earlier-%
+endif
+earlier: go
+	@./.ci/earlier '$(EARLIER)' >/dev/null
+earlier-%: go
+	@src=$$(./.ci/earlier '$(EARLIER)') && echo '== $(EARLIER)' && $(MAKE) -s -C "$$src" $* EARLIER= && echo '== this build'
 
 bench: go ## benchmarks
 	go test -run '^$$' -bench . -benchmem ./...
@@ -20,7 +35,8 @@ bench-gossip: go ## gossip benchmarks; FIG_NODES=1000 needs 8 GB and several min
 
 bench-crowd: root build deps ## cold start and idle CPU of 64 real daemons against Serf; BENCHFLAGS='-nodes 128'; as root
 	@./.ci/deps-bench serf:serf
-	@$(E2E) NODENET_E2E=1 go test -count=1 -timeout 60m -v ./test/bench/crowd -figures $(BENCHFLAGS) | grep '_test.go\|^ok\|FAIL'
+	@$(E2E) NODENET_E2E=1 go test -count=1 -timeout 60m -v ./test/bench/crowd -figures $(PEER) $(BENCHFLAGS) | \
+	  grep '_test.go\|^ok\|FAIL'
 
 bench-restart: go ## a simulated power cut of FIG_NODES nodes, with loss and CPU time
 	@$(PLAIN) go test -count=1 -timeout 2h -v ./gossip -run '^TestPowerCut$$' -restart.nodes=$(FIG_NODES)
@@ -42,17 +58,18 @@ bench-failover: root build deps ## floating IPs after a power cut, against keepa
 	  grep '^|\|^ok\|FAIL\|SKIPPED' bin/figures-failover.log; \
 	  [ $$status = 0 ] || echo 'all output is in bin/figures-failover.log' >&2; exit $$status
 
-bench-dns: root build ## the DNS server against nsd, knot, unbound and dnsmasq: queries per CPU-second and more; as root
+bench-dns: root build ## the DNS server against Knot, NSD, Unbound, dnsmasq and CoreDNS: queries per CPU-second and more; as root
 	@./.ci/deps-bench
-	go build -o bin/bench-dns ./test/bench/dns
-	@./bin/bench-dns $(BENCHFLAGS)
+	@./.ci/tools coredns
+	$(PLAIN) go build -o bin/bench-dns ./test/bench/dns
+	@PATH="$(CURDIR)/bin:$$PATH" ./bin/bench-dns $(PEER) $(BENCHFLAGS)
 	@go test -run '^$$' -bench ZoneMemory -benchtime 1x ./dns/plugin/cluster | grep B/name
 
 bench-dhcp: root build deps ## 4000 DHCP clients a second against Kea, a killed server, a VM that moves; as root
 	@./.ci/deps-bench perfdhcp:kea-admin kea-dhcp4:kea-dhcp4-server
 	@PATH="$(CURDIR)/bin:$$PATH:/usr/sbin" NODENET_E2E=1 NODENET_BUILT="$(CURDIR)/bin/nodectl" $(PLAIN) go test -count=1 -timeout 30m -v \
-	  ./test/bench/dhcp -figures $(BENCHFLAGS) >bin/figures-dhcp.log 2>&1; status=$$?; \
-	  grep '_test.go:[0-9]*: \|^ok\|FAIL\|SKIPPED' bin/figures-dhcp.log; \
+	  ./test/bench/dhcp -figures $(PEER) $(BENCHFLAGS) >bin/figures-dhcp.log 2>&1; status=$$?; \
+	  grep '_test.go:[0-9]*: [^l]\|^ok\|FAIL\|SKIPPED' bin/figures-dhcp.log; \
 	  [ $$status = 0 ] || echo 'all output is in bin/figures-dhcp.log' >&2; exit $$status
 
 bench-cni: root build ## the plugin for container runtimes against the reference plugins; as root
@@ -61,17 +78,23 @@ bench-cni: root build ## the plugin for container runtimes against the reference
 	@PATH="$(CURDIR)/bin:$$PATH" NODENET_E2E=1 go test -p 1 -count=1 -v ./test/bench/cni ./test/runtimes -run '^TestFigures$$' -figures | \
 	  grep '×\|^ok\|FAIL\|SKIP'
 
+bench-packet: root build deps-systems ## CPU for a round trip and a connection, against a VXLAN by hand and Docker Swarm; as root
+	@status=0; for kernel in '' -debian; do \
+	  [ -z "$$kernel" ] || echo '== on the kernel of Debian, which has flowtables, by instructions in a virtual machine'; \
+	  $(E2E) NODENET_E2E=1 go test -vet=off -count=1 -timeout 30m -v -run TestPacketPath ./test/bench/net -figures $(PEER) $$kernel | \
+	    grep '|\|^ok\|FAIL' || status=1; done; exit $$status
+
 bench-net: root build deps-servers ## tunnels against those built by hand, sites behind NAT, a thousand peers, a node that joins thirty; as root
 	@./.ci/deps-bench wg:wireguard-tools
 	@# The same version as in nodectl: Debian's is older, and slower.
 	@$(PLAIN) go build -o bin/bench/wireguard-go golang.zx2c4.com/wireguard
 	@# The large labs come last: the kernel is busy for seconds after their end.
-	@status=0; for which in -skip -run; do \
-	  PATH="$(CURDIR)/bin/bench:$(CURDIR)/bin:$$PATH" go test -count=1 -timeout 60m -v ./test/bench/net $$which 'TestJoin|TestSitesOfTwenty' -figures | \
+	@status=0; for which in '-skip TestPacketPath|TestJoin|TestSitesOfTwenty' '-run TestJoin|TestSitesOfTwenty'; do \
+	  PATH="$(CURDIR)/bin/bench:$(CURDIR)/bin:$$PATH" go test -count=1 -timeout 60m -v ./test/bench/net $$which -figures $(PEER) | \
 	    grep '|\|^ok\|FAIL' || status=1; done; \
 	echo '== tunnels on the kernel of Debian, which has flowtables, by instructions in a virtual machine'; \
 	./.ci/deps systems && PATH="$(CURDIR)/bin:$$PATH" NODENET_E2E=1 $(PLAIN) go test -count=1 -timeout 30m -v -run 'TestVXLAN|TestWireGuard' \
-	  ./test/bench/net -figures -debian | grep '|\|^ok\|FAIL\|SKIPPED' || status=1; exit $$status
+	  ./test/bench/net -figures -debian $(PEER) | grep '|\|^ok\|FAIL\|SKIPPED' || status=1; exit $$status
 
 bench-ingress: root build deps ## CPU and latency of web requests against Traefik, Caddy and nginx; as root
 	@./.ci/deps-bench nginx:nginx h2load:nghttp2-client
@@ -99,7 +122,7 @@ bench-compose: root packages deps-systems ## failed requests in the steps of doc
 
 bench-growth: root build ## a daemon's CPU and memory with ten times as many records; as root
 	@./.ci/deps-bench perfdhcp:kea-admin
-	@$(E2E) NODENET_E2E=1 go test -count=1 -timeout 30m -v ./test/bench/growth -figures $(BENCHFLAGS) | \
+	@$(E2E) NODENET_E2E=1 go test -count=1 -timeout 30m -v ./test/bench/growth -figures $(PEER) $(BENCHFLAGS) | \
 	  grep '^|\|_test.go\|^ok\|FAIL'
 
 bench-boot: root deps ## how long a cold boot from saved state takes; as root

@@ -38,7 +38,7 @@ func (r *Rules) Local(v *state.View, h Host) lb.Local {
 		Self: r.Self, Range: l.ServiceRange, Range6: l.ServiceRange6, Resolver: l.Resolver, NodeAddrs: h.Addrs,
 		NodePortFirst: r.Config.ServiceRange.NodePorts.First, NodePortLast: r.Config.ServiceRange.NodePorts.Last,
 		NoSCTP: !lb.TracksSCTP(), Links: h.Plan.Tunnels(), StandIns: standIns(v),
-		Marks: l.Marks, Guests: lb.Guests{Reserved: h.Reserved}, DeviceLink: link.WireGuardName,
+		Marks: l.Marks, DirectReplies: l.DirectReplies, Guests: lb.Guests{Reserved: h.Reserved}, DeviceLink: link.WireGuardName,
 		Encryption: r.encryption(v, &h), HostBridges: hostBridges(v, &l), Entrances: r.entrances(v, &h),
 		Floating: floating(v, &r.Config.Node), Boundary: boundary(v, &h),
 		Stale: h.Stale, Unrecorded: h.Unrecorded, Translated: translated(v.NodeByID(v.Self)),

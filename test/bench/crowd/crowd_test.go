@@ -2,16 +2,19 @@
 package crowd
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"nodenet/internal/lab"
+	"nodenet/test/bench/paired"
 	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )
@@ -19,47 +22,108 @@ import (
 var (
 	figures = flag.Bool("figures", false, "measure")
 	nodes   = flag.Int("nodes", 64, "how many start at once")
+	encrypt = flag.Bool("encrypt", false, "with WireGuard")
+	limit   = flag.Duration("limit", 5*time.Minute, "time after which the starts end, even if their interval is wider than ±5 %")
+	windows = flag.Int("windows", 6, "how often the idle CPU is measured")
 )
 
-const limit, settle, window = 10 * time.Minute, 30 * time.Second, 30 * time.Second
+// An idle node's slowest timers repeat within the window.
+const patience, settle, window = 10 * time.Minute, 20 * time.Second, 30 * time.Second
 
 func TestMain(m *testing.M) { scenario.Main(m) }
 
-// TestFigures measures the time from an empty machine to a converged cluster, and then an idle node's CPU.
-func TestFigures(t *testing.T) {
+// contender starts a cluster, and returns when it has converged.
+type contender struct {
+	name  string
+	start func(*testing.T) *scenario.Scenario
+}
+
+func contenders(t *testing.T) []contender {
 	if !*figures {
 		needs.Target(t, "bench-crowd")
 	}
-	for name, start := range map[string]func(*testing.T) *scenario.Scenario{
-		"serf": serf,
-		"plain": func(t *testing.T) *scenario.Scenario {
-			return scenario.Up(t, lab.Options{Nodes: *nodes, Timeout: limit})
-		},
-		"encrypted": func(t *testing.T) *scenario.Scenario {
-			return scenario.Up(t, lab.Options{Nodes: *nodes, Timeout: limit, Encrypt: true})
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
+	all := []contender{{"Serf", serf}}
+	for _, build := range paired.Builds() {
+		all = append(all, contender{build.Name, func(t *testing.T) *scenario.Scenario {
+			s := scenario.Up(t, lab.Options{Nodes: *nodes, Timeout: patience, Encrypt: *encrypt, Binary: build.Program("nodectl")})
+			t.Cleanup(func() { noFalseDeaths(s) })
+			return s
+		}})
+	}
+	return all
+}
+
+func noFalseDeaths(s *scenario.Scenario) {
+	for i := 1; i <= *nodes; i++ {
+		log, err := os.ReadFile(s.Lab.Node(i).Log())
+		if n := strings.Count(string(log), `"node dead"`); err != nil || n > 0 {
+			s.T().Errorf("node%d: %d false deaths, %v", i, n, err)
+		}
+	}
+}
+
+// TestFiguresOfStart measures the time from an empty machine to a converged cluster.
+func TestFiguresOfStart(t *testing.T) {
+	all := contenders(t)
+	seconds, err := paired.Run(len(all), *limit, func(i int) (took float64, _ error) {
+		started := t.Run("round", func(t *testing.T) {
 			began := time.Now()
-			s := start(t)
-			took := time.Since(began)
-			var pids []string
-			for i := 1; i <= *nodes; i++ {
-				pids = append(pids, strings.Fields(s.Run(scenario.Machine, "ip netns pids "+filepath.Base(s.Lab.Node(i).Netns)))...)
-			}
-			time.Sleep(settle)
-			before := cpu(pids)
-			time.Sleep(window)
-			idle, deaths := 100*(cpu(pids)-before).Seconds()/window.Seconds()/float64(*nodes), 0
-			for i := 1; i <= *nodes; i++ {
-				log, _ := os.ReadFile(s.Lab.Node(i).Log()) // Serf has none
-				deaths += strings.Count(string(log), `"node dead"`)
-			}
-			t.Logf("| %s, %d nodes | converged after %.1f s | idle: %.2f %% of a core each |", name, *nodes, took.Seconds(), idle)
-			if deaths > 0 {
-				t.Errorf("%d false deaths", deaths)
-			}
+			all[i].start(t)
+			took = time.Since(began).Seconds()
 		})
+		if !started {
+			return 0, errors.New("a round failed")
+		}
+		return took, nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, c := range all {
+		t.Logf("| %s, %d nodes | converged after %.1f s | %s |", c.name, *nodes, paired.Median(seconds[i]),
+			paired.Of(seconds[i], seconds[0]))
+	}
+}
+
+// TestFiguresOfRest measures the CPU of an idle node. All clusters rest at the same time.
+func TestFiguresOfRest(t *testing.T) {
+	all := contenders(t)
+	pids := make([][]int, len(all))
+	for i, c := range slices.Backward(all) { // Serf starts well beside the others
+		s := c.start(t)
+		for n := 1; n <= *nodes; n++ {
+			for _, word := range strings.Fields(s.Run(scenario.Machine, "ip netns pids "+filepath.Base(s.Lab.Node(n).Netns))) {
+				pid, err := strconv.Atoi(word)
+				if err != nil {
+					t.Fatal(err)
+				}
+				pids[i] = append(pids[i], pid)
+			}
+		}
+	}
+	used := func() (seconds []float64) {
+		for i := range all {
+			cpu, err := paired.CPU(pids[i]...)
+			if err != nil {
+				t.Fatalf("a process of %s has ended: %v", all[i].name, err)
+			}
+			seconds = append(seconds, cpu.Seconds())
+		}
+		return seconds
+	}
+	time.Sleep(settle)
+	percent := make([][]float64, len(all))
+	for before := used(); len(percent[0]) < *windows; {
+		time.Sleep(window)
+		after := used()
+		for i := range all {
+			percent[i] = append(percent[i], 100*(after[i]-before[i])/window.Seconds()/float64(*nodes))
+		}
+		before = after
+	}
+	for i, c := range all {
+		t.Logf("| %s, %d nodes | idle: %.2f %% of a core each | %s |", c.name, *nodes, paired.Median(percent[i]),
+			paired.Of(percent[i], percent[0]))
 	}
 }
 
@@ -83,18 +147,4 @@ func serf(t *testing.T) *scenario.Scenario {
 		})
 	}
 	return s
-}
-
-// cpu sums the run time of all threads of some processes.
-func cpu(pids []string) (sum time.Duration) {
-	for _, pid := range pids {
-		files, _ := filepath.Glob("/proc/" + pid + "/task/*/schedstat")
-		for _, file := range files {
-			b, _ := os.ReadFile(file) // the thread may have ended
-			first, _, _ := strings.Cut(string(b), " ")
-			ns, _ := strconv.ParseInt(first, 10, 64)
-			sum += time.Duration(ns)
-		}
-	}
-	return sum
 }

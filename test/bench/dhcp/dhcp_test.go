@@ -2,27 +2,28 @@
 package dhcp
 
 import (
+	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
-	"strings"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/lab"
+	"nodenet/test/bench/paired"
 	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )
 
 var (
-	figures     = flag.Bool("figures", false, "measure")
-	stormRounds = flag.Int("figures.rounds", 3, "rounds of the figure beside Kea")
-	stormPprof  = flag.String("figures.profile", "", "write a CPU profile of the daemon to this `file`")
+	figures    = flag.Bool("figures", false, "measure")
+	stormLimit = flag.Duration("limit", 5*time.Minute, "time after which a comparison ends, even if its interval is wider than ±5 %")
+	stormPprof = flag.String("figures.profile", "", "write a CPU profile of the daemon to this `file`")
 )
 
 func TestMain(m *testing.M) { scenario.Main(m) }
@@ -49,73 +50,80 @@ func TestFigures(t *testing.T) {
 		{"routed", ""}, // it opens 48 blocks, and admits each lease in the source guard
 	} {
 		t.Run(network.name, func(t *testing.T) {
-			var ours, kea []storm
-			for range *stormRounds {
-				t.Run("round", func(t *testing.T) {
-					a, b := stormRound(t, network.settings)
-					t.Logf("nodenet %.0f, Kea %.0f", a, b)
-					ours, kea = append(ours, a), append(kea, b)
-				})
+			servers := append(paired.Builds(), paired.Build{Name: kea})
+			leases := make([][]float64, len(servers))
+			micros, err := paired.Run(len(servers), *stormLimit, func(i int) (float64, error) {
+				var got storm
+				if !t.Run("round", func(t *testing.T) { got = stormRound(t, servers[i], network.settings) }) {
+					return 0, errors.New("a round failed")
+				}
+				leases[i] = append(leases[i], got.leases)
+				return got.cpu, nil
+			})
+			if err != nil {
+				t.Fatal(err)
 			}
-			if t.Failed() {
-				return
+			for i := 1; i < len(servers); i++ {
+				t.Logf("| leases of 12 000, %s network | %.0f | %s: %.0f | %s |", network.name, paired.Median(leases[0]),
+					servers[i].Name, paired.Median(leases[i]), paired.Of(leases[0], leases[i]))
+				t.Logf("| CPU for each | %.0f µs | %s: %.0f µs | %s |", paired.Median(micros[0]), servers[i].Name,
+					paired.Median(micros[i]), paired.Of(micros[0], micros[i]))
 			}
-			a, b := medianStorm(ours), medianStorm(kea)
-			t.Logf("| leases of 12 000, %s network | %.0f | Kea: %.0f | %.2f |", network.name, a.leases, b.leases,
-				a.leases/b.leases)
-			t.Logf("| CPU for each | %.0f µs | Kea: %.0f µs | %.2f |", a.cpu, b.cpu, a.cpu/b.cpu)
 		})
 	}
 }
 
-func medianStorm(list []storm) storm {
-	var leases, cpu []float64
-	for _, s := range list {
-		leases, cpu = append(leases, s.leases), append(cpu, s.cpu)
-	}
-	slices.Sort(leases)
-	slices.Sort(cpu)
-	return storm{leases[len(list)/2], cpu[len(list)/2]}
-}
+// kea stands for that server among the builds.
+const kea = "Kea"
 
-// stormRound measures a new node, and then Kea on the bridge that the node leaves behind.
-func stormRound(t *testing.T, settings string) (ours, kea storm) {
+// stormRound measures a new node, or Kea on the bridge that a node leaves behind.
+func stormRound(t *testing.T, server paired.Build, settings string) storm {
 	nodefile := "network big 10.77.0.0/16 {\n" + settings + "\ndhcp\n}\n"
-	if *stormPprof != "" {
+	profiled := *stormPprof != "" && server == paired.Builds()[0]
+	if profiled {
 		nodefile += ".:5353 {\nbind 127.0.0.1\npprof 127.0.0.1:6053\n}\n"
 	}
-	s := scenario.Up(t, lab.Options{Nodes: 1, Nodefile: nodefile, Root: dirOnDisk(t)})
+	s := scenario.Up(t, lab.Options{Nodes: 1, Nodefile: nodefile, Root: dirOnDisk(t), Binary: server.Program("nodectl")})
 	relay := s.Workload(1, "relay", "--network big")
-	measure := func(name string, pid func() int) storm {
-		// Its exit status does not tell: with -n it ends before the last answer.
-		s.Until(scenario.Machine, "sh -c 'ip netns exec relay perfdhcp -4 -r 10 -p 1 -l eth0 10.77.0.1 || true'",
-			`(?s)REQUEST-ACK.*?received packets: [1-9]`)
-		if *stormPprof != "" && name == "nodenet" {
-			p := s.Background("node1", "curl -so "+*stormPprof+" 127.0.0.1:6053/debug/pprof/profile?seconds=4")
-			defer func() { <-p.Done() }()
-		}
-		before := processCPU(t, pid())
-		// It fails if a packet was dropped.
-		out, _ := relay.Exec("perfdhcp -4 -r 4000 -R 30000 -b mac=00:0c:04:00:00:00 -p 3 -W 2000000 -l eth0 10.77.0.1")
-		n, _ := strconv.ParseFloat(s.Match(out, `(?s)REQUEST-ACK.*?received packets: (\d+)`), 64)
-		return storm{n, float64((processCPU(t, pid()) - before).Microseconds()) / n}
+	pid := s.Lab.Node(1).Proc.PID
+	if server.Name == kea {
+		pid = replaceByKea(s)
 	}
-	ours = measure("nodenet", func() int { return s.Lab.Node(1).Proc.PID })
+	// Its exit status does not tell: with -n it ends before the last answer.
+	s.Until(scenario.Machine, "sh -c 'ip netns exec relay perfdhcp -4 -r 10 -p 1 -l eth0 10.77.0.1 || true'",
+		`(?s)REQUEST-ACK.*?received packets: [1-9]`)
+	if profiled {
+		p := s.Background("node1", "curl -so "+*stormPprof+" 127.0.0.1:6053/debug/pprof/profile?seconds=4")
+		defer func() { <-p.Done() }()
+	}
+	before, beforeErr := paired.CPU(pid)
+	// It fails if a packet was dropped.
+	out, _ := relay.Exec("perfdhcp -4 -r 4000 -R 30000 -b mac=00:0c:04:00:00:00 -p 3 -W 2000000 -l eth0 10.77.0.1")
+	after, afterErr := paired.CPU(pid)
+	if err := errors.Join(beforeErr, afterErr); err != nil {
+		t.Fatalf("%s has ended: %v", server.Name, err)
+	}
+	n, _ := strconv.ParseFloat(s.Match(out, `(?s)REQUEST-ACK.*?received packets: (\d+)`), 64)
+	return storm{n, float64((after - before).Microseconds()) / n}
+}
+
+// replaceByKea runs it in place of the daemon until the test ends, and returns its process.
+func replaceByKea(s *scenario.Scenario) (pid int) {
+	t := s.T()
 	if err := s.Lab.Kill(t.Context(), "node1", unix.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
 	s.File("kea.conf", fmt.Sprintf(keaConf, filepath.Join(s.Dir(), "kea.leases")))
 	server := s.Background("node1", fmt.Sprintf(
 		"env KEA_PIDFILE_DIR=%[1]s KEA_LOCKFILE_DIR=none KEA_DHCP_DATA_DIR=%[1]s kea-dhcp4 -c %[1]s/kea.conf", s.Dir()))
-	kea = measure("Kea", func() int {
-		pid, _ := strconv.Atoi(s.Match(s.Run(scenario.Machine, "cat kea.kea-dhcp4.pid"), `(\d+)`))
-		return pid
+	t.Cleanup(func() {
+		server.Stop()
+		if err := s.Lab.Start(context.Background(), "node1"); err != nil { // it detaches the relay
+			t.Error(err)
+		}
 	})
-	server.Stop()
-	if err := s.Lab.Start(t.Context(), "node1"); err != nil { // it detaches the relay
-		t.Fatal(err)
-	}
-	return ours, kea
+	pid, _ = strconv.Atoi(s.Match(s.Until(scenario.Machine, "cat kea.kea-dhcp4.pid", `\d`), `(\d+)`))
+	return pid
 }
 
 // dirOnDisk returns a directory for a lab. Labs are in memory otherwise, where a sync costs nothing.
@@ -130,20 +138,4 @@ func dirOnDisk(t *testing.T) string {
 		t.Fatalf("%s is not on a disk: %v", dir, err)
 	}
 	return dir
-}
-
-// processCPU returns how long all threads of a process have run.
-func processCPU(t *testing.T, pid int) (sum time.Duration) {
-	t.Helper()
-	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid))
-	for _, path := range threads {
-		if text, err := os.ReadFile(path); err == nil {
-			ns, _ := strconv.ParseInt(strings.Fields(string(text))[0], 10, 64)
-			sum += time.Duration(ns)
-		}
-	}
-	if sum == 0 {
-		t.Fatalf("process %d has ended", pid)
-	}
-	return sum
 }

@@ -2,17 +2,20 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"nodenet/test/bench/paired"
 )
 
 type bench struct {
-	rounds int
-	each   time.Duration
+	rounds int           // of latency, see roundsOfLatency
+	each   time.Duration // of one server in one round
+	limit  time.Duration // of all rounds of a comparison
 	dir    string
 	next   int // port
 	rows   []row
@@ -27,14 +30,33 @@ func (b *bench) port() int {
 }
 
 // own starts one of the servers of this program.
-func (b *bench) own(name, what string, core, up int, env ...string) (*server, error) {
+func (b *bench) own(name, what string, core, up int) (*server, error) {
 	exe, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
+	return b.serve(exe, name, what, core, up)
+}
+
+func (b *bench) serve(exe, name, what string, core, up int) (*server, error) {
 	port := b.port()
-	argv := append(append([]string{"/usr/bin/env"}, env...), exe, "-serve", what, "-port", strconv.Itoa(port), "-upstream", strconv.Itoa(up))
-	return start(name, b.dir, port, core, argv...)
+	return start(name, b.dir, port, core, exe, "-serve", what, "-port", strconv.Itoa(port), "-upstream", strconv.Itoa(up))
+}
+
+// builds starts nodenet's server of this source tree, and that of an earlier one.
+func (b *bench) builds(up int) (servers []*server, _ error) {
+	exe, err := os.Executable()
+	if err != nil {
+		return nil, err
+	}
+	for _, build := range paired.Builds() {
+		s, err := b.serve(cmp.Or(build.Program("bench-dns"), exe), build.Name, "nodenet", serverCore, up)
+		if err != nil {
+			return servers, err
+		}
+		servers = append(servers, s)
+	}
+	return servers, nil
 }
 
 func (b *bench) all(want func(string) bool) error {
@@ -60,66 +82,53 @@ func (b *bench) all(want func(string) bool) error {
 	return nil
 }
 
-// compete measures servers in turn, round by round, and returns the queries a
-// CPU-second of each, by name, a value a round.
-func (b *bench) compete(servers []*server, questions func(round int, s *server) (workload, int), limit int) (map[string][]float64, error) {
-	out := make(map[string][]float64)
+// compete measures servers in paired rounds, and returns the queries a CPU-second of each, by name, a value a round.
+// questions returns a server's workload, and how many of its queries a round sends; 0: as many as b.each allows.
+func (b *bench) compete(servers []*server, questions func(*server) (workload, int)) (map[string][]float64, error) {
 	from := 0
-	for round := range b.rounds + 1 { // the first warms up
-		for _, s := range servers {
-			w, n := questions(round, s)
-			if n > 0 {
-				limit = n
-			}
-			before, err := s.cpu()
-			if err != nil {
-				return nil, err
-			}
-			var t tally
-			err = s.beside(func() (err error) {
-				t, err = saturate(s.port, w, &from, b.each, limit)
-				return err
-			})
-			if err != nil {
-				return nil, fmt.Errorf("%s: %w", s.name, err)
-			}
-			time.Sleep(20 * time.Millisecond) // for the kernel to account the last tick
-			after, err := s.cpu()
-			if err != nil {
-				return nil, err
-			}
-			if !strings.HasSuffix(s.name, "echo") && round > 0 {
-				if err := t.check(w); err != nil {
-					return nil, fmt.Errorf("%s: %w", s.name, err)
-				}
-			}
-			rate := float64(t.answers) / (after - before).Seconds()
-			fmt.Fprintf(os.Stderr, "round %d  %-10s %8.0f queries a CPU-second, %8.0f a second, %d lost, %.0f MiB\n",
-				round, s.name, rate, float64(t.answers)/t.took.Seconds(), t.lost, s.memory())
-			if round > 0 {
-				out[s.name] = append(out[s.name], rate)
-			}
+	measure := func(i int) (float64, error) {
+		s := servers[i]
+		w, limit := questions(s)
+		each := b.each
+		if limit > 0 {
+			each = time.Minute
 		}
+		before, err := s.cpu()
+		if err != nil {
+			return 0, err
+		}
+		var t tally
+		err = s.beside(func() (err error) {
+			t, err = saturate(s.port, w, &from, each, limit)
+			return err
+		})
+		if err == nil && !strings.HasSuffix(s.name, "echo") {
+			err = t.check(w)
+		}
+		time.Sleep(10 * time.Millisecond) // for the queries that are left
+		after, cpuErr := s.cpu()
+		if err := errors.Join(err, cpuErr); err != nil {
+			return 0, fmt.Errorf("%s: %w", s.name, err)
+		}
+		return float64(t.answers) / (after - before).Seconds(), nil
 	}
-	return out, nil
+	if _, err := paired.Run(len(servers), 0, measure); err != nil { // one round warms up
+		return nil, err
+	}
+	rates, err := paired.Run(len(servers), b.limit, measure)
+	out := make(map[string][]float64)
+	for i := range rates {
+		out[servers[i].name] = rates[i]
+	}
+	return out, err
 }
 
-func median(v []float64) float64 {
-	if len(v) == 0 {
-		return 0
-	}
-	v = slices.Clone(v)
-	slices.Sort(v)
-	return v[len(v)/2]
-}
+var median = paired.Median
 
-// ratio is the median over the rounds of a divided by b.
-func ratio(a, b []float64) float64 {
-	var r []float64
-	for i := range min(len(a), len(b)) {
-		r = append(r, a[i]/b[i])
-	}
-	return median(r)
+// addRates adds the row of two servers' queries a CPU-second.
+func (b *bench) addRates(figure string, ours, theirs []float64) {
+	b.rows = append(b.rows, row{"queries a CPU-second, " + figure, perSecond(median(ours)), perSecond(median(theirs)),
+		paired.Of(ours, theirs).String()})
 }
 
 func (b *bench) add(figure, ours, theirs string, ratio float64) {
@@ -136,7 +145,7 @@ func (b *bench) cluster() error {
 	if err != nil {
 		return err
 	}
-	got, err := b.compete(servers, func(int, *server) (workload, int) { return w, 0 }, 0)
+	got, err := b.compete(servers, func(*server) (workload, int) { return w, 0 })
 	if err != nil {
 		return err
 	}
@@ -144,9 +153,7 @@ func (b *bench) cluster() error {
 	own := map[string]string{"echo": "a bare echo on the same system calls", "x/net-echo": "a bare echo on golang.org/x/net",
 		"naive": "a goroutine for each packet"}
 	for _, s := range servers[1:] {
-		theirs := got[s.name]
-		b.add("queries a CPU-second, cluster names, beside "+cmp.Or(own[s.name], s.name), perSecond(median(ours)),
-			perSecond(median(theirs)), ratio(ours, theirs))
+		b.addRates("cluster names, beside "+cmp.Or(own[s.name], s.name), ours, got[s.name])
 		if own[s.name] == "" {
 			b.add("memory, 10 000 services, beside "+s.name, fmt.Sprintf("%.0f MiB", servers[0].memory()),
 				fmt.Sprintf("%.0f MiB", s.memory()), servers[0].memory()/s.memory())
@@ -157,7 +164,10 @@ func (b *bench) cluster() error {
 
 // field starts nodenet, the limit, the naive loop and the peers.
 func (b *bench) field(up int) (servers []*server, err error) {
-	for _, what := range []string{"nodenet", "echo", "x/net-echo", "naive"} {
+	if servers, err = b.builds(up); err != nil {
+		return servers, err
+	}
+	for _, what := range []string{"echo", "x/net-echo", "naive"} {
 		s, err := b.own(what, what, serverCore, up)
 		if err != nil {
 			return servers, err
@@ -184,94 +194,66 @@ func stopAll(servers []*server) {
 	}
 }
 
-// hit: names outside that the cache holds.
-func (b *bench) hit() error {
+// forwarders measures the servers that forward to an upstream. warm may fill their caches first.
+func (b *bench) forwarders(figure string, warm func(*server) error, questions func(*server) (workload, int)) error {
 	up, err := b.own("upstream", "upstream", clientCore, 0)
 	if err != nil {
 		return err
 	}
 	defer up.stop()
-	ours, err := b.own("nodenet", "nodenet", serverCore, up.port)
+	servers, err := b.builds(up.port)
+	defer func() { stopAll(servers) }()
 	if err != nil {
 		return err
 	}
-	defer ours.stop()
-	// The same server twice: cluster names are the yardstick.
-	same := *ours
-	same.name = "nodenet, cluster"
-	servers := []*server{ours, &same}
-	peer, err := peers()[2].launch(b.dir, b.port(), up.port)
-	if err != nil {
-		return err
-	}
-	if peer != nil {
-		defer peer.stop()
-		servers = append(servers, peer)
-	}
-	inside, outside := clusterQuestions(), outsideQuestions(5000)
-	for _, s := range servers { // every name twice, however long that takes
-		from := 0
-		for range 2 {
-			if _, err := saturate(s.port, outside, &from, time.Minute, len(outside.packets)/2); err != nil {
-				return err
-			}
+	for _, p := range peers() {
+		if p.name != "unbound" && p.name != "coredns" {
+			continue
+		}
+		s, err := p.launch(b.dir, b.port(), up.port)
+		if err != nil {
+			return err
+		}
+		if s != nil {
+			servers = append(servers, s)
 		}
 	}
-	got, err := b.compete(servers, func(_ int, s *server) (workload, int) {
-		if s == &same {
-			return inside, 0
+	for _, s := range servers {
+		if err := warm(s); err != nil {
+			return err
 		}
-		return outside, 0
-	}, 0)
-	if err != nil {
+	}
+	got, err := b.compete(servers, questions)
+	for _, s := range servers[1:] {
+		b.addRates(figure+", beside "+s.name, got["nodenet"], got[s.name])
+	}
+	return err
+}
+
+// hit: names outside that the cache holds.
+func (b *bench) hit() error {
+	w := outsideQuestions(5000)
+	return b.forwarders("cache hit", func(s *server) error { // every name, however long that takes
+		_, err := saturate(s.port, w, new(int), time.Minute, len(w.packets))
 		return err
-	}
-	hits := got["nodenet"]
-	r := ratio(hits, got[same.name])
-	b.add("queries a CPU-second, cache hit, beside cluster names", perSecond(median(hits)), perSecond(median(got[same.name])), r)
-	if peer != nil {
-		r := ratio(hits, got["unbound"])
-		b.add("queries a CPU-second, cache hit, beside unbound", perSecond(median(hits)), perSecond(median(got["unbound"])), r)
-	}
-	return nil
+	}, func(*server) (workload, int) { return w, 0 })
 }
 
 // miss: names outside, each asked once.
 func (b *bench) miss() error {
-	up, err := b.own("upstream", "upstream", clientCore, 0)
-	if err != nil {
-		return err
-	}
-	defer up.stop()
-	ours, err := b.own("nodenet", "nodenet", serverCore, up.port)
-	if err != nil {
-		return err
-	}
-	defer ours.stop()
-	servers := []*server{ours}
-	peer, err := peers()[2].launch(b.dir, b.port(), up.port)
-	if err != nil {
-		return err
-	}
-	if peer != nil {
-		defer peer.stop()
-		servers = append(servers, peer)
-	}
-	b.each *= 3 // the upstream shares a core with the load
-	defer func() { b.each /= 3 }()
-	fresh := 0
-	got, err := b.compete(servers, func(int, *server) (workload, int) {
-		fresh++
-		return outsideQuestions(100000 + fresh), 60000
-	}, 60000)
-	if err != nil {
-		return err
-	}
-	if peer != nil {
-		r := ratio(got["nodenet"], got["unbound"])
-		b.add("queries a CPU-second, cache miss, beside unbound", perSecond(median(got["nodenet"])), perSecond(median(got["unbound"])), r)
-	}
-	return nil
+	const each = 5000
+	var w workload
+	asked := map[*server]bool{}
+	different := 1 << 16
+	return b.forwarders("cache miss", func(*server) error { return nil }, func(s *server) (workload, int) {
+		if asked[s] || w.packets == nil { // a new round
+			clear(asked)
+			different++
+			w = outsideQuestions(different)
+		}
+		asked[s] = true
+		return w, each
+	})
 }
 
 func (b *bench) print() {

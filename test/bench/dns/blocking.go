@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,11 +19,13 @@ import (
 	"nodenet/api"
 	"nodenet/internal/lab"
 	"nodenet/spec"
+	"nodenet/test/bench/paired"
 )
 
 const (
 	numBlocked  = 1_000_000
 	refreshRate = 10_000 // queries a second during a refresh
+	refreshTime = 6 * time.Second
 )
 
 func blockedName(i int) string { return fmt.Sprintf("ads%d.tracker-%d.com", i%10, i) }
@@ -63,34 +66,43 @@ func (b *bench) blocking() (err error) {
 		return err
 	}
 	others := []*server{up}
-	l, err := lab.Up(ctx, lab.Options{Name: "benchdns", Nodes: 1, Binary: filepath.Join(filepath.Dir(exe), "nodectl"),
-		Nodefile: fmt.Sprintf(nodefile, port, "bind 127.0.0.1\nblocklist\ncache 3600", up.port)})
-	if err != nil {
-		up.stop()
-		return err
-	}
+	var daemons []*server
+	var labs []*lab.Lab
 	defer func() {
 		stopAll(others)
-		err = errors.Join(err, l.Down(ctx))
+		for _, l := range labs {
+			err = errors.Join(err, l.Down(ctx))
+		}
 	}()
-	node := l.Node(1)
-	ours := &server{name: "nodenet", port: port, pid: node.Proc.PID, netns: node.Netns}
-	client := node.Client()
-	defer client.Close()
-	_, err = client.ChangeDNS(ctx, api.DNSChange{Put: spec.DNSSettings{Blocklists: []spec.Blocklist{{Source: list}}}})
-	if err = errors.Join(err, ours.moveTo(serverCore), refresh(client, numBlocked)); err != nil {
-		return err
+	for i, build := range paired.Builds() {
+		l, err := lab.Up(ctx, lab.Options{Name: fmt.Sprint("benchdns", i), Nodes: 1,
+			Binary:   cmp.Or(build.Program("nodectl"), filepath.Join(filepath.Dir(exe), "nodectl")),
+			Nodefile: fmt.Sprintf(nodefile, port, "bind 127.0.0.1\nblocklist\ncache 3600", up.port)})
+		if err != nil {
+			return err
+		}
+		labs = append(labs, l)
+		d := &server{name: build.Name, port: port, pid: l.Node(1).Proc.PID, netns: l.Node(1).Netns}
+		daemons = append(daemons, d)
+		if err := errors.Join(subscribe(l.Node(1), list), d.moveTo(serverCore)); err != nil {
+			return err
+		}
 	}
-	inLab := func(s *server, name string, core int) (*server, error) { // starts a copy of a running server
-		s, err := start(name, s.dir, s.port, core, append([]string{"nsenter", "--net=" + node.Netns}, s.cmd.Args...)...)
+	ours, client := daemons[0], labs[0].Node(1).Client()
+	defer client.Close()
+	inLab := func(s, beside *server, name string, core int) (*server, error) { // starts a copy of a running server
+		s, err := start(name, s.dir, s.port, core, append([]string{"nsenter", "--net=" + beside.netns}, s.cmd.Args...)...)
 		if err != nil {
 			return nil, err
 		}
-		s.netns, others = node.Netns, append(others, s)
+		s.netns = beside.netns
+		others = append(others, s)
 		return s, s.beside(s.wait)
 	}
-	if _, err := inLab(up, "upstream in the lab", clientCore); err != nil {
-		return err
+	for _, d := range daemons {
+		if _, err := inLab(up, d, "upstream of "+d.name, clientCore); err != nil {
+			return err
+		}
 	}
 	for _, p := range blockingPeers(list) {
 		s, err := p.launch(b.dir, b.port(), up.port)
@@ -99,12 +111,12 @@ func (b *bench) blocking() (err error) {
 		}
 		others = append(others, s)
 	}
-	unbound, dnsmasq, w := others[2], others[3], homeQuestions()
-	inside, err := inLab(unbound, "unbound behind the same nft rules", serverCore)
+	unbound, dnsmasq, w := others[len(others)-2], others[len(others)-1], homeQuestions()
+	inside, err := inLab(unbound, ours, "unbound behind the same nft rules", serverCore)
 	if err != nil {
 		return err
 	}
-	if err := b.blockingRate(w, ours, unbound, inside); err != nil {
+	if err := b.blockingRate(w, append(daemons, unbound, inside)...); err != nil {
 		return err
 	}
 	memory := func(when, field string) {
@@ -122,6 +134,17 @@ func (b *bench) blocking() (err error) {
 	memory("after a refresh", "VmRSS:")
 	memory("peak", "VmHWM:")
 	return nil
+}
+
+// subscribe gives a node the list, and waits until it blocks its names.
+func subscribe(node *lab.Node, list string) error {
+	client := node.Client()
+	defer client.Close()
+	change := api.DNSChange{Put: spec.DNSSettings{Blocklists: []spec.Blocklist{{Source: list}}}}
+	if _, err := client.ChangeDNS(context.Background(), change); err != nil {
+		return err
+	}
+	return refresh(client, numBlocked)
 }
 
 func blockingPeers(list string) []peer {
@@ -146,10 +169,9 @@ func (b *bench) blockingRate(w workload, servers ...*server) error {
 			return err
 		}
 	}
-	got, err := b.compete(servers, func(int, *server) (workload, int) { return w, 0 }, 0)
+	got, err := b.compete(servers, func(*server) (workload, int) { return w, 0 })
 	for _, s := range servers[1:] {
-		b.add("queries a CPU-second, a million blocked names and statistics, beside "+s.name,
-			perSecond(median(got["nodenet"])), perSecond(median(got[s.name])), ratio(got["nodenet"], got[s.name]))
+		b.addRates("a million blocked names and statistics, beside "+s.name, got["nodenet"], got[s.name])
 	}
 	return err
 }
@@ -160,11 +182,11 @@ func (b *bench) refreshLoss(ours *server, client *api.Client, list string, w wor
 		return err
 	}
 	done := make(chan error, 1)
-	time.AfterFunc(b.each/4, func() { done <- errors.Join(os.Rename(list+".new", list), refresh(client, numBlocked+1)) })
+	time.AfterFunc(refreshTime/12, func() { done <- errors.Join(os.Rename(list+".new", list), refresh(client, numBlocked+1)) })
 	return ours.beside(func() error {
-		p, err := paced(ours.port, w, refreshRate, 3*b.each)
+		p, err := paced(ours.port, w, refreshRate, refreshTime)
 		if len(done) == 0 {
-			err = errors.Join(err, errors.New("the refresh outlasted the load: raise -time"))
+			err = errors.Join(err, errors.New("the refresh outlasted the load"))
 		}
 		b.rows = append(b.rows, row{figure: "queries lost during a refresh",
 			ours: fmt.Sprintf("%d of %d, the slowest in %.0f ms", p.lost+p.failed, p.lost+p.answers, at(p.took, 1)/1000)})

@@ -4,10 +4,11 @@ import (
 	"fmt"
 	"math"
 	"os"
-	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"nodenet/test/bench/paired"
 )
 
 // latency: the 99th percentile at half of what the slower of nodenet and knot
@@ -91,18 +92,14 @@ func (b *bench) latency() error {
 		}
 	}
 	figure := fmt.Sprintf("99th percentile at %s a second", perSecond(rate))
-	var ratios []float64
-	for i := range p99["nodenet"] {
-		ratios = append(ratios, p99["nodenet"][i]/p99["knot"][i])
-	}
-	low, high, ok := interval(ratios)
-	if !ok {
-		b.rows = append(b.rows, row{figure, fmt.Sprintf("not valid: in %d of %d rounds the machine was busy", dropped, dropped+len(ratios)), "—", "—"})
+	r := paired.Of(p99["nodenet"], p99["knot"])
+	if !r.HasInterval() {
+		b.rows = append(b.rows, row{figure, fmt.Sprintf("not valid: in %d of %d rounds the machine was busy", dropped, dropped+r.Rounds), "—", "—"})
 		return nil
 	}
 	b.rows = append(b.rows, row{
 		figure, fmt.Sprintf("%.0f µs (echo %.0f µs)", median(p99["nodenet"]), median(p99["echo"])), fmt.Sprintf("%.0f µs (knot)", median(p99["knot"])),
-		fmt.Sprintf("%.2f (95 %%: %.2f to %.2f; %d rounds, %d left out)", median(ratios), low, high, len(ratios), dropped),
+		fmt.Sprintf("%s, %d left out", r, dropped),
 	})
 	return nil
 }
@@ -115,19 +112,6 @@ const (
 	lateClient = 500
 	slowEcho   = 1000
 )
-
-// interval returns the 95 % confidence interval of the median, from order
-// statistics; false: there are too few values for one.
-func interval(v []float64) (low, high float64, ok bool) {
-	n := len(v)
-	if n < 6 { // that all lie on one side has a chance of 2^-(n-1)
-		return 0, 0, false
-	}
-	v = slices.Clone(v)
-	slices.Sort(v)
-	k := max(0, int(math.Floor((float64(n)-1-1.96*math.Sqrt(float64(n)))/2)))
-	return v[k], v[n-1-k], true
-}
 
 // realtime makes servers start under SCHED_FIFO.
 var realtime bool

@@ -5,8 +5,8 @@
 //
 // Each round asks every server in turn, so that whatever else the machine does
 // falls on all of them alike. Queries a CPU-second is the figure to trust: it
-// is what came back, divided by the time that the server's threads ran
-// (/proc/PID/stat), and hardly depends on who else wanted the core.
+// is what came back, divided by the time that the server's threads ran,
+// and hardly depends on who else wanted the core.
 //
 // Peers that are not installed are left out; .ci/deps-bench installs them.
 package main
@@ -26,6 +26,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/netns"
+	"nodenet/test/bench/paired"
 )
 
 const (
@@ -44,8 +45,9 @@ func run() error {
 	serve := flag.String("serve", "", "be a server: nodenet, echo, x/net-echo, naive, upstream (used by the benchmark itself)")
 	port := flag.Int("port", 0, "port to serve on")
 	up := flag.Int("upstream", 0, "port to forward to")
-	rounds := flag.Int("rounds", 5, "rounds")
-	each := flag.Duration("time", 2*time.Second, "time of a measurement")
+	rounds := flag.Int("rounds", 5, "dozens of rounds for the latency")
+	each := flag.Duration("time", 200*time.Millisecond, "time of one server in one round")
+	limit := flag.Duration("limit", 2*time.Minute, "time after which a comparison ends, even if its interval is wider than ±5 %")
 	only := flag.String("only", "", "measurements, separated by commas: cluster, hit, miss, latency, change, blocking (default all)")
 	flag.Parse()
 	if *serve != "" {
@@ -68,7 +70,7 @@ func run() error {
 		return syscall.Exec(exe, os.Args, append(os.Environ(), "NODENET_BENCH_PINNED=1"))
 	}
 	want := func(what string) bool { return *only == "" || strings.Contains(","+*only+",", ","+what+",") }
-	b := &bench{rounds: *rounds, each: *each}
+	b := &bench{rounds: *rounds, each: *each, limit: *limit}
 	return b.all(want)
 }
 
@@ -84,12 +86,13 @@ func pin(core int) error {
 
 // server is a process that answers on a port.
 type server struct {
-	name  string
-	port  int
-	cmd   *exec.Cmd
-	dir   string
-	pid   int
-	netns string // path of its network namespace; empty: the benchmark's
+	name   string
+	port   int
+	cmd    *exec.Cmd
+	dir    string
+	pid    int
+	family []int  // see pids
+	netns  string // path of its network namespace; empty: the benchmark's
 }
 
 // beside runs f in the server's network namespace.
@@ -143,24 +146,12 @@ func (s *server) stop() {
 	s.cmd.Wait()
 }
 
-// cpu returns how long the process and those that it forked have run, user and
-// system.
+// cpu returns how long the process and those that it forked have run.
 func (s *server) cpu() (time.Duration, error) {
-	var ticks int64
-	for _, pid := range s.pids() {
-		f, err := stat(pid)
-		if err != nil {
-			return 0, err
-		}
-		for _, i := range []int{11, 12} { // utime, stime: fields 14 and 15, proc(5)
-			n, err := strconv.ParseInt(f[i], 10, 64)
-			if err != nil {
-				return 0, err
-			}
-			ticks += n
-		}
+	if s.family == nil {
+		s.family = s.pids()
 	}
-	return time.Duration(ticks) * 10 * time.Millisecond, nil // USER_HZ is 100
+	return paired.CPU(s.family...)
 }
 
 // stat returns the fields of /proc/PID/stat behind the command's name.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"os/exec"
@@ -26,6 +27,7 @@ func peers() []peer {
 				fmt.Sprint("--port=", port), "--listen-address=127.0.0.1", "--bind-interfaces", "--local=/cluster.local/", "--local-ttl=5",
 				"--pid-file=", "--addn-hosts=" + dir + "/hosts"}
 		}},
+		{"coredns", writeCoreDNS, func(dir string, _ int) []string { return []string{"coredns", "-quiet", "-conf", dir + "/Corefile"} }},
 	}
 }
 
@@ -168,6 +170,26 @@ func unboundConf(dir string, port, up int, local string) error {
 remote-control:
   control-enable: no
 `, port, dir, local, up)
+}
+
+// writeCoreDNS serves the cluster's names from files, which costs it less than its plugin for Kubernetes.
+func writeCoreDNS(dir string, port, up int) error {
+	if err := zoneFiles(dir); err != nil {
+		return err
+	}
+	return conf(dir+"/Corefile", `cluster.local:%[1]d 96.10.in-addr.arpa:%[1]d {
+	bind 127.0.0.1
+	file names.zone cluster.local
+	file addrs.zone 96.10.in-addr.arpa
+}
+.:%[1]d {
+	bind 127.0.0.1
+	cache 3600 {
+		success 100000
+	}
+	forward . 127.0.0.1:%[2]d
+}
+`, port, cmp.Or(up, 9))
 }
 
 // writeDnsmasq: it searches its SRV records one after the other, so it gets

@@ -11,6 +11,7 @@ import (
 	"nodenet/internal/base/netns"
 	"nodenet/lb/nft"
 	"nodenet/spec"
+	"nodenet/test/bench/paired"
 	"nodenet/test/needs"
 )
 
@@ -47,33 +48,37 @@ func TestOneChange(t *testing.T) {
 	if !*figures {
 		needs.Target(t, "bench-growth")
 	}
-	costs := make([][2][]time.Duration, len(changes))
-	for size, nodes := range []int{50, 5000} {
-		t.Run(fmt.Sprint(nodes), func(t *testing.T) {
-			p := simulate(up(t, 1, widePods)[0], nodes)
-			p.connect()
-			var profiled sync.WaitGroup
-			defer profiled.Wait()
-			profiled.Go(func() { p.profile("profile?seconds=10", t.Name()) })
-			for row, c := range changes {
-				for i := range *each {
-					begin := p.cpu()
-					c.make(p, i)
-					costs[row][size] = append(costs[row][size], p.restFor(20*time.Millisecond)-begin)
-				}
-				t.Logf("%s: median %s, mean %.2f ms", c.name, median(costs[row][size]), meanMillis(costs[row][size]))
-			}
-			p.verify()
-		})
+	fmt.Println("| build | change | median CPU, 50 nodes | 5000 nodes | ratio | mean, 50 nodes | 5000 nodes |")
+	for _, build := range paired.Builds() {
+		var millis [2][][]float64 // by size and change
+		for size, nodes := range []int{50, 5000} {
+			t.Run(fmt.Sprint(nodes), func(t *testing.T) { millis[size] = measureChanges(upWith(t, build, 1, widePods)[0], nodes) })
+		}
+		for row := range min(len(millis[0]), len(millis[1])) {
+			few, many := millis[0][row], millis[1][row]
+			fmt.Printf("| %s | %s | %.2f ms | %.2f ms | %s | %.2f ms | %.2f ms |\n", build.Name, changes[row].name,
+				paired.Median(few), paired.Median(many), paired.Of(many, few), mean(few), mean(many))
+		}
 	}
-	if t.Failed() || len(costs[0][0]) == 0 || len(costs[0][1]) == 0 {
-		return
+}
+
+// measureChanges returns the milliseconds of CPU for each repeat of each change.
+func measureChanges(d *daemon, nodes int) [][]float64 {
+	p := simulate(d, nodes)
+	p.connect()
+	var profiled sync.WaitGroup
+	defer profiled.Wait()
+	profiled.Go(func() { p.profile("profile?seconds=10", d.Name()) })
+	millis := make([][]float64, len(changes))
+	for row, c := range changes {
+		for i := range *each {
+			begin := p.cpu()
+			c.make(p, i)
+			millis[row] = append(millis[row], 1000*(p.restFor(20*time.Millisecond)-begin).Seconds())
+		}
 	}
-	fmt.Println("| change | median CPU, 50 nodes | 5000 nodes | ratio | mean, 50 nodes | 5000 nodes |\n|---|---|---|---|---|---|")
-	for row, c := range costs {
-		fmt.Printf("| %s | %.2f ms | %.2f ms | %s | %.2f ms | %.2f ms |\n", changes[row].name,
-			median(c[0]).Seconds()*1000, median(c[1]).Seconds()*1000, ratio(c), meanMillis(c[0]), meanMillis(c[1]))
-	}
+	p.verify()
+	return millis
 }
 
 // verify makes sure that the changes arrived, and that the daemon still used the other peers' endpoints.
@@ -114,9 +119,9 @@ func (p *peers) generation() (g uint32) {
 	return g
 }
 
-func meanMillis(list []time.Duration) (mean float64) {
-	for _, d := range list {
-		mean += d.Seconds() * 1000 / float64(len(list))
+func mean(values []float64) (sum float64) {
+	for _, v := range values {
+		sum += v
 	}
-	return mean
+	return sum / float64(len(values))
 }

@@ -20,6 +20,7 @@ import (
 	"nodenet/api"
 	"nodenet/internal/base/netns"
 	"nodenet/internal/lab"
+	"nodenet/test/bench/paired"
 	"nodenet/test/scenario"
 )
 
@@ -36,11 +37,15 @@ type daemon struct {
 // pods is the Nodefile that most daemons start with.
 const pods = "network pods 10.244.0.0/16\n"
 
-func up(t *testing.T, nodes int, nodefile string) (all []*daemon) {
+func up(t *testing.T, nodes int, nodefile string) []*daemon {
+	return upWith(t, paired.Builds()[0], nodes, nodefile)
+}
+
+func upWith(t *testing.T, build paired.Build, nodes int, nodefile string) (all []*daemon) {
 	if *profiles != "" {
 		nodefile += ". {\n cluster\n pprof 127.0.0.1:6053\n}\n"
 	}
-	s := scenario.Up(t, lab.Options{Nodes: nodes, Nodefile: nodefile})
+	s := scenario.Up(t, lab.Options{Nodes: nodes, Nodefile: nodefile, Binary: build.Program("nodectl")})
 	for i := range nodes {
 		n := s.Lab.Node(i + 1)
 		d := &daemon{T: t, world: s, lab: s.Lab, node: n, client: n.Client()}
@@ -59,9 +64,9 @@ func (d *daemon) must(err error) {
 
 // cpu is what the daemon has computed so far, the kernel on its behalf included.
 func (d *daemon) cpu() time.Duration {
-	var ts unix.Timespec
-	d.must(unix.ClockGettime(int32(^d.node.Proc.PID<<3|2), &ts)) // the clock of clock_getcpuclockid(3)
-	return time.Duration(ts.Nano())
+	used, err := paired.CPU(d.node.Proc.PID)
+	d.must(err)
+	return used
 }
 
 // rest returns cpu once the daemon has used less than a twentieth of a core for a while.

@@ -6,7 +6,6 @@ package lb
 import (
 	"flag"
 	"fmt"
-	"math"
 	"os"
 	"os/exec"
 	"runtime"
@@ -17,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"nodenet/test/bench/paired"
 	"nodenet/test/needs"
 )
 
@@ -74,15 +74,10 @@ func quantile(d []time.Duration, q float64) time.Duration {
 // ratio is a series of comparisons of two ways, one after the other.
 type ratio []float64
 
-// median returns the median with its 95 % interval, which assumes nothing of
-// how the ratios are distributed: half of all pairs lie below the median, so
-// that the ranks of the interval are those of a fair coin.
+// median returns the median with its 95 % interval.
 func (r ratio) median() (median, low, high float64) {
-	s := slices.Sorted(slices.Values(r))
-	n := float64(len(s))
-	half := 0.98 * math.Sqrt(n)
-	at := func(rank float64) float64 { return s[min(max(int(rank), 0), len(s)-1)] }
-	return at(n / 2), at(math.Floor(n/2 - half)), at(math.Ceil(n/2 + half))
+	s := paired.Summarize(r)
+	return s.Median, s.Low, s.High
 }
 
 func TestFigures(t *testing.T) {

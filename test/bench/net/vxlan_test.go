@@ -3,16 +3,16 @@ package net
 import (
 	"fmt"
 	"io"
-	"math"
 	"net"
+	"path/filepath"
 	"runtime"
-	"slices"
 	"testing"
 	"time"
 
 	"github.com/vishvananda/netns"
 
 	"nodenet/internal/lab"
+	"nodenet/test/bench/paired"
 	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )
@@ -45,87 +45,106 @@ for n in 1 2; do
   ip netns exec hand$n bridge fdb replace 02:00:00:00:0$m:03 dev vx-e dst 192.168.1.20$m self master static
 done`
 
-// firewall makes a host track connections, as each one does that runs Docker.
-const firewall = `nft -f - <<END
-table ip host {
-  chain forward { type filter hook forward priority filter; ct state established accept; }
-  chain out { type nat hook postrouting priority srcnat; ip saddr 10.98.0.0/16 ip daddr != 10.98.0.0/16 masquerade; }
-}
-END`
-
-// TestVXLAN: packets between workloads of two nodes, beside the same built by hand. Both take turns, so that
-// other work on the machine is in both.
-func TestVXLAN(t *testing.T) {
-	if !*figures {
-		needs.Target(t, "bench-net")
-	}
-	s := scenario.Up(t, lab.Options{Nodes: 2, Nodefile: "network pods 10.244.0.0/16\nnetwork segment 10.50.0.0/16 {\n    overlay ethernet\n}\n"})
+func buildByHand(s *scenario.Scenario) {
 	for n := 1; n <= 2; n++ {
 		s.Host(fmt.Sprint("hand", n), fmt.Sprint("192.168.1.20", n))
 		s.Netns(fmt.Sprint("r", n))
 		s.Netns(fmt.Sprint("e", n))
 	}
 	s.Shell(scenario.Machine, byHand)
-	turns := 61
+}
+
+// addFirewall makes the hosts of some network namespaces track connections, as each one does that runs Docker.
+func addFirewall(s *scenario.Scenario, namespaces ...string) {
+	for _, name := range namespaces {
+		s.Shell(scenario.Machine, "ip netns exec "+name+` nft -f - <<END
+table ip host {
+  chain forward { type filter hook forward priority filter; oifname docker0 ct state established accept; }
+  chain out { type nat hook postrouting priority srcnat; ip saddr 172.17.0.0/16 masquerade; }
+}
+END`)
+	}
+}
+
+// contender is a set of connections over one path. Congestion control makes one connection faster than another for
+// its whole life, so each round takes the next.
+type contender struct {
+	name  string
+	conns []net.Conn
+}
+
+func dial(t *testing.T, name, client, server, addr string, n int) contender {
+	c := contender{name: name}
+	for i := range n {
+		c.conns = append(c.conns, connect(t, client, server, fmt.Sprint(addr, ":", 7000+i)))
+	}
+	return c
+}
+
+// TestVXLAN: one connection between workloads of two nodes that have a service, beside the same built by hand.
+func TestVXLAN(t *testing.T) {
+	if !*figures {
+		needs.Target(t, "bench-net")
+	}
+	connections := 31
 	if *debian {
-		turns, volume, trips = 31, 1<<20, 50 // nothing else is in these figures
+		connections, volume, trips = 7, 1<<20, 50 // nothing else is in these figures
 	}
-	type pair struct {
-		name       string
-		ours, hand []net.Conn
-	}
-	var pairs []pair
-	for _, kind := range []struct{ name, network, client, server, addr string }{
-		{"overlay vxlan", "pods", "r1", "r2", "10.98.2.2"},
-		{"overlay ethernet", "segment", "e1", "e2", "10.99.0.2"},
-	} {
-		a, b := s.Workload(1, kind.network+"1", "--network "+kind.network), s.Workload(2, kind.network+"2", "--network "+kind.network)
-		p := pair{name: kind.name}
-		for i := range turns { // congestion control makes one connection faster than another for its whole life
-			port := fmt.Sprint(":", 7000+i)
-			p.ours = append(p.ours, connect(t, a.Name, b.Name, b.Addr+port))
-			p.hand = append(p.hand, connect(t, kind.client, kind.server, kind.addr+port))
+	kinds := []struct {
+		name, network string
+		contenders    []contender
+	}{{name: "overlay vxlan", network: "pods"}, {name: "overlay ethernet", network: "segment"}}
+	hosts := []string{"hand1", "hand2"}
+	var s *scenario.Scenario
+	for i, build := range paired.Builds() {
+		s = scenario.Up(t, lab.Options{Nodes: 2, Binary: build.Program("nodectl"),
+			Nodefile: "network pods 10.244.0.0/16\nnetwork segment 10.50.0.0/16 {\n    overlay ethernet\n}\n"})
+		s.Run("node1", "nodectl service add web --port 80 --backend 192.168.1.1")
+		hosts = append(hosts, filepath.Base(s.Lab.Node(1).Netns), filepath.Base(s.Lab.Node(2).Netns))
+		if i == 0 {
+			buildByHand(s)
+			kinds[0].contenders = []contender{dial(t, "by hand", "r1", "r2", "10.98.2.2", connections)}
+			kinds[1].contenders = []contender{dial(t, "by hand", "e1", "e2", "10.99.0.2", connections)}
 		}
-		pairs = append(pairs, p)
-	}
-	for _, hosts := range []string{"no firewall", "firewall and NAT on all hosts"} {
-		if hosts != "no firewall" {
-			for _, n := range []string{"1", "2"} {
-				s.Shell("node"+n, firewall)
-				s.Shell(scenario.Machine, "ip netns exec hand"+n+" "+firewall)
-			}
+		for k, kind := range kinds {
+			name, flags := fmt.Sprint(kind.network, i), "--network "+kind.network
+			a, b := s.Workload(1, name+"a", flags), s.Workload(2, name+"b", flags)
+			kinds[k].contenders = append(kind.contenders, dial(t, build.Name, a.Name, b.Name, b.Addr, connections))
 		}
-		for _, p := range pairs {
+	}
+	for _, firewall := range []string{"no firewall", "firewall and NAT on all hosts"} {
+		if firewall != "no firewall" {
+			addFirewall(s, hosts...)
+		}
+		for _, kind := range kinds {
 			// The flow cache takes a few seconds to find busy workloads.
 			for begin := time.Now(); time.Since(begin) < 10*time.Second; time.Sleep(100 * time.Millisecond) {
-				rounds(t, p.ours[0])
-				rounds(t, p.hand[0])
+				for _, c := range kind.contenders {
+					rounds(t, c.conns[0])
+				}
 			}
-			low, mid, high := compare(t, send, p.hand, p.ours)
-			t.Logf("| %s, %s: throughput | %.3f | %.3f to %.3f |", p.name, hosts, mid, low, high)
-			low, mid, high = compare(t, rounds, p.ours, p.hand)
-			t.Logf("| %s, %s: round trip | %.3f | %.3f to %.3f |", p.name, hosts, mid, low, high)
+			compare(t, kind.name+", "+firewall, kind.contenders...)
 		}
 	}
 }
 
-// compare returns how many times as long run takes on a as on b: the median, and the interval in which the true
-// median is in 95 of 100 runs (sign test).
-func compare(t *testing.T, run func(*testing.T, net.Conn) time.Duration, a, b []net.Conn) (low, mid, high float64) {
-	turns := len(a)
-	var ratios []float64
-	for i := range turns {
-		var took [2]time.Duration
-		for j := range took { // each comes first half of the time
-			c := [...]net.Conn{a[i], b[i]}[(i+j)%2]
+// compare logs the throughput and the round trip of some contenders, as multiples of the first one's.
+func compare(t *testing.T, title string, all ...contender) {
+	times := func(run func(*testing.T, net.Conn) time.Duration) [][]float64 {
+		turns := make([]int, len(all))
+		seconds, _ := paired.Run(len(all), time.Minute, func(i int) (float64, error) { // run ends the test itself
+			c := all[i].conns[turns[i]%len(all[i].conns)]
+			turns[i]++
 			run(t, c) // it has been idle
-			took[(i+j)%2] = run(t, c)
-		}
-		ratios = append(ratios, float64(took[0])/float64(took[1]))
+			return run(t, c).Seconds(), nil
+		})
+		return seconds
 	}
-	slices.Sort(ratios)
-	half := int(math.Ceil(math.Sqrt(float64(turns))))
-	return ratios[turns/2-half], ratios[turns/2], ratios[turns/2+half]
+	bulk, trip := times(send), times(rounds)
+	for i := 1; i < len(all); i++ {
+		t.Logf("| %s: %s against %s | throughput %s | round trip %s |", title, all[i].name, all[0].name,
+			paired.Of(bulk[0], bulk[i]), paired.Of(trip[i], trip[0]))
+	}
 }
 
 // inside runs f in a network namespace.

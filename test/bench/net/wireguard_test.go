@@ -2,11 +2,11 @@ package net
 
 import (
 	"fmt"
-	"net"
 	"strings"
 	"testing"
 
 	"nodenet/internal/lab"
+	"nodenet/test/bench/paired"
 	"nodenet/test/needs"
 	"nodenet/test/scenario"
 )
@@ -64,23 +64,16 @@ func TestWireGuard(t *testing.T) {
 	if *debian {
 		turns, volume, trips = 11, 1<<20, 20 // nothing else is in these figures
 	}
-	a, b := s.Workload(1, "a", ""), s.Workload(2, "b", "")
-	var ours, routed, vxlan []net.Conn
-	for i := range turns {
-		port := fmt.Sprint(":", 7000+i)
-		ours = append(ours, connect(t, a.Name, b.Name, b.Addr+port))
-		routed = append(routed, connect(t, "r1", "r2", "10.98.2.2"+port))
-		vxlan = append(vxlan, connect(t, "e1", "e2", "10.99.2.2"+port))
+	routed := dial(t, "routes by hand", "r1", "r2", "10.98.2.2", turns)
+	vxlan := dial(t, "VXLAN by hand", "e1", "e2", "10.99.2.2", turns)
+	var builds []contender
+	for i, build := range paired.Builds() {
+		if i > 0 {
+			s = scenario.Up(t, lab.Options{Nodes: 2, Encrypt: true, Binary: build.Program("nodectl")})
+		}
+		a, b := s.Workload(1, fmt.Sprint("a", i), ""), s.Workload(2, fmt.Sprint("b", i), "")
+		builds = append(builds, dial(t, build.Name, a.Name, b.Name, b.Addr, turns))
 	}
-	for _, hand := range []struct {
-		name  string
-		conns []net.Conn
-	}{{"routes", routed}, {"VXLAN", vxlan}} {
-		low, mid, high := compare(t, send, hand.conns, ours)
-		t.Logf("| %s by hand in %s: throughput | %.3f | %.3f to %.3f |", hand.name, kind, mid, low, high)
-		low, mid, high = compare(t, rounds, ours, hand.conns)
-		t.Logf("| %s by hand in %s: round trip | %.3f | %.3f to %.3f |", hand.name, kind, mid, low, high)
-	}
-	low, mid, high := compare(t, send, routed, vxlan)
-	t.Logf("| without nodenet, VXLAN against routes in %s: throughput | %.3f | %.3f to %.3f |", kind, mid, low, high)
+	compare(t, kind, append([]contender{routed, vxlan}, builds...)...)
+	compare(t, kind, append([]contender{vxlan}, builds...)...)
 }

@@ -1,0 +1,37 @@
+// Package budget has the limits by which tests notice that nodenet gets slower. They bound counts, which are the same
+// on every machine. Times belong to the benchmarks.
+//
+// A commit that raises a limit says why. One that needs less lowers it.
+package budget
+
+import "testing"
+
+// limits are by the name of the count.
+var limits = map[string]int{
+	// In table nodenet and nodenet-hold, by the tracer. See lb/budget_test.go.
+	"rules for an established packet, no service":    10,
+	"rules for an established packet, with services": 13,
+	"rules for a tunnel's packet, with services":     11,
+	"rules for a new connection, no service":         29,
+	"rules for a new connection to a service":        44,
+	"base chains for an established packet":          6,
+
+	// In `nft list ruleset` on one of three nodes without a service. See test/services.
+	"base chains of a default node": 12,
+	"lines of the default ruleset":  400,
+}
+
+// Check fails the test if a count exceeds its limit.
+func Check(t testing.TB, name string, count int) {
+	t.Helper()
+	limit, known := limits[name]
+	switch {
+	case !known:
+		t.Errorf("%s: %d, and no limit: add one in test/budget", name, count)
+	case count > limit:
+		t.Errorf("%s: %d, and the budget is %d: win it back, or raise it in test/budget and give the reason in the commit",
+			name, count, limit)
+	default:
+		t.Logf("%s: %d of %d", name, count, limit)
+	}
+}
