@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 const (
@@ -12,6 +13,8 @@ const (
 	maxClients = 4096
 	// backlog is how many more requests of one client wait. Others are dropped, and their clients ask again.
 	backlog = 8
+	// linger is how long a goroutine waits for another client. A new one would have to grow its stack.
+	linger = time.Second
 )
 
 // queues serves each client in a goroutine of its own. Its messages stay in order, and a client that waits for the
@@ -22,6 +25,13 @@ type queues struct {
 	mu      sync.Mutex
 	serve   func(request)
 	waiting map[string][]request // by hardware address; it has each client that is being served
+	idle    chan firstRequest    // to the goroutines that linger
+}
+
+// firstRequest is that of a client that no goroutine serves yet.
+type firstRequest struct {
+	request
+	client string
 }
 
 // start has requests served until stop.
@@ -29,11 +39,15 @@ func (q *queues) start(serve func(request)) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.serve, q.waiting = serve, map[string][]request{}
+	q.idle = make(chan firstRequest)
 }
 
 // stop drops the waiting requests, and returns when the others are served.
 func (q *queues) stop() {
 	q.mu.Lock()
+	if q.serve != nil {
+		close(q.idle)
+	}
 	q.serve, q.waiting = nil, nil
 	q.mu.Unlock()
 	q.running.Wait()
@@ -44,20 +58,38 @@ func (q *queues) add(r request, client string) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	list, busy := q.waiting[client]
-	switch serve := q.serve; {
+	switch serve, idle := q.serve, q.idle; {
 	case serve == nil || len(list) == backlog || !busy && len(q.waiting) == maxClients:
 		return false
 	case busy:
 		q.waiting[client] = append(list, r)
 	default:
 		q.waiting[client] = nil
-		q.running.Go(func() {
-			for more := true; more; r, more = q.next(client) {
-				serve(r)
-			}
-		})
+		first := firstRequest{r, client}
+		select {
+		case idle <- first:
+		default:
+			q.running.Go(func() { q.serveClients(first, idle, serve) })
+		}
 	}
 	return true
+}
+
+// serveClients serves one client after another, until none comes.
+func (q *queues) serveClients(first firstRequest, idle <-chan firstRequest, serve func(request)) {
+	timer := time.NewTimer(linger)
+	defer timer.Stop()
+	for open := true; open; {
+		for r, more := first.request, true; more; r, more = q.next(first.client) {
+			serve(r)
+		}
+		timer.Reset(linger)
+		select {
+		case first, open = <-idle:
+		case <-timer.C:
+			return
+		}
+	}
 }
 
 func (q *queues) next(client string) (request, bool) {

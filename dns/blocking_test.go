@@ -17,6 +17,7 @@ import (
 	"nodenet/api"
 	"nodenet/internal/state"
 	"nodenet/spec"
+	"nodenet/test/budget"
 )
 
 // Clients on loopback, all of them workloads of the namespace default.
@@ -175,9 +176,8 @@ func responding(t testing.TB, s *Server, names ...string) func() {
 func TestBlockingDoesNotAllocate(t *testing.T) {
 	s, _ := blocking(t, "@@|x.ads.example^")
 	for _, name := range []string{"ads.example.", "cloak.example.", "web-service.apps.svc.cluster.local."} {
-		if n := testing.AllocsPerRun(10_000, responding(t, s, name)); n > 0 {
-			t.Errorf("%s: %v allocations", name, n)
-		}
+		t.Log(name)
+		budget.Check(t, "allocations for a blocked DNS query", int(testing.AllocsPerRun(10_000, responding(t, s, name))))
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	wire "github.com/miekg/dns"
 
 	"nodenet/dns/plugin/packed"
+	"nodenet/test/budget"
 	"nodenet/test/needs"
 )
 
@@ -284,9 +285,8 @@ func TestPackedAllocates(t *testing.T) {
 		if answer() == 0 {
 			t.Errorf("%s: no packed answer", name)
 		}
-		if n := testing.AllocsPerRun(100, func() { answer() }); n != 0 {
-			t.Errorf("%s: %v allocations", name, n)
-		}
+		t.Log(name)
+		budget.Check(t, "allocations for a DNS query", int(testing.AllocsPerRun(100, func() { answer() })))
 	}
 }
 

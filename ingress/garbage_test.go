@@ -11,6 +11,8 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/spec"
+	"nodenet/test/budget"
+	"nodenet/test/needs"
 )
 
 // frugalBackend serves one connection, and allocates no memory for its requests.
@@ -72,4 +74,10 @@ func TestNothingPilesUp(t *testing.T) {
 	if more := objects() - before; more > requests/2 {
 		t.Errorf("%d more objects after %d requests", more, requests)
 	}
+}
+
+func TestRequestBudget(t *testing.T) {
+	needs.Sequential(t) // the detector empties pools
+	ask := frugalClient(t, view(t, [][2]string{{"*.example.com/album", "web"}}, service("web", 80, frugalBackend(t))))
+	budget.Check(t, "allocations for an HTTP request", int(testing.AllocsPerRun(1000, ask)))
 }

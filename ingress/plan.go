@@ -144,7 +144,7 @@ func atOwnAddress(v *state.View, s *state.ServiceView) bool {
 }
 
 func (p *Planner) taken(v *state.View) (taken []TakenPorts) {
-	for s := range v.Services() {
+	for s := range v.ExternalServices() {
 		if !atOwnAddress(v, s) {
 			continue
 		}

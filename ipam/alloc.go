@@ -63,7 +63,9 @@ func (a *Allocator) Allocate(sn *state.Snapshot, self state.NodeID, r Request) (
 		}
 		return Grant{}, nil, fmt.Errorf("allocate on %s: %w", title(r.Network.Name), err)
 	}
-	if !r.Container || !r.Want.IsValid() { // the neighbours of a container's --ip are often asked for too
+	// The neighbours of a container's --ip are often asked for too. A DHCP client asks again for what it was offered,
+	// and the next search would pass all later offers.
+	if !r.Want.IsValid() || !r.Container && a.cursor[cursorKey{r.Network.Name, r.Network.Prefix}].Less(g.Addr) {
 		a.given(&r.Network, g.Addr)
 	}
 	return g, ops, nil

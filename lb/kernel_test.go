@@ -273,8 +273,8 @@ func listedChains(s *space) map[string]string {
 	return out
 }
 
-// TestBatchErrors: an error names the element, and nothing was done.
-func TestBatchErrors(t *testing.T) {
+// TestFailedTransaction: nothing of it is done, and the connection stays usable.
+func TestFailedTransaction(t *testing.T) {
 	s := newSpace(t)
 	k := s.kernel()
 	tab := Derive(benchView(3), testLocal())
@@ -284,27 +284,23 @@ func TestBatchErrors(t *testing.T) {
 		return nft.Elem{Key: string(keyTarget(Target{addr(vip), nft.TCP, 80})), Val: n.elem()}
 	}
 	svc := &sets[setClass]
+	valid := nft.SetOp{Family: "inet", Set: *svc, Add: []nft.Elem{class10("10.97.8.1", 1)}}
 	for _, c := range []struct {
 		name string
 		op   nft.SetOp
-		want string
 		err  error
 	}{
 		{"is there", nft.SetOp{Add: []nft.Elem{class10("10.97.9.1", 1), class10("10.97.0.1", 9), class10("10.97.9.2", 1)}},
-			"add element inet nodenet svc { 10.97.0.1 . tcp . 80 : 0:9 }", unix.EEXIST},
-		{"is not there", nft.SetOp{Del: []nft.Elem{class10("10.97.0.1", 10), class10("10.97.9.9", 1)}},
-			"delete element inet nodenet svc { 10.97.9.9 . tcp . 80 : 0:1 }", unix.ENOENT},
+			unix.EEXIST},
+		{"is not there", nft.SetOp{Del: []nft.Elem{class10("10.97.0.1", 10), class10("10.97.9.9", 1)}}, unix.ENOENT},
 	} {
 		c.op.Family, c.op.Set = "inet", *svc
 		before, err := k.Generation()
 		if err != nil {
 			t.Fatal(err)
 		}
-		// A change of another set goes with it, and must not be done.
-		o := nft.Ops{Sets: []nft.SetOp{{Family: "inet", Set: sets[setKeep], Add: []nft.Elem{class10("10.97.0.1", 5)}}, c.op}}
-		err = k.Apply(o)
-		if !errors.Is(err, c.err) || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s: %v, want %s", c.name, err, c.want)
+		if err := k.Apply(nft.Ops{Sets: []nft.SetOp{valid, c.op}}); !errors.Is(err, c.err) {
+			t.Errorf("%s: %v, want %v", c.name, err, c.err)
 		}
 		if g, err := k.Generation(); err != nil || g != before {
 			t.Errorf("%s: generation %d, %v, was %d", c.name, g, err, before)
@@ -312,11 +308,11 @@ func TestBatchErrors(t *testing.T) {
 		wantKernel(t, k, cur)
 	}
 	// Neither disturbs what comes next.
-	o := nft.Ops{Sets: []nft.SetOp{{Family: "inet", Set: sets[setKeep], Add: []nft.Elem{class10("10.97.0.1", 5)}}}}
+	o := nft.Ops{Sets: []nft.SetOp{valid}}
 	if err := k.Apply(o); err != nil {
 		t.Error(err)
 	}
-	s.nft("", "get", "element", "inet", "nodenet", "keep", "{ 10.97.0.1 . tcp . 80 }")
+	s.nft("", "get", "element", "inet", "nodenet", "svc", "{ 10.97.8.1 . tcp . 80 }")
 	s.nft("", "delete", "table", "inet", "nodenet")
 	if err := k.Apply(o); !errors.Is(err, unix.ENOENT) {
 		t.Errorf("without the table: %v", err)

@@ -128,6 +128,9 @@ func (flows *staleFlows) add(s *Frontend) {
 // change adds a port if its flows may have become stale: a backend went, or a UDP
 // or SCTP client that was refused has an entry without one.
 func (flows *staleFlows) change(was, is *Frontend) {
+	if was.Name == standInsName || is.Name == standInsName { // no query is tracked while the daemon runs
+		return
+	}
 	if !subset(was.Lasting, is.Lasting) || is.Proto != nft.TCP && len(was.Backends) == 0 && len(is.Backends) > 0 ||
 		is.Vacant && !was.Vacant {
 		flows.add(is)

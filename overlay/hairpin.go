@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"nodenet/internal/state"
 	"nodenet/overlay/link"
 )
 
@@ -29,23 +30,9 @@ func markOneWay(guests []Guest, hairpin func(port string) bool) {
 
 // hairpins plans hairpin mode for the guests that are one machine, and a backend.
 func (d *deriver) hairpins() {
-	type machine struct{ network, mac string }
-	guests := map[machine]string{}
-	for _, g := range d.l.Guests {
-		if g.OneWay && len(g.MACs) == 1 {
-			guests[machine{g.Network, g.MACs[0]}] = g.Name
-		}
-	}
-	if len(guests) == 0 {
+	ports := loneGuests(&d.l).ports(d.v, d.l.Self)
+	if len(ports) == 0 {
 		return
-	}
-	ports := map[netip.Addr]string{}
-	for e := range d.v.EndpointsOf(d.l.Self) {
-		if port, ok := guests[machine{e.Network, e.MAC}]; ok {
-			for _, a := range e.Addrs {
-				ports[a] = port
-			}
-		}
 	}
 	for s := range d.v.Services() {
 		for i := range s.Backends {
@@ -68,4 +55,37 @@ func (o *Overlay) setHairpins(p *Plan, obs *Observed) {
 			o.log.Warn("a virtual machine cannot reach itself by its service", "port", g.Name, "err", err)
 		}
 	}
+}
+
+// machine is a MAC on a network.
+type machine struct{ network, mac string }
+
+// guestPorts are bridge ports by the machine behind them.
+type guestPorts map[machine]string
+
+// loneGuests returns the ports that may need hairpin mode.
+func loneGuests(l *Local) guestPorts {
+	guests := guestPorts{}
+	for _, g := range l.Guests {
+		if g.OneWay && len(g.MACs) == 1 {
+			guests[machine{g.Network, g.MACs[0]}] = g.Name
+		}
+	}
+	return guests
+}
+
+// ports returns them by the addresses of their machines.
+func (guests guestPorts) ports(v *state.View, self state.NodeID) map[netip.Addr]string {
+	if len(guests) == 0 {
+		return nil
+	}
+	ports := map[netip.Addr]string{}
+	for e := range v.EndpointsOf(self) {
+		if port, ok := guests[machine{e.Network, e.MAC}]; ok {
+			for _, a := range e.Addrs {
+				ports[a] = port
+			}
+		}
+	}
+	return ports
 }

@@ -58,12 +58,25 @@ func (d *deriver) segment(n *state.NetworkView, ends map[state.NodeID]netip.Addr
 		if e.Lease || e.Leases() {
 			d.moved(n, node, e, src)
 		}
-		if !e.Lease && node.ID != d.l.Self && joined && e.HostIf != "" && !seen[e.MAC] {
+		if joined && hasEntry(e, d.l.Self) && !seen[e.MAC] {
 			seen[e.MAC] = true
-			d.p.Neighbors = append(d.p.Neighbors, Neighbor{Dev: dev, Addr: End(n, node), MAC: e.MAC, FDB: true,
-				Bridged: true})
+			d.p.Neighbors = append(d.p.Neighbors, segmentEntry(n, node, e))
 		}
 	}
+}
+
+// hasEntry reports whether the tunnel of a segment is told which node has an endpoint's MAC.
+func hasEntry(e *state.EndpointView, self state.NodeID) bool {
+	return !e.Lease && e.Owner != self && e.HostIf != "" && e.Refused == "" && !e.Standby()
+}
+
+func segmentEntry(n *state.NetworkView, node *state.NodeView, e *state.EndpointView) Neighbor {
+	return Neighbor{Dev: tunnelName(n.Name), Addr: End(n, node), MAC: e.MAC, FDB: true, Bridged: true}
+}
+
+// hasMoved reports whether a machine's address lies outside the blocks of its node.
+func hasMoved(node *state.NodeView, a netip.Addr) bool {
+	return a.Is4() && !slices.ContainsFunc(node.Blocks, func(b state.Block) bool { return b.Prefix.Contains(a) })
 }
 
 // moved plans a route to a machine that has taken its address to another node, such as a virtual
@@ -71,8 +84,7 @@ func (d *deriver) segment(n *state.NetworkView, ends map[state.NodeID]netip.Addr
 func (d *deriver) moved(n *state.NetworkView, node *state.NodeView, e *state.EndpointView, src netip.Addr) {
 	for _, a := range e.Addrs {
 		r := Route{Prefix: netip.PrefixFrom(a, a.BitLen()), Src: src, Network: n.Name}
-		if !a.Is4() || !n.Prefix.Contains(a) || slices.ContainsFunc(node.Blocks,
-			func(b state.Block) bool { return b.Prefix.Contains(a) }) {
+		if !n.Prefix.Contains(a) || !hasMoved(node, a) {
 			continue
 		}
 		if node.ID == d.l.Self {

@@ -48,6 +48,9 @@ func serviceCalled(ctx context.Context, d *api.Client, text string) string {
 	if strings.Contains(text, ".") {
 		return fullName(text)
 	}
+	if _, err := d.Service(ctx, fullName(text)); err == nil { // a list costs a second among 10 000 services
+		return fullName(text)
+	}
 	all, _ := d.Services(ctx) // as above
 	all = slices.DeleteFunc(all, func(s api.Service) bool { return s.Name != text })
 	if len(all) != 1 {

@@ -57,16 +57,17 @@ func (c *cli) changeBackend(cmd *cobra.Command, complete func(*api.BackendChange
 		if err := complete(&q); err != nil {
 			return s, err
 		}
-		before, _ := d.Services(ctx)
-		if s, err = api.Post[api.Service](ctx, d, api.PathBackends, q); err != nil || q.Remove {
+		var before api.Service
+		if !q.Remove {
+			before, _ = d.Service(ctx, q.Service) // the request that follows reports any fault
+		}
+		if s, err = api.Post[api.Service](ctx, d, api.PathBackends, q); err != nil {
 			return s, err
 		}
-		for _, old := range before {
-			if old.FullName() == q.Service && slices.ContainsFunc(old.Backends, func(b api.ServiceBackend) bool {
-				return b.Endpoint == "" && b.Addr == q.Backend.Addr && b.Port == q.Backend.Port
-			}) {
-				fmt.Fprintf(c.err, "replaced backend %s of service %s\n", args[1], q.Service)
-			}
+		if slices.ContainsFunc(before.Backends, func(b api.ServiceBackend) bool {
+			return b.Endpoint == "" && b.Addr == q.Backend.Addr && b.Port == q.Backend.Port
+		}) {
+			fmt.Fprintf(c.err, "replaced backend %s of service %s\n", args[1], q.Service)
 		}
 		return s, nil
 	}, one(serviceTable))

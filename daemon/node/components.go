@@ -59,7 +59,8 @@ type components struct {
 	webPlans  ingress.Planner
 	certs     *certs.Certs
 	paths     *probe.Prober
-	probed    *input // the last one of setPaths
+	probed    *input      // the last one of setPaths
+	ways      []probe.Way // of that input
 	mesh      *mesh.Mesh
 	wireGuard *wireguard.Device
 	placed    chan struct{} // the mesh has found other endpoints

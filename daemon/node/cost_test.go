@@ -2,18 +2,22 @@ package node
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
+	"slices"
 	"testing"
 
 	"nodenet/api"
 	"nodenet/daemon/controller/leases"
 	"nodenet/internal/state"
 	"nodenet/spec"
+	"nodenet/test/budget"
 )
 
 // A command on one object, and the view that follows, read as many records among 1000 of each kind as among 100.
 func TestCommandsReadFewRecords(t *testing.T) {
 	few, many := recordsRead(t, 100), recordsRead(t, 1000)
+	budget.Check(t, "records visited for a command", int(slices.Max(slices.Collect(maps.Values(many)))))
 	for command, n := range few {
 		if many[command] > n+100 { // room for searches, which grow with the logarithm
 			t.Errorf("%s reads %d records among 100, and %d among 1000", command, n, many[command])

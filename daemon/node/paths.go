@@ -127,16 +127,17 @@ func (n *Node) setPaths(in *input) {
 	if last == nil || !samePathUse(last.view, in.view) {
 		n.paths.SetUse(pathUse(in.view))
 	}
-	if last != nil && last.view != in.view && sameWays(last, in) { // the tick brings the same view, and asks gossip again
+	if last == nil || !sameWays(last, in) {
+		n.ways = probe.Ways(in.view, in.host, &in.plan)
+	} else if last.view != in.view { // the tick brings the same view, and asks gossip again
 		return
 	}
-	ways := probe.Ways(in.view, in.host, &in.plan)
 	full := min(in.host.UnderlayMTU, 65535)
 	if in.view.Encryption.Phase >= state.PhaseCarry {
 		full = in.host.WireGuardMTU()
 	}
 	n.paths.Set(full,
-		slices.DeleteFunc(ways, func(w probe.Way) bool { return n.gossip.IsFormat1(w.Node) }))
+		slices.DeleteFunc(slices.Clone(n.ways), func(w probe.Way) bool { return n.gossip.IsFormat1(w.Node) }))
 }
 
 // sameWays reports whether two inputs give the prober the same ways. Those lead to the first block of each network.

@@ -78,7 +78,8 @@ func (r *Reader) try(fd uintptr) bool {
 		r.msgs[i].hdr.Namelen = unix.SizeofSockaddrInet6
 	}
 	for {
-		n, _, errno := unix.Syscall6(unix.SYS_RECVMMSG, fd, uintptr(unsafe.Pointer(&r.msgs[0])), uintptr(len(r.msgs)),
+		// The call cannot block, so the scheduler need not know of it.
+		n, _, errno := unix.RawSyscall6(unix.SYS_RECVMMSG, fd, uintptr(unsafe.Pointer(&r.msgs[0])), uintptr(len(r.msgs)),
 			unix.MSG_DONTWAIT, 0, 0)
 		switch errno {
 		case 0:

@@ -209,7 +209,7 @@ func (w *Writer) couple(i, n int) {
 // try is one sendmmsg; false: the socket is full, wait.
 func (w *Writer) try(fd uintptr) bool {
 	for {
-		n, _, errno := unix.Syscall6(unix.SYS_SENDMMSG, fd, uintptr(unsafe.Pointer(&w.msgs[w.sent])),
+		n, _, errno := unix.RawSyscall6(unix.SYS_SENDMMSG, fd, uintptr(unsafe.Pointer(&w.msgs[w.sent])),
 			uintptr(w.ready-w.sent), unix.MSG_DONTWAIT, 0, 0)
 		switch errno {
 		case 0:

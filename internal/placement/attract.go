@@ -35,12 +35,12 @@ type ExternalAddr struct {
 	Why        string         // why no node does
 }
 
-// ExternalAddrs returns all of them, sorted. Nodes with equal views get equal results. It reads all services.
+// ExternalAddrs returns all of them, sorted. Nodes with equal views get equal results.
 func ExternalAddrs(v *state.View) []ExternalAddr { return externalAddrs(v, FloatingIPs(v)) }
 
 func externalAddrs(v *state.View, elected []FloatingIP) (out []ExternalAddr) {
 	all := map[netip.Addr]ExternalAddr{}
-	for s := range v.Services() {
+	for s := range v.ExternalServices() {
 		for _, a := range s.Addresses {
 			all[a] = ExternalAddr{Addr: a, Role: state.RoleService, Services: append(all[a].Services, s)}
 		}

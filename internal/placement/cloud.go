@@ -17,13 +17,16 @@ type ProviderRoute struct {
 	Users      []*state.ServiceView
 }
 
-// ProviderRoutes returns the prefixes that any node claims, sorted. It reads all services if there are any.
+// ProviderRoutes returns the prefixes that any node claims, sorted.
 func ProviderRoutes(v *state.View) []ProviderRoute {
+	if !v.SharesAddresses() {
+		return nil
+	}
 	routes := claimedRoutes(v)
 	if len(routes) == 0 {
 		return nil
 	}
-	for s := range v.Services() {
+	for s := range v.ExternalServices() {
 		for _, a := range s.Addresses {
 			if r := routeOf(routes, a); r != nil && !slices.Contains(r.Users, s) {
 				r.Users = append(r.Users, s)

@@ -50,12 +50,11 @@ func (a *FloatingIP) Drained(id state.NodeID) bool {
 func (a *FloatingIP) Before(id state.NodeID) []Candidate { return a.Order[:max(0, a.Rank(id))] }
 
 // FloatingIPs returns all of them with their owners, sorted. It needs no messages: nodes with equal views elect alike.
-// It reads all services.
 func FloatingIPs(v *state.View) (out []FloatingIP) {
 	roles := map[netip.Addr]state.Role{}
 	services := map[netip.Addr][]*state.ServiceView{}
 	routes := ProviderRoutes(v)
-	for s := range v.Services() {
+	for s := range v.ExternalServices() {
 		for _, a := range s.Addresses {
 			if s.Announce || routeOf(routes, a) != nil {
 				roles[a], services[a] = state.RoleService, append(services[a], s)

@@ -21,11 +21,14 @@ const RingClaims = "(takeovers)"
 
 // Compacts reports whether all members have FeatureCompaction. An older node would send dropped records for ever.
 func (sn *Snapshot) Compacts() bool {
-	members, _ := sn.Members()
-	return slices.Contains(members, sn.self) && !slices.ContainsFunc(members, func(id NodeID) bool {
+	for id := range sn.membersWithout(FeatureCompaction) {
 		n, ok := Claim[Node](sn.tables.get(SelfID(id))) // an invalid record may have another ID
-		return (!ok || !slices.Contains(n.Features, FeatureCompaction)) && !sn.Expired(id)
-	})
+		if (!ok || !slices.Contains(n.Features, FeatureCompaction)) && !sn.Expired(id) {
+			return false
+		}
+	}
+	_, member := Claim[Node](sn.tables.get(SelfID(sn.self)))
+	return member
 }
 
 // Compact drops the records that accumulated while some member lacked FeatureCompaction.

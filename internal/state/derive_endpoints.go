@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/netip"
 	"strings"
+	"sync"
 
 	"nodenet/spec"
 )
@@ -120,13 +121,19 @@ func (e *EndpointView) ref() endpointRef {
 	return endpointRef{owner: e.Owner, key: e.ID}
 }
 
+// endpointProbes are like probes.
+var endpointProbes = sync.Pool{New: func() any { return &EndpointView{Endpoint: new(Endpoint)} }}
+
 // find returns the endpoint that was made of ref, or nil.
 func (v *View) find(ref endpointRef) *EndpointView {
 	id := ref.key
 	if ref.lease {
 		id = leaseID + id
 	}
-	e, _ := v.byOwner.get(&EndpointView{Owner: ref.owner, Endpoint: &Endpoint{ID: id}, Lease: ref.lease})
+	probe := endpointProbes.Get().(*EndpointView)
+	defer endpointProbes.Put(probe)
+	probe.Owner, probe.ID, probe.Lease = ref.owner, id, ref.lease
+	e, _ := v.byOwner.get(probe)
 	return e
 }
 

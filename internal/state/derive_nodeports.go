@@ -100,7 +100,11 @@ func (d *derivation) ranked(rivals []*ServiceView) []*ServiceView {
 
 // rankingStep follows the features of the members, since older nodes rank by key alone.
 func (d *derivation) rankingStep() {
-	if len(d.changed.nodes) == 0 {
+	otherFeatures := func(id NodeID) bool {
+		was, is := d.old.NodeByID(id), d.NodeByID(id)
+		return was == nil || is == nil || !slices.Equal(was.Features, is.Features)
+	}
+	if !slices.ContainsFunc(d.changed.nodes, otherFeatures) {
 		return
 	}
 	d.laterWins = len(d.Nodes) > 0 &&

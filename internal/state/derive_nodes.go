@@ -105,10 +105,12 @@ func (d *derivation) nodesStep() {
 			d.Nodes[d.nodeAt[id]] = *n
 		}
 	}
-	d.drained, d.noWeb = nil, true
+	d.drained, d.noWeb, d.noShared = nil, true, true
 	for i := range d.Nodes {
-		d.noWeb = d.noWeb && d.Nodes[i].Web == nil
-		if n := &d.Nodes[i]; n.Drained() {
+		n := &d.Nodes[i]
+		d.noWeb = d.noWeb && n.Web == nil
+		d.noShared = d.noShared && !n.sharesAddresses()
+		if n.Drained() {
 			d.drained = append(d.drained, n)
 		}
 	}

@@ -104,21 +104,14 @@ func (d *derivation) blocksStep() {
 // reopened marks the endpoints with addresses in a block of a network that may have
 // another owner than before.
 func (d *derivation) reopened(network string, p netip.Prefix) {
-	first := func(a netip.Addr) *EndpointView {
-		e := &EndpointView{Endpoint: &Endpoint{Network: network}}
-		if a.IsValid() {
-			e.Addrs = []netip.Addr{a}
-		}
-		return e
-	}
-	inside := func(e *EndpointView) bool { return e.Network == network && p.Contains(e.Addrs[0]) }
-	for e := range ascend(d.old.endpoints, first(p.Addr()), inside) {
+	for e := range d.old.EndpointsIn(network, p) {
 		if !e.Lease {
 			d.dirty.endpoints[e.ref()] = true
 		}
 	}
 	also := func(f further) bool { return f.Network == network && p.Contains(f.addr) }
-	for f := range ascend(d.old.further, further{p.Addr(), first(netip.Addr{})}, also) {
+	first := further{p.Addr(), &EndpointView{Endpoint: &Endpoint{Network: network}}}
+	for f := range ascend(d.old.further, first, also) {
 		d.dirty.endpoints[f.ref()] = true
 	}
 }

@@ -251,6 +251,11 @@ func (d *derivation) index(was, is *ServiceView) {
 	} else if was != nil && was.sited {
 		d.sited.remove(was.Key())
 	}
+	if is != nil && len(is.Addresses) > 0 {
+		d.external.put(is.Key())
+	} else if was != nil && len(was.Addresses) > 0 {
+		d.external.remove(was.Key())
+	}
 	if was != nil && was.by != "" {
 		d.selectors.remove(selector{was.Namespace, was.by, was.Selector[was.by], was.Name})
 		for _, network := range was.networks {

@@ -180,9 +180,8 @@ const MaxNamed = 10
 // Lacking returns the names of the other members that lack a feature. Dead members count: they
 // come back with their old version.
 func (sn *Snapshot) Lacking(name string) (names []string) {
-	gone := sn.Gone()
-	for r, n := range Claims[Node](sn) {
-		if id := r.ID.Owner; id != sn.self && !n.Left && !gone.Node(id) && !slices.Contains(n.Features, name) {
+	for id, n := range sn.membersWithout(name) {
+		if id != sn.self && !slices.Contains(n.Features, name) {
 			names = append(names, nameOr(n, id))
 		}
 	}

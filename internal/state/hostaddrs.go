@@ -30,7 +30,7 @@ func (v *View) Hosts() map[netip.Addr]*NodeView {
 
 // FloatingAddrs returns the addresses that any node names for the ingress or for DNS, sorted.
 func (v *View) FloatingAddrs(roles Role) (out []netip.Addr) {
-	if roles == RoleIngress && v.noWeb {
+	if roles == RoleIngress && v.noWeb || v.noShared {
 		return nil
 	}
 	for i := range v.Nodes {
@@ -97,4 +97,11 @@ func Covers(p netip.Prefix, addr netip.Addr) bool {
 		return true
 	}
 	return addr != p.Masked().Addr() && p.Contains(addr.Next())
+}
+
+// SharesAddresses reports whether any address may move between nodes, or be routed to several. It reads no record.
+func (v *View) SharesAddresses() bool { return !v.noShared || v.external.len() > 0 }
+
+func (n *NodeView) sharesAddresses() bool {
+	return n.Speaker != nil || len(n.Provider)+len(n.Carries) > 0 || len(n.FloatingAddrs(RoleIngress|RoleDNS)) > 0
 }

@@ -181,6 +181,9 @@ func (t tables) reindex(old, now *Record) {
 
 // find returns the records with any of some terms, sorted by ID. They have the kind of among, and its owner if it has one.
 func (t tables) find(among ID, terms ...Term) (out []*Record) {
+	if t.memos[among.Kind] == nil { // there never was such a record
+		return nil
+	}
 	first := &Record{ID: among}
 	for _, term := range terms {
 		for p := range ascend(t.index, posting{term, first}, func(p posting) bool {

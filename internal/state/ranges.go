@@ -3,6 +3,7 @@ package state
 import (
 	"net/netip"
 	"slices"
+	"strings"
 
 	"nodenet/spec"
 )
@@ -68,9 +69,12 @@ func (n *NetworkView) addRanges(nodes []NodeView, defs networkScopes) {
 		if def != nil && shared {
 			found = append(found, def.Prefix, def.Prefix6)
 		}
-		for j := range node.Blocks {
+		first, _ := slices.BinarySearchFunc(node.Blocks, n.Name, func(b Block, name string) int {
+			return strings.Compare(b.Network, name)
+		})
+		for j := first; j < len(node.Blocks) && node.Blocks[j].Network == n.Name; j++ {
 			b := &node.Blocks[j]
-			if !b.Former() || b.Network != n.Name || !node.Self && !shared {
+			if !b.Former() || !node.Self && !shared {
 				continue
 			}
 			found = append(found, b.Range, b.Range6)

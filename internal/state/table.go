@@ -49,8 +49,14 @@ func (t tables) remove(r *Record) {
 	t.order(r).remove(r)
 }
 
+// probes are the keys of searches. The B-tree would move each new one to the heap.
+var probes = sync.Pool{New: func() any { return new(Record) }}
+
 func (t tables) get(id ID) *Record {
-	r, _ := t.ids.get(&Record{ID: id})
+	probe := probes.Get().(*Record)
+	defer probes.Put(probe)
+	probe.ID = id
+	r, _ := t.ids.get(probe)
 	return r
 }
 

@@ -72,7 +72,9 @@ type View struct {
 	drained   []*NodeView
 	sites     siteMode
 	sited     tree[string]        // the keys of services with ServiceView.sited
+	external  tree[string]        // the keys of services with Addresses
 	noWeb     bool                // it is known that no node has a Web
+	noShared  bool                // it is known that no node shares an address; see SharesAddresses
 	endpoints tree[*EndpointView] // by network, address, ID
 	byOwner   tree[*EndpointView] // by owner, ID
 	services  tree[*ServiceView]  // by key
@@ -115,6 +117,7 @@ func NewView(v View, endpoints []*EndpointView, services []*ServiceView) *View {
 	v.nodeAt, v.marks = indexNodes(v.Nodes), nil
 	v.endpoints, v.byOwner, v.services = newTree(byPlace), newTree(byOwner), newTree(byServiceKey)
 	v.further, v.sited = newTree(byFurther), newTree(strings.Compare)
+	v.external, v.noShared = newTree(strings.Compare), false
 	if v.DNS == nil {
 		v.DNS = new(DNS)
 	}
@@ -123,6 +126,9 @@ func NewView(v View, endpoints []*EndpointView, services []*ServiceView) *View {
 	}
 	for _, s := range services {
 		v.services.put(s)
+		if len(s.Addresses) > 0 {
+			v.external.put(s.Key())
+		}
 		if s.sited = slices.ContainsFunc(s.Backends, func(b BackendOf) bool { return b.Site != nil }); s.sited {
 			v.sited.put(s.Key())
 		}
@@ -176,6 +182,12 @@ func (v *View) EndpointsOn(network string) iter.Seq[*EndpointView] {
 	return ascend(v.endpoints, first, func(e *EndpointView) bool { return e.Network == network })
 }
 
+// EndpointsIn is EndpointsOn for those whose first address lies in a prefix.
+func (v *View) EndpointsIn(network string, p netip.Prefix) iter.Seq[*EndpointView] {
+	first := &EndpointView{Endpoint: &Endpoint{Network: network, Addrs: []netip.Addr{p.Addr()}}}
+	return ascend(v.endpoints, first, func(e *EndpointView) bool { return e.Network == network && p.Contains(e.Addrs[0]) })
+}
+
 // NumEndpoints returns how many endpoints there are.
 func (v *View) NumEndpoints() int { return v.endpoints.len() }
 
@@ -208,6 +220,17 @@ func (v *View) Endpoint(node NodeID, id string) *EndpointView {
 // Services returns the services, sorted by their keys. A service that did not
 // change is the same pointer in the next view.
 func (v *View) Services() iter.Seq[*ServiceView] { return v.services.all() }
+
+// ExternalServices is Services for those with Addresses. Its cost does not depend on the others.
+func (v *View) ExternalServices() iter.Seq[*ServiceView] {
+	return func(yield func(*ServiceView) bool) {
+		for key := range v.external.all() {
+			if !yield(v.Service(key)) {
+				return
+			}
+		}
+	}
+}
 
 // NumServices returns how many services there are.
 func (v *View) NumServices() int { return v.services.len() }

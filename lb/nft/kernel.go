@@ -9,11 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Netlink is the Kernel of a network namespace. It sends small changes of elements on a socket of its own.
-type Netlink struct {
-	*Conn
-	batch *batch
-}
+// Netlink is the Kernel of a network namespace.
+type Netlink struct{ *Conn }
 
 // OpenKernel opens the nftables of the calling thread's network namespace.
 // The handle stays in that namespace whichever thread uses it later.
@@ -22,23 +19,16 @@ func OpenKernel() (*Netlink, error) {
 	if err != nil {
 		return nil, err
 	}
-	b, err := openBatch()
-	if err != nil {
-		_ = c.Close()
-		return nil, fmt.Errorf("open nftables: %w", Explain(err))
-	}
-	return &Netlink{c, b}, nil
+	return &Netlink{c}, nil
 }
 
-// Close closes both sockets.
-func (k *Netlink) Close() error { return errors.Join(k.Conn.Close(), k.batch.close()) }
-
+// Generation implements Kernel.
 func (k *Netlink) Generation() (uint32, error) {
-	g, err := k.batch.generation()
+	g, err := k.conn.GetGen()
 	if err != nil {
 		return 0, fmt.Errorf("read nftables generation: %w", Explain(err))
 	}
-	return g, nil
+	return g.ID, nil
 }
 
 func (k *Netlink) Observe(elements bool) ([]Observed, error) {
@@ -204,12 +194,4 @@ func datatype(kinds []Kind) nftables.SetDatatype {
 		return ts[0]
 	}
 	return nftables.MustConcatSetType(ts...) // at most four, five fit
-}
-
-// Apply performs o in one transaction.
-func (k *Netlink) Apply(o Ops) error {
-	if k.batch.takes(&o) {
-		return k.batch.apply(o.Sets)
-	}
-	return k.Conn.Apply(o)
 }

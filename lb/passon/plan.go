@@ -74,7 +74,7 @@ var notPassed = health.Warning("connections-not-kept")
 func derive(in *Input, now time.Time) *plan {
 	v, p := in.View, &plan{mtu: in.MTU}
 	self := v.NodeByID(v.Self)
-	if self == nil || len(v.Nodes) < 2 {
+	if self == nil || len(v.Nodes) < 2 || !v.SharesAddresses() {
 		return p
 	}
 	carriers := placement.Carriers(v)

@@ -19,6 +19,20 @@ var limits = map[string]int{
 	// In `nft list ruleset` on one of three nodes without a service. See test/services.
 	"base chains of a default node": 12,
 	"lines of the default ruleset":  400,
+
+	"allocations for a DNS query":         0,
+	"allocations for a blocked DNS query": 0,
+	"allocations for a lease":             660, // from DISCOVER to ACK, with the client's messages and the view
+	"allocations for an HTTP request":     48,
+
+	// Among 1000 records of each kind, with the view. See daemon/node/cost_test.go.
+	"records visited for a command":       400,
+	"records visited for a peer's change": 50, // among 1000 nodes, with the plans of all components
+
+	// In a minute of virtual time.
+	"wake-ups of an idle daemon":             12,
+	"wake-ups of its goroutines":             220,
+	"wake-ups of gossip on three idle nodes": 6000, // of goroutines, with those of the simulated network
 }
 
 // Check fails the test if a count exceeds its limit.

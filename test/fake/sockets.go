@@ -3,6 +3,7 @@ package fake
 import (
 	"net/netip"
 	"strings"
+	"sync/atomic"
 
 	"nodenet/daemon/controller/publish/sockets"
 )
@@ -10,7 +11,10 @@ import (
 // Sockets are the sockets of a host that is not there: "tcp 0.0.0.0:80
 // nginx (pid 812)"; those of "nodectl" are the daemon's own, and "idle" takes
 // nothing that arrives.
-type Sockets struct{ List []string }
+type Sockets struct {
+	List     []string
+	OwnReads atomic.Int32 // calls of Own
+}
 
 // Bound implements sockets.Host.
 func (f *Sockets) Bound() ([]sockets.Socket, error) {
@@ -39,7 +43,14 @@ func (f *Sockets) Owners(inodes ...uint32) map[uint32]string {
 func (f *Sockets) owner(inode uint32) string { return strings.SplitN(f.List[inode], " ", 3)[2] }
 
 // Own implements sockets.Host.
-func (f *Sockets) Own(inode uint32) bool { return f.owner(inode) == "nodectl" }
+func (f *Sockets) Own() map[uint32]bool {
+	f.OwnReads.Add(1)
+	own := map[uint32]bool{}
+	for inode := range uint32(len(f.List)) {
+		own[inode] = f.owner(inode) == "nodectl"
+	}
+	return own
+}
 
 // Ignored implements sockets.Host.
 func (f *Sockets) Ignored(s sockets.Socket) bool { return strings.HasPrefix(f.owner(s.Inode), "idle ") }

@@ -131,11 +131,12 @@ func (ps *Ports) conflicts(mode probing, ports ...hostPort) (out []Conflict, err
 	for _, s := range bound {
 		byPort.Add(s.At.Port(), s.At.Port(), s)
 	}
+	own := sync.OnceValue(ps.Sockets.Own)
 	taken := make([][]sockets.Socket, len(ports))
 	var inodes []uint32
 	for i, p := range ports {
 		for s := range byPort.Within(p.HostPort, p.LastPort()) {
-			if p.takes(s) && s.At.Addr() != ps.Config.ServiceRange.DNS && !ps.dnsMakesWay(p, s) {
+			if p.takes(s) && s.At.Addr() != ps.Config.ServiceRange.DNS && !ps.dnsMakesWay(p, s, own) {
 				taken[i], inodes = append(taken[i], s), append(inodes, s.Inode)
 			}
 		}
@@ -146,7 +147,7 @@ func (ps *Ports) conflicts(mode probing, ports ...hostPort) (out []Conflict, err
 		rival := func(s sockets.Socket) bool { return p.Source == state.EndpointDocker || !ps.reserved(s, owners, mode) }
 		if j := slices.IndexFunc(taken[i], rival); j >= 0 {
 			s := taken[i][j]
-			c := Conflict{port: p, socket: s, process: owners()[s.Inode], dns: ps.ownDNS(s)}
+			c := Conflict{port: p, socket: s, process: owners()[s.Inode], dns: ownDNS(s, own)}
 			if ps.atIngressPort(s) && s.At.Addr().IsUnspecified() && ps.isOwn(s) {
 				c.process, c.ingress = "nodenet's ingress", true
 			}
@@ -172,7 +173,7 @@ func (ps *Ports) CheckFree(list ...spec.Publish) error {
 
 func (ps *Ports) checkFree(ports ...hostPort) error {
 	found, err := ps.conflicts(active, ports...)
-	if len(found) > 0 && ps.Sockets.Own(found[0].socket.Inode) {
+	if len(found) > 0 && ps.Sockets.Own()[found[0].socket.Inode] {
 		// Perhaps the balancer has not yet closed the port of a workload that has just ended.
 		ps.Settle(context.Background(), ps.Store.Snapshot().Rev())
 		found, err = ps.conflicts(active, ports...)

@@ -14,18 +14,18 @@ import (
 const dnsPort = 53
 
 // ownDNS reports whether a socket is one of the node's DNS server.
-func (ps *Ports) ownDNS(s sockets.Socket) bool {
-	return s.At.Port() == dnsPort && ps.Sockets.Own(s.Inode)
+func ownDNS(s sockets.Socket, own func() map[uint32]bool) bool {
+	return s.At.Port() == dnsPort && own()[s.Inode]
 }
 
 // dnsMakesWay reports whether a socket is one of the node's DNS server, and does not keep p from being
 // published.
-func (ps *Ports) dnsMakesWay(p hostPort, s sockets.Socket) bool {
+func (ps *Ports) dnsMakesWay(p hostPort, s sockets.Socket, own func() map[uint32]bool) bool {
 	if s.At.Port() != dnsPort || ps.Resolvers == nil {
 		return false
 	}
 	v, at := ps.Store.Snapshot().View(), s.At.Addr()
-	if !slices.Contains(ps.Resolvers(v), at) || !ps.ownDNS(s) {
+	if !slices.Contains(ps.Resolvers(v), at) || !ownDNS(s, own) {
 		return false
 	}
 	if self := v.NodeByID(ps.Self); self != nil && at == self.Advertise {

@@ -152,5 +152,5 @@ func (ps *Ports) identify(s sockets.Socket, since time.Time, search ownerSearch)
 
 // isOwn reports whether a socket is nodenet's. The ingress's process keeps its sockets while the daemon is stopped.
 func (ps *Ports) isOwn(s sockets.Socket) bool {
-	return ps.Sockets.Own(s.Inode) || ps.IngressHas != nil && ps.IngressHas(s.Inode)
+	return ps.Sockets.Own()[s.Inode] || ps.IngressHas != nil && ps.IngressHas(s.Inode)
 }

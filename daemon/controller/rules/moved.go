@@ -12,16 +12,23 @@ import (
 
 // addMoved notes the machines that have taken their addresses into or out of this node's blocks of a segment.
 func addMoved(b *lb.BridgeInfo, v *state.View) {
-	for e := range v.EndpointsOn(b.Network) {
-		if !e.Lease && !e.Leases() {
-			continue
-		}
+	leased := func(e *state.EndpointView, inBlock bool) (hosts []netip.Prefix) {
 		for _, a := range e.Addrs {
-			switch host, inBlock := netip.PrefixFrom(a, a.BitLen()), spec.Within(a, b.Own); {
-			case e.Owner == v.Self && !inBlock:
-				b.Arrived = append(b.Arrived, host)
-			case e.Owner != v.Self && inBlock:
-				b.Left = append(b.Left, host)
+			if (e.Lease || e.Leases()) && spec.Within(a, b.Own) == inBlock {
+				hosts = append(hosts, netip.PrefixFrom(a, a.BitLen()))
+			}
+		}
+		return hosts
+	}
+	for e := range v.EndpointsOf(v.Self) {
+		if e.Network == b.Network {
+			b.Arrived = append(b.Arrived, leased(e, false)...)
+		}
+	}
+	for _, block := range b.Own {
+		for e := range v.EndpointsIn(b.Network, block) {
+			if e.Owner != v.Self {
+				b.Left = append(b.Left, leased(e, true)...)
 			}
 		}
 	}

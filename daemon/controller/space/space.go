@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"sync"
@@ -249,28 +250,66 @@ func (sp *Space) Run(ctx context.Context) error {
 // openBlocks opens each network's first block at once, and the next one when little is
 // left.
 func (sp *Space) openBlocks(ctx context.Context) error {
+	var owned []string
 	var errs []error
+	short := map[string]*ipam.NeedSpaceError{}
+	failed := func(network string, err error) {
+		errs = append(errs, fmt.Errorf("open a block of network %s: %w", network, apiError(err)))
+	}
 	for _, nw := range sp.Store.Snapshot().View().Networks {
-		if nw.Local() {
-			continue
-		}
 		// The cheap check comes first: this runs at every change.
 		ops, err := sp.Alloc.Ahead(sp.Store.Snapshot(), sp.Self, sp.RingID(), nw.Network)
-		if err == nil && len(ops) == 0 {
-			continue
-		}
-		_, err = sp.Write(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
-			current, ok := sp.Network(sn, nw.Name) // it may have been changed or removed since
-			if !ok {
-				return nil, nil
-			}
-			return sp.Alloc.Ahead(sn, sp.Self, sp.RingID(), *current)
-		})
-		if err != nil {
-			errs = append(errs, fmt.Errorf("open a block of network %s: %w", nw.Name, err))
+		if need, ok := errors.AsType[*ipam.NeedSpaceError](err); ok {
+			short[nw.Name] = need
+		} else if err != nil {
+			failed(nw.Name, err)
+		} else if len(ops) > 0 {
+			owned = append(owned, nw.Name)
 		}
 	}
+	// Each new block makes all components look at all networks, so blocks share a write.
+	open := func(networks []string) {
+		if len(networks) > 1 && sp.openAhead(ctx, networks...) == nil {
+			return
+		}
+		for _, name := range networks {
+			if err := sp.openAhead(ctx, name); err != nil {
+				failed(name, err)
+			}
+		}
+	}
+	open(owned)
+	var grown []string
+	for _, name := range slices.Sorted(maps.Keys(short)) {
+		if err := sp.grow(ctx, short[name].Ring, short[name].Want); err != nil {
+			failed(name, err)
+			open(grown) // they must not wait for more nodes that do not respond
+			grown = nil
+			continue
+		}
+		grown = append(grown, name)
+	}
+	open(grown)
 	return errors.Join(errs...)
+}
+
+// openAhead opens the blocks that some networks need, in one write.
+func (sp *Space) openAhead(ctx context.Context, networks ...string) error {
+	_, err := sp.Write(ctx, func(sn *state.Snapshot) (all []state.Op, _ error) {
+		for _, name := range networks {
+			current, ok := sp.Network(sn, name) // it may have been changed or removed since
+			if !ok {
+				continue
+			}
+			ops, err := sp.Alloc.Ahead(sn, sp.Self, sp.RingID(), *current)
+			if err != nil {
+				return nil, err
+			}
+			all = append(all, ops...)
+		}
+		return all, nil
+	})
+	return err
 }
 
 // closeBlocks closes blocks that nobody uses.

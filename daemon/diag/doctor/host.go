@@ -293,8 +293,9 @@ func checkResolvers(h hostFacts, ours []netip.Addr) api.Check {
 		return skip(name, "%v", err)
 	}
 	var harmless []string
+	own := h.Own()
 	for _, s := range sockets {
-		if s.At.Port() != 53 || s.Proto == "sctp" || h.Own(s.Inode) {
+		if s.At.Port() != 53 || s.Proto == "sctp" || own[s.Inode] {
 			continue
 		}
 		owner := fmt.Sprintf("%s at %s/%s", cmp.Or(h.Owners(s.Inode)[s.Inode], "a process"), s.At, s.Proto)

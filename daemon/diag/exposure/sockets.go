@@ -38,12 +38,14 @@ func (n *Node) listeners() (out []listener, _ error) {
 		inodes = append(inodes, s.Inode)
 	}
 	owners := n.Sockets.Owners(inodes...)
+	own := n.Sockets.Own()
+	names := map[uint32]string{}
+	links, _ := net.Interfaces() // without names, each socket counts on all interfaces
+	for _, link := range links {
+		names[uint32(link.Index)] = link.Name
+	}
 	for _, s := range all {
-		l := listener{Socket: s, program: owners[s.Inode], ours: n.Sockets.Own(s.Inode)}
-		if link, err := net.InterfaceByIndex(int(s.Link)); err == nil {
-			l.only = link.Name
-		}
-		out = append(out, l)
+		out = append(out, listener{Socket: s, program: owners[s.Inode], ours: own[s.Inode], only: names[s.Link]})
 	}
 	return out, err
 }

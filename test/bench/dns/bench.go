@@ -66,6 +66,7 @@ func (b *bench) all(want func(string) bool) error {
 	}
 	defer os.RemoveAll(dir)
 	b.dir = dir
+	defer b.print() // also the rows before an error
 	for _, part := range []struct {
 		name string
 		run  func() error
@@ -78,7 +79,6 @@ func (b *bench) all(want func(string) bool) error {
 			return fmt.Errorf("%s: %w", part.name, err)
 		}
 	}
-	b.print()
 	return nil
 }
 

@@ -47,8 +47,8 @@ type Host interface {
 	// Owners names the processes that have sockets, "nginx (pid 812)", by inode. A socket is left out if
 	// this process may see none. One search reads all descriptors of all processes, so ask for all at once.
 	Owners(inodes ...uint32) map[uint32]string
-	// Own reports whether this very process holds a socket.
-	Own(inode uint32) bool
+	// Own returns the inodes of this very process's sockets. It reads all its descriptors, and each network adds some.
+	Own() map[uint32]bool
 	// Ignored reports whether nobody takes what arrives at a socket.
 	Ignored(Socket) bool
 }
@@ -204,13 +204,13 @@ func (Kernel) Owners(inodes ...uint32) map[uint32]string {
 	return owners
 }
 
-func (Kernel) Own(inode uint32) bool {
-	for own := range socketsOf("/proc/self") {
-		if own == inode {
-			return true
-		}
+// Own implements Host.
+func (Kernel) Own() map[uint32]bool {
+	own := map[uint32]bool{}
+	for inode := range socketsOf("/proc/self") {
+		own[inode] = true
 	}
-	return false
+	return own
 }
 
 // CommandHas reports whether a process with a certain first argument holds a socket.

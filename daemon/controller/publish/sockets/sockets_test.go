@@ -88,11 +88,11 @@ func TestKernelSockets(t *testing.T) {
 		if s == nil {
 			continue
 		}
-		if who := (Kernel{}).Owners(0, s.Inode)[s.Inode]; !strings.HasPrefix(who, "sockets.test (pid ") || !(Kernel{}).Own(s.Inode) {
+		if who := (Kernel{}).Owners(0, s.Inode)[s.Inode]; !strings.HasPrefix(who, "sockets.test (pid ") || !(Kernel{}).Own()[s.Inode] {
 			t.Errorf("%s %s: held by %q", c.proto, c.at, who)
 		}
 	}
-	if who := (Kernel{}).Owners(0)[0]; who != "" || (Kernel{}).Own(0) {
+	if who := (Kernel{}).Owners(0)[0]; who != "" || (Kernel{}).Own()[0] {
 		t.Errorf("nobody's socket is held by %q", who)
 	}
 }

@@ -1,0 +1,21 @@
+package dhcp
+
+import (
+	"net"
+	"testing"
+
+	"nodenet/test/budget"
+	"nodenet/test/needs"
+)
+
+func TestLeaseBudget(t *testing.T) {
+	needs.Sequential(t) // the detector empties pools
+	b := newBed(t)
+	var client byte
+	allocations := testing.AllocsPerRun(50, func() {
+		client++
+		b.lease(net.HardwareAddr{2, 0, 0, 0, 1, client})
+		b.store.Snapshot().View()
+	})
+	budget.Check(t, "allocations for a lease", int(allocations))
+}

@@ -1,0 +1,23 @@
+package gossip
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"nodenet/test/budget"
+	"nodenet/test/needs"
+)
+
+func TestIdleBudget(t *testing.T) {
+	needs.Sequential(t)
+	synctest.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(time.Minute) }) // what memberlist leaves behind ends by itself
+		l := newLab(t)
+		l.net = newSimNet(1)
+		l.net.loss = 0
+		l.allAlive(l.cluster(3, func(o *Options) { o.timings = timings{} })...)
+		_, goroutines := budget.Wakeups(time.Minute)
+		budget.Check(t, "wake-ups of gossip on three idle nodes", goroutines)
+	})
+}

@@ -1,0 +1,46 @@
+package services
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"nodenet/internal/lab"
+	"nodenet/test/budget"
+	"nodenet/test/needs"
+	"nodenet/test/scenario"
+)
+
+// The ruleset of a default node is short, and is short again after its last service has gone.
+func TestDefaultRuleset(t *testing.T) {
+	s := scenario.Up(t, lab.Options{Nodes: 3})
+	client := s.Workload(1, "client", "")
+	web := s.Workload(2, "web", "--label app=web")
+	web.Serve(80)
+	s.Run("node1", "nodectl wait --converged")
+	first := s.Run("node1", "nft list ruleset")
+	t.Log(first)
+	budget.Check(t, "base chains of a default node", strings.Count(first, " hook "))
+	budget.Check(t, "lines of the default ruleset", strings.Count(first, "\n"))
+
+	s.Run("node1", "nodectl service add web --port 80 --select app=web")
+	s.Until(client.Name, "curl -sm 2 http://web", "web")
+	s.Run("node1", "nodectl service rm web")
+	s.Applied(1)
+	budget.Check(t, "base chains of a default node", strings.Count(s.Run("node1", "nft list ruleset"), " hook "))
+}
+
+// The commands that inspect a node work with as many networks as the limits allow.
+func TestMostNetworks(t *testing.T) {
+	needs.Nightly(t)
+	s := scenario.Up(t, lab.Options{Nodes: 2})
+	var file strings.Builder
+	for i := range 997 {
+		fmt.Fprintf(&file, "network n%d 10.%d.%d.0/24 {\n    block 26\n}\n", i, 120+i/200, i%200)
+	}
+	s.File("networks.conf", file.String())
+	s.Want(s.Run("node1", "nodectl apply -f networks.conf"), "997 added")
+	s.Want(s.Run("node1", "nodectl exposure"), "n996")
+	out, _ := s.Try("node1", "nodectl doctor") // a node that is still busy is a finding
+	s.Want(out, "other resolvers +ok")
+}
