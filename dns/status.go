@@ -146,7 +146,7 @@ func short(d time.Duration) string {
 // noteSaved notes whether another node was reached.
 func (s *Server) noteSaved(v *state.View) {
 	others := 0
-	for i := range v.Nodes {
+	for i := 0; i < len(v.Nodes) && !s.heard; i++ {
 		n := &v.Nodes[i]
 		if n.ID == v.Self {
 			continue

@@ -42,13 +42,16 @@ func withAddress(ctx context.Context, d *api.Client, text string) (string, error
 	return found[0].Addrs[0].String() + text[end:], nil
 }
 
+// hasService asks for one service, because a list of 10 000 takes a second.
+func hasService(ctx context.Context, d *api.Client, name string) bool {
+	_, err := d.Service(ctx, name)
+	return err == nil
+}
+
 // serviceCalled is fullName, but a bare name that the default namespace lacks means the only service with that
 // name. Verbs that add or remove something never guess like this.
 func serviceCalled(ctx context.Context, d *api.Client, text string) string {
-	if strings.Contains(text, ".") {
-		return fullName(text)
-	}
-	if _, err := d.Service(ctx, fullName(text)); err == nil { // a list costs a second among 10 000 services
+	if strings.Contains(text, ".") || hasService(ctx, d, fullName(text)) {
 		return fullName(text)
 	}
 	all, _ := d.Services(ctx) // as above

@@ -40,7 +40,10 @@ func newFakeDaemon(t *testing.T, answers map[string]any) *fakeDaemon {
 		var body bytes.Buffer
 		body.ReadFrom(r.Body)
 		d.asked = append(d.asked, strings.TrimSpace(r.Method+" "+r.RequestURI+" "+body.String()))
-		v, ok := answers[r.Method+" "+r.URL.Path]
+		v, ok := answers[r.Method+" "+r.RequestURI]
+		if !ok {
+			v, ok = answers[r.Method+" "+r.URL.Path]
+		}
 		if d.warning != "" && r.Method != http.MethodGet && ok {
 			w.Header().Set(api.WarningHeader, d.warning)
 		}
@@ -206,7 +209,9 @@ func TestRequests(t *testing.T) {
 				t.Fatalf("exit status %d: %s", code, stderr)
 			}
 			// Whether a service is replaced: TestReplaced.
-			d.asked = slices.DeleteFunc(d.asked, func(s string) bool { return s == "GET /v1/services" })
+			d.asked = slices.DeleteFunc(d.asked, func(s string) bool {
+				return s == "GET /v1/services" || strings.HasPrefix(s, "GET /v1/service?")
+			})
 			if tt.args[0] == "name" { // whether a new name is served: TestNameAddWarnsIfHidden
 				d.asked = slices.DeleteFunc(d.asked, func(s string) bool { return strings.Contains(s, api.PathDNSQuery) })
 			}

@@ -78,12 +78,21 @@ func remove(c *cli, use, short, path string, key func([]string) (string, error))
 // add posts a record and reports whether it replaced one with that name. word is what
 // usage lines call such records.
 func add[T any](ctx context.Context, c *cli, d *api.Client, path, word, name string, record any) (T, error) {
-	before, _ := known[word](ctx, d, nil)
+	replaces := exists(ctx, d, word, name)
 	v, err := api.Post[T](ctx, d, path, record)
-	if err == nil && slices.Contains(before, name) {
+	if err == nil && replaces {
 		fmt.Fprintf(c.err, "replaced %s %s\n", strings.ToLower(word), name)
 	}
 	return v, err
+}
+
+// exists reports whether the daemon has a record. If it does not respond, the request that follows says so.
+func exists(ctx context.Context, d *api.Client, word, name string) bool {
+	if word == "SERVICE" {
+		return hasService(ctx, d, name)
+	}
+	names, _ := known[word](ctx, d, nil)
+	return slices.Contains(names, name)
 }
 
 // nothing is the table of verbs whose success needs no words.

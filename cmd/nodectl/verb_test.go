@@ -2,6 +2,7 @@ package main
 
 import (
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 
@@ -55,7 +56,7 @@ func TestMissing(t *testing.T) {
 func TestReplaced(t *testing.T) {
 	web := api.Service{Service: spec.Service{Name: "web", Namespace: "apps"}}
 	web.Backends = []api.ServiceBackend{{Addr: netip.MustParseAddr("192.0.2.7"), Port: 80}}
-	d := newFakeDaemon(t, map[string]any{"GET /v1/services": []api.Service{web}, "POST /v1/services": web, "POST /v1/backends": web})
+	d := newFakeDaemon(t, map[string]any{"GET /v1/service?name=web.apps": web, "POST /v1/services": web, "POST /v1/backends": web})
 	for line, want := range map[string]string{
 		"service add web.apps --port 80":            "replaced service web.apps\n",
 		"service add web --port 80":                 "",
@@ -66,6 +67,9 @@ func TestReplaced(t *testing.T) {
 		if code, _, diag := d.call(strings.Fields(line)...); code != exitOK || diag != want {
 			t.Errorf("%s: exit status %d, %q, want %q", line, code, diag, want)
 		}
+	}
+	if slices.Contains(d.asked, "GET /v1/services") {
+		t.Error("a command on one service listed them all")
 	}
 }
 
