@@ -54,8 +54,8 @@ func (c chainset) chains() []nft.Chain {
 	return out
 }
 
-// addChains makes the chains that are used for the first time, and leads to
-// them.
+// addChains makes the chains that are used for the first time, and updates the verdict maps. A chain that they no
+// longer name is pruned.
 func addChains(o *nft.Ops, old, now chainset) {
 	had := make(map[string]bool)
 	for _, c := range old.chains() {

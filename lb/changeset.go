@@ -29,6 +29,7 @@ func (ix *index) settle(cs *changeSet) (nft.Ops, staleFlows) {
 	var stale staleFlows
 	var before, after elements // those that may differ
 	chains := newChainset()    // that are used for the first time
+	portRemoved := false
 	for k := range cs.touched {
 		is := &Frontend{VIP: k.Addr, Proto: k.Proto, Port: k.Port}
 		was := ix.ports[k]
@@ -39,6 +40,7 @@ func (ix *index) settle(cs *changeSet) (nft.Ops, staleFlows) {
 			ix.ports[k] = is
 		} else {
 			delete(ix.ports, k)
+			portRemoved = portRemoved || was != nil
 		}
 		if was == nil {
 			was = &Frontend{VIP: k.Addr, Proto: k.Proto, Port: k.Port}
@@ -48,12 +50,18 @@ func (ix *index) settle(cs *changeSet) (nft.Ops, staleFlows) {
 		if !ix.made.has(is) {
 			chains.need(is)
 		}
+		ix.uses.count(was, -1)
+		ix.uses.count(is, 1)
 		stale.change(was, is)
 	}
-	if len(chains.classes) > 0 {
-		all := ix.made.with(chains)
-		addChains(&o, ix.made, all)
-		ix.made = all
+	// Unused chains go only with a port: backends come and go often, and a change of chains costs milliseconds.
+	if portRemoved || len(chains.classes) > 0 {
+		now := ix.made.with(chains)
+		if portRemoved {
+			now = ix.uses.chains()
+		}
+		addChains(&o, ix.made, now)
+		ix.made = now
 	}
 	if cs.publishes {
 		stale.published(cs.wasPublished, ix.pub.publishes)

@@ -110,6 +110,37 @@ func (c *chainset) need(s *Frontend) {
 	}
 }
 
+// chainUses counts the ports that the chains serve. The keys have only what chooses a chain.
+type chainUses map[chainUse]int
+
+type chainUse struct {
+	class    class
+	affinity uint32
+}
+
+func (u chainUses) count(s *Frontend, d int) {
+	k := chainUse{s.class(), s.Affinity}
+	if k.class.slots() == 0 {
+		return
+	}
+	u[k] += d
+	if u[k] == 0 {
+		delete(u, k)
+	}
+}
+
+// chains returns those in use.
+func (u chainUses) chains() chainset {
+	c := newChainset()
+	for k := range u {
+		c.classes[k.class] = true
+		if k.affinity != 0 {
+			c.keep[k.affinity] = true
+		}
+	}
+	return c
+}
+
 // with returns both sets of chains together.
 func (c chainset) with(o chainset) chainset {
 	out := newChainset()

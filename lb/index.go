@@ -35,6 +35,7 @@ type index struct {
 	ranges    map[Target][]*Frontend // frontends of port ranges, by address and protocol
 	ports     map[Target]*Frontend   // as the kernel has them: the owners, with slots in its order
 	made      chainset
+	uses      chainUses
 	live      *liveSets // what services share, and policies
 	layout    *layout   // of the kernel; set by LB.plan
 
@@ -59,7 +60,7 @@ func newIndex(v *state.View, l Local, had slots) *index {
 		env: env, view: v, base: env.base(v.Rev), pub: new(serviceState), states: make(map[string]*serviceState, n),
 		owners: make(map[Target][]*Frontend, n), contested: make(map[Target]bool), ranges: make(map[Target][]*Frontend),
 		ports: make(map[Target]*Frontend, n),
-		made:  newChainset().with(had.made), live: newLiveSets(), warned: make(map[string]bool),
+		made:  newChainset().with(had.made), uses: chainUses{}, live: newLiveSets(), warned: make(map[string]bool),
 		shadowed: countShadowed(v),
 	}
 	var cs changeSet
@@ -80,6 +81,7 @@ func newIndex(v *state.View, l Local, had slots) *index {
 		}
 		ix.ports[k] = s
 		ix.made.need(s)
+		ix.uses.count(s, 1)
 	}
 	ix.pol = newPolicyIndex(v, env, ix.live)
 	ix.from = newOrigins(v, env, ix.live)

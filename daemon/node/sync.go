@@ -117,7 +117,7 @@ func (s *syncer) applyLocal() {
 	s.gossip.Move(at)
 	public := s.host.public.addrs()
 	if now := hostaddr.IPs(); !slices.Equal(now, s.hostAddrs) || at != s.advertise || !slices.Equal(public, s.public) ||
-		s.lans.RouterChanged() {
+		s.lans.RouterChanged() || s.lans.RecordsOtherThan(now) {
 		s.hostAddrs, s.advertise, s.public = now, at, public
 		s.lans.Wake()
 	}

@@ -16,9 +16,9 @@ var limits = map[string]int{
 	"rules for a new connection to a service":        44,
 	"base chains for an established packet":          6,
 
-	// In `nft list ruleset` on one of three nodes without a service. See test/services.
+	// In `nft list ruleset` on one of three nodes, with a workload and no service. See test/services.
 	"base chains of a default node": 12,
-	"lines of the default ruleset":  400,
+	"lines of the default ruleset":  520,
 
 	"allocations for a DNS query":         0,
 	"allocations for a blocked DNS query": 0,

@@ -19,15 +19,21 @@ func TestDefaultRuleset(t *testing.T) {
 	web.Serve(80)
 	s.Run("node1", "nodectl wait --converged")
 	first := s.Run("node1", "nft list ruleset")
-	t.Log(first)
 	budget.Check(t, "base chains of a default node", strings.Count(first, " hook "))
 	budget.Check(t, "lines of the default ruleset", strings.Count(first, "\n"))
 
-	s.Run("node1", "nodectl service add web --port 80 --select app=web")
+	s.Run("node1", "nodectl service add web --port 80 --select app=web --node-port 30080")
 	s.Until(client.Name, "curl -sm 2 http://web", "web")
 	s.Run("node1", "nodectl service rm web")
+	s.Run("node1", "nodectl network add more 10.50.0.0/16")
+	s.Until("node1", "ip addr", `10\.50\.`)
+	s.Run("node1", "nodectl network rm more")
+	s.Gone("node1", "nft list ruleset", `10\.50\.`)
+	s.Gone("node1", "ip rule", "proto 78")
 	s.Applied(1)
-	budget.Check(t, "base chains of a default node", strings.Count(s.Run("node1", "nft list ruleset"), " hook "))
+	last := s.Run("node1", "nft list ruleset")
+	s.Reject(last, "chain np-")
+	budget.Check(t, "base chains of a default node", strings.Count(last, " hook "))
 }
 
 // The commands that inspect a node work with as many networks as the limits allow.

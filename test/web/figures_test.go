@@ -15,6 +15,7 @@ import (
 
 	"nodenet/internal/lab"
 	"nodenet/test/needs"
+	"nodenet/test/paired"
 	"nodenet/test/scenario"
 )
 
@@ -26,8 +27,8 @@ type proxy struct {
 }
 
 const (
-	rounds    = 3
-	pacedRate = 1000 // requests a second while latency is measured; the same for all, and below each one's capacity
+	latencyRounds = 6
+	pacedRate     = 1000 // requests a second while latency is measured; the same for all, and below each one's capacity
 )
 
 // kinds are the options of h2load for each kind of request, with 64 requests at once.
@@ -49,16 +50,18 @@ func TestFiguresOfRequests(t *testing.T) {
 	proxies := b.proxies()
 	cpu, slowest := table{}, table{}
 	for _, kind := range kinds {
-		for range rounds {
-			for _, p := range proxies {
-				options := fmt.Sprintf("%s -c %d --connect-to 192.168.1.11:%d https://a.test/x", kind.options, kind.clients, p.port)
-				var before float64
-				n := b.load("outside", "-D 1s "+options, func() { before = p.cpu(t) })
-				cpu.add(kind.name, p.name, (p.cpu(t)-before)/float64(n))
+		_, _ = paired.Run(len(proxies), 2*time.Minute, func(i int) (float64, error) { // load ends the test itself
+			p := proxies[i]
+			options := fmt.Sprintf("%s -c %d --connect-to 192.168.1.11:%d https://a.test/x", kind.options, kind.clients, p.port)
+			var before float64
+			n := b.load("outside", "-D 1s "+options, func() { before = p.cpu(t) })
+			micros := (p.cpu(t) - before) / float64(n)
+			cpu.add(kind.name, p.name, micros)
+			if len(slowest[[2]string{kind.name, p.name}]) < latencyRounds {
 				slowest.add(kind.name, p.name, b.slowest("outside", options, kind.clients, p.pids))
-				t.Logf("%s, %s: %.0f µs, %.1f ms", kind.name, p.name, cpu[[2]string{kind.name, p.name}], slowest[[2]string{kind.name, p.name}])
 			}
-		}
+			return micros, nil
+		})
 	}
 	cpu.log(t, "µs of CPU for a request", proxies)
 	slowest.log(t, "ms, 99th percentile", proxies)
@@ -247,10 +250,10 @@ func (v table) log(t *testing.T, title string, proxies []proxy) {
 	}
 	t.Log(line)
 	for _, kind := range kinds {
-		median := func(p proxy) float64 { return quantile(v[[2]string{kind.name, p.name}], 0.5) }
-		line = fmt.Sprintf("| %-23s | %-15.1f |", kind.name, median(proxies[0]))
+		of := func(p proxy) []float64 { return v[[2]string{kind.name, p.name}] }
+		line = fmt.Sprintf("| %-23s | %-15.1f |", kind.name, paired.Median(of(proxies[0])))
 		for _, p := range proxies[1:] {
-			line += fmt.Sprintf(" %6.1f (%.2f ×) |", median(p), median(proxies[0])/median(p))
+			line += fmt.Sprintf(" %6.1f: %s |", paired.Median(of(p)), paired.Of(of(proxies[0]), of(p)))
 		}
 		t.Log(line)
 	}

@@ -100,6 +100,13 @@ func (c *LANs) OtherAddrs() []netip.Addr {
 	return out[:min(len(out), maxLANs)]
 }
 
+// RecordsOtherThan reports whether the node's record has an address that the host lacks. The gateway of a removed
+// network gets there while its bridge still exists.
+func (c *LANs) RecordsOtherThan(host []netip.Addr) bool {
+	self, ok := state.Lookup[state.Node](c.Store.Snapshot(), state.SelfID(c.Self))
+	return ok && slices.ContainsFunc(self.Addrs, func(a netip.Addr) bool { return !slices.Contains(host, a) })
+}
+
 // Run keeps the node's record up to date. A lost carrier must be in it at once, because
 // only nodes that are on a LAN can answer for its external addresses.
 func (c *LANs) Run(ctx context.Context) error {

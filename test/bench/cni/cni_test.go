@@ -17,6 +17,7 @@ import (
 	"nodenet/internal/base/netns"
 	"nodenet/internal/lab"
 	"nodenet/test/needs"
+	"nodenet/test/paired"
 	"nodenet/test/scenario"
 )
 
@@ -83,12 +84,23 @@ func TestFigures(t *testing.T) {
 		t.Logf("| %-36s | %7.1f ms | %7.1f ms | %.2f × |", what, ms(times[0]), ms(times[1]), ratio)
 	}
 	t.Logf("| %-36s | %-10s | %-10s | %-6s |", "", plugins[0].name, "reference", "ratio")
-	row("ADD, one after another, median", func(p *plugin) []time.Duration { return p.add }, 0.5)
-	row("DEL, one after another, median", func(p *plugin) []time.Duration { return p.del }, 0.5)
+	inPairs := func(what string, ours, theirs []time.Duration) {
+		a, b := millis(ours), millis(theirs)
+		t.Logf("| %-36s | %7.1f ms | %7.1f ms | × %s |", what, paired.Median(a), paired.Median(b), paired.Of(a, b))
+	}
+	inPairs("ADD, one after another, median", plugins[0].add, plugins[1].add)
+	inPairs("DEL, one after another, median", plugins[0].del, plugins[1].del)
 	row(fmt.Sprintf("ADD, %d in parallel, 99th percentile", inParallel), func(p *plugin) []time.Duration { return p.crowd }, 0.99)
 }
 
 func ms(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
+
+func millis(times []time.Duration) (out []float64) {
+	for _, d := range times {
+		out = append(out, ms(d))
+	}
+	return out
+}
 
 func netnsName(i int) string { return fmt.Sprintf("cni%d", i) }
 

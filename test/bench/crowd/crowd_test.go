@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"nodenet/internal/lab"
-	"nodenet/test/bench/paired"
 	"nodenet/test/needs"
+	"nodenet/test/paired"
 	"nodenet/test/scenario"
 )
 

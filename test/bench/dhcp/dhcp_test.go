@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/lab"
-	"nodenet/test/bench/paired"
 	"nodenet/test/needs"
+	"nodenet/test/paired"
 	"nodenet/test/scenario"
 )
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"nodenet/test/bench/paired"
+	"nodenet/test/paired"
 )
 
 type bench struct {

@@ -19,7 +19,7 @@ import (
 	"nodenet/api"
 	"nodenet/internal/lab"
 	"nodenet/spec"
-	"nodenet/test/bench/paired"
+	"nodenet/test/paired"
 )
 
 const (

@@ -26,7 +26,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/netns"
-	"nodenet/test/bench/paired"
+	"nodenet/test/paired"
 )
 
 const (

@@ -11,8 +11,8 @@ import (
 	"nodenet/internal/base/netns"
 	"nodenet/lb/nft"
 	"nodenet/spec"
-	"nodenet/test/bench/paired"
 	"nodenet/test/needs"
+	"nodenet/test/paired"
 )
 
 // changes are the rows of the table. The first has no change: it shows what the daemon's timers add to the others.
@@ -56,8 +56,12 @@ func TestOneChange(t *testing.T) {
 		}
 		for row := range min(len(millis[0]), len(millis[1])) {
 			few, many := millis[0][row], millis[1][row]
+			ratio := ""
+			if row > 0 { // most repeats of the first cost nothing
+				ratio = paired.Of(many, few).String()
+			}
 			fmt.Printf("| %s | %s | %.2f ms | %.2f ms | %s | %.2f ms | %.2f ms |\n", build.Name, changes[row].name,
-				paired.Median(few), paired.Median(many), paired.Of(many, few), mean(few), mean(many))
+				paired.Median(few), paired.Median(many), ratio, mean(few), mean(many))
 		}
 	}
 }

@@ -20,7 +20,7 @@ import (
 	"nodenet/api"
 	"nodenet/internal/base/netns"
 	"nodenet/internal/lab"
-	"nodenet/test/bench/paired"
+	"nodenet/test/paired"
 	"nodenet/test/scenario"
 )
 

@@ -16,8 +16,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"nodenet/test/bench/paired"
 	"nodenet/test/needs"
+	"nodenet/test/paired"
 )
 
 var (

@@ -15,8 +15,8 @@ import (
 
 	"nodenet/internal/base/netns"
 	"nodenet/internal/lab"
-	"nodenet/test/bench/paired"
 	"nodenet/test/needs"
+	"nodenet/test/paired"
 	"nodenet/test/scenario"
 	"nodenet/test/servers"
 )

@@ -12,8 +12,8 @@ import (
 	"github.com/vishvananda/netns"
 
 	"nodenet/internal/lab"
-	"nodenet/test/bench/paired"
 	"nodenet/test/needs"
+	"nodenet/test/paired"
 	"nodenet/test/scenario"
 )
 

@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/bench/paired"
 	"nodenet/test/needs"
+	"nodenet/test/paired"
 	"nodenet/test/scenario"
 )
 
