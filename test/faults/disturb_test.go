@@ -167,7 +167,8 @@ func rules(s *scenario.Scenario, node string) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		all = append(all, strings.Split(out, "\n\n")...)
+		_, body, _ := strings.Cut(strings.TrimSuffix(strings.TrimSpace(out), "\n}"), "\n")
+		all = append(all, strings.Split(body, "\n\n")...)
 	}
 	slices.Sort(all)
 	return strings.Join(all, "\n"), nil

@@ -23,7 +23,7 @@ func TestDefaultRuleset(t *testing.T) {
 	budget.Check(t, "lines of the default ruleset", strings.Count(first, "\n"))
 
 	s.Run("node1", "nodectl service add web --port 80 --select app=web --node-port 30080")
-	s.Until(client.Name, "curl -sm 2 http://web", "web")
+	s.Until(scenario.Machine, "ip netns exec "+client.Name+" curl -sm 2 http://192.168.1.11:30080", "web")
 	s.Run("node1", "nodectl service rm web")
 	s.Run("node1", "nodectl network add more 10.50.0.0/16")
 	s.Until("node1", "ip addr", `10\.50\.`)

@@ -44,7 +44,7 @@ func TestPacketPath(t *testing.T) {
 				paths = []path{{"a VXLAN by hand", "/run/netns/r1", "/run/netns/r2", netip.MustParseAddr("10.98.2.2")}}
 			}
 			addFirewall(s, filepath.Base(s.Lab.Node(1).Netns), filepath.Base(s.Lab.Node(2).Netns))
-			client, server := s.Workload(1, fmt.Sprint("client", i, j), ""), s.Workload(2, fmt.Sprint("server", i, j), "")
+			client, server := s.Workload(1, fmt.Sprintf("client%d%d", i, j), ""), s.Workload(2, fmt.Sprintf("server%d%d", i, j), "")
 			if j > 0 {
 				s.Run("node1", "nodectl service add web --port 80 --backend "+server.Addr)
 				s.Until("node2", "nodectl service ls", "1/1")
