@@ -83,6 +83,12 @@ func newIndex(v *state.View, l Local, had slots) *index {
 		ix.made.need(s)
 		ix.uses.count(s, 1)
 	}
+	for k := range had.ports {
+		if ix.ports[k] == nil { // as in settle
+			ix.made = ix.uses.chains()
+			break
+		}
+	}
 	ix.pol = newPolicyIndex(v, env, ix.live)
 	ix.from = newOrigins(v, env, ix.live)
 	ix.live.settle(new(elements), new(elements))
