@@ -363,6 +363,10 @@ func (e *elements) Apply(o nft.Ops) error {
 	}
 	for _, s := range o.Sets {
 		set := s.Family + " " + cmp.Or(s.Table, nft.TableName) + " " + s.Set.Name
+		if s.Delete {
+			delete(next, set)
+			continue
+		}
 		have := maps.Clone(next[set])
 		if s.Flush {
 			have = nil

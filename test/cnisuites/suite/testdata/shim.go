@@ -68,6 +68,7 @@ func daemon(conf []byte) (string, error) {
 	}
 	node.run = exec.Command("sh", "-c", start)
 	node.run.Dir, node.run.Env = node.dir, environment()
+	node.run.Stderr = os.Stderr // who reads the suite's output then waits for the last daemon too
 	if node.alive, err = node.run.StdinPipe(); err != nil {
 		return "", err
 	}
