@@ -241,6 +241,8 @@ END`)
 		`remove the address `+phone.addr+` from node2`)
 	s.Run("node2", "ip address del "+phone.addr+"/32 dev eth0")
 	s.Gone("node1", "nodectl status", "FAIL")
+	s.Applied(1) // status is ahead of the kernel, which would keep the devices cut off
+	phone.gets(near.Addr, "near")
 
 	s.Run(scenario.Machine, "nodectl lab kill node1")
 	confined("without the daemon")
