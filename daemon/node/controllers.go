@@ -158,7 +158,8 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		Held:          n.leases.Offered, Advertise: advertise, Boot: n.boot,
 		Resolver: n.resolver, Crashes: n.crashes,
 	})
-	n.devices = device.New(device.Options{Env: n.Env, Ranges: n.networks, Session: n.deviceSession, Resolver: n.resolver})
+	n.devices = device.New(device.Options{Env: n.Env, Ranges: n.networks, Session: n.deviceSession, Resolver: n.resolver,
+		AwaitEndpoints: n.awaitEndpoints})
 	env.Log, env.Part = n.Log.With("part", "podman"), n.parts.of("podman")
 	n.podman = docker.NewPodman(docker.PodmanOptions{Env: env, Describe: n.attachments.Describe, Crashes: n.crashes})
 	env.Log, env.Part = n.Log.With("part", "docker"), n.parts.of("docker")

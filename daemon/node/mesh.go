@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"nodenet/daemon/controller/device"
+	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/systemd"
 	"nodenet/internal/controller"
@@ -21,6 +22,9 @@ import (
 )
 
 const wireGuardUnit = "nodenet-wireguard.service"
+
+// endpointsWait bounds awaitEndpoints: a node whose WireGuard fails can still add devices for other nodes.
+const endpointsWait = 5 * time.Second
 
 func (n *Node) openMesh() {
 	n.placed = make(chan struct{}, 1)
@@ -91,6 +95,19 @@ func (n *Node) keepWireGuard(ctx context.Context) error {
 				return []state.Op{state.Put(id.Class, id.Kind, id.Key, *want)}
 			})
 		}})
+}
+
+// awaitEndpoints waits a moment until keepWireGuard has stored what the mesh has found since the daemon started.
+func (n *Node) awaitEndpoints(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, endpointsWait)
+	defer cancel()
+	for {
+		want, known := n.mesh.Record()
+		have, _ := state.Lookup[state.WireGuard](n.Store.Snapshot(), state.WireGuardID(n.Self))
+		if known && reflect.DeepEqual(want, have) || !backoff.Sleep(ctx, 10*time.Millisecond) {
+			return
+		}
+	}
 }
 
 // startWireGuard starts the process that encrypts where the kernel cannot. Under systemd it has a unit of its own,

@@ -27,6 +27,7 @@ const maxListed = 10
 // Add lets a device in, and returns what its configuration needs. If its node does not confirm that, the answer names
 // the problem: an error would lose the private key of a device that exists.
 func (ds *Devices) Add(ctx context.Context, q api.DeviceRequest) (*api.DeviceAccess, error) {
+	ds.AwaitEndpoints(ctx) // the device keeps the one that it gets now
 	var d *state.Device
 	var out *api.DeviceAccess
 	err := ds.Change(ctx, ds.Store, func(sn *state.Snapshot) (ops []state.Op, err error) {

@@ -26,6 +26,8 @@ type Options struct {
 	Ranges   Ranges
 	Session  func(key [32]byte) Session           // of a device of this node; zero: it has none
 	Resolver func(namespace string) api.DNSConfig // as a workload gets it
+	// AwaitEndpoints waits a moment until this node's record has the endpoints of the running daemon.
+	AwaitEndpoints func(context.Context)
 }
 
 // Ranges knows which addresses are in use; see package network.

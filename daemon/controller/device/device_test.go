@@ -1,6 +1,7 @@
 package device_test
 
 import (
+	"context"
 	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
@@ -32,8 +33,9 @@ func request(name string, networks ...string) api.DeviceRequest {
 func open(t *testing.T) bed {
 	env := fake.New(t)
 	b := bed{env, device.New(device.Options{Env: env.Env, Ranges: network.New(env.Env),
-		Session:  func([32]byte) device.Session { return device.Session{Handshake: 5, Sent: 7} },
-		Resolver: func(ns string) api.DNSConfig { return api.DNSConfig{Search: []string{ns}} }}), t}
+		AwaitEndpoints: func(context.Context) {},
+		Session:        func([32]byte) device.Session { return device.Session{Handshake: 5, Sent: 7} },
+		Resolver:       func(ns string) api.DNSConfig { return api.DNSConfig{Search: []string{ns}} }}), t}
 	b.encrypt(state.PhaseOn)
 	b.place(false)
 	return b
@@ -88,6 +90,19 @@ func (b bed) problems() map[string]string {
 		out[d.Name] = d.Problem
 	}
 	return out
+}
+
+// After a restart with a new `endpoint`, the record has the former one for a moment.
+func TestAddWaitsForTheEndpoint(t *testing.T) {
+	b := open(t)
+	b.AwaitEndpoints = func(context.Context) {
+		w := *b.View().NodeByID(b.Self).WireGuard
+		w.Names = []string{"vps.example.com:7947"}
+		b.Put(state.Put(state.Owner, state.KindWireGuard, "self", w))
+	}
+	if got := b.add(request("phone")).EndpointName; got != "vps.example.com:7947" {
+		t.Errorf("the device dials %q, want the new name", got)
+	}
 }
 
 func TestAddAndRemove(t *testing.T) {
