@@ -63,7 +63,7 @@ func lastSpeaker(socket string) (boot string, id netip.Addr) {
 }
 
 // openSpeaker takes the Ready of announce.Options.
-func (n *Node) openSpeaker(reg *prometheus.Registry, ready func(rev uint64) bool) {
+func (n *Node) openSpeaker(reg *prometheus.Registry, ready func(rev uint64, role state.Role) bool) {
 	if n.Config.BGP == nil {
 		return
 	}

@@ -18,5 +18,10 @@ func (n *Node) setPassOn(in *input) {
 		}})
 }
 
-// mayAttract reports whether the rules of a revision are in place for packets to external addresses.
-func (n *Node) mayAttract(rev uint64) bool { return n.floating.Ready(rev) && n.passOn.Applied() >= rev }
+// mayAttract reports whether this node serves packets to the external addresses of a role, as of a revision.
+func (n *Node) mayAttract(rev uint64, role state.Role) bool {
+	if role == state.RoleIngress && n.ingress.Applied() < rev { // its ports may still be closed
+		return false
+	}
+	return n.floating.Ready(rev) && n.passOn.Applied() >= rev
+}

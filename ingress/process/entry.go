@@ -107,6 +107,9 @@ func (e *Entry) listen(port uint16) (net.Listener, error) {
 // Set gives the entry the plan of a revision. It never blocks.
 func (e *Entry) Set(rev uint64, p *ingress.Plan) { e.loop.Set(rev, p) }
 
+// Applied returns the newest revision that the entry serves, or has failed to serve.
+func (e *Entry) Applied() uint64 { return e.loop.Status().Applied }
+
 // Wait returns once requests are routed by a revision, or with ctx's error. It does not wait for a process that fails.
 func (e *Entry) Wait(ctx context.Context, rev uint64) error {
 	e.mu.Lock()

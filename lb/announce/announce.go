@@ -96,9 +96,9 @@ type Options struct {
 	System  System           // nil: Host
 	Sockets *fdstore.Sockets // for Host; nil: memberships of groups end with the process
 	Cluster Cluster          // nil: no holder is probed, and failover waits for gossip
-	// Ready reports whether this node's rules are those of a revision or a later one; nil: always. It takes no address
-	// before they are those of the view that chose it: older ones may refuse the clients. It must not block.
-	Ready func(rev uint64) bool
+	// Ready reports whether this node serves a role as of a revision or a later one; nil: always. It takes no address
+	// before it serves the view that chose it: older rules may refuse the clients. It must not block.
+	Ready func(rev uint64, role state.Role) bool
 	// Changed gets the links, first at the start and then whenever one
 	// changed; nil: nothing does. It must not block.
 	Changed  func([]Link)
@@ -151,7 +151,7 @@ func New(o Options) (*Speaker, error) {
 		o.System = Host{o.Sockets}
 	}
 	if o.Ready == nil {
-		o.Ready = func(uint64) bool { return true }
+		o.Ready = func(uint64, state.Role) bool { return true }
 	}
 	s := &Speaker{opt: o, log: o.Logger, m: newMetrics(o.Registry), ports: map[int]*port{},
 		announcers: map[netip.Addr]*announcer{}, witnessed: map[state.NodeID]time.Time{}}
@@ -226,7 +226,7 @@ func (s *Speaker) pass(ctx context.Context, v *state.View, why reconcile.Why) (a
 	if s.relinked.Swap(false) || why == reconcile.Tick {
 		s.relink()
 	}
-	now, ready := time.Now(), s.opt.Ready(0)
+	now, ready := time.Now(), s.opt.Ready(0, state.RoleService)
 	var next time.Time
 	sooner := func(t time.Time) {
 		if !t.IsZero() && (next.IsZero() || t.Before(next)) {
@@ -261,7 +261,7 @@ func (s *Speaker) pass(ctx context.Context, v *state.View, why reconcile.Why) (a
 		}
 		// An address is kept when the node stops being ready: its rules are as they
 		// were, and moving it would not help.
-		serves := a.phase > waiting || a.port != nil && s.opt.Ready(a.chosen)
+		serves := a.phase > waiting || a.port != nil && s.opt.Ready(a.chosen, plan.Role)
 		if a.port != nil {
 			a.port.addrs = append(a.port.addrs, plan.Addr)
 			if !serves {

@@ -208,7 +208,7 @@ func (h *lanHost) set(change func()) {
 
 // run starts the daemon with a view.
 func (h *lanHost) run(v *state.View) {
-	s, err := New(Options{System: h, Cluster: h.cluster, Ready: func(rev uint64) bool {
+	s, err := New(Options{System: h, Cluster: h.cluster, Ready: func(rev uint64, _ state.Role) bool {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		return h.ready && (h.stuck == 0 || rev <= h.stuck)

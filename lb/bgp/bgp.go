@@ -43,8 +43,8 @@ type Options struct {
 	Restarted *state.Speaker
 	// Declared reports whether a view has the records that this daemon writes at its start.
 	Declared func(*state.View) bool
-	// Ready reports whether this node's rules are those of a revision or a later one. It must not block.
-	Ready func(rev uint64) bool
+	// Ready reports whether this node serves a role as of a revision or a later one. It must not block.
+	Ready func(rev uint64, role state.Role) bool
 	// Changed is called when Record may have changed. It must not block.
 	Changed func()
 	Guard   table.Guard // required with Config.Table
@@ -74,9 +74,9 @@ type Speaker struct {
 	applied atomic.Uint64
 
 	// Only pass uses these.
-	wanted   map[netip.Prefix]uint64 // the revision since which the view asks for each
-	declared time.Time               // when it first had this daemon's records
-	met      bool                    // see meet
+	wanted   map[netip.Prefix]demand
+	declared time.Time // when it first had this daemon's records
+	met      bool      // see meet
 
 	complete  chan struct{} // closed with the first complete plan
 	withdraws atomic.Bool
@@ -129,8 +129,8 @@ func (s *Speaker) pass(ctx context.Context, v *state.View, why reconcile.Why) (a
 		s.want(v, self)
 	}
 	// Only a new prefix waits. The rules of an announced one stay in the kernel while later revisions are pending.
-	for p, since := range s.wanted {
-		if was.prefixes[p] || s.opt.Ready(since) {
+	for p, d := range s.wanted {
+		if was.prefixes[p] || s.opt.Ready(d.since, d.role) {
 			now.prefixes[p] = true
 		}
 	}
@@ -169,12 +169,22 @@ func (s *Speaker) meet(v *state.View) bool {
 	return s.met
 }
 
+// demand is the view's request for a prefix.
+type demand struct {
+	since uint64     // revision
+	role  state.Role // of an external address, else zero
+}
+
 func (s *Speaker) want(v *state.View, self *state.NodeView) {
-	wanted := map[netip.Prefix]uint64{}
+	wanted := map[netip.Prefix]demand{}
 	if self != nil && !self.Left {
 		for _, a := range placement.Attracted(v, self) {
 			if a.Method == placement.ByBGP && a.Active && (s.met || a.Kind == placement.AttractsPods) {
-				wanted[a.Prefix] = cmp.Or(s.wanted[a.Prefix], v.Rev)
+				d := demand{since: cmp.Or(s.wanted[a.Prefix].since, v.Rev)}
+				if a.Address != nil {
+					d.role = a.Address.Role
+				}
+				wanted[a.Prefix] = d
 			}
 		}
 	}

@@ -135,7 +135,8 @@ func start(t *testing.T, restarted *state.Speaker, restart time.Duration, router
 	}
 	n := &node{}
 	n.Speaker = New(Options{Config: c, RouterID: netip.MustParseAddr("192.0.2.11"), Restarted: restarted, Changed: func() {},
-		Declared: func(*state.View) bool { return true }, Ready: func(rev uint64) bool { return n.rules.Load() >= rev }})
+		Declared: func(*state.View) bool { return true },
+		Ready:    func(rev uint64, _ state.Role) bool { return n.rules.Load() >= rev }})
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = n.Run(ctx) })

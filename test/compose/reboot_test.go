@@ -55,6 +55,9 @@ func (p *shop) rebootHolder() {
 	last.Run("for n in server1 server2; do nodectl node drain $n --undo; done")
 	p.awaitRoute(last)
 
+	// The node must not announce an address while its ingress is still starting.
+	last.Run(`mkdir -p /etc/systemd/system/nodenet-web-entry.service.d && cd "$_"
+		printf '[Service]\nExecStartPre=/bin/sleep 2\n' >slow.conf`)
 	p.act("Reboot a server", others, floatingIP, routedIP)
 	p.awaitRoute(last)
 	p.s.Reject(others[0].Run("nodectl status"), "drained")

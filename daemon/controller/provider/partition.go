@@ -34,7 +34,7 @@ func (f *Failover) Handlers() map[string]controller.Handler {
 // obstacle returns why the owner must not take a prefix now; empty: it may. Both sides of a partition elect an owner,
 // and both may reach the provider.
 func (f *Failover) obstacle(ctx context.Context, p *progress, r *placement.ProviderRoute) string {
-	if !f.Ready(p.chosen) {
+	if !f.Ready(p.chosen, r.Role) {
 		return "this node's rules are not applied yet"
 	}
 	v := f.Store.Snapshot().View()

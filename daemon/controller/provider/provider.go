@@ -22,8 +22,9 @@ const passEvery = time.Second
 // Options of Failover.
 type Options struct {
 	controller.Env
-	Dir   string                // for the program's log
-	Ready func(rev uint64) bool // reports whether the load balancer has applied a revision
+	Dir string // for the program's log
+	// Ready reports whether this node serves a role as of a revision.
+	Ready func(rev uint64, role state.Role) bool
 }
 
 // Failover takes the prefixes for which this node is elected. It is safe for concurrent use.

@@ -46,7 +46,7 @@ func inWorld(t *testing.T, test func(*world)) {
 }
 
 func (w *world) restart() {
-	w.Failover = New(Options{Env: w.env.Env, Ready: func(uint64) bool { return true }})
+	w.Failover = New(Options{Env: w.env.Env, Ready: func(uint64, state.Role) bool { return true }})
 	w.run = func(_ context.Context, do verb, _ state.ProviderClaim) (string, error) {
 		if w.calls[do]++; do == verbTake && w.errs[do] == nil {
 			w.holder = holderSelf
@@ -85,7 +85,7 @@ func (w *world) expect(d time.Duration, holders, takes int, status string) {
 
 func TestOwner(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.Ready = func(uint64) bool { return false }
+		w.Ready = func(uint64, state.Role) bool { return false }
 		w.expect(time.Minute, 1, 0, "rules are not applied")
 		w.restart()
 		w.expect(time.Hour, 61, 1, "at node1")
