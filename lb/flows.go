@@ -77,7 +77,8 @@ func (b *LB) keepFlows(why reconcile.Why) {
 		return
 	}
 	b.untrackTunnels()
-	t, seen := &b.index.base, &b.others
+	t := &b.index.base
+	seen := &b.others
 	if len(t.Tunnels) == 0 {
 		return
 	}
@@ -91,7 +92,8 @@ func (b *LB) keepFlows(why reconcile.Why) {
 	if len(devices) == 0 || !stale && f.err == nil && same {
 		return
 	}
-	f.links, f.devices = t.Links, devices
+	f.links = t.Links
+	f.devices = devices
 	f.others = seen.changes
 	f.policed = classes > 0
 	stateful := seen.Forwarded || seen.legacy || f.policed

@@ -273,7 +273,7 @@ func listedChains(s *space) map[string]string {
 	return out
 }
 
-// TestFailedTransaction: nothing of it is done, and the connection stays usable.
+// TestFailedTransaction: the error names the sets, nothing is done, and the connection stays usable.
 func TestFailedTransaction(t *testing.T) {
 	s := newSpace(t)
 	k := s.kernel()
@@ -299,8 +299,9 @@ func TestFailedTransaction(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := k.Apply(nft.Ops{Sets: []nft.SetOp{valid, c.op}}); !errors.Is(err, c.err) {
-			t.Errorf("%s: %v, want %v", c.name, err, c.err)
+		err = k.Apply(nft.Ops{Sets: []nft.SetOp{valid, c.op}})
+		if !errors.Is(err, c.err) || !strings.Contains(err.Error(), "with sets svc:") {
+			t.Errorf("%s: %v, want %v and the name of the set", c.name, err, c.err)
 		}
 		if g, err := k.Generation(); err != nil || g != before {
 			t.Errorf("%s: generation %d, %v, was %d", c.name, g, err, before)

@@ -156,7 +156,9 @@ func New(o Options) (*LB, error) {
 		if err != nil {
 			return nil, err
 		}
-		b.opt.Kernel, denied, b.meter.read = k, b.denials.sums, readUsage
+		b.opt.Kernel = k
+		denied = b.denials.sums
+		b.meter.read = readUsage
 		b.refusals.read = readRefused
 		if b.watch, err = nft.OpenWatch(b.loop.Wake); err != nil {
 			_ = k.Close()

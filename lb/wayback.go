@@ -96,7 +96,8 @@ func (t *Table) wayBack() []nft.Chain {
 func (t *Table) repairMarks(marking nft.While) []nft.Chain {
 	first := t.toReturnPath()
 	if !t.foreignMarks {
-		first, marking = nil, nft.While{}
+		first = nil
+		marking = nft.While{} // never
 	}
 	marked, unmarked := nft.MatchMark{Bits: t.marks}, nft.MatchMark{Not: true, Bits: t.marks}
 	request := nft.MatchReply{Not: true}

@@ -59,10 +59,11 @@ func (pl *Planner) outdated(v *state.View, c *state.Changes) bool {
 		if e == nil {
 			return false
 		}
-		n, node := v.Network(e.Network), v.NodeByID(e.Owner)
+		n := v.Network(e.Network)
 		if n == nil {
 			return false
 		}
+		node := v.NodeByID(e.Owner)
 		_, guest := pl.guests[machine{e.Network, e.MAC}]
 		moved := func(a netip.Addr) bool { return hasMoved(node, a) }
 		return e.Owner == pl.local.Self && (guest || n.PTP() || n.OnCard()) ||

@@ -117,7 +117,10 @@ func compareRules(a, b Rule) int {
 func (d *deriver) wayBack(n *state.NetworkView, node *state.NodeView, remote netip.Addr) (v4, v6 bool) {
 	mark := d.marks[node.ID]
 	r := Route{Prefix: anywhere, Via: remote, Network: n.Name, Node: node.ID, Name: node.Name}
-	if d.l.DirectReplies || mark.Bits == 0 || node.Refused != "" || n.Overlay == spec.OverlayRoutes && !d.onLink(node, remote) || !d.choose(n, node, &r) {
+	if d.l.DirectReplies {
+		return false, false
+	}
+	if mark.Bits == 0 || node.Refused != "" || n.Overlay == spec.OverlayRoutes && !d.onLink(node, remote) || !d.choose(n, node, &r) {
 		return false, false
 	}
 	r.Table = mark.Nth + wayTables

@@ -122,7 +122,8 @@ func (v *View) clone() *View {
 	c.labels, c.selectors, c.vips = v.labels.clone(), v.selectors.clone(), v.vips.clone()
 	c.further, c.selecting, c.nodePorts = v.further.clone(), v.selecting.clone(), v.nodePorts.clone()
 	c.clients, c.workloads = v.clients.clone(), v.workloads.clone()
-	c.explicit, c.external = v.explicit.clone(), v.external.clone()
+	c.explicit = v.explicit.clone()
+	c.external = v.external.clone()
 	c.refused, c.invalid, c.sited = v.refused.clone(), v.invalid.clone(), v.sited.clone()
 	return &c
 }

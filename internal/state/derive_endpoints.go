@@ -132,7 +132,9 @@ func (v *View) find(ref endpointRef) *EndpointView {
 	}
 	probe := endpointProbes.Get().(*EndpointView)
 	defer endpointProbes.Put(probe)
-	probe.Owner, probe.ID, probe.Lease = ref.owner, id, ref.lease
+	probe.Owner = ref.owner
+	probe.ID = id
+	probe.Lease = ref.lease
 	e, _ := v.byOwner.get(probe)
 	return e
 }

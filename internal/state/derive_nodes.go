@@ -105,7 +105,9 @@ func (d *derivation) nodesStep() {
 			d.Nodes[d.nodeAt[id]] = *n
 		}
 	}
-	d.drained, d.noWeb, d.noShared = nil, true, true
+	d.drained = nil
+	d.noWeb = true
+	d.noShared = true
 	for i := range d.Nodes {
 		n := &d.Nodes[i]
 		d.noWeb = d.noWeb && n.Web == nil

@@ -117,7 +117,8 @@ func NewView(v View, endpoints []*EndpointView, services []*ServiceView) *View {
 	v.nodeAt, v.marks = indexNodes(v.Nodes), nil
 	v.endpoints, v.byOwner, v.services = newTree(byPlace), newTree(byOwner), newTree(byServiceKey)
 	v.further, v.sited = newTree(byFurther), newTree(strings.Compare)
-	v.external, v.noShared = newTree(strings.Compare), false
+	v.external = newTree(strings.Compare)
+	v.noShared = false
 	if v.DNS == nil {
 		v.DNS = new(DNS)
 	}

@@ -226,7 +226,8 @@ func (s *Speaker) pass(ctx context.Context, v *state.View, why reconcile.Why) (a
 	if s.relinked.Swap(false) || why == reconcile.Tick {
 		s.relink()
 	}
-	now, ready := time.Now(), s.opt.Ready(0, state.RoleService)
+	now := time.Now()
+	ready := s.opt.Ready(0, state.RoleService)
 	var next time.Time
 	sooner := func(t time.Time) {
 		if !t.IsZero() && (next.IsZero() || t.Before(next)) {

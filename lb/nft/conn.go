@@ -12,6 +12,8 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"nodenet/spec/word"
+
 	"nodenet/internal/base/backoff"
 )
 
@@ -85,7 +87,23 @@ func (k *Conn) Apply(o Ops) error {
 	if err := changeTables(c, &o); err != nil {
 		return err
 	}
-	return Explain(c.Flush())
+	err := Explain(c.Flush())
+	if err != nil && len(o.Sets) > 0 { // the library does not say which message failed
+		return fmt.Errorf("transaction with sets %s: %w", word.List(o.setNames(), maxNamedSets), err)
+	}
+	return err
+}
+
+// maxNamedSets bounds the names in an error.
+const maxNamedSets = 8
+
+// setNames returns the names of the sets that change, sorted.
+func (o *Ops) setNames() (names []string) {
+	for i := range o.Sets {
+		names = append(names, o.Sets[i].Set.Name)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // changeTables queues the operations on chains and sets. An object is created before its first use, and deleted after

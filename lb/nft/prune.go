@@ -31,7 +31,8 @@ func Prune(t TableSpec, size func(*Set) int, keep func(*Set) bool) TableSpec {
 		}
 	}
 	out := t
-	out.Sets, out.Chains = nil, nil
+	out.Sets = nil
+	out.Chains = nil
 	for i, s := range t.Sets {
 		if p.named[s.Name] || keep(&t.Sets[i]) {
 			out.Sets = append(out.Sets, s)

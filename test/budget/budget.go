@@ -18,7 +18,7 @@ var limits = map[string]int{
 
 	// In `nft list ruleset` on one of three nodes, with a workload and no service. See test/services.
 	"base chains of a default node": 12,
-	"lines of the default ruleset":  520,
+	"lines of the default ruleset":  520, // about 150 are the copies in nodenet-hold, which keep filters through a flush
 
 	"allocations for a DNS query":         0,
 	"allocations for a blocked DNS query": 0,

@@ -88,7 +88,8 @@ func (b *bench) blocking() (err error) {
 			return err
 		}
 	}
-	ours, client := daemons[0], labs[0].Node(1).Client()
+	ours := daemons[0]
+	client := labs[0].Node(1).Client()
 	defer client.Close()
 	inLab := func(s, beside *server, name string, core int) (*server, error) { // starts a copy of a running server
 		s, err := start(name, s.dir, s.port, core, append([]string{"nsenter", "--net=" + beside.netns}, s.cmd.Args...)...)
@@ -111,7 +112,9 @@ func (b *bench) blocking() (err error) {
 		}
 		others = append(others, s)
 	}
-	unbound, dnsmasq, w := others[len(others)-2], others[len(others)-1], homeQuestions()
+	unbound := others[len(others)-2]
+	dnsmasq := others[len(others)-1]
+	w := homeQuestions()
 	inside, err := inLab(unbound, ours, "unbound behind the same nft rules", serverCore)
 	if err != nil {
 		return err
