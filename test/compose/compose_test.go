@@ -52,6 +52,8 @@ type shop struct {
 	s         *scenario.Scenario
 	lan       *servers.LAN
 	authority string
+	// reconnects makes half of the requests open a connection of their own.
+	reconnects bool
 }
 
 func TestSystemCompose(t *testing.T) {

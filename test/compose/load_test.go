@@ -39,10 +39,17 @@ func (p *shop) startLoad(to []string, name string, paths ...string) *load {
 	}
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM([]byte(p.authority))
-	client := &http.Client{Timeout: 40 * time.Second, Transport: &http.Transport{
+	transport := &http.Transport{
 		DialContext:     p.lan.Dial,
 		TLSClientConfig: &tls.Config{RootCAs: roots, ServerName: name},
-	}}
+	}
+	client := &http.Client{Timeout: 40 * time.Second, Transport: transport}
+	clients := []*http.Client{client}
+	if p.reconnects {
+		once := transport.Clone()
+		once.DisableKeepAlives = true
+		clients = append(clients, &http.Client{Timeout: client.Timeout, Transport: once})
+	}
 	ctx, stop := context.WithCancel(p.s.T().Context())
 	l := &load{}
 	l.stop = func() {
@@ -54,7 +61,8 @@ func (p *shop) startLoad(to []string, name string, paths ...string) *load {
 		tick := time.NewTicker(time.Second / 20)
 		defer tick.Stop()
 		for i := 0; ctx.Err() == nil; i++ {
-			l.wg.Go(func() { l.ask(client, to[i%len(to)], name, paths[i/len(to)%len(paths)]) })
+			round := i / len(to)
+			l.wg.Go(func() { l.ask(clients[round%len(clients)], to[i%len(to)], name, paths[round%len(paths)]) })
 			<-tick.C
 		}
 	})

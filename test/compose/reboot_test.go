@@ -58,7 +58,9 @@ func (p *shop) rebootHolder() {
 	// The node must not announce an address while its ingress is still starting.
 	last.Run(`mkdir -p /etc/systemd/system/nodenet-web-entry.service.d && cd "$_"
 		printf '[Service]\nExecStartPre=/bin/sleep 2\n' >slow.conf`)
+	p.reconnects = true
 	p.act("Reboot a server", others, floatingIP, routedIP)
+	p.reconnects = false
 	p.awaitRoute(last)
 	p.s.Reject(others[0].Run("nodectl status"), "drained")
 	log := last.Run("journalctl --no-pager -o cat -b -1 -u 'nodenet*' -u docker")
