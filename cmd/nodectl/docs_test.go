@@ -135,8 +135,8 @@ func TestCommandsOfDocs(t *testing.T) {
 			continue
 		}
 		_, runs := harmless[strings.TrimPrefix(cmd.CommandPath(), "nodectl ")]
-		// --follow never ends, and the others ask more than this one daemon.
-		apart := slices.ContainsFunc([]string{"file", "follow", "host", "all", "wait", "for"}, cmd.Flags().Changed) ||
+		// --follow never ends, --write leaves a file, and the others ask more than this one daemon.
+		apart := slices.ContainsFunc([]string{"file", "follow", "write", "host", "all", "wait", "for"}, cmd.Flags().Changed) ||
 			cmd.Root().PersistentFlags().Changed("node")
 		if !runs || !m.whole || strings.Contains(line, "$(") || apart {
 			continue
