@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"net/netip"
+	"net/url"
 	"slices"
 	"strings"
 
@@ -42,9 +43,14 @@ func withAddress(ctx context.Context, d *api.Client, text string) (string, error
 	return found[0].Addrs[0].String() + text[end:], nil
 }
 
+// localService returns a service without connection counts, for which the daemon would wait for all nodes.
+func localService(ctx context.Context, d *api.Client, name string) (api.Service, error) {
+	return api.Get[api.Service](ctx, d, api.PathService+"?name="+url.QueryEscape(name)+"&count=false")
+}
+
 // hasService asks for one service, because a list of 10 000 takes a second.
 func hasService(ctx context.Context, d *api.Client, name string) bool {
-	_, err := d.Service(ctx, name)
+	_, err := localService(ctx, d, name)
 	return err == nil
 }
 

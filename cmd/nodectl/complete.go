@@ -51,7 +51,7 @@ var known = map[string]lister{
 		return append(names, st.Node), err
 	},
 	"BACKEND": func(ctx context.Context, d *api.Client, args []string) (names []string, err error) {
-		s, err := d.Service(ctx, serviceCalled(ctx, d, args[0]))
+		s, err := localService(ctx, d, serviceCalled(ctx, d, args[0]))
 		for _, b := range s.Backends {
 			names = append(names, cmp.Or(b.Name, b.Addr.String()))
 		}

@@ -59,7 +59,7 @@ func (c *cli) changeBackend(cmd *cobra.Command, complete func(*api.BackendChange
 		}
 		var before api.Service
 		if !q.Remove {
-			before, _ = d.Service(ctx, q.Service) // the request that follows reports any fault
+			before, _ = localService(ctx, d, q.Service) // the request that follows reports any fault
 		}
 		if s, err = api.Post[api.Service](ctx, d, api.PathBackends, q); err != nil {
 			return s, err

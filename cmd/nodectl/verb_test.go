@@ -56,7 +56,8 @@ func TestMissing(t *testing.T) {
 func TestReplaced(t *testing.T) {
 	web := api.Service{Service: spec.Service{Name: "web", Namespace: "apps"}}
 	web.Backends = []api.ServiceBackend{{Addr: netip.MustParseAddr("192.0.2.7"), Port: 80}}
-	d := newFakeDaemon(t, map[string]any{"GET /v1/service?name=web.apps": web, "POST /v1/services": web, "POST /v1/backends": web})
+	d := newFakeDaemon(t, map[string]any{"GET /v1/service?name=web.apps&count=false": web, // a count would wait for all nodes
+		"POST /v1/services": web, "POST /v1/backends": web})
 	for line, want := range map[string]string{
 		"service add web.apps --port 80":            "replaced service web.apps\n",
 		"service add web --port 80":                 "",

@@ -145,9 +145,9 @@ func (n *Node) sections() []section {
 		}},
 		{"Services and policies", []control.Route{
 			get(api.PathServices, "List the services", look(n, n.services.List), forwarded),
-			get(api.PathService+"?name=NAME.NAMESPACE", "Show a service; admins also get its connection counts",
+			get(api.PathService+"?name=NAME.NAMESPACE&[count]=COUNT", "Show a service; admins also get its connection counts",
 				control.Query(func(ctx context.Context, q url.Values) (*api.Service, error) {
-					return n.services.Show(ctx, q.Get("name"), control.MayAsk(ctx))
+					return n.services.Show(ctx, q.Get("name"), q.Get("count") != "false" && control.MayAsk(ctx))
 				}), forwarded),
 			post(api.PathServices, "Add a service", control.Post(n.services.Add)),
 			del(api.PathServices+"?key=NAME.NAMESPACE", "Remove a service", control.Delete(n.services.Remove)),

@@ -27,6 +27,7 @@ var placeholders = map[string]struct {
 	"ALL_NODES":         {boolean(), "Sum the counters of all live nodes."},
 	"ALL_OBJECTS":       {boolean(), "Include the published ports, weights and devices that belong to no file."},
 	"CLIENT":            {text(), "The client, as for `nodectl explain --from`. Default: this node."},
+	"COUNT":             {boolean(), "With `false`, do not ask the other nodes for their connection counts."},
 	"CONVERGED":         {boolean(), "Wait until all live nodes have this node's current cluster state."},
 	"CURSOR":            {text(), "Only events after this cursor, from an earlier response of the same node."},
 	"END":               {text(), "An IP address, or NAME.NAMESPACE of a workload or a service."},

@@ -178,6 +178,9 @@ func TestServices(t *testing.T) {
 		}
 		s.Run("node1", "nodectl service backend add ext 203.0.113.1:80")
 		s.Run("node2", "nodectl service backend add ext 203.0.113.2:80 --weight 5")
+		local := s.Shell("node1", `curl -sS --unix-socket $NODENET_SOCKET 'http://node/v1/service?name=ext.default&count=false'`)
+		s.Want(local, `203\.0\.113\.1`)
+		s.Reject(local, `"conns`)
 		if err := s.Lab.Heal("", ""); err != nil {
 			t.Fatal(err)
 		}
