@@ -49,7 +49,8 @@ func open(t *testing.T) *cluster {
 		policies: policy.New(policy.Options{Env: env.Env}), names: names.New(names.Options{Env: env.Env}),
 		services: service.New(service.Options{Env: env.Env, Space: env.Store, Ports: ports})}
 	c.ports, c.devices = ports, device.New(device.Options{Env: env.Env, Ranges: c.networks,
-		Resolver: func(string) api.DNSConfig { return api.DNSConfig{} }})
+		AwaitEndpoints: func(context.Context) {},
+		Resolver:       func(string) api.DNSConfig { return api.DNSConfig{} }})
 	c.Applier = apply.New(apply.Options{Env: env.Env, Space: env.Store, Networks: c.networks,
 		Compare: func(context.Context) (bool, string) { return !c.cutOff, "" },
 		Kinds: []apply.Kind{apply.Of(c.networks.Kind()), apply.Of(c.leases.Kind()), apply.Of(c.services.Kind()),
