@@ -27,7 +27,7 @@ func counts(slots []netip.AddrPort) map[netip.AddrPort]int {
 }
 
 // TestMaglev: the table is full, the same whatever the order of the list, each
-// backend has its share but for two slots, and without one of ten backends or
+// backend has its share but for rounding, and without one of ten backends or
 // more the others keep all but few of their slots.
 func TestMaglev(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
@@ -48,7 +48,9 @@ func TestMaglev(t *testing.T) {
 		n := counts(table)
 		for _, b := range list {
 			want := float64(b.weight) * float64(size) / float64(sum)
-			if got := float64(n[b.to]); got < want-2 || got > want+2 {
+			// Each backend ends with less than one slot of unused credit, and those slots go to the others by weight.
+			extra := 1 + float64(len(list)*b.weight)/float64(sum)
+			if got := float64(n[b.to]); got < want-2 || got > want+extra {
 				t.Fatalf("%s with weight %d of %d has %v of %d slots, want %.1f", b.to, b.weight, sum, got, size, want)
 			}
 		}
