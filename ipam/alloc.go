@@ -33,6 +33,8 @@ type Request struct {
 	// Held reports addresses promised in memory, such as DHCP offers. Nil:
 	// none. It must not call the Allocator.
 	Held func(netip.Addr) bool
+	// Patient says that the client asks again, and that other nodes hear it too. See ErrUnusedElsewhere.
+	Patient bool
 }
 
 // Grant is an address that was picked. It is the caller's once the Write that
@@ -147,7 +149,9 @@ func (s *pool) allocate() (Grant, []state.Op, error) {
 		}
 		pinned = err
 	}
-	if a, b, ok := s.nextFree(); ok {
+	if a, b, ok := s.nextFree(); ok && s.remembered(a) {
+		return s.insteadOf(a)
+	} else if ok {
 		return s.grant(a, b), nil, nil
 	}
 	if pinned != nil {
@@ -160,6 +164,9 @@ func (s *pool) allocate() (Grant, []state.Op, error) {
 	p, a, err := s.next()
 	if err != nil {
 		return Grant{}, nil, err
+	}
+	if s.remembered(a) && s.unusedElsewhere() {
+		return Grant{}, nil, ErrUnusedElsewhere
 	}
 	return s.grant(a, p), []state.Op{s.openOp(p)}, nil
 }
@@ -241,8 +248,24 @@ func (s *pool) openable(b netip.Prefix) error {
 // maxTries bounds how many blocks next looks into.
 const maxTries = 4096
 
-// next returns the lowest block that could be opened and its first free address.
+// next returns the lowest block that could be opened and its first free address. Remembered addresses come last.
 func (s *pool) next() (netip.Prefix, netip.Addr, error) {
+	p, a, err := s.nextWith(s.firstFree)
+	if err != nil || !s.remembered(a) {
+		return p, a, err
+	}
+	firstUnused := func(b netip.Prefix) (netip.Addr, bool) {
+		unused := func(a netip.Addr) bool { return !s.remembered(a) && s.why(a, b, false) == "" }
+		return pick([]addrRange{rangeOf(b)}, b.Addr(), unused)
+	}
+	if block, unused, err := s.nextWith(firstUnused); err == nil {
+		return block, unused, nil
+	}
+	return p, a, nil
+}
+
+// nextWith returns the lowest block that could be opened in which find finds an address.
+func (s *pool) nextWith(find func(netip.Prefix) (netip.Addr, bool)) (netip.Prefix, netip.Addr, error) {
 	ring := Resolve(s.sn, s.net.Name, s.req.RingID)
 	if ring == nil {
 		return netip.Prefix{}, netip.Addr{}, ErrNoRing
@@ -251,7 +274,7 @@ func (s *pool) next() (netip.Prefix, netip.Addr, error) {
 	tries := 0
 	for _, piece := range ring.spare(s.self, NetworkSpec(*s.net), closed(s.sn, ring, s.self)) {
 		for p := netip.PrefixFrom(piece.Addr(), bits); piece.Contains(p.Addr()) && tries < maxTries; tries++ {
-			if a, ok := s.firstFree(p); ok {
+			if a, ok := find(p); ok {
 				return p, a, nil
 			}
 			p = netip.PrefixFrom(spec.Last(p).Next(), bits)

@@ -72,11 +72,5 @@ func (s *pool) releasedFirst(fits func(netip.Addr) bool) (first netip.Addr, ok b
 	return first, ok
 }
 
-// remembered reports whether the address was leased to another machine, which may
-// come back for it.
-func (s *pool) remembered(a netip.Addr) bool {
-	return s.t != nil && s.t.leases[a] != nil && s.t.leases[a].MAC != s.req.MAC
-}
-
 // shadowed reports whether clients on this node may know the address by a service's name.
 func (s *pool) shadowed(a netip.Addr) bool { return s.t != nil && s.t.shadowed[a] > 0 }
