@@ -89,7 +89,11 @@ func addrOn(p netip.Prefix) *netlink.Addr {
 	if p.Addr().Is6() {
 		a.Flags = unix.IFA_F_NODAD
 		if p.IsSingleIP() { // the resolver's: deprecated, so never a source (RFC 6724 section 5, rule 3)
-			a.ValidLft, a.PreferedLft = math.MaxUint32, 0
+			forever := uint32(math.MaxUint32)
+			a.ValidLft = int(forever) // the library converts it back
+			if a.ValidLft < 0 {       // int has 32 bits, and the library sends lifetimes only if one is positive
+				a.PreferedLft = 1
+			}
 		}
 	}
 	return a

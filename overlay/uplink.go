@@ -13,6 +13,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/base/uptime"
 	"nodenet/overlay/host"
 	"nodenet/overlay/link"
 	"nodenet/spec"
@@ -153,7 +154,7 @@ func (o *Overlay) uplink(k *netlinkKernel, u Uplink, all map[string]*card, save 
 			err = errors.Join(err, k.restore(old, br))
 		}
 		if conf.learned() { // an earlier release has left these on the card
-			err = errors.Join(err, k.inherit(conf, l, br), k.keepIdentifier(conf, br))
+			err = errors.Join(err, k.inherit(true, l, br), k.keepIdentifier(conf.token(), br))
 		}
 		if len(conf.addrs)+len(conf.routes) == 0 {
 			return err
@@ -165,9 +166,17 @@ func (o *Overlay) uplink(k *netlinkKernel, u Uplink, all map[string]*card, save 
 	}
 	if len(conf.addrs) > 0 && old == nil {
 		now.Until = time.Now().Add(confirmWithin)
+		now.UntilUptime = uptime.Host() + confirmWithin
 	} else if old != nil {
 		now.Until = old.Until // zero: confirmed before this boot
+		now.UntilUptime = old.UntilUptime
+		now.Autoconf = old.Autoconf
+		now.Token = old.Token
 	}
+	if reads, managed := networkdReadsRAs(networkdLinks, l.Attrs().Index); managed && k.linkSysctl(acceptRA, l) == "0" {
+		now.Autoconf = reads
+	}
+	now.noteAutoconf(conf)
 	if old != nil && old.Boot == boot { // the bridge has its addresses, or was deleted with them
 		now.Up, now.Addrs, now.Routes, now.Leases = old.Up, old.Addrs, old.Routes, old.Leases
 	}
@@ -187,7 +196,7 @@ func (o *Overlay) uplink(k *netlinkKernel, u Uplink, all map[string]*card, save 
 	if err := k.h.LinkSetGroup(br, spec.UplinkGroup); err != nil {
 		return err
 	}
-	err = k.takeCard(l, br, conf, moved)
+	err = k.takeCard(now, l, br, conf, moved)
 	if err == nil {
 		err = k.restore(now, br)
 	}
@@ -198,7 +207,7 @@ func (o *Overlay) uplink(k *netlinkKernel, u Uplink, all map[string]*card, save 
 }
 
 // takeCard makes a card a port. The bridge gets its configuration, as moved.
-func (k *netlinkKernel) takeCard(l, br netlink.Link, conf, moved linkConfig) error {
+func (k *netlinkKernel) takeCard(c *card, l, br netlink.Link, conf, moved linkConfig) error {
 	had, err := k.configOf(br)
 	if err != nil {
 		return err
@@ -209,7 +218,7 @@ func (k *netlinkKernel) takeCard(l, br netlink.Link, conf, moved linkConfig) err
 	}
 	first := len(had.addrs) == 0 // or another card has set the bridge up
 	if first || conf.learned() {
-		if err := k.inherit(conf, l, br); err != nil {
+		if err := k.inherit(c.Autoconf, l, br); err != nil {
 			return err
 		}
 	}
@@ -218,7 +227,10 @@ func (k *netlinkKernel) takeCard(l, br netlink.Link, conf, moved linkConfig) err
 	}
 	err = errors.Join(unlessUp(k.h, l), unlessUp(k.h, br), k.moveConfig(moved, l, br))
 	if first && len(conf.addrs) > 0 {
-		err = errors.Join(err, k.setLinkLocals(br, locals), k.keepIdentifier(conf, br))
+		err = errors.Join(err, k.setLinkLocals(br, locals))
+		if c.Autoconf && k.linkSysctl(disableIPv6, br) == "0" {
+			err = errors.Join(err, k.keepIdentifier(c.Token, br))
+		}
 	}
 	return err
 }
@@ -364,7 +376,7 @@ func GuardUplinks(ctx context.Context, stateDir string, now bool) error {
 				if !c.pending() {
 					continue
 				}
-				if !now && time.Now().Before(c.Until) {
+				if !now && c.waits() {
 					waits = true
 					continue
 				}

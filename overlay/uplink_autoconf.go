@@ -33,8 +33,9 @@ var advertisementSysctls = []string{
 }
 
 const (
-	acceptRA   = "net/ipv6/conf/%s/accept_ra"
-	forwarding = "net/ipv6/conf/%s/forwarding"
+	acceptRA    = "net/ipv6/conf/%s/accept_ra"
+	forwarding  = "net/ipv6/conf/%s/forwarding"
+	disableIPv6 = "net/ipv6/conf/%s/disable_ipv6"
 )
 
 // linkSysctl returns a setting of a link; empty: the kernel has none.
@@ -64,13 +65,13 @@ func (c linkConfig) learned() bool {
 		slices.ContainsFunc(c.routes, func(r netlink.Route) bool { return advertised(r) && r.Protocol == unix.RTPROT_RA })
 }
 
-// inherit gives a bridge the settings of a card with this configuration.
-func (k *netlinkKernel) inherit(c linkConfig, card, br netlink.Link) error {
+// inherit gives a bridge the settings of a card. autoconf says that the host uses router advertisements there.
+func (k *netlinkKernel) inherit(autoconf bool, card, br netlink.Link) error {
 	paths, accept := inheritedSysctls, k.linkSysctl(acceptRA, card)
 	if accept != "0" {
 		paths = slices.Concat(paths, advertisementSysctls)
 	}
-	if c.learned() || accept == "1" && k.linkSysctl(forwarding, card) == "0" {
+	if autoconf || accept == "1" && k.linkSysctl(forwarding, card) == "0" {
 		accept = "2" // also when the host forwards
 	}
 	errs := []error{k.setLinkSysctl(acceptRA, br, accept)}
@@ -119,16 +120,21 @@ func (k *netlinkKernel) setLinkLocals(l netlink.Link, want []netlink.Addr) error
 	return errors.Join(errs...)
 }
 
-// keepIdentifier makes the kernel renew the card's autoconfigured address on the bridge, however it was made: as
-// `ip token set` does. A link has one token, and a public address comes first.
-func (k *netlinkKernel) keepIdentifier(c linkConfig, br netlink.Link) error {
-	var token netip.Addr
+// token returns the autoconfigured address whose identifier is to be kept, if any. A link has one token, and a public
+// address comes first.
+func (c linkConfig) token() (token netip.Addr) {
 	for _, a := range c.addrs {
 		lasting := a.Flags&(unix.IFA_F_TEMPORARY|unix.IFA_F_DEPRECATED) == 0
 		if autoconfigured(a) && lasting && (!token.IsValid() || token.IsPrivate()) {
 			token = prefixOf(a).Addr()
 		}
 	}
+	return token
+}
+
+// keepIdentifier makes the kernel renew the card's autoconfigured address on the bridge, however it was made: as
+// `ip token set` does.
+func (k *netlinkKernel) keepIdentifier(token netip.Addr, br netlink.Link) error {
 	if !token.IsValid() {
 		return nil
 	}

@@ -14,6 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/rtnl"
+	"nodenet/internal/base/uptime"
+	"nodenet/overlay/host"
 	"nodenet/spec"
 )
 
@@ -29,6 +31,26 @@ type card struct {
 	// Until is when the card is given back; zero: somebody has confirmed, or need not.
 	Until    time.Time `json:"until,omitzero"`
 	Returned bool      `json:"returned,omitempty"` // nobody has confirmed
+	// UntilUptime is Until as the host's uptime, which no step of the clock moves. Zero: an earlier release wrote it.
+	UntilUptime time.Duration `json:"untilUptime,omitempty"`
+	// Autoconf says that the host has used router advertisements on it, and Token has the identifier of that address.
+	// Both outlast a boot: after a power cut, the router may come up later than the host.
+	Autoconf bool       `json:"autoconf,omitempty"`
+	Token    netip.Addr `json:"token,omitzero"`
+}
+
+// waits reports whether there is time left to confirm.
+func (c *card) waits() bool {
+	if c.UntilUptime == 0 {
+		return time.Now().Before(c.Until)
+	}
+	return host.IsThisBoot(c.Boot) && uptime.Host() < c.UntilUptime
+}
+
+// noteAutoconf records what the host has from router advertisements.
+func (c *card) noteAutoconf(conf linkConfig) {
+	c.Autoconf = c.Autoconf || conf.learned()
+	c.Token = cmp.Or(conf.token(), c.Token)
 }
 
 // hostRoute is a route that somebody else made.
@@ -169,6 +191,7 @@ func (k *netlinkKernel) follow(dev string, all map[string]*card) (down bool, _ e
 	if br.Attrs().RawFlags&unix.IFF_UP == 0 {
 		return true, nil
 	}
+	c.noteAutoconf(conf)
 	if conf = shareOf(dev, all, conf, br); c.pending() || len(conf.addrs) == 0 {
 		return false, nil // the record is the way back from a mistake
 	}
