@@ -55,6 +55,7 @@ type DNSClient struct {
 	Addrs   []netip.Addr `json:"addrs"`
 	Queries uint64       `json:"queries"`
 	Blocked uint64       `json:"blocked"`
+	Groups  []string     `json:"groups,omitempty"` // that it is in now, whatever their schedules
 }
 
 // DNSUpstreamHealth is the state of an upstream on the nodes that use it.
@@ -85,6 +86,13 @@ type DNSLog struct {
 	More    bool          `json:"more,omitempty"`    // older entries match too
 	Sampled bool          `json:"sampled,omitempty"` // in the searched period a node was too busy to log every query
 	Missing []string      `json:"missing,omitempty"` // as in DNSStats
+	Members []GroupMember `json:"members,omitempty"` // those clients of the entries that are in a group
+}
+
+// GroupMember is a client with the groups that it is in now, whatever their schedules.
+type GroupMember struct {
+	Client netip.Addr `json:"client"`
+	Groups []string   `json:"groups"`
 }
 
 // DNSLogEntry is one query with its response.

@@ -104,15 +104,25 @@ func defaultServer() Server {
 		d("cluster_upstreams"),
 		d("forward", ".", "/etc/resolv.conf"),
 		d("blocklist"),
-		d("cache", "30"),
+		with(d("cache"),
+			d("success", "9984", "86400"),
+			d("denial", "9984", "300"),
+			d("prefetch", "2", "1h"),
+			d("serve_stale", "24h", "verify", "1800ms")),
 		d("loop"),
 		d("reload"),
 		d("loadbalance"),
 	}}
 }
 
-// completePackaged lets the block of packaging/Nodefile follow the cluster's settings, as the default block does. That
-// file cannot get the directives itself: when it changes, dpkg stops each upgrade of an edited copy at a prompt.
+// DefaultCache returns the directive `cache` of the default block.
+func DefaultCache() Directive {
+	all := defaultServer().Directives
+	return all[slices.IndexFunc(all, func(d Directive) bool { return d.Name == "cache" })]
+}
+
+// completePackaged lets the block of packaging/Nodefile follow the cluster's settings, as the default block does. An
+// upgrade never replaces that file, so the copies of earlier releases lack the directives.
 func completePackaged(s *Server) {
 	const upstreams, blocking = "cluster_upstreams", "blocklist"
 	for _, d := range defaultServer().Directives {

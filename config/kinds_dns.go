@@ -29,6 +29,12 @@ var (
 	QueryLogs = dnsKind("dns_log", "on", spec.QueryLogSettings,
 		func(o *spec.Objects) *[]spec.QueryLog { return &o.DNS.QueryLogs },
 		func(_ *spec.QueryLog, keys []string) error { _, err := word.OneOf("on")(keys[0]); return err }, nil)
+	DNSOptions = dnsKind("dns_options", "cluster", spec.DNSOptionsSettings,
+		func(o *spec.Objects) *[]spec.DNSOptions { return &o.DNS.Options },
+		func(_ *spec.DNSOptions, keys []string) error {
+			_, err := word.OneOf("cluster")(keys[0])
+			return err
+		}, nil)
 )
 
 // dnsKind describes the block `FIRST KEYS { SETTINGS }`. If keysOf is nil, the only key is the object's Key.

@@ -119,7 +119,7 @@ func (t *LeaseTable) Commit(ctx context.Context, network string, c Client, addr 
 			c := c
 			c.Requested = addr
 			l, more, err := t.choose(sn, c, k, now)
-			if err != nil && !errors.Is(err, ErrExhausted) {
+			if err != nil && !errors.Is(err, ErrExhausted) && !errors.Is(err, ErrLeftToOthers) {
 				return nil, err
 			}
 			if (err != nil || l.Addr != addr) && o == nil && !own {
@@ -226,6 +226,8 @@ func (t *LeaseTable) record(sn *state.Snapshot, at address, c Client, now time.T
 	l := sn.NewLease(at.network, at.addr)
 	l.MAC, l.ClientID, l.Hostname = c.MAC.String(), slices.Clone(c.ID), leaseName(sn, at, c)
 	l.Granted, l.Expires = now.Unix(), now.Add(d+time.Second-time.Nanosecond).Unix()
+	l.Boot = t.Boot.ID
+	l.Booted = t.booted(now)
 	old, _ := lookup(sn, at)
 	l.KeepIPv6(old, now.Unix())
 	return l

@@ -132,7 +132,7 @@ func (x *exchange) discover() outcome {
 	switch {
 	case errors.Is(err, ErrExhausted), errors.Is(err, ErrNotYours), errors.Is(err, ErrUnknown):
 		return outcome{action: dropExhausted, err: err}
-	case errors.Is(err, errBusy):
+	case errors.Is(err, errBusy), errors.Is(err, ErrLeftToOthers):
 		return outcome{action: dropBusy}
 	case err != nil:
 		return outcome{action: dropFault, err: fmt.Errorf("offer an address to %s: %w", x.client.MAC, err)}

@@ -153,7 +153,7 @@ func (t *LeaseTable) replaced(ctx context.Context, v *state.LeaseValue, c Client
 	switch {
 	case sameCard && name != "" && name == c.Hostname, vague && c.State == Renewing:
 		return true
-	case !vague && t.now().Sub(time.Unix(v.Granted, 0)) < startTime:
+	case !vague && t.now().Sub(time.Unix(v.Granted, 0)).Abs() < startTime:
 		return false
 	}
 	answers, known := t.answers(ctx, v)

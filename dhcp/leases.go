@@ -67,6 +67,7 @@ type LeaseTable struct {
 	Report func(text string) // takes what an operator should hear of; nil: nobody does
 	// Unusable describes the reservations of a network that are never given out. Nil: not known.
 	Unusable func(network string) []string
+	Boot     Boot
 
 	store    Store
 	allocate AllocateFunc
@@ -90,6 +91,7 @@ type LeaseTable struct {
 	full        map[string]time.Time // when a network was last reported to be full
 
 	answered map[rivalry]bool // belongs to Resolve
+	steps    steps
 
 	dnsUsers atomic.Pointer[map[address]string] // see probeDNS
 }
@@ -247,17 +249,23 @@ func (t *LeaseTable) Count(network string) (leases int) {
 const sweepBatch = 512
 
 // Sweep ends leases that expired, after their grace time, and forgets those that
-// ended long ago. It returns how many.
+// ended long ago. It also moves leases after a step of the clock. It returns how many it has changed.
 func (t *LeaseTable) Sweep(ctx context.Context) (done int, err error) {
 	for {
 		n := 0
 		_, err := t.store.Report(ctx, func(sn *state.Snapshot) (ops []state.Op, _ error) {
 			now := t.now()
+			booted := t.booted(now)
+			steady := t.isSteady(now)
 			for r, v := range state.All[state.LeaseValue](sn) {
 				if len(ops) == sweepBatch {
 					break
 				}
-				if !t.overdue(v, now) {
+				if next := t.redated(v, booted, steady); next != nil {
+					ops = append(ops, state.Put(state.Lease, state.KindLease, r.ID.Key, *next))
+					continue
+				}
+				if !steady || !t.overdue(v, now) {
 					continue
 				}
 				if !v.Bound() {

@@ -191,7 +191,7 @@ func (r *resolver) silent(ctx context.Context, v *state.LeaseValue, rivals []*st
 // card ends a lease whose client has a newer one on another link, unless it is still here: then that is a clone.
 func (r *resolver) card(ctx context.Context, list []*state.LeaseValue) error {
 	for _, v := range list {
-		if v.Server != r.store.Self() || !v.Bound() || r.at.Sub(time.Unix(v.Granted, 0)) < startTime {
+		if v.Server != r.store.Self() || !v.Bound() || r.at.Sub(time.Unix(v.Granted, 0)).Abs() < startTime {
 			continue
 		}
 		k := keyOfLease(v)

@@ -118,6 +118,9 @@ func (s *Server) work(ctx context.Context, r request) {
 // the leases that it has begun, instead of making offers that come too late.
 const maxLine = 256
 
+// ErrLeftToOthers is the error of an AllocateFunc that wants another node to make the offer. The client gets no reply.
+var ErrLeftToOthers = errors.New("another node has a better address")
+
 var errBusy = errors.New("too many clients wait for an offer")
 
 // line is a mutex that turns callers away while maxLine of them wait.

@@ -7,6 +7,7 @@ import (
 
 	wire "github.com/miekg/dns"
 
+	"nodenet/api"
 	"nodenet/dns/plugin"
 	"nodenet/dns/plugin/blocklist"
 )
@@ -18,10 +19,23 @@ func anyFilters(blocks []*block) bool {
 	return slices.ContainsFunc(blocks, func(b *block) bool { return b.has("blocklist") })
 }
 
+// ownQuery returns a query on whose behalf the node itself looks names up.
+func ownQuery(t *table) *plugin.Query {
+	return &plugin.Query{Msg: new(wire.Msg), Client: netip.MustParseAddrPort("127.0.0.1:0"), Proto: "udp", Ask: t.ask}
+}
+
+// isInside reports whether an address is trusted, or on a subnet of this node.
+func (s *Server) isInside(a netip.Addr) bool {
+	c := s.nearby.clients.Load()
+	if c == nil {
+		return s.opt.Trust != nil // not known yet
+	}
+	return c.Contains(a) || slices.ContainsFunc(c.Subnets, func(n api.Subnet) bool { return n.Prefix.Contains(a) })
+}
+
 // lookupHost resolves a name for the node itself. It returns nothing after an error.
 func (s *Server) lookupHost(ctx context.Context, host string) (addrs []netip.Addr) {
-	t := s.live.Load().main
-	q := &plugin.Query{Msg: new(wire.Msg), Client: netip.MustParseAddrPort("127.0.0.1:0"), Proto: "udp", Ask: t.ask}
+	q := ownQuery(s.live.Load().main)
 	for _, qtype := range []uint16{wire.TypeA, wire.TypeAAAA} {
 		r, err := q.Lookup(ctx, wire.Fqdn(host), qtype)
 		if r == nil || err != nil {

@@ -97,6 +97,10 @@ type Options struct {
 	Keeper *fdstore.Sockets
 	// Claim calls open, unless the address is kept for another program. Nil: none is.
 	Claim func(at netip.AddrPort, open func() error) error
+	// ClusterTime is the time by which pauses end. Nil: time.Now.
+	ClusterTime func() time.Time
+	// LatestTime is that of plugin.Env.
+	LatestTime func() time.Time
 }
 
 // Server serves DNS. It is safe for concurrent use.
@@ -117,7 +121,8 @@ type Server struct {
 	limiter  *limit.Limiter // of sockets without `ratelimit`
 	files    plugin.Files   // that server blocks read
 
-	lists *blocklist.Lists
+	lists       *blocklist.Lists
+	routerNames routerNames
 
 	routePatience time.Duration // see the constant
 
@@ -147,6 +152,7 @@ type Server struct {
 
 	written    []config.Server    // as the Nodefile has them
 	followed   []spec.DNSUpstream // of the cluster, in the live blocks
+	rebinding  []config.Directive // see rebindOptions
 	summarized []netip.Addr       // for which summary was made
 
 	began time.Time // of Run
@@ -203,6 +209,7 @@ func New(o Options) (*Server, error) {
 	}
 	s.lists = blocklist.New(blocklist.Options{
 		StateDir: o.StateDir, Logger: s.log, Lookup: s.lookupHost, Neighbors: o.Neighbors, Panicked: s.panicked,
+		RouterName: s.RouterName, Inside: s.isInside, ClusterTime: o.ClusterTime,
 	})
 	s.metrics = newMetrics(s.opt.Registry)
 	for _, b := range blocks {
@@ -336,6 +343,6 @@ func (s *Server) env(b *block) plugin.Env {
 		ResolvConf: s.opt.ResolvConf, Plugins: b.plugins, Files: &s.files, Running: s.plugins, StateDir: s.opt.StateDir,
 		Note:    b.note,
 		IsOwn:   func(addr netip.AddrPort, zone string) bool { return s.isOwn(b, addr, zone) },
-		Clients: s.clientsNow, Panicked: s.panicked, Docker: docker,
+		Clients: s.clientsNow, Panicked: s.panicked, Docker: docker, LatestTime: s.opt.LatestTime,
 	}.Filled()
 }

@@ -21,20 +21,24 @@ const clusterUpstreams = "cluster_upstreams"
 // block.
 func (s *Server) follow(v *state.View, reloaded bool) (blocks, ended []*block) {
 	var upstreams []spec.DNSUpstream
+	var rebinding []config.Directive
 	if v != nil && v.DNS != nil {
 		upstreams = v.DNS.Upstreams
+		rebinding = rebindOptions(v.DNS.Option())
 	}
 	blocks = s.live.Load().blocks
-	if !reloaded && reflect.DeepEqual(upstreams, s.followed) {
+	if !reloaded && reflect.DeepEqual(upstreams, s.followed) && reflect.DeepEqual(rebinding, s.rebinding) {
 		return blocks, nil
 	}
 	servers := slices.Clone(s.written)
 	for i := range servers {
 		servers[i].Directives = withUpstreams(servers[i].Directives, upstreams)
+		servers[i].Directives = withDefaultOptions(servers[i].Directives, rebinding)
 	}
 	loaded, _, err := parseServers(servers)
 	s.note(clusterUpstreams, err, "correct them with `nodectl dns upstream`; the previous ones stay in use")
 	s.followed = upstreams
+	s.rebinding = rebinding
 	if err != nil {
 		return blocks, nil
 	}
@@ -66,6 +70,28 @@ func withUpstreams(own []config.Directive, upstreams []spec.DNSUpstream) []confi
 		}
 	}
 	return append(out, rest...)
+}
+
+// rebindOptions returns the options of `forward` for the cluster's rebinding protection.
+func rebindOptions(o spec.DNSOptions) []config.Directive {
+	if !o.RebindProtection {
+		return nil
+	}
+	return []config.Directive{{Name: "rebind_protection", Args: o.RebindAllow}}
+}
+
+// withDefaultOptions adds options to `forward .` of a block that has clusterUpstreams. One that the block has stays.
+func withDefaultOptions(all, options []config.Directive) []config.Directive {
+	if len(options) == 0 || !slices.ContainsFunc(all, func(d config.Directive) bool { return d.Name == clusterUpstreams }) {
+		return all
+	}
+	all = slices.Clone(all)
+	for i, d := range all {
+		if forwardsAll(d) && !slices.ContainsFunc(d.Block, func(o config.Directive) bool { return o.Name == options[0].Name }) {
+			all[i].Block = slices.Concat(d.Block, options)
+		}
+	}
+	return all
 }
 
 func forwardsAll(d config.Directive) bool {

@@ -27,6 +27,14 @@ const (
 // Summary describes the server blocks for the node's record. The caller must not change it.
 func (s *Server) Summary() *state.NodeDNS { return s.summary.Load() }
 
+// Servers returns the server blocks that are in force, with the cluster's upstreams.
+func (s *Server) Servers() (servers []config.Server) {
+	for _, b := range s.live.Load().blocks {
+		servers = append(servers, b.server)
+	}
+	return servers
+}
+
 // SummaryChanged receives after Summary has changed.
 func (s *Server) SummaryChanged() <-chan struct{} { return s.resummarized }
 
@@ -35,6 +43,9 @@ func (s *Server) summarize(blocks []*block, addrs []netip.Addr) {
 	s.summarized = addrs
 	sum := new(state.NodeDNS)
 	for i, b := range blocks[:min(len(blocks), len(s.written))] {
+		sum.TLS = sum.TLS || b.isShared(addrs) && slices.ContainsFunc(b.keys, func(k zoneKey) bool {
+			return k.scheme == "tls" && int(k.port) == portOf("tls")
+		})
 		for _, zone := range b.failoverZones(addrs) {
 			for _, d := range s.written[i].Directives {
 				sum.Filters = sum.Filters || zone == "." && d.Name == "blocklist"
@@ -58,15 +69,20 @@ func (s *Server) summarize(blocks []*block, addrs []netip.Addr) {
 // failoverZones returns the zones that the block serves on port 53 of the server's addresses. No other socket takes
 // over the clients of another node.
 func (b *block) failoverZones(addrs []netip.Addr) (zones []string) {
-	shared := len(b.bind) == 0 || slices.ContainsFunc(b.bind.addrs(nil), func(a netip.Addr) bool {
-		return a.IsUnspecified() || slices.Contains(addrs, a)
-	})
+	shared := b.isShared(addrs)
 	for _, k := range b.keys {
 		if shared && k.scheme == "" && k.port == defaultPort {
 			zones = append(zones, k.zone)
 		}
 	}
 	return zones
+}
+
+// isShared reports whether the block listens on one of the server's addresses.
+func (b *block) isShared(addrs []netip.Addr) bool {
+	return len(b.bind) == 0 || slices.ContainsFunc(b.bind.addrs(nil), func(a netip.Addr) bool {
+		return a.IsUnspecified() || slices.Contains(addrs, a)
+	})
 }
 
 // summaryLine returns the part of a valid directive that decides answers; empty: none does.
@@ -132,7 +148,7 @@ func Effective(n *state.NodeDNS, s *state.DNS, anyUpstream bool) []string {
 			lines = append(lines, summaryLine(".", forwardTo(u)))
 		}
 	}
-	if n.Filters && len(s.Blocklists)+len(s.Rules) > 0 {
+	if n.Filters && s.Blocks() {
 		lines = append(lines, "blocklist")
 	}
 	return lines

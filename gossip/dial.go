@@ -254,7 +254,7 @@ func (g *Gossip) preferLive(addrs []string) {
 	if seeds := slices.Concat(g.o.Join, g.cluster.Seeds); len(seeds) > 0 && len(g.links) == 0 {
 		seed = hostPort(seeds[rand.IntN(len(seeds))], DefaultSyncPort)
 	}
-	searched := g.now().Sub(time.UnixMicro(g.started)) > g.t.sync // or all nodes would dial the seeds after a power cut
+	searched := g.now().Sub(time.UnixMicro(g.started)).Abs() > g.t.sync // or all nodes would dial the seeds after a power cut
 	for i, addr := range addrs {
 		if live[g.targets[addr].id].State == state.Alive || searched && addr == seed {
 			addrs[front], addrs[i] = addr, addrs[front]

@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"time"
 
+	"nodenet/internal/base/uptime"
+
 	"golang.org/x/sys/unix"
 
 	"nodenet/ingress/http1"
@@ -112,7 +114,7 @@ func (c *client) deliver(rest *os.File) {
 			})
 			return
 		}
-		c.waits.writing.began.CompareAndSwap(0, time.Now().UnixNano()) // an interrupted Write may still end its wait
+		c.waits.writing.began.CompareAndSwap(0, uptime.Stamp(time.Now())) // an interrupted Write may still end its wait
 		if rest.SetReadDeadline(time.Now().Add(lookEvery)) != nil {
 			return
 		}

@@ -57,7 +57,11 @@ type Options struct {
 	Explain func(error) error
 	// Listen opens a port that the Keeper lacks. Nil: the function Listen.
 	Listen func(port uint16) (net.Listener, error)
+	WebUI  WebUI // nil: its route responds 404
 }
+
+// WebUI serves the requests of the route from spec.FromWebUI. They come by HTTPS from a trusted client.
+type WebUI func(w http.ResponseWriter, r *http.Request, client netip.Addr)
 
 // Certificates are those of the routes; see package ingress/certs.
 type Certificates interface {

@@ -15,7 +15,7 @@ func (p *Planner) route(v *state.View, r *spec.IngressRoute, known caFiles) Rout
 		out.IngressRoute = new(*r)
 		out.Private, out.Public = private, false
 	}
-	if r.OnlyRedirects() {
+	if r.OnlyRedirects() || r.Source == spec.FromWebUI {
 		return out
 	}
 	out.Target = p.resolve(v, r)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"nodenet/ingress/http1"
+	"nodenet/spec"
 )
 
 // ServeHTTP answers a request from a backend of its route.
@@ -95,6 +96,10 @@ func (x *exchange) serveRoute(t *table, w http.ResponseWriter, r *http.Request) 
 	if x.refused(t, w, r) || x.redirected(w, r) {
 		return
 	}
+	if x.route.Source == spec.FromWebUI {
+		x.serveWebUI(w, r)
+		return
+	}
 	if x.route.gone {
 		x.fail(w, r, x.awaitRoute(r.Context()))
 		return
@@ -115,6 +120,15 @@ func (x *exchange) serveRoute(t *table, w http.ResponseWriter, r *http.Request) 
 		return
 	}
 	x.forward(w, r)
+}
+
+func (x *exchange) serveWebUI(w http.ResponseWriter, r *http.Request) {
+	if x.opt.WebUI == nil || !x.caller.secure || x.route.gone {
+		x.status = http.StatusNotFound
+		http.Error(w, "the web UI is not served here", x.status)
+		return
+	}
+	x.opt.WebUI(w, r, x.caller.addr)
 }
 
 // redirects reports whether clients without TLS are sent to HTTPS. An address has a

@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"nodenet/internal/base/uptime"
 )
 
 // A client may pause a download or an upload for any time, so no request has a deadline. The server only notes since
@@ -21,7 +23,7 @@ const (
 // wait is a read or write that only the client can end. The zero value is none. It is safe for concurrent use.
 type wait struct{ began atomic.Int64 }
 
-func (w *wait) begin() { w.began.Store(time.Now().UnixNano()) }
+func (w *wait) begin() { w.began.Store(uptime.Stamp(time.Now())) }
 func (w *wait) end()   { w.began.Store(0) }
 
 // waits are those of a connection, or of a stream in HTTP/2.
@@ -30,7 +32,7 @@ type waits struct{ reading, writing wait }
 // stalled returns for how long the longer one has lasted, or 0 if that is less than stalledAfter.
 func (w *waits) stalled(now time.Time) (longest time.Duration) {
 	for _, began := range [...]int64{w.reading.began.Load(), w.writing.began.Load()} {
-		if d := time.Duration(now.UnixNano() - began); began != 0 && d >= stalledAfter {
+		if d := time.Duration(uptime.Stamp(now) - began); began != 0 && d >= stalledAfter {
 			longest = max(longest, d)
 		}
 	}

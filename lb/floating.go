@@ -39,6 +39,9 @@ func (env *environment) floating() *serviceState {
 		if p.Role == state.RoleDNS {
 			name, protos = dnsAddressName, []uint8{nft.TCP, nft.UDP}
 		}
+		if p.At.Port() != 53 { // DoT
+			protos = protos[:1]
+		}
 		for _, proto := range protos {
 			out.frontends = append(out.frontends,
 				Frontend{Name: name, VIP: a, Proto: proto, Port: p.At.Port(), Backends: to, Lasting: to})

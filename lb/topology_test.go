@@ -71,7 +71,7 @@ func (s *space) up(link string, addrs ...string) {
 			case "host":
 				na.Scope = int(netlink.SCOPE_HOST)
 			case "deprecated": // never a source
-				na.ValidLft, na.PreferedLft = math.MaxUint32, 0
+				na.ValidLft, na.PreferedLft = math.MaxInt32, 0
 			}
 			if na.IP.To4() == nil {
 				na.Flags = unix.IFA_F_NODAD

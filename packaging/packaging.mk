@@ -32,6 +32,7 @@ install: build ## install to $(DESTDIR)$(PREFIX); existing files below $(SYSCONF
 	install -D -m 644 packaging/systemd/nodenet.sysusers $(DESTDIR)$(PREFIX)/lib/sysusers.d/nodenet.conf
 	install -D -m 644 packaging/systemd/10-nodenet.link $(DESTDIR)$(PREFIX)/lib/systemd/network/10-nodenet.link
 	install -D -m 644 packaging/systemd/10-nodenet.network $(DESTDIR)$(PREFIX)/lib/systemd/network/10-nodenet.network
+	install -D -m 644 packaging/Nodefile $(DESTDIR)$(PREFIX)/share/nodenet/Nodefile
 	$(call configuration,packaging/Nodefile,nodenet/Nodefile)
 	$(call configuration,packaging/systemd/networkd.conf,systemd/networkd.conf.d/nodenet.conf)
 	$(call configuration,packaging/networkmanager/nodenet.conf,NetworkManager/conf.d/nodenet.conf)
@@ -53,11 +54,13 @@ install: build ## install to $(DESTDIR)$(PREFIX); existing files below $(SYSCONF
 
 # Dates in the packages: the same commit makes the same files.
 packages: export SOURCE_DATE_EPOCH = $(or $(shell git log -1 --format=%ct 2>/dev/null),$(shell date +%s))
-packages: build ## .deb, .rpm and tarballs for amd64 and arm64, in ./dist
+packages: export GOARM = 6
+packages: build ## packages and tarballs for amd64, arm64 and armhf, in ./dist
 	@./.ci/tools nfpm
 	@rm -rf dist
-	@for arch in amd64 arm64; do \
-	  GOARCH=$$arch $(PLAIN) go build -ldflags '$(LDFLAGS)' -o bin/$$arch/ ./cmd/nodectl ./cmd/nodenet && rm -rf bin/root && \
+	@for arch in amd64 arm64 armhf; do \
+	  GOARCH=$${arch%hf} $(PLAIN) go build $$([ $$arch != armhf ] || packaging/modfile32) -ldflags '$(LDFLAGS)' \
+	    -o bin/$$arch/ ./cmd/nodectl ./cmd/nodenet && rm -rf bin/root && \
 	  $(MAKE) -s -o build install PROGRAMS=bin/$$arch DESTDIR=bin/root && packaging/pack $$arch '$(VERSION)' || exit 1; \
 	done
 	@cd dist && sha256sum nodenet* >SHA256SUMS && ls -sh1

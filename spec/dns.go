@@ -20,6 +20,7 @@ type DNSSettings struct {
 	Blocklists []Blocklist   `json:"blocklists,omitempty"`
 	Rules      []DNSRule     `json:"rules,omitempty"`
 	QueryLogs  []QueryLog    `json:"queryLogs,omitempty"` // one, or none if the log is off
+	Options    []DNSOptions  `json:"options,omitempty"`   // one, or none for the defaults
 }
 
 // DNSObject is a pointer to an element of DNSSettings.

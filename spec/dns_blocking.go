@@ -22,7 +22,18 @@ type Blocklist struct {
 	// Groups are those whose clients it applies to; empty: all clients that are in no unfiltered group.
 	Groups  []string `json:"groups,omitempty" cbor:"4,keyasint,omitempty"`
 	Refresh Duration `json:"refresh" cbor:"5,keyasint"` // Complete makes zero a day
+	// Syntax is the program whose reading of the lines counts. Empty: a plain name includes its subdomains, and
+	// patterns are skipped.
+	Syntax string `json:"syntax,omitempty" cbor:"6,keyasint,omitempty"`
+	// PublicOnly refuses downloads from any but public addresses. Lists that the web UI adds have it.
+	PublicOnly bool `json:"publicOnly,omitempty" cbor:"7,keyasint,omitempty"`
 }
+
+// The values of Blocklist.Syntax.
+const (
+	SyntaxAdGuard = "adguard"
+	SyntaxPihole  = "pihole"
+)
 
 // BlocklistSettings are the directives of a dns_blocklist block.
 var BlocklistSettings = []Setting[Blocklist]{
@@ -32,6 +43,9 @@ var BlocklistSettings = []Setting[Blocklist]{
 	groupsSetting(func(b *Blocklist) *[]string { return &b.Groups }),
 	One("refresh", "DURATION", "interval between downloads (default 24h)",
 		func(b *Blocklist) *Duration { return &b.Refresh }, upToDays(30)),
+	One("syntax", "adguard|pihole", "read the lines as that program does: plain names are exact, and adguard has patterns",
+		func(b *Blocklist) *string { return &b.Syntax }, word.OneOf(SyntaxAdGuard, SyntaxPihole)),
+	Flag("public_only", "download only from public addresses", func(b *Blocklist) *bool { return &b.PublicOnly }),
 }
 
 func sourceOf(b *Blocklist) *string { return &b.Source }
@@ -106,40 +120,11 @@ func (b *Blocklist) Validate() error {
 	if b.Source == "" {
 		return errors.New("no source: write the list's URL or absolute path")
 	}
+	if b.PublicOnly && path.IsAbs(b.Source) {
+		return errors.New("a list with public_only needs an http:// or https:// URL, not a file")
+	}
 	_, err := listName(b.Name)
 	return cmp.Or(err, validateDNS(b, BlocklistSettings))
-}
-
-// DNSRule blocks or allows a name with its subdomains, whatever the lists have.
-type DNSRule struct {
-	Name   string   `json:"name" cbor:"1,keyasint"` // in lower case, without the final dot
-	Allow  bool     `json:"allow,omitempty" cbor:"2,keyasint,omitempty"`
-	Groups []string `json:"groups,omitempty" cbor:"3,keyasint,omitempty"` // as in Blocklist
-}
-
-// DNSRuleSettings are the directives of a dns_rule block.
-var DNSRuleSettings = []Setting[DNSRule]{groupsSetting(func(r *DNSRule) *[]string { return &r.Groups })}
-
-// Key returns the record key, NAME[@GROUP...]. A name can be blocked for some clients and allowed for others.
-func (r *DNSRule) Key() string { return strings.Join(append([]string{r.Name}, r.Groups...), "@") }
-
-// Action returns "allow" or "block".
-func (r *DNSRule) Action() string {
-	if r.Allow {
-		return "allow"
-	}
-	return "block"
-}
-
-// Complete implements DNSObject.
-func (r *DNSRule) Complete() {
-	r.Name, r.Groups = normal(r.Name, parseSubtree), normalSet(r.Groups, groupName)
-}
-
-// Validate returns what is wrong with a complete rule, or nil.
-func (r *DNSRule) Validate() error {
-	_, err := parseSubtree(r.Name)
-	return cmp.Or(err, validateDNS(r, DNSRuleSettings))
 }
 
 // ClientGroup names DNS clients, for lists, rules and pauses of their own.
@@ -149,9 +134,17 @@ type ClientGroup struct {
 	Clients []string `json:"clients,omitempty" cbor:"2,keyasint,omitempty"`
 	// Unfiltered exempts them from the lists and rules that have no group.
 	Unfiltered bool `json:"unfiltered,omitempty" cbor:"3,keyasint,omitempty"`
+	// BlockAll blocks every name but local ones and those that the group's own rules and lists allow.
+	BlockAll bool `json:"blockAll,omitempty" cbor:"4,keyasint,omitempty"`
+	// Schedule has the times at which the clients are members, see ParsePeriod. Empty: always.
+	Schedule []string `json:"schedule,omitempty" cbor:"5,keyasint,omitempty"`
+	TimeZone string   `json:"timeZone,omitempty" cbor:"6,keyasint,omitempty"` // of Schedule; empty: each node's own
 }
 
-const maxGroupClients = 1000
+const (
+	maxGroupClients = 1000
+	maxPeriods      = 50
+)
 
 // ClientGroupSettings are the directives of a dns_group block.
 var ClientGroupSettings = []Setting[ClientGroup]{
@@ -159,6 +152,11 @@ var ClientGroupSettings = []Setting[ClientGroup]{
 		func(g *ClientGroup) *[]string { return &g.Clients }, parseClient),
 	Flag("unfiltered", "exempt the clients from lists and rules without a group",
 		func(g *ClientGroup) *bool { return &g.Unfiltered }),
+	Flag("block_all", "block every name but local ones and those that this group allows",
+		func(g *ClientGroup) *bool { return &g.BlockAll }),
+	scheduleSetting,
+	One("time_zone", "ZONE", "time zone of the schedule, such as Europe/Berlin",
+		func(g *ClientGroup) *string { return &g.TimeZone }, parseTimeZone),
 }
 
 func parseClient(s string) (string, error) {
@@ -168,7 +166,7 @@ func parseClient(s string) (string, error) {
 	if mac, err := word.MAC(s); err == nil || word.LikeMAC(s) {
 		return mac, err
 	}
-	if name, err := word.Domain(s); err == nil && (word.IsLabel(name) || path.Ext(name)[1] > '9') { // not 192.0.2.300
+	if name, err := word.Domain(strings.ReplaceAll(s, "_", "-")); err == nil && (word.IsLabel(name) || path.Ext(name)[1] > '9') { // not 192.0.2.300
 		return name, nil
 	}
 	return "", fmt.Errorf("%q: not an address, a prefix, a MAC or a host name", s)
@@ -180,12 +178,16 @@ func (g *ClientGroup) Key() string { return g.Name }
 // Complete implements DNSObject.
 func (g *ClientGroup) Complete() {
 	g.Name, g.Clients = normal(g.Name, groupName), normalSet(g.Clients, parseClient)
+	g.Schedule = normalSet(g.Schedule, parsePeriodText)
 }
 
 // Validate returns what is wrong with a complete group, or nil.
 func (g *ClientGroup) Validate() error {
 	if len(g.Clients) > maxGroupClients {
 		return fmt.Errorf("%d clients: a group has at most %d, write prefixes", len(g.Clients), maxGroupClients)
+	}
+	if len(g.Schedule) > maxPeriods {
+		return fmt.Errorf("a schedule has at most %d times", maxPeriods)
 	}
 	_, err := groupName(g.Name)
 	return cmp.Or(err, validateDNS(g, ClientGroupSettings))

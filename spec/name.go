@@ -189,15 +189,24 @@ func PlainName(s string) string {
 	return strings.ToLower(strings.TrimSuffix(s, "."))
 }
 
-// checkName wants a plain domain name. Names like those of SRV records have
-// labels that begin with an underscore.
+// HasInnerUnderscore reports whether a name of the record has an underscore elsewhere than at the start of a label.
+func (n *Name) HasInnerUnderscore() bool {
+	names := n.Name
+	if n.Type != "TXT" {
+		names += "." + n.Target
+	}
+	labels := strings.FieldsFunc(names, func(r rune) bool { return r == '.' || r == ' ' })
+	return slices.ContainsFunc(labels, func(l string) bool { return strings.Contains(l[1:], "_") })
+}
+
+// checkName wants a plain domain name. SRV records have underscores, and so do many names in homes, such as my_nas.
 func checkName(s string) error {
 	if _, err := word.Punycode(s); err != nil {
 		return err
 	}
 	for l := range strings.SplitSeq(s, ".") {
-		if len(s) > 253 || !word.IsLabel(strings.TrimPrefix(l, "_")) {
-			return fmt.Errorf("%s: not a domain name, write labels of a-z, 0-9 and -, at most 63 characters each", s)
+		if len(s) > 253 || !word.IsLabel(strings.ReplaceAll(strings.TrimPrefix(l, "_"), "_", "x")) {
+			return fmt.Errorf("%s: not a domain name, write labels of a-z, 0-9, - and _, at most 63 characters each", s)
 		}
 	}
 	return nil

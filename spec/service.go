@@ -87,6 +87,7 @@ const (
 	FromCNI      = "cni"   // a CNI configuration
 	FromDocker   = "docker"
 	FromPodman   = "podman"
+	FromWebUI    = "ui" // the route of `nodectl ui enable`, which the ingress serves itself
 )
 
 // IP versions.

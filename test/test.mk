@@ -21,7 +21,7 @@ CHECKS ?= 30
 SIM_SEEDS ?= 60
 
 .PHONY: test test-quick test-smoke one test-all test-systems test-unit test-others test-properties test-long
-.PHONY: test-e2e test-pages test-servers test-robustness test-crowd test-vm
+.PHONY: test-32bit test-e2e test-pages test-servers test-robustness test-crowd test-vm
 .PHONY: build-race build-tests deps deps-servers deps-systems golden fixtures docs durations
 
 test: root go ## unit tests, and real daemons for each main job; as root
@@ -33,6 +33,11 @@ test: root go ## unit tests, and real daemons for each main job; as root
 test-quick: root deps
 	@echo '== unit tests'
 	@$(PLAIN) NODENET_SCOPE=quick RAPID_SEED=1 RAPID_CHECKS=5 $(GOTEST) -p 4 $(SLOWEST) $$(.ci/packages unit)
+
+# 386 has the words of 32-bit ARM, and needs no emulator.
+test-32bit: root deps ## the unit tests with 32-bit words; as root
+	@echo '== unit tests, 32-bit words'
+	@$(PLAIN) GOARCH=386 NODENET_SCOPE=quick RAPID_SEED=1 RAPID_CHECKS=5 $(GOTEST) $$(packaging/modfile32) -p 3 $(SLOWEST) $$(.ci/packages unit)
 
 test-smoke: root build deps
 	@echo '== real daemons'

@@ -23,7 +23,7 @@ func (c *cli) blocklistLsCmd() *cobra.Command {
 }
 
 func blocklistTable(w io.Writer, lists []api.BlocklistStatus, now time.Time) {
-	row(w, "NAME", "ACTION", "GROUPS", "ENTRIES", "SKIPPED", "AGE", "REFRESH", "STATE", "SOURCE")
+	row(w, "NAME", "ACTION", "GROUPS", "ENTRIES", "SKIPPED", "AGE", "REFRESH", "STATE", "SOURCE", "SYNTAX")
 	var notes []string
 	for _, l := range lists {
 		action, checked := "block", ""
@@ -34,7 +34,7 @@ func blocklistTable(w io.Writer, lists []api.BlocklistStatus, now time.Time) {
 			checked = age(now, l.Checked)
 		}
 		row(w, l.Name, action, strings.Join(l.Groups, ","), l.Entries, l.Skipped, checked, l.Refresh.String(),
-			blocklistState(l), l.Source)
+			blocklistState(l), l.Source, l.Syntax)
 		if l.Error != "" {
 			notes = append(notes, l.Name+": "+l.Error)
 		}
@@ -71,14 +71,17 @@ func awaitBlocklists(ctx context.Context, d *api.Client, added []spec.Blocklist)
 			return []string{"the result of the download is unknown: " + err.Error()}
 		}
 		lists = slices.DeleteFunc(lists, func(l api.BlocklistStatus) bool {
-			isAdded := slices.ContainsFunc(added, func(b spec.Blocklist) bool { return b.Name == l.Name })
-			return !isAdded || blocklistState(l) == "ok" || l.Unused
+			return l.Unused || !slices.ContainsFunc(added, func(b spec.Blocklist) bool { return b.Name == l.Name })
 		})
 		loading := slices.ContainsFunc(lists, func(l api.BlocklistStatus) bool { return l.Loading })
 		if loading && time.Now().Before(end) && backoff.Sleep(ctx, 100*time.Millisecond) {
 			continue
 		}
 		for _, l := range lists {
+			if blocklistState(l) == "ok" {
+				warnings = append(warnings, skippedPatterns(l)...)
+				continue
+			}
 			how := "is not in force yet"
 			if l.Entries > 0 {
 				how = "keeps its last good copy"
@@ -88,6 +91,16 @@ func awaitBlocklists(ctx context.Context, d *api.Client, added []spec.Blocklist)
 		}
 		return warnings
 	}
+}
+
+// skippedPatterns warns of the lines that only AdGuard's syntax has.
+func skippedPatterns(l api.BlocklistStatus) []string {
+	i := slices.IndexFunc(l.Reasons, func(r api.SkippedLines) bool { return strings.Contains(r.Reason, "regular expression") })
+	if i < 0 || l.Syntax != "" {
+		return nil
+	}
+	return []string{fmt.Sprintf("list %s: %s with patterns skipped: to use them, add it again with --syntax adguard",
+		l.Name, word.Count(l.Reasons[i].Count, "line"))}
 }
 
 func (c *cli) blocklistRefreshCmd() *cobra.Command {

@@ -79,10 +79,20 @@ func (c *cli) blocklistRmCmd() *cobra.Command {
 func (c *cli) ruleCmd(use, short string, change func(*api.DNSChange, spec.DNSRule) error) *cobra.Command {
 	cmd := &cobra.Command{Use: use, Short: short}
 	read := settingFlags(cmd.Flags(), spec.DNSRuleSettings, "")
+	exact := cmd.Flags().Bool("exact", false, "only the name itself, without its subdomains")
+	regexp := cmd.Flags().Bool("regexp", false, "each name is a regular expression; the same as /EXPRESSION/")
 	return c.dnsChange(cmd, func(q *api.DNSChange, _ *api.DNSSettings, args []string) error {
 		var flags spec.DNSRule
 		err := read(&flags)
+		if *exact && *regexp {
+			return usagef("--exact with --regexp: give one of them")
+		}
 		for _, name := range args {
+			if *exact {
+				name = spec.ExactRule(name)
+			} else if *regexp && !strings.HasPrefix(name, "/") {
+				name = "/" + name + "/"
+			}
 			for _, group := range orNone(flags.Groups) {
 				err = cmp.Or(err, change(q, spec.DNSRule{Name: name, Groups: strings.Fields(group)}))
 			}
@@ -108,20 +118,40 @@ func (c *cli) groupAddCmd() *cobra.Command {
 		Use:   "add GROUP [CLIENT...]",
 		Short: "Create a group, or add clients to one",
 		Long: `Create a group of DNS clients, or add clients to one. CLIENT is an address, a prefix, a MAC,
-or the host name of a lease or a reservation.`,
+or the host name of a lease, a reservation or the router's client.
+
+--schedule replaces the group's times, and 'always' removes them. They are in this
+machine's time zone, unless the group has one.`,
 		Example: `  nodectl dns group add kids tablet 52:54:00:12:34:56
-  nodectl dns group add servers 192.168.1.0/28 --unfiltered`,
+  nodectl dns group add servers 192.168.1.0/28 --unfiltered
+  nodectl dns group add bedtime tablet --block-all --schedule 'sun-thu 20:30-07:00'`,
 	}
 	read := settingFlags(cmd.Flags(), spec.ClientGroupSettings[1:], "")
 	return c.dnsChange(cmd, func(q *api.DNSChange, now *api.DNSSettings, args []string) error {
 		g := groupCalled(now, args[0])
 		g.Clients = append(g.Clients, args[1:]...)
 		g.Unfiltered = g.Unfiltered && !cmd.Flags().Changed("unfiltered")
+		g.BlockAll = g.BlockAll && !cmd.Flags().Changed("block-all")
+		if schedule := cmd.Flags().Lookup("schedule"); schedule.Changed {
+			g.Schedule = nil
+			g.TimeZone = cmp.Or(g.TimeZone, localZone())
+			if schedule.Value.String() == "always" {
+				schedule.Value.(*settingFlag).lines = nil
+				g.TimeZone = ""
+			}
+		}
 		if err := read(&g); err != nil {
 			return err
 		}
 		return putDNS(&q.Put.Groups, g)
 	})
+}
+
+func scheduleText(g spec.ClientGroup) string {
+	if len(g.Schedule) == 0 {
+		return "always"
+	}
+	return strings.TrimSpace(strings.Join(g.Schedule, "; ") + " " + g.TimeZone)
 }
 
 // groupCalled returns the group with a name, or a new one.

@@ -33,10 +33,10 @@ func (c *cli) dnsSettingsCmds() []*cobra.Command {
 				func(r spec.DNSRule) []any { return []any{r.Key(), r.Action(), strings.Join(r.Groups, " ")} })),
 		group(&cobra.Command{Use: "group", Short: "Groups of clients with their own lists and rules"},
 			c.groupAddCmd(), c.groupRmCmd(), dnsList(c, "List the groups", config.ClientGroups,
-				[]any{"GROUP", "UNFILTERED", "CLIENTS"}, func(g spec.ClientGroup) []any {
-					return []any{g.Name, g.Unfiltered, strings.Join(g.Clients, " ")}
+				[]any{"GROUP", "UNFILTERED", "CLIENTS", "BLOCK ALL", "SCHEDULE"}, func(g spec.ClientGroup) []any {
+					return []any{g.Name, g.Unfiltered, strings.Join(g.Clients, " "), g.BlockAll, scheduleText(g)}
 				})),
-		c.pauseCmd(), c.resumeCmd(),
+		c.pauseCmd(), c.resumeCmd(), c.optionCmd(),
 		group(&cobra.Command{Use: "log", Short: "The query log of all nodes"},
 			c.logOnCmd(), c.logOffCmd(), c.logShowCmd()),
 	}

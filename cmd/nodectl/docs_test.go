@@ -123,7 +123,7 @@ func TestCommandsOfDocs(t *testing.T) {
 	needs.Speed(t)
 	d := newFakeDaemon(t, sample.Answers())
 	harmless := sample.Commands("", "")
-	for _, usesFiles := range []string{"attach", "detach", "snapshot save", "lease import"} {
+	for _, usesFiles := range []string{"attach", "detach", "snapshot save", "lease import", "ui enable"} {
 		delete(harmless, usesFiles)
 	}
 	all, ran := mentions(t), 0

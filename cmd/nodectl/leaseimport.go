@@ -57,7 +57,7 @@ nothing. FILE may be - for the standard input.
 		}
 		a, err = api.Post[api.LeasesImported](ctx, d, path, files.LeaseImport)
 		a.Settings = append(a.Settings, redact.Value(files.Skipped)...)
-		a.Warnings = slices.Concat(files.Warnings, files.WidenedAllows(a.Settings), a.Warnings)
+		a.Warnings = slices.Concat(files.Warnings, a.Warnings)
 		c.warnAll(a.Warnings)
 		return a, err
 	}, func(w io.Writer, a api.LeasesImported) { importedText(w, a, dryRun) })

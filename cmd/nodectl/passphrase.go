@@ -89,13 +89,18 @@ func (c *cli) askPassphrase(twice bool) (string, error) {
 	if !ok || !term.IsTerminal(int(tty.Fd())) {
 		return "", usagef("a file with secrets is encrypted: give --passphrase-file, or run the command at a terminal")
 	}
+	return c.askSecret(tty, "passphrase", twice)
+}
+
+// askSecret asks without an echo. what is a word in lower case.
+func (c *cli) askSecret(tty *os.File, what string, twice bool) (string, error) {
 	ask := func(prompt string) (string, error) {
 		fmt.Fprint(c.err, prompt)
 		b, err := term.ReadPassword(int(tty.Fd()))
 		fmt.Fprintln(c.err)
 		return string(b), err
 	}
-	p, err := ask("Passphrase: ")
+	p, err := ask(strings.ToUpper(what[:1]) + what[1:] + ": ")
 	if err != nil || !twice {
 		return p, err
 	}
@@ -104,9 +109,9 @@ func (c *cli) askPassphrase(twice bool) (string, error) {
 	case err != nil:
 		return "", err
 	case p != again:
-		return "", usagef("the two passphrases differ")
+		return "", usagef("the two %ss differ", what)
 	case p == "":
-		return "", usagef("the passphrase is empty")
+		return "", usagef("the %s is empty", what)
 	}
 	return p, nil
 }

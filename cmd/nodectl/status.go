@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -228,7 +229,7 @@ func subsystemTable(w io.Writer, subsystems []api.SubsystemStatus) {
 
 // use tells how many addresses of a network are in use, and of how many where that can be counted.
 func use(n *api.NetworkStatus) string {
-	if n.Total > 1<<32 {
+	if n.Total > min(1<<32, math.MaxInt-1) { // the daemon counts up to MaxInt
 		return fmt.Sprint(n.Used)
 	}
 	return fmt.Sprintf("%d/%d", n.Used, n.Total)

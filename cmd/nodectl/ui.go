@@ -41,7 +41,7 @@ change what is blocked, and reserve addresses.
 For a cluster elsewhere, run it on your own machine with --host ssh://SERVER.
 
 Only a page with --read-only may listen on addresses other than loopback, for
-example behind an ingress route.`,
+example behind an ingress route. For a page that stays, see 'nodectl ui enable'.`,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			at, err := uiListenAddress(listen, o.ReadOnly)
 			if err != nil {
@@ -72,6 +72,7 @@ example behind an ingress route.`,
 	f.BoolVar(&o.ReadOnly, "read-only", false, "refuse all changes, and hide queried names and their clients")
 	f.StringArrayVar(&o.Hosts, "allow-host", nil, "host `NAME` under which the page is opened, besides localhost")
 	f.StringVar(&secretFile, "secret-file", "", "`FILE` with the secret of the address (default: a new one at each start)")
+	cmd.AddCommand(c.uiEnableCmd(), c.uiDisableCmd())
 	return cmd
 }
 

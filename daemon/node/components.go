@@ -104,8 +104,8 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 			}
 			return cfg.Servers, nil
 		},
-		StateDir: n.Config.Node.StateDir,
-		Claim:    func(at netip.AddrPort, open func() error) error { return n.ports.Claim(at, open) },
+		StateDir: n.Config.Node.StateDir, ClusterTime: n.Now, LatestTime: n.latestTime,
+		Claim: func(at netip.AddrPort, open func() error) error { return n.ports.Claim(at, open) },
 	}
 	announceOptions := announce.Options{
 		Logger: log("announce"), Registry: reg, Part: n.parts.of("announce"),
@@ -119,6 +119,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 		Settings: n.ingressSettings(), Logger: log("ingress"), Registry: reg, Part: n.parts.of("ingress"),
 		Explain:      sockets.Explain,
 		Certificates: n.certs,
+		WebUI:        webUIHandler(),
 	}
 	if n.sockets != nil {
 		ingressOptions.Keeper = fdstore.New(n.sockets, ingressSockets, log("ingress"))
@@ -192,7 +193,7 @@ func (n *Node) openGossip(secret []byte, reg *prometheus.Registry) (err error) {
 
 // openLeases makes the table of DHCP leases.
 func (n *Node) openLeases() {
-	pool := leases.Pool{Env: n.Env, Alloc: n.alloc, Admitted: n.lb.Wait, Bridges: n.overlay,
+	pool := leases.Pool{Env: n.Env, Alloc: n.alloc, Admitted: n.lb.Wait, Bridges: n.overlay, Boot: n.leaseBoot(),
 		Record:      func(e api.Event) { n.events.Record(e) },
 		MayAllocate: func() error { return n.space.MayAllocate() }} // controllers are opened later
 	n.leases = pool.Table()

@@ -42,6 +42,7 @@ import (
 	"nodenet/daemon/controller/space"
 	"nodenet/daemon/controller/traffic"
 	"nodenet/daemon/controller/versions"
+	"nodenet/daemon/controller/webui"
 	"nodenet/daemon/diag/doctor"
 	"nodenet/daemon/diag/explain"
 	"nodenet/daemon/diag/inventory"
@@ -81,6 +82,7 @@ type controllers struct {
 	webRoutes   *webroutes.Routes
 	names       *names.Names
 	dnsSettings *dnssettings.Settings
+	webUI       *webui.WebUI
 	applier     *apply.Applier
 	lans        *lans.LANs
 	moves       *leases.Moves
@@ -206,9 +208,11 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	n.webRoutes.Retry = func(ctx context.Context, host string) error { return n.certs.Retry(ctx, host) }
 	n.policies = policy.New(policy.Options{Env: n.Env, Rules: n.rules})
 	dnsKinds := []apply.Kind{apply.Of(dnssettings.Upstreams()), apply.Of(dnssettings.Groups()),
-		apply.Of(dnssettings.Blocklists()), apply.Of(dnssettings.Rules()), apply.Of(dnssettings.QueryLogs())}
+		apply.Of(dnssettings.Blocklists()), apply.Of(dnssettings.Rules()), apply.Of(dnssettings.QueryLogs()),
+		apply.Of(dnssettings.Options())}
 	n.dnsSettings = &dnssettings.Settings{Env: n.Env, DNS: n.dns, Fallbacks: rules.FallbackResolvers,
 		Command: apply.New(apply.Options{Env: n.Env, Kinds: dnsKinds}).Command}
+	n.webUI = n.newWebUI()
 	n.applier = apply.New(apply.Options{Env: n.Env, Space: n.space, Networks: n.networks, Compare: n.members.Compare,
 		Kinds: append([]apply.Kind{
 			apply.Of(n.networks.Kind()), apply.Of((&leases.Leases{Env: n.Env}).Kind()), apply.Of(n.services.Kind()),
@@ -224,7 +228,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		Refused:  refusedByPeer, Objects: n.applier,
 	})
 	n.doctor = doctor.New(doctor.Options{
-		Env: n.Env, Dir: n.dir, Status: n.status,
+		Env: n.Env, Dir: n.dir, Status: n.status, Servers: n.dns.Servers,
 		Firewalls:  func() ([]hostfw.FirewallState, error) { return n.lb.Firewalls() },
 		Announced:  func() []announce.AddressStatus { return n.announce.Addresses() },
 		Others:     []func() []api.Check{n.ports.Checks},

@@ -2,8 +2,12 @@ package node
 
 import (
 	"cmp"
+	"context"
 	"net/netip"
+	"net/url"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"nodenet/api"
@@ -19,8 +23,52 @@ func (n *Node) newDNSRecorder() *stats.Recorder {
 		Log: n.Log.With("part", "dns stats"),
 		Names: func() func(netip.Addr) string {
 			sn := n.Store.Snapshot()
-			return traffic.ClientNames(sn.View(), leases.Reserved(sn), n.dns.Status().Listening)
+			own := traffic.ClientNames(sn.View(), leases.Reserved(sn), n.dns.Status().Listening)
+			return func(a netip.Addr) string {
+				name := own(a)
+				if name == "" {
+					name, _, _ = strings.Cut(n.dns.RouterName(a), ".")
+				}
+				return name
+			}
 		}}
+}
+
+// dnsStats adds the groups of the clients, as this node knows them.
+func (n *Node) dnsStats(ctx context.Context, q url.Values) (*api.DNSStats, error) {
+	s, err := n.traffic.DNSStats(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	for i := range s.Clients {
+		c := &s.Clients[i]
+		for _, a := range c.Addrs {
+			c.Groups = append(c.Groups, n.dns.Blocklists().GroupsOf(a)...)
+		}
+		slices.Sort(c.Groups)
+		c.Groups = slices.Compact(c.Groups)
+	}
+	return s, nil
+}
+
+// dnsLog is dnsStats for the query log.
+func (n *Node) dnsLog(ctx context.Context, f api.DNSLogFilter) (*api.DNSLog, error) {
+	log, err := n.traffic.DNSLog(ctx, f)
+	if err != nil {
+		return nil, err
+	}
+	seen := map[netip.Addr]bool{}
+	for i := range log.Entries {
+		client := log.Entries[i].Client
+		if seen[client] {
+			continue
+		}
+		seen[client] = true
+		if groups := n.dns.Blocklists().GroupsOf(client); len(groups) > 0 {
+			log.Members = append(log.Members, api.GroupMember{Client: client, Groups: groups})
+		}
+	}
+	return log, nil
 }
 
 func (n *Node) setQueryLog(in *input) {

@@ -106,6 +106,8 @@ func (n *Node) list() []part {
 		{name: "nomad", run: n.nomad.Run, once: true, status: ifAny(n.nomad.Status)},
 		{name: "crashes", run: n.crashes.Run, status: ifAny(n.crashes.Status)},
 		{name: "dns settings", run: n.dnsSettings.Run, status: ofView(n.dnsSettings.Status)},
+		{name: "pauses", run: n.dnsSettings.RunPauses},
+		{name: "ui", run: n.webUI.Run, status: ofView(n.webUI.Status)},
 		{name: "names", status: ofView(names.Status)},
 		{name: "versions", run: n.versions.Run, status: ofView(n.versions.Status)},
 		{name: "processes", status: ifAny(versions.NewProcesses().Status)},

@@ -87,6 +87,7 @@ type Node struct {
 	restored  bool // see statedir.WasRestored
 	alloc     *ipam.Allocator
 	clock     controller.Clock
+	lastWrite func() time.Time // of the state directory, before this start
 	host      ownAddrs
 	sync      syncer
 	leave     chan struct{} // closed when the node has left the cluster
@@ -139,6 +140,7 @@ func noteStop(socket string, reason error) error {
 }
 
 func (n *Node) openAll() (err error) {
+	n.lastWrite = lastWrite(n.dir)
 	if n.lock, err = statedir.Open(n.dir); err != nil {
 		return err
 	}

@@ -214,9 +214,12 @@ func (n *Node) sections() []section {
 			post(api.PathDNSWait, "Wait until a name resolves", control.Post(n.names.Wait), readOnly),
 			post(api.PathDNSTop, "Sample top names and clients", control.Post(n.names.Top), forwarded, readOnly),
 			get(api.PathDNSStats+"?[rows]=ROWS", "Show the last day of DNS statistics of all nodes",
-				guard("read the DNS statistics", control.Query(n.traffic.DNSStats))),
+				guard("read the DNS statistics", control.Query(n.dnsStats))),
 			post(api.PathDNSLogSearch, "Search the query log of all nodes",
-				guard("read the query log", control.Post(n.traffic.DNSLog)), readOnly),
+				guard("read the query log", control.Post(n.dnsLog)), readOnly),
+			get(api.PathWebUI, "Show the address of the web UI on the LAN", control.Get(n.webUI.Show), forwarded),
+			post(api.PathWebUI, "Turn the web UI on, or set its name and password", control.Post(n.webUI.Enable)),
+			del(api.PathWebUI, "Turn the web UI off", control.Delete(n.webUI.Disable)),
 		}},
 	}
 }

@@ -120,6 +120,7 @@ func ServeWebEntry(logs io.Writer, probe ...string) error {
 		return fmt.Errorf("%w: the daemon starts this command, by %s", err, process.Unit)
 	}
 	p := process.NewProcess(logs, program)
+	p.WebUI = webUIHandler()
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 	go func() {

@@ -29,9 +29,9 @@ func (l *look) blockingState() *blockingState {
 	if err := cmp.Or(errSettings, errLists); err != nil {
 		return &blockingState{Level: unknown, Title: "The state of blocking is not known", Summary: errorText(err)}
 	}
-	if len(s.Blocklists)+len(s.Rules)+len(s.Pauses) == 0 {
+	if len(s.Blocklists)+len(s.Rules)+len(s.Pauses) == 0 && !slices.ContainsFunc(s.Groups, blocksNow) {
 		return &blockingState{Level: unknown, Title: "Nothing is blocked",
-			Summary: "`nodectl dns blocklist add URL` subscribes to a list."}
+			Summary: "Add a list under “Lists and rules”, or with `nodectl dns blocklist add URL`."}
 	}
 	entries := 0
 	for i := range lists {
@@ -45,10 +45,15 @@ func (l *look) blockingState() *blockingState {
 	if slices.ContainsFunc(lists, func(x api.BlocklistStatus) bool { return x.Unused }) {
 		b.Level, b.Title, b.Summary = warning, l.st.Node+" does not block", "Its server block lacks `blocklist`."
 	}
+	for _, g := range s.Groups {
+		if blocksNow(g) && !slices.ContainsFunc(s.Pauses, func(p api.DNSPause) bool { return p.Group == g.Name }) {
+			b.Summary += " Everything is blocked for " + g.Name + " now."
+		}
+	}
 	for _, d := range []time.Duration{5 * time.Minute, time.Hour} {
 		length := grouped(int(d.Minutes())) + " min"
 		b.Actions = append(b.Actions, l.offer(change{Pause: spec.Duration(d)}, "Pause "+length,
-			"Pause blocking for "+length+"?", "No node blocks a name until then. Blocking resumes by itself."))
+			"Pause blocking for "+length+"?", "No list or rule blocks a name until then. Blocking resumes by itself."))
 	}
 	for _, p := range s.Pauses {
 		p.Until = max(p.Until, spec.TimeOf(time.Now())+2) // never "0 s ago"
@@ -83,27 +88,20 @@ func (l *look) blocking(p *page, s selection) {
 		s.query = typed.Name
 		t.Toolbar.Actions = []*action{l.addRule(typed), l.addRule(spec.DNSRule{Name: typed.Name, Allow: true})}
 	}
-	var rules, groups []row
+	var rules []row
 	for _, r := range settings.Rules {
 		lv := blocked
 		if r.Allow {
 			lv = well
 		}
-		rules = append(rules, row{Key: r.Key(), Ref: refTo(anyName, r.Name), Level: lv, Action: l.removeRule(r, "Remove"),
+		name, _ := r.ExactName()
+		if r.IsRegexp() {
+			name = ""
+		}
+		rules = append(rules, row{Key: r.Key(), Ref: refTo(anyName, name), Level: lv, Action: l.removeRule(r, "Remove"),
 			Cells: []cell{text(r.Name), {Text: r.Action(), Level: lv}, groupsCell(r.Groups)}})
 	}
-	p.Tables = []table{l.blocklistTable(), t.fill(rules, s).failed(err)}
-	for _, g := range settings.Groups {
-		applies := "all lists and rules without a group, and its own"
-		if g.Unfiltered {
-			applies = "only its own lists and rules"
-		}
-		groups = append(groups, row{Key: g.Name, Cells: []cell{text(g.Name), prose(word.List(g.Clients, 20)), prose(applies)}})
-	}
-	if len(groups) > 0 {
-		p.Tables = append(p.Tables, table{Title: "Groups", Columns: []string{"Group", "Clients", "Filtered by"},
-			Command: l.command("dns", "group", "ls")}.fill(groups, selection{size: len(groups)}))
-	}
+	p.Tables = []table{l.blocklistTable(), t.fill(rules, s).failed(err), l.groupTable()}
 }
 
 func groupsCell(groups []string) cell { return text(cmp.Or(strings.Join(groups, ", "), "all")) }
@@ -126,41 +124,63 @@ func (l *look) blocklistTable() table {
 		if x.Allow {
 			kind = "allow"
 		}
-		return row{Key: x.Name, Level: lv, Cells: []cell{{Text: x.Name, Title: x.Source}, text(kind), count(x.Entries),
+		remove := l.offer(change{List: x.Name, Undo: true}, "Remove", "Remove the list "+x.Name+"?", x.Source)
+		return row{Key: x.Name, Level: lv, Action: l.listAction(x.Blocklist), More: []*action{remove}, Cells: []cell{{Text: x.Name, Title: x.Source}, text(kind), count(x.Entries),
 			groupsCell(x.Groups), when(x.Checked), {Text: state, Style: "prose", Level: lv}}}
 	})
 	t := table{Title: "Lists on " + l.st.Node, Columns: []string{"List", "Kind", "Entries", "Clients", "Updated", "State"},
-		Command: l.command("dns", "blocklist", "ls"), Empty: "`nodectl dns blocklist add URL` subscribes to a list."}
+		Command: l.command("dns", "blocklist", "ls"), Empty: "`nodectl dns blocklist add URL` subscribes to a list.",
+		Toolbar: buttons(l.listAction(spec.Blocklist{}))}
 	return t.fill(rows, selection{size: max(len(rows), 1)}).failed(err)
 }
 
-func (l *look) blockAction(name string) *action { return l.ruleAction(spec.DNSRule{Name: name}) }
-
-func (l *look) allowAction(name string) *action {
-	return l.ruleAction(spec.DNSRule{Name: name, Allow: true})
+// blockAction and allowAction are for a queried name, and the groups of the client that has asked for it.
+func (l *look) blockAction(name string, groups ...string) *action {
+	return l.ruleAction(spec.DNSRule{Name: name}, groups)
 }
 
-// ruleAction offers a rule for a queried name, or to remove the one that the name has.
-func (l *look) ruleAction(r spec.DNSRule) *action {
+func (l *look) allowAction(name string, groups ...string) *action {
+	return l.ruleAction(spec.DNSRule{Name: name, Allow: true}, groups)
+}
+
+// ruleAction offers a rule for a queried name, or to remove the one that the name has for the same clients.
+func (l *look) ruleAction(r spec.DNSRule, groups []string) *action {
 	s, _ := l.dnsSettings.peek() // blockingState shows the error
-	i := slices.IndexFunc(s.Rules, func(o spec.DNSRule) bool { return o.Name == r.Name && len(o.Groups) == 0 })
+	i := slices.IndexFunc(s.Rules, func(o spec.DNSRule) bool {
+		ofClient := slices.ContainsFunc(o.Groups, func(g string) bool { return slices.Contains(groups, g) })
+		return o.Name == r.Name && (ofClient || len(o.Groups)+len(groups) == 0)
+	})
 	if i >= 0 {
 		return l.removeRule(s.Rules[i], "Undo "+s.Rules[i].Action())
 	}
-	return l.addRule(r)
+	if !r.IsDomain() { // a query must not offer a regular expression
+		return nil
+	}
+	return l.addRule(r, groups...)
 }
 
-// addRule returns nil unless a rule can have exactly that name: a query for *.com must not offer to block com.
-func (l *look) addRule(r spec.DNSRule) *action {
+// addRule returns nil unless a rule can have exactly that name: a query for *.com must not offer to block com. If
+// there are groups, it asks for one, and suggests one of first.
+func (l *look) addRule(r spec.DNSRule, first ...string) *action {
 	if r.Validate() != nil {
 		return nil
 	}
-	label, effect := "Block", "All nodes block this name and its subdomains."
-	if r.Allow {
-		label, effect = "Allow", "No list blocks this name or its subdomains any more."
+	names := "this name and its subdomains"
+	if !r.IsDomain() {
+		names = "the names that match"
 	}
-	return l.offer(change{Rule: &r}, label, label+" "+r.Name+"?",
-		effect+" Rules for a group come first. Clients may have the old response in their cache for a while.")
+	a := action{Label: "Block", Effect: "All nodes block " + names + "."}
+	if r.Allow {
+		a = action{Label: "Allow", Effect: "No list blocks " + names + " any more."}
+	}
+	a.Question = a.Label + " " + r.Name + "?"
+	a.Effect += " Clients may have the old response in their cache for a while."
+	s, _ := l.dnsSettings.peek()
+	if len(s.Groups) == 0 {
+		return l.offer(change{Rule: &r}, a.Label, a.Question, a.Effect)
+	}
+	a.Fields = []field{forWhom(s.Groups, first)}
+	return l.ask(ruleForm, map[string]string{"name": r.Name, "action": r.Action()}, a)
 }
 
 func (l *look) removeRule(r spec.DNSRule, label string) *action {

@@ -20,21 +20,28 @@ type change struct {
 	Resume  bool              `json:"resume,omitempty"`
 	Log     bool              `json:"log,omitempty"` // switch the query log on
 	Reserve *spec.Reservation `json:"reserve,omitempty"`
+	Group   string            `json:"group,omitempty"` // of Pause or Resume; otherwise only to remove it
+	List    string            `json:"list,omitempty"`  // only to remove it
+	Name    *spec.Name        `json:"name,omitempty"`  // the same
+	Form    *form             `json:"form,omitempty"`
 	Undo    bool              `json:"undo,omitempty"`
 }
 
 // An action is the button for a change, and the texts of the dialog that confirms it.
 type action struct {
-	Label    string `json:"label"`
-	Question string `json:"question"`
-	Effect   string `json:"effect"`
-	Command  string `json:"command"`
-	Change   change `json:"change"`
+	Label    string  `json:"label"`
+	Question string  `json:"question"`
+	Effect   string  `json:"effect"`
+	Command  string  `json:"command"`
+	Change   change  `json:"change"`
+	Fields   []field `json:"fields,omitempty"` // of a form, which has no Command before it is sent
+	Submit   string  `json:"submit,omitempty"` // the button of the dialog; empty: Label
 }
 
 // outcome is the response to a change that was made.
 type outcome struct {
 	Warnings []string `json:"warnings,omitempty"`
+	Command  string   `json:"command,omitempty"`
 }
 
 // A request makes a change.
@@ -46,8 +53,12 @@ func post[Q any](path string, q Q) request {
 
 // plan returns the command of a change, and the request that does the same; nil: the change is invalid.
 func (ch change) plan() (words []string, send request) {
-	put := func(s spec.DNSSettings) request { return post(api.PathDNSSettings, api.DNSChange{Put: s}) }
-	remove := func(title string) request { return post(api.PathDNSSettings, api.DNSChange{Remove: []string{title}}) }
+	ofGroup := func(words ...string) []string {
+		if ch.Group != "" {
+			return append(words, "--group", ch.Group)
+		}
+		return words
+	}
 	drain := func(words ...string) []string {
 		if ch.Undo {
 			return append(words, "--undo")
@@ -67,17 +78,27 @@ func (ch change) plan() (words []string, send request) {
 		for _, g := range ch.Rule.Groups {
 			words = append(words, "--group", g)
 		}
-		return withArguments(words, ch.Rule.Name), put(spec.DNSSettings{Rules: []spec.DNSRule{*ch.Rule}})
+		return withArguments(words, ch.Rule.Name), putDNS(spec.DNSSettings{Rules: []spec.DNSRule{*ch.Rule}})
 	case change{Rule: ch.Rule, Undo: true}:
-		return withArguments([]string{"dns", "rule", "rm"}, ch.Rule.Key()), remove(config.DNSRules.Title(ch.Rule))
-	case change{Pause: ch.Pause}:
-		return []string{"dns", "pause", ch.Pause.String()}, post(api.PathDNSPause, api.DNSPauseRequest{For: ch.Pause})
-	case change{Resume: true}:
-		return []string{"dns", "resume"}, post(api.PathDNSResume, api.DNSResumeRequest{})
+		return withArguments([]string{"dns", "rule", "rm"}, ch.Rule.Key()), removeDNS(config.DNSRules, ch.Rule)
+	case change{Group: ch.Group}:
+		return nil, nil
+	case change{Pause: ch.Pause, Group: ch.Group}:
+		return ofGroup("dns", "pause", ch.Pause.String()), post(api.PathDNSPause, api.DNSPauseRequest{For: ch.Pause, Group: ch.Group})
+	case change{Resume: true, Group: ch.Group}:
+		return ofGroup("dns", "resume"), post(api.PathDNSResume, api.DNSResumeRequest{Group: ch.Group})
+	case change{Group: ch.Group, Undo: true}:
+		return withArguments([]string{"dns", "group", "rm"}, ch.Group), removeDNS(config.ClientGroups, &spec.ClientGroup{Name: ch.Group})
+	case change{List: ch.List, Undo: true}:
+		return withArguments([]string{"dns", "blocklist", "rm"}, ch.List), removeDNS(config.Blocklists, &spec.Blocklist{Name: ch.List})
+	case change{Name: ch.Name, Undo: true}:
+		return withArguments([]string{"name", "rm"}, ch.Name.Args()...), func(ctx context.Context, d *api.Client) (outcome, error) {
+			return outcome{}, api.Delete(ctx, d, api.PathNames, ch.Name.Key())
+		}
 	case change{Log: true}:
-		return []string{"dns", "log", "on"}, put(spec.DNSSettings{QueryLogs: []spec.QueryLog{{}}})
+		return []string{"dns", "log", "on"}, putDNS(spec.DNSSettings{QueryLogs: []spec.QueryLog{{}}})
 	case change{Log: true, Undo: true}:
-		return []string{"dns", "log", "off"}, remove(config.QueryLogs.Title(&spec.QueryLog{}))
+		return []string{"dns", "log", "off"}, removeDNS(config.QueryLogs, &spec.QueryLog{})
 	case change{Reserve: ch.Reserve}:
 		return append([]string{"reserve", "add", ch.Reserve.Key()}, ch.Reserve.Args()[1:]...),
 			post(api.PathReserved, ch.Reserve)
@@ -89,9 +110,9 @@ func (ch change) plan() (words []string, send request) {
 	return nil, nil
 }
 
-// offer returns nil on a read-only page.
+// offer returns nil on a read-only page, and for what the daemon would refuse the page on the LAN.
 func (c *cluster) offer(ch change, label, question, effect string) *action {
-	if c.ReadOnly {
+	if c.ReadOnly || c.onLAN && (ch.Node != "" || ch.Service != "" || ch.Log) {
 		return nil
 	}
 	words, _ := ch.plan()
@@ -120,7 +141,7 @@ func (c *cluster) serveChange(w http.ResponseWriter, r *http.Request) {
 		err = api.Errorf(api.CodeForbidden, "this page is read-only")
 	case r.Header.Get("Content-Type") != "application/json": // which no form of another site can send
 		err = api.Invalid("want a request of the type application/json")
-	case json.NewDecoder(http.MaxBytesReader(w, r.Body, 4096)).Decode(&ch) != nil:
+	case json.NewDecoder(http.MaxBytesReader(w, r.Body, 64<<10)).Decode(&ch) != nil:
 		err = api.Invalid("want a change in JSON")
 	default:
 		done, err = c.apply(r.Context(), ch)
@@ -129,13 +150,27 @@ func (c *cluster) serveChange(w http.ResponseWriter, r *http.Request) {
 }
 
 func (c *cluster) apply(ctx context.Context, ch change) (outcome, error) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
 	words, send := ch.plan()
+	if ch.Form != nil && ch == (change{Form: ch.Form}) {
+		var err error
+		if words, send, err = ch.Form.plan(ctx, c.Client); err != nil {
+			return outcome{}, err
+		}
+	}
 	if send == nil {
 		return outcome{}, api.Invalid("want exactly one change, such as a node, or a service and a backend")
 	}
-	ctx, cancel := context.WithTimeout(api.WithCommand(ctx, c.command(words...)), patience)
-	defer cancel()
-	done, err := send(ctx, c.Client)
+	command := ""
+	if words != nil {
+		command = c.command(words...)
+	}
+	done, err := send(api.WithCommand(ctx, command), c.Client)
+	done.Command = command
+	c.names.outdate()
+	c.blocklists.outdate()
+	c.dnsClients.outdate()
 	c.status.outdate()
 	c.events.outdate()
 	c.dnsSettings.outdate()

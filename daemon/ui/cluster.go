@@ -34,6 +34,8 @@ type cluster struct {
 	names        *source[[]spec.Name]
 	dns          *source[api.DNSTop]
 	dnsStats     *source[api.DNSStats]
+	dnsClients   *source[api.DNSStats] // with longer lists
+	webUI        *source[api.WebUI]
 	dnsSettings  *source[api.DNSSettings]
 	blocklists   *source[[]api.BlocklistStatus]
 	reserved     *source[[]spec.Reservation]
@@ -64,6 +66,11 @@ func newCluster(ctx context.Context, o Options) *cluster {
 		dnsStats: newSource(ctx, func(s api.DNSStats) time.Duration { return pauseFor(s.Nodes) },
 			func(ctx context.Context) (api.DNSStats, error) {
 				return api.Get[api.DNSStats](ctx, d, api.PathDNSStats)
+			}),
+		webUI: atPath[api.WebUI](ctx, d, api.PathWebUI),
+		dnsClients: newSource(ctx, func(s api.DNSStats) time.Duration { return pauseFor(s.Nodes) },
+			func(ctx context.Context) (api.DNSStats, error) {
+				return api.Get[api.DNSStats](ctx, d, api.PathDNSStats+"?rows="+mostDevices)
 			}),
 		checks: newSource(ctx, doctorPause, func(ctx context.Context) ([]api.Check, error) {
 			return api.Get[[]api.Check](ctx, d, api.PathDoctorPassive)

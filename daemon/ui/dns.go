@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"errors"
 	"net/url"
+	"slices"
+	"strings"
 	"time"
 
 	"nodenet/api"
@@ -25,18 +27,43 @@ var nameList = list{
 	empty:   "Workloads and services have names by themselves. `nodectl name add` adds others.",
 	rows: func(l *look) ([]row, error) {
 		return rowsOf(l, l.names, func(n *spec.Name) row {
-			return row{Ref: refTo("dns", n.Key()),
+			return row{Ref: refTo("dns", n.Key()), Action: l.removeName(n),
 				Cells: []cell{text(n.Name), text(n.Type), {Text: n.Target, Style: addressStyle}}}
 		})
 	},
 	more: func(l *look, key string, d *detail) { d.explains(l, "name", d.Title) },
+	add:  (*look).addName,
+}
+
+// domains returns those in which the page on the LAN may change names. Any other page may change all.
+func (l *look) domains() []string {
+	if !l.onLAN {
+		return nil
+	}
+	ui, _ := l.webUI.get(l.ctx) // the daemon decides anyway
+	return ui.Domains
+}
+
+func (l *look) addName() *action {
+	domain := cmp.Or(l.domains()...)
+	return l.ask(nameForm, map[string]string{"domain": domain}, action{Label: "Add name", Question: "A local name",
+		Fields: []field{{Name: "name", Label: "Name", Hint: "Like nas." + cmp.Or(domain, "home.arpa") + "."},
+			{Name: "target", Label: "Address", Hint: "Or another name, for an alias."}}})
+}
+
+func (l *look) removeName(n *spec.Name) *action {
+	inDomain := func(domain string) bool { return strings.HasSuffix(n.Name, "."+domain) }
+	if l.onLAN && (n.Wildcard() || !slices.ContainsFunc(l.domains(), inDomain)) {
+		return nil
+	}
+	return l.offer(change{Name: n, Undo: true}, "Remove", "Remove "+n.Name+"?", "It no longer resolves to "+n.Target+".")
 }
 
 // dnsHead adds what all tabs have.
 func (l *look) dnsHead(p *page) {
 	p.Title, p.Parent, p.Blocking = "DNS", nameList.name, l.blockingState()
 	p.Tabs = []navItem{{View: nameList.name, Title: "Last 24 hours"}, {View: logView, Title: "Query log"},
-		{View: blockingView, Title: "Lists and rules"}}
+		{View: blockingView, Title: "Lists and rules"}, {View: devicesView, Title: "Devices"}}
 }
 
 // dayChart has a bar for each interval.
@@ -112,7 +139,7 @@ func topTable(title string, columns []string, rows []row) table {
 	return t
 }
 
-func (l *look) topNames(title string, list []api.DNSCount, act func(name string) *action) table {
+func (l *look) topNames(title string, list []api.DNSCount, act func(string, ...string) *action) table {
 	var rows []row
 	for _, c := range list {
 		rows = append(rows, row{Ref: refTo(anyName, c.What), Action: act(c.What),

@@ -47,7 +47,6 @@ func guard(o Options, next http.Handler) http.HandlerFunc {
 			w.Header().Set(name, value)
 		}
 		secret, rest, slash := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
-		site := r.Header.Get("Sec-Fetch-Site")
 		switch host := (&url.URL{Host: r.Host}).Hostname(); {
 		case !knownHost(host, o.Hosts):
 			http.Error(w, fmt.Sprintf("This page is not served under the name %q. If that name is yours, start "+
@@ -55,14 +54,21 @@ func guard(o Options, next http.Handler) http.HandlerFunc {
 		case o.Secret == "" || subtle.ConstantTimeCompare([]byte(secret), []byte(o.Secret)) != 1:
 			http.Error(w, "The secret in this address is missing or old. Open the address that `nodectl ui` has printed.",
 				http.StatusForbidden)
-		case rest != "" && (site == "cross-site" || site == "same-site"): // other sites may only link to the page
-			http.Error(w, "Other sites may not use this page.", http.StatusForbidden)
+		case rest != "" && isFromOtherSite(r): // other sites may only link to the page
+			http.Error(w, otherSite, http.StatusForbidden)
 		case !slash:
 			http.Redirect(w, r, "/"+o.Secret+"/", http.StatusFound)
 		default:
 			next.ServeHTTP(w, r)
 		}
 	}
+}
+
+const otherSite = "Other sites may not use this page."
+
+func isFromOtherSite(r *http.Request) bool {
+	site := r.Header.Get("Sec-Fetch-Site")
+	return site == "cross-site" || site == "same-site"
 }
 
 // knownHost refuses DNS rebinding, in which another site points its own name at this server. That needs a name, so

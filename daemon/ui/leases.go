@@ -67,6 +67,12 @@ var reservationList = list{
 	name: "reservations", title: "Reservations", command: "reserve ls",
 	columns: []string{"Address", "Host name", "Machine", "Network"},
 	empty:   "No address is reserved.",
+	add: func(l *look) *action {
+		return l.ask(reservationForm, nil, action{Label: "Add reservation", Submit: "Reserve", Question: "A fixed address",
+			Effect: "The device gets it when it reconnects.", Fields: []field{
+				{Name: "address", Label: "Address"}, {Name: "machine", Label: "Device", Hint: "Its MAC, or its present name."},
+				{Name: "name", Label: "New name", Hint: "Optional."}}})
+	},
 	rows: func(l *look) ([]row, error) {
 		return rowsOf(l, l.reserved, func(r *spec.Reservation) row {
 			return row{Key: r.Key(), Ref: refTo(anyAddress, r.Addr.String()),

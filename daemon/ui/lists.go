@@ -26,6 +26,8 @@ type list struct {
 	empty       string
 	rows        func(*look) ([]row, error)
 
+	add func(*look) *action // the button for a new row; nil: none
+
 	// kind is what one row is called. Without it, the rows have no details of their own.
 	kind string
 	// more completes the details of a row, which begin with its cells. It sets what `explain` is asked.
@@ -58,6 +60,9 @@ func (l *look) table(x list, s selection, keep func(*row) bool) table {
 	}
 	t := table{Title: x.title, Columns: x.columns, Empty: x.empty, View: x.name,
 		Command: l.command(strings.Fields(x.command)...)}
+	if x.add != nil && s.query == "" && keep == nil {
+		t.Toolbar = buttons(x.add(l))
+	}
 	return t.fill(rows, s).failed(err)
 }
 

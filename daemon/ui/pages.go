@@ -25,6 +25,8 @@ type page struct {
 	Cluster  string    `json:"cluster"`
 	Node     string    `json:"node"`
 	ReadOnly bool      `json:"readOnly"`
+	OnLAN    bool      `json:"onLan,omitempty"`
+	Home     string    `json:"home,omitempty"` // the view to open with; empty: the overview
 	Level    level     `json:"level"`
 	Down     string    `json:"down,omitempty"` // why the daemon does not answer
 	Nav      []navItem `json:"nav"`
@@ -74,12 +76,16 @@ func (c *cluster) look(ctx context.Context) (*look, error) {
 func (c *cluster) page(ctx context.Context, q url.Values) (*page, error) {
 	l, err := c.look(ctx)
 	p := &page{View: q.Get("view"), Query: q.Get("q"), Cluster: l.st.Cluster, Node: l.st.Node, ReadOnly: c.ReadOnly,
-		Down: errorText(err), Nav: []navItem{}}
+		Down: errorText(err), Nav: []navItem{}, OnLAN: c.onLAN}
 	if l.st.Node == "" {
 		return p, nil
 	}
 	problems, unchecked := l.problems()
 	p.Level, p.Nav = levelOf(problems, ""), l.nav(problems)
+	if l.isHousehold() {
+		p.Home = devicesView
+		p.Nav = householdNav(p.Nav)
+	}
 	s := selection{query: p.Query, size: pageRows}
 	s.sort, _ = strconv.Atoi(q.Get("sort")) // 0 is the default of both
 	s.offset, _ = strconv.Atoi(q.Get("offset"))
@@ -92,6 +98,8 @@ func (c *cluster) page(ctx context.Context, q url.Values) (*page, error) {
 		l.queryLog(p, q, s)
 	case p.View == blockingView:
 		l.blocking(p, s)
+	case p.View == devicesView:
+		l.devicesPage(p, s)
 	case isList:
 		t := l.table(x, s, nil)
 		t.Paged = true
@@ -138,6 +146,14 @@ func (l *look) nav(problems []problem) []navItem {
 	}
 	for i := 1; i < len(items); i++ {
 		items[i].Level = levelOf(problems, items[i].View+"/")
+	}
+	return items
+}
+
+// householdNav leaves out the pages about containers, and puts DNS first.
+func householdNav(all []navItem) (items []navItem) {
+	for _, view := range []string{nameList.name, leaseList.name, eventList.name, "overview", nodeList.name} {
+		items = append(items, all[slices.IndexFunc(all, func(n navItem) bool { return n.View == view })])
 	}
 	return items
 }

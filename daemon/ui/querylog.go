@@ -2,6 +2,7 @@ package ui
 
 import (
 	"context"
+	"net/netip"
 	"net/url"
 	"slices"
 	"strings"
@@ -70,14 +71,21 @@ func (l *look) queryLog(p *page, q url.Values, s selection) {
 		Style: "log", Paged: true, Command: l.command(logWords(f)...), Empty: "No query matches."}
 	if err == nil && log.Keep == 0 {
 		t.Command, t.Empty = "", "The query log is off. Switch it on to see which client queries which name."
+		if l.onLAN {
+			t.Empty = "The query log is off. `nodectl dns log on`, run on a node, shows which client queries which name."
+		}
 		t.Toolbar = &toolbar{Actions: []*action{l.offer(change{Log: true}, "Switch on", "Log every query?",
 			"All nodes keep each query with its client for 24 hours. Only administrators can read the log.")}}
 		p.Tables = []table{t}
 		return
 	}
+	groups := map[netip.Addr][]string{}
+	for _, m := range log.Members {
+		groups[m.Client] = m.Groups
+	}
 	rows := make([]row, len(log.Entries))
 	for i := range log.Entries {
-		rows[i] = l.queryRow(&log.Entries[i])
+		rows[i] = l.queryRow(&log.Entries[i], groups[log.Entries[i].Client])
 	}
 	t.Toolbar, s.query = l.logToolbar(only, f.Client), "" // the nodes have searched
 	p.Tables, p.Error = []table{t.fill(rows, s).failed(err)}, missingQueries(log.Missing)
@@ -130,7 +138,7 @@ func withArguments(words []string, args ...string) []string {
 	return append(words, args...)
 }
 
-func (l *look) queryRow(e *api.DNSLogEntry) row {
+func (l *look) queryRow(e *api.DNSLogEntry, groups []string) row {
 	result, act := cell{Text: "local", Level: well}, l.blockAction
 	switch {
 	case e.Blocked:
@@ -148,7 +156,7 @@ func (l *look) queryRow(e *api.DNSLogEntry) row {
 	}
 	result.Title = e.Rcode + " from " + e.Source
 	at := cell{Text: e.Time.Go().Format(time.RFC3339), Style: timeStyle, order: float64(e.Time)}
-	return row{Key: e.Node + "/" + e.ID, Ref: refTo(anyName, e.Name), Level: result.Level, Action: act(e.Name),
+	return row{Key: e.Node + "/" + e.ID, Ref: refTo(anyName, e.Name), Level: result.Level, Action: act(e.Name, groups...),
 		Cells: []cell{text(e.Name), at, clientCell(e.ClientName, e.Client.String()), text(e.Type), result,
 			roundTrip(e.Took), text(e.Node)}}
 }

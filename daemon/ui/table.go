@@ -50,11 +50,12 @@ type cell struct {
 }
 
 type row struct {
-	Key    string  `json:"key,omitempty"` // unique in its table; empty: Ref is
-	Ref    ref     `json:"ref,omitempty"`
-	Level  level   `json:"level,omitempty"`
-	Cells  []cell  `json:"cells"`
-	Action *action `json:"action,omitempty"`
+	Key    string    `json:"key,omitempty"` // unique in its table; empty: Ref is
+	Ref    ref       `json:"ref,omitempty"`
+	Level  level     `json:"level,omitempty"`
+	Cells  []cell    `json:"cells"`
+	Action *action   `json:"action,omitempty"`
+	More   []*action `json:"more,omitempty"` // further buttons; each may be nil
 
 	also []string // what else a search finds it by
 }

@@ -1,4 +1,5 @@
-// Package ui serves the web page of `nodectl ui`. It is a client of the control socket, like every command.
+// Package ui serves the web page of `nodectl ui`, which is a client of the control socket like every command, and
+// that of `nodectl ui enable` (see LAN).
 //
 // The server turns the daemon's answers into rows, and filters, sorts and cuts them. The browser gets only what it
 // shows: that keeps it quick in a large cluster, and keeps password hashes and headers of web routes out of it.
@@ -33,13 +34,17 @@ type Options struct {
 	// Hosts are the names that requests may have in their Host header, besides localhost and IP addresses.
 	Hosts    []string
 	ReadOnly bool
+
+	onLAN bool // see LAN
 }
 
 // patience is how long the daemon may take for one answer. The doctor takes up to 20 seconds.
 const patience = 30 * time.Second
 
 // New returns the handler of the page. Its requests to the daemon end with ctx.
-func New(ctx context.Context, o Options) http.Handler {
+func New(ctx context.Context, o Options) http.Handler { return guard(o, routes(ctx, o)) }
+
+func routes(ctx context.Context, o Options) http.Handler {
 	c := newCluster(ctx, o)
 	page, _ := fs.Sub(files, "page") // the name is valid
 	mux := http.NewServeMux()
@@ -48,7 +53,7 @@ func New(ctx context.Context, o Options) http.Handler {
 	mux.Handle("GET /api/detail", answer(c.detail))
 	mux.Handle("GET /api/explain", answer(c.explain))
 	mux.HandleFunc("POST /api/change", c.serveChange)
-	return guard(o, mux)
+	return mux
 }
 
 // answer serves the result of a function as JSON, and its error as text.

@@ -26,7 +26,7 @@ import (
 type bundle map[string]*file
 
 const bundled patterns = `pihole.toml setupVars.conf pihole-FTL.conf dhcp.leases custom.list adlists.list gravity.db
-	*.json hosts hosts/* dnsmasq.d/* AdGuardHome.yaml`
+	*.json hosts hosts/* dnsmasq.d/* AdGuardHome.yaml ` + domainFileNames
 
 // Pi-hole's Compose file calls its volumes etc-pihole and etc-dnsmasq.d.
 var bundlePrefix = regexp.MustCompile(`^\.?\.?/?(etc[/-])?(pihole/)?`)
@@ -172,7 +172,7 @@ func (r *reader) bundle(name string, b bundle) error {
 	switch {
 	case has("pihole.toml"):
 		r.usesDnsmasqDir = false
-	case has("setupVars.conf gravity.db adlist.json"):
+	case has("setupVars.conf gravity.db adlist.json " + domainFileNames):
 		settings, r.usesDnsmasqDir = "setupVars.conf pihole-FTL.conf custom.list", true
 		if !has("setupVars.conf") {
 			r.warnf("%s has neither pihole.toml nor setupVars.conf: copy that file too, for the upstreams", name)
@@ -201,6 +201,9 @@ func (r *reader) bundle(name string, b bundle) error {
 		return read("gravity.db")
 	case has("adlist.json"):
 		return r.exportedTables(name, b)
+	}
+	if has(domainFileNames) { // Pi-hole 4
+		return read("adlists.list " + domainFileNames)
 	}
 	r.warnf("%s has no gravity.db: name that file too, for the lists, allowed and denied domains, and groups", name)
 	return read("adlists.list")

@@ -3,7 +3,6 @@ package leasefile
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -117,19 +116,34 @@ func (r *reader) gravity(name string, g gravity) {
 	// Of two rules for one name the first is imported, and in Pi-hole allowing wins.
 	slices.SortStableFunc(g["domainlist"], func(a, b gravityRow) int { return a.Type&denyBit - b.Type&denyBit })
 	groupsOf = g.memberships("domainlist")
+	allowLists := slices.ContainsFunc(g["adlist"], func(l gravityRow) bool { return l.Type == allowList })
 	for _, row := range g["domainlist"] {
-		source, rule := rowSource(name, "domainlist", row), spec.DNSRule{Allow: row.Type&denyBit == 0}
-		text := rule.Action() + " " + row.Domain
-		domain, note := ruleDomain(row)
-		for _, scope := range scopes(source, api.ImportRule, text, row, groupsOf(row.ID)) {
-			if domain == "" {
-				r.skip(source, api.ImportRule, text, "nodenet has no regular expressions: `nodectl dns "+rule.Action()+
-					" NAME...` takes names with their subdomains")
-				break
-			}
-			rule.Name, rule.Groups = domain, scope
-			r.add(api.ForeignSetting{Source: source, Rule: new(rule), Note: note})
+		source := rowSource(name, "domainlist", row)
+		r.domainRule(source, row, scopes(source, api.ImportRule, row.ruleText(), row, groupsOf(row.ID)), !allowLists)
+	}
+}
+
+func (row gravityRow) ruleText() string {
+	return (&spec.DNSRule{Allow: row.Type&denyBit == 0}).Action() + " " + row.Domain
+}
+
+// domainRule adds the rules for an entry of domainlist. With plainWildcards, a denied wildcard becomes a rule for its
+// domain, which differs only in that it comes before allowlists.
+func (r *reader) domainRule(source string, row gravityRow, scopes [][]string, plainWildcards bool) {
+	rule := spec.DNSRule{Name: spec.ExactRule(row.Domain), Allow: row.Type&denyBit == 0}
+	var note string
+	var err error
+	if domain := wildcardDomain(row.Domain); row.Type == regexBit|denyBit && plainWildcards && strings.Contains(domain, ".") {
+		rule.Name = domain
+	} else if row.Type&regexBit != 0 {
+		rule.Name, note, err = piholeRegexp(row.Domain)
+	}
+	for _, rule.Groups = range scopes {
+		if err != nil {
+			r.skip(source, api.ImportRule, row.ruleText(), err.Error())
+			return
 		}
+		r.add(api.ForeignSetting{Source: source, Rule: new(rule), Note: note})
 	}
 }
 
@@ -140,44 +154,8 @@ func (r *reader) subscribe(source string, list spec.Blocklist) {
 		r.skip(source, api.ImportBlocklist, list.Source, "it is on the old host: "+copyList)
 		return
 	}
+	list.Syntax = spec.SyntaxPihole
 	r.add(api.ForeignSetting{Source: source, Blocklist: &list})
-}
-
-// literalDomain splits a regular expression into a beginning and the domain at its end.
-var literalDomain = regexp.MustCompile(`^(.*?)((?:[\w-]+\\\.)*[\w-]+)\$$`)
-
-// ruleDomain returns the domain that an entry of domainlist stands for, or "", and how a rule for it differs.
-func ruleDomain(row gravityRow) (domain, note string) {
-	if row.Type&regexBit == 0 {
-		return row.Domain, widened
-	}
-	m := literalDomain.FindStringSubmatch(strings.ReplaceAll(row.Domain, `\-`, "-"))
-	domain = strings.ReplaceAll(field(m, 2), `\`, "")
-	switch field(m, 1) {
-	case `(\.|^)`, `(^|\.)`, `^(.+\.)?`, `^(.*\.)?`:
-		return domain, ""
-	case `^`:
-		return domain, widened
-	case `\.`, `.*\.`, `.+\.`, `^.*\.`, `^.+\.`:
-		return domain, "now with the domain itself"
-	}
-	return "", ""
-}
-
-// WidenedAllows warns of the exact allow rules that an import has added. results are those of c.Settings.
-func (c *Content) WidenedAllows(results []api.ImportedSetting) []string {
-	const maxListed = 10
-	var names []string
-	for i, s := range c.Settings[:min(len(c.Settings), len(results))] {
-		if s.Rule != nil && s.Rule.Allow && s.Note == widened && results[i].Action == api.ActionAdd {
-			names = append(names, s.Rule.Name)
-		}
-	}
-	if names == nil {
-		return nil
-	}
-	return []string{word.List(slices.Compact(names), maxListed) + ": Pi-hole allowed only the exact name. Here all " +
-		"subdomains are allowed too, even those on a blocklist: `nodectl dns block NAME` blocks one again"}
 }
 
 func (r *reader) groups(name string, g gravity) piholeGroups {

@@ -215,6 +215,9 @@ func adGuardError(name string) error {
 
 func (r *reader) parse(f *file) error {
 	switch {
+	case domainFileNames.match(filepath.Base(f.name)):
+		r.domainFile(f)
+		return nil
 	case adGuardFile.MatchString(f.text):
 		return adGuardError(f.name)
 	case strings.HasPrefix(f.text, keaHeader):

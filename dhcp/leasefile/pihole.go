@@ -93,6 +93,7 @@ const piholeInternal patterns = `webserver.* database.* files.* debug.* misc.* r
 var piholeUsual = map[string]string{
 	"dns.CNAMEdeepInspect": "true", "dns.blockESNI": "true", "dns.blockTTL": "2", "dns.listeningMode": "LOCAL",
 	"dns.port": "53", "dns.domain.local": "true", "dns.blocking.active": "true", "dns.blocking.mode": "NULL",
+	"dns.specialDomains.mozillaCanary": "true", "dns.specialDomains.iCloudPrivateRelay": "true",
 	"dns.specialDomains.designatedResolver": "true", "dns.rateLimit.count": "1000", "dns.rateLimit.interval": "60",
 }
 

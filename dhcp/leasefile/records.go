@@ -37,8 +37,6 @@ func (r *reader) record(source, name, kind, target, note string) {
 	}
 }
 
-const widened = "now with its subdomains"
-
 // hostsLine reads "ADDRESS NAME...", as in /etc/hosts and Pi-hole's custom.list.
 func (r *reader) hostsLine(source, line string) error {
 	words := strings.Fields(line)
@@ -53,7 +51,7 @@ func (r *reader) hostsLine(source, line string) error {
 		case patterns("localhost* ip6-* broadcasthost").match(name):
 			r.understood++
 		case addr.IsUnspecified():
-			r.add(api.ForeignSetting{Source: source, Rule: &spec.DNSRule{Name: name}, Note: widened})
+			r.add(api.ForeignSetting{Source: source, Rule: &spec.DNSRule{Name: spec.ExactRule(name)}})
 		case addr.IsLoopback():
 			r.skip(source, api.ImportName, name+" "+words[0],
 				"a loopback address is the old host's own: `nodectl dns block NAME` blocks a name")

@@ -141,7 +141,7 @@ func TestGroupMembersGetTheirMACs(t *testing.T) {
 		"2:0:0:0:0:6,radio": "tv",
 	} {
 		got := report(Read([]string{"pihole6", Stdin}, strings.NewReader("dhcp-host="+host)))
-		if !strings.Contains(got, "{tv ["+want+"] false}") {
+		if !strings.Contains(got, "{tv ["+want+"] false ") {
 			t.Errorf("%s: want the members %s in\n%s", host, want, got)
 		}
 	}
@@ -240,7 +240,7 @@ var reports = []struct{ text, want string }{
 	{"domain=lan\nsrv-host=_ipp._tcp", "0 0 1 .}"},
 	{"domain=lan\ncname=plex.lan,media\n10.0.0.3 media", "CNAME media}"},
 	{"domain=lan\ncname=a.lan,b.example", "CNAME b.example}"},
-	{"domain=lan\ncname=a.lan,esp_1", "skip name a.lan esp_1: "},
+	{"domain=lan\ncname=a.lan,esp_1", "{a.lan CNAME esp-1.lan}"},
 	{"cname=print.lan,printer", "write printer.DOMAIN"},
 	{"dhcp-host=2:0:0:0:0:6,TV", "`nodectl reserve add ADDRESS 02:00:00:00:00:06 tv`"},
 	{`{"leases":[{"ip":"10.0.0.3","static":true}],"version":1}`, "error: standard input: AdGuard Home's"},
@@ -250,7 +250,7 @@ var reports = []struct{ text, want string }{
 	{"cname=alone", "is not ALIAS,TARGET"},
 	{"10.0.0.300 nas", "is not an address with a name"},
 	{"10.0.0.3 nas ; in the cellar", "begin a comment with #"},
-	{"0.0.0.0 ads.example", "{ads.example false []} now with its subdomains"},
+	{"0.0.0.0 ads.example", "{|ads.example^ false []}"},
 }
 
 func TestReports(t *testing.T) {

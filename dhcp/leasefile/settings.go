@@ -88,9 +88,10 @@ var remedies = []struct {
 	{"dns.queryLogging", "the query log is opt-in: `nodectl dns log on`"},
 	{"dns.blocking.active", "blocking was off, but imported lists apply at once: `nodectl dns pause` suspends them"},
 	{"dns.blocking.mode dns.reply.blocking.*", "blocked names resolve to 0.0.0.0 and ::"},
-	{"dns.specialDomains.mozillaCanary", "to keep Firefox on this resolver: `nodectl dns block use-application-dns.net`"},
-	{"dns.specialDomains.iCloudPrivateRelay", "to keep Apple's devices on this resolver: " +
-		"`nodectl dns block mask.icloud.com mask-h2.icloud.com`"},
+	{"dns.specialDomains.mozillaCanary dns.specialDomains.iCloudPrivateRelay", "it is denied while blocking is on: " +
+		"`nodectl dns option set --allow-bypass`"},
+	{"stop-dns-rebind", "`nodectl dns option set --rebind-protection`"},
+	{"rebind-domain-ok", "`nodectl dns option set --rebind-protection --rebind-allow DOMAIN`"},
 	{"dns.rateLimit.*", "the directive `ratelimit` of a server block does that"},
 	{"dhcp-* dhcp.* dns.* *-ttl ipset nftset alias bogus-nxdomain *rebind* filter* synth-domain add-*", unsupported},
 }

@@ -85,7 +85,7 @@ func TestTrains(t *testing.T) {
 				if (len(sizes) > 1) != (h.Control != nil) {
 					t.Errorf("message %d of %d datagrams: control %v", i, len(sizes), h.Control)
 				}
-				if len(sizes) > 1 && uint64(w.sizes[i].size) != w.iovs[first].Len {
+				if len(sizes) > 1 && uint64(w.sizes[i].size) != uint64(w.iovs[first].Len) {
 					t.Errorf("message %d: segments of %d", i, w.sizes[i].size)
 				}
 				got = append(got, strings.Join(sizes, "+"))

@@ -5,20 +5,40 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"nodenet/spec"
 )
 
 // reason is why a line, or a part of it, is skipped.
 type reason string
 
 const (
-	used     reason = ""
-	cosmetic reason = "cosmetic rule"
-	pattern  reason = "URL, pattern or regular expression"
-	modifier reason = "unsupported modifier"
-	redirect reason = "redirection"
-	trigger  reason = "unsupported RPZ rule"
-	noName   reason = "not a domain name"
+	used       reason = ""
+	cosmetic   reason = "cosmetic rule"
+	pattern    reason = "URL, pattern or regular expression"
+	modifier   reason = "unsupported modifier"
+	redirect   reason = "redirection"
+	trigger    reason = "unsupported RPZ rule"
+	noName     reason = "not a domain name"
+	badPattern reason = "URL or invalid pattern"
+	tooMany    reason = "more than 5000 patterns"
 )
+
+// parseAs reads a trimmed line in the syntax of the list.
+func (p *parser) parseAs(line string) reason {
+	lower := strings.ToLower(line)
+	switch p.format.Syntax {
+	case spec.SyntaxPihole:
+		return p.pihole(lower)
+	case spec.SyntaxAdGuard:
+		why := p.parse(lower)
+		if (why == pattern || why == modifier || why == noName) && isPatternLine(line) && !isName(lower) && !isAddr(line) {
+			return p.adguardPattern(line)
+		}
+		return why
+	}
+	return p.parse(lower)
+}
 
 // parse reads a trimmed, lower-case line.
 func (p *parser) parse(line string) reason {
@@ -55,6 +75,10 @@ func (p *parser) parse(line string) reason {
 		return p.adblock(f[0])
 	case strings.Contains(f[0], "=/"):
 		return p.dnsmasq(f[0])
+	case p.format.Syntax == spec.SyntaxAdGuard && strings.HasPrefix(f[0], "*"):
+		return pattern
+	case p.format.Syntax == spec.SyntaxAdGuard:
+		return p.plain(f[0], Exact)
 	case p.browser: // it matches any part of a URL
 		return pattern
 	}

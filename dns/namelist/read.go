@@ -28,22 +28,30 @@ var ErrTooLong = fmt.Errorf("it is longer than the limit of %d MiB", usertext.Bl
 
 // parser is the state of Read between two lines.
 type parser struct {
-	table    *Table
-	line     int
-	fields   []string       // of the line
-	chunks   [][]entry      // one growing slice would be copied again and again
-	count    int            // of entries in chunks
-	disabled map[entry]bool // by $badfilter
-	browser  bool           // the list has Adblock's header
-	zone     zone
+	table       *Table
+	line        int
+	fields      []string       // of the line
+	chunks      [][]entry      // one growing slice would be copied again and again
+	count       int            // of entries in chunks
+	disabled    map[entry]bool // by $badfilter
+	browser     bool           // the list has Adblock's header
+	zone        zone
+	format      Format
+	badPatterns []string // by $badfilter
+}
+
+// Format has the settings of a spec.Blocklist that decide how its lines are read.
+type Format struct {
+	Syntax string
+	Allow  bool
 }
 
 // Read reads a list, whose lines may be in any mix of formats. It holds only a small part of the text at a time.
 // Neither errors nor the table quote the text, which may be that of any file of the host.
-func Read(r io.Reader) (*Table, error) { return read(r, usertext.Blocklist.Limit) }
+func Read(r io.Reader, f Format) (*Table, error) { return read(r, f, usertext.Blocklist.Limit) }
 
-func read(r io.Reader, limit int64) (*Table, error) {
-	p := parser{table: new(Table), disabled: map[entry]bool{}}
+func read(r io.Reader, f Format, limit int64) (*Table, error) {
+	p := parser{table: new(Table), disabled: map[entry]bool{}, format: f}
 	limited := &io.LimitedReader{R: r, N: limit + 1}
 	in := bufio.NewScanner(limited)
 	in.Buffer(make([]byte, 64<<10), maxLine)
@@ -66,6 +74,7 @@ func read(r io.Reader, limit int64) (*Table, error) {
 	}
 	t := p.table
 	t.fill(p.chunks, p.count, p.disabled)
+	p.finishPatterns()
 	switch {
 	case t.Entries > 0:
 		return t, nil
@@ -95,11 +104,11 @@ func (p *parser) read(lines []byte) error {
 	}
 	for line := range strings.Lines(string(text.Bytes)) {
 		p.line++
-		line = strings.ToLower(strings.TrimSpace(line))
+		line = strings.TrimSpace(line)
 		if p.isHTML(line) {
 			return errors.New("it is an HTML page, not a list")
 		}
-		if why := p.parse(line); why != used {
+		if why := p.parseAs(line); why != used {
 			p.table.skip(p.line, why)
 		}
 		if p.count > maxEntries || p.line > maxLines || len(p.disabled) > maxDisabled {
@@ -112,8 +121,11 @@ func (p *parser) read(lines []byte) error {
 
 // isHTML also finds the error page that a server appends to a part of the list.
 func (p *parser) isHTML(line string) bool {
-	return strings.HasPrefix(line, "<") &&
-		(p.count == 0 || strings.HasPrefix(line, "<html") || strings.HasPrefix(line, "<!doctype"))
+	if !strings.HasPrefix(line, "<") {
+		return false
+	}
+	line = strings.ToLower(line)
+	return p.count+len(p.table.rules) == 0 || strings.HasPrefix(line, "<html") || strings.HasPrefix(line, "<!doctype")
 }
 
 // add adds an entry for a name as a list writes it. With "*." before it, it is for the subdomains alone.

@@ -87,7 +87,7 @@ var formats = []struct {
 
 func TestFormats(t *testing.T) {
 	for _, c := range formats {
-		table, err := Read(strings.NewReader(c.text + "\n||bücher.example^"))
+		table, err := Read(strings.NewReader(c.text+"\n||bücher.example^"), Format{})
 		if err != nil {
 			t.Fatalf("%q: %v", c.text, err)
 		}
@@ -126,11 +126,11 @@ func TestRefused(t *testing.T) {
 		"\xff\xfea\x00":                "it is saved as UTF-16LE: save it as plain text in UTF-8",
 		strings.Repeat("a", maxLine+1): "line 1 is longer than the limit of 1 MiB",
 	} {
-		if _, err := Read(strings.NewReader(text)); fmt.Sprint(err) != want {
+		if _, err := Read(strings.NewReader(text), Format{}); fmt.Sprint(err) != want {
 			t.Errorf("%.20q: %v, want %s", text, err, want)
 		}
 	}
-	if _, err := read(io.MultiReader(strings.NewReader("a.test\n"), endless{}), 1<<20); err != ErrTooLong {
+	if _, err := read(io.MultiReader(strings.NewReader("a.test\n"), endless{}), Format{}, 1<<20); err != ErrTooLong {
 		t.Errorf("a list without an end: %v", err)
 	}
 }
@@ -146,7 +146,7 @@ func hostsFile(names int) string {
 func TestLargeList(t *testing.T) {
 	const names = 20_000
 	text := hostsFile(names)
-	table, err := Read(strings.NewReader(strings.ReplaceAll(text, "\n", "\r\n") + text))
+	table, err := Read(strings.NewReader(strings.ReplaceAll(text, "\n", "\r\n")+text), Format{})
 	if err != nil || table.Entries != names {
 		t.Fatalf("want %d entries without the duplicates: %v", names, err)
 	}
@@ -164,14 +164,14 @@ func FuzzRead(f *testing.F) {
 		f.Add(c.text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		table, err := Read(strings.NewReader(text))
+		table, err := Read(strings.NewReader(text), Format{})
 		if err != nil {
 			return
 		}
 		if a, line := table.lookup("www.not-in-any-list"); a != None && !strings.Contains(text, "not-in-any-list") {
 			t.Errorf("line %d matches every name", line)
 		}
-		if slow, err := Read(iotest.OneByteReader(strings.NewReader(text))); err == nil && !reflect.DeepEqual(slow, table) {
+		if slow, err := Read(iotest.OneByteReader(strings.NewReader(text)), Format{}); err == nil && !reflect.DeepEqual(slow, table) {
 			t.Errorf("at once %+v, byte by byte %+v", table, slow)
 		}
 	})
@@ -182,7 +182,7 @@ func BenchmarkRead(b *testing.B) {
 	b.SetBytes(int64(len(text)))
 	b.ReportAllocs()
 	for b.Loop() {
-		if _, err := Read(strings.NewReader(text)); err != nil {
+		if _, err := Read(strings.NewReader(text), Format{}); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -83,6 +83,9 @@ type Table struct {
 	// Most lookups find nothing, and read only one word of this Bloom filter. It is small enough for the CPU's cache.
 	bloom []uint64
 	slots []entry
+
+	patterns Patterns
+	rules    []patternRule // of patterns, in the same order
 }
 
 // fill adds n entries, except those that are disabled.

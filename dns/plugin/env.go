@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	wire "github.com/miekg/dns"
 	"github.com/prometheus/client_golang/prometheus"
@@ -46,6 +47,8 @@ type Env struct {
 	Clients func() packed.Clients
 	// Panicked counts and logs a panic of a goroutine that goes on.
 	Panicked func(where string, err any)
+	// LatestTime returns the latest time that is known to have passed, which a wrong clock may be behind. Nil: time.Now.
+	LatestTime func() time.Time
 }
 
 // Problem is an error for Env.Note that has its own code in the status.
@@ -75,6 +78,9 @@ func (e Env) Filled() Env {
 	}
 	if e.Clients == nil {
 		e.Clients = func() packed.Clients { return nil }
+	}
+	if e.LatestTime == nil {
+		e.LatestTime = time.Now
 	}
 	if e.Panicked == nil {
 		e.Panicked = func(where string, err any) { e.Logger.Error("panic in "+where, "err", fmt.Sprint(err)) }

@@ -52,6 +52,8 @@ type Cache interface {
 	// Keep stores the answer to a relayed question before it is sent, and sets the
 	// TTLs of its records to those for the next client.
 	Keep(*packed.Question, *packed.Answer, time.Time)
+	// Flush drops all answers.
+	Flush()
 }
 
 // Completer is a plugin that finds more for a name without an address.

@@ -120,7 +120,7 @@ func TestDayIsExactAndRolls(t *testing.T) {
 		want(t, "intervals", fmt.Sprint(len(s.Intervals), s.Intervals[137:]), "139 [{0 0 0 0} {1503 1 1 1}]")
 		want(t, "since", s.Since, spec.TimeOf(time.Now().Add(-23*time.Hour)))
 		want(t, "names", fmt.Sprint(s.Names, s.BlockedNames), "[{host7 72 0} {host0 24 0}] [{ads.example 24 0}]")
-		want(t, "clients", fmt.Sprint(s.Clients), "[{ [192.168.1.200] 36000 0} {tv [192.168.1.20 fd00::20] 72 24}]")
+		want(t, "clients", fmt.Sprint(s.Clients), "[{ [192.168.1.200] 36000 0 []} {tv [192.168.1.20 fd00::20] 72 24 []}]")
 		want(t, "estimated", s.Estimated, false)
 		want(t, "files of a log that is off", len(n.files("log*")), 0)
 		time.Sleep(25 * time.Hour)
@@ -139,7 +139,7 @@ func TestAddressChangesHands(t *testing.T) {
 			want(t, client, n.found(api.DNSLogFilter{Client: client}), name)
 		}
 		want(t, "clients", fmt.Sprint(n.Stats(9).Clients),
-			"[{laptop [192.168.1.20] 1 0} {printer [192.168.1.200] 1 0} {tv [192.168.1.20] 1 0}]")
+			"[{laptop [192.168.1.20] 1 0 []} {printer [192.168.1.200] 1 0 []} {tv [192.168.1.20] 1 0 []}]")
 	})
 }
 
@@ -291,7 +291,7 @@ func TestTwoNodes(t *testing.T) {
 		wrongClock.Since -= 5 * 3600
 		s := Sum([]api.DNSStats{a.Stats(9), wrongClock}, 9, 1)
 		want(t, "sum", fmt.Sprint(s.Names, s.Clients, s.Intervals[138], s.Estimated),
-			"[{x 4 0}] [{tv [192.168.1.20 fd00::20] 6 0}] {6 0 6 0} false")
+			"[{x 4 0}] [{tv [192.168.1.20 fd00::20] 6 0 []}] {6 0 6 0} false")
 		want(t, "estimated from cut lists", Sum([]api.DNSStats{a.Stats(1), b.Stats(1)}, 1, 1).Estimated, true)
 
 		f, sum, names := api.DNSLogFilter{Limit: 5}, api.DNSLog{}, ""

@@ -225,7 +225,7 @@ func (c *Certs) Get(ctx context.Context, r *spec.IngressRoute, at netip.Addr) (*
 	if r != nil && r.Host != "" {
 		name = r.Host
 	}
-	if cert := c.issued[name]; cert != nil && now.Add(leafLife/3).Before(cert.Leaf.NotAfter) {
+	if cert := c.issued[name]; cert != nil && now.After(cert.Leaf.NotBefore) && now.Add(leafLife/3).Before(cert.Leaf.NotAfter) {
 		return cert, nil
 	}
 	cert, err := c.authority.issue(name, now)

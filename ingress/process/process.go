@@ -36,6 +36,8 @@ type Program interface {
 
 // Process is the web entry in a process of its own. It is safe for concurrent use.
 type Process struct {
+	WebUI ingress.WebUI // may be set before Run
+
 	logs    io.Writer
 	program Program
 	log     atomic.Pointer[slog.Logger]
@@ -289,7 +291,7 @@ func (p *Process) serverFor(u update) (*ingress.Server, *supervise.Part) {
 		p.log.Store(log)
 		p.setup, p.part = u.Setup, supervise.New("ingress", log)
 		server := ingress.New(ingress.Options{Settings: u.Setup.Settings, Certificates: p.keys, Logger: log,
-			Registry: p.metrics, Part: p.part, Listen: p.listen})
+			Registry: p.metrics, Part: p.part, Listen: p.listen, WebUI: p.WebUI})
 		if p.server = server; p.serving.Err() == nil {
 			p.stopped.Go(func() { _ = server.Run(p.serving) }) // it has no error but the end
 		}

@@ -54,6 +54,11 @@ func apiRoute(v *state.View, r *spec.IngressRoute) api.IngressRoute {
 	if r.OnlyRedirects() {
 		return out
 	}
+	if r.Source == spec.FromWebUI { // each ingress is its backend
+		out.Ready = 1
+		out.Total = 1
+		return out
+	}
 	if r.Service == state.ClosedService {
 		out.Problem = "it is closed, see `nodectl status --all`"
 		return out
@@ -103,6 +108,9 @@ func (c *Routes) AddOps(sn *state.Snapshot, r *spec.IngressRoute) ([]state.Op, e
 	if err := declared(sn, r.Key(), "change", spec.FromNodefile); err != nil {
 		return nil, err
 	}
+	if r.Host != "" && r.Host == sn.View().WebUIHost() {
+		return nil, api.Errorf(api.CodeExists, "ingress %s: the web UI has this host name, choose another", r.Key())
+	}
 	return []state.Op{state.Put(state.Cluster, state.KindIngress, r.Key(), *r)}, nil
 }
 
@@ -139,6 +147,9 @@ func (c *Routes) RemoveOps(sn *state.Snapshot, route string) ([]state.Op, error)
 	if !sn.Has(state.ID{Class: state.Cluster, Kind: state.KindIngress, Key: key}) {
 		if err := declared(sn, key, "remove", spec.FromNodefile, spec.FromLabel); err != nil {
 			return nil, err
+		}
+		if r.Host != "" && r.Host == sn.View().WebUIHost() {
+			return nil, api.Invalid("ingress %s is the web UI: run `nodectl ui disable`", key)
 		}
 		return nil, api.Errorf(api.CodeNotFound, "no ingress route %s: `nodectl ingress ls` lists them", key)
 	}

@@ -79,6 +79,9 @@ func auditedBy(w http.ResponseWriter) *statusOf {
 // caller names the user of the process that connected, and who logged in to become it:
 // sudo changes the first, and never the second (proc_pid_loginuid(5)).
 func caller(ctx context.Context) string {
+	if user, ok := ctx.Value(userKey{}).(string); ok {
+		return user
+	}
 	cred, ok := ctx.Value(credKey{}).(*unix.Ucred)
 	if !ok {
 		return "unknown"

@@ -124,6 +124,8 @@ func (w walker) fields(v reflect.Value) {
 		switch x := v.Addr().Interface().(type) {
 		case *api.Conflict:
 			x.WinnerValue, x.LoserValue = w.record(x.WinnerValue), w.record(x.LoserValue)
+		case *api.WebUIRequest:
+			x.Password = spec.Hidden
 		case *api.IngressTrace:
 			w.trace(x)
 		}

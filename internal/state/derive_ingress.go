@@ -35,6 +35,8 @@ func (d *derivation) ingressStep() {
 		}
 		return i >= 0
 	})
+	list, displaced := d.withWebUI(list)
+	conflicts = append(conflicts, displaced...)
 	if !slices.Equal(list, d.Ingress) {
 		d.Ingress, d.changed.Ingress = list, true
 	}

@@ -50,6 +50,7 @@ func (d *derivation) node(id NodeID) (NodeView, bool) {
 			}
 		}
 	}
+	nv.DNSAddrs = d.dnsAddresses(&nv)
 	slices.Sort(nv.TunnelPorts)
 	nv.TunnelPorts = slices.Compact(nv.TunnelPorts)
 	slices.SortFunc(nv.Blocks, func(a, b Block) int {

@@ -112,6 +112,18 @@ func features() []Feature {
 		NewFeature("dns-blocklists", "blocklists", func(*spec.Blocklist) bool { return true }),
 		NewFeature("dns-rules", "blocked and allowed names", func(*spec.DNSRule) bool { return true }),
 		NewFeature("dns-log", "the query log", func(*spec.QueryLog) bool { return true }),
+		NewFeature("dns-rule-patterns", "exact names and regular expressions", func(r *spec.DNSRule) bool {
+			return !r.IsDomain()
+		}),
+		NewFeature("dns-list-syntax", "`syntax` or `public_only` of a blocklist", func(b *spec.Blocklist) bool {
+			return b.Syntax != "" || b.PublicOnly
+		}),
+		NewFeature("dns-schedules", "`schedule` or `block_all` of a group", func(g *spec.ClientGroup) bool {
+			return g.BlockAll || len(g.Schedule) > 0
+		}),
+		NewFeature(FeatureDNSOptions, "the cluster's DNS options", func(*spec.DNSOptions) bool { return true }),
+		NewFeature("name-underscores", "a static name with an underscore inside a label", (*spec.Name).HasInnerUnderscore),
+		NewFeature("web-ui", "the web UI on the LAN", func(*WebUI) bool { return true }),
 		NewRule(FeaturePassOn, "connections that outlast any move of their external address"),
 		NewRule(FeatureWholeObjects, "concurrent changes that replace whole services and names"),
 		NewRule(FeatureCompaction, "compaction of the cluster state and failover of `network add`"),
@@ -123,6 +135,9 @@ func features() []Feature {
 		}),
 	}
 }
+
+// FeatureDNSOptions makes a node a candidate for the floating IPs of spec.DNSOptions.
+const FeatureDNSOptions = "dns-options"
 
 // FeaturePassOn makes nodes pass on the segments of unknown connections. An older node would reset them.
 const FeaturePassOn = "pass-on"

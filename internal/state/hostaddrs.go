@@ -54,6 +54,9 @@ func (n *NodeView) FloatingAddrs(roles Role) (out []netip.Addr) {
 			out = append(out, l.DNSAddrs()...)
 		}
 	}
+	if roles&RoleDNS != 0 {
+		out = append(out, n.DNSAddrs...)
+	}
 	return out
 }
 

@@ -38,7 +38,7 @@ var kinds map[Kind]kind
 var objectKinds = map[string]Kind{"network": KindClusterNetwork, "reserve": KindReservation, "service": KindService,
 	"ingress": KindIngress, "policy": KindPolicy, "name": KindName, "weight": KindWeight, "publish": KindNodePublish,
 	"device": KindDevice, "dns_upstream": KindDNSUpstream, "dns_group": KindClientGroup, "dns_blocklist": KindBlocklist,
-	"dns_rule": KindDNSRule, "dns_log": KindQueryLog}
+	"dns_rule": KindDNSRule, "dns_log": KindQueryLog, "dns_options": KindDNSOptions}
 
 // objectWords is the reverse of objectKinds.
 var objectWords = map[Kind]string{}
@@ -93,6 +93,8 @@ func init() { // the functions of the table use the table
 		KindDNSRule:        {cluster, func() value { return new(spec.DNSRule) }, dnsChanged},
 		KindQueryLog:       {cluster, func() value { return new(spec.QueryLog) }, dnsChanged},
 		KindDNSPause:       {cluster, func() value { return new(DNSPause) }, dnsChanged},
+		KindDNSOptions:     {cluster, func() value { return new(spec.DNSOptions) }, dnsOptionsChanged},
+		KindWebUI:          {cluster, func() value { return new(WebUI) }, webUIChanged},
 		KindApplied:        {cluster, func() value { return new(Applied) }, nil},
 		KindHeld:           {owner, func() value { return new(Held) }, nil},
 		KindSynced:         {owner, func() value { return new(Synced) }, nil},

@@ -45,6 +45,10 @@ type LeaseValue struct {
 	OnPort bool `cbor:"30,keyasint,omitempty"`
 	// SentName is the client's own host name, where Hostname may not show it.
 	SentName string `cbor:"70,keyasint,omitempty"`
+	// Boot identifies the boot of Server in which it last wrote Expires. Booted is when that boot began, in Unix seconds
+	// by the same clock. If that time differs later, the clock was stepped. Zero: not known.
+	Boot   uint32 `cbor:"80,keyasint,omitempty"`
+	Booted int64  `cbor:"81,keyasint,omitempty"`
 }
 
 // sentName returns the Endpoint.SentName of the lease.

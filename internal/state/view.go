@@ -286,8 +286,9 @@ type NodeView struct {
 	PathFault string
 	// TunnelPorts are the UDP ports of the node's tunnels, sorted.
 	TunnelPorts []uint16
-	Drain       *Drain    // nil: it is not drained
-	DHCP        []DHCPLAN // sorted by network
+	Drain       *Drain       // nil: it is not drained
+	DHCP        []DHCPLAN    // sorted by network
+	DNSAddrs    []netip.Addr // floating IPs for DNS that it may hold, besides those in DHCP
 	// WireGuard is nil while encryption is off, and until the node has a tunnel address.
 	WireGuard *WireGuard
 	// Refused is why nothing of the node is programmed: it uses the identity or an

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -20,7 +21,8 @@ import (
 
 // inLab replaces the servers that docs/getting-started/dns-and-dhcp.md names by those of home.provider, and ssh by the lab's command.
 var inLab = strings.NewReplacer("9.9.9.9 149.112.112.112", "192.168.1.9",
-	"https://raw.githubusercontent.com", "http://192.168.1.9", "ssh root@node2", "nodectl lab exec node2 --").Replace
+	"https://raw.githubusercontent.com", "http://192.168.1.9", "ssh root@node2", "nodectl lab exec node2 --",
+	"nodectl ui enable", "echo four words of mine | nodectl ui enable --password-file -").Replace
 
 // upstreamAnswer is that of home.provider for any name.
 const upstreamAnswer = "198.51.100.7"
@@ -34,9 +36,12 @@ func TestSystemHome(t *testing.T) {
 	h.provider()
 	h.Host("home-laptop", "192.168.1.2")
 	h.Host("home-tablet", "192.168.1.3")
-	if n := h.follow("Eight commands"); n != 8 {
-		t.Errorf("the page has %d commands", n)
-	}
+	h.follow("Start with one node")
+	h.resolves("laptop", "doubleclick.net", "0.0.0.0")
+	h.Until(scenario.Machine, "ip netns exec home-laptop dig +noall +answer @192.168.1.53 example.org", `\s(300|2\d\d)\s+IN`)
+	h.follow("A page for your phone")
+	h.follow("Add a second node")
+	h.follow("Take over DHCP")
 	h.Until("node1", "nodectl status", `served with node2(:|$)`, `DNS address`)
 	laptop := h.lease("laptop")
 	h.follow("Check it")
@@ -74,9 +79,7 @@ func TestSystemHome(t *testing.T) {
 
 func (h home) must(err error) {
 	h.T().Helper()
-	if err != nil {
-		h.T().Fatal(err)
-	}
+	must(h.T(), err)
 }
 
 // provider serves a blocklist and DNS.
@@ -101,16 +104,18 @@ func (h home) provider() {
 	})})
 }
 
-// follow runs the commands of a section of the page, and returns their number. It plays apt and systemd itself.
-func (h home) follow(section string) (n int) {
+// follow runs the commands of a section of the page. It plays apt and systemd itself.
+func (h home) follow(section string) {
+	found := false
 	ctx := h.T().Context()
 	for _, step := range scenario.Transcript(h.T(), "docs/getting-started/dns-and-dhcp.md") {
 		if step.Section != section {
 			continue
 		}
-		switch n++; {
+		found = true
+		switch {
 		case strings.HasPrefix(step.Command, "apt install"):
-			h.install(h.Lab.Node(n))
+			h.install(h.Lab.Node(slices.Index([]string{"node1", "node2"}, step.Where) + 1))
 		case strings.Contains(step.Command, "nodectl join"):
 			h.must(h.Lab.Kill(ctx, "node2", syscall.SIGTERM))
 			h.Shell(step.Where, inLab(step.Command))
@@ -127,7 +132,9 @@ func (h home) follow(section string) (n int) {
 			h.Reject(out, "have no effect")
 		}
 	}
-	return n
+	if !found {
+		h.T().Fatalf("the page has no commands under %q", section)
+	}
 }
 
 // install starts a node with the packaged Nodefile and without state.
@@ -163,7 +170,7 @@ func (h home) commands() {
 		nodectl dns rule rm a.example
 		nodectl diff -f home.conf; nodectl events
 		sed -i 's/lease 12h/lease 6h/' home.conf; nodectl apply -f home.conf`),
-		`^kids +yes +phone tablet tv$`, `^10\.0\.0\.0/22 +192\.168\.1\.9`, `^changed +dns_rule +a\.example$`, `^a\.example$`,
+		`^kids +yes +phone tablet tv +no +always$`, `^10\.0\.0\.0/22 +192\.168\.1\.9`, `^changed +dns_rule +a\.example$`, `^a\.example$`,
 		`nodectl dns allow a\.example`, `^changed +network +home$`)
 	h.Want(h.Shell("node2", `set -e; nodectl apply -f home.conf --adopt
 		sed -i '/^reserve /d' home.conf; nodectl apply -f home.conf --prune`), `^removed +reserve `)

@@ -97,11 +97,16 @@ func TestSystemArchives(t *testing.T) {
 	const list = `"$1" -cf - --format=mtree --options='!all,mode,type,link,sha256' `
 	const toEtc = `-e '\|/tmpfiles.d/nodenet.conf|d' -e 's|Nodefile.example|Nodefile|' ` +
 		`-e 's|usr/share/nodenet/rt_protos|etc/iproute2/rt_protos.d/nodenet|' -e 's,usr/lib/(systemd/networkd|NetworkManager),etc/\1,'`
-	for _, arch := range [][2]string{{"amd64", "x86_64"}, {"arm64", "aarch64"}} {
+	for _, arch := range [][2]string{{"amd64", "x86_64"}, {"arm64", "aarch64"}, {"armhf", ""}} {
 		tarball := built(t, "nodenet-*-linux-"+arch[0]+".tar.gz")
 		deb := files(`dpkg-deb --fsys-tarfile "$2" | `+list+"@-", built(t, "nodenet_*_"+arch[0]+".deb"))
-		if d := cmp.Diff(deb, files(list+`"@$2"`, built(t, "nodenet-*."+arch[1]+".rpm"))); d != "" {
-			t.Errorf("%s (-deb +rpm):\n%s", arch[0], d)
+		template := slices.IndexFunc(deb, func(f string) bool { return strings.HasPrefix(f, "./usr/share/nodenet/Nodefile ") })
+		deb = append(deb, strings.Replace(deb[template], "usr/share", "etc", 1)) // as postinstall copies it
+		slices.Sort(deb)
+		if arch[1] != "" {
+			if d := cmp.Diff(deb, files(list+`"@$2"`, built(t, "nodenet-*."+arch[1]+".rpm"))); d != "" {
+				t.Errorf("%s (-deb +rpm):\n%s", arch[0], d)
+			}
 		}
 		if d := cmp.Diff(deb, files(list+`"@$2" | sed -E -e 's|^./[^/]*|.|' `+toEtc, tarball)); d != "" {
 			t.Errorf("%s (-deb +tarball):\n%s", arch[0], d)

@@ -122,6 +122,9 @@ func (l lab) aptUpgrade(srv *servers.Server) {
 		l.t.Errorf("before the upgrade:\n%s\nafter:\n%s", before, after)
 	}
 
+	srv.Run("grep -x '    cache 30' /etc/nodenet/Nodefile; nodectl dns block ads.example")
+	srv.Until("nodectl doctor | grep 'serve_stale 24h'")
+
 	// dpkg prompts if both the package and the administrator have changed a file.
 	srv.Run(`mkdir -p p/DEBIAN p/etc/nodenet; echo '# older' >p/etc/nodenet/Nodefile; echo /etc/nodenet/Nodefile >p/DEBIAN/conffiles
 		dpkg-deb -f /share/old.deb >p/DEBIAN/control; dpkg-deb -b p; dpkg --force-confold -i p.deb

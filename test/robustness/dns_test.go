@@ -51,6 +51,30 @@ func (d draw) dns() operation {
 	return d.op(args, w)
 }
 
+// dnsOptions always names the same option, so the result does not depend on what the node had.
+func (d draw) dnsOptions() operation {
+	o := object{"dns_options", "cluster"}
+	switch {
+	case d.legacy:
+		return operation{}
+	case d.command == "dns option rm":
+		return d.op("allow-bypass", write{object: o, unknown: true}).unless(missing) // as `dns log off`
+	}
+	return d.op("--allow-bypass", put(o, "allow_bypass"))
+}
+
+func (d draw) webUI() operation {
+	if d.legacy {
+		return operation{}
+	}
+	args := ""
+	if d.command == "ui enable" {
+		d.File("password", "four words of mine\n")
+		args = "--password-file " + filepath.Join(d.Dir(), "password")
+	}
+	return d.op(args, remove(object{"web-ui", "cluster"})) // export never has it
+}
+
 // dnsBlocks draws the DNS settings of a file.
 func (d draw) dnsBlocks() (blocks []block) {
 	for _, kind := range []string{"upstream", "blocklist", "group", "log"} {
@@ -58,7 +82,8 @@ func (d draw) dnsBlocks() (blocks []block) {
 		blocks = append(blocks, block{w, w.text()})
 	}
 	w, _ := d.dnsSetting("rule")
-	return append(blocks, block{w, fmt.Sprintln(w.kind, w.value[0], w.name)})
+	options := put(object{"dns_options", "cluster"}, "allow_bypass")
+	return append(blocks, block{options, options.text()}, block{w, fmt.Sprintln(w.kind, w.value[0], w.name)})
 }
 
 func (c *cluster) removeDNSSettings() {
@@ -66,9 +91,12 @@ func (c *cluster) removeDNSSettings() {
 		return
 	}
 	c.nodectl(1, "dns resume")
+	c.nodectl(1, "ui disable")
 	for _, o := range c.agreed.sorted() {
 		if kind, ok := strings.CutPrefix(o.kind, "dns_"); kind == "log" {
 			c.nodectl(1, "dns log off", remove(o))
+		} else if kind == "options" {
+			c.nodectl(1, "dns option rm allow-bypass", remove(o))
 		} else if ok {
 			c.nodectl(1, "dns "+kind+" rm "+o.name, remove(o))
 		}

@@ -57,7 +57,7 @@ func open(t *testing.T) *cluster {
 			apply.Of(webroutes.New(env.Env).Kind()), apply.Of(c.policies.Kind()), apply.Of(c.names.Kind()),
 			apply.Of(service.WeightKind()), apply.Of(ports.Kind()), apply.Of(c.devices.Kind()),
 			apply.Of(dnssettings.Upstreams()), apply.Of(dnssettings.Groups()), apply.Of(dnssettings.Blocklists()),
-			apply.Of(dnssettings.Rules()), apply.Of(dnssettings.QueryLogs()),
+			apply.Of(dnssettings.Rules()), apply.Of(dnssettings.QueryLogs()), apply.Of(dnssettings.Options()),
 		}})
 	return c
 }

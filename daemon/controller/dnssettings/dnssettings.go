@@ -33,8 +33,8 @@ func (c *Settings) Show(context.Context) (*api.DNSSettings, error) {
 
 func (c *Settings) pauses(v *state.View) (active []api.DNSPause) {
 	for _, p := range v.DNS.Pauses {
-		if p.Until.Go().After(c.Now()) {
-			active = append(active, api.DNSPause(p))
+		if p.Left(c.Now()) > 0 {
+			active = append(active, api.DNSPause{Group: p.Group, Until: p.Until})
 		}
 	}
 	return active
@@ -58,14 +58,15 @@ func (c *Settings) Set(ctx context.Context, q api.DNSChange) (*api.Applied, erro
 // Pause suspends blocking. It replaces an earlier pause of the same clients.
 func (c *Settings) Pause(ctx context.Context, q api.DNSPauseRequest) (*api.DNSPause, error) {
 	length := cmp.Or(time.Duration(q.For), 5*time.Minute)
-	if length < time.Second || length > 24*time.Hour {
+	if length < time.Second || length > state.LongestPause {
 		return nil, api.Invalid("pause of %s: write 1s to 24h, or put the clients into an unfiltered group", q.For)
 	}
 	p := state.DNSPause{Group: spec.PlainName(q.Group), Until: spec.TimeOf(c.Now().Add(length).Round(time.Second))}
+	p.From = spec.TimeOf(c.Now())
 	err := c.Change(ctx, c.Store, func(sn *state.Snapshot) ([]state.Op, error) {
 		return []state.Op{state.Put(state.Cluster, state.KindDNSPause, p.Key(), p)}, checkGroup(sn, q.Group)
 	})
-	return new(api.DNSPause(p)), err
+	return &api.DNSPause{Group: p.Group, Until: p.Until}, err
 }
 
 // Resume ends the pause of a group, or every pause.
@@ -75,7 +76,7 @@ func (c *Settings) Resume(ctx context.Context, q api.DNSResumeRequest) error {
 		for _, p := range sn.View().DNS.Pauses {
 			if q.Group == "" && p.Group != "" {
 				ops = append(ops, endPause(p.Group))
-			} else if q.Group != "" && p.Group == "" && p.Until.Go().After(c.Now()) {
+			} else if q.Group != "" && p.Group == "" && p.Left(c.Now()) > 0 && !blocksAll(sn, q.Group) {
 				return nil, api.Invalid("blocking is paused for all clients: run `nodectl dns resume` without a group")
 			}
 		}
@@ -97,4 +98,9 @@ func checkGroup(sn *state.Snapshot, group string) error {
 
 func hasGroup(sn *state.Snapshot, name string) bool {
 	return sn.Has(state.ID{Class: state.Cluster, Kind: state.KindClientGroup, Key: name})
+}
+
+func blocksAll(sn *state.Snapshot, name string) bool {
+	g, ok := state.Lookup[spec.ClientGroup](sn, state.ID{Class: state.Cluster, Kind: state.KindClientGroup, Key: spec.PlainName(name)})
+	return ok && g.BlockAll
 }

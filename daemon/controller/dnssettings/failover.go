@@ -30,7 +30,10 @@ func (c *Settings) Run(ctx context.Context) error {
 	})
 }
 
-var failoverDiffers = health.Warning("dns-failover-differs")
+var (
+	failoverDiffers = health.Warning("dns-failover-differs")
+	addressHomeless = health.Failure("dns-address-no-lan")
+)
 
 // Status names the nodes that would take over this node's clients, and give them other answers. It also reports
 // settings that no node follows.
@@ -41,6 +44,12 @@ func (c *Settings) Status(v *state.View) (r health.Report) {
 	}
 	forwarding.reportUnused(&r, v, len(v.DNS.Upstreams))
 	filtering.reportUnused(&r, v, len(v.DNS.Blocklists)+len(v.DNS.Rules))
+	for _, a := range v.DNS.Option().Addresses {
+		if !slices.Contains(v.FloatingAddrs(state.RoleDNS), a) {
+			r.Add(addressHomeless, a.String(), "no node is on the LAN of the DNS address "+a.String(),
+				"connect a node to that LAN, or set another with `nodectl dns option set --address`")
+		}
+	}
 	compared := map[state.NodeID]bool{self.ID: true}
 	compare := func(other *state.NodeView, failover string, anyUpstream bool) {
 		if compared[other.ID] || other.DNS == nil {

@@ -55,13 +55,20 @@ func Groups() controller.Kind[spec.ClientGroup] {
 	k.Remove = func(_ *state.Snapshot, name string) ([]state.Op, error) {
 		return []state.Op{state.Del(state.Cluster, state.KindClientGroup, name), endPause(name)}, nil
 	}
+	k.Complete = func(_ *state.Snapshot, g *spec.ClientGroup) error {
+		g.Complete()
+		if _, err := g.Location(); err != nil && g.Validate() == nil {
+			return api.Invalid("%s: %v", config.ClientGroups.Title(g), err)
+		}
+		return nil
+	}
 	k.Problems, k.Verify, k.Warnings = conflicts, Verify, unknownClients
 	return k
 }
 
 // unknownClients warns of new members that match no DHCP client. It is no error: the machine may come later.
 func unknownClients(before, v *state.View, written []spec.ClientGroup) (warnings []string) {
-	if len(written) == 0 {
+	if len(written) == 0 || slices.ContainsFunc(v.DNS.Upstreams, isReverse) { // a router has the names
 		return nil
 	}
 	known, had := v.DHCPClients(), map[string][]string{}
@@ -80,6 +87,10 @@ func unknownClients(before, v *state.View, written []spec.ClientGroup) (warnings
 		}
 	}
 	return warnings
+}
+
+func isReverse(u spec.DNSUpstream) bool {
+	return strings.Contains(u.Domain, "/") || strings.HasSuffix(u.Domain, ".in-addr.arpa")
 }
 
 // Blocklists describes the subscriptions.
@@ -102,7 +113,7 @@ func Rules() controller.Kind[spec.DNSRule] {
 func topLevel(written []spec.DNSRule) []string {
 	var names []string
 	for _, r := range written {
-		if !strings.Contains(r.Name, ".") && !slices.Contains(names, r.Name) {
+		if r.IsDomain() && !strings.Contains(r.Name, ".") && !slices.Contains(names, r.Name) {
 			names = append(names, r.Name)
 		}
 	}
@@ -116,6 +127,33 @@ func topLevel(written []spec.DNSRule) []string {
 // QueryLogs describes the setting of the query log.
 func QueryLogs() controller.Kind[spec.QueryLog] {
 	return kind(config.QueryLogs, state.KindQueryLog, spec.QueryLogSettings, 1)
+}
+
+// Options describes the settings of which the cluster has one each.
+func Options() controller.Kind[spec.DNSOptions] {
+	k := kind(config.DNSOptions, state.KindDNSOptions, spec.DNSOptionsSettings, 1)
+	k.Verify = func(before, after *state.Snapshot) error { return checkAddresses(before.View(), after.View()) }
+	k.Warnings = func(before, v *state.View, written []spec.DNSOptions) []string {
+		if !v.DNS.Option().RebindProtection {
+			return nil
+		}
+		return ignoredBy[spec.DNSOptions](forwarding)(before, v, written)
+	}
+	return k
+}
+
+// checkAddresses refuses a new floating IP that no node could hold.
+func checkAddresses(before, v *state.View) error {
+	for _, a := range v.DNS.Option().Addresses {
+		switch {
+		case slices.Contains(before.DNS.Option().Addresses, a):
+		case v.Hosts()[a] != nil:
+			return api.Invalid("address %s: node %s has it, write a free address of the LAN", a, v.Hosts()[a].Name)
+		case !slices.Contains(v.FloatingAddrs(state.RoleDNS), a):
+			return api.Invalid("address %s: on the LAN of no node, write a free address in the subnet of a node's interface", a)
+		}
+	}
+	return nil
 }
 
 func kind[T any, P spec.DNSObject[T]](file *config.Kind[T], record state.Kind, settings []spec.Setting[T],

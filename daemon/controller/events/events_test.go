@@ -105,7 +105,8 @@ func TestBounds(t *testing.T) {
 		t.Errorf("the file has %d lines: %v", strings.Count(string(b), "\n"), err)
 	}
 	cursor := list(t, h, "").Cursor
-	future, large := numbered(api.EventNode, 1<<55), numbered(api.EventNode, 1)
+	future, large := numbered(api.EventNode, 0), numbered(api.EventNode, 1)
+	future.ID = idAt(1 << 55)
 	large.Text = strings.Repeat("ä", 1000)
 	h.take([]api.Event{numbered(api.EventWay, 1), numbered(api.EventWay, 9000), future, {}, large})
 	wantTexts(t, list(t, h, "after="+cursor).Events, strings.Repeat("ä", 248)+"…")

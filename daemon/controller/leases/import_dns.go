@@ -111,7 +111,11 @@ func (k *DNSKinds) steps() []func(*importPlan, []api.ForeignSetting) error {
 		of:      func(s *api.ForeignSetting) *spec.Blocklist { return s.Blocklist },
 		prepare: prepareDNS(spec.BlocklistSettings),
 		text: func(b *spec.Blocklist, mask spec.Mask) string {
-			return ruleText(b.Allow, spec.HideSource(b.Source, mask), b.Groups)
+			text := ruleText(b.Allow, spec.HideSource(b.Source, mask), b.Groups)
+			if b.Syntax != spec.SyntaxPihole {
+				text += " (not in Pi-hole's syntax)"
+			}
+			return text
 		},
 	}
 	rules := importKind[spec.DNSRule]{Kind: k.Rules, word: api.ImportRule, remove: "dns rule rm",

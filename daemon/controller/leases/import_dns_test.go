@@ -50,7 +50,7 @@ func TestImportSettings(t *testing.T) {
 		t.Errorf("%s, want %s", got, want)
 	}
 	m.importsSettings(api.LeaseImport{Settings: []api.ForeignSetting{
-		{Blocklist: &spec.Blocklist{Name: "renamed", Source: "https://lists.example/ads?id=hunter2"}},
+		{Blocklist: &spec.Blocklist{Name: "renamed", Source: "https://lists.example/ads?id=hunter2", Syntax: spec.SyntaxPihole}},
 		{Blocklist: &spec.Blocklist{Source: "ftp://lists.example/ads?id=hunter2"}},
 		{Rule: &spec.DNSRule{Name: "ads.example", Allow: true, Groups: []string{"a", "b"}}},
 		{Rule: &spec.DNSRule{Name: "ads.example", Groups: []string{"b"}}},

@@ -25,6 +25,9 @@ type Pool struct {
 	Admitted func(ctx context.Context, rev uint64) error
 	Bridges  Bridges         // nil: no machine is asked for an address
 	Record   func(api.Event) // nil: events are only logged
+	Boot     dhcp.Boot
+
+	patience patience
 }
 
 // Table returns a new table of leases that takes its addresses from the pool.
@@ -32,6 +35,7 @@ func (p *Pool) Table() *dhcp.LeaseTable {
 	t := dhcp.NewLeaseTable(p.Store, p.allocate)
 	t.Now, t.Settle, t.Room = p.Now, p.settle, p.room
 	t.Report, t.Unusable = p.report, p.unusable
+	t.Boot = p.Boot
 	if p.Bridges != nil {
 		t.Link = &link{Env: &p.Env, bridges: p.Bridges}
 	}
@@ -62,10 +66,19 @@ func (p *Pool) allocate(sn *state.Snapshot, network string, c dhcp.Client,
 	if !ok {
 		return dhcp.Allocation{}, fmt.Errorf("network %s is not declared on this node", network)
 	}
-	g, ops, err := p.Alloc.Allocate(sn, p.Self, ipam.Request{
+	request := ipam.Request{
 		Network: *nw, RingID: p.RingID(), ID: ipam.LeaseClient(c.MAC.String()), Name: c.Hostname, MAC: c.MAC.String(),
 		ClientID: hex.EncodeToString(c.ID), Want: c.Requested, Now: p.Now(), Held: reserved,
-	})
+		Patient: c.State == dhcp.Discovering,
+	}
+	g, ops, err := p.Alloc.Allocate(sn, p.Self, request)
+	if errors.Is(err, ipam.ErrUnusedElsewhere) {
+		if p.patience.wait(request.MAC) {
+			return dhcp.Allocation{}, dhcp.ErrLeftToOthers
+		}
+		request.Patient = false
+		g, ops, err = p.Alloc.Allocate(sn, p.Self, request)
+	}
 	if err != nil && c.Requested.IsValid() {
 		// A server may give another address than the requested one (RFC 2131 §4.3.1).
 		c.Requested = netip.Addr{}

@@ -33,6 +33,9 @@ func floating(v *state.View, node *config.Node) lb.Floating {
 	}
 	for _, a := range self.FloatingAddrs(state.RoleDNS) {
 		add(state.RoleDNS, a, 53, 53)
+		if self.DNS != nil && self.DNS.TLS {
+			add(state.RoleDNS, a, 853, 853)
+		}
 	}
 	for _, a := range node.IngressAddresses {
 		if self.Web != nil && self.Web.Down && slices.ContainsFunc(v.Nodes, func(n state.NodeView) bool {

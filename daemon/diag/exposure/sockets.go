@@ -98,6 +98,9 @@ func (w *walk) server(l *listener, at netip.Addr, self *state.NodeView) {
 			if len(r.Users) > 0 || r.Authenticated() {
 				note = "after a login"
 			}
+			if r.Source == spec.FromWebUI {
+				note = "the web UI, after a login"
+			}
 			add("ingress", r.Key(), note)
 		}
 	case l.Proto == "udp" && slices.Contains(self.TunnelPorts, port):

@@ -218,7 +218,7 @@ func (d *Docker) sweep(ctx context.Context) error {
 		Only: func(*state.Record) bool { return false },
 		Do: func(ctx context.Context) error {
 			for e := range state.Of[state.Endpoint](d.Store.Snapshot(), d.Self) {
-				if isReservation(e) && d.Now().Sub(time.Unix(e.Created, 0)) > reservedFor {
+				if isReservation(e) && d.Now().Sub(time.Unix(e.Created, 0)).Abs() > reservedFor {
 					if err := d.Attachments.Detach(ctx, api.DetachRequest{ID: e.ID}); err != nil {
 						return err
 					}

@@ -121,7 +121,7 @@ func (d *Docker) readAll(ctx context.Context) error {
 	}
 	found, errs := d.containers.readEach(ctx, running)
 	accounted := func(e *state.Endpoint) bool {
-		return slices.Contains(found, spec.AttachmentID(e.ID)) || began.Sub(time.Unix(e.Created, 0)) < startTime
+		return slices.Contains(found, spec.AttachmentID(e.ID)) || began.Sub(time.Unix(e.Created, 0)).Abs() < startTime
 	}
 	if left = slices.DeleteFunc(left, accounted); len(left) == 0 || errors.Join(errs...) != nil {
 		return errors.Join(errs...)

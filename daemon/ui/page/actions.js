@@ -1,8 +1,9 @@
-// Buttons that change something or copy a command. Every change is confirmed in a dialog that shows its command.
+// Buttons that change something or copy a command. Every change is confirmed in a dialog.
 
 import {byID, h} from './dom.js';
+import {field, valuesIn} from './form.js';
 import {command, failure} from './parts.js';
-import {request} from './server.js';
+import {post} from './server.js';
 
 const dialog = byID('confirm');
 let toastTimer;
@@ -26,15 +27,17 @@ async function copy(button) {
 function confirm(action, changed) {
   const result = h('div', {role: 'alert'});
   const cancel = h('button', {type: 'button', class: 'action', autofocus: true}, 'Cancel');
-  const go = h('button', {type: 'button', class: 'action primary', id: 'go'}, action.label);
+  const go = h('button', {type: 'button', class: 'action primary', id: 'go'}, action.submit ?? action.label);
   cancel.onclick = () => dialog.close();
   go.onclick = async () => {
     go.disabled = true;
     try {
-      const {warnings} = await request('change', {method: 'POST', headers: {'Content-Type': 'application/json'},
-        body: JSON.stringify(action.change)});
+      const {form} = action.change;
+      if (form) form.values = {...form.values, ...valuesIn(dialog)};
+      const done = await post('change', action.change);
       dialog.close();
-      toast('Done: ', h('code', {}, action.command), ...(warnings ?? []).map(failure));
+      const said = done.command && !document.body.classList.contains('lan') ? ['Done: ', h('code', {}, done.command)] : ['Done'];
+      toast(...said, ...(done.warnings ?? []).map(failure));
     } catch (error) {
       result.replaceChildren(failure(error.message));
       if (!dialog.open) toast(error.message);
@@ -42,8 +45,15 @@ function confirm(action, changed) {
     go.disabled = false;
     changed();
   };
-  dialog.replaceChildren(h('h2', {id: 'question'}, action.question), h('p', {}, action.effect),
-    h('small', {}, 'The same in a terminal'), command(action.command), result, h('div', {class: 'buttons'}, cancel, go));
+  dialog.onkeydown = ({key, target}) => {
+    if (key !== 'Enter' || !target.matches('input')) return true;
+    go.click();
+    return false;
+  };
+  const parts = [h('h2', {id: 'question'}, action.question), action.effect && h('p', {}, action.effect),
+    action.fields?.map(field), action.command && [h('small', {class: 'same'}, 'The same in a terminal'), command(action.command)],
+    result, h('div', {class: 'buttons'}, cancel, go)];
+  dialog.replaceChildren(...parts.flat(Infinity).filter(Boolean));
   dialog.showModal();
 }
 

@@ -9,7 +9,7 @@ import {map, narrow} from './map.js';
 import {tiles, verdict} from './overview.js';
 import {failure, mark, number} from './parts.js';
 import {beside, link, place} from './place.js';
-import {Poll} from './server.js';
+import {Poll, post} from './server.js';
 import {table} from './table.js';
 import {handleTheme} from './theme.js';
 
@@ -24,6 +24,10 @@ const pointsAtLog = () => matchMedia('(hover: hover)').matches && document.query
 const pages = new Poll(2000, (answer, error) => {
   // New queries must not move a button away from under the pointer.
   if (answer && !lost && !answer.down && shownAt === location.hash && pointsAtLog()) return;
+  if (answer?.home && !location.hash) {
+    location.replace(link({view: answer.home}));
+    return;
+  }
   shownAt = location.hash;
   const turned = answer && answer.view !== page?.view;
   page = answer ?? page;
@@ -47,6 +51,9 @@ function draw() {
     page?.node && h('span', {}, h('strong', {}, page.cluster), ` from ${page.node}`),
     h('span', {class: `pulse ${down ? 'fail' : 'ok'}`}, down ? 'offline' : 'live'));
   if (!page) return;
+  document.body.classList.toggle('lan', Boolean(page.onLan));
+  byID('logout').hidden = !page.onLan;
+  byID('brand').href = link({view: page.home ?? 'overview'});
   update(byID('nav'), page.nav.map(n =>
     h('a', {href: link({view: n.view}), 'aria-current': n.view === (page.parent ?? page.view) && 'page'},
       h('span', {}, n.title), n.level !== 'ok' && mark(n.level), n.count > 0 && h('small', {}, number(n.count)))));
@@ -94,6 +101,7 @@ byID('find').onsubmit = event => {
   if (page?.query === search.value.trim()) byID('view').querySelector('a.open')?.click();
 };
 
+byID('logout').onclick = () => post('logout', {}).finally(() => location.reload());
 addEventListener('hashchange', go);
 narrow.addEventListener('change', draw);
 handleTheme();

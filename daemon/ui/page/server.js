@@ -9,11 +9,16 @@ export async function request(path, options = {}) {
   try {
     answer = await fetch(`api/${path}`, {...options, signal});
   } catch {
-    throw new Error('nodectl ui does not respond. If it has ended, start it again and open the address that it prints.');
+    throw new Error(location.pathname === '/' ? 'The node does not respond. If it is down, another takes over soon.' :
+      'nodectl ui does not respond. If it has ended, start it again and open the address that it prints.');
   }
+  if (answer.status === 401) location.reload(); // the login has ended
   if (!answer.ok) throw new Error((await answer.text()).trim() || `The server responded with ${answer.status}.`);
   return answer.json();
 }
+
+export const post = (path, body) =>
+  request(path, {method: 'POST', headers: {'Content-Type': 'application/json'}, body: JSON.stringify(body)});
 
 // Poll repeats one request while the page is visible. The pause begins after the answer, so requests never pile up.
 export class Poll {

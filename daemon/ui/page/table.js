@@ -32,7 +32,7 @@ function grid(t, rows) {
       actions && h('th', {'aria-label': 'Action'}))),
     h('tbody', {}, rows.map(r => h('tr', {'data-key': r.key ?? r.ref, class: shown && r.ref === shown && 'shown'},
       r.cells.map((c, i) => i === 0 ? firstCell(r, c, t.style) : used(i) && cell(c, t.columns[i])),
-      actions && h('td', {class: 'act'}, actionButton(r.action)))))));
+      actions && h('td', {class: 'act'}, actionButton(r.action), r.more?.map(actionButton)))))));
 }
 
 // Columns count from 1 in the address, and a negative one sorts backwards.

@@ -49,9 +49,9 @@ func (f *Filter) Attach(e plugin.Env) {
 	f.zones = slices.Collect(plugin.Select[plugin.Expecter](e.Plugins))
 }
 
-// exempt reports whether a list matches a name that the node answers from its own data.
+// exempt reports whether a broad match is for a name that the node answers from its own data.
 func (f *Filter) exempt(m match, name string) bool {
-	return m.line > 0 && (plugin.Holds(f.holders, name) ||
+	return m.broad && (plugin.Holds(f.holders, name) ||
 		slices.ContainsFunc(f.zones, func(z plugin.Expecter) bool { return z.Expect(name) != plugin.Next }))
 }
 
@@ -60,12 +60,16 @@ func (f *Filter) exempt(m match, name string) bool {
 var (
 	nullA    = pack(&wire.Msg{Answer: []wire.RR{plugin.Address("x.", netip.IPv4Unspecified(), ttl)}})
 	nullAAAA = pack(&wire.Msg{Answer: []wire.RR{plugin.Address("x.", netip.IPv6Unspecified(), ttl)}})
-	noData   = func() *packed.Answer {
-		soa := plugin.SOA("x.", ttl, 1)
-		soa.Ns, soa.Mbox = "x.", "." // longer ones would not fit the longest name
-		return pack(&wire.Msg{Ns: []wire.RR{soa}})
-	}()
+	noData   = denial(wire.RcodeSuccess)
+	noName   = denial(wire.RcodeNameError)
 )
+
+func denial(rcode int) *packed.Answer {
+	soa := plugin.SOA("x.", ttl, 1)
+	soa.Ns = "x." // longer ones would not fit the longest name
+	soa.Mbox = "."
+	return pack(&wire.Msg{MsgHdr: wire.MsgHdr{Rcode: rcode}, Ns: []wire.RR{soa}})
+}
 
 func pack(m *wire.Msg) *packed.Answer {
 	a, err := packed.New(m, "x.", wire.TypeA, wire.ClassINET)
@@ -75,11 +79,13 @@ func pack(m *wire.Msg) *packed.Answer {
 	return a
 }
 
-func response(qtype uint16) *packed.Answer {
-	switch qtype {
-	case wire.TypeA:
+func response(m match, qtype uint16) *packed.Answer {
+	switch {
+	case m.by == bypass:
+		return noName
+	case qtype == wire.TypeA:
 		return nullA
-	case wire.TypeAAAA:
+	case qtype == wire.TypeAAAA:
 		return nullAAAA
 	}
 	return noData
@@ -94,13 +100,16 @@ func (f *Filter) Block(w *packed.Writer) (int, plugin.Verdict) {
 	if p == nil {
 		return 0, plugin.Next
 	}
-	switch m := p.match(append(w.Scratch[:0], w.Name...)); {
+	if p.timed {
+		return 0, plugin.ToChain
+	}
+	switch m := p.match(append(w.Scratch[:0], w.Name...), w.Type); {
 	case !m.blocks, f.exempt(m, w.Name):
 		return 0, plugin.Next
 	case w.Now.Before(p.paused):
 		return 0, plugin.ToChain
 	default:
-		return w.Explained(response(w.Type), wire.ExtendedErrorCodeBlocked, m.by), plugin.Denied
+		return w.Explained(response(m, w.Type), wire.ExtendedErrorCodeBlocked, m.by), plugin.Denied
 	}
 }
 
@@ -108,7 +117,7 @@ func (f *Filter) Block(w *packed.Writer) (int, plugin.Verdict) {
 func (f *Filter) Passes(w *packed.Writer, n int) bool {
 	policy := f.Lists.policy.Load()
 	return policy == nil || !w.AnyTarget(n, func(target []byte) bool {
-		return target == nil || policy.of(w.Client).match(target).blocks
+		return target == nil || policy.of(w.Client).match(target, w.Type).blocks
 	})
 }
 
@@ -125,9 +134,8 @@ func (f *Filter) Serve(ctx context.Context, q *plugin.Query, next plugin.Handler
 	if p == nil {
 		return next(ctx, q)
 	}
-	paused := time.Now().Before(p.paused)
-	m := f.judge(ctx, q, p, q.Name, paused)
-	if m.blocks && !paused {
+	m := f.judge(ctx, q, p, q.Name)
+	if m.blocks && !p.lifts(m) {
 		return block(q, m)
 	}
 	explained := len(q.EDE)
@@ -138,24 +146,26 @@ func (f *Filter) Serve(ctx context.Context, q *plugin.Query, next plugin.Handler
 	if m.by == "" { // a name that is allowed is so wherever it leads
 		for _, rr := range r.Answer {
 			if alias, ok := rr.(*wire.CNAME); ok && !m.blocks {
-				m = f.judge(ctx, q, p, plugin.Canonical(alias.Target), paused)
+				m = f.judge(ctx, q, p, plugin.Canonical(alias.Target))
 			}
 		}
 	}
 	switch {
-	case !m.blocks:
-	case paused:
-		r.Answer = shortLived(r.Answer)
-	default:
+	case m.blocks && !p.lifts(m):
 		q.EDE = q.EDE[:explained]
 		return block(q, m)
+	case m.blocks, p.timed:
+		r.Answer = shortLived(r.Answer)
 	}
 	return r, nil
 }
 
+// lifts reports whether a pause lets a blocked name pass.
+func (p *profile) lifts(m match) bool { return time.Now().Before(p.paused) && !m.outlastsPause() }
+
 // judge matches the name of a query or a CNAME target, and records the result in the trace.
-func (f *Filter) judge(ctx context.Context, q *plugin.Query, p *profile, name string, paused bool) match {
-	m := p.match([]byte(name))
+func (f *Filter) judge(ctx context.Context, q *plugin.Query, p *profile, name string) match {
+	m := p.matchNow(name, q.Type)
 	if m.by == "" {
 		return m
 	}
@@ -182,7 +192,7 @@ func (f *Filter) judge(ctx context.Context, q *plugin.Query, p *profile, name st
 	}
 	if !m.blocks {
 		step.Decision = "allowed"
-	} else if paused {
+	} else if p.lifts(m) {
 		step.Decision = "paused"
 	}
 	q.Record(step)
@@ -192,10 +202,10 @@ func (f *Filter) judge(ctx context.Context, q *plugin.Query, p *profile, name st
 func block(q *plugin.Query, m match) (*wire.Msg, error) {
 	q.Own, q.Source = true, Source
 	q.Explain(wire.ExtendedErrorCodeBlocked, m.by)
-	return response(q.Type).Message(q.Name, 0)
+	return response(m, q.Type).Message(q.Name, 0)
 }
 
-// shortLived returns copies of records that do not outlast a pause for long.
+// shortLived returns copies of records that do not outlast a pause, or the start of a schedule, for long.
 func shortLived(rrs []wire.RR) (out []wire.RR) {
 	for _, rr := range rrs {
 		rr = wire.Copy(rr)

@@ -151,9 +151,14 @@ func (s *subscription) download(have version) (*content, error) {
 	if have.Modified != "" {
 		req.Header.Set("If-Modified-Since", have.Modified)
 	}
-	client := http.Client{Timeout: downloadTimeout, CheckRedirect: checkRedirect, Transport: &http.Transport{
+	transport := &http.Transport{
 		Proxy: http.ProxyFromEnvironment, DialContext: s.dial, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10,
-	}}
+	}
+	if s.publicOnly {
+		transport.Proxy = nil // it would resolve the name itself
+		transport.DialContext = s.dialPublic
+	}
+	client := http.Client{Timeout: downloadTimeout, CheckRedirect: checkRedirect, Transport: transport}
 	r, err := client.Do(req)
 	switch {
 	case err != nil:

@@ -3,6 +3,7 @@ package blocklist
 import (
 	"net/netip"
 	"slices"
+	"strings"
 
 	"nodenet/internal/state"
 	"nodenet/spec/word"
@@ -12,7 +13,7 @@ import (
 type members map[netip.Prefix][]string
 
 // membersOf resolves the clients of all groups. neighbors is called only if some are MACs or host names.
-func membersOf(v *state.View, neighbors func() map[string][]netip.Addr) members {
+func membersOf(v *state.View, neighbors func() map[string][]netip.Addr, routerName func(netip.Addr) string) members {
 	m, named := members{}, map[string][]string{}
 	for _, g := range v.DNS.Groups {
 		for _, c := range g.Clients {
@@ -51,7 +52,13 @@ func membersOf(v *state.View, neighbors func() map[string][]netip.Addr) members 
 		add(c.MAC, groups, c.Addrs)
 	}
 	for mac, addrs := range neighbors() {
-		add(mac, nil, addrs)
+		var groups []string
+		for _, a := range addrs {
+			name := routerName(a)
+			host, _, _ := strings.Cut(name, ".")
+			groups = slices.Concat(groups, named[name], named[host])
+		}
+		add(mac, groups, addrs)
 	}
 	return m
 }
@@ -72,7 +79,7 @@ func filteringGroups(s *state.DNS) map[string]bool {
 		note(r.Groups, r.Allow)
 	}
 	for _, g := range s.Groups {
-		filters[g.Name] = filters[g.Name] && !g.Unfiltered
+		filters[g.Name] = (filters[g.Name] || g.BlockAll) && !g.Unfiltered
 	}
 	return filters
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -31,6 +32,32 @@ type Options struct {
 	// Neighbors returns the addresses of the MACs on the host's links. Nil: none is known.
 	Neighbors func() (map[string][]netip.Addr, error)
 	Panicked  func(where string, err any)
+	// RouterName returns the name that a LAN's own DHCP server has for an address, or "". Nil: none is known.
+	RouterName func(netip.Addr) string
+	// Inside reports whether an address is of this node's networks or the cluster's. Nil: none is.
+	Inside func(netip.Addr) bool
+	// Dial connects to a checked address for a list with public_only. Nil: a net.Dialer does.
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
+	// HostTime is for schedules, and ClusterTime for pauses. Nil: time.Now.
+	HostTime, ClusterTime func() time.Time
+}
+
+func (o *Options) fill() {
+	if o.RouterName == nil {
+		o.RouterName = func(netip.Addr) string { return "" }
+	}
+	if o.Inside == nil {
+		o.Inside = func(netip.Addr) bool { return false }
+	}
+	if o.Dial == nil {
+		o.Dial = (&net.Dialer{Timeout: dialTimeout}).DialContext
+	}
+	if o.HostTime == nil {
+		o.HostTime = time.Now
+	}
+	if o.ClusterTime == nil {
+		o.ClusterTime = time.Now
+	}
 }
 
 // Lists holds the lists of one node, for all its server blocks and across their reloads. It is safe for concurrent use.
@@ -39,6 +66,7 @@ type Lists struct {
 	dir     string // exists while there is a list or a rule; empty: none
 	policy  atomic.Pointer[policy]
 	current atomic.Pointer[subscribed]
+	members atomic.Pointer[members]
 	pending atomic.Bool   // the node filtered when it last ran, and has no settings yet
 	loaded  chan struct{} // closed when that ends
 	running sync.WaitGroup
@@ -46,8 +74,9 @@ type Lists struct {
 	// Below belongs to Derive.
 	view      *state.View
 	used      bool
-	members   members
-	resolved  time.Time // when members was last derived
+	inputs    inputs                    // of the policy
+	zones     map[string]*time.Location // of schedules, by name
+	resolved  time.Time                 // when members was last derived
 	neighbors map[string][]netip.Addr
 }
 
@@ -59,7 +88,9 @@ type subscribed struct {
 
 // New returns lists that are empty until Derive.
 func New(o Options) *Lists {
-	l := &Lists{opt: o, loaded: make(chan struct{})}
+	o.fill()
+	l := &Lists{opt: o, loaded: make(chan struct{}), zones: map[string]*time.Location{}}
+	l.members.Store(new(members))
 	l.current.Store(new(subscribed))
 	if o.StateDir != "" {
 		l.dir = filepath.Join(o.StateDir, "blocklists")
@@ -93,17 +124,42 @@ func (l *Lists) Derive(ctx context.Context, v *state.View, used bool) {
 	}
 	if !used {
 		l.policy.Store(nil)
-	} else if changed || len(v.DNS.Groups) > 0 && (time.Since(l.resolved) > reconcile.Poll/2 || movesClients(l.view, v)) {
-		l.resolved = time.Now()
-		if m := membersOf(v, l.readNeighbors); changed || !maps.EqualFunc(m, l.members, slices.Equal) {
-			l.members = m
-			l.policy.Store(newPolicy(v.DNS, l.current.Load().subs, m))
-		}
+	} else {
+		l.updatePolicy(v, changed)
 	}
 	l.view, l.used = v, used
 	if l.pending.Swap(false) {
 		close(l.loaded)
 	}
+}
+
+// updatePolicy replaces the policy if the settings have changed, or the members of groups, or what the time decides.
+func (l *Lists) updatePolicy(v *state.View, changed bool) {
+	if changed {
+		l.inputs.DNS = v.DNS
+		l.inputs.subs = l.current.Load().subs
+		l.inputs.rules = indexRules(v.DNS.Rules)
+	}
+	if now := l.readTimers(v.DNS); changed || !now.equal(l.inputs.timers) {
+		l.inputs.timers = now
+		changed = true
+	}
+	if changed || len(v.DNS.Groups) > 0 && (time.Since(l.resolved) > reconcile.Poll/2 || movesClients(l.view, v)) {
+		l.resolved = time.Now()
+		m := membersOf(v, l.readNeighbors, l.opt.RouterName)
+		webUI := v.WebUIHost() + "."
+		changed = changed || webUI != l.inputs.webUI || !maps.EqualFunc(m, *l.members.Load(), slices.Equal)
+		l.inputs.webUI = webUI
+		l.members.Store(&m)
+	}
+	if changed {
+		l.policy.Store(newPolicy(l.inputs, *l.members.Load()))
+	}
+}
+
+// GroupsOf returns the groups of a client, whatever their schedules.
+func (l *Lists) GroupsOf(client netip.Addr) []string {
+	return l.members.Load().groupsOf(netip.PrefixFrom(client, client.BitLen()))
 }
 
 // readNeighbors returns the last result after an error.
@@ -125,7 +181,7 @@ func (l *Lists) subscribe(ctx context.Context, s *state.DNS, used bool) {
 	var restored sync.WaitGroup
 	for _, b := range s.Blocklists {
 		i := slices.IndexFunc(old.subs, func(s *subscription) bool { return s.name == b.Name })
-		if i >= 0 && old.subs[i].source == b.Source && old.subs[i].allow == b.Allow {
+		if i >= 0 && old.subs[i].follows(b) {
 			old.subs[i].every.Store(int64(b.Refresh))
 			now.subs = append(now.subs, old.subs[i])
 			continue
@@ -145,7 +201,7 @@ func (l *Lists) subscribe(ctx context.Context, s *state.DNS, used bool) {
 			sub.cancel()
 		}
 	}
-	l.sweep(now.subs, len(s.Blocklists)+len(s.Rules) > 0)
+	l.sweep(now.subs, s.Blocks())
 }
 
 // sweep removes the copies of former lists. What it cannot remove only takes space until the next change.

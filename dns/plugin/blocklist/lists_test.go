@@ -39,7 +39,7 @@ func start(t *testing.T, dir, source string) (l *Lists, stop func()) {
 }
 
 func (l *Lists) blocks(name string) bool {
-	return l.policy.Load().of(netip.Addr{}).match([]byte(name)).blocks
+	return l.policy.Load().of(netip.Addr{}).match([]byte(name), 1).blocks
 }
 
 // problems refreshes the list and returns the codes and texts of its problems.

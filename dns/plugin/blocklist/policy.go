@@ -1,13 +1,11 @@
 package blocklist
 
 import (
-	"bytes"
 	"net/netip"
 	"slices"
 	"strings"
 	"time"
 
-	"nodenet/dns/namelist"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -21,11 +19,22 @@ type policy struct {
 
 // profile is what applies to the clients of one set of groups.
 type profile struct {
-	groups     []string
+	groups     []string // without those that are outside their schedule
 	unfiltered bool
-	paused     time.Time // until then
+	paused     time.Time // until then, on the monotonic clock
 	lists      []list
-	rules      map[string][]rule // of all profiles, by name; the first that applies counts
+	rules      *rules // of all profiles
+	// timed is set if a group may block more at any moment, so that clients must not cache responses for long.
+	timed        bool
+	deniesBypass bool
+	curfew       *curfew // nil: no group blocks all
+}
+
+// curfew is the effect of the groups that block all.
+type curfew struct {
+	by     string
+	except *profile // has only the lists and rules of those groups
+	webUI  string   // its name, fully qualified
 }
 
 type list struct {
@@ -34,23 +43,26 @@ type list struct {
 	allow bool
 }
 
-type rule struct {
-	*spec.DNSRule
-	by string
+// inputs are what a policy is made of, besides the members of groups.
+type inputs struct {
+	*state.DNS
+	subs  []*subscription // of its lists, in the same order
+	rules *rules
+	timers
+	webUI string
 }
 
-// newPolicy joins the settings with the subscriptions of their lists, which are in the same order.
-func newPolicy(s *state.DNS, subs []*subscription, m members) *policy {
-	if len(s.Blocklists)+len(s.Rules) == 0 {
+func newPolicy(in inputs, m members) *policy {
+	if !in.Blocks() {
 		return nil
 	}
-	rules, shared := rulesByName(s.Rules), map[string]*profile{}
-	p := &policy{clients: map[netip.Prefix]*profile{}, lengths: map[int][]int{}, others: newProfile(s, subs, rules, nil)}
+	shared := map[string]*profile{}
+	p := &policy{clients: map[netip.Prefix]*profile{}, lengths: map[int][]int{}, others: in.profile(nil)}
 	for prefix := range m {
 		groups := m.groupsOf(prefix)
 		key := strings.Join(groups, " ")
 		if shared[key] == nil {
-			shared[key] = newProfile(s, subs, rules, groups)
+			shared[key] = in.profile(groups)
 		}
 		p.clients[prefix] = shared[key]
 		family := prefix.Addr().BitLen()
@@ -63,35 +75,49 @@ func newPolicy(s *state.DNS, subs []*subscription, m members) *policy {
 	return p
 }
 
-// rulesByName puts the rules of groups before general ones, and among them those first that allow.
-func rulesByName(all []spec.DNSRule) map[string][]rule {
-	rules := map[string][]rule{}
-	for _, general := range []bool{false, true} {
-		for _, allow := range []bool{true, false} {
-			for i, r := range all {
-				if (len(r.Groups) == 0) == general && r.Allow == allow {
-					rules[r.Name] = append(rules[r.Name], rule{&all[i], "rule " + r.Name})
-				}
-			}
+// profile returns that of the members of some groups.
+func (in inputs) profile(member []string) *profile {
+	p := &profile{rules: in.rules, paused: in.pauses[""]}
+	closed := &profile{rules: in.rules, unfiltered: true}
+	for _, g := range in.Groups {
+		if !slices.Contains(member, g.Name) {
+			continue
+		}
+		p.timed = p.timed || g.BlockAll || len(g.Schedule) > 0
+		if slices.Contains(in.resting, g.Name) {
+			continue
+		}
+		p.groups = append(p.groups, g.Name)
+		p.unfiltered = p.unfiltered || g.Unfiltered
+		// Half an hour more before bedtime must not lift the other filters, nor a pause of those the bedtime.
+		switch until, paused := in.pauses[g.Name]; {
+		case g.BlockAll && !paused:
+			closed.groups = append(closed.groups, g.Name)
+		case !g.BlockAll && until.After(p.paused):
+			p.paused = until
 		}
 	}
-	return rules
+	p.lists = in.listsOf(p)
+	if closed.groups != nil {
+		closed.lists = in.listsOf(closed)
+		p.curfew = &curfew{by: "group " + closed.groups[0], except: closed, webUI: in.webUI}
+	}
+	p.deniesBypass = !in.Option().AllowBypass && (p.timed || in.blocksFor(p))
+	return p
 }
 
-func newProfile(s *state.DNS, subs []*subscription, rules map[string][]rule, groups []string) *profile {
-	p := &profile{groups: groups, rules: rules}
-	p.unfiltered = slices.ContainsFunc(s.Groups, func(g spec.ClientGroup) bool { return g.Unfiltered && p.in(g.Name) })
-	for _, pause := range s.Pauses {
-		if (pause.Group == "" || p.in(pause.Group)) && pause.Until.Go().After(p.paused) {
-			p.paused = pause.Until.Go()
-		}
-	}
-	for i, b := range s.Blocklists {
+func (in inputs) listsOf(p *profile) (lists []list) {
+	for i, b := range in.Blocklists {
 		if p.gets(b.Groups) {
-			p.lists = append(p.lists, list{subs[i], "list " + b.Name, b.Allow})
+			lists = append(lists, list{in.subs[i], "list " + b.Name, b.Allow})
 		}
 	}
-	return p
+	return lists
+}
+
+func (in inputs) blocksFor(p *profile) bool {
+	return slices.ContainsFunc(p.lists, func(l list) bool { return !l.allow }) ||
+		slices.ContainsFunc(in.Rules, func(r spec.DNSRule) bool { return !r.Allow && p.gets(r.Groups) })
 }
 
 func (p *profile) in(group string) bool { return slices.Contains(p.groups, group) }
@@ -113,45 +139,4 @@ func (p *policy) of(client netip.Addr) *profile {
 		}
 	}
 	return p.others
-}
-
-// match is the rule or entry that decides about a name. The zero value: there is none.
-type match struct {
-	by     string // "list NAME" or "rule NAME"
-	blocks bool
-	line   int // in the list; 0: a rule
-	at     int // where the entry's domain begins in the name
-}
-
-// allowListed is the action of all entries of an allow list.
-const allowListed = namelist.ImportantExcept + 1
-
-// match looks up a lower-case, fully qualified name and the domains above it.
-func (p *profile) match(name []byte) (m match) {
-	best, scope := namelist.None, namelist.Exact
-	for at := 0; at < len(name)-1; at += bytes.IndexByte(name[at:], '.') + 1 {
-		domain := name[at : len(name)-1]
-		for _, r := range p.rules[string(domain)] {
-			if p.gets(r.Groups) {
-				return match{by: r.by, blocks: !r.Allow}
-			}
-		}
-		key := namelist.KeyOf(domain)
-		for i := range p.lists {
-			l := &p.lists[i]
-			table := l.table.Load()
-			if table == nil {
-				continue
-			}
-			action, line := table.Find(key, scope)
-			if l.allow && action != namelist.None {
-				action = allowListed
-			}
-			if action > best {
-				best, m = action, match{l.by, action.Blocks(), line, at}
-			}
-		}
-		scope = namelist.Subdomains
-	}
-	return m
 }

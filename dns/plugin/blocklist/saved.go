@@ -103,7 +103,7 @@ func (s *subscription) restore() error {
 		return err
 	}
 	sum := crc32.NewIEEE()
-	t, err := namelist.Read(io.TeeReader(in, sum))
+	t, err := namelist.Read(io.TeeReader(in, sum), s.format())
 	if err != nil {
 		return err
 	}

@@ -26,6 +26,8 @@ type subscription struct {
 	*Options
 	name, source string
 	allow        bool
+	syntax       string
+	publicOnly   bool
 	path         string // of the saved copy; empty: there is none
 	ctx          context.Context
 	cancel       context.CancelFunc
@@ -48,13 +50,22 @@ type subscription struct {
 
 func newSubscription(ctx context.Context, l *Lists, b spec.Blocklist) *subscription {
 	s := &subscription{Options: &l.opt, name: b.Name, source: b.Source, allow: b.Allow,
-		requests: make(chan chan struct{})}
+		syntax: b.Syntax, publicOnly: b.PublicOnly, requests: make(chan chan struct{})}
 	s.ctx, s.cancel = context.WithCancel(ctx)
 	s.every.Store(int64(b.Refresh))
 	if l.dir != "" {
 		s.path = filepath.Join(l.dir, s.name+"."+s.action()+"."+s.sourceHash())
 	}
 	return s
+}
+
+func (s *subscription) format() namelist.Format {
+	return namelist.Format{Syntax: s.syntax, Allow: s.allow}
+}
+
+// follows reports whether the subscription is that of a list's present settings.
+func (s *subscription) follows(b spec.Blocklist) bool {
+	return s.source == b.Source && s.allow == b.Allow && s.syntax == b.Syntax && s.publicOnly == b.PublicOnly
 }
 
 // run loads the saved copy, calls restored, and follows the source. It polls the clock, because timers stand still
@@ -165,7 +176,7 @@ func (s *subscription) update(have version) error {
 	defer func() { _ = in.close() }()
 	saved := newDraft(s.path, header{version: in.version, Source: s.sourceHash()})
 	defer saved.discard()
-	t, err := namelist.Read(io.TeeReader(in, saved))
+	t, err := namelist.Read(io.TeeReader(in, saved), s.format())
 	if err == nil {
 		var old *namelist.Table
 		if s.own {

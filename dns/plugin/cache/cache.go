@@ -163,7 +163,7 @@ func (c *Cache) Serve(ctx context.Context, q *plugin.Query, next plugin.Handler)
 	if e := c.find(k, now); e != nil {
 		fresh := now.Before(e.Expires)
 		if !fresh && c.stale.verify {
-			if r := c.verified(ctx, q, k, e, next); r != nil {
+			if r := c.verified(ctx, q, c.again(q, k, e, next)); r != nil {
 				return r, nil
 			}
 		} else if !fresh || c.prefetch.due(e, now) {
@@ -194,7 +194,11 @@ func (c *Cache) Serve(ctx context.Context, q *plugin.Query, next plugin.Handler)
 func (c *Cache) find(k string, now time.Time) *packed.Entry {
 	best := c.success.Get(k)
 	if best == nil || !now.Before(best.Expires) {
-		if e := c.denial.Get(k); e != nil && (best == nil || e.Stored.After(best.Stored)) {
+		e := c.denial.Get(k)
+		if e != nil && e.Rcode == wire.RcodeServerFailure && !now.Before(e.Expires) { // a failure is never served stale
+			e = nil
+		}
+		if e != nil && (best == nil || e.Stored.After(best.Stored)) {
 			best = e
 		}
 	}
@@ -245,6 +249,12 @@ func (c *Cache) keep(q *plugin.Query, k string, r *wire.Msg, now time.Time) *pac
 	}
 	a.AA = false
 	return c.put(k, q.Name, a, now)
+}
+
+// Flush implements plugin.Cache.
+func (c *Cache) Flush() {
+	c.success.Clear()
+	c.denial.Clear()
 }
 
 // Keep implements plugin.Cache.

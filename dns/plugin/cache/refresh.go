@@ -88,20 +88,39 @@ func (f *prefetchOptions) due(e *packed.Entry, now time.Time) bool {
 	if f.amount == 0 {
 		return false
 	}
-	if last := e.LastHit.Swap(now.UnixNano()); now.UnixNano()-last > int64(f.gap) {
-		e.Hits.Store(0)
+	// Cores share the entry of a popular name, so most hits must only read it.
+	age := now.Sub(e.Stored)
+	hits := e.Hits.Load()
+	if since := age - time.Duration(e.LastHit.Load()); int(hits) < f.amount || since > f.gap/64 {
+		if since > f.gap {
+			hits = 0
+		}
+		hits = min(hits+1, uint32(f.amount))
+		e.Hits.Store(hits)
+		e.LastHit.Store(int64(age))
 	}
-	hits := e.Hits.Add(1)
-	life, left := e.Expires.Sub(e.Stored), e.Expires.Sub(now)
+	life := e.Expires.Sub(e.Stored)
+	left := life - age
 	return int(hits) >= f.amount && (left <= life*time.Duration(f.percent)/100 || left <= time.Second)
 }
 
 // refresher asks again in the background, not too much at once. The zero value is
 // ready.
 type refresher struct {
-	mu   sync.Mutex
-	ctx  context.Context // ends with the block; nil: it does not run
-	jobs errgroup.Group
+	mu      sync.Mutex
+	ctx     context.Context // ends with the block; see prepare
+	cancel  context.CancelFunc
+	jobs    errgroup.Group
+	running map[string]*refresh // by key
+}
+
+// refresh is one query in the background.
+type refresh struct {
+	done chan struct{}
+	// Below is set before done is closed. All are zero after a failure.
+	entry *packed.Entry
+	msg   *wire.Msg         // in place of entry, if the answer may not be kept
+	ede   []*wire.EDNS0_EDE // of msg
 }
 
 const (
@@ -109,66 +128,87 @@ const (
 	refreshTimeout = 5 * time.Second
 )
 
+// prepare is for the first query or Run, whichever comes first. Callers hold mu.
+func (r *refresher) prepare() {
+	if r.ctx != nil {
+		return
+	}
+	r.ctx, r.cancel = context.WithCancel(context.Background())
+	r.running = map[string]*refresh{}
+	r.jobs.SetLimit(maxRefresh)
+}
+
 // Run ends the refreshes with the block.
 func (c *Cache) Run(ctx context.Context) {
 	r := &c.refresh
-	r.mu.Lock()
-	r.ctx = ctx
-	r.jobs.SetLimit(maxRefresh)
-	r.mu.Unlock()
 	<-ctx.Done()
 	r.mu.Lock()
-	r.ctx = nil // no other one begins
+	r.prepare()
+	r.cancel() // no other one begins
 	r.mu.Unlock()
 	_ = r.jobs.Wait() // has no errors to return
 }
 
-// again asks in the background for the answer in an entry, and keeps what comes. The
-// channel is closed at the end. Nil: a refresh is under way or has just failed.
-func (c *Cache) again(q *plugin.Query, k string, e *packed.Entry, next plugin.Handler) <-chan struct{} {
+// again asks in the background for the answer in an entry, and keeps what comes. It returns the refresh that is
+// under way; nil: one has just failed, or there are too many.
+func (c *Cache) again(q *plugin.Query, k string, e *packed.Entry, next plugin.Handler) *refresh {
 	r := &c.refresh
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := c.now()
-	if r.ctx == nil || now.Before(e.Again) {
-		return nil
+	r.prepare()
+	if r.ctx.Err() != nil || now.Before(e.Again) || r.running[k] != nil {
+		return r.running[k]
 	}
-	done := make(chan struct{})
-	if current := c.find(k, now); current != nil && current != e { // replaced since the caller found it
-		close(done)
-		return done
+	job := &refresh{done: make(chan struct{})}
+	if current := c.find(k, now); current != nil && current != e && now.Before(current.Expires) {
+		job.entry = current // replaced since the caller found it
+		close(job.done)
+		return job
 	}
 	ask := q.With(q.Msg.Question[0].Name, q.Type, q.Class)
 	ask.Trace = nil
 	ctx, cancel := context.WithTimeout(r.ctx, refreshTimeout)
 	if !r.jobs.TryGo(func() error {
-		defer close(done)
+		defer close(job.done)
 		defer cancel()
 		m, err := next(ctx, ask)
-		var pause time.Duration
-		if err != nil || m == nil || m.Rcode == wire.RcodeServerFailure || m.Rcode == wire.RcodeRefused {
-			pause = c.stale.recheck // the old answer stays
-		} else if !ask.Own {
-			c.keep(ask, k, m, c.now())
+		failed := err != nil || m == nil || m.Rcode == wire.RcodeServerFailure || m.Rcode == wire.RcodeRefused
+		if !failed { // otherwise the old answer stays
+			c.replace(job, ask, k, m)
 		}
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		e.Again = c.now().Add(pause)
+		delete(r.running, k)
+		if failed {
+			e.Again = c.now().Add(c.stale.recheck)
+		}
 		return nil
 	}) {
 		cancel()
 		return nil
 	}
-	e.Again = now.Add(refreshTimeout)
-	return done
+	r.running[k] = job
+	return job
 }
 
-// verified asks before a stale answer is used; nil: that failed, or took too
-// long and goes on in the background.
-func (c *Cache) verified(ctx context.Context, q *plugin.Query, k string, old *packed.Entry,
-	next plugin.Handler) *wire.Msg {
-	answer := c.again(q, k, old, next)
-	if answer == nil {
+// replace keeps the answer of a refresh. One that may not be kept, such as a denial without SOA, still ends the old one.
+func (c *Cache) replace(job *refresh, q *plugin.Query, k string, m *wire.Msg) {
+	if !q.Own {
+		job.entry = c.keep(q, k, m, c.now())
+	}
+	if job.entry == nil {
+		job.msg = m
+		job.ede = q.EDE
+		c.success.Drop(k)
+		c.denial.Drop(k)
+	}
+}
+
+// verified waits for a refresh before a stale answer is used; nil: that failed, or took too
+// long and goes on in the background. job may be nil.
+func (c *Cache) verified(ctx context.Context, q *plugin.Query, job *refresh) *wire.Msg {
+	if job == nil {
 		return nil
 	}
 	if c.stale.timeout > 0 {
@@ -177,19 +217,21 @@ func (c *Cache) verified(ctx context.Context, q *plugin.Query, k string, old *pa
 		defer cancel()
 	}
 	select {
-	case <-answer:
+	case <-job.done:
 	case <-ctx.Done():
 		return nil
 	}
-	now := c.now()
-	e := c.find(k, now)
-	if e == nil || !now.Before(e.Expires) {
-		return nil
+	var m *wire.Msg
+	switch {
+	case job.entry != nil:
+		m, _ = job.entry.Message(q.Name, c.age(job.entry, c.now())) // nil after an error
+	case job.msg != nil:
+		m = job.msg.Copy() // others wait for it too
+		q.EDE = append(q.EDE, job.ede...)
 	}
-	m, err := e.Message(q.Name, c.age(e, now))
-	if err != nil {
-		return nil
+	if m != nil {
+		q.Source = "forward"
+		c.misses.Add(1)
 	}
-	q.Source = "forward"
 	return m
 }

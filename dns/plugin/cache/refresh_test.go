@@ -107,7 +107,7 @@ func TestReplacedEntryIsNotRefreshed(t *testing.T) {
 	waitFor(t, "the refresh", func() bool { return s.Ask(t, "example.org A").Answer[0].Header().Ttl == 60 })
 
 	next := func(ctx context.Context, q *plugin.Query) (*wire.Msg, error) { return u.Serve(ctx, q, nil) }
-	if r := c.verified(t.Context(), q, key, old, next); r == nil || r.Answer[0].Header().Ttl != 60 {
+	if r := c.verified(t.Context(), q, c.again(q, key, old, next)); r == nil || r.Answer[0].Header().Ttl != 60 {
 		t.Errorf("answer %v, want the new one", r)
 	}
 	if got := u.asked.Load(); got != 2 {
@@ -155,6 +155,31 @@ func TestCacheKeys(t *testing.T) {
 		}
 		if got := u.asked.Load(); got != q.asked {
 			t.Errorf("%s: %d queries so far, want %d", q.name, got, q.asked)
+		}
+	}
+}
+
+// A response that may not be cached is still newer than the stale one, and a failure is never served stale.
+func TestStaleEndsWithAnyResponse(t *testing.T) {
+	var rcode atomic.Int64
+	u := newUpstream(t, func(r *wire.Msg, tcp bool) bool {
+		r.Rcode = int(rcode.Load())
+		return r.Rcode != wire.RcodeSuccess || says("A 192.0.2.1")(r, tcp)
+	})
+	s, c := caching(t, "cache 60 {\n serve_stale 1h verify\n }", u)
+	for _, step := range []struct {
+		rcode int64
+		want  string
+	}{
+		{wire.RcodeSuccess, "192.0.2.1"}, {wire.RcodeNameError, "NXDOMAIN"}, {wire.RcodeServerFailure, "SERVFAIL"},
+		{wire.RcodeServerFailure, "SERVFAIL"}, {wire.RcodeSuccess, "192.0.2.1"},
+	} {
+		rcode.Store(step.rcode)
+		if got := answers(s.Ask(t, "example.org A")); got != step.want {
+			t.Errorf("got %s, want %s", got, step.want)
+		}
+		if c.add(2 * time.Second); step.rcode == wire.RcodeSuccess {
+			c.add(time.Minute)
 		}
 	}
 }

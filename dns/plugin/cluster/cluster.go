@@ -162,6 +162,11 @@ func (c *Cluster) Serve(ctx context.Context, q *plugin.Query, next plugin.Handle
 	if !ok || a.Rcode == wire.RcodeNameError && len(a.Answer) == 0 && c.fall.Passes(q.Name) && z.lanAt(a.origin) == nil {
 		return next(ctx, q)
 	}
+	if target := z.hyphenated(z.lanAt(a.origin), q.Name); a.Rcode == wire.RcodeNameError && target != "" {
+		header := wire.RR_Header{Name: q.Name, Rrtype: wire.TypeCNAME, Class: wire.ClassINET, Ttl: c.opt.ttl}
+		a.Msg = wire.Msg{MsgHdr: wire.MsgHdr{Authoritative: true}, Answer: []wire.RR{&wire.CNAME{Hdr: header, Target: target}}}
+		a.chase = target
+	}
 	if a.yields {
 		if m, err := next(ctx, q); err != nil || stands(m, &a) {
 			return m, err

@@ -66,6 +66,17 @@ func (z *zone) lanAt(origin string) *lan {
 // lanOf returns the LAN's zone that a name lies in, or nil.
 func (z *zone) lanOf(name string) *lan { return z.lanAt(z.origins.Match(name)) }
 
+// hyphenated returns the name that a DHCP client has if it calls itself like my_nas, or "". l may be nil.
+func (z *zone) hyphenated(l *lan, name string) string {
+	if l == nil || strings.IndexByte(name, '_') < 1 {
+		return ""
+	}
+	if other := strings.ReplaceAll(name, "_", "-"); z.names.get(other) != nil {
+		return other
+	}
+	return ""
+}
+
 // lanApex adds SOA and NS, and in a domain the fixed names.
 func (b *sources) lanApex(l *lan) {
 	ns := plugin.Under("ns.dns", l.domain)

@@ -85,7 +85,7 @@ func (c *Cluster) absent(z *zone, g *denial, name string) (*node, plugin.Verdict
 	switch l := z.lanAt(g.origin); {
 	case g.origin == "", l == nil && c.fall.Passes(name):
 		return nil, plugin.Next
-	case z.shared(l, name):
+	case z.shared(l, name), z.hyphenated(l, name) != "":
 		return nil, plugin.ToChain
 	}
 	return nil, plugin.Denied

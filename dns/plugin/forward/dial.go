@@ -17,13 +17,14 @@ import (
 
 // dialOptions are for connections to upstreams. Immutable but for the certificates.
 type dialOptions struct {
-	source        netip.Addr    // invalid: as the kernel chooses
-	idle          int           // connections kept to one upstream
-	readTimeout   time.Duration // wait for one upstream of several; 0: see patience
-	name          string        // of certificates; empty: see serverName
-	cert, key, ca string        // files
-	method        string        // of DoH; empty: POST
-	dohExpire     time.Duration // of idle DoH connections
+	source        netip.Addr       // invalid: as the kernel chooses
+	idle          int              // connections kept to one upstream
+	readTimeout   time.Duration    // wait for one upstream of several; 0: see patience
+	name          string           // of certificates; empty: see serverName
+	cert, key, ca string           // files
+	method        string           // of DoH; empty: POST
+	dohExpire     time.Duration    // of idle DoH connections
+	latestTime    func() time.Time // see plugin.Env
 
 	stamps [3]plugin.Stamp // of the files read last; the runner's, after attach
 	err    error           // of reading them
@@ -86,6 +87,19 @@ func (u *upstream) serverName() string {
 
 // connect opens a TCP connection, with TLS for upstreams that need it. It offers the protocols by ALPN.
 func (u *upstream) connect(ctx context.Context, protocols ...string) (net.Conn, error) {
+	c, err := u.connectAt(ctx, nil, protocols)
+	if isOutOfDate(err) && u.dial.latestTime().Unix() > time.Now().Unix() { // the clock is behind
+		if later, again := u.connectAt(ctx, u.dial.latestTime, protocols); again == nil {
+			c = later
+			err = nil
+		}
+	}
+	u.outOfDate.Store(isOutOfDate(err))
+	return c, err
+}
+
+// connectAt is connect with the clock by which the certificate is verified; nil: the host's.
+func (u *upstream) connectAt(ctx context.Context, now func() time.Time, protocols []string) (net.Conn, error) {
 	o := u.dial
 	secure := o.tls.Load()
 	if u.secure && secure.err != nil {
@@ -100,6 +114,7 @@ func (u *upstream) connect(ctx context.Context, protocols ...string) (net.Conn, 
 	}
 	cfg := secure.Clone()
 	cfg.ServerName, cfg.NextProtos = u.serverName(), protocols
+	cfg.Time = now
 	tc := tls.Client(c, cfg)
 	if err := tc.HandshakeContext(ctx); err != nil {
 		c.Close()

@@ -7,6 +7,7 @@ import (
 	wire "github.com/miekg/dns"
 
 	"nodenet/dns/plugin/packed"
+	"nodenet/internal/base/uptime"
 )
 
 // edns is what is known about an upstream that may lack EDNS: old servers refuse
@@ -14,15 +15,17 @@ import (
 // ednsRetest (RFC 6891 section 6.2.2). The zero value: nothing is known yet.
 type edns struct {
 	works   atomic.Bool
-	lacking atomic.Int64 // Unix time when that was found; 0: it was not
+	lacking atomic.Int64 // uptime.Stamp of when that was found; 0: it was not
 }
 
 const ednsRetest = time.Hour
 
 func (e *edns) lacks() bool {
 	at := e.lacking.Load()
-	return at != 0 && time.Since(time.Unix(at, 0)) < ednsRetest
+	return at != 0 && time.Duration(uptime.Stamp(time.Now())-at) < ednsRetest
 }
+
+func (e *edns) noteLack() { e.lacking.Store(uptime.Stamp(time.Now())) }
 
 // learn takes note of an answer; asked tells whether the query had an OPT record.
 func (e *edns) learn(answer *answerInfo, asked bool) {
@@ -33,7 +36,7 @@ func (e *edns) learn(answer *answerInfo, asked bool) {
 			e.lacking.Store(0)
 		}
 	case !asked && !e.works.Load() && !e.lacks():
-		e.lacking.Store(time.Now().Unix())
+		e.noteLack()
 	}
 }
 

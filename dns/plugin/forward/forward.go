@@ -69,8 +69,9 @@ type Forward struct {
 	failfast   bool  // fail at once when all upstreams are down
 	attempts   int   // upstreams that one query may ask; 0: all
 	dial       dialOptions
-	probeName  string // of health probes
-	probeNoRec bool   // they do not ask for recursion
+	probeName  string        // of health probes
+	probeNoRec bool          // they do not ask for recursion
+	rebind     *rebindFilter // nil: off
 
 	env       plugin.Env
 	metrics   metrics
@@ -87,6 +88,10 @@ type Forward struct {
 	named     map[string][]netip.Addr // servers, by the file that names them; refresh's
 	wake      chan struct{}           // capacity 1: an upstream went down
 	probes    sync.WaitGroup
+	cached    []target // whose responses the cache has; refresh's
+
+	timeServers func() []string // see clock.go
+	timeLookups sync.Map        // queryKey → true
 }
 
 // target is one TO: an address, a host name, or a file like resolv.conf. That of an upstream always has an address.
@@ -132,6 +137,8 @@ func (f *Forward) Attach(e plugin.Env) {
 			f.cache = p
 		}
 	}
+	f.dial.latestTime = e.LatestTime
+	f.timeServers = sync.OnceValue(func() []string { return timeServers(timeFiles) })
 	f.attachHosts()
 	f.upstreams.Store(new([]*upstream))
 	f.routes.Store(new(routes))
@@ -205,6 +212,11 @@ func (f *Forward) Serve(ctx context.Context, q *plugin.Query, next plugin.Handle
 		q.Explain(wire.ExtendedErrorCodeProhibited, "the client is on an internal network")
 		return plugin.Refusal(wire.RcodeNameError), nil
 	}
+	if f.isReturned(q) {
+		q.Own = true // not for the cache
+		q.Record(plugin.Step{Plugin: "forward", Decision: "not sent back to the upstream that asks"})
+		return plugin.Refusal(wire.RcodeNameError), nil
+	}
 	if f.inflight.Add(1) > f.concurrent {
 		f.inflight.Add(-1)
 		f.metrics.shed.Inc()
@@ -245,6 +257,9 @@ func (f *Forward) Serve(ctx context.Context, q *plugin.Query, next plugin.Handle
 	}
 	r, err := f.race(limited, q, list, t)
 	if r == nil {
+		if m := f.timeServerAddrs(limited, q, list); m != nil {
+			return m, nil
+		}
 		q.Explain(wire.ExtendedErrorCodeNoReachableAuthority, err.Error())
 		return nil, err
 	}
@@ -253,7 +268,7 @@ func (f *Forward) Serve(ctx context.Context, q *plugin.Query, next plugin.Handle
 			return m, err
 		}
 	}
-	return cleaned(r), nil
+	return f.rebind.apply(q, cleaned(r)), nil
 }
 
 // upstreamQuery is the client's question with an ID and EDNS of our own:

@@ -93,7 +93,7 @@ func (f *Forward) report(ups []*upstream) {
 			down = append(down, name)
 			if err := u.reason.Load(); err != nil && u.secure { // such as a wrong certificate or path
 				reason = fmt.Sprintf(" (%v)", *err)
-				fix = nameFix(*err)
+				fix = certificateFix(*err)
 			}
 		}
 	}
@@ -116,8 +116,11 @@ func (f *Forward) report(ups []*upstream) {
 	}
 }
 
-// nameFix returns the fix for a certificate that is not valid for an upstream's address, or "".
-func nameFix(err error) string {
+// certificateFix returns the fix for a certificate that is not valid now or for an upstream's address, or "".
+func certificateFix(err error) string {
+	if isOutOfDate(err) {
+		return "check this node's clock with `timedatectl`; until it is set, only the names of time servers resolve"
+	}
 	if wrong, ok := errors.AsType[x509.HostnameError](err); ok {
 		if _, err := netip.ParseAddr(wrong.Host); err == nil {
 			return "add the name in the certificate to the address as %NAME, like tls://9.9.9.9%dns.quad9.net"
@@ -233,12 +236,30 @@ func (f *Forward) refresh() {
 	}
 	f.upstreams.Store(&list)
 	f.routes.Store(r)
+	f.flushForFiles(r)
 	now := f.all()
 	for _, u := range known {
 		if !slices.Contains(now, u) {
 			u.retire()
 		}
 	}
+}
+
+// flushForFiles empties the cache when files name other servers than before, as when a VPN connects: those may have
+// other names. Without any server the cache stays, to bridge the outage.
+func (f *Forward) flushForFiles(r *routes) {
+	now := slices.Concat(r.listed, r.behind)
+	for _, u := range r.docker {
+		now = append(now, u.target)
+	}
+	now = slices.DeleteFunc(now, func(t target) bool { return t.host != "" }) // its addresses are one server
+	if len(now) == 0 || slices.Equal(now, f.cached) {
+		return
+	}
+	if f.cached != nil && f.cache != nil {
+		f.cache.Flush()
+	}
+	f.cached = now
 }
 
 // upstreamsOf returns the upstreams of targets. It takes them from known, or adds them there.
@@ -257,6 +278,8 @@ func (f *Forward) upstreamsOf(targets []target, known *[]*upstream) (list []*ups
 			successes: count(t.label(), "NOERROR"), nameErrors: count(t.label(), "NXDOMAIN")}
 		if t.path != "" {
 			u.doh = newDoH(u)
+		} else if t.secure {
+			u.dot = &dot{up: u}
 		}
 		list = append(list, u)
 		*known = append(*known, u)

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	wire "github.com/miekg/dns"
+
+	"nodenet/dns/plugin"
 )
 
 // prober is the directive `loop`: it makes a unique question. back returns the client
@@ -22,7 +24,8 @@ type loopTest struct {
 }
 
 // loopTestDue reports whether to test an upstream now. One of Docker's servers may be a container. That starts after
-// the first test, and may get another address each time, so it is tested again when queries fail.
+// the first test, and may get another address each time, so it is tested again when queries fail. So is the server of
+// a single zone: a router may be given this node as its upstream at any time.
 func (f *Forward) loopTestDue(u *upstream, t loopTest) bool {
 	switch {
 	case u.stub: // it may query this server, see Route; the servers behind it are tested
@@ -30,7 +33,8 @@ func (f *Forward) loopTestDue(u *upstream, t loopTest) bool {
 	case t.last.IsZero(), u.loops() && time.Since(t.last) >= loopRetest:
 		return true
 	}
-	return t.failed && !u.down.Load() && time.Since(t.last) >= f.every && slices.Contains(f.routes.Load().docker, u)
+	changes := f.from != "." && !u.returns.Load() || slices.Contains(f.routes.Load().docker, u)
+	return t.failed && !u.down.Load() && time.Since(t.last) >= f.every && changes
 }
 
 // testLoop sends the probe of one upstream in the background. When the
@@ -53,6 +57,10 @@ func (f *Forward) testLoop(ctx context.Context, u *upstream) {
 		if from != nil {
 			u.echo.Store(from)
 		}
+		if from != nil && f.from != "." && *from == u.addr.Addr() && !from.IsLoopback() {
+			u.returns.Store(true)
+			return
+		}
 		if loops := from != nil; u.looping.Swap(loops) != loops {
 			f.refresh()
 			f.wakeUp()
@@ -61,3 +69,11 @@ func (f *Forward) testLoop(ctx context.Context, u *upstream) {
 }
 
 func (u *upstream) loops() bool { return u.looping.Load() }
+
+// isReturned reports whether a query comes from the server of its own zone, which passes on what it does not know. Most
+// routers do that for the addresses of their LAN. Such a server stays in use for all other clients.
+func (f *Forward) isReturned(q *plugin.Query) bool {
+	return f.from != "." && slices.ContainsFunc(*f.upstreams.Load(), func(u *upstream) bool {
+		return u.returns.Load() && u.addr.Addr() == q.Client.Addr().Unmap()
+	})
+}

@@ -49,6 +49,11 @@ func Parse(p *plugin.Setup, d config.Directive) plugin.Plugin {
 			f.except = append(f.except, zones...)
 			return err
 		}),
+		plugin.Args("rebind_protection [ZONE...]", func(args []string) (err error) {
+			f.rebind = new(rebindFilter)
+			f.rebind.except, err = plugin.ParseZones(args)
+			return err
+		}),
 		plugin.Flag("force_tcp", &f.forceTCP),
 		plugin.Flag("prefer_udp", &f.preferUDP),
 		plugin.Args("expire DURATION", func(args []string) (err error) {

@@ -88,7 +88,7 @@ func (f *Forward) pick() (u *upstream, more bool) {
 		u := all[(first+i)%len(all)]
 		switch {
 		case u.looping.Load() || u.down.Load() || f.isOwn(u.addr):
-		case u.secure || f.failing(u):
+		case u.secure || f.failing(u) || u.returns.Load():
 			return nil, false
 		default:
 			return u, len(all) > 1
@@ -142,7 +142,7 @@ func (r *relayed) answered(a *arrival) {
 		t.err = a.err
 	case a.info.truncated:
 		t.tcp = true
-	case f.isPlain(&a.info) && r.reply(a):
+	case f.isPlain(&a.info) && f.rebind.passes(r.q.Name, a) && r.reply(a):
 		return
 	default:
 		t.msg = unpacked(a.msg)

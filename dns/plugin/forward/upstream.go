@@ -29,6 +29,8 @@ type upstream struct {
 	down      atomic.Bool                // more fails than allowed, the last of them a probe's
 	looping   atomic.Bool                // it sends our queries back to us
 	echo      atomic.Pointer[netip.Addr] // the client as which it last did so; nil: never
+	returns   atomic.Bool                // it sends back the queries of its own zones that it cannot answer
+	outOfDate atomic.Bool                // its last certificate has failed by its dates
 	probing   atomic.Bool
 	reason    atomic.Pointer[error] // why it is down
 	recursion recursion
@@ -37,6 +39,7 @@ type upstream struct {
 	edns      edns
 	pool      pool // of UDP sockets
 	doh       *doh // nil: another protocol
+	dot       *dot // the same
 
 	successes, nameErrors prometheus.Counter // see count
 
@@ -70,7 +73,7 @@ func (u *upstream) exchange(ctx context.Context, m *wire.Msg, tcp bool) (*wire.M
 	if err != nil || again.Rcode == r.Rcode {
 		return r, nil // it was not that
 	}
-	u.edns.lacking.Store(time.Now().Unix())
+	u.edns.noteLack()
 	return again, nil
 }
 
@@ -92,9 +95,12 @@ func (u *upstream) exchangeAs(ctx context.Context, m *wire.Msg, tcp bool) (*wire
 			return r, err // the pool has measured
 		}
 	}
-	if u.doh != nil {
+	switch {
+	case u.doh != nil:
 		r, err = u.doh.exchange(ctx, m)
-	} else {
+	case u.dot != nil:
+		r, err = u.dot.exchange(ctx, m)
+	default:
 		r, err = u.overTCP(ctx, m)
 	}
 	u.measure(time.Since(start), err)
@@ -264,6 +270,7 @@ func (u *upstream) keep(c idleConn) {
 
 // closeIdle closes connections that have been idle for too long.
 func (u *upstream) closeIdle() {
+	u.dot.closeIdle()
 	for range len(u.idle) {
 		select {
 		case c := <-u.idle:

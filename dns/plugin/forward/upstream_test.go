@@ -89,7 +89,7 @@ func TestForwardTLS(t *testing.T) {
 	t.Run("no name", func(t *testing.T) {
 		for host, hint := range map[string]bool{"192.0.2.7": true, "other.example": false} {
 			_, err := tls.Dial("tcp", up.String(), &tls.Config{ServerName: host})
-			if fix := nameFix(err); strings.Contains(fix, "%NAME") != hint {
+			if fix := certificateFix(err); strings.Contains(fix, "%NAME") != hint {
 				t.Errorf("%v: fix %q", err, fix)
 			}
 		}

@@ -4,6 +4,7 @@ package hosts
 import (
 	"context"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -168,6 +169,9 @@ func (h *hosts) Serve(ctx context.Context, q *plugin.Query, next plugin.Handler)
 	if q.Route == plugin.RouteDocker && h.ofHostOnly(q.Name) && h.fall.Passes(q.Name) {
 		addrs = nil
 	}
+	if h.ofHost && isRemote(q) {
+		addrs = h.withoutOwnLoopback(q.Name, addrs)
+	}
 	if zone == "" || len(addrs) == 0 && (plugin.IsReverse(q.Name) || h.fall.Passes(q.Name)) {
 		return next(ctx, q)
 	}
@@ -195,6 +199,26 @@ func (h *hosts) Serve(ctx context.Context, q *plugin.Query, next plugin.Handler)
 func (h *hosts) ofHostOnly(name string) bool {
 	return h.ofHost && len(h.inline.lookup(h.entry(name))) == 0 &&
 		!slices.ContainsFunc(h.addrs(name), func(a netip.Addr) bool { return !a.IsLoopback() })
+}
+
+func isRemote(q *plugin.Query) bool {
+	client := q.Client.Addr().Unmap()
+	return !client.IsLoopback() && client != q.Local.Addr().Unmap()
+}
+
+// withoutOwnLoopback removes the loopback addresses by which the host's file names the host itself. Another machine
+// would connect to itself. Other names with 127.0.0.1 or ::1 keep it, since people block names that way.
+func (h *hosts) withoutOwnLoopback(name string, addrs []netip.Addr) []netip.Addr {
+	if !slices.ContainsFunc(addrs, netip.Addr.IsLoopback) {
+		return addrs
+	}
+	own, _ := os.Hostname() // empty after an error
+	own, _, _ = strings.Cut(strings.ToLower(own), ".")
+	isOwn := strings.HasPrefix(name, own+".")
+	return slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool {
+		sink := a == netip.AddrFrom4([4]byte{127, 0, 0, 1}) || a == netip.IPv6Loopback()
+		return a.IsLoopback() && (isOwn || !sink) && !slices.Contains(h.inline.lookup(h.entry(name)), a)
+	})
 }
 
 func (h *hosts) reply(q *plugin.Query) *wire.Msg {

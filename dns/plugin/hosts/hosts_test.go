@@ -3,6 +3,7 @@ package hosts
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
@@ -199,8 +200,30 @@ func TestLoopbackNamesOfTheHost(t *testing.T) {
 	} {
 		q := plugintest.Query(t, tt.name+" A")
 		q.Route = tt.route
+		q.Client = netip.MustParseAddrPort("127.0.0.1:40000")
 		if got := plugintest.Serve(t, h, q, next); !strings.Contains(got, tt.want) {
 			t.Errorf("%s on route %d: %q, want %s", tt.name, tt.route, got, tt.want)
+		}
+	}
+}
+
+func TestLoopbackStaysOnTheHost(t *testing.T) {
+	own, err := os.Hostname()
+	if err != nil {
+		t.Fatal(err)
+	}
+	file := filepath.Join(t.TempDir(), "hosts")
+	plugintest.Write(t, file, "127.0.1.1 box\n127.0.0.1 ads.example "+own+"\n")
+	p := plugintest.New(t, ".", "hosts "+file+" {\nfallthrough\n}", Parse)
+	p.(*hosts).ofHost = true
+	for _, c := range []struct{ client, name, want string }{
+		{"127.0.0.1", "box", "127.0.1.1"}, {"192.168.1.20", "box", "192.168.1.11"}, {"192.168.1.20", own, "192.168.1.11"},
+		{"192.168.1.20", "ads.example", "127.0.0.1"},
+	} {
+		q := plugintest.Query(t, c.name+" A")
+		q.Client = netip.MustParseAddrPort(c.client + ":1")
+		if got := plugintest.Serve(t, p, q, plugintest.Records(t, q.Name+" 60 IN A 192.168.1.11")); !strings.Contains(got, c.want) {
+			t.Errorf("%s for %s: %s, want %s", c.name, c.client, got, c.want)
 		}
 	}
 }

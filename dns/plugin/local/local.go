@@ -18,13 +18,15 @@ import (
 const (
 	localhost = "localhost."
 	homeArpa  = "home.arpa."
+	// resolverArpa has the encrypted resolvers that a client should use in place of the one that it asks.
+	resolverArpa = "resolver.arpa."
 )
 
 // loopback are the addresses of localhost.
 var loopback = []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()}
 
-// empty are zones without names: RFC 6761 section 6.4, RFC 7686.
-var empty = plugin.Zones{"invalid.", "onion."}
+// empty are zones without records: RFC 6761 section 6.4, RFC 7686, RFC 9462.
+var empty = plugin.Zones{"invalid.", "onion.", resolverArpa}
 
 // reverse are the zones of addresses that are unique in one network only: RFC 6303, RFC
 // 7793. They are empty but for the names of loopback addresses. The ranges of RFC 5737 for
@@ -174,6 +176,7 @@ func (l *Local) Serve(ctx context.Context, q *plugin.Query, next plugin.Handler)
 		m.Answer = []wire.RR{soa}
 	case q.Name == zone && q.Type == wire.TypeNS:
 		m.Answer = []wire.RR{&wire.NS{Hdr: header, Ns: soa.Ns}}
+	case zone == resolverArpa: // no data, RFC 9462 section 6.4
 	case q.Name != zone && !plugin.InZone(q.Name, plugin.ReverseName(loopback[0])): // else one is below it (RFC 8020)
 		m.Rcode = wire.RcodeNameError
 	}

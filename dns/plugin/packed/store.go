@@ -41,7 +41,7 @@ type Entry struct {
 	Stored, Expires time.Time
 	For             any           // what it is good for, as its owner says
 	Hits            atomic.Uint32 // without a long pause between them
-	LastHit         atomic.Int64  // Unix nanoseconds
+	LastHit         atomic.Int64  // nanoseconds after Stored
 	Again           time.Time     // not asked for again before; guarded by its owner
 
 	key   string
@@ -133,6 +133,18 @@ func (s *Store) Drop(key string) {
 	defer sh.mu.Unlock()
 	if e := sh.entries[key]; e != nil {
 		sh.remove(e)
+	}
+}
+
+// Clear drops all answers.
+func (s *Store) Clear() {
+	for i := range s.shards {
+		sh := &s.shards[i]
+		sh.mu.Lock()
+		for _, e := range sh.entries {
+			sh.remove(e)
+		}
+		sh.mu.Unlock()
 	}
 }
 

@@ -127,13 +127,19 @@ func WaitFor(t testing.TB, what string, cond func() bool) {
 // writes it and its key to files.
 func Certificate(t testing.TB, names ...string) (cert, key string) {
 	t.Helper()
+	return CertificateAt(t, time.Now(), names...)
+}
+
+// CertificateAt is Certificate for the hour before and after a time.
+func CertificateAt(t testing.TB, at time.Time, names ...string) (cert, key string) {
+	t.Helper()
 	priv, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
 	tmpl := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "test"}, DNSNames: names,
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
+		NotBefore: at.Add(-time.Hour), NotAfter: at.Add(time.Hour),
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}

@@ -54,7 +54,7 @@ func Site(address string) (Source, error) {
 }
 
 // architectures are those of the packages, as dpkg and rpm name them.
-var architectures = []string{"amd64", "arm64", "x86_64", "aarch64"}
+var architectures = []string{"amd64", "arm64", "armhf", "x86_64", "aarch64"}
 
 // fileFor chooses the package for a host. A file without an architecture in its name is left to the package manager.
 func (s Source) fileFor(format, arch string) (string, error) {

@@ -28,6 +28,8 @@ func Commands(snapshot, policies string) map[string]string {
 		"dns blocklist ls": "", "dns blocklist refresh": "",
 		"dns blocklist add": "/etc/hosts", "dns blocklist rm": "/etc/hosts", "dns pause": "", "dns resume": "",
 		"dns block": "b.example", "dns allow": "b.example", "dns rule rm": "b.example", "dns rule ls": "",
+		"dns option set": "--allow-bypass", "dns option rm": "allow-bypass", "dns option ls": "",
+		"ui enable": "--password-file " + policies, "ui disable": "",
 		"dns group add": "kids tv", "dns group rm": "kids", "dns group ls": "", "dns log on": "", "dns log off": "",
 		"service add": "web --port 80", "service rm": "web", "service ls": "", "service show": "web",
 		"service backend add": "web " + Addr, "service backend rm": "web " + Addr,

@@ -1,0 +1,54 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/term"
+
+	"nodenet/api"
+)
+
+func (c *cli) uiEnableCmd() *cobra.Command {
+	cmd := writer(&cobra.Command{
+		Use:   "enable [HOSTNAME]",
+		Short: "Serve the web page on the LAN, behind a password",
+		Long: `Make every node serve the web page by HTTPS to trusted clients, at HOSTNAME. The default is
+"nodenet" in the LAN's domain, or nodenet.home.arpa. The command asks for a password.
+Run it again to set a new one, which ends all logins.
+
+The page can pause blocking, and change lists, rules, groups, local names and reservations.`,
+		Example: "  echo 'four words of mine' | nodectl ui enable --password-file -",
+	})
+	from := cmd.Flags().String("password-file", "", "read the password from the first line of a `FILE`; -: standard input")
+	return verb(c, cmd, func(ctx context.Context, d *api.Client, args []string) (ui api.WebUI, err error) {
+		q := api.WebUIRequest{Host: orNone(args)[0]}
+		if q.Password, err = c.newPassword(*from); err != nil {
+			return ui, err
+		}
+		ui, err = api.Post[api.WebUI](ctx, d, api.PathWebUI, q)
+		c.warnAll(ui.Warnings)
+		return ui, err
+	}, func(w io.Writer, ui api.WebUI) { fmt.Fprintln(w, ui.URL) })
+}
+
+func (c *cli) newPassword(from string) (string, error) {
+	if from != "" {
+		return c.newPassphrase(from)
+	}
+	tty, ok := c.in.(*os.File)
+	if !ok || !term.IsTerminal(int(tty.Fd())) {
+		return "", usagef("the page needs a password: give --password-file, or run the command at a terminal")
+	}
+	return c.askSecret(tty, "password", true)
+}
+
+func (c *cli) uiDisableCmd() *cobra.Command {
+	cmd := writer(&cobra.Command{Use: "disable", Short: "Stop serving the web page on the LAN"})
+	return verb(c, cmd, func(ctx context.Context, d *api.Client, _ []string) (api.Empty, error) {
+		return api.Empty{}, api.Delete(ctx, d, api.PathWebUI, "")
+	}, nothing)
+}

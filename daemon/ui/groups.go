@@ -1,0 +1,137 @@
+package ui
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"nodenet/api"
+	"nodenet/spec"
+	"nodenet/spec/word"
+)
+
+// groupPause is the length of the pause that a group's row offers.
+const groupPause = 30 * time.Minute
+
+func (l *look) groupTable() table {
+	s, err := l.dnsSettings.get(l.ctx)
+	var rows []row
+	for _, g := range s.Groups {
+		rows = append(rows, row{Key: g.Name, Action: l.groupAction(g),
+			More:  []*action{l.groupPauseAction(g, s.Pauses), l.removeGroup(g)},
+			Cells: []cell{text(g.Name), prose(word.List(g.Clients, 20)), prose(filteredBy(g)), prose(scheduleText(g))}})
+	}
+	t := table{Title: "Groups", Columns: []string{"Group", "Clients", "Filtered by", "When"},
+		Command: l.command("dns", "group", "ls"), Toolbar: buttons(l.groupAction(spec.ClientGroup{})),
+		Empty: "A group gives some devices their own lists and rules, or a bedtime."}
+	return t.fill(rows, selection{size: max(len(rows), 1)}).failed(err)
+}
+
+// buttons returns a toolbar with one button; nil without that.
+func buttons(a *action) *toolbar {
+	if a == nil {
+		return nil
+	}
+	return &toolbar{Actions: []*action{a}}
+}
+
+func filteredBy(g spec.ClientGroup) string {
+	switch {
+	case g.BlockAll:
+		return "everything but what it allows"
+	case g.Unfiltered:
+		return "only its own lists and rules"
+	}
+	return "all lists and rules without a group, and its own"
+}
+
+func scheduleText(g spec.ClientGroup) string {
+	if len(g.Schedule) == 0 {
+		return ""
+	}
+	return strings.Join(g.Schedule, "; ") + " (" + cmp.Or(g.TimeZone, "each node's time") + ")"
+}
+
+// groupAction offers to edit a group, or to add one if it has no name.
+func (l *look) groupAction(g spec.ClientGroup) *action {
+	a := action{Label: "Edit", Submit: "Save", Question: "Group " + g.Name, Fields: []field{
+		{Name: "clients", Label: "Devices", Type: "lines", Value: strings.Join(g.Clients, "\n"),
+			Hint: "A name, MAC or address on each line. You can also add devices from their list."},
+		checkbox("blockAll", "Block everything", g.BlockAll),
+		checkbox("unfiltered", "Skip the lists and rules that are for all", g.Unfiltered),
+		{Name: "schedule", Label: "Only at these times", Type: "lines", Value: strings.Join(g.Schedule, "\n"),
+			Hint: "Like sun-thu 20:30-07:00, one on each line. Empty: always."},
+		{Name: "zone", Label: "Time zone", Type: "zone", Value: g.TimeZone},
+	}}
+	if g.Name == "" {
+		a.Label = "Add group"
+		a.Question = "A new group"
+		a.Fields = slices.Insert(a.Fields, 0, field{Name: "name", Label: "Name", Hint: "Like kids or bedtime."})
+	}
+	return l.ask(groupForm, map[string]string{"group": g.Name}, a)
+}
+
+func (l *look) removeGroup(g spec.ClientGroup) *action {
+	return l.offer(change{Group: g.Name, Undo: true}, "Remove", "Remove the group "+g.Name+"?",
+		"Remove its lists and rules first.")
+}
+
+func (l *look) groupPauseAction(g spec.ClientGroup, pauses []api.DNSPause) *action {
+	if slices.ContainsFunc(pauses, func(p api.DNSPause) bool { return p.Group == g.Name }) {
+		return l.offer(change{Resume: true, Group: g.Name}, "Resume", "Resume blocking for "+g.Name+"?", "Its pause ends now.")
+	}
+	effect := "Nothing is blocked for its devices until then, except by a group that blocks everything."
+	if g.BlockAll {
+		effect = "Its devices are online until then. Their other lists and rules still apply."
+	}
+	return l.offer(change{Pause: spec.Duration(groupPause), Group: g.Name}, "Pause", "Pause "+g.Name+" for 30 min?", effect)
+}
+
+// listAction offers to edit a list, or to add one if it has no name.
+func (l *look) listAction(b spec.Blocklist) *action {
+	s, _ := l.dnsSettings.peek() // blockingState shows the error
+	a := action{Label: "Edit", Submit: "Save", Question: "List " + b.Name, Effect: b.Source, Fields: []field{
+		{Name: "action", Label: "Its names are", Type: "select", Value: (&spec.DNSRule{Allow: b.Allow}).Action(),
+			Options: []option{{"block", "blocked"}, {"allow", "allowed"}}},
+		{Name: "syntax", Label: "Read it", Type: "select", Value: b.Syntax, Options: []option{
+			{"", "with the subdomains of each name"}, {spec.SyntaxPihole, "as Pi-hole does"},
+			{spec.SyntaxAdGuard, "as AdGuard Home does"}}},
+	}}
+	if boxes := groupBoxes(s.Groups, b.Groups); boxes != nil {
+		boxes[0].Hint = "Only for these groups. None: for all devices."
+		a.Fields = append(a.Fields, boxes...)
+	}
+	if b.Name == "" {
+		a.Label = "Add list"
+		a.Question = "A new list"
+		a.Fields = slices.Insert(a.Fields, 0, field{Name: "source", Label: "Address", Hint: "It begins with https://."},
+			field{Name: "name", Label: "Name", Hint: "Optional."})
+	}
+	return l.ask(listForm, map[string]string{"list": b.Name}, a)
+}
+
+// forWhom is the choice between all clients and a group. The groups in first come first, and one of them is chosen.
+func forWhom(all []spec.ClientGroup, first []string) field {
+	f := field{Name: "group", Label: "For", Type: "select"}
+	others := []option{{"", "all devices"}}
+	for _, g := range all {
+		o := option{g.Name, "the group " + g.Name}
+		if !slices.Contains(first, g.Name) {
+			others = append(others, o)
+			continue
+		}
+		f.Options = append(f.Options, o)
+		if f.Value == "" || blocksNow(g) {
+			f.Value = g.Name
+		}
+	}
+	f.Options = append(f.Options, others...)
+	return f
+}
+
+// blocksNow reports whether a group blocks everything at the moment, so that no other group's rule can allow a name.
+func blocksNow(g spec.ClientGroup) bool {
+	zone, _ := g.Location() // the local one after an error
+	return g.BlockAll && g.AppliesAt(time.Now().In(zone))
+}

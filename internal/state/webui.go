@@ -1,0 +1,80 @@
+package state
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"nodenet/spec"
+	"nodenet/spec/word"
+)
+
+// KindWebUI: class Cluster, key WebUIKey, value WebUI. Without the record the web UI is off.
+const KindWebUI Kind = "web-ui"
+
+// WebUIKey is the key of the only record of KindWebUI.
+const WebUIKey = "cluster"
+
+// WebUI makes the ingress of every node serve the web UI.
+type WebUI struct {
+	Host string `cbor:"1,keyasint"`
+	Hash string `json:"-" cbor:"2,keyasint"` // of the password, by bcrypt
+}
+
+// Validate implements value.
+func (u *WebUI) Validate() error {
+	if name, err := word.Domain(u.Host); err != nil || name != u.Host {
+		return fmt.Errorf("host %q: not a domain name in lower case", u.Host)
+	}
+	if u.Hash == "" {
+		return errors.New("no password")
+	}
+	return nil
+}
+
+// WebUI returns the setting of the web UI; nil: it is off.
+func (sn *Snapshot) WebUI() *WebUI {
+	u, _ := Lookup[WebUI](sn, ID{Class: Cluster, Kind: KindWebUI, Key: WebUIKey})
+	return u
+}
+
+func webUIChanged(d *derivation, _ edit) { d.dirty.ingress = append(d.dirty.ingress, "") }
+
+// withWebUI adds the route of the web UI to a sorted list. No other route keeps its host name: one for a part of the
+// paths would get the login's cookie.
+func (d *derivation) withWebUI(list []*spec.IngressRoute) (all []*spec.IngressRoute, conflicts []Conflict) {
+	list = slices.DeleteFunc(list, func(r *spec.IngressRoute) bool { return r.Source == spec.FromWebUI }) // no record is it
+	u := d.sn.WebUI()
+	if u == nil {
+		return list, nil
+	}
+	own := &spec.IngressRoute{Host: u.Host, Path: "/", Service: "web-ui.nodenet", Source: spec.FromWebUI, Private: true}
+	for _, r := range d.Ingress {
+		if r.Source == spec.FromWebUI && r.Host == u.Host {
+			own = r // an unchanged route keeps its pointer
+		}
+	}
+	for _, r := range list {
+		if r.Host != u.Host {
+			all = append(all, r)
+			continue
+		}
+		conflicts = append(conflicts, Conflict{What: "ingress " + r.Key(), Winner: "the web UI", Loser: r.Source,
+			Detail: "the web UI has this host name: give the route another one, or run `nodectl ui enable` with another"})
+	}
+	at := 0
+	for at < len(all) && all[at].Key() < own.Key() {
+		at++
+	}
+	return slices.Insert(all, at, own), conflicts
+}
+
+// WebUIHost returns the host name of the web UI; empty: it is off.
+func (v *View) WebUIHost() string {
+	for _, r := range v.Ingress {
+		if r.Source == spec.FromWebUI {
+			return r.Host
+		}
+	}
+	return ""
+}
