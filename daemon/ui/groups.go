@@ -95,7 +95,7 @@ func (l *look) listAction(b spec.Blocklist) *action {
 		{Name: "action", Label: "Its names are", Type: "select", Value: (&spec.DNSRule{Allow: b.Allow}).Action(),
 			Options: []option{{"block", "blocked"}, {"allow", "allowed"}}},
 		{Name: "syntax", Label: "Read it", Type: "select", Value: b.Syntax, Options: []option{
-			{"", "with the subdomains of each name"}, {spec.SyntaxPihole, "as Pi-hole does"},
+			{"", "each name with subdomains"}, {spec.SyntaxPihole, "as Pi-hole does"},
 			{spec.SyntaxAdGuard, "as AdGuard Home does"}}},
 	}}
 	if boxes := groupBoxes(s.Groups, b.Groups); boxes != nil {

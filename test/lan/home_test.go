@@ -20,7 +20,7 @@ import (
 )
 
 // inLab replaces the servers that docs/getting-started/dns-and-dhcp.md names by those of home.provider, and ssh by the lab's command.
-var inLab = strings.NewReplacer("9.9.9.9 149.112.112.112", "192.168.1.9",
+var inLab = strings.NewReplacer("9.9.9.9 149.112.112.112", "192.168.1.9", "set 192.168.1.1 ", "set 192.168.1.9 ",
 	"https://raw.githubusercontent.com", "http://192.168.1.9", "ssh root@node2", "nodectl lab exec node2 --",
 	"nodectl ui enable", "echo four words of mine | nodectl ui enable --password-file -").Replace
 

@@ -141,9 +141,14 @@ func (r *refresher) prepare() {
 // Run ends the refreshes with the block.
 func (c *Cache) Run(ctx context.Context) {
 	r := &c.refresh
+	r.mu.Lock()
+	if r.ctx != nil && r.ctx.Err() != nil { // the block starts again
+		r.ctx = nil
+	}
+	r.prepare()
+	r.mu.Unlock()
 	<-ctx.Done()
 	r.mu.Lock()
-	r.prepare()
 	r.cancel() // no other one begins
 	r.mu.Unlock()
 	_ = r.jobs.Wait() // has no errors to return
