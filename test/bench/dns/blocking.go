@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/api"
+	"nodenet/config"
 	"nodenet/internal/lab"
 	"nodenet/spec"
 	"nodenet/test/paired"
@@ -53,6 +54,25 @@ func homeQuestions() workload {
 	return w
 }
 
+// expressions are of the kinds that Pi-hole's users write. They match no query.
+func expressions() (rules []spec.DNSRule) {
+	for i := range 40 {
+		for _, form := range []string{`(^|\.)site-%d\.com\.example$`, `^ad([sxv]?[0-9]*|system)%d[_.-]x`,
+			`^(.+[_.-])?track(ing|er)?%d[_.-]`, `^[a-z]{7,}%d[0-9]{2}$`, `.*metrics%d.*`} {
+			rules = append(rules, spec.DNSRule{Name: "/" + fmt.Sprintf(form, i) + "/"})
+		}
+	}
+	return rules
+}
+
+func defaultCache() string {
+	text := "cache {\n"
+	for _, d := range config.DefaultCache().Block {
+		text += d.Name + " " + strings.Join(d.Args, " ") + "\n"
+	}
+	return text + "}"
+}
+
 // blocking measures a whole daemon with a list of a million names. It runs in a lab, so that it changes nothing on
 // the host. Packets there pass its nft rules and connection tracking, so Unbound is measured both outside and inside.
 func (b *bench) blocking() (err error) {
@@ -74,17 +94,27 @@ func (b *bench) blocking() (err error) {
 			err = errors.Join(err, l.Down(ctx))
 		}
 	}()
-	for i, build := range paired.Builds() {
+	builds := paired.Builds()
+	for i, build := range append(builds, builds[0]) {
+		cache := defaultCache()
+		if build.Program("nodectl") != "" {
+			cache = "cache 3600"
+		}
 		l, err := lab.Up(ctx, lab.Options{Name: fmt.Sprint("benchdns", i), Nodes: 1,
 			Binary:   cmp.Or(build.Program("nodectl"), filepath.Join(filepath.Dir(exe), "nodectl")),
-			Nodefile: fmt.Sprintf(nodefile, port, "bind 127.0.0.1\nblocklist\ncache 3600", up.port)})
+			Nodefile: fmt.Sprintf(nodefile, port, "bind 127.0.0.1\nblocklist\n"+cache, up.port)})
 		if err != nil {
 			return err
 		}
 		labs = append(labs, l)
 		d := &server{name: build.Name, port: port, pid: l.Node(1).Proc.PID, netns: l.Node(1).Netns}
 		daemons = append(daemons, d)
-		if err := errors.Join(subscribe(l.Node(1), list), d.moveTo(serverCore)); err != nil {
+		var rules []spec.DNSRule
+		if i == len(builds) {
+			d.name = "nodenet with 200 regular expressions"
+			rules = expressions()
+		}
+		if err := errors.Join(subscribe(l.Node(1), list, rules), d.moveTo(serverCore)); err != nil {
 			return err
 		}
 	}
@@ -139,11 +169,11 @@ func (b *bench) blocking() (err error) {
 	return nil
 }
 
-// subscribe gives a node the list, and waits until it blocks its names.
-func subscribe(node *lab.Node, list string) error {
+// subscribe gives a node the list and the rules, and waits until it blocks its names.
+func subscribe(node *lab.Node, list string, rules []spec.DNSRule) error {
 	client := node.Client()
 	defer client.Close()
-	change := api.DNSChange{Put: spec.DNSSettings{Blocklists: []spec.Blocklist{{Source: list}}}}
+	change := api.DNSChange{Put: spec.DNSSettings{Blocklists: []spec.Blocklist{{Source: list}}, Rules: rules}}
 	if _, err := client.ChangeDNS(context.Background(), change); err != nil {
 		return err
 	}
