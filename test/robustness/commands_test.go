@@ -14,7 +14,7 @@ import (
 var reading = []string{
 	"capture", "check", "completion", "conflicts", "diff", "dns query", "dns top", "dns wait", "doctor", "endpoints",
 	"events", "export", "exposure", "fdb", "help", "lb dump", "links", "node evicted", "peers", "policy test", "routes",
-	"ui", "version", "wait", "dns stats", "ingress traefik", "announcements", "ingress proxies",
+	"version", "wait", "dns stats", "ingress traefik", "announcements", "ingress proxies",
 }
 
 var readingVerb = regexp.MustCompile(`\b(ls|show|status|trace|explain)$`)

@@ -55,7 +55,7 @@ func (d draw) dns() operation {
 func (d draw) dnsOptions() operation {
 	o := object{"dns_options", "cluster"}
 	switch {
-	case d.legacy:
+	case d.release != "": // it needs all nodes upgraded
 		return operation{}
 	case d.command == "dns option rm":
 		return d.op("allow-bypass", write{object: o, unknown: true}).unless(missing) // as `dns log off`
@@ -64,7 +64,7 @@ func (d draw) dnsOptions() operation {
 }
 
 func (d draw) webUI() operation {
-	if d.legacy {
+	if d.release != "" {
 		return operation{}
 	}
 	args := ""
@@ -82,8 +82,11 @@ func (d draw) dnsBlocks() (blocks []block) {
 		blocks = append(blocks, block{w, w.text()})
 	}
 	w, _ := d.dnsSetting("rule")
-	options := put(object{"dns_options", "cluster"}, "allow_bypass")
-	return append(blocks, block{options, options.text()}, block{w, fmt.Sprintln(w.kind, w.value[0], w.name)})
+	if d.release == "" {
+		options := put(object{"dns_options", "cluster"}, "allow_bypass")
+		blocks = append(blocks, block{options, options.text()})
+	}
+	return append(blocks, block{w, fmt.Sprintln(w.kind, w.value[0], w.name)})
 }
 
 func (c *cluster) removeDNSSettings() {
@@ -91,7 +94,9 @@ func (c *cluster) removeDNSSettings() {
 		return
 	}
 	c.nodectl(1, "dns resume")
-	c.nodectl(1, "ui disable")
+	if c.release == "" {
+		c.nodectl(1, "ui disable")
+	}
 	for _, o := range c.agreed.sorted() {
 		if kind, ok := strings.CutPrefix(o.kind, "dns_"); kind == "log" {
 			c.nodectl(1, "dns log off", remove(o))
