@@ -102,6 +102,10 @@ func (r *reader) keys() (keys []string, opened bool) {
 			return keys, false
 		}
 		comma = strings.HasSuffix(t.text, ",")
+		if len(keys) == 2 && keys[0] == "dns_rule" && strings.HasPrefix(t.text, "/") && !strings.HasSuffix(t.text, "{") {
+			keys = append(keys, t.text) // a regular expression may have commas
+			continue
+		}
 		text, glued := strings.CutSuffix(t.text, "{")
 		for k := range strings.SplitSeq(text, ",") {
 			if k != "" {

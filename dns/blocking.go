@@ -7,7 +7,6 @@ import (
 
 	wire "github.com/miekg/dns"
 
-	"nodenet/api"
 	"nodenet/dns/plugin"
 	"nodenet/dns/plugin/blocklist"
 )
@@ -30,7 +29,7 @@ func (s *Server) isInside(a netip.Addr) bool {
 	if c == nil {
 		return s.opt.Trust != nil // not known yet
 	}
-	return c.Contains(a) || slices.ContainsFunc(c.Subnets, func(n api.Subnet) bool { return n.Prefix.Contains(a) })
+	return c.Contains(a) || isOnLink(c, a)
 }
 
 // lookupHost resolves a name for the node itself. It returns nothing after an error.

@@ -209,7 +209,7 @@ func New(o Options) (*Server, error) {
 	}
 	s.lists = blocklist.New(blocklist.Options{
 		StateDir: o.StateDir, Logger: s.log, Lookup: s.lookupHost, Neighbors: o.Neighbors, Panicked: s.panicked,
-		RouterName: s.RouterName, Inside: s.isInside, ClusterTime: o.ClusterTime,
+		RouterName: s.RouterName, Discover: s.discover, Inside: s.isInside, ClusterTime: o.ClusterTime,
 	})
 	s.metrics = newMetrics(s.opt.Registry)
 	for _, b := range blocks {

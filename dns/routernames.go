@@ -10,12 +10,13 @@ import (
 	wire "github.com/miekg/dns"
 
 	"nodenet/dns/plugin"
+	"nodenet/dns/plugin/blocklist"
 	"nodenet/spec/word"
 )
 
 const (
 	maxRouterNames   = 4096
-	maxRouterLookups = 16 // at a time
+	maxRouterLookups = 64 // at a time
 	routerNameTime   = 2 * time.Minute
 	routerRetry      = 20 * time.Second // after a lookup without a name
 	routerTimeout    = 3 * time.Second
@@ -30,36 +31,47 @@ type routerNames struct {
 
 type routerName struct {
 	name string
-	due  time.Time // for the next lookup
+	due  time.Time     // for the next lookup
+	done chan struct{} // closed when the lookup ends; may be nil after that
 }
 
 // RouterName returns the name from a client's PTR record, if its reverse zone has an upstream of its own. It never
 // waits: a client has no name until a lookup in the background has ended.
 func (s *Server) RouterName(client netip.Addr) string {
+	name, _ := s.routerName(client)
+	return name
+}
+
+// routerName also returns a channel that is closed when the client's lookup has ended; nil: there is none.
+func (s *Server) routerName(client netip.Addr) (string, <-chan struct{}) {
 	reverse := plugin.ReverseName(client)
 	main := s.live.Load().main
 	if b := main.match(reverse); b == nil || !b.recurse || !b.delegates(reverse) {
-		return ""
+		return "", nil
 	}
 	r := &s.routerNames
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	known := r.byAddr[client]
 	if time.Now().Before(known.due) || r.lookups == maxRouterLookups {
-		return known.name
+		return known.name, known.done
 	}
 	if r.byAddr == nil || len(r.byAddr) >= maxRouterNames {
 		r.byAddr = map[netip.Addr]routerName{}
 	}
-	r.byAddr[client] = routerName{known.name, time.Now().Add(routerRetry)}
+	done := make(chan struct{})
+	r.byAddr[client] = routerName{known.name, time.Now().Add(routerRetry), done}
 	r.lookups++
-	go s.lookUpClient(main, client)
-	return known.name
+	go func() {
+		defer close(done)
+		s.lookUpClient(main, client)
+	}()
+	return known.name, done
 }
 
 // lookUpClient updates the name of a client. After a failure it keeps the former one.
 func (s *Server) lookUpClient(t *table, client netip.Addr) {
-	ctx, cancel := context.WithTimeout(context.Background(), routerTimeout)
+	ctx, cancel := context.WithTimeout(blocklist.Unfiltered(context.Background()), routerTimeout)
 	defer cancel()
 	m, err := ownQuery(t).Lookup(ctx, plugin.ReverseName(client), wire.TypePTR)
 	r := &s.routerNames
@@ -72,7 +84,7 @@ func (s *Server) lookUpClient(t *table, client netip.Addr) {
 	found := routerName{due: time.Now().Add(routerRetry)}
 	for _, rr := range m.Answer {
 		if pointer, ok := rr.(*wire.PTR); ok {
-			found = routerName{plainHost(pointer.Ptr), time.Now().Add(routerNameTime)}
+			found = routerName{name: plainHost(pointer.Ptr), due: time.Now().Add(routerNameTime)}
 			break
 		}
 	}

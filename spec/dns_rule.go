@@ -119,6 +119,9 @@ func ParseNameRegexp(s string) (re NameRegexp, _ error) {
 		return re, fmt.Errorf("%.60q: no name has spaces, quotes or letters beyond ASCII: write them as punycode (xn--)", s)
 	}
 	re.Expr = s[1:end]
+	if strings.Contains(s, ";querytype=") || strings.Contains(s, ";invert") || strings.Contains(s, ";reply=") {
+		return re, fmt.Errorf("%.60s: in place of Pi-hole's options, write /EXPRESSION/$dnstype=TYPE or /EXPRESSION/$invert", s)
+	}
 	if _, err := ParseNameExpr(re.Expr); err != nil {
 		return re, fmt.Errorf("%.60s: %w", s, err)
 	}

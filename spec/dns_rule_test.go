@@ -12,7 +12,7 @@ func TestRuleNames(t *testing.T) {
 
 		"|*.example.com^": "not a domain name", `^ads\.`: "between slashes", "//": "between two slashes",
 		"/(/": "missing closing )", `/(a)\1/`: "RE2", "/a b/": "spaces", "/a/i": "after the last slash",
-		"/a/$dnstype=X": "not a type", "/(abcdefgh|x){1000}/": "too complex",
+		"/^a;querytype=AAAA/": "$dnstype=TYPE", "/a/$dnstype=X": "not a type", "/(abcdefgh|x){1000}/": "too complex",
 	} {
 		r := DNSRule{Name: name}
 		r.Complete()

@@ -92,11 +92,18 @@ func findClient(ctx context.Context, client *api.Client, from string) (netip.Add
 	if err != nil {
 		return netip.Addr{}, fmt.Errorf("--from %w", err)
 	}
-	if len(found) == 0 {
-		return netip.Addr{}, fmt.Errorf("--from %s: no endpoint of that name has an address: 'nodectl endpoints' "+
-			"lists them", from)
+	if len(found) > 0 {
+		return found[0].Addrs[0], nil
 	}
-	return found[0].Addrs[0], nil
+	// The clients of a router's DHCP are no endpoints.
+	stats, _ := api.Get[api.DNSStats](ctx, client, api.PathDNSStats+"?rows=500") // none after an error
+	for _, c := range stats.Clients {
+		if strings.EqualFold(c.Name, from) && len(c.Addrs) > 0 {
+			return c.Addrs[0], nil
+		}
+	}
+	return netip.Addr{}, fmt.Errorf("--from %s: no endpoint of that name has an address: 'nodectl endpoints' "+
+		"lists them", from)
 }
 
 // dnsAnswer prints an answer in the order of dig(1).

@@ -53,7 +53,7 @@ func (l *look) blockingState() *blockingState {
 	for _, d := range []time.Duration{5 * time.Minute, time.Hour} {
 		length := grouped(int(d.Minutes())) + " min"
 		b.Actions = append(b.Actions, l.offer(change{Pause: spec.Duration(d)}, "Pause "+length,
-			"Pause blocking for "+length+"?", "No list or rule blocks a name until then. Blocking resumes by itself."))
+			"Pause blocking for "+length+"?", "No list or rule blocks a name until then, but bedtimes stay. Blocking resumes by itself."))
 	}
 	for _, p := range s.Pauses {
 		p.Until = max(p.Until, spec.TimeOf(time.Now())+2) // never "0 s ago"

@@ -28,14 +28,11 @@ func (d *device) names() (names []string) {
 	if d.lease != nil {
 		names = append(names, d.lease.MAC)
 	}
-	if d.Name != "" && !strings.Contains(d.Name, ".") && d.lease != nil {
+	if d.Name != "" && !strings.Contains(d.Name, ".") {
 		names = append(names, d.Name)
 	}
 	for _, a := range d.Addrs {
 		names = append(names, a.String())
-	}
-	if d.Name != "" && d.lease == nil {
-		names = append(names, d.Name)
 	}
 	return names
 }

@@ -43,7 +43,7 @@ func piholeRegexp(text string) (name, note string, _ error) {
 			}
 			note = "blocked with 0.0.0.0, ::, or no data, in place of " + value
 		default:
-			return "", "", errors.New("Pi-hole's manual has no such option")
+			return "", "", errors.New("no such option in Pi-hole's manual")
 		}
 	}
 	expr, err := fromTRE(parts[0])

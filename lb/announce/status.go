@@ -84,7 +84,7 @@ func (s *Speaker) Addresses() []AddressStatus {
 var fixes = map[state.Role]string{
 	state.RoleService: "see `nodectl service show`, and docs/guides/services.md about external addresses",
 	state.RoleIngress: "see `ingress_address` in the node block of the Nodefiles, and docs/guides/ingress.md",
-	state.RoleDNS:     "see `dns_address` in the dhcp block of the network, and docs/guides/dhcp.md",
+	state.RoleDNS:     "see `nodectl dns option ls` or `dns_address` in the dhcp block of the network, and docs/guides/dhcp.md",
 }
 
 var notAnnounced = health.Failure("address-not-announced")

@@ -27,7 +27,8 @@ var floors = [][]string{
 	{"daemon/diag/describe", "daemon/hostchange"},
 	{"daemon/diag/findings"},
 	{"daemon/diag/*"},
-	{"daemon/node", "daemon/ui"},
+	{"daemon/ui"},
+	{"daemon/node"},
 	{"cmd"},
 }
 

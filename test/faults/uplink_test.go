@@ -27,7 +27,7 @@ func TestUplink(t *testing.T) {
 	late := func() {
 		t.Helper()
 		dir := s.Lab.Node(1).Dir + "/state"
-		s.Run("node1", "flock "+dir+` sed -i 's/"until": "[^"]*"/"until": "2020-01-01T00:00:00Z"/' `+dir+"/uplinks.json")
+		s.Run("node1", "flock "+dir+` sed -i 's/"untilUptime": [0-9]*/"untilUptime": 1/' `+dir+"/uplinks.json")
 	}
 	routes := s.Run("node1", "ip route show default")
 

@@ -132,11 +132,10 @@ func TestImportPihole(t *testing.T) {
 	s.Reject(s.Run("node1", "nodectl export"), `nas|dns_`)
 	s.Run("node1", "nodectl network add home 10.20.0.0/24 --overlay none --replace")
 	s.Want(s.Run("node1", command+" --only dhcp --dry-run"), `^2 to add`)
-	s.Want(s.Run("node1", command), `^added +lease +10\.20\.0\.150 `, `^skipped +rule +block \^ad.*regular expressions`,
-		`^skipped +setting .*--range 10\.20\.0\.100-10\.20\.0\.199`, `: good\.example: Pi-hole allowed only the exact name`)
+	s.Want(s.Run("node1", command), `^added +lease +10\.20\.0\.150 `, `^added +rule +block /\^ad`,
+		`^skipped +setting .*--range 10\.20\.0\.100-10\.20\.0\.199`, `^added +rule +allow \|good\.example\^$`)
 	again := s.Run("node1", command)
 	s.Want(again, `^0 added, 0 changed`)
-	s.Reject(again, `exact name`)
 	s.Until("node2", "nodectl export", `^dns_upstream fritz\.box `, `^dns_group the-kids `, `lists\.example/games`)
 	s.Until("node2", "nodectl dns query files.lan", `10\.20\.0\.5$`)
 	s.Until("node2", "nodectl dns query wiki.apps.lan", `10\.20\.0\.9$`)

@@ -54,18 +54,27 @@ func TestSystemRouterKeepsDHCP(t *testing.T) {
 	s.Shell("node1", `set -e; nodectl dns option set --address 192.168.1.53
 		nodectl dns upstream set 192.168.1.2 --domain lan --domain 192.168.1.0/24 --domain example.com
 		nodectl dns upstream set 203.0.113.10 --domain other.example
-		nodectl dns group add kids tablet; nodectl dns block games.example.com --group kids`)
+		nodectl dns group add kids tablet; nodectl dns block games.example.com --group kids
+		nodectl dns block --regexp '^[0-9]{1,3}\.ads' --group kids; nodectl dns block --regexp '^1\d\d\.'
+		nodectl export >all.conf; nodectl diff -f all.conf; nodectl wait --converged`)
+	s.Want(s.Run("node1", "nodectl export"), `^dns_rule block "?/\^\[0-9\]\{1,3\}`)
 	works := func() {
 		t.Helper()
+		// The very first response of a node must have the group, or the client would cache the real address.
+		s.Want(s.Until(scenario.Machine, "ip netns exec kid dig +short +timeout=1 +tries=1 @192.168.1.53 games.example.com",
+			`^[0-9.]+$`), `^0\.0\.0\.0$`)
 		for query, want := range map[string]string{
-			"games.example.com": `^0\.0\.0\.0$`, "+tls games.example.com": `^0\.0\.0\.0$`, "www.example.com": `^198\.51\.100\.7$`,
-			"-x " + tablet: `^tablet\.lan\.$`, "+noshort -x 192.168.1.99": "NXDOMAIN",
+			"+tls games.example.com": `^0\.0\.0\.0$`, "www.example.com": `^198\.51\.100\.7$`,
+			"tablet.lan": "^" + tablet + "$", "+noshort +comments -x 192.168.1.99": "NXDOMAIN",
 		} {
 			s.Until(scenario.Machine, "ip netns exec kid dig +short +timeout=1 +tries=1 @192.168.1.53 "+query, want)
 		}
 	}
 	works()
 	s.Until("node2", "nodectl dns stats", `^tablet +`+tablet)
+	for _, node := range []string{"node1", "node2"} {
+		s.Want(s.Run(node, "nodectl dns trace games.example.com --from tablet"), `client in kids`)
+	}
 	status := s.Until("node1", "nodectl status", `1\.53 at node`)
 	s.Reject(status, "sends queries back")
 

@@ -3,6 +3,7 @@ package webui
 import (
 	"context"
 	"net/netip"
+	"net/url"
 	"path"
 	"reflect"
 	"slices"
@@ -54,6 +55,11 @@ func confine(b *spec.Blocklist, stored []spec.Blocklist) error {
 	}
 	if path.IsAbs(b.Source) {
 		return api.Errorf(api.CodeForbidden, "the web UI adds no files: write an https:// address, or use `nodectl dns blocklist add` on a node")
+	}
+	if source, err := url.Parse(b.Source); err == nil { // only a courtesy: each download checks its addresses
+		if a, err := netip.ParseAddr(source.Hostname()); err == nil && (a.IsPrivate() || !a.IsGlobalUnicast()) {
+			return api.Errorf(api.CodeForbidden, "the web UI adds lists only from public addresses: use `nodectl dns blocklist add` on a node")
+		}
 	}
 	b.PublicOnly = true
 	return nil

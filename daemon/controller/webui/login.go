@@ -73,6 +73,7 @@ func (u *WebUI) login(_ context.Context, client netip.Addr, q uisocket.Login) (*
 			bcrypt.CompareHashAndPassword([]byte(setting.Hash), []byte(q.Password)) == nil
 		if !matches {
 			u.Log.Warn("web UI: wrong password", "client", client)
+			u.Record(api.Event{Kind: api.EventStatus, Subject: "ui", Text: "wrong password for the " + userOf(client)})
 		}
 		return matches
 	})

@@ -93,7 +93,7 @@ func response(m match, qtype uint16) *packed.Answer {
 
 // Block implements plugin.Filter.
 func (f *Filter) Block(w *packed.Writer) (int, plugin.Verdict) {
-	if f.Lists.pending.Load() {
+	if f.Lists.pending.Load() || f.Lists.isStranger(w.Client) {
 		return 0, plugin.ToChain
 	}
 	p := f.Lists.policy.Load().of(w.Client)
@@ -121,14 +121,25 @@ func (f *Filter) Passes(w *packed.Writer, n int) bool {
 	})
 }
 
+type unfiltered struct{}
+
+// Unfiltered marks the context of the node's own queries, such as for a download, which are never blocked.
+func Unfiltered(ctx context.Context) context.Context {
+	return context.WithValue(ctx, unfiltered{}, true)
+}
+
 // Serve implements plugin.Plugin.
 func (f *Filter) Serve(ctx context.Context, q *plugin.Query, next plugin.Handler) (*wire.Msg, error) {
-	if ctx.Value(downloading{}) != nil {
+	if ctx.Value(unfiltered{}) != nil {
 		return next(ctx, q)
 	}
 	if !f.Lists.await(ctx) {
 		q.Explain(wire.ExtendedErrorCodeNotReady, "the blocklists are not loaded yet")
 		return plugin.Refusal(wire.RcodeServerFailure), nil
+	}
+	// A router may send our lookup of its own name back.
+	if f.Lists.isStranger(q.Client.Addr()) && !plugin.IsReverse(q.Name) {
+		f.Lists.identify(q.Client.Addr())
 	}
 	p := f.Lists.policy.Load().of(q.Client.Addr())
 	if p == nil {

@@ -191,16 +191,13 @@ func checkRedirect(next *http.Request, via []*http.Request) error {
 	return nil
 }
 
-// downloading marks the context of a download's own queries, which are never blocked.
-type downloading struct{}
-
 // dial resolves by the node's server first. The host's resolver may be this node or a peer, where a list can block
 // its own host, or it may be the server that this node has replaced.
 func (s *subscription) dial(ctx context.Context, network, address string) (_ net.Conn, failed error) {
 	host, port, _ := net.SplitHostPort(address)
 	var targets []string
 	if net.ParseIP(host) == nil {
-		for _, a := range s.Lookup(context.WithValue(s.ctx, downloading{}, true), host) {
+		for _, a := range s.Lookup(Unfiltered(s.ctx), host) {
 			targets = append(targets, net.JoinHostPort(a.String(), port))
 		}
 	}

@@ -15,6 +15,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/singleflight"
+
 	"nodenet/api"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/health"
@@ -34,6 +36,8 @@ type Options struct {
 	Panicked  func(where string, err any)
 	// RouterName returns the name that a LAN's own DHCP server has for an address, or "". Nil: none is known.
 	RouterName func(netip.Addr) string
+	// Discover makes Neighbors and RouterName know a client, until ctx ends. False: it is not on a link of the host.
+	Discover func(ctx context.Context, client netip.Addr) bool
 	// Inside reports whether an address is of this node's networks or the cluster's. Nil: none is.
 	Inside func(netip.Addr) bool
 	// Dial connects to a checked address for a list with public_only. Nil: a net.Dialer does.
@@ -45,6 +49,9 @@ type Options struct {
 func (o *Options) fill() {
 	if o.RouterName == nil {
 		o.RouterName = func(netip.Addr) string { return "" }
+	}
+	if o.Discover == nil {
+		o.Discover = func(context.Context, netip.Addr) bool { return false }
 	}
 	if o.Inside == nil {
 		o.Inside = func(netip.Addr) bool { return false }
@@ -71,7 +78,11 @@ type Lists struct {
 	loaded  chan struct{} // closed when that ends
 	running sync.WaitGroup
 
-	// Below belongs to Derive.
+	met         atomic.Pointer[met]
+	identifying singleflight.Group // by client
+
+	// Below belongs to Derive, which shares it with identify under deriving.
+	deriving  sync.Mutex
 	view      *state.View
 	used      bool
 	inputs    inputs                    // of the policy
@@ -91,6 +102,7 @@ func New(o Options) *Lists {
 	o.fill()
 	l := &Lists{opt: o, loaded: make(chan struct{}), zones: map[string]*time.Location{}}
 	l.members.Store(new(members))
+	l.met.Store(new(met))
 	l.current.Store(new(subscribed))
 	if o.StateDir != "" {
 		l.dir = filepath.Join(o.StateDir, "blocklists")
@@ -122,8 +134,11 @@ func (l *Lists) Derive(ctx context.Context, v *state.View, used bool) {
 	if changed {
 		l.subscribe(ctx, v.DNS, used)
 	}
+	l.deriving.Lock()
+	defer l.deriving.Unlock()
 	if !used {
 		l.policy.Store(nil)
+		l.met.Store(new(met))
 	} else {
 		l.updatePolicy(v, changed)
 	}
@@ -145,16 +160,29 @@ func (l *Lists) updatePolicy(v *state.View, changed bool) {
 		changed = true
 	}
 	if changed || len(v.DNS.Groups) > 0 && (time.Since(l.resolved) > reconcile.Poll/2 || movesClients(l.view, v)) {
-		l.resolved = time.Now()
-		m := membersOf(v, l.readNeighbors, l.opt.RouterName)
-		webUI := v.WebUIHost() + "."
-		changed = changed || webUI != l.inputs.webUI || !maps.EqualFunc(m, *l.members.Load(), slices.Equal)
+		changed = l.updateMembers(v) || changed
+	}
+	if webUI := v.WebUIHost() + "."; v.DNS.Blocks() && webUI != l.inputs.webUI {
 		l.inputs.webUI = webUI
-		l.members.Store(&m)
+		changed = true
 	}
 	if changed {
 		l.policy.Store(newPolicy(l.inputs, *l.members.Load()))
 	}
+}
+
+// updateMembers resolves the clients of all groups, and reports whether that has changed any.
+func (l *Lists) updateMembers(v *state.View) bool {
+	l.resolved = time.Now()
+	byNeighbors := false
+	m := membersOf(v, func() map[string][]netip.Addr {
+		byNeighbors = true
+		return l.readNeighbors()
+	}, l.opt.RouterName)
+	if !byNeighbors {
+		l.met.Store(new(met))
+	}
+	return !maps.EqualFunc(m, *l.members.Swap(&m), slices.Equal)
 }
 
 // GroupsOf returns the groups of a client, whatever their schedules.
@@ -166,6 +194,7 @@ func (l *Lists) GroupsOf(client netip.Addr) []string {
 func (l *Lists) readNeighbors() map[string][]netip.Addr {
 	if l.opt.Neighbors != nil {
 		if now, err := l.opt.Neighbors(); err == nil {
+			l.forgetAbsent(l.neighbors, now)
 			l.neighbors = now
 		}
 	}

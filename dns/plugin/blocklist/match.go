@@ -75,7 +75,7 @@ func (m match) outlastsPause() bool { return strings.HasPrefix(m.by, "group ") }
 // matchNow is match with the groups that block all.
 func (p *profile) matchNow(name string, qtype uint16) match {
 	c := p.curfew
-	if c == nil || name == c.webUI || plugin.IsReverse(name) || isLocalUse(name) {
+	if c == nil || name == p.webUI || plugin.IsReverse(name) || isLocalUse(name) {
 		return p.match([]byte(name), qtype)
 	}
 	if m := c.except.match([]byte(name), qtype); m.by != "" && !m.blocks {
@@ -92,7 +92,7 @@ func isLocalUse(name string) bool {
 // match looks up a lower-case, fully qualified name. Exact names and regular expressions have Pi-hole's order: those
 // that allow come first, and a regular expression that blocks comes after allowlists.
 func (p *profile) match(fqdn []byte, qtype uint16) match {
-	if len(fqdn) < 2 {
+	if len(fqdn) < 2 || string(fqdn) == p.webUI {
 		return match{}
 	}
 	name := fqdn[:len(fqdn)-1]

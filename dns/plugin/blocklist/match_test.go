@@ -154,3 +154,31 @@ func TestPauseAndClockSteps(t *testing.T) {
 		h.wants(laptop, want, "ads.test")
 	}
 }
+
+// The neighbour table learns a client only by Discover, and forgets it again, as on a node that is on standby.
+func TestFirstQueryOfAStranger(t *testing.T) {
+	const mac = "02:00:00:00:00:20"
+	h := newHousehold(t, &state.DNS{DNSSettings: spec.DNSSettings{
+		Groups: []spec.ClientGroup{{Name: "kids", Clients: []string{mac}}},
+		Rules:  []spec.DNSRule{{Name: "games.test", Groups: []string{"kids"}}},
+	}})
+	var neighbors map[string][]netip.Addr
+	lookups := 0
+	h.filter.Lists = New(Options{
+		Neighbors: func() (map[string][]netip.Addr, error) { return neighbors, nil },
+		Discover: func(_ context.Context, client netip.Addr) bool {
+			lookups++
+			neighbors = map[string][]netip.Addr{mac: {client}}
+			return true
+		},
+	})
+	for round := 1; round <= 2; round++ {
+		neighbors = nil
+		h.filter.Lists.resolved = time.Time{} // a poll is due
+		h.step(0)
+		h.wants(tablet, blocked, "games.test www.games.test")
+		if lookups != round {
+			t.Errorf("%d lookups in %d rounds", lookups, round)
+		}
+	}
+}

@@ -28,13 +28,13 @@ type profile struct {
 	timed        bool
 	deniesBypass bool
 	curfew       *curfew // nil: no group blocks all
+	webUI        string  // its name, fully qualified, which nothing blocks
 }
 
 // curfew is the effect of the groups that block all.
 type curfew struct {
 	by     string
 	except *profile // has only the lists and rules of those groups
-	webUI  string   // its name, fully qualified
 }
 
 type list struct {
@@ -77,7 +77,7 @@ func newPolicy(in inputs, m members) *policy {
 
 // profile returns that of the members of some groups.
 func (in inputs) profile(member []string) *profile {
-	p := &profile{rules: in.rules, paused: in.pauses[""]}
+	p := &profile{rules: in.rules, paused: in.pauses[""], webUI: in.webUI}
 	closed := &profile{rules: in.rules, unfiltered: true}
 	for _, g := range in.Groups {
 		if !slices.Contains(member, g.Name) {
@@ -100,7 +100,7 @@ func (in inputs) profile(member []string) *profile {
 	p.lists = in.listsOf(p)
 	if closed.groups != nil {
 		closed.lists = in.listsOf(closed)
-		p.curfew = &curfew{by: "group " + closed.groups[0], except: closed, webUI: in.webUI}
+		p.curfew = &curfew{by: "group " + closed.groups[0], except: closed}
 	}
 	p.deniesBypass = !in.Option().AllowBypass && (p.timed || in.blocksFor(p))
 	return p

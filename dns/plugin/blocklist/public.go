@@ -42,7 +42,7 @@ func (s *subscription) dialPublic(ctx context.Context, network, address string) 
 	if a, err := netip.ParseAddr(host); err == nil {
 		addrs = []netip.Addr{a}
 	} else {
-		addrs = s.Lookup(context.WithValue(s.ctx, downloading{}, true), host)
+		addrs = s.Lookup(Unfiltered(s.ctx), host)
 	}
 	for _, a := range addrs {
 		if !s.isPublic(a) {
