@@ -3,6 +3,7 @@ package overlay
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"net/netip"
 	"slices"
 
@@ -47,7 +48,7 @@ const (
 	minMTU6    = 1280  // of a link that carries IPv6 (RFC 8200 section 5)
 	// unreachableMetric is the worst metric: any other route to a network's whole
 	// prefix comes first.
-	unreachableMetric = 1<<32 - 1
+	unreachableMetric = min(1<<32-1, math.MaxInt) // package netlink takes a positive int
 )
 
 // deriver is the state of one Derive.

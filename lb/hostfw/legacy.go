@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"runtime"
 	"unsafe"
 
 	"github.com/google/nftables"
@@ -29,7 +30,6 @@ const (
 	infoPolicy    = 64 // underflow of FORWARD: where its policy is
 	infoTableSize = 80
 	entriesSize   = 32 // in struct ipt_get_entries
-	entriesTable  = 40 // on a 64-bit machine
 
 	entrySize     = 112 // of struct ipt_entry, without matches and target
 	entryProto    = 80
@@ -41,6 +41,14 @@ const (
 
 	flagGoto = 1 << 1 // IPT_F_GOTO
 )
+
+// entriesTable returns where the table begins in struct ipt_get_entries. Only 386 aligns 64-bit numbers to four bytes.
+func entriesTable() uint32 {
+	if runtime.GOARCH == "386" {
+		return 36
+	}
+	return 40
+}
 
 // legacyChain reads the chain FORWARD in the calling thread's network namespace. It is empty if there is none.
 func legacyChain() (*chain, error) {
@@ -57,12 +65,12 @@ func legacyChain() (*chain, error) {
 		return nil, err
 	}
 	size := binary.NativeEndian.Uint32(info[infoTableSize:])
-	answer := make([]byte, entriesTable+size)
+	answer := make([]byte, entriesTable()+size)
 	binary.NativeEndian.PutUint32(answer[entriesSize:], size)
 	if err := askTable(fd, getEntries, answer); err != nil {
 		return nil, err
 	}
-	return parseLegacy(answer[entriesTable:], int(binary.NativeEndian.Uint32(info[infoFirst:])),
+	return parseLegacy(answer[entriesTable():], int(binary.NativeEndian.Uint32(info[infoFirst:])),
 		int(binary.NativeEndian.Uint32(info[infoPolicy:])))
 }
 
