@@ -24,7 +24,7 @@ import (
 const anyone, kid, admin, paused = "127.0.0.2", "127.0.0.3", "127.0.0.4", "127.0.0.5"
 
 // blocking starts a server with lists, rules and groups. more are further lines of the list "ads".
-func blocking(t testing.TB, more string, rules ...spec.DNSRule) (*Server, netip.AddrPort) {
+func blocking(t testing.TB, more string) (*Server, netip.AddrPort) {
 	up := newUpstream(t, func(r *wire.Msg, _ bool) bool {
 		name, address := r.Question[0].Name, "192.0.2.1"
 		if r.Compress = true; strings.HasPrefix(name, "cloak") {
@@ -51,7 +51,6 @@ func blocking(t testing.TB, more string, rules ...spec.DNSRule) (*Server, netip.
 		Groups: []spec.ClientGroup{{Name: "kids", Clients: []string{kid}}, {Name: "paused", Clients: []string{paused}},
 			{Name: "admins", Clients: []string{admin}, Unfiltered: true}},
 	}, Pauses: []state.DNSPause{{Until: 1}, {Group: "paused", Until: spec.TimeOf(time.Now().Add(time.Hour))}}}
-	d.Rules = append(d.Rules, rules...)
 	for i := range d.Blocklists {
 		b := &d.Blocklists[i]
 		b.Source = strings.Replace(web.URL, "127.0.0.1", "lists.ads.example", 1) + "/" + b.Name
@@ -221,29 +220,6 @@ func BenchmarkBlocking(b *testing.B) {
 	for _, kind := range []string{"blocked", "cached"} {
 		b.Run(kind, func(b *testing.B) {
 			for respond := responding(b, s, names[kind]...); b.Loop(); {
-				respond()
-			}
-		})
-	}
-}
-
-// BenchmarkPatterns has the kinds of expressions that Pi-hole's users write. A tenth of the names has a literal of one.
-func BenchmarkPatterns(b *testing.B) {
-	var rules []spec.DNSRule
-	for i := range 40 {
-		for _, form := range []string{`(^|\.)site%d\.example$`, `^ad([sxv]?[0-9]*|system)%d[_.-]`, `^(.+[_.-])?track(ing|er)?%d[_.-]`,
-			`^[a-z]{7,}%d[0-9]{2}$`, `.*metrics%d.*`} {
-			rules = append(rules, spec.DNSRule{Name: "/" + fmt.Sprintf(form, i) + "/"})
-		}
-	}
-	var names []string
-	for i := range 5000 {
-		names = append(names, fmt.Sprintf("www.%s%d.example.", []string{"other", "subtrack"}[i%10/9], i))
-	}
-	for _, n := range []int{0, len(rules)} {
-		b.Run(fmt.Sprint(n), func(b *testing.B) {
-			s, _ := blocking(b, "", rules[:n]...)
-			for respond := responding(b, s, names...); b.Loop(); {
 				respond()
 			}
 		})

@@ -155,6 +155,7 @@ func (c *cluster) apply(ctx context.Context, ch change) (outcome, error) {
 	words, send := ch.plan()
 	if ch.Form != nil && ch == (change{Form: ch.Form}) {
 		var err error
+		ch.Form.onLAN = c.onLAN
 		if words, send, err = ch.Form.plan(ctx, c.Client); err != nil {
 			return outcome{}, err
 		}

@@ -14,6 +14,8 @@ import (
 type form struct {
 	Kind   string            `json:"kind"`
 	Values map[string]string `json:"values"` // by field; the page adds those of the dialog
+
+	onLAN bool // the page is that of `nodectl ui enable`
 }
 
 // The kinds of form.
@@ -153,6 +155,7 @@ func (f *form) planList(all []spec.Blocklist) ([]string, request, error) {
 	b.Groups = f.checkedGroups()
 	shown := b
 	shown.Source = ""
+	shown.PublicOnly = b.PublicOnly || f.onLAN && !edits // as the daemon will store it
 	words := append([]string{"dns", "blocklist", "add", "--name", b.Name}, flagsOf(&shown, spec.BlocklistSettings)...)
 	return withArguments(words, spec.HideSource(b.Source, spec.Hide)), putDNS(spec.DNSSettings{Blocklists: []spec.Blocklist{b}}), nil
 }
