@@ -74,7 +74,7 @@ func sbom(t *testing.T, site string) {
 			want[file] = append(want[file], m.Path+" "+m.Version)
 		}
 	}
-	if d := cmp.Diff(want, got); d != "" || len(want) != 8 {
-		t.Errorf("%d programs, want 4 for Linux and 4 clients (-programs +SBOM):\n%s", len(want), d)
+	if d := cmp.Diff(want, got); d != "" || len(want) != 10 {
+		t.Errorf("%d programs, want 6 for Linux and 4 clients (-programs +SBOM):\n%s", len(want), d)
 	}
 }
