@@ -65,7 +65,7 @@ func (c linkConfig) learned() bool {
 		slices.ContainsFunc(c.routes, func(r netlink.Route) bool { return advertised(r) && r.Protocol == unix.RTPROT_RA })
 }
 
-// inherit gives a bridge the settings of a card. autoconf says that the host uses router advertisements there.
+// inherit gives a bridge the settings of its uplink. autoconf says that the host uses router advertisements there.
 func (k *netlinkKernel) inherit(autoconf bool, card, br netlink.Link) error {
 	paths, accept := inheritedSysctls, k.linkSysctl(acceptRA, card)
 	if accept != "0" {
@@ -132,7 +132,7 @@ func (c linkConfig) token() (token netip.Addr) {
 	return token
 }
 
-// keepIdentifier makes the kernel renew the card's autoconfigured address on the bridge, however it was made: as
+// keepIdentifier makes the kernel renew the uplink's autoconfigured address on the bridge, however it was made: as
 // `ip token set` does.
 func (k *netlinkKernel) keepIdentifier(token netip.Addr, br netlink.Link) error {
 	if !token.IsValid() {
