@@ -56,13 +56,14 @@ const (
 	PathDNSWait  = "/v1/dns/wait"  // POST DNSWait → DNSAnswer; CodeNotReady without one in time
 	PathDNSTop   = "/v1/dns/top"   // POST DNSTopRequest → DNSTop
 
-	PathRing      = "/v1/ipam"         // []Ring
-	PathExplain   = "/v1/ipam/explain" // ?addr=ADDRESS: Explanation
-	PathConflicts = "/v1/conflicts"    // []Conflict
-	PathForget    = "/v1/node/forget"  // POST ForgetRequest → Forgotten
-	PathEvicted   = "/v1/node/evicted" // []Evicted; DELETE ?key=NAME or ID lets it in again
-	PathDrain     = "/v1/node/drain"   // ?node=NAME: NodeDrain; POST DrainRequest → NodeDrain
-	PathLeave     = "/v1/leave"        // POST Empty → Empty
+	PathRing       = "/v1/ipam"         // []Ring
+	PathExplain    = "/v1/ipam/explain" // ?addr=ADDRESS: Explanation
+	PathConflicts  = "/v1/conflicts"    // []Conflict
+	PathForget     = "/v1/node/forget"  // POST ForgetRequest → Forgotten
+	PathEvicted    = "/v1/node/evicted" // []Evicted; DELETE ?key=NAME or ID lets it in again
+	PathDrain      = "/v1/node/drain"   // ?node=NAME: NodeDrain; POST DrainRequest → NodeDrain
+	PathKubernetes = "/v1/kubernetes"   // POST KubernetesRequest → Changes
+	PathLeave      = "/v1/leave"        // POST Empty → Empty
 
 	PathPeers    = "/v1/peers"         // []Peer
 	PathWait     = "/v1/wait"          // ?revision=R&converged=true&timeout=30s: a stream of Progress, one a line
@@ -316,6 +317,11 @@ type Adopted struct {
 // Changes lists what a command did or, in a dry run, would do.
 type Changes struct {
 	Operations []string `json:"operations"`
+}
+
+// KubernetesRequest makes the daemon read its kubeconfig again.
+type KubernetesRequest struct {
+	Watch bool `json:"watch"` // the caller has written that file; false: it has removed it
 }
 
 // AttachRequest adds interfaces to a network namespace. An attachment of the same ID

@@ -18,6 +18,9 @@ const labelProject = "com.docker.compose.project"
 // service. foreign are the projects of the other backends, sorted.
 func Backends(v *state.View, r *spec.IngressRoute) (s *state.ServiceView, foreign []string) {
 	s = v.Service(spec.KeyOf(r.Service))
+	if s != nil && r.Source == spec.FromKubernetes && s.Source != r.Source {
+		return nil, nil // an Ingress must not publish a service of nodenet that has its Service's name
+	}
 	if s == nil || r.Source != spec.FromLabel {
 		return s, nil
 	}

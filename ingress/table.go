@@ -207,6 +207,9 @@ func (t *table) declared(host string) (first *spec.IngressRoute) {
 			if first = cmp.Or(first, r.IngressRoute); r.Certificate == "" {
 				continue
 			}
+			if r.Source == spec.FromKubernetes && first.Source != r.Source {
+				continue
+			}
 			if r.Source != spec.FromLabel {
 				return r.IngressRoute
 			}

@@ -82,6 +82,8 @@ type NeedSpaceError struct {
 	Ring string
 	// Want is the range that is needed; the zero value means any.
 	Want netip.Prefix
+	// Optional means that the allocation also works without it, once Picker.MayAsk is false.
+	Optional bool
 }
 
 func (e *NeedSpaceError) Error() string {

@@ -28,6 +28,9 @@ func AddrPort(a netip.Addr) uint16 {
 
 // Picker picks VIPs and node ports within one Write, and none of them twice.
 type Picker struct {
+	// MayAsk reports whether a pick may return an optional NeedSpaceError for a ring; nil: never.
+	MayAsk func(ring string) bool
+
 	sn     *state.Snapshot
 	self   state.NodeID
 	ringID string
@@ -60,9 +63,9 @@ func (p *Picker) ring(name string) *picks {
 }
 
 // take is single for an address that is not free afterwards.
-func (r *picks) take(self state.NodeID, within addrRange, start, want netip.Addr,
-	why func(netip.Addr) string) (netip.Addr, error) {
-	a, err := r.single(self, within, cmp.Or(r.last, start), want, func(a netip.Addr) string {
+func (p *Picker) take(r *picks, within addrRange, start, want netip.Addr,
+	why func(netip.Addr) string) (a netip.Addr, err error) {
+	holder := func(a netip.Addr) string {
 		switch w := why(a); {
 		case w != "":
 			return w
@@ -73,7 +76,14 @@ func (r *picks) take(self state.NodeID, within addrRange, start, want netip.Addr
 			return "service " + held[0]
 		}
 		return ""
-	})
+	}
+	start = cmp.Or(r.last, start)
+	if !want.IsValid() {
+		a, err = p.clearOfKubernetes(r, within, start, func(a netip.Addr) bool { return holder(a) == "" })
+	}
+	if err == nil && !a.IsValid() {
+		a, err = r.single(p.self, within, start, want, holder)
+	}
 	if err != nil {
 		return a, err
 	}
@@ -117,7 +127,7 @@ func (p *Picker) VIP(prefix netip.Prefix, reserved []netip.Addr, want netip.Addr
 			start = a.Next()
 		}
 	}
-	a, err := ring.take(p.self, rangeOf(prefix), start, want, why)
+	a, err := p.take(ring, rangeOf(prefix), start, want, why)
 	switch {
 	case err == nil:
 		return a, nil
@@ -149,13 +159,13 @@ func (p *Picker) NodePort(first, last, want uint16, taken ...uint16) (uint16, er
 		return ""
 	}
 	if want == 0 {
-		a, err := ring.take(p.self, addrRange{PortAddr(first), PortAddr(last)}, PortAddr(first), netip.Addr{}, why)
+		a, err := p.take(ring, addrRange{PortAddr(first), PortAddr(last)}, PortAddr(first), netip.Addr{}, why)
 		if err != nil {
 			return 0, fmt.Errorf("allocate node port: %w", err)
 		}
 		return AddrPort(a), nil
 	}
-	if _, err := ring.take(p.self, addrRange{}, netip.Addr{}, PortAddr(want), why); err != nil {
+	if _, err := p.take(ring, addrRange{}, netip.Addr{}, PortAddr(want), why); err != nil {
 		return 0, fmt.Errorf("allocate node port %d: %w", want, err)
 	}
 	return want, nil

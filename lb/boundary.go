@@ -58,7 +58,7 @@ func (t *Table) guarded() (out []netip.Prefix) {
 	if t.boundary.Trusted == nil {
 		return nil
 	}
-	ranges := []netip.Prefix{t.Range, t.Range6}
+	ranges := append([]netip.Prefix{t.Range, t.Range6}, t.OtherRanges...)
 	for _, n := range t.Networks {
 		ranges = append(ranges, n.Prefix[:]...)
 	}

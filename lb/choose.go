@@ -1,6 +1,10 @@
 package lb
 
 import (
+	"maps"
+	"net/netip"
+	"slices"
+
 	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )
@@ -43,4 +47,15 @@ func zonesOf(v *state.View) map[state.NodeID]string {
 		}
 	}
 	return zones
+}
+
+// subsetOf returns MaxSlots of more backends, in their order. Each node has another subset, so all backends get
+// connections. A backend that comes or goes changes at most one other.
+func subsetOf(all []weighted, self state.NodeID) []weighted {
+	preference := make(map[netip.AddrPort]uint64, len(all))
+	for _, b := range all {
+		preference[b.to] = state.Preference(b.to.String(), self)
+	}
+	lowest := slices.Sorted(maps.Values(preference))[len(all)-MaxSlots]
+	return slices.DeleteFunc(all, func(b weighted) bool { return preference[b.to] < lowest })[:MaxSlots]
 }

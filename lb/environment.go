@@ -147,6 +147,7 @@ func (env *environment) vip(p *serviceState, s *state.ServiceView, a netip.Addr)
 		return false
 	case a == resolver:
 		return false // the resolver answers there itself
+	case spec.Within(a, env.l.OtherRanges):
 	case !in.IsValid():
 		p.warn("service %s: vip %s: the services have no range of that version: name one after `services`", s.Key(), a)
 		return false
@@ -283,7 +284,7 @@ func (env *environment) base(rev uint64) Table {
 	t := Table{Rev: rev, Range: l.Range.Masked(), Range6: l.Range6.Masked(), Resolver: l.Resolver,
 		Resolver6: l.Resolver6, held: l.held, marks: l.Marks, blind: env.blind, card: env.card, segments: env.segments,
 		shadows: env.shadows, Addrs: slices.Clone(l.NodeAddrs), Networks: env.networks, gate: env.gate,
-		entrances: l.Entrances, boundary: l.Boundary, foreignMarks: l.foreignMarks}
+		entrances: l.Entrances, boundary: l.Boundary, foreignMarks: l.foreignMarks, OtherRanges: l.OtherRanges}
 	for _, b := range l.Bridges {
 		if !b.usable() {
 			continue

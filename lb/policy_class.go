@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 
 	"nodenet/internal/state"
@@ -24,6 +25,7 @@ type policyClass struct {
 	peers []classPeer // endpoints by namespace and labels
 	nets  []stretch   // addresses
 	nodes allowed     // nodes of the cluster
+	named []namedPeer // destinations with named ports
 	// known are the groups that it admits, with their ports.
 	known map[*group]allowed
 }
@@ -33,6 +35,13 @@ type classPeer struct {
 	namespace string
 	*spec.PolicyPeer
 	allowed
+}
+
+// namedPeer is a peer of an egress rule with named ports. Their numbers depend on the destination.
+type namedPeer struct {
+	namespace string
+	*spec.PolicyPeer
+	ports []spec.NamedPort
 }
 
 // classText spells what policies, sorted by key, allow the endpoints that they
@@ -62,12 +71,16 @@ func newClass(d spec.Direction, text string, policies []*spec.Policy) *policyCla
 		rules, _ := p.Rules(d)
 		for _, r := range rules {
 			ports := allowPorts(r.Ports)
+			if r.OnlyNamedPorts() {
+				ports = ""
+			}
 			if len(r.Peers) == 0 {
-				for v := range everybody {
-					nets[v] = append(nets[v], classPeer{PolicyPeer: &everybody[v], allowed: ports})
-				}
+				r.Peers = everybody[:]
 			}
 			for i := range r.Peers {
+				if d == spec.Egress && len(r.NamedPorts) > 0 {
+					c.named = append(c.named, namedPeer{p.Namespace, &r.Peers[i], r.NamedPorts})
+				}
 				peer := classPeer{p.Namespace, &r.Peers[i], ports}
 				switch v := nft.VersionOf(peer.Prefix.Addr()); {
 				case peer.Node:
@@ -85,7 +98,7 @@ func newClass(d spec.Direction, text string, policies []*spec.Policy) *policyCla
 	return c
 }
 
-// group is what endpoints with one namespace and the same labels have in
+// group is what endpoints with one namespace and the same labels and ports have in
 // common: a selector matches all of them or none.
 type group struct {
 	sample  *state.Endpoint
@@ -99,6 +112,9 @@ func groupKey(e *state.Endpoint) string {
 	for _, k := range slices.Sorted(maps.Keys(e.Labels)) {
 		b.WriteString("\x00" + k + "\x00" + e.Labels[k])
 	}
+	for _, p := range e.Ports {
+		b.WriteString("\x01" + p.Name + "\x01" + p.Protocol + strconv.Itoa(int(p.Port)))
+	}
 	return b.String()
 }
 
@@ -111,9 +127,21 @@ func (c *policyClass) admits(g *group) bool {
 			a = a.and(p.allowed)
 		}
 	}
-	if a == "" {
+	hasPort := func(p namedPeer) bool { return len(spec.ResolvePorts(p.ports, g.sample.Ports)) > 0 }
+	if a == "" && !slices.ContainsFunc(c.named, hasPort) {
 		return false
 	}
 	c.known[g], g.classes[c] = a, struct{}{}
 	return true
+}
+
+// namedPorts returns what named ports allow at an address of a group.
+func (c *policyClass) namedPorts(g *group, at netip.Addr) (a allowed) {
+	for _, p := range c.named {
+		ports := spec.ResolvePorts(p.ports, g.sample.Ports)
+		if len(ports) > 0 && (p.Covers(at) || p.Is(p.namespace, g.sample.Namespace, g.sample.Labels)) {
+			a = a.and(allowPorts(ports))
+		}
+	}
+	return a
 }

@@ -79,7 +79,7 @@ func (ix *policyIndex) update(a netip.Addr) {
 			ok = ""
 		}
 		if x.group != nil {
-			ok = ok.and(c.known[x.group])
+			ok = ok.and(c.known[x.group]).and(c.namedPorts(x.group, a))
 		}
 		if ok == "" {
 			return
@@ -184,15 +184,19 @@ func (ix *policyIndex) classify(x *address, first *state.EndpointView) {
 // classOf returns the class of an endpoint in a direction; nil: not isolated.
 func (ix *policyIndex) classOf(d spec.Direction, e *state.Endpoint) *policyClass {
 	var of []*spec.Policy
-	isolated := false
+	isolated := e.IsClosedPod()
 	for _, p := range ix.policies[e.Namespace] {
-		if _, isolates := p.Rules(d); !isolates || !e.MayBeSelected(p) {
+		if _, isolates := p.Rules(d); !isolates || !e.MayBeSelected(p) || e.IsClosedPod() {
 			continue
 		}
 		isolated = true
-		if p.Selects(e.Namespace, e.Labels) {
-			of = append(of, p)
+		if !p.Selects(e.Namespace, e.Labels) {
+			continue
 		}
+		if d == spec.Ingress {
+			p = p.WithIngressPorts(e.Ports)
+		}
+		of = append(of, p)
 	}
 	if !isolated {
 		return nil

@@ -39,7 +39,7 @@ func (t Table) full() nft.Ruleset {
 		}
 	}
 	return nft.Ruleset{Tables: []nft.TableSpec{inet, t.bridgeTable()}, Addrs: addrs, Routes: t.routes,
-		Looped: []netip.Prefix{t.Range, host(t.Resolver)}}
+		Looped: append(t.serviceRanges(nft.V4), host(t.Resolver))}
 }
 
 var (
@@ -259,7 +259,7 @@ func (t *Table) versionChains(v nft.Version) (guard []nft.Rule, chains []nft.Cha
 	// An address of the host's own has other ports than ours.
 	vip = append(append(vip, served...), nft.Rule{nft.MatchLocal{F: daddr}, nft.GoTo(v.Name("host"))})
 	unserved = append(unserved, nft.Rule{inL4, nft.PutPriority{Class: uint32(refusing)}})
-	if p := t.serviceRange(v); p.IsValid() {
+	for _, p := range t.serviceRanges(v) {
 		ranged := nft.MatchAddr{F: daddr, Prefix: p}
 		dispatch = append(dispatch, nft.Rule{ranged, nft.GoTo(v.Name("vip"))})
 		guard = append(guard, nft.Rule{ranged, nft.GoTo(v.Name("undelivered"))})
@@ -304,7 +304,7 @@ func (t *Table) versionChains(v nft.Version) (guard []nft.Rule, chains []nft.Cha
 		}
 		translated = append(translated, unchanged(v))
 	}
-	if p := t.serviceRange(v); p.IsValid() {
+	for _, p := range t.serviceRanges(v) {
 		translated = append(translated, nft.Rule{nft.MatchAddr{F: v.OrigDaddr(), Prefix: p}, nft.Masquerade{}})
 	}
 	translated = append(translated, nft.Rule{inL4, nft.In(v.Name("remote"), target...), nft.Masquerade{}})

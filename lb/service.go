@@ -308,7 +308,9 @@ func (d *derivation) balance(s *Frontend, policy string, m *members) {
 	if len(chosen) == 0 {
 		return
 	}
-	if len(chosen) > MaxSlots {
+	if len(chosen) > MaxSlots && d.s.Source == spec.FromKubernetes {
+		chosen = subsetOf(chosen, d.env.l.Self)
+	} else if len(chosen) > MaxSlots {
 		d.warnOnce("service %s port %d: %d backends, the first %d are used", d.key, s.Port, len(chosen), MaxSlots)
 		chosen = chosen[:MaxSlots]
 	}
@@ -368,7 +370,7 @@ func (env *environment) external(p *serviceState, s *state.ServiceView, a netip.
 		a == env.l.Resolver || a == env.l.Resolver6:
 		p.warn("service %s: external address %s: give an address of the network outside", s.Key(), a)
 		return false
-	case env.l.Range.Contains(a) || env.l.Range6.Contains(a):
+	case env.l.Range.Contains(a) || env.l.Range6.Contains(a) || spec.Within(a, env.l.OtherRanges):
 		p.warn("service %s: external address %s is of the service range: give it as vip", s.Key(), a)
 		return false
 	case spec.Within(a, env.l.ClusterPrefixes) && !slices.Contains(env.l.NodeAddrs, a):

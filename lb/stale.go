@@ -8,6 +8,7 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/lb/nft"
+	"nodenet/spec"
 )
 
 // Conntrack ends the tracked flows of clients that would otherwise keep a backend that
@@ -271,7 +272,7 @@ func (t *Table) virtual(to netip.AddrPort) bool {
 	if a == t.resolver(v) {
 		return to.Port() == 53
 	}
-	return t.serviceRange(v).IsValid() && t.serviceRange(v).Contains(a)
+	return t.Range.Contains(a) || t.Range6.Contains(a) || spec.Within(a, t.OtherRanges)
 }
 
 // maxReads is how often the kernel's flows are read after a change. Beyond it, one
@@ -297,7 +298,7 @@ func (flows *staleFlows) reads() map[Target]bool {
 		add(s, 0)
 	}
 	for _, v := range nft.Versions {
-		if flows.all != nil && flows.all.serviceRange(v).IsValid() {
+		if flows.all != nil && len(flows.all.serviceRanges(v)) > 0 {
 			kinds[Target{all[v], nft.UDP, 0}] = true
 		}
 	}

@@ -29,6 +29,8 @@ type Local struct {
 	// Range6 and Resolver6 are the same for IPv6.
 	Range6    netip.Prefix
 	Resolver6 netip.Addr
+	// OtherRanges are further service ranges, of either IP version.
+	OtherRanges []netip.Prefix
 	// StandIns are addresses at which DNS servers of other nodes answer.
 	StandIns []netip.Addr
 	// Gateways are the addresses of the bridges. Port 53 stays the DNS server's there when it is published.
@@ -115,6 +117,7 @@ func (b *BridgeInfo) here() (out []netip.Prefix) {
 type Table struct {
 	Rev                 uint64
 	Range, Range6       netip.Prefix
+	OtherRanges         []netip.Prefix
 	Resolver, Resolver6 netip.Addr
 	Frontends           []Frontend
 	Publishes           []Publish // those on loopback lead to the daemon's listeners
@@ -211,11 +214,12 @@ func (b *Bridge) ranges(v nft.Version) []netip.Prefix {
 	return ofVersion(append([]netip.Prefix{b.prefix(v)}, b.Others...), v)
 }
 
-// serviceRange and resolver are those of a version; invalid: none.
-func (t *Table) serviceRange(v nft.Version) netip.Prefix {
-	return [...]netip.Prefix{nft.V4: t.Range, nft.V6: t.Range6}[v]
+// serviceRanges returns those of an IP version.
+func (t *Table) serviceRanges(v nft.Version) []netip.Prefix {
+	return ofVersion(append([]netip.Prefix{t.Range, t.Range6}, t.OtherRanges...), v)
 }
 
+// resolver returns that of an IP version; invalid: none.
 func (t *Table) resolver(v nft.Version) netip.Addr {
 	return [...]netip.Addr{nft.V4: t.Resolver, nft.V6: t.Resolver6}[v]
 }

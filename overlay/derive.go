@@ -350,6 +350,12 @@ func (d *deriver) node() {
 	if d.l.ServiceRange.IsValid() {
 		d.p.Routes = append(d.p.Routes, Route{Prefix: d.l.ServiceRange.Masked(), Dev: "lo", Src: d.serviceSource()})
 	}
+	for _, p := range d.v.OtherServiceRanges() {
+		d.p.Ranges = append(d.p.Ranges, RangesOf("Services of Kubernetes", p)...)
+		if p.Addr().Is4() {
+			d.p.Routes = append(d.p.Routes, Route{Prefix: p, Dev: "lo", Src: d.serviceSource()})
+		}
+	}
 }
 
 // serviceSource returns the address from which the node's own clients speak to

@@ -54,6 +54,11 @@ func (d *deriver) node6() {
 		if d.l.ServiceRange6.IsValid() {
 			d.p.Routes = append(d.p.Routes, Route{Prefix: d.l.ServiceRange6.Masked(), Dev: b.Name, Src: src, Metric: metric6})
 		}
+		for _, p := range d.v.OtherServiceRanges() {
+			if p.Addr().Is6() {
+				d.p.Routes = append(d.p.Routes, Route{Prefix: p, Dev: b.Name, Src: src, Metric: metric6})
+			}
+		}
 		return
 	}
 }

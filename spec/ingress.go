@@ -29,7 +29,7 @@ type IngressRoute struct {
 	Source   string `json:"source,omitempty" cbor:"8,keyasint,omitempty"` // where it was declared: one of the From constants
 
 	// Certificate and CertificateKey are files on every node, or CertificateACME
-	// alone. They apply to all routes with the host name. Empty: the cluster signs one.
+	// alone; see also HasSecret. They apply to all routes with the host name. Empty: the cluster signs one.
 	Certificate    string `json:"certificate,omitempty" cbor:"10,keyasint,omitempty"`
 	CertificateKey string `json:"certificateKey,omitempty" cbor:"11,keyasint,omitempty"`
 	AllowHTTP      bool   `json:"allowHttp,omitempty" cbor:"9,keyasint,omitempty"` // answer requests without TLS instead of a redirect
@@ -376,8 +376,13 @@ func (r *IngressRoute) Validate() error {
 	if err := cmp.Or(r.validateRegexps(), r.validateCombination()); err != nil {
 		return err
 	}
+	typed := r
+	if r.HasSecret() {
+		typed = new(*r)
+		typed.Certificate = ""
+	}
 	var f faults
-	checkSettings(r, IngressSettings, &f)
+	checkSettings(typed, IngressSettings, &f)
 	return f.join()
 }
 

@@ -25,12 +25,16 @@ type Policy struct {
 	DenyIngress bool   `json:"denyIngress,omitempty" cbor:"6,keyasint,omitempty"`
 	DenyEgress  bool   `json:"denyEgress,omitempty" cbor:"7,keyasint,omitempty"`
 	Source      string `json:"source,omitempty" cbor:"8,keyasint,omitempty"` // one of the From constants
+	// Expressions narrow Selector. Only policies from Kubernetes have any.
+	Expressions []LabelExpression `json:"expressions,omitempty" cbor:"9,keyasint,omitempty"`
 }
 
 // PolicyRule allows traffic with any of its peers on any of its ports.
 type PolicyRule struct {
 	Peers []PolicyPeer `json:"peers,omitempty" cbor:"1,keyasint,omitempty"` // empty: everybody
-	Ports []PolicyPort `json:"ports,omitempty" cbor:"2,keyasint,omitempty"` // empty: every port and protocol
+	Ports []PolicyPort `json:"ports,omitempty" cbor:"2,keyasint,omitempty"` // empty, like NamedPorts: every port and protocol
+	// NamedPorts are ports of the destination. Only policies from Kubernetes have any.
+	NamedPorts []NamedPort `json:"namedPorts,omitempty" cbor:"3,keyasint,omitempty"`
 }
 
 // PolicyPeer is the other end of what a rule allows: the nodes, a prefix, or
@@ -41,6 +45,8 @@ type PolicyPeer struct {
 	Prefix    netip.Prefix      `json:"prefix,omitzero" cbor:"3,keyasint,omitempty"`
 	Except    []netip.Prefix    `json:"except,omitempty" cbor:"4,keyasint,omitempty"` // parts of Prefix that are left out
 	Node      bool              `json:"node,omitempty" cbor:"5,keyasint,omitempty"`
+	// Expressions narrow Labels. Only policies from Kubernetes have any.
+	Expressions []LabelExpression `json:"expressions,omitempty" cbor:"6,keyasint,omitempty"`
 }
 
 // PolicyPort is a range of ports, of one port in most cases.
@@ -83,7 +89,7 @@ func (p *Policy) Rules(d Direction) (rules []PolicyRule, isolates bool) {
 
 // Selects reports whether the policy is about an endpoint with these labels.
 func (p *Policy) Selects(namespace string, labels map[string]string) bool {
-	return namespace == p.Namespace && Matches(p.Selector, labels)
+	return namespace == p.Namespace && Matches(p.Selector, labels) && MatchesAll(p.Expressions, labels)
 }
 
 // Is reports whether a peer of a policy in the namespace own is about an
@@ -92,7 +98,7 @@ func (p *PolicyPeer) Is(own, namespace string, labels map[string]string) bool {
 	if p.Node || p.Prefix.IsValid() || p.Namespace != AnyNamespace && namespace != cmp.Or(p.Namespace, own) {
 		return false
 	}
-	return Matches(p.Labels, labels)
+	return Matches(p.Labels, labels) && MatchesAll(p.Expressions, labels)
 }
 
 // Covers reports whether an address is of the peer's prefix and not of a part that
@@ -116,7 +122,9 @@ var PolicySettings = []Setting[Policy]{
 	{Name: "select", Args: "KEY=VALUE...", Help: "labels of the endpoints that it applies to", Repeat: true,
 		Set:   func(p *Policy, args []string) error { return addLabels(&p.Selector, args) },
 		Typos: eachWord(word.SelectorTypo),
-		Lines: func(p *Policy) []Directive { return labelLines(p.Selector) }},
+		Lines: func(p *Policy) []Directive {
+			return append(labelLines(p.Selector), linesOf(p.Expressions, LabelExpression.words)...)
+		}},
 	direction("ingress", "from", func(p *Policy) *[]PolicyRule { return &p.Ingress }),
 	direction("egress", "to", func(p *Policy) *[]PolicyRule { return &p.Egress }),
 	{Name: "deny", Args: "ingress|egress [egress]", Help: "isolate also without rules", Repeat: true,
@@ -154,6 +162,9 @@ func direction(name, preposition string, rules func(*Policy) *[]PolicyRule) Sett
 				}
 				for _, port := range r.Ports {
 					l.Block = append(l.Block, Directive{Name: "port", Args: []string{port.String()}})
+				}
+				for _, port := range r.NamedPorts {
+					l.Block = append(l.Block, Directive{Name: "port", Args: []string{port.Name + "/" + port.Protocol}})
 				}
 				lines = append(lines, l)
 			}
@@ -258,6 +269,9 @@ func (p *PolicyPeer) words() []string {
 		}
 		words = append(words, k+"="+p.Labels[k])
 	}
+	for _, x := range p.Expressions {
+		words = append(words, x.words()...)
+	}
 	return words
 }
 
@@ -302,7 +316,7 @@ func (p *Policy) Validate() error {
 			}
 		}
 	}
-	return nil
+	return p.validateExtensions()
 }
 
 func (p *PolicyPeer) validate() error {

@@ -88,6 +88,8 @@ const (
 	FromDocker   = "docker"
 	FromPodman   = "podman"
 	FromWebUI    = "ui" // the route of `nodectl ui enable`, which the ingress serves itself
+
+	FromKubernetes = "kubernetes" // an object of the Kubernetes API
 )
 
 // IP versions.

@@ -33,6 +33,9 @@ func (s *Service) Faults() []Fault {
 	typed := *s
 	typed.Selector = maps.Clone(s.Selector)
 	maps.DeleteFunc(typed.Selector, func(key, value string) bool { return key != "" && value == "" })
+	if s.Source == FromKubernetes {
+		typed.Ports = withoutLabelNames(s.Ports)
+	}
 	checkSettings(&typed, ServiceSettings, &f)
 	f.punycode("external", s.External)
 	if s.External != "" {

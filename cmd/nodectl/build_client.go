@@ -40,6 +40,7 @@ func (*cli) dnsHostSetupCmd() *cobra.Command    { return nodeOnly("host-setup") 
 func (*cli) execCmd() *cobra.Command            { return nodeOnly("exec") }
 func (*cli) initCmd() *cobra.Command            { return nodeOnly("init") }
 func (*cli) joinCmd() *cobra.Command            { return nodeOnly("join") }
+func (*cli) kubernetesCmd() *cobra.Command      { return nodeOnly("kubernetes") }
 func (*cli) labCmd() *cobra.Command             { return nodeOnly("lab") }
 func (*cli) runCmd() *cobra.Command             { return nodeOnly("run") }
 func (*cli) runtimeSetupCmd() *cobra.Command    { return nodeOnly("setup") }

@@ -152,7 +152,7 @@ gossip; there is no central server.
 		}
 	}
 	section("node", c.runCmd(), c.checkCmd(), c.confirmCmd(), c.handoverCmd(), c.cleanupCmd(), c.runtimeCmd(),
-		c.cniCmd(), c.labCmd())
+		c.kubernetesCmd(), c.cniCmd(), c.labCmd())
 	section("cluster", c.initCmd(), c.tokenCmd(), c.joinCmd(), c.leaveCmd(), c.nodeCmd(), c.networkCmd(), c.secretCmd(),
 		c.encryptionCmd(), c.trustCmd(), c.snapshotCmd(), c.waitCmd())
 	section("workload", c.execCmd(), c.attachCmd(), c.detachCmd(), c.serviceCmd(), c.publishCmd(), c.ingressCmd(),

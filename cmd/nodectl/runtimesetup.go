@@ -17,6 +17,7 @@ import (
 	"nodenet/config"
 	"nodenet/daemon/hostchange"
 	"nodenet/daemon/node"
+	"nodenet/daemon/runtime/kubelet"
 	"nodenet/daemon/runtime/setup"
 )
 
@@ -28,7 +29,7 @@ func (c *cli) runtimeSetupCmd() *cobra.Command {
 		Use:   "setup",
 		Short: "Set up the container runtimes of this host to use nodenet",
 		Long: `Find the container runtimes of this host, and set up each to use nodenet: Docker,
-Podman, containerd, CRI-O and Nomad. The command changes their files, and does what
+Podman, containerd, CRI-O, Kubernetes and Nomad. It changes their files, and does what
 'nodectl firewall integrate docker' does. If a runtime has to be restarted, it prints
 the command; with --restart it restarts Docker itself, and starts the containers again
 that this has stopped.
@@ -63,6 +64,10 @@ func setupRuntimes(host *hostchange.Runtimes, file string, o setup.Options) (_ [
 		return nil, err
 	}
 	o.DNS = host.Config.ServiceRange.DNS
+	if k := kubelet.Find(); k != nil && filepath.Join("/", o.Root) == "/" {
+		o.Kubelet = true
+		o.Clashes = k.Clashes(host.Config)
+	}
 	return changeRuntimes(host, o, setup.Setup)
 }
 

@@ -18,12 +18,14 @@ func CheckNew(ctx context.Context, cfg *config.Config) (notices []string, _ erro
 	if err := checkResolverPort(cfg.ServiceRange.DNS); err != nil {
 		notices = append(notices, err.Error())
 	}
-	return notices, checkRanges(ctx, cfg)
+	clashes, err := checkKubernetes(ctx, cfg)
+	return append(notices, clashes...), errors.Join(err, checkRanges(ctx, cfg))
 }
 
 // CheckJoin is CheckNew for a host that is about to join a cluster, whose ports cfg has.
 func CheckJoin(ctx context.Context, cfg *config.Config) (notices []string, _ error) {
-	return closedPorts(cfg), errors.Join(checkPorts(cfg), checkRanges(ctx, cfg))
+	clashes, err := checkKubernetes(ctx, cfg)
+	return append(closedPorts(cfg), clashes...), errors.Join(err, checkPorts(cfg), checkRanges(ctx, cfg))
 }
 
 // Start is a start of the daemon in a cluster that is new to the host.

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"iter"
@@ -8,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -48,6 +50,8 @@ import (
 	"nodenet/daemon/diag/inventory"
 	"nodenet/daemon/runtime/crash"
 	"nodenet/daemon/runtime/docker"
+	"nodenet/daemon/runtime/kubelet"
+	"nodenet/daemon/runtime/kubernetes"
 	"nodenet/daemon/runtime/nomad"
 	"nodenet/daemon/statedir"
 	"nodenet/dns"
@@ -102,6 +106,7 @@ type controllers struct {
 	docker      *docker.Docker
 	podman      *docker.Podman
 	nomad       *nomad.Nomad
+	kubernetes  *kubernetes.Watcher
 }
 
 func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err error) {
@@ -135,7 +140,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		},
 	})
 	n.services = service.New(service.Options{
-		Env: n.Env, Space: n.space, Ports: n.ports, Flows: n.translated, Requests: n.ingress.Requests,
+		Env: n.Env, Space: n.space, MayAsk: n.space.MayAsk, Ports: n.ports, Flows: n.translated, Requests: n.ingress.Requests,
 		Announced: func() map[netip.Addr]api.Announcement {
 			return inventory.Announcements(n.Store.Snapshot().View(), n.announce.Addresses())
 		},
@@ -147,6 +152,13 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	env.Log = n.Log.With("part", "health")
 	n.health = health.New(health.Options{Env: env, Registry: reg, Runner: n.parts.of("health"), Explain: sockets.Explain})
 	n.crashes = crash.New(n.Env, filepath.Join(n.dir, "crashes.json"))
+	env.Log, env.Part = n.Log.With("part", "kubernetes"), n.parts.of("kubernetes")
+	n.kubernetes = kubernetes.New(kubernetes.Options{Env: env, Secrets: n.certs,
+		Zone:       strings.TrimSuffix(dns.ClusterZone(n.Config.Servers), "."),
+		Kubeconfig: kubelet.KubeconfigBeside(cmp.Or(n.opts.ConfigFile, config.DefaultFile)),
+		Describe: func(ctx context.Context, id string, d api.Description) error {
+			return n.attachments.Describe(ctx, id, d)
+		}})
 	n.attachments = attach.New(attach.Options{
 		Env: n.Env, Space: n.space, Alloc: n.alloc, Links: n.overlay, Bridges: n.overlay, Ports: n.ports,
 		CheckLabels: func(namespace string, labels map[string]string) error {
@@ -156,9 +168,11 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		Gateways:      n.overlay.DefaultGateways,
 		Filtered:      n.lb.Wait,
 		IPv6Disabled:  n.overlay.IPv6Disabled,
-		LabelsFollow:  func(a *spec.Attachment) bool { return n.docker.LabelsFollow(a) || n.podman.LabelsFollow(a) },
-		Held:          n.leases.Offered, Advertise: advertise, Boot: n.boot,
-		Resolver: n.resolver, Crashes: n.crashes,
+		LabelsFollow: func(a *spec.Attachment) bool {
+			return n.docker.LabelsFollow(a) || n.podman.LabelsFollow(a) || n.kubernetes.LabelsFollow(a)
+		},
+		Held: n.leases.Offered, Advertise: advertise, Boot: n.boot,
+		Resolver: n.resolver, Crashes: n.crashes, Pods: n.kubernetes,
 	})
 	n.devices = device.New(device.Options{Env: n.Env, Ranges: n.networks, Session: n.deviceSession, Resolver: n.resolver,
 		AwaitEndpoints: n.awaitEndpoints})
@@ -195,6 +209,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		Reloaded: func(cfg *config.Config) {
 			n.docker.SetTraefik(cfg.Traefik)
 			n.webRoutes.Reloaded()
+			n.kubernetes.Reloaded()
 		},
 	})
 	n.declarer.Initial = n.initialRecords

@@ -104,6 +104,7 @@ func (n *Node) list() []part {
 			set: func(in *input) { n.docker.Set(in.view) }},
 		{name: "podman", run: n.podman.Run, once: true, status: ifAny(n.podman.Status)},
 		{name: "nomad", run: n.nomad.Run, once: true, status: ifAny(n.nomad.Status)},
+		{name: "kubernetes", run: n.kubernetes.Run, status: ofView(n.kubernetes.Status)},
 		{name: "crashes", run: n.crashes.Run, status: ifAny(n.crashes.Status)},
 		{name: "dns settings", run: n.dnsSettings.Run, status: ofView(n.dnsSettings.Status)},
 		{name: "pauses", run: n.dnsSettings.RunPauses},

@@ -132,6 +132,8 @@ func (n *Node) sections() []section {
 				}), forwarded),
 		}},
 		{"Workloads and devices", []control.Route{
+			post(api.PathKubernetes, "Start or stop watching Kubernetes, by whether the node has a kubeconfig",
+				control.Post(n.kubernetes.Apply)),
 			get(api.PathEndpoints, "List the workloads of all nodes", control.Get(n.endpoints), forwarded),
 			post(api.PathAttach, "Attach a workload", control.Post(n.attachments.Attach), control.OfWorkloads),
 			post(api.PathAllocate, "Allocate an address (deprecated: use attach)", control.Post(n.attachments.Attach)),

@@ -12,6 +12,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -66,13 +67,15 @@ type Certs struct {
 	issued    map[string]*tls.Certificate // by the authority, by name or address
 	public    map[string]public           // from a public one, see readPublic
 	files     map[[2]string]pair
+	secrets   map[string]*tls.Certificate // see secretOf
 	faults    []api.Problem
 }
 
 // New returns certificates, which are complete while Run runs.
 func New(o Options) *Certs {
 	return &Certs{Options: o, vault: vault{store: o.Store, secrets: o.Secrets}, settle: settleWait,
-		known: make(chan struct{}), issued: map[string]*tls.Certificate{}, files: map[[2]string]pair{}}
+		known: make(chan struct{}), issued: map[string]*tls.Certificate{}, files: map[[2]string]pair{},
+		secrets: map[string]*tls.Certificate{}}
 }
 
 // rootName is the value that the authority is stored under.
@@ -91,6 +94,7 @@ func (c *Certs) update(ctx context.Context) error {
 	v, values := sn.View(), c.vault.read()
 	c.mu.Lock()
 	c.public = readPublic(values, c.public)
+	maps.DeleteFunc(c.secrets, func(name string, _ *tls.Certificate) bool { return values[name] == nil })
 	c.mu.Unlock()
 	faults := slices.Concat(c.updateFiles(v), c.publicFaults(v, values), c.authorityFaults())
 	for _, text := range c.DNS.Faults() {
@@ -206,6 +210,11 @@ func (c *Certs) NewAuthority(ctx context.Context, _ api.Empty) (*api.Authority, 
 func (c *Certs) Get(ctx context.Context, r *spec.IngressRoute, at netip.Addr) (*tls.Certificate, error) {
 	if r != nil && r.CertificateKey != "" {
 		if cert := c.file(r); cert != nil {
+			return cert, nil
+		}
+	}
+	if r != nil && r.HasSecret() {
+		if cert := c.secretOf(r); cert != nil {
 			return cert, nil
 		}
 	}

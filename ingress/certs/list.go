@@ -32,6 +32,9 @@ func (c *Certs) List(ctx context.Context) ([]api.Certificate, error) {
 		switch {
 		case r.CertificateKey != "":
 			cert = c.file(r)
+		case r.HasSecret():
+			x.Source = spec.FromKubernetes
+			cert = c.secretOf(r)
 		case r.Certificate == spec.CertificateACME:
 			cert, _ = c.publicOf(c.servingName(host))
 		default:

@@ -105,7 +105,7 @@ func (c *Routes) AddOps(sn *state.Snapshot, r *spec.IngressRoute) ([]state.Op, e
 	if err := cmp.Or(r.Validate(), r.PathTypo(), spec.Typos(r, spec.IngressSettings)); err != nil {
 		return nil, api.Invalid("ingress %s: %v", r.Key(), err)
 	}
-	if err := declared(sn, r.Key(), "change", spec.FromNodefile); err != nil {
+	if err := declared(sn, r.Key(), "change", spec.FromNodefile, spec.FromKubernetes); err != nil {
 		return nil, err
 	}
 	if r.Host != "" && r.Host == sn.View().WebUIHost() {
@@ -125,7 +125,7 @@ func (c *Routes) Added(ctx context.Context, r *spec.IngressRoute) error {
 // declared refuses to touch a route that a node declares in one of some sources.
 func declared(sn *state.Snapshot, key, do string, sources ...string) error {
 	for rec, r := range state.Find[spec.IngressRoute](sn, state.ByKey(key)) {
-		if rec.ID.Class == state.Owner && slices.Contains(sources, r.Source) {
+		if rec.ID.Class != state.Cluster && slices.Contains(sources, r.Source) {
 			return controller.DeclaredBy(sn, &rec, r.Source, "ingress "+key, do)
 		}
 	}
@@ -145,7 +145,7 @@ func (c *Routes) RemoveOps(sn *state.Snapshot, route string) ([]state.Op, error)
 	}
 	key := r.Key()
 	if !sn.Has(state.ID{Class: state.Cluster, Kind: state.KindIngress, Key: key}) {
-		if err := declared(sn, key, "remove", spec.FromNodefile, spec.FromLabel); err != nil {
+		if err := declared(sn, key, "remove", spec.FromNodefile, spec.FromLabel, spec.FromKubernetes); err != nil {
 			return nil, err
 		}
 		if r.Host != "" && r.Host == sn.View().WebUIHost() {

@@ -13,6 +13,9 @@ import (
 // DeclaredBy is the error for something that a node declares itself, so that no command can
 // change it. source is that of its record, what names it, and do is the command's verb.
 func DeclaredBy(sn *state.Snapshot, rec *state.Record, source, what, do string) error {
+	if rec.ID.Class == state.Mirrored {
+		return api.Errorf(api.CodeReadOnly, "%s is an object of Kubernetes: %s it there", what, do)
+	}
 	where := "in the Nodefile of "
 	if source == spec.FromLabel {
 		where = "by labels of endpoints on "

@@ -165,7 +165,7 @@ func (v *View) compare(old *View) *Changes {
 		Nodes: !reflect.DeepEqual(old.Nodes, v.Nodes) || old.Encryption != v.Encryption ||
 			!reflect.DeepEqual(old.Devices, v.Devices),
 		Networks: !reflect.DeepEqual(old.Networks, v.Networks) || old.Encryption != v.Encryption ||
-			old.DeviceRange != v.DeviceRange,
+			old.DeviceRange != v.DeviceRange || !slices.Equal(old.KubernetesRanges, v.KubernetesRanges),
 		Trust:     !v.Trust.Equal(&old.Trust),
 		DNS:       !sameValue(v.DNS, old.DNS),
 		Devices:   !reflect.DeepEqual(old.Devices, v.Devices),

@@ -60,7 +60,7 @@ type dirty struct {
 	names, hosts, policies, ingress, publishes []string // keys, in any order and repeated
 
 	forgotten                                bool // a node was forgotten, or a forgotten one wrote
-	devices, trust, pins, dns                bool
+	devices, trust, pins, dns, kubernetes    bool
 	ownership, networks, refusals, conflicts bool
 }
 
@@ -94,6 +94,7 @@ func (v *View) next(sn *Snapshot, edits []edit) *View {
 	d.ownershipStep()
 	d.nodesStep()
 	d.networksStep()
+	d.kubernetesStep()
 	d.pinsStep()
 	d.devicesStep()
 	d.endpointsStep()

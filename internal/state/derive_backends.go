@@ -186,6 +186,9 @@ func (d *derivation) backends(sv *ServiceView) {
 	for i := range sv.Explicit {
 		explicit(&sv.Explicit[i])
 	}
+	if sv.Source == spec.FromKubernetes {
+		d.mirroredBackends(sv)
+	}
 	overrides := d.sn.Overrides(&sv.Service)
 	for r := range d.sn.tables.scan(ID{Class: Cluster, Kind: KindBackend, Key: sv.Key() + "/"}) {
 		if b, ok := valueOf[Backend](r); ok && !overrides && b.Namespace == sv.Namespace && b.Service == sv.Name {

@@ -22,7 +22,7 @@ func (d *derivation) ingressStep() {
 		func(r *spec.IngressRoute) string { return "ingress " + r.Key() })
 	list, conflicts := slices.Clone(d.routes.list), d.routes.conflicts()
 	guards := slices.DeleteFunc(slices.Clone(list), func(r *spec.IngressRoute) bool {
-		return r.Source == spec.FromLabel || !r.Protected() && !r.Private
+		return r.Source == spec.FromLabel || r.Source == spec.FromKubernetes || !r.Protected() && !r.Private
 	})
 	list = slices.DeleteFunc(list, func(r *spec.IngressRoute) bool {
 		if r.Source != spec.FromLabel {
@@ -35,6 +35,7 @@ func (d *derivation) ingressStep() {
 		}
 		return i >= 0
 	})
+	list = withoutTakeovers(list) // the watcher reports them
 	list, displaced := d.withWebUI(list)
 	conflicts = append(conflicts, displaced...)
 	if !slices.Equal(list, d.Ingress) {

@@ -47,7 +47,10 @@ func (d *derivation) declared(kind Kind, key string) []*Record {
 	list := slices.DeleteFunc(d.sn.tables.find(ID{Kind: kind}, ByKey(key)), func(r *Record) bool {
 		return r.Invalid() != nil || r.ID.Class == Owner && d.NodeByID(r.ID.Owner) == nil
 	})
-	slices.SortStableFunc(list, func(a, b *Record) int { return cmp.Or(labelRank(a)-labelRank(b), compareDeclared(a, b)) })
+	slices.SortStableFunc(list, func(a, b *Record) int {
+		return cmp.Or(compareBool(a.ID.Class == Mirrored, b.ID.Class == Mirrored), labelRank(a)-labelRank(b),
+			compareDeclared(a, b))
+	})
 	return list
 }
 
@@ -118,7 +121,7 @@ func (d *derivation) service(key string) *ServiceView {
 func (d *derivation) declaration(key string) (first *Record, differs *Conflict) {
 	all := d.declared(KindService, key)
 	for _, r := range all {
-		if first == nil || byLabels(first) && !byLabels(r) {
+		if first == nil || byLabels(first) && !byLabels(r) && r.ID.Class != Mirrored {
 			first = r
 		}
 		if !byLabels(first) {
@@ -164,6 +167,8 @@ func sameService(a, b *spec.Service) bool {
 // declarer names where a declaration was made.
 func (d *derivation) declarer(r *Record) string {
 	switch {
+	case r.ID.Class == Mirrored:
+		return "Kubernetes"
 	case r.ID.Owner == "":
 		return "command"
 	case byLabels(r):

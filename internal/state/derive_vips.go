@@ -75,6 +75,13 @@ func (d *derivation) addresses(sv *ServiceView, allocated netip.Addr) {
 		d.refuse(id, "", nil)
 		return
 	}
+	if sv.Source == spec.FromKubernetes { // it has allocated both, perhaps in other ranges
+		d.refuse(id, "", nil)
+		sv.VIP = sv.Service.VIP
+		sv.VIP6 = sv.Service.VIP6
+		sv.wants = [2]netip.Addr{sv.VIP, sv.VIP6}
+		return
+	}
 	r := serviceRanges(d.sn.tables.get(SelfID(d.Self)))
 	at := sv.Offset(r[0], r[1])
 	if !at.IsValid() {

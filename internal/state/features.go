@@ -124,6 +124,7 @@ func features() []Feature {
 		NewFeature(FeatureDNSOptions, "the cluster's DNS options", func(*spec.DNSOptions) bool { return true }),
 		NewFeature("name-underscores", "a static name with an underscore inside a label", (*spec.Name).HasInnerUnderscore),
 		NewFeature("web-ui", "the web UI on the LAN", func(*WebUI) bool { return true }),
+		NewFeature(FeatureKubernetes, "the objects of Kubernetes", func(k *Kubernetes) bool { return k.Cluster != "" }),
 		NewRule(FeaturePassOn, "connections that outlast any move of their external address"),
 		NewRule(FeatureWholeObjects, "concurrent changes that replace whole services and names"),
 		NewRule(FeatureCompaction, "compaction of the cluster state and failover of `network add`"),

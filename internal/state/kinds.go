@@ -48,6 +48,8 @@ var byType = map[reflect.Type]Kind{}
 
 func init() { // the functions of the table use the table
 	owner, cluster, both := []Class{Owner}, []Class{Cluster}, []Class{Owner, Cluster}
+	mirrored := []Class{Mirrored}
+	anySource := []Class{Owner, Cluster, Mirrored}
 	kinds = map[Kind]kind{
 		KindNode:           {owner, func() value { return new(Node) }, nodeChanged},
 		KindBlock:          {owner, func() value { return new(Block) }, blockChanged},
@@ -57,13 +59,13 @@ func init() { // the functions of the table use the table
 		KindNetwork:        {owner, func() value { return new(spec.Network) }, networkChanged},
 		KindClusterNetwork: {cluster, func() value { return new(ClusterNetwork) }, clusterNetworkChanged},
 		KindRuntimeNetwork: {owner, func() value { return new(RuntimeNetwork) }, nil},
-		KindService:        {both, func() value { return new(spec.Service) }, serviceChanged},
+		KindService:        {anySource, func() value { return new(spec.Service) }, serviceChanged},
 		KindBackend:        {cluster, func() value { return new(Backend) }, backendChanged},
 		KindAdmin:          {cluster, func() value { return new(Admin) }, backendChanged},
 		KindWeight:         {cluster, func() value { return new(spec.Weight) }, weightChanged},
 		KindNodePublish:    {cluster, func() value { return new(spec.NodePublish) }, nil},
-		KindPolicy:         {both, func() value { return new(spec.Policy) }, policyChanged},
-		KindIngress:        {both, func() value { return new(spec.IngressRoute) }, ingressChanged},
+		KindPolicy:         {anySource, func() value { return new(spec.Policy) }, policyChanged},
+		KindIngress:        {anySource, func() value { return new(spec.IngressRoute) }, ingressChanged},
 		KindSealed:         {cluster, func() value { return new(Sealed) }, nil},
 		KindVIP:            {cluster, func() value { return new(VIP) }, vipChanged},
 		KindName:           {both, func() value { return new(spec.Name) }, nameChanged},
@@ -98,6 +100,10 @@ func init() { // the functions of the table use the table
 		KindApplied:        {cluster, func() value { return new(Applied) }, nil},
 		KindHeld:           {owner, func() value { return new(Held) }, nil},
 		KindSynced:         {owner, func() value { return new(Synced) }, nil},
+		KindKubernetes:     {mirrored, func() value { return new(Kubernetes) }, kubernetesChanged},
+		KindWatcher:        {owner, func() value { return new(Watcher) }, nil},
+		KindSlice:          {mirrored, func() value { return new(Slice) }, backendChanged},
+		KindObjectProblems: {mirrored, func() value { return new(ObjectProblems) }, nil},
 	}
 	for first, k := range objectKinds {
 		objectWords[k] = first

@@ -162,6 +162,7 @@ func (v *View) ownRanges() []netip.Prefix {
 	if self := v.NodeByID(v.Self); self != nil {
 		out = append(out, self.ServiceRange, self.ServiceRange6)
 	}
+	out = append(out, v.KubernetesRanges...)
 	for i := range v.Networks {
 		if n := &v.Networks[i]; !n.OnLAN() && !n.AddressesOnly && !n.Local() {
 			out = append(out, n.Ranges()...)

@@ -81,6 +81,9 @@ const (
 	// Ring records name the owner of an address range. Only the current owner
 	// writes, always with a higher generation.
 	Ring Class = 4
+
+	// Mirrored records copy objects of Kubernetes. They merge as Lease records do: see Kubernetes.Generation.
+	Mirrored = Lease
 )
 
 func (c Class) String() string {

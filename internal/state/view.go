@@ -58,6 +58,8 @@ type View struct {
 	// DeviceRange has their addresses; invalid: there never was one, or encryption is off. Its change counts as one of
 	// Networks.
 	DeviceRange netip.Prefix
+	// KubernetesRanges are the ranges of ClusterIPs; see OtherServiceRanges. Their change counts as one of Networks.
+	KubernetesRanges []netip.Prefix
 	// LeaseZones are those of all nodes, sorted by network. ReservedHosts are the reservations with a Host, sorted
 	// by it. A change of either counts as one of Names.
 	LeaseZones    []LeaseZone

@@ -83,6 +83,7 @@ func (m *Mesh) configure(in *input, have *wireguard.State) {
 		n := &v.Nodes[i]
 		if n.Self {
 			m.inner = append(m.inner, n.ServiceRange, n.ServiceRange6)
+			m.inner = append(m.inner, v.KubernetesRanges...)
 		}
 		if n.Self || n.WireGuard == nil || n.Refused != "" {
 			continue

@@ -77,6 +77,7 @@ var theirs = map[string][]string{
 	"github.com/libdns":                  {"ingress/certs/dns01"},
 	"github.com/tg123/go-htpasswd":       {"ingress"},
 	"github.com/klauspost/compress":      {"ingress"},
+	"k8s.io":                             {"daemon/runtime/kubernetes/kubeapi"},
 	"github.com/pires/go-proxyproto":     {"ingress"},
 }
 

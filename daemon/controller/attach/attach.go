@@ -87,12 +87,19 @@ type Options struct {
 	// IPv6Disabled reads a workload's disable_ipv6; see overlay.Overlay. Nil: none has it set.
 	IPv6Disabled func(netns, ifName string) bool
 	Crashes      Crashes // may be nil
+	Pods         Pods    // may be nil
 }
 
 // Crashes are those of this node's workloads; see crash.Crashes.
 type Crashes interface {
 	WatchPrograms()
 	Dismiss(api.DetachRequest)
+}
+
+// Pods are those of Kubernetes on this node.
+type Pods interface {
+	// Complete gives the attachment of a pod its labels and ports, and leaves others unchanged.
+	Complete(context.Context, *spec.Attachment)
 }
 
 // Links makes, removes and compares interfaces; see overlay.Overlay.
@@ -146,6 +153,9 @@ func (c *Attachments) Attach(ctx context.Context, r api.AttachRequest) (*api.Att
 	}
 	if err := checkRequest(&r); err != nil {
 		return nil, err
+	}
+	if c.Pods != nil {
+		c.Pods.Complete(ctx, &r.Attachment)
 	}
 	c.keepIPv6Off(&r)
 	a := &r.Attachment

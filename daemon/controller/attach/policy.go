@@ -18,7 +18,7 @@ const rulesWait = 20 * time.Second
 
 // connect creates the interfaces of an attachment whose records are being saved. before is the view without them.
 func (c *Attachments) connect(ctx context.Context, a *spec.Attachment, before *state.View, saved <-chan error) error {
-	policed := len(before.Policies) > 0 && c.Filtered != nil
+	policed := (len(before.Policies) > 0 || spec.IsClosedPod(a.Labels)) && c.Filtered != nil
 	newNetwork := slices.ContainsFunc(a.Interfaces, func(i spec.Interface) bool {
 		return i.HasLink() && before.Network(i.Network) == nil
 	})

@@ -281,6 +281,7 @@ func (ds *Devices) access(sn *state.Snapshot, d *state.Device) *api.DeviceAccess
 	}
 	services := ds.Config.ServiceRange
 	out.AllowedIPs = append(out.AllowedIPs, services.Prefix)
+	out.AllowedIPs = append(out.AllowedIPs, v.OtherServiceRanges()...)
 	if !services.Prefix.Contains(services.DNS) {
 		out.AllowedIPs = append(out.AllowedIPs, netip.PrefixFrom(services.DNS, 32))
 	}

@@ -183,6 +183,7 @@ func (ns *Networks) used(sn *state.Snapshot, except string) (list []use) {
 			add(false, "a former range of network "+b.Network, b.Range, b.Range6)
 		}
 	}
+	add(false, "the range of Kubernetes' Services", v.KubernetesRanges...)
 	for i := range v.Nodes {
 		n := &v.Nodes[i]
 		add(false, "the range of the services", n.ServiceRange, n.ServiceRange6)

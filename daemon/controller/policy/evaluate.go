@@ -105,6 +105,14 @@ func evaluate(v *state.View, d spec.Direction, self, peer end, proto uint8, port
 		s.Allowed, s.By = true, "itself"
 		return s
 	}
+	if e.IsClosedPod() {
+		s.Isolated = []string{"Kubernetes (until its labels arrive)"}
+		return s
+	}
+	destination := e
+	if d == spec.Egress {
+		destination = peer.endpoint
+	}
 	for _, p := range v.Policies {
 		rules, isolates := p.Rules(d)
 		if !isolates || !e.MayBeSelected(p) {
@@ -116,7 +124,7 @@ func evaluate(v *state.View, d spec.Direction, self, peer end, proto uint8, port
 		}
 		s.Isolated = append(s.Isolated, p.FullName())
 		for i := range rules {
-			if !s.Allowed && allows(p.Namespace, &rules[i], peer, proto, port) {
+			if !s.Allowed && allows(p.Namespace, &rules[i], peer, destination, proto, port) {
 				s.Allowed, s.By = true, fmt.Sprintf("policy %s, %s %d", p.FullName(), d, i+1)
 			}
 		}
@@ -128,8 +136,12 @@ func evaluate(v *state.View, d spec.Direction, self, peer end, proto uint8, port
 }
 
 // allows reports whether a rule of a policy in a namespace allows a connection
-// with peer.
-func allows(namespace string, r *spec.PolicyRule, peer end, proto uint8, port uint16) bool {
+// with peer. destination has the named ports, and may be nil.
+func allows(namespace string, r *spec.PolicyRule, peer end, destination *state.EndpointView, proto uint8, port uint16) bool {
+	ports := r.Ports
+	if destination != nil {
+		ports = slices.Concat(ports, spec.ResolvePorts(r.NamedPorts, destination.Ports))
+	}
 	onPort := func(p spec.PolicyPort) bool {
 		return word.ProtocolNumber(p.Protocol) == proto && p.First <= port && port <= p.Last
 	}
@@ -137,6 +149,6 @@ func allows(namespace string, r *spec.PolicyRule, peer end, proto uint8, port ui
 		e := peer.endpoint
 		return p.Node && len(peer.nodes) > 0 || p.Covers(peer.addr) || e != nil && p.Is(namespace, e.Namespace, e.Labels)
 	}
-	return (len(r.Ports) == 0 || slices.ContainsFunc(r.Ports, onPort)) &&
+	return (len(r.Ports)+len(r.NamedPorts) == 0 || slices.ContainsFunc(ports, onPort)) &&
 		(len(r.Peers) == 0 || slices.ContainsFunc(r.Peers, isPeer))
 }

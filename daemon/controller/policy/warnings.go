@@ -146,9 +146,25 @@ func (w *workloads) count(selector map[string]string) (n int) {
 	return n
 }
 
+// selected is count for a policy that may have expressions.
+func (w *workloads) selected(p *spec.Policy) (n int) {
+	if w == nil || len(p.Expressions) == 0 {
+		return w.count(p.Selector)
+	}
+	for _, e := range w.all {
+		if p.Selects(e.Namespace, e.Labels) {
+			n++
+		}
+	}
+	return n
+}
+
 // describe returns a policy with what it selects, and with its warnings.
 func (c *census) describe(p *spec.Policy) api.Policy {
 	w := c.namespaces[p.Namespace]
+	if p.Source == spec.FromKubernetes { // it is common there that a policy selects nothing
+		return api.Policy{Policy: *p, Selects: w.selected(p)}
+	}
 	out := api.Policy{Policy: *p, Selects: w.count(p.Selector)}
 	warn := func(format string, args ...any) {
 		if text := fmt.Sprintf(format, args...); !slices.Contains(out.Warnings, text) {

@@ -54,7 +54,8 @@ func (r *Rules) Local(v *state.View, h Host) lb.Local {
 		}
 		out.Guests.Ports = append(out.Guests.Ports, lb.GuestPort{Name: g.Name, MACs: guestMACs(v, &g)})
 	}
-	cluster := []netip.Prefix{l.ServiceRange, l.ServiceRange6, v.DeviceRange}
+	out.OtherRanges = v.OtherServiceRanges()
+	cluster := append([]netip.Prefix{l.ServiceRange, l.ServiceRange6, v.DeviceRange}, out.OtherRanges...)
 	if h.Plan.Serves6(l.Resolver6) {
 		out.Resolver6 = l.Resolver6
 	}
@@ -65,7 +66,8 @@ func (r *Rules) Local(v *state.View, h Host) lb.Local {
 		}
 	}
 	for _, o := range h.Overlaps {
-		if o.Range.Prefix == l.ServiceRange.Masked() || o.Range.Prefix == l.ServiceRange6.Masked() {
+		if o.Range.Prefix == l.ServiceRange.Masked() || o.Range.Prefix == l.ServiceRange6.Masked() ||
+			slices.Contains(out.OtherRanges, o.Range.Prefix) {
 			out.Shared = append(out.Shared, o.Prefix.Masked())
 		}
 	}

@@ -21,7 +21,8 @@ import (
 // Options of Services.
 type Options struct {
 	controller.Env
-	Space     controller.Writer // for what allocates VIPs and node ports
+	Space     controller.Writer      // for what allocates VIPs and node ports
+	MayAsk    func(ring string) bool // see ipam.Picker
 	Ports     Ports
 	Announced func() map[netip.Addr]api.Announcement // the nodes that answer for external addresses; nil: none
 	Flows     func() (iter.Seq[Flow], error)         // the translated connections that this host tracks
@@ -235,7 +236,7 @@ func (ss *Services) checkService(sn *state.Snapshot, s spec.Service) error {
 	for rec, o := range state.FindClaims[spec.Service](sn, terms...) {
 		if rec.ID.Key == key {
 			// A stored service counts before labels. Plan has stored it by now, so no label blocks a file.
-			if rec.ID.Class == state.Owner && (o.Source != spec.FromLabel || !sn.Has(serviceID(key))) {
+			if rec.ID.Class == state.Mirrored || rec.ID.Class == state.Owner && (o.Source != spec.FromLabel || !sn.Has(serviceID(key))) {
 				return controller.DeclaredBy(sn, &rec, o.Source, "service "+o.FullName(), "change")
 			}
 			continue

@@ -118,7 +118,9 @@ func (ss *Services) assignSome(ctx context.Context, list []*state.ServiceView) (
 }
 
 func (ss *Services) picker(sn *state.Snapshot) *ipam.Picker {
-	return ipam.NewPicker(sn, ss.Self, ss.RingID())
+	p := ipam.NewPicker(sn, ss.Self, ss.RingID())
+	p.MayAsk = ss.MayAsk
+	return p
 }
 
 // mayAssign selects the nodes that may allocate for a service. A suspect node keeps its

@@ -44,6 +44,7 @@ type Space struct {
 	leaving    atomic.Bool // the address space is being handed over: nothing is allocated
 	restored   atomic.Bool // the tables are those of an earlier day
 	promised   sync.Map    // NodeID → when this node agreed that it may be forgotten
+	refusedAt  sync.Map    // ring → when this node last gave up asking for optional space
 	takingOver sync.Mutex  // held while this node takes space over, or compacts it
 	compacted  compaction  // guarded by takingOver
 }
@@ -142,6 +143,15 @@ func (sp *Space) give(ctx context.Context, from state.NodeID, q ipam.Ask) ([]sta
 	return recs, err
 }
 
+// mostOptional bounds how often one Write asks for space that it can do without.
+const mostOptional = 40
+
+// MayAsk reports whether a Write may ask for such space of a ring; see ipam.Picker.
+func (sp *Space) MayAsk(ring string) bool {
+	at, refused := sp.refusedAt.Load(ring)
+	return !refused || time.Since(at.(time.Time)) > 30*time.Second
+}
+
 // grow asks the other nodes for a part of a ring.
 func (sp *Space) grow(ctx context.Context, ring string, want netip.Prefix) error {
 	specs := sp.specs(sp.Store.Snapshot())
@@ -167,6 +177,7 @@ func (sp *Space) specs(sn *state.Snapshot) []ipam.Spec {
 // Write runs a write that may allocate addresses. When this node's part of a ring is
 // used up, or lacks a container's static address, it asks the others and tries again.
 func (sp *Space) Write(ctx context.Context, fn func(*state.Snapshot) ([]state.Op, error)) (uint64, error) {
+	optional := 0
 	for try := 0; ; try++ {
 		if err := sp.MayAllocate(); err != nil {
 			return 0, err
@@ -179,6 +190,14 @@ func (sp *Space) Write(ctx context.Context, fn func(*state.Snapshot) ([]state.Op
 			continue
 		}
 		var need *ipam.NeedSpaceError
+		if errors.As(err, &need) && need.Optional {
+			optional++
+			if err := sp.grow(ctx, need.Ring, need.Want); err != nil || optional >= mostOptional {
+				sp.refusedAt.Store(need.Ring, time.Now())
+			}
+			try--
+			continue
+		}
 		if !errors.As(err, &need) || try == 3 {
 			return rev, apiError(err)
 		}

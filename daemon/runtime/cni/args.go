@@ -119,12 +119,15 @@ func (v *invocation) workloadName() (name, namespace string) {
 		name = spec.AllocationName(group, v.args["NOMAD_ALLOC_ID"])
 	}
 	namespace = first("K8S_POD_NAMESPACE", "NOMAD_NAMESPACE")
-	if v.args["K8S_POD_NAME"] != "" && v.args["K8S_POD_NAME"] == v.args["K8S_POD_NAMESPACE"] {
-		// Podman sends the container's name for both: it has no namespaces.
+	if v.args["K8S_POD_NAME"] != "" && v.args["K8S_POD_NAME"] == v.args["K8S_POD_NAMESPACE"] && v.podUID() == "" {
+		// Podman sends the container's name for both, and no UID: it has no namespaces.
 		namespace = ""
 	}
 	return name, namespace
 }
+
+// podUID returns the UID of a pod of Kubernetes; empty: the workload is none.
+func (v *invocation) podUID() string { return v.args["K8S_POD_UID"] }
 
 // workloadLabels returns labels for the job and the group of Nomad, for services to
 // select by.

@@ -100,6 +100,9 @@ func (r *request) name(c *netConf, v *invocation) {
 		}
 	}
 	r.Labels[confLabel] = c.Name
+	if uid := v.podUID(); uid != "" {
+		r.Labels[spec.LabelPodUID] = uid
+	}
 	for _, a := range c.RuntimeConfig.Aliases.of(c.Name) {
 		r.AddAlias(a)
 	}

@@ -27,8 +27,14 @@ type plan struct {
 	err   error
 }
 
+// NameKubernetes is the name of its Runtime.
+const NameKubernetes = "Kubernetes"
+
 // plans looks for runtimes. Each row is one way to connect them.
 func (s *setup) plans() (out []plan) {
+	if s.OnlyKubernetes {
+		return []plan{s.cni([]string{NameKubernetes})}
+	}
 	var byCNI []string
 	hasDocker := s.program("dockerd") != "" || s.hasSnapDocker() || len(s.running) > 0
 	if hasDocker {
@@ -48,8 +54,13 @@ func (s *setup) plans() (out []plan) {
 	if s.program("crio") != "" {
 		byCNI = append(byCNI, "CRI-O")
 	}
+	if s.Kubelet || s.program("kubelet") != "" || s.program("k3s") != "" {
+		byCNI = append(byCNI, NameKubernetes)
+	}
 	if len(byCNI) > 0 {
-		out = append(out, s.cni(byCNI))
+		p := s.cni(byCNI)
+		p.notes = append(p.notes, s.Clashes...)
+		out = append(out, p)
 	}
 	if s.program("nomad") != "" {
 		out = append(out, s.nomad())
@@ -207,7 +218,7 @@ func (s *setup) podman() plan {
 func (s *setup) cni(names []string) plan {
 	name, confDir := strings.Join(names, ", "), "/etc/cni/net.d"
 	var also cni.Dirs
-	if slices.Contains(names, "containerd") {
+	if slices.Contains(names, "containerd") || slices.Contains(names, NameKubernetes) {
 		var err error
 		if also, err = ContainerdDirs(s.Root); err != nil {
 			return plan{name: name, err: err}

@@ -23,6 +23,12 @@ type Options struct {
 	Binary string     // the plugin; default: that of the running program
 	DryRun bool       // change nothing
 
+	// Kubelet is set if one runs, and Clashes are then the settings by which nodenet would break Kubernetes.
+	Kubelet bool
+	Clashes []string
+	// OnlyKubernetes installs the CNI plugin for pods, and leaves all other runtimes alone.
+	OnlyKubernetes bool
+
 	// Restart restarts Docker, unless it has read its settings already.
 	Restart bool
 	// Host is the running system; nil: only files change, as for a disk image.

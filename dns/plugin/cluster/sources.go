@@ -236,7 +236,7 @@ func (b *sources) hidden(e *state.EndpointView) bool {
 // host names, and remembers which addresses are given out.
 func (b *sources) endpoint(e *state.EndpointView) {
 	namespace := plugin.Label(e.Namespace)
-	if namespace == "" || b.hidden(e) || !b.exposed(namespace) || !e.Serving {
+	if namespace == "" || b.hidden(e) || !b.exposed(namespace) || !e.Serving || e.IsClosedPod() {
 		return
 	}
 	l := layerDerived

@@ -36,7 +36,8 @@ const (
 // urgencyOf lists the kinds that change often and remove no access. All others, unknown ones too, may remove some.
 func urgencyOf(id state.ID, self state.NodeID) urgency {
 	switch id.Kind {
-	case state.KindLease, state.KindHealth, state.KindShadow, state.KindSynced, state.KindHorizon:
+	case state.KindLease, state.KindHealth, state.KindShadow, state.KindSynced, state.KindHorizon,
+		state.KindSlice, state.KindObjectProblems, state.KindWatcher:
 		return delayed
 	case state.KindEndpoint, state.KindReleased, state.KindFixedAddr:
 		if id.Owner == self { // a power cut ends the workload too

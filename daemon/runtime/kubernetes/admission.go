@@ -1,0 +1,293 @@
+package kubernetes
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"nodenet/daemon/runtime/kubernetes/kubeapi"
+	"nodenet/internal/state"
+	"nodenet/spec"
+)
+
+// admission keeps a Service from taking what nodenet's own objects have.
+type admission struct {
+	*writer
+	sn    *state.Snapshot
+	v     *state.View
+	s     *spec.Service
+	held  *spec.Service // its record so far; nil: it has none
+	found *problems
+}
+
+// nameRest is how long a name stays with a container that is gone. It may be in the middle of a deploy.
+const nameRest = time.Minute
+
+// admitName reports whether the Service may have its name.
+func (a *admission) admitName() bool {
+	key := a.s.Key()
+	for rec, o := range state.FindClaims[spec.Service](a.sn, state.ByKey(key)) {
+		if rec.ID.Class == state.Mirrored || rec.ID.Class == state.Owner && a.v.NodeByID(rec.ID.Owner) == nil {
+			continue
+		}
+		if o.Source == spec.FromLabel {
+			a.nameHeld[key] = time.Now()
+		}
+		a.found.add(refused, "is not served: nodenet has a service "+a.s.FullName()+" of its own", "rename or remove one of the two")
+		return false
+	}
+	if a.held != nil {
+		return true
+	}
+	if a.names.holder(a.v, a.s.Namespace, a.s.Name, "") != nil {
+		a.nameHeld[key] = time.Now()
+	}
+	if time.Since(a.nameHeld[key]) < nameRest {
+		a.found.add(refused, "is not served: a workload outside Kubernetes has the name "+a.s.FullName(),
+			"rename one of the two; the name is free a minute after that workload's end")
+		return false
+	}
+	delete(a.nameHeld, key)
+	return true
+}
+
+// admitVIPs reports whether the Service may have its ClusterIPs.
+func (a *admission) admitVIPs() bool {
+	own := a.Config.ServiceRange
+	ranges := append([]netip.Prefix{own.Prefix, own.Prefix6}, a.record.Ranges...)
+	const fix = "delete the Service, and create it again with another ClusterIP"
+	for _, vip := range []netip.Addr{a.s.VIP, a.s.VIP6} {
+		isResolver := vip == own.DNS || vip == spec.Twin(own.Prefix, own.Prefix6, own.DNS)
+		switch {
+		case !vip.IsValid():
+		case isResolver && a.s.Key() != state.ClusterDNS:
+			a.found.add(refused, fmt.Sprintf("is not served: its ClusterIP %s is the address of nodenet's resolver", vip), fix)
+			return false
+		case !isResolver && !spec.Within(vip, ranges):
+			a.found.add(refused, fmt.Sprintf("is not served: its ClusterIP %s is outside the service ranges", vip),
+				fmt.Sprintf("add its range to %s in the ConfigMap %s/%s", settingRanges, kubeapi.SystemNamespace, ObjectName))
+			return false
+		default:
+			now := a.inForce()
+			if !a.keeps("ClusterIP "+vip.String(), a.vipRival(vip), now != nil && now.IsVIP(vip), fix) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// inForce returns the Service as nodes serve it now, or nil.
+func (a *admission) inForce() *state.ServiceView {
+	if now := a.v.Service(a.s.Key()); now != nil && now.Source == spec.FromKubernetes {
+		return now
+	}
+	return nil
+}
+
+// keeps reports whether the Service gets something that a rival may want too; empty: none does. The side that has it
+// keeps it.
+func (a *admission) keeps(what, rival string, has bool, fix string) bool {
+	switch {
+	case rival == "":
+		return true
+	case has:
+		a.found.add(notice, fmt.Sprintf("keeps its %s, which %s asks for too", what, rival), "change "+rival)
+		return true
+	}
+	a.found.add(refused, fmt.Sprintf("does not get its %s, because %s has it", what, rival), fix)
+	return false
+}
+
+// ownServices returns nodenet's services that may have one of some terms, as they are declared and as they are served.
+func (a *admission) ownServices(terms ...state.Term) (list []*state.ServiceView) {
+	for _, term := range terms {
+		for _, o := range a.sn.ServicesWith(term) {
+			if o.Source != spec.FromKubernetes {
+				list = append(list, o)
+			}
+		}
+	}
+	return list
+}
+
+func (a *admission) vipRival(vip netip.Addr) string {
+	v4, v6 := a.sn.ServiceRanges()
+	for _, o := range a.ownServices(state.ByAddr(vip), state.ByAddr(spec.Twin(v4, v6, vip)), state.ByAddr(spec.Untwin(v4, v6, vip))) {
+		if o.WantsVIP(vip) {
+			return "nodenet's service " + o.FullName()
+		}
+	}
+	return ""
+}
+
+// admitPorts removes the node ports that the Service cannot have.
+func (a *admission) admitPorts() {
+	const fix = "choose another nodePort"
+	now := a.inForce()
+	for i := range a.s.Ports {
+		p := &a.s.Ports[i]
+		if p.NodePort == 0 {
+			continue
+		}
+		what := fmt.Sprintf("node port %d/%s", p.NodePort, p.Protocol)
+		has := now != nil && slices.ContainsFunc(now.Ports, func(o spec.ServicePort) bool {
+			return o.NodePort == p.NodePort && o.Protocol == p.Protocol
+		})
+		if own := a.Config.ServiceRange.NodePorts; !own.Contains(p.NodePort) {
+			a.found.add(refused, fmt.Sprintf("does not get its %s, which is outside %s", what, own),
+				"widen `nodeports` in the Nodefile of all nodes")
+			p.NodePort = 0
+		} else if !a.keeps(what, a.portRival(p.NodePort, p.Protocol), has, fix) {
+			p.NodePort = 0
+		}
+	}
+	if port := a.s.HealthPort; port != 0 {
+		has := now != nil && now.HealthPort == port
+		if !a.keeps(fmt.Sprintf("healthCheckNodePort %d", port), a.portRival(port, "tcp"), has, "choose another") {
+			a.s.HealthPort = 0
+		}
+	}
+}
+
+func (a *admission) portRival(port uint16, protocol string) string {
+	for _, o := range a.ownServices(state.ByPort(port)) {
+		if o.WantsNodePort(port, protocol) || o.HealthPort == port && protocol == "tcp" {
+			return "nodenet's service " + o.FullName()
+		}
+	}
+	return a.publisher(port, protocol, "")
+}
+
+// publisher names a published port on a node; empty: on any.
+func (a *admission) publisher(port uint16, protocol string, on state.NodeID) string {
+	for rec, p := range state.Find[spec.Publish](a.sn, state.PublishedAt(port, port)...) {
+		n := a.v.NodeByID(rec.ID.Owner)
+		covers := p.Protocol == protocol && p.HostPort <= port && port <= p.LastPort() && !p.HostAddr.IsLoopback()
+		if covers && n != nil && (on == "" || on == n.ID) {
+			return "the published port of " + n.Name
+		}
+	}
+	return ""
+}
+
+// admitAddresses gives the service the addresses of its LoadBalancer and its externalIPs, as far as it may have them.
+func (a *admission) admitAddresses(svc *kubeapi.Service) {
+	if a.s.Headless || a.s.External != "" {
+		return
+	}
+	add := func(addr netip.Addr, fix string) bool {
+		has := a.held != nil && slices.Contains(a.held.Addresses, addr)
+		rival, always := a.addressRival(addr)
+		if !a.s.Serves(addr) || slices.Contains(a.s.Addresses, addr) || !a.keeps("address "+addr.String(), rival, has && !always, fix) {
+			return false
+		}
+		a.s.Addresses = append(a.s.Addresses, addr)
+		return true
+	}
+	for _, addr := range a.balancerAddresses(svc) {
+		if add(addr, "delete the Service, and create it again") && a.pool.contains(addr) && isOnLAN(a.v, addr) {
+			a.s.Announce = true
+		}
+	}
+	for _, text := range svc.Spec.ExternalIPs {
+		addr, err := netip.ParseAddr(text)
+		switch {
+		case slices.Contains(a.s.Addresses, addr):
+		case err != nil || !addr.IsGlobalUnicast():
+			a.found.add(refused, fmt.Sprintf("does not get its external IP %q, which no host can have", text), "")
+		case a.pool.contains(addr):
+			a.found.add(refused, fmt.Sprintf("does not get its external IP %s, which is in the pool", addr),
+				"use the type LoadBalancer, and ask for it with loadBalancerIP")
+		case a.s.Announce: // nodes would answer ARP for it too
+			a.found.add(refused, fmt.Sprintf("does not get its external IP %s beside an address from the pool", addr),
+				"move it to a second Service")
+		default:
+			add(addr, "choose another")
+		}
+	}
+}
+
+func isOnLAN(v *state.View, addr netip.Addr) bool {
+	for i := range v.Nodes {
+		if v.Nodes[i].LANOf(addr).IsValid() {
+			return true
+		}
+	}
+	return false
+}
+
+// addressRival names what has an external address; empty: nothing has. always means that it wins even if it came later.
+func (a *admission) addressRival(addr netip.Addr) (rival string, always bool) {
+	for _, o := range a.ownServices(state.ByAddr(addr)) {
+		if slices.Contains(o.Addresses, addr) && (o.Announce || a.sharesPort(o.Ports) || a.nodeAt(addr) == nil) {
+			return "nodenet's service " + o.FullName(), a.sharesPort(o.Ports) // the load balancer has no order for those
+		}
+	}
+	own := a.Config.ServiceRange
+	switch {
+	case spec.Within(addr, append([]netip.Prefix{own.Prefix, own.Prefix6, a.v.DeviceRange, a.v.Encryption.Range}, a.record.Ranges...)):
+		return "a range of services, devices or tunnels", true
+	case addr == own.DNS || slices.Contains(a.v.FloatingAddrs(state.RoleIngress|state.RoleDNS), addr):
+		return "the ingress or DNS", true
+	}
+	if n := a.nodeAt(addr); n != nil {
+		return a.portRivalOn(n), true
+	}
+	for i := range a.v.Networks {
+		if n := &a.v.Networks[i]; !n.OnLAN() && spec.Within(addr, n.Ranges()) {
+			return "network " + n.Name, true
+		}
+	}
+	if e := a.v.WorkloadAt(addr); e != nil {
+		return "the workload " + e.FullName(), false
+	}
+	for range state.Find[spec.Reservation](a.sn, state.ByAddr(addr)) {
+		return "a DHCP reservation", false
+	}
+	return "", false
+}
+
+// nodeAt returns the node that has an address, or nil.
+func (a *admission) nodeAt(addr netip.Addr) *state.NodeView {
+	for i := range a.v.Nodes {
+		if n := &a.v.Nodes[i]; slices.Contains(n.HostAddrs(), addr) || slices.Contains(n.Translated(), addr) {
+			return n
+		}
+	}
+	return nil
+}
+
+func (a *admission) sharesPort(others []spec.ServicePort) bool {
+	return slices.ContainsFunc(others, func(o spec.ServicePort) bool {
+		return slices.ContainsFunc(a.s.Ports, func(p spec.ServicePort) bool {
+			return p.Protocol == o.Protocol && o.Port <= p.Port && p.Port <= max(o.Port, o.Last)
+		})
+	})
+}
+
+// portRivalOn names what has one of the Service's ports on a node's own address.
+func (a *admission) portRivalOn(n *state.NodeView) string {
+	own := []spec.ServicePort{{Protocol: "udp", Port: 53}, {Protocol: "tcp", Port: 53}}
+	for _, p := range n.ListenPorts() {
+		own = append(own, spec.ServicePort{Protocol: p.Protocol, Port: p.Port})
+	}
+	if web := a.Config.Node.Ingress; len(a.v.Ingress) > 0 && !web.Off {
+		own = append(own, spec.ServicePort{Protocol: "tcp", Port: web.HTTP}, spec.ServicePort{Protocol: "tcp", Port: web.HTTPS})
+	}
+	if a.sharesPort(own) {
+		return "nodenet on " + n.Name
+	}
+	for _, p := range a.s.Ports {
+		if rival := a.publisher(p.Port, p.Protocol, n.ID); rival != "" {
+			return rival
+		}
+		for _, o := range a.ownServices(state.ByPort(p.Port)) {
+			if o.WantsNodePort(p.Port, p.Protocol) {
+				return "nodenet's service " + o.FullName()
+			}
+		}
+	}
+	return ""
+}

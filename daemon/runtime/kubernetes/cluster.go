@@ -1,0 +1,142 @@
+package kubernetes
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"go4.org/netipx"
+
+	"nodenet/daemon/runtime/kubernetes/kubeapi"
+	"nodenet/internal/state"
+	"nodenet/spec/word"
+)
+
+// The keys of the ConfigMap kube-system/nodenet.
+const (
+	settingPool   = "pool"          // addresses for LoadBalancers
+	settingRanges = "serviceRanges" // of ClusterIPs, for an API server without ServiceCIDRs
+	settingResync = "resync"        // see resyncValue
+)
+
+// syncCluster keeps the record of the cluster up to date, and reports whether its objects may be written.
+func (w *writer) syncCluster(ctx context.Context) (ok bool, _ error) {
+	d := w.newDraft(0)
+	stored := d.sn.Kubernetes()
+	if stored.Epoch != w.record.Epoch || stored.Cluster != w.record.Cluster {
+		w.due.all()
+		w.policed = false
+	}
+	w.record = stored
+	if !w.due.cluster || !w.settings.Ready || !w.cidrs.Ready {
+		return stored.Cluster == w.cluster, nil
+	}
+	settings := w.settings.Objects[kubeapi.SystemNamespace+"/"+ObjectName]
+	if settings == nil {
+		settings = &kubeapi.ConfigMap{Meta: kubeapi.Meta{Namespace: kubeapi.SystemNamespace, Name: ObjectName}}
+	}
+	want := stored
+	switch {
+	case stored.Cluster == "" || strings.TrimSpace(settings.Data[settingResync]) == resyncValue(stored):
+		want = state.Kubernetes{Cluster: w.cluster, Epoch: stored.Epoch + 1}
+		w.policed = false
+		w.due.all()
+	case stored.Cluster != w.cluster:
+		return false, fmt.Errorf("the API server belongs to another Kubernetes cluster than nodenet's objects; if it "+
+			"replaces that one, %s", acceptCommand(stored))
+	}
+	var found problems
+	want.HasPolicies = want.HasPolicies || w.policed
+	want.Ranges = w.serviceRanges(d.sn.View(), settings, &found)
+	w.readPool(settings, &found)
+	w.due.allServices = w.due.allServices || !slices.Equal(want.Ranges, stored.Ranges)
+	d.generation = want.Generation(w.settings.Version)
+	set(d, state.KindKubernetes, state.KubernetesKey, &want)
+	d.report(kubeapi.ConfigMaps.Reference(&settings.Meta), found)
+	if err := w.commit(ctx, d); err != nil {
+		return false, err
+	}
+	w.due.cluster = false
+	w.record = w.Store.Snapshot().Kubernetes()
+	return w.record.Cluster == w.cluster, nil
+}
+
+// listOf splits a setting at blanks and commas.
+func listOf(setting string) []string { return strings.Fields(strings.ReplaceAll(setting, ",", " ")) }
+
+// serviceRanges returns the ranges of ClusterIPs that nodes can route without breaking something else.
+func (w *writer) serviceRanges(v *state.View, settings *kubeapi.ConfigMap, found *problems) (ranges []netip.Prefix) {
+	texts := listOf(settings.Data[settingRanges])
+	for _, cidr := range w.cidrs.Objects {
+		texts = append(texts, cidr.Spec.CIDRs...)
+	}
+	own := w.Config.ServiceRange
+	for _, text := range sorted(texts) {
+		p, err := word.AnyPrefix(text)
+		if err != nil {
+			found.add(refused, fmt.Sprintf("%s: %v", settingRanges, err), "write prefixes, such as 10.43.0.0/16")
+			continue
+		}
+		// One that is in use stays: a node that joins with a clash must not end all Services.
+		known := word.Inside(p, own.Prefix) || word.Inside(p, own.Prefix6) || slices.Contains(w.record.Ranges, p)
+		if user := userOfRange(v, p); user != "" && !known {
+			found.add(refused, fmt.Sprintf("the service range %s overlaps %s, so its Services are not served", p, user),
+				"change one of the two ranges")
+			continue
+		}
+		ranges = append(ranges, p)
+	}
+	if len(texts) == 0 { // an old API server: assume the common default
+		ranges = append(ranges, own.Prefix)
+	}
+	slices.SortFunc(ranges, netip.Prefix.Compare)
+	return slices.Compact(ranges)
+}
+
+// userOfRange names what has addresses in a range; empty: nothing has.
+func userOfRange(v *state.View, p netip.Prefix) string {
+	for i := range v.Networks {
+		if n := &v.Networks[i]; slices.ContainsFunc(n.Ranges(), p.Overlaps) {
+			return "network " + n.Name
+		}
+	}
+	for i := range v.Nodes {
+		n := &v.Nodes[i]
+		onLAN := slices.ContainsFunc(n.LANs, func(l state.LAN) bool { return l.Addr.Overlaps(p) })
+		if onLAN || slices.ContainsFunc(n.HostAddrs(), p.Contains) {
+			return "a LAN of " + n.Name
+		}
+	}
+	if p.Overlaps(v.DeviceRange) || p.Overlaps(v.Encryption.Range) {
+		return "the addresses of devices or tunnels"
+	}
+	return ""
+}
+
+func (w *writer) readPool(settings *kubeapi.ConfigMap, found *problems) {
+	w.pool.ranges = nil
+	for _, text := range listOf(settings.Data[settingPool]) {
+		r, err := ParsePool(text)
+		if err != nil {
+			found.add(refused, settingPool+": "+err.Error(), "")
+			continue
+		}
+		w.pool.ranges = append(w.pool.ranges, r)
+	}
+}
+
+// ParsePool parses an address, a prefix or FIRST-LAST.
+func ParsePool(text string) (netipx.IPRange, error) {
+	r, _ := netipx.ParseIPRange(text)
+	if a, err := netip.ParseAddr(text); err == nil {
+		r = netipx.IPRangeFrom(a, a)
+	} else if p, err := word.AnyPrefix(text); err == nil {
+		r = netipx.RangeOfPrefix(p)
+	}
+	if !r.IsValid() || !r.From().IsGlobalUnicast() || !r.To().IsGlobalUnicast() || !word.IsPlain(r.From()) {
+		return r, fmt.Errorf("%s: not an address, a prefix or a range, write e.g. 192.168.1.200-192.168.1.219", word.Shown(text))
+	}
+	return r, nil
+}

@@ -1,0 +1,228 @@
+package kubernetes
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"crypto/tls"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"nodenet/daemon/runtime/kubernetes/kubeapi"
+	"nodenet/internal/state"
+	"nodenet/spec"
+)
+
+// IngressController is what nodenet's IngressClass has as its controller.
+const IngressController = "nodenet.io/ingress"
+
+// routing collects the routes of all Ingresses.
+type routing struct {
+	*writer
+	view    *state.View
+	own     state.OwnRoutes
+	routes  map[string]route            // by key
+	from    map[string]*kubeapi.Ingress // by the key of a route
+	hosts   map[string]*kubeapi.Ingress // whose certificate a host name has
+	keys    map[string][]byte           // see Secrets
+	checked map[*kubeapi.Secret]checkedSecret
+}
+
+// syncIngresses writes the routes and certificates of all Ingresses.
+func (w *writer) syncIngresses(ctx context.Context) error {
+	d := w.newDraft(w.ingresses.Version)
+	v := d.sn.View()
+	r := routing{writer: w, view: v, own: state.OwnRoutesOf(v.Ingress), routes: map[string]route{},
+		from: map[string]*kubeapi.Ingress{}, hosts: map[string]*kubeapi.Ingress{}, keys: map[string][]byte{},
+		checked: map[*kubeapi.Secret]checkedSecret{}}
+	status, served := statusOf(ingressAddrs(d.sn)), map[string]bool{}
+	oldestFirst := func(a, b *kubeapi.Ingress) int { return byAge(&a.Meta, &b.Meta) }
+	for _, ing := range slices.SortedFunc(maps.Values(w.ingresses.Objects), oldestFirst) {
+		var found problems
+		switch {
+		case w.isOurs(ing):
+			served[ing.Key()] = true
+			r.add(ing, &found)
+			w.setIngressStatus(ing, status)
+		case w.served[ing.Key()]:
+			w.setIngressStatus(ing, kubeapi.Status{})
+		}
+		d.report(kubeapi.Ingresses.Reference(&ing.Meta), found)
+	}
+	w.served = served
+	w.secretsChecked = r.checked
+	want := map[string]*spec.IngressRoute{}
+	for key, x := range r.routes {
+		want[key] = x.IngressRoute
+	}
+	setAll(d, state.KindIngress, want)
+	forgetProblems(d, kubeapi.Ingresses.Kind, w.ingresses.Objects)
+	if err := w.Secrets.StoreSecrets(ctx, r.keys); err != nil {
+		return err
+	}
+	if err := w.commit(ctx, d); err != nil {
+		return err
+	}
+	return w.Secrets.PruneSecrets(ctx)
+}
+
+// isOurs reports whether an Ingress has a class of nodenet, or none while such a class is the default.
+func (w *writer) isOurs(ing *kubeapi.Ingress) bool {
+	name := cmp.Or(ing.Annotations[annotationClass], ing.Spec.IngressClassName)
+	for _, class := range w.classes.Objects {
+		isDefault := class.Annotations["ingressclass.kubernetes.io/is-default-class"] == "true"
+		if class.Spec.Controller == IngressController && (name == class.Name || name == "" && isDefault) {
+			return true
+		}
+	}
+	return false
+}
+
+// add adds the routes of an Ingress that is younger than all before it.
+func (r *routing) add(ing *kubeapi.Ingress, found *problems) {
+	t := translation{Ingress: ing, found: found,
+		certificate: func(name string) string { return r.certificate(ing.Namespace+"/"+name, found) }}
+	for _, x := range t.routes() {
+		key := x.Key()
+		if own := r.own.TakenBy(x.IngressRoute); own != nil {
+			found.add(refused, fmt.Sprintf("has no route for %s, because nodenet has the route %s", key, own.Key()),
+				"choose another host name, or add the path with `nodectl ingress add`")
+			continue
+		}
+		if old, taken := r.routes[key]; taken && !x.guard && (x.fallback || !old.fallback) {
+			if other := r.from[key]; other != ing && !x.fallback {
+				found.add(refused, fmt.Sprintf("has no route for %s, because the Ingress %s has it", key, other.Key()), "remove one of the two")
+			}
+			continue
+		}
+		r.checkBackend(x.IngressRoute, found)
+		r.shareCertificate(ing, x.IngressRoute, found)
+		r.routes[key] = x
+		r.from[key] = ing
+	}
+}
+
+// shareCertificate leaves a host name the certificate of its oldest Ingress that has one.
+func (r *routing) shareCertificate(ing *kubeapi.Ingress, x *spec.IngressRoute, found *problems) {
+	if x.Certificate == "" {
+		return
+	}
+	if first := r.hosts[x.Host]; first != nil && first != ing {
+		x.Certificate = ""
+		return
+	}
+	r.hosts[x.Host] = ing
+	for _, c := range r.checked {
+		if c.name == x.Certificate {
+			r.keys[c.name] = c.text
+			c.checkFor(x.Host, found)
+		}
+	}
+}
+
+func (r *routing) checkBackend(x *spec.IngressRoute, found *problems) {
+	if x.Service == state.ClosedService {
+		return
+	}
+	key := spec.KeyOf(x.Service)
+	if r.services.Objects[key] == nil {
+		found.add(notice, "routes to the Service "+key+", which does not exist", "create it")
+	} else if s := r.view.Service(key); s != nil && s.Source == spec.FromKubernetes {
+		if _, ok := s.TargetOf(x); !ok || s.External != "" {
+			found.add(notice, "routes to "+x.To()+", which is no TCP port of a Service with endpoints", "correct the backend")
+		}
+	}
+}
+
+// checkedSecret is a TLS Secret that has been parsed.
+type checkedSecret struct {
+	key  string // of the Secret
+	name string // of its copy; empty: it is invalid
+	text []byte
+	pair tls.Certificate
+	err  error
+}
+
+// maxSecret is the most that a sealed value holds, in bytes.
+const maxSecret = 60 << 10
+
+// certificate returns the name of the copy of a Secret; empty: it cannot be used.
+func (r *routing) certificate(key string, found *problems) string {
+	const fix = "create it with `kubectl create secret tls`; until then, the cluster's CA signs a certificate"
+	secret := r.secrets.Objects[key]
+	if secret == nil {
+		found.add(notice, "names the Secret "+key+", which does not exist with the type kubernetes.io/tls", fix)
+		return ""
+	}
+	c, known := r.checked[secret]
+	if !known {
+		c, known = r.secretsChecked[secret]
+	}
+	if !known {
+		c = checkSecret(secret)
+	}
+	r.checked[secret] = c
+	if c.err != nil {
+		found.add(refused, fmt.Sprintf("cannot use the Secret %s: %v", key, c.err), fix)
+	}
+	return c.name
+}
+
+func checkSecret(secret *kubeapi.Secret) checkedSecret {
+	c := checkedSecret{key: secret.Key(), text: slices.Concat(secret.Data["tls.crt"], []byte("\n"), secret.Data["tls.key"])}
+	c.pair, c.err = tls.X509KeyPair(c.text, c.text)
+	if len(c.text) > maxSecret {
+		c.err = fmt.Errorf("it has more than %d bytes", maxSecret)
+	}
+	if c.err == nil {
+		sum := sha256.Sum256(c.text)
+		c.name = fmt.Sprintf("%s%s/%x", spec.SecretPrefix, c.key, sum[:8])
+	}
+	return c
+}
+
+// checkFor reports why clients of a host name would not accept the certificate.
+func (c *checkedSecret) checkFor(host string, found *problems) {
+	leaf := c.pair.Leaf
+	covers := func(name string) bool { return state.CertificateCovers(name, host) }
+	switch {
+	case time.Now().After(leaf.NotAfter):
+		found.add(refused, fmt.Sprintf("has the Secret %s, whose certificate expired on %s", c.key,
+			leaf.NotAfter.UTC().Format(time.DateOnly)), "renew it")
+	case host != "" && !slices.ContainsFunc(leaf.DNSNames, covers):
+		found.add(notice, fmt.Sprintf("has the Secret %s, whose certificate is not for %s", c.key, host),
+			"issue it with that name as subjectAltName")
+	}
+}
+
+// maxStatusAddrs bounds the nodes in the status of an Ingress.
+const maxStatusAddrs = 8
+
+// ingressAddrs returns the ingress's floating IPs, or else addresses of Kubernetes' nodes.
+func ingressAddrs(sn *state.Snapshot) []netip.Addr {
+	v := sn.View()
+	addrs := v.FloatingAddrs(state.RoleIngress)
+	if len(addrs) > 0 {
+		return addrs
+	}
+	for id, w := range watchers(sn) {
+		if n := v.NodeByID(id); w.Ingress && n.Serving && n.Advertise.IsValid() {
+			addrs = append(addrs, append(n.Translated(), n.Advertise)[0])
+		}
+	}
+	slices.SortFunc(addrs, netip.Addr.Compare)
+	addrs = slices.Compact(addrs)
+	return addrs[:min(len(addrs), maxStatusAddrs)]
+}
+
+func (w *writer) setIngressStatus(ing *kubeapi.Ingress, status kubeapi.Status) {
+	if slices.Equal(ing.Status.LoadBalancer.Ingress, status.LoadBalancer.Ingress) {
+		return
+	}
+	w.outbox.setStatus("Ingress "+ing.Key(), func(ctx context.Context, c *kubeapi.Client) error {
+		return kubeapi.SetStatus(ctx, c, kubeapi.Ingresses, &ing.Meta, status)
+	})
+}

@@ -1,0 +1,225 @@
+package kubernetes
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"nodenet/daemon/runtime/kubernetes/kubeapi"
+	"nodenet/internal/state"
+	"nodenet/spec"
+)
+
+// syncServices writes the slices and Services that are due. Slices come first, so that a new service has its backends.
+func (w *writer) syncServices(ctx context.Context) error {
+	var drafts []*draft
+	if w.slices.Ready && (w.due.allSlices || len(w.due.slices) > 0) {
+		d := w.newDraft(w.slices.Version)
+		if w.due.allSlices {
+			markAll(w.due.slices, w.sliceOf, d.sn.MirroredKeys(state.KindSlice, ""))
+		}
+		for key := range w.due.slices {
+			set(d, state.KindSlice, key, translateSlice(w.sliceOf[key]))
+		}
+		w.due.slices = map[string]bool{}
+		w.due.allSlices = false
+		drafts = append(drafts, d)
+	}
+	// Without the settings, a LoadBalancer would seem to be outside the pool. Before the slices, it would have no backends.
+	ready := w.services.Ready && w.settings.Ready && w.cidrs.Ready && (w.slices.Ready || w.slices.Err != nil)
+	if ready && (w.due.allServices || len(w.due.services) > 0) {
+		d := w.newDraft(w.services.Version)
+		if w.due.allServices {
+			markAll(w.due.services, w.services.Objects,
+				slices.Concat(d.sn.MirroredKeys(state.KindService, ""), reportedKeys(d.sn, kubeapi.Services.Kind)))
+		}
+		for key := range w.due.services {
+			w.syncService(d, key)
+		}
+		w.due.services = map[string]bool{}
+		w.due.allServices = false
+		drafts = append(drafts, d)
+	}
+	return w.commit(ctx, drafts...)
+}
+
+func markAll[T any](due map[string]bool, objects map[string]*T, stored []string) {
+	for key := range objects {
+		due[key] = true
+	}
+	for _, key := range stored {
+		due[key] = true
+	}
+}
+
+func (w *writer) syncService(d *draft, key string) {
+	svc := w.services.Objects[key]
+	if svc == nil || isForOtherProxy(svc) {
+		delete(w.nameHeld, key)
+		set[spec.Service](d, state.KindService, key, nil)
+		set[state.ObjectProblems](d, state.KindObjectProblems, kubeapi.Services.Kind+" "+key, nil)
+		return
+	}
+	var found problems
+	s := translateService(svc, &found)
+	held, _ := state.Lookup[spec.Service](d.sn, mirroredID(state.KindService, key))
+	a := admission{writer: w, sn: d.sn, v: d.sn.View(), s: s, held: held, found: &found}
+	if s != nil && a.admitName() && a.admitVIPs() {
+		a.admitPorts()
+		a.admitAddresses(svc)
+		dropUnused(s)
+		if err := state.CheckMirrored(key, s); err != nil {
+			found.add(refused, "is not served: "+err.Error(), "")
+			s = nil
+		}
+	} else {
+		s = nil
+	}
+	set(d, state.KindService, key, s)
+	d.report(kubeapi.Services.Reference(&svc.Meta), found)
+}
+
+// isForOtherProxy reports whether a Service has a label that makes kube-proxy skip it.
+func isForOtherProxy(svc *kubeapi.Service) bool {
+	_, named := svc.Labels["service.kubernetes.io/service-proxy-name"]
+	_, headless := svc.Labels["service.kubernetes.io/headless"]
+	return (named || headless) && len(svc.Spec.ClusterIPs) > 0 && !isHeadless(svc)
+}
+
+func isHeadless(svc *kubeapi.Service) bool { return slices.Contains(svc.Spec.ClusterIPs, "None") }
+
+// translateService returns a Service without its external addresses; nil: it cannot be served.
+func translateService(svc *kubeapi.Service, found *problems) *spec.Service {
+	in := &svc.Spec
+	s := &spec.Service{Namespace: svc.Namespace, Name: svc.Name, Source: spec.FromKubernetes}
+	if in.Type == "ExternalName" {
+		s.External = strings.TrimSuffix(in.ExternalName, ".")
+		return s
+	}
+	for _, p := range in.Ports {
+		s.Ports = append(s.Ports, spec.ServicePort{Name: p.Name, Protocol: protocolOf(p.Protocol), Port: uint16(p.Port),
+			NodePort: uint16(p.NodePort)})
+	}
+	if s.Headless = isHeadless(svc); s.Headless {
+		return s
+	}
+	for _, text := range in.ClusterIPs {
+		a, err := netip.ParseAddr(text)
+		switch {
+		case err != nil:
+			found.add(refused, fmt.Sprintf("is not served: its ClusterIP %q is no address", text), "")
+			return nil
+		case a.Is4():
+			s.VIP = a
+		default:
+			s.VIP6 = a
+		}
+	}
+	switch {
+	case !s.VIP.IsValid() && !s.VIP6.IsValid():
+		found.add(refused, "is not served: it has no ClusterIP", "")
+		return nil
+	case !s.VIP6.IsValid():
+		s.Families = []string{spec.IPv4}
+	case !s.VIP.IsValid():
+		s.Families = []string{spec.IPv6}
+	}
+	if in.SessionAffinity == "ClientIP" {
+		const defaultSeconds = 10800
+		s.Affinity = spec.Duration(cmp.Or(in.SessionAffinityConfig.ClientIP.TimeoutSeconds, defaultSeconds)) * spec.Duration(time.Second)
+	}
+	s.Inside = policyOf(in.InternalTrafficPolicy, in.TrafficDistribution)
+	s.Outside = policyOf(in.ExternalTrafficPolicy, in.TrafficDistribution)
+	s.HealthPort = uint16(in.HealthCheckNodePort)
+	s.Sources = sourcesOf(svc, found)
+	return s
+}
+
+// policyOf returns the choice of backends under a traffic policy and a traffic distribution.
+func policyOf(policy, distribution string) string {
+	switch {
+	case policy == "Local":
+		return spec.PolicyLocal
+	case distribution == "PreferSameNode":
+		return spec.PolicyPreferNode
+	case distribution == "PreferClose" || distribution == "PreferSameZone":
+		return spec.PolicyPreferZone
+	}
+	return spec.PolicyAll
+}
+
+// nobody is a source that no client has.
+var nobody = netip.MustParsePrefix("255.255.255.255/32")
+
+// sourcesOf returns the clients that a LoadBalancer accepts; empty: all.
+func sourcesOf(svc *kubeapi.Service, found *problems) (sources []netip.Prefix) {
+	texts := svc.Spec.LoadBalancerSourceRanges
+	if len(texts) == 0 {
+		texts = listOf(svc.Annotations["service.beta.kubernetes.io/load-balancer-source-ranges"])
+	}
+	if svc.Spec.Type != "LoadBalancer" {
+		return nil
+	}
+	for _, text := range texts {
+		p, err := netip.ParsePrefix(strings.TrimSpace(text))
+		if err != nil {
+			found.add(refused, fmt.Sprintf("the source range %q admits no client", text), "write a prefix, such as 192.0.2.0/24")
+			p = nobody
+		}
+		sources = append(sources, p.Masked())
+	}
+	slices.SortFunc(sources, netip.Prefix.Compare)
+	return slices.Compact(sources)
+}
+
+// dropUnused removes the settings for external clients from a service that they cannot reach.
+func dropUnused(s *spec.Service) {
+	if len(s.Addresses) == 0 && !slices.ContainsFunc(s.Ports, func(p spec.ServicePort) bool { return p.NodePort != 0 }) {
+		s.Outside = spec.PolicyAll
+		s.Sources = nil
+	}
+}
+
+// sliceKey returns the key of a slice's record; empty: it is nil, or has none.
+func sliceKey(slice *kubeapi.EndpointSlice) string {
+	if slice == nil || slice.AddressType == "FQDN" {
+		return ""
+	}
+	service := slice.Labels["kubernetes.io/service-name"]
+	if service == "" {
+		return ""
+	}
+	return slice.Namespace + "/" + service + "/" + slice.Name
+}
+
+// translateSlice returns nil for a slice without backends, or for nil. It skips what no packet could be sent to.
+func translateSlice(slice *kubeapi.EndpointSlice) *state.Slice {
+	if slice == nil {
+		return nil
+	}
+	out := new(state.Slice)
+	for _, p := range slice.Ports {
+		out.Ports = append(out.Ports, spec.Port{Name: p.Name, Protocol: protocolOf(p.Protocol), Port: uint16(p.Port)})
+	}
+	for _, e := range slice.Endpoints {
+		if len(e.Addresses) == 0 {
+			continue
+		}
+		a, _ := netip.ParseAddr(e.Addresses[0]) // the API defines no meaning for further ones
+		c := e.Conditions
+		b := state.SliceBackend{Addr: a, Hostname: e.Hostname, Ready: c.Ready == nil || *c.Ready, Pod: e.TargetRef.Kind == "Pod"}
+		b.Draining = !b.Ready && c.Terminating != nil && *c.Terminating && (c.Serving == nil || *c.Serving)
+		if alone := (state.Slice{Backends: []state.SliceBackend{b}}); alone.Validate() == nil && !a.IsLoopback() {
+			out.Backends = append(out.Backends, b)
+		}
+	}
+	if len(out.Backends) == 0 || out.Validate() != nil {
+		return nil
+	}
+	slices.SortStableFunc(out.Backends, func(a, b state.SliceBackend) int { return a.Addr.Compare(b.Addr) })
+	return out
+}

@@ -1,0 +1,204 @@
+package kubernetes
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"nodenet/api"
+	"nodenet/daemon/runtime/kubelet"
+	"nodenet/internal/health"
+	"nodenet/internal/state"
+	"nodenet/spec"
+	"nodenet/spec/word"
+)
+
+var (
+	unreachable = health.Failure("kubernetes-unreachable")
+	notMirrored = health.Failure("kubernetes-not-mirrored", unreachable.Name)
+	podClosed   = health.Failure("kubernetes-pod-closed", unreachable.Name, notMirrored.Name)
+	refused     = health.Failure("kubernetes-object-refused")
+	notEnforced = health.Failure("kubernetes-policy-not-enforced")
+	clash       = health.Failure("kubernetes-clash")
+	notice      = health.Warning("kubernetes-notice")
+)
+
+// eventReasons has the reason of an Event by the code of its problem.
+var eventReasons = map[string]string{refused.Name: "Refused", notEnforced.Name: "NotEnforced", notice.Name: "Incomplete"}
+
+const fixRights = "if a right is missing, run `nodectl kubernetes manifest | kubectl apply -f -`"
+
+// Status reports on the watcher, the objects and the kubelet. It is empty without Kubernetes.
+func (w *Watcher) Status(v *state.View) (r health.Report) {
+	sn := w.Store.Snapshot()
+	s, host := w.session.Load(), w.host.get()
+	mirrored := sn.Kubernetes().Cluster != ""
+	switch {
+	case s != nil:
+		r.Problems = s.connectionProblems(sn)
+		s.pods.mu.Lock()
+		r.Problems = append(r.Problems, s.pods.problems...)
+		s.pods.mu.Unlock()
+		r.Problems = append(r.Problems, w.kubeletProblems(v, host)...)
+	case mirrored:
+		r.Problems = writerProblems(sn)
+		if host != nil && hasPods(v) {
+			r.Add(notEnforced, "", "this node has pods, but does not watch Kubernetes, so no NetworkPolicy applies to them",
+				"run `nodectl kubernetes setup`")
+		}
+	case host != nil:
+		r.Problems = w.pluginProblems(v, host)
+	}
+	if mirrored {
+		r.Summary = w.summary(sn)
+		r.Problems = append(r.Problems, objectProblems(sn)...)
+	}
+	return r
+}
+
+func hasPods(v *state.View) bool {
+	for e := range v.EndpointsOf(v.Self) {
+		if e.IsPod() {
+			return true
+		}
+	}
+	return false
+}
+
+func (w *Watcher) summary(sn *state.Snapshot) string {
+	count := func(kind state.Kind) int { return len(sn.MirroredKeys(kind, "")) }
+	text := fmt.Sprintf("services %d, routes %d, policies %d", count(state.KindService), count(state.KindIngress),
+		count(state.KindPolicy))
+	if writer := writerOf(sn); writer != "" {
+		text += "; mirrored by " + sn.View().NodeName(writer)
+	}
+	return text
+}
+
+// connectionProblems returns why changes in Kubernetes do not reach this node.
+func (s *session) connectionProblems(sn *state.Snapshot) (list []api.Problem) {
+	now, k := s.linkNow(), sn.Kubernetes()
+	switch {
+	case now.err != nil:
+		text := now.err.Error()
+		if now.server != "" {
+			text = "no connection to the API server " + now.server + ": " + text
+		}
+		list = append(list, unreachable.Problem("", text, "check the API server, or run `nodectl kubernetes setup` again; "+
+			"until then, Services, routes and policies stay as they are"))
+	case now.cluster != "" && k.Cluster != "" && now.cluster != k.Cluster && writerOf(sn) != "":
+		list = append(list, notMirrored.Problem("", "this node's API server belongs to another Kubernetes cluster than that of the other nodes",
+			"nodenet serves one: run `nodectl kubernetes setup --undo` here, or set up the other nodes again"))
+	}
+	return append(list, writerProblems(sn)...)
+}
+
+// writerProblems returns why the records may be outdated.
+func writerProblems(sn *state.Snapshot) (list []api.Problem) {
+	all, v := watchers(sn), sn.View()
+	chosen := chooseWriter(sn, all)
+	switch {
+	case len(all) == 0 && sn.Kubernetes().Cluster != "":
+		return []api.Problem{notMirrored.Problem("", "no node watches Kubernetes, so its objects stay as they are",
+			"run `nodectl kubernetes setup` on its nodes, or remove the objects with `nodectl kubernetes setup --undo`")}
+	case chosen == "" && len(all) > 0:
+		return []api.Problem{notMirrored.Problem("", "no node is connected to Kubernetes, so its objects stay as they are",
+			"see `nodectl status` on a node of Kubernetes")}
+	case chosen == "":
+		return nil
+	}
+	for _, fault := range all[chosen].Faults {
+		list = append(list, notMirrored.Problem("", "on "+v.NodeName(chosen)+": "+fault, ""))
+	}
+	return list
+}
+
+// maxShown bounds the objects whose problems are listed.
+const maxShown = 100
+
+func objectProblems(sn *state.Snapshot) (list []api.Problem) {
+	for rec, object := range state.All[state.ObjectProblems](sn) {
+		for _, p := range object.Problems {
+			code := notice
+			for _, known := range []*health.Code{refused, notEnforced} {
+				if p.Code == known.Name {
+					code = known
+				}
+			}
+			list = append(list, code.Problem(rec.ID.Key, rec.ID.Key+" "+p.Text, p.Fix))
+		}
+	}
+	slices.SortStableFunc(list, func(a, b api.Problem) int { return cmp.Compare(a.Severity, b.Severity) }) // failures first
+	if more := len(list) - maxShown; more > 0 {
+		list = append(list[:maxShown], notice.Problem("", "objects have "+word.Count(more, "further problem"),
+			"run `kubectl get events -A --field-selector source=nodenet`"))
+	}
+	return list
+}
+
+// pluginProblems returns the clashes of a host on which kube-proxy and CoreDNS serve the Services.
+func (w *Watcher) pluginProblems(v *state.View, host *kubelet.Host) (list []api.Problem) {
+	for _, c := range host.RangeClashes(w.Config) {
+		list = append(list, clash.Problem("", c.Text, c.Fix))
+	}
+	c, overlaps := host.PortClash(w.Config.ServiceRange.NodePorts)
+	if !overlaps {
+		return list
+	}
+	for s := range v.Services() {
+		if slices.ContainsFunc(s.Ports, func(p spec.ServicePort) bool { return host.NodePorts.Contains(p.NodePort) }) {
+			return append(list, notice.Problem("", c.Text+", and service "+s.FullName()+" has one of them", c.Fix))
+		}
+	}
+	return list
+}
+
+// kubeletProblems returns the settings of a watching host that do not suit nodenet. host may be nil.
+func (w *Watcher) kubeletProblems(v *state.View, host *kubelet.Host) (list []api.Problem) {
+	if host == nil {
+		return nil
+	}
+	if host.Proxy {
+		list = append(list, notice.Problem("kube-proxy", "kube-proxy runs beside nodenet, and its rules may take the packets of Services first",
+			"run `kubectl -n kube-system delete daemonset kube-proxy`, and then `kube-proxy --cleanup` or a reboot on each node"))
+	}
+	if host.Domain != "" && w.Zone != "" && !strings.EqualFold(host.Domain, w.Zone) {
+		list = append(list, clash.Problem("domain", fmt.Sprintf("pods search the domain %s, but nodenet's zone is %s", host.Domain, w.Zone),
+			"write the kubelet's domain first after `cluster` in the Nodefile of all nodes"))
+	}
+	own, dns := w.Config.ServiceRange, v.Service(state.ClusterDNS)
+	unserved := func(a netip.Addr) bool {
+		isResolver := a == own.DNS || a == spec.Twin(own.Prefix, own.Prefix6, own.DNS)
+		ours := spec.Within(a, append([]netip.Prefix{own.Prefix, own.Prefix6}, v.KubernetesRanges...))
+		isOther := func(s *state.ServiceView) bool { return s.IsVIP(a) }
+		return ours && !isResolver && (dns == nil || !dns.IsVIP(a)) &&
+			!slices.ContainsFunc(w.Store.Snapshot().ServicesWith(state.ByAddr(a)), isOther)
+	}
+	if i := slices.IndexFunc(host.DNS, unserved); i >= 0 {
+		list = append(list, clash.Problem("resolver", fmt.Sprintf("pods have the resolver %s, which no Service has", host.DNS[i]),
+			fmt.Sprintf("run `kubectl -n kube-system create service clusterip kube-dns --tcp 53 --clusterip %s` and add the "+
+				"port 53/UDP, or set the kubelet's clusterDNS to %s", host.DNS[i], own.DNS)))
+	}
+	return list
+}
+
+// hostCache has the kubelet's settings for a while, because finding them reads all processes. The zero value is ready.
+type hostCache struct {
+	mu   sync.Mutex
+	host *kubelet.Host
+	read time.Time
+}
+
+func (c *hostCache) get() *kubelet.Host {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if time.Since(c.read) > 10*time.Second {
+		c.host = kubelet.Find()
+		c.read = time.Now()
+	}
+	return c.host
+}
