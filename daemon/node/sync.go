@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 	"nodenet/lb/nft"
 	"nodenet/overlay"
 	"nodenet/overlay/link"
+	"nodenet/spec"
 )
 
 const (
@@ -37,6 +39,7 @@ type syncer struct {
 	public    []netip.Addr      // likewise
 	overlaps  []overlay.Overlap // of the host's routes with our ranges
 	plan      overlay.Plan      // the newest
+	named     []string          // see lookAtNamedLinks
 	planner   overlay.Planner
 	trusted   *trust.Tracker
 	router    [len(nft.Versions)]bool // see rules.Host
@@ -135,7 +138,27 @@ type input struct {
 	plan     overlay.Plan
 }
 
+// lookAtNamedLinks observes the host again when the networks name other links of it. An operator may have created such
+// a link, or added it to Open vSwitch, since the last localTick.
+func (s *syncer) lookAtNamedLinks(v *state.View) {
+	var named []string
+	for i := range v.Networks {
+		n := &v.Networks[i]
+		named = append(named, n.Uplinks...)
+		if n.Bridge != "" && !strings.HasPrefix(n.Bridge, spec.BridgePrefix) {
+			named = append(named, n.Bridge)
+		}
+	}
+	if slices.Equal(named, s.named) {
+		return
+	}
+	s.named = named
+	_ = s.host.look()       // the status shows an error
+	reconcile.Wake(s.taken) // the node's address may have changed too
+}
+
 func (s *syncer) apply(sn *state.Snapshot) {
+	s.lookAtNamedLinks(sn.View())
 	v, l := sn.View(), s.host.now()
 	if s.behind != nil && s.joining && !v.Trust.Chosen { // routes may arrive before the cluster's mode
 		v = new(*v)
