@@ -142,6 +142,9 @@ func (o *Overlay) waitBridge(ctx context.Context, k *netlinkKernel, i *spec.Inte
 		passed := o.loop.Passed()
 		gateway, device, foreign, lan := netip.Prefix{}, i.Bridge, false, false
 		if p := o.loop.Desired(); p != nil {
+			if err := p.ovsError(i.Network); err != nil {
+				return nil, err
+			}
 			lan = slices.ContainsFunc(p.Networks, func(n Network) bool { return n.Bridge == i.Bridge && n.Host })
 			foreign = !lan && slices.ContainsFunc(p.Networks, func(n Network) bool { return n.Bridge == i.Bridge && n.Foreign })
 			device = cmp.Or(p.network(i.Network).Device, i.Bridge)

@@ -40,6 +40,9 @@ func (d *deriver) card(n *state.NetworkView, net *Network) {
 		d.noCard(n, dev)
 		return
 	}
+	if d.refuseOVSUplink(n, dev) && !d.l.hasOwn(net.Bridge) {
+		return
+	}
 	own := link.Link{Name: net.Bridge, Network: n.Name, Kind: link.IPvlan{Mode: "l2"}, Parent: dev, MAC: card.MAC,
 		MTU: net.MTU, Shared: true, Up: true}
 	switch n.Interfaces {

@@ -148,7 +148,8 @@ func (d *deriver) network(n *state.NetworkView) {
 	foreign := d.l.foreign(bridge, mac)
 	own := n.Subnets()
 	here := len(own) > 0 || !n.Prefix.IsValid()
-	if foreign && here {
+	// `network add` prints the fix for Open vSwitch before the node has a block.
+	if foreign && (here || d.l.Devices[bridge].OVS != 0) {
 		d.taken(n)
 		own, here = nil, false
 	}

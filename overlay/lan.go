@@ -17,6 +17,7 @@ import (
 func (d *deriver) lan(n *state.NetworkView) {
 	bridge := n.BridgeName()
 	net := Network{Name: n.Name, Bridge: bridge, Device: bridge, VLANs: n.PortVLANs(), LAN: true, Host: n.HostBridge()}
+	refused := false
 	switch {
 	case n.OnCard():
 		d.card(n, &net)
@@ -25,9 +26,11 @@ func (d *deriver) lan(n *state.NetworkView) {
 	case net.Host:
 		d.hostBridge(n, &net)
 	default:
-		d.uplink(n, &net)
+		refused = d.uplink(n, &net)
 	}
 	br := d.l.Devices[bridge]
+	// A route to a bridge without uplinks would hide a part of the LAN from the host.
+	routed := !net.Foreign && br.Silent != bridge && !refused
 	if !net.Foreign && br.Silent != "" {
 		d.problem(n.Name, "", "ip link set "+br.Silent+" up; or look at its cable and the port of the switch",
 			"network %s: %s is down or has no carrier, so that workloads reach nothing outside this node", n.Name, br.Silent)
@@ -36,11 +39,11 @@ func (d *deriver) lan(n *state.NetworkView) {
 		net.Blocks = append(net.Blocks, s.Prefix)
 		// Without an address on the LAN the host has no route to its own workloads there.
 		onLAN := func(a netip.Prefix) bool { return a.Masked().Contains(s.Prefix.Addr()) }
-		if !net.Foreign && br.Silent != bridge && !slices.ContainsFunc(br.Addrs, onLAN) {
+		if routed && !slices.ContainsFunc(br.Addrs, onLAN) {
 			d.p.Routes = append(d.p.Routes, Route{Prefix: s.Prefix, Dev: bridge, Network: n.Name})
 		}
 	}
-	d.dnsRoutes(n, !net.Foreign && br.Silent != bridge)
+	d.dnsRoutes(n, routed)
 	d.p.Networks = append(d.p.Networks, net)
 }
 
@@ -75,6 +78,8 @@ func (d *deriver) hostBridge(n *state.NetworkView, net *Network) {
 		net.Foreign = true
 		d.problem(n.Name, "", fmt.Sprintf("create %s in the host's network configuration, "+
 			"or correct `bridge` in the block of network %s", net.Bridge, n.Name), "network %s is not on this node: the host has no bridge %s", n.Name, net.Bridge)
+	case d.refuseOVSBridge(n):
+		net.Foreign = true
 	case mac == "":
 		net.Foreign = true
 		d.problem(n.Name, "", fmt.Sprintf("write `uplink %s` instead of `bridge %[1]s`, and nodenet creates a bridge for it",
@@ -88,20 +93,26 @@ func (d *deriver) hostBridge(n *state.NetworkView, net *Network) {
 }
 
 // uplink plans a bridge with network cards as ports. It has the MAC of the first one, so that its
-// LAN notices nothing. The host may have its addresses there.
-func (d *deriver) uplink(n *state.NetworkView, net *Network) {
+// LAN notices nothing. The host may have its addresses there. It returns whether all uplinks were refused.
+func (d *deriver) uplink(n *state.NetworkView, net *Network) (refused bool) {
 	first := d.l.Devices[n.Uplinks[0]]
 	net.MTU = cmp.Or(n.MTU, first.MTU, defaultMTU)
 	mac := cmp.Or(first.MAC, spec.DeriveMAC("bridge", string(d.l.Self)+" "+n.Name))
 	if net.Foreign = d.l.foreign(net.Bridge, mac); net.Foreign {
 		d.taken(n)
-		return
+		return false
 	}
 	d.p.Links = append(d.p.Links, link.Link{Name: net.Bridge, Network: n.Name, Kind: link.Bridge{}, MTU: net.MTU, MAC: mac,
 		Shared: true, Up: true})
 	d.p.Sysctls = append(d.p.Sysctls, Sysctl{Path: "net/ipv4/conf/" + net.Bridge + "/send_redirects", Value: "0",
 		Dev: net.Bridge})
+	refused = true
 	for i, dev := range n.Uplinks {
+		// A VLAN link from before stays, because the host may have its address behind it.
+		if d.refuseOVSUplink(n, dev) && (n.VLAN == 0 || !d.l.hasOwn(n.LANPorts()[i])) {
+			continue
+		}
+		refused = false
 		if _, there := d.l.Devices[dev]; !there {
 			d.noCard(n, dev)
 		} else if n.VLAN != 0 {
@@ -111,6 +122,7 @@ func (d *deriver) uplink(n *state.NetworkView, net *Network) {
 			d.p.Uplinks = append(d.p.Uplinks, Uplink{Dev: dev, Bridge: net.Bridge})
 		}
 	}
+	return refused
 }
 
 func (d *deriver) noCard(n *state.NetworkView, dev string) {
@@ -140,6 +152,9 @@ func (d *deriver) tagged(n *state.NetworkView, card, port string) {
 
 // taken reports that a link of the host has the name of a network's bridge.
 func (d *deriver) taken(n *state.NetworkView) {
+	if d.refuseOVSBridge(n) {
+		return
+	}
 	d.problem(n.Name, "", fmt.Sprintf("write `bridge DEVICE` with a name that is free in the block of network "+
 		"%s, or remove %s from the host", n.Name, n.BridgeName()),
 		"network %s is not on this node: nodenet did not create its bridge %s and leaves it alone", n.Name, n.BridgeName())

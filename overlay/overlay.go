@@ -307,6 +307,10 @@ func (o *Overlay) Status() health.Report {
 	}
 	s.AddEach(uplinkLease, o.leaseNotes, "")
 	for _, p := range o.problems {
+		if p.Code != nil {
+			s.Add(p.Code, p.Network, p.Text, p.Fix)
+			continue
+		}
 		s.Add(overlayIncomplete, "", p.Text, p.Fix)
 	}
 	return s

@@ -16,6 +16,13 @@ func (l *Local) foreign(bridge, mac string) bool {
 	return ok && have != mac
 }
 
+// hasOwn reports whether a link exists and nodenet created it.
+func (l *Local) hasOwn(name string) bool {
+	_, exists := l.Devices[name]
+	_, foreign := l.Links[name]
+	return exists && !foreign
+}
+
 // Owns reports whether the link with an index is one that nodenet made, or the bridge to a LAN
 // that the Nodefile names. No other link may be served or written to: it may be the office network.
 func (o *Overlay) Owns(index int) (bool, error) {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/overlay/link"
 	"nodenet/spec"
@@ -132,6 +133,7 @@ func (s Sysctl) applies(have map[string]string) bool {
 type Problem struct {
 	Network string
 	Node    state.NodeID
+	Code    *health.Code // nil: overlay-incomplete
 	Text    string
 	Fix     string
 }

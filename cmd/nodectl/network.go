@@ -57,11 +57,30 @@ the new flags and --replace.`,
 				return replaced, err
 			}
 		}
-		if n, err = d.AddNetwork(ctx, n); err == nil && len(n.Uplinks) > 0 && n.VLAN == 0 && !n.OnCard() {
+		namesLink := n.Bridge != "" || len(n.Uplinks) > 0
+		if n, err = d.AddNetwork(ctx, n); err != nil {
+			return n, err
+		}
+		if namesLink {
+			c.warnAll(openVSwitchWarnings(ctx, d, n.Name))
+		}
+		if len(n.Uplinks) > 0 && n.VLAN == 0 && !n.OnCard() {
 			fmt.Fprintln(c.err, "run 'nodectl confirm' within a minute on each node whose uplink has an address")
 		}
-		return n, err
+		return n, nil
 	}, one(networksTable))
+}
+
+// openVSwitchWarnings returns why this node refuses a network's link of Open vSwitch, and the fix. They are no errors,
+// because other nodes may have a Linux bridge or a free NIC of that name.
+func openVSwitchWarnings(ctx context.Context, d *api.Client, network string) (warnings []string) {
+	status, _ := d.Status(ctx) // the network was added, even if this fails
+	for _, p := range status.Problems {
+		if p.Code == "openvswitch-port" && p.Subject == network {
+			warnings = append(warnings, p.Text+": "+p.Fix)
+		}
+	}
+	return warnings
 }
 
 // replaceNetwork changes a network as a file would, if it exists, and returns it complete.

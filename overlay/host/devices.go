@@ -24,17 +24,19 @@ type Device struct {
 	// Silent names a port of a bridge that leads to no workload of ours, if all of these have lost
 	// their carrier, or a bridge that is down.
 	Silent string
+	OVS    OVSRole
 }
 
 // devices describes all links, nodenet's own among them.
 func (h *listing) devices() map[string]Device {
 	out, ports := map[string]Device{}, map[int][]netlink.Link{}
+	ovs := ovsRoles(h.links, capturedLinks)
 	for _, l := range h.links {
 		a := l.Attrs()
 		br, isBridge := link.KindOf(l).(link.Bridge)
 		out[a.Name] = Device{MAC: a.HardwareAddr.String(), MTU: a.MTU, Bridge: isBridge, Filters: br.Filters,
-			Physical: slices.Contains([]string{"device", "bond", "team", "vlan"}, l.Type())}
-		if link.IsOurs(l) && link.RoleOf(l.Type()) == link.Port || l.Type() == "tuntap" {
+			Physical: slices.Contains([]string{"device", "bond", "team", "vlan"}, l.Type()), OVS: ovs[a.Index]}
+		if link.IsOurs(l) && link.RoleOf(l.Type()) == link.Port || l.Type() == "tuntap" && ovs[a.Index] != OVSInternal {
 			continue
 		}
 		ports[a.MasterIndex] = append(ports[a.MasterIndex], l)
