@@ -3,7 +3,7 @@
 FUZZTIME ?= 10s
 SOAK ?= 30m
 
-.PHONY: test-nightly test-hosts test-docker test-cni test-kernels fuzz soak soak-daemons
+.PHONY: test-nightly test-hosts test-docker test-cni test-kernels test-kubernetes fuzz soak soak-daemons
 
 test-nightly: root packages deps-systems ## the cells of large tables that CI leaves out; as root
 	@$(E2E) NODENET_SCOPE=nightly $(GOTEST) $(OVERLAP) $$(.ci/packages nightly)
@@ -28,6 +28,11 @@ test-cni: root build deps-systems ## the reference CNI plugins' own test suites,
 test-kernels: root build ## all tests of the virtual machine, with Linux 5.10 and 6.1; as root
 	@./.ci/deps kernels
 	@for debian in bullseye bookworm; do $(E2E) NODENET_KERNEL=$$debian $(GOTEST) ./test/vm || exit 1; done
+
+# K8SFLAGS: -focus=REGEXP selects tests, and -peer runs them against kube-proxy and CoreDNS.
+test-kubernetes: root packages deps-systems ## the network tests of Kubernetes, and a node behind NAT; as root
+	@built=$$(./.ci/kubernetes-tests) && $(E2E) NODENET_E2E=1 go test -v -vet=off -count=1 -timeout 3h -parallel 1 ./test/kubernetes \
+	  -run '^Test(Upstream|BehindNAT)$$' -upstream "$$built" $(K8SFLAGS)
 
 # Without a bound Go spends the time on shortening inputs, and may fail at its end.
 fuzz: go ## every fuzz target for FUZZTIME (10s)

@@ -14,6 +14,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/config"
+	"nodenet/daemon/hostchange"
 	"nodenet/daemon/runtime/kubelet"
 	"nodenet/daemon/runtime/kubernetes"
 	"nodenet/daemon/runtime/setup"
@@ -35,17 +36,18 @@ with its settings. Apply them once with kubectl, before 'nodectl kubernetes setu
 		Example: `  nodectl kubernetes manifest --pool 192.168.1.200-192.168.1.219`,
 	})
 	cmd.Flags().StringSliceVar(&pool, "pool", nil, "`ADDRESSES` for LoadBalancers: an address, a prefix or FIRST-LAST")
-	return verb(c, cmd, func(context.Context, *api.Client, []string) (manifestText, error) {
+	cmd.RunE = func(*cobra.Command, []string) error {
 		text, err := kubernetes.Manifest(pool)
 		if err != nil {
-			return manifestText{}, usagef("--pool %v", err)
+			return usagef("--pool %v", err)
 		}
-		return manifestText{text}, nil
-	}, func(w io.Writer, m manifestText) { _, _ = io.WriteString(w, m.Manifest) })
-}
-
-type manifestText struct {
-	Manifest string `json:"manifest"`
+		if c.output == "json" {
+			return printJSON(c.out, map[string]string{"manifest": text})
+		}
+		_, err = io.WriteString(c.out, text)
+		return err
+	}
+	return cmd
 }
 
 // kubernetesSetup has the flags of `kubernetes setup`.
@@ -60,13 +62,14 @@ func (c *cli) kubernetesSetupCmd() *cobra.Command {
 		Use:   "setup",
 		Short: "Make nodenet the network of Kubernetes on this node",
 		Long: `Fetch nodenet's token with the kubelet's credentials, start watching the API server,
-and install the CNI plugin. nodenet then does the work of kube-proxy and CoreDNS.
-Run it on each node of Kubernetes, after applying 'nodectl kubernetes manifest'.
+install the CNI plugin, and let pods through Docker's firewall if Docker runs. nodenet
+then does the work of kube-proxy and CoreDNS. Run it on each node of Kubernetes,
+after applying 'nodectl kubernetes manifest'.
 
 With --undo, this node stops watching. On the last node, that also removes the
 Services, Ingresses and policies of Kubernetes from nodenet. The CNI plugin stays.`,
 		Example: `  nodectl kubernetes setup
-  nodectl kubernetes setup --kubeconfig ~/.kube/config --node-name worker-1
+  nodectl kubernetes setup --kubeconfig admin.kubeconfig --node-name worker-1
   nodectl kubernetes setup --undo`,
 	})
 	f := cmd.Flags()
@@ -85,12 +88,12 @@ Services, Ingresses and policies of Kubernetes from nodenet. The CNI plugin stay
 		if o.undo {
 			return o.stop(ctx, d)
 		}
-		return o.start(ctx, d)
+		return o.start(ctx, d, hostchange.NewRuntimes(ctx, d, c.socket))
 	}, c.runtimeTable)
 }
 
 // start turns the watcher on before the plugin is installed, so that no pod starts without its policies.
-func (o *kubernetesSetup) start(ctx context.Context, d *api.Client) ([]setup.Runtime, error) {
+func (o *kubernetesSetup) start(ctx context.Context, d *api.Client, system setup.Host) ([]setup.Runtime, error) {
 	host := cmp.Or(kubelet.Find(), &kubelet.Host{NodeName: kubelet.HostName()})
 	from := cmp.Or(o.kubeconfig, host.Kubeconfig)
 	if from == "" {
@@ -115,7 +118,7 @@ func (o *kubernetesSetup) start(ctx context.Context, d *api.Client) ([]setup.Run
 	} else if err != nil {
 		return nil, err
 	}
-	plugin, err := setup.Setup(setup.Options{OnlyKubernetes: true})
+	plugin, err := setup.Setup(setup.Options{OnlyKubernetes: true, Host: system})
 	for _, p := range plugin {
 		r.Changes = append(r.Changes, p.Changes...)
 		r.Notes = p.Notes

@@ -6,6 +6,7 @@ FIG_NODES ?= 300
 
 .PHONY: bench bench-gossip bench-crowd bench-restart bench-ui bench-lb bench-dns bench-dhcp
 .PHONY: earlier bench-packet bench-cni bench-net bench-ingress bench-ingress-scale bench-compose bench-growth bench-boot bench-gray bench-failover
+.PHONY: bench-kubernetes
 
 # A benchmark that fails makes its target fail, also where grep picks the lines to show.
 bench-%: SHELL := bash
@@ -37,6 +38,9 @@ bench-crowd: root build deps ## cold start and idle CPU of 64 real daemons again
 	@./.ci/deps-bench serf:serf
 	@$(E2E) NODENET_E2E=1 go test -count=1 -timeout 60m -v ./test/bench/crowd -figures $(PEER) $(BENCHFLAGS) | \
 	  grep '_test.go\|^ok\|FAIL'
+
+bench-kubernetes: root packages deps-systems ## 5000 Services against kube-proxy and CoreDNS: time to the first packet, memory; as root
+	@$(E2E) NODENET_E2E=1 go test -count=1 -timeout 60m -v ./test/bench/kubernetes -figures $(BENCHFLAGS) | grep '_test.go\|^ok\|FAIL'
 
 bench-restart: go ## a simulated power cut of FIG_NODES nodes, with loss and CPU time
 	@$(PLAIN) go test -count=1 -timeout 2h -v ./gossip -run '^TestPowerCut$$' -restart.nodes=$(FIG_NODES)

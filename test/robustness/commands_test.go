@@ -14,7 +14,7 @@ import (
 var reading = []string{
 	"capture", "check", "completion", "conflicts", "diff", "dns query", "dns top", "dns wait", "doctor", "endpoints",
 	"events", "export", "exposure", "fdb", "help", "lb dump", "links", "node evicted", "peers", "policy test", "routes",
-	"version", "wait", "dns stats", "ingress traefik", "announcements", "ingress proxies",
+	"version", "wait", "dns stats", "ingress traefik", "announcements", "ingress proxies", "kubernetes manifest",
 }
 
 var readingVerb = regexp.MustCompile(`\b(ls|show|status|trace|explain)$`)
@@ -27,6 +27,7 @@ var exceptions = map[string]string{
 	"cni install":        "it writes files of the host, which the nodes of a lab share",
 	"dns host-setup":     "it configures the host's resolver, which the nodes of a lab share",
 	"runtime setup":      "it needs a container runtime: test/runtimes",
+	"kubernetes setup":   "it needs an API server: test/kubernetes, which also fails the server and the writer",
 	"runtime adopt":      "it needs a container runtime: test/runtimes",
 	"firewall integrate": "it concerns another firewall on one host: test/hosts",
 	"firewall remove":    "it concerns another firewall on one host: test/hosts",

@@ -128,10 +128,31 @@ func (l *LAN) Dial(ctx context.Context, network, addr string) (conn net.Conn, er
 	return conn, err
 }
 
-// Package returns the path of today's .deb, for a test whose package is directly below test.
+// Listen accepts TCP connections on that other machine.
+func (l *LAN) Listen(addr string) (listener net.Listener, err error) {
+	err = netns.In("/run/netns/"+l.name, func() error {
+		listener, err = net.Listen("tcp", addr)
+		return err
+	})
+	return listener, err
+}
+
+// Dial connects from the server. The address is no name.
+func (srv *Server) Dial(ctx context.Context, network, addr string) (conn net.Conn, err error) {
+	err = netns.In("/run/netns/"+srv.id(), func() error {
+		conn, err = (&net.Dialer{}).DialContext(ctx, network, addr)
+		return err
+	})
+	return conn, err
+}
+
+// Package returns the path of today's .deb, for a test whose package is below test or test/bench.
 func Package(t *testing.T) string {
 	t.Helper()
 	found, _ := filepath.Glob("../../dist/nodenet_*_" + runtime.GOARCH + ".deb")
+	if len(found) == 0 {
+		found, _ = filepath.Glob("../../../dist/nodenet_*_" + runtime.GOARCH + ".deb")
+	}
 	if len(found) != 1 {
 		needs.Missing(t, "one package in dist: run make packages")
 	}

@@ -27,6 +27,10 @@ func TestCBORKeys(t *testing.T) {
 	today := cborKeys(t)
 	for _, k := range state.Kinds() {
 		classes, v := state.NewValue(k)
+		if last := len(classes) - 1; last > 0 && classes[last] == state.Mirrored { // added to a released kind
+			today[fmt.Sprintf("kind %s %v %s", k, classes[last:], reflect.TypeOf(v).Elem())] = true
+			classes = classes[:last]
+		}
 		today[fmt.Sprintf("kind %s %v %s", k, classes, reflect.TypeOf(v).Elem())] = true
 	}
 	released := true

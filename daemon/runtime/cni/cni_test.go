@@ -228,7 +228,9 @@ func TestRequests(t *testing.T) {
 			return r
 		}()},
 		{"Kubernetes names", call{conf: nodenetConf, env: map[string]string{"CNI_ARGS": "IgnoreUnknown=1;K8S_POD_NAMESPACE=apps;K8S_POD_NAME=web-0;K8S_POD_UID=x"}},
-			base(func(r *api.AttachRequest) { r.Name, r.Namespace = "web-0", "apps" })},
+			base(func(r *api.AttachRequest) { r.Name, r.Namespace, r.Labels[spec.LabelPodUID] = "web-0", "apps", "x" })},
+		{"a pod named like its namespace", call{conf: nodenetConf, env: map[string]string{"CNI_ARGS": "K8S_POD_NAMESPACE=redis;K8S_POD_NAME=redis;K8S_POD_UID=x"}},
+			base(func(r *api.AttachRequest) { r.Name, r.Namespace, r.Labels[spec.LabelPodUID] = "redis", "redis", "x" })},
 		{"Podman says the name twice", call{conf: `"type": "nodenet", "namespace": "lab"`, env: map[string]string{"CNI_ARGS": "K8S_POD_NAMESPACE=my_box;K8S_POD_NAME=my_box"}},
 			base(func(r *api.AttachRequest) { r.Name, r.Namespace = "my-box", "lab" })},
 		{"Nomad names", call{conf: nodenetConf, env: map[string]string{"CNI_ARGS": "NOMAD_NAMESPACE=prod;NOMAD_JOB_ID=shop;NOMAD_GROUP_NAME=Web;NOMAD_ALLOC_ID=7f3c8e21-5a7e-1f0e"}},

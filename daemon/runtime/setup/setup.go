@@ -26,7 +26,7 @@ type Options struct {
 	// Kubelet is set if one runs, and Clashes are then the settings by which nodenet would break Kubernetes.
 	Kubelet bool
 	Clashes []string
-	// OnlyKubernetes installs the CNI plugin for pods, and leaves all other runtimes alone.
+	// OnlyKubernetes installs the CNI plugin for pods, and leaves the settings of other runtimes alone.
 	OnlyKubernetes bool
 
 	// Restart restarts Docker, unless it has read its settings already.
@@ -88,6 +88,9 @@ func Setup(o Options) ([]Runtime, error) {
 			err = s.setUpDocker(p, &r)
 		default:
 			err = s.makeAll(p, &r)
+		}
+		if err == nil && s.OnlyKubernetes && SystemDockerd(s.running) != nil {
+			s.integrateDocker(&r) // Docker drops all forwarded packets
 		}
 		if err != nil {
 			r.Error = err.Error()

@@ -59,6 +59,7 @@ func Printed() map[string]any {
 	return map[string]any{
 		"init": Filled[node.Membership](), "join": Filled[node.Membership](), "check": Filled[config.Config](),
 		"cleanup": Filled[api.Changes](), "cni install": Filled[api.Changes](),
+		"kubernetes setup": Filled[[]setup.Runtime](), "kubernetes manifest": map[string]string{"manifest": "x"},
 		"runtime setup": Filled[[]setup.Runtime](), "dns host-setup": Filled[hostdns.Plan](),
 		"snapshot restore": Filled[snapshot.Restored](), "lab workload add": Filled[lab.Workload](),
 		"node add": Filled[[]nodeadd.Result](), "node upgrade": Filled[[]nodeadd.UpgradeResult](),

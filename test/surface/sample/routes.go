@@ -39,6 +39,7 @@ func Routes() map[string]Route {
 		"GET /v1/reserved":                get[[]spec.Reservation](),
 		"POST /v1/reserved":               post[spec.Reservation, spec.Reservation](),
 		"DELETE /v1/reserved":             remove,
+		"POST /v1/kubernetes":             post[api.KubernetesRequest, api.Changes](),
 		"POST /v1/confirm":                post[api.Empty, api.Changes](),
 		"POST /v1/acknowledge":            post[api.Empty, api.Changes](),
 		"POST /v1/selfcheck":              post[api.Empty, api.Empty](),

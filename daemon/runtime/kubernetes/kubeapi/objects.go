@@ -273,11 +273,14 @@ type IngressPath struct {
 
 // IngressBackend is where requests go. Service is nil for a backend of another kind.
 type IngressBackend struct {
-	Service *struct {
-		Name string
-		Port struct {
-			Name   string
-			Number int32
-		}
+	Service *ServiceBackend
+}
+
+// ServiceBackend is a port of a Service in the Ingress's namespace.
+type ServiceBackend struct {
+	Name string
+	Port struct {
+		Name   string
+		Number int32
 	}
 }
