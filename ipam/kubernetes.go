@@ -3,9 +3,11 @@ package ipam
 import (
 	"encoding/binary"
 	"net/netip"
+	"slices"
 	"time"
 
 	"nodenet/internal/state"
+	"nodenet/spec"
 )
 
 // Kubernetes allocates ClusterIPs and node ports at random, but leaves a band at the start of each range to users while
@@ -39,7 +41,7 @@ func kubernetesPicks(sn *state.Snapshot, ring string) (set []addrRange) {
 }
 
 // askedBits is the prefix length of the most that a node asks for at once. The band of node ports has only 86.
-const askedBits = 29
+const askedBits = 30
 
 // clearOfKubernetes picks an address that Kubernetes will not allocate; invalid: any will do. If only other nodes have
 // one, it returns an optional NeedSpaceError.
@@ -56,17 +58,26 @@ func (p *Picker) clearOfKubernetes(r *picks, within addrRange, start netip.Addr,
 	if p.MayAsk == nil || !p.MayAsk(r.Name) {
 		return netip.Addr{}, nil
 	}
-	a, ok := pick(subtract(preferred, r.owned(p.self)), start, func(a netip.Addr) bool {
-		return p.sn.Live()[r.Owner(a)].State == state.Alive && free(a)
-	})
-	if !ok {
-		return netip.Addr{}, nil
-	}
-	want := netip.PrefixFrom(a, a.BitLen())
-	for bits := a.BitLen() - 1; bits >= askedBits; bits-- {
-		if wider := netip.PrefixFrom(a, bits).Masked(); r.Owns(r.Owner(a), wider) {
-			want = wider
+	// From the end, because owners allocate from the beginning.
+	for _, block := range slices.Backward(smallBlocks(subtract(preferred, r.owned(p.self)))) {
+		owner := r.Owner(block.Addr())
+		_, used := pick([]addrRange{rangeOf(block)}, block.Addr(), func(a netip.Addr) bool { return !free(a) })
+		if !used && r.Owns(owner, block) && p.sn.Live()[owner].State == state.Alive {
+			return netip.Addr{}, &NeedSpaceError{Ring: r.Name, Want: block, Optional: true}
 		}
 	}
-	return netip.Addr{}, &NeedSpaceError{Ring: r.Name, Want: want, Optional: true}
+	return netip.Addr{}, nil
+}
+
+// smallBlocks splits a set into prefixes of at most askedBits. Of a large set, it returns the first few hundred.
+func smallBlocks(set []addrRange) (blocks []netip.Prefix) {
+	const most = 512
+	for _, p := range prefixes(set) {
+		for a := p.Addr(); p.Contains(a) && len(blocks) < most; {
+			block := netip.PrefixFrom(a, max(p.Bits(), askedBits))
+			blocks = append(blocks, block)
+			a = spec.Last(block).Next()
+		}
+	}
+	return blocks
 }

@@ -120,8 +120,8 @@ func (w world) secondRange() {
 // allocations of nodenet stay in the bands that Kubernetes leaves to users, whichever part of the ranges a node has.
 func (w world) allocations() {
 	for _, srv := range w.Servers {
-		out := srv.Run("nodectl service add own-" + srv.Name + " --port 80 --select app=wear --nodeport -o json")
-		w.s.Want(out, `"10\.96\.0\.\d+"`, `"nodePort": 300[0-8]\d`)
+		out := srv.Run("nodectl service add own-" + srv.Name + " --port 80 --select app=wear --node-port auto -o json")
+		w.s.Want(out, `"10\.96\.(0\.\d+|1\.0)"`, `"nodePort": 300[0-8]\d`)
 	}
 	w.box.Until("docker exec db " + fetch + "own-server3") // it selects pods
 	w.s.Want(w.box.Run("nodectl service add mine --port 80 --vip 10.96.0.1 2>&1 || true"), "belongs to service kubernetes.default")

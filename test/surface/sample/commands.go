@@ -16,7 +16,8 @@ import (
 func Commands(snapshot, policies string) map[string]string {
 	return map[string]string{
 		"status": "", "doctor": "", "explain": "web", "peers": "", "conflicts": "", "version": "", "confirm": "",
-		"events": "", "ipam": "", "ipam explain": Addr, "endpoints": "", "routes": "", "links": "", "fdb": "",
+		"kubernetes manifest": "",
+		"events":              "", "ipam": "", "ipam explain": Addr, "endpoints": "", "routes": "", "links": "", "fdb": "",
 		"lease ls": "", "lease end": Addr, "reserve add": Addr + " printer", "reserve rm": Addr, "reserve ls": "",
 		"lease import": "/dev/null",
 		"lb dump":      "", "lb trace": AddrPort + " --from 192.0.2.2",
@@ -59,8 +60,8 @@ func Printed() map[string]any {
 	return map[string]any{
 		"init": Filled[node.Membership](), "join": Filled[node.Membership](), "check": Filled[config.Config](),
 		"cleanup": Filled[api.Changes](), "cni install": Filled[api.Changes](),
-		"kubernetes setup": Filled[[]setup.Runtime](), "kubernetes manifest": map[string]string{"manifest": "x"},
-		"runtime setup": Filled[[]setup.Runtime](), "dns host-setup": Filled[hostdns.Plan](),
+		"kubernetes setup": Filled[[]setup.Runtime](),
+		"runtime setup":    Filled[[]setup.Runtime](), "dns host-setup": Filled[hostdns.Plan](),
 		"snapshot restore": Filled[snapshot.Restored](), "lab workload add": Filled[lab.Workload](),
 		"node add": Filled[[]nodeadd.Result](), "node upgrade": Filled[[]nodeadd.UpgradeResult](),
 	}
