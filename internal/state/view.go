@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"nodenet/spec"
@@ -244,8 +245,15 @@ func (v *View) Service(key string) *ServiceView {
 	return v.service(ns, name)
 }
 
+// serviceProbes are the keys of lookups. Each would otherwise allocate a whole ServiceView.
+var serviceProbes = sync.Pool{New: func() any { return new(ServiceView) }}
+
 func (v *View) service(namespace, name string) *ServiceView {
-	s, _ := v.services.get(&ServiceView{Service: spec.Service{Namespace: namespace, Name: name}})
+	probe := serviceProbes.Get().(*ServiceView)
+	probe.Namespace = namespace
+	probe.Name = name
+	s, _ := v.services.get(probe)
+	serviceProbes.Put(probe)
 	return s
 }
 

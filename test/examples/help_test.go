@@ -95,7 +95,7 @@ var settings = []setting{
 	{command: "dns log show", before: "nodectl dns log on", after: "nodectl dns log off"},
 	{command: "*"},
 	{command: "runtime setup", shows: `daemon\.json`},
-	{command: "kubernetes setup", refused: "kubeconfig"},      // test/kubernetes has one
+	{command: "kubernetes setup", refused: "kubeconfig"},                          // test/kubernetes has one
 	{command: "runtime adopt", refused: "no running container of Docker"},         // test/runtimes has containers
 	{command: "node add", refused: "no package of nodenet", before: "mkdir dist"}, // test/nodeadd has hosts with sshd
 	{command: "node upgrade", refused: "no package of nodenet", before: "mkdir -p dist"},

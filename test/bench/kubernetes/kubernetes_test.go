@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/http"
 	"slices"
-	"strconv"
 	"sync"
 	"testing"
 	"time"
@@ -51,6 +50,7 @@ func TestFigures(t *testing.T) {
 	b.createServices()
 	b.StartPeer()
 	b.measure("kube-proxy and CoreDNS", "kube-proxy|coredns")
+	t.Log(b.Control.Run("curl -s 127.0.0.1:10249/metrics | grep -E ^kubeproxy_sync_.*_duration_seconds_[sc]"))
 	b.StopPeer()
 	b.SetUp("")
 	b.measure("nodenet", "nodectl")
@@ -92,18 +92,13 @@ func (b bench) measure(name, programs string) {
 			times[i] = append(times[i], float64(took.Microseconds())/1000)
 		}
 	}
-	total := 0
+	time.Sleep(30 * time.Second) // both have the same time to return what their first sync needed
 	for i, srv := range b.Nodes {
-		kB, err := strconv.Atoi(srv.Run(`for p in $(grep -lxE '` + programs + `' /proc/[0-9]*/comm); do cat ${p%comm}status; done |
-			awk '/^VmRSS/ { sum += $2 } END { print sum }'`))
-		if err != nil {
-			b.t.Fatal(err)
-		}
-		total += kB
-		b.t.Logf("| %s | %s | median %.0f ms | slowest %.0f ms | %d MB |", name, srv.Name, paired.Median(times[i]),
-			slices.Max(times[i]), kB>>10)
+		memory := srv.Run(`for p in $(grep -lxE '` + programs + `' /proc/[0-9]*/comm); do cat ${p%comm}status; done |
+			awk '{ mb[$1] += $2 / 1024 } END { printf "%d MB | %d MB anonymous | %d MB at the peak", mb["VmRSS:"], mb["RssAnon:"], mb["VmHWM:"] }'`)
+		b.t.Logf("| %s | %s | median %.0f ms | slowest %.0f ms | %s |", name, srv.Name, paired.Median(times[i]),
+			slices.Max(times[i]), memory)
 	}
-	b.t.Logf("| %s | both | | | %d MB |", name, total>>10)
 }
 
 // change points the first Service to a new listener on the LAN. It returns for each node how long after the request to
