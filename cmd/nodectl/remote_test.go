@@ -46,6 +46,7 @@ func TestCommandsOfThisMachineRefuseAHost(t *testing.T) {
 	overSocket["ui"], overSocket["node add"], overSocket["node upgrade"] = "", "", ""
 	delete(overSocket, "attach")
 	delete(overSocket, "detach")
+	delete(overSocket, "kubernetes manifest")
 	c := &cli{}
 	var walk func(*cobra.Command)
 	walk = func(cmd *cobra.Command) {

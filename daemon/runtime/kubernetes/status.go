@@ -20,7 +20,7 @@ import (
 var (
 	unreachable = health.Failure("kubernetes-unreachable")
 	notMirrored = health.Failure("kubernetes-not-mirrored", unreachable.Name)
-	podClosed   = health.Failure("kubernetes-pod-closed", unreachable.Name, notMirrored.Name)
+	podClosed   = health.Failure("kubernetes-pod-closed", unreachable.Name)
 	refused     = health.Failure("kubernetes-object-refused")
 	notEnforced = health.Failure("kubernetes-policy-not-enforced")
 	clash       = health.Failure("kubernetes-clash")
