@@ -70,26 +70,39 @@ func TestUpstream(t *testing.T) {
 		ip route add 192.168.1.192/26 dev br0 src 203.0.113.1`).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	report := filepath.Join(t.TempDir(), "report.json")
-	run := c.Client(filepath.Join(*built, "ginkgo"), "--procs=8", "--no-color", "--silence-skips", "--timeout=2h",
-		"--json-report="+report, "--focus="+*focus, "--skip="+skip, filepath.Join(*built, "e2e.test"), "--",
-		"--kubeconfig="+kubeconfig, "--provider=skeleton", "--num-nodes=2", "--disable-log-dump", "--dump-logs-on-failure=false")
-	run.Env = append(os.Environ(), "PATH="+kube.Programs+":"+os.Getenv("PATH"))
-	run.Stdout = t.Output()
-	run.Stderr = t.Output()
-	if err := run.Run(); err != nil {
-		t.Errorf("ginkgo: %v", err)
+	// The policy tests saturate two cores. A pod without a readiness probe is then ready for seconds before it listens,
+	// which the tests of rolling updates count as errors.
+	results := map[string]result{}
+	for _, labels := range []string{"!/NetworkPolicy/", "/NetworkPolicy/"} {
+		report := filepath.Join(t.TempDir(), "report.json")
+		run := c.Client(filepath.Join(*built, "ginkgo"), "--procs=8", "--no-color", "--silence-skips", "--timeout=1h",
+			"--json-report="+report, "--focus="+*focus, "--skip="+skip, "--label-filter="+labels,
+			filepath.Join(*built, "e2e.test"), "--", "--kubeconfig="+kubeconfig, "--provider=skeleton", "--num-nodes=2",
+			"--disable-log-dump", "--dump-logs-on-failure=false")
+		run.Env = append(os.Environ(), "PATH="+kube.Programs+":"+os.Getenv("PATH"))
+		run.Stdout = t.Output()
+		run.Stderr = t.Output()
+		if err := run.Run(); err != nil {
+			t.Errorf("ginkgo: %v", err)
+		}
+		readReport(t, report, results)
 	}
-	checkReport(t, report, regexp.MustCompile(skip))
+	checkResults(t, results, regexp.MustCompile(skip))
 }
 
-// checkReport fails for each test in focus that has neither passed nor an exception. Tests skip themselves silently.
-func checkReport(t *testing.T, path string, skip *regexp.Regexp) {
+// result is that of one upstream test.
+type result struct {
+	State   string
+	Failure struct{ Message string }
+}
+
+// readReport adds the results of a run, by the tests' names.
+func readReport(t *testing.T, path string, results map[string]result) {
 	var suites []struct {
 		SpecReports []struct {
 			ContainerHierarchyTexts []string
-			LeafNodeText, State     string
-			Failure                 struct{ Message string }
+			LeafNodeText            string
+			result
 		}
 	}
 	text, err := os.ReadFile(path)
@@ -99,10 +112,19 @@ func checkReport(t *testing.T, path string, skip *regexp.Regexp) {
 	if err != nil || len(suites) != 1 {
 		t.Fatalf("read ginkgo's report: %v", err)
 	}
-	var passed, left []string
-	inFocus := regexp.MustCompile(*focus)
 	for _, spec := range suites[0].SpecReports {
 		name := strings.Join(append(spec.ContainerHierarchyTexts, spec.LeafNodeText), " ")
+		if _, known := results[name]; !known || spec.State != "skipped" {
+			results[name] = spec.result
+		}
+	}
+}
+
+// checkResults fails for each test in focus that has neither passed nor an exception. Tests skip themselves silently.
+func checkResults(t *testing.T, results map[string]result, skip *regexp.Regexp) {
+	var passed, left []string
+	inFocus := regexp.MustCompile(*focus)
+	for name, spec := range results {
 		switch {
 		case !inFocus.MatchString(name):
 		case spec.State == "passed":
