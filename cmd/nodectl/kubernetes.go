@@ -31,8 +31,9 @@ func (c *cli) kubernetesManifestCmd() *cobra.Command {
 	cmd := localOnly(&cobra.Command{
 		Use:   "manifest",
 		Short: "Print the objects that nodenet needs in Kubernetes",
-		Long: `Print nodenet's ServiceAccount with its rights, its IngressClass, and the ConfigMap
-with its settings. Apply them once with kubectl, before 'nodectl kubernetes setup'.`,
+		Long: `Print nodenet's ServiceAccount with its rights, and its IngressClass. Apply them
+with kubectl before 'nodectl kubernetes setup'. --pool adds a ConfigMap, which
+replaces an earlier pool.`,
 		Example: `  nodectl kubernetes manifest --pool 192.168.1.200-192.168.1.219`,
 	})
 	cmd.Flags().StringSliceVar(&pool, "pool", nil, "`ADDRESSES` for LoadBalancers: an address, a prefix or FIRST-LAST")
@@ -99,7 +100,7 @@ func (o *kubernetesSetup) start(ctx context.Context, d *api.Client, system setup
 	if from == "" {
 		return nil, errors.New("found no running kubelet with a kubeconfig: start it, or name a file with --kubeconfig")
 	}
-	text, err := kubernetes.Credentials(ctx, from, cmp.Or(o.node, host.NodeName))
+	text, err := kubernetes.Credentials(ctx, from, cmp.Or(o.node, host.NodeName), from == host.Kubeconfig)
 	if err != nil {
 		return nil, err
 	}

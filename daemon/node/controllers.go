@@ -56,6 +56,7 @@ import (
 	"nodenet/daemon/statedir"
 	"nodenet/dns"
 	"nodenet/gossip"
+	"nodenet/ingress"
 	"nodenet/ingress/webroutes"
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/state"
@@ -158,6 +159,10 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		Kubeconfig: kubelet.KubeconfigBeside(cmp.Or(n.opts.ConfigFile, config.DefaultFile)),
 		Describe: func(ctx context.Context, id string, d api.Description) error {
 			return n.attachments.Describe(ctx, id, d)
+		},
+		Ingress: func() bool {
+			report, _ := n.ingress.Status()
+			return !slices.ContainsFunc(report.Problems, ingress.IsPortClosed)
 		}})
 	n.attachments = attach.New(attach.Options{
 		Env: n.Env, Space: n.space, Alloc: n.alloc, Links: n.overlay, Bridges: n.overlay, Ports: n.ports,

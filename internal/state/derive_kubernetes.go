@@ -183,7 +183,9 @@ func withoutTakeovers(list []*spec.IngressRoute) []*spec.IngressRoute {
 }
 
 // WantsVIP reports whether the service has an address, or would have it without a rival.
-func (s *ServiceView) WantsVIP(a netip.Addr) bool { return a.IsValid() && slices.Contains(s.wants[:], a) }
+func (s *ServiceView) WantsVIP(a netip.Addr) bool {
+	return a.IsValid() && slices.Contains(s.wants[:], a)
+}
 
 // WantsNodePort is WantsVIP for a node port.
 func (s *ServiceView) WantsNodePort(port uint16, protocol string) bool {

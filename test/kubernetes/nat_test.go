@@ -25,5 +25,5 @@ func TestBehindNAT(t *testing.T) {
 	container := box.Run("docker inspect -f '{{.NetworkSettings.Networks.pods.IPAddress}}' db")
 	box.Until("docker exec db " + fetch + "home | grep 'home .*" + container + "'")
 	box.Until("docker exec db " + fetch + "host | grep server2")
-	s.Want(box.Run("nodectl encryption"), `\bon\b`)
+	s.Want(box.Run("nodectl encryption status"), `\bon\b`)
 }

@@ -33,6 +33,7 @@ func TestSystemKubernetes(t *testing.T) {
 	for len(lab.Steps) > 0 {
 		lab.Follow(lab.Steps[0].Section)
 	}
+	w.mistakes()
 	w.fromTheLAN()
 	w.policies()
 	w.secondRange()
@@ -71,6 +72,19 @@ func (w world) onLAN(want string, args ...string) {
 	})
 }
 
+// mistakes of the set-up leave the node and the pool as they are, which the next step shows.
+func (w world) mistakes() {
+	w.s.Want(w.server2.Run("nodectl kubernetes setup --node-name sever2 2>&1 || true"), "sever2 is not this node's name")
+	w.server1.Run("nodectl kubernetes manifest | kubectl apply -f -")
+	w.s.Want(w.server1.Run("kubectl -n kube-system get configmap nodenet -o jsonpath={.data}"), `"pool":"192\.168\.1\.200-`)
+	w.server1.Run(`kubectl -n kube-system patch configmap nodenet -p '{"data": {"pool": "192.168.1.200-209"}}'`)
+	w.box.Until("nodectl status | grep 'not an address, a prefix or a range'")
+	w.server1.Run("kubectl patch service watch -p '{\"spec\": {\"sessionAffinity\": \"ClientIP\"}}'")
+	w.box.Until("nodectl service show watch | grep ^affinity")
+	w.s.Want(w.box.Run("nodectl service show watch"), `announce +yes`, `watch-\S+ +server[12]`)
+	w.server1.Run("nodectl kubernetes manifest --pool 192.168.1.200-192.168.1.209 | kubectl apply -f -")
+}
+
 func (w world) fromTheLAN() {
 	w.onLAN("watch-", "http://192.168.1.200")
 	w.onLAN("wear-", "http://192.168.1.13:30080")
@@ -96,6 +110,7 @@ func (w world) policies() {
 	w.server1.Until("! kubectl exec web -- " + fetch + "wear")
 	w.server1.Run("kubectl exec client -- " + fetch + "wear; kubectl exec web -- " + fetch + "db") // the container stays open
 	w.box.Run("if docker exec impostor " + fetch + "wear; then false; fi; docker rm -f impostor")
+	w.s.Want(w.box.Run("nodectl explain http://store.example.com/wear || true"), "beside the NetworkPolicy")
 	w.server1.Run("kubectl delete networkpolicy store")
 	w.box.Until("docker exec db " + fetch + "wear")
 }

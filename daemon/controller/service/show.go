@@ -72,6 +72,12 @@ func backendOf(sn *state.Snapshot, v *state.View, s *state.ServiceView, b *state
 	if b.Node != "" {
 		out.Node = v.NodeName(b.Node)
 	}
+	if s.Source == spec.FromKubernetes && b.Host != "" {
+		out.Node = v.NodeName(b.Host)
+		if pods := v.EndpointsAt(b.Addr); len(pods) == 1 && pods[0].IsPod() {
+			out.Name = pods[0].Name
+		}
+	}
 	if b.Site != nil && b.Site.Problem == "" && (!b.Site.Here || b.Site.Inbound.IsValid()) {
 		for _, id := range b.Site.Gateways {
 			out.Via = append(out.Via, v.NodeName(id))

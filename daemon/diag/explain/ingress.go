@@ -60,7 +60,14 @@ func ingressPolicy(v *state.View, r *spec.IngressRoute, at state.NodeID) (_ []ap
 		return nil, nil
 	}
 	list := func(names []string) string { return some(slices.Compact(slices.Sorted(slices.Values(names)))) }
-	step := warn("policy", "add an ingress rule with `from node` to the policy",
+	fix := "add an ingress rule with `from node` to the policy"
+	ofKubernetes := func(p *spec.Policy) bool {
+		return p.Source == spec.FromKubernetes && slices.Contains(policies, p.FullName())
+	}
+	if slices.ContainsFunc(v.Policies, ofKubernetes) {
+		fix = "add a policy with `from node` beside the NetworkPolicy: see \"Ingress\" in docs/guides/kubernetes.md"
+	}
+	step := warn("policy", fix,
 		"policy %s keeps the ingress on %s from %s, which route %s needs", list(policies), list(from), list(backends),
 		r.Key())
 	if slices.Contains(from, v.NodeName(at)) {

@@ -21,7 +21,8 @@ func (c Clash) String() string { return strings.TrimSuffix(c.Text+": "+c.Fix, ":
 func (h *Host) RangeClashes(cfg *config.Config) (list []Clash) {
 	own := cfg.ServiceRange
 	fix := "let nodenet serve the Services with `nodectl kubernetes setup`, or write another range into the Nodefile of " +
-		"all nodes, such as `services " + h.FreeRange(cfg).String() + "`"
+		"all nodes, such as `services " + h.FreeRange(cfg).String() + "`; a cluster that has run must be replaced for that: " +
+		`see "Choose address ranges" in docs/operations/install.md`
 	for _, a := range h.DNS {
 		switch {
 		case a == own.DNS:

@@ -31,10 +31,12 @@ func (a *admission) admitName() bool {
 		if rec.ID.Class == state.Mirrored || rec.ID.Class == state.Owner && a.v.NodeByID(rec.ID.Owner) == nil {
 			continue
 		}
+		fix := "rename or remove one of the two"
 		if o.Source == spec.FromLabel {
 			a.nameHeld[key] = time.Now()
+			fix = "rename the Service, or change the label `nodenet.io/service` of the workload on " + a.v.NodeName(rec.ID.Owner)
 		}
-		a.found.add(refused, "is not served: nodenet has a service "+a.s.FullName()+" of its own", "rename or remove one of the two")
+		a.found.add(refused, "is not served: nodenet has a service "+a.s.FullName()+" of its own", fix)
 		return false
 	}
 	if a.held != nil {
@@ -187,7 +189,7 @@ func (a *admission) admitAddresses(svc *kubeapi.Service) {
 		return true
 	}
 	for _, addr := range a.balancerAddresses(svc) {
-		if add(addr, "delete the Service, and create it again") && a.pool.contains(addr) && isOnLAN(a.v, addr) {
+		if add(addr, "delete the Service, and create it again") && (a.pool.contains(addr) || a.keepsARP()) && isOnLAN(a.v, addr) {
 			a.s.Announce = true
 		}
 	}

@@ -117,10 +117,12 @@ func userOfRange(v *state.View, p netip.Prefix) string {
 
 func (w *writer) readPool(settings *kubeapi.ConfigMap, found *problems) {
 	w.pool.ranges = nil
+	w.pool.invalid = false
 	for _, text := range listOf(settings.Data[settingPool]) {
 		r, err := ParsePool(text)
 		if err != nil {
 			found.add(refused, settingPool+": "+err.Error(), "")
+			w.pool.invalid = true
 			continue
 		}
 		w.pool.ranges = append(w.pool.ranges, r)

@@ -14,8 +14,8 @@ import (
 const tokenWait = 10 * time.Second
 
 // Credentials returns the text of the daemon's kubeconfig for a node. It reads nodenet's token with the credentials of
-// another kubeconfig, and keeps none of those.
-func Credentials(ctx context.Context, kubeconfig, node string) ([]byte, error) {
+// another kubeconfig, and keeps none of those. ofKubelet says that they are the kubelet's.
+func Credentials(ctx context.Context, kubeconfig, node string, ofKubelet bool) ([]byte, error) {
 	config, err := kubeapi.Load(kubeconfig)
 	if err != nil {
 		return nil, err
@@ -34,8 +34,9 @@ func Credentials(ctx context.Context, kubeconfig, node string) ([]byte, error) {
 		case err != nil:
 			return nil, fmt.Errorf("read nodenet's token from %s: %w: check the API server, and %s", client.Server, err, kubeconfig)
 		case len(secret.Data["token"]) > 0:
-			if _, err := kubeapi.Get(ctx, client, kubeapi.Nodes, "", node); kubeapi.HasCode(err, http.StatusNotFound) {
-				return nil, fmt.Errorf("no node of Kubernetes has the name %s: give this one's name with --node-name", node)
+			_, err := kubeapi.Get(ctx, client, kubeapi.Nodes, "", node) // a kubelet may read only its own
+			if kubeapi.HasCode(err, http.StatusNotFound) || ofKubelet && kubeapi.HasCode(err, http.StatusForbidden) {
+				return nil, fmt.Errorf("%s is not this node's name in Kubernetes: give the one in `kubectl get nodes` with --node-name", node)
 			}
 			return config.WithToken(node, string(secret.Data["token"]))
 		case time.Now().After(deadline) || !backoff.Sleep(ctx, 200*time.Millisecond):

@@ -134,6 +134,8 @@ func TestRoutesTakeNothingOver(t *testing.T) {
 	}
 	r.awaitText("*.apps.example.com db.default\nk.example.com web.apps:80 { allow_http }\nown.example.com/app db.default", r.routes)
 	r.await(`"127.0.0.1"`, func() string { return r.api.status("ingresses", "apps/first") })
+	r.portTaken.Store(true)
+	r.await(`"ingress":null`, func() string { return r.api.status("ingresses", "apps/first") })
 
 	// The view protects a new route while no writer runs.
 	r.stop()

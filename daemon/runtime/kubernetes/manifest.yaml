@@ -75,7 +75,3 @@ apiVersion: networking.k8s.io/v1
 kind: IngressClass
 metadata: {name: nodenet}
 spec: {controller: nodenet.io/ingress}
----
-apiVersion: v1
-kind: ConfigMap
-metadata: {name: nodenet, namespace: kube-system}

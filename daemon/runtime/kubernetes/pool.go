@@ -20,6 +20,7 @@ const BalancerClass = "nodenet.io/load-balancer"
 // state. The zero value is empty.
 type pool struct {
 	ranges  []netipx.IPRange
+	invalid bool                              // a part of the setting is unreadable
 	holders map[netip.Addr][]*kubeapi.Service // by their statuses
 	offered map[string][]netip.Addr           // by Service, until its status has them
 }
@@ -88,7 +89,7 @@ func (a *admission) balancerAddresses(svc *kubeapi.Service) []netip.Addr {
 		return has
 	}
 	if given := svc.Status.LoadBalancer.Ingress; len(given) > 0 && !slices.ContainsFunc(has, a.pool.contains) {
-		if len(a.pool.ranges) > 0 && len(has) > 0 {
+		if len(a.pool.ranges) > 0 && len(has) > 0 && !a.keepsARP() {
 			a.found.add(notice, fmt.Sprintf("has the address %s from outside the pool, so no node answers ARP for it", has[0]),
 				"add it to the pool, or delete the Service and create it again")
 		}
@@ -101,8 +102,8 @@ func (a *admission) balancerAddresses(svc *kubeapi.Service) []netip.Addr {
 		}
 	}
 	if len(want) == 0 && svc.Spec.LoadBalancerIP == "" {
-		a.found.add(notice, "waits for an address, because the pool has no free one",
-			fmt.Sprintf("add addresses to %s in the ConfigMap %s/%s", settingPool, kubeapi.SystemNamespace, ObjectName))
+		a.found.add(notice, "waits for an address, because "+a.whyNoAddress(),
+			"name all addresses of the pool in `nodectl kubernetes manifest --pool FIRST-LAST | kubectl apply -f -`")
 	}
 	if !slices.Equal(want, has) {
 		a.pool.offered[svc.Key()] = want
@@ -111,6 +112,25 @@ func (a *admission) balancerAddresses(svc *kubeapi.Service) []netip.Addr {
 		})
 	}
 	return slices.DeleteFunc(has, func(addr netip.Addr) bool { return !slices.Contains(want, addr) })
+}
+
+// keepsARP reports whether the Service stays announced outside the pool, which a typo may have emptied.
+func (a *admission) keepsARP() bool { return a.pool.invalid && a.held != nil && a.held.Announce }
+
+// whyNoAddress explains an exhausted pool by its first address.
+func (a *admission) whyNoAddress() string {
+	if len(a.pool.ranges) == 0 {
+		return "there is no pool"
+	}
+	first := a.pool.ranges[0].From()
+	user, _ := a.addressRival(first)
+	if n := a.nodeAt(first); n != nil {
+		user = "the node " + n.Name
+	}
+	if user == "" {
+		return "the pool has no free one"
+	}
+	return fmt.Sprintf("the pool has no free one (%s has %s)", user, first)
 }
 
 // maxSearch bounds the addresses that are tried in one range of the pool.

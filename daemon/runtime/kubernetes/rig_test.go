@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -21,6 +22,7 @@ import (
 
 // rig is a node with a watcher, and its API server.
 type rig struct {
+	portTaken atomic.Bool // another program has a port of the ingress
 	*fake.Env
 	t       *testing.T
 	api     *apiServer
@@ -60,7 +62,8 @@ func (r *rig) declare(nodefile string) {
 
 // run starts a watcher, as a start of the daemon does.
 func (r *rig) run() {
-	r.watcher = New(Options{Env: r.Env.Env, Kubeconfig: r.kubeconfig(), Describe: r.describe, Secrets: r})
+	r.watcher = New(Options{Env: r.Env.Env, Kubeconfig: r.kubeconfig(), Describe: r.describe, Secrets: r,
+		Ingress: func() bool { return !r.portTaken.Load() }})
 	r.stop = sync.OnceFunc(r.watcher.start(r.t.Context(), func(ctx context.Context) { _ = r.watcher.Run(ctx) }))
 	r.t.Cleanup(r.stop)
 }

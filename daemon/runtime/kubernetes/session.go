@@ -134,7 +134,7 @@ func (s *session) holdElection(ctx context.Context) error {
 	if now.cluster == "" && now.err == nil {
 		return nil
 	}
-	own := state.Watcher{Cluster: now.cluster, Ingress: !s.Config.Node.Ingress.Off}
+	own := state.Watcher{Cluster: now.cluster, Ingress: !s.Config.Node.Ingress.Off && s.Ingress()}
 	sn := s.Store.Snapshot()
 	all := watchers(sn)
 	all[s.Self] = &own

@@ -46,9 +46,8 @@ func (w *Watcher) Status(v *state.View) (r health.Report) {
 		r.Problems = append(r.Problems, w.kubeletProblems(v, host)...)
 	case mirrored:
 		r.Problems = writerProblems(sn)
-		if host != nil && hasPods(v) {
-			r.Add(notEnforced, "", "this node has pods, but does not watch Kubernetes, so no NetworkPolicy applies to them",
-				"run `nodectl kubernetes setup`")
+		if host != nil {
+			r.Problems = append(r.Problems, withoutSetUp(v))
 		}
 	case host != nil:
 		r.Problems = w.pluginProblems(v, host)
@@ -60,13 +59,15 @@ func (w *Watcher) Status(v *state.View) (r health.Report) {
 	return r
 }
 
-func hasPods(v *state.View) bool {
+// withoutSetUp is the problem of a node with a kubelet that does not watch, while others do.
+func withoutSetUp(v *state.View) api.Problem {
+	const fix = "run `nodectl kubernetes setup`"
 	for e := range v.EndpointsOf(v.Self) {
 		if e.IsPod() {
-			return true
+			return notEnforced.Problem("", "this node has pods, but does not watch Kubernetes, so no NetworkPolicy applies to them", fix)
 		}
 	}
-	return false
+	return notice.Problem("setup", "a kubelet runs here, but this node does not watch Kubernetes", fix)
 }
 
 func (w *Watcher) summary(sn *state.Snapshot) string {

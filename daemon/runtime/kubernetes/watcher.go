@@ -34,6 +34,7 @@ type Options struct {
 	Zone       string // of the cluster's names, without the final dot
 	Describe   func(ctx context.Context, id string, d api.Description) error
 	Secrets    Secrets
+	Ingress    func() bool // reports whether this node's ingress has its ports
 }
 
 // Secrets are the cluster's copies of TLS Secrets; see certs.Certs.
@@ -230,7 +231,8 @@ func (w *Watcher) removeObjects(ctx context.Context) (*api.Changes, error) {
 			others = append(others, sn.View().NodeName(id))
 		}
 		if len(others) > 0 {
-			out.Operations = []string{"the objects of Kubernetes stay in force, because of " + word.List(sorted(others), state.MaxNamed)}
+			out.Operations = []string{"the objects of Kubernetes stay in force, because of " + word.List(sorted(others), state.MaxNamed),
+				"no NetworkPolicy applies to new pods of this node: drain it in Kubernetes"}
 			return nil, nil
 		}
 		out.Operations = []string{"removed the Services, Ingresses and policies of Kubernetes"}

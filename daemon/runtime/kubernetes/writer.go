@@ -126,8 +126,8 @@ func (e *staleError) Error() string {
 func resyncValue(k state.Kubernetes) string { return strconv.FormatUint(k.Epoch+1, 10) }
 
 func acceptCommand(k state.Kubernetes) string {
-	return fmt.Sprintf("accept its objects with `kubectl -n %s patch configmap %s -p '{\"data\":{\"%s\":\"%s\"}}'`",
-		kubeapi.SystemNamespace, ObjectName, settingResync, resyncValue(k))
+	return fmt.Sprintf("accept its objects with `kubectl -n %s patch configmap %s -p '{\"data\":{\"%s\":\"%s\"}}'`, after "+
+		"`kubectl -n %[1]s create configmap %[2]s` if that is missing", kubeapi.SystemNamespace, ObjectName, settingResync, resyncValue(k))
 }
 
 // progress reports whether all lists have ended, and what keeps objects from being mirrored.
