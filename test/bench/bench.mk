@@ -40,7 +40,7 @@ bench-crowd: root build deps ## cold start and idle CPU of 64 real daemons again
 	  grep '_test.go\|^ok\|FAIL'
 
 bench-kubernetes: root packages deps-systems ## 5000 Services against kube-proxy and CoreDNS: time to the first packet, memory; as root
-	@$(E2E) NODENET_E2E=1 go test -count=1 -timeout 60m -v ./test/bench/kubernetes -figures $(BENCHFLAGS) | grep '_test.go\|^ok\|FAIL'
+	@$(E2E) NODENET_E2E=1 go test -count=1 -timeout 60m -v ./test/bench/kubernetes -figures $(BENCHFLAGS) | grep '_test.go\|kubeproxy_\|^ok\|FAIL'
 
 bench-restart: go ## a simulated power cut of FIG_NODES nodes, with loss and CPU time
 	@$(PLAIN) go test -count=1 -timeout 2h -v ./gossip -run '^TestPowerCut$$' -restart.nodes=$(FIG_NODES)
