@@ -10,7 +10,7 @@ import (
 	"nodenet/spec"
 )
 
-// What only a NetworkPolicy has, by the rules and by the plain reading. All pods have the port http, with several numbers.
+// This covers the features that only a NetworkPolicy has. Each pod has a port named http, but the numbers differ.
 func TestPoliciesOfKubernetes(t *testing.T) {
 	http := []spec.NamedPort{{Name: "http", Protocol: "tcp"}}
 	notB := []spec.LabelExpression{{Key: "pod", Values: []string{"b"}, Not: true}}

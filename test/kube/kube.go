@@ -95,7 +95,9 @@ func Boot(s *scenario.Scenario, deb string, o Options) *Cluster {
 
 func (c *Cluster) variables() string {
 	o := c.Options
-	ranges, own, own6 := "10.96.0.0/12", "10.96.0.0/12", "fd00:96::/108"
+	ranges := "10.96.0.0/12"
+	own := ranges
+	own6 := "fd00:96::/108"
 	if o.DualStack {
 		ranges += "," + own6
 	}

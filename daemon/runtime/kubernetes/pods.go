@@ -100,7 +100,8 @@ func (p *pods) await(ctx context.Context, attachment, uid string) *kubeapi.Pod {
 	for {
 		p.mu.Lock()
 		p.uids[attachment] = attached{uid, time.Now()}
-		pod, arrived := p.byUID[uid], p.arrived
+		pod := p.byUID[uid]
+		arrived := p.arrived
 		p.mu.Unlock()
 		if pod != nil || p.linkNow().err != nil {
 			return pod

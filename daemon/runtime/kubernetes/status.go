@@ -171,7 +171,8 @@ func (w *Watcher) kubeletProblems(v *state.View, host *kubelet.Host) (list []api
 		list = append(list, clash.Problem("domain", fmt.Sprintf("pods search the domain %s, but nodenet's zone is %s", host.Domain, w.Zone),
 			"write the kubelet's domain first after `cluster` in the Nodefile of all nodes"))
 	}
-	own, dns := w.Config.ServiceRange, v.Service(state.ClusterDNS)
+	own := w.Config.ServiceRange
+	dns := v.Service(state.ClusterDNS)
 	unserved := func(a netip.Addr) bool {
 		isResolver := a == own.DNS || a == spec.Twin(own.Prefix, own.Prefix6, own.DNS)
 		ours := spec.Within(a, append([]netip.Prefix{own.Prefix, own.Prefix6}, v.KubernetesRanges...))
