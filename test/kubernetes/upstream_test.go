@@ -46,7 +46,7 @@ func excepted() (patterns []string) {
 }
 
 // The network tests of Kubernetes run from another machine of the LAN.
-func TestUpstream(t *testing.T) {
+func TestSystemUpstream(t *testing.T) {
 	needTarget(t)
 	s := scenario.New(t)
 	c := kube.Boot(s, servers.Package(t), kube.Options{Nodes: 2, DualStack: true, OwnRanges: *peer})
