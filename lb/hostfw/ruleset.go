@@ -3,7 +3,9 @@ package hostfw
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -37,6 +39,7 @@ type chain struct {
 	rules        []*rule
 	err          error // why its rules are not known; it may then accept anything
 	entered      bool  // by follow
+	visited      bool  // by readRules
 }
 
 // hooks are in the order of their numbers, NF_INET_PRE_ROUTING first.
@@ -55,7 +58,7 @@ func (k *kernel) ruleset() (*ruleset, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list chains: %w", nft.Explain(err))
 	}
-	if s := k.last; s != nil && s.generation == generation.ID && s.listed == len(all) && unread(s.chains...) == nil {
+	if s := k.last; s != nil && s.generation == generation.ID && s.listed == len(all) && s.complete() {
 		clear(s.sets) // nor do elements that expire
 		return s, nil
 	}
@@ -72,14 +75,8 @@ func (k *kernel) ruleset() (*ruleset, error) {
 			s.chains, s.byName[chainKey{t.Family, t.Name, raw.Name}] = append(s.chains, c), c
 		}
 	}
+	k.readChains(s)
 	slices.SortFunc(s.chains, func(a, b *chain) int { return strings.Compare(a.String(), b.String()) })
-	for _, c := range s.chains {
-		var rules []*nftables.Rule
-		rules, c.err = k.rulesOf(c.raw)
-		for _, r := range rules {
-			c.rules = append(c.rules, s.parse(c.raw.Table, r)...)
-		}
-	}
 	for _, c := range s.chains {
 		if c.hook != "" {
 			c.Firewall = c.firewall()
@@ -87,6 +84,59 @@ func (k *kernel) ruleset() (*ruleset, error) {
 	}
 	k.last = s
 	return s, nil
+}
+
+// manyChains is the size of a table above which its NAT rules are not read. kube-proxy has a chain for each Service and
+// each endpoint. Reading them after each of its changes would keep a core busy.
+const manyChains = 1000
+
+var errManyChains = errors.New("the table has too many chains to read its NAT rules")
+
+// readChains reads the rules. Of a large table with NAT it keeps the base chains, and what the filters jump to.
+func (k *kernel) readChains(s *ruleset) {
+	tableOf := func(c *chain) chainKey { return chainKey{family: c.raw.Table.Family, table: c.Table} }
+	size := map[chainKey]int{}
+	hasNAT := map[chainKey]bool{}
+	for _, c := range s.chains {
+		size[tableOf(c)]++
+		if c.raw.Type == nftables.ChainTypeNAT {
+			hasNAT[tableOf(c)] = true
+		}
+	}
+	for _, c := range s.chains {
+		switch table := tableOf(c); {
+		case size[table] <= manyChains || !hasNAT[table]:
+			k.readRules(s, c)
+		case c.raw.Type == nftables.ChainTypeNAT:
+			c.err = errManyChains
+		case c.raw.Hooknum != nil:
+			k.readRules(s, c)
+		}
+	}
+	leftOut := func(c *chain) bool { return !c.visited && c.raw.Hooknum == nil }
+	s.chains = slices.DeleteFunc(s.chains, leftOut)
+	maps.DeleteFunc(s.byName, func(_ chainKey, c *chain) bool { return leftOut(c) })
+}
+
+// readRules reads a chain, and those that it jumps to.
+func (k *kernel) readRules(s *ruleset, c *chain) {
+	if c == nil || c.visited {
+		return
+	}
+	c.visited = true
+	var rules []*nftables.Rule
+	rules, c.err = k.rulesOf(c.raw)
+	for _, r := range rules {
+		c.rules = append(c.rules, s.parse(c.raw.Table, r)...)
+	}
+	for _, r := range c.rules {
+		k.readRules(s, r.target)
+	}
+}
+
+// complete reports whether no read has failed.
+func (s *ruleset) complete() bool {
+	return !slices.ContainsFunc(s.chains, func(c *chain) bool { return c.err != nil && !errors.Is(c.err, errManyChains) })
 }
 
 // chain returns a chain by its name. A missing one has no rules, and no raw.
