@@ -30,9 +30,9 @@ test-kernels: root build ## all tests of the virtual machine, with Linux 5.10 an
 	@for debian in bullseye bookworm; do $(E2E) NODENET_KERNEL=$$debian $(GOTEST) ./test/vm || exit 1; done
 
 # K8SFLAGS: -focus=REGEXP selects tests, and -peer runs them against kube-proxy and CoreDNS.
-test-kubernetes: root packages deps-systems ## the network tests of Kubernetes, and a node behind NAT; as root
+test-kubernetes: root packages deps-systems ## the network tests of Kubernetes, a node behind NAT, and BGP; as root
 	@built=$$(./.ci/kubernetes-tests) && $(E2E) NODENET_E2E=1 go test -v -vet=off -count=1 -timeout 3h -parallel 1 ./test/kubernetes \
-	  -run '^TestSystem(Upstream|BehindNAT)$$' -upstream "$$built" $(K8SFLAGS)
+	  -run '^TestSystem(Upstream|BehindNAT|PoolByBGP)$$' -upstream "$$built" $(K8SFLAGS)
 
 # Without a bound Go spends the time on shortening inputs, and may fail at its end.
 fuzz: go ## every fuzz target for FUZZTIME (10s)
