@@ -9,6 +9,7 @@ import (
 
 	"nodenet/daemon/statedir"
 	"nodenet/gossip/jointoken"
+	"nodenet/test/needs"
 )
 
 // Join stops the unit only if that runs the daemon of its state directory, and starts it again after a failure.
@@ -29,8 +30,10 @@ func TestJoinStopsOnlyItsOwnDaemon(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			dir := t.TempDir()
 			o := Options{ConfigFile: filepath.Join(dir, "Nodefile"), StateDir: filepath.Join(dir, "state")}
+			// The tests of package gossip may have the default ports, and Join would refuse this host.
+			ports := fmt.Sprintf("cluster {\n gossip_port %d\n sync_port %d\n}\n", needs.Port(t), needs.Port(t))
 			for name, text := range map[string]string{
-				"Nodefile":  "network pods 10.244.0.0/16\n",
+				"Nodefile":  "network pods 10.244.0.0/16\n" + ports,
 				"systemctl": fmt.Sprintf("#!/bin/sh\necho $1 >>$0.log\necho %d\n", tt.mainPID),
 			} {
 				if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o700); err != nil {
@@ -45,12 +48,13 @@ func TestJoinStopsOnlyItsOwnDaemon(t *testing.T) {
 				}
 				defer lock.Close()
 			}
-			if _, err := Join(t.Context(), o, tt.token); err == nil {
+			_, refusal := Join(t.Context(), o, tt.token)
+			if refusal == nil {
 				t.Error("joined without a cluster")
 			}
 			log, _ := os.ReadFile(filepath.Join(dir, "systemctl.log"))
 			if got := strings.Join(strings.Fields(string(log)), " "); got != tt.want {
-				t.Errorf("systemctl was called with %q, want %q", got, tt.want)
+				t.Errorf("systemctl was called with %q, want %q; Join returned: %v", got, tt.want, refusal)
 			}
 		})
 	}
