@@ -231,10 +231,11 @@ func TestUplinkKeepsAutoconfiguration(t *testing.T) {
 	}
 }
 
-// A host that ignores advertisements does so on the bridge too.
+// A host that ignores advertisements does so on the bridge too. Without nodad, the address would be tentative until a
+// kernel worker has run, whatever accept_dad is.
 func TestUplinkKeepsStaticIPv6(t *testing.T) {
 	h := newUplinkHost(t, `echo 0 >/proc/sys/net/ipv6/conf/eth0/accept_ra
-		ip address add 2001:db8:2::11/64 dev eth0; ip route add default via 2001:db8:2::1`)
+		ip address add 2001:db8:2::11/64 dev eth0 nodad; ip route add default via 2001:db8:2::1`)
 	want := h.has("eth0")
 	h.plan("eth0")
 	h.advertise("grep Icmp6InRouterAdvertisements /proc/thread-self/net/dev_snmp6/nn-lan", `\s([2-9]|\d\d+)\n`)
