@@ -111,3 +111,9 @@ require (
 	sigs.k8s.io/structured-merge-diff/v6 v6.4.2 // indirect
 	sigs.k8s.io/yaml v1.6.0 // indirect
 )
+
+// Links to their packages in test/harness, for scripts outside the repository.
+ignore (
+	./test/pebble
+	./test/servers
+)

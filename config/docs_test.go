@@ -11,7 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // fence is a fenced block of a page.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // sameText has one text in every file, and counts how often one is read.

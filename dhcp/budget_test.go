@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"nodenet/test/budget"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 func TestLeaseBudget(t *testing.T) {

@@ -25,7 +25,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/api"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 var testSeed = maphash.MakeSeed()

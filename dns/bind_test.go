@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // TestBindInterface listens on the addresses of the loopback interface that

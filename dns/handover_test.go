@@ -13,7 +13,7 @@ import (
 	wire "github.com/miekg/dns"
 
 	"nodenet/internal/base/fdstore"
-	"nodenet/test/memstore"
+	"nodenet/test/harness/memstore"
 )
 
 // once runs a server as a new process until stop is called.

@@ -15,7 +15,7 @@ import (
 	"nodenet/dns/plugin/plugintest"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

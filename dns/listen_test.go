@@ -21,7 +21,7 @@ import (
 
 	"nodenet/config"
 	"nodenet/internal/state"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // over asks a real socket.

@@ -14,8 +14,8 @@ import (
 
 	"nodenet/dns/plugin"
 	"nodenet/internal/trust"
-	"nodenet/test/knot"
-	"nodenet/test/needs"
+	"nodenet/test/harness/knot"
+	"nodenet/test/harness/needs"
 )
 
 func TestSecondaryOfKnot(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 
 	"nodenet/dns/plugin/packed"
 	"nodenet/test/budget"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // packedBlock is a block whose chain is that of the default Nodefile without

@@ -6,7 +6,7 @@ import (
 
 	"nodenet/gossip/identity"
 	"nodenet/internal/state"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // A node dies. Others that start later never send traffic to it, and use it

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"nodenet/test/budget"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 func TestIdleBudget(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/internal/state/disk"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // onDisk is a store whose records are made durable as a daemon's are.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"nodenet/internal/state"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // A large cluster changes its links all the time. A link that was closed for that is no fault: the prober would

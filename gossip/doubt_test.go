@@ -7,7 +7,7 @@ import (
 
 	"nodenet/gossip/identity"
 	"nodenet/internal/state"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // A server starts while another one is dead, and somebody sends it all packets of the time when

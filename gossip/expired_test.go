@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"nodenet/internal/state"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // age lets days pass in which some nodes run and collect.

@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"

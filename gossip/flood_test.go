@@ -15,7 +15,7 @@ import (
 
 	"nodenet/gossip/identity"
 	"nodenet/internal/state"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 func TestGateIsFair(t *testing.T) {

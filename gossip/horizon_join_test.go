@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"nodenet/internal/state"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // TestJoinBesideALateMember: a member that joined or returned after the horizon was raised has not vouched for it.

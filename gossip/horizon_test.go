@@ -15,7 +15,7 @@ import (
 	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // fleet is replicas with a common clock, each with a disk that can be copied.

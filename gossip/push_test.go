@@ -15,7 +15,7 @@ import (
 
 	"nodenet/gossip/internal/wire"
 	"nodenet/internal/state"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // stuckConn is a connection whose peer stops reading: with its buffers full, a

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"nodenet/internal/state"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 var restartNodes = flag.Int("restart.nodes", 50, "nodes of TestPowerCut")

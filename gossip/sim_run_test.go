@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // The simulator runs the real gossip, state and ipam code of a few nodes in

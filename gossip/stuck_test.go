@@ -18,7 +18,7 @@ import (
 	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // dialAs connects to a node as a member that it can verify, and returns the

@@ -12,7 +12,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/test/budget"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // frugalBackend serves one connection, and allocates no memory for its requests.

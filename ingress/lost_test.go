@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"nodenet/internal/state"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // TestNothingIsLost: under load, no request fails while routes come and go, and backends come, drain and

@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"nodenet/internal/state"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // backendServer answers with a function, and is gone at the end of the test. The function gets no probes, which may

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"nodenet/internal/state"
-	"nodenet/test/memstore"
+	"nodenet/test/harness/memstore"
 )
 
 // TestRestart: a running request ends well, and one that comes while no process runs is

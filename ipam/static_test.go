@@ -12,7 +12,7 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // smallNet has the smallest blocks, so most of its addresses are a block's own.

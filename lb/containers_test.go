@@ -11,7 +11,7 @@ import (
 
 	"nodenet/lb/hostfw"
 	"nodenet/lb/nft"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // dockerHost is a topology whose node has further networks, each with one machine at .2 and ::2.

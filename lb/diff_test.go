@@ -18,7 +18,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/lb/nft"
 	"nodenet/spec/word"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // opsText prints the transaction like a shell transcript.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"nodenet/internal/state"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // TestAnswerUnderWay: a backend is taken out while it works on a request. The client gets the answer, and a reset

@@ -10,7 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"nodenet/lb/hostfw"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // Rules of others, as they make them, made short.

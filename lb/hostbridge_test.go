@@ -8,7 +8,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // TestHostOnBridge: the node's address is on a bridge, and client and backend are both behind its network card.

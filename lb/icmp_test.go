@@ -9,7 +9,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/lb/nft"
 	"nodenet/spec"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // eachBridgeNF runs f without and with br_netfilter, each time in a topology

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // load reads rules the way a boot script does, and returns what nft says.

@@ -16,7 +16,7 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/lb/nft"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // space is a network namespace without a name: it is gone with its last user.

@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/lb/nft"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // killWish is what the balancer is told at a step of TestKilled: services come,

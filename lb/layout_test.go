@@ -11,7 +11,7 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/lb/nft"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // TestPruningKeepsVerdicts: the rules that the kernel gets treat every packet as the complete ones do.

@@ -14,7 +14,7 @@ import (
 	"nodenet/lb/nft"
 	"nodenet/overlay/conntrack"
 	"nodenet/spec"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // tableIn deletes flows in a space's namespace.

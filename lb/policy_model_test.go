@@ -15,7 +15,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/lb/nft"
 	"nodenet/spec"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // policyWorld is what views with policies are made of: endpoints in two

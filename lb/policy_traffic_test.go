@@ -10,7 +10,7 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // TestPolicyTraffic sends real packets between two workloads on one bridge, an

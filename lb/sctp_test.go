@@ -11,8 +11,8 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/needs"
-	"nodenet/test/sctp"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/sctp"
 )
 
 // serveSCTP runs an SCTP endpoint on an address, which fails the test when a

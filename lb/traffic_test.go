@@ -10,7 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"nodenet/lb/nft"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // calls tries one thing until every wanted answer was seen and fails on any

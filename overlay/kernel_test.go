@@ -20,7 +20,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/overlay/host"
 	"nodenet/spec"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // cluster is up to three nodes on one LAN, each with its block and a plan from

@@ -9,7 +9,7 @@ import (
 
 	"nodenet/overlay/link"
 	"nodenet/spec"
-	"nodenet/test/report"
+	"nodenet/test/harness/report"
 )
 
 // The main thread stays out of the tests' namespaces: /proc/PID/ns/net would lead to the one that it is in.

@@ -16,7 +16,7 @@ import (
 
 	"nodenet/internal/base/netns"
 	"nodenet/internal/base/rtnl"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // testNS is a network namespace of a test, with a thread inside. Its path is

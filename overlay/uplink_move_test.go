@@ -16,7 +16,7 @@ import (
 	"golang.org/x/net/ipv6"
 
 	"nodenet/overlay/link"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // uplinkHost is a host with the cards eth0 and eth1, and a router behind eth0.

@@ -8,7 +8,7 @@ test-quick test-smoke: TIMEOUT := 10m
 test-others test-properties: TIMEOUT := 20m
 # End-to-end tests take the programs that are built already.
 E2E := PATH="$(CURDIR)/bin:$$PATH" NODENET_BUILT="$(CURDIR)/bin/nodectl" $(PLAIN)
-# At most this many of them run on the machine, and fewer while it is busy: see test/scenario/queue.
+# At most this many of them run on the machine, and fewer while it is busy: see test/harness/scenario/queue.
 JOBS ?= 10
 OVERLAP := -p 6 -parallel $(JOBS)
 # These packages take minutes, so they start first.
@@ -102,7 +102,7 @@ test-crowd: root build deps
 	@echo '== many nodes'
 	@$(E2E) $(GOTEST) -p 1 -run '$(CROWD)' ./test/web ./test/overload
 
-# A virtual machine takes a whole core (see test/scenario/boot), so one runs at a time.
+# A virtual machine takes a whole core (see test/harness/scenario/boot), so one runs at a time.
 # The demonstration runs on the old kernel.
 test-vm: root build deps-systems
 	@echo '== a virtual machine with Linux 5.10'

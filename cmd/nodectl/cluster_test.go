@@ -17,7 +17,7 @@ import (
 	"nodenet/daemon/controller/snapshot"
 	"nodenet/gossip/identity"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // testRings is a cluster in which node3 was forgotten a moment ago and a part

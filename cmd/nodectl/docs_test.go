@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 	"nodenet/test/surface/sample"
 )
 

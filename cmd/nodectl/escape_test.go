@@ -16,7 +16,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"nodenet/api"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 	"nodenet/test/surface/sample"
 )
 

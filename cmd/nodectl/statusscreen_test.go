@@ -8,7 +8,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/spec"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 func crowdedStatus() api.Status {

@@ -38,7 +38,7 @@ import (
 	"nodenet/overlay"
 	"nodenet/overlay/host"
 	"nodenet/overlay/link"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // FuzzAnyRecords: whatever well-typed records peers write, no component panics,

@@ -18,7 +18,7 @@ import (
 	"nodenet/ipam"
 	"nodenet/spec"
 	"nodenet/test/budget"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // A peer's change is handed to all components without a look at the other nodes' records.

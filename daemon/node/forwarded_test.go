@@ -13,7 +13,7 @@ import (
 	"nodenet/internal/control"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // ownPeer lets a node forward requests to itself.

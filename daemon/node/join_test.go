@@ -9,7 +9,7 @@ import (
 
 	"nodenet/daemon/statedir"
 	"nodenet/gossip/jointoken"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // Join stops the unit only if that runs the daemon of its state directory, and starts it again after a failure.

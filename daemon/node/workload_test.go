@@ -7,7 +7,7 @@ import (
 	"nodenet/api"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // TestWhatRefersToAWorkload: a port and a backend that were added by command

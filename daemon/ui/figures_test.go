@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"nodenet/api"
-	"nodenet/test/browser"
-	"nodenet/test/needs"
+	"nodenet/test/harness/browser"
+	"nodenet/test/harness/needs"
 )
 
 var (

@@ -18,7 +18,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 func pair(t *testing.T, network, address string) (c *net.UDPConn, r *Reader, w *Writer) {

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"

@@ -14,7 +14,7 @@ import (
 
 	"nodenet/gossip/identity"
 	"nodenet/internal/state"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // modelNode is a node of the rotation model: what it holds in memory and what

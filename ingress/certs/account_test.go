@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"nodenet/config"
-	"nodenet/test/pebble"
+	"nodenet/test/harness/pebble"
 )
 
 // macKey has both characters in which base64url differs from base64, and needs padding.

@@ -19,8 +19,8 @@ import (
 	"nodenet/api"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
-	"nodenet/test/pebble"
+	"nodenet/test/harness/fake"
+	"nodenet/test/harness/pebble"
 )
 
 // orders is a cluster of two nodes, of which one orders and the other answers the authority.

@@ -16,7 +16,7 @@ import (
 	"nodenet/api"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // TestAuthority: one authority for all nodes, which stays when the cluster's secret changes.

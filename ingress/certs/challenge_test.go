@@ -9,7 +9,7 @@ import (
 
 	"github.com/mholt/acmez/v3/acme"
 
-	"nodenet/test/pebble"
+	"nodenet/test/harness/pebble"
 )
 
 func TestCheckStartsWhenTheNodesAreReady(t *testing.T) {

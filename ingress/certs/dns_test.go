@@ -17,8 +17,8 @@ import (
 	"nodenet/config"
 	"nodenet/ingress/certs/dns01"
 	"nodenet/internal/state"
-	"nodenet/test/knot"
-	"nodenet/test/pebble"
+	"nodenet/test/harness/knot"
+	"nodenet/test/harness/pebble"
 )
 
 // TestDNS01: a wildcard, its bare name and a host that the authority cannot reach get certificates, by updates and by

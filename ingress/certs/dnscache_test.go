@@ -18,10 +18,10 @@ import (
 	"nodenet/ingress/certs/dns01"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/cloudflare"
-	"nodenet/test/knot"
-	"nodenet/test/needs"
-	"nodenet/test/pebble"
+	"nodenet/test/harness/cloudflare"
+	"nodenet/test/harness/knot"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/pebble"
 )
 
 // cachingOrders is a cluster whose CA has a caching resolver. The clock of both stands still between passes.

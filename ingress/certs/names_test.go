@@ -11,8 +11,8 @@ import (
 	"nodenet/ingress/certs/dns01"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/knot"
-	"nodenet/test/pebble"
+	"nodenet/test/harness/knot"
+	"nodenet/test/harness/pebble"
 )
 
 func (o *orders) labelled(host, certificate string) *spec.IngressRoute {

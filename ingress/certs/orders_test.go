@@ -10,7 +10,7 @@ import (
 	"github.com/mholt/acmez/v3/acme"
 
 	"nodenet/internal/state"
-	"nodenet/test/pebble"
+	"nodenet/test/harness/pebble"
 )
 
 const day = 24 * time.Hour

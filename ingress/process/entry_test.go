@@ -14,7 +14,7 @@ import (
 	"nodenet/api"
 	"nodenet/ingress"
 	"nodenet/spec"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 func want[T any](t *testing.T, what string, got, want T) {

@@ -29,7 +29,7 @@ import (
 
 	"nodenet/ingress"
 	"nodenet/spec"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 func must(t *testing.T, err error) {

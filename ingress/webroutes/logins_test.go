@@ -11,7 +11,7 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // loginRig is a node whose container in the namespace proxy has a route with a login.

@@ -7,7 +7,7 @@ import (
 	"nodenet/api"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // A command refuses a wildcard in a path, but removes a stored one. In a label it means all below the path.

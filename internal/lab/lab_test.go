@@ -19,7 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/netns"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 const waitLimit = 10 * time.Second
@@ -84,7 +84,7 @@ func traces(t *testing.T) []string {
 		}
 		out = append(out, found...)
 	}
-	mounts, err := os.ReadFile("/proc/thread-self/mountinfo") // see test/scenario
+	mounts, err := os.ReadFile("/proc/thread-self/mountinfo") // see test/harness/scenario
 	if err != nil {
 		t.Fatal(err)
 	}

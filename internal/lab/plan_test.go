@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/api"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 func TestCheckPlan(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // Nodes behind NAT know their site by the gateway's MAC.

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // countLog counts commits, and fails when told to.

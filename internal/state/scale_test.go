@@ -15,7 +15,7 @@ import (
 	"unsafe"
 
 	"nodenet/spec"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // A cluster of 1 000 nodes and 1 000 services. Ten endpoints stand behind each

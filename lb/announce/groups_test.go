@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/test/memstore"
+	"nodenet/test/harness/memstore"
 )
 
 // TestHostStaysMember: the interface hears asks for an IPv6 address from one

@@ -20,7 +20,7 @@ import (
 
 	"nodenet/internal/base/arp"
 	"nodenet/internal/state"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // In the kernel: node1 with eth0 192.0.2.1/24 and 2001:db8::1/64, MAC

@@ -11,7 +11,7 @@ import (
 	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // TestElectsAsReleased: in any cluster with an older member, both versions elect the same owner in the same order.

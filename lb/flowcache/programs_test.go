@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // host is a network namespace with tap devices. A frame that is written to one has passed the host when the

@@ -9,7 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // TestArrivals: packets that another firewall drops are found, and they pass after the fix.

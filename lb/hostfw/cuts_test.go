@@ -6,7 +6,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/health"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // TestCuts: a rule that drops what workloads send each other is found, and the fix helps. Limits on others stay green.

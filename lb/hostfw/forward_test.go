@@ -11,7 +11,7 @@ import (
 
 	"nodenet/internal/health"
 	"nodenet/lb/nft"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // TestForwardDrops loads other people's firewalls into a namespace and asks

@@ -9,7 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 func TestIntegrateRefuses(t *testing.T) {

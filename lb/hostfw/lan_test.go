@@ -10,7 +10,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/health"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // TestIntegrateLAN: workloads on a bridge of the host need rules of their own while br_netfilter is on.

@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"testing"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 func TestLegacyDrops(t *testing.T) {

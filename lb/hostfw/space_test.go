@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // Rules of others, as they make them, made short.

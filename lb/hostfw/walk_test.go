@@ -7,7 +7,7 @@ import (
 	"regexp"
 	"testing"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 var pods = Devices{Bridges: []string{"nn-pods"}, Tunnels: []string{"nv-pods"}, Ranges: []netip.Prefix{pfx("10.244.0.0/16")}}

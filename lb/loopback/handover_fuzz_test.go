@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/fdstore"
-	"nodenet/test/memstore"
+	"nodenet/test/harness/memstore"
 )
 
 // FuzzHandover: whatever the previous process left as its list of connections,

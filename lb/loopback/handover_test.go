@@ -20,7 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/fdstore"
-	"nodenet/test/memstore"
+	"nodenet/test/harness/memstore"
 )
 
 // begin is a new process that publishes ports.

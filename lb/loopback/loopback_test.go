@@ -17,7 +17,7 @@ import (
 	"go.uber.org/goleak"
 
 	"nodenet/internal/base/fdstore"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // TestLoopbackPortReserved: somebody else may have a published port, on all addresses

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/netns"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 var guestMAC = net.HardwareAddr{0x52, 0x54, 0, 0, 0, 1}

@@ -10,7 +10,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 var (

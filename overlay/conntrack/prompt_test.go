@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // TestPrompt: a client that sends nothing answers the prompt, by IPv4 and IPv6.

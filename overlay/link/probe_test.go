@@ -4,7 +4,7 @@ import (
 	"net"
 	"testing"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 func TestProbe(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"nodenet/internal/base/netns"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 func must(t *testing.T, err error) {

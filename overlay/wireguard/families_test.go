@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/netns"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // A packet to an IPv6 peer arrives although the one before went to an IPv4 peer, also after a change of the port.

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/test/needs"
-	"nodenet/test/servers"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/servers"
 )
 
 // Each row names the public report that it comes from, unless a user of nodenet has met it.

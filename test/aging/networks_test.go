@@ -12,7 +12,7 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/ipam"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // isolate cuts one node off, or none.

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/net/websocket"
 
-	"nodenet/test/browser"
+	"nodenet/test/harness/browser"
 )
 
 // chatEnv makes this program the server of chat.html.

@@ -9,10 +9,10 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
-// project is a module with copies of .ci and test/needs.
+// project is a module with copies of .ci and test/harness/needs.
 type project struct {
 	t   *testing.T
 	dir string
@@ -21,7 +21,7 @@ type project struct {
 func newProject(t *testing.T) project {
 	t.Helper()
 	p := project{t, t.TempDir()}
-	for _, dir := range []string{".ci", "test/needs"} {
+	for _, dir := range []string{".ci", "test/harness/needs"} {
 		if err := os.CopyFS(filepath.Join(p.dir, dir), os.DirFS("../../"+dir)); err != nil {
 			t.Fatal(err)
 		}
@@ -61,7 +61,7 @@ func TestGotest(t *testing.T) {
 import (
 	"testing"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 func TestPasses(t *testing.T)  {}
@@ -93,7 +93,7 @@ func TestFigures(t *testing.T) { needs.Target(t, "bench") }
 			"skipped, needs Linux 99.0: nodenet/a TestKernel/new\nskipped, runs in `make bench`: nodenet/a TestFigures\n"},
 		{"all are skipped", "-run Figures ./a", red, "no test ran in nodenet/a"},
 		{"one package runs nothing", "-run Passes ./a ./b", red, "no test ran in nodenet/b"},
-		{"no package has tests", "./test/needs", red, "no test ran"},
+		{"no package has tests", "./test/harness/needs", red, "no test ran"},
 		{"TestMain runs nothing", "./b ./exits", red, "no test ran in nodenet/exits"},       // gotestyourself/gotestsum#101
 		{"TestMain fails", "./b ./fails", red, "FAIL nodenet/fails"},                        // jstemmer/go-junit-report#71
 		{"a package does not compile", "./b ./broken", red, "FAIL nodenet/broken"},          // jstemmer/go-junit-report#50

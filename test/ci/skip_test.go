@@ -18,7 +18,7 @@ func TestOnlyNeedsSkips(t *testing.T) {
 		switch {
 		case err != nil:
 			return err
-		case d.IsDir() && (path == "bin" || path == ".git" || path == "test/needs"):
+		case d.IsDir() && (path == "bin" || path == ".git" || path == "test/harness/needs"):
 			return fs.SkipDir
 		case !isTest:
 			return nil
@@ -27,7 +27,7 @@ func TestOnlyNeedsSkips(t *testing.T) {
 		for i, line := range strings.Split(string(text), "\n") {
 			// rt is a *rapid.T, whose Skip discards one drawn case.
 			if m := skip.FindStringSubmatch(line); m != nil && m[1] != "rt" {
-				t.Errorf("%s:%d: call a function of test/needs instead: %s", path, i+1, strings.TrimSpace(line))
+				t.Errorf("%s:%d: call a function of test/harness/needs instead: %s", path, i+1, strings.TrimSpace(line))
 			}
 		}
 		return err

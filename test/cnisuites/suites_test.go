@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"nodenet/test/cnisuites/suite"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 var allVersions = flag.Bool("all-versions", false, "run the cases of each CNI version, not only those of 1.0.0")

@@ -1,6 +1,6 @@
 package compose
 
-import "nodenet/test/servers"
+import "nodenet/test/harness/servers"
 
 // habits tries on one server what users of similar products have reported, and looks at it from another one.
 func habits(here, there *servers.Server) {

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"nodenet/test/servers"
+	"nodenet/test/harness/servers"
 )
 
 // load is a client of the shop on the LAN. It sends 20 requests a second, to the addresses in turn, and repeats none.

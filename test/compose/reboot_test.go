@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"regexp"
 
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
-	"nodenet/test/servers"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
+	"nodenet/test/harness/servers"
 )
 
 // The addresses that the ingresses share.

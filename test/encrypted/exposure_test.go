@@ -23,8 +23,8 @@ import (
 	"nodenet/internal/base/netns"
 	"nodenet/internal/lab"
 	"nodenet/spec"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 // node1 has these NICs, and each client uses it as its router:

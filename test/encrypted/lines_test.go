@@ -3,7 +3,7 @@ package encrypted
 import (
 	"testing"
 
-	"nodenet/test/lines"
+	"nodenet/test/harness/lines"
 )
 
 // TestSystemNarrowLines: WireGuard in user space carries bulk traffic over narrow lines.

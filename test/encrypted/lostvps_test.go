@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"nodenet/internal/lab"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 // vpsLab has a VPS (node1), a home (node2), and a spare VPS behind 1:1 NAT (node3) that is no member.

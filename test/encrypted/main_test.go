@@ -4,7 +4,7 @@ package encrypted
 import (
 	"testing"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 func TestMain(m *testing.M) { scenario.Main(m) }

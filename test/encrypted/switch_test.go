@@ -14,7 +14,7 @@ import (
 
 	"nodenet/internal/base/netns"
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 const switchNodefile = `network pods 10.244.0.0/16 fd00:10:244::/112 {

@@ -3,8 +3,8 @@ package encrypted
 import (
 	"testing"
 
-	"nodenet/test/scenario"
-	"nodenet/test/servers"
+	"nodenet/test/harness/scenario"
+	"nodenet/test/harness/servers"
 )
 
 // TestSystemEncryptedServers: on servers with systemd and Docker, WireGuard's process has a unit of its own. It outlives

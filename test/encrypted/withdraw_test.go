@@ -9,7 +9,7 @@ import (
 	"os"
 	"time"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // endless responds to each request with a body that never ends, and reports the paths of those whose client has gone.

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"nodenet/internal/lab"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 const nodefile = `network pods 10.244.0.0/16 fd00:10:244::/112 {

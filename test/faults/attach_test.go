@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestWaysToNameANamespace: by name, by path, and by the ID of a process that

@@ -27,7 +27,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/internal/state/disk"
 	"nodenet/spec"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // firstServed asks from within a network namespace, every other millisecond,

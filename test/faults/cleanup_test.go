@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestCleanup: after `nodectl cleanup` the kernel of a node is as it was

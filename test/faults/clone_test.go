@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestClonedDisk: a machine is made from a copy of another one's disk. The

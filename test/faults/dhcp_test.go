@@ -11,7 +11,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // dhclientScript does what dhclient-script(8) does, with ip and in this

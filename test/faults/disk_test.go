@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestDiskFull: without room on the disk nothing new is promised, and what

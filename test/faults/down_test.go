@@ -10,7 +10,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestNodeDown: a node that others hear nothing of keeps its routes, because

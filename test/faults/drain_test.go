@@ -11,7 +11,7 @@ import (
 
 	"nodenet/internal/base/netns"
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestDrainEnds: a drain waits only for connections that exist, and its deadline ends those. A UDP sender that keeps

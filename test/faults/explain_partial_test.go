@@ -11,8 +11,8 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/lab"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 const dualStack = `network pods 10.244.0.0/16 fd00:10:244::/112 {

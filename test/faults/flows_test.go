@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // flow is one long-lived conversation by TCP or UDP: numbers that come back,

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // guest is a machine on a node's bridge that nodenet knows only by its port.

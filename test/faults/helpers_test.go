@@ -18,7 +18,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // The IP plan: node i is 192.168.1.(10+i) and has pinned 10.244.i.0/24.

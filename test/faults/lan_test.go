@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // udhcpdConf is that of the office's own DHCP server.

@@ -7,7 +7,7 @@ package faults
 import (
 	"testing"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 func TestMain(m *testing.M) { scenario.Main(m) }

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestAddressMovesDuringConnections: addresses on the LAN move to other nodes and back. All

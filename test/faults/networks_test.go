@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 const twoNetworks = pinned + `network storage 10.50.0.0/16 {

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestWorkloadCannotDeceiveNeighbours: a workload claims the gateway's address, and

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestPartition: node3 is cut from node1 and node2. Both sides go on, and when the cut

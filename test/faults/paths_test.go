@@ -8,7 +8,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestPaths: in four ways packets between node1 and another node are lost, though every

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // runtimeOf is a container runtime that calls the plugins bridge and host-local.

@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // reported is a fault from a public bug report. The list was chosen without a look at the code of explain: add to it,

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestClientsOfWhatIsGone: when a service is removed or a workload detached,

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestRestartLosesNothing: a daemon that dies, comes back, and is restarted

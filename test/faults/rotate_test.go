@@ -12,7 +12,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // secretOf reads the secret file of a node.

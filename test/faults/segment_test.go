@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestOneSegmentOnAllNodes: workloads and a virtual machine are on one Ethernet. The machine's node

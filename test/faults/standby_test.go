@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestStandbyProbesHolder: a floating IP stays while the switch drops all frames between its holder and one other

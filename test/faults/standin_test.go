@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestNamesWithoutDaemon: while the daemon on a node is dead, other nodes answer the

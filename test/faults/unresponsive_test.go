@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestCommandsToAFrozenDaemon: commands and plugins say what they wait for, and finish once the daemon continues.

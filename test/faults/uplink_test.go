@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestUplink: the only network card of a host becomes the port of a bridge. The host keeps its

@@ -12,7 +12,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/lb"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 type backendKind string

@@ -4,9 +4,9 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/bird"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/bird"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 // TestSystemBGP: a node that receives no VXLAN packets withdraws its routes, although its BGP sessions work.

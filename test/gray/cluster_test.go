@@ -13,8 +13,8 @@ import (
 	"nodenet/gossip/identity"
 	"nodenet/internal/lab"
 	"nodenet/internal/state"
-	"nodenet/test/bird"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/bird"
+	"nodenet/test/harness/scenario"
 )
 
 const size = 3

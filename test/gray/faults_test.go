@@ -3,7 +3,7 @@ package gray
 import (
 	"golang.org/x/sys/unix"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // fault begins to disturb a cluster.

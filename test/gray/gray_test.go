@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 var (

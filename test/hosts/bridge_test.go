@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // filterBridges turns br_netfilter on, as Docker and the firewall of Proxmox VE do.

@@ -11,7 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"nodenet/internal/base/netns"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // TestSystemFullConntrack: a program on node1 fills its connection table. The printed fix would change a limit of the

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestSystemDocker: Docker drops forwarded packets if it is the one that turns forwarding on. Its container stays as

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"nodenet/internal/lab"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
-	"nodenet/test/servers"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
+	"nodenet/test/harness/servers"
 )
 
 // programs is the layer that .ci/hosts installs.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestSystemKeepalived: an address that moves between the nodes is an entry like their own, and never becomes the

@@ -15,7 +15,7 @@ import (
 	"slices"
 	"testing"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 var (

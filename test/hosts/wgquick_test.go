@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 // TestSystemWgQuick: wg-quick sends all packets of both nodes to a server outside. Its rules have no priority, and

@@ -3,10 +3,10 @@ package kubernetes
 import (
 	"testing"
 
-	"nodenet/test/kube"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
-	"nodenet/test/servers"
+	"nodenet/test/harness/kube"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
+	"nodenet/test/harness/servers"
 )
 
 // The router learns an address of the pool, from the node that has the pod.

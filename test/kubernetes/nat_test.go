@@ -3,9 +3,9 @@ package kubernetes
 import (
 	"testing"
 
-	"nodenet/test/kube"
-	"nodenet/test/scenario"
-	"nodenet/test/servers"
+	"nodenet/test/harness/kube"
+	"nodenet/test/harness/scenario"
+	"nodenet/test/harness/servers"
 )
 
 // The API server cannot reach a kubelet behind NAT, so the pod there reports by its readiness.

@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/test/kube"
-	"nodenet/test/scenario"
-	"nodenet/test/servers"
+	"nodenet/test/harness/kube"
+	"nodenet/test/harness/scenario"
+	"nodenet/test/harness/servers"
 )
 
 // world is two nodes of Kubernetes and a Docker host.

@@ -12,10 +12,10 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/test/kube"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
-	"nodenet/test/servers"
+	"nodenet/test/harness/kube"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
+	"nodenet/test/harness/servers"
 )
 
 var (

@@ -3,7 +3,7 @@ package labs
 import (
 	"testing"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestWorkloadsOnACard: with macvlan, workloads are on the LAN without a bridge.

@@ -3,7 +3,7 @@ package labs
 import (
 	"testing"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // A demo replaces the lab of the previous one, but not a lab that a user has created.

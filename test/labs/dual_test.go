@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestDualStack: with an IPv6 range beside each IPv4 one, workloads, services,

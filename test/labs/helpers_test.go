@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // scenarioTimeout is for what a healthy machine does within a second.

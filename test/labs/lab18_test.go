@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 func TestLab18HostsFile(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // classicCorefile is what clusters had in their ConfigMap for years.

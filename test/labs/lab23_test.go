@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // pinned is a network with 10.244.1.0/24 on node1, 10.244.2.0/24 on node2, …

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 func TestLab24NodePort(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/lb/announce"
 	"nodenet/spec"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 func TestLab25ExternalAddress(t *testing.T) {

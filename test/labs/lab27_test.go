@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 func TestLab27HostRoutes(t *testing.T) {

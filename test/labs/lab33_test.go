@@ -4,9 +4,9 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/bird"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/bird"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 func TestLab33BGP(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestLANsStayApart: a node routes between two of its LANs only if they are peers, also in an open cluster. It remains

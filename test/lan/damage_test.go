@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestSystemDamagedFiles: whichever file of a single node is damaged, its settings and machines stay.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"syscall"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 var dnsLines = regexp.MustCompile(`dns_address .*(\n *dns .*)?`)

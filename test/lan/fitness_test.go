@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestSystemUnfitOwner: floating IPs leave a live node that cannot serve them.

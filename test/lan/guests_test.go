@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"nodenet/internal/lab"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 // guestsNodefile has two LANs. The nodes have no address on the second, and no IPv6 address on either.

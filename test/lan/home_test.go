@@ -16,7 +16,7 @@ import (
 
 	"nodenet/dns/plugin/plugintest"
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // inLab replaces the servers that docs/getting-started/dns-and-dhcp.md names by those of home.provider, and ssh by the lab's command.

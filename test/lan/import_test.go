@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 // importScript gives udhcpc its address, and reports each lease.

@@ -13,8 +13,8 @@ import (
 
 	"nodenet/internal/lab"
 	"nodenet/spec"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 const dualNodefile = `network pods 10.244.0.0/16 fd00:10:244::/112 {

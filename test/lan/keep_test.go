@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 const clonesNodefile = `network pods 10.244.0.0/16 {

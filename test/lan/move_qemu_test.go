@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 // echoInit is all that the guest runs: a DHCP client, then an echo server.

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"nodenet/internal/lab"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 const movesNodefile = `network pods 10.244.0.0/16 {

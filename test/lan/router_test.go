@@ -13,8 +13,8 @@ import (
 
 	"nodenet/dns/plugin/plugintest"
 	"nodenet/internal/lab"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 // dnsmasqAt runs a real dnsmasq on a machine of the LAN, with the file of that machine's name.

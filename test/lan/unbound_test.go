@@ -11,8 +11,8 @@ import (
 
 	"nodenet/dns/plugin/plugintest"
 	"nodenet/internal/lab"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 // signedZone returns the zone signed.example and its key. The signature of bad.signed.example is for another address.

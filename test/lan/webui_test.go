@@ -3,8 +3,8 @@ package lan
 import (
 	"testing"
 
-	"nodenet/test/scenario"
-	"nodenet/test/servers"
+	"nodenet/test/harness/scenario"
+	"nodenet/test/harness/servers"
 )
 
 // TestSystemWebUIUnderSystemd: the page runs without privileges, and it and its login outlast a reboot.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 const rules = "../../packaging/prometheus/"

@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 // TestSystemPrometheus runs Prometheus on a machine of the LAN, with the configuration of the manual.

@@ -10,7 +10,7 @@ import (
 
 	"nodenet/internal/base/netns"
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestBlocklist follows one subscription on two nodes: download, refresh, an error page, and an offline restart.

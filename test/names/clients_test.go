@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 // getaddrinfo prints the addresses that the C library finds for each name.

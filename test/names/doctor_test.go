@@ -10,7 +10,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestDoctor: the resolver's address is local and its port untracked, and the

@@ -11,7 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // settings are the files that an administrator may change, and that no upgrade may replace.

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 // perf asks a resolver by dnsperf while something happens to it.

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 func TestMain(m *testing.M) { scenario.Main(m) }

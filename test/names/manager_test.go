@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // manager plays the service manager for one node's daemon, as far as the

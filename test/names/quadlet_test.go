@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // quadlet are the files of docs/guides/runtimes.md. A directory is in the place of an image.

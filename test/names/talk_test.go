@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // inNetns runs fn in a network namespace.

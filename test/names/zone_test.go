@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestZoneRecords: records from commands and files reach the zone on another node.

@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	"nodenet/test/scenario"
-	"nodenet/test/servers"
+	"nodenet/test/harness/scenario"
+	"nodenet/test/harness/servers"
 )
 
 func TestMain(m *testing.M) { scenario.Main(m) }

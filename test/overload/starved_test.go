@@ -17,7 +17,7 @@ import (
 
 	"nodenet/internal/base/netns"
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 func TestMain(m *testing.M) { scenario.Main(m) }

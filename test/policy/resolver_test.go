@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestOnlyDNSIsExempt: Docker publishes a port on every local address, so also on the resolver's. Policies apply there.

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 func TestMain(m *testing.M) { scenario.Main(m) }

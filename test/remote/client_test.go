@@ -5,8 +5,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 // clientBuild returns the path of nodectl as it is built for macOS and Windows.

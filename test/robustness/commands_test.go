@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // reading are the commands that change nothing, besides those that readingVerb matches.

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/api"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // fault disturbs the cluster, runs operations, and ends the disturbance.

@@ -10,7 +10,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/base/netns"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // grayFaults leave the victim half working. Each takes as long as several other rounds, so a seed draws only one.

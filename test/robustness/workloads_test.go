@@ -9,7 +9,7 @@ import (
 	"slices"
 
 	"nodenet/internal/base/netns"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // The roles of workloads, besides those of app.

@@ -7,9 +7,9 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/bird"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/bird"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 // bgpFRR starts zebra and bgpd, and returns the command line of their shell. They get a /var/tmp and a /run of their own.

@@ -3,9 +3,9 @@ package routing
 import (
 	"testing"
 
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
-	"nodenet/test/servers"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
+	"nodenet/test/harness/servers"
 )
 
 // The speaker and the table's guard in the sandbox of the packaged unit.

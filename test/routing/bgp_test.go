@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/bird"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/bird"
+	"nodenet/test/harness/scenario"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 const cloudMoto = "/var/cache/nodenet-test/moto-1"

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"nodenet/internal/base/netns"
-	"nodenet/test/hcloud"
+	"nodenet/test/harness/hcloud"
 )
 
 const (

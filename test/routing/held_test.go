@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"nodenet/internal/lab"
-	"nodenet/test/bird"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/bird"
+	"nodenet/test/harness/scenario"
 )
 
 // The external addresses of movingLab.

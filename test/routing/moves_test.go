@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"nodenet/internal/lab"
-	"nodenet/test/bird"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/bird"
+	"nodenet/test/harness/scenario"
 )
 
 // TestNextHopsChange: a router rehashes its ECMP routes (metallb/metallb#3, projectcalico/calico#11159).

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 const planNetwork = `network pods 10.244.0.0/16 fd00:244::/112 {

@@ -12,7 +12,7 @@ import (
 
 	"nodenet/internal/lab"
 	"nodenet/overlay/conntrack"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // segment returns a TCP segment from the host outside to port 80 of routed4.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestSystemContainerd: containerd's own command uses the files that `nodectl runtime setup` makes.

@@ -10,7 +10,7 @@ import (
 
 	"nodenet/internal/base/netns"
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // The published ports of IPv4-only containers answer on the node's IPv6 addresses, as on Docker's bridge.

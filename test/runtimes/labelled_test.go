@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestSystemLabelled: status names labelled containers that are on other networks or have crashed, and no others.

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
-	"nodenet/test/servers"
+	"nodenet/test/harness/scenario"
+	"nodenet/test/harness/servers"
 )
 
 func TestMain(m *testing.M) { scenario.Main(m) }

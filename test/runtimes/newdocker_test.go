@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
-	"nodenet/test/servers"
+	"nodenet/test/harness/scenario"
+	"nodenet/test/harness/servers"
 )
 
 // moveDaemon restarts the node's daemon inside the machine, where it sees the network namespaces of Docker.

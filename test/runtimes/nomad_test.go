@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 // nomadLayer is what `.ci/nomad` makes: Nomad and the reference CNI plugins.

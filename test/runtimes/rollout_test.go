@@ -12,7 +12,7 @@ import (
 	"time"
 
 	netns "nodenet/internal/base/netns"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 var requests = flag.Int("requests", 1, "TestSystemNomad rolls out new versions until it has sent so many requests")

@@ -3,7 +3,7 @@ package runtimes
 import (
 	"fmt"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // sharedNetworks is a part of TestSystemTraefikLabels: containers on the host's network and behind a sidecar. reload

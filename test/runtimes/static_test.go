@@ -3,7 +3,7 @@ package runtimes
 import (
 	"fmt"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // staticAddresses is a part of TestSystemDocker. Container db has 10.244.0.77 on the first node.

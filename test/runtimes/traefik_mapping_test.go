@@ -5,8 +5,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 // traefikContainers starts Traefik by a script, with a file of the container behind a link, and a directory of the host.

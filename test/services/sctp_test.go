@@ -11,8 +11,8 @@ import (
 	"github.com/vishvananda/netns"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
-	"nodenet/test/sctp"
+	"nodenet/test/harness/scenario"
+	"nodenet/test/harness/sctp"
 )
 
 // raw opens a raw SCTP socket in a namespace.

@@ -7,8 +7,8 @@ import (
 
 	"nodenet/internal/lab"
 	"nodenet/test/budget"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 // The ruleset of a default node is short, and is short again after its last service has gone.

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // The parts of a help text, as cobra prints it.

@@ -13,7 +13,7 @@ import (
 
 	"nodenet/internal/compat/oldjson"
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 	"nodenet/test/surface/sample"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestLookingConnectsToNothing: no segment reaches a service without a check from the page, the status or the

@@ -11,7 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 var (

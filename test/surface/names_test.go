@@ -12,7 +12,7 @@ import (
 	"regexp"
 	"strings"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // exportedNames lists the names of the packages api and spec:

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // blocks has the first line of each kind of block.

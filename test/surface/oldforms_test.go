@@ -13,7 +13,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // The lists show that a form is accepted. These tests show that the forms of 91ffd3da do what they did.

@@ -18,8 +18,8 @@ import (
 	"github.com/getkin/kin-openapi/routers"
 
 	"nodenet/internal/lab"
+	"nodenet/test/harness/scenario"
 	"nodenet/test/openapi"
-	"nodenet/test/scenario"
 	"nodenet/test/surface/sample"
 )
 

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 	"nodenet/test/surface/sample"
 )
 

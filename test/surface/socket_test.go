@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 	"nodenet/test/surface/sample"
 )
 

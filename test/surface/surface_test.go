@@ -11,8 +11,8 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/bird"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/bird"
+	"nodenet/test/harness/scenario"
 )
 
 var release = flag.String("release", "", "write today's interface as the list of this new `COMMIT`")

@@ -3,7 +3,7 @@ package swarm
 import (
 	"fmt"
 
-	"nodenet/test/servers"
+	"nodenet/test/harness/servers"
 )
 
 // getShop requests the shop's page from the LAN.

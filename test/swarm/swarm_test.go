@@ -5,9 +5,9 @@ import (
 	"path/filepath"
 	"testing"
 
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
-	"nodenet/test/servers"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
+	"nodenet/test/harness/servers"
 )
 
 func TestMain(m *testing.M) { scenario.Main(m) }

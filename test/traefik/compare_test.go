@@ -32,7 +32,7 @@ import (
 
 	"nodenet/daemon/runtime/traefik"
 	"nodenet/spec"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 func TestMain(m *testing.M) { scenario.Main(m) }

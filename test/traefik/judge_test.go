@@ -17,7 +17,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/spec"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 var (

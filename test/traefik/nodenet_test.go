@@ -20,7 +20,7 @@ import (
 	"nodenet/ingress/webroutes"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // trusted are the clients that reach private entrypoints and routes.

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // enterNetwork prepares the network namespace of the end-to-end tests, outside of which the test does not run.

@@ -22,7 +22,7 @@ import (
 	"testing"
 
 	"nodenet/daemon/runtime/traefik"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // entrypoint is a port of Traefik, with what an operator uses it for.

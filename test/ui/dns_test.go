@@ -7,9 +7,9 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/browser"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/browser"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 // button selects the button whose command has some words.

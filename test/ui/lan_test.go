@@ -7,9 +7,9 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/browser"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/browser"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 // tap presses the button with a label, in the row or card that has a text.

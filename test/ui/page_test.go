@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"nodenet/internal/lab"
-	"nodenet/test/browser"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/browser"
+	"nodenet/test/harness/scenario"
 )
 
 func TestMain(m *testing.M) { scenario.Main(m) }

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"regexp"
 
-	"nodenet/test/scenario"
-	"nodenet/test/servers"
+	"nodenet/test/harness/scenario"
+	"nodenet/test/harness/servers"
 )
 
 // upgrader has the steps of TestSystemPackageUpgrade that install today's package.

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 const nodefile = `network pods 10.244.0.0/16 fd00:10:244::/112 {

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestSystemLookAtOlderNode: the last hour names a node that keeps none, and the listing commands work with its daemon.

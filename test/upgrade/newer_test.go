@@ -15,7 +15,7 @@ import (
 
 	"nodenet/gossip/jointoken"
 	"nodenet/internal/state"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 var nextFormat = strconv.Itoa(state.Format + 1)

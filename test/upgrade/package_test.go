@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/test/scenario"
-	"nodenet/test/servers"
+	"nodenet/test/harness/scenario"
+	"nodenet/test/harness/servers"
 )
 
 // load asks a service by its name, and a container on another server by its address, 20 times a second.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // facts are what users see of a filled cluster, from where they see it.

@@ -27,7 +27,7 @@ import (
 	"nodenet/internal/compat/format1"
 	"nodenet/internal/state"
 	"nodenet/internal/state/disk"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 var newFixtures = flag.Bool("fixtures", false, "store the fixtures of releases that have none, and write their golden files")

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestSystemUpgradeStaysOpen: an upgrade changes no reachability. `status` names the command that closes the cluster,

@@ -9,7 +9,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // These are about a node that has gone back to an older version, or that meets records of a newer one.

@@ -3,7 +3,7 @@ package vm
 import (
 	"testing"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestSystemDemo: three nodes with everything that a cluster offers. `make test-systems` runs it on the

@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestSystemEncrypted: one node encrypts in the kernel and the other in a process. A connection outlives the switch,

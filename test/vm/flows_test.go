@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 // TestSystemFlows: an established connection between workloads of two nodes skips the IP stack. Rules that somebody

@@ -3,7 +3,7 @@ package vm
 import (
 	"testing"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestSystemIPvlan: workloads are on the LAN with the MAC of the network card.

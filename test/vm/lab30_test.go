@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestSystemLab30: what flannel, kube-proxy with IPVS and an eBPF data path do, beside nodenet on the same nodes.

@@ -3,7 +3,7 @@ package vm
 import (
 	"testing"
 
-	"nodenet/test/lines"
+	"nodenet/test/harness/lines"
 )
 
 // TestSystemNarrowLines: WireGuard lets routers fragment its packets, so only path MTU discovery beside it

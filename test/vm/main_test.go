@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 func TestMain(m *testing.M) { scenario.MainVM(m) }

@@ -3,8 +3,8 @@ package vm
 import (
 	"testing"
 
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 func TestSystemOpenVSwitch(t *testing.T) {

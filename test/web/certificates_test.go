@@ -23,8 +23,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/lab"
-	"nodenet/test/pebble"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/pebble"
+	"nodenet/test/harness/scenario"
 )
 
 var figures = flag.Bool("figures", false, "measure")

@@ -15,7 +15,7 @@ import (
 
 	"nodenet/internal/base/netns"
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestSystemDrainInTurn: three servers are drained, switched off and brought back, one after the other. Clients ask

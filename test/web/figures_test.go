@@ -14,9 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/lab"
-	"nodenet/test/needs"
-	"nodenet/test/paired"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/paired"
+	"nodenet/test/harness/scenario"
 )
 
 // proxy is a program on node1 that leads https://a.test to the backend.

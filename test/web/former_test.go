@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestCertificateStays: a name keeps its certificate while its container is down, also over a crash of the daemon

@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 // TestHomeAndVPS has a VPS (node1), and a home with two nodes, a NAS and a phone.

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestOddHost: clients come by a second network card, with IPv4 and IPv6. The doctor finds a firewall that keeps them

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // loadEnv makes this program clients, who ask these URLs until they are stopped.

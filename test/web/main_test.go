@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 func TestMain(m *testing.M) {

@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // Host programs keep ports 80 and 53 while they are stopped, also from a new daemon, until they are handed over.

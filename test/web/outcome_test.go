@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // TestOutagesAreReported: each outage of a site is a failure, which ends with it.

@@ -24,7 +24,7 @@ import (
 	"nodenet/ingress/webroutes"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // cluster is one node with the real controllers.

@@ -16,8 +16,8 @@ import (
 	"nodenet/daemon/controller/space"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
-	"nodenet/test/needs"
+	"nodenet/test/harness/fake"
+	"nodenet/test/harness/needs"
 )
 
 // command is one that a user runs on a node.

@@ -14,7 +14,7 @@ import (
 	"nodenet/config"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 func (c *cluster) workload(id, name, addr string) {

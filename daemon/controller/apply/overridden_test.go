@@ -11,7 +11,7 @@ import (
 	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // notInForce wants the status to have exactly these problems, each as "code subject".

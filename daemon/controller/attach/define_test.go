@@ -12,7 +12,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // defined asks for an address of a network that a CNI configuration brings with it.

@@ -15,8 +15,8 @@ import (
 	"nodenet/api"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
-	"nodenet/test/needs"
+	"nodenet/test/harness/fake"
+	"nodenet/test/harness/needs"
 )
 
 // TestEveryModeTakesEveryOption: name, aliases, namespace, labels and ports

@@ -5,7 +5,7 @@ import (
 
 	"nodenet/daemon/controller/declare"
 	"nodenet/internal/state"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // TestLostTablesAreAskedBack: a node that forgot what it gave out must not write

@@ -11,7 +11,7 @@ import (
 	"nodenet/config"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
-	"nodenet/test/report"
+	"nodenet/test/harness/report"
 )
 
 type noPorts struct{}

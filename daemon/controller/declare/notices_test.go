@@ -8,8 +8,8 @@ import (
 	"nodenet/daemon/controller/declare"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
-	"nodenet/test/report"
+	"nodenet/test/harness/fake"
+	"nodenet/test/harness/report"
 )
 
 // A mistyped selector has a line in the status that is not red, and the workload that was meant is protected.

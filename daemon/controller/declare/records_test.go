@@ -8,7 +8,7 @@ import (
 	"nodenet/config"
 	"nodenet/daemon/controller/declare"
 	"nodenet/internal/state"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // An older node cannot read a route with conditions. Its requests must not reach the open route there.

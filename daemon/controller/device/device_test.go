@@ -14,7 +14,7 @@ import (
 	"nodenet/daemon/controller/network"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 type bed struct {

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"nodenet/internal/state"
-	"nodenet/test/report"
+	"nodenet/test/harness/report"
 )
 
 // TestStatus: devices that are cut off make the status red, unless encryption was turned off.

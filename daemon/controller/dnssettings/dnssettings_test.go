@@ -12,7 +12,7 @@ import (
 	"nodenet/dns"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 func TestPause(t *testing.T) {

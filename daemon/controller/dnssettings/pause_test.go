@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"nodenet/api"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // A record that stayed would be in force again when the host boots with an earlier time.

@@ -13,7 +13,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/lb/announce"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // conns are those of every service, by backend.

@@ -6,7 +6,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/state"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // withPeer returns a node with a live peer.

@@ -17,8 +17,8 @@ import (
 	"nodenet/api"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
-	"nodenet/test/report"
+	"nodenet/test/harness/fake"
+	"nodenet/test/harness/report"
 )
 
 func newHistory(t *testing.T) *History {

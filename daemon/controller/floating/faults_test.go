@@ -16,7 +16,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/lb/announce"
 	"nodenet/spec"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 var seeds = flag.Uint64("seeds", 1, "runs of each simulated fault, with other random losses")

@@ -17,8 +17,8 @@ import (
 	"nodenet/internal/state"
 	"nodenet/lb/announce"
 	"nodenet/spec"
-	"nodenet/test/fake"
-	"nodenet/test/report"
+	"nodenet/test/harness/fake"
+	"nodenet/test/harness/report"
 )
 
 // TestRecord: the record follows three checks in a row, and a restart finds it as it was.

@@ -18,7 +18,7 @@ import (
 	"nodenet/gossip/identity"
 	"nodenet/internal/control"
 	"nodenet/internal/state"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 type call = func(ctx context.Context, req []byte) ([]byte, error)

@@ -9,7 +9,7 @@ import (
 	"nodenet/config"
 	"nodenet/internal/state"
 	"nodenet/internal/trust"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 const routed = "uplink eth1;gateway 10.2.0.1;range 10.2.0.8-10.2.0.9;"

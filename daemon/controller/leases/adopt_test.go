@@ -6,7 +6,7 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // A machine on a LAN keeps its endpoint, and so its name, when its server is forgotten.

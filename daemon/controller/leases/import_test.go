@@ -19,7 +19,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // migration is a node on a LAN that takes over from dnsmasq.

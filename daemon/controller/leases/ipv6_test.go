@@ -10,7 +10,7 @@ import (
 	"nodenet/dhcp/dhcp6"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // TestIPv6OfALease: the address is the machine's from Bind until it expires, or the range is another one.

@@ -8,7 +8,7 @@ import (
 	"nodenet/daemon/controller/leases"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // TestEnd: an address alone names a lease unless two networks have it, and a lease on

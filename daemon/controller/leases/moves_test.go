@@ -12,7 +12,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/overlay/bridgeport"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // quietPorts are ports behind which nobody answers.

@@ -13,7 +13,7 @@ import (
 	"nodenet/dhcp"
 	"nodenet/internal/state"
 	"nodenet/ipam"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // This node's block is full. The other server has an empty one, and a narrower range.

@@ -8,7 +8,7 @@ import (
 	"nodenet/dhcp"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // TestLeaseTimeOfAScope: DHCP gives leases for as long as the network says.

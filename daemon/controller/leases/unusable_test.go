@@ -10,7 +10,7 @@ import (
 	"nodenet/config"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // home is node1 as 192.168.1.11 on a LAN with a dns_address.

@@ -10,7 +10,7 @@ import (
 	"nodenet/api"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // Every node serves what is added; what DNS rules out is refused with a reason.

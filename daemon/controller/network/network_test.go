@@ -10,7 +10,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 func open(t *testing.T) (*fake.Env, *network.Networks) {

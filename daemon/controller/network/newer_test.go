@@ -7,7 +7,7 @@ import (
 	"nodenet/daemon/controller/network"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 func TestUnreadableNetworkStays(t *testing.T) {

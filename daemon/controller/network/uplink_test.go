@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 func TestAutoUplink(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 	"nodenet/api"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
-	"nodenet/test/report"
+	"nodenet/test/harness/fake"
+	"nodenet/test/harness/report"
 )
 
 type labels = map[string]string

@@ -17,7 +17,7 @@ import (
 	"nodenet/internal/base/synprobe"
 	"nodenet/internal/placement"
 	"nodenet/internal/state"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 var claim = state.ProviderClaim{Prefix: netip.MustParsePrefix("198.51.100.7/32"), Kind: state.ClaimAddress}

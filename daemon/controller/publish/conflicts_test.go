@@ -11,8 +11,8 @@ import (
 	"nodenet/daemon/controller/publish/sockets"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
-	"nodenet/test/report"
+	"nodenet/test/harness/fake"
+	"nodenet/test/harness/report"
 )
 
 // A port takes packets of the IP versions that are behind it.

@@ -12,7 +12,7 @@ import (
 	"nodenet/api"
 	"nodenet/config"
 	"nodenet/internal/base/fdstore"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 func TestIngressPortStaysWithOwner(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"nodenet/daemon/controller/publish/sockets"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 var workload = netip.MustParseAddr("10.244.0.2")

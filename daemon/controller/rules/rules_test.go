@@ -12,7 +12,7 @@ import (
 	"nodenet/lb"
 	"nodenet/lb/hostfw"
 	"nodenet/lb/nft"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // balancer has the rules of a node without services, and a docker firewall.

@@ -9,7 +9,7 @@ import (
 	"nodenet/api"
 	"nodenet/config"
 	"nodenet/internal/state"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 func TestLeasedAddressIsNotAnnounced(t *testing.T) {

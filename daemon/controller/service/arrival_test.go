@@ -8,7 +8,7 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // The VIP that another node has told its user is not overwritten because it arrives after the service.

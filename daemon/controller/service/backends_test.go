@@ -13,7 +13,7 @@ import (
 	"nodenet/api"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // withBackends makes a node with service web.apps and two endpoints behind it.

@@ -8,7 +8,7 @@ import (
 	"nodenet/api"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // newDualServices is a node whose services have an IPv6 range.

@@ -8,7 +8,7 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // Each directive of a service block has a label with the same meaning. The label service takes the place of select.

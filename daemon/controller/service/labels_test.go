@@ -12,7 +12,7 @@ import (
 	"nodenet/config"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 func TestLabelsDeclareAService(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/state"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 var webID = state.ID{Class: state.Cluster, Kind: state.KindService, Key: "apps/web"}

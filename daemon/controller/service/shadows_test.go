@@ -8,7 +8,7 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // The address of a container with its service's name leads to the service for as long as a client may know it.

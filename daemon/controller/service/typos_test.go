@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"nodenet/api"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 func TestMisspeltRestrictionDeclaresNoService(t *testing.T) {

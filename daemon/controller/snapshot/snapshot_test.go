@@ -14,7 +14,7 @@ import (
 	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 	"nodenet/internal/state/disk"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // saved returns the snapshot of a node that knows another one, with its state

@@ -8,8 +8,8 @@ import (
 	"nodenet/config"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
-	"nodenet/test/report"
+	"nodenet/test/harness/fake"
+	"nodenet/test/harness/report"
 )
 
 func homeWith(t *testing.T, dhcp string) *config.Config {

@@ -9,7 +9,7 @@ import (
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 	"nodenet/ipam"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // voter stands for the peers in a vote.

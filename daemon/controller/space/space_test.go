@@ -13,7 +13,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 func newSpace(t *testing.T) (*fake.Env, *Space) {

@@ -8,7 +8,7 @@ import (
 	"nodenet/gossip"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // failingHeir fails its first calls with the given errors.

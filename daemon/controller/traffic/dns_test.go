@@ -9,7 +9,7 @@ import (
 	"nodenet/api"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 func TestClientNames(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 	"nodenet/internal/control/uisocket"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 const password = "four words of mine"

@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/net/bpf"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // frame makes a packet with ports; vhl is the length of an IPv4 header in words.

@@ -10,7 +10,7 @@ import (
 	"nodenet/api"
 	"nodenet/lb/hostfw"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // fakeHost is a host of files below /proc, sockets and other firewalls.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"nodenet/api"
-	"nodenet/test/report"
+	"nodenet/test/harness/report"
 )
 
 // TestWatchConntrack: a table that drops packets for lack of room fails at two looks in a row, until it has room.

@@ -14,7 +14,7 @@ import (
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // plain returns an Explainer of a node whose links are in order.

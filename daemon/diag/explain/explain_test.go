@@ -14,7 +14,7 @@ import (
 	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // links are in order.

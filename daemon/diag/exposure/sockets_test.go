@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // Each network adds sockets to the daemon. Reading its descriptors for each socket took minutes.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"nodenet/internal/state"
-	"nodenet/test/report"
+	"nodenet/test/harness/report"
 )
 
 // Bytes of a small probe with WireGuard's padding, and of Ethernet, IPv6, UDP and WireGuard.

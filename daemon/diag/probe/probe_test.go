@@ -16,7 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"nodenet/internal/state"
-	"nodenet/test/report"
+	"nodenet/test/harness/report"
 )
 
 // Two nodes with a network between them, of which each direction may lose packets.

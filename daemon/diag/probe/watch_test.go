@@ -15,7 +15,7 @@ import (
 
 	"nodenet/internal/base/synprobe"
 	"nodenet/internal/state"
-	"nodenet/test/report"
+	"nodenet/test/harness/report"
 )
 
 // conditions are those of the network and of the peers, as one node meets them.

@@ -11,7 +11,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/state"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 func eventually(t *testing.T, what string, ok func() bool) {

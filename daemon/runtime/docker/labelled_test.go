@@ -17,7 +17,7 @@ import (
 	"nodenet/daemon/runtime/crash"
 	"nodenet/internal/health"
 	"nodenet/internal/state"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 func crashesOf(env *fake.Env) *crash.Crashes {

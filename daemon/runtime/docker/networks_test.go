@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // dockerd is the API of a Docker with networks and one container.

@@ -23,7 +23,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // node is one with a Docker, whose network pods has both IP versions and cut is internal.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // port is the mapping of -p N:80.

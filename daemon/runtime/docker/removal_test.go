@@ -16,7 +16,7 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // serveStopped notes what is asked for containers that do not run. They are gone from the list then.

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // Only those containers are started that an outage has stopped against their restart policy.

@@ -17,7 +17,7 @@ import (
 	"nodenet/config"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // rig is a node with a watcher, and its API server.

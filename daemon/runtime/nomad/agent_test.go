@@ -18,8 +18,8 @@ import (
 	"nodenet/api"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
-	"nodenet/test/report"
+	"nodenet/test/harness/fake"
+	"nodenet/test/harness/report"
 )
 
 // agent is a Nomad with the habits that the package's comment lists, and the node that follows it.

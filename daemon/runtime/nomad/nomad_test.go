@@ -9,7 +9,7 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // An allocation is a ready backend only between its start and the order to stop.

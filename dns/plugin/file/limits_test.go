@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"nodenet/dns/plugin"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 const soaLine = "@ SOA ns admin 1 3600 600 86400 60\n"

@@ -15,7 +15,7 @@ import (
 	"nodenet/dns/plugin"
 	"nodenet/dns/plugin/loop"
 	"nodenet/dns/plugin/plugintest"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // running runs the directives of a server block.

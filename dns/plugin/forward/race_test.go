@@ -11,7 +11,7 @@ import (
 	wire "github.com/miekg/dns"
 
 	"nodenet/dns/plugin/plugintest"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // slow answers a name only after it was asked twice.

@@ -16,7 +16,7 @@ import (
 	"nodenet/dns/batch"
 	"nodenet/dns/plugin/packed"
 	"nodenet/dns/plugin/plugintest"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // serving runs directives whose last is forward.

@@ -15,7 +15,7 @@ import (
 	"nodenet/dns/plugin/local"
 	"nodenet/dns/plugin/loop"
 	"nodenet/dns/plugin/plugintest"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // Clients of a testHost.

@@ -15,8 +15,8 @@ import (
 
 	"nodenet/config"
 	"nodenet/spec"
-	"nodenet/test/knot"
-	"nodenet/test/needs"
+	"nodenet/test/harness/knot"
+	"nodenet/test/harness/needs"
 )
 
 // zoneServer responds from a list of records. It refers to the zones whose NS records it has without their SOA. A

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"nodenet/config"
-	"nodenet/test/cloudflare"
+	"nodenet/test/harness/cloudflare"
 )
 
 func cloudflareDomain(t *testing.T, api *cloudflare.API, block config.ACMEDNS) *Domain {

@@ -15,7 +15,7 @@ import (
 	"nodenet/config"
 	"nodenet/config/usertext/tsigkey"
 	"nodenet/spec"
-	"nodenet/test/knot"
+	"nodenet/test/harness/knot"
 )
 
 // domainAt returns a domain whose resolver and name servers are all one test server.

@@ -11,7 +11,7 @@ import (
 
 	"nodenet/internal/base/netns"
 	"nodenet/internal/base/rtnl"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // Subnets agrees with the standard library, also about an address with a peer.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // TestViewStart: the view is the child's alone.

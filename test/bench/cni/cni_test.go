@@ -16,9 +16,9 @@ import (
 
 	"nodenet/internal/base/netns"
 	"nodenet/internal/lab"
-	"nodenet/test/needs"
-	"nodenet/test/paired"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/paired"
+	"nodenet/test/harness/scenario"
 )
 
 var figures = flag.Bool("figures", false, "measure")

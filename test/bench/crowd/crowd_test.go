@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"nodenet/internal/lab"
-	"nodenet/test/needs"
-	"nodenet/test/paired"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/paired"
+	"nodenet/test/harness/scenario"
 )
 
 var (

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"nodenet/test/paired"
+	"nodenet/test/harness/paired"
 )
 
 type bench struct {

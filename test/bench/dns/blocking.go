@@ -20,7 +20,7 @@ import (
 	"nodenet/config"
 	"nodenet/internal/lab"
 	"nodenet/spec"
-	"nodenet/test/paired"
+	"nodenet/test/harness/paired"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"nodenet/test/paired"
+	"nodenet/test/harness/paired"
 )
 
 // latency: the 99th percentile at half of what the slower of nodenet and knot

@@ -26,7 +26,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/netns"
-	"nodenet/test/paired"
+	"nodenet/test/harness/paired"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 const (

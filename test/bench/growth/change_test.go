@@ -11,8 +11,8 @@ import (
 	"nodenet/internal/base/netns"
 	"nodenet/lb/nft"
 	"nodenet/spec"
-	"nodenet/test/needs"
-	"nodenet/test/paired"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/paired"
 )
 
 // changes are the rows of the table. The first has no change: it shows what the daemon's timers add to the others.

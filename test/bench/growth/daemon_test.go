@@ -20,8 +20,8 @@ import (
 	"nodenet/api"
 	"nodenet/internal/base/netns"
 	"nodenet/internal/lab"
-	"nodenet/test/paired"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/paired"
+	"nodenet/test/harness/scenario"
 )
 
 // daemon is a node of a lab, with the test that measures it.

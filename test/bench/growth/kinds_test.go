@@ -14,7 +14,7 @@ import (
 	"nodenet/internal/base/netns"
 	"nodenet/internal/lab"
 	"nodenet/spec"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // kind is a row of the table: one kind of record, and one way by which it gets to the daemon.

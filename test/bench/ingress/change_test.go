@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"nodenet/ingress"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // TestFiguresOfChange: the first request after the end of a backend, and after the tables name

@@ -24,8 +24,8 @@ import (
 	"nodenet/ingress"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 var (

@@ -14,11 +14,11 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"nodenet/test/kube"
-	"nodenet/test/needs"
-	"nodenet/test/paired"
-	"nodenet/test/scenario"
-	"nodenet/test/servers"
+	"nodenet/test/harness/kube"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/paired"
+	"nodenet/test/harness/scenario"
+	"nodenet/test/harness/servers"
 )
 
 var (

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"nodenet/internal/lab"
-	"nodenet/test/bird"
+	"nodenet/test/harness/bird"
 )
 
 // figBGP counts the routes that BIRD loses while daemons with default timers restart.

@@ -16,8 +16,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"nodenet/test/needs"
-	"nodenet/test/paired"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/paired"
 )
 
 var (

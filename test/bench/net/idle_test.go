@@ -20,8 +20,8 @@ import (
 	"nodenet/internal/state"
 	"nodenet/internal/state/disk"
 	"nodenet/overlay/wireguard"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 // TestIdlePeers: traffic and memory of an idle node in an encrypted cluster of eleven, and again with 990 more peers

@@ -20,8 +20,8 @@ import (
 	"nodenet/overlay"
 	"nodenet/overlay/host"
 	"nodenet/spec"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 var (

@@ -15,10 +15,10 @@ import (
 
 	"nodenet/internal/base/netns"
 	"nodenet/internal/lab"
-	"nodenet/test/needs"
-	"nodenet/test/paired"
-	"nodenet/test/scenario"
-	"nodenet/test/servers"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/paired"
+	"nodenet/test/harness/scenario"
+	"nodenet/test/harness/servers"
 )
 
 // path is a client and a server on two hosts, by their network namespaces.

@@ -12,9 +12,9 @@ import (
 	"github.com/vishvananda/netns"
 
 	"nodenet/internal/lab"
-	"nodenet/test/needs"
-	"nodenet/test/paired"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/paired"
+	"nodenet/test/harness/scenario"
 )
 
 // byHand builds on two machines of the LAN what a person types for a VXLAN: routed between two bridges

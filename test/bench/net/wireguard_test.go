@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/needs"
-	"nodenet/test/paired"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/paired"
+	"nodenet/test/harness/scenario"
 )
 
 // wireGuardByHand connects two machines of the LAN by the devices wg1 and wg2. The workloads r1 and r2 are routed

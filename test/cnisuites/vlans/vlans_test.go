@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"nodenet/test/cnisuites/suite"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 // inside is where the virtual machine has the suite and nodectl.

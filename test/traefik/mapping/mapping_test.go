@@ -35,8 +35,8 @@ import (
 	"nodenet/daemon/runtime/traefik"
 	"nodenet/daemon/runtime/traefik/mapgen"
 	"nodenet/spec"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 func TestMain(m *testing.M) { scenario.Main(m) }

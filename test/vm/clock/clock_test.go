@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"nodenet/internal/lab"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 func TestMain(m *testing.M) { scenario.MainVM(m) }

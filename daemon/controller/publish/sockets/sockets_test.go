@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 
 	"github.com/google/go-cmp/cmp"
 )

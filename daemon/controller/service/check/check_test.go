@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"nodenet/spec"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 
 	mdns "github.com/miekg/dns"
 )

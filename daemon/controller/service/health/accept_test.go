@@ -11,7 +11,7 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // backends describes the backends of web.apps, in the order of their addresses.

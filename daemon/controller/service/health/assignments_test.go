@@ -12,7 +12,7 @@ import (
 	"nodenet/daemon/controller/service/check"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/fake"
+	"nodenet/test/harness/fake"
 )
 
 // checked is a view with three nodes and service web.apps: two endpoints, on

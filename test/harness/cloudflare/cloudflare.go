@@ -22,7 +22,7 @@ import (
 	"github.com/miekg/dns"
 
 	"nodenet/config/usertext/tsigkey"
-	"nodenet/test/knot"
+	"nodenet/test/harness/knot"
 )
 
 const (

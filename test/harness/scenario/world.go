@@ -21,7 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/lab"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // Main is what TestMain has to call. It builds nodectl once for the test

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 
 	"golang.org/x/sys/unix"
 )
@@ -114,7 +114,7 @@ func inVM(exe string, prepare []func(dir string) error) (code int, err error) {
 	}
 	// Now and then a kernel crashes on the emulated processor while it boots.
 	for range 3 {
-		cmd := exec.Command(filepath.Join(root, "test/scenario/boot"), boot...)
+		cmd := exec.Command(filepath.Join(root, "test/harness/scenario/boot"), boot...)
 		cmd.Stderr = os.Stderr
 		cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: unix.SIGKILL}
 		out, err := cmd.StdoutPipe()

@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 // enter is what the first process of OnNode does: the Debian below a layer in memory becomes

@@ -12,8 +12,8 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/test/scenario"
-	"nodenet/test/servers"
+	"nodenet/test/harness/scenario"
+	"nodenet/test/harness/servers"
 )
 
 // Options of a cluster. Kubernetes has the ranges of kubeadm.

@@ -22,8 +22,8 @@ import (
 	"time"
 
 	"nodenet/internal/base/netns"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 // rootFS is what `.ci/rootfs runtimes` unpacks. Nothing may write to it.

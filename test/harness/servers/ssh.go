@@ -4,8 +4,8 @@ import (
 	"fmt"
 
 	"nodenet/spec/word"
-	"nodenet/test/needs"
-	"nodenet/test/scenario"
+	"nodenet/test/harness/needs"
+	"nodenet/test/harness/scenario"
 )
 
 // sshLayer has OpenSSH and sudo; see .ci/deps.

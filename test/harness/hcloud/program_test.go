@@ -9,14 +9,14 @@ import (
 	"testing"
 
 	"nodenet/internal/base/program"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // TestProgram runs the shipped program on server 1, while server 2 holds an address and a route.
 func TestProgram(t *testing.T) {
 	needs.Program(t, "curl")
 	needs.Program(t, "jq")
-	file, _ := filepath.Abs("../../packaging/providers/hetzner")
+	file, _ := filepath.Abs("../../../packaging/providers/hetzner")
 	const ip, ip6, pods = "198.51.100.7", "2001:db8:7::/64", "10.244.0.0/16"
 	for name, c := range map[string]struct {
 		target, settings string

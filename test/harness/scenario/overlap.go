@@ -12,7 +12,7 @@ import (
 	"strings"
 	"sync"
 
-	"nodenet/test/scenario/queue"
+	"nodenet/test/harness/scenario/queue"
 )
 
 // overlapLimit returns the value of an explicit -parallel, or 0 if all tests must share one world. They must if

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"nodenet/test/scenario"
+	"nodenet/test/harness/scenario"
 )
 
 // Reader types the commands of a page into servers.

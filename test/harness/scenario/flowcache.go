@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/lab"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // FlowCache brings up a lab with an overlay, and follows one busy connection through all that turns the flow cache

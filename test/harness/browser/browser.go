@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // patience is how long the browser may take for anything, on a busy machine.

@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"nodenet/internal/lab"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // Nodefile is a bgp block for Router.

@@ -15,7 +15,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // Server is the primary of example.com. It runs until the test ends.

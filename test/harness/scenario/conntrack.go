@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/netns"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // FillConntrack keeps a node's conntrack table full. The limit belongs to the machine and stays as it is: each network

@@ -4,7 +4,7 @@ import (
 	"os"
 	"testing"
 
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // Docker is the version of Docker that a server gets. Tests share their servers between the two, so that CI runs each

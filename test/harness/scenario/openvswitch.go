@@ -4,7 +4,7 @@ import (
 	"strings"
 
 	"nodenet/internal/lab"
-	"nodenet/test/needs"
+	"nodenet/test/harness/needs"
 )
 
 // Datapath is a datapath_type of Open vSwitch.
