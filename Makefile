@@ -30,7 +30,7 @@ include test/test.mk test/nightly.mk test/bench/bench.mk packaging/packaging.mk
 check: lint ## quick: lint and the tests that need no root
 	@echo '== unit tests'
 	@$(PLAIN) go test -vet=off -short ./...
-	@$(PLAIN) go test -vet=off -count=1 ./test/arch # what it reads is no file that the cache knows
+	@$(PLAIN) go test -vet=off -count=1 ./test/repo/arch # what it reads is no file that the cache knows
 
 root:
 	@[ "$$(id -u)" = 0 ] || { echo 'make $(MAKECMDGOALS) creates network namespaces and must run as root: sudo make $(MAKECMDGOALS). Without root there are: make build, make check' >&2; exit 1; }
@@ -45,7 +45,7 @@ lint: build ## the manual's words and links, workflows, gofmt, go vet and unused
 	@echo '== lint'
 	@bad=$$(gofmt -l $$(git ls-files '*.go' 2>/dev/null | grep . || find . -name '*.go')); \
 	  [ -z "$$bad" ] || { echo "gofmt these files:" $$bad >&2; exit 1; }
-	@$(PLAIN) go run ./test/manual
+	@$(PLAIN) go run ./test/repo/manual
 	@$(PLAIN) go vet ./...
 	@./.ci/tools actionlint golangci-lint
 	@./bin/actionlint .github/workflows/*.yml

@@ -4,8 +4,8 @@ import (
 	"net"
 	"testing"
 
-	"nodenet/test/budget"
 	"nodenet/test/harness/needs"
+	"nodenet/test/repo/budget"
 )
 
 func TestLeaseBudget(t *testing.T) {

@@ -17,7 +17,7 @@ import (
 	"nodenet/api"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/budget"
+	"nodenet/test/repo/budget"
 )
 
 // Clients on loopback, all of them workloads of the namespace default.

@@ -14,8 +14,8 @@ import (
 	wire "github.com/miekg/dns"
 
 	"nodenet/dns/plugin/packed"
-	"nodenet/test/budget"
 	"nodenet/test/harness/needs"
+	"nodenet/test/repo/budget"
 )
 
 // packedBlock is a block whose chain is that of the default Nodefile without

@@ -5,8 +5,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"nodenet/test/budget"
 	"nodenet/test/harness/needs"
+	"nodenet/test/repo/budget"
 )
 
 func TestIdleBudget(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/budget"
 	"nodenet/test/harness/needs"
+	"nodenet/test/repo/budget"
 )
 
 // frugalBackend serves one connection, and allocates no memory for its requests.

@@ -7,7 +7,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/lb/nft"
 	"nodenet/spec"
-	"nodenet/test/budget"
+	"nodenet/test/repo/budget"
 )
 
 // plainNode returns the rules of a node with one network, one peer and some services, and their copies.

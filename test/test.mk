@@ -83,7 +83,7 @@ test-e2e: root build build-race build-tests ## end to end, in network namespaces
 	  $$(.ci/packages e2e | grep -vxF $(PAGES:%=-e %) -e $(SIMULATED))
 
 # These compare thousands of commands with the manual and with earlier releases, and the race detector slows each start.
-PAGES := ./test/labs ./test/examples ./test/surface
+PAGES := ./test/labs ./test/examples ./test/repo/surface
 test-pages: root build build-tests deps-servers ## the labs, the examples of --help and the releases' interfaces; as root
 	@echo '== labs, examples and the interface'
 	@$(E2E) $(GOTEST) $(OVERLAP) -skip '^TestSystem' $(PAGES)

@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"nodenet/test/harness/needs"
-	"nodenet/test/surface/sample"
+	"nodenet/test/repo/surface/sample"
 )
 
 // A mention is a command line in a page, a help text or a message.

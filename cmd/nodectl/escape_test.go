@@ -17,7 +17,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/test/harness/needs"
-	"nodenet/test/surface/sample"
+	"nodenet/test/repo/surface/sample"
 )
 
 // hostile has a character of each kind that must not reach a terminal, and hostileShown is how a cell shows it.

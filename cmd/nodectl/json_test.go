@@ -14,7 +14,7 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/surface/sample"
+	"nodenet/test/repo/surface/sample"
 )
 
 var camelCase = regexp.MustCompile(`^[a-z][a-zA-Z0-9]*$`)

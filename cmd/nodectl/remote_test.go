@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
-	"nodenet/test/surface/sample"
+	"nodenet/test/repo/surface/sample"
 )
 
 // failingSSH puts an ssh into the PATH that cannot log in, and returns a function that counts its runs.

@@ -17,8 +17,8 @@ import (
 	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/spec"
-	"nodenet/test/budget"
 	"nodenet/test/harness/needs"
+	"nodenet/test/repo/budget"
 )
 
 // A peer's change is handed to all components without a look at the other nodes' records.

@@ -11,7 +11,7 @@ import (
 	"nodenet/daemon/controller/leases"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/budget"
+	"nodenet/test/repo/budget"
 )
 
 // A command on one object, and the view that follows, read as many records among 1000 of each kind as among 100.

@@ -13,7 +13,7 @@ import (
 	"nodenet/api"
 	"nodenet/daemon/node"
 	"nodenet/internal/control"
-	"nodenet/test/openapi"
+	"nodenet/test/repo/openapi"
 )
 
 var update = flag.Bool("update", false, "rewrite the reference of the routes")

@@ -12,7 +12,7 @@ import (
 	"nodenet/spec"
 )
 
-// The reasons for which records are invalid quote their values. TestSecrets in test/surface has all other cases.
+// The reasons for which records are invalid quote their values. TestSecrets in test/repo/surface has all other cases.
 func TestInvalidRecordsShowNoSecrets(t *testing.T) {
 	const marker = "Zq7marker"
 	n, log := newFakedNode(t)

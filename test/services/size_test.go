@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/budget"
 	"nodenet/test/harness/needs"
 	"nodenet/test/harness/scenario"
+	"nodenet/test/repo/budget"
 )
 
 // The ruleset of a default node is short, and is short again after its last service has gone.

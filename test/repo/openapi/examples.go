@@ -29,7 +29,7 @@ func Examples() map[string][]string {
 func exampleBody(t *testing.T, r Route) json.RawMessage {
 	_, rest, found := strings.Cut(examples, "\n"+r.Key()+" ")
 	if !found {
-		t.Fatalf("%s: add a request to test/openapi/examples.txt", r.Key())
+		t.Fatalf("%s: add a request to test/repo/openapi/examples.txt", r.Key())
 	}
 	body, _, _ := strings.Cut(rest, "\n")
 	return json.RawMessage(body)

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"nodenet/test/harness/scenario"
-	"nodenet/test/surface/sample"
+	"nodenet/test/repo/surface/sample"
 )
 
 // call sends a request to the control socket of node1, as a script with curl does.

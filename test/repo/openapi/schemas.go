@@ -61,7 +61,7 @@ func (s *schemas) of(t reflect.Type) *openapi3.SchemaRef {
 	}
 	switch reflect.New(t).Interface().(type) {
 	case json.Marshaler, encoding.TextMarshaler:
-		s.t.Fatalf("%s has its own encoding: describe it in test/openapi/schemas.go", t)
+		s.t.Fatalf("%s has its own encoding: describe it in test/repo/openapi/schemas.go", t)
 	}
 	var schema *openapi3.Schema
 	switch t.Kind() {
@@ -86,7 +86,7 @@ func (s *schemas) of(t reflect.Type) *openapi3.SchemaRef {
 	case reflect.Float64:
 		schema = openapi3.NewFloat64Schema().WithFormat("double")
 	default:
-		s.t.Fatalf("%s has no schema: add its kind in test/openapi/schemas.go", t)
+		s.t.Fatalf("%s has no schema: add its kind in test/repo/openapi/schemas.go", t)
 	}
 	return schema.NewRef()
 }

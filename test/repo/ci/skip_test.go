@@ -12,7 +12,7 @@ import (
 // TestOnlyNeedsSkips: a skip elsewhere would let a test vanish from a complete run when its program is missing.
 func TestOnlyNeedsSkips(t *testing.T) {
 	skip := regexp.MustCompile(`(\w*)[.]Skip(f|Now)?\(`)
-	root := os.DirFS("../..")
+	root := os.DirFS("../../..")
 	err := fs.WalkDir(root, ".", func(path string, d fs.DirEntry, err error) error {
 		isTest := strings.HasSuffix(path, "_test.go") || strings.HasPrefix(path, "test/") && filepath.Ext(path) == ".go"
 		switch {

@@ -37,7 +37,7 @@ func TestNoNewTickers(t *testing.T) {
 		}
 		for _, name := range p.GoFiles {
 			file := filepath.Join(dir, name)
-			text, err := os.ReadFile(filepath.Join("../..", file))
+			text, err := os.ReadFile(filepath.Join("../../..", file))
 			if err != nil {
 				t.Fatal(err)
 			}

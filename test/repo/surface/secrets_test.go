@@ -12,7 +12,7 @@ import (
 
 	"nodenet/internal/lab"
 	"nodenet/test/harness/scenario"
-	"nodenet/test/surface/sample"
+	"nodenet/test/repo/surface/sample"
 )
 
 const (

@@ -41,9 +41,9 @@ func Check(t testing.TB, name string, count int) {
 	limit, known := limits[name]
 	switch {
 	case !known:
-		t.Errorf("%s: %d, and no limit: add one in test/budget", name, count)
+		t.Errorf("%s: %d, and no limit: add one in test/repo/budget", name, count)
 	case count > limit:
-		t.Errorf("%s: %d, and the budget is %d: win it back, or raise it in test/budget and give the reason in the commit",
+		t.Errorf("%s: %d, and the budget is %d: win it back, or raise it in test/repo/budget and give the reason in the commit",
 			name, count, limit)
 	default:
 		t.Logf("%s: %d of %d", name, count, limit)

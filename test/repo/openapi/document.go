@@ -1,5 +1,5 @@
 // Package openapi generates the reference of the control socket: docs/reference/openapi.json and control-routes.md.
-// A test in daemon/node supplies the routes, and test/surface compares the result with a running daemon.
+// A test in daemon/node supplies the routes, and test/repo/surface compares the result with a running daemon.
 package openapi
 
 import (
@@ -15,7 +15,7 @@ import (
 	"nodenet/api"
 	"nodenet/internal/control"
 	"nodenet/spec"
-	"nodenet/test/surface/sample"
+	"nodenet/test/repo/surface/sample"
 )
 
 // Route is a row of the daemon's table of routes.

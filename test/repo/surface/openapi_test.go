@@ -19,8 +19,8 @@ import (
 
 	"nodenet/internal/lab"
 	"nodenet/test/harness/scenario"
-	"nodenet/test/openapi"
-	"nodenet/test/surface/sample"
+	"nodenet/test/repo/openapi"
+	"nodenet/test/repo/surface/sample"
 )
 
 // description is openapi.json with closed objects: clients must ignore unknown keys, but tests must notice them.
@@ -176,7 +176,7 @@ func TestOpenAPI(t *testing.T) {
 	c.succeed(examples["remove"]...)
 	for route := range sample.Routes() {
 		if !c.succeeded[route] {
-			t.Errorf("%s had no successful request: add one to test/openapi/examples.txt", route)
+			t.Errorf("%s had no successful request: add one to test/repo/openapi/examples.txt", route)
 		}
 	}
 }

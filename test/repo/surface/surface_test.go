@@ -20,7 +20,7 @@ var release = flag.String("release", "", "write today's interface as the list of
 func TestMain(m *testing.M) { scenario.Main(m) }
 
 // root is the top of the source tree.
-const root = "../.."
+const root = "../../.."
 
 // A part returns the lines of one part of today's interface. listed has the lines of all releases,
 // for what cannot be enumerated but can be tried.

@@ -72,7 +72,7 @@ func parameters(t *testing.T, r Route) (list openapi3.Parameters) {
 		name, value, _ := strings.Cut(pair, "=")
 		p, ok := placeholders[value]
 		if !ok {
-			t.Fatalf("%s: describe %s in test/openapi/parameters.go", r.Key(), value)
+			t.Fatalf("%s: describe %s in test/repo/openapi/parameters.go", r.Key(), value)
 		}
 		list = append(list, &openapi3.ParameterRef{Value: openapi3.NewQueryParameter(strings.Trim(name, "[]")).
 			WithRequired(name[0] != '[').WithSchema(p.schema).WithDescription(p.description)})

@@ -14,7 +14,7 @@ import (
 	"nodenet/internal/compat/oldjson"
 	"nodenet/internal/lab"
 	"nodenet/test/harness/scenario"
-	"nodenet/test/surface/sample"
+	"nodenet/test/repo/surface/sample"
 )
 
 // printedJSON lists what the commands print with -o json. Their daemon sets every field.

@@ -22,7 +22,7 @@ func newProject(t *testing.T) project {
 	t.Helper()
 	p := project{t, t.TempDir()}
 	for _, dir := range []string{".ci", "test/harness/needs"} {
-		if err := os.CopyFS(filepath.Join(p.dir, dir), os.DirFS("../../"+dir)); err != nil {
+		if err := os.CopyFS(filepath.Join(p.dir, dir), os.DirFS("../../../"+dir)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -161,7 +161,7 @@ func TestPackages(t *testing.T) {
 func TestSlowTestsRun(t *testing.T) {
 	list := func(script string) []string {
 		t.Helper()
-		out, ok := project{t, "../.."}.run(script)
+		out, ok := project{t, "../../.."}.run(script)
 		if !ok {
 			t.Fatalf("%s: %s", script, out)
 		}
@@ -177,7 +177,7 @@ func TestSlowTestsRun(t *testing.T) {
 
 // TestSmokeTestsExist: go test ignores a name that matches nothing, so a renamed test would leave `make test`.
 func TestSmokeTestsExist(t *testing.T) {
-	out, ok := project{t, "../.."}.run(`grep -v '^#' test/smoke | while read -r dir name _; do
+	out, ok := project{t, "../../.."}.run(`grep -v '^#' test/smoke | while read -r dir name _; do
 		grep -q "^func $name(" "$dir"/*_test.go || echo "$dir has no $name"; done`)
 	if !ok || out != "" {
 		t.Errorf("correct test/smoke:\n%s", out)
