@@ -46,8 +46,8 @@ test-smoke: root build deps
 
 RUN ?= .
 COUNT ?= 1
-one: root $(if $(PKG),build deps) ## some tests: PKG=./test/faults RUN=TestDHCP COUNT=5; as root
-	@$(E2E) $(EACH) $(GOTEST) $(OVERLAP) -count=$(COUNT) -run '$(value RUN)' $(or $(PKG),$(error name a package: PKG=./test/faults))
+one: root $(if $(PKG),build deps) ## some tests: PKG=./test/e2e/faults RUN=TestDHCP COUNT=5; as root
+	@$(E2E) $(EACH) $(GOTEST) $(OVERLAP) -count=$(COUNT) -run '$(value RUN)' $(or $(PKG),$(error name a package: PKG=./test/e2e/faults))
 
 test-all: root go ## lint and all tests but the nightly ones, as CI runs them; as root
 	@./.ci/run
@@ -67,7 +67,7 @@ test-properties: root build-race
 	@$(GOTEST) -race -p 3 $(SLOWEST) $$(.ci/packages rapid) $(SEED) -rapid.checks=5
 
 # This keeps a core busy, outside the queue. Beside it, real daemons would miss their deadlines.
-SIMULATED := ./test/aging
+SIMULATED := ./test/e2e/aging
 test-long: root build deps ## the unit tests that are too slow for the race detector; as root
 	@echo '== without -race: properties with more cases, and what would take minutes with it'
 	@$(PLAIN) $(GOTEST) $$(.ci/packages rapid) $(SEED) -rapid.checks=$(CHECKS) -run "$$(.ci/properties)"
@@ -83,30 +83,30 @@ test-e2e: root build build-race build-tests ## end to end, in network namespaces
 	  $$(.ci/packages e2e | grep -vxF $(PAGES:%=-e %) -e $(SIMULATED))
 
 # These compare thousands of commands with the manual and with earlier releases, and the race detector slows each start.
-PAGES := ./test/labs ./test/examples ./test/repo/surface
+PAGES := ./test/e2e/labs ./test/e2e/examples ./test/repo/surface
 test-pages: root build build-tests deps-servers ## the labs, the examples of --help and the releases' interfaces; as root
 	@echo '== labs, examples and the interface'
 	@$(E2E) $(GOTEST) $(OVERLAP) -skip '^TestSystem' $(PAGES)
 
 test-servers: root packages clients build-client build-tests deps-systems
 	@echo '== other systems'
-	@$(E2E) $(GOTEST) $(OVERLAP) -run '^TestSystem' -skip '$(CROWD)' $$(.ci/packages systems | grep -vxF ./test/robustness)
+	@$(E2E) $(GOTEST) $(OVERLAP) -run '^TestSystem' -skip '$(CROWD)' $$(.ci/packages systems | grep -vxF ./test/e2e/robustness)
 
 test-robustness: root build build-tests deps-systems
 	@echo '== random commands and faults'
-	@$(E2E) $(EACH) $(GOTEST) $(OVERLAP) -run '^TestSystem' ./test/robustness
+	@$(E2E) $(EACH) $(GOTEST) $(OVERLAP) -run '^TestSystem' ./test/e2e/robustness
 
 # Each of these needs two cores.
 CROWD := ^TestSystem(ThirtyNodes|Crowd)$$
 test-crowd: root build deps
 	@echo '== many nodes'
-	@$(E2E) $(GOTEST) -p 1 -run '$(CROWD)' ./test/web ./test/overload
+	@$(E2E) $(GOTEST) -p 1 -run '$(CROWD)' ./test/e2e/web ./test/e2e/overload
 
 # A virtual machine takes a whole core (see test/harness/scenario/boot), so one runs at a time.
 # The demonstration runs on the old kernel.
 test-vm: root build deps-systems
 	@echo '== a virtual machine with Linux 5.10'
-	@$(E2E) $(EACH) NODENET_KERNEL=bullseye $(GOTEST) -run '^TestSystem(Demo|IPvlanL3)$$' ./test/vm
+	@$(E2E) $(EACH) NODENET_KERNEL=bullseye $(GOTEST) -run '^TestSystem(Demo|IPvlanL3)$$' ./test/systems/vm
 	@echo '== virtual machines'
 	@$(E2E) $(EACH) $(GOTEST) -p 1 -run '^TestSystem' -skip '^TestSystemDemo$$' $$(.ci/packages vm)
 
@@ -131,10 +131,10 @@ golden: go ## regenerate the golden files; then read the diff
 	@git --no-pager diff --stat -- '*testdata*' 2>/dev/null || true
 
 fixtures: root build deps-systems ## store state with each new release, for the upgrade tests; then read the diff; as root
-	@$(E2E) $(GOTEST) ./test/upgrade -run '^(TestWriteFixtures|TestStateOpensWhole)$$' -args -fixtures
+	@$(E2E) $(GOTEST) ./test/systems/upgrade -run '^(TestWriteFixtures|TestStateOpensWhole)$$' -args -fixtures
 
 docs: root build deps-systems ## regenerate the labs' pages with real output; then read the diff; as root
-	@$(E2E) NODENET_UPDATE_DOCS=1 $(GOTEST) $(OVERLAP) -p 1 -run 'Lab[0-9]' ./test/labs ./test/vm
+	@$(E2E) NODENET_UPDATE_DOCS=1 $(GOTEST) $(OVERLAP) -p 1 -run 'Lab[0-9]' ./test/e2e/labs ./test/systems/vm
 	@git --no-pager diff --stat -- docs 2>/dev/null || true
 
 durations: ## record the long end-to-end tests of the last .ci/run, which then start first

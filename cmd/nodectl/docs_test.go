@@ -46,7 +46,7 @@ func mentions(t *testing.T) (all []mention) {
 			return err
 		case slices.Contains([]string{".git", "bin", "test", "docs/labs"}, name) && d.IsDir():
 			return filepath.SkipDir
-		case path == referencePage: // a copy of the help, whose examples test/examples runs
+		case path == referencePage: // a copy of the help, whose examples test/e2e/examples runs
 			return nil
 		case !page && (!strings.HasSuffix(name, ".go") || strings.HasSuffix(name, "_test.go")):
 			return nil

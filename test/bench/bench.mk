@@ -50,7 +50,7 @@ bench-ui: go ## the web page with 1000 nodes and 10 000 services, in Chromium
 
 bench-lb: root build deps-servers ## load balancer benchmarks, about ten minutes; as root
 	@./.ci/releases
-	@$(E2E) NODENET_E2E=1 NODENET_FIGURES=1 go test -count=1 ./test/routing -run '^TestFigures$$' -v | grep -v '^ *--- PASS\|^=== '
+	@$(E2E) NODENET_E2E=1 NODENET_FIGURES=1 go test -count=1 ./test/e2e/routing -run '^TestFigures$$' -v | grep -v '^ *--- PASS\|^=== '
 	@./.ci/deps-bench haproxy:haproxy nginx:nginx+libnginx-mod-stream || echo 'haproxy and nginx cannot be installed: left out' >&2
 	@mkdir -p bin; go test -count=1 -timeout 15m ./test/bench/lb -run '^TestFigures$$' -figures -v >bin/figures-lb.log 2>&1; status=$$?; \
 	  grep -v '^ *--- PASS\|^=== \|took' bin/figures-lb.log; exit $$status
@@ -79,7 +79,7 @@ bench-dhcp: root build deps ## 4000 DHCP clients a second against Kea, a killed 
 bench-cni: root build ## the plugin for container runtimes against the reference plugins; as root
 	@./.ci/deps-bench /usr/lib/cni/bridge:containernetworking-plugins iptables:iptables
 	@./.ci/deps systems
-	@PATH="$(CURDIR)/bin:$$PATH" NODENET_E2E=1 go test -p 1 -count=1 -v ./test/bench/cni ./test/runtimes -run '^TestFigures$$' -figures | \
+	@PATH="$(CURDIR)/bin:$$PATH" NODENET_E2E=1 go test -p 1 -count=1 -v ./test/bench/cni ./test/systems/runtimes -run '^TestFigures$$' -figures | \
 	  grep '×\|^ok\|FAIL\|SKIP'
 
 bench-packet: root build deps-systems ## CPU for a round trip and a connection, against a VXLAN by hand and Docker Swarm; as root
@@ -103,7 +103,7 @@ bench-net: root build deps-servers ## tunnels against those built by hand, sites
 bench-ingress: root build deps ## CPU and latency of web requests against Traefik, Caddy and nginx; as root
 	@./.ci/deps-bench nginx:nginx h2load:nghttp2-client
 	@./.ci/tools traefik caddy || true
-	@PATH="$(CURDIR)/bin:$$PATH" NODENET_E2E=1 NODENET_BUILT="$(CURDIR)/bin/nodectl" $(PLAIN) go test -count=1 -v ./test/web \
+	@PATH="$(CURDIR)/bin:$$PATH" NODENET_E2E=1 NODENET_BUILT="$(CURDIR)/bin/nodectl" $(PLAIN) go test -count=1 -v ./test/e2e/web \
 	  -run '^TestFiguresOfRequests$$' -figures >bin/figures-ingress.log 2>&1; status=$$?; \
 	  grep ': | \|left out\|^ok\|FAIL\|SKIPPED' bin/figures-ingress.log; \
 	  [ $$status = 0 ] || echo 'all output is in bin/figures-ingress.log' >&2; exit $$status
@@ -112,7 +112,7 @@ bench-ingress-scale: root build deps ## idle WebSockets, changes of backends, a 
 	@./.ci/deps-bench nginx:nginx haproxy:haproxy
 	@./.ci/tools caddy || true
 	@PATH="$(CURDIR)/bin:$$PATH"; status=0; \
-	  go test -p 1 -count=1 -timeout 30m -v ./test/bench/ingress ./test/web -run '^TestFiguresOf(Sockets|Change)$$|^TestSystemThirtyNodes$$' -figures \
+	  go test -p 1 -count=1 -timeout 30m -v ./test/bench/ingress ./test/e2e/web -run '^TestFiguresOf(Sockets|Change)$$|^TestSystemThirtyNodes$$' -figures \
 	    >bin/figures-ingress.log 2>&1 || status=1; \
 	  (ulimit -n 32768) 2>/dev/null || { ./.ci/deps systems; \
 	    echo '== WebSockets again in a virtual machine: this one allows too few open files'; \
@@ -122,7 +122,7 @@ bench-ingress-scale: root build deps ## idle WebSockets, changes of backends, a 
 	  [ $$status = 0 ] || echo 'all output is in bin/figures-ingress.log' >&2; exit $$status
 
 bench-compose: root packages deps-systems ## failed requests in the steps of docs/guides/compose.md, 1000 or more for each; as root
-	@$(E2E) NODENET_E2E=1 go test -count=1 -timeout 30m -v ./test/compose -requests 1000 | grep '|\|README\|^ok\|FAIL'
+	@$(E2E) NODENET_E2E=1 go test -count=1 -timeout 30m -v ./test/systems/compose -requests 1000 | grep '|\|README\|^ok\|FAIL'
 
 bench-growth: root build ## a daemon's CPU and memory with ten times as many records; as root
 	@./.ci/deps-bench perfdhcp:kea-admin
@@ -130,12 +130,12 @@ bench-growth: root build ## a daemon's CPU and memory with ten times as many rec
 	  grep '^|\|_test.go\|^ok\|FAIL'
 
 bench-boot: root deps ## how long a cold boot from saved state takes; as root
-	go test -count=1 -v -run '^TestColdBoot$$' ./test/faults | grep 'cold boot'
+	go test -count=1 -v -run '^TestColdBoot$$' ./test/e2e/faults | grep 'cold boot'
 
 # One cluster at a time: on two cores, one that starts or ends makes the others lose requests.
 bench-gray: root build deps ## how long clients lose requests to a half-broken node; RUN=Loss/plain WATCH=60s; as root
 	@echo '| fault | below 1 % after | loss from 15 s on | clients that miss the goal |'
-	@$(E2E) NODENET_E2E=1 NODENET_SCOPE=nightly go test -vet=off -count=1 -timeout 60m -v -parallel 1 ./test/gray \
+	@$(E2E) NODENET_E2E=1 NODENET_SCOPE=nightly go test -vet=off -count=1 -timeout 60m -v -parallel 1 ./test/e2e/gray \
 	  -run '$(value RUN)' -skip 'Shared|BGP' -figures $(or $(WATCH),60s) >bin/figures-gray.log 2>&1; status=$$?; \
 	  grep -o '| .* |$$' bin/figures-gray.log | sort; \
 	  [ $$status = 0 ] || echo 'a row failed: all output is in bin/figures-gray.log' >&2; exit $$status

@@ -206,7 +206,7 @@ func TestSettingsStayWithTheirNode(t *testing.T) {
 }
 
 // TestSuccessorInheritsNoPermission: neither its name nor a repeated apply passes anything to another machine.
-// Only RunPins passes on the ports of files, which the leave fault of test/robustness covers.
+// Only RunPins passes on the ports of files, which the leave fault of test/e2e/robustness covers.
 func TestSuccessorInheritsNoPermission(t *testing.T) {
 	c := open(t)
 	c.encrypt()

@@ -20,7 +20,7 @@ type object map[string]any
 
 func (o object) meta() map[string]any { return o["metadata"].(map[string]any) }
 
-// apiServer is the part of an API server that the watcher uses. test/kubernetes has the real one.
+// apiServer is the part of an API server that the watcher uses. test/systems/kubernetes has the real one.
 type apiServer struct {
 	*httptest.Server
 	t *testing.T

@@ -7,7 +7,7 @@ import (
 	"nodenet/spec"
 )
 
-// test/upgrade opens what the release itself has stored.
+// test/systems/upgrade opens what the release itself has stored.
 
 // TestLaxerService: format 1 took port names and selectors that commands refuse today.
 func TestLaxerService(t *testing.T) {

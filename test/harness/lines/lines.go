@@ -3,7 +3,7 @@
 //	node1 ── site1 ── router ─┬─ line ── site2 ── node2, phone2
 //	                          └─ line ── site3 ── node3, phone3
 //
-// test/encrypted runs it with WireGuard in user space, and test/vm with the kernel's module.
+// test/e2e/encrypted runs it with WireGuard in user space, and test/systems/vm with the kernel's module.
 package lines
 
 import (

@@ -146,13 +146,10 @@ func (srv *Server) Dial(ctx context.Context, network, addr string) (conn net.Con
 	return conn, err
 }
 
-// Package returns the path of today's .deb, for a test whose package is below test or test/bench.
+// Package returns the path of today's .deb, for a test whose package is two levels below test.
 func Package(t *testing.T) string {
 	t.Helper()
-	found, _ := filepath.Glob("../../dist/nodenet_*_" + runtime.GOARCH + ".deb")
-	if len(found) == 0 {
-		found, _ = filepath.Glob("../../../dist/nodenet_*_" + runtime.GOARCH + ".deb")
-	}
+	found, _ := filepath.Glob("../../../dist/nodenet_*_" + runtime.GOARCH + ".deb")
 	if len(found) != 1 {
 		needs.Missing(t, "one package in dist: run make packages")
 	}

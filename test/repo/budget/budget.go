@@ -16,7 +16,7 @@ var limits = map[string]int{
 	"rules for a new connection to a service":        44,
 	"base chains for an established packet":          6,
 
-	// In `nft list ruleset` on one of three nodes, with a workload and no service. See test/services.
+	// In `nft list ruleset` on one of three nodes, with a workload and no service. See test/e2e/services.
 	"base chains of a default node": 12,
 	"lines of the default ruleset":  520, // about 150 are the copies in nodenet-hold, which keep filters through a flush
 

@@ -140,8 +140,8 @@ func TestPackages(t *testing.T) {
 	p.write("test/both/a_test.go", "func TestSystemA(\nfunc TestB(\n")
 	p.write("test/plain/a_test.go", "func TestB(\n")
 	p.write("test/deep/system/a_test.go", "func TestMain(\nfunc TestSystemA(\nfunc TestFigures(\n")
-	p.write("test/vm/a_test.go", "func TestSystemA(\n")
-	p.write("test/vm/main_test.go", "func TestMain(m *testing.M) { scenario."+"MainVM(m) }\n")
+	p.write("test/systems/vm/a_test.go", "func TestSystemA(\n")
+	p.write("test/systems/vm/main_test.go", "func TestMain(m *testing.M) { scenario."+"MainVM(m) }\n")
 	p.write("test/bench/x/a_test.go", "func TestB(\n")
 	p.write("test/durations", "30 both.TestB\n100 plain.TestB\n")
 	for kind, want := range map[string]string{
@@ -149,7 +149,7 @@ func TestPackages(t *testing.T) {
 		"rapid":   "./a/b\n",
 		"e2e":     "./test/plain\n./test/both\n",
 		"systems": "./test/both\n./test/deep/system\n",
-		"vm":      "./test/vm\n",
+		"vm":      "./test/systems/vm\n",
 	} {
 		if got, ok := p.run(".ci/packages " + kind); !ok || got != want {
 			t.Errorf("%s: %q, want %q", kind, got, want)
