@@ -61,13 +61,13 @@ func (Table) Flows(dst netip.AddrPort) (out []Connection, err error) {
 // version, port 0 for all ports. stale gets the destination of the first packet and the
 // source of the answers.
 func (Table) Delete(proto uint8, to netip.AddrPort, stale func(dst, backend netip.AddrPort) bool) (int, error) {
-	return change(uint8(rtnl.FamilyOf(to.Addr())), proto, flowFilter(proto, to), byEnds(stale), deletion)
+	return changeTo(proto, to, byEnds(stale), deletion)
 }
 
 // DeleteUnanswered is Delete for the flows that have had no reply.
 func (Table) DeleteUnanswered(proto uint8, to netip.AddrPort,
 	stale func(dst, backend netip.AddrPort) bool) (int, error) {
-	return change(uint8(rtnl.FamilyOf(to.Addr())), proto, flowFilter(proto, to), func(msg []byte, c Connection) bool {
+	return changeTo(proto, to, func(msg []byte, c Connection) bool {
 		return !answered(msg) && stale(c.Dest, c.Target)
 	}, deletion)
 }
@@ -102,8 +102,7 @@ func (Table) EndTCP(to netip.AddrPort, bits uint32,
 		}
 		return ends
 	}
-	family, filter := uint8(rtnl.FamilyOf(to.Addr())), flowFilter(unix.IPPROTO_TCP, to)
-	n, err = change(family, unix.IPPROTO_TCP, filter, selected, func(msg []byte) *nl.NetlinkRequest {
+	n, err = changeTo(unix.IPPROTO_TCP, to, selected, func(msg []byte) *nl.NetlinkRequest {
 		if bits == 0 || !answered(msg) || closed(msg) {
 			return deletion(msg)
 		}
@@ -155,6 +154,15 @@ func flowRequest(msg []byte, operation int) *nl.NetlinkRequest {
 		}
 	}
 	return req
+}
+
+// changeTo is change for the flows to a destination, which is as in Delete.
+func changeTo(proto uint8, to netip.AddrPort, stale selector, request func(msg []byte) *nl.NetlinkRequest) (int, error) {
+	selected := func(msg []byte, c Connection) bool {
+		toAddr := to.Addr().IsUnspecified() || c.Dest.Addr() == to.Addr() // see flowFilter
+		return toAddr && stale(msg, c)
+	}
+	return change(uint8(rtnl.FamilyOf(to.Addr())), proto, flowFilter(proto, to), selected, request)
 }
 
 // change sends a request for each flow that a filter and stale let pass, and returns how many
@@ -240,18 +248,17 @@ func dump(family, proto uint8, filter []*nl.RtAttr, yield func(msg []byte, c Con
 // flowFilter makes the kernel return only the flows to a destination. To read 100 000
 // flows takes a second, to skip them a few milliseconds. Before Linux 5.8 the kernel
 // returns all.
+//
+// It leaves out an IPv6 address: up to Linux 6.18 at least, ctnetlink_filter_match_tuple inverts that comparison, and
+// returns the flows to all other addresses.
 func flowFilter(proto uint8, to netip.AddrPort) []*nl.RtAttr {
 	const ctaFilter, origFlags = 25, 1                     // CTA_FILTER, CTA_FILTER_ORIG_FLAGS
 	const byAddr, byProto, byPort = 1 << 1, 1 << 3, 1 << 5 // nf_internals.h: CTA_FILTER_F_…
 	flags := uint32(byProto)
 	tuple := nl.NewRtAttr(unix.NLA_F_NESTED|nl.CTA_TUPLE_ORIG, nil)
-	if a := to.Addr(); !a.IsUnspecified() {
+	if a := to.Addr(); a.Is4() && !a.IsUnspecified() {
 		flags |= byAddr
-		kind := nl.CTA_IP_V4_DST
-		if a.Is6() {
-			kind = nl.CTA_IP_V6_DST
-		}
-		tuple.AddRtAttr(unix.NLA_F_NESTED|nl.CTA_TUPLE_IP, nil).AddRtAttr(kind, a.AsSlice())
+		tuple.AddRtAttr(unix.NLA_F_NESTED|nl.CTA_TUPLE_IP, nil).AddRtAttr(nl.CTA_IP_V4_DST, a.AsSlice())
 	}
 	part := tuple.AddRtAttr(unix.NLA_F_NESTED|nl.CTA_TUPLE_PROTO, nil)
 	part.AddRtAttr(nl.CTA_PROTO_NUM, []byte{proto})

@@ -10,6 +10,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
+	"nodenet/internal/base/rtnl"
 	"nodenet/test/harness/needs"
 )
 
@@ -68,14 +69,41 @@ func TestSuccessorOfAStaleFlowIsLeftAlone(t *testing.T) {
 	}
 }
 
+// The kernel's own filter may select the wrong IPv6 flows: see flowFilter.
+func TestDeleteFindsItsDestination(t *testing.T) {
+	needs.Root(t, "a network namespace")
+	for _, prefix := range []string{"10.96.0.", "fd00::"} {
+		t.Run(prefix, func(t *testing.T) {
+			runtime.LockOSThread() // the thread ends with the test, and so does its namespace
+			must(t, unix.Unshare(unix.CLONE_NEWNET))
+			at := func(host string) netip.AddrPort { return netip.AddrPortFrom(netip.MustParseAddr(prefix+host), 80) }
+			addFlow(t, at("1"), at("10"), at("20"), nl.TCP_CONNTRACK_ESTABLISHED)
+			addFlow(t, at("2"), at("11"), at("20"), nl.TCP_CONNTRACK_ESTABLISHED)
+
+			_, err := Table{}.Delete(unix.IPPROTO_TCP, at("10"), func(_, _ netip.AddrPort) bool { return true })
+			must(t, err)
+			left, err := Table{}.Translated()
+			must(t, err)
+			if len(left) != 1 || left[0].Dest != at("11") {
+				t.Errorf("flows are %v, want only that to %s", left, at("11"))
+			}
+		})
+	}
+}
+
 // onlyFlow replaces all flows with an answered one from clientAddr to serviceAddr.
 func onlyFlow(t *testing.T, backend netip.AddrPort, state uint8) {
 	t.Helper()
-	const seenReply, confirmed = 1 << 1, 1 << 3 // enum ip_conntrack_status
 	must(t, netlink.ConntrackTableFlush(netlink.ConntrackTable))
-	req := conntrackRequest(unix.AF_INET, nl.IPCTNL_MSG_CT_NEW, unix.NLM_F_CREATE|unix.NLM_F_ACK)
-	req.AddData(tcpTuple(nl.CTA_TUPLE_ORIG, clientAddr, serviceAddr))
-	req.AddData(tcpTuple(nl.CTA_TUPLE_REPLY, backend, clientAddr))
+	addFlow(t, clientAddr, serviceAddr, backend, state)
+}
+
+func addFlow(t *testing.T, client, service, backend netip.AddrPort, state uint8) {
+	t.Helper()
+	const seenReply, confirmed = 1 << 1, 1 << 3 // enum ip_conntrack_status
+	req := conntrackRequest(uint8(rtnl.FamilyOf(client.Addr())), nl.IPCTNL_MSG_CT_NEW, unix.NLM_F_CREATE|unix.NLM_F_ACK)
+	req.AddData(tcpTuple(nl.CTA_TUPLE_ORIG, client, service))
+	req.AddData(tcpTuple(nl.CTA_TUPLE_REPLY, backend, client))
 	req.AddData(nl.NewRtAttr(nl.CTA_TIMEOUT, nl.BEUint32Attr(600)))
 	req.AddData(nl.NewRtAttr(nl.CTA_STATUS, nl.BEUint32Attr(seenReply|confirmed)))
 	info := nl.NewRtAttr(unix.NLA_F_NESTED|nl.CTA_PROTOINFO, nil)
@@ -88,8 +116,12 @@ func onlyFlow(t *testing.T, backend netip.AddrPort, state uint8) {
 func tcpTuple(direction int, from, to netip.AddrPort) *nl.RtAttr {
 	tuple := nl.NewRtAttr(unix.NLA_F_NESTED|direction, nil)
 	addrs := tuple.AddRtAttr(unix.NLA_F_NESTED|nl.CTA_TUPLE_IP, nil)
-	addrs.AddRtAttr(nl.CTA_IP_V4_SRC, from.Addr().AsSlice())
-	addrs.AddRtAttr(nl.CTA_IP_V4_DST, to.Addr().AsSlice())
+	source, destination := nl.CTA_IP_V4_SRC, nl.CTA_IP_V4_DST
+	if from.Addr().Is6() {
+		source, destination = nl.CTA_IP_V6_SRC, nl.CTA_IP_V6_DST
+	}
+	addrs.AddRtAttr(source, from.Addr().AsSlice())
+	addrs.AddRtAttr(destination, to.Addr().AsSlice())
 	ports := tuple.AddRtAttr(unix.NLA_F_NESTED|nl.CTA_TUPLE_PROTO, nil)
 	ports.AddRtAttr(nl.CTA_PROTO_NUM, []byte{unix.IPPROTO_TCP})
 	ports.AddRtAttr(nl.CTA_PROTO_SRC_PORT, nl.BEUint16Attr(from.Port()))
