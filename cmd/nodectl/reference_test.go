@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -66,6 +67,16 @@ func writeReference(page *strings.Builder, cmd *cobra.Command) {
 	for _, sub := range cmd.Commands() {
 		if sub.IsAvailableCommand() {
 			writeReference(page, sub)
+		}
+	}
+}
+
+func TestStateAndProblemsChangeNothing(t *testing.T) {
+	var writes func(*cobra.Command) bool
+	writes = func(cmd *cobra.Command) bool { return takesWait.of(cmd) || slices.ContainsFunc(cmd.Commands(), writes) }
+	for _, cmd := range newRoot(&cli{}).Commands() {
+		if cmd.GroupID == "look" && (writes(cmd) || cmd.Name() == "firewall") {
+			t.Errorf("%s changes settings: move it to another section of --help", cmd.Name())
 		}
 	}
 }

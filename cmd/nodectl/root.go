@@ -143,6 +143,7 @@ gossip; there is no central server.
 		&cobra.Group{ID: "node", Title: "The node:"},
 		&cobra.Group{ID: "cluster", Title: "The cluster:"},
 		&cobra.Group{ID: "workload", Title: "Workloads and services:"},
+		&cobra.Group{ID: "dns", Title: "DNS and DHCP:"},
 		&cobra.Group{ID: "look", Title: "State and problems:"},
 	)
 	section := func(id string, cmds ...*cobra.Command) {
@@ -152,27 +153,28 @@ gossip; there is no central server.
 		}
 	}
 	section("node", c.runCmd(), c.checkCmd(), c.confirmCmd(), c.handoverCmd(), c.cleanupCmd(), c.runtimeCmd(),
-		c.kubernetesCmd(), c.cniCmd(), c.labCmd())
+		c.kubernetesCmd(), c.cniCmd(), c.firewallCmd(), c.labCmd())
 	section("cluster", c.initCmd(), c.tokenCmd(), c.joinCmd(), c.leaveCmd(), c.nodeCmd(), c.networkCmd(), c.secretCmd(),
-		c.encryptionCmd(), c.trustCmd(), c.snapshotCmd(), c.waitCmd())
+		c.encryptionCmd(), c.trustCmd(), c.snapshotCmd(), c.waitCmd(), c.uiCmd())
 	section("workload", c.execCmd(), c.attachCmd(), c.detachCmd(), c.serviceCmd(), c.publishCmd(), c.ingressCmd(),
-		c.policyCmd(), c.nameCmd(), c.reserveCmd(), c.deviceCmd(), c.applyCmd(), c.diffCmd(), c.exportCmd())
-	section("look",
-		c.statusCmd(),
-		c.uiCmd(), c.doctorAll(c.doctorCmd()), c.explainCmd(), c.exposureCmd(), c.eventsCmd(), c.captureCmd(),
-		show(c, "peers", "List the other nodes: round trip time, missing records (LAG), traffic", api.PathPeers,
-			dated(peersTable)),
-		show(c, "conflicts", "List conflicting records, which one is used, and what to do", api.PathConflicts,
-			c.conflictList),
-		c.ipamCmd(), c.lbCmd(), c.firewallCmd(), c.endpointsCmd(), c.dnsCmd(), c.announcementsCmd(),
-		show(c, "routes", "List the routes to the pod CIDRs of all nodes, with the reason for each",
-			api.PathRoutes, routeTable),
-		show(c, "links", "List the network interfaces of this host, and the workloads behind them", api.PathLinks, linkTable),
-		show(c, "fdb", "List the forwarding database (MAC table) of the bridges and tunnels", api.PathFDB, fdbTable),
+		c.policyCmd(), c.deviceCmd(), c.applyCmd(), c.diffCmd(), c.exportCmd())
+	section("dns", c.dnsCmd(), c.nameCmd(), c.reserveCmd(),
 		group(&cobra.Command{Use: "lease", Short: "DHCP leases"},
 			show(c, "ls", "List the DHCP leases of all nodes", api.PathLeases, dated(leaseTable)), c.leaseImportCmd(),
 			remove(c, "end [NETWORK/]ADDRESS", "End a lease, as if its client had released it", api.PathLeases,
 				func(args []string) (string, error) { return args[0], nil })))
+	section("look",
+		c.statusCmd(),
+		c.doctorAll(c.doctorCmd()), c.explainCmd(), c.exposureCmd(), c.eventsCmd(), c.captureCmd(),
+		show(c, "peers", "List the other nodes: round trip time, missing records (LAG), traffic", api.PathPeers,
+			dated(peersTable)),
+		show(c, "conflicts", "List conflicting records, which one is used, and what to do", api.PathConflicts,
+			c.conflictList),
+		c.ipamCmd(), c.lbCmd(), c.endpointsCmd(), c.announcementsCmd(),
+		show(c, "routes", "List the routes to the pod CIDRs of all nodes, with the reason for each",
+			api.PathRoutes, routeTable),
+		show(c, "links", "List the network interfaces of this host, and the workloads behind them", api.PathLinks, linkTable),
+		show(c, "fdb", "List the forwarding database (MAC table) of the bridges and tunnels", api.PathFDB, fdbTable))
 	root.AddCommand(c.versionCmd(), c.manCmd(), c.stdioCmd())
 	root.AddCommand(c.daemonCmds()...)
 	c.finish(group(root))

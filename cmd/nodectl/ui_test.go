@@ -34,3 +34,12 @@ func TestCommandsOfThePageNameItsDaemon(t *testing.T) {
 		}
 	}
 }
+
+func TestUISwitchesLikeTheOthers(t *testing.T) {
+	for word, want := range map[string]string{"on": "enable", "enable": "enable", "off": "disable", "disable": "disable"} {
+		cmd, _, err := newRoot(&cli{}).Find([]string{"ui", word})
+		if err != nil || cmd.Name() != want {
+			t.Errorf("ui %s is the command %s, want %s: %v", word, cmd.Name(), want, err)
+		}
+	}
+}

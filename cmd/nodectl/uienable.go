@@ -14,8 +14,9 @@ import (
 
 func (c *cli) uiEnableCmd() *cobra.Command {
 	cmd := writer(&cobra.Command{
-		Use:   "enable [HOSTNAME]",
-		Short: "Serve the web page on the LAN, behind a password",
+		Use:     "enable [HOSTNAME]",
+		Aliases: []string{"on"},
+		Short:   "Serve the web page on the LAN, behind a password (also: on)",
 		Long: `Make every node serve the web page by HTTPS to trusted clients, at HOSTNAME. The default is
 "nodenet" in the LAN's domain, or nodenet.home.arpa. The command asks for a password.
 Run it again to set a new one, which ends all logins.
@@ -47,7 +48,11 @@ func (c *cli) newPassword(from string) (string, error) {
 }
 
 func (c *cli) uiDisableCmd() *cobra.Command {
-	cmd := writer(&cobra.Command{Use: "disable", Short: "Stop serving the web page on the LAN"})
+	cmd := writer(&cobra.Command{
+		Use:     "disable",
+		Aliases: []string{"off"},
+		Short:   "Stop serving the web page on the LAN (also: off)",
+	})
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, _ []string) (api.Empty, error) {
 		return api.Empty{}, api.Delete(ctx, d, api.PathWebUI, "")
 	}, nothing)
