@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"strings"
 	"time"
 )
 
@@ -20,13 +19,13 @@ type site struct {
 
 func newSite(c *container) *site {
 	c.t.Helper()
-	c.run(`printf 'node {\n    ingress_drain 10m\n}\n' >> /etc/nodenet/Nodefile
+	c.Run(`printf 'node {\n    ingress_drain 10m\n}\n' >> /etc/nodenet/Nodefile
 		systemctl restart nodenet
-		nodectl service add slow --port 80:7001 --backend 192.168.1.10
+		nodectl service add slow --port 80:7001 --backend 192.168.1.11
 		nodectl ingress add / slow`)
 	w := &site{container: c, end: make(chan bool, 1)}
 	var backend net.Listener
-	w.inside(func() (err error) { backend, err = net.Listen("tcp4", "192.168.1.10:7001"); return err })
+	w.inside(func() (err error) { backend, err = net.Listen("tcp4", "192.168.1.11:7001"); return err })
 	srv := &http.Server{Handler: http.HandlerFunc(func(to http.ResponseWriter, r *http.Request) {
 		_, _ = io.WriteString(to, "begin\n")
 		if r.URL.Path == "/long" {
@@ -49,12 +48,12 @@ func newSite(c *container) *site {
 	return w
 }
 
-func (w *site) inside(f func() error) { inNetns(w.t, "/proc/"+w.init+"/ns/net", f) }
+func (w *site) inside(f func() error) { inNetns(w.t, w.Netns(), f) }
 
 // ask returns the first line of an answer, and the rest.
 func (w *site) ask(path string) (line string, r *bufio.Reader) {
 	var conn net.Conn
-	w.inside(func() (err error) { conn, err = net.Dial("tcp4", "192.168.1.10:80"); return err })
+	w.inside(func() (err error) { conn, err = net.Dial("tcp4", "192.168.1.11:80"); return err })
 	w.t.Cleanup(func() { conn.Close() })
 	_ = conn.SetDeadline(time.Now().Add(3 * soon))
 	fmt.Fprintf(conn, "GET %s HTTP/1.0\r\n\r\n", path)
@@ -86,26 +85,26 @@ func (w *site) finishes(rest *bufio.Reader, when string) {
 }
 
 func (c *container) pid(unit string) string {
-	return strings.TrimSpace(c.run("systemctl show -p MainPID --value " + unit))
+	return c.Run("systemctl show -p MainPID --value " + unit)
 }
 
 func (c *container) untilNext(unit, before string) {
 	c.t.Helper()
 	// One question: between two, the process may end.
-	c.until("the next process of "+unit+" runs", `eval "$(systemctl show -p ActiveState -p MainPID `+unit+`)"
-		[ $ActiveState = active ] && [ $MainPID != 0 ] && [ $MainPID != `+before+` ]`)
+	c.Until(`eval "$(systemctl show -p ActiveState -p MainPID ` + unit + `)"
+		[ $ActiveState = active ] && [ $MainPID != 0 ] && [ $MainPID != ` + before + ` ]`)
 }
 
 // inDaemon: without the entry's unit, a restart waits for a running web request, longer than systemd would wait
 // for a silent daemon, and new requests are answered in the meantime.
 func (w *site) inDaemon() {
 	const limit = 10 * time.Second // systemd's
-	w.run(fmt.Sprintf(`mkdir -p /run/systemd/system/nodenet.service.d
+	w.Run(fmt.Sprintf(`mkdir -p /run/systemd/system/nodenet.service.d
 		printf '[Service]\nTimeoutStopSec=%s\n' > /run/systemd/system/nodenet.service.d/limit.conf
 		systemctl daemon-reload`, limit))
 	before, rest := w.pid("nodenet"), w.begins("/long", "before the restart")
-	w.run("systemctl restart --no-block nodenet")
-	w.until("the daemon is told to stop", `[ "$(systemctl show -p ActiveState --value nodenet)" = deactivating ]`)
+	w.Run("systemctl restart --no-block nodenet")
+	w.Until(`[ "$(systemctl show -p ActiveState --value nodenet)" = deactivating ]`)
 	time.Sleep(limit + limit/5) // the limit has to pass: the daemon is to outlast it
 	w.begins("/", "while the daemon waits")
 	if w.pid("nodenet") != before {
@@ -120,59 +119,59 @@ const entry = "nodenet-web-entry"
 // inOwnUnit: the entry has no rights, and neither process ends with the other. Its socket is the same throughout.
 func (w *site) inOwnUnit() {
 	socket := func() string {
-		return w.network("sh", "-c", "ss -Hlnte 'sport = :80' 2>/dev/null | grep -o 'ino:[0-9]*'")
+		return w.RunTools("ss -Hlnte 'sport = :80' 2>/dev/null | grep -o 'ino:[0-9]*'")
 	}
 	same := socket()
-	w.run("cp /shared/" + entry + ".unit /etc/systemd/system/" + entry + ".service; systemctl daemon-reload; systemctl restart nodenet")
+	w.Run("cp /share/" + entry + ".unit /etc/systemd/system/" + entry + ".service; systemctl daemon-reload; systemctl restart nodenet")
 	rest, first := w.begins("/long", "with the unit"), w.pid(entry)
-	rights := w.run("cd /proc/" + first + "; cat status; systemctl show -p MemoryMax " + entry)
+	rights := w.Run("cd /proc/" + first + "; cat status; systemctl show -p MemoryMax " + entry)
 	for _, line := range []string{`^Uid:\s+[1-9]`, `^CapBnd:\s+0+$`, `^MemoryMax=\d+$`} {
 		w.s.Want(rights, line)
 	}
-	if seen := w.run("cd /proc/" + first + "/root; find run/nodenet var/lib/nodenet etc/nodenet -mindepth 1"); seen != "" {
+	if seen := w.Run("cd /proc/" + first + "/root; find run/nodenet var/lib/nodenet etc/nodenet -mindepth 1"); seen != "" {
 		w.t.Errorf("the entry sees:\n%s", seen)
 	}
-	w.until("the status is the entry's", "nodectl status | grep '^ingress  *ok .*1 route$'")
-	w.s.Want(w.run("nodectl ingress trace http://192.168.1.10/"), "192.168.1.10:7001")
+	w.Until("nodectl status | grep '^ingress  *ok .*1 route$'")
+	w.s.Want(w.Run("nodectl ingress trace http://192.168.1.11/"), "192.168.1.11:7001")
 
-	w.run("nodectl ingress add photos.test slow; nodectl ingress ca >/shared/ca.pem")
-	ca := "/proc/" + w.init + "/root/shared/ca.pem"
+	w.Run("nodectl ingress add photos.test slow; nodectl ingress ca >/ca.pem")
+	ca := w.Path("/ca.pem")
 	secure := func() error {
-		_, err := w.tryNetwork("curl", "-sf", "--noproxy", "*", "--cacert", ca, "--resolve", "photos.test:443:192.168.1.10",
-			"--fail-early", "https://photos.test/", "https://192.168.1.10/")
+		_, err := w.TryTools("curl -sf --noproxy '*' --cacert " + ca + " --resolve photos.test:443:192.168.1.11 " +
+			"--fail-early https://photos.test/ https://192.168.1.11/")
 		return err
 	}
-	w.run("systemctl restart nodenet; nodectl wait --converged; systemctl stop nodenet")
+	w.Run("systemctl restart nodenet; nodectl wait --converged; systemctl stop nodenet")
 	if err := secure(); err != nil {
 		w.t.Errorf("TLS while the daemon is stopped: %v", err)
 	}
-	w.run("systemctl start nodenet")
+	w.Run("systemctl start nodenet")
 	daemon := w.pid("nodenet")
-	w.run("systemctl kill --kill-whom=main -s KILL nodenet")
+	w.Run("systemctl kill --kill-whom=main -s KILL nodenet")
 	w.untilNext("nodenet", daemon)
-	w.until("the daemon has taken the entry over", "nodectl status | grep '^ingress  *ok .*2 routes'")
+	w.Until("nodectl status | grep '^ingress  *ok .*2 routes'")
 	w.finishes(rest, "after three daemons")
 
 	daemon = w.pid("nodenet")
-	w.run("systemctl kill -s KILL " + entry)
+	w.Run("systemctl kill -s KILL " + entry)
 	w.untilNext(entry, first)
 	rest = w.begins("/long", "after a crash of the entry")
 	if w.pid("nodenet") != daemon {
 		w.t.Error("the daemon has ended with the entry")
 	}
-	w.until("the crash is a warning", "nodectl status | grep '^ingress  *warn .*was restarted'")
+	w.Until("nodectl status | grep '^ingress  *warn .*was restarted'")
 
 	old := w.pid(entry)
-	w.run("cp /shared/nodectl /usr/bin/nodectl.new; mv /usr/bin/nodectl.new /usr/bin/nodectl; systemctl restart nodenet")
-	w.until("the entry waits for its request", "nodectl status | grep '^ingress  *ok .*nodectl was replaced'")
+	w.Run("cp /share/nodectl /usr/bin/nodectl.new; mv /usr/bin/nodectl.new /usr/bin/nodectl; systemctl restart nodenet")
+	w.Until("nodectl status | grep '^ingress  *ok .*nodectl was replaced'")
 	w.begins("/", "during the upgrade")
 	w.finishes(rest, "upgrade")
 	w.untilNext(entry, old)
 
 	rest, old = w.begins("/long", "after the upgrade"), w.pid(entry)
-	w.run("systemctl restart --no-block " + entry)
-	w.until("the entry is told to stop", "nodectl status | grep '^ingress .*request to stop'")
-	w.s.Want(w.run("nodectl status"), `^ingress +ok `) // the upgrade has left no warning
+	w.Run("systemctl restart --no-block " + entry)
+	w.Until("nodectl status | grep '^ingress .*request to stop'")
+	w.s.Want(w.Run("nodectl status"), `^ingress +ok `) // the upgrade has left no warning
 	w.finishes(rest, "restart of the entry")
 	w.untilNext(entry, old)
 	w.s.Eventually("the next entry has its certificates", soon, secure)
@@ -184,8 +183,9 @@ func (w *site) inOwnUnit() {
 // shutDown: the machine does not wait for a request.
 func (w *site) shutDown() {
 	rest := w.begins("/long", "before the shutdown")
-	_, _ = w.try("systemctl poweroff") // the shutdown may end this command too
+	_, _ = w.Try("systemctl poweroff") // the shutdown may end this command too
 	if _, err := rest.ReadString('\n'); errors.Is(err, os.ErrDeadlineExceeded) {
 		w.t.Error("the shutdown waits for a request")
 	}
+	w.AwaitShutdown()
 }

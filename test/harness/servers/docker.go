@@ -7,8 +7,8 @@ import (
 	"nodenet/test/harness/needs"
 )
 
-// Docker is the version of Docker that a server gets. Tests share their servers between the two, so that CI runs each
-// test once. The variable NODENET_DOCKER gives one of them to all servers.
+// Docker is the version of Docker that a server gets. Tests share their servers between the two, so that one run
+// covers both. The variable NODENET_DOCKER gives one of them to all servers.
 type Docker string
 
 const (

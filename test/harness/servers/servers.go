@@ -1,5 +1,5 @@
 // Package servers boots whole servers for tests: the Debian of `.ci/rootfs runtimes` under systemd,
-// with Docker. They share a LAN, keep their files over a reboot, and end with the test.
+// with Docker, or a bare one. They share a LAN, keep their files over a reboot, and end with the test.
 //
 //	server1 192.168.1.11 ─┐
 //	server2 192.168.1.12 ─┼─ br0 192.168.1.1, in a namespace of its own: see LAN.Client
@@ -57,12 +57,32 @@ func BootWith(s *scenario.Scenario, n int, layer string, masked []string, docker
 	return bootFrom(s, dir+":"+rootFS, n, dockers, masked...)
 }
 
+// BootBare starts one server with the Debian 12 of `.ci/rootfs`, which has systemd and iproute2, but no runtime and no
+// firewall tools.
+func BootBare(s *scenario.Scenario) *LAN {
+	s.T().Helper()
+	const bare = "/var/cache/nodenet-test/bookworm-2"
+	needs.System(s.T(), bare)
+	l := newLAN(s, bare, 1, nil, nil)
+	l.Each("systemctl stop --all '*.timer'") // what they start writes files at any time
+	return l
+}
+
 // bootFrom is Boot with the layers that go below Docker's.
 func bootFrom(s *scenario.Scenario, base string, n int, dockers []Docker, masked ...string) *LAN {
+	s.T().Helper()
+	needs.System(s.T(), rootFS)
+	l := newLAN(s, base, n, dockers, masked)
+	l.Each(`mkdir -p /bb/bin /bb/tmp; cp /bin/busybox /bb/bin; chroot /bb /bin/busybox --install -s /bin
+		tar -C /bb -c . | docker import -c 'ENV PATH=/bin' - bb`)
+	return l
+}
+
+// newLAN returns when its servers have booted.
+func newLAN(s *scenario.Scenario, base string, n int, dockers []Docker, masked []string) *LAN {
 	t := s.T()
 	t.Helper()
 	needs.Program(t, "systemd-nspawn")
-	needs.System(t, rootFS)
 	l := &LAN{s: s, t: t, Share: t.TempDir(), name: fmt.Sprintf("nns%06x", rand.N(1<<24))}
 	l.host(`chmod 755 "$1"; ip netns add $0; ip -n $0 link set lo up; ip -n $0 link add br0 address 02:00:00:00:01:00 type bridge
 		ip -n $0 addr add 192.168.1.1/24 dev br0; ip -n $0 link set br0 up`, l.name, l.Share)
@@ -81,8 +101,6 @@ func bootFrom(s *scenario.Scenario, base string, n int, dockers []Docker, masked
 	for _, srv := range l.Servers {
 		srv.await()
 	}
-	l.Each(`mkdir -p /bb/bin /bb/tmp; cp /bin/busybox /bb/bin; chroot /bb /bin/busybox --install -s /bin
-		tar -C /bb -c . | docker import -c 'ENV PATH=/bin' - bb`)
 	return l
 }
 
@@ -139,7 +157,7 @@ func (l *LAN) Listen(addr string) (listener net.Listener, err error) {
 
 // Dial connects from the server. The address is no name.
 func (srv *Server) Dial(ctx context.Context, network, addr string) (conn net.Conn, err error) {
-	err = netns.In("/run/netns/"+srv.id(), func() error {
+	err = netns.In(srv.Netns(), func() error {
 		conn, err = (&net.Dialer{}).DialContext(ctx, network, addr)
 		return err
 	})
@@ -151,7 +169,7 @@ func Package(t *testing.T) string {
 	t.Helper()
 	found, _ := filepath.Glob("../../../dist/nodenet_*_" + runtime.GOARCH + ".deb")
 	if len(found) != 1 {
-		needs.Missing(t, "one package in dist: run make packages")
+		needs.Missing(t, "one package in dist: run make package")
 	}
 	return found[0]
 }
@@ -305,41 +323,18 @@ func (srv *Server) Reboot() {
 	srv.lan.t.Helper()
 	srv.checkDaemon()
 	_, _ = srv.Try("systemctl poweroff") // the shutdown may end this command too
-	select {
-	case <-srv.ended:
-	case <-time.After(Soon):
-		srv.lan.t.Fatalf("%s does not shut down", srv.Name)
-	}
+	srv.AwaitShutdown()
 	srv.PowerOff()
 	srv.start()
 	srv.await()
 }
 
-// Try runs a script with bash -e, and returns what it wrote. It is safe for concurrent use.
-func (srv *Server) Try(script string) (string, error) {
-	out, err := exec.Command("nsenter", "-t", srv.init, "-a", "env", "-i", "HOME=/root", "TERM=dumb",
-		"PATH=/usr/local/bin:/usr/sbin:/usr/bin", "bash", "-ec", "cd; "+script).CombinedOutput()
-	if err != nil {
-		err = fmt.Errorf("%s# %s: %w\n%s", srv.Name, script, err, out)
-	}
-	return string(out), err
-}
-
-// Run is Try for a script that must succeed.
-func (srv *Server) Run(script string) string {
+// AwaitShutdown waits until a shutdown that has begun is over.
+func (srv *Server) AwaitShutdown() {
 	srv.lan.t.Helper()
-	out, err := srv.Try(script)
-	if err != nil {
-		srv.lan.t.Fatal(err)
+	select {
+	case <-srv.ended:
+	case <-time.After(Soon):
+		srv.lan.t.Fatalf("%s does not shut down", srv.Name)
 	}
-	return strings.TrimSpace(out)
-}
-
-// Until repeats a script until it succeeds.
-func (srv *Server) Until(script string) {
-	srv.lan.t.Helper()
-	srv.lan.s.Eventually(srv.Name+"# "+script, Soon, func() error {
-		_, err := srv.Try(script)
-		return err
-	})
 }

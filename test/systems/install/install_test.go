@@ -1,4 +1,4 @@
-package names
+package install
 
 import (
 	"io/fs"
@@ -12,6 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"nodenet/test/harness/scenario"
+	"nodenet/test/harness/servers"
 )
 
 // settings are the files that an administrator may change, and that no upgrade may replace.
@@ -27,35 +28,33 @@ var settings = []string{
 func TestSystemTarball(t *testing.T) {
 	tarball := built(t, "nodenet-*-linux-"+runtime.GOARCH+".tar.gz")
 	s := scenario.New(t)
-	shared := t.TempDir()
-	must(t, os.Chmod(shared, 0o755))
-	must(t, copyFile(filepath.Join(shared, "nodenet.tar.gz"), tarball))
-	c := boot(s, shared)
-	c.uplink()
+	lan := servers.BootBare(s)
+	lan.Put("nodenet.tar.gz", tarball)
+	c := &container{Server: lan.Servers[0], s: s, t: t}
 	const (
-		unpack   = "tar -C / --no-overwrite-dir --strip-components=1 -xzf /shared/nodenet.tar.gz; systemd-sysusers; systemctl daemon-reload\n"
+		unpack   = "tar -C / --no-overwrite-dir --strip-components=1 -xzf /share/nodenet.tar.gz; systemd-sysusers; systemctl daemon-reload\n"
 		defaults = "systemd-tmpfiles --create nodenet.conf\n"
 	)
 
-	c.run(unpack + "systemctl enable --now nodenet") // it needs no Nodefile
+	c.Run(unpack + "systemctl enable --now nodenet") // it needs no Nodefile
 	c.healthy()
-	c.run("touch /run/workload; unshare --net=/run/workload true; nodectl attach --netns /run/workload --name web")
+	c.Run("touch /run/workload; unshare --net=/run/workload true; nodectl attach --netns /run/workload --name web")
 	c.answers("web")
-	s.Want(c.run("systemd-analyze cat-config systemd/networkd.conf"), "^ManageForeignRoutes=no$")
-	c.run("test -x /usr/lib/netavark/nodenet")
+	s.Want(c.Run("systemd-analyze cat-config systemd/networkd.conf"), "^ManageForeignRoutes=no$")
+	c.Run("test -x /usr/lib/netavark/nodenet")
 
-	c.run(defaults + "cmp /etc/nodenet/Nodefile /etc/nodenet/Nodefile.example; ip route show proto nodenet; systemctl reload nodenet")
+	c.Run(defaults + "cmp /etc/nodenet/Nodefile /etc/nodenet/Nodefile.example; ip route show proto nodenet; systemctl reload nodenet")
 
-	c.run("mv /etc/nodenet /srv; ln -s /srv/nodenet /etc/nodenet")
+	c.Run("mv /etc/nodenet /srv; ln -s /srv/nodenet /etc/nodenet")
 	for _, file := range settings {
-		c.run("mkdir -p " + filepath.Dir(file) + "; echo '# mine' >>" + file)
+		c.Run("mkdir -p " + filepath.Dir(file) + "; echo '# mine' >>" + file)
 	}
 	const sums = "sha256sum "
-	before := c.run(sums + strings.Join(settings, " "))
-	c.run(unpack + defaults + "systemctl restart nodenet")
+	before := c.Run(sums + strings.Join(settings, " "))
+	c.Run(unpack + defaults + "systemctl restart nodenet")
 	c.healthy()
 	c.answers("web")
-	if after := c.run(sums + strings.Join(settings, " ")); after != before {
+	if after := c.Run(sums + strings.Join(settings, " ")); after != before {
 		t.Errorf("the upgrade has changed settings:\n%s\nbefore:\n%s", after, before)
 	}
 }

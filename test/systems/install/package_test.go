@@ -1,11 +1,10 @@
-package names
+package install
 
 import (
 	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime"
@@ -18,65 +17,64 @@ import (
 	"nodenet/api"
 	"nodenet/test/harness/needs"
 	"nodenet/test/harness/scenario"
+	"nodenet/test/harness/servers"
 )
 
 // TestSystemPackage: the .deb makes a bare Debian a running node. Its upgrade keeps
 // workloads and the configuration, and after its purge the system is as before.
 func TestSystemPackage(t *testing.T) {
-	deb := built(t, "nodenet_*_"+runtime.GOARCH+".deb")
+	deb := servers.Package(t)
 	s := scenario.New(t)
-	shared := t.TempDir()
-	must(t, os.Chmod(shared, 0o755))
-	must(t, copyFile(filepath.Join(shared, "nodenet.deb"), deb))
-	c := boot(s, shared)
-	c.uplink()
+	lan := servers.BootBare(s)
+	lan.Put("nodenet.deb", deb)
+	c := &container{Server: lan.Servers[0], s: s, t: t}
 	before := c.traces()
 
-	c.run("dpkg -i /shared/nodenet.deb")
+	c.Run("dpkg -i /share/nodenet.deb")
 	c.healthy()
 	// The cluster that the daemon has made at the installation can still be another one.
-	if out := c.run("systemctl stop nodenet; nodectl init --cluster prod; systemctl start nodenet; nodectl status"); !strings.Contains(out, "cluster prod") {
+	if out := c.Run("systemctl stop nodenet; nodectl init --cluster prod; systemctl start nodenet; nodectl status"); !strings.Contains(out, "cluster prod") {
 		t.Errorf("after init: %s", out)
 	}
-	c.run(`touch /run/workload; unshare --net=/run/workload true
+	c.Run(`touch /run/workload; unshare --net=/run/workload true
 		nodectl attach --netns /run/workload --name web
 		for file in ` + strings.Join(settings, " ") + `; do echo '# mine' >>$file; done`)
 	c.answers("web")
 	c.roles()
 
-	pid := c.run("systemctl show -p MainPID --value nodenet")
-	c.run("dpkg -i /shared/nodenet.deb")
+	pid := c.Run("systemctl show -p MainPID --value nodenet")
+	c.Run("dpkg -i /share/nodenet.deb")
 	c.healthy()
 	c.answers("web")
-	if c.run("systemctl show -p MainPID --value nodenet") == pid {
+	if c.Run("systemctl show -p MainPID --value nodenet") == pid {
 		t.Error("upgrade: the old daemon still runs")
 	}
 	for _, file := range settings {
-		c.run("grep -q '# mine' " + file)
+		c.Run("grep -q '# mine' " + file)
 	}
 
-	c.run("umount /run/workload; rm /run/workload; dpkg --remove nodenet")
+	c.Run("umount /run/workload; rm /run/workload; dpkg --remove nodenet")
 	c.leaves("removal", map[string][]string{"kernel": before["kernel"]})
-	c.run("test -e /etc/nodenet/Nodefile -a -e /var/lib/nodenet/state.db; dpkg -i /shared/nodenet.deb")
+	c.Run("test -e /etc/nodenet/Nodefile -a -e /var/lib/nodenet/state.db; dpkg -i /share/nodenet.deb")
 	c.healthy()
 
-	c.run("dpkg --purge nodenet")
+	c.Run("dpkg --purge nodenet")
 	c.leaves("purge", before)
 }
 
 // roles checks what users of the node may do, and that its log names them.
 func (c *container) roles() {
 	c.t.Helper()
-	c.run(`useradd -G nodenet-workloads ann; useradd bob
+	c.Run(`useradd -G nodenet-workloads ann; useradd bob
 		touch /run/ann; unshare --net=/run/ann true
 		runuser -u ann -- nodectl attach --netns /run/ann --name ann
 		runuser -u bob -- nodectl endpoints | grep -q '^ann'`)
 	for _, cmd := range []string{"ann -- nodectl service add x --port 80", "bob -- nodectl detach ann"} {
-		if out, err := c.try("runuser -u " + cmd); err == nil || !strings.Contains(out, "not allowed") && !strings.Contains(out, "read-only") {
+		if out, err := c.Try("runuser -u " + cmd); err == nil || !strings.Contains(out, "not allowed") && !strings.Contains(out, "read-only") {
 			c.t.Errorf("%s: %v: %s", cmd, err, out)
 		}
 	}
-	c.run(`journalctl -u nodenet | grep 'msg=audit user=ann request="POST /v1/attach"' | grep -q /run/ann
+	c.Run(`journalctl -u nodenet | grep 'msg=audit user=ann request="POST /v1/attach"' | grep -q /run/ann
 		runuser -u ann -- nodectl detach ann
 		umount /run/ann; rm /run/ann; userdel ann; userdel bob; rm -rf /home/ann /home/bob /var/mail/ann /var/mail/bob /etc/subuid- /etc/subgid-`)
 }
@@ -136,10 +134,10 @@ func built(t *testing.T, pattern string) string {
 // healthy waits until the daemon runs, starts at boot and is all green.
 func (c *container) healthy() {
 	c.t.Helper()
-	c.until("the daemon runs and starts at boot", "systemctl is-active nodenet && systemctl is-enabled nodenet")
-	c.s.Eventually("all is green", soon, func() error {
+	c.Until("systemctl is-active nodenet && systemctl is-enabled nodenet")
+	c.s.Eventually("all is green", servers.Soon, func() error {
 		var st api.Status
-		out, err := c.try("nodectl status -o json")
+		out, err := c.Try("nodectl status -o json")
 		if err == nil {
 			err = json.Unmarshal([]byte(out), &st)
 		}
@@ -158,8 +156,8 @@ func (c *container) healthy() {
 // answers waits until a workload's name resolves and its address answers.
 func (c *container) answers(name string) {
 	c.t.Helper()
-	c.s.Eventually(name+" answers", soon, func() error {
-		out, err := c.tryNetwork("sh", "-ec", "ping -c 1 -W 2 $(dig +short +tries=1 +time=2 @10.96.0.10 "+name+".default.pod.cluster.local)")
+	c.s.Eventually(name+" answers", servers.Soon, func() error {
+		out, err := c.TryTools("ping -c 1 -W 2 $(dig +short +tries=1 +time=2 @10.96.0.10 " + name + ".default.pod.cluster.local)")
 		if err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
@@ -170,7 +168,7 @@ func (c *container) answers(name string) {
 // leaves waits until the traces in before are as they were.
 func (c *container) leaves(what string, before map[string][]string) {
 	c.t.Helper()
-	c.s.Eventually(what+" leaves nothing", soon, func() error {
+	c.s.Eventually(what+" leaves nothing", servers.Soon, func() error {
 		now := c.traces()
 		maps.DeleteFunc(now, func(kind string, _ []string) bool { return before[kind] == nil })
 		if d := cmp.Diff(before, now); d != "" {
@@ -187,10 +185,10 @@ func (c *container) traces() map[string][]string {
 	lines := func(s string) []string { return strings.Split(strings.TrimSpace(s), "\n") }
 	return map[string][]string{
 		// dpkg and systemd keep notes of their own.
-		"files": lines(c.run(`find / -xdev \( -path /var/log -o -path /var/lib/dpkg -o -path /tmp \) -prune -o -print | sort`)),
-		"run":   lines(c.run(`ls /run | grep -v agetty; cat /etc/group; systemctl list-unit-files --no-legend`)),
+		"files": lines(c.Run(`find / -xdev \( -path /var/log -o -path /var/lib/dpkg -o -path /tmp \) -prune -o -print | sort`)),
+		"run":   lines(c.Run(`ls /run | grep -v agetty; cat /etc/group; systemctl list-unit-files --no-legend`)),
 		// The kernel adds link-local addresses and routes for multicast by itself, a second later.
-		"kernel": lines(c.network("sh", "-ec", `{ ip -o link show | cut -d: -f2; ip -o address; ip route show table all; } | grep -v 'fe80:\|^multicast ff00:'
+		"kernel": lines(c.RunTools(`{ ip -o link show | cut -d: -f2; ip -o address; ip route show table all; } | grep -v 'fe80:\|^multicast ff00:'
 			nft list ruleset; sysctl -a 2>/dev/null | grep '[.]\(forwarding\|ip_forward\|rp_filter\|arp_.*\) ='`)),
 	}
 }
