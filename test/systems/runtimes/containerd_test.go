@@ -27,7 +27,7 @@ func TestSystemContainerd(t *testing.T) {
 
 	one.run("ctr task kill -s KILL db")
 	s.Eventually("the name is gone", soon, func() error {
-		_, err := one.try("ctr task rm db; ! nodectl --socket /node/nodectl.sock endpoints | grep ^default-db")
+		_, err := one.try("ctr task rm db || true; ! nodectl --socket /node/nodectl.sock endpoints | grep ^default-db")
 		return err
 	})
 	one.run("ctr container rm db")

@@ -28,8 +28,7 @@ func (m *machine) connectDocker() *scenario.Process {
 	m.s.T().Helper()
 	// As the package and docs/guides/runtimes.md have it. In a lab, nodenet finds Docker's API
 	// next to its own socket.
-	m.run(`ln -s /node /run/nodenet
-mkdir -p /usr/lib/docker/plugins /etc/docker
+	m.run(`mkdir -p /usr/lib/docker/plugins /etc/docker
 echo unix:///run/nodenet/docker-plugin.sock >/usr/lib/docker/plugins/nodenet.spec
 echo '{"hosts": ["unix:///run/docker.sock", "unix:///node/docker.sock"]}' >/etc/docker/daemon.json`)
 	m.s.Want(m.run("nodectl runtime setup"), "Docker +changed /etc/docker/daemon.json", "then run: systemctl restart docker")

@@ -36,7 +36,7 @@ func onNode(s *scenario.Scenario, i int, above ...string) *machine {
 	return &machine{s: s, node: s.Lab.Node(i).Name, pid: servers.OnNode(s, i, above...)}
 }
 
-// try runs a shell script on the machine and returns what it writes.
+// try runs a script on the machine, with sh -e, and returns what it writes.
 func (m *machine) try(script string) (string, error) {
 	return m.s.Exec(m.node, m.inside(script))
 }
@@ -68,7 +68,7 @@ func (m *machine) start(cmdline string) *scenario.Process {
 }
 
 func (m *machine) inside(script string) string {
-	return fmt.Sprintf("nsenter -t %s -m -r -w -- env -u NODENET_SOCKET /bin/sh -c '%s'", m.pid, strings.ReplaceAll(script, "'", `'\''`))
+	return fmt.Sprintf("nsenter -t %s -m -r -w -- env -u NODENET_SOCKET /bin/sh -ec '%s'", m.pid, strings.ReplaceAll(script, "'", `'\''`))
 }
 
 // running ends the test when a process has ended.
@@ -112,4 +112,12 @@ func TestSystemRuntimes(t *testing.T) {
 	m.startDocker()
 	s.Want(m.run("docker run --rm bb echo hello"), "hello")
 	s.Want(m.run("podman run --rm --network none --rootfs /bb echo hello"), "hello")
+}
+
+// TestSystemScriptsStopAtFailures: a failed step would otherwise leave a test without the condition that it is about.
+func TestSystemScriptsStopAtFailures(t *testing.T) {
+	m := onNode(scenario.Up(t, lab.Options{Nodes: 1}), 1)
+	if out, err := m.try("false; echo continued"); err == nil {
+		t.Errorf("the script succeeded: %s", out)
+	}
 }
