@@ -1,7 +1,7 @@
 # nodenet. `make help` lists the targets that have a comment after two #.
 
 # Other builds sort before this release until test/releases lists it, and then after it: see docs/internals/releasing.md.
-RELEASE := 0.3.0
+RELEASE := 0.4.0
 RELEASED := $(filter $(RELEASE),$(shell cat test/releases))
 COMMIT := $(shell git describe --always --dirty --exclude '*' 2>/dev/null)
 VERSION ?= $(RELEASE)$(if $(RELEASED),,-dev)$(addprefix +,$(COMMIT))
@@ -19,13 +19,14 @@ ifeq ($(findstring -dwarf=false,$(GOFLAGS)),)
 export GOFLAGS := $(shell PATH="$(PATH)" go env GOFLAGS 2>/dev/null) -buildvcs=false -trimpath -gcflags=all=-dwarf=false '-toolexec=env GOGC=400'
 endif
 PLAIN := CGO_ENABLED=0
+MODFILE = $(if $(filter arm 386,$(shell PATH="$(PATH)" go env GOARCH)),$$(packaging/modfile32))
 
 .PHONY: build check lint root go demo clean help
 
 build: go ## build ./bin/nodectl, and ./bin/nodenet, the plugin for container runtimes
-	$(PLAIN) go build -ldflags '$(LDFLAGS)' -o bin/ ./cmd/nodectl ./cmd/nodenet
+	$(PLAIN) go build $(MODFILE) -ldflags '$(LDFLAGS)' -o bin/ ./cmd/nodectl ./cmd/nodenet
 
-include test/test.mk test/nightly.mk test/bench/bench.mk packaging/packaging.mk
+include test/test.mk test/soak.mk test/bench/bench.mk packaging/packaging.mk
 
 check: lint ## quick: lint and the tests that need no root
 	@echo '== unit tests'

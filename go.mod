@@ -2,10 +2,14 @@ module nodenet
 
 go 1.26.0
 
-// `make packages` changes these while other targets look for packages.
 ignore (
+	// `make packages` changes these while other targets look for packages.
 	./bin
 	./dist
+
+	// Links to packages of test/harness, for scripts outside the repository.
+	./test/pebble
+	./test/servers
 )
 
 require (
@@ -110,10 +114,4 @@ require (
 	sigs.k8s.io/randfill v1.0.0 // indirect
 	sigs.k8s.io/structured-merge-diff/v6 v6.4.2 // indirect
 	sigs.k8s.io/yaml v1.6.0 // indirect
-)
-
-// Links to their packages in test/harness, for scripts outside the repository.
-ignore (
-	./test/pebble
-	./test/servers
 )

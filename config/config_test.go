@@ -18,7 +18,6 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"nodenet/spec"
-	"nodenet/test/harness/needs"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files in testdata")
@@ -259,7 +258,6 @@ func TestNUL(t *testing.T) {
 
 // Files that would expand without end, or nearly, are refused in time.
 func TestBounds(t *testing.T) {
-	needs.Sequential(t)
 	var doubling strings.Builder
 	doubling.WriteString("(s0) {\n}\n")
 	for i := 1; i < 40; i++ {

@@ -10,8 +10,6 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
-
-	"nodenet/test/harness/needs"
 )
 
 // fence is a fenced block of a page.
@@ -76,7 +74,6 @@ func pages(t *testing.T) (all []string) {
 // TestDocs parses every nodefile example of the pages. One that is followed by
 // a text block of errors must have just these.
 func TestDocs(t *testing.T) {
-	needs.Sequential(t)
 	want := []string{"../docs/reference/nodefile.md", "../docs/guides/policy.md", "../docs/operations/install.md", "../docs/guides/dhcp.md", "../docs/labs/22-classic-corefile.md"}
 	for _, page := range pages(t) {
 		all := fences(t, page)

@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-
-	"nodenet/test/harness/needs"
 )
 
 // sameText has one text in every file, and counts how often one is read.
@@ -23,7 +21,6 @@ func (*sameText) Glob(string) ([]string, error) { return nil, nil }
 
 // TestLimits: small files that expand to a lot are refused with a short message.
 func TestLimits(t *testing.T) {
-	needs.Speed(t)
 	imported := func(snippet, block string) string {
 		return "(s) {\n" + snippet + "\n}\n" + block + " {\n" + strings.Repeat("import s\n", 9000) + "}\n"
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 func TestLeaseBudget(t *testing.T) {
-	needs.Sequential(t) // the detector empties pools
+	needs.NoRaceDetector(t, "it empties pools")
 	b := newBed(t)
 	var client byte
 	allocations := testing.AllocsPerRun(50, func() {

@@ -14,7 +14,6 @@ import (
 	wire "github.com/miekg/dns"
 
 	"nodenet/dns/plugin/packed"
-	"nodenet/test/harness/needs"
 	"nodenet/test/repo/budget"
 )
 
@@ -156,7 +155,6 @@ func mixCase(s string) string {
 // TestPackedAgrees: whatever the packed path answers, the chain answers byte
 // for byte, and plain questions for cluster names never need the chain.
 func TestPackedAgrees(t *testing.T) {
-	needs.Speed(t)
 	s := running(t, Options{Servers: servers(t, packedBlock)}, testView())
 	r := &responder{Writer: packed.Writer{Turn: 1}}
 	asked, packed := 0, 0

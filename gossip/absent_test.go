@@ -6,7 +6,6 @@ import (
 
 	"nodenet/gossip/identity"
 	"nodenet/internal/state"
-	"nodenet/test/harness/needs"
 )
 
 // A node dies. Others that start later never send traffic to it, and use it
@@ -85,7 +84,6 @@ func TestStarterLearnsOfTheDead(t *testing.T) {
 // In a cluster with more nodes than a node has connections, all see each other alive again after
 // a partition: most know it only by what the others have signed since.
 func TestLargeClusterIsAliveAfterAPartition(t *testing.T) {
-	needs.Speed(t)
 	simulate(t, 5, 2*maxMesh, func(s *sim) {
 		all := func(what string, same func(a, b *simNode) bool) {
 			s.eventually(3*time.Minute, what, func() bool {

@@ -5,12 +5,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"nodenet/test/harness/needs"
 	"nodenet/test/repo/budget"
 )
 
 func TestIdleBudget(t *testing.T) {
-	needs.Sequential(t)
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // what memberlist leaves behind ends by itself
 		l := newLab(t)

@@ -11,7 +11,6 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/internal/state/disk"
-	"nodenet/test/harness/needs"
 )
 
 // onDisk is a store whose records are made durable as a daemon's are.
@@ -42,7 +41,6 @@ func endpoints(n int) []state.Op {
 // TestColdJoin: a large history comes in many exchanges and is applied at once
 // with its signed end.
 func TestColdJoin(t *testing.T) {
-	needs.Speed(t) // it has one goroutine
 	a, b, c := onDisk(t), onDisk(t), onDisk(t)
 	write(t, a, endpoints(12_000)...)
 	ra, rb, rc := &replica{tables: a}, &replica{tables: b}, &replica{tables: c, budget: 1}

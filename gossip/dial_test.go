@@ -10,13 +10,11 @@ import (
 	"time"
 
 	"nodenet/internal/state"
-	"nodenet/test/harness/needs"
 )
 
 // A large cluster changes its links all the time. A link that was closed for that is no fault: the prober would
 // connect again to look at it, and `nodectl explain` would warn.
 func TestPrunedLinkIsNoError(t *testing.T) {
-	needs.Speed(t)
 	simulate(t, 12, 2*maxMesh, func(s *sim) {
 		s.settle()
 		time.Sleep(time.Minute) // virtual
@@ -63,7 +61,6 @@ func (h *herd) watchLinks() (fewest, most int) {
 // Nodes that start together ask each other much, and have too many links afterwards. If all closed them at the same
 // moment, some would be left with none, and the handshakes for new ones would delay changes.
 func TestSpareLinksGoGradually(t *testing.T) {
-	needs.Speed(t)
 	synctest.Test(t, func(t *testing.T) {
 		var log logBuf
 		h := meshedHerd(t, 30, func(o *Options) { o.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
@@ -96,7 +93,6 @@ func TestSpareLinksGoGradually(t *testing.T) {
 }
 
 func TestCallOutlastsPruning(t *testing.T) {
-	needs.Speed(t)
 	synctest.Test(t, func(t *testing.T) {
 		slow := func(context.Context, state.NodeID, []byte) ([]byte, error) {
 			time.Sleep(40 * time.Second) // virtual

@@ -7,7 +7,6 @@ import (
 
 	"nodenet/gossip/identity"
 	"nodenet/internal/state"
-	"nodenet/test/harness/needs"
 )
 
 // A server starts while another one is dead, and somebody sends it all packets of the time when
@@ -62,7 +61,6 @@ func TestRecordedPacketsDeceiveNoStarter(t *testing.T) {
 // In a large cluster most nodes are not connected to one that starts. It knows them to be alive
 // soon, without a connection to each, and no other node has to write for it.
 func TestStartInALargeCluster(t *testing.T) {
-	needs.Speed(t)
 	simulate(t, 5, 2*maxMesh, func(s *sim) {
 		starts := s.nodes[7]
 		marks := func() (out []state.Mark) {

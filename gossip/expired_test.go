@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"nodenet/internal/state"
-	"nodenet/test/harness/needs"
 )
 
 // age lets days pass in which some nodes run and collect.
@@ -21,7 +20,6 @@ func (f *fleet) age(days time.Duration, nodes ...*fleetNode) {
 }
 
 func TestFormerMembersExpire(t *testing.T) {
-	needs.Speed(t) // it has one goroutine
 	for name, end := range map[string]func(f *fleet, a, x *fleetNode){
 		"left": func(f *fleet, a, x *fleetNode) {
 			write(f.t, x.s, state.Put(state.Owner, state.KindNode, "self", state.Node{Left: true}))

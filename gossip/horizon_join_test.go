@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"nodenet/internal/state"
-	"nodenet/test/harness/needs"
 )
 
 // TestJoinBesideALateMember: a member that joined or returned after the horizon was raised has not vouched for it.
@@ -82,7 +81,6 @@ func meetTwice(f *fleet, a, b *fleetNode) {
 // TestJoinAfterForget: in a large state, a forgotten node's old extent arrives before the record that forgets it.
 // A new node must not take that node for a member. An established one must not let a peer remove its members.
 func TestJoinAfterForget(t *testing.T) {
-	needs.Sequential(t)
 	for name, c := range map[string]struct{ fresh, accepts bool }{
 		"new node":         {fresh: true, accepts: true},
 		"established node": {},

@@ -15,7 +15,6 @@ import (
 	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/harness/needs"
 )
 
 // fleet is replicas with a common clock, each with a disk that can be copied.
@@ -226,7 +225,6 @@ func (f *fleet) want(want map[string]string, nodes ...*fleetNode) {
 }
 
 func TestResurrectionAfterHorizon(t *testing.T) {
-	needs.Speed(t) // it has one goroutine
 	setup := func(t *testing.T) (f *fleet, a, b, c *fleetNode) {
 		f = newFleet(t, 3)
 		t.Cleanup(f.close)
@@ -364,7 +362,6 @@ func TestResurrectionAfterHorizon(t *testing.T) {
 // A node joins with a horizon that covers records which it does not have. Taken
 // for true it would wipe them from every node, and new ones would be refused.
 func TestJoinWithAHorizon(t *testing.T) {
-	needs.Speed(t) // it has one goroutine
 	for name, ahead := range map[string]time.Duration{"in the future": 5 * 365 * 24 * time.Hour, "above what a member holds": 0} {
 		t.Run(name, func(t *testing.T) {
 			f := newFleet(t, 3)
@@ -407,7 +404,6 @@ func TestJoinWithAHorizon(t *testing.T) {
 // collected anywhere never shows again unless somebody wrote it anew, and
 // all who are left hold the same.
 func TestHorizonProperty(t *testing.T) {
-	needs.Sequential(t)
 	rapid.Check(t, func(t *rapid.T) {
 		f := newFleet(t, 4)
 		defer f.close()

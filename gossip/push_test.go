@@ -15,7 +15,6 @@ import (
 
 	"nodenet/gossip/internal/wire"
 	"nodenet/internal/state"
-	"nodenet/test/harness/needs"
 )
 
 // stuckConn is a connection whose peer stops reading: with its buffers full, a
@@ -164,7 +163,6 @@ func TestOutbox(t *testing.T) {
 // What is sent on several links is encoded once, and is what encoding the
 // delta anew would give, also after the history went on or was collected.
 func TestEncodedDeltas(t *testing.T) {
-	needs.Sequential(t)
 	s := newStore(t, state.Options{})
 	defer s.Close()
 	var enc encoded

@@ -13,7 +13,6 @@ import (
 	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/spec"
-	"nodenet/test/harness/needs"
 )
 
 // simulate runs a scenario on a cluster that has formed and is equal.
@@ -81,7 +80,6 @@ func (s *sim) isolate(n *simNode) {
 
 // Beyond a small cluster each node keeps links to some, and all is known to all.
 func TestPartialMesh(t *testing.T) {
-	needs.Speed(t)
 	simulate(t, 12, maxMesh+4, func(s *sim) {
 		write := func(n *simNode, what string) {
 			if _, err := n.store.Write(context.Background(), func(*state.Snapshot) ([]state.Op, error) { return []state.Op{name(what)}, nil }); err != nil {

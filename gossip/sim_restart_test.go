@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"nodenet/internal/state"
-	"nodenet/test/harness/needs"
 )
 
 var restartNodes = flag.Int("restart.nodes", 50, "nodes of TestPowerCut")
@@ -78,7 +77,6 @@ func (h *herd) await(what string, done func() bool) time.Duration {
 
 // All nodes start within a second and write a record, with real memberlist, 5 % loss and CPU time charged to each.
 func TestPowerCut(t *testing.T) {
-	needs.Speed(t)
 	synctest.Test(t, func(t *testing.T) {
 		var deaths deathCounter
 		cpu := cpuTime()
@@ -122,7 +120,6 @@ func quietHerd(t *testing.T, nodes int) *herd {
 
 // Patience with slow nodes must not delay failover. The times are virtual.
 func TestRealDeathIsNoticedQuickly(t *testing.T) {
-	needs.Speed(t)
 	for nodes, limit := range map[int]time.Duration{3: 8 * time.Second, 30: 20 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			h := quietHerd(t, nodes)
@@ -139,7 +136,6 @@ func TestRealDeathIsNoticedQuickly(t *testing.T) {
 
 // memberlist gives up one peer after another, so a node that is cut off never loses half of them at once.
 func TestIsolatedNodeWithdrawsNothing(t *testing.T) {
-	needs.Speed(t)
 	synctest.Test(t, func(t *testing.T) {
 		h := quietHerd(t, 40)
 		alone := h.nodes[0]
@@ -157,7 +153,6 @@ func TestIsolatedNodeWithdrawsNothing(t *testing.T) {
 
 // Links come and go in a large cluster. A new revision for each would wake every part of the daemon.
 func TestIdleClusterKeepsItsRevision(t *testing.T) {
-	needs.Speed(t)
 	synctest.Test(t, func(t *testing.T) {
 		store := quietHerd(t, 20).nodes[0].store
 		before := store.Snapshot().Rev()

@@ -11,8 +11,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"nodenet/test/harness/needs"
 )
 
 // The simulator runs the real gossip, state and ipam code of a few nodes in
@@ -29,7 +27,7 @@ import (
 //	go test ./gossip/ -run '^TestSim$' -sim.seed=17 -count=20
 var (
 	simSeed    = flag.Uint64("sim.seed", 0, "run this one simulation")
-	simSeeds   = flag.Int("sim.seeds", 0, "run this many simulations (0: as many as fit a CI run)")
+	simSeeds   = flag.Int("sim.seeds", 3, "run this many simulations")
 	simFirst   = flag.Uint64("sim.first", 1, "the first seed of -sim.seeds")
 	simRounds  = flag.Int("sim.rounds", simDefaultRounds, "faults of one simulation")
 	simFault   = flag.String("sim.fault", "", "only faults with this in their name")
@@ -38,8 +36,6 @@ var (
 )
 
 const (
-	simDefaultSeeds  = 30
-	simRaceSeeds     = 3 // with the race detector and in `make test`; `make test-long` runs many
 	simDefaultRounds = 2
 	// simTLSPart: one seed of so many runs with real TLS, the others over plainConn.
 	simTLSPart = 8
@@ -48,17 +44,7 @@ const (
 func TestSim(t *testing.T) {
 	oneThread(t)
 	var seeds []uint64
-	count := *simSeeds
-	if count == 0 {
-		count = simDefaultSeeds
-		if needs.Race || needs.Quick() {
-			count = simRaceSeeds
-		}
-		if testing.Short() {
-			count = 4
-		}
-	}
-	for i := range count {
+	for i := range *simSeeds {
 		seeds = append(seeds, *simFirst+uint64(i))
 	}
 	if *simSeed != 0 {

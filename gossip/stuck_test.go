@@ -18,7 +18,6 @@ import (
 	"nodenet/gossip/identity"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/harness/needs"
 )
 
 // dialAs connects to a node as a member that it can verify, and returns the
@@ -239,7 +238,6 @@ func TestRequestsOfOnePeerAreBounded(t *testing.T) {
 
 // A replacement larger than the send queue gets through whole.
 func TestReplacementLargerThanQueue(t *testing.T) {
-	needs.Speed(t)
 	l := newLab(t)
 	secret := identity.NewSecret()
 	a := l.node("node1", nodeOpts{cluster: identity.NewCluster("prod"), secret: secret})

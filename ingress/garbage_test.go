@@ -77,7 +77,7 @@ func TestNothingPilesUp(t *testing.T) {
 }
 
 func TestRequestBudget(t *testing.T) {
-	needs.Sequential(t) // the detector empties pools
+	needs.NoRaceDetector(t, "it empties pools")
 	ask := frugalClient(t, view(t, [][2]string{{"*.example.com/album", "web"}}, service("web", 80, frugalBackend(t))))
 	budget.Check(t, "allocations for an HTTP request", int(testing.AllocsPerRun(1000, ask)))
 }

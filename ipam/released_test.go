@@ -10,7 +10,6 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/harness/needs"
 )
 
 // restart keeps only what the log has, as kill -9 does.
@@ -193,7 +192,6 @@ func TestReleasesExpire(t *testing.T) {
 }
 
 func TestReleasesAreBounded(t *testing.T) {
-	needs.Sequential(t)
 	_, n := one(t, NetworkSpec(pods))
 	lease, at := state.LeaseValue{Network: "pods", Addr: ip("10.244.0.0")}, noon
 	n.alloc.Resting("pods", lease.Addr, at) // as in a daemon, the index exists before

@@ -12,7 +12,6 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/harness/needs"
 )
 
 // smallNet has the smallest blocks, so most of its addresses are a block's own.
@@ -116,7 +115,6 @@ func (c staticCluster) remove(n *simNode, name string) {
 }
 
 func TestStaticAddressesOfASmallNetwork(t *testing.T) {
-	needs.Sequential(t)
 	c := newStaticCluster(t, 2, 0)
 	taken := map[netip.Addr]bool{}
 	for i := range 6 {
@@ -196,7 +194,6 @@ func TestDynamicAllocationAvoidsCreatedContainers(t *testing.T) {
 }
 
 func TestStaticAddressesAreUnique(t *testing.T) {
-	needs.Sequential(t)
 	for seed := range uint64(20) {
 		c := newStaticCluster(t, 3, 0)
 		random := rand.New(rand.NewPCG(seed, 0))

@@ -18,7 +18,6 @@ import (
 	"nodenet/internal/state"
 	"nodenet/lb/nft"
 	"nodenet/spec/word"
-	"nodenet/test/harness/needs"
 )
 
 // opsText prints the transaction like a shell transcript.
@@ -96,7 +95,6 @@ func genTable(t *rapid.T) Table {
 // after a restart, the kernel holds the ruleset of the last one, and applying
 // it again does nothing.
 func TestDiffAgrees(t *testing.T) {
-	needs.Sequential(t)
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
 		k := newFake()
@@ -122,7 +120,6 @@ func TestDiffAgrees(t *testing.T) {
 
 // TestKernelSequences is the same against nf_tables.
 func TestKernelSequences(t *testing.T) {
-	needs.Sequential(t)
 	s := newSpace(t)
 	k := s.kernel()
 	var cur *Table

@@ -19,7 +19,6 @@ import (
 	"nodenet/internal/state"
 	"nodenet/lb/nft"
 	"nodenet/spec"
-	"nodenet/test/harness/needs"
 )
 
 // world is what views are made of. Services are replaced, never changed in
@@ -223,7 +222,6 @@ func options(t *rapid.T, s *state.ServiceView) {
 // is kept service by service is what Derive says, the kernel holds its
 // ruleset, and doing it again does nothing.
 func TestIndexAgrees(t *testing.T) {
-	needs.Sequential(t)
 	t.Parallel() // no kernel here: beside what else takes long
 	rapid.Check(t, func(rt *rapid.T) {
 		k := newFake()
@@ -429,7 +427,6 @@ delete element inet nodenet vips { 10.96.0.25 }
 // TestBookInKernel is TestIndexAgrees against nf_tables: its elements are
 // listed after every change.
 func TestBookInKernel(t *testing.T) {
-	needs.Sequential(t)
 	k := newSpace(t).kernel()
 	n := 0
 	rapid.Check(t, func(rt *rapid.T) {

@@ -18,7 +18,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/lb/nft"
-	"nodenet/test/harness/needs"
 )
 
 // killWish is what the balancer is told at a step of TestKilled: services come,
@@ -86,7 +85,6 @@ func applyUntilKilled(t *testing.T, from int) {
 // too, the kernel holds what it held before the step or what it holds after it,
 // and the next daemon goes on from there.
 func TestKilled(t *testing.T) {
-	needs.Sequential(t)
 	if from, err := strconv.Atoi(os.Getenv(killEnv)); err == nil {
 		applyUntilKilled(t, from)
 	}

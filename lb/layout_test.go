@@ -11,12 +11,10 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/lb/nft"
-	"nodenet/test/harness/needs"
 )
 
 // TestPruningKeepsVerdicts: the rules that the kernel gets treat every packet as the complete ones do.
 func TestPruningKeepsVerdicts(t *testing.T) {
-	needs.Sequential(t)
 	t.Parallel()
 	addrs := [...][]string{
 		nft.V4: {"10.244.0.2", "10.244.0.3", "10.244.1.2", "10.96.0.10", "10.96.1.1", "10.96.1.2", "10.96.9.9", "192.0.2.1",

@@ -15,7 +15,6 @@ import (
 	"nodenet/internal/state"
 	"nodenet/lb/nft"
 	"nodenet/spec"
-	"nodenet/test/harness/needs"
 )
 
 // policyWorld is what views with policies are made of: endpoints in two
@@ -175,7 +174,6 @@ func allowedHere(r *api.PolicyResult) bool {
 // are kept up to date let through what the plain reading of the policies lets
 // through, and are those made from scratch.
 func TestPolicyModel(t *testing.T) {
-	needs.Sequential(t)
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
 		k := newFake()

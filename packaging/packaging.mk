@@ -4,7 +4,7 @@ PREFIX ?= /usr
 PROGRAMS ?= bin
 SYSCONF ?= /etc
 
-.PHONY: clients build-client install packages release
+.PHONY: clients build-client install package packages release
 
 CLIENTS ?= darwin-amd64 darwin-arm64 windows-amd64 windows-arm64
 clients: go ## nodectl as a client for macOS and Windows, in ./bin/clients
@@ -52,13 +52,17 @@ install: build ## install to $(DESTDIR)$(PREFIX); existing files below $(SYSCONF
 	@if [ -z "$(DESTDIR)" ] && command -v systemd-sysusers >/dev/null; then systemd-sysusers $(PREFIX)/lib/sysusers.d/nodenet.conf; fi
 	@if [ -z "$(DESTDIR)" ] && [ -d /run/systemd/system ]; then systemctl daemon-reload; fi
 
+package: ARCHES = $(patsubst arm,armhf,$(shell PATH="$(PATH)" go env GOHOSTARCH))
+package: ## the .deb, .rpm and tarball for this machine's architecture, in ./dist
+packages: ARCHES = amd64 arm64 armhf
+packages: ## the same for amd64, arm64 and armhf
 # Dates in the packages: the same commit makes the same files.
-packages: export SOURCE_DATE_EPOCH = $(or $(shell git log -1 --format=%ct 2>/dev/null),$(shell date +%s))
-packages: export GOARM = 6
-packages: build ## packages and tarballs for amd64, arm64 and armhf, in ./dist
+package packages: export SOURCE_DATE_EPOCH = $(or $(shell git log -1 --format=%ct 2>/dev/null),$(shell date +%s))
+package packages: export GOARM = 6
+package packages: build
 	@./.ci/tools nfpm
 	@rm -rf dist
-	@for arch in amd64 arm64 armhf; do \
+	@for arch in $(ARCHES); do \
 	  GOARCH=$${arch%hf} $(PLAIN) go build $$([ $$arch != armhf ] || packaging/modfile32) -ldflags '$(LDFLAGS)' \
 	    -o bin/$$arch/ ./cmd/nodectl ./cmd/nodenet && rm -rf bin/root && \
 	  $(MAKE) -s -o build install PROGRAMS=bin/$$arch DESTDIR=bin/root && packaging/pack $$arch '$(VERSION)' || exit 1; \
@@ -66,8 +70,10 @@ packages: build ## packages and tarballs for amd64, arm64 and armhf, in ./dist
 	@cd dist && sha256sum nodenet* >SHA256SUMS && ls -sh1
 
 # One number names one content: uncommitted changes and commits after the release keep their development version.
+NUMBERED = $(if $(RELEASED)$(filter %-dirty,$(COMMIT))$(filter command,$(origin VERSION)),,VERSION=$(RELEASE))
 release: go ## signed download site in ./dist/site; needs URL=ADDRESS and KEY=OPENPGP-KEY
 	@packaging/release --check
-	@$(MAKE) --no-print-directory packages clients \
-	  $(if $(RELEASED)$(filter %-dirty,$(COMMIT))$(filter command,$(origin VERSION)),,VERSION=$(RELEASE))
+	@$(if $(NUMBERED),$(MAKE) --no-print-directory test-missing || \
+	  { echo 'make release: $(RELEASE) needs the full run. For a development build add VERSION=$(VERSION)' >&2; exit 1; })
+	@$(MAKE) --no-print-directory packages clients $(NUMBERED)
 	@packaging/release dist/site

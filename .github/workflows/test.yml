@@ -2,6 +2,7 @@ name: test
 
 on:
   push:
+  workflow_dispatch:
   schedule:
     - cron: "17 2 * * *"
 
@@ -9,14 +10,31 @@ permissions:
   contents: read
 
 jobs:
+  plan:
+    runs-on: ubuntu-24.04
+    outputs:
+      targets: ${{ steps.list.outputs.targets }}
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: go.mod
+      # A push gets CI. The full run has a job for each row of test/suites.go, which installs only its own needs.
+      - id: list
+        run: |
+          targets='["test-all"]'
+          if [ "$GITHUB_EVENT_NAME" != push ]; then
+            shards=$(make -s shards)
+            targets=$(jq -c 'map("test-full SUITES=\(.)") + ["fuzz", "soak"]' <<<"$shards")
+          fi
+          echo "targets=$targets" >>"$GITHUB_OUTPUT"
+
   make:
+    needs: plan
     strategy:
       fail-fast: false
       matrix:
-        target: >-
-          ${{ fromJSON(github.event_name == 'schedule'
-          && '["test-nightly", "test-hosts", "test-docker", "test-cni", "test-kernels", "fuzz", "soak"]'
-          || '["test-all"]') }}
+        target: ${{ fromJSON(needs.plan.outputs.targets) }}
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:

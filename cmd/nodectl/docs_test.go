@@ -14,7 +14,6 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"nodenet/test/harness/needs"
 	"nodenet/test/repo/surface/sample"
 )
 
@@ -120,7 +119,6 @@ func (m mention) parse() (*cobra.Command, error) {
 // Each command that a page or a message names exists, with these flags. Those of code blocks that only talk to the
 // daemon also run, and must find no mistake in their values.
 func TestCommandsOfDocs(t *testing.T) {
-	needs.Speed(t)
 	d := newFakeDaemon(t, sample.Answers())
 	harmless := sample.Commands("", "")
 	for _, usesFiles := range []string{"attach", "detach", "snapshot save", "lease import", "ui enable"} {

@@ -16,7 +16,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"nodenet/api"
-	"nodenet/test/harness/needs"
 	"nodenet/test/repo/surface/sample"
 )
 
@@ -67,7 +66,6 @@ func FuzzTextWriter(f *testing.F) {
 
 // Every string of every answer is hostile here. No command prints a control character, and no table gains a row.
 func TestHostileAnswers(t *testing.T) {
-	needs.Sequential(t)
 	quoted, _ := json.Marshal(hostile)
 	answers := map[string]any{}
 	for route, v := range sample.Answers() {

@@ -8,7 +8,6 @@ import (
 
 	"nodenet/api"
 	"nodenet/spec"
-	"nodenet/test/harness/needs"
 )
 
 func crowdedStatus() api.Status {
@@ -24,7 +23,6 @@ func crowdedStatus() api.Status {
 }
 
 func TestStatusFitsAnyScreen(t *testing.T) {
-	needs.Sequential(t)
 	for _, width := range []int{1, 7, 8, 40, 80, 200} {
 		for _, height := range []int{1, 3, 5, 23, 60} {
 			v := &viewport{width: width, height: height}

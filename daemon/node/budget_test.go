@@ -17,13 +17,11 @@ import (
 	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/spec"
-	"nodenet/test/harness/needs"
 	"nodenet/test/repo/budget"
 )
 
 // A peer's change is handed to all components without a look at the other nodes' records.
 func TestPeersChangeBudget(t *testing.T) {
-	needs.Sequential(t)
 	const nodes = 1000
 	n := newTestNode(t)
 	at := func(a, b byte, i int) netip.Addr { return netip.AddrFrom4([4]byte{a, b, byte(i >> 8), byte(i)}) }
@@ -83,7 +81,6 @@ var onHost = []string{"gossip", "encryption", "paths", "pass on", "announce", "i
 	"sync", "docker", "podman", "nomad"}
 
 func TestIdleBudget(t *testing.T) {
-	needs.Sequential(t)
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP) // the first call starts a goroutine of the runtime, which must be outside the bubble
 	signal.Stop(hangups)

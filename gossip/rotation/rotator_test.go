@@ -14,7 +14,6 @@ import (
 
 	"nodenet/gossip/identity"
 	"nodenet/internal/state"
-	"nodenet/test/harness/needs"
 )
 
 // modelNode is a node of the rotation model: what it holds in memory and what
@@ -257,7 +256,6 @@ func TestRotation(t *testing.T) {
 // A node dies at each of the durable writes, before or after it; meanwhile
 // every pair of nodes can talk, and any node finishes what was begun.
 func TestRotationCrashAtEveryWrite(t *testing.T) {
-	needs.Speed(t) // it has one goroutine
 	for at := range 9 {
 		for _, before := range []bool{true, false} {
 			for driver := range 3 {

@@ -12,7 +12,6 @@ import (
 	gocmp "github.com/google/go-cmp/cmp"
 
 	"nodenet/spec"
-	"nodenet/test/harness/needs"
 )
 
 func block(i int) Op {
@@ -23,7 +22,6 @@ func block(i int) Op {
 // A snapshot older than all that is kept, and one after more changes than are
 // remembered, have the right view all the same.
 func TestViewWithoutWhatWentBefore(t *testing.T) {
-	needs.Sequential(t)
 	s := newStore(t, 1, nil)
 	put(t, s, Put(Owner, KindNode, "self", Node{Name: "node1"}))
 	first := s.Snapshot()
@@ -122,7 +120,6 @@ func TestKeysCompareAsJoined(t *testing.T) {
 }
 
 func TestEqualStringsAreOne(t *testing.T) {
-	needs.Speed(t) // it has one goroutine
 	s := newStore(t, 1, nil)
 	for i := range 2 * internLimit {
 		e := Endpoint{ID: fmt.Sprint(i), Network: fmt.Sprint("n", i), Labels: map[string]string{"a\x00": fmt.Sprint(i), "b": ""}}

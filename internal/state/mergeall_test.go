@@ -8,8 +8,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"nodenet/test/harness/needs"
 )
 
 // countLog counts commits, and fails when told to.
@@ -46,7 +44,6 @@ func (l *countLog) count() (commits, records int) {
 // What peers say travels to the disk together, a moment later; who writes, or
 // asks for it, finds it there.
 func TestMergesAreSavedTogether(t *testing.T) {
-	needs.Speed(t)
 	synctest.Test(t, func(t *testing.T) {
 		log := &countLog{}
 		s, err := NewStore(Options{Self: testID(0), Log: log})

@@ -192,7 +192,6 @@ func heap() uint64 {
 // nodes with 100 endpoints each, and where that goes. With -v it prints the
 // table.
 func TestHeapOfALargeCluster(t *testing.T) {
-	needs.Speed(t)
 	if testing.Short() {
 		needs.Target(t, "test-long") // it builds a cluster of 100 000 endpoints
 	}
@@ -246,7 +245,6 @@ func TestHeapOfALargeCluster(t *testing.T) {
 
 // A new block, and a node that dies, make the view read that node's records only.
 func TestNodeChangesReadFewRecords(t *testing.T) {
-	needs.Sequential(t)
 	s, err := NewStore(Options{Self: scaleID(0), Epoch: 1, Records: scaleRecords(t, scaleNodes)})
 	if err != nil {
 		t.Fatal(err)

@@ -11,12 +11,10 @@ import (
 	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/harness/needs"
 )
 
 // TestElectsAsReleased: in any cluster with an older member, both versions elect the same owner in the same order.
 func TestElectsAsReleased(t *testing.T) {
-	needs.Sequential(t)
 	r, addr, owned := rand.New(rand.NewPCG(1, 1)), addrN(202), map[state.Role]int{}
 	oneIn := func(n int) bool { return r.IntN(n) == 0 }
 	for range 20000 {

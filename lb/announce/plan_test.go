@@ -13,7 +13,6 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/test/harness/needs"
 )
 
 // nodeN is node i of a LAN 192.0.2.0/24 (and 2001:db8::/64): 192.0.2.i,
@@ -220,7 +219,6 @@ func manyAddrs(n int) []netip.Addr {
 
 // TestBalance: no node has far more than its share.
 func TestBalance(t *testing.T) {
-	needs.Sequential(t)
 	for _, n := range []int{2, 3, 10, 50} {
 		const each = 200
 		count := map[state.NodeID]int{}

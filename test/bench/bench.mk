@@ -135,7 +135,7 @@ bench-boot: root deps ## how long a cold boot from saved state takes; as root
 # One cluster at a time: on two cores, one that starts or ends makes the others lose requests.
 bench-gray: root build deps ## how long clients lose requests to a half-broken node; RUN=Loss/plain WATCH=60s; as root
 	@echo '| fault | below 1 % after | loss from 15 s on | clients that miss the goal |'
-	@$(E2E) NODENET_E2E=1 NODENET_SCOPE=nightly go test -vet=off -count=1 -timeout 60m -v -parallel 1 ./test/e2e/gray \
+	@$(E2E) NODENET_E2E=1 go test -vet=off -count=1 -timeout 60m -v -parallel 1 ./test/e2e/gray \
 	  -run '$(value RUN)' -skip 'Shared|BGP' -figures $(or $(WATCH),60s) >bin/figures-gray.log 2>&1; status=$$?; \
 	  grep -o '| .* |$$' bin/figures-gray.log | sort; \
 	  [ $$status = 0 ] || echo 'a row failed: all output is in bin/figures-gray.log' >&2; exit $$status

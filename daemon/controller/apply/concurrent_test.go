@@ -17,7 +17,6 @@ import (
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/test/harness/fake"
-	"nodenet/test/harness/needs"
 )
 
 // command is one that a user runs on a node.
@@ -174,7 +173,6 @@ func TestConcurrentCommands(t *testing.T) {
 // Whatever arrives when, the result is that of the commands in their order on one node. Backend 1 is in every file, so
 // it must never be missing.
 func TestAnyOrderOfArrival(t *testing.T) {
-	needs.Sequential(t)
 	for seed := range uint64(40) {
 		synctest.Test(t, func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 0))

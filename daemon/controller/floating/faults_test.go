@@ -16,7 +16,6 @@ import (
 	"nodenet/internal/state"
 	"nodenet/lb/announce"
 	"nodenet/spec"
-	"nodenet/test/harness/needs"
 )
 
 var seeds = flag.Uint64("seeds", 1, "runs of each simulated fault, with other random losses")
@@ -225,7 +224,6 @@ func stays(t *testing.T, owners, at string) {
 }
 
 func TestAddressLeavesAndReturns(t *testing.T) {
-	needs.Sequential(t)
 	eachFault(t, func(t *testing.T, s *site, fault string) {
 		owners, codes := s.runFault(fault, 30, s.hosts[0])
 		moves(t, owners, "0", "1", 12)
@@ -247,7 +245,6 @@ func TestAddressLeavesAndReturns(t *testing.T) {
 }
 
 func TestSharedFaultMovesNothing(t *testing.T) {
-	needs.Sequential(t)
 	eachFault(t, func(t *testing.T, s *site, fault string) {
 		owners, _ := s.runFault(fault, 40, s.hosts...)
 		stays(t, owners+s.run(2*quietRounds), "0")
@@ -255,7 +252,6 @@ func TestSharedFaultMovesNothing(t *testing.T) {
 }
 
 func TestRestartMovesNothing(t *testing.T) {
-	needs.Sequential(t)
 	eachFault(t, func(t *testing.T, s *site, fault string) {
 		s.runFault(fault, 18, s.hosts[0])
 		s.hosts[0].start()

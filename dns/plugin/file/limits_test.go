@@ -8,13 +8,11 @@ import (
 	"testing"
 
 	"nodenet/dns/plugin"
-	"nodenet/test/harness/needs"
 )
 
 const soaLine = "@ SOA ns admin 1 3600 600 86400 60\n"
 
 func TestLimits(t *testing.T) {
-	needs.Speed(t)
 	dir := t.TempDir()
 	for name, text := range map[string]string{
 		"empty": "", "self": "$INCLUDE self\n", "fan": strings.Repeat("$INCLUDE empty\n", 200),
@@ -45,7 +43,6 @@ func TestLimits(t *testing.T) {
 
 // TestWrittenRecordsAreNotExpanded: the lower limit is not for records that a file spells out.
 func TestWrittenRecordsAreNotExpanded(t *testing.T) {
-	needs.Speed(t)
 	dir := t.TempDir()
 	lines := strings.Repeat("a A 192.0.2.1\n", maxExpanded+10)
 	if err := os.WriteFile(filepath.Join(dir, "part"), []byte(lines), 0o600); err != nil {

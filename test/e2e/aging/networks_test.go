@@ -12,7 +12,6 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/ipam"
-	"nodenet/test/harness/needs"
 )
 
 // isolate cuts one node off, or none.
@@ -32,9 +31,6 @@ func TestNetworkAddWithAnyNodeDown(t *testing.T) {
 	for _, size := range []int{2, 3, 5} {
 		for _, prefix := range []string{"", "10.77.0.0/24"} {
 			t.Run(fmt.Sprint(size, prefix), func(t *testing.T) {
-				if size == 5 && prefix == "" {
-					needs.Nightly(t)
-				}
 				synctest.Test(t, func(t *testing.T) {
 					c := newCluster(t, size, state.Features())
 					for round := range 3 * size {

@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -187,13 +186,6 @@ type cell struct {
 	anywhere bool
 }
 
-// covered reports whether this run has a cell. Only the nightly one tries each port at each address of the node.
-func covered(at place, p probe, scope string) bool {
-	return os.Getenv(needs.ScopeEnv) == "nightly" || scope == at.link ||
-		slices.Contains([]string{"eth0", "single", "gateway", "resolver", "tunnel"}, scope) &&
-			slices.Contains([]string{"admin.example.com", "dns", "published"}, p.label)
-}
-
 // cellsOf returns the cells of a client with one IP version.
 func cellsOf(at place, version int, want promise, tunnel string) (cells []cell) {
 	from := netip.MustParseAddr(at.from[version])
@@ -215,7 +207,7 @@ func cellsOf(at place, version int, want promise, tunnel string) (cells []cell) 
 		case p.kind == "lan" && at.link == "eth0" && at.name != "device": // its own LAN
 		case p.to[version] == "":
 			for scope, to := range addrs {
-				if to[version] != "" && covered(at, p, scope) {
+				if to[version] != "" {
 					add(to[version], scope)
 				}
 			}

@@ -11,7 +11,6 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/lab"
-	"nodenet/test/harness/needs"
 	"nodenet/test/harness/scenario"
 )
 
@@ -99,9 +98,6 @@ func TestSystemExplainPartial(t *testing.T) {
 		}
 	}
 	judge(partialFaults)
-	t.Run("slow", func(t *testing.T) {
-		needs.Nightly(t)
-		judge(slowPartialFaults)
-	})
+	t.Run("slow", func(*testing.T) { judge(slowPartialFaults) })
 	s.Gone("node1", "nft list tables", "follow")
 }

@@ -5,7 +5,6 @@ import (
 
 	"nodenet/internal/lab"
 	"nodenet/test/harness/bird"
-	"nodenet/test/harness/needs"
 	"nodenet/test/harness/scenario"
 )
 
@@ -36,8 +35,6 @@ func TestSystemBGP(t *testing.T) {
 	routedTo(2, 3)
 
 	repair()
-	if needs.IsNightly() {
-		c.Eventually("node1 announces again", *patience, c.announcesAll)
-		routedTo(1, 2, 3)
-	}
+	c.Eventually("node1 announces again", *patience, c.announcesAll)
+	routedTo(1, 2, 3)
 }

@@ -1,12 +1,11 @@
 // Package gray tests gray failures: node1 half works, and holds all floating IPs. Clients of the VIP, the floating IP,
 // the ingress address and dns_address must stop losing requests, in both IP versions.
 //
-// Each test is a row of the table, with the subtests plain and encrypted. CI runs at most one of them, and
-// `make test-nightly` both. As root:
+// Each test is a row of the table, with the subtests plain and encrypted. As root:
 //
-//	NODENET_SCOPE=nightly make one PKG=./test/e2e/gray RUN=PairCut/plain
+//	make one PKG=./test/e2e/gray RUN=PairCut/plain
 //	make bench-gray RUN='Loss|Gateway' # watches each fault for a minute, and prints the loss of each client
-//	NODENET_SCOPE=nightly go test ./test/e2e/gray -timeout 90m -run Starved/plain -shared 1h # no address moves
+//	go test ./test/e2e/gray -timeout 90m -run Starved/plain -shared 1h # no address moves
 //
 // The tests wait for a long run of requests without a loss, and assert no duration.
 package gray
@@ -16,7 +15,6 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/test/harness/needs"
 	"nodenet/test/harness/scenario"
 )
 
@@ -35,78 +33,70 @@ type mode string
 const (
 	plain     mode = "plain"
 	encrypted mode = "encrypted"
-	neither   mode = ""
 )
 
 // row is a fault of node1, and what must hold besides the responses.
 type row struct {
 	fault fault
-	inCI  mode
 
-	oneHolder   bool // no address may have two holders at any time
-	moves       bool // the floating IPs must leave node1, and return after the fault
-	localLoss   bool // node1's own workloads have no working path
-	unchecked   bool // the ingress routes to a service without a health check
-	stalls      bool // beginning or ending the fault stalls the machine
-	returnsInCI bool // CI too waits for the quiet period
+	oneHolder bool // no address may have two holders at any time
+	moves     bool // the floating IPs must leave node1, and return after the fault
+	localLoss bool // node1's own workloads have no working path
+	unchecked bool // the ingress routes to a service without a health check
+	stalls    bool // beginning or ending the fault stalls the machine
 }
 
 func TestSystemPairCut(t *testing.T) {
-	run(t, row{fault: inSwitch(fromHolder, toHolder), inCI: plain, oneHolder: true})
+	run(t, row{fault: inSwitch(fromHolder, toHolder), oneHolder: true})
 }
 
 func TestSystemOneWayFromHolder(t *testing.T) {
-	run(t, row{fault: inSwitch(fromHolder), inCI: encrypted, oneHolder: true})
+	run(t, row{fault: inSwitch(fromHolder), oneHolder: true})
 }
 
 func TestSystemOneWayToHolder(t *testing.T) {
-	run(t, row{fault: inSwitch(toHolder), inCI: neither, oneHolder: true})
+	run(t, row{fault: inSwitch(toHolder), oneHolder: true})
 }
 
-func TestSystemTunnelBlocked(t *testing.T) { run(t, row{fault: blockTunnel("node1"), inCI: plain}) }
+func TestSystemTunnelBlocked(t *testing.T) { run(t, row{fault: blockTunnel("node1")}) }
 
 // Filling the table takes more CPU time than two other rows.
 func TestSystemConntrackFull(t *testing.T) {
-	run(t, row{fault: fillConntrack, inCI: neither, moves: true, localLoss: true, stalls: true})
+	run(t, row{fault: fillConntrack, moves: true, localLoss: true, stalls: true})
 }
 
 func TestSystemNoGateway(t *testing.T) {
-	run(t, row{fault: loseGateway("node1"), inCI: encrypted, moves: true, returnsInCI: true})
+	run(t, row{fault: loseGateway("node1"), moves: true})
 }
 
-func TestSystemLinkFlaps(t *testing.T) { run(t, row{fault: flapLink, inCI: plain, moves: true}) }
+func TestSystemLinkFlaps(t *testing.T) { run(t, row{fault: flapLink, moves: true}) }
 
 // The flows between the daemons have fixed ports, so they all take one link of a bond.
 func TestSystemBondDropsOthers(t *testing.T) {
-	run(t, row{fault: breakBondLink(0), inCI: plain, moves: true})
+	run(t, row{fault: breakBondLink(0), moves: true})
 }
 
 func TestSystemBondDropsGossip(t *testing.T) {
-	run(t, row{fault: breakBondLink(1), inCI: neither, moves: true})
+	run(t, row{fault: breakBondLink(1), moves: true})
 }
 
 func TestSystemLoss(t *testing.T) {
-	run(t, row{fault: losePackets("node1"), inCI: encrypted, moves: true})
+	run(t, row{fault: losePackets("node1"), moves: true})
 }
 
 func TestSystemHungBackend(t *testing.T) {
-	run(t, row{fault: hangBackend, inCI: plain, unchecked: true})
+	run(t, row{fault: hangBackend, unchecked: true})
 }
 
 // eachMode runs a subtest with a new cluster for each column.
-func eachMode(t *testing.T, inCI mode, test func(*cluster)) {
+func eachMode(t *testing.T, test func(*cluster)) {
 	for _, m := range []mode{plain, encrypted} {
-		t.Run(string(m), func(t *testing.T) {
-			if m != inCI {
-				needs.Nightly(t)
-			}
-			test(newCluster(t, m))
-		})
+		t.Run(string(m), func(t *testing.T) { test(newCluster(t, m)) })
 	}
 }
 
 func run(t *testing.T, r row) {
-	eachMode(t, r.inCI, func(c *cluster) {
+	eachMode(t, func(c *cluster) {
 		if *figures > 0 {
 			c.awaitTurn(r)
 		}
@@ -131,7 +121,7 @@ func run(t *testing.T, r row) {
 		}
 
 		repair()
-		if r.moves && (r.returnsInCI || needs.IsNightly()) {
+		if r.moves {
 			// The ingress address does not fail back, because a move cuts its connections.
 			lan.await("the addresses are back at node1", append(c.service[:], c.dns[:]...), onlyNode1)
 		}

@@ -28,6 +28,7 @@ type setup struct {
 	size                              int
 	dualStack, brNetfilter, encrypted bool
 	release                           string // that the last node runs; "": this build
+	before030                         bool   // it lacks DNS options, the web UI on the LAN, and failover from half-broken nodes
 	legacy                            bool   // it is cfe2e613, which lacks many commands and guarantees
 }
 
@@ -36,6 +37,7 @@ func setupOf(t *testing.T, seed uint64) setup {
 	if seed%5 == 0 {
 		s.release = cmp.Or(*release, lastRelease(t))
 		s.legacy = s.release == "cfe2e613"
+		s.before030 = s.legacy || s.release == "e0e46a4c"
 	}
 	return s
 }

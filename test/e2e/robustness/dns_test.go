@@ -55,7 +55,7 @@ func (d draw) dns() operation {
 func (d draw) dnsOptions() operation {
 	o := object{"dns_options", "cluster"}
 	switch {
-	case d.release != "": // it needs all nodes upgraded
+	case d.before030: // it needs all nodes upgraded
 		return operation{}
 	case d.command == "dns option rm":
 		return d.op("allow-bypass", write{object: o, unknown: true}).unless(missing) // as `dns log off`
@@ -64,7 +64,7 @@ func (d draw) dnsOptions() operation {
 }
 
 func (d draw) webUI() operation {
-	if d.release != "" {
+	if d.before030 {
 		return operation{}
 	}
 	args := ""
@@ -82,7 +82,7 @@ func (d draw) dnsBlocks() (blocks []block) {
 		blocks = append(blocks, block{w, w.text()})
 	}
 	w, _ := d.dnsSetting("rule")
-	if d.release == "" {
+	if !d.before030 {
 		options := put(object{"dns_options", "cluster"}, "allow_bypass")
 		blocks = append(blocks, block{options, options.text()})
 	}
@@ -94,7 +94,7 @@ func (c *cluster) removeDNSSettings() {
 		return
 	}
 	c.nodectl(1, "dns resume")
-	if c.release == "" {
+	if !c.before030 {
 		c.nodectl(1, "ui disable")
 	}
 	for _, o := range c.agreed.sorted() {

@@ -55,7 +55,7 @@ func grayFault(name string, g gray) fault {
 // run demands responses for all clients that have a working path to a backend. Then it runs operations.
 func (g gray) run(r round) {
 	requests := g.toVIPs(r)
-	if r.release == "" { // the addresses of a mixed cluster do not move
+	if !r.before030 { // the addresses of a mixed cluster do not move
 		requests = append(requests, g.toFloatingIPs(r)...)
 	}
 	r.eventually(patience, func() error { return allRespond(requests, 0) })
@@ -69,7 +69,7 @@ func (g gray) run(r round) {
 	}
 	r.operate(pairs/2, under)
 	repair()
-	if r.release == "" {
+	if !r.before030 {
 		r.converge()
 		r.nodectl(r.other, "service rm floating")
 	}
@@ -98,7 +98,7 @@ func (g gray) toVIPs(r round) (requests []request) {
 	var service api.Service
 	r.must(r.query(r.other, "service show "+probe, &service))
 	for _, node := range r.nodes {
-		if !g.served(r, node) || r.release != "" && node == r.size {
+		if !g.served(r, node) || r.before030 && node == r.size {
 			continue
 		}
 		for _, vip := range []netip.Addr{service.VIP, service.VIP6} {
@@ -135,7 +135,7 @@ func (c *cluster) outside() string {
 
 // hungBackend routes the ingress to three backends without a health check. One accepts connections, and never responds.
 func (r round) hungBackend() {
-	if r.release != "" && r.victim == r.size {
+	if r.before030 && r.victim == r.size {
 		r.victim = r.other
 	}
 	command := "service add hung --port 80"

@@ -13,7 +13,6 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/test/harness/needs"
 	"nodenet/test/harness/scenario"
 )
 
@@ -51,15 +50,8 @@ func TestSystemRobustness(t *testing.T) {
 	}
 }
 
-// TestSystemFiveNodes has the defaults: IPv4, no encryption, one version. CI meets each fault in TestSystemRobustness,
-// so here it runs only the first ones.
-func TestSystemFiveNodes(t *testing.T) {
-	if needs.IsNightly() {
-		runSeed(t, 8, 0)
-		return
-	}
-	runSeed(t, 8, 6)
-}
+// TestSystemFiveNodes has the defaults: IPv4, no encryption, one version.
+func TestSystemFiveNodes(t *testing.T) { runSeed(t, 8, 0) }
 
 func TestSystemBesideRelease(t *testing.T) { runSeed(t, 120, 7) }
 

@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"nodenet/internal/lab"
-	"nodenet/test/harness/needs"
 	"nodenet/test/harness/scenario"
 	"nodenet/test/repo/budget"
 )
@@ -38,7 +37,6 @@ func TestDefaultRuleset(t *testing.T) {
 
 // The commands that inspect a node work with as many networks as the limits allow.
 func TestMostNetworks(t *testing.T) {
-	needs.Nightly(t)
 	s := scenario.Up(t, lab.Options{Nodes: 2})
 	var file strings.Builder
 	for i := range 997 {

@@ -85,7 +85,6 @@ func StartNotifying(t *testing.T, secondary string, records ...string) *Server {
 
 func start(t *testing.T, settings string, records []string) *Server {
 	t.Helper()
-	needs.FullRun(t)
 	program := needs.Program(t, "knotd")
 	dir, err := os.MkdirTemp("", "knot") // the path of its control socket must be short
 	if err != nil {

@@ -1,14 +1,17 @@
 // Package needs gives tests what they need of the machine. It is the only place that skips a test.
 //
 // Whatever `.ci/deps` can install, and root, must be there in a complete run: a test fails without it. In other runs the
-// test is skipped. Only a kernel without a feature, and a test that belongs to another run, are skips in a complete run.
-// .ci/summary lists them.
+// test is skipped. A complete run skips only benchmarks, and tests that its kernel or build cannot serve.
+// .ci/summary lists them. Which run has a test is decided in test/suites.go.
 package needs
 
 import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
 	"testing"
 )
 
@@ -39,6 +42,7 @@ func Root(t testing.TB, reason string) {
 // Program returns the path of a program, or ends t as Missing does.
 func Program(t testing.TB, name string) string {
 	t.Helper()
+	checkDeclared(t, filepath.Base(name))
 	path, err := exec.LookPath(name)
 	if err != nil {
 		Missing(t, name+": run .ci/deps systems")
@@ -49,8 +53,23 @@ func Program(t testing.TB, name string) string {
 // System ends t as Missing does, unless `.ci/deps systems` has made a directory.
 func System(t testing.TB, dir string) {
 	t.Helper()
+	checkDeclared(t, strings.Split(dir, "/")...)
 	if _, err := os.Stat(dir); err != nil {
 		Missing(t, dir+": run .ci/deps systems")
+	}
+}
+
+// UndeclaredEnv lists the programs and directories of the needs that the running suite does not declare. This machine
+// may have them, but a new one would not.
+const UndeclaredEnv = "NODENET_UNDECLARED"
+
+func checkDeclared(t testing.TB, names ...string) {
+	t.Helper()
+	undeclared := strings.Fields(os.Getenv(UndeclaredEnv))
+	for _, name := range names {
+		if slices.Contains(undeclared, name) {
+			t.Fatalf("needs %s, which its suite does not declare: add that need of .ci/deps in test/suites.go", name)
+		}
 	}
 }
 
@@ -76,51 +95,17 @@ func Linux(t testing.TB, major, minor int) {
 	}
 }
 
-// Target skips t, which belongs to another target of the Makefile, such as a measurement.
+// Target skips t, which is in no run: it measures or writes files, in a target of its own.
 func Target(t testing.TB, target string) {
 	t.Helper()
 	t.Skip("runs in `make " + target + "`")
 }
 
-// ScopeEnv says how much a run covers: "quick" in `make test`, "nightly" in `make test-nightly`, and else nothing.
-const ScopeEnv = "NODENET_SCOPE"
-
-// Quick reports whether this is `make test`, which must be short and installs no servers.
-func Quick() bool { return os.Getenv(ScopeEnv) == "quick" }
-
-// FullRun skips a unit test in `make test`, because it is slow or needs a server. CI runs it in `make test-unit`.
-func FullRun(t testing.TB) {
-	t.Helper()
-	if Quick() {
-		Target(t, "test-unit")
-	}
-}
-
-// IsNightly reports whether this is `make test-nightly`, in which a test may add slow steps.
-func IsNightly() bool { return os.Getenv(ScopeEnv) == "nightly" }
-
-// Nightly skips a cell of a large table except in `make test-nightly`. CI must keep a cell of each row and column.
-func Nightly(t testing.TB) {
-	t.Helper()
-	if !IsNightly() {
-		Target(t, "test-nightly")
-	}
-}
-
-// Speed skips t in `make test`, and with the race detector, where it would take minutes. `make test-long` runs it:
-// .ci/properties finds it by this call.
-func Speed(t testing.TB) {
-	t.Helper()
-	if Race || Quick() {
-		Target(t, "test-long")
-	}
-}
-
-// Sequential skips t with the race detector, which makes it several times slower and has nothing to find: one goroutine
-// does its work. `make test` runs it.
-func Sequential(t testing.TB) {
+// NoRaceDetector skips t in a build with the race detector, which would falsify its result for the given reason.
+// A test that is only slow with the detector belongs in test/suites.go instead.
+func NoRaceDetector(t testing.TB, reason string) {
 	t.Helper()
 	if Race {
-		Target(t, "test")
+		t.Skip("needs a build without the race detector: " + reason)
 	}
 }

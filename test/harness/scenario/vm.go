@@ -35,7 +35,7 @@ func MainVM(m *testing.M, prepare ...func(dir string) error) {
 			return 0, err
 		}
 		if !needs.Complete() {
-			fmt.Println("SKIPPED: boots a virtual machine: sudo make test-systems")
+			fmt.Println("SKIPPED: boots a virtual machine: sudo make test-vm")
 			return 0, nil
 		}
 		if tests, err := selected(exe); err != nil || len(tests) == 0 {
@@ -97,7 +97,7 @@ func inVM(exe string, prepare []func(dir string) error) (code int, err error) {
 	args := slices.DeleteFunc(slices.Clone(os.Args[1:]), func(arg string) bool { return strings.HasPrefix(arg, "-test.testlogfile") })
 	script := "touch " + FirstNetns + "; mount --bind /proc/self/ns/net " + FirstNetns + "\ncd " + quote(dir) + "\nexport"
 	for _, v := range []string{"PATH=" + os.Getenv("PATH"), updateEnv + "=" + os.Getenv(updateEnv), needs.CompleteEnv + "=1",
-		needs.ScopeEnv + "=" + os.Getenv(needs.ScopeEnv), inVMEnv + "=1", insideEnv + "=/inside/nodectl"} {
+		inVMEnv + "=1", insideEnv + "=/inside/nodectl"} {
 		script += " " + quote(v)
 	}
 	script += "\nexec"

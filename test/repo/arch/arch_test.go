@@ -184,6 +184,21 @@ func TestImports(t *testing.T) {
 	}
 }
 
+// The links test/pebble and test/servers are for scripts outside the repository. An import would be a second package.
+func TestNoImportByLink(t *testing.T) {
+	cmd := exec.Command("go", "list", "-deps", "-test", module+"/...")
+	cmd.Dir = "../../.."
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("go list: %v: %s", err, out)
+	}
+	for _, name := range []string{"pebble", "servers"} {
+		if slices.Contains(strings.Fields(string(out)), module+"/test/"+name) {
+			t.Errorf("a package imports test/%s: import test/harness/%[1]s", name)
+		}
+	}
+}
+
 func TestAllowed(t *testing.T) {
 	want := map[bool][][2]string{
 		true: {

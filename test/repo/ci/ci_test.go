@@ -5,7 +5,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -72,6 +71,9 @@ func TestProgram(t *testing.T) { needs.Program(t, "nosuch") }
 func TestDebian(t *testing.T)  { needs.System(t, "/nosuch") }
 func TestKernel(t *testing.T)  { t.Run("new", func(t *testing.T) { needs.Linux(t, 99, 0) }) }
 func TestFigures(t *testing.T) { needs.Target(t, "bench") }
+func TestHollow(t *testing.T)  { t.Run("row", TestKernel); t.Run("other", TestFigures) }
+func TestPartly(t *testing.T)  { t.Run("row", TestKernel); t.Run("other", TestPasses) }
+func TestShell(t *testing.T)   { needs.Program(t, "sh") }
 `)
 	p.write("bin/gotestsum", "#!/bin/sh\nexec '"+needs.Program(t, "gotestsum")+"' \"$@\"\n")
 	const withMain = "package m\nimport (\"os\"; \"testing\")\nfunc TestA(*testing.T) {}\nfunc TestMain(m *testing.M) "
@@ -90,7 +92,10 @@ func TestFigures(t *testing.T) { needs.Target(t, "bench") }
 		{"a program is missing", "-run 'Passes|Program' ./a", red, "needs nosuch"},
 		{"a system is missing", "-run 'Passes|Debian' ./a", red, "needs /nosuch"},
 		{"skips are named", "-run 'Passes|Kernel|Figures' ./a", green,
-			"skipped, needs Linux 99.0: nodenet/a TestKernel/new\nskipped, runs in `make bench`: nodenet/a TestFigures\n"},
+			"skipped, needs Linux 99.0: nodenet/a TestKernel, nodenet/a TestKernel/new\nskipped, runs in `make bench`: nodenet/a TestFigures\n"},
+		{"all subtests are skipped", "-run 'Passes|Hollow' ./a", green, "1 passed, 0 failed, 4 skipped"},
+		{"some subtests are skipped", "-run Partly ./a", green, "2 passed, 0 failed, 2 skipped"},
+		{"only skipped subtests", "-run Hollow ./a", red, "no test ran in nodenet/a"},
 		{"all are skipped", "-run Figures ./a", red, "no test ran in nodenet/a"},
 		{"one package runs nothing", "-run Passes ./a ./b", red, "no test ran in nodenet/b"},
 		{"no package has tests", "./test/harness/needs", red, "no test ran"},
@@ -106,6 +111,12 @@ func TestFigures(t *testing.T) { needs.Target(t, "bench") }
 			}
 		})
 	}
+	t.Run("a need is not declared", func(t *testing.T) {
+		out, ok := p.run(needs.UndeclaredEnv + "='bird sh' .ci/gotest -vet=off -run Shell ./a")
+		if ok || !strings.Contains(out, "needs sh, which its suite does not declare") {
+			t.Errorf("green is %t:\n%s", ok, out)
+		}
+	})
 	t.Run("go test skips what is missing", func(t *testing.T) {
 		if out, ok := p.run("go test -vet=off -v -run Program ./a"); !ok || !strings.Contains(out, "--- SKIP: TestProgram") {
 			t.Errorf("green is %t:\n%s", ok, out)
@@ -113,18 +124,26 @@ func TestFigures(t *testing.T) { needs.Target(t, "bench") }
 	})
 }
 
+var installers = []string{"rootfs", "hosts", "docker", "layer", "kernel", "nomad", "moto", "compose", "kubernetes",
+	"releases", "tools"}
+
+// fakeInstallers replaces the scripts that .ci/deps calls. They note their arguments in the file log, and one fails.
+func (p project) fakeInstallers(failing string) {
+	p.write("bin/id", "#!/bin/sh\necho 0\n")
+	p.write("bin/apt-get", "#!/bin/sh\n")
+	p.write(".ci/apt-install", "#!/bin/sh\n")
+	p.write("test/releases", "# comment\nold 1 0.1.0\nnew 2 0.2.0\n")
+	for _, script := range installers {
+		p.write(".ci/"+script, "#!/bin/sh\necho "+script+` "$@" >>log`+"\n[ "+script+" != "+failing+" ]\n")
+	}
+}
+
 // TestFailedDownload: .ci/deps fails with each of the scripts that it calls.
 func TestFailedDownload(t *testing.T) {
-	scripts := []string{"rootfs", "hosts", "docker", "layer", "kernel", "nomad", "moto", "compose", "releases", "tools"}
-	for _, failing := range append([]string{"none"}, scripts...) {
+	for _, failing := range append([]string{"none"}, installers...) {
 		t.Run(failing, func(t *testing.T) {
 			p := newProject(t)
-			p.write("bin/id", "#!/bin/sh\necho 0\n")
-			p.write("bin/apt-get", "#!/bin/sh\n")
-			p.write(".ci/apt-install", "#!/bin/sh\n")
-			for _, script := range scripts {
-				p.write(".ci/"+script, "#!/bin/sh\n[ "+script+" != "+failing+" ]\n")
-			}
+			p.fakeInstallers(failing)
 			if out, ok := p.run(".ci/deps systems"); ok != (failing == "none") {
 				t.Errorf("green is %t:\n%s", ok, out)
 			}
@@ -132,55 +151,17 @@ func TestFailedDownload(t *testing.T) {
 	}
 }
 
-// TestPackages: a new package needs no line in the Makefile.
-func TestPackages(t *testing.T) {
+// TestOnlyWhatIsNeeded: a need installs its own programs and systems, and those that it builds on.
+func TestOnlyWhatIsNeeded(t *testing.T) {
 	p := newProject(t)
-	p.write("a/a_test.go", "func TestSystemd(\n")
-	p.write("a/b/a_test.go", "\t\"pgregory.net/rapid\"\nfunc FuzzA(\n")
-	p.write("test/both/a_test.go", "func TestSystemA(\nfunc TestB(\n")
-	p.write("test/plain/a_test.go", "func TestB(\n")
-	p.write("test/deep/system/a_test.go", "func TestMain(\nfunc TestSystemA(\nfunc TestFigures(\n")
-	p.write("test/systems/vm/a_test.go", "func TestSystemA(\n")
-	p.write("test/systems/vm/main_test.go", "func TestMain(m *testing.M) { scenario."+"MainVM(m) }\n")
-	p.write("test/bench/x/a_test.go", "func TestB(\n")
-	p.write("test/durations", "30 both.TestB\n100 plain.TestB\n")
-	for kind, want := range map[string]string{
-		"unit":    "./a\n./a/b\n",
-		"rapid":   "./a/b\n",
-		"e2e":     "./test/plain\n./test/both\n",
-		"systems": "./test/both\n./test/deep/system\n",
-		"vm":      "./test/systems/vm\n",
-	} {
-		if got, ok := p.run(".ci/packages " + kind); !ok || got != want {
-			t.Errorf("%s: %q, want %q", kind, got, want)
-		}
+	p.fakeInstallers("none")
+	out, ok := p.run(".ci/deps sshd last-release && cat log")
+	want := "tools cnitool gotestsum\nrootfs runtimes\nlayer ssh-1 trixie openssh-server sudo\nreleases new\n"
+	if !ok || !strings.HasSuffix(out, want) {
+		t.Errorf("green is %t, want the scripts\n%s\ngot\n%s", ok, want, out)
 	}
-}
-
-// TestSlowTestsRun: a test that needs.Speed leaves out with the race detector runs without it.
-func TestSlowTestsRun(t *testing.T) {
-	list := func(script string) []string {
-		t.Helper()
-		out, ok := project{t, "../../.."}.run(script)
-		if !ok {
-			t.Fatalf("%s: %s", script, out)
-		}
-		return strings.Fields(out)
-	}
-	long := list(".ci/packages rapid; .ci/packages speed")
-	for _, file := range list(`grep -rl --exclude-dir=bin --include='*_test.go' 'needs[.]Speed(' .`) {
-		if !slices.Contains(long, "./"+filepath.Dir(file)) {
-			t.Errorf("%s calls needs.Speed, but `make test-long` does not run its package", file)
-		}
-	}
-}
-
-// TestSmokeTestsExist: go test ignores a name that matches nothing, so a renamed test would leave `make test`.
-func TestSmokeTestsExist(t *testing.T) {
-	out, ok := project{t, "../../.."}.run(`grep -v '^#' test/smoke | while read -r dir name _; do
-		grep -q "^func $name(" "$dir"/*_test.go || echo "$dir has no $name"; done`)
-	if !ok || out != "" {
-		t.Errorf("correct test/smoke:\n%s", out)
+	if out, ok := p.run(".ci/deps nosuch"); ok || !strings.Contains(out, "unknown need nosuch") {
+		t.Errorf("green is %t:\n%s", ok, out)
 	}
 }
 
@@ -189,7 +170,7 @@ func TestRunGoesOn(t *testing.T) {
 	p := newProject(t)
 	p.write("bin/make", "#!/bin/sh\nfor last; do :; done; echo made $last; [ $last != test ]\n")
 	out, ok := p.run(".ci/run")
-	if ok || !strings.HasPrefix(out, "made test\n") || !strings.Contains(out, "made test-crowd\n") {
+	if ok || !strings.HasPrefix(out, "made test\n") || !strings.Contains(out, "made test-ci\n") {
 		t.Errorf("green is %t:\n%s", ok, out)
 	}
 }

@@ -4,7 +4,7 @@ package surface
 const inJSON = `(json|answer) [^:]+: \S*`
 
 // contradictions has the lines of a release that a later release has in another form, as regular
-// expressions. The later form stays. docs/operations/upgrade.md lists them for operators.
+// expressions. The later form stays. CHANGELOG.md lists them for operators.
 var contradictions = map[string][]string{
 	"91ffd3da": {
 		// Moments and durations were numbers.

@@ -5,14 +5,12 @@ import (
 	"strings"
 	"testing"
 
-	"nodenet/test/harness/needs"
 	"nodenet/test/harness/servers"
 )
 
 // Each row names the public report that it comes from, unless a user of nodenet has met it.
 
 func TestSystemSwarm(t *testing.T) {
-	needs.Nightly(t) // test/systems/swarm runs in CI
 	const reachesDB = `docker exec $(docker ps -qf name=front) timeout 2 ping -c 1 db >/dev/null 2>&1 && echo overlay works`
 	try(t, past{
 		servers: 2,
@@ -79,7 +77,6 @@ func TestSystemResolvedWithVPN(t *testing.T) {
 
 // systemd/systemd#12050, acassen/keepalived#1385: a restart of systemd-networkd deletes a floating address.
 func TestSystemKeepalived(t *testing.T) {
-	needs.Nightly(t)
 	try(t, past{
 		layer: firewalls,
 		prepare: func(h *host) {
@@ -100,7 +97,6 @@ func TestSystemKeepalived(t *testing.T) {
 
 // The snap is imitated by its paths, because snapd does not run in a container.
 func TestSystemSnap(t *testing.T) {
-	needs.Nightly(t)
 	try(t, past{
 		prepare: func(h *host) {
 			h.Run(`mkdir -p /snap/docker/current/bin /var/snap/docker/current/config; echo {} >/var/snap/docker/current/config/daemon.json
@@ -116,7 +112,6 @@ func TestSystemSnap(t *testing.T) {
 
 // pi-hole/pi-hole#6646: libvirt's dnsmasq and another DNS server exclude each other.
 func TestSystemLibvirt(t *testing.T) {
-	needs.Nightly(t)
 	const guest = `[ -e /run/netns/guest ] || { ip netns add guest; ip link add vethguest type veth peer name eth0 netns guest
 			ip link set vethguest master virbr0 up; ip -n guest address add 192.168.122.9/24 dev eth0; ip -n guest link set eth0 up
 			ip -n guest route add default via 192.168.122.1; }
@@ -137,7 +132,6 @@ func TestSystemLibvirt(t *testing.T) {
 
 // pi-hole/docker-pi-hole#1221: a DNS server in a container needs port 53 on all addresses. It blocks ads for the host too.
 func TestSystemPiHoleContainer(t *testing.T) {
-	needs.Nightly(t)
 	const run = `docker run -d --name pihole --restart always --network host --dns 192.168.1.1 -v /usr:/usr:ro -v /lib:/lib:ro \
 		-v /lib64:/lib64:ro -v /etc/passwd:/etc/passwd:ro bb /usr/sbin/dnsmasq -d -u root --address=/ads.example.com/0.0.0.0 `
 	try(t, past{
@@ -163,7 +157,6 @@ func TestSystemPiHoleContainer(t *testing.T) {
 
 // mantl/mantl#750: containers lose an internal zone when their "dns" setting is replaced.
 func TestSystemDNSInDaemonJSON(t *testing.T) {
-	needs.Nightly(t)
 	try(t, past{
 		docker: servers.NewDocker,
 		prepare: func(h *host) {
@@ -176,7 +169,6 @@ func TestSystemDNSInDaemonJSON(t *testing.T) {
 
 // A user's Docker runs beside that of root.
 func TestSystemRootlessDocker(t *testing.T) {
-	needs.Nightly(t)
 	const asAlice = "runuser -u alice -- env DOCKER_HOST=unix:///run/alice/docker.sock "
 	try(t, past{
 		layer: resolvers,
@@ -206,7 +198,6 @@ func TestSystemRootlessDocker(t *testing.T) {
 
 // moby/moby#36153: a default range hides the site's own network.
 func TestSystemRangeInUse(t *testing.T) {
-	needs.Nightly(t)
 	try(t, past{
 		prepare: func(h *host) {
 			h.serveDNS("10.244.0.1")
@@ -228,7 +219,6 @@ func TestSystemRangeInUse(t *testing.T) {
 
 // A local dnsmasq forwards to a server inside the service range, which no check can see. Only the verification finds it.
 func TestSystemHiddenUpstream(t *testing.T) {
-	needs.Nightly(t)
 	try(t, past{
 		layer: resolvers,
 		prepare: func(h *host) {

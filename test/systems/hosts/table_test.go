@@ -97,13 +97,15 @@ func columns(t *testing.T, u setup) []column {
 		}
 		return []column{of[r.IntN(len(of))]}
 	}
+	candidates := slices.Concat(one(onVXLAN), one(onVXLAN)) // vxlan in two cases of three
+	other := one(others)
 	switch *part {
 	case "all":
 		return slices.Concat(onVXLAN, others)
 	case "table":
-		return slices.Concat(onVXLAN, one(others))
-	case "seeded": // vxlan in two cases of three
-		return one(slices.Concat(one(onVXLAN), one(onVXLAN), one(others)))
+		return slices.Concat(onVXLAN, other)
+	case "seeded": // one of the table's
+		return one(slices.Concat(candidates, other))
 	}
 	t.Fatalf("-part %s: want seeded, table or all", *part)
 	return nil

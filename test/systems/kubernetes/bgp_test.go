@@ -11,7 +11,6 @@ import (
 
 // The router learns an address of the pool, from the node that has the pod.
 func TestSystemPoolByBGP(t *testing.T) {
-	needTarget(t)
 	s := scenario.New(t)
 	c := kube.Boot(s, servers.Package(t), kube.Options{Nodes: 2})
 	s.File("bird.conf", `protocol device { }

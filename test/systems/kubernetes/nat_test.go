@@ -10,7 +10,6 @@ import (
 
 // The API server cannot reach a kubelet behind NAT, so the pod there reports by its readiness.
 func TestSystemBehindNAT(t *testing.T) {
-	needTarget(t)
 	s := scenario.New(t)
 	c := kube.Boot(s, servers.Package(t), kube.Options{Nodes: 2, DockerHosts: 1, NAT: true})
 	box := c.DockerHosts[0]

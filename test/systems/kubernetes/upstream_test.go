@@ -19,7 +19,6 @@ import (
 )
 
 var (
-	built = flag.String("upstream", "", "the directory that .ci/kubernetes-tests prints")
 	focus = flag.String("focus", `\[sig-network\]`, "the upstream tests to run, as a regular expression")
 	peer  = flag.Bool("peer", false, "run them against kube-proxy and CoreDNS instead, with the exceptions")
 	//go:embed exceptions.txt
@@ -28,12 +27,8 @@ var (
 	imagesScript string
 )
 
-func needTarget(t *testing.T) {
-	t.Helper()
-	if *built == "" {
-		needs.Target(t, "test-kubernetes")
-	}
-}
+// built has the programs of .ci/kubernetes-tests.
+const built = "/var/cache/nodenet-test/kubernetes-tests"
 
 // excepted returns the patterns of exceptions.txt.
 func excepted() (patterns []string) {
@@ -47,15 +42,15 @@ func excepted() (patterns []string) {
 
 // The network tests of Kubernetes run from another machine of the LAN.
 func TestSystemUpstream(t *testing.T) {
-	needTarget(t)
+	needs.System(t, built)
 	s := scenario.New(t)
 	c := kube.Boot(s, servers.Package(t), kube.Options{Nodes: 2, DualStack: true, OwnRanges: *peer})
-	images, err := exec.Command(filepath.Join(*built, "e2e.test"), "-list-images").Output()
+	images, err := exec.Command(filepath.Join(built, "e2e.test"), "-list-images").Output()
 	if err != nil {
 		t.Fatal(err)
 	}
 	c.Write("images", string(images))
-	c.Put("image.tar", filepath.Join(*built, "image.tar"))
+	c.Put("image.tar", filepath.Join(built, "image.tar"))
 	c.Each(kube.ImageScript + imagesScript)
 	skip := strings.Join(excepted(), "|")
 	if *peer {
@@ -75,9 +70,9 @@ func TestSystemUpstream(t *testing.T) {
 	results := map[string]result{}
 	for _, labels := range []string{"!/NetworkPolicy/", "/NetworkPolicy/"} {
 		report := filepath.Join(t.TempDir(), "report.json")
-		run := c.Client(filepath.Join(*built, "ginkgo"), "--procs=8", "--no-color", "--silence-skips", "--timeout=1h",
+		run := c.Client(filepath.Join(built, "ginkgo"), "--procs=8", "--no-color", "--silence-skips", "--timeout=1h",
 			"--json-report="+report, "--focus="+*focus, "--skip="+skip, "--label-filter="+labels,
-			filepath.Join(*built, "e2e.test"), "--", "--kubeconfig="+kubeconfig, "--provider=skeleton", "--num-nodes=2",
+			filepath.Join(built, "e2e.test"), "--", "--kubeconfig="+kubeconfig, "--provider=skeleton", "--num-nodes=2",
 			"--disable-log-dump", "--dump-logs-on-failure=false")
 		run.Env = append(os.Environ(), "PATH="+kube.Programs+":"+os.Getenv("PATH"))
 		run.Stdout = t.Output()

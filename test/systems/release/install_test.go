@@ -53,12 +53,15 @@ func TestSystemRelease(t *testing.T) {
 	must(t, httpd.Start())
 	t.Cleanup(func() { _, _ = httpd.Process.Kill(), httpd.Wait() })
 	lan.Put("old.deb", "../../../bin/releases/"+l.run("tail -n 1 test/releases | cut -d' ' -f1")+"/nodenet.deb")
+	lan.Put("0.2.0.deb", "../../../bin/releases/e0e46a4c/nodenet.deb")
 	l.run("cd " + dnfLayer + "; tar -cf " + lan.Share + "/dnf.tar usr etc/dnf etc/sudoers etc/pam.d")
 	debian, other := lan.Servers[0], lan.Servers[1]
 	debian.Until("curl -fsI " + url + "/install.sh")
 
 	l.withApt(debian)
-	l.aptUpgrade(debian)
+	l.aptUpgrade(debian, "old.deb")
+	l.aptUpgrade(debian, "0.2.0.deb")
+	l.nodefileOf020(debian)
 	other.Run("tar -C / -xf /share/dnf.tar; rm /usr/bin/apt-get /usr/bin/deb-systemd-helper")
 	l.withDnf(other)
 	l.withTarball(other)
@@ -103,16 +106,15 @@ func (l lab) withApt(srv *servers.Server) {
 	srv.Run(": >/etc/apt/sources.list; grep -x 'URIs: " + url + "' /etc/apt/sources.list.d/nodenet.sources")
 }
 
-// aptUpgrade upgrades the last release from the source that install.sh has left.
-func (l lab) aptUpgrade(srv *servers.Server) {
-	const (
-		version = "nodectl status -o json | grep -m 1 '^  \"version\": \"'"
-		state   = "cat /var/lib/nodenet/cluster.secret /etc/nodenet/Nodefile; " +
-			"for name in web.default.pod db.default.svc; do busybox nslookup -type=a $name.cluster.local 10.96.0.10; done"
-	)
+const version = "nodectl status -o json | grep -m 1 '^  \"version\": \"'"
+
+// aptUpgrade upgrades the package of a release from the source that install.sh has left.
+func (l lab) aptUpgrade(srv *servers.Server, deb string) {
+	const state = "cat /var/lib/nodenet/cluster.secret /etc/nodenet/Nodefile; " +
+		"for name in web.default.pod db.default.svc; do busybox nslookup -type=a $name.cluster.local 10.96.0.10; done"
 	today := srv.Run(version)
-	srv.Run(`dpkg --purge nodenet; dpkg -i /share/old.deb; echo '# mine' >>/etc/nodenet/Nodefile
-		ip netns add web; nodectl attach --netns /run/netns/web --name web; nodectl service add db --port 5432`)
+	srv.Run(`dpkg --purge nodenet; dpkg -i /share/` + deb + `; echo '# mine' >>/etc/nodenet/Nodefile
+		ip -all netns delete; ip netns add web; nodectl attach --netns /run/netns/web --name web; nodectl service add db --port 5432`)
 	srv.Until(state)
 	before := srv.Run(state)
 	srv.Run(version + " | grep -vF '" + today + "'")
@@ -121,13 +123,17 @@ func (l lab) aptUpgrade(srv *servers.Server) {
 	if after := srv.Run(state); after != before {
 		l.t.Errorf("before the upgrade:\n%s\nafter:\n%s", before, after)
 	}
+}
 
+// nodefileOf020 follows an upgrade from 0.2.0, whose package owned the Nodefile and had another cache.
+func (l lab) nodefileOf020(srv *servers.Server) {
+	today := srv.Run(version)
 	srv.Run("grep -x '    cache 30' /etc/nodenet/Nodefile; nodectl dns block ads.example")
 	srv.Until("nodectl doctor | grep 'serve_stale 24h'")
 
 	// dpkg prompts if both the package and the administrator have changed a file.
 	srv.Run(`mkdir -p p/DEBIAN p/etc/nodenet; echo '# older' >p/etc/nodenet/Nodefile; echo /etc/nodenet/Nodefile >p/DEBIAN/conffiles
-		dpkg-deb -f /share/old.deb >p/DEBIAN/control; dpkg-deb -b p; dpkg --force-confold -i p.deb
+		dpkg-deb -f /share/0.2.0.deb >p/DEBIAN/control; dpkg-deb -b p; dpkg --force-confold -i p.deb
 		` + oneLine + "; grep '# mine' /etc/nodenet/Nodefile")
 	srv.Until(version + " | grep -F '" + today + "'")
 }

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -17,19 +16,17 @@ import (
 
 	"nodenet/api"
 	"nodenet/spec"
-	"nodenet/test/harness/needs"
 )
 
 var (
 	firstSeed = flag.Uint64("seed", 0, "of the first generated site")
-	count     = flag.Uint64("count", 0, "of generated sites; 0: as many as CI has time for")
+	count     = flag.Uint64("count", 5000, "of generated sites")
 	judged    = flag.String("judged", "testdata/judged", "directory with sites that must have the properties")
 )
 
 const (
-	sitesInCI    = 600
-	sitesNightly = 5000
-	workers      = 4 // each has a Traefik, and mostly waits for it
+	manySites = 600 // enough to expect each common verdict once per site
+	workers   = 4   // each has a Traefik, and mostly waits for it
 )
 
 // Traefik is the judge of generated sites. They must have two properties:
@@ -39,13 +36,6 @@ const (
 func TestSystemGeneratedLabels(t *testing.T) {
 	enterNetwork(t)
 	end := *firstSeed + *count
-	switch {
-	case *count > 0:
-	case os.Getenv(needs.ScopeEnv) == "nightly":
-		end += sitesNightly
-	default:
-		end += sitesInCI
-	}
 	parseSite(t, "-- containers --\n"+generatedContainers).startContainers(t)
 	batches := make(chan uint64)
 	verdicts := &tally{counts: map[string]int{}}
@@ -66,7 +56,7 @@ func TestSystemGeneratedLabels(t *testing.T) {
 	t.Logf("%d sites:\n%s", end-*firstSeed, verdicts)
 	sites := int(end - *firstSeed)
 	for _, verdict := range []string{sameBackend, sameRejection} { // refusing every router would have both properties
-		if n := verdicts.counts[verdict]; sites >= sitesInCI && n < sites {
+		if n := verdicts.counts[verdict]; sites >= manySites && n < sites {
 			t.Errorf("only %d requests to %d sites have the verdict %q", n, sites, verdict)
 		}
 	}

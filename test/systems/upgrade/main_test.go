@@ -3,14 +3,20 @@
 package upgrade
 
 import (
+	"flag"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
+	"nodenet/internal/state"
 	"nodenet/test/harness/needs"
 	"nodenet/test/harness/scenario"
 )
+
+var from = flag.String("from", "all", "the releases from which running clusters are upgraded: all, last or earlier")
 
 func TestMain(m *testing.M) { scenario.Main(m) }
 
@@ -27,12 +33,20 @@ func releases(t *testing.T) (list []release) {
 	return list
 }
 
-// nightlyUnlessAtAnEnd leaves the releases between the first and the last to the nightly run. TestSystemRolling has all.
-func (r release) nightlyUnlessAtAnEnd(t *testing.T) {
+// upgraded returns the releases from which running clusters are upgraded.
+func upgraded(t *testing.T) []release {
 	t.Helper()
-	if all := releases(t); r != all[0] && r != all[len(all)-1] {
-		needs.Nightly(t)
+	all := releases(t)
+	switch *from {
+	case "all":
+		return all
+	case "last":
+		return all[len(all)-1:]
+	case "earlier":
+		return all[:len(all)-1]
 	}
+	t.Fatalf("-from=%s: write all, last or earlier", *from)
+	return nil
 }
 
 // built returns a file that .ci/releases has built.
@@ -46,6 +60,13 @@ func (r release) built(t *testing.T, name string) string {
 
 // fixture returns the directory with what the release has stored.
 func (r release) fixture() string { return filepath.Join("testdata", r.commit) }
+
+// lacking returns today's features that the release's node records do not list.
+func (r release) lacking(t *testing.T) []string {
+	t.Helper()
+	listed := regexp.MustCompile(`"Features":\[[^]]*`).FindString(read(t, r.fixture()+".golden"))
+	return slices.DeleteFunc(state.Features(), func(name string) bool { return strings.Contains(listed, `"`+name+`"`) })
+}
 
 func read(t *testing.T, path string) string {
 	t.Helper()

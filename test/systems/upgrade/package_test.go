@@ -17,7 +17,7 @@ done`
 // TestSystemPackageUpgrade: three servers with systemd and Docker get today's package one after the
 // other, from each release that has one: two by `nodectl node upgrade`, and the last by dpkg alone.
 func TestSystemPackageUpgrade(t *testing.T) {
-	for _, r := range releases(t) {
+	for _, r := range upgraded(t) {
 		if r.format != "1" { // it had neither packages nor Docker: see TestSystemRolling
 			t.Run(r.commit, func(t *testing.T) { packageUpgrade(t, r) })
 		}
@@ -25,7 +25,6 @@ func TestSystemPackageUpgrade(t *testing.T) {
 }
 
 func packageUpgrade(t *testing.T, r release) {
-	r.nightlyUnlessAtAnEnd(t)
 	s := scenario.New(t)
 	lan := servers.BootWithSSH(s, 3)
 	lan.Put("old.deb", r.built(t, "nodenet.deb"))

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"nodenet/internal/state"
 	"nodenet/test/harness/scenario"
 )
 
@@ -33,7 +35,7 @@ var facts = []struct{ where, command string }{
 // TestSystemRolling: the nodes of each release get today's program one after the other. No request
 // fails, and all that was stored stays in effect.
 func TestSystemRolling(t *testing.T) {
-	for _, r := range releases(t) {
+	for _, r := range upgraded(t) {
 		t.Run(r.commit, func(t *testing.T) { rolling(t, r) })
 	}
 }
@@ -108,7 +110,14 @@ func (c *cluster) mixed(r release, node string) {
 		c.Until(node, "sh status", patterns...)
 	}
 	listed := regexp.QuoteMeta(r.version) + ` on .*node3`
-	status(`^versions +warn .*` + listed + `.*WARNING: upgrade .*node3`) // each release lacks a feature
+	switch lacking := r.lacking(c.T()); {
+	case len(lacking) == 0:
+		status(`^versions +ok .*` + listed)
+	case slices.Contains(lacking, state.FeaturePlacement):
+		status(`^versions +warn .*` + listed + `.*WARNING: upgrade .*node3`)
+	default: // a setting warns only once it is used
+		status(`^versions +(ok|warn) .*` + listed)
+	}
 	if r.format == "1" {
 		status(`no sync with .*node3: the first release`, `upgrade nodenet there`, `^node3 +alive`)
 		return
@@ -121,9 +130,8 @@ func (c *cluster) mixed(r release, node string) {
 
 // TestSystemGoBack: the steps of docs/operations/upgrade.md lead back to each release.
 func TestSystemGoBack(t *testing.T) {
-	for _, r := range releases(t) {
+	for _, r := range upgraded(t) {
 		t.Run(r.commit, func(t *testing.T) {
-			r.nightlyUnlessAtAnEnd(t)
 			c := fill(t, r)
 			restart := func(program, between string) {
 				must(t, c.Lab.Kill(t.Context(), "node1", syscall.SIGTERM))
@@ -147,9 +155,9 @@ func TestSystemGoBack(t *testing.T) {
 func TestSystemFullDiskBesideRelease(t *testing.T) {
 	c := fill(t, release{commit: "cfe2e613", format: "2"})
 	c.Shell(scenario.Machine, fmt.Sprintf(`cp "$(command -v nodectl)" %s.next; mv %[1]s.next %[1]s`, c.program))
-	state := c.OwnDisk(2)
+	disk := c.OwnDisk(2)
 	must(t, c.Lab.WaitConverged(t.Context()))
-	makeRoom := c.FillDisk(state)
+	makeRoom := c.FillDisk(disk)
 	c.OutgrowDisk("node1", "node2")
 	for _, workload := range []string{"db.shop", "web2.apps"} {
 		c.Until("node1", c.old+" endpoints", "^"+workload)

@@ -6,7 +6,7 @@ import (
 	"nodenet/test/harness/scenario"
 )
 
-// TestSystemDemo: three nodes with everything that a cluster offers. `make test-systems` runs it on the
+// TestSystemDemo: three nodes with everything that a cluster offers. CI runs it on the
 // oldest kernel that the README names.
 func TestSystemDemo(t *testing.T) {
 	s := scenario.New(t)

@@ -2,7 +2,7 @@
 // tests may lack: VLANs, bonds, ipvlan, dummy links, VLAN filtering. All of them run in one
 // virtual machine, one after the other:
 //
-//	NODENET_E2E=1 go test -v -run TestSystemDemo ./test/systems/vm
+//	sudo make test-full SUITES=systems/vm FLAGS=-run=TestSystemDemo
 //
 // A new one is a file with a test TestSystemSOMETHING, written as those in test/e2e/faults
 // and test/e2e/labs. The processor is emulated and ten times slower: a scenario should need few nodes.

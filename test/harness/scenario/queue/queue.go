@@ -9,6 +9,7 @@ package queue
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"net"
 	"os"
 	"regexp"
@@ -40,9 +41,11 @@ func OfMachine(most int) Queue {
 func (q Queue) Run(jobs []Job) error {
 	var running sync.WaitGroup
 	defer running.Wait()
+	// The highest ticket is next. Among equal jobs that is one of the oldest binary, so binaries end one by one.
+	age := math.MaxInt64 - time.Now().UnixNano()
 	longestFirst := func(a, b Job) int { return cmp.Compare(b.Seconds, a.Seconds) }
 	for i, job := range slices.SortedStableFunc(slices.Values(jobs), longestFirst) {
-		slot, err := q.admit(fmt.Sprintf("%06d-%d-%d", job.Seconds, os.Getpid(), i))
+		slot, err := q.admit(fmt.Sprintf("%06d-%019d-%d-%d", job.Seconds, age, os.Getpid(), i))
 		if err != nil {
 			return fmt.Errorf("queue a test: %w", err)
 		}
