@@ -68,7 +68,7 @@ func (u *upgrade) inspect(t *target) (err error) {
 	t.row.Version = t.installed.version
 	if t.installed.version == firstRelease {
 		return errors.New(`it runs the first release, which exchanges no records with later ones, so no node would be ` +
-			`healthy before the last: see "From the first release" in upgrade.md`)
+			`healthy before the last: see "From the first release" in upgrade-from-0.1.md`)
 	}
 	st, down := t.status()
 	if _, ran := errors.AsType[overssh.ScriptError](down); down != nil && !ran {
@@ -81,7 +81,7 @@ func (u *upgrade) inspect(t *target) (err error) {
 	}
 	switch {
 	case needsActions(t.row.Before) && !u.Prepared:
-		return fmt.Errorf(`it runs %s: take the actions under "From before 0.2.0" in upgrade.md, then add --yes`, t.row.Before)
+		return fmt.Errorf(`it runs %s: take the actions under "From before 0.2.0" in upgrade-from-0.1.md, then add --yes`, t.row.Before)
 	case down != nil: // the new version may be the fix
 		t.report("warning: " + down.Error())
 		return nil
