@@ -135,6 +135,10 @@ func TestIntegrate(t *testing.T) {
 			if d := cmp.Diff(lines, integrate([]string{name}, false, false)); d != "" {
 				t.Errorf("what is done is not what the dry run said (-dry +done):\n%s", d)
 			}
+			tp.lb.AwaitCheck(t.Context())
+			if s := tp.lb.Status().Line(); !s.OK {
+				t.Errorf("the status after the check: %+v", s)
+			}
 			eventually(t, "it passes with our rules", func() bool { return pass(true)() && tp.lb.Status().Line().OK })
 			if again := integrate([]string{name}, false, false); len(again) != 0 {
 				t.Errorf("the same again does %q", again)

@@ -76,6 +76,7 @@ func (noHost) Inspect() (rs nft.Ruleset, err error)                   { return r
 func (noHost) Firewalls() ([]hostfw.FirewallState, error)             { return nil, nil }
 func (noHost) SetFirewalls([]string)                                  {}
 func (noHost) Integrate([]string, bool, bool) ([]string, error)       { return nil, nil }
+func (noHost) AwaitCheck(context.Context)                             {}
 func (noHost) Integrated() []string                                   { return nil }
 
 // FuzzAPI: whatever is sent to a route of the control API, it answers, and a request

@@ -17,6 +17,7 @@
 package hostfw
 
 import (
+	"context"
 	"log/slog"
 	"net/netip"
 	"slices"
@@ -78,6 +79,8 @@ type Keeper struct {
 	shared    []passRule     // for the LANs and the backends outside, at the last Check
 	bridges   []string       // Devices.HostBridges then
 	switched  error          // why the rules for these are not in place
+
+	awaiting []chan struct{} // see AwaitCheck; under mu
 }
 
 // New returns a Keeper that has not looked at the kernel yet.
@@ -102,10 +105,36 @@ func (b *Keeper) checkAgain() {
 	b.opt.Wake()
 }
 
+// AwaitCheck asks for a Check, and returns when that has ended or ctx does. The status then reflects all earlier changes.
+func (b *Keeper) AwaitCheck(ctx context.Context) {
+	done := make(chan struct{})
+	b.mu.Lock()
+	b.awaiting = append(b.awaiting, done)
+	b.mu.Unlock()
+	b.checkAgain()
+	select {
+	case <-done:
+	case <-ctx.Done():
+		b.mu.Lock()
+		b.awaiting = slices.DeleteFunc(b.awaiting, func(c chan struct{}) bool { return c == done })
+		b.mu.Unlock()
+	}
+}
+
 // Check restores our rules and looks for chains that would drop our workloads' packets. The caller passes the same
 // Conn each time, because it owns the table of a trial.
 func (b *Keeper) Check(c *nft.Conn, d Devices) {
-	defer func() { b.checked = time.Now() }()
+	b.mu.Lock()
+	awaiting := b.awaiting
+	b.awaiting = nil
+	b.mu.Unlock()
+	defer func() {
+		b.checked = time.Now()
+		for _, done := range awaiting {
+			close(done)
+		}
+	}()
+
 	if b.kernel == nil || b.kernel.Conn != c {
 		b.kernel = kernelOf(c)
 	}

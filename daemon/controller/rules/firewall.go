@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"nodenet/api"
 	"nodenet/internal/base/atomicfile"
@@ -66,6 +67,9 @@ func (c *Rules) Firewalls(context.Context) ([]api.Firewall, error) {
 	return out, nil
 }
 
+// checkPatience bounds the wait for a load balancer whose passes fail, and so check nothing.
+const checkPatience = 5 * time.Second
+
 // ChangeFirewalls integrates, or takes integration back.
 func (c *Rules) ChangeFirewalls(ctx context.Context, r api.FirewallRequest) (*api.Changes, error) {
 	if err := c.WaitDeclared(ctx); err != nil {
@@ -84,6 +88,11 @@ func (c *Rules) ChangeFirewalls(ctx context.Context, r api.FirewallRequest) (*ap
 			return nil, fmt.Errorf("%w: the rules are in place, but will not be kept after a restart", err)
 		}
 		c.Log.Info("firewall integration", "on", strings.Join(on, " "), "operations", len(lines))
+
+		// Otherwise a `status` right after the command would still ask for it.
+		ctx, cancel := context.WithTimeout(ctx, checkPatience)
+		defer cancel()
+		c.LB.AwaitCheck(ctx)
 	}
 	return &api.Changes{Operations: lines}, nil
 }

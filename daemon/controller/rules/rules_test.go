@@ -1,6 +1,7 @@
 package rules
 
 import (
+	"context"
 	"errors"
 	"net/netip"
 	"net/url"
@@ -19,6 +20,7 @@ import (
 type balancer struct {
 	env        *fake.Env
 	integrated []string
+	checked    []string // integrated, at the last check
 }
 
 func (b *balancer) Inspect() (nft.Ruleset, error) {
@@ -30,6 +32,7 @@ func (b *balancer) Firewalls() ([]hostfw.FirewallState, error) {
 	return []hostfw.FirewallState{{Name: "docker", Found: true, On: len(b.integrated) > 0}}, nil
 }
 func (b *balancer) SetFirewalls(names []string) { b.integrated = names }
+func (b *balancer) AwaitCheck(context.Context)  { b.checked = b.integrated }
 func (b *balancer) Integrated() []string        { return b.integrated }
 func (b *balancer) Integrate(names []string, remove, dry bool) ([]string, error) {
 	switch {
@@ -109,5 +112,20 @@ func TestIntegratedFirewallsAreSaved(t *testing.T) {
 		if r, b = start(); !slices.Equal(b.integrated, step.saved) {
 			t.Errorf("%+v: %v after a restart, want %v", step.request, b.integrated, step.saved)
 		}
+	}
+}
+
+func TestIntegrateReturnsAfterTheCheck(t *testing.T) {
+	env := fake.New(t)
+	b := &balancer{env: env}
+	r, err := New(Options{Env: env.Env, LB: b, Dir: env.Dir})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := r.ChangeFirewalls(t.Context(), api.FirewallRequest{Names: []string{"docker"}}); err != nil {
+		t.Fatal(err)
+	}
+	if !slices.Equal(b.checked, []string{"docker"}) {
+		t.Errorf("the last check saw the integrations %v, want docker", b.checked)
 	}
 }

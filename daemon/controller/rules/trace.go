@@ -30,6 +30,7 @@ type Balancer interface {
 	SetFirewalls(names []string)
 	Integrate(names []string, remove, dry bool) ([]string, error)
 	Integrated() []string
+	AwaitCheck(ctx context.Context)
 }
 
 // Rules are the packet rules of this node.
