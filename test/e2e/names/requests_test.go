@@ -37,7 +37,7 @@ func newSite(c *container) *site {
 			}
 		}
 	})}
-	go srv.Serve(backend)
+	go func() { _ = srv.Serve(backend) }() // until the cleanup closes it
 	c.t.Cleanup(func() { srv.Close() })
 	c.s.Eventually("the route leads to the backend", soon, func() error {
 		if line, _ := w.ask("/"); line != "begin\n" {

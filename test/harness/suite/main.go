@@ -18,8 +18,7 @@ const usage = `usage: suites [FLAGS] COMMAND, as test/test.mk calls it
   run NAME...    run suites
   full [NAME...] run suites, or else those that have not passed; then print what is missing
   missing        print what the full run lacks; fail unless that is nothing
-  shards         print the names of all suites as JSON
-`
+  shards         print the names of all suites as JSON`
 
 type options struct {
 	jobs       int

@@ -14,6 +14,7 @@ type upgrader struct {
 	lan                  *servers.LAN
 	first, second, third *servers.Server
 	old                  string // the release's version, as a pattern
+	noticesOutdated      bool   // from 0.3.0 on, the daemon reports its own replacement
 	command              string // with today's nodectl, which is not installed yet
 }
 
@@ -21,7 +22,8 @@ func newUpgrader(s *scenario.Scenario, lan *servers.LAN, r release) upgrader {
 	lan.Each(`echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/test; dpkg -x /share/new.deb new
 		useradd -m admin; cp -r .ssh ~admin; chown -R admin ~admin; echo 'admin ALL=NOPASSWD: ALL' >/etc/sudoers.d/admin`)
 	return upgrader{Scenario: s, lan: lan, first: lan.Servers[0], second: lan.Servers[1], third: lan.Servers[2],
-		old: regexp.QuoteMeta(r.version), command: "new/usr/bin/nodectl node upgrade --yes "}
+		old: regexp.QuoteMeta(r.version), noticesOutdated: !regexp.MustCompile(`^0[.][12][.]`).MatchString(r.version),
+		command: "new/usr/bin/nodectl node upgrade --yes "}
 }
 
 // exits runs the command on the second server. It must end with a status, and print the patterns.
@@ -70,7 +72,11 @@ func (u upgrader) finishDpkg() {
 		printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d; chmod +x /usr/sbin/policy-rc.d`)
 	u.second.Until("ss -Hlnt 'sport = :7950' | grep .")
 	u.second.Run("dpkg --unpack /share/new.deb; : >/var/lib/dpkg/updates/0000")
-	u.Want(u.second.Run("nodectl status"), "warning: the daemon runs "+u.old+", but .*systemctl restart nodenet")
+	outdated := []string{"warning: the daemon runs " + u.old + ", but .*systemctl restart nodenet"}
+	if u.noticesOutdated {
+		outdated = []string{`^processes +warn .*the daemon \(PID \d+\) still runs the previous`, "fix: .*systemctl restart nodenet"}
+	}
+	u.Want(u.second.Run("nodectl status"), outdated...)
 
 	out := u.exits(0, "local", "finishing an interrupted installation", "installing from its repository",
 		`^local +server2 +upgraded +`+u.old+" .* restart `nodectl ui`", `server3 +unlisted`)
