@@ -18,7 +18,7 @@ func startNomad(s *scenario.Scenario, i int) *machine {
 	s.T().Helper()
 	needs.System(s.T(), nomadLayer)
 	m := onNode(s, i, nomadLayer)
-	m.run(`rm usr/bin/dockerd usr/bin/podman
+	m.run(`rm /usr/sbin/dockerd /usr/bin/podman
 mkdir -p /etc/nomad.d && cat >/etc/nomad.d/nomad.hcl <<-END
 	data_dir             = "/var/lib/nomad"
 	disable_update_check = true
