@@ -97,7 +97,7 @@ func (r *runner) makeNeeds(ctx context.Context, suites ...Suite) error {
 	}
 	targets = slices.DeleteFunc(targets, func(target string) bool { return r.made[target] })
 
-	args := []string{"--no-print-directory", "--keep-going", "-j2", "NEEDS=" + strings.Join(deps, " "), "deps", "build"}
+	args := []string{"--no-print-directory", "--silent", "--keep-going", "-j2", "NEEDS=" + strings.Join(deps, " "), "deps", "build"}
 	if packages := r.daemonPackages(suites); len(packages) > 0 {
 		args = append(args, "build-tests", "PACKAGES="+strings.Join(packages, " "))
 	}
