@@ -4,7 +4,8 @@
 RELEASE := 0.4.0
 RELEASED := $(filter $(RELEASE),$(shell cat test/releases))
 COMMIT := $(shell git describe --always --dirty --exclude '*' 2>/dev/null)
-VERSION ?= $(RELEASE)$(if $(RELEASED),,-dev)$(addprefix +,$(COMMIT))
+DEVELOPMENT := $(RELEASE)$(if $(RELEASED),,-dev)$(addprefix +,$(COMMIT))
+VERSION ?= $(DEVELOPMENT)
 LDFLAGS := -s -w -X main.version=$(VERSION)
 # The linters look at the lines that were written after this commit.
 LINT_SINCE ?= 3f10c3b7
@@ -56,7 +57,7 @@ lint: build ## the manual's words and links, workflows, gofmt, go vet and unused
 demo: root build ## three nodes in namespaces, with commentary; as root
 	@./bin/nodectl lab demo
 
-clean: ## remove what was built
+clean: ## remove what was built, and the record of passed suites
 	rm -rf bin
 
 help: ## this list

@@ -71,9 +71,11 @@ package packages: build
 
 # One number names one content: uncommitted changes and commits after the release keep their development version.
 NUMBERED = $(if $(RELEASED)$(filter %-dirty,$(COMMIT))$(filter command,$(origin VERSION)),,VERSION=$(RELEASE))
+# A version that is given as a bare number claims to be a release, too.
+BARE = $(if $(filter file,$(origin VERSION))$(findstring -,$(VERSION))$(findstring +,$(VERSION)),,$(VERSION))
 release: go ## signed download site in ./dist/site; needs URL=ADDRESS and KEY=OPENPGP-KEY
 	@packaging/release --check
-	@$(if $(NUMBERED),$(MAKE) --no-print-directory test-missing || \
-	  { echo 'make release: $(RELEASE) needs the full run. For a development build add VERSION=$(VERSION)' >&2; exit 1; })
+	@$(if $(NUMBERED)$(BARE),$(MAKE) --no-print-directory test-missing || \
+	  { echo 'make release: $(or $(BARE),$(RELEASE)) needs the full run. For a development build add VERSION=$(DEVELOPMENT)' >&2; exit 1; })
 	@$(MAKE) --no-print-directory packages clients $(NUMBERED)
 	@packaging/release dist/site

@@ -3,7 +3,7 @@
 # At most this many end-to-end tests run on the machine, and fewer while it is busy: see test/harness/scenario/queue.
 JOBS ?= 10
 quoted = '$(subst ','\'',$(1))'
-# FLAGS are further flags for go test, such as -run=TestDHCP.
+# FLAGS are further flags for go test, such as -run=TestDHCP. The recipes use exec, so that make's SIGTERM ends the run.
 SUITES_CMD = bin/suites -jobs $(JOBS) -env $(call quoted,$(strip $(SUITE_ENV))) -flags $(call quoted,$(strip $(SUITE_FLAGS) $(value FLAGS)))
 
 # For tests outside the table. -vet=off: lint does that.
@@ -19,16 +19,16 @@ bin/suites: go
 	@$(PLAIN) go build -o $@ ./test
 
 test: root bin/suites ## unit tests, and real daemons for each main job; as root
-	@$(SUITES_CMD) run test
+	@exec $(SUITES_CMD) run test
 
 test-ci: root bin/suites
-	@$(SUITES_CMD) run ci
+	@exec $(SUITES_CMD) run ci
 
 test-all: root go ## what CI runs for each change; as root
 	@./.ci/run
 
 test-full: root bin/suites ## all suites that have not passed for this commit, or SUITES='e2e/gray systems'; as root
-	@set -f; $(SUITES_CMD) full $(SUITES)
+	@set -f; exec $(SUITES_CMD) full $(SUITES)
 
 test-missing: bin/suites ## what test-full still lacks for this commit
 	@bin/suites missing
@@ -75,7 +75,7 @@ test-kubernetes: SUITE_FLAGS = $(value K8SFLAGS)
 
 .PHONY: $(GROUPS:%=test-%)
 $(GROUPS:%=test-%): root bin/suites
-	@set -f; $(SUITES_CMD) run $(GROUP)
+	@set -f; exec $(SUITES_CMD) run $(GROUP)
 
 build-race: deps
 	@./.ci/deps gcc

@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"regexp"
 	"slices"
 	"syscall"
 )
@@ -23,6 +24,14 @@ const usage = `usage: suites [FLAGS] COMMAND, as test/test.mk calls it
 type options struct {
 	jobs       int
 	env, flags string
+}
+
+// selectsTests matches the flags with which go test leaves tests out.
+var selectsTests = regexp.MustCompile(`-(test\.)?(run|skip|short|list)\b`)
+
+// altersSuites reports whether a run differs from the table's, so that its result says nothing about the suites.
+func (o options) altersSuites() bool {
+	return o.env != "" || o.flags != "" || selectsTests.MatchString(os.Getenv("GOFLAGS"))
 }
 
 // errFailed ends the program without a further message.
@@ -85,6 +94,10 @@ func execute(ctx context.Context, out io.Writer, table []Suite, o options, args 
 		fmt.Fprintf(out, "== %d of %d suites have passed before\n", len(table)-len(suites), len(table))
 	} else if len(suites) == 0 {
 		return errors.New(usage)
+	}
+	if o.altersSuites() {
+		fmt.Fprintln(out, "== results are not recorded: flags or variables alter the suites")
+		source = ""
 	}
 	r, err := newRunner(o, out, tests, source)
 	if err != nil {

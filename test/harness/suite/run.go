@@ -59,10 +59,24 @@ func (r *runner) run(ctx context.Context, suites []Suite) bool {
 	}
 	fmt.Fprintf(r.out, "== %d of %d suites passed in %s\n", len(suites)-len(r.failed), len(suites), since(began))
 	if len(r.failed) > 0 {
-		fmt.Fprintf(r.out, "== FAILED. To repeat: make test-full SUITES='%s'\n", strings.Join(r.failed, " "))
+		fmt.Fprintln(r.out, "== FAILED. To repeat:", r.repeatCommand())
 	}
 	return ok
 }
+
+// repeatCommand returns the command line that runs the failed suites again.
+func (r *runner) repeatCommand() string {
+	line := "sudo make test-full SUITES=" + quote(strings.Join(r.failed, " "))
+	if r.env != "" {
+		line += " SUITE_ENV=" + quote(r.env)
+	}
+	if r.flags != "" {
+		line += " FLAGS=" + quote(r.flags)
+	}
+	return line
+}
+
+func quote(word string) string { return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'" }
 
 func since(t time.Time) time.Duration { return time.Since(t).Round(time.Second) }
 
@@ -272,9 +286,6 @@ func newRunner(o options, out io.Writer, tests index, source string) (*runner, e
 	durations, err := queue.ReadDurations("test/durations")
 	if err != nil {
 		return nil, err
-	}
-	if o.env != "" || o.flags != "" { // that is not the table's suite
-		source = ""
 	}
 	return &runner{options: o, out: out, tests: tests, durations: durations, source: source, made: map[string]bool{}}, nil
 }

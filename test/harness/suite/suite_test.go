@@ -191,6 +191,11 @@ func TestWhatIsNotRecorded(t *testing.T) {
 	}
 	p.fails("missing")
 
+	t.Setenv("GOFLAGS", "-trimpath -skip=TestOne")
+	p.passes("full a").prints("results are not recorded")
+	t.Setenv("GOFLAGS", "-trimpath")
+	p.fails("missing")
+
 	p.write("bin/a.sh", "echo >edited")
 	p.fails("full").prints("files have changed")
 	p.shell("rm edited bin/a.sh")
@@ -199,6 +204,13 @@ func TestWhatIsNotRecorded(t *testing.T) {
 	p.shell("rm -rf .git; echo damaged >.git")
 	p.passes("run a").tests("a").prints("results are not recorded")
 	p.fails("missing")
+}
+
+func TestFailureSaysHowToRepeatIt(t *testing.T) {
+	p := newProject(t, row("a", Full, ""), row("b", Full, ""))
+	p.write("bin/b.sh", "exit 1")
+	p.try(t.Context(), options{flags: "-run='A|B'"}, "full a b").
+		prints(`To repeat: sudo make test-full SUITES='b' FLAGS='-run='\''A|B'\'''` + "\n")
 }
 
 func TestInterruptionKeepsEarlierResults(t *testing.T) {
