@@ -39,6 +39,9 @@ type traffic struct {
 	arrived  map[string]int // by server and flow
 	answered map[string]int // by flow
 	allowed  []string
+
+	replying sync.RWMutex
+	muted    string // a flow
 }
 
 func newTraffic(t *testing.T) *traffic {
@@ -80,7 +83,7 @@ func (tr *traffic) serve(name string) {
 		for b := make([]byte, 128); tr.ctx.Err() == nil; {
 			if n, from, err := udp.ReadFrom(b); err == nil {
 				tr.count(tr.arrived, name+" got "+string(b[:n]))
-				_, _ = udp.WriteTo(b[:n], from)
+				tr.reply(udp, b[:n], from)
 			}
 		}
 	})
@@ -95,6 +98,22 @@ func (tr *traffic) serve(name string) {
 			})
 		}
 	})
+}
+
+func (tr *traffic) reply(udp net.PacketConn, flow []byte, to net.Addr) {
+	tr.replying.RLock()
+	defer tr.replying.RUnlock()
+	if string(flow) != tr.muted {
+		_, _ = udp.WriteTo(flow, to)
+	}
+}
+
+// mute ends the replies to a UDP flow. A reply after the flow is cut would open a new one from the server, which the
+// policy allows, and the client's messages would pass as its replies.
+func (tr *traffic) mute(flow string) {
+	tr.replying.Lock()
+	defer tr.replying.Unlock()
+	tr.muted = flow
 }
 
 // send starts one lasting UDP flow and a series of TCP connections to each socket. verdict is allowed or denied.
@@ -235,6 +254,7 @@ func transitions(tr *traffic, netfilter string) {
 	former := tr.Workload(2, "former", "--label app=web --ip 10.244.2.77")
 	tr.send("denied", former, dbSockets[0])
 	tr.works("with the label", "denied former to "+dbSockets[0]+"/udp")
+	tr.mute("denied former to " + dbSockets[0] + "/udp")
 	tr.Run("node2", "nodectl detach former")
 	tr.Gone("node1", "nodectl endpoints", "^former")
 	tr.Applied(1)
