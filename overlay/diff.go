@@ -62,6 +62,9 @@ type Observed struct {
 	Unguarded map[string]bool
 	// NotForwarding are the links that should forward IPv4, and have it turned off for themselves.
 	NotForwarding []string
+	// NotRouters are our links that have been created as IPv6 hosts: see forwarding_shared.go.
+	NotRouters []string
+	Switches   Switches
 	// VLANs are those of the ports of bridges that separate VLANs, and of these bridges, by name.
 	VLANs map[string][]spec.VLANs
 }

@@ -20,16 +20,23 @@ import (
 // Forwarding says why the host forwards packets of one IP version.
 type Forwarding struct {
 	TurnedOn   bool // by nodenet, in this boot
-	Configured bool // the host's own settings ask for it
+	Configured bool // the host's own settings ask for it, or another program has since
 }
 
 // ForwardingOf reads the record in a state directory, and the host's settings.
 func ForwardingOf(stateDir string) (v4, v6 Forwarding, _ error) {
 	changes, err := sysctlsIn(stateDir).current()
-	of := func(path string) Forwarding {
-		return Forwarding{TurnedOn: changes[path].Set == "1", Configured: host.Configured(path) == "1"}
+	return forwardingBy(host.Forwarding4, changes), forwardingBy(host.Forwarding6, changes), err
+}
+
+// forwardingBy is ForwardingOf for one of the host's switches, and the changes of this boot.
+func forwardingBy(path string, changes map[string]sysctlChange) Forwarding {
+	turnedOn := changes[path].Set == "1"
+	shared := changes[path].Kept != "" || path == host.Forwarding4 && !turnedOn && changes[host.DefaultForwarding4].Set == "1"
+	if shared && isOn(leftToOthers[path]) {
+		return Forwarding{Configured: true}
 	}
-	return of(host.Forwarding4), of(host.Forwarding6), err
+	return Forwarding{TurnedOn: turnedOn || shared, Configured: host.Configured(path) == "1"}
 }
 
 // cardTypes lead to the host's own networks, not to guests or a VPN.
@@ -40,19 +47,30 @@ var cardTypes = []string{"device", "bond", "team", "vlan", "macvlan", "ipvlan", 
 // those of Docker, Podman, libvirt and WireGuard, unless it was there while forwarding was off.
 func (c *cleaner) userOf(path string, changes map[string]sysctlChange, links []netlink.Link) (string, error) {
 	family := netlink.FAMILY_V4
+	shared := path == host.DefaultForwarding4
 	switch {
+	case shared:
+		path = host.Forwarding4
 	case path == host.Forwarding6, strings.HasSuffix(path, "/accept_ra"): // a host that forwards needs the value 2
 		path, family = host.Forwarding6, netlink.FAMILY_V6
 	case path != host.Forwarding4:
 		return "", nil
 	}
-	var value string
-	if err := c.k.thread.Do(func() error { value = host.Configured(path); return nil }); err != nil {
+	var why Forwarding
+	if err := c.k.thread.Do(func() error { why = forwardingBy(path, changes); return nil }); err != nil {
 		return "", err
 	}
-	if value == "1" {
+	if why.Configured {
 		return "the host's own settings", nil
 	}
+	if shared && changes[path].Set == "" {
+		return "", nil // a program that needs it would have set ip_forward
+	}
+	uses, err := c.uses.load()
+	if err != nil {
+		return "", err
+	}
+	without := slices.Concat(changes[path].Without, uses[path].Without)
 	addrs, err := hostaddr.Read(c.k.h, nil, family)
 	if err != nil {
 		return "", fmt.Errorf("list addresses: %w", err)
@@ -71,7 +89,7 @@ func (c *cleaner) userOf(path string, changes map[string]sysctlChange, links []n
 			return r.LinkIndex == index && (r.Dst == nil || r.Dst.IP.IsUnspecified())
 		})
 		if addressed && !uplink && !link.IsOurs(l) && !slices.Contains(cardTypes, l.Type()) &&
-			!slices.Contains(changes[path].Without, l.Attrs().Name) {
+			!slices.Contains(without, l.Attrs().Name) {
 			return l.Attrs().Name, nil
 		}
 	}

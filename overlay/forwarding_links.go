@@ -3,9 +3,7 @@ package overlay
 import (
 	"fmt"
 	"maps"
-	"os"
 	"slices"
-	"strings"
 
 	"nodenet/internal/base/rtnl"
 	"nodenet/overlay/host"
@@ -20,9 +18,23 @@ func forwardingOf(dev string) Sysctl {
 	return Sysctl{Path: "net/ipv4/conf/" + dev + "/forwarding", Value: "1", Dev: dev}
 }
 
+// Switches are settings of the host that matter although the plan may lack them.
+type Switches struct {
+	IPv4, IPv6  bool // those of leftToOthers
+	NoRedirects bool
+}
+
 // observeForwarding notes the links that do not forward although the host does. It needs obs.Links and obs.Sysctls.
 func observeForwarding(p *Plan, obs *Observed) {
-	if obs.Sysctls[host.Forwarding4] != "1" {
+	obs.Switches = Switches{IPv4: isOn(host.Forwarding4), IPv6: isOn(host.DefaultForwarding6), NoRedirects: !isOn(acceptRedirects)}
+	if obs.Sysctls[host.Forwarding6] == "1" && slices.ContainsFunc(p.Sysctls, func(s Sysctl) bool { return s.Keep != "" }) {
+		for _, l := range p.Links {
+			if readSysctl(fmt.Sprintf(forwarding, l.Name)) == "0" {
+				obs.NotRouters = append(obs.NotRouters, l.Name)
+			}
+		}
+	}
+	if obs.Sysctls[host.Forwarding4] != "1" && obs.Sysctls[host.DefaultForwarding4] != "1" {
 		return
 	}
 	names := map[string]bool{p.underlay: true}
@@ -35,7 +47,7 @@ func observeForwarding(p *Plan, obs *Observed) {
 	delete(names, "")
 	for _, name := range slices.Sorted(maps.Keys(names)) {
 		// A link that cannot be read is gone, or not made yet.
-		if b, _ := os.ReadFile(sysctlFile(forwardingOf(name).Path)); strings.TrimSpace(string(b)) == "0" {
+		if readSysctl(forwardingOf(name).Path) == "0" {
 			obs.NotForwarding = append(obs.NotForwarding, name)
 		}
 	}
@@ -47,8 +59,15 @@ func (p *Plan) makes(name string) bool {
 
 // forwarding turns forwarding on for our links.
 func (d *differ) forwarding() {
+	var off []Sysctl
 	for _, name := range d.obs.NotForwarding {
-		if s := forwardingOf(name); d.p.makes(name) && !d.gone[name] {
+		off = append(off, forwardingOf(name))
+	}
+	for _, name := range d.obs.NotRouters {
+		off = append(off, Sysctl{Path: fmt.Sprintf(forwarding, name), Value: "1", Dev: name})
+	}
+	for _, s := range off {
+		if d.p.makes(s.Dev) && !d.gone[s.Dev] {
 			d.plus("sysctl", "sysctl -w "+s.spec(), func(k Kernel) error { return k.SetSysctl(s) })
 		}
 	}

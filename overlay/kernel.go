@@ -252,7 +252,7 @@ func sysctlFile(path string) string {
 
 func (k *netlinkKernel) SetSysctl(s Sysctl) error {
 	return k.thread.Do(func() error {
-		err := os.WriteFile(sysctlFile(s.Path), []byte(s.Value), 0)
+		err := writeSysctl(s)
 		if errors.Is(err, os.ErrNotExist) && strings.HasPrefix(s.Path, "net/ipv6/") {
 			return nil // IPv6 is switched off
 		}

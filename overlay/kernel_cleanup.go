@@ -33,7 +33,7 @@ func Cleanup(ctx context.Context, stateDir string, log *slog.Logger) ([]string, 
 		return nil, err
 	}
 	defer k.Close()
-	c := cleaner{k: k, log: log}
+	c := cleaner{k: k, log: log, uses: forwardingUses(stateDir)}
 	links, err := rtnl.Dump(k.h.LinkList)
 	if err != nil {
 		return nil, fmt.Errorf("list links: %w", err)
@@ -81,6 +81,7 @@ func CutOff() error {
 type cleaner struct {
 	k    *netlinkKernel
 	log  *slog.Logger
+	uses former[forwardingUse]
 	done []string
 	errs []error
 }
@@ -174,10 +175,16 @@ func (c *cleaner) sysctls(s sysctlLog, links []netlink.Link) error {
 		if err == nil {
 			err = c.k.SetSysctl(Sysctl{Path: path, Value: ch.Before})
 		}
+		if err == nil && ch.NoRedirects {
+			err = c.k.SetSysctl(Sysctl{Path: acceptRedirects, Value: "0"})
+		}
 		if err != nil {
 			stay[path] = ch
 		}
 		c.try(fmt.Sprintf("sysctl -w %s=%s", path, ch.Before), err)
 	}
-	return s.save(stay)
+	if len(stay) == 0 { // the next start finds the host as it was
+		err = c.uses.save(nil)
+	}
+	return errors.Join(err, s.save(stay))
 }

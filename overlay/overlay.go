@@ -74,6 +74,7 @@ type Overlay struct {
 	log         *slog.Logger
 	metrics     *metrics
 	sysctls     sysctlLog
+	awaited     []string // see noteForwardingUse
 	cards       cards
 	guard       func() error
 	gate        func(context.Context, uint64) error
@@ -126,6 +127,13 @@ func New(o Options) (*Overlay, error) {
 		changedHost: o.HostChanged,
 		namespaces:  o.Namespaces,
 	}
+	if o.Kernel == nil && o.StateDir != "" {
+		awaited, err := noteForwardingUse(o.StateDir)
+		if err != nil {
+			o.Logger.Warn("other programs' use of forwarding not recorded", "err", err)
+		}
+		ov.awaited = awaited
+	}
 	// Entries without a boot get this one: later, nobody could tell which it was. A pass reports errors.
 	if changes, err := ov.sysctls.current(); err == nil && o.StateDir != "" {
 		_ = ov.sysctls.save(changes)
@@ -158,7 +166,10 @@ func (o *Overlay) Close() { o.closer() }
 // Set replaces the plan. It never blocks. A plan that equals the applied
 // one causes no pass: most revisions of the cluster's tables change endpoints, which
 // are not in plans, and drift is found by events and the tick.
-func (o *Overlay) Set(p Plan) { o.loop.Set(p.Rev, &p) }
+func (o *Overlay) Set(p Plan) {
+	p.Sysctls = shareForwarding(p.Sysctls, o.awaited)
+	o.loop.Set(p.Rev, &p)
+}
 
 // Wait returns once the kernel holds the plan of a revision, or with ctx's error.
 func (o *Overlay) Wait(ctx context.Context, rev uint64) error { return o.loop.Wait(ctx, rev) }
@@ -199,7 +210,7 @@ func (o *Overlay) pass(ctx context.Context, p *Plan, why reconcile.Why) (time.Du
 	}
 	o.setHairpins(p, &obs)
 	found, e := o.uplinks(p)
-	err = errors.Join(released, err, e)
+	err = errors.Join(released, err, e, o.completeIPv6(&obs))
 	found = append(found, p.Problems...)
 	o.metrics.seconds.Observe(time.Since(start).Seconds())
 
@@ -208,7 +219,7 @@ func (o *Overlay) pass(ctx context.Context, p *Plan, why reconcile.Why) (time.Du
 	if obs.Links != nil { // it was observed
 		o.logOverlaps(o.observed.Overlaps, obs.Overlaps)
 		if o.changedHost != nil && (relinked(p, &obs) || !o.observed.Routing.Equal(obs.Routing) ||
-			!slices.Equal(o.observed.Overlaps, obs.Overlaps) ||
+			!slices.Equal(o.observed.Overlaps, obs.Overlaps) || o.observed.Switches != obs.Switches ||
 			!slices.EqualFunc(o.observed.Guests, obs.Guests, Guest.equal)) {
 			defer o.changedHost()
 		}

@@ -121,6 +121,8 @@ type Sysctl struct {
 	// From and Before, if set, are conditions: only the value From is changed,
 	// and only while the setting of path Before, also planned, is "0".
 	From, Before string
+	// Keep, if set, is the path of a setting that keeps its value, although the kernel changes it with this one.
+	Keep string
 }
 
 // applies reports whether a setting is to be changed, of those observed.

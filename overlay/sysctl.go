@@ -59,7 +59,14 @@ type sysctlChange struct {
 	Boot   string `json:"boot,omitempty"` // empty: of a release that did not note it
 	// Without are the links that had an address before forwarding was turned on, and so do without it.
 	Without []string `json:"without,omitempty"`
+	// Kept is Sysctl.Keep.
+	Kept string `json:"kept,omitempty"`
+	// NoRedirects means that acceptRedirects was off before ip_forward was turned on.
+	NoRedirects bool `json:"noRedirects,omitempty"`
 }
+
+// acceptRedirects is turned on by the kernel whenever ip_forward is turned off.
+const acceptRedirects = "net/ipv4/conf/all/accept_redirects"
 
 // current returns the changes of this boot. One without a boot counts, unless the host's own
 // settings have the same value: then nodenet has found it so at the last boot.
@@ -95,7 +102,8 @@ func (s sysctlLog) record(p *Plan, obs *Observed) error {
 		if _, done := changes[c.Path]; done {
 			continue
 		}
-		ch := sysctlChange{Before: obs.Sysctls[c.Path], Set: c.Value, Boot: host.Boot()}
+		ch := sysctlChange{Before: obs.Sysctls[c.Path], Set: c.Value, Boot: host.Boot(), Kept: c.Keep}
+		ch.NoRedirects = c.Path == host.Forwarding4 && obs.Switches.NoRedirects
 		for _, a := range obs.HostAddrs {
 			if v4 := a.Prefix.Addr().Is4(); c.Path == host.Forwarding4 && v4 || c.Path == host.Forwarding6 && !v4 {
 				ch.Without = append(ch.Without, a.Dev)

@@ -19,6 +19,7 @@ import (
 	"nodenet/lb"
 	"nodenet/lb/announce"
 	"nodenet/lb/hostfw"
+	"nodenet/lb/nft"
 	"nodenet/lb/passon"
 	"nodenet/overlay"
 )
@@ -53,14 +54,46 @@ func Cleanup(ctx context.Context, o Options) ([]string, error) {
 	if err0 == nil {
 		left, err0 = hostfw.LeaveContainerRules(host)
 	}
-	err0 = errors.Join(err0, overlay.CutOff())
+	apart, errApart := keepLANsApart(host)
+	err0 = errors.Join(err0, errApart, overlay.CutOff())
 	rules, err1 := lb.Cleanup(ctx)
 	passing, err := passon.Cleanup()
 	rules, err1 = append(rules, passing...), errors.Join(err1, err)
 	answers, err2 := announce.Cleanup(ctx)
 	links, err3 := overlay.Cleanup(ctx, dir, o.log())
+	lans, errLANs := releaseLANs(apart)
 	networks, err4 := docker.Cleanup(ctx, socket)
 	resolver, err5 := format1.RemoveResolverAddr()
-	return slices.Concat(routes, entry, rules, answers, links, networks, resolver, left),
-		errors.Join(errRoutes, errEntry, err0, err1, err2, err3, err4, err5)
+	return slices.Concat(routes, entry, rules, answers, links, networks, resolver, left, lans),
+		errors.Join(errRoutes, errEntry, err0, err1, err2, err3, err4, err5, errLANs)
+}
+
+// keepLANsApart returns the IP versions whose LANs stay apart without nodenet's own tables.
+func keepLANsApart(host hostfw.Host) (kept []nft.Version, _ error) {
+	for _, v := range nft.Versions {
+		if f := host.Forwarding[v]; !f.TurnedOn || f.Configured {
+			continue
+		}
+		exists, err := lb.KeepLANsApart(v)
+		if err != nil {
+			return kept, fmt.Errorf("keep the host's LANs apart: %w", err)
+		}
+		if exists {
+			kept = append(kept, v)
+		}
+	}
+	return kept, nil
+}
+
+// releaseLANs removes those rules where the cleanup has turned forwarding off, and returns remarks on the others.
+func releaseLANs(kept []nft.Version) (remarks []string, _ error) {
+	for _, v := range kept {
+		table := "table " + v.Header() + " " + hostfw.LANsTable
+		if overlay.Forwards(v == nft.V6) {
+			remarks = append(remarks, "# "+table+" stays until the next boot, to keep the host's LANs apart")
+		} else if err := lb.RemoveLANsTable(v); err != nil {
+			return remarks, fmt.Errorf("delete %s: %w", table, err)
+		}
+	}
+	return remarks, nil
 }

@@ -48,6 +48,7 @@ var smallFiles = []smallFile{
 	{name: LoginsFile},
 	{name: "firewall.json"},
 	{name: "sysctl.json"},
+	{name: "forwarding.json", lost: "nodenet may enable forwarding before Docker, which then omits its policy FORWARD DROP"},
 	{name: "ports.json"},
 	{name: "uplinks.json"},
 	{name: epochFile},

@@ -13,8 +13,8 @@ import (
 // Containers on the bridges of Docker and Podman are not nodenet's, but three of its changes concern them:
 //
 //   - Docker sets the policy of FORWARD to DROP only if it turns forwarding on itself (setupIPForwarding in its
-//     source). Before version 28, nothing else closes unpublished ports. Where nodenet came first, the last rule of
-//     FORWARD does what that policy would have done, for the bridges of runtimes alone.
+//     source). Before version 28, nothing else closes unpublished ports. Where nodenet was installed first, the last
+//     rule of FORWARD does what that policy would have done, for the bridges of runtimes alone.
 //   - Our rules in other firewalls accept whatever comes from our devices, and must not open those ports either.
 //   - Containers that were given our resolver's address need an answer while no daemon runs. The kernel
 //     then sends their questions to the host's name server, if no other node takes them (lb/standin.go).
@@ -34,6 +34,9 @@ const (
 	guardChain      = "UNPUBLISHED-PORTS"
 )
 
+// LANsTable keeps the host's LANs apart after a cleanup, until the next boot or the next start of the daemon.
+const LANsTable = "lans-until-reboot"
+
 // Host is what the rules for containers of runtimes depend on outside nftables.
 type Host struct {
 	Forwarding [len(nft.Versions)]Forwarding
@@ -48,7 +51,7 @@ type Host struct {
 // Forwarding says why the host forwards packets of one IP version.
 type Forwarding struct {
 	TurnedOn   bool // by nodenet, in this boot
-	Configured bool // the host's own settings ask for it
+	Configured bool // the host's own settings ask for it, or another program has since
 }
 
 // runtimeBridges are the names that Docker, Podman, nerdctl and Nomad give to their bridges. Patterns cover

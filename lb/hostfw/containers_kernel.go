@@ -56,6 +56,10 @@ func (k *kernel) setContainerRules(table string, h *Host, passes []passRule) (wa
 		want[v] = planContainers(v, h, facts, passes)
 		err = k.setLastRule(s, v, want[v].last)
 		k.replaceTables(ours, want[v].chains(v, table))
+		// After a purge, the boundary takes the host for a router, and does not replace that table.
+		if table == containersTable && h.Forwarding[v] != (Forwarding{}) {
+			k.replaceTables(s.where(func(c *chain) bool { return c.Family == v.Header() && c.Table == LANsTable }), nil)
+		}
 		if err == nil {
 			err = k.conn.Flush()
 		}

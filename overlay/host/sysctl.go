@@ -3,6 +3,7 @@ package host
 import (
 	"maps"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -15,14 +16,29 @@ import (
 const (
 	Forwarding4 = "net/ipv4/ip_forward"
 	Forwarding6 = "net/ipv6/conf/all/forwarding"
+
+	// New links start with these values. A change of the sysctls above also changes them.
+	DefaultForwarding4 = "net/ipv4/conf/default/forwarding"
+	DefaultForwarding6 = "net/ipv6/conf/default/forwarding"
 )
+
+// HasDocker reports whether Docker is installed for this network namespace.
+func HasDocker() bool {
+	_, err := exec.LookPath("dockerd")
+	return err == nil && !inLab()
+}
+
+// inLab reports whether the calling thread has another network namespace than the host.
+func inLab() bool {
+	own, err1 := os.Stat(netns.Current)
+	host, err2 := os.Stat("/proc/1/ns/net")
+	return err1 == nil && err2 == nil && !os.SameFile(own, host)
+}
 
 // Configured returns the value that the host gives a sysctl when it boots; empty: none. The files
 // are for the host's own network namespace, not for that of a lab.
 func Configured(path string) string {
-	own, err1 := os.Stat(netns.Current)
-	host, err2 := os.Stat("/proc/1/ns/net")
-	if err1 == nil && err2 == nil && !os.SameFile(own, host) {
+	if inLab() {
 		return ""
 	}
 	return configuredBelow("/", path)

@@ -55,6 +55,9 @@ func checkHost(h hostFacts) []api.Check {
 
 func checkForwarding(h hostFacts) api.Check {
 	if v := h.Read("sys/net/ipv4/ip_forward"); v != "1" {
+		if h.Read("sys/net/ipv4/conf/default/forwarding") == "1" {
+			return ok("ip forwarding", "on for each interface; net.ipv4.ip_forward is left to another program")
+		}
 		return finding(forwardingOff, "ip forwarding",
 			"the daemon sets it while it runs; if it does, something resets it: "+
 				"look in /etc/sysctl.d", "net.ipv4.ip_forward = %s", v)

@@ -68,6 +68,7 @@ func TestLinter(t *testing.T) {
 	}{
 		"all is well":             {host: healthy()},
 		"no br_netfilter":         {host: healthy("sys/net/bridge/bridge-nf-call-iptables", "")},
+		"forwarding by interface": {healthy("sys/net/ipv4/ip_forward", "0", "sys/net/ipv4/conf/default/forwarding", "1"), "ip forwarding", api.CheckOK, "each interface", ""},
 		"no forwarding":           {healthy("sys/net/ipv4/ip_forward", "0"), "ip forwarding", api.CheckFail, "= 0", "/etc/sysctl.d"},
 		"strict, nothing dropped": {host: healthy("sys/net/ipv4/conf/all/rp_filter", "1")},
 		"strict": {healthy("sys/net/ipv4/conf/all/rp_filter", "1", "net/netstat", "TcpExt: A IPReversePathFilter B\nTcpExt: 7 12 9"),

@@ -79,7 +79,8 @@ func ruleOf(p hostfw.Passage) string {
 
 // unrouted asks the kernel why it has neither delivered nor forwarded a packet.
 func (w watch) unrouted(at place, where string, p nft.TracedPacket, packets string) api.Check {
-	if !w.Workload.IsValid() && w.To.Addr().Is4() && ipv4Setting("ip_forward") == "0" {
+	if !w.Workload.IsValid() && w.To.Addr().Is4() && ipv4Setting("ip_forward") == "0" &&
+		ipv4Setting("conf/default/forwarding") == "0" {
 		return fail("routing", where+": sysctl -w net.ipv4.ip_forward=1, and see /etc/sysctl.d", "IP forwarding is off %s", where)
 	}
 	c := fail("routing", "", "%s arrive %s, and the kernel does not route them", packets, where)

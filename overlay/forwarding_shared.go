@@ -1,0 +1,148 @@
+package overlay
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"nodenet/internal/base/hostaddr"
+	"nodenet/overlay/host"
+)
+
+// At boot nodenet starts before Docker, libvirt and most scripts. If it enabled forwarding in their place, Docker would
+// not set its policy FORWARD DROP, and nodenet could not tell that the host is meant to route. So on a host with such a
+// program, nodenet forwards without the sysctl that the program tests and sets:
+//
+//	        nodenet sets                           and leaves at 0
+//	IPv4    conf/default and each link's switch    ip_forward
+//	IPv6    conf/all and its own links' switches   conf/default
+
+// leftToOthers has the last column, by the host's switch.
+var leftToOthers = map[string]string{
+	host.Forwarding4: host.Forwarding4,
+	host.Forwarding6: host.DefaultForwarding6,
+}
+
+// forwardingUse is an entry of forwarding.json. Unlike those of sysctl.json, it holds for all boots.
+type forwardingUse struct {
+	// Shared means that another program enables forwarding.
+	Shared bool `json:"shared,omitempty"`
+	// Without are the links that had an address at the installation, while forwarding was off.
+	Without []string `json:"without,omitempty"`
+}
+
+func forwardingUses(dir string) former[forwardingUse] {
+	return former[forwardingUse]{dir, "forwarding.json", "use of forwarding"}
+}
+
+// noteForwardingUse updates that file when the daemon starts, before sysctl.json loses the entries of earlier boots.
+// It returns the switches that another program has yet to set.
+func noteForwardingUse(dir string) (awaited []string, _ error) {
+	uses, errUses := forwardingUses(dir).load()
+	earlier, errEarlier := sysctlsIn(dir).load()
+	changes, errChanges := sysctlsIn(dir).current()
+	if err := errors.Join(errUses, errEarlier, errChanges); err != nil {
+		return nil, err
+	}
+	for path, signal := range leftToOthers {
+		use, known := uses[path]
+		// An upgraded host may depend on having booted without Docker's policy.
+		firstStart := !known && earlier[path].Set == ""
+		switch {
+		case isOn(path) && !forwardingBy(path, changes).TurnedOn:
+			use.Shared = true
+		case firstStart && host.HasDocker() && path == host.Forwarding4:
+			use.Shared = true
+		case firstStart:
+			use.Without = addressedLinks(path == host.Forwarding6)
+		}
+		uses[path] = use
+		if use.Shared && !isOn(signal) {
+			awaited = append(awaited, path)
+		}
+	}
+	return awaited, forwardingUses(dir).save(uses)
+}
+
+func addressedLinks(v6 bool) (names []string) {
+	addrs, _ := hostaddr.List() // a link that is missed only keeps forwarding on after a cleanup
+	for _, a := range addrs {
+		if !a.IP().IsGlobalUnicast() || a.IP().Is6() != v6 {
+			continue
+		}
+		if l, err := net.InterfaceByIndex(a.Link); err == nil && !slices.Contains(names, l.Name) {
+			names = append(names, l.Name)
+		}
+	}
+	return names
+}
+
+// shareForwarding returns the sysctls of a plan for a host on which another program has yet to set some switches.
+func shareForwarding(planned []Sysctl, awaited []string) []Sysctl {
+	if len(awaited) == 0 {
+		return planned
+	}
+	out := slices.Clone(planned)
+	for i, s := range out {
+		switch {
+		case !slices.Contains(awaited, s.Path):
+		case s.Path == host.Forwarding4:
+			out[i].Path = host.DefaultForwarding4
+		default:
+			out[i].Keep = host.DefaultForwarding6
+		}
+	}
+	return out
+}
+
+// completeIPv6 writes conf/all again when the other program has set conf/default. Docker omits that because it finds the
+// value 1, so the links that were created in between, such as its own bridge, would not act as routers.
+func (o *Overlay) completeIPv6(obs *Observed) error {
+	o.mu.Lock()
+	arrived := obs.Switches.IPv6 && !o.observed.Switches.IPv6
+	o.mu.Unlock()
+	if !arrived || !slices.Contains(o.awaited, host.Forwarding6) || obs.Sysctls[host.Forwarding6] != "1" {
+		return nil
+	}
+	return o.kernel.SetSysctl(Sysctl{Path: host.Forwarding6, Value: "1"})
+}
+
+// writeSysctl changes a setting in the calling thread's network namespace.
+func writeSysctl(s Sysctl) error {
+	write := func(path, value string) error { return os.WriteFile(sysctlFile(path), []byte(value), 0) }
+	switch {
+	case s.Path == host.DefaultForwarding4:
+		// The default shows that the links are done. The second round is for those that were created meanwhile.
+		if err := setLinksForwarding(s.Value); err != nil {
+			return err
+		}
+		return errors.Join(write(s.Path, s.Value), setLinksForwarding(s.Value))
+	case s.Keep != "":
+		kept := readSysctl(s.Keep)
+		return errors.Join(write(s.Path, s.Value), write(s.Keep, kept))
+	}
+	return write(s.Path, s.Value)
+}
+
+// setLinksForwarding sets the IPv4 switch of each link, as a change of ip_forward would.
+func setLinksForwarding(value string) error {
+	dir := sysctlFile("net/ipv4/conf")
+	links, err := os.ReadDir(dir)
+	if err != nil {
+		return fmt.Errorf("list links: %w", err)
+	}
+	for _, l := range links {
+		if l.Name() == "all" || l.Name() == "default" {
+			continue
+		}
+		err := os.WriteFile(filepath.Join(dir, l.Name(), "forwarding"), []byte(value), 0)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
+}
