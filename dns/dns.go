@@ -136,6 +136,7 @@ type Server struct {
 	mu        sync.Mutex
 	problems  map[problemKey]problem
 	listening []netip.AddrPort
+	taken     []string // remarks on addresses that are left to other programs
 	rate      float64
 
 	// Below belongs to the loop alone.

@@ -178,6 +178,7 @@ func (s *Server) listen(now time.Time, addrs []netip.Addr) (again time.Duration)
 			s.log.Info("dns socket closed", o.at.attrs()...)
 		}
 	}
+	var taken []string
 	refused, foreign := make(map[string]bool), make(map[netip.AddrPort]bool)
 	for name, e := range want {
 		if _, ok := s.served[name]; ok {
@@ -187,7 +188,14 @@ func (s *Server) listen(now time.Time, addrs []netip.Addr) (again time.Duration)
 		if err != nil {
 			refused[name] = true
 			foreign[e.at.addr] = true
-			s.note(name, s.opt.Explain(err), e.fix)
+			problem := s.opt.Explain(err)
+			if errors.As(err, new(takenError)) && e.at != (site{}) {
+				problem = s.takenProblem(e.at, problem)
+			}
+			if problem == nil {
+				taken = append(taken, fmt.Sprintf("not on %s: %v", e.at, err))
+			}
+			s.note(name, problem, e.fix)
 			continue
 		}
 		s.served[name] = opened{e, srv}
@@ -202,8 +210,10 @@ func (s *Server) listen(now time.Time, addrs []netip.Addr) (again time.Duration)
 	}
 	s.refused = refused
 	s.noteForeign(foreign)
+	slices.Sort(taken)
 	s.mu.Lock()
 	s.listening = s.addresses(addrs)
+	s.taken = taken
 	s.mu.Unlock()
 	if len(refused) == 0 {
 		s.retry = 0
@@ -233,7 +243,15 @@ func (s *Server) claim(w wantedServer) (srv *server, err error) {
 	if s.opt.Claim == nil || !at.IsValid() {
 		return w.open()
 	}
-	err = s.opt.Claim(at, func() (err error) { srv, err = w.open(); return err })
+	taken := true // unless Claim tries to open it
+	err = s.opt.Claim(at, func() (err error) {
+		srv, err = w.open()
+		taken = errors.Is(err, syscall.EADDRINUSE)
+		return err
+	})
+	if err != nil && taken {
+		return nil, takenError{err}
+	}
 	return srv, err
 }
 

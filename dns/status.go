@@ -29,6 +29,8 @@ type Status struct {
 	// Saved: answers about the cluster come from saved state, because no other node
 	// was reached since start.
 	Saved bool
+
+	taken []string // see Server.taken
 }
 
 // Upstream is a server that queries are forwarded to.
@@ -52,6 +54,7 @@ func (s *Server) Status() Status {
 	}
 	s.mu.Lock()
 	st.Listening, st.QPS = s.listening, s.rate
+	st.taken = s.taken
 	problems := slices.SortedFunc(maps.Values(s.problems), func(a, b problem) int { return strings.Compare(a.err, b.err) })
 	s.mu.Unlock()
 	for _, p := range problems {
@@ -116,7 +119,7 @@ func (st *Status) line() string {
 		}
 		parts = append(parts, "forward "+addr)
 	}
-	return strings.Join(parts, ", ")
+	return strings.Join(append(parts, st.taken...), ", ")
 }
 
 // perSecond writes a rate with at most three digits: 0, 12, 1.2k.
