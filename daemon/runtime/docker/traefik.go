@@ -32,6 +32,7 @@ import (
 type traefikLabels struct {
 	mapping atomic.Pointer[spec.TraefikLabels] // nil: they are not read
 	result  atomic.Pointer[traefik.Result]     // nil: not translated yet
+	ignored atomic.Pointer[[]string]           // see findIgnored
 	wake    chan struct{}
 	check   func(labels map[string]string) error // see Options.CheckRoutes
 
@@ -49,7 +50,7 @@ func (cs *containers) setTraefik(mapping *spec.TraefikLabels) {
 
 // noteRead is called when a container may have started, ended or changed its networks.
 func (cs *containers) noteRead() {
-	if cs.traefik.mapping.Load() != nil {
+	if cs.traefik.mapping.Load() != nil || len(cs.ignored()) > 0 {
 		reconcile.Wake(cs.traefik.wake)
 	}
 }
@@ -85,14 +86,18 @@ func (cs *containers) translate(ctx context.Context) (*traefik.Result, error) {
 	defer t.mu.Unlock()
 	var now traefik.Result
 	var list []traefik.Container
+	var ignored []string
+	var err error
 	if mapping := t.mapping.Load(); mapping != nil {
-		var err error
 		if list, err = cs.traefikContainers(ctx); err != nil {
 			return nil, err
 		}
 		now = traefik.Translate(mapping, list)
 		traefik.WarnOfLocalNames(mapping, now.Routers)
+	} else if ignored, err = cs.findIgnored(ctx); err != nil {
+		ignored = cs.ignored() // the routes of a removed mapping must end all the same
 	}
+	t.ignored.Store(&ignored)
 	cs.placeShared(list, &now)
 	t.result.Store(&now)
 	return &now, nil
@@ -102,6 +107,9 @@ func (cs *containers) translate(ctx context.Context) (*traefik.Result, error) {
 // them, or the endpoint would lose its routes for a moment.
 func (cs *containers) addTranslated(ctx context.Context, c *container, labels map[string]string) error {
 	mapping := cs.traefik.mapping.Load()
+	if mapping == nil && cs.wantsRoutes(c) {
+		reconcile.Wake(cs.traefik.wake)
+	}
 	if mapping == nil || mapping.Level < 2 && !traefik.HasLabels(c.Config.Labels) { // otherwise it may be a sidecar
 		return nil
 	}
@@ -285,6 +293,8 @@ var (
 func (d *Docker) TraefikStatus() (r health.Report) {
 	d.containers.reportCertificates(&r)
 	d.Podman.containers.reportCertificates(&r)
+	d.containers.reportIgnored(&r)
+	d.Podman.containers.reportIgnored(&r)
 	routersOf := func(cs *containers) []api.TraefikRouter {
 		return cmp.Or(cs.traefik.result.Load(), new(traefik.Result)).Routers
 	}

@@ -39,6 +39,16 @@ func HasLabels(labels map[string]string) bool {
 	return false
 }
 
+// WantsRoutes reports whether labels enable Traefik, or define a router without disabling it.
+func WantsRoutes(labels map[string]string) bool {
+	if !HasLabels(labels) {
+		return false
+	}
+	c := &Container{Labels: labels}
+	on, _ := enabled(c, &spec.TraefikLabels{ExposedByDefault: c.hasRouters()}) // an invalid value enables nothing
+	return on
+}
+
 // label returns the value of a label. Traefik ignores the case of their names, and takes the last in byte order.
 func (c *Container) label(name string) (value string, ok bool) {
 	for _, label := range slices.Backward(slices.Sorted(maps.Keys(c.Labels))) {
