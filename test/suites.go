@@ -109,7 +109,7 @@ var table = []suite.Suite{
 	{Name: "e2e/robustness:0.1.0", Run: full, What: "beside a node from before 0.2.0", Needs: "releases",
 		Only: "TestSystemBesideRelease", Flags: "-release=cfe2e613"},
 	{Name: "systems/adopt", Run: full, What: "a used host's programs work after install, setup, reboot and purge",
-		Needs: "package docker-new firewalls used-hosts dnsmasq"},
+		Needs: "package docker-new firewalls used-hosts bind9-dhcpcd dnsmasq"},
 	{Name: "systems/apps", Run: full, What: "git, WebDAV, S3 and a browser through the ingress", Needs: "apps chromium"},
 	{Name: "systems/cnisuites", Run: full, What: "the reference CNI plugins' own suites", Flags: "-all-versions"},
 	{Name: "systems/install", Run: full, What: "packages, tarball, make install and Quadlet",

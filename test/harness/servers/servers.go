@@ -137,9 +137,12 @@ func (l *LAN) Client(argv ...string) *exec.Cmd {
 	return exec.Command("ip", append([]string{"netns", "exec", l.name}, argv...)...)
 }
 
+// Netns returns the path of that other machine's network namespace.
+func (l *LAN) Netns() string { return "/run/netns/" + l.name }
+
 // Dial connects from that other machine. The address is no name.
 func (l *LAN) Dial(ctx context.Context, network, addr string) (conn net.Conn, err error) {
-	err = netns.In("/run/netns/"+l.name, func() error {
+	err = netns.In(l.Netns(), func() error {
 		conn, err = (&net.Dialer{}).DialContext(ctx, network, addr)
 		return err
 	})
@@ -148,7 +151,7 @@ func (l *LAN) Dial(ctx context.Context, network, addr string) (conn net.Conn, er
 
 // Listen accepts TCP connections on that other machine.
 func (l *LAN) Listen(addr string) (listener net.Listener, err error) {
-	err = netns.In("/run/netns/"+l.name, func() error {
+	err = netns.In(l.Netns(), func() error {
 		listener, err = net.Listen("tcp", addr)
 		return err
 	})

@@ -2,6 +2,8 @@
 // server with a past. The test records what works there, and compares that after each step:
 //
 //	install ──► runtime setup --restart ──► reboot ──► purge
+//
+// The twins of twins_test.go also compare what does not work, and whole DNS responses.
 package adopt
 
 import (

@@ -1,0 +1,56 @@
+package adopt
+
+import (
+	"fmt"
+	"testing"
+
+	"nodenet/test/harness/scenario"
+	"nodenet/test/harness/servers"
+)
+
+// shows waits for facts of a host that has no twin.
+func (h *host) shows(when string, patterns ...string) {
+	h.s.T().Helper()
+	h.s.Eventually(when, servers.Soon, func() error {
+		facts, err := h.observe(h.places(), "")
+		if lacking := missing(facts, patterns); err == nil && len(lacking) > 0 {
+			return fmt.Errorf("missing: %q", lacking)
+		}
+		return err
+	})
+}
+
+// Where nodenet came first, as on each host that has booted with an earlier release, Docker sets no policy.
+func TestSystemDockerAfterNodenet(t *testing.T) {
+	const unpublished = "path: neighbour lan to container app: tcp * is closed"
+	h := bootUsed(scenario.New(t), servers.OldDocker, noForwarding)
+	h.install()
+	h.Until("grep -x 1 /proc/sys/net/ipv4/ip_forward")
+	h.Run(`install dockerd /usr/sbin; systemctl unmask docker docker.socket
+		rm /var/lib/nodenet/forwarding.json`) // earlier releases have none
+	h.Reboot()
+	h.shows("the host stays as it was", "iptables rule: -P FORWARD ACCEPT: iptables", lansApart, published, unpublished)
+
+	h.s.Want(h.Run("systemctl stop nodenet; nodectl cleanup"), "table ip lans-until-reboot stays")
+	h.Run("systemctl start nodenet")
+	h.Until("! nft list table ip lans-until-reboot")
+	h.Run("systemctl stop nodenet; nodectl cleanup; dpkg --force-unsafe-io --remove nodenet")
+	h.shows("a removal opens nothing", lansApart, published, unpublished)
+
+	h.Run("dpkg --force-unsafe-io -i /share/nodenet.deb")
+	h.Run("systemctl stop nodenet; rm /var/lib/nodenet/sysctl.json /var/lib/nodenet/forwarding.json")
+	h.Reboot()
+	h.shows("Docker has its policy back", "iptables rule: -P FORWARD DROP: iptables", "interface: nn-pods: exists", lansApart)
+}
+
+// The uplink of a host may be a router in a container or a VM, which starts after nodenet.
+func TestSystemNetworkAfterRuntime(t *testing.T) {
+	h := boot(t, past{prepare: func(h *host) {
+		h.Run(unit("uplink", "After=containerd.service\nBefore=network-online.target",
+			"Type=oneshot\nRemainAfterExit=yes\nExecStart=true"))
+	}})
+	h.install()
+	h.Reboot()
+	h.s.Reject(h.Run("journalctl -b -o cat _PID=1"), "ordering cycle")
+	h.Run("for unit in nodenet containerd uplink docker; do systemctl is-active $unit; done")
+}
