@@ -107,6 +107,9 @@ type Cluster struct {
 	ACMEEAB ACMEEAB   `json:"acmeEab,omitzero"`
 	// Chosen are the defaults of GossipPort, SyncPort and each network's port.
 	Chosen Ports `json:"chosenPorts,omitzero"`
+	// ChosenRanges are those of the Config that come from the cluster, and not from the Nodefile.
+	ChosenRanges Ranges     `json:"chosenRanges,omitzero"`
+	AutoRanges   AutoRanges `json:"autoRanges,omitzero"`
 }
 
 // Server is a DNS server block: its zones with scheme and port as written,

@@ -39,6 +39,7 @@ var same = cmp.Options{
 	cmpopts.IgnoreTypes(Pos{}),
 	cmpopts.IgnoreFields(Config{}, "Notices"),
 	cmpopts.IgnoreFields(Config{}, "File"),
+	cmpopts.IgnoreTypes(AutoRanges{}), // a printed range is a written one
 	cmpopts.EquateEmpty(),
 	cmp.Comparer(func(a, b netip.Addr) bool { return a == b }),
 	cmp.Comparer(func(a, b netip.Prefix) bool { return a == b }),

@@ -2,7 +2,6 @@ package config
 
 import (
 	"cmp"
-	"net/netip"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -48,7 +47,7 @@ func (p *parser) defaults() {
 func (p *parser) defaultNetworks() {
 	c := &p.cfg
 	if len(c.Networks) == 0 {
-		c.Networks = []spec.Network{{Name: DefaultNetwork, Prefix: netip.MustParsePrefix(DefaultPrefix),
+		c.Networks = []spec.Network{{Name: DefaultNetwork, Prefix: cmp.Or(c.Cluster.ChosenRanges.Pods, DefaultRanges().Pods),
 			Masquerade: true}}
 		c.Networks[0].Complete()
 	}
@@ -70,16 +69,12 @@ func (p *parser) defaultNetworks() {
 }
 
 func (p *parser) defaultServices() {
-	s := &p.cfg.ServiceRange
+	s, chosen := &p.cfg.ServiceRange, p.cfg.Cluster.ChosenRanges
 	if len(p.lines["services"]) == 0 {
-		s.Prefix = netip.MustParsePrefix(DefaultServices)
+		s.Prefix = cmp.Or(chosen.Services, DefaultRanges().Services)
 	}
 	if len(p.lines["services dns"]) == 0 && s.Prefix.IsValid() {
-		a := s.Prefix.Addr()
-		for range 10 {
-			a = a.Next()
-		}
-		s.DNS = a
+		s.DNS = cmp.Or(chosen.DNS, DefaultResolver(s.Prefix))
 	}
 	if len(p.lines["services nodeports"]) == 0 {
 		s.NodePorts = spec.PortRange{First: 30000, Last: 32767}

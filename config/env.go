@@ -24,6 +24,8 @@ type Env struct {
 	FS FS
 	// Ports returns those of the cluster in a state directory. nil: the default ones.
 	Ports func(stateDir string) Ports
+	// Ranges is the same for address ranges.
+	Ranges func(stateDir string) Ranges
 }
 
 // FS is the part of a file system that import needs. Names are paths as

@@ -47,6 +47,7 @@ func (p *parser) parse(data []byte) (*Config, error) {
 	if err != nil {
 		return nil, err
 	}
+	p.followCluster(blocks)
 	for _, b := range blocks {
 		p.block(b)
 	}
@@ -81,7 +82,7 @@ func Load(path string, env Env) (*Config, error) {
 	data, err := env.filled().FS.ReadFile(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && path == DefaultFile:
-		return newParser("", env).finish()
+		return newParser("", env).parse(nil)
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, fmt.Errorf("read %s: no such file, write one or leave the path out to use %s", path, DefaultFile)
 	case err != nil:
@@ -98,6 +99,7 @@ type parser struct {
 	notices faults
 	saved   saved
 	cfg     Config
+	text    []byte // of the file, decoded, without its imports
 	// keywords begin a block beside the reserved words; see ParseObjects.
 	keywords []string
 	// By title of the block, and of the directive after it. Of a directive that may be
@@ -124,6 +126,7 @@ func (p *parser) blocks(r io.Reader) ([]block, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", p.cfg.File, err)
 	}
+	p.text = data
 	x := &expander{env: p.env, faults: &p.faults, saved: &p.saved, snippets: map[string][]token{},
 		files: map[string][]token{}, globs: map[string][]string{}}
 	p.faults.file(p.cfg.File)

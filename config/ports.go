@@ -26,3 +26,9 @@ func (p Ports) Apply(n *spec.Network) {
 
 // HasOutsidePeers reports whether a network's tunnel leads to machines that are no nodes.
 func HasOutsidePeers(n *spec.Network) bool { return len(n.Remotes) > 0 || n.Group.IsValid() }
+
+// Choices are all that a joining node takes from its cluster. The JSON of Ports alone is valid too.
+type Choices struct {
+	Ports
+	Ranges Ranges `json:"ranges,omitzero"`
+}

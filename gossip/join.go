@@ -70,7 +70,7 @@ func Join(ctx context.Context, token string, dir, secretPath string, listen neti
 	if err != nil {
 		return nil, fmt.Errorf("join %s: %w", label("", t.ClusterID), err)
 	}
-	c := &identity.Cluster{ID: g.ClusterID, Name: wire.Printable(g.Cluster), RingID: g.RingID}
+	c := &identity.Cluster{ID: g.ClusterID, Name: wire.Printable(g.Cluster), RingID: g.RingID, Ranges: t.Ranges}
 	if old, err := identity.LoadCluster(dir); err == nil && old.ID == c.ID {
 		c = old // it was a member before and missed a rotation
 	}

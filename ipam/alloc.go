@@ -264,7 +264,8 @@ func (s *pool) next() (netip.Prefix, netip.Addr, error) {
 	return p, a, nil
 }
 
-// nextWith returns the lowest block that could be opened in which find finds an address.
+// nextWith returns the lowest block that could be opened in which find finds an address. Those that a host uses
+// come last.
 func (s *pool) nextWith(find func(netip.Prefix) (netip.Addr, bool)) (netip.Prefix, netip.Addr, error) {
 	ring := Resolve(s.sn, s.net.Name, s.req.RingID)
 	if ring == nil {
@@ -272,7 +273,12 @@ func (s *pool) nextWith(find func(netip.Prefix) (netip.Addr, bool)) (netip.Prefi
 	}
 	bits := BlockBits(*s.net)
 	tries := 0
-	for _, piece := range ring.spare(s.self, NetworkSpec(*s.net), closed(s.sn, ring, s.self)) {
+	taken := closed(s.sn, ring, s.self)
+	pieces := ring.spare(s.self, NetworkSpec(*s.net), taken)
+	if used := foreignIn(s.sn, s.net.Prefix, s.net.Prefix6); len(used) > 0 {
+		pieces = append(ring.spare(s.self, NetworkSpec(*s.net), append(used, taken...)), pieces...)
+	}
+	for _, piece := range pieces {
 		for p := netip.PrefixFrom(piece.Addr(), bits); piece.Contains(p.Addr()) && tries < maxTries; tries++ {
 			if a, ok := find(p); ok {
 				return p, a, nil

@@ -43,16 +43,17 @@ func kubernetesPicks(sn *state.Snapshot, ring string) (set []addrRange) {
 // askedBits is the prefix length of the most that a node asks for at once. The band of node ports has only 86.
 const askedBits = 30
 
-// clearOfKubernetes picks an address that Kubernetes will not allocate; invalid: any will do. If only other nodes have
+// clearOf picks an address outside a set; invalid: any will do. If only other nodes have
 // one, it returns an optional NeedSpaceError.
-func (p *Picker) clearOfKubernetes(r *picks, within addrRange, start netip.Addr,
+func (p *Picker) clearOf(avoid []addrRange, r *picks, within addrRange, start netip.Addr,
 	free func(netip.Addr) bool) (netip.Addr, error) {
-	dynamic := intersect(kubernetesPicks(p.sn, r.Name), []addrRange{within})
-	if len(dynamic) == 0 {
+	avoid = intersect(avoid, []addrRange{within})
+	if len(avoid) == 0 {
 		return netip.Addr{}, nil
 	}
-	preferred := subtract([]addrRange{within}, dynamic)
-	if a, ok := pick(intersect(r.usable(p.self, time.Now()), preferred), start, free); ok {
+	preferred := subtract([]addrRange{within}, avoid)
+	own := intersect(r.usable(p.self, time.Now()), preferred)
+	if a, ok := pick(own, skipRun(own, start, free), free); ok {
 		return a, nil
 	}
 	if p.MayAsk == nil || !p.MayAsk(r.Name) {

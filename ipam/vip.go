@@ -40,9 +40,10 @@ type Picker struct {
 // picks is what a Picker knows of one ring.
 type picks struct {
 	*Ring
-	sn     *state.Snapshot
-	picked map[netip.Addr]bool
-	last   netip.Addr // the newest pick, from which the next search goes on
+	sn      *state.Snapshot
+	picked  map[netip.Addr]bool
+	avoided [][]addrRange
+	last    netip.Addr // the newest pick, from which the next search goes on
 }
 
 // NewPicker returns a Picker for the snapshot of a Write.
@@ -57,7 +58,7 @@ func (p *Picker) ring(name string) *picks {
 		if ring == nil {
 			return nil
 		}
-		p.rings[name] = &picks{Ring: ring, sn: p.sn, picked: map[netip.Addr]bool{}}
+		p.rings[name] = &picks{Ring: ring, sn: p.sn, picked: map[netip.Addr]bool{}, avoided: avoided(p.sn, name)}
 	}
 	return p.rings[name]
 }
@@ -78,8 +79,11 @@ func (p *Picker) take(r *picks, within addrRange, start, want netip.Addr,
 		return ""
 	}
 	start = cmp.Or(r.last, start)
-	if !want.IsValid() {
-		a, err = p.clearOfKubernetes(r, within, start, func(a netip.Addr) bool { return holder(a) == "" })
+	for _, avoid := range r.avoided {
+		if want.IsValid() || a.IsValid() || err != nil {
+			break
+		}
+		a, err = p.clearOf(avoid, r, within, start, func(a netip.Addr) bool { return holder(a) == "" })
 	}
 	if err == nil && !a.IsValid() {
 		a, err = r.single(p.self, within, start, want, holder)

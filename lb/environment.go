@@ -26,6 +26,7 @@ type environment struct {
 
 	networks []NetworkInfo
 	blind    []netip.Prefix // blocks whose replies do not find the way back by this node
+	routed   []netip.Prefix // see routedBlocks
 	card     uint32         // see cardMark
 	segments bool           // there are networks that are one
 	shadows  bool           // there are services with shadows
@@ -38,6 +39,7 @@ func newEnvironment(v *state.View, l Local) *environment {
 	s.zone = s.zones[l.Self]
 	s.networks = networksOf(v, l)
 	s.blind = blindBlocks(v, &l)
+	s.routed = routedBlocks(v)
 	s.gate = gateOf(v, &l)
 	s.card = cardMark(v, &l)
 	s.shadows = countShadowed(v) > 0
@@ -308,6 +310,10 @@ func (env *environment) base(rev uint64) Table {
 	t.Tunnels, t.provider = slices.Clone(l.Links), l.Floating.Provider
 	t.Masquerade, t.Cluster, t.Local, t.Shared = maximal(t.Masquerade), maximal(l.ClusterPrefixes),
 		maximal(env.own), maximal(l.Shared)
+	t.routed = maximal(slices.Concat(env.routed, t.Local, t.Shared))
+	t.vipBlocks = maximal(slices.Concat(l.VIPBlocks, l.OtherRanges))
+	t.bridgeMACs = l.BridgeMACs
+	t.otherLinks = l.OtherLinks
 	slices.SortStableFunc(t.Bridges, func(a, b Bridge) int { return strings.Compare(a.Name, b.Name) })
 	t.Bridges = slices.CompactFunc(t.Bridges, func(a, b Bridge) bool { return a.Name == b.Name })
 	slices.Sort(t.Links)

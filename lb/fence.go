@@ -22,10 +22,10 @@ func fencedTargets() (out []nft.Rule) {
 	return out
 }
 
-// fence returns the chains that refuse workloads. guests are further rules for new connections to the host.
-func fence(guests []nft.Rule) []nft.Chain {
+// fence returns the chains that refuse workloads. more are further rules for new connections to the host.
+func fence(more []nft.Rule) []nft.Chain {
 	const refused = "fenced"
-	input := append([]nft.Rule{{nft.MatchState{States: nft.Established | nft.Related}, nft.Accept}}, guests...)
+	input := append([]nft.Rule{{nft.MatchState{States: nft.Established | nft.Related}, nft.Accept}}, more...)
 	for _, v := range nft.Versions { // nearly all others bring packets of tunnels
 		input = append(input, nft.Rule{nft.In(v.Name("nodes"), v.Saddr()), nft.NotIn("links", nft.Iif), nft.Accept})
 	}

@@ -32,6 +32,7 @@ func (ix *index) follow(v *state.View, l Local) (ops nft.Ops, stale staleFlows, 
 	}
 	if c.InNodes(state.NodeBlocks | state.NodeRest) {
 		next.blind = blindBlocks(v, &l)
+		next.routed = routedBlocks(v)
 	}
 	if next.zones[l.Self] != next.zone {
 		return ops, stale, false
@@ -60,6 +61,8 @@ func (ix *index) follow(v *state.View, l Local) (ops nft.Ops, stale staleFlows, 
 func (l Local) settings() Local {
 	l.Guests, l.StandIns, l.Gateways, l.NodeAddrs, l.Encryption.Remote = Guests{}, nil, nil, nil, nil
 	l.Floating.Ports, l.Boundary, l.Stale, l.Unrecorded = nil, Boundary{}, false, false
+	l.VIPBlocks = nil
+	l.BridgeMACs = nil
 	l.Bridges = slices.Clone(l.Bridges)
 	for i := range l.Bridges {
 		b := &l.Bridges[i]

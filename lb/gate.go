@@ -14,7 +14,8 @@ import (
 //
 //	from phase trial on   tunnel addresses pass only on the WireGuard device, and translation leads nobody to them
 //	in phase on           VXLAN of encrypted networks passes only there, and only between tunnel addresses
-//	                      packets from or to their ranges neither come in nor leave by the underlay
+//	                      packets from or to their ranges neither come in nor leave by the underlay, except in
+//	                      connections that others than workloads open to unassigned addresses
 //
 // Other VXLAN passes: that of other programs, and of networks that stay unencrypted. Table nodenet-hold has a copy of
 // the gate, which survives `nft flush ruleset`. A cluster without encryption has no such chains.
@@ -84,7 +85,7 @@ func gateOf(v *state.View, l *Local) (g gate) {
 	return g
 }
 
-// gateSets returns the gate's sets. It uses no others but those of devices, so that it can be copied.
+// gateSets returns the gate's sets. The others that it uses are among heldSets too.
 func (t *Table) gateSets() []nft.Set {
 	var inside []string
 	if t.gate.link != "" {
@@ -106,7 +107,7 @@ const deviceMSS = 1280 - 80 - 60
 // leave. Only conditional rules end a base chain, or it would look like a firewall.
 func (t *Table) gateChains(more ...nft.Rule) []nft.Chain {
 	g := &t.gate
-	var pre, in, out, vxlans, plainIn, plainOut, toDevice []nft.Rule
+	var pre, in, out, vxlans, plainIn, plainOut, plainNew, opened, toDevice []nft.Rule
 	replies, checkReplies := repliesFromHost()
 	denied := func(matches ...nft.Stmt) nft.Rule { return append(matches, nft.Count{}, nft.Drop) }
 	if g.link != "" {
@@ -149,7 +150,12 @@ func (t *Table) gateChains(more ...nft.Rule) []nft.Chain {
 			pre = append(pre, nft.Rule{nft.In(ranges, v.Saddr()), nft.NotIn("gate_links", nft.Iif), nft.Jump("gate_plain_in")})
 			out = append(out, nft.Rule{nft.In(ranges, v.Daddr()), nft.NotIn("gate_links", nft.Oif), nft.Jump("gate_plain_out")})
 		}
-		plainIn, plainOut = g.plain(nft.Version.Saddr, nft.Iif), g.plain(nft.Version.Daddr, nft.Oif)
+		plainNew = g.plain(nft.Version.Saddr, nft.Iif)
+		plainIn = append(besideCluster(nft.Version.Saddr, nft.Version.Daddr), plainNew...)
+		plainOut = append([]nft.Rule{{nft.MatchReply{Not: true}, nft.Jump("gate_opened")}}, g.plain(nft.Version.Daddr, nft.Oif)...)
+		// The block may have been assigned a moment ago, and ICMP errors quote decrypted packets.
+		opened = []nft.Rule{{nft.MatchState{States: nft.Related}, nft.Return}, {nft.MatchDNAT{}, nft.Return}}
+		opened = append(opened, besideCluster(nft.Version.Daddr, nft.Version.Saddr)...)
 		out = append(out, more...)
 	}
 	return []nft.Chain{
@@ -157,8 +163,31 @@ func (t *Table) gateChains(more ...nft.Rule) []nft.Chain {
 		{Name: "gate_in", Type: "filter", Hook: "input", Priority: -10, Rules: in},
 		{Name: "gate_out", Type: "filter", Hook: "postrouting", Priority: 110, Rules: out}, // as packets leave
 		{Name: "gate_vxlan", Rules: vxlans}, {Name: "gate_plain_in", Rules: plainIn}, {Name: "gate_plain_out", Rules: plainOut},
+		{Name: "gate_plain_new", Rules: plainNew}, {Name: "gate_opened", Rules: opened},
 		{Name: "gate_device", Rules: toDevice}, checkReplies,
 	}
+}
+
+// besideCluster returns the rules that pass packets between an unassigned address and one outside the cluster.
+func besideCluster(unassigned, other func(nft.Version) nft.Field) (rules []nft.Rule) {
+	for _, v := range nft.Versions {
+		rules = append(rules, nft.Rule{nft.In(v.Name("gate_ranges"), unassigned(v)), nft.NotIn(v.Name("routed"), unassigned(v)),
+			nft.NotIn(v.Name("cluster"), other(v)), nft.Accept})
+	}
+	return rules
+}
+
+// newFromOutside returns the rules that limit besideCluster to replies, which chain gate_pre is too early to recognize.
+// Servers may trust any client in an encrypted range.
+func (g *gate) newFromOutside() (rules []nft.Rule) {
+	if len(g.ranges) == 0 {
+		return nil
+	}
+	for _, v := range nft.Versions {
+		rules = append(rules, nft.Rule{nft.In(v.Name("gate_ranges"), v.Saddr()), nft.NotIn("gate_links", nft.Iif),
+			nft.Jump("gate_plain_new")})
+	}
+	return rules
 }
 
 // plain returns the rules for packets with an address of an encrypted network on a device that is not ours. Other CNI

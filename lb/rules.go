@@ -21,7 +21,8 @@ func (t Table) full() nft.Ruleset {
 		made.need(&t.Frontends[i])
 	}
 	elems.sort()
-	inet.Sets = slices.Concat(elems.of("inet"), t.smallSets(), t.networkSets(), t.boundarySets(), made.bucketSets())
+	inet.Sets = slices.Concat(elems.of("inet"), t.smallSets(), t.networkSets(), t.boundarySets(), t.unassignedSets(),
+		made.bucketSets())
 	inet.Chains = slices.Concat(t.chains(), t.filterChains(), t.deviceChains(), made.chains())
 	if t.gate.link != "" {
 		inet.Sets, inet.Chains = append(inet.Sets, t.gateSets()...),
@@ -39,7 +40,7 @@ func (t Table) full() nft.Ruleset {
 		}
 	}
 	return nft.Ruleset{Tables: []nft.TableSpec{inet, t.bridgeTable()}, Addrs: addrs, Routes: t.routes,
-		Looped: append(t.serviceRanges(nft.V4), host(t.Resolver))}
+		Looped: append(ofVersion(t.vipBlocks, nft.V4), host(t.Resolver))}
 }
 
 var (
@@ -111,7 +112,7 @@ func (t *Table) chains() []nft.Chain {
 	} else {
 		guard = append([]nft.Rule{toRefusals()}, guard...)
 	}
-	if len(guard6) == 0 { // the host's own IPv4 packets to the service range meet guard_pre too, by way of lo
+	if len(guard6) == 0 { // the host's own IPv4 packets to VIP blocks meet guard_pre too, by way of lo
 		guardOut = only(whileServing, guardOut...)
 	}
 	dispatch := []nft.Rule{{nft.Jump("dispatch")}, {nft.MatchIPv6{}, nft.Jump("dispatch6")}}
@@ -149,10 +150,11 @@ func (t *Table) filterChains() []nft.Chain {
 		forward = append(forward, nft.Rule{nft.Jump("internals")})
 	}
 	forward = append(forward, nft.Rule{nft.MatchState{States: nft.Established | nft.Related}, nft.Accept})
-	forward = append(append(forward, t.boundary.Guests.forward()...), nft.Rule{nft.GoTo("permit")})
-	return slices.Concat(admitChains(), guestLANChains(),
+	forward = append(forward, t.gate.newFromOutside()...)
+	forward = append(append(forward, t.boundary.Guests.forward()...), toUnassigned, nft.Rule{nft.GoTo("permit")})
+	return slices.Concat(admitChains(), guestLANChains(), unassignedChains(),
 		[]nft.Chain{{Name: "forward", Type: "filter", Hook: "forward", Priority: 0, Rules: forward}, t.internals()},
-		policyChains(t.toStandIn(nft.Return)), fence(t.boundary.Guests.input()))
+		policyChains(t.toStandIn(nft.Return)), fence(append(t.gate.newFromOutside(), t.boundary.Guests.input()...)))
 }
 
 // toListeners leads the host's own packets to a port published on loopback to the
@@ -281,7 +283,7 @@ func (t *Table) versionChains(v nft.Version) (guard []nft.Rule, chains []nft.Cha
 		// able to ask for it.
 		undelivered = []nft.Rule{{neighbours, nft.Accept}}
 	}
-	undelivered = append(undelivered, nft.Rule{nft.In(v.Name("shared"), daddr), nft.Return})
+	undelivered = append(undelivered, nft.Rule{nft.In(v.Name("shared"), daddr), nft.Return}, outsideVIPBlocks(v))
 	// A reset for a packet that conntrack cannot place would kill a good flow.
 	undelivered = append(undelivered, nft.Rule{nft.MatchState{States: nft.Invalid}, nft.Drop},
 		nft.Rule{known, fullTCP, reset})

@@ -254,7 +254,7 @@ func (flows *staleFlows) stale(proto uint8, hosts []netip.Addr) func(dst, backen
 		case s == nil && flows.all == nil || s == nil && proto != nft.UDP:
 			return false
 		case s == nil:
-			return flows.all.virtual(dst)
+			return flows.all.virtual(dst, backend)
 		case proto == nft.TCP && dst == backend: // a server of the host's own, or a container that shadows its service
 			return s.Vacant
 		}
@@ -265,12 +265,15 @@ func (flows *staleFlows) stale(proto uint8, hosts []netip.Addr) func(dst, backen
 	}
 }
 
-// virtual reports whether an address is of a service range. Of the resolver's it is
+// virtual reports whether a flow is to a present or former VIP. Of the resolver's address it is
 // true of the port of questions, which are tracked only while there is no daemon.
-func (t *Table) virtual(to netip.AddrPort) bool {
+func (t *Table) virtual(to, backend netip.AddrPort) bool {
 	a, v := to.Addr(), nft.VersionOf(to.Addr())
 	if a == t.resolver(v) {
 		return to.Port() == 53
+	}
+	if to == backend {
+		return spec.Within(a, t.vipBlocks)
 	}
 	return t.Range.Contains(a) || t.Range6.Contains(a) || spec.Within(a, t.OtherRanges)
 }

@@ -19,7 +19,7 @@ const MaxSlots = 256
 
 // Local describes this node as far as the cluster's records do not.
 //
-// The host must have a route for Range and Range6, for its own clients, and the
+// The host must have routes for VIPBlocks, for its own clients, and the
 // resolvers' addresses as its own. Bridges need send_redirects 0 and
 // hairpin_mode on their ports, so that a workload reaches itself by a service.
 type Local struct {
@@ -31,6 +31,10 @@ type Local struct {
 	Resolver6 netip.Addr
 	// OtherRanges are further service ranges, of either IP version.
 	OtherRanges []netip.Prefix
+	// VIPBlocks are the assigned parts of Range and Range6; see unassigned.go.
+	VIPBlocks []netip.Prefix
+	// OtherLinks are the interfaces besides Bridges and Links on which workloads or devices arrive.
+	OtherLinks []string
 	// StandIns are addresses at which DNS servers of other nodes answer.
 	StandIns []netip.Addr
 	// Gateways are the addresses of the bridges. Port 53 stays the DNS server's there when it is published.
@@ -46,7 +50,7 @@ type Local struct {
 	held          bool // there are tables nodenet-hold, see standin.go
 	// loopback opens the listeners of ports published on loopback; nil: none.
 	loopback *loopback.Proxy
-	// Shared are the parts of Range and Range6 that this host has routes or
+	// Shared are the parts of the ranges that this host has routes or
 	// addresses in, such as its LAN: packets there are let through.
 	Shared []netip.Prefix
 	// NodeAddrs are the addresses of this host. They are not programmed (the
@@ -61,6 +65,7 @@ type Local struct {
 	LANs map[string]net.HardwareAddr
 	// HostBridges are the bridges that have addresses of the host and lead to other machines, sorted.
 	HostBridges []string
+	BridgeMACs  map[string][6]byte // of HostBridges
 	// ClusterPrefixes are the pod ranges of all networks that span nodes, and
 	// the service ranges. Nothing is masqueraded between them.
 	ClusterPrefixes []netip.Prefix
@@ -146,12 +151,16 @@ type Table struct {
 	entrances          Entrances
 	gate               gate
 	boundary           Boundary
-	blind              []netip.Prefix // see environment.blind
-	card               uint32         // see cardMark
-	provider           []netip.Prefix // see Floating
-	segments           bool           // see environment.segments
-	shadows            bool           // see environment.shadows
-	served             []string       // see BridgeInfo
+	blind              []netip.Prefix     // see environment.blind
+	routed             []netip.Prefix     // the parts of Cluster that may be behind other interfaces than Links
+	vipBlocks          []netip.Prefix     // see Local; with OtherRanges
+	otherLinks         []string           // see Local
+	bridgeMACs         map[string][6]byte // see Local
+	card               uint32             // see cardMark
+	provider           []netip.Prefix     // see Floating
+	segments           bool               // see environment.segments
+	shadows            bool               // see environment.shadows
+	served             []string           // see BridgeInfo
 	devices            deviceLimits
 	held               bool // the chains of untracked are in table nodenet-hold
 }

@@ -54,8 +54,11 @@ func testLocal() Local {
 				Own: []netip.Prefix{pfx("172.31.0.0/24"), pfx("fd00:172:31::/120")}, Internal: true},
 		},
 		ClusterPrefixes: []netip.Prefix{pfx("10.244.0.0/16"), pfx("10.96.0.0/12"), pfx("fd00:10:244::/112"), pfx("fd00:10:96::/108")},
-		Links:           []string{"nn-vx1"},
-		NodePortFirst:   30000, NodePortLast: 32767,
+		// The views have no blocks, so the host has the routes to the other nodes.
+		Shared:        []netip.Prefix{pfx("10.244.0.0/20"), pfx("fd00:10:244::/116"), pfx("10.50.0.0/20")},
+		VIPBlocks:     []netip.Prefix{pfx("10.96.0.0/16"), pfx("fd00:10:96::/112")},
+		Links:         []string{"nn-vx1"},
+		NodePortFirst: 30000, NodePortLast: 32767,
 	}
 }
 

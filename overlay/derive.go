@@ -23,10 +23,12 @@ type Local struct {
 	// PathMTU is the largest packet that gets from here to a node, in bytes, where
 	// that is less than UnderlayMTU. With encryption, both are of packets inside WireGuard.
 	PathMTU map[state.NodeID]int
-	// ServiceRange is routed to lo for the node's own clients; zero: no route.
+	// VIPBlocks are the assigned parts of the service ranges. Those of IPv4 are routed to lo for the node's own clients.
+	// The rest of any range keeps the host's routes, and package lb keeps workloads from using them.
+	VIPBlocks    []netip.Prefix
 	ServiceRange netip.Prefix
 	Resolver     netip.Addr // made local by a route to lo; zero: none
-	// ServiceRange6 is routed to a bridge with an IPv6 address, and Resolver6 is
+	// The blocks of ServiceRange6 are routed to a bridge with an IPv6 address, and Resolver6 is
 	// put there: the kernel rejects packets for an IPv6 route to lo, and sockets
 	// need an IPv6 address that an interface has.
 	ServiceRange6 netip.Prefix
@@ -46,9 +48,10 @@ const (
 	defaultMTU = 1500
 	maxMTU     = 65535 // of veth and bridge
 	minMTU6    = 1280  // of a link that carries IPv6 (RFC 8200 section 5)
-	// unreachableMetric is the worst metric: any other route to a network's whole
-	// prefix comes first.
+	// unreachableMetric is the worst metric: any other route to the same prefix comes first.
 	unreachableMetric = min(1<<32-1, math.MaxInt) // package netlink takes a positive int
+	// vipMetric lets a route to a VIP block coexist with another program's route for the same prefix.
+	vipMetric = link.RouteProtocol
 )
 
 // deriver is the state of one Derive.
@@ -202,10 +205,9 @@ func (d *deriver) network(n *state.NetworkView) {
 	if src.IsValid() && src.Is4() != n.Prefix.Addr().Is4() {
 		src = netip.Addr{}
 	}
-	for _, p := range n.Ranges() {
-		if !p.Contains(d.l.Underlay) { // it would cut off the node's neighbours where the LAN is wider
-			d.p.Routes = append(d.p.Routes, Route{Prefix: p.Masked(), Type: Unreachable, Metric: unreachableMetric,
-				Network: n.Name})
+	if n.NoGateway && !n.PTP() {
+		for _, s := range own {
+			d.unreachable(n, s.Prefix)
 		}
 	}
 	if n.Encapsulates() {
@@ -348,13 +350,20 @@ func (d *deriver) node() {
 		d.p.Routes = append(d.p.Routes, Route{Type: ToHost, Dev: "lo", Src: d.l.Resolver, Table: unix.RT_TABLE_LOCAL,
 			Prefix: netip.PrefixFrom(d.l.Resolver, d.l.Resolver.BitLen())})
 	}
-	if d.l.ServiceRange.IsValid() {
-		d.p.Routes = append(d.p.Routes, Route{Prefix: d.l.ServiceRange.Masked(), Dev: "lo", Src: d.serviceSource()})
-	}
+	d.vipRoutes(d.l.ServiceRange, "lo", d.serviceSource())
 	for _, p := range d.v.OtherServiceRanges() {
 		d.p.Ranges = append(d.p.Ranges, RangesOf("Services of Kubernetes", p)...)
 		if p.Addr().Is4() {
 			d.p.Routes = append(d.p.Routes, Route{Prefix: p, Dev: "lo", Src: d.serviceSource()})
+		}
+	}
+}
+
+// vipRoutes plans the routes to the VIP blocks of a service range.
+func (d *deriver) vipRoutes(in netip.Prefix, dev string, src netip.Addr) {
+	for _, p := range d.l.VIPBlocks {
+		if in.Contains(p.Addr()) {
+			d.p.Routes = append(d.p.Routes, Route{Prefix: p, Dev: dev, Src: src, Metric: vipMetric})
 		}
 	}
 }

@@ -37,6 +37,7 @@ func ip(s string) netip.Addr    { return netip.MustParseAddr(s) }
 
 func testLocal() Local {
 	return Local{Self: id1, ServiceRange: pfx("10.96.0.0/12"), Resolver: ip("10.96.0.10"),
+		VIPBlocks: []netip.Prefix{pfx("10.96.1.0/24"), pfx("fd00:10:96::100/120")},
 		Advertise: ip("192.0.2.1"),
 		Net: host.Net{Underlay: ip("192.0.2.1"), UnderlayDev: "eth0", UnderlayMTU: 1500,
 			OnLink: []netip.Prefix{pfx("192.0.2.0/24")}}}

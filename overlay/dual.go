@@ -51,9 +51,7 @@ func (d *deriver) node6() {
 		if d.l.Resolver6.IsValid() {
 			b.Addrs = append(b.Addrs, netip.PrefixFrom(d.l.Resolver6, 128))
 		}
-		if d.l.ServiceRange6.IsValid() {
-			d.p.Routes = append(d.p.Routes, Route{Prefix: d.l.ServiceRange6.Masked(), Dev: b.Name, Src: src, Metric: metric6})
-		}
+		d.vipRoutes(d.l.ServiceRange6, b.Name, src)
 		for _, p := range d.v.OtherServiceRanges() {
 			if p.Addr().Is6() {
 				d.p.Routes = append(d.p.Routes, Route{Prefix: p, Dev: b.Name, Src: src, Metric: metric6})

@@ -60,6 +60,7 @@ func (c *cluster) plan(i int) Plan {
 		return err
 	})
 	l.Self, l.ServiceRange, l.Resolver, l.Advertise = c.ids[i], pfx("10.96.0.0/12"), ip("10.96.0.10"), l.Underlay
+	l.VIPBlocks = []netip.Prefix{pfx("10.96.0.0/16")}
 	v := *c.view
 	v.Networks = slices.Clone(v.Networks)
 	v.Networks[0].Own = []netip.Prefix{block(i)}
@@ -136,9 +137,9 @@ func TestPacketsCross(t *testing.T) {
 			if _, err := a.ask("10.244.2.2:7", mtu-28-len("10.244.1.2|"), 3*time.Second); err != nil {
 				t.Errorf("datagram of the full MTU: %v", err)
 			}
-			// An address of the network that nobody has opened must not leave by the default route.
-			if _, err := c.nodes[0].ask("10.244.9.9:7", 1, 0); err == nil || !strings.Contains(err.Error(), unix.EHOSTUNREACH.Error()) {
-				t.Errorf("unassigned block: %v, want %v", err, unix.EHOSTUNREACH)
+			// An address of the network that nobody has opened is left to the host's routes, and it has none.
+			if _, err := c.nodes[0].ask("10.244.9.9:7", 1, 0); err == nil || !strings.Contains(err.Error(), unix.ENETUNREACH.Error()) {
+				t.Errorf("unassigned block: %v, want %v", err, unix.ENETUNREACH)
 			}
 			via, m := c.nodes[0].ov.PeerVia(id2)
 			wantVia := []string{ViaTunnel}

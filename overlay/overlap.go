@@ -34,10 +34,8 @@ func RangesOf(title string, prefixes ...netip.Prefix) (out []Range) {
 	return out
 }
 
-// Overlap is a route or an address of the host inside a Range. It is more
-// specific than ours, so packets to those addresses do not reach workloads or
-// services. Default routes and others that are wider than the range take
-// nothing away.
+// Overlap is a route or an address of the host inside a Range. It competes with our routes once addresses in it are
+// assigned. Default routes and others that are wider than the range take nothing away.
 type Overlap struct {
 	Range   Range
 	Prefix  netip.Prefix // of the route; for an address that address alone
@@ -45,11 +43,24 @@ type Overlap struct {
 	Type    string // of the route, such as "blackhole"; empty: unicast
 	Dev     string // empty: none
 	Table   int    // of the route
+	// Connected marks the route that the kernel has for the subnet of an address.
+	Connected bool
+}
+
+// IsFallback reports whether it is a route for the whole range, as a client of the cluster has one. The routes of
+// assigned addresses are more specific.
+func (o Overlap) IsFallback() bool {
+	return !o.Address && o.Prefix == o.Range.Prefix && o.Table == unix.RT_TABLE_MAIN && !o.Connected
 }
 
 func (o Overlap) String() string {
+	return fmt.Sprintf("%s %s contains %s", o.Range.Title, o.Range.Prefix, o.OfHost())
+}
+
+// OfHost describes the route or address.
+func (o Overlap) OfHost() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s %s contains this host's ", o.Range.Title, o.Range.Prefix)
+	b.WriteString("this host's ")
 	if o.Address {
 		fmt.Fprintf(&b, "address %s", o.Prefix.Addr())
 	} else {
@@ -149,7 +160,8 @@ func (f *overlapFinder) routes(routes []netlink.Route, ahead []host.Rule) {
 			!slices.ContainsFunc(ahead, func(r host.Rule) bool { return r.Table == n.Table })) {
 			continue
 		}
-		o := Overlap{Range: r, Prefix: p, Type: typ, Dev: f.name[n.LinkIndex], Table: n.Table}
+		o := Overlap{Range: r, Prefix: p, Type: typ, Dev: f.name[n.LinkIndex], Table: n.Table,
+			Connected: n.Protocol == unix.RTPROT_KERNEL}
 		if typ != "" {
 			o.Dev = "" // IPv6 shows lo there
 		} else if o.Dev == "" && len(n.MultiPath) > 0 {
@@ -174,23 +186,29 @@ func (f *overlapFinder) sorted() []Overlap {
 	return slices.Compact(out)
 }
 
-// Overlaps returns the overlaps of the host with the plan's ranges at the last pass.
-func (o *Overlay) Overlaps() []Overlap {
+// Overlaps returns the overlaps of the host with the plan's ranges at the last pass. If that pass lacked one of the
+// needed ranges, it looks for the overlaps with those instead.
+func (o *Overlay) Overlaps(needed ...Range) []Overlap {
 	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.observed.Overlaps
+	found, ranges := o.observed.Overlaps, o.observedRanges
+	o.mu.Unlock()
+	if slices.ContainsFunc(needed, func(r Range) bool { return !slices.Contains(ranges, r) }) {
+		if now, err := HostOverlaps(needed); err == nil { // or else the next pass reports it
+			return now
+		}
+	}
+	return found
 }
 
 // logOverlaps reports overlaps that came or went between two passes.
 func (o *Overlay) logOverlaps(before, now []Overlap) {
 	for _, x := range now {
-		if !slices.Contains(before, x) {
-			o.log.Warn("packets to these addresses do not reach workloads or services",
-				"overlap", x.String(), "fix", OverlapFix)
+		if !slices.Contains(before, x) && !x.IsFallback() {
+			o.log.Warn("the host uses a part of a range", "overlap", x.String(), "fix", OverlapFix)
 		}
 	}
 	for _, x := range before {
-		if !slices.Contains(now, x) {
+		if !slices.Contains(now, x) && !x.IsFallback() {
 			o.log.Info("overlap is gone", "overlap", x.String())
 		}
 	}

@@ -97,13 +97,15 @@ type Overlay struct {
 	// disturbed is set by events since the kernel was last observed; watched, once there are any.
 	disturbed, watched atomic.Bool
 
-	mu         sync.Mutex
-	observed   Observed
-	problems   []Problem // of the plan of the last pass
-	leaseNotes []string  // see LeaseNotes
-	misfits    []misfit  // when the kernel was last observed
-	tried      *Plan     // in the last pass; nil: there was none
-	drift      int       // operations that undid changes of others, since the start
+	mu       sync.Mutex
+	observed Observed
+	// observedRanges are those of observed.Overlaps.
+	observedRanges []Range
+	problems       []Problem // of the plan of the last pass
+	leaseNotes     []string  // see LeaseNotes
+	misfits        []misfit  // when the kernel was last observed
+	tried          *Plan     // in the last pass; nil: there was none
+	drift          int       // operations that undid changes of others, since the start
 }
 
 // New returns an Overlay that does nothing until Set and Run. With a nil
@@ -217,6 +219,7 @@ func (o *Overlay) pass(ctx context.Context, p *Plan, why reconcile.Why) (time.Du
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if obs.Links != nil { // it was observed
+		o.observedRanges = p.Ranges
 		o.logOverlaps(o.observed.Overlaps, obs.Overlaps)
 		if o.changedHost != nil && (relinked(p, &obs) || !o.observed.Routing.Equal(obs.Routing) ||
 			!slices.Equal(o.observed.Overlaps, obs.Overlaps) || o.observed.Switches != obs.Switches ||

@@ -22,8 +22,17 @@ func (d *deriver) hostRoutes(n *state.NetworkView) {
 			d.p.Routes = append(d.p.Routes, Route{Prefix: netip.PrefixFrom(a, a.BitLen()), Dev: dev, Network: n.Name})
 		}
 	}
-	if n.Local() { // or else the range has such a route
-		d.p.Routes = append(d.p.Routes, Route{Prefix: n.Prefix.Masked(), Type: Unreachable, Metric: unreachableMetric,
-			Network: n.Name})
+	if n.Local() {
+		d.unreachable(n, n.Prefix)
+		return
 	}
+	for _, s := range n.Subnets() {
+		d.unreachable(n, s.Prefix)
+	}
+}
+
+// unreachable refuses packets to the unused addresses of an own block that is not the subnet of its bridge.
+func (d *deriver) unreachable(n *state.NetworkView, block netip.Prefix) {
+	d.p.Routes = append(d.p.Routes, Route{Prefix: block.Masked(), Type: Unreachable, Metric: unreachableMetric,
+		Network: n.Name})
 }

@@ -20,7 +20,7 @@ import (
 // main table. Hosts without such tables get none. Beside Tailscale:
 //
 //	5268: to OVERLAP lookup 52              a route inside a range stays the VPN's, and is reported
-//	5269: to RANGE lookup main
+//	5269: to RANGE lookup main              without its wider routes, so unassigned addresses stay the VPN's
 //	5269: to LAN dport PORT lookup main     the nodes' own ports, if the VPN takes their LAN; sport too
 //	5270: lookup 52
 //
@@ -156,7 +156,8 @@ func (d *deriver) keepRanges(v6 bool, end int) {
 		if x.Prefix.Addr().Is6() != v6 || x.Prefix == d.v.Encryption.Range { // that one has rules already
 			continue
 		}
-		d.p.Rules = append(d.p.Rules, Rule{V6: v6, Pref: pref, To: x.Prefix, Table: unix.RT_TABLE_MAIN})
+		d.p.Rules = append(d.p.Rules, Rule{V6: v6, Pref: pref, To: x.Prefix, Table: unix.RT_TABLE_MAIN,
+			LeastBits: x.Prefix.Bits()})
 		if localLater {
 			d.p.Rules = append(d.p.Rules, Rule{V6: v6, Pref: exceptions, To: x.Prefix, Table: unix.RT_TABLE_LOCAL})
 		}

@@ -88,7 +88,7 @@ func TestRulesOfOthers(t *testing.T) {
 		overlaps int
 	}{
 		"subnet route": {steps: []string{tailscale + "ip route add 10.0.0.0/8 dev vpn table 52"},
-			ways: ways{"10.9.0.1": "dev vpn", "10.96.1.1": "dev lo"}},
+			ways: ways{"10.9.0.1": "dev vpn", "10.96.1.1": "dev lo", "10.100.0.5": "dev vpn", "10.244.99.5": "dev vpn"}},
 		"route inside a range": {steps: []string{tailscale + "ip route add 10.100.0.0/24 dev vpn table 52"},
 			ways: ways{"10.100.0.1": "dev vpn", "10.96.1.1": "dev lo"}, overlaps: 1},
 		"exit node with LAN access": {steps: []string{tailscale + `ip route add default dev vpn table 52

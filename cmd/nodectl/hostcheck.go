@@ -47,16 +47,16 @@ func (c *cli) hostCheckCmd() *cobra.Command {
 	var o node.Options
 	cmd := localOnly(&cobra.Command{Use: "host-check", Short: "Check this host for `node add`", Hidden: true})
 	configFlags(cmd, &o)
-	joining := cmd.Flags().String("joining", "", "the host is to join a cluster that has chosen these `PORTS`, as JSON")
+	joining := cmd.Flags().String("joining", "", "the host is to join a cluster that has chosen these `PORTS` and ranges, as JSON")
 	restart := cmd.Flags().Bool("restart", false, "Docker is to be restarted")
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, _ []string) (p hostPlan, err error) {
-		var ports *config.Ports
-		if *joining != "" && json.Unmarshal([]byte(*joining), &ports) != nil {
+		var choices *config.Choices
+		if *joining != "" && json.Unmarshal([]byte(*joining), &choices) != nil {
 			return p, usagef("--joining: want chosenPorts from `nodectl check -o json`")
 		}
 		host := hostchange.NewRuntimes(ctx, d, c.socket)
 		host.Ahead = true
-		if host.Config, p.Notices, err = node.CheckHost(ctx, o, ports); err != nil {
+		if host.Config, p.Notices, err = node.CheckHost(ctx, o, choices); err != nil {
 			return p, err
 		}
 		p.Runtimes, err = setup.Setup(setup.Options{DNS: host.Config.ServiceRange.DNS, Host: host, Restart: *restart, DryRun: true})

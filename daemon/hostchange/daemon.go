@@ -19,13 +19,15 @@ func CheckNew(ctx context.Context, cfg *config.Config) (notices []string, _ erro
 		notices = append(notices, err.Error())
 	}
 	clashes, err := checkKubernetes(ctx, cfg)
-	return append(notices, clashes...), errors.Join(err, checkRanges(ctx, cfg))
+	shared, refusal := judgeRanges(ctx, cfg, false)
+	return slices.Concat(notices, clashes, shared), errors.Join(err, refusal)
 }
 
-// CheckJoin is CheckNew for a host that is about to join a cluster, whose ports cfg has.
+// CheckJoin is CheckNew for a host that is about to join a cluster, whose ports and ranges cfg has.
 func CheckJoin(ctx context.Context, cfg *config.Config) (notices []string, _ error) {
 	clashes, err := checkKubernetes(ctx, cfg)
-	return append(closedPorts(cfg), clashes...), errors.Join(err, checkPorts(cfg), checkRanges(ctx, cfg))
+	shared, refusal := judgeRanges(ctx, cfg, true)
+	return slices.Concat(closedPorts(cfg), clashes, shared), errors.Join(err, checkPorts(cfg), refusal)
 }
 
 // Start is a start of the daemon in a cluster that is new to the host.

@@ -3,7 +3,8 @@
 //
 //	check ──► record what works ──► apply ──► verify ──► on a failure: undo
 //
-//	ports.go, ranges.go   checks of a configuration against the host
+//	ports.go, ranges.go   checks of a configuration against the host; choose.go finds free ranges, and peers.go
+//	                      the connections in them
 //	facts.go, names.go    what is recorded and verified
 //	daemon.go             the change that starts the daemon
 //	docker.go             the change of Docker's settings; dockerd.go finds its processes, restart.go and resume.go

@@ -3,7 +3,6 @@ package hostchange
 import (
 	"context"
 	"errors"
-	"net/netip"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -12,7 +11,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"nodenet/config"
-	"nodenet/overlay"
 )
 
 func TestRun(t *testing.T) {
@@ -116,16 +114,5 @@ func TestCheckPorts(t *testing.T) {
 		if diff := cmp.Diff(want, got); diff != "" {
 			t.Errorf("%s\n(-want +got):\n%s", text, diff)
 		}
-	}
-}
-
-func TestRangesInUse(t *testing.T) {
-	p := netip.MustParsePrefix
-	ranges := append(overlay.RangesOf("services", p("10.96.0.0/12")), overlay.RangesOf("network pods", p("10.244.0.0/16"))...)
-	got := errors.Join(rangesInUse(ranges, map[netip.Prefix]string{
-		p("10.100.0.2/32"): "the name server", p("10.0.1.0/24"): "an overlay", p("10.240.0.0/13"): "a wide network"})...)
-	const want = "services 10.96.0.0/12 overlaps the name server\nnetwork pods 10.244.0.0/16 overlaps a wide network"
-	if got == nil || got.Error() != want {
-		t.Errorf("got %v", got)
 	}
 }

@@ -38,6 +38,7 @@ import (
 	"nodenet/daemon/controller/provider"
 	"nodenet/daemon/controller/publish"
 	"nodenet/daemon/controller/publish/sockets"
+	"nodenet/daemon/controller/ranges"
 	"nodenet/daemon/controller/rules"
 	"nodenet/daemon/controller/service"
 	"nodenet/daemon/controller/service/health"
@@ -48,6 +49,7 @@ import (
 	"nodenet/daemon/diag/doctor"
 	"nodenet/daemon/diag/explain"
 	"nodenet/daemon/diag/inventory"
+	"nodenet/daemon/hostchange"
 	"nodenet/daemon/runtime/crash"
 	"nodenet/daemon/runtime/docker"
 	"nodenet/daemon/runtime/kubelet"
@@ -71,6 +73,7 @@ import (
 
 // controllers change records, for commands and by themselves.
 type controllers struct {
+	ranges      *ranges.Ranges
 	space       *space.Space
 	members     *members.Members
 	versions    *versions.Versions
@@ -114,8 +117,9 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	n.sync.Node, n.sync.trusted = n, n.newTracker()
 	n.webPlans.Trust = n.sync.trusted.For
 	advertise := func() netip.Addr { return n.host.now().Advertise }
+	n.ranges = ranges.New(ranges.Options{Env: n.Env, Peers: hostchange.Peers, Overlaps: n.overlay.Overlaps})
 	n.space = space.New(space.Options{
-		Env: n.Env, Alloc: n.alloc, Dir: n.dir, Restored: restored,
+		Env: n.Env, Alloc: n.alloc, Dir: n.dir, Restored: restored, Allocate: n.ranges.Allocate,
 		Route:       func(network string, a netip.Addr) string { return inventory.RouteTo(n.overlay.Routes(), network, a) },
 		Goodbye:     func(ctx context.Context) error { return n.gossip.Leave(ctx) },
 		SettlePeers: n.settlePeers,

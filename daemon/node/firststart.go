@@ -25,25 +25,39 @@ func FirstStart(ctx context.Context, o Options, start func(context.Context) erro
 	if err != nil || hasCluster(cfg) { // the unit reports an invalid Nodefile
 		return nil, start(ctx)
 	}
-	notices, err = hostchange.CheckNew(ctx, cfg)
+	cfg, notices, err = checkNew(ctx, o, cfg)
 	if err != nil {
-		return nil, holdBack(cfg, err)
+		return nil, holdBack(o, err)
 	}
 	return notices, guardedStart(ctx, o, cfg, start)(ctx)
 }
 
-// CheckHost runs the checks of Join for a cluster with some ports, or without them those of FirstStart. It changes nothing.
-func CheckHost(ctx context.Context, o Options, joining *config.Ports) (cfg *config.Config, notices []string, err error) {
-	o.ports = joining
+// CheckHost runs the checks of Join for a cluster with some choices, or else those of FirstStart. It changes nothing.
+func CheckHost(ctx context.Context, o Options, joining *config.Choices) (cfg *config.Config, notices []string, err error) {
 	cfg, err = loadConfig(o)
 	switch {
 	case err != nil:
 	case joining != nil:
-		notices, err = hostchange.CheckJoin(ctx, cfg)
+		o.choices = &config.Choices{Ports: joining.Ports, Ranges: cfg.Cluster.AutoRanges.Of(joining.Ranges)}
+		if cfg, err = loadConfig(o); err == nil {
+			notices, err = hostchange.CheckJoin(ctx, cfg)
+		}
 	case !hasCluster(cfg):
-		notices, err = hostchange.CheckNew(ctx, cfg)
+		return checkNew(ctx, o, cfg)
 	}
 	return cfg, notices, err
+}
+
+// checkNew checks the host against the configuration that a new cluster would have, and returns that.
+func checkNew(ctx context.Context, o Options, cfg *config.Config) (*config.Config, []string, error) {
+	ranges, chosen := hostchange.ChooseRanges(ctx, cfg)
+	o.choices = &config.Choices{Ranges: ranges}
+	cfg, err := loadConfig(o)
+	if err != nil {
+		return nil, nil, err
+	}
+	notices, err := hostchange.CheckNew(ctx, cfg)
+	return cfg, append(chosen, notices...), err
 }
 
 func hasCluster(cfg *config.Config) bool {
@@ -64,18 +78,23 @@ func guardedStart(ctx context.Context, o Options, cfg *config.Config, start func
 	return func(ctx context.Context) error {
 		err := run(ctx)
 		if _, undone := errors.AsType[*hostchange.UndoneError](err); undone {
-			return holdBack(cfg, err)
+			return holdBack(o, err)
 		}
 		return err
 	}
 }
 
 // holdBack leaves the mark, and returns the error with which the daemon will refuse to start.
-func holdBack(cfg *config.Config, reason error) error {
+func holdBack(o Options, reason error) error {
+	o.choices = nil // the next start has the saved ones
+	cfg, err := loadConfig(o)
+	if err != nil {
+		return errors.Join(reason, err)
+	}
 	if err := statedir.HoldBack(cfg.Node.StateDir, rangesText(cfg), reason); err != nil {
 		return errors.Join(reason, err)
 	}
-	err := statedir.HeldBack(cfg.Node.StateDir, rangesText(cfg))
+	err = statedir.HeldBack(cfg.Node.StateDir, rangesText(cfg))
 	_ = noteStop(cfg.Node.Socket, err) // the caller prints it too
 	return err
 }

@@ -8,7 +8,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"nodenet/daemon/hostchange"
+	"nodenet/config"
 	"nodenet/daemon/statedir"
 	"nodenet/gossip"
 	"nodenet/gossip/identity"
@@ -20,7 +20,7 @@ const unit = "nodenet.service"
 
 // Join redeems a token at a member of the cluster and saves the answer, which the daemon reads when it
 // starts. If systemd runs the daemon of this state directory, Join stops it, and starts it again even if the
-// token is refused. It refuses a cluster whose ports or ranges the host uses already, and verifies that restart.
+// token is refused. It refuses a cluster whose ports or ranges would break the host, and verifies that restart.
 func Join(ctx context.Context, o Options, token string) (*Membership, error) {
 	t, err := jointoken.Parse(token)
 	if err != nil {
@@ -35,11 +35,10 @@ func Join(ctx context.Context, o Options, token string) (*Membership, error) {
 	isNew := err != nil || old.ID != t.ClusterID
 	var notices []string
 	if isNew {
-		o.ports = &t.Ports
-		if cfg, err = loadConfig(o); err != nil {
-			return nil, err
-		}
-		if notices, err = hostchange.CheckJoin(ctx, cfg); err != nil {
+		t.Ranges = cfg.Cluster.AutoRanges.Of(t.Ranges)
+		token = t.String()
+		o.choices = &config.Choices{Ports: t.Ports, Ranges: t.Ranges}
+		if cfg, notices, err = CheckHost(ctx, o, o.choices); err != nil {
 			return nil, fmt.Errorf("this host cannot join, and was not changed:\n%w", err)
 		}
 	}

@@ -82,7 +82,7 @@ func (n *Node) list() []part {
 		{name: "routes of containers", run: n.attachments.RunRoutes},
 		{name: "pass on", run: n.passOn.Run, once: true, set: n.setPassOn, status: ifAny(n.passOn.Status)},
 		{name: "carrier", run: n.carrier.Run},
-		{name: "ranges", status: ifAny(func() health.Report { return overlapStatus(n.overlay.Overlaps()) })},
+		{name: "ranges", run: n.ranges.Run, status: ofView(n.ranges.Status)},
 		{name: "announce", run: n.announce.Run, once: true, status: n.announceStatus, handlers: n.announce.Handlers,
 			set: func(in *input) { n.announce.Set(in.view) }},
 		{name: "lans", run: n.lans.Run},

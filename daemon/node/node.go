@@ -57,7 +57,7 @@ type Options struct {
 	Joining    func() // for Join: called after all checks, before the token is used; may be nil
 	DryRun     bool   // for Join: only check the host
 
-	ports *config.Ports // of the cluster that the node is about to join; nil: the saved ones
+	choices *config.Choices // of the cluster that the node is about to join; nil: the saved ones
 }
 
 func (o *Options) log() *slog.Logger { return cmp.Or(o.Logger, slog.New(slog.DiscardHandler)) }
@@ -168,7 +168,7 @@ func (n *Node) openAll() (err error) {
 	if n.cluster, err = openCluster(n.Config, n.Log); err != nil {
 		return err
 	}
-	if err := n.followPorts(); err != nil {
+	if err := n.followChoices(); err != nil {
 		return err
 	}
 	secret, err := identity.ReadSecret(n.Config.Cluster.Secret)

@@ -5,27 +5,16 @@ import (
 	"log/slog"
 
 	"nodenet/config"
-	"nodenet/internal/health"
+	"nodenet/daemon/hostchange"
 	"nodenet/overlay"
 	"nodenet/overlay/host"
 	"nodenet/spec"
 )
 
-var rangeOverlap = health.Failure("range-overlap")
-
-// overlapStatus is the line of the status for routes and addresses of the host
-// inside nodenet's ranges.
-func overlapStatus(found []overlay.Overlap) (r health.Report) {
-	for _, o := range found {
-		r.Add(rangeOverlap, "", o.String(), overlay.OverlapFix)
-	}
-	return r
-}
-
-// firstOverlaps looks for overlaps before the overlay does: the balancer drops packets
-// to unknown service addresses, which must not happen to the host's LAN.
+// firstOverlaps looks for overlaps before the overlay does: the balancer drops the packets of workloads
+// to unassigned addresses, which must not happen to the host's LAN.
 func firstOverlaps(cfg *config.Config, log *slog.Logger) []overlay.Overlap {
-	found, err := overlay.HostOverlaps(overlay.RangesOf("services", cfg.ServiceRange.Prefix, cfg.ServiceRange.Prefix6))
+	found, err := overlay.HostOverlaps(hostchange.Ranges(cfg))
 	if err != nil {
 		log.Warn("routes of the host not listed", "err", err)
 	}
@@ -57,7 +46,9 @@ func hostNotices(cfg *config.Config) []string {
 		return notices
 	}
 	for _, o := range found {
-		notices = append(notices, o.String()+": "+overlay.OverlapFix)
+		if !o.IsFallback() {
+			notices = append(notices, o.String()+": allocation skips those addresses")
+		}
 	}
 	return notices
 }

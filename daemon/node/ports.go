@@ -19,17 +19,17 @@ import (
 
 const portOwnersFile = "port-owners.json"
 
-// savedPorts returns those of the cluster in a state directory. Only root can read them.
-func savedPorts(dir string) config.Ports {
+// savedChoices returns those of the cluster in a state directory. Only root can read them.
+func savedChoices(dir string) config.Choices {
 	if c, err := identity.LoadCluster(dir); err == nil {
-		return c.Ports
+		return config.Choices{Ports: c.Ports, Ranges: c.Ranges}
 	}
-	return config.Ports{}
+	return config.Choices{}
 }
 
-// followPorts gives the configuration the ports of the cluster that was just opened. A cluster that the daemon has created,
-// and that never had a peer, still gives way if its membership port is taken.
-func (n *Node) followPorts() error {
+// followChoices gives the configuration the ports and ranges of the cluster that was just opened. A cluster that the daemon
+// has created, and that never had a peer, still gives way if its membership port is taken.
+func (n *Node) followChoices() error {
 	if c := n.cluster; c.Provisional && len(c.Peers) == 0 && c.Ports == (config.Ports{}) {
 		if ports, notices := hostchange.ChoosePorts(n.Config); ports.Gossip != 0 {
 			n.Log.Info("default ports are taken", "notices", notices)
@@ -39,14 +39,15 @@ func (n *Node) followPorts() error {
 			}
 		}
 	}
-	if n.cluster.Ports == n.Config.Cluster.Chosen {
+	if n.cluster.Ports == n.Config.Cluster.Chosen && n.cluster.Ranges == n.Config.Cluster.ChosenRanges {
 		return nil
 	}
 	cfg, err := loadConfig(n.opts)
-	if err == nil {
-		*n.Config = *cfg
+	if err != nil {
+		return err
 	}
-	return err
+	*n.Config = *cfg
+	return n.host.await() // its result has the service range
 }
 
 // portsStatus shows the ports to open in firewalls, if they are not the default ones.

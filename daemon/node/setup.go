@@ -2,6 +2,7 @@ package node
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -35,12 +36,14 @@ func environment() config.Env {
 
 func loadConfig(o Options) (*config.Config, error) {
 	env := environment()
-	env.Ports = func(dir string) config.Ports {
-		if o.ports != nil {
-			return *o.ports
+	choices := func(dir string) config.Choices {
+		if o.choices != nil {
+			return *o.choices
 		}
-		return savedPorts(cmp.Or(o.StateDir, dir))
+		return savedChoices(cmp.Or(o.StateDir, dir))
 	}
+	env.Ports = func(dir string) config.Ports { return choices(dir).Ports }
+	env.Ranges = func(dir string) config.Ranges { return choices(dir).Ranges }
 	cfg, err := config.Load(cmp.Or(o.ConfigFile, config.DefaultFile), env)
 	if err != nil {
 		return nil, err
@@ -90,7 +93,7 @@ func openCluster(cfg *config.Config, log *slog.Logger) (*identity.Cluster, error
 		log.Info("created a new cluster", "cluster", c.Name, "id", c.ID)
 	}
 	for _, notice := range notices {
-		log.Info("default port is taken", "notice", notice)
+		log.Info("default port or range is taken", "notice", notice)
 	}
 	return c, err
 }
@@ -108,7 +111,8 @@ func reachedBefore(dir string) []netip.Addr {
 	return nil
 }
 
-// newCluster makes a cluster of one, whose ring this node owns. It is saved after adjust. The notices are about its ports.
+// newCluster makes a cluster of one, whose ring this node owns. It is saved after adjust. The notices are about its ports
+// and ranges.
 func newCluster(cfg *config.Config, adjust func(*identity.Cluster)) (_ *identity.Cluster, notices []string, _ error) {
 	ports, notices := hostchange.ChoosePorts(cfg)
 	if _, err := os.Stat(cfg.Cluster.Secret); errors.Is(err, os.ErrNotExist) {
@@ -121,6 +125,11 @@ func newCluster(cfg *config.Config, adjust func(*identity.Cluster)) (_ *identity
 	c := identity.NewCluster(cfg.Cluster.Name)
 	c.Closed, c.Ports = true, ports
 	adjust(c)
+	if c.Ranges == (config.Ranges{}) {
+		ranges, more := hostchange.ChooseRanges(context.Background(), cfg)
+		c.Ranges = ranges
+		notices = append(notices, more...)
+	}
 	return c, notices, c.Save(cfg.Node.StateDir)
 }
 
@@ -156,7 +165,7 @@ type Membership struct {
 // Init makes a cluster of one in the state directory: secret, ID and ring. An
 // empty name is the Nodefile's. It refuses where a cluster exists.
 func Init(o Options, name string, encrypt bool) (*Membership, error) {
-	o.ports = &config.Ports{} // those of a cluster that gives way do not count
+	o.choices = &config.Choices{} // those of a cluster that gives way do not count
 	cfg, err := prepare(o)
 	if err != nil {
 		return nil, err
@@ -168,6 +177,7 @@ func Init(o Options, name string, encrypt bool) (*Membership, error) {
 		}
 	}
 	dir := cfg.Node.StateDir
+	ranges := cfg.Cluster.AutoRanges.Of(savedChoices(dir).Ranges) // runtimes and firewalls may have the resolver's address
 	if c, err := identity.LoadCluster(dir); err == nil {
 		if err := giveWay(dir, c, o.log()); err != nil {
 			return nil, err
@@ -178,8 +188,15 @@ func Init(o Options, name string, encrypt bool) (*Membership, error) {
 	if err != nil {
 		return nil, err
 	}
-	c, notices, err := newCluster(cfg, func(c *identity.Cluster) { c.Encrypt = encrypt })
+	c, notices, err := newCluster(cfg, func(c *identity.Cluster) {
+		c.Encrypt = encrypt
+		c.Ranges = ranges
+	})
 	if err != nil {
+		return nil, err
+	}
+	o.choices = nil
+	if cfg, err = loadConfig(o); err != nil {
 		return nil, err
 	}
 	m := membership(cfg, c)

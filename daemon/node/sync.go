@@ -165,6 +165,7 @@ func (s *syncer) apply(sn *state.Snapshot) {
 		v.Trust.Closed = true
 	}
 	l.PathMTU, l.Guests = s.paths.MTUs(), s.overlay.Guests()
+	s.parts.of("ranges").Do(func() { l.VIPBlocks = s.ranges.VIPBlocks(sn.View()) })
 	l.DirectReplies = rules.DirectReplies(sn, v, l.OnLink, s.hostAddrs)
 	l.KernelWireGuard = v.Encryption.Phase != state.PhaseOff && !s.Config.Node.UserspaceWireGuard && kernelHasWireGuard()
 	// The overlay comes first, because the others need its plan. Its encrypted tunnels wait for the balancer's gate.

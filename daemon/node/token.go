@@ -10,6 +10,7 @@ import (
 	"nodenet/config"
 	"nodenet/gossip/jointoken"
 	"nodenet/internal/state"
+	"nodenet/ipam"
 	"nodenet/spec"
 	"nodenet/spec/word"
 )
@@ -38,11 +39,27 @@ func (n *Node) token(ctx context.Context, q api.TokenRequest) (*api.Token, error
 	if err != nil {
 		return nil, err
 	}
-	out := &api.Token{Token: t, ID: state.TokenID(p.ID).Key, Expires: spec.TimeOf(expires), For: p.Dial}
+	p.Ranges = n.rangesToPassOn()
+	out := &api.Token{Token: p.String(), ID: state.TokenID(p.ID).Key, Expires: spec.TimeOf(expires), For: p.Dial}
 	if v := n.Store.Snapshot().View(); dial == "" && v.Encryption.Phase != state.PhaseOff && n.mesh.Hidden(ctx) {
 		out.Warning = behindNAT(v)
 	}
 	return out, nil
+}
+
+// rangesToPassOn returns this node's ranges, as far as they differ from the default ones and can replace them.
+func (n *Node) rangesToPassOn() (r config.Ranges) {
+	standard := config.DefaultRanges()
+	pods, ok := n.Network(n.Store.Snapshot(), config.DefaultNetwork)
+	if ok && pods.Prefix != standard.Pods && !pods.Local() && !pods.Segment() && pods.Prefix.Addr().Is4() &&
+		ipam.BlockBits(*pods) == spec.DefaultBlock {
+		r.Pods = pods.Prefix
+	}
+	if s := n.Config.ServiceRange; s.Prefix.Addr().Is4() && (s.Prefix != standard.Services || s.DNS != standard.DNS) {
+		r.Services = s.Prefix
+		r.DNS = s.DNS
+	}
+	return r
 }
 
 // dialTarget returns the host that a token is for, in the spelling of an endpoint; empty: any.

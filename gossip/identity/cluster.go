@@ -49,6 +49,8 @@ type Cluster struct {
 	Closed bool `json:"closed,omitempty"`
 	// Ports were chosen by the node that created the cluster. Tokens and snapshots pass them on.
 	Ports config.Ports `json:"ports,omitzero"`
+	// Ranges are passed on likewise.
+	Ranges config.Ranges `json:"ranges,omitzero"`
 }
 
 // NewCluster makes a cluster with random IDs; the caller's node owns every

@@ -36,6 +36,8 @@ type Token struct {
 	Issuer state.NodeID `cbor:"8,keyasint,omitempty"`
 	// Ports are the cluster's. The new node checks them before it redeems the token.
 	Ports config.Ports `cbor:"9,keyasint,omitzero"`
+	// Ranges are the issuer's, chosen or written.
+	Ranges config.Ranges `cbor:"10,keyasint,omitzero"`
 }
 
 // String returns the printable form.

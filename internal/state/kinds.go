@@ -80,6 +80,7 @@ func init() { // the functions of the table use the table
 		KindShadow:         {owner, func() value { return new(Shadow) }, shadowChanged},
 		KindReleased:       {owner, func() value { return new(Released) }, nil},
 		KindFixedAddr:      {owner, func() value { return new(FixedAddr) }, nil},
+		KindForeign:        {owner, func() value { return new(Foreign) }, nil},
 		KindStaticAddr:     {cluster, func() value { return new(StaticAddr) }, staticAddrChanged},
 		KindEncryption:     {cluster, func() value { return new(Encryption) }, encryptionChanged},
 		KindWireGuard:      {owner, func() value { return new(WireGuard) }, encryptionChanged},

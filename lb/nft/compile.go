@@ -374,10 +374,13 @@ func (c *compiler) stmt(s Stmt) {
 			return
 		}
 		c.need(s.V)
-		// Port or protocol unreachable: RFC 792, RFC 4443 §3.1.
+		// Port, protocol or host unreachable: RFC 792, RFC 4443 §3.1.
 		code := [...]uint8{V4: 3, V6: 4}[s.V]
 		if s.Protocol {
 			code = 2
+		}
+		if s.Host {
+			code = [...]uint8{V4: 1, V6: 0}[s.V]
 		}
 		c.add(&expr.Reject{Type: unix.NFT_REJECT_ICMP_UNREACH, Code: code})
 	case While:

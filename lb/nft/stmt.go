@@ -174,11 +174,12 @@ type (
 	// random port.
 	Masquerade struct{}
 	// Reject refuses: with a TCP reset or, for packets of one version, as port
-	// unreachable; with Protocol, of IPv4 only, as protocol unreachable.
+	// unreachable; with Protocol, of IPv4 only, as protocol unreachable; with Host as host unreachable.
 	Reject struct {
 		Reset    bool
 		V        Version
 		Protocol bool
+		Host     bool
 	}
 	// Notrack keeps the packet out of conntrack and so out of NAT.
 	Notrack struct{}

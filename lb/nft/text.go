@@ -132,6 +132,10 @@ func (s Reject) String() string {
 		return "reject with tcp reset"
 	}
 	switch {
+	case s.Host && s.V == V6:
+		return "reject with icmpv6 no-route"
+	case s.Host:
+		return "reject with icmp host-unreachable"
 	case s.V == V6:
 		return "reject with icmpv6 port-unreachable"
 	case s.Protocol:

@@ -46,6 +46,15 @@ func (Table) Translated() (out []Connection, err error) {
 	return out, nil
 }
 
+// Answered calls yield for each connection that has had a reply, also if it was closed a moment ago.
+func (Table) Answered(yield func(Connection)) error {
+	return dump(unix.AF_UNSPEC, 0, nil, func(msg []byte, c Connection) {
+		if answered(msg) {
+			yield(c)
+		}
+	})
+}
+
 // Flows returns the tracked connections to a destination.
 func (Table) Flows(dst netip.AddrPort) (out []Connection, err error) {
 	err = eachFlow(uint8(rtnl.FamilyOf(dst.Addr())), 0, nil, func(_ []byte, c Connection) {

@@ -9,6 +9,7 @@ import (
 	"go4.org/netipx"
 
 	"nodenet/api"
+	"nodenet/config"
 	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/spec"
@@ -232,6 +233,9 @@ func (ns *Networks) next(sn *state.Snapshot, creator state.NodeID, used []use) n
 	var taken netipx.IPSetBuilder
 	for _, u := range used {
 		taken.AddPrefix(u.Prefix)
+	}
+	if ns.Config.Cluster.ChosenRanges.Pods.IsValid() { // because the site uses it
+		taken.AddPrefix(config.DefaultRanges().Pods)
 	}
 	last := firstFree(deputyPools, &taken)
 	if creator != ipam.Founder(sn, ns.RingID()) {

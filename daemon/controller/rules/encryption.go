@@ -22,17 +22,8 @@ func (r *Rules) encryption(v *state.View, h *Host) (e lb.Encryption) {
 	}
 	for i := range v.Networks {
 		e.Tunnels[v.Networks[i].Name] = h.Plan.Tunnel(v.Networks[i].Name)
-		for _, p := range v.Networks[i].Ranges() {
-			if p.Contains(h.Local.Underlay) { // the gate would cut this node off
-				e.Shared = append(e.Shared, p)
-			}
-			for _, o := range h.Overlaps {
-				if o.Range.Prefix == p.Masked() {
-					e.Shared = append(e.Shared, o.Prefix)
-				}
-			}
-		}
 	}
+	e.Shared = sharedWithNetworks(v, h)
 	return e
 }
 

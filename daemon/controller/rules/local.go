@@ -65,14 +65,21 @@ func (r *Rules) Local(v *state.View, h Host) lb.Local {
 			macs[x.Name] = mac
 		}
 	}
+	out.BridgeMACs = macsOf(out.HostBridges, &l)
+	out.VIPBlocks = l.VIPBlocks
+	out.Shared = sharedWithNetworks(v, &h)
 	for _, o := range h.Overlaps {
-		if o.Range.Prefix == l.ServiceRange.Masked() || o.Range.Prefix == l.ServiceRange6.Masked() ||
-			slices.Contains(out.OtherRanges, o.Range.Prefix) {
+		own := o.Range.Prefix == l.ServiceRange.Masked() || o.Range.Prefix == l.ServiceRange6.Masked()
+		if own && !o.IsFallback() || slices.Contains(out.OtherRanges, o.Range.Prefix) {
 			out.Shared = append(out.Shared, o.Prefix.Masked())
 		}
 	}
+	out.OtherLinks = []string{link.WireGuardName}
 	for _, nw := range v.Networks {
 		if nw.OnLAN() { // its machines are outside, and so are our workloads among them
+			if bridge := nw.BridgeName(); bridge != "" {
+				out.OtherLinks = append(out.OtherLinks, bridge)
+			}
 			if out.LANs == nil {
 				out.LANs = map[string]net.HardwareAddr{}
 			}
@@ -107,6 +114,23 @@ func (r *Rules) Local(v *state.View, h Host) lb.Local {
 	return out
 }
 
+// sharedWithNetworks returns the parts of the networks' ranges that the host has routes or addresses in.
+func sharedWithNetworks(v *state.View, h *Host) (shared []netip.Prefix) {
+	for i := range v.Networks {
+		for _, p := range v.Networks[i].Ranges() {
+			if p.Contains(h.Local.Underlay) { // the rules would cut this node off
+				shared = append(shared, p)
+			}
+			for _, o := range h.Overlaps {
+				if o.Range.Prefix == p.Masked() {
+					shared = append(shared, o.Prefix)
+				}
+			}
+		}
+	}
+	return shared
+}
+
 // translated maps the public addresses of a node behind 1:1 NAT to its own; nil: it has none.
 func translated(self *state.NodeView) (out map[netip.Addr]netip.Addr) {
 	for _, a := range self.Translated() {
@@ -130,6 +154,16 @@ func hostBridges(v *state.View, l *overlay.Local) (out []string) {
 	}
 	slices.Sort(out)
 	return out
+}
+
+func macsOf(links []string, l *overlay.Local) map[string][6]byte {
+	macs := map[string][6]byte{}
+	for _, name := range links {
+		if mac, _ := net.ParseMAC(l.Devices[name].MAC); len(mac) == 6 {
+			macs[name] = [6]byte(mac)
+		}
+	}
+	return macs
 }
 
 // entrances returns the cards whose replies need marks.

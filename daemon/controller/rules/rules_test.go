@@ -26,6 +26,7 @@ type balancer struct {
 func (b *balancer) Inspect() (nft.Ruleset, error) {
 	s := b.env.Config.ServiceRange
 	return lb.Derive(b.env.Store.Snapshot().View(), lb.Local{Self: b.env.Self, Range: s.Prefix, Resolver: s.DNS,
+		VIPBlocks:       []netip.Prefix{netip.MustParsePrefix("10.96.9.0/24")},
 		ClusterPrefixes: []netip.Prefix{s.Prefix}, NodeAddrs: []netip.Addr{netip.MustParseAddr("192.0.2.1")}}).Ruleset(), nil
 }
 func (b *balancer) Firewalls() ([]hostfw.FirewallState, error) {
@@ -55,7 +56,8 @@ func TestTrace(t *testing.T) {
 	}
 	for query, want := range map[string]string{
 		"from=192.0.2.1&to=10.96.0.10:53&protocol=udp&slot=0":    "accept",
-		"from=192.0.2.1&to=10.96.9.9:80&protocol=tcp&slot=0":     "drop", // a service address without a service
+		"from=192.0.2.1&to=10.96.9.9:80&protocol=tcp&slot=0":     "drop",   // a service address without a service
+		"from=192.0.2.1&to=10.100.0.5:80&protocol=tcp&slot=0":    "accept", // outside the blocks
 		"from=192.0.2.1&to=198.51.100.1:80&protocol=tcp&slot=7":  "accept",
 		"from=x&to=10.96.0.10:53&protocol=udp&slot=0":            `from "x": not an address`,
 		"from=192.0.2.1&to=10.96.0.10&protocol=udp&slot=0":       `to "10.96.0.10": not ADDRESS:PORT`,

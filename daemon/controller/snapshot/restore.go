@@ -173,6 +173,7 @@ func (r *restorer) cluster() (*identity.Cluster, error) {
 			r.h.Cluster, r.h.ClusterID, r.Dir, c.Name, c.ID)
 	}
 	c.Ports = cmp.Or(c.Ports, r.h.Ports)
+	c.Ranges = cmp.Or(c.Ranges, r.h.Ranges)
 	// A node that is alone owns all address space again; any other asks first.
 	c.Bootstrap, c.Synced = r.Alone, r.Alone
 	if r.Alone {

@@ -50,6 +50,7 @@ type snapshotHeader struct {
 	Key       []byte         `cbor:"14,keyasint,omitempty"` // the node's, PEM
 	Format    int            `cbor:"15,keyasint,omitempty"` // state.Format; 0 in releases 91ffd3da and 36ac6160
 	Ports     config.Ports   `cbor:"16,keyasint,omitzero"`
+	Ranges    config.Ranges  `cbor:"17,keyasint,omitzero"`
 }
 
 // Source is the node that a snapshot is saved on.
@@ -68,7 +69,7 @@ func Save(o Source) (*api.Snapshot, error) {
 	recs := allRecords(sn)
 	h := snapshotHeader{
 		Created: time.Now().Unix(), Cluster: o.Cluster.Name, ClusterID: o.Cluster.ID, RingID: o.Cluster.RingID,
-		Bootstrap: o.Cluster.Bootstrap, Ports: o.Cluster.Ports,
+		Bootstrap: o.Cluster.Bootstrap, Ports: o.Cluster.Ports, Ranges: o.Cluster.Ranges,
 		Node: o.Name, NodeID: o.Store.Self(), Epoch: o.Store.Epoch(), Revision: sn.Rev(), Records: len(recs),
 		Version: o.Version, Format: state.Format,
 		Heads: slices.Collect(slices.Chunk(sn.Heads(), snapshotRecords)), Secret: o.Secret,

@@ -35,6 +35,8 @@ type Options struct {
 	Route    func(network string, a netip.Addr) string // this node's route to an address; nil: not known
 	// SettlePeers waits for the peers to apply this node's records.
 	SettlePeers func(ctx context.Context, limit time.Duration)
+	// Allocate is Store.Write that first looks for the host's own use of the addresses; nil: Store.Write.
+	Allocate func(context.Context, func(*state.Snapshot) ([]state.Op, error)) (uint64, error)
 }
 
 // Space is a node's part in the address space. It is safe for concurrent use.
@@ -177,12 +179,16 @@ func (sp *Space) specs(sn *state.Snapshot) []ipam.Spec {
 // Write runs a write that may allocate addresses. When this node's part of a ring is
 // used up, or lacks a container's static address, it asks the others and tries again.
 func (sp *Space) Write(ctx context.Context, fn func(*state.Snapshot) ([]state.Op, error)) (uint64, error) {
+	write := sp.Allocate
+	if write == nil {
+		write = sp.Store.Write
+	}
 	optional := 0
 	for try := 0; ; try++ {
 		if err := sp.MayAllocate(); err != nil {
 			return 0, err
 		}
-		rev, err := sp.Store.Write(ctx, fn)
+		rev, err := write(ctx, fn)
 		if static, ok := errors.AsType[*ipam.NeedStaticError](err); ok && try < 3 {
 			if err := sp.obtainStatic(ctx, static.StaticAsk); err != nil {
 				return 0, apiError(err)

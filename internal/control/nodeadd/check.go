@@ -55,15 +55,15 @@ func (h *host) plan(nodefile string, flags ...string) (p hostPlan, _ error) {
 }
 
 // check returns an error if the remaining steps would break something. nodefile is the one that the host will get; empty:
-// it keeps its own. ports are those of the cluster that it will join; nil: it joins none.
-func (r *run) check(h *host, nodefile string, ports *config.Ports) error {
+// it keeps its own. choices are those of the cluster that it will join; nil: it joins none.
+func (r *run) check(h *host, nodefile string, choices *config.Choices) error {
 	if !h.succeeds("nodectl", "host-check", "--help") {
 		h.report("its version of nodenet cannot check the host")
 		return nil
 	}
 	var flags []string
-	if r.DryRun && ports != nil { // `nodectl join` checks these itself
-		text, err := json.Marshal(ports)
+	if r.DryRun && choices != nil { // `nodectl join` checks these itself
+		text, err := json.Marshal(choices)
 		if err != nil {
 			return err
 		}

@@ -56,7 +56,7 @@ func (r *run) join(ctx context.Context, h *host) (Outcome, error) {
 	}
 	text, err := h.nodefileFor(own, members, &cluster)
 	if err == nil {
-		err = r.check(h, text, &members.Cluster.ChosenPorts)
+		err = r.check(h, text, &config.Choices{Ports: members.Cluster.ChosenPorts, Ranges: members.Cluster.ChosenRanges})
 	}
 	if err != nil {
 		return Failed, err

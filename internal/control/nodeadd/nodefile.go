@@ -17,6 +17,8 @@ type nodefile struct {
 	Cluster struct {
 		GossipPort, SyncPort uint16
 		ChosenPorts          config.Ports
+		ChosenRanges         config.Ranges
+		AutoRanges           config.AutoRanges
 	}
 	Networks     []spec.Network
 	ServiceRange spec.ServiceRange
@@ -36,7 +38,7 @@ func (h *host) nodefileFor(own, members nodefile, cluster *api.Status) (string, 
 				"there", config.DefaultFile, cluster.Node, n.Name, n.Prefix)
 		}
 	}
-	switch have := own.shared(); {
+	switch have := own.following(members.Cluster.ChosenRanges).shared(); {
 	case have.String() == want.String():
 	case h.succeeds("sh", "-ec", hasDefaults):
 		return "# The networks, ranges and ports of " + cluster.Node + ". All directives: man nodefile.\n" + want.String(), nil
@@ -45,6 +47,22 @@ func (h *host) nodefileFor(own, members nodefile, cluster *api.Status) (string, 
 			"services blocks from %s", config.DefaultFile, cluster.Node)
 	}
 	return "", nil
+}
+
+// following returns the settings after a join with a token that has some ranges.
+func (f nodefile) following(chosen config.Ranges) nodefile {
+	standard := config.DefaultRanges()
+	if f.Cluster.AutoRanges.Services {
+		f.ServiceRange.Prefix = cmp.Or(chosen.Services, standard.Services)
+		f.ServiceRange.DNS = cmp.Or(chosen.DNS, standard.DNS)
+	}
+	f.Networks = slices.Clone(f.Networks)
+	for i := range f.Networks {
+		if f.Cluster.AutoRanges.Pods && f.Networks[i].Name == config.DefaultNetwork {
+			f.Networks[i].Prefix = cmp.Or(chosen.Pods, standard.Pods)
+		}
+	}
+	return f
 }
 
 // shared returns the settings that are the same on all nodes. Local networks and those on a LAN belong to their host.

@@ -144,8 +144,8 @@ func TestRoutesOfTheHost(t *testing.T) {
 			return nil
 		})
 	}
-	const taken = "network pods 10.244.0.0/16 contains this host's route 10.244.200.0/24 dev eth0"
-	s.Run("node1", "ip route add 10.244.200.0/24 via 192.168.1.1")
+	const taken = "network pods 10.244.0.0/16 contains this host's route 10.244.2.128/25 dev eth0"
+	s.Run("node1", "ip route add 10.244.2.128/25 via 192.168.1.1")
 	ranges(taken)
 	kill(t, s, "node1", unix.SIGKILL)
 	must(t, s.Lab.Start(t.Context(), "node1"))
@@ -155,7 +155,7 @@ func TestRoutesOfTheHost(t *testing.T) {
 	s.Want(out, `ranges +FAIL +`+taken)
 	s.Want(s.Shell("node1", "nodectl check "+filepath.Join(s.Lab.Node(1).Dir, "Nodefile")+" 2>&1"), `notice: `+taken)
 	log := logSize(s.Lab.Node(1))
-	s.Run("node1", "ip route del 10.244.200.0/24")
+	s.Run("node1", "ip route del 10.244.2.128/25")
 	ranges("")
 	s.Want(daemonLog(s.Lab.Node(1), log), `overlap is gone`)
 	converged(t, s)

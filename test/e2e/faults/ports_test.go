@@ -43,9 +43,9 @@ func TestChosenPorts(t *testing.T) {
 	other := holdPort(s, "node2", "7956")
 	s.Want(s.Fail("node2", join), `was not changed`, `python3 .* has port 7956/tcp, .*gossip_port`)
 	other.Stop()
-	s.Run("node2", "ip route add 10.100.0.0/24 via 192.168.1.1")
-	s.Want(s.Fail("node2", join), "services 10.96.0.0/12 contains this host's route 10.100.0.0/24")
-	s.Run("node2", "ip route del 10.100.0.0/24")
+	s.Run("node2", "ip address add 10.244.1.7/24 dev eth0")
+	s.Want(s.Fail("node2", join), "network pods 10.244.0.0/16 overlaps this host's route 10.244.1.0/24 .*renumber")
+	s.Run("node2", "ip address del 10.244.1.7/24 dev eth0")
 	s.Want(s.Run("node2", join+" --dry-run"), "not joined")
 	if _, err := os.Stat(filepath.Join(s.Lab.Node(2).Dir, "state")); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the state directory after refusals and a dry run: %v", err)

@@ -12,13 +12,13 @@ var limits = map[string]int{
 	"rules for an established packet, no service":    10,
 	"rules for an established packet, with services": 13,
 	"rules for a tunnel's packet, with services":     11,
-	"rules for a new connection, no service":         29,
-	"rules for a new connection to a service":        44,
+	"rules for a new connection, no service":         31,
+	"rules for a new connection to a service":        47,
 	"base chains for an established packet":          6,
 
 	// In `nft list ruleset` on one of three nodes, with a workload and no service. See test/e2e/services.
 	"base chains of a default node": 12,
-	"lines of the default ruleset":  520, // about 150 are the copies in nodenet-hold, which keep filters through a flush
+	"lines of the default ruleset":  600, // about 150 are the copies in nodenet-hold, which keep filters through a flush
 
 	"allocations for a DNS query":         0,
 	"allocations for a blocked DNS query": 0,

@@ -115,13 +115,22 @@ func dump(c *netlink.Conn, family, proto uint8, states uint32) ([]netlink.Messag
 
 // OpenTCP lists the TCP sockets of the calling thread's network namespace that listen, or may still carry data.
 func OpenTCP(yield func(local, peer netip.AddrPort)) error {
+	return eachTCP(allStates&^(1<<stateTimeWait|1<<stateClose), yield)
+}
+
+// EstablishedTCP is OpenTCP for established connections.
+func EstablishedTCP(yield func(local, peer netip.AddrPort)) error {
+	return eachTCP(1<<unix.BPF_TCP_ESTABLISHED, yield)
+}
+
+func eachTCP(states uint32, yield func(local, peer netip.AddrPort)) error {
 	c, err := netlink.Dial(unix.NETLINK_INET_DIAG, nil)
 	if err != nil {
 		return fmt.Errorf("list TCP sockets: %w", err)
 	}
 	defer c.Close()
 	for family, size := range map[uint8]int{unix.AF_INET: 4, unix.AF_INET6: 16} {
-		msgs, err := dump(c, family, unix.IPPROTO_TCP, allStates&^(1<<stateTimeWait|1<<stateClose))
+		msgs, err := dump(c, family, unix.IPPROTO_TCP, states)
 		if err != nil {
 			return fmt.Errorf("list TCP sockets: %w", err)
 		}

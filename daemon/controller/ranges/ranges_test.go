@@ -1,0 +1,105 @@
+package ranges
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"nodenet/config"
+	"nodenet/internal/state"
+	"nodenet/ipam"
+	"nodenet/overlay"
+	"nodenet/test/harness/fake"
+)
+
+// usedHost is a node with peers in the ranges.
+type usedHost struct {
+	*Ranges
+	env   *fake.Env
+	peers string
+	now   time.Time
+}
+
+func newUsedHost(t *testing.T, nodefile, peers string) *usedHost {
+	t.Helper()
+	h := &usedHost{env: fake.New(t), peers: peers, now: time.Now()}
+	cfg, err := config.Parse("", strings.NewReader(nodefile), config.Env{Hostname: "node1"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	h.env.Config = cfg
+	h.env.Declare(cfg)
+	h.env.Now = func() time.Time { return h.now }
+	h.Ranges = New(Options{Env: h.env.Env, Overlaps: func(...overlay.Range) []overlay.Overlap { return nil },
+		Peers: func([]overlay.Range, []overlay.Overlap) Peers {
+			own := map[netip.Addr]bool{}
+			for a := range strings.FieldsSeq(h.peers) {
+				own[netip.MustParseAddr(a)] = true
+			}
+			return Peers{Own: own}
+		}})
+	return h
+}
+
+func TestAllocationSkipsPeers(t *testing.T) {
+	const dual = "network pods 10.244.0.0/16 fd00:244::/112\nservices 10.96.0.0/12 fd00:96::/108"
+	const small = "network pods 10.244.0.0/24\nservices 10.96.0.0/24"
+	for name, tt := range map[string]struct{ nodefile, peers, want string }{
+		"none":           {dual, "", "10.96.0.11 10.244.0.0/24"},
+		"IPv4":           {dual, "10.96.0.77 10.244.0.77", "10.96.1.0 10.244.1.0/24"},
+		"IPv6":           {dual, "fd00:96::77 fd00:244::77", "10.96.1.0 10.244.1.0/24"},
+		"no other block": {small, "10.96.0.11 10.244.0.77", "10.96.0.12 10.244.0.0/24"},
+	} {
+		h := newUsedHost(t, tt.nodefile, tt.peers)
+		var got string
+		_, err := h.Allocate(t.Context(), func(sn *state.Snapshot) ([]state.Op, error) {
+			services := h.Config.ServiceRange
+			vip, err := ipam.NewPicker(sn, h.Self, h.RingID()).VIP(services.Prefix, []netip.Addr{services.DNS}, netip.Addr{})
+			if err != nil {
+				return nil, err
+			}
+			grant, ops, err := new(ipam.Allocator).Allocate(sn, h.Self, ipam.Request{Network: h.Config.Networks[0], RingID: h.RingID()})
+			got = fmt.Sprint(vip, grant.Prefix)
+			return ops, err
+		})
+		if err != nil || got != tt.want {
+			t.Errorf("%s: got %s, %v, want %s", name, got, err, tt.want)
+		}
+	}
+}
+
+func TestVIPBlocks(t *testing.T) {
+	h := newUsedHost(t, "", "10.100.0.5")
+	routes := func(want string) {
+		t.Helper()
+		if got := fmt.Sprint(h.VIPBlocks(h.env.View())); got != "["+want+"]" {
+			t.Errorf("routed: %s, want %s", got, want)
+		}
+	}
+	moveTo := func(vip string) {
+		web := fake.Web(vip)
+		web.Complete()
+		h.env.Put(state.Put(state.Cluster, state.KindService, web.Key(), web))
+	}
+	routes("")
+	moveTo("10.96.0.20")
+	routes("10.96.0.0/24")
+	moveTo("10.100.0.6")
+	routes("10.96.0.0/24 10.100.0.6/32")
+	h.now = h.now.Add(linger)
+	routes("10.100.0.6/32")
+
+	moveTo("10.100.0.5")
+	routes("10.100.0.5/32 10.100.0.6/32")
+	if got := fmt.Sprint(h.Status(h.env.View()).Problems); !strings.Contains(got, "connections with 10.100.0.5") {
+		t.Errorf("status: %s", got)
+	}
+
+	h.now = h.now.Add(remembered)
+	h.scan()
+	routes("10.100.0.0/24")
+	h.Config.BGP = &config.BGP{ServiceRange: true}
+	routes("10.96.0.0/12")
+}
