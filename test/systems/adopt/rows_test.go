@@ -200,12 +200,34 @@ func TestSystemRootlessDocker(t *testing.T) {
 func TestSystemRangeInUse(t *testing.T) {
 	try(t, past{
 		prepare: func(h *host) {
-			h.serveDNS("10.244.0.1")
-			h.Run(`echo Address=10.244.0.7/24 >>/etc/systemd/network/eth0.network; systemctl restart systemd-networkd
-				echo nameserver 10.244.0.1 >/etc/resolv.conf; systemctl restart docker`)
+			h.joinLANInRange()
+			h.Run("docker network create -d macvlan --subnet 10.100.0.0/24 unrouted")
 		},
 		installed: func(h *host, output string) {
-			h.s.Want(output, "network pods 10.244.0.0/16 contains this host's route 10.244.0.0/24", "does not run")
+			h.s.Want(output, "uses 10.144.0.0/16 for network pods", "uses 10.112.0.0/16 for services")
+			h.s.Want(h.Run("nodectl status || true"), "network pods 10.144.0.0/16, services 10.112.0.0/16")
+		},
+	})
+}
+
+func (h *host) joinLANInRange() {
+	h.serveDNS("10.244.0.1")
+	h.Run(`echo Address=10.244.0.7/24 >>/etc/systemd/network/eth0.network; systemctl restart systemd-networkd
+		echo nameserver 10.244.0.1 >/etc/resolv.conf; systemctl restart docker`)
+}
+
+func (h *host) writePods(settings string) {
+	h.Run(`mkdir -p /etc/nodenet; printf 'network pods 10.244.0.0/16 {\nmasquerade\n` + settings + `\n}\n' >/etc/nodenet/Nodefile`)
+}
+
+func TestSystemWrittenRangeInUse(t *testing.T) {
+	try(t, past{
+		prepare: func(h *host) {
+			h.joinLANInRange()
+			h.writePods("")
+		},
+		installed: func(h *host, output string) {
+			h.s.Want(output, "network pods 10.244.0.0/16 overlaps this host's route 10.244.0.0/24", "does not run")
 		},
 		setUp: func(h *host) {
 			h.Reboot()
@@ -217,14 +239,15 @@ func TestSystemRangeInUse(t *testing.T) {
 	})
 }
 
-// A local dnsmasq forwards to a server inside the service range, which no check can see. Only the verification finds it.
+// A local dnsmasq forwards to a server inside a pinned block, which cannot be skipped. Only the verification finds it.
 func TestSystemHiddenUpstream(t *testing.T) {
 	try(t, past{
 		layer: resolvers,
 		prepare: func(h *host) {
-			h.serveDNS("10.100.0.53")
+			h.serveDNS("10.244.0.53")
+			h.writePods("pin 10.244.0.0/24")
 			h.Run(`printf '[Service]\nExecStart=%s\n[Install]\nWantedBy=multi-user.target\n' \
-					'dnsmasq -k -R -S 10.100.0.53 -c 0 -z -a 127.0.0.1' >/etc/systemd/system/cache.service
+					'dnsmasq -k -R -S 10.244.0.53 -c 0 -z -a 127.0.0.1' >/etc/systemd/system/cache.service
 				systemctl enable --now cache; echo nameserver 127.0.0.1 >/etc/resolv.conf
 				mkdir -p /etc/docker; echo '{"dns": ["192.168.1.1"]}' >/etc/docker/daemon.json; systemctl restart docker`)
 		},
@@ -234,7 +257,7 @@ func TestSystemHiddenUpstream(t *testing.T) {
 		},
 		setUp: func(h *host) {
 			h.refuses("held back")
-			h.Run("sed -i 's|10.96.0.0/12|10.60.0.0/16|; s/10.96.0.10/10.60.0.10/' /etc/nodenet/Nodefile")
+			h.Run("sed -i s/10.244.0.0/10.50.0.0/ /etc/nodenet/Nodefile")
 			h.Run("nodectl init; systemctl start nodenet")
 			h.setUp()
 		},

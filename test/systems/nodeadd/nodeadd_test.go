@@ -101,9 +101,9 @@ func (s site) chooseOtherRanges() {
 const addSecond = "./nodectl --host ssh://server1 node add --package /share ssh://server2"
 
 func (s site) refuseToJoin() {
-	s.second.Run("docker run -d --init --name mine bb sleep 1d; ip route add 10.60.9.0/24 via 192.168.1.1")
-	s.exits(1, s.laptop, addSecond+" --dry-run", "would install nodenet_", "services 10.60.0.0/16 contains")
-	s.second.Run("ip route del 10.60.9.0/24")
+	s.second.Run("docker run -d --init --name mine bb sleep 1d; ip address add 10.60.0.7/24 dev eth0")
+	s.exits(1, s.laptop, addSecond+" --dry-run", "would install nodenet_", "services 10.60.0.0/16 overlaps .* the resolver would take")
+	s.second.Run("ip address del 10.60.0.7/24 dev eth0")
 	s.exits(0, s.laptop, addSecond+" --dry-run --yes", "would join", "would start these containers again: mine", "server2 +- +planned")
 	s.second.Run("test ! -e /usr/bin/nodectl -a ! -e /etc/nodenet -a ! -e /etc/docker/daemon.json -a ! -e /tmp/tmp.*")
 
