@@ -73,6 +73,11 @@ func (Table) Delete(proto uint8, to netip.AddrPort, stale func(dst, backend neti
 	return changeTo(proto, to, byEnds(stale), deletion)
 }
 
+// DeleteFlows is Delete for a caller that needs the whole connection.
+func (Table) DeleteFlows(proto uint8, to netip.AddrPort, stale func(Connection) bool) (int, error) {
+	return changeTo(proto, to, func(_ []byte, c Connection) bool { return stale(c) }, deletion)
+}
+
 // DeleteUnanswered is Delete for the flows that have had no reply.
 func (Table) DeleteUnanswered(proto uint8, to netip.AddrPort,
 	stale func(dst, backend netip.AddrPort) bool) (int, error) {

@@ -69,6 +69,31 @@ func In(path string, fn func() error) error {
 	})
 }
 
+// Visit is In for frequent calls: the thread returns from the namespace, and is used again. fn must change nothing else
+// of the thread.
+func Visit(ns *os.File, fn func() error) error {
+	raw, err := ns.SyscallConn() // unlike Fd, it is safe beside Close
+	if err != nil {
+		return err
+	}
+	return OnThread(func() error {
+		home, err := Open(Current)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = home.Close() }()
+		closed := raw.Control(func(fd uintptr) { err = unix.Setns(int(fd), unix.CLONE_NEWNET) })
+		if err = errors.Join(closed, err); err != nil {
+			return fmt.Errorf("enter network namespace %s: %w", ns.Name(), err)
+		}
+		err = fn()
+		if enter(home) == nil {
+			runtime.UnlockOSThread()
+		}
+		return err
+	})
+}
+
 // Open opens a network namespace, for a request that makes a link in it.
 func Open(path string) (*os.File, error) {
 	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC, 0)
@@ -119,7 +144,7 @@ func Stay() (*Thread, error) {
 	t := &Thread{work: make(chan func()), done: make(chan struct{})}
 	entered := make(chan struct{})
 	failed := start(func() error {
-		if !isCurrent(ns) {
+		if !IsCurrent(ns) {
 			if err := enter(ns); err != nil {
 				return err
 			}
@@ -142,7 +167,8 @@ func Stay() (*Thread, error) {
 	}
 }
 
-func isCurrent(ns *os.File) bool {
+// IsCurrent reports whether the calling thread is in a namespace.
+func IsCurrent(ns *os.File) bool {
 	want, err1 := ns.Stat()
 	have, err2 := os.Stat(Current)
 	return err1 == nil && err2 == nil && os.SameFile(want, have)
