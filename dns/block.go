@@ -166,6 +166,9 @@ func (b *block) attach(s *Server) {
 
 // route returns the route of a query's client.
 func (b *block) route(q *plugin.Query) plugin.Route {
+	if q.Resolver != nil && (q.Resolver.Exclusive || b.router != nil) {
+		return plugin.RouteClient
+	}
 	if b.router == nil {
 		return plugin.RouteDefault
 	}

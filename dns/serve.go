@@ -71,7 +71,19 @@ func checkHeader(b []byte) (rcode byte) {
 // question's way is not recorded. It never panics.
 func (s *Server) answer(ctx context.Context, t *table, req *wire.Msg, from netip.AddrPort, proto string,
 	trace *plugin.Trace) []byte {
-	q, size, opt, reply := s.resolve(ctx, t, req, from, proto, trace)
+	q := newQuery(t, req, from, proto)
+	q.Trace = trace
+	return s.answerQuery(ctx, q)
+}
+
+func newQuery(t *table, req *wire.Msg, from netip.AddrPort, proto string) *query {
+	return &query{table: t, start: time.Now(), Query: plugin.Query{
+		Msg: req, Client: from, Local: t.addr, TCP: proto != "udp", Proto: proto, Ask: t.ask,
+	}}
+}
+
+func (s *Server) answerQuery(ctx context.Context, q *query) []byte {
+	size, opt, reply := s.resolve(ctx, q)
 	if reply == nil {
 		return nil
 	}
@@ -89,7 +101,7 @@ func (s *Server) answer(ctx context.Context, t *table, req *wire.Msg, from netip
 	if q.Sent != nil && whole && (opt == nil || len(opt.Option) == 0) {
 		q.Sent(msg)
 	}
-	restoreCase(msg, req)
+	restoreCase(msg, q.Msg)
 	return msg
 }
 
@@ -100,7 +112,8 @@ const transferPart = 16 << 10
 // 2.2).
 func (s *Server) transfer(ctx context.Context, t *table, req *wire.Msg, from netip.AddrPort, proto string,
 	send func([]byte)) {
-	q, _, opt, reply := s.resolve(ctx, t, req, from, proto, nil)
+	q := newQuery(t, req, from, proto)
+	_, opt, reply := s.resolve(ctx, q)
 	if reply == nil {
 		return
 	}
@@ -126,13 +139,9 @@ func (s *Server) transfer(ctx context.Context, t *table, req *wire.Msg, from net
 
 // resolve returns the reply to a message, the OPT record for it and how long it may
 // be. A nil reply: there must be none.
-func (s *Server) resolve(ctx context.Context, t *table, req *wire.Msg, from netip.AddrPort, proto string,
-	trace *plugin.Trace) (q *query, size int, opt *wire.OPT, reply *wire.Msg) {
-	q = &query{table: t, start: time.Now(), Query: plugin.Query{
-		Msg: req, Client: from, Local: t.addr, TCP: proto != "udp", Proto: proto, Ask: t.ask, Trace: trace,
-	}}
+func (s *Server) resolve(ctx context.Context, q *query) (size int, opt *wire.OPT, reply *wire.Msg) {
 	if size, opt, reply = s.check(q); reply != nil {
-		return q, size, opt, reply
+		return size, opt, reply
 	}
 	if reply = s.runChain(ctx, q); reply != nil && fromCluster(&q.Query) {
 		if q.block.nearest {
@@ -142,7 +151,7 @@ func (s *Server) resolve(ctx context.Context, t *table, req *wire.Msg, from neti
 			explainSaved(&q.Query, reply)
 		}
 	}
-	return q, size, opt, reply
+	return size, opt, reply
 }
 
 // check does what the protocol asks before a name is looked at. It returns

@@ -50,6 +50,8 @@ type Query struct {
 	Guest string
 	// Route selects the client's upstreams.
 	Route Route
+	// Resolver is the upstream of RouteClient; nil: the client has none.
+	Resolver *ClientResolver
 
 	// Options are EDNS options for upstreams, beside those that forward sends by
 	// itself. Answers to questions with such options are not cached.

@@ -1,6 +1,11 @@
 package plugin
 
-import "net/netip"
+import (
+	"context"
+	"net/netip"
+
+	wire "github.com/miekg/dns"
+)
 
 // Route selects the upstreams that a resolv.conf stands for. They may have different names, so each route has its own
 // entries in a cache.
@@ -13,7 +18,17 @@ const (
 	RouteDocker
 	// RouteDirect has the servers behind systemd-resolved in place of its stub.
 	RouteDirect
+	// RouteClient has the client's own resolver. Its responses are for that client alone, so they are not cached.
+	RouteClient
 )
+
+// ClientResolver is the resolver that a client would use without this server, such as Docker's in a container.
+type ClientResolver struct {
+	// Exchange returns its response, or SERVFAIL. The message belongs to the caller.
+	Exchange func(context.Context, *wire.Msg) *wire.Msg
+	// Exclusive says that it replaces all upstreams, and not only those of the host's resolv.conf.
+	Exclusive bool
+}
 
 // Router is a plugin that chooses the route of a client. local is the address that the client queries.
 type Router interface {

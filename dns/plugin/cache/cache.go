@@ -151,7 +151,8 @@ func (c *Cache) Respond(w *packed.Writer) (int, plugin.Verdict) {
 // Serve implements plugin.Plugin.
 func (c *Cache) Serve(ctx context.Context, q *plugin.Query, next plugin.Handler) (*wire.Msg, error) {
 	// An answer without recursion, or to EDNS options, is not for other questions.
-	if !q.Msg.RecursionDesired || len(q.Options) > 0 || q.Confined != nil || !c.covers(q.Name) {
+	if !q.Msg.RecursionDesired || len(q.Options) > 0 || q.Confined != nil || q.Route == plugin.RouteClient ||
+		!c.covers(q.Name) {
 		return next(ctx, q)
 	}
 	k, now := packed.Key(q.Name, q.Type, q.Class, q.DO, q.Msg.CheckingDisabled), c.now()

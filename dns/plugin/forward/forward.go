@@ -212,6 +212,9 @@ func (f *Forward) Serve(ctx context.Context, q *plugin.Query, next plugin.Handle
 		q.Explain(wire.ExtendedErrorCodeProhibited, "the client is on an internal network")
 		return plugin.Refusal(wire.RcodeNameError), nil
 	}
+	if q.Route == plugin.RouteClient && (q.Resolver.Exclusive || f.ReadsHost()) {
+		return f.rebind.apply(q, cleaned(q.Resolver.Exchange(ctx, upstreamQuery(q)))), nil
+	}
 	if f.isReturned(q) {
 		q.Own = true // not for the cache
 		q.Record(plugin.Step{Plugin: "forward", Decision: "not sent back to the upstream that asks"})

@@ -26,6 +26,7 @@ const negativeTTL = 30
 type hosts struct {
 	file      plugin.File[table]
 	ofHost    bool // the file is DefaultFile
+	isDefault bool // the directive is that of the default block
 	zones     plugin.Zones
 	lines     []string // of the block
 	inline    *table   // of these lines; nil: none
@@ -61,6 +62,7 @@ func Parse(s *plugin.Setup, d config.Directive) plugin.Plugin {
 		plugin.Fallthrough(&h.fall),
 	)
 	h.ofHost = h.file.Path == DefaultFile
+	h.isDefault = s.Server.HasDefaultHosts()
 	h.file.Optional = h.ofHost // small systems have none
 	if len(h.lines) > 0 {
 		h.inline, _ = newTable([]byte(strings.Join(h.lines, "\n")))
@@ -153,6 +155,9 @@ func (h *hosts) Serve(ctx context.Context, q *plugin.Query, next plugin.Handler)
 	if q.Class != wire.ClassINET {
 		return next(ctx, q)
 	}
+	if h.isDefault && q.Resolver != nil { // a container that joins keeps the responses that it had
+		return next(ctx, q)
+	}
 	h.file.Wait(ctx)
 	if names := h.reverse(q.Name); q.Type == wire.TypePTR && len(names) > 0 {
 		m := h.reply(q)
@@ -166,7 +171,8 @@ func (h *hosts) Serve(ctx context.Context, q *plugin.Query, next plugin.Handler)
 	// Reverse names that are not in the file go on to the next directive.
 	zone := h.zones.Match(q.Name)
 	addrs := h.addrs(q.Name)
-	if q.Route == plugin.RouteDocker && h.ofHostOnly(q.Name) && h.fall.Passes(q.Name) {
+	ofDocker := q.Route == plugin.RouteDocker || q.Route == plugin.RouteClient
+	if ofDocker && h.ofHostOnly(q.Name) && h.fall.Passes(q.Name) {
 		addrs = nil
 	}
 	if h.ofHost && isRemote(q) {
@@ -174,6 +180,9 @@ func (h *hosts) Serve(ctx context.Context, q *plugin.Query, next plugin.Handler)
 	}
 	if zone == "" || len(addrs) == 0 && (plugin.IsReverse(q.Name) || h.fall.Passes(q.Name)) {
 		return next(ctx, q)
+	}
+	if m := h.fromUpstream(ctx, q, addrs, next); m != nil {
+		return m, nil
 	}
 	m := h.reply(q)
 	h.record(q)

@@ -150,6 +150,9 @@ func (l *Local) Serve(ctx context.Context, q *plugin.Query, next plugin.Handler)
 	if zone == "" || q.Class != wire.ClassINET || q.Route == plugin.RouteDocker && !l.strict && isPrivateZone(zone) {
 		return next(ctx, q)
 	}
+	if q.Route == plugin.RouteClient && !l.strict && len(l.upstreams) > 0 {
+		return next(ctx, q)
+	}
 	q.Own, q.Source = true, "local"
 	if zone == root {
 		return plugin.NoLocalName(q.Name), nil
