@@ -144,7 +144,18 @@ type Status struct {
 	Problems []Problem `json:"problems"`
 	// BGP has a session for each peer of the bgp block.
 	BGP []BGPSession `json:"bgp,omitempty"`
+	// DockerDNS is empty without Docker, and in the response of an older node.
+	DockerDNS DockerDNS `json:"dockerDns,omitempty"`
 }
+
+// DockerDNS says which of Docker's containers resolve the cluster's names.
+type DockerDNS string
+
+// The values of DockerDNS.
+const (
+	DockerDNSJoined DockerDNS = "joined" // those on a network of the cluster
+	DockerDNSAll    DockerDNS = "all"    // after `nodectl runtime setup`
+)
 
 // InvalidRecord is a record of the cluster's tables that does not validate. It
 // is kept and passed on to other nodes, and not used.

@@ -68,6 +68,8 @@ type Options struct {
 	ResolvConf string
 	// DockerDNS returns the servers that Docker's configuration gives to containers. Nil: there is no Docker.
 	DockerDNS func() []netip.AddrPort
+	// DockerBridge reports whether an interface is one of Docker's bridges. DockerDNS requires it.
+	DockerBridge func(link string) bool
 	// StateDir is the node's state directory. Empty: nothing is saved.
 	StateDir string
 	// Load reads the server blocks again, for `reload`. Nil: `reload` does

@@ -2,26 +2,11 @@ package dns
 
 import (
 	"net/netip"
-	"regexp"
 	"slices"
 
+	"nodenet/api"
 	"nodenet/internal/state"
-	"nodenet/internal/trust"
-	"nodenet/spec"
 )
-
-// dockerBridge matches the names that Docker gives to its bridges. Swarm's tasks are behind docker_gwbridge.
-var dockerBridge = regexp.MustCompile(`^(docker0|docker_gwbridge|br-[0-9a-f]{12})$`)
-
-// dockerSubnets returns the subnets of Docker's bridges.
-func dockerSubnets(c *trust.Clients) (list []netip.Prefix) {
-	for _, s := range c.Subnets {
-		if dockerBridge.MatchString(s.Interface) {
-			list = append(list, s.Prefix)
-		}
-	}
-	return list
-}
 
 // hostDocker implements plugin.Docker.
 type hostDocker struct{ s *Server }
@@ -36,8 +21,10 @@ func (d hostDocker) Servers() []netip.AddrPort {
 }
 
 func (d hostDocker) OnBridge(client netip.Addr) bool {
-	subnets := d.s.nearby.docker.Load()
-	return subnets != nil && spec.Within(client, *subnets)
+	clients := d.s.nearby.clients.Load()
+	return clients != nil && slices.ContainsFunc(clients.Subnets, func(s api.Subnet) bool {
+		return s.Prefix.Contains(client) && d.s.opt.DockerBridge(s.Interface)
+	})
 }
 
 func (d hostDocker) OnNode(client netip.Addr) bool {

@@ -39,7 +39,7 @@ func TestServersOfDocker(t *testing.T) {
 		return []trust.Address{
 			{Interface: "br-lan", Prefix: netip.MustParsePrefix("192.168.1.11/24")},
 			{Interface: "docker0", Prefix: netip.MustParsePrefix("172.17.0.1/16")},
-			{Interface: "br-0123456789ab", Prefix: netip.MustParsePrefix("172.18.0.1/16")},
+			{Interface: "shop0", Prefix: netip.MustParsePrefix("172.18.0.1/16")},
 			{Interface: "docker_gwbridge", Prefix: netip.MustParsePrefix("172.19.0.1/16")},
 		}, nil
 	}}
@@ -47,7 +47,8 @@ func TestServersOfDocker(t *testing.T) {
 	block := fmt.Sprintf(". {\n cache 30\n cluster cluster.local\n forward . /etc/resolv.conf %s {\n policy sequential\n}\n}\n",
 		says(ofHost))
 	s := running(t, Options{Servers: servers(t, block), Resolver: addr("10.96.0.10"), ResolvConf: "testdata/none",
-		Trust: links, DockerDNS: func() []netip.AddrPort { return configured }}, view)
+		DockerBridge: func(link string) bool { return link != "br-lan" },
+		Trust:        links, DockerDNS: func() []netip.AddrPort { return configured }}, view)
 
 	for range 2 { // the second time with what caches have learnt
 		for _, tt := range []struct{ who, from, want string }{

@@ -22,7 +22,6 @@ type nearby struct {
 	// prefixes are answered in the receive loop; nil: everybody is. Internal networks, guests, devices and nodes need the chain.
 	prefixes atomic.Pointer[[]netip.Prefix]
 	clients  atomic.Pointer[trust.Clients]
-	docker   atomic.Pointer[[]netip.Prefix] // the subnets of its bridges
 
 	mu  sync.Mutex
 	own []netip.Addr // of this server: the host's processes ask from the address that they ask
@@ -54,7 +53,6 @@ func (s *Server) updateNearby(own []netip.Addr) {
 	}
 	slices.SortStableFunc(list, func(a, b netip.Prefix) int { return a.Bits() - b.Bits() }) // the likely ones first
 	n.own = own
-	n.docker.Store(new(dockerSubnets(clients)))
 	n.clients.Store(clients)
 	n.prefixes.Store(&list)
 }

@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"io"
 	"os/exec"
 
@@ -49,17 +50,26 @@ func (c *cli) hostCheckCmd() *cobra.Command {
 	configFlags(cmd, &o)
 	joining := cmd.Flags().String("joining", "", "the host is to join a cluster that has chosen these `PORTS` and ranges, as JSON")
 	restart := cmd.Flags().Bool("restart", false, "Docker is to be restarted")
+	skipDocker := cmd.Flags().Bool("skip-docker", false, "Docker's settings are to stay")
+	dockerOnly := cmd.Flags().Bool("docker-only", false, "only check that Docker needs no setup")
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, _ []string) (p hostPlan, err error) {
 		var choices *config.Choices
 		if *joining != "" && json.Unmarshal([]byte(*joining), &choices) != nil {
 			return p, usagef("--joining: want chosenPorts from `nodectl check -o json`")
 		}
 		host := hostchange.NewRuntimes(ctx, d, c.socket)
+		if *dockerOnly {
+			if reason := host.SetupReason(); reason != "" {
+				err = errors.New(reason)
+			}
+			return p, err
+		}
 		host.Ahead = true
 		if host.Config, p.Notices, err = node.CheckHost(ctx, o, choices); err != nil {
 			return p, err
 		}
-		p.Runtimes, err = setup.Setup(setup.Options{DNS: host.Config.ServiceRange.DNS, Host: host, Restart: *restart, DryRun: true})
+		p.Runtimes, err = setup.Setup(setup.Options{DNS: host.Config.ServiceRange.DNS, Host: host, Restart: *restart,
+			SkipDocker: *skipDocker, DryRun: true})
 		return p, err
 	}, func(w io.Writer, p hostPlan) {
 		c.notices(p.Notices)

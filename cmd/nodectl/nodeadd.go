@@ -18,11 +18,12 @@ import (
 	"nodenet/internal/control/overssh"
 )
 
-// nodeAddFlags are those of `nodectl node add`. `node upgrade` shares all but init and dryRun.
+// nodeAddFlags are those of `nodectl node add`. `node upgrade` shares all but init, dryRun and skipDocker.
 type nodeAddFlags struct {
 	packages, from string
 	init, yes      bool
 	dryRun         bool
+	skipDocker     bool
 }
 
 func (c *cli) nodeAddCmd() *cobra.Command {
@@ -43,8 +44,10 @@ The package comes from --package, from --from, or else from the release site tha
 node was installed from. An installed nodenet is kept. A host with the default Nodefile
 gets this node's ports, service range and networks, except local ones and those on a LAN.
 
-If Docker needs a restart, which restarts its containers, the command asks first. Without
-consent or a terminal the host still joins, and THEN RUN shows what is left to do there.`,
+Docker is left alone with --skip-docker, or if this node runs it without 'runtime setup'.
+Otherwise, as with --init, it is set up; so is a Docker before version 28 with --yes. That
+restarts its containers, so the command asks first. Without consent or a terminal the host
+still joins, and THEN RUN shows what is left to do there.`,
 		Example: `  nodectl node add --package dist ssh://root@server2 ssh://root@server3
   nodectl node add --package dist --init ssh://root@server1 ssh://root@server2
   nodectl node add --package dist --host ssh://root@server1 --yes ssh://admin@server4`,
@@ -53,6 +56,7 @@ consent or a terminal the host still joins, and THEN RUN shows what is left to d
 	cmd.Flags().StringVar(&f.from, "from", "", "install with the install.sh of the release site at this `URL`")
 	cmd.Flags().BoolVar(&f.init, "init", false, "create the cluster on the first host")
 	cmd.Flags().BoolVarP(&f.yes, "yes", "y", false, "restart Docker without asking")
+	cmd.Flags().BoolVar(&f.skipDocker, "skip-docker", false, "leave Docker's settings alone on all hosts")
 	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "only check the hosts, and print the changes")
 	return verb(c, cmd, func(ctx context.Context, _ *api.Client, args []string) ([]nodeadd.Result, error) {
 		hosts, err := parseHosts(args)
@@ -62,6 +66,7 @@ consent or a terminal the host still joins, and THEN RUN shows what is left to d
 		o := nodeadd.Options{
 			SSH:           overssh.Options{Stderr: sshMessages{c.err}},
 			DryRun:        f.dryRun,
+			SkipDocker:    f.skipDocker,
 			MustRestart:   f.yes,
 			Progress:      c.hostProgress,
 			SudoPassword:  func(host string) (string, error) { return c.askSudoPassword(ctx, host) },

@@ -34,9 +34,12 @@ Podman, containerd, CRI-O, Kubernetes and Nomad. It changes their files, and doe
 the command; with --restart it restarts Docker itself, and starts the containers again
 that this has stopped.
 
-Docker is left unchanged if its containers would lose DNS, or a restart would delete
-their volumes. If they resolve fewer names afterwards, the change is undone. The exit
-status is 1 when a runtime could not be set up.`,
+Docker 28 and Podman 5 need no setup for containers that join a network of the cluster.
+With it, all of Docker's containers resolve the cluster's names.
+
+Docker is left unchanged if its containers would lose DNS, a restart would delete their
+volumes, or its configuration is invalid. If they resolve fewer names afterwards, the
+change is undone. The exit status is 1 when a runtime could not be set up.`,
 		Example: `  nodectl runtime setup --dry-run
   nodectl runtime setup --restart
   nodectl runtime setup --undo`,
@@ -44,12 +47,16 @@ status is 1 when a runtime could not be set up.`,
 	f := cmd.Flags()
 	f.BoolVar(&o.DryRun, "dry-run", false, "only check the host, and print the changes")
 	f.BoolVar(&o.Restart, "restart", false, "restart Docker if necessary")
-	f.BoolVar(&undo, "undo", false, "undo the changes of earlier calls")
+	f.BoolVar(&o.SkipDocker, "skip-docker", false, "leave Docker's settings alone, and set up the other runtimes")
+	f.BoolVar(&undo, "undo", false, "undo the changes of earlier calls, except for firewall rules")
 	f.StringVar(&o.Root, "root", "/", "root directory of the host, to prepare a disk image")
 	f.StringVarP(&file, "config", "c", "", "Nodefile (default: "+config.DefaultFile+" below the root directory)")
 	_ = cmd.MarkFlagDirname("root")
 	_ = cmd.MarkFlagFilename("config")
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, _ []string) ([]setup.Runtime, error) {
+		if o.SkipDocker && (undo || o.Restart) {
+			return nil, usagef("--skip-docker leaves Docker as it is: leave out --undo and --restart")
+		}
 		host := hostchange.NewRuntimes(ctx, d, c.socket)
 		if undo {
 			return changeRuntimes(host, o, setup.Undo)

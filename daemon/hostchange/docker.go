@@ -44,6 +44,14 @@ func NewRuntimes(ctx context.Context, daemon *api.Client, control string) *Runti
 // Dockerds implements setup.Host.
 func (h *Runtimes) Dockerds() []setup.Dockerd { return dockerds() }
 
+// SetupReason implements setup.Host.
+func (h *Runtimes) SetupReason() string {
+	if systemDockerd() == nil { // a request would start it
+		return ""
+	}
+	return h.engine.SetupReason(h.ctx)
+}
+
 // ResolverUsers implements setup.Host. Docker names the servers behind its embedded resolver in a comment of the file.
 func (h *Runtimes) ResolverUsers(resolver string) (names []string, _ error) {
 	if systemDockerd() == nil {
@@ -103,6 +111,14 @@ func (h *Runtimes) ChangeDocker(c setup.DockerChange, r *setup.Runtime) error {
 	} else if err := restart.check(ctx, c.Running); err != nil {
 		return err
 	}
+	if h.Config != nil { // undoing may be the correction
+		switch err := validateDocker(ctx, c.Running); {
+		case err != nil && c.Restart:
+			return err
+		case err != nil:
+			r.Notes = append(r.Notes, err.Error())
+		}
+	}
 	if c.DryRun {
 		err := c.Write()
 		if err == nil && c.Restart {
@@ -113,6 +129,9 @@ func (h *Runtimes) ChangeDocker(c setup.DockerChange, r *setup.Runtime) error {
 	steps := []step{{
 		apply: func(ctx context.Context) error {
 			err := c.Write()
+			if err == nil && c.Restart {
+				err = validateDocker(ctx, c.Running)
+			}
 			if err == nil && len(preview) > 0 && len(setup.DockerDNS("/")) > 1 {
 				backoff.Sleep(ctx, noticeTime)
 			}

@@ -46,6 +46,9 @@ func sameFile(a, b string) bool {
 // systemDockerd returns the Docker that runs as root; nil: none does.
 func systemDockerd() *setup.Dockerd { return setup.SystemDockerd(dockerds()) }
 
+// DockerRuns reports whether there is one.
+func DockerRuns() bool { return systemDockerd() != nil }
+
 // inSwarm reports whether the host's Docker is a member of a swarm. A lab's node shares the host's files, but not its ports.
 func inSwarm() bool {
 	if !sameFile("/proc/1/ns/net", "/proc/thread-self/ns/net") {

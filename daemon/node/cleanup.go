@@ -47,6 +47,7 @@ func Cleanup(ctx context.Context, o Options) ([]string, error) {
 			return nil, fmt.Errorf("the daemon is running on %s: stop it first (systemctl stop nodenet)", dir)
 		}
 	}
+	names, errNames := docker.CleanupNames(ctx, socket) // while their fallback still works
 	routes, errRoutes := cleanupSpeaker(ctx, cfg, socket)
 	entry, errEntry := quitWebEntry(ctx, dir)
 	var left []string
@@ -64,8 +65,8 @@ func Cleanup(ctx context.Context, o Options) ([]string, error) {
 	lans, errLANs := releaseLANs(apart)
 	networks, err4 := docker.Cleanup(ctx, socket)
 	resolver, err5 := format1.RemoveResolverAddr()
-	return slices.Concat(routes, entry, rules, answers, links, networks, resolver, left, lans),
-		errors.Join(errRoutes, errEntry, err0, err1, err2, err3, err4, err5, errLANs)
+	return slices.Concat(names, routes, entry, rules, answers, links, networks, resolver, left, lans),
+		errors.Join(errNames, errRoutes, errEntry, err0, err1, err2, err3, err4, err5, errLANs)
 }
 
 // keepLANsApart returns the IP versions whose LANs stay apart without nodenet's own tables.

@@ -15,6 +15,7 @@ import (
 	"nodenet/daemon/controller/policy"
 	"nodenet/daemon/controller/publish/sockets"
 	"nodenet/daemon/diag/probe"
+	"nodenet/daemon/runtime/docker"
 	"nodenet/dhcp"
 	"nodenet/dhcp/dhcp6"
 	"nodenet/dns"
@@ -66,12 +67,15 @@ type components struct {
 	placed    chan struct{} // the mesh has found other endpoints
 	taken     chan struct{} // there is something new on the host
 	narrowed  chan struct{} // the MTU of a way changed
+
+	dockerBridges *docker.Bridges
 }
 
 func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 	log := func(part string) *slog.Logger { return n.Log.With("part", part) }
 	n.taken, n.narrowed = make(chan struct{}, 1), make(chan struct{}, 1)
 	n.openEndpoints()
+	n.dockerBridges = docker.LoadBridges(n.dir)
 	n.overlay, err = overlay.New(overlay.Options{
 		Logger: log("overlay"), Registry: reg, StateDir: n.dir, Part: n.parts.of("overlay"),
 		HostChanged: func() {
@@ -94,7 +98,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 		Moved: func(hostIf string) { n.attachments.Follow(context.Background(), hostIf) }}
 	dnsOptions := dns.Options{
 		Servers: n.Config.Servers, Logger: log("dns"), Registry: oldmetrics.Extend(reg), Ready: n.ready,
-		Resolver: n.Config.ServiceRange.DNS, DockerDNS: dockerDNS,
+		Resolver: n.Config.ServiceRange.DNS, DockerDNS: dockerDNS, DockerBridge: n.dockerBridges.Has,
 		Part:  n.parts.of("dns"),
 		Trust: n.newTracker(), Explain: sockets.Explain, Neighbors: hostaddr.Neighbors, Ingress: n.hasIngress,
 		Load: func() ([]config.Server, error) {

@@ -17,6 +17,7 @@ func (n *Node) finishing(ctx context.Context) (context.Context, context.CancelFu
 	work, stop := context.WithCancel(context.WithoutCancel(ctx))
 	end := context.AfterFunc(ctx, func() {
 		defer stop()
+		defer n.docker.FinishQueries()
 		if n.sockets != nil && machineStops(work) {
 			n.bgp.withdrawAtEnd()
 			return

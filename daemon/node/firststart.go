@@ -29,6 +29,7 @@ func FirstStart(ctx context.Context, o Options, start func(context.Context) erro
 	if err != nil {
 		return nil, holdBack(o, err)
 	}
+	notices = append(notices, prepareForDocker(ctx, cfg)...)
 	return notices, guardedStart(ctx, o, cfg, start)(ctx)
 }
 

@@ -27,7 +27,7 @@ func (n *Node) status(context.Context) (*api.Status, error) {
 		Version: n.opts.Version, Node: n.Config.Node.Name, NodeID: string(n.Self), Zone: n.Config.Node.Zone,
 		Advertise: n.host.now().Advertise, Started: spec.TimeOf(n.started),
 		Cluster: g.Cluster, ClusterID: g.ClusterID, Revision: v.Rev,
-		Services: n.services.List(sn),
+		Services: n.services.List(sn), DockerDNS: n.docker.NameScope(),
 	}
 	s.Synced, s.Drained = g.Synced, v.NodeByID(n.Self).DrainedSince()
 	if s.Stale = !g.Heard && g.Known > 0; s.Stale {

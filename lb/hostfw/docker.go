@@ -73,3 +73,20 @@ func (r *rule) asBridgeAccept() (b bridgeRule, ok bool) {
 	}
 	return b, ok && b.out != "" && b.dest.IsValid() == (b.ports[0] != 0)
 }
+
+// DockerUserFilters reports whether the operator has rules in DOCKER-USER that may drop packets. Ours would precede them.
+func DockerUserFilters() (bool, error) {
+	k, err := openKernel()
+	if err != nil {
+		return false, err
+	}
+	defer func() { _ = k.Close() }()
+	s, err := k.ruleset()
+	if err != nil {
+		return false, err
+	}
+	mayDrop := func(r *rule) bool { return r.verdict == expr.VerdictDrop || r.target != nil }
+	return slices.ContainsFunc(s.chains, func(c *chain) bool {
+		return c.Chain == "DOCKER-USER" && (c.err != nil || slices.ContainsFunc(c.rules, mayDrop))
+	}), nil
+}

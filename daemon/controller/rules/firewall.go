@@ -41,13 +41,24 @@ func (c *Rules) loadFirewalls() error {
 	return nil
 }
 
+// PresetFirewalls chooses the integrated firewalls for a daemon that has yet to start. An earlier choice stays.
+func PresetFirewalls(dir string, names ...string) error {
+	if _, err := os.Stat(filepath.Join(dir, firewallFile)); !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	return saveFirewalls(dir, names)
+}
+
 // saveFirewalls replaces the file as a whole.
-func (c *Rules) saveFirewalls(list []string) error {
+func saveFirewalls(dir string, list []string) error {
 	b, err := json.Marshal(firewallSettings{list})
 	if err != nil {
 		return err
 	}
-	path := filepath.Join(c.Dir, firewallFile)
+	path := filepath.Join(dir, firewallFile)
 	if err := atomicfile.Write(path, append(b, '\n'), 0o600); err != nil {
 		return fmt.Errorf("save firewall settings: %w", err)
 	}
@@ -84,7 +95,7 @@ func (c *Rules) ChangeFirewalls(ctx context.Context, r api.FirewallRequest) (*ap
 	}
 	if !r.DryRun {
 		on := c.LB.Integrated()
-		if err := c.saveFirewalls(on); err != nil {
+		if err := saveFirewalls(c.Dir, on); err != nil {
 			return nil, fmt.Errorf("%w: the rules are in place, but will not be kept after a restart", err)
 		}
 		c.Log.Info("firewall integration", "on", strings.Join(on, " "), "operations", len(lines))

@@ -131,6 +131,7 @@ type dockerNetwork struct {
 	ID              string `json:"Id,omitempty"`
 	Name            string
 	Driver          string
+	Scope           string `json:",omitempty"`
 	EnableIPv6      bool
 	ConfigOnly      bool `json:",omitempty"`
 	IPAM            ipamConfig
@@ -164,6 +165,7 @@ type container struct {
 	}
 	HostConfig struct {
 		NetworkMode     string
+		DNS             []string
 		AutoRemove      bool
 		PublishAllPorts bool
 		PortBindings    map[string][]struct{ HostPort string }
@@ -172,7 +174,7 @@ type container struct {
 		SandboxID string
 		Networks  map[string]struct {
 			NetworkID                    string
-			Aliases                      []string
+			Aliases, Links               []string
 			IPAddress, GlobalIPv6Address string
 		}
 	}

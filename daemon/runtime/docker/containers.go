@@ -41,6 +41,7 @@ type runtime struct {
 	describe   func(ctx context.Context, id string, d api.Description) error
 	readAll    func(context.Context) error // calls read for every container that may be attached
 	crashes    *crash.Crashes
+	seen       func(id string, c *container) // gets each one that is read, or nil if it does not run; may be nil
 }
 
 // containers gives the attachments of one runtime their names, labels and state. Events only say which
@@ -75,6 +76,9 @@ type tracked struct {
 }
 
 func newContainers(env controller.Env, c *client, r runtime) *containers {
+	if r.seen == nil {
+		r.seen = func(string, *container) {}
+	}
 	cs := &containers{Env: env, runtime: r, client: c, wake: make(chan struct{}, 1), known: map[string]*tracked{}}
 	cs.traefik.wake = make(chan struct{}, 1)
 	cs.hosts.wake = make(chan struct{}, 1)
@@ -224,6 +228,7 @@ func (cs *containers) read(ctx context.Context, id string) (attachment string, _
 	err := cs.client.call(ctx, http.MethodGet, "/containers/"+id+"/json", nil, nil, &c)
 	cs.noteRead()
 	if statusOf(err) == http.StatusNotFound || err == nil && c.State.Pid == 0 {
+		cs.seen(id, nil)
 		cs.mu.Lock()
 		defer cs.mu.Unlock()
 		t.unattached = false
@@ -232,6 +237,7 @@ func (cs *containers) read(ctx context.Context, id string) (attachment string, _
 	if err != nil {
 		return "", fmt.Errorf("inspect container %s: %w", short(id), err)
 	}
+	cs.seen(id, &c)
 	cs.mu.Lock()
 	if t.last != nil && t.last.State.Pid != c.State.Pid {
 		clear(t.signals) // they were for its last run

@@ -45,6 +45,7 @@ import (
 	"nodenet/api"
 	"nodenet/config"
 	"nodenet/daemon/runtime/crash"
+	"nodenet/daemon/runtime/docker/dnsproxy"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/controller"
 	"nodenet/internal/health"
@@ -68,6 +69,9 @@ type Options struct {
 	HasLink   func(name string) bool                   // in the node's own network namespace
 	Gateways  func(netns string) ([]netip.Addr, error) // of the default routes there
 	HoldPorts func()                                   // see publish.Ports.Hold
+
+	DNS     *dnsproxy.Node // nil: containers get no DNS proxy
+	Bridges *Bridges       // are kept current; may be nil
 
 	Sockets Sockets // also for Podman; nil: containers on the host's network are not served
 	Boot    string  // see attach.ThisBoot
@@ -107,6 +111,10 @@ type Docker struct {
 	addresses addresses
 	starts    starts
 
+	proxies   *dnsproxy.Proxies
+	directory directory
+	inherited []string // sandboxes at the start
+
 	mu        sync.Mutex
 	endpoints map[string]endpoint      // by Docker's ID, between CreateEndpoint and Join
 	asked     map[netip.Prefix]bool    // pools of networks that Docker is about to make
@@ -128,15 +136,19 @@ func New(o Options) *Docker {
 	d := &Docker{Options: o, client: newClient(apiSocket(o.Config.Node.Socket)),
 		endpoints: map[string]endpoint{}, asked: map[netip.Prefix]bool{}, made: map[string]*spec.Network{},
 		removed: map[string]bool{}, adopted: map[string]bool{}, offered: map[string]bool{}, warnings: map[string]string{},
-		deleted: map[string]chan struct{}{}, noIPv6: map[string]string{}, sandboxes: "/var/run/docker/netns"}
+		deleted: map[string]chan struct{}{}, noIPv6: map[string]string{}, sandboxes: defaultSandboxes}
 	d.networks = reconcile.New(reconcile.Options[[]spec.Network]{
 		Name: "docker", Logger: o.Log, Part: o.Part, Apply: d.applyNetworks, Same: sameNetworks,
 	})
 	d.containers = newContainers(o.Env, d.client, runtime{
 		name: "Docker", kind: state.EndpointDocker, describe: d.describe, readAll: d.readAll, crashes: o.Crashes,
 		attachment: func(c *container) string { return short(c.NetworkSettings.SandboxID) },
+		seen:       d.directory.set,
 		fix:        "let dockerd listen on " + d.client.socket,
 	})
+	if o.DNS != nil {
+		d.openProxies()
+	}
 	runtimes := []*containers{d.containers}
 	if o.Podman != nil {
 		runtimes = append(runtimes, o.Podman.containers)
@@ -169,7 +181,7 @@ func apiSocket(control string) string {
 func (d *Docker) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return d.networks.Run(ctx) })
-	for _, run := range []func(context.Context) error{d.serve, d.follow, d.containers.run, d.sweep, d.noteUses,
+	for _, run := range []func(context.Context) error{d.serve, d.follow, d.containers.run, d.sweep, d.noteUses, d.runProxies,
 		d.containers.runTraefik, d.containers.runHosts, restarter{Env: d.Env, client: d.client}.run} {
 		g.Go(func() error { return d.Part.Loop(ctx, run) })
 	}
@@ -190,6 +202,7 @@ func (d *Docker) Status() (s health.Report, ok bool) {
 	s = d.networks.Status()
 	s.AddEach(labelsUnused, d.containers.warnings(), "")
 	d.containers.reportUnattached(&s)
+	d.reportNames(&s)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	s.Summary = fmt.Sprintf("version %s, networks: %s", d.version, strings.Join(slices.Sorted(maps.Keys(d.offered)), ", "))

@@ -174,6 +174,7 @@ func (d *Docker) join(ctx context.Context, q joinRequest) (*joinAnswer, error) {
 		d.starts.end(req.EndpointID(i.Name))
 		return nil, err
 	}
+	d.serveNames(a.ID, q.SandboxKey)
 	return d.joined(a), nil
 }
 
@@ -243,6 +244,7 @@ func (d *Docker) deleteEndpoint(ctx context.Context, q struct{ EndpointID string
 	delete(d.noIPv6, short(q.EndpointID))
 	d.mu.Unlock()
 	if e := d.connected(q.EndpointID); e != nil {
+		defer d.noteLeft(spec.AttachmentID(e.ID))
 		return empty{}, d.detach(ctx, e)
 	}
 	return empty{}, nil

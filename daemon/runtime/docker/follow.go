@@ -1,6 +1,7 @@
 package docker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,8 +35,8 @@ func (d *Docker) follow(ctx context.Context) error {
 			d.addresses.recall(d.Store.Snapshot(), d.Now())
 		}
 		d.addresses.event(e, d.Now())
-		if e.Type == "network" && e.Actor.Attributes["type"] == Driver || e.Type == "container" && e.Action == "create" {
-			d.networks.Wake() // a new container may have a static address
+		if e.Type == "network" && e.Actor.Attributes["type"] == Driver || e.Action == "create" {
+			d.networks.Wake() // a new container may have a static address, and a new network a bridge
 		}
 	}, func(err error) {
 		d.following.Store(false)
@@ -105,12 +106,16 @@ func (d *Docker) list(ctx context.Context, all bool, endpoints []*state.Endpoint
 // startTime is how long a container may take from its first interface until Docker knows its sandbox.
 const startTime = time.Minute
 
-// readAll describes all containers. It detaches those that ended while this daemon did not answer dockerd,
-// but only if Docker has answered every question.
 func (d *Docker) readAll(ctx context.Context) error {
 	if err := d.greet(ctx); err != nil {
 		return err
 	}
+	return cmp.Or(d.readAttached(ctx), d.readNames(ctx))
+}
+
+// readAttached describes all containers. It detaches those that ended while this daemon did not answer dockerd,
+// but only if Docker has answered every question.
+func (d *Docker) readAttached(ctx context.Context) error {
 	began, left := d.Now(), d.containers.attached()
 	if len(left) == 0 {
 		return nil

@@ -76,5 +76,6 @@ func (d *Docker) describe(ctx context.Context, id string, desc api.Description) 
 			d.restoreSysctl(e)
 		}
 	}
+	d.serveNames(id, desc.Netns) // the daemon may not see Docker's mounts
 	return d.Attachments.Describe(ctx, id, desc)
 }

@@ -2,6 +2,7 @@ package setup
 
 import (
 	"errors"
+	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -58,7 +59,37 @@ func (s *setup) setUpDocker(p plan, r *Runtime) error {
 	return nil
 }
 
-// undoDockerSetup takes setUpDocker back. Without a restart it needs no checks, and so works while the package is removed.
+// Command makes nodenet the DNS server of all of Docker's containers.
+const Command = "nodectl runtime setup --restart"
+
+// skipDocker does what containers need that join a network.
+func (s *setup) skipDocker(r *Runtime) {
+	if s.Host == nil || SystemDockerd(s.running) == nil {
+		return
+	}
+	s.integrateDocker(r)
+	if reason := s.Host.SetupReason(); reason != "" && !DockerUses(s.Root, s.DNS) {
+		r.Notes = append(r.Notes, reason)
+		r.Then = Command
+	}
+}
+
+// DockerUses reports whether Docker gives a resolver to all containers. It does not between Setup and its restart.
+func DockerUses(root string, resolver netip.Addr) bool {
+	if !slices.Contains(DockerDNS(root), resolver) {
+		return false
+	}
+	s := &setup{Options: Options{Root: root}}
+	started, err := os.Stat(s.at(dockerPIDFile))
+	if err != nil || s.dockerIsCurrent() {
+		return true
+	}
+	recorded, err := os.Stat(s.at(recordFile)) // if that is older, somebody else has edited daemon.json
+	return err != nil || recorded.ModTime().Before(started.ModTime())
+}
+
+// undoDockerSetup takes setUpDocker back, but for the firewall, which containers that join still need.
+// Without a restart it needs no checks, and so works while the package is removed.
 func (s *setup) undoDockerSetup(done change, r *Runtime) error {
 	var err error
 	if s.Restart && (!same(done.Before, done.After) || !s.dockerIsCurrent()) {
@@ -68,9 +99,6 @@ func (s *setup) undoDockerSetup(done change, r *Runtime) error {
 	}
 	if err != nil {
 		return err
-	}
-	if done.Firewall {
-		s.separateDocker(r)
 	}
 	written, _ := findDNS(done.After.Text) // it has no servers if dockerd has the option
 	if len(written.servers) == 0 || s.DryRun {

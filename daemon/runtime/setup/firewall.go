@@ -1,7 +1,6 @@
 package setup
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -36,39 +35,6 @@ func (s *setup) integrateDocker(r *Runtime) {
 		return
 	}
 	r.Changes = append(r.Changes, s.did("integrate", "Docker's firewall"))
-	if err := s.recordIntegration(); err != nil {
-		r.Error = "note what was changed: " + err.Error()
-	}
-}
-
-// recordIntegration lets Undo remove the rules. Those that the operator has asked for stay.
-func (s *setup) recordIntegration() error {
-	if s.DryRun {
-		return nil
-	}
-	if s.earlier(daemonJSON) == nil { // the file was right already, or dockerd has the option
-		now, err := look(s.at(daemonJSON))
-		if err != nil {
-			return err
-		}
-		now = cmp.Or(now, &content{})
-		s.changes = append(s.changes, change{Runtime: nameDocker, Path: daemonJSON, Before: now, After: now})
-	}
-	s.earlier(daemonJSON).Firewall = true
-	return s.save()
-}
-
-// separateDocker takes integrateDocker back.
-func (s *setup) separateDocker(r *Runtime) {
-	q := api.FirewallRequest{Names: []string{dockerFirewall}, Remove: true, DryRun: s.DryRun}
-	switch err := s.Host.ChangeFirewalls(q); {
-	case err == nil:
-		r.Changes = append(r.Changes, s.did("remove", "nodenet's rules from Docker's firewall"))
-	case api.IsDown(err):
-		r.Notes = append(r.Notes, "if you start nodenet again, run: nodectl firewall remove docker")
-	default:
-		r.Error = fmt.Sprintf("%v: run `nodectl firewall remove docker`", err)
-	}
 }
 
 // dnsRule is the rule by which ufw lets the queries of containers in, as `ufw show added` prints it.
@@ -111,19 +77,16 @@ func (s *setup) addDNSRule(r *Runtime) error {
 	return nil
 }
 
-// needsDNSRule reports whether Undo must leave the rule for a later call. Containers keep the resolver until they restart.
+// needsDNSRule reports whether Undo must leave the rule for a later call. Containers that join need it for their fallback.
 // Once the daemon has stopped, their queries are forwarded, and the rule does not apply.
 func (s *setup) needsDNSRule(resolver string, r *Runtime) bool {
 	if s.Host == nil {
 		return true
 	}
-	if _, err := s.Host.ListFirewalls(); api.IsDown(err) || s.DryRun && s.Restart {
+	if _, err := s.Host.ListFirewalls(); api.IsDown(err) {
 		return false
 	}
-	if users, err := s.Host.ResolverUsers(resolver); err == nil && len(users) == 0 {
-		return false
-	}
-	r.Notes = append(r.Notes, dnsRuleText+resolver+" stays while containers use it: run this command again afterwards")
+	r.Notes = append(r.Notes, dnsRuleText+resolver+" stays while the daemon runs, for containers on nodenet's networks")
 	return true
 }
 

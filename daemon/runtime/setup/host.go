@@ -14,6 +14,8 @@ import (
 type Host interface {
 	Firewalls
 	Dockerds() []Dockerd
+	// SetupReason returns why the running Docker needs its setup; empty: containers that join work without it.
+	SetupReason() string
 	// ResolverUsers names the running containers that were given a name server.
 	ResolverUsers(resolver string) ([]string, error)
 	// ChangeDocker makes a change unless it would break something, and reverts it if it has. It adds what it does to r.

@@ -25,12 +25,16 @@ type server struct {
 	dockerds   []Dockerd
 	users      []string // of the resolver
 
-	refusal, failure, daemonErr, listErr error
+	setupReason string
+
+	refusal, failure, daemonErr error
 }
+
+func (h *server) SetupReason() string { return h.setupReason }
 
 func (h *server) Dockerds() []Dockerd { return h.dockerds }
 
-func (h *server) ResolverUsers(string) ([]string, error) { return h.users, h.listErr }
+func (h *server) ResolverUsers(string) ([]string, error) { return h.users, nil }
 
 func (h *server) ChangeDocker(c DockerChange, r *Runtime) error {
 	if h.refusal != nil {
@@ -100,7 +104,6 @@ const (
 	ruleCreated = "created the rule of ufw for DNS queries to 10.96.0.10"
 	ruleRemoved = "removed the rule of ufw for DNS queries to 10.96.0.10"
 	ufwNote     = "note: if ufw drops forwarded packets, run: nodectl firewall integrate ufw"
-	separated   = "removed nodenet's rules from Docker's firewall"
 )
 
 func TestDockerIsRestartedOnceAndOnlyOnRequest(t *testing.T) {
@@ -120,20 +123,50 @@ func TestDockerIsRestartedOnceAndOnlyOnRequest(t *testing.T) {
 	if h.restarts != 1 || !h.integrated {
 		t.Errorf("%d restarts, integrated: %t", h.restarts, h.integrated)
 	}
-	want(Undo, restart, removed, "restarted Docker", separated)
+	want(Undo, restart, removed, "restarted Docker")
 }
 
-func TestUndoRemovesOnlyTheRulesOfSetup(t *testing.T) {
+func TestUndoKeepsTheFirewallForContainersThatJoin(t *testing.T) {
 	o, h, want := dockerServer(t)
-	h.integrated = true
-	want(Setup, o, created)
+	want(Setup, o, created, integrated)
 	want(Undo, o, removed)
+	if !h.integrated {
+		t.Error("Docker's firewall is no longer integrated")
+	}
+}
 
-	h.integrated = false
-	write(t, o.Root+daemonJSON, `{"dns": ["10.96.0.10"]}`)
+func TestSkipDocker(t *testing.T) {
+	o, h, want := dockerServer(t)
+	h.dockerds = []Dockerd{{}}
+	write(t, o.Root+daemonJSON, "{ an edit that is not finished")
+	before := tree(t, o.Root)
+	o.SkipDocker = true
 	want(Setup, o, integrated)
-	write(t, o.Root+daemonJSON, `{"dns": ["10.96.0.10"], "debug": true}`)
-	want(Undo, o, separated)
+	h.setupReason = "it is old"
+	want(Setup, o, "note: it is old")
+	if diff := cmp.Diff(before, tree(t, o.Root)); diff != "" {
+		t.Errorf("files (-before +after):\n%s", diff)
+	}
+}
+
+func TestDockerUsesTheResolverFromItsRestartOn(t *testing.T) {
+	o, _, _ := dockerServer(t)
+	want := func(when string, uses bool) {
+		t.Helper()
+		if got := DockerUses(o.Root, o.DNS); got != uses {
+			t.Errorf("%s: %t", when, got)
+		}
+	}
+	want("before the setup", false)
+	results(t, Setup, o)
+	want("before the restart", false)
+	o.Restart = true
+	results(t, Setup, o)
+	want("after the restart", true)
+	if err := os.Chtimes(o.Root+daemonJSON, time.Time{}, time.Now().Add(time.Hour)); err != nil {
+		t.Fatal(err)
+	}
+	want("after another edit", true)
 }
 
 func TestFirewallsThatAreLeftGetANote(t *testing.T) {
@@ -145,18 +178,16 @@ func TestFirewallsThatAreLeftGetANote(t *testing.T) {
 	want(Setup, o, ruleCreated, integrated, ufwNote)
 	want(Setup, o, ufwNote)
 	h.daemonErr = fs.ErrNotExist
-	want(Undo, o, removed, ruleRemoved, "note: if you start nodenet again, run: nodectl firewall remove docker")
+	want(Undo, o, removed, ruleRemoved)
 }
 
 func TestTheRuleStaysWhileContainersNeedIt(t *testing.T) {
 	o, h, want := dockerServer(t)
 	h.ufw, h.users = true, []string{"app"}
 	want(Setup, o, created, ruleCreated, integrated, ufwNote)
-	want(Undo, o, removed, separated, "note: these containers use nodenet's DNS until they are restarted: app",
-		"note: the rule of ufw for DNS queries to 10.96.0.10 stays while containers use it: run this command again afterwards")
-	h.users, h.listErr = nil, errors.New("no response")
-	want(Undo, o, "note: the rule of ufw for DNS queries to 10.96.0.10 stays while containers use it: run this command again afterwards")
-	h.listErr = nil
+	want(Undo, o, removed, "note: these containers use nodenet's DNS until they are restarted: app",
+		"note: the rule of ufw for DNS queries to 10.96.0.10 stays while the daemon runs, for containers on nodenet's networks")
+	h.daemonErr = fs.ErrNotExist
 	want(Undo, o, ruleRemoved)
 	if len(h.rules) > 0 {
 		t.Errorf("rules: %q", h.rules)
@@ -167,7 +198,7 @@ func TestTheOperatorsRuleStays(t *testing.T) {
 	o, h, want := dockerServer(t)
 	h.ufw, h.rules = true, []string{"ufw allow to 10.96.0.10 port 53"}
 	want(Setup, o, created, integrated, ufwNote)
-	want(Undo, o, removed, separated)
+	want(Undo, o, removed)
 }
 
 func TestAFailureLeavesTheFilesAsTheyWere(t *testing.T) {

@@ -135,7 +135,7 @@ func DockerDNS(root string) (out []netip.Addr) {
 func (s *setup) docker() plan {
 	p := plan{name: nameDocker, then: "systemctl restart docker"}
 	server := s.DNS.String()
-	if p.notes, p.err = s.inspectDocker(); p.err != nil || s.onlyRootless() {
+	if p.notes, p.err = s.inspectDocker(); p.err != nil || s.onlyRootless() || s.SkipDocker {
 		return p
 	}
 	options := append(s.dockerOptions(), s.runningOptions()...)

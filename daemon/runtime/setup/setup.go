@@ -29,6 +29,9 @@ type Options struct {
 	// OnlyKubernetes installs the CNI plugin for pods, and leaves the settings of other runtimes alone.
 	OnlyKubernetes bool
 
+	// SkipDocker leaves Docker's settings alone. Only its firewall is integrated.
+	SkipDocker bool
+
 	// Restart restarts Docker, unless it has read its settings already.
 	Restart bool
 	// Host is the running system; nil: only files change, as for a disk image.
@@ -84,6 +87,8 @@ func Setup(o Options) ([]Runtime, error) {
 		err := p.err
 		switch {
 		case err != nil:
+		case p.name == nameDocker && s.SkipDocker:
+			s.skipDocker(&r)
 		case p.name == nameDocker && s.Host != nil && !s.onlyRootless():
 			err = s.setUpDocker(p, &r)
 		default:

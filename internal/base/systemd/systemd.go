@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -46,6 +47,11 @@ func Loaded(ctx context.Context, unit string) bool {
 
 // ShutsDown reports whether the whole machine is being shut down.
 func ShutsDown(ctx context.Context) bool { return ask(ctx, "is-system-running") == "stopping" }
+
+// Stops reports whether a unit has been told to stop, and not to restart.
+func Stops(ctx context.Context, unit string) bool {
+	return slices.Contains(strings.Fields(ask(ctx, "list-jobs", "--no-legend", unit)), "stop")
+}
 
 // ask returns what systemctl prints. Its exit status is part of some answers, and no error.
 func ask(ctx context.Context, args ...string) string {

@@ -69,6 +69,9 @@ func (r *run) check(h *host, nodefile string, choices *config.Choices) error {
 		}
 		flags = []string{"--joining", string(text)}
 	}
+	if r.skipsDocker(h) {
+		flags = append(flags, skipDocker)
+	}
 	p, err := h.plan(nodefile, slices.Concat(flags, []string{"--restart"})...)
 	if err == nil && p.refusal() != nil && !r.MustRestart { // perhaps only the restart is refused
 		p, err = h.plan(nodefile, flags...)

@@ -28,6 +28,8 @@ type Options struct {
 	DryRun bool
 	// MustRestart says that a host fails if its Docker cannot be restarted safely. Otherwise it joins without that.
 	MustRestart bool
+	// SkipDocker leaves Docker's settings alone. Otherwise a host gets them unless the member runs Docker without them.
+	SkipDocker bool
 
 	Progress      func(host, text string)
 	SudoPassword  func(host string) (string, error)
@@ -61,6 +63,8 @@ type run struct {
 	Options
 	member *host
 	shells []*overssh.Shell
+	// dockerDNS is that of Options.Member.
+	dockerDNS api.DockerDNS
 }
 
 // Add adds one or more hosts. It logs in to all of them first, and has changed nothing if it returns an error.
@@ -106,9 +110,11 @@ func (r *run) connect(ctx context.Context, addresses []overssh.Host) (hosts []*h
 		if r.member, err = r.login(ctx, *r.Member, needSocket); err != nil {
 			return nil, err
 		}
-		if _, err := r.member.status(); err != nil {
+		st, err := r.member.status()
+		if err != nil {
 			return nil, fmt.Errorf("%s: %w", r.member.name, err)
 		}
+		r.dockerDNS = st.DockerDNS
 	}
 	for _, a := range addresses {
 		h, err := r.login(ctx, a, needRoot)

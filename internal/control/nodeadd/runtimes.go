@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+
+	"nodenet/api"
 )
 
 // runtime is an element of the output of `nodectl runtime setup`, whose package builds only for Linux.
@@ -20,12 +22,31 @@ func (h *host) reportRuntime(rt runtime) {
 	}
 }
 
-// setUpRuntimes changes the files of the host's runtimes in any case, and restarts Docker with consent.
+const skipDocker = "--skip-docker"
+
+// skipsDocker reports whether the settings of a host's Docker stay as they are. If only the member suggests that, a host
+// still gets them if its nodenet needs them, or its Docker does and may be restarted.
+func (r *run) skipsDocker(h *host) bool {
+	if r.SkipDocker || r.dockerDNS != api.DockerDNSJoined {
+		return r.SkipDocker
+	}
+	if !h.succeeds("nodectl", "runtime", "setup", skipDocker, "--help") {
+		return false
+	}
+	return !r.MustRestart || h.succeeds("nodectl", "host-check", "--docker-only", "--socket", h.socket())
+}
+
+const noRuntime = "found no container runtime: if you install one, see `nodectl runtime setup --help`"
+
+// setUpRuntimes changes the files of the host's runtimes, and restarts Docker with consent.
 func (r *run) setUpRuntimes(h *host) error {
+	if r.skipsDocker(h) {
+		return h.runSetup("runtime", "setup", skipDocker)
+	}
 	plan, err := nodectl[[]runtime](h, "runtime", "setup", "--restart", "--dry-run")
 	if len(plan) == 0 {
 		if err == nil {
-			h.report("found no container runtime: if you install one, run `nodectl runtime setup` there")
+			h.report(noRuntime)
 		}
 		return err
 	}
@@ -49,7 +70,14 @@ func (r *run) setUpRuntimes(h *host) error {
 		h.report("Docker was not restarted, so its containers cannot resolve the cluster's names yet")
 		h.result.Then = []string{"systemctl restart docker"}
 	}
+	return h.runSetup(args...)
+}
+
+func (h *host) runSetup(args ...string) error {
 	done, err := nodectl[[]runtime](h, args...)
+	if len(done) == 0 && err == nil {
+		h.report(noRuntime)
+	}
 	var failures []error
 	for _, rt := range done {
 		h.reportRuntime(rt)

@@ -51,7 +51,7 @@ func (r *Reader) do(step scenario.Step) {
 		case command == "reboot":
 			srv.Reboot()
 		case strings.HasPrefix(command, "nodectl node add") && step.Output != "":
-			r.lan.s.Want(srv.Run(AtTerminal(command, "y", "y")), step.Patterns()...)
+			r.lan.s.Want(srv.Run(AtTerminal(command)), step.Patterns()...)
 		case step.Output == "":
 			srv.Run(command)
 		default:

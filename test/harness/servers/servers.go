@@ -158,6 +158,15 @@ func (l *LAN) Listen(addr string) (listener net.Listener, err error) {
 	return listener, err
 }
 
+// ListenPacket receives UDP on that other machine.
+func (l *LAN) ListenPacket(addr string) (conn net.PacketConn, err error) {
+	err = netns.In("/run/netns/"+l.name, func() error {
+		conn, err = net.ListenPacket("udp", addr)
+		return err
+	})
+	return conn, err
+}
+
 // Dial connects from the server. The address is no name.
 func (srv *Server) Dial(ctx context.Context, network, addr string) (conn net.Conn, err error) {
 	err = netns.In(srv.Netns(), func() error {

@@ -30,7 +30,8 @@ func habits(here, there *servers.Server) {
 	fixed := here.Run("docker exec fixed hostname -i")
 	here.Run("systemctl reset-failed docker; systemctl restart docker")
 	there.Until("ping -c 1 -W 1 " + fixed)
-	here.Run(`docker start two; sed -i '0,/{/s//{"live-restore": true,/' /etc/docker/daemon.json; systemctl kill --kill-whom=main -s HUP docker`)
+	here.Run(`docker start two; echo '{"live-restore": true}' | install -D /dev/stdin /etc/docker/daemon.json
+		systemctl kill --kill-whom=main -s HUP docker`)
 	here.Until("docker info | grep 'Live Restore Enabled: true'")
 	here.Run("systemctl reset-failed docker; systemctl restart docker; docker rename two three")
 	reaches("three")

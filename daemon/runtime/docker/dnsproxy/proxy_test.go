@@ -1,0 +1,131 @@
+package dnsproxy
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+
+	wire "github.com/miekg/dns"
+
+	"nodenet/dns/plugin/plugintest"
+	"nodenet/internal/base/netns"
+	"nodenet/test/harness/needs"
+)
+
+// place is the path of a network namespace that ends with the test.
+type place string
+
+func newPlace(t *testing.T) place {
+	var f *os.File
+	err := netns.Alone(func() (err error) {
+		f, err = netns.Open(netns.Current)
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { f.Close() })
+	return place(fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), f.Fd()))
+}
+
+func (p place) run(t *testing.T, script string) string {
+	t.Helper()
+	out, err := exec.Command("nsenter", "--net="+string(p), "sh", "-ec", script).CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s", script, err, out)
+	}
+	return string(out)
+}
+
+// serve responds to all queries with one record.
+func (p place) serve(t *testing.T, at, record string) {
+	handler := wire.HandlerFunc(func(w wire.ResponseWriter, q *wire.Msg) { _ = w.WriteMsg(reply(q, record)) })
+	udp, tcp := &wire.Server{Handler: handler}, &wire.Server{Handler: handler}
+	err := netns.In(string(p), func() (err error) {
+		udp.PacketConn, err = net.ListenPacket("udp", at)
+		if err == nil {
+			tcp.Listener, err = net.Listen("tcp", at)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	plugintest.Start(t, udp)
+	plugintest.Start(t, tcp)
+}
+
+func (p place) want(t *testing.T, name, record string) {
+	t.Helper()
+	err := netns.In(string(p), func() error {
+		client := wire.Client{Timeout: time.Minute}
+		m, _, err := client.Exchange(new(wire.Msg).SetQuestion(name, wire.TypeA), "127.0.0.11:53")
+		if err == nil && !strings.HasSuffix(record, plugintest.Data(m)) {
+			return fmt.Errorf("%s, want %s", plugintest.Data(m), record)
+		}
+		return err
+	})
+	if err != nil {
+		t.Errorf("%s: %v", name, err)
+	}
+}
+
+func TestLifeOfASandbox(t *testing.T) {
+	needs.Root(t, "creates network namespaces")
+	needs.Program(t, "nft")
+	const ofFallback = "5 A 10.96.0.12"
+	sandbox, host := newPlace(t), newPlace(t)
+	sandbox.run(t, "ip link set lo up; ip link add eth0 type veth peer name port netns "+string(host)+`
+		ip address add 10.244.0.2/24 dev eth0; ip link set eth0 up`)
+	host.run(t, "ip address add 10.244.0.1/24 dev port; ip link set port up")
+	sandbox.serve(t, "127.0.0.11:53", ofDocker)
+	host.serve(t, "10.244.0.1:53", ofFallback)
+
+	container := &oneContainer{facts: &Facts{}}
+	for i := range 500 {
+		container.facts.Foreign = append(container.facts.Foreign, fmt.Sprintf("%060d.%060d.", 0, i))
+	}
+	node := nodeWith(ofCluster)
+	node.SetUp = func() bool { return false }
+	node.Fallback = func() netip.Addr { return netip.MustParseAddr("10.244.0.1") }
+	start := func() *Proxies {
+		ps := New(node, container, nil)
+		t.Cleanup(ps.Close)
+		ps.Serve("a", string(sandbox))
+		return ps
+	}
+	traces := func() string {
+		return sandbox.run(t, "nft list ruleset; cat /proc/sys/net/ipv4/conf/eth0/route_localnet")
+	}
+
+	ps := start()
+	sandbox.want(t, "db.", ofCluster)
+	plugintest.WaitFor(t, "the fallback", func() bool { return strings.HasSuffix(traces(), "1\n") })
+	ps.Close()
+	sandbox.want(t, "db.", ofFallback)
+	sandbox.want(t, container.facts.Foreign[1], ofDocker)
+
+	const pingLoopback = "ping -c 1 -W 1 127.0.0.1 >/dev/null"
+	host.run(t, "echo 1 >/proc/sys/net/ipv4/conf/port/route_localnet; ip route add 127.0.0.1 via 10.244.0.2; ! "+pingLoopback)
+	sandbox.run(t, "nft flush chain ip nodenet-dns guard-eth0")
+	host.run(t, pingLoopback) // the control
+
+	node.SetUp = func() bool { return true } // this container is older than the setup
+	ps = start()
+	sandbox.want(t, "db.", ofCluster)
+	container.left.Store(true)
+	sandbox.want(t, "db.", ofDocker)
+	ps.Changed("a")
+	plugintest.WaitFor(t, "the end of the proxy", func() bool { return ps.find("a") == nil })
+
+	container.left.Store(false)
+	ps.Serve("a", string(sandbox))
+	if got := traces(); got != "0\n" {
+		t.Errorf("left in the sandbox:\n%s", got)
+	}
+}

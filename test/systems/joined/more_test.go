@@ -1,0 +1,113 @@
+package joined
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"nodenet/test/harness/scenario"
+	"nodenet/test/harness/servers"
+)
+
+// Docker 28 waits for the driver. Earlier ones only usually leave it the time, so they must ask for the setup.
+func TestSystemFirstQuery(t *testing.T) {
+	const starts = 200
+	s := scenario.New(t)
+	w := newSite(s, servers.Boot(s, 2, servers.NewDocker, servers.OldDocker))
+	w.lan.Each("dpkg -i /share/*.deb; nodectl service add db --port 80 --backend 10.244.9.8")
+	resolved := func(on *servers.Server) int {
+		on.Until("docker network inspect pods")
+		out := on.Run(fmt.Sprintf(`for i in 1 2 3 4; do timeout 20m sh -c 'while :; do :; done' >/dev/null 2>&1 & busy+=" $!"; done
+			seq %d | xargs -P 4 -I _ docker run --rm --network pods bb nslookup -type=a -retry=1 -timeout=15 db. || true
+			kill $busy`, starts))
+		return strings.Count(out, "Address: 10.96.")
+	}
+	for _, on := range w.lan.Servers {
+		n := resolved(on)
+		t.Logf("Docker %s: %d of %d first queries", on.Run("docker version -f {{.Server.Version}}"), n, starts)
+		on.Until("! ls -l /proc/$(systemctl show -P MainPID nodenet)/fd | grep netns")
+		w.start(on, "app", "--network pods")
+		if strings.Contains(on.Run("nodectl status"), "nodectl runtime setup --restart") {
+			on.Run("nodectl runtime setup --restart")
+			n = resolved(on)
+		}
+		if n != starts {
+			t.Errorf("%s: %d of %d first queries have resolved", on.Name, n, starts)
+		}
+	}
+	w.lan.Servers[0].Run("test ! -e /etc/docker/daemon.json")
+}
+
+func TestSystemSetupAndBack(t *testing.T) {
+	s := scenario.New(t)
+	w := newSite(s, servers.BootWithSSH(s, 3, servers.NewDocker, servers.NewDocker, servers.OldDocker))
+	host := w.lan.Servers[0]
+	host.Run(`echo '{"dns": ["192.168.1.2"]}' | install -D /dev/stdin /etc/docker/daemon.json; systemctl restart docker
+		docker network create -o com.docker.network.bridge.name=shop0 shop
+		dpkg -i /share/*.deb; nodectl service add db --port 80 --backend 10.244.9.8`)
+	host.Until("docker network inspect pods")
+	const office, service = "wiki.office=192.168.1.7", "db.default.svc.cluster.local=10.96."
+	w.start(host, "other", "--network shop --restart always")
+	app := w.start(host, "app", "--network pods --restart always")
+	app.resolves(office, service)
+
+	// A single node has no fallback resolver.
+	app.losesNothing("systemctl restart nodenet", []string{"udp", "tcp"}, office, service)
+	app.losesNothing("systemctl stop nodenet; systemctl start nodenet", []string{"udp"}, office)
+	host.Reboot()
+	w.find(host, "app").resolves(office, service)
+
+	for _, edit := range []string{
+		`echo '{"hosts": ["unix:///run/docker.sock"]}' >/etc/docker/daemon.json`,
+		`echo 'DOCKER_OPTS="--no-such-flag"' >/etc/default/docker`,
+	} {
+		before := host.Run("cp /etc/docker/daemon.json .; " + edit + "; " + dockerState)
+		s.Want(host.Run("! nodectl runtime setup --restart"), "dockerd would not start again")
+		if after := host.Run(dockerState); after != before {
+			t.Errorf("a refusal has changed %s to %s", before, after)
+		}
+		host.Run("cp daemon.json /etc/docker; : >/etc/default/docker")
+	}
+
+	host.Run("nodectl runtime setup --restart")
+	w.find(host, "other").resolves(office, service)
+	app = w.find(host, "app")
+	app.resolves(office, service)
+	host.Run(app.inside(untouched))
+
+	host.Run("nodectl runtime setup --undo --restart; cmp daemon.json /etc/docker/daemon.json")
+	w.find(host, "other").resolves(office, "db.default.svc.cluster.local=NXDOMAIN")
+	w.find(host, "app").resolves(office, service)
+
+	s.Want(host.Run("nodectl node add --yes --package /share ssh://server2 ssh://server3"), "server3: Docker: restarted Docker")
+	w.lan.Servers[1].Run("test ! -e /etc/docker/daemon.json")
+	w.lan.Servers[1].Until("docker run --rm --network pods bb ping -c 1 app")
+}
+
+// A firewall that drops queries to the host costs only the fallback, and the status has its rule.
+func TestSystemHostFirewalls(t *testing.T) {
+	s := scenario.New(t)
+	others := []string{"firewalld.service", "NetworkManager.service", "NetworkManager-wait-online.service", "keepalived.service"}
+	w := newSite(s, servers.BootWith(s, 2, "hosts-1", others, servers.NewDocker, servers.NewDocker))
+	host, peer := w.lan.Servers[0], w.lan.Servers[1]
+	host.Run("ufw allow from 192.168.1.0/24; ufw --force enable; dpkg -i /share/*.deb")
+	s.Want(peer.Run("iptables -I DOCKER-USER -s 203.0.113.0/24 -j DROP; dpkg -i /share/*.deb"), "your rules in DOCKER-USER")
+	peer.Run("nodectl join " + host.Run("nodectl token 2>/dev/null"))
+	s.Reject(peer.Run("iptables -S DOCKER-USER"), "nodenet")
+	peer.Until("nodectl status | grep 'nodectl firewall integrate docker'")
+	peer.Run("nodectl firewall integrate docker")
+	peer.Until("docker network inspect pods")
+	w.start(peer, "db", "--network pods")
+
+	app := w.start(host, "app", "--network pods")
+	app.willResolve(ofCluster, public)
+	host.Run("docker exec app ping -c 1 db; systemctl stop nodenet")
+	app.resolves(public)
+	host.Run("systemctl start nodenet")
+	host.Until("nodectl status | grep 'ufw .*allow'")
+	host.Run(s.Match(host.Run(`nodectl status -o json`), "(ufw [a-z ]*allow[^`\"]*)"))
+	host.Until(app.inside(hasFallback))
+	host.Until("nodectl status --check")
+	host.Run("systemctl stop nodenet")
+	app.resolves(ofCluster, public)
+}
