@@ -201,7 +201,7 @@ func TestSystemRangeInUse(t *testing.T) {
 	try(t, past{
 		prepare: func(h *host) {
 			h.joinLANInRange()
-			h.Run("docker network create -d macvlan --subnet 10.100.0.0/24 unrouted")
+			h.Run("docker network create -o com.docker.network.bridge.inhibit_ipv4=true --subnet 10.100.0.0/24 unrouted")
 		},
 		installed: func(h *host, output string) {
 			h.s.Want(output, "uses 10.144.0.0/16 for network pods", "uses 10.112.0.0/16 for services")
