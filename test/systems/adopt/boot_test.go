@@ -50,7 +50,7 @@ func TestSystemNetworkAfterRuntime(t *testing.T) {
 			"Type=oneshot\nRemainAfterExit=yes\nExecStart=true"))
 	}})
 	h.install()
+	h.s.Reject(h.Run(planBoot+" || true"), "ordering cycle")
 	h.Reboot()
-	h.s.Reject(h.Run("journalctl -b -o cat _PID=1"), "ordering cycle")
 	h.Run("for unit in nodenet containerd uplink docker; do systemctl is-active $unit; done")
 }

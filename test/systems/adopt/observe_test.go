@@ -36,6 +36,9 @@ const (
 	probeTime = 2 * time.Second
 )
 
+// planBoot prints any ordering cycle. The journal lacks those of the boot, which systemd finds before journald runs.
+const planBoot = "systemd-analyze verify --man=no default.target 2>&1"
+
 // hostState prints facts, with "|" between their fields. It leaves out the names that Docker makes up.
 const hostState = `set +e; {
 	ip -o link | awk -F '[:@] ?' '{ print "interface|" $2 "|exists" }'
@@ -53,7 +56,7 @@ const hostState = `set +e; {
 		sed 's,/,.,g; s/:/|/; s/^/sysctl|/'
 	md5sum /etc/{hosts,resolv.conf,dhcpcd.conf,docker/daemon.json} | awk '{ print "file|" $2 "|" $1 }'
 	systemctl --failed --plain --no-legend | awk '{ print "unit|" $1 "|failed" }'
-	journalctl -b -o cat _PID=1 | sed -n 's/.*ordering cycle.*/unit|&|/p'
+	` + planBoot + ` | sed -n 's/.*ordering cycle.*/unit|&|/p'
 	echo "restart|docker|$(journalctl -b -o cat _PID=1 | grep -c '^Started docker.service')"
 } 2>/dev/null | grep -v veth | sed -E 's/br-[0-9a-f]{12}/br-ID/g'
 `
