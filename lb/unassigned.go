@@ -33,6 +33,13 @@ func unassignedChains() []nft.Chain {
 		clients = append(clients, nft.Rule{nft.In(v.Name("local"), v.Saddr()), refuse}) // behind another CNI plugin's link
 		errors = append(errors, nft.Rule{nft.Reject{V: v, Host: true}})
 	}
+	// Chain transit passes all addresses of a range, but an unassigned one is no path between the host's LANs.
+	isolate := nft.GoTo("isolated")
+	clients = append(clients, nft.Rule{nft.In("apart", nft.Iif, nft.Oif), isolate})
+	for _, v := range nft.Versions {
+		clients = append(clients, nft.Rule{nft.In(v.Name("notransit"), nft.Iif, nft.Oif),
+			nft.In(v.Name("cluster"), v.OrigDaddr()), isolate})
+	}
 	return []nft.Chain{{Name: "leaving", Rules: leaving}, {Name: "unassigned", Rules: clients}, {Name: refusal, Rules: errors}}
 }
 

@@ -35,4 +35,9 @@ func TestLANsStayApart(t *testing.T) {
 	}
 	s.Until(scenario.Machine, ping("home", "10.1.3.2"))
 	s.Fail(scenario.Machine, ping("home", "10.1.2.2"))
+
+	t.Log("also at an unassigned address of the workloads' range")
+	s.Shell("node1", `ip -n home address add 10.244.200.5 dev eth0; ip route add 10.244.200.5 via 10.1.1.2`)
+	s.Until("node1", "ping -c1 -W1 10.244.200.5")
+	s.Fail(scenario.Machine, ping("guests", "10.244.200.5"))
 }
