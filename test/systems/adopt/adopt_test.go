@@ -64,6 +64,8 @@ type host struct {
 	lan    *servers.LAN
 	past   past
 	before []string
+	// probesRanges is off before the installation, which would find the probes and choose other ranges.
+	probesRanges bool
 }
 
 // workloads run on every server: a container with a published port on Docker's default bridge, and one on a network of its own.

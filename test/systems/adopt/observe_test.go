@@ -91,10 +91,12 @@ func (h *host) observe(places []place, more string) (facts []fact, _ error) {
 	}
 
 	targets := map[string]string{ // names by address
-		h.Addr + ":8080":              "the published port",
-		internet + ":" + probePort:    "the internet",
-		inServices + ":" + probePort:  "a server in the service range",
-		inWorkloads + ":" + probePort: "a server in the workloads' range",
+		h.Addr + ":8080":           "the published port",
+		internet + ":" + probePort: "the internet",
+	}
+	if h.probesRanges {
+		targets[inServices+":"+probePort] = "a server in the service range"
+		targets[inWorkloads+":"+probePort] = "a server in the workloads' range"
 	}
 	for _, p := range places {
 		stop, err := p.serve()

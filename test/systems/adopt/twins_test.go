@@ -44,7 +44,7 @@ type trait struct {
 	prepare, running string
 	// facts prints further ones: see hostState.
 	facts string
-	// expect are patterns for facts that both twins have at each step. They prove that the trait has its effect.
+	// expect are patterns for facts that both twins have from the installation on. They prove that the trait has its effect.
 	expect []string
 	// installed runs after the installation.
 	installed func(*twins)
@@ -105,10 +105,14 @@ func bootUsed(s *scenario.Scenario, docker servers.Docker, traits ...trait) *hos
 
 func compareTwins(t *testing.T, docker servers.Docker, traits ...trait) {
 	s := scenario.New(t)
-	tw := &twins{s: s, traits: traits, with: bootUsed(s, docker, traits...), without: bootUsed(s, docker, traits...)}
+	tw := &twins{s: s, with: bootUsed(s, docker, traits...), without: bootUsed(s, docker, traits...)}
 	tw.compare("the first boot")
 
 	tw.with.install()
+	tw.with.Until("ip address show nn-pods | grep -F 10.244.0.1/")
+	tw.with.probesRanges = true
+	tw.without.probesRanges = true
+	tw.traits = traits
 	tw.sections = []string{whileInstalled}
 	for _, tr := range traits {
 		if tr.installed != nil {
