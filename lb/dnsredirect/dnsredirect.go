@@ -2,10 +2,11 @@
 // for Docker's embedded resolver:
 //
 //	while the lease lasts ──► the daemon's sockets in that namespace
-//	afterwards            ──► the node's resolver address, if Rules.Fallback is set; otherwise Docker's resolver
+//	afterwards            ──► the node's resolver address, if a Fallback is set; otherwise Docker's resolver
 //
-// All chains are NAT chains, so only the first packet of a flow passes them. Except for Lease.Renew, functions work in
-// the network namespace of the calling thread. See docs/internals/decisions/0014-container-dns.md.
+// Only the first packet of a flow passes the chains, unless the Fallback has exceptions. Except for Lease.Renew,
+// functions work in the network namespace of the calling thread. See
+// docs/internals/decisions/0014-container-dns.md.
 package dnsredirect
 
 import (
@@ -30,13 +31,12 @@ const TableName = "nodenet-dns"
 
 var table = &nftables.Table{Family: nftables.TableFamilyIPv4, Name: TableName}
 
-// Rules are the content of the table.
-type Rules struct {
+// Redirect sends the queries to the daemon.
+type Redirect struct {
 	// UDP and TCP are the ports of the daemon's sockets at the address of Embedded.
 	UDP, TCP uint16
-	// Lease is how long they get queries after a renewal; 0: they get none.
-	Lease    time.Duration
-	Fallback Fallback
+	// Lease is how long they get queries after a renewal; 0: it ends now.
+	Lease time.Duration
 }
 
 // Fallback takes the queries after the lease. With the zero value, Docker's resolver does.
@@ -46,13 +46,22 @@ type Fallback struct {
 	Except    []string // fully qualified names whose UDP queries stay with Docker's resolver
 }
 
-// Apply replaces the rules in one transaction. A running lease continues.
-func Apply(r Rules) error {
-	err := change(r.Fallback.Interface, r.add)
-	if err != nil || r.Fallback.Interface == "" {
+// Apply replaces the redirect. A running lease and the fallback stay.
+func (r Redirect) Apply() error { return change(r.add) }
+
+// Apply replaces the fallback.
+func (f Fallback) Apply() error {
+	err := change(func(t *transaction) error {
+		if err := t.deleteFallback(f.Interface); err != nil {
+			return err
+		}
+		f.add(t)
+		return nil
+	})
+	if err != nil || f.Interface == "" {
 		return err
 	}
-	return routeLocalnet(r.Fallback.Interface, "1") // its guard is in place now
+	return routeLocalnet(f.Interface, "1") // its guard is in place now
 }
 
 // Exists reports whether the namespace has the table.
@@ -61,42 +70,60 @@ func Exists() bool {
 	return err == nil
 }
 
-// Remove takes Apply back.
+// Remove deletes the table.
 func Remove() error {
-	return change("", func(c *nftables.Conn) error {
-		c.DelTable(table)
-		return nil
+	return change(func(t *transaction) error {
+		err := t.deleteFallback("")
+		t.DelTable(table)
+		return err
 	})
 }
 
-// change runs a transaction on the emptied table. Of the interfaces that had route_localnet, only keep retains it.
-func change(keep string, fill func(*nftables.Conn) error) error {
+// transaction changes the table. Each set is a flag: it has the address of Embedded, or nothing.
+type transaction struct {
+	*nftables.Conn
+	lease, intercepted *nftables.Set
+}
+
+func change(fill func(*transaction) error) error {
 	c, err := nftables.New(nftables.AsLasting())
 	if err != nil {
 		return fmt.Errorf("open nftables: %w", err)
 	}
 	defer func() { _ = c.CloseLasting() }()
-	chains, err := c.ListChainsOfTableFamily(table.Family)
-	if err != nil {
-		return fmt.Errorf("list chains: %w", err)
-	}
+	t := &transaction{Conn: c, lease: flag("lease"), intercepted: flag("intercepted")}
 	c.AddTable(table)
-	c.FlushTable(table)
-	for _, chain := range chains {
-		link, isGuard := strings.CutPrefix(chain.Name, guardPrefix)
-		if chain.Table.Name != table.Name || !isGuard || link == keep {
-			continue
-		}
-		if err := routeLocalnet(link, "0"); err != nil {
-			return err
-		}
-		c.DelChain(chain)
-	}
-	if err := fill(c); err != nil {
+	if err := errors.Join(c.AddSet(t.lease, nil), c.AddSet(t.intercepted, nil), fill(t)); err != nil {
 		return err
 	}
 	if err := c.Flush(); err != nil {
 		return fmt.Errorf("change table %s: %w", table.Name, err)
+	}
+	return nil
+}
+
+func flag(name string) *nftables.Set {
+	const size = 16 // expired elements count until they are collected
+	return &nftables.Set{Table: table, Name: name, KeyType: nftables.TypeIPAddr, Dynamic: true, HasTimeout: true, Size: size}
+}
+
+// deleteFallback deletes its chains. Of the interfaces that had route_localnet, only keep retains it.
+func (t *transaction) deleteFallback(keep string) error {
+	chains, err := t.ListChainsOfTableFamily(table.Family)
+	if err != nil {
+		return fmt.Errorf("list chains: %w", err)
+	}
+	for _, chain := range chains {
+		if chain.Table.Name != table.Name || !strings.HasPrefix(chain.Name, fallbackPrefix) {
+			continue
+		}
+		if link, isGuard := strings.CutPrefix(chain.Name, guardPrefix); isGuard && link != keep {
+			if err := routeLocalnet(link, "0"); err != nil {
+				return err
+			}
+		}
+		t.FlushChain(chain)
+		t.DelChain(chain)
 	}
 	return nil
 }
@@ -116,7 +143,7 @@ var renewals = netip.MustParsePrefix("127.78.0.0/24")
 // Lease renews by a packet, which a rule notes and drops. A transaction would cost more, and would interrupt those of
 // the container's own firewall. It is not safe for concurrent use.
 type Lease struct {
-	Socket *net.UDPConn // at the port Rules.UDP
+	Socket *net.UDPConn // at the port Redirect.UDP
 	turn   byte
 }
 

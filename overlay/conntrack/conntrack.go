@@ -73,9 +73,9 @@ func (Table) Delete(proto uint8, to netip.AddrPort, stale func(dst, backend neti
 	return changeTo(proto, to, byEnds(stale), deletion)
 }
 
-// DeleteFlows is Delete for a caller that needs the whole connection.
-func (Table) DeleteFlows(proto uint8, to netip.AddrPort, stale func(Connection) bool) (int, error) {
-	return changeTo(proto, to, func(_ []byte, c Connection) bool { return stale(c) }, deletion)
+// DeleteFlows is Delete for a caller that needs the whole connection, and whether it has had a reply.
+func (Table) DeleteFlows(proto uint8, to netip.AddrPort, stale func(c Connection, answered bool) bool) (int, error) {
+	return changeTo(proto, to, func(msg []byte, c Connection) bool { return stale(c, answered(msg)) }, deletion)
 }
 
 // DeleteUnanswered is Delete for the flows that have had no reply.

@@ -76,10 +76,11 @@ bench-dhcp: root build deps ## 4000 DHCP clients a second against Kea, a killed 
 	  grep '_test.go:[0-9]*: [^l]\|^ok\|FAIL\|SKIPPED' bin/figures-dhcp.log; \
 	  [ $$status = 0 ] || echo 'all output is in bin/figures-dhcp.log' >&2; exit $$status
 
-bench-cni: root build ## the plugin for container runtimes against the reference plugins; as root
+bench-cni: root package ## the plugin for container runtimes against the reference plugins; as root
 	@./.ci/deps-bench /usr/lib/cni/bridge:containernetworking-plugins iptables:iptables
 	@./.ci/deps systems
-	@PATH="$(CURDIR)/bin:$$PATH" NODENET_E2E=1 go test -p 1 -count=1 -v ./test/bench/cni ./test/systems/runtimes -run '^TestFigures$$' -figures | \
+	@PATH="$(CURDIR)/bin:$$PATH" NODENET_E2E=1 go test -p 1 -count=1 -v ./test/bench/cni ./test/systems/runtimes ./test/systems/joined \
+	  -run '^TestFigures$$' -figures | \
 	  grep '×\|^ok\|FAIL\|SKIP'
 
 bench-packet: root build deps-systems ## CPU for a round trip and a connection, against a VXLAN by hand and Docker Swarm; as root

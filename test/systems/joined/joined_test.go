@@ -210,7 +210,12 @@ func (h *shop) daemonStops() {
 	h.check(h.app.gets("udp", ofDocker, "linked=172.30.", "store.example.com=172.30."))
 	h.app.resolves(ofCluster, "example.com MX=mx.example.com")
 	h.office.resolves(ofDocker, "wiki.office=192.168.1.7")
-	h.follows(socket, "10.244.")
+	for range 2 {
+		h.follows(socket, "10.244.")
+		m, err := exchange(socket, "cache")
+		h.check(err)
+		h.Want(plugintest.Data(m), "172.30.0.9")
+	}
 	h.app.losesNothing("systemctl start nodenet", []string{"udp"}, ofDocker, ofCluster)
 
 	// systemd keeps the sockets for a daemon that never starts.

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -24,8 +25,9 @@ func TestMain(m *testing.M) { scenario.Main(m) }
 // site is a LAN with two name servers: the hosts' at 192.168.1.1, and an office's at 192.168.1.2.
 type site struct {
 	*scenario.Scenario
-	lan   *servers.LAN
-	asked sync.Map // the names that the former has got
+	lan     *servers.LAN
+	asked   sync.Map // the names that the former has got
+	sockets atomic.Uint32
 }
 
 func newSite(s *scenario.Scenario, lan *servers.LAN) *site {
@@ -107,9 +109,14 @@ func (c container) inside(commands string) string {
 	return "nsenter --net=" + c.netns + " sh -e <<'END'\n" + commands + "\nEND"
 }
 
+// dial gives each socket a new port. A reused one continues its former flow, like the open socket of openSocket.
 func (c container) dial(network, to string) (conn net.Conn, err error) {
+	dialer := net.Dialer{Timeout: timeout}
+	if network == "udp" {
+		dialer.LocalAddr = &net.UDPAddr{Port: 6000 + int(c.sockets.Add(1)%26000)}
+	}
 	err = netns.In(c.on.Path(c.netns), func() error {
-		conn, err = net.DialTimeout(network, to, timeout)
+		conn, err = dialer.Dial(network, to)
 		return err
 	})
 	return conn, err

@@ -13,6 +13,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	wire "github.com/miekg/dns"
@@ -53,6 +54,15 @@ type Facts struct {
 	Foreign    []string          // those of Names that programs use and the cluster does not have
 }
 
+// has reports whether a query is for one of Names. f may be nil.
+func (f *Facts) has(q *wire.Msg) bool {
+	if f == nil || len(q.Question) == 0 {
+		return false
+	}
+	name := plugin.Canonical(q.Question[0].Name)
+	return slices.ContainsFunc(f.Names, func(names map[string]bool) bool { return names[name] })
+}
+
 // Proxies are those of all containers. It is safe for concurrent use.
 type Proxies struct {
 	Node
@@ -60,6 +70,8 @@ type Proxies struct {
 	part       *supervise.Part
 	ending     chan struct{} // closed by Close
 	handOver   bool          // set before that: the next process takes the sockets
+
+	allForwarded atomic.Int32 // pending queries to Docker
 
 	mu     sync.Mutex
 	all    map[string]*proxy // by sandbox

@@ -79,13 +79,18 @@ func (ns namespace) interfaceTo(ctx context.Context, server netip.Addr) (name st
 	return name
 }
 
-// endFlows deletes the conntrack entries of UDP queries by the server that they lead to. Clients such as nginx keep one
+// endFlows deletes the conntrack entries of UDP queries by the port that they lead to. Clients such as nginx keep one
 // socket, whose queries would otherwise go there for ever.
-func (ns namespace) endFlows(stale func(server netip.AddrPort) bool) error {
+func (ns namespace) endFlows(stale func(port uint16, answered bool) bool) error {
+	ofClient := func(c conntrack.Connection, answered bool) bool {
+		return c.Src.Addr() != dnsredirect.Embedded.Addr() && stale(c.Target.Port(), answered)
+	}
 	return ns.do(func() error {
-		_, err := conntrack.Table{}.DeleteFlows(unix.IPPROTO_UDP, dnsredirect.Embedded, func(c conntrack.Connection) bool {
-			return c.Src.Addr() != dnsredirect.Embedded.Addr() && stale(c.Target)
-		})
+		count, _ := os.ReadFile("/proc/sys/net/netfilter/nf_conntrack_count")
+		if string(count) == "0\n" { // a listing walks the table of all namespaces
+			return nil
+		}
+		_, err := conntrack.Table{}.DeleteFlows(unix.IPPROTO_UDP, dnsredirect.Embedded, ofClient)
 		return err
 	})
 }
@@ -115,5 +120,5 @@ func Cleanup(path string) (bool, error) {
 	if err := ns.do(dnsredirect.Remove); err != nil {
 		return false, fmt.Errorf("%s: %w", path, err)
 	}
-	return true, ns.endFlows(func(netip.AddrPort) bool { return true })
+	return true, ns.endFlows(func(uint16, bool) bool { return true })
 }

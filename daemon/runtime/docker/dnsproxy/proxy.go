@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"net/netip"
 	"reflect"
 	"sync"
 	"sync/atomic"
@@ -42,11 +41,14 @@ type proxy struct {
 	retired bool
 	server  *server // nil: the namespace is not open yet
 	lease   dnsredirect.Lease
-	applied dnsredirect.Rules
+
+	redirect dnsredirect.Redirect
+	fallback *dnsredirect.Fallback // nil: that of an earlier process, or none
 
 	leaseEnds time.Time
 	purgeAt   time.Time // when the flows from before the lease are ended; zero: there are none
 	probeAt   time.Time
+	probed    bool
 	via       string // see namespace.interfaceTo
 }
 
@@ -108,8 +110,12 @@ func (p *proxy) step() time.Duration {
 		p.retire(dnsredirect.Remove)
 		return 0
 	}
-	p.failure.Store(new(p.sync()))
-	if p.server == nil && time.Since(p.created) < pollFor {
+	err := p.sync()
+	if err == nil && p.server != nil {
+		err = p.syncFallback()
+	}
+	p.failure.Store(&err)
+	if err == nil && p.server == nil && time.Since(p.created) < pollFor {
 		return pollEvery
 	}
 	now := time.Now()
@@ -133,26 +139,34 @@ func (p *proxy) probe() {
 	via := s.ns.interfaceTo(context.Background(), resolver)
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.probed = true
 	p.via = via
 	p.probeAt = time.Now().Add(min(time.Since(p.created), probeEvery))
 }
 
-// rules returns those that the sandbox needs now. The caller holds mu, as for all methods below but release.
-func (p *proxy) rules() dnsredirect.Rules {
-	r := dnsredirect.Rules{UDP: p.server.udpPort(), TCP: p.server.tcpPort(), Lease: longLease}
+// syncFallback keeps the rules for an outage. The caller holds mu, as for all methods below but release.
+func (p *proxy) syncFallback() error {
+	var want dnsredirect.Fallback
 	resolver := p.Fallback()
-	if !resolver.IsValid() || p.via == "" {
-		return r
+	facts, _ := p.containers.Facts(p.sandbox)
+	switch {
+	case !resolver.IsValid():
+	case !p.probed || facts == nil:
+		return nil // queries may still be on their way by the rules of an earlier process
+	case p.via != "":
+		want = dnsredirect.Fallback{Resolver: resolver, Interface: p.via, Except: facts.Foreign}
 	}
-	r.Lease = shortLease
-	r.Fallback = dnsredirect.Fallback{Resolver: resolver, Interface: p.via, Except: p.applied.Fallback.Except}
-	if facts, _ := p.containers.Facts(p.sandbox); facts != nil {
-		r.Fallback.Except = facts.Foreign
+	if reflect.DeepEqual(&want, p.fallback) {
+		return nil
 	}
-	return r
+	if err := p.server.ns.do(want.Apply); err != nil {
+		return err
+	}
+	p.fallback = &want
+	return nil
 }
 
-// sync opens the sockets, applies the rules and renews the lease.
+// sync opens the sockets, applies the redirect and renews the lease.
 func (p *proxy) sync() error {
 	if p.server == nil {
 		s, err := listen(p.Proxies, p.sandbox, p.path)
@@ -165,39 +179,55 @@ func (p *proxy) sync() error {
 		p.server = s
 		p.lease = dnsredirect.Lease{Socket: s.udp}
 	}
-	want := p.rules()
-	now := time.Now()
-	inForce := p.applied.Lease > 0 && p.lease.Renew()
-	if !inForce || now.After(p.leaseEnds) {
-		p.purgeAt = now.Add(renewEvery) // single queries have their responses by then
+	want := dnsredirect.Redirect{UDP: p.server.udpPort(), TCP: p.server.tcpPort(), Lease: longLease}
+	if p.via != "" && p.Fallback().IsValid() {
+		want.Lease = shortLease
 	}
-	if !inForce || !reflect.DeepEqual(want, p.applied) {
-		if err := p.server.ns.do(func() error { return dnsredirect.Apply(want) }); err != nil {
+	now := time.Now()
+	inForce := p.redirect.Lease > 0 && p.lease.Renew()
+	if !inForce && p.fallback != nil { // the container has flushed its rules
+		if err := p.server.ns.do(p.fallback.Apply); err != nil {
 			return err
 		}
-		p.applied = want
+	}
+	if !inForce || want != p.redirect {
+		if err := p.server.ns.do(want.Apply); err != nil {
+			return err
+		}
+		p.redirect = want
 		if !p.lease.Renew() {
 			return errors.New("its own firewall keeps loopback traffic out of NAT")
 		}
 	}
+	begins := !inForce || now.After(p.leaseEnds)
 	p.leaseEnds = now.Add(want.Lease)
-	if p.purgeAt.IsZero() || now.Before(p.purgeAt) {
+	return p.takeFlows(now, begins)
+}
+
+// takeFlows ends those from before the lease. One that waits for its first response gets some time for that.
+func (p *proxy) takeFlows(now time.Time, leaseBegins bool) error {
+	switch {
+	case leaseBegins:
+		p.purgeAt = now.Add(renewEvery)
+	case p.purgeAt.IsZero() || now.Before(p.purgeAt):
 		return nil
+	default:
+		p.purgeAt = time.Time{}
 	}
-	p.purgeAt = time.Time{}
-	return p.server.ns.endFlows(func(to netip.AddrPort) bool { return to.Port() != want.UDP })
+	return p.server.ns.endFlows(func(port uint16, answered bool) bool {
+		return port != p.redirect.UDP && (answered || !leaseBegins)
+	})
 }
 
 // release ends the proxy with the daemon.
 func (p *proxy) release() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if p.server != nil {
+		_ = p.syncFallback() // or else the last one stays
+	}
 	if p.server == nil || !p.handOver {
-		p.retire(func() error {
-			r := p.rules()
-			r.Lease = 0
-			return dnsredirect.Apply(r)
-		})
+		p.retire(dnsredirect.Redirect{}.Apply)
 		return
 	}
 	p.retired = true
@@ -216,7 +246,7 @@ func (p *proxy) retire(divert func() error) {
 	_ = s.ns.do(divert)
 	time.Sleep(linger) // queries that are on their way
 	s.drain()
-	_ = s.ns.endFlows(func(to netip.AddrPort) bool { return to.Port() == s.udpPort() })
+	_ = s.ns.endFlows(func(port uint16, _ bool) bool { return port == s.udpPort() })
 	s.dropKept()
 	s.close()
 }

@@ -112,7 +112,7 @@ func TestLifeOfASandbox(t *testing.T) {
 
 	const pingLoopback = "ping -c 1 -W 1 127.0.0.1 >/dev/null"
 	host.run(t, "echo 1 >/proc/sys/net/ipv4/conf/port/route_localnet; ip route add 127.0.0.1 via 10.244.0.2; ! "+pingLoopback)
-	sandbox.run(t, "nft flush chain ip nodenet-dns guard-eth0")
+	sandbox.run(t, "nft flush chain ip nodenet-dns fallback-guard-eth0")
 	host.run(t, pingLoopback) // the control
 
 	node.SetUp = func() bool { return true } // this container is older than the setup

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	wire "github.com/miekg/dns"
@@ -25,6 +26,12 @@ const (
 
 	// dockerTTL is that of all records of Docker's own.
 	dockerTTL = 600
+
+	// Each query to Docker needs a descriptor. The limit for one container is that of Docker's resolver.
+	maxForwarded    = 1024
+	maxAllForwarded = 16 * maxForwarded
+	// reserve is beyond both, for Docker's own names.
+	reserve = 256
 )
 
 // request is a query of the container.
@@ -48,7 +55,8 @@ type resolver struct {
 	sandbox string
 	dial    func(ctx context.Context, tcp bool) (net.Conn, error) // to Docker's resolver
 
-	awaited sync.Once
+	awaited   sync.Once
+	forwarded atomic.Int32
 }
 
 // resolve returns the first of these responses, or nil if the node drops the query:
@@ -111,6 +119,12 @@ func isDockersOwn(m *wire.Msg) bool {
 
 // ask sends a query to Docker's resolver. An error gives SERVFAIL.
 func (r *resolver) ask(ctx context.Context, q *wire.Msg, tcp bool) *wire.Msg {
+	excess := max(r.forwarded.Add(1)-maxForwarded, r.allForwarded.Add(1)-maxAllForwarded)
+	defer r.forwarded.Add(-1)
+	defer r.allForwarded.Add(-1)
+	if excess > reserve || excess > 0 && !r.awaitFacts().has(q) {
+		return failure(q)
+	}
 	c, err := r.dial(ctx, tcp)
 	if err != nil {
 		return failure(q)
@@ -175,13 +189,11 @@ func (e *exchange) within(limit time.Duration) *wire.Msg {
 // preferred returns Docker's response if it precedes the node's, or else nil. Docker forwards the names that it lacks,
 // so it gets only those that it may have: cluster names neither leak to an upstream nor wait for it.
 func (e *exchange) preferred(facts *Facts) *wire.Msg {
-	name := plugin.Canonical(e.query.Question[0].Name)
-	has := func(names map[string]bool) bool { return names[name] }
 	switch {
 	case facts != nil && facts.OwnServers:
 		return successful(e.await(e.ctx))
 	case !slices.Contains(dockerTypes, e.query.Question[0].Qtype):
-	case facts != nil && slices.ContainsFunc(facts.Names, has):
+	case facts.has(e.query.Msg):
 		return successful(e.within(knownTime))
 	case facts == nil || facts.Incomplete:
 		if m := e.within(possibleTime); isDockersOwn(m) {

@@ -59,6 +59,17 @@ func nodeWith(response string) Node {
 	}}
 }
 
+func dockerWith(response string) net.Conn {
+	ours, dockers := net.Pipe()
+	go func() {
+		conn := wire.Conn{Conn: dockers}
+		if q, err := conn.ReadMsg(); err == nil && response != silent {
+			_ = conn.WriteMsg(reply(q, response))
+		}
+	}()
+	return ours
+}
+
 func TestPrecedence(t *testing.T) {
 	known := &Facts{Names: []map[string]bool{{"db.": true}}}
 	for name, tt := range map[string]struct {
@@ -86,14 +97,7 @@ func TestPrecedence(t *testing.T) {
 				r := resolver{Proxies: New(nodeWith(tt.node), &oneContainer{facts: tt.facts}, nil)}
 				r.dial = func(context.Context, bool) (net.Conn, error) {
 					queries.Add(1)
-					ours, dockers := net.Pipe()
-					go func() {
-						conn := wire.Conn{Conn: dockers}
-						if q, err := conn.ReadMsg(); err == nil && tt.docker != silent {
-							_ = conn.WriteMsg(reply(q, tt.docker))
-						}
-					}()
-					return ours, nil
+					return dockerWith(tt.docker), nil
 				}
 				got := plugintest.Data(r.resolve(t.Context(), request{Msg: new(wire.Msg).SetQuestion("Db.", wire.TypeA)}))
 				if !strings.HasSuffix(tt.want, got) || queries.Load() != tt.dockerQueries {
@@ -101,5 +105,16 @@ func TestPrecedence(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestDeadUpstreamLeavesRoomForDockersNames(t *testing.T) {
+	r := resolver{Proxies: New(nodeWith(forwards), &oneContainer{facts: &Facts{Names: []map[string]bool{{"db.": true}}}}, nil)}
+	r.dial = func(context.Context, bool) (net.Conn, error) { return dockerWith(ofDocker), nil }
+	r.forwarded.Store(maxForwarded)
+	for name, want := range map[string]string{"db.": "172.18.0.2", "example.com.": "SERVFAIL"} {
+		if got := plugintest.Data(r.resolve(t.Context(), request{Msg: new(wire.Msg).SetQuestion(name, wire.TypeA)})); got != want {
+			t.Errorf("%s: %s, want %s", name, got, want)
+		}
 	}
 }

@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// These limits are for each container. The first is that of Docker's resolver.
-	maxQueries     = 1024
+	// These limits are for each container. Queries that wait for a dead upstream leave room for others.
+	maxQueries     = 2 * maxForwarded
 	maxConnections = 64
 
 	idleTime  = 10 * time.Second
