@@ -52,6 +52,7 @@ const (
 	setListen   // the same ports of this node, on any address
 	setEntries  // MAC of another node → mark of the connections that it sends on
 	setNodeMACs // see boundary.go
+	setBlocks   // of all nodes; see unassigned.go
 	setOnLAN    // addresses of attached workloads on LANs; see guestlan.go
 
 	// See device.go.
@@ -116,6 +117,7 @@ func declare(v nft.Version) [numSets]nft.Set {
 		setNetsOut:     {Name: v.Name("outnets"), Key: ofClass, Val: class, Interval: true},
 		setPorts:       {Name: "polports", Key: []nft.Kind{nft.KindClass, nft.KindProto, nft.KindPort}, Interval: true},
 		setNodes:       {Name: v.Name("nodes"), Key: addr},
+		setBlocks:      {Name: v.Name("blocks"), Key: addr, Interval: true},
 		setDaemons:     {Name: v.Name("daemons"), Key: target},
 		setListen:      {Name: "listen", Key: target[1:]},
 		setEntries:     {Name: "entries", Key: mac, Val: class},

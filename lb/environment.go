@@ -26,7 +26,7 @@ type environment struct {
 
 	networks []NetworkInfo
 	blind    []netip.Prefix // blocks whose replies do not find the way back by this node
-	routed   []netip.Prefix // see routedBlocks
+	routed   []netip.Prefix // see routedBesideBlocks
 	card     uint32         // see cardMark
 	segments bool           // there are networks that are one
 	shadows  bool           // there are services with shadows
@@ -39,7 +39,7 @@ func newEnvironment(v *state.View, l Local) *environment {
 	s.zone = s.zones[l.Self]
 	s.networks = networksOf(v, l)
 	s.blind = blindBlocks(v, &l)
-	s.routed = routedBlocks(v)
+	s.routed = routedBesideBlocks(v)
 	s.gate = gateOf(v, &l)
 	s.card = cardMark(v, &l)
 	s.shadows = countShadowed(v) > 0

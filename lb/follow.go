@@ -32,7 +32,6 @@ func (ix *index) follow(v *state.View, l Local) (ops nft.Ops, stale staleFlows, 
 	}
 	if c.InNodes(state.NodeBlocks | state.NodeRest) {
 		next.blind = blindBlocks(v, &l)
-		next.routed = routedBlocks(v)
 	}
 	if next.zones[l.Self] != next.zone {
 		return ops, stale, false

@@ -172,7 +172,7 @@ func (t *Table) gateChains(more ...nft.Rule) []nft.Chain {
 func besideCluster(unassigned, other func(nft.Version) nft.Field) (rules []nft.Rule) {
 	for _, v := range nft.Versions {
 		rules = append(rules, nft.Rule{nft.In(v.Name("gate_ranges"), unassigned(v)), nft.NotIn(v.Name("routed"), unassigned(v)),
-			nft.NotIn(v.Name("cluster"), other(v)), nft.Accept})
+			nft.NotIn(v.Name("blocks"), unassigned(v)), nft.NotIn(v.Name("cluster"), other(v)), nft.Accept})
 	}
 	return rules
 }

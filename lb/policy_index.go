@@ -66,6 +66,7 @@ func newPolicyIndex(v *state.View, env *environment, live *liveSets) *policyInde
 	}
 	for i := range v.Nodes {
 		ix.countNode(v, &v.Nodes[i], 1)
+		ix.countBlocks(v, &v.Nodes[i], 1)
 	}
 	ix.setListen(v)
 	ix.setEntries(v)
@@ -83,6 +84,10 @@ func (ix *policyIndex) change(old, v *state.View, c *state.Changes) {
 	for _, x := range c.Members {
 		ix.countNode(old, x.Old, -1)
 		ix.countNode(v, x.New, 1)
+		ix.countBlocks(old, x.Old, -1)
+	}
+	for _, x := range c.Members { // afterwards: a block of another size may have the same key
+		ix.countBlocks(v, x.New, 1)
 	}
 	if c.InNodes(state.NodeRest) {
 		ix.setListen(v)

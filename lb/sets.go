@@ -90,10 +90,7 @@ func intervals(v nft.Version, name string, ps []netip.Prefix) nft.Set {
 		if nft.VersionOf(p.Addr()) != v {
 			continue
 		}
-		e := nft.Elem{Key: string(nft.Key(nil).Addr(p.Masked().Addr()))}
-		if next := spec.Last(p).Next(); next.IsValid() {
-			e.End = string(nft.Key(nil).Addr(next))
-		}
+		e := interval(p)
 		if n := len(s.Elems); n > 0 && s.Elems[n-1].End == e.Key {
 			s.Elems[n-1].End = e.End
 			continue
@@ -101,4 +98,13 @@ func intervals(v nft.Version, name string, ps []netip.Prefix) nft.Set {
 		s.Elems = append(s.Elems, e)
 	}
 	return s
+}
+
+// interval returns the element for a prefix.
+func interval(p netip.Prefix) nft.Elem {
+	e := nft.Elem{Key: string(nft.Key(nil).Addr(p.Masked().Addr()))}
+	if next := spec.Last(p).Next(); next.IsValid() {
+		e.End = string(nft.Key(nil).Addr(next))
+	}
+	return e
 }

@@ -152,7 +152,7 @@ type Table struct {
 	gate               gate
 	boundary           Boundary
 	blind              []netip.Prefix     // see environment.blind
-	routed             []netip.Prefix     // the parts of Cluster that may be behind other interfaces than Links
+	routed             []netip.Prefix     // with setBlocks, the parts of Cluster that may be behind other interfaces than Links
 	vipBlocks          []netip.Prefix     // see Local; with OtherRanges
 	otherLinks         []string           // see Local
 	bridgeMACs         map[string][6]byte // see Local

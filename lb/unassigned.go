@@ -8,6 +8,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/lb/nft"
 	"nodenet/spec"
+	"nodenet/spec/word"
 )
 
 // Only assigned blocks have routes of ours. The rest of a range may be in use at the site, so the host and its other
@@ -29,7 +30,7 @@ func unassignedChains() []nft.Chain {
 	var leaving, errors []nft.Rule
 	for _, v := range nft.Versions {
 		leaving = append(leaving, nft.Rule{nft.In(v.Name("cluster"), v.Daddr()), nft.NotIn(v.Name("routed"), v.Daddr()),
-			nft.GoTo("unassigned")})
+			nft.NotIn(v.Name("blocks"), v.Daddr()), nft.GoTo("unassigned")})
 		clients = append(clients, nft.Rule{nft.In(v.Name("local"), v.Saddr()), refuse}) // behind another CNI plugin's link
 		errors = append(errors, nft.Rule{nft.Reject{V: v, Host: true}})
 	}
@@ -66,25 +67,50 @@ func (t *Table) unassignedSets() []nft.Set {
 	return sets
 }
 
-// routedBlocks returns the blocks of networks with plain routes or encryption. In any other network, the outbound
-// interface shows that an address is assigned, so a new block changes no set.
-func routedBlocks(v *state.View) (blocks []netip.Prefix) {
+// needsBlocks reports whether the rules must know the assigned addresses of a network. Without plain routes or
+// encryption, the outbound interface shows that, so a new block changes no set.
+func needsBlocks(n *state.NetworkView) bool {
+	return n.Overlay == spec.OverlayRoutes || n.Overlay == spec.OverlayAuto || n.Phase >= state.PhaseCarry
+}
+
+// routedBesideBlocks returns the assigned addresses that set blocks lacks.
+func routedBesideBlocks(v *state.View) (routed []netip.Prefix) {
 	for i := range v.Networks {
 		n := &v.Networks[i]
-		if n.Overlay != spec.OverlayRoutes && n.Overlay != spec.OverlayAuto && n.Phase < state.PhaseCarry {
+		if !needsBlocks(n) {
 			continue
 		}
 		if n.Ethernet() {
-			blocks = append(blocks, n.Ranges()...)
+			routed = append(routed, n.Ranges()...)
+		}
+		for j := range n.Statics {
+			routed = append(routed, n.Dual([]netip.Prefix{n.Statics[j].Prefix()})...)
+		}
+	}
+	return maximal(append(routed, v.DeviceRange))
+}
+
+// countBlocks adds d to the elements for the blocks of a node, which may be nil.
+func (ix *policyIndex) countBlocks(v *state.View, node *state.NodeView, d int) {
+	if node == nil {
+		return
+	}
+	var blocks []netip.Prefix
+	for _, b := range node.Blocks {
+		n := v.Network(b.Network)
+		if n == nil || !needsBlocks(n) {
 			continue
 		}
-		for j := range v.Nodes {
-			for _, b := range n.RoutedTo(&v.Nodes[j]) {
-				if b.Network == n.Name {
-					blocks = append(blocks, b.Prefix, b.Twin(&n.Network))
-				}
+		for _, p := range []netip.Prefix{b.Prefix, b.Twin(&n.Network)} {
+			version := nft.VersionOf(p.Addr())
+			// The kernel refuses intervals that overlap, and these ranges never do.
+			holds := func(r NetworkInfo) bool { return r.Name == n.Name && word.Inside(p, r.Prefix[version]) }
+			if p.IsValid() && slices.ContainsFunc(ix.env.networks, holds) {
+				blocks = append(blocks, p)
 			}
 		}
 	}
-	return maximal(append(blocks, v.DeviceRange))
+	for _, p := range maximal(blocks) {
+		ix.live[setBlocks][nft.VersionOf(p.Addr())].count(interval(p), d)
+	}
 }

@@ -75,6 +75,7 @@ func TestOnlyAssignedAddresses(t *testing.T) {
 			start(t, s, "node1", "node2")
 			if overlay == "encrypted" {
 				s.Run("node1", "nodectl encryption on")
+				s.Until("node1", "nft list table inet nodenet", "gate_plain_new")
 				converged(t, s)
 			}
 			a, web := s.Workload(1, "a", ""), s.Workload(2, "web", "--label app=web")
