@@ -34,7 +34,10 @@ func (d *Declarer) needRestart() (blocks []string) {
 	if !reflect.DeepEqual(was.Provider, now.Provider) {
 		blocks = append(blocks, "cloud_provider")
 	}
-	if !reflect.DeepEqual(was.Cluster, now.Cluster) {
+	cluster := now.Cluster // without what follows from other blocks
+	cluster.AutoRanges = was.Cluster.AutoRanges
+	cluster.ChosenRanges = was.Cluster.ChosenRanges
+	if !reflect.DeepEqual(was.Cluster, cluster) {
 		blocks = append(blocks, "cluster")
 	}
 	if was.ServiceRange != now.ServiceRange {

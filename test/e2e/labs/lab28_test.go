@@ -44,6 +44,7 @@ func TestLab28Explain(t *testing.T) {
 		It does not touch the routes of other programs. Here a VPN has taken a part of the same range. The first line that fails
 		is the cause, and has a fix:`)
 	s.Run("node1", "ip route add 10.244.2.0/25 via 192.168.1.1")
+	s.Until("node1", "nft list set inet nodenet-hold routed", `10\.244\.2\.`) // until then, the rules refuse that path
 	client.Fail("ping -q -c 1 -W 1 " + db.Addr)
 	if out, err := s.Exec("node1", "nodectl explain db"); err == nil {
 		t.Errorf("the exit status is 0 though a line fails:\n%s", out)
