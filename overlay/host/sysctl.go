@@ -22,10 +22,12 @@ const (
 	DefaultForwarding6 = "net/ipv6/conf/default/forwarding"
 )
 
-// HasDocker reports whether Docker is installed for this network namespace.
+// HasDocker reports whether Docker is installed for this network namespace, and has run before. One that comes with
+// nodenet, as in an image, has no behaviour to preserve, and its policy would cut off the workloads.
 func HasDocker() bool {
-	_, err := exec.LookPath("dockerd")
-	return err == nil && !inLab()
+	_, errProgram := exec.LookPath("dockerd")
+	_, errState := os.Stat("/var/lib/docker/network")
+	return errProgram == nil && errState == nil && !inLab()
 }
 
 // inLab reports whether the calling thread has another network namespace than the host.

@@ -43,6 +43,28 @@ func TestSystemDockerAfterNodenet(t *testing.T) {
 	h.shows("Docker has its policy back", "iptables rule: -P FORWARD DROP: iptables", "interface: nn-pods: exists", lansApart)
 }
 
+// Docker is installed, but has not started in this boot.
+func TestSystemStoppedDocker(t *testing.T) {
+	for name, c := range map[string]struct{ script, policy string }{
+		"used before": {policy: "DROP"},
+		"never used":  {script: "rm -r /var/lib/docker/network", policy: "ACCEPT"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := boot(t, past{prepare: func(h *host) { h.Run("systemctl disable docker docker.socket") }})
+			h.Reboot()
+			h.Run(c.script)
+			h.install()
+			h.Until("grep -x 1 /proc/sys/net/ipv4/conf/eth0/forwarding")
+			h.s.Want(h.Run("systemctl start docker; iptables -S FORWARD"), "^-P FORWARD "+c.policy)
+			if c.policy == "DROP" {
+				h.Until("nodectl status | grep 'firewall integrate docker'")
+				h.Run("nodectl firewall integrate docker")
+			}
+			h.Until("nodectl status --check")
+		})
+	}
+}
+
 // The uplink of a host may be a router in a container or a VM, which starts after nodenet.
 func TestSystemNetworkAfterRuntime(t *testing.T) {
 	h := boot(t, past{prepare: func(h *host) {
