@@ -66,7 +66,7 @@ func TestClusterFile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if d := cmp.Diff(c, got, cmpopts.EquateComparable(netip.Addr{})); d != "" {
+	if d := cmp.Diff(c, got, cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{})); d != "" {
 		t.Error(d)
 	}
 	if fi, _ := os.Stat(filepath.Join(dir, clusterFile)); fi.Mode().Perm() != 0o600 {
