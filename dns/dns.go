@@ -123,6 +123,9 @@ type Server struct {
 	limiter  *limit.Limiter // of sockets without `ratelimit`
 	files    plugin.Files   // that server blocks read
 
+	// servesDocker stays set when the setup is undone, because running containers keep this server.
+	servesDocker atomic.Bool
+
 	lists       *blocklist.Lists
 	routerNames routerNames
 

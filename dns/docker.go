@@ -14,7 +14,10 @@ type hostDocker struct{ s *Server }
 func (d hostDocker) Servers() []netip.AddrPort {
 	all := d.s.opt.DockerDNS()
 	at := slices.Index(all, netip.AddrPortFrom(d.s.opt.Resolver, defaultPort))
-	if at < 0 {
+	if at >= 0 {
+		d.s.servesDocker.Store(true)
+	}
+	if !d.s.servesDocker.Load() {
 		return nil
 	}
 	return all[at+1:]

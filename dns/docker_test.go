@@ -73,3 +73,16 @@ func TestServersOfDocker(t *testing.T) {
 		}
 	}
 }
+
+func TestServersOfDockerOutlastTheUndoneSetup(t *testing.T) {
+	node, office := netip.MustParseAddrPort("10.96.0.10:53"), netip.MustParseAddrPort("192.0.2.53:53")
+	var configured []netip.AddrPort
+	docker := hostDocker{&Server{opt: Options{Resolver: node.Addr(), DockerDNS: func() []netip.AddrPort { return configured }}}}
+	var got [][]netip.AddrPort
+	for _, configured = range [][]netip.AddrPort{{office}, {node, office}, {office}} {
+		got = append(got, docker.Servers())
+	}
+	if want := "[[] [192.0.2.53:53] [192.0.2.53:53]]"; fmt.Sprint(got) != want {
+		t.Errorf("before, with and after the setup: %v, want %s", got, want)
+	}
+}
