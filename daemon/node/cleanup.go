@@ -48,6 +48,11 @@ func Cleanup(ctx context.Context, o Options) ([]string, error) {
 		}
 	}
 	names, errNames := docker.CleanupNames(ctx, socket) // while their fallback still works
+	if o.Disconnect {
+		disconnected, err := docker.Disconnect(ctx, socket)
+		names = append(names, disconnected...)
+		errNames = errors.Join(errNames, err)
+	}
 	routes, errRoutes := cleanupSpeaker(ctx, cfg, socket)
 	entry, errEntry := quitWebEntry(ctx, dir)
 	var left []string

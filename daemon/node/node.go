@@ -56,6 +56,7 @@ type Options struct {
 	KeyFile    string // for Join: the saved key of the node that this host replaces
 	Joining    func() // for Join: called after all checks, before the token is used; may be nil
 	DryRun     bool   // for Join: only check the host
+	Disconnect bool   // for Cleanup: see docker.Disconnect
 
 	choices *config.Choices // of the cluster that the node is about to join; nil: the saved ones
 }

@@ -2,6 +2,7 @@ package docker
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -36,6 +37,62 @@ func Cleanup(ctx context.Context, control string) (done []string, _ error) {
 	if err != nil {
 		return nil, err
 	}
+	driver, err := serveAnyAnswer(control)
+	if err != nil {
+		return nil, err
+	}
+	defer driver.Close()
+	for _, n := range list {
+		if err := c.call(ctx, http.MethodDelete, "/networks/"+n.ID, nil, nil, nil); err != nil {
+			done = append(done, fmt.Sprintf("not the network %s of Docker: %v", n.Name, err)) // it has containers
+			continue
+		}
+		done = append(done, "network "+n.Name+" of Docker")
+	}
+	return done, nil
+}
+
+// Disconnect takes the containers that have a network of another driver off ours, while the daemon does not run. They
+// get their default route and ports back, and can start without the driver. The others would be left without a network.
+func Disconnect(ctx context.Context, control string) (done []string, _ error) {
+	c := newClient(apiSocket(control))
+	var networks []dockerNetwork
+	err := c.call(ctx, http.MethodGet, "/networks", nil, nil, &networks)
+	if api.IsDown(err) {
+		return nil, nil
+	}
+	containers, errList := c.allContainers(ctx)
+	if err := errors.Join(err, errList); err != nil {
+		return nil, err
+	}
+	driver, err := serveAnyAnswer(control)
+	if err != nil {
+		return nil, err
+	}
+	defer driver.Close()
+	for _, container := range containers {
+		ours := slices.DeleteFunc(slices.Clone(networks), func(n dockerNetwork) bool {
+			_, on := container.NetworkSettings.Networks[n.Name]
+			return !on || n.Driver != Driver
+		})
+		for _, n := range ours {
+			err := errors.New("it has no network of Docker's own")
+			if len(ours) < len(container.NetworkSettings.Networks) {
+				request := struct{ Container string }{container.ID}
+				err = c.call(ctx, http.MethodPost, "/networks/"+n.ID+"/disconnect", nil, request, nil)
+			}
+			line := fmt.Sprintf("container %s is disconnected from %s", container.name(), n.Name)
+			if err != nil {
+				line = fmt.Sprintf("container %s stays on %s, which needs nodenet: %v", container.name(), n.Name, err)
+			}
+			done = append(done, line)
+		}
+	}
+	return done, nil
+}
+
+// serveAnyAnswer takes the place of the daemon's driver.
+func serveAnyAnswer(control string) (*http.Server, error) {
 	path := pluginSocket(control)
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return nil, fmt.Errorf("create the directory of the driver's socket: %w", err)
@@ -47,13 +104,5 @@ func Cleanup(ctx context.Context, control string) (done []string, _ error) {
 	}
 	srv := &http.Server{Handler: fixed(anyAnswer), ConnContext: withUser, ReadHeaderTimeout: 5 * time.Second}
 	go srv.Serve(l) //nolint:errcheck // until Close
-	defer srv.Close()
-	for _, n := range list {
-		if err := c.call(ctx, http.MethodDelete, "/networks/"+n.ID, nil, nil, nil); err != nil {
-			done = append(done, fmt.Sprintf("not the network %s of Docker: %v", n.Name, err)) // it has containers
-			continue
-		}
-		done = append(done, "network "+n.Name+" of Docker")
-	}
-	return done, nil
+	return srv, nil
 }
