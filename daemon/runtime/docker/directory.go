@@ -20,6 +20,7 @@ type directory struct {
 	entries  map[string]entry         // by container
 	networks map[string]dockerNetwork // by name
 	complete bool                     // all containers have been read once
+	lost     bool                     // dockerd has ended since they were last read
 
 	// These are derived on demand.
 	facts   map[string]*dnsproxy.Facts // by sandbox
@@ -106,10 +107,18 @@ func (d *directory) setNetworks(byName map[string]dockerNetwork) {
 func (d *directory) setComplete() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if !d.complete {
+	if !d.complete || d.lost {
 		d.complete = true
+		d.lost = false
 		d.invalidate()
 	}
+}
+
+func (d *directory) setLost() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.lost = true
+	d.invalidate()
 }
 
 // outdated returns the containers whose entries do not fit Docker's list of running ones.
@@ -149,7 +158,7 @@ func (d *directory) Facts(sandbox string) (*dnsproxy.Facts, <-chan struct{}) {
 
 func (d *directory) derive(e entry) *dnsproxy.Facts {
 	links := map[string]bool{}
-	f := &dnsproxy.Facts{OwnServers: e.ownServers, Names: []map[string]bool{links}}
+	f := &dnsproxy.Facts{OwnServers: e.ownServers, Restarting: d.lost, Names: []map[string]bool{links}}
 	for network, m := range e.on {
 		for _, name := range m.links {
 			links[name] = true

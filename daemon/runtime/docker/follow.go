@@ -40,6 +40,7 @@ func (d *Docker) follow(ctx context.Context) error {
 		}
 	}, func(err error) {
 		d.following.Store(false)
+		d.directory.setLost()
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		if d.version != "" {

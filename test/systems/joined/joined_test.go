@@ -88,12 +88,21 @@ func TestSystemJoined(t *testing.T) {
 		other.Run("docker rm -f db")
 	}
 
-	second.Run("docker network connect pods app")
+	w.lan.Each(`docker run -d --init --name web --network shop -p 8080:80 bb httpd -f -h /etc
+		docker create --name stopped --network shop bb true; docker create --name only --network pods bb true
+		for c in app web stopped; do docker network connect pods $c; done`)
 	s.Want(second.Run("nodectl status"), "older than 28")
 	second.Until(second.app.inside(hasFallback))
-	second.Run("dpkg --purge nodenet")
-	second.Run(second.app.inside(untouched))
-	second.app.resolves(ofDocker)
+	second.purge()
+	first.purge()
+}
+
+func (h *shop) purge() {
+	h.Want(h.Run("dpkg --purge nodenet"), "container app is disconnected", "container only stays on pods")
+	h.Run(h.app.inside(untouched))
+	h.keepsResponses("after the purge")
+	h.Run("docker start stopped")
+	h.check(h.lan.Client("curl", "--noproxy", "*", "-fsm", "15", "http://"+h.Addr+":8080/hostname").Run())
 }
 
 // follows waits until the queries of one lasting socket, like nginx's, get an address for db.
@@ -118,7 +127,7 @@ func (h *shop) openSocket(address string) net.Conn {
 
 func (h *shop) join() {
 	socket := h.openSocket("192.168.1.6")
-	h.Run("docker network connect pods app; docker network connect pods office")
+	h.Run("nodectl runtime adopt app; docker network connect pods office")
 	h.app.resolves(ofCluster, ofDocker, "cache.default=10.96.", "server2=NXDOMAIN")
 	h.office.resolves(ofCluster, ofDocker)
 	h.follows(socket, "10.244.")
@@ -230,7 +239,7 @@ func (h *shop) daemonStops() {
 // dockerRestarts has live-restore, with which Docker replaces its own rules (moby/moby#45646, nestybox/sysbox#270).
 func (h *shop) dockerRestarts() {
 	h.Run("systemctl stop docker.socket docker")
-	h.app.resolves(ofCluster)
+	h.app.resolves(ofCluster, "cache=SERVFAIL")
 	h.Run("systemctl start docker")
 	h.app.willResolve(ofCluster, ofDocker, public)
 	h.Run("docker restart app office cache")

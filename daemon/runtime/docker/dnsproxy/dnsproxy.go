@@ -51,6 +51,7 @@ type Facts struct {
 	OwnServers bool              // it has --dns
 	Names      []map[string]bool // that Docker resolves by itself
 	Incomplete bool              // Docker also has names of other hosts, as on a network of Swarm
+	Restarting bool              // dockerd is away, or still restores its names
 	Foreign    []string          // those of Names that programs use and the cluster does not have
 }
 

@@ -1,6 +1,7 @@
 package dnsproxy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -117,17 +118,17 @@ func isDockersOwn(m *wire.Msg) bool {
 	return len(m.Answer) > 0 && !m.Authoritative && len(m.Ns) == 0 && !slices.ContainsFunc(m.Answer, forwarded)
 }
 
-// ask sends a query to Docker's resolver. An error gives SERVFAIL.
+// ask sends a query to Docker's resolver. Nil: there is no response.
 func (r *resolver) ask(ctx context.Context, q *wire.Msg, tcp bool) *wire.Msg {
 	excess := max(r.forwarded.Add(1)-maxForwarded, r.allForwarded.Add(1)-maxAllForwarded)
 	defer r.forwarded.Add(-1)
 	defer r.allForwarded.Add(-1)
 	if excess > reserve || excess > 0 && !r.awaitFacts().has(q) {
-		return failure(q)
+		return nil
 	}
 	c, err := r.dial(ctx, tcp)
 	if err != nil {
-		return failure(q)
+		return nil
 	}
 	defer c.Close()
 	defer context.AfterFunc(ctx, func() { c.Close() })()
@@ -137,12 +138,12 @@ func (r *resolver) ask(ctx context.Context, q *wire.Msg, tcp bool) *wire.Msg {
 		conn.UDPSize = max(conn.UDPSize, opt.UDPSize())
 	}
 	if conn.WriteMsg(q) != nil {
-		return failure(q)
+		return nil
 	}
 	for {
 		m, err := conn.ReadMsg()
 		if err != nil {
-			return failure(q)
+			return nil
 		}
 		if m.Id == q.Id { // otherwise it is late, and for an earlier socket with this port
 			return m
@@ -161,6 +162,7 @@ type exchange struct {
 	start    sync.Once
 	done     chan struct{}
 	response *wire.Msg
+	answered atomic.Bool // the response is from Docker
 }
 
 // await returns Docker's response, or SERVFAIL if ctx ends first.
@@ -168,7 +170,9 @@ func (e *exchange) await(ctx context.Context) *wire.Msg {
 	e.start.Do(func() {
 		q := e.query.Copy() // packing writes to its OPT record
 		go e.part.Do(func() {
-			e.response = e.ask(e.ctx, q, e.query.tcp)
+			m := e.ask(e.ctx, q, e.query.tcp)
+			e.answered.Store(m != nil)
+			e.response = cmp.Or(m, failure(q))
 			close(e.done)
 		})
 	})
@@ -189,12 +193,18 @@ func (e *exchange) within(limit time.Duration) *wire.Msg {
 // preferred returns Docker's response if it precedes the node's, or else nil. Docker forwards the names that it lacks,
 // so it gets only those that it may have: cluster names neither leak to an upstream nor wait for it.
 func (e *exchange) preferred(facts *Facts) *wire.Msg {
+	isDockerType := slices.Contains(dockerTypes, e.query.Question[0].Qtype)
 	switch {
+	case isDockerType && facts.has(e.query.Msg):
+		m := e.within(knownTime)
+		away := facts.Restarting || !e.answered.Load()
+		if away && slices.Contains(facts.Foreign, plugin.Canonical(e.query.Question[0].Name)) {
+			return m // that container still runs, and the cluster's db is not this project's
+		}
+		return successful(m)
 	case facts != nil && facts.OwnServers:
 		return successful(e.await(e.ctx))
-	case !slices.Contains(dockerTypes, e.query.Question[0].Qtype):
-	case facts.has(e.query.Msg):
-		return successful(e.within(knownTime))
+	case !isDockerType:
 	case facts == nil || facts.Incomplete:
 		if m := e.within(possibleTime); isDockersOwn(m) {
 			return m
@@ -219,10 +229,10 @@ func (e *exchange) forward(ctx context.Context, q *wire.Msg) *wire.Msg {
 		return e.await(ctx).Copy()
 	}
 	m := e.ask(ctx, q, e.query.tcp)
-	if m.Truncated && !e.query.tcp {
-		return e.ask(ctx, q, true)
+	if m != nil && m.Truncated && !e.query.tcp {
+		m = e.ask(ctx, q, true)
 	}
-	return m
+	return cmp.Or(m, failure(q))
 }
 
 // hasGiven reports whether the node's response only repeats Docker's. The container then gets the original, with its

@@ -71,7 +71,8 @@ func dockerWith(response string) net.Conn {
 }
 
 func TestPrecedence(t *testing.T) {
-	known := &Facts{Names: []map[string]bool{{"db.": true}}}
+	known := &Facts{Names: []map[string]bool{{"db.": true}}, Foreign: []string{"db."}}
+	restarting := &Facts{Names: known.Names, Foreign: known.Foreign, Restarting: true}
 	for name, tt := range map[string]struct {
 		facts              *Facts
 		node, docker, want string
@@ -79,6 +80,8 @@ func TestPrecedence(t *testing.T) {
 	}{
 		"cluster before upstream":      {&Facts{}, ofCluster, ofUpstream, ofCluster, 0},
 		"Docker before cluster":        {known, ofCluster, ofDocker, ofDocker, 1},
+		"dockerd hangs":                {known, ofCluster, silent, "SERVFAIL", 1},
+		"dockerd restores its names":   {restarting, ofCluster, "NXDOMAIN", "NXDOMAIN", 1},
 		"public name":                  {&Facts{}, forwards, ofUpstream, ofUpstream, 1},
 		"node without forward":         {&Facts{}, "REFUSED", ofUpstream, ofUpstream, 1},
 		"neighbour that has stopped":   {known, ofCluster, "NXDOMAIN", ofCluster, 1},
