@@ -206,10 +206,15 @@ func (c container) losesNothing(script string, networks []string, expectations .
 	c.check(g.Wait())
 }
 
+// daemonRestarts must hold however long that takes: the fallback has Docker's names only over UDP, and /etc/hosts.
 func (h *shop) daemonRestarts() {
-	h.app.losesNothing("for i in 1 2 3; do systemctl restart nodenet; done", []string{"udp", "tcp"}, ofCluster, ofDocker, public)
+	const mail = "example.com MX=mx.example.com"
+	h.Until(h.app.inside(hasFallback))
+	h.app.losesNothing("for i in 1 2 3; do systemctl restart nodenet; done", []string{"udp"}, ofCluster, ofDocker, mail)
+	h.app.losesNothing("systemctl restart nodenet", []string{"tcp"}, ofCluster, mail)
 	h.Run("pid=$(systemctl show -P MainPID nodenet); kill -9 $pid; while kill -0 $pid; do sleep 0.01; done")
-	h.app.resolves(ofDocker, ofCluster, public)
+	h.check(h.app.gets("udp", ofDocker, ofCluster, mail))
+	h.Until("systemctl is-active nodenet")
 }
 
 func (h *shop) daemonStops() {

@@ -83,7 +83,10 @@ func TestLifeOfASandbox(t *testing.T) {
 	sandbox.run(t, "ip link set lo up; ip link add eth0 type veth peer name port netns "+string(host)+`
 		ip address add 10.244.0.2/24 dev eth0; ip link set eth0 up`)
 	host.run(t, "ip address add 10.244.0.1/24 dev port; ip link set port up")
-	sandbox.serve(t, "127.0.0.11:53", ofDocker)
+	// Docker's own rule also keeps pending responses translated when our table is deleted.
+	sandbox.run(t, `nft 'table docker { chain out { type nat hook output priority -100;
+		ip daddr 127.0.0.11 udp dport 53 dnat to 127.0.0.11:5353; }; }'`)
+	sandbox.serve(t, "127.0.0.11:5353", ofDocker)
 	host.serve(t, "10.244.0.1:53", ofFallback)
 
 	container := &oneContainer{facts: &Facts{}}
@@ -100,7 +103,7 @@ func TestLifeOfASandbox(t *testing.T) {
 		return ps
 	}
 	traces := func() string {
-		return sandbox.run(t, "nft list ruleset; cat /proc/sys/net/ipv4/conf/eth0/route_localnet")
+		return sandbox.run(t, "nft list tables; cat /proc/sys/net/ipv4/conf/eth0/route_localnet")
 	}
 
 	ps := start()
@@ -125,7 +128,7 @@ func TestLifeOfASandbox(t *testing.T) {
 
 	container.left.Store(false)
 	ps.Serve("a", string(sandbox))
-	if got := traces(); got != "0\n" {
+	if got := traces(); got != "table ip docker\n0\n" {
 		t.Errorf("left in the sandbox:\n%s", got)
 	}
 }
