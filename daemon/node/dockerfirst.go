@@ -18,17 +18,16 @@ func prepareForDocker(ctx context.Context, cfg *config.Config) (notices []string
 	if !hostchange.DockerRuns() {
 		return nil
 	}
-	const integrate = "`nodectl firewall integrate docker`"
 	filters, err := hostfw.DockerUserFilters()
 	if err == nil && !filters {
 		err = rules.PresetFirewalls(cfg.Node.StateDir, hostfw.Docker)
 	}
 	switch {
 	case err != nil:
-		notices = append(notices, fmt.Sprintf("Docker's firewall may drop packets between nodes (%v): run %s", err, integrate))
+		notices = append(notices, fmt.Sprintf("Docker's firewall may drop packets between nodes (%v): run `%s`", err,
+			setup.IntegrateCommand))
 	case filters:
-		notices = append(notices, "your rules in DOCKER-USER stay in force, so Docker's firewall may drop packets between "+
-			"nodes: "+integrate+" accepts nodenet's interfaces ahead of them")
+		notices = append(notices, setup.FiltersStay)
 	}
 	reason := docker.NewEngine(cfg.Node.Socket).SetupReason(ctx)
 	if reason != "" && !setup.DockerUses("/", cfg.ServiceRange.DNS) {

@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"cmp"
 	"errors"
 	"net/netip"
 	"os"
@@ -70,7 +71,7 @@ func (s *setup) skipDocker(r *Runtime) {
 	s.integrateDocker(r)
 	if reason := s.Host.SetupReason(); reason != "" && !DockerUses(s.Root, s.DNS) {
 		r.Notes = append(r.Notes, reason)
-		r.Then = Command
+		r.Then = cmp.Or(r.Then, Command)
 	}
 }
 

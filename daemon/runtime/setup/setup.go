@@ -29,7 +29,8 @@ type Options struct {
 	// OnlyKubernetes installs the CNI plugin for pods, and leaves the settings of other runtimes alone.
 	OnlyKubernetes bool
 
-	// SkipDocker leaves Docker's settings alone. Only its firewall is integrated.
+	// SkipDocker leaves Docker's settings alone. Only its firewall is integrated, unless that would bypass
+	// the operator's rules.
 	SkipDocker bool
 
 	// Restart restarts Docker, unless it has read its settings already.
