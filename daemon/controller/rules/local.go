@@ -218,29 +218,34 @@ func standInsAmong(v *state.View, drained *state.NodeView) (out []netip.Addr, no
 		if n.State == state.Dead || n.Stalled || !n.Serving || n.Refused != "" || state.DrainedLast(n, drained) != 0 {
 			continue
 		}
-		encrypted := v.Encryption.Phase >= state.PhaseCarry
-		var at []netip.Addr
-		if !encrypted {
-			at = []netip.Addr{n.Advertise}
-		}
-		for _, b := range n.Blocks {
-			nw := v.Network(b.Network)
-			if nw == nil || nw.NoGateway || b.Gateway.IsValid() { // a gateway of its own: of a former range
-				continue
-			}
-			if encrypted && nw.Phase < state.PhaseCarry {
-				continue
-			}
-			at = []netip.Addr{nw.GatewayIn(b.Prefix)}
-			if p := b.Twin(&nw.Network); p.IsValid() {
-				at = append(at, nw.GatewayIn(p))
-			}
-			break
-		}
+		at, _ := FallbackAddrs(v, n)
 		if len(at) > 0 {
 			nodes = append(nodes, n)
 		}
 		out = append(out, at...)
 	}
 	return out, nodes
+}
+
+// FallbackAddrs returns where a node answers for others, and the network of those addresses; nil: it has no block.
+func FallbackAddrs(v *state.View, n *state.NodeView) ([]netip.Addr, *state.NetworkView) {
+	encrypted := v.Encryption.Phase >= state.PhaseCarry
+	for _, b := range n.Blocks {
+		nw := v.Network(b.Network)
+		if nw == nil || nw.NoGateway || b.Gateway.IsValid() { // a gateway of its own: of a former range
+			continue
+		}
+		if encrypted && nw.Phase < state.PhaseCarry {
+			continue
+		}
+		at := []netip.Addr{nw.GatewayIn(b.Prefix)}
+		if p := b.Twin(&nw.Network); p.IsValid() {
+			at = append(at, nw.GatewayIn(p))
+		}
+		return at, nw
+	}
+	if encrypted {
+		return nil, nil
+	}
+	return []netip.Addr{n.Advertise}, nil
 }

@@ -14,6 +14,7 @@ var (
 	resolverMissing = health.Failure("resolver-address")
 	addressOnHost   = health.Failure("address-on-host")
 	inputDropped    = health.Failure("firewall-input")
+	fallbackDropped = health.Warning("firewall-fallback")
 )
 
 // Only a run of `doctor` finds these. The failures take an active test, and the warnings are advice.

@@ -70,7 +70,7 @@ func (d *Doctor) Watch(ctx context.Context) error {
 		for _, c := range closed {
 			checks = append(checks, finding(inputDropped, "firewall", c.Fix, "%s", c.Problem))
 		}
-		d.report(checks)
+		d.report(append(checks, checkFallback(v, arrivals)...))
 		pause := reconcile.Until(reconcile.Poll)
 		if len(r.failed) > 0 || r.nearlyFull || arrivals.Unsettled() {
 			pause = hostfw.ArrivalsEvery
@@ -101,8 +101,12 @@ func (d *Doctor) report(now []api.Check) {
 	d.watch.failures = now
 	d.watch.mu.Unlock()
 	for _, c := range now {
+		log := d.Log.Error
+		if c.Status != api.CheckFail {
+			log = d.Log.Warn
+		}
 		if !hasCheck(before, c.Name) {
-			d.Log.Error("a check of the host failed", "check", c.Name, "detail", c.Detail, "fix", c.Fix)
+			log("a check of the host failed", "check", c.Name, "detail", c.Detail, "fix", c.Fix)
 		}
 	}
 	for _, c := range before {
