@@ -106,7 +106,7 @@ kernel, its networks from Docker, and nothing else. It also stops the ingress.
 The saved state stays, so the node keeps its identity and its addresses.
 Stop the daemon first.`,
 	})
-	cmd.Flags().BoolVar(&o.Disconnect, "disconnect", false, "also disconnect Docker's containers that have a network of Docker's own")
+	cmd.Flags().BoolVar(&o.Disconnect, "disconnect", false, "also disconnect Docker's containers that run, or have another network")
 	configFlags(cmd, &o)
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, _ []string) (done api.Changes, err error) {
 		if st, err := d.Status(ctx); err == nil {

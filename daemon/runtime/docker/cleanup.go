@@ -52,8 +52,9 @@ func Cleanup(ctx context.Context, control string) (done []string, _ error) {
 	return done, nil
 }
 
-// Disconnect takes the containers that have a network of another driver off ours, while the daemon does not run. They
-// get their default route and ports back, and can start without the driver. The others would be left without a network.
+// Disconnect takes containers off our networks, while the daemon does not run. Those with a network of another driver get
+// their default route and ports back, and can start without ours. A running one would keep Cleanup from removing its
+// network, for whose driver Docker then waits at each start. Other containers stay, for a later installation.
 func Disconnect(ctx context.Context, control string) (done []string, _ error) {
 	c := newClient(apiSocket(control))
 	var networks []dockerNetwork
@@ -75,13 +76,17 @@ func Disconnect(ctx context.Context, control string) (done []string, _ error) {
 			_, on := container.NetworkSettings.Networks[n.Name]
 			return !on || n.Driver != Driver
 		})
+		hasOther := len(ours) < len(container.NetworkSettings.Networks)
 		for _, n := range ours {
 			err := errors.New("it has no network of Docker's own")
-			if len(ours) < len(container.NetworkSettings.Networks) {
+			if hasOther || !container.isStopped() {
 				request := struct{ Container string }{container.ID}
 				err = c.call(ctx, http.MethodPost, "/networks/"+n.ID+"/disconnect", nil, request, nil)
 			}
 			line := fmt.Sprintf("container %s is disconnected from %s", container.name(), n.Name)
+			if !hasOther {
+				line += ", and needs another network"
+			}
 			if err != nil {
 				line = fmt.Sprintf("container %s stays on %s, which needs nodenet: %v", container.name(), n.Name, err)
 			}

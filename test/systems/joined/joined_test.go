@@ -90,6 +90,7 @@ func TestSystemJoined(t *testing.T) {
 
 	w.lan.Each(`docker run -d --init --name web --network shop -p 8080:80 bb httpd -f -h /etc
 		docker create --name stopped --network shop bb true; docker create --name only --network pods bb true
+		docker run -d --init --name member --network pods bb sleep 1d
 		for c in app web stopped; do docker network connect pods $c; done`)
 	s.Want(second.Run("nodectl status"), "older than 28")
 	second.Until(second.app.inside(hasFallback))
@@ -98,7 +99,9 @@ func TestSystemJoined(t *testing.T) {
 }
 
 func (h *shop) purge() {
-	h.Want(h.Run("dpkg --purge nodenet"), "container app is disconnected", "container only stays on pods")
+	h.Want(h.Run("dpkg --purge nodenet"), "container app is disconnected", "container only stays on pods",
+		"container member is disconnected from pods, and needs another network")
+	h.Reject(h.Run("docker network ls"), "nodenet")
 	h.Run(h.app.inside(untouched))
 	h.keepsResponses("after the purge")
 	h.Run("docker start stopped")
