@@ -158,7 +158,7 @@ type witness struct {
 func witnesses(ctx context.Context, containers []docker.Running) []witness {
 	var all []witness
 	for _, c := range containers {
-		w := witness{Running: c, inherits: !c.OwnDNS && !editedResolvConf(c)}
+		w := witness{Running: c, inherits: len(c.OwnDNS) == 0 && !editedResolvConf(c)}
 		alike := func(o witness) bool { return o.inherits == w.inherits && slices.Equal(o.Networks, w.Networks) }
 		if len(c.Networks) > 0 && len(all) < maxClients && !slices.ContainsFunc(all, alike) {
 			all = append(all, w)

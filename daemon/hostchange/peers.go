@@ -6,20 +6,21 @@ import (
 
 	"nodenet/daemon/controller/publish/sockets"
 	"nodenet/daemon/controller/ranges"
+	"nodenet/daemon/runtime/setup"
 	"nodenet/dns/plugin/forward"
 	"nodenet/internal/base/hostaddr"
 	"nodenet/overlay"
 	"nodenet/overlay/conntrack"
 )
 
-// Peers returns the addresses inside some ranges with which the host or its containers have connections, and its name
-// servers there. Whatever the kernel cannot list is missing.
+// Peers returns the addresses inside some ranges with which the host or its containers have connections, and the name
+// servers of the host and of daemon.json there. Whatever the kernel cannot list is missing.
 func Peers(in []overlay.Range, overlaps []overlay.Overlap) ranges.Peers {
 	f := newPeerFinder(in, hostaddr.IPs())
 	f.overlaps = overlaps
 	_ = conntrack.Table{}.Answered(f.flow)
 	_ = sockets.EstablishedTCP(f.socket)
-	for _, a := range forward.HostNameservers() {
+	for _, a := range slices.Concat(forward.HostNameservers(), setup.DockerDNS("/")) {
 		f.add(f.Own, a)
 	}
 	return f.Peers

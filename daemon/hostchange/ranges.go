@@ -52,16 +52,21 @@ func usesOf(ctx context.Context, cfg *config.Config, in []overlay.Range) (uses [
 	for _, o := range overlaps {
 		uses = append(uses, use{o.Prefix, o.OfHost(), o.Address || o.Connected, o.IsFallback()})
 	}
+	peers := Peers(in, overlaps).Own
 	if systemDockerd() != nil { // a request would start it
 		ctx, cancel := context.WithTimeout(ctx, dockerTime)
 		defer cancel()
-		subnets, _ := docker.NewEngine(cfg.Node.Socket).Subnets(ctx)
+		engine := docker.NewEngine(cfg.Node.Socket)
+		subnets, _ := engine.Subnets(ctx)
 		for _, p := range slices.SortedFunc(maps.Keys(subnets), netip.Prefix.Compare) {
 			uses = append(uses, use{prefix: p, what: fmt.Sprintf("Docker's network %s, %s", subnets[p], p), local: true})
 		}
+		for _, a := range containersServers(ctx, engine, in) {
+			peers[a] = true
+		}
 	}
 	own := ownSubnets()
-	for _, a := range slices.SortedFunc(maps.Keys(Peers(in, overlaps).Own), netip.Addr.Compare) {
+	for _, a := range slices.SortedFunc(maps.Keys(peers), netip.Addr.Compare) {
 		// A host may be prepared for nodenet's resolver, or have used it.
 		isOurs := a == cfg.ServiceRange.DNS && (sourceFor(a) == a || !responds(ctx, 0, a))
 		if !isOurs && !spec.Within(a, own) && !spec.Within(sourceFor(a), own) {
@@ -69,6 +74,19 @@ func usesOf(ctx context.Context, cfg *config.Config, in []overlay.Range) (uses [
 		}
 	}
 	return uses
+}
+
+// containersServers returns the addresses inside some ranges that running containers have as --dns.
+func containersServers(ctx context.Context, engine *docker.Engine, in []overlay.Range) (servers []netip.Addr) {
+	running, _ := engine.Running(ctx) // their queries may still show them
+	for _, c := range running {
+		for _, a := range c.OwnDNS {
+			if slices.ContainsFunc(in, func(r overlay.Range) bool { return r.Prefix.Contains(a) }) {
+				servers = append(servers, a)
+			}
+		}
+	}
+	return servers
 }
 
 // ownSubnets returns those of nodenet's bridges, which outlast the daemon.

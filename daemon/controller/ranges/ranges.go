@@ -162,6 +162,24 @@ func (r *Ranges) isResolver(a netip.Addr) bool {
 	return a == s.DNS || a == spec.Twin(s.Prefix, s.Prefix6, s.DNS)
 }
 
+// Hides reports whether workloads on a network do not reach an address, because it is unassigned in a range that they
+// route to their node.
+func (r *Ranges) Hides(nw *spec.Network, a netip.Addr) bool {
+	routed := []netip.Prefix{nw.Prefix, nw.Prefix6}
+	if !nw.Internal {
+		routed = append(routed, r.Config.ServiceRange.Prefix, r.Config.ServiceRange.Prefix6)
+	}
+	if !spec.Within(a, routed) || r.isResolver(a) {
+		return false
+	}
+	sn := r.Store.Snapshot()
+	allocated := slices.ContainsFunc(r.allocated(sn), func(in overlay.Range) bool { return in.Prefix.Contains(a) })
+	ofHost := slices.ContainsFunc(r.Overlaps(), func(o overlay.Overlap) bool { return !o.IsFallback() && o.Prefix.Contains(a) })
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return allocated && !ofHost && !r.vips.has(a) && !isAssigned(sn, a)
+}
+
 // rememberedPeers returns those of earlier scans and of the records that still count.
 func (r *Ranges) rememberedPeers(sn *state.Snapshot) map[netip.Prefix]int64 {
 	used := map[netip.Prefix]int64{}

@@ -103,3 +103,31 @@ func TestVIPBlocks(t *testing.T) {
 	h.Config.BGP = &config.BGP{ServiceRange: true}
 	routes("10.96.0.0/12")
 }
+
+func TestHides(t *testing.T) {
+	h := newUsedHost(t, "", "")
+	web := fake.Web("10.96.0.20")
+	web.Complete()
+	h.env.Put(state.Put(state.Cluster, state.KindService, web.Key(), web))
+	var hidden []string
+	for _, a := range []string{"10.96.0.10", "10.96.0.20", "10.100.0.5", "10.244.7.7", "192.0.2.1"} {
+		if h.Hides(&h.Config.Networks[0], netip.MustParseAddr(a)) {
+			hidden = append(hidden, a)
+		}
+	}
+	if got := fmt.Sprint(hidden); got != "[10.100.0.5 10.244.7.7]" {
+		t.Errorf("hidden: %s", got)
+	}
+}
+
+// A host with a subnet in a network's range can join once that network has moved.
+func TestFormerRangeIsNoOverlap(t *testing.T) {
+	h := newUsedHost(t, "network pods 10.50.0.0/16", "")
+	former := overlay.RangesOf("network pods", netip.MustParsePrefix("10.244.0.0/16"))[0]
+	h.Overlaps = func(...overlay.Range) []overlay.Overlap {
+		return []overlay.Overlap{{Range: former, Prefix: netip.MustParsePrefix("10.244.50.0/24"), Connected: true}}
+	}
+	if problems := h.Status(h.env.View()).Problems; len(problems) > 0 {
+		t.Errorf("problems: %v", problems)
+	}
+}

@@ -26,12 +26,16 @@ func (r *Ranges) Status(v *state.View) (report health.Report) {
 	report.Summary = r.Config.Cluster.ChosenRanges.String()
 	sn := r.Store.Snapshot()
 	overlaps := r.Overlaps()
+	allocated := r.allocated(sn)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, o := range overlaps {
-		skippable := slices.Contains(r.allocated(sn), o.Range)
+		skippable := slices.Contains(allocated, o.Range)
+		sameHolder := func(in overlay.Range) bool { return in.Title == o.Range.Title }
+		former := !skippable && slices.ContainsFunc(allocated, sameHolder)
 		switch {
-		case skippable && o.IsFallback():
+		case (skippable || former) && o.IsFallback():
+		case former && !r.hasAssigned(v, o.Prefix): // nothing more is allocated there
 		case skippable && !r.hasAssigned(v, o.Prefix):
 			report.Add(rangeShared, "", o.String()+", so allocation skips those addresses",
 				"do not name them in `vip`, `pin` or --ip")

@@ -19,6 +19,7 @@ import (
 // that cannot be connected does not stop the others.
 func (d *Docker) Adopt(ctx context.Context, nw *spec.Network, q api.AdoptRequest) []api.Adopted {
 	a := adoption{client: d.client, runtime: "Docker", network: nw, dryRun: q.DryRun, connect: d.connect,
+		hides: d.Hides, defaultServers: d.defaultServers(),
 		missing: "nodenet has not created it there yet: see `nodectl status`"}
 	d.mu.Lock()
 	a.hasPriorities, a.keepsGateway = choosesApart(d.version), obeysPriorities(d.version)
@@ -41,8 +42,8 @@ func (d *Docker) connect(c *container, connect func() error) error {
 }
 
 // Adopt does with Podman's containers what Docker.Adopt does with those of Docker.
-func (p *Podman) Adopt(ctx context.Context, nw *spec.Network, q api.AdoptRequest) []api.Adopted {
-	a := adoption{client: p.client, runtime: "Podman", network: nw, dryRun: q.DryRun, keepsGateway: true,
+func (p *Podman) Adopt(ctx context.Context, nw *spec.Network, q api.AdoptRequest, hides Hides) []api.Adopted {
+	a := adoption{client: p.client, runtime: "Podman", network: nw, dryRun: q.DryRun, keepsGateway: true, hides: hides,
 		connect: func(_ *container, connect func() error) error { return connect() }, // its default route has the lower metric
 		missing: fmt.Sprintf("run `podman network create -d %s %s` first", Driver, nw.Name)}
 	return a.run(ctx, q.Containers)
@@ -59,6 +60,9 @@ type adoption struct {
 	keepsGateway bool
 	// hasPriorities says the same, unless this network is the container's only dual-stack one.
 	hasPriorities bool
+
+	hides          Hides
+	defaultServers []netip.Addr // see Docker.defaultServers
 }
 
 // obeysPriorities reports whether a version of Docker is 29.4.1 or later. Before, a dual-stack network is the gateway
@@ -163,6 +167,9 @@ func (a *adoption) adopt(ctx context.Context, id string, out *api.Adopted) error
 		}
 		return errors.New("Docker chose its published ports, and could not show those after its next start: " +
 			"give it fixed ports, or choose " + other)
+	}
+	if err := a.checkPeers(c); err != nil {
+		return err
 	}
 	if a.dryRun {
 		out.Result = "would be connected"

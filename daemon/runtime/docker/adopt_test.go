@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/netip"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -25,6 +26,7 @@ func TestAdopt(t *testing.T) {
 		"bad":    `"HostConfig": {"NetworkMode": "bridge"}, "NetworkSettings": {"Networks": {"bridge": {"IPAddress": "172.17.0.3"}}}`,
 		"clash":  `"HostConfig": {"NetworkMode": "old"}, "NetworkSettings": {"Networks": {"old": {"IPAddress": "10.244.0.9"}}}`,
 		"clash6": `"NetworkSettings": {"Networks": {"old": {"IPAddress": "172.18.0.2", "GlobalIPv6Address": "fd00::9"}}}`,
+		"dns":    `"HostConfig": {"DNS": ["192.0.2.53", "10.96.5.5"]}`,
 		"host":   `"HostConfig": {"NetworkMode": "host"}`,
 		"member": `"NetworkSettings": {"Networks": {"pods": {"IPAddress": "10.244.0.7"}}}`,
 		"ports": `"HostConfig": {"PortBindings": {"80/tcp": [{"HostPort": ""}]}},
@@ -80,6 +82,7 @@ func TestAdopt(t *testing.T) {
 
 	a := adoption{client: newClient(socket), runtime: "Docker", missing: "make it",
 		network: &spec.Network{Name: "pods", Prefix: prefix("10.244.0.0/16"), Prefix6: prefix("fd00::/112")},
+		hides:   func(_ *spec.Network, a netip.Addr) bool { return prefix("10.96.0.0/12").Contains(a) },
 		connect: func(_ *container, connect func() error) error { return connect() }}
 	results := func(names ...string) (out []string) {
 		for _, r := range a.run(t.Context(), names) {
@@ -90,6 +93,8 @@ func TestAdopt(t *testing.T) {
 	same := []string{
 		"clash: its address on the network old is in the range of pods: choose another network",
 		"clash6: its address on the network old is in the range of pods: choose another network",
+		"dns: its name server 10.96.5.5 is an outside address in the cluster's ranges, which containers on pods do not reach: " +
+			"give it another one first",
 		"host: not connected: its network is host", "member: is connected already",
 		"ports: Docker chose its published ports, and could not show those after its next start: give it fixed ports, " +
 			"or choose a network without IPv6 whose name comes later in the alphabet",

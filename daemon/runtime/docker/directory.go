@@ -2,6 +2,7 @@ package docker
 
 import (
 	"maps"
+	"net/netip"
 	"path"
 	"reflect"
 	"slices"
@@ -31,7 +32,7 @@ type directory struct {
 // entry is one container. Its names are lower-case and fully qualified.
 type entry struct {
 	sandbox    string
-	ownServers bool
+	ownServers []netip.Addr          // --dns
 	on         map[string]membership // by network
 }
 
@@ -41,7 +42,7 @@ type membership struct {
 }
 
 func entryOf(c *container) entry {
-	e := entry{sandbox: short(c.NetworkSettings.SandboxID), ownServers: len(c.HostConfig.DNS) > 0, on: map[string]membership{}}
+	e := entry{sandbox: short(c.NetworkSettings.SandboxID), ownServers: parseAddrs(c.HostConfig.DNS), on: map[string]membership{}}
 	for network, n := range c.NetworkSettings.Networks {
 		if network == "bridge" { // the default one has no names
 			continue
@@ -137,6 +138,20 @@ func (d *directory) outdated(running []listed) (ids []string) {
 	return slices.AppendSeq(ids, maps.Keys(left))
 }
 
+// nameServers returns those of each sandbox: its own, or else the default ones.
+func (d *directory) nameServers(defaults []netip.Addr) map[string][]netip.Addr {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	servers := map[string][]netip.Addr{}
+	for _, e := range d.entries {
+		servers[e.sandbox] = defaults
+		if len(e.ownServers) > 0 {
+			servers[e.sandbox] = e.ownServers
+		}
+	}
+	return servers
+}
+
 // Facts implements dnsproxy.Containers.
 func (d *directory) Facts(sandbox string) (*dnsproxy.Facts, <-chan struct{}) {
 	d.mu.Lock()
@@ -158,7 +173,7 @@ func (d *directory) Facts(sandbox string) (*dnsproxy.Facts, <-chan struct{}) {
 
 func (d *directory) derive(e entry) *dnsproxy.Facts {
 	links := map[string]bool{}
-	f := &dnsproxy.Facts{OwnServers: e.ownServers, Restarting: d.lost, Names: []map[string]bool{links}}
+	f := &dnsproxy.Facts{OwnServers: len(e.ownServers) > 0, Restarting: d.lost, Names: []map[string]bool{links}}
 	for network, m := range e.on {
 		for _, name := range m.links {
 			links[name] = true

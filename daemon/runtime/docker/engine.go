@@ -40,9 +40,9 @@ type Running struct {
 	Anonymous  []string // mount points of the volumes that --rm deletes
 	Ephemeral  bool     // Docker chose a published port, and chooses again at each start
 
-	Networks   []string // sorted; host and none count as networks
-	OwnDNS     bool     // --dns
-	ResolvConf string   // path on the host
+	Networks   []string     // sorted; host and none count as networks
+	OwnDNS     []netip.Addr // --dns
+	ResolvConf string       // path on the host
 }
 
 // inspected is what Running is derived from.
@@ -78,7 +78,8 @@ func (c *inspected) running() Running {
 		Restarts:   h.RestartPolicy.Name == "always" || h.RestartPolicy.Name == "unless-stopped",
 		Scheduled:  slices.ContainsFunc(schedulerLabels, func(l string) bool { return c.Config.Labels[l] != "" }),
 		AutoRemove: h.AutoRemove, Ephemeral: h.PublishAllPorts,
-		Networks: slices.Sorted(maps.Keys(c.NetworkSettings.Networks)), OwnDNS: len(h.DNS) > 0, ResolvConf: c.ResolvConfPath,
+		Networks: slices.Sorted(maps.Keys(c.NetworkSettings.Networks)), OwnDNS: parseAddrs(h.DNS),
+		ResolvConf: c.ResolvConfPath,
 	}
 	r.ExitCode = c.State.ExitCode
 	r.Starting = c.State.Health != nil && c.State.Health.Status != "healthy"

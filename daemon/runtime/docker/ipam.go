@@ -305,8 +305,8 @@ func (d *Docker) awaitNetwork(ctx context.Context, p netip.Prefix) (*spec.Networ
 		case <-feed.C():
 			feed.Take()
 		case <-ctx.Done():
-			return nil, fmt.Errorf("the cluster has no network with the range %s any more: remove this one with "+
-				"`docker network rm`", p)
+			return nil, fmt.Errorf("the cluster has no network with the range %s any more: stop all of this network's "+
+				"containers on this host, so that nodenet can replace or remove it", p)
 		}
 	}
 }

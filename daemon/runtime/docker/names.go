@@ -141,6 +141,7 @@ func (d *Docker) reportNames(r *health.Report) {
 			r.Add(namesFail, list[0].Title(), text, "give it --dns "+d.Config.ServiceRange.DNS.String())
 		}
 	}
+	d.reportHiddenServers(r)
 	d.mu.Lock()
 	reason := setupReason(d.version)
 	d.mu.Unlock()

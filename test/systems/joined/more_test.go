@@ -93,6 +93,7 @@ func TestSystemHostFirewalls(t *testing.T) {
 	host.Run("ufw allow from 192.168.1.0/24; ufw --force enable; dpkg -i /share/*.deb")
 	s.Want(peer.Run("iptables -I DOCKER-USER -s 203.0.113.0/24 -j DROP; dpkg -i /share/*.deb"), "your rules in DOCKER-USER")
 	peer.Run("nodectl join " + host.Run("nodectl token 2>/dev/null"))
+	s.Want(peer.Run("nodectl runtime setup --skip-docker"), "your rules in DOCKER-USER") // as `node add` does
 	s.Reject(peer.Run("iptables -S DOCKER-USER"), "nodenet")
 	peer.Until("nodectl status | grep 'nodectl firewall integrate docker'")
 	peer.Run("nodectl firewall integrate docker")
@@ -104,10 +105,44 @@ func TestSystemHostFirewalls(t *testing.T) {
 	host.Run("docker exec app ping -c 1 db; systemctl stop nodenet")
 	app.resolves(public)
 	host.Run("systemctl start nodenet")
-	host.Until("nodectl status | grep 'ufw .*allow'")
-	host.Run(s.Match(host.Run(`nodectl status -o json`), "(ufw [a-z ]*allow[^`\"]*)"))
+	host.Until("nodectl status | grep 'ufw .*allow in to 10.96'")
+	host.Run(s.Match(host.Run(`nodectl status -o json`), "(ufw [a-z ]*allow in to 10.96[^`\"]*)"))
 	host.Until(app.inside(hasFallback))
 	host.Until("nodectl status --check")
 	host.Run("systemctl stop nodenet")
 	app.resolves(ofCluster, public)
+
+	t.Log("the host is the fallback resolver of its peer")
+	host.Run("systemctl start nodenet")
+	host.Until("nodectl status -o json | grep firewall-fallback")
+	host.Run(s.Match(host.Run(`nodectl status -o json`), "(ufw [a-z ]*allow in to 10.244[^`\"]*)"))
+	host.Until("! nodectl status -o json | grep firewall-fallback")
+	db := w.find(peer, "db")
+	peer.Until(db.inside(hasFallback))
+	peer.Run("systemctl stop nodenet")
+	db.resolves("app=10.244.", public)
+}
+
+// Containers on a network do not reach outside addresses in the cluster's ranges.
+func TestSystemPeersInRanges(t *testing.T) {
+	s := scenario.New(t)
+	w := newSite(s, servers.Boot(s, 1, servers.NewDocker))
+	host := w.lan.Servers[0]
+	w.start(host, "idle", "--dns 10.96.5.5")
+	s.Want(host.Run("dpkg -i /share/*.deb"), "uses 10.112.0.0/16 for services")
+	host.Until("docker network inspect pods")
+
+	w.check(w.lan.Client("ip", "address", "add", "10.244.7.7/32", "dev", "br0").Run())
+	listener, err := w.lan.Listen("10.244.7.7:7000")
+	w.check(err)
+	defer listener.Close()
+	conn, err := w.start(host, "client", "").dial("tcp", "10.244.7.7:7000")
+	w.check(err)
+	defer conn.Close()
+	w.start(host, "office", "--dns 10.112.5.5")
+	s.Want(host.Run("! nodectl runtime adopt client office idle"), "its peer 10.244.7.7 is an outside address",
+		"its name server 10.112.5.5 is an outside address", "idle .* connected")
+
+	host.Run("docker network connect pods office")
+	host.Until("nodectl status | grep 'office does not reach its name server 10.112.5.5'")
 }

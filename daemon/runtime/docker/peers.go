@@ -1,0 +1,87 @@
+package docker
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"nodenet/daemon/controller/publish/sockets"
+	"nodenet/daemon/runtime/setup"
+	"nodenet/internal/base/netns"
+	"nodenet/internal/health"
+	"nodenet/spec"
+)
+
+// A container that joins routes its network's range and the service range to the node, which passes only assigned
+// addresses. This file finds the outside machines that it loses by that.
+
+// Hides reports whether the containers on a network do not reach an address, although the host does.
+type Hides func(*spec.Network, netip.Addr) bool
+
+// parseAddrs omits what is no address.
+func parseAddrs(texts []string) (addrs []netip.Addr) {
+	for _, text := range texts {
+		if a, err := netip.ParseAddr(text); err == nil {
+			addrs = append(addrs, a.Unmap())
+		}
+	}
+	return addrs
+}
+
+// defaultServers returns the name servers that a container without --dns queries from its own network namespace.
+// After the setup, the node queries them instead.
+func (d *Docker) defaultServers() []netip.Addr {
+	servers := setup.DockerDNS("/")
+	if slices.Contains(servers, d.Config.ServiceRange.DNS) {
+		return nil
+	}
+	return servers
+}
+
+// checkPeers refuses a container that would lose its name server, or the peer of a TCP connection.
+func (a *adoption) checkPeers(c *container) error {
+	hidden := func(peer netip.Addr) bool { return a.hides(a.network, peer) }
+	const loss = "%s is an outside address in the cluster's ranges, which containers on %s do not reach: give it another one first"
+	servers := parseAddrs(c.HostConfig.DNS)
+	if len(servers) == 0 {
+		servers = a.defaultServers
+	}
+	if i := slices.IndexFunc(servers, hidden); i >= 0 {
+		return fmt.Errorf("its name server "+loss, servers[i], a.network.Name)
+	}
+	peers := tcpPeers(c.State.Pid)
+	if i := slices.IndexFunc(peers, hidden); i >= 0 {
+		return fmt.Errorf("its peer "+loss, peers[i], a.network.Name)
+	}
+	return nil
+}
+
+// tcpPeers returns those of the established connections in the network namespace of a process.
+func tcpPeers(pid int) (peers []netip.Addr) {
+	_ = netns.In(fmt.Sprintf("/proc/%d/ns/net", pid), func() error { // a container that has ended has none
+		return sockets.EstablishedTCP(func(_, peer netip.AddrPort) { peers = append(peers, peer.Addr()) })
+	})
+	return peers
+}
+
+// reportHiddenServers names the containers that have joined by other means than `adopt`, and lost a name server.
+func (d *Docker) reportHiddenServers(r *health.Report) {
+	attached := d.containers.attached()
+	if len(attached) == 0 {
+		return
+	}
+	sn := d.Store.Snapshot()
+	servers := d.directory.nameServers(d.defaultServers())
+	for _, e := range attached {
+		nw, ok := d.Network(sn, e.Network)
+		for _, server := range servers[spec.AttachmentID(e.ID)] {
+			if ok && d.Hides(nw, server) {
+				text := fmt.Sprintf("container %s does not reach its name server %s, an outside address in the cluster's ranges",
+					e.Title(), server)
+				r.Add(serverHidden, e.Title(), text, "give it another name server, or disconnect it from "+nw.Name)
+			}
+		}
+	}
+}
+
+var serverHidden = health.Warning("name-server-hidden")
