@@ -22,6 +22,8 @@ type host struct {
 	result  Result
 	// programs is a directory with a nodectl that is not installed; empty: none.
 	programs string
+	// hadNodenet says that it was installed before this run.
+	hadNodenet bool
 }
 
 // privilege is what a login must be allowed to do.

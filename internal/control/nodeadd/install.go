@@ -55,6 +55,7 @@ func (r *run) install(h *host) error {
 	format, detail, _ := strings.Cut(found, " ")
 	if format == "installed" {
 		h.report("nodenet " + detail + " is installed already")
+		h.hadNodenet = true
 		return nil
 	}
 	if len(r.Source.files) > 0 {

@@ -146,6 +146,9 @@ func (r *run) add(ctx context.Context, h *host) error {
 	if h != r.member {
 		var err error
 		if h.result.Outcome, err = r.join(ctx, h); err != nil {
+			if !h.hadNodenet {
+				h.report("the package stays installed, for the next attempt")
+			}
 			return err
 		}
 	}
