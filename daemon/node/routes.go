@@ -260,7 +260,7 @@ func (n *Node) adopt(ctx context.Context, q api.AdoptRequest) ([]api.Adopted, er
 	if !ok {
 		return nil, api.Errorf(api.CodeNotFound, "no network %s: `nodectl network ls` lists them", q.Network)
 	}
-	done := append(n.docker.Adopt(ctx, nw, q), n.podman.Adopt(ctx, nw, q, n.ranges.Hides)...)
+	done := append(n.docker.Adopt(ctx, nw, q), n.podman.Adopt(ctx, nw, q, n.docker.Outside)...)
 	for _, name := range q.Containers {
 		if !slices.ContainsFunc(done, func(a api.Adopted) bool { return a.Container == name }) {
 			done = append(done, api.Adopted{Container: name, Error: "no running container of Docker or Podman has this name"})

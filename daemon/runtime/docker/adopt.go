@@ -19,7 +19,7 @@ import (
 // that cannot be connected does not stop the others.
 func (d *Docker) Adopt(ctx context.Context, nw *spec.Network, q api.AdoptRequest) []api.Adopted {
 	a := adoption{client: d.client, runtime: "Docker", network: nw, dryRun: q.DryRun, connect: d.connect,
-		hides: d.Hides, defaultServers: d.defaultServers(),
+		outside: d.Outside, defaultServers: d.defaultServers(),
 		missing: "nodenet has not created it there yet: see `nodectl status`"}
 	d.mu.Lock()
 	a.hasPriorities, a.keepsGateway = choosesApart(d.version), obeysPriorities(d.version)
@@ -42,8 +42,8 @@ func (d *Docker) connect(c *container, connect func() error) error {
 }
 
 // Adopt does with Podman's containers what Docker.Adopt does with those of Docker.
-func (p *Podman) Adopt(ctx context.Context, nw *spec.Network, q api.AdoptRequest, hides Hides) []api.Adopted {
-	a := adoption{client: p.client, runtime: "Podman", network: nw, dryRun: q.DryRun, keepsGateway: true, hides: hides,
+func (p *Podman) Adopt(ctx context.Context, nw *spec.Network, q api.AdoptRequest, outside Outside) []api.Adopted {
+	a := adoption{client: p.client, runtime: "Podman", network: nw, dryRun: q.DryRun, keepsGateway: true, outside: outside,
 		connect: func(_ *container, connect func() error) error { return connect() }, // its default route has the lower metric
 		missing: fmt.Sprintf("run `podman network create -d %s %s` first", Driver, nw.Name)}
 	return a.run(ctx, q.Containers)
@@ -61,7 +61,7 @@ type adoption struct {
 	// hasPriorities says the same, unless this network is the container's only dual-stack one.
 	hasPriorities bool
 
-	hides          Hides
+	outside        Outside
 	defaultServers []netip.Addr // see Docker.defaultServers
 }
 

@@ -82,7 +82,7 @@ func TestAdopt(t *testing.T) {
 
 	a := adoption{client: newClient(socket), runtime: "Docker", missing: "make it",
 		network: &spec.Network{Name: "pods", Prefix: prefix("10.244.0.0/16"), Prefix6: prefix("fd00::/112")},
-		hides:   func(_ *spec.Network, a netip.Addr) bool { return prefix("10.96.0.0/12").Contains(a) },
+		outside: Outside{Hides: func(_ *spec.Network, a netip.Addr) bool { return prefix("10.96.0.0/12").Contains(a) }},
 		connect: func(_ *container, connect func() error) error { return connect() }}
 	results := func(names ...string) (out []string) {
 		for _, r := range a.run(t.Context(), names) {

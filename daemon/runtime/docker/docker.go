@@ -72,7 +72,7 @@ type Options struct {
 
 	DNS     *dnsproxy.Node // nil: containers get no DNS proxy
 	Bridges *Bridges       // are kept current; may be nil
-	Hides   Hides          // DNS and Adopt require it
+	Outside Outside        // DNS and Adopt require it
 
 	Sockets Sockets // also for Podman; nil: containers on the host's network are not served
 	Boot    string  // see attach.ThisBoot

@@ -5,7 +5,6 @@ import (
 	"net/netip"
 	"slices"
 
-	"nodenet/daemon/controller/publish/sockets"
 	"nodenet/daemon/runtime/setup"
 	"nodenet/internal/base/netns"
 	"nodenet/internal/health"
@@ -15,8 +14,13 @@ import (
 // A container that joins routes its network's range and the service range to the node, which passes only assigned
 // addresses. This file finds the outside machines that it loses by that.
 
-// Hides reports whether the containers on a network do not reach an address, although the host does.
-type Hides func(*spec.Network, netip.Addr) bool
+// Outside is what that takes of the daemon.
+type Outside struct {
+	// Hides reports whether the containers on a network do not reach an address, although the host does.
+	Hides func(*spec.Network, netip.Addr) bool
+	// Connections lists the established ones of TCP in the calling thread's network namespace.
+	Connections func(yield func(local, peer netip.AddrPort)) error
+}
 
 // parseAddrs omits what is no address.
 func parseAddrs(texts []string) (addrs []netip.Addr) {
@@ -40,7 +44,7 @@ func (d *Docker) defaultServers() []netip.Addr {
 
 // checkPeers refuses a container that would lose its name server, or the peer of a TCP connection.
 func (a *adoption) checkPeers(c *container) error {
-	hidden := func(peer netip.Addr) bool { return a.hides(a.network, peer) }
+	hidden := func(peer netip.Addr) bool { return a.outside.Hides(a.network, peer) }
 	const loss = "%s is an outside address in the cluster's ranges, which containers on %s do not reach: give it another one first"
 	servers := parseAddrs(c.HostConfig.DNS)
 	if len(servers) == 0 {
@@ -49,7 +53,7 @@ func (a *adoption) checkPeers(c *container) error {
 	if i := slices.IndexFunc(servers, hidden); i >= 0 {
 		return fmt.Errorf("its name server "+loss, servers[i], a.network.Name)
 	}
-	peers := tcpPeers(c.State.Pid)
+	peers := a.outside.tcpPeers(c.State.Pid)
 	if i := slices.IndexFunc(peers, hidden); i >= 0 {
 		return fmt.Errorf("its peer "+loss, peers[i], a.network.Name)
 	}
@@ -57,9 +61,9 @@ func (a *adoption) checkPeers(c *container) error {
 }
 
 // tcpPeers returns those of the established connections in the network namespace of a process.
-func tcpPeers(pid int) (peers []netip.Addr) {
+func (o Outside) tcpPeers(pid int) (peers []netip.Addr) {
 	_ = netns.In(fmt.Sprintf("/proc/%d/ns/net", pid), func() error { // a container that has ended has none
-		return sockets.EstablishedTCP(func(_, peer netip.AddrPort) { peers = append(peers, peer.Addr()) })
+		return o.Connections(func(_, peer netip.AddrPort) { peers = append(peers, peer.Addr()) })
 	})
 	return peers
 }
@@ -75,7 +79,7 @@ func (d *Docker) reportHiddenServers(r *health.Report) {
 	for _, e := range attached {
 		nw, ok := d.Network(sn, e.Network)
 		for _, server := range servers[spec.AttachmentID(e.ID)] {
-			if ok && d.Hides(nw, server) {
+			if ok && d.Outside.Hides(nw, server) {
 				text := fmt.Sprintf("container %s does not reach its name server %s, an outside address in the cluster's ranges",
 					e.Title(), server)
 				r.Add(serverHidden, e.Title(), text, "give it another name server, or disconnect it from "+nw.Name)
