@@ -58,7 +58,6 @@ type resolver struct {
 
 	awaited   sync.Once
 	forwarded atomic.Int32
-	idle      idleSockets
 }
 
 // resolve returns the first of these responses, or nil if the node drops the query:
@@ -127,34 +126,12 @@ func (r *resolver) ask(ctx context.Context, q *wire.Msg, tcp bool) *wire.Msg {
 	if excess > reserve || excess > 0 && !r.awaitFacts().has(q) {
 		return nil
 	}
-	if !tcp {
-		if c := r.idle.take(); c != nil {
-			// It fails at once if Docker has restarted, and has another port.
-			if m := r.askOn(ctx, c, q); m != nil || ctx.Err() != nil {
-				return m
-			}
-		}
-	}
 	c, err := r.dial(ctx, tcp)
 	if err != nil {
 		return nil
 	}
-	return r.askOn(ctx, c, q)
-}
-
-// askOn is ask with a connection, which it closes or keeps for another query.
-func (r *resolver) askOn(ctx context.Context, c net.Conn, q *wire.Msg) *wire.Msg {
-	stop := context.AfterFunc(ctx, func() { c.Close() })
-	m := roundTrip(c, q)
-	if stop() && m != nil {
-		r.idle.put(c)
-	} else {
-		c.Close()
-	}
-	return m
-}
-
-func roundTrip(c net.Conn, q *wire.Msg) *wire.Msg {
+	defer c.Close()
+	defer context.AfterFunc(ctx, func() { c.Close() })()
 	// Docker passes on the responses of upstreams that ignore the client's size limit.
 	conn := &wire.Conn{Conn: c, UDPSize: wire.DefaultMsgSize}
 	if opt := q.IsEdns0(); opt != nil {
