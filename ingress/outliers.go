@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"sync"
 	"time"
+
+	"nodenet/internal/base/testhook"
 )
 
 // Envoy's outlier detection ejects a backend after five consecutive errors. Here that would not do: without a timeout a
@@ -88,7 +90,7 @@ func (m *member) noteLatency(took time.Duration) {
 
 // newOutliers returns the state for a route that has its backends.
 func newOutliers(r *route) *outliers {
-	if len(r.backends) < 2 && r.spare == nil {
+	if len(r.backends) < 2 && r.spare == nil || testhook.NoReactions {
 		return nil
 	}
 	o := &outliers{route: r, subject: r.key, members: map[netip.AddrPort]*member{},

@@ -49,7 +49,7 @@ func (n *Node) openPaths(reg *prometheus.Registry) {
 		},
 		Metered:   func(id state.NodeID) bool { return n.mesh.Metered(id) },
 		Witnesses: func(w *probe.Way) probe.Witnesses { return witnesses(n.Store.Snapshot().View(), w) },
-		Faults:    n.Store.SetPathFaults,
+		Faults:    n.setPathFaults,
 		Cause:     probe.LocalCause(n.host.now),
 		Odd: func(id state.NodeID) netip.Addr {
 			sn := n.Store.Snapshot()
