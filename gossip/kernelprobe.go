@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"nodenet/gossip/liveness"
-	"nodenet/internal/base/synprobe"
+	"nodenet/internal/paths/synprobe"
 	"nodenet/internal/state"
 )
 

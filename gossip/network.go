@@ -14,7 +14,7 @@ import (
 	"github.com/hashicorp/memberlist"
 	"golang.org/x/sys/unix"
 
-	"nodenet/internal/base/synprobe"
+	"nodenet/internal/paths/synprobe"
 )
 
 // network is where sockets come from: every one that gossip opens passes

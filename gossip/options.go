@@ -13,7 +13,7 @@ import (
 
 	"nodenet/gossip/identity"
 	"nodenet/internal/base/supervise"
-	"nodenet/internal/base/synprobe"
+	"nodenet/internal/paths/synprobe"
 	"nodenet/internal/state"
 )
 

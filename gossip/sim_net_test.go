@@ -16,7 +16,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"nodenet/internal/base/reconcile"
-	"nodenet/internal/base/synprobe"
+	"nodenet/internal/paths/synprobe"
 )
 
 // simNet is a network in memory: directed paths between hosts, each with

@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"nodenet/internal/base/synprobe"
+	"nodenet/internal/paths/synprobe"
 	"nodenet/internal/state"
 	"nodenet/lb/nft"
 )

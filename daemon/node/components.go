@@ -14,7 +14,6 @@ import (
 	"nodenet/daemon/controller/leases"
 	"nodenet/daemon/controller/policy"
 	"nodenet/daemon/controller/publish/sockets"
-	"nodenet/daemon/diag/probe"
 	"nodenet/daemon/runtime/docker"
 	"nodenet/dhcp"
 	"nodenet/dhcp/dhcp6"
@@ -28,8 +27,9 @@ import (
 	"nodenet/internal/base/fdstore"
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/reconcile"
-	"nodenet/internal/base/synprobe"
 	"nodenet/internal/compat/oldmetrics"
+	"nodenet/internal/paths/synprobe"
+	"nodenet/internal/paths/tunnel"
 	"nodenet/internal/state"
 	"nodenet/lb"
 	"nodenet/lb/announce"
@@ -59,9 +59,9 @@ type components struct {
 	ingress   *process.Entry
 	webPlans  ingress.Planner
 	certs     *certs.Certs
-	paths     *probe.Prober
-	probed    *input      // the last one of setPaths
-	ways      []probe.Way // of that input
+	paths     *tunnel.Prober
+	probed    *input       // the last one of setPaths
+	ways      []tunnel.Way // of that input
 	mesh      *mesh.Mesh
 	wireGuard *wireguard.Device
 	placed    chan struct{} // the mesh has found other endpoints

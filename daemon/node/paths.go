@@ -11,16 +11,17 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"nodenet/daemon/controller/deadnode"
-	"nodenet/daemon/diag/probe"
+	"nodenet/daemon/diag/dropcause"
 	"nodenet/gossip"
 	"nodenet/internal/base/reconcile"
-	"nodenet/internal/base/synprobe"
+	"nodenet/internal/paths/synprobe"
+	"nodenet/internal/paths/tunnel"
 	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )
 
 func (n *Node) openPaths(reg *prometheus.Registry) {
-	n.paths = probe.New(probe.Options{
+	n.paths = tunnel.New(tunnel.Options{
 		Self: n.Self, Peers: latePeers{n}, SyncPort: n.Config.Cluster.SyncPort, Log: n.Log.With("part", "paths"),
 		Registry: reg, Part: n.parts.of("paths"), Changed: func() { reconcile.Wake(n.narrowed) },
 		Event: n.wayChanged, Slack: func() time.Duration { return n.gossip.Slack() },
@@ -35,7 +36,7 @@ func (n *Node) openPaths(reg *prometheus.Registry) {
 		},
 		Refused: refusedByPeer,
 		Busy: func() map[state.NodeID]bool {
-			ends, out := n.overlay.Busy(probe.BusyTime), map[state.NodeID]bool{}
+			ends, out := n.overlay.Busy(tunnel.BusyTime), map[state.NodeID]bool{}
 			for _, nv := range n.Store.Snapshot().View().Nodes {
 				out[nv.ID] = ends[cmp.Or(nv.Underlay, nv.Advertise)] || nv.WireGuard != nil && ends[nv.WireGuard.Addr]
 			}
@@ -48,9 +49,9 @@ func (n *Node) openPaths(reg *prometheus.Registry) {
 			return netip.AddrPort{}
 		},
 		Metered:   func(id state.NodeID) bool { return n.mesh.Metered(id) },
-		Witnesses: func(w *probe.Way) probe.Witnesses { return witnesses(n.Store.Snapshot().View(), w) },
+		Witnesses: func(w *tunnel.Way) tunnel.Witnesses { return witnesses(n.Store.Snapshot().View(), w) },
 		Faults:    n.setPathFaults,
-		Cause:     probe.LocalCause(n.host.now),
+		Cause:     dropcause.Finder(n.host.now),
 		Odd: func(id state.NodeID) netip.Addr {
 			sn := n.Store.Snapshot()
 			a, nv := sn.Live()[id].Addr, sn.View().NodeByID(id)
@@ -63,12 +64,12 @@ func (n *Node) openPaths(reg *prometheus.Registry) {
 }
 
 // witnesses returns the ports at which the kernel of a way's node responds.
-func witnesses(v *state.View, w *probe.Way) probe.Witnesses {
+func witnesses(v *state.View, w *tunnel.Way) tunnel.Witnesses {
 	nv := v.NodeByID(w.Node)
 	if nv == nil {
-		return probe.Witnesses{}
+		return tunnel.Witnesses{}
 	}
-	out := probe.Witnesses{DataPath: deadnode.DataPath(v, w.Node)}
+	out := tunnel.Witnesses{DataPath: deadnode.DataPath(v, w.Node)}
 	out.Workloads = len(out.DataPath) > 0
 	if gateways := deadnode.Gateways(v, nv); !out.Workloads && len(gateways) > 0 {
 		out.DataPath = []synprobe.Target{{To: gateways[0]}}
@@ -82,8 +83,8 @@ func witnesses(v *state.View, w *probe.Way) probe.Witnesses {
 }
 
 // pathUse returns what the paths of a view are needed for.
-func pathUse(v *state.View) probe.Use {
-	use := probe.Use{Services: v.NumServices() > 0, Candidates: map[state.NodeID]bool{}}
+func pathUse(v *state.View) tunnel.Use {
+	use := tunnel.Use{Services: v.NumServices() > 0, Candidates: map[state.NodeID]bool{}}
 	for _, f := range placement.FloatingIPs(v) {
 		for _, c := range f.Order {
 			use.Candidates[c.Node] = true
@@ -128,7 +129,7 @@ func (n *Node) setPaths(in *input) {
 		n.paths.SetUse(pathUse(in.view))
 	}
 	if last == nil || !sameWays(last, in) {
-		n.ways = probe.Ways(in.view, in.host, &in.plan)
+		n.ways = waysOf(in.view, in.host, &in.plan)
 	} else if last.view != in.view { // the tick brings the same view, and asks gossip again
 		return
 	}
@@ -137,7 +138,7 @@ func (n *Node) setPaths(in *input) {
 		full = in.host.WireGuardMTU()
 	}
 	n.paths.Set(full,
-		slices.DeleteFunc(slices.Clone(n.ways), func(w probe.Way) bool { return n.gossip.IsFormat1(w.Node) }))
+		slices.DeleteFunc(slices.Clone(n.ways), func(w tunnel.Way) bool { return n.gossip.IsFormat1(w.Node) }))
 }
 
 // sameWays reports whether two inputs give the prober the same ways. Those lead to the first block of each network.

@@ -1,10 +1,14 @@
 package link
 
-import "github.com/vishvananda/netlink"
+import (
+	"github.com/vishvananda/netlink"
+
+	"nodenet/internal/paths"
+)
 
 // The device that encrypts the packets between the nodes, and the owner in its alias. No network's name has a slash.
 const (
-	WireGuardName  = "nw-cluster"
+	WireGuardName  = paths.WireGuardDevice
 	WireGuardOwner = "cluster/encryption"
 )
 

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/reconcile"
-	"nodenet/internal/base/synprobe"
+	"nodenet/internal/paths/synprobe"
 	"nodenet/internal/state"
 	"nodenet/overlay/conntrack"
 )

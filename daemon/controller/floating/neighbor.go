@@ -16,9 +16,9 @@ import (
 
 	"nodenet/internal/base/arp"
 	"nodenet/internal/base/backoff"
-	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/nd"
-	"nodenet/internal/base/synprobe"
+	"nodenet/internal/paths"
+	"nodenet/internal/paths/synprobe"
 	"nodenet/lb/announce"
 )
 
@@ -39,7 +39,7 @@ type attachment struct {
 
 // wire is how the checks of one LAN reach the host. An error is one of this host, and says nothing about the LAN.
 type wire interface {
-	// defaultRoute is hostaddr.DefaultRoute.
+	// defaultRoute is paths.DefaultRoute.
 	defaultRoute(from netip.Addr, link int) (index int, gateway netip.Addr, err error)
 	// solicit sends ARP requests or neighbor solicitations, and counts the responses.
 	solicit(ctx context.Context, at attachment, gateway netip.Addr, requests int) (int, error)
@@ -59,7 +59,7 @@ type hostWire struct {
 }
 
 func (*hostWire) defaultRoute(from netip.Addr, link int) (int, netip.Addr, error) {
-	return hostaddr.DefaultRoute(from, link)
+	return paths.DefaultRoute(from, link)
 }
 
 func (*hostWire) connect(ctx context.Context, at attachment, to netip.AddrPort, flows int) (int, error) {

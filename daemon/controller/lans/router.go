@@ -3,7 +3,7 @@ package lans
 import (
 	"slices"
 
-	"nodenet/internal/base/hostaddr"
+	"nodenet/internal/paths"
 	"nodenet/internal/state"
 )
 
@@ -13,7 +13,7 @@ func (c *LANs) Router() []byte {
 	if !c.Store.Snapshot().View().SpansSites() {
 		return c.recordedRouter()
 	}
-	mac, err := hostaddr.RouterMAC()
+	mac, err := paths.RouterMAC()
 	if err != nil {
 		c.Log.Warn("default gateway not found", "err", err)
 	}

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"nodenet/config"
-	"nodenet/internal/base/synprobe"
 	"nodenet/internal/controller"
+	"nodenet/internal/paths/synprobe"
 	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )

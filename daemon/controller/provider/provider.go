@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"nodenet/internal/base/reconcile"
-	"nodenet/internal/base/synprobe"
 	"nodenet/internal/controller"
+	"nodenet/internal/paths/synprobe"
 	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"nodenet/config"
-	"nodenet/internal/base/synprobe"
+	"nodenet/internal/paths/synprobe"
 	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/test/harness/fake"

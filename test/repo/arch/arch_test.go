@@ -21,7 +21,9 @@ var floors = [][]string{
 	{"api", "config", "internal/state"},
 	{"internal/health", "internal/placement"},
 	{"internal/base/reconcile", "internal/redact", "internal/trust"}, // they know types of api
-	{"dns", "ipam", "dhcp", "lb", "overlay", "gossip", "ingress", "internal/control", "internal/controller", "internal/lab"},
+	{"internal/controller"},
+	{"internal/paths"},
+	{"dns", "ipam", "dhcp", "lb", "overlay", "gossip", "ingress", "internal/control", "internal/lab"},
 	{"daemon/statedir", "internal/compat"},
 	{"daemon/controller/*", "ingress/certs", "ingress/webroutes", "daemon/runtime"},
 	{"daemon/diag/describe", "daemon/hostchange"},
@@ -55,7 +57,7 @@ func pointsDown(from, to string) bool {
 // theirs says who may import a library: what is behind it, others must not see.
 var theirs = map[string][]string{
 	"github.com/google/nftables":         {"lb/nft", "lb/hostfw", "lb/dnsredirect", "internal/lab"},
-	"github.com/vishvananda/netlink":     {"overlay", "internal/lab", "lb/announce", "lb/bgp/table", "lb/flowcache", "internal/compat/format1", "internal/base/rtnl", "internal/base/hostaddr"},
+	"github.com/vishvananda/netlink":     {"overlay", "internal/lab", "lb/announce", "lb/bgp/table", "lb/flowcache", "internal/compat/format1", "internal/base/rtnl", "internal/base/hostaddr", "internal/paths"},
 	"golang.zx2c4.com/wireguard":         {"overlay/wireguard"},
 	"github.com/cilium/ebpf":             {"lb/flowcache"},
 	"github.com/vishvananda/netns":       {}, // internal/base/netns is the way into a namespace

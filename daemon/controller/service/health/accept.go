@@ -7,8 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"nodenet/internal/base/synprobe"
 	"nodenet/internal/controller"
+	"nodenet/internal/paths/synprobe"
 	"nodenet/internal/state"
 )
 

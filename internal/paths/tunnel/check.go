@@ -1,11 +1,11 @@
-package probe
+package tunnel
 
 import (
 	"context"
 	"sync"
 	"time"
 
-	"nodenet/internal/base/synprobe"
+	"nodenet/internal/paths/synprobe"
 )
 
 // Sizes of bursts, in probes.

@@ -1,4 +1,4 @@
-// Package probe finds out whether packets get to the other nodes by the ways that those
+// Package tunnel finds out whether packets get to the other nodes by the ways that those
 // of workloads take, and how large they may be.
 //
 //	every 10 s, sooner when packets were lost
@@ -18,7 +18,7 @@
 //
 // An encrypted way may cross a metered line. While no workload uses it, it gets one small
 // probe a minute, and large ones twice an hour.
-package probe
+package tunnel
 
 import (
 	"cmp"

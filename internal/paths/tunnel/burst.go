@@ -1,4 +1,4 @@
-package probe
+package tunnel
 
 import (
 	"context"
@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/backoff"
-	"nodenet/internal/base/synprobe"
+	"nodenet/internal/paths/synprobe"
 )
 
 // gatewayPort is the one that firewalls leave open on a bridge.

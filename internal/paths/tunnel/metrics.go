@@ -1,4 +1,4 @@
-package probe
+package tunnel
 
 import (
 	"github.com/prometheus/client_golang/prometheus"

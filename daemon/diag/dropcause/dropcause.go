@@ -1,4 +1,5 @@
-package probe
+// Package dropcause finds out why this host drops the tunnel packets of other nodes.
+package dropcause
 
 import (
 	"fmt"
@@ -14,8 +15,8 @@ import (
 	"nodenet/overlay/link"
 )
 
-// LocalCause returns an Options.Cause that finds out why this host drops packets of other nodes.
-func LocalCause(local func() overlay.Local) func(port uint16, from netip.Addr) (cause, fix string) {
+// Finder returns a function for tunnel.Options.Cause.
+func Finder(local func() overlay.Local) func(port uint16, from netip.Addr) (cause, fix string) {
 	var mu sync.Mutex
 	var looked time.Time
 	drops := map[uint16][]hostfw.InputDrop{}

@@ -1,4 +1,4 @@
-package probe
+package tunnel
 
 import (
 	"cmp"
@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
-	"nodenet/internal/base/synprobe"
 	"nodenet/internal/controller"
+	"nodenet/internal/paths"
+	"nodenet/internal/paths/synprobe"
 	"nodenet/internal/state"
-	"nodenet/overlay/link"
 )
 
 const (
@@ -224,7 +224,7 @@ func open(port string, w *Way) string {
 }
 
 // openEncrypted is that advice for packets inside WireGuard, whose ports no firewall in between sees.
-const openEncrypted = "see `nodectl encryption status`, and let all packets in that come by " + link.WireGuardName
+const openEncrypted = "see `nodectl encryption status`, and let all packets in that come by " + paths.WireGuardDevice
 
 // openTunnel is open for the port of a way's tunnel.
 func openTunnel(port string, w *Way) string {

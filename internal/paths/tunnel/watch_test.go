@@ -1,4 +1,4 @@
-package probe
+package tunnel
 
 import (
 	"context"
@@ -13,7 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"nodenet/internal/base/synprobe"
+	"nodenet/internal/paths/synprobe"
 	"nodenet/internal/state"
 	"nodenet/test/harness/report"
 )

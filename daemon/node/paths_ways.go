@@ -1,21 +1,22 @@
-package probe
+package node
 
 import (
 	"cmp"
 	"net/netip"
 	"slices"
 
+	"nodenet/internal/paths/tunnel"
 	"nodenet/internal/state"
 	"nodenet/overlay"
 	"nodenet/spec"
 )
 
-// Ways returns the ways by which this node's workloads reach the other nodes: that of
+// waysOf returns the ways by which this node's workloads reach the other nodes: that of
 // the routes in the plan, and the tunnel before there are any. A node without either has
 // a way without probes, so that its connections for replication are looked at.
-func Ways(v *state.View, l overlay.Local, p *overlay.Plan) []Way {
-	at := map[state.NodeID][]Way{}
-	add := func(w Way, n *state.NetworkView, how string) {
+func waysOf(v *state.View, l overlay.Local, p *overlay.Plan) []tunnel.Way {
+	at := map[state.NodeID][]tunnel.Way{}
+	add := func(w tunnel.Way, n *state.NetworkView, how string) {
 		if how == overlay.ViaTunnel && p.Tunnel(n.Name) != "" {
 			w.Port, w.TunnelID, w.From, w.To = n.TunnelPort(), n.TunnelID, netip.Addr{}, netip.Addr{}
 			w.Bridged = n.Ethernet()
@@ -28,12 +29,12 @@ func Ways(v *state.View, l overlay.Local, p *overlay.Plan) []Way {
 		} else if !w.From.Is4() || !w.To.Is4() {
 			return
 		}
-		if !slices.ContainsFunc(at[w.Node], func(o Way) bool { return o.Port == w.Port }) {
+		if !slices.ContainsFunc(at[w.Node], func(o tunnel.Way) bool { return o.Port == w.Port }) {
 			at[w.Node] = append(at[w.Node], w)
 		}
 	}
-	way := func(n *state.NodeView) Way {
-		return Way{Node: n.ID, Name: n.Name, Alive: n.State == state.Alive, Suspect: n.State == state.Suspect,
+	way := func(n *state.NodeView) tunnel.Way {
+		return tunnel.Way{Node: n.ID, Name: n.Name, Alive: n.State == state.Alive, Suspect: n.State == state.Suspect,
 			Local: l.Underlay, Remote: cmp.Or(n.Underlay, n.Advertise)}
 	}
 	for _, r := range p.Routes {
@@ -47,7 +48,7 @@ func Ways(v *state.View, l overlay.Local, p *overlay.Plan) []Way {
 		}
 		add(w, nw, r.How)
 	}
-	var out []Way
+	var out []tunnel.Way
 	for i := range v.Nodes {
 		n := &v.Nodes[i]
 		w := way(n)
@@ -60,7 +61,7 @@ func Ways(v *state.View, l overlay.Local, p *overlay.Plan) []Way {
 			}
 		}
 		if len(at[n.ID]) == 0 {
-			at[n.ID] = []Way{w}
+			at[n.ID] = []tunnel.Way{w}
 		}
 		out = append(out, at[n.ID]...)
 	}
