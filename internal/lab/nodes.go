@@ -131,9 +131,9 @@ func (l *Lab) joinByToken(ctx context.Context, member, n *Node) error {
 }
 
 // Start starts the daemon of a node. It does not wait for the daemon to be
-// ready: WaitConverged does.
-func (l *Lab) Start(ctx context.Context, node string) error {
-	return l.update(func(r *record) error { return l.startDaemon(r, node) })
+// ready: WaitConverged does. env has further variables for it, as KEY=value.
+func (l *Lab) Start(ctx context.Context, node string, env ...string) error {
+	return l.update(func(r *record) error { return l.startDaemon(r, node, env...) })
 }
 
 // startAll starts all daemons at once. The record is written also after an error, so that Down finds them.
@@ -150,7 +150,7 @@ func (l *Lab) startAll() (failed error) {
 	return errors.Join(failed, err)
 }
 
-func (l *Lab) startDaemon(r *record, node string) error {
+func (l *Lab) startDaemon(r *record, node string, env ...string) error {
 	n, err := r.node(node)
 	if err != nil {
 		return err
@@ -162,6 +162,7 @@ func (l *Lab) startDaemon(r *record, node string) error {
 	if err != nil {
 		return err
 	}
+	v.Env = append(v.Env, env...)
 	// The daemon outlives the caller's context: it belongs to the lab.
 	n.Proc, err = start(v, n.Log(), r.Binary, "run", "--config", n.config(), "--state", n.state(), "--socket", n.Socket)
 	if err != nil {

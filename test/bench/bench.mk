@@ -6,7 +6,7 @@ FIG_NODES ?= 300
 
 .PHONY: bench bench-gossip bench-crowd bench-restart bench-ui bench-lb bench-dns bench-dhcp
 .PHONY: earlier bench-packet bench-cni bench-net bench-ingress bench-ingress-scale bench-compose bench-growth bench-boot bench-gray bench-failover
-.PHONY: bench-kubernetes
+.PHONY: bench-kubernetes bench-reactions
 
 # A benchmark that fails makes its target fail, also where grep picks the lines to show.
 bench-%: SHELL := bash
@@ -137,6 +137,17 @@ bench-boot: root deps ## how long a cold boot from saved state takes; as root
 bench-gray: root build deps ## how long clients lose requests to a half-broken node; RUN=Loss/plain WATCH=60s; as root
 	@echo '| fault | below 1 % after | loss from 15 s on | clients that miss the goal |'
 	@$(E2E) NODENET_E2E=1 go test -vet=off -count=1 -timeout 60m -v -parallel 1 ./test/e2e/gray \
-	  -run '$(value RUN)' -skip 'Shared|BGP' -figures $(or $(WATCH),60s) >bin/figures-gray.log 2>&1; status=$$?; \
+	  -run '$(value RUN)' -skip 'Shared|BGP|Control|Neighbour' -figures $(or $(WATCH),60s) >bin/figures-gray.log 2>&1; status=$$?; \
 	  grep -o '| .* |$$' bin/figures-gray.log | sort; \
 	  [ $$status = 0 ] || echo 'a row failed: all output is in bin/figures-gray.log' >&2; exit $$status
+
+# A full conntrack table stalls the machine, so that row runs last, and alone.
+REACTIONS = $(E2E) NODENET_E2E=1 go test -vet=off -count=1 -timeout 60m -v -parallel $(JOBS) ./test/e2e/gray \
+  -run '^TestSystemControl.*($(value RUN))' $(BENCHFLAGS)
+bench-reactions: root build deps ## each fault with and without the reactions; RUN=Switch BENCHFLAGS=-encrypted; as root
+	@echo '| event | requests | lost with reactions | lost without | allowance | most moves with | without | result |'
+	@status=0; log=bin/figures-reactions.log; \
+	  $(REACTIONS) -skip ConntrackFull >$$log 2>&1 || status=1; \
+	  if [[ ConntrackFull =~ $(value RUN) ]]; then $(REACTIONS) -run ControlConntrackFull >>$$log 2>&1 || status=1; fi; \
+	  grep -o '| .* |$$' $$log | sort; \
+	  [ $$status = 0 ] || echo "a row failed: all output is in $$log" >&2; exit $$status

@@ -97,6 +97,7 @@ func lost(results []result) []result {
 type load struct {
 	*cluster
 	clients []*client
+	rate    float64 // requests a second that are meant for the backends
 }
 
 // startClients sends requests until the test ends. VIPs have a client on each node. Those of the floating IP and the
@@ -123,6 +124,7 @@ func (c *cluster) startClients(r row) *load {
 		add("ingress", outside, get(c.ingress[i], host))
 		add("dns_address", pc, resolve(c.dns[i]))
 	}
+	l.rate = float64(len(l.clients)-len(c.dns)) / interval.Seconds()
 	if *figures > 0 { // it passes only one bridge, so its losses show a stall of the machine
 		control := &client{name: "control", netns: c.netns("client2"), request: get(c.backends[1].Addr, host),
 			due: make(chan struct{})}
@@ -130,11 +132,12 @@ func (c *cluster) startClients(r row) *load {
 	}
 	var running errgroup.Group
 	c.T().Cleanup(func() { c.must(running.Wait()) })
-	for _, client := range l.clients {
+	for i, client := range l.clients {
 		for range timeout/interval + 2 {
 			running.Go(client.work)
 		}
 		running.Go(func() error {
+			time.Sleep(interval * time.Duration(i) / time.Duration(len(l.clients))) // no bursts
 			client.pace(c.T().Context())
 			return nil
 		})

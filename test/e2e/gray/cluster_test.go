@@ -44,8 +44,9 @@ var vip = dual{netip.MustParseAddr("10.96.0.80"), netip.MustParseAddr("fd00:96::
 type cluster struct {
 	*scenario.Scenario
 	mode                  mode
-	service, ingress, dns dual // the floating IPs
-	backends              []*lab.Workload
+	env                   []string // of the daemons
+	service, ingress, dns dual     // the floating IPs
+	backends              []*backend
 }
 
 func (c *cluster) floating() []netip.Addr {
@@ -60,8 +61,14 @@ func (c *cluster) must(err error) {
 }
 
 func newCluster(t *testing.T, m mode) *cluster {
-	options := lab.Options{Nodes: size, Encrypt: m == encrypted, Stopped: true, Nodefile: networks}
-	c := &cluster{Scenario: scenario.Up(t, options), mode: m}
+	c := &cluster{Scenario: scenario.New(t), mode: m}
+	c.setUp()
+	return c
+}
+
+func (c *cluster) setUp() {
+	t := c.T()
+	c.Up(lab.Options{Nodes: size, Encrypt: c.mode == encrypted, Stopped: true, Nodefile: networks})
 	bird.AddIPv6(t, c.Lab)
 	c.chooseAddresses()
 	for i := 1; i <= size; i++ {
@@ -72,28 +79,31 @@ func newCluster(t *testing.T, m mode) *cluster {
 	}
 	c.must(c.Lab.WaitConverged(t.Context()))
 	c.addWorkloads()
-	c.Run("node1", fmt.Sprintf("nodectl service add web --port 80 --select app=web --check http --vip %s "+
+	c.Run("node1", fmt.Sprintf("nodectl service add web --port 80 --select app=web --check 'http /healthz' --vip %s "+
 		"--address %s --address %s --announce", vip[0], c.service[0], c.service[1]))
 	c.Run("node1", "nodectl service add unchecked --port 80 --select app=web")
 	for _, name := range []string{"web", "unchecked"} {
 		c.Run("node1", fmt.Sprintf("nodectl ingress add %s.example.com %[1]s --allow-http", name))
 	}
-	return c
 }
 
-// chooseAddresses finds addresses whose candidates are node1, node2 and node3, in this order. So a cut between node1
-// and node2 separates the holder from its successor.
-func (c *cluster) chooseAddresses() {
+// inOrder returns a test for addresses whose candidates are node1, node2 and node3, in this order. So a cut between
+// node1 and node2 separates the holder from its successor.
+func (c *cluster) inOrder() func(netip.Addr) bool {
 	var view state.View
 	for i := 1; i <= size; i++ {
 		id, err := identity.Load(filepath.Join(c.Lab.Node(i).Dir, "state"))
 		c.must(err)
 		view.Nodes = append(view.Nodes, state.NodeView{ID: id.ID})
 	}
-	inOrder := func(addr netip.Addr) bool {
+	return func(addr netip.Addr) bool {
 		ranked := view.Ranked(addr.String(), func(*state.NodeView) bool { return true })
 		return ranked[0].ID == view.Nodes[0].ID && ranked[1].ID == view.Nodes[1].ID
 	}
+}
+
+func (c *cluster) chooseAddresses() {
+	inOrder := c.inOrder()
 	for version, first := range []string{"192.168.1.40", "fd00:1::40"} {
 		addr := netip.MustParseAddr(first)
 		for _, role := range []*dual{&c.service, &c.ingress, &c.dns} {
@@ -114,7 +124,7 @@ func (c *cluster) start(node *lab.Node) {
 	ingress := fmt.Sprintf("node {\n    ingress_address %s %s\n", c.ingress[0], c.ingress[1])
 	text := strings.Replace(string(old), "node {\n", ingress, 1) + fmt.Sprintf(lanNetwork, c.dns[0], c.dns[1])
 	c.must(os.WriteFile(file, []byte(text), 0o644))
-	c.must(c.Lab.Start(c.T().Context(), node.Name))
+	c.must(c.Lab.Start(c.T().Context(), node.Name, c.env...))
 	c.Until(node.Name, "nodectl confirm", "eth0")
 }
 
@@ -137,10 +147,11 @@ func (c *cluster) announcesAll() error {
 func (c *cluster) addWorkloads() {
 	ctx := c.T().Context()
 	for i := 1; i <= size; i++ {
-		web := lab.WorkloadOptions{Name: fmt.Sprint("web", i), Labels: map[string]string{"app": "web"}, Serve: 80}
-		backend, err := c.Lab.Attach(ctx, i, web)
+		name := fmt.Sprint("web", i)
+		labels := map[string]string{"app": "web", "instance": name}
+		web, err := c.Lab.Attach(ctx, i, lab.WorkloadOptions{Name: name, Labels: labels})
 		c.must(err)
-		c.backends = append(c.backends, backend)
+		c.backends = append(c.backends, c.serve(web))
 		_, err = c.Lab.Attach(ctx, i, lab.WorkloadOptions{Name: fmt.Sprint("client", i)})
 		c.must(err)
 	}
@@ -153,8 +164,26 @@ func (c *cluster) netns(where string) string {
 	return view.Netns
 }
 
+// lan returns the name of the switch's network namespace.
+func (c *cluster) lan() string { return c.Lab.Name() + "-lan" }
+
+// hostPort returns the switch's port for a machine of addHost. Its namespace has the same name, which no other
+// cluster may use.
+func (c *cluster) hostPort(name string) string { return c.Lab.Name() + "-" + name }
+
+// nodesByMAC returns the names of the nodes.
+func (c *cluster) nodesByMAC() map[string]string {
+	nodes := map[string]string{}
+	for i := 1; i <= size; i++ {
+		node := c.Lab.Node(i).Name
+		nodes[c.Match(c.Run(node, "ip link show nn-home"), `link/ether (\S+)`)] = node
+	}
+	return nodes
+}
+
 // addHost connects a dual-stack machine to the LAN, and returns its network namespace.
 func (c *cluster) addHost(name string, number int) string {
+	name = c.hostPort(name)
 	host := c.Host(name, fmt.Sprint("192.168.1.", number))
 	host.Run(fmt.Sprintf("ip address add fd00:1::%d/64 dev eth0 nodad", number))
 	return "/run/netns/" + name

@@ -1,10 +1,6 @@
 package gray
 
-import (
-	"golang.org/x/sys/unix"
-
-	"nodenet/test/harness/scenario"
-)
+import "nodenet/test/harness/scenario"
 
 // fault begins to disturb a cluster.
 type fault func(*cluster) (repair func())
@@ -49,11 +45,4 @@ func starveDaemons(c *cluster) func() {
 	return resumeAll
 }
 
-// hangBackend stops the server on node1. Its kernel still accepts connections.
-func hangBackend(c *cluster) func() {
-	pid := c.backends[0].Procs[0].PID
-	c.must(unix.Kill(pid, unix.SIGSTOP))
-	resume := func() { c.must(unix.Kill(pid, unix.SIGCONT)) }
-	c.T().Cleanup(resume)
-	return resume
-}
+func hangBackend(c *cluster) func() { return c.backends[0].hang() }

@@ -3,11 +3,14 @@
 //
 // Each test is a row of the table, with the subtests plain and encrypted. As root:
 //
-//	make one PKG=./test/e2e/gray RUN=PairCut/plain
+//	make one PKG=./test/e2e/gray RUN=SystemPairCut/plain
 //	make bench-gray RUN='Loss|Gateway' # watches each fault for a minute, and prints the loss of each client
-//	go test ./test/e2e/gray -timeout 90m -run Starved/plain -shared 1h # no address moves
+//	go test ./test/e2e/gray -timeout 90m -run SystemSharedStarved/plain -shared 1h # no address moves
 //
 // The tests wait for a long run of requests without a loss, and assert no duration.
+//
+// control_test.go has a second table, which compares each fault with a cluster that does not react to it.
+// neighbours_test.go counts ARP and neighbour discovery packets.
 package gray
 
 import (

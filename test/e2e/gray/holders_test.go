@@ -46,11 +46,7 @@ type observer struct {
 }
 
 func (c *cluster) watchLAN() *observer {
-	o := &observer{cluster: c, nodes: map[string]string{}}
-	for i := 1; i <= size; i++ {
-		node := c.Lab.Node(i).Name
-		o.nodes[c.Match(c.Run(node, "ip link show nn-home"), `link/ether (\S+)`)] = node
-	}
+	o := &observer{cluster: c, nodes: c.nodesByMAC()}
 	c.must(netns.In(c.addHost("observer", 3), func() error {
 		eth0, err := net.InterfaceByName("eth0")
 		if err != nil {

@@ -108,7 +108,10 @@ func (s *Scenario) CheckLabs() {
 
 // allNodes returns the nodes of the scenario's lab, and of those that its commands have brought up.
 func (s *Scenario) allNodes() (all []*lab.Node) {
-	dirs := glob(lab.DefaultRoot + "/*")
+	var dirs []string
+	if s.before != nil { // the other labs of a Part belong to other subtests
+		dirs = glob(lab.DefaultRoot + "/*")
+	}
 	if s.Lab != nil && !slices.Contains(dirs, s.Lab.Dir()) {
 		dirs = append(dirs, glob(s.Lab.Dir())...)
 	}

@@ -58,7 +58,7 @@ type Scenario struct {
 	dir  string // of the files that the scenario writes; commands run here
 	page page
 
-	before   *world
+	before   *world // nil: see Part
 	started  []*Process
 	workload []*Workload
 	logs     []*os.File // see CheckLabs
@@ -69,10 +69,16 @@ type Scenario struct {
 func New(t *testing.T) *Scenario {
 	t.Helper()
 	needPrivileges(t)
-	s := &Scenario{t: t, dir: t.TempDir()}
+	return begin(t, observe(t))
+}
+
+// Part begins a scenario for a subtest that runs at the same time as others. What it leaves behind fails s.
+func (s *Scenario) Part(t *testing.T) *Scenario { return begin(t, nil) }
+
+func begin(t *testing.T, before *world) *Scenario {
+	s := &Scenario{t: t, dir: t.TempDir(), before: before}
 	s.page.dir = s.dir
 	s.env = append(os.Environ(), "PATH="+filepath.Dir(nodectl())+":/usr/local/bin:/usr/sbin:/sbin:"+os.Getenv("PATH"), "LC_ALL=C")
-	s.before = observe(t)
 	t.Cleanup(s.end)
 	return s
 }
@@ -317,6 +323,9 @@ func (s *Scenario) end() {
 		}
 	}
 	s.checkLogs()
+	if s.before == nil {
+		return
+	}
 	if s.t.Failed() {
 		removeLeftNamespaces(s.before) // so that the next scenario does not stumble over them
 		return
