@@ -17,6 +17,7 @@ import (
 
 	"nodenet/config/usertext/pemfile"
 	"nodenet/dns/plugin"
+	"nodenet/internal/base/filestamp"
 	"nodenet/internal/base/supervise"
 )
 
@@ -90,14 +91,14 @@ type certificateFile struct {
 	note  func(what string, err error, fix string)
 
 	mu     sync.Mutex
-	stamps [2]plugin.Stamp // of certificate and key: they are replaced one after the other
+	stamps [2]filestamp.Stamp // of certificate and key: they are replaced one after the other
 	cert   *tls.Certificate
 }
 
 func (c *certificateFile) get() (*tls.Certificate, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	now := [2]plugin.Stamp{plugin.StampOf(c.files.cert), plugin.StampOf(c.files.key)}
+	now := [2]filestamp.Stamp{filestamp.Of(c.files.cert), filestamp.Of(c.files.key)}
 	if c.cert != nil && now == c.stamps {
 		return c.cert, nil
 	}

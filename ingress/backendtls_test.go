@@ -2,6 +2,7 @@ package ingress
 
 import (
 	"bufio"
+	"bytes"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -25,6 +26,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/health"
+	"nodenet/test/harness/replace"
 )
 
 // signedBy returns a certificate for some names and a file with it. Without an authority, it is its own.
@@ -169,4 +171,22 @@ func TestAuthorityFile(t *testing.T) {
 	check(os.WriteFile(file, []byte(key+one), 0o600), 1, "")
 	check(os.WriteFile(file, []byte("half"), 0o600), 1, "not PEM") // the last ones stay in use
 	check(os.WriteFile(file, []byte(one+one), 0o600), 2, "")
+}
+
+func TestReplacedAuthorityFile(t *testing.T) {
+	replace.Each(t, func(t *testing.T, f *replace.File) {
+		v := declared(t, []string{"a.test web; backend_tls; backend_ca " + f.Path}, service("web", 443, gone(t)))
+		var p Planner
+		for version := range 2 {
+			cert, _ := signedBy(t, nil)
+			f.Put(string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Certificate[0]})))
+			plan := p.Plan(v)
+			if got := plan.Routes[0].Authorities; len(got) != 1 || !bytes.Equal(got[0], cert.Certificate[0]) {
+				t.Errorf("the plan lacks version %d of the CA", version)
+			}
+			if p.Plan(v) != plan {
+				t.Error("an unchanged file causes a new plan")
+			}
+		}
+	})
 }

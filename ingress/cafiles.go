@@ -5,6 +5,7 @@ import (
 	"os"
 
 	"nodenet/config/usertext/pemfile"
+	"nodenet/internal/base/filestamp"
 	"nodenet/spec"
 )
 
@@ -13,23 +14,9 @@ import (
 type caFiles map[string]caFile
 
 type caFile struct {
-	stamp fileStamp
+	stamp filestamp.Stamp
 	certs [][]byte // in DER; those of an earlier version if this one has none
 	err   error
-}
-
-// fileStamp differs for each version of a file. It is zero for a missing one.
-type fileStamp struct {
-	changed, size int64
-	mode          os.FileMode
-}
-
-func stampOf(path string) (fileStamp, error) {
-	st, err := os.Stat(path)
-	if err != nil {
-		return fileStamp{}, fmt.Errorf("%w: every node needs the file", err)
-	}
-	return fileStamp{st.ModTime().UnixNano(), st.Size(), st.Mode()}, nil
 }
 
 const mostCABytes = 1 << 20
@@ -38,13 +25,13 @@ const mostCABytes = 1 << 20
 // opened that could block, such as a pipe or a file in /proc.
 func (f caFile) read(path string) caFile {
 	was := f.stamp
-	stamp, err := stampOf(path)
-	f.stamp = stamp
+	info, err := os.Stat(path)
+	f.stamp = filestamp.From(info)
 	switch {
 	case err != nil:
-		f.err = err
-	case stamp == was:
-	case !f.stamp.mode.IsRegular() || f.stamp.size == 0 || f.stamp.size > mostCABytes:
+		f.err = fmt.Errorf("%w: every node needs the file", err)
+	case f.stamp == was:
+	case !info.Mode().IsRegular() || info.Size() == 0 || info.Size() > mostCABytes:
 		f.err = fmt.Errorf("%s: not a file with certificates in PEM, of at most 1 MiB", path)
 	default:
 		certs, err := pemfile.LoadCertificates(path)
@@ -70,7 +57,7 @@ func CheckCAFile(r *spec.IngressRoute) error {
 // stale reports whether a file has changed since it was read.
 func (c caFiles) stale() bool {
 	for path, f := range c {
-		if stamp, _ := stampOf(path); stamp != f.stamp { // a missing file has a stamp too
+		if filestamp.Of(path) != f.stamp { // a missing file has a stamp too
 			return true
 		}
 	}

@@ -9,11 +9,11 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 	"weak"
 
 	"nodenet/config/usertext"
+	"nodenet/internal/base/filestamp"
 	"nodenet/internal/base/reconcile"
 )
 
@@ -203,17 +203,17 @@ func (f *File[T]) decode(data []byte, stamps Stamps) (content *T, notice, err er
 }
 
 // Stamps are those of the files that a content was made of, by path.
-type Stamps map[string]Stamp
+type Stamps map[string]filestamp.Stamp
 
 // Read returns the bytes of a file and notes its stamp. The stamp is taken first, so that a change during the read
 // is found later.
 func (s Stamps) Read(kind usertext.Kind, path string) ([]byte, error) {
 	if _, again := s[path]; !again {
-		s[path] = StampOf(path)
+		s[path] = filestamp.Of(path)
 	}
 	data, err := kind.RawFile(path)
 	if err != nil {
-		s[path] = Stamp{} // the error may end without a change of the file
+		s[path] = filestamp.Stamp{} // the error may end without a change of the file
 	}
 	return data, err
 }
@@ -221,31 +221,9 @@ func (s Stamps) Read(kind usertext.Kind, path string) ([]byte, error) {
 // current reports whether all files were read and have not changed since.
 func (s Stamps) current() bool {
 	for path, stamp := range s {
-		if stamp == (Stamp{}) || stamp != StampOf(path) {
+		if stamp == (filestamp.Stamp{}) || stamp != filestamp.Of(path) {
 			return false
 		}
 	}
 	return len(s) > 0
-}
-
-// Stamp tells one content of a file from another. The zero value is that of a
-// file that is not there.
-type Stamp struct {
-	inode  uint64
-	size   int64
-	mtime  time.Time
-	change syscall.Timespec // also of the owner and the mode
-}
-
-// StampOf looks at a file.
-func StampOf(file string) Stamp {
-	info, err := os.Stat(file)
-	if err != nil {
-		return Stamp{}
-	}
-	s := Stamp{size: info.Size(), mtime: info.ModTime()}
-	if sys, ok := info.Sys().(*syscall.Stat_t); ok {
-		s.inode, s.change = sys.Ino, sys.Ctim
-	}
-	return s
 }

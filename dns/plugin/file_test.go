@@ -3,12 +3,14 @@ package plugin_test
 import (
 	"errors"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"testing"
 
 	"nodenet/config/usertext"
 	"nodenet/dns/plugin"
 	"nodenet/dns/plugin/plugintest"
+	"nodenet/test/harness/replace"
 )
 
 // TestFileShared: directives of one server share what is read, whoever notices a
@@ -102,4 +104,25 @@ func TestFileOptional(t *testing.T) {
 	if got := f.Now(); got == nil || *got != "text" {
 		t.Errorf("content %v once it is there", got)
 	}
+}
+
+func TestFileReplaced(t *testing.T) {
+	replace.Each(t, func(t *testing.T, f *replace.File) {
+		file := &plugin.File[string]{Path: f.Path, Kind: usertext.Hosts, Parse: func(text []byte) (*string, error) {
+			return new(strings.TrimSpace(string(text))), nil
+		}}
+		file.Check(plugin.Env{}.Filled())
+		for _, want := range []string{"one", "two"} {
+			f.Put(want)
+			file.Refresh()
+			got := file.Now()
+			if *got != want {
+				t.Errorf("content %q, want %q", *got, want)
+			}
+			file.Refresh()
+			if file.Now() != got {
+				t.Error("an unchanged file is parsed again")
+			}
+		}
+	})
 }

@@ -3,10 +3,9 @@ package rotation
 import (
 	"cmp"
 	"fmt"
-	"os"
-	"time"
 
 	"nodenet/gossip/identity"
+	"nodenet/internal/base/filestamp"
 )
 
 // reportSecretFile reacts to what the secret file holds.
@@ -43,35 +42,18 @@ func (k *Keeper) writeSecret(r identity.Keyring) string {
 	if err := identity.WriteSecret(k.o.SecretFile, r.Primary); err != nil {
 		return fmt.Sprintf("the secret file is not up to date, the node itself is: %v", err)
 	}
-	k.fileStat, _ = k.statSecret()
+	k.fileStamp = filestamp.Of(k.o.SecretFile)
 	return ""
-}
-
-// fileStat tells whether a file is still the one it was.
-type fileStat struct {
-	size int64
-	mod  time.Time
-}
-
-func (k *Keeper) statSecret() (fileStat, bool) {
-	if k.o.SecretFile == "" {
-		return fileStat{}, false
-	}
-	fi, err := os.Stat(k.o.SecretFile)
-	if err != nil {
-		return fileStat{}, false
-	}
-	return fileStat{fi.Size(), fi.ModTime()}, true
 }
 
 // readSecretFile looks whether somebody has put another secret into the file.
 // k.mu is held.
 func (k *Keeper) readSecretFile() {
-	st, ok := k.statSecret()
-	if !ok || st == k.fileStat {
+	stamp := filestamp.Of(k.o.SecretFile)
+	if stamp == (filestamp.Stamp{}) || stamp == k.fileStamp {
 		return
 	}
-	k.fileStat = st
+	k.fileStamp = stamp
 	secret, err := identity.ReadSecret(k.o.SecretFile)
 	if err != nil {
 		k.fileNote.Store(err.Error())
@@ -81,7 +63,7 @@ func (k *Keeper) readSecretFile() {
 	r, what := k.Held().WithFile(secret)
 	if what == identity.FileNew {
 		if err := k.install(r); err != nil {
-			k.fileStat = fileStat{} // try again
+			k.fileStamp = filestamp.Stamp{} // try again
 			k.log.Error("secret of the changed file not taken", "err", err)
 			return
 		}

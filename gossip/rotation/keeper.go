@@ -18,6 +18,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"nodenet/gossip/identity"
+	"nodenet/internal/base/filestamp"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/state"
 )
@@ -69,8 +70,8 @@ type Keeper struct {
 	rotating   atomic.Bool  // this node drives a rotation
 	wake       chan struct{}
 
-	mu       sync.Mutex // one change of secrets at a time
-	fileStat fileStat   // of the secret file when it was last read
+	mu        sync.Mutex      // one change of secrets at a time
+	fileStamp filestamp.Stamp // of the secret file when it was last read
 }
 
 // New reads what the node holds: the keyring of an earlier run, and
@@ -124,7 +125,7 @@ func (k *Keeper) open() error {
 		return fmt.Errorf("create membership keyring: %w", err)
 	}
 	k.secrets.Store(s)
-	k.fileStat, _ = k.statSecret()
+	k.fileStamp = filestamp.Of(k.o.SecretFile)
 	k.reportSecretFile(what, r)
 	return nil
 }

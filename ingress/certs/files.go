@@ -10,38 +10,37 @@ import (
 
 	"nodenet/api"
 	"nodenet/config/usertext/pemfile"
+	"nodenet/internal/base/filestamp"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
 
 // pair is a certificate that was read from files.
 type pair struct {
-	cert    *tls.Certificate // nil: none could be read yet
-	changed time.Time        // of the files
-	err     error            // of the last attempt
-	skipped error            // damaged blocks, without which cert is used
+	cert    *tls.Certificate   // nil: none could be read yet
+	stamps  [2]filestamp.Stamp // of the files that cert is from
+	err     error              // of the last attempt
+	skipped error              // damaged blocks, without which cert is used
 }
 
 func filesOf(r *spec.IngressRoute) [2]string { return [2]string{r.Certificate, r.CertificateKey} }
 
 // read returns the pair as the files have it now. A new one that cannot be read leaves the old one in use.
 func (p pair) read(files [2]string) pair {
-	var changed time.Time
-	for _, f := range files {
-		st, err := os.Stat(f)
+	var stamps [2]filestamp.Stamp
+	for i, f := range files {
+		info, err := os.Stat(f)
 		if p.err = err; err != nil {
 			return p
 		}
-		if st.ModTime().After(changed) {
-			changed = st.ModTime()
-		}
+		stamps[i] = filestamp.From(info)
 	}
-	if p.cert != nil && changed.Equal(p.changed) {
+	if p.cert != nil && stamps == p.stamps {
 		return p
 	}
 	cert, err := pemfile.LoadPair(files[0], files[1])
 	if p.err = err; err == nil {
-		p.cert, p.skipped, p.changed = &cert.Certificate, cert.Skipped, changed
+		p = pair{cert: &cert.Certificate, stamps: stamps, skipped: cert.Skipped}
 	}
 	return p
 }

@@ -13,7 +13,10 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/internal/state"
 	"nodenet/spec"
+	"nodenet/test/harness/fake"
+	"nodenet/test/harness/replace"
 )
 
 func TestFaultsNameTheCause(t *testing.T) {
@@ -64,4 +67,63 @@ func TestFaultOfRoute(t *testing.T) {
 			t.Errorf("%s: %q, want %q", r.Host, got, want)
 		}
 	}
+}
+
+// selfSigned returns a certificate for a name and its key, in PEM.
+func selfSigned(t *testing.T, name string) string {
+	t.Helper()
+	public, private, _ := ed25519.GenerateKey(rand.Reader)
+	leaf := &x509.Certificate{DNSNames: []string{name}, NotAfter: time.Now().Add(time.Hour)}
+	cert, err := x509.CreateCertificate(rand.Reader, leaf, leaf, public, private)
+	if err != nil {
+		t.Fatal(err)
+	}
+	key, _ := x509.MarshalPKCS8PrivateKey(private)
+	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert})) +
+		string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}))
+}
+
+func TestReplacedCertificate(t *testing.T) {
+	replace.Each(t, func(t *testing.T, f *replace.File) {
+		env := fake.New(t)
+		c := New(Options{Env: env.Env, HTTPS: 443})
+		r := spec.IngressRoute{Host: "a.test", Path: "/", Service: "web.default", Certificate: f.Path, CertificateKey: f.Path}
+		env.Put(state.Put(state.Cluster, state.KindIngress, r.Key(), r))
+		for _, name := range []string{"a.test", "*.test"} {
+			f.Put(selfSigned(t, name))
+			c.updateFiles(env.View())
+			served := c.file(&r)
+			if got := served.Leaf.DNSNames[0]; got != name {
+				t.Errorf("serves the certificate for %s, want %s", got, name)
+			}
+			c.updateFiles(env.View())
+			if c.file(&r) != served {
+				t.Error("unchanged files are read again")
+			}
+		}
+	})
+}
+
+// The key's modification time is later than that of each certificate.
+func TestCertificateReplacedBeforeItsKey(t *testing.T) {
+	replace.Each(t, func(t *testing.T, cert *replace.File) {
+		files := [2]string{cert.Path, filepath.Join(t.TempDir(), "key")}
+		var p pair
+		for _, name := range []string{"a.test", "b.test"} {
+			text := selfSigned(t, name)
+			cert.Put(text)
+			before := p.cert
+			p = p.read(files)
+			if p.err == nil || p.cert != before {
+				t.Errorf("%s without its key: error %v, want one and the former certificate", name, p.err)
+			}
+			if err := os.WriteFile(files[1], []byte(text), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			p = p.read(files)
+			if err := p.fault(name, time.Now()); err != nil {
+				t.Error(err)
+			}
+		}
+	})
 }

@@ -6,6 +6,8 @@ import (
 	"os"
 	"os/exec"
 	"time"
+
+	"nodenet/internal/base/filestamp"
 )
 
 // Installed is the Program at a path.
@@ -14,7 +16,7 @@ type Installed struct {
 	probe []string
 	ran   os.FileInfo
 
-	probed os.FileInfo // LacksEntry's own
+	probed filestamp.Stamp // LacksEntry's own
 }
 
 // ThisProgram returns the program of this process. With the arguments probe, a release that has an entry succeeds,
@@ -25,7 +27,7 @@ func ThisProgram(probe ...string) (*Installed, error) {
 		return nil, err
 	}
 	ran, err := os.Stat("/proc/self/exe")
-	return &Installed{path: path, probe: probe, ran: ran, probed: ran}, err
+	return &Installed{path: path, probe: probe, ran: ran, probed: filestamp.From(ran)}, err
 }
 
 // Replaced implements Program. A file that is missing could not be started.
@@ -36,13 +38,13 @@ func (i *Installed) Replaced() bool {
 
 // LacksEntry implements Program, for one goroutine. It runs each new file once.
 func (i *Installed) LacksEntry(ctx context.Context) bool {
-	now, err := os.Stat(i.path)
-	if err != nil || os.SameFile(now, i.probed) && now.ModTime().Equal(i.probed.ModTime()) {
+	now := filestamp.Of(i.path)
+	if now == (filestamp.Stamp{}) || now == i.probed {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	err = exec.CommandContext(ctx, i.path, i.probe...).Run()
+	err := exec.CommandContext(ctx, i.path, i.probe...).Run()
 	exit, ended := errors.AsType[*exec.ExitError](err)
 	if err == nil || ended { // otherwise it may still be written
 		i.probed = now

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"nodenet/internal/base/filestamp"
 	"nodenet/internal/health"
 	"nodenet/spec/word"
 )
@@ -24,8 +25,8 @@ type faults struct {
 
 // lastLook is the Nodefile as it was last loaded.
 type lastLook struct {
-	info os.FileInfo // nil: it was missing
-	at   time.Time
+	stamp filestamp.Stamp
+	at    time.Time
 }
 
 // lookNow has Run look at the Nodefile, unless an earlier request is still waiting.
@@ -51,23 +52,17 @@ func (d *Declarer) look(last *lastLook, now time.Time) {
 	if err == nil && !info.Mode().IsRegular() { // a pipe can be read only once
 		return
 	}
-	if sameFile(info, last.info) && now.Sub(last.at) < loadEvery {
+	stamp := filestamp.From(info)
+	if stamp == last.stamp && now.Sub(last.at) < loadEvery {
 		return
 	}
-	*last = lastLook{info, now}
+	*last = lastLook{stamp, now}
 	f := *d.faults.Load()
 	was := f.file
 	if _, f.file = d.Load(); f.file != nil && was == nil {
 		d.Log.Error("the Nodefile has errors: the next start fails", "err", f.file)
 	}
 	d.faults.Store(&f)
-}
-
-func sameFile(a, b os.FileInfo) bool {
-	if a == nil || b == nil {
-		return a == b
-	}
-	return os.SameFile(a, b) && a.Size() == b.Size() && a.ModTime().Equal(b.ModTime())
 }
 
 var (

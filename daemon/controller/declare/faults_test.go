@@ -11,6 +11,7 @@ import (
 	"nodenet/config"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
+	"nodenet/test/harness/replace"
 	"nodenet/test/harness/report"
 )
 
@@ -87,4 +88,27 @@ func TestBrokenNodefile(t *testing.T) {
 	write("more", "network vms {\n leese\n}\n")
 	now = now.Add(loadEvery)
 	want("an imported file", "more:2: ")
+}
+
+func TestReplacedNodefile(t *testing.T) {
+	replace.Each(t, func(t *testing.T, f *replace.File) {
+		loads := 0
+		load := func() (*config.Config, error) {
+			loads++
+			return config.Load(f.Path, config.Env{Hostname: "node1"})
+		}
+		d := &Declarer{Options: Options{Load: load,
+			Env: controller.Env{Config: &config.Config{File: f.Path}, Log: slog.New(slog.DiscardHandler)}}}
+		d.faults.Store(&faults{})
+		var last lastLook
+		now := time.Now()
+		for _, text := range []string{"network pods 10.1.0.0/16", "network pods 10.1.0.0/99"} {
+			f.Put(text)
+			d.look(&last, now)
+			d.look(&last, now)
+		}
+		if err := d.faults.Load().file; err == nil || loads != 2 {
+			t.Errorf("%d loads and the error %v, want 2 and that of the second version", loads, err)
+		}
+	})
 }

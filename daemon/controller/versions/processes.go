@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 
+	"nodenet/internal/base/filestamp"
 	"nodenet/internal/health"
 	"nodenet/spec/word"
 )
@@ -24,9 +25,9 @@ var outdated = health.Warning("process-outdated")
 type Processes struct {
 	program string // where nodectl is installed
 
-	mu        sync.Mutex
-	installed os.FileInfo // at the last listing
-	found     []int
+	mu     sync.Mutex
+	listed filestamp.Stamp // of the program at the last listing
+	found  []int
 }
 
 // NewProcesses returns the Processes of the file that this process was started from.
@@ -102,21 +103,20 @@ func (p *Processes) outdated() []int {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	// A new file may get the inode of an earlier one.
-	if p.installed == nil || !os.SameFile(installed, p.installed) || !installed.ModTime().Equal(p.installed.ModTime()) {
+	if stamp := filestamp.From(installed); stamp != p.listed {
 		pids, err := allProcesses()
 		if err != nil {
 			return nil // the next call lists them again
 		}
-		p.installed = installed
+		p.listed = stamp
 		p.found = pids
 	}
-	p.found = slices.DeleteFunc(p.found, func(pid int) bool { return !p.isOutdated(pid) })
+	p.found = slices.DeleteFunc(p.found, func(pid int) bool { return !p.isOutdated(pid, installed) })
 	return slices.Clone(p.found)
 }
 
 // isOutdated reports whether a process was started from the program's path, and runs another file than is there now.
-func (p *Processes) isOutdated(pid int) bool {
+func (p *Processes) isOutdated(pid int, installed os.FileInfo) bool {
 	// The kernel appends " (deleted)". Installers may have renamed the file first, as to nodectl.old or nodectl~.
 	path, _ := os.Readlink(procFile(pid, "exe")) // empty: a kernel thread, or it has ended
 	suffix, ok := strings.CutPrefix(path, p.program)
@@ -124,11 +124,11 @@ func (p *Processes) isOutdated(pid int) bool {
 		return false
 	}
 	// A container has its own file at that path.
-	if seen, err := os.Stat(procFile(pid, "root", p.program)); err != nil || !os.SameFile(seen, p.installed) {
+	if seen, err := os.Stat(procFile(pid, "root", p.program)); err != nil || !os.SameFile(seen, installed) {
 		return false
 	}
 	runs, err := os.Stat(procFile(pid, "exe"))
-	return err == nil && !os.SameFile(runs, p.installed)
+	return err == nil && !os.SameFile(runs, installed)
 }
 
 func allProcesses() (pids []int, _ error) {

@@ -13,12 +13,12 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"time"
 	"unicode"
 
 	"nodenet/config/usertext"
 	"nodenet/dns/namelist"
+	"nodenet/internal/base/filestamp"
 )
 
 const (
@@ -91,7 +91,7 @@ func unquoted(err error) string {
 // complete looks for the signs of a partial list or an error page that reading does not find. old may be nil.
 func (c *content) complete(old, now *namelist.Table) error {
 	switch {
-	case c.file != "" && stampOf(c.file) != c.version.ETag:
+	case c.file != "" && filestamp.Of(c.file).String() != c.version.ETag:
 		return errors.New("the file changed while it was read")
 	case c.unframed && c.last != '\n':
 		return errors.New("it is cut off: the server sent no length, and the last line has no end")
@@ -102,18 +102,6 @@ func (c *content) complete(old, now *namelist.Table) error {
 			now.Entries, old.Entries)
 	}
 	return nil
-}
-
-// stampOf changes with a file's content. It is empty for a URL.
-func stampOf(source string) string {
-	if !filepath.IsAbs(source) {
-		return ""
-	}
-	info, err := os.Stat(source)
-	if err != nil {
-		return err.Error()
-	}
-	return fmt.Sprint(info.Size(), info.Sys().(*syscall.Stat_t).Ctim)
 }
 
 func (s *subscription) openFile(have version) (*content, error) {
@@ -129,14 +117,14 @@ func (s *subscription) openFile(have version) (*content, error) {
 		return nil, errors.New("it is empty")
 	case info.Size() > usertext.Blocklist.Limit:
 		return nil, namelist.ErrTooLong
-	case s.stamp == have.ETag:
+	case s.stamp.String() == have.ETag:
 		return nil, errUnchanged
 	}
 	f, err := os.Open(s.source)
 	if err != nil {
 		return nil, err
 	}
-	return &content{text: f, close: f.Close, version: version{ETag: s.stamp}, file: s.source}, nil
+	return &content{text: f, close: f.Close, version: version{ETag: s.stamp.String()}, file: s.source}, nil
 }
 
 func (s *subscription) download(have version) (*content, error) {

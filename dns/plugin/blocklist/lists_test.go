@@ -21,6 +21,7 @@ import (
 	"nodenet/dns/plugin/plugintest"
 	"nodenet/internal/state"
 	"nodenet/spec"
+	"nodenet/test/harness/replace"
 )
 
 func viewOf(s spec.DNSSettings) *state.View {
@@ -322,4 +323,36 @@ func TestUnresolvedHost(t *testing.T) {
 	if got := fmt.Sprint(err); !strings.Contains(got, "node's DNS server gave no address") || !strings.Contains(got, "no such host") {
 		t.Error(got)
 	}
+}
+
+func TestFileReplaced(t *testing.T) {
+	replace.Each(t, func(t *testing.T, f *replace.File) {
+		dir := t.TempDir()
+		synctest.Test(t, func(t *testing.T) {
+			f.Put("first.test")
+			l, stop := start(t, dir, f.Path)
+			synctest.Wait()
+			f.Put("other.test")
+			plugintest.WaitFor(t, "the new list", func() bool { return l.blocks("other.test.") })
+			synctest.Wait()
+
+			sub := l.current.Load().subs[0]
+			table := sub.table.Load()
+			saved, err := os.Stat(sub.path)
+			must(t, err)
+			time.Sleep(time.Minute)
+			if sub.table.Load() != table {
+				t.Error("an unchanged file is read again")
+			}
+			stop()
+
+			l, _ = start(t, dir, f.Path)
+			synctest.Wait()
+			restored, err := os.Stat(sub.path)
+			must(t, err)
+			if !l.blocks("other.test.") || !os.SameFile(saved, restored) {
+				t.Error("a restart does not keep the saved copy of an unchanged file")
+			}
+		})
+	})
 }

@@ -15,6 +15,7 @@ import (
 	"nodenet/api"
 	"nodenet/dns/namelist"
 	"nodenet/internal/base/backoff"
+	"nodenet/internal/base/filestamp"
 	"nodenet/internal/base/reconcile"
 	"nodenet/spec"
 )
@@ -38,14 +39,14 @@ type subscription struct {
 	status atomic.Pointer[api.BlocklistStatus]
 
 	// Below belongs to run.
-	version version       // of the saved copy
-	own     bool          // the table is from this source, and not from the list's former one
-	checked time.Time     // the last success
-	tried   time.Time     // the last attempt
-	err     error         // its result
-	stamp   string        // of a file at that time
-	backoff time.Duration // 0: no failure
-	jitter  float64       // the part by which the next interval is shorter
+	version version          // of the saved copy
+	own     bool             // the table is from this source, and not from the list's former one
+	checked time.Time        // the last success
+	tried   time.Time        // the last attempt
+	err     error            // its result
+	stamp   *filestamp.Stamp // of a file at that time; nil for a URL, and before the first attempt
+	backoff time.Duration    // 0: no failure
+	jitter  float64          // the part by which the next interval is shorter
 }
 
 func newSubscription(ctx context.Context, l *Lists, b spec.Blocklist) *subscription {
@@ -119,7 +120,12 @@ func (s *subscription) due(now time.Time) bool {
 		wait = min(wait, s.backoff)
 	}
 	return now.Sub(s.tried).Seconds() >= wait.Seconds()*(1-s.jitter) || now.Before(s.tried) ||
-		stampOf(s.source) != s.stamp
+		s.fileChanged()
+}
+
+// fileChanged reports whether the source is a file that the last attempt has not seen.
+func (s *subscription) fileChanged() bool {
+	return filepath.IsAbs(s.source) && (s.stamp == nil || filestamp.Of(s.source) != *s.stamp)
 }
 
 // refresh waits for a download that begins after the call.
@@ -138,7 +144,9 @@ func (s *subscription) refresh(ctx context.Context) {
 
 func (s *subscription) attempt(have version) {
 	s.publish(true)
-	s.stamp = stampOf(s.source)
+	if filepath.IsAbs(s.source) {
+		s.stamp = new(filestamp.Of(s.source))
+	}
 	err := s.guarded(func() error { return s.update(have) })
 	if s.ctx.Err() != nil {
 		return

@@ -13,6 +13,7 @@ import (
 
 	"nodenet/config/usertext/pemfile"
 	"nodenet/dns/plugin"
+	"nodenet/internal/base/filestamp"
 )
 
 // dialOptions are for connections to upstreams. Immutable but for the certificates.
@@ -26,9 +27,9 @@ type dialOptions struct {
 	dohExpire     time.Duration    // of idle DoH connections
 	latestTime    func() time.Time // see plugin.Env
 
-	stamps [3]plugin.Stamp // of the files read last; the runner's, after attach
-	err    error           // of reading them
-	notice error           // of damaged blocks in them
+	stamps [3]filestamp.Stamp // of the files read last; the runner's, after attach
+	err    error              // of reading them
+	notice error              // of damaged blocks in them
 	tls    atomic.Pointer[tlsClient]
 }
 
@@ -42,7 +43,7 @@ type tlsClient struct {
 // replace good ones.
 func (o *dialOptions) load() error {
 	old := o.tls.Load()
-	stamps := [3]plugin.Stamp{plugin.StampOf(o.cert), plugin.StampOf(o.key), plugin.StampOf(o.ca)}
+	stamps := [3]filestamp.Stamp{filestamp.Of(o.cert), filestamp.Of(o.key), filestamp.Of(o.ca)}
 	if old != nil && o.err == nil && stamps == o.stamps {
 		return o.notice
 	}

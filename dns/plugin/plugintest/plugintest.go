@@ -69,14 +69,11 @@ func New(t testing.TB, zone, text string, parse ParseFunc) plugin.Plugin {
 	return ps[0].Plugin
 }
 
-// Write replaces the text of a file so that it is taken for another one: the clock
-// of files is coarse.
+// Write replaces the text of a file.
 func Write(t testing.TB, path, text string) {
 	t.Helper()
-	for old := plugin.StampOf(path); plugin.StampOf(path) == old; {
-		if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
-			t.Fatal(err)
-		}
+	if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
+		t.Fatal(err)
 	}
 }
 

@@ -130,6 +130,20 @@ func Certificate(t testing.TB, names ...string) (cert, key string) {
 	return CertificateAt(t, time.Now(), names...)
 }
 
+// PairText returns the texts of both files of Certificate in one.
+func PairText(t testing.TB, names ...string) (text string) {
+	t.Helper()
+	cert, key := Certificate(t, names...)
+	for _, path := range []string{cert, key} {
+		part, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		text += string(part)
+	}
+	return text
+}
+
 // CertificateAt is Certificate for the hour before and after a time.
 func CertificateAt(t testing.TB, at time.Time, names ...string) (cert, key string) {
 	t.Helper()
