@@ -38,7 +38,7 @@ type peerFinder struct {
 
 func newPeerFinder(in []overlay.Range, host []netip.Addr) *peerFinder {
 	f := &peerFinder{in: in, host: map[netip.Addr]bool{}, translated: map[netip.Addr]bool{},
-		Peers: ranges.Peers{Own: map[netip.Addr]bool{}, Other: map[netip.Addr]bool{}}}
+		Peers: ranges.Peers{Own: map[netip.Addr]bool{}, Other: map[netip.Addr]bool{}, Tracked: map[netip.Addr]bool{}}}
 	for _, a := range host {
 		f.host[a] = true
 	}
@@ -58,6 +58,13 @@ func (f *peerFinder) add(to map[netip.Addr]bool, a netip.Addr) {
 	}
 }
 
+func (f *peerFinder) addTracked(to map[netip.Addr]bool, a netip.Addr) {
+	f.add(to, a)
+	if to[a] {
+		f.Tracked[a] = true
+	}
+}
+
 func (f *peerFinder) flow(c conntrack.Connection) {
 	f.Flows++
 	client, server, source := c.Src.Addr(), c.Target.Addr(), c.Peer.Addr()
@@ -68,11 +75,11 @@ func (f *peerFinder) flow(c conntrack.Connection) {
 	switch {
 	case f.inside(server) && (translated || f.inside(client) || f.inside(source)):
 	case f.inside(server) && f.host[source]: // containers are masqueraded
-		f.add(f.Own, server)
+		f.addTracked(f.Own, server)
 	case f.inside(server):
-		f.add(f.Other, server)
+		f.addTracked(f.Other, server)
 	case translated && source == client && f.host[c.Dest.Addr()]: // to a container's published port
-		f.add(f.Own, client)
+		f.addTracked(f.Own, client)
 	}
 }
 

@@ -93,7 +93,15 @@ func TestOwnPeers(t *testing.T) {
 		if len(a) == 4 {
 			f.flow(conntrack.Connection{Src: a[0], Dest: a[1], Peer: a[2], Target: a[3]})
 		}
+		ofFlow := maps.Clone(f.Own)
+		maps.Copy(ofFlow, f.Other)
+		if !maps.Equal(f.Tracked, ofFlow) {
+			t.Errorf("%s: tracked are %v, want %v", name, f.Tracked, ofFlow)
+		}
 		f.socket(a[0], a[1])
+		if len(a) == 2 && len(f.Tracked) > 0 {
+			t.Errorf("%s: a socket counts as a tracked flow", name)
+		}
 		if got := fmt.Sprint(slices.Collect(maps.Keys(f.Own))); got != "["+tt.want+"]" {
 			t.Errorf("%s: got %s, want %q", name, got, tt.want)
 		}

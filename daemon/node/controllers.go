@@ -192,7 +192,8 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		HasLink: n.overlay.HasLink, Gateways: n.overlay.DefaultGateways, HoldPorts: n.ports.Hold, Sysctls: n.overlay,
 		Started: n.ports.ContainerStarted, Crashes: n.crashes, Sockets: sockets.Kernel{}, Boot: n.boot,
 		DNS: n.containerDNS(), Bridges: n.dockerBridges,
-		Outside:     docker.Outside{Hides: n.ranges.Hides, Connections: sockets.EstablishedTCP},
+		Outside: docker.Outside{Hides: n.ranges.Hides, Peers: n.ranges.OutsidePeers,
+			Connections: sockets.EstablishedTCP},
 		CheckRoutes: func(labels map[string]string) error { return webroutes.CheckLabels("", attach.CompleteLabels(labels)) }})
 	n.docker.SetCertificates(n.certs)
 	n.certs.Wanted = n.docker.TraefikNames

@@ -36,7 +36,10 @@ type Peers struct {
 	Own map[netip.Addr]bool // of the host and its containers
 	// Other are the servers of flows that are forwarded without NAT. They may be workloads that are gone.
 	Other map[netip.Addr]bool
-	Flows int // how many were read
+	// Tracked are those of Own and Other that have a tracked flow, which has had a reply. A socket alone proves
+	// nothing: it outlasts a removed VIP.
+	Tracked map[netip.Addr]bool
+	Flows   int // how many were read
 }
 
 // Options of Ranges.
@@ -55,6 +58,7 @@ type Ranges struct {
 	vips    vipBlocks
 	used    map[netip.Prefix]int64   // see state.Foreign; nil before the first scan
 	recent  map[netip.Addr]time.Time // when Peers.Own had them
+	tracked map[netip.Addr]peerKind  // Peers.Tracked of the last scan
 	flows   int                      // of the last scan
 	scanned time.Time
 }
@@ -135,6 +139,7 @@ func (r *Ranges) scan() {
 	r.scanned = r.Now()
 	r.flows = peers.Flows
 	used := r.rememberedPeers(sn)
+	r.classify(sn, peers.Tracked, used)
 	maps.DeleteFunc(r.recent, func(_ netip.Addr, at time.Time) bool { return r.scanned.Sub(at) > reportedFor })
 	for _, a := range slices.AppendSeq(slices.Collect(maps.Keys(peers.Own)), maps.Keys(peers.Other)) {
 		seen, known := used[single(a)]

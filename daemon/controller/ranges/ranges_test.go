@@ -2,7 +2,9 @@ package ranges
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -38,7 +40,7 @@ func newUsedHost(t *testing.T, nodefile, peers string) *usedHost {
 			for a := range strings.FieldsSeq(h.peers) {
 				own[netip.MustParseAddr(a)] = true
 			}
-			return Peers{Own: own}
+			return Peers{Own: own, Tracked: own}
 		}})
 	return h
 }
@@ -118,6 +120,41 @@ func TestHides(t *testing.T) {
 	if got := fmt.Sprint(hidden); got != "[10.100.0.5 10.244.7.7]" {
 		t.Errorf("hidden: %s", got)
 	}
+}
+
+func TestOutsidePeers(t *testing.T) {
+	h := newUsedHost(t, "", "")
+	want := func(step, flows, outside string) {
+		t.Helper()
+		h.peers = flows
+		if got := fmt.Sprint(slices.SortedFunc(maps.Keys(h.OutsidePeers()), netip.Addr.Compare)); got != "["+outside+"]" {
+			t.Errorf("%s: got %s, want %s", step, got, outside)
+		}
+	}
+	want("no flows", "", "")
+	want("a new flow", "10.244.0.77", "10.244.0.77")
+
+	_, ops, err := new(ipam.Allocator).Allocate(h.Store.Snapshot(), h.Self,
+		ipam.Request{Network: h.Config.Networks[0], RingID: h.RingID()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	h.env.Put(ops...)
+	const both = "10.244.0.2 10.244.0.77"
+	want("a block is assigned over the machine", both, "10.244.0.77")
+
+	for _, op := range ops {
+		if op.Kind == state.KindBlock {
+			h.env.Put(state.Del(state.Owner, op.Kind, op.Key))
+		}
+	}
+	if !h.Hides(&h.Config.Networks[0], netip.MustParseAddr("10.244.0.2")) {
+		t.Fatal("the workload's address is still assigned")
+	}
+	want("the block is closed", both, "10.244.0.77")
+	want("the next scan", both, "10.244.0.77")
+	want("the flows have ended", "", "")
+	want("a machine has the workload's address", "10.244.0.2", "10.244.0.2")
 }
 
 // A host with a subnet in a network's range can join once that network has moved.

@@ -168,7 +168,7 @@ func (a *adoption) adopt(ctx context.Context, id string, out *api.Adopted) error
 		return errors.New("Docker chose its published ports, and could not show those after its next start: " +
 			"give it fixed ports, or choose " + other)
 	}
-	if err := a.checkPeers(c); err != nil {
+	if err := a.checkPeers(ctx, c); err != nil {
 		return err
 	}
 	if a.dryRun {

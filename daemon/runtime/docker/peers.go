@@ -1,9 +1,12 @@
 package docker
 
 import (
+	"context"
 	"fmt"
+	"net/http"
 	"net/netip"
 	"slices"
+	"sync"
 
 	"nodenet/daemon/runtime/setup"
 	"nodenet/internal/base/netns"
@@ -18,6 +21,8 @@ import (
 type Outside struct {
 	// Hides reports whether the containers on a network do not reach an address, although the host does.
 	Hides func(*spec.Network, netip.Addr) bool
+	// Peers returns the outside machines in the ranges to which the host passes connections now.
+	Peers func() map[netip.Addr]bool
 	// Connections lists the established ones of TCP in the calling thread's network namespace.
 	Connections func(yield func(local, peer netip.AddrPort)) error
 }
@@ -42,8 +47,8 @@ func (d *Docker) defaultServers() []netip.Addr {
 	return servers
 }
 
-// checkPeers refuses a container that would lose its name server, or the peer of a TCP connection.
-func (a *adoption) checkPeers(c *container) error {
+// checkPeers refuses a container that would lose its name server, or a TCP connection with an outside machine.
+func (a *adoption) checkPeers(ctx context.Context, c *container) error {
 	hidden := func(peer netip.Addr) bool { return a.outside.Hides(a.network, peer) }
 	const loss = "%s is an outside address in the cluster's ranges, which containers on %s do not reach: give it another one first"
 	servers := parseAddrs(c.HostConfig.DNS)
@@ -53,19 +58,39 @@ func (a *adoption) checkPeers(c *container) error {
 	if i := slices.IndexFunc(servers, hidden); i >= 0 {
 		return fmt.Errorf("its name server "+loss, servers[i], a.network.Name)
 	}
-	peers := a.outside.tcpPeers(c.State.Pid)
-	if i := slices.IndexFunc(peers, hidden); i >= 0 {
-		return fmt.Errorf("its peer "+loss, peers[i], a.network.Name)
+	// An idle socket outlasts a removed VIP or workload, so an unassigned address alone is no outside machine.
+	outsidePeers := sync.OnceValue(a.outside.Peers)
+	for _, e := range a.outside.tcpEnds(c.State.Pid) {
+		if hidden(e.peer) && (outsidePeers()[e.peer] || a.bypassesHost(ctx, c, e.local)) {
+			return fmt.Errorf("its peer "+loss, e.peer, a.network.Name)
+		}
 	}
 	return nil
 }
 
-// tcpPeers returns those of the established connections in the network namespace of a process.
-func (o Outside) tcpPeers(pid int) (peers []netip.Addr) {
+// bypassesHost reports whether a container has an address on a network whose connections the host does not track.
+func (a *adoption) bypassesHost(ctx context.Context, c *container, local netip.Addr) bool {
+	for name, n := range c.NetworkSettings.Networks {
+		if slices.Contains(parseAddrs([]string{n.IPAddress, n.GlobalIPv6Address}), local) {
+			var nw dockerNetwork
+			err := a.client.call(ctx, http.MethodGet, "/networks/"+name, nil, nil, &nw)
+			return err != nil || nw.Driver == "macvlan" || nw.Driver == "ipvlan" // after an error, it may be either
+		}
+	}
+	return false
+}
+
+// ends are the addresses of a connection.
+type ends struct{ local, peer netip.Addr }
+
+// tcpEnds returns those of the established connections in the network namespace of a process.
+func (o Outside) tcpEnds(pid int) (list []ends) {
 	_ = netns.In(fmt.Sprintf("/proc/%d/ns/net", pid), func() error { // a container that has ended has none
-		return o.Connections(func(_, peer netip.AddrPort) { peers = append(peers, peer.Addr()) })
+		return o.Connections(func(local, peer netip.AddrPort) {
+			list = append(list, ends{local.Addr().Unmap(), peer.Addr()})
+		})
 	})
-	return peers
+	return list
 }
 
 // reportHiddenServers names the containers that have joined by other means than `adopt`, and lost a name server.

@@ -2,6 +2,7 @@ package joined
 
 import (
 	"fmt"
+	"net"
 	"strings"
 	"testing"
 
@@ -145,4 +146,20 @@ func TestSystemPeersInRanges(t *testing.T) {
 
 	host.Run("docker network connect pods office")
 	host.Until("nodectl status | grep 'office does not reach its name server 10.112.5.5'")
+
+	t.Log("an idle connection to a removed VIP has no outside peer")
+	backend, err := w.lan.Listen("192.168.1.2:7000")
+	w.check(err)
+	defer backend.Close()
+	host.Run("nodectl service add old --port 7000 --vip 10.112.9.9 --backend 192.168.1.2")
+	pool := w.start(host, "pool", "")
+	idle, err := pool.dial("tcp", "10.112.9.9:7000")
+	w.check(err)
+	defer idle.Close()
+	w.check(idle.(*net.TCPConn).SetKeepAlive(false))
+	host.Run(pool.inside("iptables -A INPUT -s 10.112.9.9 -j DROP")) // it misses the reset
+	host.Run("nodectl service rm old")
+	host.Until("! ip route | grep ^10.112.9.")
+	s.Want(host.Run(pool.inside("ss -tn state established")), "10.112.9.9:7000")
+	s.Want(host.Run("nodectl runtime adopt pool"), "pool .* connected")
 }
