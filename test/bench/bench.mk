@@ -141,13 +141,14 @@ bench-gray: root build deps ## how long clients lose requests to a half-broken n
 	  grep -o '| .* |$$' bin/figures-gray.log | sort; \
 	  [ $$status = 0 ] || echo 'a row failed: all output is in bin/figures-gray.log' >&2; exit $$status
 
-# A full conntrack table stalls the machine, so that row runs last, and alone.
+# Two rows run alone: a full conntrack table stalls the machine, and what starved daemons lose depends on its load.
 REACTIONS = $(E2E) NODENET_E2E=1 go test -vet=off -count=1 -timeout 60m -v -parallel $(JOBS) ./test/e2e/gray \
   -run '^TestSystemControl.*($(value RUN))' $(BENCHFLAGS)
 bench-reactions: root build deps ## each fault with and without the reactions; RUN=Switch BENCHFLAGS=-encrypted; as root
 	@echo '| event | requests | lost with reactions | lost without | allowance | most moves with | without | result |'
 	@status=0; log=bin/figures-reactions.log; \
-	  $(REACTIONS) -skip ConntrackFull >$$log 2>&1 || status=1; \
-	  if [[ ConntrackFull =~ $(value RUN) ]]; then $(REACTIONS) -run ControlConntrackFull >>$$log 2>&1 || status=1; fi; \
+	  $(REACTIONS) -skip 'ConntrackFull|SharedStarved' >$$log 2>&1 || status=1; \
+	  for row in $$(printf '%s\n' ConntrackFull SharedStarved | grep -E '$(value RUN)'); do \
+	    $(REACTIONS) -run Control$$row >>$$log 2>&1 || status=1; done; \
 	  grep -o '| .* |$$' $$log | sort; \
 	  [ $$status = 0 ] || echo "a row failed: all output is in $$log" >&2; exit $$status
