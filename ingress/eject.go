@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// roundEvery is the least time between two probes of a backend.
+	// roundEvery is the least time between two probes of a backend, for all routes together.
 	roundEvery = 2 * time.Second
 	// mostStrikes rounds in a row that speak against a backend eject it.
 	mostStrikes = 3
@@ -33,6 +33,7 @@ var backendEjected = health.Warning("backend-ejected")
 
 // suspicion is the state of a backend that is being probed, and is not ejected.
 type suspicion struct {
+	since   time.Time
 	strikes int
 	dialect dialect // of the request that raised it
 }
@@ -55,7 +56,7 @@ func (o *outliers) suspectIfOverdue(x *exchange, m *member) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	m.stopWatch = cancel
-	o.suspects[m] = &suspicion{dialect: x.dialect()}
+	o.suspects[m] = &suspicion{since: time.Now(), dialect: x.dialect()}
 	go o.watch(ctx, x.Server, m)
 }
 
@@ -76,6 +77,15 @@ func (o *outliers) acquit(m *member) {
 	m.clearedAt = time.Now()
 }
 
+// acquitAfter ends a suspicion that a round has not confirmed. While probes are withheld, only requests can tell, so
+// the next overdue ones raise it again at once.
+func (o *outliers) acquitAfter(m *member, got finding) {
+	o.acquit(m)
+	if got.withheld {
+		m.clearedAt = time.Time{}
+	}
+}
+
 // control returns the backend that is most likely to respond to a probe; nil: all others are suspect.
 func (o *outliers) control() (best *member) {
 	for _, m := range o.members {
@@ -90,20 +100,26 @@ func (o *outliers) control() (best *member) {
 func (o *outliers) judgeSuspect(s *Server, m *member, got finding) {
 	suspect := o.suspects[m]
 	t := o.tallies[m]
+	if got.err == nil {
+		m.late = false
+	}
 	var why string
 	switch {
 	case got.outlier():
 		delete(o.tallies, m)
 		why = fmt.Sprintf("it failed probes to which another backend responded: %.200s", got.err)
+		if got.doubled {
+			suspect.strikes++
+		}
 	case got.err != nil && suspect.strikes > 1 && t == nil: // one failure of the control does not outweigh that
 		suspect.strikes--
 		return
 	case t == nil:
 		o.tallies[m] = &tally{since: time.Now()}
-		o.acquit(m)
+		o.acquitAfter(m, got)
 		return
 	case !t.convicts(o.share(m)):
-		o.acquit(m)
+		o.acquitAfter(m, got)
 		return
 	case t.probation:
 		why = "it did not respond to the first request after its last ejection"
@@ -156,9 +172,10 @@ func (o *outliers) judgeEjected(s *Server, m *member, got finding) {
 
 // watch probes a backend until it is acquitted or leaves the route, both of which end ctx.
 func (o *outliers) watch(ctx context.Context, s *Server, m *member) {
+	var got finding
 	for {
 		began := time.Now()
-		got := o.examine(ctx, s, m)
+		got = o.examine(ctx, s, m, got)
 		if !backoff.Sleep(ctx, o.judge(ctx, s, m, got, began)) {
 			return
 		}

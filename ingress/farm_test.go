@@ -47,6 +47,8 @@ type farm struct {
 	t        *testing.T
 	rev      uint64
 	route    func(*spec.IngressRoute)
+	service  func(*state.ServiceView) // may be nil
+	hosts    []string                 // of further routes to the service
 	backends []*farmBackend
 	urls     atomic.Int64
 }
@@ -140,7 +142,14 @@ func (f *farm) plan() {
 			web.Outside = spec.PolicyPreferNode
 		}
 	}
-	v := view(f.t, [][2]string{{"x.test", "web"}}, web)
+	if f.service != nil {
+		f.service(web)
+	}
+	routes := [][2]string{{"x.test", "web"}}
+	for _, host := range f.hosts {
+		routes = append(routes, [2]string{host, "web"})
+	}
+	v := view(f.t, routes, web)
 	f.route(v.Ingress[0])
 	f.rev++
 	f.Set(f.rev, new(Planner).Plan(v))
@@ -155,6 +164,8 @@ type visit struct {
 	grpc         bool
 	upload       time.Duration // that its body takes
 	header       http.Header
+	host         string // empty: x.test
+	client       netip.Addr
 }
 
 var (
@@ -179,6 +190,10 @@ func (f *farm) send(v visit) bool {
 		body = slowBody(v.upload)
 	}
 	r := httptest.NewRequestWithContext(ctx, v.method, fmt.Sprintf("http://x.test%s?%d", v.path, f.urls.Add(1)), body)
+	r.Host = cmp.Or(v.host, r.Host)
+	if v.client.IsValid() {
+		r.RemoteAddr = netip.AddrPortFrom(v.client, uint16(f.urls.Load())).String()
+	}
 	maps.Copy(r.Header, v.header)
 	if v.cookie.IsValid() {
 		r.AddCookie(&http.Cookie{Name: stickyCookie, Value: stickyValue(v.cookie)})

@@ -82,6 +82,7 @@ type Server struct {
 	pool     http1.Pool
 	grpc     *http.Transport
 	resting  resting
+	probes   prober
 	failures failures
 	logins   logins
 	metrics  *metrics
@@ -234,6 +235,7 @@ func (s *Server) Run(ctx context.Context) error {
 	err := s.loop.Run(ctx)
 	close(s.stopping)
 	s.table.Load().stopProbes()
+	s.probes.stop()
 	for _, l := range s.open {
 		s.closing.Go(l.end)
 	}

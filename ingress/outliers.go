@@ -41,6 +41,8 @@ type outliers struct {
 	tallies   map[*member]*tally
 	responses int     // of all members
 	dialect   dialect // of the request that got the last one
+
+	controlProbe *probe // the last one that was sent for comparison
 }
 
 // member is a backend of the route. outliers.mu guards it.
@@ -50,6 +52,7 @@ type member struct {
 	usual       time.Duration // about the median time until a response; 0: there was none
 	respondedAt time.Time
 	silence     silence
+	late        bool          // a round has passed since its last response to a request or probe
 	clearedAt   time.Time     // when its last suspicion ended
 	backoff     time.Duration // of its last ejection
 	returnedAt  time.Time     // from it
@@ -182,6 +185,7 @@ func (o *outliers) rank(x *exchange, at netip.AddrPort) rank {
 		r.standing = standingSilent
 	case suspect != nil:
 		r.standing = standingStalled
+		r.late = m.late
 	}
 	return r
 }
@@ -244,6 +248,7 @@ func (x *exchange) attemptSucceeded() {
 	o.dialect = spoken
 	m.respondedAt = now
 	m.silence = silence{}
+	m.late = false
 	m.noteLatency(now.Sub(x.attempt.began))
 	delete(o.tallies, m)
 	for of, t := range o.tallies {

@@ -20,7 +20,8 @@ const (
 // rank orders the backends of a route for one request.
 type rank struct {
 	standing   standing
-	unanswered int // requests since its last response
+	unanswered int  // requests since its last response
+	late       bool // its stall has outlasted a probe's wait
 }
 
 // rank returns that of a backend. It begins to probe one whose responses are overdue.
@@ -47,7 +48,7 @@ func (r *route) pick(sticky string, tried []netip.AddrPort, rankOf func(netip.Ad
 		if next.before(best) {
 			best = next
 		}
-		if best.addr.IsValid() && best.standing <= standingStalled {
+		if best.addr.IsValid() && best.standing <= standingStalled && !best.late {
 			break
 		}
 	}

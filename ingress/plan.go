@@ -1,6 +1,7 @@
 package ingress
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -49,6 +50,13 @@ type Target struct {
 	// Workloads is set if a backend is a container or another workload, which a deploy may replace.
 	Workloads bool
 	Draining  bool // the backends are stopping or drained, and there is no other
+	Check     Check
+}
+
+// Check is the request of a service's HTTP check. The zero value is none.
+type Check struct {
+	Path string
+	Host string // empty: the backend's address
 }
 
 // Backend takes requests.
@@ -176,6 +184,9 @@ func (p *Planner) resolve(v *state.View, r *spec.IngressRoute) (out Target) {
 	tiers := placement.ChoiceAt(v, v.Self, s.Outside).Tiers(s, serves)
 	if len(tiers) == 0 && s.Outside == spec.PolicyLocal && s.Ready() > 0 {
 		return Target{Why: "service " + r.Service + " has `outside local`, and no ready backend on this node"}
+	}
+	if c := s.Probe; c != nil && (c.Type == spec.CheckHTTP || c.Type == spec.CheckHTTPS) {
+		out.Check = Check{Path: cmp.Or(c.Path, "/"), Host: c.Host}
 	}
 	out.Draining = true
 	for _, tier := range tiers {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -21,6 +22,8 @@ const (
 	probeWait  = 2 * time.Second
 	// controlWait is shorter, so that two equally slow backends do not differ.
 	controlWait = probeWait / 2
+	// cheapProbe is the duration up to which a probe causes no backoff.
+	cheapProbe = 100 * time.Millisecond
 )
 
 // dialect is all that a probe takes from a client's request.
@@ -40,51 +43,94 @@ func (x *exchange) dialect() dialect {
 type finding struct {
 	err             error // of the backend's probe
 	controlResponds bool  // another backend got the same probe afterwards, and responded
+	doubled         bool  // the round has waited twice, and counts as two
+	withheld        bool  // the round has spared the application a probe, and so could not compare
 }
 
 // outlier reports whether the failure is the backend's own, and not that of the probe or of all backends.
 func (f finding) outlier() bool { return f.err != nil && f.controlResponds }
 
-// examine probes a backend. If that fails, it probes another one for comparison.
-func (o *outliers) examine(ctx context.Context, s *Server, m *member) finding {
+// examine probes a backend. If that fails, it probes another one for comparison. previous is the finding of the last
+// round.
+func (o *outliers) examine(ctx context.Context, s *Server, m *member, previous finding) (got finding) {
 	o.mu.Lock()
 	r := o.route
 	spoken := o.dialect
+	wanted := need{urgent: true}
 	if suspect := o.suspects[m]; suspect != nil {
 		spoken = cmp.Or(spoken, suspect.dialect)
+		wanted = need{urgent: previous.outlier(), doubted: suspect.since}
+		if t := o.tallies[m]; t != nil {
+			wanted.doubted = t.since
+		}
 	}
 	o.mu.Unlock()
-	err := s.probe(ctx, r, m.addr, spoken, probeWait)
-	if err == nil || ctx.Err() != nil {
-		return finding{err: err}
+	get := func(of *member, n need) *probe {
+		return s.probes.get(of.addr, n, func(ctx context.Context) error { return s.sendProbe(ctx, r, of.addr, spoken) })
 	}
+	if ctx.Err() != nil {
+		return finding{err: ctx.Err()}
+	}
+
+	own := get(m, wanted)
+	got.err = own.await(ctx, probeWait)
+	// A slow page would block the control too. So the first wait only lets requests go to distant backends.
+	if errors.As(got.err, new(unanswered)) && !wanted.urgent && o.markLate(m) {
+		got.err = own.await(ctx, probeWait)
+		got.doubled = true
+	}
+	if got.err == nil || ctx.Err() != nil {
+		return got
+	}
+
 	o.mu.Lock()
-	control := o.control()
+	var control *probe
+	// If the backend has responded to a client since the probe began, the probe itself may be what blocks it now.
+	got.withheld = own == nil || own.inFlight() && m.respondedAt.After(own.began) || o.controlProbe.backsOff()
+	if other := o.control(); other != nil && !got.withheld {
+		control = get(other, need{})
+		o.controlProbe = control
+	}
 	o.mu.Unlock()
-	return finding{err: err, controlResponds: control != nil && s.probe(ctx, r, control.addr, spoken, controlWait) == nil}
+	if control == nil {
+		return got
+	}
+	got.controlResponds = control.await(ctx, controlWait) == nil && control.took <= controlWait
+	if !own.inFlight() && own.err == nil {
+		return finding{}
+	}
+	return got
 }
 
-// probe returns nil if a backend responds in time. Any status but 502 and 504 counts as a response.
-func (s *Server) probe(ctx context.Context, r *route, at netip.AddrPort, spoken dialect, limit time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	var err error
+// markLate notes that a backend has let a round pass, and reports whether that is new.
+func (o *outliers) markLate(m *member) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if m.late || o.suspects[m] == nil {
+		return false
+	}
+	m.late = true
+	return true
+}
+
+// sendProbe returns nil if a backend responds. Any status but 502 and 504 counts as a response.
+func (s *Server) sendProbe(ctx context.Context, r *route, at netip.AddrPort, spoken dialect) error {
 	if r.PassThrough {
-		err = s.probeTLS(ctx, at, spoken.host)
-	} else {
-		err = s.probeHTTP(ctx, r, at, spoken)
+		return s.probeTLS(ctx, at, spoken.host)
 	}
-	if err != nil && ctx.Err() != nil {
-		return fmt.Errorf("no response within %s", limit)
-	}
-	return err
+	return s.probeHTTP(ctx, r, at, spoken)
 }
 
-// probeHTTP asks for /, or in gRPC for the standard health service, which need not exist. It repeats no client's
-// request, since even a GET may have effects.
+// probeHTTP asks for the path of the service's check, or for /, or in gRPC for the standard health service, which need
+// not exist. It repeats no client's request, since even a GET may have effects. It keeps to the route's port, because a
+// policy may close that of the check to this node.
 func (s *Server) probeHTTP(ctx context.Context, r *route, at netip.AddrPort, spoken dialect) error {
 	request := &http.Request{Method: http.MethodGet, URL: &url.URL{Path: "/"}, Host: spoken.host,
 		Header: http.Header{"User-Agent": {probeAgent}}}
+	if target, err := url.ParseRequestURI(r.check.Path); err == nil && !spoken.grpc {
+		request.URL = target
+		request.Host = r.check.Host
+	}
 	if spoken.grpc {
 		const emptyMessage = "\x00\x00\x00\x00\x00"
 		request.Method = http.MethodPost

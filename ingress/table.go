@@ -42,6 +42,7 @@ type route struct {
 	cors     *cors       // nil: it has no such settings
 	outcome  *outcome
 	outliers *outliers
+	check    Check
 	regexps  *regexps // nil: it has none
 	ofAuth   bool     // it is the auth of another route, and in no table
 
@@ -62,6 +63,7 @@ func newRoute(p Route) *route {
 	out.auth, out.tls = newAuthRoute(p), newBackendTLS(p)
 	out.cors = newCORS(&p.CORS)
 	out.workloads, out.draining = p.Workloads, p.Draining
+	out.check = p.Check
 	out.regexps = compileRegexps(p.IngressRoute)
 	to := out
 	for i, group := range p.Backends {
