@@ -41,6 +41,8 @@ type ServiceBackend struct {
 	By     string    `json:"by,omitempty"`   // the node that checked it, if it is not Node
 	// PathFault says why the responding node uses it only as a last resort, although it may be ready.
 	PathFault string `json:"pathFault,omitempty"`
+	// Ejected says on which route the responding node's ingress has ejected it, and why. Only PathService fills it in.
+	Ejected string `json:"ejected,omitempty"`
 	// Via are the nodes that forward to it from other sites, the preferred one first.
 	Via   []string `json:"via,omitempty"`
 	Share int      `json:"share,omitempty"` // percent of its weight, in a slow start; 0: all of it

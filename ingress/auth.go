@@ -50,7 +50,7 @@ func (x *exchange) denied(w http.ResponseWriter, r *http.Request) bool {
 	}
 	ctx, cancel := context.WithTimeoutCause(r.Context(), authWait, errAuthSlow)
 	defer cancel()
-	ask := &exchange{Server: x.Server, route: x.route.auth, host: x.host, began: time.Now()}
+	ask := &exchange{Server: x.Server, route: x.route.auth, caller: x.caller, host: x.host, began: time.Now()}
 	defer ask.end()
 	var answer *http.Response
 	question, owner := x.authRequest(r).WithContext(ctx), x.owner(r)

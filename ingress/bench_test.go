@@ -31,7 +31,7 @@ func BenchmarkChoice(b *testing.B) {
 	x := &exchange{Server: New(Options{}), route: r}
 	b.ReportAllocs()
 	for b.Loop() {
-		at, _ := r.pick("", nil, x.rank)
+		at, _, _ := x.pick()
 		x.attempt = r.outliers.begin(at, true)
 		x.attemptSucceeded()
 	}

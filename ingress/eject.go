@@ -1,15 +1,11 @@
 package ingress
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
-	"nodenet/api"
 	"nodenet/internal/base/backoff"
-	"nodenet/internal/health"
 )
 
 const (
@@ -29,8 +25,6 @@ const (
 	probationWait  = time.Hour
 )
 
-var backendEjected = health.Warning("backend-ejected")
-
 // suspicion is the state of a backend that is being probed, and is not ejected.
 type suspicion struct {
 	since   time.Time
@@ -46,10 +40,8 @@ type ejection struct {
 	responses    int  // outliers.responses at its start
 }
 
-// mostEjected is half of the backends. The caller holds o.mu, as for all methods up to watch.
-func (o *outliers) mostEjected() int { return len(o.members) / 2 }
-
-// suspectIfOverdue begins to watch a backend, unless it was cleared a moment ago.
+// suspectIfOverdue begins to watch a backend, unless it was cleared a moment ago. The caller holds o.mu, as for all
+// methods up to watch.
 func (o *outliers) suspectIfOverdue(x *exchange, m *member) {
 	if m.stopWatch != nil || !m.overdue() || time.Since(m.clearedAt) < roundEvery {
 		return
@@ -129,7 +121,7 @@ func (o *outliers) judgeSuspect(s *Server, m *member, got finding) {
 	suspect.strikes = min(suspect.strikes+1, mostStrikes)
 	switch {
 	case suspect.strikes < mostStrikes:
-	case len(o.ejected) < o.mostEjected():
+	case o.withinBound(m):
 		o.eject(s, m, &ejection{since: time.Now(), why: why, passesProbes: !got.outlier(), responses: o.responses})
 	case !got.outlier(): // only further requests can clear it
 		delete(o.tallies, m)
@@ -197,43 +189,4 @@ func (o *outliers) judge(ctx context.Context, s *Server, m *member, got finding,
 		return roundEvery - time.Since(began)
 	}
 	return max(m.backoff, firstBackoff)
-}
-
-// describe returns a sentence for each ejected backend.
-func (o *outliers) describe() (texts []string) {
-	if o == nil {
-		return nil
-	}
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	spared := 0
-	for _, suspect := range o.suspects {
-		if suspect.strikes == mostStrikes {
-			spared++
-		}
-	}
-	for m, e := range o.ejected {
-		text := fmt.Sprintf("backend %s of %s is ejected, because %s", m.addr, o.route.key, e.why)
-		if spared > 0 {
-			text += fmt.Sprintf("; %d more failed, but at most half are ejected", spared)
-		}
-		texts = append(texts, text)
-	}
-	slices.Sort(texts)
-	return texts
-}
-
-// ejections returns a problem for each ejected backend.
-func (t *table) ejections() (problems []api.Problem) {
-	for r := range t.routes() {
-		for _, to := range r.targets() {
-			for _, text := range to.outliers.describe() {
-				problems = append(problems, backendEjected.Problem(r.key, text,
-					"read its log or restart it: `nodectl service show "+to.Service+"` names it; "+
-						"with an HTTP check, the service's other clients avoid it too"))
-			}
-		}
-	}
-	slices.SortStableFunc(problems, func(a, b api.Problem) int { return cmp.Compare(a.Subject, b.Subject) })
-	return problems[:min(len(problems), maxFailing)]
 }

@@ -95,6 +95,7 @@ type Server struct {
 	stopping chan struct{} // closed when no further table is applied
 
 	rates       rates
+	affinities  affinities
 	compressors compressors
 
 	mu       sync.Mutex

@@ -79,6 +79,13 @@ func (m *member) overdue() bool {
 	return m.silence.failed || time.Since(m.silence.since) >= max(patience, overdueFactor*m.usual)
 }
 
+// update takes what a new plan may change. The address stays unwritten, since probes read it without the lock.
+func (m *member) update(planned backend) {
+	m.weight = planned.weight
+	m.paths = planned.paths
+	m.avoided = planned.avoided
+}
+
 // noteLatency moves the estimate by a fixed ratio, so that a few long polls weigh no more than other requests.
 func (m *member) noteLatency(took time.Duration) {
 	switch {
@@ -150,17 +157,12 @@ func (o *outliers) passTo(heir *route) {
 			delete(o.tallies, m)
 			continue
 		}
-		m.weight = planned.weight
+		m.update(planned.backend)
 		m.group = planned.group
 		next[addr] = m
 	}
 	o.members = next
-	for m := range o.ejected {
-		if len(o.ejected) > o.mostEjected() {
-			o.endWatch(m)
-			m.silence = silence{requests: 1, since: time.Now(), failed: true} // so that it is a suspect again
-		}
-	}
+	o.enforceBound()
 }
 
 // rank returns that of a backend for a request, and begins to watch it if it is overdue.
@@ -175,13 +177,16 @@ func (o *outliers) rank(x *exchange, at netip.AddrPort) rank {
 		return rank{}
 	}
 	o.suspectIfOverdue(x, m)
-	r := rank{unanswered: m.silence.requests}
+	t := o.tallies[m]
+	r := rank{unanswered: m.silence.requests, needsDraws: t.needsDraws()}
 	switch suspect := o.suspects[m]; {
 	case o.ejected[m] != nil:
 		r.standing = standingEjected
+	case suspect != nil && suspect.strikes == mostStrikes:
+		r.standing = standingFailing
 	case suspect != nil && suspect.strikes > 0:
 		r.standing = standingSilent
-	case o.tallies[m].failsProbation():
+	case t.failsProbation():
 		r.standing = standingSilent
 	case suspect != nil:
 		r.standing = standingStalled
@@ -198,7 +203,7 @@ type attempt struct {
 	drawn    bool // chance alone has chosen the backend
 }
 
-// begin counts a request as unanswered. It is free if neither a cookie nor an earlier attempt limits its choice.
+// begin counts a request as unanswered. It is free if no cookie, hash or earlier attempt limits its choice.
 func (o *outliers) begin(at netip.AddrPort, free bool) attempt {
 	if o == nil {
 		return attempt{}
@@ -274,5 +279,8 @@ func (x *exchange) attemptFailed(abandoned bool) {
 		return
 	}
 	m.silence.failed = true
+	if t := o.tallies[m]; t != nil {
+		t.failed++
+	}
 	o.suspectIfOverdue(x, m)
 }

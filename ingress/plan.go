@@ -40,6 +40,8 @@ type Route struct {
 	Auth        Target   // of forward_auth
 	Authorities [][]byte // the certificates of backend_ca, in DER
 	Fault       string   // of the route's settings on this node, for its status
+	// IgnoresSource is set if the service has `source`, and the route no access rule of its own.
+	IgnoresSource bool
 }
 
 // Target is where the requests for a service go.
@@ -51,6 +53,8 @@ type Target struct {
 	Workloads bool
 	Draining  bool // the backends are stopping or drained, and there is no other
 	Check     Check
+	ByClient  bool          // the client's address chooses the backend
+	Affinity  time.Duration // for which an idle client keeps it; 0: only the hash binds it
 }
 
 // Check is the request of a service's HTTP check. The zero value is none.
@@ -61,8 +65,11 @@ type Check struct {
 
 // Backend takes requests.
 type Backend struct {
-	Addr   netip.AddrPort
-	Weight int // at least 1
+	Addr     netip.AddrPort
+	Weight   int    // at least 1
+	Identity uint64 // the same on all nodes; only with Target.ByClient
+	Paths    int    // how many addresses of the plan reach this backend; 0: one
+	Avoided  bool   // it is ready, but this node suspects the path to it
 }
 
 // TakenPorts are ports whose connections never reach a socket.
@@ -188,17 +195,30 @@ func (p *Planner) resolve(v *state.View, r *spec.IngressRoute) (out Target) {
 	if c := s.Probe; c != nil && (c.Type == spec.CheckHTTP || c.Type == spec.CheckHTTPS) {
 		out.Check = Check{Path: cmp.Or(c.Path, "/"), Host: c.Host}
 	}
+	out.ByClient = s.Balance != spec.BalanceRandom || s.Affinity > 0
+	out.Affinity = time.Duration(s.Affinity)
+	// Distance does not reduce the capacity, since distant backends stand in for ejected ones.
+	unsuspected := map[*state.BackendOf]bool{}
+	for _, b := range placement.ChoiceAt(v, v.Self, spec.PolicyAll).Backends(s, serves) {
+		unsuspected[b] = true
+	}
 	out.Draining = true
 	for _, tier := range tiers {
 		var groups [][]Backend // a backend at another site is in one for each of its paths
 		for _, b := range tier {
 			out.Workloads = out.Workloads || b.Endpoint != ""
 			out.Draining = out.Draining && !b.Ready
-			for nth, a := range b.DialAddrs() {
+			addrs := b.DialAddrs()
+			planned := Backend{Weight: max(int(b.Weight), 1), Paths: len(addrs), Avoided: b.Ready && !unsuspected[b]}
+			if out.ByClient {
+				planned.Identity = identity(b)
+			}
+			for nth, a := range addrs {
 				if nth == len(groups) {
 					groups = append(groups, nil)
 				}
-				groups[nth] = append(groups[nth], Backend{netip.AddrPortFrom(a, target(b)), max(int(b.Weight), 1)})
+				planned.Addr = netip.AddrPortFrom(a, target(b))
+				groups[nth] = append(groups[nth], planned)
 			}
 		}
 		out.Backends = append(out.Backends, groups...)

@@ -19,6 +19,9 @@ func (p *Planner) route(v *state.View, r *spec.IngressRoute, known caFiles) Rout
 		return out
 	}
 	out.Target = p.resolve(v, r)
+	if s := v.Service(spec.KeyOf(r.Service)); s != nil && len(s.Sources) > 0 && !out.Private && !r.Protected() {
+		out.IgnoresSource = true
+	}
 	if r.BackendCA != "" {
 		f, done := p.files[r.BackendCA]
 		if !done {
@@ -46,13 +49,21 @@ func (p *Planner) route(v *state.View, r *spec.IngressRoute, known caFiles) Rout
 	return out
 }
 
-var routeInvalid = health.Failure("route-invalid")
+var (
+	routeInvalid       = health.Failure("route-invalid")
+	routeIgnoresSource = health.Warning("route-ignores-source")
+)
 
 // report adds the faults of routes to a status.
 func (p *Plan) report(st *health.Report) {
 	for _, r := range p.Routes {
 		if r.Fault != "" {
 			st.Add(routeInvalid, r.Key(), "route "+r.Key()+": "+r.Fault, "")
+		}
+		if r.IgnoresSource {
+			st.Add(routeIgnoresSource, r.Key(), "route "+r.Key()+" serves all clients: `source` of service "+r.Service+
+				" limits only its node ports and external addresses",
+				"give the route `client PREFIX...`; `client 0.0.0.0/0 ::/0` keeps it open")
 		}
 	}
 }

@@ -179,9 +179,9 @@ type exchange struct {
 }
 
 // begin sends the request to one more backend.
-func (x *exchange) begin(at netip.AddrPort) {
+func (x *exchange) begin(at netip.AddrPort, drawn bool) {
 	x.end()
-	x.attempt = x.route.outliers.begin(at, len(x.tried) == 0 && x.sticky == "")
+	x.attempt = x.route.outliers.begin(at, drawn)
 	x.tried = append(x.tried, at)
 	x.job = job{x.route.Service, at}
 	x.work.add(x.job, 1)

@@ -53,7 +53,7 @@ func (x *exchange) tryBackends(ctx context.Context, try func(netip.AddrPort) (ag
 	var busy []netip.AddrPort
 	var moved error // why the route of the newest table is not followed
 	for {
-		at, ok := x.route.pick(x.sticky, x.tried, x.rank)
+		at, drawn, ok := x.pick()
 		if !ok && moved == nil && len(busy) > 0 && time.Since(x.began) < busyWait {
 			x.tried = slices.DeleteFunc(x.tried, func(a netip.AddrPort) bool { return slices.Contains(busy, a) })
 			busy = busy[:0]
@@ -66,7 +66,7 @@ func (x *exchange) tryBackends(ctx context.Context, try func(netip.AddrPort) (ag
 			x.tried, busy, moved, failure = x.tried[:0], busy[:0], nil, errNoBackend
 			continue
 		}
-		x.begin(at)
+		x.begin(at, drawn)
 		again, err := try(at)
 		abandoned := ctx.Err() != nil && context.Cause(ctx) != errSlow
 		if err != nil {

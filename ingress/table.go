@@ -46,15 +46,22 @@ type route struct {
 	regexps  *regexps // nil: it has none
 	ofAuth   bool     // it is the auth of another route, and in no table
 
-	workloads, draining bool      // see Target
-	holdUntil           time.Time // when the replacement of its container is no longer awaited; zero: there was none
-	gone                bool      // it has ended with its container, and only keeps its requests from other routes
+	workloads, draining bool          // see Target
+	byClient            bool          // see Target
+	affinity            time.Duration // see Target
+	holdUntil           time.Time     // when the replacement of its container is no longer awaited; zero: there was none
+	gone                bool          // it has ended with its container, and only keeps its requests from other routes
 }
 
 // backend takes requests of a route.
 type backend struct {
 	addr   netip.AddrPort
 	weight int
+
+	// See Backend.
+	identity uint64
+	paths    int
+	avoided  bool
 }
 
 // newRoute returns a route of a plan, with a spare for each further group of backends.
@@ -64,6 +71,8 @@ func newRoute(p Route) *route {
 	out.cors = newCORS(&p.CORS)
 	out.workloads, out.draining = p.Workloads, p.Draining
 	out.check = p.Check
+	out.byClient = p.ByClient
+	out.affinity = p.Affinity
 	out.regexps = compileRegexps(p.IngressRoute)
 	to := out
 	for i, group := range p.Backends {
@@ -72,7 +81,8 @@ func newRoute(p Route) *route {
 			to = to.spare
 		}
 		for _, b := range group {
-			to.backends = append(to.backends, backend{b.Addr, b.Weight})
+			to.backends = append(to.backends,
+				backend{addr: b.Addr, weight: b.Weight, identity: b.Identity, paths: b.Paths, avoided: b.Avoided})
 			to.total += b.Weight
 		}
 	}

@@ -128,10 +128,10 @@ func allFit(netip.AddrPort) rank { return rank{} }
 // TestPick: weights are kept, each backend is tried once, and those without a connection come last.
 func TestPick(t *testing.T) {
 	at := func(i byte) netip.AddrPort { return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, i}), 80) }
-	r := &route{backends: []backend{{at(1), 1}, {at(2), 3}, {at(3), 4}}, total: 8}
+	r := &route{backends: []backend{{addr: at(1), weight: 1}, {addr: at(2), weight: 3}, {addr: at(3), weight: 4}}, total: 8}
 	count := map[netip.AddrPort]int{}
 	for range 8000 {
-		a, _ := r.pick("", nil, allFit)
+		a, _ := r.pick(preference{}, nil, allFit)
 		count[a]++
 	}
 	for i, b := range r.backends {
@@ -141,7 +141,7 @@ func TestPick(t *testing.T) {
 	}
 	var tried []netip.AddrPort
 	for range 3 {
-		a, ok := r.pick("", tried, func(a netip.AddrPort) rank {
+		a, ok := r.pick(preference{}, tried, func(a netip.AddrPort) rank {
 			if a == at(3) {
 				return rank{standing: standingResting}
 			}
@@ -152,7 +152,7 @@ func TestPick(t *testing.T) {
 		}
 		tried = append(tried, a)
 	}
-	if _, ok := r.pick("", tried, allFit); ok || tried[2] != at(3) {
+	if _, ok := r.pick(preference{}, tried, allFit); ok || tried[2] != at(3) {
 		t.Errorf("tried %v, want each once and the resting one last", tried)
 	}
 }
@@ -165,7 +165,7 @@ func TestFurtherAway(t *testing.T) {
 	for outside, want := range map[string]netip.AddrPort{spec.PolicyPreferNode: far, spec.PolicyLocal: {}} {
 		s.Outside = outside
 		r := newTable(view(t, [][2]string{{"/", "web"}}, s)).find("", "/")
-		if got, _ := r.pick("", []netip.AddrPort{near}, allFit); got != want {
+		if got, _ := r.pick(preference{}, []netip.AddrPort{near}, allFit); got != want {
 			t.Errorf("outside %s: the second try goes to %s, want %s", outside, got, want)
 		}
 	}

@@ -18,6 +18,7 @@ const (
 type tally struct {
 	since     time.Time
 	missed    int  // requests to the backend
+	failed    int  // requests to the backend that have failed, drawn or not
 	elsewhere int  // requests to the others of its group
 	responses int  // to the latter
 	probation bool // the backend has returned from an ejection, and gets a single request
@@ -40,6 +41,10 @@ func (t *tally) countResponse(of *member, a attempt) {
 
 // failsProbation reports whether the single request of a probation has no response yet. The tally may be nil.
 func (t *tally) failsProbation() bool { return t != nil && t.probation && t.missed > 0 }
+
+// needsDraws reports whether the clients that a hash binds to the backend are to be balanced by chance, until it
+// responds. Otherwise the tally would count nothing, and they would stay with a broken backend. It may be nil.
+func (t *tally) needsDraws() bool { return t != nil && (t.failed >= leastMissed || t.failsProbation()) }
 
 // convicts reports whether chance cannot explain the tally of a backend that gets a share of the draws.
 func (t *tally) convicts(share float64) bool {

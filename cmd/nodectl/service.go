@@ -156,6 +156,9 @@ func backendNote(b *api.ServiceBackend, now time.Time) string {
 	if b.Ready && b.PathFault != "" {
 		notes = append(notes, "last resort: "+b.PathFault)
 	}
+	if b.Ejected != "" {
+		notes = append(notes, "ejected from "+b.Ejected)
+	}
 	if len(b.Via) > 0 {
 		notes = append(notes, "through "+strings.Join(b.Via, " or "))
 	}

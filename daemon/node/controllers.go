@@ -146,6 +146,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	})
 	n.services = service.New(service.Options{
 		Env: n.Env, Space: n.space, MayAsk: n.space.MayAsk, Ports: n.ports, Flows: n.translated, Requests: n.ingress.Requests,
+		Ejections: n.ingress.Ejections,
 		Announced: func() map[netip.Addr]api.Announcement {
 			return inventory.Announcements(n.Store.Snapshot().View(), n.announce.Addresses())
 		},

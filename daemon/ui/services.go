@@ -97,6 +97,9 @@ func (l *look) backendTable(s *api.Service) table {
 		case b.PathFault != "":
 			state = "last resort: " + b.PathFault
 			lv = warning
+		case b.Ejected != "":
+			state = "ejected from " + b.Ejected
+			lv = warning
 		}
 		if b.Conns != nil {
 			connections = count(*b.Conns)

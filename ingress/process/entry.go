@@ -322,6 +322,19 @@ func (e *Entry) Status() (st health.Report, ok bool) {
 	return st, ok
 }
 
+// Ejections is ingress.Server.Ejections. Those of a process are from its last report. The caller must not change them.
+func (e *Entry) Ejections() []ingress.Ejection {
+	if e.isLocal() {
+		return e.local.Ejections()
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.trouble != nil {
+		return nil
+	}
+	return e.report.Ejections
+}
+
 // Trace is ingress.Server.Trace.
 func (e *Entry) Trace(ctx context.Context, q url.Values) (*api.IngressTrace, error) {
 	s, _ := e.attached()

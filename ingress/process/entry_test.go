@@ -249,3 +249,17 @@ func TestFailingRouteOfProcess(t *testing.T) {
 		return len(st.Problems) == 1 && st.Problems[0].Code == "route-failing" && st.Problems[0].Subject == "a.test"
 	})
 }
+
+func TestEjectionsOfProcess(t *testing.T) {
+	r := newRig(t)
+	d := r.daemon(nil, "a.test")
+	refusing := netip.AddrPortFrom(r.backend.Addr(), needs.Port(t))
+	route := d.loop.Desired().Routes[0]
+	route.Backends = [][]ingress.Backend{{{Addr: r.backend, Weight: 1}, {Addr: refusing, Weight: 1}}}
+	d.Set(d.rev+1, &ingress.Plan{Routes: []ingress.Route{route}})
+	eventually(t, "an ejection", func() bool {
+		r.send("a.test", "/")()
+		list := d.Ejections()
+		return len(list) == 1 && list[0].Addr == refusing && list[0].Service == "default/web"
+	})
+}

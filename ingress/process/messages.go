@@ -66,6 +66,8 @@ type report struct {
 	Health *health.Report      // nil from an older process
 	Status api.SubsystemStatus // the same, for an older daemon
 	Used   bool                // it is worth showing
+
+	Ejections []ingress.Ejection
 }
 
 // health returns a copy of what the process has reported.

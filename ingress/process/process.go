@@ -278,7 +278,7 @@ func (p *Process) update(ctx context.Context, u update, call *frame) (r report, 
 	if why := context.Cause(p.finishing); why != nil {
 		h.Summary += fmt.Sprintf("; %v, so it restarts when its requests have finished", why)
 	}
-	return report{Health: &h, Status: h.Line(), Used: used}, nil
+	return report{Health: &h, Status: h.Line(), Used: used, Ejections: server.Ejections()}, nil
 }
 
 // serverFor starts the server at the first update. If the process has to finish, the drain of u applies.

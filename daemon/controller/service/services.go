@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/ingress"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 	"nodenet/spec"
@@ -28,6 +29,8 @@ type Options struct {
 	Flows     func() (iter.Seq[Flow], error)         // the translated connections that this host tracks
 	// Requests counts the web requests of this host at a service's backends; nil: none.
 	Requests func(key string) (map[netip.Addr]int, error)
+	// Ejections lists the backends that this host's ingress has ejected; nil: none.
+	Ejections func() []ingress.Ejection
 }
 
 // Ports are the ports of this host that are in use.

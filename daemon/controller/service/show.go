@@ -35,10 +35,30 @@ func (ss *Services) Show(ctx context.Context, name string, count bool) (*api.Ser
 	}
 	out := serviceOf(sn, v, s)
 	out.Announced = announcementsOf(s, ss.announced())
+	ss.markEjected(s, &out)
 	if count {
 		ss.countConns(ctx, v, s, &out)
 	}
 	return &out, nil
+}
+
+// markEjected gives each backend the first of its ejections.
+func (ss *Services) markEjected(s *state.ServiceView, out *api.Service) {
+	if ss.Ejections == nil {
+		return
+	}
+	for _, e := range ss.Ejections() {
+		if e.Service != s.Key() {
+			continue
+		}
+		for i := range s.Backends {
+			b := &s.Backends[i]
+			port := out.Backends[i].Port // explicit backends may share an address
+			if b.IsAt(e.Addr.Addr()) && (port == 0 || port == e.Addr.Port()) {
+				out.Backends[i].Ejected = cmp.Or(out.Backends[i].Ejected, "route "+e.Route+": "+e.Why)
+			}
+		}
+	}
 }
 
 func serviceOf(sn *state.Snapshot, v *state.View, s *state.ServiceView) api.Service {
