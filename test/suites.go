@@ -85,7 +85,7 @@ var table = []suite.Suite{
 	{Name: "e2e/faults:explain", Run: full, What: "explain finds each planted fault", Only: "TestSystem*"},
 	{Name: "e2e/names:systemd", Run: full, What: "sockets, workloads and requests outlast restarts of the units",
 		Needs: "debian-12 dnsperf", Only: "TestSystemd"},
-	{Name: "e2e/services:apply", Run: full, What: "apply, diff and export", Only: "TestSystem*"},
+	{Name: "e2e/services:apply", Run: full, What: "apply, diff and export; settings at each frontend", Only: "TestSystem*"},
 	{Name: "e2e/web:programs", Run: full, What: "drains in turn, and forward auth with oauth2-proxy", Needs: "oauth2-proxy",
 		Only: "TestSystem*", Except: "TestSystemThirtyNodes"},
 	{Name: "e2e/encrypted", Run: full, What: "encryption, devices and what each client reaches",
