@@ -135,7 +135,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 		return policy.AdmitsProxied(n.Store.Snapshot().View(), client, target, proto)
 	}
 	n.passOn = passon.New(passon.Options{Logger: log("pass on"), Part: n.parts.of("pass on"),
-		Changed: func() { n.carrier.Wake() }})
+		Changed: func() { n.carrier.Wake() }, Prompt: conntrack.PromptClient})
 	lbOptions.Replacing = n.passOn.Restore
 	if n.lb, err = lb.New(lbOptions); err != nil {
 		return err

@@ -267,7 +267,8 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	})
 	n.deadNodes = deadnode.New(deadnode.Options{View: func() *state.View { return n.Store.Snapshot().View() },
 		Log: n.Log.With("part", "dead nodes"), Flows: conntrack.Table{}, End: n.lb.End})
-	n.carrier = carrier.New(carrier.Options{Env: n.Env, Uses: n.passOn.Uses, Flows: conntrack.Table{}.Translated})
+	n.carrier = carrier.New(carrier.Options{Env: n.Env, Uses: n.passOn.Uses, Flows: conntrack.Table{}.Translated,
+		Prompt: conntrack.PromptClient})
 	n.forwarder = forward.New(forward.Options{Env: n.Env, Routes: n.routes})
 	n.openMonitoring(reg)
 	n.parts.list = n.list()

@@ -134,6 +134,7 @@ func features() []Feature {
 		NewFeature("cluster-lan-peers", "`--peer` of a network on a LAN", func(n *ClusterNetwork) bool {
 			return hasLANPeers((*spec.Network)(n))
 		}),
+		NewRule(FeatureRelayedReplies, "connections that outlast a failover from a node without a gateway"),
 	}
 }
 
@@ -149,6 +150,10 @@ const FeatureFitness = "floating-fitness"
 // FeaturePlacement makes all elections count backends alike, respect the faults in node records, and take over from a
 // silent kernel. An older node would elect another owner.
 const FeaturePlacement = "placement"
+
+// FeatureRelayedReplies makes a half-broken node reply through the new holder of an address. An older holder would
+// track these replies, and stop passing the connection's segments on.
+const FeatureRelayedReplies = "relayed-replies"
 
 // FeatureAuthNamespace is the rule by which a short name in the forward-auth label may mean a service outside the
 // default namespace.

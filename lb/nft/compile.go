@@ -295,7 +295,13 @@ func (c *compiler) stmt(s Stmt) {
 	case MatchDevice:
 		c.device(s.F, s.Not, s.Pattern)
 	case MatchClosing:
-		c.closing()
+		c.anyFlag(tcpFIN | tcpRST)
+	case MatchPush:
+		c.anyFlag(tcpFIN | tcpPSH)
+	case MatchLonger:
+		c.longer(s)
+	case Forget:
+		c.forget(s)
 	case MatchTTL:
 		c.matchTTL(s)
 	case SetTTL:

@@ -12,6 +12,15 @@ import (
 type (
 	// MatchClosing matches TCP segments with FIN or RST. A match of the protocol comes before it.
 	MatchClosing struct{}
+	// MatchPush matches TCP segments with PSH or FIN. A match of the protocol comes before it.
+	MatchPush struct{}
+	// MatchLonger matches packets by their length in bytes, with the IP header.
+	MatchLonger struct{ Than uint32 }
+	// Forget deletes what Note has added, and goes on whether it was there or not.
+	Forget struct {
+		Fields []Field
+		Set    string
+	}
 	// Duplicate sends an untracked copy of the packet to a neighbour, with its addresses as they are. Only the
 	// families ip and ip6 have it.
 	Duplicate struct {
@@ -31,6 +40,12 @@ type (
 )
 
 func (MatchClosing) String() string { return "tcp flags & (fin | rst) != 0" }
+
+func (MatchPush) String() string { return "tcp flags & (fin | psh) != 0" }
+
+func (s MatchLonger) String() string { return fmt.Sprintf("meta length > %d", s.Than) }
+
+func (s Forget) String() string { return fmt.Sprintf("delete @%s { %s }", s.Set, concat(s.Fields)) }
 
 func (s Duplicate) String() string { return fmt.Sprintf("dup to %s device %d", s.To, s.Index) }
 
@@ -61,11 +76,26 @@ func (c *compiler) setTTL(s SetTTL) {
 		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 2, Mask: []byte{0, 0xff}, Xor: []byte{s.TTL, 0}}, write)
 }
 
-func (c *compiler) closing() {
-	const fin, rst = 1 << 0, 1 << 2
+// Flags of a TCP header.
+const tcpFIN, tcpRST, tcpPSH = 1 << 0, 1 << 2, 1 << 3
+
+func (c *compiler) anyFlag(flags byte) {
 	c.add(load(expr.PayloadBaseTransportHeader, 13, 1, 1))
-	c.mask([]byte{fin | rst})
+	c.mask([]byte{flags})
 	c.equal(true, 0)
+}
+
+// longer converts the length first, because the kernel compares bytes.
+func (c *compiler) longer(s MatchLonger) {
+	c.add(&expr.Meta{Key: expr.MetaKeyLEN, Register: 1},
+		&expr.Byteorder{SourceRegister: 1, DestRegister: 1, Op: expr.ByteorderHton, Len: 4, Size: 4},
+		&expr.Cmp{Op: expr.CmpOpGt, Register: 1, Data: binary.BigEndian.AppendUint32(nil, s.Than)})
+}
+
+func (c *compiler) forget(s Forget) {
+	const opDelete = 2 // NFT_DYNSET_OP_DELETE, since Linux 5.4
+	c.load(s.Fields...)
+	c.add(&expr.Dynset{SetName: s.Set, Operation: opDelete, SrcRegKey: register(0)})
 }
 
 func (c *compiler) duplicate(s Duplicate) {

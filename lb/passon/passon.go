@@ -23,6 +23,8 @@ type Options struct {
 	Logger  *slog.Logger
 	Part    *supervise.Part
 	Changed func() // is called when the result of Uses has changed; it must not block
+	// Prompt makes the client of a TCP connection send a segment.
+	Prompt func(client, server netip.AddrPort) error
 }
 
 // Use says whether clients outside reach a prefix by this node.
@@ -31,6 +33,10 @@ type Use struct {
 	Static bool // only packets show whether routers send it here
 	Active bool // the node attracts it
 	Seen   bool // a connection has begun in the last seconds
+	// Stranded means that the node cannot serve its open connections. Other nodes reset them, also those of 0.3.0, once it
+	// is no carrier.
+	Stranded bool
+	CutOff   bool // the holder resets its silent connections, once it has seen a segment of them
 }
 
 // Rules keeps the kernel's rules equal to the newest input. They stay when the daemon ends. It is safe for concurrent use.
@@ -43,6 +49,8 @@ type Rules struct {
 	plan   *plan
 	uses   []Use // nil before the first pass
 	err    error
+
+	prompted map[connection]bool // see promptOverdue
 }
 
 // New returns Rules that do nothing until Run.
@@ -77,12 +85,14 @@ func (r *Rules) pass(_ context.Context, in *Input, why reconcile.Why) (again tim
 		r.plan = derive(in, now)
 	}
 	complete := r.apply()
+	r.promptOverdue()
 	seen, uses, every := r.kernel.seen(), []Use{}, reconcile.Poll
 	for i := range r.plan.targets {
 		t := &r.plan.targets[i]
-		u := Use{Prefix: t.prefix, Static: t.method == placement.ByStatic, Active: t.active, Seen: seen[t.prefix.Addr()]}
+		u := Use{Prefix: t.prefix, Static: t.method == placement.ByStatic, Active: t.active, Seen: seen[t.prefix.Addr()],
+			Stranded: t.stranded, CutOff: t.cutOff}
 		uses = append(uses, u)
-		if !complete || u.Static && !slices.Contains(in.View.NodeByID(in.View.Self).Carries, u.Prefix) {
+		if !complete || t.watched || u.Static && !slices.Contains(in.View.NodeByID(in.View.Self).Carries, u.Prefix) {
 			every = time.Second
 		}
 	}

@@ -54,8 +54,14 @@ type target struct {
 	first, next Hop
 	// unsure: a carrier may be unknown yet, so a segment that no node knows is dropped for a while before its reset.
 	unsure bool
-	// holder is the node from which alone a cloud accepts packets with this source.
+	// holder forwards this node's replies: a cloud accepts them from no other node, or a carrier is half-broken.
 	holder Hop
+	// These are this node's parts in a placement.Detour.
+	receives bool // it forwards the replies of other carriers
+	watched  bool // it resets their connections that get none
+	strict   bool // it resets their silent ones too
+	cutOff   bool // its own silent ones are reset
+	stranded bool // it cannot serve its own
 }
 
 // plan is the desired state.
@@ -83,7 +89,16 @@ func derive(in *Input, now time.Time) *plan {
 			continue
 		}
 		t := target{prefix: a.Prefix, ports: portsOf(a.Address, in.WebPorts), method: a.Method, active: a.Active}
-		p.link(in, &t, carriers[a.Prefix])
+		live := slices.DeleteFunc(slices.Clone(carriers[a.Prefix]), func(n *state.NodeView) bool { return !forwards(n) })
+		considered := live
+		if !a.Active && !slices.Contains(self.Carries, a.Prefix) { // it may have left the list because it is stranded
+			considered = append(slices.Clip(live), self)
+		}
+		detour := placement.DetourFor(v, &a, considered)
+		p.link(in, &t, slices.DeleteFunc(live, func(n *state.NodeView) bool {
+			return slices.Contains(detour.Stranded, n.ID)
+		}))
+		t.follow(in, &detour)
 		if a.Method == placement.ByProvider {
 			if n := placement.ProviderHolder(v, a.Prefix.Addr()); n != nil && !n.Self && forwards(n) {
 				t.holder = in.Hop(n, a.Prefix.Addr())
@@ -137,13 +152,23 @@ func portsOf(x *placement.ExternalAddr, web []uint16) (out []ports) {
 // and as long as only its daemon is down.
 func forwards(n *state.NodeView) bool { return n.Self || n.State.Living() || n.Serving }
 
-// link fills in the hops of a target.
+// follow fills in this node's part in a detour.
+func (t *target) follow(in *Input, d *placement.Detour) {
+	self := in.View.Self
+	t.stranded = slices.Contains(d.Stranded, self)
+	if slices.Contains(d.Relayed, self) {
+		t.holder = in.Hop(d.Via, t.prefix.Addr())
+	}
+	t.receives = len(d.Relayed) > 0 && d.Via.ID == self
+	t.watched = t.receives && d.Watched && t.first.Via.IsValid()
+	t.strict = t.watched && len(d.CutOff) > 0
+	t.cutOff = slices.Contains(d.CutOff, self)
+}
+
+// link fills in the hops of a target, given the carriers that get segments.
 func (p *plan) link(in *Input, t *target, carriers []*state.NodeView) {
 	addr, count := t.prefix.Addr(), 0
 	for _, n := range carriers {
-		if !forwards(n) {
-			continue
-		}
 		if count++; n.Self {
 			continue
 		}

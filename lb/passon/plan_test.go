@@ -125,3 +125,52 @@ func TestProblems(t *testing.T) {
 		}
 	}
 }
+
+// Node 0 has a fault, and node 1 has taken the address.
+func TestDetours(t *testing.T) {
+	const (
+		relays   = "relays"
+		watches  = "watches"
+		stranded = "is stranded"
+		resets   = "resets"
+		passes   = "passes on"
+	)
+	role := func(in *Input) string {
+		switch t := derive(in, epoch).targets[0]; {
+		case t.holder.Via.IsValid():
+			return relays
+		case t.watched:
+			return watches
+		case t.stranded:
+			return stranded
+		case !t.first.Via.IsValid():
+			return resets
+		}
+		return passes
+	}
+	for _, c := range []struct {
+		name, nodes    string
+		kind           state.FaultKind
+		penalty        state.Penalty
+		lacks          string // a feature of one node
+		faulty, holder string
+	}{
+		{"no gateway", "cc", state.FaultGateway, state.PenaltyConfirmed, "", relays, watches},
+		{"loss", "cc", state.FaultLoss, state.PenaltyConfirmed, "", relays, watches},
+		{"the fault has just ended", "cc", state.FaultGateway, state.PenaltyFading, "", relays, passes},
+		{"the quiet period", "cc", state.FaultGateway, state.PenaltyQuiet, "", passes, passes},
+		{"0.3.0, no gateway", "cc", state.FaultGateway, state.PenaltyConfirmed, state.FeatureRelayedReplies, stranded, resets},
+		{"it has left the list", "nc", state.FaultGateway, state.PenaltyConfirmed, state.FeatureRelayedReplies, stranded, resets},
+		{"0.3.0, loss", "cc", state.FaultLoss, state.PenaltyConfirmed, state.FeatureRelayedReplies, passes, passes},
+	} {
+		for self, want := range []string{c.faulty, c.holder} {
+			in := input(c.nodes, self, placement.ByARP)
+			nodes := in.View.Nodes
+			nodes[0].Fitness.Checks = []state.FitnessCheck{{Kind: c.kind, Penalty: c.penalty}}
+			nodes[1].Features = slices.DeleteFunc(slices.Clone(nodes[1].Features), func(f string) bool { return f == c.lacks })
+			if got := role(in); got != want {
+				t.Errorf("%s: node %d %s, want: it %s", c.name, self, got, want)
+			}
+		}
+	}
+}

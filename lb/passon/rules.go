@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/lb/hostfw"
 	"nodenet/lb/nft"
@@ -49,13 +48,18 @@ func (r *ruleset) add(chain string, stmts ...nft.Stmt) {
 // send adds a rule that sends the packets of a match to a hop, if there is one. They are dropped while its tunnel is
 // missing, and the sender repeats them.
 func (r *ruleset) send(chain string, hop Hop, match ...nft.Stmt) {
+	r.duplicate(chain, hop, nft.Drop, match...)
+}
+
+// duplicate is send with a verdict for the original packet.
+func (r *ruleset) duplicate(chain string, hop Hop, verdict nft.Stmt, match ...nft.Stmt) {
 	if !hop.Via.IsValid() {
 		return
 	}
 	if index := r.index(hop.Dev); index != 0 || hop.Dev == "" {
 		match = append(match, nft.Count{}, nft.Duplicate{To: hop.Via, Index: index})
 	}
-	r.add(chain, append(match, nft.Drop)...)
+	r.add(chain, append(match, verdict)...)
 }
 
 // table returns the table of an IP version, which has no chains if it is not needed. index returns that of a device,
@@ -92,6 +96,12 @@ func (p *plan) table(v nft.Version, index func(dev string) int) nft.TableSpec {
 	if len(r.rules["relayed"]) > 0 {
 		out.Chains = append(out.Chains, nft.Chain{Name: "relayed", Type: "filter", Hook: "prerouting", Priority: -300})
 	}
+	if slices.ContainsFunc(targets, func(t target) bool { return t.watched }) {
+		r.watch()
+		out.Chains = append(out.Chains, nft.Chain{Name: "watch"})
+		out.Sets = append(out.Sets, nft.Set{Name: unansweredSet, Key: conn, Learned: maxUnclaimed},
+			nft.Set{Name: awaitedSet, Key: conn, Learned: maxUnclaimed})
+	}
 	for i := range out.Chains {
 		out.Chains[i].Rules = r.rules[out.Chains[i].Name]
 	}
@@ -112,6 +122,8 @@ func (p *plan) entry(r *ruleset) {
 	v := r.v
 	r.add("pre", nft.MatchState{States: nft.Established | nft.Related | nft.Untracked}, nft.Accept)
 	r.add("pre", nft.In("addrs", v.Daddr()), nft.GoTo("unknown"))
+	// A relayed reply may come before the rule that leaves it untracked. Its entry would swallow the connection.
+	r.add("pre", fromNode(v, p.devices, nft.In("addrs", v.Saddr()), tcp, nft.Drop)...)
 	r.add("post", tcp, nft.MatchSyn{}, nft.In("addrs", v.Saddr()), nft.GoTo("replies"))
 	r.add("replies", nft.MatchState{States: nft.Untracked}, nft.Accept)
 	for _, local := range p.inside {
@@ -126,6 +138,11 @@ func (p *plan) entry(r *ruleset) {
 		r.add("replies", nft.MatchDevice{F: nft.Oif, Pattern: dev}, nft.Accept)
 	}
 	r.add("unknown", nft.MatchDevice{F: nft.Iif, Pattern: "lo"}, nft.Accept)
+	if headers := [...]int{nft.V4: 40, nft.V6: 60}[v]; p.mtu > headers { // segments must fit into a tunnel
+		clamp := nft.ClampMSS{Size: uint16(p.mtu - headers)}
+		r.add("replies", tcp, nft.MatchSyn{}, clamp)
+		r.add("unknown", tcp, nft.MatchSyn{}, clamp)
+	}
 	r.add("unknown", tcp, nft.MatchSyn{Not: true}, nft.Jump("served"))
 	for _, errors := range [...][]nft.MatchICMP{nft.V4: {{First: 3, Last: 3}, {First: 11, Last: 12}},
 		nft.V6: {{V: nft.V6, First: 1, Last: 4}}}[v] {
@@ -140,9 +157,6 @@ func (p *plan) entry(r *ruleset) {
 		r.add("from_node", nft.MatchTTL{V: v, Min: last, Max: last}, nft.GoTo("unclaimed"))
 	}
 	r.add("unclaimed", nft.MatchTTL{V: v, Min: unsureTTL - maxHops, Max: unsureTTL}, nft.Jump("wait"))
-	if headers := [...]int{nft.V4: 40, nft.V6: 60}[v]; p.mtu > headers { // the client's segments must fit into a tunnel
-		r.add("replies", tcp, nft.MatchSyn{}, nft.ClampMSS{Size: uint16(p.mtu - headers)})
-	}
 }
 
 func (r *ruleset) target(t *target, devices string) {
@@ -161,30 +175,20 @@ func (r *ruleset) target(t *target, devices string) {
 	if t.unsure {
 		count.TTL = unsureTTL
 	}
+	if t.watched {
+		r.add("from_client", to, tcp, nft.Jump("watch"))
+	}
+	if t.strict {
+		conn := ofRequest(r.v)
+		r.add("from_client", append([]nft.Stmt{to, tcp, nft.NotIn(unansweredSet, conn...)}, await(conn, silenceTime)...)...)
+	}
 	r.send("from_client", t.first, to, count)
 	r.send("from_node", t.next, to)
 	if t.unsure {
 		r.add("from_client", to, tcp, nft.Jump("wait"))
 		r.add("unclaimed", to, tcp, nft.Jump("wait"))
 	}
-	if t.method == placement.ByProvider {
-		r.relay(t, devices)
-	}
-}
-
-// relay adds the rules by which replies leave through the node that holds a provider's address.
-func (r *ruleset) relay(t *target, devices string) {
-	saddr, daddr := r.v.Saddr(), r.v.Daddr()
-	to, from := nft.MatchAddr{F: daddr, Prefix: t.prefix}, nft.MatchAddr{F: saddr, Prefix: t.prefix}
-	// If the holder tracked a reply, it would no longer pass the client's segments on.
-	r.add("relayed", fromNode(r.v, devices, from, nft.Notrack{})...)
-	if t.holder.Via.IsValid() {
-		r.add("post", from, nft.GoTo("replies"))
-		// A client that arrives here directly gets its replies so: somebody may have moved the address by hand.
-		r.add("relayed", fromNode(r.v, devices, to, nft.Accept)...)
-		r.add("relayed", to, tcp, nft.Note{Fields: []nft.Field{saddr, daddr}, Set: "direct", Seconds: seconds(seenTime)})
-		r.send("replies", t.holder, from, tcp, nft.NotIn("direct", daddr, saddr), nft.SetTTL{V: r.v, TTL: firstTTL})
-	}
+	r.relay(t, devices)
 }
 
 // unclaimed adds the rules for segments that no node knows. None that came from a node is ever translated: firewalls
@@ -193,7 +197,7 @@ func (r *ruleset) unclaimed() {
 	r.add("from_node", nft.GoTo("unclaimed"))
 	r.add("unclaimed", tcp, nft.Count{}, nft.Reject{Reset: true})
 	r.add("unclaimed", nft.Drop)
-	conn := []nft.Field{r.v.Saddr(), nft.Sport, r.v.Daddr(), nft.Dport}
+	conn := ofRequest(r.v)
 	const remembered = 3 * time.Minute // more than the longest interval between retransmissions
 	r.add("wait", tcp, nft.NotIn("waited", conn...), nft.Note{Fields: conn, Set: "waited", Seconds: seconds(remembered)},
 		nft.Note{Fields: conn, Set: "waiting", Seconds: seconds(grace)})

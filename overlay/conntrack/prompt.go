@@ -27,6 +27,11 @@ func (Table) Prompt(clients []netip.Addr) (first error) {
 	return first
 }
 
+// PromptClient is prompt for a connection that this host does not track.
+func PromptClient(client, server netip.AddrPort) error {
+	return prompt(Connection{Src: client, Dest: server})
+}
+
 // prompt makes the client of a connection send a packet, which the kernel can then answer with a reset. A client that
 // waits for a reply sends none by itself, and accepts no reset without the right sequence number.
 //

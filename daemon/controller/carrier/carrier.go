@@ -3,6 +3,7 @@
 package carrier
 
 import (
+	"cmp"
 	"context"
 	"net/netip"
 	"slices"
@@ -22,11 +23,17 @@ import (
 // linger is how long an idle address of a static route stays, so that rare clients do not change the record each time.
 const linger = 10 * time.Minute
 
+// promptTime is how long a node that cannot serve its clients prompts them, once in each pass. The holder may have its
+// rules later, and a prompt may be lost.
+const promptTime = 15 * time.Second
+
 // Options of a Carrier.
 type Options struct {
 	controller.Env
 	Uses  func() ([]passon.Use, bool)
 	Flows func() ([]conntrack.Connection, error) // the open, translated ones
+	// Prompt makes the client of a TCP connection send a segment.
+	Prompt func(client, server netip.AddrPort) error
 }
 
 // Carrier writes the list. Its exported methods are safe for concurrent use.
@@ -34,6 +41,7 @@ type Carrier struct {
 	Options
 	wake chan struct{}
 	last map[netip.Prefix]time.Time // when each prefix was in use; zero: it is known to be idle
+	lost map[netip.Prefix]time.Time // since when the node is stranded or cut off
 }
 
 // New returns a Carrier that does nothing until Run.
@@ -63,6 +71,7 @@ func (c *Carrier) pass(ctx context.Context) error {
 		return nil
 	}
 	list := c.carried(v, uses, time.Now())
+	defer c.prompt(v, uses, time.Now()) // after the record, by which the holder may have to reset them
 	return c.Ensure(ctx, func(sn *state.Snapshot) []state.Op {
 		self, ok := state.Lookup[state.Node](sn, state.SelfID(c.Self))
 		if !ok || self.Left || slices.Equal(self.Carries, list) {
@@ -80,14 +89,13 @@ func (c *Carrier) carried(v *state.View, uses []passon.Use, now time.Time) (list
 	self, flows := v.NodeByID(c.Self), sync.OnceValues(c.Flows)
 	open := func(p netip.Prefix) bool {
 		all, err := flows()
-		inside, own := passon.Inside(v), self.HostAddrs()
-		return err != nil || slices.ContainsFunc(all, func(f conntrack.Connection) bool {
-			return f.Proto == unix.IPPROTO_TCP && p.Contains(f.Dest.Addr()) && !spec.Within(f.Src.Addr(), inside) &&
-				!slices.Contains(own, f.Src.Addr())
-		})
+		return err != nil || slices.ContainsFunc(all, fromOutside(v, p))
 	}
 	last := make(map[netip.Prefix]time.Time, len(uses))
 	for _, u := range uses {
+		if u.Stranded {
+			continue
+		}
 		stay := reconcile.Resync
 		if self.Drained() { // segments must not pass it when it stops
 			stay = 0
@@ -110,4 +118,40 @@ func (c *Carrier) carried(v *state.View, uses []passon.Use, now time.Time) (list
 	}
 	c.last = last
 	return list
+}
+
+// fromOutside selects the TCP connections of clients outside to a prefix.
+func fromOutside(v *state.View, p netip.Prefix) func(conntrack.Connection) bool {
+	inside, own := passon.Inside(v), v.NodeByID(v.Self).HostAddrs()
+	return func(f conntrack.Connection) bool {
+		return f.Proto == unix.IPPROTO_TCP && p.Contains(f.Dest.Addr()) && !spec.Within(f.Src.Addr(), inside) &&
+			!slices.Contains(own, f.Src.Addr())
+	}
+}
+
+// prompt makes the clients that this node cannot serve send a segment to the new holder, which knows none of them. One
+// that waits for a response would never be reset otherwise.
+func (c *Carrier) prompt(v *state.View, uses []passon.Use, now time.Time) {
+	flows := sync.OnceValues(c.Flows)
+	lost := map[netip.Prefix]time.Time{}
+	for _, u := range uses {
+		if !u.Stranded && !u.CutOff {
+			continue
+		}
+		lost[u.Prefix] = cmp.Or(c.lost[u.Prefix], now)
+		if now.Sub(lost[u.Prefix]) > promptTime {
+			continue
+		}
+		all, err := flows()
+		concerned := fromOutside(v, u.Prefix)
+		for _, f := range all {
+			if concerned(f) {
+				err = cmp.Or(c.Prompt(f.Src, f.Dest), err)
+			}
+		}
+		if err != nil {
+			c.Log.Debug("waiting clients not prompted", "address", u.Prefix, "err", err)
+		}
+	}
+	c.lost = lost
 }

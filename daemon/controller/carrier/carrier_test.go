@@ -3,6 +3,7 @@ package carrier
 import (
 	"errors"
 	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
@@ -38,8 +39,36 @@ func TestCarried(t *testing.T) {
 	check("only the host itself has one", time.Hour, 0)
 	use.Seen = true
 	check("a client arrives", 0, 1)
+	use.Stranded = true
+	check("it cannot reply", 0, 0)
+	use.Stranded = false
+	check("it can again", 0, 1)
 	use.Seen = false
 	check("a minute later", time.Minute, 1)
 	self.Drain = &state.Drain{At: 1}
 	check("drained", 0, 0)
+}
+
+func TestPromptsClientsThatItCannotServe(t *testing.T) {
+	v := state.NewView(state.View{Self: "a", Nodes: []state.NodeView{{ID: "a", Self: true}}}, nil, nil)
+	client := netip.MustParseAddrPort("203.0.113.1:9")
+	lost, served := netip.MustParseAddrPort("192.0.2.1:80"), netip.MustParseAddrPort("192.0.2.2:80")
+	var prompted []netip.AddrPort
+	c := New(Options{
+		Flows: func() ([]conntrack.Connection, error) {
+			return []conntrack.Connection{{Proto: unix.IPPROTO_TCP, Src: client, Dest: lost},
+				{Proto: unix.IPPROTO_TCP, Src: client, Dest: served}}, nil
+		},
+		Prompt: func(_, server netip.AddrPort) error {
+			prompted = append(prompted, server)
+			return nil
+		}})
+	uses := []passon.Use{{Prefix: netip.PrefixFrom(lost.Addr(), 32), CutOff: true}, {Prefix: netip.PrefixFrom(served.Addr(), 32)}}
+	began := time.Now()
+	for _, after := range []time.Duration{0, promptTime, time.Hour} {
+		c.prompt(v, uses, began.Add(after))
+	}
+	if want := []netip.AddrPort{lost, lost}; !slices.Equal(prompted, want) {
+		t.Errorf("the clients of %v were prompted, want %v", prompted, want)
+	}
 }

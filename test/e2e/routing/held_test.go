@@ -34,6 +34,7 @@ type movingLab struct {
 	*scenario.Scenario
 	nodes   []string
 	outside *scenario.Workload
+	ingress []string // its addresses
 }
 
 func (m *movingLab) must(err error) {
@@ -46,6 +47,12 @@ func (m *movingLab) must(err error) {
 // upMoving adds the lines of o.Nodefile to the lab's own.
 func upMoving(s *scenario.Scenario, o lab.Options) *movingLab {
 	s.T().Helper()
+	return upWithIngress(s, o, func(*movingLab) []string { return []string{routedWeb4, routedWeb6} })
+}
+
+// upWithIngress is upMoving with a choice of the ingress's addresses, which is made before the daemons start.
+func upWithIngress(s *scenario.Scenario, o lab.Options, choose func(*movingLab) []string) *movingLab {
+	s.T().Helper()
 	o.Stopped = true
 	o.Nodefile += "network pods 10.244.0.0/16 fd00:10:244::/112 {\nmasquerade\n}\nservices 10.96.0.0/12 fd00:10:96::/108\n" +
 		"ingress / web\n"
@@ -55,11 +62,14 @@ func upMoving(s *scenario.Scenario, o lab.Options) *movingLab {
   net.ipv6.fib_multipath_hash_policy=3 net.ipv4.fib_multipath_hash_fields=0x37 net.ipv6.fib_multipath_hash_fields=0x37`)
 	bird.AddIPv6(s.T(), s.Lab)
 	for i := 1; i <= o.Nodes; i++ {
+		m.nodes = append(m.nodes, s.Lab.Node(i).Name)
+	}
+	m.ingress = choose(m)
+	for i := 1; i <= o.Nodes; i++ {
 		n := s.Lab.Node(i)
-		m.nodes = append(m.nodes, n.Name)
 		file := filepath.Join(n.Dir, "Nodefile")
 		text, err := os.ReadFile(file)
-		edited := strings.Replace(string(text), "node {\n", "node {\ningress_address "+routedWeb4+" "+routedWeb6+"\n", 1)
+		edited := strings.Replace(string(text), "node {\n", "node {\ningress_address "+strings.Join(m.ingress, " ")+"\n", 1)
 		m.must(errors.Join(err, os.WriteFile(file, []byte(edited), 0o600), s.Lab.Start(s.T().Context(), n.Name)))
 	}
 	for i, node := range m.nodes {
