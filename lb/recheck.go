@@ -110,13 +110,25 @@ func (b *LB) recheckDevices(was, now *state.View) {
 	}
 }
 
-// changedEndpoints returns the differences of two views. If they are too far apart, it compares this node's endpoints.
-func changedEndpoints(was, now *state.View) (out []state.Change[state.EndpointView]) {
+// changedEndpoints returns the differences of two views. If they are too far apart, it compares all endpoints.
+func changedEndpoints(was, now *state.View) []state.Change[state.EndpointView] {
 	if c := now.Since(was); was == nil || !c.All {
 		return c.Endpoints
 	}
-	for e := range now.EndpointsOf(now.Self) {
-		out = append(out, state.Change[state.EndpointView]{Old: was.Endpoint(e.Owner, e.ID), New: e})
+	return compareEndpoints(was, now)
+}
+
+// compareEndpoints returns the endpoints that may differ. Those of other nodes count too: they are the clients.
+func compareEndpoints(was, now *state.View) (out []state.Change[state.EndpointView]) {
+	for e := range now.Endpoints() {
+		if old := was.Endpoint(e.Owner, e.ID); old != e {
+			out = append(out, state.Change[state.EndpointView]{Old: old, New: e})
+		}
+	}
+	for e := range was.Endpoints() {
+		if now.Endpoint(e.Owner, e.ID) == nil {
+			out = append(out, state.Change[state.EndpointView]{Old: e})
+		}
 	}
 	return out
 }
