@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"strings"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -31,6 +32,9 @@ const tunnelPrefix = "nv-"
 
 // tunnelName returns the name of a network's tunnel device.
 func tunnelName(network string) string { return spec.DeviceName(tunnelPrefix, network) }
+
+// IsTunnel reports whether an interface has the name of a network's tunnel.
+func IsTunnel(dev string) bool { return strings.HasPrefix(dev, tunnelPrefix) }
 
 // tunnel plans the tunnel device of a network. It has the address of the node's bridge too.
 // Masquerade takes the device's address, and the answers to this one return by the tunnel.

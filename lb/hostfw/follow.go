@@ -39,6 +39,7 @@ type Follower struct {
 	legacy bool
 
 	port       uint16
+	untracking map[Drop]bool
 	monitor    *nft.Monitor // nil: see monitorErr
 	monitorErr error
 }
@@ -57,6 +58,7 @@ func Follow(v nft.Version, proto uint8, port uint16) (_ *Follower, err error) {
 	s, err := f.k.ruleset()
 	if err == nil {
 		f.stages = s.stages(v, rules...)
+		f.untracking = s.untracking()
 		err = f.k.Apply(nft.Ops{Replace: []nft.TableSpec{observer(f.table, f.stages)}})
 	}
 	if err != nil {

@@ -12,6 +12,9 @@ type Traced struct {
 	Drop        *Drop            // nil: no rule or policy dropped a packet
 	Routed      nft.TracedPacket // as it came to the routing decision; zero: it did not arrive by an interface
 	DeliveredTo netip.AddrPort   // the destination after NAT, if it passed the hook input
+	Untracked   *Drop            // the rule of another program that exempted it from connection tracking, or nil
+	RoutedTo    netip.AddrPort   // the destination after NAT, by which it was routed; invalid: it did not get so far
+	Oif         int              // by which it was to leave; 0: it did not come to the hook postrouting
 	TraceErr    error            // why there is no trace
 }
 
@@ -41,23 +44,44 @@ func (f *Follower) traces() (request, reply Traced) {
 	for _, e := range events {
 		switch f.port {
 		case e.From.Port():
-			request.note(e, f.table)
+			request.note(e, f.table, f.untracking)
 		case e.To.Port():
-			reply.note(e, f.table)
+			reply.note(e, f.table, f.untracking)
 		}
 	}
 	return request, reply
 }
 
-func (t *Traced) note(e nft.TraceEvent, table string) {
+// untracking returns the rules of other programs that exempt packets from connection tracking.
+func (s *ruleset) untracking() map[Drop]bool {
+	out := map[Drop]bool{}
+	for _, c := range s.where((*chain).foreign) {
+		for _, r := range c.rules {
+			if r.untracks {
+				out[Drop{ForeignChain{Family: c.Family, Table: c.Table, Chain: c.Chain}, r.Handle}] = true
+			}
+		}
+	}
+	return out
+}
+
+func (t *Traced) note(e nft.TraceEvent, table string, untracking map[Drop]bool) {
+	matched := Drop{ForeignChain{Family: e.Family, Table: e.Table, Chain: e.Chain}, e.Handle}
 	endOf := func(hook string) bool {
 		return e.Table == table && e.Chain == stage{hook: hook, priority: lastStage}.name()
 	}
 	switch {
 	case e.Drops:
-		t.Drop = &Drop{ForeignChain{Family: e.Family, Table: e.Table, Chain: e.Chain}, e.Handle}
+		t.Drop = &matched
+	case untracking[matched]:
+		t.Untracked = &matched
 	case endOf("prerouting"):
 		t.Routed = e.TracedPacket
+		t.RoutedTo = e.To
+	case endOf("output"):
+		t.RoutedTo = e.To
+	case e.Table == table && e.Chain == stage{hook: "postrouting", priority: firstStage}.name():
+		t.Oif = e.Oif
 	case endOf("input"):
 		t.DeliveredTo = e.To
 	}

@@ -23,6 +23,7 @@ type rule struct {
 	target     *chain           // of a jump or a goto
 	marks      bool             // it sets a mark, by which a later rule may accept
 	copies     bool             // it sets the mark of a connection, or copies it to the packet
+	untracks   bool             // it exempts the packet from connection tracking
 	volatile   bool             // it asks an ipset, a list of recent clients, or the time
 	sets       []string         // that it asks
 }
@@ -61,6 +62,7 @@ func (s *ruleset) parse(t *nftables.Table, raw *nftables.Rule) []*rule {
 			r.verdict = expr.VerdictAccept
 		case *expr.Target:
 			r.parseTarget(e.Name)
+			r.untracks = isNotrack(e)
 		case *expr.Match:
 			r.parseMatch(t.Family, e)
 		case *expr.Meta:
@@ -95,6 +97,8 @@ func (s *ruleset) parse(t *nftables.Table, raw *nftables.Rule) []*rule {
 				return s.expand(t, r, o, s.set(t, e.SetName))
 			}
 			r.require(o.field, e.Invert, func(v []byte) answer { return s.set(t, e.SetName).has(o.of(v), nil) })
+		case *expr.Notrack:
+			r.untracks = true
 		case *expr.Counter, *expr.Log:
 		default:
 			r.conditions = append(r.conditions, condition{})
@@ -176,6 +180,16 @@ func (r *rule) parseTarget(name string) {
 	case "CONNMARK", "HMARK", "TPROXY":
 		r.copies = true
 	}
+}
+
+// isNotrack reports whether a target of iptables is NOTRACK, or CT with --notrack.
+func isNotrack(t *expr.Target) bool {
+	const notrack = 1<<0 | 1<<1 // XT_CT_NOTRACK and its alias, in the flags that begin struct xt_ct_target_info
+	info, ok := t.Info.(*xt.Unknown)
+	if t.Name == "CT" && ok && len(*info) >= 2 {
+		return binary.NativeEndian.Uint16(*info)&notrack != 0
+	}
+	return t.Name == "NOTRACK"
 }
 
 // parseMatch reads a match of iptables.

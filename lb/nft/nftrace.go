@@ -19,6 +19,7 @@ func (SetTrace) String() string { return "meta nftrace set 1" }
 type TracedPacket struct {
 	From, To netip.AddrPort
 	Iif      int // 0: it was sent by this host
+	Oif      int // 0: it is not routed yet
 	Mark     uint32
 }
 
@@ -100,6 +101,8 @@ func parseTraceEvent(family uint8, attrs []byte, packets map[uint32]TracedPacket
 			}
 		case unix.NFTA_TRACE_IIF:
 			e.Iif = int(bigEndian(value))
+		case unix.NFTA_TRACE_OIF:
+			e.Oif = int(bigEndian(value))
 		case unix.NFTA_TRACE_MARK:
 			e.Mark = uint32(bigEndian(value))
 		case unix.NFTA_TRACE_NETWORK_HEADER:

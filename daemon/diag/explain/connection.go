@@ -215,6 +215,7 @@ type inquiry struct {
 	proven     string   // what was tried with success; empty: nothing
 	caveat     string   // why the client may fail all the same; empty: no reason is known
 	tallies    []tally
+	translator stop // the node that must translate the destination in its field to; zero: none must
 	untraced   bool // another address has failed already, so lost packets are not followed
 }
 

@@ -46,8 +46,14 @@ func (in *inquiry) reach(ctx context.Context, addrs []netip.Addr) (d destination
 	if tried.To != target && len(d.targets) > 1 {
 		stops = nil // another backend may get it
 	}
+	translator := stop{node: in.Self, to: d.front}
 	if d.entry != nil {
 		stops = slices.Insert(stops, 0, stop{node: d.entry.ID})
+		translator.node = d.entry.ID
+	}
+	in.translator = stop{}
+	if !slices.Contains(d.targets, d.front) {
+		in.translator = translator
 	}
 	switch flaw := in.flawOf(*tried); {
 	case !in.mayTry():

@@ -2,6 +2,7 @@ package explain
 
 import (
 	"fmt"
+	"net"
 	"net/netip"
 	"path"
 	"regexp"
@@ -23,10 +24,17 @@ type sighting struct {
 	Fault       *api.Check     `cbor:"3,keyasint,omitempty"` // nil: it dropped nothing
 	NewPort     bool           `cbor:"4,keyasint,omitempty"` // see hostfw.Passage
 	DeliveredTo netip.AddrPort `cbor:"5,keyasint"`           // after NAT; invalid: not known
+	RoutedTo    netip.AddrPort `cbor:"6,keyasint"`           // the same, also if they were not delivered
+	Untracked   string         `cbor:"7,keyasint,omitempty"` // names the NOTRACK rule that they matched
+	SentBy      string         `cbor:"8,keyasint,omitempty"` // the interface of a node; empty: not known
 }
 
 // sighting judges a passage through a place with a name. packets is requests or replies.
 func (w watch) sighting(at place, name string, p hostfw.Passage, packets string) sighting {
+	s := sighting{Seen: true, RoutedTo: p.RoutedTo}
+	if p.Untracked != nil {
+		s.Untracked = nameOfRule(p.Untracked)
+	}
 	var c api.Check
 	where := "on " + name
 	if w.Workload.IsValid() {
@@ -54,9 +62,26 @@ func (w watch) sighting(at place, name string, p hostfw.Passage, packets string)
 	case p.Unrouted:
 		c = w.unrouted(at, where, p.Routed, packets)
 	default:
-		return sighting{Seen: p.Seen, Delivered: p.Delivered, NewPort: p.NewPort, DeliveredTo: p.DeliveredTo}
+		s.Seen = p.Seen
+		s.Delivered = p.Delivered
+		s.NewPort = p.NewPort
+		s.DeliveredTo = p.DeliveredTo
+		if !w.Workload.IsValid() {
+			s.SentBy = interfaceName(p.Oif)
+		}
+		return s
 	}
-	return sighting{Seen: true, Fault: &c}
+	s.Fault = &c
+	return s
+}
+
+// interfaceName returns the name of one of the node's interfaces; empty: there is none.
+func interfaceName(index int) string {
+	link, err := net.InterfaceByIndex(index)
+	if err != nil {
+		return ""
+	}
+	return link.Name
 }
 
 // plainChain matches a family, a table and a chain that are safe in a shell command.
@@ -69,12 +94,18 @@ func ruleOf(p hostfw.Passage) string {
 		return fmt.Sprintf("; the rule is not known (%v)", p.TraceErr)
 	case p.Drop == nil:
 		return "; the kernel's trace names no nftables rule"
-	case p.Drop.Handle == 0:
-		return "; the kernel's trace names the policy of chain " + word.Shown(p.Drop.String())
-	case !plainChain.MatchString(p.Drop.String()): // a workload chooses the names in its namespace
-		return fmt.Sprintf("; the kernel's trace names handle %d of chain %+q", p.Drop.Handle, p.Drop.String())
 	}
-	return fmt.Sprintf("; the kernel's trace names handle %d in `nft -a list chain %s`", p.Drop.Handle, p.Drop)
+	return "; the kernel's trace names " + nameOfRule(p.Drop)
+}
+
+func nameOfRule(r *hostfw.Drop) string {
+	switch {
+	case r.Handle == 0:
+		return "the policy of chain " + word.Shown(r.String())
+	case !plainChain.MatchString(r.String()): // a workload chooses the names in its namespace
+		return fmt.Sprintf("handle %d of chain %+q", r.Handle, r.String())
+	}
+	return fmt.Sprintf("handle %d in `nft -a list chain %s`", r.Handle, r)
 }
 
 // unrouted asks the kernel why it has neither delivered nor forwarded a packet.

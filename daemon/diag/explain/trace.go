@@ -15,6 +15,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/lb/hostfw"
 	"nodenet/lb/nft"
+	"nodenet/overlay"
 	"nodenet/spec/word"
 )
 
@@ -174,6 +175,9 @@ func (in *inquiry) trace(ctx context.Context, protocol string, to netip.AddrPort
 		if errs[i] != nil {
 			t.unseen, stops[i].blind, seen[i] = errs[i], true, [2]sighting{}
 		}
+		if s.node == in.translator.node && !s.workload.IsValid() && to == in.translator.to && t.result != nil {
+			seen[i] = untranslated(in.v.NodeName(s.node), to, seen[i])
+		}
 		forth = append(forth, seen[i][0])
 		back = append(back, seen[i][1])
 		t.dropped = t.dropped || seen[i][0].Fault != nil || seen[i][1].Fault != nil
@@ -210,6 +214,8 @@ func (in *inquiry) loss(way []stop, seen []sighting, result error, packets strin
 	}
 	var c api.Check
 	switch {
+	case packets == requests && last >= 0 && last+1 < len(way) && in.strays(way[last], seen[last], way[last+1].to):
+		return in.misdirected(way[last].node, seen[last].RoutedTo, way[last+1].to)
 	case last+1 < len(way) && way[last+1].blind, last >= 0 && seen[last].NewPort:
 		return nil // they may have ended there
 	case last < 0 && packets != replies && len(way) > 0 && way[0].node == in.Self && !isSilence(result) && result != nil:
@@ -219,8 +225,10 @@ func (in *inquiry) loss(way []stop, seen []sighting, result error, packets strin
 	case way[last].node != way[last+1].node && !way[last].workload.IsValid():
 		c = fail("way", "", "%s leave %s and do not arrive at %s", packets,
 			in.v.NodeName(way[last].node), in.v.NodeName(way[last+1].node))
-		c.Guess = "a firewall drops the tunnel's port, or a link between the nodes loses packets: " +
-			"run `nodectl doctor` on both"
+		c.Guess = guessBetween(seen[last].SentBy)
+		if dev := seen[last].SentBy; dev != "" {
+			c.Detail += "; they are sent by " + word.Shown(dev)
+		}
 		for _, s := range way[last : last+2] {
 			if p := in.peerOf(in.v, s.node).Path; p != nil && p.Fix != "" {
 				c.Detail += ": " + p.Problem
@@ -234,6 +242,15 @@ func (in *inquiry) loss(way []stop, seen []sighting, result error, packets strin
 		c.Guess = "a wrong neighbour entry, a tc filter or qdisc, or a netdev rule there: use `nodectl capture`"
 	}
 	return &c
+}
+
+// guessBetween returns what may lose the packets between two nodes, given the interface that sends them.
+func guessBetween(dev string) string {
+	const advice = ": run `nodectl doctor` on both"
+	if overlay.IsTunnel(dev) {
+		return "a firewall drops the tunnel's port, or a link between the nodes loses packets" + advice
+	}
+	return "a routing rule diverts them, or a firewall or a link between the nodes drops them" + advice
 }
 
 func (in *inquiry) stopName(s stop) string {

@@ -57,6 +57,11 @@ func chain(prefix, hook, rule string) string {
 	return fmt.Sprintf("%snft 'table inet other { chain in_%s { type filter hook %[2]s priority 0; %s; }; }'", prefix, hook, rule)
 }
 
+// rawChain is a script for a rule that comes before connection tracking.
+func rawChain(rule string) string {
+	return fmt.Sprintf("nft 'table inet other { chain raw { type filter hook prerouting priority -300; %s; }; }'", rule)
+}
+
 func policyOf(text string) string {
 	return fmt.Sprintf("printf 'policy closed {\n%s\n}\n' | nodectl policy add -f -", text)
 }
@@ -113,7 +118,21 @@ var explainedFaults = []explained{
 		undo: "rm " + clientEtc + "nsswitch.conf", to: "web:80", first: `resolver: .*nsswitch\.conf`},
 	{fault: "one of two backends does not listen", to: "both:80", first: `listener on node2: nothing listens .* in idle`},
 	{fault: "the tunnel's port is closed", where: "node2", inject: chain("", "input", "udp dport 4789 drop"), undo: noChain,
-		to: "web:80", first: `way: the client's packets leave node1 and do not arrive at node2`},
+		to: "web:80", first: `way: the client's packets leave node1 and do not arrive at node2; they are sent by nv-pods`},
+	{fault: "a NOTRACK rule", where: "node1", inject: rawChain("tcp dport 80 notrack"), undo: noChain,
+		to: "web:80", first: `nat: node1 does not translate 10\.96\.1\.1:80: a NOTRACK rule .* handle 2 in .* other raw`},
+	{fault: "a NOTRACK rule of iptables", where: "node1", undo: "nft delete table ip raw",
+		inject: "iptables-nft -t raw -A PREROUTING -d 10.96.1.1 -j CT --notrack",
+		to:     "web:80", first: `nat: node1 does not translate .* ip raw PREROUTING`},
+	{fault: "a NOTRACK rule for replies", where: "node1", inject: rawChain("tcp sport 80 notrack"), undo: noChain,
+		to: "web:80", first: `nat: node1 does not translate the replies back .* handle 2 in`},
+	{fault: "a NOTRACK rule before a published port", where: "node2", inject: rawChain("tcp dport 8080 notrack"),
+		undo: noChain, from: "node1", to: "192.168.1.12:8080",
+		first: `nat on node2: node2 does not translate 192\.168\.1\.12:8080: a NOTRACK rule`},
+	{fault: "another program's DNAT", where: "node1", undo: noChain, to: "web:80",
+		inject: "nft 'table inet other { chain n { type nat hook prerouting priority -110; " +
+			"ip daddr 10.96.1.1 dnat ip to 192.168.1.99; }; }'",
+		first: `nat: node1 routes the client's packets to 192\.168\.1\.99:80, not to 10\.244\.2\.10:80`, guess: `NAT rule`},
 }
 
 // TestSystemExplain injects one fault after the other, and `nodectl explain --from` has to name each.
