@@ -1,6 +1,7 @@
 package lb
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"time"
@@ -20,17 +21,41 @@ type followUp struct {
 // without any reply are balanced again: repeated SYNs and one-way UDP would keep them alive. It returns when to call it
 // again; 0: there is no need.
 func (b *LB) followUp(l *Local) time.Duration {
-	var flows staleFlows
 	for ; len(b.followUps) > 0 && time.Until(b.followUps[0].due) <= 0; b.followUps = b.followUps[1:] {
 		for _, prompt := range b.followUps[0].prompts {
 			prompt()
 		}
 		for _, k := range b.followUps[0].moved {
-			if s := b.index.ports[k]; s != nil && len(s.Backends) > 0 {
-				flows.add(s)
+			if b.unbalanced == nil {
+				b.unbalanced = map[Target]bool{}
 			}
+			b.unbalanced[k] = true
 		}
 	}
+	var again time.Duration
+	if len(b.unbalanced) > 0 {
+		again = b.rebalances.wait()
+		if again == 0 {
+			b.rebalances.spend(func() { b.rebalance(l) })
+		}
+	}
+	if len(b.followUps) == 0 {
+		b.followUps = nil
+		return again
+	}
+	next := max(time.Until(b.followUps[0].due), replyGrace/4) // close changes share a reading of the flows
+	return min(cmp.Or(again, next), next)
+}
+
+// rebalance deletes the unanswered flows to the backends that some ports no longer choose.
+func (b *LB) rebalance(l *Local) {
+	var flows staleFlows
+	for k := range b.unbalanced {
+		if s := b.index.ports[k]; s != nil && len(s.Backends) > 0 {
+			flows.add(s)
+		}
+	}
+	b.unbalanced = nil
 	for k := range flows.reads() {
 		n, err := b.opt.Conntrack.DeleteUnanswered(k.Proto, netip.AddrPortFrom(k.Addr, k.Port),
 			func(dst, backend netip.AddrPort) bool {
@@ -39,11 +64,6 @@ func (b *LB) followUp(l *Local) time.Duration {
 			})
 		b.noteEnded(k, n, err)
 	}
-	if len(b.followUps) == 0 {
-		b.followUps = nil
-		return 0
-	}
-	return max(time.Until(b.followUps[0].due), replyGrace/4) // close changes share a reading of the flows
 }
 
 // mayChoose reports whether a new flow could get a backend.

@@ -125,6 +125,11 @@ type LB struct {
 	told     bool           // a transaction of ours set expected, and the watch reports it like any other
 	compared time.Time      // when the index was compared with one from scratch
 
+	scans      scanBudget           // for stale flows
+	unscanned  map[Target]*Frontend // the ports that wait for it
+	rebalances scanBudget           // for unanswered flows
+	unbalanced map[Target]bool      // the ports that wait for it
+
 	others    otherRules
 	followUps []followUp // oldest first
 	inherited inherited
@@ -256,7 +261,8 @@ func (b *LB) pass(_ context.Context, want *desired, why reconcile.Why) (again ti
 		b.checkFirewalls()
 	}
 	b.keepFlows(why)
-	due := []time.Duration{b.loopback.Tend(time.Now()), b.followUp(&want.l), b.forgetEnded(want.l.Marks), b.Again()}
+	due := []time.Duration{b.loopback.Tend(time.Now()), b.forgetLater(&want.l), b.followUp(&want.l),
+		b.forgetEnded(want.l.Marks), b.Again()}
 	for _, d := range due {
 		if d > 0 && (again == 0 || d < again) {
 			again = d

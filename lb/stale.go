@@ -2,6 +2,7 @@ package lb
 
 import (
 	"cmp"
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
@@ -136,9 +137,17 @@ func (flows *staleFlows) change(was, is *Frontend) {
 		is.Vacant && !was.Vacant {
 		flows.add(is)
 	}
-	if len(is.Backends) > 0 && (len(was.Backends) == 0 || !subset(was.Backends, is.Backends)) {
+	if len(is.Backends) > 0 && (len(was.Backends) == 0 || !subset(was.Backends, is.Backends) && keepsFlows(was, is)) {
 		flows.moved = append(flows.moved, is.target())
 	}
+}
+
+// keepsFlows reports whether flows outlast a backend's removal from the slots. Otherwise one walk has ended them all.
+func keepsFlows(was, is *Frontend) bool {
+	return slices.ContainsFunc(was.Backends, func(b netip.AddrPort) bool {
+		untranslated := b.Addr() == is.VIP
+		return (untranslated || slices.Contains(is.Lasting, b)) && !slices.Contains(is.Backends, b)
+	})
 }
 
 func subset(of, in []netip.AddrPort) bool {
@@ -288,8 +297,8 @@ func (flows *staleFlows) reads() map[Target]bool {
 	each, kinds := make(map[Target]bool), make(map[Target]bool)
 	add := func(s *Frontend, port uint16) {
 		k := Target{s.VIP, s.Proto, port}
-		if anyAddr(k.Addr) {
-			k.Addr = all[nft.VersionOf(k.Addr)]
+		if anyAddr(k.Addr) || k.Addr.Is6() { // the kernel cannot select an IPv6 address
+			k = widened(k)
 		}
 		each[k] = true
 		kinds[Target{all[nft.VersionOf(k.Addr)], k.Proto, 0}] = true
@@ -305,30 +314,11 @@ func (flows *staleFlows) reads() map[Target]bool {
 			kinds[Target{all[v], nft.UDP, 0}] = true
 		}
 	}
+	maps.DeleteFunc(each, func(k Target, _ bool) bool { return k != widened(k) && each[widened(k)] })
 	if flows.all != nil || len(each) > maxReads {
 		return kinds
 	}
 	return each
-}
-
-// forget ends the flows that a change made stale.
-func (b *LB) forget(flows staleFlows, l *Local) {
-	if b.opt.Conntrack == nil {
-		return
-	}
-	marks := l.Marks
-	if !b.index.layout.keeps(whileServing) { // no rule would reset them, see ended
-		marks = 0
-	}
-	later := followUp{due: time.Now().Add(replyGrace), moved: flows.moved}
-	for k := range flows.reads() {
-		if prompt := b.end(k, marks, anyClient(flows.stale(k.Proto, l.NodeAddrs))); prompt != nil {
-			later.prompts = append(later.prompts, prompt)
-		}
-	}
-	if len(later.moved)+len(later.prompts) > 0 {
-		b.followUps = append(b.followUps, later)
-	}
 }
 
 // End ends the translated TCP and SCTP connections for which gone returns true. Idle TCP clients are reset too.

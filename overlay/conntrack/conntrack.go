@@ -83,12 +83,20 @@ func (Table) DeleteUnanswered(proto uint8, to netip.AddrPort,
 	stale func(dst, backend netip.AddrPort) bool) (int, error) {
 	return changeTo(proto, to, func(msg []byte, c Connection) bool {
 		return !answered(msg) && stale(c.Dest, c.Target)
-	}, deletion)
+	}, deletion, unansweredFilter()...)
+}
+
+const seenReply = 1 << 1 // IPS_SEEN_REPLY
+
+// unansweredFilter makes the kernel skip the flows that have had a reply. Before Linux 5.15 it returns them too.
+func unansweredFilter() []*nl.RtAttr {
+	const statusMask = 26 // CTA_STATUS_MASK
+	return []*nl.RtAttr{nl.NewRtAttr(nl.CTA_STATUS, nl.BEUint32Attr(0)),
+		nl.NewRtAttr(statusMask, nl.BEUint32Attr(seenReply))}
 }
 
 // answered reports whether a flow has had a reply.
 func answered(msg []byte) bool {
-	const seenReply = 1 << 1 // IPS_SEEN_REPLY
 	for typ, v := range rtnl.Attributes(msg[nfgenLen:]) {
 		if typ == nl.CTA_STATUS && len(v) == 4 {
 			return binary.BigEndian.Uint32(v)&seenReply != 0
@@ -136,12 +144,8 @@ func (Table) EndTCP(to netip.AddrPort, bits uint32,
 
 // DeleteMarked deletes the flows that have these bits in their marks and for which stale returns true. It returns how
 // many there were.
-func (Table) DeleteMarked(bits uint32, stale func(dst, backend netip.AddrPort) bool) (n int, err error) {
-	for _, family := range rtnl.Families {
-		k, e := change(uint8(family), 0, markAttrs(bits), byEnds(stale), deletion)
-		n, err = n+k, errors.Join(err, e)
-	}
-	return n, err
+func (Table) DeleteMarked(bits uint32, stale func(dst, backend netip.AddrPort) bool) (int, error) {
+	return change(unix.AF_UNSPEC, 0, markAttrs(bits), byEnds(stale), deletion)
 }
 
 // markAttrs name the marks that have these bits, or set them.
@@ -171,12 +175,13 @@ func flowRequest(msg []byte, operation int) *nl.NetlinkRequest {
 }
 
 // changeTo is change for the flows to a destination, which is as in Delete.
-func changeTo(proto uint8, to netip.AddrPort, stale selector, request func(msg []byte) *nl.NetlinkRequest) (int, error) {
+func changeTo(proto uint8, to netip.AddrPort, stale selector, request func(msg []byte) *nl.NetlinkRequest,
+	filter ...*nl.RtAttr) (int, error) {
 	selected := func(msg []byte, c Connection) bool {
 		toAddr := to.Addr().IsUnspecified() || c.Dest.Addr() == to.Addr() // see flowFilter
 		return toAddr && stale(msg, c)
 	}
-	return change(uint8(rtnl.FamilyOf(to.Addr())), proto, flowFilter(proto, to), selected, request)
+	return change(uint8(rtnl.FamilyOf(to.Addr())), proto, append(flowFilter(proto, to), filter...), selected, request)
 }
 
 // change sends a request for each flow that a filter and stale let pass, and returns how many
