@@ -29,6 +29,7 @@ import (
 	"nodenet/gossip/identity"
 	"nodenet/ingress"
 	"nodenet/ingress/process"
+	"nodenet/internal/paths/standby"
 	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/lb"
@@ -265,6 +266,7 @@ func newFakedNode(t *testing.T) (*Node, *record) {
 		ListenPacket: func(context.Context, string, string) (net.PacketConn, error) { return nil, errNoSockets },
 	})
 	must(err)
+	n.standby = standby.New(standby.Options{})
 	n.announce, err = announce.New(announce.Options{Part: n.parts.of("announce")})
 	must(err)
 	n.passOn = passon.New(passon.Options{Part: n.parts.of("pass on")})

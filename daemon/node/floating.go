@@ -6,6 +6,7 @@ import (
 	"nodenet/daemon/controller/floating"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/health"
+	"nodenet/internal/paths/neighbor"
 	"nodenet/lb/announce"
 )
 
@@ -21,7 +22,7 @@ func (n *Node) newFloating() *floating.Addresses {
 }
 
 // linksChanged passes the host's links to the parts that depend on them.
-func (n *Node) linksChanged(links []announce.Link) {
+func (n *Node) linksChanged(links []neighbor.Link) {
 	n.lans.SetLinks(links)
 	n.faults.SetLinks(links)
 	reconcile.Wake(n.taken)

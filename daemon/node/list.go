@@ -83,7 +83,7 @@ func (n *Node) list() []part {
 		{name: "pass on", run: n.passOn.Run, once: true, set: n.setPassOn, status: ifAny(n.passOn.Status)},
 		{name: "carrier", run: n.carrier.Run},
 		{name: "ranges", run: n.ranges.Run, status: ofView(n.ranges.Status)},
-		{name: "announce", run: n.announce.Run, once: true, status: n.announceStatus, handlers: n.announce.Handlers,
+		{name: "announce", run: n.announce.Run, once: true, status: n.announceStatus, handlers: n.standby.Handlers,
 			set: func(in *input) { n.announce.Set(in.view) }},
 		{name: "lans", run: n.lans.Run},
 		n.speakerPart(),

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/rtnl"
+	"nodenet/internal/paths/neighbor"
 )
 
 // Hardly any host has a route of its own for these reserved addresses (RFC 7526, RFC 5180). Looking them up is cheaper
@@ -17,6 +18,15 @@ var (
 	elsewhere4 = netip.MustParseAddr("192.88.99.254")
 	elsewhere6 = netip.MustParseAddr("2001:2::fffe")
 )
+
+// Gateway returns the default gateway on one link, in the IP version of a neighbour; invalid: there is none.
+func Gateway(l neighbor.Link, near netip.Addr) (netip.Addr, error) {
+	_, gateway, err := DefaultRoute(l.AddrNear(near), l.Index)
+	if gateway.Is4() != near.Is4() {
+		return netip.Addr{}, err
+	}
+	return gateway, err
+}
 
 // DefaultRoute returns the interface and the gateway of the default route for packets from an own address. link
 // restricts it to one interface, unless it is 0. The index is 0 without a route, and the gateway may be invalid.

@@ -29,6 +29,8 @@ import (
 	"nodenet/internal/base/fdstore"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/supervise"
+	"nodenet/internal/paths/neighbor"
+	"nodenet/internal/paths/standby"
 	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )
@@ -36,14 +38,12 @@ import (
 // System is what a Speaker needs of the host: the real one is Host.
 type System interface {
 	// Links lists the Ethernet interfaces that are not ours, and these bridges.
-	Links(bridges ...string) ([]Link, error)
+	Links(bridges ...string) ([]neighbor.Link, error)
 	// Watch sends when links or addresses may have changed, until ctx ends.
 	Watch(ctx context.Context) (<-chan struct{}, error)
 	// Open calls receive with each frame of another host on a link, or with the
 	// error after which there are no more.
-	Open(l Link, receive func(Frame, error)) (Conn, error)
-	// Gateways lists the next hops of the default routes on a link, the preferred ones first.
-	Gateways(l Link) ([]netip.Addr, error)
+	Open(l neighbor.Link, receive func(neighbor.Frame, error)) (Conn, error)
 	// Responder makes the kernel answer.
 	Responder() (Responder, error)
 }
@@ -62,32 +62,17 @@ type Responder interface {
 
 // LinkAddrs are the addresses to answer for on a link.
 type LinkAddrs struct {
-	Link  Link
+	Link  neighbor.Link
 	Addrs []netip.Addr // sorted
 }
 
 // Conn is the ARP and neighbour discovery traffic of a link.
 type Conn interface {
-	Send(Frame) error
+	Send(neighbor.Frame) error
 	// Join receives solicitations for these addresses. Those for IPv6 go to
 	// multicast groups, which the interface has to be a member of.
 	Join([]netip.Addr) error
 	Close()
-}
-
-// Link is an Ethernet interface.
-type Link struct {
-	Index int
-	Name  string
-	MAC   MAC
-	Up    bool           // with carrier
-	Addrs []netip.Prefix // without link-local ones, sorted
-	Local netip.Addr     // IPv6 link-local; zero: none
-}
-
-func (l Link) equal(o Link) bool {
-	return l.Index == o.Index && l.Name == o.Name && l.MAC == o.MAC && l.Up == o.Up && l.Local == o.Local &&
-		slices.Equal(l.Addrs, o.Addrs)
 }
 
 // Options configure a Speaker. The zero value works in the process's network
@@ -95,13 +80,13 @@ func (l Link) equal(o Link) bool {
 type Options struct {
 	System  System           // nil: Host
 	Sockets *fdstore.Sockets // for Host; nil: memberships of groups end with the process
-	Cluster Cluster          // nil: no holder is probed, and failover waits for gossip
+	Standby *standby.Watcher // nil: no holder is probed, and failover waits for gossip
 	// Ready reports whether this node serves a role as of a revision or a later one; nil: always. It takes no address
 	// before it serves the view that chose it: older rules may refuse the clients. It must not block.
 	Ready func(rev uint64, role state.Role) bool
 	// Changed gets the links, first at the start and then whenever one
 	// changed; nil: nothing does. It must not block.
-	Changed  func([]Link)
+	Changed  func([]neighbor.Link)
 	Logger   *slog.Logger
 	Registry prometheus.Registerer // nil: no metrics
 	Part     *supervise.Part       // begins again after a panic; nil: none does
@@ -114,25 +99,22 @@ type Speaker struct {
 	log      *slog.Logger
 	m        *metrics
 	loop     *reconcile.Loop[*state.View]
-	relinked atomic.Bool    // links or their addresses may have changed
-	running  sync.WaitGroup // standbys and their calls
+	relinked atomic.Bool // links or their addresses may have changed
 
 	mu         sync.Mutex
 	plan       *Plan
-	links      []Link
+	links      []neighbor.Link
 	linksErr   error         // why links are not known
 	ports      map[int]*port // by interface index
 	announcers map[netip.Addr]*announcer
-	standbys   map[state.NodeID]*standby  // by holder
-	witnessed  map[state.NodeID]time.Time // since when this node, as a witness, found a holder silent
-	upAt       map[int]time.Time          // by interface index: when a link that is up got its carrier, or the daemon started
+	upAt       map[int]time.Time // by interface index: when a link that is up got its carrier, or the daemon started
 	kernel     kernel
 	status     []AddressStatus
 }
 
 // port is a link with its open connection.
 type port struct {
-	link  Link
+	link  neighbor.Link
 	conn  Conn
 	addrs []netip.Addr // chosen ones on it
 }
@@ -153,8 +135,11 @@ func New(o Options) (*Speaker, error) {
 	if o.Ready == nil {
 		o.Ready = func(uint64, state.Role) bool { return true }
 	}
+	if o.Standby == nil {
+		o.Standby = standby.New(standby.Options{})
+	}
 	s := &Speaker{opt: o, log: o.Logger, m: newMetrics(o.Registry), ports: map[int]*port{},
-		announcers: map[netip.Addr]*announcer{}, witnessed: map[state.NodeID]time.Time{}}
+		announcers: map[netip.Addr]*announcer{}}
 	s.relinked.Store(true)
 	s.loop = reconcile.New(reconcile.Options[*state.View]{
 		Name: "external addresses", Logger: s.log, Part: o.Part, Apply: s.pass, Reset: s.reset, Same: unaffected,
@@ -172,7 +157,7 @@ const readyEvery = 50 * time.Millisecond
 // move an address, and other nodes replace one that does not return. Run may be
 // called once.
 func (s *Speaker) Run(ctx context.Context) error {
-	defer s.running.Wait()
+	defer s.opt.Standby.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer s.reset()
@@ -203,7 +188,7 @@ func (s *Speaker) reset() {
 	for _, p := range s.ports {
 		p.conn.Close()
 	}
-	s.stopStandbys()
+	s.opt.Standby.Stop()
 	clear(s.ports)
 	clear(s.announcers)
 	s.links, s.plan = nil, nil
@@ -286,7 +271,7 @@ func (s *Speaker) pass(ctx context.Context, v *state.View, why reconcile.Why) (a
 			s.log.Warn("solicitations for an address may not be received", "link", p.link.Name, "err", err)
 		}
 	}
-	s.standBy(ctx)
+	s.opt.Standby.Set(ctx, v, s.links, s.plan.watches)
 	s.kernel.handOver()
 	sooner(s.kernel.refresh(ready, now))
 	if _, wait := s.opt.Sockets.Expire(now); wait > 0 {
@@ -301,9 +286,9 @@ func (s *Speaker) pass(ctx context.Context, v *state.View, why reconcile.Why) (a
 
 // open returns the open link for an address, or why there is none.
 func (s *Speaker) open(addr netip.Addr) (p *port, why string) {
-	link := linkFor(s.links, addr)
+	link := neighbor.LinkFor(s.links, addr)
 	if n := s.plan.dns[addr]; link == nil && n != nil {
-		if i := slices.IndexFunc(s.links, func(l Link) bool { return l.Name == n.DNSBridge() }); i >= 0 {
+		if i := slices.IndexFunc(s.links, func(l neighbor.Link) bool { return l.Name == n.DNSBridge() }); i >= 0 {
 			link = &s.links[i]
 		}
 	}
@@ -316,29 +301,13 @@ func (s *Speaker) open(addr netip.Addr) (p *port, why string) {
 		return s.ports[link.Index], ""
 	}
 	p = &port{link: *link}
-	conn, err := s.opt.System.Open(*link, func(f Frame, err error) { s.receive(p, &f, err) })
+	conn, err := s.opt.System.Open(*link, func(f neighbor.Frame, err error) { s.receive(p, &f, err) })
 	if err != nil {
 		return nil, fmt.Sprintf("listen on %s: %v", link.Name, err)
 	}
 	p.conn = conn
 	s.ports[link.Index] = p
 	return p, ""
-}
-
-// linkFor returns the link whose prefix covers an address, the most specific
-// one, one that is up before one that is not.
-func linkFor(links []Link, addr netip.Addr) *Link {
-	var best *Link
-	bits := -1
-	for i := range links {
-		l := &links[i]
-		for _, p := range l.Addrs {
-			if state.Covers(p, addr) && (best == nil || l.Up && !best.Up || l.Up == best.Up && p.Bits() > bits) {
-				best, bits = l, p.Bits()
-			}
-		}
-	}
-	return best
 }
 
 // relink lists the links again, and closes those that are down or have another
@@ -349,11 +318,11 @@ func (s *Speaker) relink() {
 		s.log.Warn("links not listed", "err", err)
 		return
 	}
-	if slices.EqualFunc(links, s.links, Link.equal) {
+	if slices.EqualFunc(links, s.links, neighbor.Link.Equal) {
 		return
 	}
 	for index, p := range s.ports {
-		i := slices.IndexFunc(links, func(l Link) bool {
+		i := slices.IndexFunc(links, func(l neighbor.Link) bool {
 			return l.Index == index && l.Up && l.MAC == p.link.MAC && l.Name == p.link.Name
 		})
 		if i < 0 {
@@ -377,7 +346,7 @@ func (s *Speaker) relink() {
 }
 
 // receive handles a frame, or the error that ends a connection.
-func (s *Speaker) receive(p *port, f *Frame, err error) {
+func (s *Speaker) receive(p *port, f *neighbor.Frame, err error) {
 	changed := true
 	if !s.opt.Part.Do(func() { changed = s.handle(p, f, err, time.Now()) }) {
 		s.reset()
@@ -389,7 +358,7 @@ func (s *Speaker) receive(p *port, f *Frame, err error) {
 
 // handle answers requests for addresses that this node announces, and notes
 // conflicts. It reports whether the next pass may have something to do.
-func (s *Speaker) handle(p *port, f *Frame, err error, now time.Time) bool {
+func (s *Speaker) handle(p *port, f *neighbor.Frame, err error, now time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ports[p.link.Index] != p {
@@ -404,20 +373,20 @@ func (s *Speaker) handle(p *port, f *Frame, err error, now time.Time) bool {
 	if solicitsRouter(f) {
 		return s.solicited(p)
 	}
-	m, err := parse(f)
-	if err != nil || m.mac == p.link.MAC {
+	m, err := neighbor.Parse(f)
+	if err != nil || m.MAC == p.link.MAC {
 		return false // most of a LAN's packets
 	}
 	conflict := false
-	if a := s.announcers[m.sender]; a != nil && a.port == p {
-		a.conflict(m.mac, s.plan.Nodes[m.mac], now)
+	if a := s.announcers[m.Sender]; a != nil && a.port == p {
+		a.conflict(m.MAC, s.plan.Nodes[m.MAC], now)
 		conflict = true
 	}
-	a := s.announcers[m.addr]
-	if m.sender == m.addr || a == nil || a.phase != announced || a.port != p {
+	a := s.announcers[m.Addr]
+	if m.Sender == m.Addr || a == nil || a.phase != announced || a.port != p {
 		return conflict
 	}
-	if a.send("answer", answer(&m, p.link.MAC, p.link.Local)) {
+	if a.send("answer", neighbor.Answer(&m, p.link.MAC, p.link.Local)) {
 		s.m.replies.Inc()
 	}
 	return conflict

@@ -12,14 +12,15 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"nodenet/internal/paths/neighbor"
 	"nodenet/internal/state"
 )
 
 // Three nodes on the LAN. In the order for 192.0.2.202 they are node2, node3,
 // node1, see TestOwners.
 var (
-	clientMAC   = MAC{2, 0, 0, 0, 9, 9}
-	strangerMAC = MAC{2, 0, 0, 0, 7, 7}
+	clientMAC   = neighbor.MAC{2, 0, 0, 0, 9, 9}
+	strangerMAC = neighbor.MAC{2, 0, 0, 0, 7, 7}
 )
 
 func dead(list []state.NodeView, which ...int) []state.NodeView {
@@ -54,12 +55,12 @@ func stop(hosts []*lanHost) {
 
 func wantWho(t *testing.T, l *lan, a netip.Addr, want ...int) {
 	t.Helper()
-	var macs []MAC
+	var macs []neighbor.MAC
 	for _, i := range want {
 		macs = append(macs, macN(i))
 	}
 	got := l.who(a, clientMAC)
-	slices.SortFunc(got, func(a, b MAC) int { return int(a[5]) - int(b[5]) })
+	slices.SortFunc(got, func(a, b neighbor.MAC) int { return int(a[5]) - int(b[5]) })
 	if diff := cmp.Diff(macs, got); diff != "" {
 		t.Errorf("who answers for %s (-want +got):\n%s", a, diff)
 	}
@@ -315,15 +316,15 @@ func TestStranger(t *testing.T) {
 		w := l.plug(strangerMAC)
 		var there atomic.Bool
 		there.Store(true)
-		go w.receive(func(f Frame, _ error) {
-			if m, err := parse(&f); err == nil && m.addr == addrN(202) && m.sender != m.addr && there.Load() {
-				_ = w.Send(answer(&m, strangerMAC, own6))
+		go w.receive(func(f neighbor.Frame, _ error) {
+			if m, err := neighbor.Parse(&f); err == nil && m.Addr == addrN(202) && m.Sender != m.Addr && there.Load() {
+				_ = w.Send(neighbor.Answer(&m, strangerMAC, own6))
 			}
 		})
 		defer w.Close()
 		hosts := cluster(l, 3, svc("web", addrN(202)))
 		defer stop(hosts)
-		if diff := cmp.Diff([]MAC{strangerMAC}, l.who(addrN(202), clientMAC)); diff != "" {
+		if diff := cmp.Diff([]neighbor.MAC{strangerMAC}, l.who(addrN(202), clientMAC)); diff != "" {
 			t.Errorf("who answers (-want +got):\n%s", diff)
 		}
 		st := hosts[1].speaker.Status().Line()
@@ -341,7 +342,7 @@ func TestStranger(t *testing.T) {
 		time.Sleep(time.Minute)
 		l.said()
 		for range 600 {
-			for _, f := range announcement(addrN(202), strangerMAC, own6) {
+			for _, f := range neighbor.Announcement(addrN(202), strangerMAC, own6) {
 				_ = w.Send(f)
 			}
 			time.Sleep(100 * time.Millisecond)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"nodenet/internal/paths/neighbor"
 	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )
@@ -78,7 +79,7 @@ type announcer struct {
 	advertised time.Time // the last router advertisement, see rdnss.go; zero: none is in force
 	solicited  bool      // since then
 
-	rival      MAC          // the other host that has the address or wants it
+	rival      neighbor.MAC // the other host that has the address or wants it
 	node       state.NodeID // of rival; empty: it is outside the cluster
 	conflictAt time.Time    // the last conflict with a host outside the cluster
 	defended   int          // times in a row
@@ -229,17 +230,17 @@ func (a *announcer) step(now time.Time) time.Time {
 }
 
 // question asks whether another host has the address. That of the web entry must stay with a node that restarts.
-func (a *announcer) question() Frame {
+func (a *announcer) question() neighbor.Frame {
 	l := &a.port.link
 	if a.plan.Role == state.RoleIngress && a.addr.Is6() && l.Local.IsValid() {
-		return solicitation(a.addr, l.MAC, l.Local)
+		return neighbor.Solicitation(a.addr, l.MAC, l.Local)
 	}
-	return probe(a.addr, l.MAC)
+	return neighbor.ConflictProbe(a.addr, l.MAC)
 }
 
 // conflict handles a packet by which another host has the address. node is
 // empty for a host outside the cluster.
-func (a *announcer) conflict(mac MAC, node state.NodeID, now time.Time) {
+func (a *announcer) conflict(mac neighbor.MAC, node state.NodeID, now time.Time) {
 	if a.phase <= waiting {
 		return
 	}
@@ -296,13 +297,13 @@ func (a *announcer) conflict(mac MAC, node state.NodeID, now time.Time) {
 }
 
 func (a *announcer) announce() {
-	if a.send("announce", announcement(a.addr, a.port.link.MAC, a.port.link.Local)...) {
+	if a.send("announce", neighbor.Announcement(a.addr, a.port.link.MAC, a.port.link.Local)...) {
 		a.s.m.announcements.Inc()
 	}
 }
 
 // send reports whether all frames were sent.
-func (a *announcer) send(what string, frames ...Frame) bool {
+func (a *announcer) send(what string, frames ...neighbor.Frame) bool {
 	for _, f := range frames {
 		if err := a.port.conn.Send(f); err != nil {
 			a.s.log.Debug("frame not sent", "what", what, "addr", a.addr, "link", a.port.link.Name, "err", err)

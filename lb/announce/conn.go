@@ -1,51 +1,23 @@
 package announce
 
 import (
-	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"os"
 	"slices"
 	"sync"
 
-	"github.com/mdlayher/packet"
-	"golang.org/x/net/bpf"
-	"golang.org/x/net/ipv6"
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/fdstore"
-)
-
-// Filters of the packet sockets, which see packets from the network header on.
-var (
-	// A promiscuous interface also receives what was sent to other hosts.
-	notOtherHost = []bpf.Instruction{
-		bpf.LoadExtension{Num: bpf.ExtType},
-		bpf.JumpIf{Cond: bpf.JumpLessThan, Val: unix.PACKET_OTHERHOST, SkipTrue: 1},
-		bpf.RetConstant{Val: 0},
-	}
-	arpFilter = []bpf.Instruction{bpf.RetConstant{Val: 0xffff}}
-	// Solicitations and advertisements that were sent on this link (hop limit 255).
-	ndFilter = []bpf.Instruction{
-		bpf.LoadAbsolute{Off: 6, Size: 1},
-		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.IPPROTO_ICMPV6, SkipTrue: 7},
-		bpf.LoadAbsolute{Off: 7, Size: 1},
-		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: 255, SkipTrue: 5},
-		bpf.LoadAbsolute{Off: ipv6.HeaderLen, Size: 1},
-		bpf.JumpIf{Cond: bpf.JumpEqual, Val: uint32(ipv6.ICMPTypeRouterSolicitation), SkipTrue: 2},
-		bpf.JumpIf{Cond: bpf.JumpEqual, Val: uint32(ipv6.ICMPTypeNeighborSolicitation), SkipTrue: 1},
-		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: uint32(ipv6.ICMPTypeNeighborAdvertisement), SkipTrue: 1},
-		bpf.RetConstant{Val: 0xffff},
-		bpf.RetConstant{Val: 0},
-	}
+	"nodenet/internal/paths/neighbor"
 )
 
 // hostConn is a link's two packet sockets, and one that is a member of the
 // groups that solicitations for IPv6 addresses go to.
 type hostConn struct {
 	index   int
-	arp, nd *packet.Conn
+	arp, nd neighbor.Socket
 	sockets *fdstore.Sockets
 
 	mu     sync.Mutex
@@ -55,59 +27,25 @@ type hostConn struct {
 
 // Open listens on the link with the index of l: one of the same name that
 // appears later is another one.
-func (h Host) Open(l Link, receive func(Frame, error)) (Conn, error) {
+func (h Host) Open(l neighbor.Link, receive func(neighbor.Frame, error)) (Conn, error) {
 	c := &hostConn{index: l.Index, sockets: h.Sockets}
 	var err error
-	if c.arp, err = openPacketSocket(l.Index, unix.ETH_P_ARP, arpFilter); err != nil {
+	if c.arp, err = neighbor.Listen(l, unix.ETH_P_ARP, receive); err != nil {
 		return nil, err
 	}
-	if c.nd, err = openPacketSocket(l.Index, unix.ETH_P_IPV6, ndFilter); err != nil {
+	if c.nd, err = neighbor.Listen(l, unix.ETH_P_IPV6, receive); err != nil {
 		c.arp.Close()
 		return nil, err
 	}
-	go read(c.arp, unix.ETH_P_ARP, receive)
-	go read(c.nd, unix.ETH_P_IPV6, receive)
 	return c, nil
 }
 
-// openPacketSocket receives and sends packets of one Ethernet type on one
-// interface, without Ethernet headers.
-func openPacketSocket(index, proto int, filter []bpf.Instruction) (*packet.Conn, error) {
-	raw, err := bpf.Assemble(slices.Concat(notOtherHost, filter))
-	if err != nil {
-		return nil, fmt.Errorf("assemble socket filter: %w", err)
-	}
-	c, err := packet.Listen(&net.Interface{Index: index}, packet.Datagram, proto, &packet.Config{Filter: raw})
-	if err != nil {
-		return nil, fmt.Errorf("open packet socket on interface %d: %w", index, err)
-	}
-	return c, nil
-}
-
-func read(s *packet.Conn, proto uint16, receive func(Frame, error)) {
-	b := make([]byte, 2048)
-	for {
-		n, from, err := s.ReadFrom(b)
-		if errors.Is(err, unix.ENETDOWN) {
-			continue // reported once, when the interface goes down; it may come up again
-		}
-		if err != nil {
-			receive(Frame{}, err)
-			return
-		}
-		if mac := from.(*packet.Addr).HardwareAddr; len(mac) == 6 {
-			receive(Frame{Proto: proto, From: MAC(mac), Payload: b[:n]}, nil)
-		}
-	}
-}
-
-func (c *hostConn) Send(f Frame) error {
+func (c *hostConn) Send(f neighbor.Frame) error {
 	s := c.arp
 	if f.Proto == unix.ETH_P_IPV6 {
 		s = c.nd
 	}
-	_, err := s.WriteTo(f.Payload, &packet.Addr{HardwareAddr: f.To[:]})
-	return err
+	return s.Send(f)
 }
 
 // Join makes the interface a member of the groups of IPv6 addresses, and with them of that for router
@@ -120,7 +58,7 @@ func (c *hostConn) Join(addrs []netip.Addr) error {
 	var groups []netip.Addr
 	for _, a := range addrs {
 		if a.Is6() {
-			groups = append(groups, group(a))
+			groups = append(groups, neighbor.Group(a))
 		}
 	}
 	slices.SortFunc(groups, netip.Addr.Compare)

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"nodenet/internal/paths/neighbor"
 	"nodenet/test/harness/memstore"
 )
 
@@ -16,7 +17,7 @@ import (
 func TestHostStaysMember(t *testing.T) {
 	node, _ := cable(t)
 	k := memstore.New(t)
-	group := strings.ReplaceAll(group(ext6).StringExpanded(), ":", "")
+	group := strings.ReplaceAll(neighbor.Group(ext6).StringExpanded(), ":", "")
 	member := func() (yes bool) {
 		node.do(func() error {
 			b, err := os.ReadFile("/proc/thread-self/net/igmp6")

@@ -19,6 +19,7 @@ import (
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/rtnl"
+	"nodenet/internal/paths/neighbor"
 	"nodenet/spec"
 )
 
@@ -32,7 +33,7 @@ func (Host) Responder() (Responder, error) { return OpenRules() }
 
 // Links lists the Ethernet interfaces that have an address and that nodenet
 // did not make, and these bridges in any case, sorted by name.
-func (Host) Links(bridges ...string) ([]Link, error) {
+func (Host) Links(bridges ...string) ([]neighbor.Link, error) {
 	links, err := rtnl.Dump(netlink.LinkList)
 	if err != nil {
 		return nil, fmt.Errorf("list links: %w", err)
@@ -41,17 +42,17 @@ func (Host) Links(bridges ...string) ([]Link, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
-	var out []Link
+	var out []neighbor.Link
 	for _, link := range links {
 		a := link.Attrs()
 		// The alias marks links that nodenet made.
 		ours := strings.HasPrefix(a.Alias, "nodenet:") && a.Group != spec.UplinkGroup
-		if a.EncapType != "ether" || len(a.HardwareAddr) != 6 || !MAC(a.HardwareAddr).unicast() ||
+		if a.EncapType != "ether" || len(a.HardwareAddr) != 6 || !neighbor.MAC(a.HardwareAddr).Unicast() ||
 			a.RawFlags&unix.IFF_NOARP != 0 || ours && !slices.Contains(bridges, a.Name) {
 			continue
 		}
 		const up = unix.IFF_UP | unix.IFF_RUNNING
-		l := Link{Index: a.Index, Name: a.Name, MAC: MAC(a.HardwareAddr), Up: a.RawFlags&up == up}
+		l := neighbor.Link{Index: a.Index, Name: a.Name, MAC: neighbor.MAC(a.HardwareAddr), Up: a.RawFlags&up == up}
 		for _, x := range addrs {
 			switch addr, p := x.IP(), x.Prefix; {
 			case x.Link != l.Index || x.Flags&(unix.IFA_F_TENTATIVE|unix.IFA_F_DADFAILED) != 0:
@@ -68,25 +69,7 @@ func (Host) Links(bridges ...string) ([]Link, error) {
 			out = append(out, l)
 		}
 	}
-	slices.SortFunc(out, func(a, b Link) int { return cmp.Compare(a.Name, b.Name) })
-	return out, nil
-}
-
-// Gateways lists the next hops of the main table's default routes on a link, by their metrics.
-func (Host) Gateways(l Link) ([]netip.Addr, error) {
-	routes, err := rtnl.Dump(func() ([]netlink.Route, error) {
-		return netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{LinkIndex: l.Index}, netlink.RT_FILTER_OIF)
-	})
-	if err != nil {
-		return nil, fmt.Errorf("list routes of %s: %w", l.Name, err)
-	}
-	slices.SortStableFunc(routes, func(a, b netlink.Route) int { return cmp.Compare(a.Priority, b.Priority) })
-	var out []netip.Addr
-	for _, r := range routes {
-		if gateway, ok := netip.AddrFromSlice(r.Gw); ok && (r.Dst == nil || r.Dst.IP.IsUnspecified()) {
-			out = append(out, gateway.Unmap())
-		}
-	}
+	slices.SortFunc(out, func(a, b neighbor.Link) int { return cmp.Compare(a.Name, b.Name) })
 	return out, nil
 }
 

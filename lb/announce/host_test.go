@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/arp"
+	"nodenet/internal/paths/neighbor"
 	"nodenet/internal/state"
 	"nodenet/test/harness/needs"
 )
@@ -105,7 +106,7 @@ func (s *space) up(addrs ...string) {
 // resolve makes the client's kernel ask for an address from scratch on one of
 // its interfaces, and returns the answer; zero: none to three asks, a second
 // apart.
-func (s *space) resolve(dev string, a netip.Addr) (mac MAC) {
+func (s *space) resolve(dev string, a netip.Addr) (mac neighbor.MAC) {
 	s.t.Helper()
 	s.do(func() error {
 		link, err := netlink.LinkByName(dev)
@@ -133,7 +134,7 @@ func (s *space) resolve(dev string, a netip.Addr) (mac MAC) {
 			}
 			for _, n := range list {
 				if ip, _ := netip.AddrFromSlice(n.IP); ip == a && len(n.HardwareAddr) == 6 && n.State&(netlink.NUD_REACHABLE|netlink.NUD_STALE|netlink.NUD_DELAY) != 0 {
-					mac = MAC(n.HardwareAddr)
+					mac = neighbor.MAC(n.HardwareAddr)
 					return nil
 				}
 			}
@@ -203,7 +204,7 @@ func announces(sp *Speaker, n int) func() bool {
 
 func TestHostLinks(t *testing.T) {
 	node, client := cable(t)
-	var links []Link
+	var links []neighbor.Link
 	look := func() {
 		node.do(func() (err error) { links, err = Host{}.Links(); return err })
 	}
@@ -224,7 +225,7 @@ func TestHostLinks(t *testing.T) {
 		return netlink.AddrAdd(l, a)
 	})
 	waitFor(t, "eth0 is up", 5*time.Second, func() bool { look(); return len(links) == 1 && links[0].Up && links[0].Local.IsValid() })
-	want := []Link{{Index: links[0].Index, Name: "eth0", MAC: nodeMAC, Up: true, Local: links[0].Local,
+	want := []neighbor.Link{{Index: links[0].Index, Name: "eth0", MAC: nodeMAC, Up: true, Local: links[0].Local,
 		Addrs: []netip.Prefix{netip.MustParsePrefix("192.0.2.1/24"), netip.MustParsePrefix("2001:db8::1/64")}}}
 	if diff := cmp.Diff(want, links, cmp.Comparer(func(a, b netip.Prefix) bool { return a == b }), cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); diff != "" {
 		t.Errorf("links (-want +got):\n%s", diff)
@@ -258,7 +259,7 @@ func TestHostAnswers(t *testing.T) {
 			t.Errorf("%s is at %s, want %s", a, got, nodeMAC)
 		}
 	}
-	if got := client.resolve("eth0", addrN(201)); got != (MAC{}) {
+	if got := client.resolve("eth0", addrN(201)); got != (neighbor.MAC{}) {
 		t.Errorf("192.0.2.201, which nobody has, is at %s", got)
 	}
 	// The daemon is gone, and the kernel still answers.
@@ -275,7 +276,7 @@ func TestHostAnswers(t *testing.T) {
 	defer stop()
 	waitFor(t, "the plan is applied", 5*time.Second, func() bool { return sp.Status().Line().Applied > 0 })
 	for _, a := range []netip.Addr{ext4, ext6} {
-		waitFor(t, "nobody answers", 10*time.Second, func() bool { return client.resolve("eth0", a) == MAC{} })
+		waitFor(t, "nobody answers", 10*time.Second, func() bool { return client.resolve("eth0", a) == neighbor.MAC{} })
 	}
 	if text := node.nft("list", "ruleset"); strings.Contains(text, "netdev") {
 		t.Errorf("rules are left:\n%s", text)
@@ -342,7 +343,7 @@ func TestResponder(t *testing.T) {
 	var r *Rules
 	node.do(func() (err error) { r, err = OpenRules(); return err })
 	defer r.Close()
-	var links []Link
+	var links []neighbor.Link
 	waitFor(t, "eth0 is up", 5*time.Second, func() bool {
 		node.do(func() (err error) { links, err = Host{}.Links(); return err })
 		return len(links) == 1 && links[0].Up
@@ -374,7 +375,7 @@ func TestResponder(t *testing.T) {
 		t.Errorf("192.0.2.201 is at %s, want %s", got, nodeMAC)
 	}
 	// Another VLAN on the same interface is another LAN.
-	ask := arpFrame(arp.Request(askerMAC, asker4, ext4), broadcast).Payload
+	ask := neighbor.ARPFrame(arp.Request(askerMAC, asker4, ext4), neighbor.Broadcast).Payload
 	before := node.nft("list", "table", "netdev", "nodenet")
 	client.sendRaw("eth0", "\xff\xff\xff\xff\xff\xff"+string(askerMAC[:])+"\x81\x00\x00\x07\x08\x06"+string(ask))
 	if after := node.nft("list", "table", "netdev", "nodenet"); counted(after) != counted(before) {
@@ -396,7 +397,7 @@ func TestResponder(t *testing.T) {
 			t.Errorf("from %s: %s is at %s, want %s", links[0].Local, ext6, got, nodeMAC)
 		}
 	}
-	if got := client.resolve("eth0", ext6.Next()); got != (MAC{}) {
+	if got := client.resolve("eth0", ext6.Next()); got != (neighbor.MAC{}) {
 		t.Errorf("%s, which nobody has, is at %s", ext6.Next(), got)
 	}
 	keep(ext4)
@@ -409,7 +410,7 @@ func TestResponder(t *testing.T) {
 	r.time = 500 * time.Millisecond
 	keep(ext4, ext6)
 	waitFor(t, "the kernel stops to answer", 5*time.Second, func() bool { list, err := r.Addrs(); return err == nil && len(list) == 0 })
-	if got := client.resolve("eth0", ext6); got != (MAC{}) {
+	if got := client.resolve("eth0", ext6); got != (neighbor.MAC{}) {
 		t.Errorf("%s is at %s after the time", ext6, got)
 	}
 	r.time = holdTime

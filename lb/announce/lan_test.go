@@ -3,6 +3,7 @@ package announce
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net/netip"
 	"slices"
 	"sync"
@@ -10,6 +11,8 @@ import (
 	"time"
 
 	"nodenet/internal/base/arp"
+	"nodenet/internal/paths/neighbor"
+	"nodenet/internal/paths/standby"
 	"nodenet/internal/state"
 )
 
@@ -20,32 +23,32 @@ type lan struct {
 	start time.Time
 	mu    sync.Mutex
 	conns []*lanConn
-	side  map[MAC]int             // of a cut
-	drops func(from, to MAC) bool // nil: no frame is lost
-	log   []string                // "+0.1s MAC what addr"
+	side  map[neighbor.MAC]int             // of a cut
+	drops func(from, to neighbor.MAC) bool // nil: no frame is lost
+	log   []string                         // "+0.1s MAC what addr"
 }
 
-func newLAN(t *testing.T) *lan { return &lan{t: t, start: time.Now(), side: map[MAC]int{}} }
+func newLAN(t *testing.T) *lan { return &lan{t: t, start: time.Now(), side: map[neighbor.MAC]int{}} }
 
 // lanConn is a station's place on the LAN.
 type lanConn struct {
 	l      *lan
-	mac    MAC
-	frames chan Frame
+	mac    neighbor.MAC
+	frames chan neighbor.Frame
 	closed chan struct{}
 	once   sync.Once
 }
 
-func (l *lan) plug(mac MAC) *lanConn {
-	w := &lanConn{l: l, mac: mac, frames: make(chan Frame, 1000), closed: make(chan struct{})}
+func (l *lan) plug(mac neighbor.MAC) *lanConn {
+	w := &lanConn{l: l, mac: mac, frames: make(chan neighbor.Frame, 1000), closed: make(chan struct{})}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.conns = append(l.conns, w)
 	return w
 }
 
-func (w *lanConn) Send(f Frame) error {
-	m, err := parse(&Frame{Proto: f.Proto, From: w.mac, Payload: f.Payload})
+func (w *lanConn) Send(f neighbor.Frame) error {
+	m, err := neighbor.Parse(&neighbor.Frame{Proto: f.Proto, From: w.mac, Payload: f.Payload})
 	if err != nil {
 		w.l.t.Errorf("%s sends what nobody understands: %v", w.mac, err)
 		return nil
@@ -54,14 +57,14 @@ func (w *lanConn) Send(f Frame) error {
 	defer w.l.mu.Unlock()
 	what := "asks for"
 	switch {
-	case m.sender == m.addr && f.To[0]&1 != 0:
+	case m.Sender == m.Addr && f.To[0]&1 != 0:
 		what = "announces"
-	case m.sender == m.addr:
+	case m.Sender == m.Addr:
 		what = "answers for"
-	case !m.sender.IsValid():
+	case !m.Sender.IsValid():
 		what = "probes"
 	}
-	line := fmt.Sprintf("+%.1fs %s %s %s", time.Since(w.l.start).Seconds(), w.mac, what, m.addr)
+	line := fmt.Sprintf("+%.1fs %s %s %s", time.Since(w.l.start).Seconds(), w.mac, what, m.Addr)
 	if n := len(w.l.log); n == 0 || w.l.log[n-1] != line { // both forms of an announcement are one
 		w.l.log = append(w.l.log, line)
 	}
@@ -79,7 +82,7 @@ func (w *lanConn) Send(f Frame) error {
 }
 
 // receive calls f with each frame until the station is unplugged.
-func (w *lanConn) receive(f func(Frame, error)) {
+func (w *lanConn) receive(f func(neighbor.Frame, error)) {
 	for {
 		select {
 		case frame := <-w.frames:
@@ -111,7 +114,7 @@ func (l *lan) said() []string {
 }
 
 // cut splits the LAN: these stations against the rest. Without any it heals.
-func (l *lan) cut(macs ...MAC) {
+func (l *lan) cut(macs ...neighbor.MAC) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	clear(l.side)
@@ -121,23 +124,23 @@ func (l *lan) cut(macs ...MAC) {
 }
 
 // who asks for an address as a client at mac, and returns who answers.
-func (l *lan) who(addr netip.Addr, mac MAC) []MAC {
+func (l *lan) who(addr netip.Addr, mac neighbor.MAC) []neighbor.MAC {
 	w := l.plug(mac)
 	defer w.Close()
-	f := solicitation6(ext6, mac)
+	f := neighbor.Solicitation(ext6, mac, asker6)
 	if addr.Is4() {
-		f = arpFrame(arp.Request(mac, asker4, addr), broadcast)
+		f = neighbor.ARPFrame(arp.Request(mac, asker4, addr), neighbor.Broadcast)
 	}
 	if err := w.Send(f); err != nil {
 		l.t.Error(err)
 	}
 	time.Sleep(10 * time.Millisecond) // of the bubble's clock
-	var out []MAC
+	var out []neighbor.MAC
 	for {
 		select {
 		case f := <-w.frames:
-			if m, err := parse(&f); err == nil && m.sender == addr && f.To == mac {
-				out = append(out, m.mac)
+			if m, err := neighbor.Parse(&f); err == nil && m.Sender == addr && f.To == mac {
+				out = append(out, m.MAC)
 			}
 		default:
 			return out
@@ -158,7 +161,7 @@ type lanHost struct {
 	look        chan struct{}
 	frozenUntil time.Time // the daemon reads no frame before
 
-	cluster Cluster
+	cluster standby.Cluster
 	speaker *Speaker
 	stop    func()
 }
@@ -169,24 +172,31 @@ func (l *lan) host(i int) *lanHost {
 	return h
 }
 
-func (h *lanHost) Links(...string) ([]Link, error) {
+func (h *lanHost) Links(...string) ([]neighbor.Link, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	lan := Link{Index: 2, Name: "eth0", MAC: macN(h.i), Up: h.up, Local: own6}
+	lan := neighbor.Link{Index: 2, Name: "eth0", MAC: macN(h.i), Up: h.up, Local: own6}
 	for _, x := range lansN(h.i) {
 		lan.Addrs = append(lan.Addrs, x.Addr)
 	}
-	return []Link{lan}, nil
+	return []neighbor.Link{lan}, nil
 }
 
 func (h *lanHost) Watch(context.Context) (<-chan struct{}, error) { return h.look, nil }
 func (h *lanHost) Responder() (Responder, error)                  { return h.kernel, nil }
 
-func (h *lanHost) Gateways(Link) ([]netip.Addr, error) { return []netip.Addr{gatewayAddr}, nil }
+// newStandby returns the Watcher of a daemon.
+func (h *lanHost) newStandby() *standby.Watcher {
+	return standby.New(standby.Options{Cluster: h.cluster, Log: slog.New(slog.DiscardHandler),
+		Gateway: func(neighbor.Link, netip.Addr) (netip.Addr, error) { return gatewayAddr, nil },
+		Listen: func(l neighbor.Link, _ uint16, receive func(neighbor.Frame, error)) (neighbor.Socket, error) {
+			return h.Open(l, receive)
+		}})
+}
 
-func (h *lanHost) Open(l Link, receive func(Frame, error)) (Conn, error) {
+func (h *lanHost) Open(l neighbor.Link, receive func(neighbor.Frame, error)) (Conn, error) {
 	c := h.l.plug(l.MAC)
-	go c.receive(func(f Frame, err error) {
+	go c.receive(func(f neighbor.Frame, err error) {
 		h.mu.Lock()
 		wait := time.Until(h.frozenUntil)
 		h.mu.Unlock()
@@ -208,7 +218,7 @@ func (h *lanHost) set(change func()) {
 
 // run starts the daemon with a view.
 func (h *lanHost) run(v *state.View) {
-	s, err := New(Options{System: h, Cluster: h.cluster, Ready: func(rev uint64, _ state.Role) bool {
+	s, err := New(Options{System: h, Standby: h.newStandby(), Ready: func(rev uint64, _ state.Role) bool {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		return h.ready && (h.stuck == 0 || rev <= h.stuck)
@@ -295,10 +305,10 @@ func (k *lanKernel) Close() error { return nil }
 // alone answers from now on as the kernel does while there is no daemon.
 func (k *lanKernel) alone() (stop func()) {
 	w := k.h.l.plug(macN(k.h.i))
-	go w.receive(func(f Frame, _ error) {
-		if m, err := parse(&f); err == nil && m.sender != m.addr && k.answers(m.addr) &&
-			(m.addr.Is4() || m.sender.IsValid()) { // a probe of IPv6 has no option
-			_ = w.Send(answer(&m, macN(k.h.i), own6)) // it reports its own trouble
+	go w.receive(func(f neighbor.Frame, _ error) {
+		if m, err := neighbor.Parse(&f); err == nil && m.Sender != m.Addr && k.answers(m.Addr) &&
+			(m.Addr.Is4() || m.Sender.IsValid()) { // a probe of IPv6 has no option
+			_ = w.Send(neighbor.Answer(&m, macN(k.h.i), own6)) // it reports its own trouble
 		}
 	})
 	return w.Close

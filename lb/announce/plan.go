@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"nodenet/api"
+	"nodenet/internal/paths/neighbor"
 	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/spec"
@@ -15,9 +16,9 @@ import (
 // Plan holds which node answers for which address. It is immutable.
 type Plan struct {
 	Self     state.NodeID
-	Addrs    []placement.FloatingIP // sorted by Addr, then the ranges that a provider routes
-	Nodes    map[MAC]state.NodeID   // by the Ethernet addresses on their LANs
-	Problems []api.Problem          // of external addresses that are not among Addrs
+	Addrs    []placement.FloatingIP        // sorted by Addr, then the ranges that a provider routes
+	Nodes    map[neighbor.MAC]state.NodeID // by the Ethernet addresses on their LANs
+	Problems []api.Problem                 // of external addresses that are not among Addrs
 
 	current bool // see placement.Current
 	watches []placement.Watch
@@ -27,11 +28,11 @@ type Plan struct {
 
 // Elect returns the plan of a view.
 func Elect(v *state.View) *Plan {
-	p := &Plan{Self: v.Self, Addrs: placement.FloatingIPs(v), Nodes: map[MAC]state.NodeID{}}
+	p := &Plan{Self: v.Self, Addrs: placement.FloatingIPs(v), Nodes: map[neighbor.MAC]state.NodeID{}}
 	for i := 0; len(p.Addrs) > 0 && i < len(v.Nodes); i++ {
 		for _, mac := range v.Nodes[i].MACs() {
 			if v.Nodes[i].Refused == "" {
-				p.Nodes[MAC(mac)] = v.Nodes[i].ID
+				p.Nodes[neighbor.MAC(mac)] = v.Nodes[i].ID
 			}
 		}
 	}

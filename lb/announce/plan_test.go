@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
+	"nodenet/internal/paths/neighbor"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -24,8 +25,8 @@ func nodeN(i int) state.NodeView {
 	}
 }
 
-func idN(i int) state.NodeID { return state.NodeID(fmt.Sprintf("%032x", i)) }
-func macN(i int) MAC         { return MAC{2, 0, 0, 0, byte(i >> 8), byte(i)} }
+func idN(i int) state.NodeID  { return state.NodeID(fmt.Sprintf("%032x", i)) }
+func macN(i int) neighbor.MAC { return neighbor.MAC{2, 0, 0, 0, byte(i >> 8), byte(i)} }
 
 func addrN(i int) netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 2, byte(i)}) }
 

@@ -7,6 +7,8 @@ import (
 	"github.com/mdlayher/ndp"
 	"golang.org/x/net/ipv6"
 	"golang.org/x/sys/unix"
+
+	"nodenet/internal/paths/neighbor"
 )
 
 // The owner of an IPv6 `dns_address` names it in router advertisements (RDNSS, RFC 8106). Their router lifetime is
@@ -53,11 +55,11 @@ func (a *announcer) withdrawDNS() {
 func (a *announcer) sendRDNSS(lifetime time.Duration, options ...ndp.Option) {
 	all := netip.IPv6LinkLocalAllNodes()
 	options = append(options, &ndp.RecursiveDNSServer{Lifetime: lifetime, Servers: []netip.Addr{a.addr}})
-	a.send("advertise", ndFrame(&ndp.RouterAdvertisement{Options: options}, rdnssSource, all, groupMAC(all)))
+	a.send("advertise", neighbor.NDFrame(&ndp.RouterAdvertisement{Options: options}, rdnssSource, all, neighbor.GroupMAC(all)))
 }
 
 // solicitsRouter reports whether a frame that passed ndFilter is a router solicitation.
-func solicitsRouter(f *Frame) bool {
+func solicitsRouter(f *neighbor.Frame) bool {
 	return f.Proto == unix.ETH_P_IPV6 && len(f.Payload) > ipv6.HeaderLen &&
 		ipv6.ICMPType(f.Payload[ipv6.HeaderLen]) == ipv6.ICMPTypeRouterSolicitation
 }

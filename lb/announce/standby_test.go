@@ -15,11 +15,12 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"nodenet/internal/paths/neighbor"
 	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )
 
-var gatewayAddr, gatewayMAC = addrN(254), MAC{2, 0, 0, 0, 8, 8}
+var gatewayAddr, gatewayMAC = addrN(254), neighbor.MAC{2, 0, 0, 0, 8, 8}
 
 // site is a LAN with a gateway, and nodes whose kernels respond for their own addresses. Its gossip never finds a
 // node dead, so only a standby's report moves an address.
@@ -60,17 +61,17 @@ func newSite(t *testing.T, list []state.NodeView, addrs ...netip.Addr) *site {
 }
 
 // respond plugs in a kernel.
-func (s *site) respond(mac MAC, addrs ...netip.Addr) {
+func (s *site) respond(mac neighbor.MAC, addrs ...netip.Addr) {
 	w := s.plug(mac)
 	s.t.Cleanup(w.Close)
-	go w.receive(func(f Frame, _ error) {
-		if m, err := parse(&f); err == nil && m.sender != m.addr && slices.Contains(addrs, m.addr) {
-			_ = w.Send(answer(&m, mac, own6)) // it reports its own trouble
+	go w.receive(func(f neighbor.Frame, _ error) {
+		if m, err := neighbor.Parse(&f); err == nil && m.Sender != m.Addr && slices.Contains(addrs, m.Addr) {
+			_ = w.Send(neighbor.Answer(&m, mac, own6)) // it reports its own trouble
 		}
 	})
 }
 
-func (s *site) drop(drops func(from, to MAC) bool) {
+func (s *site) drop(drops func(from, to neighbor.MAC) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.drops = drops
@@ -100,7 +101,7 @@ func (m member) Call(ctx context.Context, to state.NodeID, method string, req []
 	if apart {
 		return nil, errors.New("node cannot be reached")
 	}
-	return m.s.hosts[i].speaker.Handlers()[method](ctx, idN(m.i), req)
+	return m.s.hosts[i].speaker.opt.Standby.Handlers()[method](ctx, idN(m.i), req)
 }
 
 func (m member) Unreachable(id state.NodeID, _ time.Time) {
@@ -149,11 +150,11 @@ func TestPowerCut(t *testing.T) {
 // TestStandbyMovesNothing: node2 holds the address and is well. Its standby is node3, or node1 in a pair.
 func TestStandbyMovesNothing(t *testing.T) {
 	oneWay := func(from, to int) func(*site) {
-		return func(s *site) { s.drop(func(a, b MAC) bool { return a == macN(from) && b == macN(to) }) }
+		return func(s *site) { s.drop(func(a, b neighbor.MAC) bool { return a == macN(from) && b == macN(to) }) }
 	}
 	lossy := func(s *site) {
 		r := rand.New(rand.NewPCG(1, 1))
-		s.drop(func(_, _ MAC) bool { return r.IntN(5) == 0 })
+		s.drop(func(_, _ neighbor.MAC) bool { return r.IntN(5) == 0 })
 		time.Sleep(10 * time.Minute)
 	}
 	readLate := func(s *site) {
@@ -171,7 +172,7 @@ func TestStandbyMovesNothing(t *testing.T) {
 		"a cut from the holder": {3, oneWay(2, 3)},
 		"a cut to the holder":   {3, oneWay(3, 2)},
 		"a cut in both directions": {3, func(s *site) {
-			s.drop(func(a, b MAC) bool { return a == macN(2) && b == macN(3) || a == macN(3) && b == macN(2) })
+			s.drop(func(a, b neighbor.MAC) bool { return a == macN(2) && b == macN(3) || a == macN(3) && b == macN(2) })
 		}},
 		"the standby is cut off":           {3, func(s *site) { s.cut(macN(3)) }},
 		"it reaches only the gateway":      {3, func(s *site) { s.cut(macN(3), gatewayMAC) }},
@@ -234,7 +235,7 @@ func TestWhoProbes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := newSite(t, tt.nodes, tt.addrs...)
-				time.Sleep(standbyEvery / 2)
+				time.Sleep(125 * time.Millisecond)
 				s.said()
 				time.Sleep(10 * time.Second)
 				got := map[string]int{}
@@ -282,13 +283,26 @@ func TestWatches(t *testing.T) {
 func TestWitnessRefusesBadRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSite(t, current(nodes(3)), addrN(202))
-		asker := s.hosts[2].speaker
+		call := func(method string, holder state.NodeID, at netip.Addr) error {
+			type suspicion struct {
+				Holder state.NodeID `cbor:"1,keyasint"`
+				Addr   netip.Addr   `cbor:"2,keyasint"`
+			}
+			req, err := state.Encode(suspicion{holder, at})
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, err = member{s, 3}.Call(t.Context(), idN(1), method, req)
+			return err
+		}
 		for _, holder := range []placement.Station{{Node: idN(2), Addr: gatewayAddr}, {Node: idN(9), Addr: addrN(9)}, {}} {
-			if _, err := asker.askWitness(t.Context(), idN(1), holder); err == nil {
+			if call("announce.probe", holder.Node, holder.Addr) == nil {
 				t.Errorf("the witness has probed %+v", holder)
 			}
 		}
-		asker.tellWitness(t.Context(), idN(1), placement.Station{Node: idN(2), Addr: addrN(2)})
+		if err := call("announce.unreachable", idN(2), addrN(2)); err != nil {
+			t.Error(err)
+		}
 		s.wantReports()
 	})
 }

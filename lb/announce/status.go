@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"nodenet/internal/health"
+	"nodenet/internal/paths/neighbor"
 	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )
@@ -18,9 +19,9 @@ type AddressStatus struct {
 	Mine     bool
 	State    string // "announced", "probing", "waiting", "yielded", "in use by another host"
 	Link     string
-	MAC      MAC
+	MAC      neighbor.MAC
 	To       state.NodeID // the node that has it while this one yields
-	Conflict MAC          // a host outside the cluster that has or wants it; zero: none
+	Conflict neighbor.MAC // a host outside the cluster that has or wants it; zero: none
 }
 
 // Announced reports whether this node answers for the address.
@@ -36,7 +37,7 @@ func (a *AddressStatus) Trouble() string {
 	switch {
 	case a.Owner == "":
 		return a.Why
-	case a.Conflict == MAC{}:
+	case a.Conflict == neighbor.MAC{}:
 		if a.Mine && a.State == waiting.String() {
 			return a.Why
 		}

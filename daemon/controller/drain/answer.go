@@ -8,6 +8,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/controller"
+	"nodenet/internal/paths/neighbor"
 	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/lb/announce"
@@ -96,7 +97,7 @@ func (d *Drains) taking(v *state.View, n *state.NodeView) (list []netip.Addr) {
 			continue
 		}
 		if !slices.ContainsFunc(now, func(s announce.AddressStatus) bool {
-			return s.Addr == a.Prefix.Addr() && (s.Announced() || s.Conflict != announce.MAC{})
+			return s.Addr == a.Prefix.Addr() && (s.Announced() || s.Conflict != neighbor.MAC{})
 		}) {
 			list = append(list, a.Prefix.Addr())
 		}

@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"nodenet/internal/paths/lan"
 	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )
@@ -52,11 +53,11 @@ func (c *comparison) better(check *state.FitnessCheck, free func(*placement.Cont
 }
 
 // lan returns the checks of one LAN.
-func (c *comparison) lan(prefix netip.Prefix, l *lanSensor) []observation {
+func (c *comparison) lan(l *lan.Observation) []observation {
 	observe := func(kind state.FaultKind, result state.CheckResult) observation {
 		o := observation{confirmAfter: confirmLAN,
-			FitnessCheck: state.FitnessCheck{Kind: kind, Scope: prefix, Uplink: l.uplink, Result: result}}
-		if l.inOutage {
+			FitnessCheck: state.FitnessCheck{Kind: kind, Scope: l.LAN, Uplink: l.Uplink, Result: result}}
+		if l.InOutage {
 			o.confirmAfter = confirmUnprobed
 		}
 		o.better = c.better(&o.FitnessCheck, func(contest *placement.Contest, n *state.NodeView) bool {
@@ -66,26 +67,24 @@ func (c *comparison) lan(prefix netip.Prefix, l *lanSensor) []observation {
 	}
 	// The record must have this fault before the link returns, and the peers cannot be asked until then. If they flap
 	// too, elections find equal penalties.
-	flapping := observe(state.FaultFlapping, l.flappingResult())
+	flapping := observe(state.FaultFlapping, l.Flapping)
 	flapping.better = true
 	flapping.confirmAfter = 0
 
 	// If this node sees the loss too, its own probes decide: the reports would be mutual.
-	loss := l.lossResult()
-	if l.up && l.seesNoLoss() && c.lossReports(prefix) >= len(l.peers) {
+	loss := l.Loss
+	if l.CleanPeers > 0 && c.lossReports(l.LAN) >= l.CleanPeers {
 		loss = state.CheckFails
 	}
 	out := []observation{observe(state.FaultLoss, loss)}
-	if l.up && l.losesNoFlow() {
-		for _, peer := range l.lossyPeers() {
-			out = append(out, failing(peerLoss, netip.PrefixFrom(peer, peer.BitLen())))
-		}
+	for _, peer := range l.LossyPeers {
+		out = append(out, failing(peerLoss, netip.PrefixFrom(peer, peer.BitLen())))
 	}
 	if flapping.Result == state.CheckFails {
 		out = append(out, flapping)
 	}
-	if l.hadGateway {
-		out = append(out, observe(state.FaultGateway, l.gatewayResult()))
+	if l.HasGateway {
+		out = append(out, observe(state.FaultGateway, l.Gateway))
 	}
 	return out
 }

@@ -10,9 +10,10 @@ import (
 
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/controller"
+	"nodenet/internal/paths/lan"
+	"nodenet/internal/paths/neighbor"
 	"nodenet/internal/placement"
 	"nodenet/internal/state"
-	"nodenet/lb/announce"
 )
 
 // startRounds is how long the checks of a new daemon may take to find a fault again.
@@ -26,7 +27,7 @@ const startRounds = 15
 type Faults struct {
 	controller.Env
 	wake chan struct{}
-	lans lanSensors
+	lans lan.Sensors
 
 	mu            sync.Mutex
 	conntrackFull *bool // nil: not known yet
@@ -42,7 +43,7 @@ type Faults struct {
 // NewFaults returns Faults that do nothing until Run.
 func NewFaults(env controller.Env) *Faults {
 	return &Faults{Env: env, wake: make(chan struct{}, 1), verdicts: map[checkID]*verdict{},
-		lans: lanSensors{log: env.Log, newWire: func() wire { return new(hostWire) }}}
+		lans: lan.Sensors{Log: env.Log, NewWire: lan.HostWire}}
 }
 
 // Record returns the part of the stored record, so that a restart moves no address.
@@ -54,7 +55,7 @@ func (f *Faults) Record() state.Fitness {
 }
 
 // SetLinks replaces the host's links. It must see each loss of a carrier.
-func (f *Faults) SetLinks(links []announce.Link) { f.lans.setLinks(links) }
+func (f *Faults) SetLinks(links []neighbor.Link) { f.lans.SetLinks(links) }
 
 // SetConntrackFull takes the result of a look at the conntrack table.
 func (f *Faults) SetConntrackFull(full bool) {
@@ -75,7 +76,7 @@ func (f *Faults) Run(ctx context.Context) error {
 	if !f.Begin(ctx) {
 		return nil
 	}
-	defer f.lans.close()
+	defer f.lans.Close()
 	f.resume(f.Record())
 	for {
 		next := reconcile.Next(checkEvery)
@@ -108,12 +109,13 @@ func (f *Faults) resume(stored state.Fitness) {
 	for _, c := range stored.Checks {
 		f.verdicts[idOf(&c)] = resume(c)
 	}
-	f.lans.resume(stored.Checks)
+	f.lans.Resume(stored.Checks)
 }
 
 // pass runs one round, and writes its result.
 func (f *Faults) pass(ctx context.Context) error {
-	f.lans.observe(ctx, f.compare(f.Store.Snapshot().View()))
+	before := f.compare(f.Store.Snapshot().View())
+	f.lans.Observe(ctx, before.v, before.contests)
 	if ctx.Err() != nil {
 		return nil
 	}
@@ -133,7 +135,10 @@ func (f *Faults) pass(ctx context.Context) error {
 func (f *Faults) conclude(c *comparison) state.Fitness {
 	f.round++
 	now := state.Fitness{ConntrackFull: f.isConntrackFull(), BadPaths: f.badPaths(c)}
-	observations := append(f.lans.observations(c), c.paths(now.BadPaths)...)
+	observations := c.paths(now.BadPaths)
+	for _, l := range f.lans.Observations() {
+		observations = append(observations, c.lan(&l)...)
+	}
 	if now.ConntrackFull && len(c.contests) > 0 {
 		observations = append(observations, c.conntrack())
 	}

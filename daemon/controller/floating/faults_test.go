@@ -12,9 +12,10 @@ import (
 	"testing"
 
 	"nodenet/internal/controller"
+	"nodenet/internal/paths/lan"
+	"nodenet/internal/paths/neighbor"
 	"nodenet/internal/placement"
 	"nodenet/internal/state"
-	"nodenet/lb/announce"
 	"nodenet/spec"
 )
 
@@ -69,7 +70,7 @@ func newSite(t *testing.T, nodes int, seed uint64) *site {
 
 func (h *host) start() {
 	h.faults = NewFaults(controller.Env{Log: slog.New(slog.DiscardHandler)})
-	h.faults.lans.newWire = func() wire { return h }
+	h.faults.lans.NewWire = func() lan.Wire { return h }
 	h.faults.resume(h.node.Fitness)
 }
 
@@ -96,21 +97,21 @@ func (h *host) view() *state.View {
 	return state.NewView(v, nil, []*state.ServiceView{web})
 }
 
-func (h *host) defaultRoute(netip.Addr, int) (int, netip.Addr, error) {
+func (h *host) DefaultRoute(netip.Addr, int) (int, netip.Addr, error) {
 	if h.noRoute {
 		return 0, netip.Addr{}, nil
 	}
 	return 1, gatewayAddr, nil
 }
 
-func (h *host) solicit(_ context.Context, _ attachment, _ netip.Addr, requests int) (int, error) {
+func (h *host) Solicit(_ context.Context, _ lan.Attachment, _ netip.Addr, requests int) (int, error) {
 	if h.noGateway || h.unplugged {
 		return 0, nil
 	}
 	return h.deliver(netip.AddrPort{}, requests, (1-h.loss)*(1-h.loss)), nil
 }
 
-func (h *host) connect(_ context.Context, _ attachment, to netip.AddrPort, flows int) (int, error) {
+func (h *host) Connect(_ context.Context, _ lan.Attachment, to netip.AddrPort, flows int) (int, error) {
 	share := (1 - h.loss) * (1 - h.loss)
 	if to.Addr() == gatewayAddr {
 		if h.noGateway || h.unplugged || h.ignoresSYN {
@@ -128,7 +129,7 @@ func (h *host) connect(_ context.Context, _ attachment, to netip.AddrPort, flows
 	return h.deliver(to, flows, share*(1-peer.loss)*(1-peer.loss)), nil
 }
 
-func (*host) close() {}
+func (*host) Close() {}
 
 // deliver is random, but does not depend on the order of its calls.
 func (h *host) deliver(to netip.AddrPort, sent int, share float64) (responses int) {
@@ -152,9 +153,9 @@ func (s *site) run(rounds int) (owners string) {
 			if h.frozen {
 				continue
 			}
-			h.faults.SetLinks([]announce.Link{{Index: 1, Up: !h.noCarrier, Addrs: []netip.Prefix{h.node.LANs[0].Addr}}})
+			h.faults.SetLinks([]neighbor.Link{{Index: 1, Up: !h.noCarrier, Addrs: []netip.Prefix{h.node.LANs[0].Addr}}})
 			c := h.faults.compare(h.view())
-			h.faults.lans.observe(s.t.Context(), c)
+			h.faults.lans.Observe(s.t.Context(), c.v, c.contests)
 			records[h] = h.faults.conclude(c)
 		}
 		for h, fitness := range records {
@@ -198,7 +199,7 @@ func (s *site) runFault(name string, rounds int, hosts ...*host) (owners string,
 
 func eachFault(t *testing.T, test func(t *testing.T, s *site, fault string)) {
 	for fault := range faultTable {
-		for _, nodes := range []int{2, 3, maxStandbys + 1} {
+		for _, nodes := range []int{2, 3, lan.MaxStandbys + 1} {
 			t.Run(fmt.Sprintf("%s of %d", fault, nodes), func(t *testing.T) {
 				for seed := range *seeds {
 					s := newSite(t, nodes, seed)
@@ -344,7 +345,7 @@ func TestOnlyCandidateIsIdle(t *testing.T) {
 	f := s.hosts[0].faults
 	f.SetConntrackFull(true)
 	s.run(1)
-	if len(f.contests)+len(f.verdicts)+len(f.lans.sensors) > 0 || !s.hosts[0].node.DropsNewConnections() {
-		t.Errorf("record %+v, with %d sensors", s.hosts[0].node.Fitness, len(f.lans.sensors))
+	if len(f.contests)+len(f.verdicts) > 0 || !f.lans.Idle() || !s.hosts[0].node.DropsNewConnections() {
+		t.Errorf("record %+v, sensors idle: %t", s.hosts[0].node.Fitness, f.lans.Idle())
 	}
 }

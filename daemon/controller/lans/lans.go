@@ -12,6 +12,7 @@ import (
 
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/controller"
+	"nodenet/internal/paths/neighbor"
 	"nodenet/internal/state"
 	"nodenet/lb/announce"
 )
@@ -28,7 +29,7 @@ type LANs struct {
 	changed chan struct{}
 
 	mu    sync.Mutex
-	links []announce.Link
+	links []neighbor.Link
 }
 
 // New returns the networks of this host. place sets the addresses at which other nodes reach
@@ -44,7 +45,7 @@ func New(env controller.Env, place func(*state.Node)) *LANs {
 }
 
 // SetLinks replaces the host's links.
-func (c *LANs) SetLinks(links []announce.Link) {
+func (c *LANs) SetLinks(links []neighbor.Link) {
 	c.mu.Lock()
 	c.links = links
 	c.mu.Unlock()
@@ -55,10 +56,10 @@ func (c *LANs) SetLinks(links []announce.Link) {
 func (c *LANs) Wake() { reconcile.Wake(c.changed) }
 
 // lansOf returns the addresses of links for the node's record.
-func lansOf(links []announce.Link) []state.LAN {
+func lansOf(links []neighbor.Link) []state.LAN {
 	var out []state.LAN
 	byAge := slices.SortedFunc(slices.Values(links),
-		func(a, b announce.Link) int { return cmp.Compare(a.Index, b.Index) })
+		func(a, b neighbor.Link) int { return cmp.Compare(a.Index, b.Index) })
 	for _, l := range byAge {
 		for _, p := range l.Addrs {
 			if l.Up && len(out) < maxLANs {

@@ -7,13 +7,13 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"nodenet/internal/paths/neighbor"
 	"nodenet/internal/state"
-	"nodenet/lb/announce"
 )
 
 func TestLANsOf(t *testing.T) {
-	link := func(index int, up bool, addrs ...string) announce.Link {
-		l := announce.Link{Index: index, Name: fmt.Sprintf("if%d", index), MAC: announce.MAC{2, 0, 0, 0, 0, byte(index)}, Up: up}
+	link := func(index int, up bool, addrs ...string) neighbor.Link {
+		l := neighbor.Link{Index: index, Name: fmt.Sprintf("if%d", index), MAC: neighbor.MAC{2, 0, 0, 0, 0, byte(index)}, Up: up}
 		for _, a := range addrs {
 			l.Addrs = append(l.Addrs, netip.MustParsePrefix(a))
 		}
@@ -25,7 +25,7 @@ func TestLANsOf(t *testing.T) {
 		}
 		return out
 	}
-	links := []announce.Link{link(7, true, "172.17.0.1/16"), link(3, false, "198.51.100.1/24"), link(2, true, "192.0.2.1/24", "2001:db8::1/64")}
+	links := []neighbor.Link{link(7, true, "172.17.0.1/16"), link(3, false, "198.51.100.1/24"), link(2, true, "192.0.2.1/24", "2001:db8::1/64")}
 	want := []string{"192.0.2.1/24 020000000002", "2001:db8::1/64 020000000002", "172.17.0.1/16 020000000007"}
 	if diff := cmp.Diff(want, text(lansOf(links))); diff != "" {
 		t.Errorf("LANs (-want +got):\n%s", diff)

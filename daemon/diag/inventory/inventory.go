@@ -7,6 +7,7 @@ import (
 	"net/netip"
 
 	"nodenet/api"
+	"nodenet/internal/paths/neighbor"
 	"nodenet/internal/state"
 	"nodenet/lb/announce"
 	"nodenet/overlay"
@@ -83,7 +84,7 @@ func Announcements(v *state.View, addrs []announce.AddressStatus) map[netip.Addr
 	for _, a := range addrs {
 		x := api.Announcement{Addr: a.Addr, Node: a.Name, Here: a.Mine, State: a.State, Device: a.Link,
 			Problem: a.Trouble()}
-		if a.Mine && a.MAC != (announce.MAC{}) {
+		if a.Mine && a.MAC != (neighbor.MAC{}) {
 			x.MAC = a.MAC.String()
 		}
 		if a.To != "" {

@@ -1,4 +1,4 @@
-package announce
+package neighbor
 
 import (
 	"encoding/hex"
@@ -24,7 +24,7 @@ var (
 	askerMAC       = MAC{2, 0, 0, 0, 0, 9}
 )
 
-var cmpMessage = cmp.Options{cmp.AllowUnexported(message{}), cmp.Comparer(func(a, b netip.Addr) bool { return a == b })}
+var cmpMessage = cmp.Options{cmp.Comparer(func(a, b netip.Addr) bool { return a == b })}
 
 func TestFramesARP(t *testing.T) {
 	for _, tt := range []struct {
@@ -33,15 +33,15 @@ func TestFramesARP(t *testing.T) {
 		to   MAC
 		want string // hexadecimal
 	}{
-		{"probe", probe(ext4, nodeMAC), broadcast,
+		{"probe", ConflictProbe(ext4, nodeMAC), Broadcast,
 			"0001 0800 06 04 0001 020000000001 00000000 000000000000 c00002c8"},
-		{"answer", answer(&message{addr: ext4, sender: asker4, mac: askerMAC}, nodeMAC, own6), askerMAC,
+		{"answer", Answer(&Message{Addr: ext4, Sender: asker4, MAC: askerMAC}, nodeMAC, own6), askerMAC,
 			"0001 0800 06 04 0002 020000000001 c00002c8 020000000009 c0000209"},
-		{"answer to a probe", answer(&message{addr: ext4, mac: askerMAC}, nodeMAC, own6), askerMAC,
+		{"answer to a probe", Answer(&Message{Addr: ext4, MAC: askerMAC}, nodeMAC, own6), askerMAC,
 			"0001 0800 06 04 0002 020000000001 c00002c8 020000000009 00000000"},
-		{"announcement, request", announcement(ext4, nodeMAC, own6)[0], broadcast,
+		{"announcement, request", Announcement(ext4, nodeMAC, own6)[0], Broadcast,
 			"0001 0800 06 04 0001 020000000001 c00002c8 000000000000 c00002c8"},
-		{"announcement, reply", announcement(ext4, nodeMAC, own6)[1], broadcast,
+		{"announcement, reply", Announcement(ext4, nodeMAC, own6)[1], Broadcast,
 			"0001 0800 06 04 0002 020000000001 c00002c8 ffffffffffff c00002c8"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -72,12 +72,12 @@ func TestFramesND(t *testing.T) {
 		to   string
 		want string // the checksum as ....
 	}{
-		{"probe", probe(ext6, nodeMAC), "33:33:ff:00:02:00", header + zero + group + "87 00 .... 00000000" + ext},
-		{"answer", answer(&message{addr: ext6, sender: asker6, mac: askerMAC}, nodeMAC, own6), askerMAC.String(),
+		{"probe", ConflictProbe(ext6, nodeMAC), "33:33:ff:00:02:00", header + zero + group + "87 00 .... 00000000" + ext},
+		{"answer", Answer(&Message{Addr: ext6, Sender: asker6, MAC: askerMAC}, nodeMAC, own6), askerMAC.String(),
 			header8 + local + asker + "88 00 .... 60000000" + ext + "0201020000000001"},
-		{"answer to a probe", answer(&message{addr: ext6, mac: askerMAC}, nodeMAC, own6), "33:33:00:00:00:01",
+		{"answer to a probe", Answer(&Message{Addr: ext6, MAC: askerMAC}, nodeMAC, own6), "33:33:00:00:00:01",
 			header8 + local + all + "88 00 .... 20000000" + ext + "0201020000000001"},
-		{"announcement without a link-local address", announcement(ext6, nodeMAC, netip.Addr{})[0], "33:33:00:00:00:01",
+		{"announcement without a link-local address", Announcement(ext6, nodeMAC, netip.Addr{})[0], "33:33:00:00:00:01",
 			header8 + ext + all + "88 00 .... 20000000" + ext + "0201020000000001"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -97,7 +97,7 @@ func TestFramesND(t *testing.T) {
 // fe80::1 → ff02::1:ff00:2 for fe80::2 without options.
 func TestChecksum(t *testing.T) {
 	a, b := netip.MustParseAddr("fe80::1"), netip.MustParseAddr("fe80::2")
-	f := ndFrame(&ndp.NeighborSolicitation{TargetAddress: b}, a, group(b), MAC{})
+	f := NDFrame(&ndp.NeighborSolicitation{TargetAddress: b}, a, Group(b), MAC{})
 	// fe80+1 + ff02+1+ff00+2 + 18 + 3a + 8700 + fe80+2 = 4825a, folded 825e, inverted
 	if got := hex.EncodeToString(f.Payload[42:44]); got != "7da1" {
 		t.Errorf("checksum %s, want 7da1", got)
@@ -106,7 +106,7 @@ func TestChecksum(t *testing.T) {
 
 func TestParse(t *testing.T) {
 	arpOf := func(change func(b []byte)) Frame {
-		f := arpFrame(arp.Request(askerMAC, asker4, ext4), broadcast)
+		f := ARPFrame(arp.Request(askerMAC, asker4, ext4), Broadcast)
 		change(f.Payload)
 		return f
 	}
@@ -120,45 +120,45 @@ func TestParse(t *testing.T) {
 	padded.Payload = append(padded.Payload, make([]byte, 18)...)
 	bad := solicitation6(ext6, askerMAC)
 	bad.Payload[43] ^= 1
-	plain := ndFrame(&ndp.NeighborSolicitation{TargetAddress: ext6}, asker6, group(ext6), MAC{})
+	plain := NDFrame(&ndp.NeighborSolicitation{TargetAddress: ext6}, asker6, Group(ext6), MAC{})
 	plain.From = nodeMAC
-	solicitedToAll := ndFrame(&ndp.NeighborAdvertisement{Solicited: true, TargetAddress: ext6}, asker6, netip.IPv6LinkLocalAllNodes(), MAC{})
+	solicitedToAll := NDFrame(&ndp.NeighborAdvertisement{Solicited: true, TargetAddress: ext6}, asker6, netip.IPv6LinkLocalAllNodes(), MAC{})
 	solicitedToAll.From = askerMAC
 	for _, tt := range []struct {
 		name string
 		f    Frame
-		want message
+		want Message
 		err  string
 	}{
-		{"ARP request", arpOf(same), message{addr: ext4, sender: asker4, mac: askerMAC}, ""},
-		{"padded to the shortest frame", padded, message{addr: ext4, sender: asker4, mac: askerMAC}, ""},
-		{"ARP probe", probe(ext4, askerMAC), message{addr: ext4, mac: askerMAC}, ""},
-		{"ARP reply", arpFrame(arp.Reply(askerMAC, ext4, nodeMAC, asker4), nodeMAC), message{addr: ext4, sender: ext4, mac: askerMAC}, ""},
-		{"gratuitous request", announcement(ext4, askerMAC, own6)[0], message{addr: ext4, sender: ext4, mac: askerMAC}, ""},
-		{"cut short", Frame{Proto: unix.ETH_P_ARP, Payload: padded.Payload[:27]}, message{}, "EOF"},
-		{"reverse ARP", arpOf(func(b []byte) { b[7] = 3 }), message{}, "operation 3"},
-		{"not Ethernet", arpOf(func(b []byte) { b[1] = 6 }), message{}, "neither"},
-		{"longer addresses than there is room for", arpOf(func(b []byte) { b[4] = 255 }), message{}, "EOF"},
-		{"a group as sender", arpOf(func(b []byte) { b[8] = 1 }), message{}, "not the address of a host"},
-		{"about nothing", arpFrame(arp.Reply(askerMAC, netip.IPv4Unspecified(), nodeMAC, asker4), nodeMAC), message{}, "0.0.0.0"},
+		{"ARP request", arpOf(same), Message{Addr: ext4, Sender: asker4, MAC: askerMAC}, ""},
+		{"padded to the shortest frame", padded, Message{Addr: ext4, Sender: asker4, MAC: askerMAC}, ""},
+		{"ARP probe", ConflictProbe(ext4, askerMAC), Message{Addr: ext4, MAC: askerMAC}, ""},
+		{"ARP reply", ARPFrame(arp.Reply(askerMAC, ext4, nodeMAC, asker4), nodeMAC), Message{Addr: ext4, Sender: ext4, MAC: askerMAC}, ""},
+		{"gratuitous request", Announcement(ext4, askerMAC, own6)[0], Message{Addr: ext4, Sender: ext4, MAC: askerMAC}, ""},
+		{"cut short", Frame{Proto: unix.ETH_P_ARP, Payload: padded.Payload[:27]}, Message{}, "EOF"},
+		{"reverse ARP", arpOf(func(b []byte) { b[7] = 3 }), Message{}, "operation 3"},
+		{"not Ethernet", arpOf(func(b []byte) { b[1] = 6 }), Message{}, "neither"},
+		{"longer addresses than there is room for", arpOf(func(b []byte) { b[4] = 255 }), Message{}, "EOF"},
+		{"a group as sender", arpOf(func(b []byte) { b[8] = 1 }), Message{}, "not the address of a host"},
+		{"about nothing", ARPFrame(arp.Reply(askerMAC, netip.IPv4Unspecified(), nodeMAC, asker4), nodeMAC), Message{}, "0.0.0.0"},
 
-		{"solicitation", ndOf(same), message{addr: ext6, sender: asker6, mac: askerMAC}, ""},
-		{"solicitation without option", plain, message{addr: ext6, sender: asker6, mac: nodeMAC}, ""},
-		{"duplicate address detection", Frame{Proto: unix.ETH_P_IPV6, From: askerMAC, Payload: probe(ext6, askerMAC).Payload}, message{addr: ext6, mac: askerMAC}, ""},
-		{"advertisement", announcement(ext6, askerMAC, own6)[0], message{addr: ext6, sender: ext6, mac: askerMAC}, ""},
-		{"hop limit", ndOf(func(b []byte) { b[7] = 254 }), message{}, "hop limit 254"},
-		{"checksum", bad, message{}, "checksum"},
-		{"code", ndOf(func(b []byte) { b[41] = 1 }), message{}, "code"},
-		{"router solicitation", ndOf(func(b []byte) { b[40] = 133 }), message{}, "neither"},
-		{"about a group", ndOf(func(b []byte) { b[48] = 0xff }), message{}, "about ff"},
-		{"option of no length", ndOf(func(b []byte) { b[65] = 0 }), message{}, "failed to parse"},
-		{"option beyond the end", ndOf(func(b []byte) { b[65] = 2 }), message{}, "failed to parse"},
-		{"longer than the packet", ndOf(func(b []byte) { b[5] = 40 }), message{}, "neither"},
-		{"solicited, to all", solicitedToAll, message{}, "sent to all"},
-		{"IPv4", Frame{Proto: 0x0800, Payload: make([]byte, 100)}, message{}, "neither"},
+		{"solicitation", ndOf(same), Message{Addr: ext6, Sender: asker6, MAC: askerMAC}, ""},
+		{"solicitation without option", plain, Message{Addr: ext6, Sender: asker6, MAC: nodeMAC}, ""},
+		{"duplicate address detection", Frame{Proto: unix.ETH_P_IPV6, From: askerMAC, Payload: ConflictProbe(ext6, askerMAC).Payload}, Message{Addr: ext6, MAC: askerMAC}, ""},
+		{"advertisement", Announcement(ext6, askerMAC, own6)[0], Message{Addr: ext6, Sender: ext6, MAC: askerMAC}, ""},
+		{"hop limit", ndOf(func(b []byte) { b[7] = 254 }), Message{}, "hop limit 254"},
+		{"checksum", bad, Message{}, "checksum"},
+		{"code", ndOf(func(b []byte) { b[41] = 1 }), Message{}, "code"},
+		{"router solicitation", ndOf(func(b []byte) { b[40] = 133 }), Message{}, "neither"},
+		{"about a group", ndOf(func(b []byte) { b[48] = 0xff }), Message{}, "about ff"},
+		{"option of no length", ndOf(func(b []byte) { b[65] = 0 }), Message{}, "failed to parse"},
+		{"option beyond the end", ndOf(func(b []byte) { b[65] = 2 }), Message{}, "failed to parse"},
+		{"longer than the packet", ndOf(func(b []byte) { b[5] = 40 }), Message{}, "neither"},
+		{"solicited, to all", solicitedToAll, Message{}, "sent to all"},
+		{"IPv4", Frame{Proto: 0x0800, Payload: make([]byte, 100)}, Message{}, "neither"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			got, err := parse(&tt.f)
+			got, err := Parse(&tt.f)
 			switch {
 			case tt.err == "" && err != nil:
 				t.Fatal(err)
@@ -177,9 +177,9 @@ func TestParse(t *testing.T) {
 
 // solicitation6 is what the kernel of the asker sends.
 func solicitation6(addr netip.Addr, mac MAC) Frame {
-	return ndFrame(&ndp.NeighborSolicitation{TargetAddress: addr,
+	return NDFrame(&ndp.NeighborSolicitation{TargetAddress: addr,
 		Options: []ndp.Option{&ndp.LinkLayerAddress{Direction: ndp.Source, Addr: mac[:]}},
-	}, asker6, group(addr), groupMAC(group(addr)))
+	}, asker6, Group(addr), GroupMAC(Group(addr)))
 }
 
 // summed gives a changed IPv6 packet its right checksum.
@@ -201,30 +201,30 @@ func summed(t *testing.T, f Frame) Frame {
 
 func FuzzParse(f *testing.F) {
 	for _, x := range []Frame{
-		probe(ext4, nodeMAC), announcement(ext4, nodeMAC, own6)[1], arpFrame(arp.Request(askerMAC, asker4, ext4), broadcast),
-		probe(ext6, nodeMAC), announcement(ext6, nodeMAC, own6)[0],
+		ConflictProbe(ext4, nodeMAC), Announcement(ext4, nodeMAC, own6)[1], ARPFrame(arp.Request(askerMAC, asker4, ext4), Broadcast),
+		ConflictProbe(ext6, nodeMAC), Announcement(ext6, nodeMAC, own6)[0],
 		solicitation6(ext6, askerMAC),
 	} {
 		f.Add(x.Proto, x.Payload)
 	}
 	f.Fuzz(func(t *testing.T, proto uint16, b []byte) {
-		m, err := parse(&Frame{Proto: proto, From: askerMAC, Payload: b})
+		m, err := Parse(&Frame{Proto: proto, From: askerMAC, Payload: b})
 		if err != nil {
 			return
 		}
-		if !m.addr.IsValid() || m.addr.IsUnspecified() || m.addr.IsMulticast() && m.addr.Is6() || !m.mac.unicast() {
+		if !m.Addr.IsValid() || m.Addr.IsUnspecified() || m.Addr.IsMulticast() && m.Addr.Is6() || !m.MAC.Unicast() {
 			t.Fatalf("accepted %+v", m)
 		}
 		// What is said in answer is understood by whoever asked.
-		if m.sender == m.addr {
+		if m.Sender == m.Addr {
 			return
 		}
-		a := answer(&m, nodeMAC, own6)
-		back, err := parse(&a)
+		a := Answer(&m, nodeMAC, own6)
+		back, err := Parse(&a)
 		if err != nil {
 			t.Fatalf("own answer to %+v: %v", m, err)
 		}
-		if want := (message{addr: m.addr, sender: m.addr, mac: nodeMAC}); back != want {
+		if want := (Message{Addr: m.Addr, Sender: m.Addr, MAC: nodeMAC}); back != want {
 			t.Fatalf("own answer to %+v reads %+v", m, back)
 		}
 	})

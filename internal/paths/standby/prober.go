@@ -1,4 +1,4 @@
-package announce
+package standby
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 
 	"nodenet/internal/base/arp"
 	"nodenet/internal/base/reconcile"
+	"nodenet/internal/paths/neighbor"
 	"nodenet/internal/placement"
 )
 
@@ -22,8 +23,8 @@ const roundTime = 40 * time.Millisecond
 // probes references, which are other hosts on the LAN. Their responses arrive in order on the same socket, so once
 // one is read, no earlier response of the target is still waiting.
 type prober struct {
-	link   Link
-	conn   Conn
+	link   neighbor.Link
+	conn   neighbor.Socket
 	target placement.Station
 
 	references          atomic.Pointer[[]placement.Station]
@@ -40,10 +41,10 @@ const (
 	targetResponds
 )
 
-func openProber(sys System, link Link, target placement.Station) (*prober, error) {
+func openProber(listen neighbor.Listener, link neighbor.Link, target placement.Station) (*prober, error) {
 	p := &prober{link: link, target: target, responded: make(chan struct{}, 1), attested: make(chan struct{}, 1)}
 	p.references.Store(&[]placement.Station{})
-	conn, err := sys.Open(link, p.receive)
+	conn, err := listen(link, neighbor.ProtoOf(target.Addr), p.receive)
 	if err != nil {
 		return nil, err
 	}
@@ -55,16 +56,16 @@ func openProber(sys System, link Link, target placement.Station) (*prober, error
 func (p *prober) close() { go p.conn.Close() }
 
 // receive notes responses. After an error there are none, not even of references, so nothing is concluded.
-func (p *prober) receive(f Frame, err error) {
+func (p *prober) receive(f neighbor.Frame, err error) {
 	if err != nil {
 		return
 	}
-	m, err := parse(&f)
+	m, err := neighbor.Parse(&f)
 	switch {
-	case err != nil || m.sender != m.addr:
-	case m.sender == p.target.Addr:
+	case err != nil || m.Sender != m.Addr:
+	case m.Sender == p.target.Addr:
 		reconcile.Wake(p.responded)
-	case slices.ContainsFunc(*p.references.Load(), func(r placement.Station) bool { return r.Addr == m.sender }):
+	case slices.ContainsFunc(*p.references.Load(), func(r placement.Station) bool { return r.Addr == m.Sender }):
 		reconcile.Wake(p.attested)
 	}
 }
@@ -76,7 +77,7 @@ func (p *prober) round(ctx context.Context, references ...placement.Station) out
 	p.rounds++
 	target := p.target
 	if len(references) > 0 && p.rounds%2 == 0 {
-		target.MAC = MAC{}
+		target.MAC = neighbor.MAC{}
 	}
 	if p.conn.Send(p.request(target)) == nil {
 		for _, r := range references {
@@ -110,23 +111,23 @@ func received(c <-chan struct{}) bool {
 }
 
 // request asks for a station's address as a neighbour does: by unicast if its MAC is known.
-func (p *prober) request(to placement.Station) Frame {
+func (p *prober) request(to placement.Station) neighbor.Frame {
 	var own netip.Addr
 	if i := slices.IndexFunc(p.link.Addrs, func(a netip.Prefix) bool { return a.Contains(to.Addr) }); i >= 0 {
 		own = p.link.Addrs[i].Addr()
 	}
-	var f Frame
+	var f neighbor.Frame
 	switch {
 	case to.Addr.Is4() && own.IsValid():
-		f = arpFrame(arp.Request(p.link.MAC, own, to.Addr), broadcast)
+		f = neighbor.ARPFrame(arp.Request(p.link.MAC, own, to.Addr), neighbor.Broadcast)
 	case own.IsValid():
-		f = solicitation(to.Addr, p.link.MAC, own)
+		f = neighbor.Solicitation(to.Addr, p.link.MAC, own)
 	case to.Addr.Is6() && p.link.Local.IsValid():
-		f = solicitation(to.Addr, p.link.MAC, p.link.Local)
+		f = neighbor.Solicitation(to.Addr, p.link.MAC, p.link.Local)
 	default:
-		f = probe(to.Addr, p.link.MAC)
+		f = neighbor.ConflictProbe(to.Addr, p.link.MAC)
 	}
-	if MAC(to.MAC).unicast() {
+	if neighbor.MAC(to.MAC).Unicast() {
 		f.To = to.MAC
 	}
 	return f

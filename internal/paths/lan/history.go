@@ -1,4 +1,4 @@
-package floating
+package lan
 
 const (
 	window = 8 // rounds that a history keeps

@@ -1,4 +1,4 @@
-package announce
+package standby
 
 import (
 	"context"
@@ -7,11 +7,12 @@ import (
 	"net/netip"
 	"time"
 
+	"nodenet/internal/paths/neighbor"
 	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )
 
-// Cluster is what a Speaker needs of the other nodes, and tells this node's failure detection.
+// Cluster is what a Watcher needs of the other nodes, and tells this node's failure detection.
 type Cluster interface {
 	// Call invokes one of the Handlers of another node.
 	Call(ctx context.Context, to state.NodeID, method string, req []byte) ([]byte, error)
@@ -39,11 +40,11 @@ type suspicion struct {
 }
 
 // Handlers returns what this node serves as a witness, by method.
-func (s *Speaker) Handlers() map[string]Handler {
+func (s *Watcher) Handlers() map[string]Handler {
 	return map[string]Handler{methodProbe: s.serveProbe, methodUnreachable: s.serveUnreachable}
 }
 
-func (s *Speaker) call(ctx context.Context, to state.NodeID, method string, holder placement.Station) ([]byte, error) {
+func (s *Watcher) call(ctx context.Context, to state.NodeID, method string, holder placement.Station) ([]byte, error) {
 	req, err := state.Encode(suspicion{Holder: holder.Node, Addr: holder.Addr})
 	if err != nil {
 		return nil, err
@@ -54,7 +55,7 @@ func (s *Speaker) call(ctx context.Context, to state.NodeID, method string, hold
 }
 
 // askWitness reports whether the holder is silent for a witness too.
-func (s *Speaker) askWitness(ctx context.Context, witness state.NodeID, holder placement.Station) (bool, error) {
+func (s *Watcher) askWitness(ctx context.Context, witness state.NodeID, holder placement.Station) (bool, error) {
 	resp, err := s.call(ctx, witness, methodProbe, holder)
 	if err != nil {
 		return false, err
@@ -66,14 +67,14 @@ func (s *Speaker) askWitness(ctx context.Context, witness state.NodeID, holder p
 	return silent, nil
 }
 
-func (s *Speaker) tellWitness(ctx context.Context, witness state.NodeID, holder placement.Station) {
+func (s *Watcher) tellWitness(ctx context.Context, witness state.NodeID, holder placement.Station) {
 	if _, err := s.call(ctx, witness, methodUnreachable, holder); err != nil {
-		s.log.Debug("witness not told of a failover: it waits for gossip", "node", witness.Short(), "err", err)
+		s.opt.Log.Debug("witness not told of a failover: it waits for gossip", "node", witness.Short(), "err", err)
 	}
 }
 
 // serveProbe probes a holder, with the asking node as the reference. It probes only addresses from node records.
-func (s *Speaker) serveProbe(ctx context.Context, from state.NodeID, req []byte) ([]byte, error) {
+func (s *Watcher) serveProbe(ctx context.Context, from state.NodeID, req []byte) ([]byte, error) {
 	var q suspicion
 	if err := state.DecodeMessage(req, &q); err != nil {
 		return nil, fmt.Errorf("decode request: %w", err)
@@ -104,26 +105,28 @@ func (s *Speaker) serveProbe(ctx context.Context, from state.NodeID, req []byte)
 }
 
 // openWitness returns a prober for a suspected holder, and where the asking node is on that LAN.
-func (s *Speaker) openWitness(q suspicion, from state.NodeID) (*prober, placement.Station, error) {
-	v := s.loop.Desired()
+func (s *Watcher) openWitness(q suspicion, from state.NodeID) (*prober, placement.Station, error) {
+	s.mu.Lock()
+	v := s.view
+	s.mu.Unlock()
 	if v == nil {
 		return nil, placement.Station{}, errors.New("this node is starting")
 	}
 	holder, known := placement.StationOn(v.NodeByID(q.Holder), q.Addr)
 	asker, near := placement.StationOn(v.NodeByID(from), q.Addr)
 	s.mu.Lock()
-	link := linkFor(s.links, q.Addr)
+	link := neighbor.LinkFor(s.links, q.Addr)
 	s.mu.Unlock()
 	if !known || holder.Addr != q.Addr || !near || link == nil {
 		return nil, asker, fmt.Errorf("%s is not the address of node %s on a LAN that both nodes share",
 			q.Addr, q.Holder.Short())
 	}
-	p, err := openProber(s.opt.System, *link, holder)
+	p, err := openProber(s.opt.Listen, *link, holder)
 	return p, asker, err
 }
 
 // serveUnreachable follows a standby's decision, if this node has just found the holder silent too.
-func (s *Speaker) serveUnreachable(_ context.Context, _ state.NodeID, req []byte) ([]byte, error) {
+func (s *Watcher) serveUnreachable(_ context.Context, _ state.NodeID, req []byte) ([]byte, error) {
 	var q suspicion
 	if err := state.DecodeMessage(req, &q); err != nil {
 		return nil, fmt.Errorf("decode request: %w", err)

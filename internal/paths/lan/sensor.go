@@ -1,4 +1,4 @@
-package floating
+package lan
 
 import (
 	"context"
@@ -28,10 +28,10 @@ const (
 	flappingFor   = 10 // rounds after the last outage
 )
 
-// lanSensor observes this node's link to one LAN. It sends ARP requests to the gateway, and SYNs from changing ports to
+// sensor observes this node's link to one LAN. It sends ARP requests to the gateway, and SYNs from changing ports to
 // the kernels of two other candidates. Loss is the own link's fault only if it affects two of these three.
-type lanSensor struct {
-	wire wire
+type sensor struct {
+	wire Wire
 	// hadGateway makes a missing default route a fault. A route from router advertisements ends with its gateway.
 	hadGateway bool
 	uplink     bool
@@ -50,7 +50,7 @@ type lanSensor struct {
 }
 
 // setPeers replaces the peers to probe. Without any, the former ones stay: their silence shows an outage.
-func (l *lanSensor) setPeers(peers []netip.AddrPort) {
+func (l *sensor) setPeers(peers []netip.AddrPort) {
 	if len(peers) == 0 {
 		return
 	}
@@ -65,7 +65,7 @@ func (l *lanSensor) setPeers(peers []netip.AddrPort) {
 }
 
 // observe runs one round. at is zero while the link is down. carrierLosses are those since the last round.
-func (l *lanSensor) observe(ctx context.Context, at attachment, carrierLosses int) error {
+func (l *sensor) observe(ctx context.Context, at Attachment, carrierLosses int) error {
 	l.round++
 	l.up = at.index != 0
 	for range carrierLosses {
@@ -98,7 +98,7 @@ func (l *lanSensor) observe(ctx context.Context, at attachment, carrierLosses in
 	return nil
 }
 
-func (l *lanSensor) noteOutage() {
+func (l *sensor) noteOutage() {
 	if l.lastOutage > 0 && l.round-l.lastOutage <= flapRounds {
 		l.lastFlap = l.round
 	}
@@ -106,7 +106,7 @@ func (l *lanSensor) noteOutage() {
 	l.inOutage = true
 }
 
-func (l *lanSensor) targets() []history {
+func (l *sensor) targets() []history {
 	all := []history{l.requests}
 	for _, h := range l.peers {
 		all = append(all, *h)
@@ -114,8 +114,8 @@ func (l *lanSensor) targets() []history {
 	return all
 }
 
-func (l *lanSensor) findGateway(at attachment) error {
-	index, gateway, err := l.wire.defaultRoute(at.addr, 0)
+func (l *sensor) findGateway(at Attachment) error {
+	index, gateway, err := l.wire.DefaultRoute(at.addr, 0)
 	if err != nil {
 		return err
 	}
@@ -124,7 +124,7 @@ func (l *lanSensor) findGateway(at attachment) error {
 		l.uplink = index == at.index
 	}
 	if !l.noRoute && !l.uplink { // replies to this LAN's router still leave by this link
-		if _, gateway, err = l.wire.defaultRoute(at.addr, at.index); err != nil {
+		if _, gateway, err = l.wire.DefaultRoute(at.addr, at.index); err != nil {
 			return err
 		}
 	}
@@ -141,7 +141,7 @@ func (l *lanSensor) findGateway(at attachment) error {
 }
 
 // probe asks all targets at once, so that an outage affects the same round of each.
-func (l *lanSensor) probe(ctx context.Context, at attachment) error {
+func (l *sensor) probe(ctx context.Context, at Attachment) error {
 	suspect := false
 	allSuspect := len(l.peers) > 0
 	for _, h := range l.peers {
@@ -166,7 +166,7 @@ func (l *lanSensor) probe(ctx context.Context, at attachment) error {
 	}
 	for to, h := range l.peers {
 		if !h.silentFor(window) || l.round%window == 0 { // a firewall may log each one
-			send(h, flows, func() (int, error) { return l.wire.connect(ctx, at, to, flows) })
+			send(h, flows, func() (int, error) { return l.wire.Connect(ctx, at, to, flows) })
 		}
 	}
 	if !l.gateway.IsValid() {
@@ -175,17 +175,17 @@ func (l *lanSensor) probe(ctx context.Context, at attachment) error {
 	if l.requests.silentFor(1) && !l.requests.silentFor(gatewayRounds) {
 		requests = suspectRequests
 	}
-	send(&l.requests, requests, func() (int, error) { return l.wire.solicit(ctx, at, l.gateway, requests) })
+	send(&l.requests, requests, func() (int, error) { return l.wire.Solicit(ctx, at, l.gateway, requests) })
 	if suspect && allSuspect {
 		to := netip.AddrPortFrom(l.gateway, gatewayPort)
-		send(&l.flows, flows, func() (int, error) { return l.wire.connect(ctx, at, to, flows) })
+		send(&l.flows, flows, func() (int, error) { return l.wire.Connect(ctx, at, to, flows) })
 	} else {
 		l.flows = nil
 	}
 	return g.Wait()
 }
 
-func (l *lanSensor) gatewayResult() state.CheckResult {
+func (l *sensor) gatewayResult() state.CheckResult {
 	silent := l.requests.count(sample.silent)
 	switch {
 	case !l.up:
@@ -198,7 +198,7 @@ func (l *lanSensor) gatewayResult() state.CheckResult {
 	return state.CheckUnsure
 }
 
-func (l *lanSensor) flappingResult() state.CheckResult {
+func (l *sensor) flappingResult() state.CheckResult {
 	if l.lastFlap > 0 && l.round-l.lastFlap < flappingFor {
 		return state.CheckFails
 	}
@@ -206,7 +206,7 @@ func (l *lanSensor) flappingResult() state.CheckResult {
 }
 
 // losesNoFlow reports whether some target responds to all flows. The own link is good then.
-func (l *lanSensor) losesNoFlow() bool {
+func (l *sensor) losesNoFlow() bool {
 	for _, h := range l.peers {
 		if h.clean() {
 			return true
@@ -216,7 +216,7 @@ func (l *lanSensor) losesNoFlow() bool {
 }
 
 // seesNoLoss reports whether there are peers, and none loses only some SYNs.
-func (l *lanSensor) seesNoLoss() bool {
+func (l *sensor) seesNoLoss() bool {
 	for _, h := range l.peers {
 		if h.suspect() {
 			return false
@@ -226,7 +226,7 @@ func (l *lanSensor) seesNoLoss() bool {
 }
 
 // lossyPeers returns the addresses of the peers that lose some of the SYNs.
-func (l *lanSensor) lossyPeers() (addrs []netip.Addr) {
+func (l *sensor) lossyPeers() (addrs []netip.Addr) {
 	for to, h := range l.peers {
 		if h.lossy() {
 			addrs = append(addrs, to.Addr())
@@ -235,7 +235,7 @@ func (l *lanSensor) lossyPeers() (addrs []netip.Addr) {
 	return addrs
 }
 
-func (l *lanSensor) lossResult() state.CheckResult {
+func (l *sensor) lossResult() state.CheckResult {
 	flows := l.flows
 	if flows.lostPercent() >= limitedPercent {
 		flows = nil

@@ -1,4 +1,5 @@
-package floating
+// Package lan observes this node's link and its gateway, on each LAN that an external address depends on.
+package lan
 
 import (
 	"cmp"
@@ -9,35 +10,37 @@ import (
 	"slices"
 	"sync"
 
+	"nodenet/internal/paths/neighbor"
 	"nodenet/internal/placement"
 	"nodenet/internal/state"
-	"nodenet/lb/announce"
 )
 
 const (
-	// maxStandbys of an address check their links, so that a large cluster does not flood its gateway.
-	maxStandbys = 4
+	// MaxStandbys of an address check their links, so that a large cluster does not flood its gateway.
+	MaxStandbys = 4
 	maxSensors  = 8
 	probedPeers = 2
 )
 
-// lanSensors has a sensor for each LAN that an external address depends on. Only setLinks is safe for concurrent use.
-type lanSensors struct {
-	log     *slog.Logger
-	newWire func() wire
-	sensors map[netip.Prefix]*lanSensor
+// Sensors has a sensor for each LAN that an external address depends on. Only SetLinks is safe for concurrent use.
+type Sensors struct {
+	Log     *slog.Logger
+	NewWire func() Wire
+
+	sensors map[netip.Prefix]*sensor
 
 	mu            sync.Mutex
-	attached      map[netip.Prefix]attachment // by links with a carrier
+	attached      map[netip.Prefix]Attachment // by links with a carrier
 	carrierLosses map[netip.Prefix]int        // since the last round; nil: no sensor runs
 }
 
-func (s *lanSensors) setLinks(links []announce.Link) {
-	attached := map[netip.Prefix]attachment{}
+// SetLinks replaces the host's links. It must see each loss of a carrier.
+func (s *Sensors) SetLinks(links []neighbor.Link) {
+	attached := map[netip.Prefix]Attachment{}
 	for _, l := range links {
 		for _, p := range l.Addrs {
 			if _, found := attached[p.Masked()]; l.Up && !found {
-				attached[p.Masked()] = attachment{index: l.Index, mac: l.MAC, addr: p.Addr()}
+				attached[p.Masked()] = Attachment{index: l.Index, mac: l.MAC, addr: p.Addr()}
 			}
 		}
 	}
@@ -51,8 +54,8 @@ func (s *lanSensors) setLinks(links []announce.Link) {
 	s.attached = attached
 }
 
-// resume starts the sensors of the stored record.
-func (s *lanSensors) resume(checks []state.FitnessCheck) {
+// Resume starts the sensors of the stored record.
+func (s *Sensors) Resume(checks []state.FitnessCheck) {
 	for _, c := range checks {
 		if c.Kind != state.FaultGateway {
 			continue
@@ -65,12 +68,12 @@ func (s *lanSensors) resume(checks []state.FitnessCheck) {
 }
 
 // need returns the sensor of a LAN; nil: there are too many.
-func (s *lanSensors) need(lan netip.Prefix) *lanSensor {
+func (s *Sensors) need(lan netip.Prefix) *sensor {
 	if s.sensors == nil {
-		s.sensors = map[netip.Prefix]*lanSensor{}
+		s.sensors = map[netip.Prefix]*sensor{}
 	}
 	if s.sensors[lan] == nil && len(s.sensors) < maxSensors {
-		s.sensors[lan] = &lanSensor{wire: s.newWire()}
+		s.sensors[lan] = &sensor{wire: s.NewWire()}
 	}
 	l := s.sensors[lan]
 	if l != nil {
@@ -79,13 +82,13 @@ func (s *lanSensors) need(lan netip.Prefix) *lanSensor {
 	return l
 }
 
-// observe runs one round of all sensors. One that is not needed goes on for a while: a node without a carrier is no
+// Observe runs one round of all sensors. One that is not needed goes on for a while: a node without a carrier is no
 // candidate, but must count the outage.
-func (s *lanSensors) observe(ctx context.Context, c *comparison) {
+func (s *Sensors) Observe(ctx context.Context, v *state.View, contests []placement.Contest) {
 	s.mu.Lock()
 	attached := s.attached
 	s.mu.Unlock()
-	for _, lan := range s.needed(c, attached) {
+	for _, lan := range s.needed(v, contests, attached) {
 		s.need(lan)
 	}
 
@@ -101,14 +104,14 @@ func (s *lanSensors) observe(ctx context.Context, c *comparison) {
 	for lan, l := range s.sensors {
 		l.unneeded++
 		if l.unneeded > flapRounds {
-			l.wire.close()
+			l.wire.Close()
 			delete(s.sensors, lan)
 			continue
 		}
-		l.setPeers(peersOn(lan, c))
+		l.setPeers(peersOn(lan, v, contests))
 		running.Go(func() {
 			if err := l.observe(ctx, attached[lan], losses[lan]); err != nil {
-				s.log.Debug("LAN not checked", "lan", lan, "err", err)
+				s.Log.Debug("LAN not checked", "lan", lan, "err", err)
 			}
 		})
 	}
@@ -117,14 +120,14 @@ func (s *lanSensors) observe(ctx context.Context, c *comparison) {
 
 // needed returns the LANs of the addresses that this node holds or is next in line for. Routed addresses and DNS also
 // depend on the uplink. A node with a penalty keeps checking, or it would never see the fault end.
-func (s *lanSensors) needed(c *comparison, attached map[netip.Prefix]attachment) (lans []netip.Prefix) {
-	self := c.v.NodeByID(c.v.Self)
-	if self == nil || len(c.contests) == 0 {
+func (s *Sensors) needed(v *state.View, contests []placement.Contest, attached map[netip.Prefix]Attachment) (lans []netip.Prefix) {
+	self := v.NodeByID(v.Self)
+	if self == nil || len(contests) == 0 {
 		return nil
 	}
 	uplinks := sync.OnceValue(func() []netip.Prefix { return s.uplinks(self, attached) })
-	for i := range c.contests {
-		x := &c.contests[i]
+	for i := range contests {
+		x := &contests[i]
 		if !slices.ContainsFunc(nextInLine(x), func(n *state.NodeView) bool { return n.Self }) {
 			continue
 		}
@@ -151,7 +154,7 @@ func (s *lanSensors) needed(c *comparison, attached map[netip.Prefix]attachment)
 // nextInLine returns the holders of an address, and the first live candidates.
 func nextInLine(x *placement.Contest) (nodes []*state.NodeView) {
 	for _, n := range x.Candidates {
-		if n.Responds() && (len(nodes) < maxStandbys || slices.Contains(x.Holders, n.ID)) {
+		if n.Responds() && (len(nodes) < MaxStandbys || slices.Contains(x.Holders, n.ID)) {
 			nodes = append(nodes, n)
 		}
 	}
@@ -159,9 +162,9 @@ func nextInLine(x *placement.Contest) (nodes []*state.NodeView) {
 }
 
 // uplinks returns, for each IP version, the first LAN that the default route uses.
-func (s *lanSensors) uplinks(self *state.NodeView, attached map[netip.Prefix]attachment) (lans []netip.Prefix) {
-	w := s.newWire()
-	defer w.close()
+func (s *Sensors) uplinks(self *state.NodeView, attached map[netip.Prefix]Attachment) (lans []netip.Prefix) {
+	w := s.NewWire()
+	defer w.Close()
 	for _, l := range self.LANs {
 		lan := l.Addr.Masked()
 		at, up := attached[lan]
@@ -170,8 +173,8 @@ func (s *lanSensors) uplinks(self *state.NodeView, attached map[netip.Prefix]att
 		}
 		if sensor := s.sensors[lan]; sensor != nil && sensor.uplink {
 			lans = append(lans, lan)
-		} else if index, _, err := w.defaultRoute(at.addr, 0); err != nil {
-			s.log.Debug("uplink not found", "lan", lan, "err", err)
+		} else if index, _, err := w.DefaultRoute(at.addr, 0); err != nil {
+			s.Log.Debug("uplink not found", "lan", lan, "err", err)
 		} else if index == at.index {
 			lans = append(lans, lan)
 		}
@@ -180,18 +183,18 @@ func (s *lanSensors) uplinks(self *state.NodeView, attached map[netip.Prefix]att
 }
 
 // peersOn returns the sync ports of the nodes next in line on a LAN that follow this node by ID, so that two probe each.
-func peersOn(lan netip.Prefix, c *comparison) (ports []netip.AddrPort) {
+func peersOn(lan netip.Prefix, v *state.View, contests []placement.Contest) (ports []netip.AddrPort) {
 	addrs := map[*state.NodeView]netip.Addr{}
-	for i := range c.contests {
-		for _, n := range nextInLine(&c.contests[i]) {
+	for i := range contests {
+		for _, n := range nextInLine(&contests[i]) {
 			at := slices.IndexFunc(n.LANs, func(l state.LAN) bool { return l.Addr.Masked() == lan })
-			if at >= 0 && !n.Self && !c.v.Apart(n, n.LANs[at].Addr.Addr()) {
+			if at >= 0 && !n.Self && !v.Apart(n, n.LANs[at].Addr.Addr()) {
 				addrs[n] = n.LANs[at].Addr.Addr()
 			}
 		}
 	}
 	turn := func(n *state.NodeView) state.NodeID {
-		if n.ID < c.v.Self {
+		if n.ID < v.Self {
 			return "~" + n.ID
 		}
 		return n.ID
@@ -203,15 +206,12 @@ func peersOn(lan netip.Prefix, c *comparison) (ports []netip.AddrPort) {
 	return ports
 }
 
-func (s *lanSensors) observations(c *comparison) (out []observation) {
-	for lan, l := range s.sensors {
-		out = append(out, c.lan(lan, l)...)
-	}
-	return out
-}
+// Idle reports whether no sensor runs.
+func (s *Sensors) Idle() bool { return len(s.sensors) == 0 }
 
-func (s *lanSensors) close() {
+// Close releases the sockets.
+func (s *Sensors) Close() {
 	for _, l := range s.sensors {
-		l.wire.close()
+		l.wire.Close()
 	}
 }

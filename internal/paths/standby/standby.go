@@ -1,14 +1,19 @@
-package announce
+// Package standby notices a power cut of a floating IP's holder within a second. The node that is next in line probes
+// the holder's kernel, and other nodes confirm a silence as witnesses.
+package standby
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/netip"
-	"slices"
+	"sync"
 	"time"
 
 	"nodenet/internal/base/reconcile"
+	"nodenet/internal/base/supervise"
+	"nodenet/internal/paths/neighbor"
 	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )
@@ -26,25 +31,56 @@ const (
 
 var errResponds = errors.New("it responds")
 
+// Options of a Watcher.
+type Options struct {
+	Cluster Cluster
+	Listen  neighbor.Listener
+	Gateway func(neighbor.Link, netip.Addr) (netip.Addr, error)
+	Log     *slog.Logger
+	Part    *supervise.Part
+}
+
+// Watcher runs this node's standbys, and serves those of other nodes as a witness. It is safe for concurrent use.
+type Watcher struct {
+	opt     Options
+	running sync.WaitGroup // standbys and their calls
+
+	mu        sync.Mutex
+	view      *state.View
+	links     []neighbor.Link
+	standbys  map[state.NodeID]*standby  // by holder
+	witnessed map[state.NodeID]time.Time // since when this node, as a witness, found a holder silent
+}
+
+// New returns a Watcher that probes nothing until Set.
+func New(o Options) *Watcher { return &Watcher{opt: o, witnessed: map[state.NodeID]time.Time{}} }
+
+// Wait returns when all standbys have ended, after the context of Set.
+func (s *Watcher) Wait() { s.running.Wait() }
+
 // standby watches the kernel of a node whose addresses this node would take next.
 type standby struct {
-	s    *Speaker
-	link Link
+	s    *Watcher
+	link neighbor.Link
 	stop context.CancelFunc
-	// watch is guarded by the Speaker's mutex. Only its witnesses change.
+	// watch is guarded by the Watcher's mutex. Only its witnesses change.
 	watch placement.Watch
 }
 
-// standBy starts and stops standbys, so that there is one for each watch of the plan.
-func (s *Speaker) standBy(ctx context.Context) {
+// Set starts and stops standbys, so that there is one for each watch. They run until ctx ends.
+func (s *Watcher) Set(ctx context.Context, v *state.View, links []neighbor.Link, watches []placement.Watch) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.view = v
+	s.links = links
 	kept := map[state.NodeID]*standby{}
-	for _, w := range s.plan.watches {
-		link := linkFor(s.links, w.Holder.Addr)
+	for _, w := range watches {
+		link := neighbor.LinkFor(s.links, w.Holder.Addr)
 		if link == nil || !link.Up || s.opt.Cluster == nil {
 			continue
 		}
 		b := s.standbys[w.Holder.Node]
-		if b != nil && b.watch.Holder == w.Holder && b.link.equal(*link) {
+		if b != nil && b.watch.Holder == w.Holder && b.link.Equal(*link) {
 			b.watch = w
 			delete(s.standbys, w.Holder.Node)
 		} else {
@@ -56,7 +92,7 @@ func (s *Speaker) standBy(ctx context.Context) {
 	s.standbys = kept
 }
 
-func (s *Speaker) startStandby(ctx context.Context, link Link, w placement.Watch) *standby {
+func (s *Watcher) startStandby(ctx context.Context, link neighbor.Link, w placement.Watch) *standby {
 	ctx, stop := context.WithCancel(ctx)
 	b := &standby{s: s, link: link, watch: w, stop: stop}
 	s.running.Go(func() {
@@ -68,7 +104,14 @@ func (s *Speaker) startStandby(ctx context.Context, link Link, w placement.Watch
 	return b
 }
 
-func (s *Speaker) stopStandbys() {
+// Stop ends all standbys.
+func (s *Watcher) Stop() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.stopStandbys()
+}
+
+func (s *Watcher) stopStandbys() {
 	for _, b := range s.standbys {
 		b.stop()
 	}
@@ -77,9 +120,9 @@ func (s *Speaker) stopStandbys() {
 
 // run probes the holder until ctx ends, unless the link cannot be opened.
 func (b *standby) run(ctx context.Context, holder placement.Station) {
-	p, err := openProber(b.s.opt.System, b.link, holder)
+	p, err := openProber(b.s.opt.Listen, b.link, holder)
 	if err != nil {
-		b.s.log.Warn("holder of a floating IP is not probed: failover waits for gossip", "link", b.link.Name, "err", err)
+		b.s.opt.Log.Warn("holder of a floating IP is not probed: failover waits for gossip", "link", b.link.Name, "err", err)
 		return
 	}
 	defer p.close()
@@ -118,11 +161,11 @@ func (b *standby) suspect(ctx context.Context, p *prober) error {
 	since := time.Now()
 	if err := b.confirm(ctx, p, w); err != nil {
 		if !errors.Is(err, errResponds) && ctx.Err() == nil {
-			b.s.log.Info("holder of a floating IP misses this node's probes, and keeps it", "peer", w.Name, "why", err)
+			b.s.opt.Log.Info("holder of a floating IP misses this node's probes, and keeps it", "peer", w.Name, "why", err)
 		}
 		return err
 	}
-	b.s.log.Warn("holder of a floating IP does not respond on the LAN", "peer", w.Name, "addr", w.Holder.Addr,
+	b.s.opt.Log.Warn("holder of a floating IP does not respond on the LAN", "peer", w.Name, "addr", w.Holder.Addr,
 		"witnesses", len(w.Witnesses))
 	b.s.opt.Cluster.Unreachable(w.Holder.Node, since)
 	for _, witness := range w.Witnesses {
@@ -182,13 +225,12 @@ func (b *standby) confirm(ctx context.Context, p *prober, w placement.Watch) err
 
 // gateway returns the link's default gateway, in the IP version by which the holder is probed.
 func (b *standby) gateway(holder placement.Station) (placement.Station, error) {
-	list, err := b.s.opt.System.Gateways(b.link)
+	gateway, err := b.s.opt.Gateway(b.link, holder.Addr)
 	if err != nil {
 		return placement.Station{}, err
 	}
-	i := slices.IndexFunc(list, func(a netip.Addr) bool { return a.Is4() == holder.Addr.Is4() })
-	if i < 0 {
+	if !gateway.IsValid() {
 		return placement.Station{}, fmt.Errorf("%s has neither a third node nor a gateway", b.link.Name)
 	}
-	return placement.Station{Addr: list[i]}, nil
+	return placement.Station{Addr: gateway}, nil
 }

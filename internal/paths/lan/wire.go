@@ -1,4 +1,4 @@
-package floating
+package lan
 
 import (
 	"bytes"
@@ -18,8 +18,8 @@ import (
 	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/nd"
 	"nodenet/internal/paths"
+	"nodenet/internal/paths/neighbor"
 	"nodenet/internal/paths/synprobe"
-	"nodenet/lb/announce"
 )
 
 const (
@@ -30,51 +30,54 @@ const (
 	broadcastRounds = 60
 )
 
-// attachment is where this node is on a LAN.
-type attachment struct {
+// Attachment is where this node is on a LAN.
+type Attachment struct {
 	index int
-	mac   announce.MAC
+	mac   neighbor.MAC
 	addr  netip.Addr
 }
 
-// wire is how the checks of one LAN reach the host. An error is one of this host, and says nothing about the LAN.
-type wire interface {
-	// defaultRoute is paths.DefaultRoute.
-	defaultRoute(from netip.Addr, link int) (index int, gateway netip.Addr, err error)
-	// solicit sends ARP requests or neighbor solicitations, and counts the responses.
-	solicit(ctx context.Context, at attachment, gateway netip.Addr, requests int) (int, error)
-	// connect sends SYNs from different ports, and counts the responses. It is safe for concurrent use.
-	connect(ctx context.Context, at attachment, to netip.AddrPort, flows int) (int, error)
-	close()
+// Wire is how the checks of one LAN reach the host. An error is one of this host, and says nothing about the LAN.
+type Wire interface {
+	// DefaultRoute is paths.DefaultRoute.
+	DefaultRoute(from netip.Addr, link int) (index int, gateway netip.Addr, err error)
+	// Solicit sends ARP requests or neighbor solicitations, and counts the responses.
+	Solicit(ctx context.Context, at Attachment, gateway netip.Addr, requests int) (int, error)
+	// Connect sends SYNs from different ports, and counts the responses. It is safe for concurrent use.
+	Connect(ctx context.Context, at Attachment, to netip.AddrPort, flows int) (int, error)
+	Close()
 }
 
 // hostWire asks the gateway by ARP or neighbor discovery, which it must answer even if it ignores or limits pings. A
 // packet socket leaves the kernel's neighbor entry alone, and needs no conntrack entry.
 type hostWire struct {
 	fd        int
-	at        attachment // for which fd is open; zero: it is not
+	at        Attachment // for which fd is open; zero: it is not
 	gateway   netip.Addr
-	mac       announce.MAC // of the gateway
+	mac       neighbor.MAC // of the gateway
 	broadcast int          // rounds until mac is used
 }
 
-func (*hostWire) defaultRoute(from netip.Addr, link int) (int, netip.Addr, error) {
+// HostWire returns the Wire of this host.
+func HostWire() Wire { return new(hostWire) }
+
+func (*hostWire) DefaultRoute(from netip.Addr, link int) (int, netip.Addr, error) {
 	return paths.DefaultRoute(from, link)
 }
 
-func (*hostWire) connect(ctx context.Context, at attachment, to netip.AddrPort, flows int) (int, error) {
+func (*hostWire) Connect(ctx context.Context, at Attachment, to netip.AddrPort, flows int) (int, error) {
 	responded, err := synprobe.Series(ctx, synprobe.Target{From: at.addr, To: to, Link: at.index}, flows, 0, responseTime)
 	return len(slices.DeleteFunc(responded, func(yes bool) bool { return !yes })), err
 }
 
-func (w *hostWire) close() {
+func (w *hostWire) Close() {
 	if w.at.index != 0 {
 		_ = unix.Close(w.fd) // nothing is buffered
 	}
 	*w = hostWire{}
 }
 
-func (w *hostWire) solicit(ctx context.Context, at attachment, gateway netip.Addr, requests int) (int, error) {
+func (w *hostWire) Solicit(ctx context.Context, at Attachment, gateway netip.Addr, requests int) (int, error) {
 	if w.at != at || w.gateway != gateway {
 		if err := w.open(at, gateway); err != nil {
 			return 0, fmt.Errorf("open packet socket on interface %d: %w", at.index, err)
@@ -102,8 +105,8 @@ func (w *hostWire) solicit(ctx context.Context, at attachment, gateway netip.Add
 	return min(responses, requests), nil
 }
 
-func (w *hostWire) open(at attachment, gateway netip.Addr) error {
-	w.close()
+func (w *hostWire) open(at Attachment, gateway netip.Addr) error {
+	w.Close()
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return err
@@ -191,9 +194,9 @@ func (w *hostWire) receive() (responses int) {
 			continue
 		}
 		responses++
-		w.mac = announce.MAC(sender.Addr[:6])
+		w.mac = neighbor.MAC(sender.Addr[:6])
 		if w.gateway.Is4() { // with VRRP it differs from the frame's source
-			w.mac = announce.MAC(b[arpSenderMAC:])
+			w.mac = neighbor.MAC(b[arpSenderMAC:])
 		}
 	}
 	return responses
