@@ -79,6 +79,8 @@ type Node struct {
 	IngressAddresses []netip.Addr `json:"ingressAddresses,omitempty"`
 	// IngressDrain is how long a stop of the daemon may wait for running web requests.
 	IngressDrain spec.Duration `json:"ingressDrain,omitempty"`
+	// ARPRate is how many ARP and neighbour discovery packets each interface may send in a second; 0: the default.
+	ARPRate int `json:"arpRate,omitempty"`
 	// SlowPath turns off the flowtable and the flow cache.
 	SlowPath bool   `json:"slowPath,omitempty"`
 	StateDir string `json:"stateDir,omitempty"`

@@ -80,6 +80,8 @@ var nodeSettings = []spec.Setting[Node]{
 		func(n *Node) *[]netip.Addr { return &n.IngressAddresses }, sharedAddress),
 	spec.One("ingress_drain", "DURATION", "how long a restart of the ingress may wait for running requests (default: 10s)",
 		func(n *Node) *spec.Duration { return &n.IngressDrain }, spec.Between(time.Second, 24*time.Hour, time.Second)),
+	spec.One("arp_rate", "PACKETS", "ARP and neighbour discovery packets a second for floating IPs, on each interface (default: 9)",
+		func(n *Node) *int { return &n.ARPRate }, word.IntIn(9, 10000)),
 	spec.Flag("slow_path", "every packet passes the bridge and all rules, those of established connections too",
 		func(n *Node) *bool { return &n.SlowPath }),
 	spec.One("state_dir", "PATH", "directory of identity and saved state", func(n *Node) *string { return &n.StateDir },

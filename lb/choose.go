@@ -15,11 +15,25 @@ type candidate struct {
 	backend *state.BackendOf
 }
 
+// capacity yields the backends that would serve without faults.
+func (m *members) capacity(yield func(*state.BackendOf) bool) {
+	for _, c := range m.candidates {
+		if !yield(c.backend) {
+			return
+		}
+	}
+	for _, b := range m.suspects {
+		if !yield(b) {
+			return
+		}
+	}
+}
+
 // choose returns the backends that a policy gives connections to; none: the policy lets none have them.
-func (env *environment) choose(policy string, list []candidate) (out []weighted) {
-	choice := placement.OwnChoice(env, env.l.Self, policy)
+func (env *environment) choose(policy string, m *members) (out []weighted) {
+	choice := placement.OwnChoice(env, env.l.Self, policy).Among(m.capacity)
 	best := placement.Unused
-	for _, c := range list {
+	for _, c := range m.candidates {
 		rank := choice.Rank(c.backend)
 		if rank < best {
 			best = rank

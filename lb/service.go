@@ -112,6 +112,7 @@ func (d *derivation) straight(i int) bool {
 type members struct {
 	known      []weighted // ready or not
 	candidates []candidate
+	suspects   []*state.BackendOf // no candidates, because their nodes flap
 	lasting    []netip.AddrPort
 }
 
@@ -136,6 +137,9 @@ func (d *derivation) members(i int, offset uint16, network string) (out [len(nft
 		switch {
 		case b.Failed:
 		case !b.Ready && !b.Draining, b.PassedOver(i):
+			if b.Suspected && !b.PassedOver(i) {
+				m.suspects = append(m.suspects, b)
+			}
 			if connected {
 				m.lasting = append(m.lasting, to)
 			}
@@ -304,7 +308,7 @@ func (d *derivation) keepLifting(s *Frontend) {
 
 // balance fills the slots of a port.
 func (d *derivation) balance(s *Frontend, policy string, m *members) {
-	chosen := d.env.choose(policy, m.candidates)
+	chosen := d.env.choose(policy, m)
 	if len(chosen) == 0 {
 		return
 	}

@@ -5,13 +5,15 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/vishvananda/netlink"
 
-	"nodenet/internal/base/arp"
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/rtnl"
+	"nodenet/internal/paths/neighbor"
 	"nodenet/overlay/link"
 	"nodenet/spec"
 )
@@ -116,7 +118,6 @@ func (o *Overlay) Answers(ctx context.Context, i *spec.Interface) (mac string, e
 	if own, _ := p.link(dev); i.Kind == spec.LinkIPvlan {
 		dev = own.Parent // which gets the answers
 	}
-	var c *arp.Conn
 	var ifi *net.Interface
 	err = k.thread.Do(func() (err error) {
 		if ifi, err = net.InterfaceByName(dev); err != nil {
@@ -128,18 +129,40 @@ func (o *Overlay) Answers(ctx context.Context, i *spec.Interface) (mac string, e
 				mac = ifi.HardwareAddr.String() // the host does not answer itself
 			}
 		}
-		if err == nil && mac == "" {
-			c, err = arp.Listen(ifi.Index, ifi.HardwareAddr)
-		}
 		return err
 	})
 	if err != nil || mac != "" {
 		return mac, err
 	}
-	defer c.Close()
-	owner, err := c.Owner(ctx, a)
+	owner, err := k.ownerOf(ctx, ifi, a)
 	if err != nil {
 		return "", fmt.Errorf("probe on %s whether %s is free: %w", dev, a, err)
 	}
-	return owner.String(), nil
+	if owner == nil {
+		return "", nil
+	}
+	return owner.MAC.String(), nil
+}
+
+// ownerOf asks an interface's LAN for an address; nil: nobody has it. RFC 5227 wants seconds, which a container does
+// not have.
+func (k *netlinkKernel) ownerOf(ctx context.Context, ifi *net.Interface, a netip.Addr) (*neighbor.Response, error) {
+	const (
+		probes     = 3
+		probeEvery = 150 * time.Millisecond
+	)
+	link, err := neighbor.LinkOf(ifi)
+	if err != nil {
+		return nil, err
+	}
+	listen := func(l neighbor.Link, proto uint16, receive func(neighbor.Frame, error)) (s neighbor.Socket, err error) {
+		err = k.thread.Do(func() error {
+			s, err = neighbor.ListenForResponses(l, proto, receive)
+			return err
+		})
+		return s, err
+	}
+	prober := neighbor.Prober{Link: link, Listen: listen}
+	defer prober.Close()
+	return prober.Ask(ctx, neighbor.Query{Target: a, Anonymous: true}, probes, probeEvery)
 }

@@ -154,7 +154,7 @@ func backendNote(b *api.ServiceBackend, now time.Time) string {
 		notes[len(notes)-1] += " for " + age(now, b.Since)
 	}
 	if b.Ready && b.PathFault != "" {
-		notes = append(notes, "last resort: "+b.PathFault)
+		notes = append(notes, "avoided, last resort: "+b.PathFault)
 	}
 	if b.Ejected != "" {
 		notes = append(notes, "ejected from "+b.Ejected)

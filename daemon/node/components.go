@@ -28,7 +28,6 @@ import (
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/compat/oldmetrics"
-	"nodenet/internal/paths"
 	"nodenet/internal/paths/neighbor"
 	"nodenet/internal/paths/standby"
 	"nodenet/internal/paths/synprobe"
@@ -53,6 +52,7 @@ type components struct {
 	lb        *lb.LB
 	announce  *announce.Speaker
 	standby   *standby.Watcher
+	arpBudget *neighbor.Budget
 	dns       *dns.Server
 	dhcp      *dhcp.Server
 	dhcp6     *dhcp6.Server
@@ -115,13 +115,15 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 		StateDir: n.Config.Node.StateDir, ClusterTime: n.Now, LatestTime: n.latestTime,
 		Claim: func(at netip.AddrPort, open func() error) error { return n.ports.Claim(at, open) },
 	}
-	n.standby = standby.New(standby.Options{Cluster: latePeers{n}, Listen: neighbor.Listen, Gateway: paths.Gateway,
+	n.arpBudget = neighbor.NewBudget(n.Config.Node.ARPRate)
+	n.standby = standby.New(standby.Options{Cluster: latePeers{n}, Budget: n.arpBudget,
 		Log: log("announce"), Part: n.parts.of("announce")})
 	announceOptions := announce.Options{
 		Logger: log("announce"), Registry: reg, Part: n.parts.of("announce"),
 		Changed: n.linksChanged,
 		Ready:   n.mayAttract,
 		Standby: n.standby,
+		Budget:  n.arpBudget,
 	}
 	n.certs = n.newCerts()
 	n.webPlans.Former = n.certs.FormerRoutes

@@ -207,7 +207,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	env.Log, env.Part = n.Log.With("part", "moves"), n.parts.of("moves")
 	n.moves = leases.NewMoves(leases.MoveOptions{Env: env, Ports: bridgeport.Kernel{}, Admitted: n.lb.Wait,
 		Record: func(e api.Event) { n.events.Record(e) }})
-	n.faults = floating.NewFaults(n.Env)
+	n.faults = floating.NewFaults(n.Env, n.arpBudget)
 	n.floating = n.newFloating()
 	n.provider = provider.New(provider.Options{Env: n.Env, Dir: n.dir, Ready: n.mayAttract})
 	n.declarer = declare.New(declare.Options{

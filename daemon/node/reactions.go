@@ -8,7 +8,7 @@ import (
 )
 
 // setPathFaults lets placement avoid the backends behind faulty paths.
-func (n *Node) setPathFaults(faults map[state.NodeID]string) {
+func (n *Node) setPathFaults(faults map[state.NodeID]state.PathVerdict) {
 	if !testhook.NoReactions {
 		n.Store.SetPathFaults(faults)
 	}

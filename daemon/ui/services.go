@@ -95,7 +95,7 @@ func (l *look) backendTable(s *api.Service) table {
 		case !b.Ready:
 			state, lv = cmp.Or(b.Why, "not ready"), failing
 		case b.PathFault != "":
-			state = "last resort: " + b.PathFault
+			state = "avoided, last resort: " + b.PathFault
 			lv = warning
 		case b.Ejected != "":
 			state = "ejected from " + b.Ejected

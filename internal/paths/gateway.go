@@ -3,13 +3,13 @@ package paths
 import (
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/rtnl"
-	"nodenet/internal/paths/neighbor"
 )
 
 // Hardly any host has a route of its own for these reserved addresses (RFC 7526, RFC 5180). Looking them up is cheaper
@@ -19,29 +19,51 @@ var (
 	elsewhere6 = netip.MustParseAddr("2001:2::fffe")
 )
 
-// Gateway returns the default gateway on one link, in the IP version of a neighbour; invalid: there is none.
-func Gateway(l neighbor.Link, near netip.Addr) (netip.Addr, error) {
-	_, gateway, err := DefaultRoute(l.AddrNear(near), l.Index)
-	if gateway.Is4() != near.Is4() {
-		return netip.Addr{}, err
-	}
-	return gateway, err
+// Gateway is the next hop of a default route. The zero value means that there is no such route.
+type Gateway struct {
+	Link int        // index of the interface
+	Addr netip.Addr // invalid: the route has no next hop in its own IP version, as that of a VPN
 }
 
-// DefaultRoute returns the interface and the gateway of the default route for packets from an own address. link
-// restricts it to one interface, unless it is 0. The index is 0 without a route, and the gateway may be invalid.
-func DefaultRoute(from netip.Addr, link int) (index int, gateway netip.Addr, _ error) {
+// DefaultGateway returns the gateway of packets from an own address. The unspecified address stands for any of its IP
+// version. link restricts the lookup to one interface, unless it is 0.
+func DefaultGateway(from netip.Addr, link int) (Gateway, error) {
 	to := elsewhere6
 	if from.Is4() {
 		to = elsewhere4
 	}
-	routes, err := netlink.RouteGetWithOptions(to.AsSlice(),
-		&netlink.RouteGetOptions{SrcAddr: from.AsSlice(), OifIndex: link})
+	options := &netlink.RouteGetOptions{OifIndex: link}
+	if !from.IsUnspecified() {
+		options.SrcAddr = from.AsSlice()
+	}
+	routes, err := netlink.RouteGetWithOptions(to.AsSlice(), options)
 	switch {
 	case errors.Is(err, unix.ENETUNREACH), errors.Is(err, unix.EHOSTUNREACH), err == nil && len(routes) == 0:
-		return 0, netip.Addr{}, nil
+		return Gateway{}, nil
 	case err != nil:
-		return 0, netip.Addr{}, fmt.Errorf("look up the default route from %s: %w", from, err)
+		return Gateway{}, fmt.Errorf("look up the default route from %s: %w", from, err)
 	}
-	return routes[0].LinkIndex, rtnl.AddrOf(routes[0].Gw), nil
+	g := Gateway{Link: routes[0].LinkIndex}
+	if via := rtnl.AddrOf(routes[0].Gw); via.Is4() == from.Is4() {
+		g.Addr = via
+	}
+	return g, nil
+}
+
+// MAC returns the gateway's address from the kernel's neighbour table; nil: it is not resolved.
+func (g Gateway) MAC() (net.HardwareAddr, error) {
+	family := unix.AF_INET6
+	if g.Addr.Is4() {
+		family = unix.AF_INET
+	}
+	neighbors, err := rtnl.Dump(func() ([]netlink.Neigh, error) { return netlink.NeighList(g.Link, family) })
+	if err != nil {
+		return nil, fmt.Errorf("look up the MAC of gateway %s: %w", g.Addr, err)
+	}
+	for _, n := range neighbors {
+		if rtnl.AddrOf(n.IP) == g.Addr && len(n.HardwareAddr) == 6 {
+			return n.HardwareAddr, nil
+		}
+	}
+	return nil, nil
 }

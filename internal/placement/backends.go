@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"iter"
 	"net/netip"
 
 	"nodenet/internal/state"
@@ -15,9 +16,11 @@ type Rank uint8
 const (
 	// Distant backends are outside the node or zone that the policy prefers.
 	Distant Rank = 1 << iota
+	// Suspected backends are behind a path that has failed lately. See Among for when that counts.
+	Suspected
 	// Draining backends keep a service available that stops everywhere at once.
 	Draining
-	// Impaired backends are behind a broken or very lossy path.
+	// Impaired backends are behind a path that is broken or very lossy now.
 	Impaired
 	// Unused backends get no new connections, even if there is no other.
 	Unused
@@ -38,6 +41,7 @@ type Choice struct {
 	node     state.NodeID
 	policy   string
 	observer bool // the path faults of the backends are the node's own
+	suspects bool // suspicion counts
 }
 
 // OwnChoice returns this node's choice, for a caller that follows the changes of its surroundings itself.
@@ -50,6 +54,44 @@ func ChoiceAt(v *state.View, node state.NodeID, policy string) Choice {
 	return Choice{around: viewed{v}, node: node, policy: policy, observer: node == v.Self}
 }
 
+// Among returns the choice among the backends of one port or IP version. Suspicion counts only if it takes at most half
+// of their capacity, together with the paths that fail now. Beyond that the others would be overloaded, and it says
+// little about any one backend. Without Among, it does not count.
+func (c Choice) Among(backends iter.Seq[*state.BackendOf]) Choice {
+	total := 0
+	taken := 0
+	for b := range backends {
+		if !b.Ready && (b.Draining || !b.Suspected) {
+			continue
+		}
+		total += b.Capacity()
+		if b.PathFault != "" || b.Suspected {
+			taken += b.Capacity()
+		}
+	}
+	c.suspects = 2*taken <= total
+	return c
+}
+
+// For is Among for the backends of a service that serve a port or an IP version.
+func (c Choice) For(s *state.ServiceView, serves func(*state.BackendOf) bool) Choice {
+	return c.Among(func(yield func(*state.BackendOf) bool) {
+		for i := range s.Backends {
+			if b := &s.Backends[i]; serves(b) && !yield(b) {
+				return
+			}
+		}
+	})
+}
+
+// Avoids returns why a backend is only a last resort; empty: its path makes no difference.
+func (c Choice) Avoids(b *state.BackendOf) string {
+	if !c.observer || b.Suspected && !c.suspects {
+		return ""
+	}
+	return b.PathFault
+}
+
 // Rank returns a backend's rank.
 func (c Choice) Rank(b *state.BackendOf) (r Rank) {
 	switch {
@@ -59,7 +101,11 @@ func (c Choice) Rank(b *state.BackendOf) (r Rank) {
 	default:
 		return Unused
 	}
-	if b.PathFault != "" && c.observer {
+	switch {
+	case c.Avoids(b) == "":
+	case b.Suspected:
+		r |= Suspected
+	default:
 		r |= Impaired
 	}
 	switch {
@@ -84,6 +130,7 @@ func (c Choice) prefers(b *state.BackendOf) bool {
 
 // Best returns the lowest rank among the backends that serve a port or an IP version; Unused: the node uses none.
 func (c Choice) Best(s *state.ServiceView, serves func(*state.BackendOf) bool) Rank {
+	c = c.For(s, serves)
 	best := Unused
 	for i := range s.Backends {
 		if b := &s.Backends[i]; serves(b) {
@@ -95,6 +142,7 @@ func (c Choice) Best(s *state.ServiceView, serves func(*state.BackendOf) bool) R
 
 // Backends returns those that get new connections.
 func (c Choice) Backends(s *state.ServiceView, serves func(*state.BackendOf) bool) []*state.BackendOf {
+	c = c.For(s, serves)
 	best := c.Best(s, serves)
 	if best == Unused {
 		return nil
@@ -105,6 +153,7 @@ func (c Choice) Backends(s *state.ServiceView, serves func(*state.BackendOf) boo
 // Tiers returns Backends, and then the groups that a proxy tries when all of the earlier ones have failed. A group
 // with distant backends repeats the near ones. Draining backends are no fallback for ready ones.
 func (c Choice) Tiers(s *state.ServiceView, serves func(*state.BackendOf) bool) (tiers [][]*state.BackendOf) {
+	c = c.For(s, serves)
 	var present [Unused + 1]bool
 	for i := range s.Backends {
 		if b := &s.Backends[i]; serves(b) {
@@ -146,6 +195,8 @@ func (c Choice) WhyNot(b *state.BackendOf, best Rank) string {
 		return b.PathFault
 	case worse&Draining != 0:
 		return b.Why
+	case worse&Suspected != 0:
+		return b.PathFault
 	}
 	return "the service has `" + c.policy + "`, and a nearer backend"
 }

@@ -14,6 +14,9 @@ import (
 // Current reports whether all members have state.FeaturePlacement. Until then, the earlier elections apply.
 func Current(v *state.View) bool { return allHave(v, state.FeaturePlacement) }
 
+// ComparesOutages reports whether all members have state.FeatureOutages.
+func ComparesOutages(v *state.View) bool { return allHave(v, state.FeatureOutages) }
+
 func allHave(v *state.View, feature string) bool {
 	for i := range v.Nodes {
 		if !slices.Contains(v.Nodes[i].Features, feature) {

@@ -16,6 +16,9 @@ type Station struct {
 	Node state.NodeID // empty: it is no member
 	Addr netip.Addr   // its own
 	MAC  [6]byte      // zero: unknown
+
+	Advertise netip.Addr
+	SyncPort  uint16
 }
 
 // Watch is a holder of floating IPs whose kernel this node probes, because it is next in line for one of them.
@@ -111,7 +114,8 @@ func probedAt(v *state.View, self, holder *state.NodeView, floating netip.Addr) 
 func StationOn(n *state.NodeView, a netip.Addr) (Station, bool) {
 	for i := 0; n != nil && i < len(n.LANs); i++ {
 		if l := &n.LANs[i]; state.Covers(l.Addr, a) && len(l.MAC) == 6 {
-			return Station{Node: n.ID, Addr: l.Addr.Addr(), MAC: [6]byte(l.MAC)}, true
+			return Station{Node: n.ID, Addr: l.Addr.Addr(), MAC: [6]byte(l.MAC),
+				Advertise: n.Advertise, SyncPort: n.SyncAt()}, true
 		}
 	}
 	return Station{}, false

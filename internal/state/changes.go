@@ -36,7 +36,7 @@ type NodeParts uint8
 
 // The parts that differ in a change of a node. One that is added or removed differs in all.
 const (
-	NodeLiveness NodeParts = 1 << iota // what this node observes: the fields that come from Live, and PathFault
+	NodeLiveness NodeParts = 1 << iota // what this node observes: the fields that come from Live, and Path
 	NodeBlocks
 	NodeRest
 )
@@ -51,10 +51,10 @@ func (c *Changes) InNodes(parts NodeParts) bool {
 		if parts&NodeBlocks != 0 && !slices.Equal(a.Blocks, b.Blocks) || parts&NodeLiveness != 0 &&
 			(a.State != b.State || !a.Since.Equal(b.Since) || a.Serving != b.Serving || a.Flapping != b.Flapping ||
 				a.Stalled != b.Stalled || a.Unsteady != b.Unsteady || a.LastResort != b.LastResort ||
-				a.PathFault != b.PathFault) {
+				a.Path != b.Path) {
 			return true
 		}
-		a.PathFault = b.PathFault
+		a.Path = b.Path
 		a.Stalled, a.Unsteady, a.LastResort = b.Stalled, b.Unsteady, b.LastResort
 		a.State, a.Since, a.Serving, a.Flapping, a.Blocks = b.State, b.Since, b.Serving, b.Flapping, b.Blocks
 		return parts&NodeRest != 0 && !reflect.DeepEqual(a, b)

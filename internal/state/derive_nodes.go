@@ -19,7 +19,7 @@ func (d *derivation) node(id NodeID) (NodeView, bool) {
 	nv := NodeView{ID: id, Node: *n, State: live.State, Since: live.Since, Serving: live.Serving,
 		Flapping: live.Flapping, Refused: d.ownership.nodes[id].Why, WireGuard: d.ownership.wireGuards[id]}
 	nv.Stalled, nv.Unsteady, nv.LastResort = live.Stalled, live.Unsteady, live.LastResort
-	nv.PathFault = d.sn.pathFaults[id]
+	nv.Path = d.sn.pathFaults[id]
 	nv.Drain = d.drainOf(id, n)
 	switch {
 	case id == d.Self:
@@ -73,7 +73,7 @@ func (d *derivation) nodesStep() {
 		changed[id], d.changed.nodes = is, append(d.changed.nodes, id)
 		d.markExplicitOn(was)
 		d.markExplicitOn(is)
-		if was.faultOfAllPaths() != is.faultOfAllPaths() {
+		if was.ownFaults() != is.ownFaults() {
 			d.allServices()
 		}
 		if !drainedAlike(was, is) {
@@ -86,7 +86,7 @@ func (d *derivation) nodesStep() {
 			continue
 		}
 		if was.State != is.State || was.Serving != is.Serving || was.Flapping != is.Flapping || was.Refused != is.Refused ||
-			was.LastResort != is.LastResort || was.BackendFault() != is.BackendFault() {
+			was.LastResort != is.LastResort || was.Path != is.Path || was.reported() != is.reported() {
 			d.dirty.owners[id] = true
 		}
 		if is.Self || was.Advertise != is.Advertise || was.Underlay != is.Underlay ||

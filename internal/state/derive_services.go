@@ -296,7 +296,7 @@ func (s *ServiceView) equal(o *ServiceView) bool {
 func (s *ServiceView) shows(o *ServiceView) bool {
 	return s.VIP == o.VIP && s.VIP6 == o.VIP6 && slices.EqualFunc(s.Backends, o.Backends, func(a, b BackendOf) bool {
 		return a.Addr == b.Addr && a.Hostname == b.Hostname && a.Endpoint == b.Endpoint && a.Node == b.Node &&
-			a.Host == b.Host && a.PathFault == b.PathFault &&
+			a.Host == b.Host && a.PathFault == b.PathFault && a.Suspected == b.Suspected &&
 			a.Ready == b.Ready && a.Why == b.Why && a.Weight == b.Weight && a.Draining == b.Draining &&
 			a.Failed == b.Failed && a.OnDrained == b.OnDrained && slices.Equal(a.Targets, b.Targets) &&
 			a.Key == b.Key && a.Declared == b.Declared && a.Step == b.Step && a.By == b.By &&

@@ -130,6 +130,7 @@ func features() []Feature {
 		NewRule(FeatureCompaction, "compaction of the cluster state and failover of `network add`"),
 		NewRule(FeatureFitness, "failover of floating IPs from a failed load balancer or DNS server"),
 		NewRule(FeaturePlacement, "fast failover of floating IPs, and failover from half-broken nodes"),
+		NewRule(FeatureOutages, "floating IPs that stay in place when the switch pauses"),
 		NewFeature("lan-peers", "`peer` of a network on a LAN", hasLANPeers),
 		NewFeature("cluster-lan-peers", "`--peer` of a network on a LAN", func(n *ClusterNetwork) bool {
 			return hasLANPeers((*spec.Network)(n))
@@ -154,6 +155,10 @@ const FeaturePlacement = "placement"
 // FeatureRelayedReplies makes a half-broken node reply through the new holder of an address. An older holder would
 // track these replies, and stop passing the connection's segments on.
 const FeatureRelayedReplies = "relayed-replies"
+
+// FeatureOutages makes a node confirm a flapping link only if its peers did not share the outages. An older node
+// confirms it at once, so its addresses would move to the newer ones.
+const FeatureOutages = "shared-outages"
 
 // FeatureAuthNamespace is the rule by which a short name in the forward-auth label may mean a service outside the
 // default namespace.

@@ -1,26 +1,44 @@
 package state
 
-// damp takes the backends on flapping and dead nodes out of a service that has others.
-// One that has no others keeps them: a backend that may go away again is better
-// than none.
+// damp takes the backends on dead nodes out of a service that has others, and those on flapping nodes unless they are
+// more than half of its capacity. A backend that may go away again is better than none, or than an overloaded one.
 func (v *View) damp(sv *ServiceView) {
-	flapping := func(b *BackendOf) *NodeView {
-		if n := v.NodeByID(b.Node); n != nil && (n.Flapping || n.LastResort) && !n.Self {
+	unsteady := func(b *BackendOf) *NodeView {
+		if n := v.NodeByID(b.Node); b.Ready && n != nil && (n.Flapping || n.LastResort) && !n.Self {
 			return n
 		}
 		return nil
 	}
-	steady := false
+	steady := 0
+	flapping := 0
 	for i := range sv.Backends {
-		steady = steady || sv.Backends[i].Ready && flapping(&sv.Backends[i]) == nil
+		switch b := &sv.Backends[i]; {
+		case !b.Ready:
+		case unsteady(b) == nil:
+			steady += b.Capacity()
+		case !unsteady(b).LastResort:
+			flapping += b.Capacity()
+		}
 	}
 	for i := range sv.Backends {
 		b := &sv.Backends[i]
-		if n := flapping(b); steady && n != nil && b.Ready {
-			b.Ready, b.Why = false, n.Name+" is flapping"
-			if n.LastResort {
-				b.Why = n.Name + " is dead"
-			}
+		switch n := unsteady(b); {
+		case n == nil || steady+flapping == 0:
+		case n.LastResort:
+			b.Ready = false
+			b.Why = n.Name + " is dead"
+		case flapping <= steady:
+			b.Ready = false
+			b.Suspected = true
+			b.Why = n.Name + " is flapping"
 		}
 	}
+}
+
+// Capacity is the backend's part of its service's capacity: its weight once it has started.
+func (b *BackendOf) Capacity() int {
+	if b.Declared > 0 {
+		return int(b.Declared)
+	}
+	return max(1, int(b.Weight))
 }

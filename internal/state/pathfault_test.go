@@ -39,13 +39,13 @@ func TestPathFaultsReachBackends(t *testing.T) {
 	old := s.Snapshot().View()
 	for _, step := range []struct {
 		name    string
-		faults  map[NodeID]string
+		faults  map[NodeID]PathVerdict
 		want    []string // service, backend and fault
 		changed []string
 	}{
-		{"a is cut off", map[NodeID]string{a.id: "cut"},
+		{"a is cut off", map[NodeID]PathVerdict{a.id: {Reason: "cut"}},
 			[]string{"host 192.168.1.1 cut", "selected 10.244.1.2 cut"}, []string{"host", "selected"}},
-		{"b is lossy too", map[NodeID]string{a.id: "cut", b.id: "lossy"},
+		{"b is lossy too", map[NodeID]PathVerdict{a.id: {Reason: "cut"}, b.id: {Reason: "lossy"}},
 			[]string{"host 192.168.1.1 cut", "selected 10.244.1.2 cut", "selected 10.244.2.2 lossy", "workload 10.244.2.2 lossy"},
 			[]string{"selected", "workload"}},
 		{"both recover", nil, nil, []string{"host", "selected", "workload"}},
@@ -73,8 +73,8 @@ func TestPathFaultsReachBackends(t *testing.T) {
 		if !slices.Equal(changed, step.changed) {
 			t.Errorf("%s: services %v changed, want %v", step.name, changed, step.changed)
 		}
-		if fault := v.NodeByID(a.id).PathFault; fault != step.faults[a.id] {
-			t.Errorf("%s: node a has the fault %q", step.name, fault)
+		if fault := v.NodeByID(a.id).Path; fault != step.faults[a.id] {
+			t.Errorf("%s: node a has the verdict %+v", step.name, fault)
 		}
 		if !c.InNodes(NodeLiveness) || c.InNodes(NodeRest|NodeBlocks) {
 			t.Errorf("%s: the change does not count as one of liveness alone", step.name)
@@ -95,7 +95,7 @@ func TestSiteBackendAvoidsFaultyGateway(t *testing.T) {
 		"another gateway has a good path": {gateway: "b"},
 		"none has":                        {faultOfB: "lossy", gateway: "a", fault: "cut"},
 	} {
-		v := NewView(View{Nodes: []NodeView{{ID: "a", PathFault: "cut"}, {ID: "b", PathFault: c.faultOfB}}}, nil, nil)
+		v := NewView(View{Nodes: []NodeView{{ID: "a", Path: PathVerdict{Reason: "cut"}}, {ID: "b", Path: PathVerdict{Reason: c.faultOfB}}}}, nil, nil)
 		site := &BackendSite{Gateways: []NodeID{"a", "b"}, Paths: []SitePath{{Gateway: "a"}, {Gateway: "b"}}}
 		sv := &ServiceView{Backends: []BackendOf{{Site: site}}}
 		v.markPathFaults(sv)
@@ -111,11 +111,11 @@ func TestSiteBackendAvoidsFaultyGateway(t *testing.T) {
 // Probes pass a full conntrack table, so the node's record must say it. That is no fault of this node's paths.
 func TestFullConntrackTableIsBackendFault(t *testing.T) {
 	n := NodeView{Node: Node{Name: "node2", Fitness: Fitness{ConntrackFull: true}}}
-	if got := n.BackendFault(); got != "the conntrack table of node2 is full" {
+	if got := verdictOn(&n, &reportedFaults{}).Reason; got != "the conntrack table of node2 is full" {
 		t.Errorf("of a peer: %q", got)
 	}
 	n.Self = true
-	if got := n.BackendFault(); got != "" {
+	if got := verdictOn(&n, &reportedFaults{}).Reason; got != "" {
 		t.Errorf("of this node: %q", got)
 	}
 }
@@ -128,11 +128,11 @@ func TestFaultOfUnderlayIsBackendFault(t *testing.T) {
 	} {
 		n := NodeView{Node: Node{Name: "node2", Advertise: netip.MustParseAddr("192.168.1.12")}}
 		n.Fitness.Checks = []FitnessCheck{check}
-		if got := n.BackendFault(); got != want {
+		if got := verdictOn(&n, &reportedFaults{}).Reason; got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 		n.Underlay = netip.MustParseAddr("10.0.0.12")
-		if got := n.BackendFault(); got != "" {
+		if got := verdictOn(&n, &reportedFaults{}).Reason; got != "" {
 			t.Errorf("with tunnels on another LAN: %q", got)
 		}
 	}
@@ -157,5 +157,36 @@ func TestExplicitBackendOfDeadNodeIsLastResort(t *testing.T) {
 	v.markPathFaults(sv)
 	if b := sv.Backends[0]; b.PathFault != "node2 is down" || !b.Ready {
 		t.Errorf("got %+v", b)
+	}
+}
+
+func TestReportedFaultOfBothNodesIsNoFault(t *testing.T) {
+	lan := netip.MustParsePrefix("192.168.1.0/24")
+	for name, fitness := range map[string]Fitness{
+		"conntrack": {ConntrackFull: true},
+		"flapping":  {Checks: []FitnessCheck{{Kind: FaultFlapping, Scope: lan, Result: CheckFails, Penalty: PenaltyConfirmed}}},
+		"loss":      {Checks: []FitnessCheck{{Kind: FaultLoss, Scope: lan, Result: CheckFails, Penalty: PenaltyConfirmed}}},
+	} {
+		node := Node{Advertise: netip.MustParseAddr("192.168.1.11"), Fitness: fitness}
+		v := NewView(View{Self: "a", Nodes: []NodeView{{ID: "a", Self: true, Node: node}, {ID: "b", Node: node}}}, nil, nil)
+		sv := &ServiceView{Backends: []BackendOf{{Node: "b", Endpoint: "w", Ready: true}}}
+		if v.markPathFaults(sv); sv.Backends[0].PathFault != "" {
+			t.Errorf("%s: %q", name, sv.Backends[0].PathFault)
+		}
+	}
+}
+
+func TestFlappingNodesTakeAtMostHalf(t *testing.T) {
+	v := NewView(View{Self: "a", Nodes: []NodeView{{ID: "a"}, {ID: "b", Flapping: true}, {ID: "c", Flapping: true}}}, nil, nil)
+	for nodes, want := range map[string]int{"ab": 1, "aabc": 2, "abc": 3, "bc": 2} {
+		sv := &ServiceView{}
+		for _, id := range nodes {
+			sv.Backends = append(sv.Backends, BackendOf{Node: NodeID(id), Key: string(id), Ready: true})
+		}
+		v.damp(sv)
+		ready := slices.DeleteFunc(sv.Backends, func(b BackendOf) bool { return !b.Ready })
+		if len(ready) != want {
+			t.Errorf("backends on %s: %d are ready, want %d", nodes, len(ready), want)
+		}
 	}
 }

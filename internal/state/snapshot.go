@@ -75,7 +75,7 @@ type Snapshot struct {
 	conflicts map[ID]Conflict
 	losses    []Loss
 
-	pathFaults map[NodeID]string // see Store.SetPathFaults
+	pathFaults map[NodeID]PathVerdict // see Store.SetPathFaults
 
 	deriver *deriver
 	// Of a snapshot inside a Write: what was published before it, and what

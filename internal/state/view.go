@@ -104,7 +104,7 @@ type View struct {
 	live      map[NodeID]Live
 	liveRev   uint64
 
-	pathFaults map[NodeID]string // see Store.SetPathFaults
+	pathFaults map[NodeID]PathVerdict // see Store.SetPathFaults
 
 	contested                                         map[ID]Conflict // found while merging
 	nodeConflicts, networkConflicts, ingressConflicts []Conflict
@@ -291,9 +291,8 @@ type NodeView struct {
 	Blocks   []Block // sorted by network, prefix; those that are another's left out; all with a Range but for self
 	// See Live.
 	Stalled, Unsteady, LastResort bool
-	// PathFault says why this node's path to it is broken or very lossy; empty: no fault is known. It stays until the
-	// path has been good for a quiet period. Only this node observes it, so elections must not read it.
-	PathFault string
+	// Path is the verdict on this node's path to it. Only this node observes it, so elections must not read it.
+	Path PathVerdict
 	// TunnelPorts are the UDP ports of the node's tunnels, sorted.
 	TunnelPorts []uint16
 	Drain       *Drain       // nil: it is not drained
@@ -366,13 +365,15 @@ type BackendOf struct {
 	Node      NodeID   // of its endpoint; empty: explicit backend. See RunsOn.
 	Host      NodeID   // that has the address of an explicit backend; empty: none
 	Why       string   // why it is not ready
-	PathFault string   // why this node's path to it is broken or very lossy; it is the last resort then
+	PathFault string   // why this node's path to it is broken or very lossy, or was lately
 	By        NodeID   // whose check counts, if not that of its own node
 	OnDrained NodeID   // the drained node that runs it, also of an explicit backend; empty: none
 	Weight    uint16   // its share of new connections, 1 to 256; 0: 1
 	Declared  uint16   // its share once it has started; Weight may be scaled until then
 	Step      uint8    // how many eighths of its share it has while it starts slowly; 0: all
 	Ready     bool     // to be used
+	// Suspected: its fault is in a quiet period. That is the PathFault, or the flapping node that keeps it from being Ready.
+	Suspected bool
 	// Draining: no new connections unless there is no ready backend; flows
 	// stay. It is not Ready then.
 	Draining bool

@@ -81,6 +81,7 @@ type Options struct {
 	System  System           // nil: Host
 	Sockets *fdstore.Sockets // for Host; nil: memberships of groups end with the process
 	Standby *standby.Watcher // nil: no holder is probed, and failover waits for gossip
+	Budget  *neighbor.Budget // of packets; nil: no bound
 	// Ready reports whether this node serves a role as of a revision or a later one; nil: always. It takes no address
 	// before it serves the view that chose it: older rules may refuse the clients. It must not block.
 	Ready func(rev uint64, role state.Role) bool
@@ -107,16 +108,19 @@ type Speaker struct {
 	linksErr   error         // why links are not known
 	ports      map[int]*port // by interface index
 	announcers map[netip.Addr]*announcer
-	upAt       map[int]time.Time // by interface index: when a link that is up got its carrier, or the daemon started
+	absences   map[state.NodeID]absence // of the nodes whose addresses wait to be taken
+	upAt       map[int]time.Time        // by interface index: when a link that is up got its carrier, or the daemon started
 	kernel     kernel
 	status     []AddressStatus
 }
 
 // port is a link with its open connection.
 type port struct {
-	link  neighbor.Link
-	conn  Conn
-	addrs []netip.Addr // chosen ones on it
+	link    neighbor.Link
+	conn    Conn
+	addrs   []netip.Addr // chosen ones on it
+	listens bool         // for the announcements of addresses that this node may take
+	checkAt time.Time    // when any of addrs may be checked again
 }
 
 func (p *port) close() {
@@ -139,7 +143,7 @@ func New(o Options) (*Speaker, error) {
 		o.Standby = standby.New(standby.Options{})
 	}
 	s := &Speaker{opt: o, log: o.Logger, m: newMetrics(o.Registry), ports: map[int]*port{},
-		announcers: map[netip.Addr]*announcer{}}
+		announcers: map[netip.Addr]*announcer{}, absences: map[state.NodeID]absence{}}
 	s.relinked.Store(true)
 	s.loop = reconcile.New(reconcile.Options[*state.View]{
 		Name: "external addresses", Logger: s.log, Part: o.Part, Apply: s.pass, Reset: s.reset, Same: unaffected,
@@ -214,13 +218,10 @@ func (s *Speaker) pass(ctx context.Context, v *state.View, why reconcile.Why) (a
 	now := time.Now()
 	ready := s.opt.Ready(0, state.RoleService)
 	var next time.Time
-	sooner := func(t time.Time) {
-		if !t.IsZero() && (next.IsZero() || t.Before(next)) {
-			next = t
-		}
-	}
+	sooner := func(t time.Time) { next = earlier(next, t) }
 	for _, p := range s.ports {
 		p.addrs = nil
+		p.listens = false
 	}
 	maps.DeleteFunc(s.announcers, func(addr netip.Addr, a *announcer) bool {
 		gone := !slices.ContainsFunc(s.plan.Addrs, func(p placement.FloatingIP) bool { return p.Addr == addr })
@@ -241,6 +242,8 @@ func (s *Speaker) pass(ctx context.Context, v *state.View, why reconcile.Why) (a
 		a.port, a.why = nil, ""
 		if plan.Owner == s.plan.Self {
 			a.port, a.why = s.open(plan.Addr)
+		} else if s.plan.maySucceed(plan) {
+			s.listen(plan.Addr)
 		}
 		if a.phase == idle {
 			a.chosen = v.Rev
@@ -258,13 +261,16 @@ func (s *Speaker) pass(ctx context.Context, v *state.View, why reconcile.Why) (a
 		}
 		a.update(plan, a.port != nil && serves, s.kernel.answered(plan.Addr), now)
 		if a.port != was && a.phase == announced {
-			a.restart(now) // another MAC, or the old one on a link that was gone
+			a.newMAC = true
+			a.restart(now, redirect) // another MAC, or the old one on a link that was gone
 		}
-		sooner(a.step(now))
+	}
+	sooner(s.transmit(now))
+	for _, a := range s.announcers {
 		sooner(a.advertiseDNS(now))
 	}
 	for index, p := range s.ports {
-		if len(p.addrs) == 0 {
+		if len(p.addrs) == 0 && !p.listens {
 			p.close()
 			delete(s.ports, index)
 		} else if err := p.conn.Join(p.addrs); err != nil {
@@ -308,6 +314,13 @@ func (s *Speaker) open(addr netip.Addr) (p *port, why string) {
 	p.conn = conn
 	s.ports[link.Index] = p
 	return p, ""
+}
+
+// listen receives the owner's announcements of an address. Without them, this node probes it before it takes it.
+func (s *Speaker) listen(addr netip.Addr) {
+	if p, _ := s.open(addr); p != nil {
+		p.listens = true
+	}
 }
 
 // relink lists the links again, and closes those that are down or have another
@@ -378,14 +391,18 @@ func (s *Speaker) handle(p *port, f *neighbor.Frame, err error, now time.Time) b
 		return false // most of a LAN's packets
 	}
 	conflict := false
-	if a := s.announcers[m.Sender]; a != nil && a.port == p {
-		a.conflict(m.MAC, s.plan.Nodes[m.MAC], now)
-		conflict = true
+	if a := s.announcers[m.Sender]; a != nil {
+		a.hear(s.plan.Nodes[m.MAC], now)
+		conflict = a.port == p
+		if conflict {
+			a.conflict(m.MAC, s.plan.Nodes[m.MAC], now)
+		}
 	}
 	a := s.announcers[m.Addr]
 	if m.Sender == m.Addr || a == nil || a.phase != announced || a.port != p {
 		return conflict
 	}
+	s.opt.Budget.Take(p.link.Index, neighbor.Spare) // a client waits, so it goes even without room
 	if a.send("answer", neighbor.Answer(&m, p.link.MAC, p.link.Local)) {
 		s.m.replies.Inc()
 	}

@@ -33,6 +33,8 @@ const (
 	returnTime   = 20 * time.Second       // after its link came up, for which a node distrusts its view
 	watchHost    = 10 * time.Second       // the same while a host outside the cluster has it
 	checkEvery   = 5 * time.Second        // probes while a preferred node is dead: the LAN may heal before gossip
+	checkGap     = time.Second            // between those probes for different addresses
+	undisputed   = 5 * time.Second        // after which a node knows that it has the address alone
 	repeatEvery  = time.Minute            // announcements after the first ones
 	defendEvery  = time.Second            // announcements against another host's, at most
 	defendSlow   = 10 * time.Second       // the same after defendTimes (RFC 5227 §2.4)
@@ -44,6 +46,9 @@ const (
 // silence is how long the other host must not answer probes until it has
 // given the address up.
 func silence(every time.Duration) time.Duration { return every * 5 / 2 }
+
+// minAnnouncements are sent of a burst that the budget delays.
+const minAnnouncements = 3
 
 // burst is when announcements are sent after an address was taken, or after
 // something that may have given neighbours another MAC for it.
@@ -68,13 +73,24 @@ type announcer struct {
 	chosen uint64       // revision of the view that chose this node
 	former state.NodeID // that still has connections to the address, see Handover; empty: none
 
-	phase   phase
-	since   time.Time
-	first   time.Time // announcement of the burst
-	sent    int       // announcements since then
-	next    time.Time // announcement
-	probeAt time.Time
-	freeAt  time.Time // when the address is free unless a host answers before
+	phase    phase
+	since    time.Time
+	first    time.Time // announcement of the burst
+	sent     int       // announcements since then
+	next     time.Time // announcement
+	purpose  purpose   // of that announcement
+	newMAC   bool      // it changes the entries of neighbours
+	disputed time.Time // when another node may last have had the address
+	probeAt  time.Time
+	freeAt   time.Time // when the address is free unless a host answers before
+
+	// These decide when the address is free, see vacancy.go.
+	from       state.NodeID // that had it before this node; empty: none is known
+	heard      state.NodeID // that announced it last
+	heardAt    time.Time
+	vouched    bool // from was heard
+	released   bool // from is known not to have it any more
+	unanswered int  // probes
 
 	advertised time.Time // the last router advertisement, see rdnss.go; zero: none is in force
 	solicited  bool      // since then
@@ -134,6 +150,9 @@ func (a *announcer) update(plan *placement.FloatingIP, able, inherited bool, now
 	was := a.plan
 	a.plan = plan
 	a.noteFormer(was)
+	if was != nil && was.Owner != a.s.plan.Self {
+		a.from = was.Owner
+	}
 	switch {
 	case plan == nil || plan.Owner != a.s.plan.Self:
 		a.enter(idle, now, "another node is chosen")
@@ -142,17 +161,19 @@ func (a *announcer) update(plan *placement.FloatingIP, able, inherited bool, now
 		a.enter(waiting, now, "not ready, or no link to its LAN")
 	case a.phase <= waiting && inherited:
 		a.take(now, "it was answered for during a restart")
+		a.newMAC = false
 	case a.phase <= waiting:
-		a.probeAt, a.freeAt = now, now.Add(probeTime)
-		if slices.ContainsFunc(plan.Before(a.s.plan.Self), func(c placement.Candidate) bool { return c.State == state.Unknown }) {
-			a.freeAt = now.Add(probeUnknown)
-		}
+		a.beginProbing(now)
 		a.enter(probing, now, "this node is chosen")
 	case a.phase == announced && was != nil && slices.ContainsFunc(plan.Order, func(c placement.Candidate) bool {
 		// It may have had the address while the two nodes were cut off from each other.
 		return c.State == state.Alive && was.Rank(c.Node) >= 0 && !was.Living(c.Node)
 	}):
-		a.restart(now)
+		a.restart(now, redirect)
+	case a.phase == announced && was != nil && slices.ContainsFunc(plan.Order, func(c placement.Candidate) bool {
+		return was.Rank(c.Node) < 0
+	}):
+		a.repeat(now, reannounce) // the new candidate can take it over faster once it has heard that
 	}
 }
 
@@ -161,12 +182,22 @@ func (a *announcer) take(now time.Time, why string) {
 	a.conflictAt = time.Time{}
 	a.enter(announced, now, why)
 	a.probeAt = now.Add(checkEvery)
-	a.restart(now)
+	a.newMAC = true
+	a.next = now
+	a.purpose = introduce
+	if a.from != "" {
+		a.purpose = redirect
+	}
+	a.from = ""
+	a.restart(now, a.purpose)
 }
 
 // yield leaves the address to the rival until it is silent.
 func (a *announcer) yield(now time.Time, why string) {
 	a.defended = 0
+	a.from = a.node
+	a.vouched = a.node != ""
+	a.unanswered = 0
 	a.probeAt = now.Add(a.watch(now))
 	a.freeAt = now.Add(silence(a.watch(now)))
 	a.enter(yielded, now, why)
@@ -174,10 +205,14 @@ func (a *announcer) yield(now time.Time, why string) {
 
 // watch is how often the rival is asked whether it still has the address.
 func (a *announcer) watch(now time.Time) time.Duration {
-	switch {
-	case a.node == "":
+	if a.node == "" {
 		return watchHost
-	case a.returning(now):
+	}
+	return a.watchNode(now)
+}
+
+func (a *announcer) watchNode(now time.Time) time.Duration {
+	if a.returning(now) {
 		return watchReturn
 	}
 	return watchEvery
@@ -190,43 +225,32 @@ func (a *announcer) returning(now time.Time) bool {
 }
 
 // restart begins the burst of announcements again.
-func (a *announcer) restart(now time.Time) { a.first, a.sent, a.next = now, 0, now }
+func (a *announcer) restart(now time.Time, p purpose) {
+	a.disputed = now
+	a.repeat(now, p)
+}
 
-// step sends what is due, and returns when to call it again; zero: not before
-// something changes.
-func (a *announcer) step(now time.Time) time.Time {
-	every, due := probeEvery, a.freeAt
-	switch a.phase {
-	case idle, waiting:
-		return time.Time{}
-	case announced:
-		for !now.Before(a.next) {
-			a.announce()
-			if a.sent++; a.sent < len(burst) {
-				a.next = a.first.Add(burst[a.sent])
-			} else {
-				a.next = now.Add(repeatEvery)
-			}
-		}
-		if !slices.ContainsFunc(a.plan.Before(a.s.plan.Self), func(c placement.Candidate) bool { return !c.State.Living() }) {
-			return a.next
-		}
-		every, due = checkEvery, a.next
-	case yielded:
-		every = a.watch(now)
-	}
-	if a.phase != announced && !now.Before(a.freeAt) {
-		a.take(now, "no other host has it")
-		return a.step(now)
-	}
-	if !now.Before(a.probeAt) {
-		a.send("probe", a.question())
-		a.probeAt = now.Add(every)
-	}
-	if a.probeAt.Before(due) {
-		return a.probeAt
-	}
-	return due
+// repeat is restart without a doubt that this node has the address.
+func (a *announcer) repeat(now time.Time, p purpose) {
+	a.first = now
+	a.sent = 0
+	a.hurry(now, p)
+}
+
+// hurry makes the next announcement due.
+func (a *announcer) hurry(now time.Time, p purpose) {
+	a.next = earlier(a.next, now)
+	a.purpose = min(a.purpose, p)
+}
+
+// mayBePartitioned reports whether a preferred node is dead. The LAN may heal before gossip does.
+func (a *announcer) mayBePartitioned() bool {
+	return slices.ContainsFunc(a.plan.Before(a.s.plan.Self), func(c placement.Candidate) bool { return !c.State.Living() })
+}
+
+// awaitsPreferred reports whether the state of a preferred node is unknown.
+func (a *announcer) awaitsPreferred() bool {
+	return slices.ContainsFunc(a.plan.Before(a.s.plan.Self), func(c placement.Candidate) bool { return c.State == state.Unknown })
 }
 
 // question asks whether another host has the address. That of the web entry must stay with a node that restarts.
@@ -243,6 +267,9 @@ func (a *announcer) question() neighbor.Frame {
 func (a *announcer) conflict(mac neighbor.MAC, node state.NodeID, now time.Time) {
 	if a.phase <= waiting {
 		return
+	}
+	if node != "" {
+		a.s.absences[node] = absence{answered: now}
 	}
 	self := a.s.plan.Self
 	rank := a.plan.Rank(node)
@@ -264,6 +291,7 @@ func (a *announcer) conflict(mac neighbor.MAC, node state.NodeID, now time.Time)
 	}
 	switch {
 	case a.phase == yielded && node != "" && node == a.node:
+		a.unanswered = 0
 		a.freeAt = now.Add(silence(a.watch(now)))
 	case (a.plan.Role == state.RoleIngress || a.returning(now)) && a.phase == probing && node != a.former:
 		// Taking it would cut that node's connections, and this node may have started with old tables.
@@ -275,7 +303,7 @@ func (a *announcer) conflict(mac neighbor.MAC, node state.NodeID, now time.Time)
 		// not receive our announcements either.
 		a.rival, a.node = mac, node
 		a.yield(now, "a preferred node has it, which gossip does not reach")
-	case a.s.plan.current && a.phase == announced && a.sent >= len(burst) && !preferred && a.plan.Living(node):
+	case a.s.plan.current && a.phase == announced && now.Sub(a.disputed) >= undisputed && !preferred && a.plan.Living(node):
 		// This node has held the address undisputed, so the other one has taken it during an outage that this one
 		// did not notice, such as a pause of its VM.
 		a.rival, a.node = mac, node
@@ -292,23 +320,15 @@ func (a *announcer) conflict(mac neighbor.MAC, node state.NodeID, now time.Time)
 		}
 		a.defended++
 		a.defendedAt = now
-		a.announce()
+		a.hurry(now, redirect)
 	}
 }
 
-func (a *announcer) announce() {
-	if a.send("announce", neighbor.Announcement(a.addr, a.port.link.MAC, a.port.link.Local)...) {
-		a.s.m.announcements.Inc()
+// send reports whether a frame was sent.
+func (a *announcer) send(what string, f neighbor.Frame) bool {
+	err := a.port.conn.Send(f)
+	if err != nil {
+		a.s.log.Debug("frame not sent", "what", what, "addr", a.addr, "link", a.port.link.Name, "err", err)
 	}
-}
-
-// send reports whether all frames were sent.
-func (a *announcer) send(what string, frames ...neighbor.Frame) bool {
-	for _, f := range frames {
-		if err := a.port.conn.Send(f); err != nil {
-			a.s.log.Debug("frame not sent", "what", what, "addr", a.addr, "link", a.port.link.Name, "err", err)
-			return false
-		}
-	}
-	return true
+	return err == nil
 }

@@ -11,8 +11,10 @@ import (
 	"time"
 
 	"nodenet/internal/base/arp"
+	"nodenet/internal/paths"
 	"nodenet/internal/paths/neighbor"
 	"nodenet/internal/paths/standby"
+	"nodenet/internal/paths/synprobe"
 	"nodenet/internal/state"
 )
 
@@ -26,9 +28,16 @@ type lan struct {
 	side  map[neighbor.MAC]int             // of a cut
 	drops func(from, to neighbor.MAC) bool // nil: no frame is lost
 	log   []string                         // "+0.1s MAC what addr"
+
+	dropsSYN   func(to netip.Addr) bool // nil: no firewall does
+	sent       map[neighbor.MAC][]time.Time
+	announcers map[netip.Addr]neighbor.MAC // the last of each address
 }
 
-func newLAN(t *testing.T) *lan { return &lan{t: t, start: time.Now(), side: map[neighbor.MAC]int{}} }
+func newLAN(t *testing.T) *lan {
+	return &lan{t: t, start: time.Now(), side: map[neighbor.MAC]int{},
+		sent: map[neighbor.MAC][]time.Time{}, announcers: map[netip.Addr]neighbor.MAC{}}
+}
 
 // lanConn is a station's place on the LAN.
 type lanConn struct {
@@ -55,10 +64,12 @@ func (w *lanConn) Send(f neighbor.Frame) error {
 	}
 	w.l.mu.Lock()
 	defer w.l.mu.Unlock()
+	w.l.sent[w.mac] = append(w.l.sent[w.mac], time.Now())
 	what := "asks for"
 	switch {
 	case m.Sender == m.Addr && f.To[0]&1 != 0:
 		what = "announces"
+		w.l.announcers[m.Addr] = w.mac
 	case m.Sender == m.Addr:
 		what = "answers for"
 	case !m.Sender.IsValid():
@@ -70,7 +81,7 @@ func (w *lanConn) Send(f neighbor.Frame) error {
 	}
 	f.From = w.mac
 	for _, to := range w.l.conns {
-		if to != w && (w.l.drops == nil || !w.l.drops(w.mac, to.mac)) && w.l.side[to.mac] == w.l.side[w.mac] && (f.To[0]&1 != 0 || f.To == to.mac) {
+		if to != w && w.l.passes(w.mac, to.mac) && (f.To[0]&1 != 0 || f.To == to.mac) {
 			select {
 			case to.frames <- f:
 			default:
@@ -79,6 +90,11 @@ func (w *lanConn) Send(f neighbor.Frame) error {
 		}
 	}
 	return nil
+}
+
+// passes reports whether a frame arrives. l.mu is held.
+func (l *lan) passes(from, to neighbor.MAC) bool {
+	return (l.drops == nil || !l.drops(from, to)) && l.side[from] == l.side[to]
 }
 
 // receive calls f with each frame until the station is unplugged.
@@ -186,13 +202,41 @@ func (h *lanHost) Watch(context.Context) (<-chan struct{}, error) { return h.loo
 func (h *lanHost) Responder() (Responder, error)                  { return h.kernel, nil }
 
 // newStandby returns the Watcher of a daemon.
-func (h *lanHost) newStandby() *standby.Watcher {
-	return standby.New(standby.Options{Cluster: h.cluster, Log: slog.New(slog.DiscardHandler),
-		Gateway: func(neighbor.Link, netip.Addr) (netip.Addr, error) { return gatewayAddr, nil },
+func (h *lanHost) newStandby(budget *neighbor.Budget) *standby.Watcher {
+	return standby.New(standby.Options{Cluster: h.cluster, Budget: budget, Log: slog.New(slog.DiscardHandler),
+		NewSYNs: func() standby.SYNs { return &lanSYNs{l: h.l, mac: macN(h.i)} },
+		Gateway: func(netip.Addr, int) (paths.Gateway, error) { return paths.Gateway{Link: 2, Addr: gatewayAddr}, nil },
 		Listen: func(l neighbor.Link, _ uint16, receive func(neighbor.Frame, error)) (neighbor.Socket, error) {
 			return h.Open(l, receive)
 		}})
 }
+
+// lanSYNs reach the kernel of the node whose number is the last byte of their address.
+type lanSYNs struct {
+	l         *lan
+	mac       neighbor.MAC
+	responses []netip.AddrPort
+}
+
+func (s *lanSYNs) Send(t synprobe.Target) error {
+	addr := t.To.Addr().As16()
+	to := macN(int(addr[15]))
+	s.l.mu.Lock()
+	defer s.l.mu.Unlock()
+	s.l.log = append(s.l.log, fmt.Sprintf("+%.1fs %s connects to %s", time.Since(s.l.start).Seconds(), s.mac, t.To.Addr()))
+	exists := addr[15] < 10
+	if exists && s.l.passes(s.mac, to) && s.l.passes(to, s.mac) && (s.l.dropsSYN == nil || !s.l.dropsSYN(t.To.Addr())) {
+		s.responses = append(s.responses, t.To)
+	}
+	return nil
+}
+
+func (s *lanSYNs) Responses() ([]netip.AddrPort, error) {
+	defer s.Close()
+	return s.responses, nil
+}
+
+func (s *lanSYNs) Close() { s.responses = nil }
 
 func (h *lanHost) Open(l neighbor.Link, receive func(neighbor.Frame, error)) (Conn, error) {
 	c := h.l.plug(l.MAC)
@@ -218,7 +262,8 @@ func (h *lanHost) set(change func()) {
 
 // run starts the daemon with a view.
 func (h *lanHost) run(v *state.View) {
-	s, err := New(Options{System: h, Standby: h.newStandby(), Ready: func(rev uint64, _ state.Role) bool {
+	budget := neighbor.NewBudget(neighbor.DefaultRate)
+	s, err := New(Options{System: h, Budget: budget, Standby: h.newStandby(budget), Ready: func(rev uint64, _ state.Role) bool {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		return h.ready && (h.stuck == 0 || rev <= h.stuck)

@@ -48,6 +48,14 @@ func Elect(v *state.View) *Plan {
 	return p
 }
 
+// maySucceed reports whether this node is among the next in line for an address.
+func (p *Plan) maySucceed(f *placement.FloatingIP) bool {
+	const first = 4
+	rank := f.Rank(p.Self)
+	watched := slices.ContainsFunc(p.watches, func(w placement.Watch) bool { return w.Holder.Node == f.Owner })
+	return rank >= 0 && (rank < first || watched)
+}
+
 // withoutRouted removes the addresses that need no ARP. A service's address that only a static route could deliver
 // stays, and is reported: its `announce` has no effect.
 func withoutRouted(v *state.View, all []placement.FloatingIP) []placement.FloatingIP {

@@ -55,6 +55,7 @@ func (a *announcer) withdrawDNS() {
 func (a *announcer) sendRDNSS(lifetime time.Duration, options ...ndp.Option) {
 	all := netip.IPv6LinkLocalAllNodes()
 	options = append(options, &ndp.RecursiveDNSServer{Lifetime: lifetime, Servers: []netip.Addr{a.addr}})
+	a.s.opt.Budget.Take(a.port.link.Index, neighbor.Urgent) // it is rare, so it goes even without room
 	a.send("advertise", neighbor.NDFrame(&ndp.RouterAdvertisement{Options: options}, rdnssSource, all, neighbor.GroupMAC(all)))
 }
 

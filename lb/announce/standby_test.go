@@ -43,8 +43,14 @@ func current(list []state.NodeView) []state.NodeView {
 
 // newSite runs the nodes for a minute. They stop with the test.
 func newSite(t *testing.T, list []state.NodeView, addrs ...netip.Addr) *site {
+	return newSiteBeside(t, list, netip.Addr{}, addrs...)
+}
+
+// newSiteBeside is newSite on a LAN where a host outside the cluster has an address.
+func newSiteBeside(t *testing.T, list []state.NodeView, taken netip.Addr, addrs ...netip.Addr) *site {
 	s := &site{lan: newLAN(t), nodes: list, service: svc("web", addrs...)}
 	s.respond(gatewayMAC, gatewayAddr)
+	s.respond(strangerMAC, taken)
 	for i := 1; i <= len(list); i++ {
 		s.respond(macN(i), lansN(i)[0].Addr.Addr(), lansN(i)[1].Addr.Addr())
 		h := s.host(i)
@@ -75,6 +81,12 @@ func (s *site) drop(drops func(from, to neighbor.MAC) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.drops = drops
+}
+
+func (s *site) filterSYNs(drops func(to netip.Addr) bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.dropsSYN = drops
 }
 
 func (s *site) wantReports(want ...string) {
@@ -147,6 +159,23 @@ func TestPowerCut(t *testing.T) {
 	}
 }
 
+// TestPowerCutBehindFirewall: the sync port is open only on a management network.
+func TestPowerCutBehindFirewall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		list := current(nodes(3))
+		for i := range list {
+			list[i].Advertise = netip.AddrFrom4([4]byte{10, 0, 0, byte(i + 1)})
+		}
+		s := newSite(t, list, addrN(202))
+		s.filterSYNs(lansN(1)[0].Addr.Contains)
+		time.Sleep(time.Minute)
+		s.wantReports()
+		s.cut(macN(2))
+		time.Sleep(1200 * time.Millisecond)
+		wantWho(t, s.lan, addrN(202), 3)
+	})
+}
+
 // TestStandbyMovesNothing: node2 holds the address and is well. Its standby is node3, or node1 in a pair.
 func TestStandbyMovesNothing(t *testing.T) {
 	oneWay := func(from, to int) func(*site) {
@@ -156,6 +185,14 @@ func TestStandbyMovesNothing(t *testing.T) {
 		r := rand.New(rand.NewPCG(1, 1))
 		s.drop(func(_, _ neighbor.MAC) bool { return r.IntN(5) == 0 })
 		time.Sleep(10 * time.Minute)
+	}
+	pause := func(s *site) {
+		for range 5 {
+			s.drop(func(_, _ neighbor.MAC) bool { return true })
+			time.Sleep(2 * time.Second)
+			s.drop(nil)
+			time.Sleep(2100 * time.Millisecond)
+		}
 	}
 	readLate := func(s *site) {
 		for range 20 {
@@ -181,6 +218,9 @@ func TestStandbyMovesNothing(t *testing.T) {
 		"20 % loss in a pair":              {2, lossy},
 		"all daemons read late":            {3, readLate},
 		"both daemons read late":           {2, readLate},
+		"the holder drops SYNs":            {3, func(s *site) { s.filterSYNs(func(to netip.Addr) bool { return to == addrN(2) }) }},
+		"the switch pauses":                {3, pause},
+		"the switch of a pair pauses":      {2, pause},
 		"an outage of half a second": {3, func(s *site) {
 			s.cut(macN(2))
 			time.Sleep(500 * time.Millisecond)
@@ -226,9 +266,9 @@ func TestWhoProbes(t *testing.T) {
 		want  map[string]int // probes in ten seconds
 	}{
 		"two addresses of node2": {current(nodes(2)), []netip.Addr{addrN(200), addrN(202)},
-			map[string]int{macN(1).String() + " asks for 192.0.2.2": 40}},
+			map[string]int{macN(1).String() + " connects to 192.0.2.2": 40}},
 		"three nodes": {current(nodes(3)), []netip.Addr{addrN(202)},
-			map[string]int{macN(3).String() + " asks for 192.0.2.2": 40}},
+			map[string]int{macN(3).String() + " connects to 192.0.2.2": 40}},
 		"no floating IP":  {current(nodes(3)), nil, map[string]int{}},
 		"an older member": {older, []netip.Addr{addrN(202)}, map[string]int{}},
 	} {
@@ -240,7 +280,7 @@ func TestWhoProbes(t *testing.T) {
 				time.Sleep(10 * time.Second)
 				got := map[string]int{}
 				for _, line := range s.said() {
-					if _, what, _ := strings.Cut(line, " "); strings.Contains(what, "asks for") {
+					if _, what, _ := strings.Cut(line, " "); strings.Contains(what, "asks for") || strings.Contains(what, "connects") {
 						got[what]++
 					}
 				}

@@ -27,6 +27,15 @@ const maxAddressChecks = 16
 // probes miss a fault that depends only on the source ports of incoming packets. Elections do not read it.
 const peerLoss state.FaultKind = "peer-loss"
 
+// These kinds tell a link's own outages from shared ones. Elections do not read them either.
+const (
+	ownOutage  state.FaultKind = "outage"      // the node's link to the LAN carried nothing lately
+	peerOutage state.FaultKind = "peer-outage" // that of a peer did, while the node's own worked
+)
+
+// outageNews is the number of rounds with a working link in which the peers' records of a shared outage arrive.
+const outageNews = 6
+
 // comparison compares this node with the other candidates in one round.
 type comparison struct {
 	v        *state.View
@@ -65,20 +74,25 @@ func (c *comparison) lan(l *lan.Observation) []observation {
 		})
 		return o
 	}
-	// The record must have this fault before the link returns, and the peers cannot be asked until then. If they flap
-	// too, elections find equal penalties.
 	flapping := observe(state.FaultFlapping, l.Flapping)
-	flapping.better = true
-	flapping.confirmAfter = 0
+	c.compareOutages(&flapping, l)
 
 	// If this node sees the loss too, its own probes decide: the reports would be mutual.
 	loss := l.Loss
-	if l.CleanPeers > 0 && c.lossReports(l.LAN) >= l.CleanPeers {
+	if l.CleanPeers > 0 && c.reports(peerLoss, l.LAN, isWitness) >= l.CleanPeers {
 		loss = state.CheckFails
 	}
 	out := []observation{observe(state.FaultLoss, loss)}
 	for _, peer := range l.LossyPeers {
 		out = append(out, failing(peerLoss, netip.PrefixFrom(peer, peer.BitLen())))
+	}
+	for _, peer := range l.SilentPeers {
+		out = append(out, failing(peerOutage, netip.PrefixFrom(peer, peer.BitLen())))
+	}
+	if l.Interrupted {
+		outage := failing(ownOutage, l.LAN)
+		outage.Uplink = l.Uplink
+		out = append(out, outage)
 	}
 	if flapping.Result == state.CheckFails {
 		out = append(out, flapping)
@@ -89,15 +103,33 @@ func (c *comparison) lan(l *lan.Observation) []observation {
 	return out
 }
 
-// lossReports counts the peers that lose flows to this node on a LAN, but not to others.
-func (c *comparison) lossReports(lan netip.Prefix) (count int) {
+// compareOutages decides whether the outages of a flapping link were its own, or those of a switch that all nodes share.
+// The record must have the fault before the link returns, and the peers cannot be asked until then. But they have
+// reported the earlier outage, or their own.
+func (c *comparison) compareOutages(o *observation, l *lan.Observation) {
+	isPeer := func(n *state.NodeView) bool { return !n.Self && n.State != state.Dead }
+	if !placement.ComparesOutages(c.v) || c.reports(peerOutage, l.LAN, isPeer) > 0 {
+		o.better = true
+		o.confirmAfter = 0
+		return
+	}
+	// The peers' probes miss short outages.
+	o.confirmAfter = confirmCertain
+	o.better = l.Working >= outageNews && c.better(&o.FitnessCheck, func(x *placement.Contest, n *state.NodeView) bool {
+		return passes(n, state.FaultLoss, x.Subject) && !slices.ContainsFunc(n.Fitness.Checks,
+			func(check state.FitnessCheck) bool { return check.Kind == ownOutage && x.Concerns(&check) })
+	})
+}
+
+// reports counts the peers whose records have a check of a kind for this node's address on a LAN.
+func (c *comparison) reports(kind state.FaultKind, lan netip.Prefix, counts func(*state.NodeView) bool) (count int) {
 	self := c.v.NodeByID(c.v.Self)
 	reports := func(check state.FitnessCheck) bool {
-		return check.Kind == peerLoss && lan.Contains(check.Scope.Addr()) &&
+		return check.Kind == kind && lan.Contains(check.Scope.Addr()) &&
 			slices.ContainsFunc(self.LANs, func(l state.LAN) bool { return l.Addr.Addr() == check.Scope.Addr() })
 	}
 	for i := 0; self != nil && i < len(c.v.Nodes); i++ {
-		if n := &c.v.Nodes[i]; isWitness(n) && slices.ContainsFunc(n.Fitness.Checks, reports) {
+		if n := &c.v.Nodes[i]; counts(n) && slices.ContainsFunc(n.Fitness.Checks, reports) {
 			count++
 		}
 	}

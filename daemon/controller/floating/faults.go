@@ -19,6 +19,10 @@ import (
 // startRounds is how long the checks of a new daemon may take to find a fault again.
 const startRounds = 15
 
+// badRounds is for how long a path that has failed stays in the record, so that a flapping one stays there. Its own
+// quiet period is left out: those of two nodes differ, and the penalty has one too.
+const badRounds = 5
+
 // Faults keeps state.Node.Fitness up to date. It runs one round of checks a second while this node competes with
 // another for an external address, and has no timer otherwise. Times are counted in rounds, so they stretch when the
 // daemon is late. It is safe for concurrent use.
@@ -36,14 +40,16 @@ type Faults struct {
 	round    int
 	stored   state.Fitness // at the start
 	verdicts map[checkID]*verdict
-	view     *state.View // of contests
+	failed   map[state.NodeID]int // the last round in which the path to each failed
+	view     *state.View          // of contests
 	contests []placement.Contest
 }
 
 // NewFaults returns Faults that do nothing until Run.
-func NewFaults(env controller.Env) *Faults {
+func NewFaults(env controller.Env, budget *neighbor.Budget) *Faults {
 	return &Faults{Env: env, wake: make(chan struct{}, 1), verdicts: map[checkID]*verdict{},
-		lans: lan.Sensors{Log: env.Log, NewWire: lan.HostWire}}
+		failed: map[state.NodeID]int{},
+		lans:   lan.Sensors{Log: env.Log, NewWire: func() lan.Wire { return lan.HostWire(budget) }}}
 }
 
 // Record returns the part of the stored record, so that a restart moves no address.
@@ -165,9 +171,14 @@ func (f *Faults) isConntrackFull() bool {
 
 // badPaths returns them for the record. A new daemon keeps the stored ones until it has probed.
 func (f *Faults) badPaths(c *comparison) (bad []state.NodeID) {
+	maps.DeleteFunc(f.failed, func(_ state.NodeID, round int) bool { return f.round-round > badRounds })
 	for i := 0; len(c.contests) > 0 && i < len(c.v.Nodes); i++ {
 		n := &c.v.Nodes[i]
-		if n.PathFault != "" && n.State.Living() || f.round <= startRounds && slices.Contains(f.stored.BadPaths, n.ID) {
+		if n.Path.Failing {
+			f.failed[n.ID] = f.round
+		}
+		recent := f.failed[n.ID] > 0
+		if recent && n.State.Living() || f.round <= startRounds && slices.Contains(f.stored.BadPaths, n.ID) {
 			bad = append(bad, n.ID)
 		}
 	}
@@ -182,7 +193,7 @@ func (f *Faults) judge(observations []observation) (checks []state.FitnessCheck)
 		id := idOf(&o.FitnessCheck)
 		observed[id] = o
 		if f.verdicts[id] == nil {
-			f.verdicts[id] = &verdict{FitnessCheck: o.FitnessCheck}
+			f.verdicts[id] = resume(o.FitnessCheck)
 		}
 	}
 	for id, v := range f.verdicts {
@@ -201,7 +212,7 @@ func (f *Faults) judge(observations []observation) (checks []state.FitnessCheck)
 	}
 	maps.DeleteFunc(f.verdicts, func(id checkID, v *verdict) bool {
 		_, ok := observed[id]
-		return !ok && !v.penalized
+		return !ok && !v.damper.Tripped()
 	})
 	slices.SortFunc(checks, func(a, b state.FitnessCheck) int {
 		return cmp.Or(cmp.Compare(b.Penalty, a.Penalty), a.Scope.Compare(b.Scope), cmp.Compare(a.Kind, b.Kind))

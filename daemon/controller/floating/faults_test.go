@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"nodenet/internal/controller"
+	"nodenet/internal/paths"
 	"nodenet/internal/paths/lan"
 	"nodenet/internal/paths/neighbor"
 	"nodenet/internal/placement"
@@ -20,6 +21,8 @@ import (
 )
 
 var seeds = flag.Uint64("seeds", 1, "runs of each simulated fault, with other random losses")
+
+const quietRounds = int(quietTime / checkEvery)
 
 var (
 	floatingIP  = netip.MustParseAddr("192.0.2.200")
@@ -32,12 +35,15 @@ type host struct {
 	faults *Faults
 	node   state.NodeView
 
-	loss                 float64 // of its link, in each direction
-	halfOfSourcePorts    bool    // of incoming packets are dropped
-	noGateway, noRoute   bool
-	noCarrier, unplugged bool // unplugged keeps the carrier
-	frozen               bool
-	badPaths             []int
+	loss                   float64 // of its link, in each direction
+	halfOfSourcePorts      bool    // of incoming packets are dropped
+	noGateway, noRoute     bool
+	noCarrier, unplugged   bool // unplugged keeps the carrier
+	frozen                 bool
+	badPaths               []int
+	limitedARP, hasTraffic bool // the gateway drops its requests; it forwards its clients
+
+	requests int // to the gateway
 }
 
 // site runs the checks of all nodes, a round at a time. hosts[0] is preferred for the floating IP.
@@ -59,7 +65,7 @@ func newSite(t *testing.T, nodes int, seed uint64) *site {
 	}
 	for i, n := range v.Ranked(floatingIP.String(), func(*state.NodeView) bool { return true }) {
 		h := &host{site: s, node: state.NodeView{ID: n.ID, State: state.Alive, Serving: true, Node: state.Node{
-			Name: fmt.Sprint("node", i), Features: []string{state.FeaturePlacement},
+			Name: fmt.Sprint("node", i), Features: []string{state.FeaturePlacement, state.FeatureOutages},
 			LANs: []state.LAN{{Addr: netip.MustParsePrefix(fmt.Sprintf("192.0.2.%d/24", 10+i))}}}}}
 		h.start()
 		s.hosts = append(s.hosts, h)
@@ -69,7 +75,7 @@ func newSite(t *testing.T, nodes int, seed uint64) *site {
 }
 
 func (h *host) start() {
-	h.faults = NewFaults(controller.Env{Log: slog.New(slog.DiscardHandler)})
+	h.faults = NewFaults(controller.Env{Log: slog.New(slog.DiscardHandler)}, nil)
 	h.faults.lans.NewWire = func() lan.Wire { return h }
 	h.faults.resume(h.node.Fitness)
 }
@@ -80,7 +86,7 @@ func (h *host) view() *state.View {
 		n := other.node
 		n.Self = other == h
 		if slices.Contains(h.badPaths, i) {
-			n.PathFault = "no probe returns"
+			n.Path = state.PathVerdict{Reason: "no probe returns", Failing: true}
 		}
 		if other.frozen {
 			n.State = state.Suspect
@@ -97,31 +103,32 @@ func (h *host) view() *state.View {
 	return state.NewView(v, nil, []*state.ServiceView{web})
 }
 
-func (h *host) DefaultRoute(netip.Addr, int) (int, netip.Addr, error) {
+func (h *host) Gateway(netip.Addr, int) (paths.Gateway, error) {
 	if h.noRoute {
-		return 0, netip.Addr{}, nil
+		return paths.Gateway{}, nil
 	}
-	return 1, gatewayAddr, nil
+	return paths.Gateway{Link: 1, Addr: gatewayAddr}, nil
 }
 
-func (h *host) Solicit(_ context.Context, _ lan.Attachment, _ netip.Addr, requests int) (int, error) {
-	if h.noGateway || h.unplugged {
-		return 0, nil
+func (h *host) Solicit(_ context.Context, _ lan.Attachment, _ netip.Addr, requests int) (paths.Sample, error) {
+	h.requests += requests
+	if h.noGateway || h.unplugged || h.limitedARP {
+		return paths.Sample{Sent: requests}, nil
 	}
 	return h.deliver(netip.AddrPort{}, requests, (1-h.loss)*(1-h.loss)), nil
 }
 
-func (h *host) Connect(_ context.Context, _ lan.Attachment, to netip.AddrPort, flows int) (int, error) {
+func (h *host) Connect(_ context.Context, _ lan.Attachment, to netip.AddrPort, flows int) (paths.Sample, error) {
 	share := (1 - h.loss) * (1 - h.loss)
 	if to.Addr() == gatewayAddr {
 		if h.noGateway || h.unplugged || h.ignoresSYN {
-			return 0, nil
+			share = 0
 		}
 		return h.deliver(to, flows, share), nil
 	}
 	peer := h.hosts[to.Addr().As4()[3]-10]
 	if h.unplugged || peer.unplugged || peer.noCarrier {
-		return 0, nil
+		share = 0
 	}
 	if peer.halfOfSourcePorts {
 		share /= 2
@@ -129,19 +136,24 @@ func (h *host) Connect(_ context.Context, _ lan.Attachment, to netip.AddrPort, f
 	return h.deliver(to, flows, share*(1-peer.loss)*(1-peer.loss)), nil
 }
 
+func (h *host) Forwards(context.Context, lan.Attachment, netip.Addr) (bool, error) {
+	return h.hasTraffic && !h.noGateway && !h.unplugged, nil
+}
+
 func (*host) Close() {}
 
 // deliver is random, but does not depend on the order of its calls.
-func (h *host) deliver(to netip.AddrPort, sent int, share float64) (responses int) {
+func (h *host) deliver(to netip.AddrPort, sent int, share float64) paths.Sample {
 	var key [32]byte
 	copy(key[:], fmt.Sprint(h.seed, h.round, h.node.Name[4:], to))
 	random := rand.New(rand.NewChaCha8(key))
+	sample := paths.Sample{Sent: sent}
 	for range sent {
 		if random.Float64() < share {
-			responses++
+			sample.Responses++
 		}
 	}
-	return responses
+	return sample
 }
 
 // run returns the owner's number after each round. A record arrives one round after it was written.

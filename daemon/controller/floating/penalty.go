@@ -1,14 +1,17 @@
 package floating
 
-import "nodenet/internal/state"
+import (
+	"time"
 
-// Times in rounds.
+	"nodenet/internal/paths"
+	"nodenet/internal/state"
+)
+
+// Each round counts as checkEvery.
 const (
-	fadingRounds   = 5   // above the time by which two nodes differ in noticing the end of a fault
-	quietRounds    = 30  // from the end of a fault until the address returns
-	expiringRounds = 10  // above the time by which their quiet periods differ
-	relapseRounds  = 300 // from the end of a fault, within which the next one is a relapse
-	maxRelapses    = 3
+	fadingTime   = 5 * time.Second  // above the time by which two nodes differ in noticing the end of a fault
+	quietTime    = 30 * time.Second // from the end of a fault until the address returns
+	expiringTime = 10 * time.Second // above the time by which their quiet periods differ
 )
 
 // observation is the outcome of one check in one round.
@@ -23,24 +26,24 @@ type observation struct {
 // verdict turns the observations of one check into its penalty.
 type verdict struct {
 	state.FitnessCheck
-	worse     int  // rounds in a row in which another candidate was better
-	quiet     int  // rounds since the check last failed with a penalty
-	penalized bool // within relapseRounds
+	worse  int // rounds in a row in which another candidate was better
+	damper paths.Damper
 }
 
-// resume continues with a check of the stored record.
+// resume continues with a check of the stored record, or begins with one that has no penalty.
 func resume(c state.FitnessCheck) *verdict {
-	v := &verdict{FitnessCheck: c, penalized: c.Penalty > state.PenaltyNone}
+	v := &verdict{FitnessCheck: c, damper: paths.Damper{Base: quietTime, Relapses: c.Relapses}}
+	if c.Penalty > state.PenaltyNone {
+		v.damper.Prolong()
+	}
 	switch c.Penalty {
 	case state.PenaltyQuiet:
-		v.quiet = fadingRounds
+		v.damper.Recover(fadingTime)
 	case state.PenaltyExpiring:
-		v.quiet = v.quietPeriod()
+		v.damper.Recover(v.damper.Period())
 	}
 	return v
 }
-
-func (v *verdict) quietPeriod() int { return quietRounds << min(v.Relapses, maxRelapses) }
 
 // step takes the observation of one round. While a daemon is starting, no penalty falls.
 func (v *verdict) step(o observation, starting bool) {
@@ -56,41 +59,38 @@ func (v *verdict) step(o observation, starting bool) {
 		v.confirm()
 	case fails && v.Penalty >= state.PenaltyQuiet, starting:
 		// A fault that all share by now must not bring the address back.
-	case v.penalized:
+	case v.damper.Tripped():
 		v.decay()
 	}
 }
 
 func (v *verdict) confirm() {
-	if v.penalized && v.Penalty < state.PenaltyFading {
-		v.Relapses = min(v.Relapses+1, maxRelapses)
+	if v.Penalty < state.PenaltyFading {
+		v.damper.Trip()
+	} else {
+		v.damper.Prolong()
 	}
 	v.Penalty = state.PenaltyConfirmed
-	v.penalized = true
-	v.quiet = 0
 }
 
 func (v *verdict) decay() {
-	v.quiet++
-	switch {
-	case v.quiet <= fadingRounds:
-		v.Penalty = state.PenaltyFading
-	case v.quiet <= v.quietPeriod():
-		v.Penalty = state.PenaltyQuiet
-	case v.quiet <= v.quietPeriod()+expiringRounds:
-		v.Penalty = state.PenaltyExpiring
-	default:
+	v.damper.Recover(checkEvery)
+	switch good := v.damper.Good(); {
+	case !v.damper.Tripped() || good > v.damper.Period()+expiringTime:
 		v.Penalty = state.PenaltyNone
-	}
-	if v.quiet > relapseRounds {
-		v.penalized = false
-		v.Relapses = 0
+	case good > v.damper.Period():
+		v.Penalty = state.PenaltyExpiring
+	case good > fadingTime:
+		v.Penalty = state.PenaltyQuiet
+	default:
+		v.Penalty = state.PenaltyFading
 	}
 }
 
 // published returns the check for the record. Relapses matter only with a penalty, and each change costs a write.
 func (v *verdict) published() state.FitnessCheck {
 	c := v.FitnessCheck
+	c.Relapses = v.damper.Relapses
 	if c.Penalty == state.PenaltyNone {
 		c.Relapses = 0
 	}

@@ -5,8 +5,8 @@ import (
 	"net/netip"
 	"sync"
 
-	"nodenet/internal/base/arp"
 	"nodenet/internal/controller"
+	"nodenet/internal/paths/neighbor"
 	"nodenet/internal/state"
 )
 
@@ -22,13 +22,13 @@ type Bridges interface {
 type link struct {
 	*controller.Env
 	bridges Bridges
-	probers sync.Map // device → *arp.Prober
+	probers sync.Map // device → *neighbor.Conflicts
 }
 
-func (l *link) prober(network string) *arp.Prober {
+func (l *link) prober(network string) *neighbor.Conflicts {
 	device := l.bridges.Device(network)
-	p, _ := l.probers.LoadOrStore(device, &arp.Prober{Device: device})
-	return p.(*arp.Prober)
+	p, _ := l.probers.LoadOrStore(device, &neighbor.Conflicts{Device: device})
+	return p.(*neighbor.Conflicts)
 }
 
 // InUse implements dhcp.Link. Behind a guarded port, a machine without a lease can neither answer nor disturb.

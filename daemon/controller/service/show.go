@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"nodenet/api"
+	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -65,8 +66,17 @@ func serviceOf(sn *state.Snapshot, v *state.View, s *state.ServiceView) api.Serv
 	a := api.Service{Service: s.Service, Backends: []api.ServiceBackend{}}
 	a.VIP, a.VIP6, a.Ports = s.VIP, s.VIP6, s.Ports
 	a.Ready, a.Total = s.Count()
+	choice := placement.ChoiceAt(v, v.Self, spec.PolicyAll)
+	choice4 := choice.For(s, placement.OfVersion(netip.IPv4Unspecified()))
+	choice6 := choice.For(s, placement.OfVersion(netip.IPv6Unspecified()))
 	for i := range s.Backends {
-		a.Backends = append(a.Backends, backendOf(sn, v, s, &s.Backends[i]))
+		b := &s.Backends[i]
+		shown := backendOf(sn, v, s, b)
+		shown.PathFault = choice6.Avoids(b)
+		if b.Addr.Is4() {
+			shown.PathFault = choice4.Avoids(b)
+		}
+		a.Backends = append(a.Backends, shown)
 	}
 	return a
 }
@@ -75,7 +85,6 @@ func backendOf(sn *state.Snapshot, v *state.View, s *state.ServiceView, b *state
 	out := api.ServiceBackend{
 		Addr: b.Addr, Name: backendName(v, b), Endpoint: b.Endpoint, Ready: b.Ready, Why: b.Why,
 		Weight: int(cmp.Or(b.Declared, b.Weight, 1)), Failed: b.Failed, Share: int(b.Step) * 100 / state.Steps,
-		PathFault: b.PathFault,
 	}
 	for i, target := range b.Targets {
 		out.Ports = append(out.Ports, spec.Port{Name: s.Ports[i].Name, Protocol: s.Ports[i].Protocol, Port: target})

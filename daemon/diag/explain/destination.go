@@ -188,7 +188,7 @@ func (in *inquiry) backends(ctx context.Context, d destination, port int, offset
 	if d.entry != nil || in.client.outside.IsValid() {
 		policy = s.Outside
 	}
-	choice := placement.ChoiceAt(in.v, by, policy)
+	choice := placement.ChoiceAt(in.v, by, policy).For(s, serves)
 	usable := choice.Backends(s, serves)
 	if len(usable) == 0 {
 		if node := entersElsewhere(in.v, d.front.Addr()); node != "" && in.client.outside.IsValid() {

@@ -16,15 +16,24 @@ func (b *sources) ignored(s *state.ServiceView) bool {
 
 // choice is which backends of a service are in the responses.
 type choice struct {
+	v4, v6   versionChoice
+	weighted bool // by weight; where all have the same, it is left to the set
+}
+
+// versionChoice is the choice among the backends of one IP version.
+type versionChoice struct {
 	placement.Choice
-	best4, best6 placement.Rank
-	weighted     bool // by weight; where all have the same, it is left to the set
+	best placement.Rank
+}
+
+func chooseVersion(v *state.View, s *state.ServiceView, version netip.Addr) versionChoice {
+	serves := placement.OfVersion(version)
+	c := placement.ChoiceAt(v, v.Self, spec.PolicyAll).For(s, serves)
+	return versionChoice{Choice: c, best: c.Best(s, serves)}
 }
 
 func choose(v *state.View, s *state.ServiceView) choice {
-	c := choice{Choice: placement.ChoiceAt(v, v.Self, spec.PolicyAll)}
-	c.best4 = c.Best(s, placement.OfVersion(netip.IPv4Unspecified()))
-	c.best6 = c.Best(s, placement.OfVersion(netip.IPv6Unspecified()))
+	c := choice{v4: chooseVersion(v, s, netip.IPv4Unspecified()), v6: chooseVersion(v, s, netip.IPv6Unspecified())}
 	var first *state.BackendOf
 	for i := range s.Backends {
 		be := &s.Backends[i]
@@ -41,11 +50,11 @@ func choose(v *state.View, s *state.ServiceView) choice {
 
 // shares reports whether a backend is behind the name of its headless service.
 func (c choice) shares(be *state.BackendOf) bool {
-	best := c.best6
+	of := &c.v6
 	if be.Addr.Is4() {
-		best = c.best4
+		of = &c.v4
 	}
-	return best != placement.Unused && c.Rank(be) == best
+	return of.best != placement.Unused && of.Rank(be) == of.best
 }
 
 // uses reports whether a backend has a name of its own. One behind a broken path keeps it, since no other can serve it.

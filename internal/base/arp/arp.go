@@ -1,4 +1,4 @@
-// Package arp asks a LAN whether an IPv4 address is in use and announces addresses, as RFC 5227 describes.
+// Package arp builds and parses ARP packets, and announces addresses as RFC 5227 describes.
 // Packets have no Ethernet header. Functions that build one panic if an address is not IPv4.
 package arp
 

@@ -173,9 +173,9 @@ func (s *Sensors) uplinks(self *state.NodeView, attached map[netip.Prefix]Attach
 		}
 		if sensor := s.sensors[lan]; sensor != nil && sensor.uplink {
 			lans = append(lans, lan)
-		} else if index, _, err := w.DefaultRoute(at.addr, 0); err != nil {
+		} else if gateway, err := w.Gateway(at.addr, 0); err != nil {
 			s.Log.Debug("uplink not found", "lan", lan, "err", err)
-		} else if index == at.index {
+		} else if gateway.Link == at.index {
 			lans = append(lans, lan)
 		}
 	}

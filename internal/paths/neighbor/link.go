@@ -1,6 +1,8 @@
 package neighbor
 
 import (
+	"fmt"
+	"net"
 	"net/netip"
 	"slices"
 
@@ -15,6 +17,14 @@ type Link struct {
 	Up    bool           // with carrier
 	Addrs []netip.Prefix // without link-local ones, sorted
 	Local netip.Addr     // IPv6 link-local; zero: none
+}
+
+// LinkOf returns an interface without its addresses.
+func LinkOf(ifi *net.Interface) (Link, error) {
+	if len(ifi.HardwareAddr) != len(MAC{}) {
+		return Link{}, fmt.Errorf("%q is not an Ethernet address", ifi.HardwareAddr)
+	}
+	return Link{Index: ifi.Index, Name: ifi.Name, MAC: MAC(ifi.HardwareAddr)}, nil
 }
 
 // Equal reports whether nothing differs.

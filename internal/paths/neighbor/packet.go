@@ -157,9 +157,13 @@ func ConflictProbe(addr netip.Addr, mac MAC) Frame {
 // Solicitation asks for an IPv6 address as a client does. Unlike a probe, it is also answered by the kernel of a node
 // whose daemon restarts.
 func Solicitation(addr netip.Addr, mac MAC, local netip.Addr) Frame {
+	return solicitationTo(addr, mac, local, Group(addr), GroupMAC(Group(addr)))
+}
+
+func solicitationTo(addr netip.Addr, mac MAC, local, to netip.Addr, toMAC MAC) Frame {
 	return NDFrame(&ndp.NeighborSolicitation{TargetAddress: addr,
 		Options: []ndp.Option{&ndp.LinkLayerAddress{Direction: ndp.Source, Addr: mac[:]}},
-	}, local, Group(addr), GroupMAC(Group(addr)))
+	}, local, to, toMAC)
 }
 
 // advertisement comes from the link-local address of the interface (RFC 4861
@@ -189,7 +193,7 @@ func Answer(request *Message, mac MAC, local netip.Addr) Frame {
 	}
 }
 
-// Announcement goes to all hosts. For IPv4 both forms are sent: some hosts
+// Announcement goes to all hosts. For IPv4 it has two forms: some hosts
 // update their cache only for gratuitous requests, some only for replies
 // (RFC 5227 §3).
 func Announcement(addr netip.Addr, mac MAC, local netip.Addr) []Frame {

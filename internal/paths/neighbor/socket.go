@@ -21,7 +21,13 @@ var (
 		bpf.JumpIf{Cond: bpf.JumpLessThan, Val: unix.PACKET_OTHERHOST, SkipTrue: 1},
 		bpf.RetConstant{Val: 0},
 	}
-	arpFilter = []bpf.Instruction{bpf.RetConstant{Val: 0xffff}}
+	arpFilter     = []bpf.Instruction{bpf.RetConstant{Val: 0xffff}}
+	arpWithSender = []bpf.Instruction{
+		bpf.LoadAbsolute{Off: 14, Size: 4},
+		bpf.JumpIf{Cond: bpf.JumpEqual, Val: 0, SkipTrue: 1},
+		bpf.RetConstant{Val: 0xffff},
+		bpf.RetConstant{Val: 0},
+	}
 	// Solicitations and advertisements that were sent on this link (hop limit 255).
 	ndFilter = []bpf.Instruction{
 		bpf.LoadAbsolute{Off: 6, Size: 1},
@@ -51,10 +57,21 @@ type Listener func(l Link, proto uint16, receive func(Frame, error)) (Socket, er
 // Listen is the Listener of the calling thread's network namespace. It takes the link by its index: one of the same
 // name that appears later is another one.
 func Listen(l Link, proto uint16, receive func(Frame, error)) (Socket, error) {
-	filter := arpFilter
 	if proto == unix.ETH_P_IPV6 {
-		filter = ndFilter
+		return listen(l, proto, ndFilter, receive)
 	}
+	return listen(l, proto, arpFilter, receive)
+}
+
+// ListenForResponses is Listen without the conflict probes of other hosts, which could crowd out the responses.
+func ListenForResponses(l Link, proto uint16, receive func(Frame, error)) (Socket, error) {
+	if proto == unix.ETH_P_IPV6 {
+		return listen(l, proto, ndFilter, receive)
+	}
+	return listen(l, proto, arpWithSender, receive)
+}
+
+func listen(l Link, proto uint16, filter []bpf.Instruction, receive func(Frame, error)) (Socket, error) {
 	c, err := openPacketSocket(l.Index, int(proto), filter)
 	if err != nil {
 		return nil, err

@@ -2,133 +2,151 @@ package standby
 
 import (
 	"context"
+	"errors"
 	"net/netip"
 	"slices"
-	"sync/atomic"
 	"time"
 
-	"nodenet/internal/base/arp"
-	"nodenet/internal/base/reconcile"
+	"nodenet/internal/base/backoff"
 	"nodenet/internal/paths/neighbor"
+	"nodenet/internal/paths/synprobe"
 	"nodenet/internal/placement"
 )
 
-// roundTime is how long a probe of a kernel waits for the response.
-const roundTime = 40 * time.Millisecond
-
-// prober sends ARP requests or neighbour solicitations for a node's own address. Its kernel responds to them, also
-// while the daemon is late, frozen or restarting. A prober is not safe for concurrent use.
-//
-// A missing response proves nothing by itself: this node may be cut off, or too late to read it. So the prober also
-// probes references, which are other hosts on the LAN. Their responses arrive in order on the same socket, so once
-// one is read, no earlier response of the target is still waiting.
-type prober struct {
-	link   neighbor.Link
-	conn   neighbor.Socket
-	target placement.Station
-
-	references          atomic.Pointer[[]placement.Station]
-	responded, attested chan struct{} // the target; a reference
-	rounds              int
-}
-
-// outcome is the result of one round of probes.
-type outcome uint8
-
 const (
-	noResponse   outcome = iota
-	targetSilent         // only a reference responded
-	targetResponds
+	// roundTime is the interval of the probes to a kernel that has missed one.
+	roundTime = 40 * time.Millisecond
+	// arpRounds are the last rounds of a silence, in which the target may still respond to an ARP request.
+	arpRounds = 4
+	// gatewayRounds is for how many rounds a response of the gateway shows that this node is on the LAN.
+	gatewayRounds = 7
 )
 
-func openProber(listen neighbor.Listener, link neighbor.Link, target placement.Station) (*prober, error) {
-	p := &prober{link: link, target: target, responded: make(chan struct{}, 1), attested: make(chan struct{}, 1)}
-	p.references.Store(&[]placement.Station{})
-	conn, err := listen(link, neighbor.ProtoOf(target.Addr), p.receive)
-	if err != nil {
-		return nil, err
-	}
-	p.conn = conn
-	return p, nil
+var (
+	errResponds = errors.New("it responds")
+	errFiltered = errors.New("it responds to ARP, but not at its sync port")
+)
+
+// SYNs is a synprobe.Stream.
+type SYNs interface {
+	Send(synprobe.Target) error
+	Responses() ([]netip.AddrPort, error)
+	Close()
 }
 
-// close does not wait: the kernel takes tens of milliseconds to release a packet socket.
-func (p *prober) close() { go p.conn.Close() }
+// prober sends SYNs to a node's sync port. Its kernel responds to them, also while the daemon is late, frozen or
+// restarting, and switches do not limit them as they do ARP. A prober is not safe for concurrent use.
+type prober struct {
+	link   neighbor.Link
+	target placement.Station
+	// advertised makes it probe the nodes' advertised addresses, because a firewall closes the port on the LAN.
+	advertised bool
 
-// receive notes responses. After an error there are none, not even of references, so nothing is concluded.
-func (p *prober) receive(f neighbor.Frame, err error) {
-	if err != nil {
-		return
-	}
-	m, err := neighbor.Parse(&f)
-	switch {
-	case err != nil || m.Sender != m.Addr:
-	case m.Sender == p.target.Addr:
-		reconcile.Wake(p.responded)
-	case slices.ContainsFunc(*p.references.Load(), func(r placement.Station) bool { return r.Addr == m.Sender }):
-		reconcile.Wake(p.attested)
-	}
+	syns SYNs
+	arp  *neighbor.Prober
 }
 
-// round probes the target and some references, and waits for the target for roundTime. With references, every other
-// probe of the target is a broadcast, which finds it also after its MAC or its switch port has changed.
-func (p *prober) round(ctx context.Context, references ...placement.Station) outcome {
-	p.references.Store(&references)
-	p.rounds++
-	target := p.target
-	if len(references) > 0 && p.rounds%2 == 0 {
-		target.MAC = neighbor.MAC{}
+func (s *Watcher) newProber(link neighbor.Link, target placement.Station) *prober {
+	return &prober{link: link, target: target, syns: s.opt.NewSYNs(),
+		arp: &neighbor.Prober{Link: link, Budget: s.opt.Budget, Listen: s.opt.Listen}}
+}
+
+func (p *prober) close() {
+	p.syns.Close()
+	p.arp.Close()
+}
+
+func (p *prober) portOf(s placement.Station) synprobe.Target {
+	if p.advertised {
+		return synprobe.Target{To: netip.AddrPortFrom(s.Advertise, s.SyncPort)}
 	}
-	if p.conn.Send(p.request(target)) == nil {
-		for _, r := range references {
-			_ = p.conn.Send(p.request(r)) // without its response, the round does not count
+	return synprobe.Target{From: p.link.AddrNear(s.Addr), To: netip.AddrPortFrom(s.Addr, s.SyncPort)}
+}
+
+// round probes the target and some other nodes, and reports who has responded since the last round. After an error of
+// this host nobody has, so nothing is concluded.
+func (p *prober) round(ctx context.Context, others ...placement.Station) (target, other bool) {
+	port := p.portOf(p.target)
+	sendErr := p.syns.Send(port)
+	for _, s := range others {
+		_ = p.syns.Send(p.portOf(s)) // without its response, the round does not count
+	}
+	backoff.Sleep(ctx, roundTime)
+	responses, err := p.syns.Responses()
+	if err != nil {
+		return false, false
+	}
+	target = slices.Contains(responses, port.To)
+	return target, !target && len(responses) > 0 && sendErr == nil
+}
+
+// respondsWithin probes the target until it responds.
+func (p *prober) respondsWithin(ctx context.Context, rounds int) bool {
+	_, _ = p.syns.Responses() // a leftover would delay the verdict by one interval
+	for i := 0; i < rounds && ctx.Err() == nil; i++ {
+		if responds, _ := p.round(ctx); responds {
+			return true
 		}
 	}
-	select {
-	case <-p.responded:
-		return targetResponds
-	case <-ctx.Done():
-		return noResponse
-	case <-time.After(roundTime):
-	}
-	attested := received(p.attested) // first, because the target's response comes before it
-	switch {
-	case received(p.responded):
-		return targetResponds
-	case attested:
-		return targetSilent
-	}
-	return noResponse
+	return false
 }
 
-func received(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
+// silence is the evidence that a target is gone. A missing response proves nothing by itself, because this node may be
+// cut off. So a round counts only if a reference responds: another node, or else the gateway. In the end, the target
+// must miss an ARP request too, which passes firewalls and a full conntrack table.
+type silence struct {
+	*prober
+	needed  int // rounds
+	nodes   []placement.Station
+	gateway netip.Addr // the reference if there are no nodes
+
+	rounds      int             // that count
+	credit      int             // further rounds that count without a new response of a reference
+	toGateway   *neighbor.Probe // nil: none waits
+	gatewayWait int             // rounds for which it has waited
+	toTarget    *neighbor.Probe // nil: not sent yet
 }
 
-// request asks for a station's address as a neighbour does: by unicast if its MAC is known.
-func (p *prober) request(to placement.Station) neighbor.Frame {
-	var own netip.Addr
-	if i := slices.IndexFunc(p.link.Addrs, func(a netip.Prefix) bool { return a.Contains(to.Addr) }); i >= 0 {
-		own = p.link.Addrs[i].Addr()
+// proven reports whether the evidence is complete.
+func (s *silence) proven() bool { return s.rounds >= s.needed }
+
+// step runs one round. Its error says that the target is there.
+func (s *silence) step(ctx context.Context) error {
+	if len(s.nodes) == 0 && s.credit == 0 {
+		s.askGateway()
 	}
-	var f neighbor.Frame
+	last := s.rounds >= s.needed-arpRounds
+	if last && s.toTarget == nil {
+		// A broadcast finds it also after its MAC or its switch port has changed. A failure is repeated.
+		s.toTarget, _ = s.arp.Send(neighbor.Query{Target: s.target.Addr})
+	}
+	responds, referenced := s.round(ctx, s.nodes...)
 	switch {
-	case to.Addr.Is4() && own.IsValid():
-		f = neighbor.ARPFrame(arp.Request(p.link.MAC, own, to.Addr), neighbor.Broadcast)
-	case own.IsValid():
-		f = neighbor.Solicitation(to.Addr, p.link.MAC, own)
-	case to.Addr.Is6() && p.link.Local.IsValid():
-		f = neighbor.Solicitation(to.Addr, p.link.MAC, p.link.Local)
-	default:
-		f = neighbor.ConflictProbe(to.Addr, p.link.MAC)
+	case responds:
+		return errResponds
+	case s.toTarget != nil && s.toTarget.Response() != nil:
+		return errFiltered
+	case referenced:
+		s.credit = 1
+	case s.toGateway != nil && s.toGateway.Response() != nil:
+		s.credit = gatewayRounds
+		s.toGateway = nil
 	}
-	if neighbor.MAC(to.MAC).Unicast() {
-		f.To = to.MAC
+	if s.credit > 0 && (!last || s.toTarget != nil) {
+		s.credit--
+		s.rounds++
 	}
-	return f
+	return nil
+}
+
+// askGateway uses ARP, because a router may ignore SYNs.
+func (s *silence) askGateway() {
+	s.gatewayWait++
+	if s.toGateway != nil && s.gatewayWait <= 2*gatewayRounds {
+		return
+	}
+	if probe, err := s.arp.Send(neighbor.Query{Target: s.gateway}); err == nil { // else the next round repeats it
+		s.toGateway = probe
+		s.gatewayWait = 0
+	}
 }

@@ -7,13 +7,16 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"sync"
 	"time"
 
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/base/supervise"
+	"nodenet/internal/paths"
 	"nodenet/internal/paths/neighbor"
+	"nodenet/internal/paths/synprobe"
 	"nodenet/internal/placement"
 	"nodenet/internal/state"
 )
@@ -24,20 +27,23 @@ const (
 	standbyEvery  = 250 * time.Millisecond // between probes of a holder that responds
 	searchEvery   = time.Second            // the same until it does
 	trustAfter    = 3                      // responses before a silence means anything: a filter may drop all probes
+	searchTries   = 3                      // at the address on the LAN, before one at the advertised address
 	suspectRounds = 8                      // without a response, before the witnesses are asked
 	silentRounds  = 13                     // in which only references respond
 	confirmTime   = 3 * time.Second        // after which the decision is left to gossip
 )
 
-var errResponds = errors.New("it responds")
-
-// Options of a Watcher.
+// Options of a Watcher. Without a Cluster, it probes nothing.
 type Options struct {
 	Cluster Cluster
-	Listen  neighbor.Listener
-	Gateway func(neighbor.Link, netip.Addr) (netip.Addr, error)
+	Budget  *neighbor.Budget
 	Log     *slog.Logger
 	Part    *supervise.Part
+
+	// These reach the host, and may be nil.
+	NewSYNs func() SYNs
+	Listen  neighbor.Listener
+	Gateway func(from netip.Addr, link int) (paths.Gateway, error)
 }
 
 // Watcher runs this node's standbys, and serves those of other nodes as a witness. It is safe for concurrent use.
@@ -50,10 +56,35 @@ type Watcher struct {
 	links     []neighbor.Link
 	standbys  map[state.NodeID]*standby  // by holder
 	witnessed map[state.NodeID]time.Time // since when this node, as a witness, found a holder silent
+	gone      map[state.NodeID]time.Time // when a silence was confirmed
 }
 
 // New returns a Watcher that probes nothing until Set.
-func New(o Options) *Watcher { return &Watcher{opt: o, witnessed: map[state.NodeID]time.Time{}} }
+func New(o Options) *Watcher {
+	if o.NewSYNs == nil {
+		o.NewSYNs = func() SYNs { return new(synprobe.Stream) }
+	}
+	if o.Gateway == nil {
+		o.Gateway = paths.DefaultGateway
+	}
+	return &Watcher{opt: o, witnessed: map[state.NodeID]time.Time{}, gone: map[state.NodeID]time.Time{}}
+}
+
+// Gone reports whether this node has just found a holder's kernel silent, and that was confirmed.
+func (s *Watcher) Gone(holder state.NodeID) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return time.Since(s.gone[holder]) < confirmTime
+}
+
+// report tells this node's failure detection of a confirmed silence.
+func (s *Watcher) report(holder state.NodeID, since time.Time) {
+	s.mu.Lock()
+	maps.DeleteFunc(s.gone, func(_ state.NodeID, at time.Time) bool { return time.Since(at) >= confirmTime })
+	s.gone[holder] = time.Now()
+	s.mu.Unlock()
+	s.opt.Cluster.Unreachable(holder, since)
+}
 
 // Wait returns when all standbys have ended, after the context of Set.
 func (s *Watcher) Wait() { s.running.Wait() }
@@ -118,36 +149,34 @@ func (s *Watcher) stopStandbys() {
 	s.standbys = nil
 }
 
-// run probes the holder until ctx ends, unless the link cannot be opened.
+// run probes the holder until ctx ends.
 func (b *standby) run(ctx context.Context, holder placement.Station) {
-	p, err := openProber(b.s.opt.Listen, b.link, holder)
-	if err != nil {
-		b.s.opt.Log.Warn("holder of a floating IP is not probed: failover waits for gossip", "link", b.link.Name, "err", err)
-		return
-	}
+	p := b.s.newProber(b.link, holder)
 	defer p.close()
-	responses := 0
-	for ctx.Err() == nil {
-		interval := standbyEvery
-		switch {
-		case responses >= trustAfter:
-			if !respondsWithin(ctx, p, suspectRounds) && !errors.Is(b.suspect(ctx, p), errResponds) {
-				responses = 0
-			}
-		case respondsWithin(ctx, p, 1):
-			responses++
-		default:
-			interval = searchEvery
+	for search(ctx, p) {
+		for p.respondsWithin(ctx, suspectRounds) || ctx.Err() == nil && errors.Is(b.suspect(ctx, p), errResponds) {
+			reconcile.Sleep(ctx, standbyEvery)
 		}
-		reconcile.Sleep(ctx, interval)
 	}
 }
 
-func respondsWithin(ctx context.Context, p *prober, rounds int) bool {
-	received(p.responded) // a leftover would delay each later verdict by one interval
-	for i := 0; i < rounds && ctx.Err() == nil; i++ {
-		if p.round(ctx) == targetResponds {
-			return true
+// search returns true once the holder responds at one of its addresses, and false when ctx ends.
+func search(ctx context.Context, p *prober) bool {
+	hasTwo := p.target.Advertise.IsValid() && p.target.Advertise != p.target.Addr
+	responses := 0
+	for misses := 0; ctx.Err() == nil; {
+		p.advertised = hasTwo && misses%(searchTries+1) == searchTries
+		if !p.respondsWithin(ctx, 1) {
+			misses++
+			responses = 0
+			p.syns.Close() // the kernel would repeat the SYN
+			reconcile.Sleep(ctx, searchEvery)
+			continue
+		}
+		responses++
+		reconcile.Sleep(ctx, standbyEvery)
+		if responses >= trustAfter {
+			return ctx.Err() == nil
 		}
 	}
 	return false
@@ -167,7 +196,7 @@ func (b *standby) suspect(ctx context.Context, p *prober) error {
 	}
 	b.s.opt.Log.Warn("holder of a floating IP does not respond on the LAN", "peer", w.Name, "addr", w.Holder.Addr,
 		"witnesses", len(w.Witnesses))
-	b.s.opt.Cluster.Unreachable(w.Holder.Node, since)
+	b.s.report(w.Holder.Node, since)
 	for _, witness := range w.Witnesses {
 		// The report ends this standby, and with it ctx.
 		b.s.running.Go(func() { b.s.tellWitness(context.WithoutCancel(ctx), witness.Node, w.Holder) })
@@ -180,14 +209,15 @@ func (b *standby) suspect(ctx context.Context, p *prober) error {
 func (b *standby) confirm(ctx context.Context, p *prober, w placement.Watch) error {
 	ctx, cancel := context.WithTimeout(ctx, confirmTime)
 	defer cancel()
-	references := w.Witnesses
-	if len(references) == 0 {
+	evidence := silence{prober: p, needed: silentRounds, nodes: w.Witnesses}
+	if len(w.Witnesses) == 0 {
 		gateway, err := b.gateway(w.Holder)
 		if err != nil {
 			return err
 		}
-		references = []placement.Station{gateway}
+		evidence.gateway = gateway
 	}
+	question := suspicion{Holder: w.Holder.Node, Addr: w.Holder.Addr, Advertised: p.advertised}
 	type testimony struct {
 		silent bool
 		err    error
@@ -195,18 +225,15 @@ func (b *standby) confirm(ctx context.Context, p *prober, w placement.Watch) err
 	testimonies := make(chan testimony, len(w.Witnesses))
 	for _, witness := range w.Witnesses {
 		b.s.running.Go(func() {
-			silent, err := b.s.askWitness(ctx, witness.Node, w.Holder)
+			silent, err := b.s.askWitness(ctx, witness.Node, question)
 			testimonies <- testimony{silent, err}
 		})
 	}
-	confirmed, silences := len(w.Witnesses) == 0, 0
+	confirmed := len(w.Witnesses) == 0
 	var failures error
-	for !confirmed || silences < silentRounds {
-		switch p.round(ctx, references...) {
-		case targetResponds:
-			return errResponds
-		case targetSilent:
-			silences++
+	for !confirmed || !evidence.proven() {
+		if err := evidence.step(ctx); err != nil {
+			return err
 		}
 		for len(testimonies) > 0 {
 			t := <-testimonies
@@ -224,13 +251,10 @@ func (b *standby) confirm(ctx context.Context, p *prober, w placement.Watch) err
 }
 
 // gateway returns the link's default gateway, in the IP version by which the holder is probed.
-func (b *standby) gateway(holder placement.Station) (placement.Station, error) {
-	gateway, err := b.s.opt.Gateway(b.link, holder.Addr)
-	if err != nil {
-		return placement.Station{}, err
+func (b *standby) gateway(holder placement.Station) (netip.Addr, error) {
+	gateway, err := b.s.opt.Gateway(b.link.AddrNear(holder.Addr), b.link.Index)
+	if err == nil && !gateway.Addr.IsValid() {
+		err = fmt.Errorf("%s has neither a third node nor a gateway", b.link.Name)
 	}
-	if !gateway.IsValid() {
-		return placement.Station{}, fmt.Errorf("%s has neither a third node nor a gateway", b.link.Name)
-	}
-	return placement.Station{Addr: gateway}, nil
+	return gateway.Addr, err
 }

@@ -37,6 +37,8 @@ const witnessRounds = silentRounds - 2
 type suspicion struct {
 	Holder state.NodeID `cbor:"1,keyasint"`
 	Addr   netip.Addr   `cbor:"2,keyasint"`
+	// Advertised is set if the nodes respond to SYNs only at their advertised addresses.
+	Advertised bool `cbor:"3,keyasint,omitempty"`
 }
 
 // Handlers returns what this node serves as a witness, by method.
@@ -44,8 +46,8 @@ func (s *Watcher) Handlers() map[string]Handler {
 	return map[string]Handler{methodProbe: s.serveProbe, methodUnreachable: s.serveUnreachable}
 }
 
-func (s *Watcher) call(ctx context.Context, to state.NodeID, method string, holder placement.Station) ([]byte, error) {
-	req, err := state.Encode(suspicion{Holder: holder.Node, Addr: holder.Addr})
+func (s *Watcher) call(ctx context.Context, to state.NodeID, method string, q suspicion) ([]byte, error) {
+	req, err := state.Encode(q)
 	if err != nil {
 		return nil, err
 	}
@@ -55,8 +57,8 @@ func (s *Watcher) call(ctx context.Context, to state.NodeID, method string, hold
 }
 
 // askWitness reports whether the holder is silent for a witness too.
-func (s *Watcher) askWitness(ctx context.Context, witness state.NodeID, holder placement.Station) (bool, error) {
-	resp, err := s.call(ctx, witness, methodProbe, holder)
+func (s *Watcher) askWitness(ctx context.Context, witness state.NodeID, q suspicion) (bool, error) {
+	resp, err := s.call(ctx, witness, methodProbe, q)
 	if err != nil {
 		return false, err
 	}
@@ -68,7 +70,7 @@ func (s *Watcher) askWitness(ctx context.Context, witness state.NodeID, holder p
 }
 
 func (s *Watcher) tellWitness(ctx context.Context, witness state.NodeID, holder placement.Station) {
-	if _, err := s.call(ctx, witness, methodUnreachable, holder); err != nil {
+	if _, err := s.call(ctx, witness, methodUnreachable, suspicion{Holder: holder.Node, Addr: holder.Addr}); err != nil {
 		s.opt.Log.Debug("witness not told of a failover: it waits for gossip", "node", witness.Short(), "err", err)
 	}
 }
@@ -87,12 +89,10 @@ func (s *Watcher) serveProbe(ctx context.Context, from state.NodeID, req []byte)
 	ctx, cancel := context.WithTimeout(ctx, confirmTime)
 	defer cancel()
 	since := time.Now()
-	for silences := 0; silences < witnessRounds; {
-		switch p.round(ctx, asker) {
-		case targetResponds:
+	evidence := silence{prober: p, needed: witnessRounds, nodes: []placement.Station{asker}}
+	for !evidence.proven() {
+		if evidence.step(ctx) != nil {
 			return state.Encode(false)
-		case targetSilent:
-			silences++
 		}
 		if ctx.Err() != nil {
 			return nil, fmt.Errorf("neither %s nor %s responds on %s", q.Addr, asker.Addr, p.link.Name)
@@ -121,8 +121,9 @@ func (s *Watcher) openWitness(q suspicion, from state.NodeID) (*prober, placemen
 		return nil, asker, fmt.Errorf("%s is not the address of node %s on a LAN that both nodes share",
 			q.Addr, q.Holder.Short())
 	}
-	p, err := openProber(s.opt.Listen, *link, holder)
-	return p, asker, err
+	p := s.newProber(*link, holder)
+	p.advertised = q.Advertised
+	return p, asker, nil
 }
 
 // serveUnreachable follows a standby's decision, if this node has just found the holder silent too.
@@ -137,7 +138,7 @@ func (s *Watcher) serveUnreachable(_ context.Context, _ state.NodeID, req []byte
 	s.mu.Unlock()
 	follows := silent && time.Since(since) < confirmTime
 	if follows {
-		s.opt.Cluster.Unreachable(q.Holder, since)
+		s.report(q.Holder, since)
 	}
 	return state.Encode(follows)
 }

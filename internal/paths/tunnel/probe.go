@@ -113,7 +113,7 @@ type Options struct {
 	// Witnesses returns the ports of a way's node that tell a broken path from a late daemon.
 	Witnesses func(*Way) Witnesses
 	// Faults is called with the nodes that traffic should avoid and why, whenever they change.
-	Faults func(map[state.NodeID]string)
+	Faults func(map[state.NodeID]state.PathVerdict)
 	// Cause finds out why this host drops what an address sends to a UDP port, and the
 	// command that lets it in; empty: no cause is known.
 	Cause func(port uint16, from netip.Addr) (cause, fix string)
@@ -138,7 +138,7 @@ type Prober struct {
 	// rewatch wakes the watch.
 	rewatch chan struct{}
 	// published is what Options.Faults got last. Only the watch uses it, also after a restart.
-	published map[state.NodeID]string
+	published map[state.NodeID]state.PathVerdict
 
 	mu    sync.Mutex
 	full  int // MTU of the underlay's device

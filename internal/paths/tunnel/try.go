@@ -19,7 +19,6 @@ const (
 	answerTime = time.Second     // that a volley waits for answers
 	askTime    = 3 * time.Second // for a question over the sync stream
 	ladder     = 32              // sizes that one volley of a search tries
-	badLoss    = 0.1             // share of lost packets that people should know of
 )
 
 const fixLoss = "look for interface errors (`ip -s link`), overload and bad cables between the nodes"
@@ -137,9 +136,9 @@ func (p *Prober) measure(ctx context.Context, w *Way, f *finding, full int) Prob
 	to, from := f.loss.shares()
 	switch {
 	case !f.loss.lasting():
-	case to >= badLoss:
+	case 100*to >= paths.LossyPercent:
 		return Problem{fmt.Sprintf("%.0f %% of the packets to it are lost", 100*to), fixLoss}
-	case from >= badLoss:
+	case 100*from >= paths.LossyPercent:
 		return Problem{fmt.Sprintf("%.0f %% of the packets from it are lost", 100*from), fixLoss}
 	}
 	return Problem{}
@@ -245,7 +244,8 @@ type knocked struct {
 	Heard uint32     `cbor:"1,keyasint,omitempty"` // probes of the node that asks
 	Cause string     `cbor:"2,keyasint,omitempty"` // why others are dropped there
 	Fix   string     `cbor:"3,keyasint,omitempty"`
-	Seen  netip.Addr `cbor:"4,keyasint,omitzero"` // see Options.Odd
+	Seen  netip.Addr `cbor:"4,keyasint,omitzero"`  // see Options.Odd
+	Lossy bool       `cbor:"5,keyasint,omitempty"` // most of its paths to other nodes lose probes
 }
 
 func (p *Prober) ask(ctx context.Context, w *Way) (knocked, error) {
@@ -263,6 +263,7 @@ func (p *Prober) answer(_ context.Context, from state.NodeID, q knock) (a knocke
 	a.Heard, a.Seen = p.wire.received(from), p.o.Odd(from)
 	p.mu.Lock()
 	w, ok := p.ways[key{from, q.Port}]
+	a.Lossy = p.mostLoseProbes(1, from)
 	p.mu.Unlock()
 	p.alert(key{from, q.Port})
 	if ok && q.Port != 0 {

@@ -3,6 +3,8 @@ package tunnel
 import (
 	"slices"
 	"time"
+
+	"nodenet/internal/paths"
 )
 
 // A verdict moves traffic, so one bad burst never decides it:
@@ -11,9 +13,7 @@ import (
 //	  ▲  └─ 3 or more bursts that lose well over 10 % ───► lossy ──┤
 //	  └───────────────── no bad burst for the quiet period ◄───────┘
 const (
-	// Evidence of loss is a cumulative sum (Page, 1954). Each probe takes 1 from it and each lost one adds lossWeight,
-	// so it grows only while more than badLoss is lost.
-	lossWeight       = int(1 / badLoss)
+	// Evidence of loss is a cumulative sum (Page, 1954) of paths.Sample.Excess.
 	evidencePerBurst = 30 // at most
 	evidenceNeeded   = 80
 
@@ -25,11 +25,9 @@ const (
 	// startTime is for how long a new path may stay silent: the other node may not have its end yet.
 	startTime = 15 * time.Second
 
-	// The quiet period doubles each time that a fault returns within relapseTime.
-	minQuiet    = 15 * time.Second
-	maxQuiet    = 4 * time.Minute
-	relapseTime = 5 * time.Minute
-	// goodToRecover is after how many good bursts in a row a faulty path no longer counts as failing.
+	// minQuiet is the quiet period after a first fault.
+	minQuiet = 15 * time.Second
+	// goodToRecover is after how many good bursts in a row a lossy path no longer counts as failing.
 	goodToRecover = 2
 )
 
@@ -63,8 +61,8 @@ func sampleOf(answered []bool) sample {
 
 func (s sample) silent() bool { return s.answered == 0 }
 
-// evidence is positive if more than badLoss was lost.
-func (s sample) evidence() int { return lossWeight*(s.counted-s.answered) - s.counted }
+// evidence is positive if the burst was lossy.
+func (s sample) evidence() int { return paths.Sample{Sent: s.counted, Responses: s.answered}.Excess() }
 
 // observation is what one check of a path found. A silent sample without an outage says nothing about the path.
 type observation struct {
@@ -83,14 +81,21 @@ type verdict struct {
 	outages  []time.Time
 	excuses  int // checks in a row that were silent without an outage
 
-	lastBad time.Time
-	good    int // bursts since then
-	quiet   time.Duration
-	cleared time.Time // when the last fault ended
+	lost time.Time // when a burst last had a gap
+
+	convicted time.Time
+	compared  bool // the other node has said whether it shares the fault
+	shared    bool
+	good      int // bursts since the last bad one
+	damper    paths.Damper
+	damped    time.Time // up to which the damper has been told
+	cleared   time.Time // when the last fault ended
 }
 
 // failing reports whether the path is bad now, and not merely in its quiet period.
-func (v *verdict) failing() bool { return v.fault != "" && v.good < goodToRecover }
+func (v *verdict) failing() bool {
+	return v.fault == broken && v.good == 0 || v.fault == lossy && v.good < goodToRecover
+}
 
 // suspect reports whether a path without a fault has had an outage lately.
 func (v *verdict) suspect() bool { return len(v.outages) > 0 }
@@ -100,6 +105,9 @@ func (v *verdict) suspect() bool { return len(v.outages) > 0 }
 func (v *verdict) observe(w *Way, o observation, stretch time.Duration, now time.Time) (again bool) {
 	v.outages = slices.DeleteFunc(v.outages, func(t time.Time) bool { return now.Sub(t) > stretch*outageMemory })
 	v.answered = v.answered || !o.silent()
+	if o.answered < o.counted {
+		v.lost = now
+	}
 	switch {
 	case v.fault != "":
 		v.recover(o, now)
@@ -132,22 +140,27 @@ func (v *verdict) observe(w *Way, o observation, stretch time.Duration, now time
 }
 
 func (v *verdict) convict(f fault, now time.Time) {
-	quiet := minQuiet
-	if !v.cleared.IsZero() && now.Sub(v.cleared) < relapseTime {
-		quiet = min(2*v.quiet, maxQuiet)
-	}
-	*v = verdict{fault: f, since: v.since, answered: v.answered, lastBad: now, quiet: quiet, cleared: v.cleared}
+	v.damper.Base = minQuiet
+	v.damper.Recover(now.Sub(v.damped))
+	v.damper.Trip()
+	*v = verdict{fault: f, since: v.since, answered: v.answered, lost: v.lost, cleared: v.cleared,
+		convicted: now, damper: v.damper, damped: now}
 }
 
 // recover ends the fault once the path has been good for the quiet period.
 func (v *verdict) recover(o observation, now time.Time) {
+	v.damper.Recover(now.Sub(v.damped))
+	v.damped = now
+	if o.outage && v.fault == lossy && v.shared { // the others' loss does not explain that
+		v.fault = broken
+	}
 	if o.outage || o.evidence() > 0 {
-		v.lastBad = now
+		v.damper.Prolong()
 		v.good = 0
 		return
 	}
 	v.good++
-	if !v.failing() && now.Sub(v.lastBad) >= v.quiet {
+	if !v.failing() && v.damper.Good() >= v.damper.Period() {
 		v.fault = ""
 		v.cleared = now
 	}

@@ -3,6 +3,7 @@ package tunnel
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -10,6 +11,7 @@ import (
 
 	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/reconcile"
+	"nodenet/internal/paths"
 	"nodenet/internal/state"
 )
 
@@ -17,7 +19,7 @@ import (
 // and has no timer while no path needs it.
 const (
 	watchEvery   = time.Second     // a path in use
-	faultEvery   = 2 * time.Second // a path with a fault
+	faultEvery   = 2 * time.Second // a lossy one
 	meteredEvery = time.Minute     // a metered one with a fault
 	burstPause   = 500 * time.Millisecond
 
@@ -60,6 +62,8 @@ func (x *watched) dueAt(stretch time.Duration) (time.Time, bool) {
 	switch {
 	case x.fault != "" && x.metered:
 		interval = meteredEvery
+	case x.fault == broken: // it may take more than half of a service, so its end must show soon
+		interval = watchEvery
 	case x.fault != "":
 		interval = faultEvery
 	case x.alerted, !x.metered && (x.busy || x.standby || x.suspect()):
@@ -252,39 +256,25 @@ func (p *Prober) judge(ctx context.Context, w *Way, x *watched, o observation) (
 	p.mu.Lock()
 	stretch = p.stretch()
 	was := x.fault
+	failed := x.failing()
 	if p.watched[w.key()] == x { // or the path has changed meanwhile
 		again = x.observe(w, o, stretch, time.Now())
 	}
 	is := x.fault
+	changed := is != was || failed != x.failing()
 	p.mu.Unlock()
-	if is == was {
-		return again, stretch
+	if changed {
+		reconcile.Wake(p.rewatch)
 	}
-	reconcile.Wake(p.rewatch)
-	if is == "" {
+	switch {
+	case is == was:
+	case is == "":
 		p.o.Log.Info("path is used again", "peer", w.Name)
-		return false, stretch
+	default:
+		p.o.Log.Warn("path is faulty", "peer", w.Name, "fault", is)
 	}
-	p.o.Log.Warn("path is avoided", "peer", w.Name, "fault", is)
-	_, _ = p.ask(ctx, w) // it makes the other node check its end, which its own tries do anyway
-	return false, stretch
-}
-
-// faults returns why traffic should avoid some nodes. The texts do not change while a fault lasts.
-func (p *Prober) faults() map[state.NodeID]string {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	out := map[state.NodeID]string{}
-	for k, x := range p.watched {
-		if x.fault == "" {
-			continue
-		}
-		text := "the path to " + p.ways[k].Name + " is " + string(x.fault)
-		if other := out[k.node]; other == "" || text < other {
-			out[k.node] = text
-		}
-	}
-	return out
+	p.compareLoss(ctx, w, x, was == "" && is != "")
+	return again, stretch
 }
 
 // AnyBroken reports whether a path is avoided because nothing passes.
@@ -306,7 +296,7 @@ func (p *Prober) problem(k key) Problem {
 	case diagnosed.What != "" || x == nil || !x.failing():
 		return diagnosed
 	case x.fault == lossy:
-		return Problem{"more than 10 % of the packets to it or from it are lost", fixLoss}
+		return Problem{fmt.Sprintf("more than %d %% of the packets to it or from it are lost", paths.LossyPercent), fixLoss}
 	}
 	return Problem{"no response to probes", "check the links and the firewalls of both nodes and in between"}
 }

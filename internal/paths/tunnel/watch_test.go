@@ -13,6 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"nodenet/internal/paths"
 	"nodenet/internal/paths/synprobe"
 	"nodenet/internal/state"
 	"nodenet/test/harness/report"
@@ -35,6 +36,8 @@ type conditions struct {
 	idle      bool // no workload sends
 	metered   bool
 	workloads bool // the peer has some
+
+	peersLossy bool // their other paths lose probes too
 }
 
 // grayNet is the wire and the peers of a running Prober.
@@ -50,11 +53,13 @@ type grayNet struct {
 	packets uint64
 	probes  int // in bursts
 	asked   int
-	faults  map[state.NodeID]string
+	faults  map[state.NodeID]state.PathVerdict
 	changes int
 }
 
 var dataPort, syncPort = netip.AddrPortFrom(bridgeB, 53), netip.AddrPortFrom(addrB, 7947)
+
+var idThird = state.NodeIDFromKey([]byte("third"))
 
 // The kinds of path.
 var grayWays = map[string]Way{
@@ -75,16 +80,20 @@ func startGray(t *testing.T, w Way, use Use, c conditions, seed uint64) *grayNet
 		Cause:   func(uint16, netip.Addr) (string, string) { return "", "" },
 		Slack:   func() time.Duration { return g.conditions().slack },
 		Metered: func(state.NodeID) bool { return g.conditions().metered },
-		Busy:    func() map[state.NodeID]bool { return map[state.NodeID]bool{idB: !g.conditions().idle} },
+		Busy: func() map[state.NodeID]bool {
+			return map[state.NodeID]bool{idB: !g.conditions().idle, idThird: true}
+		},
 		Witnesses: func(*Way) Witnesses {
 			return Witnesses{DataPath: []synprobe.Target{{To: dataPort}}, Sync: []synprobe.Target{{To: syncPort}},
 				Workloads: g.conditions().workloads}
 		},
-		Faults: func(faults map[state.NodeID]string) {
+		Faults: func(faults map[state.NodeID]state.PathVerdict) {
 			g.mu.Lock()
 			defer g.mu.Unlock()
+			if len(faults) != len(g.faults) {
+				g.changes++
+			}
 			g.faults = faults
-			g.changes++
 		},
 	})
 	g.SetUse(use)
@@ -119,7 +128,7 @@ func (g *grayNet) conditions() conditions {
 func (g *grayNet) seen() (fault string, changes, probes int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.faults[idB], g.changes, g.probes
+	return g.faults[idB].Reason, g.changes, g.probes
 }
 
 // await returns how long it takes until the published fault is the wanted one, up to an hour.
@@ -228,8 +237,7 @@ func (g *grayNet) Call(ctx context.Context, _ state.NodeID, _ string, _ []byte) 
 		<-ctx.Done()
 		return nil, errDown
 	}
-	const emptyMap = 0xa0 // in CBOR
-	return []byte{emptyMap}, nil
+	return state.Encode(knocked{Lossy: g.conditions().peersLossy})
 }
 
 func (*grayNet) Synced() <-chan struct{}                  { return nil }
@@ -368,7 +376,7 @@ func TestRelapseDoublesTheQuietPeriod(t *testing.T) {
 				t.Errorf("quiet for %s, want %s", got, want*minQuiet)
 			}
 		}
-		time.Sleep(relapseTime)
+		time.Sleep(paths.RelapseTime)
 		if got := quietPeriod(); got != minQuiet {
 			t.Errorf("after a good while: quiet for %s", got)
 		}

@@ -122,6 +122,8 @@ func checkAttraction(t *testing.T, r row, c *cluster) {
 
 // A backend behind a broken path is the last resort of every frontend, and changes no election.
 func TestPathFaultIsLastResort(t *testing.T) {
+	cut := state.PathVerdict{Reason: "cut", Failing: true}
+	quiet := state.PathVerdict{Reason: "cut"}
 	for _, r := range rows() {
 		if r.node != 2 || r.kind == outsideCluster || r.policy == spec.PolicyLocal || r.sharing != alone {
 			continue
@@ -130,11 +132,13 @@ func TestPathFaultIsLastResort(t *testing.T) {
 			c := newCluster(t, r)
 			before := placement.ExternalAddrs(c.View())[0].Nodes
 			for _, step := range []struct {
-				faults map[state.NodeID]string
+				faults map[state.NodeID]state.PathVerdict
 				want   []netip.Addr
 			}{
-				{map[state.NodeID]string{c.nodes[1]: "cut"}, []netip.Addr{c.far}},
-				{map[state.NodeID]string{c.nodes[1]: "cut", c.nodes[2]: "cut"}, r.used(c.tested, c.far)},
+				{map[state.NodeID]state.PathVerdict{c.nodes[1]: cut}, []netip.Addr{c.far}},
+				{map[state.NodeID]state.PathVerdict{c.nodes[1]: cut, c.nodes[2]: cut}, r.used(c.tested, c.far)},
+				{map[state.NodeID]state.PathVerdict{c.nodes[1]: quiet}, []netip.Addr{c.far}},
+				{map[state.NodeID]state.PathVerdict{c.nodes[1]: cut, c.nodes[2]: quiet}, []netip.Addr{c.far}},
 			} {
 				c.Store.SetPathFaults(step.faults)
 				v := c.View()

@@ -37,8 +37,9 @@ type event struct {
 	lasts   time.Duration // 0: faultTime
 	clients row           // for startClients
 
-	harmless bool   // no node is lastingly worse than another, so no address may move twice
-	helps    string // the clients whose names begin like this must lose fewer requests with the reactions
+	harmless  bool   // no node is lastingly worse than another, so no address may move twice
+	failsOver bool   // the takeover from a dead holder moves addresses, and the reactions must add no move
+	helps     string // the clients whose names begin like this must lose fewer requests with the reactions
 }
 
 // outcome is what an event has cost one cluster.
@@ -60,6 +61,9 @@ func (e event) judge(with, without outcome) (problems []string) {
 	}
 	if e.harmless && with.moves > 1 {
 		problems = append(problems, "an address moves twice")
+	}
+	if e.failsOver && with.moves > without.moves {
+		problems = append(problems, "the reactions move an address more often")
 	}
 	saved := without.lostByHelped - with.lostByHelped
 	if e.helps != "" && saved <= allowance(with.lostByHelped, without.lostByHelped) {
@@ -186,7 +190,7 @@ func (t *trial) run() outcome {
 
 	// A longer quiet period must not hide the second move. The ingress address does not fail back.
 	failsBack := slices.Concat(t.service[:], t.dns[:])
-	for t.event.harmless && len(t.away(failsBack)) > 0 && time.Since(end) < *patience {
+	for (t.event.harmless || t.event.failsOver) && len(t.away(failsBack)) > 0 && time.Since(end) < *patience {
 		time.Sleep(time.Second)
 	}
 	o.moves = t.countMoves(began)

@@ -69,9 +69,10 @@ func TestSystemControlRouterReboots(t *testing.T) {
 	compare(t, event{fault: rebootRouter, lasts: 15 * time.Second, harmless: true})
 }
 
-// The workloads of a paused VM send nothing.
+// The workloads of a paused VM send nothing. Nobody can tell it from a power cut, so its addresses leave and return
+// in the control too.
 func TestSystemControlPausedVM(t *testing.T) {
-	compare(t, event{fault: pauseVM, lasts: 3 * time.Second, clients: row{localLoss: true}, harmless: true})
+	compare(t, event{fault: pauseVM, lasts: 3 * time.Second, clients: row{localLoss: true}, failsOver: true})
 }
 
 func TestSystemControlSaturatedLink(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/internal/base/netns"
+	"nodenet/internal/paths/neighbor"
 	"nodenet/test/harness/scenario"
 )
 
@@ -187,11 +188,20 @@ func (t *tap) limitPackets(phase string, action func()) {
 		text := fmt.Sprintf("%s: %s sent %d packets in its busiest second, after %.1f s: %v",
 			phase, node, len(peak), peak[0].at.Sub(began).Seconds(), kinds)
 		if len(peak) >= tooMany {
-			t.T().Errorf("%s; want fewer than %d", text, tooMany)
+			t.T().Errorf("%s; want fewer than %d:%s", text, tooMany, listFrames(peak))
 		} else {
 			t.T().Log(text)
 		}
 	}
+}
+
+func listFrames(frames []tapped) string {
+	var list strings.Builder
+	for _, f := range frames {
+		m, _ := neighbor.Parse(&neighbor.Frame{Proto: uint16(f.EtherType), From: neighbor.MAC(f.Source), Payload: f.Payload})
+		fmt.Fprintf(&list, "\n%s %s about %s, from %s at %s to %s", f.at.Format("05.000"), kindOf(f.Frame), m.Addr, m.Sender, f.Source, f.Destination)
+	}
+	return list.String()
 }
 
 // busiestSecond returns the most frames that are less than a second apart.

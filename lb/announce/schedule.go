@@ -1,0 +1,165 @@
+package announce
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"nodenet/internal/paths/neighbor"
+	"nodenet/internal/state"
+)
+
+// All packets wait for the budget of their interface, so their order matters when many addresses move.
+
+// purpose is why a packet is sent, the most urgent first.
+type purpose uint8
+
+const (
+	redirect     purpose = iota // an announcement to clients that send to another host
+	firstProbe                  // without it, the address cannot be taken
+	introduce                   // the first announcement of an address that no other node had
+	reannounce                  // a further announcement
+	furtherProbe                // of an address that is being taken, or that another host has
+	check                       // a probe of an address that this node has
+)
+
+func (p purpose) class() neighbor.Class {
+	if p <= introduce {
+		return neighbor.Urgent
+	}
+	return neighbor.Spare
+}
+
+// outgoing is a packet that an announcer wants to send.
+type outgoing struct {
+	*announcer
+	purpose purpose
+	due     time.Time
+}
+
+// compare puts the addresses of the ingress and of DNS first, because many services depend on each.
+func (o outgoing) compare(other outgoing) int {
+	if o.purpose.class() == neighbor.Spare && other.purpose.class() == neighbor.Spare {
+		return cmp.Or(o.due.Compare(other.due), o.addr.Compare(other.addr))
+	}
+	isService := func(o outgoing) int {
+		if o.plan.Role == state.RoleService {
+			return 1
+		}
+		return 0
+	}
+	return cmp.Or(cmp.Compare(o.purpose, other.purpose), cmp.Compare(isService(o), isService(other)),
+		o.due.Compare(other.due), o.addr.Compare(other.addr))
+}
+
+// transmit takes the addresses that are free, and sends what is due and fits the budget. It returns when to call it
+// again; zero: not before something changes.
+func (s *Speaker) transmit(now time.Time) (next time.Time) {
+	var queue []outgoing
+	for _, a := range s.announcers {
+		if free, known := a.freeFrom(now); known && !now.Before(free) {
+			a.take(now, "no other host has it")
+		}
+		queue = a.appendOutgoing(queue)
+	}
+	slices.SortFunc(queue, outgoing.compare)
+	for _, o := range queue {
+		if !now.Before(o.due) && o.wanted(o.purpose, now) && s.opt.Budget.Take(o.port.link.Index, o.purpose.class()) {
+			o.transmit(o.purpose, now)
+		}
+	}
+
+	awaited := map[state.NodeID]bool{}
+	for _, a := range s.announcers {
+		if free, known := a.freeFrom(now); known {
+			next = earlier(next, free)
+		}
+		for _, o := range a.appendOutgoing(nil) {
+			next = earlier(next, later(o.due, s.opt.Budget.Next(o.port.link.Index, o.purpose.class())))
+		}
+		if a.phase == probing || a.phase == yielded {
+			awaited[a.from] = true
+		}
+	}
+	maps.DeleteFunc(s.absences, func(id state.NodeID, _ absence) bool { return !awaited[id] })
+	return next
+}
+
+// earlier takes the zero time for never.
+func earlier(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
+}
+
+func later(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
+}
+
+// appendOutgoing adds the next packets of the address.
+func (a *announcer) appendOutgoing(queue []outgoing) []outgoing {
+	switch {
+	case a.phase == announced:
+		queue = append(queue, outgoing{a, a.purpose, a.next})
+		if a.mayBePartitioned() {
+			queue = append(queue, outgoing{a, check, later(a.probeAt, a.port.checkAt)})
+		}
+	case a.phase == yielded:
+		queue = append(queue, outgoing{a, furtherProbe, a.probeAt})
+	case a.phase != probing || !a.needsProbe():
+	case a.unanswered == 0:
+		queue = append(queue, outgoing{a, firstProbe, a.probeAt})
+	default:
+		queue = append(queue, outgoing{a, furtherProbe, a.probeAt})
+	}
+	return queue
+}
+
+// wanted reports whether a queued packet is still needed after those before it.
+func (a *announcer) wanted(p purpose, now time.Time) bool {
+	if p == check {
+		return !now.Before(a.port.checkAt)
+	}
+	return a.phase != probing || a.needsProbe()
+}
+
+// transmit sends a packet for which the budget has room.
+func (a *announcer) transmit(p purpose, now time.Time) {
+	switch p {
+	case redirect, introduce, reannounce:
+		a.announce(now)
+	case check:
+		a.send("probe", a.question())
+		a.probeAt = now.Add(checkEvery)
+		a.port.checkAt = now.Add(checkGap)
+	default:
+		a.probe(now)
+	}
+}
+
+// announce sends one announcement, and plans the next. Those of the burst that the budget has delayed are left out.
+func (a *announcer) announce(now time.Time) {
+	forms := neighbor.Announcement(a.addr, a.port.link.MAC, a.port.link.Local)
+	if a.send("announce", forms[a.sent%len(forms)]) {
+		a.s.m.announcements.Inc()
+	}
+	if a.newMAC {
+		a.s.opt.Budget.ExpectReply(a.port.link.Index)
+	}
+	a.newMAC = false
+	a.purpose = reannounce
+	a.sent++
+	switch i := slices.IndexFunc(burst, func(d time.Duration) bool { return a.first.Add(d).After(now) }); {
+	case i >= 0:
+		a.next = a.first.Add(burst[i])
+	case a.sent < minAnnouncements:
+		a.next = now.Add(time.Second)
+	default:
+		a.next = now.Add(repeatEvery)
+	}
+}
