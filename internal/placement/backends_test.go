@@ -28,7 +28,8 @@ func backendsOf(text string) *state.ServiceView {
 	return s
 }
 
-// Envoy bounds ejections in the same way, and ignores health below its panic threshold.
+// The bound holds for the result, also in a small service. Envoy exceeded its own in both ways:
+// github.com/envoyproxy/envoy/issues/27066 and 3263.
 func TestSuspicionIsBounded(t *testing.T) {
 	for backends, want := range map[string]string{
 		"ok ok suspected":            "0 1",

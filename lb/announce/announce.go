@@ -120,7 +120,8 @@ type port struct {
 	conn    Conn
 	addrs   []netip.Addr // chosen ones on it
 	listens bool         // for the announcements of addresses that this node may take
-	checkAt time.Time    // when any of addrs may be checked again
+	probes  probePace
+	checkAt time.Time // when any of addrs may be checked again
 }
 
 func (p *port) close() {

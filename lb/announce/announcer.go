@@ -169,7 +169,7 @@ func (a *announcer) update(plan *placement.FloatingIP, able, inherited bool, now
 		// It may have had the address while the two nodes were cut off from each other.
 		return c.State == state.Alive && was.Rank(c.Node) >= 0 && !was.Living(c.Node)
 	}):
-		a.restart(now, redirect)
+		a.restart(now, reannounce) // that node still forwards what arrives
 	case a.phase == announced && was != nil && slices.ContainsFunc(plan.Order, func(c placement.Candidate) bool {
 		return was.Rank(c.Node) < 0
 	}):
@@ -270,6 +270,7 @@ func (a *announcer) conflict(mac neighbor.MAC, node state.NodeID, now time.Time)
 	}
 	if node != "" {
 		a.s.absences[node] = absence{answered: now}
+		a.port.probes.answered = now
 	}
 	self := a.s.plan.Self
 	rank := a.plan.Rank(node)

@@ -31,7 +31,7 @@ type lan struct {
 
 	dropsSYN   func(to netip.Addr) bool // nil: no firewall does
 	sent       map[neighbor.MAC][]time.Time
-	announcers map[netip.Addr]neighbor.MAC // the last of each address
+	announcers map[netip.Addr]neighbor.MAC // the last of each address, unless it is cut off
 }
 
 func newLAN(t *testing.T) *lan {
@@ -69,7 +69,9 @@ func (w *lanConn) Send(f neighbor.Frame) error {
 	switch {
 	case m.Sender == m.Addr && f.To[0]&1 != 0:
 		what = "announces"
-		w.l.announcers[m.Addr] = w.mac
+		if w.l.side[w.mac] == 0 {
+			w.l.announcers[m.Addr] = w.mac
+		}
 	case m.Sender == m.Addr:
 		what = "answers for"
 	case !m.Sender.IsValid():

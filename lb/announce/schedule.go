@@ -41,7 +41,7 @@ type outgoing struct {
 // compare puts the addresses of the ingress and of DNS first, because many services depend on each.
 func (o outgoing) compare(other outgoing) int {
 	if o.purpose.class() == neighbor.Spare && other.purpose.class() == neighbor.Spare {
-		return cmp.Or(o.due.Compare(other.due), o.addr.Compare(other.addr))
+		return cmp.Or(o.due.Compare(other.due), o.probeAt.Compare(other.probeAt), o.addr.Compare(other.addr))
 	}
 	isService := func(o outgoing) int {
 		if o.plan.Role == state.RoleService {
@@ -110,22 +110,25 @@ func (a *announcer) appendOutgoing(queue []outgoing) []outgoing {
 			queue = append(queue, outgoing{a, check, later(a.probeAt, a.port.checkAt)})
 		}
 	case a.phase == yielded:
-		queue = append(queue, outgoing{a, furtherProbe, a.probeAt})
+		queue = append(queue, outgoing{a, furtherProbe, a.probeDue()})
 	case a.phase != probing || !a.needsProbe():
 	case a.unanswered == 0:
-		queue = append(queue, outgoing{a, firstProbe, a.probeAt})
+		queue = append(queue, outgoing{a, firstProbe, a.probeDue()})
 	default:
-		queue = append(queue, outgoing{a, furtherProbe, a.probeAt})
+		queue = append(queue, outgoing{a, furtherProbe, a.probeDue()})
 	}
 	return queue
 }
 
 // wanted reports whether a queued packet is still needed after those before it.
 func (a *announcer) wanted(p purpose, now time.Time) bool {
-	if p == check {
+	switch p {
+	case check:
 		return !now.Before(a.port.checkAt)
+	case firstProbe, furtherProbe:
+		return !now.Before(a.probeDue()) && (a.phase != probing || a.needsProbe())
 	}
-	return a.phase != probing || a.needsProbe()
+	return true
 }
 
 // transmit sends a packet for which the budget has room.

@@ -47,7 +47,8 @@ func (l *lan) announcedBy(mac neighbor.MAC) (count int) {
 	return count
 }
 
-// Switches with ARP inspection shut a port above 15 packets a second. The clock is a fake one, so the times are exact.
+// Switches drop a burst of announcements (github.com/acassen/keepalived/pull/108), or shut the port. The clock is a fake
+// one, so the times are exact.
 func TestManyAddressesMoveWithinTheBudget(t *testing.T) {
 	seen := func(list func([]state.NodeView) []state.NodeView) func(*site) {
 		return func(s *site) {
@@ -89,7 +90,15 @@ func TestManyAddressesMoveWithinTheBudget(t *testing.T) {
 				if got := s.announcedBy(macN(3)); got != c.addresses {
 					t.Errorf("node3 has announced %d addresses after %s", got, c.within)
 				}
+				// Without repeats, a switch forgets the MAC: github.com/metallb/metallb/issues/2910.
 				time.Sleep(3 * time.Minute)
+				s.mu.Lock()
+				clear(s.announcers)
+				s.mu.Unlock()
+				time.Sleep(2 * repeatEvery)
+				if got := s.announcedBy(macN(3)); got != c.addresses {
+					t.Errorf("node3 has repeated %d addresses", got)
+				}
 				for i := 1; i <= 3; i++ {
 					if most := s.busiestSecond(macN(i)); most > neighbor.DefaultRate {
 						t.Errorf("node%d has sent %d frames in one second", i, most)
@@ -109,6 +118,37 @@ func TestFailoverSparesAnotherHostsAddress(t *testing.T) {
 		s.wantReports("node1: node2", "node3: node2")
 		if s.announcedBy(macN(3)) > 0 {
 			t.Error("node3 has announced the address")
+		}
+	})
+}
+
+// node2 starts again, and probes its addresses while node3 still has them. node3's responses count too.
+func TestReturnStaysWithinTheHoldersBudget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		addrs := addrsOfNode2(20)
+		s := newSite(t, current(nodes(3)), addrs...)
+		s.hosts[1].stop()
+		s.hosts[2].sees(viewOf(3, dead(s.nodes, 2), s.ownService()))
+		time.Sleep(time.Minute)
+
+		s.hosts[1].run(viewOf(2, s.nodes, s.ownService()))
+		unsteady := slices.Clone(s.nodes)
+		unsteady[1].Unsteady = true
+		s.hosts[2].sees(viewOf(3, unsteady, s.ownService()))
+		time.Sleep(15 * time.Second)
+		if got := s.announcedBy(macN(3)); got != len(addrs) {
+			t.Errorf("node3 has kept %d addresses", got)
+		}
+
+		s.hosts[2].sees(viewOf(3, s.nodes, s.ownService()))
+		time.Sleep(3 * time.Second)
+		for _, a := range addrs {
+			if st := s.hosts[1].state(a); !st.Announced() {
+				t.Errorf("node2 has not taken %s back: %s", a, st.State)
+			}
+		}
+		if most := s.busiestSecond(macN(3)); most > neighbor.DefaultRate {
+			t.Errorf("node3 has sent %d frames in one second", most)
 		}
 	})
 }

@@ -1,6 +1,7 @@
 package announce
 
 import (
+	"net/netip"
 	"time"
 
 	"nodenet/internal/state"
@@ -29,6 +30,32 @@ type absence struct {
 	probes   int
 	lastSent time.Time // of the first absentProbes
 }
+
+// probePace spreads the probes for different addresses on one link. The node that still has them responds to each, and
+// cannot delay that for its own budget.
+type probePace struct {
+	addr     netip.Addr // of the last probe
+	sent     time.Time
+	answered time.Time // by a node
+}
+
+// earliest returns when an address may be probed.
+func (p *probePace) earliest(addr netip.Addr) time.Time {
+	const (
+		responseTime = 25 * time.Millisecond
+		answeredGap  = 500 * time.Millisecond
+	)
+	switch {
+	case addr == p.addr:
+		return time.Time{}
+	case p.sent.Sub(p.answered) < 2*answeredGap:
+		return p.sent.Add(answeredGap)
+	}
+	return p.sent.Add(responseTime)
+}
+
+// probeDue returns when the next probe may be sent.
+func (a *announcer) probeDue() time.Time { return later(a.probeAt, a.port.probes.earliest(a.addr)) }
 
 // hear notes which node claims the address on the LAN; empty: a host outside the cluster.
 func (a *announcer) hear(node state.NodeID, now time.Time) {
@@ -75,6 +102,8 @@ func (a *announcer) absence() (absence, bool) {
 // probe asks whether another host has the address.
 func (a *announcer) probe(now time.Time) {
 	a.send("probe", a.question())
+	a.port.probes.addr = a.addr
+	a.port.probes.sent = now
 	a.unanswered++
 	if a.phase == yielded {
 		a.probeAt = now.Add(a.watch(now))

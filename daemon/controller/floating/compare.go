@@ -82,7 +82,12 @@ func (c *comparison) lan(l *lan.Observation) []observation {
 	if l.CleanPeers > 0 && c.reports(peerLoss, l.LAN, isWitness) >= l.CleanPeers {
 		loss = state.CheckFails
 	}
-	out := []observation{observe(state.FaultLoss, loss)}
+	lossy := observe(state.FaultLoss, loss)
+	if c.reports(peerLoss, l.LAN, isWitness) == 0 {
+		// Loss that all share also delays the records that say so. Only a report shows that a peer has looked since.
+		lossy.confirmAfter = confirmUnprobed
+	}
+	out := []observation{lossy}
 	for _, peer := range l.LossyPeers {
 		out = append(out, failing(peerLoss, netip.PrefixFrom(peer, peer.BitLen())))
 	}

@@ -19,10 +19,6 @@ import (
 // startRounds is how long the checks of a new daemon may take to find a fault again.
 const startRounds = 15
 
-// badRounds is for how long a path that has failed stays in the record, so that a flapping one stays there. Its own
-// quiet period is left out: those of two nodes differ, and the penalty has one too.
-const badRounds = 5
-
 // Faults keeps state.Node.Fitness up to date. It runs one round of checks a second while this node competes with
 // another for an external address, and has no timer otherwise. Times are counted in rounds, so they stretch when the
 // daemon is late. It is safe for concurrent use.
@@ -167,23 +163,6 @@ func (f *Faults) isConntrackFull() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return *cmp.Or(f.conntrackFull, &f.stored.ConntrackFull)
-}
-
-// badPaths returns them for the record. A new daemon keeps the stored ones until it has probed.
-func (f *Faults) badPaths(c *comparison) (bad []state.NodeID) {
-	maps.DeleteFunc(f.failed, func(_ state.NodeID, round int) bool { return f.round-round > badRounds })
-	for i := 0; len(c.contests) > 0 && i < len(c.v.Nodes); i++ {
-		n := &c.v.Nodes[i]
-		if n.Path.Failing {
-			f.failed[n.ID] = f.round
-		}
-		recent := f.failed[n.ID] > 0
-		if recent && n.State.Living() || f.round <= startRounds && slices.Contains(f.stored.BadPaths, n.ID) {
-			bad = append(bad, n.ID)
-		}
-	}
-	slices.Sort(bad)
-	return bad[:min(len(bad), state.MaxBadPaths)]
 }
 
 // judge advances all verdicts, and returns the checks for the record. A check without an observation passes.

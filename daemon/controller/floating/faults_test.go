@@ -40,6 +40,7 @@ type host struct {
 	noGateway, noRoute     bool
 	noCarrier, unplugged   bool // unplugged keeps the carrier
 	frozen                 bool
+	muted                  bool // its records do not arrive
 	badPaths               []int
 	limitedARP, hasTraffic bool // the gateway drops its requests; it forwards its clients
 
@@ -171,7 +172,9 @@ func (s *site) run(rounds int) (owners string) {
 			records[h] = h.faults.conclude(c)
 		}
 		for h, fitness := range records {
-			h.node.Fitness = fitness
+			if !h.muted {
+				h.node.Fitness = fitness
+			}
 		}
 		owners += strings.TrimPrefix(placement.FloatingIPs(s.hosts[0].view())[0].Name, "node")
 	}

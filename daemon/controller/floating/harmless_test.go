@@ -74,3 +74,30 @@ func TestGatewayThatLimitsARP(t *testing.T) {
 		})
 	}
 }
+
+// The third node sees the repair of the first one's tunnel before the second does, which has its address.
+func TestRepairMovesNothingToAThirdNode(t *testing.T) {
+	s := newSite(t, 3, 0)
+	s.run(10)
+	for i, bad := range [][]int{{1, 2}, {0}, {0}} {
+		s.hosts[i].badPaths = bad
+	}
+	moves(t, s.run(30), "0", "1", 15)
+	owners := ""
+	for _, i := range []int{2, 1, 0} {
+		s.hosts[i].badPaths = nil
+		owners += s.run(2)
+	}
+	moves(t, owners+s.run(60), "1", "0", 60)
+}
+
+// Loss also stalls the TCP streams that carry the records.
+func TestSharedLossWithLateRecords(t *testing.T) {
+	s := newSite(t, 3, 0)
+	s.run(10)
+	s.hosts[1].muted = true
+	owners, _ := s.runFault("loss", 10, s.hosts...)
+	s.hosts[1].muted = false
+	later, _ := s.runFault("loss", 30, s.hosts...)
+	stays(t, owners+later, "0")
+}

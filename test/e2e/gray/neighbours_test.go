@@ -61,6 +61,22 @@ func TestSystemNeighbourPacketsNoGateway(t *testing.T) {
 	moveManyAddresses(t, "the holder's gateway is silent", func(c *cluster) { loseGateway("node1")(c) })
 }
 
+// The returning node probes the addresses that its successor still has.
+func TestSystemNeighbourPacketsReturn(t *testing.T) {
+	c := newCluster(t, plain)
+	wire := c.tapSwitch()
+	addrs := c.addManyAddresses(wire)
+	c.must(c.Lab.Kill(t.Context(), "node1", unix.SIGKILL))
+	wire.limitPackets("the holder's daemon is dead", func() { wire.awaitServed(addrs, "node2") })
+
+	// The ingress address does not fail back.
+	addrs = slices.DeleteFunc(addrs, func(a netip.Addr) bool { return slices.Contains(c.ingress[:], a) })
+	wire.limitPackets("it returns", func() {
+		c.must(c.Lab.Start(t.Context(), "node1"))
+		wire.awaitServed(addrs, "node1")
+	})
+}
+
 // moveManyAddresses also logs how long a failover takes. Fewer packets must not mean that an address is never
 // announced, which left clients at the old holder in github.com/metallb/metallb/issues/291.
 func moveManyAddresses(t *testing.T, phase string, cause func(*cluster)) {
