@@ -266,9 +266,9 @@ func (p *Prober) judge(ctx context.Context, w *Way, x *watched, o observation) (
 	if changed {
 		reconcile.Wake(p.rewatch)
 	}
-	switch {
-	case is == was:
-	case is == "":
+	switch is {
+	case was:
+	case "":
 		p.o.Log.Info("path is used again", "peer", w.Name)
 	default:
 		p.o.Log.Warn("path is faulty", "peer", w.Name, "fault", is)
