@@ -206,6 +206,7 @@ func (n *Node) openGossip(secret []byte, reg *prometheus.Registry) (err error) {
 // openLeases makes the table of DHCP leases.
 func (n *Node) openLeases() {
 	pool := leases.Pool{Env: n.Env, Alloc: n.alloc, Admitted: n.lb.Wait, Bridges: n.overlay, Boot: n.leaseBoot(),
+		ARPBudget:   n.arpBudget,
 		Record:      func(e api.Event) { n.events.Record(e) },
 		MayAllocate: func() error { return n.space.MayAllocate() }} // controllers are opened later
 	n.leases = pool.Table()

@@ -93,8 +93,11 @@ func TestSchedule(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLAN(t)
 		h := l.host(1)
-		h.run(viewOf(1, nodes(1), svc("web", addrN(202))))
+		h.run(viewOf(1, nodes(1)))
 		defer func() { h.stop() }()
+		time.Sleep(time.Minute) // a starting daemon has less of the budget
+		l.start = time.Now()
+		h.sees(viewOf(1, nodes(1), svc("web", addrN(202))))
 		time.Sleep(2 * time.Minute)
 		want := []string{
 			"+0.0s 02:00:00:00:00:01 probes 192.0.2.202",

@@ -37,6 +37,9 @@ func (a *announcer) advertiseDNS(now time.Time) time.Time {
 	if now.Before(due) {
 		return due
 	}
+	if link := a.port.link.Index; !a.s.opt.Budget.Take(link, neighbor.Routine) {
+		return a.s.opt.Budget.Next(link, neighbor.Routine)
+	}
 	p := n.DNSPrefix6()
 	a.sendRDNSS(rdnssLifetime, &ndp.PrefixInformation{Prefix: p.Addr(), PrefixLength: uint8(p.Bits()), OnLink: true,
 		ValidLifetime: rdnssLifetime, PreferredLifetime: rdnssLifetime})
@@ -55,7 +58,6 @@ func (a *announcer) withdrawDNS() {
 func (a *announcer) sendRDNSS(lifetime time.Duration, options ...ndp.Option) {
 	all := netip.IPv6LinkLocalAllNodes()
 	options = append(options, &ndp.RecursiveDNSServer{Lifetime: lifetime, Servers: []netip.Addr{a.addr}})
-	a.s.opt.Budget.Take(a.port.link.Index, neighbor.Urgent) // it is rare, so it goes even without room
 	a.send("advertise", neighbor.NDFrame(&ndp.RouterAdvertisement{Options: options}, rdnssSource, all, neighbor.GroupMAC(all)))
 }
 

@@ -3,6 +3,7 @@ package leases
 import (
 	"context"
 	"net/netip"
+	"slices"
 	"sync"
 
 	"nodenet/internal/controller"
@@ -22,6 +23,7 @@ type Bridges interface {
 type link struct {
 	*controller.Env
 	bridges Bridges
+	budget  *neighbor.Budget
 	probers sync.Map // device → *neighbor.Conflicts
 }
 
@@ -36,6 +38,11 @@ func (l *link) InUse(ctx context.Context, network string, addr netip.Addr) (stri
 	nw, ok := l.Network(l.Store.Snapshot(), network)
 	if !ok || nw.Relayed() || !l.bridges.Unguarded(network) {
 		return "", nil
+	}
+	self := l.Store.Snapshot().View().NodeByID(l.Self)
+	if self != nil && slices.Contains(self.FloatingAddrs(state.RoleDNS), addr) {
+		mac, err := l.prober(network).RoutineOwner(ctx, addr, l.budget) // the next check follows in seconds
+		return mac.String(), err
 	}
 	mac, err := l.prober(network).Claimant(ctx, addr, nw.Prefix)
 	if err != nil {

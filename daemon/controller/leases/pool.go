@@ -11,6 +11,7 @@ import (
 	"nodenet/api"
 	"nodenet/dhcp"
 	"nodenet/internal/controller"
+	"nodenet/internal/paths/neighbor"
 	"nodenet/internal/state"
 	"nodenet/ipam"
 )
@@ -23,9 +24,11 @@ type Pool struct {
 	MayAllocate func() error
 	// Admitted returns once the bridge lets the leases of a revision send packets.
 	Admitted func(ctx context.Context, rev uint64) error
-	Bridges  Bridges         // nil: no machine is asked for an address
-	Record   func(api.Event) // nil: events are only logged
-	Boot     dhcp.Boot
+	Bridges  Bridges // nil: no machine is asked for an address
+	// ARPBudget bounds the probes that no client waits for; nil: nothing does.
+	ARPBudget *neighbor.Budget
+	Record    func(api.Event) // nil: events are only logged
+	Boot      dhcp.Boot
 
 	patience patience
 }
@@ -37,7 +40,7 @@ func (p *Pool) Table() *dhcp.LeaseTable {
 	t.Report, t.Unusable = p.report, p.unusable
 	t.Boot = p.Boot
 	if p.Bridges != nil {
-		t.Link = &link{Env: &p.Env, bridges: p.Bridges}
+		t.Link = &link{Env: &p.Env, bridges: p.Bridges, budget: p.ARPBudget}
 	}
 	return t
 }

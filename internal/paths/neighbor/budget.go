@@ -12,6 +12,9 @@ const DefaultRate = 9
 const (
 	// kernelShare is left for the kernel's own requests and replies.
 	kernelShare = 2
+	// In startTime, the kernel gets startShare more, because it resolves the gateway and the peers.
+	startShare = 2
+	startTime  = 3 * time.Second
 	// slotTime is above a second, because a packet leaves a moment after it was counted.
 	slotTime = 1050 * time.Millisecond
 
@@ -37,7 +40,8 @@ const (
 // Budget bounds the ARP and neighbour discovery packets of each interface, in any one second and in both IP versions
 // together. It is safe for concurrent use. The nil Budget has no bound.
 type Budget struct {
-	own int // packets of the daemon
+	own     int       // packets of the daemon
+	settled time.Time // the end of startTime
 
 	mu    sync.Mutex
 	slots map[int][]slot // by interface index
@@ -48,7 +52,8 @@ type slot struct{ from, until time.Time }
 
 // NewBudget returns a Budget of some packets a second, but no less than DefaultRate.
 func NewBudget(rate int) *Budget {
-	return &Budget{own: max(rate, DefaultRate) - kernelShare, slots: map[int][]slot{}}
+	return &Budget{own: max(rate, DefaultRate) - kernelShare, settled: time.Now().Add(startTime),
+		slots: map[int][]slot{}}
 }
 
 // Take counts a packet that the caller sends at once. False: it must wait.
@@ -93,6 +98,9 @@ func (b *Budget) Next(link int, c Class) time.Time {
 		return now
 	}
 	var next time.Time
+	if now.Before(b.settled) {
+		next = b.settled
+	}
 	for _, s := range slots {
 		if s.until.After(now) && (next.IsZero() || s.until.Before(next)) {
 			next = s.until
@@ -103,6 +111,9 @@ func (b *Budget) Next(link int, c Class) time.Time {
 
 func (b *Budget) hasRoom(slots []slot, c Class, now time.Time) bool {
 	used := 0
+	if now.Before(b.settled) {
+		used = startShare
+	}
 	for _, s := range slots {
 		if !s.from.After(now) && s.until.After(now) {
 			used++

@@ -48,6 +48,21 @@ func (c *Conflicts) Owner(ctx context.Context, addr netip.Addr) (net.HardwareAdd
 	return k.owner(ctx)
 }
 
+// RoutineOwner is Owner for a periodic check, which no client waits for. It fails with ErrBudget if there is no room.
+func (c *Conflicts) RoutineOwner(ctx context.Context, addr netip.Addr, budget *Budget) (net.HardwareAddr, error) {
+	link, _, err := c.device()
+	if err != nil {
+		return nil, err
+	}
+	prober := Prober{Link: link, Budget: budget}
+	defer prober.Close()
+	response, err := prober.Ask(ctx, Query{Target: addr, Anonymous: true, Class: Routine}, 2, answerTime/2)
+	if response == nil {
+		return nil, err
+	}
+	return response.MAC[:], nil
+}
+
 // Claimant is Owner for a caller that assigns the addresses of a subnet in order. When calls come in a burst, it
 // probes the following addresses too, so that later calls need not wait.
 func (c *Conflicts) Claimant(ctx context.Context, addr netip.Addr, subnet netip.Prefix) (net.HardwareAddr, error) {
@@ -124,13 +139,18 @@ func (k *check) owner(ctx context.Context) (net.HardwareAddr, error) {
 	return response.MAC[:], nil
 }
 
-// findDevice reads the interface and its addresses. c.mu is held.
-func (c *Conflicts) findDevice() error {
+func (c *Conflicts) device() (Link, *net.Interface, error) {
 	ifi, err := net.InterfaceByName(c.Device)
 	if err != nil {
-		return err
+		return Link{}, nil, err
 	}
 	link, err := LinkOf(ifi)
+	return link, ifi, err
+}
+
+// findDevice reads the interface and its addresses. c.mu is held.
+func (c *Conflicts) findDevice() error {
+	link, ifi, err := c.device()
 	if err != nil {
 		return err
 	}
