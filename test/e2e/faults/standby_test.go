@@ -3,6 +3,7 @@ package faults
 import (
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -31,17 +32,33 @@ func TestStandbyProbesHolder(t *testing.T) {
 		return daemonLog(s.Lab.Node(1), 0) + daemonLog(s.Lab.Node(2), 0) + daemonLog(s.Lab.Node(3), 0)
 	}
 
-	// The switch counts the holder's ARP replies to each other node. Only the standby gets a steady stream.
+	// The switch counts the holder's responses to SYNs. Each candidate sends four a second, and the standby four more.
 	nft := "ip netns exec " + s.Lab.Name() + "-lan nft "
 	s.Run(scenario.Machine, nft+"add table bridge cut ; add chain bridge cut f { type filter hook forward priority 0 ; }")
-	probed := func() string {
+	probed := func() (standby string) {
 		s.Run(scenario.Machine, nft+"flush chain bridge cut f")
 		for _, node := range others {
-			s.Run(scenario.Machine, nft+fmt.Sprintf("add rule bridge cut f iifname %s oifname %s arp operation reply counter",
-				holder, node))
+			s.Run(scenario.Machine, nft+fmt.Sprintf("add rule bridge cut f iifname %s oifname %s "+
+				"tcp sport 7947 tcp flags syn counter", holder, node))
 		}
-		const stream = `oifname "(node\d)".* packets ([89]|\d\d+) `
-		return s.Match(s.Until(scenario.Machine, nft+"list chain bridge cut f", stream), stream)
+		s.Eventually("one node probes the holder more often", soon, func() error {
+			listing := s.Run(scenario.Machine, nft+"list chain bridge cut f")
+			var counts [2]int
+			for i, node := range others {
+				counts[i], _ = strconv.Atoi(s.Match(listing, `oifname "`+node+`".* packets (\d+) `)) // it matched digits
+			}
+			const lead = 16
+			switch {
+			case counts[0] >= counts[1]+lead:
+				standby = others[0]
+			case counts[1] >= counts[0]+lead:
+				standby = others[1]
+			default:
+				return fmt.Errorf("%v got %v responses", others, counts)
+			}
+			return nil
+		})
+		return standby
 	}
 	standby := probed()
 	for _, pair := range [][2]string{{holder, standby}, {standby, holder}} {

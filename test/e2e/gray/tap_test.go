@@ -37,8 +37,9 @@ type tapped struct {
 	delivered bool // the switch sent it; otherwise it received it
 }
 
-// onlyNeighbourPackets passes ARP, and the ICMPv6 types of RFC 4861 but redirects. The kernel sends those in response
-// to forwarded packets, and limits them itself.
+// onlyNeighbourPackets passes ARP, router advertisements, and neighbour solicitations and advertisements. It leaves out
+// the kernel's redirects, which forwarded packets cause, and its router solicitations, which go on because the lab's
+// router advertises nothing.
 var onlyNeighbourPackets = []bpf.Instruction{
 	bpf.LoadAbsolute{Off: 12, Size: 2},
 	bpf.JumpIf{Val: unix.ETH_P_ARP, SkipTrue: 6},
@@ -46,7 +47,7 @@ var onlyNeighbourPackets = []bpf.Instruction{
 	bpf.LoadAbsolute{Off: 14 + 6, Size: 1},
 	bpf.JumpIf{Val: unix.IPPROTO_ICMPV6, SkipFalse: 4},
 	bpf.LoadAbsolute{Off: 14 + ipv6.HeaderLen, Size: 1},
-	bpf.JumpIf{Cond: bpf.JumpGreaterOrEqual, Val: uint32(ipv6.ICMPTypeRouterSolicitation), SkipFalse: 2},
+	bpf.JumpIf{Cond: bpf.JumpGreaterOrEqual, Val: uint32(ipv6.ICMPTypeRouterAdvertisement), SkipFalse: 2},
 	bpf.JumpIf{Cond: bpf.JumpGreaterThan, Val: uint32(ipv6.ICMPTypeNeighborAdvertisement), SkipTrue: 1},
 	bpf.RetConstant{Val: 1500},
 	bpf.RetConstant{},
