@@ -169,7 +169,7 @@ func (a *announcer) update(plan *placement.FloatingIP, able, inherited bool, now
 		// It may have had the address while the two nodes were cut off from each other.
 		return c.State == state.Alive && was.Rank(c.Node) >= 0 && !was.Living(c.Node)
 	}):
-		a.restart(now, reannounce) // that node still forwards what arrives
+		a.restart(now, second) // that node still forwards what arrives
 	case a.phase == announced && was != nil && slices.ContainsFunc(plan.Order, func(c placement.Candidate) bool {
 		return was.Rank(c.Node) < 0
 	}):
@@ -237,9 +237,9 @@ func (a *announcer) repeat(now time.Time, p purpose) {
 	a.hurry(now, p)
 }
 
-// hurry makes the next announcement due.
-func (a *announcer) hurry(now time.Time, p purpose) {
-	a.next = earlier(a.next, now)
+// hurry makes the next announcement due by some time.
+func (a *announcer) hurry(due time.Time, p purpose) {
+	a.next = earlier(a.next, due)
 	a.purpose = min(a.purpose, p)
 }
 
@@ -309,7 +309,11 @@ func (a *announcer) conflict(mac neighbor.MAC, node state.NodeID, now time.Time)
 		// did not notice, such as a pause of its VM.
 		a.rival, a.node = mac, node
 		a.yield(now, "a live node has taken it over")
-	case a.phase != announced || now.Sub(a.defendedAt) < pause:
+	case a.phase != announced:
+	case now.Sub(a.defendedAt) < pause:
+		if node != "" { // or the dispute would rest until the next repeat, with the clients at that node
+			a.hurry(a.defendedAt.Add(pause), second)
+		}
 	case node != "" && !preferred && a.defended >= defendTimes && a.plan.Living(node):
 		// It receives our announcements and insists: it does not choose us, most
 		// likely because we flap, which we cannot see.

@@ -19,16 +19,20 @@ const (
 	redirect     purpose = iota // an announcement to clients that send to another host
 	firstProbe                  // without it, the address cannot be taken
 	introduce                   // the first announcement of an address that no other node had
+	second                      // the next one soon after it, or one for a node that was away
 	reannounce                  // a further announcement
 	furtherProbe                // of an address that is being taken, or that another host has
 	check                       // a probe of an address that this node has
 )
 
 func (p purpose) class() neighbor.Class {
-	if p <= introduce {
+	switch p {
+	case redirect, firstProbe, introduce:
 		return neighbor.Urgent
+	case second, furtherProbe:
+		return neighbor.Spare
 	}
-	return neighbor.Spare
+	return neighbor.Background
 }
 
 // outgoing is a packet that an announcer wants to send.
@@ -40,8 +44,9 @@ type outgoing struct {
 
 // compare puts the addresses of the ingress and of DNS first, because many services depend on each.
 func (o outgoing) compare(other outgoing) int {
-	if o.purpose.class() == neighbor.Spare && other.purpose.class() == neighbor.Spare {
-		return cmp.Or(o.due.Compare(other.due), o.probeAt.Compare(other.probeAt), o.addr.Compare(other.addr))
+	if o.purpose.class() != neighbor.Urgent && other.purpose.class() != neighbor.Urgent {
+		return cmp.Or(cmp.Compare(o.purpose.class(), other.purpose.class()),
+			o.due.Compare(other.due), o.probeAt.Compare(other.probeAt), o.addr.Compare(other.addr))
 	}
 	isService := func(o outgoing) int {
 		if o.plan.Role == state.RoleService {
@@ -134,7 +139,7 @@ func (a *announcer) wanted(p purpose, now time.Time) bool {
 // transmit sends a packet for which the budget has room.
 func (a *announcer) transmit(p purpose, now time.Time) {
 	switch p {
-	case redirect, introduce, reannounce:
+	case redirect, introduce, second, reannounce:
 		a.announce(now)
 	case check:
 		a.send("probe", a.question())
@@ -154,8 +159,11 @@ func (a *announcer) announce(now time.Time) {
 	if a.newMAC {
 		a.s.opt.Budget.ExpectReply(a.port.link.Index)
 	}
-	a.newMAC = false
 	a.purpose = reannounce
+	if a.newMAC && now.Sub(a.first) < burst[1] {
+		a.purpose = second
+	}
+	a.newMAC = false
 	a.sent++
 	switch i := slices.IndexFunc(burst, func(d time.Duration) bool { return a.first.Add(d).After(now) }); {
 	case i >= 0:

@@ -63,7 +63,17 @@ func TestManyAddressesMoveWithinTheBudget(t *testing.T) {
 		addresses int
 		within    time.Duration
 	}{
-		"a power cut, 6":  {func(s *site) { s.cut(macN(2)) }, 6, 1200 * time.Millisecond},
+		"a power cut, 6": {func(s *site) { s.cut(macN(2)) }, 6, 1200 * time.Millisecond},
+		"a power cut right after another move, 6": {func(s *site) {
+			seen(func(list []state.NodeView) []state.NodeView {
+				list[1].Drain = &state.Drain{}
+				return list
+			})(s)
+			time.Sleep(2 * time.Second)
+			seen(func(list []state.NodeView) []state.NodeView { return list })(s)
+			time.Sleep(2 * time.Second)
+			s.cut(macN(2))
+		}, 6, 1300 * time.Millisecond},
 		"a power cut, 50": {func(s *site) { s.cut(macN(2)) }, 50, 15 * time.Second},
 		"a drain, 50": {seen(func(list []state.NodeView) []state.NodeView {
 			list[1].Drain = &state.Drain{}

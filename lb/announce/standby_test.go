@@ -385,6 +385,7 @@ func TestUnnoticedOutage(t *testing.T) {
 		unsteady := slices.Clone(s.nodes)
 		unsteady[1].Unsteady = true
 		s.hosts[2].sees(viewOf(3, unsteady, s.ownService()))
+		time.Sleep(time.Second) // until node3's next announcement
 		announces := func(line string) bool { return strings.Contains(line, macN(2).String()+" announces") }
 		for range 100 {
 			time.Sleep(100 * time.Millisecond)

@@ -24,17 +24,19 @@ const (
 	replyLatest   = replyEarliest + 500*time.Millisecond
 )
 
-// Class is the urgency of a packet. Each leaves one more of the budget to the classes before it.
+// Class is the urgency of a packet. Its value is how much of the budget it leaves to more urgent ones.
 type Class uint8
 
 // The classes.
 const (
 	// Urgent packets end an outage, or decide about one.
-	Urgent Class = iota
+	Urgent Class = 0
 	// Routine packets look for a fault.
-	Routine
-	// Spare packets repeat what others have said.
-	Spare
+	Routine Class = 1
+	// Spare packets make a result more certain.
+	Spare Class = 2
+	// Background packets refresh what neighbours know. They may go on for long, so they leave room for a failover.
+	Background Class = 4
 )
 
 // Budget bounds the ARP and neighbour discovery packets of each interface, in any one second and in both IP versions
@@ -43,17 +45,21 @@ type Budget struct {
 	own     int       // packets of the daemon
 	settled time.Time // the end of startTime
 
-	mu    sync.Mutex
-	slots map[int][]slot // by interface index
+	mu      sync.Mutex
+	slots   map[int][]slot    // by interface index
+	cleared map[int]time.Time // until when only Urgent packets pass
 }
 
 // slot is the time in which a packet counts against the budget.
-type slot struct{ from, until time.Time }
+type slot struct {
+	from, until time.Time
+	expected    bool // see ExpectReply
+}
 
 // NewBudget returns a Budget of some packets a second, but no less than DefaultRate.
 func NewBudget(rate int) *Budget {
 	return &Budget{own: max(rate, DefaultRate) - kernelShare, settled: time.Now().Add(startTime),
-		slots: map[int][]slot{}}
+		slots: map[int][]slot{}, cleared: map[int]time.Time{}}
 }
 
 // Take counts a packet that the caller sends at once. False: it must wait.
@@ -65,7 +71,7 @@ func (b *Budget) Take(link int, c Class) bool {
 	defer b.mu.Unlock()
 	now := time.Now()
 	slots := slices.DeleteFunc(b.slots[link], func(s slot) bool { return !s.until.After(now) })
-	allowed := b.hasRoom(slots, c, now)
+	allowed := b.hasRoom(slots, c, now) && (c == Urgent || !now.Before(b.cleared[link]))
 	if allowed {
 		slots = append(slots, slot{from: now, until: now.Add(slotTime)})
 	}
@@ -81,8 +87,20 @@ func (b *Budget) ExpectReply(link int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now()
-	reply := slot{from: now.Add(replyEarliest - time.Second), until: now.Add(replyLatest + slotTime)}
+	reply := slot{from: now.Add(replyEarliest - time.Second), until: now.Add(replyLatest + slotTime), expected: true}
 	b.slots[link] = append(b.slots[link], reply)
+}
+
+// Clear makes room for a failover that is likely to follow. For a second, only Urgent packets pass, and they do not
+// wait for the replies to earlier announcements.
+func (b *Budget) Clear(link int) {
+	if b == nil {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.cleared[link] = time.Now().Add(slotTime)
+	b.slots[link] = slices.DeleteFunc(b.slots[link], func(s slot) bool { return s.expected })
 }
 
 // Next returns the earliest time at which Take may succeed.
@@ -93,6 +111,9 @@ func (b *Budget) Next(link int, c Class) time.Time {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	if c != Urgent && now.Before(b.cleared[link]) {
+		return b.cleared[link]
+	}
 	slots := b.slots[link]
 	if b.hasRoom(slots, c, now) {
 		return now

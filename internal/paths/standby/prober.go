@@ -18,6 +18,8 @@ const (
 	roundTime = 40 * time.Millisecond
 	// arpRounds are the last rounds of a silence, in which the target may still respond to an ARP request.
 	arpRounds = 4
+	// clearRounds without a response make a failover likely enough to save the budget for it.
+	clearRounds = 5
 	// gatewayRounds is for how many rounds a response of the gateway shows that this node is on the LAN.
 	gatewayRounds = 7
 )
@@ -42,12 +44,13 @@ type prober struct {
 	// advertised makes it probe the nodes' advertised addresses, because a firewall closes the port on the LAN.
 	advertised bool
 
-	syns SYNs
-	arp  *neighbor.Prober
+	syns    SYNs
+	arp     *neighbor.Prober
+	watcher *Watcher
 }
 
 func (s *Watcher) newProber(link neighbor.Link, target placement.Station) *prober {
-	return &prober{link: link, target: target, syns: s.opt.NewSYNs(),
+	return &prober{link: link, target: target, syns: s.opt.NewSYNs(), watcher: s,
 		arp: &neighbor.Prober{Link: link, Budget: s.opt.Budget, Listen: s.opt.Listen}}
 }
 
@@ -84,6 +87,9 @@ func (p *prober) round(ctx context.Context, others ...placement.Station) (target
 func (p *prober) respondsWithin(ctx context.Context, rounds int) bool {
 	_, _ = p.syns.Responses() // a leftover would delay the verdict by one interval
 	for i := 0; i < rounds && ctx.Err() == nil; i++ {
+		if i == clearRounds {
+			p.arp.Budget.Clear(p.link.Index)
+		}
 		if responds, _ := p.round(ctx); responds {
 			return true
 		}
@@ -117,8 +123,7 @@ func (s *silence) step(ctx context.Context) error {
 	}
 	last := s.rounds >= s.needed-arpRounds
 	if last && s.toTarget == nil {
-		// A broadcast finds it also after its MAC or its switch port has changed. A failure is repeated.
-		s.toTarget, _ = s.arp.Send(neighbor.Query{Target: s.target.Addr})
+		s.toTarget = s.askTarget()
 	}
 	responds, referenced := s.round(ctx, s.nodes...)
 	switch {
@@ -137,6 +142,29 @@ func (s *silence) step(ctx context.Context) error {
 		s.rounds++
 	}
 	return nil
+}
+
+// request is the last ARP request for a holder.
+type request struct {
+	target netip.Addr
+	probe  *neighbor.Probe
+	sent   time.Time
+}
+
+// askTarget returns nil if the request has to be repeated. A node is often a standby and a witness at the same moment,
+// and one request serves both. It is a broadcast, which finds the target also after its MAC or switch port has changed.
+func (s *silence) askTarget() *neighbor.Probe {
+	w := s.watcher
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if last := w.request; last.target == s.target.Addr && time.Since(last.sent) < arpRounds*roundTime {
+		return last.probe
+	}
+	probe, err := s.arp.Send(neighbor.Query{Target: s.target.Addr})
+	if err == nil {
+		w.request = request{target: s.target.Addr, probe: probe, sent: time.Now()}
+	}
+	return probe
 }
 
 // askGateway uses ARP, because a router may ignore SYNs.

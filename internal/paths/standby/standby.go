@@ -57,6 +57,7 @@ type Watcher struct {
 	standbys  map[state.NodeID]*standby  // by holder
 	witnessed map[state.NodeID]time.Time // since when this node, as a witness, found a holder silent
 	gone      map[state.NodeID]time.Time // when a silence was confirmed
+	request   request
 }
 
 // New returns a Watcher that probes nothing until Set.
