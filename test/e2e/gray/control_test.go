@@ -51,8 +51,10 @@ func TestSystemControlSharedLoss(t *testing.T) {
 	compare(t, event{fault: losePackets(allNodes), harmless: true})
 }
 
+// One garbage collection can take a starved daemon's whole time slice. All requests that wait for it then time out.
 func TestSystemControlSharedStarved(t *testing.T) {
-	compare(t, event{fault: starveDaemons, harmless: true})
+	const clientsOfDaemon = 4 // the ingress and DNS, in both IP versions
+	compare(t, event{fault: starveDaemons, harmless: true, burst: clientsOfDaemon * int(timeout/interval)})
 }
 
 // Ordinary events.
