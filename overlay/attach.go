@@ -135,6 +135,18 @@ func (k *netlinkKernel) refuseOwn(path string) error {
 	return nil
 }
 
+// WaitBridge waits for an interface's bridge as Attach does.
+func (o *Overlay) WaitBridge(ctx context.Context, i *spec.Interface) error {
+	k, err := o.netlink()
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, attachWait)
+	defer cancel()
+	_, err = o.waitBridge(ctx, k, i)
+	return err
+}
+
 // waitBridge returns the bridge when it is up and carries the gateway address, if
 // the plan has it there.
 func (o *Overlay) waitBridge(ctx context.Context, k *netlinkKernel, i *spec.Interface) (netlink.Link, error) {

@@ -111,7 +111,7 @@ func (o *Overlay) Answers(ctx context.Context, i *spec.Interface) (mac string, e
 	if p == nil || !a.IsValid() || !i.HasLink() {
 		return "", nil
 	}
-	if p.network(i.Network).Foreign {
+	if n := p.network(i.Network); n.Foreign && !n.Host { // the host's bridge may be newer than the plan
 		return "", nil
 	}
 	dev := i.Bridge

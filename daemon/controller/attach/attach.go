@@ -176,7 +176,7 @@ func (c *Attachments) Attach(ctx context.Context, r api.AttachRequest) (*api.Att
 		return nil, err
 	}
 	before := c.Store.Snapshot().View()
-	saved, err := c.reserveFree(ctx, &r)
+	saved, err := c.reserveFree(ctx, before, &r)
 	if err != nil {
 		return nil, err
 	}

@@ -3,6 +3,8 @@ package attach
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"net/netip"
 	"slices"
 	"time"
@@ -21,13 +23,16 @@ const (
 )
 
 // reserveFree is reserving for addresses that no machine on a LAN has.
-func (c *Attachments) reserveFree(ctx context.Context, r *api.AttachRequest) (saved chan error, err error) {
+func (c *Attachments) reserveFree(ctx context.Context, v *state.View, r *api.AttachRequest) (saved chan error, err error) {
 	asked := slices.Clone(r.Interfaces)
 	for range maxTaken {
 		if saved, err = c.reserving(ctx, r); err != nil {
 			return saved, err
 		}
-		i, mac := c.taken(ctx, r.Interfaces)
+		if err = c.waitForLANs(ctx, v, &r.Attachment); err != nil {
+			return saved, errors.Join(<-saved, err, c.undo(ctx, &r.Attachment))
+		}
+		i, mac := c.taken(ctx, v, r.Interfaces)
 		if i == nil {
 			return saved, nil
 		}
@@ -49,10 +54,30 @@ func (c *Attachments) reserveFree(ctx context.Context, r *api.AttachRequest) (sa
 	return saved, err
 }
 
+// onLAN reports whether an interface gets a link on a LAN. It reads the view, because the overlay's plan lags.
+func onLAN(v *state.View, i *spec.Interface) bool {
+	n := v.Network(i.Network)
+	return n != nil && n.OnLAN() && i.HasLink()
+}
+
+// waitForLANs waits for the bridges on LANs. A probe before that would find every address free.
+func (c *Attachments) waitForLANs(ctx context.Context, v *state.View, a *spec.Attachment) error {
+	for n := range a.Interfaces {
+		i := &a.Interfaces[n]
+		if !onLAN(v, i) {
+			continue
+		}
+		if err := c.Bridges.WaitBridge(ctx, i); err != nil {
+			return fmt.Errorf("attach %s to network %s: %w", a.ID, i.Network, err)
+		}
+	}
+	return nil
+}
+
 // taken returns the first interface whose address a machine has, with the MAC of that one.
-func (c *Attachments) taken(ctx context.Context, interfaces []spec.Interface) (*spec.Interface, string) {
+func (c *Attachments) taken(ctx context.Context, v *state.View, interfaces []spec.Interface) (*spec.Interface, string) {
 	for n := range interfaces {
-		mac, err := c.inUse(ctx, &interfaces[n])
+		mac, err := c.inUse(ctx, v, &interfaces[n])
 		if err != nil {
 			c.Log.Warn("ARP probe for an address on a LAN failed", "err", err)
 		}

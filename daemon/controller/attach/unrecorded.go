@@ -22,6 +22,8 @@ type Bridges interface {
 	WorkloadPorts() (map[string]string, error)
 	// Answers is Links.InUse for any network.
 	Answers(context.Context, *spec.Interface) (mac string, err error)
+	// WaitBridge returns when an interface's bridge is up.
+	WaitBridge(context.Context, *spec.Interface) error
 }
 
 // NoteExisting remembers the workloads that are there at the start. Call it before the first Attach.
@@ -60,8 +62,8 @@ func (c *Attachments) MayLackRecords() bool {
 }
 
 // inUse returns the MAC of a machine or workload that has the address of an interface; empty: none.
-func (c *Attachments) inUse(ctx context.Context, i *spec.Interface) (string, error) {
-	if slices.Contains(slices.Collect(maps.Values(c.unrecorded())), i.Network) {
+func (c *Attachments) inUse(ctx context.Context, v *state.View, i *spec.Interface) (string, error) {
+	if onLAN(v, i) || slices.Contains(slices.Collect(maps.Values(c.unrecorded())), i.Network) {
 		return c.Bridges.Answers(ctx, i)
 	}
 	return c.Links.InUse(ctx, i)

@@ -78,3 +78,22 @@ func TestOfficeLAN(t *testing.T) {
 	toBridge(s, 2)
 	s.Until(scenario.Machine, "ip netns exec press ping -c1 -W1 "+scan.Addr)
 }
+
+// TestBridgeAppearsDuringAttach: an attachment that has to wait for the host's bridge still skips an occupied address.
+func TestBridgeAppearsDuringAttach(t *testing.T) {
+	s := scenario.Up(t, lab.Options{Nodes: 1, Nodefile: pinned})
+	s.Run("node1", "nodectl network add office 192.168.1.0/24 --bridge vmbr0 --gateway 192.168.1.1 "+
+		"--range 192.168.1.100-192.168.1.199")
+	s.Host("printer", "192.168.1.100")
+	s.Netns("press")
+	attach := s.Background("node1", "nodectl attach --netns press --name press --network office")
+	s.Until("node1", "sh -c 'nodectl status; true'", `the host has no bridge vmbr0`, `192\.168\.1\.100/30 +1/4`)
+	s.Shell("node1", `
+ip link add vmbr0 address $(cat /sys/class/net/eth0/address) type bridge
+ip address flush dev eth0
+ip link set eth0 master vmbr0
+ip address add 192.168.1.11/24 dev vmbr0
+ip link set vmbr0 up`)
+	<-attach.Done()
+	s.Want(attach.Output(), `^192\.168\.1\.101/24`)
+}
