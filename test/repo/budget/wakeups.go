@@ -2,6 +2,7 @@ package budget
 
 import (
 	"runtime"
+	"strings"
 	"testing/synctest"
 	"time"
 )
@@ -30,13 +31,22 @@ func Wakeups(period time.Duration) (process, goroutines int) {
 	return process, last - first
 }
 
-// waits returns how many waits for a channel, a timer's too, or a lock have ended. It misses time.Sleep.
+// waits returns how many waits for a channel, a timer's too, have ended. It misses time.Sleep.
 func waits() (total int) {
 	n, _ := runtime.BlockProfile(nil)
 	records := make([]runtime.BlockProfileRecord, n+64)
 	n, _ = runtime.BlockProfile(records)
 	for _, r := range records[:n] {
-		total += int(r.Count)
+		if !isLock(r.Stack()) {
+			total += int(r.Count)
+		}
 	}
 	return total
+}
+
+// isLock reports whether a stack waited for a mutex. Whether goroutines of one wake-up collide there is up to the
+// scheduler.
+func isLock(stack []uintptr) bool {
+	top, _ := runtime.CallersFrames(stack).Next()
+	return strings.Contains(top.Function, "Mutex).")
 }
