@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/base64"
 	"fmt"
 	"io"
@@ -74,15 +75,51 @@ func (f *tlsFiles) config(note func(what string, err error, fix string)) (*tls.C
 		MinVersion: tls.VersionTLS12, ClientAuth: f.auth,
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return c.get() },
 	}
-	if f.ca != "" {
-		pool, err := pemfile.LoadPool(f.ca)
-		if err != nil {
-			return nil, fmt.Errorf("load CA certificates: %w", err)
-		}
-		note("CA certificates "+f.ca, plugin.AsNotice(pool.Skipped), "")
-		cfg.ClientCAs = pool.CertPool
+	if f.ca == "" {
+		return cfg, nil
+	}
+	ca := &caFile{path: f.ca, note: note}
+	if _, err := ca.get(); err != nil {
+		return nil, fmt.Errorf("load CA certificates: %w", err)
+	}
+	cfg.GetConfigForClient = func(*tls.ClientHelloInfo) (_ *tls.Config, err error) {
+		current := cfg.Clone()
+		current.ClientCAs, err = ca.get()
+		return current, err
 	}
 	return cfg, nil
+}
+
+// caFile is the file of the clients' CAs, which is read again when it changes.
+type caFile struct {
+	path string
+	note func(what string, err error, fix string)
+
+	mu    sync.Mutex
+	stamp filestamp.Stamp
+	pool  *x509.CertPool
+}
+
+func (c *caFile) get() (*x509.CertPool, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now := filestamp.Of(c.path)
+	if c.pool != nil && now == c.stamp {
+		return c.pool, nil
+	}
+	pool, err := pemfile.LoadPool(c.path)
+	if err != nil && c.pool == nil {
+		return nil, err
+	}
+	c.stamp = now
+	what := "CA certificates " + c.path
+	if err != nil {
+		c.note(what, err, "correct the file; until then the old certificates are used")
+		return c.pool, nil
+	}
+	c.note(what, plugin.AsNotice(pool.Skipped), "")
+	c.pool = pool.CertPool
+	return c.pool, nil
 }
 
 // certificateFile is a certificate that is read again when its files change.
