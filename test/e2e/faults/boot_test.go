@@ -104,6 +104,8 @@ func TestColdBoot(t *testing.T) {
 			for _, p := range st.Peers {
 				peers[p.Name] = state.NodeID(p.ID)
 			}
+			s.Until("node1", "ip route", `^10\.244\.2\.0/24 `, `^10\.244\.3\.0/24 `)
+			saveState(s, "node1")
 			for i := 1; i <= 3; i++ {
 				kill(t, s, nodeName(i), unix.SIGKILL)
 			}

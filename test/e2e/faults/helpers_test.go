@@ -60,6 +60,12 @@ func kill(t *testing.T, s *scenario.Scenario, node string, sig unix.Signal) {
 	must(t, s.Lab.Kill(t.Context(), node, sig))
 }
 
+// saveState returns when all that a node knows is on its disk. A node saves the records of its peers
+// a moment after it uses them, or together with its next own write.
+func saveState(s *scenario.Scenario, node string) {
+	s.Run(node, "nodectl name add saved.example 192.0.2.1")
+}
+
 // start starts daemons and waits until the cluster is whole.
 func start(t *testing.T, s *scenario.Scenario, nodes ...string) {
 	t.Helper()

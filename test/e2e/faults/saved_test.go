@@ -42,6 +42,7 @@ func TestSavedAnswers(t *testing.T) {
 		s.Eventually("own backends come first", soon, func() error { return nearFirst(i) })
 		s.Reject(s.Run(nodeName(i), ask), `EDE`)
 	}
+	saveState(s, "node1")
 	for i := 1; i <= 2; i++ {
 		kill(t, s, nodeName(i), unix.SIGKILL)
 	}
