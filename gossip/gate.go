@@ -18,6 +18,9 @@ const (
 	earlyConns = 256
 	// memberConns bounds streams to the membership's port likewise.
 	memberConns = 64
+	// evictedConns bounds the evicted connections of a room whose goroutines have not ended yet.
+	// A flood can be accepted faster than they end.
+	evictedConns = 64
 	// perSource bounds those of one source: an address, of IPv6 a /64.
 	perSource = 16
 	// minStay is how long a connection may be silent before it can be given up
@@ -56,6 +59,7 @@ type gate struct {
 type room struct {
 	passes   map[*pass]struct{}
 	bySource map[any]int
+	evicted  int // passes that lost their place, and are not done yet
 }
 
 // pass is a place in a gate, held by one connection.
@@ -67,6 +71,7 @@ type pass struct {
 	since   time.Time
 	trusted bool        // by its address
 	greeted bool        // its ClientHello has come
+	evicted bool        // it counts in room.evicted
 	spoken  atomic.Bool // something was received
 	gone    atomic.Bool
 }
@@ -75,7 +80,7 @@ func newGate(limit int, known func(netip.Addr) bool) *gate {
 	return &gate{limit: limit, known: known, strangers: newRoom(), peers: newRoom(), members: newRoom()}
 }
 
-func newRoom() room { return room{map[*pass]struct{}{}, map[any]int{}} }
+func newRoom() room { return room{passes: map[*pass]struct{}{}, bySource: map[any]int{}} }
 
 // sourceOf is what counts as one source.
 func sourceOf(a netip.Addr) netip.Addr {
@@ -98,14 +103,16 @@ func (g *gate) admit(c net.Conn, remote netip.Addr) *pass {
 		p.room = &g.peers
 	}
 	r := p.room
+	if r.evicted >= evictedConns {
+		return nil
+	}
 	shared := r.bySource[p.source] >= perSource
 	if shared || len(r.passes) >= g.limit {
 		out := r.victim(p, shared)
 		if out == nil {
 			return nil
 		}
-		r.drop(out)
-		out.conn.Close()
+		r.evict(out)
 	}
 	r.add(p)
 	return p
@@ -133,8 +140,7 @@ func (p *pass) greet(member state.NodeID) bool {
 				p.gone.Store(true)
 				return false
 			}
-			r.drop(out)
-			out.conn.Close()
+			r.evict(out)
 		}
 	}
 	p.greeted = true
@@ -155,8 +161,7 @@ func (p *pass) greet(member state.NodeID) bool {
 	if out == nil {
 		return false
 	}
-	r.drop(out)
-	out.conn.Close()
+	r.evict(out)
 	return true
 }
 
@@ -210,6 +215,14 @@ func (r *room) overdue(p *pass, silent time.Duration, among func(*pass) bool) *p
 	return cmp.Or(mute, slow)
 }
 
+// evict takes a connection's place, and closes it.
+func (r *room) evict(p *pass) {
+	r.drop(p)
+	p.evicted = true
+	r.evicted++
+	_ = p.conn.Close()
+}
+
 func (r *room) drop(p *pass) {
 	if !p.gone.Swap(true) {
 		r.remove(p)
@@ -232,6 +245,10 @@ func (r *room) remove(p *pass) {
 func (p *pass) done() {
 	p.gate.mu.Lock()
 	p.room.drop(p)
+	if p.evicted {
+		p.evicted = false
+		p.room.evicted--
+	}
 	p.gate.mu.Unlock()
 }
 
