@@ -82,9 +82,11 @@ type Node struct {
 	// ARPRate is how many ARP and neighbour discovery packets each interface may send in a second; 0: the default.
 	ARPRate int `json:"arpRate,omitempty"`
 	// SlowPath turns off the flowtable and the flow cache.
-	SlowPath bool   `json:"slowPath,omitempty"`
-	StateDir string `json:"stateDir,omitempty"`
-	Socket   string `json:"socket,omitempty"`
+	SlowPath bool `json:"slowPath,omitempty"`
+	// FastTunnel lets the flow cache add and strip the header of VXLAN, by programs on the underlay interface.
+	FastTunnel bool   `json:"fastTunnel,omitempty"`
+	StateDir   string `json:"stateDir,omitempty"`
+	Socket     string `json:"socket,omitempty"`
 }
 
 // IngressPorts are those on which the node takes web requests.

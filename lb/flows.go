@@ -1,6 +1,7 @@
 package lb
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"os"
@@ -31,9 +32,9 @@ import (
 // to them, and thousands of flows would fill the table. With another program's firewall for packets of
 // this host they are, because it may ask for their state.
 //
-// Busy connections skip even more, see package flowcache. Connection tracking then misses most of their
-// packets, and may forget them after five idle minutes. That matters only to policies and to rules of other
-// programs. If there are any, the table keeps the packets that are still tracked out of the cache.
+// Busy connections skip even more, also those to services: see package flowcache. Beside rules of other programs,
+// the table keeps connections out of the cache that have a mark, a translated source or a helper. Neither path is
+// used while such a rule limits or inspects the packets of established connections.
 //
 // The kernel removes the table when the daemon ends. Packets then take the longer way.
 const FlowsName = "nodenet-flows"
@@ -45,7 +46,7 @@ type flows struct {
 	made     bool     // the kernel has the table
 	links    []string // that it was made for
 	devices  []string // those of them that were there
-	policed  bool     // with policies for workloads of this node
+	nic      string   // of the tunnels, see underlayOf
 	others   int      // otherRules.changes at that time
 	err      error    // why it could not be made
 }
@@ -73,17 +74,20 @@ func (f *flows) close() {
 // kernels lack a module.
 func (b *LB) keepFlows(why reconcile.Why) {
 	f := b.flows
-	if f == nil || b.index == nil {
+	if b.index == nil {
+		return
+	}
+	t := &b.index.base
+	if f == nil {
+		b.keepCacheOff(t)
 		return
 	}
 	b.untrackTunnels()
-	t := &b.index.base
 	seen := &b.others
 	if len(t.Tunnels) == 0 {
 		return
 	}
-	_, classes := b.index.pol.counts()
-	stale := f.others != seen.changes || f.policed != (classes > 0)
+	stale := f.others != seen.changes || f.nic != underlayOf(t)
 	if why != reconcile.Tick && !stale && len(f.devices) == len(f.links) && slices.Equal(f.links, t.Links) {
 		return
 	}
@@ -95,17 +99,48 @@ func (b *LB) keepFlows(why reconcile.Why) {
 	f.links = t.Links
 	f.devices = devices
 	f.others = seen.changes
-	f.policed = classes > 0
-	stateful := seen.Forwarded || seen.legacy || f.policed
-	offload := f.offloads && !seen.Volatile && !seen.legacy
-	useful := !seen.Frames && (offload || !stateful) // without a flowtable, all routed packets are tracked
-	var cached flowcache.Devices
-	if f.err = f.make(names, t.Tunnels, offload, useful && stateful); f.err != nil {
+	f.nic = underlayOf(t)
+	cached := flowcache.Devices{Bridges: t.Links, Tunnels: t.Tunnels, NIC: f.nic, Ranges: t.Cluster,
+		Off: seen.obstacle(), TunnelOff: seen.tunnelObstacle()}
+	if t.gate.link != "" {
+		cached.TunnelOff = errors.New("the cluster is encrypted")
+	}
+	offload := f.offloads && !seen.Volatile && !seen.legacy && !seen.EachForwarded
+	if f.err = f.make(names, t.Tunnels, offload, cached.Off == nil && seen.Forwarded); f.err != nil {
 		b.log.Debug("established connections take the slow path", "table", FlowsName, "err", f.err)
-	} else if useful {
-		cached = flowcache.Devices{Bridges: t.Links, Tunnels: t.Tunnels}
+		cached.Off = fmt.Errorf("table %s is missing", FlowsName)
 	}
 	b.cache.Set(b.index.view.Rev, cached)
+}
+
+// keepCacheOff gives the flow cache its reason, for status. It also repairs what a killed daemon has left.
+func (b *LB) keepCacheOff(t *Table) {
+	if b.cacheOff || len(t.Tunnels) == 0 {
+		return
+	}
+	b.cacheOff = true
+	off := flowcache.ErrUnsupported
+	if b.opt.SlowPath {
+		off = errors.New("the Nodefile has slow_path")
+	}
+	b.cache.Set(b.index.view.Rev, flowcache.Devices{Ranges: t.Cluster, Off: off})
+}
+
+// underlayOf returns the interface on which the packets of tunnels are unencrypted, or "".
+func underlayOf(t *Table) string {
+	if t.gate.link != "" {
+		return ""
+	}
+	return t.boundary.Underlay
+}
+
+// forgetShortcuts makes the next packet of each connection pass all rules: at once in the flow cache, and in the
+// flowtable at the end of this pass.
+func (b *LB) forgetShortcuts() {
+	b.cache.Forget()
+	if b.flows != nil {
+		b.flows.devices = nil
+	}
 }
 
 // present returns those of some devices that are there, with their numbers and without.
@@ -166,14 +201,15 @@ func untrackedTunnels(ends []netip.AddrPort, own func(nft.Version) nft.Field) (r
 	return rules
 }
 
-// make replaces the table, and with it forgets all connections. With veto, the flow cache gets no tracked packets.
+// make replaces the table, and with it forgets all connections. With veto, it keeps some out of the flow cache.
 // Without veto and offload, there is no table.
 func (f *flows) make(devices, tunnels []string, offload, veto bool) error {
 	chain := nft.Chain{Name: "forward", Type: "filter", Hook: "forward", Priority: 1000}
-	if veto { // packets of services are never cached, and pay for one comparison
-		chain.Rules = []nft.Rule{{nft.MatchDNAT{}, nft.Accept},
-			{fullTCP, nft.In("links", nft.Oif), nft.In("links", nft.Iif), nft.MatchPriority{Mask: nft.AllBits},
-				nft.PutPriority{Class: flowcache.Veto}}}
+	if veto {
+		for _, special := range []nft.Stmt{nft.MatchMark{Bits: nft.AllBits}, nft.MatchAltered{}} {
+			chain.Rules = append(chain.Rules, nft.Rule{special, fullTCP, nft.In("links", nft.Oif), nft.In("links", nft.Iif),
+				nft.MatchPriority{Mask: nft.AllBits}, nft.PutPriority{Class: flowcache.Veto}})
+		}
 	}
 	t := nft.TableSpec{Family: "inet", Name: FlowsName, Owned: true, Sets: []nft.Set{
 		nft.SetOf("links", []nft.Kind{nft.KindIfname}, devices, nft.Key(nil).Ifname),

@@ -76,6 +76,8 @@ type Options struct {
 	Replacing func()
 	// SlowPath makes every packet pass all chains: there is no flowtable and no flow cache, and tunnels are tracked.
 	SlowPath bool
+	// Cache configures the flow cache. New sets its Logger, Part and Counted.
+	Cache flowcache.Options
 }
 
 // desired is what a table is derived from.
@@ -131,6 +133,7 @@ type LB struct {
 	unbalanced map[Target]bool      // the ports that wait for it
 
 	others    otherRules
+	cacheOff  bool       // see keepCacheOff
 	followUps []followUp // oldest first
 	inherited inherited
 	saved     *[]*spec.Policy // at the start, until the first sync
@@ -184,7 +187,11 @@ func New(o Options) (*LB, error) {
 			b.flows = openFlows()
 		}
 	}
-	b.cache = flowcache.New(b.log, o.Part)
+	o.Cache.Logger = b.log
+	o.Cache.Part = o.Part
+	o.Cache.Counted = b.meter.addCached
+	b.cache = flowcache.New(o.Cache)
+	b.meter.refresh = b.cache.Count
 	b.m = newMetrics(o.Registry, denied)
 	if o.Registry != nil {
 		o.Registry.MustRegister(&b.meter)

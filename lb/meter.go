@@ -3,6 +3,7 @@ package lb
 import (
 	"cmp"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -11,6 +12,7 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/state"
+	"nodenet/lb/flowcache"
 	"nodenet/lb/nft"
 )
 
@@ -20,7 +22,7 @@ import (
 //	       └─ and first of its flow ─► chain conns ───► sets conns, rangeconns, npconns
 //
 // The key is the destination before translation, so answers count too. Backends are no part of it, so their changes
-// reset nothing. Neither the flowtable nor the flow cache takes translated flows, so no packet is missed.
+// reset nothing. The flowtable takes no translated flows, and the flow cache counts its own packets.
 
 // countChain returns the chain that looks packets up in the sets that begin at first.
 func countChain(name string, first setID) nft.Chain {
@@ -97,7 +99,8 @@ func readUsage() (map[countedPort]usage, error) {
 // meter adds up the counters of ports by service. A sum never falls while its service exists, even if it loses a
 // port or somebody flushes the rules. It is safe for concurrent use.
 type meter struct {
-	read func() (map[countedPort]usage, error) // nil: there is no kernel
+	read    func() (map[countedPort]usage, error) // nil: there is no kernel
+	refresh func()                                // makes the flow cache call addCached
 
 	reading sync.Mutex
 	last    map[countedPort]usage
@@ -105,6 +108,8 @@ type meter struct {
 
 	mu     sync.Mutex // never held while the kernel is read
 	owners map[countedPort]string
+	ranges map[Target]uint16 // the last ports of the owners that are TCP ranges
+	cached map[string]usage  // what the flow cache has counted since the last reading, by the key of the service
 	view   *state.View
 }
 
@@ -116,13 +121,62 @@ func (m *meter) follow(ix *index) {
 	ports := maps.Keys(ix.touched)
 	if !ix.changed {
 		m.owners, ports = make(map[countedPort]string, len(ix.ports)), maps.Keys(ix.ports)
+		m.ranges = map[Target]uint16{}
 	}
 	for t := range ports {
 		for kind := range numPortKinds {
 			delete(m.owners, countedPort{t, kind})
 		}
+		delete(m.ranges, t)
 		if s := ix.ports[t]; s != nil && s.counted() {
 			m.owners[countedPort{t, s.kind()}] = s.Name
+			if s.kind() == ofRange && s.Proto == nft.TCP {
+				m.ranges[t] = s.Last
+			}
+		}
+	}
+}
+
+// addCached adds the packets that the flow cache has forwarded, by their clients' destinations.
+func (m *meter) addCached(grown map[netip.AddrPort]flowcache.Usage) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.cached == nil {
+		m.cached = map[string]usage{}
+	}
+	maps.DeleteFunc(m.cached, func(key string, _ usage) bool { return m.view.Service(key) == nil })
+	for to, more := range grown {
+		if key := m.ownerOf(to); key != "" {
+			sum := m.cached[key]
+			sum.packets += more.Packets
+			sum.bytes += more.Bytes
+			m.cached[key] = sum
+		}
+	}
+}
+
+// ownerOf returns the key of the service that countChain finds for a TCP destination, or "".
+func (m *meter) ownerOf(to netip.AddrPort) string {
+	if key := m.owners[countedPort{Target{to.Addr(), nft.TCP, to.Port()}, ofService}]; key != "" {
+		return key
+	}
+	for first, last := range m.ranges {
+		if first.Addr == to.Addr() && first.Port <= to.Port() && to.Port() <= last {
+			return m.owners[countedPort{first, ofRange}]
+		}
+	}
+	return m.owners[countedPort{Target{anyOf(nft.VersionOf(to.Addr())), nft.TCP, to.Port()}, ofNode}]
+}
+
+// takeCached adds the flow cache's packets to the sums of services that have one.
+func (m *meter) takeCached(sums map[string]usage) {
+	m.refresh()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for key, more := range m.cached {
+		if sum, known := sums[key]; known {
+			sums[key] = usage{sum.connections, sum.packets + more.packets, sum.bytes + more.bytes}
+			delete(m.cached, key)
 		}
 	}
 }
@@ -158,6 +212,7 @@ func (m *meter) services() ([]api.ServiceTraffic, error) {
 		last[port] = u
 		sums[key] = usage{sum.connections + more.connections, sum.packets + more.packets, sum.bytes + more.bytes}
 	}
+	m.takeCached(sums)
 	m.last, m.sums = last, sums
 	out := make([]api.ServiceTraffic, 0, len(sums))
 	for key, u := range sums {

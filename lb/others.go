@@ -2,6 +2,7 @@ package lb
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 
 	"nodenet/internal/base/reconcile"
@@ -17,6 +18,27 @@ type otherRules struct {
 	since   uint32 // the generation before the last listing
 
 	legacyChanged atomic.Bool // set by watchLegacy
+}
+
+// obstacle returns why these rules need every forwarded packet, or nil.
+func (o *otherRules) obstacle() error {
+	switch {
+	case o.legacy:
+		return errors.New("iptables-legacy has tables")
+	case o.Frames:
+		return errors.New("another program has bridge or netdev rules")
+	case o.EachForwarded:
+		return errors.New("a firewall rule limits or inspects each packet")
+	}
+	return nil
+}
+
+// tunnelObstacle returns why these rules need every packet of a tunnel, or nil.
+func (o *otherRules) tunnelObstacle() error {
+	if o.EachUDP {
+		return errors.New("a firewall rule limits or inspects each UDP packet")
+	}
+	return nil
 }
 
 // lookAtOthers lists the rules of other programs if they may have changed.

@@ -74,8 +74,8 @@ func (b *LB) recheck(was *state.View, now *index, all bool) {
 			b.log.Warn("queued packets not dropped", "to", a, "err", err)
 		}
 	}
-	if b.flows != nil && (n > 0 || err != nil) {
-		b.flows.devices = nil // the flowtable may have them too, and is created again
+	if n > 0 || err != nil {
+		b.forgetShortcuts()
 	}
 }
 
@@ -95,9 +95,7 @@ func (b *LB) recheckDevices(was, now *state.View) {
 		if old.Problem != "" || d != nil && reflect.DeepEqual(old.Device, d.Device) {
 			continue
 		}
-		if b.flows != nil {
-			b.flows.devices = nil // the flowtable is created again
-		}
+		b.forgetShortcuts()
 		if d != nil && d.Node == now.Self {
 			own = append(own, d.Addr)
 		}

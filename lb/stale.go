@@ -359,6 +359,7 @@ func (b *LB) end(k Target, marks uint32, stale FlowFilter) (prompt func()) {
 	if b.noteEnded(k, n, err); n == 0 {
 		return nil
 	}
+	b.cache.Forget() // the response to a prompt must reach the rules
 	if marks != 0 {
 		b.mu.Lock()
 		b.ended = time.Now()

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"nodenet/internal/health"
+	"nodenet/lb/flowcache"
 	"nodenet/lb/nft"
 	"nodenet/spec/word"
 )
@@ -23,7 +24,10 @@ func fixFor(err error) string {
 	return "see the log; the same change is retried every 10 seconds"
 }
 
-var lbNotice = health.Warning("lb-notice")
+var (
+	lbNotice      = health.Warning("lb-notice")
+	fastTunnelOff = health.Warning("fast-tunnel-off")
+)
 
 // Status reports the newest outcome.
 func (b *LB) Status() health.Report {
@@ -35,13 +39,27 @@ func (b *LB) Status() health.Report {
 	if !b.changed.IsZero() {
 		s.Summary += ", applied " + ago(time.Since(b.changed)) + " ago"
 	}
-	if n := len(b.cache.Attached()); n > 0 {
-		s.Summary += ", flow cache on " + word.Count(n, "link")
-	}
+	addCacheStatus(&s, b.cache.Status())
 	s.AddEach(lbNotice, warnings, "")
 	s.Problems = append(s.Problems, b.refusals.current()...)
 	b.AddStatus(&s)
 	return s
+}
+
+func addCacheStatus(s *health.Report, cache flowcache.Status) {
+	switch {
+	case cache.Off != nil:
+		s.Summary += fmt.Sprintf(", flow cache off (%v)", cache.Off)
+	case len(cache.Attached) > 0:
+		s.Summary += ", flow cache on " + word.Count(len(cache.Attached), "link")
+	}
+	if cache.Share != "" {
+		s.Summary += " (" + cache.Share + ")"
+	}
+	if cache.TunnelOff != nil {
+		s.Add(fastTunnelOff, "", fmt.Sprintf("fast_tunnel has no effect: %v", cache.TunnelOff),
+			"remove the cause, or remove fast_tunnel from the Nodefile and restart; packets pass the tunnel's interface meanwhile")
+	}
 }
 
 // allWarnings lists the problems that do not keep the balancer from working.

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"os"
+	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -35,6 +36,7 @@ import (
 	"nodenet/internal/state"
 	"nodenet/lb"
 	"nodenet/lb/announce"
+	"nodenet/lb/flowcache"
 	"nodenet/lb/hostfw"
 	"nodenet/lb/passon"
 	"nodenet/overlay"
@@ -98,6 +100,8 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 	}
 	lbOptions := lb.Options{Logger: log("lb"), Registry: reg, Conntrack: conntrack.Table{}, Part: n.parts.of("lb"),
 		SlowPath: n.Config.Node.SlowPath, Flows: conntrack.Table{},
+		Cache: flowcache.Options{Conntrack: conntrack.Table{}, FastTunnel: n.Config.Node.FastTunnel,
+			Marker: strings.TrimSuffix(n.Config.Node.Socket, ".sock") + ".flows"},
 		Host:  func() (hostfw.Host, error) { return containerHost(n.dir, n.Config.ServiceRange.DNS) },
 		Moved: func(hostIf string) { n.attachments.Follow(context.Background(), hostIf) }}
 	dnsOptions := dns.Options{

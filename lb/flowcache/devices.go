@@ -74,7 +74,10 @@ func (cs *counters) choose(devices []device, now time.Time) map[int]string {
 }
 
 // traffic finds the devices that are worth the programs. The zero value is ready for use.
-type traffic struct{ tunnels, all counters }
+type traffic struct {
+	tunnels, all counters
+	bypassed     uint64 // packets that no tunnel has counted, see tunnel.go
+}
 
 // busiest returns their names by index. While the tunnels are quiet, it does not list the host's links.
 func (t *traffic) busiest(d Devices, now time.Time) (map[int]string, error) {
@@ -84,6 +87,7 @@ func (t *traffic) busiest(d Devices, now time.Time) (map[int]string, error) {
 			tunnels = append(tunnels, deviceOf(l))
 		}
 	}
+	t.addBypassed(tunnels, d)
 	if len(t.tunnels.choose(tunnels, now)) == 0 {
 		t.all = counters{}
 		return nil, nil
@@ -92,8 +96,21 @@ func (t *traffic) busiest(d Devices, now time.Time) (map[int]string, error) {
 	if err != nil {
 		return nil, err
 	}
+	t.addBypassed(all, d)
 	return t.all.choose(all, now), nil
 }
+
+// addBypassed keeps tunnels busy while packets skip them.
+func (t *traffic) addBypassed(devices []device, d Devices) {
+	for i := range devices {
+		if slices.Contains(d.Tunnels, devices[i].name) {
+			devices[i].packets += t.bypassed
+		}
+	}
+}
+
+// hasFilters reports whether a qdisc is ingress or clsact. Their filters run after the programs.
+func hasFilters(q netlink.Qdisc) bool { return q.Attrs().Parent == netlink.HANDLE_INGRESS }
 
 // eligible lists the tunnels and the ports of workloads, without those on which the cache would bypass traffic
 // control, such as a limit of the CNI plugin bandwidth. Packets still pass the queue of the device that they leave by.
@@ -110,7 +127,7 @@ func eligible(d Devices) (out []device, _ error) {
 	for _, q := range qdiscs {
 		a := q.Attrs()
 		bridges[a.LinkIndex] = bridges[a.LinkIndex] && q.Type() == "noqueue"
-		filtered[a.LinkIndex] = filtered[a.LinkIndex] || a.Parent == netlink.HANDLE_INGRESS
+		filtered[a.LinkIndex] = filtered[a.LinkIndex] || hasFilters(q)
 	}
 	for _, l := range links {
 		a := l.Attrs()

@@ -4,11 +4,12 @@
 //	                     └─ none ─► slow path: bridge, rules, route ─► learn ─┘
 //
 // The cache decides nothing, like the microflow cache of Open vSwitch. One eBPF program learns where the kernel
-// has sent a packet. The other sends the next packets of that connection there too, for a moment, if they arrive
-// by the same device with the same MACs. So changed rules and routes take effect without any invalidation.
+// has sent a packet, and how it translated it. The other does the same to the next packets of that connection, for a
+// moment, if they arrive by the same device with the same MACs. So changed rules and routes take effect without any
+// invalidation.
 //
-// A packet is not learned if it leaves with other addresses or ports, with a mark or with a priority. A rule
-// can therefore keep a connection on the slow path, see Veto.
+// A packet is not learned if it leaves with a mark, with a priority, or with both ends translated. A rule can
+// therefore keep a connection on the slow path, see Veto.
 //
 // The programs are attached by links (TCX, Linux 6.6), which the kernel removes when the process ends.
 package flowcache
@@ -19,6 +20,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -40,32 +42,74 @@ const (
 	// lifetime is that of an entry. TCP waits at least as long before it sends a segment again
 	// (TCP_RTO_MIN), so that one takes the slow path.
 	lifetime = 200 * time.Millisecond
+	// busyPackets of one direction take the slow path before a connection is learned.
+	busyPackets = 8
 	// lookEvery is the time between two looks at the devices' counters while a tunnel is busy.
 	lookEvery = 2 * time.Second
 )
 
+// ErrUnsupported means that the kernel cannot run the programs.
+var ErrUnsupported = errors.New("it needs Linux 6.6 and bpf(2)")
+
+// Options configure a Cache. Logger is required.
+type Options struct {
+	Logger    *slog.Logger
+	Part      *supervise.Part // nil: panics are only logged
+	Conntrack Conntrack       // nil: its entries are not repaired
+	// Marker is the path of a file that outlasts the process, but need not outlast a boot. Empty: there is none.
+	Marker string
+	// Counted gets the traffic of services that nftables has missed, by the destination that clients connected to.
+	// Nil: it is not called.
+	Counted func(map[netip.AddrPort]Usage)
+	// FastTunnel lets programs on the NIC add and strip the header of VXLAN.
+	FastTunnel bool
+}
+
 // Devices name where the cache may work: on the tunnels, and on the ports of the bridges. The zero value turns it off.
-type Devices struct{ Bridges, Tunnels []string }
+type Devices struct {
+	Bridges, Tunnels []string
+	NIC              string         // of the tunnels' packets
+	Ranges           []netip.Prefix // of the workloads
+	// Off and TunnelOff are the reasons why no packet may skip the rules, or why none may skip a tunnel. Nil: they may.
+	Off, TunnelOff error
+}
+
+// Status is what the cache does.
+type Status struct {
+	Attached []string // sorted names of the ports and tunnels that have the programs
+	Share    string   // of their packets that were fast lately, in words; empty: there were none
+	// Off and TunnelOff are why the cache, or the fast tunnel that was asked for, does not run. Nil: it does, or will
+	// with enough traffic.
+	Off, TunnelOff error
+}
 
 // Cache keeps the programs on the busiest devices of the process's network namespace. It is safe for concurrent use.
 type Cache struct {
-	log      *slog.Logger
+	opt      Options
+	tuning   tuning
 	loop     *reconcile.Loop[Devices]
-	lifetime time.Duration
-	names    atomic.Pointer[[]string] // see Attached
+	status   atomic.Pointer[Status]
+	kernel   atomic.Pointer[kernel] // nil while no device has the programs
+	loaded   chan struct{}          // kernel was set
+	repairer repairer
+	counting sync.Mutex // held until Options.Counted has got a reading
 
-	mu       sync.Mutex          // held during a pass
-	programs *ebpf.Collection    // nil: not needed so far
-	links    map[int][]link.Link // by the index of their device
-	traffic  traffic
-	stopped  bool // by Stop, or because the kernel refused the programs
+	mu        sync.Mutex          // held during a pass
+	links     map[int][]link.Link // by the index of their device
+	underlay  underlay
+	traffic   traffic
+	tally     tally // at the last look
+	inherited bool  // the process before this one has left repairs undone
+	refused   error // why the kernel has refused the programs
+	stopped   bool
 }
 
-// New returns a cache that does nothing until Set and Run. With a nil part, panics are only logged.
-func New(log *slog.Logger, part *supervise.Part) *Cache {
-	c := &Cache{log: log, lifetime: lifetime, links: map[int][]link.Link{}}
-	c.names.Store(new([]string))
-	c.loop = reconcile.New(reconcile.Options[Devices]{Name: "flow cache", Logger: log, Part: part, Apply: c.pass})
+// New returns a cache that does nothing until Set and Run.
+func New(o Options) *Cache {
+	c := &Cache{opt: o, tuning: tuning{lifetime, busyPackets, o.FastTunnel}, loaded: make(chan struct{}, 1),
+		repairer: repairer{conntrack: o.Conntrack}, links: map[int][]link.Link{}, inherited: marker(o.Marker).exists()}
+	c.status.Store(new(Status))
+	c.loop = reconcile.New(reconcile.Options[Devices]{Name: "flow cache", Logger: o.Logger, Part: o.Part, Apply: c.pass})
 	return c
 }
 
@@ -73,13 +117,62 @@ func New(log *slog.Logger, part *supervise.Part) *Cache {
 // they must get both of its directions. It never blocks, and keeps the lists.
 func (c *Cache) Set(rev uint64, d Devices) { c.loop.Set(rev, d) }
 
-// Attached returns the sorted names of the devices that have the programs. The caller must not change the list.
-func (c *Cache) Attached() []string { return *c.names.Load() }
+// Status returns the outcome of the last pass. The caller must not change its list.
+func (c *Cache) Status() Status { return *c.status.Load() }
+
+// Forget empties the cache. When it returns, the next packet of each connection passes all rules.
+func (c *Cache) Forget() {
+	if err := c.kernel.Load().forget(); err != nil {
+		c.opt.Logger.Debug("flow cache: not emptied", "err", err)
+	}
+}
+
+// Count passes the traffic so far to Options.Counted.
+func (c *Cache) Count() { c.count(false) }
+
+func (c *Cache) count(prune bool) {
+	c.counting.Lock()
+	defer c.counting.Unlock()
+	grown, err := c.kernel.Load().takeUsage(prune)
+	if err != nil {
+		c.opt.Logger.Debug("flow cache: counters not read", "err", err)
+	}
+	if len(grown) > 0 && c.opt.Counted != nil {
+		c.opt.Counted(grown)
+	}
+}
 
 // Run works until ctx ends, and then removes the programs. It may be called once.
 func (c *Cache) Run(ctx context.Context) error {
 	defer c.Stop()
+	var repairing sync.WaitGroup
+	defer repairing.Wait()
+	repairing.Go(func() { c.keepRepairing(ctx) })
 	return c.loop.Run(ctx)
+}
+
+// keepRepairing runs beside the passes, because those wait for the kernel's lock on links.
+func (c *Cache) keepRepairing(ctx context.Context) {
+	for ctx.Err() == nil {
+		var due <-chan time.Time
+		if c.kernel.Load() != nil {
+			due = time.After(repairEvery)
+		}
+		select {
+		case <-ctx.Done():
+		case <-c.loaded:
+		case <-due:
+			c.repair()
+		}
+	}
+}
+
+func (c *Cache) repair() {
+	reported, err := c.kernel.Load().takeCached()
+	if err != nil {
+		c.opt.Logger.Debug("flow cache: connections not listed", "err", err)
+	}
+	c.repairer.round(reported)
 }
 
 // Stop removes the programs for good. That takes some milliseconds for each device.
@@ -88,14 +181,28 @@ func (c *Cache) Stop() {
 	defer c.mu.Unlock()
 	c.stopped = true
 	c.close()
+	c.status.Store(new(Status))
 }
 
+// close removes the programs, and then settles what they have left to do.
 func (c *Cache) close() {
-	_ = c.keep(nil) // only attaching fails
-	if c.programs != nil {
-		c.programs.Close()
-		c.programs = nil
+	k := c.kernel.Load()
+	if k == nil {
+		return
 	}
+	c.underlay.close(k)
+	for index := range c.links {
+		c.detach(index)
+	}
+	c.Count()
+	c.repair()
+	c.repairer.round(nil)
+	if c.repairer.err() == nil && !c.inherited {
+		marker(c.opt.Marker).remove()
+	}
+	c.kernel.Store(nil)
+	k.close()
+	c.tally = tally{}
 }
 
 // pass moves the programs to the devices that are busy now. A failure is no error of the node, since packets
@@ -103,29 +210,127 @@ func (c *Cache) close() {
 func (c *Cache) pass(_ context.Context, d Devices, why reconcile.Why) (time.Duration, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.stopped || len(d.Tunnels) == 0 {
-		c.close()
+	if c.stopped {
 		return 0, nil
 	}
-	if why == reconcile.Changed && c.programs != nil {
-		forget(c.programs)
+	if why == reconcile.Changed {
+		c.Forget()
 	}
-	want, err := c.traffic.busiest(d, time.Now())
-	if err != nil {
-		c.log.Debug("flow cache: devices not listed", "err", err)
-	} else if err := c.keep(want); errors.Is(err, unix.ENOMEM) || errors.Is(err, unix.EMFILE) {
-		c.log.Warn("busy connections take the slow path until the next try", "err", err)
+	c.repairInherited(d.Ranges)
+
+	status := Status{Off: c.obstacle(d)}
+	if status.Off == nil && len(d.Tunnels) > 0 {
+		status = c.look(d)
+	}
+	if len(status.Attached) == 0 {
 		c.close()
+	}
+	if c.opt.FastTunnel && status.Off != nil {
+		status.TunnelOff = status.Off
+	}
+	c.status.Store(&status)
+
+	switch {
+	case len(d.Tunnels) == 0 || status.Off != nil:
 		return 0, nil
-	} else if err != nil {
-		c.log.Info("busy connections stay on the slow path: the flow cache needs Linux 6.6 and bpf(2)", "err", err)
-		c.stopped = true
-		c.close()
-	}
-	if c.traffic.all.of == nil { // the tunnels are quiet
+	case c.traffic.all.of == nil: // the tunnels are quiet
 		return reconcile.Until(reconcile.Poll), nil
 	}
 	return lookEvery, nil
+}
+
+func (c *Cache) repairInherited(ranges []netip.Prefix) {
+	if !c.inherited || len(ranges) == 0 || c.opt.Conntrack == nil {
+		return
+	}
+	if err := c.opt.Conntrack.RepairAll(ranges); err != nil {
+		c.opt.Logger.Warn("flow cache: conntrack entries of the last daemon not repaired", "err", err)
+		return
+	}
+	c.inherited = false
+	if c.kernel.Load() == nil {
+		marker(c.opt.Marker).remove()
+	}
+}
+
+// obstacle returns why the programs must not run, or nil.
+func (c *Cache) obstacle(d Devices) error {
+	if c.repairer.err() != nil {
+		c.repair()
+	}
+	switch err := c.repairer.err(); {
+	case d.Off != nil:
+		return d.Off
+	case c.refused != nil:
+		return c.refused
+	case err != nil:
+		return err
+	}
+	return nil
+}
+
+// look reads the counters, and attaches the programs to the busiest devices.
+func (c *Cache) look(d Devices) (s Status) {
+	c.count(true)
+	if now, err := c.kernel.Load().tally(); err == nil {
+		lately := now.since(c.tally)
+		c.tally = now
+		c.traffic.bypassed += lately[direct]
+		s.Share = lately.share(c.underlay.index != 0)
+	}
+	want, err := c.traffic.busiest(d, time.Now())
+	if err != nil {
+		c.opt.Logger.Debug("flow cache: devices not listed", "err", err)
+		return c.Status()
+	}
+	if len(want) > 0 {
+		s.Off = checkLiberal()
+	}
+	if s.Off == nil {
+		s.Off = c.explain(c.keep(want))
+	}
+	if s.Off != nil {
+		return Status{Off: s.Off}
+	}
+	s.Attached = slices.Sorted(maps.Values(want))
+	if c.opt.FastTunnel {
+		s.TunnelOff = c.keepUnderlay(d)
+	}
+	return s
+}
+
+// explain logs why the programs were not attached, and returns that in short. Only a lack of resources may pass.
+func (c *Cache) explain(err error) error {
+	if err == nil {
+		return nil
+	}
+	if errors.Is(err, unix.ENOMEM) || errors.Is(err, unix.EMFILE) {
+		c.opt.Logger.Warn("busy connections take the slow path until the next try", "err", err)
+		return err
+	}
+	c.opt.Logger.Info("busy connections stay on the slow path: the flow cache needs Linux 6.6 and bpf(2)", "err", err)
+	c.refused = ErrUnsupported
+	return c.refused
+}
+
+// keepUnderlay leaves the programs on the NIC while some device has the others. It returns what prevents that.
+func (c *Cache) keepUnderlay(d Devices) error {
+	k := c.kernel.Load()
+	var ours []ebpf.ProgramID
+	if k != nil {
+		ours = slices.Collect(maps.Values(k.ids))
+	}
+	index, tunnels, err := inspect(d.NIC, d.Tunnels, ours)
+	if d.TunnelOff != nil {
+		err = d.TunnelOff
+	}
+	if err == nil && k != nil {
+		err = c.underlay.keep(k, index, tunnels)
+	}
+	if err != nil {
+		c.underlay.close(k)
+	}
+	return err
 }
 
 // keep leaves the programs on exactly these devices, which are names by index.
@@ -145,25 +350,40 @@ func (c *Cache) keep(want map[int]string) error {
 			return fmt.Errorf("device %s: %w", name, err)
 		}
 	}
-	names := slices.Sorted(maps.Values(want))
-	c.names.Store(&names)
 	return nil
 }
 
-func (c *Cache) attach(index int) (err error) {
-	if c.programs == nil {
-		if c.programs, err = load(c.lifetime); err != nil {
-			return err
-		}
+func (c *Cache) attach(index int) error {
+	k, err := c.open()
+	if err != nil {
+		return err
 	}
-	for name, hook := range map[string]ebpf.AttachType{"forward": ebpf.AttachTCXIngress, "learn": ebpf.AttachTCXEgress} {
-		l, err := link.AttachTCX(link.TCXOptions{Interface: index, Program: c.programs.Programs[name], Attach: hook})
+	hooks := map[string]ebpf.AttachType{forwardProgram: ebpf.AttachTCXIngress, learnProgram: ebpf.AttachTCXEgress}
+	for name, hook := range hooks {
+		l, err := link.AttachTCX(link.TCXOptions{Interface: index, Program: k.objects.Programs[name], Attach: hook})
 		if err != nil {
 			return err
 		}
 		c.links[index] = append(c.links[index], l)
 	}
 	return nil
+}
+
+// open loads the programs unless they are loaded.
+func (c *Cache) open() (*kernel, error) {
+	if k := c.kernel.Load(); k != nil {
+		return k, nil
+	}
+	k, err := openKernel(c.tuning)
+	if err != nil {
+		return nil, err
+	}
+	if err := marker(c.opt.Marker).create(); err != nil {
+		c.opt.Logger.Warn("flow cache: if this daemon is killed, the next one repairs no conntrack entry", "err", err)
+	}
+	c.kernel.Store(k)
+	reconcile.Wake(c.loaded)
+	return k, nil
 }
 
 func (c *Cache) detach(index int) {

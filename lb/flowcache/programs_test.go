@@ -74,8 +74,13 @@ func (h *host) rule(family, chain, rule string) {
 
 // cache attaches the programs to all taps.
 func (h *host) cache(lifetime time.Duration) *Cache {
-	c := New(slog.New(slog.DiscardHandler), nil)
-	c.lifetime = lifetime
+	return h.attach(New(Options{Logger: slog.New(slog.DiscardHandler)}), lifetime)
+}
+
+// attach makes a cache learn from the first packet on, and attaches it to all taps.
+func (h *host) attach(c *Cache, lifetime time.Duration) *Cache {
+	c.tuning.lifetime = lifetime
+	c.tuning.busyPackets = 0
 	h.Cleanup(c.close)
 	want := map[int]string{}
 	for name := range h.taps {
@@ -158,22 +163,14 @@ func (h *host) send(s segment) (out string) {
 	return out
 }
 
-// talk sends segments until entries made for one direction alone have expired.
+// talk sends segments until each direction has met the entry of the other.
 func (h *host) talk(segments ...segment) {
 	h.Helper()
 	for range 2 {
 		for _, s := range segments {
 			h.eventually("the slow path works", func() bool { return h.send(s) != "" })
 		}
-		began := coarseNow()
-		h.eventually("time passes", func() bool { return coarseNow() > began+oneWay })
 	}
-}
-
-func coarseNow() time.Duration {
-	var ts unix.Timespec
-	unix.ClockGettime(unix.CLOCK_MONOTONIC_COARSE, &ts)
-	return time.Duration(ts.Nano())
 }
 
 func (h *host) eventually(what string, holds func() bool) {
@@ -273,7 +270,7 @@ func TestForget(t *testing.T) {
 	there, back := routed()
 	h.talk(there, back)
 	h.block()
-	if forget(c.programs); h.send(there)+h.send(back) != "" {
+	if c.Forget(); h.send(there)+h.send(back) != "" {
 		t.Error("an entry is left")
 	}
 }
@@ -291,7 +288,7 @@ func TestEntriesExpire(t *testing.T) {
 func TestNotLearned(t *testing.T) {
 	for _, rule := range []string{
 		"meta mark set 1", fmt.Sprintf("meta priority set %#x", Veto), "ip dscp set cs1", "ip ttl set 9",
-		"tcp dport 80 tcp dport set 81", "tcp dport 80 ip saddr set 10.0.1.1",
+		"tcp dport 80 tcp dport set 81", "tcp dport 80 ip saddr set 10.0.1.1", "tcp window set 9",
 	} {
 		t.Run(rule, func(t *testing.T) {
 			h := newHost(t)

@@ -25,6 +25,8 @@ type rule struct {
 	copies     bool             // it sets the mark of a connection, or copies it to the packet
 	untracks   bool             // it exempts the packet from connection tracking
 	volatile   bool             // it asks an ipset, a list of recent clients, or the time
+	meters     bool             // it asks the packet's rate, size or content, or a quota
+	inspects   bool             // it passes the packet to a program, copies it, or tracks it in a zone
 	sets       []string         // that it asks
 }
 
@@ -52,6 +54,8 @@ func (s *ruleset) parse(t *nftables.Table, raw *nftables.Rule) []*rule {
 	var next operand
 	for _, e := range raw.Exprs {
 		o := next
+		r.meters = r.meters || meters(e)
+		r.inspects = r.inspects || inspects(e)
 		next = operand{} // the library leaves out expressions that it does not know, and they may load another
 		switch e := e.(type) {
 		case *expr.Verdict:

@@ -16,15 +16,21 @@ type Seen struct {
 	Marks     bool // a rule sets the mark of packets or connections
 	// Volatile: the verdict on forwarded packets may change without a notice of nftables, as by `ipset add`.
 	Volatile bool
+	// EachForwarded: a rule must get each packet of established TCP connections, as for a rate limit or an IPS.
+	EachForwarded bool
+	// EachUDP: one must get each UDP packet to or from this host.
+	EachUDP bool
 }
 
 // SeenByOthers lists the rules of other programs. It assumes the most if it cannot.
 func SeenByOthers(conn *nft.Conn) (s Seen) {
 	rules, err := kernelOf(conn).ruleset()
 	if err != nil {
-		return Seen{Local: true, Forwarded: true, Frames: true, Marks: true, Volatile: true}
+		return Seen{Local: true, Forwarded: true, Frames: true, Marks: true, Volatile: true, EachForwarded: true,
+			EachUDP: true}
 	}
 	for _, c := range rules.where((*chain).foreign) {
+		s.noteEachPacket(c)
 		s.Marks = s.Marks || c.err != nil || slices.ContainsFunc(c.rules, func(r *rule) bool { return r.marks || r.copies })
 		switch nat := c.raw.Type == nftables.ChainTypeNAT; { // NAT is for first packets
 		case c.raw.Hooknum == nil, c.raw.Table.Family == nftables.TableFamilyARP, c.err == nil && len(c.rules) == 0:

@@ -75,6 +75,8 @@ type (
 	}
 	// MatchDNAT matches packets of flows with a translated destination.
 	MatchDNAT struct{}
+	// MatchAltered matches packets of flows with a translated source, shifted sequence numbers or a helper.
+	MatchAltered struct{}
 	// MatchAssured matches packets of connections in which both ends have answered, or with Not those of other
 	// tracked ones.
 	MatchAssured struct{ Not bool }

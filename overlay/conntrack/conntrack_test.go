@@ -112,19 +112,3 @@ func addFlow(t *testing.T, client, service, backend netip.AddrPort, state uint8)
 	_, err := req.Execute(unix.NETLINK_NETFILTER, 0)
 	must(t, err)
 }
-
-func tcpTuple(direction int, from, to netip.AddrPort) *nl.RtAttr {
-	tuple := nl.NewRtAttr(unix.NLA_F_NESTED|direction, nil)
-	addrs := tuple.AddRtAttr(unix.NLA_F_NESTED|nl.CTA_TUPLE_IP, nil)
-	source, destination := nl.CTA_IP_V4_SRC, nl.CTA_IP_V4_DST
-	if from.Addr().Is6() {
-		source, destination = nl.CTA_IP_V6_SRC, nl.CTA_IP_V6_DST
-	}
-	addrs.AddRtAttr(source, from.Addr().AsSlice())
-	addrs.AddRtAttr(destination, to.Addr().AsSlice())
-	ports := tuple.AddRtAttr(unix.NLA_F_NESTED|nl.CTA_TUPLE_PROTO, nil)
-	ports.AddRtAttr(nl.CTA_PROTO_NUM, []byte{unix.IPPROTO_TCP})
-	ports.AddRtAttr(nl.CTA_PROTO_SRC_PORT, nl.BEUint16Attr(from.Port()))
-	ports.AddRtAttr(nl.CTA_PROTO_DST_PORT, nl.BEUint16Attr(to.Port()))
-	return tuple
-}

@@ -1,0 +1,154 @@
+package flowcache
+
+import (
+	"github.com/cilium/ebpf/asm"
+	"golang.org/x/sys/unix"
+)
+
+// Values in the map "cached".
+const (
+	isOpen   = 0
+	wasReset = 1
+)
+
+// arrived is the copy of the headers with which the last packet arrived on this processor.
+var arrived = cpu(cpuHeaders)
+
+// learn creates an entry for a packet that leaves after the slow path. The kernel takes a packet from one interface to
+// the next without a break, so it is the last arrival on this processor. If it waited in between, the two differ.
+func (a *assembler) learn() {
+	a.branch(skbTCIndex, asm.Word, asm.JNE, noted, next)
+	a.set(skbTCIndex, 0, asm.Word)
+	a.needPlain(next)
+	a.branch(skbPriority, asm.Word, asm.JNE, 0, next)
+	a.lookUpOwn(regCPU, cpuMap)
+	a.load(asm.R0, skbProtocol, asm.Word)
+	a.forTCP(0, next, func() {
+		a.same(packet.plus(atIP), arrived.plus(atIP), a.ttl-atIP, next)
+		a.same(packet.plus(a.tcp+tcpSequence), arrived.plus(a.tcp+tcpSequence), tcpChecksum-tcpSequence, next)
+		a.beginEntry()
+		a.learnTranslation()
+		a.learnRouting()
+		if a.fastTunnel {
+			a.learnTunnel()
+		}
+		a.confirm()
+		a.save(a.local(entriesMap), arrived.plus(a.key), entry, a.entryBytes())
+		a.jump(next)
+	})
+}
+
+func (a *assembler) beginEntry() {
+	a.clear(entry, a.entryBytes())
+	a.copy(entry.plus(atGeneration), cpu(cpuGeneration), 4)
+	a.copy(entry.plus(atSize), cpu(cpuSize), 4)
+
+	a.copy(entry.plus(entryIn), cpu(cpuIn), 4)
+	a.copy(entry.plus(entryInLink), arrived, linkBytes)
+	a.copy(entry.plus(entryInTTL), arrived.plus(a.ttl), 1)
+	a.copy(entry.plus(entryClass), arrived.plus(atIP), 2)
+
+	a.copy(entry.plus(entryOut), skbIfindex, 4)
+	a.copy(entry.plus(entryOutLink), packet, linkBytes)
+	a.copy(entry.plus(entryOutTTL), packet.plus(a.ttl), 1)
+	a.copy(entry.plus(entryOutKey), a.packetKey(), a.keyBytes())
+}
+
+// learnTranslation accepts a new destination, as in a request to a service, or a new source, as in its reply. With
+// both, it could not tell which end is the service.
+func (a *assembler) learnTranslation() {
+	request, reply, sums, done := a.local("request"), a.local("reply"), a.local("sums"), a.local("translated")
+	was, is := arrived.plus(a.key), a.packetKey()
+	service := endpoint{entry.plus(a.entryService()), entry.plus(a.entryService() + a.addrBytes())}
+	a.sameEndpoint(a.source(was), a.source(is), reply)
+	a.sameEndpoint(a.destination(was), a.destination(is), request)
+	a.jump(done)
+
+	a.label(request)
+	a.copyEndpoint(service, a.destination(was))
+	a.jump(sums)
+	a.label(reply)
+	a.sameEndpoint(a.destination(was), a.destination(is), next)
+	a.copyEndpoint(service, a.source(is))
+
+	a.label(sums)
+	a.setFlags(rewritten | translated)
+	a.checksumDiff(entryAddrDiff, a.key, 2*a.addrBytes())
+	a.same(arrived.plus(a.tcp), packet.plus(a.tcp), 4, a.local("ports"))
+	a.jump(done)
+	a.label(a.local("ports"))
+	a.setFlags(newPort)
+	a.checksumDiff(entryPortDiff, a.tcp, 4)
+	a.label(done)
+}
+
+// checksumDiff puts into a field of the entry what the change of n bytes of the headers adds to a checksum.
+func (a *assembler) checksumDiff(field, at, n int16) {
+	a.address(asm.R1, arrived.plus(at))
+	a.address(asm.R3, packet.plus(at))
+	a.emit(asm.Mov.Imm(asm.R2, int32(n)), asm.Mov.Imm(asm.R4, int32(n)), asm.Mov.Imm(asm.R5, 0), asm.FnCsumDiff.Call())
+	a.store(entry.plus(field), asm.R0, asm.Word)
+}
+
+// learnRouting accepts a TTL that is unchanged or one lower.
+func (a *assembler) learnRouting() {
+	routed, done := a.local("routed"), a.local("bridged")
+	a.load(asm.R2, arrived.plus(a.ttl), asm.Byte)
+	a.load(asm.R1, packet.plus(a.ttl), asm.Byte)
+	a.emit(asm.Sub.Reg(asm.R2, asm.R1), asm.JGT.Imm(asm.R2, 1, next))
+
+	a.load(asm.R0, entry.plus(entryAddrDiff), asm.Word)
+	a.emit(asm.Mov.Imm(asm.R1, onWire(^uint16(0x0100))), asm.Mul.Reg(asm.R1, asm.R2), asm.Add.Reg(asm.R0, asm.R1))
+	a.fold(3)
+	a.store(entry.plus(entryIPDiff), asm.R0, asm.Half)
+
+	a.emit(asm.JNE.Imm(asm.R2, 0, routed))
+	a.same(arrived, packet, linkBytes, routed)
+	a.jump(done)
+	a.label(routed)
+	a.setFlags(rewritten)
+	a.label(done)
+}
+
+// confirm lets the entry forward if the other direction mirrors it: a bridge sends frames for unknown MACs to all its
+// ports. The daemon must also have room to hear of the connection.
+func (a *assembler) confirm() {
+	done, counters := a.local("confirmed"), a.local("counters")
+	was := arrived.plus(a.key)
+	a.reverseKey(a.packetKey())
+	a.lookUp(regFound, a.local(entriesMap), reverse, done)
+	a.same(found(entryIn), entry.plus(entryOut), 4, done)
+	a.same(found(entryOut), entry.plus(entryIn), 4, done)
+	a.sameEndpoint(a.source(found(entryOutKey)), a.destination(was), done)
+	a.sameEndpoint(a.destination(found(entryOutKey)), a.source(was), done)
+	a.report(entry, was, isOpen)
+	a.emit(asm.JNE.Imm(asm.R0, 0, done))
+	a.setFlags(confirmed)
+
+	a.branch(found(entryFlags), asm.Half, asm.JSet, confirmed, counters)
+	a.set(found(atSeal), 0, asm.DWord) // the other direction is learned again, and then confirmed
+
+	a.label(counters)
+	a.needFlag(entry, translated, done)
+	a.clear(argument, 16)
+	a.update(a.local(servicesMap), entry.plus(a.entryService()), argument, unix.BPF_NOEXIST)
+	a.label(done)
+}
+
+// reverseKey puts on the stack the key with which replies arrive to packets that leave with outKey.
+func (a *assembler) reverseKey(outKey place) {
+	a.copyEndpoint(a.source(reverse), a.destination(outKey))
+	a.copyEndpoint(a.destination(reverse), a.source(outKey))
+}
+
+// report puts a connection into the map "cached", after reverseKey. Both directions use the key of the one that arrives
+// by the lower interface index. It leaves 0 in R0 if it succeeds.
+func (a *assembler) report(of, key place, state int32) {
+	a.set(argument, state, asm.Word)
+	a.load(asm.R0, of.plus(entryIn), asm.Word)
+	a.load(asm.R1, of.plus(entryOut), asm.Word)
+	a.emit(asm.JGT.Reg(asm.R0, asm.R1, a.local("report")))
+	a.copy(reverse, key, a.keyBytes())
+	a.label(a.local("report"))
+	a.update(a.local(cachedMap), reverse, argument, unix.BPF_ANY)
+}
