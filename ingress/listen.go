@@ -110,9 +110,7 @@ func (l *listener) end() {
 	l.server.stopListening(first)
 	ctx, cancel := context.WithTimeout(context.Background(), closeWait)
 	defer cancel()
-	if l.server.Shutdown(ctx) != nil {
-		l.server.Close()
-	}
+	l.server.shutdown(ctx)
 }
 
 // discard is for what clients do wrong.

@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"nodenet/ingress/fields"
-	"nodenet/ingress/http1"
 )
 
 // portServer is net/http on one socket. net/http sees each connection decrypted, because package fields must count
@@ -26,6 +25,8 @@ type portServer struct {
 	fresh  sync.WaitGroup  // the loop that accepts, and connections before their first request
 	late   context.Context // ends when it is too late for a first request
 	expire context.CancelFunc
+
+	closing sync.WaitGroup // closed connections whose gatherer still sends
 }
 
 // protocols are those that are spoken over TLS, the best first, by their names in ALPN (RFC 7301).
@@ -54,6 +55,7 @@ func (a accepting) Accept() (net.Conn, error) {
 			spare := context.AfterFunc(a.port.late, func() { from.Close() })
 			d.begun = sync.OnceFunc(func() { spare(); a.port.fresh.Done() })
 			d.fields = fields.NewReader(d.Conn, headerBytes)
+			d.gatherer = newGatherer(d.Conn, &a.port.closing)
 			return d, nil
 		case errors.Is(err, net.ErrClosed):
 			return nil, err
@@ -104,8 +106,26 @@ func (p *portServer) start(ln accepting) {
 func (p *portServer) stopListening(ctx context.Context) {
 	_ = p.stop()
 	defer p.expire()
+	awaitGroup(ctx, &p.fresh)
+}
+
+// shutdown closes each connection when its requests have ended and their responses are in the socket. When ctx ends,
+// it closes the remaining ones.
+func (p *portServer) shutdown(ctx context.Context) {
+	if p.Shutdown(ctx) != nil {
+		p.Close()
+		return
+	}
+	awaitGroup(ctx, &p.closing) // the process may exit next
+}
+
+// awaitGroup returns when a group is done, or when ctx ends.
+func awaitGroup(ctx context.Context, group *sync.WaitGroup) {
 	done := make(chan struct{})
-	go func() { p.fresh.Wait(); close(done) }()
+	go func() {
+		group.Wait()
+		close(done)
+	}()
 	select {
 	case <-done:
 	case <-ctx.Done():
@@ -123,6 +143,7 @@ type decrypted struct {
 	refusal     error                // of greet
 	tls         *tls.ConnectionState // nil: not encrypted
 	multiplexed atomic.Bool          // it has had a request in HTTP/2
+	gatherer    *gatherer            // for writes in HTTP/2; in HTTP/1, net/http writes a small response at once
 
 	number   uint64                         // no other connection has it
 	login    atomic.Pointer[netip.AddrPort] // the backend at which a client has logged a connection in; see owner
@@ -165,7 +186,7 @@ func (d *decrypted) Read(b []byte) (int, error) {
 	if !d.greeted {
 		d.greeted, d.refusal = true, d.greet()
 	}
-	if d.refusal != nil || d.abandoned.Load() {
+	if d.refusal != nil || d.abandoned.Load() || d.gatherer.closed.Load() {
 		return 0, io.EOF // net/http would answer any other error
 	}
 	n, err := d.fields.Read(b)
@@ -206,6 +227,9 @@ func (d *decrypted) Write(b []byte) (int, error) {
 	if d.muted.Load() {
 		return len(b), nil
 	}
+	if d.multiplexed.Load() {
+		return d.gatherer.Write(b)
+	}
 	return d.Conn.Write(b)
 }
 
@@ -216,6 +240,9 @@ const lingerWait = 30 * time.Second
 // only after it has sent everything would never see the answer (RFC 9112 section 9.6).
 func (d *decrypted) Close() error {
 	d.begun()
+	if d.multiplexed.Load() {
+		return d.gatherer.Close()
+	}
 	if !d.unread.Swap(false) {
 		return d.Conn.Close()
 	}
@@ -230,4 +257,4 @@ func (d *decrypted) Close() error {
 }
 
 // CloseWrite ends the stream to the client.
-func (d *decrypted) CloseWrite() error { return http1.CloseWrite(d.Conn) }
+func (d *decrypted) CloseWrite() error { return d.gatherer.CloseWrite() }
