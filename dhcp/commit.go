@@ -5,7 +5,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"iter"
 	"net/netip"
 	"slices"
 	"time"
@@ -249,26 +248,23 @@ func (t *LeaseTable) reserved(sn *state.Snapshot, addr netip.Addr, k clientKey, 
 }
 
 // reservations returns those that are for a client.
-func (t *LeaseTable) reservations(sn *state.Snapshot, c Client, network string) iter.Seq[*spec.Reservation] {
-	return func(yield func(*spec.Reservation) bool) {
-		mac, id := c.MAC.String(), hex.EncodeToString(c.ID)
-		for rec, r := range state.Find[spec.Reservation](sn, state.ReservedFor(mac, id, c.Hostname, "")...) {
-			if r.Network != network || !r.For(mac, id, c.Hostname, "") {
-				continue
-			}
-			if owner := rec.ID.Owner; owner != "" && owner != t.store.Self() && sn.NewLease(r.Network, r.Addr).Local {
-				continue // for a LAN of another node
-			}
-			if !yield(r) {
-				return
-			}
+func (t *LeaseTable) reservations(sn *state.Snapshot, c Client, network string) (list []*spec.Reservation) {
+	mac, id := c.MAC.String(), hex.EncodeToString(c.ID)
+	for rec, r := range state.Find[spec.Reservation](sn, state.ReservedFor(mac, id, c.Hostname, "")...) {
+		if r.Network != network || !r.For(mac, id, c.Hostname, "") {
+			continue
 		}
+		if owner := rec.ID.Owner; owner != "" && owner != t.store.Self() && sn.NewLease(r.Network, r.Addr).Local {
+			continue // for a LAN of another node
+		}
+		list = append(list, r)
 	}
+	return list
 }
 
 // intended returns the address that is reserved for a client, if it can have that one.
 func (t *LeaseTable) intended(sn *state.Snapshot, c Client, k clientKey, now time.Time) (Lease, []state.Op, bool) {
-	for r := range t.reservations(sn, c, k.network) {
+	for _, r := range t.reservations(sn, c, k.network) {
 		if t.keptFromClone(sn, r, c, k, now) {
 			continue
 		}

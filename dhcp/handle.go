@@ -46,6 +46,7 @@ const (
 // outcome is the result of handle. A nil reply means silence.
 type outcome struct {
 	reply  *dhcpv4.DHCPv4
+	wire   []byte // the reply, encoded
 	to     destination
 	action action
 	addr   netip.Addr // the address that the request is about
@@ -89,11 +90,8 @@ func handle(ctx context.Context, s *Scope, l *LeaseTable, m *dhcpv4.DHCPv4, mac 
 	if a := relayAddr(m, dhcpv4.ServerIdentifierOverrideSubOption); a.IsValid() {
 		x.serverID = a
 	}
-	var err error
-	x.reply, err = dhcpv4.NewReplyFromRequest(m, dhcpv4.WithOption(dhcpv4.OptServerIdentifier(x.serverID.AsSlice())))
-	if err != nil {
-		return outcome{action: dropFault, err: err}
-	}
+	x.reply = replyTo(m)
+	x.reply.UpdateOption(dhcpv4.OptServerIdentifier(x.serverID.AsSlice()))
 	other := addr4(m.ServerIdentifier())
 	// The first block, whose router names the server, may have closed since the lease began.
 	forOther := other.IsValid() && other != x.serverID &&
@@ -118,6 +116,17 @@ func handle(ctx context.Context, s *Scope, l *LeaseTable, m *dhcpv4.DHCPv4, mac 
 		return x.end(actDecline, x.client.Requested, l.Decline)
 	}
 	return x.end(actRelease, addr4(m.ClientIPAddr), l.Release)
+}
+
+// replyTo returns a reply with the fields that come from the request (§4.3.1, table 3). dhcpv4.NewReplyFromRequest
+// would first draw a random transaction ID, with a timer and a system call, and then overwrite it.
+func replyTo(request *dhcpv4.DHCPv4) *dhcpv4.DHCPv4 {
+	reply := &dhcpv4.DHCPv4{ClientIPAddr: net.IPv4zero, YourIPAddr: net.IPv4zero, ServerIPAddr: net.IPv4zero,
+		GatewayIPAddr: request.GatewayIPAddr, Options: dhcpv4.Options{}}
+	dhcpv4.WithReply(request)(reply)
+	dhcpv4.WithOptionCopied(request, dhcpv4.OptionRelayAgentInformation)(reply) // RFC 3046 §2.2
+	dhcpv4.WithOptionCopied(request, dhcpv4.OptionClientIdentifier)(reply)      // RFC 6842
+	return reply
 }
 
 // duration is the lease time: what the client asks for, within bounds.
@@ -223,7 +232,7 @@ func (x *exchange) inform(src netip.Addr) outcome {
 func (x *exchange) send(t dhcpv4.MessageType, addr netip.Addr) outcome {
 	m, nak := x.reply, t == dhcpv4.MessageTypeNak
 	m.UpdateOption(dhcpv4.OptMessageType(t))
-	out := outcome{reply: m, action: action(typeName(t)), addr: addr, omitted: x.fit()}
+	out := outcome{reply: m, action: action(typeName(t)), addr: addr}
 	switch client := addr4(m.ClientIPAddr); {
 	case x.relay.IsValid():
 		if nak { // the relay has to broadcast it: the client's address is wrong
@@ -241,6 +250,7 @@ func (x *exchange) send(t dhcpv4.MessageType, addr netip.Addr) outcome {
 		// the frame.
 		out.to = destination{netip.AddrPortFrom(addr, clientPort), m.ClientHWAddr}
 	}
+	out.wire, out.omitted = x.encode()
 	return out
 }
 

@@ -127,7 +127,7 @@ func (t *LeaseTable) predecessor(sn *state.Snapshot, c Client, k clientKey, addr
 	if slices.ContainsFunc(same, func(v *state.LeaseValue) bool { return owns(v, k) }) {
 		return nil, false
 	}
-	for r := range t.reservations(sn, c, k.network) {
+	for _, r := range t.reservations(sn, c, k.network) {
 		if v, ok := lookup(sn, address{k.network, r.Addr}); ok && usable(v) && reservedFor(r, v) {
 			return v, true
 		}

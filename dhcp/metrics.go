@@ -1,6 +1,7 @@
 package dhcp
 
 import (
+	"github.com/insomniacslk/dhcp/dhcpv4"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 )
@@ -31,4 +32,24 @@ func newMetrics(reg prometheus.Registerer) metrics {
 		leases: f.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "nodenet_dhcp_leases", Help: "Unexpired leases of all nodes."}, []string{"network"}),
 	}
+}
+
+// typeNames are the values of the label "type".
+var typeNames = [...]string{
+	dhcpv4.MessageTypeNone:     "bootp",
+	dhcpv4.MessageTypeDiscover: "discover",
+	dhcpv4.MessageTypeOffer:    "offer",
+	dhcpv4.MessageTypeRequest:  "request",
+	dhcpv4.MessageTypeDecline:  "decline",
+	dhcpv4.MessageTypeAck:      "ack",
+	dhcpv4.MessageTypeNak:      "nak",
+	dhcpv4.MessageTypeRelease:  "release",
+	dhcpv4.MessageTypeInform:   "inform",
+}
+
+func typeName(t dhcpv4.MessageType) string {
+	if int(t) >= len(typeNames) {
+		return "other" // a label for each of 247 values would be the sender's choice
+	}
+	return typeNames[t]
 }

@@ -36,32 +36,50 @@ func (x *exchange) parameters(lease Lease) {
 	if !subnet.Prefix.IsValid() {
 		subnet = s.Subnets[0] // of a relayed INFORM
 	}
-	mask := net.CIDRMask(subnet.Prefix.Bits(), 32)
-	options := []dhcpv4.Option{
-		dhcpv4.OptDNS(slices4(x.leases.nameServers(s))...), dhcpv4.OptNTPServers(slices4(s.NTP)...),
-		dhcpv4.OptBroadcastAddress(spec.Last(subnet.Prefix).AsSlice()), dhcpv4.OptHostName(x.client.Hostname),
+	x.reply.UpdateOption(dhcpv4.OptSubnetMask(net.CIDRMask(subnet.Prefix.Bits(), 32)))
+	if x.wants(dhcpv4.OptionDomainNameServer) {
+		x.add(dhcpv4.OptDNS(slices4(x.leases.nameServers(s))...))
 	}
-	if len(s.Search) > 0 {
-		options = append(options, dhcpv4.OptDomainName(s.Search[0]),
-			dhcpv4.OptDomainSearch(&rfc1035label.Labels{Labels: s.Search}))
+	if x.wants(dhcpv4.OptionNTPServers) {
+		x.add(dhcpv4.OptNTPServers(slices4(s.NTP)...))
 	}
-	if subnet.Router.IsValid() {
-		router := net.IP(subnet.Router.AsSlice())
-		// A client that gets option 121 ignores option 3 (RFC 3442).
-		options = append(options, dhcpv4.OptRouter(router), dhcpv4.OptClasslessStaticRoute(&dhcpv4.Route{
-			Dest: &net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)}, Router: router}))
+	if x.wants(dhcpv4.OptionBroadcastAddress) {
+		x.add(dhcpv4.OptBroadcastAddress(spec.Last(subnet.Prefix).AsSlice()))
 	}
-	if s.MTU != 0 {
-		options = append(options, dhcpv4.Option{Code: dhcpv4.OptionInterfaceMTU, Value: dhcpv4.Uint16(s.MTU)})
+	if x.wants(dhcpv4.OptionHostName) {
+		x.add(dhcpv4.OptHostName(x.client.Hostname))
 	}
-	x.reply.UpdateOption(dhcpv4.OptSubnetMask(mask))
-	all := len(x.request.Options.Get(dhcpv4.OptionParameterRequestList)) == 0
-	for _, o := range options {
-		if (all || x.asksFor(o.Code.Code())) && len(o.Value.ToBytes()) > 0 {
-			x.reply.UpdateOption(o)
-		}
+	if len(s.Search) > 0 && x.wants(dhcpv4.OptionDomainName) {
+		x.add(dhcpv4.OptDomainName(s.Search[0]))
+	}
+	if len(s.Search) > 0 && x.wants(dhcpv4.OptionDNSDomainSearchList) {
+		x.add(dhcpv4.OptDomainSearch(&rfc1035label.Labels{Labels: s.Search}))
+	}
+	if subnet.Router.IsValid() && x.wants(dhcpv4.OptionRouter) {
+		x.add(dhcpv4.OptRouter(subnet.Router.AsSlice()))
+	}
+	// A client that gets option 121 ignores option 3 (RFC 3442).
+	if subnet.Router.IsValid() && x.wants(dhcpv4.OptionClasslessStaticRoute) {
+		everywhere := &net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)}
+		x.add(dhcpv4.OptClasslessStaticRoute(&dhcpv4.Route{Dest: everywhere, Router: subnet.Router.AsSlice()}))
+	}
+	if s.MTU != 0 && x.wants(dhcpv4.OptionInterfaceMTU) {
+		x.add(dhcpv4.Option{Code: dhcpv4.OptionInterfaceMTU, Value: dhcpv4.Uint16(s.MTU)})
 	}
 	x.customize(subnet.Router)
+}
+
+// wants reports whether the client gets one of the scope's options. A client without option 55 gets all.
+func (x *exchange) wants(code dhcpv4.OptionCode) bool {
+	asked := x.request.Options.Get(dhcpv4.OptionParameterRequestList)
+	return len(asked) == 0 || slices.Contains(asked, code.Code())
+}
+
+// add puts an option into the reply, unless it is empty.
+func (x *exchange) add(o dhcpv4.Option) {
+	if value := o.Value.ToBytes(); len(value) > 0 {
+		x.reply.Options[o.Code.Code()] = value
+	}
 }
 
 // slices4 converts addresses for the codec.
@@ -83,15 +101,25 @@ var dispensable = []dhcpv4.OptionCode{
 // be fragmented.
 const maxPacket = 1400
 
-// fit keeps the message within what the client accepts (option 57; without
-// it a datagram of 576 bytes, RFC 2131 §2). It returns the operator's options that the client will miss.
-func (x *exchange) fit() (omitted []uint8) {
-	accepted, _ := x.request.MaxMessageSize() // 0: not given
+// encode returns the reply as it is sent, within what the client accepts (option 57; without it a datagram of
+// 576 bytes, RFC 2131 §2). It also returns the operator's options that the client will miss.
+func (x *exchange) encode() (wire []byte, omitted []uint8) {
 	const headers = 20 + 8
-	room := min(max(dhcpv4.MaxMessageSize, int(accepted)), maxPacket) - headers
-	if len(x.reply.ToBytes()) <= room {
-		return nil
+	wire = x.reply.ToBytes()
+	if len(wire) <= dhcpv4.MaxMessageSize-headers {
+		return wire, nil
 	}
+	accepted, _ := x.request.MaxMessageSize() // 0: not given
+	room := min(max(dhcpv4.MaxMessageSize, int(accepted)), maxPacket) - headers
+	if len(wire) <= room {
+		return wire, nil
+	}
+	omitted = x.fit(room)
+	return x.reply.ToBytes(), omitted
+}
+
+// fit shortens the reply to room bytes. It returns the operator's options that the client will miss.
+func (x *exchange) fit(room int) (omitted []uint8) {
 	// All that may go is taken out, and what fits is put back: one long option must not cost the short ones.
 	all, shed := maps.Clone(x.reply.Options), x.shed()
 	for _, code := range shed {

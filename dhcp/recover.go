@@ -48,7 +48,7 @@ func (t *LeaseTable) recovery(sn *state.Snapshot, network string, b Binding, had
 	if found && (!restored || v.Server != t.store.Self()) {
 		return nil, nil
 	}
-	for r := range t.reservations(sn, c, network) {
+	for _, r := range t.reservations(sn, c, network) {
 		if !found && r.Addr == b.Addr {
 			return nil, nil // the kernel admits a reserved MAC without a lease
 		}

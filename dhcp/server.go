@@ -232,22 +232,7 @@ func (s *Server) serve(ctx context.Context, r request) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	out := handle(ctx, sc, s.opt.Leases, m, r.mac, r.src)
-	log := func(level slog.Level, text string, args ...any) {
-		if s.opt.Logger.Enabled(ctx, level) {
-			s.opt.Logger.Log(ctx, level, text, append([]any{"network", sc.Network, "mac", m.ClientHWAddr.String()}, args...)...)
-		}
-	}
-	switch full := out.action == dropExhausted; {
-	case out.action == dropFault:
-		log(slog.LevelWarn, "dhcp request not answered", "err", out.err)
-	case out.granted:
-		log(slog.LevelInfo, "dhcp lease", "addr", out.addr, "name", hostnameOf(m))
-	case full && !r.from.full.Swap(true):
-		log(slog.LevelWarn, "dhcp has no address for a machine, nor for others after it", "err", out.err)
-	default:
-		r.from.full.Store(full || r.from.full.Load() && out.action != actOffer)
-		log(slog.LevelDebug, "dhcp", "type", m.MessageType(), "action", string(out.action), "addr", out.addr, "err", out.err)
-	}
+	s.logOutcome(ctx, r.from, sc, m, &out)
 	if out.action == actWithdraw && !subnetOf(m).IsValid() {
 		r.from.sighted(m)
 	}
@@ -261,8 +246,8 @@ func (s *Server) serve(ctx context.Context, r request) {
 		}
 		return
 	}
-	if err := r.sock.reply(out.reply.ToBytes(), sc.serverID(), out.to); err != nil {
-		log(slog.LevelDebug, "dhcp reply not sent", "err", err)
+	if err := r.sock.reply(out.wire, sc.serverID(), out.to); err != nil {
+		s.log(ctx, slog.LevelDebug, "dhcp reply not sent", sc, m, slog.Any("err", err))
 		s.drop(sc, dropFault)
 		return
 	}
@@ -294,16 +279,6 @@ func scopeFor(own *Scope, all []*Scope, m *dhcpv4.DHCPv4) *Scope {
 		}
 	}
 	return nil
-}
-
-func typeName(t dhcpv4.MessageType) string {
-	switch {
-	case t == dhcpv4.MessageTypeNone:
-		return "bootp"
-	case t > dhcpv4.MessageTypeInform:
-		return "other" // a label for each of 247 values would be the sender's choice
-	}
-	return strings.ToLower(t.String())
 }
 
 var (

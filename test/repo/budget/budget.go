@@ -22,7 +22,7 @@ var limits = map[string]int{
 
 	"allocations for a DNS query":         0,
 	"allocations for a blocked DNS query": 0,
-	"allocations for a lease":             660, // from DISCOVER to ACK, with the client's messages and the view
+	"allocations for a lease":             570, // from DISCOVER to ACK, with the client's messages and the view
 	"allocations for an HTTP request":     48,
 
 	// Among 1000 records of each kind, with the view. See daemon/node/cost_test.go.
