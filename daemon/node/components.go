@@ -75,6 +75,7 @@ type components struct {
 	narrowed  chan struct{} // the MTU of a way changed
 
 	dockerBridges *docker.Bridges
+	clusterZone   string // for the DHCP scopes of each view: dns.ClusterZone parses all server blocks
 }
 
 func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
@@ -209,6 +210,7 @@ func (n *Node) openGossip(secret []byte, reg *prometheus.Registry) (err error) {
 
 // openLeases makes the table of DHCP leases.
 func (n *Node) openLeases() {
+	n.clusterZone = dns.ClusterZone(n.Config.Servers)
 	pool := leases.Pool{Env: n.Env, Alloc: n.alloc, Admitted: n.lb.Wait, Bridges: n.overlay, Boot: n.leaseBoot(),
 		ARPBudget:   n.arpBudget,
 		Record:      func(e api.Event) { n.events.Record(e) },

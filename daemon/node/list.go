@@ -54,7 +54,7 @@ func (n *Node) list() []part {
 		{name: "dhcp", run: n.dhcp.Run, once: true, status: shown(n.dhcp.Status),
 			set: func(in *input) {
 				n.dhcp.SetView(in.view)
-				n.dhcp.Set(in.view.Rev, leases.Scopes(in.view, n.Config, in.host.Advertise, n.overlay.MTU))
+				n.dhcp.Set(in.view.Rev, leases.Scopes(in.view, n.Config, n.clusterZone, in.host.Advertise, n.overlay.MTU))
 			}},
 		{name: "dhcp6", run: n.dhcp6.Run, once: true, set: n.setDHCP6, status: ifUsed(n.dhcp6.Status)},
 		{name: "gossip", once: true, status: ofView(n.gossipStatus),

@@ -189,7 +189,7 @@ func (n *Node) setDHCP6(in *input) {
 	if in.plan.Serves6(in.host.Resolver6) {
 		resolver = in.host.Resolver6
 	}
-	n.dhcp6.Set(in.view.Rev, leases.Scopes6(in.view, n.Config, resolver, n.overlay.MTU))
+	n.dhcp6.Set(in.view.Rev, leases.Scopes6(in.view, n.clusterZone, resolver, n.overlay.MTU))
 }
 
 // ready reports whether the node serves: its own records are written and the

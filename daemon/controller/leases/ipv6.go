@@ -8,7 +8,6 @@ import (
 	"net/netip"
 	"time"
 
-	"nodenet/config"
 	"nodenet/dhcp"
 	"nodenet/dhcp/dhcp6"
 	"nodenet/dns"
@@ -16,9 +15,9 @@ import (
 	"nodenet/spec"
 )
 
-// Scopes6 returns the scopes of the networks whose `dhcp` block has `ipv6`. The node's resolver has the IPv6
-// address resolver (invalid: none), and mtu returns the MTU of a network.
-func Scopes6(v *state.View, cfg *config.Config, resolver netip.Addr, mtu func(string) int) (scopes []dhcp6.Scope) {
+// Scopes6 returns the scopes of the networks whose `dhcp` block has `ipv6`. The cluster's DNS zone is zone, the
+// node's resolver has the IPv6 address resolver (invalid: none), and mtu returns the MTU of a network.
+func Scopes6(v *state.View, zone string, resolver netip.Addr, mtu func(string) int) (scopes []dhcp6.Scope) {
 	for i := range v.Networks {
 		nw := &v.Networks[i]
 		if !nw.ServesIPv6() || len(nw.Subnets()) == 0 {
@@ -30,7 +29,7 @@ func Scopes6(v *state.View, cfg *config.Config, resolver netip.Addr, mtu func(st
 		if nw.Domain != "" {
 			sc.Search = []string{nw.Domain}
 		} else if sc.Router {
-			sc.Search = dns.WorkloadConfig(dns.ClusterZone(cfg.Servers), nw.Namespace, resolver).Search
+			sc.Search = dns.WorkloadConfig(zone, nw.Namespace, resolver).Search
 		}
 		scopes = append(scopes, sc)
 	}

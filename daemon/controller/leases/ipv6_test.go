@@ -21,7 +21,7 @@ func TestIPv6OfALease(t *testing.T) {
 	nw.Complete()
 	declare := func() { env.Put(state.Put(state.Owner, state.KindNetwork, nw.Name, nw)) }
 	scopes := func() []dhcp6.Scope {
-		return Scopes6(env.View(), env.Config, netip.Addr{}, func(string) int { return 1500 })
+		return Scopes6(env.View(), "cluster.local", netip.Addr{}, func(string) int { return 1500 })
 	}
 	declare()
 	mac := dhcp6.MAC{2, 0, 0, 0, 0, 0xa}

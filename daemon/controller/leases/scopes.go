@@ -14,8 +14,9 @@ import (
 )
 
 // Scopes returns the DHCP scopes of this node: one for each network that asks for DHCP, once a block is open. The
-// node has the address advertise, and mtu returns the MTU of a network.
-func Scopes(v *state.View, cfg *config.Config, advertise netip.Addr, mtu func(string) int) (scopes []dhcp.Scope) {
+// cluster's DNS zone is zone, the node has the address advertise, and mtu returns the MTU of a network.
+func Scopes(v *state.View, cfg *config.Config, zone string, advertise netip.Addr,
+	mtu func(string) int) (scopes []dhcp.Scope) {
 	for i := range v.Networks {
 		nw := &v.Networks[i]
 		subnets := nw.Subnets()
@@ -48,7 +49,7 @@ func Scopes(v *state.View, cfg *config.Config, advertise netip.Addr, mtu func(st
 		}
 		if !nw.NoGateway { // without one, the resolver cannot be reached
 			sc.DNS = []netip.Addr{resolver}
-			sc.Search = dns.WorkloadConfig(dns.ClusterZone(cfg.Servers), nw.Namespace, resolver).Search
+			sc.Search = dns.WorkloadConfig(zone, nw.Namespace, resolver).Search
 		}
 		if nw.OnLAN() && nw.Prefix.Contains(advertise) { // its machines reach that one
 			sc.DNS = []netip.Addr{advertise}

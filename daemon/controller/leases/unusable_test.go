@@ -82,7 +82,7 @@ func TestDNSAddressOfAScope(t *testing.T) {
 		"192.168.1.11": "[192.168.1.11], else []",
 	} {
 		env := home(t, addr)
-		sc := Scopes(env.View(), env.Config, netip.MustParseAddr("127.0.0.1"), func(string) int { return 1500 })[0]
+		sc := Scopes(env.View(), env.Config, "cluster.local", netip.MustParseAddr("127.0.0.1"), func(string) int { return 1500 })[0]
 		if got := fmt.Sprint(sc.DNS, ", else ", sc.DNSAddress.Fallback); got != want ||
 			fmt.Sprint(sc.DNSAddress.Withheld) != "["+addr+"]" {
 			t.Errorf("%s: DNS %s, want %s; withheld %s", addr, got, want, sc.DNSAddress.Withheld)
