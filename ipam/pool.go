@@ -56,12 +56,12 @@ func (a *Allocator) pool(sn *state.Snapshot, self state.NodeID, r Request) (*poo
 	if r.Network.OnLAN() {
 		s.announced = t.announced
 	}
-	blocks := map[string]*state.Block{}
+	var blocks map[string]*state.Block
 	if s.t != nil {
-		maps.Copy(blocks, s.t.blocks)
+		blocks = s.t.blocks
 	}
 	if s.lookup {
-		s.overlay(blocks)
+		blocks = withChanges(blocks, s.overlay())
 	}
 	if r.Network.Local() {
 		for _, sub := range slices.Concat(r.Network.AddressSets()...) {
@@ -74,6 +74,8 @@ func (a *Allocator) pool(sn *state.Snapshot, self state.NodeID, r Request) (*poo
 		return nil, ErrNoRing
 	}
 	owned := ring.usable(self, s.now)
+	s.opened = make([]netip.Prefix, 0, len(blocks))
+	s.blocks = make([]netip.Prefix, 0, len(blocks))
 	for _, b := range blocks {
 		p := b.Prefix.Masked()
 		s.opened = append(s.opened, p)
@@ -86,8 +88,9 @@ func (a *Allocator) pool(sn *state.Snapshot, self state.NodeID, r Request) (*poo
 }
 
 // overlay adds this node's own writes that are in the snapshot but not yet
-// committed, or not yet in the feed.
-func (s *pool) overlay(blocks map[string]*state.Block) {
+// committed, or not yet in the feed. It returns the blocks among them by record key; a nil block was closed.
+func (s *pool) overlay() map[string]*state.Block {
+	blocks := map[string]*state.Block{}
 	d := s.sn.Delta(s.self, s.alloc.mark, 0)
 	for i := range d.Records {
 		rec := &d.Records[i]
@@ -107,10 +110,23 @@ func (s *pool) overlay(blocks map[string]*state.Block) {
 			}
 		case nil:
 			if rec.Deleted && rec.ID.Kind == state.KindBlock {
-				delete(blocks, rec.ID.Key)
+				blocks[rec.ID.Key] = nil
 			}
 		}
 	}
+	return blocks
+}
+
+// withChanges returns the index's blocks with the result of overlay. Changes are rare, so only they cause a copy.
+func withChanges(blocks, changes map[string]*state.Block) map[string]*state.Block {
+	if len(changes) == 0 {
+		return blocks
+	}
+	changed := make(map[string]*state.Block, len(blocks))
+	maps.Copy(changed, blocks)
+	maps.Copy(changed, changes)
+	maps.DeleteFunc(changed, func(_ string, b *state.Block) bool { return b == nil })
+	return changed
 }
 
 // openOp opens a block. It says by which generation of the ring the block is

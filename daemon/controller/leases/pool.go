@@ -69,8 +69,9 @@ func (p *Pool) allocate(sn *state.Snapshot, network string, c dhcp.Client,
 	if !ok {
 		return dhcp.Allocation{}, fmt.Errorf("network %s is not declared on this node", network)
 	}
+	mac := c.MAC.String()
 	request := ipam.Request{
-		Network: *nw, RingID: p.RingID(), ID: ipam.LeaseClient(c.MAC.String()), Name: c.Hostname, MAC: c.MAC.String(),
+		Network: *nw, RingID: p.RingID(), ID: ipam.LeaseClient(mac), Name: c.Hostname, MAC: mac,
 		ClientID: hex.EncodeToString(c.ID), Want: c.Requested, Now: p.Now(), Held: reserved,
 		Patient: c.State == dhcp.Discovering,
 	}

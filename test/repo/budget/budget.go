@@ -25,7 +25,8 @@ var limits = map[string]int{
 	"allocations for a lease":             570, // from DISCOVER to ACK, with the client's messages and the view
 	"allocations for an HTTP request":     48,
 
-	"allocations for the scopes of a network": 40, // of DHCPv4 and DHCPv6
+	"allocations for an address among 64 blocks": 24,
+	"allocations for the scopes of a network":    40, // of DHCPv4 and DHCPv6
 
 	// Among 1000 records of each kind, with the view. See daemon/node/cost_test.go.
 	"records visited for a command":       400,
