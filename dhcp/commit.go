@@ -89,6 +89,8 @@ func (t *LeaseTable) Commit(ctx context.Context, network string, c Client, addr 
 		return Lease{}, err
 	}
 	adopts := t.adopts(ctx, c, k, at)
+	t.gathering.Enter()
+	defer t.gathering.Leave()
 	indexed, fresh, renamed := false, false, ""
 	rev, err := t.store.Write(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
 		now := t.now()

@@ -77,6 +77,7 @@ type LeaseTable struct {
 	// committing is taken before mu by other requests. The store takes mu for each lease that it writes, and must not
 	// wait behind thousands of clients.
 	committing sync.Mutex
+	gathering  Gathering
 
 	mu       sync.Mutex
 	byAddr   map[address]*offer

@@ -101,6 +101,8 @@ func (p *Pool) Unbind(ctx context.Context, network string, mac dhcp6.MAC, m dhcp
 
 // setIPv6 writes the IPv6 address into a machine's lease.
 func (p *Pool) setIPv6(ctx context.Context, network string, mac dhcp6.MAC, lease, addr netip.Addr, until int64) error {
+	p.gathering6.Enter()
+	defer p.gathering6.Leave()
 	changed := false
 	rev, err := p.Store.Write(ctx, func(sn *state.Snapshot) ([]state.Op, error) {
 		at := sn.NewLease(network, lease)

@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"nodenet/dhcp/dhcp6"
@@ -94,4 +96,43 @@ func TestMachine(t *testing.T) {
 			t.Errorf("%s: %q, want %q", tt.name, got, tt.want)
 		}
 	}
+}
+
+// While one address is being bound, the next ones wait for each other, to share a commit.
+func TestBusyServerGathersIPv6(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		env := fake.New(t)
+		admitted := make(chan struct{})
+		p := Pool{Env: env.Env, Admitted: func(context.Context, uint64) error { <-admitted; return nil }}
+		bound := func() (n int) {
+			for _, l := range state.All[state.LeaseValue](env.Store.Snapshot()) {
+				if l.Addr6.IsValid() {
+					n++
+				}
+			}
+			return n
+		}
+		var clients sync.WaitGroup
+		for i := range byte(3) {
+			mac := dhcp6.MAC{2, 0, 0, 0, 0, i}
+			l := env.Store.Snapshot().NewLease("vms", netip.AddrFrom4([4]byte{192, 0, 2, 10 + i}))
+			l.MAC = mac.String()
+			env.Put(state.Put(state.Lease, state.KindLease, l.Key(), l))
+			m := dhcp6.Machine{Lease: l.Addr, Addr: netip.MustParseAddr(fmt.Sprint("2001:db8::1", i))}
+			clients.Go(func() {
+				if err := p.Bind(t.Context(), "vms", mac, m, time.Now().Add(time.Hour)); err != nil {
+					t.Error(err)
+				}
+			})
+			synctest.Wait()
+		}
+		if n := bound(); n != 1 {
+			t.Errorf("%d addresses were written at once, want only the first", n)
+		}
+		close(admitted)
+		clients.Wait()
+		if n := bound(); n != 3 {
+			t.Errorf("%d addresses are bound, want 3", n)
+		}
+	})
 }

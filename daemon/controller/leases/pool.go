@@ -30,7 +30,8 @@ type Pool struct {
 	Record    func(api.Event) // nil: events are only logged
 	Boot      dhcp.Boot
 
-	patience patience
+	patience   patience
+	gathering6 dhcp.Gathering // of DHCPv6; the table has that of DHCPv4
 }
 
 // Table returns a new table of leases that takes its addresses from the pool.

@@ -28,6 +28,8 @@ var limits = map[string]int{
 	"allocations for an address among 64 blocks": 24,
 	"allocations for the scopes of a network":    40, // of DHCPv4 and DHCPv6
 
+	"commits for 100 leases in 100 ms": 30, // of virtual time
+
 	// Among 1000 records of each kind, with the view. See daemon/node/cost_test.go.
 	"records visited for a command":       400,
 	"records visited for a peer's change": 50, // among 1000 nodes, with the plans of all components
