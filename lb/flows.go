@@ -32,9 +32,9 @@ import (
 // to them, and thousands of flows would fill the table. With another program's firewall for packets of
 // this host they are, because it may ask for their state.
 //
-// Busy connections skip even more, also those to services: see package flowcache. Beside rules of other programs,
-// the table keeps connections out of the cache that have a mark, a translated source or a helper. Neither path is
-// used while such a rule limits or inspects the packets of established connections.
+// Busy connections skip even more, also those to services: see package flowcache. If other programs give connections
+// marks or helpers, the table keeps those out of the cache. Neither path is used while another program's rule limits
+// or inspects the packets of established connections.
 //
 // The kernel removes the table when the daemon ends. Packets then take the longer way.
 const FlowsName = "nodenet-flows"
@@ -106,7 +106,7 @@ func (b *LB) keepFlows(why reconcile.Why) {
 		cached.TunnelOff = errors.New("the cluster is encrypted")
 	}
 	offload := f.offloads && !seen.Volatile && !seen.legacy && !seen.EachForwarded
-	if f.err = f.make(names, t.Tunnels, offload, cached.Off == nil && seen.Forwarded); f.err != nil {
+	if f.err = f.make(names, t.Tunnels, offload, cached.Off == nil && (seen.Marks || seen.Helpers)); f.err != nil {
 		b.log.Debug("established connections take the slow path", "table", FlowsName, "err", f.err)
 		cached.Off = fmt.Errorf("table %s is missing", FlowsName)
 	}
@@ -206,7 +206,7 @@ func untrackedTunnels(ends []netip.AddrPort, own func(nft.Version) nft.Field) (r
 func (f *flows) make(devices, tunnels []string, offload, veto bool) error {
 	chain := nft.Chain{Name: "forward", Type: "filter", Hook: "forward", Priority: 1000}
 	if veto {
-		for _, special := range []nft.Stmt{nft.MatchMark{Bits: nft.AllBits}, nft.MatchAltered{}} {
+		for _, special := range []nft.Stmt{nft.MatchMark{Bits: nft.AllBits}, nft.MatchHelper{}} {
 			chain.Rules = append(chain.Rules, nft.Rule{special, fullTCP, nft.In("links", nft.Oif), nft.In("links", nft.Iif),
 				nft.MatchPriority{Mask: nft.AllBits}, nft.PutPriority{Class: flowcache.Veto}})
 		}

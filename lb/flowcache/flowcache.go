@@ -15,6 +15,7 @@
 package flowcache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -258,15 +259,7 @@ func (c *Cache) obstacle(d Devices) error {
 	if c.repairer.err() != nil {
 		c.repair()
 	}
-	switch err := c.repairer.err(); {
-	case d.Off != nil:
-		return d.Off
-	case c.refused != nil:
-		return c.refused
-	case err != nil:
-		return err
-	}
-	return nil
+	return cmp.Or(d.Off, c.refused, c.repairer.err())
 }
 
 // look reads the counters, and attaches the programs to the busiest devices.
@@ -276,7 +269,7 @@ func (c *Cache) look(d Devices) (s Status) {
 		lately := now.since(c.tally)
 		c.tally = now
 		c.traffic.bypassed += lately[direct]
-		s.Share = lately.share(c.underlay.index != 0)
+		s.Share = cmp.Or(lately.share(c.underlay.index != 0), c.Status().Share)
 	}
 	want, err := c.traffic.busiest(d, time.Now())
 	if err != nil {
@@ -292,7 +285,9 @@ func (c *Cache) look(d Devices) (s Status) {
 	if s.Off != nil {
 		return Status{Off: s.Off}
 	}
-	s.Attached = slices.Sorted(maps.Values(want))
+	if s.Attached = slices.Sorted(maps.Values(want)); len(s.Attached) == 0 {
+		s.Share = ""
+	}
 	if c.opt.FastTunnel {
 		s.TunnelOff = c.keepUnderlay(d)
 	}

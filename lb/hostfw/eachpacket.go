@@ -106,6 +106,16 @@ func inspects(e expr.Any) bool {
 	return false
 }
 
+func helps(e expr.Any) bool {
+	switch e := e.(type) {
+	case *expr.Objref:
+		return e.Type == int(nftables.ObjTypeCtHelper)
+	case *expr.Target:
+		return e.Name == "CT" && !isNotrack(e)
+	}
+	return false
+}
+
 // setsZone reads the flags and the zone that begin struct xt_ct_target_info.
 func setsZone(t *expr.Target) bool {
 	const zoneFromMark = 1 << 4 // XT_CT_ZONE_MARK

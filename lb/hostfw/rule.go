@@ -27,6 +27,7 @@ type rule struct {
 	volatile   bool             // it asks an ipset, a list of recent clients, or the time
 	meters     bool             // it asks the packet's rate, size or content, or a quota
 	inspects   bool             // it passes the packet to a program, copies it, or tracks it in a zone
+	helps      bool             // it may assign a conntrack helper
 	sets       []string         // that it asks
 }
 
@@ -56,6 +57,7 @@ func (s *ruleset) parse(t *nftables.Table, raw *nftables.Rule) []*rule {
 		o := next
 		r.meters = r.meters || meters(e)
 		r.inspects = r.inspects || inspects(e)
+		r.helps = r.helps || helps(e)
 		next = operand{} // the library leaves out expressions that it does not know, and they may load another
 		switch e := e.(type) {
 		case *expr.Verdict:

@@ -14,6 +14,7 @@ type Seen struct {
 	Forwarded bool
 	Frames    bool // on bridges and devices
 	Marks     bool // a rule sets the mark of packets or connections
+	Helpers   bool // a rule may give connections a helper
 	// Volatile: the verdict on forwarded packets may change without a notice of nftables, as by `ipset add`.
 	Volatile bool
 	// EachForwarded: a rule must get each packet of established TCP connections, as for a rate limit or an IPS.
@@ -26,11 +27,12 @@ type Seen struct {
 func SeenByOthers(conn *nft.Conn) (s Seen) {
 	rules, err := kernelOf(conn).ruleset()
 	if err != nil {
-		return Seen{Local: true, Forwarded: true, Frames: true, Marks: true, Volatile: true, EachForwarded: true,
-			EachUDP: true}
+		return Seen{Local: true, Forwarded: true, Frames: true, Marks: true, Helpers: true, Volatile: true,
+			EachForwarded: true, EachUDP: true}
 	}
 	for _, c := range rules.where((*chain).foreign) {
 		s.noteEachPacket(c)
+		s.Helpers = s.Helpers || slices.ContainsFunc(c.rules, func(r *rule) bool { return r.helps })
 		s.Marks = s.Marks || c.err != nil || slices.ContainsFunc(c.rules, func(r *rule) bool { return r.marks || r.copies })
 		switch nat := c.raw.Type == nftables.ChainTypeNAT; { // NAT is for first packets
 		case c.raw.Hooknum == nil, c.raw.Table.Family == nftables.TableFamilyARP, c.err == nil && len(c.rules) == 0:

@@ -248,8 +248,8 @@ func (c *compiler) stmt(s Stmt) {
 		c.equal(false, 1)
 	case MatchDNAT:
 		c.status(1<<5, false) // IPS_DST_NAT
-	case MatchAltered:
-		c.status(1<<4|1<<6|1<<13, false) // IPS_SRC_NAT, IPS_SEQ_ADJUST, IPS_HELPER
+	case MatchHelper:
+		c.status(1<<13, false) // IPS_HELPER
 	case MatchAssured:
 		c.status(1<<2, s.Not) // IPS_ASSURED
 	case MatchState: // [ ct load state => reg 1 ]

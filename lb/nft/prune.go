@@ -186,7 +186,7 @@ func (p *pruner) hasEffect(s Stmt) bool {
 		return p.sets[s.Set].Counted
 	case MatchAddr, MatchProto, MatchPort, MatchPortBelow, MatchVNI, MatchICMP, MatchFragment, MatchIPv6, MatchVersion,
 		MatchLocal, MatchReturn, MatchDNAT, MatchAssured, MatchState, MatchReply, MatchMark, MatchSyn, MatchGroup,
-		MatchTagged, MatchReceiver, MatchDevice, MatchRefusal, MatchPriority, MatchAltered:
+		MatchTagged, MatchReceiver, MatchDevice, MatchRefusal, MatchPriority, MatchHelper:
 		return false
 	}
 	return true

@@ -75,8 +75,8 @@ type (
 	}
 	// MatchDNAT matches packets of flows with a translated destination.
 	MatchDNAT struct{}
-	// MatchAltered matches packets of flows with a translated source, shifted sequence numbers or a helper.
-	MatchAltered struct{}
+	// MatchHelper matches packets of flows whose content a conntrack helper reads, as that for FTP.
+	MatchHelper struct{}
 	// MatchAssured matches packets of connections in which both ends have answered, or with Not those of other
 	// tracked ones.
 	MatchAssured struct{ Not bool }

@@ -58,8 +58,8 @@ func (s MatchReturn) String() string {
 	}
 	return "fib daddr . iif oif exists"
 }
-func (MatchDNAT) String() string    { return "ct status dnat" }
-func (MatchAltered) String() string { return "ct status & 0x2050 != 0" } // nft has no names for all of these bits
+func (MatchDNAT) String() string   { return "ct status dnat" }
+func (MatchHelper) String() string { return "ct status & 0x2000 != 0" } // nft has no name for this bit
 func (s MatchAssured) String() string {
 	if s.Not {
 		return "ct status & assured == 0"

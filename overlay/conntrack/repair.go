@@ -48,7 +48,7 @@ func (Table) Repair(open, reset [][2]netip.AddrPort) error {
 	return nil
 }
 
-// RepairAll is Repair for the flows that have an end in one of the ranges, and keep their source.
+// RepairAll is Repair for the flows that have an end in one of the ranges.
 func (Table) RepairAll(ranges []netip.Prefix) error {
 	r, err := newRepairer()
 	if r == nil {
@@ -58,7 +58,7 @@ func (Table) RepairAll(ranges []netip.Prefix) error {
 	var found [][]byte
 	err = eachFlow(unix.AF_UNSPEC, unix.IPPROTO_TCP, nil, func(msg []byte, c Connection) {
 		within := func(p netip.Prefix) bool { return p.Contains(c.Src.Addr()) || p.Contains(c.Target.Addr()) }
-		if c.Peer == c.Src && !closed(msg) && slices.ContainsFunc(ranges, within) {
+		if !closed(msg) && slices.ContainsFunc(ranges, within) {
 			found = append(found, msg)
 		}
 	})
