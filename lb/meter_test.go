@@ -1,11 +1,13 @@
 package lb
 
 import (
+	"net/netip"
 	"strings"
 	"testing"
 
 	"nodenet/api"
 	"nodenet/internal/state"
+	"nodenet/lb/flowcache"
 )
 
 func (tp *topology) traffic() map[string]api.ServiceTraffic {
@@ -96,4 +98,28 @@ func TestTrafficIsCounted(t *testing.T) {
 	calls(t, tp.w2, "tcp", "10.96.0.21:80", "w1 10.244.0.3")
 	want++
 	check("one more")
+}
+
+// TestCachedTrafficIsCounted: the flow cache's packets count for the service that nftables would count them for.
+func TestCachedTrafficIsCounted(t *testing.T) {
+	tp := newTopology(t, testView())
+	for to, from := range map[string]*space{"10.96.0.21:80": tp.w2, "[fd00:10:96::15]:80": tp.w2,
+		"192.0.2.11:30080": tp.outer, "[2001:db8::11]:30080": tp.outer} {
+		before := tp.traffic()
+		from.call("tcp", to, "any")
+		var service string
+		for name, now := range tp.traffic() {
+			if now.Connections > before[name].Connections {
+				service = name
+			}
+		}
+		const many = 1 << 30
+		tp.lb.meter.addCached(map[netip.AddrPort]flowcache.Usage{netip.MustParseAddrPort(to): {Packets: many, Bytes: many}})
+		for range 2 {
+			got := tp.traffic()[service]
+			if (got.Packets-before[service].Packets)/many != 1 || (got.Bytes-before[service].Bytes)/many != 1 {
+				t.Errorf("to %s: %+v after %+v", to, got, before[service])
+			}
+		}
+	}
 }

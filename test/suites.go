@@ -40,6 +40,7 @@ var table = []suite.Suite{
 	{Name: "e2e/labs", Run: ci, What: "the labs of the manual", Needs: "bird musl openvswitch", Except: smokeLabs},
 	{Name: "e2e/faults", Run: ci, What: "crashes, partitions, full disks, flushed rules", Needs: "build-race",
 		Except: "TestSystem*"},
+	{Name: "e2e/fastpath", Run: ci, What: "cached connections behave like others, also with fast_tunnel"},
 	{Name: "e2e/names", Run: ci, What: "DNS with real clients", Needs: "build-race musl dnsperf", Except: "TestSystemd"},
 	{Name: "e2e/policy", Run: ci, What: "policies and the isolation of networks", Needs: "build-race"},
 	{Name: "e2e/ring", Run: ci, What: "IPAM: exhaustion, takeovers, snapshots", Needs: "build-race"},
@@ -80,6 +81,8 @@ var table = []suite.Suite{
 	{Name: "unit:simulated", Run: full, Load: busy, What: "60 simulated clusters with random faults",
 		Packages: "gossip", Only: "TestSim", Flags: "-sim.seeds=${SIM_SEEDS:-60}"},
 	{Name: "e2e/aging", Run: full, Load: busy, What: "state and memory after years of churn, in virtual time"},
+	{Name: "systems/vm/virtio", Run: full, Load: busy, What: "fast_tunnel on a virtio NIC, with and without offloads",
+		Needs: "linux-6.12"},
 	{Name: "systems/vm/clock", Run: full, Load: busy, What: "steps of the real clock", Needs: "linux-6.12"},
 
 	{Name: "e2e/faults:explain", Run: full, What: "explain finds each planted fault", Only: "TestSystem*"},

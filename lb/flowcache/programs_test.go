@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
 	"net/netip"
 	"os/exec"
@@ -13,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
 	"nodenet/test/harness/needs"
@@ -81,6 +83,10 @@ func (h *host) cache(lifetime time.Duration) *Cache {
 func (h *host) attach(c *Cache, lifetime time.Duration) *Cache {
 	c.tuning.lifetime = lifetime
 	c.tuning.busyPackets = 0
+	return h.attachAll(c)
+}
+
+func (h *host) attachAll(c *Cache) *Cache {
 	h.Cleanup(c.close)
 	want := map[int]string{}
 	for name := range h.taps {
@@ -107,6 +113,8 @@ type segment struct {
 	ttl, flags      byte
 	id, size, split uint16 // split: the kernel makes segments of this size
 	tagged, piece   bool
+	summed, closed  bool // it has its TCP checksum already; its window is zero
+	class           byte // DSCP and ECN
 }
 
 const filler = "~~~~~~~~" // tells these frames from the kernel's own
@@ -116,24 +124,30 @@ func (s segment) bytes() []byte {
 	tcp := slices.Concat(be.AppendUint16(be.AppendUint16(nil, s.src.Port()), s.dst.Port()),
 		[]byte{0, 0, 0, 1, 0, 0, 0, 1, 5 << 4, s.flags, 1, 0, 0, 0, 0, 0}, bytes.Repeat([]byte(filler[:1]), int(s.size)))
 	addrs := append(s.src.Addr().AsSlice(), s.dst.Addr().AsSlice()...)
-	ip := append([]byte{0x86, 0xdd, 0x60, 0, 0, 0, 0, 0, unix.IPPROTO_TCP, s.ttl}, addrs...)
+	if s.closed {
+		tcp[tcpWindow] = 0
+	}
+	// Without offload, the field has the complement of the whole sum. With it, it has the sum of the pseudo header.
+	pseudo := slices.Concat(addrs, []byte{0, unix.IPPROTO_TCP}, be.AppendUint16(nil, uint16(len(tcp))))
+	if s.summed {
+		be.PutUint16(tcp[tcpChecksum:], ^sum(slices.Concat(pseudo, tcp)))
+	} else {
+		be.PutUint16(tcp[tcpChecksum:], sum(pseudo))
+	}
+	ip := append([]byte{0x86, 0xdd, 0x60 | s.class>>4, s.class << 4, 0, 0, 0, 0, unix.IPPROTO_TCP, s.ttl}, addrs...)
 	be.PutUint16(ip[6:], uint16(len(tcp)))
 	gso := byte(unix.VIRTIO_NET_HDR_GSO_TCPV6)
 	if s.piece {
 		ip[8] = unix.IPPROTO_FRAGMENT
 	}
 	if s.src.Addr().Is4() {
-		ip = append([]byte{8, 0, 0x45, 0, 0, 0, 0, 0, 0x40, 0, s.ttl, unix.IPPROTO_TCP, 0, 0}, addrs...)
+		ip = append([]byte{8, 0, 0x45, s.class, 0, 0, 0, 0, 0x40, 0, s.ttl, unix.IPPROTO_TCP, 0, 0}, addrs...)
 		if gso = unix.VIRTIO_NET_HDR_GSO_TCPV4; s.piece {
 			ip[8] = 0x20
 		}
 		be.PutUint16(ip[4:], uint16(20+len(tcp)))
 		be.PutUint16(ip[6:], s.id)
-		sum := 0
-		for pair := range slices.Chunk(ip[2:], 2) {
-			sum += int(be.Uint16(pair))
-		}
-		be.PutUint16(ip[12:], ^uint16((sum-1)%0xffff+1))
+		be.PutUint16(ip[12:], ^sum(ip[2:]))
 	}
 	frame := []byte{2, 0, 0, 0, 0, s.dstMAC, 2, 0, 0, 0, 0, s.srcMAC}
 	if s.tagged {
@@ -144,13 +158,31 @@ func (s segment) bytes() []byte {
 		virtio[1] = gso
 	}
 	virtio = le.AppendUint16(le.AppendUint16(le.AppendUint16(virtio, s.split), uint16(len(frame)+len(ip))), 16)
+	if s.summed {
+		clear(virtio)
+	}
 	return slices.Concat(virtio, frame, ip, tcp)
 }
 
+// sum adds words in ones' complement.
+func sum(b []byte) uint16 {
+	total := 0
+	for i, octet := range b {
+		total += int(octet) << (8 - 8*(i%2))
+	}
+	return uint16((total-1)%0xffff + 1)
+}
+
 // send returns the frames that leave the host for a segment, as text.
-func (h *host) send(s segment) (out string) {
+func (h *host) send(s segment) string {
 	h.Helper()
-	_, err := unix.Write(h.taps[s.tap], s.bytes())
+	return h.write(s.tap, s.bytes())
+}
+
+// write is send for any frame with its struct virtio_net_hdr.
+func (h *host) write(tap string, frame []byte) (out string) {
+	h.Helper()
+	_, err := unix.Write(h.taps[tap], frame)
 	h.must(err)
 	b := make([]byte, 2048)
 	for _, name := range []string{"a", "b", "c", "far"} {
@@ -194,23 +226,57 @@ func connection(tap, client, server string) (there, back segment) {
 	return there, back
 }
 
+// toService is translate for a connection that conntrack then knows.
+func (h *host) toService(there, back segment, service string) segment {
+	there = h.translate(there, service)
+	h.talk(there, back)
+	return there
+}
+
+// translate makes the host translate a service to a segment's destination, and returns the segment to that service.
+func (h *host) translate(there segment, service string) segment {
+	backend := there.dst
+	there.dst = netip.MustParseAddrPort(service)
+	family := "ip6"
+	if backend.Addr().Is4() {
+		family = "ip"
+	}
+	h.sh("sysctl -qw net.netfilter.nf_conntrack_tcp_be_liberal=1")
+	h.rule("inet", "nat hook prerouting", fmt.Sprintf("%s daddr %s tcp dport %d dnat to %s", family, there.dst.Addr(),
+		there.dst.Port(), backend))
+	return there
+}
+
 func routed() (there, back segment) { return connection("far", "10.0.0.10:4000", "10.0.1.15:80") }
 
 // TestSameAsTheSlowPath: cached frames leave byte for byte as without the cache, and no others are taken for them.
 func TestSameAsTheSlowPath(t *testing.T) {
-	for name, c := range map[string][3]string{
-		"routed":        {"far", "10.0.0.10:4000", "10.0.1.15:80"},
-		"routed IPv6":   {"far", "[fd00::a]:4000", "[fd01::f]:80"},
-		"switched":      {"b", "10.0.0.10:4000", "10.0.0.11:80"},
-		"switched IPv6": {"b", "[fd00::a]:4000", "[fd00::b]:80"},
+	for name, c := range map[string][4]string{
+		"service":                {"far", "10.0.0.10:4000", "10.0.1.15:80", "10.96.0.30:80"},
+		"service with port":      {"far", "10.0.0.10:4000", "10.0.1.15:80", "10.96.0.30:8080"},
+		"service IPv6":           {"far", "[fd00::a]:4000", "[fd01::f]:80", "[fd96::30]:80"},
+		"service IPv6 with port": {"far", "[fd00::a]:4000", "[fd01::f]:80", "[fd96::30]:8080"},
+		"routed":                 {"far", "10.0.0.10:4000", "10.0.1.15:80"},
+		"routed IPv6":            {"far", "[fd00::a]:4000", "[fd01::f]:80"},
+		"switched":               {"b", "10.0.0.10:4000", "10.0.0.11:80"},
+		"switched IPv6":          {"b", "[fd00::a]:4000", "[fd00::b]:80"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			h := newHost(t)
 			there, back := connection(c[0], c[1], c[2])
+			if c[3] != "" {
+				there = h.toService(there, back, c[3])
+			}
 			h.talk(there, back)
 			large := there
 			large.size, large.split = 3*there.size, there.size
 			want := map[segment]string{back: h.send(back), large: h.send(large)}
+			for _, s := range []segment{there, back} {
+				for _, s.class = range []byte{0, 1, 2, congestion} {
+					s.summed = true
+					want[s] = h.send(s)
+				}
+			}
 			for s := there; s.id < 0x2700; s.id++ { // some of these checksums carry
 				if s.id == 0 || s.id > 0x2400 {
 					want[s] = h.send(s)
@@ -234,6 +300,7 @@ func TestSameAsTheSlowPath(t *testing.T) {
 				"that is larger":                  func(s *segment) { s.size++ },
 				"with larger segments":            func(s *segment) { s.size, s.split = 303, 101 },
 				"at the end of its TTL":           func(s *segment) { s.ttl = 1 },
+				"with another DSCP":               func(s *segment) { s.class = 0x20 },
 				"with a VLAN tag":                 func(s *segment) { s.tagged = true },
 				"with a fragment":                 func(s *segment) { s.piece = true },
 			} {
@@ -261,6 +328,115 @@ func TestEntriesEnd(t *testing.T) {
 		if end.flags = flags; h.send(there) == "" || h.send(end) != "" || h.send(there) != "" {
 			t.Errorf("flags %#x: want an entry before, and the slow path from then on", flags)
 		}
+	}
+}
+
+// TestClosedWindow: conntrack must see that a window closes, and that it opens again.
+func TestClosedWindow(t *testing.T) {
+	h := newHost(t)
+	h.cache(time.Hour)
+	there, back := routed()
+	h.talk(there, back)
+	h.block()
+	closed := there
+	closed.closed = true
+	if h.send(there) == "" || h.send(closed) != "" || h.send(there) != "" {
+		t.Error("want an entry before, and the slow path from then on")
+	}
+}
+
+// TestBriefConnections: their packets are neither learned nor reported.
+func TestBriefConnections(t *testing.T) {
+	h := newHost(t)
+	c := New(Options{Logger: slog.New(slog.DiscardHandler)})
+	c.tuning.lifetime = time.Hour
+	h.attachAll(c)
+	there, back := routed()
+	for range busyPackets / 2 {
+		h.talk(there, back)
+	}
+	reported, err := c.kernel.Load().takeCached()
+	if got := h.tally(c); got[fast] != 0 || got[brief] < 2*busyPackets || len(reported) > 0 || err != nil {
+		t.Fatalf("outcomes %v, reported %v, %v", got, reported, err)
+	}
+	h.eventually("a busy connection is cached", func() bool {
+		h.talk(there, back)
+		return h.tally(c)[fast] > 0
+	})
+}
+
+func (h *host) tally(c *Cache) tally {
+	h.Helper()
+	t, err := c.kernel.Load().tally()
+	h.must(err)
+	return t
+}
+
+// TestReports: the daemon learns of each cached connection once, of its reset, and of its service's traffic.
+func TestReports(t *testing.T) {
+	for _, addrs := range [][3]string{
+		{"10.0.0.10:4000", "10.0.1.15:80", "10.96.0.30:8080"},
+		{"[fd00::a]:4000", "[fd01::f]:80", "[fd96::30]:8080"},
+	} {
+		t.Run(addrs[2], func(t *testing.T) {
+			h := newHost(t)
+			there, back := connection("far", addrs[0], addrs[1])
+			there = h.toService(there, back, addrs[2])
+			k := h.cache(time.Hour).kernel.Load()
+			h.talk(there, back)
+			wantReport := func(want map[Connection]bool) {
+				t.Helper()
+				if got, err := k.takeCached(); !maps.Equal(got, want) || err != nil {
+					t.Errorf("reported %v, %v; want %v", got, err, want)
+				}
+			}
+			wantReport(map[Connection]bool{{there.src, there.dst}: false})
+			wantReport(nil)
+
+			_, err := k.takeUsage(false)
+			h.must(err)
+			h.talk(there, back)
+			const headers = virtioLen + ethernetLen
+			want := map[netip.AddrPort]Usage{there.dst: {4, 4 * uint64(len(there.bytes())-headers)}}
+			for _, want := range []map[netip.AddrPort]Usage{want, nil} {
+				if got, err := k.takeUsage(true); !maps.Equal(got, want) || err != nil {
+					t.Errorf("counted %v, %v; want %v", got, err, want)
+				}
+			}
+
+			back.flags = rst
+			h.send(back)
+			wantReport(map[Connection]bool{{there.src, there.dst}: true})
+		})
+	}
+}
+
+// TestSummedByNIC: a packet's sum (CHECKSUM_COMPLETE) stays right, also where IPv6 is translated.
+func TestSummedByNIC(t *testing.T) {
+	const checksumComplete = 1 << 2 // BPF_F_TEST_SKB_CHECKSUM_COMPLETE: the kernel verifies the sum afterwards
+	needs.Linux(t, 6, 11)
+	for _, addrs := range [][3]string{
+		{"10.0.0.10:4000", "10.0.1.15:80", "10.96.0.30:8080"},
+		{"[fd00::a]:4000", "[fd01::f]:80", "[fd96::30]:8080"},
+	} {
+		t.Run(addrs[2], func(t *testing.T) {
+			h := newHost(t)
+			there, back := connection("far", addrs[0], addrs[1])
+			there = h.toService(there, back, addrs[2])
+			c := h.cache(time.Hour)
+			h.talk(there, back)
+			far, err := net.InterfaceByName("far")
+			h.must(err)
+			context := make([]byte, skbIfindex.offset+4)
+			binary.NativeEndian.PutUint32(context[skbIfindex.offset:], uint32(far.Index))
+			back.summed = true
+			verdict, err := c.kernel.Load().objects.Programs[forwardProgram].Run(
+				&ebpf.RunOptions{Data: back.bytes()[virtioLen:], Context: context, Flags: checksumComplete})
+			const redirected = 7 // TCX_REDIRECT
+			if verdict != redirected || err != nil {
+				t.Errorf("verdict %d, %v", verdict, err)
+			}
+		})
 	}
 }
 

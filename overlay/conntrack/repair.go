@@ -113,7 +113,8 @@ func (r *repairer) execute(req *nl.NetlinkRequest) ([]byte, error) {
 }
 
 func (r *repairer) get(src, dst netip.AddrPort) ([]byte, error) {
-	req := conntrackRequest(uint8(rtnl.FamilyOf(src.Addr())), nl.IPCTNL_MSG_CT_GET, 0)
+	// The response claims to be one of several (NLM_F_MULTI), so only the acknowledgement ends it.
+	req := conntrackRequest(uint8(rtnl.FamilyOf(src.Addr())), nl.IPCTNL_MSG_CT_GET, unix.NLM_F_ACK)
 	req.AddData(tcpTuple(nl.CTA_TUPLE_ORIG, src, dst))
 	return r.execute(req)
 }

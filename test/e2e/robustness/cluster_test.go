@@ -113,6 +113,9 @@ func newCluster(t *testing.T, seed uint64) *cluster {
 	}
 	for _, node := range c.nodes {
 		c.setBrNetfilter(node)
+		if node == 1 && !c.encrypted {
+			c.AddNodeSetting(node, "fast_tunnel")
+		}
 		c.disks[node] = c.OwnDisk(node)
 		c.converge() // a node on a copied disk needs a peer that is in sync
 	}

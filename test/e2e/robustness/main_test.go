@@ -63,9 +63,11 @@ func runSeed(t *testing.T, seed uint64, rounds int) {
 	before := c.baseline()
 	c.furnish()
 	c.breakTraffic()
+	stop := c.keepCacheBusy()
 	for i := range cmp.Or(rounds, len(deck)) {
 		c.runRound(i+1, deck[i%len(deck)])
 	}
+	stop()
 	c.removeEverything()
 	c.returnsTo(before)
 	t.Logf("%+v: %d entries in the history", c.setup, len(c.history))

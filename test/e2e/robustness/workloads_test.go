@@ -73,6 +73,9 @@ func (c *cluster) create(node int, app string) (*workload, operation) {
 	w := &workload{name: fmt.Sprintf("%s-%03d", app, c.serial), app: app, node: node}
 	c.Run(scenario.Machine, "ip netns add "+w.name)
 	w.sockets = append(w.sockets, c.serve(w.netns(), "", w.name))
+	if app == probe {
+		w.sockets = append(w.sockets, c.echo(w))
+	}
 	if app == vault && !c.old(node) { // cfe2e613 is open after a firewall flush
 		c.guard(w)
 	}

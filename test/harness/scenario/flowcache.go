@@ -2,7 +2,6 @@ package scenario
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -15,13 +14,11 @@ import (
 )
 
 // FlowCache brings up a lab with an overlay, and follows one busy connection through all that turns the flow cache
-// on and off. That depends on whether the kernel has flowtables, so two packages of tests call it.
+// on and off. A kernel with flowtables uses both, so two packages of tests call it.
 func (s *Scenario) FlowCache(overlay string) {
 	s.t.Helper()
 	needs.Linux(s.t, 6, 6)
 	s.Up(lab.Options{Nodes: 2, Nodefile: "network pods 10.244.0.0/16 {\n    overlay " + overlay + "\n}\n"})
-	_, err := os.Stat("/proc/sys/net/netfilter/nf_flowtable_tcp_timeout")
-	flowtables := err == nil
 	server, client := s.Workload(1, "server", "--label app=web"), s.Workload(2, "client", "")
 	server.Serve(80)
 	nft := func(rules string) { s.t.Helper(); s.Run("node1", "nft '"+rules+"'") }
@@ -62,7 +59,7 @@ func (s *Scenario) FlowCache(overlay string) {
 
 	if overlay == "vxlan" { // on a segment, these rules see no frames
 		nft("table inet other { chain c { type filter hook forward priority 0; ct state invalid drop; }; }")
-		cached("beside a firewall", flowtables)
+		cached("beside a firewall", true)
 		nft("add rule inet other c ct mark set 1")
 		cached("with a mark", false)
 		nft("delete table inet other")
@@ -71,7 +68,7 @@ func (s *Scenario) FlowCache(overlay string) {
 		file := filepath.Join(s.Dir(), "policy")
 		s.Shell(Machine, `printf 'policy web {\n select app=web\n ingress {\n port 81\n }\n}\n' >`+file)
 		s.Run("node1", "nodectl policy add -f "+file)
-		cached("with a policy", false) // the mark keeps it out of the flowtable
+		cached("with a policy", true)
 		s.Run("node1", "nodectl policy rm web")
 		cached("without the policy", true)
 	}

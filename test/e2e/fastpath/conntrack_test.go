@@ -1,0 +1,155 @@
+package fastpath
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"syscall"
+	"testing"
+
+	"github.com/vishvananda/netlink"
+
+	"nodenet/internal/base/netns"
+	"nodenet/test/harness/scenario"
+)
+
+// Conntrack misses most packets of a cached connection.
+var conntrackChecks = []check{
+	{"idle connections", (*cluster).idle},
+	{"long transfers", (*cluster).longTransfer},
+	{"a flush", (*cluster).flush},
+	{"a killed daemon", (*cluster).killed},
+}
+
+func TestConntrack(t *testing.T)               { runChecks(t, false, conntrackChecks) }
+func TestConntrackWithFastTunnel(t *testing.T) { runChecks(t, true, conntrackChecks) }
+
+// timeout returns the seconds for which a node keeps the connection from a port; 0: it has none.
+func (c *cluster) timeout(node, port int) (seconds uint32) {
+	c.t.Helper()
+	c.must(netns.In(c.Lab.Node(node).Netns, func() error {
+		flows, err := netlink.ConntrackTableList(netlink.ConntrackTable, syscall.AF_UNSPEC)
+		for _, f := range flows {
+			if f.Forward.Protocol == syscall.IPPROTO_TCP && int(f.Forward.SrcPort) == port {
+				seconds = f.TimeOut
+			}
+		}
+		return err
+	}))
+	return seconds
+}
+
+const (
+	fourDays       = 4 * 24 * 60 * 60
+	unacknowledged = 300 // the kernel's default timeouts
+	afterReset     = 10
+)
+
+// isKept pauses a connection, and waits until some nodes would keep it for days.
+func (c *cluster) isKept(conn *scenario.Chatter, nodes ...int) {
+	c.t.Helper()
+	conn.Pause()
+	defer conn.Resume()
+	for _, node := range nodes {
+		c.Eventually(fmt.Sprintf("node%d keeps the idle connection", node), patience, func() error {
+			if left := c.timeout(node, conn.Port); left < fourDays {
+				return fmt.Errorf("only for %d s", left)
+			}
+			return nil
+		})
+	}
+}
+
+func (c *cluster) idle() {
+	for _, to := range []string{vip4, vip6, c.server.Addr + ":7"} {
+		conn := c.cached(to)
+		c.isKept(conn, 1, 2)
+		c.goesOn(conn, 100)
+		c.isKept(conn, 1, 2)
+
+		conn.Reset()
+		c.Eventually("a reset connection is soon forgotten", patience, func() error {
+			if left := max(c.timeout(1, conn.Port), c.timeout(2, conn.Port)); left > afterReset {
+				return fmt.Errorf("it is kept for %d s", left)
+			}
+			return nil
+		})
+	}
+}
+
+// longTransfer: after 2 GiB, the sequence number of a reset seems to be older than what conntrack has seen.
+func (c *cluster) longTransfer() {
+	const mebibytes = 3000
+	c.cached(vip4).Reset()
+	sink := c.server.Listen(9)
+	defer func() { _ = sink.Close() }()
+	var sender net.Conn
+	c.must(c.client.Do(func() (err error) {
+		sender, err = net.DialTimeout("tcp", "10.96.0.30:9", patience)
+		return err
+	}))
+	receiver, err := sink.Accept()
+	c.must(err)
+	defer func() { _ = receiver.Close() }()
+
+	slowBytes := func() int {
+		return c.number(c.Run("node2", "nft list counter bridge nodenet-test slow"), `bytes (\d+)`)
+	}
+	before := slowBytes()
+	go func() {
+		block := make([]byte, 1<<20)
+		for range mebibytes {
+			_, _ = sender.Write(block) // the receiver notices
+		}
+	}()
+	block := make([]byte, 1<<20)
+	for range mebibytes {
+		_, err := io.ReadFull(receiver, block)
+		c.must(err)
+	}
+	if slow := (slowBytes() - before) >> 20; slow > mebibytes/4 {
+		c.t.Fatalf("%d of %d MiB took the slow path", slow, mebibytes)
+	}
+	c.must(sender.(*net.TCPConn).SetLinger(0))
+	c.must(sender.Close())
+	c.isReset(receiver)
+}
+
+func (c *cluster) flush() {
+	conn := c.cached(vip4)
+	defer conn.Reset()
+	for _, node := range nodes {
+		c.Run(node, "nft flush ruleset")
+		c.Run(node, firewall)
+	}
+	c.CountSlowPath(nodes...)
+	c.isFast(conn)
+	c.isKept(conn, 1, 2)
+}
+
+func (c *cluster) killed() {
+	old := c.cached(vip4)
+	c.isKept(old, 2)
+	old.Pause()
+
+	// A frozen daemon repairs nothing, while its programs go on.
+	c.must(syscall.Kill(c.Lab.Node(2).Proc.PID, syscall.SIGSTOP))
+	recent := c.client.Chat(0, vip6)
+	c.Takes(recent, "node2", scenario.PastRules, true)
+	c.must(c.Lab.Kill(c.t.Context(), "node2", syscall.SIGKILL))
+	c.Takes(recent, "node2", scenario.PastRules, false)
+	recent.Pause()
+	if left := c.timeout(2, recent.Port); left > unacknowledged {
+		c.t.Fatalf("the connection is kept for %d s without a repair", left)
+	}
+
+	old.Resume()
+	c.goesOn(old, 100)
+	c.isKept(old, 2) // its repair has outlasted the daemon
+	old.Reset()
+
+	c.must(c.Lab.Start(c.t.Context(), "node2"))
+	c.isKept(recent, 2)
+	c.isFast(recent)
+	recent.Reset()
+}
