@@ -34,7 +34,7 @@ bench-gossip: go ## gossip benchmarks; FIG_NODES=1000 needs 8 GB and several min
 	@mkdir -p bin; go test -count=1 -timeout 30m ./gossip -run '^TestFigures$$' -figures -figures.nodes=$(FIG_NODES) -v >bin/figures.log 2>&1; status=$$?; \
 	  grep -v '^ *--- PASS\|^=== \|took' bin/figures.log; exit $$status
 
-bench-crowd: root build deps ## cold start and idle CPU of 64 real daemons against Serf; BENCHFLAGS='-nodes 128'; as root
+bench-crowd: root build deps ## CPU at the start and at rest of 64 real daemons against Serf; BENCHFLAGS='-nodes 128'; as root
 	@./.ci/deps-bench serf:serf
 	@$(E2E) NODENET_E2E=1 go test -count=1 -timeout 60m -v ./test/bench/crowd -figures $(PEER) $(BENCHFLAGS) | \
 	  grep '_test.go\|^ok\|FAIL'
@@ -83,7 +83,7 @@ bench-cni: root package ## the plugin for container runtimes against the referen
 	  -run '^TestFigures$$' -figures | \
 	  grep '×\|^ok\|FAIL\|SKIP'
 
-bench-packet: root build deps-systems ## CPU for a round trip and a connection, against a VXLAN by hand and Docker Swarm; as root
+bench-packet: root build deps-systems ## CPU for a round trip, a megabyte and a connection, against a VXLAN by hand and Docker Swarm; as root
 	@status=0; for kernel in '' -debian; do \
 	  [ -z "$$kernel" ] || echo '== on the kernel of Debian, which has flowtables, by instructions in a virtual machine'; \
 	  $(E2E) NODENET_E2E=1 go test -vet=off -count=1 -timeout 30m -v -run TestPacketPath ./test/bench/net -figures $(PEER) $$kernel | \

@@ -62,27 +62,42 @@ func noFalseDeaths(s *scenario.Scenario) {
 	}
 }
 
-// TestFiguresOfStart measures the time from an empty machine to a converged cluster.
+// TestFiguresOfStart measures the CPU that a node needs until its cluster has converged. The time until then tells
+// little, because Serf's waits for its timers.
 func TestFiguresOfStart(t *testing.T) {
 	all := contenders(t)
-	seconds, err := paired.Run(len(all), *limit, func(i int) (took float64, _ error) {
+	millis, err := paired.Run(len(all), *limit, func(i int) (each float64, err error) {
 		started := t.Run("round", func(t *testing.T) {
-			began := time.Now()
-			all[i].start(t)
-			took = time.Since(began).Seconds()
+			var cpu time.Duration
+			cpu, err = paired.CPU(processes(all[i].start(t))...)
+			each = 1000 * cpu.Seconds() / float64(*nodes)
 		})
 		if !started {
 			return 0, errors.New("a round failed")
 		}
-		return took, nil
+		return each, err
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for i, c := range all {
-		t.Logf("| %s, %d nodes | converged after %.1f s | %s |", c.name, *nodes, paired.Median(seconds[i]),
-			paired.Of(seconds[i], seconds[0]))
+		t.Logf("| %s, %d nodes | start: %.0f ms of CPU each | %s |", c.name, *nodes, paired.Median(millis[i]),
+			paired.Of(millis[i], millis[0]))
 	}
+}
+
+// processes returns those of all nodes.
+func processes(s *scenario.Scenario) (pids []int) {
+	for n := 1; n <= *nodes; n++ {
+		for word := range strings.FieldsSeq(s.Run(scenario.Machine, "ip netns pids "+filepath.Base(s.Lab.Node(n).Netns))) {
+			pid, err := strconv.Atoi(word)
+			if err != nil {
+				s.T().Fatal(err)
+			}
+			pids = append(pids, pid)
+		}
+	}
+	return pids
 }
 
 // TestFiguresOfRest measures the CPU of an idle node. All clusters rest at the same time.
@@ -90,16 +105,7 @@ func TestFiguresOfRest(t *testing.T) {
 	all := contenders(t)
 	pids := make([][]int, len(all))
 	for i, c := range slices.Backward(all) { // Serf starts well beside the others
-		s := c.start(t)
-		for n := 1; n <= *nodes; n++ {
-			for _, word := range strings.Fields(s.Run(scenario.Machine, "ip netns pids "+filepath.Base(s.Lab.Node(n).Netns))) {
-				pid, err := strconv.Atoi(word)
-				if err != nil {
-					t.Fatal(err)
-				}
-				pids[i] = append(pids[i], pid)
-			}
-		}
+		pids[i] = processes(c.start(t))
 	}
 	used := func() (seconds []float64) {
 		for i := range all {

@@ -1,6 +1,7 @@
 package net
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -25,32 +26,32 @@ import (
 type path struct {
 	name           string
 	client, server string
-	to             netip.Addr // the server's
+	addr           netip.Addr // the server's
+	vip            netip.Addr // that the client connects to; invalid: addr
 }
 
-// TestPacketPath measures the CPU time of a TCP round trip and of a new connection between the workloads of two hosts
-// that track connections, as Docker's do. Both ends share one core, so that time is CPU time.
+// TestPacketPath measures the CPU time of a TCP round trip, a megabyte and a new connection between the workloads of two
+// hosts that track connections, as Docker's do. Both ends share one core, so that time is CPU time.
 func TestPacketPath(t *testing.T) {
 	if !*figures {
 		needs.Target(t, "bench-packet")
 	}
-	var paths []path
+	paths := []path{{name: "a VXLAN by hand", client: "/run/netns/r1", server: "/run/netns/r2",
+		addr: netip.MustParseAddr("10.98.2.2")}}
 	for i, build := range paired.Builds() {
-		for j, with := range []string{"no service", "a service"} {
+		variants := []string{direct, byVIP}
+		if i == 0 {
+			variants = append(variants, fastTunnel)
+		}
+		for _, variant := range variants {
 			s := scenario.Up(t, lab.Options{Nodes: 2, Binary: build.Program("nodectl")})
-			if paths == nil {
+			if len(paths) == 1 {
 				buildByHand(s)
 				addFirewall(s, "hand1", "hand2")
-				paths = []path{{"a VXLAN by hand", "/run/netns/r1", "/run/netns/r2", netip.MustParseAddr("10.98.2.2")}}
 			}
-			addFirewall(s, filepath.Base(s.Lab.Node(1).Netns), filepath.Base(s.Lab.Node(2).Netns))
-			client, server := s.Workload(1, fmt.Sprintf("client%d%d", i, j), ""), s.Workload(2, fmt.Sprintf("server%d%d", i, j), "")
-			if j > 0 {
-				s.Run("node1", "nodectl service add web --port 80 --backend "+server.Addr)
-				s.Until("node2", "nodectl service ls", "1/1")
-			}
-			paths = append(paths, path{build.Name + ", " + with, "/run/netns/" + client.Name, "/run/netns/" + server.Name,
-				netip.MustParseAddr(server.Addr)})
+			p := inCluster(s, variant, len(paths))
+			p.name = build.Name + ", " + variant
+			paths = append(paths, p)
 		}
 	}
 	if !*debian { // the virtual machine has no Docker
@@ -59,25 +60,58 @@ func TestPacketPath(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2 * len(paths))) // none is taken from a thread in a system call
 	for _, p := range paths {
 		p.serve(t)
-		// The flow cache takes a few seconds to find busy workloads, on a kernel with flowtables.
-		for begin := time.Now(); *debian && time.Since(begin) < 10*time.Second; time.Sleep(100 * time.Millisecond) {
-			if _, err := p.measure(1, 50); err != nil {
-				t.Fatal(err)
-			}
-		}
 	}
+	warmUp(t, paths)
 	for _, m := range []struct {
-		name               string
-		connections, trips int
-	}{{"round trip", 1, 500}, {"new connection", 100, 1}} {
-		micros, err := paired.Run(len(paths), time.Minute, func(i int) (float64, error) {
-			return paths[i].measure(m.connections, m.trips)
-		})
+		name string
+		load load
+	}{
+		{"round trip", load{connections: 1, trips: 1000}},
+		{"megabyte", load{connections: 1, trips: 32, megabytes: true}},
+		{"new connection", load{connections: 100, trips: 1}},
+	} {
+		micros, err := paired.Run(len(paths), time.Minute, func(i int) (float64, error) { return paths[i].measure(m.load) })
 		if err != nil {
 			t.Fatal(err)
 		}
 		for i, p := range paths {
 			t.Logf("| %s, %s | %.1f µs | %s |", m.name, p.name, paired.Median(micros[i]), paired.Of(micros[i], micros[0]))
+		}
+	}
+}
+
+// The variants of a cluster.
+const (
+	direct     = "no service"
+	byVIP      = "through a VIP"
+	fastTunnel = "through a VIP, with fast_tunnel"
+)
+
+// inCluster returns a path between two new workloads. number makes their names unique.
+func inCluster(s *scenario.Scenario, variant string, number int) path {
+	for node := 1; node <= 2; node++ {
+		if variant == fastTunnel {
+			s.AddNodeSetting(node, "fast_tunnel")
+		}
+		addFirewall(s, filepath.Base(s.Lab.Node(node).Netns))
+	}
+	client, server := s.Workload(1, fmt.Sprint("client", number), ""), s.Workload(2, fmt.Sprint("server", number), "")
+	p := path{client: "/run/netns/" + client.Name, server: "/run/netns/" + server.Name, addr: netip.MustParseAddr(server.Addr)}
+	if variant != direct {
+		p.vip = netip.MustParseAddr("10.96.0.30")
+		s.Run("node1", "nodectl service add echo --port 7 --vip "+p.vip.String()+" --backend "+server.Addr)
+	}
+	s.Run("node1", "nodectl wait --converged")
+	return p
+}
+
+// warmUp gives the flow cache the seconds that it takes to find busy workloads.
+func warmUp(t *testing.T, paths []path) {
+	for begin := time.Now(); time.Since(begin) < 15*time.Second; time.Sleep(100 * time.Millisecond) {
+		for _, p := range paths {
+			if _, err := p.measure(load{connections: 1, trips: 100}); err != nil {
+				t.Fatal(err)
+			}
 		}
 	}
 }
@@ -100,7 +134,7 @@ func swarm(t *testing.T) path {
 	addr := worker.Run(`docker inspect -f '{{.NetworkSettings.Networks.tasks.IPAddress}}' "$(docker ps -q)"`)
 	manager.Until(`docker exec "$(docker ps -q)" ping -c1 -W1 ` + addr)
 	version := manager.Run("docker version -f '{{.Server.Version}}'")
-	return path{"Swarm " + version, tasks[0], tasks[1], netip.MustParseAddr(strings.TrimSpace(addr))}
+	return path{name: "Swarm " + version, client: tasks[0], server: tasks[1], addr: netip.MustParseAddr(strings.TrimSpace(addr))}
 }
 
 // namespaceOf returns the network namespace of the process with a command line.
@@ -127,16 +161,22 @@ func onFirstCore(namespace string, f func() error) error {
 	})
 }
 
-func (p *path) addr() unix.Sockaddr { return &unix.SockaddrInet4{Addr: p.to.As4(), Port: 7} }
+func echoPort(a netip.Addr) unix.Sockaddr { return &unix.SockaddrInet4{Addr: a.As4(), Port: 7} }
 
-// serve echoes single bytes until the test ends. Its system calls block, as Go's poller would add to both sides.
+// A message is a single byte that is not zero, or zeros up to such a byte.
+var (
+	oneByte  = []byte{1}
+	megabyte = append(make([]byte, 1<<20-1), 1)
+)
+
+// serve responds to each message with a byte until the test ends. Its system calls block, as Go's poller would add to both sides.
 func (p *path) serve(t *testing.T) {
 	var listener int
 	err := netns.In(p.server, func() (err error) {
 		if listener, err = unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0); err != nil {
 			return err
 		}
-		return errors.Join(unix.Bind(listener, p.addr()), unix.Listen(listener, 128))
+		return errors.Join(unix.Bind(listener, echoPort(p.addr)), unix.Listen(listener, 128))
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -144,12 +184,12 @@ func (p *path) serve(t *testing.T) {
 	ended := make(chan error)
 	go func() {
 		ended <- onFirstCore(p.server, func() error {
-			for b := []byte{0}; ; {
+			for b := make([]byte, 1<<17); ; {
 				c, _, err := unix.Accept(listener)
 				if err != nil {
 					return err
 				}
-				for move(unix.Read, c, b) == nil && move(unix.Write, c, b) == nil {
+				for receive(c, b) == nil && sendAll(c, oneByte) == nil {
 				}
 				unix.Close(c)
 			}
@@ -162,28 +202,55 @@ func (p *path) serve(t *testing.T) {
 	})
 }
 
-// move reads or writes one byte.
-func move(call func(int, []byte) (int, error), fd int, b []byte) error {
-	n, err := call(fd, b)
-	if err == nil && n != 1 {
-		return unix.ECONNRESET
+// receive reads one message.
+func receive(fd int, buffer []byte) error {
+	for {
+		n, err := unix.Read(fd, buffer)
+		switch {
+		case err != nil:
+			return err
+		case n == 0:
+			return unix.ECONNRESET
+		case buffer[n-1] != 0:
+			return nil
+		}
 	}
-	return err
 }
 
-// measure opens some connections, makes round trips on each, and returns the microseconds for each round trip.
-func (p *path) measure(connections, trips int) (micros float64, err error) {
+func sendAll(fd int, message []byte) error {
+	for len(message) > 0 {
+		n, err := unix.Write(fd, message)
+		if err != nil {
+			return err
+		}
+		message = message[n:]
+	}
+	return nil
+}
+
+// load is some connections with some round trips on each.
+type load struct {
+	connections, trips int
+	megabytes          bool // each request has one, and not a single byte
+}
+
+// measure returns the microseconds for each round trip.
+func (p *path) measure(l load) (micros float64, err error) {
+	request := oneByte
+	if l.megabytes {
+		request = megabyte
+	}
 	err = onFirstCore(p.client, func() error {
-		if err := p.converse(10); err != nil { // the caches hold another path
+		if err := p.converse(10, oneByte); err != nil { // the caches hold another path
 			return err
 		}
 		begin := time.Now()
-		for range connections {
-			if err := p.converse(trips); err != nil {
+		for range l.connections {
+			if err := p.converse(l.trips, request); err != nil {
 				return err
 			}
 		}
-		micros = time.Since(begin).Seconds() * 1e6 / float64(connections*trips)
+		micros = time.Since(begin).Seconds() * 1e6 / float64(l.connections*l.trips)
 		return nil
 	})
 	if err != nil {
@@ -193,15 +260,16 @@ func (p *path) measure(connections, trips int) (micros float64, err error) {
 }
 
 // converse ends its connection with a reset, which frees the port at once.
-func (p *path) converse(trips int) error {
+func (p *path) converse(trips int, request []byte) error {
 	c, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}
 	defer unix.Close(c)
-	err = errors.Join(unix.SetsockoptLinger(c, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}), unix.Connect(c, p.addr()))
+	err = errors.Join(unix.SetsockoptLinger(c, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}),
+		unix.Connect(c, echoPort(cmp.Or(p.vip, p.addr))))
 	for b := []byte{0}; err == nil && trips > 0; trips-- {
-		err = errors.Join(move(unix.Write, c, b), move(unix.Read, c, b))
+		err = errors.Join(sendAll(c, request), receive(c, b))
 	}
 	return err
 }

@@ -73,12 +73,14 @@ func (s *Scenario) Takes(c *Chatter, node string, past Shortcut, want bool) {
 	})
 }
 
-// AddNodeSetting restarts a node with one more line in its block node.
+// AddNodeSetting starts or restarts a node with one more line in its block node.
 func (s *Scenario) AddNodeSetting(node int, line string) {
 	s.t.Helper()
 	n := s.Lab.Node(node)
-	if err := s.Lab.Kill(s.t.Context(), n.Name, unix.SIGTERM); err != nil {
-		s.t.Fatal(err)
+	if n.Proc.PID != 0 {
+		if err := s.Lab.Kill(s.t.Context(), n.Name, unix.SIGTERM); err != nil {
+			s.t.Fatal(err)
+		}
 	}
 	s.Run(Machine, "sed -i '/^node {/a "+line+"' "+filepath.Join(n.Dir, "Nodefile"))
 	if err := s.Lab.Start(s.t.Context(), n.Name); err != nil {

@@ -39,7 +39,10 @@ func TestSystemFastTunnel(t *testing.T) {
 		Nodefile: "network pods 10.244.0.0/16 fd00:10:244::/112\nservices 10.96.0.0/12 fd00:10:96::/108\n"})
 	plugIn(s)
 	nodes := []string{"node1", "node2"}
-	for i := range nodes {
+	for i, node := range nodes {
+		// A rule that asks the time turns the flowtable off. That leaves a received packet's sum outdated, so the kernel
+		// would log the "hw csum failure" by which this test finds such faults of the programs.
+		s.Run(node, "nft 'table inet other { chain c { type filter hook forward priority 0; meta day 0 accept; }; }'")
 		s.AddNodeSetting(i+1, "fast_tunnel")
 	}
 	s.Until("node1", "nodectl routes", `10\.244\.\d+\.0/24.*node2`)
@@ -77,5 +80,5 @@ func TestSystemFastTunnel(t *testing.T) {
 	for _, node := range nodes {
 		s.Want(s.Run(node, "nstat -asz UdpInCsumErrors IpInHdrErrors"), `CsumErrors +0 `, `HdrErrors +0 `)
 	}
-	s.Reject(s.Run(scenario.Machine, "dmesg"), "hw csum failure", "bad offload", "WARNING: CPU")
+	s.Reject(s.Run(scenario.Machine, "dmesg --level err,warn"), "hw csum failure", "bad offload", "WARNING: CPU")
 }
