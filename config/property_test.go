@@ -329,7 +329,7 @@ func anyProbe(t *rapid.T) *spec.Probe {
 func anyWord() *rapid.Generator[string] {
 	return rapid.OneOf(rapid.String(), rapid.StringMatching(`[a"\\# \n{}$]{0,6}`)).Filter(func(s string) bool {
 		_, ok := quote(s)
-		return ok && !strings.Contains(s, "\x00") && s != "{" && s != "}" && s != "{}" && !reference.MatchString(s)
+		return ok && !strings.Contains(s, "\x00") && s != "{" && s != "}" && s != "{}" && !reference().MatchString(s)
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/coredns/caddy/caddyfile"
 
@@ -315,10 +316,10 @@ func (x *expander) substitute(t token) string {
 		x.faults.add(t.pos, "", "NUL byte in a word, the file is not text")
 		return unset
 	}
-	if !reference.MatchString(t.text) {
+	if !reference().MatchString(t.text) {
 		return t.text
 	}
-	s := reference.ReplaceAllStringFunc(t.text, func(ref string) string {
+	s := reference().ReplaceAllStringFunc(t.text, func(ref string) string {
 		name := strings.TrimSuffix(ref[2:len(ref)-1], "%")
 		v, ok := x.env.lookup(name)
 		if !ok {
@@ -330,7 +331,7 @@ func (x *expander) substitute(t token) string {
 		}
 		return usertext.Trim(v)
 	})
-	if reference.MatchString(s) {
+	if reference().MatchString(s) {
 		x.faults.add(t.pos, "", "%s: the variable's value is itself a reference, write the value", t.text)
 		return unset
 	}
@@ -350,7 +351,7 @@ func (x *expander) substitute(t token) string {
 const unset = "\x00unset"
 
 // reference is a variable: {$NAME} or {%NAME%}.
-var reference = regexp.MustCompile(`\{\$[^}]+\}|\{%[^%]+%\}`)
+var reference = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\{\$[^}]+\}|\{%[^%]+%\}`) })
 
 // quote writes s as one token, in quotes where it needs them. It is false for
 // the few strings that have no form: the lexer takes a backslash before a

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 )
 
 // WebDAV names further resources in the headers Destination and If (RFC 4918 sections 10.3 and 10.4). They need the
@@ -41,10 +42,10 @@ func (x *exchange) refusedWebDAV(t *table, w http.ResponseWriter, r *http.Reques
 }
 
 // resourceTag is a URL before a list of conditions. Lock tokens are inside the parentheses.
-var resourceTag = regexp.MustCompile(`(^|\))\s*<[^>]*>`)
+var resourceTag = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(^|\))\s*<[^>]*>`) })
 
 func (x *exchange) conditionsToService(t *table, list string) string {
-	return resourceTag.ReplaceAllStringFunc(list, func(tag string) string {
+	return resourceTag().ReplaceAllStringFunc(list, func(tag string) string {
 		before, resource, _ := strings.Cut(strings.TrimSuffix(tag, ">"), "<")
 		if to, target, _ := x.resourceToService(t, resource); target != nil {
 			return before + "<" + to + ">"

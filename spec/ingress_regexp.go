@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"unicode"
 
 	"nodenet/spec/word"
@@ -211,7 +212,7 @@ func checkReplacement(expr, to string) error {
 	return CheckRegexp(expr)
 }
 
-var groupReference = regexp.MustCompile(`\$\$|\$\{?(\w+)`)
+var groupReference = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\$\$|\$\{?(\w+)`) })
 
 // replacementTypo finds a group that the expression lacks. Go takes $1x for the group "1x", which is then empty.
 func replacementTypo(args []string) error {
@@ -219,7 +220,7 @@ func replacementTypo(args []string) error {
 	if err != nil || len(args) == 1 {
 		return quotedTypo(args[0])
 	}
-	for _, found := range groupReference.FindAllStringSubmatch(args[1], -1) {
+	for _, found := range groupReference().FindAllStringSubmatch(args[1], -1) {
 		n, err := strconv.Atoi(found[1])
 		known := found[1] == "" || re.SubexpIndex(found[1]) >= 0 || err == nil && n <= re.NumSubexp()
 		if !known {

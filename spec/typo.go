@@ -116,9 +116,13 @@ func (p *Policy) Corrected() (Policy, bool) {
 
 var (
 	// everythingBelow ends a path by which other proxies mean the path and all below it.
-	everythingBelow = regexp.MustCompile(`/?(\.?\*+|\(\.[*+]\))$`)
+	everythingBelow = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`/?(\.?\*+|\(\.[*+]\))$`)
+	})
 	// pathPattern is the syntax of other proxies and routers: wildcards, lists and parameters.
-	pathPattern = regexp.MustCompile(`[*{}|^<>\[\]",]|/:[a-zA-Z]`)
+	pathPattern = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`[*{}|^<>\[\]",]|/:[a-zA-Z]`)
+	})
 )
 
 // Corrected returns the route that is meant by a path with a final wildcard or semicolon, such as /admin/*.
@@ -126,14 +130,14 @@ var (
 func (r *IngressRoute) Corrected() (IngressRoute, bool) {
 	c := *r
 	bare := word.Bare(r.Path)
-	c.Path = everythingBelow.ReplaceAllString(bare, "")
+	c.Path = everythingBelow().ReplaceAllString(bare, "")
 	if c.Path == r.Path {
 		return c, false
 	}
 	if c.Exact = r.Exact && c.Path == bare; !c.Exact {
 		c.Path = "/" + strings.Trim(c.Path, "/")
 	}
-	return c, !pathPattern.MatchString(c.Path) && c.validateRoute() == nil
+	return c, !pathPattern().MatchString(c.Path) && c.validateRoute() == nil
 }
 
 // PathTypo returns the typing mistake in the route's path, or nil.
@@ -145,14 +149,16 @@ func (r *IngressRoute) PathTypo() error {
 }
 
 func prefixTypo(path string) error {
-	if pathPattern.MatchString(path) {
+	if pathPattern().MatchString(path) {
 		return fmt.Errorf("%s: is taken literally, write a path without patterns; it covers all below it", path)
 	}
 	return word.Stray(path)
 }
 
 // headerVariable is a variable of nginx, or a placeholder of Caddy.
-var headerVariable = regexp.MustCompile(`\B\$\{?[a-z][a-z0-9_]+\}?|\{[a-z][\w.-]+\}`)
+var headerVariable = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`\B\$\{?[a-z][a-z0-9_]+\}?|\{[a-z][\w.-]+\}`)
+})
 
 // headerTypo finds the syntax of other proxies in the name and the value of a header.
 func headerTypo(args []string) error {
@@ -161,7 +167,7 @@ func headerTypo(args []string) error {
 		return fmt.Errorf("%s: the sign would be part of the name, write %s alone to remove the header, or with a "+
 			"value to set it", name, bare)
 	}
-	if headerVariable.MatchString(strings.Join(args[1:], " ")) {
+	if headerVariable().MatchString(strings.Join(args[1:], " ")) {
 		return fmt.Errorf("%s: a variable is sent as it is, write a fixed value or remove the line; the service gets "+
 			"Host and X-Forwarded-For without one", name)
 	}

@@ -4,6 +4,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -13,8 +14,8 @@ import (
 )
 
 var (
-	plainWord = regexp.MustCompile(`^[\w@%+=:,./…-]+$`)
-	labelName = regexp.MustCompile(`(?:^|,)"?([^,=]+)=`)
+	plainWord = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[\w@%+=:,./…-]+$`) })
+	labelName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?:^|,)"?([^,=]+)=`) })
 )
 
 // commandLine returns a command as the cluster's history shows it: without secrets, and without the arguments of a
@@ -32,7 +33,7 @@ func commandLine(cmd *cobra.Command, args []string) string {
 				return strings.Join(append(words, hidden), " ")
 			}
 		}
-		if !plainWord.MatchString(a) {
+		if !plainWord().MatchString(a) {
 			a = strconv.Quote(a)
 		}
 		words = append(words, a)
@@ -80,7 +81,7 @@ func hideArgs(cmd *cobra.Command, args []string, mask spec.Mask) (out []string) 
 
 // hideLabels masks KEY=VALUE,... from its first secret on, because a secret may contain commas and equals signs.
 func hideLabels(text string, mask spec.Mask) string {
-	names := labelName.FindAllStringSubmatchIndex(text, -1)
+	names := labelName().FindAllStringSubmatchIndex(text, -1)
 	for i, at := range names {
 		value := text[at[1]:]
 		if i+1 < len(names) {

@@ -6,6 +6,7 @@ import (
 	"os"
 	"regexp"
 	"strings"
+	"sync"
 
 	"golang.org/x/term"
 )
@@ -92,14 +93,16 @@ func (v *viewport) wrap(line string) (rows []string) {
 
 var (
 	// resultCell finds a column that holds nothing but a result.
-	resultCell = regexp.MustCompile(`(?:^|  )(ok|warn|FAIL)(?:  |$)`)
-	colours    = map[string]string{wordOK: "32", wordWarn: "33", wordFail: "1;31"}
+	resultCell = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`(?:^|  )(ok|warn|FAIL)(?:  |$)`)
+	})
+	colours = map[string]string{wordOK: "32", wordWarn: "33", wordFail: "1;31"}
 )
 
 func (v *viewport) String() string {
 	var b strings.Builder
 	for _, line := range v.lines {
-		if at := resultCell.FindStringSubmatchIndex(line); at != nil && v.colour {
+		if at := resultCell().FindStringSubmatchIndex(line); at != nil && v.colour {
 			result := line[at[2]:at[3]]
 			line = line[:at[2]] + "\x1b[" + colours[result] + "m" + result + "\x1b[0m" + line[at[3]:]
 		}

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"nodenet/internal/state"
 	"nodenet/spec"
@@ -31,12 +32,12 @@ func (c *Certs) directory() string { return cmp.Or(c.Directory, letsEncrypt) }
 
 var (
 	spelling  = strings.NewReplacer(" ", "_", "+", "_plus_", "*", "wildcard_", ":", "-", "..", "")
-	notInName = regexp.MustCompile(`[^\w@.-]`)
+	notInName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`[^\w@.-]`) })
 )
 
 // namePart spells a host name or an authority as a part of a value's name.
 func namePart(s string) string {
-	return notInName.ReplaceAllString(spelling.Replace(strings.ToLower(s)), "")
+	return notInName().ReplaceAllString(spelling.Replace(strings.ToLower(s)), "")
 }
 
 // issuerName stands for the authority in the names of values.

@@ -7,12 +7,15 @@ import (
 	"net/url"
 	"regexp"
 	"strings"
+	"sync"
 
 	"nodenet/api"
 )
 
 // named finds what a request is about in the beginning of its body.
-var named = regexp.MustCompile(`(?i)"(?:name|service|host|node|id|addr)"\s*:\s*"([\w.:*-]{1,100})"`)
+var named = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?i)"(?:name|service|host|node|id|addr)"\s*:\s*"([\w.:*-]{1,100})"`)
+})
 
 // maxNamed bounds how many objects of a file an event names.
 const maxNamed = 8
@@ -56,7 +59,7 @@ func change(r *http.Request, body, user string, status int, o outcome) api.Event
 	if routeOf(r).Is(OfWorkloads) {
 		e.Kind = api.EventWorkload
 	}
-	if m := named.FindStringSubmatch(body); m != nil && !routeOf(r).Is(WithFile) { // a file has many names
+	if m := named().FindStringSubmatch(body); m != nil && !routeOf(r).Is(WithFile) { // a file has many names
 		e.Subject = cmp.Or(e.Subject, m[1])
 	}
 	e.Command, _ = url.PathUnescape(r.Header.Get(api.CommandHeader)) // empty after an error

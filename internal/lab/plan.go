@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 
 	"nodenet/config"
 	"nodenet/spec"
@@ -43,11 +44,13 @@ const (
 	netnsEtcDir = "/etc/netns"
 )
 
-var nameForm = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,18}[a-z0-9])?$`)
+var nameForm = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,18}[a-z0-9])?$`)
+})
 
 // checkPlan reports a lab that the names and the addresses do not allow.
 func checkPlan(name string, nodes int) error {
-	if !nameForm.MatchString(name) {
+	if !nameForm().MatchString(name) {
 		return fmt.Errorf("lab name %q: want 1 to 20 lower-case letters, digits and inner hyphens", name)
 	}
 	if nodes < 1 || nodes > maxNodes {
@@ -94,11 +97,13 @@ func reserved(name string) bool {
 	return ok && rest != "" && strings.Trim(rest, "0123456789") == ""
 }
 
-var servicesLine = regexp.MustCompile(`(?m)^[ \t]*services[ \t]+([0-9.]+/[0-9]+)`)
+var servicesLine = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?m)^[ \t]*services[ \t]+([0-9.]+/[0-9]+)`)
+})
 
 // serviceRange returns the range that the outside reaches by way of node1.
 func serviceRange(nodefile string) netip.Prefix {
-	if m := servicesLine.FindStringSubmatch(nodefile); m != nil {
+	if m := servicesLine().FindStringSubmatch(nodefile); m != nil {
 		if p, err := netip.ParsePrefix(m[1]); err == nil {
 			return p.Masked()
 		}

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"nodenet/lb/nft"
 )
@@ -62,7 +63,9 @@ var runtimeBridges = []string{"docker0", "br-*", "podman*", "cni-podman*", "nerd
 func RuntimeBridges() []string { return slices.Clone(runtimeBridges) }
 
 // generated is a name that a runtime has made up, unlike br-lan.
-var generated = regexp.MustCompile(`^(br-[0-9a-f]{12}|(cni-)?podman\d+)$`)
+var generated = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^(br-[0-9a-f]{12}|(cni-)?podman\d+)$`)
+})
 
 func matches(pattern, name string) bool {
 	prefix, wild := strings.CutSuffix(pattern, "*")
@@ -125,7 +128,7 @@ func planContainers(v nft.Version, h *Host, have *firewallFacts, passes []passRu
 	var present, lookalikes []string
 	for _, l := range slices.Sorted(slices.Values(h.Links)) {
 		switch p := patternOf(l); {
-		case p == l || generated.MatchString(l) || slices.Contains(have.bridges, l):
+		case p == l || generated().MatchString(l) || slices.Contains(have.bridges, l):
 			present = append(present, l)
 		case p != "":
 			lookalikes = append(lookalikes, l)

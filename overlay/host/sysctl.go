@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"nodenet/internal/base/netns"
 )
@@ -46,7 +47,9 @@ func Configured(path string) string {
 	return configuredBelow("/", path)
 }
 
-var sysctlLine = regexp.MustCompile(`(?m)^[ \t]*-?([\w./-]+)[ \t]*=[ \t]*(\S*)`)
+var sysctlLine = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?m)^[ \t]*-?([\w./-]+)[ \t]*=[ \t]*(\S*)`)
+})
 
 // configuredBelow reads the files in the order of sysctl.d(5): sorted by name, and of two with one name
 // that of the first directory. The last value counts.
@@ -64,7 +67,7 @@ func configuredBelow(root, path string) (value string) {
 	}
 	for _, f := range append(files, filepath.Join(root, "etc/sysctl.conf")) {
 		b, _ := os.ReadFile(f) // what cannot be read is not applied
-		for _, m := range sysctlLine.FindAllSubmatch(b, -1) {
+		for _, m := range sysctlLine().FindAllSubmatch(b, -1) {
 			key := strings.ReplaceAll(string(m[1]), ".", "/")
 			if key == path || path == Forwarding4 && key == "net/ipv4/conf/all/forwarding" {
 				value = string(m[2])

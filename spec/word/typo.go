@@ -66,7 +66,7 @@ func Shown(s string) string {
 func MeantLabels(s string) (meant []string) {
 	bare := func(part string) string { return Bare(strings.Trim(Bare(part), "{}[]()")) }
 	separates := func(r rune) bool { return r == ',' || r == ';' || r == '&' || unicode.IsSpace(r) }
-	for part := range strings.FieldsFuncSeq(blanksAtEquals.ReplaceAllString(s, "="), separates) {
+	for part := range strings.FieldsFuncSeq(blanksAtEquals().ReplaceAllString(s, "="), separates) {
 		if bare(part) == "" {
 			continue
 		}
@@ -83,7 +83,7 @@ func MeantLabels(s string) (meant []string) {
 	return meant
 }
 
-var blanksAtEquals = regexp.MustCompile(`\s*=\s*`)
+var blanksAtEquals = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\s*=\s*`) })
 
 // isPattern reports whether a label is written as a negation, a wildcard, alternatives or a regular expression.
 func isPattern(key, value string) bool {

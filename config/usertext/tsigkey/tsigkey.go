@@ -14,6 +14,7 @@ import (
 	"hash"
 	"regexp"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/miekg/dns"
@@ -83,10 +84,12 @@ const oneLine = `(hmac-[\w-]+):([^:\s]+):(\S+)`
 
 var (
 	// statement is ALGORITHM:NAME:SECRET, a setting of named.conf or knot.conf, or a comment.
-	statement = regexp.MustCompile(`(?im)^[ \t]*` + oneLine +
-		`|\b(key\s|id:|algorithm[:\s]|secret[:\s])\s*"?([^"\s;{}]+)|#.*|//.*|/\*(?s:.*?)\*/`)
+	statement = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`(?im)^[ \t]*` + oneLine +
+			`|\b(key\s|id:|algorithm[:\s]|secret[:\s])\s*"?([^"\s;{}]+)|#.*|//.*|/\*(?s:.*?)\*/`)
+	})
 	// commented is the first line of the output of `keymgr -t`. It counts only in a file without another secret.
-	commented = regexp.MustCompile(`(?im)^[#\s]*` + oneLine)
+	commented = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?im)^[#\s]*` + oneLine) })
 )
 
 // ReadFile reads the output of BIND's tsig-keygen or Knot's `keymgr -t`, or lines ALGORITHM:NAME:SECRET. With an error
@@ -120,7 +123,7 @@ func ReadFile(file string) (keys []Key, _ error) {
 type written struct{ algorithm, name, secret string }
 
 func split(text string) (keys []written) {
-	for _, m := range statement.FindAllStringSubmatch(text, -1) {
+	for _, m := range statement().FindAllStringSubmatch(text, -1) {
 		switch setting := strings.ToLower(strings.TrimRight(m[4], ": \t\n")); {
 		case m[1] != "":
 			keys = append(keys, written{m[1], m[2], m[3]})
@@ -133,7 +136,7 @@ func split(text string) (keys []written) {
 			keys[len(keys)-1].secret = m[5]
 		}
 	}
-	if m := commented.FindStringSubmatch(text); m != nil && (len(keys) == 0 || len(keys) == 1 && keys[0].secret == "") {
+	if m := commented().FindStringSubmatch(text); m != nil && (len(keys) == 0 || len(keys) == 1 && keys[0].secret == "") {
 		return []written{{m[1], m[2], m[3]}}
 	}
 	return keys

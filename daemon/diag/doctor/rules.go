@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"sync"
 
 	"nodenet/api"
 )
@@ -27,8 +28,10 @@ func (thisHost) RuleFiles() map[string]string {
 }
 
 // ourTables finds the beginning of a table of nodenet's in a listing.
-var ourTables = regexp.MustCompile(`(?m)^\s*(?:(?:add|create)\s+)?table\s+` +
-	`((?:inet|bridge|netdev)\s+nodenet(?:-hold|-flows|-arrivals)?)(?:[\s{;]|$)`)
+var ourTables = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?m)^\s*(?:(?:add|create)\s+)?table\s+` +
+		`((?:inet|bridge|netdev)\s+nodenet(?:-hold|-flows|-arrivals)?)(?:[\s{;]|$)`)
+})
 
 // checkSavedRules warns of files that were made with `nft list ruleset` and have our
 // tables in them. While the daemon runs, only it can add to tables such as nodenet-hold,
@@ -38,7 +41,7 @@ func checkSavedRules(h hostFacts) api.Check {
 	const name = "saved rules"
 	files := h.RuleFiles()
 	for _, path := range slices.Sorted(maps.Keys(files)) {
-		if m := ourTables.FindStringSubmatch(files[path]); m != nil {
+		if m := ourTables().FindStringSubmatch(files[path]); m != nil {
 			return finding(firewallAdvice, name,
 				"save the rules again without nodenet's tables: nft list tables | grep -v ' nodenet' | "+
 					"while read -r t; do nft list $t; done",

@@ -7,6 +7,7 @@ import (
 	"path"
 	"regexp"
 	"strings"
+	"sync"
 
 	"nodenet/api"
 	"nodenet/lb/hostfw"
@@ -85,7 +86,7 @@ func interfaceName(index int) string {
 }
 
 // plainChain matches a family, a table and a chain that are safe in a shell command.
-var plainChain = regexp.MustCompile(`^[\w. -]+$`)
+var plainChain = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[\w. -]+$`) })
 
 // ruleOf returns the end of a sentence with the rule that the kernel names for a drop.
 func ruleOf(p hostfw.Passage) string {
@@ -102,7 +103,7 @@ func nameOfRule(r *hostfw.Drop) string {
 	switch {
 	case r.Handle == 0:
 		return "the policy of chain " + word.Shown(r.String())
-	case !plainChain.MatchString(r.String()): // a workload chooses the names in its namespace
+	case !plainChain().MatchString(r.String()): // a workload chooses the names in its namespace
 		return fmt.Sprintf("handle %d of chain %+q", r.Handle, r.String())
 	}
 	return fmt.Sprintf("handle %d in `nft -a list chain %s`", r.Handle, r)

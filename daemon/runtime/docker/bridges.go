@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"nodenet/internal/base/atomicfile"
@@ -31,14 +32,16 @@ func LoadBridges(stateDir string) *Bridges {
 }
 
 // defaultBridge matches Docker's default names, for a Docker that cannot be asked.
-var defaultBridge = regexp.MustCompile(`^(docker0|docker_gwbridge|br-[0-9a-f]{12})$`)
+var defaultBridge = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^(docker0|docker_gwbridge|br-[0-9a-f]{12})$`)
+})
 
 // Has reports whether an interface is one of them.
 func (b *Bridges) Has(link string) bool {
 	if names := b.names.Load(); names != nil {
 		return slices.Contains(*names, link)
 	}
-	return defaultBridge.MatchString(link)
+	return defaultBridge().MatchString(link)
 }
 
 // set takes Docker's list of networks. b may be nil.

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 )
 
 // Engine is Docker's API, for commands that restart Docker.
@@ -68,7 +69,7 @@ type inspected struct {
 
 var (
 	schedulerLabels = []string{"com.docker.swarm.task.id", "com.hashicorp.nomad.alloc_id", "io.kubernetes.pod.uid"}
-	generatedVolume = regexp.MustCompile(`^[0-9a-f]{64}$`)
+	generatedVolume = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[0-9a-f]{64}$`) })
 )
 
 func (c *inspected) running() Running {
@@ -96,7 +97,7 @@ func (c *inspected) running() Running {
 		named[m.Source] = true
 	}
 	for _, m := range c.Mounts {
-		if m.Type == "volume" && generatedVolume.MatchString(m.Name) && !named[m.Name] {
+		if m.Type == "volume" && generatedVolume().MatchString(m.Name) && !named[m.Name] {
 			r.Anonymous = append(r.Anonymous, m.Destination)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"nodenet/daemon/runtime/kubernetes/kubeapi"
 	"nodenet/internal/state"
@@ -84,11 +85,11 @@ func (t *translation) route(host string, p kubeapi.IngressPath, annotated bool) 
 			pattern = p.Path
 		}
 		// As in nginx, the target replaces the whole path.
-		r.Rewrites = []spec.RewriteRule{{Regexp: "(?i)^(?:" + pattern + ").*", To: nginxGroup.ReplaceAllString(target, "$${$1}")}}
+		r.Rewrites = []spec.RewriteRule{{Regexp: "(?i)^(?:" + pattern + ").*", To: nginxGroup().ReplaceAllString(target, "$${$1}")}}
 	}
 	t.setTLS(r)
 	err := t.setBackend(r, p.Backend)
-	if err == nil && annotated && (strings.Contains(nginxGroup.ReplaceAllString(target, ""), "$") || strings.Contains(target, "?") ||
+	if err == nil && annotated && (strings.Contains(nginxGroup().ReplaceAllString(target, ""), "$") || strings.Contains(target, "?") ||
 		target != "" && target[0] != '/' && target[0] != '$') {
 		err = fmt.Errorf("rewrite-target %s is no path with $1 to $9", word.Shown(target))
 	}
@@ -129,7 +130,7 @@ func closedRoute(r *spec.IngressRoute) []route {
 // regexpMarks are the characters that make a path a regular expression. A dot alone is meant as a dot.
 const regexpMarks = `\+*?()|[]{}^$`
 
-var nginxGroup = regexp.MustCompile(`\$\{?([0-9])\}?`)
+var nginxGroup = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\$\{?([0-9])\}?`) })
 
 // literalParent returns the directory in which all matches of a pattern lie.
 func literalParent(pattern string) string {

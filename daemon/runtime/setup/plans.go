@@ -12,6 +12,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"nodenet/config/usertext"
@@ -88,11 +89,17 @@ var dockerOptionFiles = []string{
 	"/etc/systemd/system/docker.service.d/*.conf",
 }
 
-var dockerOption = regexp.MustCompile(`(?m)^[^#;\n]*["'\s=](--dns|--config-file)[\s=]+["']?([^\s"']*)`)
+var dockerOption = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?m)^[^#;\n]*["'\s=](--dns|--config-file)[\s=]+["']?([^\s"']*)`)
+})
 
 var (
-	dockerOptionLine = regexp.MustCompile(`(?m)^[^#;\n]+`) // without its comment
-	dnsOption        = regexp.MustCompile(`["'\s=]--dns[\s=]+["']?([^\s"']*)`)
+	dockerOptionLine = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`(?m)^[^#;\n]+`) // without its comment
+	})
+	dnsOption = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`["'\s=]--dns[\s=]+["']?([^\s"']*)`)
+	})
 )
 
 // option is the first one of a file that takes the place of daemon.json's DNS servers.
@@ -103,7 +110,7 @@ func (s *setup) dockerOptions() (out []option) {
 		paths, _ := filepath.Glob(s.at(pattern))
 		for _, path := range paths {
 			t, _ := usertext.Settings.ReadFile(path)
-			if m := dockerOption.FindSubmatch(t.Bytes); m != nil {
+			if m := dockerOption().FindSubmatch(t.Bytes); m != nil {
 				out = append(out, option{s.shown(path), string(m[1]), string(m[2])})
 			}
 		}
@@ -118,8 +125,8 @@ func DockerDNS(root string) (out []netip.Addr) {
 	at, _ := findDNS(string(b)) // dockerd does not start with a broken file
 	for _, o := range s.dockerOptions() {
 		t, _ := usertext.Settings.ReadFile(s.at(o.file))
-		for _, line := range dockerOptionLine.FindAll(t.Bytes, -1) {
-			for _, m := range dnsOption.FindAllSubmatch(line, -1) {
+		for _, line := range dockerOptionLine().FindAll(t.Bytes, -1) {
+			for _, m := range dnsOption().FindAllSubmatch(line, -1) {
 				at.servers = append(at.servers, string(m[1]))
 			}
 		}
@@ -229,7 +236,7 @@ func (s *setup) cni(names []string) plan {
 		confDir = s.shown(also.Conf)
 	}
 	if names[0] == "Podman 4" {
-		if t, _ := usertext.Settings.ReadFile(s.at("/etc/containers/containers.conf")); !podmanCNI.Match(t.Bytes) {
+		if t, _ := usertext.Settings.ReadFile(s.at("/etc/containers/containers.conf")); !podmanCNI().Match(t.Bytes) {
 			p.notes = append(p.notes, `Podman 4 needs network_backend = "cni" below [network] in /etc/containers/containers.conf`)
 		}
 	}
@@ -248,7 +255,9 @@ func (s *setup) cni(names []string) plan {
 	return p
 }
 
-var podmanCNI = regexp.MustCompile(`(?m)^\s*network_backend\s*=\s*["']cni["']`)
+var podmanCNI = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?m)^\s*network_backend\s*=\s*["']cni["']`)
+})
 
 // nomadBridge is the plugin in the place of bridge, for Nomad alone.
 const nomadBridge = "/opt/cni/nodenet/bridge"

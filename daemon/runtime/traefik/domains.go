@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"nodenet/api"
 	"nodenet/internal/state"
@@ -33,7 +34,9 @@ type domain struct {
 
 func routerKey(name string, containers []string) string { return fmt.Sprint(name, containers) }
 
-var domainOption = regexp.MustCompile(`^tls\.domains\[\d+\]\.(main|sans(\[\d+\])?)$`)
+var domainOption = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^tls\.domains\[\d+\]\.(main|sans(\[\d+\])?)$`)
+})
 
 // readDomains runs when the routers have their routes.
 func (t *translation) readDomains() {
@@ -43,7 +46,7 @@ func (t *translation) readDomains() {
 	for _, r := range t.routers {
 		key := routerKey(r.name, r.containerNames())
 		for _, option := range r.options.sorted() {
-			if !domainOption.MatchString(option) {
+			if !domainOption().MatchString(option) {
 				continue
 			}
 			for _, name := range list(r.options[option]) {

@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 )
 
 // At level 2, redirects and rewrites keep their regular expressions, which the ingress applies to each request.
@@ -78,7 +79,7 @@ func (q *request) stripPrefixRegex(o options) error {
 }
 
 // anyScheme begins an expression that treats HTTP and HTTPS alike.
-var anyScheme = regexp.MustCompile(`^\^?(\((\?:)?)?https\?`)
+var anyScheme = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^\^?(\((\?:)?)?https\?`) })
 
 func (q *request) redirectByRule(o options) error {
 	re, err := regexp.Compile(o["regex"])
@@ -98,7 +99,7 @@ func (q *request) redirectByRule(o options) error {
 		return nil
 	}
 	// The route of a plain router also serves HTTPS, which must not get past the redirect.
-	if !q.tls && !anyScheme.MatchString(o["regex"]) {
+	if !q.tls && !anyScheme().MatchString(o["regex"]) {
 		q.route.RedirectAsHTTP = true
 	}
 	return q.set("redirect_regexp", withoutBlanks(o["regex"]), replacement(o["replacement"]), fmt.Sprint(redirectStatus(permanent)))

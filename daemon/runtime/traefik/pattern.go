@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"regexp/syntax"
 	"strings"
+	"sync"
 
 	"nodenet/spec"
 	"nodenet/spec/word"
@@ -87,7 +88,9 @@ func (p *pattern) possibleAt(r *spec.IngressRoute) bool {
 }
 
 // parentDomain is the end of an expression for subdomains. People often leave its dots unescaped.
-var parentDomain = regexp.MustCompile(`((\\?\.[a-z0-9-]+)+)\$?$`)
+var parentDomain = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`((\\?\.[a-z0-9-]+)+)\$?$`)
+})
 
 // hosts returns the names or the wildcard that most matching hosts have. Routes for them get a certificate of that
 // name, which a route for all names cannot have.
@@ -95,7 +98,7 @@ func (p *pattern) hosts() (hosts []string) {
 	texts := expand(treeOf(p.expr))
 	if texts == nil || strings.ContainsAny(strings.Join(texts, ""), anyText+anySegment) {
 		texts = nil
-		if found := parentDomain.FindStringSubmatch(p.expr); found != nil {
+		if found := parentDomain().FindStringSubmatch(p.expr); found != nil {
 			texts = []string{"*" + strings.ReplaceAll(found[1], `\`, "")}
 		}
 	}
@@ -113,7 +116,9 @@ func isWildcard(host string) bool { return strings.HasPrefix(host, "*") }
 func isOneName(host string) bool { return host != "" && !isWildcard(host) }
 
 // variable begins a pattern in a rule of Traefik 2, such as {sub:[a-z]+} or {id}. In an expression, {2} is a count.
-var variable = regexp.MustCompile(`(^|[^pPx])\{([a-zA-Z_]\w*[:}]|:)`)
+var variable = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(^|[^pPx])\{([a-zA-Z_]\w*[:}]|:)`)
+})
 
 // fromTemplate returns the expression for a host or path of Traefik 2, whose syntax is that of gorilla/mux. A variable
 // without a pattern takes one label or segment.
@@ -198,7 +203,7 @@ func (r *rule) readPattern(name, text string) (*pattern, error) {
 		return nil, errors.New("its path needs a leading slash")
 	case r.syntax == "v2":
 		text, err = fromTemplate(text, ofHost, name != "pathprefix")
-	case name != "pathregexp" && variable.MatchString(text):
+	case name != "pathregexp" && variable().MatchString(text):
 		return nil, errors.New("it has a variable of Traefik 2: if that is your version, add `rule_syntax v2` and `level 2` " +
 			"to traefik_labels")
 	}

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"nodenet/spec"
 )
@@ -86,13 +87,13 @@ func unique(list []string) []string { return slices.Compact(slices.Sorted(slices
 
 var (
 	errSyntax = errors.New("its rule has a syntax error: write e.g. Host(`example.com`) && PathPrefix(`/app`)")
-	hostWord  = regexp.MustCompile(`[\w-]+(\.[\w-]+)+`)
+	hostWord  = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`[\w-]+(\.[\w-]+)+`) })
 )
 
 // unreadableRule returns a rule that may match any request for the names in a text.
 func unreadableRule(text string) *rule {
 	r := &rule{err: errSyntax}
-	names := hostWord.FindAllString(strings.ToLower(text), -1)
+	names := hostWord().FindAllString(strings.ToLower(text), -1)
 	r.match = func(host, _ string) verdict { return min(maybe, verdictOf(slices.Contains(names, host))) }
 	return r
 }
@@ -162,7 +163,7 @@ func (r *rule) call(name string, args []ast.Expr, hostMatcher string) matcher {
 }
 
 func isTemplate(matcherName, path string) bool {
-	return (matcherName == "path" || matcherName == "pathprefix") && variable.MatchString(path)
+	return (matcherName == "path" || matcherName == "pathprefix") && variable().MatchString(path)
 }
 
 func anyOf(each ...matcher) matcher {
@@ -188,22 +189,24 @@ func (r *rule) host(matcherName, name string) matcher {
 }
 
 var (
-	everyHost = regexp.MustCompile(`^(\^?\.[*+]\$?|\{\w+:\.[*+]\})$`)
+	everyHost = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^(\^?\.[*+]\$?|\{\w+:\.[*+]\})$`)
+	})
 	// A variable in a pattern of Traefik 2, such as {sub:[a-z]+}.
-	hostVariable = regexp.MustCompile(`\{[a-zA-Z_].*\}`)
+	hostVariable = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\{[a-zA-Z_].*\}`) })
 )
 
 // hostPattern compiles HostRegexp. A pattern that is refused is still evaluated, so that it closes no route of an
 // unrelated name.
 func (r *rule) hostPattern(matcherName, pattern string) matcher {
-	if everyHost.MatchString(pattern) {
+	if everyHost().MatchString(pattern) {
 		literal := r.syntax != "" && strings.HasPrefix(pattern, "{") != (r.syntax == "v2") // in the other syntax
 		return func(string, string) verdict { return verdictOf(!literal) }
 	}
 	if m := r.regexpMatcher(matcherName, pattern); m != nil {
 		return m
 	}
-	re, err := regexp.Compile("(?i)" + hostVariable.ReplaceAllString(pattern, ".*"))
+	re, err := regexp.Compile("(?i)" + hostVariable().ReplaceAllString(pattern, ".*"))
 	if err != nil {
 		return undecided
 	}

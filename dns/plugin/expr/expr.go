@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"nodenet/dns/plugin"
 )
@@ -84,20 +85,24 @@ func (p *parser) fail(format string, args ...any) node {
 }
 
 var (
-	wordSyntax = regexp.MustCompile(`^(?:\w+|&&|\|\||[=!<>]=|[<>!()\[\],])`)
-	textSyntax = regexp.MustCompile(`^(?s:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")`)
-	escaped    = regexp.MustCompile(`(?s)\\(.)`)
+	wordSyntax = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^(?:\w+|&&|\|\||[=!<>]=|[<>!()\[\],])`)
+	})
+	textSyntax = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^(?s:'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")`)
+	})
+	escaped = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?s)\\(.)`) })
 )
 
 // scan splits an expression into words.
 func (p *parser) scan(src string) {
 	for src = strings.TrimSpace(src); src != ""; src = strings.TrimSpace(src) {
-		w, s := wordSyntax.FindString(src), textSyntax.FindString(src)
+		w, s := wordSyntax().FindString(src), textSyntax().FindString(src)
 		switch {
 		case w != "":
 			p.words = append(p.words, word{text: w})
 		case s != "":
-			p.words = append(p.words, word{escaped.ReplaceAllString(s[1:len(s)-1], "$1"), true})
+			p.words = append(p.words, word{escaped().ReplaceAllString(s[1:len(s)-1], "$1"), true})
 		case src[0] == '\'' || src[0] == '"':
 			p.fail("%s has no closing quote", src)
 			return

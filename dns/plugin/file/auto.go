@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"time"
 
 	"nodenet/config"
@@ -19,7 +20,7 @@ type directory struct {
 }
 
 // reference is a match in an origin as it is written: {1}.
-var reference = regexp.MustCompile(`\{(\d+)\}`)
+var reference = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\{(\d+)\}`) })
 
 // ParseAuto reads `auto [ZONE...] { directory DIR [REGEXP ORIGIN]; … }`.
 func ParseAuto(s *plugin.Setup, d config.Directive) plugin.Plugin {
@@ -32,7 +33,7 @@ func ParseAuto(s *plugin.Setup, d config.Directive) plugin.Plugin {
 		append(f.options(), plugin.Args("directory DIR [REGEXP ORIGIN]", func(args []string) (err error) {
 			if f.dir.path = s.Path(args[0]); len(args) == 3 {
 				f.dir.name, err = plugin.Regexp(args[1])
-				f.dir.origin = reference.ReplaceAllString(args[2], "$${${1}}")
+				f.dir.origin = reference().ReplaceAllString(args[2], "$${${1}}")
 			}
 			return err
 		}))...)

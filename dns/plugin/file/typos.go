@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	wire "github.com/miekg/dns"
 
@@ -19,9 +20,11 @@ import (
 
 var (
 	// unquotedText is a line with a TXT record that has no quotes before the comment. Its groups are data and comment.
-	unquotedText = regexp.MustCompile(`^[^\s;]*\s+(?i:(?:(?:\d\w*|IN)\s+){0,2}(?:TXT|SPF))\s+([^";\\]+)(;.*)?\n?$`)
+	unquotedText = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^[^\s;]*\s+(?i:(?:(?:\d\w*|IN)\s+){0,2}(?:TXT|SPF))\s+([^";\\]+)(;.*)?\n?$`)
+	})
 	// nextTag continues a list of tags, as DMARC and DKIM have it (RFC 6376 section 3.2).
-	nextTag = regexp.MustCompile(`^;\s*\w+=`)
+	nextTag = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^;\s*\w+=`) })
 )
 
 // textTypos finds TXT records that need quotes. The parser does not tell whether a record had them.
@@ -32,9 +35,9 @@ func textTypos(text []byte) error {
 		if no++; !bytes.Contains(line, []byte("=")) {
 			continue
 		}
-		switch m := unquotedText.FindSubmatch(line); {
+		switch m := unquotedText().FindSubmatch(line); {
 		case m == nil:
-		case nextTag.Match(m[2]):
+		case nextTag().Match(m[2]):
 			found.Add(no, "the TXT record ends at the semicolon, which begins a comment: put its text in double quotes")
 		case bytes.HasPrefix(m[1], []byte("v=spf1 ")) && len(bytes.Fields(m[1])) > 1:
 			found.Add(no, "the words of the TXT record are joined without blanks: put its text in double quotes")

@@ -5,11 +5,14 @@ import (
 	"os"
 	"regexp"
 	"strings"
+	"sync"
 )
 
 var (
-	execStart  = regexp.MustCompile(`(?m)^ExecStart=.* argv\[\]=(.*?) ; `)
-	assignment = regexp.MustCompile(`"[^"]*"|\S+`)
+	execStart = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`(?m)^ExecStart=.* argv\[\]=(.*?) ; `)
+	})
+	assignment = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`"[^"]*"|\S+`) })
 )
 
 // Command returns the words with which a service will start next, with its variables expanded; nil: they are unknown.
@@ -19,7 +22,7 @@ func Command(ctx context.Context, unit string) []string {
 }
 
 func commandOf(properties string) []string {
-	found := execStart.FindStringSubmatch(properties)
+	found := execStart().FindStringSubmatch(properties)
 	if found == nil {
 		return nil
 	}
@@ -27,7 +30,7 @@ func commandOf(properties string) []string {
 	for line := range strings.Lines(properties) {
 		switch name, value, _ := strings.Cut(line, "="); name {
 		case "Environment":
-			inUnit = assignment.FindAllString(value, -1)
+			inUnit = assignment().FindAllString(value, -1)
 		case "EnvironmentFiles":
 			file, _, _ := strings.Cut(value, " (ignore_errors=")
 			text, _ := os.ReadFile(file) // it may be optional

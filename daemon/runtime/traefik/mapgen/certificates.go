@@ -4,6 +4,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"nodenet/spec"
 	"nodenet/spec/word"
@@ -39,7 +40,9 @@ func (g *generator) certificates(tls *node) {
 }
 
 // domainOption matches the options with names. Flags write domains[0].main, and variables domains.0.main.
-var domainOption = regexp.MustCompile(`^domains?(\[\d+\]|\.\d+)?\.(main|sans(\[\d+\])?)$`)
+var domainOption = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^domains?(\[\d+\]|\.\d+)?\.(main|sans(\[\d+\])?)$`)
+})
 
 // sharedNames reads the domains of a section, whose certificates serve all routers in Traefik. The resolvers are mapped.
 func (g *generator) sharedNames(resolver string, section *node) {
@@ -47,7 +50,7 @@ func (g *generator) sharedNames(resolver string, section *node) {
 		return
 	}
 	for _, o := range section.options() {
-		if !domainOption.MatchString(o.Name) {
+		if !domainOption().MatchString(o.Name) {
 			continue
 		}
 		for _, name := range items(strings.ToLower(o.Value)) {

@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"nodenet/daemon/runtime/traefik"
 	"nodenet/spec"
@@ -109,7 +110,7 @@ func (g *generator) middleware(name string, options []spec.TraefikOption, reason
 			m.Closed = cmp.Or(m.Closed, "its type "+kind+" is not supported")
 		}
 		// An empty list of headers is no option.
-		if o.Value != "true" || !headerList.MatchString(o.Name) {
+		if o.Value != "true" || !headerList().MatchString(o.Name) {
 			m.Options = append(m.Options, spec.TraefikOption{Name: o.Name, Value: strings.TrimSpace(oneLine(o.Value))})
 		}
 	}
@@ -125,7 +126,9 @@ func (g *generator) middleware(name string, options []spec.TraefikOption, reason
 	g.add(m)
 }
 
-var headerList = regexp.MustCompile(`^headers\.(custom(request|response)|sslproxy)headers$`)
+var headerList = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^headers\.(custom(request|response)|sslproxy)headers$`)
+})
 
 const (
 	users     = "basicauth.users"

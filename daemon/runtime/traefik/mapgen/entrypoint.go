@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"nodenet/daemon/runtime/traefik"
 	"nodenet/spec"
@@ -76,11 +77,13 @@ func (g *generator) entrypoint(e *node) spec.TraefikMapping {
 }
 
 // tlsOption matches the options of an entrypoint's http.tls. A flag has the index of a domain in its name.
-var tlsOption = regexp.MustCompile(`(?i)^(options|certresolver|domains(\[\d+\])?)$`)
+var tlsOption = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?i)^(options|certresolver|domains(\[\d+\])?)$`)
+})
 
 func unknownOfEntrypoint(e *node) string {
 	tls := e.get("http", "tls")
-	if i := slices.IndexFunc(tls.each(), func(n *node) bool { return !tlsOption.MatchString(n.name) }); i >= 0 {
+	if i := slices.IndexFunc(tls.each(), func(n *node) bool { return !tlsOption().MatchString(n.name) }); i >= 0 {
 		return "http.tls." + tls.children[i].name
 	}
 	if len(e.each("http", "middlewares")) > 0 { // not a plain list

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"nodenet/daemon/runtime/traefik"
 )
@@ -59,12 +60,12 @@ func (g *generator) outlastsTraefik(r labelObject) bool {
 	return r.text("middlewares") != "" && (!hasHost || g.sharesHost(rule) != "")
 }
 
-var quotedHost = regexp.MustCompile("[`\"]([\\w.-]+)[`\"]")
+var quotedHost = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile("[`\"]([\\w.-]+)[`\"]") })
 
 // sharesHost returns the name of a router of another container than Traefik's that has a host of a rule, or "".
 func (g *generator) sharesHost(rule string) string {
 	hostsOf := func(rule string) (hosts []string) {
-		for _, match := range quotedHost.FindAllStringSubmatch(strings.ToLower(rule), -1) {
+		for _, match := range quotedHost().FindAllStringSubmatch(strings.ToLower(rule), -1) {
 			hosts = append(hosts, match[1])
 		}
 		return hosts

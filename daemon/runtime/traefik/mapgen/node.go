@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/BurntSushi/toml"
 	"go.yaml.in/yaml/v3"
@@ -114,7 +115,7 @@ func items(value string) (list []string) {
 	return list
 }
 
-var errorLine = regexp.MustCompile(`line \d+`)
+var errorLine = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`line \d+`) })
 
 // decode reads a file by its extension. Of the libraries' errors it keeps the line, since they quote values.
 func decode(name string, data []byte) (*node, error) {
@@ -129,7 +130,7 @@ func decode(name string, data []byte) (*node, error) {
 		return nil, errors.New("its name ends in neither .yml nor .toml")
 	}
 	if err != nil {
-		return nil, errors.New(strings.TrimSuffix("syntax error in "+errorLine.FindString(err.Error()), " in "))
+		return nil, errors.New(strings.TrimSuffix("syntax error in "+errorLine().FindString(err.Error()), " in "))
 	}
 	return nodeOf("", root), nil
 }

@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 )
 
 // staticSections are those of the static configuration. Traefik ignores others in a file and in the environment.
@@ -70,7 +71,9 @@ func arguments(command []string) ([]string, error) {
 var listFlags = []string{"middlewares", "rootcas", "sans", "trustedips"}
 
 // isSwitch matches the name of a flag and the next word, if Traefik does not take that for its value.
-var isSwitch = regexp.MustCompile(`(?i)^(entrypoints|certificatesresolvers)\.| (true|false)$`)
+var isSwitch = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?i)^(entrypoints|certificatesresolvers)\.| (true|false)$`)
+})
 
 // parseFlags reads --NAME=VALUE, --NAME VALUE and --NAME. Traefik ignores all flags after a word that follows a switch.
 // It also takes the options of entrypoints and resolvers for switches. Such a word is refused instead of guessed.
@@ -85,7 +88,7 @@ func parseFlags(args []string) (*node, error) {
 		case hasValue:
 		case i+1 == len(args) || strings.HasPrefix(args[i+1], "-"):
 			value = "true"
-		case isSwitch.MatchString(name + " " + args[i+1]):
+		case isSwitch().MatchString(name + " " + args[i+1]):
 			return nil, fmt.Errorf("the value of --%s lacks its equals sign, so Traefik ignores all that follows", name)
 		default:
 			i++

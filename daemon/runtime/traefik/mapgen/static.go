@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"regexp"
 	"strings"
+	"sync"
 
 	"nodenet/daemon/runtime/traefik"
 	"nodenet/spec"
@@ -84,8 +85,8 @@ func (g *generator) docker(providers *node) {
 func oneLine(s string) string { return strings.NewReplacer("\n", " ", "\r", " ", "\t", " ").Replace(s) }
 
 var (
-	hostRule = regexp.MustCompile("^Host\\([`\"](.*)[`\"]\\)$")
-	action   = regexp.MustCompile(`\{\{-?\s*(.*?)\s*-?\}\}`)
+	hostRule = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile("^Host\\([`\"](.*)[`\"]\\)$") })
+	action   = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\{\{-?\s*(.*?)\s*-?\}\}`) })
 )
 
 // placeholders are those of default_host, by the action of a template without its brackets, quotes and normalize.
@@ -98,13 +99,13 @@ var placeholders = map[string]string{
 
 // defaultHost returns the pattern for the template of a default rule, or "".
 func defaultHost(rule string) string {
-	match := hostRule.FindStringSubmatch(strings.TrimSpace(rule))
+	match := hostRule().FindStringSubmatch(strings.TrimSpace(rule))
 	if match == nil {
 		return ""
 	}
 	plain := strings.NewReplacer("normalize", "", "|", "", "(", "", ")", "", `"`, "", "`", "")
-	pattern := action.ReplaceAllStringFunc(match[1], func(text string) string {
-		words := strings.Fields(plain.Replace(action.FindStringSubmatch(text)[1]))
+	pattern := action().ReplaceAllStringFunc(match[1], func(text string) string {
+		words := strings.Fields(plain.Replace(action().FindStringSubmatch(text)[1]))
 		return cmp.Or(placeholders[strings.Join(words, " ")], text)
 	})
 	if !keeps(&spec.TraefikLabels{DefaultHost: pattern}) {
