@@ -98,8 +98,7 @@ func notFound(what, name string, names []string, lister string) error {
 	return fmt.Errorf("no %s %s: 'nodectl %s' lists them", what, name, lister)
 }
 
-// complete makes the shell complete a command's arguments and flags, by the words
-// that its usage line and the flags' help have for them.
+// complete makes the shell complete a command's arguments, by the words that its usage line has for them.
 func (c *cli) complete(cmd *cobra.Command, words []string) {
 	if cmd.ValidArgsFunction == nil && cmd.ValidArgs == nil {
 		cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, begun string) ([]string,
@@ -112,6 +111,14 @@ func (c *cli) complete(cmd *cobra.Command, words []string) {
 			}
 			return c.completions(cmd, words[len(args)], args, begun)
 		}
+	}
+}
+
+// completeFlags makes the shell complete the flags of a command and of those below it, by the words that their help has
+// for the values. It doubles the cost of building the commands, so only a request for completions calls it.
+func (c *cli) completeFlags(cmd *cobra.Command) {
+	for _, sub := range cmd.Commands() {
+		c.completeFlags(sub)
 	}
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
 		if word, _ := pflag.UnquoteUsage(f); known[word] != nil {

@@ -49,6 +49,7 @@ func writeReference(page *strings.Builder, cmd *cobra.Command) {
 	if cmd.HasParent() && cmd.Parent().HasParent() {
 		level = "###"
 	}
+	cmd.InheritedFlags() // as --help does: the usage line then has [flags] for them
 	usage := cmd.UseLine()
 	if cmd.HasAvailableSubCommands() {
 		usage = cmd.CommandPath() + " COMMAND"

@@ -124,6 +124,9 @@ gossip; there is no central server.
 			if c.output != "table" && c.output != "json" {
 				return usagef("--output %s: want table or json", c.output)
 			}
+			if cmd.Name() == cobra.ShellCompRequestCmd {
+				c.completeFlags(cmd.Root())
+			}
 			c.reveals = showsSecrets.of(cmd)
 			err := c.chooseDaemon(cmd)
 			c.watchdog = c.newWatchdog(cmd)

@@ -139,7 +139,7 @@ func duration(cmd *cobra.Command, to *spec.Duration, name string, min, max time.
 var aliases = map[string][]string{"ls": {"list"}, "rm": {"remove"}, "remove": {"rm"}}
 
 // finish fills in, for a command and those below it, what follows from the usage
-// line: the number of arguments, aliases, completion.
+// line: the number of arguments, aliases, completion of arguments.
 func (c *cli) finish(cmd *cobra.Command) {
 	for _, sub := range cmd.Commands() {
 		c.finish(sub)
