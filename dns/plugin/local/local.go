@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 
 	wire "github.com/miekg/dns"
 
@@ -31,7 +32,7 @@ var empty = plugin.Zones{"invalid.", "onion.", resolverArpa}
 // reverse are the zones of addresses that are unique in one network only: RFC 6303, RFC
 // 7793. They are empty but for the names of loopback addresses. The ranges of RFC 5737 for
 // documentation are left out: labs play the internet with them.
-var reverse = func() (zones plugin.Zones) {
+var reverse = sync.OnceValue(func() (zones plugin.Zones) {
 	for _, p := range []string{
 		"0.0.0.0/8", "10.0.0.0/8", "100.64.0.0/10", "127.0.0.0/8", "169.254.0.0/16", "172.16.0.0/12",
 		"192.168.0.0/16", "255.255.255.255/32", "::/128", "::1/128", "fd00::/8", "fe80::/10",
@@ -39,7 +40,7 @@ var reverse = func() (zones plugin.Zones) {
 		zones = append(zones, plugin.ReverseZones(netip.MustParsePrefix(p))...)
 	}
 	return zones
-}()
+})
 
 // ttl of the answers, in seconds, as in RFC 6303 section 3.
 const ttl = 10800
@@ -105,7 +106,7 @@ func (l *Local) zone(name string, qtype uint16, guest bool) string {
 func fixedZone(name string) string {
 	switch {
 	case strings.HasSuffix(name, ".arpa.") && plugin.IsReverse(name):
-		return reverse.Match(name)
+		return reverse().Match(name)
 	case strings.HasPrefix(name, localhost): // localhost.example.com: a search path was at work
 		return name
 	case plugin.InZone(localhost, name):
@@ -138,7 +139,7 @@ func isPrivateZone(zone string) bool {
 	if slices.ContainsFunc(loopback, func(a netip.Addr) bool { return plugin.InZone(zone, plugin.ReverseName(a)) }) {
 		return zone == root
 	}
-	return zone == homeArpa || slices.Contains(reverse, zone)
+	return zone == homeArpa || slices.Contains(reverse(), zone)
 }
 
 // Skips implements plugin.Bystander.
