@@ -82,9 +82,10 @@ func (p *parser) named(b block) (name, namespace, title string) {
 	if !dotted {
 		namespace = spec.DefaultNamespace
 	}
-	name = p.label(b, b.name(), kind+" name", name)
-	if namespace = p.label(b, b.name(), "namespace", word.AsNamespace(namespace)); name == "" || namespace == "" {
-		return "", "", b.name()
+	written := b.name()
+	name = p.label(b, written, kind+" name", name)
+	if namespace = p.label(b, written, "namespace", word.AsNamespace(namespace)); name == "" || namespace == "" {
+		return "", "", written
 	}
 	title = kind + " " + name + "." + namespace
 	if !p.once(b.pos, title, title, "a "+kind+" of this name is at %s, rename one or change its namespace") {

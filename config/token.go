@@ -60,8 +60,8 @@ type expander struct {
 // lex splits data into tokens. Quotes are gone afterwards, as in a Corefile:
 // "{" in quotes is still a brace.
 func lex(file string, data []byte) []token {
-	var toks []token
 	d := caddyfile.NewDispenser(file, bytes.NewReader(data))
+	toks := make([]token, 0, countTokens(d))
 	end, brace := 0, false
 	for d.Next() {
 		t := token{text: d.Val(), pos: Pos{File: file, Line: d.Line()}}
@@ -73,10 +73,21 @@ func lex(file string, data []byte) []token {
 	return emptyBodies(toks)
 }
 
+// countTokens advances only its own copy of d. A long list that grows by append allocates five times its size.
+func countTokens(d caddyfile.Dispenser) (n int) {
+	for d.Next() {
+		n++
+	}
+	return n
+}
+
 // emptyBodies splits a {} at the end of a line, which the lexer takes for a
 // word, into its braces.
 func emptyBodies(toks []token) []token {
-	var out []token
+	if !slices.ContainsFunc(toks, func(t token) bool { return t.text == "{}" }) {
+		return toks
+	}
+	out := make([]token, 0, len(toks))
 	for i, t := range toks {
 		last := i+1 == len(toks) || toks[i+1].first || toks[i+1].text == "}"
 		if t.text == "{}" && last {
@@ -91,6 +102,7 @@ func emptyBodies(toks []token) []token {
 // expand appends toks to the output. chain has the imports around them, the
 // outermost first.
 func (x *expander) expand(toks []token, chain []string) {
+	x.out = slices.Grow(x.out, min(len(toks), maxTokens-len(x.out)))
 	for i := 0; i < len(toks) && !x.full; {
 		t := toks[i]
 		switch {

@@ -2,15 +2,18 @@ package word
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 )
+
+// longest bounds the work on hostile input. No word that we know is longer.
+const longest = 64
 
 // Nearest returns the word of known that word most likely stands for, or ""
 // when none is near. Near is an edit distance (insertion, deletion,
 // substitution, swap of neighbours) of about a third of the word, at most
 // three. Of equally near words the first wins. Letter case does not count.
 func Nearest(word string, known []string) string {
-	const longest = 64 // no word that we know is longer; bounds the work on hostile input
 	if word == "" || len(word) > longest {
 		return ""
 	}
@@ -20,7 +23,11 @@ func Nearest(word string, known []string) string {
 		if len(k) > longest {
 			continue
 		}
-		if d := distance(word, strings.ToLower(k)); d < limit && d < len(k) {
+		lower := strings.ToLower(k)
+		if gap := max(len(lower)-len(word), len(word)-len(lower)); gap >= limit { // the distance is at least that
+			continue
+		}
+		if d := distance(word, lower); d < limit && d < len(k) {
 			best, limit = k, d
 		}
 	}
@@ -30,7 +37,10 @@ func Nearest(word string, known []string) string {
 // distance is the Damerau-Levenshtein distance with each pair swapped at most
 // once ("optimal string alignment"), over bytes.
 func distance(a, b string) int {
-	prev2, prev, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
+	n := len(b) + 1
+	var onStack [3 * (longest + 1)]int
+	rows := slices.Grow(onStack[:0], 3*n)[:3*n]
+	prev2, prev, row := rows[:n], rows[n:2*n], rows[2*n:]
 	for j := range prev {
 		prev[j] = j
 	}

@@ -16,3 +16,11 @@ func TestNearest(t *testing.T) {
 		}
 	}
 }
+
+// The parser calls it for each block, also of a valid file.
+func TestNearestDoesNotAllocate(t *testing.T) {
+	known := []string{"secret", "forward", "proxy", "services"}
+	if n := testing.AllocsPerRun(10, func() { Nearest("service", known) }); n != 0 {
+		t.Errorf("%v allocations, want none", n)
+	}
+}
