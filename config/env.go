@@ -35,11 +35,14 @@ type FS interface {
 	Glob(pattern string) ([]string, error)
 }
 
-type diskFS struct{}
+// DiskFS is the FS of the running process.
+type DiskFS struct{}
 
-func (diskFS) ReadFile(name string) ([]byte, error) { return usertext.Nodefile.RawFile(name) }
+// ReadFile implements FS.
+func (DiskFS) ReadFile(name string) ([]byte, error) { return usertext.Nodefile.RawFile(name) }
 
-func (diskFS) Glob(pattern string) ([]string, error) { return filepath.Glob(pattern) }
+// Glob implements FS.
+func (DiskFS) Glob(pattern string) ([]string, error) { return filepath.Glob(pattern) }
 
 // filled returns e with every nil field but those for servers and ports replaced by the process's own.
 func (e Env) filled() Env {
@@ -51,7 +54,7 @@ func (e Env) filled() Env {
 		e.Hostname, _ = os.Hostname()
 	}
 	if e.FS == nil {
-		e.FS = diskFS{}
+		e.FS = DiskFS{}
 	}
 	return e
 }

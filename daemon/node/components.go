@@ -10,7 +10,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"nodenet/api"
-	"nodenet/config"
 	"nodenet/daemon/controller/deadnode"
 	"nodenet/daemon/controller/leases"
 	"nodenet/daemon/controller/policy"
@@ -105,18 +104,13 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 			Marker: strings.TrimSuffix(n.Config.Node.Socket, ".sock") + ".flows"},
 		Host:  func() (hostfw.Host, error) { return containerHost(n.dir, n.Config.ServiceRange.DNS) },
 		Moved: func(hostIf string) { n.attachments.Follow(context.Background(), hostIf) }}
+	blocks := &serverBlocks{opts: n.opts, inputs: n.inputs, servers: n.Config.Servers}
 	dnsOptions := dns.Options{
 		Servers: n.Config.Servers, Logger: log("dns"), Registry: oldmetrics.Extend(reg), Ready: n.ready,
 		Resolver: n.Config.ServiceRange.DNS, DockerDNS: dockerDNS, DockerBridge: n.dockerBridges.Has,
 		Part:  n.parts.of("dns"),
 		Trust: n.newTracker(), Explain: sockets.Explain, Neighbors: hostaddr.Neighbors, Ingress: n.hasIngress,
-		Load: func() ([]config.Server, error) {
-			cfg, err := loadConfig(n.opts)
-			if err != nil {
-				return nil, err
-			}
-			return cfg.Servers, nil
-		},
+		Load:     blocks.load,
 		StateDir: n.Config.Node.StateDir, ClusterTime: n.Now, LatestTime: n.latestTime,
 		Claim: func(at netip.AddrPort, open func() error) error { return n.ports.Claim(at, open) },
 	}

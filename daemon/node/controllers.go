@@ -211,7 +211,8 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 	n.floating = n.newFloating()
 	n.provider = provider.New(provider.Options{Env: n.Env, Dir: n.dir, Ready: n.mayAttract})
 	n.declarer = declare.New(declare.Options{
-		Env: n.Env, Load: func() (*config.Config, error) { return loadConfig(n.opts) }, Node: n.record,
+		Env: n.Env, Inputs: n.inputs, Node: n.record,
+		Load:      func() (*config.Config, *declare.Inputs, error) { return loadWithInputs(n.opts) },
 		Bootstrap: n.cluster.Bootstrap, HadPeers: len(n.cluster.Peers) > 0, Restored: restored, Heard: heard,
 		Yield: n.space.Yield, Ports: n.ports,
 		Reclaim: func(ctx context.Context) {

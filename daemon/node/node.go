@@ -32,6 +32,7 @@ import (
 	"nodenet/api"
 	"nodenet/config"
 	"nodenet/daemon/controller/attach"
+	"nodenet/daemon/controller/declare"
 	"nodenet/daemon/controller/publish/sockets"
 	"nodenet/daemon/statedir"
 	"nodenet/gossip"
@@ -74,6 +75,7 @@ type Node struct {
 	controllers
 
 	opts      Options
+	inputs    *declare.Inputs // of Config
 	identity  *identity.Identity
 	boot      string // of the machine, see attach.ThisBoot
 	bootID    string // of this run of the daemon
@@ -109,12 +111,13 @@ func Run(ctx context.Context, o Options) error {
 
 // open brings up everything that needs no network.
 func open(o Options) (*Node, error) {
-	cfg, err := loadConfig(o)
+	cfg, inputs, err := loadWithInputs(o)
 	if err != nil {
 		return nil, err
 	}
 	n := &Node{opts: o, dir: cfg.Node.StateDir, started: time.Now(), bootID: rand.Text(), leave: make(chan struct{})}
 	n.Log, n.Config, n.parts.log = o.log(), cfg, o.log()
+	n.inputs = inputs
 	if err := n.openAll(); err != nil {
 		_, newer := errors.AsType[*state.NewerFormat](err)
 		if newer || n.lock != nil && !errors.Is(err, ErrLeft) { // without the lock, another daemon runs here

@@ -42,11 +42,12 @@ func (n *Node) followChoices() error {
 	if n.cluster.Ports == n.Config.Cluster.Chosen && n.cluster.Ranges == n.Config.Cluster.ChosenRanges {
 		return nil
 	}
-	cfg, err := loadConfig(n.opts)
+	cfg, inputs, err := loadWithInputs(n.opts)
 	if err != nil {
 		return err
 	}
 	*n.Config = *cfg
+	n.inputs = inputs
 	return n.host.await() // its result has the service range
 }
 

@@ -15,6 +15,7 @@ import (
 	"nodenet/api"
 	"nodenet/config"
 	"nodenet/daemon/controller/attach"
+	"nodenet/daemon/controller/declare"
 	"nodenet/daemon/controller/hostdns"
 	"nodenet/daemon/controller/snapshot"
 	"nodenet/daemon/diag/doctor"
@@ -29,24 +30,31 @@ import (
 )
 
 // environment is what a Nodefile may ask of this host.
-func environment() config.Env {
-	host, _ := os.Hostname()
-	return config.Env{LookupEnv: os.LookupEnv, Hostname: host, CheckServers: dns.Validate, ServerTypos: dns.Typos}
-}
-
-func loadConfig(o Options) (*config.Config, error) {
-	env := environment()
+func (o Options) environment() config.Env {
 	choices := func(dir string) config.Choices {
 		if o.choices != nil {
 			return *o.choices
 		}
 		return savedChoices(cmp.Or(o.StateDir, dir))
 	}
-	env.Ports = func(dir string) config.Ports { return choices(dir).Ports }
-	env.Ranges = func(dir string) config.Ranges { return choices(dir).Ranges }
-	cfg, err := config.Load(cmp.Or(o.ConfigFile, config.DefaultFile), env)
+	host, _ := os.Hostname()
+	return config.Env{
+		LookupEnv: os.LookupEnv, Hostname: host, CheckServers: dns.Validate, ServerTypos: dns.Typos,
+		Ports:  func(dir string) config.Ports { return choices(dir).Ports },
+		Ranges: func(dir string) config.Ranges { return choices(dir).Ranges },
+	}
+}
+
+func loadConfig(o Options) (*config.Config, error) {
+	cfg, _, err := loadWithInputs(o)
+	return cfg, err
+}
+
+// loadWithInputs is loadConfig for a caller that loads the Nodefile again when it has changed.
+func loadWithInputs(o Options) (*config.Config, *declare.Inputs, error) {
+	cfg, inputs, err := declare.Load(cmp.Or(o.ConfigFile, config.DefaultFile), o.environment)
 	if err != nil {
-		return nil, err
+		return nil, inputs, err
 	}
 	if o.StateDir != "" {
 		if cfg.Cluster.Secret == filepath.Join(cfg.Node.StateDir, "cluster.secret") {
@@ -57,7 +65,31 @@ func loadConfig(o Options) (*config.Config, error) {
 	if o.Socket != "" {
 		cfg.Node.Socket = o.Socket
 	}
-	return cfg, nil
+	return cfg, inputs, nil
+}
+
+// serverBlocks reads the Nodefile for the DNS directive `reload`. It is not safe for concurrent use.
+type serverBlocks struct {
+	opts Options
+
+	// The result of the last load.
+	inputs  *declare.Inputs
+	servers []config.Server
+	err     error
+}
+
+// load parses the Nodefile only if it has changed.
+func (b *serverBlocks) load() ([]config.Server, error) {
+	if !b.inputs.Changed() {
+		return b.servers, b.err
+	}
+	var cfg *config.Config
+	cfg, b.inputs, b.err = loadWithInputs(b.opts)
+	b.servers = nil
+	if b.err == nil {
+		b.servers = cfg.Servers
+	}
+	return b.servers, b.err
 }
 
 // Check validates a Nodefile as the daemon would, without starting anything.

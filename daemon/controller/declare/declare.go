@@ -31,15 +31,16 @@ const startWait = time.Minute
 // Options of a Declarer.
 type Options struct {
 	controller.Env
-	Load      func() (*config.Config, error)  // reads the Nodefile again
-	Node      func(*config.Config) state.Node // the node's own record
-	Bootstrap bool                            // this node created the cluster and its rings
-	HadPeers  bool                            // it knew other nodes when it was last up
-	Restored  bool                            // its tables are those of an earlier day
-	Heard     func() bool                     // whether a peer has sent its records
-	Yield     func(context.Context) error     // gives up address space of other nodes
-	Reclaim   func(context.Context)           // releases attachments that ended
-	ReloadDNS func([]config.Server)           // takes the server blocks of a reload
+	Inputs    *Inputs                                 // of Env.Config; nil: not known
+	Load      func() (*config.Config, *Inputs, error) // reads the Nodefile again
+	Node      func(*config.Config) state.Node         // the node's own record
+	Bootstrap bool                                    // this node created the cluster and its rings
+	HadPeers  bool                                    // it knew other nodes when it was last up
+	Restored  bool                                    // its tables are those of an earlier day
+	Heard     func() bool                             // whether a peer has sent its records
+	Yield     func(context.Context) error             // gives up address space of other nodes
+	Reclaim   func(context.Context)                   // releases attachments that ended
+	ReloadDNS func([]config.Server)                   // takes the server blocks of a reload
 	Ports     Ports
 	// Reloaded gets the Nodefile after each reload. It may be nil.
 	Reloaded func(*config.Config)
@@ -65,11 +66,12 @@ type Declarer struct {
 	faults atomic.Pointer[faults]        // only Run writes it
 	stuck  atomic.Bool                   // it has waited startWait for a peer, and waits on
 	looks  chan chan<- struct{}          // see lookNow
+	last   lastLook                      // only Run uses it
 }
 
 // New returns a Declarer.
 func New(o Options) *Declarer {
-	d := &Declarer{Options: o, looks: make(chan chan<- struct{}, 1)}
+	d := &Declarer{Options: o, looks: make(chan chan<- struct{}, 1), last: lastLook{inputs: o.Inputs}}
 	d.newest.Store(o.Config)
 	d.faults.Store(&faults{})
 	return d
@@ -90,17 +92,16 @@ func (d *Declarer) Run(ctx context.Context) error {
 		close(d.Declared)
 	}
 	resync := reconcile.Beat(reconcile.Resync)
-	var last lastLook
 	for {
 		select {
 		case <-hup:
 			d.reload(ctx)
 		case now := <-resync:
 			resync = reconcile.Beat(reconcile.Resync)
-			d.look(&last, now)
+			d.look(now)
 			d.followVersions(ctx)
 		case done := <-d.looks:
-			d.look(&last, time.Now())
+			d.look(time.Now())
 			close(done)
 		case <-d.Ports.Again():
 			if err := d.Declare(ctx, d.newest.Load()); err != nil && ctx.Err() == nil {
@@ -185,7 +186,8 @@ func (d *Declarer) awaitNeeded(ctx context.Context, answered func() bool) bool {
 
 // reload reads the Nodefile again. One with errors changes nothing.
 func (d *Declarer) reload(ctx context.Context) {
-	cfg, err := d.Load()
+	cfg, inputs, err := d.Load()
+	d.last.inputs = inputs
 	if err != nil {
 		d.faults.Store(&faults{file: err, reload: err})
 		d.Log.Error("Nodefile not reloaded", "err", err)

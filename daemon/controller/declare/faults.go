@@ -13,8 +13,8 @@ import (
 // The daemon looks at the Nodefile by itself, because `systemctl reload` sends no signal if `nodectl check` fails, and
 // because a mistake that nobody has reloaded also stops the next start.
 const (
-	lookWait  = 100 * time.Millisecond // of the status, which a slow disk must not block
-	loadEvery = 50 * time.Second       // although the file is unchanged: one that it imports may not be
+	lookWait    = 100 * time.Millisecond // of the status, which a slow disk must not block
+	inputsEvery = 50 * time.Second       // between checks of all inputs, which may be thousands of imported files
 )
 
 // faults is what is wrong with the Nodefile on disk. The zero value: nothing.
@@ -25,8 +25,8 @@ type faults struct {
 
 // lastLook is the Nodefile as it was last loaded.
 type lastLook struct {
-	stamp filestamp.Stamp
-	at    time.Time
+	inputs  *Inputs   // nil: not known
+	checked time.Time // when all inputs were last checked
 }
 
 // lookNow has Run look at the Nodefile, unless an earlier request is still waiting.
@@ -46,22 +46,28 @@ func (d *Declarer) lookNow() {
 	}
 }
 
-// look loads the Nodefile if it may have changed, and notes its mistakes. It declares nothing.
-func (d *Declarer) look(last *lastLook, now time.Time) {
+// look loads the Nodefile if it or another input has changed, and notes its mistakes. It declares nothing.
+func (d *Declarer) look(now time.Time) {
 	info, err := os.Stat(d.Config.File)
 	if err == nil && !info.Mode().IsRegular() { // a pipe can be read only once
 		return
 	}
-	stamp := filestamp.From(info)
-	if stamp == last.stamp && now.Sub(last.at) < loadEvery {
-		return
+	if in := d.last.inputs; in != nil && in.files[d.Config.File] == filestamp.From(info) {
+		if now.Sub(d.last.checked) < inputsEvery {
+			return
+		}
+		d.last.checked = now
+		if !in.Changed() {
+			return
+		}
 	}
-	*last = lastLook{stamp, now}
 	f := *d.faults.Load()
-	was := f.file
-	if _, f.file = d.Load(); f.file != nil && was == nil {
-		d.Log.Error("the Nodefile has errors: the next start fails", "err", f.file)
+	_, inputs, err := d.Load()
+	if err != nil && f.file == nil {
+		d.Log.Error("the Nodefile has errors: the next start fails", "err", err)
 	}
+	d.last = lastLook{inputs: inputs, checked: now}
+	f.file = err
 	d.faults.Store(&f)
 }
 

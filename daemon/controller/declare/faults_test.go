@@ -20,6 +20,8 @@ type noPorts struct{}
 func (noPorts) Withhold(*state.Snapshot, map[string]any) func() { return func() {} }
 func (noPorts) Again() <-chan struct{}                          { return nil }
 
+func node1() config.Env { return config.Env{Hostname: "node1"} }
+
 // A Nodefile that would stop the next start is red with its line, also if no signal came.
 func TestBrokenNodefile(t *testing.T) {
 	dir := t.TempDir()
@@ -31,10 +33,8 @@ func TestBrokenNodefile(t *testing.T) {
 	const good, bad = "import more\n", "import more\nnetwork vms 10.1.0.0/16 {\n dhcp {\n  leese 3m\n }\n}\n"
 	write("Nodefile", good)
 	write("more", "")
-	load := func() (*config.Config, error) {
-		return config.Load(filepath.Join(dir, "Nodefile"), config.Env{Hostname: "node1"})
-	}
-	cfg, err := load()
+	load := func() (*config.Config, *Inputs, error) { return Load(filepath.Join(dir, "Nodefile"), node1) }
+	cfg, inputs, err := load()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -44,15 +44,14 @@ func TestBrokenNodefile(t *testing.T) {
 	}
 	defer store.Close()
 	var servers []config.Server
-	d := New(Options{Load: load, Ports: noPorts{}, ReloadDNS: func(s []config.Server) { servers = s },
+	d := New(Options{Load: load, Inputs: inputs, Ports: noPorts{}, ReloadDNS: func(s []config.Server) { servers = s },
 		Env:      controller.Env{Self: store.Self(), Store: store, Config: cfg, Log: slog.New(slog.DiscardHandler)},
 		Node:     func(*config.Config) state.Node { return state.Node{Name: "node1"} },
 		Networks: func(*state.Snapshot, map[string]any) []state.Op { return nil }})
-	var last lastLook
 	now := time.Now()
 	want := func(step, text string) {
 		t.Helper()
-		d.look(&last, now)
+		d.look(now)
 		s, shown := report.Shown(d.Status())
 		if shown != (text != "") || s.OK == shown || !strings.Contains(s.Error+" "+s.Fix, text) {
 			t.Errorf("%s: %+v, want %q", step, s, text)
@@ -86,29 +85,59 @@ func TestBrokenNodefile(t *testing.T) {
 	want("as at the start", "")
 
 	write("more", "network vms {\n leese\n}\n")
-	now = now.Add(loadEvery)
+	now = now.Add(inputsEvery)
 	want("an imported file", "more:2: ")
 }
 
 func TestReplacedNodefile(t *testing.T) {
 	replace.Each(t, func(t *testing.T, f *replace.File) {
 		loads := 0
-		load := func() (*config.Config, error) {
+		load := func() (*config.Config, *Inputs, error) {
 			loads++
-			return config.Load(f.Path, config.Env{Hostname: "node1"})
+			return Load(f.Path, node1)
 		}
 		d := &Declarer{Options: Options{Load: load,
 			Env: controller.Env{Config: &config.Config{File: f.Path}, Log: slog.New(slog.DiscardHandler)}}}
 		d.faults.Store(&faults{})
-		var last lastLook
 		now := time.Now()
 		for _, text := range []string{"network pods 10.1.0.0/16", "network pods 10.1.0.0/99"} {
 			f.Put(text)
-			d.look(&last, now)
-			d.look(&last, now)
+			d.look(now)
+			d.look(now)
 		}
 		if err := d.faults.Load().file; err == nil || loads != 2 {
 			t.Errorf("%d loads and the error %v, want 2 and that of the second version", loads, err)
 		}
 	})
+}
+
+func TestUnchangedNodefileIsNotParsedAgain(t *testing.T) {
+	h := newHost(t)
+	cfg, inputs, err := h.load()
+	if err != nil {
+		t.Fatal(err)
+	}
+	loads := 0
+	d := New(Options{Inputs: inputs, Env: controller.Env{Config: cfg, Log: slog.New(slog.DiscardHandler)},
+		Load: func() (*config.Config, *Inputs, error) {
+			loads++
+			return h.load()
+		}})
+	now := time.Now()
+	want := func(step string, total int) {
+		t.Helper()
+		for range 3 {
+			now = now.Add(inputsEvery)
+			d.look(now)
+		}
+		if loads != total {
+			t.Errorf("%s: %d loads so far, want %d", step, loads, total)
+		}
+	}
+	want("start", 0)
+	h.write("more", "# a comment\n")
+	want("changed import", 1)
+	h.write("Nodefile", "network pods 10.1.0.0/99\n")
+	d.reload(t.Context())
+	want("reload", 2)
 }
