@@ -2,7 +2,6 @@ package controller
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"nodenet/internal/base/backoff"
@@ -36,7 +35,7 @@ func (e *Env) Keep(ctx context.Context, t Task) error {
 		Changed: feed.C(), Woken: t.Wake, Tick: t.Every, Retry: retries,
 		Matters: func() bool {
 			changed, all, _ := feed.Take()
-			return all || t.Only == nil || slices.ContainsFunc(changed, func(r state.Record) bool { return t.Only(&r) })
+			return all || t.Only == nil || anyMatters(changed, t.Only)
 		},
 		Pass: func(ctx context.Context, _ reconcile.Why) (time.Duration, error) {
 			err := t.Do(ctx)
@@ -54,4 +53,14 @@ func (e *Env) Keep(ctx context.Context, t Task) error {
 		},
 	}.Run(ctx)
 	return nil
+}
+
+// anyMatters avoids slices.ContainsFunc, with which a copy of each record would escape to the heap.
+func anyMatters(changed []state.Record, matters func(*state.Record) bool) bool {
+	for i := range changed {
+		if matters(&changed[i]) {
+			return true
+		}
+	}
+	return false
 }

@@ -3,10 +3,13 @@ package state
 import (
 	"crypto/ed25519"
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"pgregory.net/rapid"
 )
 
 func keyedStore(t *testing.T) *Store {
@@ -72,4 +75,57 @@ func TestOvertakenDeltaIsNoError(t *testing.T) {
 		}
 		links.Wait()
 	}
+}
+
+// Readers take at different times, fall behind and leave. Each gets the records since its last Take, or all.
+func TestFeedsShareAJournal(t *testing.T) {
+	rapid.Check(t, func(rt *rapid.T) {
+		s := keyedStore(t)
+		type reader struct {
+			feed   *Feed
+			unread []int64
+			taken  []Record
+			was    []int64 // what taken had at first
+		}
+		times := func(recs []Record) (out []int64) {
+			for i := range recs {
+				out = append(out, recs[i].Time)
+			}
+			return out
+		}
+		readers := []*reader{{feed: s.Subscribe()}, {feed: s.Subscribe()}, {feed: s.Subscribe()}}
+		var serial int64
+		rt.Repeat(map[string]func(*rapid.T){
+			"write": func(rt *rapid.T) {
+				recs := make([]Record, rapid.SampledFrom([]int{0, 1, 2, 5, feedLimit / 2, feedLimit + 1}).Draw(rt, "records"))
+				for i := range recs {
+					serial++
+					recs[i].Time = serial
+				}
+				s.notify(recs)
+				for _, r := range readers {
+					r.unread = append(r.unread, times(recs)...)
+				}
+			},
+			"take": func(rt *rapid.T) {
+				r := readers[rapid.IntRange(0, len(readers)-1).Draw(rt, "reader")]
+				if !slices.Equal(times(r.taken), r.was) {
+					rt.Fatal("records changed after they were taken")
+				}
+				changed, all, _ := r.feed.Take()
+				if all != (len(r.unread) > feedLimit) || !all && !slices.Equal(times(changed), r.unread) {
+					rt.Fatalf("%d records, all: %t; want those %d", len(changed), all, len(r.unread))
+				}
+				*r = reader{feed: r.feed, taken: changed, was: times(changed)}
+			},
+			"replace": func(rt *rapid.T) {
+				r := readers[rapid.IntRange(0, len(readers)-1).Draw(rt, "reader")]
+				r.feed.Close()
+				if changed, _, _ := r.feed.Take(); len(changed) > 0 {
+					rt.Fatalf("a closed feed has %d records", len(changed))
+				}
+				*r = reader{feed: s.Subscribe()}
+			},
+		})
+	})
 }

@@ -87,6 +87,7 @@ type Store struct {
 
 	feedsMu   sync.Mutex
 	feeds     map[*Feed]struct{}
+	journal   journal
 	feedDelay time.Duration // see Coalesce
 	feedsDue  bool          // a timer will signal the feeds
 
