@@ -121,6 +121,7 @@ func (b *batch) write(ctx context.Context, fn func(*Snapshot) ([]Op, error)) err
 		}
 		recs = append(recs, slices.DeleteFunc(all, func(r *Record) bool { return b.unchanged(op, r) })...)
 	}
+	b.out = slices.Grow(b.out, len(recs))
 	// Versions are given only now that nothing can fail.
 	for _, rec := range recs {
 		if rec.ID.Class == Owner {

@@ -89,20 +89,20 @@ func (v *View) Since(old *View) *Changes {
 		}
 	}
 	c := &Changes{Trust: !v.Trust.Equal(&old.Trust), DNS: !sameValue(v.DNS, old.DNS)}
-	endpoints, services, policies := map[endpointRef]bool{}, map[string]bool{}, false
+	policies := false
 	var nodes []NodeID
 	for _, s := range slices.Concat(v.steps[i:], old.steps[j:]) {
 		c.Nodes, c.Networks, c.Publishes = c.Nodes || s.Nodes, c.Networks || s.Networks, c.Publishes || s.Publishes
 		c.Names, c.Ingress, c.Conflicts = c.Names || s.Names, c.Ingress || s.Ingress, c.Conflicts || s.Conflicts
+		c.Endpoints = slices.Grow(c.Endpoints, len(s.endpoints))
+		c.Services = slices.Grow(c.Services, len(s.services))
 		for _, ref := range s.endpoints {
-			if was, is := old.find(ref), v.find(ref); was != is && !endpoints[ref] {
-				endpoints[ref] = true
+			if was, is := old.find(ref), v.find(ref); was != is {
 				c.Endpoints = append(c.Endpoints, Change[EndpointView]{was, is})
 			}
 		}
 		for _, key := range s.services {
-			if was, is := old.Service(key), v.Service(key); was != is && !services[key] {
-				services[key] = true
+			if was, is := old.Service(key), v.Service(key); was != is {
 				c.Services = append(c.Services, Change[ServiceView]{was, is})
 			}
 		}
@@ -119,6 +119,9 @@ func (v *View) Since(old *View) *Changes {
 	}
 	slices.SortFunc(c.Endpoints, func(a, b Change[EndpointView]) int { return byOwner(a.either(), b.either()) })
 	slices.SortFunc(c.Services, func(a, b Change[ServiceView]) int { return byServiceKey(a.either(), b.either()) })
+	// What changed in several steps is listed for each of them.
+	c.Endpoints = slices.Compact(c.Endpoints)
+	c.Services = slices.Compact(c.Services)
 	return c
 }
 

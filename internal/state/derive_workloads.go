@@ -24,6 +24,9 @@ func publishChanged(d *derivation, e edit) {
 
 // Workload returns the endpoint that is named, or nil when it is gone.
 func (v *View) Workload(w spec.Workload) *EndpointView {
+	if w.ID == "" { // as in most explicit backends, each of which is looked up
+		return nil
+	}
 	e := v.Endpoint(NodeID(w.Node), w.ID)
 	if key, ok := strings.CutPrefix(w.ID, leaseID); ok && e == nil {
 		// Any node may have renewed the lease.

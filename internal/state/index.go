@@ -184,7 +184,9 @@ func (t tables) find(among ID, terms ...Term) (out []*Record) {
 	if t.memos[among.Kind] == nil { // there never was such a record
 		return nil
 	}
-	first := &Record{ID: among}
+	first := probes.Get().(*Record)
+	defer probes.Put(first)
+	first.ID = among
 	for _, term := range terms {
 		for p := range ascend(t.index, posting{term, first}, func(p posting) bool {
 			return p.term == term && p.rec.ID.Kind == among.Kind && (among.Owner == "" || p.rec.ID.Owner == among.Owner)

@@ -60,7 +60,7 @@ func withExplicit(sn *state.Snapshot, s spec.Service) spec.Service {
 func overridden(sn *state.Snapshot) (all []api.Problem) {
 	source := func(x *spec.Service) string { return x.Source }
 	for x := range sn.View().Services() {
-		if x.Source == spec.FromNodefile {
+		if sn.Overrides(&x.Service) {
 			all = append(all, controller.OverriddenBy(sn, config.Services, x.Key(), source, withExplicit)...)
 		}
 	}

@@ -276,8 +276,10 @@ func dashed(a netip.Addr) string {
 	if strings.HasSuffix(s, "::") {
 		s += "0"
 	}
-	return strings.NewReplacer(".", "-", ":", "-").Replace(s)
+	return dashes.Replace(s)
 }
+
+var dashes = strings.NewReplacer(".", "-", ":", "-")
 
 // parseDashed is the inverse of dashed.
 func parseDashed(s string) (netip.Addr, bool) {
