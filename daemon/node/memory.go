@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"os"
 	"runtime/debug"
 	"runtime/metrics"
 	"time"
@@ -41,22 +40,14 @@ func (h heapUse) worthTrimming(before heapUse, trimmed uint64) bool {
 	return rests && h.held > needed+max(leastTrim, needed/4)
 }
 
-// paceCollector lets a small heap grow further between collections, whose cost is then mostly fixed: each scans all
-// stacks and globals. An operator's GOGC comes first.
-func paceCollector(live uint64) {
-	const headroom, mostPercent = 16 << 20, 300
-	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(int(min(max(100*headroom/max(live, 1), 100), mostPercent)))
-	}
-}
-
 // runTrim returns unused memory to the system while the daemon rests.
 func runTrim(ctx context.Context) error {
 	var trimmed uint64
-	paceCollector(0)
+	pace := startPacer()
+	defer pace.stop()
 	for before := readHeapUse(); reconcile.Sleep(ctx, trimTick); {
 		now := readHeapUse()
-		paceCollector(now.live)
+		pace.set(now.live)
 		if now.worthTrimming(before, trimmed) {
 			debug.FreeOSMemory()
 			trimmed = readHeapUse().held
