@@ -4,7 +4,10 @@
 // A commit that raises a limit says why. One that needs less lowers it.
 package budget
 
-import "testing"
+import (
+	"runtime"
+	"testing"
+)
 
 // limits are by the name of the count.
 var limits = map[string]int{
@@ -24,6 +27,11 @@ var limits = map[string]int{
 	"allocations for a blocked DNS query": 0,
 	"allocations for a lease":             570, // from DISCOVER to ACK, with the client's messages and the view
 	"allocations for an HTTP request":     48,
+	"allocations for nodectl --help":      6600,
+
+	// For each of 1000 services.
+	"bytes to parse a service": 10_000,
+	"bytes to write a service": 6500, // with its view, and 20 readers of the feed and of View.Since
 
 	"allocations for an address among 64 blocks": 24,
 	"allocations for the scopes of a network":    40, // of DHCPv4 and DHCPv6
@@ -53,4 +61,13 @@ func Check(t testing.TB, name string, count int) {
 	default:
 		t.Logf("%s: %d of %d", name, count, limit)
 	}
+}
+
+// Allocated returns the bytes that the whole process allocates while f runs.
+func Allocated(f func()) int {
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	f()
+	runtime.ReadMemStats(&after)
+	return int(after.TotalAlloc - before.TotalAlloc)
 }
