@@ -74,15 +74,10 @@ func (t tables) kind(k Kind) iter.Seq[*Record] { return t.scan(ID{Kind: k}) }
 // scan returns the records that agree with id in kind, and in class and owner
 // where it has them, and whose keys begin with its key.
 func (t tables) scan(id ID) iter.Seq[*Record] {
-	return func(yield func(*Record) bool) {
-		first := probes.Get().(*Record)
-		defer probes.Put(first)
-		first.ID = id
-		ascend(t.ids, first, func(r *Record) bool {
-			return r.ID.Kind == id.Kind && (id.Class == 0 || r.ID.Class == id.Class) &&
-				(id.Owner == "" || r.ID.Owner == id.Owner) && strings.HasPrefix(r.ID.Key, id.Key)
-		})(yield)
-	}
+	return ascend(t.ids, &Record{ID: id}, func(r *Record) bool {
+		return r.ID.Kind == id.Kind && (id.Class == 0 || r.ID.Class == id.Class) &&
+			(id.Owner == "" || r.ID.Owner == id.Owner) && strings.HasPrefix(r.ID.Key, id.Key)
+	})
 }
 
 // history returns the records of an owner from a mark on, oldest first.
