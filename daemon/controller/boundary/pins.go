@@ -20,22 +20,42 @@ func (c *Boundary) RunPins(ctx context.Context) error {
 	case <-ctx.Done():
 		return nil
 	}
-	kinds := []state.Kind{state.KindPin, state.KindNode, state.KindForgotten, state.KindEvicted, state.KindTrustRule,
-		state.KindDevice, state.KindNodePublish}
+	filter := &pinFilter{store: c.Store}
 	return c.Keep(ctx, controller.Task{
 		Name: "pins of settings", Every: time.Minute,
-		Do: func(ctx context.Context) error { return c.Ensure(ctx, c.pinOps) },
-		Only: func(r *state.Record) bool {
-			if r.ID.Kind != state.KindService && r.ID.Kind != state.KindBackend {
-				return slices.Contains(kinds, r.ID.Kind)
-			}
-			v := c.Store.Snapshot().View()
-			for range v.SiteBackends() {
-				return true
-			}
-			return len(v.Pins) > 0
-		},
+		Do:   func(ctx context.Context) error { return c.Ensure(ctx, c.pinOps) },
+		Only: filter.matters,
 	})
+}
+
+// pinKinds are the kinds of which each change may affect a pin.
+var pinKinds = []state.Kind{state.KindPin, state.KindNode, state.KindForgotten, state.KindEvicted, state.KindTrustRule,
+	state.KindDevice, state.KindNodePublish}
+
+// pinFilter selects the changes that may affect a pin. It is not safe for concurrent use.
+type pinFilter struct {
+	store *state.Store
+	// withoutSites is the last revision that had no backend of a site. Finding that out may visit every service, so
+	// doing it for each of many changed services would take quadratic time.
+	withoutSites uint64
+}
+
+func (f *pinFilter) matters(r *state.Record) bool {
+	if r.ID.Kind != state.KindService && r.ID.Kind != state.KindBackend {
+		return slices.Contains(pinKinds, r.ID.Kind)
+	}
+	v := f.store.Snapshot().View()
+	if len(v.Pins) > 0 {
+		return true
+	}
+	if v.Rev == f.withoutSites {
+		return false
+	}
+	for range v.SiteBackends() {
+		return true
+	}
+	f.withoutSites = v.Rev
+	return false
 }
 
 func (c *Boundary) pinOps(sn *state.Snapshot) []state.Op {
