@@ -17,6 +17,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"nodenet/config/usertext"
 )
@@ -29,11 +30,13 @@ const bundled patterns = `pihole.toml setupVars.conf pihole-FTL.conf dhcp.leases
 	*.json hosts hosts/* dnsmasq.d/* AdGuardHome.yaml ` + domainFileNames
 
 // Pi-hole's Compose file calls its volumes etc-pihole and etc-dnsmasq.d.
-var bundlePrefix = regexp.MustCompile(`^\.?\.?/?(etc[/-])?(pihole/)?`)
+var bundlePrefix = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^\.?\.?/?(etc[/-])?(pihole/)?`)
+})
 
 // bundleKey returns the key for a path, and whether a bundle needs that file. Like dnsmasq, it leaves out backups.
 func bundleKey(name string) (string, bool) {
-	key := bundlePrefix.ReplaceAllString(name, "")
+	key := bundlePrefix().ReplaceAllString(name, "")
 	return key, bundled.match(key) && !patterns(".* *~ #*# *.dpkg-* README").match(path.Base(name))
 }
 

@@ -210,7 +210,7 @@ func (r *reader) dhcpdHost(decl *statement, declName bool) error {
 	}
 	for _, addr := range addrs {
 		e := e
-		if !dotted.MatchString(addr) {
+		if !dotted().MatchString(addr) {
 			e.Skip = "its address is the name " + addr + ": `nodectl reserve add ADDRESS MAC`"
 		} else if err := setAddr(&e, addr); err != nil {
 			return fmt.Errorf("%s: %w", e.Source, err)

@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 )
 
 // statement is "WORD...;" or "WORD... { STATEMENT... }" in a file of ISC dhcpd. Strings keep their quotes.
@@ -32,7 +33,9 @@ func unquote(s string) string {
 	return strings.Trim(s, `"`)
 }
 
-var dhcpdToken = regexp.MustCompile(`#.*|"(?:[^"\\]|\\(?s:.))*"|[^\s{};,"#]+|[\n{};"]`)
+var dhcpdToken = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`#.*|"(?:[^"\\]|\\(?s:.))*"|[^\s{};,"#]+|[\n{};"]`)
+})
 
 const maxNesting = 100
 
@@ -40,7 +43,7 @@ const maxNesting = 100
 func statements(f *file) ([]*statement, error) {
 	const cutOff = "correct it, or copy the file again if it was cut off"
 	open, next, line := []*statement{{}}, &statement{}, 1
-	for _, token := range dhcpdToken.FindAllString(f.text, -1) {
+	for _, token := range dhcpdToken().FindAllString(f.text, -1) {
 		parent := open[len(open)-1]
 		// The definition of an option has braces within a statement: option x code 1 = { text, text };
 		definition := len(next.words) > 2 && next.words[2] == "code"

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"nodenet/api"
 	"nodenet/config/usertext"
@@ -17,21 +18,31 @@ import (
 )
 
 var (
-	comment   = regexp.MustCompile(quotedString + `|(?:^|\s)#.*`)
-	fieldText = regexp.MustCompile(`,(?:` + quotedString + `|[^,])*`)
-	listURL   = regexp.MustCompile(`^(?i:https?|file)://\S+$`)
-	option    = regexp.MustCompile(`^([a-z][a-zA-Z0-9-]*)\s*(?:=\s*(.*))?$`)
-	digits    = regexp.MustCompile(`^\d+$`)
-	leaseTime = regexp.MustCompile(`^(\d+[smhdwSMHDW]?|infinite)$`)
-	dotted    = regexp.MustCompile(`^\d+(\.\d*)+$`)
+	comment   = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(quotedString + `|(?:^|\s)#.*`) })
+	fieldText = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`,(?:` + quotedString + `|[^,])*`)
+	})
+	listURL = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(?i:https?|file)://\S+$`) })
+	option  = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^([a-z][a-zA-Z0-9-]*)\s*(?:=\s*(.*))?$`)
+	})
+	digits    = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^\d+$`) })
+	leaseTime = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^(\d+[smhdwSMHDW]?|infinite)$`)
+	})
+	dotted = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^\d+(\.\d*)+$`) })
 	// hardware has the type in front, unless that is Ethernet. Six groups with hyphens are a MAC too.
-	hardware = regexp.MustCompile(`^(?i:([0-9a-f]{1,2})-)?([^:]*:.*)$`)
-	hyphens  = regexp.MustCompile(`^(?i:[0-9a-f]{2}(-[0-9a-f]{2}){5})$`)
+	hardware = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^(?i:([0-9a-f]{1,2})-)?([^:]*:.*)$`)
+	})
+	hyphens = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^(?i:[0-9a-f]{2}(-[0-9a-f]{2}){5})$`)
+	})
 )
 
 // uncomment returns a line without its comment and the spaces around it.
 func uncomment(line string) string {
-	return strings.TrimSpace(comment.ReplaceAllStringFunc(line, func(s string) string {
+	return strings.TrimSpace(comment().ReplaceAllStringFunc(line, func(s string) string {
 		if s[0] == '"' {
 			return s
 		}
@@ -41,7 +52,7 @@ func uncomment(line string) string {
 
 // fields splits a value at the commas outside of quotes. It returns at least one field.
 func fields(value string) []string {
-	list := fieldText.FindAllString(","+value, -1)
+	list := fieldText().FindAllString(","+value, -1)
 	for i, s := range list {
 		list[i] = unquote(strings.TrimSpace(s[1:]))
 	}
@@ -77,17 +88,17 @@ func (r *reader) dnsmasqLine(f *file, source, line string) error {
 	if line = uncomment(line); line == "" {
 		return nil
 	}
-	words, opt := strings.Fields(line), option.FindStringSubmatch(line)
+	words, opt := strings.Fields(line), option().FindStringSubmatch(line)
 	switch _, notAddr := netip.ParseAddr(words[0]); {
 	case oneOf(words[0], "duid", "vendorclass", "agent-info"):
 		r.understood++
-	case digits.MatchString(words[0]):
+	case digits().MatchString(words[0]):
 		return r.dnsmasqLease(f, source, words)
 	case opt != nil:
 		return r.dnsmasqOption(f, source, opt[1], opt[2])
-	case listURL.MatchString(line):
+	case listURL().MatchString(line):
 		r.subscribe(source, spec.Blocklist{Source: line})
-	case (notAddr == nil || dotted.MatchString(words[0])) && !strings.HasPrefix(field(words, 1), ","):
+	case (notAddr == nil || dotted().MatchString(words[0])) && !strings.HasPrefix(field(words, 1), ","):
 		return r.hostsLine(source, line)
 	case strings.Contains(line, ",") && !strings.Contains(line, "="):
 		return r.host(source, fields(line))
@@ -114,11 +125,11 @@ func (r *reader) dnsmasqOption(f *file, source, name, value string) (err error) 
 	case name == "domain" && len(list) == 1:
 		r.domain = list[0]
 		r.setting(source, name, r.domain)
-	case name == "dhcp-range" && !slices.ContainsFunc(list, dotted.MatchString):
+	case name == "dhcp-range" && !slices.ContainsFunc(list, dotted().MatchString):
 		r.skip(source, api.ImportSetting, name+" "+value, skipIPv6)
-	case name == "dhcp-range" && dotted.MatchString(list[0]) && dotted.MatchString(field(list, 1)):
+	case name == "dhcp-range" && dotted().MatchString(list[0]) && dotted().MatchString(field(list, 1)):
 		r.setting(source, name, list[0]+"-"+list[1])
-		if last := list[len(list)-1]; leaseTime.MatchString(last) {
+		if last := list[len(list)-1]; leaseTime().MatchString(last) {
 			r.setting(source, "lease time", last)
 		}
 	default:
@@ -160,7 +171,7 @@ func (r *reader) dnsmasqLease(f *file, source string, words []string) error {
 
 // setHardware reads [TYPE-]ADDRESS.
 func setHardware(e *api.ForeignEntry, s string) error {
-	m := hardware.FindStringSubmatch(s)
+	m := hardware().FindStringSubmatch(s)
 	switch {
 	case strings.HasSuffix(s, "-") || m != nil && m[1] != "" && strings.TrimPrefix(m[1], "0") != "1":
 		e.Skip = skipNotEthernet
@@ -185,7 +196,7 @@ func (r *reader) host(source string, list []string) error {
 		case s == "" || s == "id:*":
 		case s[0] == '[':
 			r.skip(source, api.ImportSetting, "address "+s, skipIPv6)
-		case leaseTime.MatchString(s):
+		case leaseTime().MatchString(s):
 			lasts = s
 		case id != "" && slices.Contains([]string{"set", "tag", "net"}, prefix):
 			r.setting(source, "tag", s)
@@ -195,10 +206,10 @@ func (r *reader) host(source string, list []string) error {
 			err = setClientID(&e, id)
 		case strings.EqualFold(prefix, "id") && id != "":
 			e.ClientID = hex.EncodeToString([]byte(id))
-		case strings.Contains(s, ":") || hyphens.MatchString(s):
+		case strings.Contains(s, ":") || hyphens().MatchString(s):
 			err = setHardware(&e, s)
 			macs = append(macs, e.MAC)
-		case dotted.MatchString(s):
+		case dotted().MatchString(s):
 			err = setAddr(&e, s)
 		default:
 			e.Hostname = s

@@ -183,7 +183,7 @@ func (r *reader) clients(name string, g gravity, p piholeGroups) {
 	exempt, groupsOf := spec.ClientGroup{Name: exemptGroup, Unfiltered: true}, g.memberships("client")
 	for _, row := range g["client"] {
 		source, client, ids := rowSource(name, "client", row), row.IP, groupsOf(row.ID)
-		if !strings.ContainsAny(client, ":/") && !dotted.MatchString(client) {
+		if !strings.ContainsAny(client, ":/") && !dotted().MatchString(client) {
 			client = hostLabel(client)
 		}
 		alone := spec.ClientGroup{Name: exemptGroup, Clients: []string{client}}

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"nodenet/api"
 	"nodenet/config/usertext"
@@ -21,12 +22,14 @@ import (
 const keaHeader = "address,"
 
 // keaSuffix ends the names of the files that Kea's cleanup keeps beside a lease file.
-var keaSuffix = regexp.MustCompile(`\.(1|2|completed|output|pid)$`)
+var keaSuffix = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`\.(1|2|completed|output|pid)$`)
+})
 
 // keaCurrent returns the lease file of Kea that a path is or belongs to, or "". That file may be missing or empty.
 func keaCurrent(path string) string {
 	path = filepath.Clean(path)
-	for _, current := range []string{path, keaSuffix.ReplaceAllString(path, "")} {
+	for _, current := range []string{path, keaSuffix().ReplaceAllString(path, "")} {
 		// The name of a lease file may itself end in .1, as with the address of its server.
 		others := slices.DeleteFunc(keaParts(current), func(p string) bool { return p == path })
 		if slices.ContainsFunc(others, hasKeaHeader) {

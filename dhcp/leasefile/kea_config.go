@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"nodenet/api"
 )
@@ -57,7 +58,7 @@ func (r *reader) keaConfig(f *file) error {
 	if err != nil {
 		return err
 	}
-	text = lastComma.ReplaceAllString(moreCommas.ReplaceAllStringFunc(text, oneComma), "$1$2")
+	text = lastComma().ReplaceAllString(moreCommas().ReplaceAllStringFunc(text, oneComma), "$1$2")
 	var config keaObject
 	if err := json.Unmarshal([]byte(text), &config); err != nil {
 		where := f.name
@@ -94,13 +95,15 @@ func (r *reader) keaScope(f *file, o keaObject) error {
 		o.each(source, "subnet4", inner), o.each(source, "shared-networks", inner))
 }
 
-var keaUnset = regexp.MustCompile(`^(""|"0\.0\.0\.0"|null|\[\s*\]|\{\s*\})$`)
+var keaUnset = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^(""|"0\.0\.0\.0"|null|\[\s*\]|\{\s*\})$`)
+})
 
 // keaSettings reports the keys of an object that the caller does not use.
 func (r *reader) keaSettings(source string, o keaObject, used patterns) error {
 	for _, key := range slices.Sorted(maps.Keys(o)) {
 		switch {
-		case (used + " comment user-context").match(key) || keaUnset.Match(o[key]):
+		case (used + " comment user-context").match(key) || keaUnset().Match(o[key]):
 		case oneOf(key, "hosts-database", "hosts-databases"):
 			r.warnf("%s: the reservations in its hosts-database are not imported: `nodectl reserve add` adds them", source)
 		case oneOf(key, "pools", "option-data", "hooks-libraries", "lease-database"):
@@ -160,10 +163,14 @@ func (r *reader) keaReservation(source string, k keaObject) (err error) {
 const quotedString = `"(?:[^"\\\n]|\\.)*"`
 
 var (
-	extension = regexp.MustCompile(quotedString + `|(?:#|//).*|(?s:/\*.*?\*/)|<\?\s*include\s*"[^"]*"\s*\?>|` +
-		`[-+]?\.?\d[\d.]*(?:[eE][-+]?\d+)?`)
-	moreCommas = regexp.MustCompile(quotedString + `|,[\s,]*,`)
-	lastComma  = regexp.MustCompile(`(` + quotedString + `)|,(\s*[]}])`)
+	extension = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(quotedString + `|(?:#|//).*|(?s:/\*.*?\*/)|<\?\s*include\s*"[^"]*"\s*\?>|` +
+			`[-+]?\.?\d[\d.]*(?:[eE][-+]?\d+)?`)
+	})
+	moreCommas = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(quotedString + `|,[\s,]*,`) })
+	lastComma  = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`(` + quotedString + `)|,(\s*[]}])`)
+	})
 )
 
 func oneComma(s string) string {
@@ -175,7 +182,7 @@ func oneComma(s string) string {
 
 // plainJSON returns a file without comments and with the files that it includes. Lines keep their numbers.
 func plainJSON(f *file) (text string, err error) {
-	text = extension.ReplaceAllStringFunc(f.text, func(s string) string {
+	text = extension().ReplaceAllStringFunc(f.text, func(s string) string {
 		if n, notNumber := strconv.ParseFloat(s, 64); notNumber == nil {
 			return strconv.FormatFloat(n, 'f', -1, 64)
 		}

@@ -16,6 +16,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"nodenet/api"
@@ -189,7 +190,7 @@ func (r *reader) text(f *file) error {
 	switch err := r.parse(f); {
 	case err != nil || f.bundled:
 		return err
-	case r.understood == understood && statementLine.MatchString(f.text):
+	case r.understood == understood && statementLine().MatchString(f.text):
 		return fmt.Errorf("%s has %s", f.name, unknownFormat)
 	case lines() == before && !f.partial:
 		r.warnf("%s has no leases and no reservations, and no DNS settings that are new", f.name)
@@ -198,14 +199,24 @@ func (r *reader) text(f *file) error {
 }
 
 var (
-	statementLine = regexp.MustCompile(`(?m)^[ \t]*[^#\s]`)
-	jsonStart     = regexp.MustCompile(`^(?:\s|(?:#|//).*\n|(?s:/\*.*?\*/))*(?:\{|<\?)`)
+	statementLine = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?m)^[ \t]*[^#\s]`) })
+	jsonStart     = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^(?:\s|(?:#|//).*\n|(?s:/\*.*?\*/))*(?:\{|<\?)`)
+	})
 	// keaEdited finds the header of Kea's leases in any spelling. The reader for dnsmasq would skip all rows.
-	keaEdited = regexp.MustCompile(`(?im)^[^#\n]*\bvalid[ _-]?lifetime\b`)
-	tomlTable = regexp.MustCompile(`(?m)^\s*\[(?:dns|dhcp|misc)[].]`)
-	dhcpdLine = regexp.MustCompile(`(?im)^[ \t]*[a-z][a-z0-9-]*(?:[ \t][^=#;{\n]*)?(?:\s*\{|;[ \t]*(?:#|$))`)
+	keaEdited = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`(?im)^[^#\n]*\bvalid[ _-]?lifetime\b`)
+	})
+	tomlTable = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`(?m)^\s*\[(?:dns|dhcp|misc)[].]`)
+	})
+	dhcpdLine = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`(?im)^[ \t]*[a-z][a-z0-9-]*(?:[ \t][^=#;{\n]*)?(?:\s*\{|;[ \t]*(?:#|$))`)
+	})
 	// adGuardFile finds leases.json, the older leases.db, and AdGuardHome.yaml.
-	adGuardFile = regexp.MustCompile(`^\s*(?:\{\s*(?:"version":\s*\d+,\s*)?"leases":|\[\s*\{\s*"mac":)|\nschema_version: `)
+	adGuardFile = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^\s*(?:\{\s*(?:"version":\s*\d+,\s*)?"leases":|\[\s*\{\s*"mac":)|\nschema_version: `)
+	})
 )
 
 func adGuardError(name string) error {
@@ -218,20 +229,20 @@ func (r *reader) parse(f *file) error {
 	case domainFileNames.match(filepath.Base(f.name)):
 		r.domainFile(f)
 		return nil
-	case adGuardFile.MatchString(f.text):
+	case adGuardFile().MatchString(f.text):
 		return adGuardError(f.name)
 	case strings.HasPrefix(f.text, keaHeader):
 		return r.keaLeases(f)
-	case jsonStart.MatchString(f.text):
+	case jsonStart().MatchString(f.text):
 		return r.keaConfig(f)
-	case tomlTable.MatchString(f.text):
+	case tomlTable().MatchString(f.text):
 		return r.piholeTOML(f)
-	case dhcpdLine.MatchString(f.text):
+	case dhcpdLine().MatchString(f.text):
 		return r.dhcpd(f, false)
-	case variable.MatchString(f.text):
+	case variable().MatchString(f.text):
 		return r.piholeVariables(f)
 	}
-	if at := keaEdited.FindStringIndex(f.text); at != nil {
+	if at := keaEdited().FindStringIndex(f.text); at != nil {
 		return fmt.Errorf("%s: leases of Kea, but changed by a spreadsheet or an editor: import the file as Kea wrote it, "+
 			"which begins with %q", f.at(1+strings.Count(f.text[:at[0]], "\n")), keaHeader)
 	}

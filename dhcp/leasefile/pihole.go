@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/BurntSushi/toml"
 
@@ -43,7 +44,9 @@ func flatten(f *file, key string, value any) (all []piholeValue) {
 	return all
 }
 
-var variable = regexp.MustCompile(`(?m)^[ \t]*([A-Z][A-Z0-9_]\w*)[ \t]*=(.*)`)
+var variable = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?m)^[ \t]*([A-Z][A-Z0-9_]\w*)[ \t]*=(.*)`)
+})
 
 // renamed has the names that the variables of Pi-hole 5 have in Pi-hole 6.
 var renamed = map[string]string{
@@ -60,7 +63,7 @@ func (r *reader) piholeVariables(f *file) error {
 	vars := map[string]string{}
 	for i, line := range strings.Split(f.text, "\n") {
 		line = uncomment(line)
-		if m := variable.FindStringSubmatch(line); m != nil {
+		if m := variable().FindStringSubmatch(line); m != nil {
 			vars[m[1]] = strings.Trim(m[2], "\"' \t")
 			key := cmp.Or(renamed[strings.TrimRight(m[1], "0123456789")], m[1])
 			all = append(all, piholeValue{f.at(i + 1), key, vars[m[1]]})
@@ -70,7 +73,7 @@ func (r *reader) piholeVariables(f *file) error {
 	}
 	for i := range all {
 		switch v := &all[i]; {
-		case v.key == "dhcp.leaseTime" && digits.MatchString(v.text):
+		case v.key == "dhcp.leaseTime" && digits().MatchString(v.text):
 			v.text += "h"
 		case oneOf(v.key, "REV_SERVER", "CONDITIONAL_FORWARDING"): // the second is the name in Pi-hole 5.0
 			if server := vars[v.key+"_TARGET"] + vars[v.key+"_IP"]; server != "" {

@@ -128,7 +128,7 @@ func (r *reader) address(source, value string) error {
 // cutTTL returns the fields of a value without a final TTL, and a note about that.
 func cutTTL(value string) (list []string, note string) {
 	list = fields(value)
-	if last := len(list) - 1; last > 1 && digits.MatchString(list[last]) {
+	if last := len(list) - 1; last > 1 && digits().MatchString(list[last]) {
 		return list[:last], "without its TTL of " + list[last] + " s"
 	}
 	return list, ""
@@ -180,7 +180,7 @@ func (r *reader) txtRecord(source, value string) error {
 
 // mxHost reads "NAME[,HOST[,PREFERENCE]]".
 func (r *reader) mxHost(source, value string) error {
-	if list := fields(value); field(list, 1) == "" || digits.MatchString(list[1]) {
+	if list := fields(value); field(list, 1) == "" || digits().MatchString(list[1]) {
 		r.skip(source, api.ImportName, value, "it names no mail server: `nodectl name add NAME MX PREFERENCE HOST`")
 	} else {
 		r.record(source, list[0], "MX", cmp.Or(field(list, 2), "1")+" "+list[1], "")

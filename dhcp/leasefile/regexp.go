@@ -4,6 +4,7 @@ import (
 	"errors"
 	"regexp"
 	"strings"
+	"sync"
 
 	"nodenet/spec"
 )
@@ -11,20 +12,24 @@ import (
 // Pi-hole matches with TRE, in POSIX's extended syntax. Its manual, "Regex blocking", describes what it adds.
 
 var (
-	treComment       = regexp.MustCompile(`\(\?#[^)]*\)`)
-	approximateMatch = regexp.MustCompile(`\{[\d,]*[-+#~][^}]*\}`)
+	treComment       = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\(\?#[^)]*\)`) })
+	approximateMatch = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`\{[\d,]*[-+#~][^}]*\}`)
+	})
 	// wildcardForm is what Pi-hole stores for a wildcard, and what users write for the same.
-	wildcardForm = regexp.MustCompile(`^(?:\(\\\.\|\^\)|\(\^\|\\\.\))((?:(?:[\w-]|\\-)+\\\.)*(?:[\w-]|\\-)+)\$$`)
+	wildcardForm = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^(?:\(\\\.\|\^\)|\(\^\|\\\.\))((?:(?:[\w-]|\\-)+\\\.)*(?:[\w-]|\\-)+)\$$`)
+	})
 )
 
 // wildcardDomain returns the domain of an expression that matches just that one with its subdomains, or "".
 func wildcardDomain(expr string) string {
-	return strings.ReplaceAll(field(wildcardForm.FindStringSubmatch(expr), 1), `\`, "")
+	return strings.ReplaceAll(field(wildcardForm().FindStringSubmatch(expr), 1), `\`, "")
 }
 
 // piholeRegexp returns the spec.DNSRule.Name for EXPRESSION[;OPTION...], and how its effect differs.
 func piholeRegexp(text string) (name, note string, _ error) {
-	parts := strings.Split(treComment.ReplaceAllString(strings.TrimSpace(text), ""), ";")
+	parts := strings.Split(treComment().ReplaceAllString(strings.TrimSpace(text), ""), ";")
 	var modifiers []string
 	for _, option := range parts[1:] {
 		switch key, value, _ := strings.Cut(strings.TrimSpace(option), "="); strings.ToLower(key) {
@@ -60,7 +65,7 @@ func piholeRegexp(text string) (name, note string, _ error) {
 
 // fromTRE writes an expression in the syntax of RE2.
 func fromTRE(expr string) (string, error) {
-	if approximateMatch.MatchString(expr) {
+	if approximateMatch().MatchString(expr) {
 		return "", errors.New("approximate matching is not supported: write the spellings as alternatives")
 	}
 	var out strings.Builder
@@ -71,7 +76,7 @@ func fromTRE(expr string) (string, error) {
 		case '\\':
 			token = rest[:min(2, len(rest))]
 		case '[':
-			token = bracket.FindString(rest)
+			token = bracket().FindString(rest)
 		}
 		if token == "" {
 			return "", errors.New("a bracket is not closed")
@@ -94,4 +99,6 @@ func fromTRE(expr string) (string, error) {
 	return out.String(), nil
 }
 
-var bracket = regexp.MustCompile(`^\[\^?\]?(?:\[:[a-z]+:\]|[^\]])*\]`)
+var bracket = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^\[\^?\]?(?:\[:[a-z]+:\]|[^\]])*\]`)
+})

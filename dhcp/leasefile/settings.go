@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"nodenet/api"
 )
@@ -97,8 +98,10 @@ var remedies = []struct {
 }
 
 var (
-	placeholder = regexp.MustCompile(`\{([A-Z-]+)\}`)
-	plainWord   = regexp.MustCompile(`^\w[\w.:/-]*$`) // safe in a shell command
+	placeholder = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\{([A-Z-]+)\}`) })
+	plainWord   = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^\w[\w.:/-]*$`) // safe in a shell command
+	})
 )
 
 // setting reports a setting that is not imported, unless it is internal. The value of an unknown setting is not shown,
@@ -113,14 +116,14 @@ func (r *reader) setting(source, name, value string) {
 			continue
 		}
 		arg := value
-		switch wanted := placeholder.FindString(remedy.text); {
-		case wanted == "{DURATION}" && digits.MatchString(value):
+		switch wanted := placeholder().FindString(remedy.text); {
+		case wanted == "{DURATION}" && digits().MatchString(value):
 			arg += "s"
-		case wanted == "{DURATION}" && !strings.ContainsAny(value, "smh"), wanted == "{ADDR}" && !dotted.MatchString(value),
-			wanted == "{FIRST-LAST}" && !strings.Contains(value, "-"), !plainWord.MatchString(value):
+		case wanted == "{DURATION}" && !strings.ContainsAny(value, "smh"), wanted == "{ADDR}" && !dotted().MatchString(value),
+			wanted == "{FIRST-LAST}" && !strings.Contains(value, "-"), !plainWord().MatchString(value):
 			arg = "$1"
 		}
-		r.skip(source, api.ImportSetting, name+" "+value, placeholder.ReplaceAllString(remedy.text, arg))
+		r.skip(source, api.ImportSetting, name+" "+value, placeholder().ReplaceAllString(remedy.text, arg))
 		return
 	}
 	r.Skipped = append(r.Skipped, api.ImportedSetting{Source: source, Action: api.ActionSkip, Kind: api.ImportSetting,

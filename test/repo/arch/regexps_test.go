@@ -13,7 +13,7 @@ func TestNoRegexpIsCompiledAtStart(t *testing.T) {
 	global := regexp.MustCompile(`(?m)^var (\w+|\(\n(\t.*\n|\n)*?\t\w+) += regexp\.MustCompile`)
 	for _, p := range packages(t) {
 		dir := strings.TrimPrefix(p.ImportPath, module+"/")
-		if within(dir, "test") || dir == "dhcp/leasefile" {
+		if within(dir, "test") {
 			continue
 		}
 		for _, name := range p.GoFiles {
