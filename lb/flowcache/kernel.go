@@ -96,9 +96,9 @@ func (k *kernel) tally() (sum tally, err error) {
 	return sum, err
 }
 
-// takeCached returns the connections that were reported since the last call, and whether each was reset.
-func (k *kernel) takeCached() (map[Connection]bool, error) {
-	taken := map[Connection]bool{}
+// takeCached returns the connections that were reported since the last call.
+func (k *kernel) takeCached() (map[Connection]event, error) {
+	taken := map[Connection]event{}
 	return taken, k.use(func() error {
 		for _, v := range versions {
 			m := k.objects.Maps[cachedMap+v.suffix]
@@ -111,7 +111,7 @@ func (k *kernel) takeCached() (map[Connection]bool, error) {
 				if err := m.LookupAndDelete(key, &state); err != nil {
 					return fmt.Errorf("take a cached connection: %w", err)
 				}
-				taken[v.connection(key)] = state == wasReset
+				taken[v.connection(key)] = event(state)
 			}
 		}
 		return nil

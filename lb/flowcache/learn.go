@@ -5,10 +5,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Values in the map "cached".
+// event is a value in the map "cached": what a connection did last.
+type event uint32
+
 const (
-	isOpen   = 0
-	wasReset = 1
+	isOpen event = iota
+	wasReset
+	goesOn // after a reset, which its receiver must have ignored
 )
 
 // arrived is the copy of the headers with which the last packet arrived on this processor.
@@ -143,12 +146,18 @@ func (a *assembler) reverseKey(outKey place) {
 
 // report puts a connection into the map "cached", after reverseKey. Both directions use the key of the one that arrives
 // by the lower interface index. It leaves 0 in R0 if it succeeds.
-func (a *assembler) report(of, key place, state int32) {
-	a.set(argument, state, asm.Word)
+func (a *assembler) report(of, key place, e event) {
+	a.set(argument, int32(e), asm.Word)
 	a.load(asm.R0, of.plus(entryIn), asm.Word)
 	a.load(asm.R1, of.plus(entryOut), asm.Word)
 	a.emit(asm.JGT.Reg(asm.R0, asm.R1, a.local("report")))
 	a.copy(reverse, key, a.keyBytes())
 	a.label(a.local("report"))
+	if e == isOpen {
+		a.lookUp(asm.R1, a.local(cachedMap), reverse, a.local("first"))
+		a.branch(place{asm.R1, 0}, asm.Word, asm.JEq, int32(isOpen), a.local("first"))
+		a.set(argument, int32(goesOn), asm.Word)
+		a.label(a.local("first"))
+	}
 	a.update(a.local(cachedMap), reverse, argument, unix.BPF_ANY)
 }

@@ -26,7 +26,7 @@ const (
 
 	entriesMap  = "flows"
 	routesMap   = "routes"
-	cachedMap   = "cached" // the connections whose conntrack entries need repair; 1 after a reset
+	cachedMap   = "cached" // the connections whose conntrack entries need repair, each with an event
 	servicesMap = "vips"   // packets and bytes by the address and port that clients connected to
 )
 

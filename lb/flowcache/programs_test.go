@@ -384,13 +384,13 @@ func TestReports(t *testing.T) {
 			there = h.toService(there, back, addrs[2])
 			k := h.cache(time.Hour).kernel.Load()
 			h.talk(there, back)
-			wantReport := func(want map[Connection]bool) {
+			wantReport := func(want map[Connection]event) {
 				t.Helper()
 				if got, err := k.takeCached(); !maps.Equal(got, want) || err != nil {
 					t.Errorf("reported %v, %v; want %v", got, err, want)
 				}
 			}
-			wantReport(map[Connection]bool{{there.src, there.dst}: false})
+			wantReport(map[Connection]event{{there.src, there.dst}: isOpen})
 			wantReport(nil)
 
 			_, err := k.takeUsage(false)
@@ -404,9 +404,14 @@ func TestReports(t *testing.T) {
 				}
 			}
 
-			back.flags = rst
-			h.send(back)
-			wantReport(map[Connection]bool{{there.src, there.dst}: true})
+			reset := back
+			reset.flags = rst
+			h.send(reset)
+			wantReport(map[Connection]event{{there.src, there.dst}: wasReset})
+			h.talk(there, back)
+			h.send(reset)
+			h.talk(there, back)
+			wantReport(map[Connection]event{{there.src, there.dst}: goesOn})
 		})
 	}
 }

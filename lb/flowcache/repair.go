@@ -26,8 +26,8 @@ type Connection = [2]netip.AddrPort
 
 // Conntrack repairs the entries of TCP connections that have bypassed it, see conntrack.Table.
 type Conntrack interface {
-	// Repair skips connections that are not tracked.
-	Repair(open, reset []Connection) error
+	// Repair skips connections that are not tracked. The revived ones have gone on after a reset.
+	Repair(open, reset, revived []Connection) error
 	// RepairAll repairs the connections with an end in one of the ranges.
 	RepairAll(ranges []netip.Prefix) error
 }
@@ -37,42 +37,57 @@ type Conntrack interface {
 type repairer struct {
 	conntrack Conntrack // nil: none is repaired
 
-	mu   sync.Mutex
-	age  map[Connection]int // periods since the first report
-	fail error              // of the last round
+	mu    sync.Mutex
+	known map[Connection]history
+	fail  error // of the last round
 }
 
-// round repairs what is due. It gets the connections that were reported since the last one, and whether each was
-// reset. After an error, the next round tries all again.
-func (r *repairer) round(reported map[Connection]bool) {
+// history is what a repairer remembers of a connection.
+type history struct {
+	periods int  // since the first report, or since the reset
+	reset   bool // its last report was one
+}
+
+// round repairs what is due. It gets the connections that were reported since the last one. After an error, the next
+// round tries all again.
+func (r *repairer) round(reported map[Connection]event) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	var open, reset []Connection
-	for c := range r.age {
-		if _, still := reported[c]; !still {
+	var open, reset, revived []Connection
+	known := make(map[Connection]history, len(reported))
+	for c, h := range r.known {
+		_, still := reported[c]
+		switch {
+		case still:
+		case !h.reset:
 			open = append(open, c)
+		case h.periods < repairAgain:
+			known[c] = history{periods: h.periods + 1, reset: true}
 		}
 	}
-	ages := make(map[Connection]int, len(reported))
-	for c, wasReset := range reported {
-		if wasReset {
+	for c, e := range reported {
+		h := r.known[c]
+		switch {
+		case e == wasReset:
 			reset = append(reset, c)
+			known[c] = history{reset: true}
 			continue
-		}
-		if r.age[c]%repairAgain == 0 {
+		case e == goesOn || h.reset:
+			revived = append(revived, c)
+		case h.periods%repairAgain == 0:
 			open = append(open, c)
 		}
-		ages[c] = r.age[c] + 1
+		known[c] = history{periods: h.periods + 1}
 	}
 
 	r.fail = nil
-	if r.conntrack != nil && len(open)+len(reset) > 0 {
-		r.fail = r.conntrack.Repair(open, reset)
+	if r.conntrack != nil && len(open)+len(reset)+len(revived) > 0 {
+		r.fail = r.conntrack.Repair(open, reset, revived)
 	}
 	if r.fail != nil {
-		maps.Copy(ages, r.age)
+		maps.Copy(known, r.known)
 	}
-	r.age = ages
+	r.known = known
 }
 
 // err returns why the last round failed, or nil.

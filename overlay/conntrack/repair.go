@@ -29,24 +29,36 @@ const (
 
 // Repair makes the kernel keep TCP flows of which it has missed segments, and accept their resets. The kernel's
 // flowtable does much the same (flow_offload_fixup_tcp). A flow is named by the source and destination of either
-// direction; one that is not tracked is skipped. reset are those whose last segment was a reset.
-func (Table) Repair(open, reset [][2]netip.AddrPort) error {
+// direction; one that is not tracked is skipped. reset are those whose last segment was a reset, and revived those
+// that have gone on after one.
+func (Table) Repair(open, reset, revived [][2]netip.AddrPort) error {
 	r, err := newRepairer()
 	if r == nil {
 		return err
 	}
 	defer r.socket.Close()
-	for i, ends := range slices.Concat(open, reset) {
-		msg, err := r.get(ends[0], ends[1])
-		if msg != nil {
-			err = r.repair(msg, i >= len(open))
-		}
-		if err != nil {
-			return err
+	for known, flows := range [...][][2]netip.AddrPort{isOpen: open, wasReset: reset, isRevived: revived} {
+		for _, ends := range flows {
+			msg, err := r.get(ends[0], ends[1])
+			if msg != nil {
+				err = r.repair(msg, fate(known))
+			}
+			if err != nil {
+				return err
+			}
 		}
 	}
 	return nil
 }
+
+// fate is what the caller knows of a flow.
+type fate int
+
+const (
+	isOpen fate = iota
+	wasReset
+	isRevived
+)
 
 // RepairAll is Repair for the flows that have an end in one of the ranges.
 func (Table) RepairAll(ranges []netip.Prefix) error {
@@ -63,7 +75,7 @@ func (Table) RepairAll(ranges []netip.Prefix) error {
 		}
 	})
 	for _, msg := range found {
-		if err := r.repair(msg, false); err != nil {
+		if err := r.repair(msg, isOpen); err != nil {
 			return err
 		}
 	}
@@ -119,9 +131,10 @@ func (r *repairer) get(src, dst netip.AddrPort) ([]byte, error) {
 	return r.execute(req)
 }
 
-func (r *repairer) repair(msg []byte, reset bool) error {
+func (r *repairer) repair(msg []byte, known fate) error {
 	f := parseTCP(msg)
-	if f.flags&outdated == 0 || closed(msg) || !answered(msg) {
+	reopen := known == isRevived && f.state == nl.TCP_CONNTRACK_CLOSE
+	if !reopen && (f.flags&outdated == 0 || closed(msg) || !answered(msg)) {
 		return nil
 	}
 	req := flowRequest(msg, nl.IPCTNL_MSG_CT_NEW)
@@ -135,9 +148,12 @@ func (r *repairer) repair(msg []byte, reset bool) error {
 	justReset := f.timeout <= r.afterReset && r.afterReset < r.unacknowledged/2
 	timeout := map[uint8]uint32{nl.TCP_CONNTRACK_ESTABLISHED: r.established, nl.TCP_CONNTRACK_CLOSE_WAIT: r.closeWait}
 	switch {
-	case reset && justReset:
+	case reopen:
+		tcp.AddRtAttr(nl.CTA_PROTOINFO_TCP_STATE, []byte{nl.TCP_CONNTRACK_ESTABLISHED})
+		req.AddData(nl.NewRtAttr(nl.CTA_TIMEOUT, nl.BEUint32Attr(r.established)))
+	case known == wasReset && justReset:
 		tcp.AddRtAttr(nl.CTA_PROTOINFO_TCP_STATE, []byte{nl.TCP_CONNTRACK_CLOSE})
-	case !reset && !justReset && f.flags&unacknowledged != 0 && timeout[f.state] > r.unacknowledged:
+	case known != wasReset && !justReset && f.flags&unacknowledged != 0 && timeout[f.state] > r.unacknowledged:
 		req.AddData(nl.NewRtAttr(nl.CTA_TIMEOUT, nl.BEUint32Attr(timeout[f.state])))
 	}
 	req.AddData(info)

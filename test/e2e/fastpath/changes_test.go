@@ -13,6 +13,7 @@ import (
 var changeChecks = []check{
 	{"drains", (*cluster).drain},
 	{"removed backends and reused ports", (*cluster).removedBackend},
+	{"one port for two destinations", (*cluster).sharedPort},
 	{"withdrawn policies", (*cluster).withdrawnPolicy},
 	{"reused addresses", (*cluster).reusedAddress},
 	{"new firewall rules", (*cluster).newRules},
@@ -81,6 +82,20 @@ func (c *cluster) removedBackend() {
 	c.wantServer(conn, c.server)
 	c.isFast(conn)
 	conn.Reset()
+}
+
+// sharedPort: the backend's replies must get the source that each connection expects, whether the two follow one
+// another (cilium/cilium#10984) or overlap (projectcalico/calico#4661).
+func (c *cluster) sharedPort() {
+	first := c.cached(vip4)
+	first.Reset()
+	direct := c.client.Chat(first.Port, c.server.Addr+":7")
+	defer direct.Reset()
+	c.goesOn(direct, 100)
+	again := c.client.Chat(first.Port, vip4)
+	defer again.Reset()
+	c.goesOn(again, 300)
+	c.goesOn(direct, 100)
 }
 
 // isDenied fails if the client can connect from a port.

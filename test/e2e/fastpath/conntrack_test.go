@@ -1,9 +1,13 @@
 package fastpath
 
 import (
+	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
+	"slices"
 	"syscall"
 	"testing"
 
@@ -17,6 +21,7 @@ import (
 var conntrackChecks = []check{
 	{"idle connections", (*cluster).idle},
 	{"long transfers", (*cluster).longTransfer},
+	{"a stray reset", (*cluster).strayReset},
 	{"a flush", (*cluster).flush},
 	{"a killed daemon", (*cluster).killed},
 }
@@ -60,6 +65,7 @@ func (c *cluster) isKept(conn *scenario.Chatter, nodes ...int) {
 	}
 }
 
+// idle: see projectcalico/calico#9372 and, for the reset, projectcalico/calico#13526.
 func (c *cluster) idle() {
 	for _, to := range []string{vip4, vip6, c.server.Addr + ":7"} {
 		conn := c.cached(to)
@@ -113,6 +119,41 @@ func (c *cluster) longTransfer() {
 	c.must(sender.(*net.TCPConn).SetLinger(0))
 	c.must(sender.Close())
 	c.isReset(receiver)
+}
+
+// strayReset: the server ignores a reset with a wrong sequence number, so the nodes must keep the connection
+// (projectcalico/calico#9605).
+func (c *cluster) strayReset() {
+	conn := c.cached(vip4)
+	defer conn.Reset()
+	c.isKept(conn, 1, 2)
+	c.must(c.client.Do(func() error {
+		raw, err := net.Dial("ip4:tcp", "10.96.0.30")
+		if err != nil {
+			return err
+		}
+		_, err = raw.Write(resetSegment(netip.AddrPortFrom(netip.MustParseAddr(c.client.Addr), uint16(conn.Port)),
+			netip.MustParseAddrPort(vip4)))
+		return errors.Join(err, raw.Close())
+	}))
+	c.isFast(conn)
+	c.isKept(conn, 1, 2)
+}
+
+// resetSegment returns a TCP header with the sequence number 0.
+func resetSegment(from, to netip.AddrPort) []byte {
+	const length, rst = 20, 0x04
+	tcp := make([]byte, length)
+	binary.BigEndian.PutUint16(tcp, from.Port())
+	binary.BigEndian.PutUint16(tcp[2:], to.Port())
+	tcp[12] = length / 4 << 4
+	tcp[13] = rst
+	sum := syscall.IPPROTO_TCP + length
+	for word := range slices.Chunk(slices.Concat(from.Addr().AsSlice(), to.Addr().AsSlice(), tcp), 2) {
+		sum += int(binary.BigEndian.Uint16(word))
+	}
+	binary.BigEndian.PutUint16(tcp[16:], ^uint16(sum%0xffff))
+	return tcp
 }
 
 func (c *cluster) flush() {

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 )
 
@@ -70,7 +71,7 @@ type Chatter struct {
 
 // Chat connects from the calling thread's network namespace. Port 0 is any; pause is the time between messages.
 func Chat(port int, to string, limit, pause time.Duration) (*Chatter, error) {
-	dialer := net.Dialer{Timeout: limit, KeepAlive: -1, LocalAddr: &net.TCPAddr{Port: port}}
+	dialer := net.Dialer{Timeout: limit, KeepAlive: -1, LocalAddr: &net.TCPAddr{Port: port}, Control: sharePort}
 	conn, err := dialer.Dial("tcp", to)
 	if err != nil {
 		return nil, err
@@ -86,6 +87,15 @@ func Chat(port int, to string, limit, pause time.Duration) (*Chatter, error) {
 	c.size.Store(64)
 	go c.run(pause)
 	return c, nil
+}
+
+// sharePort lets connections to different destinations have one source port.
+func sharePort(_, _ string, raw syscall.RawConn) (err error) {
+	set := func(fd uintptr) { err = syscall.SetsockoptInt(int(fd), syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1) }
+	if err := raw.Control(set); err != nil {
+		return err
+	}
+	return err
 }
 
 // Chat starts a Chatter in the workload, as soon as it can connect. The test's end resets it.
