@@ -105,7 +105,7 @@ func (b *LB) keepFlows(why reconcile.Why) {
 	if t.gate.link != "" {
 		cached.TunnelOff = errors.New("the cluster is encrypted")
 	}
-	offload := f.offloads && !seen.Volatile && !seen.legacy && !seen.EachForwarded
+	offload := f.offloads && !seen.Volatile && !seen.legacy && seen.EachForwarded == nil
 	if f.err = f.make(names, t.Tunnels, offload, cached.Off == nil && (seen.Marks || seen.Helpers)); f.err != nil {
 		b.log.Debug("established connections take the slow path", "table", FlowsName, "err", f.err)
 		cached.Off = fmt.Errorf("table %s is missing", FlowsName)

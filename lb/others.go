@@ -3,6 +3,7 @@ package lb
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync/atomic"
 
 	"nodenet/internal/base/reconcile"
@@ -27,16 +28,16 @@ func (o *otherRules) obstacle() error {
 		return errors.New("iptables-legacy has tables")
 	case o.Frames:
 		return errors.New("another program has bridge or netdev rules")
-	case o.EachForwarded:
-		return errors.New("a firewall rule limits or inspects each packet")
+	case o.EachForwarded != nil:
+		return fmt.Errorf("a rule in chain %s limits or inspects each packet", o.EachForwarded)
 	}
 	return nil
 }
 
 // tunnelObstacle returns why these rules need every packet of a tunnel, or nil.
 func (o *otherRules) tunnelObstacle() error {
-	if o.EachUDP {
-		return errors.New("a firewall rule limits or inspects each UDP packet")
+	if o.EachUDP != nil {
+		return fmt.Errorf("a rule in chain %s limits or inspects each UDP packet", o.EachUDP)
 	}
 	return nil
 }

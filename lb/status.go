@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"nodenet/internal/health"
-	"nodenet/lb/flowcache"
 	"nodenet/lb/nft"
 	"nodenet/spec/word"
 )
@@ -39,19 +38,22 @@ func (b *LB) Status() health.Report {
 	if !b.changed.IsZero() {
 		s.Summary += ", applied " + ago(time.Since(b.changed)) + " ago"
 	}
-	addCacheStatus(&s, b.cache.Status())
+	b.addCacheStatus(&s)
 	s.AddEach(lbNotice, warnings, "")
 	s.Problems = append(s.Problems, b.refusals.current()...)
 	b.AddStatus(&s)
 	return s
 }
 
-func addCacheStatus(s *health.Report, cache flowcache.Status) {
+func (b *LB) addCacheStatus(s *health.Report) {
+	cache := b.cache.Status()
 	switch {
 	case cache.Off != nil:
 		s.Summary += fmt.Sprintf(", flow cache off (%v)", cache.Off)
 	case len(cache.Attached) > 0:
 		s.Summary += ", flow cache on " + word.Count(len(cache.Attached), "link")
+	case b.opt.Cache.FastTunnel && cache.TunnelOff == nil:
+		s.Summary += ", fast_tunnel waits for traffic"
 	}
 	if cache.Share != "" {
 		s.Summary += " (" + cache.Share + ")"

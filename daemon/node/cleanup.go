@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -53,6 +54,7 @@ func Cleanup(ctx context.Context, o Options) ([]string, error) {
 		names = append(names, disconnected...)
 		errNames = errors.Join(errNames, err)
 	}
+	_ = os.Remove(cacheMarker(socket)) // only a killed daemon leaves it
 	routes, errRoutes := cleanupSpeaker(ctx, cfg, socket)
 	entry, errEntry := quitWebEntry(ctx, dir)
 	var left []string
@@ -103,3 +105,6 @@ func releaseLANs(kept []nft.Version) (remarks []string, _ error) {
 	}
 	return remarks, nil
 }
+
+// cacheMarker is the path of flowcache.Options.Marker.
+func cacheMarker(socket string) string { return strings.TrimSuffix(socket, ".sock") + ".flows" }

@@ -5,7 +5,6 @@ import (
 	"log/slog"
 	"net/netip"
 	"os"
-	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -101,7 +100,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 	lbOptions := lb.Options{Logger: log("lb"), Registry: reg, Conntrack: conntrack.Table{}, Part: n.parts.of("lb"),
 		SlowPath: n.Config.Node.SlowPath, Flows: conntrack.Table{},
 		Cache: flowcache.Options{Conntrack: conntrack.Table{}, FastTunnel: n.Config.Node.FastTunnel,
-			Marker: strings.TrimSuffix(n.Config.Node.Socket, ".sock") + ".flows"},
+			Marker: cacheMarker(n.Config.Node.Socket)},
 		Host:  func() (hostfw.Host, error) { return containerHost(n.dir, n.Config.ServiceRange.DNS) },
 		Moved: func(hostIf string) { n.attachments.Follow(context.Background(), hostIf) }}
 	blocks := &serverBlocks{opts: n.opts, inputs: n.inputs, servers: n.Config.Servers}

@@ -78,7 +78,7 @@ type Devices struct {
 // Status is what the cache does.
 type Status struct {
 	Attached []string // sorted names of the ports and tunnels that have the programs
-	Share    string   // of their packets that were fast lately, in words; empty: there were none
+	Share    string   // of their packets that were fast lately, in words; empty: there were few
 	// Off and TunnelOff are why the cache, or the fast tunnel that was asked for, does not run. Nil: it does, or will
 	// with enough traffic.
 	Off, TunnelOff error
@@ -232,9 +232,9 @@ func (c *Cache) pass(_ context.Context, d Devices, why reconcile.Why) (time.Dura
 	c.status.Store(&status)
 
 	switch {
-	case len(d.Tunnels) == 0 || status.Off != nil:
+	case len(d.Tunnels) == 0 || d.Off != nil || c.refused != nil:
 		return 0, nil
-	case c.traffic.all.of == nil: // the tunnels are quiet
+	case c.traffic.all.of == nil || status.Off != nil: // the tunnels are quiet, or an obstacle may pass
 		return reconcile.Until(reconcile.Poll), nil
 	}
 	return lookEvery, nil

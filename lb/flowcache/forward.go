@@ -34,7 +34,7 @@ func (a *assembler) forwardTCP() {
 	a.measure(0)
 	a.findEntry(cold, miss)
 	a.same(entry.plus(entryIn), skbIfindex, 4, miss)
-	a.needFlag(entry, confirmed, slowRules)
+	a.needFlag(entry, confirmed, slowBrief)
 	a.countService(0, miss)
 	if a.fastTunnel {
 		a.acceptOffer()
@@ -196,8 +196,13 @@ func (a *assembler) interrupt() {
 	a.jump(slowBrief)
 
 	a.label(ends)
-	a.emit(asm.And.Imm(asm.R0, rst), asm.JEq.Imm(asm.R0, 0, remove))
+	// It must also see the other end's response, to follow the closing handshake.
 	a.reverseKey(found(entryOutKey))
+	a.lookUp(asm.R1, a.local(entriesMap), reverse, a.local("reset"))
+	a.set(place{asm.R1, atSeal}, 0, asm.DWord)
+	a.label(a.local("reset"))
+	a.load(asm.R0, packet.plus(a.tcp+tcpFlags), asm.Byte)
+	a.emit(asm.And.Imm(asm.R0, rst), asm.JEq.Imm(asm.R0, 0, remove))
 	a.report(found(0), a.packetKey(), wasReset)
 	a.label(remove)
 	a.onMap(asm.FnMapDeleteElem, a.local(entriesMap), a.packetKey())

@@ -37,6 +37,7 @@ func (a *assembler) learn() {
 		}
 		a.confirm()
 		a.save(a.local(entriesMap), arrived.plus(a.key), entry, a.entryBytes())
+		a.count(learned)
 		a.jump(next)
 	})
 }

@@ -325,7 +325,7 @@ func TestEntriesEnd(t *testing.T) {
 		h.talk(there, back)
 		h.block()
 		end := there
-		if end.flags = flags; h.send(there) == "" || h.send(end) != "" || h.send(there) != "" {
+		if end.flags = flags; h.send(there) == "" || h.send(end) != "" || h.send(there)+h.send(back) != "" {
 			t.Errorf("flags %#x: want an entry before, and the slow path from then on", flags)
 		}
 	}

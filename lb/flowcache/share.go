@@ -11,16 +11,17 @@ type outcome int16
 const (
 	notTCP  outcome = iota // also fragments, and packets with options or a VLAN tag
 	brief                  // opens or ends its connection, or that is not busy
-	byRules                // renews its entry, or the rules or its route let it have none
+	byRules                // was noted for learn
 	fast
-	direct // fast, and past the tunnel's interface
+	direct  // fast, and past the tunnel's interface
+	learned // those of byRules that got an entry; the rules or their route let the others have none
 	outcomes
 )
 
 var slowReasons = [fast]string{
 	notTCP:  "not TCP",
 	brief:   "short or quiet connections",
-	byRules: "marked, masqueraded or to other interfaces",
+	byRules: "marked, masqueraded or to interfaces without the cache",
 }
 
 // tally counts packets by their outcome.
@@ -33,13 +34,16 @@ func (t tally) since(earlier tally) tally {
 	return t
 }
 
-// share describes the packets for a status line. It is empty without any.
+// share describes the packets for a status line. It is empty for so few as idle workloads send.
 func (t tally) share(fastTunnel bool) string {
+	renewals := min(t[learned], t[byRules]) // they are many only if connections send little
+	t[byRules] -= renewals
+	t[brief] += renewals
 	var all uint64
-	for _, n := range t {
+	for _, n := range t[:learned] {
 		all += n
 	}
-	if all == 0 {
+	if all < busyRate {
 		return ""
 	}
 	percent := 100 * (t[fast] + t[direct]) / all

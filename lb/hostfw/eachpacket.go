@@ -1,6 +1,7 @@
 package hostfw
 
 import (
+	"cmp"
 	"encoding/binary"
 	"slices"
 
@@ -22,36 +23,39 @@ func (s *Seen) noteEachPacket(c *chain) {
 	if c.hook != "input" && c.hook != "output" {
 		established := sample{}.with(ipProtocol, unix.IPPROTO_TCP).
 			with(ctState, binary.NativeEndian.AppendUint32(nil, expr.CtStateBitESTABLISHED)...)
-		s.EachForwarded = s.EachForwarded || c.needsEach(&established, map[*chain]bool{})
+		s.EachForwarded = cmp.Or(s.EachForwarded, c.needsEach(&established, map[*chain]bool{}))
 	}
 	if c.hook != "forward" {
 		tunnel := newSample(nft.V4, unix.IPPROTO_UDP) // no reply ever belongs to it
-		s.EachUDP = s.EachUDP || c.needsEach(&tunnel, map[*chain]bool{})
+		s.EachUDP = cmp.Or(s.EachUDP, c.needsEach(&tunnel, map[*chain]bool{}))
 	}
 }
 
-// needsEach reports whether packets like the sample may reach a rule that meters or inspects them.
-func (c *chain) needsEach(p *sample, visited map[*chain]bool) bool {
+// needsEach returns the chain in which packets like the sample may reach a rule that meters or inspects them, or nil.
+func (c *chain) needsEach(p *sample, visited map[*chain]bool) *ForeignChain {
 	if c == nil || visited[c] {
-		return false
+		return nil
 	}
 	visited[c] = true
 	if c.err != nil {
-		return true
+		return new(c.ForeignChain)
 	}
 	for _, r := range c.rules {
 		holds, _ := r.match(p)
 		if holds == no {
 			continue
 		}
-		if r.inspects || r.meters && r.decides(p) || r.target.needsEach(p, visited) {
-			return true
+		if r.inspects || r.meters && r.decides(p) {
+			return new(c.ForeignChain)
+		}
+		if below := r.target.needsEach(p, visited); below != nil {
+			return below
 		}
 		if holds == yes && r.verdict != expr.VerdictContinue && r.verdict != expr.VerdictJump {
 			break
 		}
 	}
-	return false
+	return nil
 }
 
 // decides reports whether a rule does more than to log or count.

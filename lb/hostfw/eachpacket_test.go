@@ -43,7 +43,7 @@ func TestRulesThatNeedEachPacket(t *testing.T) {
 				n() { nft "table inet t { chain c { type filter hook $1 priority -300; $2; }; }"; }
 				`+c.script, "sh", "-e")
 			seen := SeenByOthers(s.kernel().Conn)
-			if got := (needed{seen.EachForwarded, seen.EachUDP, seen.Helpers}); got != c.want {
+			if got := (needed{seen.EachForwarded != nil, seen.EachUDP != nil, seen.Helpers}); got != c.want {
 				t.Errorf("got %+v, want %+v", got, c.want)
 			}
 		})
@@ -54,7 +54,7 @@ func TestRulesThatNeedEachPacket(t *testing.T) {
 func TestQueueNeedsEachPacket(t *testing.T) {
 	for _, queue := range []expr.Any{&expr.Queue{}, &expr.Target{Name: "NFQUEUE"}} {
 		c := &chain{rules: new(ruleset).parse(new(nftables.Table), &nftables.Rule{Exprs: []expr.Any{queue}})}
-		if !c.needsEach(new(sample), map[*chain]bool{}) {
+		if c.needsEach(new(sample), map[*chain]bool{}) == nil {
 			t.Errorf("%+v may be skipped", queue)
 		}
 	}

@@ -17,18 +17,18 @@ type Seen struct {
 	Helpers   bool // a rule may give connections a helper
 	// Volatile: the verdict on forwarded packets may change without a notice of nftables, as by `ipset add`.
 	Volatile bool
-	// EachForwarded: a rule must get each packet of established TCP connections, as for a rate limit or an IPS.
-	EachForwarded bool
-	// EachUDP: one must get each UDP packet to or from this host.
-	EachUDP bool
+	// EachForwarded is a chain with a rule that must get each packet of established TCP connections, as for a rate
+	// limit or an IPS. Nil: there is none.
+	EachForwarded *ForeignChain
+	// EachUDP is one that must get each UDP packet to or from this host.
+	EachUDP *ForeignChain
 }
 
 // SeenByOthers lists the rules of other programs. It assumes the most if it cannot.
 func SeenByOthers(conn *nft.Conn) (s Seen) {
 	rules, err := kernelOf(conn).ruleset()
 	if err != nil {
-		return Seen{Local: true, Forwarded: true, Frames: true, Marks: true, Helpers: true, Volatile: true,
-			EachForwarded: true, EachUDP: true}
+		return Seen{Local: true, Forwarded: true, Frames: true, Marks: true, Helpers: true, Volatile: true}
 	}
 	for _, c := range rules.where((*chain).foreign) {
 		s.noteEachPacket(c)

@@ -170,7 +170,7 @@ func (c *cluster) newRules() {
 	}
 
 	c.Run("node2", "nft add rule inet other forward limit rate over 1000000/second drop")
-	c.Until("node2", "nodectl status", `flow cache off \(a firewall rule limits or inspects each packet\)`)
+	c.Until("node2", "nodectl status", `flow cache off \(a rule in chain inet other forward limits or inspects each packet\)`)
 	c.Takes(conn, "node2", scenario.PastRules, false)
 	c.Run("node2", "nft delete table inet other")
 	c.Run("node2", firewall)

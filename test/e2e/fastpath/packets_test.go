@@ -119,7 +119,7 @@ func (c *cluster) status() {
 	c.Until("node2", "nodectl status", `flow cache on 2 links \(`+share)
 	conn.Reset()
 
-	pings := c.client.Start("ping -q -i 0.01 " + c.server.Addr)
+	pings := c.client.Start("ping -q -i 0.004 " + c.server.Addr)
 	defer pings.Kill()
 	c.Until("node2", "nodectl status", `\(0 % of packets fast.*; the rest mostly not TCP\)`)
 }
