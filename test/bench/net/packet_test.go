@@ -38,13 +38,15 @@ func TestPacketPath(t *testing.T) {
 	}
 	paths := []path{{name: "a VXLAN by hand", client: "/run/netns/r1", server: "/run/netns/r2",
 		addr: netip.MustParseAddr("10.98.2.2")}}
+	all := scenario.New(t)
 	for i, build := range paired.Builds() {
 		variants := []string{direct, byVIP}
 		if i == 0 {
 			variants = append(variants, fastTunnel)
 		}
 		for _, variant := range variants {
-			s := scenario.Up(t, lab.Options{Nodes: 2, Binary: build.Program("nodectl")})
+			s := all.Part(t)
+			s.Up(lab.Options{Nodes: 2, Binary: build.Program("nodectl")})
 			if len(paths) == 1 {
 				buildByHand(s)
 				addFirewall(s, "hand1", "hand2")
@@ -55,7 +57,7 @@ func TestPacketPath(t *testing.T) {
 		}
 	}
 	if !*debian { // the virtual machine has no Docker
-		paths = append(paths, swarm(t))
+		paths = append(paths, swarm(all.Part(t)))
 	}
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2 * len(paths))) // none is taken from a thread in a system call
 	for _, p := range paths {
@@ -117,8 +119,8 @@ func warmUp(t *testing.T, paths []path) {
 }
 
 // swarm starts two tasks on an overlay network of Docker Swarm, on two hosts.
-func swarm(t *testing.T) path {
-	lan := servers.Boot(scenario.New(t), 2, servers.NewDocker, servers.NewDocker)
+func swarm(s *scenario.Scenario) path {
+	lan := servers.Boot(s, 2, servers.NewDocker, servers.NewDocker)
 	manager, worker := lan.Servers[0], lan.Servers[1]
 	manager.Run("docker swarm init --advertise-addr " + manager.Addr)
 	worker.Run("docker swarm join --token " + manager.Run("docker swarm join-token -q worker") + " " + manager.Addr + ":2377")
@@ -129,7 +131,7 @@ func swarm(t *testing.T) path {
 		manager.Run("docker service create --detach --no-resolve-image --endpoint-mode dnsrr --network tasks " +
 			"--constraint node.hostname==" + srv.Name + " bb sleep " + seconds)
 		srv.Until(`docker exec "$(docker ps -q)" true`)
-		tasks[i] = namespaceOf(t, "sleep\x00"+seconds+"\x00")
+		tasks[i] = namespaceOf(s.T(), "sleep\x00"+seconds+"\x00")
 	}
 	addr := worker.Run(`docker inspect -f '{{.NetworkSettings.Networks.tasks.IPAddress}}' "$(docker ps -q)"`)
 	manager.Until(`docker exec "$(docker ps -q)" ping -c1 -W1 ` + addr)

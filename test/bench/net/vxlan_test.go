@@ -95,9 +95,11 @@ func TestVXLAN(t *testing.T) {
 		contenders    []contender
 	}{{name: "overlay vxlan", network: "pods"}, {name: "overlay ethernet", network: "segment"}}
 	hosts := []string{"hand1", "hand2"}
+	all := scenario.New(t)
 	var s *scenario.Scenario
 	for i, build := range paired.Builds() {
-		s = scenario.Up(t, lab.Options{Nodes: 2, Binary: build.Program("nodectl"),
+		s = all.Part(t)
+		s.Up(lab.Options{Nodes: 2, Binary: build.Program("nodectl"),
 			Nodefile: "network pods 10.244.0.0/16\nnetwork segment 10.50.0.0/16 {\n    overlay ethernet\n}\n"})
 		s.Run("node1", "nodectl service add web --port 80 --backend 192.168.1.1")
 		hosts = append(hosts, filepath.Base(s.Lab.Node(1).Netns), filepath.Base(s.Lab.Node(2).Netns))

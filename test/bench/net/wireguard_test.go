@@ -69,7 +69,8 @@ func TestWireGuard(t *testing.T) {
 	var builds []contender
 	for i, build := range paired.Builds() {
 		if i > 0 {
-			s = scenario.Up(t, lab.Options{Nodes: 2, Encrypt: true, Binary: build.Program("nodectl")})
+			s = s.Part(t)
+			s.Up(lab.Options{Nodes: 2, Encrypt: true, Binary: build.Program("nodectl")})
 		}
 		a, b := s.Workload(1, fmt.Sprint("a", i), ""), s.Workload(2, fmt.Sprint("b", i), "")
 		builds = append(builds, dial(t, build.Name, a.Name, b.Name, b.Addr, turns))
