@@ -106,7 +106,8 @@ var table = []suite.Suite{
 	{Name: "e2e/monitoring", Run: full, What: "history, traffic and alert rules", Needs: "prometheus"},
 	{Name: "e2e/gray", Run: full, What: "failover from a half-working node, plain and encrypted", Needs: "bird",
 		Except: "TestSystemControl*"},
-	{Name: "e2e/gray:control", Run: full, What: "no reaction costs more than its fault",
+	// Each row has two clusters under constant load. With more than four rows, two cores starve both, and no row can tell.
+	{Name: "e2e/gray:control", Run: full, What: "no reaction costs more than its fault", Flags: "-parallel=4",
 		Only: "TestSystemControl*", Except: "TestSystemControlConntrackFull TestSystemControlSharedStarved"},
 	{Name: "e2e/gray:alone", Run: full, Load: alone, What: "the same for a full conntrack table, and starved daemons",
 		Only: "TestSystemControlConntrackFull TestSystemControlSharedStarved", Flags: "-parallel=1"},

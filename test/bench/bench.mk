@@ -142,7 +142,7 @@ bench-gray: root build deps ## how long clients lose requests to a half-broken n
 	  [ $$status = 0 ] || echo 'a row failed: all output is in bin/figures-gray.log' >&2; exit $$status
 
 # Two rows run alone: a full conntrack table stalls the machine, and what starved daemons lose depends on its load.
-REACTIONS = $(E2E) NODENET_E2E=1 go test -vet=off -count=1 -timeout 60m -v -parallel $(JOBS) ./test/e2e/gray \
+REACTIONS = $(E2E) NODENET_E2E=1 go test -vet=off -count=1 -timeout 60m -v -parallel 4 ./test/e2e/gray \
   -run '^TestSystemControl.*($(value RUN))' $(BENCHFLAGS)
 bench-reactions: root build deps ## each fault with and without the reactions; RUN=Switch BENCHFLAGS=-encrypted; as root
 	@echo '| event | requests | lost with reactions | lost without | allowance | most moves with | without | result |'
