@@ -49,10 +49,25 @@ const (
 
 // Offsets in the headers of IPv4 (RFC 791 section 3.1) and TCP (RFC 9293 section 3.1).
 const (
-	ipTOS, ipLength, ipID, ipFragment, ipChecksum            = 1, 2, 4, 6, 10
-	tcpSequence, tcpOffset, tcpFlags, tcpWindow, tcpChecksum = 4, 12, 13, 14, 16
+	ipTOS      = 1
+	ipLength   = 2
+	ipID       = 4
+	ipFragment = 6
+	ipChecksum = 10
 
-	fin, syn, rst, ack = 0x01, 0x02, 0x04, 0x10
+	tcpSequence = 4
+	tcpOffset   = 12
+	tcpFlags    = 13
+	tcpWindow   = 14
+	tcpChecksum = 16
+)
+
+// Flags of TCP.
+const (
+	fin = 0x01
+	syn = 0x02
+	rst = 0x04
+	ack = 0x10
 )
 
 // A copy of the headers of VXLAN over IPv4 (RFC 7348 section 5) continues with these.

@@ -2,6 +2,7 @@ package flowcache
 
 import (
 	"errors"
+	"io/fs"
 	"maps"
 	"net/netip"
 	"os"
@@ -103,7 +104,7 @@ type marker string
 
 func (m marker) exists() bool {
 	_, err := os.Stat(string(m))
-	return err == nil
+	return !errors.Is(err, fs.ErrNotExist) // in doubt, repair
 }
 
 func (m marker) create() error {
@@ -122,7 +123,11 @@ var errStrict = errors.New("net.netfilter.nf_conntrack_tcp_be_liberal is 0")
 // checkLiberal fails if conntrack would call the first packet after some cached ones invalid.
 func checkLiberal() error {
 	value, err := os.ReadFile("/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal")
-	if err == nil && strings.TrimSpace(string(value)) == "0" {
+	switch {
+	case errors.Is(err, fs.ErrNotExist): // the kernel tracks nothing
+	case err != nil:
+		return err
+	case strings.TrimSpace(string(value)) == "0":
 		return errStrict
 	}
 	return nil

@@ -9,7 +9,7 @@ import (
 	"nodenet/test/harness/scenario"
 )
 
-// What the host does to single packets must still be done.
+// Cached packets must be counted, marked, queued and captured like all others.
 var packetChecks = []check{
 	{"counters", (*cluster).counters},
 	{"ECN", (*cluster).congestion},

@@ -65,7 +65,8 @@ func (s *Scenario) Takes(c *Chatter, node string, past Shortcut, want bool) {
 		}
 		now := slow()
 		passed := now - slowBefore
-		slowBefore, before = now, c.Trips()
+		slowBefore = now
+		before = c.Trips()
 		if (passed < trips/2) != want {
 			return fmt.Errorf("%d packets passed it in %d round trips", passed, trips)
 		}
