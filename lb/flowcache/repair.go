@@ -49,8 +49,8 @@ type history struct {
 	reset   bool // its last report was one
 }
 
-// round repairs what is due. It gets the connections that were reported since the last one. After an error, the next
-// round tries all again.
+// round repairs what is due. It gets the connections that were reported since the last one. After an error, it
+// forgets none, so later rounds try them again.
 func (r *repairer) round(reported map[Connection]event) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
