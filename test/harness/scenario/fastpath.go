@@ -74,7 +74,7 @@ func (s *Scenario) Takes(c *Chatter, node string, past Shortcut, want bool) {
 	})
 }
 
-// AddNodeSetting starts or restarts a node with one more line in its block node.
+// AddNodeSetting starts or restarts a node with one more line in its block node, and waits for its control socket.
 func (s *Scenario) AddNodeSetting(node int, line string) {
 	s.t.Helper()
 	n := s.Lab.Node(node)
@@ -87,4 +87,5 @@ func (s *Scenario) AddNodeSetting(node int, line string) {
 	if err := s.Lab.Start(s.t.Context(), n.Name); err != nil {
 		s.t.Fatal(err)
 	}
+	s.Until(Machine, "test -S "+n.Socket)
 }
