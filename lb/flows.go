@@ -123,7 +123,7 @@ func (b *LB) keepCacheOff(t *Table) {
 	if b.opt.SlowPath {
 		off = errors.New("the Nodefile has slow_path")
 	}
-	b.cache.Set(b.index.view.Rev, flowcache.Devices{Ranges: t.Cluster, Off: off})
+	b.cache.Set(b.index.view.Rev, flowcache.Devices{Off: off})
 }
 
 // underlayOf returns the interface on which the packets of tunnels are unencrypted, or "".

@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -105,6 +104,3 @@ func releaseLANs(kept []nft.Version) (remarks []string, _ error) {
 	}
 	return remarks, nil
 }
-
-// cacheMarker is the path of flowcache.Options.Marker.
-func cacheMarker(socket string) string { return strings.TrimSuffix(socket, ".sock") + ".flows" }

@@ -99,16 +99,17 @@ type Cache struct {
 	links     map[int][]link.Link // by the index of their device
 	underlay  underlay
 	traffic   traffic
-	tally     tally // at the last look
-	inherited bool  // the process before this one has left repairs undone
-	refused   error // why the kernel has refused the programs
+	tally     tally          // at the last look
+	inherited bool           // the process before this one may have left repairs undone
+	marked    []netip.Prefix // the ranges that were last added to the marker
+	refused   error          // why the kernel has refused the programs
 	stopped   bool
 }
 
 // New returns a cache that does nothing until Set and Run.
 func New(o Options) *Cache {
 	c := &Cache{opt: o, tuning: tuning{lifetime, busyPackets, o.FastTunnel}, loaded: make(chan struct{}, 1),
-		repairer: repairer{conntrack: o.Conntrack}, links: map[int][]link.Link{}, inherited: marker(o.Marker).exists()}
+		repairer: repairer{conntrack: o.Conntrack}, links: map[int][]link.Link{}, inherited: o.Conntrack != nil}
 	c.status.Store(new(Status))
 	c.loop = reconcile.New(reconcile.Options[Devices]{Name: "flow cache", Logger: o.Logger, Part: o.Part, Apply: c.pass})
 	return c
@@ -200,6 +201,7 @@ func (c *Cache) close() {
 	c.repairer.round(nil)
 	if c.repairer.err() == nil && !c.inherited {
 		marker(c.opt.Marker).remove()
+		c.marked = nil
 	}
 	c.kernel.Store(nil)
 	k.close()
@@ -217,7 +219,7 @@ func (c *Cache) pass(_ context.Context, d Devices, why reconcile.Why) (time.Dura
 	if why == reconcile.Changed {
 		c.Forget()
 	}
-	c.repairInherited(d.Ranges)
+	c.repairInherited()
 
 	status := Status{Off: c.obstacle(d)}
 	if status.Off == nil && len(d.Tunnels) > 0 {
@@ -240,17 +242,26 @@ func (c *Cache) pass(_ context.Context, d Devices, why reconcile.Why) (time.Dura
 	return lookEvery, nil
 }
 
-func (c *Cache) repairInherited(ranges []netip.Prefix) {
-	if !c.inherited || len(ranges) == 0 || c.opt.Conntrack == nil {
+func (c *Cache) repairInherited() {
+	if !c.inherited {
 		return
 	}
-	if err := c.opt.Conntrack.RepairAll(ranges); err != nil {
+	if err := RepairLeft(c.opt.Marker, c.opt.Conntrack); err != nil {
 		c.opt.Logger.Warn("flow cache: conntrack entries of the last daemon not repaired", "err", err)
 		return
 	}
 	c.inherited = false
-	if c.kernel.Load() == nil {
-		marker(c.opt.Marker).remove()
+	c.marked = nil
+}
+
+// mark notes the ranges before their packets are cached.
+func (c *Cache) mark(ranges []netip.Prefix) {
+	if slices.Equal(ranges, c.marked) {
+		return
+	}
+	c.marked = ranges
+	if err := marker(c.opt.Marker).add(ranges); err != nil {
+		c.opt.Logger.Warn("flow cache: if this daemon is killed, some conntrack entries stay unrepaired", "err", err)
 	}
 }
 
@@ -278,6 +289,9 @@ func (c *Cache) look(d Devices) (s Status) {
 	}
 	if len(want) > 0 {
 		s.Off = checkLiberal()
+	}
+	if s.Off == nil && len(want) > 0 {
+		c.mark(d.Ranges)
 	}
 	if s.Off == nil {
 		s.Off = c.explain(c.keep(want))
@@ -372,9 +386,6 @@ func (c *Cache) open() (*kernel, error) {
 	k, err := openKernel(c.tuning)
 	if err != nil {
 		return nil, err
-	}
-	if err := marker(c.opt.Marker).create(); err != nil {
-		c.opt.Logger.Warn("flow cache: if this daemon is killed, the next one repairs no conntrack entry", "err", err)
 	}
 	c.kernel.Store(k)
 	reconcile.Wake(c.loaded)

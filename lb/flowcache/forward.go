@@ -29,10 +29,10 @@ func (a *assembler) forward() {
 }
 
 func (a *assembler) forwardTCP() {
-	unusual, cold, miss := a.local("unusual"), a.local("cold"), a.local("miss")
+	unusual, cold, miss, resumed := a.local("unusual"), a.local("cold"), a.local("miss"), a.local("resumed")
 	a.needUsual(unusual)
 	a.measure(0)
-	a.findEntry(cold, miss)
+	a.findEntry(cold, miss, resumed)
 	a.same(entry.plus(entryIn), skbIfindex, 4, miss)
 	a.needFlag(entry, confirmed, slowBrief)
 	a.countService(0, miss)
@@ -55,6 +55,9 @@ func (a *assembler) forwardTCP() {
 
 	a.label(unusual)
 	a.interrupt()
+
+	a.label(resumed)
+	a.resume()
 }
 
 // needUsual jumps for a segment that opens or ends a connection, or closes its window.
@@ -77,10 +80,12 @@ func (a *assembler) measure(offset int32) {
 	a.store(frameSize, asm.R0, asm.Word)
 }
 
-// findEntry copies the entry that is valid for the packet. It jumps to cold if the connection had none recently.
-func (a *assembler) findEntry(cold, miss string) {
+// findEntry copies the entry that is valid for the packet. It jumps to cold if the connection had none recently, and
+// to resumed if this direction has sent a reset.
+func (a *assembler) findEntry(cold, miss, resumed string) {
 	a.emit(asm.FnKtimeGetCoarseNs.Call(), asm.Mov.Reg(regNow, asm.R0))
 	a.lookUp(regFound, a.local(entriesMap), a.packetKey(), cold)
+	a.branch(found(entryFlags), asm.Half, asm.JSet, sentReset, resumed)
 	a.load(asm.R0, found(atExpiry), asm.DWord)
 	a.emit(asm.LoadImm(asm.R1, int64(a.lifetime), asm.DWord), asm.Add.Reg(asm.R0, asm.R1), asm.JGE.Reg(regNow, asm.R0, cold))
 
@@ -204,7 +209,20 @@ func (a *assembler) interrupt() {
 	a.load(asm.R0, packet.plus(a.tcp+tcpFlags), asm.Byte)
 	a.emit(asm.And.Imm(asm.R0, rst), asm.JEq.Imm(asm.R0, 0, remove))
 	a.report(found(0), a.packetKey(), wasReset)
+	a.set(found(atSeal), 0, asm.DWord)
+	a.set(found(entryFlags), sentReset, asm.Half)
+	a.jump(slowBrief)
+
 	a.label(remove)
+	a.onMap(asm.FnMapDeleteElem, a.local(entriesMap), a.packetKey())
+	a.jump(slowBrief)
+}
+
+// resume reports a connection that goes on after a reset. That was a stray one, and its receiver has ignored it.
+func (a *assembler) resume() {
+	a.same(found(entryIn), skbIfindex, 4, a.local("miss"))
+	a.reverseKey(found(entryOutKey))
+	a.report(found(0), a.packetKey(), goesOn)
 	a.onMap(asm.FnMapDeleteElem, a.local(entriesMap), a.packetKey())
 	a.jump(slowBrief)
 }

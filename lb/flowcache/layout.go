@@ -115,6 +115,7 @@ const (
 	newPort
 	fromTunnel // packets arrive by a tunnel that the programs may bypass
 	toTunnel
+	sentReset // its last segment was one; the entry is void
 )
 
 // A route is the outer header of one direction of a connection. Its key is that of the inner packets.

@@ -1,6 +1,8 @@
 package flowcache
 
 import (
+	"fmt"
+
 	"github.com/cilium/ebpf/asm"
 	"golang.org/x/sys/unix"
 )
@@ -121,6 +123,7 @@ func (a *assembler) confirm() {
 	was := arrived.plus(a.key)
 	a.reverseKey(a.packetKey())
 	a.lookUp(regFound, a.local(entriesMap), reverse, done)
+	a.branch(found(entryFlags), asm.Half, asm.JSet, sentReset, done)
 	a.same(found(entryIn), entry.plus(entryOut), 4, done)
 	a.same(found(entryOut), entry.plus(entryIn), 4, done)
 	a.sameEndpoint(a.source(found(entryOutKey)), a.destination(was), done)
@@ -148,12 +151,13 @@ func (a *assembler) reverseKey(outKey place) {
 // report puts a connection into the map "cached", after reverseKey. Both directions use the key of the one that arrives
 // by the lower interface index. It leaves 0 in R0 if it succeeds.
 func (a *assembler) report(of, key place, e event) {
+	chosen := a.local(fmt.Sprint("report", e))
 	a.set(argument, int32(e), asm.Word)
 	a.load(asm.R0, of.plus(entryIn), asm.Word)
 	a.load(asm.R1, of.plus(entryOut), asm.Word)
-	a.emit(asm.JGT.Reg(asm.R0, asm.R1, a.local("report")))
+	a.emit(asm.JGT.Reg(asm.R0, asm.R1, chosen))
 	a.copy(reverse, key, a.keyBytes())
-	a.label(a.local("report"))
+	a.label(chosen)
 	if e == isOpen {
 		a.lookUp(asm.R1, a.local(cachedMap), reverse, a.local("first"))
 		a.branch(place{asm.R1, 0}, asm.Word, asm.JEq, int32(isOpen), a.local("first"))

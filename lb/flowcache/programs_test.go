@@ -408,10 +408,23 @@ func TestReports(t *testing.T) {
 			reset.flags = rst
 			h.send(reset)
 			wantReport(map[Connection]event{{there.src, there.dst}: wasReset})
+			h.send(there) // it was under way
+			wantReport(nil)
+			h.send(back)
+			wantReport(map[Connection]event{{there.src, there.dst}: goesOn})
+
 			h.talk(there, back)
 			h.send(reset)
 			h.talk(there, back)
 			wantReport(map[Connection]event{{there.src, there.dst}: goesOn})
+
+			h.send(reset)
+			opening := back
+			opening.flags = syn | ack // of the next connection with these ports
+			h.send(opening)
+			wantReport(map[Connection]event{{there.src, there.dst}: wasReset})
+			h.talk(there, back)
+			wantReport(map[Connection]event{{there.src, there.dst}: isOpen})
 		})
 	}
 }

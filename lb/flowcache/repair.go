@@ -39,14 +39,8 @@ type repairer struct {
 	conntrack Conntrack // nil: none is repaired
 
 	mu    sync.Mutex
-	known map[Connection]history
-	fail  error // of the last round
-}
-
-// history is what a repairer remembers of a connection.
-type history struct {
-	periods int  // since the first report, or since the reset
-	reset   bool // its last report was one
+	known map[Connection]int // the periods since the first report
+	fail  error              // of the last round
 }
 
 // round repairs what is due. It gets the connections that were reported since the last one. After an error, it
@@ -55,30 +49,23 @@ func (r *repairer) round(reported map[Connection]event) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var open, reset, revived []Connection
-	known := make(map[Connection]history, len(reported))
-	for c, h := range r.known {
-		_, still := reported[c]
-		switch {
-		case still:
-		case !h.reset:
+	for c := range r.known {
+		if _, still := reported[c]; !still {
 			open = append(open, c)
-		case h.periods < repairAgain:
-			known[c] = history{periods: h.periods + 1, reset: true}
 		}
 	}
+	known := make(map[Connection]int, len(reported))
 	for c, e := range reported {
-		h := r.known[c]
 		switch {
 		case e == wasReset:
 			reset = append(reset, c)
-			known[c] = history{reset: true}
 			continue
-		case e == goesOn || h.reset:
+		case e == goesOn:
 			revived = append(revived, c)
-		case h.periods%repairAgain == 0:
+		case r.known[c]%repairAgain == 0:
 			open = append(open, c)
 		}
-		known[c] = history{periods: h.periods + 1}
+		known[c] = r.known[c] + 1
 	}
 
 	r.fail = nil
@@ -96,26 +83,6 @@ func (r *repairer) err() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.fail
-}
-
-// marker is a file that exists while connections may need a repair, so that the successor of a killed daemon makes up
-// for it. With an empty path there is none.
-type marker string
-
-func (m marker) exists() bool {
-	_, err := os.Stat(string(m))
-	return !errors.Is(err, fs.ErrNotExist) // in doubt, repair
-}
-
-func (m marker) create() error {
-	if m == "" {
-		return nil
-	}
-	return os.WriteFile(string(m), nil, 0o600)
-}
-
-func (m marker) remove() {
-	_ = os.Remove(string(m)) // a stale one costs one needless repair
 }
 
 var errStrict = errors.New("net.netfilter.nf_conntrack_tcp_be_liberal is 0")

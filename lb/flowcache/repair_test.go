@@ -39,9 +39,8 @@ func TestRepairSchedule(t *testing.T) {
 		{what: "it is busy again", reported: busy, rounds: 2, open: 1},
 		{what: "it is reset", reported: reset, rounds: 1, reset: 1},
 		{what: "it pauses", rounds: 2},
-		{what: "it has ignored the reset", reported: busy, rounds: 2, revived: 1},
-		{what: "and another one", reported: map[Connection]event{c: goesOn}, rounds: 1, revived: 1},
-		{what: "but not the third", reported: reset, rounds: 1, reset: 1},
+		{what: "it has ignored the reset", reported: map[Connection]event{c: goesOn}, rounds: 1, revived: 1},
+		{what: "but not the next", reported: reset, rounds: 1, reset: 1},
 		{what: "it has gone", rounds: 2 * repairAgain},
 		{what: "another one has its ports", reported: busy, rounds: 1, open: 1},
 	} {

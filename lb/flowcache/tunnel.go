@@ -196,7 +196,7 @@ func (a *assembler) decap() {
 		offer := a.local("offer")
 		a.needUsual(next)
 		a.measure(outerLen)
-		a.findEntry(next, next)
+		a.findEntry(next, next, next)
 		a.needFlag(entry, confirmed, next)
 		a.needFlag(entry, fromTunnel, next)
 		a.needPlainOuter()

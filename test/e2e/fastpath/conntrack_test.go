@@ -24,6 +24,7 @@ var conntrackChecks = []check{
 	{"a stray reset", (*cluster).strayReset},
 	{"a flush", (*cluster).flush},
 	{"a killed daemon", (*cluster).killed},
+	{"a killed daemon that stays down", (*cluster).staysDown},
 }
 
 func TestConntrack(t *testing.T)               { runChecks(t, false, conntrackChecks) }
@@ -127,6 +128,28 @@ func (c *cluster) strayReset() {
 	conn := c.cached(vip4)
 	defer conn.Reset()
 	c.isKept(conn, 1, 2)
+	c.forgeReset(conn)
+	c.isFast(conn)
+	c.isKept(conn, 1, 2)
+
+	// One more byte is enough. The connection need not be busy.
+	quiet := conn.Pause()
+	c.forgeReset(conn)
+	c.Eventually("the nodes have seen the reset", patience, func() error {
+		if left := max(c.timeout(1, conn.Port), c.timeout(2, conn.Port)); left > afterReset {
+			return fmt.Errorf("the connection is kept for %d s", left)
+		}
+		return nil
+	})
+	_, err := quiet.Write([]byte{0})
+	c.must(err)
+	_, err = quiet.Read([]byte{0})
+	c.must(err)
+	c.isKept(conn, 1, 2)
+}
+
+func (c *cluster) forgeReset(conn *scenario.Chatter) {
+	c.t.Helper()
 	c.must(c.client.Do(func() error {
 		raw, err := net.Dial("ip4:tcp", "10.96.0.30")
 		if err != nil {
@@ -136,8 +159,6 @@ func (c *cluster) strayReset() {
 			netip.MustParseAddrPort(vip4)))
 		return errors.Join(err, raw.Close())
 	}))
-	c.isFast(conn)
-	c.isKept(conn, 1, 2)
 }
 
 // resetSegment returns a TCP header with the sequence number 0.
@@ -172,17 +193,7 @@ func (c *cluster) killed() {
 	old := c.cached(vip4)
 	c.isKept(old, 2)
 	old.Pause()
-
-	// A frozen daemon repairs nothing, while its programs go on.
-	c.must(syscall.Kill(c.Lab.Node(2).Proc.PID, syscall.SIGSTOP))
-	recent := c.client.Chat(0, vip6)
-	c.Takes(recent, "node2", scenario.PastRules, true)
-	c.must(c.Lab.Kill(c.t.Context(), "node2", syscall.SIGKILL))
-	c.Takes(recent, "node2", scenario.PastRules, false)
-	recent.Pause()
-	if left := c.timeout(2, recent.Port); left > unacknowledged {
-		c.t.Fatalf("the connection is kept for %d s without a repair", left)
-	}
+	recent := c.killBeforeRepair()
 
 	old.Resume()
 	c.goesOn(old, 100)
@@ -193,4 +204,32 @@ func (c *cluster) killed() {
 	c.isKept(recent, 2)
 	c.isFast(recent)
 	recent.Reset()
+}
+
+// staysDown runs the command that systemd runs after a failure.
+func (c *cluster) staysDown() {
+	c.cached(vip4).Reset()
+	recent := c.killBeforeRepair()
+	defer recent.Reset()
+	c.File("Broken", "node {")
+	c.Run("node2", "nodectl repair-flows --config Broken")
+	c.isKept(recent, 2)
+	c.must(c.Lab.Start(c.t.Context(), "node2"))
+	c.isFast(recent)
+}
+
+// killBeforeRepair kills node2's daemon, and returns a paused connection that it has cached but not repaired.
+func (c *cluster) killBeforeRepair() *scenario.Chatter {
+	c.t.Helper()
+	// A frozen daemon repairs nothing, while its programs go on.
+	c.must(syscall.Kill(c.Lab.Node(2).Proc.PID, syscall.SIGSTOP))
+	conn := c.client.Chat(0, vip6)
+	c.Takes(conn, "node2", scenario.PastRules, true)
+	c.must(c.Lab.Kill(c.t.Context(), "node2", syscall.SIGKILL))
+	c.Takes(conn, "node2", scenario.PastRules, false)
+	conn.Pause()
+	if left := c.timeout(2, conn.Port); left > unacknowledged {
+		c.t.Fatalf("the connection is kept for %d s without a repair", left)
+	}
+	return conn
 }
