@@ -29,6 +29,7 @@ type gatherer struct {
 	filled  int           // bytes of buffer
 	sending bool          // the buffer is being written to conn, and takes no more
 	err     error         // of all further writes
+	resumes time.Time     // see pause; zero: it gathers
 }
 
 func newGatherer(conn net.Conn, closing *sync.WaitGroup) *gatherer {
@@ -40,6 +41,10 @@ func newGatherer(conn net.Conn, closing *sync.WaitGroup) *gatherer {
 // Write implements io.Writer. It blocks while the buffer is full or being sent, so a slow client slows its backends.
 // Its error may be that of an earlier write.
 func (g *gatherer) Write(b []byte) (int, error) {
+	if g.isPaused() {
+		g.flush()
+		return g.conn.Write(b)
+	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	taken := 0
@@ -57,6 +62,23 @@ func (g *gatherer) Write(b []byte) (int, error) {
 		taken += n
 	}
 	return taken, g.err
+}
+
+// pause gives each write a TLS record of its own for a moment. It is for a response before the end of its request, after
+// which net/http resets the stream: libcurl 7.88 loses the status if that reset shares a record with the headers.
+func (g *gatherer) pause() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.resumes = time.Now().Add(time.Second)
+}
+
+func (g *gatherer) isPaused() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if !g.resumes.IsZero() && time.Now().After(g.resumes) {
+		g.resumes = time.Time{}
+	}
+	return !g.resumes.IsZero() && g.err == nil
 }
 
 // send writes the buffer to the connection, and releases it. Calling runtime.Gosched first would gather a little more,

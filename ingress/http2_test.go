@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -19,6 +20,7 @@ import (
 	"time"
 
 	"golang.org/x/net/http2"
+	"golang.org/x/net/http2/hpack"
 )
 
 // countsWrites is a listener that counts the writes to all its connections.
@@ -44,8 +46,16 @@ func (c countedConn) Write(b []byte) (int, error) {
 
 // TestFewWrites: the headers and the body of a small response can share a write. net/http alone needs two.
 func TestFewWrites(t *testing.T) {
+	t.Run("GET", func(t *testing.T) { wantFewWrites(t, http.MethodGet, "") })
+	t.Run("POST", func(t *testing.T) { wantFewWrites(t, http.MethodPost, "x") })
+}
+
+func wantFewWrites(t *testing.T, method, upload string) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // an idle core would send at once
-	_, at := backendServer(t, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "ok") })
+	_, at := backendServer(t, func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.Copy(io.Discard, r.Body) // the client notices errors
+		fmt.Fprint(w, "ok")
+	})
 	s := New(Options{})
 	s.table.Store(newTable(view(t, [][2]string{{"/", "web"}}, service("web", 80, at))))
 	socket, err := net.Listen("tcp", "127.0.0.1:0")
@@ -58,7 +68,11 @@ func TestFewWrites(t *testing.T) {
 
 	const responses = 500
 	for range responses {
-		answer, err := client.Get("http://" + socket.Addr().String())
+		request, err := http.NewRequest(method, "http://"+socket.Addr().String(), strings.NewReader(upload))
+		if err != nil {
+			t.Fatal(err)
+		}
+		answer, err := client.Do(request)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -72,6 +86,49 @@ func TestFewWrites(t *testing.T) {
 	if writes := ln.writes.Load(); writes >= 2*responses {
 		t.Errorf("%d writes for %d responses", writes, responses)
 	}
+}
+
+// TestEarlyResponseIsNotGathered: the headers of a refusal do not share a write with the reset that ends its upload.
+func TestEarlyResponseIsNotGathered(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // an idle core would send at once
+	synctest.Test(t, func(t *testing.T) {
+		front := inMemory(t, func(http.ResponseWriter, *http.Request) {})
+		for range 20 {
+			conn := front.dial()
+			go func() {
+				_, _ = io.WriteString(conn, http2.ClientPreface) // the reader notices errors
+				frames := http2.NewFramer(conn, nil)
+				_ = frames.WriteSettings()
+				var fields bytes.Buffer
+				for _, f := range [][2]string{{":method", "POST"}, {":scheme", "http"}, {":authority", "x"}, {":path", "/?a b"}} {
+					_ = hpack.NewEncoder(&fields).WriteField(hpack.HeaderField{Name: f[0], Value: f[1]})
+				}
+				_ = frames.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: fields.Bytes(), EndHeaders: true})
+			}()
+			var types []http2.FrameType
+			for !slices.Contains(types, http2.FrameRSTStream) {
+				types = typesOfNextWrite(t, conn)
+			}
+			conn.Close()
+			if slices.Contains(types, http2.FrameHeaders) {
+				t.Fatalf("one write has the frames %v", types)
+			}
+		}
+	})
+}
+
+// typesOfNextWrite reads from a pipe, which keeps writes apart.
+func typesOfNextWrite(t *testing.T, pipe net.Conn) (types []http2.FrameType) {
+	written := make([]byte, 1<<16)
+	n, err := pipe.Read(written)
+	if err != nil {
+		t.Fatal(err)
+	}
+	frames := http2.NewFramer(nil, bytes.NewReader(written[:n]))
+	for frame, err := frames.ReadFrame(); err == nil; frame, err = frames.ReadFrame() {
+		types = append(types, frame.Header().Type)
+	}
+	return types
 }
 
 // TestMessagesAreNotHeld: each message of a stream arrives without a later one, and without any timer. The client

@@ -177,6 +177,13 @@ func (d *decrypted) waitsOf(r *http.Request) *waits {
 	return d.client.streamWaits(r)
 }
 
+// respondsEarly precedes the end of a response whose request may not have ended. The connection may be nil.
+func (d *decrypted) respondsEarly() {
+	if d != nil {
+		d.gatherer.pause()
+	}
+}
+
 // halfCloseWait is how long a request goes on after its client has closed its direction, as nc does. net/http takes
 // that for a client that has left.
 const halfCloseWait = 50 * time.Millisecond

@@ -22,6 +22,7 @@ import (
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	fields, size := weigh(r)
 	if fields > mostFields {
+		connOf(r).respondsEarly()
 		refuseFields(w, r)
 		return
 	}
@@ -30,7 +31,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		restoreExpect(r)
 	}
 	guard := guardStalls(w, r)
-	defer guard.end()
+	defer guard.end(r)
 	s.handle(guard, guard.guardBody(r))
 }
 

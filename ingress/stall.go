@@ -91,15 +91,18 @@ func (g *stallGuard) WriteHeader(status int) {
 }
 
 // end leaves the rest of the answer to net/http, which has buffered it.
-func (g *stallGuard) end() {
+func (g *stallGuard) end(r *http.Request) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.ended = true
+	unread := g.body.ReadCloser != nil && !g.body.whole.Load()
 	if g.conn == nil {
-		g.waits.writing.begin() // until the stream is closed
+		g.waits.writing.begin()                               // until the stream is closed
+		if unread && g.body.taken.Load() != r.ContentLength { // a reader may stop at that length
+			connOf(r).respondsEarly()
+		}
 		return
 	}
-	unread := g.body.ReadCloser != nil && !g.body.whole.Load()
 	g.conn.unread.Store(unread)
 	if !unread {
 		return
@@ -155,9 +158,10 @@ func (g *stallGuard) guardBody(r *http.Request) *http.Request {
 type guardedBody struct {
 	io.ReadCloser
 	guard  *stallGuard
-	wanted bool        // it has been read from
-	err    error       // of the last read
-	whole  atomic.Bool // it has been read to its end
+	wanted bool         // it has been read from
+	err    error        // of the last read
+	whole  atomic.Bool  // it has been read to its end
+	taken  atomic.Int64 // bytes so far
 }
 
 // Read implements io.Reader.
@@ -172,6 +176,7 @@ func (b *guardedBody) Read(p []byte) (n int, _ error) {
 	b.guard.waits.reading.begin()
 	defer b.guard.waits.reading.end()
 	n, b.err = b.ReadCloser.Read(p)
+	b.taken.Add(int64(n))
 	b.whole.Store(b.err == io.EOF)
 	return n, b.err
 }
