@@ -4,7 +4,9 @@ package virtio
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -21,7 +23,6 @@ func TestMain(m *testing.M) {
 func plugIn(s *scenario.Scenario) {
 	s.Shell(scenario.Machine, strings.NewReplacer("FIRST", "nsenter --net="+scenario.FirstNetns, "LAB", s.Lab.Name(),
 		"ADDR", s.Lab.Node(1).Addr.String()).Replace(`
-/modprobe virtio_net
 ip -n LAB-node1 link del eth0
 FIRST ip link set eth0 netns /run/netns/LAB-node1
 FIRST ip link set eth1 netns /run/netns/LAB-lan
@@ -32,9 +33,22 @@ ip -n LAB-node1 route add default via 192.168.1.1`))
 	s.Want(s.Run("node1", "ethtool -i eth0"), "driver: virtio_net")
 }
 
+// unplug gives the NICs back. The kernel would do so only when the last user of their namespace has ended.
+func unplug(s *scenario.Scenario) {
+	s.CheckLabs()
+	if err := s.Lab.Kill(s.T().Context(), "node1", syscall.SIGTERM); err != nil {
+		s.T().Fatal(err)
+	}
+	s.Run("node1", "ip link set eth0 netns "+scenario.FirstNetns)
+	s.Existing(s.Lab.Name() + "-lan").Run("ip link set eth1 netns " + scenario.FirstNetns)
+}
+
 // TestSystemFastTunnel: small and large messages arrive intact in both IP versions, whoever computes checksums and
 // segments.
 func TestSystemFastTunnel(t *testing.T) {
+	if out, err := exec.Command("/modprobe", "virtio_net").CombinedOutput(); err != nil { // before the links are listed
+		t.Fatalf("%v: %s", err, out)
+	}
 	s := scenario.Up(t, lab.Options{Nodes: 2, Stopped: true,
 		Nodefile: "network pods 10.244.0.0/16 fd00:10:244::/112\nservices 10.96.0.0/12 fd00:10:96::/108\n"})
 	plugIn(s)
@@ -81,4 +95,5 @@ func TestSystemFastTunnel(t *testing.T) {
 		s.Want(s.Run(node, "nstat -asz UdpInCsumErrors IpInHdrErrors"), `CsumErrors +0 `, `HdrErrors +0 `)
 	}
 	s.Reject(s.Run(scenario.Machine, "dmesg --level err,warn"), "hw csum failure", "bad offload", "WARNING: CPU")
+	unplug(s)
 }
