@@ -237,10 +237,18 @@ func (c *cluster) countRecords(node int, u usage) error {
 			var lease state.LeaseValue
 			ended := r.ID.Kind == state.KindLease && state.Decode(r.Value, &lease) == nil &&
 				(lease.Ended || slices.Contains(c.former, string(lease.Server)))
-			if !r.Deleted && !ended && !slices.Contains(c.former, string(r.ID.Owner)) {
+			if !r.Deleted && !ended && !c.recallsWorkload(r) && !slices.Contains(c.former, string(r.ID.Owner)) {
 				u[string(r.ID.Kind)+" records"]++
 			}
 		}
 	}
 	return nil
+}
+
+// recallsWorkload reports whether a record keeps a former workload's address from being assigned. A node that has left
+// and joined again may still track connections to it, and takes it for a peer of the host for eight days.
+func (c *cluster) recallsWorkload(r state.Record) bool {
+	var f state.Foreign
+	return r.ID.Kind == state.KindForeign && state.Decode(r.Value, &f) == nil &&
+		len(c.former) > 0 && f.Prefix.IsSingleIP() && slices.Contains(c.assigned, f.Prefix.Addr())
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -76,6 +77,7 @@ type cluster struct {
 	nodes      []int
 	disks      map[int]string // the state directories
 	former     []string       // the IDs of replaced nodes
+	assigned   []netip.Addr   // to any workload so far
 	step       int
 	serial     int                  // for the names of workloads
 	rounds     int                  // see the flag

@@ -128,6 +128,7 @@ func (c *cluster) hold(w *workload) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	w.addrs, w.held = addrs, true
+	c.assigned = append(c.assigned, addrs...)
 }
 
 func (c *cluster) detach(w *workload) operation {
