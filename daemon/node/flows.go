@@ -12,8 +12,8 @@ import (
 // cacheMarker is the path of flowcache.Options.Marker.
 func cacheMarker(socket string) string { return strings.TrimSuffix(socket, ".sock") + ".flows" }
 
-// RepairFlows repairs the conntrack entries of the connections that a killed daemon had cached. It also works if a
-// broken Nodefile keeps the next daemon from starting.
+// RepairFlows repairs the conntrack entries of the connections that a killed daemon had cached. If the Nodefile
+// is broken, which keeps the next daemon from starting, it assumes the default socket.
 func RepairFlows(o Options) error {
 	socket := cmp.Or(o.Socket, config.DefaultSocket)
 	if cfg, err := loadConfig(o); err == nil {

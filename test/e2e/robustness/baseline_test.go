@@ -246,7 +246,7 @@ func (c *cluster) countRecords(node int, u usage) error {
 }
 
 // recallsWorkload reports whether a record keeps a former workload's address from being assigned. A node that has left
-// and joined again may still track connections to it, and takes it for a peer of the host for eight days.
+// and joined again may still track a LAN client's connections to it, and takes it for a peer of the host for eight days.
 func (c *cluster) recallsWorkload(r state.Record) bool {
 	var f state.Foreign
 	return r.ID.Kind == state.KindForeign && state.Decode(r.Value, &f) == nil &&
