@@ -237,13 +237,18 @@ SYSTEMD_NSPAWN_API_VFS_WRITABLE=network exec systemd-nspawn -q --settings=no --r
 	--bind=$dir/docker:/var/lib/docker --bind-ro=$share:/share -M $0 --hostname=$host -D $dir/root \
 	-b SYSTEMD_CGROUP_ENABLE_LEGACY_FORCE=1`
 
+// diagnosis is logged for each server of a failed test. Docker is not started for it.
+const diagnosis = `set +e; nodectl status
+systemctl -q is-active docker && timeout 10 docker ps -a --format '{{.Names}}: {{.Status}}'
+journalctl --no-pager -o cat -n 40 -u 'nodenet*'`
+
 func (l *LAN) newServer(i int, layers []string) *Server {
 	srv := &Server{Name: fmt.Sprintf("server%d", i), Addr: fmt.Sprintf("192.168.1.%d", 10+i), lan: l, index: i,
 		dir: l.t.TempDir(), layers: strings.Join(layers, ":")}
 	l.host(prepare, srv.dir, srv.Name, srv.Addr)
 	l.t.Cleanup(func() {
 		if l.t.Failed() && srv.init != "" {
-			out, _ := srv.Try("nodectl status; journalctl --no-pager -o cat -n 40 -u 'nodenet*'")
+			out, _ := srv.Try(diagnosis)
 			l.t.Logf("%s:\n%s", srv.Name, out)
 		}
 		srv.PowerOff()

@@ -33,7 +33,11 @@ func habits(here, there *servers.Server) {
 	here.Run(`docker start two; echo '{"live-restore": true}' | install -D /dev/stdin /etc/docker/daemon.json
 		systemctl kill --kill-whom=main -s HUP docker`)
 	here.Until("docker info | grep 'Live Restore Enabled: true'")
+	// No health check may run during this restart. If dockerd 26 exits in the middle of one, the container's next
+	// stop takes 20 seconds, and later starts end with status 137, also on a host without nodenet.
+	here.Run("docker compose stop api")
 	here.Run("systemctl reset-failed docker; systemctl restart docker; docker rename two three")
+	here.Run("docker compose up -d --wait api")
 	reaches("three")
 	here.Until("docker exec three ping -c 1 -W 1 client")
 	here.Run("docker rm -f three fixed")
