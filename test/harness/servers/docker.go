@@ -1,6 +1,7 @@
 package servers
 
 import (
+	"cmp"
 	"os"
 	"testing"
 
@@ -16,17 +17,20 @@ const (
 	NewDocker Docker = "new" // 28 or newer, of `.ci/docker`
 )
 
+// DockerOfAll returns the version that NODENET_DOCKER gives to all servers, or "".
+func DockerOfAll(t *testing.T) Docker {
+	t.Helper()
+	all := Docker(os.Getenv("NODENET_DOCKER"))
+	if all != "" && all != OldDocker && all != NewDocker {
+		t.Fatalf("NODENET_DOCKER=%s: write %s or %s", all, OldDocker, NewDocker)
+	}
+	return all
+}
+
 // Layers returns the directories that go above the Debian.
 func (d Docker) Layers(t *testing.T) []string {
 	t.Helper()
-	switch all := Docker(os.Getenv("NODENET_DOCKER")); all {
-	case "":
-	case OldDocker, NewDocker:
-		d = all
-	default:
-		t.Fatalf("NODENET_DOCKER=%s: write %s or %s", all, OldDocker, NewDocker)
-	}
-	if d != NewDocker {
+	if cmp.Or(DockerOfAll(t), d) != NewDocker {
 		return nil
 	}
 	return []string{NewDockerLayer(t)}

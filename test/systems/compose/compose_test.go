@@ -67,7 +67,7 @@ func TestSystemCompose(t *testing.T) {
 	lan.Put(filepath.Base(deb), deb)
 	lan.Each(images + "\necho force-unsafe-io >/etc/dpkg/dpkg.cfg.d/test")
 	lan.Servers[0].Run("cp /share/*.deb .")
-	followTutorial(lan)
+	followTutorial(lan, servers.DockerOfAll(t))
 	shareAddresses(s, lan)
 
 	first, last := lan.Servers[0], lan.Servers[2]
@@ -118,11 +118,29 @@ func TestSystemCompose(t *testing.T) {
 const tutorial = "docs/getting-started/docker.md"
 
 // followTutorial goes from three bare servers with Docker to a cluster.
-func followTutorial(lan *servers.LAN) {
-	for page := lan.Read(tutorial); len(page.Steps) > 0; {
+func followTutorial(lan *servers.LAN, all servers.Docker) {
+	page := lan.Read(tutorial)
+	for i := range page.Steps {
+		page.Steps[i].Output = restartAdvice(page.Steps[i].Output, all)
+	}
+	for len(page.Steps) > 0 {
 		page.Follow(page.Steps[0].Section)
 	}
 	lan.Servers[0].Until("nodectl status | grep '3 nodes, 3 alive'")
+}
+
+// restartAdvice adapts the tutorial's output to servers that all have one version of Docker. `node add` recommends a
+// restart for each old Docker, which in the tutorial is that of server2.
+func restartAdvice(output string, all servers.Docker) string {
+	const plain = "joined  Docker, Podman\n"
+	const advised = "joined  Docker, Podman  nodectl runtime setup --restart\n"
+	switch all {
+	case servers.OldDocker:
+		return strings.ReplaceAll(output, plain, advised)
+	case servers.NewDocker:
+		return strings.ReplaceAll(output, advised, plain)
+	}
+	return output
 }
 
 // The README needs no servers of its own, because the tutorial begins with the same commands.
