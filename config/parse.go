@@ -143,7 +143,7 @@ func (p *parser) finish() (*Config, error) {
 	p.check()
 	var servers error
 	if p.env.CheckServers != nil {
-		servers = p.env.CheckServers(p.cfg.Servers)
+		servers = p.env.CheckServers(slices.DeleteFunc(slices.Clone(p.cfg.Servers), hasUnset))
 	}
 	if len(p.faults.list) > 0 || servers != nil {
 		p.saved.report(&p.faults)

@@ -367,6 +367,16 @@ func (x *expander) substitute(t token) string {
 // all others that quote the word.
 const unset = "\x00unset"
 
+// hasUnset reports whether a block has such a word. Its directives are not checked, as their errors would quote it.
+func hasUnset(s Server) bool {
+	return mentionsUnset(Directive{Args: s.Keys, Block: s.Directives})
+}
+
+func mentionsUnset(d Directive) bool {
+	isUnset := func(word string) bool { return strings.Contains(word, unset) }
+	return isUnset(d.Name) || slices.ContainsFunc(d.Args, isUnset) || slices.ContainsFunc(d.Block, mentionsUnset)
+}
+
 // reference is a variable: {$NAME} or {%NAME%}.
 var reference = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\{\$[^}]+\}|\{%[^%]+%\}`) })
 

@@ -17,7 +17,7 @@ import (
 const corednsCompat = "coredns_compat"
 
 // ownDirectives show that a block was written for nodenet.
-var ownDirectives = []string{"blocklist", "cluster", clusterUpstreams, corednsCompat, "ratelimit", "search"}
+var ownDirectives = []string{"blocklist", "cluster", clusterUpstreams, "ratelimit", "search"}
 
 // Deviations returns a line for each block that may come from a Corefile and has another meaning there, and one each
 // for the addresses, the clients and the remaining differences of such blocks. None of them is a fault.
@@ -28,16 +28,14 @@ func Deviations(servers []config.Server) (lines []string) {
 		isOwn := slices.ContainsFunc(b.server.Directives, func(d config.Directive) bool {
 			return slices.Contains(ownDirectives, d.Name)
 		})
-		if !isOwn || b.isWrittenWith(corednsCompat) {
-			pasted = append(pasted, b)
-		}
-		if isOwn {
+		if isOwn && !b.isWrittenWith(corednsCompat) {
 			continue
 		}
+		pasted = append(pasted, b)
 		if len(b.bind) == 0 && len(b.loopback) == 0 {
 			unbound = append(unbound, b)
 		}
-		if !b.has("acl") && (b.has("forward") || b.has("cluster") || b.has("secondary")) {
+		if !b.aclDecidesAll() && (b.has("forward") || b.has("cluster") || b.has("secondary")) {
 			private = append(private, b)
 		}
 		if len(b.deviations) > 0 {
@@ -47,16 +45,27 @@ func Deviations(servers []config.Server) (lines []string) {
 	}
 	if len(unbound) > 0 {
 		lines = append(lines, unbound[0].server.Pos.String()+": unlike in CoreDNS, a block without `bind` listens only "+
-			"on the node's addresses, and not on loopback; for all addresses, add `bind 0.0.0.0 ::` to each block")
+			"on nodenet's own addresses, not on loopback or other interfaces; add `bind 0.0.0.0 ::` to each block, "+
+			"or `bind ADDRESS...` if a server such as systemd-resolved has the same port")
 	}
 	if len(private) > 0 {
 		lines = append(lines, private[0].server.Pos.String()+": unlike in CoreDNS, a block that forwards or has private "+
-			"names serves only trusted clients; for others, add `acl { allow net PREFIX }` to it")
+			"names serves only trusted clients; for others, add `acl { allow net PREFIX }` at its end")
 	}
 	if len(pasted) > 0 {
 		lines = append(lines, remainingNotice(pasted))
 	}
 	return lines
+}
+
+// aclDecidesAll reports whether no query is left to the default, which is trust here and to allow it in CoreDNS.
+func (b *block) aclDecidesAll() bool {
+	for acl := range plugin.Select[interface{ DecidesAll(plugin.Zones) bool }](b.plugins) {
+		if acl.DecidesAll(b.zones) {
+			return true
+		}
+	}
+	return false
 }
 
 // compareWithCoreDNS handles the deviations that belong to no single directive. The block has its plugins.

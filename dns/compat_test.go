@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"nodenet/config"
 )
 
 func TestDeviations(t *testing.T) {
@@ -16,14 +18,47 @@ func TestDeviations(t *testing.T) {
 		"": nil,
 		strings.Replace(pasted, "%s", "coredns_compat\n", 1): {ofAny},
 		strings.Replace(pasted, "%s", "cluster\n", 1):        nil,
+		". {\n coredns_compat\n bind lo\n hosts\n}": {fmt.Sprintf(remains,
+			"the authority section, zone transfers, classes other than IN, the host's own name in /etc/hosts")},
 		strings.Replace(pasted, "%s", "", 1): {"Nodefile:1: example.org: unlike in CoreDNS, `whoami` has the address " +
 			"in the answer section; for CoreDNS's behavior, add `coredns_compat`", ofAny},
-		". {\n coredns_compat\n proxy . 192.0.2.1\n cache\n}": {
+		". {\n coredns_compat\n bind lo\n acl {\n allow\n }\n proxy . 192.0.2.1\n cache\n}": {
 			fmt.Sprintf(remains, "header flags, the authority section, zone transfers, what `cache` keeps"),
 		},
 	} {
 		if diff := cmp.Diff(want, Deviations(servers(t, text))); diff != "" {
 			t.Errorf("%q:\n%s", text, diff)
+		}
+	}
+}
+
+// The notices about addresses and clients stay until a line settles them.
+func TestDeviationsOfAccess(t *testing.T) {
+	type notices struct{ bind, acl bool }
+	for lines, want := range map[string]notices{
+		"":                                       {bind: true, acl: true},
+		"coredns_compat":                         {bind: true, acl: true},
+		"bind lo":                                {acl: true},
+		"acl {\n block net 192.0.2.9\n}":         {bind: true, acl: true},
+		"acl {\n block type AXFR\n}":             {bind: true, acl: true},
+		"acl example.org {\n allow\n}":           {bind: true, acl: true},
+		"acl {\n allow net 10.0.0.0/8\n drop\n}": {bind: true},
+		"acl {\n allow type * net *\n}":          {bind: true},
+	} {
+		said := strings.Join(Deviations(servers(t, ". {\n"+lines+"\n forward . 192.0.2.1\n}")), "\n")
+		got := notices{bind: strings.Contains(said, "add `bind "), acl: strings.Contains(said, "add `acl ")}
+		if got != want {
+			t.Errorf("with %q: %+v, want %+v", lines, got, want)
+		}
+	}
+}
+
+func TestUnsetVariableIsOneError(t *testing.T) {
+	env := config.Env{Hostname: "node1", CheckServers: Validate}
+	for _, text := range []string{". {\n forward . {$UP}\n}", ". {\n cache {\n {$UP}\n }\n}", "{$UP}:53 {\n whoami\n}"} {
+		_, err := config.Parse("Nodefile", strings.NewReader(text), env)
+		if err == nil || !strings.Contains(err.Error(), "variable UP is not set") || strings.Contains(err.Error(), "\n") {
+			t.Errorf("%q: %q", text, err)
 		}
 	}
 }

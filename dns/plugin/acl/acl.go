@@ -130,6 +130,14 @@ func (a *acl) Allows(q *plugin.Query) bool {
 // Refuses reports whether a rule forbids the query.
 func (a *acl) Refuses(q *plugin.Query) bool { return a.rule(q) >= 0 && !a.Allows(q) }
 
+// DecidesAll reports whether each query for some zones matches a rule.
+func (a *acl) DecidesAll(zones plugin.Zones) bool {
+	if slices.ContainsFunc(zones, func(zone string) bool { return a.zones.Match(zone) == "" }) {
+		return false
+	}
+	return slices.ContainsFunc(a.rules, func(r rule) bool { return len(r.types) == 0 && len(r.nets) == 0 })
+}
+
 // Nets returns the prefixes of all rules.
 func (a *acl) Nets() (nets []netip.Prefix) {
 	for _, r := range a.rules {

@@ -97,7 +97,8 @@ func Parse(s *plugin.Setup, d config.Directive) plugin.Plugin {
 // Implied returns the directive of a block that chooses no mode.
 func Implied(s *plugin.Setup) *Local {
 	if slices.Contains(s.Zones, root) || s.Renames { // all names of other zones are forwarded
-		s.Deviates("public upstreams get no private reverse names, nor local-use names unless one upstream is private")
+		s.Deviates("private reverse names skip public and loopback upstreams; local-use names need a private upstream; " +
+			"localhost.DOMAIN, .invalid and .onion are not forwarded")
 	}
 	if s.Compat {
 		return &Local{mode: off}
