@@ -53,5 +53,8 @@ func (p *parser) failUnserved() {
 			end.last, _ = n.Plugin.(zoneFiles)
 		}
 	}
+	if p.Count("view") > 0 { // in CoreDNS it is the last of the chain
+		end.last = nil
+	}
 	b.plugins = append(b.plugins, plugin.Named{Name: corednsCompat, Plugin: end})
 }

@@ -134,7 +134,8 @@ func (a *autopath) Serve(ctx context.Context, q *plugin.Query, next plugin.Handl
 	return first, nil
 }
 
-// searchInBlock walks a path as CoreDNS does: only NXDOMAIN and the SERVFAIL of `hosts` or `template` continue it.
+// searchInBlock walks a path as CoreDNS does: only NXDOMAIN, the SERVFAIL of `hosts` or `template`, and a name outside
+// the block's zone files continue it.
 func searchInBlock(ctx context.Context, q *plugin.Query, base string, search []string, next plugin.Handler) (
 	first *wire.Msg, err error,
 ) {
@@ -145,8 +146,11 @@ func searchInBlock(ctx context.Context, q *plugin.Query, base string, search []s
 			continue
 		}
 		r, err := next(ctx, ask)
-		if r == nil || err != nil {
+		if err != nil {
 			return nil, err
+		}
+		if r == nil {
+			continue
 		}
 		if i == 0 {
 			first = r

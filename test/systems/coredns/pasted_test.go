@@ -51,6 +51,25 @@ func TestSystemPasted(t *testing.T) {
 	}
 }
 
+// CoreDNS's code for a name outside a zone depends on the block's other directives. Few generated Corefiles show that.
+func TestSystemNameOutsideZone(t *testing.T) {
+	b := newBench(t)
+	const zone = "file db.example.org example.org ; "
+	for name, directives := range map[string]string{
+		"alone":    zone,
+		"view":     zone + "view one { ; expr proto() == 'udp' ; } ; ",
+		"autopath": zone + "autopath search.conf ; ",
+		"template": zone + "autopath search.conf ; template IN A example.net { ; rcode SERVFAIL ; } ; ",
+	} {
+		t.Run(name, func(t *testing.T) {
+			queries := []query{"www.example.net A", "www.a.search.example.net A", "none.a.search.example.net A"}
+			if found := b.differences(t, lines(". { ; "+directives+"}"), queries); len(found) > 0 {
+				t.Error(strings.Join(found, "\n"))
+			}
+		})
+	}
+}
+
 // Without `coredns_compat`, a private name reaches a public upstream only if a `forward` or a block names its zone.
 // The exception is older: beside a private upstream, it gets local-use names.
 func TestSystemPrivateNamesStay(t *testing.T) {
