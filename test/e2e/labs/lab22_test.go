@@ -62,7 +62,8 @@ func TestLab22ClassicCorefile(t *testing.T) {
 	s.Want(test.Run("dig +short -x 10.107.37.188"), `^web\.apps\.svc\.cluster\.local\.$`)
 	s.Say("`fallthrough in-addr.arpa`: reverse queries for other addresses are forwarded.")
 	s.Want(test.Run("dig +short -x 203.0.113.10"), `^example\.com\.$`)
-	s.Say("`pods insecure`: the name of any address is that address, whether there is a pod or not.")
+	s.Say("`pods insecure`: in a namespace that is in use, the name of any address is that address, " +
+		"whether there is a pod or not.")
 	s.Want(test.Run("dig +short 10-244-77-7.apps.pod.cluster.local"), `^10\.244\.77\.7$`)
 
 	s.Say("## proxy . /etc/resolv.conf, cache 30\n\nThe record lives 300 s; the cache keeps nothing for longer than 30 s.")
