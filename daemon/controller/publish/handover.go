@@ -51,6 +51,7 @@ func (ps *Ports) CheckIngress(ports ...uint16) error {
 func (ps *Ports) Claim(at netip.AddrPort, open func() error) error {
 	ps.owners.mu.Lock()
 	defer ps.owners.mu.Unlock()
+	ps.owners.want(at)
 	collides := func(s sockets.Socket) bool { return s.Proto != "sctp" && s.Collides(at) }
 	if _, ok := ps.ownerAt(collides); ok {
 		live := ps.programs(func(s sockets.Socket) bool { return s.At.Port() == at.Port() })
@@ -79,14 +80,18 @@ func (ps *Ports) withFormer(found []Conflict, ports []hostPort) []Conflict {
 	}
 	for _, p := range ports {
 		o, ok := ps.ownerAt(p.takes)
-		if ok && !slices.ContainsFunc(found, func(c Conflict) bool { return c.port == p }) {
+		if !ok {
+			continue
+		}
+		ps.owners.want(netip.AddrPortFrom(p.HostAddr, o.At.Port()))
+		if !slices.ContainsFunc(found, func(c Conflict) bool { return c.port == p }) {
 			found = append(found, Conflict{port: p, socket: o.socket(), other: "it is kept for " + o.Name})
 		}
 	}
 	return found
 }
 
-// Handover lets nodenet use ports, and returns who had them. It changes nothing if one is still in use.
+// Handover lets nodenet use ports, and returns who had them. It changes nothing if one has a blocker.
 func (ps *Ports) Handover(ctx context.Context, q api.Handover) ([]api.PortOwner, error) {
 	if len(q.Ports) == 0 || slices.Contains(q.Ports, 0) {
 		return nil, api.Invalid("handover: name one or more ports from 1 to 65535")
@@ -100,20 +105,43 @@ func (ps *Ports) Handover(ctx context.Context, q api.Handover) ([]api.PortOwner,
 	return ps.release(q.Ports, live)
 }
 
-// release forgets the owners of ports, unless one of them is live. The caller holds the mutex of owners.
+// blocker returns the live owner that keeps nodenet from a port. There is none if an address that nodenet wants is
+// only kept for owners that are gone. The caller holds the mutex of owners.
+func (ps *Ports) blocker(port uint16, live []owner) (owner, bool) {
+	i := slices.IndexFunc(live, func(o owner) bool { return o.At.Port() == port })
+	if i < 0 {
+		return owner{}, false
+	}
+	for _, at := range ps.owners.wanted {
+		collides := func(o owner) bool { return o.socket().Collides(at) }
+		if at.Port() != port || !slices.ContainsFunc(ps.owners.list, collides) {
+			continue
+		}
+		if i = slices.IndexFunc(live, collides); i < 0 {
+			return owner{}, false
+		}
+	}
+	return live[i], true
+}
+
+// release forgets the owners of ports that are gone, unless a port has a blocker. The caller holds the mutex of owners.
 func (ps *Ports) release(ports []uint16, live []owner) ([]api.PortOwner, error) {
-	named := func(o owner) bool { return slices.Contains(ports, o.At.Port()) }
-	if i := slices.IndexFunc(live, named); i >= 0 {
-		return nil, api.Errorf(api.CodeExists, "%s still has %s/%s: stop it or move it to another port, then try again",
-			live[i].Name, live[i].At, live[i].Protocol)
+	for _, port := range ports {
+		if o, ok := ps.blocker(port, live); ok {
+			return nil, api.Errorf(api.CodeExists, "%s still has %s/%s: stop it or move it to another port, then try again",
+				o.Name, o.At, o.Protocol)
+		}
+	}
+	gone := func(o owner) bool {
+		return slices.Contains(ports, o.At.Port()) && !slices.ContainsFunc(live, o.samePlace)
 	}
 	was, out := ps.owners.list, []api.PortOwner{}
 	for _, o := range was {
-		if p := (api.PortOwner{Port: o.At.Port(), Protocol: o.Protocol, Owner: o.Name}); named(o) && !slices.Contains(out, p) {
+		if p := (api.PortOwner{Port: o.At.Port(), Protocol: o.Protocol, Owner: o.Name}); gone(o) && !slices.Contains(out, p) {
 			out = append(out, p)
 		}
 	}
-	ps.owners.list = slices.DeleteFunc(slices.Clone(was), named)
+	ps.owners.list = slices.DeleteFunc(slices.Clone(was), gone)
 	if err := ps.owners.save(); err != nil {
 		ps.owners.list = was
 		return nil, err

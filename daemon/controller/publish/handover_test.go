@@ -2,8 +2,10 @@ package publish
 
 import (
 	"context"
+	"errors"
 	"net/netip"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -12,6 +14,7 @@ import (
 	"nodenet/api"
 	"nodenet/config"
 	"nodenet/internal/base/fdstore"
+	"nodenet/spec"
 	"nodenet/test/harness/fake"
 )
 
@@ -85,5 +88,57 @@ func TestDNSAddressStaysWithOwner(t *testing.T) {
 		if (err == nil) != (step.want == "") || err != nil && !strings.Contains(err.Error(), step.want) {
 			t.Errorf("%s beside %s: %v, want %q", step.at, step.socket, err, step.want)
 		}
+	}
+}
+
+// A program that still runs holds back only the addresses that it is in the way of.
+func TestHandoverOfOneAddress(t *testing.T) {
+	const (
+		stub, server = "tcp 127.0.0.1:5300 stub (pid 5)", "tcp 192.0.2.1:5300 server (pid 8)"
+		all, lan     = "0.0.0.0:5300", "192.0.2.1:5300"
+	)
+	claim := func(ps *Ports, at string) error {
+		return ps.Claim(netip.MustParseAddrPort(at), func() error { return nil })
+	}
+	publish := func(ps *Ports, at string) error {
+		p := spec.Publish{Protocol: "tcp", HostAddr: netip.MustParseAddrPort(at).Addr(), HostPort: 5300, Target: workload, Port: 80}
+		if kept := ps.withFormer(nil, []hostPort{{Publish: p}}); len(kept) > 0 {
+			return errors.New(kept[0].cause())
+		}
+		return nil
+	}
+	for name, c := range map[string]struct {
+		open    func(*Ports, string) error
+		waiting []string
+		running []string
+		refusal string
+	}{
+		"listener":          {open: claim, waiting: []string{lan}, running: []string{stub}},
+		"published port":    {open: publish, waiting: []string{lan}, running: []string{stub}},
+		"one of two":        {open: claim, waiting: []string{"127.0.0.1:5300", lan}, running: []string{stub}},
+		"its owner runs":    {open: claim, waiting: []string{lan}, running: []string{stub, server}, refusal: "server still has"},
+		"wildcard is stuck": {open: claim, waiting: []string{all}, running: []string{stub}, refusal: "stub still has"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			_, ps, host := newPorts(t, stub, server)
+			inUse := func() error { return syscall.EADDRINUSE }
+			wantError(t, "wildcard", ps.Claim(netip.MustParseAddrPort(all), inUse), "kept for")
+			for _, at := range c.waiting {
+				wantError(t, at, c.open(ps, at), "kept for")
+			}
+			host.List = c.running
+			former, err := ps.Handover(t.Context(), api.Handover{Ports: []uint16{5300}})
+			wantError(t, "handover", err, c.refusal)
+			if c.refusal != "" {
+				wantError(t, "after the refusal", c.open(ps, lan), "kept for server")
+				return
+			}
+			if want := []api.PortOwner{{Port: 5300, Protocol: "tcp", Owner: "server"}}; !slices.Equal(former, want) {
+				t.Errorf("former owners %v, want %v", former, want)
+			}
+			wantError(t, "the server's address", c.open(ps, lan), "")
+			host.List = nil
+			wantError(t, "while the stub restarts", c.open(ps, "127.0.0.1:5300"), "kept for stub")
+		})
 	}
 }

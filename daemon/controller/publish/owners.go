@@ -43,6 +43,14 @@ type owners struct {
 	list    []owner
 	saved   []owner
 	holders map[sockets.Socket]holder
+	wanted  []netip.AddrPort // where this daemon has tried to listen or publish; without an address: on all
+}
+
+// want adds an address to wanted. The caller holds the mutex.
+func (o *owners) want(at netip.AddrPort) {
+	if !slices.Contains(o.wanted, at) {
+		o.wanted = append(o.wanted, at)
+	}
 }
 
 func (o *owners) load() error {

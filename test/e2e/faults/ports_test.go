@@ -16,8 +16,14 @@ import (
 // holdPort listens on a node, as a program other than nodectl.
 func holdPort(s *scenario.Scenario, node, port string) *scenario.Process {
 	s.T().Helper()
-	p := s.Background(node, "python3 -c \"import socket, signal; s = socket.create_server(('', "+port+")); signal.pause()\"")
-	s.Until(node, "ss -ltn", ":"+port+" ")
+	return holdAddress(s, node, "0.0.0.0", port)
+}
+
+// holdAddress is holdPort for one address.
+func holdAddress(s *scenario.Scenario, node, addr, port string) *scenario.Process {
+	s.T().Helper()
+	p := s.Background(node, "python3 -c \"import socket, signal; s = socket.create_server(('"+addr+"', "+port+")); signal.pause()\"")
+	s.Until(node, "ss -ltn", addr+":"+port+" ")
 	return p
 }
 
@@ -91,4 +97,29 @@ func TestPeerPortStaysWithItsOwner(t *testing.T) {
 	refuses()
 	s.Want(s.Run("node1", "nodectl handover 7946"), `7946/tcp +python3`)
 	start(t, s, "node1")
+}
+
+// TestHandoverBesideAStub: a wildcard has met a server and a stub. With `bind`, the server's address alone is handed over.
+func TestHandoverBesideAStub(t *testing.T) {
+	s := scenario.Up(t, lab.Options{Nodes: 1, Idle: true})
+	prepare(t, s, 1)
+	node := s.Lab.Node(1)
+	addr := node.Addr.String()
+	bind := func(to string) {
+		t.Helper()
+		block := "corp.test {\n    bind " + to + "\n    hosts {\n        192.0.2.7 app.corp.test\n    }\n}\n"
+		must(t, os.WriteFile(filepath.Join(node.Dir, "Nodefile"), []byte(pinned+block), 0o600))
+		must(t, s.Lab.Start(t.Context(), "node1"))
+	}
+	holdAddress(s, "node1", "127.0.0.53", "53")
+	server := holdAddress(s, "node1", addr, "53")
+	bind("0.0.0.0")
+	s.Until("node1", `sh -c "nodectl status || true"`, "kept for python3")
+	kill(t, s, "node1", unix.SIGTERM)
+	bind(addr)
+	s.Until("node1", `sh -c "nodectl status || true"`, "kept for python3")
+	s.Want(s.Fail("node1", "nodectl handover 53"), "python3 still has "+addr+":53")
+	server.Stop()
+	s.Want(s.Run("node1", "nodectl handover 53"), `53/tcp +python3`)
+	s.Until("node1", "dig +short +time=1 +tries=1 app.corp.test @"+addr, "192.0.2.7")
 }
