@@ -82,6 +82,9 @@ func (c *cluster) change(cmdline string) {
 	c.t.Helper()
 	c.Shell("node1", cmdline)
 	c.Run("node1", "nodectl wait --converged")
+	for i := range nodes {
+		c.Applied(i + 1)
+	}
 }
 
 func (c *cluster) restoreService() {
