@@ -1,7 +1,7 @@
 # nodenet. `make help` lists the targets that have a comment after two #.
 
 # Other builds sort before this release until test/releases lists it, and then after it: see docs/internals/releasing.md.
-RELEASE := 0.4.0
+RELEASE := 0.5.0
 RELEASED := $(filter $(RELEASE),$(shell cat test/releases))
 COMMIT := $(shell git describe --always --dirty --exclude '*' 2>/dev/null)
 DEVELOPMENT := $(RELEASE)$(if $(RELEASED),,-dev)$(addprefix +,$(COMMIT))
