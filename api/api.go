@@ -191,8 +191,6 @@ type Peer struct {
 	Encrypted *EncryptedWay `json:"encrypted,omitempty"`
 	// Drained is when the node was drained; zero: it is not.
 	Drained spec.Time `json:"drainedSince,omitzero"`
-
-	OldPeer
 }
 
 // Path is what probes found on the way to another node. The shares of lost packets are
@@ -229,8 +227,6 @@ type NetworkStatus struct {
 	Pool *AddressCounts `json:"pool,omitempty"`
 	// Interfaces is how workloads are connected; empty: by a bridge.
 	Interfaces string `json:"interfaces,omitempty"`
-
-	OldNetworkStatus
 }
 
 // SubsystemStatus is the state of one part of the daemon.
@@ -350,8 +346,6 @@ type AttachRequest struct {
 	// configuration); it exists on this node only.
 	Define  *spec.Network  `json:"define,omitempty"`
 	Publish []spec.Publish `json:"publish,omitempty"` // to the first interface; Target is filled in
-
-	OldAttachRequest
 }
 
 // Description is what a runtime says of a workload after it has started.
@@ -377,8 +371,6 @@ type Attachment struct {
 	spec.Attachment
 	DNS        DNSConfig `json:"dns"`
 	ResolvConf string    `json:"resolvConf"` // content for the workload's /etc/resolv.conf
-
-	OldAttachment
 }
 
 // DNSConfig is the resolver configuration of a workload.
@@ -398,13 +390,6 @@ type DetachRequest struct {
 	Ended bool `json:"ended,omitempty"`
 	// Routes are what a check looks for besides the routes of the network.
 	Routes []spec.Route `json:"routes,omitempty"`
-
-	// Deprecated: use ID.
-	Network string `json:"network,omitempty"`
-	// Deprecated: it has no effect.
-	IfName string `json:"ifName,omitempty"`
-	// Deprecated: it has no effect.
-	Netns string `json:"netns,omitempty"`
 }
 
 // TokenRequest asks for a join credential.
@@ -413,9 +398,6 @@ type TokenRequest struct {
 	Uses int           `json:"uses,omitempty"` // how many nodes may join with it; 0: one
 	// For is HOST or HOST:PORT of the new node, to which the issuer then connects. Empty: the new node connects.
 	For string `json:"for,omitempty"`
-
-	// Deprecated: use TTL.
-	TTLSeconds int64 `json:"ttlSeconds,omitempty"`
 }
 
 // Token is a join credential.
@@ -456,8 +438,6 @@ type DNSAnswer struct {
 	Additional []string      `json:"additional"`
 	Server     string        `json:"server"`
 	Took       spec.Duration `json:"took"`
-
-	OldDNSAnswer
 }
 
 // Results of a Check.

@@ -22,8 +22,7 @@ import (
 // endpoints is about 40 MB of JSON.
 const maxAnswer = 256 << 20
 
-// UserAgent marks the requests of Client. The daemon answers them in today's form, also
-// when they have deprecated fields.
+// UserAgent marks the requests of Client.
 const UserAgent = "nodenet"
 
 // Client talks to the control socket of one node. The zero value is not
@@ -213,7 +212,6 @@ func (c *Client) do(ctx context.Context, method, path string, body, v any) error
 	if err := json.NewDecoder(answer).Decode(v); err != nil {
 		return fmt.Errorf("decode the response to %s %s: %w", method, path, err)
 	}
-	fillDeprecated(v)
 	return nil
 }
 

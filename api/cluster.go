@@ -94,9 +94,6 @@ type ForgetRequest struct {
 	Quarantine spec.Duration `json:"quarantine,omitzero"`
 	// Evict shuts the node out first, so that it may still run.
 	Evict bool `json:"evict,omitempty"`
-
-	// Deprecated: use Quarantine.
-	QuarantineSeconds int64 `json:"quarantineSeconds,omitempty"`
 }
 
 // Evicted is a node that was shut out of the cluster.

@@ -25,8 +25,6 @@ type DNSTry struct {
 	Answer []string      `json:"answer"`
 	Took   spec.Duration `json:"took"`
 	Steps  []DNSStep     `json:"steps"`
-
-	OldDNSAnswer
 }
 
 // DNSStep is a directive that handled the query, or a step of it.
@@ -49,8 +47,6 @@ type DNSStep struct {
 	TTL   spec.Duration `json:"ttl,omitzero"`
 	Error string        `json:"error,omitempty"`
 	Took  spec.Duration `json:"took"` // with everything that it asked in turn
-
-	OldDNSStep
 }
 
 // DNSSource is a record of the cluster that an answer comes from.
@@ -66,18 +62,12 @@ type DNSSource struct {
 type DNSWait struct {
 	DNSQuery
 	Timeout spec.Duration `json:"timeout,omitzero"` // 0: 30s
-
-	// Deprecated: use Timeout.
-	TimeoutMillis int64 `json:"timeoutMillis,omitempty"`
 }
 
 // DNSTopRequest asks what the DNS server is doing.
 type DNSTopRequest struct {
 	Interval spec.Duration `json:"interval,omitzero"` // how long to look, up to a minute; 0: one second
 	Rows     int           `json:"rows,omitempty"`    // how many names and clients at most; 0: 10
-
-	// Deprecated: use Interval.
-	Millis int64 `json:"millis,omitempty"`
 }
 
 // DNSTop is what the DNS server did while it was looked at.
@@ -98,8 +88,6 @@ type DNSTop struct {
 	Every   int        `json:"every"`
 	Names   []DNSCount `json:"names"`
 	Clients []DNSCount `json:"clients"`
-
-	OldDNSTop
 }
 
 // DNSCount is how often something was seen.

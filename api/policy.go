@@ -12,8 +12,6 @@ type Policy struct {
 	Selects int `json:"selects"`
 	// Warnings are signs of a typing mistake, such as a selector that no workload matches.
 	Warnings []string `json:"warnings,omitempty"`
-
-	OldPolicy
 }
 
 // PolicyTest is the fate of new connections between two ends.

@@ -15,9 +15,6 @@ type RotateRequest struct {
 	Abort   bool          `json:"abort,omitempty"`  // drop a new secret that is not used yet
 	Evict   []string      `json:"evict,omitempty"`  // names or IDs of nodes that do not get the new secret
 	Timeout spec.Duration `json:"timeout,omitzero"` // 0: none
-
-	// Deprecated: use Timeout.
-	TimeoutSeconds int64 `json:"timeoutSeconds,omitempty"`
 }
 
 // Rotation is the state of a rotation. Secrets are shown as fingerprints, which reveal

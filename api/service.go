@@ -14,8 +14,6 @@ type Service struct {
 	Total     int              `json:"total"`
 	Backends  []ServiceBackend `json:"backends"`            // found by labels and explicit
 	Announced []Announcement   `json:"announced,omitempty"` // external addresses on a LAN
-
-	OldService
 }
 
 // ServiceBackend is one backend of a service.
@@ -58,9 +56,6 @@ type BackendChange struct {
 	Service string       `json:"service"` // NAME.NAMESPACE
 	Backend spec.Backend `json:"backend"`
 	Remove  bool         `json:"remove,omitempty"`
-
-	// Deprecated: use Backend.Weight.
-	Weight int `json:"weight,omitempty"`
 }
 
 // AdminRequest changes the admin state of one backend.
@@ -72,7 +67,4 @@ type AdminRequest struct {
 	// Drain takes it out or, if false, back in; nil: as it is.
 	Drain    *bool         `json:"drain,omitempty"`
 	Deadline spec.Duration `json:"deadline,omitzero"` // with Drain, whole seconds; 0: none
-
-	// Deprecated: use Deadline.
-	DeadlineSeconds int64 `json:"deadlineSeconds,omitempty"`
 }

@@ -59,10 +59,7 @@ type Options struct {
 	Logger *slog.Logger
 	// Registry receives the metrics and is what the `prometheus` directive
 	// exposes. Nil: a registry of the server's own.
-	Registry interface {
-		prometheus.Registerer
-		prometheus.Gatherer
-	}
+	Registry *prometheus.Registry
 	// ResolvConf is read wherever a directive names /etc/resolv.conf.
 	// Empty: that very file. Other paths are used as they are written.
 	ResolvConf string

@@ -32,13 +32,11 @@ var ServiceSettings = []Setting[Service]{
 			return err
 		},
 		Lines: func(s *Service) []Directive { return lineIf(len(s.Families) > 0, s.Families...) }},
-	{Name: "port", Args: "[NAME] PORT[-LAST][:TARGET][/PROTO] [nodeport PORT]", Repeat: true,
+	{Name: "port", Args: "[NAME] PORT[-LAST][:TARGET][/PROTO]... [nodeport PORT]", Repeat: true,
 		Help: "port or range; TARGET is a number or the name of an endpoint's port",
 		Set: func(s *Service, args []string) error {
-			p, err := parseServicePort(args)
-			if err == nil {
-				s.Ports = append(s.Ports, p)
-			}
+			ports, err := parseServicePorts(args)
+			s.Ports = append(s.Ports, ports...)
 			return err
 		},
 		Lines: func(s *Service) []Directive { return linesOf(s.Ports, ServicePort.words) }},

@@ -20,7 +20,8 @@ func parsePolicy(s string) (string, error) {
 
 // parseFamilies parses the IP versions that a service has addresses of, in any
 // order.
-func parseFamilies(words []string) ([]string, error) {
+func parseFamilies(args []string) ([]string, error) {
+	words := strings.Fields(strings.ReplaceAll(strings.Join(args, " "), ",", " "))
 	for i, w := range words {
 		if _, err := word.OneOf(IPv4, IPv6)(w); err != nil {
 			return nil, err
@@ -69,6 +70,23 @@ func vipText(v4, v6 netip.Addr) string {
 		return v6.String()
 	}
 	return v4.String() + " " + v6.String()
+}
+
+// parseServicePorts parses several plain ports, or one with a name or a node port.
+func parseServicePorts(args []string) (ports []ServicePort, _ error) {
+	for _, arg := range args {
+		if p, err := ParsePort(arg); err == nil {
+			ports = append(ports, p)
+		}
+	}
+	if len(ports) == len(args) {
+		return ports, nil
+	}
+	p, err := parseServicePort(args)
+	if err != nil {
+		return nil, err
+	}
+	return []ServicePort{p}, nil
 }
 
 // parseServicePort parses `[NAME] PORT[-LAST][:TARGET][/PROTO] [nodeport PORT]`.

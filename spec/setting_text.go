@@ -68,7 +68,7 @@ func (s *Setting[T]) linesIn(text string) []string {
 	case s.Commas:
 		return lineBreak().Split(strings.TrimSpace(text), -1)
 	}
-	return listBreak().Split(strings.TrimSpace(text), -1)
+	return listBreak().Split(strings.TrimRight(strings.TrimSpace(text), ", "), -1)
 }
 
 // takesQuotes reports whether double quotes group the words of the setting. In a header's value they are text.

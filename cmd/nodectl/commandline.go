@@ -99,11 +99,7 @@ func hideLabels(text string, mask spec.Mask) string {
 
 // hasSecret reports whether a flag is that of a setting, and the value has a secret of it.
 func hasSecret(f *pflag.Flag, value string) bool {
-	v := f.Value
-	if wrapper, ok := v.(interface{ Unwrap() pflag.Value }); ok {
-		v = wrapper.Unwrap()
-	}
-	s, ok := v.(*settingFlag)
+	s, ok := f.Value.(*settingFlag)
 	return ok && s.hide(value, spec.Hide) != value
 }
 

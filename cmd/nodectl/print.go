@@ -13,13 +13,12 @@ import (
 
 	"nodenet/api"
 	"nodenet/daemon/diag/describe"
-	"nodenet/internal/compat/oldjson"
 	"nodenet/internal/redact"
 	"nodenet/spec"
 )
 
 // apiVersion is in every object that -o json prints. It grows when a key changes its
-// meaning or goes away; new keys may be added at any time.
+// meaning, or goes away without having been deprecated. New keys may be added at any time.
 const apiVersion = 1
 
 // shown returns what the text of a command may show of a response.
@@ -55,7 +54,7 @@ func tableLines(table func(io.Writer)) []string {
 
 // printJSON writes an object, or a list of objects, each with its apiVersion.
 func printJSON(w io.Writer, v any) error {
-	b, err := oldjson.Marshal(v)
+	b, err := json.Marshal(v)
 	if err != nil {
 		return fmt.Errorf("encode the response: %w", err)
 	}

@@ -12,7 +12,6 @@ import (
 
 	"nodenet/api"
 	"nodenet/config/usertext"
-	"nodenet/internal/compat/oldcli"
 	"nodenet/internal/control/watchdog"
 )
 
@@ -181,7 +180,6 @@ gossip; there is no central server.
 	root.AddCommand(c.versionCmd(), c.manCmd(), c.stdioCmd())
 	root.AddCommand(c.daemonCmds()...)
 	c.finish(group(root))
-	oldcli.Extend(root)
 	return root
 }
 

@@ -26,7 +26,6 @@ import (
 	"nodenet/internal/base/fdstore"
 	"nodenet/internal/base/hostaddr"
 	"nodenet/internal/base/reconcile"
-	"nodenet/internal/compat/oldmetrics"
 	"nodenet/internal/paths/neighbor"
 	"nodenet/internal/paths/standby"
 	"nodenet/internal/paths/synprobe"
@@ -106,7 +105,7 @@ func (n *Node) openComponents(reg *prometheus.Registry) (err error) {
 		Moved: func(hostIf string) { n.attachments.Follow(context.Background(), hostIf) }}
 	blocks := &serverBlocks{opts: n.opts, inputs: n.inputs, servers: n.Config.Servers}
 	dnsOptions := dns.Options{
-		Servers: n.Config.Servers, Logger: log("dns"), Registry: oldmetrics.Extend(reg), Ready: n.ready,
+		Servers: n.Config.Servers, Logger: log("dns"), Registry: reg, Ready: n.ready,
 		Resolver: n.Config.ServiceRange.DNS, DockerDNS: dockerDNS, DockerBridge: n.dockerBridges.Has,
 		Part:  n.parts.of("dns"),
 		Trust: n.newTracker(), Explain: sockets.Explain, Neighbors: hostaddr.Neighbors, Ingress: n.hasIngress,

@@ -13,7 +13,6 @@ import (
 	"nodenet/daemon/controller/snapshot"
 	"nodenet/daemon/diag/inventory"
 	"nodenet/daemon/statedir"
-	"nodenet/internal/compat/oldapi"
 	"nodenet/internal/control"
 	"nodenet/internal/state"
 )
@@ -156,7 +155,6 @@ func (n *Node) sections() []section {
 				control.Post(n.kubernetes.Apply)),
 			get(api.PathEndpoints, "List the workloads of all nodes", control.Get(n.endpoints), forwarded),
 			post(api.PathAttach, "Attach a workload", control.Post(n.attachments.Attach), control.OfWorkloads),
-			post(api.PathAllocate, "Allocate an address (deprecated: use attach)", control.Post(n.attachments.Attach)),
 			post(api.PathDetach, "Detach a workload", control.Do(n.attachments.Detach), control.OfWorkloads),
 			post(api.PathCheck, "Compare a workload's interfaces with the kernel",
 				control.Post(n.attachments.Check), readOnly, control.OfWorkloads),
@@ -251,7 +249,7 @@ func (n *Node) routes() control.Routes {
 	routes := control.Routes{}
 	for _, s := range n.sections() {
 		for _, r := range s.Routes {
-			routes[r.Key()] = oldapi.Extend(&n.Env, r)
+			routes[r.Key()] = r
 		}
 	}
 	return routes

@@ -26,7 +26,7 @@ func TestReferenceOfRoutes(t *testing.T) {
 			routes = append(routes, openapi.Route{Route: r, Section: s.Title, Access: whoMay(r)})
 		}
 	}
-	document, page := openapi.Generate(t, "../..", routes)
+	document, page := openapi.Generate(t, routes)
 	for name, want := range map[string]string{"openapi.json": document, "control-routes.md": page} {
 		file := "../../docs/reference/" + name
 		if *update {

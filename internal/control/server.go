@@ -291,11 +291,6 @@ func Stream[T any](w http.ResponseWriter) (send func(T)) {
 	}
 }
 
-// Encoder is a ResponseWriter that makes the JSON of successful answers itself.
-type Encoder interface {
-	Encode(answer any) (json.RawMessage, error)
-}
-
 // answer sends the result of a request. Only callers who are Allowed get its secrets.
 func answer(w http.ResponseWriter, r *http.Request, v any, err error) {
 	if s := auditedBy(w); s != nil && err == nil {
@@ -303,9 +298,6 @@ func answer(w http.ResponseWriter, r *http.Request, v any, err error) {
 	}
 	if err == nil && !Allowed(r.Context()) {
 		v = redact.Value(v)
-	}
-	if e, ok := w.(Encoder); ok && err == nil {
-		v, err = e.Encode(v)
 	}
 	if err != nil {
 		Fail(w, err)

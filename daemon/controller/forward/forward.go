@@ -176,7 +176,6 @@ func (f *Forwarder) answer(ctx context.Context, _ state.NodeID, q request) (resp
 	if err != nil {
 		return response{}, err
 	}
-	r.Header.Set("User-Agent", api.UserAgent)
 	select {
 	case f.served <- struct{}{}:
 		defer func() { <-f.served }()

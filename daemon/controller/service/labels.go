@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"nodenet/internal/compat/oldlabels"
 	"nodenet/internal/controller"
 	"nodenet/internal/controller/labeltypo"
 	"nodenet/internal/health"
@@ -30,10 +29,12 @@ import (
 
 const labelCheck = state.LabelService + "-check"
 
+// mayBeBlank has the settings whose label may come from an unset variable. None of them restricts access.
+var mayBeBlank = []string{"port", "families", "check"}
+
 // labelServices are the services that an endpoint's labels declare. The backends of each
 // are all endpoints of the namespace with that label.
 func labelServices(namespace string, labels map[string]string) (out []spec.Service, _ error) {
-	labels = oldlabels.Translate(labels)
 	if text, ok := labels[state.LabelWeight]; ok {
 		if _, err := word.Number(text, 1, spec.MaxWeight); err != nil {
 			return nil, fmt.Errorf("label %s=%w", state.LabelWeight, err)
@@ -73,6 +74,7 @@ func labelService(namespace string, labels map[string]string, suffix string) (*s
 		text, ok := labels[label]
 		switch {
 		case !ok:
+		case strings.TrimSpace(text) == "" && slices.Contains(mayBeBlank, setting.Name):
 		case name == "":
 			return nil, fmt.Errorf("label %s without %s=NAME: add it", label, by)
 		case setting.Name == "select":
@@ -124,12 +126,16 @@ func (ss *Services) CheckLabels(namespace string, labels map[string]string) erro
 var (
 	labelUnknown = health.Warning("label-unknown")
 	labelNetwork = health.Failure("label-network")
+	labelInvalid = health.Failure("label-invalid")
 )
 
 // LabelStatus shows the labels of this node's workloads that look like nodenet's but have no effect.
 func (ss *Services) LabelStatus(v *state.View) (r health.Report) {
-	var warnings, unused []string
+	var warnings, unused, invalid []string
 	for e := range v.EndpointsOf(ss.Self) {
+		if _, err := labelServices(e.Namespace, e.Labels); err != nil { // another version has attached it
+			invalid = append(invalid, fmt.Sprintf("%s declares no service: %v", e.Title(), err))
+		}
 		unused = append(unused, missingNetworks(v, e)...)
 		for _, typo := range labeltypo.Find(e.Labels) {
 			warnings = append(warnings, e.Title()+": "+typo.Error())
@@ -137,6 +143,8 @@ func (ss *Services) LabelStatus(v *state.View) (r health.Report) {
 	}
 	slices.Sort(warnings)
 	r.AddEach(labelUnknown, slices.Compact(warnings), "correct the label, and create the workload again")
+	slices.Sort(invalid)
+	r.AddEach(labelInvalid, slices.Compact(invalid), "correct the label, and create the workload again")
 	slices.Sort(unused)
 	r.AddEach(labelNetwork, slices.Compact(unused), "connect the workload to that network, or correct the label")
 	return r
@@ -183,7 +191,7 @@ func (ss *Services) declareLabels(ctx context.Context) error {
 func (ss *Services) declared(sn *state.Snapshot) map[string]spec.Service {
 	want, by := map[string]spec.Service{}, map[string]*state.Endpoint{}
 	for _, e := range sn.OwnEndpoints(state.WithOwnLabels) {
-		list, _ := labelServices(e.Namespace, e.Labels) // mistakes were refused when it was attached
+		list, _ := labelServices(e.Namespace, e.Labels) // LabelStatus reports errors
 		for _, s := range list {
 			if only := networkOf(&s, e.Labels); only != "" && only != e.Network {
 				continue

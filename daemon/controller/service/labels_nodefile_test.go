@@ -83,3 +83,16 @@ func TestServiceNetwork(t *testing.T) {
 		}
 	}
 }
+
+// A workload that another version has attached keeps its labels, whether or not this one accepts them.
+func TestInvalidLabelOfARunningWorkload(t *testing.T) {
+	env, ss := newServices(t)
+	e := state.Endpoint{ID: "a/eth0", Name: "a", Network: "pods", Namespace: "default",
+		Addrs:  []netip.Addr{netip.MustParseAddr("10.244.0.2")},
+		Labels: map[string]string{state.LabelService: "web", state.LabelService + "-port": "80,,81"}}
+	env.Put(state.Put(state.Owner, state.KindEndpoint, e.ID, e))
+	status := ss.LabelStatus(env.View()).Line().Error
+	if !strings.Contains(status, "declares no service: label nodenet.io/service-port") {
+		t.Errorf("status %q", status)
+	}
+}

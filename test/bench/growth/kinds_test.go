@@ -65,13 +65,13 @@ var kinds = []kind{
 		return err
 	}},
 	{name: "services by command", n: 100, command: func(d *daemon, i int) error {
-		_, err := d.client.AddService(d.Context(), api.ServiceSpec{Name: fmt.Sprint("web", i), Namespace: "default",
-			Ports: []spec.ServicePort{{Protocol: "tcp", Port: 80}}})
+		_, err := api.Post[api.Service](d.Context(), d.client, api.PathServices, spec.Service{Name: fmt.Sprint("web", i),
+			Namespace: "default", Ports: []spec.ServicePort{{Protocol: "tcp", Port: 80}}})
 		return err
 	}},
 	{name: "names by command", n: 100, command: func(d *daemon, i int) error {
-		_, err := d.client.AddName(d.Context(), api.Name{Name: fmt.Sprintf("host%d.example.test", i), Type: "A",
-			Target: addr(172, 20, i).String()})
+		_, err := api.Post[spec.Name](d.Context(), d.client, api.PathNames, spec.Name{
+			Name: fmt.Sprintf("host%d.example.test", i), Type: "A", Target: addr(172, 20, i).String()})
 		return err
 	}},
 }

@@ -68,7 +68,7 @@ var theirs = map[string][]string{
 	"go.etcd.io/bbolt":                   {"internal/state/disk"},
 	"github.com/coredns/caddy":           {"config"},
 	"github.com/insomniacslk/dhcp":       {"dhcp"},
-	"github.com/spf13/cobra":             {"cmd", "internal/compat/oldcli"},
+	"github.com/spf13/cobra":             {"cmd"},
 	"github.com/google/go-cmp":           {}, // tests only
 	"github.com/rogpeppe/go-internal":    {},
 	"github.com/getkin/kin-openapi":      {},

@@ -14,7 +14,6 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/control"
-	"nodenet/spec"
 	"nodenet/test/repo/surface/sample"
 )
 
@@ -36,17 +35,9 @@ const introduction = "The HTTP API of a nodenet node, on the Unix socket /run/no
 	"Clients must ignore unknown keys in responses. The daemon refuses unknown keys in requests. " +
 	"See control-socket.md for access and error codes. `make golden` generates this file."
 
-// allocateRequest is the body of the deprecated route allocate, which has no current form.
-type allocateRequest struct {
-	spec.Attachment
-	oneInterface
-}
-
-type oneInterface = api.OldAttachRequest
-
-// Generate returns the OpenAPI document and the Markdown page. root is the top of the source tree.
-func Generate(t *testing.T, root string, routes []Route) (document, page string) {
-	s, bodies := newSchemas(t, root), sample.Routes()
+// Generate returns the OpenAPI document and the Markdown page.
+func Generate(t *testing.T, routes []Route) (document, page string) {
+	s, bodies := newSchemas(t), sample.Routes()
 	doc := &openapi3.T{
 		OpenAPI: "3.0.3", // more client generators support it than 3.1
 		Info:    &openapi3.Info{Title: "nodenet control socket", Version: "1", Description: introduction},
@@ -100,8 +91,6 @@ func operation(s *schemas, r Route, request, response reflect.Type) *openapi3.Op
 		media, result = Stream, "A stream with one such object on each line. After a failure, the last has the key error."
 	case r.Path() == api.PathForward:
 		response, result = reflect.TypeFor[json.RawMessage](), "The response of the forwarded route."
-	case request == reflect.TypeFor[oneInterface]():
-		request, op.Deprecated = reflect.TypeFor[allocateRequest](), true
 	}
 	if request != nil {
 		schema := s.of(request)

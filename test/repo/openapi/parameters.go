@@ -32,7 +32,7 @@ var placeholders = map[string]struct {
 	"CURSOR":            {text(), "Only events after this cursor, from an earlier response of the same node."},
 	"END":               {text(), "An IP address, or NAME.NAMESPACE of a workload or a service."},
 	"EVENT":             {text(), "Only events of this kind: `" + strings.Join(api.EventKinds(), "`, `") + "`."},
-	"HOST_PORT":         {text(), "The key of the published port, as listed by GET."},
+	"HOST_PORT":         {text(), "[HOSTADDR:]PORT[-LAST]/PROTO, such as 8080/tcp or [::1]:53/udp."},
 	"ID":                {text(), "The ID of the object."},
 	"JSON":              {text(), "The body of the forwarded request."},
 	"KIND":              {text(), "The kind of the target, such as " + strings.Join(api.TrailKinds, ", ") + "."},
@@ -49,7 +49,8 @@ var placeholders = map[string]struct {
 	"PROTOCOL":          {text().WithEnum("tcp", "udp", "sctp"), "The transport protocol."},
 	"QUORUM": {text().WithEnum(api.QuorumMajority, api.QuorumAll),
 		"Wait until these nodes have stored this node's current cluster state. Nodes that are down count too."},
-	"RECORD":      {text(), "A name, for all its records, or the key of one record."},
+	"RECORD": {text(), "A name, for all its records, or NAME TYPE TARGET for one address or text. " +
+		"Above 512 bytes, TARGET is its SHA-256 in hex."},
 	"REVISION":    {unsigned(), "Wait until this node has applied this revision."},
 	"ROUTE":       {text(), "HOST, HOST/PATH or /PATH. An exact path ends in $."},
 	"ROWS":        {unsigned().WithMax(api.MaxDNSStatsRows), "The number of top names and clients. Default: 10."},

@@ -4,18 +4,13 @@ import (
 	"cmp"
 	"encoding"
 	"encoding/json"
-	"go/ast"
-	"go/parser"
-	"go/token"
 	"net/netip"
-	"path/filepath"
 	"reflect"
 	"strings"
 	"testing"
 
 	"github.com/getkin/kin-openapi/openapi3"
 
-	"nodenet/internal/compat/oldjson"
 	"nodenet/spec"
 )
 
@@ -40,16 +35,15 @@ var encoded = map[reflect.Type]struct {
 	reflect.TypeFor[json.RawMessage](): {"AnyValue", openapi3.NewSchema(), "Any JSON value."},
 }
 
-// schemas derives schemas from Go types, by the rules of encoding/json and package oldjson.
+// schemas derives schemas from Go types, by the rules of encoding/json.
 type schemas struct {
-	t          *testing.T
-	named      openapi3.Schemas
-	types      map[string]reflect.Type // of the named structs
-	deprecated map[string]bool         // by PACKAGE.TYPE.FIELD
+	t     *testing.T
+	named openapi3.Schemas
+	types map[string]reflect.Type // of the named structs
 }
 
-func newSchemas(t *testing.T, root string) *schemas {
-	return &schemas{t, openapi3.Schemas{}, map[string]reflect.Type{}, deprecatedFields(t, filepath.Join(root, "api"))}
+func newSchemas(t *testing.T) *schemas {
+	return &schemas{t, openapi3.Schemas{}, map[string]reflect.Type{}}
 }
 
 func (s *schemas) of(t reflect.Type) *openapi3.SchemaRef {
@@ -101,21 +95,19 @@ func (s *schemas) object(t reflect.Type) *openapi3.SchemaRef {
 		schema := openapi3.NewObjectSchema()
 		s.named[name], s.types[name] = schema.NewRef(), t
 		s.addFields(schema, t)
-		s.addOldKeys(schema, t)
 	} else if s.types[name] != t {
 		s.t.Fatalf("%s: another type has the schema name %s", t, name)
 	}
 	return openapi3.NewSchemaRef(schemaPath+name, s.named[name].Value)
 }
 
-// addFields leaves out deprecated fields: a request with one gets its response in an older form (package oldapi).
 func (s *schemas) addFields(to *openapi3.Schema, t reflect.Type) {
 	var embedded []reflect.Type
 	for f := range t.Fields() {
 		tag, options, _ := strings.Cut(f.Tag.Get("json"), ",")
 		key := cmp.Or(tag, f.Name)
 		switch {
-		case tag == "-" || s.deprecated[t.String()+"."+f.Name]:
+		case tag == "-":
 		case f.Anonymous && tag == "":
 			embedded = append(embedded, f.Type)
 		case !f.IsExported() || to.Properties[key] != nil:
@@ -145,23 +137,6 @@ func (s *schemas) optional(t reflect.Type) *openapi3.SchemaRef {
 	return schema
 }
 
-// addOldKeys adds the keys that responses keep for the clients of earlier releases.
-func (s *schemas) addOldKeys(to *openapi3.Schema, t reflect.Type) {
-	added := oldjson.AddedKeys(t)
-	if added == nil {
-		return
-	}
-	old := openapi3.NewObjectSchema()
-	s.addFields(old, added)
-	for key, p := range old.Properties {
-		if p.Ref != "" { // OpenAPI 3.0 ignores the siblings of $ref
-			p = (&openapi3.Schema{AllOf: openapi3.SchemaRefs{p}}).NewRef()
-		}
-		p.Value.Deprecated, p.Value.ReadOnly = true, true
-		to.Properties[key] = cmp.Or(to.Properties[key], p)
-	}
-}
-
 // requireNothing is for the schemas of a request. The daemon fills in defaults, so Go's tags do not show what it needs.
 func requireNothing(s *openapi3.SchemaRef) {
 	if s == nil {
@@ -173,33 +148,4 @@ func requireNothing(s *openapi3.SchemaRef) {
 	for _, p := range s.Value.Properties {
 		requireNothing(p)
 	}
-}
-
-// deprecatedFields finds a package's fields with a "Deprecated:" comment, and its embedded structs named Old….
-func deprecatedFields(t *testing.T, dir string) map[string]bool {
-	files, err := filepath.Glob(filepath.Join(dir, "*.go"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	found := map[string]bool{}
-	for _, name := range files {
-		file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.ParseComments)
-		if err != nil {
-			t.Fatal(err)
-		}
-		var owner string
-		for node := range ast.Preorder(file) {
-			switch n := node.(type) {
-			case *ast.TypeSpec:
-				owner = file.Name.Name + "." + n.Name.Name + "."
-			case *ast.Field:
-				if id, ok := n.Type.(*ast.Ident); ok && n.Names == nil && strings.HasPrefix(id.Name, "Old") {
-					found[owner+id.Name] = true
-				} else if n.Names != nil && strings.Contains(n.Doc.Text(), "Deprecated:") {
-					found[owner+n.Names[0].Name] = true
-				}
-			}
-		}
-	}
-	return found
 }

@@ -24,23 +24,7 @@ var (
 //	command nodectl service add
 //	command nodectl service: alias svc
 //	flag nodectl service add: --port VALUE
-func commands(s *scenario.Scenario, listed []string) []string {
-	lines := help(s, "nodectl")
-	// Help does not show the flags of earlier releases.
-	for _, flag := range after("flag ", listed) {
-		if slices.Contains(lines, "flag "+flag) {
-			continue
-		}
-		command, rest, _ := strings.Cut(flag, ": ")
-		name := strings.Fields(rest)[0]
-		if out, err := s.Exec(scenario.Machine, command+" --help "+name); err == nil {
-			lines = append(lines, "flag "+command+": "+name)
-		} else if strings.Contains(out, "flag needs an argument") {
-			lines = append(lines, "flag "+command+": "+name+" VALUE")
-		}
-	}
-	return lines
-}
+func commands(s *scenario.Scenario, _ []string) []string { return help(s, "nodectl") }
 
 func help(s *scenario.Scenario, command string) []string {
 	lines := []string{"command " + command}

@@ -11,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/internal/compat/oldjson"
 	"nodenet/internal/lab"
 	"nodenet/test/harness/scenario"
 	"nodenet/test/repo/surface/sample"
@@ -62,7 +61,7 @@ func fullAnswers(t *testing.T) string {
 
 // marshal encodes as the daemon and the commands do.
 func marshal(t *testing.T, v any) []byte {
-	b, err := oldjson.Marshal(v)
+	b, err := json.Marshal(v)
 	must(t, err)
 	return b
 }

@@ -27,10 +27,10 @@ var (
 //
 //	metric nodenet_dns_queries_total counter
 //	metric nodenet_dns_queries_total{rcode}
-func metrics(s *scenario.Scenario, listed []string) (lines []string) {
+func metrics(s *scenario.Scenario, _ []string) (lines []string) {
 	expected := inSource(s.T(), metricInSource)
 	documented := documentedMetrics(s.T())
-	for _, rest := range after("metric ", slices.Concat(listed, documented)) {
+	for _, rest := range after("metric ", documented) {
 		if name, _, typed := strings.Cut(rest, " "); typed {
 			expected = append(expected, name)
 		}

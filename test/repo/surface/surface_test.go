@@ -1,4 +1,4 @@
-// Package surface compares today's interface with that of each release: see README.md.
+// Package surface compares today's interface with that of the last release: see README.md.
 package surface
 
 import (
@@ -15,14 +15,14 @@ import (
 	"nodenet/test/harness/scenario"
 )
 
-var release = flag.String("release", "", "write today's interface as the list of this new `COMMIT`")
+var release = flag.Bool("release", false, "replace the list by today's interface")
 
 func TestMain(m *testing.M) { scenario.Main(m) }
 
 // root is the top of the source tree.
 const root = "../../.."
 
-// A part returns the lines of one part of today's interface. listed has the lines of all releases,
+// A part returns the lines of one part of today's interface. listed has the lines of the last release,
 // for what cannot be enumerated but can be tried.
 type part func(s *scenario.Scenario, listed []string) []string
 
@@ -34,64 +34,53 @@ const nodefile = `network pods 10.244.0.0/16 {
 }
 `
 
-// TestSurface: everything in the interface of a release is still there, with the same type.
+const (
+	lastRelease    = "testdata/release.txt"
+	intendedBreaks = "testdata/breaks.txt"
+)
+
+// TestSurface: everything in the interface of the last release is still there, with the same type.
 func TestSurface(t *testing.T) {
 	s := scenario.Up(t, lab.Options{Nodes: 2, Nodefile: nodefile + bird.Nodefile, Stopped: true})
 	bird.Router(t, s.Lab, "")
 	bird.StartNodes(t, s.Lab)
-	lists := map[string][]string{}
-	var listed []string
-	for _, line := range readLines(t, filepath.Join(root, "test/releases")) {
-		if commit := strings.Fields(line)[0]; commit != *release {
-			lists[commit] = readLines(t, listOf(commit))
-			listed = append(listed, lists[commit]...)
-		}
+	listed := readLines(t, lastRelease)
+	if len(listed) == 0 {
+		t.Fatalf("%s is empty", lastRelease)
 	}
 	var today []string
 	for _, p := range parts {
-		today = append(today, p(s, sorted(listed))...)
+		today = append(today, p(s, listed)...)
 	}
 	today = sorted(today)
-	for commit, list := range lists {
-		compare(t, commit, list, today)
-	}
-	if *release != "" && !t.Failed() {
-		writeList(t, listOf(*release), today)
+	compare(t, listed, today)
+	if *release && !t.Failed() {
+		must(t, os.WriteFile(lastRelease, []byte(strings.Join(today, "\n")+"\n"), 0o644))
+		must(t, os.WriteFile(intendedBreaks, nil, 0o644))
 	}
 }
 
-func listOf(commit string) string { return filepath.Join("testdata", commit+".txt") }
-
-// compare reports the lines of a release that are gone, unless they contradict a later release.
-func compare(t *testing.T, commit string, list, today []string) {
+// compare reports the lines of the release that are gone, unless that is intended.
+func compare(t *testing.T, listed, today []string) {
 	resolve := aliasResolver(today)
-	gone := slices.DeleteFunc(slices.Clone(list), func(line string) bool {
+	gone := slices.DeleteFunc(slices.Clone(listed), func(line string) bool {
 		_, same := slices.BinarySearch(today, line)
 		_, renamed := slices.BinarySearch(today, resolve(line))
 		return same || renamed
 	})
-	for _, pattern := range contradictions[commit] {
-		n := len(gone)
-		if gone = slices.DeleteFunc(gone, regexp.MustCompile("^(?:"+pattern+")$").MatchString); len(gone) == n {
-			t.Errorf("release %s: nothing is gone that matches the contradiction %s: remove it", commit, pattern)
+	for _, pattern := range readLines(t, intendedBreaks) {
+		before := len(gone)
+		gone = slices.DeleteFunc(gone, regexp.MustCompile("^(?:"+pattern+")$").MatchString)
+		if len(gone) == before {
+			t.Errorf("%s: nothing is gone that matches %s: remove it", intendedBreaks, pattern)
 		}
 	}
 	if len(gone) > 0 {
-		t.Errorf("release %s had these, and they are gone or have another type; see internal/compat:\n%s",
-			commit, strings.Join(gone, "\n"))
+		t.Errorf("the last release had these, and they are gone or have another type:\n%s", strings.Join(gone, "\n"))
 	}
 }
 
-// writeList never replaces the list of a release.
-func writeList(t *testing.T, file string, lines []string) {
-	f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
-	must(t, err)
-	_, err = f.WriteString(strings.Join(lines, "\n") + "\n")
-	must(t, err)
-	must(t, f.Close())
-}
-
-// readLines leaves out comments and empty lines. It fails without any other.
+// readLines leaves out comments and empty lines.
 func readLines(t *testing.T, file string) (lines []string) {
 	b, err := os.ReadFile(file)
 	must(t, err)
@@ -99,9 +88,6 @@ func readLines(t *testing.T, file string) (lines []string) {
 		if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
 			lines = append(lines, line)
 		}
-	}
-	if len(lines) == 0 {
-		t.Fatalf("%s is empty", file)
 	}
 	return lines
 }

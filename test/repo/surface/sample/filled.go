@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"net/netip"
 	"reflect"
-	"strings"
 	"time"
 
 	"nodenet/spec"
@@ -27,9 +26,6 @@ func Filled[T any]() (v T) {
 	fill(reflect.ValueOf(&v).Elem(), 0)
 	return v
 }
-
-// deprecated reports the old fields of package api, which internal/compat derives from the others.
-func deprecated(f reflect.StructField) bool { return f.Anonymous && strings.HasPrefix(f.Name, "Old") }
 
 func fill(v reflect.Value, depth int) {
 	switch v.Interface().(type) {
@@ -59,7 +55,7 @@ func fill(v reflect.Value, depth int) {
 	switch v.Kind() {
 	case reflect.Struct:
 		for i := range v.NumField() {
-			if f := v.Type().Field(i); f.IsExported() && f.Tag.Get("json") != "-" && !deprecated(f) {
+			if f := v.Type().Field(i); f.IsExported() && f.Tag.Get("json") != "-" {
 				fill(v.Field(i), depth)
 			}
 		}

@@ -81,7 +81,6 @@ func Routes() map[string]Route {
 		"GET /v1/firewall":                get[[]api.Firewall](),
 		"POST /v1/firewall":               post[api.FirewallRequest, api.Changes](),
 		"POST /v1/attach":                 post[api.AttachRequest, api.Attachment](),
-		"POST /v1/allocate":               post[api.OldAttachRequest, api.Attachment](),
 		"POST /v1/adopt":                  post[api.AdoptRequest, []api.Adopted](),
 		"POST /v1/detach":                 post[api.DetachRequest, api.Empty](),
 		"POST /v1/check":                  post[api.DetachRequest, api.Attachment](),
