@@ -140,11 +140,11 @@ type Status struct {
 	Encryption string `json:"encryption,omitempty"`
 	// Drained is when this node was drained; zero: it is not.
 	Drained spec.Time `json:"drainedSince,omitzero"`
-	// Problems is all that is wrong, failures first. It is nil in the response of an older node.
+	// Problems is all that is wrong, failures first.
 	Problems []Problem `json:"problems"`
 	// BGP has a session for each peer of the bgp block.
 	BGP []BGPSession `json:"bgp,omitempty"`
-	// DockerDNS is empty without Docker, and in the response of an older node.
+	// DockerDNS is empty without Docker.
 	DockerDNS DockerDNS `json:"dockerDns,omitempty"`
 }
 

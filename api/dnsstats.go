@@ -33,7 +33,7 @@ type DNSStats struct {
 
 	Upstreams []DNSUpstreamHealth `json:"upstreams"`         // now
 	Nodes     int                 `json:"nodes"`             // how many were counted
-	Missing   []string            `json:"missing,omitempty"` // nodes that are down, run an older release, or did not respond
+	Missing   []string            `json:"missing,omitempty"` // nodes that are down or did not respond
 }
 
 // DNSTotals counts the queries that got a response. The other counts are parts of Queries.

@@ -22,7 +22,7 @@ type History struct {
 	Time    spec.Time `json:"time"`              // in the last minute of each series, which is not over yet
 	Series  []Series  `json:"series"`            // sorted; those without traffic are left out
 	Nodes   int       `json:"nodes"`             // how many were counted
-	Missing []string  `json:"missing,omitempty"` // nodes that are down, run an older release, or did not respond
+	Missing []string  `json:"missing,omitempty"` // nodes that are down or did not respond
 	Partial []string  `json:"partial,omitempty"` // nodes whose daemon started within the hour
 	// Truncated is set if there were too many routes. The totals include those that are left out.
 	Truncated bool `json:"truncated,omitempty"`

@@ -33,7 +33,6 @@ func (q Quorum) Of(members int) int {
 // each step. The error lists the nodes that lack records.
 func (c *Client) WaitFor(ctx context.Context, q Quorum, timeout time.Duration,
 	progress func(Progress)) (Progress, error) {
-	// An older daemon ignores the quorum, and waits for the live nodes.
 	p, err := c.wait(ctx, url.Values{"for": {string(q)}, "converged": {"true"}, "timeout": {timeout.String()}}, progress)
 	if err == nil && p.Holding < q.Of(p.Nodes+len(p.Dead)) {
 		err = Errorf(CodeNotReady, "%s: upgrade the daemon, which cannot wait for nodes that are down", &p)

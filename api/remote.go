@@ -71,7 +71,7 @@ type Summary struct {
 	// Problems are those of this node, one line each. The first 20 are listed. In a NodeSummary, a line before them
 	// tells if it misses nodes that the asking one sees alive.
 	Problems []string `json:"problems"`
-	// Findings are the first 20 of Status.Problems that no other one causes. It is nil for an older node.
+	// Findings are the first 20 of Status.Problems that no other one causes.
 	Findings []Problem `json:"findings"`
 }
 

@@ -60,7 +60,7 @@ type NodeExposure struct {
 type ExposureSource struct {
 	Kind string `json:"kind"`           // internet, lan, device, or prefix: one that a rule or setting names
 	Name string `json:"name,omitempty"` // of the device, or of the interface to the LAN or internet
-	// Interface is the one on which their packets arrive; empty for a device, and from a node of an earlier release.
+	// Interface is the one on which their packets arrive; empty for a device.
 	Interface string `json:"interface,omitempty"`
 	// ViaRouter marks a further entry for the same clients: they arrive on Interface if a router passes their packets.
 	ViaRouter bool `json:"viaRouter,omitempty"`

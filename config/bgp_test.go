@@ -41,7 +41,12 @@ func TestBGP(t *testing.T) {
 }
 
 func TestZoneNamedBGP(t *testing.T) {
-	c, err := Parse("Nodefile", strings.NewReader("bgp {\nforward . 192.0.2.1\n}\n"), docsEnv())
+	const body = " {\nforward . 192.0.2.1\n}\n"
+	_, err := Parse("Nodefile", strings.NewReader("bgp"+body), docsEnv())
+	if err == nil || !strings.Contains(err.Error(), "write `bgp.`") {
+		t.Errorf("without a dot: %v", err)
+	}
+	c, err := Parse("Nodefile", strings.NewReader("bgp."+body), docsEnv())
 	if err != nil || c.BGP != nil {
 		t.Fatalf("got %+v, %v", c, err)
 	}

@@ -80,14 +80,15 @@ func (k *blockKind) usage() string {
 // block reads a block by its kind.
 func (p *parser) block(b block) {
 	i := slices.IndexFunc(blockKinds, func(k blockKind) bool { return k.word == b.keys[0] })
-	// Earlier releases take "bgp" for a DNS zone, and their Nodefiles keep that meaning.
-	zone := b.keys[0] == "bgp" && len(b.body) > 0 &&
-		!slices.ContainsFunc(b.body, func(d Directive) bool { return b.takes(d.Name) })
-	if i < 0 || zone {
+	if i < 0 {
 		p.server(b)
 		return
 	}
 	k := &blockKinds[i]
+	if k.word == "bgp" && len(b.body) > 0 && !slices.ContainsFunc(b.body, func(d Directive) bool { return b.takes(d.Name) }) {
+		p.faults.add(b.pos, b.name(), "it has no directive of BGP: if this is a DNS zone, write `bgp.`")
+		return
+	}
 	p.hasKeys(b, k)
 	b.keys = append(b.keys, make([]string, len(strings.Fields(k.keys)))...) // missing ones are empty
 	k.parse(p, b)

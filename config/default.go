@@ -116,8 +116,8 @@ func DefaultCache() Directive {
 	return all[slices.IndexFunc(all, func(d Directive) bool { return d.Name == "cache" })]
 }
 
-// completePackaged lets the block of packaging/Nodefile follow the cluster's settings, as the default block does. An
-// upgrade never replaces that file, so the copies of earlier releases lack the directives.
+// completePackaged lets the block that release 0.4.0 packaged follow the cluster's settings, as its manual promises.
+// Without this, each edited copy of that Nodefile would stop blocking names.
 func completePackaged(s *Server) {
 	const upstreams, blocking = "cluster_upstreams", "blocklist"
 	for _, d := range defaultServer().Directives {

@@ -8,7 +8,7 @@ func (s Server) HasDefaultHosts() bool {
 	for _, d := range defaultServer().Directives {
 		at := slices.IndexFunc(s.Directives, func(own Directive) bool { return own.Name == d.Name })
 		switch {
-		case d.Name == "cluster_upstreams", d.Name == "blocklist": // the packaged file implies them
+		case d.Name == "cluster_upstreams", d.Name == "blocklist": // see completePackaged
 		case at < 0, d.Name == "hosts" && !SameWords(s.Directives[at], d):
 			return false
 		}

@@ -12,6 +12,7 @@ func TestPackagedServerBlock(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	data = regexp.MustCompile(`    (cluster_upstreams|blocklist)\n`).ReplaceAll(data, nil) // as 0.4.0 packaged it
 	const both = "cluster_upstreams blocklist"
 	for name, c := range map[string]struct{ old, now, want string }{
 		"unchanged":          {want: both},

@@ -240,16 +240,6 @@ const rewriteRecipe = `network home 192.168.1.0/24 {
 }
 `
 
-func TestRewriteRecipe(t *testing.T) {
-	text := strings.Replace(rewriteRecipe, "9.9.9.9", upstreamWith(t).Addr.String(), 1)
-	names := append([]string{"tv.home.pod.cluster.local 192.168.1.7"}, homeNames...)
-	s := running(t, Options{Servers: servers(t, text)}, homeView(t, "home.arpa", names...))
-	wantResponses(t, s, homeZone)
-	wantResponses(t, s, map[string]string{
-		"tv.home.arpa": "192.168.1.7", "laptop.home.arpa AAAA": "NOERROR home.arpa.",
-	})
-}
-
 // TestSharedDomain: the names that another server has in a LAN's domain stay its own.
 func TestSharedDomain(t *testing.T) {
 	for _, domain := range []string{"example.com", "corp.local"} {

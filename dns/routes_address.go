@@ -111,7 +111,7 @@ func floatingIn(v *state.View, lans []netip.Prefix) netip.Addr {
 }
 
 // otherWebUI returns the address of another live node that serves the web UI, or the zero value. One in some LANs comes
-// first. A node of an earlier release does not record whether it serves, so it follows those that do.
+// first. A node that has not recorded yet whether it serves follows those that do.
 func otherWebUI(v *state.View, lans []netip.Prefix) netip.Addr {
 	var serving, unknown []netip.Addr
 	for i := range v.Nodes {

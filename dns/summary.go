@@ -27,14 +27,6 @@ const (
 // Summary describes the server blocks for the node's record. The caller must not change it.
 func (s *Server) Summary() *state.NodeDNS { return s.summary.Load() }
 
-// Servers returns the server blocks that are in force, with the cluster's upstreams.
-func (s *Server) Servers() (servers []config.Server) {
-	for _, b := range s.live.Load().blocks {
-		servers = append(servers, b.server)
-	}
-	return servers
-}
-
 // SummaryChanged receives after Summary has changed.
 func (s *Server) SummaryChanged() <-chan struct{} { return s.resummarized }
 

@@ -178,7 +178,7 @@ func (g *Gossip) due(rotate bool) (out []string, settled bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now, slack := time.Now(), g.lag.slack()
-	full := g.large() && g.meshSize() >= maxMesh
+	full := g.large() && len(g.links) >= maxMesh
 	settled = true
 	var lost, back, spare, joiners []string
 	dialing := 0
@@ -206,9 +206,9 @@ func (g *Gossip) due(rotate bool) (out []string, settled bool) {
 		// As many as are missing: what is dialed beyond that is soon closed again.
 		rand.Shuffle(len(out), func(i, j int) { out[i], out[j] = out[j], out[i] })
 		g.preferLive(out)
-		missing := maxMesh - g.meshSize()
-		if slack > 0 && g.meshSize() > 0 {
-			missing = min(1, maxMesh/2-g.meshSize())
+		missing := maxMesh - len(g.links)
+		if slack > 0 && len(g.links) > 0 {
+			missing = min(1, maxMesh/2-len(g.links))
 		}
 		out = out[:min(len(out), max(0, missing-dialing))]
 	}
@@ -235,7 +235,7 @@ func (g *Gossip) due(rotate bool) (out []string, settled bool) {
 	}
 	if full && rotate {
 		// A new partner or fewer old ones, so that no clique keeps to itself.
-		if g.meshSize() == maxMesh && len(spare) > 0 && slack == 0 && rand.IntN(newPartnerEvery) == 0 {
+		if len(g.links) == maxMesh && len(spare) > 0 && slack == 0 && rand.IntN(newPartnerEvery) == 0 {
 			out = append(out, spare[rand.IntN(len(spare))])
 		}
 		g.prune()
@@ -268,12 +268,12 @@ func (g *Gossip) preferLive(addrs []string) {
 func (g *Gossip) prune() {
 	var ours []*link
 	for _, l := range g.links {
-		if l.outbound && !l.busy() && !l.isFormat1() {
+		if l.outbound && !l.busy() {
 			ours = append(ours, l)
 		}
 	}
 	slices.SortFunc(ours, func(a, b *link) int { return a.opened.Compare(b.opened) })
-	for _, l := range ours[:min(len(ours), (g.meshSize()-maxMesh+1)/2)] {
+	for _, l := range ours[:min(len(ours), (len(g.links)-maxMesh+1)/2)] {
 		go l.close(nil)
 	}
 }

@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 
@@ -34,5 +35,25 @@ func TestOldNodeCannotJoin(t *testing.T) {
 	eventually(t, "node2 joins without that setting", func() bool { return b.Status().Synced })
 	if _, err := Join(t.Context(), token, dir, dir+"/secret", netip.AddrPort{}, nil); err != nil {
 		t.Errorf("the token is used up: %v", err)
+	}
+}
+
+// TestOutdatedMemberIsRefused: a release before the baseline stays out although it is a member.
+func TestOutdatedMemberIsRefused(t *testing.T) {
+	l := newLab(t)
+	secret := identity.NewSecret()
+	a := l.node("node1", nodeOpts{cluster: identity.NewCluster("prod"), secret: secret})
+	b := l.node("node2", nodeOpts{cluster: &identity.Cluster{}, secret: secret, join: []string{a.sync()}})
+	<-b.Synced()
+	b.announce(false)
+	eventually(t, "node2 is a member", func() bool { return a.store.Snapshot().Has(state.SelfID(b.self)) })
+
+	h := b.hello(a.self)
+	if r := a.check(b.self, h); r != nil {
+		t.Errorf("this version is refused: %s", r.Reason)
+	}
+	h.Features = slices.DeleteFunc(h.Features, func(name string) bool { return strings.HasPrefix(name, "kubernetes-") })
+	if r := a.check(b.self, h); r == nil || !strings.Contains(r.Reason, "node2 runs a release of nodenet before 0.4.0") {
+		t.Errorf("0.3.0 gets %+v", r)
 	}
 }

@@ -91,8 +91,7 @@ type hello struct {
 	Started    int64        `cbor:"22,keyasint,omitempty"` // by the sender's clock, Unix microseconds
 	// Dead is where the receiver's history ended when it died for the sender; zero: it did not.
 	Dead state.Mark `cbor:"23,keyasint,omitzero"`
-	// Format and Features are the sender's; see state.Format and state.Feature. Proto stays 1, because
-	// release 36ac6160 refuses any other. That release sends neither.
+	// Format and Features are the sender's; see state.Format and state.Feature.
 	Format   int32    `cbor:"24,keyasint,omitempty"`
 	Features []string `cbor:"25,keyasint,omitempty"`
 }

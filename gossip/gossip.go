@@ -138,7 +138,6 @@ type peerInfo struct {
 	joinWait  time.Duration
 	checked   []byte // instance that had no duplicate when we last asked
 	checkedAt time.Time
-	format1   bool // see format1.go
 }
 
 // New checks the options and prepares a Gossip. It opens no socket.

@@ -14,6 +14,7 @@ import (
 
 	"nodenet/gossip/identity"
 	"nodenet/gossip/internal/wire"
+	"nodenet/internal/base/release"
 	"nodenet/internal/state"
 )
 
@@ -24,6 +25,7 @@ const (
 	codeRing      = "ring"      // another ring ID
 	codeNone      = "none"      // neither side has a cluster
 	codeProto     = "protocol"  // no common protocol version
+	codeOutdated  = "outdated"  // a release before release.Baseline
 	codeClone     = "clone"     // two machines with one node key: the receiver is the copy
 	codeCopy      = "copy"      // likewise: the sender is the copy
 	codeSelf      = "self"      // called itself
@@ -55,6 +57,7 @@ func (e *RefusedError) Error() string { return "refused: " + e.Reason }
 type Refusal struct {
 	Addr   string // host:port dialed, or the host that called us
 	Node   state.NodeID
+	Code   string
 	Reason string
 	When   time.Time
 }
@@ -306,15 +309,19 @@ func (g *Gossip) check(id state.NodeID, h *hello) *refuse {
 	case id == g.self:
 		return g.resolveOwnClone(h)
 	}
-	if r := cmp.Or(g.shutOut(id), g.tooOld(id, h.Features)); r != nil {
+	if r := cmp.Or(g.shutOut(id), g.tooOld(id, h.Name, h.Features)); r != nil {
 		return r
 	}
 	return g.adoptCluster(h)
 }
 
-// tooOld returns the refusal for a new node that would ignore a setting in use, or nil. A member stays
-// connected: cut off, it would ignore all later changes too.
-func (g *Gossip) tooOld(id state.NodeID, features []string) *refuse {
+// tooOld returns the refusal for a node before the baseline, or for a new node that would ignore a setting in use, or
+// nil. A member that only lacks such a setting stays connected: cut off, it would ignore all later changes too.
+func (g *Gossip) tooOld(id state.NodeID, name string, features []string) *refuse {
+	if state.BeforeBaseline(features) {
+		return &refuse{Code: codeOutdated, Reason: fmt.Sprintf("%s runs a release of nodenet before %s, which would "+
+			"ignore restrictions of the cluster: upgrade nodenet there", cmp.Or(name, id.Short()), release.Baseline)}
+	}
 	if sn := g.store.Snapshot(); sn.Has(state.SelfID(id)) && !sn.Gone().Node(id) {
 		return nil
 	}
@@ -392,7 +399,7 @@ func (g *Gossip) noteRefusal(addr string, id state.NodeID, r *RefusedError) {
 		}
 	}
 	if len(g.refusals) < 512 {
-		g.refusals[addr] = Refusal{Addr: addr, Node: id, Reason: r.Reason, When: now}
+		g.refusals[addr] = Refusal{Addr: addr, Node: id, Code: r.Code, Reason: r.Reason, When: now}
 	}
 	g.mu.Unlock()
 	if g.logRate.allow("refuse "+addr+r.Code, now) {

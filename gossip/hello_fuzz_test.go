@@ -26,7 +26,8 @@ func FuzzHello(f *testing.F) {
 		f.Fatal(err)
 	}
 	for _, h := range []frame{
-		&hello{Proto: protoVersion, ClusterID: "c", RingID: "r", Node: peer.ID, Name: "n", Instance: []byte("x"), Epoch: 9, Held: 1 << 63, Addr: "192.0.2.1", Began: 7, Probe: true},
+		&hello{Proto: protoVersion, ClusterID: "c", RingID: "r", Node: peer.ID, Name: "n", Instance: []byte("x"), Epoch: 9, Held: 1 << 63, Addr: "192.0.2.1", Began: 7, Probe: true,
+			Features: state.Features()},
 		&hello{Proto: protoVersion, Node: id.ID, Instance: []byte("x")},
 		&hello{Proto: 9, Addr: "\x1b[31m"},
 		&refuse{Code: codeClone, Reason: "\x00"},

@@ -307,7 +307,7 @@ func (g *Gossip) admit(conn *tls.Conn, remote netip.Addr, dialed string) (string
 	}
 	cs := conn.ConnectionState()
 	if id, err := identity.PeerID(cs); err == nil {
-		if r := cmp.Or(g.shutOut(id), g.tooOld(id, h.Features)); r != nil {
+		if r := cmp.Or(g.shutOut(id), g.tooOld(id, name, h.Features)); r != nil {
 			return name, r
 		}
 	}

@@ -32,18 +32,17 @@ type link struct {
 	outbound bool
 	opened   time.Time
 
-	queue  sendQueue
-	limit  throttle
-	in     atomic.Uint64
-	sent   atomic.Uint64
-	heard  atomic.Int64 // time.Time of the last frame, as monotonic offset from opened
-	rtt    atomic.Int64
-	sess   session   // the reader's own
-	asked  time.Time // likewise: when a gap in a push led to an exchange
-	proof  linkProof // verifyLinks' own
-	given  exchanges
-	clock  peerClock
-	format peerFormat
+	queue sendQueue
+	limit throttle
+	in    atomic.Uint64
+	sent  atomic.Uint64
+	heard atomic.Int64 // time.Time of the last frame, as monotonic offset from opened
+	rtt   atomic.Int64
+	sess  session   // the reader's own
+	asked time.Time // likewise: when a gap in a push led to an exchange
+	proof linkProof // verifyLinks' own
+	given exchanges
+	clock peerClock
 
 	pushes pushQueue
 	load   int       // the writer's own: changes in the last push
@@ -77,7 +76,6 @@ func (g *Gossip) newLink(conn secureConn, peer state.NodeID, h *hello, addr stri
 		calls: map[uint64]chan *response{}, closed: make(chan struct{}),
 		sess: session{peer: peer},
 	}
-	l.format.known.Store(max(h.Format, 0))
 	return l
 }
 
@@ -271,9 +269,6 @@ func (l *link) read(ctx context.Context) error {
 		if l.limit.wait(ctx, l.closed, n) {
 			l.g.met.throttled.Inc()
 		}
-		if !l.syncs() && l.awaitsFormat(k, body) {
-			continue
-		}
 		var f frame
 		if k == kindPush {
 			f, err = l.decodePush(body)
@@ -357,16 +352,13 @@ func (l *link) replicate(f frame) {
 
 // startSync opens an exchange.
 func (l *link) startSync() {
-	if l.isFormat1() {
-		return
-	}
 	if l.queue.bulkWaits() {
 		return // one is under way, and takes its time
 	}
 	l.g.met.rounds.Inc()
 	f := l.g.rep.start()
 	if r, ok := f.(*root); ok {
-		r.Whole = !l.syncs() || l.g.rep.extents.whole(l.g.now()) // only a digest shows the format
+		r.Whole = l.g.rep.extents.whole(l.g.now())
 	}
 	l.reply([]frame{f})
 }

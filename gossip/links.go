@@ -61,7 +61,8 @@ func (g *Gossip) addLink(l *link) bool {
 	if a, err := netip.ParseAddr(l.hello.Addr); err == nil && !a.IsUnspecified() {
 		p.addr = a.Unmap()
 	}
-	p.heard, p.lastError, p.format1 = l.opened, "", p.format1 && !l.syncs()
+	p.heard = l.opened
+	p.lastError = ""
 	elsewhere := g.prove(own(l.conn))
 	p.joinAt, p.joinWait = time.Time{}, 0
 	if g.tunnels.Load().nodes[l.peer] != nil { // it may have been refused at a router's address
@@ -96,7 +97,7 @@ func (g *Gossip) serveLink(ctx context.Context, l *link) {
 	g.log.Log(ctx, g.linkLevel(nil), "peer connected", "peer", l.name, "node", l.peer, "addr", l.addr)
 	g.monitor.Wake()
 	g.tellAbsent(l)
-	if !l.syncs() || !g.large() || l.outbound && g.maySync() {
+	if !g.large() || l.outbound && g.maySync() {
 		l.startSync()
 	}
 	if l.hello.Dead != (state.Mark{}) {

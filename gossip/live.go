@@ -109,7 +109,7 @@ func (g *Gossip) showLife(ctx context.Context, dead state.Mark) {
 
 // askLiving asks a random peer about the nodes in doubt.
 func (g *Gossip) askLiving(ctx context.Context, ids []state.NodeID) {
-	links := g.syncingLinks()
+	links := g.someLinks()
 	if len(links) == 0 {
 		return
 	}

@@ -170,7 +170,7 @@ func (g *Gossip) pushLoop(ctx context.Context) error {
 // forward offers changes to a few peers that do not have them yet. Each node
 // does so once for a change, when it is new to it: that bounds the copies.
 func (g *Gossip) forward(p *push, from state.NodeID) {
-	links := g.syncingLinks()
+	links := g.someLinks()
 	rand.Shuffle(len(links), func(i, j int) { links[i], links[j] = links[j], links[i] })
 	var to []*link
 	copies := fanout

@@ -60,9 +60,6 @@ func (g *Gossip) Call(ctx context.Context, to state.NodeID, method string, req [
 			return nil, fmt.Errorf("call %s on node %s: %w", method, to.Short(), err)
 		}
 	}
-	if l.isFormat1() {
-		return nil, fmt.Errorf("call %s on node %s: %w: %w", method, l.name, ErrNoPeer, errFormat1)
-	}
 	resp, err := l.call(ctx, method, req)
 	g.met.calls.WithLabelValues(callResult(resp, err)).Inc()
 	if err != nil {

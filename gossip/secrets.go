@@ -52,7 +52,7 @@ func provedBy(held *identity.Secrets) linkProof {
 func (g *Gossip) verifyLinks(ctx context.Context) {
 	s := g.keeper.Held()
 	print := identity.Fingerprint(s.Primary)
-	for _, l := range g.syncingLinks() {
+	for _, l := range g.someLinks() {
 		if l.proof.print == print || g.link(l.peer) != l { // it has ended, and asking would dial a new one
 			continue
 		}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"nodenet/internal/base/release"
 	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/spec/word"
@@ -133,10 +134,10 @@ func (g *Gossip) Frozen() bool { return g.monitor.Frozen() }
 
 var (
 	notJoined     = health.Failure("not-joined")
-	oldFormat     = health.Failure("peer-format")
+	peerOutdated  = health.Failure("peer-outdated")
 	outputBlocked = health.Failure("firewall-output")
-	notSynced     = health.Failure("not-synced", "address-missing")
-	noPeers       = health.Failure("no-peers", "address-missing")
+	notSynced     = health.Failure("not-synced", "address-missing", "peer-outdated")
+	noPeers       = health.Failure("no-peers", "address-missing", "peer-outdated")
 	majorityLost  = health.Failure("majority-lost", "address-missing")
 	daemonStarved = health.Failure("daemon-starved")
 	clockWrong    = health.Failure("clock-wrong")
@@ -151,15 +152,16 @@ func (g *Gossip) Status() Status {
 	var s Status
 	alive, live := 0, g.monitor.Table()
 	var other netip.Addr // of a peer
-	var format1, stalled []string
+	var outdated, stalled []string
+	refused := g.refusedAsOutdated()
 	for _, p := range g.Peers() {
 		if p.State == state.Left || gone.Node(p.ID) {
 			continue
 		}
 		s.Known++
 		other = cmp.Or(other, p.Addr)
-		if g.IsFormat1(p.ID) {
-			format1 = append(format1, p.Name)
+		if refused[p.ID] && !p.State.Living() {
+			outdated = append(outdated, p.Name)
 		}
 		if l := live[p.ID]; l.Stalled && l.Serving && !l.LastResort {
 			stalled = append(stalled, p.Name)
@@ -206,9 +208,6 @@ func (g *Gossip) Status() Status {
 	case s.ClusterID == "":
 		fail(notJoined, "no peer has let this node into its cluster yet",
 			"check that the addresses under join are right and that the secret is the cluster's; or run `nodectl join TOKEN`")
-	case len(format1) > 0:
-		text, fix := format1Status(format1)
-		fail(oldFormat, text, fix)
 	case other.IsValid() && alive == 0 && g.barred.Load() && g.store.Snapshot().Encryption().Phase == state.PhaseOff:
 		fail(outputBlocked, "a firewall of this host, such as a VPN's kill switch, does not let packets to other nodes out",
 			"accept packets to the other nodes before the rule that drops them, e.g. `iptables -I OUTPUT -d "+
@@ -227,6 +226,10 @@ func (g *Gossip) Status() Status {
 			"set it with NTP (chrony, systemd-timesyncd): the cluster continues, "+
 				"but whose change is newer is decided by the clocks, "+
 				"and certificates and tokens of others look expired")
+	}
+	if len(outdated) > 0 {
+		s.Add(peerOutdated, "", fmt.Sprintf("%s: refused, because nodenet there is older than %s", word.List(outdated, 3),
+			release.Baseline), "upgrade nodenet there; until then its workloads are not used, and it gets no changes")
 	}
 	if len(stalled) > 0 {
 		s.Add(peerStalled, "", "no response from the daemon on "+word.List(stalled, 3)+", whose workloads stay in use",

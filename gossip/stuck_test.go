@@ -39,7 +39,8 @@ func dialAs(t *testing.T, n *testNode, id *identity.Identity, edit func(*hello))
 	})
 	t.Cleanup(func() { conn.NetConn().Close() })
 	c := n.Cluster()
-	h := &hello{Proto: protoVersion, Format: state.Format, ClusterID: c.ID, RingID: c.RingID, Node: id.ID, Name: "fake", Instance: []byte("fake"), Epoch: 1, Addr: "127.0.2.9"}
+	h := &hello{Proto: protoVersion, Format: state.Format, Features: state.Features(),
+		ClusterID: c.ID, RingID: c.RingID, Node: id.ID, Name: "fake", Instance: []byte("fake"), Epoch: 1, Addr: "127.0.2.9"}
 	if edit != nil {
 		edit(h)
 	}

@@ -38,7 +38,7 @@ func (g *Gossip) syncLoop(ctx context.Context) error {
 			return
 		}
 		last = time.Now()
-		skip := func(l *link) bool { return l.isFormat1() || l.syncRests(rev) }
+		skip := func(l *link) bool { return l.syncRests(rev) }
 		if ls := slices.DeleteFunc(g.someLinks(), skip); len(ls) > 0 && (still <= restAfter || still%restEvery == 0) {
 			// A peer that has yet to finish an exchange would send the same records twice.
 			if i := slices.IndexFunc(ls, func(l *link) bool { return !l.given.open() }); i >= 0 || !g.large() && !g.fresh() {

@@ -44,11 +44,10 @@ func Founder(sn *state.Snapshot, ringID string) state.NodeID {
 	return seatOf(sn, ringSeat, ringID).Owner
 }
 
-// Deputy returns the node that creates networks while the founder is down, or "". An older node would create all of a
-// ring, so there is none in a cluster that has one.
+// Deputy returns the node that creates networks while the founder is down, or "".
 func Deputy(sn *state.Snapshot, ringID string) state.NodeID {
 	id := seatOf(sn, ringDeputy, ringID).Owner
-	if id == "" || sn.HasLeft(id) || !sn.Compacts() {
+	if id == "" || sn.HasLeft(id) {
 		return ""
 	}
 	return id
@@ -64,7 +63,7 @@ func NeedsDeputy(sn *state.Snapshot, self state.NodeID, ringID string) bool {
 	if !holdsSeat(sn, ringSeat, self, ringID) {
 		return false
 	}
-	return (Deputy(sn, ringID) == "" || holdsSeat(sn, ringDeputy, self, ringID)) && sn.Compacts()
+	return Deputy(sn, ringID) == "" || holdsSeat(sn, ringDeputy, self, ringID)
 }
 
 // Appoint makes another node the deputy, once that one holds all rings.

@@ -1,7 +1,6 @@
 package ipam
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -10,7 +9,6 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/spec/word"
 )
 
 // A container may ask for any address of its network. Unless that is a workload address in one of its node's blocks,
@@ -260,16 +258,8 @@ func (s *pool) takeWanted() (Grant, []state.Op, error) {
 	case node == s.self:
 		return s.takeStatic(a)
 	}
-	older := s.sn.Lacking(state.FeatureStaticAddrs)
-	if len(older) == 0 {
-		return Grant{}, nil, &NeedStaticError{StaticAsk{Network: s.net.Name, Addr: a, MAC: s.req.MAC,
-			Namespace: s.req.Namespace, Name: s.req.Name}}
-	}
-	g, ops, err := s.take(a)
-	if errors.Is(err, ErrNotOurs) || errors.Is(err, ErrInUse) && !s.inOwnBlock(a) {
-		err = fmt.Errorf("%w: to use any free address on any node, upgrade nodenet on %s", err, word.List(older, maxHolders))
-	}
-	return g, ops, err
+	return Grant{}, nil, &NeedStaticError{StaticAsk{Network: s.net.Name, Addr: a, MAC: s.req.MAC,
+		Namespace: s.req.Namespace, Name: s.req.Name}}
 }
 
 // inOwnBlock reports whether an address is a workload's in a block that this node has, or can get. A small block is

@@ -173,14 +173,6 @@ func TestStaticAddressMoves(t *testing.T) {
 	}
 }
 
-func TestStaticAddressWaitsForOlderNodes(t *testing.T) {
-	c := newStaticCluster(t, 3, 1)
-	c.mustRun(c.nodes[0], "dynamic", "")
-	c.sync(t)
-	c.mustFail(c.nodes[1], "172.20.0.3", "upgrade nodenet on n2")
-	c.mustRun(c.nodes[1], "free block", "172.20.0.10")
-}
-
 // docker/compose#11899: a container that started first took the static address of another.
 func TestDynamicAllocationAvoidsCreatedContainers(t *testing.T) {
 	c := newStaticCluster(t, 1, 0)

@@ -27,6 +27,7 @@ contents:
     dst: /etc
     type: config|noreplace|tree
 scripts:
+  preinstall: bin/preinstall.sh # packaging/pack completes packaging/scripts/preinstall
   postinstall: packaging/scripts/postinstall
   preremove: packaging/scripts/preremove
   postremove: packaging/scripts/postremove

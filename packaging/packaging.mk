@@ -19,6 +19,7 @@ build-client: build ## the same client for Linux: ./bin/client/nodectl
 configuration = to=$(DESTDIR)$(SYSCONF)/$(2); [ -e $$to ] || [ -L $$to ] || install -D -m 644 $(1) $$to
 
 install: build ## install to $(DESTDIR)$(PREFIX); existing files below $(SYSCONF) stay
+	@if [ -z "$(DESTDIR)" ]; then $(PLAIN) go run $(MODFILE) ./cmd/preinstall; fi
 	install -D -m 755 $(PROGRAMS)/nodectl $(DESTDIR)$(PREFIX)/bin/nodectl
 	install -D -m 755 $(PROGRAMS)/nodenet $(DESTDIR)$(PREFIX)/lib/nodenet/nodenet
 	install -D -m 755 -t $(DESTDIR)$(PREFIX)/lib/nodenet/providers packaging/providers/aws packaging/providers/hetzner
@@ -64,7 +65,7 @@ package packages: build
 	@rm -rf dist
 	@for arch in $(ARCHES); do \
 	  GOARCH=$${arch%hf} $(PLAIN) go build $$([ $$arch != armhf ] || packaging/modfile32) -ldflags '$(LDFLAGS)' \
-	    -o bin/$$arch/ ./cmd/nodectl ./cmd/nodenet && rm -rf bin/root && \
+	    -o bin/$$arch/ ./cmd/nodectl ./cmd/nodenet ./cmd/preinstall && rm -rf bin/root && \
 	  $(MAKE) -s -o build install PROGRAMS=bin/$$arch DESTDIR=bin/root && packaging/pack $$arch '$(VERSION)' || exit 1; \
 	done
 	@cd dist && sha256sum nodenet* >SHA256SUMS && ls -sh1

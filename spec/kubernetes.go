@@ -115,8 +115,7 @@ func (p *Policy) WithIngressPorts(of []Port) *Policy {
 	return &out
 }
 
-// validateExtensions checks expressions and named ports. Older nodes would skip them, and so allow more. They do not
-// accept policies from Kubernetes at all.
+// validateExtensions checks expressions and named ports. Only policies from Kubernetes may have them.
 func (p *Policy) validateExtensions() error {
 	used := len(p.Expressions) > 0
 	for _, r := range slices.Concat(p.Ingress, p.Egress) {

@@ -35,7 +35,7 @@ var table = []suite.Suite{
 	{Name: "e2e/files", Run: ci, Load: busy, What: "each kind of user file, saved in each way"},
 	{Name: "e2e/frontends", Run: ci, Load: busy, What: "load balancer, ingress and elections agree on backends"},
 
-	{Name: "repo/surface", Run: ci, What: "the interface of each release, OpenAPI, hidden secrets", Needs: "bird"},
+	{Name: "repo/surface", Run: ci, What: "the interface of the last release, OpenAPI, hidden secrets", Needs: "bird"},
 	{Name: "e2e/examples", Run: ci, What: "the examples of --help"},
 	{Name: "e2e/labs", Run: ci, What: "the labs of the manual", Needs: "bird musl openvswitch", Except: smokeLabs},
 	{Name: "e2e/faults", Run: ci, What: "crashes, partitions, full disks, flushed rules", Needs: "build-race",
@@ -121,10 +121,6 @@ var table = []suite.Suite{
 	{Name: "e2e/robustness:five", Run: full, What: "five nodes with the defaults", Only: "TestSystemFiveNodes"},
 	{Name: "e2e/robustness:last", Run: full, What: "beside a node of the last release", Needs: "last-release",
 		Only: "TestSystemBesideRelease"},
-	{Name: "e2e/robustness:0.2.0", Run: full, What: "beside a node of 0.2.0", Needs: "releases",
-		Only: "TestSystemBesideRelease", Flags: "-release=e0e46a4c"},
-	{Name: "e2e/robustness:0.1.0", Run: full, What: "beside a node from before 0.2.0", Needs: "releases",
-		Only: "TestSystemBesideRelease", Flags: "-release=cfe2e613"},
 	{Name: "systems/adopt", Run: full, What: "a used host's programs work after install, setup, reboot and purge",
 		Needs: "package docker-new firewalls used-hosts bind9-dhcpcd dnsmasq"},
 	{Name: "systems/apps", Run: full, What: "git, WebDAV, S3 and a browser through the ingress", Needs: "apps chromium"},
@@ -139,18 +135,18 @@ var table = []suite.Suite{
 		Needs: "package kubernetes traefik", Only: "TestSystemTraefikBehindLoadBalancer"},
 	{Name: "systems/kubernetes:routed", Run: full, What: "a node behind NAT, and a LoadBalancer by BGP",
 		Needs: "package kubernetes bird", Only: "TestSystemBehindNAT TestSystemPoolByBGP"},
-	{Name: "systems/kubernetes:balancers", Run: full, What: "shared addresses, also with 0.3.0, and a Docker host's ports",
-		Needs: "package kubernetes bird releases", Only: "TestSystemBalancersAndBoundary"},
+	{Name: "systems/kubernetes:balancers", Run: full, What: "shared addresses, and a Docker host's ports",
+		Needs: "package kubernetes bird", Only: "TestSystemBalancersAndBoundary"},
 	{Name: "systems/release", Run: full, What: "the signed download site, with apt and dnf",
 		Needs: "packages clients releases signing bsdtar dnf"},
-	{Name: "systems/remote", Run: full, What: "the client-only build over SSH", Needs: "build-client releases ssh"},
+	{Name: "systems/remote", Run: full, What: "the client-only build over SSH", Needs: "build-client ssh"},
 	{Name: "systems/runtimes", Run: full, What: "Docker, Podman, containerd and Nomad", Needs: "docker-new nomad traefik"},
 	{Name: "systems/swarm", Run: full, What: "the Swarm guide", Needs: "package compose docker-new sshd"},
 	{Name: "systems/traefik", Run: full, What: "the same labels in Traefik and nodenet, on 5000 generated sites",
 		Needs: "traefik", Packages: "test/systems/traefik/..."},
 	{Name: "systems/ui", Run: full, What: "the web UI in Chromium", Needs: "chromium dnsmasq"},
-	{Name: "systems/upgrade:earlier", Run: full, What: "upgrades from all earlier releases, and back",
-		Needs: "package releases sshd", Only: "TestSystem*", Flags: "-from=earlier"},
+	{Name: "systems/upgrade:earlier", Run: full, What: "upgrades from all earlier releases, with stopped daemons",
+		Needs: "package releases sshd", Only: "TestSystem*", Except: "TestSystemGoBack", Flags: "-from=earlier"},
 	{Name: "docker:old", Run: full, What: "the tests with Docker, with version 26 on all hosts", Needs: dockerNeeds,
 		Packages: dockerPackages, Only: dockerTests, Env: "NODENET_DOCKER=old"},
 	{Name: "docker:new", Run: full, What: "the tests with Docker, with that of Debian 14 on all hosts", Needs: dockerNeeds,
@@ -211,7 +207,7 @@ const sequential = `cmd/nodectl.TestHostileAnswers cmd/nodectl.TestStatusFitsAny
 	internal/state.TestNodeChangesReadFewRecords internal/state.TestViewWithoutWhatWentBefore
 	ipam.TestReleasesAreBounded ipam.TestStaticAddressesAreUnique ipam.TestStaticAddressesOfASmallNetwork
 	lb.TestBookInKernel lb.TestDiffAgrees lb.TestIndexAgrees lb.TestKernelSequences lb.TestKilled lb.TestPolicyModel
-	lb.TestPruningKeepsVerdicts lb/announce.TestBalance lb/announce.TestElectsAsReleased
+	lb.TestPruningKeepsVerdicts lb/announce.TestBalance
 `
 
 // withKnot has the unit tests that start a name server, which `make test` does not install.

@@ -65,7 +65,7 @@ func summaryResult(n *api.NodeSummary) string {
 	if n.Summary == nil {
 		return noAnswer(&n.Asked)
 	}
-	if problems := findings.OfSummary(n.Summary); len(problems) > 0 {
+	if problems := n.Summary.Findings; len(problems) > 0 {
 		return resultWord(problems[0].Severity)
 	}
 	return wordOK
@@ -75,7 +75,7 @@ func summaryDetail(n *api.NodeSummary) (detail string) {
 	if n.Summary == nil {
 		return whyNoAnswer(&n.Asked)
 	}
-	problems := findings.OfSummary(n.Summary)
+	problems := n.Summary.Findings
 	if len(problems) > 0 {
 		detail = findings.Sentence(problems[0])
 	}

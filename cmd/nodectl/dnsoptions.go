@@ -116,7 +116,7 @@ func optionsWithout(now *api.DNSSettings, names []string) (kept spec.DNSOptions)
 	return kept
 }
 
-// putOptions stores options. The defaults need no record, which older nodes would lack the feature for.
+// putOptions stores options. The defaults need no record.
 func putOptions(q *api.DNSChange, now *api.DNSSettings, options spec.DNSOptions) error {
 	if len(spec.Print(&options, spec.DNSOptionsSettings)) > 0 {
 		return putDNS(&q.Put.Options, options)

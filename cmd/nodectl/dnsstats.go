@@ -38,7 +38,7 @@ JSON also has the counts for every ten minutes.`,
 
 func (c *cli) warnMissingQueries(nodes []string) {
 	if len(nodes) > 0 {
-		fmt.Fprintf(c.err, "warning: the queries of %s are missing (down, or an older release)\n", word.List(nodes, 10))
+		fmt.Fprintf(c.err, "warning: the queries of %s are missing (no response)\n", word.List(nodes, 10))
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 	"nodenet/spec"
 )
 
-// networkDetail is the output of `network show`. It is composed here, so the command works with older daemons.
+// networkDetail is the output of `network show`.
 type networkDetail struct {
 	Network   spec.Network   `json:"network"`
 	Ring      *api.Ring      `json:"ring,omitempty"` // nil: each node has the whole range

@@ -44,10 +44,9 @@ The package comes from --package, from --from, or else from the release site tha
 node was installed from. An installed nodenet is kept. A host with the default Nodefile
 gets this node's ports, service range and networks, except local ones and those on a LAN.
 
-Docker is left alone with --skip-docker, or if this node runs it without 'runtime setup'.
-Otherwise, as with --init, it is set up; so is a Docker before version 28 with --yes. That
-restarts its containers, so the command asks first. Without consent or a terminal the host
-still joins, and THEN RUN shows what is left to do there.`,
+Docker is left alone: its containers get cluster names when they join a network. With
+--yes, it gets 'runtime setup' and a restart, unless this node runs it without that
+and the host has Docker 28 or newer.`,
 		Example: `  nodectl node add --package dist ssh://root@server2 ssh://root@server3
   nodectl node add --package dist --init ssh://root@server1 ssh://root@server2
   nodectl node add --package dist --host ssh://root@server1 --yes ssh://admin@server4`,
@@ -55,8 +54,8 @@ still joins, and THEN RUN shows what is left to do there.`,
 	cmd.Flags().StringVar(&f.packages, "package", "", "install this .deb or .rpm, or the fitting one in a directory (`FILE|DIR`)")
 	cmd.Flags().StringVar(&f.from, "from", "", "install with the install.sh of the release site at this `URL`")
 	cmd.Flags().BoolVar(&f.init, "init", false, "create the cluster on the first host")
-	cmd.Flags().BoolVarP(&f.yes, "yes", "y", false, "restart Docker without asking")
-	cmd.Flags().BoolVar(&f.skipDocker, "skip-docker", false, "leave Docker's settings alone on all hosts")
+	cmd.Flags().BoolVarP(&f.yes, "yes", "y", false, "set Docker up, which restarts its containers")
+	cmd.Flags().BoolVar(&f.skipDocker, "skip-docker", false, "leave Docker's settings alone, also with --yes")
 	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "only check the hosts, and print the changes")
 	return verb(c, cmd, func(ctx context.Context, _ *api.Client, args []string) ([]nodeadd.Result, error) {
 		hosts, err := parseHosts(args)
@@ -64,13 +63,11 @@ still joins, and THEN RUN shows what is left to do there.`,
 			return nil, err
 		}
 		o := nodeadd.Options{
-			SSH:           overssh.Options{Stderr: sshMessages{c.err}},
-			DryRun:        f.dryRun,
-			SkipDocker:    f.skipDocker,
-			MustRestart:   f.yes,
-			Progress:      c.hostProgress,
-			SudoPassword:  func(host string) (string, error) { return c.askSudoPassword(ctx, host) },
-			RestartDocker: func(host string) bool { return f.yes || c.askRestart(ctx, host) },
+			SSH:          overssh.Options{Stderr: sshMessages{c.err}},
+			DryRun:       f.dryRun,
+			SetUpDocker:  f.yes && !f.skipDocker,
+			Progress:     c.hostProgress,
+			SudoPassword: func(host string) (string, error) { return c.askSudoPassword(ctx, host) },
 		}
 		if o.Source, err = f.source(cmd); err != nil {
 			return nil, usageError{err}
@@ -140,8 +137,9 @@ func (c *cli) clusterMember(init bool) (*overssh.Host, error) {
 	return &overssh.Host{Socket: c.socket}, nil
 }
 
-func (c *cli) askRestart(ctx context.Context, host string) bool {
-	reply, err := c.prompt(ctx, host+": restart Docker now? This restarts its containers. [y/N] ",
+// askYes reports whether the user agrees at a terminal.
+func (c *cli) askYes(ctx context.Context, question string) bool {
+	reply, err := c.prompt(ctx, question+" [y/N] ",
 		func(tty *os.File) ([]byte, error) { return bufio.NewReader(tty).ReadBytes('\n') })
 	return err == nil && slices.Contains([]string{"y", "yes"}, strings.ToLower(strings.TrimSpace(reply)))
 }

@@ -11,10 +11,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
-	"nodenet/daemon/diag/findings"
+	"nodenet/internal/base/release"
 	"nodenet/internal/control/nodeadd"
 	"nodenet/internal/control/overssh"
 	"nodenet/spec"
+	"nodenet/spec/word"
 )
 
 func (c *cli) nodeUpgradeCmd() *cobra.Command {
@@ -30,6 +31,10 @@ local names this machine. The hosts need a login as root or with sudo.
 The package comes from --package, from --from, or else from each host's own apt or dnf
 repository. An older version is refused.
 
+Releases before ` + release.Baseline + ` cannot be mixed with this one. Name all such nodes: after
+asking, the command stops their daemons and upgrades them at once. Workloads keep
+running, but DNS, DHCP and floating IPs pause until the installation has ended.
+
 The command stops at the first failure (exit status 1). Run it again after correcting
 that: nodes that have the version already are not restarted. THEN lists the processes
 that still run the previous version.
@@ -42,7 +47,7 @@ and steps. Its exit status is 1 if the upgrade would stop.`,
 	}
 	cmd.Flags().StringVar(&f.packages, "package", "", "upgrade to this .deb or .rpm, or the fitting one in a directory (`FILE|DIR`)")
 	cmd.Flags().StringVar(&f.from, "from", "", "upgrade with the install.sh of the release site at this `URL`")
-	cmd.Flags().BoolVarP(&f.yes, "yes", "y", false, "confirm that you took the actions that releases before 0.2.0 require")
+	cmd.Flags().BoolVarP(&f.yes, "yes", "y", false, "stop the daemons of releases before "+release.Baseline+" without asking")
 	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "only check the hosts, and print what the upgrade would do")
 	duration(cmd, &timeout, "timeout", time.Second, maxWait, "how long each node may take to become healthy")
 	return verb(c, cmd, func(ctx context.Context, _ *api.Client, args []string) ([]nodeadd.UpgradeResult, error) {
@@ -54,11 +59,10 @@ and steps. Its exit status is 1 if the upgrade would stop.`,
 			return nil, err
 		}
 		o := nodeadd.UpgradeOptions{
-			SSH: overssh.Options{Stderr: sshMessages{c.err}}, Timeout: time.Duration(timeout), Prepared: f.yes,
+			SSH: overssh.Options{Stderr: sshMessages{c.err}}, Timeout: time.Duration(timeout),
 			Progress:     c.hostProgress,
 			SudoPassword: func(host string) (string, error) { return c.askSudoPassword(ctx, host) },
-			Problems:     findings.Of,
-			Routes:       findings.Routes,
+			MayStop:      func(hosts []string) bool { return f.yes || c.askYes(ctx, stopQuestion(hosts)) },
 		}
 		if o.Source, err = f.source(cmd); err != nil {
 			return nil, usageError{err}
@@ -83,6 +87,12 @@ and steps. Its exit status is 1 if the upgrade would stop.`,
 			row(w, r.Host, r.Node, r.Outcome, r.Before, r.Version, strings.Join(r.Then, "; "))
 		}
 	})
+}
+
+func stopQuestion(hosts []string) string {
+	return fmt.Sprintf("A release before %s runs on %s. Read the changelog's upgrade steps for each later release.\n"+
+		"Stop these daemons for the upgrade? Workloads keep running, but DNS, DHCP and floating IPs pause.",
+		release.Baseline, word.List(hosts, 10))
 }
 
 func printUpgradePreview(w io.Writer, results []nodeadd.UpgradeResult) {

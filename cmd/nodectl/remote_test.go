@@ -167,7 +167,8 @@ func TestALineForEachNode(t *testing.T) {
 	}
 
 	_, out, _ := newFakeDaemon(t, map[string]any{"GET " + api.PathStatusAll: []api.NodeSummary{
-		{Asked: asked("b"), Summary: &api.Summary{Nodes: 4, Alive: 3, Workloads: 7, Problems: []string{"lb: x", "dns: y"}}},
+		{Asked: asked("b"), Summary: &api.Summary{Nodes: 4, Alive: 3, Workloads: 7, Findings: []api.Problem{
+			{Severity: api.SeverityFail, Part: "lb", Text: "x"}, {Severity: api.SeverityFail, Part: "dns", Text: "y"}}}},
 		{Asked: dead}}}).call("status", "--all")
 	if got := squeezed(out); len(got) != 2 || !strings.HasSuffix(got[0], "3/4 7 FAIL lb: x (and 1 more)") ||
 		!strings.HasPrefix(got[1], "c dead, drained") {

@@ -63,7 +63,7 @@ func statusText(w io.Writer, st api.Status, now time.Time) {
 // statusInFull is statusText, followed by every problem.
 func statusInFull(w io.Writer, st api.Status, now time.Time) {
 	statusText(w, st, now)
-	for i, p := range findings.Of(&st) {
+	for i, p := range st.Problems {
 		if i == 0 {
 			fmt.Fprintln(w)
 		}

@@ -11,7 +11,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"nodenet/api"
-	"nodenet/daemon/diag/findings"
 	"nodenet/internal/health"
 )
 
@@ -59,7 +58,7 @@ type statusForm[T any] struct {
 
 var (
 	oneNode = statusForm[api.Status]{api.PathStatus, statusText, statusScreen,
-		func(st api.Status) bool { return health.Failed(findings.Of(&st)) }, otherVersion}
+		func(st api.Status) bool { return health.Failed(st.Problems) }, otherVersion}
 	allNodes = statusForm[[]api.NodeSummary]{api.PathStatusAll, summaryTable, summaryScreen,
 		func(list []api.NodeSummary) bool {
 			return slices.ContainsFunc(list, func(n api.NodeSummary) bool { return summaryResult(&n) == wordFail })
@@ -86,7 +85,7 @@ func (form statusForm[T]) run(ctx context.Context, c *cli, f statusFlags) error 
 	return err
 }
 
-// otherVersion warns of a local daemon that was not restarted after an upgrade. Releases up to 0.2.0 do not notice that.
+// otherVersion warns of a local daemon that was not restarted after an upgrade.
 func otherVersion(st api.Status) []string {
 	own := versionString()
 	reported := slices.ContainsFunc(st.Problems, func(p api.Problem) bool { return p.Code == "process-outdated" })

@@ -8,14 +8,13 @@ import (
 	"time"
 
 	"nodenet/api"
-	"nodenet/daemon/diag/findings"
 	"nodenet/internal/health"
 	"nodenet/spec/word"
 )
 
 // statusScreen is `status` on a terminal: the verdict, the problems, and as much of the tables as fits.
 func statusScreen(v *viewport, st api.Status, now time.Time) {
-	problems := health.Roots(findings.Of(&st))
+	problems := health.Roots(st.Problems)
 	v.add(verdictLine(problems), fmt.Sprintf("%s  up %s  %s", st.Node, age(now, st.Started), clusterLine(&st)))
 	if len(problems) > 0 {
 		v.add("")

@@ -4,9 +4,12 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 	"unicode/utf8"
 
 	"nodenet/api"
+	"nodenet/daemon/diag/findings"
+	"nodenet/internal/health"
 	"nodenet/spec"
 )
 
@@ -19,6 +22,12 @@ func crowdedStatus() api.Status {
 		st.Peers = append(st.Peers, api.Peer{Name: fmt.Sprint("n", i), State: "alive"})
 		st.Services = append(st.Services, api.Service{Service: spec.Service{Name: fmt.Sprint("s", i), Namespace: "apps"}})
 	}
+	rules := api.Problem{Severity: api.SeverityFail, Code: "lb-failed", Text: "apply rules: operation not supported",
+		Fix: "load the kernel module nf_tables"}
+	reports := []health.Report{{Name: "lb", Problems: []api.Problem{rules}},
+		findings.Nodes(st.Peers, "its ports are open", now), findings.Services(st.Services, st.Peers),
+		findings.Conflicts(st.Conflicts)}
+	st.Problems = new(health.Registry).Collect(reports, time.Time{})
 	return *st
 }
 

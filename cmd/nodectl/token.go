@@ -42,7 +42,7 @@ public address or DNS name with --for: this node then connects to it.`,
 		if cmd.Flags().Changed("for") && q.For == "" {
 			return none, usagef("--for is empty: write the new node's address or DNS name, or leave it out")
 		}
-		if *uses > 1 { // an older daemon refuses the key
+		if *uses > 1 {
 			q.Uses, times = *uses, fmt.Sprintf("%d times", *uses)
 		}
 		t, err := d.Token(ctx, q)

@@ -58,8 +58,7 @@ func TestPeersChangeBudget(t *testing.T) {
 		sn := n.Store.Snapshot()
 		n.sync.apply(sn)
 		ipam.NeedsDeputy(sn, n.Self, n.RingID())
-		sn.Compacts()
-		sn.Lacking(state.FeatureWholeObjects)
+		sn.Lacking(state.Features()[0])
 		placement.ExternalAddrs(sn.View())
 	}
 	follow()

@@ -15,7 +15,7 @@ import (
 	"nodenet/config"
 	"nodenet/daemon/runtime/docker"
 	"nodenet/daemon/statedir"
-	"nodenet/internal/compat/format1"
+	"nodenet/internal/upgrade/format1"
 	"nodenet/lb"
 	"nodenet/lb/announce"
 	"nodenet/lb/hostfw"

@@ -64,8 +64,7 @@ type components struct {
 	webPlans  ingress.Planner
 	certs     *certs.Certs
 	paths     *tunnel.Prober
-	probed    *input       // the last one of setPaths
-	ways      []tunnel.Way // of that input
+	probed    *input // the last one of setPaths
 	mesh      *mesh.Mesh
 	wireGuard *wireguard.Device
 	placed    chan struct{} // the mesh has found other endpoints

@@ -272,7 +272,7 @@ func (n *Node) openControllers(reg *prometheus.Registry, restored bool) (err err
 		Refused:  refusedByPeer, Objects: n.applier,
 	})
 	n.doctor = doctor.New(doctor.Options{
-		Env: n.Env, Dir: n.dir, Status: n.status, Servers: n.dns.Servers,
+		Env: n.Env, Dir: n.dir, Status: n.status,
 		Firewalls:  func() ([]hostfw.FirewallState, error) { return n.lb.Firewalls() },
 		Announced:  func() []announce.AddressStatus { return n.announce.Addresses() },
 		Others:     []func() []api.Check{n.ports.Checks},
@@ -306,7 +306,7 @@ func (n *Node) record(cfg *config.Config) state.Node {
 		PublicKey: n.identity.Public(), VTEPMAC: n.Self.VTEPMAC(), BootID: n.bootID, Version: n.opts.Version,
 		Started: n.started.Unix(), ServiceRange: cfg.ServiceRange.Prefix, ServiceRange6: cfg.ServiceRange.Prefix6,
 		LANs: n.lans.List(), Addrs: n.lans.OtherAddrs(), ReturnMarks: uint32(n.Config.Node.Marks),
-		Features: append(n.Store.Features(), events.Feature, leases.MoveFeature), Web: n.floating.Record(),
+		Features: n.Store.Features(), Web: n.floating.Record(),
 		Unfit: n.floating.Unfit(), Provider: n.provider.Record(), DNS: n.dns.Summary(),
 		NoUpstream: n.floating.NoUpstream(), Resolvers: n.lans.Resolvers(), Router: n.lans.Router(),
 	}

@@ -38,11 +38,11 @@ import (
 	"nodenet/gossip"
 	"nodenet/gossip/identity"
 	"nodenet/internal/base/reconcile"
-	"nodenet/internal/compat/format1"
 	"nodenet/internal/control"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 	"nodenet/internal/state/disk"
+	"nodenet/internal/upgrade/format1"
 	"nodenet/ipam"
 )
 

@@ -121,24 +121,21 @@ func refusedByPeer(err error) bool {
 	return ok
 }
 
-// setPaths gives the prober its ways. Nodes of release 91ffd3da answer no probes.
+// setPaths gives the prober its ways.
 func (n *Node) setPaths(in *input) {
 	last := n.probed
 	n.probed = in
 	if last == nil || !samePathUse(last.view, in.view) {
 		n.paths.SetUse(pathUse(in.view))
 	}
-	if last == nil || !sameWays(last, in) {
-		n.ways = waysOf(in.view, in.host, &in.plan)
-	} else if last.view != in.view { // the tick brings the same view, and asks gossip again
+	if last != nil && sameWays(last, in) {
 		return
 	}
 	full := min(in.host.UnderlayMTU, 65535)
 	if in.view.Encryption.Phase >= state.PhaseCarry {
 		full = in.host.WireGuardMTU()
 	}
-	n.paths.Set(full,
-		slices.DeleteFunc(slices.Clone(n.ways), func(w tunnel.Way) bool { return n.gossip.IsFormat1(w.Node) }))
+	n.paths.Set(full, waysOf(in.view, in.host, &in.plan))
 }
 
 // sameWays reports whether two inputs give the prober the same ways. Those lead to the first block of each network.

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -15,6 +16,8 @@ import (
 	"time"
 
 	"nodenet/api"
+	"nodenet/daemon/diag/findings"
+	"nodenet/internal/health"
 	"nodenet/spec"
 )
 
@@ -52,6 +55,13 @@ func madeUp(nodes, services int) map[string]any {
 // handlerFor returns the page of a daemon with these answers.
 func handlerFor(t *testing.T, o Options, answers map[string]any) http.Handler {
 	t.Helper()
+	if st, ok := answers[api.PathStatus].(*api.Status); ok && st.Problems == nil {
+		reports := []health.Report{findings.Nodes(st.Peers, "its ports are open", time.Now()), findings.Services(st.Services, st.Peers)}
+		judged := *st
+		judged.Problems = new(health.Registry).Collect(reports, time.Time{})
+		answers = maps.Clone(answers)
+		answers[api.PathStatus] = &judged
+	}
 	mux := http.NewServeMux()
 	for path, v := range answers {
 		mux.HandleFunc(path, func(w http.ResponseWriter, _ *http.Request) { _ = json.NewEncoder(w).Encode(v) })

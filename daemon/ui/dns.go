@@ -102,7 +102,7 @@ func missingQueries(nodes []string) string {
 	if len(nodes) == 0 {
 		return ""
 	}
-	return "The queries of " + word.List(nodes, 3) + " are missing (down, or an older release)."
+	return "The queries of " + word.List(nodes, 3) + " are missing (no response)."
 }
 
 func shareOf(part, all uint64) float64 { return float64(part) / float64(max(all, 1)) }

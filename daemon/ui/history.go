@@ -94,7 +94,7 @@ func (l *look) historyNote() string {
 	}
 	var notes []string
 	if len(h.Missing) > 0 {
-		notes = append(notes, "The graphs lack "+word.List(h.Missing, 3)+" (no response, or an older release).")
+		notes = append(notes, "The graphs lack "+word.List(h.Missing, 3)+" (no response).")
 	}
 	if len(h.Partial) > 0 {
 		notes = append(notes, "The counts of "+word.List(h.Partial, 3)+" began with a daemon start within the hour.")

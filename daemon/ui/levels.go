@@ -34,11 +34,11 @@ func (l *look) readRegistry() *registry {
 			}
 		}
 	}
-	add(l.st.Node, findings.Of(l.st))
+	add(l.st.Node, l.st.Problems)
 	summaries, _ := l.summaries.peek() // the first screen names the error
 	for _, n := range summaries {
 		if n.Summary != nil && n.Node != l.st.Node {
-			add(n.Node, findings.OfSummary(n.Summary))
+			add(n.Node, n.Summary.Findings)
 		}
 	}
 	return g
@@ -74,11 +74,7 @@ func (l *look) memberLevel(p *api.Peer) level {
 
 // routeProblems are those of a route, then those of its service.
 func (l *look) routeProblems(r *api.IngressRoute) []api.Problem {
-	own := l.about(findings.PartRoutes, r.Key())
-	if l.st.Problems == nil { // the status of an older daemon has no routes
-		own = findings.Routes([]api.IngressRoute{*r}).Problems
-	}
-	return slices.Concat(own, l.about(findings.PartServices, r.Service))
+	return slices.Concat(l.about(findings.PartRoutes, r.Key()), l.about(findings.PartServices, r.Service))
 }
 
 // firstText returns the text of the first problem, if there is one.

@@ -81,7 +81,7 @@ func missingMachines(nodes []string) string {
 	if len(nodes) == 0 {
 		return ""
 	}
-	return "Machines seen only by " + word.List(nodes, 3) + " are missing (down, or an older release)."
+	return "Machines seen only by " + word.List(nodes, 3) + " are missing (no response)."
 }
 
 // machineTable calls act only for the rows that are shown.

@@ -63,7 +63,7 @@ func (l *look) problems() (all []problem, unchecked []string) {
 			unchecked = append(unchecked, "Could not check "+what+": "+errorText(err)+".")
 		}
 	}
-	own := findings.Of(l.st)
+	own := l.st.Problems
 	seen := map[string]bool{}
 	for _, p := range own {
 		if !seen[p.Text] && p.DependsOn == "" {
@@ -124,7 +124,7 @@ func (l *look) othersProblems(all []api.NodeSummary, shown map[string]bool) (out
 		case n.Summary == nil:
 			silent = append(silent, n.Node)
 		default:
-			for _, p := range findings.OfSummary(n.Summary) {
+			for _, p := range n.Summary.Findings {
 				if p.Part == findings.PartServices || shown[strings.TrimPrefix(p.Text, "conflict: ")] {
 					continue // this node's status is newer
 				}

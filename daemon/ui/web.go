@@ -76,7 +76,7 @@ func (l *look) certificateRow(c *api.Certificate) row {
 	}
 	problems := l.about("certificates", name)
 	lv, note := severity(problems), cmp.Or(c.Problem, firstText(problems))
-	if lv == well && (c.Issuer == "" || c.Problem != "") { // no verdict yet, or an older daemon
+	if lv == well && (c.Issuer == "" || c.Problem != "") { // no verdict yet
 		lv, note = unknown, cmp.Or(note, "this node does not have it yet")
 	}
 	return row{Ref: refTo("certificates", certificateName(c)), Level: lv,

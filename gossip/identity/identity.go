@@ -92,6 +92,9 @@ func Read(path string) (*Identity, error) {
 	return FromKey(key), nil
 }
 
+// ReadFrom is Load without creating a key.
+func ReadFrom(dir string) (*Identity, error) { return Read(filepath.Join(dir, keyFile)) }
+
 // Install makes this the identity of a state directory. Another key there is kept, with its ID in the file's name.
 func (id *Identity) Install(dir string) error {
 	path := filepath.Join(dir, keyFile)

@@ -98,7 +98,7 @@ func (cl *client) newOrder(ctx context.Context, a acme.Account, host string, old
 	return cl.NewOrder(ctx, a, order)
 }
 
-// siteInfo is stored beside a certificate. Release 36ac6160 cannot renew one without it.
+// siteInfo is stored beside a certificate. It is the form of caddyserver/certmagic.
 type siteInfo struct {
 	Names  []string         `json:"sans"`
 	Issuer acme.Certificate `json:"issuer_data"`

@@ -41,8 +41,7 @@ type failure struct {
 	Pause time.Duration `json:"pause"` // after At
 }
 
-// These prefixes and a host name make the names of values. The second has a failure as text, which nodes of release
-// 36ac6160 write and show.
+// These prefixes and a host name make the names of values. The second has a failure as text, which all nodes show.
 const (
 	historyPrefix = "order/"
 	failedPrefix  = "failed/"

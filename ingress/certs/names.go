@@ -9,7 +9,6 @@ import (
 
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/spec/word"
 )
 
 // A node may want certificates apart from any route, as Traefik's tls.domains does. It stores their names under
@@ -77,9 +76,6 @@ func (c *Certs) Names() (names []string) {
 // its acme_dns keeps its certificate until that expires, and the renewal reports the cause.
 func (c *Certs) Obstacle(name string) string {
 	sn, values := c.Store.Snapshot(), c.vault.read()
-	if older := sn.Lacking(state.FeatureCertificateNames); len(older) > 0 {
-		return "upgrade nodenet on " + word.List(older, 3)
-	}
 	domain, wildcard := strings.CutPrefix(name, "*.")
 	if !wildcard || len(orderersOf(sn.View(), values).able(name)) > 0 {
 		return ""

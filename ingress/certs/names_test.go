@@ -116,16 +116,3 @@ func TestSharedWildcard(t *testing.T) {
 		t.Errorf("without the opt-in: %q", names)
 	}
 }
-
-// TestNamesWaitForOlderNodes: those would serve the cluster's certificate for a host name that is not ordered.
-func TestNamesWaitForOlderNodes(t *testing.T) {
-	o := newOrders(t, pebble.Options{})
-	o.want(state.CertificateNames{Mapped: []string{"example.com"}})
-	o.labelled("example.com", "")
-	o.env.Other("node2")
-	o.pass(t, 0)
-	o.wantIssued(t, 0)
-	if got := o.c.Obstacle("example.com"); got != "upgrade nodenet on node2" {
-		t.Errorf("the obstacle: %q", got)
-	}
-}

@@ -98,7 +98,7 @@ func (w *webUICert) await(ctx context.Context, host string) *tls.Certificate {
 // keepWebUI issues the certificate when it is due, and deletes it once the web UI is off. One node does that.
 func (c *Certs) keepWebUI(ctx context.Context, sn *state.Snapshot, values map[string][]byte) error {
 	on := sn.Has(state.ID{Class: state.Cluster, Kind: state.KindWebUI, Key: state.WebUIKey})
-	if !on && !sn.Has(sealedID(webUIName)) || placement.Chosen(sn.View(), task, issuesWebUI) != c.Self {
+	if !on && !sn.Has(sealedID(webUIName)) || placement.Chosen(sn.View(), task, (*state.NodeView).Available) != c.Self {
 		return nil
 	}
 	if !on {
@@ -124,10 +124,6 @@ func (c *Certs) keepWebUI(ctx context.Context, sn *state.Snapshot, values map[st
 	c.Log.Info("certificate of the web UI issued", "host", host)
 	c.webUI.set(text)
 	return nil
-}
-
-func issuesWebUI(n *state.NodeView) bool {
-	return n.Available() && (n.Self || slices.Contains(n.Features, state.FeatureWebUILogouts))
 }
 
 // webUIDue reports whether the certificate must be replaced. Other addresses are no reason.

@@ -95,12 +95,3 @@ func TestWebUICertificate(t *testing.T) {
 		t.Error("the key outlasts the web UI")
 	}
 }
-
-// TestOlderNodesIssueNothing: the chosen node must be one that knows the certificate.
-func TestOlderNodesIssueNothing(t *testing.T) {
-	older := &state.NodeView{State: state.Alive}
-	newer := &state.NodeView{State: state.Alive, Node: state.Node{Features: state.Features()}}
-	if issuesWebUI(older) || !issuesWebUI(newer) {
-		t.Errorf("an older node issues it: %t, a newer one: %t", issuesWebUI(older), issuesWebUI(newer))
-	}
-}

@@ -17,7 +17,6 @@ import (
 
 	"github.com/fxamacker/cbor/v2"
 
-	"nodenet/api"
 	"nodenet/ingress"
 	"nodenet/internal/health"
 	"nodenet/spec"
@@ -63,22 +62,16 @@ type update struct {
 
 // report answers an update.
 type report struct {
-	Health *health.Report      // nil from an older process
-	Status api.SubsystemStatus // the same, for an older daemon
-	Used   bool                // it is worth showing
+	Health health.Report
+	Used   bool // it is worth showing
 
 	Ejections []ingress.Ejection
 }
 
 // health returns a copy of what the process has reported.
 func (r *report) health() health.Report {
-	h := health.Report{Summary: r.Status.Detail, Starting: !r.Status.OK}
-	if r.Health != nil {
-		h = *r.Health
-		h.Problems = slices.Clone(h.Problems)
-	} else if r.Status.Error != "" {
-		h.Add(processFailed, "", r.Status.Error, r.Status.Fix)
-	}
+	h := r.Health
+	h.Problems = slices.Clone(h.Problems)
 	return h
 }
 

@@ -43,7 +43,7 @@ func (e *Entry) gather() (families, bool) {
 }
 
 // EachCount passes on the number of requests of each route and status class, such as 5xx. It returns false if they are
-// not known. It reads the metrics, which the process of an older release has too.
+// not known.
 func (e *Entry) EachCount(f func(route, class string, n uint64)) bool {
 	all, ok := e.gather()
 	for _, family := range all {

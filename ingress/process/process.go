@@ -140,7 +140,7 @@ func (p *Process) sayGoodbye() {
 	if w := p.attached(); w != nil && p.Finishes() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
-		_, _ = call[nothing](ctx, w, callGoodbye, nothing{}, nil) // an older daemon has no such call
+		_, _ = call[nothing](ctx, w, callGoodbye, nothing{}, nil) // the daemon may be gone
 	}
 }
 
@@ -278,7 +278,7 @@ func (p *Process) update(ctx context.Context, u update, call *frame) (r report, 
 	if why := context.Cause(p.finishing); why != nil {
 		h.Summary += fmt.Sprintf("; %v, so it restarts when its requests have finished", why)
 	}
-	return report{Health: &h, Status: h.Line(), Used: used, Ejections: server.Ejections()}, nil
+	return report{Health: h, Used: used, Ejections: server.Ejections()}, nil
 }
 
 // serverFor starts the server at the first update. If the process has to finish, the drain of u applies.

@@ -234,9 +234,8 @@ func CheckLabels(namespace string, labels map[string]string) error {
 func (c *Routes) RunLabels(ctx context.Context) error {
 	return c.Keep(ctx, controller.Task{Name: "ingress routes that labels declare", Do: c.declareLabels, Wake: c.wake,
 		Only: func(r *state.Record) bool {
-			members := r.ID.Kind == state.KindNode || r.ID.Kind == state.KindForgotten
 			return r.ID.Kind == state.KindIngress || r.ID.Owner == c.Self && r.ID.Kind == state.KindEndpoint ||
-				c.pending.Load() && (r.ID.Kind == state.KindService || members) || members && c.conditional.Load()
+				c.pending.Load() && r.ID.Kind == state.KindService
 		}})
 }
 
@@ -278,30 +277,12 @@ func (c *Routes) labelOps(sn *state.Snapshot) []state.Op {
 			want[r.Key()] = r
 		}
 	}
-	c.closeForOlder(sn, want)
 	if waited := c.pending.Swap(pending); pending && !waited {
 		reconcile.Wake(c.wake) // the service may have appeared since the snapshot
 	}
 	slices.Sort(conflicts)
 	c.conflicts.Store(new(slices.Compact(conflicts)))
 	return controller.LabelOps(sn, c.Self, state.KindIngress, want, func(r *spec.IngressRoute) string { return r.Source })
-}
-
-// closeForOlder adds the routes that older members need in place of those with conditions.
-func (c *Routes) closeForOlder(sn *state.Snapshot, want map[string]spec.IngressRoute) {
-	routes := slices.Collect(maps.Values(want))
-	c.conditional.Store(slices.ContainsFunc(routes, func(r spec.IngressRoute) bool { return r.Conditional() }))
-	for i := range routes {
-		closed := sn.ClosedForOlder(&routes[i])
-		if closed == nil {
-			continue
-		}
-		own, ok := state.Lookup[spec.IngressRoute](sn, state.ID{Class: state.Owner, Owner: c.Self,
-			Kind: state.KindIngress, Key: closed.Key()})
-		if !ok || own.Source == spec.FromLabel {
-			want[closed.Key()] = *closed
-		}
-	}
 }
 
 // closed returns the route as one that refuses all its requests.

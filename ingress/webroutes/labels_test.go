@@ -191,13 +191,6 @@ func TestNamedRouteOfOneProject(t *testing.T) {
 	if s, _ := ingress.Backends(env.View(), env.View().Ingress[0]); len(s.Backends) != 1 || s.Backends[0].Endpoint != "a" {
 		t.Errorf("backends of a.test: %+v", s.Backends)
 	}
-	env.Peer(state.Node{Name: "old", Advertise: netip.MustParseAddr("192.0.2.2")}, env.Config)
-	if err := env.Store.ReviewHeld(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	if got := c.List(); len(got) != 2 || got[0].Service != state.ClosedService || len(env.Store.HeldBack()) != 2 {
-		t.Errorf("beside an older node: %+v", got)
-	}
 }
 
 func TestSecretsInNamedAndSeveralLines(t *testing.T) {

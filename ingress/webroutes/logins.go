@@ -131,9 +131,6 @@ func (l *logins) resolve(sn *state.Snapshot, r *labelRoute, own *spec.IngressRou
 	if l.known == nil {
 		return false
 	}
-	if len(sn.Lacking(state.FeatureAuthNamespace)) > 0 { // a replica on that node would declare another service
-		meant = meant[:1]
-	}
 	i := slices.IndexFunc(meant, func(s string) bool { return sn.View().Service(spec.KeyOf(s)) != nil })
 	r.AuthPending = i < 0
 	r.ForwardAuth.Service = meant[max(i, 0)]

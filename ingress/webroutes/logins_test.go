@@ -4,7 +4,6 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -66,9 +65,6 @@ func (r *loginRig) step(step string) {
 	case "replica":
 		peer.Features = state.Features()
 		r.Peer(peer, r.Config, stored())
-	case "older":
-		peer.Features = slices.DeleteFunc(state.Features(), func(f string) bool { return f == state.FeatureAuthNamespace })
-		r.Peer(peer, r.Config)
 	}
 	for range 2 {
 		if err := r.routes.declareLabels(r.t.Context()); err != nil {
@@ -97,7 +93,6 @@ func TestShortLoginName(t *testing.T) {
 		{"redeploy", "add proxy, start login, stop, add default, start login", "proxy"},
 		{"reboot", "add default, add proxy, start login, stop, remove default, restart, start login", "default"},
 		{"a replica on another node", "add proxy, replica, start login", "default"},
-		{"beside an older node", "older, add proxy, start login", "default"},
 		{"the label changes", "add default, add proxy, start login, start login.proxy", "proxy"},
 		{"a new route after a week", "add proxy, start login, stop, add default, week, start login", "default"},
 	} {

@@ -1,7 +1,6 @@
 package webroutes
 
 import (
-	"errors"
 	"fmt"
 	"net/netip"
 	"testing"
@@ -23,27 +22,6 @@ func withLabels(t *testing.T, labels ...string) (*fake.Env, *Routes) {
 	env.Endpoint(state.Endpoint{ID: "a", Namespace: "default", Ready: true, Labels: pairs(labels...),
 		Addrs: []netip.Addr{netip.MustParseAddr("10.244.0.2")}})
 	return env, New(env.Env)
-}
-
-// An older node cannot read a route with conditions. Its requests must not reach the open route there.
-func TestProtectedConditionsBesideOlderNode(t *testing.T) {
-	env, c := withLabels(t, "service=web", "ingress=a.test,b.test", "ingress.x=a.test@x", "ingress-match-path.x=secret",
-		"ingress-client.x=192.0.2.1", "ingress.y=b.test@y", "ingress-match-path.y=open")
-	for _, want := range []string{
-		"a.test web.default; a.test@x web.default; b.test web.default; b.test@y web.default; ",
-		"a.test held-back.default; a.test@x held-back.default; b.test web.default; b.test@y held-back.default; ",
-	} {
-		if err := errors.Join(c.declareLabels(t.Context()), env.Store.ReviewHeld(t.Context())); err != nil {
-			t.Fatal(err)
-		}
-		if got := destinations(env.View()); got != want {
-			t.Errorf("routes %s\nwant   %s", got, want)
-		}
-		env.Peer(state.Node{Name: "old", Advertise: netip.MustParseAddr("192.0.2.2")}, env.Config)
-	}
-	if held := env.Store.HeldBack(); len(held) != 2 || held[0].Nodes[0] != "old" {
-		t.Errorf("held back: %v", held)
-	}
 }
 
 func TestConditionsOfLabelsKeepProtection(t *testing.T) {

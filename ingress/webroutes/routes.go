@@ -30,8 +30,6 @@ type Routes struct {
 	pending   atomic.Bool           // a route of this node waits for its authentication service
 	wake      chan struct{}
 	conflicts atomic.Pointer[[]string] // see Conflicts
-	// conditional is set while labels declare a route with conditions, which depends on the members' versions.
-	conditional atomic.Bool
 }
 
 // New returns the ingress routes of the cluster.

@@ -20,18 +20,12 @@ type hopElection struct {
 
 // electionFor returns the election for an external address. Only backends of its IP version count.
 func electionFor(v *state.View, x *ExternalAddr) *hopElection {
-	e := &hopElection{addr: x.Addr, role: x.Role}
-	current := Current(v)
-	if current {
-		e.census = takeCensus(v, x.Addr, x.Role, x.Services)
-	} else {
-		e.census = releasedHopCensus(v, x)
-	}
+	e := &hopElection{addr: x.Addr, role: x.Role, census: takeCensus(v, x.Addr, x.Role, x.Services)}
 	// After the loss of a single peer, its backends stay ready only while it may be restarting.
 	side := OwnSide(v)
 	outnumbered := len(v.Nodes) > 2 && side != Majority
 	switch {
-	case x.Role == state.RoleIngress && (side == Minority || outnumbered && current) && ingressCutOff(v):
+	case x.Role == state.RoleIngress && (side == Minority || outnumbered) && ingressCutOff(v):
 		e.why = "this node reaches no more than half of the cluster, and no backend of the ingress"
 	case x.Role != state.RoleService:
 	case outnumbered && cutOff(v, x.Services, nil):

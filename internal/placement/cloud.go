@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"nodenet/internal/state"
-	"nodenet/spec/word"
 )
 
 // ProviderRoute is a prefix of a cloud provider with its owner. The floating IPs within it move together.
@@ -39,17 +38,9 @@ func ProviderRoutes(v *state.View) []ProviderRoute {
 			r.Ingress = append(r.Ingress, a)
 		}
 	}
-	var older []string
-	for i := range v.Nodes {
-		if n := &v.Nodes[i]; !slices.Contains(n.Features, state.FeatureProvider) {
-			older = append(older, n.Name)
-		}
-	}
 	for i := range routes {
 		r := &routes[i]
 		switch ranked := v.Ranked(r.Claim.Target(), r.admits); {
-		case len(older) > 0:
-			r.Why = "`cloud_provider` needs a newer nodenet on " + word.List(older, state.MaxNamed)
 		case slices.ContainsFunc(v.Nodes, func(n state.NodeView) bool { return r.Claim.Prefix.Contains(n.Advertise) }):
 			r.Why = "it contains the address of a node, which a move would cut off: remove it from `cloud_provider`"
 		case len(ranked) == 0:

@@ -31,7 +31,6 @@ func TestProviderElection(t *testing.T) {
 		"on its interface": {change: func(_, b *state.NodeView) { b.Addrs = []netip.Addr{web} }, owner: "a"},
 		"program fails":    {change: func(a, b *state.NodeView) { a.Drain, b.Provider[0].Failed = &state.Drain{}, true }, owner: "a"},
 		"the nodes' own":   {change: func(a, _ *state.NodeView) { a.Advertise = mail.Next() }, why: "address of a node"},
-		"older member":     {change: func(a, _ *state.NodeView) { a.Features = nil }, why: "newer nodenet on a"},
 	} {
 		node := func(id string, term uint64) state.NodeView {
 			return state.NodeView{ID: state.NodeID(id), State: state.Alive, Node: state.Node{Name: id, Features: state.Features(),

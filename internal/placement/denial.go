@@ -46,7 +46,7 @@ func DenialOf(v *state.View, r *spec.IngressRoute, s *state.ServiceView) Denial 
 			all = append(all, accessOf(v, n, backends, s.Outside))
 		}
 	}
-	uniform := r.Source == spec.FromKubernetes && allHave(v, state.FeatureIngressPolicies)
+	uniform := r.Source == spec.FromKubernetes
 	if uniform {
 		obeyOnOwnNodes(all)
 	}

@@ -32,8 +32,7 @@ func (c policedCluster) seenBy(self int) (*state.View, *spec.IngressRoute, *stat
 	for n := 1; n <= c.nodes; n++ {
 		v.Nodes = append(v.Nodes, state.NodeView{ID: state.NodeID(fmt.Sprint(n)), Serving: true,
 			Blocks: []state.Block{{Network: "pods", Prefix: netip.MustParsePrefix(fmt.Sprintf("10.244.%d.0/24", n))}},
-			Node: state.Node{Name: fmt.Sprint("node", n), Advertise: netip.AddrFrom4([4]byte{192, 168, 1, byte(n)}),
-				Features: []string{state.FeatureIngressPolicies}}})
+			Node:   state.Node{Name: fmt.Sprint("node", n), Advertise: netip.AddrFrom4([4]byte{192, 168, 1, byte(n)})}})
 	}
 	if c.change != nil {
 		c.change(&v)
@@ -81,8 +80,6 @@ func TestDenial(t *testing.T) {
 			change: func(v *state.View) { v.Nodes[1].Serving = false }}, "[1] []", ""},
 		"the other node is drained": {policedCluster{nodes: 2, pods: "1",
 			change: func(v *state.View) { v.Nodes[1].Drain = new(state.Drain) }}, "[1] []", ""},
-		"the other node is older": {policedCluster{nodes: 2, pods: "1",
-			change: func(v *state.View) { v.Nodes[1].Features = nil }}, "[1] []", fmt.Sprintf(fails, "node2")},
 		"a route of nodenet": {policedCluster{nodes: 2, pods: "1", source: spec.FromCommand},
 			"[1] []", fmt.Sprintf(fails, "node2")},
 		"from node": {policedCluster{nodes: 2, pods: "1", rule: spec.PolicyRule{Peers: nodes}}, "[1] [1]", ""},

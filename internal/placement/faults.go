@@ -71,7 +71,7 @@ type faultOrder map[state.NodeID]standing
 
 // orderByFaults compares each candidate with the best one, kind by kind. So a fault that all share counts for none.
 func orderByFaults(v *state.View, s Subject, candidates []*state.NodeView) faultOrder {
-	if !slices.ContainsFunc(candidates, hasPenalty) || !Current(v) {
+	if !slices.ContainsFunc(candidates, hasPenalty) {
 		return nil
 	}
 	order := faultOrder{}

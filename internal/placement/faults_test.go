@@ -47,7 +47,7 @@ func TestFaultOrder(t *testing.T) {
 		v := &state.View{}
 		for i, list := range c.nodes {
 			v.Nodes = append(v.Nodes, state.NodeView{ID: state.NodeID(rune('a' + i)),
-				Node: state.Node{Features: []string{state.FeaturePlacement}, Fitness: state.Fitness{Checks: list}}})
+				Node: state.Node{Fitness: state.Fitness{Checks: list}}})
 		}
 		var nodes []*state.NodeView
 		for i := range v.Nodes {
@@ -63,10 +63,6 @@ func TestFaultOrder(t *testing.T) {
 		reason := order.reason(nodes[0], nodes[len(nodes)-1])
 		if best != c.best || !strings.Contains(reason, c.reason) {
 			t.Errorf("%s: the best are %s (%q), want %s (%q)", name, best, reason, c.best, c.reason)
-		}
-		v.Nodes[1].Features = nil
-		if orderByFaults(v, c.subject, nodes) != nil {
-			t.Errorf("%s: faults count beside an older node", name)
 		}
 	}
 }

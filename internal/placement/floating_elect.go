@@ -35,9 +35,6 @@ func inUse(v *state.View, f *FloatingIP, host *state.NodeView) string {
 // electOnLAN chooses the node that answers ARP.
 func electOnLAN(v *state.View, f *FloatingIP, services []*state.ServiceView) {
 	ranked := v.Ranked(f.Addr.String(), func(n *state.NodeView) bool { return MayHold(n, f.Role, f.Addr) })
-	if slices.ContainsFunc(ranked, func(n *state.NodeView) bool { return !slices.Contains(n.Features, state.FeatureLANResolvers) }) {
-		ranked = slices.DeleteFunc(ranked, func(n *state.NodeView) bool { return !n.LANOf(f.Addr).IsValid() })
-	}
 	elect(v, f, services, ranked, func(n *state.NodeView) state.ProviderClaim {
 		return state.ProviderClaim{Term: cmp.Or(n.Web.Address(f.Addr), &state.WebAddress{}).Term}
 	})
@@ -57,11 +54,7 @@ func elect(v *state.View, f *FloatingIP, services []*state.ServiceView, ranked [
 		}
 		f.Order = append(f.Order, c)
 	}
-	current := Current(v)
-	backends := releasedCensus(f.Role, services)
-	if current {
-		backends = takeCensus(v, f.Addr, f.Role, services)
-	}
+	backends := takeCensus(v, f.Addr, f.Role, services)
 	if f.Role != state.RoleService {
 		services = nil
 	}
@@ -73,9 +66,6 @@ func elect(v *state.View, f *FloatingIP, services []*state.ServiceView, ranked [
 	})
 	silent := func(n *state.NodeView) bool { return f.Role == state.RoleIngress && n.Web.Down }
 	unfit := func(n *state.NodeView) bool { return n.Unfit&f.Role != 0 }
-	if slices.ContainsFunc(able, unfit) && !allHave(v, state.FeatureFitness) {
-		unfit = silent
-	}
 	flaps := func(n *state.NodeView) bool { return (n.Flapping || n.Unsteady) && !n.Self }
 	failed := func(n *state.NodeView) bool { return claim(n).Failed }
 	most := 0
@@ -84,19 +74,13 @@ func elect(v *state.View, f *FloatingIP, services []*state.ServiceView, ranked [
 	}
 	// A term must not keep an address where a service with `outside local` drops its clients.
 	drops := func(n *state.NodeView) bool { return f.Provider && backends.ready[n.ID] < most }
-	serves := func(a, b *state.NodeView) int {
-		if !current {
-			return 0
-		}
-		return backends.compare(a, b)
-	}
 	faults := orderByFaults(v, Subject{Addr: f.Addr, Role: f.Role, Routed: f.Provider}, able)
 	switch {
 	case len(able) > 0:
 		best := slices.MinFunc(able, func(a, b *state.NodeView) int { // the first of equals
 			return cmp.Or(lastIf(failed, a, b), lastIf(silent, a, b), lastIf(unfit, a, b), faults.fatalLast(a, b),
-				serves(a, b), state.DrainedLast(a, b), lastIf(drops, a, b), faults.degradedLast(a, b),
-				cmp.Compare(claim(b).Term, claim(a).Term), lastIf(flaps, a, b), backends.compare(a, b))
+				backends.compare(a, b), state.DrainedLast(a, b), lastIf(drops, a, b), faults.degradedLast(a, b),
+				cmp.Compare(claim(b).Term, claim(a).Term), lastIf(flaps, a, b))
 		})
 		f.Owner, f.Name = best.ID, best.Name
 	case f.Provider && (all || cut):

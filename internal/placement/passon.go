@@ -8,9 +8,6 @@ import (
 	"nodenet/internal/state"
 )
 
-// PassesOn reports whether all members have FeaturePassOn.
-func PassesOn(v *state.View) bool { return allHave(v, state.FeaturePassOn) }
-
 // Carriers returns for each prefix the nodes that may have connections to it, dead ones too, in the order of their IDs.
 func Carriers(v *state.View) map[netip.Prefix][]*state.NodeView {
 	out := map[netip.Prefix][]*state.NodeView{}
@@ -71,7 +68,6 @@ func DetourFor(v *state.View, a *Attraction, carriers []*state.NodeView) (d Deto
 		return Detour{}
 	}
 
-	relays := allHave(v, state.FeatureRelayedReplies)
 	single := len(holders) == 1 // with ECMP, no carrier knows which node gets a client's segments
 	for _, n := range former {
 		noGateway := s.has(n, state.PenaltyConfirmed, state.FaultGateway)
@@ -80,16 +76,16 @@ func DetourFor(v *state.View, a *Attraction, carriers []*state.NodeView) (d Deto
 			d.CutOff = append(d.CutOff, n.ID)
 		}
 		switch {
-		case relays && single:
+		case single:
 			d.Relayed = append(d.Relayed, n.ID)
-		case cutOff, noGateway && !relays:
+		case cutOff:
 			d.Stranded = append(d.Stranded, n.ID)
 		case noGateway:
 			d.Relayed = append(d.Relayed, n.ID)
 		}
 	}
 	noDaemon := func(n *state.NodeView) bool { return !n.Self && !n.State.Living() } // its rules are outdated
-	d.Watched = relays && single && faulty(state.PenaltyConfirmed) && !slices.ContainsFunc(former, noDaemon)
+	d.Watched = single && faulty(state.PenaltyConfirmed) && !slices.ContainsFunc(former, noDaemon)
 	return d
 }
 

@@ -33,7 +33,7 @@ type Watch struct {
 // if a third member is alive but none is on its LAN: only gossip can then tell a cut between two nodes from a failure.
 func Watches(v *state.View, addrs []FloatingIP) (out []Watch) {
 	self := v.NodeByID(v.Self)
-	if len(addrs) == 0 || self == nil || !Current(v) {
+	if len(addrs) == 0 || self == nil {
 		return nil
 	}
 	var without *state.View

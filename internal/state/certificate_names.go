@@ -2,9 +2,6 @@ package state
 
 import "strings"
 
-// FeatureCertificateNames lets nodes order certificates for CertificateNames. An older node would not serve them.
-const FeatureCertificateNames = "certificate-names"
-
 // CertificateNames are the host names and wildcards for which a node wants ACME certificates, apart from any route.
 type CertificateNames struct {
 	Mapped   []string `json:"mapped,omitempty"`   // by its Nodefile

@@ -13,33 +13,15 @@ import (
 // A ring record is superseded when records of higher generations cover all its addresses. It can never count again,
 // whatever else arrives, so every replica drops it by itself and no tombstone is needed.
 
-// FeatureCompaction covers superseded ring records, expired nodes (see expired), and the deputy (see ipam.Deputy).
-const FeatureCompaction = "compaction"
-
 // RingClaims is the ring of one address whose owner may take over space. No network can have its name.
 const RingClaims = "(takeovers)"
 
-// Compacts reports whether all members have FeatureCompaction. An older node would send dropped records for ever.
-func (sn *Snapshot) Compacts() bool {
-	for id := range sn.membersWithout(FeatureCompaction) {
-		n, ok := Claim[Node](sn.tables.get(SelfID(id))) // an invalid record may have another ID
-		if (!ok || !slices.Contains(n.Features, FeatureCompaction)) && !sn.Expired(id) {
-			return false
-		}
-	}
-	_, member := Claim[Node](sn.tables.get(SelfID(sn.self)))
-	return member
-}
-
-// Compact drops the records that accumulated while some member lacked FeatureCompaction.
+// Compact drops the obsolete records that an earlier release has stored.
 func (s *Store) Compact() error {
 	return s.step(func(b *batch) error { b.compact(); return nil })
 }
 
 func (b *batch) compact() {
-	if !b.next.Compacts() {
-		return
-	}
 	b.dropExpired()
 	ranges := slices.Collect(b.next.tables.kind(KindRing))
 	obsolete := b.next.obsolete(ranges)
@@ -61,7 +43,7 @@ func (b *batch) pruneRings(recs []Record) []Record {
 			ranges, rings[name] = append(ranges, r), true
 		}
 	}
-	if len(ranges) == 0 || !b.next.Compacts() {
+	if len(ranges) == 0 {
 		return recs
 	}
 	incoming := len(ranges)

@@ -98,7 +98,6 @@ func (v *View) next(sn *Snapshot, edits []edit) *View {
 	d.pinsStep()
 	d.devicesStep()
 	d.endpointsStep()
-	d.rankingStep()
 	d.sitesStep()
 	d.servicesStep()
 	d.policiesStep()

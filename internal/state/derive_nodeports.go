@@ -88,30 +88,12 @@ func (d *derivation) assignPort(p nodePort) {
 // ranked reorders services that want the same address or port, and are sorted by key. That of the latest command
 // comes first. Those of Nodefiles and labels have no HLC, and come last.
 func (d *derivation) ranked(rivals []*ServiceView) []*ServiceView {
-	if d.laterWins {
-		slices.SortStableFunc(rivals, func(a, b *ServiceView) int {
-			x, _ := d.declaration(a.Key())
-			y, _ := d.declaration(b.Key())
-			return cmp.Compare(y.Version.HLC, x.Version.HLC)
-		})
-	}
+	slices.SortStableFunc(rivals, func(a, b *ServiceView) int {
+		x, _ := d.declaration(a.Key())
+		y, _ := d.declaration(b.Key())
+		return cmp.Compare(y.Version.HLC, x.Version.HLC)
+	})
 	return rivals
-}
-
-// rankingStep follows the features of the members, since older nodes rank by key alone.
-func (d *derivation) rankingStep() {
-	otherFeatures := func(id NodeID) bool {
-		was, is := d.old.NodeByID(id), d.NodeByID(id)
-		return was == nil || is == nil || !slices.Equal(was.Features, is.Features)
-	}
-	if !slices.ContainsFunc(d.changed.nodes, otherFeatures) {
-		return
-	}
-	d.laterWins = len(d.Nodes) > 0 &&
-		!slices.ContainsFunc(d.Nodes, func(n NodeView) bool { return !slices.Contains(n.Features, FeatureWholeObjects) })
-	if d.laterWins != d.old.laterWins {
-		d.allServices()
-	}
 }
 
 // portConflicts returns the node ports that a service has lost.

@@ -14,9 +14,6 @@ type DHCPLAN struct {
 	Attached                bool       // its bridge there has a carrier, with or without an address
 }
 
-// FeatureLANResolvers lets a node hold a `dns_address` on a LAN where it has no address of its own.
-const FeatureLANResolvers = "lan-resolvers"
-
 // LANResolver is what a node needs to serve DNS on a LAN without an address of its own there.
 type LANResolver struct {
 	Network string         `cbor:"1,keyasint"`

@@ -110,13 +110,10 @@ func dnsOptionsChanged(d *derivation, _ edit) {
 // dnsAddresses returns the floating IPs of the options that lie on the LANs of a node.
 func (d *derivation) dnsAddresses(n *NodeView) (addrs []netip.Addr) {
 	options, ok := Lookup[spec.DNSOptions](d.sn, ID{Class: Cluster, Kind: KindDNSOptions, Key: new(spec.DNSOptions).Key()})
-	if !ok || !slices.Contains(n.Features, FeatureDNSOptions) {
+	if !ok {
 		return nil
 	}
 	for _, a := range options.AllAddresses() {
-		if a.Is6() && !slices.Contains(n.Features, FeatureDNSAddress6) {
-			continue
-		}
 		ofDHCP := slices.ContainsFunc(n.DHCP, func(l DHCPLAN) bool { return l.DNSAddress == a || l.DNSAddress6 == a })
 		if n.LANOf(a).IsValid() && !ofDHCP {
 			addrs = append(addrs, a)

@@ -28,9 +28,6 @@ func DrainID(id NodeID) ID { return ID{Class: Cluster, Kind: KindDrain, Key: str
 
 func drainChanged(d *derivation, e edit) { d.dirty.nodes[NodeID(e.new.ID.Key)] = true }
 
-// FeatureShutdown is the rule that Node.Shutdown drains a node.
-const FeatureShutdown = "shutdown-drain"
-
 // drainOf returns an operator's drain of a node, or else that of its shutdown, or nil.
 func (d *derivation) drainOf(id NodeID, n *Node) *Drain {
 	if drain, ok := valueOf[Drain](d.sn.tables.get(DrainID(id))); ok {

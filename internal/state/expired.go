@@ -46,13 +46,7 @@ func (sn *Snapshot) refusesOwner(d *Delta) bool {
 			synced = r
 		}
 	}
-	if !sn.expired(node, synced) {
-		return false
-	}
-	// Older versions keep former members, so the replicas would differ. Those count for nothing.
-	n, ok := Claim[Node](node)
-	former := ok && n.Left || sn.Gone().Node(d.Owner)
-	return !former || sn.Compacts()
+	return sn.expired(node, synced)
 }
 
 // dropExpired removes the records and the heads of expired nodes.
@@ -88,7 +82,7 @@ func (sn *Snapshot) Renew() []Op {
 // far behind the horizon. Until then a member may still hold the node's records, which must not count again. A node
 // without peers keeps them, since they show that it has nobody to wait for at a start.
 func (sn *Snapshot) ExpireForgotten() (ops []Op) {
-	if members, _ := sn.Members(); len(members) < 2 || !sn.Compacts() {
+	if members, _ := sn.Members(); len(members) < 2 {
 		return nil
 	}
 	limit := HLCAt(sn.Horizon().Before.Time().Add(-forgottenAge))

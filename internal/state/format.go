@@ -4,7 +4,7 @@ import "fmt"
 
 // Format is the version of what a node stores: its state directory and its snapshots. New fields,
 // kinds and files that older versions can skip leave it as it is. Any other change raises it, and
-// needs a migration in internal/compat.
+// needs a migration in internal/upgrade.
 const Format = 2
 
 // NewerFormat is the error for something that a later version has stored.

@@ -64,20 +64,8 @@ func ClosedRoute(r *spec.IngressRoute) *spec.IngressRoute {
 	closed.Source = r.Source
 	closed.Service = ClosedService
 	closed.Clients = []netip.Prefix{nobody}
-	closed.Public = r.LocalUse() // or it would need a feature
+	closed.Public = r.LocalUse() // as the baseline writes it, so that replicas on both versions agree
 	return &closed
-}
-
-// FeatureRegexps is that of routes with regular expressions.
-const FeatureRegexps = "route-regexps"
-
-// ClosedForOlder returns the closed route that a Nodefile or label must declare beside a route, or nil. Older members
-// cannot read the key of a route with conditions, so its closed form keeps no request from their broader routes.
-func (sn *Snapshot) ClosedForOlder(r *spec.IngressRoute) *spec.IngressRoute {
-	if !r.Conditional() || !r.Protected() && !sn.trustMode().Private(r) || len(sn.Lacking(FeatureRegexps)) == 0 {
-		return nil
-	}
-	return ClosedRoute(&spec.IngressRoute{Host: r.Host, Path: r.Path, Exact: r.Exact, Source: r.Source})
 }
 
 // supported returns the records to write for one op: its own, or its closed form and the value that
@@ -142,7 +130,7 @@ func (s *Store) heldOps(sn *Snapshot) (ops []Op) {
 		}
 		for r := range sn.tables.scan(ID{Class: Owner, Kind: f.Kind, Owner: s.self}) {
 			again := func(op Op) bool { return op.Kind == r.ID.Kind && op.Key == r.ID.Key }
-			if f.used(sn, r) && closedForm(r) != nil && !slices.ContainsFunc(ops, again) {
+			if f.used(r) && closedForm(r) != nil && !slices.ContainsFunc(ops, again) {
 				ops = append(ops, Put(Owner, r.ID.Kind, r.ID.Key, r.val))
 			}
 		}

@@ -2,7 +2,6 @@ package state
 
 import (
 	"net/netip"
-	"slices"
 	"strings"
 	"testing"
 
@@ -39,19 +38,5 @@ func TestHostProtected(t *testing.T) {
 	}
 	if v.HostProtected("home", "cam", cam, ip("10.0.0.99")) {
 		t.Error("the reservation's machine loses its name before it has moved to the reserved address")
-	}
-}
-
-func TestFeatureOfNames(t *testing.T) {
-	for want, names := range map[bool][]spec.Name{
-		true:  {{Name: "*.a", Type: "A"}, {Type: "TXT"}, {Type: "MX"}, {Type: "SRV"}},
-		false: {{Type: "A"}, {Type: "AAAA"}, {Type: "CNAME"}},
-	} {
-		for _, n := range names {
-			used := func(f Feature) bool { return f.Kind == KindName && f.used(nil, &Record{val: &n}) }
-			if slices.ContainsFunc(features(), used) != want {
-				t.Errorf("%v: needing a feature is not %t", n, want)
-			}
-		}
 	}
 }

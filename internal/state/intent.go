@@ -17,7 +17,7 @@ func (b *batch) putIntents(recs []*Record) {
 	if len(recs) == 0 {
 		return
 	}
-	at, supersedes := b.s.clock.Next(), len(b.next.Lacking(FeatureWholeObjects)) == 0
+	at := b.s.clock.Next()
 	var order []Object
 	groups := map[Object][]*Record{}
 	for _, r := range recs {
@@ -32,12 +32,12 @@ func (b *batch) putIntents(recs []*Record) {
 		groups[o] = append(groups[o], r)
 	}
 	for _, o := range order {
-		b.putObject(o, groups[o], at, supersedes)
+		b.putObject(o, groups[o], at)
 	}
 }
 
 // putObject stores the records of one Object with one version, which is at or later.
-func (b *batch) putObject(o Object, recs []*Record, at HLC, supersedes bool) {
+func (b *batch) putObject(o Object, recs []*Record, at HLC) {
 	now, notice := recs[0].Time, o.id(kindReplaced)
 	isNotice := func(r *Record) bool { return r.ID == notice }
 	whole := slices.ContainsFunc(recs, isNotice)
@@ -64,7 +64,7 @@ func (b *batch) putObject(o Object, recs []*Record, at HLC, supersedes bool) {
 	for _, r := range recs {
 		b.putIntent(r, at)
 	}
-	if whole && supersedes && (o.kind() == KindService || o.kind() == KindName) {
+	if whole && (o.kind() == KindService || o.kind() == KindName) {
 		b.put(&Record{ID: notice, Version: Version{HLC: at, Node: b.s.self}, Time: now, Deleted: true,
 			Value: newReplaced(at, b.next.tables.object(o))})
 	}

@@ -14,8 +14,7 @@ const KindToken Kind = "token"
 // nowhere in the tables. Without this record it is void: revoked, or long past its end.
 //
 // Only the last use of a token changes its record. Each earlier one has a record of its own, with the key
-// "ID.NUMBER", so that it cannot overwrite a revocation that is on its way. An older node can thus revoke
-// the token too, and an issuer that went back to an older version accepts it only once more.
+// "ID.NUMBER", so that it cannot overwrite a revocation that is on its way.
 type JoinToken struct {
 	Issuer  NodeID    `json:"issuer" cbor:"1,keyasint"`
 	Expires spec.Time `json:"expires" cbor:"2,keyasint"` // by the issuer's clock

@@ -26,9 +26,6 @@ const (
 // KubernetesKey is the key of the records of which a cluster or node has one.
 const KubernetesKey = "cluster"
 
-// FeatureKubernetes is that of all Mirrored records.
-const FeatureKubernetes = "kubernetes"
-
 // Kubernetes names the Kubernetes cluster that is mirrored.
 type Kubernetes struct {
 	// Cluster is the UID of its namespace kube-system; empty: none is mirrored.

@@ -9,10 +9,6 @@ import (
 // KindBalancer: class Mirrored, key "<namespace>/<name>", value Balancer.
 const KindBalancer Kind = "kubernetes-balancer"
 
-// FeatureSharedAddresses lets the writer give one address to several LoadBalancers. An older writer would move all but
-// the oldest.
-const FeatureSharedAddresses = "kubernetes-shared-addresses"
-
 // Balancer is what the writer last saw of a LoadBalancer. It tells the next writer what has changed since. The
 // allocation itself is the Service's status.
 type Balancer struct {

@@ -13,9 +13,6 @@ import (
 // KindKubelet: class Owner, key KubernetesKey, value Kubelet.
 const KindKubelet Kind = "kubelet"
 
-// FeatureKubernetesBoundary also means that a node reports its kubelet.
-const FeatureKubernetesBoundary = "kubernetes-boundary"
-
 // Kubelet says that a kubelet runs on a node, which need not be set up for Kubernetes yet.
 type Kubelet struct{}
 
@@ -28,18 +25,7 @@ const APIServerSlice = "default/kubernetes/kubernetes"
 // RunsKubernetes reports whether a node belongs to Kubernetes.
 func (sn *Snapshot) RunsKubernetes(n *NodeView) bool {
 	has := func(kind Kind) bool { return sn.Has(ID{Class: Owner, Kind: kind, Owner: n.ID, Key: KubernetesKey}) }
-	if has(KindWatcher) || has(KindKubelet) {
-		return true
-	}
-	if n.Self || slices.Contains(n.Features, FeatureKubernetesBoundary) {
-		return false
-	}
-	for e := range sn.View().EndpointsOf(n.ID) {
-		if e.IsPod() {
-			return true
-		}
-	}
-	return false
+	return has(KindWatcher) || has(KindKubelet)
 }
 
 // BesideKubernetes reports whether this node has the objects of a Kubernetes to which it does not belong.

@@ -78,7 +78,7 @@ type Node struct {
 	Shutdown spec.Time `cbor:"35,keyasint,omitempty"`
 	// WebUI is how the node serves the web UI, so that its name resolves to a node that does.
 	WebUI WebUIService `cbor:"37,keyasint,omitempty" json:",omitzero"`
-	// NoIngress is set if the node has `ingress off`. Nodes without FeatureIngressPolicies never set it.
+	// NoIngress is set if the node has `ingress off`.
 	NoIngress bool `cbor:"38,keyasint,omitempty" json:",omitzero"`
 }
 

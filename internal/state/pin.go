@@ -15,9 +15,6 @@ import (
 // KindPin: class Cluster, key NodeRef.Key, value Pin.
 const KindPin Kind = "pin"
 
-// FeaturePins is the rule by which settings follow their node.
-const FeaturePins = "pins"
-
 // Pin names the node that a setting means.
 type Pin struct {
 	Node NodeID `json:"node" cbor:"1,keyasint,omitempty"` // empty: none had the name, and no later one inherits the setting

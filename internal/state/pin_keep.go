@@ -77,7 +77,7 @@ func (sn *Snapshot) PinOps() (ops []Op) {
 	return append(deletions, ops...) // of two ops for a record, the last one counts
 }
 
-// keepDenial stores a rule under the new name of its node, where older versions look for it. If another node has the
+// keepDenial stores a rule under the new name of its node. If another node has the
 // old name, the rule stays there too, and follows that node from now on.
 func (sn *Snapshot) keepDenial(r *TrustRule) (ops []Op) {
 	v := sn.View()

@@ -8,10 +8,6 @@ import (
 	"nodenet/spec/word"
 )
 
-// FeatureProvider lets nodes take the addresses of a cloud provider. An older node would answer ARP for them, and
-// could not confirm an owner.
-const FeatureProvider = "cloud-provider"
-
 // ClaimKind is what a provider's prefix is for.
 type ClaimKind string
 

@@ -10,7 +10,7 @@ var PublishModeID = ID{Class: Cluster, Kind: KindPublishMode, Key: "cluster"}
 type PublishMode struct {
 	// IPv6 opens the ports of IPv4-only workloads on the IPv6 addresses of their nodes.
 	IPv6 bool `json:"ipv6" cbor:"1,keyasint,omitempty"`
-	// Initial is set until an operator chooses. Until then older nodes may join.
+	// Initial is set until an operator chooses. A node of the baseline reads it.
 	Initial bool `json:"initial,omitempty" cbor:"2,keyasint,omitempty"`
 }
 

@@ -12,10 +12,6 @@ import (
 // a notice. Each replica that has both the notice and an earlier part creates the tombstone that the writer would
 // have written. These tombstones are equal on all replicas, and replicate like others.
 
-// FeatureWholeObjects is the rule by which the later write decides all parts of an Object, and which of two services
-// has a VIP or a node port.
-const FeatureWholeObjects = "whole-objects"
-
 // kindReplaced: class Cluster, key Object, value replaced. The record is always a tombstone, because it is needed
 // exactly as long as one: until all members have all earlier records.
 const kindReplaced Kind = "replaced"

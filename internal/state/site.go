@@ -12,9 +12,6 @@ import (
 // A private address has a meaning only at its site, and two sites may use the same one. Sites have no records. Nodes
 // are at the same site if they have the same LAN and, where NAT is involved, the same router.
 
-// FeatureSites is the rule by which nodes reach the backends of another site through its members.
-const FeatureSites = "site-backends"
-
 // sharedSpace is for carrier-grade NAT (RFC 6598).
 var sharedSpace = netip.MustParsePrefix("100.64.0.0/10")
 

@@ -87,7 +87,7 @@ func (v *View) SiteBackends() iter.Seq2[*ServiceView, *BackendOf] {
 type siteMode uint8
 
 const (
-	sitesOff      siteMode = iota // it has no encrypted tunnels, or an older member
+	sitesOff      siteMode = iota // it has no encrypted tunnels
 	sitesNamed                    // it is one routed network, so only backends that name a node have a site
 	sitesInferred                 // private addresses belong to the site that has their LAN
 )
@@ -98,8 +98,7 @@ func (d *derivation) sitesStep() {
 		return
 	}
 	switch {
-	case d.Encryption.Phase != PhaseOn || d.Encryption.Range.Overlaps(AliasRange),
-		slices.ContainsFunc(d.Nodes, func(n NodeView) bool { return !slices.Contains(n.Features, FeatureSites) }):
+	case d.Encryption.Phase != PhaseOn || d.Encryption.Range.Overlaps(AliasRange):
 		d.sites = sitesOff
 	case d.SpansSites():
 		d.sites = sitesInferred
@@ -157,7 +156,7 @@ func (d *derivation) locate(sv *ServiceView, b *BackendOf, via string, owner Nod
 	sv.sited = true
 	switch {
 	case via != "" && d.sites == sitesOff:
-		b.Site = &BackendSite{Here: true, Problem: "a node can be named only in an encrypted cluster without older nodes"}
+		b.Site = &BackendSite{Here: true, Problem: "a node can be named only in an encrypted cluster"}
 		return
 	case via == "" && d.sites != sitesInferred, spec.Within(b.Addr, d.ownRanges()):
 		return

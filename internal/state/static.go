@@ -11,13 +11,6 @@ import (
 // KindStaticAddr: class Cluster, key "<network>/<addr>", value StaticAddr.
 const KindStaticAddr Kind = "static-address"
 
-// FeatureStaticAddrs is the name of the feature that StaticAddr records need.
-const FeatureStaticAddrs = "static-addresses"
-
-// staticAddrs is that feature. An older node would allocate such an address again, and not route it.
-var staticAddrs = NewFeature(FeatureStaticAddrs, "a container's static address outside the blocks of its node",
-	func(*StaticAddr) bool { return true })
-
 // StaticAddr assigns one address to a node, whichever range or block it lies in. The owner of the range writes the
 // first version, and the assigned node each later one; see package ipam.
 type StaticAddr struct {

@@ -21,14 +21,11 @@ const (
 // TrustModeID is the ID of the cluster's one record of that kind.
 var TrustModeID = ID{Class: Cluster, Kind: KindTrustMode, Key: "cluster"}
 
-// FeatureClosed is the feature of nodes that enforce a closed TrustMode.
-const FeatureClosed = "closed"
-
 // TrustMode says whether the cluster is closed to untrusted clients. A cluster that an earlier release created has no
 // such record, and is open.
 type TrustMode struct {
 	Closed bool `json:"closed" cbor:"1,keyasint,omitempty"`
-	// Initial is set until an operator chooses a mode. Until then older nodes may join.
+	// Initial is set until an operator chooses a mode. A node of the baseline reads it.
 	Initial bool `json:"initial,omitempty" cbor:"2,keyasint,omitempty"`
 }
 
@@ -121,11 +118,3 @@ func (d *derivation) trustStep() {
 		}
 	}
 }
-
-// privateRoutes is the feature of routes that are private, by their setting or by the cluster's mode.
-var privateRoutes = Feature{Name: "private-routes", Kind: KindIngress,
-	Setting: "that a route is private (the default for local-use names, unless it has `public`)",
-	used: func(sn *Snapshot, r *Record) bool {
-		route, ok := valueOf[spec.IngressRoute](r)
-		return ok && (route.Private || route.LocalUse() && sn.trustMode().Private(route))
-	}}

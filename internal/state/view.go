@@ -91,7 +91,6 @@ type View struct {
 	selecting tree[selecting]
 	vips      tree[wantedVIP]
 	nodePorts tree[wantedPort]
-	laterWins bool          // see ranked
 	further   tree[further] // endpoints by their second address, third, …
 	clients   tree[client]  // attachments that use DHCP, and leases
 	workloads tree[workloadOf]

@@ -53,10 +53,6 @@ const (
 // Served reports whether the page is known to open on the node.
 func (s WebUIService) Served() bool { return s == WebUIServed || s == WebUIHTTPSOnly }
 
-// FeatureWebUILogouts is that of the nodes that read KindWebUILogout and serve the web UI with the shared certificate.
-// An older node accepts a login until it expires, and signs its own certificate.
-const FeatureWebUILogouts = "web-ui-logouts"
-
 // KindWebUILogout: class Cluster, key WebUILogout.Key, value WebUILogout.
 const KindWebUILogout Kind = "web-ui-logout"
 

@@ -55,8 +55,6 @@ type Responder interface {
 	Addrs() ([]netip.Addr, error)
 	// Set answers for exactly these addresses, for holdTime from now.
 	Set([]LinkAddrs) error
-	// HandOver has exactly these handovers from now on.
-	HandOver([]Handover) error
 	Close() error
 }
 
@@ -279,7 +277,6 @@ func (s *Speaker) pass(ctx context.Context, v *state.View, why reconcile.Why) (a
 		}
 	}
 	s.opt.Standby.Set(ctx, v, s.links, s.plan.watches)
-	s.kernel.handOver()
 	sooner(s.kernel.refresh(ready, now))
 	if _, wait := s.opt.Sockets.Expire(now); wait > 0 {
 		sooner(now.Add(wait))

@@ -71,7 +71,7 @@ type announcer struct {
 	port   *port                 // nil: there is none, see why
 	why    string
 	chosen uint64       // revision of the view that chose this node
-	former state.NodeID // that still has connections to the address, see Handover; empty: none
+	former state.NodeID // from which a drain moves the address; empty: none
 
 	phase    phase
 	since    time.Time
@@ -224,7 +224,7 @@ func (a *announcer) watchNode(now time.Time) time.Duration {
 // returning reports whether this node was off the LAN until lately. Its view may be stale, and the others may know
 // that its link flaps, so it leaves the address to its holder until that one releases it.
 func (a *announcer) returning(now time.Time) bool {
-	return a.s.plan.current && a.port != nil && now.Sub(a.s.upAt[a.port.link.Index]) < returnTime
+	return a.port != nil && now.Sub(a.s.upAt[a.port.link.Index]) < returnTime
 }
 
 // restart begins the burst of announcements again.
@@ -307,7 +307,7 @@ func (a *announcer) conflict(mac neighbor.MAC, node state.NodeID, now time.Time)
 		// not receive our announcements either.
 		a.rival, a.node = mac, node
 		a.yield(now, "a preferred node has it, which gossip does not reach")
-	case a.s.plan.current && a.phase == announced && now.Sub(a.disputed) >= undisputed && !preferred && a.plan.Living(node):
+	case a.phase == announced && now.Sub(a.disputed) >= undisputed && !preferred && a.plan.Living(node):
 		// This node has held the address undisputed, so the other one has taken it during an outage that this one
 		// did not notice, such as a pause of its VM.
 		a.rival, a.node = mac, node

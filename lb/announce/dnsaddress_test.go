@@ -54,20 +54,16 @@ func TestLeasedDNSAddressIsNotAnnounced(t *testing.T) {
 	}
 }
 
-// TestCandidateWithoutAddress: it counts only if no other candidate is older, which would elect itself.
+// TestCandidateWithoutAddress: it counts once its bridge is on the LAN.
 func TestCandidateWithoutAddress(t *testing.T) {
-	for upgraded, want := range map[int]int{1: 1, 2: 2} {
+	for attached, want := range map[bool]int{false: 1, true: 2} {
 		list := nodes(2)
 		list[0].LANs = nil
 		for i := range list {
-			list[i].DHCP = []state.DHCPLAN{{Network: "home", DNSAddress: addrN(202), Attached: i < upgraded}}
-			list[i].Features = nil
-			if i < upgraded {
-				list[i].Features = state.Features()
-			}
+			list[i].DHCP = []state.DHCPLAN{{Network: "home", DNSAddress: addrN(202), Attached: attached}}
 		}
 		if got := Elect(viewOf(1, list)).Addrs[0].Order; len(got) != want {
-			t.Errorf("%d upgraded: candidates %v, want %d", upgraded, got, want)
+			t.Errorf("attached: %t: candidates %v, want %d", attached, got, want)
 		}
 	}
 }

@@ -20,7 +20,8 @@ func drained(list []state.NodeView, which ...int) []state.NodeView {
 func TestOwnerWithDrainedNodes(t *testing.T) {
 	web, local := svc("web", addrN(202)), svc("web", addrN(202))
 	local.Outside = spec.PolicyLocal
-	local.Backends = []state.BackendOf{{Node: idN(2), OnDrained: idN(2), Draining: true}, {Ready: true}}
+	local.Backends = []state.BackendOf{{Addr: addrN(50), Node: idN(2), OnDrained: idN(2), Draining: true},
+		{Addr: addrN(51), Ready: true}}
 	for name, tt := range map[string]struct {
 		view *state.View
 		want string

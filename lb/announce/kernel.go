@@ -16,8 +16,6 @@ type kernel struct {
 	current   []LinkAddrs
 	next      time.Time // when the answers have to be renewed
 	failed    bool
-	handovers []Handover
-	handed    bool // the kernel has no others
 }
 
 func (k *kernel) open(s *Speaker) {

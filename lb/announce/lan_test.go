@@ -332,8 +332,6 @@ func (k *lanKernel) Addrs() ([]netip.Addr, error) {
 	return out, nil
 }
 
-func (k *lanKernel) HandOver([]Handover) error { return nil }
-
 func (k *lanKernel) Set(list []LinkAddrs) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()

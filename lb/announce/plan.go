@@ -20,7 +20,6 @@ type Plan struct {
 	Nodes    map[neighbor.MAC]state.NodeID // by the Ethernet addresses on their LANs
 	Problems []api.Problem                 // of external addresses that are not among Addrs
 
-	current bool // see placement.Current
 	watches []placement.Watch
 	bridges []string                          // of LANs with DHCP; they need no address
 	dns     map[netip.Addr]*state.NetworkView // by this node's `dns_address`
@@ -36,7 +35,6 @@ func Elect(v *state.View) *Plan {
 			}
 		}
 	}
-	p.current = len(p.Addrs) > 0 && placement.Current(v)
 	p.bridges, p.dns = DNSBridges(v), map[netip.Addr]*state.NetworkView{}
 	for i := range v.Networks {
 		n := &v.Networks[i]

@@ -114,7 +114,7 @@ func TestElection(t *testing.T) {
 	name := fmt.Sprintf("node%d", first)
 	backend := func(s *state.ServiceView, node int, ready bool) *state.ServiceView {
 		s.Outside = spec.PolicyLocal
-		s.Backends = append(s.Backends, state.BackendOf{Node: idN(node), Ready: ready})
+		s.Backends = append(s.Backends, state.BackendOf{Addr: addrN(50 + node), Node: idN(node), Ready: ready})
 		return s
 	}
 	remote := func(node int) *state.ServiceView {

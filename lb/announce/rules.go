@@ -60,6 +60,9 @@ func OpenRules() (*Rules, error) {
 	if err != nil {
 		return nil, err
 	}
+	for _, ip := range []string{"ip", "ip6"} { // releases before 0.2.0 left these after a drain
+		_ = c.Apply(nft.Ops{Delete: []nft.TableSpec{{Family: ip, Name: nft.TableName + "-handover"}}}) // mostly absent
+	}
 	return &Rules{conn: c, time: holdTime}, nil
 }
 
@@ -158,7 +161,7 @@ func (r *Rules) replace(want []LinkAddrs) error {
 }
 
 // Cleanup deletes the table netdev nodenet of the calling thread's network
-// namespace, and the handovers. It names that table; if it is not there, that is no error.
+// namespace. It names that table; if it is not there, that is no error.
 func Cleanup(ctx context.Context) ([]string, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -168,7 +171,6 @@ func Cleanup(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 	defer func() { _ = r.Close() }()
-	_ = r.HandOver(nil) // it only deletes
 	gone, err := r.conn.DeleteTables(family)
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EOPNOTSUPP) {
 		return nil, nil

@@ -91,7 +91,7 @@ func TestManyAddressesMoveWithinTheBudget(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := newSite(t, current(nodes(3)), addrsOfNode2(c.addresses)...)
+				s := newSite(t, nodes(3), addrsOfNode2(c.addresses)...)
 				if got := s.announcedBy(macN(2)); got != c.addresses {
 					t.Fatalf("node2 has announced %d addresses", got)
 				}
@@ -122,7 +122,7 @@ func TestManyAddressesMoveWithinTheBudget(t *testing.T) {
 // A failover skips the probes only for an address that the former owner has announced.
 func TestFailoverSparesAnotherHostsAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSiteBeside(t, current(nodes(3)), addrN(202), addrN(202))
+		s := newSiteBeside(t, nodes(3), addrN(202), addrN(202))
 		s.cut(macN(2))
 		time.Sleep(5 * time.Second)
 		s.wantReports("node1: node2", "node3: node2")
@@ -136,7 +136,7 @@ func TestFailoverSparesAnotherHostsAddress(t *testing.T) {
 func TestReturnStaysWithinTheHoldersBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		addrs := addrsOfNode2(20)
-		s := newSite(t, current(nodes(3)), addrs...)
+		s := newSite(t, nodes(3), addrs...)
 		s.hosts[1].stop()
 		s.hosts[2].sees(viewOf(3, dead(s.nodes, 2), s.ownService()))
 		time.Sleep(time.Minute)

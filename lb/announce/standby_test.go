@@ -34,13 +34,6 @@ type site struct {
 	reports   []string // "node3: node2"
 }
 
-func current(list []state.NodeView) []state.NodeView {
-	for i := range list {
-		list[i].Features = state.Features()
-	}
-	return list
-}
-
 // newSite runs the nodes for a minute. They stop with the test.
 func newSite(t *testing.T, list []state.NodeView, addrs ...netip.Addr) *site {
 	return newSiteBeside(t, list, netip.Addr{}, addrs...)
@@ -148,7 +141,7 @@ func TestPowerCut(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := newSite(t, current(tt.nodes), tt.addr)
+				s := newSite(t, tt.nodes, tt.addr)
 				wantWho(t, s.lan, tt.addr, tt.holder)
 				s.cut(macN(tt.holder))
 				time.Sleep(1450 * time.Millisecond)
@@ -162,7 +155,7 @@ func TestPowerCut(t *testing.T) {
 // TestPowerCutBehindFirewall: the sync port is open only on a management network.
 func TestPowerCutBehindFirewall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		list := current(nodes(3))
+		list := nodes(3)
 		for i := range list {
 			list[i].Advertise = netip.AddrFrom4([4]byte{10, 0, 0, byte(i + 1)})
 		}
@@ -234,7 +227,7 @@ func TestStandbyMovesNothing(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := newSite(t, current(nodes(tt.nodes)), addrN(202))
+				s := newSite(t, nodes(tt.nodes), addrN(202))
 				tt.fault(s)
 				time.Sleep(30 * time.Second)
 				s.wantReports()
@@ -248,7 +241,7 @@ func TestStandbyMovesNothing(t *testing.T) {
 // TestFilteredProbesMeanNothing: a holder that has never responded is not taken for dead.
 func TestFilteredProbesMeanNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		list := current(nodes(3))
+		list := nodes(3)
 		list[1].LANs[0].Addr = netip.PrefixFrom(addrN(77), 24) // its kernel ignores requests for this one
 		s := newSite(t, list, addrN(202))
 		s.wantReports()
@@ -256,21 +249,18 @@ func TestFilteredProbesMeanNothing(t *testing.T) {
 	})
 }
 
-// TestWhoProbes: one stream for each holder, from the next node only, and none beside an older member.
+// TestWhoProbes: one stream for each holder, from the next node only.
 func TestWhoProbes(t *testing.T) {
-	older := current(nodes(3))
-	older[0].Features = []string{state.FeatureFitness}
 	for name, tt := range map[string]struct {
 		nodes []state.NodeView
 		addrs []netip.Addr
 		want  map[string]int // probes in ten seconds
 	}{
-		"two addresses of node2": {current(nodes(2)), []netip.Addr{addrN(200), addrN(202)},
+		"two addresses of node2": {nodes(2), []netip.Addr{addrN(200), addrN(202)},
 			map[string]int{macN(1).String() + " connects to 192.0.2.2": 40}},
-		"three nodes": {current(nodes(3)), []netip.Addr{addrN(202)},
+		"three nodes": {nodes(3), []netip.Addr{addrN(202)},
 			map[string]int{macN(3).String() + " connects to 192.0.2.2": 40}},
-		"no floating IP":  {current(nodes(3)), nil, map[string]int{}},
-		"an older member": {older, []netip.Addr{addrN(202)}, map[string]int{}},
+		"no floating IP": {nodes(3), nil, map[string]int{}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -304,7 +294,7 @@ func TestWatches(t *testing.T) {
 		"the others are elsewhere":  {func(n []state.NodeView) { n[0].LANs, n[3].LANs = nil, nil }, ""},
 		"the others may be running": {func(n []state.NodeView) { n[0].State, n[3].State = state.Unknown, state.Dead }, ""},
 	} {
-		list := current(nodes(4))
+		list := nodes(4)
 		tt.change(list)
 		got := ""
 		for i := 1; i <= len(list); i++ {
@@ -322,7 +312,7 @@ func TestWatches(t *testing.T) {
 // TestWitnessRefusesBadRequests: a witness probes only nodes, and follows only what it has seen itself.
 func TestWitnessRefusesBadRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSite(t, current(nodes(3)), addrN(202))
+		s := newSite(t, nodes(3), addrN(202))
 		call := func(method string, holder state.NodeID, at netip.Addr) error {
 			type suspicion struct {
 				Holder state.NodeID `cbor:"1,keyasint"`
@@ -351,7 +341,7 @@ func TestWitnessRefusesBadRequests(t *testing.T) {
 // back only when node3 releases it.
 func TestFlappingLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSite(t, current(nodes(3)), addrN(202))
+		s := newSite(t, nodes(3), addrN(202))
 		flapping := s.hosts[1]
 		unsteady := slices.Clone(s.nodes)
 		unsteady[1].Unsteady = true
@@ -377,7 +367,7 @@ func TestFlappingLink(t *testing.T) {
 // the first announcement of node3, and announces again when it gets the address back.
 func TestUnnoticedOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSite(t, current(nodes(3)), addrN(202))
+		s := newSite(t, nodes(3), addrN(202))
 		s.cut(macN(2))
 		time.Sleep(2 * time.Second)
 		s.cut()

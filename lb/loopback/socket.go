@@ -22,8 +22,7 @@ func listenerPort(published uint16, n int) uint16 {
 	return uint16(firstPort + (int(published)+n)%numPorts)
 }
 
-// socketName names a port's socket for the next process. Version 0.1.0 had
-// sockets on the published ports themselves, by other names.
+// socketName names a port's socket for the next process.
 func socketName(k key) string {
 	return "for-" + fdstore.Name(k.proto, k.at)
 }

@@ -33,7 +33,7 @@ type Use struct {
 	Static bool // only packets show whether routers send it here
 	Active bool // the node attracts it
 	Seen   bool // a connection has begun in the last seconds
-	// Stranded means that the node cannot serve its open connections. Other nodes reset them, also those of 0.3.0, once it
+	// Stranded means that the node cannot serve its open connections. Other nodes reset them once it
 	// is no carrier.
 	Stranded bool
 	CutOff   bool // the holder resets its silent connections, once it has seen a segment of them

@@ -70,7 +70,6 @@ type plan struct {
 	inside   []netip.Prefix // sources that their own node translates
 	devices  string
 	mtu      int
-	passes   bool      // all members have the feature; otherwise the rules only observe
 	until    time.Time // when it has to be derived again; zero: never
 	problems []api.Problem
 }
@@ -108,7 +107,8 @@ func derive(in *Input, now time.Time) *plan {
 		p.targets = append(p.targets, t)
 	}
 	if len(p.targets) > 0 {
-		p.passes, p.devices, p.inside = placement.PassesOn(v), in.Devices(v), Inside(v)
+		p.devices = in.Devices(v)
+		p.inside = Inside(v)
 	}
 	return p
 }

@@ -19,7 +19,7 @@ var (
 )
 
 // input returns that of one node. Each letter is a node: c carries the address, n does not, d is a carrier that has
-// just died, s has a stopped daemon, r has just returned, and o runs an older version.
+// just died, s has a stopped daemon, and r has just returned.
 func input(nodes string, self int, method placement.Method) *Input {
 	var v state.View
 	for i, kind := range nodes {
@@ -38,8 +38,6 @@ func input(nodes string, self int, method placement.Method) *Input {
 			n.State = state.Dead
 		case 'r':
 			n.Since = epoch.Add(-time.Second)
-		case 'o':
-			n.Features = nil
 		}
 		v.Nodes = append(v.Nodes, n)
 	}
@@ -99,7 +97,7 @@ func TestGraceTime(t *testing.T) {
 }
 
 func TestSends(t *testing.T) {
-	for nodes, want := range map[string]int{"nc": 2, "cn": 0, "nd": 0, "ns": 2, "nco": 0} {
+	for nodes, want := range map[string]int{"nc": 2, "cn": 0, "nd": 0, "ns": 2} {
 		got := 0
 		for _, c := range derive(input(nodes, 0, placement.ByStatic), epoch).table(nft.V4, deviceIndex).Chains {
 			for _, s := range slices.Concat(c.Rules...) {
@@ -152,22 +150,17 @@ func TestDetours(t *testing.T) {
 		name, nodes    string
 		kind           state.FaultKind
 		penalty        state.Penalty
-		lacks          string // a feature of one node
 		faulty, holder string
 	}{
-		{"no gateway", "cc", state.FaultGateway, state.PenaltyConfirmed, "", relays, watches},
-		{"loss", "cc", state.FaultLoss, state.PenaltyConfirmed, "", relays, watches},
-		{"the fault has just ended", "cc", state.FaultGateway, state.PenaltyFading, "", relays, passes},
-		{"the quiet period", "cc", state.FaultGateway, state.PenaltyQuiet, "", passes, passes},
-		{"0.3.0, no gateway", "cc", state.FaultGateway, state.PenaltyConfirmed, state.FeatureRelayedReplies, stranded, resets},
-		{"it has left the list", "nc", state.FaultGateway, state.PenaltyConfirmed, state.FeatureRelayedReplies, stranded, resets},
-		{"0.3.0, loss", "cc", state.FaultLoss, state.PenaltyConfirmed, state.FeatureRelayedReplies, passes, passes},
+		{"no gateway", "cc", state.FaultGateway, state.PenaltyConfirmed, relays, watches},
+		{"loss", "cc", state.FaultLoss, state.PenaltyConfirmed, relays, watches},
+		{"the fault has just ended", "cc", state.FaultGateway, state.PenaltyFading, relays, passes},
+		{"the quiet period", "cc", state.FaultGateway, state.PenaltyQuiet, passes, passes},
 	} {
 		for self, want := range []string{c.faulty, c.holder} {
 			in := input(c.nodes, self, placement.ByARP)
 			nodes := in.View.Nodes
 			nodes[0].Fitness.Checks = []state.FitnessCheck{{Kind: c.kind, Penalty: c.penalty}}
-			nodes[1].Features = slices.DeleteFunc(slices.Clone(nodes[1].Features), func(f string) bool { return f == c.lacks })
 			if got := role(in); got != want {
 				t.Errorf("%s: node %d %s, want: it %s", c.name, self, got, want)
 			}

@@ -77,9 +77,7 @@ func (p *plan) table(v nft.Version, index func(dev string) int) nft.TableSpec {
 		if t.prefix.IsSingleIP() {
 			addrs = append(addrs, t.prefix.Addr())
 		}
-		if p.passes {
-			r.target(t, p.devices)
-		}
+		r.target(t, p.devices)
 	}
 	r.unclaimed()
 	addr := nft.AddrKind(v)

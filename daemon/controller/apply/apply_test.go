@@ -42,8 +42,8 @@ type cluster struct {
 	cutOff   bool
 }
 
-func open(t *testing.T) *cluster {
-	env := fake.New(t)
+func open(t *testing.T, features ...state.Feature) *cluster {
+	env := fake.New(t, features...)
 	ports := publish.New(publish.Options{Env: env.Env})
 	c := &cluster{Env: env, t: t, networks: network.New(env.Env), leases: &leases.Leases{Env: env.Env},
 		policies: policy.New(policy.Options{Env: env.Env}), names: names.New(names.Options{Env: env.Env}),
@@ -262,7 +262,7 @@ func TestAllOrNothing(t *testing.T) {
 }
 
 func TestOlderNode(t *testing.T) {
-	c := open(t)
+	c := open(t, state.NewFeature("next", "`odd_paths`", func(r *spec.IngressRoute) bool { return r.OddPaths }))
 	c.Other("old")
 	rev := c.rev()
 	_, err := c.Diff(t.Context(), c.request("shop", "", shop+"ingress a.example web {\nodd_paths\n}\n"))

@@ -247,19 +247,6 @@ func TestRepeatedWritesLeaveNothing(t *testing.T) {
 	})
 }
 
-func TestOlderMemberKeepsPartsApart(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		a, b := split(t, db(1))
-		b.Peer(state.Node{Name: "old"}, b.Config)
-		a.run(db(2))
-		b.run(db(3))
-		heal(a, b)
-		if got := a.View().Service("default/db").Backends; len(got) != 2 {
-			t.Errorf("backends %v, want both, as on the older node", got)
-		}
-	})
-}
-
 func TestTwoServicesClaimTheSame(t *testing.T) {
 	claim := func(name string) command {
 		return func(c *cluster) error {
@@ -289,8 +276,6 @@ func TestTwoServicesClaimTheSame(t *testing.T) {
 		if got := a.conflicts(); got != "VIP 10.96.0.77\nnode port 30080/tcp\nport 80/tcp of address 192.0.2.80\n" {
 			t.Errorf("conflicts:\n%s", got)
 		}
-		b.Peer(state.Node{Name: "old"}, b.Config)
-		holder(b, "earlier") // by name, as on the older node
 		a.must(a.services.Remove(t.Context(), "later.apps"))
 		holder(a, "earlier")
 		if got := a.conflicts(); got != "" {

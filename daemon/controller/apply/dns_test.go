@@ -104,16 +104,6 @@ func TestDNSCommands(t *testing.T) {
 	}
 }
 
-func TestDNSWaitsForOlderNodes(t *testing.T) {
-	c := open(t)
-	c.Peer(state.Node{Name: "old"}, c.Config)
-	for _, b := range config.ObjectBlocks(new(c.request("", "", dnsFile).Objects)) {
-		if _, err := c.command(b.Text); err == nil || !strings.Contains(err.Error(), "the older nodenet on old") {
-			t.Errorf("%s: got %v", b.Kind, err)
-		}
-	}
-}
-
 func TestDNSConcurrentCommands(t *testing.T) {
 	a, b := split(t, dnsCommand("dns_group kids"))
 	a.run(dnsCommand("dns_rule block a.example { group kids }"))

@@ -3,7 +3,6 @@ package apply_test
 import (
 	"bytes"
 	"encoding/base64"
-	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -164,16 +163,6 @@ func TestPorts(t *testing.T) {
 	c.apply("f", "", "publish node1 80 a:80", "add publish node1:80/tcp")
 	c.published("80/tcp 10.244.0.2:80")
 	c.notInForce("file-port-blocked publish node1:22/tcp")
-}
-
-func TestNewKindsWaitForOlderNodes(t *testing.T) {
-	c := open(t)
-	c.Other("old")
-	for _, text := range []string{"publish node1 80 a:80", "weight web a 2"} {
-		if _, err := c.Apply(t.Context(), c.request("f", "", text)); !errors.As(err, new(*state.Unsupported)) {
-			t.Errorf("%s: %v", text, err)
-		}
-	}
 }
 
 func TestDevices(t *testing.T) {

@@ -121,19 +121,10 @@ var clusterOpen = health.Warning("cluster-open")
 
 // Status returns the line of `status` about a cluster that is open without an operator's decision.
 func (c *Boundary) Status(v *state.View) (s health.Report) {
-	var older, routes []string
-	for i := range v.Nodes {
-		if n := &v.Nodes[i]; !n.Self && !slices.Contains(n.Features, state.FeatureClosed) {
-			older = append(older, n.Name)
-		}
-	}
-	if v.Trust.Chosen && v.Trust.Closed && older != nil {
-		s.Add(clusterOpen, "", "the older nodenet on "+word.List(older, 3)+" lets untrusted clients reach workloads and DNS",
-			"upgrade nodenet there")
-	}
 	if v.Trust.Chosen || !c.IsDeclared() || !c.IsSynced() {
 		return s
 	}
+	var routes []string
 	for _, r := range v.Ingress {
 		if r.LocalUse() && !r.Private && !r.Public {
 			routes = append(routes, r.Key())
@@ -144,9 +135,6 @@ func (c *Boundary) Status(v *state.View) (s health.Report) {
 		text += "; public routes with local-use names: " + word.List(routes, 3)
 	}
 	fix := "run `nodectl trust close`; `nodectl exposure` shows who has access, and `nodectl trust open` keeps it so"
-	if older != nil {
-		fix = "upgrade " + word.List(older, 3) + ", then " + fix
-	}
 	s.Add(clusterOpen, "", text, fix)
 	return s
 }

@@ -59,9 +59,7 @@ func (f *pinFilter) matters(r *state.Record) bool {
 }
 
 func (c *Boundary) pinOps(sn *state.Snapshot) []state.Op {
-	able := func(n *state.NodeView) bool {
-		return n.Self || n.Available() && slices.Contains(n.Features, state.FeaturePins)
-	}
+	able := func(n *state.NodeView) bool { return n.Self || n.Available() }
 	if placement.Chosen(sn.View(), "pins", able) != c.Self {
 		return nil
 	}
@@ -69,7 +67,7 @@ func (c *Boundary) pinOps(sn *state.Snapshot) []state.Op {
 }
 
 // passPortsOn gives the ports of files to the successor of a node that is gone. The same file must set up a
-// reinstalled machine, as it does in earlier releases.
+// reinstalled machine.
 func passPortsOn(sn *state.Snapshot) (ops []state.Op) {
 	v := sn.View()
 	for _, p := range state.ClaimsUnder[spec.NodePublish](sn, "") {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"os"
 	"os/signal"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -17,7 +16,6 @@ import (
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 	"nodenet/ipam"
-	"nodenet/spec"
 )
 
 // syncWait bounds how long a start waits for a peer before it writes its
@@ -99,7 +97,6 @@ func (d *Declarer) Run(ctx context.Context) error {
 		case now := <-resync:
 			resync = reconcile.Beat(reconcile.Resync)
 			d.look(now)
-			d.followVersions(ctx)
 		case done := <-d.looks:
 			d.look(time.Now())
 			close(done)
@@ -110,17 +107,6 @@ func (d *Declarer) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
-	}
-}
-
-// followVersions declares the Nodefile again if its routes depend on the members' versions. See Snapshot.ClosedForOlder.
-func (d *Declarer) followVersions(ctx context.Context) {
-	cfg := d.newest.Load()
-	if !slices.ContainsFunc(cfg.Ingress, func(r spec.IngressRoute) bool { return r.Conditional() }) {
-		return
-	}
-	if err := d.Declare(ctx, cfg); err != nil && ctx.Err() == nil {
-		d.Log.Error("routes of the Nodefile not declared", "err", err)
 	}
 }
 

@@ -1,7 +1,6 @@
 package declare
 
 import (
-	"maps"
 	"slices"
 
 	"nodenet/config"
@@ -86,25 +85,10 @@ func RecordsOf(cfg *config.Config, self state.Node) Records {
 	return want
 }
 
-// closedForOlder adds the routes that older members need in place of those with conditions.
-func (want Records) closedForOlder(sn *state.Snapshot) Records {
-	routes := maps.Clone(want[state.KindIngress])
-	for _, v := range want[state.KindIngress] {
-		r, _ := v.(spec.IngressRoute)
-		if closed := sn.ClosedForOlder(&r); closed != nil {
-			routes[closed.Key()] = *closed
-		}
-	}
-	want = maps.Clone(want)
-	want[state.KindIngress] = routes
-	return want
-}
-
 // Ops returns the changes that make a node's records equal to the declared ones. They
 // only remove records that came from a Nodefile.
 func (want Records) Ops(sn *state.Snapshot, self state.NodeID) []state.Op {
 	var ops []state.Op
-	want = want.closedForOlder(sn)
 	for v := range state.Of[spec.Network](sn, self) {
 		if now, ok := want[state.KindNetwork][v.Name].(spec.Network); ok {
 			ops = append(ops, ipam.ChangeRange(sn, self, v, &now)...)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"slices"
 	"strings"
 	"testing"
 
@@ -59,23 +58,6 @@ func TestVacancy(t *testing.T) {
 		"192.168.1.54": "<nil>",
 	} {
 		err := c.Check(t.Context(), spec.DNSOptions{Addresses: []netip.Addr{addr(a)}})
-		if !strings.Contains(fmt.Sprint(err), want) {
-			t.Errorf("%s: %v, want %s", a, err, want)
-		}
-	}
-}
-
-// An earlier release would elect no owner for an IPv6 address.
-func TestIPv6AddressWaitsForOlderNodes(t *testing.T) {
-	env := fake.New(t)
-	features := slices.DeleteFunc(state.Features(), func(name string) bool { return name == state.FeatureDNSAddress6 })
-	env.Peer(state.Node{Name: "node2", Advertise: netip.MustParseAddr("192.168.1.12"), Features: features}, env.Config)
-	for a, want := range map[string]string{"192.168.1.53": "<nil>", "fd00::53": "node2 would ignore an IPv6 `address`"} {
-		o := spec.DNSOptions{Addresses: []netip.Addr{netip.MustParseAddr(a)}}
-		o.Complete()
-		_, err := env.Store.Write(t.Context(), func(*state.Snapshot) ([]state.Op, error) {
-			return []state.Op{state.Put(state.Cluster, state.KindDNSOptions, o.Key(), o)}, nil
-		})
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: %v, want %s", a, err, want)
 		}

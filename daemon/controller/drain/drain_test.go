@@ -96,11 +96,7 @@ func TestRefusals(t *testing.T) {
 	if _, err := d.Set(t.Context(), api.DrainRequest{Node: "node9"}); api.CodeOf(err) != api.CodeNotFound {
 		t.Errorf("an unknown node: %v", err)
 	}
-	e.Other("old") // it lists no features
-	_, err := d.Set(t.Context(), api.DrainRequest{})
-	if err == nil || !strings.Contains(err.Error(), "older nodenet on old") || e.View().NodeByID(e.Self).Drained() {
-		t.Errorf("with an older node: %v", err)
-	}
+	e.Other("old")
 	st, err := d.Set(t.Context(), api.DrainRequest{Node: "old", Undo: true})
 	if err != nil || st.Done || !strings.Contains(st.Waiting[len(st.Waiting)-1].String(), "old: it is dead") {
 		t.Errorf("undo for a dead node: %+v, %v", st, err)

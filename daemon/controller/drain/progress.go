@@ -20,9 +20,6 @@ import (
 // askTimeout bounds the question to one node.
 const askTimeout = 5 * time.Second
 
-// feature is the state.Feature of nodes that answer questions about a drain.
-const feature = "node-drain"
-
 // Show tells how far a drain, or its end, has come.
 func (d *Drains) Show(ctx context.Context, q url.Values) (*api.NodeDrain, error) {
 	sn := d.Store.Snapshot()
@@ -53,12 +50,12 @@ func sorted(list []api.Duty) []api.Duty {
 	return slices.Compact(list) // a backend may have two addresses
 }
 
-// askAll asks the living nodes whose version knows drains. The answers are by the names of the nodes.
+// askAll asks the live nodes. The answers are by the names of the nodes.
 func (d *Drains) askAll(ctx context.Context, v *state.View, q question) (answers map[string]answer, silent []api.Duty) {
 	var ids []state.NodeID
 	for i := range v.Nodes {
 		n := &v.Nodes[i]
-		if n.Self || n.State.Living() && n.Refused == "" && slices.Contains(n.Features, feature) {
+		if n.Self || n.State.Living() && n.Refused == "" {
 			ids = append(ids, n.ID)
 		}
 	}

@@ -8,7 +8,6 @@ import (
 	"nodenet/api"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/spec/word"
 )
 
 // The drain of a shutdown is a field of the node's own record, not a state.Drain. Every start of the daemon rewrites
@@ -25,21 +24,17 @@ func (d *Drains) shutDown(ctx context.Context, q api.DrainRequest) (*api.NodeDra
 	if err := d.WaitDeclared(ctx); err != nil {
 		return nil, err
 	}
-	sn := d.Store.Snapshot()
-	v := sn.View()
+	v := d.Store.Snapshot().View()
 	self, err := find(v, "")
 	if err != nil {
 		return nil, err
 	}
-	switch older := sn.Lacking(state.FeatureShutdown); {
+	switch {
 	case !slices.ContainsFunc(v.Nodes, isLivePeer):
 		return &api.NodeDrain{Node: self.Name, ID: string(self.ID), State: self.State.String(),
 			Drained: self.DrainedSince(), Done: true}, nil
 	case self.Drained():
 		return d.Show(ctx, url.Values{})
-	case len(older) > 0: // they would elect other nodes for floating IPs than the rest does
-		return nil, api.Errorf(api.CodeNotReady, "the older nodenet on %s would ignore the drain of a shutdown: "+
-			"upgrade it, or run `nodectl node drain` before a reboot", word.List(older, 3))
 	}
 	d.shutdown.Store(int64(nextTime(v, d.Now())))
 	// Ensure also works with a full disk.

@@ -62,14 +62,9 @@ func TestShutdownWithoutDrain(t *testing.T) {
 	}
 
 	e, d := withPeer(t, state.Node{})
-	for q, want := range map[api.DrainRequest]string{
-		{Shutdown: true}:                "older nodenet on node2",
-		{Shutdown: true, Node: "node2"}: "give no node",
-	} {
-		_, err := d.Set(t.Context(), q)
-		if err == nil || !strings.Contains(err.Error(), want) || e.View().NodeByID(e.Self).Drained() {
-			t.Errorf("%+v: %v, want %q", q, err, want)
-		}
+	_, err = d.Set(t.Context(), api.DrainRequest{Shutdown: true, Node: "node2"})
+	if err == nil || !strings.Contains(err.Error(), "give no node") || e.View().NodeByID(e.Self).Drained() {
+		t.Errorf("for another node: %v", err)
 	}
 }
 

@@ -153,10 +153,6 @@ func TestRefusalsOfOn(t *testing.T) {
 		n.want(onWith("10.0.0.0/16"), "an address of node1")
 		n.want(onWith("172.20.0.0/24"), "from /5 to /16")
 
-		other.edit(func(rec *state.Node) { rec.Features = nil })
-		n.want(forcedOn, "the older nodenet on node2")
-		other.edit(func(rec *state.Node) { rec.Features = state.Features() })
-
 		p := spec.Publish{HostPort: 7947, Protocol: "udp", Target: netip.MustParseAddr("10.244.0.2"), Port: 53}
 		other.put(state.Put(state.Owner, state.KindPublish, p.Key(), p))
 		time.Sleep(time.Second)

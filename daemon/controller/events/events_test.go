@@ -184,8 +184,7 @@ func newCluster(t *testing.T, nodes int) (cluster, []*state.NodeView) {
 	var some *History
 	for i := range nodes {
 		env := fake.New(t)
-		node := state.Node{Name: fmt.Sprint("node", i), Advertise: netip.AddrFrom4([4]byte{192, 0, 2, byte(i + 1)}),
-			Features: []string{Feature}}
+		node := state.Node{Name: fmt.Sprint("node", i), Advertise: netip.AddrFrom4([4]byte{192, 0, 2, byte(i + 1)})}
 		env.Put(state.Put(state.Owner, state.KindNode, "self", node))
 		env.Peers = c
 		some = New(Options{Env: env.Env})
@@ -202,7 +201,7 @@ func newCluster(t *testing.T, nodes int) (cluster, []*state.NodeView) {
 		}
 	}
 	c.kill()
-	return c, some.Store.Snapshot().View().Ranked(Feature, keeps)
+	return c, some.Store.Snapshot().View().Ranked(election, (*state.NodeView).Available)
 }
 
 func TestCutBetweenTwoNodes(t *testing.T) {
@@ -272,7 +271,7 @@ func TestHistoryOutlivesItsNodes(t *testing.T) {
 func TestWatcher(t *testing.T) {
 	view := func(other state.Liveness, backends ...state.BackendOf) *state.View {
 		return state.NewView(state.View{Self: "a", Nodes: []state.NodeView{
-			{ID: "a", Self: true, Node: state.Node{Name: "a", Features: []string{Feature}}},
+			{ID: "a", Self: true, Node: state.Node{Name: "a"}},
 			{ID: "b", State: other, Node: state.Node{Name: "older"}},
 		}}, nil, []*state.ServiceView{{Service: spec.Service{Name: "web", Namespace: "apps"}, Backends: backends}})
 	}

@@ -15,8 +15,8 @@ import (
 	"nodenet/internal/state"
 )
 
-// Feature is in the records of the nodes that keep events. Older nodes are never asked.
-const Feature = "events"
+// election is the key by which nodes are ranked as keepers.
+const election = "events"
 
 const (
 	methodPush = "events.push"
@@ -44,14 +44,12 @@ type keepers struct {
 
 // current returns the keepers. All nodes with the same view choose the same.
 func current(v *state.View) (ids []state.NodeID) {
-	ranked := v.Ranked(Feature, keeps)
+	ranked := v.Ranked(election, (*state.NodeView).Available)
 	for _, n := range ranked[:min(len(ranked), numKeepers)] {
 		ids = append(ids, n.ID)
 	}
 	return ids
 }
-
-func keeps(n *state.NodeView) bool { return n.Available() && slices.Contains(n.Features, Feature) }
 
 // exchange calls step for each other keeper, again and again while it advances that keeper's cursor by a full batch.
 // It reports whether this node is a keeper, or reached one.

@@ -84,7 +84,7 @@ func (w *watcher) compare(old, v *state.View) {
 	}
 	members := all || c.InNodes(state.NodeLiveness|state.NodeRest)
 	if w.keeper == "" || members {
-		w.keeper = placement.Chosen(v, Feature, keeps)
+		w.keeper = placement.Chosen(v, election, (*state.NodeView).Available)
 	}
 	first := w.keeper == v.Self
 	if first && members {

@@ -113,7 +113,7 @@ func (c *comparison) lan(l *lan.Observation) []observation {
 // reported the earlier outage, or their own.
 func (c *comparison) compareOutages(o *observation, l *lan.Observation) {
 	isPeer := func(n *state.NodeView) bool { return !n.Self && n.State != state.Dead }
-	if !placement.ComparesOutages(c.v) || c.reports(peerOutage, l.LAN, isPeer) > 0 {
+	if c.reports(peerOutage, l.LAN, isPeer) > 0 {
 		o.better = true
 		o.confirmAfter = 0
 		return

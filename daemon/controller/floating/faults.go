@@ -151,10 +151,7 @@ func (f *Faults) conclude(c *comparison) state.Fitness {
 func (f *Faults) compare(v *state.View) *comparison {
 	if v != f.view {
 		f.view = v
-		f.contests = nil
-		if placement.Current(v) {
-			f.contests = placement.Contests(v)
-		}
+		f.contests = placement.Contests(v)
 	}
 	return &comparison{v: f.view, contests: f.contests}
 }

@@ -143,7 +143,7 @@ func (f *Forwarder) ask(ctx context.Context, n *state.NodeView, q request, limit
 	a, err := controller.Ask[response](ctx, f.Peers, n.ID, method, limit, q)
 	remote, refused := errors.AsType[*gossip.RemoteError](err)
 	switch {
-	case refused && strings.HasPrefix(remote.Message, "no such method"), err == nil && a.Status == 0:
+	case err == nil && a.Status == 0:
 		return 0, nil, api.Errorf(api.CodeOlderNode, "node %s runs an older nodenet (%s) that does not accept this "+
 			"request from another node: upgrade it, or run the command there", n.Name, n.Version)
 	case refused:

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"nodenet/api"
-	"nodenet/gossip"
 	"nodenet/gossip/identity"
 	"nodenet/internal/control"
 	"nodenet/internal/state"
@@ -128,16 +127,15 @@ func TestNodesWithoutAnAnswer(t *testing.T) {
 	c.add("dead", nil)
 	c.add("cut", failing(errors.New("not connected")))
 	c.add("slow", failing(context.DeadlineExceeded))
-	c.add("older", failing(&gossip.RemoteError{Message: "no such method " + method}))
 	c.add("fewer", serving(nil))
 	c.add("twin", serving(says("one")))
 	c.add("twin", serving(says("two")))
 	c.add("moved", serving(handlers{"GET /name": http.RedirectHandler("/other", http.StatusFound).ServeHTTP}))
 	for _, tt := range []struct{ node, code, want string }{
 		{"dead", api.CodeNoAnswer, "it is dead"}, {"cut", api.CodeNoAnswer, "not connected"},
-		{"slow", api.CodeNoAnswer, "frozen or overloaded"}, {"older", api.CodeOlderNode, "upgrade it"},
+		{"slow", api.CodeNoAnswer, "frozen or overloaded"},
 		{"fewer", api.CodeOlderNode, "upgrade it"}, {"twin", api.CodeInvalid, "use an ID"},
-		{"moved", "", "unexpected status 302"}, {"oldr", api.CodeNotFound, "did you mean older"},
+		{"moved", "", "unexpected status 302"}, {"fewr", api.CodeNotFound, "did you mean fewer"},
 	} {
 		_, err := api.Get[string](t.Context(), c.client(tt.node), "/name")
 		if err == nil || api.CodeOf(err) != tt.code || !strings.Contains(err.Error(), tt.want) {

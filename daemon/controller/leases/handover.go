@@ -30,9 +30,6 @@ import (
 // A short one will do only if the hypervisor does not read that port: a guest that is merely busy gets the long one.
 // If the hypervisor was held up itself, the machine's late answer takes the lease back.
 
-// MoveFeature is in the records of the nodes that answer methodAnswers.
-const MoveFeature = "vm-moves"
-
 const methodAnswers = "leases.answers"
 
 const (
@@ -202,7 +199,7 @@ func (m *Moves) ask(ctx context.Context, v *state.View, c claim) (bool, error) {
 	if c.node == m.Self && !c.physical {
 		return false, nil
 	}
-	if !c.physical && old != nil && old.State != state.Dead && slices.Contains(old.Features, MoveFeature) {
+	if !c.physical && old != nil && old.State != state.Dead {
 		q := question{Network: c.port.Network, MAC: c.sender.mac.String(), Long: c.doubted && !c.senior, Senior: c.senior}
 		answers, err := controller.Ask[bool](ctx, m.Peers, c.node, methodAnswers, q.patience().Running+callTime, q)
 		if err == nil || old.State == state.Alive {

@@ -78,7 +78,8 @@ func TestWhoIsAsked(t *testing.T) {
 			if c.node.State != state.Suspect && c.node.State != state.Dead {
 				c.node.State = state.Alive
 			}
-			m.Peers, c.node.ID, c.node.Features = &c.peer, old, []string{MoveFeature}
+			m.Peers = &c.peer
+			c.node.ID = old
 			v := state.NewView(state.View{Nodes: []state.NodeView{c.node}}, nil, nil)
 			answers, err := m.ask(t.Context(), v, claim{port: p, sender: &sender{mac: movedMAC}, doubted: c.doubted,
 				place: m.locate(env.Store.Snapshot(), "pods", movedMAC)})

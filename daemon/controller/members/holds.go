@@ -20,7 +20,7 @@ import (
 //	A ◄─ how many of them it lacks ─────────────────── B
 const methodHolds = "state.holds"
 
-// holdsPart bounds what is listed in one message; earlier releases decode 4096.
+// holdsPart bounds what is listed in one message.
 const holdsPart = 2000
 
 // holdsTimeout bounds one call.

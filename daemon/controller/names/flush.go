@@ -2,7 +2,6 @@ package names
 
 import (
 	"context"
-	"errors"
 	"net/netip"
 	"slices"
 	"strings"
@@ -13,7 +12,6 @@ import (
 
 	"nodenet/api"
 	"nodenet/dns/plugin"
-	"nodenet/gossip"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 	"nodenet/spec/word"
@@ -89,12 +87,7 @@ func (c *Names) flushOn(ctx context.Context, n *state.NodeView, name string) (in
 			n.Name)
 	}
 	flushed, err := controller.Ask[int](ctx, c.Peers, n.ID, flushMethod, flushTime, name)
-	remote, refused := errors.AsType[*gossip.RemoteError](err)
-	switch {
-	case refused && strings.HasPrefix(remote.Message, "no such method"):
-		return 0, api.Errorf(api.CodeOlderNode, "node %s runs an older nodenet (%s) that cannot flush: upgrade it, or "+
-			"restart its daemon", n.Name, n.Version)
-	case err != nil:
+	if err != nil {
 		return 0, api.Errorf(api.CodeNoAnswer, "node %s does not respond: %v: repeat the flush when it is back",
 			n.Name, err)
 	}

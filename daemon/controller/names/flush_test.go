@@ -11,7 +11,6 @@ import (
 
 	"nodenet/api"
 	"nodenet/dns"
-	"nodenet/gossip"
 	"nodenet/internal/state"
 	"nodenet/test/harness/fake"
 )
@@ -58,14 +57,13 @@ func (p flushPeers) Call(_ context.Context, to state.NodeID, _ string, _ []byte)
 func TestFlushReportsEachNode(t *testing.T) {
 	env := fake.New(t)
 	ids, live := map[string]state.NodeID{}, map[state.NodeID]state.Live{}
-	for i, name := range []string{"well", "old", "frozen", "dead"} {
+	for i, name := range []string{"well", "frozen", "dead"} {
 		ids[name] = env.Peer(state.Node{Name: name, Advertise: netip.AddrFrom4([4]byte{192, 0, 2, byte(i + 1)})}, env.Config)
 		live[ids[name]] = state.Live{State: state.Alive, Since: time.Now()}
 	}
 	live[ids["dead"]] = state.Live{State: state.Dead, Since: time.Now()}
 	env.Store.SetLiveness(live)
 	env.Peers = flushPeers{errs: map[state.NodeID]error{
-		ids["old"]:    &gossip.RemoteError{Message: `no such method "dns.flush": the node may run another version`},
 		ids["frozen"]: context.DeadlineExceeded,
 	}}
 	server, err := dns.New(dns.Options{})
@@ -84,7 +82,7 @@ func TestFlushReportsEachNode(t *testing.T) {
 	for _, n := range nodes {
 		got[n.Node] = result{n.Flushed, n.Code}
 	}
-	want := map[string]result{"node1": {}, "well": {Flushed: 7}, "old": {Code: api.CodeOlderNode},
+	want := map[string]result{"node1": {}, "well": {Flushed: 7},
 		"frozen": {Code: api.CodeNoAnswer}, "dead": {Code: api.CodeNoAnswer}}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)

@@ -124,11 +124,10 @@ func (ss *Services) picker(sn *state.Snapshot) *ipam.Picker {
 }
 
 // mayAssign selects the nodes that may allocate for a service. A suspect node keeps its
-// turn: the address that it gave may be on its way. Older versions do not replace a lost allocation.
+// turn: the address that it gave may be on its way.
 func mayAssign(sn *state.Snapshot, s *state.ServiceView) func(*state.NodeView) bool {
-	_, lost := allocation(sn, s.Key())
 	return func(nv *state.NodeView) bool {
-		if !nv.Self && (!nv.State.Living() || lost && !slices.Contains(nv.Features, state.FeatureWholeObjects)) {
+		if !nv.Self && !nv.State.Living() {
 			return false
 		}
 		return s.Source != spec.FromNodefile ||

@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"nodenet/internal/placement"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -45,16 +44,11 @@ func TestServicesOfANodefileGetAddressesTogether(t *testing.T) {
 func TestAllocatedTwice(t *testing.T) {
 	env, ss := newServices(t)
 	vip := state.VIP{Addr: netip.MustParseAddr("10.96.0.77"), NodePorts: map[string]uint16{"80/tcp": 30080}}
-	for i, name := range []string{"a", "b"} {
+	for i, name := range []string{"b", "a"} { // the later one wins
 		s := spec.Service{Name: name, NodePorts: true, Ports: []spec.ServicePort{{Name: "x", Port: 80}, {Name: "y", Port: 81}}}
 		s.Complete()
-		vip.NodePorts["81/tcp"] = uint16(30081 + i)
+		vip.NodePorts["81/tcp"] = uint16(30082 - i)
 		env.Put(putService(s), state.Put(state.Cluster, state.KindVIP, s.Key(), vip))
-	}
-	// It is the turn of an older node, which would keep the duplicate.
-	living := func(n *state.NodeView) bool { return n.Self || n.State.Living() }
-	for i := 0; i < 100 && placement.Chosen(env.View(), "default/b", living) == ss.Self; i++ {
-		env.Peer(state.Node{Name: fmt.Sprint("old", i)}, env.Config)
 	}
 	if err := ss.assignVIPs(t.Context()); err != nil || len(env.View().Conflicts) != 2 {
 		t.Fatalf("while a removal may still arrive: %v, conflicts %v", err, env.View().Conflicts)

@@ -18,9 +18,9 @@ import (
 	"nodenet/gossip"
 	"nodenet/gossip/identity"
 	"nodenet/internal/base/atomicfile"
-	"nodenet/internal/compat/format1"
 	"nodenet/internal/state"
 	"nodenet/internal/state/disk"
+	"nodenet/internal/upgrade/format1"
 	"nodenet/spec"
 )
 

@@ -22,9 +22,6 @@ import (
 // big endian, and that much CBOR. The first part is the header, then come the records,
 // a thousand in each part. The last part is the SHA-256 of everything before it, so
 // that a truncated file is noticed.
-//
-// Release 36ac6160 reads only the number in the first line, and not the header's format. So a
-// format above 2 must raise that number too.
 const snapshotMagic = "nodenet-snapshot 1\n"
 
 const (

@@ -52,13 +52,12 @@ func (sp *Space) Compact(ctx context.Context) error {
 	if sn.Rev() == sp.compacted.rev && time.Since(sp.compacted.at) < time.Minute {
 		return nil // only the end of a quarantine could change the result
 	}
-	enabled := sn.Compacts()
-	if enabled && !sp.compacted.enabled {
+	if !sp.compacted.begun {
 		if err := sp.Store.Compact(); err != nil {
 			return err
 		}
 	}
-	sp.compacted = compaction{enabled: enabled}
+	sp.compacted = compaction{begun: true}
 	dead := func(n state.NodeView) bool { return !n.Available() }
 	if !sp.mayCompact(sn) || slices.ContainsFunc(sn.View().Nodes, dead) {
 		return nil
@@ -73,13 +72,13 @@ func (sp *Space) Compact(ctx context.Context) error {
 
 // compaction describes the last pass of Compact.
 type compaction struct {
-	enabled bool
-	rev     uint64
-	at      time.Time
+	begun bool
+	rev   uint64
+	at    time.Time
 }
 
 func (sp *Space) mayCompact(sn *state.Snapshot) bool {
-	return sp.IsSynced() && sp.MayAllocate() == nil && sn.Compacts() && !ipam.TakingOver(sn, sp.RingID())
+	return sp.IsSynced() && sp.MayAllocate() == nil && !ipam.TakingOver(sn, sp.RingID())
 }
 
 // rewrite writes the ops of a step, if it has any.

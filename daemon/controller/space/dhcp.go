@@ -31,7 +31,7 @@ func dhcpConflicts(sn *state.Snapshot, v *state.View) (out []state.Conflict) {
 			}
 			diff := append(dhcpDiff(own, n), contradictions(reserved, reservations(sn, peer.ID, n.Name))...)
 			if len(diff) > 0 {
-				text := strings.Join(diff, "; ") + ": machines get different responses, " + dhcpRemedy(own, peer)
+				text := strings.Join(diff, "; ") + ": machines get different responses, make the Nodefiles agree"
 				nodes[text] = append(nodes[text], peer.Name)
 			}
 		}
@@ -42,14 +42,6 @@ func dhcpConflicts(sn *state.Snapshot, v *state.View) (out []state.Conflict) {
 		}
 	}
 	return out
-}
-
-func dhcpRemedy(own *spec.Network, peer *state.NodeView) string {
-	recent := own.DNSAddress.IsValid() || len(own.Options)+len(own.Boot) > 0
-	if recent && !slices.Contains(peer.Features, "dhcp-options") {
-		return "upgrade nodenet there and make the Nodefiles agree"
-	}
-	return "make the Nodefiles agree"
 }
 
 // dhcpDiff describes each directive of the dhcp block in which two networks differ.

@@ -26,14 +26,10 @@ func TestDifferentDHCP(t *testing.T) {
 	const classes = "class a vendor x;class b vendor y;"
 	for name, tt := range map[string]struct {
 		here, there, want string
-		old               bool // the other node has release 36ac6160
 	}{
-		"defaults":       {here: "lease 1h;namespace default"},
-		"an old release": {here: "domain lan", there: "domain lan", old: true},
+		"defaults": {here: "lease 1h;namespace default"},
 		"settings": {here: "lease 12h;dns 9.9.9.9;domain lan",
 			want: "lease 12h here, 1h there; dns 9.9.9.9 here, none there; domain lan here, none there: machines get"},
-		"a setting that an old release lacks": {here: "dns_address 192.168.1.53", old: true,
-			want: "dns_address 192.168.1.53 here, none there: machines get different responses, upgrade nodenet there"},
 		"options": {here: "option 66 text a;option 67 text b", there: "option 67 text c;option 66 text a",
 			want: "option 67 text b here, 67 text c there:"},
 		"order without effect": {here: classes + "option 66 text a;option a 66 text b;option 67 text c",
@@ -53,9 +49,6 @@ func TestDifferentDHCP(t *testing.T) {
 		env := fake.New(t)
 		env.Declare(homeWith(t, "dhcp {;"+tt.here+";}"))
 		node := state.Node{Name: "node2", Advertise: netip.MustParseAddr("192.0.2.2")}
-		if !tt.old {
-			node.Features = state.Features()
-		}
 		env.Peer(node, homeWith(t, "dhcp {;"+tt.there+";}"))
 		node.Name, node.Advertise = "node3", node.Advertise.Next()
 		env.Peer(node, homeWith(t, "")) // no server

@@ -95,7 +95,7 @@ func (a asker) Take(ctx context.Context, to state.NodeID, recs []state.Record) e
 	}
 }
 
-// The bounds of one request of Take. Earlier releases decode at most 4096 records.
+// The bounds of one request of Take.
 const (
 	takeRecords = 2000
 	takeBytes   = 1 << 20

@@ -25,8 +25,7 @@ func (c *Versions) Run(ctx context.Context) error {
 	return c.Keep(ctx, controller.Task{
 		Name: "settings that wait for older nodes", Do: c.Store.ReviewHeld,
 		Only: func(r *state.Record) bool {
-			return r.ID.Kind == state.KindNode || r.ID.Kind == state.KindForgotten || r.ID.Kind == state.KindEvicted ||
-				r.ID.Kind == state.KindTrustMode
+			return r.ID.Kind == state.KindNode || r.ID.Kind == state.KindForgotten || r.ID.Kind == state.KindEvicted
 		},
 	})
 }

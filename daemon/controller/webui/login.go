@@ -7,7 +7,6 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"maps"
-	mathrand "math/rand/v2"
 	"net/netip"
 	"strconv"
 	"strings"
@@ -84,40 +83,33 @@ func (u *WebUI) login(_ context.Context, client netip.Addr, q uisocket.Login) (*
 		return nil, err
 	}
 	u.Record(api.Event{Kind: api.EventStatus, Subject: "ui", Text: "login to the " + userOf(client)})
-	return &uisocket.Session{Token: u.sign(setting, u.newToken(sn)), Seconds: int(sessionTime / time.Second)}, nil
+	return &uisocket.Session{Token: u.sign(setting, u.newToken()), Seconds: int(sessionTime / time.Second)}, nil
 }
 
 func userOf(client netip.Addr) string { return "web UI from " + client.String() }
 
-// token is the signed part of a login's token: UNTIL[.NONCE].MAC.
+// token is the signed part of a login's token: UNTIL.NONCE.MAC.
 type token struct {
 	until int64  // when it expires, in Unix seconds
-	nonce string // tells it from other logins of the same second; empty in the form that older nodes accept
+	nonce string // tells it from other logins of the same second
 }
 
-// newToken returns the token of a new login. While a node is older, the login must still follow a failover to it. So
-// a random number of seconds takes the place of the nonce.
-func (u *WebUI) newToken(sn *state.Snapshot) token {
-	until := u.Now().Add(sessionTime).Unix()
-	if len(sn.Lacking(state.FeatureWebUILogouts)) > 0 {
-		return token{until: until - mathrand.Int64N(3600)}
-	}
-	return token{until: until, nonce: rand.Text()}
+// newToken returns the token of a new login.
+func (u *WebUI) newToken() token {
+	return token{until: u.Now().Add(sessionTime).Unix(), nonce: rand.Text()}
 }
 
 func (t token) String() string {
-	if t.nonce == "" {
-		return strconv.FormatInt(t.until, 10)
-	}
 	return fmt.Sprintf("%d.%s", t.until, t.nonce)
 }
 
 // parseToken does not check the MAC.
 func parseToken(text string) (t token, ok bool) {
 	parts := strings.Split(text, ".")
-	if len(parts) == 3 {
-		t.nonce = parts[1]
+	if len(parts) != 3 {
+		return t, false
 	}
+	t.nonce = parts[1]
 	var err error
 	t.until, err = strconv.ParseInt(parts[0], 10, 64)
 	return t, err == nil

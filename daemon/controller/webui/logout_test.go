@@ -1,9 +1,6 @@
 package webui
 
 import (
-	"crypto/hmac"
-	"crypto/sha256"
-	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -72,7 +69,7 @@ func TestLogoutsAreBounded(t *testing.T) {
 	next := func() string {
 		b.now = b.now.Add(time.Second)
 		sn := b.Store.Snapshot()
-		return b.sign(sn.WebUI(), b.newToken(sn))
+		return b.sign(sn.WebUI(), b.newToken())
 	}
 	var ended []string
 	var kept string
@@ -90,21 +87,5 @@ func TestLogoutsAreBounded(t *testing.T) {
 		if b.valid(token) {
 			t.Errorf("login %d is valid again", i)
 		}
-	}
-}
-
-// TestLoginsBesideOlderNodes: a login has the form of release 0.3.0 while a node needs that, and outlasts the upgrade.
-func TestLoginsBesideOlderNodes(t *testing.T) {
-	b := newBed(t)
-	b.env.Other("older")
-	token := b.mustLogin()
-	until, _, _ := strings.Cut(token, ".")
-	mac := hmac.New(sha256.New, []byte("secret"))
-	fmt.Fprintf(mac, "nodenet web UI session\n%s\n%s", b.Store.Snapshot().WebUI().Hash, until)
-	if want := fmt.Sprintf("%s.%x", until, mac.Sum(nil)); token != want || !b.valid(token) {
-		t.Errorf("token %s, want a valid %s", token, want)
-	}
-	if b.logOut(token); b.valid(token) {
-		t.Error("valid after its logout")
 	}
 }

@@ -61,9 +61,7 @@ func (u *WebUI) awaitServices(ctx context.Context) {
 	defer cancel()
 	feed := u.Store.Subscribe()
 	defer feed.Close()
-	pending := func(n state.NodeView) bool {
-		return n.Available() && n.WebUI == state.WebUIUnknown && slices.Contains(n.Features, state.FeatureWebUILogouts)
-	}
+	pending := func(n state.NodeView) bool { return n.Available() && n.WebUI == state.WebUIUnknown }
 	for slices.ContainsFunc(u.Store.Snapshot().View().Nodes, pending) {
 		select {
 		case <-feed.C():

@@ -13,7 +13,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"nodenet/api"
-	"nodenet/config"
 	"nodenet/daemon/controller/policy"
 	"nodenet/daemon/controller/publish/sockets"
 	"nodenet/daemon/controller/service/check"
@@ -88,7 +87,6 @@ type Options struct {
 	Dir       string                                     // state directory
 	Status    func(context.Context) (*api.Status, error) // what `nodectl status` shows
 	Resolvers func(*state.View) []netip.Addr             // where this node's own server block listens
-	Servers   func() []config.Server                     // the server blocks in force
 	Firewalls func() ([]hostfw.FirewallState, error)     // the other firewalls of the host
 	Announced func() []announce.AddressStatus            // which nodes answer for external addresses
 	Others    []func() []api.Check                       // of other components
@@ -145,7 +143,7 @@ func (d *Doctor) run(ctx context.Context, services func(*exam) []api.Check) ([]a
 		Offline, x.checkDisk, func() []api.Check { return checkSite(thisHost{sockets.Kernel{}}, x.site()) },
 	}
 	checks = append(checks, d.Others...)
-	checks = append(checks, x.checkFirewalls, x.partLines, x.peerLines, x.checkDNS, x.checkCache,
+	checks = append(checks, x.checkFirewalls, x.partLines, x.peerLines, x.checkDNS,
 		func() []api.Check { return services(x) }, x.checkAnnounced, x.clusterLines)
 	var out []api.Check
 	for _, check := range checks {

@@ -23,7 +23,7 @@ import (
 //	client ─► name ─► service, backend ─► peer ─► policy ─► way ─► workload, way back, listener ─► connection
 //	                                                                (on the target's node)          (a real one)
 
-// These RPCs ask the client's node. A URL has its own, because an older node would ignore it and only connect.
+// These RPCs ask the client's node. A URL has its own.
 const methodConnection, methodRequest = "explain.connection", "explain.request"
 
 // connectionLimit is how long that node may take, with its own questions to others.

@@ -3,10 +3,8 @@
 package findings
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
-	"time"
 
 	"nodenet/api"
 	"nodenet/internal/health"
@@ -29,7 +27,6 @@ func OfCluster(part string) bool {
 var (
 	conflict      = health.Warning("conflict")
 	recordInvalid = health.Warning("record-invalid")
-	olderNode     = health.Failure("older-node")
 )
 
 // Conflicts reports declarations that contradict each other.
@@ -46,33 +43,6 @@ func Records(invalid []api.InvalidRecord) health.Report {
 		r.Add(recordInvalid, x.Kind+" "+x.Key, fmt.Sprintf("%s %s of %s is not used: %s", x.Kind, x.Key, x.Node, x.Reason), x.Fix)
 	}
 	return r
-}
-
-// Of returns the problems in a status, also in that of an older node.
-func Of(st *api.Status) []api.Problem {
-	if st.Problems != nil {
-		return st.Problems
-	}
-	var reports []health.Report
-	for _, s := range st.Subsystems {
-		if r := (health.Report{Name: s.Name}); !s.OK || s.Error != "" {
-			r.Add(olderNode, "", cmp.Or(s.Error, s.Detail), s.Fix)
-			reports = append(reports, r)
-		}
-	}
-	nodes := append([]api.Peer{{Name: st.Node, State: alive, Drained: st.Drained}}, st.Peers...)
-	reports = append(reports, Nodes(nodes, "its ports are open", time.Now()), Services(st.Services, nodes),
-		Conflicts(st.Conflicts), Records(st.Invalid))
-	return new(health.Registry).Collect(reports, time.Time{})
-}
-
-// OfSummary returns the problems in a summary, also in that of an older node.
-func OfSummary(s *api.Summary) []api.Problem {
-	r := health.Report{Problems: s.Findings}
-	if s.Findings == nil {
-		r.AddEach(olderNode, s.Problems, "")
-	}
-	return r.Problems
 }
 
 // Sentence is a problem in one line, with its part.

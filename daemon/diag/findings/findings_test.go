@@ -8,16 +8,16 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"nodenet/api"
+	"nodenet/internal/health"
 	"nodenet/spec"
 )
 
-func TestStatusWithoutRegistry(t *testing.T) {
+func TestNodesAndServices(t *testing.T) {
 	service := func(name string, ready int, backends ...api.ServiceBackend) api.Service {
 		return api.Service{Service: spec.Service{Name: name, Namespace: "x"}, Ready: ready, Total: len(backends), Backends: backends}
 	}
 	up := api.ServiceBackend{Ready: true}
 	st := &api.Status{
-		Subsystems: []api.SubsystemStatus{{Name: "dns", OK: true}, {Name: "lb", Error: "no rules"}},
 		Peers: []api.Peer{{Name: "a", State: "alive"}, {Name: "b", State: "dead", Drained: 1}, {Name: "c", State: "left"},
 			{Name: "d", State: "alive", Drained: 1}},
 		Services: []api.Service{service("well", 1, up), service("empty", 0), service("down", 0, api.ServiceBackend{}),
@@ -25,10 +25,11 @@ func TestStatusWithoutRegistry(t *testing.T) {
 			service("last", 0, api.ServiceBackend{Draining: true}), {Service: spec.Service{External: "a.example"}}},
 	}
 	var got []string
-	for _, p := range Of(st) {
+	reports := []health.Report{Nodes(st.Peers, "", time.Now()), Services(st.Services, st.Peers)}
+	for _, p := range new(health.Registry).Collect(reports, time.Time{}) {
 		got = append(got, p.Code+" "+p.Subject)
 	}
-	want := []string{"older-node ", "peer-down b", "service-down down.x", "node-drained d", "service-empty empty.x",
+	want := []string{"peer-down b", "service-down down.x", "node-drained d", "service-empty empty.x",
 		"service-degraded half.x", "service-degraded last.x"}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)

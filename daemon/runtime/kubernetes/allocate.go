@@ -10,7 +10,6 @@ import (
 	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/spec"
-	"nodenet/spec/word"
 )
 
 // allocate returns a new address that has the IP version of a ClusterIP; invalid: there is none. It reports why a
@@ -24,7 +23,7 @@ func (b *balancer) allocate(vip netip.Addr) netip.Addr {
 				b.fixPoolAddr(asked, fix))
 			return netip.Addr{}
 		}
-		return b.unlessWaiting(asked)
+		return asked
 	}
 	from := b.source()
 	isFree := func(addr netip.Addr) bool {
@@ -35,7 +34,7 @@ func (b *balancer) allocate(vip netip.Addr) netip.Addr {
 		preferred = append(preferred, b.pool.inUse()...)
 	}
 	if i := slices.IndexFunc(preferred, isFree); i >= 0 {
-		return b.unlessWaiting(preferred[i])
+		return preferred[i]
 	}
 	// The address of a static name comes last: the name may be a machine's, or be meant for this Service.
 	names := ipam.StaticNames(b.sn)
@@ -104,30 +103,11 @@ func isLANEdge(v *state.View, addr netip.Addr) bool {
 	return false
 }
 
-// unlessWaiting returns an address, or none if it would be shared while an older writer could take over and move it.
-func (b *balancer) unlessWaiting(addr netip.Addr) netip.Addr {
-	var sharer string
-	if others := b.otherUsers(b.svc, addr); len(others) > 0 {
-		sharer = "the Service " + others[0].Key()
-	} else if b.isIngressPoolAddr(addr) {
-		sharer = "the ingress"
-	}
-	older := b.sn.Lacking(state.FeatureSharedAddresses)
-	if sharer == "" || len(older) == 0 {
-		return addr
-	}
-	b.waits = true
-	b.found.add(notice, fmt.Sprintf("waits to share the address %s with %s", addr, sharer),
-		"upgrade nodenet on "+word.List(older, state.MaxNamed))
-	return netip.Addr{}
-}
-
 // reportWaiting reports why a pool has no address beside a ClusterIP.
 func (b *balancer) reportWaiting(vip netip.Addr) {
 	const fixPool = "name all addresses of the pool in `nodectl kubernetes manifest --pool FIRST-LAST | kubectl apply -f -`"
 	from := b.source()
 	switch name := b.request.pool; {
-	case b.waits:
 	case b.lacksPool():
 		b.found.add(refused, fmt.Sprintf("gets no address, because nodenet has no pool %q, and does not read those of MetalLB", name),
 			addPool(name)+", or remove the annotation "+metalPool)
@@ -188,15 +168,6 @@ func (b *balancer) maySharePorts(addr netip.Addr) bool {
 			b.found.add(notice, shares+", although "+why, "correct that, or let one of them ask for another address")
 			break
 		}
-		if older := b.sn.Lacking(state.FeatureSharedAddresses); len(older) > 0 {
-			b.found.add(notice, shares+", and an older nodenet would move one of them if it mirrored Kubernetes",
-				"upgrade nodenet on "+word.List(older, state.MaxNamed))
-			break
-		}
-	}
-	if older := b.sn.Lacking(state.FeatureSharedAddresses); len(older) > 0 && b.isIngressPoolAddr(addr) && b.userOf(addr) == "" {
-		b.found.add(notice, fmt.Sprintf("shares its address %s with the ingress, and would lose it if an older nodenet "+
-			"mirrored Kubernetes", addr), "upgrade nodenet on "+word.List(older, state.MaxNamed))
 	}
 	return true
 }

@@ -34,9 +34,10 @@ type settings struct {
 
 	closed  bool
 	canary  bool     // the Ingress has no routes
-	former  bool     // these are the settings of release 0.3.0, which knows neither Services' annotations nor challenges
 	ignored []string // the annotations without effect
 	found   problems
+
+	awaitsConsent bool // challenges are closed too
 }
 
 // reader applies the value of an annotation, without blanks at its ends.

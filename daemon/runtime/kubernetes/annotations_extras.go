@@ -4,7 +4,6 @@ import (
 	"slices"
 	"strings"
 
-	"nodenet/daemon/runtime/kubernetes/kubeapi"
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
@@ -68,11 +67,7 @@ func (r *routing) reportExtras(o *outcome, claims hostClaims) {
 		}
 		text := "does not serve " + word.List(slices.Compact(sorted(missing)), state.MaxNamed) +
 			", because nodenet cannot apply the annotation " + e.key
-		code := refused
-		if r.wasServedWithout(o, text) {
-			code = notice
-		}
-		o.found.add(code, text, e.fix)
+		o.found.add(refused, text, e.fix)
 	}
 }
 
@@ -81,21 +76,4 @@ func (r *routing) hasRoute(host string, forRoot bool, claims hostClaims) bool {
 	serves := func(x *spec.IngressRoute) bool { return x.Host == host && (!forRoot || x.Path == "/") }
 	return slices.ContainsFunc(r.own[host], serves) ||
 		slices.ContainsFunc(claims[host], func(c hostClaim) bool { return serves(c.IngressRoute) })
-}
-
-// wasServedWithout reports whether an older release served an Ingress without finding a problem that it has. An upgrade
-// does not make that a failure. After the first pass, the code of the stored problem has the answer.
-func (r *routing) wasServedWithout(o *outcome, text string) bool {
-	id := mirroredID(state.KindObjectProblems, kubeapi.Ingresses.Kind+" "+o.Key())
-	if stored, ok := state.Lookup[state.ObjectProblems](r.sn, id); ok {
-		for _, p := range stored.Problems {
-			if p.Text == clipText(text) {
-				return p.Code == notice.Name
-			}
-		}
-	}
-	return !r.routed && slices.ContainsFunc(o.routes, func(x route) bool {
-		stored, ok := state.Lookup[spec.IngressRoute](r.sn, mirroredID(state.KindIngress, x.Key()))
-		return ok && stored.Service != state.ClosedService && r.from[x.Key()] == o.Ingress
-	})
 }

@@ -43,7 +43,6 @@ type balancer struct {
 	has     []netip.Addr // in its status
 	unmet   bool         // one of them is not what it asks for
 	why     string       // one of them is given up
-	waits   bool         // for the upgrade of other nodes
 }
 
 // balancerAddresses returns the addresses of a Service's status that nodes may serve, and allocates those that it lacks.

@@ -169,19 +169,6 @@ func TestRulesOfSharing(t *testing.T) {
 	}
 }
 
-func TestSharingWaitsForOlderNodes(t *testing.T) {
-	r := newBalancers(t, tenAddresses)
-	r.Peer(state.Node{Name: "old", Features: []string{state.FeatureKubernetes}}, r.Config)
-	r.put("tcp", lb{annotations: shareDNS, ports: tcp53, status: "192.168.1.205"})
-	r.put("udp", lb{annotations: shareDNS, ports: udp53, status: "192.168.1.205"})
-	r.put("web", lb{annotations: shareDNS})
-	r.sync()
-	r.reports("web", "waits to share the address 192.168.1.205 with the Service apps/tcp: upgrade nodenet on old")
-	r.reports("udp", "shares .* an older nodenet would move one of them")
-	r.wants("web", "", "")
-	r.has("udp", "192.168.1.205")
-}
-
 func TestRequestedAddresses(t *testing.T) {
 	r := newBalancers(t, `pool: "192.168.1.200-192.168.1.209, fd00:1::200/125"`)
 	r.put("any", lb{}) // it is older, and must leave the first address alone

@@ -90,7 +90,7 @@ func (w *writer) admitSlice(sn *state.Snapshot, key string) *state.Slice {
 				"to allow it, run `"+grantCommand(service, b.Addr, slice.Ports)+"`")
 		}
 		if owner == "" || awaitsPod {
-			b.Pod = b.Pod || v.IsForWorkloads(b.Addr) // so that older nodes, too, skip it while no pod has it
+			b.Pod = b.Pod || v.IsForWorkloads(b.Addr) // so that nodes skip it while no pod has it
 			admitted = append(admitted, b)
 		}
 	}

@@ -7,8 +7,7 @@ import (
 	"nodenet/daemon/runtime/kubernetes/kubeapi"
 )
 
-// The controllers of nodenet's IngressClasses. A private class has its own, which release 0.3.0 does not serve: an
-// annotation would be ignored there, and the class would be public.
+// The controllers of nodenet's IngressClasses.
 const (
 	IngressController        = "nodenet.io/ingress"
 	PrivateIngressController = "nodenet.io/private-ingress"

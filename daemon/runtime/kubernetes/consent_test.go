@@ -1,8 +1,6 @@
 package kubernetes
 
 import (
-	"net/netip"
-	"slices"
 	"strings"
 	"testing"
 
@@ -68,7 +66,7 @@ func TestUpgradeOpensNothing(t *testing.T) {
 	r.awaitText("a.example.com closed\nb"+forOffice[1:], r.routes)
 	r.await(waits, r.problems)
 	r.api.remove("ingresses", "apps/new")
-	if !awaitsConsent(r.Store.Snapshot()) {
+	if len(storedClosed(r.Store.Snapshot())) == 0 {
 		t.Error("nothing awaits consent")
 	}
 
@@ -76,13 +74,7 @@ func TestUpgradeOpensNothing(t *testing.T) {
 	r.awaitText(forOffice, r.routes)
 	r.awaitText("", r.problems)
 
-	// The consent outlasts an older writer, and ends with its Ingress.
-	r.failOverClosed()
-	r.awaitText(forOffice, r.routes)
-	r.api.remove("ingresses", "apps/i")
 	r.awaitText("", r.withRules)
-	r.failOverClosed()
-	r.await(waits, r.problems)
 }
 
 func TestConsentBeforeTheFirstPass(t *testing.T) {
@@ -94,13 +86,14 @@ func TestConsentBeforeTheFirstPass(t *testing.T) {
 		state.ObjectProblems{Problems: problems{{Code: refused.Name, Text: textClosedBefore + "x"}}})
 	op.Gen = k.Generation(1)
 	r.Put(op)
-	r.consent()
+	if err := r.watcher.consent(t.Context()); err != nil {
+		t.Fatal(err)
+	}
 	r.sync()
 	r.awaitText(forOffice, r.routes)
 }
 
-func TestUpgradeClosesNothing(t *testing.T) {
-	const plain = "a.example.com web.apps:80 { allow_http }"
+func TestServedIngressGetsItsAnnotations(t *testing.T) {
 	for annotations, want := range map[string]string{
 		kong + "methods: GET":               "a.example.com closed",
 		traefik + `router.tls: "true"`:      "a.example.com web.apps:80",
@@ -109,12 +102,9 @@ func TestUpgradeClosesNothing(t *testing.T) {
 	} {
 		t.Run(annotations, func(t *testing.T) {
 			r := newIngressRig(t, "")
-			r.failOver(annotations, servedBefore())
-			r.await("notice: Ingress apps/i is still served.*setup --force", r.problems)
-			r.api.put("ingresses", "apps/new", ingress(annotations, "b.example.com", "/", "Prefix", ""))
-			r.awaitText(plain+"\nb"+want[1:], r.routes)
-			r.consent()
-			r.awaitText(want+"\nb"+want[1:], r.routes)
+			r.failOver(annotations, servedBefore(),
+				state.ObjectProblem{Code: notice.Name, Text: "is still served as by nodenet 0.3.0"})
+			r.awaitText(want, r.routes)
 		})
 	}
 }
@@ -123,7 +113,6 @@ func TestUpgradeClosesNothing(t *testing.T) {
 func TestEditsDoNotWait(t *testing.T) {
 	r := newIngressRig(t, "")
 	r.failOver("", servedBefore())
-	r.awaitText("apps/i", r.withRules)
 	for _, c := range []struct{ annotations, want string }{
 		{kong + "methods: GET", "a.example.com closed"},
 		{"", "a.example.com web.apps:80 { allow_http }"},
@@ -132,35 +121,5 @@ func TestEditsDoNotWait(t *testing.T) {
 	} {
 		r.api.put("ingresses", "apps/i", ingress(c.annotations, "a.example.com", "/", "Prefix", ""))
 		r.awaitText(c.want, r.routes)
-	}
-}
-
-func TestOlderMemberKeepsIngressesClosed(t *testing.T) {
-	r := newIngressRig(t, "")
-	features := slices.DeleteFunc(state.Features(), func(name string) bool { return name == state.FeatureIngressRules })
-	r.Peer(state.Node{Name: "old", Advertise: netip.MustParseAddr("192.0.2.9"), Features: features}, r.Config)
-	r.api.put("ingressclasses", "internal", privateClass)
-	r.api.put("ingresses", "apps/i", ingress(officeOnly, "a.example.com", "/", "Prefix", ""))
-	r.api.put("ingresses", "apps/private", inClass("internal", ingress("", "b.example.com", "/", "Prefix", "")))
-	r.api.put("ingresses", "apps/plain", ingress("", "c.example.com", "/", "Prefix", ""))
-	r.awaitText("a.example.com closed\nb.example.com closed\nc.example.com web.apps:80 { allow_http }", r.routes)
-	r.await("apps/i stays closed.*upgrade nodenet on old", r.problems)
-	if err := r.watcher.consent(t.Context()); err == nil || !strings.Contains(err.Error(), "on old") {
-		t.Errorf("consent: %v", err)
-	}
-}
-
-func TestOlderNodeCannotJoinOpenedIngress(t *testing.T) {
-	r := newIngressRig(t, "")
-	features := slices.DeleteFunc(state.Features(), func(name string) bool { return name == state.FeatureIngressRules })
-	r.api.put("ingresses", "apps/i", ingress("", "a.example.com", "/", "Prefix", ""))
-	r.await("allow_http", r.routes)
-	if err := r.Store.Admits(features); err != nil {
-		t.Error(err)
-	}
-	r.api.put("ingresses", "apps/i", ingress(officeOnly, "a.example.com", "/", "Prefix", ""))
-	r.awaitText(forOffice, r.routes)
-	if r.Store.Admits(features) == nil {
-		t.Error("a node may join whose writer would close the route")
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"nodenet/api"
-	"nodenet/config"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -111,18 +110,6 @@ func TestOneWriter(t *testing.T) {
 	r.api.put("services", "apps/web", clusterIP("10.96.3.4"))
 	r.Store.SetLiveness(map[state.NodeID]state.Live{peer: {State: state.Dead}})
 	r.await("10.96.3.4", r.service("apps/web"))
-}
-
-func TestOlderMemberBlocksTheSetUp(t *testing.T) {
-	r := newRig(t, "")
-	r.Peer(state.Node{Name: "old"}, &config.Config{})
-	r.api.put("services", "apps/web", clusterIP("10.96.3.4"))
-	r.run()
-	if _, err := r.watcher.Apply(t.Context(), api.KubernetesRequest{Watch: true}); err == nil || !strings.Contains(err.Error(), "on old") {
-		t.Errorf("got %v, want the node to upgrade", err)
-	}
-	r.await("kubernetes-not-mirrored: .*the older nodenet on old", r.problems)
-	r.awaitText("none", r.service("apps/web"))
 }
 
 func TestUndoOnTheLastNodeRemovesTheObjects(t *testing.T) {

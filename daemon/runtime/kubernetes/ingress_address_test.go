@@ -115,19 +115,6 @@ func TestIngressAddressOfDNSIsNotShared(t *testing.T) {
 	r.wants("dns", ingressAddr, "")
 }
 
-func TestSharingWithTheIngressWaitsForOlderNodes(t *testing.T) {
-	r := newIngressBalancers(t, tenAddresses)
-	r.Peer(state.Node{Name: "old", Features: []string{state.FeatureKubernetes}}, r.Config)
-	r.put("git", lb{annotations: shareGit + ", " + askIngress, ports: tcp22})
-	r.sync()
-	r.reports("git", "waits to share the address "+ingressAddr+" with the ingress: upgrade nodenet on old")
-	r.wants("git", "", "")
-
-	r.put("git", lb{annotations: shareGit, ports: tcp22, status: ingressAddr})
-	r.has("git", ingressAddr)
-	r.reports("git", "shares .* with the ingress, and would lose it if an older nodenet mirrored Kubernetes")
-}
-
 // kube-vip has put the addresses of LoadBalancers on the node's NIC, and that of the API server too.
 func TestAddressLentToANode(t *testing.T) {
 	r := newIngressBalancers(t, tenAddresses)

@@ -20,12 +20,11 @@ type routing struct {
 	sn      *state.Snapshot
 	view    *state.View
 	own     state.OwnRoutes
-	routes  map[string]route               // by key
-	from    map[string]*kubeapi.Ingress    // by the key of a route
-	hosts   map[string]*kubeapi.Ingress    // whose certificate a host name has
-	users   map[string]hostUser            // by host name
-	rules   map[string]*state.IngressRules // by the key of an Ingress
-	keys    map[string][]byte              // see Secrets
+	routes  map[string]route            // by key
+	from    map[string]*kubeapi.Ingress // by the key of a route
+	hosts   map[string]*kubeapi.Ingress // whose certificate a host name has
+	users   map[string]hostUser         // by host name
+	keys    map[string][]byte           // see Secrets
 	checked map[*kubeapi.Secret]checkedSecret
 }
 
@@ -43,8 +42,7 @@ func (w *writer) syncIngresses(ctx context.Context) error {
 	v := d.sn.View()
 	r := routing{writer: w, sn: d.sn, view: v, own: state.OwnRoutesOf(v.Ingress), routes: map[string]route{},
 		from: map[string]*kubeapi.Ingress{}, hosts: map[string]*kubeapi.Ingress{}, keys: map[string][]byte{},
-		checked: map[*kubeapi.Secret]checkedSecret{}, users: map[string]hostUser{},
-		rules: map[string]*state.IngressRules{}}
+		checked: map[*kubeapi.Secret]checkedSecret{}, users: map[string]hostUser{}}
 	public, private := statusOf(ingressAddrs(d.sn)), statusOf(privateIngressAddrs(d.sn))
 	served := map[string]bool{}
 	var outcomes []*outcome
@@ -53,7 +51,7 @@ func (w *writer) syncIngresses(ctx context.Context) error {
 		class := w.classOf(ing)
 		if class != nil {
 			served[ing.Key()] = true
-			o := r.routesInForce(ing, class, new(problems))
+			o := r.routesInForce(ing, class)
 			r.add(ing, o.routes, o.found)
 			outcomes = append(outcomes, o)
 		} else {
@@ -81,17 +79,14 @@ func (w *writer) syncIngresses(ctx context.Context) error {
 		want[key] = x.IngressRoute
 	}
 	setAll(d, state.KindIngress, want)
-	rules := w.newDraft(w.ingresses.Version)
-	rules.sn = d.sn
-	setAll(rules, state.KindIngressRules, r.rules)
+	setAll[state.IngressRules](d, state.KindIngressRules, nil) // each consent has taken effect
 	forgetProblems(d, kubeapi.Ingresses.Kind, w.ingresses.Objects)
 	if err := w.Secrets.StoreSecrets(ctx, r.keys); err != nil {
 		return err
 	}
-	if err := w.commit(ctx, rules, d); err != nil { // the problems say what waits, until the rules do
+	if err := w.commit(ctx, d); err != nil {
 		return err
 	}
-	w.routed = true
 	return w.Secrets.PruneSecrets(ctx)
 }
 

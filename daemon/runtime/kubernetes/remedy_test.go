@@ -107,20 +107,6 @@ func TestHostsOfAnnotations(t *testing.T) {
 	r.awaitText("", r.problems)
 }
 
-func TestAliasFailsNoUpgrade(t *testing.T) {
-	const alias = nginx + "server-alias: b.example.com"
-	r := newIngressRig(t, "")
-	r.failOver(alias, servedBefore())
-	r.await("notice: Ingress apps/i does not serve b.example.com", r.problems)
-	r.api.put("ingresses", "apps/new", ingress(alias, "c.example.com", "/", "Prefix", ""))
-	r.await("refused: Ingress apps/new does not serve", r.problems)
-	r.stop()
-	r.sync()
-	r.api.put("ingresses", "apps/last", ingress("", "d.example.com", "/", "Prefix", ""))
-	r.await("d.example.com", r.routes)
-	r.await("refused: Ingress apps/new does not serve.*\n.*notice: Ingress apps/i does not serve", r.problems)
-}
-
 // routeOfCommand lets a shell split a command of `nodectl ingress add`, and returns its route.
 func routeOfCommand(t *testing.T, command string) spec.IngressRoute {
 	out, err := exec.CommandContext(t.Context(), "sh", "-c", `nodectl() { printf '%s\n' "$@"; }; `+command).Output()

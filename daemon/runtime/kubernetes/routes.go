@@ -71,7 +71,7 @@ func (t *translation) routes() (list []route) {
 // settingsFor returns the settings of one path, and whether it is a challenge.
 func (t *translation) settingsFor(p kubeapi.IngressPath) (_ *settings, challenge bool) {
 	s := t.settings
-	if s.former || p.Backend.Service == nil {
+	if s.awaitsConsent || p.Backend.Service == nil {
 		return s, false
 	}
 	challenge = isChallenge(p)

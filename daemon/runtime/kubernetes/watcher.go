@@ -174,10 +174,6 @@ func (w *Watcher) Apply(ctx context.Context, q api.KubernetesRequest) (*api.Chan
 	if exists != q.Watch {
 		return nil, api.Invalid("the daemon's kubeconfig is %s: name the Nodefile beside it with --config", w.Kubeconfig)
 	}
-	if older := w.Store.Snapshot().Lacking(state.FeatureKubernetes); exists && len(older) > 0 {
-		return nil, api.Invalid("the older nodenet on %s would ignore the objects of Kubernetes: upgrade it first",
-			word.List(older, state.MaxNamed))
-	}
 	w.Reloaded()
 	if !exists {
 		if err := await(ctx, w.whyNotOff); err != nil {
@@ -214,7 +210,7 @@ func await(ctx context.Context, missing func() error) error {
 }
 
 func (w *Watcher) whyNotOpened() error {
-	if awaitsConsent(w.Store.Snapshot()) {
+	if len(storedClosed(w.Store.Snapshot())) > 0 {
 		return errors.New("timed out waiting for the new routes: see `nodectl status`")
 	}
 	return nil

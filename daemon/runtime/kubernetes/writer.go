@@ -40,7 +40,6 @@ type writer struct {
 	nameHeld       map[string]time.Time // when a workload or label last had the name of a Service
 	served         map[string]bool      // the Ingresses of nodenet's class
 	secretsChecked map[*kubeapi.Secret]checkedSecret
-	routed         bool // all routes have been written
 	policed        bool // all policies have been written
 
 	mu     sync.Mutex

@@ -57,7 +57,6 @@ type change struct {
 	After   *content `json:"after"`
 	Made    []string `json:"made,omitempty"` // directories, the innermost first
 
-	Firewall bool `json:"firewall,omitempty"` // only earlier releases write and read it
 	// UFW is the resolver address for which Setup has added a rule. Such a change is about no file.
 	UFW string `json:"ufw,omitempty"`
 }

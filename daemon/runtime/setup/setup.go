@@ -150,7 +150,7 @@ func (s *setup) make(p plan, f file) (string, error) {
 		if same(now, old.After) { // ours, of another version or with another address
 			c.Before = old.Before
 		}
-		c.Made, c.Firewall = append(c.Made, old.Made...), old.Firewall
+		c.Made = append(c.Made, old.Made...)
 		*old = c
 	}
 	if err := s.save(); err != nil {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"strings"
 
 	wire "github.com/miekg/dns"
 
@@ -96,34 +95,6 @@ func stands(m *wire.Msg, own *answer) bool {
 	return own.Rcode == wire.RcodeNameError && slices.ContainsFunc(m.Ns, func(rr wire.RR) bool {
 		return rr.Header().Rrtype == wire.TypeSOA && plugin.InZone(own.origin, wire.CanonicalName(rr.Header().Name))
 	})
-}
-
-// Supersedes reports whether a rewrite of a query to another name is to be left out. Earlier releases needed one from
-// a LAN's domain to its namespace in the cluster zone. It still applies to the names that only the namespace has.
-func (c *Cluster) Supersedes(q *plugin.Query, to string) bool {
-	z, v := c.zone.Load(), c.view.Load()
-	if z == nil {
-		return false
-	}
-	l := z.lanOf(q.Name)
-	if l == nil {
-		return false
-	}
-	for _, nw := range v.LeaseZones {
-		rest, ok := strings.CutPrefix(to, strings.TrimSuffix(q.Name, l.origin)+nw.Namespace+".pod.")
-		if !ok || nw.Domain+"." != l.origin || !c.Serves(rest) {
-			continue
-		}
-		here, there := z.names.get(q.Name).deciding(q.Type), z.names.get(to).deciding(q.Type)
-		switch {
-		case q.Guest != "", here != nil && !here.provisional():
-			return true
-		case z.holds(to): // a lease that is in both: only the SOA of its denials differs
-			return here != nil && there != nil && there.layer == layerLease && !z.shared(l, q.Name)
-		}
-		return z.holds(q.Name) || !z.shared(l, q.Name)
-	}
-	return false
 }
 
 // shows reports whether a client of a guest LAN may see a name: only the zones of that LAN alone are open to it.

@@ -29,17 +29,6 @@ type answerFunc func(ctx context.Context, q *plugin.Query, m *wire.Msg) error
 // order of the file. See Merged.
 type rewrite struct {
 	rules []step
-	zones []superseder
-}
-
-// superseder is implemented by `cluster`, whose zone of a LAN replaces a rule that earlier releases needed.
-type superseder interface {
-	Supersedes(q *plugin.Query, to string) bool
-}
-
-// Attach implements plugin.Attacher.
-func (rw *rewrite) Attach(e plugin.Env) {
-	rw.zones = slices.Collect(plugin.Select[superseder](e.Plugins))
 }
 
 type step struct {
@@ -73,6 +62,9 @@ func Parse(s *plugin.Setup, d config.Directive) plugin.Plugin {
 		switch n := len(r.Args); {
 		case n == 1 && strings.Contains(r.Name, "."): // a name without its field, the form of old Corefiles
 			rules[i].Name, rules[i].Args = "name", []string{r.Name, r.Args[0]}
+		case n > 2 && r.Name == "name" && r.Args[0] == "suffix" && strings.Contains(r.Args[2], ".pod."):
+			s.Noticef(r, "rewrite: if %s is a DHCP domain, remove this rule: it hides the domain's static and "+
+				"protected names, and leases need no rule", r.Args[1])
 		case n > 0 && r.Name == "edns0" && r.Args[n-1] == "revert":
 			rules[i].Args = r.Args[:n-1]
 			s.Noticef(r, "rewrite: revert is ignored, options of upstreams never reach clients")
@@ -118,9 +110,6 @@ func (rw *rewrite) Serve(ctx context.Context, q *plugin.Query, next plugin.Handl
 		out, undo, fits := r.ask(ask)
 		if !fits {
 			continue
-		}
-		if slices.ContainsFunc(rw.zones, func(z superseder) bool { return z.Supersedes(ask, out.Name) }) {
-			out, undo = ask, nil
 		}
 		if _, ok := wire.IsDomainName(out.Name); !ok {
 			return nil, fmt.Errorf("rewrite %s: %q is not a name", q.Name, out.Name)

@@ -174,3 +174,11 @@ rewrite cname a`), map[string]plugintest.ParseFunc{"rewrite": Parse})
 		t.Errorf("errors (-want +got):\n%s", diff)
 	}
 }
+
+func TestRuleForADHCPDomain(t *testing.T) {
+	const rule = "rewrite name suffix .home.arpa .home.pod.cluster.local answer auto"
+	_, s := plugintest.Setup(t, ".", rule, map[string]plugintest.ParseFunc{"rewrite": Parse})
+	if got := strings.Join(s.Notices(), "\n"); !strings.Contains(got, "if .home.arpa is a DHCP domain, remove this rule") {
+		t.Errorf("notices: %q", got)
+	}
+}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"nodenet/config"
@@ -57,10 +56,6 @@ func (h *host) plan(nodefile string, flags ...string) (p hostPlan, _ error) {
 // check returns an error if the remaining steps would break something. nodefile is the one that the host will get; empty:
 // it keeps its own. choices are those of the cluster that it will join; nil: it joins none.
 func (r *run) check(h *host, nodefile string, choices *config.Choices) error {
-	if !h.succeeds("nodectl", "host-check", "--help") {
-		h.report("its version of nodenet cannot check the host")
-		return nil
-	}
 	var flags []string
 	if r.DryRun && choices != nil { // `nodectl join` checks these itself
 		text, err := json.Marshal(choices)
@@ -69,13 +64,7 @@ func (r *run) check(h *host, nodefile string, choices *config.Choices) error {
 		}
 		flags = []string{"--joining", string(text)}
 	}
-	if r.skipsDocker(h) {
-		flags = append(flags, skipDocker)
-	}
-	p, err := h.plan(nodefile, slices.Concat(flags, []string{"--restart"})...)
-	if err == nil && p.refusal() != nil && !r.MustRestart { // perhaps only the restart is refused
-		p, err = h.plan(nodefile, flags...)
-	}
+	p, err := h.plan(nodefile, append(flags, r.dockerFlag(h))...)
 	if err == nil {
 		err = p.refusal()
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"nodenet/api"
+	"nodenet/internal/base/release"
 	"nodenet/internal/control/overssh"
 )
 
@@ -99,19 +100,23 @@ func (u *upgrade) plan(t *target, offered offer, upToDate bool) error {
 		steps = append(steps, "finish the interrupted installation")
 	}
 	installs := offered.order == newer || has.format == "tarball" && t.resumed
+	stops := t.isOutdated() && has.daemon != "0" && (installs || interrupted || !upToDate)
+	if stops {
+		steps = append(steps, "stop the daemon together with all others before "+release.Baseline)
+	}
 	if installs {
 		steps = append(steps, "install")
 	}
 	t.row.Outcome = Planned
 	switch {
-	case has.daemon == "0":
+	case has.daemon == "0", stops:
 		steps = append(steps, "start the daemon")
 	case installs || interrupted || !upToDate:
 		steps = append(steps, "restart the daemon")
 	case t.latest == nil:
 		return fmt.Errorf("it has %s, but its daemon does not respond: see `journalctl -u nodenet`", has.version)
 	case t.resumed:
-		if worse := t.before.regressions(t.latest, u.Problems(t.latest)); len(worse) > 0 {
+		if worse := t.before.regressions(t.latest); len(worse) > 0 {
 			return fmt.Errorf("an earlier run stopped here, and %w", unhealthyError(worse))
 		}
 		steps = append(steps, "finish the health check of an earlier run")

@@ -35,7 +35,7 @@ func TestPlan(t *testing.T) {
 			t.latest.Problems = []api.Problem{failure}
 		}},
 	} {
-		u := upgrade{UpgradeOptions: UpgradeOptions{Problems: func(st *api.Status) []api.Problem { return st.Problems }}}
+		var u upgrade
 		host := &target{latest: new(api.Status),
 			installed: installation{version: "0.3.0", format: "deb", state: "installed", daemon: "7"}}
 		if c.change != nil {

@@ -36,23 +36,19 @@ type baseline struct {
 // failure identifies a problem across versions, whose texts differ.
 type failure struct {
 	Part    string `json:"part"`
-	Code    string `json:"code,omitempty"` // empty: any of the part, for a release without codes
+	Code    string `json:"code,omitempty"`
 	Subject string `json:"subject,omitempty"`
 }
 
-func baselineOf(st *api.Status, problems []api.Problem) baseline {
+func baselineOf(st *api.Status) baseline {
 	b := baseline{Synced: st.Synced}
 	for _, p := range peers(st) {
 		if p.Path != nil && p.Path.Reached {
 			b.Reached = append(b.Reached, p.Name)
 		}
 	}
-	for _, p := range problems {
-		switch {
-		case !p.Failed(), p.Code == health.Starting.Name:
-		case p.Code == "older-node":
-			b.Failures = append(b.Failures, failure{Part: p.Part})
-		default:
+	for _, p := range st.Problems {
+		if p.Failed() && p.Code != health.Starting.Name {
 			b.Failures = append(b.Failures, failure{Part: p.Part, Code: p.Code, Subject: p.Subject})
 		}
 	}
@@ -67,42 +63,18 @@ func (u *upgrade) observe(t *target) error {
 	if t.latest == nil { // it will see the same dead peers and services as the others
 		t.before.Synced = true
 		if other := u.firstRunning(); other != nil {
-			problems, err := u.problemsOf(other)
-			t.before.Failures = baselineOf(other.latest, problems).Failures
-			return err
+			t.before.Failures = baselineOf(other.latest).Failures
 		}
 		return nil
 	}
-	problems, err := u.problemsOf(t)
-	if err != nil {
-		return err
-	}
-	t.before = baselineOf(t.latest, problems)
+	t.before = baselineOf(t.latest)
 	t.before.Converged = t.converge(convergeTime) == nil
-	for _, p := range health.Roots(problems) {
+	for _, p := range health.Roots(t.latest.Problems) {
 		if p.Failed() {
 			t.report("warning: it fails before the upgrade: " + p.Text)
 		}
 	}
 	return nil
-}
-
-// problemsOf returns the problems of a running node, as far as possible as today's release would report them.
-func (u *upgrade) problemsOf(t *target) ([]api.Problem, error) {
-	problems := u.Problems(t.latest)
-	if t.latest.Problems != nil {
-		return problems, nil
-	}
-	routes, err := nodectl[[]api.IngressRoute](t.host, "ingress", "ls")
-	if err != nil {
-		return nil, fmt.Errorf("list the ingress routes of %s: %w", t.name, err)
-	}
-	report := u.Routes(routes)
-	for _, p := range report.Problems {
-		p.Part = report.Name
-		problems = append(problems, p)
-	}
-	return problems, nil
 }
 
 // converge waits until all live nodes have the host's records.
@@ -112,10 +84,9 @@ func (h *host) converge(timeout time.Duration) error {
 }
 
 // regressions describes what is worse than in the baseline.
-func (b baseline) regressions(st *api.Status, problems []api.Problem) (lines []string) {
-	for _, p := range problems {
-		known := slices.Contains(b.Failures, failure{Part: p.Part, Code: p.Code, Subject: p.Subject}) ||
-			slices.Contains(b.Failures, failure{Part: p.Part}) && p.Code != health.Starting.Name
+func (b baseline) regressions(st *api.Status) (lines []string) {
+	for _, p := range st.Problems {
+		known := slices.Contains(b.Failures, failure{Part: p.Part, Code: p.Code, Subject: p.Subject})
 		if p.Failed() && !known {
 			lines = append(lines, strings.TrimSuffix(p.Text+": "+p.Fix, ": "))
 		}
@@ -138,11 +109,10 @@ func (b baseline) regressions(st *api.Status, problems []api.Problem) (lines []s
 
 // watch waits for one node.
 type watch struct {
-	status   func() (api.Status, error)
-	problems func(*api.Status) []api.Problem
-	before   baseline
-	timeout  time.Duration // until it is healthy
-	steady   time.Duration // for which it then stays so
+	status  func() (api.Status, error)
+	before  baseline
+	timeout time.Duration // until it is healthy
+	steady  time.Duration // for which it then stays so
 }
 
 // unhealthyError lists the regressions of a node.
@@ -167,7 +137,7 @@ func (w watch) untilHealthy(ctx context.Context) (api.Status, error) {
 		case started != 0 && st.Started != started:
 			worse = []string{"its daemon has restarted: see `journalctl -u nodenet`"}
 		default:
-			worse = w.before.regressions(&st, w.problems(&st))
+			worse = w.before.regressions(&st)
 		}
 		if err == nil {
 			started = st.Started

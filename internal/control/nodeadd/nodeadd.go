@@ -26,14 +26,11 @@ type Options struct {
 	SSH    overssh.Options
 	// DryRun only checks the hosts, and reports the plan.
 	DryRun bool
-	// MustRestart says that a host fails if its Docker cannot be restarted safely. Otherwise it joins without that.
-	MustRestart bool
-	// SkipDocker leaves Docker's settings alone. Otherwise a host gets them unless the member runs Docker without them.
-	SkipDocker bool
+	// SetUpDocker is the consent to change Docker's settings, and to restart it.
+	SetUpDocker bool
 
-	Progress      func(host, text string)
-	SudoPassword  func(host string) (string, error)
-	RestartDocker func(host string) bool // asked only if Docker needs a restart
+	Progress     func(host, text string)
+	SudoPassword func(host string) (string, error)
 }
 
 // Outcome is how a host came to be in the cluster.

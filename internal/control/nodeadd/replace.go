@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"nodenet/config"
+	"nodenet/internal/base/release"
 	"nodenet/internal/control/overssh"
 )
 
@@ -67,12 +68,8 @@ func (u *upgrade) inspect(t *target) (err error) {
 	}
 	t.row.Before = t.installed.version
 	t.row.Version = t.installed.version
-	if t.installed.version == firstRelease {
-		return errors.New(`it runs the first release, which exchanges no records with later ones, so no node would be ` +
-			`healthy before the last: see "From the first release" in upgrade-from-0.1.md`)
-	}
 	st, down := t.status()
-	if _, ran := errors.AsType[overssh.ScriptError](down); down != nil && !ran {
+	if _, ran := errors.AsType[overssh.ScriptError](down); down != nil && !ran && !t.isOutdated() { // its JSON may differ
 		return down
 	}
 	if down == nil {
@@ -81,8 +78,6 @@ func (u *upgrade) inspect(t *target) (err error) {
 		t.row.Before = st.Version
 	}
 	switch {
-	case needsActions(t.row.Before) && !u.Prepared:
-		return fmt.Errorf(`it runs %s: take the actions under "From before 0.2.0" in upgrade-from-0.1.md, then add --yes`, t.row.Before)
 	case down != nil: // the new version may be the fix
 		t.report("warning: " + down.Error())
 		return nil
@@ -120,7 +115,7 @@ func (u *upgrade) checkSource(t *target) error {
 	case !has.repository:
 		return errors.New("it has no repository with nodenet: add --package FILE|DIR or --from URL")
 	}
-	if isOlder(offered, has.version) {
+	if release.IsOlder(offered, has.version) {
 		return fmt.Errorf("%s is older than the installed %s: %s", offered, has.version, seeGoBack)
 	}
 	return nil

@@ -11,7 +11,6 @@ import (
 
 	"nodenet/api"
 	"nodenet/internal/control/overssh"
-	"nodenet/internal/health"
 )
 
 // UpgradeOptions are the options of Upgrade. All functions must be set; their first argument names a host.
@@ -20,15 +19,11 @@ type UpgradeOptions struct {
 	SSH    overssh.Options
 	// Timeout is how long a node may take to become healthy.
 	Timeout time.Duration
-	// Prepared confirms the actions that releases before 0.2.0 require.
-	Prepared bool
 
 	Progress     func(host, text string)
 	SudoPassword func(host string) (string, error)
-	// Problems returns the problems in a status, also in that of a release without problem codes.
-	Problems func(*api.Status) []api.Problem
-	// Routes finds the problems of ingress routes, which the status of such a release lacks.
-	Routes func([]api.IngressRoute) health.Report
+	// MayStop asks whether the daemons of some hosts may be stopped together.
+	MayStop func(hosts []string) bool
 }
 
 // The outcomes of an upgrade, besides Failed and Planned.
@@ -64,6 +59,7 @@ type target struct {
 	latest    *api.Status // nil: the daemon has not responded
 	before    baseline
 	resumed   bool // an earlier run began to upgrade it, and did not see it healthy
+	restarted bool // by this run
 	row       UpgradeResult
 }
 
@@ -93,7 +89,7 @@ type upgrade struct {
 //	each host:                          └──► install ──► restart ──► wait until healthy
 //
 // It has installed nothing if it returns an error. After that, it stops at the first host that fails. A Host without a
-// name is this machine. The hosts may run earlier releases, so it uses only commands that those have.
+// name is this machine. Hosts before release.Baseline come first: see upgradeTogether.
 func Upgrade(ctx context.Context, addresses []overssh.Host, o UpgradeOptions) ([]UpgradeResult, error) {
 	r := &run{Options: Options{SSH: o.SSH, Progress: o.Progress, SudoPassword: o.SudoPassword}}
 	defer r.logOut()
@@ -105,28 +101,60 @@ func Upgrade(ctx context.Context, addresses []overssh.Host, o UpgradeOptions) ([
 		}
 		u.targets = append(u.targets, newTarget(a, h))
 	}
-	for _, step := range append(u.checks(), (*target).saveSnapshot) {
-		for _, t := range u.targets {
-			if err := step(t); err != nil {
-				return nil, fmt.Errorf("%s: %w\nno host was upgraded", t.name, err)
-			}
-		}
+	outdated, err := u.prepare()
+	if err != nil {
+		return nil, fmt.Errorf("%w\nno host was upgraded", err)
+	}
+	if !u.upgradeTogether(ctx, outdated) {
+		return u.rows(), nil
 	}
 	for _, t := range u.targets {
-		if err := u.upgrade(ctx, t); err != nil {
-			if ctx.Err() != nil {
-				err = errors.New("interrupted")
-			}
-			t.fail(err)
+		if !slices.Contains(outdated, t) && !t.attempt(ctx, func(t *target) error { return u.upgrade(ctx, t) }) {
 			return u.rows(), nil
 		}
 	}
 	return append(u.rows(), u.unlisted(u.targets[len(u.targets)-1].latest.Version)...), nil
 }
 
+// attempt runs a step, and reports whether it has succeeded.
+func (t *target) attempt(ctx context.Context, step func(*target) error) bool {
+	err := step(t)
+	if err == nil {
+		return true
+	}
+	if ctx.Err() != nil {
+		err = errors.New("interrupted")
+	}
+	t.fail(err)
+	return false
+}
+
+// prepare checks all hosts and saves their snapshots. It returns those that must be upgraded together.
+func (u *upgrade) prepare() ([]*target, error) {
+	for _, check := range u.checks() {
+		if err := eachInTurn(u.targets, check); err != nil {
+			return nil, err
+		}
+	}
+	outdated, err := u.confirmOutdated()
+	if err != nil {
+		return nil, err
+	}
+	return outdated, eachInTurn(u.targets, (*target).saveSnapshot)
+}
+
+func eachInTurn(targets []*target, step func(*target) error) error {
+	for _, t := range targets {
+		if err := step(t); err != nil {
+			return fmt.Errorf("%s: %w", t.name, err)
+		}
+	}
+	return nil
+}
+
 // checks are the steps that change nothing. All hosts must pass them before the first is upgraded.
 func (u *upgrade) checks() []func(*target) error {
-	return []func(*target) error{u.inspect, u.checkCluster, u.checkSource, u.observe}
+	return []func(*target) error{u.inspect, u.checkCluster, u.checkOutdatedPeers, u.checkSource, u.observe}
 }
 
 // checkCluster refuses nodes of several clusters: one would not show what an upgrade does to the other.
@@ -161,6 +189,14 @@ func (u *upgrade) upgrade(ctx context.Context, t *target) error {
 	if err := t.saveBaseline(); err != nil {
 		return err
 	}
+	if err := u.install(t); err != nil {
+		return err
+	}
+	return u.awaitHealthy(ctx, t)
+}
+
+// install leaves the host's daemon running the source's version.
+func (u *upgrade) install(t *target) error {
 	if err := u.replace(t); err != nil {
 		return fmt.Errorf("install nodenet: %w", err)
 	}
@@ -168,9 +204,14 @@ func (u *upgrade) upgrade(ctx context.Context, t *target) error {
 	if err != nil {
 		return fmt.Errorf("start the daemon: %w", err)
 	}
+	t.restarted = daemon != t.installed.daemon
+	return nil
+}
+
+func (u *upgrade) awaitHealthy(ctx context.Context, t *target) error {
 	t.row.Outcome = Current
-	w := watch{status: t.status, problems: u.Problems, before: t.before, timeout: u.Timeout}
-	if t.resumed || daemon != t.installed.daemon {
+	w := watch{status: t.status, before: t.before, timeout: u.Timeout}
+	if t.resumed || t.restarted {
 		t.row.Outcome = Upgraded
 		w.steady = steadyTime
 		t.report("waiting for " + t.row.Version + " to be healthy")
@@ -188,7 +229,7 @@ func (u *upgrade) upgrade(ctx context.Context, t *target) error {
 	}
 	t.latest = &st
 	t.row.Node = st.Node
-	for _, p := range u.Problems(&st) {
+	for _, p := range st.Problems {
 		if p.Code == outdatedProcess {
 			t.report("warning: " + p.Text)
 			t.row.Then = append(t.row.Then, p.Fix)

@@ -13,23 +13,7 @@ import (
 	"nodenet/spec"
 )
 
-func TestOlderVersions(t *testing.T) {
-	for _, c := range []struct{ offered, installed, want string }{
-		{"nodenet_0.2.0_amd64.deb", "0.3.0", "older"},
-		{"nodenet-0.9.0-1.x86_64.rpm", "0.10.0", "older"},
-		{"nodenet_0.3.0~dev+202701011200.abc_amd64.deb", "0.3.0", "older"},
-		{"0.3.0-dev+abc", "0.3.0", "older"},
-		{"0.2.0", "0.3.0-dev+abc", "older"},
-		{"nodenet_0.3.0_amd64.deb", "0.3.0-dev+abc", "accepted"},
-		{"nodenet_0.3.0_amd64.deb", "0.3.0", "accepted"},
-		{"0.10.0", "0.9.0", "accepted"},
-		{"renamed.deb", "0.3.0", "accepted"},
-		{"0.2.0", "(devel)", "accepted"},
-	} {
-		if got := isOlder(c.offered, c.installed); got != (c.want == "older") {
-			t.Errorf("%+v: older is %t", c, got)
-		}
-	}
+func TestVersionOfAPackage(t *testing.T) {
 	if got := withoutBuildTime("0.3.0-dev+202701011200.abc.dirty"); got != "0.3.0-dev+abc-dirty" {
 		t.Errorf("the version of a package's nodectl is %s", got)
 	}
@@ -46,7 +30,6 @@ func TestUntilHealthy(t *testing.T) {
 	good, starting := with(reached), with(reached, failure("dns", "starting", ""))
 	webDown := with(reached, failure("services", "service-down", "web"))
 	dbDown := with(reached, failure("services", "service-down", "db"))
-	oldDNS := with(reached, failure("dns", "older-node", ""))
 	draining := with(reached, api.Problem{Severity: api.SeverityWarn, Code: outdatedProcess, Subject: "web-entry"})
 	always := func(st api.Status) func(time.Duration) (api.Status, error) {
 		return func(time.Duration) (api.Status, error) { return st, nil }
@@ -66,21 +49,19 @@ func TestUntilHealthy(t *testing.T) {
 		takes  time.Duration // if it succeeds
 		err    string
 	}{
-		"healthy":         {before: good, after: always(good), takes: steadyTime},
-		"slow start":      {before: good, after: between(0, 9*s, api.Status{}, overssh.ScriptError("down")), takes: 9*s + steadyTime},
-		"known failure":   {before: webDown, after: always(webDown), takes: steadyTime},
-		"no codes before": {before: oldDNS, after: always(with(reached, failure("dns", "dns-failed", ""))), takes: steadyTime},
-		"ingress drains":  {before: good, after: between(0, 10*s, draining, nil), takes: 10*s + steadyTime},
-		"long drain":      {before: good, after: always(draining), takes: timeout + healthPoll + steadyTime},
-		"never reached":   {before: with(&api.Path{}), after: always(with(&api.Path{})), takes: steadyTime},
+		"healthy":        {before: good, after: always(good), takes: steadyTime},
+		"slow start":     {before: good, after: between(0, 9*s, api.Status{}, overssh.ScriptError("down")), takes: 9*s + steadyTime},
+		"known failure":  {before: webDown, after: always(webDown), takes: steadyTime},
+		"ingress drains": {before: good, after: between(0, 10*s, draining, nil), takes: 10*s + steadyTime},
+		"long drain":     {before: good, after: always(draining), takes: timeout + healthPoll + steadyTime},
+		"never reached":  {before: with(&api.Path{}), after: always(with(&api.Path{})), takes: steadyTime},
 
-		"another service":   {before: webDown, after: always(dbDown), err: "service-down db"},
-		"starting twice":    {before: starting, after: always(starting), err: "starting"},
-		"starting, no code": {before: oldDNS, after: always(starting), err: "starting"},
-		"not synced":        {before: good, after: always(api.Status{}), err: "has not synced"},
-		"probes lost":       {before: good, after: always(with(&api.Path{})), err: "no longer reach b"},
-		"no probes":         {before: good, after: always(with(nil)), err: "has not probed"},
-		"connection lost":   {before: good, after: between(s, 2*s, good, errors.New("lost")), err: "lost"},
+		"another service": {before: webDown, after: always(dbDown), err: "service-down db"},
+		"starting twice":  {before: starting, after: always(starting), err: "starting"},
+		"not synced":      {before: good, after: always(api.Status{}), err: "has not synced"},
+		"probes lost":     {before: good, after: always(with(&api.Path{})), err: "no longer reach b"},
+		"no probes":       {before: good, after: always(with(nil)), err: "has not probed"},
+		"connection lost": {before: good, after: between(s, 2*s, good, errors.New("lost")), err: "lost"},
 		// lablabs/ansible-role-rke2#65
 		"healthy at first": {before: good, after: between(3*s, time.Hour, webDown, nil), err: "service-down web"},
 		"crash loop": {before: good, err: "has restarted", after: func(at time.Duration) (api.Status, error) {
@@ -92,9 +73,8 @@ func TestUntilHealthy(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
 			_, err := watch{
-				status:   func() (api.Status, error) { return c.after(time.Since(start)) },
-				problems: func(st *api.Status) []api.Problem { return st.Problems },
-				before:   baselineOf(&c.before, c.before.Problems), timeout: timeout, steady: steadyTime,
+				status: func() (api.Status, error) { return c.after(time.Since(start)) },
+				before: baselineOf(&c.before), timeout: timeout, steady: steadyTime,
 			}.untilHealthy(t.Context())
 			if (err == nil) != (c.err == "") || !strings.Contains(fmt.Sprint(err), c.err) {
 				t.Errorf("%s: got %v, want %q", name, err, c.err)

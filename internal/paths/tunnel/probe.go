@@ -102,7 +102,7 @@ type Options struct {
 	// the error of the last try.
 	Streams func() map[state.NodeID]string
 	// Refused reports whether an error of Peers.Call is the answer of a node that
-	// was reached, such as one of an older version.
+	// was reached.
 	Refused func(error) bool
 	// Busy returns the nodes to which tunnels carried packets lately.
 	Busy func() map[state.NodeID]bool

@@ -282,7 +282,7 @@ func (p *Prober) explain(ctx context.Context, w *Way) Problem {
 	before, err := p.ask(ctx, w)
 	if err != nil {
 		if p.o.Refused(err) {
-			return Problem{} // an older version, which does not answer probes
+			return Problem{} // its prober has not started
 		}
 		return Problem{"no response from its port " + port, openTunnel(port, w)}
 	}

@@ -30,8 +30,8 @@ func (n *node) fill() {
 	n.serve(n.Config.Node.Name + "-b")
 }
 
-func filled(t *testing.T, features []string) *cluster {
-	c := newCluster(t, 5, features)
+func filled(t *testing.T) *cluster {
+	c := newCluster(t, 5)
 	for _, n := range c.nodes {
 		n.fill()
 		c.sync()
@@ -143,7 +143,7 @@ func wantUnique(t *testing.T, addrs []netip.Addr) {
 
 func wantLikeNew(t *testing.T, c *cluster) {
 	t.Helper()
-	aged, fresh := c.measure(), filled(t, state.Features()).measure()
+	aged, fresh := c.measure(), filled(t).measure()
 	t.Logf("new %+v, aged %+v", fresh, aged)
 	if aged.state > 2*fresh.state || aged.memory > 2*fresh.memory || aged.heads != fresh.heads {
 		t.Error("the aged cluster needs more than twice the bytes of a new one, or keeps former members")
@@ -152,36 +152,17 @@ func wantLikeNew(t *testing.T, c *cluster) {
 
 func TestClusterDoesNotAge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := filled(t, state.Features())
+		c := filled(t)
 		c.wear(*rounds)
 		t.Logf("before the retention times have passed: %+v", stored(c, c.nodes[0].Store.Snapshot()))
 		wantLikeNew(t, c)
 	})
 }
 
-// Nothing is dropped until the last member has the feature, and `leave` works all the while.
-func TestWornClusterRecovers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := filled(t, nil)
-		c.wear(60)
-		worn := stored(c, c.nodes[0].Store.Snapshot())
-		t.Logf("worn %+v", worn)
-		c.features = state.Features()
-		for i, n := range c.nodes {
-			c.pass(day)
-			if now := stored(c, c.nodes[0].Store.Snapshot()); now.ranges != worn.ranges || now.heads != 65 {
-				t.Fatalf("with %d upgraded nodes: %+v", i, now)
-			}
-			n.declare(i)
-		}
-		wantLikeNew(t, c)
-	})
-}
-
-// The heir needs more records than one message of an earlier release holds.
+// The heir needs more records than one message holds.
 func TestLeaveWithManyServices(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 2, state.Features())
+		c := newCluster(t, 2)
 		c.nodes[0].write(func(*state.Snapshot) (ops []state.Op, _ error) {
 			for i := range 5000 {
 				vip := state.VIP{Addr: netip.AddrFrom4([4]byte{10, 97, byte(i >> 8), byte(i)})}
@@ -200,7 +181,7 @@ func TestLeaveWithManyServices(t *testing.T) {
 // No node gives its ranges to one that is leaving too.
 func TestNodesLeaveTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 6, state.Features())
+		c := newCluster(t, 6)
 		for _, n := range c.nodes {
 			n.serve(n.Config.Node.Name)
 			n.space.Goodbye = func(context.Context) error { return nil } // the others still count it as alive

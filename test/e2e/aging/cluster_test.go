@@ -32,11 +32,10 @@ const (
 )
 
 type cluster struct {
-	t        *testing.T
-	dir      string
-	nodes    []*node
-	features []string // of nodes that join
-	serial   int
+	t      *testing.T
+	dir    string
+	nodes  []*node
+	serial int
 }
 
 type node struct {
@@ -50,8 +49,8 @@ type node struct {
 	members  *members.Members
 }
 
-func newCluster(t *testing.T, size int, features []string) *cluster {
-	c := &cluster{t: t, dir: t.TempDir(), features: features}
+func newCluster(t *testing.T, size int) *cluster {
+	c := &cluster{t: t, dir: t.TempDir()}
 	t.Cleanup(c.close)
 	for i := range size {
 		c.join(i)
@@ -107,7 +106,7 @@ func (c *cluster) join(i int) *node {
 
 func (n *node) declare(i int) {
 	self := state.Node{Name: n.Config.Node.Name, Advertise: netip.AddrFrom4([4]byte{192, 0, 2, byte(i + 1)}),
-		Features: n.c.features}
+		Features: state.Features()}
 	n.write(func(sn *state.Snapshot) ([]state.Op, error) {
 		return append(declare.RecordsOf(n.Config, self).Ops(sn, n.Self),
 			ipam.Bootstrap(sn, n.Self, ringID, ipam.Specs(n.Config.ServiceRange, n.Config.Networks...))...), nil

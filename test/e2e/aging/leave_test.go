@@ -6,13 +6,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"nodenet/internal/state"
 	"nodenet/ipam"
 )
 
 func TestLeaveKeepsItsBlocksUntilPeersHaveApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, state.Features())
+		c := newCluster(t, 3)
 		leaver, slow := c.nodes[0], c.nodes[2]
 		kept := false
 		slow.members.Env.Wait = func(context.Context, uint64) error {
@@ -30,7 +29,7 @@ func TestLeaveKeepsItsBlocksUntilPeersHaveApplied(t *testing.T) {
 
 func TestLeaveGoesOnWithoutAPeerInTrouble(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 4, state.Features())
+		c := newCluster(t, 4)
 		c.nodes[2].members.Env.Wait = func(ctx context.Context, _ uint64) error { <-ctx.Done(); return ctx.Err() }
 		c.nodes[3].side = 1 // unreachable, and not yet known as dead
 		began := time.Now()
@@ -43,7 +42,7 @@ func TestLeaveGoesOnWithoutAPeerInTrouble(t *testing.T) {
 
 func TestASlowPeerConfirmsOnlyWhatItHasApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, state.Features())
+		c := newCluster(t, 3)
 		began, applied := time.Now(), time.After(6*time.Second)
 		c.nodes[2].members.Env.Wait = func(ctx context.Context, _ uint64) error {
 			select {

@@ -32,7 +32,7 @@ func TestNetworkAddWithAnyNodeDown(t *testing.T) {
 		for _, prefix := range []string{"", "10.77.0.0/24"} {
 			t.Run(fmt.Sprint(size, prefix), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					c := newCluster(t, size, state.Features())
+					c := newCluster(t, size)
 					for round := range 3 * size {
 						for i := range size {
 							c.addWithout(i, prefix)
@@ -84,7 +84,7 @@ func TestNetworkAddOnBothSides(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := newCluster(t, 2, state.Features())
+				c := newCluster(t, 2)
 				c.isolate(c.nodes[0])
 				for i, n := range c.nodes {
 					n.addNetwork(tc.names[i], tc.prefix)
@@ -112,7 +112,7 @@ func TestNetworkAddOnBothSides(t *testing.T) {
 
 func TestRepeatedNetworkAddCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 2, state.Features())
+		c := newCluster(t, 2)
 		c.nodes[0].addNetwork("shop", "")
 		c.isolate(c.nodes[0])
 		c.check(c.nodes[1].networks.Remove(t.Context(), "shop"))
@@ -129,7 +129,7 @@ func TestRepeatedNetworkAddCounts(t *testing.T) {
 
 func TestUndoneRemovalIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 2, state.Features())
+		c := newCluster(t, 2)
 		c.nodes[0].addNetwork("shop", "")
 		c.isolate(c.nodes[0])
 		c.nodes[1].attach("shop")
@@ -145,7 +145,7 @@ func TestUndoneRemovalIsReported(t *testing.T) {
 // An earlier release may copy the networks again between `leave` and its exit.
 func TestFormerMemberKeepsNoRing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, state.Features())
+		c := newCluster(t, 3)
 		shop, leaver := c.nodes[0].addNetwork("shop", ""), c.nodes[2]
 		leaver.space.Goodbye = func(ctx context.Context) error {
 			_, err := leaver.Store.Write(ctx, func(*state.Snapshot) ([]state.Op, error) {
@@ -164,7 +164,7 @@ func TestFormerMemberKeepsNoRing(t *testing.T) {
 
 func TestLeavingNodeCopiesNoNetwork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 2, state.Features())
+		c := newCluster(t, 2)
 		c.nodes[0].addNetwork("shop", "")
 		leaver := c.nodes[1]
 		c.check(leaver.space.Leave(t.Context()))

@@ -101,9 +101,6 @@ func (c *cluster) removeStrayBackends() {
 func (c *cluster) returnsTo(before usage) {
 	c.awaitGreen()
 	for _, node := range c.nodes {
-		if c.old(node) {
-			continue
-		}
 		c.eventually(3*patience, func() error {
 			now, err := c.measure(node)
 			for _, what := range slices.Sorted(maps.Keys(now)) {
@@ -138,9 +135,9 @@ func (c *cluster) allowed(what string, before, now int) bool {
 	case "forgotten records", "token records":
 		return now <= 2*len(c.former)
 	case "ring records": // compaction leaves each node up to four ranges in each of the three rings
-		return now <= before+4*3*c.size || c.legacy
-	case "removed networks' ring records": // cfe2e613 does not compact
-		return now == 0 || c.legacy
+		return now <= before+4*3*c.size
+	case "removed networks' ring records":
+		return now == 0
 	}
 	return now <= before
 }

@@ -1,7 +1,6 @@
 package robustness
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -30,16 +29,12 @@ type setup struct {
 	size                              int
 	dualStack, brNetfilter, encrypted bool
 	release                           string // that the last node runs; "": this build
-	before030                         bool   // it lacks DNS options, the web UI on the LAN, and failover from half-broken nodes
-	legacy                            bool   // it is cfe2e613, which lacks many commands and guarantees
 }
 
 func setupOf(t *testing.T, seed uint64) setup {
 	s := setup{size: 3 + int(seed%3), dualStack: seed&1 != 0, brNetfilter: seed&2 != 0, encrypted: seed&4 != 0}
 	if seed%5 == 0 {
-		s.release = cmp.Or(*release, lastRelease(t))
-		s.legacy = s.release == "cfe2e613"
-		s.before030 = s.legacy || s.release == "e0e46a4c"
+		s.release = lastRelease(t)
 	}
 	return s
 }
@@ -100,14 +95,10 @@ func newCluster(t *testing.T, seed uint64) *cluster {
 		contested: map[object]bool{}, expected: map[string]time.Time{}}
 	needs.Program(t, "udhcpc")
 	directives := "cluster_upstreams\n    blocklist"
-	if c.legacy { // it has neither
-		directives = ""
-	}
 	o := lab.Options{Nodes: c.size, Encrypt: c.encrypted, Nodefile: fmt.Sprintf(nodefile, "", "", directives)}
 	if c.dualStack {
 		o.Nodefile = fmt.Sprintf(nodefile, "fd00:10:244::/112", "fd00:10:96::/108", directives)
 	}
-	c.mixed = c.legacy
 	if c.release != "" {
 		o.Binary = c.mixedProgram()
 	}
@@ -133,16 +124,12 @@ func (c *cluster) setBrNetfilter(node int) {
 		needs.Kernel(c.t, "br_netfilter")
 	}
 	on := 0
-	// With it, a policy on cfe2e613 drops neighbour discovery between local workloads.
-	if c.brNetfilter && (!c.dualStack || !c.old(node)) {
+	if c.brNetfilter {
 		on = 1
 	}
 	c.Run(nodeName(node),
 		fmt.Sprintf("sysctl net.bridge.bridge-nf-call-iptables=%d net.bridge.bridge-nf-call-ip6tables=%[1]d", on))
 }
-
-// old reports whether a node runs cfe2e613.
-func (c *cluster) old(node int) bool { return c.legacy && node == c.size }
 
 // mixedProgram returns a nodectl that is the release on the last node.
 func (c *cluster) mixedProgram() string {

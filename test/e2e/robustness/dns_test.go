@@ -39,8 +39,6 @@ func (d draw) dnsSetting(kind string) (w write, args string) {
 func (d draw) dns() operation {
 	w, args := d.dnsSetting(strings.Fields(d.command)[1])
 	switch {
-	case d.legacy:
-		return operation{}
 	case d.command == "dns pause", d.command == "dns resume":
 		return d.op("", remove(object{"dns-pause", "@"})) // export never has it
 	case d.command == "dns log off":
@@ -55,8 +53,6 @@ func (d draw) dns() operation {
 func (d draw) dnsOptions() operation {
 	o := object{"dns_options", "cluster"}
 	switch {
-	case d.before030: // it needs all nodes upgraded
-		return operation{}
 	case d.command == "dns option rm":
 		return d.op("allow-bypass", write{object: o, unknown: true}).unless(missing) // as `dns log off`
 	}
@@ -64,9 +60,6 @@ func (d draw) dnsOptions() operation {
 }
 
 func (d draw) webUI() operation {
-	if d.before030 {
-		return operation{}
-	}
 	args := ""
 	if d.command == "ui enable" {
 		d.File("password", "four words of mine\n")
@@ -82,21 +75,14 @@ func (d draw) dnsBlocks() (blocks []block) {
 		blocks = append(blocks, block{w, w.text()})
 	}
 	w, _ := d.dnsSetting("rule")
-	if !d.before030 {
-		options := put(object{"dns_options", "cluster"}, "allow_bypass")
-		blocks = append(blocks, block{options, options.text()})
-	}
+	options := put(object{"dns_options", "cluster"}, "allow_bypass")
+	blocks = append(blocks, block{options, options.text()})
 	return append(blocks, block{w, fmt.Sprintln(w.kind, w.value[0], w.name)})
 }
 
 func (c *cluster) removeDNSSettings() {
-	if c.legacy {
-		return
-	}
 	c.nodectl(1, "dns resume")
-	if !c.before030 {
-		c.nodectl(1, "ui disable")
-	}
+	c.nodectl(1, "ui disable")
 	for _, o := range c.agreed.sorted() {
 		if kind, ok := strings.CutPrefix(o.kind, "dns_"); kind == "log" {
 			c.nodectl(1, "dns log off", remove(o))

@@ -87,11 +87,11 @@ func (r round) crash() {
 	})
 }
 
-// down demands that all operations work without any one node. cfe2e613 needs the founder for networks.
+// down demands that all operations work without any one node.
 func (r round) down() {
 	r.kill()
 	r.awaitDeath()
-	r.operate(pairs, conditions{down: r.victim, split: r.legacy})
+	r.operate(pairs, conditions{down: r.victim})
 	r.start()
 }
 
@@ -137,11 +137,9 @@ func (r round) longPartition() {
 	r.awaitDeath()
 	r.reports(r.victim, "no-peers", "majority-lost")
 	r.operate(pairs, conditions{cutOff: side, split: true})
-	if !r.legacy {
-		r.perform(conditions{}, operation{node: r.victim, cmdline: "nodectl wait --for majority --timeout 500ms",
-			invalid: true, refusal: "exit status 1"})
-		r.nodectl(r.other, "wait --for majority")
-	}
+	r.perform(conditions{}, operation{node: r.victim, cmdline: "nodectl wait --for majority --timeout 500ms",
+		invalid: true, refusal: "exit status 1"})
+	r.nodectl(r.other, "wait --for majority")
 	r.heal()
 }
 
@@ -183,9 +181,6 @@ const hanging = 25 * time.Second
 
 // silentBackend removes a backend that has not responded to some SYNs. Those connections must not hang.
 func (r round) silentBackend() {
-	if r.old(r.other) {
-		r.victim, r.other = r.other, r.victim
-	}
 	r.perform(conditions{}, r.attach(r.victim, "silent", serviceLabels(probe)))
 	r.verify()
 	backend, client := r.find(r.victim, "silent"), r.find(r.other, probe)
@@ -232,10 +227,8 @@ func (r round) leave() {
 	r.retire()
 	r.perform(conditions{}, r.lease(r.victim))
 	r.vacate(r.victim, machine)
-	if !r.old(r.victim) {
-		r.perform(conditions{}, operation{node: r.victim, cmdline: "nodectl leave --yes",
-			invalid: true, refusal: machine})
-	}
+	r.perform(conditions{}, operation{node: r.victim, cmdline: "nodectl leave --yes",
+		invalid: true, refusal: machine})
 	for _, w := range r.workloads {
 		if w.node == r.victim {
 			r.perform(conditions{}, r.detach(w))
@@ -254,9 +247,8 @@ func (r round) leave() {
 // lose replaces a node that fails for good, with its workloads. Its last write must outlive it.
 func (r round) lose() {
 	r.retire()
-	if last := put(object{"name", fmt.Sprintf("last%d.example.com", r.step)}, "A 192.0.2.1"); !r.legacy {
-		r.nodectl(r.victim, "name add --wait majority "+last.name+" 192.0.2.1", last)
-	}
+	last := put(object{"name", fmt.Sprintf("last%d.example.com", r.step)}, "A 192.0.2.1")
+	r.nodectl(r.victim, "name add --wait majority "+last.name+" 192.0.2.1", last)
 	r.kill()
 	r.awaitDeath()
 	var gone []write

@@ -55,9 +55,7 @@ func grayFault(name string, g gray) fault {
 // run demands responses for all clients that have a working path to a backend. Then it runs operations.
 func (g gray) run(r round) {
 	requests := g.toVIPs(r)
-	if !r.before030 { // the addresses of a mixed cluster do not move
-		requests = append(requests, g.toFloatingIPs(r)...)
-	}
+	requests = append(requests, g.toFloatingIPs(r)...)
 	r.eventually(patience, func() error { return allRespond(requests, 0) })
 
 	repair := g.start(r)
@@ -69,10 +67,8 @@ func (g gray) run(r round) {
 	}
 	r.operate(pairs/2, under)
 	repair()
-	if !r.before030 {
-		r.converge()
-		r.nodectl(r.other, "service rm floating")
-	}
+	r.converge()
+	r.nodectl(r.other, "service rm floating")
 }
 
 // works reports whether the fault spares the path between two nodes.
@@ -98,7 +94,7 @@ func (g gray) toVIPs(r round) (requests []request) {
 	var service api.Service
 	r.must(r.query(r.other, "service show "+probe, &service))
 	for _, node := range r.nodes {
-		if !g.served(r, node) || r.before030 && node == r.size {
+		if !g.served(r, node) {
 			continue
 		}
 		for _, vip := range []netip.Addr{service.VIP, service.VIP6} {
@@ -135,9 +131,6 @@ func (c *cluster) outside() string {
 
 // hungBackend routes the ingress to three backends without a health check. One accepts connections, and never responds.
 func (r round) hungBackend() {
-	if r.before030 && r.victim == r.size {
-		r.victim = r.other
-	}
 	command := "service add hung --port 80"
 	for i, server := range servers {
 		addr := server + ":7001"

@@ -46,8 +46,6 @@ func (c *cluster) explains(p api.Problem) bool {
 		return len(c.responses(machine)) > 0
 	case "upgrade-pending":
 		return c.release != ""
-	case "cluster-open":
-		return c.legacy
 	case "conflict":
 		return c.explainsConflict(p.Text)
 	}
@@ -106,9 +104,7 @@ func (c *cluster) explainsConflict(text string) bool {
 // reports waits until a node's `status --check` fails with one of some codes.
 func (c *cluster) reports(node int, codes ...string) {
 	c.t.Helper()
-	if !c.old(node) {
-		c.eventually(patience, func() error { return c.checkReported(node, codes...) })
-	}
+	c.eventually(patience, func() error { return c.checkReported(node, codes...) })
 }
 
 func (c *cluster) checkReported(node int, codes ...string) error {

@@ -11,10 +11,10 @@ func TestModel(t *testing.T) {
 	b, c := at(1, 1, put(o, "b")), at(2, 2, put(o, "c"))
 	adds := []write{at(1, 1, addLine(o, "b")), at(1, 2, addLine(o, "c"))}
 	for name, tc := range map[string]struct {
-		writes          []write
-		got             value
-		mixed, reported bool
-		want            string
+		writes   []write
+		got      value
+		reported bool
+		want     string
 	}{
 		"untouched":             {got: lines("a")},
 		"vanished":              {want: merged},
@@ -22,8 +22,6 @@ func TestModel(t *testing.T) {
 		"earlier wins":          {writes: []write{b, c}, got: lines("b"), want: lost},
 		"simultaneous":          {writes: []write{b, at(1, 2, c)}, got: lines("b")},
 		"sum":                   {writes: []write{b, c}, got: lines("b", "c"), want: merged},
-		"sum, last release":     {writes: []write{b, c}, got: lines("b", "c"), mixed: true},
-		"lost, last release":    {writes: []write{b}, got: lines("a"), mixed: true, want: lost},
 		"failed without effect": {writes: []write{failed(b)}, got: lines("a")},
 		"failed, late effect":   {writes: []write{failed(b), c}, got: lines("b")},
 		"repeated write lost":   {writes: []write{at(1, 1, remove(o)), at(2, 2, put(o, "a"))}, want: lost},
@@ -32,7 +30,7 @@ func TestModel(t *testing.T) {
 		"silent conflict":       {writes: []write{cutOff(b), c}, got: lines("c"), want: unreported},
 		"reported conflict":     {writes: []write{cutOff(b), c}, got: lines("c"), reported: true},
 	} {
-		m := model{mixed: tc.mixed}
+		m := model{}
 		if got := m.judge(lines("a"), tc.got, tc.writes, tc.reported); got != tc.want {
 			t.Errorf("%s: got %q, want %q", name, got, tc.want)
 		}

@@ -22,7 +22,6 @@ var (
 	onlyFaults = flag.String("faults", "", "use only the faults that match this regular expression")
 	onlyOps    = flag.String("ops", "", "use only the operations that match this regular expression")
 	rounds     = flag.Int("rounds", 0, "rounds for each seed; 0: one for each fault")
-	release    = flag.String("release", "", "the commit of the release in mixed clusters; default: the last one")
 	verbose    = flag.Bool("history", false, "log each command")
 )
 

@@ -60,8 +60,6 @@ func removeLine(o object, l string) write { return write{object: o, line: l} }
 type model struct {
 	agreed contents
 	writes []write
-	// mixed is set with a node of cfe2e613, which merges concurrent writes line by line and skips repeated ones.
-	mixed bool
 }
 
 // violation is a failed check. The history is shortened to the commands that mention its subject.
@@ -105,14 +103,6 @@ func (m *model) judge(was, got value, writes []write, reported bool) string {
 		} else {
 			partial[w.line] = append(partial[w.line], w)
 		}
-	}
-	if m.mixed && slices.ContainsFunc(writes, func(w write) bool { return w.node != writes[0].node }) {
-		for _, line := range got {
-			if partial[line] == nil && !slices.ContainsFunc(whole, func(w write) bool { return w.has(line) }) {
-				return merged
-			}
-		}
-		return ""
 	}
 	explains := func(w write) bool { return w.explains(got, partial, reported) }
 	switch {

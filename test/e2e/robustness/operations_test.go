@@ -141,9 +141,6 @@ func (d draw) declare(kind string) write {
 	case "ingress":
 		return put(o, "allow_http", "redirect https://"+pick(d.Rand, "a", "b", "c")+".example.com")
 	}
-	if d.legacy { // after a restore, it takes a reserved MAC for a machine with a lease
-		return put(o, fmt.Sprintf("host%d%d", d.slot, d.IntN(2)))
-	}
 	return put(o, fmt.Sprintf("52:54:00:00:0%d:0%d", d.slot, d.IntN(2)))
 }
 
@@ -195,9 +192,6 @@ const filePort = 8100
 // furtherBlocks draws a weight, a published port, a device and DNS settings. Commands write other weights and ports,
 // because they keep them in other records, for which the later write need not win.
 func (d draw) furtherBlocks() []block {
-	if d.legacy {
-		return nil
-	}
 	port, target := fmt.Sprint(filePort+d.slot, "/tcp"), d.server()+":7000"
 	blocks := []block{{put(object{"file-port", "node1:" + port}, target), "publish node1 " + port + " " + target + "\n"}}
 	if weight := pick(d.Rand, "2", "3"); d.slot == 0 {
@@ -214,9 +208,6 @@ func (d draw) furtherBlocks() []block {
 }
 
 func (d draw) pruneWithoutImport() operation {
-	if d.old(d.node) {
-		return operation{}
-	}
 	op := d.op("-f -").unless("unmounted")
 	op.invalid = true
 	return op.reading(fmt.Sprintf("owner file%d\nimport %s/unmounted/*.conf\nname kept%[1]d.example.com 192.0.2.1\n",
@@ -260,9 +251,6 @@ func (d draw) drainBackend() operation {
 }
 
 func (d draw) drainNode() operation {
-	if d.legacy {
-		return operation{}
-	}
 	name := nodeName(d.slot + 1)
 	return d.drain(name+" --force", object{"drain", name})
 }
@@ -292,9 +280,6 @@ func (d draw) reserve() operation {
 }
 
 func (d draw) importReservation() operation {
-	if d.old(d.node) {
-		return operation{}
-	}
 	w := d.declare("reserve")
 	return d.op("-", w).reading("dhcp-host=" + w.value[0] + "," + strings.TrimPrefix(w.name, "pods/") + "\n").
 		unless(reserved)
@@ -311,9 +296,7 @@ func (d draw) addDevice() operation {
 	}
 	o := d.object("device")
 	grants := ""
-	if !d.legacy {
-		grants = pick(d.Rand, "", " --ingress --host-port 22", " --exit")
-	}
+	grants = pick(d.Rand, "", " --ingress --host-port 22", " --exit")
 	return d.op(o.name+grants+" --network pods --node "+nodeName(d.node), put(o, nodeName(d.node))).unless("exists")
 }
 
@@ -322,8 +305,6 @@ var trustMode = object{"trust", "open"}
 func (d draw) trust() operation {
 	o, verb := d.object("trust"), strings.TrimPrefix(d.command, "trust ")
 	switch {
-	case d.legacy:
-		return operation{}
 	case verb == "open":
 		return d.op("", put(trustMode, exists))
 	case verb == "close":
@@ -360,8 +341,6 @@ var ipv4Only = object{"publish-ipv6", "off"}
 
 func (d draw) publishIPv6() operation {
 	switch {
-	case d.legacy:
-		return operation{}
 	case d.command == "publish ipv6 off":
 		return d.op("", put(ipv4Only, exists))
 	}

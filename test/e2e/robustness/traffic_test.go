@@ -194,7 +194,6 @@ func (c *cluster) checkService(s *survey, client *workload, lan, name string, wa
 	switch nodePort := list[i].Ports[0].NodePort; {
 	case nodePort == 0 && slices.Contains(want, "nodeport"):
 		s.fail(name, "service %s has no node port", name)
-	case nodePort == 31000 && c.legacy: // two services may have it
 	case nodePort != 0:
 		s.connect(name, lan, at(c.Lab.Node(client.node).Addr, nodePort), backends...)
 	}

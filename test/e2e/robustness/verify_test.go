@@ -108,14 +108,9 @@ func (c *cluster) observe(node int) (contents, error) {
 		ipv6      = api.PublishIPv6{On: true}
 	)
 	command := "nodectl export --all"
-	if c.old(node) {
-		command = "nodectl export"
-	}
 	export, err := c.run(node, patience, command, "")
 	err = errors.Join(err, c.query(node, "status", &status), c.query(node, "endpoints", &endpoints))
-	if !c.legacy {
-		err = errors.Join(err, c.query(node, "trust ls", &trust), c.query(node, "publish ipv6 status", &ipv6))
-	}
+	err = errors.Join(err, c.query(node, "trust ls", &trust), c.query(node, "publish ipv6 status", &ipv6))
 	if err != nil {
 		return nil, err
 	}
@@ -207,7 +202,7 @@ func (c *cluster) checkUnique(status api.Status, endpoints []api.Endpoint) (err 
 		if s.VIP != (netip.Addr{}) {
 			claim(s.Name, "address", s.VIP)
 		}
-		if p := s.Ports[0].NodePort; p != 0 && !c.legacy {
+		if p := s.Ports[0].NodePort; p != 0 {
 			claim(s.Name, "node port", p)
 		}
 	}

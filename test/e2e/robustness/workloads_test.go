@@ -76,7 +76,7 @@ func (c *cluster) create(node int, app string) (*workload, operation) {
 	if app == probe {
 		w.sockets = append(w.sockets, c.echo(w))
 	}
-	if app == vault && !c.old(node) { // cfe2e613 is open after a firewall flush
+	if app == vault {
 		c.guard(w)
 	}
 	c.mu.Lock()

@@ -34,15 +34,15 @@ type Env struct {
 	t   *testing.T
 }
 
-// New returns the surroundings of a controller of node1.
-func New(t *testing.T) *Env {
+// New returns the surroundings of a controller of node1. Features take the place of those of this version.
+func New(t *testing.T, features ...state.Feature) *Env {
 	t.Helper()
 	dir := t.TempDir()
 	id, err := identity.Load(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	store, err := state.NewStore(state.Options{Self: id.ID, Epoch: 1})
+	store, err := state.NewStore(state.Options{Self: id.ID, Epoch: 1, Features: features})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -24,7 +24,7 @@ var floors = [][]string{
 	{"internal/controller"},
 	{"internal/paths"},
 	{"dns", "ipam", "dhcp", "lb", "overlay", "gossip", "ingress", "internal/control", "internal/lab"},
-	{"daemon/statedir", "internal/compat"},
+	{"daemon/statedir", "internal/upgrade"},
 	{"daemon/controller/*", "ingress/certs", "ingress/webroutes", "daemon/runtime"},
 	{"daemon/diag/describe", "daemon/hostchange"},
 	{"daemon/diag/findings"},
@@ -57,7 +57,7 @@ func pointsDown(from, to string) bool {
 // theirs says who may import a library: what is behind it, others must not see.
 var theirs = map[string][]string{
 	"github.com/google/nftables":         {"lb/nft", "lb/hostfw", "lb/dnsredirect", "internal/lab"},
-	"github.com/vishvananda/netlink":     {"overlay", "internal/lab", "lb/announce", "lb/bgp/table", "lb/flowcache", "internal/compat/format1", "internal/base/rtnl", "internal/base/hostaddr", "internal/paths"},
+	"github.com/vishvananda/netlink":     {"overlay", "internal/lab", "lb/announce", "lb/bgp/table", "lb/flowcache", "internal/upgrade/format1", "internal/base/rtnl", "internal/base/hostaddr", "internal/paths"},
 	"golang.zx2c4.com/wireguard":         {"overlay/wireguard"},
 	"github.com/cilium/ebpf":             {"lb/flowcache"},
 	"github.com/vishvananda/netns":       {}, // internal/base/netns is the way into a namespace
@@ -220,7 +220,7 @@ func TestAllowed(t *testing.T) {
 			{"daemon/controller/attach", "daemon/controller/service"},
 			{"api", "internal/state"},
 			{"config", "internal/base/backoff"},
-			{"internal/compat/format1", "gossip"},
+			{"internal/upgrade/format1", "gossip"},
 			{"newcomer", "spec"},
 			{"cmd/nodectl", "newcomer"},
 		},

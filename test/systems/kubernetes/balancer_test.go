@@ -15,16 +15,11 @@ import (
 	"nodenet/test/harness/servers"
 )
 
-// firstWithKubernetes has release 0.3.0, which gives no address to two Services.
-const firstWithKubernetes = "/var/cache/nodenet-test/releases-1/68aff908"
-
 // The steps build on each other. The LAN's other machine is the client, the BGP router, and a backend for UDP.
 func TestSystemBalancersAndBoundary(t *testing.T) {
-	needs.System(t, firstWithKubernetes)
 	s := scenario.New(t)
 	c := kube.Boot(s, servers.Package(t), kube.Options{Nodes: 2, DockerHosts: 1})
 	w := world{Cluster: c, s: s, server1: c.Nodes[0], server2: c.Nodes[1], box: c.DockerHosts[0]}
-	c.Put("old.deb", firstWithKubernetes+"/nodenet.deb")
 	w.box.Run("nodectl runtime setup --restart")
 	w.startEcho()
 	w.peerWithRouter(w.server1, w.server2)
@@ -37,7 +32,6 @@ func TestSystemBalancersAndBoundary(t *testing.T) {
 	w.sharedAddresses()
 	w.hostKeepsItsPorts()
 	w.slicesPublishNoHost()
-	w.sharingWithOlderNodes()
 }
 
 // nodeBeforeItsSetUp is part of Kubernetes by its kubelet, so it may have an endpoint.
@@ -220,47 +214,4 @@ func (w world) slicesPublishNoHost() {
 		w.onLAN(c.reply, url)
 	}
 	w.box.Until("nodectl status | grep -E '^kubernetes +ok'")
-}
-
-func (w world) sharingWithOlderNodes() {
-	const older = "dpkg --force-confold -i /share/old.deb; systemctl restart nodenet"
-	route := func(verb string) {
-		if out, err := w.Client("ip", "route", verb, "192.168.1.205", "via", w.box.Addr).CombinedOutput(); err != nil {
-			w.s.T().Fatalf("%v: %s", err, out)
-		}
-	}
-	w.box.Run(older)
-	w.box.Until("nodectl status | grep 'an older nodenet would move one of them'")
-	route("add")
-	w.onLAN("web", "http://192.168.1.205")
-	w.echoes("192.168.1.205")
-	route("del")
-	w.oneNodeAnswersARP("192.168.1.205")
-
-	// No new Service shares an address now, so an older writer has none to move.
-	w.server1.Run("kubectl delete service lan-udp")
-	w.applyHalf("lan", "udp", ask205)
-	w.server1.Until("nodectl status | grep 'lan-udp waits to share the address 192.168.1.205'")
-	w.hasAddress("lan-udp", "")
-	w.server1.Run("systemctl stop nodenet")
-	w.server2.Run(older)
-	w.hasAddress("lan-udp", "192.168.1.200") // that release ignores annotations
-	w.hasAddress("lan-tcp", "192.168.1.205")
-	w.onLAN("web", "http://192.168.1.205")
-	w.echoes("198.51.100.8")
-
-	w.server1.Run("systemctl start nodenet")
-	for _, srv := range []*servers.Server{w.server2, w.box} {
-		srv.Run("dpkg --force-confold -i /share/nodenet.deb; systemctl restart nodenet")
-	}
-	w.box.Until("nodectl status | grep 'lan-udp keeps its address 192.168.1.200, although it asks for 192.168.1.205'")
-	fix := regexp.MustCompile("`(kubectl -n default patch service lan-udp [^`]+)`").FindStringSubmatch(w.box.Run("nodectl status || true"))
-	if fix == nil {
-		w.s.T().Fatal("status has no command that moves the Service")
-	}
-	w.server1.Run(fix[1])
-	w.hasAddress("lan-udp", "192.168.1.205")
-	w.echoes("192.168.1.205")
-	w.box.Until("nodectl status | grep 'lan-udp changed its address from 192.168.1.200 to 192.168.1.205'")
-	w.server1.Until("kubectl get events --field-selector reason=AddressChanged | grep lan-udp")
 }

@@ -129,7 +129,7 @@ func (l lab) aptUpgrade(srv *servers.Server, deb string) {
 func (l lab) nodefileOf020(srv *servers.Server) {
 	today := srv.Run(version)
 	srv.Run("grep -x '    cache 30' /etc/nodenet/Nodefile; nodectl dns block ads.example")
-	srv.Until("nodectl doctor | grep 'serve_stale 24h'")
+	srv.Until("nodectl dns query ads.example | grep -E 'NXDOMAIN|0\\.0\\.0\\.0'")
 
 	// dpkg prompts if both the package and the administrator have changed a file.
 	srv.Run(`mkdir -p p/DEBIAN p/etc/nodenet; echo '# older' >p/etc/nodenet/Nodefile; echo /etc/nodenet/Nodefile >p/DEBIAN/conffiles

@@ -39,6 +39,7 @@ func TestSystemParameters(t *testing.T) {
 func TestSystemVersionOrder(t *testing.T) {
 	sh := newShell(t)
 	sh.run(`cp -r --parents Makefile packaging test/*.mk test/*/*.mk $T; mkdir -p $T/bin/root/usr; ln -s "$PWD/bin/nfpm" $T/bin
+		install -D /dev/null $T/bin/amd64/preinstall
 		dpkg-deb --fsys-tarfile dist/*_amd64.deb | tar -C $T/bin/root -x ./etc
 		install -D packaging/Nodefile $T/bin/root/etc/nodenet/Nodefile`)
 	out := sh.run(`cd $T; : >test/releases; export SOURCE_DATE_EPOCH=1800000000

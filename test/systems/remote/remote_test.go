@@ -74,11 +74,6 @@ func TestSystemRemote(t *testing.T) {
 	t.Setenv("PATH", os.Getenv("PATH")+":/usr/sbin")
 	ssh := needs.Program(t, "ssh")
 	needs.Program(t, "sshd")
-	older, err := filepath.Abs("../../../bin/releases/36ac6160/nodectl")
-	if err != nil {
-		t.Fatal(err)
-	}
-	needs.System(t, older)
 	client := clientBuild(t)
 	s := scenario.Up(t, lab.Options{})
 	address := s.Lab.Node(1).Addr.String()
@@ -155,7 +150,7 @@ func TestSystemRemote(t *testing.T) {
 	s.Want(out, `^NODE.*\n(node\d +(ok|warn|FAIL) .*\n){3}$`)
 	s.Reject(out, "does not respond")
 
-	t.Log("a dead node, and an older one")
+	t.Log("a dead node")
 	kill := func(node string) {
 		if err := s.Lab.Kill(t.Context(), node, syscall.SIGKILL); err != nil {
 			t.Fatal(err)
@@ -165,10 +160,6 @@ func TestSystemRemote(t *testing.T) {
 	s.Until("node2", "nodectl peers", `^node3 +dead`) // until then, each request waits for it
 	s.Until("node2", "nodectl status --all", `node3 .* FAIL +does not respond`, `node1 +alive`)
 	s.Want(s.Fail("node2", "nodectl doctor --all"), `node3 +FAIL +does not respond`)
-	dir := s.Lab.Node(3).Dir
-	s.Start("node3", older+" run --config "+dir+"/Nodefile --state "+dir+"/state")
-	s.Until("node2", "nodectl status --all", `node3 +alive .* unknown +runs an older nodenet`)
-	s.Want(s.Fail("node2", "nodectl routes --node node3"), "node3 runs an older nodenet")
 	kill("node1")
 	s.Want(s.Fail("node2", one+"doctor"), `^CHECK.*\ndaemon +FAIL +ssh://one: the nodenet daemon is not running.*\n\z`)
 }

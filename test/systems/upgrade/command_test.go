@@ -16,7 +16,6 @@ type upgrader struct {
 	lan                  *servers.LAN
 	first, second, third *servers.Server
 	old                  string // the release's version, as a pattern
-	noticesOutdated      bool   // from 0.3.0 on, the daemon reports its own replacement
 	command              string // with today's nodectl, which is not installed yet
 }
 
@@ -24,8 +23,8 @@ func newUpgrader(s *scenario.Scenario, lan *servers.LAN, r release) upgrader {
 	lan.Each(`echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/test; dpkg -x /share/new.deb new
 		useradd -m admin; cp -r .ssh ~admin; chown -R admin ~admin; echo 'admin ALL=NOPASSWD: ALL' >/etc/sudoers.d/admin`)
 	return upgrader{Scenario: s, lan: lan, first: lan.Servers[0], second: lan.Servers[1], third: lan.Servers[2],
-		old: regexp.QuoteMeta(r.version), noticesOutdated: !regexp.MustCompile(`^0[.][12][.]`).MatchString(r.version),
-		command: "new/usr/bin/nodectl node upgrade --yes "}
+		old:     regexp.QuoteMeta(r.version),
+		command: "new/usr/bin/nodectl node upgrade "}
 }
 
 // exits runs the command on the second server. It must end with a status, and print the patterns.
@@ -90,7 +89,7 @@ func (u upgrader) stopAtAFailure() {
 // finishDpkg upgrades the second server from a repository. dpkg was interrupted there, packages may not restart
 // services (k0sproject/k0sctl#392), and a page runs.
 func (u upgrader) finishDpkg() {
-	// Not all releases have a page, so it starts from a file that the second unpacking replaces.
+	// The page starts from a file that the second unpacking replaces.
 	u.second.Run(`dpkg --unpack /share/new.deb; systemd-run -u page nodectl ui; mkdir /srv/apt; cp /share/new.deb /srv/apt; cd /srv/apt
 		{ dpkg-deb -f new.deb; echo "Filename: ./new.deb"; echo "Size: $(wc -c <new.deb)"
 			echo "SHA256: $(sha256sum <new.deb | cut -d' ' -f1)"; } >Packages
@@ -98,11 +97,8 @@ func (u upgrader) finishDpkg() {
 		printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d; chmod +x /usr/sbin/policy-rc.d`)
 	u.second.Until("ss -Hlnt 'sport = :7950' | grep .")
 	u.second.Run("dpkg --unpack /share/new.deb; : >/var/lib/dpkg/updates/0000")
-	outdated := []string{"warning: the daemon runs " + u.old + ", but .*systemctl restart nodenet"}
-	if u.noticesOutdated {
-		outdated = []string{`^processes +warn .*the daemon \(PID \d+\) still runs the previous`, "fix: .*systemctl restart nodenet"}
-	}
-	u.Want(u.second.Run("nodectl status"), outdated...)
+	u.Want(u.second.Run("nodectl status"), `^processes +warn .*the daemon \(PID \d+\) still runs the previous`,
+		"fix: .*systemctl restart nodenet")
 
 	u.previews(0, "local", `^local +server2 +planned .* repository +apt .*finish the interrupted installation, restart`)
 	out := u.exits(0, "local", "finishing an interrupted installation", "installing from its repository",

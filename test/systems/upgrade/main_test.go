@@ -6,12 +6,10 @@ import (
 	"flag"
 	"os"
 	"path/filepath"
-	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
-	"nodenet/internal/state"
+	versions "nodenet/internal/base/release"
 	"nodenet/test/harness/needs"
 	"nodenet/test/harness/scenario"
 )
@@ -61,13 +59,6 @@ func (r release) built(t *testing.T, name string) string {
 // fixture returns the directory with what the release has stored.
 func (r release) fixture() string { return filepath.Join("testdata", r.commit) }
 
-// lacking returns today's features that the release's node records do not list.
-func (r release) lacking(t *testing.T) []string {
-	t.Helper()
-	listed := regexp.MustCompile(`"Features":\[[^]]*`).FindString(read(t, r.fixture()+".golden"))
-	return slices.DeleteFunc(state.Features(), func(name string) bool { return strings.Contains(listed, `"`+name+`"`) })
-}
-
 func read(t *testing.T, path string) string {
 	t.Helper()
 	b, err := os.ReadFile(path)
@@ -81,3 +72,6 @@ func must(t *testing.T, err error) {
 		t.Fatal(err)
 	}
 }
+
+// isOutdated reports whether the release cannot be in a cluster with today's version.
+func (r release) isOutdated() bool { return versions.IsOutdated(r.version) }

@@ -3,7 +3,6 @@ package upgrade
 import (
 	"errors"
 	"fmt"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -13,7 +12,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"nodenet/internal/state"
 	"nodenet/test/harness/scenario"
 )
 
@@ -32,15 +30,72 @@ var facts = []struct{ where, command string }{
 	{"router", "curl -sf -m 2 -o /dev/null -w %{http_code} http://192.168.1.11:8081/"},
 }
 
-// TestSystemRolling: the nodes of each release get today's program one after the other. No request
-// fails, and all that was stored stays in effect.
+// TestSystemRolling: the nodes of the last release get today's program one after the other, with the founder first or
+// last. Those of an earlier release stop together. No request fails, and all that was stored stays in effect.
 func TestSystemRolling(t *testing.T) {
 	for _, r := range upgraded(t) {
-		t.Run(r.commit, func(t *testing.T) { rolling(t, r) })
+		if r.isOutdated() {
+			t.Run(r.commit, func(t *testing.T) { upgradeUnderLoad(t, r, (*cluster).upgradeTogether) })
+			continue
+		}
+		for _, order := range [][]string{{"node1", "node2", "node3"}, {"node3", "node2", "node1"}} {
+			t.Run(r.commit+"/"+order[0], func(t *testing.T) {
+				upgradeUnderLoad(t, r, func(c *cluster, holds func(when string)) { c.upgradeInTurn(r, order, holds) })
+			})
+		}
 	}
 }
 
-func rolling(t *testing.T, r release) {
+var nodes = []string{"node1", "node2", "node3"}
+
+// install makes a program the one that nodes start from now on.
+func (c *cluster) install(program string) {
+	c.Shell(scenario.Machine, fmt.Sprintf(`cp %s %s.next; mv %[2]s.next %[2]s`, program, c.program))
+}
+
+const today = `"$(command -v nodectl)"`
+
+func (c *cluster) stop(nodes ...string) {
+	for _, node := range nodes {
+		must(c.T(), c.Lab.Kill(c.T().Context(), node, syscall.SIGTERM))
+	}
+}
+
+func (c *cluster) start(nodes ...string) {
+	for _, node := range nodes {
+		must(c.T(), c.Lab.Start(c.T().Context(), node))
+	}
+}
+
+// untilStatus waits for a program's status, which may have failures.
+func (c *cluster) untilStatus(node, program string, patterns ...string) {
+	c.T().Helper()
+	c.File("status", program+" status || true\n")
+	c.Until(node, "sh status", patterns...)
+}
+
+func (c *cluster) upgradeInTurn(r release, order []string, holds func(when string)) {
+	c.install(today)
+	last := order[len(order)-1]
+	for _, node := range order {
+		c.stop(node)
+		c.start(node)
+		c.Until(node, "nodectl endpoints", `^web1\.apps`)
+		if node != last {
+			c.mixed(r, node, last)
+		}
+		holds("after " + node)
+	}
+}
+
+func (c *cluster) upgradeTogether(holds func(when string)) {
+	c.stop(nodes...)
+	c.install(today)
+	c.start(nodes...)
+	holds("after the upgrade")
+}
+
+func upgradeUnderLoad(t *testing.T, r release, upgrade func(c *cluster, holds func(when string))) {
 	c := fill(t, r)
 	db := c.Match(c.Run("node1", c.old+" endpoints"), `^db\.shop +([0-9.]+)`)
 	look := func() (seen []string) {
@@ -66,22 +121,13 @@ func rolling(t *testing.T, r release) {
 	c.File("load", "while sleep 0.05; do curl -sf -m 5 -o /dev/null http://10.96.1.20/ && echo ok || echo failed; done\n")
 	load := c.Background("client.apps", "sh load")
 
-	c.Shell(scenario.Machine, fmt.Sprintf(`cp "$(command -v nodectl)" %s.next; mv %[1]s.next %[1]s`, c.program))
-	for _, node := range []string{"node1", "node2", "node3"} {
-		must(t, c.Lab.Kill(t.Context(), node, syscall.SIGTERM))
-		must(t, c.Lab.Start(t.Context(), node))
-		c.Until(node, "nodectl endpoints", `^web1\.apps`)
-		if node != "node3" {
-			c.mixed(r, node)
-		}
-		holds("after " + node)
-	}
+	upgrade(c, holds)
 	must(t, c.Lab.WaitConverged(t.Context()))
 	out := load.Stop()
 	c.Want(out, "^ok$")
 	c.Reject(out, "failed")
 
-	for _, node := range []string{"node1", "node2", "node3"} {
+	for _, node := range nodes {
 		c.Until(node, "nodectl status", `^overlay +ok`, `^gossip +ok`)
 		c.Reject(c.Run(node, "nodectl status"), `^versions`, `(?i)invalid`)
 		c.Reject(c.Run(node, "ip addr show lo"), "nodenet")
@@ -103,74 +149,61 @@ func rolling(t *testing.T, r release) {
 	c.Reject(c.Run("node1", "ip link show master nn-pods"), ": ve")
 }
 
-// mixed checks an upgraded node beside node3, which is not.
-func (c *cluster) mixed(r release, node string) {
-	status := func(patterns ...string) {
-		c.File("status", "nodectl status || true\n")
-		c.Until(node, "sh status", patterns...)
-	}
-	listed := regexp.QuoteMeta(r.version) + ` on .*node3`
-	switch lacking := r.lacking(c.T()); {
-	case len(lacking) == 0:
-		status(`^versions +ok .*` + listed)
-	case slices.Contains(lacking, state.FeaturePlacement):
-		status(`^versions +warn .*` + listed + `.*WARNING: upgrade .*node3`)
-	default: // a setting warns only once it is used
-		status(`^versions +(ok|warn) .*` + listed)
-	}
-	if r.format == "1" {
-		status(`no sync with .*node3: the first release`, `upgrade nodenet there`, `^node3 +alive`)
-		return
-	}
+// mixed checks an upgraded node beside one that is not. Neither may hold a feature back.
+func (c *cluster) mixed(r release, node, old string) {
+	c.untilStatus(node, "nodectl", `^versions +ok .*`+regexp.QuoteMeta(r.version)+` on .*`+old)
+	c.untilStatus(old, c.old, `^versions +ok `)
 	c.Run(node, "nodectl name add new-"+node+".example.org 192.0.2.1")
-	c.Run("node3", c.old+" name add old-"+node+".example.org 192.0.2.2")
-	c.Run("node3", c.old+" dns wait new-"+node+".example.org --timeout 1m")
+	c.Run(old, c.old+" name add old-"+node+".example.org 192.0.2.2")
+	c.Run(old, c.old+" dns wait new-"+node+".example.org --timeout 1m")
 	c.Run(node, "nodectl dns wait old-"+node+".example.org --timeout 1m")
 }
 
-// TestSystemGoBack: the steps of docs/operations/upgrade.md lead back to each release.
-func TestSystemGoBack(t *testing.T) {
-	for _, r := range upgraded(t) {
+// TestSystemOutdatedNodeReturns: a node that missed the upgrade is refused, and both sides name the cause.
+func TestSystemOutdatedNodeReturns(t *testing.T) {
+	for _, r := range slices.DeleteFunc(upgraded(t), func(r release) bool { return !r.isOutdated() }) {
 		t.Run(r.commit, func(t *testing.T) {
 			c := fill(t, r)
-			restart := func(program, between string) {
-				must(t, c.Lab.Kill(t.Context(), "node1", syscall.SIGTERM))
-				c.Shell(scenario.Machine, fmt.Sprintf(`cp %s %s.next; mv %[2]s.next %[2]s; cd %s; %s`, program, c.program,
-					filepath.Join(c.Lab.Node(1).Dir, "state"), between))
-				must(t, c.Lab.Start(t.Context(), "node1"))
-				c.Until("node1", c.program+" service ls", `^full\.apps .* 3/3`)
-			}
-			restart(`"$(command -v nodectl)"`, "true")
+			c.stop(nodes...)
+			c.install(today)
+			c.start("node1", "node2")
 			c.Until("node1", "nodectl name add later.example.org 192.0.2.3")
-			restart(c.old, map[bool]string{true: "cp state.db.format-1 state.db; rm -f tokens.json", false: "true"}[r.format == "1"])
-			c.Until("node1", c.old+" wait --converged --timeout 5s")
-			c.Until("node1", c.old+" status", `^overlay +ok`, `^lb +ok`)
-			c.Until("router", "curl -sf -m 2 http://192.168.1.11:8070/", "web1")
-			c.Until("client.apps", "curl -sf -m 2 http://10.244.0.2/", "web1")
+			c.install(c.old)
+			c.start("node3")
+			c.untilStatus("node1", "nodectl", `node3: refused, because nodenet there is older than 0\.4\.0`)
+			c.untilStatus("node3", c.old, `node3 runs a release of nodenet before 0\.4\.0`)
+			c.Reject(c.Run("node1", "nodectl peers"), `^node3 .*alive`)
+			c.Reject(c.Run("node3", c.old+" name ls"), "later")
+			if out, err := c.join(c.old, c.unused); err == nil || !strings.Contains(out, "before 0.4.0") {
+				t.Errorf("a new node of that release: %v: %s", err, out)
+			}
+
+			c.stop("node3")
+			c.install(today)
+			c.start("node3")
+			c.Run("node3", "nodectl dns wait later.example.org --timeout 1m")
+			c.untilStatus("node1", "nodectl", `^node3 +alive`, `^gossip +(ok|warn)`)
 		})
 	}
 }
 
-// TestSystemFullDiskBesideRelease: nodes before 0.2.0 follow a node with a full disk, also after its restart.
-func TestSystemFullDiskBesideRelease(t *testing.T) {
-	c := fill(t, release{commit: "cfe2e613", format: "2"})
-	c.Shell(scenario.Machine, fmt.Sprintf(`cp "$(command -v nodectl)" %s.next; mv %[1]s.next %[1]s`, c.program))
-	disk := c.OwnDisk(2)
-	must(t, c.Lab.WaitConverged(t.Context()))
-	makeRoom := c.FillDisk(disk)
-	c.OutgrowDisk("node1", "node2")
-	for _, workload := range []string{"db.shop", "web2.apps"} {
-		c.Until("node1", c.old+" endpoints", "^"+workload)
-		c.Until("node2", "nodectl detach "+workload)
-		c.Gone("node1", c.old+" endpoints", "^"+workload)
-		must(t, c.Lab.Kill(t.Context(), "node2", syscall.SIGKILL))
-		must(t, c.Lab.Start(t.Context(), "node2"))
+// TestSystemGoBack: a node can go back to the last release.
+func TestSystemGoBack(t *testing.T) {
+	all := releases(t)
+	c := fill(t, all[len(all)-1])
+	restart := func(program string) {
+		c.stop("node1")
+		c.install(program)
+		c.start("node1")
+		c.Until("node1", c.program+" service ls", `^full\.apps .* 3/3`)
 	}
-	makeRoom()
-	must(t, c.Lab.WaitConverged(t.Context()))
-	c.Run("node2", "nodectl wait --converged --timeout 1m")
-	c.Reject(c.Run("node3", c.old+" endpoints"), `^db\.shop`, `^web2\.apps`)
-	c.Reject(c.Run("node3", c.old+" conflicts"), "signed two")
+	restart(today)
+	c.Until("node1", "nodectl name add later.example.org 192.0.2.3")
+	restart(c.old)
+	c.Until("node1", c.old+" wait --converged --timeout 5s")
+	c.Until("node1", c.old+" status", `^overlay +ok`, `^lb +ok`)
+	c.Until("router", "curl -sf -m 2 http://192.168.1.11:8070/", "web1")
+	c.Until("client.apps", "curl -sf -m 2 http://10.244.0.2/", "web1")
 }
 
 // TestSystemUnluckyUpgrade: during the upgrade from the first release, node1 loses its tables and node3 dies.
@@ -179,7 +212,7 @@ func TestSystemUnluckyUpgrade(t *testing.T) {
 	c.Netns("vm")
 	c.Run("node2", c.old+" attach --netns vm --network vms --mode dhcp")
 	c.Run(scenario.Machine, "ip netns exec vm udhcpc -i eth0 -f -n -q -t 20 -T 1 -s ./dhcp.sh -x hostname:sent")
-	for _, node := range []string{"node1", "node2", "node3"} {
+	for _, node := range nodes {
 		must(t, c.Lab.Kill(t.Context(), node, syscall.SIGKILL))
 	}
 	c.Shell(scenario.Machine, fmt.Sprintf(`cp "$(command -v nodectl)" %s.next; mv %[1]s.next %[1]s; rm %s/state/state.db`,

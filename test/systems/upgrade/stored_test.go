@@ -24,9 +24,9 @@ import (
 
 	"nodenet/daemon/controller/snapshot"
 	"nodenet/gossip/identity"
-	"nodenet/internal/compat/format1"
 	"nodenet/internal/state"
 	"nodenet/internal/state/disk"
+	"nodenet/internal/upgrade/format1"
 	"nodenet/test/harness/needs"
 )
 

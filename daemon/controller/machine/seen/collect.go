@@ -105,10 +105,8 @@ type source struct {
 	repeats bool
 }
 
-// reports tells whether another node has the methods of this package.
-func reports(n *state.NodeView) bool {
-	return !n.Self && n.Refused == "" && slices.Contains(n.Features, state.FeatureMachines)
-}
+// reports tells whether a node is another one whose sightings count.
+func reports(n *state.NodeView) bool { return !n.Self && n.Refused == "" }
 
 func reachable(n *state.NodeView) bool { return n.State == state.Alive || n.State == state.Suspect }
 

@@ -48,11 +48,9 @@ func TestAllAsksOtherNodes(t *testing.T) {
 		other.kernelHas(one, at(20), time.Hour)
 		other.kernelHas(two, at(30), 0)
 		b.kernelHas(one, at(20), 0)
-		older := nodeAt("older", 14, macOf(14))
-		older.Features = []string{"web-ui"}
-		ids := b.addPeers(peers, other, nodeAt("node2", 12, macOf(12)), nodeAt("node3", 13, macOf(13)), older)
+		ids := b.addPeers(peers, other, nodeAt("node2", 12, macOf(12)), nodeAt("node3", 13, macOf(13)))
 		b.want("01: .20, 02: .30")
-		if s := b.sighting(one); s.Last-s.First != 3600 || slices.Contains(peers.called, ids[2]) {
+		if s := b.sighting(one); s.Last-s.First != 3600 {
 			b.t.Errorf("%+v after calls to %v", s, peers.called)
 		}
 

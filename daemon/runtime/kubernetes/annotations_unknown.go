@@ -5,8 +5,7 @@ import (
 	"strings"
 )
 
-// Release 0.3.0 judged each annotation by parts of its name. That is still the last resort for unknown ones, and it
-// tells which Ingresses that release closes. So these lists must not change: add to the table instead.
+// An annotation that is not in the table is judged by parts of its name.
 
 // controllers are the domains of the annotations of ingress controllers, without their subdomains.
 var controllers = []string{"ingress.kubernetes.io", "nginx.org", "nginx.com", "haproxy.org", "haproxy.com",
@@ -29,13 +28,4 @@ func soundsProtective(key string) bool {
 		return false
 	}
 	return slices.ContainsFunc(protections, func(part string) bool { return strings.Contains(name, part) })
-}
-
-// formerSettings returns those of release 0.3.0.
-func formerSettings(annotations map[string]string) *settings {
-	s := &settings{former: true}
-	for key := range annotations {
-		s.closed = s.closed || isOfController(key) && soundsProtective(key)
-	}
-	return s
 }
