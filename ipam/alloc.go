@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"go4.org/netipx"
+
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -211,7 +213,7 @@ func (s *pool) take(a netip.Addr) (Grant, []state.Op, error) {
 
 // firstFree returns the first free address of a block.
 func (s *pool) firstFree(b netip.Prefix) (netip.Addr, bool) {
-	return pick([]addrRange{rangeOf(b)}, b.Masked().Addr(), func(a netip.Addr) bool { return s.why(a, b, false) == "" })
+	return pick([]netipx.IPRange{rangeOf(b)}, b.Masked().Addr(), func(a netip.Addr) bool { return s.why(a, b, false) == "" })
 }
 
 // pinDue reports whether the node's Nodefile pins a block that is not open.
@@ -258,7 +260,7 @@ func (s *pool) next() (netip.Prefix, netip.Addr, error) {
 	}
 	firstUnused := func(b netip.Prefix) (netip.Addr, bool) {
 		unused := func(a netip.Addr) bool { return !s.remembered(a) && s.why(a, b, false) == "" }
-		return pick([]addrRange{rangeOf(b)}, b.Addr(), unused)
+		return pick([]netipx.IPRange{rangeOf(b)}, b.Addr(), unused)
 	}
 	if block, unused, err := s.nextWith(firstUnused); err == nil {
 		return block, unused, nil

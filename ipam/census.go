@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"go4.org/netipx"
+
 	"nodenet/api"
 	"nodenet/internal/state"
 	"nodenet/spec"
@@ -98,9 +100,9 @@ func (c *Census) findGateways(sn *state.Snapshot) {
 }
 
 func (c *Census) findClosed(ring *Ring, now time.Time) {
-	add := func(r, in addrRange, why string) {
-		for _, part := range intersect([]addrRange{r}, []addrRange{in}) {
-			c.Closed = append(c.Closed, ClosedRange{api.AddressRange{First: part.from, Last: part.to}, why})
+	add := func(r, in netipx.IPRange, why string) {
+		for _, part := range intersect([]netipx.IPRange{r}, []netipx.IPRange{in}) {
+			c.Closed = append(c.Closed, ClosedRange{api.AddressRange{First: part.From(), Last: part.To()}, why})
 		}
 	}
 	for _, x := range c.net.Exclude {
@@ -112,7 +114,7 @@ func (c *Census) findClosed(ring *Ring, now time.Time) {
 	pool := c.Pool()
 	for _, p := range ring.Parts {
 		if p.Until == state.Unconfirmed || p.Until > now.Unix() {
-			add(addrRange{p.From, p.To}, addrRange{pool.First, pool.Last},
+			add(partRange(p), netipx.IPRangeFrom(pool.First, pool.Last),
 				"in quarantine: its range was taken over from a forgotten node")
 		}
 	}
@@ -154,13 +156,13 @@ func (c *Census) Pool() api.AddressRange {
 
 // Count counts a part of the subnet, and leaves ByState empty. Closed addresses count as used.
 func (c *Census) Count(r api.AddressRange) api.AddressCounts {
-	in := addrRange{r.First, r.Last}
+	in := netipx.IPRangeFrom(r.First, r.Last)
 	untaken, free := c.gaps(in)
 	counts := api.AddressCounts{Used: within(c.taken, in)}
 	for _, closed := range subtract(untaken, free) {
 		counts.Used = satAdd(counts.Used, c.hosts(closed))
 	}
-	if r.First.Is6() && in.count() > 1<<32 {
+	if r.First.Is6() && size(in) > 1<<32 {
 		return counts
 	}
 	for _, gap := range free {
@@ -171,48 +173,48 @@ func (c *Census) Count(r api.AddressRange) api.AddressCounts {
 }
 
 // countInPool counts the part of a range that lies in the pool.
-func (c *Census) countInPool(r addrRange) api.AddressCounts {
+func (c *Census) countInPool(r netipx.IPRange) api.AddressCounts {
 	pool := c.Pool()
-	in := intersect([]addrRange{r}, []addrRange{{pool.First, pool.Last}})
+	in := intersect([]netipx.IPRange{r}, []netipx.IPRange{netipx.IPRangeFrom(pool.First, pool.Last)})
 	if len(in) == 0 {
 		return api.AddressCounts{}
 	}
-	return c.Count(api.AddressRange{First: in[0].from, Last: in[0].to})
+	return c.Count(api.AddressRange{First: in[0].From(), Last: in[0].To()})
 }
 
 // Free returns the runs of free addresses in a part of the subnet, in order.
 func (c *Census) Free(r api.AddressRange) iter.Seq[api.AddressRange] {
-	_, free := c.gaps(addrRange{r.First, r.Last})
+	_, free := c.gaps(netipx.IPRangeFrom(r.First, r.Last))
 	return c.runs(free)
 }
 
 // Unused returns the runs of addresses in a part of the subnet that hosts could have and that are not Taken, in order.
 func (c *Census) Unused(r api.AddressRange) iter.Seq[api.AddressRange] {
-	untaken, _ := c.gaps(addrRange{r.First, r.Last})
+	untaken, _ := c.gaps(netipx.IPRangeFrom(r.First, r.Last))
 	return c.runs(untaken)
 }
 
 // gaps returns a range without the taken addresses, and that without the closed ones.
-func (c *Census) gaps(in addrRange) (untaken, free []addrRange) {
-	var taken, closed []addrRange
-	from, _ := slices.BinarySearchFunc(c.taken, in.from, netip.Addr.Compare)
+func (c *Census) gaps(in netipx.IPRange) (untaken, free []netipx.IPRange) {
+	var taken, closed []netipx.IPRange
+	from, _ := slices.BinarySearchFunc(c.taken, in.From(), netip.Addr.Compare)
 	for _, a := range c.taken[from:][:within(c.taken, in)] {
-		taken = append(taken, addrRange{a, a})
+		taken = append(taken, netipx.IPRangeFrom(a, a))
 	}
 	for _, r := range c.Closed {
-		closed = append(closed, addrRange{r.First, r.Last})
+		closed = append(closed, netipx.IPRangeFrom(r.First, r.Last))
 	}
-	untaken = subtract([]addrRange{in}, taken)
+	untaken = subtract([]netipx.IPRange{in}, taken)
 	return untaken, subtract(untaken, normal(closed))
 }
 
 // runs splits a set at the addresses that no host can have.
-func (c *Census) runs(set []addrRange) iter.Seq[api.AddressRange] {
+func (c *Census) runs(set []netipx.IPRange) iter.Seq[api.AddressRange] {
 	return func(yield func(api.AddressRange) bool) {
 		for _, r := range set {
-			for a := r.from; a.IsValid() && !r.to.Less(a); a = spec.Last(c.blockOf(a)).Next() {
+			for a := r.From(); a.IsValid() && !r.To().Less(a); a = spec.Last(c.blockOf(a)).Next() {
 				for _, run := range c.hostsInBlock(r, c.blockOf(a)) {
-					if !yield(api.AddressRange{First: run.from, Last: run.to}) {
+					if !yield(api.AddressRange{First: run.From(), Last: run.To()}) {
 						return
 					}
 				}
@@ -222,8 +224,8 @@ func (c *Census) runs(set []addrRange) iter.Seq[api.AddressRange] {
 }
 
 // hosts counts the addresses of a range that hosts can have. Whole blocks are alike, but for the one with `gateway`.
-func (c *Census) hosts(r addrRange) uint64 {
-	first, last := c.blockOf(r.from), c.blockOf(r.to)
+func (c *Census) hosts(r netipx.IPRange) uint64 {
+	first, last := c.blockOf(r.From()), c.blockOf(r.To())
 	n := count(c.hostsInBlock(r, first))
 	if first == last {
 		return n
@@ -246,12 +248,12 @@ func (c *Census) hosts(r addrRange) uint64 {
 }
 
 // hostsInBlock returns the addresses of a range that hosts can have in one block.
-func (c *Census) hostsInBlock(r addrRange, b netip.Prefix) []addrRange {
-	var unusable []addrRange
+func (c *Census) hostsInBlock(r netipx.IPRange, b netip.Prefix) []netipx.IPRange {
+	var unusable []netipx.IPRange
 	for _, a := range notForHosts(&c.net, b) {
-		unusable = append(unusable, addrRange{a, a})
+		unusable = append(unusable, netipx.IPRangeFrom(a, a))
 	}
-	return subtract(intersect([]addrRange{r}, []addrRange{rangeOf(b)}), normal(unusable))
+	return subtract(intersect([]netipx.IPRange{r}, []netipx.IPRange{rangeOf(b)}), normal(unusable))
 }
 
 // blockBits is the length of the blocks that have addresses for their own use. Those of a LAN have none.

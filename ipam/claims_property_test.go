@@ -53,7 +53,7 @@ func (m *sim) checkClaims(t *rapid.T, all *state.Snapshot) {
 		inTheWay := func(r state.Refusal, p Part) bool {
 			for rec, b := range state.All[state.Block](sn) {
 				s := rangeOf(b.Prefix)
-				if rec.ID.Owner != r.Owner && s.from.Compare(p.To) <= 0 && s.to.Compare(p.From) >= 0 {
+				if rec.ID.Owner != r.Owner && s.From().Compare(p.To) <= 0 && s.To().Compare(p.From) >= 0 {
 					return true
 				}
 			}
@@ -69,7 +69,7 @@ func (m *sim) checkClaims(t *rapid.T, all *state.Snapshot) {
 			case *state.Block:
 				ring := Resolve(all, v.Network, ringID)
 				s := rangeOf(v.Prefix)
-				if ring.Owns(r.Owner, v.Prefix) && !inTheWay(r, Part{From: s.from, To: s.to}) {
+				if ring.Owns(r.Owner, v.Prefix) && !inTheWay(r, Part{From: s.From(), To: s.To()}) {
 					t.Fatalf("%s refuses %s of its owner %s: %s", n.id.Short(), r.What, r.Owner.Short(), r.Why)
 				}
 			case *state.Endpoint:

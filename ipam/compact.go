@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"go4.org/netipx"
+
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
@@ -83,7 +85,7 @@ func Surrender(sn *state.Snapshot, ringID string, now time.Time) map[state.NodeI
 	for _, name := range spaces(sn, ringID) {
 		ring := Resolve(sn, name, ringID)
 		movable, used := rings[name]
-		taken := sync.OnceValue(func() []addrRange { return normal(busy(sn, ring, founder)) })
+		taken := sync.OnceValue(func() []netipx.IPRange { return normal(busy(sn, ring, founder)) })
 		for owner, parts := range ring.byOwner {
 			if owner == founder || used && (!movable || len(parts) <= fewRanges) {
 				continue

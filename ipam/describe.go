@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"go4.org/netipx"
+
 	"nodenet/api"
 	"nodenet/internal/state"
 	"nodenet/spec"
@@ -34,12 +36,12 @@ func Describe(sn *state.Snapshot, ringID string, s Spec, net *spec.Network, now 
 	}
 	var all float64
 	for _, p := range ring.Parts {
-		in := []addrRange{{p.From, p.To}}
+		in := []netipx.IPRange{partRange(p)}
 		if s.First.IsValid() && s.Last.IsValid() {
-			if in = intersect(in, []addrRange{{s.First, s.Last}}); len(in) == 0 {
+			if in = intersect(in, []netipx.IPRange{netipx.IPRangeFrom(s.First, s.Last)}); len(in) == 0 {
 				continue
 			}
-			p.From, p.To = in[0].from, in[0].to
+			p.From, p.To = in[0].From(), in[0].To()
 		}
 		part := describePart(sn, s.Ring, p, now)
 		part.Used = within(used, in[0])
@@ -47,7 +49,7 @@ func Describe(sn *state.Snapshot, ringID string, s Spec, net *spec.Network, now 
 			part.Units = satAdd(part.Units, max(1, units(q, bits)))
 		}
 		if net == nil {
-			part.Total = in[0].count() - within(s.never(), in[0])
+			part.Total = size(in[0]) - within(s.never(), in[0])
 		}
 		for _, b := range blocks {
 			if p.From.Compare(b.Addr()) <= 0 && p.To.Compare(b.Addr()) >= 0 {
@@ -108,7 +110,7 @@ func nodeState(sn *state.Snapshot, id state.NodeID) string {
 func RangeText(ring string, from, to netip.Addr) string {
 	switch {
 	case ring != state.RingNodePorts:
-		return addrRange{from, to}.String()
+		return rangeText(netipx.IPRangeFrom(from, to))
 	case from == to:
 		return fmt.Sprint(AddrPort(from))
 	}
@@ -141,16 +143,16 @@ func InUse(sn *state.Snapshot, node state.NodeID, ringID string, n spec.Network,
 
 // allocatable returns how many addresses of a block the network's settings let workloads have.
 func allocatable(n *spec.Network, b netip.Prefix) uint64 {
-	var withheld []addrRange
+	var withheld []netipx.IPRange
 	for _, p := range slices.Concat(n.Exclude, n.Withheld()) {
 		withheld = append(withheld, rangeOf(p))
 	}
 	for _, a := range slices.Concat(notForHosts(n, b), n.Relays, []netip.Addr{n.DNSAddress}) {
 		if b.Contains(a) {
-			withheld = append(withheld, addrRange{a, a})
+			withheld = append(withheld, netipx.IPRangeFrom(a, a))
 		}
 	}
-	return count(subtract([]addrRange{rangeOf(b)}, normal(withheld)))
+	return count(subtract([]netipx.IPRange{rangeOf(b)}, normal(withheld)))
 }
 
 // never returns the addresses of a ring without blocks that nobody can have.
@@ -204,9 +206,9 @@ func blocksOf(sn *state.Snapshot, network string) []netip.Prefix {
 }
 
 // within counts the addresses of a sorted list that lie in a range.
-func within(addrs []netip.Addr, s addrRange) uint64 {
-	from, _ := slices.BinarySearchFunc(addrs, s.from, netip.Addr.Compare)
-	to, found := slices.BinarySearchFunc(addrs, s.to, netip.Addr.Compare)
+func within(addrs []netip.Addr, s netipx.IPRange) uint64 {
+	from, _ := slices.BinarySearchFunc(addrs, s.From(), netip.Addr.Compare)
+	to, found := slices.BinarySearchFunc(addrs, s.To(), netip.Addr.Compare)
 	if found {
 		to++
 	}

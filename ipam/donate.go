@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"go4.org/netipx"
+
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -98,7 +100,7 @@ func Donate(sn *state.Snapshot, self state.NodeID, ringID string, a Ask) ([]stat
 func donatable(sn *state.Snapshot, ring *Ring, self, to state.NodeID, want netip.Prefix) error {
 	if !ring.Owns(self, want) {
 		for _, p := range ring.Parts {
-			if p.Owner != self && rangeOf(want).overlaps(p) {
+			if p.Owner != self && rangeOf(want).Overlaps(partRange(p)) {
 				return fmt.Errorf("donate %s of %s: range of %s: %w", want, title(ring.Name),
 					nodeName(sn, p.Owner), ErrNotOurs)
 			}
@@ -110,22 +112,22 @@ func donatable(sn *state.Snapshot, ring *Ring, self, to state.NodeID, want netip
 		return fmt.Errorf("donate %s of %s: %w", want, title(ring.Name), restError(until))
 	}
 	for _, b := range busy(sn, ring, to) {
-		if b.from.Compare(w.to) <= 0 && b.to.Compare(w.from) >= 0 {
+		if b.Overlaps(w) {
 			return fmt.Errorf("donate %s of %s: %s holds %s there: %w", want, title(ring.Name),
-				nodeName(sn, self), b, ErrInUse)
+				nodeName(sn, self), rangeText(b), ErrInUse)
 		}
 	}
 	return nil
 }
 
-func (s addrRange) String() string {
-	if p := prefixes([]addrRange{s}); len(p) == 1 && !p[0].IsSingleIP() {
+func rangeText(s netipx.IPRange) string {
+	if p := prefixes([]netipx.IPRange{s}); len(p) == 1 && !p[0].IsSingleIP() {
 		return p[0].String()
 	}
-	if s.from == s.to {
-		return s.from.String()
+	if s.From() == s.To() {
+		return s.From().String()
 	}
-	return s.from.String() + "-" + s.to.String()
+	return s.String()
 }
 
 // half picks up to half of the units, rounded up, in as few pieces as it can: the largest first, from the top of the
@@ -157,21 +159,20 @@ func half(spare []netip.Prefix, bits int) []netip.Prefix {
 
 // spare returns what node owns of the useful part of a ring and could give away or
 // open: pieces of one unit or more that touch nothing in taken.
-func (r *Ring) spare(node state.NodeID, s Spec, taken []addrRange) []netip.Prefix {
+func (r *Ring) spare(node state.NodeID, s Spec, taken []netipx.IPRange) []netip.Prefix {
 	return r.spareOf(s, taken)(node)
 }
 
 // spareOf is spare for many nodes: it sorts taken once.
-func (r *Ring) spareOf(s Spec, taken []addrRange) func(state.NodeID) []netip.Prefix {
-	bits, wide := s.unit(), make([]addrRange, 0, len(taken))
+func (r *Ring) spareOf(s Spec, taken []netipx.IPRange) func(state.NodeID) []netip.Prefix {
+	bits, wide := s.unit(), make([]netipx.IPRange, 0, len(taken))
 	for _, t := range taken {
-		if t.from.BitLen() < bits {
+		if t.From().BitLen() < bits {
 			continue // of the other family
 		}
-		wide = append(wide, addrRange{
-			netip.PrefixFrom(t.from, bits).Masked().Addr(),
-			spec.Last(netip.PrefixFrom(t.to, bits)),
-		})
+		wide = append(wide, netipx.IPRangeFrom(
+			netip.PrefixFrom(t.From(), bits).Masked().Addr(),
+			spec.Last(netip.PrefixFrom(t.To(), bits))))
 	}
 	wide = normal(wide)
 	return func(node state.NodeID) []netip.Prefix {
@@ -182,15 +183,15 @@ func (r *Ring) spareOf(s Spec, taken []addrRange) func(state.NodeID) []netip.Pre
 
 // busy returns what of a ring must stay where it is: what is closed, and
 // addresses in use, also by leases that ran out. It is not sorted.
-func busy(sn *state.Snapshot, r *Ring, to state.NodeID) []addrRange {
+func busy(sn *state.Snapshot, r *Ring, to state.NodeID) []netipx.IPRange {
 	out := closed(sn, r, to)
 	if r.Name != state.RingServices && r.Name != state.RingNodePorts {
 		for _, a := range addrsInUse(sn, r.Name, "", time.Time{}) {
-			out = append(out, addrRange{a, a})
+			out = append(out, netipx.IPRangeFrom(a, a))
 		}
 		for _, s := range state.Claims[state.StaticAddr](sn) {
 			if s.Network == r.Name {
-				out = append(out, addrRange{s.Addr, s.Addr})
+				out = append(out, netipx.IPRangeFrom(s.Addr, s.Addr))
 			}
 		}
 	}
@@ -200,21 +201,21 @@ func busy(sn *state.Snapshot, r *Ring, to state.NodeID) []addrRange {
 // closed returns what of a ring node cannot open: of a network, the opened
 // blocks, those excluded and those pinned by other nodes; of the rings of
 // single addresses, what is in use; of both, what is in quarantine. It is not sorted.
-func closed(sn *state.Snapshot, r *Ring, node state.NodeID) []addrRange {
+func closed(sn *state.Snapshot, r *Ring, node state.NodeID) []netipx.IPRange {
 	out := r.quarantine(time.Now())
 	if r.Name == state.RingServices {
 		// These two are never given out; see Picker.VIP.
 		first, last := r.Parts[0].From, r.Parts[len(r.Parts)-1].To
-		out = append(out, addrRange{first, first}, addrRange{last, last})
+		out = append(out, netipx.IPRangeFrom(first, first), netipx.IPRangeFrom(last, last))
 	}
 	if r.Name == state.RingNodePorts {
 		for p := range published(sn, 0, 1<<16-1) {
-			out = append(out, addrRange{PortAddr(p.HostPort), PortAddr(p.LastPort())})
+			out = append(out, netipx.IPRangeFrom(PortAddr(p.HostPort), PortAddr(p.LastPort())))
 		}
 	}
 	if r.Name == state.RingServices || r.Name == state.RingNodePorts {
 		for a := range holders(sn, r.Name) {
-			out = append(out, addrRange{a, a})
+			out = append(out, netipx.IPRangeFrom(a, a))
 		}
 		return out
 	}

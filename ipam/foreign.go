@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"net/netip"
 
+	"go4.org/netipx"
+
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -21,14 +23,14 @@ func IsVIP(sn *state.Snapshot, a netip.Addr) bool {
 }
 
 // foreignIn returns what any host uses of a range, or of its IPv6 twin, as addresses of the range.
-func foreignIn(sn *state.Snapshot, in, in6 netip.Prefix) (set []addrRange) {
+func foreignIn(sn *state.Snapshot, in, in6 netip.Prefix) (set []netipx.IPRange) {
 	gone := sn.Gone()
 	for rec, f := range state.All[state.Foreign](sn) {
 		used := rangeOf(f.Prefix)
 		if !in.Overlaps(f.Prefix) {
-			used = addrRange{spec.Untwin(in, in6, used.from), spec.Untwin(in, in6, used.to)}
+			used = netipx.IPRangeFrom(spec.Untwin(in, in6, used.From()), spec.Untwin(in, in6, used.To()))
 		}
-		if used.from.IsValid() && used.to.IsValid() && !gone.Record(&rec) {
+		if used.From().IsValid() && used.To().IsValid() && !gone.Record(&rec) {
 			set = append(set, used)
 		}
 	}
@@ -36,16 +38,16 @@ func foreignIn(sn *state.Snapshot, in, in6 netip.Prefix) (set []addrRange) {
 }
 
 // avoided returns the sets that a Picker tries to stay out of, the largest first.
-func avoided(sn *state.Snapshot, ring string) [][]addrRange {
+func avoided(sn *state.Snapshot, ring string) [][]netipx.IPRange {
 	kubernetes := kubernetesPicks(sn, ring)
 	v4, v6 := sn.ServiceRanges()
 	used := foreignIn(sn, v4, v6)
 	if ring != state.RingServices || len(used) == 0 {
-		return [][]addrRange{kubernetes}
+		return [][]netipx.IPRange{kubernetes}
 	}
-	var blocks []addrRange // the neighbours of a used address are likely to exist too
+	var blocks []netipx.IPRange // the neighbours of a used address are likely to exist too
 	for _, u := range used {
-		blocks = append(blocks, addrRange{VIPBlock(u.from).Addr(), spec.Last(VIPBlock(u.to))})
+		blocks = append(blocks, netipx.IPRangeFrom(VIPBlock(u.From()).Addr(), spec.Last(VIPBlock(u.To()))))
 	}
-	return [][]addrRange{normal(append(blocks, kubernetes...)), normal(append(kubernetes, used...)), used}
+	return [][]netipx.IPRange{normal(append(blocks, kubernetes...)), normal(append(kubernetes, used...)), used}
 }

@@ -140,7 +140,7 @@ func (r *Ring) unwilling(node state.NodeID, p netip.Prefix) bool {
 func (r *Ring) disputes(node state.NodeID, p netip.Prefix) bool {
 	s := rangeOf(p)
 	return slices.ContainsFunc(r.Parts, func(q Part) bool {
-		return s.overlaps(q) && slices.Contains(q.Contested, node)
+		return s.Overlaps(partRange(q)) && slices.Contains(q.Contested, node)
 	})
 }
 

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"go4.org/netipx"
+
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -114,16 +116,16 @@ func TestTakenOverSpaceRests(t *testing.T) {
 	if len(rests) == 0 {
 		t.Fatal("no VIP rests")
 	}
-	if _, err := NewPicker(sn, a.id, ringID).VIP(vipRange, nil, rests[0].to); !errors.Is(err, ErrInUse) {
+	if _, err := NewPicker(sn, a.id, ringID).VIP(vipRange, nil, rests[0].To()); !errors.Is(err, ErrInUse) {
 		t.Errorf("a VIP that rests: %v", err)
 	}
-	if got, err := NewPicker(sn, a.id, ringID).VIP(vipRange, nil, netip.Addr{}); err != nil || covers(rests, addrRange{got, got}) {
+	if got, err := NewPicker(sn, a.id, ringID).VIP(vipRange, nil, netip.Addr{}); err != nil || covers(rests, netipx.IPRangeFrom(got, got)) {
 		t.Errorf("VIP %s, %v: it rests", got, err)
 	}
 	ports := Resolve(sn, state.RingNodePorts, ringID)
 	for p := uint16(30000); p <= 30015; p++ {
 		_, err := NewPicker(sn, a.id, ringID).NodePort(30000, 30015, p)
-		if _, rests := ports.resting(addrRange{PortAddr(p), PortAddr(p)}, time.Now()); rests != (err != nil) {
+		if _, rests := ports.resting(netipx.IPRangeFrom(PortAddr(p), PortAddr(p)), time.Now()); rests != (err != nil) {
 			t.Errorf("node port %d: rests %v, %v", p, rests, err)
 		}
 	}
@@ -230,7 +232,7 @@ func TestForcedTwiceIsContested(t *testing.T) {
 		}
 		if n.id != winner {
 			s := rangeOf(netip.PrefixFrom(parts[0].From, 29))
-			_, err := attach(n.store, n.id, n.alloc.Allocate, Request{Network: podsNet, RingID: ringID, ID: "l", Want: s.from.Next().Next().Next(), Now: time.Now()})
+			_, err := attach(n.store, n.id, n.alloc.Allocate, Request{Network: podsNet, RingID: ringID, ID: "l", Want: s.From().Next().Next().Next(), Now: time.Now()})
 			if err == nil {
 				t.Error("the loser goes on giving out addresses")
 			}

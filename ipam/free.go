@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"go4.org/netipx"
+
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -21,7 +23,7 @@ func (a *Allocator) Free(sn *state.Snapshot, self state.NodeID, r Request, more 
 	if err != nil {
 		return 0, 0, err
 	}
-	var excluded, set []addrRange
+	var excluded, set []netipx.IPRange
 	for _, x := range slices.Concat(s.net.Exclude, s.net.Withheld()) {
 		if x.IsValid() {
 			excluded = append(excluded, rangeOf(x))
@@ -38,7 +40,7 @@ func (a *Allocator) Free(sn *state.Snapshot, self state.NodeID, r Request, more 
 	for _, b := range blocks {
 		own := []netip.Addr{b.Addr(), spec.Last(b), gateway(s.net, b), s.net.Router(b), s.net.DNSAddress}
 		for _, x := range append(own, s.net.Relays...) {
-			if b.Contains(x) && never(s.net, x, b) != "" && !covers(excluded, addrRange{x, x}) {
+			if b.Contains(x) && never(s.net, x, b) != "" && !covers(excluded, netipx.IPRangeFrom(x, x)) {
 				special[x] = true
 			}
 		}
@@ -46,7 +48,7 @@ func (a *Allocator) Free(sn *state.Snapshot, self state.NodeID, r Request, more 
 	total -= uint64(len(special))
 	free = total
 	for _, x := range s.recorded() {
-		if !special[x] && covers(set, addrRange{x, x}) && s.why(x, s.net.Prefix, true) != "" {
+		if !special[x] && covers(set, netipx.IPRangeFrom(x, x)) && s.why(x, s.net.Prefix, true) != "" {
 			free--
 		}
 	}

@@ -13,6 +13,8 @@ import (
 	"strings"
 	"time"
 
+	"go4.org/netipx"
+
 	"nodenet/internal/state"
 )
 
@@ -161,9 +163,9 @@ func TakeOver(sn *state.Snapshot, ring *Ring, node state.NodeID, spec Spec) []ne
 	return ring.spare(node, spec, append(closed(sn, ring, node), spec.reserved()...))
 }
 
-func (s Spec) reserved() (out []addrRange) {
+func (s Spec) reserved() (out []netipx.IPRange) {
 	for _, a := range s.Reserved {
-		out = append(out, addrRange{a, a})
+		out = append(out, netipx.IPRangeFrom(a, a))
 	}
 	return out
 }
@@ -234,13 +236,13 @@ func nextDonor(sn *state.Snapshot, ring *Ring, self state.NodeID, ringID string,
 
 // nextCreator returns which node to ask for addresses that nobody owns. Without one it fails, unless the owners of the
 // rest can serve the request.
-func nextCreator(sn *state.Snapshot, self state.NodeID, ringID string, spec Spec, missing []addrRange, want netip.Prefix,
+func nextCreator(sn *state.Snapshot, self state.NodeID, ringID string, spec Spec, missing []netipx.IPRange, want netip.Prefix,
 	asked map[state.NodeID]error) (state.NodeID, error) {
 	wanted := rangeOf(cmp.Or(want, spec.Prefix))
 	needed := covers(missing, wanted)
 	err := fmt.Errorf("grow %s: %w", title(spec.Ring), ErrNoRing)
 	for _, id := range []state.NodeID{Founder(sn, ringID), Deputy(sn, ringID)} {
-		if id == "" || id == self || len(intersect(spec.creatable(sn, id, ringID), []addrRange{wanted})) == 0 {
+		if id == "" || id == self || len(intersect(spec.creatable(sn, id, ringID), []netipx.IPRange{wanted})) == 0 {
 			continue
 		}
 		cause, done := asked[id]
@@ -280,7 +282,7 @@ func wantDonor(sn *state.Snapshot, ring *Ring, self state.NodeID, spec Spec, wan
 	asked map[state.NodeID]error) (state.NodeID, error) {
 	var owners []state.NodeID
 	for _, p := range ring.Parts {
-		if rangeOf(want).overlaps(p) {
+		if rangeOf(want).Overlaps(partRange(p)) {
 			owners = append(owners, p.Owner)
 		}
 	}

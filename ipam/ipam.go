@@ -48,6 +48,8 @@ import (
 	"net/netip"
 	"strings"
 
+	"go4.org/netipx"
+
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -170,11 +172,11 @@ func DefaultBlock(p netip.Prefix) int {
 
 // useful is the part of the ring that is of any use. The ring of a network also has the
 // ranges that the network had before.
-func (s Spec) useful() []addrRange {
+func (s Spec) useful() []netipx.IPRange {
 	if s.First.IsValid() && s.Last.IsValid() {
-		return []addrRange{{s.First, s.Last}}
+		return []netipx.IPRange{netipx.IPRangeFrom(s.First, s.Last)}
 	}
-	return []addrRange{rangeOf(s.Prefix)}
+	return []netipx.IPRange{rangeOf(s.Prefix)}
 }
 
 // unit is the prefix length in which the space of a ring changes hands.

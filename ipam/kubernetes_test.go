@@ -31,7 +31,7 @@ func TestWhatKubernetesAllocatesFrom(t *testing.T) {
 			t.Fatal(err)
 		}
 		set := kubernetesPicks(store.Snapshot(), state.RingServices)
-		if got := fmt.Sprint(set[0].from, set[0].to); got != want {
+		if got := fmt.Sprint(set[0].From(), set[0].To()); got != want {
 			t.Errorf("%s: %s, want %s", prefix, got, want)
 		}
 	}

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"net/netip"
 	"time"
+
+	"go4.org/netipx"
 )
 
 // nextFree returns a free address of the open blocks, with its block. It prefers those that no client can know:
@@ -17,7 +19,7 @@ func (s *pool) nextFree() (netip.Addr, netip.Prefix, bool) {
 	if len(s.blocks) == 0 {
 		return netip.Addr{}, netip.Prefix{}, false
 	}
-	set := make([]addrRange, len(s.blocks))
+	set := make([]netipx.IPRange, len(s.blocks))
 	for i, b := range s.blocks {
 		set[i] = rangeOf(b)
 	}
@@ -33,10 +35,10 @@ func (s *pool) nextFree() (netip.Addr, netip.Prefix, bool) {
 		_, had := s.alloc.rests[restKey{s.net.Name, a}]
 		return !had && unclaimed(a)
 	}
-	start := s.afterCursor(set[0].from)
+	start := s.afterCursor(set[0].From())
 	first := start
 	if s.req.Container {
-		first = set[0].from
+		first = set[0].From()
 	}
 	a, ok := pick(set, first, unused)
 	if !ok {

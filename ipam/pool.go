@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"go4.org/netipx"
+
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -137,7 +139,7 @@ func (s *pool) openOp(p netip.Prefix) state.Op {
 	b := state.Block{Network: s.net.Name, Prefix: p}
 	ring := Resolve(s.sn, s.net.Name, s.req.RingID)
 	for _, q := range ring.Parts {
-		if in := rangeOf(p); in.overlaps(q) {
+		if in := rangeOf(p); in.Overlaps(partRange(q)) {
 			b.Gen = max(b.Gen, q.Gen)
 		}
 	}
@@ -298,7 +300,7 @@ func (s *pool) free(b netip.Prefix, enough uint64) uint64 {
 	if Size(b) <= countEach {
 		var n uint64
 		sp := rangeOf(b)
-		for a := sp.from; n < enough && a.IsValid() && a.Compare(sp.to) <= 0; a = a.Next() {
+		for a := sp.From(); n < enough && a.IsValid() && a.Compare(sp.To()) <= 0; a = a.Next() {
 			if s.why(a, b, false) == "" {
 				n++
 			}
@@ -338,13 +340,13 @@ func (s *pool) free(b netip.Prefix, enough uint64) uint64 {
 		}
 	}
 	n, used := usable(s.net, b), uint64(len(taken))
-	var excluded []addrRange
+	var excluded []netipx.IPRange
 	for _, x := range slices.Concat(s.net.Exclude, s.net.Withheld()) {
 		if x.IsValid() {
 			excluded = append(excluded, rangeOf(x))
 		}
 	}
-	used = satAdd(used, count(intersect(normal(excluded), []addrRange{rangeOf(b)})))
+	used = satAdd(used, count(intersect(normal(excluded), []netipx.IPRange{rangeOf(b)})))
 	if used > n {
 		return 0
 	}

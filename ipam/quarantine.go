@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"time"
 
+	"go4.org/netipx"
+
 	"nodenet/internal/state"
 )
 
@@ -14,24 +16,24 @@ import (
 const DefaultQuarantine = 10 * time.Minute
 
 // quarantine returns what of the ring rests at a time. It is not sorted.
-func (r *Ring) quarantine(now time.Time) []addrRange {
+func (r *Ring) quarantine(now time.Time) []netipx.IPRange {
 	if r.until <= now.Unix() {
 		return nil
 	}
-	var out []addrRange
+	var out []netipx.IPRange
 	for _, p := range r.Parts {
 		if p.Until > now.Unix() {
-			out = append(out, addrRange{p.From, p.To})
+			out = append(out, partRange(p))
 		}
 	}
 	return out
 }
 
 // resting returns until when some of s rests.
-func (r *Ring) resting(s addrRange, now time.Time) (time.Time, bool) {
+func (r *Ring) resting(s netipx.IPRange, now time.Time) (time.Time, bool) {
 	var until int64
 	for _, p := range r.Parts {
-		if p.Until > now.Unix() && s.overlaps(p) {
+		if p.Until > now.Unix() && s.Overlaps(partRange(p)) {
 			until = max(until, p.Until)
 		}
 	}
@@ -39,7 +41,7 @@ func (r *Ring) resting(s addrRange, now time.Time) (time.Time, bool) {
 }
 
 // usable returns what a node owns but for what rests.
-func (r *Ring) usable(node state.NodeID, now time.Time) []addrRange {
+func (r *Ring) usable(node state.NodeID, now time.Time) []netipx.IPRange {
 	rest := r.quarantine(now)
 	if len(rest) == 0 {
 		return r.owned(node)

@@ -7,26 +7,58 @@ import (
 	"net/netip"
 	"slices"
 
+	"go4.org/netipx"
+
 	"nodenet/spec"
 )
 
-// addrRange is a run of addresses of one family, both ends included. Sets of
-// addresses are sorted, disjoint []addrRange.
-type addrRange struct{ from, to netip.Addr }
+// A set of addresses is a slice of sorted, disjoint ranges, as netipx.IPSet.Ranges returns it.
 
-func rangeOf(p netip.Prefix) addrRange {
-	p = p.Masked()
-	return addrRange{p.Addr(), spec.Last(p)}
+func rangeOf(p netip.Prefix) netipx.IPRange { return netipx.RangeOfPrefix(p) }
+
+func partRange(p Part) netipx.IPRange { return netipx.IPRangeFrom(p.From, p.To) }
+
+// normal returns the set that holds what any of the ranges holds.
+func normal(ranges []netipx.IPRange) []netipx.IPRange {
+	if len(ranges) < 2 {
+		return ranges
+	}
+	return subtract(ranges, nil)
 }
 
-// overlaps reports whether a part of a ring has addresses of the range.
-func (s addrRange) overlaps(p Part) bool {
-	return p.From.Compare(s.to) <= 0 && p.To.Compare(s.from) >= 0
+// subtract returns the set of the addresses in a that are not in b.
+func subtract(a, b []netipx.IPRange) []netipx.IPRange {
+	var builder netipx.IPSetBuilder
+	for _, r := range a {
+		builder.AddRange(r)
+	}
+	for _, r := range b {
+		builder.RemoveRange(r)
+	}
+	set, _ := builder.IPSet() // an invalid range has no addresses
+	return set.Ranges()
 }
 
-// count returns how many addresses a range has, at most MaxUint64.
-func (s addrRange) count() uint64 {
-	f, t := s.from.As16(), s.to.As16()
+// intersect returns what both sets hold.
+func intersect(a, b []netipx.IPRange) []netipx.IPRange { return subtract(a, subtract(a, b)) }
+
+// covers reports whether a set holds all of s.
+func covers(set []netipx.IPRange, s netipx.IPRange) bool {
+	i, _ := slices.BinarySearchFunc(set, s.From(), func(r netipx.IPRange, a netip.Addr) int { return r.To().Compare(a) })
+	return i < len(set) && set[i].Contains(s.From()) && set[i].Contains(s.To())
+}
+
+// prefixes returns the fewest aligned prefixes that make up a set, in order.
+func prefixes(set []netipx.IPRange) (out []netip.Prefix) {
+	for _, r := range set {
+		out = r.AppendPrefixes(out)
+	}
+	return out
+}
+
+// size returns how many addresses a range has, at most MaxUint64.
+func size(s netipx.IPRange) uint64 {
+	f, t := s.From().As16(), s.To().As16()
 	lo, borrow := bits.Sub64(binary.BigEndian.Uint64(t[8:]), binary.BigEndian.Uint64(f[8:]), 0)
 	hi, _ := bits.Sub64(binary.BigEndian.Uint64(t[:8]), binary.BigEndian.Uint64(f[:8]), borrow)
 	if hi != 0 || lo == math.MaxUint64 {
@@ -36,10 +68,10 @@ func (s addrRange) count() uint64 {
 }
 
 // count returns how many addresses a set has, at most MaxUint64.
-func count(set []addrRange) uint64 {
+func count(set []netipx.IPRange) uint64 {
 	var n uint64
 	for _, s := range set {
-		n = satAdd(n, s.count())
+		n = satAdd(n, size(s))
 	}
 	return n
 }
@@ -52,7 +84,7 @@ func satAdd(a, b uint64) uint64 {
 }
 
 // Size returns how many addresses a prefix has, at most MaxUint64.
-func Size(p netip.Prefix) uint64 { return rangeOf(p).count() }
+func Size(p netip.Prefix) uint64 { return size(rangeOf(p)) }
 
 // Hosts returns how many addresses of a prefix a host may have: all but the
 // network and the broadcast address (IPv4 shorter than /31, RFC 3021), or but
@@ -70,82 +102,6 @@ func Hosts(p netip.Prefix) uint64 {
 
 // hasNetworkAddr reports whether the first address of p is not a host's.
 func hasNetworkAddr(p netip.Prefix) bool { return p.Bits() < p.Addr().BitLen()-1 }
-
-// normal returns the set that holds what any of the ranges holds.
-func normal(set []addrRange) []addrRange {
-	if len(set) < 2 {
-		return set
-	}
-	slices.SortFunc(set, func(a, b addrRange) int { return a.from.Compare(b.from) })
-	out := set[:1]
-	for _, s := range set[1:] {
-		last := &out[len(out)-1]
-		next := last.to.Next()
-		if next.IsValid() && s.from.Compare(next) <= 0 && s.from.Is4() == last.to.Is4() {
-			if s.to.Compare(last.to) > 0 {
-				last.to = s.to
-			}
-			continue
-		}
-		if !next.IsValid() && s.from.Is4() == last.to.Is4() {
-			continue // last.to is the end of the address space
-		}
-		out = append(out, s)
-	}
-	return out
-}
-
-// subtract returns a without b. Both are sets.
-func subtract(a, b []addrRange) []addrRange {
-	var out []addrRange
-	for _, s := range a {
-		j, _ := slices.BinarySearchFunc(b, s.from, func(x addrRange, from netip.Addr) int { return x.to.Compare(from) })
-		whole := true
-		for k := j; k < len(b) && b[k].from.Compare(s.to) <= 0; k++ {
-			if b[k].from.Compare(s.from) > 0 {
-				out = append(out, addrRange{s.from, b[k].from.Prev()})
-			}
-			if b[k].to.Compare(s.to) >= 0 {
-				whole = false
-				break
-			}
-			s.from = b[k].to.Next()
-		}
-		if whole {
-			out = append(out, s)
-		}
-	}
-	return out
-}
-
-// intersect returns what both sets hold.
-func intersect(a, b []addrRange) []addrRange { return subtract(a, subtract(a, b)) }
-
-// covers reports whether a set holds all of s.
-func covers(set []addrRange, s addrRange) bool {
-	i, found := slices.BinarySearchFunc(set, s.from, func(e addrRange, a netip.Addr) int { return e.from.Compare(a) })
-	if !found {
-		i--
-	}
-	return i >= 0 && set[i].from.Compare(s.from) <= 0 && set[i].to.Compare(s.to) >= 0
-}
-
-// prefixes returns the fewest aligned prefixes that make up a set, in order.
-// Every aligned prefix that lies within the set lies within one of them.
-func prefixes(set []addrRange) []netip.Prefix {
-	var out []netip.Prefix
-	for _, s := range set {
-		for from := s.from; from.IsValid() && from.Compare(s.to) <= 0; {
-			p := netip.PrefixFrom(from, 0)
-			for p.Masked().Addr() != from || spec.Last(p).Compare(s.to) > 0 {
-				p = netip.PrefixFrom(from, p.Bits()+1)
-			}
-			out = append(out, p)
-			from = spec.Last(p).Next()
-		}
-	}
-	return out
-}
 
 // units returns how many prefixes of the given length p holds.
 func units(p netip.Prefix, bits int) uint64 {

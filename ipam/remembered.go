@@ -55,7 +55,7 @@ func (s *pool) unusedElsewhere() bool {
 		if c.missing || len(theirs) == 0 {
 			continue
 		}
-		if _, ok := pick(theirs, theirs[0].from, unused); ok {
+		if _, ok := pick(theirs, theirs[0].From(), unused); ok {
 			return true
 		}
 	}

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 
+	"go4.org/netipx"
+
 	"nodenet/internal/state"
 )
 
@@ -22,7 +24,7 @@ type Ring struct {
 	Foreign []string
 
 	ranges    []claim // of this ring ID, sorted by prefix
-	byOwner   map[state.NodeID][]addrRange
+	byOwner   map[state.NodeID][]netipx.IPRange
 	until     int64 // the latest end of a quarantine
 	disturbed bool  // some of it was taken over or is contested
 }
@@ -72,9 +74,9 @@ func ringsOf(sn *state.Snapshot) rings {
 
 // resolve makes a ring of claims, by the rule of state.ResolveRing.
 func resolve(claims []claim) *Ring {
-	r := &Ring{Parts: state.ResolveRing(claims), ranges: claims, byOwner: map[state.NodeID][]addrRange{}}
+	r := &Ring{Parts: state.ResolveRing(claims), ranges: claims, byOwner: map[state.NodeID][]netipx.IPRange{}}
 	for _, p := range r.Parts {
-		r.byOwner[p.Owner], r.until = append(r.byOwner[p.Owner], addrRange{p.From, p.To}), max(r.until, p.Until)
+		r.byOwner[p.Owner], r.until = append(r.byOwner[p.Owner], partRange(p)), max(r.until, p.Until)
 	}
 	r.disturbed = len(r.Contested()) > 0 || slices.ContainsFunc(claims, func(c claim) bool { return c.Gen >= round })
 	return r
@@ -123,7 +125,9 @@ func (r *Ring) Share(node state.NodeID, s Spec) uint64 {
 	return count(intersect(r.owned(node), s.useful()))
 }
 
-func (r *Ring) owned(node state.NodeID) []addrRange { return normal(slices.Clone(r.byOwner[node])) }
+func (r *Ring) owned(node state.NodeID) []netipx.IPRange {
+	return normal(slices.Clip(r.byOwner[node]))
+}
 
 // gen returns the highest generation of all ranges that overlap a prefix,
 // those included that lost: a new record must stand above them all.

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"go4.org/netipx"
 	"pgregory.net/rapid"
 
 	"nodenet/internal/state"
@@ -100,11 +101,11 @@ func TestResolve(t *testing.T) {
 // Sets against a model of single addresses.
 func TestAddrRanges(t *testing.T) {
 	base := ip("10.0.0.0")
-	draw := func(t *rapid.T, label string) (set []addrRange, in [64]bool) {
+	draw := func(t *rapid.T, label string) (set []netipx.IPRange, in [64]bool) {
 		for range rapid.IntRange(0, 6).Draw(t, label) {
 			f := rapid.IntRange(0, 63).Draw(t, "from")
 			n := rapid.IntRange(f, 63).Draw(t, "to")
-			set = append(set, addrRange{addrIn(netip.PrefixFrom(base, 26), f), addrIn(netip.PrefixFrom(base, 26), n)})
+			set = append(set, netipx.IPRangeFrom(addrIn(netip.PrefixFrom(base, 26), f), addrIn(netip.PrefixFrom(base, 26), n)))
 			for i := f; i <= n; i++ {
 				in[i] = true
 			}
@@ -118,7 +119,7 @@ func TestAddrRanges(t *testing.T) {
 		ps := prefixes(a)
 		for i := range 64 {
 			x := addrIn(netip.PrefixFrom(base, 26), i)
-			one := addrRange{x, x}
+			one := netipx.IPRangeFrom(x, x)
 			if covers(a, one) != ina[i] || covers(sub, one) != (ina[i] && !inb[i]) || covers(both, one) != (ina[i] && inb[i]) {
 				t.Fatalf("address %s: a %v, b %v, a-b %v, a&b %v", x, a, b, sub, both)
 			}
@@ -171,7 +172,7 @@ func TestThreePeersShareARange(t *testing.T) {
 	r := Resolve(c.nodes[0].store.Snapshot(), "weave", ringID)
 	names := map[state.NodeID]string{c.nodes[0].id: "1", c.nodes[1].id: "2", c.nodes[2].id: "3"}
 	want := "10.32.0.0-10.39.255.255 1@1\n10.40.0.0-10.47.255.255 2@2\n"
-	if got := r.text(names); count([]addrRange{{r.Parts[0].From, r.Parts[len(r.Parts)-1].To}}) != 1<<20 || len(r.Owners()) != 3 || got == want {
+	if got := r.text(names); count([]netipx.IPRange{netipx.IPRangeFrom(r.Parts[0].From, r.Parts[len(r.Parts)-1].To)}) != 1<<20 || len(r.Owners()) != 3 || got == want {
 		t.Errorf("shares:\n%s", got)
 	}
 	for _, n := range c.nodes {

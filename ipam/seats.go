@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"go4.org/netipx"
+
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -86,13 +88,13 @@ func deputyShare(n *spec.Network) netip.Prefix {
 		return netip.Prefix{}
 	}
 	bits := BlockBits(*n)
-	var excluded []addrRange
+	var excluded []netipx.IPRange
 	for _, x := range slices.Concat(n.Exclude, n.Withheld()) {
 		if x.IsValid() && x.Bits() <= bits {
 			excluded = append(excluded, rangeOf(x))
 		}
 	}
-	usable := prefixes(subtract([]addrRange{rangeOf(n.Prefix)}, normal(excluded)))
+	usable := prefixes(subtract([]netipx.IPRange{rangeOf(n.Prefix)}, normal(excluded)))
 	if len(usable) == 0 || len(usable) == 1 && usable[0].Bits() == bits {
 		return netip.Prefix{}
 	}
@@ -125,31 +127,31 @@ func Bootstrap(sn *state.Snapshot, self state.NodeID, ringID string, specs []Spe
 
 // missing returns what of the prefix no node owns: all of it while there is no ring, and
 // the new part after the range of a network has changed.
-func (s Spec) missing(r *Ring) []addrRange {
+func (s Spec) missing(r *Ring) []netipx.IPRange {
 	switch {
 	case s.Ring == "" || !s.Prefix.IsValid():
 		return nil
 	case r == nil:
-		return []addrRange{rangeOf(s.Prefix)}
+		return []netipx.IPRange{rangeOf(s.Prefix)}
 	case s.Ring == state.RingServices || s.Ring == state.RingNodePorts:
 		return nil
 	}
-	var known []addrRange
+	var known []netipx.IPRange
 	for _, p := range r.Parts {
-		known = append(known, addrRange{p.From, p.To})
+		known = append(known, partRange(p))
 	}
-	return subtract([]addrRange{rangeOf(s.Prefix)}, normal(known))
+	return subtract([]netipx.IPRange{rangeOf(s.Prefix)}, normal(known))
 }
 
 // creatable returns the missing addresses that a node may create.
-func (s Spec) creatable(sn *state.Snapshot, node state.NodeID, ringID string) (out []addrRange) {
+func (s Spec) creatable(sn *state.Snapshot, node state.NodeID, ringID string) (out []netipx.IPRange) {
 	missing := s.missing(Resolve(sn, s.Ring, ringID))
 	if len(missing) == 0 || Founder(sn, ringID) == "" {
 		return nil
 	}
-	var share []addrRange
+	var share []netipx.IPRange
 	if s.Deputy.IsValid() && Deputy(sn, ringID) != "" {
-		share = []addrRange{rangeOf(s.Deputy)}
+		share = []netipx.IPRange{rangeOf(s.Deputy)}
 		// Two sides of a partition may have given one range to two networks. Each then keeps to its part.
 		for _, o := range state.All[state.ClusterNetwork](sn) {
 			if o.Name != s.Ring && o.Prefix.Overlaps(s.Prefix) {

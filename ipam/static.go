@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"go4.org/netipx"
+
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -99,7 +101,7 @@ func (s *pool) detachFromBlock(a netip.Addr) ([]state.Op, error) {
 	if why := never(s.net, a, s.net.Prefix); why != "" {
 		return nil, fmt.Errorf("%s: %w", why, ErrInUse)
 	}
-	if until, ok := Resolve(s.sn, s.net.Name, s.req.RingID).resting(addrRange{a, a}, s.now); ok {
+	if until, ok := Resolve(s.sn, s.net.Name, s.req.RingID).resting(netipx.IPRangeFrom(a, a), s.now); ok {
 		return nil, restError(until)
 	}
 	b, open := s.block(a)
@@ -204,7 +206,7 @@ func keptAddrs(sn *state.Snapshot, n *spec.Network) (out []netip.Addr) {
 }
 
 // keptBlocks returns the blocks of a network in which kept addresses leave nothing to allocate.
-func keptBlocks(sn *state.Snapshot, n *spec.Network) (out []addrRange) {
+func keptBlocks(sn *state.Snapshot, n *spec.Network) (out []netipx.IPRange) {
 	for _, a := range keptAddrs(sn, n) {
 		b := netip.PrefixFrom(a, BlockBits(*n)).Masked()
 		if a == gateway(n, b) || usable(n, b) == 1 && never(n, a, b) == "" {

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"go4.org/netipx"
+
 	"nodenet/internal/state"
 )
 
@@ -157,13 +159,13 @@ func Confirm(sn *state.Snapshot, self state.NodeID, ringID string,
 
 // pending returns what of an unconfirmed record still counts.
 func pending(ring *Ring, self state.NodeID, rec *state.Record) []netip.Prefix {
-	var set []addrRange
+	var set []netipx.IPRange
 	for _, p := range ring.Parts {
 		if p.Owner == self && p.Gen == rec.Version.Gen && p.Until == state.Unconfirmed {
-			set = append(set, addrRange{p.From, p.To})
+			set = append(set, partRange(p))
 		}
 	}
-	return prefixes(intersect(normal(set), []addrRange{rangeOf(rec.Val().(*state.Range).Prefix)}))
+	return prefixes(intersect(normal(set), []netipx.IPRange{rangeOf(rec.Val().(*state.Range).Prefix)}))
 }
 
 // renew writes the ranges of self again if another node has claimed them: self runs
@@ -174,7 +176,7 @@ func (w *yield) renew(forgotten bool) {
 	if w.against == 0 && !forgotten {
 		return
 	}
-	taken := map[string][]addrRange{} // by self, and not confirmed: not its own yet
+	taken := map[string][]netipx.IPRange{} // by self, and not confirmed: not its own yet
 	for _, rec := range Unconfirmed(w.sn, w.self, w.ringID) {
 		if r := rec.Val().(*state.Range); r.From != "" {
 			taken[r.Ring] = append(taken[r.Ring], rangeOf(r.Prefix))
@@ -190,7 +192,7 @@ func (w *yield) renew(forgotten bool) {
 			if forgotten && !slices.Contains(seats, name) {
 				r.Until = state.Unconfirmed
 			}
-			own := []addrRange{{part.From, part.To}}
+			own := []netipx.IPRange{partRange(part)}
 			if part.Until == state.Unconfirmed {
 				own = subtract(own, normal(taken[name]))
 			}

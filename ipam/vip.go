@@ -10,6 +10,8 @@ import (
 	"sort"
 	"time"
 
+	"go4.org/netipx"
+
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -42,7 +44,7 @@ type picks struct {
 	*Ring
 	sn      *state.Snapshot
 	picked  map[netip.Addr]bool
-	avoided [][]addrRange
+	avoided [][]netipx.IPRange
 	last    netip.Addr // the newest pick, from which the next search goes on
 }
 
@@ -64,7 +66,7 @@ func (p *Picker) ring(name string) *picks {
 }
 
 // take is single for an address that is not free afterwards.
-func (p *Picker) take(r *picks, within addrRange, start, want netip.Addr,
+func (p *Picker) take(r *picks, within netipx.IPRange, start, want netip.Addr,
 	why func(netip.Addr) string) (a netip.Addr, err error) {
 	holder := func(a netip.Addr) string {
 		switch w := why(a); {
@@ -163,13 +165,13 @@ func (p *Picker) NodePort(first, last, want uint16, taken ...uint16) (uint16, er
 		return ""
 	}
 	if want == 0 {
-		a, err := p.take(ring, addrRange{PortAddr(first), PortAddr(last)}, PortAddr(first), netip.Addr{}, why)
+		a, err := p.take(ring, netipx.IPRangeFrom(PortAddr(first), PortAddr(last)), PortAddr(first), netip.Addr{}, why)
 		if err != nil {
 			return 0, fmt.Errorf("allocate node port: %w", err)
 		}
 		return AddrPort(a), nil
 	}
-	if _, err := p.take(ring, addrRange{}, netip.Addr{}, PortAddr(want), why); err != nil {
+	if _, err := p.take(ring, netipx.IPRange{}, netip.Addr{}, PortAddr(want), why); err != nil {
 		return 0, fmt.Errorf("allocate node port %d: %w", want, err)
 	}
 	return want, nil
@@ -201,11 +203,11 @@ func published(sn *state.Snapshot, first, last uint16) iter.Seq[*spec.Publish] {
 // single picks an address of a ring without blocks: want where it is valid, or else
 // the first free one of ours within a range, from start on and then from the beginning.
 // why says what keeps an address from being free.
-func (r *Ring) single(self state.NodeID, within addrRange, start, want netip.Addr,
+func (r *Ring) single(self state.NodeID, within netipx.IPRange, start, want netip.Addr,
 	why func(netip.Addr) string) (netip.Addr, error) {
 	now := time.Now()
 	if !want.IsValid() {
-		set, free := intersect(r.usable(self, now), []addrRange{within}), func(a netip.Addr) bool { return why(a) == "" }
+		set, free := intersect(r.usable(self, now), []netipx.IPRange{within}), func(a netip.Addr) bool { return why(a) == "" }
 		a, ok := pick(set, skipRun(set, start, free), free)
 		if !ok {
 			return a, &NeedSpaceError{Ring: r.Name}
@@ -218,7 +220,7 @@ func (r *Ring) single(self state.NodeID, within addrRange, start, want netip.Add
 	if r.Owner(want) != self {
 		return want, &NeedSpaceError{Ring: r.Name, Want: netip.PrefixFrom(want, want.BitLen())}
 	}
-	if until, ok := r.resting(addrRange{want, want}, now); ok {
+	if until, ok := r.resting(netipx.IPRangeFrom(want, want), now); ok {
 		return want, restError(until)
 	}
 	return want, nil
@@ -229,14 +231,14 @@ const longRun = 64
 
 // skipRun returns where to look for a free address of a set, from start on. It finds the end of a long run of
 // addresses in use by bisection. That may miss gaps in the run, which pick finds when all else is taken.
-func skipRun(set []addrRange, start netip.Addr, free func(netip.Addr) bool) netip.Addr {
+func skipRun(set []netipx.IPRange, start netip.Addr, free func(netip.Addr) bool) netip.Addr {
 	for _, s := range set {
-		if !s.from.Is4() || !start.Is4() || s.to.Less(start) {
+		if !s.From().Is4() || !start.Is4() || s.To().Less(start) {
 			continue
 		}
 		number := func(a netip.Addr) uint32 { return binary.BigEndian.Uint32(a.AsSlice()) }
-		first := max(number(s.from), number(start))
-		size := int(min(number(s.to)-first, 1<<29)) + 1
+		first := max(number(s.From()), number(start))
+		size := int(min(number(s.To())-first, 1<<29)) + 1
 		at := func(i int) netip.Addr {
 			return netip.AddrFrom4([4]byte(binary.BigEndian.AppendUint32(nil, first+uint32(i))))
 		}
@@ -253,10 +255,10 @@ func skipRun(set []addrRange, start netip.Addr, free func(netip.Addr) bool) neti
 
 // pick returns the first address of a set that is free, from start on and then
 // from the beginning.
-func pick(set []addrRange, start netip.Addr, free func(netip.Addr) bool) (netip.Addr, bool) {
+func pick(set []netipx.IPRange, start netip.Addr, free func(netip.Addr) bool) (netip.Addr, bool) {
 	for _, wrapped := range []bool{false, true} {
 		for _, s := range set {
-			from, to := s.from, s.to
+			from, to := s.From(), s.To()
 			switch {
 			case !wrapped && from.Compare(start) < 0:
 				from = start

@@ -1,11 +1,11 @@
 package ui
 
 import (
-	"encoding/binary"
 	"net/netip"
 	"slices"
 
 	"nodenet/api"
+	"nodenet/spec"
 )
 
 // gridBits is the length of the prefix that one page of a grid shows.
@@ -61,12 +61,6 @@ var gridKeys = []gridKey{
 	{State: api.AddressFree, Label: "free"},
 }
 
-func lastOf(p netip.Prefix) netip.Addr {
-	a := p.Masked().Addr().As4()
-	binary.BigEndian.PutUint32(a[:], binary.BigEndian.Uint32(a[:])|uint32(1<<(32-p.Bits())-1))
-	return netip.AddrFrom4(a)
-}
-
 // gridOf returns the page that has the address from, or else the first one. An IPv6 subnet has no grid.
 func gridOf(t *api.AddressTable, from string) *grid {
 	if !t.Prefix.Addr().Is4() {
@@ -77,7 +71,7 @@ func gridOf(t *api.AddressTable, from string) *grid {
 		start = t.Prefix.Addr()
 	}
 	block := netip.PrefixFrom(start, max(gridBits, t.Prefix.Bits())).Masked()
-	last := lastOf(block)
+	last := spec.Last(block)
 	g := &grid{Title: block.Addr().String() + " to " + last.String()}
 	if before := block.Addr().Prev(); t.Prefix.Contains(before) {
 		g.Previous = before.String()
@@ -118,7 +112,7 @@ func gridCellOf(t *api.AddressTable, a netip.Addr, used *api.AddressRow) gridCel
 		} else {
 			c.Ref = refTo(anyAddress, a.String())
 		}
-	case t.Prefix.Bits() < 31 && (a == t.Prefix.Masked().Addr() || a == lastOf(t.Prefix)):
+	case t.Prefix.Bits() < 31 && (a == t.Prefix.Masked().Addr() || a == spec.Last(t.Prefix)):
 		c.State = unusableState
 		c.Title = a.String() + ": no machine can have it"
 	case t.Pool != nil && !a.Less(t.Pool.First) && !t.Pool.Last.Less(a):

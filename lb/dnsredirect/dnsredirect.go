@@ -16,10 +16,12 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
-	"github.com/google/nftables"
+	"nodenet/lb/nft"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -29,13 +31,13 @@ var Embedded = netip.MustParseAddrPort("127.0.0.11:53")
 // TableName is the name of the table, in the family ip.
 const TableName = "nodenet-dns"
 
-var table = &nftables.Table{Family: nftables.TableFamilyIPv4, Name: TableName}
+const family = "ip"
 
 // Redirect sends the queries to the daemon.
 type Redirect struct {
 	// UDP and TCP are the ports of the daemon's sockets at the address of Embedded.
 	UDP, TCP uint16
-	// Lease is how long they get queries after a renewal; 0: it ends now.
+	// Lease is how long they get queries after a renewal, in whole seconds; 0: it ends now.
 	Lease time.Duration
 }
 
@@ -47,16 +49,32 @@ type Fallback struct {
 }
 
 // Apply replaces the redirect. A running lease and the fallback stay.
-func (r Redirect) Apply() error { return change(r.add) }
+func (r Redirect) Apply() error {
+	return withConn(func(c *nft.Conn) error {
+		ops := withChains(r.chains())
+		if r.Lease == 0 {
+			ops.Sets = append(ops.Sets, nft.SetOp{Family: family, Table: TableName, Set: flag(lease), Flush: true})
+		}
+		return c.Apply(ops)
+	})
+}
 
 // Apply replaces the fallback.
 func (f Fallback) Apply() error {
-	err := change(func(t *transaction) error {
-		if err := t.deleteFallback(f.Interface); err != nil {
+	err := withConn(func(c *nft.Conn) error {
+		old, err := releaseFallback(c, f.Interface)
+		if err != nil {
 			return err
 		}
-		f.add(t)
-		return nil
+		chains := f.chains()
+		ops := withChains(chains)
+		for _, name := range old {
+			if !slices.ContainsFunc(chains, func(c nft.Chain) bool { return c.Name == name }) {
+				ops.Chains = append(ops.Chains,
+					nft.ChainOp{Family: family, Table: TableName, Chain: nft.Chain{Name: name}, Delete: true})
+			}
+		}
+		return c.Apply(ops)
 	})
 	if err != nil || f.Interface == "" {
 		return err
@@ -65,67 +83,65 @@ func (f Fallback) Apply() error {
 }
 
 // Exists reports whether the namespace has the table.
-func Exists() bool {
-	_, err := new(nftables.Conn).ListTableOfFamily(table.Name, table.Family)
-	return err == nil
+func Exists() (found bool) {
+	err := withConn(func(c *nft.Conn) (err error) {
+		found, err = c.HasTable(family, TableName)
+		return err
+	})
+	return found && err == nil
 }
 
 // Remove deletes the table.
 func Remove() error {
-	return change(func(t *transaction) error {
-		err := t.deleteFallback("")
-		t.DelTable(table)
-		return err
+	return withConn(func(c *nft.Conn) error {
+		if _, err := releaseFallback(c, ""); err != nil {
+			return err
+		}
+		return c.Apply(nft.Ops{Delete: []nft.TableSpec{{Family: family, Name: TableName}}})
 	})
 }
 
-// transaction changes the table. Each set is a flag: it has the address of Embedded, or nothing.
-type transaction struct {
-	*nftables.Conn
-	lease, intercepted *nftables.Set
-}
-
-func change(fill func(*transaction) error) error {
-	c, err := nftables.New(nftables.AsLasting())
+func withConn(use func(*nft.Conn) error) error {
+	c, err := nft.Open()
 	if err != nil {
-		return fmt.Errorf("open nftables: %w", err)
-	}
-	defer func() { _ = c.CloseLasting() }()
-	t := &transaction{Conn: c, lease: flag("lease"), intercepted: flag("intercepted")}
-	c.AddTable(table)
-	if err := errors.Join(c.AddSet(t.lease, nil), c.AddSet(t.intercepted, nil), fill(t)); err != nil {
 		return err
 	}
-	if err := c.Flush(); err != nil {
-		return fmt.Errorf("change table %s: %w", table.Name, err)
+	defer c.Close()
+	if err := use(c); err != nil {
+		return fmt.Errorf("change table %s: %w", TableName, err)
 	}
 	return nil
 }
 
-func flag(name string) *nftables.Set {
-	const size = 16 // expired elements count until they are collected
-	return &nftables.Set{Table: table, Name: name, KeyType: nftables.TypeIPAddr, Dynamic: true, HasTimeout: true, Size: size}
+// withChains returns the transaction that replaces some chains. It creates the table and its sets if they are missing.
+func withChains(chains []nft.Chain) nft.Ops {
+	ops := nft.Ops{Ensure: []nft.TableSpec{{Family: family, Name: TableName, Sets: []nft.Set{flag(lease), flag(intercepted)}}}}
+	for _, c := range chains {
+		ops.Chains = append(ops.Chains, nft.ChainOp{Family: family, Table: TableName, Chain: c, Flush: true})
+	}
+	return ops
 }
 
-// deleteFallback deletes its chains. Of the interfaces that had route_localnet, only keep retains it.
-func (t *transaction) deleteFallback(keep string) error {
-	chains, err := t.ListChainsOfTableFamily(table.Family)
+func flag(name string) nft.Set {
+	const size = 16 // expired elements count until they are collected
+	return nft.Set{Name: name, Key: []nft.Kind{nft.KindAddr}, Learned: size}
+}
+
+// releaseFallback returns the names of its chains. Of the interfaces that had route_localnet, only keep retains it.
+func releaseFallback(c *nft.Conn, keep string) ([]string, error) {
+	names, err := c.ChainNames(family, TableName)
 	if err != nil {
-		return fmt.Errorf("list chains: %w", err)
+		return nil, err
 	}
-	for _, chain := range chains {
-		if chain.Table.Name != table.Name || !strings.HasPrefix(chain.Name, fallbackPrefix) {
-			continue
-		}
-		if link, isGuard := strings.CutPrefix(chain.Name, guardPrefix); isGuard && link != keep {
+	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, fallbackPrefix) })
+	for _, name := range names {
+		if link, isGuard := strings.CutPrefix(name, guardPrefix); isGuard && link != keep {
 			if err := routeLocalnet(link, "0"); err != nil {
-				return err
+				return nil, err
 			}
 		}
-		t.FlushChain(chain)
-		t.DelChain(chain)
 	}
-	return nil
+	return names, nil
 }
 
 // routeLocalnet sets the sysctl without which a query from 127.0.0.1 cannot leave by an interface.

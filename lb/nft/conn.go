@@ -79,8 +79,8 @@ func (k *Conn) Apply(o Ops) error {
 		c.AddTable(nt) // so that it is there to be deleted
 		c.DelTable(nt)
 	}
-	for i := range o.Replace {
-		if err := addTable(c, &o.Replace[i]); err != nil {
+	for _, t := range slices.Concat(o.Ensure, o.Replace) {
+		if err := addTable(c, &t); err != nil {
 			return err
 		}
 	}
@@ -301,6 +301,20 @@ func (k *Conn) HasTable(family, table string) (bool, error) {
 		return false, fmt.Errorf("read table %s %s: %w", family, table, Explain(err))
 	}
 	return err == nil, nil
+}
+
+// ChainNames lists the chains of a table. A table that is missing has none.
+func (k *Conn) ChainNames(family, table string) (names []string, _ error) {
+	chains, err := k.conn.ListChainsOfTableFamily(Families[family])
+	if err != nil {
+		return nil, fmt.Errorf("list %s chains: %w", family, Explain(err))
+	}
+	for _, c := range chains {
+		if c.Table.Name == table {
+			names = append(names, c.Name)
+		}
+	}
+	return names, nil
 }
 
 // HasRules reports whether a chain exists and is not empty.

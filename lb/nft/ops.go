@@ -69,6 +69,7 @@ type Observed struct {
 
 // Ops is one transaction.
 type Ops struct {
+	Ensure  []TableSpec // created with their sets, unless they exist
 	Delete  []TableSpec // deleted if there
 	Replace []TableSpec // deleted if there, then made with all elements
 	Chains  []ChainOp   // made, before elements are added

@@ -56,7 +56,7 @@ func pointsDown(from, to string) bool {
 
 // theirs says who may import a library: what is behind it, others must not see.
 var theirs = map[string][]string{
-	"github.com/google/nftables":         {"lb/nft", "lb/hostfw", "lb/dnsredirect", "internal/lab"},
+	"github.com/google/nftables":         {"lb/nft", "lb/hostfw", "internal/lab"},
 	"github.com/vishvananda/netlink":     {"overlay", "internal/lab", "lb/announce", "lb/bgp/table", "lb/flowcache", "internal/upgrade/format1", "internal/base/rtnl", "internal/base/hostaddr", "internal/paths"},
 	"golang.zx2c4.com/wireguard":         {"overlay/wireguard"},
 	"github.com/cilium/ebpf":             {"lb/flowcache"},

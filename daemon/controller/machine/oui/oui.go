@@ -15,6 +15,8 @@ import (
 	"strings"
 	"sync"
 	"unicode"
+
+	"nodenet/internal/base/filestamp"
 )
 
 // source is a file with assignments. Its read function passes each prefix in hexadecimal digits with its name.
@@ -100,7 +102,7 @@ func (r *registry) files() (files []source, version string) {
 		}
 		last = info
 		files = append(files, s)
-		version += fmt.Sprintln(s.path, info.Size(), info.ModTime().UnixNano())
+		version += fmt.Sprintln(s.path, filestamp.From(info))
 	}
 	return files, version
 }
