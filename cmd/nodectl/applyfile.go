@@ -104,10 +104,11 @@ func ownerPath(f *os.File) (string, error) {
 	return strings.ToUpper(drive) + path[len(drive):], err
 }
 
-// endsInsideLine reports whether a file ends with neither a line nor a block.
+// endsInsideLine reports whether a file that can be decoded ends with neither a line nor a block.
 func endsInsideLine(data []byte) bool {
-	data = bytes.TrimRight(data, "\x00") // of UTF-16
-	return len(data) > 0 && !bytes.ContainsAny(data[len(data)-1:], "\r\n}")
+	t, _ := usertext.Nodefile.Decode(data)
+	text := t.Bytes
+	return len(text) > 0 && !bytes.ContainsAny(text[len(text)-1:], "\n}")
 }
 
 // checkObjects is `check` of a file for apply.
@@ -137,15 +138,11 @@ func looksApplicable(file string) (owned, valid bool) {
 	if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() { // a pipe cannot be read again
 		return false, false
 	}
-	f, err := os.Open(file)
+	t, err := usertext.Nodefile.ReadFile(file)
 	if err != nil {
 		return false, false
 	}
-	defer f.Close()
-	data, err := usertext.Nodefile.Raw(f)
-	if err != nil {
-		return false, false
-	}
+	data := t.Bytes
 	if objects, err := config.ParseObjects(file, bytes.NewReader(data), config.Env{}); err == nil {
 		return objects.Owner != "", true
 	}

@@ -74,6 +74,9 @@ node, and that node's devices keep their configuration.`,
 				return nil, fmt.Errorf("read the token from standard input: %w", err)
 			}
 			token = strings.TrimSpace(string(t.Bytes))
+			if _, err := jointoken.Parse(token); err != nil && t.Flaws.Count > 0 {
+				return nil, t.Flaws.Explain(err)
+			}
 		}
 		if token == "" {
 			return nil, usagef("the token is empty: create one with 'nodectl token' on a member of the cluster")

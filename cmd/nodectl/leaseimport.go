@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/text/encoding"
 
 	"nodenet/api"
 	"nodenet/dhcp/leasefile"
@@ -41,8 +42,10 @@ For a spreadsheet, NetBox or phpIPAM, use 'nodectl machine import'.`,
 		only, err = word.OneOf("dhcp", "dns")(s)
 		return err
 	})
+	var saved encoding.Encoding
+	encodingFlag(cmd, &saved)
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, args []string) (a api.LeasesImported, _ error) {
-		files, err := leasefile.Read(args, c.in)
+		files, err := leasefile.Read(args, c.in, saved)
 		if err != nil {
 			return a, err
 		}

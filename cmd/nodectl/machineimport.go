@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/text/encoding"
 
 	"nodenet/api"
 	"nodenet/config/sheet"
@@ -30,9 +31,11 @@ import changes nothing. FILE may be - for the standard input.`,
   nodectl machine import machines.csv`,
 	})
 	dryRun := cmd.Flags().Bool("dry-run", false, "list how each column and row is read, and change nothing")
+	var saved encoding.Encoding
+	encodingFlag(cmd, &saved)
 	return verb(c, cmd, func(ctx context.Context, d *api.Client, args []string) (a api.MachinesImported, err error) {
 		var q api.MachineImport
-		if q.File, err = c.readSheet(args[0]); err != nil {
+		if q.File, err = c.readSheet(args[0], saved); err != nil {
 			return a, err
 		}
 		if *dryRun {
@@ -45,11 +48,17 @@ import changes nothing. FILE may be - for the standard input.`,
 	}, func(w io.Writer, a api.MachinesImported) { importedMachines(w, a, *dryRun) })
 }
 
-func (c *cli) readSheet(path string) ([]byte, error) {
+// readSheet returns a file for the API, which takes no encoding but that of a byte-order mark.
+func (c *cli) readSheet(path string, saved encoding.Encoding) (data []byte, err error) {
 	if path == "-" {
-		return usertext.Sheet.Raw(c.in)
+		data, err = usertext.Sheet.Raw(c.in)
+	} else {
+		data, err = usertext.Sheet.RawFile(path)
 	}
-	return usertext.Sheet.RawFile(path)
+	if err != nil || saved == nil {
+		return data, err
+	}
+	return sheet.Decode(data, saved)
 }
 
 // importedMachines lists the columns and the rows. Only a dry run lists unchanged rows too.

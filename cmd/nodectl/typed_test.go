@@ -34,7 +34,7 @@ func TestPassphraseFiles(t *testing.T) {
 		{"a\u00a0b\r\nc", "a\u00a0b", []string{"a\u00a0b"}},
 		{"\ufeffab\r\n", "ab", []string{"ab", "\ufeffab"}},
 		{"\x9c\r\xf1b", "\x9c\r\xf1b", []string{"\x9c\r\xf1b"}},
-		{"\xff\xfea\x00\n\x00", "", []string{"\xff\xfea\x00"}},
+		{"\xff\xfea\x00\n\x00", "a", []string{"a", "\xff\xfea\x00"}},
 	} {
 		with := func() *cli { return &cli{in: strings.NewReader(tt.file), err: io.Discard} }
 		if got, err := with().newPassphrase("-"); got != tt.save || (err != nil) != (got == "") {

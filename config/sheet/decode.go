@@ -3,11 +3,8 @@ package sheet
 import (
 	"bytes"
 	"errors"
-	"fmt"
-	"unicode/utf8"
 
-	"golang.org/x/text/encoding/charmap"
-	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/encoding"
 
 	"nodenet/config/usertext"
 )
@@ -23,38 +20,11 @@ func IsWorkbook(data []byte) bool {
 		bytes.HasPrefix(data, []byte(zip)) && (has("xl/workbook.") || has("opendocument.spreadsheet"))
 }
 
-// decode returns the text of a file with LF as its line end, and a warning if the file does not state its encoding.
-func decode(data []byte) (text, warning string, err error) {
-	starts := func(s string) bool { return bytes.HasPrefix(data, []byte(s)) }
-	switch {
-	case IsWorkbook(data):
-		return "", "", ErrWorkbook
-	case starts("\xff\xfe\x00\x00"): // UTF-32, which usertext refuses by name
-	case starts("\xff\xfe"), starts("\xfe\xff"):
-		if len(data)%2 != 0 {
-			return "", "", errors.New("its UTF-16 text ends inside a character: copy the file again")
-		}
-		data, err = unicode.UTF16(unicode.LittleEndian, unicode.ExpectBOM).NewDecoder().Bytes(data)
-	case isEightBit(data):
-		warning = `the file is not UTF-8, so it is read as Windows-1252: if names look wrong, save it as "CSV UTF-8"`
-		data, err = charmap.Windows1252.NewDecoder().Bytes(data)
+// Decode returns the text of a file in UTF-8, with LF as its line end. e is the encoding of a file without a
+// byte-order mark; nil stands for UTF-8.
+func Decode(data []byte, e encoding.Encoding) ([]byte, error) {
+	if IsWorkbook(data) {
+		return nil, ErrWorkbook
 	}
-	if err != nil {
-		return "", "", fmt.Errorf("decode the text: %w", err)
-	}
-	data, err = usertext.Strict(usertext.Sheet.Decode(data))
-	return string(data), warning, err
-}
-
-// isEightBit reports whether a text has bytes beyond ASCII, and none of them is UTF-8. A mix has no right encoding.
-func isEightBit(data []byte) (found bool) {
-	for len(data) > 0 {
-		r, n := utf8.DecodeRune(data)
-		if n > 1 || r == 0 {
-			return false
-		}
-		found = found || r == utf8.RuneError
-		data = data[n:]
-	}
-	return found
+	return usertext.Strict(usertext.Sheet.In(e).Decode(data))
 }

@@ -1,6 +1,7 @@
 package sheet
 
 import (
+	"bytes"
 	"encoding/csv"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"nodenet/config/usertext"
 	"nodenet/spec/word"
 )
 
@@ -149,15 +151,13 @@ func (h *header) checkDelimiter() error {
 	return nil
 }
 
+var lineEnds = strings.NewReplacer("\r\n", "\n", "\r", "\n")
+
 // HeaderLine returns the line on which a file has at least two headings of a table of machines, or 0. It does not
 // count lines that are comments or settings in a configuration file.
 func HeaderLine(data []byte) int {
-	data = data[:min(len(data), 64<<10)]
-	text, _, err := decode(data)
-	if err != nil { // it may be cut inside a character
-		text = string(data)
-	}
-	lines := strings.Split(text, "\n")
+	head, _ := io.ReadAll(io.LimitReader(usertext.Sheet.UTF8(bytes.NewReader(data)), 64<<10)) // from memory
+	lines := strings.Split(lineEnds.Replace(string(head)), "\n")
 	for i, line := range lines {
 		lines[i], _, _ = strings.Cut(line, "#")
 		if strings.Contains(line, "=") {

@@ -20,15 +20,12 @@ const (
 
 // Read reads a file. It refuses one that could be read in two ways, and names the line, the column and the cause.
 func Read(data []byte) (*Table, error) {
-	text, warning, err := decode(data)
+	data, err := Decode(data, nil)
 	if err != nil {
 		return nil, err
 	}
 	t := &Table{}
-	if warning != "" {
-		t.Warnings = append(t.Warnings, warning)
-	}
-	stated, text := cutSep(text)
+	stated, text := cutSep(string(data))
 	h, err := findHeader(text, stated)
 	if err != nil {
 		return nil, err

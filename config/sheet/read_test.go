@@ -1,7 +1,6 @@
 package sheet
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -10,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/text/encoding"
 	"golang.org/x/text/encoding/charmap"
+	"golang.org/x/text/encoding/japanese"
 	"golang.org/x/text/encoding/unicode"
 
 	"nodenet/config/usertext"
@@ -94,12 +94,11 @@ func TestEveryWayToSave(t *testing.T) {
 		"TV|001b.213c.4d5f||\n"
 	want := []string{"name=Jürgen’s PC mac=00:1b:21:3c:4d:5e ip=192.168.1.5 note=27\" screen; 5 €,\nfirst floor",
 		"name=TV mac=00:1b:21:3c:4d:5f"}
-	for name, enc := range map[string]encoding.Encoding{
-		"UTF-8":        unicode.UTF8,
-		"UTF-8, BOM":   unicode.UTF8BOM,
-		"Windows-1252": charmap.Windows1252,
-		"UTF-16LE":     unicode.UTF16(unicode.LittleEndian, unicode.UseBOM),
-		"UTF-16BE":     unicode.UTF16(unicode.BigEndian, unicode.UseBOM),
+	for _, enc := range map[string]encoding.Encoding{
+		"UTF-8":      unicode.UTF8,
+		"UTF-8, BOM": unicode.UTF8BOM,
+		"UTF-16LE":   unicode.UTF16(unicode.LittleEndian, unicode.UseBOM),
+		"UTF-16BE":   unicode.UTF16(unicode.BigEndian, unicode.UseBOM),
 	} {
 		for _, delimiter := range []string{",", ";", "\t"} {
 			for _, end := range []string{"\n", "\r\n", "\r"} {
@@ -111,9 +110,6 @@ func TestEveryWayToSave(t *testing.T) {
 					got := mustRead(t, saved)
 					if diff := cmp.Diff(want, describe(got)); diff != "" {
 						t.Errorf("%q:\n%s", saved, diff)
-					}
-					if warned := strings.Contains(fmt.Sprint(got.Warnings), "1252"); warned != (name == "Windows-1252") {
-						t.Errorf("%q: warnings %q", saved, got.Warnings)
 					}
 					if line := HeaderLine([]byte(saved)); line != 1+strings.Count(above, "\n") {
 						t.Errorf("%q: header on line %d", saved, line)
@@ -178,8 +174,8 @@ var refused = map[string]string{
 	"IP,Static\n10.0.0.3,maybe\n":           "neither yes nor no",
 	"IP,Name\n10.0.0.3,\x1b[2J\n":           "control character U+001B",
 	"IP,Name\n10.0.0.3,ü\n10.0.0.4,\xfc\n":  "line 3: byte 0xFC is not UTF-8",
-	"I\x00P\x00,\x00N\x00":                  "UTF-16LE: save it as plain text in UTF-8",
-	"\xff\xfeI\x00P":                        "ends inside a character",
+	"I\x00P\x00,\x00N\x00":                  "UTF-16 without a byte-order mark",
+	"\xff\xfeI\x00P":                        "line 1: a character is cut off",
 	"PK\x03\x04xl/workbook.xml":             "save it as CSV",
 	"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1":      "save it as CSV",
 	"IP\n" + strings.Repeat("x\n", 12):      "\nand 2 more",
@@ -233,4 +229,37 @@ func FuzzRead(f *testing.F) {
 			}
 		}
 	})
+}
+
+// Bytes do not tell one 8-bit encoding from another, so only a named one is read.
+func TestNamedEncoding(t *testing.T) {
+	for name, enc := range map[string]encoding.Encoding{
+		"Jürgen’s PC": charmap.Windows1252,
+		"Принтер":     charmap.Windows1251,
+		"表計算プリンター":    japanese.ShiftJIS,
+	} {
+		table := "Name;IP address\r\nTV;192.168.1.4\r\n" + name + ";192.168.1.5\r\n"
+		saved, err := enc.NewEncoder().Bytes([]byte(table))
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = Read(saved)
+		if err == nil || !strings.HasPrefix(err.Error(), "line 3: byte 0x") || !strings.Contains(err.Error(), "--encoding") {
+			t.Errorf("%s without its encoding: %v", name, err)
+		}
+		// A byte-order mark overrides the name.
+		for _, file := range [][]byte{saved, []byte(usertext.Mark + table)} {
+			text, err := Decode(file, enc)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got := mustRead(t, string(text)).Rows[1].Name; got != name {
+				t.Errorf("got %q, want %q", got, name)
+			}
+		}
+	}
+	_, err := Decode([]byte("Name\n\x81\n"), japanese.ShiftJIS)
+	if err == nil || !strings.HasPrefix(err.Error(), "line 2: a character is cut off") {
+		t.Errorf("half a character: %v", err)
+	}
 }

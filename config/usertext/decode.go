@@ -2,69 +2,79 @@ package usertext
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"unicode"
 	"unicode/utf8"
+
+	"golang.org/x/text/encoding"
+	textunicode "golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
 // Mark is the byte-order mark of UTF-8.
 const Mark = "\ufeff"
 
-// signatures are the first bytes of files that are not UTF-8. UTF-32LE begins like UTF-16LE, so it comes first.
-var signatures = []struct{ prefix, what string }{
-	{"\xff\xfe\x00\x00", "UTF-32LE"},
-	{"\x00\x00\xfe\xff", "UTF-32BE"},
-	{"\xff\xfe", "UTF-16LE"},
-	{"\xfe\xff", "UTF-16BE"},
-	{"\x1f\x8b", "gzip"},
-	{"PK\x03\x04", "ZIP (or a word processor's format)"},
-	{`{\rtf`, "RTF"},
+// formats are the first bytes of files that are not plain text.
+var formats = map[string]string{
+	"\x1f\x8b":   "gzip",
+	"PK\x03\x04": "ZIP (or a word processor's format)",
+	`{\rtf`:      "RTF",
 }
 
-// zeros says which of the first bytes are zero when ASCII is saved in a wider encoding without a mark.
-var zeros = map[string]string{"x000x000": "UTF-32LE", "000x000x": "UTF-32BE", "x0x0x0x0": "UTF-16LE",
-	"0x0x0x0x": "UTF-16BE"}
-
-// foreign returns the name of the encoding or format of a file that is not UTF-8 as a whole, or "".
-func foreign(data []byte) string {
-	for _, s := range signatures {
-		if bytes.HasPrefix(data, []byte(s.prefix)) {
-			return s.what
-		}
-	}
-	shape := []byte("00000000")
-	if len(data) < len(shape) {
-		return ""
-	}
-	for i := range shape {
-		if data[i] != 0 {
-			shape[i] = 'x'
-		}
-	}
-	return zeros[string(shape)]
+// toUTF8 converts from the encoding that a byte-order mark states, and drops the mark. Text without a mark is in the
+// kind's encoding.
+func (k Kind) toUTF8() transform.Transformer {
+	return textunicode.BOMOverride(cmp.Or(k.encoding, encoding.Nop).NewDecoder())
 }
+
+// UTF8 returns a reader that converts r as Decode does, for a caller that decodes a long text in parts.
+func (k Kind) UTF8(r io.Reader) io.Reader { return transform.NewReader(r, k.toUTF8()) }
 
 // Decode makes a Text of a file's bytes. It does not change them, but the Text may share them.
 func (k Kind) Decode(data []byte) (Text, error) {
 	if err := k.fits(int64(len(data))); err != nil {
 		return Text{}, err
 	}
-	if what := foreign(data); what != "" {
-		return Text{}, Refusal("it is saved as " + what + ": save it as plain text in UTF-8")
+	for prefix, format := range formats {
+		if bytes.HasPrefix(data, []byte(prefix)) {
+			return Text{}, Refusal("it is saved as " + format + ": save it as plain text in UTF-8")
+		}
 	}
-	data = bytes.TrimPrefix(data, []byte(Mark))
-	if !slices.ContainsFunc(data, func(c byte) bool { return c >= utf8.RuneSelf || c == '\r' || c == 0 || c == ctrlZ }) {
+	if k.encoding == nil && !slices.ContainsFunc(data, needsDecoding) {
 		return Text{Bytes: data}, nil
 	}
-	d := decoder{Kind: k, line: 1, quoted: k.quotes == allQuoted, out: Text{Bytes: make([]byte, 0, len(data))}}
-	for data = bytes.TrimSuffix(data, []byte{ctrlZ}); len(data) > 0; {
-		data = data[d.step(data):]
+
+	text, _, err := transform.Bytes(k.toUTF8(), data)
+	if err != nil {
+		return Text{}, fmt.Errorf("decode the text: %w", err)
+	}
+	// No line of such a file is usable. Skipping them all would replace its last good version by nothing.
+	if bytes.Contains(text, []byte("\x00\n\x00")) {
+		return Text{}, Refusal("it has " + nulBytes)
+	}
+
+	d := decoder{Kind: k, line: 1, quoted: k.quotes == allQuoted, out: Text{Bytes: make([]byte, 0, len(text))}}
+	d.lossy = bytes.Count(text, replacement) > bytes.Count(data, replacement)
+	for text = bytes.TrimSuffix(text, []byte{ctrlZ}); len(text) > 0; {
+		text = text[d.step(text):]
 	}
 	d.endLine()
+	if k.imported && d.undecoded.Count > 0 {
+		return Text{}, Refusal(d.undecoded.Err().Error())
+	}
 	return d.out, nil
 }
+
+func needsDecoding(c byte) bool { return c >= utf8.RuneSelf || c == '\r' || c == 0 || c == ctrlZ }
+
+// replacement is what a conversion puts in the place of invalid bytes.
+var replacement = []byte(string(utf8.RuneError))
+
+const nulBytes = "NUL bytes, as in a damaged file, UTF-32, or UTF-16 without a byte-order mark: save the file as UTF-8"
 
 // ctrlZ is what `copy a+b` of Windows puts at the end of a text.
 const ctrlZ = 0x1a
@@ -74,6 +84,9 @@ type decoder struct {
 	Kind
 	out  Text
 	line int
+
+	lossy     bool  // the conversion has replaced invalid bytes
+	undecoded Flaws // the first line that is not text in the file's encoding
 
 	inComment, inWord bool
 	quoted, escaped   bool
@@ -99,13 +112,13 @@ func (d *decoder) step(data []byte) int {
 	keep := data[:n]
 	switch {
 	case d.inComment: // may be in any encoding
-	case r == utf8.RuneError && n == 1:
+	case r == utf8.RuneError && (n == 1 || d.lossy):
 		d.inWord, d.escaped = true, false
 		if !d.out.Flaws.has(d.line) {
-			d.out.Flaws.Add(d.line, "%s: save the file as UTF-8", notUTF8(data[0]))
+			d.invalid(keep)
 		}
 	case r == 0:
-		d.out.Flaws.Add(d.line, "a NUL byte, as in UTF-16 or a damaged file: save the file as UTF-8")
+		d.out.Flaws.Add(d.line, nulBytes)
 	case d.quoted:
 		d.inQuotes(r)
 	case isInvisible(r):
@@ -161,9 +174,25 @@ func (d *decoder) curlyQuote(r rune) {
 	d.out.Flaws.Add(d.line, "typographic quote %c (%U): %s", r, r, fix)
 }
 
+// invalid notes a byte that is not UTF-8, or the replacement of bytes that could not be converted.
+func (d *decoder) invalid(char []byte) {
+	cause := "a character is cut off, or not valid in the file's encoding"
+	if len(char) == 1 {
+		cause = notUTF8(char[0])
+	}
+	remedy := "save the file as UTF-8"
+	if d.imported {
+		remedy += ", or name its encoding, as in --encoding windows-1252"
+	}
+	d.out.Flaws.Add(d.line, "%s: %s", cause, remedy)
+	if d.undecoded.Count == 0 {
+		d.undecoded.Add(d.line, "%s: %s", cause, remedy)
+	}
+}
+
 // notUTF8 describes a byte that is not UTF-8. Bytes do not tell one 8-bit encoding from another.
 func notUTF8(c byte) string {
-	return fmt.Sprintf("byte 0x%02X is not UTF-8, but probably Latin-1 or Windows-1252", c)
+	return fmt.Sprintf("byte 0x%02X is not UTF-8, but of an 8-bit encoding such as Latin-1", c)
 }
 
 // NeedsQuotes reports whether a character is changed or doubted outside of quotes, or ends a word.

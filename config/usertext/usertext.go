@@ -1,5 +1,5 @@
-// Package usertext reads the text files and values that users supply. It reads UTF-8, with or without a byte-order
-// mark and with any line ends, and refuses other encodings by name. docs/reference/files.md lists the files and the rules.
+// Package usertext reads the text files and values that users supply. It reads UTF-8, and UTF-16 with a byte-order
+// mark, with any line ends. docs/reference/files.md lists the files and the rules.
 package usertext
 
 import (
@@ -8,6 +8,8 @@ import (
 	"io"
 	"io/fs"
 	"os"
+
+	"golang.org/x/text/encoding"
 )
 
 // Kind is a kind of file: its size limit, and enough of its syntax to tell words from comments and quoted text.
@@ -17,6 +19,15 @@ type Kind struct {
 
 	comment string // each of these characters begins a comment, up to the end of the line
 	quotes  quoting
+
+	imported bool              // read by a command that takes --encoding, so invalid bytes refuse the file
+	encoding encoding.Encoding // of a file without a byte-order mark; nil: UTF-8
+}
+
+// In returns the kind for files that are in e unless a byte-order mark says otherwise. nil stands for UTF-8.
+func (k Kind) In(e encoding.Encoding) Kind {
+	k.encoding = e
+	return k
 }
 
 // quoting says where a " begins text that is kept as it is.
@@ -45,7 +56,8 @@ var (
 	PEM        = Kind{Name: "PEM file", Limit: 16 * miB}
 	JSON       = Kind{Name: "JSON file", Limit: 1 * miB, quotes: anyQuotes}
 	Settings   = Kind{Name: "file of settings", Limit: 1 * miB, comment: "#", quotes: anyQuotes} // TOML, units, sysctls
-	Leases     = Kind{Name: "file of a DHCP server", Limit: 64 * miB, comment: "#", quotes: anyQuotes}
+	Leases     = Kind{Name: "file of a DHCP server", Limit: 64 * miB, comment: "#", quotes: anyQuotes, imported: true}
+	Sheet      = Kind{Name: "CSV file", Limit: 8 * miB, quotes: allQuoted, imported: true} // its cells are free text
 	Secret     = Kind{Name: "secret", Limit: 64 * kiB}
 	TSIGKeys   = Kind{Name: "key file", Limit: 1 * miB, comment: "#"}
 	Token      = Kind{Name: "token", Limit: 64 * kiB}
@@ -73,7 +85,7 @@ func Strict(t Text, err error) ([]byte, error) {
 	return t.Bytes, nil
 }
 
-// Refusal is the error for a file that is too long or in another encoding.
+// Refusal is the error for a file that is too long, or not text that can be decoded.
 type Refusal string
 
 func (r Refusal) Error() string { return string(r) }

@@ -42,8 +42,8 @@ func keaCurrent(path string) string {
 func hasKeaHeader(path string) (has bool) {
 	if isRegular(path) { // a pipe can be read only once
 		err := (&file{path: path}).open(func(content io.Reader) error {
-			head, err := io.ReadAll(io.LimitReader(content, int64(len(usertext.Mark+keaHeader))))
-			has = strings.HasPrefix(strings.TrimPrefix(string(head), usertext.Mark), keaHeader)
+			head, err := io.ReadAll(io.LimitReader(usertext.Leases.UTF8(content), int64(len(keaHeader))))
+			has = string(head) == keaHeader
 			return err
 		})
 		return has || err != nil // reading it reports the error

@@ -20,6 +20,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/text/encoding"
+
 	"nodenet/api"
 	"nodenet/config/usertext"
 	"nodenet/spec"
@@ -41,9 +43,10 @@ type file struct {
 	path    string // on disk; empty: it is read from content
 	content io.Reader
 	written time.Time
-	bundled bool // found in Pi-hole's directory or archive
-	partial bool // one of several lease files of Kea, so it may be empty
-	depth   int  // of includes
+	bundled bool          // found in Pi-hole's directory or archive
+	partial bool          // one of several lease files of Kea, so it may be empty
+	depth   int           // of includes
+	kind    usertext.Kind // has the encoding; set when the file is read
 	text    string
 }
 
@@ -82,20 +85,24 @@ func (f *file) include(path string) (*file, error) {
 	if !filepath.IsAbs(path) {
 		path = filepath.Join(dir, path)
 	}
-	t, err := usertext.Leases.ReadFile(path)
+	t, err := f.kind.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		path = filepath.Join(dir, filepath.Base(path))
-		t, err = usertext.Leases.ReadFile(path)
+		t, err = f.kind.ReadFile(path)
 	}
-	if err != nil {
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
 		return nil, fmt.Errorf("%s: include: %w: copy that file too", f.name, err)
+	case err != nil:
+		return nil, fmt.Errorf("%s: include: %w", f.name, err)
 	}
-	return &file{name: path, text: string(t.Bytes), depth: f.depth + 1}, nil
+	return &file{name: path, text: string(t.Bytes), depth: f.depth + 1, kind: f.kind}, nil
 }
 
 // reader collects the entries of several files.
 type reader struct {
 	Content
+	kind       usertext.Kind
 	seen       map[string]bool // absolute paths
 	understood int             // grows with each entry or setting that is recognized, imported or not
 
@@ -117,11 +124,12 @@ type reader struct {
 }
 
 // Read reads files, directories of Pi-hole and Teleporter archives. It fails at the first line that is malformed,
-// and for a file in which it recognizes nothing.
-func Read(paths []string, stdin io.Reader) (Content, error) {
+// and for a file in which it recognizes nothing. e is the encoding of text without a byte-order mark; nil stands for
+// UTF-8.
+func Read(paths []string, stdin io.Reader, e encoding.Encoding) (Content, error) {
 	r := reader{seen: map[string]bool{}, journal: map[netip.Addr]int{}, shared: map[int][]string{},
 		dynamicHosts: map[string]*dhcpdHost{}, upstreams: map[string]*spec.DNSUpstream{}, subtrees: map[string]bool{},
-		macsByName: map[string][]string{}}
+		macsByName: map[string][]string{}, kind: usertext.Leases.In(e)}
 	for _, path := range paths {
 		var err error
 		switch current := keaCurrent(path); {
@@ -174,7 +182,8 @@ func (r *reader) read(f *file) error {
 		if err != nil {
 			return fmt.Errorf("read %s: %w", f.name, err)
 		}
-		t, err := usertext.Leases.Decode(data)
+		f.kind = r.kind
+		t, err := f.kind.Decode(data)
 		if err != nil {
 			return cmp.Or(refuseSheet(f, data), fmt.Errorf("read %s: %w", f.name, err))
 		}

@@ -1,6 +1,7 @@
 package leasefile
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -10,6 +11,9 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"golang.org/x/text/encoding"
+	"golang.org/x/text/encoding/charmap"
+	"golang.org/x/text/encoding/unicode"
 
 	"nodenet/api"
 )
@@ -72,7 +76,7 @@ kea-dhcp4.conf: 192.168.1.0/24 reservation 3 192.168.1.23 6d61726a6f726965
 kea-dhcp4.conf: 192.168.1.0/24 reservation 4 192.168.1.24 skip: it has neither hw-address nor client-id
 kea-dhcp4.conf: 192.168.2.0/24 reservation 1 192.168.2.9 52:54:00:aa:00:0b`,
 	} {
-		c, err := Read(strings.Fields(files), nil)
+		c, err := Read(strings.Fields(files), nil, nil)
 		if diff := cmp.Diff(strings.Split(want, "\n"), lines(c)); err != nil || diff != "" {
 			t.Errorf("%s: %v\n%s", files, err, diff)
 		}
@@ -94,7 +98,7 @@ var texts = map[string]string{
 	"0 52:54:00:aa:00:0g 10.0.0.3 * *\n":                `input:1: "52:54:00:aa:00:0g" is not a MAC`,
 	"dhcp-host=52:54:00:aa:00:03,10.0.0.300\n":          `input:1: "10.0.0.300" is not an address`,
 	"lease 10.0.0.3 {\n":                                "input:1: this statement has no end",
-	"\xff\xfe0\x00 \x00":                                "UTF-16",
+	"# B\xfcro\n10.0.0.3 b\xfcro\n":                     "line 2: byte 0xFC is not UTF-8",
 	"[dhcp]\nhosts = [\n\"a\" \"b\"]\n":                 "line 3",
 	"{\n/*\n*/ \"Dhcp4\": ]\n}":                         "input:3: not a configuration of Kea",
 	`{"Dhcp6": {}}`:                                     `no "Dhcp4" in it`,
@@ -111,7 +115,7 @@ var texts = map[string]string{
 
 func TestTexts(t *testing.T) {
 	for text, want := range texts {
-		c, err := Read([]string{Stdin}, strings.NewReader(text))
+		c, err := Read([]string{Stdin}, strings.NewReader(text), nil)
 		if got := fmt.Sprint(lines(c), err); !strings.Contains(got, want) {
 			t.Errorf("%q: %s, want %s", text, got, want)
 		}
@@ -127,7 +131,7 @@ func TestLeaseOfRouterWithoutClock(t *testing.T) {
 	if err := os.Chtimes(path, written, written); err != nil {
 		t.Fatal(err)
 	}
-	if c, err := Read([]string{path}, nil); err != nil || c.Leases[0].Expires != 1798456600 {
+	if c, err := Read([]string{path}, nil, nil); err != nil || c.Leases[0].Expires != 1798456600 {
 		t.Errorf("%v, %v", lines(c), err)
 	}
 }
@@ -138,7 +142,7 @@ func TestIncludes(t *testing.T) {
 		if err := os.WriteFile("kea.conf", []byte(`{"Dhcp4": <?include "`+included+`"?> }`), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := Read([]string{"kea.conf"}, nil); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := Read([]string{"kea.conf"}, nil, nil); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %s", included, err, want)
 		}
 	}
@@ -164,7 +168,7 @@ func FuzzRead(f *testing.F) {
 		if strings.Contains(strings.ToLower(text), "include") { // it would read files of this machine
 			return
 		}
-		c, err := Read([]string{Stdin}, strings.NewReader(text))
+		c, err := Read([]string{Stdin}, strings.NewReader(text), nil)
 		if report(c, err) == "\n" && !isArchive(text) {
 			t.Error("neither an entry nor a message")
 		}
@@ -174,4 +178,36 @@ func FuzzRead(f *testing.F) {
 			}
 		}
 	})
+}
+
+// The encoding applies to included files too, and a byte-order mark overrides it.
+func TestEncodings(t *testing.T) {
+	t.Chdir(t.TempDir())
+	const host = `host tv { hardware ethernet 52:54:00:aa:00:03; fixed-address 10.0.0.3; option host-name "тв"; }`
+	read := func(saved, named encoding.Encoding) string {
+		data, err := saved.NewEncoder().Bytes([]byte(host + "\r\n"))
+		err = errors.Join(err, os.WriteFile("hosts.conf", data, 0o600))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return report(Read([]string{Stdin}, strings.NewReader(`include "hosts.conf";`), named))
+	}
+	want := read(unicode.UTF8, nil)
+	if !strings.Contains(want, "10.0.0.3") {
+		t.Fatalf("UTF-8: %s", want)
+	}
+	utf16 := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM)
+	for name, got := range map[string]string{
+		"UTF-16":               read(utf16, nil),
+		"UTF-16, another name": read(utf16, charmap.Windows1251),
+		"Windows-1251":         read(charmap.Windows1251, charmap.Windows1251),
+	} {
+		if got != want {
+			t.Errorf("%s: got %s, want %s", name, got, want)
+		}
+	}
+	got := read(charmap.Windows1251, nil)
+	if !strings.Contains(got, "hosts.conf: line 1: byte 0xF2") || strings.Contains(got, "copy that file") {
+		t.Errorf("Windows-1251 without its name: %s", got)
+	}
 }

@@ -39,7 +39,7 @@ func TestPihole4(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	c, err := Read([]string{dir}, nil)
+	c, err := Read([]string{dir}, nil, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

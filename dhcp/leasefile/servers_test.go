@@ -46,7 +46,7 @@ func report(c Content, err error) string {
 	return strings.Join(out, "\n") + "\n"
 }
 
-func readAll(paths string) string { return report(Read(strings.Fields(paths), nil)) }
+func readAll(paths string) string { return report(Read(strings.Fields(paths), nil, nil)) }
 
 // inCopy changes to a copy of testdata, in which Pi-hole 6 has its database.
 func inCopy(t *testing.T) {
@@ -94,11 +94,11 @@ func TestTeleporter(t *testing.T) {
 			t.Errorf("%s unpacked:\n%s", root, diff)
 		}
 		for i, data := range archives(t, root) {
-			if diff := cmp.Diff(want, report(Read([]string{Stdin}, bytes.NewReader(data)))); diff != "" {
+			if diff := cmp.Diff(want, report(Read([]string{Stdin}, bytes.NewReader(data), nil))); diff != "" {
 				t.Errorf("%s, archive %d:\n%s", root, i, diff)
 			}
 			for n := 512; n < len(data)-1024; n += 512 {
-				if got := report(Read([]string{Stdin}, bytes.NewReader(data[:n]))); !strings.Contains(got, "not a usable") {
+				if got := report(Read([]string{Stdin}, bytes.NewReader(data[:n]), nil)); !strings.Contains(got, "not a usable") {
 					t.Fatalf("%s, %d bytes of archive %d: %s", root, n, i, got)
 				}
 			}
@@ -140,7 +140,7 @@ func TestGroupMembersGetTheirMACs(t *testing.T) {
 		"2:0:0:0:0:*,tv":    "tv",
 		"2:0:0:0:0:6,radio": "tv",
 	} {
-		got := report(Read([]string{"pihole6", Stdin}, strings.NewReader("dhcp-host="+host)))
+		got := report(Read([]string{"pihole6", Stdin}, strings.NewReader("dhcp-host="+host), nil))
 		if !strings.Contains(got, "{tv ["+want+"] false ") {
 			t.Errorf("%s: want the members %s in\n%s", host, want, got)
 		}
@@ -175,7 +175,7 @@ func TestKeaLeaseFileNames(t *testing.T) {
 				all = append(all, name+suffix)
 			}
 			for _, paths := range append(slices.Collect(slices.Chunk(all, 1)), all) {
-				c, err := Read(paths, nil)
+				c, err := Read(paths, nil, nil)
 				var got []string
 				for _, l := range c.Leases {
 					got = append(got, l.Hostname)
@@ -255,14 +255,14 @@ var reports = []struct{ text, want string }{
 
 func TestReports(t *testing.T) {
 	for _, tc := range reports {
-		if got := report(Read([]string{Stdin}, strings.NewReader(tc.text))); !strings.Contains(got, tc.want) {
+		if got := report(Read([]string{Stdin}, strings.NewReader(tc.text), nil)); !strings.Contains(got, tc.want) {
 			t.Errorf("%q: %s, want %s", tc.text, got, tc.want)
 		}
 	}
 }
 
 func TestBlocklistIsNoRules(t *testing.T) {
-	c, err := Read([]string{Stdin}, strings.NewReader(strings.Repeat("address=/a.example/\n", 1001)+"10.0.0.3 nas"))
+	c, err := Read([]string{Stdin}, strings.NewReader(strings.Repeat("address=/a.example/\n", 1001)+"10.0.0.3 nas"), nil)
 	if got := report(c, err); len(c.Settings) != 1 || !strings.Contains(got, "1001 blocked names: too many") {
 		t.Error(got)
 	}

@@ -37,7 +37,7 @@ func TestSpreadsheetsAreRefused(t *testing.T) {
 		"PK\x03\x04xl/workbook.xml",
 		"\xd0\xcf\x11\xe0\xa1\xb1\x1a\xe1",
 	} {
-		c, err := Read([]string{Stdin}, strings.NewReader(text))
+		c, err := Read([]string{Stdin}, strings.NewReader(text), nil)
 		check(text, c, err)
 	}
 	files, err := filepath.Glob("../../config/sheet/testdata/*.csv")
@@ -45,7 +45,7 @@ func TestSpreadsheetsAreRefused(t *testing.T) {
 		t.Fatalf("no files of NetBox and phpIPAM: %v", err)
 	}
 	for _, file := range files {
-		c, err := Read([]string{file}, nil)
+		c, err := Read([]string{file}, nil, nil)
 		check(file, c, err)
 	}
 }
@@ -65,7 +65,7 @@ func TestHostsFilesAreNoSpreadsheets(t *testing.T) {
 		"10.0.0.9\thost\tmac\n52:54:00:aa:00:03\t10.0.0.3\n",
 		"10.0.0.9 52-54-00-aa-00-09\n52:54:00:aa:00:03 10.0.0.3\n",
 	} {
-		c, err := Read([]string{Stdin}, strings.NewReader(text))
+		c, err := Read([]string{Stdin}, strings.NewReader(text), nil)
 		if err != nil || !strings.Contains(fmt.Sprint(lines(c)), want) {
 			t.Errorf("%q: %v, %v", text, lines(c), err)
 		}

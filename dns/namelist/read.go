@@ -53,7 +53,7 @@ func Read(r io.Reader, f Format) (*Table, error) { return read(r, f, usertext.Bl
 func read(r io.Reader, f Format, limit int64) (*Table, error) {
 	p := parser{table: new(Table), disabled: map[entry]bool{}, format: f}
 	limited := &io.LimitedReader{R: r, N: limit + 1}
-	in := bufio.NewScanner(limited)
+	in := bufio.NewScanner(usertext.Blocklist.UTF8(limited))
 	in.Buffer(make([]byte, 64<<10), maxLine)
 	in.Split(wholeLines)
 	for in.Scan() {

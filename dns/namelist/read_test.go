@@ -123,7 +123,7 @@ func TestRefused(t *testing.T) {
 		"root:secret:0:0\n":            "it has no usable entry: 1 line skipped (line 1: not a domain name)",
 		"\n<h1>\na.test\n</h1>":        "it is an HTML page, not a list",
 		"a.test\n<HTML>":               "it is an HTML page, not a list",
-		"\xff\xfea\x00":                "it is saved as UTF-16LE: save it as plain text in UTF-8",
+		"a\x00\n\x00b\x00\n\x00":       "it has NUL bytes, as in a damaged file, UTF-32, or UTF-16 without a byte-order mark: save the file as UTF-8",
 		strings.Repeat("a", maxLine+1): "line 1 is longer than the limit of 1 MiB",
 	} {
 		if _, err := Read(strings.NewReader(text), Format{}); fmt.Sprint(err) != want {

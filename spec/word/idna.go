@@ -22,7 +22,7 @@ func Punycode(name string) (string, error) {
 		return name, nil
 	}
 	if !utf8.ValidString(name) {
-		return name, fmt.Errorf("%q: not UTF-8, but probably Latin-1 or Windows-1252, write it in UTF-8", name)
+		return name, fmt.Errorf("%q: not UTF-8, but in an 8-bit encoding such as Latin-1, write it in UTF-8", name)
 	}
 	labels := strings.Split(name, ".")
 	for i, l := range labels {

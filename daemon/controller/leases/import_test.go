@@ -59,7 +59,7 @@ network office 192.168.1.0/24 {
 // request reads lines of dnsmasq, in which M1 is a MAC and @20 an address.
 func (m *migration) request(lines ...string) api.LeaseImport {
 	m.t.Helper()
-	c, err := leasefile.Read([]string{leasefile.Stdin}, strings.NewReader(m.times.Replace(strings.Join(lines, "\n"))))
+	c, err := leasefile.Read([]string{leasefile.Stdin}, strings.NewReader(m.times.Replace(strings.Join(lines, "\n"))), nil)
 	if err != nil {
 		m.t.Fatal(err)
 	}

@@ -120,6 +120,8 @@ func whyInvalid(text string, syntax error) error {
 		return err
 	case json.Valid([]byte(text)):
 		return syntax
+	case json.Valid(t.Bytes) && strings.ContainsRune(text, 0):
+		return errors.New("it is saved as UTF-16, which nodenet does not edit: save it as UTF-8")
 	case json.Valid(t.Bytes):
 		return errors.New("it has non-breaking spaces or invisible characters: type the spaces again")
 	}

@@ -15,7 +15,7 @@ func TestDaemonJSONAsSaved(t *testing.T) {
 		t.Errorf("undone: %q, %v", got, err)
 	}
 	for text, cause := range map[string]string{
-		"\xff\xfe{\x00}\x00":      "UTF-16LE",
+		"\xff\xfe{\x00}\x00":      "UTF-16",
 		"{“debug”: true}":         "typographic quote",
 		"{\u00a0\"debug\": true}": "non-breaking",
 	} {

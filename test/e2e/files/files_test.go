@@ -66,12 +66,12 @@ var ways = []way{
 	}},
 	{"Latin-1 word", inWord("\xe9%s"), "Latin-1"},
 	{"smart quotes", inWord("“%s”"), "typographic quote"},
-	{"UTF-16LE", wide(16, binary.LittleEndian, usertext.Mark), "UTF-16LE"},
-	{"UTF-16BE", wide(16, binary.BigEndian, usertext.Mark), "UTF-16BE"},
-	{"UTF-16LE without a mark", wide(16, binary.LittleEndian, ""), "UTF-16LE"},
-	{"UTF-16BE without a mark", wide(16, binary.BigEndian, ""), "UTF-16BE"},
-	{"UTF-32LE", wide(32, binary.LittleEndian, usertext.Mark), "UTF-32LE"},
-	{"UTF-32BE", wide(32, binary.BigEndian, usertext.Mark), "UTF-32BE"},
+	{name: "UTF-16LE", save: wide(16, binary.LittleEndian, usertext.Mark)},
+	{name: "UTF-16BE", save: wide(16, binary.BigEndian, usertext.Mark)},
+	{"UTF-16LE without a mark", wide(16, binary.LittleEndian, ""), "UTF-16 without"},
+	{"UTF-16BE without a mark", wide(16, binary.BigEndian, ""), "UTF-16 without"},
+	{"UTF-32LE", wide(32, binary.LittleEndian, usertext.Mark), "UTF-32"},
+	{"UTF-32BE", wide(32, binary.BigEndian, usertext.Mark), "UTF-32"},
 	{"RTF", func(k kind) string { return `{\rtf1\ansi ` + k.text + "}" }, "RTF"},
 }
 

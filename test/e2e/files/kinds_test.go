@@ -181,7 +181,7 @@ func joinToken(_ *testing.T, path string) (string, error) {
 	}
 	token, err := jointoken.Parse(string(text.Bytes))
 	if err != nil {
-		return "", err
+		return "", text.Flaws.Explain(err)
 	}
 	return token.ClusterID, nil
 }

@@ -36,14 +36,16 @@ func TestSpreadsheet(t *testing.T) {
 	s.File("twice.csv", officeSheet+"TV;;192.168.1.21;;;3\r\n")
 
 	s.Want(s.Fail("node1", "nodectl lease import office.csv"), "office.csv:1: .*nodectl machine import")
-	s.Want(s.Fail("node1", "nodectl machine import twice.csv"), `line 5, column C .*line 4 has 192\.168\.1\.21 too`)
-	s.Want(s.Run("node1", "nodectl machine import office.csv --dry-run"), "read as Windows-1252", `^F +Raum +ignored`,
+	s.Want(s.Fail("node1", "nodectl machine import office.csv"), "line 2: byte 0xFC .* --encoding")
+	const imp = "nodectl machine import --encoding windows-1252 "
+	s.Want(s.Fail("node1", imp+"twice.csv"), `line 5, column C .*line 4 has 192\.168\.1\.21 too`)
+	s.Want(s.Run("node1", imp+"office.csv --dry-run"), `^F +Raum +ignored`,
 		`^2 +would add +Drucker Büro +02:00:00:00:85:11 +192\.168\.1\.20 reserved as printer`, "^2 to add")
 	s.Reject(s.Run("node1", "nodectl export"), "^machine ", "^reserve ")
 
-	s.Want(s.Run("node1", "nodectl machine import office.csv"), "^2 added")
+	s.Want(s.Run("node1", imp+"office.csv"), "^2 added")
 	s.Run("node1", "nodectl wait --converged")
-	s.Want(s.Shell("node2", "nodectl machine import - <office.csv"), "^0 added, 0 changed, 2 unchanged")
+	s.Want(s.Shell("node2", imp+"- <office.csv"), "^0 added, 0 changed, 2 unchanged")
 	s.Host("printer", "192.168.1.2")
 	s.Run(scenario.Machine, "ip -n printer link set eth0 address 02:00:00:00:85:11")
 	s.Want(s.Run(scenario.Machine, "ip netns exec printer busybox udhcpc -fnq -t 60 -T 1 -i eth0 -s /bin/true"),
