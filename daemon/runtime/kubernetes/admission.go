@@ -14,12 +14,7 @@ import (
 // admission keeps a Service from taking what nodenet's own objects have.
 type admission struct {
 	*writer
-	sn    *state.Snapshot
-	v     *state.View
-	svc   *kubeapi.Service
-	s     *spec.Service
-	held  *spec.Service // its record so far; nil: it has none
-	found *problems
+	*candidate
 
 	balancerRecord *state.Balancer // its next one; nil: it is no LoadBalancer
 }
@@ -203,7 +198,9 @@ func (a *admission) admitAddresses() {
 		return true
 	}
 	var others []netip.Addr
-	for _, addr := range a.balancerAddresses() {
+	var served []netip.Addr
+	served, a.balancerRecord = allocateFor(a.candidate, a, a.outbox)
+	for _, addr := range served {
 		if !a.pool.contains(addr) && !a.keepsARP(addr) {
 			others = append(others, addr)
 		} else if add(addr, a.fixPoolAddr(addr, "ask for another")) && isOnLAN(a.v, addr) {
@@ -233,20 +230,6 @@ func (a *admission) admitAddresses() {
 			add(addr, "choose another")
 		}
 	}
-}
-
-// keepsARP reports whether an address stays announced outside the pool, which a typo may have emptied.
-func (a *admission) keepsARP(addr netip.Addr) bool {
-	return a.pool.invalid && a.held != nil && a.held.Announce && slices.Contains(a.held.Addresses, addr)
-}
-
-func isOnLAN(v *state.View, addr netip.Addr) bool {
-	for i := range v.Nodes {
-		if v.Nodes[i].LANOf(addr).IsValid() {
-			return true
-		}
-	}
-	return false
 }
 
 // addressRival names what has an external address; empty: nothing has. always means that it wins even if it came later.
@@ -291,12 +274,6 @@ func (a *admission) machineAt(addr netip.Addr) string {
 		return "a backend of nodenet's service " + s.FullName()
 	}
 	return ""
-}
-
-// nodeAt returns the node that has an address, or nil.
-func (a *admission) nodeAt(addr netip.Addr) *state.NodeView {
-	n, _ := a.sn.HostAt(addr)
-	return n
 }
 
 // isLentTo reports whether a node has an address only on behalf of the Service. kube-vip adds the addresses in statuses

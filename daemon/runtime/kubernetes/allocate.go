@@ -68,7 +68,7 @@ func (b *balancer) whyNotAsked(addr netip.Addr) string {
 
 // whyTaken returns what keeps the Service from an address of a pool; empty: nothing does.
 func (b *balancer) whyTaken(addr netip.Addr) string {
-	for _, other := range b.otherUsers(b.svc, addr) {
+	for _, other := range b.pool.otherUsers(b.svc, addr) {
 		if why := whyNotShare(b.svc, other); why != "" {
 			return "the Service " + other.Key() + " has it, and " + why
 		}
@@ -135,7 +135,7 @@ func (b *balancer) portWinner(addr netip.Addr) *kubeapi.Service {
 		return ok && slices.Contains(s.Addresses, addr) &&
 			slices.ContainsFunc(s.Ports, func(p spec.ServicePort) bool { return hasPort(rival, p.Protocol, p.Port) })
 	}
-	for _, other := range b.otherUsers(b.svc, addr) {
+	for _, other := range b.pool.otherUsers(b.svc, addr) {
 		if commonPort(b.svc, other) == "" || !slices.Contains(b.pool.holders[addr], other) {
 			continue
 		}
@@ -159,7 +159,7 @@ func (b *balancer) maySharePorts(addr netip.Addr) bool {
 			addr, winner.Key(), commonPort(b.svc, winner)), "change the port, or ask for another address")
 		return false
 	}
-	for _, other := range b.otherUsers(b.svc, addr) {
+	for _, other := range b.pool.otherUsers(b.svc, addr) {
 		if commonPort(b.svc, other) != "" {
 			continue // that one is refused
 		}

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"nodenet/config"
 	"nodenet/daemon/runtime/kubernetes/kubeapi"
 	"nodenet/internal/state"
 	"nodenet/spec"
@@ -28,7 +29,7 @@ func judge(pairs ...string) *translation {
 	ing.Spec.Rules[0].Host = "a.example.com"
 	backend := kubeapi.IngressBackend{Service: &kubeapi.ServiceBackend{Name: "web"}}
 	ing.Spec.Rules[0].HTTP.Paths = []kubeapi.IngressPath{{Backend: backend}}
-	t := &translation{Ingress: ing, settings: settingsOf(ing, ownClass(kubeapi.Meta{})), found: new(problems),
+	t := &translation{Ingress: ing, settings: settingsOf(ing, &kubeapi.IngressClass{}), found: new(problems),
 		services: map[string]*kubeapi.Service{"apps/web": svc}}
 	t.list = t.routes()
 	return t
@@ -38,8 +39,12 @@ func judge(pairs ...string) *translation {
 func (t *translation) verdict() string {
 	var words []string
 	for _, r := range t.list {
-		text := strings.TrimPrefix(routeText(r.IngressRoute), "a.example.com")
-		words = append(words, strings.Trim(strings.TrimPrefix(text, " web.apps"), " {}"))
+		if r.Service == state.ClosedService {
+			words = append(words, "closed")
+			continue
+		}
+		text := strings.Join(strings.Fields(config.Ingress.Text(*r.IngressRoute))[2:], " ")
+		words = append(words, strings.Trim(strings.TrimPrefix(text, "web.apps"), " {}"))
 	}
 	for _, p := range *t.found {
 		words = append(words, "!"+p.Code[strings.LastIndex(p.Code, "-")+1:])
@@ -244,4 +249,39 @@ func FuzzAnnotations(f *testing.F) {
 			}
 		}
 	})
+}
+
+// The results are those that ingress-nginx documents.
+func TestRewriteTarget(t *testing.T) {
+	for _, c := range []struct{ path, target, request, want string }{
+		{"/something(/|$)(.*)", "/$2", "/something", "/"},
+		{"/something(/|$)(.*)", "/$2", "/something/new", "/new"},
+		{"/something(/|$)(.*)", "/$2", "/somethingelse", "no match"},
+		{"/v1/api/?(.*)", "/$1x", "/v1/api", "/x"},
+		{"/a/b|/c/d", "/e", "/c/d", "/e"},
+		{"/wear", "/", "/wear/shirts", "/"},
+		{"/", "/", "/as/it/is", "/as/it/is"},
+	} {
+		tr := translation{Ingress: &kubeapi.Ingress{Meta: kubeapi.Meta{Namespace: "apps",
+			Annotations: map[string]string{annotationRewrite: c.target}}}, settings: new(settings), found: new(problems)}
+		p := kubeapi.IngressPath{Path: c.path}
+		p.Backend.Service = &kubeapi.ServiceBackend{Name: "web"}
+		routes := tr.route("example.com", p, true)
+		if len(routes) != 1 {
+			t.Fatalf("%s: %v", c.path, *tr.found)
+		}
+		if got := forwardedPath(routes[0].IngressRoute, c.request); got != c.want {
+			t.Errorf("%s to %s: %s becomes %s, want %s", c.path, c.target, c.request, got, c.want)
+		}
+	}
+}
+
+func forwardedPath(r *spec.IngressRoute, path string) string {
+	if !r.Covers(path) || r.Conditional() && !regexp.MustCompile(r.MatchPath[0].Regexp).MatchString(path) {
+		return "no match"
+	}
+	for _, rule := range r.Rewrites {
+		path = regexp.MustCompile(rule.Regexp).ReplaceAllString(path, rule.To)
+	}
+	return path
 }

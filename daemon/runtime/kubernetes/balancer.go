@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"nodenet/daemon/runtime/kubernetes/kubeapi"
-	"nodenet/internal/health"
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"
@@ -20,8 +20,6 @@ import (
 
 // BalancerClass is nodenet's loadBalancerClass. It also serves LoadBalancers without a class.
 const BalancerClass = "nodenet.io/load-balancer"
-
-var addressChanged = health.Warning("kubernetes-address-changed")
 
 // How long `status` shows the change of an address.
 const (
@@ -35,9 +33,30 @@ const (
 	whyOthers    = "another controller, a user or an older nodenet wrote its status"
 )
 
+// candidate is a Service that the writer is about to store.
+type candidate struct {
+	sn    *state.Snapshot
+	v     *state.View
+	svc   *kubeapi.Service
+	s     *spec.Service // its translation
+	held  *spec.Service // its record so far; nil: it has none
+	found *problems
+	pool  *pool
+}
+
+// rivals knows what has addresses outside Kubernetes.
+type rivals interface {
+	// addressRival names what has an address; empty: nothing has. always means that it wins even if it came later.
+	addressRival(addr netip.Addr) (rival string, always bool)
+	// fixPoolAddr returns the advice for a Service that does not get an address of a pool.
+	fixPoolAddr(addr netip.Addr, otherwise string) string
+}
+
 // balancer decides on the addresses of one LoadBalancer.
 type balancer struct {
-	*admission
+	*candidate
+	rivals
+	outbox  *outbox
 	request addressRequest
 	last    state.Balancer
 	has     []netip.Addr // in its status
@@ -45,13 +64,14 @@ type balancer struct {
 	why     string       // one of them is given up
 }
 
-// balancerAddresses returns the addresses of a Service's status that nodes may serve, and allocates those that it lacks.
-func (a *admission) balancerAddresses() []netip.Addr {
+// allocateFor returns the addresses of a Service's status that nodes may serve, and allocates those that it lacks. The
+// record is nil for a Service that is no LoadBalancer.
+func allocateFor(a *candidate, r rivals, o *outbox) (served []netip.Addr, record *state.Balancer) {
 	svc := a.svc
 	if svc.Spec.Type != "LoadBalancer" {
-		return nil
+		return nil, nil
 	}
-	b := balancer{admission: a, request: requestOf(svc), has: statusAddrs(svc)}
+	b := balancer{candidate: a, rivals: r, outbox: o, request: requestOf(svc), has: statusAddrs(svc)}
 	b.last = state.Balancer{UID: svc.UID, Request: b.request.String()}
 	if last, ok := state.Lookup[state.Balancer](a.sn, mirroredID(state.KindBalancer, svc.Key())); ok && last.UID == svc.UID {
 		b.last = *last
@@ -64,15 +84,14 @@ func (a *admission) balancerAddresses() []netip.Addr {
 			"unless MetalLB still runs, create the Service again without a class")
 	}
 	b.offer(want)
-	b.record(want)
-	var served []netip.Addr
+	record = b.record(want)
 	for _, addr := range b.has {
 		if slices.Contains(want, addr) && b.maySharePorts(addr) {
 			b.checkPool(addr)
 			served = append(served, addr)
 		}
 	}
-	return served
+	return served, record
 }
 
 func (b *balancer) isOurs() bool {
@@ -243,8 +262,8 @@ func (b *balancer) offer(want []netip.Addr) {
 	})
 }
 
-// record notes the status for the next pass, and reports the addresses that have left it or are about to.
-func (b *balancer) record(want []netip.Addr) {
+// record returns the status for the next pass, and reports the addresses that have left it or are about to.
+func (b *balancer) record(want []netip.Addr) *state.Balancer {
 	now := b.last
 	now.Addrs = b.has
 	if !b.unmet {
@@ -266,9 +285,8 @@ func (b *balancer) record(want []netip.Addr) {
 	case !shown:
 		now = state.Balancer{UID: now.UID, Addrs: now.Addrs, Request: now.Request}
 	}
-	b.balancerRecord = &now
 	if len(now.Lost) == 0 {
-		return
+		return &now
 	}
 	var change problems
 	change.add(addressChanged,
@@ -276,4 +294,35 @@ func (b *balancer) record(want []netip.Addr) {
 		"update clients, DNS records and port forwards; this warning ends at "+
 			now.Until.Go().Format("2006-01-02 15:04 MST"))
 	*b.found = append(change, (*b.found)[:min(len(*b.found), maxProblems-1)]...) // no other problem may displace it
+	return &now
+}
+
+// keepsARP reports whether an address stays announced outside the pool, which a typo may have emptied.
+func (a *candidate) keepsARP(addr netip.Addr) bool {
+	return a.pool.invalid && a.held != nil && a.held.Announce && slices.Contains(a.held.Addresses, addr)
+}
+
+// isOnLAN reports whether an address is on the LAN of a node.
+func isOnLAN(v *state.View, addr netip.Addr) bool {
+	for i := range v.Nodes {
+		if v.Nodes[i].LANOf(addr).IsValid() {
+			return true
+		}
+	}
+	return false
+}
+
+// nodeAt returns the node that has an address, or nil.
+func (a *candidate) nodeAt(addr netip.Addr) *state.NodeView {
+	n, _ := a.sn.HostAt(addr)
+	return n
+}
+
+// addrList returns addresses for a sentence.
+func addrList(addrs []netip.Addr) string {
+	var texts []string
+	for _, a := range addrs {
+		texts = append(texts, a.String())
+	}
+	return strings.Join(texts, " and ")
 }

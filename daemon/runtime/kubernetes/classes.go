@@ -27,7 +27,7 @@ func isServed(class *kubeapi.IngressClass) bool {
 }
 
 // classOf returns the class of an Ingress, or nil if it is not one of nodenet. In doubt, a private class counts.
-func (w *writer) classOf(ing *kubeapi.Ingress) *kubeapi.IngressClass {
+func (w *router) classOf(ing *kubeapi.Ingress) *kubeapi.IngressClass {
 	name := cmp.Or(ing.Annotations[annotationClass], ing.Spec.IngressClassName)
 	if name == "" {
 		return w.ownDefaultClass()
@@ -44,7 +44,7 @@ func (w *writer) classOf(ing *kubeapi.Ingress) *kubeapi.IngressClass {
 }
 
 // ownDefaultClass returns the class for Ingresses that name none, or nil.
-func (w *writer) ownDefaultClass() (chosen *kubeapi.IngressClass) {
+func (w *router) ownDefaultClass() (chosen *kubeapi.IngressClass) {
 	for _, class := range w.classes.Objects {
 		switch {
 		case !isServed(class) || class.Annotations[annotationDefaultClass] != "true":

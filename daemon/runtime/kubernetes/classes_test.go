@@ -36,7 +36,7 @@ func TestClasses(t *testing.T) {
 		{"internal", annotationClass + ": nginx", private},
 		{"", "", public},
 	} {
-		r.api.put("ingresses", "apps/i", inClass(c.class, ingress(c.annotations, "a.example.com", "/", "Prefix", "")))
+		r.api.put("ingresses", "apps/i", inClass(c.class, ingressJSON(c.annotations, "a.example.com", "/", "Prefix", "")))
 		r.awaitText(c.want, r.routes)
 	}
 	r.api.put("ingressclasses", "internal", isDefault+privateClass)
@@ -46,11 +46,11 @@ func TestClasses(t *testing.T) {
 func TestPublicIngressOpensNoPrivateOne(t *testing.T) {
 	r := newIngressRig(t, "")
 	r.api.put("ingressclasses", "internal", privateClass)
-	r.api.put("ingresses", "apps/admin", inClass("internal", ingress("", "a.example.com", "/admin", "Prefix", "")))
-	r.api.put("ingresses", "apps/odd", inClass("internal", ingress("", "a.example.com", "/staff/a b", "Prefix", "")))
-	r.api.put("ingresses", "apps/same", ingress("", "a.example.com", "/admin", "Prefix", ""))
-	r.api.put("ingresses", "apps/tunnel", ingress(nginx+`ssl-passthrough: "true"`, "a.example.com", "/", "Prefix", ""))
-	r.api.put("ingresses", "apps/site", ingress("", "a.example.com", "/", "Prefix", ""))
+	r.api.put("ingresses", "apps/admin", inClass("internal", ingressJSON("", "a.example.com", "/admin", "Prefix", "")))
+	r.api.put("ingresses", "apps/odd", inClass("internal", ingressJSON("", "a.example.com", "/staff/a b", "Prefix", "")))
+	r.api.put("ingresses", "apps/same", ingressJSON("", "a.example.com", "/admin", "Prefix", ""))
+	r.api.put("ingresses", "apps/tunnel", ingressJSON(nginx+`ssl-passthrough: "true"`, "a.example.com", "/", "Prefix", ""))
+	r.api.put("ingresses", "apps/site", ingressJSON("", "a.example.com", "/", "Prefix", ""))
 	r.awaitText("a.example.com web.apps:80 { allow_http }\na.example.com/admin web.apps:80 { allow_http private }\n"+
 		"a.example.com/staff closed", r.routes)
 	r.await("refused: Ingress apps/same has no route", r.problems)
@@ -65,7 +65,7 @@ func TestPassThroughHasItsHost(t *testing.T) {
 			{path: /admin, backend: {service: {name: ` + second + `, port: {number: 80}}}}]}}]}`
 	}
 	r.api.put("ingresses", "apps/tunnel", paths("web"))
-	r.api.put("ingresses", "apps/later", ingress("", "a.example.com", "/later", "Prefix", ""))
+	r.api.put("ingresses", "apps/later", ingressJSON("", "a.example.com", "/later", "Prefix", ""))
 	r.await("refused: Ingress apps/later .* apps/tunnel passes its host name through", r.problems)
 	r.awaitText("a.example.com web.apps:80 { pass_through }", r.routes)
 
@@ -89,7 +89,7 @@ func TestStatusForExternalDNS(t *testing.T) {
 		"closed":  {"nodenet", nginx + "auth-url: x", "203.0.113.2"},
 		"private": {"internal", "", "10.0.0.2"},
 	} {
-		r.api.put("ingresses", "apps/"+name, inClass(c.class, ingress(c.annotations, name+".example.com", "/", "Prefix", ""))+
+		r.api.put("ingresses", "apps/"+name, inClass(c.class, ingressJSON(c.annotations, name+".example.com", "/", "Prefix", ""))+
 			`, status: {loadBalancer: {ingress: [{hostname: old.example.com}]}}`)
 		r.awaitText(`{"loadBalancer":{"ingress":[{"ip":"`+c.want+`"}]}}`,
 			func() string { return r.api.status("ingresses", "apps/"+name) })

@@ -3,24 +3,13 @@ package kubernetes
 import (
 	"context"
 	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
 	"strings"
 
-	"go4.org/netipx"
-
 	"nodenet/daemon/runtime/kubernetes/kubeapi"
 	"nodenet/internal/state"
 	"nodenet/spec/word"
-)
-
-// The keys of the ConfigMap kube-system/nodenet.
-const (
-	settingPool      = "pool"          // addresses for LoadBalancers
-	settingNamedPool = "pool."         // followed by a name: addresses for those that ask for them
-	settingRanges    = "serviceRanges" // of ClusterIPs, for an API server without ServiceCIDRs
-	settingResync    = "resync"        // see resyncValue
 )
 
 // syncCluster keeps the record of the cluster up to date, and reports whether its objects may be written.
@@ -52,7 +41,7 @@ func (w *writer) syncCluster(ctx context.Context) (ok bool, _ error) {
 	var found problems
 	want.HasPolicies = want.HasPolicies || w.policed
 	want.Ranges = w.serviceRanges(d.sn.View(), settings, &found)
-	w.readPool(settings, &found)
+	w.allocations.read(settings, &found)
 	w.due.allServices = w.due.allServices || !slices.Equal(want.Ranges, stored.Ranges)
 	d.generation = want.Generation(w.settings.Version)
 	set(d, state.KindKubernetes, state.KubernetesKey, &want)
@@ -64,9 +53,6 @@ func (w *writer) syncCluster(ctx context.Context) (ok bool, _ error) {
 	w.record = w.Store.Snapshot().Kubernetes()
 	return w.record.Cluster == w.cluster, nil
 }
-
-// listOf splits a setting at blanks and commas.
-func listOf(setting string) []string { return strings.Fields(strings.ReplaceAll(setting, ",", " ")) }
 
 // serviceRanges returns the ranges of ClusterIPs that nodes can route without breaking something else.
 func (w *writer) serviceRanges(v *state.View, settings *kubeapi.ConfigMap, found *problems) (ranges []netip.Prefix) {
@@ -115,41 +101,4 @@ func userOfRange(v *state.View, p netip.Prefix) string {
 		return "the addresses of devices or tunnels"
 	}
 	return ""
-}
-
-func (w *writer) readPool(settings *kubeapi.ConfigMap, found *problems) {
-	w.pool.invalid = false
-	read := func(key string) (list poolRanges) {
-		for _, text := range listOf(settings.Data[key]) {
-			r, err := ParsePool(text)
-			if err != nil {
-				found.add(refused, key+": "+err.Error(), "")
-				w.pool.invalid = true
-				continue
-			}
-			list = append(list, r)
-		}
-		return list
-	}
-	w.pool.ranges = read(settingPool)
-	w.pool.named = map[string]poolRanges{}
-	for _, key := range slices.Sorted(maps.Keys(settings.Data)) {
-		if name, ok := strings.CutPrefix(key, settingNamedPool); ok && name != "" {
-			w.pool.named[name] = read(key)
-		}
-	}
-}
-
-// ParsePool parses an address, a prefix or FIRST-LAST.
-func ParsePool(text string) (netipx.IPRange, error) {
-	r, _ := netipx.ParseIPRange(text)
-	if a, err := netip.ParseAddr(text); err == nil {
-		r = netipx.IPRangeFrom(a, a)
-	} else if p, err := word.AnyPrefix(text); err == nil {
-		r = netipx.RangeOfPrefix(p)
-	}
-	if !r.IsValid() || !r.From().IsGlobalUnicast() || !r.To().IsGlobalUnicast() || !word.IsPlain(r.From()) {
-		return r, fmt.Errorf("%s: not an address, a prefix or a range, write e.g. 192.168.1.200-192.168.1.219", word.Shown(text))
-	}
-	return r, nil
 }

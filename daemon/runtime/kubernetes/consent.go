@@ -38,8 +38,8 @@ func storedClosed(sn *state.Snapshot) []string {
 }
 
 // consent lets the writer open those Ingresses. It returns once that is stored.
-func (w *Watcher) consent(ctx context.Context) error {
-	_, err := w.Store.Write(ctx, func(sn *state.Snapshot) (ops []state.Op, _ error) {
+func consent(ctx context.Context, store *state.Store) error {
+	_, err := store.Write(ctx, func(sn *state.Snapshot) (ops []state.Op, _ error) {
 		for _, key := range storedClosed(sn) {
 			// The record is as new as the problem that it answers, so the writer can delete it with that.
 			problems, _ := sn.Get(ingressProblemsID(key))

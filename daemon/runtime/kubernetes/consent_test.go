@@ -17,7 +17,7 @@ const (
 // failOver stops the writer, stores what release 0.3.0 writes for the Ingress apps/i, and starts a new writer.
 func (r *rig) failOver(annotations string, route *spec.IngressRoute, problem ...state.ObjectProblem) {
 	r.stop()
-	r.api.put("ingresses", "apps/i", ingress(annotations, "a.example.com", "/", "Prefix", ""))
+	r.api.put("ingresses", "apps/i", ingressJSON(annotations, "a.example.com", "/", "Prefix", ""))
 	k := r.Store.Snapshot().Kubernetes()
 	ops := []state.Op{state.Put(state.Mirrored, state.KindIngress, route.Key(), route),
 		state.Put(state.Mirrored, state.KindObjectProblems, "Ingress apps/i", state.ObjectProblems{Problems: problem})}
@@ -62,7 +62,7 @@ func TestUpgradeOpensNothing(t *testing.T) {
 	// A restart and a set-up without consent change nothing, and a new Ingress does not wait.
 	r.stop()
 	r.sync()
-	r.api.put("ingresses", "apps/new", ingress(officeOnly, "b.example.com", "/", "Prefix", ""))
+	r.api.put("ingresses", "apps/new", ingressJSON(officeOnly, "b.example.com", "/", "Prefix", ""))
 	r.awaitText("a.example.com closed\nb"+forOffice[1:], r.routes)
 	r.await(waits, r.problems)
 	r.api.remove("ingresses", "apps/new")
@@ -80,13 +80,13 @@ func TestUpgradeOpensNothing(t *testing.T) {
 func TestConsentBeforeTheFirstPass(t *testing.T) {
 	r := newIngressRig(t, "")
 	r.stop()
-	r.api.put("ingresses", "apps/i", ingress(officeOnly, "a.example.com", "/", "Prefix", ""))
+	r.api.put("ingresses", "apps/i", ingressJSON(officeOnly, "a.example.com", "/", "Prefix", ""))
 	k := r.Store.Snapshot().Kubernetes()
 	op := state.Put(state.Mirrored, state.KindObjectProblems, "Ingress apps/i",
 		state.ObjectProblems{Problems: problems{{Code: refused.Name, Text: textClosedBefore + "x"}}})
 	op.Gen = k.Generation(1)
 	r.Put(op)
-	if err := r.watcher.consent(t.Context()); err != nil {
+	if err := consent(t.Context(), r.Store); err != nil {
 		t.Fatal(err)
 	}
 	r.sync()
@@ -119,7 +119,7 @@ func TestEditsDoNotWait(t *testing.T) {
 		{officeOnly + ", " + nginx + "auth-url: x", "a.example.com closed"},
 		{officeOnly, forOffice},
 	} {
-		r.api.put("ingresses", "apps/i", ingress(c.annotations, "a.example.com", "/", "Prefix", ""))
+		r.api.put("ingresses", "apps/i", ingressJSON(c.annotations, "a.example.com", "/", "Prefix", ""))
 		r.awaitText(c.want, r.routes)
 	}
 }

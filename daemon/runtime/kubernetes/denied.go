@@ -25,7 +25,7 @@ func (r *routing) checkPolicies(x *spec.IngressRoute, s *state.ServiceView, foun
 }
 
 // networkPolicyOf returns the key of the NetworkPolicy that a policy mirrors.
-func (w *writer) networkPolicyOf(p *spec.Policy) string {
+func (w *router) networkPolicyOf(p *spec.Policy) string {
 	for key, np := range w.policies.Objects {
 		if np.Namespace == p.Namespace && policyName(np.Name) == p.Name {
 			return key
@@ -113,4 +113,14 @@ func nodesAfterMove(v *state.View, network *state.NetworkView,
 		nodeOf[hostIP] = n.ID
 	}
 	return nodes, nodeOf
+}
+
+// policiesAgainst returns the policies that would keep the ingress from the pods of an Ingress that is served, before
+// those have moved to nodenet's network.
+func (w *router) policiesAgainst(v *state.View, ing *kubeapi.Ingress, pods []*kubeapi.Pod) (policies []string) {
+	r := routing{router: w, checked: map[*kubeapi.Secret]checkedSecret{}}
+	for _, x := range r.translate(ing, settingsOf(ing, w.classOf(ing))).list {
+		policies = append(policies, policiesAgainstIngress(v, x.IngressRoute, pods)...)
+	}
+	return slices.Compact(sorted(policies))
 }

@@ -21,7 +21,7 @@ func newDeniedRig(t *testing.T) *rig {
 	r.api.put("services", "apps/web", clusterIP("10.96.3.4"))
 	r.api.put("endpointslices", "apps/web-1", `metadata: {labels: {kubernetes.io/service-name: web}},
 		ports: [{port: 8080}], endpoints: [{addresses: [10.244.0.2], targetRef: {kind: Pod}}]`)
-	r.api.put("ingresses", "apps/shop", ingress("", "shop.example.com", "/", "Prefix", ""))
+	r.api.put("ingresses", "apps/shop", ingressJSON("", "shop.example.com", "/", "Prefix", ""))
 	r.sync()
 	return r
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"nodenet/config"
-	"nodenet/daemon/runtime/kubernetes/kubeapi"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )
@@ -17,13 +16,6 @@ import (
 func (a *admission) isIngressPoolAddr(addr netip.Addr) bool {
 	return slices.Contains(a.v.FloatingAddrs(state.RoleIngress), addr) &&
 		!slices.Contains(a.v.FloatingAddrs(state.RoleDNS), addr) && (a.pool.contains(addr) || a.keepsARP(addr))
-}
-
-// offersToShare reports whether a LoadBalancer asks for sharing, and has an address or asks for it. A sharing key alone
-// must not get it the address of the ingress.
-func offersToShare(svc *kubeapi.Service, addr netip.Addr) bool {
-	return svc.Spec.Type == "LoadBalancer" && metalAnnotation(svc, metalSharing) != "" &&
-		(slices.Contains(statusAddrs(svc), addr) || slices.Contains(requestOf(svc).addrs, addr))
 }
 
 // rivalBesideIngress names what keeps the Service from sharing a floating IP of the ingress; empty: nothing does.

@@ -1,12 +1,12 @@
 package kubernetes
 
 import (
-	"context"
 	"crypto/sha256"
 	"crypto/tls"
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"nodenet/daemon/runtime/kubernetes/kubeapi"
@@ -14,9 +14,20 @@ import (
 	"nodenet/spec"
 )
 
+// router turns Ingresses into routes. It is not safe for concurrent use.
+type router struct {
+	*caches
+	outbox         *outbox
+	served         map[string]bool // the Ingresses of nodenet's classes, as of the last sync
+	secretsChecked map[*kubeapi.Secret]checkedSecret
+}
+
+// newRouter returns a router that writes the statuses of Ingresses to an outbox.
+func newRouter(c *caches, o *outbox) *router { return &router{caches: c, outbox: o} }
+
 // routing collects the routes of all Ingresses.
 type routing struct {
-	*writer
+	*router
 	sn      *state.Snapshot
 	view    *state.View
 	own     state.OwnRoutes
@@ -24,7 +35,7 @@ type routing struct {
 	from    map[string]*kubeapi.Ingress // by the key of a route
 	hosts   map[string]*kubeapi.Ingress // whose certificate a host name has
 	users   map[string]hostUser         // by host name
-	keys    map[string][]byte           // see Secrets
+	keys    map[string][]byte           // the result of sync
 	checked map[*kubeapi.Secret]checkedSecret
 }
 
@@ -36,11 +47,10 @@ type outcome struct {
 	found  *problems
 }
 
-// syncIngresses writes the routes and certificates of all Ingresses.
-func (w *writer) syncIngresses(ctx context.Context) error {
-	d := w.newDraft(w.ingresses.Version)
+// sync adds the routes of all Ingresses to a draft. It returns their certificates and keys, by the name of the copy.
+func (w *router) sync(d *draft) map[string][]byte {
 	v := d.sn.View()
-	r := routing{writer: w, sn: d.sn, view: v, own: state.OwnRoutesOf(v.Ingress), routes: map[string]route{},
+	r := routing{router: w, sn: d.sn, view: v, own: state.OwnRoutesOf(v.Ingress), routes: map[string]route{},
 		from: map[string]*kubeapi.Ingress{}, hosts: map[string]*kubeapi.Ingress{}, keys: map[string][]byte{},
 		checked: map[*kubeapi.Secret]checkedSecret{}, users: map[string]hostUser{}}
 	public, private := statusOf(ingressAddrs(d.sn)), statusOf(privateIngressAddrs(d.sn))
@@ -81,13 +91,7 @@ func (w *writer) syncIngresses(ctx context.Context) error {
 	setAll(d, state.KindIngress, want)
 	setAll[state.IngressRules](d, state.KindIngressRules, nil) // each consent has taken effect
 	forgetProblems(d, kubeapi.Ingresses.Kind, w.ingresses.Objects)
-	if err := w.Secrets.StoreSecrets(ctx, r.keys); err != nil {
-		return err
-	}
-	if err := w.commit(ctx, d); err != nil {
-		return err
-	}
-	return w.Secrets.PruneSecrets(ctx)
+	return r.keys
 }
 
 // translate returns the routes of an Ingress with some settings.
@@ -232,4 +236,13 @@ func (c *checkedSecret) checkFor(host string, found *problems) {
 		found.add(notice, fmt.Sprintf("has the Secret %s, whose certificate is not for %s", c.key, host),
 			"issue it with that name as subjectAltName")
 	}
+}
+
+// closesRoute reports whether a problem of an Ingress keeps clients out that its controller has served.
+func closesRoute(problem state.ObjectProblem) bool {
+	begins := func(text string) bool { return strings.HasPrefix(problem.Text, text) }
+	if problem.Code == refused.Name {
+		return !begins(textInvalidSecret) && !begins(textExpiredSecret)
+	}
+	return begins(textOnlyTrusted)
 }

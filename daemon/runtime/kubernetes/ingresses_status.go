@@ -51,7 +51,7 @@ func ingressNodeAddrs(sn *state.Snapshot, addrOf func(*state.NodeView) netip.Add
 	return addrs[:min(len(addrs), maxStatusAddrs)]
 }
 
-func (w *writer) setIngressStatus(ing *kubeapi.Ingress, status kubeapi.Status) {
+func (w *router) setIngressStatus(ing *kubeapi.Ingress, status kubeapi.Status) {
 	if slices.Equal(ing.Status.LoadBalancer.Ingress, status.LoadBalancer.Ingress) {
 		return
 	}

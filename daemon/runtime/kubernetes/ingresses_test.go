@@ -8,19 +8,15 @@ import (
 	"encoding/pem"
 	"fmt"
 	"math/big"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
-
-	"nodenet/daemon/runtime/kubernetes/kubeapi"
-	"nodenet/spec"
 )
 
 const toWeb = `{service: {name: web, port: {number: 80}}}`
 
 // ingress is one of nodenet's class with one path.
-func ingress(annotations, host, path, pathType, more string) string {
+func ingressJSON(annotations, host, path, pathType, more string) string {
 	return fmt.Sprintf(`metadata: {annotations: {%s}}, spec: {ingressClassName: nodenet,
 		rules: [{host: %q, http: {paths: [{path: %q, pathType: %s, backend: %s}]}}], %s}`, annotations, host, path, pathType, toWeb, more)
 }
@@ -35,21 +31,21 @@ func newIngressRig(t *testing.T, nodefile string) *rig {
 func TestRoutes(t *testing.T) {
 	r := newIngressRig(t, "")
 	for _, c := range []struct{ text, want, problem string }{
-		{ingress("", "a.example.com", "/api/", "Prefix", ""), "a.example.com/api web.apps:80 { allow_http }", ""},
-		{ingress("", "*.example.com", "/api/", "Exact", ""), "*.example.com/api/$ web.apps:80 { allow_http }", ""},
-		{ingress("", "", "/x", "Prefix", "defaultBackend: {service: {name: web, port: {number: 80}}}"),
+		{ingressJSON("", "a.example.com", "/api/", "Prefix", ""), "a.example.com/api web.apps:80 { allow_http }", ""},
+		{ingressJSON("", "*.example.com", "/api/", "Exact", ""), "*.example.com/api/$ web.apps:80 { allow_http }", ""},
+		{ingressJSON("", "", "/x", "Prefix", "defaultBackend: {service: {name: web, port: {number: 80}}}"),
 			"/ web.apps:80 { allow_http }\n/x web.apps:80 { allow_http }", ""},
 		{`metadata: {annotations: {kubernetes.io/ingress.class: nodenet}}, spec: {defaultBackend: ` + toWeb + `}`,
 			"/ web.apps:80 { allow_http }", ""},
 		{`spec: {ingressClassName: nginx, defaultBackend: ` + toWeb + `}`, "", ""},
-		{ingress(nginx+"proxy-body-size: 1m, cert-manager.io/issuer: x", "a.example.com", "/", "Prefix", ""),
+		{ingressJSON(nginx+"proxy-body-size: 1m, cert-manager.io/issuer: x", "a.example.com", "/", "Prefix", ""),
 			"a.example.com web.apps:80 { allow_http }", "annotation without effect: " + nginx + "proxy-body-size:"},
-		{ingress(nginx+"auth-url: x", "a.example.com", "/admin", "Prefix", ""), "a.example.com/admin closed", "is closed"},
-		{ingress(nginx+"auth-url: x", "a.example.com", "/admin/a b", "Prefix", ""), "a.example.com/admin closed", "has no route"},
-		{ingress(nginx+"auth-url: x, "+nginx+`use-regex: "true"`, "a.example.com", "/in/(?!open)", "ImplementationSpecific", ""),
+		{ingressJSON(nginx+"auth-url: x", "a.example.com", "/admin", "Prefix", ""), "a.example.com/admin closed", "is closed"},
+		{ingressJSON(nginx+"auth-url: x", "a.example.com", "/admin/a b", "Prefix", ""), "a.example.com/admin closed", "has no route"},
+		{ingressJSON(nginx+"auth-url: x, "+nginx+`use-regex: "true"`, "a.example.com", "/in/(?!open)", "ImplementationSpecific", ""),
 			"a.example.com/in closed", "has no route"},
-		{ingress("", "a.example.com", "/a b", "Prefix", ""), "", "has no route for"},
-		{ingress(nginx+"rewrite-target: https://x/", "a.example.com", "/", "Prefix", ""), "", "is no path"},
+		{ingressJSON("", "a.example.com", "/a b", "Prefix", ""), "", "has no route for"},
+		{ingressJSON(nginx+"rewrite-target: https://x/", "a.example.com", "/", "Prefix", ""), "", "is no path"},
 	} {
 		r.api.put("ingresses", "apps/i", c.text)
 		r.awaitText(c.want, r.routes)
@@ -61,47 +57,12 @@ func TestRoutes(t *testing.T) {
 	}
 }
 
-// The results are those that ingress-nginx documents.
-func TestRewriteTarget(t *testing.T) {
-	for _, c := range []struct{ path, target, request, want string }{
-		{"/something(/|$)(.*)", "/$2", "/something", "/"},
-		{"/something(/|$)(.*)", "/$2", "/something/new", "/new"},
-		{"/something(/|$)(.*)", "/$2", "/somethingelse", "no match"},
-		{"/v1/api/?(.*)", "/$1x", "/v1/api", "/x"},
-		{"/a/b|/c/d", "/e", "/c/d", "/e"},
-		{"/wear", "/", "/wear/shirts", "/"},
-		{"/", "/", "/as/it/is", "/as/it/is"},
-	} {
-		tr := translation{Ingress: &kubeapi.Ingress{Meta: kubeapi.Meta{Namespace: "apps",
-			Annotations: map[string]string{annotationRewrite: c.target}}}, settings: new(settings), found: new(problems)}
-		p := kubeapi.IngressPath{Path: c.path}
-		p.Backend.Service = &kubeapi.ServiceBackend{Name: "web"}
-		routes := tr.route("example.com", p, true)
-		if len(routes) != 1 {
-			t.Fatalf("%s: %v", c.path, *tr.found)
-		}
-		if got := forwardedPath(routes[0].IngressRoute, c.request); got != c.want {
-			t.Errorf("%s to %s: %s becomes %s, want %s", c.path, c.target, c.request, got, c.want)
-		}
-	}
-}
-
-func forwardedPath(r *spec.IngressRoute, path string) string {
-	if !r.Covers(path) || r.Conditional() && !regexp.MustCompile(r.MatchPath[0].Regexp).MatchString(path) {
-		return "no match"
-	}
-	for _, rule := range r.Rewrites {
-		path = regexp.MustCompile(rule.Regexp).ReplaceAllString(path, rule.To)
-	}
-	return path
-}
-
 func TestRoutesTakeNothingOver(t *testing.T) {
 	r := newIngressRig(t, "ingress own.example.com/app db\ningress *.apps.example.com db\n")
-	r.api.put("ingresses", "apps/first", ingress("", "k.example.com", "/", "Prefix", ""))
-	r.api.put("ingresses", "apps/second", ingress(nginx+`force-ssl-redirect: "true"`, "k.example.com", "/", "Prefix", ""))
-	r.api.put("ingresses", "apps/below", ingress("", "own.example.com", "/app/admin", "Prefix", ""))
-	r.api.put("ingresses", "apps/wildcard", ingress("", "x.apps.example.com", "/", "Prefix", ""))
+	r.api.put("ingresses", "apps/first", ingressJSON("", "k.example.com", "/", "Prefix", ""))
+	r.api.put("ingresses", "apps/second", ingressJSON(nginx+`force-ssl-redirect: "true"`, "k.example.com", "/", "Prefix", ""))
+	r.api.put("ingresses", "apps/below", ingressJSON("", "own.example.com", "/app/admin", "Prefix", ""))
+	r.api.put("ingresses", "apps/wildcard", ingressJSON("", "x.apps.example.com", "/", "Prefix", ""))
 	for _, problem := range []string{"second has no route for k.example.com, because the Ingress apps/first has it",
 		"below has no route .* nodenet has the route own.example.com/app", `wildcard has no route .* the route \*.apps`} {
 		r.await(problem, r.problems)
@@ -135,7 +96,7 @@ func TestSecrets(t *testing.T) {
 	r := newIngressRig(t, "")
 	r.api.put("secrets", "apps/unused", tlsSecret(t, "a.example.com"))
 	r.api.put("secrets", "other/tls", tlsSecret(t, "a.example.com"))
-	r.api.put("ingresses", "apps/i", ingress("", "a.example.com", "/", "Prefix", "tls: [{hosts: [a.example.com], secretName: tls}]"))
+	r.api.put("ingresses", "apps/i", ingressJSON("", "a.example.com", "/", "Prefix", "tls: [{hosts: [a.example.com], secretName: tls}]"))
 	r.await("names the Secret apps/tls, which does not exist", r.problems)
 	r.awaitText("a.example.com web.apps:80", r.routes)
 	r.api.put("secrets", "apps/tls", `data: {tls.crt: "", tls.key: ""}`)

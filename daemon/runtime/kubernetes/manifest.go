@@ -9,9 +9,6 @@ import (
 	"nodenet/spec/word"
 )
 
-// ObjectName is that of nodenet's ServiceAccount, token, roles, IngressClass and ConfigMap.
-const ObjectName = "nodenet"
-
 //go:embed manifest.yaml
 var manifest string
 

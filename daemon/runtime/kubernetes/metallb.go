@@ -114,3 +114,10 @@ func hasPort(svc *kubeapi.Service, protocol string, port uint16) bool {
 		return protocolOf(p.Protocol) == protocol && uint16(p.Port) == port
 	})
 }
+
+// offersToShare reports whether a LoadBalancer asks for sharing, and has an address or asks for it. A sharing key alone
+// must not get it the address of the ingress.
+func offersToShare(svc *kubeapi.Service, addr netip.Addr) bool {
+	return svc.Spec.Type == "LoadBalancer" && metalAnnotation(svc, metalSharing) != "" &&
+		(slices.Contains(statusAddrs(svc), addr) || slices.Contains(requestOf(svc).addrs, addr))
+}

@@ -19,8 +19,9 @@ import (
 // outbox sends statuses and Events in the background, so that a slow API server delays no record. It is safe for
 // concurrent use.
 type outbox struct {
-	*session
-	wake chan struct{}
+	client *kubeapi.Client
+	node   string // the source of Events
+	wake   chan struct{}
 
 	mu      sync.Mutex
 	waiting map[string]request // by what it is about; a newer one replaces it
@@ -35,8 +36,9 @@ type event struct {
 	problem state.ObjectProblem
 }
 
-func newOutbox(s *session) *outbox {
-	return &outbox{session: s, wake: make(chan struct{}, 1), waiting: map[string]request{}}
+// newOutbox returns an empty outbox of a node.
+func newOutbox(client *kubeapi.Client, node string) *outbox {
+	return &outbox{client: client, node: node, wake: make(chan struct{}, 1), waiting: map[string]request{}}
 }
 
 // setStatus queues the request that writes the status of an object.
@@ -50,6 +52,7 @@ func (o *outbox) setStatus(object string, r request) {
 // maxWaiting bounds the requests beyond which Events are dropped. `status` still has their problems.
 const maxWaiting = 1000
 
+// warn queues Events.
 func (o *outbox) warn(events []event) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -60,7 +63,7 @@ func (o *outbox) warn(events []event) {
 		message := strings.TrimSuffix(e.about.Kind+" "+e.problem.Text+": "+e.problem.Fix, ": ")
 		key := fmt.Sprintf("an Event for %s %s/%s\n%s", e.about.Kind, e.about.Namespace, e.about.Name, message)
 		o.waiting[key] = func(ctx context.Context, c *kubeapi.Client) error {
-			err := c.Warn(ctx, e.about, o.Config.Node.Name, eventReasons[e.problem.Code], message)
+			err := c.Warn(ctx, e.about, o.node, eventReasons[e.problem.Code], message)
 			if err != nil && strings.Contains(err.Error(), "being terminated") {
 				return nil
 			}
@@ -70,6 +73,7 @@ func (o *outbox) warn(events []event) {
 	}
 }
 
+// faults returns why the last requests have failed.
 func (o *outbox) faults() []string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -79,6 +83,7 @@ func (o *outbox) faults() []string {
 	return []string{o.fault}
 }
 
+// run sends the requests until ctx ends.
 func (o *outbox) run(ctx context.Context) {
 	for {
 		select {

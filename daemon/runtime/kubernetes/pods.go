@@ -116,15 +116,7 @@ func (p *pods) await(ctx context.Context, attachment, uid string) *kubeapi.Pod {
 	}
 }
 
-// reservedPrefixes begin the labels that mean something to nodenet. A pod's own would let it declare services and
-// routes, or join those of containers.
-var reservedPrefixes = []string{"nodenet.io/", cniLabels, "kubernetes.nodenet/"}
-
 const cniLabels = "cni.nodenet/"
-
-func isReserved(label string) bool {
-	return slices.ContainsFunc(reservedPrefixes, func(prefix string) bool { return strings.HasPrefix(label, prefix) })
-}
 
 // describePod describes the endpoint with an ID, which has some labels so far.
 func (w *Watcher) describePod(v *state.View, pod *kubeapi.Pod, id string, had map[string]string) api.Description {
@@ -149,21 +141,6 @@ func (w *Watcher) describePod(v *state.View, pod *kubeapi.Pod, id string, had ma
 		d.Waits = "Kubernetes reports it as not ready"
 	}
 	return d
-}
-
-// namedPorts returns the ports of a pod that a NetworkPolicy can name.
-func namedPorts(pod *kubeapi.Pod) (ports []spec.Port) {
-	sidecars := slices.DeleteFunc(slices.Clone(pod.Spec.InitContainers),
-		func(c kubeapi.Container) bool { return c.RestartPolicy != "Always" })
-	for _, c := range slices.Concat(pod.Spec.Containers, sidecars) {
-		for _, port := range c.Ports {
-			if port.Name != "" && port.ContainerPort > 0 {
-				ports = append(ports, spec.Port{Name: port.Name, Protocol: protocolOf(port.Protocol),
-					Port: uint16(port.ContainerPort)})
-			}
-		}
-	}
-	return ports
 }
 
 // run keeps the endpoints up to date until ctx ends. node is this one's name in Kubernetes.
@@ -270,10 +247,6 @@ func (p *pods) podOf(e *state.EndpointView, byUID map[string]*kubeapi.Pod) *kube
 		}
 	}
 	return nil
-}
-
-func hasEnded(pod *kubeapi.Pod) bool {
-	return pod.Status.Phase == "Succeeded" || pod.Status.Phase == "Failed"
 }
 
 // isOnPodNetwork reports whether a pod runs with an address of its own.

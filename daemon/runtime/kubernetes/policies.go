@@ -2,7 +2,6 @@ package kubernetes
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"maps"
@@ -12,7 +11,6 @@ import (
 	"nodenet/daemon/runtime/kubernetes/kubeapi"
 	"nodenet/internal/state"
 	"nodenet/spec"
-	"nodenet/spec/word"
 )
 
 // syncPolicies writes all policies.
@@ -35,16 +33,6 @@ func (w *writer) syncPolicies(ctx context.Context) error {
 	w.due.ingresses = w.due.ingresses || len(d.ops) > 0 // see checkPolicies
 	forgetProblems(d, kubeapi.NetworkPolicies.Kind, w.policies.Objects)
 	return w.commit(ctx, d)
-}
-
-// policyName returns the name of a NetworkPolicy's record. Both sides may have a policy called default-deny.
-func policyName(name string) string {
-	const prefix = state.MirroredPolicyPrefix
-	if word.IsLabel(prefix + name) {
-		return prefix + name
-	}
-	sum := sha256.Sum256([]byte(name))
-	return fmt.Sprintf("%s%s-%x", prefix, word.AsLabel(name[:min(len(name), 42)]), sum[:8])
 }
 
 // translatePolicy returns a valid policy. If that of Kubernetes cannot be enforced, it allows nothing.

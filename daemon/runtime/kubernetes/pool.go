@@ -1,10 +1,11 @@
 package kubernetes
 
 import (
-	"cmp"
+	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"go4.org/netipx"
 
@@ -12,8 +13,10 @@ import (
 	"nodenet/spec/word"
 )
 
-// pool has the addresses for LoadBalancers. The allocations are the statuses of the Services. The zero value is empty.
+// pool has the addresses for LoadBalancers. The allocations are the statuses of the Services.
 type pool struct {
+	services *kubeapi.Cache[kubeapi.Service]
+
 	ranges  poolRanges                        // for any Service
 	named   map[string]poolRanges             // for those that ask for the name or for an address
 	invalid bool                              // a part of the setting is unreadable
@@ -114,11 +117,11 @@ func (p *pool) markSharers(a netip.Addr) {
 }
 
 // otherUsers returns the other Services that have an address or are about to get it, the oldest first.
-func (w *writer) otherUsers(svc *kubeapi.Service, a netip.Addr) []*kubeapi.Service {
-	users := slices.Clone(w.pool.holders[a])
-	for key, addrs := range w.pool.offered {
-		if slices.Contains(addrs, a) && w.services.Objects[key] != nil {
-			users = append(users, w.services.Objects[key])
+func (p *pool) otherUsers(svc *kubeapi.Service, a netip.Addr) []*kubeapi.Service {
+	users := slices.Clone(p.holders[a])
+	for key, addrs := range p.offered {
+		if slices.Contains(addrs, a) && p.services.Objects[key] != nil {
+			users = append(users, p.services.Objects[key])
 		}
 	}
 	users = slices.DeleteFunc(users, func(o *kubeapi.Service) bool { return o == svc })
@@ -138,10 +141,10 @@ func (p *pool) inUse() []netip.Addr {
 
 // inOrderOfAllocation sorts the keys of Services. Those that ask for an address come first, so that no other takes it.
 // Then the oldest do, so that a dry run gives the same result as the set-up.
-func (w *writer) inOrderOfAllocation(keys map[string]bool) (list []string) {
+func (p *pool) inOrderOfAllocation(keys map[string]bool) (list []string) {
 	var asking, others []*kubeapi.Service
 	for key := range keys {
-		switch svc := w.services.Objects[key]; {
+		switch svc := p.services.Objects[key]; {
 		case svc == nil || svc.Spec.Type != "LoadBalancer":
 			list = append(list, key)
 		case len(requestOf(svc).addrs) > 0:
@@ -159,14 +162,40 @@ func (w *writer) inOrderOfAllocation(keys map[string]bool) (list []string) {
 	return list
 }
 
-// byAge sorts the oldest object first.
-func byAge(a, b *kubeapi.Meta) int {
-	return cmp.Or(cmp.Compare(a.CreationTimestamp, b.CreationTimestamp), cmp.Compare(a.Key(), b.Key()))
+// read takes the pools from the ConfigMap.
+func (p *pool) read(settings *kubeapi.ConfigMap, found *problems) {
+	p.invalid = false
+	read := func(key string) (list poolRanges) {
+		for _, text := range listOf(settings.Data[key]) {
+			r, err := ParsePool(text)
+			if err != nil {
+				found.add(refused, key+": "+err.Error(), "")
+				p.invalid = true
+				continue
+			}
+			list = append(list, r)
+		}
+		return list
+	}
+	p.ranges = read(settingPool)
+	p.named = map[string]poolRanges{}
+	for _, key := range slices.Sorted(maps.Keys(settings.Data)) {
+		if name, ok := strings.CutPrefix(key, settingNamedPool); ok && name != "" {
+			p.named[name] = read(key)
+		}
+	}
 }
 
-func statusOf(addrs []netip.Addr) (s kubeapi.Status) {
-	for _, a := range addrs {
-		s.LoadBalancer.Ingress = append(s.LoadBalancer.Ingress, kubeapi.StatusAddress{IP: a.String()})
+// ParsePool parses an address, a prefix or FIRST-LAST.
+func ParsePool(text string) (netipx.IPRange, error) {
+	r, _ := netipx.ParseIPRange(text)
+	if a, err := netip.ParseAddr(text); err == nil {
+		r = netipx.IPRangeFrom(a, a)
+	} else if p, err := word.AnyPrefix(text); err == nil {
+		r = netipx.RangeOfPrefix(p)
 	}
-	return s
+	if !r.IsValid() || !r.From().IsGlobalUnicast() || !r.To().IsGlobalUnicast() || !word.IsPlain(r.From()) {
+		return r, fmt.Errorf("%s: not an address, a prefix or a range, write e.g. 192.168.1.200-192.168.1.219", word.Shown(text))
+	}
+	return r, nil
 }

@@ -3,25 +3,15 @@ package kubernetes
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"errors"
-	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
 	"strings"
 
 	"nodenet/daemon/runtime/kubernetes/kubeapi"
-	"nodenet/daemon/runtime/setup"
 	"nodenet/internal/controller"
 	"nodenet/internal/state"
 )
-
-// SetupResult is the output of `kubernetes setup`.
-type SetupResult struct {
-	setup.Runtime
-	Findings []Finding `json:"findings,omitempty"`
-}
 
 // Finding is a difference between what a cluster does now, and what it does with nodenet.
 type Finding struct {
@@ -48,20 +38,27 @@ const (
 
 var topicOrder = []string{topicSettings, topicAddress, topicService, topicClass, topicRoute, topicPolicy, topicDNS}
 
-// PreviewOptions are those of Preview.
-type PreviewOptions struct {
-	controller.Env // Preview writes to its Store, which must be a copy
-	Kubeconfig     *kubeapi.Kubeconfig
-	Manifest       ManifestOptions // it is assumed to be applied, after the old classes of its names were deleted
-	Force          bool
-	// OnlyRefusals leaves out the findings that need no force.
-	OnlyRefusals bool
+// dryRun is a writer that has listed the live objects, and sends no request to Kubernetes.
+type dryRun struct {
+	controller.Env // its Store is a copy
+	*caches
+	client  *kubeapi.Client
+	cluster string
+	allPods []*kubeapi.Pod
+	pool    *pool
+	router  *router
+	runPass func(context.Context) error // writes all objects to the Store
+
+	// What the manifest has, which is assumed to be applied.
+	newPool, newClasses, newPrivateClasses []string
+
+	force        bool
+	onlyRefusals bool // leave out the findings that need no force
 }
 
-// preview is the writer's pass over the live objects, without its requests to Kubernetes.
+// preview collects the findings of a dry run.
 type preview struct {
-	*writer
-	allPods   []*kubeapi.Pod
+	dryRun
 	ingressAt map[netip.Addr]bool // see ingressAddresses
 	planned   map[string]bool     // the classes that another controller still has
 	// isFirst is set if nodenet does not serve the cluster yet. Otherwise the set-up of one more node changes no object.
@@ -69,34 +66,18 @@ type preview struct {
 	findings []Finding
 }
 
-// Preview returns what changes when nodenet serves the cluster of a kubeconfig. It only reads from Kubernetes.
-func Preview(ctx context.Context, o PreviewOptions) ([]Finding, error) {
-	isFirst := o.Store.Snapshot().Kubernetes().Cluster == ""
-	if o.OnlyRefusals && !isFirst {
-		return nil, nil
-	}
-	s := newSession(&Watcher{Options: Options{Env: o.Env, Secrets: noSecrets{}}}, [sha256.Size]byte{})
-	var err error
-	if s.client, err = o.Kubeconfig.Client(); err != nil {
-		return nil, err
-	}
-	defer s.client.Close()
-	cluster, err := s.client.ClusterID(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("read from %s: %w", s.client.Server, err)
-	}
-	p := &preview{writer: newWriter(s, cluster), isFirst: isFirst, planned: map[string]bool{}}
-	if err := p.list(ctx); err != nil {
-		return nil, fmt.Errorf("read from %s: %w", s.client.Server, err)
-	}
-	if err := p.assumeSetUp(ctx, o); err != nil {
+// findingsOf returns what changes when nodenet serves the cluster.
+func findingsOf(ctx context.Context, run dryRun) ([]Finding, error) {
+	isFirst := run.Store.Snapshot().Kubernetes().Cluster == ""
+	p := &preview{dryRun: run, isFirst: isFirst, planned: map[string]bool{}}
+	if err := p.assumeSetUp(ctx); err != nil {
 		return nil, err
 	}
 	if err := p.runPass(ctx); err != nil {
 		return nil, err
 	}
-	if o.Force {
-		if err := p.consent(ctx); err != nil {
+	if p.force {
+		if err := consent(ctx, p.Store); err != nil {
 			return nil, err
 		}
 		if err := p.runPass(ctx); err != nil {
@@ -105,7 +86,7 @@ func Preview(ctx context.Context, o PreviewOptions) ([]Finding, error) {
 	}
 	p.ingressAt = p.ingressAddresses()
 	p.checkObjects()
-	if o.OnlyRefusals {
+	if p.onlyRefusals {
 		return slices.DeleteFunc(p.sortedFindings(), func(f Finding) bool { return !f.NeedsForce }), nil
 	}
 	if err := p.checkOtherClasses(ctx); err != nil {
@@ -117,47 +98,25 @@ func Preview(ctx context.Context, o PreviewOptions) ([]Finding, error) {
 	return p.sortedFindings(), nil
 }
 
-// list fills the caches once.
-func (p *preview) list(ctx context.Context) (err error) {
-	defer p.start(ctx, p.followers()...)()
-	for listed := false; !listed; {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-p.wake:
-		}
-		p.takeObjects()
-		listed = true
-		for _, list := range p.lists() {
-			if list.err != nil {
-				return list.err
-			}
-			listed = listed && list.ready
-		}
-	}
-	p.allPods, err = kubeapi.List(ctx, p.client, kubeapi.Pods)
-	return err
-}
-
 // assumeSetUp adds what the manifest and the set-up would add.
-func (p *preview) assumeSetUp(ctx context.Context, o PreviewOptions) error {
+func (p *preview) assumeSetUp(ctx context.Context) error {
 	if p.classes.Objects[ObjectName] == nil {
 		p.classes.Objects[ObjectName] = ownClass(kubeapi.Meta{Name: ObjectName})
 	}
-	for _, name := range o.Manifest.Classes {
+	for _, name := range p.newClasses {
 		p.planClass(name, IngressController)
 	}
-	for _, name := range o.Manifest.PrivateClasses {
+	for _, name := range p.newPrivateClasses {
 		p.planClass(name, PrivateIngressController)
 	}
-	if len(o.Manifest.Pool) > 0 {
+	if len(p.newPool) > 0 {
 		const key = kubeapi.SystemNamespace + "/" + ObjectName
 		settings := &kubeapi.ConfigMap{Meta: kubeapi.Meta{Namespace: kubeapi.SystemNamespace, Name: ObjectName},
 			Data: map[string]string{}}
 		if old := p.settings.Objects[key]; old != nil {
 			maps.Copy(settings.Data, old.Data)
 		}
-		settings.Data[settingPool] = strings.Join(o.Manifest.Pool, " ")
+		settings.Data[settingPool] = strings.Join(p.newPool, " ")
 		p.settings.Objects[key] = settings
 	}
 	own := state.Watcher{Cluster: p.cluster, Ingress: !p.Config.Node.Ingress.Off}
@@ -193,17 +152,6 @@ func ownClass(m kubeapi.Meta) *kubeapi.IngressClass {
 	return class
 }
 
-func (p *preview) runPass(ctx context.Context) error {
-	p.due.all()
-	if err := p.pass(ctx); err != nil {
-		return err
-	}
-	if p.record.Cluster != p.cluster {
-		return errors.New("the API server belongs to another Kubernetes cluster than nodenet's objects")
-	}
-	return nil
-}
-
 func (p *preview) add(f Finding) {
 	f.NeedsForce = f.NeedsForce && p.isFirst
 	same := func(o Finding) bool { return o.Object == f.Object && o.Text == f.Text }
@@ -227,9 +175,3 @@ func (p *preview) problemsOf(object string) []state.ObjectProblem {
 	}
 	return stored.Problems
 }
-
-// noSecrets keeps the keys of a preview out of any store.
-type noSecrets struct{}
-
-func (noSecrets) StoreSecrets(context.Context, map[string][]byte) error { return nil }
-func (noSecrets) PruneSecrets(context.Context) error                    { return nil }

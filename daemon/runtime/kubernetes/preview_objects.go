@@ -7,7 +7,6 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"nodenet/daemon/runtime/kubernetes/kubeapi"
 	"nodenet/internal/state"
@@ -34,7 +33,7 @@ func (p *preview) checkObjects() {
 			Text: "is enforced by nodenet: " + word.List(slices.Sorted(maps.Keys(p.policies.Objects)), state.MaxNamed),
 			Fix:  "if the old CNI plugin ignores policies, as flannel does, check that these admit all clients of their pods"})
 	}
-	for key := range p.served {
+	for key := range p.router.served {
 		ing := p.ingresses.Objects[key]
 		for _, f := range p.routeFindings(ing) {
 			f.NeedsForce = f.NeedsForce && hadController(ing)
@@ -49,11 +48,11 @@ func (p *preview) checkObjects() {
 func (p *preview) checkIngressAddresses() {
 	users := map[netip.Addr][]string{}
 	due := map[netip.Addr]bool{} // while the old controller runs, the ingress cannot have its address yet
-	for key := range p.served {
+	for key := range p.router.served {
 		ing := p.ingresses.Objects[key]
 		for _, addr := range p.strandedAddrs(ing) {
 			users[addr] = append(users[addr], key)
-			due[addr] = due[addr] || !p.planned[p.classOf(ing).Name]
+			due[addr] = due[addr] || !p.planned[p.router.classOf(ing).Name]
 		}
 	}
 	for addr, keys := range users {
@@ -136,14 +135,6 @@ func without(addrs, others []netip.Addr) []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(addrs), func(a netip.Addr) bool { return slices.Contains(others, a) })
 }
 
-func addrList(addrs []netip.Addr) string {
-	var texts []string
-	for _, a := range addrs {
-		texts = append(texts, a.String())
-	}
-	return strings.Join(texts, " and ")
-}
-
 func className(ing *kubeapi.Ingress) string {
 	return cmp.Or(ing.Annotations[annotationClass], ing.Spec.IngressClassName)
 }
@@ -170,33 +161,19 @@ func (p *preview) routeFindings(ing *kubeapi.Ingress) (list []Finding) {
 	return list
 }
 
-// closesRoute reports whether a problem of an Ingress keeps clients out that its controller has served.
-func closesRoute(problem state.ObjectProblem) bool {
-	begins := func(text string) bool { return strings.HasPrefix(problem.Text, text) }
-	if problem.Code == refused.Name {
-		return !begins(textInvalidSecret) && !begins(textExpiredSecret)
-	}
-	return begins(textOnlyTrusted)
-}
-
 // policiesAgainst returns the policies that would keep the ingress from the pods of an Ingress, before they have moved.
 func (p *preview) policiesAgainst(ing *kubeapi.Ingress) (policies []string) {
 	if !p.isFirst { // the pass has the pods, and has reported those policies
 		return nil
 	}
-	sn := p.Store.Snapshot()
-	r := routing{writer: p.writer, checked: map[*kubeapi.Secret]checkedSecret{}}
-	for _, x := range r.translate(ing, settingsOf(ing, p.classOf(ing))).list {
-		policies = append(policies, policiesAgainstIngress(sn.View(), x.IngressRoute, p.allPods)...)
-	}
-	return slices.Compact(sorted(policies))
+	return p.router.policiesAgainst(p.Store.Snapshot().View(), ing, p.allPods)
 }
 
 // checkOtherClasses lists the classes that nodenet does not serve, and tries each as if it did.
 func (p *preview) checkOtherClasses(ctx context.Context) error {
 	byClass := map[string][]*kubeapi.Ingress{}
 	for key, ing := range p.ingresses.Objects {
-		if !p.served[key] {
+		if !p.router.served[key] {
 			name := cmp.Or(className(ing), p.defaultClass())
 			byClass[name] = append(byClass[name], ing)
 		}
@@ -221,7 +198,7 @@ func (p *preview) checkOtherClasses(ctx context.Context) error {
 			condition = ", if nodenet serves the default class"
 		}
 		for _, ing := range byClass[name] {
-			if !p.served[ing.Key()] {
+			if !p.router.served[ing.Key()] {
 				continue
 			}
 			for _, f := range p.routeFindings(ing) {

@@ -20,12 +20,12 @@ const (
 
 func TestRemedy(t *testing.T) {
 	const add = "`nodectl ingress add a.example.com web.apps:80 "
-	plain := func(annotations string) string { return ingress(annotations, "a.example.com", "/", "Prefix", "") }
+	plain := func(annotations string) string { return ingressJSON(annotations, "a.example.com", "/", "Prefix", "") }
 	r := newIngressRig(t, "")
 	r.api.put("ingressclasses", "internal", privateClass)
 	r.api.put("secrets", "apps/tls", tlsSecret(t, "a.example.com"))
 	for _, c := range []struct{ text, want string }{
-		{inClass("internal", ingress(limited+", "+officeOnly, "a.example.com", "/", "Prefix", tlsOfA)),
+		{inClass("internal", ingressJSON(limited+", "+officeOnly, "a.example.com", "/", "Prefix", tlsOfA)),
 			"run " + add + "--private --client 192.0.2.0/24 --rate-limit 10/s`, or " + orOldController + ". " +
 				adviceOnCertificate},
 		{plain(withLogin), "auth-type: " + whyLogin + ": run " + add +
@@ -37,7 +37,7 @@ func TestRemedy(t *testing.T) {
 		{plain(limited + ", " + nginx + `limit-rpm: "60"`), "--rate-limit REQUESTS/PERIOD`"},
 		{plain(nginx + `proxy-ssl-verify: "on", ` + nginx + "backend-protocol: HTTPS"),
 			"--backend-tls --backend-ca FILE`"},
-		{ingress(limited, "a.example.com", "/app", "Prefix", "defaultBackend: "+toWeb),
+		{ingressJSON(limited, "a.example.com", "/app", "Prefix", "defaultBackend: "+toWeb),
 			"a.example.com/app web.apps:80 --allow-http --rate-limit 10/s && nodectl ingress add a.example.com web"},
 		{inClass("internal", plain(kong+"plugins: key-auth, "+officeOnly)),
 			fixProtection + ". The route needs --private. Repeat the source ranges with --client"},
@@ -50,7 +50,7 @@ func TestRemedy(t *testing.T) {
 	r.api.put("ingresses", "apps/i", plain(limited+", "+nginx+`enable-modsecurity: "true"`))
 	r.await("(?m)its limit: "+regexp.QuoteMeta(fixRateLimit)+"$", r.problems)
 	r.api.put("ingresses", "apps/i", plain(limited))
-	r.api.put("ingresses", "apps/other", ingress("", "a.example.com", "/shop", "Prefix", ""))
+	r.api.put("ingresses", "apps/other", ingressJSON("", "a.example.com", "/shop", "Prefix", ""))
 	r.await("its limit: give it a host name of its own.* a.example.com/shop from the Ingress apps/other", r.problems)
 }
 
@@ -58,7 +58,7 @@ func TestReplacedRouteIsANotice(t *testing.T) {
 	r := newIngressRig(t, "")
 	r.api.put("ingressclasses", "internal", privateClass)
 	r.api.put("secrets", "apps/tls", tlsSecret(t, "a.example.com"))
-	r.api.put("ingresses", "apps/i", inClass("internal", ingress(limited, "a.example.com", "/", "Prefix", tlsOfA)))
+	r.api.put("ingresses", "apps/i", inClass("internal", ingressJSON(limited, "a.example.com", "/", "Prefix", tlsOfA)))
 	r.awaitText("a.example.com closed", r.routes)
 	if !r.View().Ingress[0].Private {
 		t.Error("the closed route does not tell that its Ingress is private")
@@ -71,7 +71,7 @@ func TestReplacedRouteIsANotice(t *testing.T) {
 	r.await(`^\S*notice: Ingress apps/i is replaced for a.example.com by a route of nodenet: nothing.*$`, r.problems)
 
 	// A broader route replaces nothing.
-	r.api.put("ingresses", "apps/admin", ingress(withLogin, "a.example.com", "/admin", "Prefix", ""))
+	r.api.put("ingresses", "apps/admin", ingressJSON(withLogin, "a.example.com", "/admin", "Prefix", ""))
 	r.await("refused: Ingress apps/admin has no route", r.problems)
 	r.api.remove("ingresses", "apps/admin")
 	r.Put(state.Del(state.Cluster, state.KindIngress, own.Key()))
@@ -98,12 +98,12 @@ func TestHostsOfAnnotations(t *testing.T) {
 		nginx + "app-root: /app":                                               "a.example.com/",
 		kong + "host-aliases: c.example.com":                                   "c.example.com",
 	} {
-		r.api.put("ingresses", "apps/i", ingress(annotation, "a.example.com", "/app", "Prefix", ""))
+		r.api.put("ingresses", "apps/i", ingressJSON(annotation, "a.example.com", "/app", "Prefix", ""))
 		key, _, _ := strings.Cut(annotation, ":")
 		r.await("refused: Ingress apps/i does not serve "+missing+", because .* "+key, r.problems)
 	}
-	r.api.put("ingresses", "apps/c", ingress("", "c.example.com", "/", "Prefix", ""))
-	r.api.put("ingresses", "apps/i", ingress(kong+"host-aliases: c.example.com", "a.example.com", "/", "Prefix", ""))
+	r.api.put("ingresses", "apps/c", ingressJSON("", "c.example.com", "/", "Prefix", ""))
+	r.api.put("ingresses", "apps/i", ingressJSON(kong+"host-aliases: c.example.com", "a.example.com", "/", "Prefix", ""))
 	r.awaitText("", r.problems)
 }
 
@@ -137,13 +137,13 @@ func TestRemedyRunsAsPrinted(t *testing.T) {
 	const path = "/it's{1,2}(/|$)(.*)"
 	r := newIngressRig(t, "")
 	r.api.put("ingressclasses", "internal", privateClass)
-	r.api.put("ingresses", "apps/i", inClass("internal", ingress(annotations, "a.example.com", path, "Prefix", "")))
+	r.api.put("ingresses", "apps/i", inClass("internal", ingressJSON(annotations, "a.example.com", path, "Prefix", "")))
 	r.await("private", r.routes)
 	want := *r.View().Ingress[0]
 	want.RateLimit = routeOfCommand(t, "nodectl ingress add / web --rate-limit 10/s").RateLimit
 
 	r.api.put("ingresses", "apps/i",
-		inClass("internal", ingress(annotations+", "+limited, "a.example.com", path, "Prefix", "")))
+		inClass("internal", ingressJSON(annotations+", "+limited, "a.example.com", path, "Prefix", "")))
 	r.await("is closed", r.problems)
 	command := strings.Split(r.problems(), "`")[1]
 	if _, err := webroutes.New(r.Env.Env).Add(t.Context(), routeOfCommand(t, command)); err != nil {
@@ -156,7 +156,7 @@ func TestRemedyRunsAsPrinted(t *testing.T) {
 func TestReplacedRouteNeedsNoForce(t *testing.T) {
 	r := newRig(t, "ingress a.example.com web.apps\n")
 	r.api.put("ingressclasses", "internal", privateClass)
-	r.api.put("ingresses", "apps/i", inClass("internal", ingress(limited, "a.example.com", "/", "Prefix", "")))
+	r.api.put("ingresses", "apps/i", inClass("internal", ingressJSON(limited, "a.example.com", "/", "Prefix", "")))
 	got := strings.Join(r.preview(PreviewOptions{}), "\n")
 	if strings.Contains(got, "! ") || !strings.Contains(got, "apps/i is replaced") {
 		t.Errorf("findings:\n%s", got)

@@ -139,7 +139,7 @@ func TestSolverBesideOtherIngresses(t *testing.T) {
 		"passed":    {"nodenet", nginx + `ssl-passthrough: "true"`, "200 secure"},
 	} {
 		host := name + ".example.com"
-		text := inClass(c.class, ingress(c.annotations, host, "/", "Prefix", "tls: [{secretName: tls}]"))
+		text := inClass(c.class, ingressJSON(c.annotations, host, "/", "Prefix", "tls: [{secretName: tls}]"))
 		own := solver(host, "", "ingressClassName: nodenet", "Exact")
 		switch name {
 		case "pattern":
@@ -161,7 +161,7 @@ func TestSolverBesideOtherIngresses(t *testing.T) {
 func TestSolverInPlace(t *testing.T) {
 	s := newSite(t)
 	edited := func(annotations string) string {
-		text := ingress("cert-manager.io/issuer: ca, "+annotations, "a.example.com", "/", "Prefix", withTLS)
+		text := ingressJSON("cert-manager.io/issuer: ca, "+annotations, "a.example.com", "/", "Prefix", withTLS)
 		return strings.Replace(text, "paths: [", "paths: [{path: "+tokenPath+", pathType: Exact, backend: "+toSolver+"}, ", 1)
 	}
 	s.api.put("ingresses", "apps/i", edited(nginx+"auth-type: basic, "+nginx+"rewrite-target: /x, "+
@@ -184,7 +184,7 @@ func TestSolverInPlace(t *testing.T) {
 	s.await("notice: Ingress apps/i serves an HTTP-01 challenge only to some clients", s.problems)
 
 	// The path alone opens nothing.
-	s.api.put("ingresses", "apps/i", ingress(nginx+"auth-type: basic", "a.example.com", tokenPath, "Exact", ""))
+	s.api.put("ingresses", "apps/i", ingressJSON(nginx+"auth-type: basic", "a.example.com", tokenPath, "Exact", ""))
 	s.serve("^[^\n]* closed$")
 }
 
@@ -208,7 +208,7 @@ func TestRequestsByAnnotations(t *testing.T) {
 		{traefik + "router.entrypoints: lan", "web", "GET https://HOST/", "403"},
 	} {
 		host := fmt.Sprintf("site%d.example.com", i)
-		text := strings.Replace(ingress(c.annotations, host, "/", "Prefix", ""), "name: web", "name: "+c.service, 1)
+		text := strings.Replace(ingressJSON(c.annotations, host, "/", "Prefix", ""), "name: web", "name: "+c.service, 1)
 		s.api.put("ingresses", "apps/"+host, text)
 		s.serve(host)
 		s.want(strings.Replace(c.request, "HOST", host, 1), c.want)

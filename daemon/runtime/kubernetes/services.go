@@ -39,9 +39,9 @@ func (w *writer) syncServices(ctx context.Context) error {
 			markAll(w.due.services, w.services.Objects, slices.Concat(d.sn.MirroredKeys(state.KindService, ""),
 				d.sn.MirroredKeys(state.KindBalancer, ""), reportedKeys(d.sn, kubeapi.Services.Kind)))
 		}
-		maps.Copy(w.due.services, w.pool.sharers)
-		clear(w.pool.sharers)
-		for _, key := range w.inOrderOfAllocation(w.due.services) {
+		maps.Copy(w.due.services, w.allocations.sharers)
+		clear(w.allocations.sharers)
+		for _, key := range w.allocations.inOrderOfAllocation(w.due.services) {
 			w.syncService(d, key)
 		}
 		w.due.services = map[string]bool{}
@@ -73,7 +73,8 @@ func (w *writer) syncService(d *draft, key string) {
 	var found problems
 	s := translateService(svc, &found)
 	held, _ := state.Lookup[spec.Service](d.sn, mirroredID(state.KindService, key))
-	a := admission{writer: w, sn: d.sn, v: d.sn.View(), svc: svc, s: s, held: held, found: &found}
+	a := admission{writer: w}
+	a.candidate = &candidate{sn: d.sn, v: d.sn.View(), svc: svc, s: s, held: held, found: &found, pool: &w.allocations}
 	if s != nil && a.admitName() && a.admitVIPs() {
 		a.admitPorts()
 		a.admitAddresses()
@@ -95,15 +96,6 @@ func (w *writer) syncService(d *draft, key string) {
 	set(d, state.KindService, key, s)
 	d.report(kubeapi.Services.Reference(&svc.Meta), found)
 }
-
-// isForOtherProxy reports whether a Service has a label that makes kube-proxy skip it.
-func isForOtherProxy(svc *kubeapi.Service) bool {
-	_, named := svc.Labels["service.kubernetes.io/service-proxy-name"]
-	_, headless := svc.Labels["service.kubernetes.io/headless"]
-	return (named || headless) && len(svc.Spec.ClusterIPs) > 0 && !isHeadless(svc)
-}
-
-func isHeadless(svc *kubeapi.Service) bool { return slices.Contains(svc.Spec.ClusterIPs, "None") }
 
 // translateService returns a Service without its external addresses; nil: it cannot be served.
 func translateService(svc *kubeapi.Service, found *problems) *spec.Service {

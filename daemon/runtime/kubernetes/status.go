@@ -19,17 +19,8 @@ var (
 	unreachable = health.Failure("kubernetes-unreachable")
 	notMirrored = health.Failure("kubernetes-not-mirrored", unreachable.Name)
 	podClosed   = health.Failure("kubernetes-pod-closed", unreachable.Name)
-	refused     = health.Failure("kubernetes-object-refused")
-	notEnforced = health.Failure("kubernetes-policy-not-enforced")
 	clash       = health.Failure("kubernetes-clash")
-	notice      = health.Warning("kubernetes-notice")
 )
-
-// eventReasons has the reason of an Event by the code of its problem.
-var eventReasons = map[string]string{refused.Name: "Refused", notEnforced.Name: "NotEnforced", notice.Name: "Incomplete",
-	addressChanged.Name: "AddressChanged"}
-
-const fixRights = "if a right is missing, run `nodectl kubernetes manifest | kubectl apply -f -`"
 
 // Status reports on the watcher, the objects and the kubelet. It is empty without Kubernetes.
 func (w *Watcher) Status(v *state.View) (r health.Report) {

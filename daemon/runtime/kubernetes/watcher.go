@@ -150,17 +150,6 @@ func watcherID(node state.NodeID) state.ID {
 	return state.ID{Class: state.Owner, Kind: state.KindWatcher, Owner: node, Key: state.KubernetesKey}
 }
 
-// watchers returns the records of the members that are set up for Kubernetes.
-func watchers(sn *state.Snapshot) map[state.NodeID]*state.Watcher {
-	all := map[state.NodeID]*state.Watcher{}
-	for rec, w := range state.All[state.Watcher](sn) {
-		if sn.View().NodeByID(rec.ID.Owner) != nil {
-			all[rec.ID.Owner] = w
-		}
-	}
-	return all
-}
-
 // applyTime bounds the wait of Apply.
 const applyTime = 25 * time.Second
 
@@ -185,7 +174,7 @@ func (w *Watcher) Apply(ctx context.Context, q api.KubernetesRequest) (*api.Chan
 		return nil, err
 	}
 	if q.Force {
-		if err := w.consent(ctx); err != nil {
+		if err := consent(ctx, w.Store); err != nil {
 			return nil, err
 		}
 		if err := await(ctx, w.whyNotOpened); err != nil {

@@ -18,29 +18,19 @@ import (
 // writer mirrors the objects of one cluster. Apart from progress, only its own loop uses it.
 type writer struct {
 	*session
+	*caches
 	cluster string
 	wake    chan struct{}
 	outbox  *outbox
 
-	settings   *kubeapi.Cache[kubeapi.ConfigMap]
-	cidrs      *kubeapi.Cache[kubeapi.ServiceCIDR]
-	services   *kubeapi.Cache[kubeapi.Service]
-	slices     *kubeapi.Cache[kubeapi.EndpointSlice]
-	policies   *kubeapi.Cache[kubeapi.NetworkPolicy]
-	namespaces *kubeapi.Cache[kubeapi.Plain]
-	ingresses  *kubeapi.Cache[kubeapi.Ingress]
-	classes    *kubeapi.Cache[kubeapi.IngressClass]
-	secrets    *kubeapi.Cache[kubeapi.Secret]
-
-	due            due
-	record         state.Kubernetes                  // as of the last pass
-	sliceOf        map[string]*kubeapi.EndpointSlice // by the key of its record
-	pool           pool
-	boundary       boundary
-	nameHeld       map[string]time.Time // when a workload or label last had the name of a Service
-	served         map[string]bool      // the Ingresses of nodenet's class
-	secretsChecked map[*kubeapi.Secret]checkedSecret
-	policed        bool // all policies have been written
+	due         due
+	record      state.Kubernetes                  // as of the last pass
+	sliceOf     map[string]*kubeapi.EndpointSlice // by the key of its record
+	allocations pool
+	router      *router
+	boundary    boundary
+	nameHeld    map[string]time.Time // when a workload or label last had the name of a Service
+	policed     bool                 // all policies have been written
 
 	mu     sync.Mutex
 	listed bool
@@ -65,19 +55,12 @@ func (d *due) all() {
 }
 
 func newWriter(s *session, cluster string) *writer {
-	w := &writer{session: s, cluster: cluster, wake: make(chan struct{}, 1), outbox: newOutbox(s),
+	w := &writer{session: s, cluster: cluster, wake: make(chan struct{}, 1), outbox: newOutbox(s.client, s.Config.Node.Name),
 		due:     due{services: map[string]bool{}, slices: map[string]bool{}},
-		sliceOf: map[string]*kubeapi.EndpointSlice{}, nameHeld: map[string]time.Time{}, served: map[string]bool{}}
-	wake := func() { reconcile.Wake(w.wake) }
-	w.settings = kubeapi.NewCache(kubeapi.ConfigMaps.Where(kubeapi.SystemNamespace, "metadata.name="+ObjectName), wake)
-	w.cidrs = kubeapi.NewCache(kubeapi.ServiceCIDRs, wake)
-	w.services = kubeapi.NewCache(kubeapi.Services, wake)
-	w.slices = kubeapi.NewCache(kubeapi.EndpointSlices, wake)
-	w.policies = kubeapi.NewCache(kubeapi.NetworkPolicies, wake)
-	w.namespaces = kubeapi.NewCache(kubeapi.Namespaces, wake)
-	w.ingresses = kubeapi.NewCache(kubeapi.Ingresses, wake)
-	w.classes = kubeapi.NewCache(kubeapi.IngressClasses, wake)
-	w.secrets = kubeapi.NewCache(kubeapi.Secrets.Where("", "type=kubernetes.io/tls"), wake)
+		sliceOf: map[string]*kubeapi.EndpointSlice{}, nameHeld: map[string]time.Time{}}
+	w.caches = newCaches(func() { reconcile.Wake(w.wake) })
+	w.allocations.services = w.services
+	w.router = newRouter(w.caches, w.outbox)
 	return w
 }
 
@@ -191,7 +174,7 @@ func (w *writer) takeObjects() {
 		w.due.allServices = true
 	}
 	for _, c := range w.services.Update() {
-		w.pool.replace(c.Old, c.New)
+		w.allocations.replace(c.Old, c.New)
 		w.due.services[keyOfChange(c)] = true
 		w.due.ingresses = w.due.ingresses || concernsIngress(c.Old) || concernsIngress(c.New)
 	}
@@ -273,11 +256,11 @@ func (w *writer) retryProblems() {
 	for _, key := range reportedKeys(sn, kubeapi.Services.Kind) {
 		w.due.services[key] = true
 	}
-	for key := range w.pool.offered {
+	for key := range w.allocations.offered {
 		w.due.services[key] = true
 	}
 	w.due.cluster = true
-	w.due.ingresses = w.due.ingresses || len(w.served) > 0 // their status has addresses of live nodes
+	w.due.ingresses = w.due.ingresses || len(w.router.served) > 0 // their status has addresses of live nodes
 	w.due.policies = w.due.policies || len(reportedKeys(sn, kubeapi.NetworkPolicies.Kind)) > 0
 }
 
@@ -352,4 +335,41 @@ func (w *writer) setProgress(passErr error) {
 		reconcile.Wake(w.elect)
 		reconcile.Wake(w.probe)
 	}
+}
+
+// opsPerWrite bounds how long other writes wait for the first list.
+const opsPerWrite = 2000
+
+// commit writes drafts in their order, and sends their Events.
+func (w *writer) commit(ctx context.Context, drafts ...*draft) error {
+	var ops []state.Op
+	for _, d := range drafts {
+		ops = append(ops, d.ops...)
+		w.outbox.warn(d.events)
+	}
+	for some := range slices.Chunk(ops, opsPerWrite) {
+		err := w.Ensure(ctx, func(sn *state.Snapshot) []state.Op {
+			return slices.DeleteFunc(slices.Clone(some), func(op state.Op) bool {
+				stored, _ := sn.Get(mirroredID(op.Kind, op.Key))
+				return stored.Version.Gen > op.Gen
+			})
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// syncIngresses writes the routes and certificates of all Ingresses.
+func (w *writer) syncIngresses(ctx context.Context) error {
+	d := w.newDraft(w.ingresses.Version)
+	keys := w.router.sync(d)
+	if err := w.Secrets.StoreSecrets(ctx, keys); err != nil {
+		return err
+	}
+	if err := w.commit(ctx, d); err != nil {
+		return err
+	}
+	return w.Secrets.PruneSecrets(ctx)
 }

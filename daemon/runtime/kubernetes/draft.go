@@ -2,7 +2,6 @@ package kubernetes
 
 import (
 	"bytes"
-	"context"
 	"slices"
 	"strings"
 
@@ -120,41 +119,4 @@ func forgetProblems[T any](d *draft, kind string, objects map[string]*T) {
 			set[state.ObjectProblems](d, state.KindObjectProblems, kind+" "+key, nil)
 		}
 	}
-}
-
-// opsPerWrite bounds how long other writes wait for the first list.
-const opsPerWrite = 2000
-
-// commit writes drafts in their order, and sends their Events.
-func (w *writer) commit(ctx context.Context, drafts ...*draft) error {
-	var ops []state.Op
-	for _, d := range drafts {
-		ops = append(ops, d.ops...)
-		w.outbox.warn(d.events)
-	}
-	for some := range slices.Chunk(ops, opsPerWrite) {
-		err := w.Ensure(ctx, func(sn *state.Snapshot) []state.Op {
-			return slices.DeleteFunc(slices.Clone(some), func(op state.Op) bool {
-				stored, _ := sn.Get(mirroredID(op.Kind, op.Key))
-				return stored.Version.Gen > op.Gen
-			})
-		})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func sorted(list []string) []string { return slices.Sorted(slices.Values(list)) }
-
-// protocolOf returns nodenet's word for a protocol of the API.
-func protocolOf(protocol string) string {
-	switch protocol {
-	case "", "TCP":
-		return "tcp"
-	case "UDP":
-		return "udp"
-	}
-	return strings.ToLower(protocol)
 }
