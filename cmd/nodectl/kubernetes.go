@@ -15,8 +15,8 @@ import (
 	"nodenet/api"
 	"nodenet/config"
 	"nodenet/daemon/hostchange"
+	"nodenet/daemon/kubernetes"
 	"nodenet/daemon/runtime/kubelet"
-	"nodenet/daemon/runtime/kubernetes"
 	"nodenet/daemon/runtime/setup"
 	"nodenet/internal/base/atomicfile"
 )

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"nodenet/daemon/runtime/kubernetes"
+	"nodenet/daemon/kubernetes"
 )
 
 func (c *cli) kubernetesManifestCmd() *cobra.Command {

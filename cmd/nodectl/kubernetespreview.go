@@ -13,14 +13,15 @@ import (
 	"slices"
 
 	"nodenet/api"
+	"nodenet/daemon/kubernetes"
+	"nodenet/daemon/kubernetes/kubeapi"
+	"nodenet/daemon/kubernetes/preview"
 	"nodenet/daemon/node"
 	"nodenet/daemon/runtime/kubelet"
-	"nodenet/daemon/runtime/kubernetes"
-	"nodenet/daemon/runtime/kubernetes/kubeapi"
 	"nodenet/daemon/runtime/setup"
 )
 
-func needsForce(f kubernetes.Finding) bool { return f.NeedsForce }
+func needsForce(f preview.Finding) bool { return f.NeedsForce }
 
 const forceNeeded = "the set-up would change an address, or close a route that works: correct that, or accept it with --force"
 
@@ -67,7 +68,7 @@ func (o *kubernetesSetup) scratch(ctx context.Context, d *api.Client) (*node.Scr
 }
 
 // find reads the objects with --kubeconfig, or with nodenet's token if that is missing or may not.
-func (o *kubernetesSetup) find(ctx context.Context, scratch *node.Scratch) (_ []kubernetes.Finding, err error) {
+func (o *kubernetesSetup) find(ctx context.Context, scratch *node.Scratch) (_ []preview.Finding, err error) {
 	options := kubernetes.PreviewOptions{Env: scratch.Env, Manifest: o.manifest, Force: o.force}
 	var denied error
 	if o.kubeconfig != "" {
@@ -92,7 +93,7 @@ func (o *kubernetesSetup) find(ctx context.Context, scratch *node.Scratch) (_ []
 }
 
 // refusals returns the findings that need --force. kubeconfig is the text of the daemon's.
-func (o *kubernetesSetup) refusals(ctx context.Context, d *api.Client, kubeconfig []byte) ([]kubernetes.Finding, error) {
+func (o *kubernetesSetup) refusals(ctx context.Context, d *api.Client, kubeconfig []byte) ([]preview.Finding, error) {
 	scratch, err := o.scratch(ctx, d)
 	if err != nil {
 		return nil, err

@@ -26,6 +26,7 @@ var floors = [][]string{
 	{"dns", "ipam", "dhcp", "lb", "overlay", "gossip", "ingress", "internal/control", "internal/lab"},
 	{"daemon/statedir", "internal/upgrade"},
 	{"daemon/controller/*", "ingress/certs", "ingress/webroutes", "daemon/runtime"},
+	{"daemon/kubernetes"},
 	{"daemon/diag/describe", "daemon/hostchange"},
 	{"daemon/diag/findings"},
 	{"daemon/diag/*"},
@@ -79,7 +80,7 @@ var theirs = map[string][]string{
 	"github.com/libdns":                  {"ingress/certs/dns01"},
 	"github.com/tg123/go-htpasswd":       {"ingress"},
 	"github.com/klauspost/compress":      {"ingress"},
-	"k8s.io":                             {"daemon/runtime/kubernetes/kubeapi"},
+	"k8s.io":                             {"daemon/kubernetes/kubeapi"},
 	"github.com/pires/go-proxyproto":     {"ingress"},
 }
 

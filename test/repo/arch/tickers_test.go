@@ -19,7 +19,7 @@ var tickers = map[string]string{
 	"daemon/controller/names/trace.go":       "during a command",
 	"daemon/controller/space/evict.go":       "during a command",
 	"daemon/controller/space/forget.go":      "during a command",
-	"daemon/runtime/kubernetes/writer.go":    "on the node that mirrors Kubernetes",
+	"daemon/kubernetes/writer.go":            "on the node that mirrors Kubernetes",
 	"daemon/runtime/nomad/session.go":        "while Nomad runs",
 	"internal/state/diskcall.go":             "during a write",
 	"overlay/plug.go":                        "during a command",
