@@ -10,7 +10,7 @@ import (
 	"golang.org/x/text/encoding"
 
 	"nodenet/api"
-	"nodenet/dhcp/leasefile"
+	"nodenet/internal/importer/leasefile"
 	"nodenet/internal/redact"
 	"nodenet/spec/word"
 )

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/text/encoding"
 
 	"nodenet/api"
-	"nodenet/config/sheet"
 	"nodenet/config/usertext"
+	"nodenet/internal/importer/sheet"
 	"nodenet/spec/word"
 )
 

@@ -15,7 +15,7 @@ import (
 	"nodenet/daemon/controller/leases"
 	"nodenet/daemon/controller/names"
 	"nodenet/dhcp"
-	"nodenet/dhcp/leasefile"
+	"nodenet/internal/importer/leasefile"
 	"nodenet/internal/state"
 	"nodenet/ipam"
 	"nodenet/spec"

@@ -120,7 +120,7 @@ func TestSystemImport(t *testing.T) {
 func TestImportPihole(t *testing.T) {
 	needs.Program(t, "sqlite3")
 	s := scenario.Up(t, lab.Options{Nodes: 2})
-	if err := os.CopyFS(filepath.Join(s.Dir(), "old"), os.DirFS("../../../dhcp/leasefile/testdata")); err != nil {
+	if err := os.CopyFS(filepath.Join(s.Dir(), "old"), os.DirFS("../../../internal/importer/leasefile/testdata")); err != nil {
 		t.Fatal(err)
 	}
 	s.Run(scenario.Machine, "sqlite3 old/pihole6/etc/pihole/gravity.db '.read old/gravity.sql'")

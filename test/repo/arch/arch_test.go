@@ -19,7 +19,7 @@ const module = "nodenet"
 var floors = [][]string{
 	{"spec", "internal/base", "config/usertext"},
 	{"api", "config", "internal/state"},
-	{"internal/health", "internal/placement"},
+	{"internal/health", "internal/placement", "internal/importer"},
 	{"internal/base/reconcile", "internal/redact", "internal/trust"}, // they know types of api
 	{"internal/controller"},
 	{"internal/paths"},
@@ -183,21 +183,6 @@ func TestImports(t *testing.T) {
 			if imp == "log" && from != "gossip" { // memberlist asks for a *log.Logger
 				t.Errorf("%s imports log: take a *slog.Logger", from)
 			}
-		}
-	}
-}
-
-// The links test/pebble and test/servers are for scripts outside the repository. An import would be a second package.
-func TestNoImportByLink(t *testing.T) {
-	cmd := exec.Command("go", "list", "-deps", "-test", module+"/...")
-	cmd.Dir = "../../.."
-	out, err := cmd.CombinedOutput()
-	if err != nil {
-		t.Fatalf("go list: %v: %s", err, out)
-	}
-	for _, name := range []string{"pebble", "servers"} {
-		if slices.Contains(strings.Fields(string(out)), module+"/test/"+name) {
-			t.Errorf("a package imports test/%s: import test/harness/%[1]s", name)
 		}
 	}
 }

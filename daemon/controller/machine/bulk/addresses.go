@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"nodenet/config/sheet"
+	"nodenet/internal/importer/sheet"
 	"nodenet/internal/state"
 	"nodenet/spec"
 	"nodenet/spec/word"

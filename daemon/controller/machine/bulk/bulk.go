@@ -7,8 +7,8 @@ import (
 	"context"
 
 	"nodenet/api"
-	"nodenet/config/sheet"
 	"nodenet/internal/controller"
+	"nodenet/internal/importer/sheet"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )

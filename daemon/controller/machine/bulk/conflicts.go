@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"nodenet/config/sheet"
+	"nodenet/internal/importer/sheet"
 	"nodenet/spec"
 )
 

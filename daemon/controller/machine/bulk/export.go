@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"nodenet/api"
-	"nodenet/config/sheet"
+	"nodenet/internal/importer/sheet"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"nodenet/api"
-	"nodenet/config/sheet"
+	"nodenet/internal/importer/sheet"
 	"nodenet/spec"
 )
 

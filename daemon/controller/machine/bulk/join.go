@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"nodenet/config/sheet"
+	"nodenet/internal/importer/sheet"
 	"nodenet/spec"
 )
 

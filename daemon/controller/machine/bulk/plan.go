@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"nodenet/api"
-	"nodenet/config/sheet"
 	"nodenet/daemon/controller/machine"
+	"nodenet/internal/importer/sheet"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )

@@ -12,8 +12,8 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 	"pgregory.net/rapid"
 
-	"nodenet/config/sheet"
 	"nodenet/config/usertext"
+	"nodenet/internal/importer/sheet"
 	"nodenet/internal/state"
 	"nodenet/spec"
 )

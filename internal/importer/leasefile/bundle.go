@@ -19,8 +19,8 @@ import (
 	"strings"
 	"sync"
 
-	"nodenet/config/sheet"
 	"nodenet/config/usertext"
+	"nodenet/internal/importer/sheet"
 )
 
 // bundle has the files of one Pi-hole, from a directory or a Teleporter archive. The keys are paths relative to

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"nodenet/config/sheet"
+	"nodenet/internal/importer/sheet"
 	"nodenet/spec/word"
 )
 

@@ -40,7 +40,7 @@ func TestSpreadsheetsAreRefused(t *testing.T) {
 		c, err := Read([]string{Stdin}, strings.NewReader(text), nil)
 		check(text, c, err)
 	}
-	files, err := filepath.Glob("../../config/sheet/testdata/*.csv")
+	files, err := filepath.Glob("../sheet/testdata/*.csv")
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no files of NetBox and phpIPAM: %v", err)
 	}
