@@ -6,10 +6,6 @@ ignore (
 	// `make packages` changes these while other targets look for packages.
 	./bin
 	./dist
-
-	// Links to packages of test/harness, for scripts outside the repository.
-	./test/pebble
-	./test/servers
 )
 
 require (
@@ -56,8 +52,8 @@ require (
 	golang.org/x/net v0.62.0
 	golang.org/x/sync v0.24.0
 	golang.org/x/sys v0.49.0
-	golang.org/x/text v0.43.0
 	golang.org/x/term v0.47.0
+	golang.org/x/text v0.43.0
 	golang.org/x/time v0.16.0
 	golang.zx2c4.com/wireguard v0.0.0-20261024220952-b3bc704ef0ee
 	golang.zx2c4.com/wireguard/wgctrl v0.0.0-20241231184526-a9ab2273dd10
