@@ -59,11 +59,10 @@ func testView() *state.View {
 	return state.NewView(state.View{
 		Rev: 7, Self: n1,
 		Nodes: []state.NodeView{
-			{ID: n1, Node: state.Node{Name: "node1", Advertise: addr("192.168.1.11")}, State: state.Alive, Self: true,
-				Serving: true},
-			{ID: n2, Node: state.Node{Name: "Node2", Advertise: addr("192.168.1.12")}, State: state.Alive,
-				Serving: true},
-			{ID: "n3", Node: state.Node{Name: "node3", Advertise: addr("192.168.1.13")}, State: state.Dead},
+			{ID: n1, Node: state.Node{Name: "node1", Advertise: addr("192.168.1.11")}, State: state.Alive, Self: true},
+			{ID: n2, Node: state.Node{Name: "Node2", Advertise: addr("192.168.1.12")}, State: state.Alive},
+			{ID: "n3", Node: state.Node{Name: "node3", Advertise: addr("192.168.1.13")}, State: state.Dead,
+				Verdict: state.Verdict{Standing: state.Withdrawn}},
 		},
 		Networks: []state.NetworkView{
 			{Network: spec.Network{Name: "local", Prefix: netip.MustParsePrefix("172.30.0.0/24"),

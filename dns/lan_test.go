@@ -22,7 +22,7 @@ func homeView(t *testing.T, domain string, names ...string) *state.View {
 	t.Helper()
 	v := state.View{Rev: 7, Self: "n1",
 		Nodes: []state.NodeView{
-			{ID: "n1", Node: state.Node{Name: "node1", Advertise: addr("192.168.1.11")}, Self: true, Serving: true},
+			{ID: "n1", Node: state.Node{Name: "node1", Advertise: addr("192.168.1.11")}, Self: true},
 			{ID: "n2", Node: state.Node{Name: "node2", Advertise: addr("192.168.1.12")}, State: state.Dead},
 		},
 		LeaseZones: []state.LeaseZone{

@@ -28,7 +28,10 @@ func zonedView(serving bool) *state.View {
 	for i, zone := range []string{"a", "a", "b", ""} {
 		id := state.NodeID(fmt.Sprintf("n%d", i+1))
 		up := serving || i != 0
-		v.Nodes = append(v.Nodes, state.NodeView{ID: id, Node: state.Node{Name: string(id), Zone: zone}, Serving: up})
+		v.Nodes = append(v.Nodes, state.NodeView{ID: id, Node: state.Node{Name: string(id), Zone: zone}})
+		if !up {
+			v.Nodes[len(v.Nodes)-1].Verdict.Standing = state.Withdrawn
+		}
 		for j := range 3 {
 			a := addr(fmt.Sprintf("10.244.%d.%d", i+1, j+1))
 			es = append(es, &state.EndpointView{Endpoint: &state.Endpoint{ID: a.String(), Namespace: "apps",
@@ -125,10 +128,10 @@ func TestNotServing(t *testing.T) {
 func TestSaved(t *testing.T) {
 	view := func(rev uint64, others ...state.Liveness) *state.View {
 		v := state.View{Rev: rev, Self: "n1",
-			Nodes: []state.NodeView{{ID: "n1", Self: true, State: state.Alive, Serving: true,
+			Nodes: []state.NodeView{{ID: "n1", Self: true, State: state.Alive,
 				Node: state.Node{Name: "node1", Advertise: addr("192.168.1.11")}}}}
 		for i, l := range others {
-			v.Nodes = append(v.Nodes, state.NodeView{ID: state.NodeID(fmt.Sprint("o", i)), State: l, Serving: true,
+			v.Nodes = append(v.Nodes, state.NodeView{ID: state.NodeID(fmt.Sprint("o", i)), State: l,
 				Node: state.Node{Name: fmt.Sprint("other", i)}})
 		}
 		return state.NewView(v, nil, nil)

@@ -98,7 +98,7 @@ func floatingIn(v *state.View, lans []netip.Prefix) netip.Addr {
 	var addrs []netip.Addr
 	for i := range v.Nodes {
 		n := &v.Nodes[i]
-		if n.Web == nil || n.Web.Down || !n.Serving {
+		if n.Web == nil || n.Web.Down || !n.Serving() {
 			continue
 		}
 		for _, w := range n.Web.Addrs {
@@ -116,7 +116,7 @@ func otherWebUI(v *state.View, lans []netip.Prefix) netip.Addr {
 	var serving, unknown []netip.Addr
 	for i := range v.Nodes {
 		n := &v.Nodes[i]
-		if n.Self || !n.Serving || !n.Responds() || n.Refused != "" {
+		if n.Self || !n.Responds() {
 			continue
 		}
 		addrs := []netip.Addr{n.Advertise}

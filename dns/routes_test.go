@@ -29,8 +29,8 @@ func routesView(edit func(*state.View)) *state.View {
 	v := state.View{Rev: 1, Self: "n1", DeviceRange: prefix("10.95.0.0/16"),
 		Trust: state.Trust{Closed: true, Chosen: true, Rules: []state.TrustRule{{Prefix: prefix("10.20.0.0/16")}}},
 		Nodes: []state.NodeView{
-			{ID: "n1", Node: state.Node{Name: "home", Advertise: addr("192.168.1.11")}, Self: true, Serving: true},
-			{ID: "n2", Node: state.Node{Name: "vps", Advertise: addr("203.0.113.7")}, Serving: true,
+			{ID: "n1", Node: state.Node{Name: "home", Advertise: addr("192.168.1.11")}, Self: true},
+			{ID: "n2", Node: state.Node{Name: "vps", Advertise: addr("203.0.113.7")},
 				WireGuard: &state.WireGuard{Names: []string{"vps.example.com:7947"}}},
 		},
 		Networks: []state.NetworkView{
@@ -212,7 +212,7 @@ func TestWebUINameFollows(t *testing.T) {
 			v.Nodes[0].WebUI = tc.self
 			v.Nodes[1].WebUI = tc.vps
 			v.Nodes[1].State = state.Alive
-			v.Nodes = append(v.Nodes, state.NodeView{ID: "n3", Serving: true, State: tc.otherState,
+			v.Nodes = append(v.Nodes, state.NodeView{ID: "n3", State: tc.otherState,
 				Node: state.Node{Name: "other", Advertise: addr("192.168.1.12"), WebUI: tc.other,
 					LANs: []state.LAN{{Addr: netip.MustParsePrefix("192.168.3.12/24")}}}})
 		}))

@@ -83,9 +83,10 @@ func specView() *state.View {
 	return state.NewView(state.View{
 		Rev: 7, Self: "n1",
 		Nodes: []state.NodeView{
-			{ID: "n1", Node: state.Node{Name: "Node1", Advertise: addr("192.168.1.11")}, Serving: true},
-			{ID: "n2", Node: state.Node{Name: "node2", Advertise: addr("2001:db8::12")}, Serving: true},
-			{ID: "n3", Node: state.Node{Name: "node3", Advertise: addr("192.168.1.13")}},
+			{ID: "n1", Node: state.Node{Name: "Node1", Advertise: addr("192.168.1.11")}},
+			{ID: "n2", Node: state.Node{Name: "node2", Advertise: addr("2001:db8::12")}},
+			{ID: "n3", Node: state.Node{Name: "node3", Advertise: addr("192.168.1.13")},
+				Verdict: state.Verdict{Standing: state.Withdrawn}},
 		},
 		Networks: []state.NetworkView{{Network: spec.Network{
 			Name: "pods", Prefix: netip.MustParsePrefix("10.244.0.0/16"), Overlay: spec.OverlayVXLAN,

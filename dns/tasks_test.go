@@ -41,7 +41,7 @@ func tasksView() *state.View {
 	headless.Headless = true
 	return state.NewView(state.View{
 		Rev: 1, Self: "n1",
-		Nodes:    []state.NodeView{{ID: "dead"}, {ID: "n1", Serving: true}, {ID: "n2", Serving: true}},
+		Nodes:    []state.NodeView{{ID: "dead", Verdict: state.Verdict{Standing: state.Withdrawn}}, {ID: "n1"}, {ID: "n2"}},
 		Networks: []state.NetworkView{{Network: spec.Network{Name: "shop", Overlay: spec.OverlayVXLAN}}},
 		Names:    []spec.Name{{Name: "tasks.static", Type: "A", Target: "192.0.2.7"}},
 	}, endpoints, []*state.ServiceView{

@@ -17,7 +17,7 @@ func policedView(label string, policies ...*spec.Policy) *state.View {
 	v := state.View{Self: "a", Policies: policies, Networks: []state.NetworkView{{Network: network}},
 		Ingress: []*spec.IngressRoute{{Path: "/", Service: "app.default"}}}
 	for _, name := range []string{"a", "b"} {
-		v.Nodes = append(v.Nodes, state.NodeView{ID: state.NodeID(name), Serving: true, Node: state.Node{Name: name}})
+		v.Nodes = append(v.Nodes, state.NodeView{ID: state.NodeID(name), Node: state.Node{Name: name}})
 	}
 	e := &state.EndpointView{Owner: "b", Endpoint: &state.Endpoint{ID: "container", Network: "pods", Namespace: "default",
 		Addrs: []netip.Addr{backend.Addr()}, Labels: map[string]string{"app": label}}}

@@ -14,7 +14,7 @@ import (
 func plainNode(services ...*state.ServiceView) (own, copies nft.Ruleset) {
 	pods, lan := pfx("10.244.0.0/16"), pfx("192.0.2.0/24")
 	node := func(id state.NodeID, at string) state.NodeView {
-		return state.NodeView{ID: id, Serving: true, Node: state.Node{Name: string(id), Advertise: addr(at),
+		return state.NodeView{ID: id, Node: state.Node{Name: string(id), Advertise: addr(at),
 			VTEPMAC: id.VTEPMAC(), ReturnMarks: 0xff000000}}
 	}
 	v := state.NewView(state.View{Self: selfID, Nodes: []state.NodeView{node(selfID, "192.0.2.11"), node("other", "192.0.2.12")},

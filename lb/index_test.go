@@ -181,7 +181,8 @@ func (w *world) mutateNodes(t *rapid.T) {
 	case 4:
 		w.nodes = w.nodes[:1]
 	default:
-		n := state.NodeView{ID: otherID, Serving: rapid.Bool().Draw(t, "serving"), Node: state.Node{Addrs: addrs,
+		standing := rapid.SampledFrom([]state.Standing{state.Fit, state.Withdrawn}).Draw(t, "standing")
+		n := state.NodeView{ID: otherID, Verdict: state.Verdict{Standing: standing}, Node: state.Node{Addrs: addrs,
 			VTEPMAC: otherID.VTEPMAC(), Zone: rapid.SampledFrom([]string{"a", "b"}).Draw(t, "zone")}}
 		for _, p := range blocks {
 			n.Blocks = append(n.Blocks, state.Block{Network: "pods", Prefix: p})

@@ -83,7 +83,7 @@ func (b *LB) forgetReturned(want *desired) {
 	back := map[netip.Addr]bool{}
 	for i := range want.v.Nodes {
 		n := &want.v.Nodes[i]
-		if old := was.NodeByID(n.ID); !n.Serving || old == nil || old.Serving {
+		if old := was.NodeByID(n.ID); !n.Serving() || old == nil || old.Serving() {
 			continue
 		}
 		for e := range want.v.EndpointsOf(n.ID) {

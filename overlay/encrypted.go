@@ -104,7 +104,7 @@ func (d *deriver) ends(n *state.NetworkView) map[state.NodeID]netip.Addr {
 	for i := range d.v.Nodes {
 		node := &d.v.Nodes[i]
 		end := End(n, node)
-		if node.Self || node.ID == d.l.Self || node.State == state.Left || node.Left || node.Refused != "" || !end.IsValid() {
+		if node.Self || node.ID == d.l.Self || node.State == state.Left || node.Left || node.Refused() || !end.IsValid() {
 			continue
 		}
 		if first, taken := holder[end]; taken {

@@ -120,7 +120,7 @@ func (d *deriver) wayBack(n *state.NetworkView, node *state.NodeView, remote net
 	if d.l.DirectReplies {
 		return false, false
 	}
-	if mark.Bits == 0 || node.Refused != "" || n.Overlay == spec.OverlayRoutes && !d.onLink(node, remote) || !d.choose(n, node, &r) {
+	if mark.Bits == 0 || node.Refused() || n.Overlay == spec.OverlayRoutes && !d.onLink(node, remote) || !d.choose(n, node, &r) {
 		return false, false
 	}
 	r.Table = mark.Nth + wayTables

@@ -90,7 +90,7 @@ func route(v *state.View, x *ExternalAddr) {
 		onLAN = onLAN || v.Nodes[i].LANOf(x.Addr).IsValid()
 	}
 	serves := func(n *state.NodeView) bool {
-		return n.Refused == "" && (x.Role == state.RoleService || n.Web.Address(x.Addr) != nil)
+		return !n.Refused() && (x.Role == state.RoleService || n.Web.Address(x.Addr) != nil)
 	}
 	x.Method = ByBGP
 	x.Candidates = v.Ranked(x.Addr.String(), func(n *state.NodeView) bool {
@@ -147,7 +147,7 @@ func Attracted(v *state.View, n *state.NodeView) []Attraction {
 
 // speakerPrefixes returns the blocks and service ranges that a node's Speaker asks for.
 func speakerPrefixes(v *state.View, n *state.NodeView) (out []Attraction) {
-	if n.Speaker == nil || n.Refused != "" {
+	if n.Speaker == nil || n.Refused() {
 		return nil
 	}
 	for _, b := range n.Blocks {
@@ -171,6 +171,6 @@ func speakerPrefixes(v *state.View, n *state.NodeView) (out []Attraction) {
 // rangeSpeakers ranks the nodes that may announce a service range.
 func rangeSpeakers(v *state.View, p netip.Prefix) []*state.NodeView {
 	return v.Ranked("service range", func(n *state.NodeView) bool {
-		return n.Refused == "" && n.Speaker != nil && n.Speaker.Services && (n.ServiceRange == p || n.ServiceRange6 == p)
+		return !n.Refused() && n.Speaker != nil && n.Speaker.Services && (n.ServiceRange == p || n.ServiceRange6 == p)
 	})
 }

@@ -27,7 +27,7 @@ func newRoutedSite(nodes int) *routedSite {
 	s.web.Service = spec.Service{Namespace: "default", Name: "web", Addresses: []netip.Addr{routedAddr}}
 	for i := range nodes {
 		name := fmt.Sprint("n", i)
-		s.Nodes = append(s.Nodes, state.NodeView{ID: state.NodeID(name), Self: i == 0, State: state.Alive, Serving: true, Node: state.Node{Name: name,
+		s.Nodes = append(s.Nodes, state.NodeView{ID: state.NodeID(name), Self: i == 0, State: state.Alive, Node: state.Node{Name: name,
 			Speaker: &state.Speaker{Addrs: []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24")}, Up4: true}}})
 		s.web.Backends = append(s.web.Backends,
 			state.BackendOf{Node: state.NodeID(name), Addr: netip.AddrFrom4([4]byte{10, byte(i >> 8), byte(i), 2}), Ready: true})
@@ -53,7 +53,7 @@ func (s *routedSite) change(text string) {
 			n, b := &s.Nodes[digit-'0'], &s.web.Backends[digit-'0']
 			map[string]func(){
 				"dead":       func() { n.State = state.Dead },
-				"stalled":    func() { n.Stalled = true },
+				"stalled":    func() { n.Verdict.Standing = state.Silent },
 				"drained":    func() { n.Drain, b.OnDrained = &state.Drain{At: spec.Time(at + 1)}, n.ID },
 				"unfit":      func() { n.Unfit = state.RoleService },
 				"no-gateway": func() { s.penalize(n, state.FaultGateway) },

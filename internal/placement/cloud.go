@@ -57,7 +57,7 @@ func ProviderRoutes(v *state.View) []ProviderRoute {
 func claimedRoutes(v *state.View) (routes []ProviderRoute) {
 	for i := range v.Nodes {
 		n := &v.Nodes[i]
-		if n.Refused != "" {
+		if n.Refused() {
 			continue
 		}
 		for _, c := range n.Provider {
@@ -82,7 +82,7 @@ func claimedRoutes(v *state.View) (routes []ProviderRoute) {
 
 // admits reports whether a node is a candidate.
 func (r *ProviderRoute) admits(n *state.NodeView) bool {
-	return n.Refused == "" && n.Claim(r.Claim.Prefix).Prefix.IsValid() &&
+	return !n.Refused() && n.Claim(r.Claim.Prefix).Prefix.IsValid() &&
 		!slices.ContainsFunc(r.Ingress, func(a netip.Addr) bool { return n.Web.Address(a) == nil || !n.Target(a).IsValid() })
 }
 

@@ -37,7 +37,7 @@ func Contests(v *state.View) (out []Contest) {
 			c.Candidates = rangeSpeakers(v, a.Prefix)
 		default:
 			c.Candidates = v.Ranked(self.Claim(a.Prefix).Target(), func(n *state.NodeView) bool {
-				return n.Refused == "" && n.Claim(a.Prefix).Prefix.IsValid()
+				return !n.Refused() && n.Claim(a.Prefix).Prefix.IsValid()
 			})
 		}
 		if len(c.Candidates) > 1 {

@@ -71,7 +71,7 @@ func DenialOf(v *state.View, r *spec.IngressRoute, s *state.ServiceView) Denial 
 
 // takesRequests reports whether clients are expected at a node's ingress.
 func takesRequests(n *state.NodeView) bool {
-	return !n.NoIngress && n.Serving && !n.Drained() && n.Refused == ""
+	return !n.NoIngress && n.Serving() && !n.Drained()
 }
 
 func (d *Denial) add(a *nodeAccess) {

@@ -30,7 +30,7 @@ func (c policedCluster) seenBy(self int) (*state.View, *spec.IngressRoute, *stat
 	v := state.View{Self: state.NodeID(fmt.Sprint(self)), Policies: []*spec.Policy{policy},
 		Networks: []state.NetworkView{{Network: spec.Network{Name: "pods", Prefix: netip.MustParsePrefix("10.244.0.0/16")}}}}
 	for n := 1; n <= c.nodes; n++ {
-		v.Nodes = append(v.Nodes, state.NodeView{ID: state.NodeID(fmt.Sprint(n)), Serving: true,
+		v.Nodes = append(v.Nodes, state.NodeView{ID: state.NodeID(fmt.Sprint(n)),
 			Blocks: []state.Block{{Network: "pods", Prefix: netip.MustParsePrefix(fmt.Sprintf("10.244.%d.0/24", n))}},
 			Node:   state.Node{Name: fmt.Sprint("node", n), Advertise: netip.AddrFrom4([4]byte{192, 168, 1, byte(n)})}})
 	}
@@ -77,7 +77,7 @@ func TestDenial(t *testing.T) {
 		"the other node has no ingress": {policedCluster{nodes: 2, pods: "1",
 			change: func(v *state.View) { v.Nodes[1].NoIngress = true }}, "[1] []", ""},
 		"the other node is dead": {policedCluster{nodes: 2, pods: "1",
-			change: func(v *state.View) { v.Nodes[1].Serving = false }}, "[1] []", ""},
+			change: func(v *state.View) { v.Nodes[1].Verdict.Standing = state.Withdrawn }}, "[1] []", ""},
 		"the other node is drained": {policedCluster{nodes: 2, pods: "1",
 			change: func(v *state.View) { v.Nodes[1].Drain = new(state.Drain) }}, "[1] []", ""},
 		"a route of nodenet": {policedCluster{nodes: 2, pods: "1", source: spec.FromCommand},

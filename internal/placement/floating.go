@@ -87,5 +87,5 @@ func MayHold(n *state.NodeView, role state.Role, a netip.Addr) bool {
 	onLAN := n.LANOf(a).IsValid() || role == state.RoleDNS && slices.ContainsFunc(n.DHCP, func(l state.DHCPLAN) bool {
 		return l.Attached && slices.Contains(l.DNSAddrs(), a)
 	})
-	return n.Refused == "" && onLAN && (role == state.RoleService || slices.Contains(n.FloatingAddrs(role), a))
+	return !n.Refused() && onLAN && (role == state.RoleService || slices.Contains(n.FloatingAddrs(role), a))
 }

@@ -49,7 +49,7 @@ func electOnLAN(v *state.View, f *FloatingIP, services []*state.ServiceView) {
 func elect(v *state.View, f *FloatingIP, services []*state.ServiceView, ranked []*state.NodeView, claim func(*state.NodeView) state.ProviderClaim) {
 	for _, n := range ranked {
 		c := Candidate{n.ID, n.State, n.Drained(), n.LANOf(f.Addr).Addr()}
-		if n.Stalled { // its kernel soon stops answering ARP
+		if n.Stalled() { // its kernel soon stops answering ARP
 			c.State = state.Dead
 		}
 		f.Order = append(f.Order, c)
@@ -66,7 +66,7 @@ func elect(v *state.View, f *FloatingIP, services []*state.ServiceView, ranked [
 	})
 	silent := func(n *state.NodeView) bool { return f.Role == state.RoleIngress && n.Web.Down }
 	unfit := func(n *state.NodeView) bool { return n.Unfit&f.Role != 0 }
-	flaps := func(n *state.NodeView) bool { return (n.Flapping || n.Unsteady) && !n.Self }
+	flaps := func(n *state.NodeView) bool { return n.Verdict.Standing != state.Fit && !n.Self }
 	failed := func(n *state.NodeView) bool { return claim(n).Failed }
 	most := 0
 	for _, n := range able {
@@ -125,7 +125,7 @@ func cutOff(v *state.View, services []*state.ServiceView, order []Candidate) boo
 		for i := range s.Backends {
 			b := &s.Backends[i]
 			n := v.NodeByID(b.Node)
-			switch reached := b.Node == "" || n != nil && (n.Self || n.State.Living() || n.LastResort && b.Ready); {
+			switch reached := b.Node == "" || n != nil && (n.Self || n.State.Living() || n.Verdict.Standing == state.LastResort && b.Ready); {
 			case reached && (b.Ready || b.Draining):
 				return false
 			case !reached:

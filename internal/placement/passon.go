@@ -15,7 +15,7 @@ func Carriers(v *state.View) map[netip.Prefix][]*state.NodeView {
 		n := &v.Nodes[i]
 		for _, p := range n.Carries {
 			at, found := slices.BinarySearchFunc(out[p], n.ID, func(o *state.NodeView, id state.NodeID) int { return cmp.Compare(o.ID, id) })
-			if !found && n.Refused == "" {
+			if !found && !n.Refused() {
 				out[p] = slices.Insert(out[p], at, n)
 			}
 		}

@@ -61,8 +61,9 @@ func Watches(v *state.View, addrs []FloatingIP) (out []Watch) {
 // successor repeats an election as if the owner had stalled. It changes the nodes of v for a moment.
 func successor(v *state.View, f *FloatingIP) state.NodeID {
 	owner := v.NodeByID(f.Owner)
-	owner.Stalled = true
-	defer func() { owner.Stalled = false }()
+	verdict := owner.Verdict
+	owner.Verdict.Standing = state.Silent
+	defer func() { owner.Verdict = verdict }()
 	var services []*state.ServiceView
 	for _, key := range f.Services {
 		services = append(services, v.Service(key))
@@ -79,7 +80,7 @@ func watchOf(v *state.View, self, holder *state.NodeView, floating netip.Addr) (
 	}
 	w := Watch{Holder: at, Name: holder.Name}
 	others := v.Ranked("witness of "+string(holder.ID), func(n *state.NodeView) bool {
-		return n.ID != self.ID && n.ID != holder.ID && n.State != state.Dead && n.Refused == ""
+		return n.ID != self.ID && n.ID != holder.ID && n.State != state.Dead && !n.Refused()
 	})
 	for _, n := range others {
 		witness, near := StationOn(n, at.Addr)

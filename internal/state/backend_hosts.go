@@ -35,7 +35,7 @@ func (v *View) hostOf(service string, x *spec.Backend) NodeID {
 		}
 	}
 	for i := range v.Nodes {
-		if n := &v.Nodes[i]; n.Refused == "" && n.hasAddr(x.Addr) && atSite(n.ID) {
+		if n := &v.Nodes[i]; !n.Refused() && n.hasAddr(x.Addr) && atSite(n.ID) {
 			return n.ID
 		}
 	}

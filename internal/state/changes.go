@@ -49,14 +49,14 @@ func (c *Changes) InNodes(parts NodeParts) bool {
 		}
 		a, b := *x.Old, *x.New
 		if parts&NodeBlocks != 0 && !slices.Equal(a.Blocks, b.Blocks) || parts&NodeLiveness != 0 &&
-			(a.State != b.State || !a.Since.Equal(b.Since) || a.Serving != b.Serving || a.Flapping != b.Flapping ||
-				a.Stalled != b.Stalled || a.Unsteady != b.Unsteady || a.LastResort != b.LastResort ||
-				a.Path != b.Path) {
+			(a.State != b.State || !a.Since.Equal(b.Since) || a.Verdict != b.Verdict || a.Path != b.Path) {
 			return true
 		}
 		a.Path = b.Path
-		a.Stalled, a.Unsteady, a.LastResort = b.Stalled, b.Unsteady, b.LastResort
-		a.State, a.Since, a.Serving, a.Flapping, a.Blocks = b.State, b.Since, b.Serving, b.Flapping, b.Blocks
+		a.State, a.Since, a.Blocks = b.State, b.Since, b.Blocks
+		if !a.Refused() && !b.Refused() {
+			a.Verdict = b.Verdict
+		}
 		return parts&NodeRest != 0 && !reflect.DeepEqual(a, b)
 	})
 }

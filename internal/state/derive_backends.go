@@ -228,10 +228,10 @@ func (d *derivation) backend(sv *ServiceView, e *EndpointView) BackendOf {
 	switch n := d.NodeByID(e.Owner); {
 	case e.Serving:
 		b.Why = e.Why
-	case n != nil && n.Refused != "":
+	case n != nil && n.Refused():
 		b.Why = n.Name + " has an invalid record: see `nodectl conflicts`"
-	case n != nil && !n.Serving:
-		b.Why = n.Name + " is " + n.State.String()
+	case n != nil && !n.Serving():
+		b.Why = n.Name + " " + n.Verdict.Reason
 	case !e.Ready:
 		b.Why = cmp.Or(e.Why, "endpoint is not ready")
 	case e.Refused != "":

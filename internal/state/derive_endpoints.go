@@ -173,7 +173,7 @@ func (d *derivation) endpoint(ref endpointRef) (*EndpointView, *Refusal) {
 	if refusal != nil {
 		v.Refused = refusal.Why
 	}
-	v.Serving = v.Ready && n.Serving && n.Refused == "" && refusal == nil
+	v.Serving = v.Ready && n.Serving() && refusal == nil
 	if !n.Self && e.Mode != "host" && d.localTo(ref.owner, e.Network) {
 		v.Serving = false // an address that means something on its own node only
 	}
@@ -202,7 +202,7 @@ func (d *derivation) leased(ref endpointRef, n *NodeView) (*EndpointView, *Refus
 			SentName: l.sentName(),
 		},
 		Owner: l.Server, Lease: true,
-		Serving: physical || n.Serving && n.Refused == "" && (n.Self || !reach.local),
+		Serving: physical || n.Serving() && (n.Self || !reach.local),
 	}, nil
 }
 

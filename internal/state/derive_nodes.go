@@ -16,22 +16,21 @@ func (d *derivation) node(id NodeID) (NodeView, bool) {
 		return NodeView{}, false
 	}
 	live, known := d.sn.live[id]
-	nv := NodeView{ID: id, Node: *n, State: live.State, Since: live.Since, Serving: live.Serving,
-		Flapping: live.Flapping, Refused: d.ownership.nodes[id].Why, WireGuard: d.ownership.wireGuards[id]}
-	nv.Stalled, nv.Unsteady, nv.LastResort = live.Stalled, live.Unsteady, live.LastResort
-	nv.Path = d.sn.pathFaults[id]
-	nv.Drain = d.drainOf(id, n)
 	switch {
 	case id == d.Self:
-		nv.Self, nv.State, nv.Serving = true, Alive, true
+		live = Live{State: Alive, Since: live.Since, Serving: true}
 	case n.Left || live.State == Left || d.gone.Node(id):
 		return NodeView{}, false
 	case !known:
 		// No news since the start: the saved state counts.
-		nv.Serving = true
+		live.Serving = true
 	}
+	nv := NodeView{ID: id, Node: *n, Self: id == d.Self, State: live.State, Since: live.Since,
+		Verdict: verdictOf(live, d.ownership.nodes[id].Why), WireGuard: d.ownership.wireGuards[id]}
+	nv.Path = d.sn.pathFaults[id]
+	nv.Drain = d.drainOf(id, n)
 	for r := range d.sn.tables.scan(ID{Class: Owner, Kind: KindBlock, Owner: id}) {
-		if b, ok := valueOf[Block](r); ok && nv.Refused == "" && !d.gone.Record(r) && d.ownership.blocks[r.ID].Why == "" {
+		if b, ok := valueOf[Block](r); ok && !nv.Refused() && !d.gone.Record(r) && d.ownership.blocks[r.ID].Why == "" {
 			x := *b
 			if !nv.Self {
 				x = b.of(d.ownership.prefixes[b.Network][id])
@@ -85,8 +84,7 @@ func (d *derivation) nodesStep() {
 			d.dirty.owners[id], d.dirty.servers[id] = true, d.dirty.servers[id] || came
 			continue
 		}
-		if was.State != is.State || was.Serving != is.Serving || was.Flapping != is.Flapping || was.Refused != is.Refused ||
-			was.LastResort != is.LastResort || was.Path != is.Path || was.reported() != is.reported() {
+		if was.State != is.State || was.Verdict != is.Verdict || was.Path != is.Path || was.reported() != is.reported() {
 			d.dirty.owners[id] = true
 		}
 		if is.Self || was.Advertise != is.Advertise || was.Underlay != is.Underlay ||

@@ -184,7 +184,7 @@ func (d *derivation) checkDevices(list []DeviceView) {
 		switch node := d.NodeByID(x.Node); {
 		case d.Encryption.Phase != PhaseOn:
 			x.Problem = "encryption is off: run `nodectl encryption on`"
-		case node == nil || node.Refused != "":
+		case node == nil || node.Refused():
 			x.Problem = "its node is no member of the cluster" + again
 		case !spec.Usable(x.Addr, d.DeviceRange):
 			x.Problem = "its address is outside the range of the devices" + again
@@ -239,7 +239,7 @@ func (d *derivation) deviceEndpoint(ref endpointRef, n *NodeView) *EndpointView 
 	if was := d.old.find(ref); was != nil && sameValue(was.Endpoint, e) {
 		e = was.Endpoint
 	}
-	return &EndpointView{Endpoint: e, Owner: n.ID, Serving: n.Serving}
+	return &EndpointView{Endpoint: e, Owner: n.ID, Serving: n.Serving()}
 }
 
 // serviceLabels returns the labels by which services select the endpoint. A laptop that a policy admits as app=web

@@ -84,7 +84,7 @@ func (v *View) deviceRoutes(d *Device) (out []DeviceRoute) {
 		site := Site{Members: []*NodeView{node}}
 		if ref := ExitRef(d.Name, d.Grants.ExitNode); ref.Name != "" {
 			site = Site{Problem: v.NoNode(ref)}
-			if n := v.NodeOf(ref); n != nil && n.Refused == "" {
+			if n := v.NodeOf(ref); n != nil && !n.Refused() {
 				site = Site{Members: []*NodeView{n}}
 			}
 		}

@@ -78,7 +78,7 @@ func (n *NetworkView) NeedsDNSAddress(advertise netip.Addr) bool {
 
 // ServesDHCP reports whether the node is one of the DHCP servers of a LAN.
 func (n *NodeView) ServesDHCP(network string) bool {
-	return n.Refused == "" && slices.ContainsFunc(n.DHCP, func(l DHCPLAN) bool { return l.Network == network })
+	return !n.Refused() && slices.ContainsFunc(n.DHCP, func(l DHCPLAN) bool { return l.Network == network })
 }
 
 // AttachedAt returns the nodes with an attachment that asks DHCP for its address with a MAC.

@@ -4,7 +4,7 @@ package state
 // more than half of its capacity. A backend that may go away again is better than none, or than an overloaded one.
 func (v *View) damp(sv *ServiceView) {
 	unsteady := func(b *BackendOf) *NodeView {
-		if n := v.NodeByID(b.Node); b.Ready && n != nil && (n.Flapping || n.LastResort) && !n.Self {
+		if n := v.NodeByID(b.Node); b.Ready && n != nil && (n.Flapping() || n.Verdict.Standing == LastResort) && !n.Self {
 			return n
 		}
 		return nil
@@ -16,7 +16,7 @@ func (v *View) damp(sv *ServiceView) {
 		case !b.Ready:
 		case unsteady(b) == nil:
 			steady += b.Capacity()
-		case !unsteady(b).LastResort:
+		case unsteady(b).Flapping():
 			flapping += b.Capacity()
 		}
 	}
@@ -24,13 +24,13 @@ func (v *View) damp(sv *ServiceView) {
 		b := &sv.Backends[i]
 		switch n := unsteady(b); {
 		case n == nil || steady+flapping == 0:
-		case n.LastResort:
+		case n.Verdict.Standing == LastResort:
 			b.Ready = false
-			b.Why = n.Name + " is dead"
+			b.Why = n.Name + " " + n.Verdict.Reason
 		case flapping <= steady:
 			b.Ready = false
 			b.Suspected = true
-			b.Why = n.Name + " is flapping"
+			b.Why = n.Name + " " + n.Verdict.Reason
 		}
 	}
 }

@@ -6,7 +6,7 @@ import (
 )
 
 func TestFlappingNodeIsLastChoice(t *testing.T) {
-	nodes := []NodeView{{ID: "a", Node: Node{Name: "node1"}}, {ID: "b", Node: Node{Name: "node2"}, Flapping: true}, {ID: "c", Node: Node{Name: "node3"}, Flapping: true, Self: true}}
+	nodes := []NodeView{{ID: "a", Node: Node{Name: "node1"}}, {ID: "b", Node: Node{Name: "node2"}, Verdict: Verdict{Flapping, "is flapping"}}, {ID: "c", Node: Node{Name: "node3"}, Verdict: Verdict{Flapping, "is flapping"}, Self: true}}
 	on := func(n NodeID, ready bool) BackendOf {
 		return BackendOf{Node: n, Ready: ready, Addr: netip.MustParseAddr("192.0.2.1")}
 	}

@@ -19,7 +19,7 @@ const (
 func (v *View) Hosts() map[netip.Addr]*NodeView {
 	hosts := map[netip.Addr]*NodeView{}
 	for i := range v.Nodes {
-		if n := &v.Nodes[i]; n.Refused == "" {
+		if n := &v.Nodes[i]; !n.Refused() {
 			for _, a := range n.HostAddrs() {
 				hosts[a] = n
 			}
@@ -34,7 +34,7 @@ func (v *View) FloatingAddrs(roles Role) (out []netip.Addr) {
 		return nil
 	}
 	for i := range v.Nodes {
-		if n := &v.Nodes[i]; n.Refused == "" {
+		if n := &v.Nodes[i]; !n.Refused() {
 			out = append(out, n.FloatingAddrs(roles)...)
 		}
 	}

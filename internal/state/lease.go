@@ -172,7 +172,7 @@ func (d *derivation) holder(l *LeaseValue) (ref endpointRef, ok bool) {
 		if x.ref.owner == l.Server {
 			return x.ref, true
 		}
-		if n := d.NodeByID(x.ref.owner); !ok && !l.OnPort && n != nil && n.Serving &&
+		if n := d.NodeByID(x.ref.owner); !ok && !l.OnPort && n != nil && n.Serving() &&
 			!d.localTo(x.ref.owner, l.Network) {
 			ref, ok = x.ref, true
 		}

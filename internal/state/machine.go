@@ -37,7 +37,7 @@ func (l *LeaseValue) KeepPort(sn *Snapshot, before *LeaseValue) {
 	if !before.OnPort || before.MAC != l.MAC {
 		return
 	}
-	if n := sn.View().NodeByID(before.Server); n != nil && n.Serving {
+	if n := sn.View().NodeByID(before.Server); n != nil && n.Serving() {
 		l.Server, l.OnPort = before.Server, true
 	}
 }

@@ -173,11 +173,11 @@ func TestAddressOfAnotherNode(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			v := viewOf(t, me.id, c.live, recs...)
 			w, l := v.NodeByID(c.winner.id), v.NodeByID(c.loser.id)
-			if w.Refused != "" || len(w.Blocks) != 1 {
-				t.Errorf("%s: refused %q, blocks %v", w.Name, w.Refused, w.Blocks)
+			if w.Refused() || len(w.Blocks) != 1 {
+				t.Errorf("%s: refused %q, blocks %v", w.Name, w.Verdict.Reason, w.Blocks)
 			}
-			if l.Refused == "" || len(l.Blocks) != 0 {
-				t.Errorf("%s: refused %q, blocks %v", l.Name, l.Refused, l.Blocks)
+			if !l.Refused() || len(l.Blocks) != 0 {
+				t.Errorf("%s: refused %q, blocks %v", l.Name, l.Verdict.Reason, l.Blocks)
 			}
 			wantConflict(t, v, "node "+l.Name, w.Name, l.Name)
 			for e := range v.Endpoints() {
@@ -189,10 +189,10 @@ func TestAddressOfAnotherNode(t *testing.T) {
 	}
 	// Our own address is ours whatever others say and however lively they are.
 	v := viewOf(t, a.id, map[NodeID]Live{b.id: {State: Alive, Serving: true, Addr: addr}}, recs...)
-	if n := v.NodeByID(a.id); n.Refused != "" {
-		t.Errorf("own node refused: %s", n.Refused)
+	if n := v.NodeByID(a.id); n.Refused() {
+		t.Errorf("own node refused: %s", n.Verdict.Reason)
 	}
-	if n := v.NodeByID(b.id); n.Refused == "" {
+	if n := v.NodeByID(b.id); !n.Refused() {
 		t.Error("a node with our address is not refused")
 	}
 }
@@ -211,8 +211,8 @@ func TestIdentityOfAnotherNode(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			v := viewOf(t, me.id, nil, a.self(t, "a", "192.168.1.1"), me.self(t, "me", "192.168.1.3"),
 				b.rec(t, KindNode, "self", c.node), b.block(t, "10.244.2.0/24", 1))
-			if n := v.NodeByID(b.id); n.Refused == "" || len(n.Blocks) != 0 {
-				t.Errorf("refused %q, blocks %v", n.Refused, n.Blocks)
+			if n := v.NodeByID(b.id); !n.Refused() || len(n.Blocks) != 0 {
+				t.Errorf("refused %q, blocks %v", n.Verdict.Reason, n.Blocks)
 			}
 			wantConflict(t, v, "node b", c.winner, "b")
 		})

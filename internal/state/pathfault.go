@@ -131,7 +131,7 @@ func (v *View) verdictOnBackend(b *BackendOf, own *reportedFaults) PathVerdict {
 		return PathVerdict{}
 	}
 	verdict := verdictOn(host, own)
-	if b.Endpoint == "" && (!host.Serving || host.LastResort) { // an endpoint's own state says that
+	if b.Endpoint == "" && host.Verdict.Standing >= LastResort { // an endpoint's own state says that
 		verdict = PathVerdict{Reason: host.Name + " is down", Failing: true}
 	}
 	if verdict.Reason == "" {

@@ -152,7 +152,8 @@ func TestFlappingNodePrefersItsOwnBackends(t *testing.T) {
 }
 
 func TestExplicitBackendOfDeadNodeIsLastResort(t *testing.T) {
-	v := NewView(View{Self: "a", Nodes: []NodeView{{ID: "b", Node: Node{Name: "node2"}, State: Dead}}}, nil, nil)
+	v := NewView(View{Self: "a", Nodes: []NodeView{{ID: "b", Node: Node{Name: "node2"}, State: Dead,
+		Verdict: Verdict{Standing: Withdrawn}}}}, nil, nil)
 	sv := &ServiceView{Backends: []BackendOf{{Host: "b", Addr: netip.MustParseAddr("192.168.1.12"), Ready: true}}}
 	v.markPathFaults(sv)
 	if b := sv.Backends[0]; b.PathFault != "node2 is down" || !b.Ready {
@@ -177,7 +178,7 @@ func TestReportedFaultOfBothNodesIsNoFault(t *testing.T) {
 }
 
 func TestFlappingNodesTakeAtMostHalf(t *testing.T) {
-	v := NewView(View{Self: "a", Nodes: []NodeView{{ID: "a"}, {ID: "b", Flapping: true}, {ID: "c", Flapping: true}}}, nil, nil)
+	v := NewView(View{Self: "a", Nodes: []NodeView{{ID: "a"}, {ID: "b", Verdict: Verdict{Flapping, "is flapping"}}, {ID: "c", Verdict: Verdict{Flapping, "is flapping"}}}}, nil, nil)
 	for nodes, want := range map[string]int{"ab": 1, "aabc": 2, "abc": 3, "bc": 2} {
 		sv := &ServiceView{}
 		for _, id := range nodes {

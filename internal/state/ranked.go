@@ -62,6 +62,3 @@ func (n *NodeView) Available() bool { return n.Self || n.State == Alive }
 
 // Living reports whether a node answers, or did a moment ago.
 func (l Liveness) Living() bool { return l == Alive || l == Suspect }
-
-// Responds reports whether a node can hold a floating IP: it is this one, or live and not stalled.
-func (n *NodeView) Responds() bool { return n.Self || n.State.Living() && !n.Stalled }

@@ -94,16 +94,18 @@ func (v *reference) deriveNodes(sn *Snapshot, c *ownership) {
 	gone := sn.Gone()
 	for r, n := range All[Node](sn) {
 		live, known := sn.live[r.ID.Owner]
-		nv := NodeView{ID: r.ID.Owner, Node: *n, State: live.State, Since: live.Since, Serving: live.Serving, Flapping: live.Flapping, Refused: c.nodes[r.ID.Owner].Why}
+		nv := NodeView{ID: r.ID.Owner, Node: *n, State: live.State, Since: live.Since}
 		switch {
 		case r.ID.Owner == sn.self:
-			nv.Self, nv.State, nv.Serving = true, Alive, true
+			nv.Self, nv.State = true, Alive
+			live = Live{State: Alive, Serving: true}
 		case n.Left || live.State == Left || gone.Node(r.ID.Owner):
 			continue
 		case !known:
 			// Nothing heard since start: what was saved holds until told otherwise.
-			nv.Serving = true
+			live.Serving = true
 		}
+		nv.Verdict = verdictOf(live, c.nodes[r.ID.Owner].Why)
 		v.Nodes = append(v.Nodes, nv)
 	}
 	slices.SortFunc(v.Nodes, func(a, b NodeView) int {
@@ -120,7 +122,7 @@ func (v *reference) deriveNodes(sn *Snapshot, c *ownership) {
 		}
 	}
 	for r, b := range All[Block](sn) {
-		if n := v.nodeByID[r.ID.Owner]; n != nil && n.Refused == "" && !gone.Record(&r) && c.blocks[r.ID].Why == "" {
+		if n := v.nodeByID[r.ID.Owner]; n != nil && !n.Refused() && !gone.Record(&r) && c.blocks[r.ID].Why == "" {
 			x := *b
 			if def := c.prefixes[b.Network][r.ID.Owner]; def != nil && !n.Self {
 				x = b.of(def)
@@ -205,7 +207,7 @@ func (v *reference) deriveEndpoints(sn *Snapshot, c *ownership) {
 			if r.ID.Owner == l.Server {
 				return &r
 			}
-			if n := v.nodeByID[r.ID.Owner]; other == nil && !l.OnPort && n != nil && n.Serving && !local[place{r.ID.Owner, l.Network}] {
+			if n := v.nodeByID[r.ID.Owner]; other == nil && !l.OnPort && n != nil && n.Serving() && !local[place{r.ID.Owner, l.Network}] {
 				other = &r
 			}
 		}
@@ -244,7 +246,7 @@ func (v *reference) deriveEndpoints(sn *Snapshot, c *ownership) {
 			}
 			e = &with
 		}
-		serving := e.Ready && n.Serving && n.Refused == "" && refused == ""
+		serving := e.Ready && n.Serving() && !n.Refused() && refused == ""
 		if !n.Self && local[place{r.ID.Owner, e.Network}] && e.Mode != "host" {
 			serving = false // an address that means something on its own node only
 		}
@@ -270,7 +272,7 @@ func (v *reference) deriveEndpoints(sn *Snapshot, c *ownership) {
 			},
 			Owner: l.Server, Lease: true,
 			Serving: lan[place{l.Server, l.Network}] && !l.OnPort ||
-				n.Serving && n.Refused == "" && (n.Self || !local[place{l.Server, l.Network}]),
+				n.Serving() && !n.Refused() && (n.Self || !local[place{l.Server, l.Network}]),
 		})
 	}
 	slices.SortFunc(v.Endpoints, byPlace)
@@ -487,9 +489,9 @@ func (v *reference) backends(sn *Snapshot, sv *ServiceView, candidates []*Endpoi
 			switch n := v.nodeByID[e.Owner]; {
 			case e.Serving:
 				b.Why = e.Why
-			case n != nil && n.Refused != "":
+			case n != nil && n.Refused():
 				b.Why = n.Name + " has an invalid record: see `nodectl conflicts`"
-			case n != nil && !n.Serving:
+			case n != nil && !n.Serving():
 				b.Why = n.Name + " is " + n.State.String()
 			case !e.Ready:
 				b.Why = cmp.Or(e.Why, "endpoint is not ready")
@@ -537,7 +539,7 @@ func (v *reference) backends(sn *Snapshot, sv *ServiceView, candidates []*Endpoi
 func (v *reference) host(b *BackendOf, w spec.Workload) {
 	at := slices.DeleteFunc(slices.Clone(v.Endpoints), func(e *EndpointView) bool { return !slices.Contains(e.Addrs, b.Addr) })
 	usable := slices.DeleteFunc(slices.Clone(at), func(e *EndpointView) bool { return e.Refused != "" || e.Mode == spec.ModeHost })
-	onHost := slices.IndexFunc(v.Nodes, func(n NodeView) bool { return n.Refused == "" && slices.Contains(n.HostAddrs(), b.Addr) })
+	onHost := slices.IndexFunc(v.Nodes, func(n NodeView) bool { return !n.Refused() && slices.Contains(n.HostAddrs(), b.Addr) })
 	switch {
 	case w.ID != "":
 		b.Host = cmp.Or(v.workload(w), new(EndpointView)).Owner
@@ -547,7 +549,7 @@ func (v *reference) host(b *BackendOf, w spec.Workload) {
 		b.Host = v.Nodes[onHost].ID
 	}
 	n := v.nodeByID[b.Host]
-	if n == nil || n.Self || n.Serving && !n.LastResort {
+	if n == nil || n.Self || n.Verdict.Standing < LastResort {
 		return
 	}
 	if i := slices.IndexFunc(at, func(e *EndpointView) bool { return e.Owner == b.Host }); i >= 0 {

@@ -64,7 +64,7 @@ func (v *View) SiteOf(p netip.Prefix, via string) (s Site) {
 	var all []*NodeView
 	for i := range v.Nodes {
 		n := &v.Nodes[i]
-		if n.Refused != "" {
+		if n.Refused() {
 			continue
 		}
 		if all = append(all, n); len(n.addrsIn(p)) > 0 {
@@ -91,7 +91,7 @@ func (v *View) SiteOf(p netip.Prefix, via string) (s Site) {
 
 // SiteFor is SiteOf for a stored setting.
 func (v *View) SiteFor(p netip.Prefix, ref NodeRef) Site {
-	if n := v.NodeOf(ref); n != nil && n.Refused == "" {
+	if n := v.NodeOf(ref); n != nil && !n.Refused() {
 		return v.SiteOf(p, string(n.ID))
 	}
 	s := v.SiteOf(p, "")
@@ -125,7 +125,7 @@ func (v *View) gateways(s Site, to netip.Addr) []*NodeView {
 	for _, n := range s.Members {
 		members[n.ID] = true
 	}
-	list := v.Ranked(to.String(), func(n *NodeView) bool { return members[n.ID] && (n.Serving || n.Self) })
+	list := v.Ranked(to.String(), func(n *NodeView) bool { return members[n.ID] && (n.Serving() || n.Self) })
 	rank := func(n *NodeView) int {
 		switch {
 		case !n.Available():

@@ -13,7 +13,7 @@ import (
 // siteView has a VPS, two homes with one prefix, a cloud host in that prefix too, and two servers with a private VLAN.
 func siteView(self NodeID) *View {
 	node := func(name string, nat bool, router byte, addrs ...string) NodeView {
-		n := NodeView{ID: NodeID(name), Self: NodeID(name) == self, State: Alive, Serving: true, WireGuard: &WireGuard{NAT: nat},
+		n := NodeView{ID: NodeID(name), Self: NodeID(name) == self, State: Alive, WireGuard: &WireGuard{NAT: nat},
 			Blocks: []Block{{Network: "pods", Prefix: netip.MustParsePrefix("10.244.0.0/24")}},
 			Node:   Node{Name: name, Router: []byte{2, 0, 0, 0, 0, router}}}
 		for _, a := range addrs {
@@ -59,7 +59,7 @@ func TestSiteOfBackend(t *testing.T) {
 	} {
 		v := siteView(NodeID(tt.self))
 		if n := v.NodeByID(NodeID(tt.dead)); n != nil {
-			n.State, n.Serving = Dead, false
+			n.State, n.Verdict.Standing = Dead, Withdrawn
 		}
 		x, err := spec.ParseBackend(tt.backend)
 		if err != nil {

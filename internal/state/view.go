@@ -283,13 +283,9 @@ type NodeView struct {
 	State Liveness
 	Since time.Time // of State; zero: unknown
 	Self  bool
-	// Serving is false when answers and backends must leave the node out
-	// (dead beyond the hold, or left). Routes stay while it is merely dead.
-	Serving  bool
-	Flapping bool    // serving, but services prefer backends on other nodes
-	Blocks   []Block // sorted by network, prefix; those that are another's left out; all with a Range but for self
-	// See Live.
-	Stalled, Unsteady, LastResort bool
+	// Verdict is the same on all nodes that observe the same.
+	Verdict Verdict
+	Blocks  []Block // sorted by network, prefix; those that are another's left out; all with a Range but for self
 	// Path is the verdict on this node's path to it. Only this node observes it, so elections must not read it.
 	Path PathVerdict
 	// TunnelPorts are the UDP ports of the node's tunnels, sorted.
@@ -299,9 +295,6 @@ type NodeView struct {
 	DNSAddrs    []netip.Addr // floating IPs for DNS that it may hold, besides those in DHCP
 	// WireGuard is nil while encryption is off, and until the node has a tunnel address.
 	WireGuard *WireGuard
-	// Refused is why nothing of the node is programmed: it uses the identity or an
-	// address of another node. Empty: it does not.
-	Refused string
 }
 
 // NetworkView is a network as this node uses it.

@@ -292,7 +292,7 @@ func TestInsists(t *testing.T) {
 		hosts := cluster(l, 3, s)
 		defer stop(hosts)
 		flaps := nodes(3)
-		flaps[1].Flapping = true
+		flaps[1].Verdict.Standing = state.Flapping
 		hosts[0].sees(viewOf(1, flaps, s))
 		hosts[2].sees(viewOf(3, flaps, s))
 		time.Sleep(10 * time.Second)

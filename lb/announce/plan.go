@@ -30,7 +30,7 @@ func Elect(v *state.View) *Plan {
 	p := &Plan{Self: v.Self, Addrs: placement.FloatingIPs(v), Nodes: map[neighbor.MAC]state.NodeID{}}
 	for i := 0; len(p.Addrs) > 0 && i < len(v.Nodes); i++ {
 		for _, mac := range v.Nodes[i].MACs() {
-			if v.Nodes[i].Refused == "" {
+			if !v.Nodes[i].Refused() {
 				p.Nodes[neighbor.MAC(mac)] = v.Nodes[i].ID
 			}
 		}

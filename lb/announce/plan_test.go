@@ -20,7 +20,7 @@ import (
 // Ethernet address 02:…:i.
 func nodeN(i int) state.NodeView {
 	return state.NodeView{
-		ID: idN(i), State: state.Alive, Serving: true,
+		ID: idN(i), State: state.Alive,
 		Node: state.Node{Name: fmt.Sprintf("node%d", i), LANs: lansN(i)},
 	}
 }
@@ -144,13 +144,15 @@ func TestElection(t *testing.T) {
 		{"suspect stays", func(n []state.NodeView) { n[first-1].State = state.Suspect }, []*state.ServiceView{svc("web", addrN(200))}, name},
 		{"dead is out while answers still hold", func(n []state.NodeView) { n[first-1].State = state.Dead }, []*state.ServiceView{svc("web", addrN(200))}, second},
 		{"not heard of yet", func(n []state.NodeView) { n[first-1].State = state.Unknown }, []*state.ServiceView{svc("web", addrN(200))}, second},
-		{"flapping comes last", func(n []state.NodeView) { n[first-1].Flapping = true }, []*state.ServiceView{svc("web", addrN(200))}, second},
+		{"flapping comes last", func(n []state.NodeView) { n[first-1].Verdict.Standing = state.Flapping }, []*state.ServiceView{svc("web", addrN(200))}, second},
 		{"all flap", func(n []state.NodeView) {
 			for i := range n {
-				n[i].Flapping = i != self-1
+				if i != self-1 {
+					n[i].Verdict.Standing = state.Flapping
+				}
 			}
 		}, []*state.ServiceView{svc("web", addrN(200))}, fmt.Sprintf("node%d", self)},
-		{"refused", func(n []state.NodeView) { n[first-1].Refused = "its key is another's" }, []*state.ServiceView{svc("web", addrN(200))}, second},
+		{"refused", func(n []state.NodeView) { n[first-1].Verdict.Standing = state.Refused }, []*state.ServiceView{svc("web", addrN(200))}, second},
 		{"leaving", func(n []state.NodeView) { n[first-1].Left = true }, []*state.ServiceView{svc("web", addrN(200))}, second},
 		{"this node lost its peers", func(n []state.NodeView) {
 			for i := range n {
@@ -242,7 +244,9 @@ func TestElectionProperties(t *testing.T) {
 		list := nodes(n)
 		for i := range list {
 			list[i].State = rapid.SampledFrom([]state.Liveness{state.Alive, state.Alive, state.Suspect, state.Dead, state.Unknown}).Draw(rt, "state")
-			list[i].Flapping = rapid.IntRange(0, 9).Draw(rt, "flapping") == 0
+			if rapid.IntRange(0, 9).Draw(rt, "flapping") == 0 {
+				list[i].Verdict.Standing = state.Flapping
+			}
 		}
 		s := svc("web", manyAddrs(40)...)
 		var living []int
@@ -254,7 +258,7 @@ func TestElectionProperties(t *testing.T) {
 		if len(living) < 2 {
 			rt.Skip("nobody to compare")
 		}
-		flapping := func(i int) bool { return list[i-1].Flapping }
+		flapping := func(i int) bool { return list[i-1].Flapping() }
 		living = slices.DeleteFunc(living, flapping) // who flaps does not know it
 		if len(living) < 2 {
 			rt.Skip("nobody to compare")

@@ -143,7 +143,7 @@ func TestReturnStaysWithinTheHoldersBudget(t *testing.T) {
 
 		s.hosts[1].run(viewOf(2, s.nodes, s.ownService()))
 		unsteady := slices.Clone(s.nodes)
-		unsteady[1].Unsteady = true
+		unsteady[1].Verdict.Standing = state.Unsteady
 		s.hosts[2].sees(viewOf(3, unsteady, s.ownService()))
 		time.Sleep(15 * time.Second)
 		if got := s.announcedBy(macN(3)); got != len(addrs) {

@@ -112,7 +112,7 @@ func (m member) Call(ctx context.Context, to state.NodeID, method string, req []
 func (m member) Unreachable(id state.NodeID, _ time.Time) {
 	list := slices.Clone(m.s.nodes)
 	n := &list[slices.IndexFunc(list, func(n state.NodeView) bool { return n.ID == id })]
-	n.Stalled = true
+	n.Verdict.Standing = state.Silent
 	m.s.reportsMu.Lock()
 	m.s.reports = append(m.s.reports, fmt.Sprintf("node%d: %s", m.i, n.Name))
 	m.s.reportsMu.Unlock()
@@ -290,7 +290,7 @@ func TestWatches(t *testing.T) {
 	}{
 		"all are well":              {func([]state.NodeView) {}, "node3 192.0.2.2 2"},
 		"the second is unfit":       {func(n []state.NodeView) { n[2].Unfit = state.RoleService }, "node1 192.0.2.2 2"},
-		"a witness is frozen":       {func(n []state.NodeView) { n[0].Stalled = true }, "node3 192.0.2.2 1"},
+		"a witness is frozen":       {func(n []state.NodeView) { n[0].Verdict.Standing = state.Silent }, "node3 192.0.2.2 1"},
 		"the others are elsewhere":  {func(n []state.NodeView) { n[0].LANs, n[3].LANs = nil, nil }, ""},
 		"the others may be running": {func(n []state.NodeView) { n[0].State, n[3].State = state.Unknown, state.Dead }, ""},
 	} {
@@ -344,7 +344,7 @@ func TestFlappingLink(t *testing.T) {
 		s := newSite(t, nodes(3), addrN(202))
 		flapping := s.hosts[1]
 		unsteady := slices.Clone(s.nodes)
-		unsteady[1].Unsteady = true
+		unsteady[1].Verdict.Standing = state.Unsteady
 		for range 5 {
 			s.cut(macN(2))
 			flapping.set(func() { flapping.up = false })
@@ -373,7 +373,7 @@ func TestUnnoticedOutage(t *testing.T) {
 		s.cut()
 		s.said()
 		unsteady := slices.Clone(s.nodes)
-		unsteady[1].Unsteady = true
+		unsteady[1].Verdict.Standing = state.Unsteady
 		s.hosts[2].sees(viewOf(3, unsteady, s.ownService()))
 		time.Sleep(time.Second) // until node3's next announcement
 		announces := func(line string) bool { return strings.Contains(line, macN(2).String()+" announces") }

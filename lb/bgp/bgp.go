@@ -165,7 +165,7 @@ func (s *Speaker) meet(v *state.View) bool {
 	}
 	s.declared = cmp.Or(s.declared, time.Now())
 	s.met = time.Since(s.declared) >= meetWithin ||
-		!slices.ContainsFunc(v.Nodes, func(n state.NodeView) bool { return n.State == state.Unknown && n.Serving && !n.Self })
+		!slices.ContainsFunc(v.Nodes, func(n state.NodeView) bool { return n.State == state.Unknown && n.Serving() && !n.Self })
 	return s.met
 }
 

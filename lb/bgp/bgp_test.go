@@ -52,12 +52,12 @@ func TestEndOfRIBWaitsForOtherNodes(t *testing.T) {
 	n := start(t, &state.Speaker{}, time.Hour, r)
 	n.rules.Store(2)
 	r.accept(greeting(t, 65000, 0))
-	n.attract(1, "", state.NodeView{ID: "other", State: state.Unknown, Serving: true})
+	n.attract(1, "", state.NodeView{ID: "other", State: state.Unknown})
 	must(t, n.Wait(t.Context(), 1))
 	if n.plan.Load().complete {
 		t.Error("the plan is complete while a node's liveness is unknown")
 	}
-	n.attract(2, prefix, state.NodeView{ID: "other", State: state.Alive, Serving: true})
+	n.attract(2, prefix, state.NodeView{ID: "other", State: state.Alive})
 	r.expect("open, forwarding", "announce "+prefix, "end of RIB")
 }
 

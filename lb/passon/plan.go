@@ -150,7 +150,7 @@ func portsOf(x *placement.ExternalAddr, web []uint16) (out []ports) {
 
 // forwards reports whether a node's kernel may still translate its connections. A dead node serves for a short hold,
 // and as long as only its daemon is down.
-func forwards(n *state.NodeView) bool { return n.Self || n.State.Living() || n.Serving }
+func forwards(n *state.NodeView) bool { return n.Self || n.State.Living() || n.Serving() }
 
 // follow fills in this node's part in a detour.
 func (t *target) follow(in *Input, d *placement.Detour) {

@@ -23,7 +23,7 @@ var (
 func input(nodes string, self int, method placement.Method) *Input {
 	var v state.View
 	for i, kind := range nodes {
-		n := state.NodeView{ID: state.NodeID(fmt.Sprintf("%02d", i)), Self: i == self, State: state.Alive, Serving: true}
+		n := state.NodeView{ID: state.NodeID(fmt.Sprintf("%02d", i)), Self: i == self, State: state.Alive}
 		n.Advertise, n.Features = netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}), state.Features()
 		if method == placement.ByARP {
 			n.LANs = []state.LAN{{Addr: netip.PrefixFrom(netip.AddrFrom4([4]byte{192, 0, 2, byte(i + 1)}), 24)}}
@@ -33,7 +33,7 @@ func input(nodes string, self int, method placement.Method) *Input {
 		}
 		switch kind {
 		case 'd':
-			n.State, n.Since, n.Serving = state.Dead, epoch.Add(-2*time.Second), false
+			n.State, n.Since, n.Verdict.Standing = state.Dead, epoch.Add(-2*time.Second), state.Withdrawn
 		case 's':
 			n.State = state.Dead
 		case 'r':

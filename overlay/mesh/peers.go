@@ -85,7 +85,7 @@ func (m *Mesh) configure(in *input, have *wireguard.State) {
 			m.inner = append(m.inner, n.ServiceRange, n.ServiceRange6)
 			m.inner = append(m.inner, v.KubernetesRanges...)
 		}
-		if n.Self || n.WireGuard == nil || n.Refused != "" {
+		if n.Self || n.WireGuard == nil || n.Refused() {
 			continue
 		}
 		key := wireguard.Key(n.WireGuard.PublicKey)

@@ -85,7 +85,7 @@ func (r *Resetter) Run(ctx context.Context) error {
 	}
 }
 
-func withdrawn(n *state.NodeView) bool { return n != nil && !n.Serving }
+func withdrawn(n *state.NodeView) bool { return n != nil && !n.Serving() }
 
 // look does what is due, and reports whether more may become due without a new view.
 func (r *Resetter) look(ctx context.Context, now time.Time) (again bool) {

@@ -43,10 +43,14 @@ func TestReset(t *testing.T) {
 		"the server is dead":       {want: []string{web, db}},
 	} {
 		t.Run(name, func(t *testing.T) {
+			verdict := state.Verdict{Standing: state.Withdrawn}
+			if c.serving {
+				verdict.Standing = state.Silent
+			}
 			v := state.NewView(state.View{Self: "a",
 				Networks: []state.NetworkView{{Network: spec.Network{Name: "pods", Prefix: netip.MustParsePrefix("10.244.0.0/16"),
 					Overlay: spec.OverlayVXLAN}}},
-				Nodes: []state.NodeView{{ID: "b", State: state.Dead, Serving: c.serving,
+				Nodes: []state.NodeView{{ID: "b", State: state.Dead, Verdict: verdict,
 					Blocks: []state.Block{{Network: "pods", Prefix: netip.MustParsePrefix("10.244.2.0/24")}}}},
 			}, []*state.EndpointView{endpoint(web), endpoint(db)}, nil)
 			var ended []string

@@ -228,7 +228,7 @@ func nodeFor(sn *state.Snapshot, name string, d *state.Device, networks []string
 		switch {
 		case name != "" && (n.Name == name || string(n.ID) == name), name == "" && n.ID == d.Node:
 			return n.ID, err
-		case err == nil && n.Available() && n.Refused == "":
+		case err == nil && n.Available() && !n.Refused():
 			usable = append(usable, n)
 		case n.Self:
 			refused = err

@@ -150,8 +150,8 @@ func TestDeadNodeMayBeInUse(t *testing.T) {
 	web.Ports[0].Protocol, web.Explicit = "tcp", []spec.Backend{{Addr: addr}}
 	e.Put(state.Put(state.Cluster, state.KindService, web.Key(), web))
 	for want, live := range map[string]map[state.NodeID]state.Live{
-		"":        {dead: {State: state.Dead}, third: {State: state.Alive}},
-		"backend": {dead: {State: state.Dead, Serving: true, LastResort: true}, third: {State: state.Alive}},
+		"":        {dead: {State: state.Dead}, third: {State: state.Alive, Serving: true}},
+		"backend": {dead: {State: state.Dead, Serving: true, LastResort: true}, third: {State: state.Alive, Serving: true}},
 		"node":    {dead: {State: state.Dead}, third: {State: state.Dead}},
 	} {
 		e.Store.SetLiveness(live)

@@ -55,7 +55,7 @@ func (d *Drains) askAll(ctx context.Context, v *state.View, q question) (answers
 	var ids []state.NodeID
 	for i := range v.Nodes {
 		n := &v.Nodes[i]
-		if n.Self || n.State.Living() && n.Refused == "" {
+		if n.Self || n.State.Living() && !n.Refused() {
 			ids = append(ids, n.ID)
 		}
 	}
@@ -134,7 +134,7 @@ func notBack(sn *state.Snapshot, n *state.NodeView) (list []api.Duty) {
 	for s := range v.Services() {
 		for i := range s.Backends {
 			b := &s.Backends[i]
-			if b.Node != n.ID || b.Ready || b.Draining || n.Flapping && !b.Failed {
+			if b.Node != n.ID || b.Ready || b.Draining || n.Flapping() && !b.Failed {
 				continue
 			}
 			id := state.ID{Class: state.Cluster, Kind: state.KindAdmin, Key: s.Key() + "/" + b.Key}

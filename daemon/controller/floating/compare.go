@@ -43,7 +43,7 @@ type comparison struct {
 }
 
 // isWitness reports whether a node is a peer whose daemon keeps its record up to date.
-func isWitness(n *state.NodeView) bool { return !n.Self && n.State == state.Alive && !n.Stalled }
+func isWitness(n *state.NodeView) bool { return !n.Self && n.State == state.Alive && !n.Stalled() }
 
 // better reports whether another candidate for an address that a check concerns is free of the fault.
 func (c *comparison) better(check *state.FitnessCheck, free func(*placement.Contest, *state.NodeView) bool) bool {

@@ -65,7 +65,7 @@ func newSite(t *testing.T, nodes int, seed uint64) *site {
 		v.Nodes = append(v.Nodes, state.NodeView{ID: state.NodeID(fmt.Sprint("id", i))})
 	}
 	for i, n := range v.Ranked(floatingIP.String(), func(*state.NodeView) bool { return true }) {
-		h := &host{site: s, node: state.NodeView{ID: n.ID, State: state.Alive, Serving: true, Node: state.Node{
+		h := &host{site: s, node: state.NodeView{ID: n.ID, State: state.Alive, Node: state.Node{
 			Name: fmt.Sprint("node", i),
 			LANs: []state.LAN{{Addr: netip.MustParsePrefix(fmt.Sprintf("192.0.2.%d/24", 10+i))}}}}}
 		h.start()

@@ -168,7 +168,7 @@ func (m *Moves) examine(ctx context.Context, c claim) (answers bool, no refusal)
 		}
 		return true, refusal{text: fmt.Sprintf("%s sends with the MAC of %s, which still answers on %s", c.port.Name,
 			c.name(), from)}
-	case c.attachment != nil && own == nil && old != nil && old.Serving: // it would lose its labels and policies
+	case c.attachment != nil && own == nil && old != nil && old.Serving(): // it would lose its labels and policies
 		return false, refusal{fmt.Sprintf("%s has come from %s to %s, but is not attached here", c.name(), from, c.port.Name),
 			fmt.Sprintf("give it the device that `nodectl attach --tap USER --network %s --mac %s` creates", c.port.Network, mac)}
 	}

@@ -146,7 +146,7 @@ func dnsAddresses(v *state.View, nw *spec.Network) (list []netip.Addr) {
 // ownedByNode reports whether a node has an address on its interface to a LAN.
 func ownedByNode(v *state.View, a netip.Addr) bool {
 	for i := range v.Nodes {
-		if n := &v.Nodes[i]; n.Refused == "" &&
+		if n := &v.Nodes[i]; !n.Refused() &&
 			slices.ContainsFunc(n.LANs, func(l state.LAN) bool { return l.Addr.Addr() == a }) {
 			return true
 		}

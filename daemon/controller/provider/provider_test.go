@@ -64,7 +64,7 @@ func (w *world) peer(is state.Liveness) {
 	held.Term = 1
 	id := w.env.Peer(state.Node{Name: "node2", Advertise: netip.MustParseAddr("192.0.2.99"), Features: state.Features(),
 		Provider: []state.ProviderClaim{held}}, w.env.Config)
-	w.Store.SetLiveness(map[state.NodeID]state.Live{id: {State: is, Since: time.Now()}})
+	w.Store.SetLiveness(map[state.NodeID]state.Live{id: {State: is, Since: time.Now(), Serving: is.Living()}})
 }
 
 // expect lets time pass, and checks the calls of that time and the status at its end.

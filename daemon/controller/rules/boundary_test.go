@@ -18,7 +18,7 @@ import (
 // siteNode has addresses on one link, behind a router of its own.
 func siteNode(name string, nat bool, addrs string) state.NodeView {
 	mac := []byte{2, 0, 0, 0, 0, name[0]}
-	n := state.NodeView{ID: state.NodeID(name), State: state.Alive, Serving: true, WireGuard: &state.WireGuard{NAT: nat},
+	n := state.NodeView{ID: state.NodeID(name), State: state.Alive, WireGuard: &state.WireGuard{NAT: nat},
 		Node: state.Node{Name: name, Router: []byte{2, 0, 0, 0, 1, name[0]}}}
 	for text := range strings.FieldsSeq(addrs) {
 		p := netip.MustParsePrefix(text)

@@ -220,7 +220,7 @@ func standInsAmong(v *state.View, drained *state.NodeView) (out []netip.Addr, no
 	self := v.SelfIndex()
 	for i := 1; i < len(v.Nodes) && self >= 0 && len(nodes) < enoughStandIns; i++ {
 		n := &v.Nodes[(self+i)%len(v.Nodes)]
-		if n.State == state.Dead || n.Stalled || !n.Serving || n.Refused != "" || state.DrainedLast(n, drained) != 0 {
+		if n.State == state.Dead || n.Stalled() || !n.Serving() || state.DrainedLast(n, drained) != 0 {
 			continue
 		}
 		at, _ := FallbackAddrs(v, n)

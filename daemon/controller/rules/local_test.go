@@ -18,7 +18,7 @@ func TestEncryptedStandIns(t *testing.T) {
 	}
 	open := state.Block{Network: "open", Prefix: netip.MustParsePrefix("10.243.5.0/24")}
 	node := func(name string, blocks ...state.Block) state.NodeView {
-		return state.NodeView{ID: state.NodeID(name), Self: name == "a", State: state.Alive, Serving: true, Blocks: blocks,
+		return state.NodeView{ID: state.NodeID(name), Self: name == "a", State: state.Alive, Blocks: blocks,
 			Node: state.Node{Name: name, Advertise: netip.MustParseAddr("192.168.1.10")}}
 	}
 	got := standIns(state.NewView(state.View{Encryption: state.Encryption{Phase: state.PhaseOn},
@@ -63,7 +63,7 @@ func TestStandIns(t *testing.T) {
 	// A node has the address 192.0.2.N and blocks NETWORK/PREFIX.
 	node := func(name string, last byte, blocks ...string) state.NodeView {
 		n := state.NodeView{ID: state.NodeID(name), Node: state.Node{Name: name, Advertise: netip.AddrFrom4([4]byte{192, 0, 2, last})},
-			State: state.Alive, Serving: true}
+			State: state.Alive}
 		for _, b := range blocks {
 			n.Blocks = append(n.Blocks, state.Block{Network: b[:4], Prefix: netip.MustParsePrefix(b[5:])})
 		}

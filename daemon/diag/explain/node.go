@@ -41,8 +41,8 @@ func (x *Explainer) node(ctx context.Context, v *state.View, t *api.Trail) error
 	}
 	peer := x.peer(v, n.ID)
 	t.Summary, t.Steps = "a node that is "+n.State.String(), x.problems().or(peer, n.Name, findings.PartPeers)
-	if n.Refused != "" {
-		t.Steps = append(t.Steps, fail("record", "see `nodectl conflicts`", "%s", n.Refused))
+	if n.Refused() {
+		t.Steps = append(t.Steps, fail("record", "see `nodectl conflicts`", "%s", n.Verdict.Reason))
 	}
 	to := n.Advertise
 	for _, b := range n.Blocks {

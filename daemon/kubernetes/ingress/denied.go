@@ -107,7 +107,7 @@ func nodesAfterMove(v *state.View, network *state.NetworkView,
 			nodes = append(nodes, state.NodeView{ID: state.NodeID(hostIP), Node: state.Node{Name: hostIP, Advertise: addr}})
 		}
 		n := &nodes[i]
-		n.Serving = true
+		n.Verdict = state.Verdict{}
 		if !slices.ContainsFunc(n.Blocks, func(b state.Block) bool { return b.Network == network.Name }) {
 			n.Blocks = []state.Block{{Network: network.Name, Prefix: network.Prefix}}
 		}

@@ -43,7 +43,7 @@ func privateIngressAddrs(sn *state.Snapshot) []netip.Addr {
 // ingressNodeAddrs returns an address of each node of Kubernetes whose ingress has its ports. An invalid one is left out.
 func ingressNodeAddrs(sn *state.Snapshot, addrOf func(*state.NodeView) netip.Addr) (addrs []netip.Addr) {
 	for id, w := range mirror.Watchers(sn) {
-		if n := sn.View().NodeByID(id); w.Ingress && n.Serving && n.Advertise.IsValid() && addrOf(n).IsValid() {
+		if n := sn.View().NodeByID(id); w.Ingress && n.Serving() && n.Advertise.IsValid() && addrOf(n).IsValid() {
 			addrs = append(addrs, addrOf(n))
 		}
 	}

@@ -291,11 +291,11 @@ func hostsOf(e *state.EndpointView) (hosts []string) {
 
 func (b *sources) node(n *state.NodeView) {
 	name := plugin.Label(n.Name)
-	if name == "" || n.Refused != "" {
+	if name == "" || n.Refused() {
 		return
 	}
 	b.lanNode(n, name)
-	if n.Serving {
+	if n.Serving() {
 		for _, z := range b.opt.forward {
 			b.address(plugin.Under(name+".node", z), n.Advertise)
 		}

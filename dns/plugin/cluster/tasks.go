@@ -64,7 +64,7 @@ func (z *zone) isMember(be *state.BackendOf) bool {
 		return true
 	}
 	e, node := z.view.Endpoint(be.Node, be.Endpoint), z.view.NodeByID(be.Node)
-	if e == nil || node == nil || !node.Serving || e.Refused != "" {
+	if e == nil || node == nil || !node.Serving() || e.Refused != "" {
 		return false
 	}
 	network := z.view.Network(e.Network)

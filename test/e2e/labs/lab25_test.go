@@ -199,7 +199,7 @@ func addressOf(s *scenario.Scenario, owner, next int) string {
 		}
 		ids = append(ids, state.NodeID(st.NodeID))
 		v.Nodes = append(v.Nodes, state.NodeView{
-			ID: state.NodeID(st.NodeID), State: state.Alive, Serving: true, Self: n.Index == 1,
+			ID: state.NodeID(st.NodeID), State: state.Alive, Self: n.Index == 1,
 			Node: state.Node{Name: n.Name, LANs: []state.LAN{{Addr: netip.PrefixFrom(n.Addr, 24)}}},
 		})
 	}

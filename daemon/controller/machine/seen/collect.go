@@ -106,7 +106,7 @@ type source struct {
 }
 
 // reports tells whether a node is another one whose sightings count.
-func reports(n *state.NodeView) bool { return !n.Self && n.Refused == "" }
+func reports(n *state.NodeView) bool { return !n.Self && !n.Refused() }
 
 func reachable(n *state.NodeView) bool { return n.State == state.Alive || n.State == state.Suspect }
 

@@ -165,7 +165,7 @@ func checkPort(s *state.ServiceView, b *state.BackendOf) uint16 {
 // that node does, or its backends are not in use.
 func standIn(v *state.View, b *state.BackendOf, key string) state.NodeID {
 	nv := v.NodeByID(b.Node)
-	if nv == nil || !nv.Serving || nv.State != state.Suspect && nv.State != state.Dead {
+	if nv == nil || !nv.Serving() || nv.State != state.Suspect && nv.State != state.Dead {
 		return ""
 	}
 	return checker(v, b, key)

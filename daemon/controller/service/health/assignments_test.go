@@ -22,7 +22,7 @@ import (
 func checked(self state.NodeID, live map[state.NodeID]state.Liveness, s spec.Service) *state.View {
 	v := state.View{Self: self}
 	for i, id := range []state.NodeID{"n1", "n2", "n3"} {
-		v.Nodes = append(v.Nodes, state.NodeView{ID: id, Node: state.Node{Name: "node" + string(id[1:])}, State: live[id], Serving: true, Self: id == self})
+		v.Nodes = append(v.Nodes, state.NodeView{ID: id, Node: state.Node{Name: "node" + string(id[1:])}, State: live[id], Self: id == self})
 		if v.Nodes[i].State == state.Unknown {
 			v.Nodes[i].State = state.Alive
 		}
