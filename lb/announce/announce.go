@@ -108,6 +108,8 @@ type Speaker struct {
 	announcers map[netip.Addr]*announcer
 	absences   map[state.NodeID]absence // of the nodes whose addresses wait to be taken
 	upAt       map[int]time.Time        // by interface index: when a link that is up got its carrier, or the daemon started
+	departed   map[neighbor.MAC]departure
+	due        time.Time // of the next pass; zero: none is
 	kernel     kernel
 	status     []AddressStatus
 }
@@ -120,6 +122,7 @@ type port struct {
 	listens bool         // for the announcements of addresses that this node may take
 	probes  probePace
 	checkAt time.Time // when any of addrs may be checked again
+	doubted time.Time // see doubtAll
 }
 
 func (p *port) close() {
@@ -142,7 +145,8 @@ func New(o Options) (*Speaker, error) {
 		o.Standby = standby.New(standby.Options{})
 	}
 	s := &Speaker{opt: o, log: o.Logger, m: newMetrics(o.Registry), ports: map[int]*port{},
-		announcers: map[netip.Addr]*announcer{}, absences: map[state.NodeID]absence{}}
+		announcers: map[netip.Addr]*announcer{}, absences: map[state.NodeID]absence{},
+		departed: map[neighbor.MAC]departure{}}
 	s.relinked.Store(true)
 	s.loop = reconcile.New(reconcile.Options[*state.View]{
 		Name: "external addresses", Logger: s.log, Part: o.Part, Apply: s.pass, Reset: s.reset, Same: unaffected,
@@ -207,6 +211,7 @@ func (s *Speaker) pass(ctx context.Context, v *state.View, why reconcile.Why) (a
 		s.plan = Elect(v)
 		s.plan.Addrs = withoutRouted(v, s.plan.Addrs)
 		s.plan.watches = placement.Watches(v, s.plan.Addrs)
+		s.noteDepartures(was, time.Now())
 		if was != nil && !slices.Equal(was.bridges, s.plan.bridges) {
 			s.relinked.Store(true)
 		}
@@ -215,6 +220,7 @@ func (s *Speaker) pass(ctx context.Context, v *state.View, why reconcile.Why) (a
 		s.relink()
 	}
 	now := time.Now()
+	s.noteLateness(now)
 	ready := s.opt.Ready(0, state.RoleService)
 	var next time.Time
 	sooner := func(t time.Time) { next = earlier(next, t) }
@@ -261,7 +267,7 @@ func (s *Speaker) pass(ctx context.Context, v *state.View, why reconcile.Why) (a
 		a.update(plan, a.port != nil && serves, s.kernel.answered(plan.Addr), now)
 		if a.port != was && a.phase == announced {
 			a.newMAC = true
-			a.restart(now, redirect) // another MAC, or the old one on a link that was gone
+			a.repeat(now, redirect) // another MAC, or the old one on a link that was gone
 		}
 	}
 	sooner(s.transmit(now))
@@ -282,6 +288,7 @@ func (s *Speaker) pass(ctx context.Context, v *state.View, why reconcile.Why) (a
 		sooner(now.Add(wait))
 	}
 	s.publish(now)
+	s.due = next
 	if !next.IsZero() {
 		again = max(time.Until(next), 1)
 	}
@@ -390,10 +397,11 @@ func (s *Speaker) handle(p *port, f *neighbor.Frame, err error, now time.Time) b
 	}
 	conflict := false
 	if a := s.announcers[m.Sender]; a != nil {
-		a.hear(s.plan.Nodes[m.MAC], now)
+		node := s.nodeAt(m.MAC, now)
+		a.hear(node, now)
 		conflict = a.port == p
 		if conflict {
-			a.conflict(m.MAC, s.plan.Nodes[m.MAC], now)
+			a.conflict(m.MAC, node, now)
 		}
 	}
 	a := s.announcers[m.Addr]

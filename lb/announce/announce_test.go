@@ -170,7 +170,7 @@ func TestFailover(t *testing.T) {
 }
 
 // TestRestart: while the owner's daemon is away its kernel answers; nothing
-// moves, and nothing is probed afterwards.
+// moves, and the other nodes send nothing.
 func TestRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLAN(t)
@@ -194,7 +194,7 @@ func TestRestart(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 		wantWho(t, l, addrN(202), 2)
 		for _, line := range l.said() {
-			if strings.Contains(line, "probes") || strings.Contains(line, "00:01") || strings.Contains(line, "00:03") {
+			if strings.Contains(line, "00:01") || strings.Contains(line, "00:03") {
 				t.Errorf("a restart is no reason for: %s", line)
 			}
 		}

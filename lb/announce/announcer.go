@@ -34,11 +34,11 @@ const (
 	watchHost    = 10 * time.Second       // the same while a host outside the cluster has it
 	checkEvery   = 5 * time.Second        // probes while a preferred node is dead: the LAN may heal before gossip
 	checkGap     = time.Second            // between those probes for different addresses
-	undisputed   = 5 * time.Second        // after which a node knows that it has the address alone
+	undisputed   = 5 * time.Second        // after a takeover, in which the former owner may still respond
 	repeatEvery  = time.Minute            // announcements after the first ones
 	defendEvery  = time.Second            // announcements against another host's, at most
 	defendSlow   = 10 * time.Second       // the same after defendTimes (RFC 5227 §2.4)
-	defendTimes  = 3                      // times to defend against a living node before yielding
+	defendTimes  = 3                      // times to defend against a host outside the cluster before defendSlow
 	defendForget = 15 * time.Second       // without a conflict
 	conflictShow = 2 * time.Minute        // for how long a conflict with a host outside the cluster is shown
 )
@@ -73,16 +73,17 @@ type announcer struct {
 	chosen uint64       // revision of the view that chose this node
 	former state.NodeID // from which a drain moves the address; empty: none
 
-	phase    phase
-	since    time.Time
-	first    time.Time // announcement of the burst
-	sent     int       // announcements since then
-	next     time.Time // announcement
-	purpose  purpose   // of that announcement
-	newMAC   bool      // it changes the entries of neighbours
-	disputed time.Time // when another node may last have had the address
-	probeAt  time.Time
-	freeAt   time.Time // when the address is free unless a host answers before
+	phase   phase
+	since   time.Time
+	first   time.Time // announcement of the burst
+	sent    int       // announcements since then
+	next    time.Time // announcement
+	purpose purpose   // of that announcement
+	newMAC  bool      // it changes the entries of neighbours
+	taken   time.Time // zero: the address was inherited
+	clear   clearance // see verify.go
+	probeAt time.Time
+	freeAt  time.Time // when the address is free unless a host answers before
 
 	// These decide when the address is free, see vacancy.go.
 	from       state.NodeID // that had it before this node; empty: none is known
@@ -165,18 +166,16 @@ func (a *announcer) update(plan *placement.FloatingIP, able, inherited bool, now
 	case a.phase <= waiting && inherited:
 		a.take(now, "it was answered for during a restart")
 		a.newMAC = false
+		a.taken = time.Time{}
+		a.clear = clearance{} // the link may have been cut too
 	case a.phase <= waiting:
 		a.beginProbing(now)
 		a.enter(probing, now, "this node is chosen")
-	case a.phase == announced && was != nil && slices.ContainsFunc(plan.Order, func(c placement.Candidate) bool {
-		// It may have had the address while the two nodes were cut off from each other.
-		return c.State == state.Alive && was.Rank(c.Node) >= 0 && !was.Living(c.Node)
-	}):
-		a.restart(now, second) // that node still forwards what arrives
-	case a.phase == announced && was != nil && slices.ContainsFunc(plan.Order, func(c placement.Candidate) bool {
-		return was.Rank(c.Node) < 0
-	}):
-		a.repeat(now, reannounce) // the new candidate can take it over faster once it has heard that
+	case a.phase == announced && was != nil:
+		a.noteReturns(was, now)
+		if slices.ContainsFunc(plan.Order, func(c placement.Candidate) bool { return was.Rank(c.Node) < 0 }) {
+			a.repeat(now, reannounce) // the new candidate can take it over faster once it has heard that
+		}
 	}
 }
 
@@ -192,7 +191,9 @@ func (a *announcer) take(now time.Time, why string) {
 		a.purpose = redirect
 	}
 	a.from = ""
-	a.restart(now, a.purpose)
+	a.taken = now
+	a.clear = clearance{until: now.Add(clearFor), next: true}
+	a.repeat(now, a.purpose)
 }
 
 // yield leaves the address to the rival until it is silent.
@@ -227,13 +228,7 @@ func (a *announcer) returning(now time.Time) bool {
 	return a.port != nil && now.Sub(a.s.upAt[a.port.link.Index]) < returnTime
 }
 
-// restart begins the burst of announcements again.
-func (a *announcer) restart(now time.Time, p purpose) {
-	a.disputed = now
-	a.repeat(now, p)
-}
-
-// repeat is restart without a doubt that this node has the address.
+// repeat begins the burst of announcements again.
 func (a *announcer) repeat(now time.Time, p purpose) {
 	a.first = now
 	a.sent = 0
@@ -268,68 +263,74 @@ func (a *announcer) question() neighbor.Frame {
 // conflict handles a packet by which another host has the address. node is
 // empty for a host outside the cluster.
 func (a *announcer) conflict(mac neighbor.MAC, node state.NodeID, now time.Time) {
-	if a.phase <= waiting {
+	switch {
+	case a.phase <= waiting:
+	case node == "":
+		a.conflictWithHost(mac, now)
+	default:
+		a.conflictWithNode(mac, node, now)
+	}
+}
+
+// conflictWithNode never defends the address, because two nodes that do so pull its clients back and forth.
+func (a *announcer) conflictWithNode(mac neighbor.MAC, node state.NodeID, now time.Time) {
+	a.s.absences[node] = absence{answered: now}
+	a.port.probes.answered = now
+	yield := func(why string) {
+		a.rival = mac
+		a.node = node
+		a.yield(now, why)
+	}
+	rank := a.plan.Rank(node)
+	preferred := rank >= 0 && rank < a.plan.Rank(a.s.plan.Self)
+	switch {
+	case a.phase == yielded && node == a.node:
+		a.unanswered = 0
+		a.freeAt = now.Add(silence(a.watch(now)))
+	case a.phase == yielded:
+		yield("another node has it")
+	case (a.plan.Role == state.RoleIngress || a.returning(now)) && a.phase == probing && node != a.former:
+		// Taking it would cut that node's connections, and this node may have started with old tables.
+		yield("another node still has it")
+	case preferred && !a.plan.Living(node):
+		// Gossip does not reach it, but for all others it is the owner. It may
+		// not receive our announcements either.
+		yield("a preferred node has it, which gossip does not reach")
+	case a.phase != announced:
+	case now.Sub(a.taken) >= undisputed && !preferred && a.plan.Living(node):
+		// That node has a reason which this one cannot see, such as a pause of its VM, or its flapping.
+		yield("a live node has taken it over")
+		a.s.doubtAll(a.port, now)
+	default:
+		a.contest(now)
+	}
+}
+
+// conflictWithHost defends an address that this node had first.
+func (a *announcer) conflictWithHost(mac neighbor.MAC, now time.Time) {
+	known := a.rival == mac && now.Sub(a.conflictAt) <= conflictShow
+	a.rival, a.node, a.conflictAt = mac, "", now
+	if a.phase != announced {
+		a.yield(now, "a host outside the cluster has it")
 		return
 	}
-	if node != "" {
-		a.s.absences[node] = absence{answered: now}
-		a.port.probes.answered = now
-	}
-	self := a.s.plan.Self
-	rank := a.plan.Rank(node)
-	preferred := rank >= 0 && rank < a.plan.Rank(self)
-	if node == "" {
-		known := a.rival == mac && now.Sub(a.conflictAt) <= conflictShow
-		a.rival, a.node, a.conflictAt = mac, "", now
-		if a.phase != announced {
-			a.yield(now, "a host outside the cluster has it")
-			return
-		}
-		if !known {
-			a.log(fmt.Sprintf("%s, a host outside the cluster, announces it too", mac))
-		}
+	if !known {
+		a.log(fmt.Sprintf("%s, a host outside the cluster, announces it too", mac))
 	}
 	pause := defendEvery
 	if a.defended > defendTimes {
 		pause = defendSlow
 	}
-	switch {
-	case a.phase == yielded && node != "" && node == a.node:
-		a.unanswered = 0
-		a.freeAt = now.Add(silence(a.watch(now)))
-	case (a.plan.Role == state.RoleIngress || a.returning(now)) && a.phase == probing && node != a.former:
-		// Taking it would cut that node's connections, and this node may have started with old tables.
-		a.rival = mac
-		a.node = node
-		a.yield(now, "another node still has it")
-	case preferred && !a.plan.Living(node):
-		// Gossip does not reach it, but for all others it is the owner. It may
-		// not receive our announcements either.
-		a.rival, a.node = mac, node
-		a.yield(now, "a preferred node has it, which gossip does not reach")
-	case a.phase == announced && now.Sub(a.disputed) >= undisputed && !preferred && a.plan.Living(node):
-		// This node has held the address undisputed, so the other one has taken it during an outage that this one
-		// did not notice, such as a pause of its VM.
-		a.rival, a.node = mac, node
-		a.yield(now, "a live node has taken it over")
-	case a.phase != announced:
-	case now.Sub(a.defendedAt) < pause:
-		if node != "" { // or the dispute would rest until the next repeat, with the clients at that node
-			a.hurry(a.defendedAt.Add(pause), second)
-		}
-	case node != "" && !preferred && a.defended >= defendTimes && a.plan.Living(node):
-		// It receives our announcements and insists: it does not choose us, most
-		// likely because we flap, which we cannot see.
-		a.rival, a.node = mac, node
-		a.yield(now, "a live node keeps announcing it")
-	default:
-		if now.Sub(a.defendedAt) > defendForget {
-			a.defended = 0
-		}
-		a.defended++
-		a.defendedAt = now
-		a.hurry(now, redirect)
+	if now.Sub(a.defendedAt) < pause {
+		return
 	}
+	if now.Sub(a.defendedAt) > defendForget {
+		a.defended = 0
+	}
+	a.defended++
+	a.defendedAt = now
+	a.clear.next = true
+	a.hurry(now, redirect)
 }
 
 // send reports whether a frame was sent.

@@ -29,14 +29,17 @@ type lan struct {
 	drops func(from, to neighbor.MAC) bool // nil: no frame is lost
 	log   []string                         // "+0.1s MAC what addr"
 
-	dropsSYN   func(to netip.Addr) bool // nil: no firewall does
-	sent       map[neighbor.MAC][]time.Time
-	announcers map[netip.Addr]neighbor.MAC // the last of each address, unless it is cut off
+	onAnnouncement func(neighbor.MAC, netip.Addr) // nil: nothing is called
+	dropsSYN       func(to netip.Addr) bool       // nil: no firewall does
+	sent           map[neighbor.MAC][]time.Time
+	announcers     map[netip.Addr]neighbor.MAC   // the last of each address, unless it is cut off
+	turns          map[netip.Addr][]neighbor.MAC // all of those, without repeats
 }
 
 func newLAN(t *testing.T) *lan {
 	return &lan{t: t, start: time.Now(), side: map[neighbor.MAC]int{},
-		sent: map[neighbor.MAC][]time.Time{}, announcers: map[netip.Addr]neighbor.MAC{}}
+		sent: map[neighbor.MAC][]time.Time{}, announcers: map[netip.Addr]neighbor.MAC{},
+		turns: map[netip.Addr][]neighbor.MAC{}}
 }
 
 // lanConn is a station's place on the LAN.
@@ -71,6 +74,10 @@ func (w *lanConn) Send(f neighbor.Frame) error {
 		what = "announces"
 		if w.l.side[w.mac] == 0 {
 			w.l.announcers[m.Addr] = w.mac
+			w.l.turns[m.Addr] = slices.Compact(append(w.l.turns[m.Addr], w.mac))
+			if w.l.onAnnouncement != nil {
+				w.l.onAnnouncement(w.mac, m.Addr)
+			}
 		}
 	case m.Sender == m.Addr:
 		what = "answers for"

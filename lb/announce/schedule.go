@@ -19,6 +19,7 @@ const (
 	redirect     purpose = iota // an announcement to clients that send to another host
 	firstProbe                  // without it, the address cannot be taken
 	introduce                   // the first announcement of an address that no other node had
+	verified                    // an announcement whose probe must not grow old
 	second                      // the next one soon after it, or one for a node that was away
 	reannounce                  // a further announcement
 	furtherProbe                // of an address that is being taken, or that another host has
@@ -27,7 +28,7 @@ const (
 
 func (p purpose) class() neighbor.Class {
 	switch p {
-	case redirect, firstProbe, introduce:
+	case redirect, firstProbe, introduce, verified:
 		return neighbor.Urgent
 	case second, furtherProbe:
 		return neighbor.Spare
@@ -38,8 +39,9 @@ func (p purpose) class() neighbor.Class {
 // outgoing is a packet that an announcer wants to send.
 type outgoing struct {
 	*announcer
-	purpose purpose
-	due     time.Time
+	purpose  purpose
+	due      time.Time
+	verifies bool // it is the probe before that announcement
 }
 
 // compare puts the addresses of the ingress and of DNS first, because many services depend on each.
@@ -66,12 +68,12 @@ func (s *Speaker) transmit(now time.Time) (next time.Time) {
 		if free, known := a.freeFrom(now); known && !now.Before(free) {
 			a.take(now, "no other host has it")
 		}
-		queue = a.appendOutgoing(queue)
+		queue = a.appendOutgoing(queue, now)
 	}
 	slices.SortFunc(queue, outgoing.compare)
 	for _, o := range queue {
-		if !now.Before(o.due) && o.wanted(o.purpose, now) && s.opt.Budget.Take(o.port.link.Index, o.purpose.class()) {
-			o.transmit(o.purpose, now)
+		if !now.Before(o.due) && o.wanted(now) && s.opt.Budget.Take(o.port.link.Index, o.purpose.class()) {
+			o.transmit(now)
 		}
 	}
 
@@ -80,7 +82,7 @@ func (s *Speaker) transmit(now time.Time) (next time.Time) {
 		if free, known := a.freeFrom(now); known {
 			next = earlier(next, free)
 		}
-		for _, o := range a.appendOutgoing(nil) {
+		for _, o := range a.appendOutgoing(nil, now) {
 			next = earlier(next, later(o.due, s.opt.Budget.Next(o.port.link.Index, o.purpose.class())))
 		}
 		if a.phase == probing || a.phase == yielded {
@@ -107,46 +109,50 @@ func later(a, b time.Time) time.Time {
 }
 
 // appendOutgoing adds the next packets of the address.
-func (a *announcer) appendOutgoing(queue []outgoing) []outgoing {
+func (a *announcer) appendOutgoing(queue []outgoing, now time.Time) []outgoing {
 	switch {
 	case a.phase == announced:
-		queue = append(queue, outgoing{a, a.purpose, a.next})
+		queue = append(queue, a.nextAnnouncement(now))
 		if a.mayBePartitioned() {
-			queue = append(queue, outgoing{a, check, later(a.probeAt, a.port.checkAt)})
+			queue = append(queue, outgoing{announcer: a, purpose: check, due: later(a.probeAt, a.port.checkAt)})
 		}
 	case a.phase == yielded:
-		queue = append(queue, outgoing{a, furtherProbe, a.probeDue()})
+		queue = append(queue, outgoing{announcer: a, purpose: furtherProbe, due: a.probeDue()})
 	case a.phase != probing || !a.needsProbe():
 	case a.unanswered == 0:
-		queue = append(queue, outgoing{a, firstProbe, a.probeDue()})
+		queue = append(queue, outgoing{announcer: a, purpose: firstProbe, due: a.probeDue()})
 	default:
-		queue = append(queue, outgoing{a, furtherProbe, a.probeDue()})
+		queue = append(queue, outgoing{announcer: a, purpose: furtherProbe, due: a.probeDue()})
 	}
 	return queue
 }
 
 // wanted reports whether a queued packet is still needed after those before it.
-func (a *announcer) wanted(p purpose, now time.Time) bool {
-	switch p {
-	case check:
-		return !now.Before(a.port.checkAt)
-	case firstProbe, furtherProbe:
-		return !now.Before(a.probeDue()) && (a.phase != probing || a.needsProbe())
+func (o outgoing) wanted(now time.Time) bool {
+	switch {
+	case o.verifies:
+		return !now.Before(o.port.probes.earliest(o.addr))
+	case o.purpose == check:
+		return !now.Before(o.port.checkAt)
+	case o.purpose == firstProbe, o.purpose == furtherProbe:
+		return !now.Before(o.probeDue()) && (o.phase != probing || o.needsProbe())
 	}
 	return true
 }
 
 // transmit sends a packet for which the budget has room.
-func (a *announcer) transmit(p purpose, now time.Time) {
-	switch p {
-	case redirect, introduce, second, reannounce:
-		a.announce(now)
-	case check:
-		a.send("probe", a.question())
-		a.probeAt = now.Add(checkEvery)
-		a.port.checkAt = now.Add(checkGap)
+func (o outgoing) transmit(now time.Time) {
+	switch {
+	case o.verifies:
+		o.verify(now)
+	case o.purpose == check:
+		o.send("probe", o.question())
+		o.probeAt = now.Add(checkEvery)
+		o.port.checkAt = now.Add(checkGap)
+	case o.purpose == firstProbe, o.purpose == furtherProbe:
+		o.probe(now)
 	default:
-		a.probe(now)
+		o.announce(now)
 	}
 }
 
@@ -164,6 +170,8 @@ func (a *announcer) announce(now time.Time) {
 		a.purpose = second
 	}
 	a.newMAC = false
+	a.clear.next = false
+	a.clear.probed = false
 	a.sent++
 	switch i := slices.IndexFunc(burst, func(d time.Duration) bool { return a.first.Add(d).After(now) }); {
 	case i >= 0:

@@ -64,6 +64,9 @@ func (e event) judge(with, without outcome) (problems []string) {
 	if e.harmless && with.moves > 1 {
 		problems = append(problems, "an address moves twice")
 	}
+	if e.failsOver && max(with.moves, without.moves) > 2 {
+		problems = append(problems, "an address moves more often than away and back")
+	}
 	if e.failsOver && with.moves > without.moves {
 		problems = append(problems, "the reactions move an address more often")
 	}
@@ -195,7 +198,7 @@ func (t *trial) run() outcome {
 	for (t.event.harmless || t.event.failsOver) && len(t.away(failsBack)) > 0 && time.Since(end) < *patience {
 		time.Sleep(time.Second)
 	}
-	o.moves = t.countMoves(began, repairAt)
+	o.moves = t.countMoves(began)
 	return o
 }
 
@@ -224,13 +227,9 @@ func (t *trial) countRequests(began, end time.Time) (o outcome) {
 }
 
 // countMoves logs how the clients of each address were sent from node to node, and returns the highest count.
-func (t *trial) countMoves(began, repaired time.Time) (most int) {
+func (t *trial) countMoves(began time.Time) (most int) {
 	for _, addr := range t.floating() {
-		moves := t.wire.allClaims(t.clientPort(addr), began)[addr]
-		if t.event.failsOver {
-			moves = withoutUninformed(moves, t.wire.allClaims("node1", repaired)[addr])
-		}
-		moves = withoutRepeats(moves)
+		moves := t.wire.claims(t.clientPort(addr), began)[addr]
 		if len(moves) > 0 && moves[0].node == "node1" {
 			moves = moves[1:]
 		}
@@ -244,27 +243,6 @@ func (t *trial) countMoves(began, repaired time.Time) (most int) {
 		most = max(most, len(moves))
 	}
 	return most
-}
-
-// withoutUninformed removes the claims that node1 made before it could know of the takeover, which it learns from the
-// first claim that it receives after the repair. They are no reaction: in both clusters, chance decides whether one of
-// its announcements is due by then.
-func withoutUninformed(claims, received []claim) []claim {
-	const readTime = time.Second
-	if len(received) == 0 {
-		return claims
-	}
-	informed := received[0].at.Add(readTime)
-	return slices.DeleteFunc(claims, func(c claim) bool { return c.node == "node1" && c.at.Before(informed) })
-}
-
-func TestUninformedClaims(t *testing.T) {
-	by := func(node string, ms int64) claim { return claim{at: time.UnixMilli(ms), node: node} }
-	claims := []claim{by("node2", 1000), by("node1", 4200), by("node2", 4230), by("node1", 7000), by("node2", 7100)}
-	want := []claim{by("node2", 1000), by("node1", 7000), by("node2", 7100)}
-	if got := withoutRepeats(withoutUninformed(claims, []claim{by("node2", 4230)})); !slices.Equal(got, want) {
-		t.Errorf("got %v, want %v", got, want)
-	}
 }
 
 func TestJudge(t *testing.T) {

@@ -132,18 +132,6 @@ type claim struct {
 
 // claims returns for each address the claims that reached a port, without those that repeat the one before.
 func (t *tap) claims(port string, begin time.Time) map[netip.Addr][]claim {
-	claims := t.allClaims(port, begin)
-	for addr, all := range claims {
-		claims[addr] = withoutRepeats(all)
-	}
-	return claims
-}
-
-func withoutRepeats(claims []claim) []claim {
-	return slices.CompactFunc(claims, func(a, b claim) bool { return a.node == b.node })
-}
-
-func (t *tap) allClaims(port string, begin time.Time) map[netip.Addr][]claim {
 	claims := map[netip.Addr][]claim{}
 	for _, f := range t.since(begin) {
 		node := t.nodes[f.Source.String()]
@@ -151,7 +139,9 @@ func (t *tap) allClaims(port string, begin time.Time) map[netip.Addr][]claim {
 			continue
 		}
 		addr := claimed(f.Frame)
-		claims[addr] = append(claims[addr], claim{at: f.at, node: node})
+		if n := len(claims[addr]); n == 0 || claims[addr][n-1].node != node {
+			claims[addr] = append(claims[addr], claim{at: f.at, node: node})
+		}
 	}
 	return claims
 }
