@@ -40,7 +40,7 @@ type event struct {
 	harmless  bool   // no node is lastingly worse than another, so no address may move twice
 	failsOver bool   // the takeover from a dead holder moves addresses, and the reactions must add no move
 	helps     string // the clients whose names begin like this must lose fewer requests with the reactions
-	burst     int    // requests that one mishap loses together; 0: one
+	runs int // of the event, whose losses are summed; 0: one
 }
 
 // outcome is what an event has cost one cluster.
@@ -53,12 +53,11 @@ type outcome struct {
 // allowance returns how far the losses of two equal clusters may differ. Chance picks each request's backend, and the
 // frames that a lossy link drops. The variance of a count of independent losses is at most its mean, so this is at
 // least three standard deviations of the difference. It allows 9 losses against none, and 13 % more than 1000.
-// Bursts multiply the variance by their size.
-func (e event) allowance(a, b int) int { return int(3 * math.Sqrt(float64(max(e.burst, 1)*(a+b)))) }
+func allowance(a, b int) int { return int(3 * math.Sqrt(float64(a+b))) }
 
 // judge returns what is wrong with the outcomes.
 func (e event) judge(with, without outcome) (problems []string) {
-	if with.lost-without.lost > e.allowance(with.lost, without.lost) {
+	if with.lost-without.lost > allowance(with.lost, without.lost) {
 		problems = append(problems, "the reactions lose more")
 	}
 	if e.harmless && with.moves > 1 {
@@ -71,7 +70,7 @@ func (e event) judge(with, without outcome) (problems []string) {
 		problems = append(problems, "the reactions move an address more often")
 	}
 	saved := without.lostByHelped - with.lostByHelped
-	if e.helps != "" && saved <= e.allowance(with.lostByHelped, without.lostByHelped) {
+	if e.helps != "" && saved <= allowance(with.lostByHelped, without.lostByHelped) {
 		problems = append(problems, "the reactions do not help")
 	}
 	if !e.harmless && without.lost == 0 {
@@ -117,7 +116,7 @@ func compare(t *testing.T, e event) {
 				trial := c.prepare(e)
 				ready()
 				<-other.ready
-				s.outcome = trial.run()
+				s.outcome = trial.runAll()
 				measured()
 				<-other.measured
 				if s == with { // here a failure also logs the status of the cluster that reacts
@@ -136,7 +135,7 @@ func (e event) report(t *testing.T, name string, with, without outcome) {
 	}
 	problems := strings.Join(e.judge(with, without), "; ")
 	t.Logf("| %s | %d | %d | %d | %d | %d | %d | %s |", name, with.sent, with.lost, without.lost,
-		e.allowance(with.lost, without.lost), with.moves, without.moves, cmp.Or(problems, "ok"))
+		allowance(with.lost, without.lost), with.moves, without.moves, cmp.Or(problems, "ok"))
 	if problems != "" {
 		t.Error(problems)
 	}
@@ -180,6 +179,18 @@ func (t *trial) away(addrs []netip.Addr) []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(addrs), func(addr netip.Addr) bool {
 		return t.wire.holders(t.clientPort(addr))[addr] == "node1"
 	})
+}
+
+// runAll sums the runs of the event.
+func (t *trial) runAll() (sum outcome) {
+	for range max(t.event.runs, 1) {
+		o := t.run()
+		sum.sent += o.sent
+		sum.lost += o.lost
+		sum.lostByHelped += o.lostByHelped
+		sum.moves = max(sum.moves, o.moves)
+	}
+	return sum
 }
 
 func (t *trial) run() outcome {
@@ -254,8 +265,7 @@ func TestJudge(t *testing.T) {
 		"noise":           {with: outcome{lost: 1100}, without: outcome{lost: 1000}},
 		"a cost":          {with: outcome{lost: 1150}, without: outcome{lost: 1000}, want: "the reactions lose more"},
 		"a small cost":    {event: event{harmless: true}, with: outcome{lost: 11}, want: "the reactions lose more"},
-		"one burst":       {event: event{harmless: true, burst: 16}, with: outcome{lost: 16}},
-		"many bursts":     {event: event{harmless: true, burst: 16}, with: outcome{lost: 160}, want: "the reactions lose more"},
+		"a burst": {event: event{harmless: true, runs: 5}, with: outcome{lost: 16}, want: "the reactions lose more"},
 		"one move":        {event: event{harmless: true}, with: outcome{moves: 1}},
 		"away and back":   {event: event{harmless: true}, with: outcome{moves: 2}, want: "an address moves twice"},
 		"a real failover": {with: outcome{moves: 2}, without: outcome{lost: 100}},

@@ -51,10 +51,9 @@ func TestSystemControlSharedLoss(t *testing.T) {
 	compare(t, event{fault: losePackets(allNodes), harmless: true})
 }
 
-// One garbage collection can take a starved daemon's whole time slice. All requests that wait for it then time out.
+// A starved daemon loses requests in rare bursts, so one run shows little.
 func TestSystemControlSharedStarved(t *testing.T) {
-	const clientsOfDaemon = 4 // the ingress and DNS, in both IP versions
-	compare(t, event{fault: starveDaemons, harmless: true, burst: clientsOfDaemon * int(timeout/interval)})
+	compare(t, event{fault: starveDaemons, harmless: true, runs: 5})
 }
 
 // Ordinary events.
