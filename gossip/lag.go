@@ -18,13 +18,22 @@ const (
 	maxSlack   = 20 * time.Second
 )
 
+// A node is behind after two late ticks in a row, and until most are on time again. One freeze does not count.
+const (
+	lateTick     = 100 * time.Millisecond
+	latePoints   = 2 // for a late tick; one that is on time takes one away
+	behindPoints = 2 * latePoints
+	maxPoints    = 5 * latePoints
+)
+
 // lag measures how late this process runs. The zero value is ready; it is safe for concurrent use.
 type lag struct {
-	mu   sync.Mutex
-	due  time.Time     // of the next tick; zero: there was none yet
-	at   time.Time     // of the last tick
-	peak time.Duration // the slack then
-	lost time.Duration // sum of the recent ticks' delays
+	mu     sync.Mutex
+	due    time.Time     // of the next tick; zero: there was none yet
+	at     time.Time     // of the last tick
+	peak   time.Duration // the slack then
+	lost   time.Duration // sum of the recent ticks' delays
+	points int
 }
 
 // tick notes that the timer has fired, and when it is due again.
@@ -34,6 +43,11 @@ func (l *lag) tick(interval time.Duration) {
 	defer l.mu.Unlock()
 	if !l.due.IsZero() {
 		l.lost = decay(l.lost, min(now.Sub(l.at), 2*time.Second)) + min(max(now.Sub(l.due), 0), maxSlack)
+		change := -1
+		if now.Sub(l.due) >= lateTick {
+			change = latePoints
+		}
+		l.points = min(max(l.points+change, 0), maxPoints)
 	}
 	l.due, l.at, l.peak = now.Add(interval), now, slack
 }
@@ -47,6 +61,13 @@ func (l *lag) starved() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.lost > starvedLag
+}
+
+// behind reports whether this process keeps getting too little CPU.
+func (l *lag) behind() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.points >= behindPoints
 }
 
 // Slack returns the time to add to timeouts because this node is short of CPU; 0: it is on time.

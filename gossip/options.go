@@ -66,6 +66,8 @@ type Options struct {
 	DataPath func(state.NodeID) []synprobe.Target
 
 	Handlers map[string]Handler // by method
+	// Starved is told at each ping whether this process is short of CPU; nil: nothing is. It must not block.
+	Starved  func(bool)
 	Logger   *slog.Logger
 	Registry prometheus.Registerer
 	// Part starts a loop again after a panic; nil: none does.

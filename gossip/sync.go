@@ -103,6 +103,9 @@ func (g *Gossip) pingLoop(ctx context.Context) error {
 			g.log.Warn("this daemon is short of CPU or was frozen: its timeouts are longer until it recovers")
 		}
 		slack, large := g.lag.slack(), g.large() || g.fresh() // a new node does not know the size yet
+		if g.o.Starved != nil {
+			g.o.Starved(g.lag.behind())
+		}
 		g.store.Coalesce(min(g.Backoff(), g.t.retry))
 		for _, l := range g.someLinks() {
 			if g.quiet(l.peer) && l.rest() {

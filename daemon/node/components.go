@@ -180,6 +180,7 @@ func (n *Node) openGossip(secret []byte, reg *prometheus.Registry) (err error) {
 		bind = n.host.now().Advertise
 	}
 	n.gossip, err = gossip.New(gossip.Options{
+		Starved:  n.setStarved,
 		Identity: n.identity, Cluster: n.cluster, Secret: secret, SecretFile: n.Config.Cluster.Secret, StateDir: n.dir,
 		Store: n.Store, Name: n.Config.Node.Name, Advertise: n.host.now().Advertise, Bind: bind,
 		GossipPort: n.Config.Cluster.GossipPort, SyncPort: n.Config.Cluster.SyncPort, Join: n.Config.Cluster.Join,

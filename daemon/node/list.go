@@ -149,7 +149,7 @@ func (n *Node) list() []part {
 		{name: "events on disk", run: n.events.RunFile},
 		{name: "events to keepers", run: n.events.RunPush},
 		{name: "traffic", run: n.traffic.Run, handlers: n.traffic.Handlers},
-		{name: "memory", run: runTrim},
+		{name: "memory", run: func(ctx context.Context) error { return runTrim(ctx, n.starving) }},
 		{name: "notify", run: n.runNotify},
 	}
 }

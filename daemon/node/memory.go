@@ -40,19 +40,37 @@ func (h heapUse) worthTrimming(before heapUse, trimmed uint64) bool {
 	return rests && h.held > needed+max(leastTrim, needed/4)
 }
 
-// runTrim returns unused memory to the system while the daemon rests.
-func runTrim(ctx context.Context) error {
+// runTrim returns unused memory to the system while the daemon rests. starving signals that it has become short of
+// CPU; nil: nothing does.
+func runTrim(ctx context.Context, starving <-chan struct{}) error {
 	var trimmed uint64
 	pace := startPacer()
 	defer pace.stop()
-	for before := readHeapUse(); reconcile.Sleep(ctx, trimTick); {
+	before := readHeapUse()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-starving:
+			pace.set(readHeapUse().live)
+			continue
+		case <-reconcile.Beat(trimTick):
+		}
 		now := readHeapUse()
 		pace.set(now.live)
-		if now.worthTrimming(before, trimmed) {
+		if now.worthTrimming(before, trimmed) && !reconcile.Starved() {
 			debug.FreeOSMemory()
 			trimmed = readHeapUse().held
 		}
 		before = now
 	}
-	return nil
+}
+
+// setStarved lets the daemon save CPU while it is short of it.
+func (n *Node) setStarved(starved bool) {
+	was := reconcile.Starved()
+	reconcile.SetStarved(starved)
+	if starved && !was {
+		reconcile.Wake(n.starving)
+	}
 }

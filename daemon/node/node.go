@@ -80,6 +80,7 @@ type Node struct {
 	boot      string // of the machine, see attach.ThisBoot
 	bootID    string // of this run of the daemon
 	started   time.Time
+	starving  chan struct{} // see runTrim
 	dir       string
 	lock      *os.File
 	cluster   *identity.Cluster
@@ -118,6 +119,7 @@ func open(o Options) (*Node, error) {
 	n := &Node{opts: o, dir: cfg.Node.StateDir, started: time.Now(), bootID: rand.Text(), leave: make(chan struct{})}
 	n.Log, n.Config, n.parts.log = o.log(), cfg, o.log()
 	n.inputs = inputs
+	n.starving = make(chan struct{}, 1)
 	if err := n.openAll(); err != nil {
 		_, newer := errors.AsType[*state.NewerFormat](err)
 		if newer || n.lock != nil && !errors.Is(err, ErrLeft) { // without the lock, another daemon runs here

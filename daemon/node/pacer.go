@@ -5,6 +5,8 @@ import (
 	"runtime"
 	"runtime/debug"
 	"sync"
+
+	"nodenet/internal/base/reconcile"
 )
 
 // pacer lets a small heap grow further between collections, whose cost is then mostly fixed: each scans all stacks and
@@ -15,9 +17,15 @@ type pacer struct {
 	stopped bool
 }
 
-// gcPercent returns the growth between two collections for a heap with this many live bytes.
-func gcPercent(live uint64) int {
-	const headroom, leastPercent, mostPercent = 16 << 20, 100, 300
+// gcPercent returns the growth between two collections for a heap with this many live bytes. A starved daemon trades
+// more memory, because one collection takes several of its time slices.
+func gcPercent(live uint64, starved bool) int {
+	const leastPercent, starvedFactor = 100, 4
+	headroom, mostPercent := uint64(16<<20), uint64(300)
+	if starved {
+		headroom *= starvedFactor
+		mostPercent *= starvedFactor
+	}
 	return int(min(max(100*headroom/max(live, 1), leastPercent), mostPercent))
 }
 
@@ -41,7 +49,7 @@ func (p *pacer) set(live uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.stopped {
-		p.percent = gcPercent(live)
+		p.percent = gcPercent(live, reconcile.Starved())
 		debug.SetGCPercent(p.percent)
 	}
 }
@@ -62,7 +70,7 @@ func (p *pacer) collected() {
 	}
 	p.awaitCollection()
 	// Setting it stops all goroutines, so it does not follow each fluctuation: only set raises it.
-	if percent := gcPercent(readHeapUse().live); percent < p.percent {
+	if percent := gcPercent(readHeapUse().live, reconcile.Starved()); percent < p.percent {
 		p.percent = percent
 		debug.SetGCPercent(percent)
 	}

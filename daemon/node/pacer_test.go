@@ -40,8 +40,13 @@ func TestOperatorsGOGCStays(t *testing.T) {
 
 func TestGCPercent(t *testing.T) {
 	for live, want := range map[uint64]int{0: 300, 4 << 20: 300, 8 << 20: 200, 16 << 20: 100, 1 << 30: 100} {
-		if got := gcPercent(live); got != want {
+		if got := gcPercent(live, false); got != want {
 			t.Errorf("%d live bytes: %d, want %d", live, got, want)
+		}
+	}
+	for live, want := range map[uint64]int{0: 1200, 16 << 20: 400, 64 << 20: 100, 1 << 30: 100} {
+		if got := gcPercent(live, true); got != want {
+			t.Errorf("%d live bytes, starved: %d, want %d", live, got, want)
 		}
 	}
 }

@@ -136,7 +136,7 @@ func ServeWebEntry(logs io.Writer, probe ...string) error {
 		}
 	}()
 	log := slog.New(slog.NewTextHandler(logs, nil))
-	go func() { _ = runTrim(ctx) }() // it has no error
+	go func() { _ = runTrim(ctx, nil) }() // it has no error
 	go func() {
 		if err := notify(ctx, log, func() (string, bool) { return "", true }, p.Finishes); err != nil {
 			log.Error("service manager not notified", "err", err)

@@ -103,6 +103,7 @@ type Speaker struct {
 	mu         sync.Mutex
 	plan       *Plan
 	links      []neighbor.Link
+	listed     time.Time     // when they last were
 	linksErr   error         // why links are not known
 	ports      map[int]*port // by interface index
 	announcers map[netip.Addr]*announcer
@@ -216,7 +217,7 @@ func (s *Speaker) pass(ctx context.Context, v *state.View, why reconcile.Why) (a
 			s.relinked.Store(true)
 		}
 	}
-	if s.relinked.Swap(false) || why == reconcile.Tick {
+	if s.relinked.Swap(false) || why == reconcile.Tick && time.Since(s.listed) >= reconcile.Resync/2 {
 		s.relink()
 	}
 	now := time.Now()
@@ -336,6 +337,7 @@ func (s *Speaker) relink() {
 		s.log.Warn("links not listed", "err", err)
 		return
 	}
+	s.listed = time.Now()
 	if slices.EqualFunc(links, s.links, neighbor.Link.Equal) {
 		return
 	}

@@ -81,7 +81,7 @@ func (f *Faults) Run(ctx context.Context) error {
 	defer f.lans.Close()
 	f.resume(f.Record())
 	for {
-		next := reconcile.Next(checkEvery)
+		next := reconcile.Next(checkEvery).Add(reconcile.Respite(checkEvery))
 		err := f.pass(ctx)
 		if err != nil && ctx.Err() == nil {
 			f.Log.Warn("faults not written to the node's record", "err", err)

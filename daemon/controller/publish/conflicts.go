@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"nodenet/api"
 	"nodenet/daemon/controller/publish/sockets"
@@ -276,7 +277,7 @@ func (ps *Ports) Run(ctx context.Context) error {
 		ps.look()
 		select {
 		case <-tick:
-			tick = reconcile.Beat(reconcile.Poll)
+			tick = time.After(reconcile.UntilCheck(reconcile.Poll))
 		case <-orphans:
 			orphans = reconcile.Beat(reconcile.Resync)
 			ps.removeOrphans(ctx)

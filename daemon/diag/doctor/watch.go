@@ -71,7 +71,7 @@ func (d *Doctor) Watch(ctx context.Context) error {
 			checks = append(checks, finding(inputDropped, "firewall", c.Fix, "%s", c.Problem))
 		}
 		d.report(append(checks, checkFallback(v, arrivals)...))
-		pause := reconcile.Until(reconcile.Poll)
+		pause := reconcile.UntilCheck(reconcile.Poll)
 		if len(r.failed) > 0 || r.nearlyFull || arrivals.Unsettled() {
 			pause = hostfw.ArrivalsEvery
 		}

@@ -21,7 +21,8 @@ const (
 // It drives both Loop and the tasks of controllers. Pass and Retry are required.
 //
 // Passes for changes and events have a budget. Once a stream of them has used it up, they wait, and one pass covers
-// all that came in the meantime. Ticks, retries and the times that Pass asks for are never delayed.
+// all that came in the meantime. Retries and the times that Pass asks for are never delayed, and ticks only by their
+// Respite.
 type Schedule struct {
 	// Pass does the work, and returns when it wants to be called again at the latest; 0: at the next tick.
 	Pass func(context.Context, Why) (again time.Duration, err error)
@@ -51,10 +52,13 @@ func (s Schedule) Run(ctx context.Context) {
 	defer r.timer.Stop()
 	for ctx.Err() == nil {
 		at, why, payer := r.next()
-		if !at.IsZero() && time.Until(at) <= 0 {
-			r.pass(ctx, why, payer)
-		} else {
+		switch {
+		case at.IsZero() || time.Until(at) > 0:
 			r.wait(ctx, at)
+		case why == Tick && at.Equal(r.tick) && !r.putOff && Starved():
+			r.putOffTick()
+		default:
+			r.pass(ctx, why, payer)
 		}
 	}
 }
@@ -70,6 +74,8 @@ type runner struct {
 	last           time.Time     // end of the last pass; zero: there was none
 	tick           time.Time     // the next one; zero: none
 	displaced      bool          // another pass ran when the tick was due
+	putOff         bool          // tick has had its respite
+	asked          time.Time     // the time that the last pass asked for; zero: none
 	due            time.Time     // of the next pass if nothing happens; zero: never
 }
 
@@ -162,10 +168,26 @@ func (r *runner) pass(ctx context.Context, why Why, payer *budget) {
 		r.retry = 0
 	}
 	r.planTick(why)
-	r.due = r.tick
-	if at := r.last.Add(again); again > 0 && (r.due.IsZero() || at.Before(r.due)) {
-		r.due = at
+	r.asked = time.Time{}
+	if again > 0 {
+		r.asked = r.last.Add(again)
 	}
+	r.planPass()
+}
+
+// planPass sets the next pass to the tick or to the time that was asked for, whichever comes first.
+func (r *runner) planPass() {
+	r.due = r.tick
+	if !r.asked.IsZero() && (r.due.IsZero() || r.asked.Before(r.due)) {
+		r.due = r.asked
+	}
+}
+
+// putOffTick gives the tick that is due its Respite.
+func (r *runner) putOffTick() {
+	r.putOff = true
+	r.tick = time.Now().Add(Respite(r.Tick))
+	r.planPass()
 }
 
 // planTick sets the next tick after a pass. Other passes do not put it off, because they may verify less. If a change
@@ -177,6 +199,7 @@ func (r *runner) planTick(why Why) {
 	r.displaced = why != Tick && !r.displaced && !r.tick.IsZero() && r.retry == 0
 	if !r.displaced {
 		r.tick = Next(r.Tick)
+		r.putOff = false
 	}
 }
 

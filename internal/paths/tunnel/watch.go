@@ -159,7 +159,7 @@ func (p *Prober) watch(ctx context.Context) {
 				checks.Go(func() { p.investigate(ctx, w, x) })
 			}
 			if more {
-				beat = reconcile.Beat(watchEvery)
+				beat = time.After(reconcile.UntilCheck(watchEvery))
 			}
 			if faults := p.faults(); !maps.Equal(faults, p.published) {
 				p.published = faults
