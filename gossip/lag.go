@@ -4,6 +4,8 @@ import (
 	"math"
 	"sync"
 	"time"
+
+	"nodenet/internal/base/reconcile"
 )
 
 // A node that is short of CPU reads responses late, and would blame its peers. So it measures how late its own timer
@@ -18,12 +20,10 @@ const (
 	maxSlack   = 20 * time.Second
 )
 
-// A node is behind after two late ticks in a row, and until most are on time again. One freeze does not count.
+// A node is behind from a late tick on, until most are on time again.
 const (
-	lateTick     = 100 * time.Millisecond
-	latePoints   = 2 // for a late tick; one that is on time takes one away
-	behindPoints = 2 * latePoints
-	maxPoints    = 5 * latePoints
+	latePoints = 2 // for a late tick; one that is on time takes one away
+	maxPoints  = 5 * latePoints
 )
 
 // lag measures how late this process runs. The zero value is ready; it is safe for concurrent use.
@@ -44,7 +44,7 @@ func (l *lag) tick(interval time.Duration) {
 	if !l.due.IsZero() {
 		l.lost = decay(l.lost, min(now.Sub(l.at), 2*time.Second)) + min(max(now.Sub(l.due), 0), maxSlack)
 		change := -1
-		if now.Sub(l.due) >= lateTick {
+		if now.Sub(l.due) >= reconcile.LateTimer {
 			change = latePoints
 		}
 		l.points = min(max(l.points+change, 0), maxPoints)
@@ -63,11 +63,11 @@ func (l *lag) starved() bool {
 	return l.lost > starvedLag
 }
 
-// behind reports whether this process keeps getting too little CPU.
+// behind reports whether this process gets too little CPU.
 func (l *lag) behind() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.points >= behindPoints
+	return l.points >= latePoints
 }
 
 // Slack returns the time to add to timeouts because this node is short of CPU; 0: it is on time.

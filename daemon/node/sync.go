@@ -77,7 +77,7 @@ func (s *syncer) run(ctx context.Context) error {
 			_, _, sn := feed.Take()
 			s.apply(sn)
 		case <-tick:
-			tick = time.After(reconcile.UntilCheck(localTick))
+			tick = reconcile.Check(localTick)
 			s.applyLocal()
 		case <-s.taken:
 			s.overlaps = s.overlay.Overlaps()

@@ -237,7 +237,7 @@ func (c *Cache) pass(_ context.Context, d Devices, why reconcile.Why) (time.Dura
 	case len(d.Tunnels) == 0 || d.Off != nil || c.refused != nil:
 		return 0, nil
 	case c.traffic.all.of == nil || status.Off != nil: // the tunnels are quiet, or an obstacle may pass
-		return reconcile.UntilCheck(reconcile.Poll), nil
+		return reconcile.Until(reconcile.Poll), nil
 	}
 	return lookEvery, nil
 }

@@ -81,7 +81,7 @@ func (f *Faults) Run(ctx context.Context) error {
 	defer f.lans.Close()
 	f.resume(f.Record())
 	for {
-		next := reconcile.Next(checkEvery).Add(reconcile.Respite(checkEvery))
+		next := reconcile.Next(checkEvery)
 		err := f.pass(ctx)
 		if err != nil && ctx.Err() == nil {
 			f.Log.Warn("faults not written to the node's record", "err", err)
@@ -89,7 +89,7 @@ func (f *Faults) Run(ctx context.Context) error {
 		var due <-chan time.Time
 		wake := f.wake
 		if err != nil || len(f.contests) > 0 || len(f.verdicts) > 0 {
-			due = time.After(time.Until(next))
+			due = reconcile.CheckAt(next, checkEvery)
 			wake = nil
 		}
 		select {

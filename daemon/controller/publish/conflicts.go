@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"nodenet/api"
 	"nodenet/daemon/controller/publish/sockets"
@@ -277,9 +276,9 @@ func (ps *Ports) Run(ctx context.Context) error {
 		ps.look()
 		select {
 		case <-tick:
-			tick = time.After(reconcile.UntilCheck(reconcile.Poll))
+			tick = reconcile.Check(reconcile.Poll)
 		case <-orphans:
-			orphans = reconcile.Beat(reconcile.Resync)
+			orphans = reconcile.Check(reconcile.Resync)
 			ps.removeOrphans(ctx)
 		case <-ctx.Done():
 			return nil

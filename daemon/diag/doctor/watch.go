@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"nodenet/api"
-	"nodenet/internal/base/backoff"
 	"nodenet/internal/base/reconcile"
 	"nodenet/internal/health"
 	"nodenet/internal/state"
@@ -71,11 +70,13 @@ func (d *Doctor) Watch(ctx context.Context) error {
 			checks = append(checks, finding(inputDropped, "firewall", c.Fix, "%s", c.Problem))
 		}
 		d.report(append(checks, checkFallback(v, arrivals)...))
-		pause := reconcile.UntilCheck(reconcile.Poll)
+		due := reconcile.Check(reconcile.Poll)
 		if len(r.failed) > 0 || r.nearlyFull || arrivals.Unsettled() {
-			pause = hostfw.ArrivalsEvery
+			due = time.After(hostfw.ArrivalsEvery)
 		}
-		if !backoff.Sleep(ctx, pause) {
+		select {
+		case <-due:
+		case <-ctx.Done():
 			return nil
 		}
 	}

@@ -21,8 +21,8 @@ const (
 // It drives both Loop and the tasks of controllers. Pass and Retry are required.
 //
 // Passes for changes and events have a budget. Once a stream of them has used it up, they wait, and one pass covers
-// all that came in the meantime. Retries and the times that Pass asks for are never delayed, and ticks only by their
-// Respite.
+// all that came in the meantime. Retries and the times that Pass asks for are never delayed, and ticks only while the
+// process is starved.
 type Schedule struct {
 	// Pass does the work, and returns when it wants to be called again at the latest; 0: at the next tick.
 	Pass func(context.Context, Why) (again time.Duration, err error)
@@ -52,12 +52,9 @@ func (s Schedule) Run(ctx context.Context) {
 	defer r.timer.Stop()
 	for ctx.Err() == nil {
 		at, why, payer := r.next()
-		switch {
-		case at.IsZero() || time.Until(at) > 0:
+		if at.IsZero() || time.Until(at) > 0 {
 			r.wait(ctx, at)
-		case why == Tick && at.Equal(r.tick) && !r.putOff && Starved():
-			r.putOffTick()
-		default:
+		} else if why != Tick || !r.putOffTick(at) {
 			r.pass(ctx, why, payer)
 		}
 	}
@@ -74,7 +71,7 @@ type runner struct {
 	last           time.Time     // end of the last pass; zero: there was none
 	tick           time.Time     // the next one; zero: none
 	displaced      bool          // another pass ran when the tick was due
-	putOff         bool          // tick has had its respite
+	respite        respite       // of tick
 	asked          time.Time     // the time that the last pass asked for; zero: none
 	due            time.Time     // of the next pass if nothing happens; zero: never
 }
@@ -183,11 +180,17 @@ func (r *runner) planPass() {
 	}
 }
 
-// putOffTick gives the tick that is due its Respite.
-func (r *runner) putOffTick() {
-	r.putOff = true
-	r.tick = time.Now().Add(Respite(r.Tick))
-	r.planPass()
+// putOffTick reports whether the pass that is due is the tick, and has to wait because the process is short of CPU.
+func (r *runner) putOffTick(due time.Time) bool {
+	if !due.Equal(r.tick) {
+		return false
+	}
+	wait := r.respite.next(later(due, r.last), r.Tick)
+	if wait > 0 {
+		r.tick = time.Now().Add(wait)
+		r.planPass()
+	}
+	return wait > 0
 }
 
 // planTick sets the next tick after a pass. Other passes do not put it off, because they may verify less. If a change
@@ -199,7 +202,7 @@ func (r *runner) planTick(why Why) {
 	r.displaced = why != Tick && !r.displaced && !r.tick.IsZero() && r.retry == 0
 	if !r.displaced {
 		r.tick = Next(r.Tick)
-		r.putOff = false
+		r.respite = respite{}
 	}
 }
 

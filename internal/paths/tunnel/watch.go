@@ -159,7 +159,7 @@ func (p *Prober) watch(ctx context.Context) {
 				checks.Go(func() { p.investigate(ctx, w, x) })
 			}
 			if more {
-				beat = time.After(reconcile.UntilCheck(watchEvery))
+				beat = reconcile.Check(watchEvery)
 			}
 			if faults := p.faults(); !maps.Equal(faults, p.published) {
 				p.published = faults
